@@ -1,9 +1,8 @@
 #!/bin/sh
-# Makes what a real Kubernetes API server needs, in CACHE/kube-KEY: kube-apiserver
-# and kubectl, built from the modules that test/kube pins, and etcd from Debian's
-# package, which is unpacked and not installed: no service of it ever starts.
-# KEY is that of this recipe and of the pinned modules. Says nothing and changes
-# nothing when all of it is there.
+# Provides the Kubernetes binaries for tests in CACHE/kube-KEY. It builds the tools that
+# test/kube/go.mod lists, and unpacks etcd from Debian's package without installing its
+# service. KEY is a hash of this script and the pinned modules. The script does nothing
+# if that directory exists.
 #
 # Usage: kube.sh CACHE
 set -eu
@@ -21,8 +20,7 @@ exec 9>"$cache/kube.lock"
 flock 9
 [ ! -e "$dir" ] || exit 0
 
-# The folder gets its name when it is complete, so that a build that was
-# interrupted is never taken for one.
+# Build in a temporary directory, so that an interrupted build is never used.
 rm -rf "$cache"/kube-*.tmp
 temp=$(mktemp -d "$cache/kube-$key.XXXXXX.tmp")
 trap 'rm -rf "$temp"' EXIT
@@ -38,7 +36,7 @@ mkdir "$temp/deb"
 mv "$temp/deb/usr/bin/etcd" "$temp/etcd"
 rm -rf "$temp/deb"
 
-# Without the stamps the server says it is v0.0.0-master.
+# Without the stamps the server reports v0.0.0-master.
 cd "$modules"
 export GOWORK=off CGO_ENABLED=0
 version=$(go list -m -f '{{.Version}}' k8s.io/kubernetes)
@@ -47,8 +45,7 @@ stamps=
 for p in k8s.io/component-base/version k8s.io/client-go/pkg/version; do
 	stamps="$stamps -X $p.gitVersion=$version -X $p.gitMajor=1 -X $p.gitMinor=${minor%%.*}"
 done
-echo "building kube-apiserver and kubectl $version; the first time takes minutes"
-go build -trimpath -buildvcs=false -ldflags "-s -w$stamps" -o "$temp/" \
-	k8s.io/kubernetes/cmd/kube-apiserver k8s.io/kubernetes/cmd/kubectl
+echo "building Kubernetes $version; the first time takes minutes"
+go build -trimpath -buildvcs=false -ldflags "-s -w$stamps" -o "$temp/" tool
 mv "$temp" "$dir"
 echo "built $dir"
