@@ -30,7 +30,6 @@ type document struct {
 // documents reads the arguments of -f in the order given, or returns when ctx ends. An
 // unreadable source becomes an entry with an error, so that the others are still processed.
 func (a *app) documents(ctx context.Context, names []string) ([]document, error) {
-	plugin.DelayGC()
 	return plugin.Await(ctx, func() ([]document, error) { return a.openAll(ctx, names) })
 }
 

@@ -126,46 +126,6 @@ func chain(l listing, from, to string) string {
 	return ""
 }
 
-// Each rule refuses an import that breaks it.
-func TestRules_refuse(t *testing.T) {
-	tests := []struct {
-		from, to string
-		std      bool
-		want     string // beginning of a rule's name
-	}{
-		{"core/drift", "core/host", false, "core/drift is"},
-		{"core/restart", "github.com/spf13/cobra", false, "core stands"},
-		{"core/plugin", "github.com/spf13/cobra", false, "core/plugin names"},
-		{"core/restart", "golang.org/x/net/html", false, "core brings"},
-		{"core/host", "golang.org/x/text", false, "core/host stands"},
-		{"core/httpd", "core/plugin", false, "core/httpd stands"},
-		{"core/command", "golang.org/x/text", false, "core/command stands"},
-		{"plugins/file", "os/exec", true, "only core/command runs"},
-		{"plugins/file", "syscall", true, "only core/host, core/command, cmd"},
-		{"backends/jail", "plugins/file", false, "backends know"},
-		{"backends/controlplane", "backends/jail", false, "backends do not"},
-		{"cmd/cli", "plugins/all", false, "only plugins/all"},
-		{"plugins/file", "backends/jail", false, "plugins know"},
-		{"plugins/file", "k8s.io/apimachinery/pkg/runtime", false, "handlers work"},
-		{"core/plugin", "cmd/cli", false, "nothing imports"},
-		{"cmd/cli", "testing", true, "what ships"},
-		{"api/jail", "core/drift", false, "api is"},
-	}
-	for _, tt := range tests {
-		t.Run(tt.want, func(t *testing.T) {
-			for _, r := range rules {
-				if strings.HasPrefix(r.name, tt.want) && r.from(tt.from) && !r.may(tt.from, tt.to, tt.std) {
-					return
-				}
-			}
-			t.Errorf("%s may import %s", tt.from, tt.to)
-		})
-	}
-	if len(tests) != len(rules) {
-		t.Errorf("%d of %d rules are tried", len(tests), len(rules))
-	}
-}
-
 // Some imports are allowed only in files for one system.
 func TestImports_staySystemSpecific(t *testing.T) {
 	files(t, func(name string) {

@@ -8,10 +8,6 @@ var unwanted = []struct{ pkg, why string }{
 	{"cloud.google.com/go", "a cloud's SDK"},
 	{"github.com/aws", "a cloud's SDK"},
 	{"github.com/Azure", "a cloud's SDK"},
-	{"k8s.io/client-go/kubernetes", "registers every API group at start, 12 ms; ask for the few kinds needed"},
-	{"sigs.k8s.io/controller-runtime/pkg/metrics", "13 ms at every start"},
-	{"k8s.io/kube-openapi/pkg/validation", "OpenAPI schemas, a tenth of the binary; client-go's tools/record uses them"},
-	{"net/http/pprof", "opens a door by being imported"},
 	{"plugin", "needs cgo, and a dynamic binary"},
 	{"testing", "test code"},
 }

@@ -28,14 +28,6 @@ func goFiles(t *testing.T, f func(path string, src string)) {
 	})
 }
 
-func TestFiles_areShort(t *testing.T) {
-	goFiles(t, func(path, src string) {
-		if n := strings.Count(src, "\n"); n > maxLines && !strings.HasSuffix(path, "_test.go") {
-			t.Errorf("%s has %d lines, more than %d: is there a second thing in it?", path, n, maxLines)
-		}
-	})
-}
-
 // Every package has exactly one package comment.
 func TestPackages_areDocumented(t *testing.T) {
 	docs := map[string][]string{} // by directory

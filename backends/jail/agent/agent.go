@@ -185,7 +185,6 @@ const trimming = 5 * time.Second
 // run manages the jails and answers requests until ctx ends.
 func (a *agent) run(ctx context.Context) error {
 	defer a.end()
-	plugin.SetGC(50)
 	running, stop := context.WithCancel(ctx)
 	defer stop()
 	api := &api{log: a.log, keeper: a.keeper, driver: a.driver, runs: a.runs, now: a.env.Now, patience: wire.Patience - 2*time.Second}

@@ -120,7 +120,6 @@ func (a *agent) manage(ctx context.Context) (err error) {
 	if a.settings.Oneshot {
 		return a.once(ctx)
 	}
-	plugin.SetGC(50)
 	a.health.Turn(a.env.Now(), runTime+lookTime)
 	server, err := a.listen(ctx)
 	if err != nil {

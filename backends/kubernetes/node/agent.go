@@ -97,16 +97,11 @@ func (a *agent) openDirectory(ctx context.Context) (err error) {
 	return err
 }
 
-// gcPercent is GOGC for a long-running agent. The default of 100 costs 3 MiB more; the
-// agent allocates so little that more collections cost no measurable time.
-const gcPercent = 50
-
 // run runs the agent as its settings say.
 func (a *agent) run(ctx context.Context) error {
 	if a.settings.Once {
 		return a.once(ctx)
 	}
-	plugin.SetGC(gcPercent)
 	server, err := a.listen(ctx)
 	if err != nil {
 		return err
