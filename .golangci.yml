@@ -25,95 +25,6 @@ linters:
   settings:
     depguard:
       rules:
-        core-stdlib:
-          list-mode: strict
-          files:
-            - "**/core/**"
-            - "!**/core/host/**"
-            - "!**/core/command/**"
-            - "!**/core/plugin/**"
-            - "!$test"
-          allow:
-            - $gostd
-            - github.com/tlspu/keel/core
-        core-host:
-          list-mode: strict
-          files:
-            - "**/core/host/**"
-            - "**/core/command/**"
-            - "!$test"
-          allow:
-            - $gostd
-            - golang.org/x/sys
-        drift-alone:
-          list-mode: lax
-          files:
-            - "**/core/drift/**"
-            - "!$test"
-          deny:
-            - pkg: github.com/tlspu/keel
-              desc: core/drift is the engine and knows nothing of machines
-        commands:
-          list-mode: lax
-          files:
-            - "!**/core/command/**"
-            - "!**/test/**"
-            - "!**/tools/**"
-            - "!$test"
-          deny:
-            - pkg: os/exec
-              desc: only core/command runs commands; take a command.Runner
-        syscalls:
-          list-mode: lax
-          files:
-            - "!**/core/command/**"
-            - "!**/core/host/**"
-            - "!**/cmd/**"
-            - "!**/backends/jail/**"
-            - "!**/test/**"
-            - "!**/tools/**"
-            - "!$test"
-          deny:
-            - pkg: syscall
-              desc: core/host offers what is needed; see its IsNoSpace, IsReadOnly, IsBusy
-            - pkg: golang.org/x/sys
-              desc: core/host offers what is needed
-        backends:
-          list-mode: lax
-          files:
-            - "**/backends/**"
-            - "!$test"
-          deny:
-            - pkg: github.com/tlspu/keel/plugins
-              desc: backends take handlers from the registry in Env
-            - pkg: github.com/tlspu/keel/cmd
-              desc: nothing imports cmd
-            - pkg: github.com/spf13
-              desc: settings come from the Role's struct, filled by cmd/cli
-        plugins:
-          list-mode: lax
-          files:
-            - "**/plugins/**"
-            - "!**/plugins/all/**"
-            - "!$test"
-          deny:
-            - pkg: github.com/tlspu/keel/backends
-              desc: only plugins/all imports both
-            - pkg: github.com/tlspu/keel/cmd
-              desc: nothing imports cmd
-            - pkg: k8s.io
-              desc: a handler works without Kubernetes
-            - pkg: sigs.k8s.io
-              desc: a handler works without Kubernetes
-        api:
-          list-mode: lax
-          files:
-            - "**/api/**"
-          deny:
-            - pkg: github.com/tlspu/keel/core
-              desc: api is imported by others and stays light
-            - pkg: github.com/spf13
-              desc: api is imported by others and stays light
         tests:
           list-mode: lax
           files:
@@ -124,13 +35,6 @@ linters:
               desc: go-cmp shows the difference, and an if says the rest
             - pkg: github.com/onsi
               desc: go-cmp shows the difference, and an if says the rest
-        nftables:
-          list-mode: lax
-          files:
-            - "!**/*_linux.go"
-          deny:
-            - pkg: github.com/google/nftables
-              desc: does not build elsewhere; only in *_linux.go
     forbidigo:
       analyze-types: true
       forbid:

@@ -104,7 +104,7 @@ func TestTargets_brokenCommands(t *testing.T) {
 		}
 		return all
 	}
-	if r := check(run); r.Count(drift.Drift)+r.Count(drift.NotRead) > 0 {
+	if r := check(run); r.Count(drift.Drift)+r.Count(drift.Unreadable) > 0 {
 		t.Fatalf("with right answers:\n%s", full(r, root))
 	}
 	const role = "database.server.role"

@@ -293,7 +293,7 @@ func TestCompare_unreadableIsNotDrift(t *testing.T) {
 		machine := plain()
 		machine[name] = "directory"
 		r := reportOf(t, plainSpec, machine.write(t))
-		if r.Count(drift.Drift) > 0 || r.Count(drift.NotRead) == 0 {
+		if r.Count(drift.Drift) > 0 || r.Count(drift.Unreadable) == 0 {
 			t.Errorf("without %s:\n%s", name, verdicts(r))
 		}
 	}

@@ -15,7 +15,9 @@ import (
 	apispec "github.com/tlspu/keel/api/appliance"
 	"github.com/tlspu/keel/api/document"
 	"github.com/tlspu/keel/core/drift"
+	"github.com/tlspu/keel/core/localfile"
 	"github.com/tlspu/keel/core/plugin"
+	"github.com/tlspu/keel/core/report"
 )
 
 type inspectSettings struct {
@@ -26,11 +28,11 @@ type inspectSettings struct {
 }
 
 // Machine returns the root to read.
-func (s *inspectSettings) Machine() (root, execMode string) { return s.Root, "" }
+func (s *inspectSettings) Host() (root, execMode string) { return s.Root, "" }
 
-// InspectRole returns the subcommand inspect.
-func InspectRole() plugin.Role {
-	return plugin.Role{
+// InspectCommand returns the subcommand inspect.
+func InspectCommand() plugin.Command {
+	return plugin.Command{
 		Name:    "inspect",
 		Summary: "write the description of an appliance as it is",
 		Long: `Read an appliance and write a document that describes it, for keel diff.
@@ -44,7 +46,7 @@ never read: the document refers to files that you must create.`,
 		Run: func(ctx context.Context, env plugin.Env, settings any) error {
 			s := settings.(*inspectSettings)
 			if s.Output != "" && filepath.Clean(s.Output) == filepath.Clean(s.Report) {
-				return &plugin.Exit{Code: plugin.ExitUsage, Err: errors.New("--output and --report name one file: the report would replace the document")}
+				return &report.ExitError{Code: report.ExitUsage, Err: errors.New("--output and --report name one file: the report would replace the document")}
 			}
 			i, err := machineOf(env).inspect(ctx, s.SecretsDir)
 			if err != nil {
@@ -57,7 +59,7 @@ never read: the document refers to files that you must create.`,
 				return err
 			}
 			if missing := i.missing(); len(missing) > 0 {
-				return &plugin.Exit{Code: plugin.ExitIncomplete, Err: fmt.Errorf("inspect: required fields not inferred: %s", strings.Join(missing, ", "))}
+				return &report.ExitError{Code: report.ExitIncomplete, Err: fmt.Errorf("inspect: required fields not inferred: %s", strings.Join(missing, ", "))}
 			}
 			return nil
 		},
@@ -70,11 +72,11 @@ func deliver(ctx context.Context, w io.Writer, file string, text []byte) error {
 		_, err := w.Write(text)
 		return err
 	}
-	if err := plugin.WriteFile(ctx, file, text); err != nil {
+	if err := localfile.WriteFile(ctx, file, text); err != nil {
 		if errors.Is(err, fs.ErrNotExist) {
 			err = fmt.Errorf("%w; create the directory %s first", err, filepath.Dir(file))
 		}
-		return &plugin.Exit{Code: plugin.ExitOutput, Err: fmt.Errorf("inspect: %w", err)}
+		return &report.ExitError{Code: report.ExitOutput, Err: fmt.Errorf("inspect: %w", err)}
 	}
 	return nil
 }

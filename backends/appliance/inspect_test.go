@@ -12,7 +12,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/tlspu/keel/core/drift"
-	"github.com/tlspu/keel/core/plugin"
+	"github.com/tlspu/keel/core/report"
 	"github.com/tlspu/keel/test/contract"
 )
 
@@ -24,8 +24,8 @@ func inspected(t *testing.T, s inspectSettings) (code int, document, report stri
 	e := env(s.Root, asked{t})
 	e.Out, e.Err = &out, &errs
 	s.SecretsDir = "/etc/keel/secrets"
-	err := InspectRole().Run(t.Context(), e, &s)
-	if exit := new(plugin.Exit); errors.As(err, &exit) {
+	err := InspectCommand().Run(t.Context(), e, &s)
+	if exit := new(report.ExitError); errors.As(err, &exit) {
 		code = exit.Code
 		errs.WriteString("Error: " + err.Error() + "\n")
 	} else if err != nil {
@@ -125,7 +125,7 @@ func complete(hostname string) tree {
 func TestInspect_whatCannotBeDeclared(t *testing.T) {
 	root := complete("my_blog").write(t)
 	code, document, report := inspected(t, inspectSettings{Root: root})
-	if code != plugin.ExitIncomplete || strings.Contains(document, "my_blog") ||
+	if code != report.ExitIncomplete || strings.Contains(document, "my_blog") ||
 		!strings.Contains(report, "instance.hostname: not inferred: a document cannot declare it: domain \"my_blog\" is invalid\n") ||
 		!strings.HasSuffix(report, "Error: inspect: required fields not inferred: instance.hostname\n") {
 		t.Errorf("exit %d, %s\n%s", code, document, report)
@@ -137,7 +137,7 @@ func TestInspect_noInterface(t *testing.T) {
 	files := complete("blog")
 	files["etc/network/interfaces"] = "auto eth0\niface eth0 inet static\n"
 	code, document, report := inspected(t, inspectSettings{Root: files.write(t)})
-	if code != plugin.ExitIncomplete || !strings.HasSuffix(report, "Error: inspect: required fields not inferred: network.interfaces\n") {
+	if code != report.ExitIncomplete || !strings.HasSuffix(report, "Error: inspect: required fields not inferred: network.interfaces\n") {
 		t.Errorf("exit %d, %s\n%s", code, document, report)
 	}
 }
@@ -168,11 +168,11 @@ func TestInspect_files(t *testing.T) {
 			t.Errorf("%s: %v, %v, %v, %s", file, err, bad, info.Mode(), data)
 		}
 	}
-	if code, _, _ := inspected(t, inspectSettings{Root: root, Output: s.Output, Report: dir + "/./a.yaml"}); code != plugin.ExitUsage {
+	if code, _, _ := inspected(t, inspectSettings{Root: root, Output: s.Output, Report: dir + "/./a.yaml"}); code != report.ExitUsage {
 		t.Errorf("exit %d for the document and the report in one file", code)
 	}
 	s.Output = filepath.Join(dir, "none", "a.yaml")
-	if code, _, errs := inspected(t, s); code != plugin.ExitOutput || !strings.Contains(errs, "create the directory "+filepath.Dir(s.Output)+" first") {
+	if code, _, errs := inspected(t, s); code != report.ExitOutput || !strings.Contains(errs, "create the directory "+filepath.Dir(s.Output)+" first") {
 		t.Errorf("exit %d, %q", code, errs)
 	}
 }

@@ -14,6 +14,7 @@ import (
 	apispec "github.com/tlspu/keel/api/appliance"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/plugin"
+	"github.com/tlspu/keel/core/report"
 )
 
 // Kind returns the kind of instance documents. Their targets can only be compared.
@@ -34,14 +35,14 @@ func validate(_ context.Context, env plugin.Env, docs []plugin.Doc) []error {
 func parse(env plugin.Env, doc plugin.Doc) (*apispec.Spec, error) {
 	spec, err := apispec.Read(doc.Value)
 	if err != nil {
-		return nil, &plugin.Exit{Code: plugin.ExitUnreadable, Err: err}
+		return nil, &report.ExitError{Code: report.ExitUnreadable, Err: err}
 	}
 	for _, w := range spec.Warnings {
 		if env.Note != nil {
 			env.Note(doc.Source, w)
 		}
 	}
-	return spec, plugin.Invalid(spec.Validate().Err())
+	return spec, report.Invalid(spec.Validate().Err())
 }
 
 // instanceTargets returns a target for each section of the document. A machine has one
@@ -53,7 +54,7 @@ func instanceTargets(_ context.Context, env plugin.Env, docs []plugin.Doc) ([]dr
 	for _, doc := range docs {
 		spec, err := parse(env, doc)
 		if err == nil && first != "" {
-			err = plugin.Invalid(fmt.Errorf("a machine has one instance document, and %s is one already", first))
+			err = report.Invalid(fmt.Errorf("a machine has one instance document, and %s is one already", first))
 		}
 		if err != nil {
 			all = append(all, drift.Refused(doc.Source, err))

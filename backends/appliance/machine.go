@@ -85,7 +85,7 @@ func machineOf(env plugin.Env) machine {
 	root := path.Clean(env.Root)
 	m := machine{root: root, live: root == "/", now: env.Now}
 	if m.live {
-		m.run = command.NewReadOnly(command.NewPass(env.Run))
+		m.run = command.NewReadOnly(command.NewCache(env.Run))
 	}
 	return m
 }
@@ -198,14 +198,14 @@ func (m machine) within(ctx context.Context, limit time.Duration, argv ...string
 	case errors.As(err, &exit):
 		a.problem = &drift.Unknown{Kind: drift.Malformed, Reason: fmt.Sprintf("%s exited %d", a.source, exit.Code)}
 	default:
-		a.problem = &drift.Unknown{Kind: drift.Unread(err).Kind, Reason: fmt.Sprintf("%s failed: %s", a.source, cause(err))}
+		a.problem = &drift.Unknown{Kind: drift.UnknownFrom(err).Kind, Reason: fmt.Sprintf("%s failed: %s", a.source, cause(err))}
 	}
 	return a
 }
 
 // problem returns why source has no answer.
 func problem(source string, err error) *drift.Unknown {
-	u := drift.Unread(err)
+	u := drift.UnknownFrom(err)
 	switch u.Kind {
 	case drift.Absent:
 		u.Reason = source + " not present"

@@ -7,7 +7,7 @@ import (
 
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/host"
-	"github.com/tlspu/keel/core/plugin"
+	"github.com/tlspu/keel/core/report"
 )
 
 // A reader answers for every field at and below its path: a declared field that it does
@@ -60,7 +60,7 @@ type reading struct {
 	// Leaf has the value, nil for an absent one, or a drift.Unknown, which applies to
 	// everything at and below its path. A value and an Unknown may have the same path:
 	// diff compares the value, and inspect also reports what is missing from it.
-	drift.Leaf
+	drift.Field
 	source string // of the value, as shown to operators: /etc/hostname
 	// remark explains a value that was not read itself but follows from something else.
 	remark string
@@ -77,12 +77,12 @@ type reading struct {
 
 // found returns the reading of a value from source.
 func found(value any, source string, path ...string) reading {
-	return reading{Leaf: drift.Leaf{Path: path, Value: value}, source: source}
+	return reading{Field: drift.Field{Path: path, Value: value}, source: source}
 }
 
 // unread returns the reading of a value that could not be read.
 func unread(problem *drift.Unknown, path ...string) reading {
-	return reading{Leaf: drift.Leaf{Path: path, Value: *problem}}
+	return reading{Field: drift.Field{Path: path, Value: *problem}}
 }
 
 // readAll returns what each reader says. The readers run side by side, because some wait
@@ -90,13 +90,13 @@ func unread(problem *drift.Unknown, path ...string) reading {
 func (m machine) readAll(ctx context.Context, all []reader) (found [][]reading, err error) {
 	view, err := host.OpenView(m.root)
 	if err != nil {
-		return nil, &plugin.Exit{Code: plugin.ExitUnreadable, Err: err}
+		return nil, &report.ExitError{Code: report.ExitUnreadable, Err: err}
 	}
 	defer func() { err = errors.Join(err, view.Close()) }()
 	m.files = textFiles{view}
 	problem := m.noMachine()
 	found = make([][]reading, len(all))
-	drift.SideBySide(len(all), len(all), func(i int) {
+	drift.Parallel(len(all), len(all), func(i int) {
 		path := strings.Split(all[i].path, ".")
 		defer func() {
 			if recover() != nil {

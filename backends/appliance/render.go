@@ -14,14 +14,15 @@ import (
 	"github.com/tlspu/keel/api/document"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/plugin"
+	"github.com/tlspu/keel/core/report"
 )
 
 // masked stands for a secret.
 const masked = "[masked]"
 
-// RenderRole returns the subcommand spec render.
-func RenderRole() plugin.Role {
-	return plugin.Role{
+// RenderCommand returns the subcommand spec render.
+func RenderCommand() plugin.Command {
+	return plugin.Command{
 		Name:    "spec render",
 		Summary: "print what an appliance's specification means for the first boot",
 		Long: `Print the variables of /etc/inithooks.conf that follow from an appliance's
@@ -33,7 +34,7 @@ specification. Secrets are masked. Nothing is written.`,
 			return s.with(ctx, env, true, func(spec *apispec.Spec, files *host.View) error {
 				container, problem := machine{root: env.Root, files: files}.exists(containerMarker)
 				if problem != nil {
-					return &plugin.Exit{Code: plugin.ExitUnreadable, Err: errors.New(problem.Reason)}
+					return &report.ExitError{Code: report.ExitUnreadable, Err: errors.New(problem.Reason)}
 				}
 				b := firstBoot(spec, container)
 				for _, note := range b.notes {

@@ -99,7 +99,7 @@ func TestRenderRole(t *testing.T) {
 	var out, errs bytes.Buffer
 	e := env(root, asked{t})
 	e.Out, e.Err = &out, &errs
-	if err := RenderRole().Run(t.Context(), e, &specSettings{Spec: file, Root: root}); err != nil || out.String() != "export HOSTNAME=blog\n" || errs.String() != "" {
+	if err := RenderCommand().Run(t.Context(), e, &specSettings{Spec: file, Root: root}); err != nil || out.String() != "export HOSTNAME=blog\n" || errs.String() != "" {
 		t.Errorf("%v, %q, %q", err, out.String(), errs.String())
 	}
 }

@@ -17,7 +17,7 @@ import (
 
 var update = flag.Bool("update", false, "write the JSON Schema")
 
-const schemaFile = "../../docs/spec/instance.schema.json"
+const schemaFile = "../../docs/reference/instance.schema.json"
 
 func TestJSONSchema_isFresh(t *testing.T) {
 	made, err := apispec.JSONSchema()

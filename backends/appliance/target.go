@@ -44,8 +44,8 @@ func readersOf(section string) []reader {
 
 // declare returns a declared leaf with its value, or with the reason why it is not
 // compared.
-func declare(field apispec.Field, leaf apispec.Leaf) drift.Leaf {
-	to := drift.Leaf{Path: leaf.Path, Value: leaf.Value}
+func declare(field apispec.Field, leaf apispec.Leaf) drift.Field {
+	to := drift.Field{Path: leaf.Path, Value: leaf.Value}
 	if field.Reason == "" && !slices.ContainsFunc(readers(), func(r reader) bool { return r.covers(to.Path) }) {
 		field.Reason = notYet
 	}
@@ -77,7 +77,7 @@ func (t *target) Observe(ctx context.Context) (declared, observed drift.State, e
 	for i, r := range mine {
 		for _, f := range found[i] {
 			if t.wants(f) {
-				declared = append(declared, formed(t.spec.Field(f.Path), drift.Leaf{Path: f.Path, Value: f.wanted}))
+				declared = append(declared, formed(t.spec.Field(f.Path), drift.Field{Path: f.Path, Value: f.wanted}))
 			}
 		}
 		observed = append(observed, t.observe(r, found[i])...)
@@ -87,7 +87,7 @@ func (t *target) Observe(ctx context.Context) (declared, observed drift.State, e
 
 // declares reports whether the document declares a value at or below a path.
 func (t *target) declares(p drift.Path) bool {
-	return slices.ContainsFunc(t.declared, func(d drift.Leaf) bool { return p.Covers(d.Path) })
+	return slices.ContainsFunc(t.declared, func(d drift.Field) bool { return p.Covers(d.Path) })
 }
 
 // wants reports whether the document declares something beside a value that follows from
@@ -103,7 +103,7 @@ func (t *target) observe(r reader, found []reading) (observed drift.State) {
 		if reading.unlisted && !t.declares(reading.Path) && !t.wants(reading) {
 			continue
 		}
-		field, leaf := t.spec.Field(reading.Path), reading.Leaf
+		field, leaf := t.spec.Field(reading.Path), reading.Field
 		if reading.secret != "" {
 			leaf.Value = drift.NewSecret(nil) // differs from every declared word, and shows none
 		}
@@ -122,7 +122,7 @@ func (t *target) observe(r reader, found []reading) (observed drift.State) {
 			return slices.Equal(f.Path, leaf.Path) || unknown && f.Path.Covers(leaf.Path)
 		})
 		if r.covers(leaf.Path) && !mentioned {
-			observed = append(observed, drift.Leaf{Path: leaf.Path})
+			observed = append(observed, drift.Field{Path: leaf.Path})
 		}
 	}
 	return observed
@@ -139,9 +139,9 @@ func isText(value any) bool {
 }
 
 // formed converts a leaf for comparison and keeps the original for output.
-func formed(field apispec.Field, leaf drift.Leaf) drift.Leaf {
+func formed(field apispec.Field, leaf drift.Field) drift.Field {
 	leaf.Value = drift.Canon(leaf.Value)
-	leaf.Shown = leaf.Value
+	leaf.Display = leaf.Value
 	leaf.Value = field.Comparable(leaf.Value)
 	return leaf
 }

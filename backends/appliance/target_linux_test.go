@@ -22,7 +22,7 @@ func TestObserve_devicesAreUnknown(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if r := reportOf(t, plainSpec, root); r.Count(drift.NotRead) != 3 {
+	if r := reportOf(t, plainSpec, root); r.Count(drift.Unreadable) != 3 {
 		t.Errorf("got\n%s", verdicts(r))
 	}
 }
@@ -44,11 +44,11 @@ func TestObserve_withoutPermissionIsUnknown(t *testing.T) {
 			}
 			asNobody(t, func() {
 				r := reportOf(t, plainSpec, root)
-				if r.Count(drift.Drift) > 0 || r.Count(drift.NotRead) == 0 {
+				if r.Count(drift.Drift) > 0 || r.Count(drift.Unreadable) == 0 {
 					t.Errorf("got\n%s", verdicts(r))
 				}
 				for _, f := range r {
-					if f.Verdict == drift.NotRead && !strings.Contains(f.Reason, " permission denied (root only)") {
+					if f.Verdict == drift.Unreadable && !strings.Contains(f.Reason, " permission denied (root only)") {
 						t.Errorf("%s: %s", f.Path, f.Reason)
 					}
 				}

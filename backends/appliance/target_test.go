@@ -19,6 +19,7 @@ import (
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/plugin"
+	"github.com/tlspu/keel/core/report"
 	"github.com/tlspu/keel/test/contract"
 )
 
@@ -81,7 +82,7 @@ func TestKind_documents(t *testing.T) {
 		instance("bad.yaml", "[]"), instance("wrong.yaml", "version: 2\nx: 1\n"), instance("a.yaml", plainSpec), instance("b.yaml", plainSpec),
 	}
 	code := func(err error) int {
-		if exit := new(plugin.Exit); errors.As(err, &exit) {
+		if exit := new(report.ExitError); errors.As(err, &exit) {
 			return exit.Code
 		}
 		return 0
@@ -126,7 +127,7 @@ func TestKind_rootThatIsNotThere(t *testing.T) {
 	}
 	for _, x := range targets {
 		_, _, err := x.Observe(t.Context())
-		if exit := new(plugin.Exit); !errors.As(err, &exit) || exit.Code != 2 {
+		if exit := new(report.ExitError); !errors.As(err, &exit) || exit.Code != 2 {
 			t.Errorf("%s: %v", x.ID(), err)
 		}
 	}

@@ -13,7 +13,9 @@ import (
 	apispec "github.com/tlspu/keel/api/appliance"
 	"github.com/tlspu/keel/api/document"
 	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/core/localfile"
 	"github.com/tlspu/keel/core/plugin"
+	"github.com/tlspu/keel/core/report"
 )
 
 // specSettings are those of the subcommands about a specification.
@@ -25,16 +27,16 @@ type specSettings struct {
 func ownSpec() specSettings { return specSettings{Spec: "/etc/keel/instance.yaml", Root: "/"} }
 
 // Machine returns the root with the files of secrets.
-func (s *specSettings) Machine() (root, execMode string) { return s.Root, "" }
+func (s *specSettings) Host() (root, execMode string) { return s.Root, "" }
 
 type validateSettings struct {
 	specSettings
 	NoSecretFiles bool `flag:"no-secret-files" usage:"do not check the files of secrets"`
 }
 
-// ValidateRole returns the subcommand spec validate.
-func ValidateRole() plugin.Role {
-	return plugin.Role{
+// ValidateCommand returns the subcommand spec validate.
+func ValidateCommand() plugin.Command {
+	return plugin.Command{
 		Name:    "spec validate",
 		Summary: "check an appliance's specification and the files of its secrets",
 		Long: `Check an appliance's specification, and the files of secrets that it refers to.
@@ -62,10 +64,10 @@ exist, standard error says so and the exit code is 0.`,
 // the specification. If that does not exist, with says so and returns nil.
 func (s *specSettings) with(ctx context.Context, env plugin.Env, secrets bool, do func(*apispec.Spec, *host.View) error) error {
 	name := document.Printable(s.Spec)
-	failed := func(code int, err error) error { return &plugin.Exit{Code: code, Err: plugin.Named(name, err)} }
+	failed := func(code int, err error) error { return &report.ExitError{Code: code, Err: report.Named(name, err)} }
 	value, err := readDocument(ctx, s.Spec)
 	if err != nil {
-		return failed(plugin.ExitUnreadable, err)
+		return failed(report.ExitUnreadable, err)
 	}
 	if value == nil {
 		_, err := fmt.Fprintf(env.Err, "%s: not found, nothing to do\n", name)
@@ -73,12 +75,12 @@ func (s *specSettings) with(ctx context.Context, env plugin.Env, secrets bool, d
 	}
 	env.Note = func(source, sentence string) { _, _ = fmt.Fprintf(env.Err, "Warning: %s: %s\n", source, sentence) }
 	spec, err := parse(env, plugin.Doc{Source: name, Value: value})
-	if exit := new(plugin.Exit); errors.As(err, &exit) {
+	if exit := new(report.ExitError); errors.As(err, &exit) {
 		return failed(exit.Code, err)
 	}
 	files, err := host.OpenView(env.Root)
 	if err != nil {
-		return &plugin.Exit{Code: plugin.ExitUnreadable, Err: err}
+		return &report.ExitError{Code: report.ExitUnreadable, Err: err}
 	}
 	defer func() { _ = files.Close() }() // nothing was written
 	if secrets {
@@ -90,7 +92,7 @@ func (s *specSettings) with(ctx context.Context, env plugin.Env, secrets bool, d
 			return err
 		}
 		if err := spec.ValidateFiles(check).Err(); err != nil {
-			return failed(plugin.ExitInvalid, err)
+			return failed(report.ExitInvalid, err)
 		}
 	}
 	return do(spec, files)
@@ -99,7 +101,7 @@ func (s *specSettings) with(ctx context.Context, env plugin.Env, secrets bool, d
 // readDocument reads the only document of a file. It returns nil if the file does not
 // exist; a symlink to nothing is an error.
 func readDocument(ctx context.Context, file string) (*document.Value, error) {
-	data, err := plugin.ReadFile(ctx, file)
+	data, err := localfile.ReadFile(ctx, file)
 	if _, missing := os.Lstat(file); errors.Is(err, fs.ErrNotExist) && errors.Is(missing, fs.ErrNotExist) {
 		return nil, nil
 	}
@@ -122,7 +124,7 @@ func checkSecret(files *host.View, uid int, path document.Path, file string) err
 	case errors.Is(err, fs.ErrNotExist):
 		return fmt.Errorf("%s: secret file not found", file)
 	case err != nil:
-		return fmt.Errorf("%s: %w", file, plugin.Cause(err))
+		return fmt.Errorf("%s: %w", file, localfile.Cause(err))
 	case !info.Mode().IsRegular():
 		return fmt.Errorf("%s: secret file must be a regular file, not %s", file, info.Kind())
 	case info.Mode().Perm()&0o077 != 0 || info.ACL:

@@ -10,7 +10,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/tlspu/keel/core/plugin"
+	"github.com/tlspu/keel/core/report"
 )
 
 func TestValidateRole(t *testing.T) {
@@ -70,8 +70,8 @@ func TestValidateRole(t *testing.T) {
 			var out, errs bytes.Buffer
 			e := env(root, asked{t})
 			e.Out, e.Err, e.UID = &out, &errs, os.Geteuid()
-			code, exit := 0, new(plugin.Exit)
-			if err := ValidateRole().Run(t.Context(), e, &validateSettings{specSettings{Spec: file, Root: root}, tt.noFiles}); errors.As(err, &exit) {
+			code, exit := 0, new(report.ExitError)
+			if err := ValidateCommand().Run(t.Context(), e, &validateSettings{specSettings{Spec: file, Root: root}, tt.noFiles}); errors.As(err, &exit) {
 				code = exit.Code
 				errs.WriteString(err.Error())
 			} else if err != nil {

@@ -12,7 +12,8 @@ import (
 
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/backends/jail"
-	"github.com/tlspu/keel/backends/jail/memory"
+	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/driver/memory"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/host"
 )
@@ -28,10 +29,10 @@ type bench struct {
 	machine    *memory.Machine
 	dir        string // of the records
 	runOptions drift.Options
-	wrap       func(*jail.Driver) // nil: use the machine's own driver
+	wrap       func(*driver.Driver) // nil: use the machine's own driver
 	node       string
 	now        time.Time
-	keeper     *jail.Keeper
+	keeper     *jail.Manager
 	results    map[string]drift.Result // of the last pass, by target
 }
 
@@ -52,12 +53,12 @@ func (b *bench) start() {
 }
 
 func (b *bench) options() jail.Options {
-	driver := b.machine.Driver()
+	drv := b.machine.Driver()
 	if b.wrap != nil {
-		b.wrap(&driver)
+		b.wrap(&drv)
 	}
 	return jail.Options{
-		Driver: driver, Store: b.store(), Pool: pool, Node: b.node, Options: b.runOptions,
+		Driver: drv, Store: b.store(), Pool: pool, Node: b.node, Options: b.runOptions,
 		Now:  func() time.Time { return b.now },
 		Done: func(r drift.Result) { b.results[r.Target] = r },
 	}

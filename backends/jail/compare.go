@@ -9,21 +9,21 @@ import (
 	"strings"
 
 	apijail "github.com/tlspu/keel/api/jail"
-	"github.com/tlspu/keel/api/wire"
+	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/core/drift"
-	"github.com/tlspu/keel/core/plugin"
+	"github.com/tlspu/keel/core/report"
 )
 
 // Compare compares a valid spec with the host, and returns what Apply would do. It changes
 // nothing and does not wait for running jails.
-func (k *Keeper) Compare(ctx context.Context, j *apijail.Jail) (c wire.Comparison, err error) {
+func (k *Manager) Compare(ctx context.Context, j *apijail.Jail) (c jailapi.Comparison, err error) {
 	conflict := k.conflict(j)
 	k.mu.Lock()
 	there, known := k.shown[j.Metadata.Name]
 	k.mu.Unlock()
 	old := there.record.Spec
 	t := &target{
-		host: &looker{driver: k.options.Driver}, pool: k.options.Pool, node: k.options.Node, now: k.options.Now,
+		host: &looker{drv: k.options.Driver}, pool: k.options.Pool, node: k.options.Node, now: k.options.Now,
 		rec: Record{Spec: j, Provisioning: !known || there.record.Provisioning, Volumes: there.record.Volumes},
 	}
 	if old != nil {
@@ -42,17 +42,17 @@ func (k *Keeper) Compare(ctx context.Context, j *apijail.Jail) (c wire.Compariso
 	s.document(j, old)
 	switch {
 	case conflict != nil:
-		c.Conflict = plugin.OneLine(conflict)
+		c.Conflict = report.OneLine(conflict)
 		s.immutable(conflict)
 	case full != nil:
-		c.Failure = plugin.OneLine(full)
+		c.Failure = report.OneLine(full)
 	default:
 		res := drift.Ensure(ctx, t, drift.Options{DryRun: true})
-		c.Failure = plugin.OneLine(res.Err)
+		c.Failure = report.OneLine(res.Err)
 		if !reflect.DeepEqual(old, j) {
 			res.Steps = append([]drift.Outcome{{Step: storing(j), Skipped: true}}, res.Steps...)
 		}
-		c.Steps = slices.DeleteFunc(Steps(res, true), func(s wire.Step) bool { return s.Result == "noted" })
+		c.Steps = slices.DeleteFunc(Steps(res, true), func(s jailapi.Step) bool { return s.Result == "noted" })
 	}
 	c.Declared, c.Observed = leaves(s.declared), leaves(s.observed)
 	return c, nil
@@ -67,7 +67,7 @@ func (t *target) excuse(declared, observed drift.State) {
 	if running.Verdict != drift.Drift || !ended || !t.rec.leftAlone(exit.Observed) {
 		return
 	}
-	i := slices.IndexFunc(declared, func(l drift.Leaf) bool { return l.Path.String() == "running" })
+	i := slices.IndexFunc(declared, func(l drift.Field) bool { return l.Path.String() == "running" })
 	declared[i].Value = drift.Skip{Value: true, Reason: fmt.Sprintf("its command has ended and restartPolicy is %s", t.rec.Spec.Spec.RestartPolicy)}
 }
 
@@ -82,7 +82,7 @@ func (s *sides) document(j, old *apijail.Jail) {
 		}
 		return s
 	}
-	if !slices.ContainsFunc(s.declared, func(l drift.Leaf) bool { return l.Path.String() == "command" }) {
+	if !slices.ContainsFunc(s.declared, func(l drift.Field) bool { return l.Path.String() == "command" }) {
 		var command any
 		if old.Spec.Command != nil {
 			command = old.Spec.Command
@@ -103,7 +103,7 @@ func (s *sides) immutable(err error) {
 	for _, err := range joined.Unwrap() {
 		if e := (*apijail.ImmutableError)(nil); errors.As(err, &e) {
 			path := strings.Split(strings.TrimPrefix(e.Path, "spec."), ".")
-			same := func(l drift.Leaf) bool { return slices.Equal(l.Path, path) }
+			same := func(l drift.Field) bool { return slices.Equal(l.Path, path) }
 			s.declared, s.observed = slices.DeleteFunc(s.declared, same), slices.DeleteFunc(s.observed, same)
 			s.leaf(e.New, e.Old, path...)
 			s.observed[len(s.observed)-1].Note = "cannot change: delete the jail and apply it again (its volumes stay)"
@@ -112,10 +112,10 @@ func (s *sides) immutable(err error) {
 }
 
 // leaves converts one side of a comparison.
-func leaves(side drift.State) []wire.Leaf {
-	list := make([]wire.Leaf, len(side))
+func leaves(side drift.State) []jailapi.Leaf {
+	list := make([]jailapi.Leaf, len(side))
 	for i, l := range side {
-		leaf := wire.Leaf{Path: l.Path, Note: l.Note}
+		leaf := jailapi.Leaf{Path: l.Path, Note: l.Note}
 		switch value := l.Value.(type) {
 		case drift.Unknown:
 			leaf.Unknown, leaf.Kind = value.Reason, value.Kind
@@ -130,12 +130,12 @@ func leaves(side drift.State) []wire.Leaf {
 }
 
 // Steps returns the steps of a run, as keel apply prints them.
-func Steps(r drift.Result, dryRun bool) []wire.Step {
-	results := plugin.Results{DryRun: dryRun}
+func Steps(r drift.Result, dryRun bool) []jailapi.Step {
+	results := report.Results{DryRun: dryRun}
 	results.Add(r)
-	steps := make([]wire.Step, len(r.Steps))
+	steps := make([]jailapi.Step, len(r.Steps))
 	for i, s := range results.List[0].Steps {
-		steps[i] = wire.Step(s)
+		steps[i] = jailapi.Step(s)
 	}
 	return steps
 }

@@ -11,7 +11,7 @@ import (
 
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/backends/jail"
-	"github.com/tlspu/keel/backends/jail/memory"
+	"github.com/tlspu/keel/backends/jail/driver/memory"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/test/contract"
@@ -50,7 +50,7 @@ func (s crashSite) run(ctx context.Context, hook drift.Hook) (res drift.Result) 
 	return res
 }
 
-func (s crashSite) keeper(ctx context.Context, hook drift.Hook, res *drift.Result) *jail.Keeper {
+func (s crashSite) keeper(ctx context.Context, hook drift.Hook, res *drift.Result) *jail.Manager {
 	s.Helper()
 	records := filepath.Join(s.dir, "records")
 	s.do(os.MkdirAll(records, 0o700))

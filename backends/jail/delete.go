@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/core/drift"
 )
 
@@ -26,7 +27,7 @@ func (p *plan) stop() ([]drift.Step, error) {
 			t.mu.Lock()
 			t.stopped = t.now() // even if it cannot be asked, the deletion continues after that time
 			t.mu.Unlock()
-			return t.host.driver.Jails.Stop(ctx, p.host)
+			return t.host.drv.Jails.Stop(ctx, p.host)
 		}, nil)
 		return p.steps, nil
 	case passed < 0 || passed >= grace: // negative: the clock went back
@@ -41,7 +42,7 @@ func (p *plan) stop() ([]drift.Step, error) {
 // a crash. A failed step ends the attempt.
 func (p *plan) delete() {
 	const field = "delete"
-	d, t := p.t.host.driver, p.t
+	d, t := p.t.host.drv, p.t
 	if p.drifts("network", "link") {
 		link := linkName(t.name())
 		p.try(field, "detach "+p.host, writes("network"),
@@ -60,7 +61,7 @@ func (p *plan) delete() {
 	if p.drifts("dataset") {
 		dataset := rootDataset(t.pool, t.name())
 		p.try(field, "destroy dataset "+dataset, writes("dataset"),
-			func(ctx context.Context) error { return gone(d.Datasets.Destroy(ctx, dataset), ErrNotFound) }, nil)
+			func(ctx context.Context) error { return gone(d.Datasets.Destroy(ctx, dataset), driver.ErrNotFound) }, nil)
 	}
 	if p.drifts("resources") {
 		p.try(field, "remove limits of "+p.host, writes("resources"),
@@ -81,12 +82,12 @@ func (p *plan) unrecord(ctx context.Context) error {
 		if f.Path.String() == "record" || f.Verdict == drift.Same || f.Verdict == drift.NotDeclared || f.Verdict == drift.NotCompared {
 			continue
 		}
-		if f.Verdict == drift.NotRead {
+		if f.Verdict == drift.Unreadable {
 			return fmt.Errorf("whether %s is gone is unknown: %s", f.Path, f.Reason)
 		}
 		return fmt.Errorf("%s is still there: %s", f.Path, drift.Text(f.Observed))
 	}
-	if err := p.t.host.driver.Jails.Forget(ctx, p.host); err != nil {
+	if err := p.t.host.drv.Jails.Forget(ctx, p.host); err != nil {
 		return err
 	}
 	if err := p.t.store.Remove(p.t.name()); err != nil {

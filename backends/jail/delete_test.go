@@ -7,7 +7,7 @@ import (
 	"time"
 
 	apijail "github.com/tlspu/keel/api/jail"
-	"github.com/tlspu/keel/backends/jail"
+	"github.com/tlspu/keel/backends/jail/driver"
 )
 
 func TestDelete_order(t *testing.T) {
@@ -37,7 +37,7 @@ func TestDelete_order(t *testing.T) {
 	b.equal("records", b.records(), []string(nil))
 	b.pass(5 * time.Second)
 	b.equal("runs", len(b.results), 0)
-	if err := b.keeper.RecordDelete(t.Context(), "web"); !errors.Is(err, jail.ErrNotFound) {
+	if err := b.keeper.RecordDelete(t.Context(), "web"); !errors.Is(err, driver.ErrNotFound) {
 		t.Errorf("a second delete: %v", err)
 	}
 }
@@ -95,7 +95,7 @@ func TestDelete_busy(t *testing.T) {
 	b.do(b.keeper.RecordDelete(t.Context(), "web"))
 	b.pass(0)
 	b.fails("web", "busy")
-	if err := b.result("web").Err; !errors.Is(err, jail.ErrBusy) {
+	if err := b.result("web").Err; !errors.Is(err, driver.ErrBusy) {
 		t.Errorf("got %v", err)
 	}
 	b.equal("limits are still there", b.has("limits keel-web cpu=150 memory=536870912"), true)
@@ -111,7 +111,7 @@ func TestDelete_recordGoesLast(t *testing.T) {
 	b := newBench(t)
 	b.up("web", nil)
 	b.do(b.keeper.RecordDelete(t.Context(), "web"))
-	b.wrap = func(d *jail.Driver) { d.Datasets = liar{d.Datasets} }
+	b.wrap = func(d *driver.Driver) { d.Datasets = liar{d.Datasets} }
 	b.start()
 	b.pass(0)
 	b.fails("web", "dataset is still there: tank/keel/jails/web")

@@ -18,7 +18,7 @@ import (
 
 func readPage(t *testing.T) string {
 	t.Helper()
-	page, err := os.ReadFile("../../docs/spec/jail.md")
+	page, err := os.ReadFile("../../docs/reference/jail.md")
 	if err != nil {
 		t.Fatal(err)
 	}

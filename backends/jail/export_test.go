@@ -14,23 +14,23 @@ import (
 // times it chooses.
 
 // Pass runs every jail that is due.
-func (k *Keeper) Pass(ctx context.Context) {
+func (k *Manager) Pass(ctx context.Context) {
 	for line := range strings.Lines(k.loop.Schedule.String()) {
 		if fields := strings.Fields(line); !strings.Contains(line, string(drift.Waited)) {
-			k.loop.Schedule.Ask(fields[len(fields)-1], k.options.Now())
+			k.loop.Schedule.Request(fields[len(fields)-1], k.options.Now())
 		}
 	}
 	k.loop.Pass(ctx)
 }
 
-func (k *Keeper) Record(ctx context.Context, j *apijail.Jail) error {
+func (k *Manager) Record(ctx context.Context, j *apijail.Jail) error {
 	_, err := k.apply(ctx, j)
 	return err
 }
 
-func (k *Keeper) RecordDelete(ctx context.Context, name string) error { return k.delete(ctx, name) }
+func (k *Manager) RecordDelete(ctx context.Context, name string) error { return k.delete(ctx, name) }
 
-func (k *Keeper) Targets() (list []drift.Target) {
+func (k *Manager) Targets() (list []drift.Target) {
 	k.host.forget()
 	for _, name := range slices.Sorted(maps.Keys(k.targets)) {
 		list = append(list, k.targets[name])

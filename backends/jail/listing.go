@@ -7,15 +7,17 @@ import (
 	"net/netip"
 	"slices"
 	"sync"
+
+	"github.com/tlspu/keel/backends/jail/driver"
 )
 
 // A listing is the state of a host at one moment. Each part is complete or an error.
 type listing struct {
-	jails    answer[map[string]Running]
-	limits   answer[map[string]Limits]
-	datasets answer[map[string]Dataset]
+	jails    answer[map[string]driver.Running]
+	limits   answer[map[string]driver.Limits]
+	datasets answer[map[string]driver.Dataset]
 	mounts   answer[map[string]string] // source by target, topmost mount only
-	network  answer[Net]
+	network  answer[driver.Net]
 	// addresses has the jail of each address in network.
 	addresses map[netip.Addr]string
 }
@@ -29,7 +31,7 @@ type answer[T any] struct {
 // A failed listing is cached too, so that a hanging host is not asked again for every
 // jail. It is safe for concurrent use.
 type looker struct {
-	driver Driver
+	drv driver.Driver
 
 	mu   sync.Mutex
 	last *listing
@@ -43,11 +45,11 @@ func (k *looker) look(ctx context.Context) (*listing, error) {
 		return k.last, nil
 	}
 	l := &listing{
-		jails:    ask(ctx, k.driver.Jails.List),
-		limits:   ask(ctx, k.driver.Jails.Limits),
-		datasets: ask(ctx, k.driver.Datasets.List),
-		network:  ask(ctx, k.driver.Network.List),
-		mounts:   ask(ctx, k.driver.mounted),
+		jails:    ask(ctx, k.drv.Jails.List),
+		limits:   ask(ctx, k.drv.Jails.Limits),
+		datasets: ask(ctx, k.drv.Datasets.List),
+		network:  ask(ctx, k.drv.Network.List),
+		mounts:   ask(ctx, k.drv.mounted),
 	}
 	l.addresses = make(map[netip.Addr]string, len(l.network.value.Links))
 	for _, link := range l.network.value.Links {
@@ -84,7 +86,7 @@ func ask[T any](ctx context.Context, list func(context.Context) (T, error)) answ
 }
 
 // mounted returns the source of each mount by target, of the topmost one only.
-func (d Driver) mounted(ctx context.Context) (map[string]string, error) {
+func (d driver.Driver) mounted(ctx context.Context) (map[string]string, error) {
 	list, err := d.Mounts.List(ctx)
 	sources := make(map[string]string, len(list))
 	for _, m := range list {

@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/backends/jail/driver"
 )
 
 // Names on the host follow from names in specs, so they need not be stored. pool is the
@@ -28,7 +29,7 @@ func linkName(name string) string {
 
 // macOf returns the MAC of one end of a jail's link: always the same one on a node, and
 // another one on every other node.
-func macOf(node, name string, end int) (m MAC) {
+func macOf(node, name string, end int) (m driver.MAC) {
 	sum := sha256.Sum256(fmt.Appendf(nil, "%s\x00%s\x00%d", node, name, end))
 	copy(m[:], sum[:])
 	m[0] = m[0]&^1 | 2 // one interface, and assigned by its administrator
@@ -36,22 +37,22 @@ func macOf(node, name string, end int) (m MAC) {
 }
 
 // linkOf returns the declared link of a jail on a node.
-func linkOf(node string, j *apijail.Jail) Link {
+func linkOf(node string, j *apijail.Jail) driver.Link {
 	name := j.Metadata.Name
 	address, _ := j.Spec.Network.Prefix() // a record has a valid spec
-	return Link{
+	return driver.Link{
 		Name:    linkName(name),
 		Jail:    HostName(name),
 		Bridge:  j.Spec.Network.Bridge,
 		Address: address,
 		Gateway: apijail.Gateway(address),
-		MACs:    [2]MAC{macOf(node, name, 0), macOf(node, name, 1)},
+		MACs:    [2]driver.MAC{macOf(node, name, 0), macOf(node, name, 1)},
 	}
 }
 
 // limitsOf returns the declared limits of a jail.
-func limitsOf(s *apijail.Spec) Limits {
+func limitsOf(s *apijail.Spec) driver.Limits {
 	percent, _ := s.Resources.CPU.Percent() // valid, as above
 	bytes, _ := s.Resources.Memory.Bytes()
-	return Limits{CPU: percent, Memory: bytes}
+	return driver.Limits{CPU: percent, Memory: bytes}
 }

@@ -4,78 +4,78 @@ import (
 	"context"
 	"errors"
 
-	"github.com/tlspu/keel/backends/jail"
+	"github.com/tlspu/keel/backends/jail/driver"
 )
 
 // counter counts listings.
 type counter struct {
-	jail.Jails
+	driver.Jails
 	lists int
 }
 
-func (c *counter) List(ctx context.Context) (map[string]jail.Running, error) {
+func (c *counter) List(ctx context.Context) (map[string]driver.Running, error) {
 	c.lists++
-	return c.Jails.List(ctx)
+	return c.driver.Jails.List(ctx)
 }
 
 // liar reports success without destroying anything.
-type liar struct{ jail.Datasets }
+type liar struct{ driver.Datasets }
 
 func (liar) Destroy(context.Context, string) error { return nil }
 
 // rival creates a jail with the same name at the same time.
 type rival struct {
-	jail.Jails
+	driver.Jails
 	root string
 }
 
-func (r rival) Create(ctx context.Context, c jail.Cell) error {
+func (r rival) Create(ctx context.Context, c driver.Config) error {
 	mine := c
 	mine.Root = r.root
-	if err := r.Jails.Create(ctx, mine); err != nil {
+	if err := r.driver.Jails.Create(ctx, mine); err != nil {
 		return err
 	}
-	return r.Jails.Create(ctx, c)
+	return r.driver.Jails.Create(ctx, c)
 }
 
 // halfway does the work and then returns an error.
-type halfway struct{ jail.Network }
+type halfway struct{ driver.Network }
 
-func (h halfway) Attach(ctx context.Context, l jail.Link) error {
-	if err := h.Network.Attach(ctx, l); err != nil {
+func (h halfway) Attach(ctx context.Context, l driver.Link) error {
+	if err := h.driver.Network.Attach(ctx, l); err != nil {
 		return err
 	}
 	return errors.New("broken at the end")
 }
 
 // forgetful starts commands and then returns an error.
-type forgetful struct{ jail.Jails }
+type forgetful struct{ driver.Jails }
 
-func (f forgetful) Start(ctx context.Context, name string, c jail.Command) error {
-	if err := f.Jails.Start(ctx, name, c); err != nil {
+func (f forgetful) Start(ctx context.Context, name string, c driver.Command) error {
+	if err := f.driver.Jails.Start(ctx, name, c); err != nil {
 		return err
 	}
 	return errors.New("no answer")
 }
 
 // patient answers only while the caller still waits.
-type patient struct{ jail.Jails }
+type patient struct{ driver.Jails }
 
-func (p patient) List(ctx context.Context) (map[string]jail.Running, error) {
+func (p patient) List(ctx context.Context) (map[string]driver.Running, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, err
 	}
-	return p.Jails.List(ctx)
+	return p.driver.Jails.List(ctx)
 }
 
 // linked has a jail in which the mount path is a symlink.
 type linked struct {
-	jail.Mounts
+	driver.Mounts
 	to *string
 }
 
 func (l linked) Place(root, _ string) (string, error) { return root + *l.to, nil }
 
 func (l linked) Mount(ctx context.Context, source, root, _ string) error {
-	return l.Mounts.Mount(ctx, source, root, *l.to)
+	return l.driver.Mounts.Mount(ctx, source, root, *l.to)
 }

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/core/drift"
 )
 
@@ -39,7 +40,7 @@ func (t *target) Plan(_ context.Context, r drift.Report) ([]drift.Step, error) {
 		return p.paced("deletion continues", p.delete)
 	case !exists && p.drifts("image") && p.drifts("dataset"):
 		image := imageDataset(t.pool, p.spec.Image)
-		p.refuse("create jail "+p.host, fmt.Sprintf("there is no image %s: %s", p.spec.Image, t.host.driver.NewImage(p.spec.Image, image)))
+		p.refuse("create jail "+p.host, fmt.Sprintf("there is no image %s: %s", p.spec.Image, t.host.drv.NewImage(p.spec.Image, image)))
 		return p.steps, nil
 	}
 	p.otherImage()
@@ -68,7 +69,7 @@ func (t *target) Plan(_ context.Context, r drift.Report) ([]drift.Step, error) {
 func unknown(r drift.Report) error {
 	known, texts := map[string]bool{}, []string(nil)
 	for _, f := range r {
-		if f.Verdict == drift.NotRead && !known[f.Reason] {
+		if f.Verdict == drift.Unreadable && !known[f.Reason] {
 			known[f.Reason] = true
 			texts = append(texts, fmt.Sprintf("%s is unknown: %s", f.Path, f.Reason))
 		}
@@ -160,7 +161,7 @@ func (p *plan) do(field, text string, writes []drift.Path, do, undo action) {
 		defer p.t.host.forget()
 		err := do(ctx)
 		// After these errors nothing was created. After others something may exist.
-		made := !errors.Is(err, ErrExists) && !errors.Is(err, ErrNotFound)
+		made := !errors.Is(err, driver.ErrExists) && !errors.Is(err, driver.ErrNotFound)
 		return made, err
 	}}
 	if undo != nil {

@@ -18,9 +18,10 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	apijail "github.com/tlspu/keel/api/jail"
-	"github.com/tlspu/keel/api/wire"
+	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail"
-	"github.com/tlspu/keel/backends/jail/memory"
+	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/driver/memory"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/host"
 )
@@ -38,7 +39,7 @@ type chaos struct {
 	calm   bool // no more faults
 
 	// The agent.
-	keeper *jail.Keeper
+	keeper *jail.Manager
 	files  *host.Tree
 	stop   context.CancelFunc
 	ended  chan struct{}
@@ -191,7 +192,7 @@ func (c *chaos) start() {
 	ctx, stop := context.WithCancel(c.Context())
 	ended := make(chan struct{})
 	c.stop, c.ended = stop, ended
-	go func(k *jail.Keeper) {
+	go func(k *jail.Manager) {
 		_ = k.Run(ctx)
 		close(ended)
 	}(c.keeper)
@@ -220,7 +221,7 @@ func (c *chaos) happen() {
 	case 3, 4:
 		res, err := c.keeper.Delete(c.Context(), name)
 		c.say("delete %s: %v, %v", name, err, res.Err)
-		if !errors.Is(err, jail.ErrNotFound) {
+		if !errors.Is(err, driver.ErrNotFound) {
 			c.declare(name, nil, err)
 		}
 	case 5, 6:
@@ -240,7 +241,7 @@ func (c *chaos) happen() {
 // undisturbed runs what does not come from the agent.
 func (c *chaos) undisturbed(f func() error) {
 	c.machine.Disturb(nil)
-	if err := f(); err != nil && !errors.Is(err, jail.ErrNotFound) {
+	if err := f(); err != nil && !errors.Is(err, driver.ErrNotFound) {
 		c.Error(err)
 	}
 	c.machine.Disturb(c.fault)
@@ -262,7 +263,7 @@ func (c *chaos) declare(name string, j *apijail.Jail, err error) {
 	switch {
 	case err == nil:
 		c.declared[name] = []*apijail.Jail{j}
-	case errors.Is(err, jail.ErrBusy): // refused
+	case errors.Is(err, driver.ErrBusy): // refused
 	default:
 		if c.declared[name] == nil {
 			c.declared[name] = []*apijail.Jail{nil}
@@ -277,14 +278,14 @@ func (c *chaos) left() string {
 	var want, stopped []string
 	for _, s := range c.keeper.Status() {
 		j := s.Record.Spec
-		if s.LastError != "" || s.Record.Deleting || s.Phase != wire.Running && s.Phase != wire.Stopped {
+		if s.LastError != "" || s.Record.Deleting || s.Phase != jailapi.Running && s.Phase != jailapi.Stopped {
 			return fmt.Sprintf("%s is %s: %s", s.Name, s.Phase, s.LastError)
 		}
-		if s.Phase == wire.Stopped && j.Spec.RestartPolicy == apijail.Always {
+		if s.Phase == jailapi.Stopped && j.Spec.RestartPolicy == apijail.Always {
 			return s.Name + " is not running"
 		}
 		records[s.Name] = j
-		if s.Phase == wire.Stopped {
+		if s.Phase == jailapi.Stopped {
 			stopped = append(stopped, s.Name) // it stays as it is
 		} else {
 			want = append(want, c.contents(s)...)
@@ -310,7 +311,7 @@ func (c *chaos) left() string {
 }
 
 // contents lists what the host must have for a jail.
-func (c *chaos) contents(s wire.JailStatus) []string {
+func (c *chaos) contents(s jailapi.JailStatus) []string {
 	spec, volume := &s.Record.Spec.Spec, "tank/keel/volumes/"+s.Name+"-data"
 	if c.machine.Serial(volume) == 0 {
 		c.Errorf("%s has no volume", s.Name)

@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/core/drift"
 )
 
@@ -17,7 +18,7 @@ const up = "jail"
 // system, as after a reboot of the host, is used and never removed. A failed step
 // undoes all others, but volumes stay.
 func (p *plan) provision() {
-	d, t := p.t.host.driver, p.t
+	d, t := p.t.host.drv, p.t
 	dataset := rootDataset(t.pool, t.name())
 	if !t.rec.Provisioning {
 		p.provisioning()
@@ -26,12 +27,12 @@ func (p *plan) provision() {
 		image := imageDataset(t.pool, p.spec.Image)
 		p.try(up, fmt.Sprintf("clone %s to %s", image, dataset), []drift.Path{{"dataset"}, {"image"}},
 			func(ctx context.Context) error { return d.Datasets.Clone(ctx, image, dataset) },
-			func(ctx context.Context) error { return gone(d.Datasets.Destroy(ctx, dataset), ErrNotFound) })
+			func(ctx context.Context) error { return gone(d.Datasets.Destroy(ctx, dataset), driver.ErrNotFound) })
 	}
 	p.volumes()
 	p.try(up, "create jail "+p.host, writes("root"),
 		func(ctx context.Context) error {
-			return d.Jails.Create(ctx, Cell{Name: p.host, Hostname: t.name(), Root: t.rootPath()})
+			return d.Jails.Create(ctx, driver.Config{Name: p.host, Hostname: t.name(), Root: t.rootPath()})
 		},
 		func(ctx context.Context) error {
 			err := p.destroy(ctx)
@@ -55,16 +56,16 @@ func (p *plan) provisioning() {
 
 // destroy kills all processes of the jail and removes it, if it exists.
 func (p *plan) destroy(ctx context.Context) error {
-	return gone(p.t.host.driver.Jails.Destroy(ctx, p.host), ErrNotFound)
+	return gone(p.t.host.drv.Jails.Destroy(ctx, p.host), driver.ErrNotFound)
 }
 
 // unmount removes the mounts of a volume in the jail. There is another one than usual if a
 // symlink in its path was changed.
 func (p *plan) unmount(ctx context.Context, v apijail.Volume) error {
-	mounts, err := p.t.host.driver.mounted(ctx)
+	mounts, err := p.t.host.drv.mounted(ctx)
 	errs := []error{err}
 	for _, place := range p.t.places(mounts, v) {
-		errs = append(errs, gone(p.t.host.driver.Mounts.Unmount(ctx, place), ErrNotMounted))
+		errs = append(errs, gone(p.t.host.drv.Mounts.Unmount(ctx, place), driver.ErrNotMounted))
 	}
 	return errors.Join(errs...)
 }
@@ -87,7 +88,7 @@ func (p *plan) restart() {
 
 // bringUp adds what an existing jail lacks, and starts its command last.
 func (p *plan) bringUp(undo bool) {
-	d, t := p.t.host.driver, p.t
+	d, t := p.t.host.drv, p.t
 	back := func(a action) action {
 		if undo {
 			return a
@@ -109,7 +110,7 @@ func (p *plan) bringUp(undo bool) {
 	}
 	started := false
 	p.try(up, fmt.Sprintf("start %s in %s", p.spec.Command[0], p.host), writes("running"), func(ctx context.Context) error {
-		err := d.Jails.Start(ctx, p.host, Command{Argv: p.spec.Command})
+		err := d.Jails.Start(ctx, p.host, driver.Command{Argv: p.spec.Command})
 		started = err == nil
 		if started && !undo {
 			t.mu.Lock()
@@ -139,7 +140,7 @@ func (p *plan) provisioned(started *bool) {
 // volume before the jail can write to it. Nothing is mounted while the jail exists: its
 // processes could replace the mount point by a symlink that leads out of it.
 func (p *plan) volumes() {
-	d, t := p.t.host.driver, p.t
+	d, t := p.t.host.drv, p.t
 	for _, v := range p.spec.Volumes {
 		dataset := volumeDataset(t.pool, v.Name)
 		if p.drifts("volumes", v.Name, "size") {
@@ -172,7 +173,7 @@ func (p *plan) volumes() {
 // volumeSize creates a volume, or sets the quota of an existing one. Neither is ever
 // undone.
 func (p *plan) volumeSize(field, volume string) {
-	d := p.t.host.driver
+	d := p.t.host.drv
 	dataset := volumeDataset(p.t.pool, volume)
 	for _, f := range p.r {
 		if size, ok := f.Declared.(int64); ok && f.Path.String() == "volumes."+volume+".size" {
@@ -189,21 +190,21 @@ func (p *plan) volumeSize(field, volume string) {
 
 // otherLink reports whether the jail has a link that must be replaced, because it leads
 // to another bridge or has other MACs.
-func (p *plan) otherLink(want Link) (bridge any, other bool) {
+func (p *plan) otherLink(want driver.Link) (bridge any, other bool) {
 	bridge = p.observed("network", "bridge")
 	return bridge, bridge != nil && bridge != "" && (bridge != want.Bridge || p.drifts("network", "macs"))
 }
 
-func attachText(l Link) string {
+func attachText(l driver.Link) string {
 	return fmt.Sprintf("attach %s to %s by %s with %s", l.Jail, l.Bridge, l.Name, l.Address)
 }
 
-func (p *plan) attach(l Link) action {
+func (p *plan) attach(l driver.Link) action {
 	return func(ctx context.Context) error {
-		if err := p.t.host.driver.Network.EnsureBridge(ctx, l.Bridge); err != nil {
+		if err := p.t.host.drv.Network.EnsureBridge(ctx, l.Bridge); err != nil {
 			return err
 		}
-		return p.t.host.driver.Network.Attach(ctx, l)
+		return p.t.host.drv.Network.Attach(ctx, l)
 	}
 }
 
@@ -212,7 +213,7 @@ func (p *plan) limitText() string {
 }
 
 func (p *plan) limit(ctx context.Context) error {
-	return p.t.host.driver.Jails.SetLimits(ctx, p.host, limitsOf(p.spec))
+	return p.t.host.drv.Jails.SetLimits(ctx, p.host, limitsOf(p.spec))
 }
 
 // repair fixes what can be fixed while the jail runs.

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	apijail "github.com/tlspu/keel/api/jail"
-	"github.com/tlspu/keel/backends/jail"
+	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/core/drift"
 )
 
@@ -106,7 +106,7 @@ func TestProvision_doesNotTakeWhatIsOthers(t *testing.T) {
 	t.Run("jail", func(t *testing.T) {
 		b := newBench(t)
 		b.do(b.machine.AddImage(t.Context(), "tank/other"))
-		b.do(b.machine.Driver().Jails.Create(t.Context(), jail.Cell{Name: "keel-web", Root: "/tank/other"}))
+		b.do(b.machine.Driver().Jails.Create(t.Context(), driver.Config{Name: "keel-web", Root: "/tank/other"}))
 		before := b.contents()
 		b.do(b.keeper.Record(t.Context(), spec("web", nil)))
 		b.pass(0)
@@ -121,7 +121,7 @@ func TestProvision_doesNotTakeWhatIsOthers(t *testing.T) {
 
 func TestProvision_takesBackWhatAFailedStepLeft(t *testing.T) {
 	b := newBench(t)
-	b.wrap = func(d *jail.Driver) { d.Network = halfway{d.Network} }
+	b.wrap = func(d *driver.Driver) { d.Network = halfway{d.Network} }
 	b.start()
 	b.do(b.keeper.Record(t.Context(), spec("web", nil)))
 	b.pass(0)
@@ -133,7 +133,7 @@ func TestProvision_takesBackWhatAFailedStepLeft(t *testing.T) {
 // could not be removed.
 func TestProvision_takesNoVolumeFromARunningCommand(t *testing.T) {
 	b := newBench(t)
-	b.wrap = func(d *jail.Driver) { d.Jails = forgetful{d.Jails} }
+	b.wrap = func(d *driver.Driver) { d.Jails = forgetful{d.Jails} }
 	b.start()
 	b.machine.Fail("destroy jail", "keel-web", errors.New("broken"))
 	b.do(b.keeper.Record(t.Context(), spec("web", nil)))
@@ -149,7 +149,7 @@ func TestProvision_takesNoVolumeFromARunningCommand(t *testing.T) {
 func TestProvision_doesNotTakeBackWhatARivalMade(t *testing.T) {
 	b := newBench(t)
 	b.do(b.machine.AddImage(t.Context(), "tank/other"))
-	b.wrap = func(d *jail.Driver) { d.Jails = rival{d.Jails, "/tank/other"} }
+	b.wrap = func(d *driver.Driver) { d.Jails = rival{d.Jails, "/tank/other"} }
 	b.start()
 	b.do(b.keeper.Record(t.Context(), spec("web", nil)))
 	b.pass(0)
@@ -163,9 +163,9 @@ func TestProvision_doesNotTakeAnothersLink(t *testing.T) {
 	b := newBench(t)
 	d := b.machine.Driver()
 	b.do(b.machine.AddImage(t.Context(), "tank/other"))
-	b.do(d.Jails.Create(t.Context(), jail.Cell{Name: "other", Root: "/tank/other"}))
+	b.do(d.Jails.Create(t.Context(), driver.Config{Name: "other", Root: "/tank/other"}))
 	b.do(d.Network.EnsureBridge(t.Context(), "keel0"))
-	b.do(d.Network.Attach(t.Context(), jail.Link{Name: "kl4b5e57f6eb2f", Jail: "other", Bridge: "keel0", Address: netip.MustParsePrefix("10.0.60.7/24")}))
+	b.do(d.Network.Attach(t.Context(), driver.Link{Name: "kl4b5e57f6eb2f", Jail: "other", Bridge: "keel0", Address: netip.MustParsePrefix("10.0.60.7/24")}))
 	b.do(b.keeper.Record(t.Context(), spec("web", nil)))
 	b.pass(0)
 	b.fails("web", "attach kl4b5e57f6eb2f: exists already")
@@ -327,8 +327,8 @@ func TestReconcile_asksOnceAPass(t *testing.T) {
 		b.do(b.keeper.Record(t.Context(), spec(name, func(s *apijail.Spec) { s.Network.Address = address })))
 	}
 	b.pass(0)
-	counted := &counter{Jails: b.machine.Driver().Jails}
-	b.wrap = func(d *jail.Driver) { d.Jails = counted }
+	counted := &counter{driver.Jails: b.machine.Driver().Jails}
+	b.wrap = func(d *driver.Driver) { d.Jails = counted }
 	b.start()
 	b.pass(5 * time.Second)
 	b.ok("c")
@@ -338,7 +338,7 @@ func TestReconcile_asksOnceAPass(t *testing.T) {
 // TestProvision_afterHalfARollback: an agent that dies while it undoes a failed
 // provisioning leaves a partial jail.
 func TestProvision_afterHalfARollback(t *testing.T) {
-	d := func(b *bench) jail.Driver { return b.machine.Driver() }
+	d := func(b *bench) driver.Driver { return b.machine.Driver() }
 	undo := []func(b *bench) error{
 		func(b *bench) error { return d(b).Jails.RemoveLimits(b.Context(), "keel-web") },
 		func(b *bench) error { return d(b).Network.Detach(b.Context(), "kl4b5e57f6eb2f") },

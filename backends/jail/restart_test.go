@@ -10,8 +10,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	apijail "github.com/tlspu/keel/api/jail"
-	"github.com/tlspu/keel/api/wire"
-	"github.com/tlspu/keel/backends/jail"
+	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/backends/jail/driver"
 )
 
 func policy(p apijail.RestartPolicy) func(*apijail.Spec) {
@@ -62,7 +62,7 @@ func TestRestart_mountsBeforeTheJailExists(t *testing.T) {
 func TestRestart_changedSymlink(t *testing.T) {
 	b := newBench(t)
 	to := "/srv/a"
-	b.wrap = func(d *jail.Driver) { d.Mounts = linked{d.Mounts, &to} }
+	b.wrap = func(d *driver.Driver) { d.Mounts = linked{d.Mounts, &to} }
 	b.start()
 	mounted := func(place string) {
 		t.Helper()
@@ -168,7 +168,7 @@ func TestRestart_changedCommand(t *testing.T) {
 			b.equal("note", b.result("web").Steps[0].Step.Note, "the earlier command is still running, and the changed one starts when that ends")
 			c, err := b.keeper.Compare(t.Context(), spec("web", other))
 			b.do(err)
-			i := slices.IndexFunc(c.Observed, func(l wire.Leaf) bool { return l.Path[0] == "command" })
+			i := slices.IndexFunc(c.Observed, func(l jailapi.Leaf) bool { return l.Path[0] == "command" })
 			b.equal("diff", c.Observed[i].Value, any([]string{"/usr/local/sbin/web", "-f"}))
 			b.do(b.machine.MarkExited(t.Context(), "keel-web", 0))
 		}
@@ -320,7 +320,7 @@ func TestRepair_anotherBridgeWaitsForTheNextStart(t *testing.T) {
 func TestRepair_otherMACs(t *testing.T) {
 	b := newBench(t)
 	b.up("web", nil)
-	macs := func() [2]jail.MAC {
+	macs := func() [2]driver.MAC {
 		t.Helper()
 		net, err := b.machine.Driver().Network.List(t.Context())
 		b.do(err)

@@ -20,7 +20,7 @@ import (
 var update = flag.Bool("update", false, "write the JSON Schemas")
 
 func schemaFile(kind string) string {
-	return "../../docs/spec/" + strings.ToLower(kind) + ".schema.json"
+	return "../../docs/reference/" + strings.ToLower(kind) + ".schema.json"
 }
 
 func TestSchemas_areFresh(t *testing.T) {

@@ -6,11 +6,11 @@ import (
 	"time"
 
 	apijail "github.com/tlspu/keel/api/jail"
-	"github.com/tlspu/keel/api/wire"
+	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/core/drift"
 )
 
-func (b *bench) status() wire.JailStatus {
+func (b *bench) status() jailapi.JailStatus {
 	b.Helper()
 	list := b.keeper.Status()
 	if len(list) != 1 {
@@ -22,19 +22,19 @@ func (b *bench) status() wire.JailStatus {
 func TestStatus_ofALife(t *testing.T) {
 	b := newBench(t)
 	code := func(n int) *int { return &n }
-	phase := func(want wire.Phase) {
+	phase := func(want jailapi.Phase) {
 		t.Helper()
 		b.equal("phase", b.status().Phase, want)
 	}
 	onFailure := func(s *apijail.Spec) { s.RestartPolicy = apijail.OnFailure }
 	b.do(b.keeper.Record(t.Context(), spec("web", onFailure)))
-	phase(wire.Pending)
+	phase(jailapi.Pending)
 
 	b.machine.Fail("create", "keel-web", errors.New("broken\nbadly"))
 	b.pass(0)
-	phase(wire.BackOff)
+	phase(jailapi.BackOff)
 	b.equal("error", b.status().LastError, "create jail keel-web: create keel-web: broken badly")
-	b.equal("back-off", b.status().Backoff, wire.Backoff{RetryIn: code(1), Delay: code(2)})
+	b.equal("back-off", b.status().Backoff, jailapi.Backoff{RetryIn: code(1), Delay: code(2)})
 	b.machine.Fail("create", "keel-web", nil)
 
 	b.pass(time.Second)
@@ -44,41 +44,41 @@ func TestStatus_ofALife(t *testing.T) {
 		t.Errorf("status: %+v", s)
 	}
 	s.PID, s.ObservedSince = 0, time.Time{}
-	b.equal("running", s, wire.JailStatus{
-		Name: "web", Record: wire.Record{Spec: spec("web", onFailure), EpairOrdinal: 1}, Phase: wire.Running, Running: true, StartedAt: &started,
-		Address: "10.0.60.5", Limits: wire.Limits{CPU: "1.5", Memory: "512M"},
-		Volumes: []wire.MountedState{{Name: "web-data", MountPath: "/var/db", Size: "8G", Mounted: true}},
+	b.equal("running", s, jailapi.JailStatus{
+		Name: "web", Record: jailapi.Record{Spec: spec("web", onFailure), EpairOrdinal: 1}, Phase: jailapi.Running, Running: true, StartedAt: &started,
+		Address: "10.0.60.5", Limits: jailapi.Limits{CPU: "1.5", Memory: "512M"},
+		Volumes: []jailapi.MountedState{{Name: "web-data", MountPath: "/var/db", Size: "8G", Mounted: true}},
 	})
 
 	b.do(b.machine.MarkExited(t.Context(), "keel-web", 3))
 	b.pass(time.Second) // within the back-off
 	ended := b.now
-	phase(wire.BackOff)
+	phase(jailapi.BackOff)
 	b.fails("web", "web is started again after a pause, its command ended, exit status 3")
 	b.pass(time.Second)
-	phase(wire.Running)
+	phase(jailapi.Running)
 	b.equal("restarts", b.status().Restarts, 1)
-	b.equal("last exit", b.status().LastExit, &wire.Exit{Code: code(3), At: &ended})
+	b.equal("last exit", b.status().LastExit, &jailapi.Exit{Code: code(3), At: &ended})
 
 	b.machine.Fail("list jails", "", errors.New("no answer"))
 	b.pass(time.Minute)
-	phase(wire.Unknown)
+	phase(jailapi.Unknown)
 	b.equal("running", b.status().Running, false)
 	b.machine.Fail("list jails", "", nil)
 
 	b.do(b.machine.MarkExited(t.Context(), "keel-web", 0))
 	b.pass(time.Minute)
-	phase(wire.Stopped)
+	phase(jailapi.Stopped)
 	b.start()
-	phase(wire.Unknown)
+	phase(jailapi.Unknown)
 	b.pass(0)
-	phase(wire.Stopped)
-	b.equal("last exit", b.status().LastExit, &wire.Exit{Code: code(0)})
+	phase(jailapi.Stopped)
+	b.equal("last exit", b.status().LastExit, &jailapi.Exit{Code: code(0)})
 
 	b.machine.Fail("destroy jail", "keel-web", errors.New("broken"))
 	b.do(b.keeper.RecordDelete(t.Context(), "web"))
 	b.pass(0)
-	phase(wire.Deleting)
+	phase(jailapi.Deleting)
 	b.machine.Fail("destroy jail", "keel-web", nil)
 	b.pass(time.Minute)
 	b.equal("statuses after the deletion", len(b.keeper.Status()), 0)
@@ -96,7 +96,7 @@ func TestStatus_unknownExit(t *testing.T) {
 	b.pass(time.Millisecond)
 	b.pass(time.Second)
 	b.running("web", true)
-	b.equal("last exit", b.status().LastExit, &wire.Exit{At: &ended})
+	b.equal("last exit", b.status().LastExit, &jailapi.Exit{At: &ended})
 }
 
 func TestStatus_withoutLimits(t *testing.T) {

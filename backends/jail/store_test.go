@@ -12,7 +12,7 @@ import (
 	"github.com/google/go-cmp/cmp/cmpopts"
 	"gopkg.in/yaml.v3"
 
-	"github.com/tlspu/keel/api/wire"
+	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail"
 )
 
@@ -94,7 +94,7 @@ func TestStore_unreadable(t *testing.T) {
 			b.running("a", false)
 			b.running("b", true)
 			status := b.keeper.Status()[0]
-			if status.Name != "a" || status.Phase != wire.Unknown || !strings.Contains(status.LastError, tt.want) || !strings.HasSuffix(status.LastError, "fix it, or move it away and Keel no longer manages the jail") {
+			if status.Name != "a" || status.Phase != jailapi.Unknown || !strings.Contains(status.LastError, tt.want) || !strings.HasSuffix(status.LastError, "fix it, or move it away and Keel no longer manages the jail") {
 				t.Errorf("status: %+v, want %s", status, tt.want)
 			}
 			b.equal("record", b.read("a.yaml"), broken)

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/core/drift"
 )
 
@@ -65,15 +66,15 @@ func (t *target) ID() string { return targetID(t.name()) }
 func (t *target) Forget() { t.host.forget() }
 
 func (t *target) rootPath() string {
-	return t.host.driver.Datasets.Path(rootDataset(t.pool, t.name()))
+	return t.host.drv.Datasets.Path(rootDataset(t.pool, t.name()))
 }
 
 // sides collects both sides of a comparison.
 type sides struct{ declared, observed drift.State }
 
 func (s *sides) leaf(want, have any, path ...string) {
-	s.declared = append(s.declared, drift.Leaf{Path: path, Value: want})
-	s.observed = append(s.observed, drift.Leaf{Path: path, Value: have})
+	s.declared = append(s.declared, drift.Field{Path: path, Value: want})
+	s.observed = append(s.observed, drift.Field{Path: path, Value: have})
 }
 
 // Observe answers from listings. If one failed, its leaves are unknown.
@@ -112,7 +113,7 @@ func (t *target) observeRoot(s *sides, l *listing) {
 	have, there := l.datasets.value[name]
 	switch {
 	case l.datasets.err != nil:
-		dataset = drift.Unread(l.datasets.err)
+		dataset = drift.UnknownFrom(l.datasets.err)
 		origin = dataset
 	case there:
 		dataset, origin = name, strings.TrimPrefix(have.Origin, imageDataset(t.pool, ""))
@@ -132,7 +133,7 @@ func (t *target) observeRoot(s *sides, l *listing) {
 		root = j.Root
 	}
 	if l.jails.err != nil {
-		root = drift.Unread(l.jails.err)
+		root = drift.UnknownFrom(l.jails.err)
 	}
 	s.leaf(t.unless(t.rootPath()), root, "root")
 }
@@ -147,13 +148,13 @@ func (t *target) observeVolumes(s *sides, l *listing) {
 				size = d.Quota
 			}
 			if l.datasets.err != nil {
-				size = drift.Unread(l.datasets.err)
+				size = drift.UnknownFrom(l.datasets.err)
 			}
 			s.leaf(want, size, "volumes", v.Name, "size")
 		}
 		mounted := t.mounted(l.mounts.value, v)
 		if l.mounts.err != nil {
-			mounted = drift.Unread(l.mounts.err)
+			mounted = drift.UnknownFrom(l.mounts.err)
 		}
 		s.leaf(!t.rec.Deleting, mounted, "volumes", v.Name, "mounted")
 	}
@@ -169,9 +170,9 @@ func (t *target) mounted(mounts map[string]string, v apijail.Volume) any {
 	if len(places) == 0 || t.rec.Deleting {
 		return len(places) > 0
 	}
-	place, err := t.host.driver.Mounts.Place(t.rootPath(), v.MountPath)
+	place, err := t.host.drv.Mounts.Place(t.rootPath(), v.MountPath)
 	if err != nil {
-		return drift.Unread(err)
+		return drift.UnknownFrom(err)
 	}
 	return slices.Contains(places, place)
 }
@@ -187,7 +188,7 @@ func (t *target) places(mounts map[string]string, v apijail.Volume) (places []st
 }
 
 func (t *target) volumePath(v apijail.Volume) string {
-	return t.host.driver.Datasets.Path(volumeDataset(t.pool, v.Name))
+	return t.host.drv.Datasets.Path(volumeDataset(t.pool, v.Name))
 }
 
 func (t *target) observeNetwork(s *sides, l *listing) {
@@ -203,13 +204,13 @@ func (t *target) observeNetwork(s *sides, l *listing) {
 		gateway = want.Gateway.String()
 	}
 	if l.network.err != nil {
-		name = drift.Unread(l.network.err)
+		name = drift.UnknownFrom(l.network.err)
 		bridge, address, gateway, macs = name, name, name, name
 	}
 	s.leaf(t.unless(want.Name), name, "network", "link")
 	if !t.rec.Deleting {
 		if other := l.addresses[want.Address.Addr()]; other != "" && other != want.Jail {
-			s.observed = append(s.observed, drift.Leaf{Path: drift.Path{"network", "taken"}, Value: other})
+			s.observed = append(s.observed, drift.Field{Path: drift.Path{"network", "taken"}, Value: other})
 		}
 		s.leaf(want.Bridge, bridge, "network", "bridge")
 		s.leaf(want.Address.String(), address, "network", "address")
@@ -218,7 +219,7 @@ func (t *target) observeNetwork(s *sides, l *listing) {
 	}
 }
 
-func macsText(l Link) []string { return []string{l.MACs[0].String(), l.MACs[1].String()} }
+func macsText(l driver.Link) []string { return []string{l.MACs[0].String(), l.MACs[1].String()} }
 
 func (t *target) observeLimits(s *sides, l *listing) {
 	want := limitsOf(&t.rec.Spec.Spec)
@@ -229,11 +230,11 @@ func (t *target) observeLimits(s *sides, l *listing) {
 			observed = have
 		}
 		switch {
-		case errors.Is(l.limits.err, ErrUnsupported):
+		case errors.Is(l.limits.err, driver.ErrUnsupported):
 			s.leaf(drift.Skip{Value: t.unless(want), Reason: l.limits.err.Error()}, nil, "resources", name)
 			return
 		case l.limits.err != nil:
-			observed = drift.Unread(l.limits.err)
+			observed = drift.UnknownFrom(l.limits.err)
 		}
 		s.leaf(t.unless(want), observed, "resources", name)
 	}
@@ -249,7 +250,7 @@ func (t *target) observeRunning(s *sides, l *listing) {
 	if l.jails.err != nil {
 		t.life.listed = l.jails.err
 		if !t.rec.Deleting {
-			s.leaf(true, drift.Unread(l.jails.err), "running")
+			s.leaf(true, drift.UnknownFrom(l.jails.err), "running")
 		}
 		return
 	}
@@ -257,7 +258,7 @@ func (t *target) observeRunning(s *sides, l *listing) {
 	t.pause = backoff().Seen(t.pause, j.Alive, t.now())
 	t.life.see(j, t.now())
 	only := func(value any, name string) {
-		s.observed = append(s.observed, drift.Leaf{Path: drift.Path{name}, Value: value})
+		s.observed = append(s.observed, drift.Field{Path: drift.Path{name}, Value: value})
 	}
 	if t.rec.Deleting {
 		only(j.Alive, "running")

@@ -11,27 +11,28 @@ import (
 
 	"github.com/tlspu/keel/api/document"
 	apijail "github.com/tlspu/keel/api/jail"
-	"github.com/tlspu/keel/api/wire"
+	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/core/drift"
 )
 
 // Volumes asks the host for all volumes, and returns them sorted by name.
-func (k *Keeper) Volumes(ctx context.Context) ([]wire.Volume, error) {
+func (k *Manager) Volumes(ctx context.Context) ([]jailapi.Volume, error) {
 	all, err := k.options.Driver.Datasets.List(ctx)
 	if err != nil {
 		return nil, err
 	}
-	volumes := []wire.Volume{}
+	volumes := []jailapi.Volume{}
 	for _, name := range below(all, volumeDataset(k.options.Pool, "")) {
 		size := all[volumeDataset(k.options.Pool, name)].Quota
-		volumes = append(volumes, wire.Volume{Name: name, Size: size, Jails: k.users(name)})
+		volumes = append(volumes, jailapi.Volume{Name: name, Size: size, Jails: k.users(name)})
 	}
 	return volumes, nil
 }
 
 // below returns the names of the jails or volumes whose datasets begin with parent, sorted.
 // Others may have created datasets inside those.
-func below(all map[string]Dataset, parent string) (names []string) {
+func below(all map[string]driver.Dataset, parent string) (names []string) {
 	for _, dataset := range slices.Sorted(maps.Keys(all)) {
 		if name, ok := strings.CutPrefix(dataset, parent); ok && apijail.CheckName(name) == nil {
 			names = append(names, name)
@@ -41,7 +42,7 @@ func below(all map[string]Dataset, parent string) (names []string) {
 }
 
 // users returns the jails that declare a volume, sorted. It is safe for concurrent use.
-func (k *Keeper) users(volume string) []string {
+func (k *Manager) users(volume string) []string {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	jails := []string{}
@@ -55,7 +56,7 @@ func (k *Keeper) users(volume string) []string {
 
 // sharing returns a note for each volume that another jail declares too: a copied document
 // may still have the name of the other's volume.
-func (k *Keeper) sharing(j *apijail.Jail) []drift.Outcome {
+func (k *Manager) sharing(j *apijail.Jail) []drift.Outcome {
 	var notes []drift.Outcome
 	for _, v := range j.Spec.Volumes {
 		others := slices.DeleteFunc(k.users(v.Name), func(name string) bool { return name == j.Metadata.Name })
@@ -72,7 +73,7 @@ func (k *Keeper) sharing(j *apijail.Jail) []drift.Outcome {
 // DeleteVolume destroys a volume with its data. ErrNotFound: there is none. ErrBusy: a jail
 // declares it, or may declare it. If ctx ends before, it does nothing; if ctx ends
 // afterwards, the deletion goes on, and the error says so. Run must be running.
-func (k *Keeper) DeleteVolume(ctx context.Context, name string) error {
+func (k *Manager) DeleteVolume(ctx context.Context, name string) error {
 	if err := apijail.CheckName(name); err != nil {
 		return noVolume(name)
 	}
@@ -88,19 +89,19 @@ func (k *Keeper) DeleteVolume(ctx context.Context, name string) error {
 	return cmp.Or(called, failed)
 }
 
-func (k *Keeper) deleteVolume(ctx context.Context, name string) error {
+func (k *Manager) deleteVolume(ctx context.Context, name string) error {
 	if users := k.users(name); len(users) > 0 {
-		return refuse(ErrBusy, "volume %s belongs to the jail %s: delete a jail before its volumes", name, strings.Join(users, " and the jail "))
+		return refuse(driver.ErrBusy, "volume %s belongs to the jail %s: delete a jail before its volumes", name, strings.Join(users, " and the jail "))
 	}
 	for _, jail := range slices.Sorted(maps.Keys(k.frozen)) {
-		return fmt.Errorf("volume %s may belong to jail %s: %w: %w", name, jail, k.frozen[jail], ErrBusy)
+		return fmt.Errorf("volume %s may belong to jail %s: %w: %w", name, jail, k.frozen[jail], driver.ErrBusy)
 	}
 	defer k.host.forget()
 	err := k.options.Driver.Datasets.Destroy(ctx, volumeDataset(k.options.Pool, name))
 	switch {
-	case errors.Is(err, ErrNotFound):
+	case errors.Is(err, driver.ErrNotFound):
 		return noVolume(name)
-	case errors.Is(err, ErrBusy):
+	case errors.Is(err, driver.ErrBusy):
 		return fmt.Errorf("volume %s is mounted, or a process uses it: end that first: %w", name, err)
 	case err != nil:
 		return fmt.Errorf("delete volume %s: %w", name, err)
@@ -109,13 +110,13 @@ func (k *Keeper) deleteVolume(ctx context.Context, name string) error {
 }
 
 func noVolume(name string) error {
-	return refuse(ErrNotFound, "there is no volume %s: keel get volumes lists them", document.Quote(name))
+	return refuse(driver.ErrNotFound, "there is no volume %s: keel get volumes lists them", document.Quote(name))
 }
 
 // room returns an error if the volumes that a new jail needs do not fit the pool. If the
 // host does not answer soon, the run reports that: a client waits for this question.
-func (k *Keeper) room(ctx context.Context, host *looker, j *apijail.Jail) error {
-	ctx, cancel := context.WithTimeout(ctx, wire.Patience/2)
+func (k *Manager) room(ctx context.Context, host *looker, j *apijail.Jail) error {
+	ctx, cancel := context.WithTimeout(ctx, jailapi.Patience/2)
 	defer cancel()
 	l, err := host.look(ctx)
 	if err != nil || l.datasets.err != nil {
@@ -142,6 +143,6 @@ func (k *Keeper) room(ctx context.Context, host *looker, j *apijail.Jail) error 
 	if asked <= float64(free) {
 		return nil
 	}
-	return refuse(ErrNoSpace, "spec.volumes: new volumes need %.1fG, and pool %s has %.1fG free: declare smaller ones, or free space",
+	return refuse(driver.ErrNoSpace, "spec.volumes: new volumes need %.1fG, and pool %s has %.1fG free: declare smaller ones, or free space",
 		asked/(1<<30), k.options.Pool, float64(free)/(1<<30))
 }

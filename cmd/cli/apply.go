@@ -10,6 +10,7 @@ import (
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/plugin"
+	"github.com/tlspu/keel/core/report"
 )
 
 type applySettings struct {
@@ -68,11 +69,11 @@ func (a *app) apply(ctx context.Context, s *applySettings) error {
 		return err
 	}
 	batches := a.batches(docs)
-	v := applyRun{app: a, applySettings: s, env: env, results: plugin.Results{DryRun: s.DryRun}}
+	v := applyRun{app: a, applySettings: s, env: env, results: report.Results{DryRun: s.DryRun}}
 	if s.Output == formText {
 		v.results.Out = a.out
 	}
-	v.env.Note, v.env.Unread = v.note, unread(docs)
+	v.env.Note, v.env.ReadErr = v.note, unread(docs)
 	if slices.ContainsFunc(batches, batch.changesMachine) && !s.DryRun {
 		if err := v.open(); err != nil {
 			return err
@@ -95,7 +96,7 @@ type applyRun struct {
 	*app
 	*applySettings
 	env     plugin.Env
-	results plugin.Results
+	results report.Results
 	tree    *host.Tree // for the lock; nil if this machine is not changed
 	at      string     // target that waits for the lock, for its notes
 }
@@ -106,14 +107,14 @@ func (b batch) changesMachine() bool { return b.kind.Apply == nil }
 
 // open opens the machine for taking the lock.
 func (v *applyRun) open() error {
-	if err := v.env.NeedRoot("root"); err != nil {
+	if err := v.env.RequireRoot("root"); err != nil {
 		return err
 	}
 	tree, err := host.OpenTree(v.env.Root)
 	if err != nil {
 		return err
 	}
-	v.tree = tree.Noting(func(sentence string) { v.note(v.at, sentence) })
+	v.tree = tree.WithNotes(func(sentence string) { v.note(v.at, sentence) })
 	return nil
 }
 
@@ -145,7 +146,7 @@ func (v *applyRun) batch(ctx context.Context, b batch) {
 // skip records documents that were not applied.
 func (v *applyRun) skip(b batch) {
 	for _, doc := range b.docs {
-		v.results.NotBegun(doc.Source)
+		v.results.NotStarted(doc.Source)
 	}
 }
 
@@ -155,7 +156,7 @@ func (v *applyRun) hand(ctx context.Context, b batch) {
 	for i, doc := range b.docs {
 		switch {
 		case ctx.Err() != nil:
-			v.results.NotBegun(doc.Source)
+			v.results.NotStarted(doc.Source)
 		case err != nil:
 			v.results.Add(drift.Result{Target: doc.Source, Err: err})
 		case verdicts[i] != nil:
@@ -173,7 +174,7 @@ func (v *applyRun) end(ctx context.Context) error {
 		code = exitInterrupted
 	}
 	if v.results.Out == nil {
-		if err := plugin.WriteJSON(v.out, v.document(code)); err != nil {
+		if err := report.WriteJSON(v.out, v.document(code)); err != nil {
 			return err
 		}
 	}
@@ -187,7 +188,7 @@ func (v *applyRun) end(ctx context.Context) error {
 type appliedDocument struct {
 	Root    string          `json:"root"`
 	DryRun  bool            `json:"dry_run"`
-	Results []plugin.Result `json:"results"`
+	Results []report.Result `json:"results"`
 	Counts  struct {
 		Changed   int `json:"changed"`
 		Unchanged int `json:"unchanged"`
@@ -202,8 +203,8 @@ type appliedDocument struct {
 // document returns all results in printed order.
 func (v *applyRun) document(code int) appliedDocument {
 	r := &v.results
-	d := appliedDocument{Root: v.env.Root, DryRun: r.DryRun, Results: append([]plugin.Result{}, r.List...), Warnings: v.warned.all(), ExitCode: code}
-	d.Counts.Changed, d.Counts.Unchanged, d.Counts.Would = r.Count(plugin.Changed), r.Count(plugin.Unchanged), r.Count(plugin.Would)
-	d.Counts.Errors, d.Counts.NotBegun = r.Count(plugin.Failed), r.Count(plugin.NotBegun)
+	d := appliedDocument{Root: v.env.Root, DryRun: r.DryRun, Results: append([]report.Result{}, r.List...), Warnings: v.warned.all(), ExitCode: code}
+	d.Counts.Changed, d.Counts.Unchanged, d.Counts.Would = r.Count(report.Changed), r.Count(report.Unchanged), r.Count(report.WouldChange)
+	d.Counts.Errors, d.Counts.NotBegun = r.Count(report.Failed), r.Count(report.NotStarted)
 	return d
 }

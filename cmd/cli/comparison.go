@@ -8,7 +8,7 @@ import (
 
 	apidoc "github.com/tlspu/keel/api/document"
 	"github.com/tlspu/keel/core/drift"
-	"github.com/tlspu/keel/core/plugin"
+	"github.com/tlspu/keel/core/report"
 )
 
 // comparison collects the results of diff.
@@ -76,7 +76,7 @@ func (c *comparison) failed(a *app, err error) {
 		code = exitIncomplete
 	}
 	c.codes = append(c.codes, code)
-	c.errors = append(c.errors, plugin.Lines(err)...)
+	c.errors = append(c.errors, report.Lines(err)...)
 	a.sayError(err)
 }
 
@@ -84,10 +84,10 @@ func (c *comparison) failed(a *app, err error) {
 func (c *comparison) add(a *app, r drift.Result) {
 	if r.Before == nil && r.Err != nil {
 		err := r.Err
-		if fault := (*plugin.Fault)(nil); errors.As(err, &fault) {
-			err = plugin.Named(fault.Source, err)
+		if fault := (*report.DocumentError)(nil); errors.As(err, &fault) {
+			err = report.Named(fault.Source, err)
 		}
-		c.failed(a, exitWith(codeOf(r.Err), plugin.Named(r.Target, err)))
+		c.failed(a, exitWith(codeOf(r.Err), report.Named(r.Target, err)))
 		return
 	}
 	for _, f := range r.Before {
@@ -118,7 +118,7 @@ func (c *comparison) counts() counts {
 			n.Same++
 		case drift.Drift:
 			n.Drift++
-		case drift.NotRead:
+		case drift.Unreadable:
 			n.Unknown++
 		case drift.NotDeclared:
 			n.NotDeclared++
@@ -152,7 +152,7 @@ func (c *comparison) print(w io.Writer, form string) error {
 	case form == formJUnit:
 		err = c.junit(w)
 	case form == formJSON:
-		err = plugin.WriteJSON(w, c.document())
+		err = report.WriteJSON(w, c.document())
 	default:
 		_, err = io.WriteString(w, c.text())
 	}
@@ -187,7 +187,7 @@ func (c *comparison) text() string {
 		b.WriteString(apidoc.Printable(f.line()))
 		b.WriteByte('\n')
 		if len(texts) > 0 && texts[0].fields == i+1 {
-			b.WriteString(plugin.Indented(texts[0].Text))
+			b.WriteString(report.Indented(texts[0].Text))
 			texts = texts[1:]
 		}
 	}
@@ -220,7 +220,7 @@ func (f field) about() string {
 		if f.Note != "" {
 			about += "; " + f.Note
 		}
-	case drift.NotRead:
+	case drift.Unreadable:
 		about = fmt.Sprintf("declared %s; not inferred: %s", declared, f.Reason)
 	case drift.NotDeclared:
 		about = "observed " + observed

@@ -16,7 +16,8 @@ import (
 	"github.com/spf13/viper"
 
 	apidoc "github.com/tlspu/keel/api/document"
-	"github.com/tlspu/keel/core/plugin"
+	"github.com/tlspu/keel/core/localfile"
+	"github.com/tlspu/keel/core/report"
 )
 
 // defaultConfig is the settings file if neither --config nor $KEEL_CONFIG is set.
@@ -96,7 +97,7 @@ func (a *app) readConfig(ctx context.Context, cmd *cobra.Command) (path string, 
 	if path == os.DevNull { // means "none"
 		return path, nil, nil
 	}
-	data, err := plugin.ReadFile(ctx, path)
+	data, err := localfile.ReadFile(ctx, path)
 	if errors.Is(err, fs.ErrNotExist) && !must && !isSymlink(path) {
 		return path, nil, nil
 	}
@@ -107,7 +108,7 @@ func (a *app) readConfig(ctx context.Context, cmd *cobra.Command) (path string, 
 		file, err = decodeConfig(data)
 	}
 	if err != nil {
-		return path, nil, exitWith(exitUnreadable, plugin.Named("settings file", plugin.Named(apidoc.Printable(path), err)))
+		return path, nil, exitWith(exitUnreadable, report.Named("settings file", report.Named(apidoc.Printable(path), err)))
 	}
 	return path, file, nil
 }

@@ -13,7 +13,9 @@ import (
 
 	apidoc "github.com/tlspu/keel/api/document"
 	"github.com/tlspu/keel/core/drift"
+	"github.com/tlspu/keel/core/localfile"
 	"github.com/tlspu/keel/core/plugin"
+	"github.com/tlspu/keel/core/report"
 )
 
 // defaultSpec is the path of the appliance's specification.
@@ -107,10 +109,10 @@ func (a *app) diff(ctx context.Context, s *diffSettings) error {
 		}
 		return nil
 	}
-	env.Unread = unread(docs)
+	env.ReadErr = unread(docs)
 	for _, d := range docs {
 		if d.err != nil {
-			r.failed(a, exitWith(d.code, plugin.Named(d.doc.Source, d.err)))
+			r.failed(a, exitWith(d.code, report.Named(d.doc.Source, d.err)))
 		}
 	}
 	for _, b := range a.batches(docs) {
@@ -151,7 +153,7 @@ func (b batch) targets(ctx context.Context, env plugin.Env) (targets []drift.Tar
 	case err == nil:
 		return targets, nil
 	case len(b.docs) == 1:
-		err = exitWith(codeOf(err), plugin.Named(b.docs[0].Source, err))
+		err = exitWith(codeOf(err), report.Named(b.docs[0].Source, err))
 	}
 	return nil, []error{err}
 }
@@ -162,7 +164,7 @@ func (a *app) specification(ctx context.Context, path string) ([]document, error
 	if _, err := a.kinds().Lookup(instanceKind); err != nil {
 		return nil, usagef("compare what? name documents with -f")
 	}
-	data, err := plugin.ReadFile(ctx, path)
+	data, err := localfile.ReadFile(ctx, path)
 	switch {
 	case ctx.Err() != nil:
 		return nil, ctx.Err()

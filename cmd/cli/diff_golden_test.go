@@ -109,7 +109,7 @@ func (c goldenCase) run(line string) (code int, stdout, stderr string) {
 	a.set.Backends = plugin.NewRegistry[plugin.Backend]("backend")
 	a.set.Backends.Register("appliance", plugin.Backend{
 		Name: "appliance", Kinds: []plugin.Kind{appliance.Kind()},
-		Roles: []plugin.Role{appliance.InspectRole(), appliance.RenderRole(), appliance.ValidateRole()},
+		Commands: []plugin.Command{appliance.InspectCommand(), appliance.RenderCommand(), appliance.ValidateCommand()},
 	})
 	code = a.run(c.b.ctx)
 	moved := func(s string) string { return strings.ReplaceAll(s, c.dir, "/case") }

@@ -13,7 +13,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/tlspu/keel/core/drift"
-	"github.com/tlspu/keel/core/plugin"
+	"github.com/tlspu/keel/core/report"
 )
 
 func TestDiff_output(t *testing.T) {
@@ -316,7 +316,7 @@ func TestComparison_everyErrorNamesItsDocument(t *testing.T) {
 		err  error
 		want []string
 	}{
-		{&plugin.Fault{Source: "b.yaml", Err: errors.New("line 3: one\nline 6: two")}, []string{"b: b.yaml: line 3: one", "b: b.yaml: line 6: two"}},
+		{&report.DocumentError{Source: "b.yaml", Err: errors.New("line 3: one\nline 6: two")}, []string{"b: b.yaml: line 3: one", "b: b.yaml: line 6: two"}},
 		{errors.New("disk on fire\nand more"), []string{"b: disk on fire", "b: and more"}},
 	} {
 		c := comparison{}

@@ -11,7 +11,9 @@ import (
 
 	apidoc "github.com/tlspu/keel/api/document"
 	"github.com/tlspu/keel/core/drift"
+	"github.com/tlspu/keel/core/localfile"
 	"github.com/tlspu/keel/core/plugin"
+	"github.com/tlspu/keel/core/report"
 )
 
 // instanceKind is the kind of a document with version 1 and without a kind: an
@@ -30,7 +32,7 @@ type document struct {
 // documents reads the arguments of -f in the order given, or returns when ctx ends. An
 // unreadable source becomes an entry with an error, so that the others are still processed.
 func (a *app) documents(ctx context.Context, names []string) ([]document, error) {
-	return plugin.Await(ctx, func() ([]document, error) { return a.openAll(ctx, names) })
+	return localfile.Await(ctx, func() ([]document, error) { return a.openAll(ctx, names) })
 }
 
 func (a *app) openAll(ctx context.Context, names []string) ([]document, error) {
@@ -65,7 +67,7 @@ func unread(docs []document) error {
 	var errs []error
 	for _, d := range docs {
 		if d.err != nil {
-			errs = append(errs, plugin.Named(d.doc.Source, d.err))
+			errs = append(errs, report.Named(d.doc.Source, d.err))
 		}
 	}
 	return errors.Join(errs...)
@@ -96,7 +98,7 @@ func (a *app) open(ctx context.Context, name string) ([]document, error) {
 	if info, err := os.Stat(name); err == nil && info.IsDir() {
 		return a.openDirectory(ctx, name)
 	}
-	data, err := plugin.ReadFile(ctx, name)
+	data, err := localfile.ReadFile(ctx, name)
 	if err != nil {
 		return nil, err
 	}
@@ -114,11 +116,11 @@ func (a *app) openDirectory(ctx context.Context, name string) ([]document, error
 		return nil, errors.New("no documents (no *.yaml, *.yml or *.json)")
 	}
 	found := make([][]document, len(files))
-	drift.SideBySide(len(files), runtime.GOMAXPROCS(0), func(i int) {
+	drift.Parallel(len(files), runtime.GOMAXPROCS(0), func(i int) {
 		if ctx.Err() != nil {
 			return
 		}
-		data, err := plugin.ReadEntry(ctx, files[i])
+		data, err := localfile.ReadEntry(ctx, files[i])
 		if err == nil {
 			found[i], err = split(files[i], data)
 		}
@@ -207,7 +209,7 @@ func (a *app) batches(docs []document) []batch {
 // judge validates the documents of a batch. It returns one entry for each, nil if it is
 // valid, or an error if ctx ends.
 func (b batch) judge(ctx context.Context, env plugin.Env) ([]error, error) {
-	verdicts, err := plugin.Await(ctx, func() ([]error, error) { return b.kind.Validate(ctx, env, b.docs), ctx.Err() })
+	verdicts, err := localfile.Await(ctx, func() ([]error, error) { return b.kind.Validate(ctx, env, b.docs), ctx.Err() })
 	if err == nil && len(verdicts) != len(b.docs) {
 		err = fmt.Errorf("kind %s judged %d of %d documents (a defect in Keel; please report it)", b.kind.Name, len(verdicts), len(b.docs))
 	}
@@ -217,7 +219,7 @@ func (b batch) judge(ctx context.Context, env plugin.Env) ([]error, error) {
 // made returns the targets of a batch, or when ctx ends. It drops the content of the
 // documents, which needs several times as much memory as their text.
 func (b batch) made(ctx context.Context, env plugin.Env) ([]drift.Target, error) {
-	return plugin.Await(ctx, func() ([]drift.Target, error) {
+	return localfile.Await(ctx, func() ([]drift.Target, error) {
 		targets, err := b.kind.Targets(ctx, env, b.docs)
 		for i := range b.docs {
 			b.docs[i].Value = nil

@@ -12,7 +12,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/tlspu/keel/core/plugin"
+	"github.com/tlspu/keel/core/localfile"
 )
 
 // listed returns source, kind, line, content and error of documents for comparison.
@@ -151,7 +151,7 @@ func TestDocuments_directoryWithoutDocuments(t *testing.T) {
 
 func TestDocuments_size(t *testing.T) {
 	b := newBench(t)
-	fits := b.write("fits.yaml", "kind: Note\n"+strings.Repeat("#", plugin.MaxFile-len("kind: Note\n")))
+	fits := b.write("fits.yaml", "kind: Note\n"+strings.Repeat("#", localfile.MaxFile-len("kind: Note\n")))
 	sparse := b.write("sparse.yaml", "kind: Note\n")
 	if err := os.Truncate(sparse, 1<<40); err != nil {
 		t.Fatal(err)

@@ -8,19 +8,19 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/tlspu/keel/core/plugin"
+	"github.com/tlspu/keel/core/report"
 )
 
-// Exit codes of this package. Backends return theirs with *plugin.Exit.
+// Exit codes of this package. Backends return theirs with *report.Exit.
 const (
 	exitOK          = 0
-	exitUsage       = plugin.ExitUsage
-	exitUnreadable  = plugin.ExitUnreadable
-	exitInvalid     = plugin.ExitInvalid
-	exitIncomplete  = plugin.ExitIncomplete
-	exitDrift       = plugin.ExitDrift
-	exitNeedsRoot   = plugin.ExitNeedsRoot
-	exitFailed      = plugin.ExitFailed
+	exitUsage       = report.ExitUsage
+	exitUnreadable  = report.ExitUnreadable
+	exitInvalid     = report.ExitInvalid
+	exitIncomplete  = report.ExitIncomplete
+	exitDrift       = report.ExitDrift
+	exitNeedsRoot   = report.ExitNeedsRoot
+	exitFailed      = report.ExitFailed
 	exitInterrupted = 130
 	exitPipe        = 141
 )
@@ -36,7 +36,7 @@ type exitCode struct {
 
 //go:generate go test . -run ^TestReference -update
 
-// exitCodes returns the table, sorted. docs/cli/exit-codes.md is generated from it.
+// exitCodes returns the table, sorted. docs/reference/cli/exit-codes.md is generated from it.
 func exitCodes() []exitCode {
 	return []exitCode{
 		{exitOK, "ok", "Done, or nothing to do. For diff: no drift.", false},
@@ -44,7 +44,7 @@ func exitCodes() []exitCode {
 		{exitUnreadable, "unreadable", "A document, a settings file, a restart record or the root is unreadable: missing, no permission, not YAML, empty, or with a repeated key.", false},
 		{exitInvalid, "invalid", "A document or a setting is invalid. Every error is printed.", false},
 		{4, "secret", "A referenced secret is missing, or others can read it.", true},
-		{plugin.ExitOutput, "output", "A result file could not be written.", false},
+		{report.ExitOutput, "output", "A result file could not be written.", false},
 		{6, "layer-invalid", "A layer's manifest is invalid.", true},
 		{7, "layer-mismatch", "A layer's tarball, chain or hash does not match.", true},
 		{8, "signature-unverified", "A hash file exists, but its signature was not verified.", true},
@@ -64,9 +64,9 @@ func exitCodes() []exitCode {
 		{22, "notify-failed", "No channel accepted the message.", true},
 		{23, "mesh-token-invalid", "A mesh's join token is invalid.", true},
 		{24, "mesh-refused", "The mesh refused the node.", true},
-		{plugin.ExitNotFound, "not-found", "A remote command: no object has that name.", false},
-		{plugin.ExitConflict, "conflict", "A remote command: it conflicts with an existing object.", false},
-		{plugin.ExitUnreachable, "unreachable", "A remote command: the agent or server did not answer.", false},
+		{report.ExitNotFound, "not-found", "A remote command: no object has that name.", false},
+		{report.ExitConflict, "conflict", "A remote command: it conflicts with an existing object.", false},
+		{report.ExitUnreachable, "unreachable", "A remote command: the agent or server did not answer.", false},
 		{exitInterrupted, "interrupted", "A signal ended the command, after the current step if it was writing.", false},
 		{exitPipe, "broken-pipe", "The reader of standard output closed the pipe. No message is printed.", false},
 	}
@@ -102,7 +102,7 @@ func usagef(format string, args ...any) error {
 
 // quiet reports whether err needs no message, only its exit code.
 func quiet(err error) bool {
-	var exit *plugin.Exit
+	var exit *report.ExitError
 	return errors.As(err, &exit) && exit.Err == nil
 }
 
@@ -111,13 +111,13 @@ func exitWith(code int, err error) error {
 	if err == nil {
 		return nil
 	}
-	return &plugin.Exit{Code: code, Err: err}
+	return &report.ExitError{Code: code, Err: err}
 }
 
 // codeOf returns the exit code for an error.
 func codeOf(err error) int {
 	var usage *usageError
-	var exit *plugin.Exit
+	var exit *report.ExitError
 	switch {
 	case err == nil:
 		return exitOK
@@ -149,11 +149,11 @@ func (a *app) failure(cmd *cobra.Command, code int, err error) error {
 	document := struct {
 		Errors   []string `json:"errors"`
 		ExitCode int      `json:"exit_code"`
-	}{plugin.Lines(err), code}
+	}{report.Lines(err), code}
 	if code == exitInterrupted {
 		document.Errors = []string{"interrupted"}
 	}
-	return plugin.WriteJSON(a.out, document)
+	return report.WriteJSON(a.out, document)
 }
 
 // formOf returns the requested output format, as far as it is known.
@@ -173,5 +173,5 @@ func ended(code int) error {
 	if code == exitOK {
 		return nil
 	}
-	return &plugin.Exit{Code: code}
+	return &report.ExitError{Code: code}
 }

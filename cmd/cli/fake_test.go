@@ -19,6 +19,7 @@ import (
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/core/plugin"
+	"github.com/tlspu/keel/core/report"
 )
 
 // bench is a machine in memory, a backend that manages it, and the command line.
@@ -117,7 +118,7 @@ func (b *bench) set() plugin.Set {
 			{Name: "Order", Plural: "orders", Settings: b.shop, Validate: b.validate, Apply: b.hand, Get: b.get, Delete: b.remove},
 			{Name: "Bill", Plural: "bills", Settings: b.shop, Get: b.get},
 		},
-		Roles: []plugin.Role{
+		Commands: []plugin.Command{
 			{Name: "note-agent", Summary: "keep notes", Args: "[NOTE...]", Settings: func() any { return &agentSettings{Dir: "/notes", Every: time.Minute, Count: 3, Root: b.dir} }, Run: b.role,
 				Complete: func(_ context.Context, _ plugin.Env, settings any) []string {
 					return []string{settings.(*agentSettings).Dir}
@@ -129,7 +130,7 @@ func (b *bench) set() plugin.Set {
 	})
 	backends.Register("sheets", plugin.Backend{
 		Name: "sheets", Summary: "sheets of paper",
-		Roles: []plugin.Role{
+		Commands: []plugin.Command{
 			{Name: "serve", Summary: "serve sheets", Settings: func() any { return &sheetServer{} }, Run: b.role},
 			{Name: "print", DefaultBackend: "sheets", Summary: "print sheets", Settings: func() any { return &sheetServer{} }, Run: b.role},
 			{Name: "sell", DefaultBackend: "stones", Summary: "sell sheets", Settings: func() any { return &sheetServer{} }, Run: b.role},
@@ -154,7 +155,7 @@ type agentSettings struct {
 	inner string        // without a tag: not a setting
 }
 
-func (s *agentSettings) Machine() (root, execMode string) { return s.Root, "" }
+func (s *agentSettings) Host() (root, execMode string) { return s.Root, "" }
 
 type noteServer struct {
 	Port int  `flag:"port" env:"NOTE_PORT" usage:"listen here"`
@@ -170,7 +171,7 @@ func (b *bench) role(_ context.Context, env plugin.Env, settings any) error {
 	env.Log.Info("ran", "args", env.Args)
 	switch strings.Join(env.Args, " ") {
 	case "fail":
-		return &plugin.Exit{Code: 31, Err: errors.New("conflict")}
+		return &report.ExitError{Code: 31, Err: errors.New("conflict")}
 	case "give up":
 		return fmt.Errorf("wait for a part of it: %w", context.Canceled)
 	}
@@ -196,14 +197,14 @@ type note struct {
 
 func parse(doc plugin.Doc) (n note, err error) {
 	if err := (apidoc.Decoder{Optional: true}).Decode(doc.Value, &n).Err(); err != nil {
-		return n, &plugin.Exit{Code: 2, Err: err}
+		return n, &report.ExitError{Code: 2, Err: err}
 	}
 	if n.Invalid != "" {
 		var errs []error
 		for text := range strings.SplitSeq(n.Invalid, ",") {
 			errs = append(errs, errors.New(text))
 		}
-		return n, &plugin.Exit{Code: 3, Err: errors.Join(errs...)}
+		return n, &report.ExitError{Code: 3, Err: errors.Join(errs...)}
 	}
 	return n, nil
 }
@@ -281,7 +282,7 @@ type bare struct{ drift.Target }
 func (b *bench) instance(_ context.Context, _ plugin.Env, docs []plugin.Doc) ([]drift.Target, error) {
 	n, err := parse(docs[0])
 	if err == nil && n.Version != 1 {
-		err = &plugin.Exit{Code: 3, Err: errors.New("version: must be 1")}
+		err = &report.ExitError{Code: 3, Err: errors.New("version: must be 1")}
 	}
 	if err != nil {
 		return nil, err
@@ -304,9 +305,9 @@ func (b *bench) hand(_ context.Context, env plugin.Env, doc plugin.Doc, dryRun b
 	r := drift.Result{Target: "order/" + n.Name, Err: err, Changed: b.have[n.Name] == "" && !dryRun}
 	switch {
 	case n.Fail != "":
-		r.Err = &plugin.Exit{Code: plugin.ExitConflict, Err: errors.New(n.Fail)}
+		r.Err = &report.ExitError{Code: report.ExitConflict, Err: errors.New(n.Fail)}
 	case n.Broken != "":
-		r.Err = &plugin.Exit{Code: plugin.ExitUnreachable, Err: errors.New(n.Broken)}
+		r.Err = &report.ExitError{Code: report.ExitUnreachable, Err: errors.New(n.Broken)}
 	case b.have[n.Name] == "":
 		r.Steps = []drift.Outcome{{Step: drift.Step{Text: "order " + n.Name}, Changed: !dryRun}}
 	}
@@ -319,7 +320,7 @@ func (b *bench) hand(_ context.Context, env plugin.Env, doc plugin.Doc, dryRun b
 func (b *bench) get(_ context.Context, env plugin.Env, name string) (plugin.Listing, error) {
 	b.env = env
 	if name != "" && b.have[name] == "" {
-		return plugin.Listing{}, &plugin.Exit{Code: plugin.ExitNotFound, Err: fmt.Errorf("no order is called %s", name)}
+		return plugin.Listing{}, &report.ExitError{Code: report.ExitNotFound, Err: fmt.Errorf("no order is called %s", name)}
 	}
 	l := plugin.Listing{Rows: [][]string{{"NAME", "STATE", "NOTE"}}, Wide: []string{"NOTE"}}
 	for _, n := range slices.Sorted(maps.Keys(b.have)) {

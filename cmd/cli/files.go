@@ -8,7 +8,7 @@ import (
 	"path/filepath"
 
 	apidoc "github.com/tlspu/keel/api/document"
-	"github.com/tlspu/keel/core/plugin"
+	"github.com/tlspu/keel/core/localfile"
 )
 
 // stdin is the name of standard input in messages.
@@ -16,7 +16,7 @@ const stdin = "stdin"
 
 // readStdin reads standard input until its end or until ctx ends.
 func (a *app) readStdin(ctx context.Context) ([]byte, error) {
-	return plugin.Await(ctx, func() ([]byte, error) { return plugin.ReadAll(a.in, 0) })
+	return localfile.Await(ctx, func() ([]byte, error) { return localfile.ReadAll(a.in, 0) })
 }
 
 // listDirectory lists the files with documents in a directory, sorted by name, without
@@ -24,11 +24,11 @@ func (a *app) readStdin(ctx context.Context) ([]byte, error) {
 func listDirectory(path string) ([]string, error) {
 	entries, err := os.ReadDir(path)
 	if err != nil {
-		return nil, plugin.Cause(err)
+		return nil, localfile.Cause(err)
 	}
 	var files []string
 	for _, e := range entries {
-		if plugin.IsDocument(e.Name()) {
+		if localfile.IsDocument(e.Name()) {
 			files = append(files, filepath.Join(path, e.Name()))
 		}
 	}
@@ -44,5 +44,5 @@ func isSymlink(path string) bool {
 // pathError returns "PATH: reason" without the name of a system call. It makes PATH
 // printable, because whoever names files must not control the terminal.
 func pathError(path string, err error) error {
-	return fmt.Errorf("%s: %w", apidoc.Printable(path), plugin.Cause(err))
+	return fmt.Errorf("%s: %w", apidoc.Printable(path), localfile.Cause(err))
 }

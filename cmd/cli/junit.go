@@ -45,7 +45,7 @@ func (c *comparison) junit(w io.Writer) error {
 		case drift.Same:
 		case drift.Drift:
 			test.Failure = why
-		case drift.NotRead:
+		case drift.Unreadable:
 			test.Error = why
 		default:
 			test.Skipped = why

@@ -8,7 +8,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/tlspu/keel/core/handler"
-	"github.com/tlspu/keel/core/plugin"
+	"github.com/tlspu/keel/core/report"
 )
 
 // Output formats.
@@ -46,9 +46,9 @@ func (a *app) listing(cmd *cobra.Command, list func(args []string) (entries any,
 			return err
 		}
 		if output == formJSON {
-			return plugin.WriteJSON(a.out, entries)
+			return report.WriteJSON(a.out, entries)
 		}
-		return plugin.WriteTable(a.out, rows)
+		return report.WriteTable(a.out, rows)
 	}
 	return cmd
 }
@@ -64,7 +64,7 @@ type parameter struct {
 
 func parameters(h handler.Handler) []parameter {
 	list := []parameter{}
-	if d, ok := h.(handler.Described); ok {
+	if d, ok := h.(handler.Describer); ok {
 		for _, p := range d.Params() {
 			list = append(list, parameter{p.Name, p.Kind, p.Required, p.Default, p.Help})
 		}
@@ -128,7 +128,7 @@ func (a *app) backendsCommand() *cobra.Command {
 				}
 				e.Kinds = append(append(e.Kinds, k.Name), k.Data...)
 			}
-			for _, r := range backend.Roles {
+			for _, r := range backend.Commands {
 				e.Subcommands = append(e.Subcommands, r.Name)
 			}
 			entries = append(entries, e)
@@ -183,7 +183,7 @@ with the handler's name as spec.type.`,
 				rows = append(rows, []string{"", "", "", more})
 			}
 		}
-		rows = append(rows, []string{"Examples of Keel's own handlers: https://github.com/tlspu/keel/blob/main/docs/spec/handlers.md"})
+		rows = append(rows, []string{"Examples of Keel's own handlers: https://github.com/tlspu/keel/blob/main/docs/reference/handlers.md"})
 		return params, rows, nil
 	})
 }

@@ -14,6 +14,7 @@ import (
 
 	apidoc "github.com/tlspu/keel/api/document"
 	"github.com/tlspu/keel/core/plugin"
+	"github.com/tlspu/keel/core/report"
 )
 
 // app is one run of the program with its environment.
@@ -73,7 +74,7 @@ func (a *app) run(ctx context.Context) int {
 	root.SetArgs(a.args)
 	cmd, err := root.ExecuteContextC(ctx)
 	if ctx.Err() != nil && errors.Is(err, context.Canceled) {
-		err = &plugin.Exit{Code: exitInterrupted, Err: err}
+		err = &report.ExitError{Code: exitInterrupted, Err: err}
 	}
 	if lost := a.out.failure(); lost != nil {
 		if errors.Is(lost, syscall.EPIPE) {
@@ -101,7 +102,7 @@ func (a *app) run(ctx context.Context) int {
 
 // sayError prints err with "Error:" before each line.
 func (a *app) sayError(err error) {
-	for _, line := range plugin.Lines(err) {
+	for _, line := range report.Lines(err) {
 		a.say("Error: %s", apidoc.Printable(line))
 	}
 }

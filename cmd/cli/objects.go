@@ -14,6 +14,7 @@ import (
 
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/plugin"
+	"github.com/tlspu/keel/core/report"
 )
 
 // Formats of get only.
@@ -75,7 +76,7 @@ func (a *app) list(found plugin.Listing, form string) error {
 		if err := yaml.Unmarshal(found.YAML, &plain); err != nil {
 			return fmt.Errorf("convert to JSON: %w", err)
 		}
-		return plugin.WriteJSON(a.out, plain)
+		return report.WriteJSON(a.out, plain)
 	}
 	rows := make([][]string, len(found.Rows))
 	for i, row := range found.Rows {
@@ -85,7 +86,7 @@ func (a *app) list(found plugin.Listing, form string) error {
 			}
 		}
 	}
-	return plugin.WriteTable(a.out, rows)
+	return report.WriteTable(a.out, rows)
 }
 
 func (a *app) deleteCommand(kinds objectKinds) *cobra.Command {
@@ -152,13 +153,13 @@ func (o object) id() string { return strings.ToLower(o.kind.Name) + "/" + o.name
 func (a *app) delete(ctx context.Context, doomed []object, settings map[string]any) error {
 	env := a.env(a.log())
 	env.Note = a.note
-	results := plugin.Results{Out: a.out, Deleting: true}
+	results := report.Results{Out: a.out, Deleting: true}
 	for _, o := range doomed {
 		switch {
 		case o.err.Err != nil:
 			results.Add(o.err)
 		case ctx.Err() != nil:
-			results.NotBegun(o.id())
+			results.NotStarted(o.id())
 		default:
 			env.Settings = settings[o.kind.Name]
 			err := o.kind.Delete(ctx, env, o.name)
@@ -197,9 +198,9 @@ func (a *app) elsewhere(verb string, args []string) error {
 	if len(args) == 0 {
 		return nil
 	}
-	kinds := a.objects(func(k plugin.Kind) bool { return k.Elsewhere != "" })
+	kinds := a.objects(func(k plugin.Kind) bool { return k.ManagedBy != "" })
 	if at := slices.IndexFunc(kinds, called(args[0])); at >= 0 {
-		return usagef("%s live %s %s %s", kinds[at].Plural, kinds[at].Elsewhere, verb, kinds[at].Plural)
+		return usagef("%s live %s %s %s", kinds[at].Plural, kinds[at].ManagedBy, verb, kinds[at].Plural)
 	}
 	return nil
 }

@@ -63,7 +63,7 @@ func (v *applyRun) targets(ctx context.Context, targets []drift.Target, kind str
 // its change may affect the others, so the pass observes all again, without cached answers.
 func (v *applyRun) settled(ctx context.Context, targets []drift.Target) bool {
 	onlyCompared := func(t drift.Target) bool { _, ok := t.(drift.Planner); return !ok }
-	drifted := func(r drift.Result) bool { return r.Err != nil || !r.Before.Settled() }
+	drifted := func(r drift.Result) bool { return r.Err != nil || !r.Before.InSync() }
 	if slices.ContainsFunc(targets, onlyCompared) {
 		return false
 	}
@@ -138,7 +138,7 @@ func (v *applyRun) notBegun(id, reason string) {
 		v.results.Add(drift.Result{Target: id, Err: fmt.Errorf("interrupted while it waits: %s", reason)})
 		return
 	}
-	v.results.NotBegun(id)
+	v.results.NotStarted(id)
 }
 
 // untouched reports whether a run was cancelled before any step.

@@ -100,7 +100,7 @@ func (manager) Name() string { return "manager" }
 
 func (manager) Validate(map[string]string) error { return nil }
 
-func (manager) Observe(_ context.Context, l handler.Look) (declared, observed drift.State, err error) {
+func (manager) Observe(_ context.Context, l handler.Request) (declared, observed drift.State, err error) {
 	path := drift.Path{"package"}
 	declared = drift.State{{Path: path, Value: l.Params["package"]}}
 	data, err := l.Files.Read("/var/lib/manager", 1<<10)

@@ -17,10 +17,10 @@ import (
 
 const generated = "<!-- Made from the code by `make generate`; do not edit. -->\n\n"
 
-// TestReference_isFresh compares docs/cli with the binary: a page for each command, the
+// TestReference_isFresh compares docs/reference/cli with the binary: a page for each command, the
 // list of commands, and the table of exit codes.
 func TestReference_isFresh(t *testing.T) {
-	dir := filepath.Join("..", "..", "docs", "cli")
+	dir := filepath.Join("..", "..", "docs", "reference", "cli")
 	root := (&app{set: all.Set(), out: &output{w: io.Discard}, err: io.Discard}).command()
 	want := map[string]string{"exit-codes.md": exitCodesPage(), "commands.md": commandsPage(root)}
 	for _, cmd := range pages(root) {
@@ -57,7 +57,7 @@ func TestReference_isFresh(t *testing.T) {
 		return
 	}
 	if diff := cmp.Diff(want, got); diff != "" {
-		t.Errorf("docs/cli is not what `make generate` makes of it (-want +got):\n%s", diff)
+		t.Errorf("docs/reference/cli is not what `make generate` makes of it (-want +got):\n%s", diff)
 	}
 }
 

@@ -18,7 +18,7 @@ import (
 // candidate is a role and its backend.
 type candidate struct {
 	backend string
-	role    plugin.Role
+	role    plugin.Command
 }
 
 // addRoles adds a subcommand for each role of the backends. A role with several words
@@ -28,7 +28,7 @@ func (a *app) addRoles(root *cobra.Command) {
 	var order []string
 	for _, name := range a.set.Backends.Names() {
 		backend, _ := a.set.Backends.Lookup(name) // it was just listed
-		for _, role := range backend.Roles {
+		for _, role := range backend.Commands {
 			if roles[role.Name] == nil {
 				order = append(order, role.Name)
 			}
@@ -80,8 +80,8 @@ func (a *app) roleCommand(name string, candidates []candidate) *cobra.Command {
 		}
 		env := a.env(logging.logger(a.err))
 		env.Args = args
-		if m, ok := settings.(plugin.OnMachine); ok {
-			root, execMode := m.Machine()
+		if m, ok := settings.(plugin.HostSettings); ok {
+			root, execMode := m.Host()
 			var err error
 			if env, err = a.reach(env, rootFlag(settings, root), root, execMode, false); err != nil {
 				return err

@@ -7,7 +7,7 @@ import (
 	"github.com/spf13/cobra"
 
 	apidoc "github.com/tlspu/keel/api/document"
-	"github.com/tlspu/keel/core/plugin"
+	"github.com/tlspu/keel/core/report"
 )
 
 // documentSettings has the flag -f.
@@ -75,8 +75,8 @@ func (a *app) validate(ctx context.Context, s *validateSettings, ofKind map[stri
 		switch {
 		case d.err != nil:
 			codes[d.code] = true
-			j.Errors = plugin.Lines(d.err)
-			a.sayError(plugin.Named(d.doc.Source, d.err))
+			j.Errors = report.Lines(d.err)
+			a.sayError(report.Named(d.doc.Source, d.err))
 		case s.Output == formText:
 			if _, err := fmt.Fprintf(a.out, "%s: ok\n", apidoc.Printable(d.doc.Source)); err != nil {
 				return err
@@ -91,7 +91,7 @@ func (a *app) validate(ctx context.Context, s *validateSettings, ofKind map[stri
 			ExitCode int      `json:"exit_code"`
 			Warnings []string `json:"warnings,omitempty"`
 		}{results, code, a.warned.all()}
-		if err := plugin.WriteJSON(a.out, document); err != nil {
+		if err := report.WriteJSON(a.out, document); err != nil {
 			return err
 		}
 	}
@@ -102,7 +102,7 @@ func (a *app) validate(ctx context.Context, s *validateSettings, ofKind map[stri
 // settings of each kind, by name.
 func (a *app) judge(ctx context.Context, docs []document, ofKind map[string]any) error {
 	env := a.env(a.log())
-	env.Note, env.Unread = a.note, unread(docs)
+	env.Note, env.ReadErr = a.note, unread(docs)
 	for _, b := range a.batches(docs) {
 		env.Settings = ofKind[b.kind.Name]
 		verdicts, err := b.judge(ctx, env)

@@ -7,11 +7,11 @@ import (
 	"sync"
 )
 
-// Pass caches the answers to queries until another command runs. So nothing acts on an
+// Cache caches the answers to queries until another command runs. So nothing acts on an
 // observation older than the last change, and asking for a whole listing repeatedly is
 // cheap. Concurrent equal queries run once. Errors are not cached. A Pass is safe for
 // concurrent use.
-type Pass struct {
+type Cache struct {
 	next Runner
 
 	mu      sync.Mutex
@@ -25,12 +25,12 @@ type answer struct {
 	out   []byte
 }
 
-// NewPass returns an empty Pass.
-func NewPass(r Runner) *Pass { return &Pass{next: r, answers: map[string]*answer{}} }
+// NewCache returns an empty Pass.
+func NewCache(r Runner) *Cache { return &Cache{next: r, answers: map[string]*answer{}} }
 
 // Forget drops all answers, also those of running queries. Call it after changes that
 // were not made through this Pass.
-func (p *Pass) Forget() {
+func (p *Cache) Forget() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.answers = map[string]*answer{}
@@ -38,7 +38,7 @@ func (p *Pass) Forget() {
 
 // Run answers a query from the cache if possible. Any other command clears the cache,
 // even if it fails. Queries are equal if arguments, environment and input are.
-func (p *Pass) Run(ctx context.Context, c Cmd) ([]byte, error) {
+func (p *Cache) Run(ctx context.Context, c Cmd) ([]byte, error) {
 	if !c.Query {
 		p.Forget()
 		defer p.Forget()

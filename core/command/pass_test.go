@@ -55,7 +55,7 @@ func TestPass_remembers(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			p := command.NewPass(new(counting))
+			p := command.NewCache(new(counting))
 			var out []byte
 			for _, c := range tt.run {
 				out, _ = p.Run(t.Context(), c)
@@ -68,7 +68,7 @@ func TestPass_remembers(t *testing.T) {
 }
 
 func TestPass_forgets(t *testing.T) {
-	p := command.NewPass(new(counting))
+	p := command.NewCache(new(counting))
 	first, _ := p.Run(t.Context(), query("a"))
 	first[0] = 'x' // callers may modify their copy
 	if again, _ := p.Run(t.Context(), query("a")); string(again) != "1" {
@@ -81,7 +81,7 @@ func TestPass_forgets(t *testing.T) {
 }
 
 func TestPass_doesNotRememberErrors(t *testing.T) {
-	p := command.NewPass(new(counting))
+	p := command.NewCache(new(counting))
 	for want := 1; want <= 2; want++ {
 		_, err := p.Run(t.Context(), query("fail"))
 		var exit *command.ExitError
@@ -94,7 +94,7 @@ func TestPass_doesNotRememberErrors(t *testing.T) {
 func TestPass_asksOnceInFlight(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		next, release := new(counting), make(chan struct{})
-		p := command.NewPass(runFunc(func(ctx context.Context, c command.Cmd) ([]byte, error) {
+		p := command.NewCache(runFunc(func(ctx context.Context, c command.Cmd) ([]byte, error) {
 			<-release
 			return next.Run(ctx, c)
 		}))
@@ -115,7 +115,7 @@ func TestPass_asksOnceInFlight(t *testing.T) {
 func TestPass_cancelOfTheFirstCaller(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		release := make(chan struct{})
-		p := command.NewPass(runFunc(func(ctx context.Context, _ command.Cmd) ([]byte, error) {
+		p := command.NewCache(runFunc(func(ctx context.Context, _ command.Cmd) ([]byte, error) {
 			select {
 			case <-release:
 				return []byte("answer"), nil
@@ -143,7 +143,7 @@ func TestPass_cancelOfTheFirstCaller(t *testing.T) {
 func TestPass_cancelOfTheLastCallerEndsTheQuery(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ended := 0
-		p := command.NewPass(runFunc(func(ctx context.Context, _ command.Cmd) ([]byte, error) {
+		p := command.NewCache(runFunc(func(ctx context.Context, _ command.Cmd) ([]byte, error) {
 			if ended > 0 {
 				return []byte("new"), nil
 			}
@@ -168,7 +168,7 @@ func TestPass_cancelOfTheLastCallerEndsTheQuery(t *testing.T) {
 func TestPass_answerAskedBeforeAWriteIsNotRemembered(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		next, release := new(counting), make(chan struct{})
-		p := command.NewPass(runFunc(func(ctx context.Context, c command.Cmd) ([]byte, error) {
+		p := command.NewCache(runFunc(func(ctx context.Context, c command.Cmd) ([]byte, error) {
 			out, err := next.Run(ctx, c)
 			if string(out) == "1" {
 				<-release

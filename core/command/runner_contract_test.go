@@ -33,7 +33,7 @@ func TestRecorded_contract(t *testing.T) {
 }
 
 func TestPass_contract(t *testing.T) {
-	contract.Runner(t, func(*testing.T, []recorded.Exchange) command.Runner { return command.NewPass(command.Exec{}) })
+	contract.Runner(t, func(*testing.T, []recorded.Exchange) command.Runner { return command.NewCache(command.Exec{}) })
 }
 
 func TestReadOnly_contract(t *testing.T) {

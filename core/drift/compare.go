@@ -9,7 +9,7 @@ type Verdict string
 const (
 	Same        Verdict = "same"
 	Drift       Verdict = "drift"
-	NotRead     Verdict = "unknown"
+	Unreadable  Verdict = "unknown"
 	NotDeclared Verdict = "not declared"
 	NotCompared Verdict = "not compared"
 )
@@ -52,8 +52,8 @@ func (r Report) At(p Path) (f Finding, ok bool) {
 	return Finding{}, false
 }
 
-// Settled reports whether every declared leaf is the same or is not compared.
-func (r Report) Settled() bool { return r.Count(Drift)+r.Count(NotRead) == 0 }
+// InSync reports whether every declared leaf is the same or is not compared.
+func (r Report) InSync() bool { return r.Count(Drift)+r.Count(Unreadable) == 0 }
 
 // Compare returns the verdict on each leaf. It has no side effects.
 //
@@ -87,8 +87,8 @@ func Compare(declared, observed State) Report {
 }
 
 // judge returns the verdict on one declared leaf.
-func judge(leaf Leaf, seen map[string]Leaf) Finding {
-	f := Finding{Path: leaf.Path, Declared: leaf.shown(), Explained: leaf.Shown != nil}
+func judge(leaf Field, seen map[string]Field) Finding {
+	f := Finding{Path: leaf.Path, Declared: leaf.shown(), Explained: leaf.Display != nil}
 	answer, ok := seen[leaf.Path.key()]
 	value := Canon(leaf.Value)
 	switch declared := value.(type) {
@@ -124,12 +124,12 @@ func judge(leaf Leaf, seen map[string]Leaf) Finding {
 }
 
 func (f Finding) unknown(u Unknown) Finding {
-	f.Verdict, f.Reason, f.Kind = NotRead, u.Reason, u.Kind
+	f.Verdict, f.Reason, f.Kind = Unreadable, u.Reason, u.Kind
 	return f
 }
 
 // above returns the Unknown at the longest prefix of p, or the zero value.
-func above(p Path, seen map[string]Leaf) Unknown {
+func above(p Path, seen map[string]Field) Unknown {
 	for n := len(p) - 1; n >= 0; n-- {
 		if u, ok := seen[p[:n].key()].Value.(Unknown); ok {
 			return u
@@ -139,7 +139,7 @@ func above(p Path, seen map[string]Leaf) Unknown {
 }
 
 // undeclared returns the finding for an observed leaf that is not declared.
-func undeclared(leaf Leaf) (f Finding, ok bool) {
+func undeclared(leaf Field) (f Finding, ok bool) {
 	f = Finding{Path: leaf.Path, Verdict: NotDeclared, Observed: leaf.shown()}
 	switch observed := leaf.Value.(type) {
 	case nil, Unknown:
@@ -165,9 +165,9 @@ func covered(prefixes []Path, p Path) bool {
 // index maps each observed path to its leaf, in canonical form. A value takes
 // precedence over an Unknown at the same path. Reasons of several Unknowns are joined.
 // Two different values become an Unknown: the reader contradicts itself.
-func index(observed State) map[string]Leaf {
+func index(observed State) map[string]Field {
 	contradiction := Unknown{Bug, "observed twice, with different values"}
-	seen := make(map[string]Leaf, len(observed))
+	seen := make(map[string]Field, len(observed))
 	for _, leaf := range observed {
 		leaf.Value = Canon(leaf.Value)
 		key := leaf.Path.key()
@@ -189,7 +189,7 @@ func index(observed State) map[string]Leaf {
 			seen[key] = leaf
 		case isUnknown, equal(before.Value, leaf.Value):
 		default:
-			seen[key] = Leaf{Path: leaf.Path, Value: contradiction}
+			seen[key] = Field{Path: leaf.Path, Value: contradiction}
 		}
 	}
 	return seen

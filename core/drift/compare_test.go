@@ -22,7 +22,7 @@ func list(r Report) string {
 	return b.String()
 }
 
-func at(path string, v any) Leaf { return Leaf{Path: strings.Split(path, "/"), Value: v} }
+func at(path string, v any) Field { return Field{Path: strings.Split(path, "/"), Value: v} }
 
 func TestCompare(t *testing.T) {
 	tests := []struct {
@@ -102,8 +102,8 @@ func TestCompare(t *testing.T) {
 		{"secrets", State{at("a", NewSecret([]byte("1"))), at("b", NewSecret([]byte("1")))}, State{at("a", NewSecret([]byte("1"))), at("b", NewSecret([]byte("2")))}, "a: same (withheld)/(withheld)\nb: drift (withheld)/(withheld)\n"},
 		{
 			"compared in one form, shown as each side spells it",
-			State{{Path: Path{"a"}, Value: "2001:db8::1", Shown: "2001:DB8::1"}, {Path: Path{"b"}, Value: "x", Shown: "X"}},
-			State{{Path: Path{"a"}, Value: "2001:db8::1", Shown: "2001:db8:0::1"}, {Path: Path{"b"}, Value: "y", Shown: "Y"}, {Path: Path{"c"}, Value: "z", Shown: "Z"}},
+			State{{Path: Path{"a"}, Value: "2001:db8::1", Display: "2001:DB8::1"}, {Path: Path{"b"}, Value: "x", Display: "X"}},
+			State{{Path: Path{"a"}, Value: "2001:db8::1", Display: "2001:db8:0::1"}, {Path: Path{"b"}, Value: "y", Display: "Y"}, {Path: Path{"c"}, Value: "z", Display: "Z"}},
 			"a: same 2001:DB8::1/2001:db8:0::1\nb: drift X/Y\nc: not declared nothing/Z\n",
 		},
 		{"types are not mixed", State{at("a", "1"), at("b", 2)}, State{at("a", 1), at("b", 2.0)}, "a: drift 1/1\nb: drift 2/2\n"},
@@ -125,7 +125,7 @@ func TestCompare_unobservedIsUnknown(t *testing.T) {
 		for j, f := range Compare(full, observed) {
 			want := Same
 			if j == i {
-				want = NotRead
+				want = Unreadable
 			}
 			if f.Verdict != want {
 				t.Errorf("without %s: %s is %s, want %s", full[i].Path, f.Path, f.Verdict, want)
@@ -137,7 +137,7 @@ func TestCompare_unobservedIsUnknown(t *testing.T) {
 func BenchmarkCompare(b *testing.B) {
 	var s State
 	for i := range 1000 {
-		s = append(s, Leaf{Path: Path{"section", fmt.Sprint(i)}, Value: fmt.Sprint(i)})
+		s = append(s, Field{Path: Path{"section", fmt.Sprint(i)}, Value: fmt.Sprint(i)})
 	}
 	for b.Loop() {
 		Compare(s, s)
@@ -157,7 +157,7 @@ func TestCompare_onlyDriftHasANote(t *testing.T) {
 
 func TestReport_At(t *testing.T) {
 	r := Compare(State{at("a/b", "x"), at("a.b", "y")}, nil)
-	for _, leaf := range []Leaf{at("a/b", "x"), at("a.b", "y")} {
+	for _, leaf := range []Field{at("a/b", "x"), at("a.b", "y")} {
 		if f, ok := r.At(leaf.Path); !ok || f.Declared != leaf.Value {
 			t.Errorf("at %q: %+v, %v", []string(leaf.Path), f, ok)
 		}

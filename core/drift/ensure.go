@@ -16,7 +16,7 @@ type Result struct {
 	Steps         []Outcome
 	Changed       bool // something was changed and not undone
 	Err           error
-	Why           Why           // why a Loop ran the target
+	Trigger       Trigger       // why a Loop ran the target
 	Took          time.Duration // set by a Loop
 }
 
@@ -52,13 +52,13 @@ func Check(ctx context.Context, t Target) Result {
 // the order of ts.
 func CheckAll(ctx context.Context, ts []Target, parallel int) []Result {
 	results := make([]Result, len(ts))
-	SideBySide(len(ts), parallel, func(i int) { results[i] = Check(ctx, ts[i]) })
+	Parallel(len(ts), parallel, func(i int) { results[i] = Check(ctx, ts[i]) })
 	return results
 }
 
-// SideBySide calls f(0) to f(n-1) on up to parallel goroutines, but at least one. It
+// Parallel calls f(0) to f(n-1) on up to parallel goroutines, but at least one. It
 // returns after the last call.
-func SideBySide(n, parallel int, f func(i int)) {
+func Parallel(n, parallel int, f func(i int)) {
 	var next atomic.Int64
 	var calls sync.WaitGroup
 	for range min(n, max(parallel, 1)) {
@@ -104,8 +104,8 @@ func rehearse(ctx context.Context, r Report, steps []Step) []Outcome {
 	for i, s := range steps {
 		o := Outcome{Step: s, Skipped: true}
 		o.Refused, o.Err = refusal(r, s)
-		if !o.Failed() && s.Rehearse != nil {
-			if err := guard(func() error { return s.Rehearse(ctx) }); err != nil {
+		if !o.Failed() && s.DryRun != nil {
+			if err := guard(func() error { return s.DryRun(ctx) }); err != nil {
 				o.Refused = err.Error()
 			}
 		}

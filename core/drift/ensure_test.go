@@ -30,10 +30,10 @@ func (s *shelf) Observe(context.Context) (declared, observed State, err error) {
 	}
 	for _, k := range []string{"a", "b", "c"} {
 		if v, ok := s.want[k]; ok {
-			declared = append(declared, Leaf{Path: Path{k}, Value: v})
+			declared = append(declared, Field{Path: Path{k}, Value: v})
 		}
 		if v, ok := s.have[k]; ok {
-			observed = append(observed, Leaf{Path: Path{k}, Value: v})
+			observed = append(observed, Field{Path: Path{k}, Value: v})
 		}
 	}
 	return declared, observed, nil
@@ -92,7 +92,7 @@ func TestEnsure(t *testing.T) {
 			plan: func(s *shelf) func(Report) ([]Step, error) {
 				return func(Report) ([]Step, error) {
 					step := s.set("a", "x")
-					step.Rehearse = func(context.Context) error { return errors.New("the shelf is locked") }
+					step.DryRun = func(context.Context) error { return errors.New("the shelf is locked") }
 					return []Step{step}, nil
 				}
 			},

@@ -39,7 +39,7 @@ func join(errs []error) error {
 func judgeCheck(r Report) error {
 	var errs []error
 	for _, f := range r {
-		if f.Verdict == NotRead {
+		if f.Verdict == Unreadable {
 			errs = append(errs, unread(f))
 		}
 	}
@@ -51,7 +51,7 @@ func (r Report) Refusal() error {
 	var errs []error
 	for _, f := range r {
 		switch {
-		case f.Verdict == NotRead:
+		case f.Verdict == Unreadable:
 			errs = append(errs, unread(f))
 		case f.Verdict == Drift && f.Note != "":
 			errs = append(errs, fmt.Errorf("%s: %s", f.Path, f.Note))
@@ -65,7 +65,7 @@ func (r Report) Refusal() error {
 func judgeRun(r Report, outcomes []Outcome) error {
 	errs := failures(outcomes)
 	for _, f := range r {
-		if f.Verdict == Drift || f.Verdict == NotRead {
+		if f.Verdict == Drift || f.Verdict == Unreadable {
 			errs = append(errs, unsettled(f, outcomes))
 		}
 	}
@@ -86,7 +86,7 @@ func unsettled(f Finding, outcomes []Outcome) error {
 		by = &outcomes[i]
 	}
 	switch {
-	case f.Verdict == NotRead:
+	case f.Verdict == Unreadable:
 		return unread(f)
 	case by == nil:
 		return fmt.Errorf("%s is not as declared and nothing here can correct it: declared %s, observed %s",

@@ -28,8 +28,8 @@ type Loop struct {
 	// targets, and before a run by Do.
 	Begin func(ctx context.Context, due int)
 	Poll  time.Duration // interval of Refresh; 0: only for Wake and due targets
-	// Woken, if set, works like Wake without names, once for each element.
-	Woken <-chan struct{}
+	// Wakeups, if set, works like Wake without names, once for each element.
+	Wakeups <-chan struct{}
 	// Deadline limits one run without its late steps, and then the late steps; 0: none.
 	Deadline time.Duration
 	Options  Options // of each run
@@ -55,8 +55,8 @@ type Loop struct {
 // the loop.
 const pause = 100 * time.Millisecond
 
-// ErrEnded is the error of calls after Run has ended.
-var ErrEnded = errors.New("the loop has ended")
+// ErrStopped is the error of calls after Run has ended.
+var ErrStopped = errors.New("the loop has ended")
 
 func (l *Loop) init() {
 	l.once.Do(func() {
@@ -102,7 +102,7 @@ func (l *Loop) Run(ctx context.Context) error {
 				timer.Reset(l.rest())
 			case <-l.woken:
 				timer.Reset(l.gap())
-			case <-l.Woken:
+			case <-l.Wakeups:
 				timer.Reset(l.gap())
 			case <-timer.C:
 				waiting = false
@@ -141,7 +141,7 @@ func (l *Loop) stale() bool {
 	select {
 	case <-l.woken:
 		return true
-	case <-l.Woken:
+	case <-l.Wakeups:
 		return true
 	default:
 	}
@@ -164,7 +164,7 @@ func (l *Loop) refresh(ctx context.Context) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, id := range named {
-		l.Schedule.Ask(id, l.Now())
+		l.Schedule.Request(id, l.Now())
 		delete(l.named, id)
 	}
 	return true
@@ -188,7 +188,7 @@ func (l *Loop) pass(ctx context.Context) {
 		case ctx.Err() != nil:
 			l.Schedule.give(e)
 		case l.Schedule.holds(e):
-			if r := l.begin(ctx, e); r.reconciliation != nil && r.reconciliation.Late() {
+			if r := l.begin(ctx, e); r.reconciliation != nil && r.reconciliation.HasDeferred() {
 				late = append(late, r)
 			} else {
 				l.end(ctx, r)
@@ -217,7 +217,7 @@ func (l *Loop) serve(ctx context.Context) {
 // A run is one run of a target that was taken from the schedule.
 type run struct {
 	entry          *entry
-	why            Why
+	why            Trigger
 	reconciliation *Reconciliation // nil: only checked, or no target
 	res            Result
 	took           time.Duration
@@ -255,7 +255,7 @@ func (l *Loop) end(ctx context.Context, r *run) Result {
 	if r.reconciliation != nil {
 		l.timed(ctx, r, func(ctx context.Context) { r.res = r.reconciliation.Finish(ctx) })
 	}
-	r.res.Why, r.res.Took = r.why, r.took
+	r.res.Trigger, r.res.Took = r.why, r.took
 	r.res.Err = l.Schedule.ran(r.entry, r.res.Err, l.Final, l.Now())
 	l.Done(r.res)
 	return r.res
@@ -300,6 +300,6 @@ func (l *Loop) Call(ctx context.Context, f func(context.Context)) error {
 	case <-ctx.Done():
 		return ctx.Err()
 	case <-l.ended:
-		return ErrEnded
+		return ErrStopped
 	}
 }

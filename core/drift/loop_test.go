@@ -54,7 +54,7 @@ func TestLoop_passesAndWaits(t *testing.T) {
 		l.Schedule.Backoff = Backoff{Min: time.Second, Max: time.Minute}
 		l.Done = func(r Result) {
 			if r.Target == "b" {
-				log = append(log, fmt.Sprintf("%s %s %v", time.Since(start), r.Why, r.Err))
+				log = append(log, fmt.Sprintf("%s %s %v", time.Since(start), r.Trigger, r.Err))
 			} else if r.Err == nil {
 				t.Error("the panic was lost")
 			}
@@ -161,7 +161,7 @@ func TestLoop_doAndCall(t *testing.T) {
 		if err := <-ended; !errors.Is(err, context.Canceled) {
 			t.Errorf("ended with %v", err)
 		}
-		if err := l.Call(t.Context(), func(context.Context) { t.Error("ran") }); !errors.Is(err, ErrEnded) {
+		if err := l.Call(t.Context(), func(context.Context) { t.Error("ran") }); !errors.Is(err, ErrStopped) {
 			t.Errorf("call after the end: %v", err)
 		}
 	})
@@ -253,7 +253,7 @@ func TestLoop_wakesByName(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var log []string
 		l := loop(time.Hour, looker{"a", nil}, looker{"b", nil}, looker{"c", nil})
-		l.Done = func(r Result) { log = append(log, r.Target+" "+string(r.Why)) }
+		l.Done = func(r Result) { log = append(log, r.Target+" "+string(r.Trigger)) }
 		ctx, cancel := context.WithCancel(t.Context())
 		ended := make(chan error)
 		go func() { ended <- l.Run(ctx) }()
@@ -274,7 +274,7 @@ func TestLoop_wakesByName(t *testing.T) {
 func TestLoop_wakesByNameAfterAFailedRefresh(t *testing.T) {
 	var log []string
 	l := loop(time.Hour, looker{"a", nil}, looker{"b", nil})
-	l.Done = func(r Result) { log = append(log, fmt.Sprint(r.Target, " ", r.Why, " ", r.Err)) }
+	l.Done = func(r Result) { log = append(log, fmt.Sprint(r.Target, " ", r.Trigger, " ", r.Err)) }
 	l.Pass(t.Context())
 	log = nil
 	var failed error
@@ -304,7 +304,7 @@ func TestLoop_refreshesBeforeEachRun(t *testing.T) {
 		}
 		return nil
 	}
-	l.Done = func(r Result) { log = append(log, fmt.Sprint(r.Target, " ", r.Why, " ", r.Err)) }
+	l.Done = func(r Result) { log = append(log, fmt.Sprint(r.Target, " ", r.Trigger, " ", r.Err)) }
 	l.Pass(t.Context())
 	l.Pass(t.Context())
 	if got, want := strings.Join(log, ", "), "a new <nil>, c changed other"; got != want {

@@ -55,19 +55,19 @@ type Step struct {
 	Field  string // a failed step skips the rest of its field and undoes what the field changed; empty: no field
 	Text   string // such as "write /etc/hosts (mode 0644)"; never a secret
 	Writes []Path
-	// Blind says that Do observes the leaf itself before it writes, so Run allows it
+	// AllowUnknown says that Do observes the leaf itself before it writes, so Run allows it
 	// for an unknown leaf. A leaf with a note is still refused.
-	Blind bool
-	// Late steps run after the changes of all targets of a pass. A failed late step
+	AllowUnknown bool
+	// Deferred steps run after the changes of all targets of a pass. A failed late step
 	// undoes only late steps.
-	Late   bool
-	Note   string
-	Refuse string
+	Deferred bool
+	Note     string
+	Refuse   string
 	// Do runs one command or one write, with its own deadline. Cancelling the run does
 	// not cancel it, but the deadline of the run applies.
 	Do func(context.Context) (changed bool, err error)
-	// Rehearse returns why Do would fail. Only a dry run calls it. It changes nothing.
-	Rehearse func(context.Context) error
+	// DryRun returns why Do would fail. Only a dry run calls it. It changes nothing.
+	DryRun func(context.Context) error
 	// Undo reverts Do, with its own deadline. If it is nil, the change stays when a
 	// later step of the field fails.
 	Undo func(context.Context) error

@@ -30,7 +30,7 @@ type Reconciliation struct {
 func Begin(ctx context.Context, t Planner, o Options) *Reconciliation {
 	v := &Reconciliation{target: t, options: o, res: Result{Target: t.ID()}}
 	v.res.Before, v.res.Err = look(ctx, t)
-	if v.res.Err != nil || v.res.Before.Settled() {
+	if v.res.Err != nil || v.res.Before.InSync() {
 		return v
 	}
 	if o.Lock != nil && !o.DryRun {
@@ -41,7 +41,7 @@ func Begin(ctx context.Context, t Planner, o Options) *Reconciliation {
 		}
 		defer unlock()
 		v.res.Before, v.res.Err = look(ctx, t)
-		if v.res.Err != nil || v.res.Before.Settled() {
+		if v.res.Err != nil || v.res.Before.InSync() {
 			return v
 		}
 	}
@@ -53,14 +53,14 @@ func Begin(ctx context.Context, t Planner, o Options) *Reconciliation {
 	return v
 }
 
-// Late reports whether Finish has steps to run.
-func (v *Reconciliation) Late() bool { return len(v.late) > 0 }
+// HasDeferred reports whether Finish has steps to run.
+func (v *Reconciliation) HasDeferred() bool { return len(v.late) > 0 }
 
 // Finish runs the late steps under the lock, observes the result and returns the Result
 // of the whole run. It skips late steps whose field failed in Begin. Call it exactly
 // once, even without late steps.
 func (v *Reconciliation) Finish(ctx context.Context) Result {
-	if !v.Late() {
+	if !v.HasDeferred() {
 		return v.res
 	}
 	if v.options.Lock != nil && ctx.Err() == nil {
@@ -143,10 +143,10 @@ func (v *Reconciliation) done() bool {
 	left := slices.DeleteFunc(slices.Clone(v.res.Last()), func(f Finding) bool {
 		return slices.ContainsFunc(v.late, func(s Step) bool { return touches(s, f.Path) })
 	})
-	return left.Settled()
+	return left.InSync()
 }
 
 // filter returns the late steps, or the others.
 func filter(steps []Step, late bool) []Step {
-	return slices.DeleteFunc(slices.Clone(steps), func(s Step) bool { return s.Late != late })
+	return slices.DeleteFunc(slices.Clone(steps), func(s Step) bool { return s.Deferred != late })
 }

@@ -32,7 +32,7 @@ func (l *late) Plan(context.Context, Report) ([]Step, error) {
 			l.pending, l.changed = true, l.fails == nil
 			return true, l.fails
 		}},
-		{Field: "f", Text: "late", Late: true, Writes: []Path{{"late"}}, Do: func(context.Context) (bool, error) {
+		{Field: "f", Text: "late", Deferred: true, Writes: []Path{{"late"}}, Do: func(context.Context) (bool, error) {
 			*l.log = append(*l.log, "late "+l.id)
 			l.pending = false
 			return true, nil

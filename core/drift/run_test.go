@@ -91,7 +91,7 @@ func TestRun_reportsAFailedUndo(t *testing.T) {
 func TestRun_refusals(t *testing.T) {
 	report := Report{
 		{Path: Path{"role"}, Verdict: Drift, Note: "demoting destroys data"},
-		{Path: Path{"hosts", "fqdn"}, Verdict: NotRead, Reason: "root only"},
+		{Path: Path{"hosts", "fqdn"}, Verdict: Unreadable, Reason: "root only"},
 		{Path: Path{"name"}, Verdict: Drift},
 	}
 	do := func(context.Context) (bool, error) { return true, nil }
@@ -102,12 +102,12 @@ func TestRun_refusals(t *testing.T) {
 	}{
 		{"drift is written", Step{Do: do, Writes: []Path{{"name"}}}, ": changed\n"},
 		{"noted", Step{Do: do, Writes: []Path{{"role"}}}, ": refused role stays as it is: demoting destroys data\n"},
-		{"noted, blind", Step{Do: do, Blind: true, Writes: []Path{{"role"}}}, ": refused role stays as it is: demoting destroys data\n"},
+		{"noted, blind", Step{Do: do, AllowUnknown: true, Writes: []Path{{"role"}}}, ": refused role stays as it is: demoting destroys data\n"},
 		{"unknown", Step{Do: do, Writes: []Path{{"hosts", "fqdn"}}}, ": refused hosts.fqdn is unknown: root only\n"},
 		{"unknown below", Step{Do: do, Writes: []Path{{"hosts"}}}, ": refused hosts.fqdn is unknown: root only\n"},
 		{"part of an unknown leaf", Step{Do: do, Writes: []Path{{"hosts", "fqdn", "x"}}}, ": refused hosts.fqdn is unknown: root only\n"},
 		{"everything", Step{Do: do, Writes: []Path{{}}}, ": refused role stays as it is: demoting destroys data\n"},
-		{"unknown, blind", Step{Do: do, Blind: true, Writes: []Path{{"hosts"}}}, ": changed\n"},
+		{"unknown, blind", Step{Do: do, AllowUnknown: true, Writes: []Path{{"hosts"}}}, ": changed\n"},
 		{"refuses itself", Step{Refuse: "needs a reboot"}, ": refused needs a reboot\n"},
 		{"a note does nothing", Step{Note: "by hand", Writes: []Path{{"role"}}}, ":\n"},
 		{"neither", Step{}, `: error step "" must have exactly one of Do, Note and Refuse (a defect in Keel)` + "\n"},

@@ -10,17 +10,17 @@ import (
 	"time"
 )
 
-// Why is the reason why a target is due.
-type Why string
+// Trigger is the reason why a target is due.
+type Trigger string
 
 // The reasons. Logs and Schedule.String contain the text.
 const (
-	New      Why = "new"       // added by Put
-	Changed  Why = "changed"   // replaced by Put
-	Interval Why = "interval"  // its interval has passed since its last run
-	Retry    Why = "retry"     // its last run failed, and its back-off has passed
-	Waited   Why = "wait over" // its last run ended with a Wait, whose time has come
-	Asked    Why = "asked"     // named by Ask, Wake or Do
+	New       Trigger = "new"       // added by Put
+	Changed   Trigger = "changed"   // replaced by Put
+	Interval  Trigger = "interval"  // its interval has passed since its last run
+	Retry     Trigger = "retry"     // its last run failed, and its back-off has passed
+	Waited    Trigger = "wait over" // its last run ended with a Wait, whose time has come
+	Requested Trigger = "asked"     // named by Ask, Wake or Do
 )
 
 // An Item is a target in a Schedule.
@@ -56,7 +56,7 @@ type Schedule struct {
 // An entry is the state of one target.
 type entry struct {
 	item   Item
-	why    Why
+	why    Trigger
 	due    time.Time
 	place  int       // in the queue; -1: not queued, because it runs
 	waited time.Time // first of consecutive Waits
@@ -93,13 +93,13 @@ func (s *Schedule) Remove(id string) {
 	}
 }
 
-// Ask makes a target due at once. It reports whether the schedule has the target.
-func (s *Schedule) Ask(id string, now time.Time) bool {
+// Request makes a target due at once. It reports whether the schedule has the target.
+func (s *Schedule) Request(id string, now time.Time) bool {
 	s.tick(now)
 	e := s.entries[id]
 	if e != nil {
 		e.waited = time.Time{}
-		s.set(e, Asked, now)
+		s.set(e, Requested, now)
 	}
 	return e != nil
 }
@@ -137,7 +137,7 @@ func (s *Schedule) String() string {
 }
 
 // set queues an entry, or moves it in the queue.
-func (s *Schedule) set(e *entry, why Why, due time.Time) {
+func (s *Schedule) set(e *entry, why Trigger, due time.Time) {
 	e.why, e.due = why, due
 	if e.place < 0 {
 		heap.Push(&s.queue, e)
@@ -181,7 +181,7 @@ func (s *Schedule) pick(id string) *entry {
 	if e.place >= 0 {
 		heap.Remove(&s.queue, e.place)
 	}
-	e.why, e.waited = Asked, time.Time{}
+	e.why, e.waited = Requested, time.Time{}
 	return e
 }
 

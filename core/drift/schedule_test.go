@@ -53,7 +53,7 @@ func TestSchedule(t *testing.T) {
 			s.Put(Item{ID: "a"}, now.Add(30*time.Second), minute)
 		}}, "1m0s changed a"},
 		{"asked for", []func(*Schedule, time.Time){put("a", "b"), ran(nil), func(s *Schedule, now time.Time) {
-			if !s.Ask("b", now) || s.Ask("stranger", now) {
+			if !s.Request("b", now) || s.Request("stranger", now) {
 				t.Error("Ask is wrong about what is there")
 			}
 		}}, "0s asked b, 10m0s interval a"},
@@ -150,7 +150,7 @@ func TestSchedule_takesExactlyWhatIsDue(t *testing.T) {
 				s.Remove(id)
 				delete(targets, id)
 			case 2:
-				if there := s.Ask(id, now); there != (m != nil) {
+				if there := s.Request(id, now); there != (m != nil) {
 					t.Fatalf("seed %d: Ask %s: %v", seed, id, there)
 				} else if there {
 					m.left = 0

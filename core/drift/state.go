@@ -38,31 +38,31 @@ func (p Path) key() string {
 	return b.String()
 }
 
-// Leaf is one value of a State. Legal values: nil (absent), string, bool, int64,
+// Field is one value of a State. Legal values: nil (absent), string, bool, int64,
 // float64, []string, Secret, Unknown, Skip. Canon converts other values to these or
 // reports a bug.
-type Leaf struct {
+type Field struct {
 	Path  Path
 	Value any
-	// Shown, if set, replaces Value in output. Example: the spec says "2001:DB8::1",
+	// Display, if set, replaces Value in output. Example: the spec says "2001:DB8::1",
 	// and Value has the normalised form that is compared.
-	Shown any
+	Display any
 	// Note, on an observed leaf, warns that fixing its drift could destroy data.
 	// Compare copies it to the Finding if the leaf drifted.
 	Note string
 }
 
 // shown returns the value for output.
-func (l Leaf) shown() any {
-	if l.Shown != nil {
-		return Canon(l.Shown)
+func (l Field) shown() any {
+	if l.Display != nil {
+		return Canon(l.Display)
 	}
 	return Canon(l.Value)
 }
 
 // State is one side of a comparison, in the order of the spec document or of the
 // reader.
-type State []Leaf
+type State []Field
 
 // Kinds of Unknown.
 const (
@@ -89,9 +89,9 @@ type Skip struct {
 	Withhold bool
 }
 
-// Unread returns the Unknown for a failed observation. err must not be nil. An error of
+// UnknownFrom returns the Unknown for a failed observation. err must not be nil. An error of
 // no known kind becomes Malformed.
-func Unread(err error) Unknown {
+func UnknownFrom(err error) Unknown {
 	u := Unknown{Kind: Malformed, Reason: err.Error()}
 	switch {
 	case errors.Is(err, fs.ErrNotExist):

@@ -17,11 +17,11 @@ func TestUnread(t *testing.T) {
 		Timeout:    errors.Join(errors.New("run systemctl"), context.DeadlineExceeded),
 		Malformed:  errors.New("line 3: no field"),
 	} {
-		if diff := cmp.Diff(Unknown{Kind: want, Reason: err.Error()}, Unread(err)); diff != "" {
+		if diff := cmp.Diff(Unknown{Kind: want, Reason: err.Error()}, UnknownFrom(err)); diff != "" {
 			t.Errorf("%v (-want +got):\n%s", err, diff)
 		}
 	}
-	if got := Unread(context.Canceled).Kind; got != Timeout {
+	if got := UnknownFrom(context.Canceled).Kind; got != Timeout {
 		t.Errorf("canceled: kind %s, want %s", got, Timeout)
 	}
 }

@@ -23,7 +23,7 @@ type Handler interface {
 	// Observe returns both sides in comparable form and changes nothing. Leave out
 	// parameters that are policy, not state. After a successful Ensure both sides must
 	// be equal.
-	Observe(ctx context.Context, l Look) (declared, observed drift.State, err error)
+	Observe(ctx context.Context, l Request) (declared, observed drift.State, err error)
 	// Ensure makes the machine match the parameters and reports whether it changed
 	// anything. A second call must return false, nil. changed must be correct even if
 	// err is set. Return a *drift.Wait if the change must be retried later, for example
@@ -31,8 +31,8 @@ type Handler interface {
 	Ensure(ctx context.Context, c Call) (changed bool, err error)
 }
 
-// A Look is the read access of a handler to a machine.
-type Look struct {
+// A Request is the read access of a handler to a machine.
+type Request struct {
 	ID     string            // of the target
 	Params map[string]string // templates are filled in; read-only
 	Files  *host.View
@@ -46,9 +46,9 @@ type Look struct {
 	Unclaimed func(files []string) ([]string, error)
 }
 
-// Unfinished returns a *command.RunningError while a transient unit runs that a killed
+// CheckIdle returns a *command.RunningError while a transient unit runs that a killed
 // process has started. Until it ends, nobody can say what the machine has.
-func (l Look) Unfinished(ctx context.Context, unit string) error {
+func (l Request) CheckIdle(ctx context.Context, unit string) error {
 	unit += ".service"
 	if _, err := l.Files.Lstat("/run/systemd/transient/" + unit); host.IsMissing(err) {
 		return nil
@@ -63,7 +63,7 @@ func (l Look) Unfinished(ctx context.Context, unit string) error {
 // A Call is the write access of a handler to a machine, valid during one Ensure. The
 // caller holds the machine's lock.
 type Call struct {
-	Look
+	Request
 	Tree *host.Tree
 	Run  command.Runner
 	// Settled returns a *drift.Wait while other targets are changing: one that claims an
@@ -83,7 +83,7 @@ type Param struct {
 	Required                  bool
 }
 
-// Described is a Handler that lists its parameters and what it owns on the machine.
+// Describer is a Handler that lists its parameters and what it owns on the machine.
 // Every handler in plugins/all implements it.
 //
 // The first claim is the managed object itself, such as "package:nginx".
@@ -92,7 +92,7 @@ type Param struct {
 // targets with the same claim conflict. "part:/etc/hosts" is a part of the
 // file: it goes with other parts, but not with a path or file. The claims that follow it
 // say which part, such as "line:^127", and are compared only within that file.
-type Described interface {
+type Describer interface {
 	Params() []Param
 	Claims(params map[string]string) []string
 }
@@ -101,5 +101,5 @@ type Described interface {
 // changes nothing. It is not called if the parameters are sensitive. Withhold text that
 // not every user of the machine may read.
 type Texter interface {
-	Texts(ctx context.Context, l Look) drift.Texts
+	Texts(ctx context.Context, l Request) drift.Texts
 }

@@ -36,7 +36,7 @@ func (l lamp) Ensure(context.Context, Call) (bool, error) {
 	return changed, nil
 }
 
-func (l lamp) Observe(ctx context.Context, look Look) (declared, observed drift.State, err error) {
+func (l lamp) Observe(ctx context.Context, look Request) (declared, observed drift.State, err error) {
 	out, err := look.Query.Run(ctx, command.Cmd{Argv: []string{"lamp", "status"}, Query: true})
 	if err != nil {
 		return nil, nil, err
@@ -66,7 +66,7 @@ func (l lamp) target(t *testing.T, h Handler, note func(sentence string)) drift.
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = tree.Close() })
-	return NewMachine(root, tree, l).Target(Spec{ID: "desk", Handler: h, Note: note})
+	return NewHost(root, tree, l).Target(Spec{ID: "desk", Handler: h, Note: note})
 }
 
 // simple is a lamp that cannot observe.
@@ -116,11 +116,11 @@ func TestTarget_saysThatItRemoves(t *testing.T) {
 // asker is a handler that reports what it received.
 type asker struct {
 	lamp
-	look func(Look)
+	look func(Request)
 	call func(Call) error
 }
 
-func (a asker) Observe(_ context.Context, l Look) (declared, observed drift.State, err error) {
+func (a asker) Observe(_ context.Context, l Request) (declared, observed drift.State, err error) {
 	a.look(l)
 	return drift.State{{Path: drift.Path{"on"}, Value: true}}, drift.State{{Path: drift.Path{"on"}, Value: false}}, nil
 }
@@ -133,7 +133,7 @@ func TestTarget_looksAndCalls(t *testing.T) {
 	var notes []string
 	on := command.Cmd{Argv: []string{"lamp", "on"}}
 	h := asker{lamp: l}
-	h.look = func(look Look) {
+	h.look = func(look Request) {
 		if _, err := look.Query.Run(t.Context(), on); err == nil {
 			t.Error("a command that is no query ran in a look")
 		}
@@ -163,7 +163,7 @@ func TestTarget_looksAndCalls(t *testing.T) {
 func TestAdapt_isUnknownUntilEnsured(t *testing.T) {
 	l := newLamp()
 	target := l.target(t, Adapt(simple{l}), nil)
-	if res := drift.Check(t.Context(), target); res.Err == nil || res.Before[0].Verdict != drift.NotRead {
+	if res := drift.Check(t.Context(), target); res.Err == nil || res.Before[0].Verdict != drift.Unreadable {
 		t.Errorf("a look: %+v", res)
 	}
 	for i, changed := range []bool{true, false} {
@@ -215,7 +215,7 @@ func TestLook_unfinished(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		err = (Look{Files: &tree.View, Query: tt.answer}).Unfinished(t.Context(), "keel-x")
+		err = (Request{Files: &tree.View, Query: tt.answer}).CheckIdle(t.Context(), "keel-x")
 		if got := fmt.Sprint(err); got != stdcmp.Or(tt.want, "<nil>") {
 			t.Errorf("%s: %s, want %s", tt.name, got, tt.want)
 		}

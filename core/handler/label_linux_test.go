@@ -61,7 +61,7 @@ func TestTarget_labels(t *testing.T) {
 				t.Fatal(err)
 			}
 			defer func() { _ = tree.Close() }()
-			h := asker{lamp: newLamp(), look: func(Look) {}, call: func(call Call) error {
+			h := asker{lamp: newLamp(), look: func(Request) {}, call: func(call Call) error {
 				for _, path := range []string{"/srv/a", "/srv/none"} {
 					if _, err := call.Tree.Put(t.Context(), path, strings.NewReader("x"), host.Attr{Parents: 0o755}); err != nil {
 						return err
@@ -70,7 +70,7 @@ func TestTarget_labels(t *testing.T) {
 				return nil
 			}}
 			notes := 0
-			target := NewMachine(root, tree, c.policy).Target(Spec{ID: "x", Handler: h, Note: func(string) { notes++ }})
+			target := NewHost(root, tree, c.policy).Target(Spec{ID: "x", Handler: h, Note: func(string) { notes++ }})
 			report := drift.Report{{Path: drift.Path{"on"}, Verdict: drift.Drift}}
 			steps, err := target.Plan(t.Context(), report)
 			if err != nil {

@@ -18,10 +18,10 @@ type Plain interface {
 // which is unknown until Ensure has succeeded in the same run. So every run that may
 // change something calls Ensure.
 func Adapt(p Plain) Handler {
-	if d, ok := p.(Described); ok {
+	if d, ok := p.(Describer); ok {
 		return struct {
 			adapted
-			Described
+			Describer
 		}{adapted{p}, d}
 	}
 	return adapted{p}
@@ -32,7 +32,7 @@ const applied = "applied"
 
 type adapted struct{ Plain }
 
-func (a adapted) Observe(context.Context, Look) (declared, observed drift.State, err error) {
+func (a adapted) Observe(context.Context, Request) (declared, observed drift.State, err error) {
 	path := drift.Path{applied}
 	unknown := drift.Unknown{Kind: drift.Unsupported, Reason: "the handler " + a.Name() + " cannot look without acting"}
 	return drift.State{{Path: path, Value: true}}, drift.State{{Path: path, Value: unknown}}, nil

@@ -12,33 +12,33 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-// A Machine is an open machine with cached observations, which Forget drops.
-type Machine struct {
+// A Host is an open machine with cached observations, which Forget drops.
+type Host struct {
 	root string
 	tree *host.Tree
 	run  command.Runner
-	pass *command.Pass
+	pass *command.Cache
 }
 
-// NewMachine returns the machine at root, for which tree is open and run executes
+// NewHost returns the machine at root, for which tree is open and run executes
 // commands. The caller closes tree.
-func NewMachine(root string, tree *host.Tree, run command.Runner) *Machine {
-	return &Machine{root: root, tree: tree, run: run, pass: command.NewPass(run)}
+func NewHost(root string, tree *host.Tree, run command.Runner) *Host {
+	return &Host{root: root, tree: tree, run: run, pass: command.NewCache(run)}
 }
 
 // Forget drops cached observations. Call it when a pass begins and after others may
 // have changed the machine.
-func (m *Machine) Forget() {
+func (m *Host) Forget() {
 	m.pass.Forget()
 	m.tree.Forget()
 }
 
-// ForgetAnswers drops only cached answers of commands. It is enough under the machine's
+// ForgetQueries drops only cached answers of commands. It is enough under the machine's
 // lock: taking the lock drops what the Tree caches if another process had it.
-func (m *Machine) ForgetAnswers() { m.pass.Forget() }
+func (m *Host) ForgetQueries() { m.pass.Forget() }
 
 // Query returns a Runner for queries. It caches answers until something changes.
-func (m *Machine) Query() command.Runner { return command.NewReadOnly(m.pass) }
+func (m *Host) Query() command.Runner { return command.NewReadOnly(m.pass) }
 
 // A Spec is one setting of a machine.
 type Spec struct {
@@ -53,7 +53,7 @@ type Spec struct {
 
 // Target returns a setting as a target for the engine. Its plan is one step that calls
 // Ensure.
-func (m *Machine) Target(s Spec) drift.Planner {
+func (m *Host) Target(s Spec) drift.Planner {
 	s.Params = maps.Clone(s.Params)
 	if s.Unclaimed == nil {
 		s.Unclaimed = func(files []string) ([]string, error) {
@@ -70,7 +70,7 @@ func (m *Machine) Target(s Spec) drift.Planner {
 }
 
 type target struct {
-	machine *Machine
+	machine *Host
 	spec    Spec
 	// ensured: the next Observe follows a successful Ensure of a handler that cannot
 	// observe. It returns the declared side.
@@ -80,10 +80,10 @@ type target struct {
 func (t *target) ID() string { return t.spec.ID }
 
 // Forget drops cached answers of commands.
-func (t *target) Forget() { t.machine.ForgetAnswers() }
+func (t *target) Forget() { t.machine.ForgetQueries() }
 
-func (t *target) look() Look {
-	return Look{
+func (t *target) look() Request {
+	return Request{
 		ID: t.spec.ID, Params: t.spec.Params, Files: &t.machine.tree.View, Query: t.machine.Query(),
 		Sensitive: t.spec.Sensitive, Unclaimed: t.spec.Unclaimed,
 	}
@@ -110,7 +110,7 @@ func (t *target) Texts(ctx context.Context) drift.Texts {
 }
 
 func (t *target) Plan(_ context.Context, r drift.Report) ([]drift.Step, error) {
-	step := drift.Step{Text: text(t.spec, r), Blind: blind(t.spec.Handler)}
+	step := drift.Step{Text: text(t.spec, r), AllowUnknown: blind(t.spec.Handler)}
 	for _, f := range r {
 		if f.Verdict != drift.NotDeclared {
 			step.Writes = append(step.Writes, f.Path)
@@ -119,10 +119,10 @@ func (t *target) Plan(_ context.Context, r drift.Report) ([]drift.Step, error) {
 	step.Do = func(ctx context.Context) (bool, error) {
 		defer t.Forget()
 		changed, err := t.spec.Handler.Ensure(ctx, Call{
-			Look: t.look(), Tree: t.machine.tree.Noting(t.spec.Note).Labelling(t.labels(ctx)), Run: t.machine.run,
+			Request: t.look(), Tree: t.machine.tree.WithNotes(t.spec.Note).WithLabels(t.labels(ctx)), Run: t.machine.run,
 			Settled: t.spec.Settled, Note: t.spec.Note, root: t.machine.root,
 		})
-		t.ensured = err == nil && step.Blind
+		t.ensured = err == nil && step.AllowUnknown
 		return changed, err
 	}
 	return []drift.Step{step}, nil
@@ -132,7 +132,7 @@ func (t *target) Plan(_ context.Context, r drift.Report) ([]drift.Step, error) {
 // declared to exist, the step removes.
 func text(s Spec, r drift.Report) string {
 	what := s.Handler.Name()
-	if d, ok := s.Handler.(Described); ok {
+	if d, ok := s.Handler.(Describer); ok {
 		if claims := d.Claims(s.Params); len(claims) > 0 {
 			what = claims[0]
 		}
@@ -143,7 +143,7 @@ func text(s Spec, r drift.Report) string {
 		if f.Verdict != drift.NotDeclared && f.Declared != nil {
 			verb = "ensure"
 		}
-		if f.Verdict == drift.Drift || f.Verdict == drift.NotRead {
+		if f.Verdict == drift.Drift || f.Verdict == drift.Unreadable {
 			leaf := f.Path.String()
 			if f.Verdict == drift.Drift && f.Explained {
 				leaf = fmt.Sprintf("%s from %v to %v", leaf, f.Observed, f.Declared)

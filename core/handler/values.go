@@ -17,7 +17,7 @@ type Values struct {
 }
 
 // Values returns a reader of the parameters.
-func (l Look) Values() *Values { return &Values{Params: l.Params, Sensitive: l.Sensitive} }
+func (l Request) Values() *Values { return &Values{Params: l.Params, Sensitive: l.Sensitive} }
 
 // A ParamError says what is wrong with a parameter.
 type ParamError struct {

@@ -294,5 +294,5 @@ func TestPut_parentsInASetgidDirectory(t *testing.T) {
 // noting collects the notes of a Tree.
 func noting(tree *Tree) (*Tree, *[]string) {
 	var said []string
-	return tree.Noting(func(s string) { said = append(said, s) }), &said
+	return tree.WithNotes(func(s string) { said = append(said, s) }), &said
 }

@@ -16,17 +16,17 @@ import (
 // lockPoll is the interval between attempts to take a held lock.
 const lockPoll = 50 * time.Millisecond
 
-// Held is the error of Lock if ctx ended while another process had the lock. Cause is
+// LockedError is the error of Lock if ctx ended while another process had the lock. Cause is
 // the error of ctx.
-type Held struct {
+type LockedError struct {
 	By    string // such as "process 12 (keel apply)"
 	Cause error
 }
 
-func (h *Held) Error() string { return fmt.Sprintf("held by %s: %v", h.By, h.Cause) }
+func (h *LockedError) Error() string { return fmt.Sprintf("held by %s: %v", h.By, h.Cause) }
 
 // Unwrap returns the error of the context.
-func (h *Held) Unwrap() error { return h.Cause }
+func (h *LockedError) Unwrap() error { return h.Cause }
 
 // Lock takes the machine's lock for one run. It tries once, waits until ctx ends, and
 // then returns a *Held. After 2 s it reports the wait as a note, see Noting. who names this program
@@ -99,7 +99,7 @@ func (t *Tree) await(ctx context.Context, what string, try func() (fd int, holde
 		}
 		select {
 		case <-ctx.Done():
-			return -1, &Held{holder, ctx.Err()}
+			return -1, &LockedError{holder, ctx.Err()}
 		case <-patience.C:
 			t.note("waiting for the lock of %s, held by %s", what, holder)
 		case <-poll.C:

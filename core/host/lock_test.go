@@ -71,7 +71,7 @@ func TestLock_waitsForAnotherProcess(t *testing.T) {
 		}
 		release() // only now
 	}()
-	unlock, err := tree.Noting(func(s string) { said <- s }).Lock(t.Context(), "test")
+	unlock, err := tree.WithNotes(func(s string) { said <- s }).Lock(t.Context(), "test")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -125,7 +125,7 @@ func TestLock_deadlineHasPassed(t *testing.T) {
 	defer cancel()
 	unlock, err := tree.Lock(ctx, "keel apply")
 	must(t, err)
-	if _, err := tree.Lock(ctx, "keel apply"); !errors.As(err, new(*Held)) {
+	if _, err := tree.Lock(ctx, "keel apply"); !errors.As(err, new(*LockedError)) {
 		t.Errorf("error %v", err)
 	}
 	unlock()
@@ -256,14 +256,14 @@ func TestLockDirectory(t *testing.T) {
 	defer cancel()
 	unlock, err := one.LockDirectory(past) // tries once
 	must(t, err)
-	held := new(Held)
+	held := new(LockedError)
 	if _, err := two.LockDirectory(past); !errors.As(err, &held) || !strings.Contains(err.Error(), "lock "+root+"/etc/k0s: held by another process") {
 		t.Errorf("the second: %v", err)
 	}
 	if names, err := one.List("/"); err != nil || fmt.Sprint(names) != "[k0s.yaml]" {
 		t.Errorf("the directory has %v, %v", names, err)
 	}
-	waiting := two.Noting(func(note string) { // comes only after a failed attempt
+	waiting := two.WithNotes(func(note string) { // comes only after a failed attempt
 		if want := "waiting for the lock of " + root + "/etc/k0s, held by another process"; note != want {
 			t.Errorf("note %q, want %q", note, want)
 		}

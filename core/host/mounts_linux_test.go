@@ -209,7 +209,7 @@ func TestPut_fileIsMountedElsewhere(t *testing.T) {
 	tree := openTree(t, root)
 	put := func(path, content string) string {
 		var notes []string
-		tree := tree.Noting(func(s string) { notes = append(notes, s) })
+		tree := tree.WithNotes(func(s string) { notes = append(notes, s) })
 		if _, err := tree.Put(t.Context(), path, strings.NewReader(content), Attr{}); err != nil {
 			t.Error(err)
 		}

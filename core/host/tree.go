@@ -281,11 +281,11 @@ func (t *Tree) chattr(path string, a Attr) (bool, error) {
 	return m.apply(f)
 }
 
-// Noting returns the same Tree with f for its notes. A note is one sentence that an
+// WithNotes returns the same Tree with f for its notes. A note is one sentence that an
 // operator should know but that is not an error, such as lost attributes of a file or
 // the holder of the lock. f is called on the caller's goroutine, and never with file
 // content. Closing t closes the result.
-func (t *Tree) Noting(f func(note string)) *Tree {
+func (t *Tree) WithNotes(f func(note string)) *Tree {
 	with := *t
 	with.notes = f
 	return &with
@@ -298,10 +298,10 @@ func (t *Tree) note(format string, args ...any) {
 	}
 }
 
-// Labelling returns the same Tree with f for the SELinux labels of new files and
+// WithLabels returns the same Tree with f for the SELinux labels of new files and
 // directories. f returns the label for a path, or "" to leave the one that the kernel
 // gives. If it fails, nothing is created. Closing t closes the result.
-func (t *Tree) Labelling(f func(path string, mode fs.FileMode) (label string, err error)) *Tree {
+func (t *Tree) WithLabels(f func(path string, mode fs.FileMode) (label string, err error)) *Tree {
 	with := *t
 	with.labels = f
 	return &with

@@ -25,9 +25,9 @@ type Kind struct {
 	Name string // "NodeConfig", "Jail", "Instance"
 	// Plural names the objects of this kind for get and delete: "jails".
 	Plural string
-	// Elsewhere says where the objects live if keel neither gets nor deletes them, and ends
+	// ManagedBy says where the objects live if keel neither gets nor deletes them, and ends
 	// with the program that does: "in a cluster: use kubectl".
-	Elsewhere string
+	ManagedBy string
 	// Data names kinds of document that this kind refers to. They are passed along;
 	// Targets returns a target only for invalid ones.
 	Data []string
@@ -74,9 +74,9 @@ func (l Listing) Names() []string {
 	return names
 }
 
-// A Role is a subcommand of a backend, as typed: "node-agent", "spec apply". If two
+// A Command is a subcommand of a backend, as typed: "node-agent", "spec apply". If two
 // backends have the same Role, --backend selects one before flags are parsed.
-type Role struct {
+type Command struct {
 	Name string
 	// DefaultBackend is the default of --backend; one of the backends with this Role sets
 	// it. If the binary does not have the Role of that backend, --backend must be given.
@@ -109,10 +109,10 @@ type Role struct {
 	Run func(ctx context.Context, env Env, settings any) error
 }
 
-// OnMachine is implemented by the settings of a Role that works on a machine. Env.Root,
+// HostSettings is implemented by the settings of a Role that works on a machine. Env.Root,
 // Env.Run and Env.Handlers follow from what it returns. An empty execMode means "auto".
-type OnMachine interface {
-	Machine() (root, execMode string)
+type HostSettings interface {
+	Host() (root, execMode string)
 }
 
 // A Backend describes one kind of machine: kubernetes, jail, appliance. plugins/all
@@ -121,7 +121,7 @@ type OnMachine interface {
 type Backend struct {
 	Name, Summary string
 	Kinds         []Kind
-	Roles         []Role
+	Commands      []Command
 }
 
 // Env is what the program passes to a backend.
@@ -143,9 +143,9 @@ type Env struct {
 	Note        func(target, sentence string)
 	UID         int           // effective user
 	LockTimeout time.Duration // maximum wait for the machine's lock
-	// Unread says which of the documents could not be read, or is nil. What no other
+	// ReadErr says which of the documents could not be read, or is nil. What no other
 	// document has may be in them.
-	Unread error
+	ReadErr error
 }
 
 // A Set is everything in one binary.

@@ -76,8 +76,8 @@ func TestRegistry_programmingErrorsPanic(t *testing.T) {
 
 func TestExit_isFoundWhenWrapped(t *testing.T) {
 	cause := errors.New("open motd.yaml: permission denied")
-	err := fmt.Errorf("read documents: %w", &Exit{Code: 2, Err: cause})
-	var exit *Exit
+	err := fmt.Errorf("read documents: %w", &ExitError{Code: 2, Err: cause})
+	var exit *ExitError
 	if !errors.As(err, &exit) || exit.Code != 2 {
 		t.Errorf("errors.As found %+v", exit)
 	}

@@ -91,7 +91,7 @@ func crashRun(ctx context.Context, dir string, hook drift.Hook) (res drift.Resul
 	} else if !pending {
 		return drift.Result{Err: err}
 	}
-	return drift.Result{Changed: true, Err: restart.Pending{Journal: j, Run: stepping{at, systemd}}.Prove(ctx)}
+	return drift.Result{Changed: true, Err: restart.Pending{Journal: j, Run: stepping{at, systemd}}.Verify(ctx)}
 }
 
 func TestProve_killedBetweenEveryTwoSteps(t *testing.T) {

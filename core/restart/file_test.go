@@ -93,7 +93,7 @@ func TestFile_broken(t *testing.T) {
 			machine := &recorded.Runner{}
 			for what, err := range map[string]error{
 				"Load":  loadError(t, j),
-				"Prove": restart.Pending{Journal: j, Run: machine}.Prove(t.Context()),
+				"Prove": restart.Pending{Journal: j, Run: machine}.Verify(t.Context()),
 			} {
 				for _, text := range []string{"restart journal " + journal, tt.wantErr, "then drop it with keel restarts drop"} {
 					if err == nil || !strings.Contains(err.Error(), text) {

@@ -14,11 +14,11 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-// Leaf is the leaf that lists the units with a pending restart. It is declared as nil,
+// Field is the leaf that lists the units with a pending restart. It is declared as nil,
 // so a pending restart is drift. Below it are the steps without restarts: Reload for a
 // daemon-reload, ReloadUnits for units that are reloaded.
 const (
-	Leaf        = "restart"
+	Field       = "restart"
 	Reload      = "daemon-reload"
 	ReloadUnits = "reload"
 )
@@ -26,15 +26,15 @@ const (
 // Pending runs the restarts that changes to one thing require. Its targets survive a
 // SIGKILL between any two steps: the next run continues from the journal.
 type Pending struct {
-	Name    string // of what changes, for messages; empty: keel restarts does not know the journal
-	Journal Journal
-	Run     command.Runner
-	Query   command.Runner  // asks equal queries once in a pass
-	View    *host.View      // the machine
-	Root    string          // its root directory, for messages
-	Forget  func()          // drops cached observations of the machine
-	Proven  func(units int) // receives the number of units whose restart or reload was proven
-	Note    func(sentence string)
+	Name       string // of what changes, for messages; empty: keel restarts does not know the journal
+	Journal    Journal
+	Run        command.Runner
+	Query      command.Runner  // asks equal queries once in a pass
+	View       *host.View      // the machine
+	Root       string          // its root directory, for messages
+	Forget     func()          // drops cached observations of the machine
+	OnVerified func(units int) // receives the number of units whose restart or reload was proven
+	Note       func(sentence string)
 	// Plain restarts services with systemctl restart and systemctl show alone. systemd may
 	// then refuse a start because of the unit's start limit, which is an error.
 	Plain bool
@@ -115,11 +115,11 @@ func (l leftover) known(ctx context.Context, rec *Record) error {
 
 // leaf returns both sides of Leaf: declared nil, and the units in the journal as
 // observed.
-func (p Pending) leaf(ctx context.Context) (declared, observed drift.Leaf) {
-	declared.Path, observed.Path = drift.Path{Leaf}, drift.Path{Leaf}
+func (p Pending) leaf(ctx context.Context) (declared, observed drift.Field) {
+	declared.Path, observed.Path = drift.Path{Field}, drift.Path{Field}
 	switch rec, open, err := p.Journal.Load(ctx); {
 	case err != nil:
-		observed.Value = drift.Unread(err)
+		observed.Value = drift.UnknownFrom(err)
 	case open:
 		observed.Value = slices.Sorted(maps.Keys(rec.Units))
 		if rec.reloads() {
@@ -133,19 +133,19 @@ func (p Pending) leaf(ctx context.Context) (declared, observed drift.Leaf) {
 // update, which drops from the record what is no longer required.
 func (p Pending) step(units Units, update func(context.Context, *Record) error) drift.Step {
 	step := drift.Step{
-		Text:   units.String(),
-		Writes: []drift.Path{{Leaf}},
-		Late:   true, // one restart serves all targets of a pass
-		Rehearse: func(ctx context.Context) error {
+		Text:     units.String(),
+		Writes:   []drift.Path{{Field}},
+		Deferred: true, // one restart serves all targets of a pass
+		DryRun: func(ctx context.Context) error {
 			return p.left(p.reach(ctx, units))
 		},
 	}
 	none := len(units.all()) == 0
 	switch {
 	case none:
-		step.Text, step.Writes = "make systemd read its unit files again", []drift.Path{{Leaf, Reload}}
+		step.Text, step.Writes = "make systemd read its unit files again", []drift.Path{{Field, Reload}}
 	case len(units.Restart) == 0:
-		step.Writes = []drift.Path{{Leaf, ReloadUnits}}
+		step.Writes = []drift.Path{{Field, ReloadUnits}}
 	}
 	step.Do = func(ctx context.Context) (bool, error) {
 		rec, open, err := load(ctx, p.Journal)
@@ -164,7 +164,7 @@ func (p Pending) step(units Units, update func(context.Context, *Record) error) 
 		if err != nil {
 			return false, err
 		}
-		p.Proven(proven)
+		p.OnVerified(proven)
 		return proven > 0 || none, nil
 	}
 	return step

@@ -18,7 +18,7 @@ func TestProve_plainRunsTwoCommands(t *testing.T) {
 		j := &memory{rec: record(restart.Ensuring, unit), open: true}
 		p := restart.Pending{Journal: j, Run: systemd, Plain: true, Note: func(s string) { t.Error(s) }}
 		for range 2 {
-			err := p.Prove(t.Context())
+			err := p.Verify(t.Context())
 			if err != nil && strings.Contains(err.Error(), "are allowed") {
 				t.Error(err)
 			}
@@ -43,11 +43,11 @@ func TestProve_plainAtTheStartLimit(t *testing.T) {
 	}}
 	j := &memory{rec: record(restart.Restarting, "a.service=old"), open: true}
 	p := restart.Pending{Journal: j, Run: machine, Plain: true}
-	err := p.Prove(t.Context())
+	err := p.Verify(t.Context())
 	if want := "systemctl reset-failed -- a.service"; err == nil || !strings.Contains(err.Error(), want) {
 		t.Errorf("got %v, want advice: %s", err, want)
 	}
-	if err := p.Prove(t.Context()); err != nil || j.open {
+	if err := p.Verify(t.Context()); err != nil || j.open {
 		t.Errorf("the next try: %v, still pending: %t", err, j.open)
 	}
 	if err := machine.Left(); err != nil {
@@ -60,7 +60,7 @@ func TestProve_adviceOfTheCaller(t *testing.T) {
 		show("a.service", running("old")), restarts("a.service"), show("a.service", unit("simple", "inactive", "success", "new")),
 	}}
 	j := &memory{rec: record(restart.Restarting, "a.service=old"), open: true}
-	err := restart.Pending{Journal: j, Run: machine, Plain: true, Unlist: "name another one"}.Prove(t.Context())
+	err := restart.Pending{Journal: j, Run: machine, Plain: true, Unlist: "name another one"}.Verify(t.Context())
 	if err == nil || !strings.Contains(err.Error(), "name another one unless it should stay active") || strings.Contains(err.Error(), "from services") {
 		t.Errorf("got %v, want the caller's advice", err)
 	}

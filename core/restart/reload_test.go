@@ -151,7 +151,7 @@ func TestAfter_reloadOutlivesItsPath(t *testing.T) {
 		if err := s.journal.Save(t.Context(), restart.Record{Phase: restart.Restarting, Reload: true, Loaded: "0"}); err != nil {
 			t.Fatal(err)
 		}
-		f, _ := drift.Check(t.Context(), target(s)).Before.At(drift.Path{restart.Leaf})
+		f, _ := drift.Check(t.Context(), target(s)).Before.At(drift.Path{restart.Field})
 		if diff := cmp.Diff(any([]string{"daemon-reload"}), f.Observed); diff != "" {
 			t.Errorf("%s (-want +got):\n%s", name, diff)
 		}

@@ -116,7 +116,7 @@ func openReloading(dir string) (*reloading, error) {
 func (r *reloading) after(name string, units restart.Units) drift.Planner {
 	return restart.Pending{
 		Name: name, Journal: restart.NewFile(r.tree, "/journals/"+name), Run: r.systemd, Query: r.systemd, View: &r.tree.View,
-		Forget: func() {}, Proven: func(int) {}, Note: func(sentence string) { r.notes = append(r.notes, sentence) },
+		Forget: func() {}, OnVerified: func(int) {}, Note: func(sentence string) { r.notes = append(r.notes, sentence) },
 	}.After(conf{r.tree, "/" + name}, units, nil)
 }
 
@@ -221,7 +221,7 @@ func TestAfter_aReloadBecomesARestart(t *testing.T) {
 	})
 	p := restart.Pending{
 		Name: "one", Journal: restart.NewFile(r.tree, "/journals/one"), Run: failing, Query: r.systemd, View: &r.tree.View,
-		Forget: func() {}, Proven: func(int) {}, Note: func(string) {},
+		Forget: func() {}, OnVerified: func(int) {}, Note: func(string) {},
 	}
 	res := drift.Ensure(t.Context(), p.After(conf{r.tree, "/one"}, restart.Units{Reload: []string{"a.service"}}, nil), drift.Options{})
 	if !errors.Is(res.Err, fault) {

@@ -46,7 +46,7 @@ type Journal interface {
 	Clear(ctx context.Context) error
 }
 
-// Prove completes the restarts of a journal, then clears it. In phase "ensuring" the
+// Verify completes the restarts of a journal, then clears it. In phase "ensuring" the
 // change may have been made, so it reads the InvocationIDs first. Then it runs the
 // daemon-reload, if one is required, and handles each unit within 90 s:
 //
@@ -67,7 +67,7 @@ type Journal interface {
 // previous configuration, also if systemd refuses to restart it, as for a masked one. A
 // unit that exits at once is reported once and dropped. If systemctl is missing, or
 // answers as in a chroot, Prove returns an error. Without a record it does nothing.
-func (p Pending) Prove(ctx context.Context) error {
+func (p Pending) Verify(ctx context.Context) error {
 	rec, ok, err := load(ctx, p.Journal)
 	if err != nil || !ok {
 		return err

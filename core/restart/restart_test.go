@@ -135,7 +135,7 @@ func (u *unlimited) Run(ctx context.Context, c command.Cmd) ([]byte, error) {
 // prove completes the restarts of a journal.
 func prove(ctx context.Context, t testing.TB, run command.Runner, j restart.Journal) (notes []string, err error) {
 	p := restart.Pending{Name: "one", Journal: j, Run: &unlimited{TB: t, Runner: run}, Note: func(sentence string) { notes = append(notes, sentence) }}
-	return notes, p.Prove(ctx)
+	return notes, p.Verify(ctx)
 }
 
 func exit(code int, stderr string) error { return &command.ExitError{Code: code, Stderr: stderr} }
@@ -213,7 +213,7 @@ func TestProve_looksThroughAPass(t *testing.T) {
 			return running("new"), nil
 		})
 		j := &memory{rec: record(restart.Restarting, "a.service=old"), open: true}
-		if err := (restart.Pending{Journal: j, Run: command.NewPass(machine)}).Prove(t.Context()); err != nil || looks != 3 {
+		if err := (restart.Pending{Journal: j, Run: command.NewCache(machine)}).Verify(t.Context()); err != nil || looks != 3 {
 			t.Errorf("got %v after %d looks, want it to see the unit become active", err, looks)
 		}
 	})

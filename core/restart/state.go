@@ -96,7 +96,7 @@ func look(ctx context.Context, run command.Runner, name string) (state, error) {
 // show returns the current values of systemd's properties. If one listed in must is
 // missing, systemctl did not reach systemd: an error.
 func show(ctx context.Context, run command.Runner, must []string, args ...string) (map[string]string, error) {
-	if p, ok := run.(*command.Pass); ok {
+	if p, ok := run.(*command.Cache); ok {
 		p.Forget() // systemd's state changes without a command of Keel
 	}
 	out, err := run.Run(ctx, command.Cmd{Argv: append([]string{"systemctl", "show", "-p"}, args...), Query: true})

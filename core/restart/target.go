@@ -77,7 +77,7 @@ func (t *target) Plan(ctx context.Context, r drift.Report) ([]drift.Step, error)
 	if err != nil {
 		return []drift.Step{t.pending.refuse(r, err)}, nil
 	}
-	others := slices.DeleteFunc(slices.Clone(r), func(f drift.Finding) bool { return f.Path.String() == Leaf })
+	others := slices.DeleteFunc(slices.Clone(r), func(f drift.Finding) bool { return f.Path.String() == Field })
 	reload := t.reloads() || open && rec.reloads()
 	if len(t.units.all()) == 0 && (!reload || !booted(t.pending.View)) {
 		if reload {
@@ -85,7 +85,7 @@ func (t *target) Plan(ctx context.Context, r drift.Report) ([]drift.Step, error)
 		}
 		return t.alone(ctx, others, open)
 	}
-	if open && others.Settled() {
+	if open && others.InSync() {
 		if rec.Phase == Restarting {
 			return []drift.Step{t.rest(rec)}, nil
 		}
@@ -106,7 +106,7 @@ func (t *target) reloads() bool {
 // alone returns the steps of a change that requires nothing after it, and one that drops
 // the existing record, if open.
 func (t *target) alone(ctx context.Context, others drift.Report, open bool) (steps []drift.Step, err error) {
-	if !others.Settled() {
+	if !others.InSync() {
 		steps, err = t.Planner.Plan(ctx, others)
 	}
 	if err != nil || !open {
@@ -118,7 +118,7 @@ func (t *target) alone(ctx context.Context, others drift.Report, open bool) (ste
 func (t *target) drop() drift.Step {
 	return drift.Step{
 		Text:   "drop the pending restarts",
-		Writes: []drift.Path{{Leaf}},
+		Writes: []drift.Path{{Field}},
 		Do:     func(ctx context.Context) (bool, error) { return true, t.pending.Journal.Clear(ctx) },
 	}
 }
@@ -148,10 +148,10 @@ func (t *target) around(r drift.Report, steps []drift.Step, before Record, open 
 	}
 	const field = "change and restarts"
 	save := drift.Step{
-		Field:  field,
-		Text:   "record that " + needed,
-		Writes: []drift.Path{{Leaf}},
-		Blind:  true,
+		Field:        field,
+		Text:         "record that " + needed,
+		Writes:       []drift.Path{{Field}},
+		AllowUnknown: true,
 		Do: func(ctx context.Context) (bool, error) {
 			return false, t.pending.Journal.Save(ctx, rec)
 		},
@@ -168,14 +168,14 @@ func (t *target) around(r drift.Report, steps []drift.Step, before Record, open 
 		// If the change will be refused, so is the write of the journal before it: a
 		// change that is not attempted leaves no record.
 		save.Writes = append(save.Writes, s.Writes...)
-		save.Blind = save.Blind && s.Blind
+		save.AllowUnknown = save.AllowUnknown && s.AllowUnknown
 		ensure = append(ensure, tracked(s, field, &made, restore))
 	}
 	settle := drift.Step{
 		Field: field,
 		Text:  "record what must be restarted",
 		Do: func(ctx context.Context) (bool, error) {
-			same, err := made && !save.Blind && t.same(ctx, r), ctx.Err()
+			same, err := made && !save.AllowUnknown && t.same(ctx, r), ctx.Err()
 			if err != nil {
 				return false, err
 			}
@@ -187,7 +187,7 @@ func (t *target) around(r drift.Report, steps []drift.Step, before Record, open 
 	}
 	prove := t.pending.step(t.units, t.listed)
 	prove.Field = field
-	if do := prove.Do; save.Blind {
+	if do := prove.Do; save.AllowUnknown {
 		prove.Do = func(ctx context.Context) (bool, error) {
 			t.mu.Lock()
 			t.again = true
@@ -247,7 +247,7 @@ func (t *target) same(ctx context.Context, before drift.Report) bool {
 	after := drift.Compare(declared, observed)
 	drifts := 0
 	for _, f := range before {
-		if f.Verdict != drift.Drift || f.Path.String() == Leaf {
+		if f.Verdict != drift.Drift || f.Path.String() == Field {
 			continue
 		}
 		drifts++

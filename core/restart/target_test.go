@@ -62,7 +62,7 @@ func newSite(t *testing.T) *site {
 func (s *site) pending(run command.Runner) restart.Pending {
 	return restart.Pending{
 		Name: "one", Journal: s.journal, Run: run, View: &s.tree.View, Forget: func() {},
-		Proven: func(units int) { s.proven += units }, Note: func(sentence string) { s.notes = append(s.notes, sentence) },
+		OnVerified: func(units int) { s.proven += units }, Note: func(sentence string) { s.notes = append(s.notes, sentence) },
 	}
 }
 

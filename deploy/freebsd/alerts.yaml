@@ -1,5 +1,5 @@
 # Alerts for the metrics of the jail agent, as a rules file for Prometheus.
-# docs/spec/jail-agent.md describes the metrics.
+# docs/reference/jail-agent.md describes the metrics.
 groups:
   - name: keel-jail-agent
     rules:
@@ -9,31 +9,31 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: Nobody looks after the jails on {{ $labels.instance }}
-          runbook_url: https://github.com/tlspu/keel/blob/main/docs/spec/jail-agent.md#keeljailagentdown
+          runbook_url: https://github.com/tlspu/keel/blob/main/docs/reference/jail-agent.md#keeljailagentdown
       - alert: KeelJailsNotChecked
         expr: time() - keel_jails_checked_timestamp_seconds > 600
         for: 1m
         labels: {severity: critical}
         annotations:
           summary: The jail agent on {{ $labels.instance }} does not look after its jails
-          runbook_url: https://github.com/tlspu/keel/blob/main/docs/spec/jail-agent.md#keeljailsnotchecked
+          runbook_url: https://github.com/tlspu/keel/blob/main/docs/reference/jail-agent.md#keeljailsnotchecked
       - alert: KeelJailsNotRunning
         expr: sum without (phase) (keel_jails{phase=~"Pending|BackOff|Unknown"}) > 0
         for: 10m
         labels: {severity: critical}
         annotations:
           summary: "{{ $value }} jails on {{ $labels.instance }} do not run, or their state is unknown"
-          runbook_url: https://github.com/tlspu/keel/blob/main/docs/spec/jail-agent.md#keeljailsnotrunning
+          runbook_url: https://github.com/tlspu/keel/blob/main/docs/reference/jail-agent.md#keeljailsnotrunning
       - alert: KeelJailsFailing
         expr: keel_jails_failing > 0
         for: 15m
         labels: {severity: warning}
         annotations:
           summary: "{{ $value }} jails on {{ $labels.instance }} are not as declared"
-          runbook_url: https://github.com/tlspu/keel/blob/main/docs/spec/jail-agent.md#keeljailsfailing
+          runbook_url: https://github.com/tlspu/keel/blob/main/docs/reference/jail-agent.md#keeljailsfailing
       - alert: KeelJailRestarts
         expr: increase(keel_jail_restarts_total[1h]) > 5
         labels: {severity: warning}
         annotations:
           summary: The command of jail {{ $labels.jail }} on {{ $labels.instance }} ends again and again
-          runbook_url: https://github.com/tlspu/keel/blob/main/docs/spec/jail-agent.md#keeljailrestarts
+          runbook_url: https://github.com/tlspu/keel/blob/main/docs/reference/jail-agent.md#keeljailrestarts

@@ -142,10 +142,10 @@ func TestRun_badInput(t *testing.T) {
 	}
 }
 
-// The services know each setting of their subcommand, which docs/cli lists.
+// The services know each setting of their subcommand, which docs/reference/cli lists.
 func TestServices_haveAllSettings(t *testing.T) {
 	for page, service := range map[string]string{"jail-agent": "keel_jail_agent", "controlplane": "keel_controlplane"} {
-		text, err := os.ReadFile("../../docs/cli/" + page + ".md")
+		text, err := os.ReadFile("../../docs/reference/cli/" + page + ".md")
 		if err != nil {
 			t.Fatal(err)
 		}

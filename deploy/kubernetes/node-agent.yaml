@@ -1,5 +1,5 @@
 # An agent on every node. It has full access to the node, because it manages the
-# operating system. docs/spec/security.md lists who can become root that way.
+# operating system. docs/concepts/security.md lists who can become root that way.
 apiVersion: apps/v1
 kind: DaemonSet
 metadata:

@@ -6,16 +6,16 @@ import (
 	"github.com/tlspu/keel/backends/appliance"
 	"github.com/tlspu/keel/backends/jail/agent"
 	"github.com/tlspu/keel/backends/jail/client"
-	"github.com/tlspu/keel/backends/jail/freebsd"
+	"github.com/tlspu/keel/backends/jail/driver/freebsd"
 	"github.com/tlspu/keel/backends/kubernetes/controller"
-	"github.com/tlspu/keel/backends/kubernetes/kata"
-	"github.com/tlspu/keel/backends/kubernetes/node"
+	"github.com/tlspu/keel/backends/kubernetes/kataagent"
+	"github.com/tlspu/keel/backends/kubernetes/nodeagent"
 	"github.com/tlspu/keel/backends/kubernetes/nodeconfig"
 	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/plugins/file"
 	"github.com/tlspu/keel/plugins/kernel"
-	"github.com/tlspu/keel/plugins/pkg"
+	"github.com/tlspu/keel/plugins/packages"
 	"github.com/tlspu/keel/plugins/service"
 	"github.com/tlspu/keel/plugins/user"
 )
@@ -29,29 +29,29 @@ func backends() *plugin.Registry[plugin.Backend] {
 	r := plugin.NewRegistry[plugin.Backend]("backend")
 	r.Register("appliance", plugin.Backend{
 		Name: "appliance", Summary: "compare an appliance with its description",
-		Kinds: []plugin.Kind{appliance.Kind()},
-		Roles: []plugin.Role{appliance.InspectRole(), appliance.ValidateRole(), appliance.RenderRole()},
+		Kinds:    []plugin.Kind{appliance.Kind()},
+		Commands: []plugin.Command{appliance.InspectCommand(), appliance.ValidateCommand(), appliance.RenderCommand()},
 	})
 	r.Register("jail", plugin.Backend{
 		Name: "jail", Summary: "manage the jails of a host",
-		Kinds: client.Kinds(),
-		Roles: append(append(agent.Roles(), freebsd.PreflightRole()), client.Roles()...),
+		Kinds:    client.Kinds(),
+		Commands: append(append(agent.Commands(), freebsd.PreflightCommand()), client.Commands()...),
 	})
 	r.Register("kubernetes", plugin.Backend{
 		Name: "kubernetes", Summary: "manage the hosts below the nodes of a cluster",
-		Kinds: []plugin.Kind{nodeconfig.Kind(), controller.Kind()},
-		Roles: []plugin.Role{node.Role(), kata.Role(), controller.Role(), nodeconfig.FactsRole(), nodeconfig.RestartsRole(), nodeconfig.DropRole()},
+		Kinds:    []plugin.Kind{nodeconfig.Kind(), controller.Kind()},
+		Commands: []plugin.Command{nodeagent.Command(), kataagent.Command(), controller.Command(), nodeconfig.FactsCommand(), nodeconfig.RestartsCommand(), nodeconfig.DropCommand()},
 	})
 	return r
 }
 
 func handlers() *plugin.Registry[handler.Handler] {
 	r := plugin.NewRegistry[handler.Handler]("handler")
-	packages := pkg.New(managers())
+	pkgs := packages.New(managers())
 	for _, h := range []handler.Handler{
-		file.New(), file.NewLine(), file.NewBlock(), file.Link{}, file.NewDirectory(packages.Unowned),
+		file.New(), file.NewLine(), file.NewBlock(), file.Link{}, file.NewDirectory(pkgs.Unowned),
 		kernel.Kmod{}, kernel.Sysctl{},
-		packages, service.New(), user.Handler{},
+		pkgs, service.New(), user.Handler{},
 	} {
 		r.Register(h.Name(), h)
 	}
@@ -59,12 +59,12 @@ func handlers() *plugin.Registry[handler.Handler] {
 }
 
 // managers returns the package managers by name.
-func managers() *plugin.Registry[pkg.Manager] {
-	r := plugin.NewRegistry[pkg.Manager]("package manager")
-	r.Register("apk", pkg.Apk())
-	r.Register("apt", pkg.Apt())
-	r.Register("dnf", pkg.Dnf())
-	r.Register("pacman", pkg.Pacman())
-	r.Register("zypper", pkg.Zypper())
+func managers() *plugin.Registry[packages.Manager] {
+	r := plugin.NewRegistry[packages.Manager]("package manager")
+	r.Register("apk", packages.Apk())
+	r.Register("apt", packages.Apt())
+	r.Register("dnf", packages.Dnf())
+	r.Register("pacman", packages.Pacman())
+	r.Register("zypper", packages.Zypper())
 	return r
 }

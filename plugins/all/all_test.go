@@ -19,7 +19,7 @@ func TestSet_handlersAreUnderTheirNamesAndDescribed(t *testing.T) {
 		if h.Name() != name {
 			t.Errorf("handler %s calls itself %s", name, h.Name())
 		}
-		if _, ok := h.(handler.Described); !ok {
+		if _, ok := h.(handler.Describer); !ok {
 			t.Errorf("handler %s is not Described: explain and the conflict of two owners know nothing of it", name)
 		}
 	}
@@ -27,7 +27,7 @@ func TestSet_handlersAreUnderTheirNamesAndDescribed(t *testing.T) {
 
 // Each handler is in the README and in the list at the top of its page.
 func TestSet_handlersAreInTheDocs(t *testing.T) {
-	for page, format := range map[string]string{"README.md": "`%s`", "docs/spec/handlers.md": "[%[1]s](#%[1]s)"} {
+	for page, format := range map[string]string{"README.md": "`%s`", "docs/reference/handlers.md": "[%[1]s](#%[1]s)"} {
 		text, err := os.ReadFile("../../" + page)
 		if err != nil {
 			t.Fatal(err)
@@ -47,7 +47,7 @@ func TestSet_backendsHaveNameAndSummary(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if b.Name != name || b.Summary == "" || len(b.Kinds)+len(b.Roles) == 0 {
+		if b.Name != name || b.Summary == "" || len(b.Kinds)+len(b.Commands) == 0 {
 			t.Errorf("backend %s is %+v", name, b)
 		}
 		for _, k := range b.Kinds {
@@ -57,7 +57,7 @@ func TestSet_backendsHaveNameAndSummary(t *testing.T) {
 				t.Errorf("backend %s, kind %s can do nothing", name, k.Name)
 			}
 		}
-		for _, r := range b.Roles {
+		for _, r := range b.Commands {
 			if r.Summary == "" || r.Run == nil {
 				t.Errorf("backend %s, subcommand %s has no summary, or nothing to run", name, r.Name)
 			}

@@ -48,7 +48,7 @@ func read(v *handler.Values) error {
 
 // Observe reads the symlink and changes nothing. What cannot be read is unknown, not
 // absent.
-func (Handler) Observe(_ context.Context, l handler.Look) (declared, observed drift.State, err error) {
+func (Handler) Observe(_ context.Context, l handler.Request) (declared, observed drift.State, err error) {
 	if err := read(l.Values()); err != nil {
 		return nil, nil, err
 	}
@@ -62,7 +62,7 @@ func (Handler) Observe(_ context.Context, l handler.Look) (declared, observed dr
 	case statErr == nil && info.Mode().Type() != fs.ModeSymlink:
 		found = "no link"
 	default:
-		found = drift.Unread(err)
+		found = drift.UnknownFrom(err)
 	}
 	leaf := drift.Path{"target"}
 	return drift.State{{Path: leaf, Value: l.Params["target"]}}, drift.State{{Path: leaf, Value: found}}, nil

@@ -46,7 +46,7 @@ func (a account) observed(files *host.View, id int) any {
 	want, err := a.id(files)
 	switch {
 	case err != nil:
-		return drift.Unread(err)
+		return drift.UnknownFrom(err)
 	case *want == id:
 		return a.text
 	}

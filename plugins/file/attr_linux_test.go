@@ -40,7 +40,7 @@ func TestSensitive_dropsACL(t *testing.T) {
 	parts.Need(t, "root", "setfacl", "getfacl")
 	root := rooted(t, entry{path: "etc/motd", content: "hello\n", mode: 0o600})
 	run(t, "setfacl", "-m", "u:daemon:r", root+"/etc/motd")
-	if r := observe(t, secret(t, root, with())); r.Settled() {
+	if r := observe(t, secret(t, root, with())); r.InSync() {
 		t.Errorf("a file that daemon may read is taken for private: %+v", r)
 	}
 	if changed, err := New().Ensure(t.Context(), secret(t, root, with())); !changed || err != nil {
@@ -49,7 +49,7 @@ func TestSensitive_dropsACL(t *testing.T) {
 	if acl := run(t, "getfacl", "-cp", root+"/etc/motd"); strings.Contains(acl, "daemon") {
 		t.Errorf("the ACL is still there:\n%s", acl)
 	}
-	if r := observe(t, secret(t, root, with())); !r.Settled() {
+	if r := observe(t, secret(t, root, with())); !r.InSync() {
 		t.Errorf("not private afterwards: %+v", r)
 	}
 }
@@ -112,14 +112,14 @@ func TestEnsure_keepsOwner(t *testing.T) {
 	owner(1)
 	for _, ids := range [][2]int{{1, 1}, {1, 0}, {0, 1}} {
 		check(t, os.Chown(root+"/f", ids[0], ids[1]))
-		if r := observe(t, secret(t, root, params)); r.Settled() {
+		if r := observe(t, secret(t, root, params)); r.InSync() {
 			t.Errorf("a secret that belongs to %v is taken for private: %+v", ids, r)
 		}
 		if changed, err := New().Ensure(t.Context(), secret(t, root, params)); !changed || err != nil {
 			t.Errorf("got %v, %v", changed, err)
 		}
 		owner(0)
-		if r := observe(t, secret(t, root, params)); !r.Settled() {
+		if r := observe(t, secret(t, root, params)); !r.InSync() {
 			t.Errorf("not private afterwards: %+v", r)
 		}
 	}

@@ -20,7 +20,7 @@ func BenchmarkObserve(b *testing.B) {
 		all = append(all, map[string]string{"path": path, "content": content, "mode": "0644"})
 	}
 	b.Run("observe", func(b *testing.B) {
-		look := call(b, root, nil).Look
+		look := call(b, root, nil).Request
 		for b.Loop() {
 			look.Files.Forget() // a run begins
 			for _, params := range all {

@@ -21,7 +21,7 @@ import (
 type Directory struct{ unowned Unowned }
 
 // Unowned returns those of the files that no package owns.
-type Unowned func(ctx context.Context, l handler.Look, files []string) ([]string, error)
+type Unowned func(ctx context.Context, l handler.Request, files []string) ([]string, error)
 
 // NewDirectory returns the handler. It asks unowned before it removes a file.
 func NewDirectory(unowned Unowned) Directory { return Directory{unowned} }
@@ -104,7 +104,7 @@ func busyText(dir string) string {
 
 // Observe returns the leaf "type", and "mode", "owner" and "group" if they are declared.
 // With purge, "unmanaged" lists what would be removed.
-func (d Directory) Observe(ctx context.Context, c handler.Look) (declared, observed drift.State, err error) {
+func (d Directory) Observe(ctx context.Context, c handler.Request) (declared, observed drift.State, err error) {
 	w, purge, err := readDirectory(&params{c.Values()})
 	if err = cmp.Or(err, ctx.Err()); err != nil {
 		return nil, nil, err
@@ -116,7 +116,7 @@ func (d Directory) Observe(ctx context.Context, c handler.Look) (declared, obser
 		case host.IsMissing(err):
 			l.leaf(name, want, nil)
 		case err != nil:
-			l.leaf(name, want, drift.Unread(err))
+			l.leaf(name, want, drift.UnknownFrom(err))
 		default:
 			l.leaf(name, want, value())
 		}
@@ -145,10 +145,10 @@ func (d Directory) Observe(ctx context.Context, c handler.Look) (declared, obser
 			files[i] = s.path
 		}
 		if err != nil {
-			l.observed[last].Value = drift.Unread(err)
+			l.observed[last].Value = drift.UnknownFrom(err)
 		} else if len(files) > 0 {
 			l.observed[last].Value = files
-			l.declared[last].Shown = "nothing" // so that a plan lists them
+			l.declared[last].Display = "nothing" // so that a plan lists them
 		}
 	}
 	return l.declared, l.observed, nil
@@ -202,7 +202,7 @@ type stray struct {
 
 // unmanaged returns the regular files and symlinks directly in a directory that no
 // NodeConfig claims and no package owns. Mounts are not among them.
-func (d Directory) unmanaged(ctx context.Context, l handler.Look, dir string) (strays []stray, err error) {
+func (d Directory) unmanaged(ctx context.Context, l handler.Request, dir string) (strays []stray, err error) {
 	dir, err = l.Files.Resolve(dir)
 	if host.IsMissing(err) {
 		return nil, nil
@@ -278,7 +278,7 @@ func (d Directory) Ensure(ctx context.Context, c handler.Call) (changed bool, er
 	}
 	var strays []stray
 	if purge {
-		l := c.Look
+		l := c.Request
 		l.Query = c.Run // without a cache
 		if strays, err = d.unmanaged(ctx, l, w.path); err != nil {
 			return false, err

@@ -18,7 +18,7 @@ import (
 )
 
 // packaged says that packages own all files whose name begins with "pkg".
-func packaged(_ context.Context, _ handler.Look, files []string) (unowned []string, err error) {
+func packaged(_ context.Context, _ handler.Request, files []string) (unowned []string, err error) {
 	return slices.DeleteFunc(slices.Clone(files), func(file string) bool { return strings.HasPrefix(path.Base(file), "pkg") }), nil
 }
 
@@ -26,7 +26,7 @@ func TestDirectory_contract(t *testing.T) {
 	purge := map[string]string{"path": "/etc/cron.d", "purge": "true"}
 	contract.Handler(t, contract.Handlers{
 		New: func() handler.Handler { return NewDirectory(packaged) },
-		Doc: "../../docs/spec/handlers.md",
+		Doc: "../../docs/reference/handlers.md",
 		Good: []contract.Good{
 			{Name: "a new directory", Params: map[string]string{"path": "/srv/www/data", "mode": "0750"}},
 			{Name: "its mode", Params: map[string]string{"path": "/srv", "mode": "0700"}, Setup: setup(entry{path: "srv/"})},
@@ -67,7 +67,7 @@ func TestDirectory_purge(t *testing.T) {
 	var notes []string
 	c.Note = func(sentence string) { notes = append(notes, sentence) }
 	h := NewDirectory(packaged)
-	_, observed, err := h.Observe(t.Context(), c.Look)
+	_, observed, err := h.Observe(t.Context(), c.Request)
 	check(t, err)
 	want := []string{"/etc/cron.d/link", "/etc/cron.d/old"}
 	if diff := cmp.Diff(want, observed[len(observed)-1].Value); diff != "" {
@@ -95,7 +95,7 @@ func TestDirectory_purge(t *testing.T) {
 func TestDirectory_purgeMeetsANewFile(t *testing.T) {
 	root, c := purged(t)
 	old := filepath.Join(root, "etc/cron.d/old")
-	h := NewDirectory(func(_ context.Context, _ handler.Look, files []string) ([]string, error) {
+	h := NewDirectory(func(_ context.Context, _ handler.Request, files []string) ([]string, error) {
 		return files, errors.Join(os.WriteFile(old+".new", []byte("of a package"), 0o600), os.Rename(old+".new", old))
 	})
 	_, err := h.Ensure(t.Context(), c)
@@ -122,7 +122,7 @@ func TestDirectory_purgeRefused(t *testing.T) {
 			return NewDirectory(packaged)
 		}, "purge /etc/cron.d of link, mine, old: what NodeConfig web manages is not known"},
 		{"packages are unknown", func(string, *handler.Call) Directory {
-			return NewDirectory(func(context.Context, handler.Look, []string) ([]string, error) {
+			return NewDirectory(func(context.Context, handler.Request, []string) ([]string, error) {
 				return nil, errors.New("dpkg is broken")
 			})
 		}, "purge /etc/cron.d: dpkg is broken"},
@@ -136,7 +136,7 @@ func TestDirectory_purgeRefused(t *testing.T) {
 			root, c := purged(t)
 			h := tt.set(root, &c)
 			before := contract.Snapshot(t, root)
-			_, observed, err := h.Observe(t.Context(), c.Look)
+			_, observed, err := h.Observe(t.Context(), c.Request)
 			check(t, err)
 			unknown, _ := observed[len(observed)-1].Value.(drift.Unknown)
 			changed, err := h.Ensure(t.Context(), c)
@@ -153,8 +153,8 @@ func TestDirectory_nothingToPurge(t *testing.T) {
 	root := rooted(t, entry{path: "etc/cron.d/pkg"})
 	c := call(t, root, map[string]string{"path": "/etc/cron.d", "purge": "true"})
 	c.Unclaimed = func(files []string) ([]string, error) { return files, errors.New("not all NodeConfigs are known") }
-	declared, observed, err := NewDirectory(packaged).Observe(t.Context(), c.Look)
-	if check(t, err); !drift.Compare(declared, observed).Settled() {
+	declared, observed, err := NewDirectory(packaged).Observe(t.Context(), c.Request)
+	if check(t, err); !drift.Compare(declared, observed).InSync() {
 		t.Errorf("observed %+v", observed)
 	}
 }
@@ -175,13 +175,13 @@ func TestDirectory_refusals(t *testing.T) {
 				params[key] = value
 			}
 			c := call(t, root, params)
-			declared, observed, err := NewDirectory(packaged).Observe(t.Context(), c.Look)
+			declared, observed, err := NewDirectory(packaged).Observe(t.Context(), c.Request)
 			check(t, err)
 			changed, err := NewDirectory(packaged).Ensure(t.Context(), c)
 			if changed || err == nil || !strings.HasPrefix(err.Error(), tt.want) {
 				t.Errorf("got %v, %v, want %s", changed, err, tt.want)
 			}
-			if r := drift.Compare(declared, observed); r.Settled() || tt.name != "nobody has that name" && observed[0].Note != err.Error() {
+			if r := drift.Compare(declared, observed); r.InSync() || tt.name != "nobody has that name" && observed[0].Note != err.Error() {
 				t.Errorf("a dry run says %+v, want %v", r, err)
 			}
 			before.Unchanged(t, root, "a refused directory")

@@ -73,7 +73,7 @@ func (Handler) Validate(values map[string]string) error {
 // temporary files of killed runs, which does not count as a change. After an error the
 // previous file is intact.
 func (Handler) Ensure(ctx context.Context, c handler.Call) (changed bool, err error) {
-	w, err := parse(c.Look)
+	w, err := parse(c.Request)
 	if err == nil {
 		err = ctx.Err()
 	}

@@ -333,7 +333,7 @@ func TestEnsure_symlinkOfAUser(t *testing.T) {
 	root := rooted(t, entry{path: "etc/shadow", content: "x"}, entry{path: "etc/motd", link: "shadow"})
 	check(t, os.Lchown(root+"/etc/motd", nobodyUID, nobodyUID))
 	refused(t, root, with(), "/etc/motd", "a symlink that user 65534 made")
-	if r := observe(t, call(t, root, with())); len(r) != 1 || r[0].Verdict != drift.NotRead {
+	if r := observe(t, call(t, root, with())); len(r) != 1 || r[0].Verdict != drift.Unreadable {
 		t.Errorf("observed through it: %+v", r)
 	}
 	ensure(t, root, with("link", "replace"), true)
@@ -357,7 +357,7 @@ func TestOtherUser_readsWhatHeMayNot(t *testing.T) {
 	as(t, nobodyUID, func() {
 		for _, params := range []map[string]string{with(), with("path", "/closed/f"), with("path", "/closed/f", "-content", "ensure", "absent")} {
 			r := observe(t, call(t, root, params))
-			if len(r) != 1 || r[0].Verdict != drift.NotRead || !strings.Contains(r[0].Reason, "permission denied") {
+			if len(r) != 1 || r[0].Verdict != drift.Unreadable || !strings.Contains(r[0].Reason, "permission denied") {
 				t.Errorf("%v: got %+v", params, r)
 			}
 			before := params["path"]
@@ -366,7 +366,7 @@ func TestOtherUser_readsWhatHeMayNot(t *testing.T) {
 			}
 		}
 		line := call(t, root, map[string]string{"path": "/etc/motd", "line": "x"})
-		_, observed, err := NewLine().Observe(t.Context(), line.Look)
+		_, observed, err := NewLine().Observe(t.Context(), line.Request)
 		check(t, err)
 		if u, ok := observed[0].Value.(drift.Unknown); !ok || u.Kind != drift.Permission {
 			t.Errorf("a line of it: got %+v, want an unknown for lack of permission", observed)
@@ -376,10 +376,10 @@ func TestOtherUser_readsWhatHeMayNot(t *testing.T) {
 		}
 	})
 	as(t, nobodyUID, func() {
-		declared, observed, err := New().Observe(t.Context(), call(t, root, with("mode", "0600")).Look)
+		declared, observed, err := New().Observe(t.Context(), call(t, root, with("mode", "0600")).Request)
 		check(t, err)
 		r := drift.Compare(declared, observed)
-		if r[0].Verdict != drift.NotRead || r[1].Verdict != drift.Same {
+		if r[0].Verdict != drift.Unreadable || r[1].Verdict != drift.Same {
 			t.Errorf("got %+v, want only the content unknown", r)
 		}
 		if u, ok := observed[0].Value.(drift.Unknown); !ok || u.Kind != drift.Permission {

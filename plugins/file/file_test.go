@@ -84,7 +84,7 @@ func secret(t testing.TB, root string, params map[string]string) handler.Call {
 // observe returns the comparison on root.
 func observe(t testing.TB, c handler.Call) drift.Report {
 	t.Helper()
-	declared, observed, err := New().Observe(t.Context(), c.Look)
+	declared, observed, err := New().Observe(t.Context(), c.Request)
 	check(t, err)
 	return drift.Compare(declared, observed)
 }
@@ -99,7 +99,7 @@ func ensure(t testing.TB, root string, params map[string]string, want bool) {
 	if changed, err = New().Ensure(t.Context(), call(t, root, params)); err != nil || changed {
 		t.Fatalf("Ensure again: got %v, %v, want false", changed, err)
 	}
-	if r := observe(t, call(t, root, params)); !r.Settled() {
+	if r := observe(t, call(t, root, params)); !r.InSync() {
 		t.Errorf("Observe after Ensure: %+v", r)
 	}
 }
@@ -162,7 +162,7 @@ func TestHandler_contract(t *testing.T) {
 	contract.Handler(t, contract.Handlers{
 		New:     func() handler.Handler { return New() },
 		Machine: func(testing.TB, string) command.Runner { return accepts },
-		Doc:     "../../docs/spec/handlers.md",
+		Doc:     "../../docs/reference/handlers.md",
 		May:     []string{"/run/keel"}, // where the copy for validate is
 		Good: []contract.Good{
 			{Name: "a new file in a new directory", Params: with("path", "/etc/deep/down/motd")},
@@ -373,7 +373,7 @@ func TestTarget_crash(t *testing.T) {
 			if err != nil {
 				return drift.Result{Err: err}
 			}
-			target := handler.NewMachine(dir, tree, nil).Target(handler.Spec{ID: "motd", Handler: New(), Params: with("mode", "0640")})
+			target := handler.NewHost(dir, tree, nil).Target(handler.Spec{ID: "motd", Handler: New(), Params: with("mode", "0640")})
 			r := drift.Ensure(ctx, target, drift.Options{Hook: hook})
 			r.Err = errors.Join(r.Err, tree.Close())
 			return r

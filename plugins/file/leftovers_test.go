@@ -47,7 +47,7 @@ func TestEnsure_leftovers(t *testing.T) {
 			machine.Forget() // as at the start of a run
 
 			res := drift.Ensure(t.Context(), target, drift.Options{})
-			if res.Err != nil || !res.After.Settled() || res.Changed != (what == "drifting") {
+			if res.Err != nil || !res.After.InSync() || res.Changed != (what == "drifting") {
 				t.Errorf("a run: %+v", res)
 			}
 			if _, err := os.Lstat(filepath.Join(root, "etc", name)); !os.IsNotExist(err) {

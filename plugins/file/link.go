@@ -64,14 +64,14 @@ func readLink(p *params) (symlink, error) {
 }
 
 // Observe returns the leaf "target", which is nil if nothing is at the path.
-func (Link) Observe(ctx context.Context, c handler.Look) (declared, observed drift.State, err error) {
+func (Link) Observe(ctx context.Context, c handler.Request) (declared, observed drift.State, err error) {
 	want, err := readLink(&params{c.Values()})
 	if err = errors.Join(err, ctx.Err()); err != nil {
 		return nil, nil, err
 	}
 	found, err := want.look(c.Files)
 	if err != nil {
-		found.Value = drift.Unread(err)
+		found.Value = drift.UnknownFrom(err)
 	} else if found.Value != want.target {
 		if err := want.refusal(c.Files); err != nil {
 			found.Note = err.Error()
@@ -102,7 +102,7 @@ func (Link) Ensure(ctx context.Context, c handler.Call) (changed bool, err error
 
 // look returns the leaf for what is at the path: the symlink's text, nil for nothing, or
 // false for something else.
-func (l symlink) look(files *host.View) (leaf drift.Leaf, err error) {
+func (l symlink) look(files *host.View) (leaf drift.Field, err error) {
 	leaf.Path = drift.Path{"target"}
 	info, err := files.Lstat(l.path)
 	switch {
@@ -112,7 +112,7 @@ func (l symlink) look(files *host.View) (leaf drift.Leaf, err error) {
 	case info.Mode().Type() == fs.ModeSymlink:
 		leaf.Value, err = files.Readlink(l.path)
 	default:
-		leaf.Value, leaf.Shown = false, info.Kind()
+		leaf.Value, leaf.Display = false, info.Kind()
 	}
 	return leaf, err
 }

@@ -11,7 +11,7 @@ func TestLink_contract(t *testing.T) {
 	zone := map[string]string{"path": "/etc/localtime", "target": "/usr/share/zoneinfo/UTC"}
 	contract.Handler(t, contract.Handlers{
 		New: func() handler.Handler { return Link{} },
-		Doc: "../../docs/spec/handlers.md",
+		Doc: "../../docs/reference/handlers.md",
 		Good: []contract.Good{
 			{Name: "a new symlink, and its directory", Params: zone},
 			{Name: "another symlink", Params: zone, Setup: setup(entry{path: "etc/localtime", link: "../zone"})},
@@ -42,7 +42,7 @@ func TestLink_refusals(t *testing.T) {
 			root := rooted(t, entry{path: "file", content: "x"}, entry{path: "dir/"})
 			before := contract.Snapshot(t, root)
 			c := call(t, root, map[string]string{"path": tt.path, "target": "x", "force": tt.force})
-			_, observed, err := Link{}.Observe(t.Context(), c.Look)
+			_, observed, err := Link{}.Observe(t.Context(), c.Request)
 			check(t, err)
 			changed, err := Link{}.Ensure(t.Context(), c)
 			if changed || err == nil || err.Error() != tt.want || observed[0].Note != tt.want {

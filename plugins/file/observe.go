@@ -21,7 +21,7 @@ const maxRead = 64 << 20
 // mode, "mode" appears if replacing the content will change it. Content is shown as
 // digest and size, or withheld if sensitive. nil means absent. If Ensure would refuse
 // the change, the first leaf that differs has the reason as its Note.
-func (Handler) Observe(ctx context.Context, c handler.Look) (declared, observed drift.State, err error) {
+func (Handler) Observe(ctx context.Context, c handler.Request) (declared, observed drift.State, err error) {
 	w, err := parse(c)
 	if err == nil {
 		err = ctx.Err()
@@ -61,8 +61,8 @@ func digest(b []byte) string { return fmt.Sprintf("sha256:%x (%d bytes)", sha256
 
 func (l *look) leaf(name string, declared, observed any) {
 	p := drift.Path{name}
-	l.declared = append(l.declared, drift.Leaf{Path: p, Value: declared})
-	l.observed = append(l.observed, drift.Leaf{Path: p, Value: observed})
+	l.declared = append(l.declared, drift.Field{Path: p, Value: declared})
+	l.observed = append(l.observed, drift.Field{Path: p, Value: observed})
 }
 
 // leftovers adds a leaf if temporary files of a killed run exist. They may contain a
@@ -73,7 +73,7 @@ func (l *look) leftovers() {
 	}
 	n, err := l.files.Leftovers(l.want.path, l.want.last(), l.info)
 	if err != nil {
-		l.leaf("leftovers", nil, drift.Unread(err))
+		l.leaf("leftovers", nil, drift.UnknownFrom(err))
 	} else if n > 0 {
 		l.leaf("leftovers", nil, fmt.Sprintf("%d temporary file(s) of a killed run", n))
 	}
@@ -117,12 +117,12 @@ func (l *look) other(declared any, info host.Info) {
 	own, err := l.files.Lstat(l.want.path)
 	switch {
 	case err != nil:
-		l.leaf("content", declared, drift.Unread(err))
+		l.leaf("content", declared, drift.UnknownFrom(err))
 		return
 	case own.Mode().Type() == fs.ModeSymlink:
 		text, err := l.files.Readlink(l.want.path)
 		if err != nil {
-			l.leaf("content", declared, drift.Unread(err))
+			l.leaf("content", declared, drift.UnknownFrom(err))
 			return
 		}
 		what, note = "a symlink to "+text, ""
@@ -146,7 +146,7 @@ func (l *look) absent() {
 	case host.IsMissing(err):
 		l.leaf("content", nil, nil)
 	case err != nil:
-		l.leaf("content", nil, drift.Unread(err))
+		l.leaf("content", nil, drift.UnknownFrom(err))
 	case info.Mode().IsRegular():
 		l.leaf("content", nil, fmt.Sprintf("a file (%d bytes)", info.Size()))
 	default:
@@ -167,7 +167,7 @@ func (l *look) present() {
 	case host.IsMissing(err):
 		l.leaf("content", expected, nil)
 	case err != nil:
-		l.leaf("content", expected, drift.Unread(err))
+		l.leaf("content", expected, drift.UnknownFrom(err))
 	case data != nil:
 		l.leaf("content", expected, found)
 	case info.Mode().IsRegular():
@@ -184,7 +184,7 @@ func (l *look) present() {
 		case host.IsMissing(err):
 			l.leaf(name, declared, nil)
 		case err != nil:
-			l.leaf(name, declared, drift.Unread(err))
+			l.leaf(name, declared, drift.UnknownFrom(err))
 		default:
 			l.leaf(name, declared, value())
 			l.explain(info)
@@ -195,7 +195,7 @@ func (l *look) present() {
 		attribute("mode", octal(*w.mode), func() any { return octal(info.Mode()) })
 	case replaced && info.Mode() != freshMode:
 		l.leaf("mode", octal(freshMode), octal(info.Mode()))
-		l.declared[len(l.declared)-1].Shown = fmt.Sprintf("%s (no mode is given; to keep the file's, write mode: %q)", octal(freshMode), octal(info.Mode().Perm()))
+		l.declared[len(l.declared)-1].Display = fmt.Sprintf("%s (no mode is given; to keep the file's, write mode: %q)", octal(freshMode), octal(info.Mode().Perm()))
 	}
 	if w.owner.named() {
 		attribute("owner", w.owner.text, func() any { return w.owner.observed(l.files, info.UID) })
@@ -215,7 +215,7 @@ func (l *look) explain(info host.Info) {
 		return
 	}
 	if kind := info.Loose(); kind != "" {
-		l.observed[last].Shown = fmt.Sprintf("%v (%s may not store another: declare this one, or mount it with other options)", l.observed[last].Value, kind)
+		l.observed[last].Display = fmt.Sprintf("%v (%s may not store another: declare this one, or mount it with other options)", l.observed[last].Value, kind)
 	}
 }
 

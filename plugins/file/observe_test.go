@@ -18,7 +18,7 @@ import (
 func TestObserve_leaves(t *testing.T) {
 	const hello = "sha256:5891b5b522d5df086d0ff0b110fbd9d21bb4fc7163af34d08286a2e846f6be03 (6 bytes)"
 	const nothing = "sha256:e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855 (0 bytes)"
-	leaf := func(name string, value any) drift.Leaf { return drift.Leaf{Path: drift.Path{name}, Value: value} }
+	leaf := func(name string, value any) drift.Field { return drift.Field{Path: drift.Path{name}, Value: value} }
 	stays := func(value any, note string) drift.State {
 		return drift.State{{Path: drift.Path{"content"}, Value: value, Note: note}}
 	}
@@ -72,7 +72,7 @@ func TestObserve_leaves(t *testing.T) {
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			root := rooted(t, tt.before...)
-			declared, observed, err := New().Observe(t.Context(), call(t, root, tt.params).Look)
+			declared, observed, err := New().Observe(t.Context(), call(t, root, tt.params).Request)
 			check(t, err)
 			if diff := cmp.Diff(tt.declared, declared); diff != "" {
 				t.Errorf("declared (-want +got):\n%s", diff)
@@ -128,14 +128,14 @@ func TestSensitive_isPrivate(t *testing.T) {
 		if name != "" {
 			params["mode"] = name
 		}
-		if r := observe(t, secret(t, root, params)); r.Settled() {
+		if r := observe(t, secret(t, root, params)); r.InSync() {
 			t.Errorf("mode %q: a public file is taken for a private one: %+v", name, r)
 		}
 		if changed, err := New().Ensure(t.Context(), secret(t, root, params)); !changed || err != nil {
 			t.Errorf("mode %q: got %v, %v", name, changed, err)
 		}
 		holds(t, root+"/etc/motd", "hello\n", mode)
-		if r := observe(t, secret(t, root, params)); !r.Settled() {
+		if r := observe(t, secret(t, root, params)); !r.InSync() {
 			t.Errorf("mode %q: not private afterwards: %+v", name, r)
 		}
 	}
@@ -175,19 +175,19 @@ func TestObserve_modeThatGoesWithTheContent(t *testing.T) {
 			}
 			var notes []string
 			c := call(t, root, params)
-			c.Tree = c.Tree.Noting(func(s string) { notes = append(notes, s) })
+			c.Tree = c.Tree.WithNotes(func(s string) { notes = append(notes, s) })
 			if _, err := New().Ensure(t.Context(), c); err != nil {
 				t.Fatal(err)
 			}
 			if got := strings.Join(notes, "; "); !strings.HasPrefix(got, tt.note) || tt.note == "" && got != "" {
 				t.Errorf("said %q, want %q", got, tt.note)
 			}
-			if r := observe(t, call(t, root, params)); !r.Settled() || len(r) != 1 {
+			if r := observe(t, call(t, root, params)); !r.InSync() || len(r) != 1 {
 				t.Errorf("afterwards: %+v", r)
 			}
 			same := map[string]string{"path": "/f", "content": "new"}
 			check(t, os.Chmod(root+"/f", 0o440))
-			if r := observe(t, call(t, root, same)); !r.Settled() {
+			if r := observe(t, call(t, root, same)); !r.InSync() {
 				t.Errorf("a file that keeps its mode: %+v", r)
 			}
 		})

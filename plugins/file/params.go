@@ -35,7 +35,7 @@ type want struct {
 // parse reads rendered parameters. The error names each invalid key, and shows no value
 // if the call is sensitive. Sensitive files get mode 0600 and Keel's own user and
 // group, unless others are declared.
-func parse(l handler.Look) (want, error) {
+func parse(l handler.Request) (want, error) {
 	p := &params{l.Values()}
 	w := p.read()
 	if l.Sensitive {

@@ -127,7 +127,7 @@ func TestParse_mode(t *testing.T) {
 		"644": 0o644, "0644": 0o644, "0": 0, "000": 0, "0000": 0, "7": 0o7, "40": 0o40, "0777": 0o777, "750": 0o750,
 		"420": 0o420, // never decimal
 	} {
-		w, err := parse(handler.Look{Params: with("mode", text)})
+		w, err := parse(handler.Request{Params: with("mode", text)})
 		if err != nil || w.mode == nil || *w.mode != want {
 			t.Errorf("mode %q: got %v, %v, want %v", text, w.mode, err, want)
 		}
@@ -135,7 +135,7 @@ func TestParse_mode(t *testing.T) {
 }
 
 func TestParse_defaults(t *testing.T) {
-	got, err := parse(handler.Look{Params: with()})
+	got, err := parse(handler.Request{Params: with()})
 	want := want{
 		path: "/etc/motd", content: "hello\n", link: host.Follow,
 		owner: account{key: "owner", from: accounts.Users()}, group: account{key: "group", from: accounts.Groups()},
@@ -161,7 +161,7 @@ func TestParse_contentByteForByte(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			w, err := parse(handler.Look{Params: with("-content", tt.key, tt.value)})
+			w, err := parse(handler.Request{Params: with("-content", tt.key, tt.value)})
 			if err != nil || w.content != tt.want {
 				t.Errorf("got %q, %v, want %q", w.content, err, tt.want)
 			}
@@ -173,7 +173,7 @@ func TestParse_contentByteForByte(t *testing.T) {
 func TestParse_sensitiveShowsNoValue(t *testing.T) {
 	const secret = "hunter2"
 	for _, key := range []string{"path", "contentBase64", "mode", "owner", "group", "ensure", "link"} {
-		_, err := parse(handler.Look{Params: with(key, secret+":"), Sensitive: true})
+		_, err := parse(handler.Request{Params: with(key, secret+":"), Sensitive: true})
 		if err == nil {
 			t.Errorf("%s: no error", key)
 		}
@@ -217,7 +217,7 @@ func FuzzParse(f *testing.F) {
 	mode := regexp.MustCompile(`^(0?[0-7]{1,3})$`)
 	f.Fuzz(func(t *testing.T, path, content, octals, owner, ensure, link string) {
 		values := map[string]string{"path": path, "contentBase64": content, "mode": octals, "owner": owner, "ensure": ensure, "link": link}
-		w, err := parse(handler.Look{Params: values})
+		w, err := parse(handler.Request{Params: values})
 		if raw := New().Validate(values); err == nil && raw != nil {
 			t.Errorf("accepted rendered and not before: %v", raw)
 		}

@@ -34,7 +34,7 @@ func (read partHandler) Validate(values map[string]string) error {
 }
 
 // Observe returns one leaf for the part, nil if the file does not contain it.
-func (read partHandler) Observe(ctx context.Context, l handler.Look) (declared, observed drift.State, err error) {
+func (read partHandler) Observe(ctx context.Context, l handler.Request) (declared, observed drift.State, err error) {
 	p, err := read(&params{l.Values()})
 	if err := cmp.Or(err, ctx.Err()); err != nil {
 		return nil, nil, err
@@ -127,7 +127,7 @@ func (p partOf) observe(files *host.View) (declared, observed drift.State) {
 	}
 	e, err := p.look(files)
 	if e == nil {
-		l.leaf(name, value, drift.Unread(err))
+		l.leaf(name, value, drift.UnknownFrom(err))
 		return l.declared, l.observed
 	}
 	if l.leaf(name, value, value); !e.same {
@@ -136,9 +136,9 @@ func (p partOf) observe(files *host.View) (declared, observed drift.State) {
 		}
 		leaf := &l.observed[0]
 		if leaf.Value = nil; len(e.at) > 0 {
-			leaf.Value, leaf.Shown = false, numbers(e.at) // false equals no text
+			leaf.Value, leaf.Display = false, numbers(e.at) // false equals no text
 			if !p.absent {
-				leaf.Shown = "other text in " + numbers(e.at)
+				leaf.Display = "other text in " + numbers(e.at)
 			}
 		}
 		if err != nil {

@@ -20,7 +20,7 @@ func TestLine_contract(t *testing.T) {
 	sshd := setup(entry{path: "/etc/sshd_config", content: config})
 	contract.Handler(t, contract.Handlers{
 		New: func() handler.Handler { return NewLine() },
-		Doc: "../../docs/spec/handlers.md",
+		Doc: "../../docs/reference/handlers.md",
 		Good: []contract.Good{
 			{Name: "a line that is replaced", Params: port, Setup: sshd},
 			{Name: "a line before another", Params: map[string]string{"path": "/etc/sshd_config", "line": "AllowUsers git", "before": "^Match "}, Setup: sshd},
@@ -53,7 +53,7 @@ func TestBlock_contract(t *testing.T) {
 	hosts := setup(entry{path: "/etc/hosts", content: "127.0.0.1 localhost\n", mode: 0o640})
 	contract.Handler(t, contract.Handlers{
 		New: func() handler.Handler { return NewBlock() },
-		Doc: "../../docs/spec/handlers.md",
+		Doc: "../../docs/reference/handlers.md",
 		Good: []contract.Good{
 			{Name: "a new block", Params: map[string]string{"path": "/etc/hosts", "content": "10.0.0.1 db\n10.0.0.2 web\n"}, Setup: hosts},
 			{Name: "a block of its own marker", Params: map[string]string{"path": "/etc/hosts", "content": "10.0.0.1 db", "marker": "; {mark} db"},
@@ -113,7 +113,7 @@ func TestPart_edits(t *testing.T) {
 			}
 			root := rooted(t, entry{path: "f", content: tt.content, mode: 0o640})
 			c := contract.Call(t, root, nil, params)
-			_, observed, err := h.Observe(t.Context(), c.Look)
+			_, observed, err := h.Observe(t.Context(), c.Request)
 			check(t, err)
 			said := observed[0].Note
 			if unknown, ok := observed[0].Value.(drift.Unknown); ok {
@@ -234,8 +234,8 @@ func TestPart_observed(t *testing.T) {
 		"line 2":               {"path": "/f", "match": "^password=", "ensure": "absent"},
 	} {
 		c := call(t, rooted(t, entry{path: "f", content: "a\npassword=a\n"}), params)
-		_, observed, err := NewLine().Observe(t.Context(), c.Look)
-		if check(t, err); observed[0].Shown != want {
+		_, observed, err := NewLine().Observe(t.Context(), c.Request)
+		if check(t, err); observed[0].Display != want {
 			t.Errorf("observed %+v, want %q", observed, want)
 		}
 	}

@@ -12,7 +12,7 @@ import (
 )
 
 // Texts returns the content of the file.
-func (Handler) Texts(_ context.Context, l handler.Look) drift.Texts {
+func (Handler) Texts(_ context.Context, l handler.Request) drift.Texts {
 	w, err := parse(l)
 	if err != nil {
 		return drift.Texts{Withheld: err.Error()}
@@ -32,7 +32,7 @@ func (Handler) Texts(_ context.Context, l handler.Look) drift.Texts {
 }
 
 // Texts returns the content of the whole file.
-func (read partHandler) Texts(_ context.Context, l handler.Look) drift.Texts {
+func (read partHandler) Texts(_ context.Context, l handler.Request) drift.Texts {
 	p, err := read(&params{l.Values()})
 	if err != nil {
 		return drift.Texts{Withheld: err.Error()}

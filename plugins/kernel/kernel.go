@@ -64,15 +64,15 @@ func shown(text string, sensitive bool) any {
 }
 
 // observe returns the leaf of the file on both sides. value is the declared one.
-func (c config) observe(files *host.View, value string) (declared, observed drift.Leaf) {
+func (c config) observe(files *host.View, value string) (declared, observed drift.Field) {
 	path := drift.Path{c.leaf}
-	declared = drift.Leaf{Path: path, Value: shown(value, c.sensitive)}
-	observed = drift.Leaf{Path: path}
+	declared = drift.Field{Path: path, Value: shown(value, c.sensitive)}
+	observed = drift.Field{Path: path}
 	content, err := files.Read(c.path, maxText)
 	switch {
 	case host.IsMissing(err):
 	case err != nil:
-		observed.Value = drift.Unread(err)
+		observed.Value = drift.UnknownFrom(err)
 		return declared, observed
 	case c.text != "" && string(content) == c.content():
 		observed.Value = declared.Value

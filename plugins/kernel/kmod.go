@@ -103,7 +103,7 @@ func (m module) options(sensitive bool) config {
 }
 
 // Observe returns the leaves "options" and "boot" for the two files, and "loaded".
-func (Kmod) Observe(ctx context.Context, l handler.Look) (declared, observed drift.State, err error) {
+func (Kmod) Observe(ctx context.Context, l handler.Request) (declared, observed drift.State, err error) {
 	m, err := readModule(l.Values())
 	if err := cmp.Or(err, ctx.Err()); err != nil {
 		return nil, nil, err
@@ -111,7 +111,7 @@ func (Kmod) Observe(ctx context.Context, l handler.Look) (declared, observed dri
 	return m.observe(l)
 }
 
-func (m module) observe(l handler.Look) (declared, observed drift.State, err error) {
+func (m module) observe(l handler.Request) (declared, observed drift.State, err error) {
 	runs, err := running(l.Files)
 	if err != nil {
 		return nil, nil, err
@@ -120,13 +120,13 @@ func (m module) observe(l handler.Look) (declared, observed drift.State, err err
 	for _, c := range []config{m.options(l.Sensitive), m.boot(l.Sensitive)} {
 		want, found := c.observe(l.Files, c.text)
 		if err != nil {
-			found.Value = drift.Unread(err)
+			found.Value = drift.UnknownFrom(err)
 		} else if file != "" && c.leaf == "boot" {
 			found.Value, found.Note = "blacklisted", file+" blacklists it, so it is not loaded at boot: remove the line, or hide the file with an empty one of its name in /etc/modprobe.d"
 		}
 		declared, observed = append(declared, want), append(observed, found)
 	}
-	loaded := drift.Leaf{Path: drift.Path{"loaded"}, Value: !m.absent}
+	loaded := drift.Field{Path: drift.Path{"loaded"}, Value: !m.absent}
 	if !runs {
 		loaded.Value = drift.Skip{Reason: stopped, Value: loaded.Value}
 		return append(declared, loaded), observed, nil
@@ -154,27 +154,27 @@ func (m module) blacklist(files *host.View) (file string, err error) {
 
 // loaded returns whether the running kernel has the module. One that is built in counts
 // as loaded.
-func (m module) loaded(files *host.View) drift.Leaf {
+func (m module) loaded(files *host.View) drift.Field {
 	list, err := files.Read("/proc/modules", maxText)
 	modular := !host.IsMissing(err)
 	if err != nil && modular {
-		return drift.Leaf{Value: drift.Unread(err)}
+		return drift.Field{Value: drift.UnknownFrom(err)}
 	}
 	for line := range strings.Lines(string(list)) {
 		if name, _, _ := strings.Cut(line, " "); name == m.name {
-			return drift.Leaf{Value: true}
+			return drift.Field{Value: true}
 		}
 	}
 	switch within, err := m.within(files); {
 	case err != nil:
-		return drift.Leaf{Value: drift.Unread(err)}
+		return drift.Field{Value: drift.UnknownFrom(err)}
 	case within:
-		return drift.Leaf{Value: true, Note: "it is built into the kernel, so it cannot be unloaded"}
+		return drift.Field{Value: true, Note: "it is built into the kernel, so it cannot be unloaded"}
 	case !modular:
-		return drift.Leaf{Value: drift.Unknown{Kind: drift.Unsupported,
+		return drift.Field{Value: drift.Unknown{Kind: drift.Unsupported,
 			Reason: "this kernel has no modules, and does not list " + m.name + " among its own parts: it needs a kernel with it"}}
 	}
-	return drift.Leaf{Value: false}
+	return drift.Field{Value: false}
 }
 
 // within reports whether the running kernel has a module built in that it does not list
@@ -201,7 +201,7 @@ func (Kmod) Ensure(ctx context.Context, c handler.Call) (changed bool, err error
 	if err := cmp.Or(err, ctx.Err()); err != nil {
 		return false, err
 	}
-	declared, observed, err := m.observe(c.Look)
+	declared, observed, err := m.observe(c.Request)
 	if err := cmp.Or(err, drift.Compare(declared, observed).Refusal()); err != nil {
 		return false, err
 	}

@@ -29,7 +29,7 @@ func TestKmod_contract(t *testing.T) {
 	contract.Handler(t, contract.Handlers{
 		New:     func() handler.Handler { return Kmod{} },
 		Machine: func(_ testing.TB, root string) command.Runner { return fake{root} },
-		Doc:     "../../docs/spec/handlers.md",
+		Doc:     "../../docs/reference/handlers.md",
 		May:     []string{"/proc/modules"},
 		Good: []contract.Good{
 			{Name: "load", Params: load("br-netfilter"), Setup: files(modules, dummy, release, "6.1")},

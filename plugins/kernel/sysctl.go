@@ -107,7 +107,7 @@ func (s sysctl) config(sensitive bool) config {
 
 // Observe returns the leaves "boot" and "live": the value in the files, and that of the
 // running kernel.
-func (Sysctl) Observe(ctx context.Context, l handler.Look) (declared, observed drift.State, err error) {
+func (Sysctl) Observe(ctx context.Context, l handler.Request) (declared, observed drift.State, err error) {
 	s, err := readSysctl(l.Values())
 	if err := cmp.Or(err, ctx.Err()); err != nil {
 		return nil, nil, err
@@ -115,28 +115,28 @@ func (Sysctl) Observe(ctx context.Context, l handler.Look) (declared, observed d
 	return s.observe(ctx, l)
 }
 
-func (s sysctl) observe(ctx context.Context, l handler.Look) (declared, observed drift.State, err error) {
+func (s sysctl) observe(ctx context.Context, l handler.Request) (declared, observed drift.State, err error) {
 	runs, err := running(l.Files)
 	if err != nil {
 		return nil, nil, err
 	}
 	boot, found := s.config(l.Sensitive).observe(l.Files, s.value)
 	if file, value, err := s.later(l.Files); err != nil {
-		found = drift.Leaf{Path: boot.Path, Value: drift.Unread(err)}
+		found = drift.Field{Path: boot.Path, Value: drift.UnknownFrom(err)}
 	} else if file != "" {
 		found.Value = shown("overridden with "+value, l.Sensitive)
 		found.Note = file + " is read later and sets another value: remove the line there"
 	}
-	live := drift.Leaf{Path: drift.Path{"live"}, Value: boot.Value}
+	live := drift.Field{Path: drift.Path{"live"}, Value: boot.Value}
 	if !runs {
 		live.Value = drift.Skip{Reason: stopped, Value: boot.Value}
 		return drift.State{boot, live}, drift.State{found}, nil
 	}
-	now := drift.Leaf{Path: live.Path}
+	now := drift.Field{Path: live.Path}
 	if info, err := l.Files.Stat("/proc/sys/" + strings.Join(s.key, "/")); err == nil && info.IsDir() {
-		now.Value = drift.Unread(fmt.Errorf("%s holds several settings: name one of them", s.key))
+		now.Value = drift.UnknownFrom(fmt.Errorf("%s holds several settings: name one of them", s.key))
 	} else if value, err := s.live(ctx, l.Query); err != nil {
-		now.Value = drift.Unread(err)
+		now.Value = drift.UnknownFrom(err)
 	} else {
 		now.Value = cmp.Or(shown(value, l.Sensitive), any("(empty)"))
 	}
@@ -185,7 +185,7 @@ func (Sysctl) Ensure(ctx context.Context, c handler.Call) (changed bool, err err
 	if err := cmp.Or(err, ctx.Err()); err != nil {
 		return false, err
 	}
-	l := c.Look
+	l := c.Request
 	l.Query = c.Run // without a cache
 	declared, observed, err := s.observe(ctx, l)
 	if err := cmp.Or(err, drift.Compare(declared, observed).Refusal()); err != nil {

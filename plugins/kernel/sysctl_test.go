@@ -24,7 +24,7 @@ func TestSysctl_contract(t *testing.T) {
 	contract.Handler(t, contract.Handlers{
 		New:     func() handler.Handler { return Sysctl{} },
 		Machine: func(_ testing.TB, root string) command.Runner { return fake{root} },
-		Doc:     "../../docs/spec/handlers.md",
+		Doc:     "../../docs/reference/handlers.md",
 		May:     []string{"/proc/sys", "/run/keel"},
 		Good: []contract.Good{
 			{Name: "on a running root", Params: set("net.ipv4.ip_forward", "1"), Setup: files(forward, "0\n", release, "6.1")},
@@ -103,9 +103,9 @@ func TestSysctl_comparesWhatTheKernelPrints(t *testing.T) {
 	}
 	for key, want := range map[string]string{"net.ipv4.nope": "load the module", "net.ipv4": "net.ipv4 holds several settings"} {
 		call.Params["key"] = key
-		declared, observed, err := Sysctl{}.Observe(t.Context(), call.Look)
+		declared, observed, err := Sysctl{}.Observe(t.Context(), call.Request)
 		f, _ := drift.Compare(declared, observed).At(drift.Path{"live"})
-		if err != nil || f.Verdict != drift.NotRead || !strings.Contains(f.Reason, want) {
+		if err != nil || f.Verdict != drift.Unreadable || !strings.Contains(f.Reason, want) {
 			t.Errorf("%s: %+v, %v, want %q", key, f, err, want)
 		}
 	}

@@ -123,7 +123,7 @@ func suite() contract.Handlers {
 	running := image(map[string]string{"run/systemd/system/x": ""})
 	c := contract.Handlers{
 		New: func() handler.Handler { return New() },
-		Doc: "../../docs/spec/handlers.md",
+		Doc: "../../docs/reference/handlers.md",
 		May: []string{"/etc/systemd/system"},
 		Bad: []contract.Bad{
 			{Name: "no unit", Key: "unit", Params: map[string]string{"enabled": "true"}},

@@ -16,7 +16,7 @@ import (
 // freebsd uses service(8), which reads and writes rc.conf like rc does.
 type freebsd struct{}
 
-func (f freebsd) look(ctx context.Context, l handler.Look, w want) leaves {
+func (f freebsd) look(ctx context.Context, l handler.Request, w want) leaves {
 	name := strings.TrimSuffix(w.unit, ".service")
 	scripts := []string{"/etc/rc.d/" + name, "/usr/local/etc/rc.d/" + name}
 	for i, script := range scripts {
@@ -25,7 +25,7 @@ func (f freebsd) look(ctx context.Context, l handler.Look, w want) leaves {
 			break
 		}
 		if !host.IsMissing(err) {
-			return w.all(drift.Unread(err))
+			return w.all(drift.UnknownFrom(err))
 		}
 		if i == len(scripts)-1 {
 			return w.all(noScript(name, "/etc/rc.d and /usr/local/etc/rc.d"))
@@ -41,32 +41,32 @@ func (f freebsd) look(ctx context.Context, l handler.Look, w want) leaves {
 	return found
 }
 
-func (freebsd) enabled(ctx context.Context, l handler.Look, scripts []string) drift.Leaf {
+func (freebsd) enabled(ctx context.Context, l handler.Request, scripts []string) drift.Field {
 	out, err := l.Query.Run(ctx, command.Cmd{Argv: []string{"service", "-e"}, Query: true})
 	if err == nil && len(out) == 0 {
 		err = errors.New("service -e lists nothing, and some services of the base system are always enabled")
 	}
 	if err != nil {
-		return drift.Leaf{Value: drift.Unread(err)}
+		return drift.Field{Value: drift.UnknownFrom(err)}
 	}
-	return drift.Leaf{Value: slices.ContainsFunc(strings.Fields(string(out)), func(script string) bool {
+	return drift.Field{Value: slices.ContainsFunc(strings.Fields(string(out)), func(script string) bool {
 		return slices.Contains(scripts, path.Clean(script))
 	})}
 }
 
 // active asks about one service: FreeBSD has no list of running services.
-func (freebsd) active(ctx context.Context, l handler.Look, name string) drift.Leaf {
+func (freebsd) active(ctx context.Context, l handler.Request, name string) drift.Field {
 	out, err := l.Query.Run(ctx, command.Cmd{Argv: []string{"service", name, "onestatus"}, Query: true, Live: true})
 	exit, elsewhere := new(command.ExitError), new(command.EntryError)
 	switch {
 	case err == nil:
-		return drift.Leaf{Value: true}
+		return drift.Field{Value: true}
 	case errors.As(err, &elsewhere):
-		return drift.Leaf{Value: drift.Skip{Reason: elsewhere.Error()}}
+		return drift.Field{Value: drift.Skip{Reason: elsewhere.Error()}}
 	case errors.As(err, &exit) && strings.Contains(string(out), " is not running"):
-		return drift.Leaf{Value: false}
+		return drift.Field{Value: false}
 	}
-	return drift.Leaf{Value: drift.Unread(err)}
+	return drift.Field{Value: drift.UnknownFrom(err)}
 }
 
 func (freebsd) set(ctx context.Context, c handler.Call, w want, setting string, _ leaves) error {

@@ -13,7 +13,7 @@ type manager interface {
 	// look returns a leaf for each setting in w. Its value is a bool, a text for any
 	// other state, Unknown, or a Skip if this root can never have an answer. Its Note
 	// says why Keel cannot change it.
-	look(ctx context.Context, l handler.Look, w want) leaves
+	look(ctx context.Context, l handler.Request, w want) leaves
 	// set changes one setting of a unit to that in w.
 	set(ctx context.Context, c handler.Call, w want, setting string, now leaves) error
 }

@@ -20,21 +20,21 @@ func levels() []string {
 	return []string{"/etc/runlevels/sysinit", "/etc/runlevels/boot", "/etc/runlevels/default"}
 }
 
-func (o openrc) look(ctx context.Context, l handler.Look, w want) leaves {
+func (o openrc) look(ctx context.Context, l handler.Request, w want) leaves {
 	name := strings.TrimSuffix(w.unit, ".service")
 	switch _, err := l.Files.Stat("/etc/init.d/" + name); {
 	case host.IsMissing(err):
 		return w.all(noScript(name, "/etc/init.d"))
 	case err != nil:
-		return w.all(drift.Unread(err))
+		return w.all(drift.UnknownFrom(err))
 	}
 	found := leaves{enabled: {Value: false}, masked: unmaskable()}
 	for _, level := range levels() {
 		switch _, err := l.Files.Lstat(path.Join(level, name)); {
 		case err == nil:
-			found[enabled] = drift.Leaf{Value: true}
+			found[enabled] = drift.Field{Value: true}
 		case !host.IsMissing(err):
-			return w.all(drift.Unread(err))
+			return w.all(drift.UnknownFrom(err))
 		}
 	}
 	if _, declared := w.settings[active]; declared {
@@ -44,13 +44,13 @@ func (o openrc) look(ctx context.Context, l handler.Look, w want) leaves {
 }
 
 // active reads the state of all services from rc-status.
-func (o openrc) active(ctx context.Context, l handler.Look, name string) drift.Leaf {
+func (o openrc) active(ctx context.Context, l handler.Request, name string) drift.Field {
 	if !o.running {
-		return drift.Leaf{Value: drift.Skip{Reason: stopped}}
+		return drift.Field{Value: drift.Skip{Reason: stopped}}
 	}
 	out, err := l.Query.Run(ctx, command.Cmd{Argv: []string{"rc-status", "--format", "ini", "--servicelist"}, Query: true, Live: true})
 	if err != nil {
-		return drift.Leaf{Value: drift.Unread(err)}
+		return drift.Field{Value: drift.UnknownFrom(err)}
 	}
 	for line := range strings.Lines(string(out)) {
 		f := strings.Fields(line)
@@ -59,16 +59,16 @@ func (o openrc) active(ctx context.Context, l handler.Look, name string) drift.L
 		}
 		switch state := f[2]; state {
 		case "started":
-			return drift.Leaf{Value: true}
+			return drift.Field{Value: true}
 		case "stopped":
-			return drift.Leaf{Value: false}
+			return drift.Field{Value: false}
 		case "crashed", "failed":
-			return drift.Leaf{Value: false, Shown: state}
+			return drift.Field{Value: false, Display: state}
 		default:
-			return drift.Leaf{Value: state}
+			return drift.Field{Value: state}
 		}
 	}
-	return drift.Leaf{Value: drift.Unknown{Kind: drift.Malformed, Reason: "rc-status does not list it: see rc-service " + name + " status"}}
+	return drift.Field{Value: drift.Unknown{Kind: drift.Malformed, Reason: "rc-status does not list it: see rc-service " + name + " status"}}
 }
 
 func (openrc) set(ctx context.Context, c handler.Call, w want, setting string, _ leaves) error {
@@ -102,6 +102,6 @@ func noScript(name, directories string) drift.Unknown {
 }
 
 // unmaskable returns the leaf for masked on an init system without masks.
-func unmaskable() drift.Leaf {
-	return drift.Leaf{Value: false, Note: "only systemd can mask a unit: set enabled and active to false"}
+func unmaskable() drift.Field {
+	return drift.Field{Value: false, Note: "only systemd can mask a unit: set enabled and active to false"}
 }

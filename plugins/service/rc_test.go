@@ -140,7 +140,7 @@ func TestFreeBSD_transcripts(t *testing.T) {
 }
 
 func TestFind_namesWhatIsMissing(t *testing.T) {
-	declared, _, err := New().Observe(t.Context(), contract.Call(t, t.TempDir(), nil, map[string]string{"unit": "web", enabled: "true"}).Look)
+	declared, _, err := New().Observe(t.Context(), contract.Call(t, t.TempDir(), nil, map[string]string{"unit": "web", enabled: "true"}).Request)
 	if err == nil || !strings.Contains(err.Error(), "neither systemd, nor OpenRC, nor FreeBSD's rc") || errors.Is(err, os.ErrNotExist) {
 		t.Errorf("got %v, %v", declared, err)
 	}

@@ -46,7 +46,7 @@ func (Handler) Validate(params map[string]string) error {
 }
 
 // Observe returns a leaf for each declared setting.
-func (Handler) Observe(ctx context.Context, l handler.Look) (declared, observed drift.State, err error) {
+func (Handler) Observe(ctx context.Context, l handler.Request) (declared, observed drift.State, err error) {
 	w, err := read(l.Values())
 	if err != nil {
 		return nil, nil, err
@@ -65,7 +65,7 @@ func (Handler) Observe(ctx context.Context, l handler.Look) (declared, observed 
 			leaf.Path = path
 			observed = append(observed, leaf)
 		}
-		declared = append(declared, drift.Leaf{Path: path, Value: to})
+		declared = append(declared, drift.Field{Path: path, Value: to})
 	}
 	return declared, observed, nil
 }
@@ -82,7 +82,7 @@ func (h Handler) Ensure(ctx context.Context, c handler.Call) (changed bool, err 
 	if err != nil {
 		return false, err
 	}
-	l := c.Look
+	l := c.Request
 	now := m.look(ctx, l, w)
 	l.Query = c.Run // without a cache
 	for _, setting := range w.order() {

@@ -33,10 +33,10 @@ const (
 // passing is the value of a setting that is true only until the next boot.
 const passing = "true until the next boot"
 
-func (s *systemd) look(ctx context.Context, l handler.Look, w want) leaves {
+func (s *systemd) look(ctx context.Context, l handler.Request, w want) leaves {
 	state, err := fileState(ctx, l, w.unit)
 	if err != nil {
-		return w.all(drift.Unread(err))
+		return w.all(drift.UnknownFrom(err))
 	}
 	found, loaded := leaves{}, false
 	if _, declared := w.settings[active]; declared {
@@ -53,33 +53,33 @@ func (s *systemd) look(ctx context.Context, l handler.Look, w want) leaves {
 		return w.all(drift.Unknown{Kind: drift.Absent, Reason: "systemd has no such unit: install its package first, or correct the name"})
 	}
 	found[enabled] = enabledAs(state)
-	found[masked] = drift.Leaf{Value: state == "masked"}
+	found[masked] = drift.Field{Value: state == "masked"}
 	if state == "masked-runtime" {
-		found[masked] = drift.Leaf{Value: passing}
+		found[masked] = drift.Field{Value: passing}
 	}
 	if err := foresee(l.Files, w, found); err != nil {
-		return w.all(drift.Unread(err))
+		return w.all(drift.UnknownFrom(err))
 	}
 	return found
 }
 
 // enabledAs converts the state of a unit file to the setting enabled.
-func enabledAs(state string) drift.Leaf {
+func enabledAs(state string) drift.Field {
 	switch state {
 	case "enabled":
-		return drift.Leaf{Value: true}
+		return drift.Field{Value: true}
 	case "enabled-runtime":
-		return drift.Leaf{Value: passing}
+		return drift.Field{Value: passing}
 	case "disabled", "linked", "linked-runtime", "masked", "masked-runtime":
-		return drift.Leaf{Value: false}
+		return drift.Field{Value: false}
 	case "static":
-		return drift.Leaf{Value: false, Note: "it is static: it has no [Install] section, and starts when another unit needs it"}
+		return drift.Field{Value: false, Note: "it is static: it has no [Install] section, and starts when another unit needs it"}
 	case "indirect":
-		return drift.Leaf{Value: false, Note: "it is indirect: name the unit or the instance that its [Install] section stands for"}
+		return drift.Field{Value: false, Note: "it is indirect: name the unit or the instance that its [Install] section stands for"}
 	case "", "generated", "transient":
-		return drift.Leaf{Value: drift.Unknown{Kind: drift.Unsupported, Reason: "it has no unit file of its own: what made it, such as /etc/fstab or a script in /etc/init.d, decides whether it starts at boot"}}
+		return drift.Field{Value: drift.Unknown{Kind: drift.Unsupported, Reason: "it has no unit file of its own: what made it, such as /etc/fstab or a script in /etc/init.d, decides whether it starts at boot"}}
 	}
-	return drift.Leaf{Value: drift.Unknown{Kind: drift.Malformed, Reason: "systemctl list-unit-files calls it " + state + ": see systemctl status"}}
+	return drift.Field{Value: drift.Unknown{Kind: drift.Malformed, Reason: "systemctl list-unit-files calls it " + state + ": see systemctl status"}}
 }
 
 // foresee adds notes for what systemctl would refuse, or would change in addition.
@@ -118,7 +118,7 @@ func foresee(files *host.View, w want, found leaves) error {
 
 // fileState returns the state of a unit file, as in systemctl list-unit-files, or "" if
 // there is none.
-func fileState(ctx context.Context, l handler.Look, unit string) (string, error) {
+func fileState(ctx context.Context, l handler.Request, unit string) (string, error) {
 	// Each unit file costs systemd a millisecond, so it lists one type only. An empty list
 	// would be an error of systemctl, but every system has basic.target.
 	argv := []string{"systemctl", "list-unit-files", "--full", "--no-legend", "--", "basic.target", "*" + path.Ext(unit)}
@@ -188,21 +188,21 @@ func instanceState(files *host.View, unit string) (string, error) {
 }
 
 // active returns the leaf for active, and whether systemd has loaded the unit.
-func (s *systemd) active(ctx context.Context, l handler.Look, w want, file string) (drift.Leaf, bool) {
+func (s *systemd) active(ctx context.Context, l handler.Request, w want, file string) (drift.Field, bool) {
 	if !s.running {
-		return drift.Leaf{Value: drift.Skip{Reason: stopped}}, false
+		return drift.Field{Value: drift.Skip{Reason: stopped}}, false
 	}
 	units, err := restart.Show(ctx, l.Query, "ActiveState", "*"+path.Ext(w.unit))
 	if err != nil {
-		return drift.Leaf{Value: drift.Unread(err)}, false
+		return drift.Field{Value: drift.UnknownFrom(err)}, false
 	}
 	unit, loaded := units[w.unit]
-	leaf := drift.Leaf{Value: false}
+	leaf := drift.Field{Value: false}
 	switch state := unit["ActiveState"]; state {
 	case "active", "reloading", "refreshing":
 		leaf.Value = true
 	case "failed":
-		leaf.Shown = "failed, see journalctl -u " + w.unit
+		leaf.Display = "failed, see journalctl -u " + w.unit
 	case "inactive", "":
 	default:
 		leaf.Value = state // starting or stopping
@@ -213,7 +213,7 @@ func (s *systemd) active(ctx context.Context, l handler.Look, w want, file strin
 	// Only needed for a unit that must be started.
 	switch units, err := restart.Show(ctx, l.Query, "Type,RemainAfterExit", w.unit); {
 	case err != nil:
-		leaf.Value = drift.Unread(err)
+		leaf.Value = drift.UnknownFrom(err)
 	case units[w.unit]["Type"] == "oneshot" && units[w.unit]["RemainAfterExit"] == "no":
 		leaf.Note = "it is a oneshot, which ends when its work is done: leave active out, or set RemainAfterExit=yes in the unit"
 	}

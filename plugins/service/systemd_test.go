@@ -123,8 +123,8 @@ func TestSystemd_saysWhereAFailureIsExplained(t *testing.T) {
 		{Cmd: command.Cmd{Argv: []string{"systemctl", "list-unit-files", "--full", "--no-legend", "--", "basic.target", "*.service"}}, Stdout: "ssh.service enabled enabled\n"},
 		{Cmd: command.Cmd{Argv: []string{"systemctl", "show", "-p", "Id,ActiveState", "--", "-.slice", "*.service"}}, Stdout: "Id=-.slice\nActiveState=active\n\nId=ssh.service\nActiveState=failed\n"},
 	}}
-	_, observed, err := New().Observe(t.Context(), contract.Call(t, root, machine, set("ssh", active, "false")).Look)
-	if err != nil || len(observed) != 1 || observed[0].Value != false || observed[0].Shown != "failed, see journalctl -u ssh.service" {
+	_, observed, err := New().Observe(t.Context(), contract.Call(t, root, machine, set("ssh", active, "false")).Request)
+	if err != nil || len(observed) != 1 || observed[0].Value != false || observed[0].Display != "failed, see journalctl -u ssh.service" {
 		t.Errorf("got %+v, %v", observed, err)
 	}
 }

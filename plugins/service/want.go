@@ -72,13 +72,13 @@ func read(v *handler.Values) (want, error) {
 }
 
 // leaves are the observed settings.
-type leaves map[string]drift.Leaf
+type leaves map[string]drift.Field
 
 // all returns the same value for each declared setting.
 func (w want) all(value any) leaves {
 	found := leaves{}
 	for setting := range w.settings {
-		found[setting] = drift.Leaf{Value: value}
+		found[setting] = drift.Field{Value: value}
 	}
 	return found
 }
@@ -86,7 +86,7 @@ func (w want) all(value any) leaves {
 // differs reports whether a setting certainly changed.
 func (l leaves) differs(before leaves) bool {
 	for setting, leaf := range l {
-		if _, unknown := leaf.Value.(drift.Unknown); !unknown && (leaf.Value != before[setting].Value || leaf.Shown != before[setting].Shown) {
+		if _, unknown := leaf.Value.(drift.Unknown); !unknown && (leaf.Value != before[setting].Value || leaf.Display != before[setting].Display) {
 			return true
 		}
 	}

@@ -26,8 +26,8 @@ type look struct {
 
 func (o *look) leaf(name string, declared, observed any, note string) {
 	path := drift.Path{name}
-	o.declared = append(o.declared, drift.Leaf{Path: path, Value: declared})
-	o.observed = append(o.observed, drift.Leaf{Path: path, Value: observed, Note: note})
+	o.declared = append(o.declared, drift.Field{Path: path, Value: declared})
+	o.observed = append(o.observed, drift.Field{Path: path, Value: observed, Note: note})
 }
 
 // Fields of /etc/passwd.
@@ -40,8 +40,8 @@ const (
 )
 
 // look reads the user. An unreadable list of users or groups is an error.
-func (w want) look(ctx context.Context, l handler.Look) (*look, error) {
-	if err := l.Unfinished(ctx, unit); err != nil {
+func (w want) look(ctx context.Context, l handler.Request) (*look, error) {
+	if err := l.CheckIdle(ctx, unit); err != nil {
 		return nil, err
 	}
 	users, err := accounts.Users().Load(l.Files)
@@ -200,7 +200,7 @@ func (o *look) paths(w want, files *host.View) {
 
 // authorizedKeys adds the leaves for the SSH keys, and for whether sshd accepts the
 // file.
-func (o *look) authorizedKeys(w want, l handler.Look) {
+func (o *look) authorizedKeys(w want, l handler.Request) {
 	want := show(*w.keys, l.Sensitive)
 	if o.entry == nil {
 		o.leaf("authorizedKeys", want, nil, "")
@@ -209,7 +209,7 @@ func (o *look) authorizedKeys(w want, l handler.Look) {
 	o.keys = readKeys(l.Files, o.entry, *w.keys)
 	switch {
 	case o.keys.err != nil:
-		o.leaf("authorizedKeys", want, drift.Unread(o.keys.err), "")
+		o.leaf("authorizedKeys", want, drift.UnknownFrom(o.keys.err), "")
 		return
 	case o.keys.same:
 		o.leaf("authorizedKeys", want, want, "")

@@ -128,7 +128,7 @@ func read(v *handler.Values) (want, error) {
 }
 
 // Observe returns the leaf "user", and one for each declared property.
-func (Handler) Observe(ctx context.Context, l handler.Look) (declared, observed drift.State, err error) {
+func (Handler) Observe(ctx context.Context, l handler.Request) (declared, observed drift.State, err error) {
 	w, err := read(l.Values())
 	if err := cmp.Or(err, ctx.Err()); err != nil {
 		return nil, nil, err
@@ -169,12 +169,12 @@ func (Handler) Ensure(ctx context.Context, c handler.Call) (changed bool, err er
 	if err := cmp.Or(err, ctx.Err()); err != nil {
 		return false, err
 	}
-	before, err := w.look(ctx, c.Look)
+	before, err := w.look(ctx, c.Request)
 	if err != nil {
 		return false, err
 	}
 	report := drift.Compare(before.declared, before.observed)
-	if err := report.Refusal(); err != nil || report.Settled() {
+	if err := report.Refusal(); err != nil || report.InSync() {
 		return false, err
 	}
 	now := before
@@ -188,7 +188,7 @@ func (Handler) Ensure(ctx context.Context, c handler.Call) (changed bool, err er
 		if err != nil {
 			return changed, err
 		}
-		if now, err = w.look(ctx, c.Look); err != nil {
+		if now, err = w.look(ctx, c.Request); err != nil {
 			return true, err
 		}
 		now.half = before.half
@@ -203,7 +203,7 @@ func (Handler) Ensure(ctx context.Context, c handler.Call) (changed bool, err er
 				failed = fmt.Errorf("%w; remove the user without a home: %w", failed, err)
 			}
 		}
-		if now, err = w.look(ctx, c.Look); err != nil {
+		if now, err = w.look(ctx, c.Request); err != nil {
 			return failed == nil, cmp.Or(failed, err)
 		}
 		changed = !slices.Equal(slices.Concat(now.entry, now.half), slices.Concat(before.entry, before.half)) || !slices.Equal(now.member, before.member)

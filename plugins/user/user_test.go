@@ -37,7 +37,7 @@ func TestHandler_contract(t *testing.T) {
 	c := contract.Handlers{
 		New:     func() handler.Handler { return Handler{} },
 		Machine: func(_ testing.TB, root string) command.Runner { return fake{root: root} },
-		Doc:     "../../docs/spec/handlers.md",
+		Doc:     "../../docs/reference/handlers.md",
 		May:     []string{"/etc/passwd", "/etc/group", "/home/eve"},
 		Good: []contract.Good{
 			{Name: "a new user", Params: with("eve"), Setup: prepared()},

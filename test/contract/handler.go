@@ -60,7 +60,7 @@ type Bad struct {
 // described is implemented by every handler in plugins/all.
 type described interface {
 	handler.Handler
-	handler.Described
+	handler.Describer
 }
 
 // Handler runs the contract of handlers.
@@ -147,7 +147,7 @@ func (m machine) call(t testing.TB) handler.Call {
 // observe observes the machine as the engine does.
 func (m machine) observe(ctx context.Context, t testing.TB) (declared, observed drift.State, err error) {
 	t.Helper()
-	return m.handler.Observe(ctx, m.call(t).Look)
+	return m.handler.Observe(ctx, m.call(t).Request)
 }
 
 func (m machine) ensure(ctx context.Context, t testing.TB) (changed bool, err error) {
@@ -172,9 +172,9 @@ func Open(t testing.TB, root string) *host.Tree {
 
 // Machine opens the machine at root until the test ends. run executes its commands;
 // nil: it has none.
-func Machine(t testing.TB, root string, run command.Runner) *handler.Machine {
+func Machine(t testing.TB, root string, run command.Runner) *handler.Host {
 	t.Helper()
-	return handler.NewMachine(root, Open(t, root), run)
+	return handler.NewHost(root, Open(t, root), run)
 }
 
 // Call returns a Call on the machine at root, which is open until the test ends.
@@ -182,8 +182,8 @@ func Call(t testing.TB, root string, run command.Runner, params map[string]strin
 	t.Helper()
 	tree := Open(t, root)
 	return handler.Call{
-		Look: handler.Look{
-			ID: "sample", Params: params, Files: &tree.View, Query: command.NewReadOnly(command.NewPass(run)),
+		Request: handler.Request{
+			ID: "sample", Params: params, Files: &tree.View, Query: command.NewReadOnly(command.NewCache(run)),
 			Unclaimed: func(files []string) ([]string, error) { return files, nil },
 		},
 		Tree: tree, Run: run, Settled: func() error { return nil }, Note: func(sentence string) { t.Logf("noted: %s", sentence) },

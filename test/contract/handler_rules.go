@@ -361,7 +361,7 @@ func (s *handlers) unasked(t *testing.T, g Good) {
 			continue
 		}
 		for i, f := range drift.Compare(declared, observed) {
-			if f.Verdict != drift.NotRead && (i >= len(want) || f.Verdict != want[i].Verdict) {
+			if f.Verdict != drift.Unreadable && (i >= len(want) || f.Verdict != want[i].Verdict) {
 				t.Errorf("query %d failed and %v is %q", n, f.Path, f.Verdict)
 			}
 		}

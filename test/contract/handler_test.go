@@ -22,7 +22,7 @@ type tool struct {
 	claims   []string
 	validate func(params map[string]string) error
 	ensure   func(h *tool, ctx context.Context, c handler.Call) (changed bool, err error)
-	observe  func(h *tool, ctx context.Context, l handler.Look) (declared, observed drift.State, err error)
+	observe  func(h *tool, ctx context.Context, l handler.Request) (declared, observed drift.State, err error)
 }
 
 func newTool() *tool {
@@ -46,7 +46,7 @@ func (h *tool) Ensure(ctx context.Context, c handler.Call) (bool, error) {
 	return h.ensure(h, ctx, c)
 }
 
-func (h *tool) Observe(ctx context.Context, l handler.Look) (declared, observed drift.State, err error) {
+func (h *tool) Observe(ctx context.Context, l handler.Request) (declared, observed drift.State, err error) {
 	return h.observe(h, ctx, l)
 }
 
@@ -67,7 +67,7 @@ func has(ctx context.Context, run command.Runner, name string) (bool, error) {
 	return err == nil, err
 }
 
-func (h *tool) look(ctx context.Context, l handler.Look) (declared, observed drift.State, err error) {
+func (h *tool) look(ctx context.Context, l handler.Request) (declared, observed drift.State, err error) {
 	if err := h.validate(l.Params); err != nil {
 		return nil, nil, err
 	}
@@ -179,7 +179,7 @@ func brokenHandlers() map[string]struct {
 			}
 		}, "outside of root: /etc"},
 		"takes a failed question for an answer": {func(h *tool) {
-			h.observe = func(h *tool, ctx context.Context, l handler.Look) (declared, observed drift.State, err error) {
+			h.observe = func(h *tool, ctx context.Context, l handler.Request) (declared, observed drift.State, err error) {
 				declared, observed, err = h.look(ctx, l)
 				if err != nil && h.validate(l.Params) == nil && ctx.Err() == nil {
 					declared = drift.State{leaf(true, "installed")}
@@ -209,7 +209,7 @@ func brokenHandlers() map[string]struct {
 			}
 		}, "want false and the context's error"},
 		"shows what it looks at": {func(h *tool) {
-			h.observe = func(h *tool, ctx context.Context, l handler.Look) (declared, observed drift.State, err error) {
+			h.observe = func(h *tool, ctx context.Context, l handler.Request) (declared, observed drift.State, err error) {
 				declared, observed, err = h.look(ctx, l)
 				if err == nil {
 					declared[1].Value = l.Params["settings"]

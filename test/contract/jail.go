@@ -8,7 +8,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/tlspu/keel/backends/jail"
+	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/core/command"
 )
 
@@ -16,7 +16,7 @@ import (
 type JailHost struct {
 	// Driver returns the driver of a host that has the image and nothing from earlier
 	// scenarios.
-	Driver func(t *testing.T) jail.Driver
+	Driver func(t *testing.T) driver.Driver
 	Image  string   // a dataset
 	Pool   string   // parent of the datasets that the scenarios create
 	Sleep  []string // a command in the image that runs until it gets a signal
@@ -24,14 +24,14 @@ type JailHost struct {
 	// of its user to its error output, and ends with status 3.
 	Talk []string
 	// Restart returns the driver of a restarted agent on the same host.
-	Restart func(t *testing.T, d jail.Driver) jail.Driver
+	Restart func(t *testing.T, d driver.Driver) driver.Driver
 	// Unlimited returns the driver of a host that cannot limit jails. Nil leaves out the
 	// scenario: a real host has limits or has none.
-	Unlimited func(t *testing.T) jail.Driver
+	Unlimited func(t *testing.T) driver.Driver
 	// Exit ends the process of Sleep in a jail with status 3.
-	Exit func(t *testing.T, d jail.Driver, name string)
+	Exit func(t *testing.T, d driver.Driver, name string)
 	// Foreign creates a link that is not Keel's.
-	Foreign func(t *testing.T, d jail.Driver, name string)
+	Foreign func(t *testing.T, d driver.Driver, name string)
 }
 
 // JailDriver runs the contract of jail drivers. The scenarios cover known differences
@@ -97,7 +97,7 @@ func JailDriver(t *testing.T, h JailHost) {
 type jailBench struct {
 	*testing.T
 	h JailHost
-	d jail.Driver
+	d driver.Driver
 }
 
 func (b *jailBench) do(err error) {
@@ -122,17 +122,17 @@ func (b *jailBench) path(name string) string { return b.d.Datasets.Path(b.datase
 func (b *jailBench) jail(name string) {
 	b.Helper()
 	b.do(b.d.Datasets.Clone(b.Context(), b.h.Image, b.dataset(name)))
-	b.do(b.d.Jails.Create(b.Context(), jail.Cell{Name: name, Hostname: name, Root: b.path(name)}))
+	b.do(b.d.Jails.Create(b.Context(), driver.Config{Name: name, Hostname: name, Root: b.path(name)}))
 }
 
-func (b *jailBench) jails() map[string]jail.Running {
+func (b *jailBench) jails() map[string]driver.Running {
 	b.Helper()
 	list, err := b.d.Jails.List(b.Context())
 	b.do(err)
 	return list
 }
 
-func (b *jailBench) datasets() map[string]jail.Dataset {
+func (b *jailBench) datasets() map[string]driver.Dataset {
 	b.Helper()
 	list, err := b.d.Datasets.List(b.Context())
 	b.do(err)
@@ -175,15 +175,15 @@ func (b *jailBench) equal(what string, got, want any) {
 
 func (b *jailBench) absentJail() {
 	ctx, j := b.Context(), b.d.Jails
-	b.is(j.Destroy(ctx, "ka"), jail.ErrNotFound)
-	b.is(j.Start(ctx, "ka", jail.Command{Argv: b.h.Sleep}), jail.ErrNotFound)
-	b.is(j.Stop(ctx, "ka"), jail.ErrNotFound)
-	_, err := j.Exec(ctx, "ka", jail.Command{Argv: b.h.Talk}, command.Streams{Out: io.Discard, Err: io.Discard})
-	b.is(err, jail.ErrNotFound)
+	b.is(j.Destroy(ctx, "ka"), driver.ErrNotFound)
+	b.is(j.Start(ctx, "ka", driver.Command{Argv: b.h.Sleep}), driver.ErrNotFound)
+	b.is(j.Stop(ctx, "ka"), driver.ErrNotFound)
+	_, err := j.Exec(ctx, "ka", driver.Command{Argv: b.h.Talk}, command.Streams{Out: io.Discard, Err: io.Discard})
+	b.is(err, driver.ErrNotFound)
 	b.is(j.Forget(ctx, "ka"), nil)
-	b.is(j.SetLimits(ctx, "ka", jail.Limits{CPU: 100, Memory: 1 << 30}), jail.ErrNotFound)
+	b.is(j.SetLimits(ctx, "ka", driver.Limits{CPU: 100, Memory: 1 << 30}), driver.ErrNotFound)
 	b.is(j.RemoveLimits(ctx, "ka"), nil)
-	b.is(j.Create(ctx, jail.Cell{Name: "ka", Hostname: "ka", Root: b.path("ka")}), jail.ErrNotFound)
+	b.is(j.Create(ctx, driver.Config{Name: "ka", Hostname: "ka", Root: b.path("ka")}), driver.ErrNotFound)
 	if _, ok := b.jails()["ka"]; ok {
 		b.Error("a jail that was never made is listed")
 	}
@@ -191,19 +191,19 @@ func (b *jailBench) absentJail() {
 
 func (b *jailBench) createdJail() {
 	b.jail("ka")
-	b.equal("jail", b.jails()["ka"], jail.Running{Root: b.path("ka")})
+	b.equal("jail", b.jails()["ka"], driver.Running{Root: b.path("ka")})
 }
 
 func (b *jailBench) secondJail() {
 	b.jail("ka")
 	b.do(b.d.Datasets.Clone(b.Context(), b.h.Image, b.dataset("kb")))
-	b.is(b.d.Jails.Create(b.Context(), jail.Cell{Name: "ka", Hostname: "ka", Root: b.path("kb")}), jail.ErrExists)
+	b.is(b.d.Jails.Create(b.Context(), driver.Config{Name: "ka", Hostname: "ka", Root: b.path("kb")}), driver.ErrExists)
 	b.equal("jail", b.jails()["ka"].Root, b.path("ka"))
 }
 
 func (b *jailBench) limits() {
 	ctx, j := b.Context(), b.d.Jails
-	in := func() (l jail.Limits, ok bool) {
+	in := func() (l driver.Limits, ok bool) {
 		list, err := j.Limits(ctx)
 		b.do(err)
 		l, ok = list["ka"]
@@ -213,11 +213,11 @@ func (b *jailBench) limits() {
 	if l, ok := in(); ok {
 		b.Errorf("a new jail has limits: %v", l)
 	}
-	b.do(j.SetLimits(ctx, "ka", jail.Limits{CPU: 200, Memory: 1 << 30}))
-	b.do(j.SetLimits(ctx, "ka", jail.Limits{CPU: 50, Memory: 1 << 28}))
+	b.do(j.SetLimits(ctx, "ka", driver.Limits{CPU: 200, Memory: 1 << 30}))
+	b.do(j.SetLimits(ctx, "ka", driver.Limits{CPU: 50, Memory: 1 << 28}))
 	b.do(j.Destroy(ctx, "ka"))
 	l, _ := in()
-	b.equal("limits", l, jail.Limits{CPU: 50, Memory: 1 << 28})
+	b.equal("limits", l, driver.Limits{CPU: 50, Memory: 1 << 28})
 	b.do(j.RemoveLimits(ctx, "ka"))
 	b.do(j.RemoveLimits(ctx, "ka"))
 	if l, ok := in(); ok {
@@ -227,9 +227,9 @@ func (b *jailBench) limits() {
 
 func (b *jailBench) absentDataset() {
 	ctx, d := b.Context(), b.d.Datasets
-	b.is(d.Destroy(ctx, b.dataset("ka")), jail.ErrNotFound)
-	b.is(d.SetQuota(ctx, b.dataset("ka"), 1<<20), jail.ErrNotFound)
-	b.is(d.Clone(ctx, b.h.Image+"-none", b.dataset("ka")), jail.ErrNotFound)
+	b.is(d.Destroy(ctx, b.dataset("ka")), driver.ErrNotFound)
+	b.is(d.SetQuota(ctx, b.dataset("ka"), 1<<20), driver.ErrNotFound)
+	b.is(d.Clone(ctx, b.h.Image+"-none", b.dataset("ka")), driver.ErrNotFound)
 	if _, ok := b.datasets()[b.dataset("ka")]; ok {
 		b.Error("a clone of nothing is listed")
 	}
@@ -239,7 +239,7 @@ func (b *jailBench) clones() {
 	ctx, d := b.Context(), b.d.Datasets
 	b.do(d.Clone(ctx, b.h.Image, b.dataset("ka")))
 	b.do(d.Clone(ctx, b.h.Image, b.dataset("kb")))
-	b.is(d.Clone(ctx, b.h.Image, b.dataset("ka")), jail.ErrExists)
+	b.is(d.Clone(ctx, b.h.Image, b.dataset("ka")), driver.ErrExists)
 	for _, name := range []string{b.h.Image, b.dataset("ka"), b.dataset("kb")} {
 		if _, ok := b.datasets()[name]; !ok {
 			b.Errorf("%s is not listed", name)
@@ -247,7 +247,7 @@ func (b *jailBench) clones() {
 	}
 	b.equal("origins", []string{b.datasets()[b.dataset("ka")].Origin, b.datasets()[b.h.Image].Origin}, []string{b.h.Image, ""})
 	b.do(d.Destroy(ctx, b.dataset("ka")))
-	b.is(d.Destroy(ctx, b.dataset("ka")), jail.ErrNotFound)
+	b.is(d.Destroy(ctx, b.dataset("ka")), driver.ErrNotFound)
 }
 
 func (b *jailBench) volume() {
@@ -273,7 +273,7 @@ func (b *jailBench) destroyAtOnce() {
 
 func (b *jailBench) busyByJail() {
 	b.jail("ka")
-	b.is(b.d.Datasets.Destroy(b.Context(), b.dataset("ka")), jail.ErrBusy)
+	b.is(b.d.Datasets.Destroy(b.Context(), b.dataset("ka")), driver.ErrBusy)
 	if _, ok := b.datasets()[b.dataset("ka")]; !ok {
 		b.Error("a busy dataset is gone")
 	}
@@ -290,8 +290,8 @@ func (b *jailBench) mount() (source, target string) {
 
 func (b *jailBench) busyByMount() {
 	_, target := b.mount()
-	b.is(b.d.Datasets.Destroy(b.Context(), b.dataset("v")), jail.ErrBusy)
-	b.is(b.d.Datasets.Destroy(b.Context(), b.dataset("ka")), jail.ErrBusy)
+	b.is(b.d.Datasets.Destroy(b.Context(), b.dataset("v")), driver.ErrBusy)
+	b.is(b.d.Datasets.Destroy(b.Context(), b.dataset("ka")), driver.ErrBusy)
 	b.do(b.d.Mounts.Unmount(b.Context(), target))
 	b.do(b.d.Datasets.Destroy(b.Context(), b.dataset("v")))
 	b.do(b.d.Datasets.Destroy(b.Context(), b.dataset("ka")))
@@ -313,22 +313,22 @@ func (b *jailBench) mountedTwice() {
 func (b *jailBench) mountedOver() {
 	source, target := b.mount()
 	b.do(b.d.Datasets.Create(b.Context(), b.dataset("w"), 64<<20))
-	b.is(b.d.Mounts.Mount(b.Context(), b.path("w"), b.path("ka"), "/data/deep"), jail.ErrExists)
+	b.is(b.d.Mounts.Mount(b.Context(), b.path("w"), b.path("ka"), "/data/deep"), driver.ErrExists)
 	b.equal("mounts", b.mountsOn(target), []string{source})
 }
 
 func (b *jailBench) mountedInJail() {
 	source, target := b.mount()
-	b.do(b.d.Jails.Create(b.Context(), jail.Cell{Name: "ka", Hostname: "ka", Root: b.path("ka")}))
+	b.do(b.d.Jails.Create(b.Context(), driver.Config{Name: "ka", Hostname: "ka", Root: b.path("ka")}))
 	b.do(b.d.Mounts.Mount(b.Context(), source, b.path("ka"), "/data/deep"))
-	b.is(b.d.Mounts.Mount(b.Context(), source, b.path("ka"), "/other"), jail.ErrBusy)
+	b.is(b.d.Mounts.Mount(b.Context(), source, b.path("ka"), "/other"), driver.ErrBusy)
 	b.equal("mounts", append(b.mountsOn(target), b.mountsOn(b.path("ka")+"/other")...), []string{source})
 }
 
 func (b *jailBench) mountedNothing() {
 	b.do(b.d.Datasets.Clone(b.Context(), b.h.Image, b.dataset("ka")))
-	b.is(b.d.Mounts.Mount(b.Context(), b.path("v"), b.path("ka"), "/data"), jail.ErrNotFound)
-	b.is(b.d.Mounts.Mount(b.Context(), b.path("ka"), b.path("kb"), "/data"), jail.ErrNotFound)
+	b.is(b.d.Mounts.Mount(b.Context(), b.path("v"), b.path("ka"), "/data"), driver.ErrNotFound)
+	b.is(b.d.Mounts.Mount(b.Context(), b.path("ka"), b.path("kb"), "/data"), driver.ErrNotFound)
 	b.equal("mounts", b.mountsOn(b.path("ka")+"/data"), []string(nil))
 }
 
@@ -336,6 +336,6 @@ func (b *jailBench) unmounted() {
 	_, target := b.mount()
 	b.do(b.d.Mounts.Unmount(b.Context(), target))
 	b.equal("mounts", b.mountsOn(target), []string(nil))
-	b.is(b.d.Mounts.Unmount(b.Context(), target), jail.ErrNotMounted)
-	b.is(b.d.Mounts.Unmount(b.Context(), b.path("ka")+"/never"), jail.ErrNotMounted)
+	b.is(b.d.Mounts.Unmount(b.Context(), target), driver.ErrNotMounted)
+	b.is(b.d.Mounts.Unmount(b.Context(), b.path("ka")+"/never"), driver.ErrNotMounted)
 }

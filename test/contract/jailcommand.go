@@ -8,14 +8,14 @@ import (
 	"strings"
 	"time"
 
-	"github.com/tlspu/keel/backends/jail"
+	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/core/command"
 )
 
 // start starts Sleep in a jail and returns its process ID.
 func (b *jailBench) start(name string) (pid int) {
 	b.Helper()
-	b.do(b.d.Jails.Start(b.Context(), name, jail.Command{Argv: b.h.Sleep}))
+	b.do(b.d.Jails.Start(b.Context(), name, driver.Command{Argv: b.h.Sleep}))
 	j := b.jails()[name]
 	if !j.Alive || j.PID == 0 || j.Started.IsZero() || j.Exit != nil {
 		b.Errorf("started: %+v", j)
@@ -55,7 +55,7 @@ func (b *jailBench) jailLives() {
 	if _, ok := b.jails()["ka"]; ok {
 		b.Error("a destroyed jail is listed")
 	}
-	b.is(b.d.Jails.Destroy(b.Context(), "ka"), jail.ErrNotFound)
+	b.is(b.d.Jails.Destroy(b.Context(), "ka"), driver.ErrNotFound)
 	b.do(b.d.Jails.Forget(b.Context(), "ka"))
 	b.do(b.d.Jails.Forget(b.Context(), "ka"))
 }
@@ -64,7 +64,7 @@ func (b *jailBench) neighbour() {
 	ctx, j := b.Context(), b.d.Jails
 	for _, name := range []string{"ka", "ka-b"} {
 		b.jail(name)
-		b.do(j.SetLimits(ctx, name, jail.Limits{CPU: 50, Memory: 1 << 28}))
+		b.do(j.SetLimits(ctx, name, driver.Limits{CPU: 50, Memory: 1 << 28}))
 		b.start(name)
 	}
 	before := b.jails()["ka-b"]
@@ -77,7 +77,7 @@ func (b *jailBench) neighbour() {
 	b.equal("jail", b.jails()["ka-b"], before)
 	limits, err := j.Limits(ctx)
 	b.do(err)
-	b.equal("limits", limits["ka-b"], jail.Limits{CPU: 50, Memory: 1 << 28})
+	b.equal("limits", limits["ka-b"], driver.Limits{CPU: 50, Memory: 1 << 28})
 }
 
 func (b *jailBench) startedAgain() {
@@ -121,17 +121,17 @@ func (b *jailBench) restarted() {
 func (b *jailBench) exec() {
 	b.jail("ka")
 	var out, said bytes.Buffer
-	status, err := b.d.Jails.Exec(b.Context(), "ka", jail.Command{Argv: b.h.Talk},
+	status, err := b.d.Jails.Exec(b.Context(), "ka", driver.Command{Argv: b.h.Talk},
 		command.Streams{In: strings.NewReader("a\nb"), Out: &out, Err: &said})
 	b.do(err)
 	b.equal("exit status, output and error output", []any{status, out.String(), said.String()}, []any{3, "a\nb", "root\n"})
-	b.equal("a jail in which nothing was started", b.jails()["ka"], jail.Running{Root: b.path("ka")})
+	b.equal("a jail in which nothing was started", b.jails()["ka"], driver.Running{Root: b.path("ka")})
 }
 
 func (b *jailBench) execInTerminal() {
 	b.jail("ka")
 	var out, said bytes.Buffer
-	status, err := b.d.Jails.Exec(b.Context(), "ka", jail.Command{Argv: b.h.Talk},
+	status, err := b.d.Jails.Exec(b.Context(), "ka", driver.Command{Argv: b.h.Talk},
 		command.Streams{In: strings.NewReader("a\n\x04"), Out: &out, Err: &said, Terminal: make(chan command.Size)})
 	b.do(err)
 	if status != 3 || !strings.Contains(out.String(), "root") || said.Len() > 0 {
@@ -143,7 +143,7 @@ func (b *jailBench) execCancelled() {
 	b.jail("ka")
 	ctx, cancel := context.WithTimeout(b.Context(), 100*time.Millisecond)
 	defer cancel()
-	_, err := b.d.Jails.Exec(ctx, "ka", jail.Command{Argv: b.h.Sleep}, command.Streams{Out: io.Discard, Err: io.Discard})
+	_, err := b.d.Jails.Exec(ctx, "ka", driver.Command{Argv: b.h.Sleep}, command.Streams{Out: io.Discard, Err: io.Discard})
 	b.is(err, context.DeadlineExceeded)
 }
 
@@ -151,10 +151,10 @@ func (b *jailBench) unlimited() {
 	b.d = b.h.Unlimited(b.T)
 	b.jail("ka")
 	_, err := b.d.Jails.Limits(b.Context())
-	b.is(err, jail.ErrUnsupported)
-	if errors.Is(err, jail.ErrUnsupported) && !strings.Contains(err.Error(), ": ") {
+	b.is(err, driver.ErrUnsupported)
+	if errors.Is(err, driver.ErrUnsupported) && !strings.Contains(err.Error(), ": ") {
 		b.Errorf("does not say why: %v", err)
 	}
-	b.is(b.d.Jails.SetLimits(b.Context(), "ka", jail.Limits{CPU: 100, Memory: 1 << 30}), jail.ErrUnsupported)
+	b.is(b.d.Jails.SetLimits(b.Context(), "ka", driver.Limits{CPU: 100, Memory: 1 << 30}), driver.ErrUnsupported)
 	b.is(b.d.Jails.RemoveLimits(b.Context(), "ka"), nil)
 }

@@ -4,12 +4,12 @@ import (
 	"net/netip"
 	"slices"
 
-	"github.com/tlspu/keel/backends/jail"
+	"github.com/tlspu/keel/backends/jail/driver"
 )
 
 // link returns a link with a name as long as those of the agent.
-func link(name, owner, address, gateway string) jail.Link {
-	return jail.Link{Name: name, Jail: owner, Bridge: "keel9999", MACs: [2]jail.MAC{{2, 0, 0x5e, 0, 0x53, name[13]}, {2, 0, 0x5e, 0, 0x54, name[13]}},
+func link(name, owner, address, gateway string) driver.Link {
+	return driver.Link{Name: name, Jail: owner, Bridge: "keel9999", MACs: [2]driver.MAC{{2, 0, 0x5e, 0, 0x53, name[13]}, {2, 0, 0x5e, 0, 0x54, name[13]}},
 		Address: netip.MustParsePrefix(address), Gateway: netip.MustParsePrefix(gateway)}
 }
 
@@ -20,13 +20,13 @@ func (b *jailBench) bridge() {
 
 func (b *jailBench) noBridge() {
 	b.jail("ka")
-	b.is(b.d.Network.Attach(b.Context(), link("kl000000000001", "ka", "10.99.1.5/24", "10.99.1.1/24")), jail.ErrNotFound)
+	b.is(b.d.Network.Attach(b.Context(), link("kl000000000001", "ka", "10.99.1.5/24", "10.99.1.1/24")), driver.ErrNotFound)
 	b.noLink("kl000000000001")
 }
 
 func (b *jailBench) noJail() {
 	b.bridge()
-	b.is(b.d.Network.Attach(b.Context(), link("kl000000000001", "ka", "10.99.1.5/24", "10.99.1.1/24")), jail.ErrNotFound)
+	b.is(b.d.Network.Attach(b.Context(), link("kl000000000001", "ka", "10.99.1.5/24", "10.99.1.1/24")), driver.ErrNotFound)
 	b.noLink("kl000000000001")
 	b.equal("addresses of the bridge", len(b.net().Bridges["keel9999"]), 0)
 }
@@ -38,7 +38,7 @@ func (b *jailBench) noLink(name string) {
 	}
 }
 
-func (b *jailBench) hasLink(want jail.Link) {
+func (b *jailBench) hasLink(want driver.Link) {
 	b.Helper()
 	got := b.net().Links[want.Name]
 	got.Gateway = want.Gateway // a host stores it on the bridge
@@ -71,7 +71,7 @@ func (b *jailBench) macs() {
 	b.attached()
 	before := link("kl000000000001", "ka", "10.99.1.5/24", "10.99.1.1/24")
 	other := before
-	other.MACs = [2]jail.MAC{{2, 1}, {2, 2}}
+	other.MACs = [2]driver.MAC{{2, 1}, {2, 2}}
 	b.do(b.d.Network.Attach(b.Context(), other))
 	b.hasLink(before)
 }
@@ -103,7 +103,7 @@ func (b *jailBench) twoSubnets() {
 func (b *jailBench) othersLink() {
 	b.attached()
 	b.jail("kb")
-	b.is(b.d.Network.Attach(b.Context(), link("kl000000000001", "kb", "10.99.1.6/24", "10.99.1.1/24")), jail.ErrExists)
+	b.is(b.d.Network.Attach(b.Context(), link("kl000000000001", "kb", "10.99.1.6/24", "10.99.1.1/24")), driver.ErrExists)
 	b.hasLink(link("kl000000000001", "ka", "10.99.1.5/24", "10.99.1.1/24"))
 }
 
@@ -112,7 +112,7 @@ func (b *jailBench) otherBridge() {
 	b.do(b.d.Network.EnsureBridge(b.Context(), "keel9998"))
 	l := link("kl000000000001", "ka", "10.99.1.5/24", "10.99.1.1/24")
 	l.Bridge = "keel9998"
-	b.is(b.d.Network.Attach(b.Context(), l), jail.ErrExists)
+	b.is(b.d.Network.Attach(b.Context(), l), driver.ErrExists)
 	b.hasLink(link("kl000000000001", "ka", "10.99.1.5/24", "10.99.1.1/24"))
 }
 
@@ -121,7 +121,7 @@ func (b *jailBench) foreignLink() {
 	b.bridge()
 	b.h.Foreign(b.T, b.d, "kl000000000001")
 	b.noLink("kl000000000001")
-	b.is(b.d.Network.Attach(b.Context(), link("kl000000000001", "ka", "10.99.1.5/24", "10.99.1.1/24")), jail.ErrExists)
+	b.is(b.d.Network.Attach(b.Context(), link("kl000000000001", "ka", "10.99.1.5/24", "10.99.1.1/24")), driver.ErrExists)
 	b.noLink("kl000000000001")
 }
 
@@ -138,13 +138,13 @@ func (b *jailBench) orphan() {
 	b.attached()
 	b.do(b.d.Jails.Destroy(b.Context(), "ka"))
 	b.equal("owner", b.net().Links["kl000000000001"].Jail, "ka")
-	b.do(b.d.Jails.Create(b.Context(), jail.Cell{Name: "ka", Hostname: "ka", Root: b.path("ka")}))
+	b.do(b.d.Jails.Create(b.Context(), driver.Config{Name: "ka", Hostname: "ka", Root: b.path("ka")}))
 	l := link("kl000000000001", "ka", "10.99.1.5/24", "10.99.1.1/24")
 	b.do(b.d.Network.Attach(b.Context(), l))
 	b.hasLink(l)
 }
 
-func (b *jailBench) net() jail.Net {
+func (b *jailBench) net() driver.Net {
 	b.Helper()
 	net, err := b.d.Network.List(b.Context())
 	b.do(err)

@@ -19,6 +19,7 @@ import (
 	"github.com/tlspu/keel/backends/jail/client"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/plugin"
+	"github.com/tlspu/keel/core/report"
 )
 
 // JailAgent is an agent for testing the node API.
@@ -115,8 +116,8 @@ func (b *apiBench) applied(change ...string) {
 // fails checks the exit code of an error, and a part of its text.
 func (b *apiBench) fails(err error, code int, text string) {
 	b.Helper()
-	got := plugin.ExitFailed
-	if exit := (*plugin.Exit)(nil); errors.As(err, &exit) {
+	got := report.ExitFailed
+	if exit := (*report.ExitError)(nil); errors.As(err, &exit) {
 		got = exit.Code
 	}
 	if err == nil || got != code || !strings.Contains(err.Error(), text) {
@@ -146,8 +147,8 @@ func (b *apiBench) role(ctx context.Context, in, flag, name string, args ...stri
 
 func (b *apiBench) roleWith(ctx context.Context, in io.Reader, flag, name string, args ...string) error {
 	b.Helper()
-	roles := client.Roles()
-	role := roles[slices.IndexFunc(roles, func(r plugin.Role) bool { return r.Name == name })]
+	roles := client.Commands()
+	role := roles[slices.IndexFunc(roles, func(r plugin.Command) bool { return r.Name == name })]
 	settings := role.Settings()
 	b.set(settings, "socket", b.socket)
 	if flag != "" {
@@ -194,9 +195,9 @@ func (b *apiBench) life() {
 	if err := remove(b.Context(), b.env(), "web"); err != nil {
 		b.Fatal(err)
 	}
-	b.fails(remove(b.Context(), b.env(), "web"), plugin.ExitNotFound, "web")
+	b.fails(remove(b.Context(), b.env(), "web"), report.ExitNotFound, "web")
 	_, err := b.kind("Jail").Get(b.Context(), b.env(), "web")
-	b.fails(err, plugin.ExitNotFound, "web")
+	b.fails(err, report.ExitNotFound, "web")
 	found, err := b.kind("Jail").Get(b.Context(), b.env(), "")
 	if err != nil || len(found.Rows) != 1 {
 		b.Errorf("%v, %v", found.Rows, err)
@@ -208,7 +209,7 @@ func (b *apiBench) dryRun() {
 		b.Errorf("%+v", r)
 	}
 	_, err := b.kind("Jail").Get(b.Context(), b.env(), "web")
-	b.fails(err, plugin.ExitNotFound, "web")
+	b.fails(err, report.ExitNotFound, "web")
 	b.applied()
 	if r := b.apply(true); r.Err != nil || r.Changed || len(r.Steps) != 0 {
 		b.Errorf("after apply: %+v", r)
@@ -217,7 +218,7 @@ func (b *apiBench) dryRun() {
 
 func (b *apiBench) failing() {
 	r := b.apply(false, "base/x", "base/none")
-	b.fails(r.Err, plugin.ExitFailed, "base/none")
+	b.fails(r.Err, report.ExitFailed, "base/none")
 	if row := b.row("Jail", "web"); row["PHASE"] == "Running" || !strings.Contains(row["MESSAGE"], "base/none") {
 		b.Errorf("%v", row)
 	}
@@ -225,8 +226,8 @@ func (b *apiBench) failing() {
 
 func (b *apiBench) immutable() {
 	b.applied()
-	b.fails(b.apply(false, "8G", "9G").Err, plugin.ExitConflict, "spec.volumes")
-	b.fails(b.apply(true, "8G", "9G").Err, plugin.ExitConflict, "spec.volumes")
+	b.fails(b.apply(false, "8G", "9G").Err, report.ExitConflict, "spec.volumes")
+	b.fails(b.apply(true, "8G", "9G").Err, report.ExitConflict, "spec.volumes")
 	warned := func(f drift.Finding) bool {
 		return f.Verdict == drift.Drift && strings.Contains(f.Note, "cannot change")
 	}
@@ -237,7 +238,7 @@ func (b *apiBench) immutable() {
 
 func (b *apiBench) address() {
 	b.applied()
-	b.fails(b.apply(false, "name: web}", "name: web2}", "web-data", "web2-data").Err, plugin.ExitConflict, "10.0.60.5")
+	b.fails(b.apply(false, "name: web}", "name: web2}", "web-data", "web2-data").Err, report.ExitConflict, "10.0.60.5")
 }
 
 func (b *apiBench) compare(change ...string) drift.Result {
@@ -254,7 +255,7 @@ func (b *apiBench) diff() {
 		b.Errorf("before apply: %+v", r)
 	}
 	b.applied()
-	if r := b.compare(); r.Err != nil || !r.Before.Settled() || r.Before.Count(drift.Same) == 0 {
+	if r := b.compare(); r.Err != nil || !r.Before.InSync() || r.Before.Count(drift.Same) == 0 {
 		b.Errorf("after apply: %+v", r)
 	}
 	if r := b.compare("512M", "1G"); r.Err != nil || r.Before.Count(drift.Drift) == 0 {
@@ -269,8 +270,8 @@ func (b *apiBench) volumes() {
 		b.Error(diff)
 	}
 	remove := func(flag string) error { return b.role(b.Context(), "", flag, "delete-volume", "web-data") }
-	b.fails(remove(""), plugin.ExitUsage, "--yes")
-	b.fails(remove("yes"), plugin.ExitConflict, "web")
+	b.fails(remove(""), report.ExitUsage, "--yes")
+	b.fails(remove("yes"), report.ExitConflict, "web")
 	if err := b.kind("Jail").Delete(b.Context(), b.env(), "web"); err != nil {
 		b.Fatal(err)
 	}
@@ -280,19 +281,19 @@ func (b *apiBench) volumes() {
 	if err := remove("yes"); err != nil || b.out.String() != "deleted   volume/web-data\n" {
 		b.Errorf("%v; %q", err, b.out.String())
 	}
-	b.fails(remove("yes"), plugin.ExitNotFound, "web-data")
+	b.fails(remove("yes"), report.ExitNotFound, "web-data")
 }
 
 func (b *apiBench) exec() {
 	talk := append([]string{"web"}, b.agent.Talk...)
-	b.fails(b.role(b.Context(), "", "", "exec", talk...), plugin.ExitNotFound, "web")
+	b.fails(b.role(b.Context(), "", "", "exec", talk...), report.ExitNotFound, "web")
 	b.applied()
 	err := b.role(b.Context(), "hello\n", "", "exec", talk...)
 	b.fails(err, 3, "exit 3")
 	if b.out.String() != "hello\n" || strings.Count(b.errs.String(), "\n") != 1 {
 		b.Errorf("output %q, errors %q", b.out.String(), b.errs.String())
 	}
-	b.fails(b.role(b.Context(), "", "tty", "exec", talk...), plugin.ExitUsage, "not a terminal")
+	b.fails(b.role(b.Context(), "", "tty", "exec", talk...), report.ExitUsage, "not a terminal")
 
 	ctx, cancel := context.WithTimeout(b.Context(), 100*time.Millisecond)
 	defer cancel()
@@ -304,7 +305,7 @@ func (b *apiBench) exec() {
 }
 
 func (b *apiBench) logs() {
-	b.fails(b.role(b.Context(), "", "", "logs", "web"), plugin.ExitNotFound, "web")
+	b.fails(b.role(b.Context(), "", "", "logs", "web"), report.ExitNotFound, "web")
 	b.applied()
 	if err := b.role(b.Context(), "", "", "logs", "web"); err != nil {
 		b.Error(err)

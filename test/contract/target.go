@@ -83,7 +83,7 @@ func targetLeaves(t *testing.T, ts []drift.Target) {
 			t.Errorf("%s observed: %v", x.ID(), err)
 		}
 		for i, l := range declared {
-			if slices.ContainsFunc(declared[:i], func(o drift.Leaf) bool { return slices.Equal(o.Path, l.Path) }) {
+			if slices.ContainsFunc(declared[:i], func(o drift.Field) bool { return slices.Equal(o.Path, l.Path) }) {
 				t.Errorf("%s declares %v twice", x.ID(), l.Path)
 			}
 		}
@@ -204,7 +204,7 @@ func targetSilence(t *testing.T, ts []drift.Target) {
 			compare = c.Compare
 		}
 		for _, gone := range observed {
-			there := func(l drift.Leaf) bool { return slices.Equal(l.Path, gone.Path) }
+			there := func(l drift.Field) bool { return slices.Equal(l.Path, gone.Path) }
 			if !slices.ContainsFunc(declared, there) || skipped(declared, gone.Path) {
 				continue
 			}
@@ -214,8 +214,8 @@ func targetSilence(t *testing.T, ts []drift.Target) {
 					continue
 				}
 				answered = true
-				if f.Verdict != drift.NotRead {
-					t.Errorf("%s: with %v not observed its verdict is %q, want %q", x.ID(), f.Path, f.Verdict, drift.NotRead)
+				if f.Verdict != drift.Unreadable {
+					t.Errorf("%s: with %v not observed its verdict is %q, want %q", x.ID(), f.Path, f.Verdict, drift.Unreadable)
 				}
 			}
 			if !answered {
@@ -239,14 +239,14 @@ func targetFresh(t *testing.T, c Targets) {
 		t.Errorf("%s does not drift: nothing is tested: %+v", x.ID(), r)
 	case r.Err != nil:
 		t.Errorf("ensure %s: %v", x.ID(), r.Err)
-	case len(r.Steps) > 0 || r.Changed || !r.Before.Settled():
+	case len(r.Steps) > 0 || r.Changed || !r.Before.InSync():
 		t.Errorf("%s acts on what it saw before the lock: %+v", x.ID(), r)
 	}
 }
 
 // skipped reports whether a declared Skip covers p.
 func skipped(declared drift.State, p drift.Path) bool {
-	return slices.ContainsFunc(declared, func(l drift.Leaf) bool {
+	return slices.ContainsFunc(declared, func(l drift.Field) bool {
 		_, skip := l.Value.(drift.Skip)
 		return skip && l.Path.Covers(p)
 	})

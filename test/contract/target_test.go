@@ -33,14 +33,14 @@ type trusting struct{ sample }
 func (trusting) Compare(declared, observed drift.State) drift.Report {
 	r := drift.Compare(declared, observed)
 	for i := range r {
-		if r[i].Verdict == drift.NotRead {
+		if r[i].Verdict == drift.Unreadable {
 			r[i].Verdict = drift.Same
 		}
 	}
 	return r
 }
 
-func leaf(value any, path ...string) drift.Leaf { return drift.Leaf{Path: path, Value: value} }
+func leaf(value any, path ...string) drift.Field { return drift.Field{Path: path, Value: value} }
 
 func both(s drift.State) func(context.Context) (declared, observed drift.State, err error) {
 	return func(context.Context) (drift.State, drift.State, error) { return s, s, nil }

@@ -77,7 +77,7 @@ func invocation(t *testing.T, h *machine.Host, unit string) string {
 
 // prove completes the restarts of a journal.
 func prove(t *testing.T, run command.Runner, journal restart.Journal) error {
-	return restart.Pending{Name: "test", Journal: journal, Run: run, Note: func(sentence string) { t.Log(sentence) }}.Prove(t.Context())
+	return restart.Pending{Name: "test", Journal: journal, Run: run, Note: func(sentence string) { t.Log(sentence) }}.Verify(t.Context())
 }
 
 func TestHost_restartsAreProven(t *testing.T) {

@@ -15,7 +15,7 @@ import (
 // apt runs a shell script on a host, after the one that publishes packages.
 func apt(t testing.TB, h *machine.Host, script string) string {
 	t.Helper()
-	publish, err := os.ReadFile("../../plugins/pkg/testdata/apt.sh")
+	publish, err := os.ReadFile("../../plugins/packages/testdata/apt.sh")
 	if err != nil {
 		t.Fatal(err)
 	}

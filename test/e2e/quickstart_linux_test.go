@@ -22,7 +22,7 @@ func TestQuickstart(t *testing.T) {
 	const node = "quick-1"
 	c := &cluster{T: t, Server: kubetest.Start(t, kubetest.Options{}), image: machine.KeelImage(t)}
 	c.node(node, nil)
-	text, err := os.ReadFile("../../docs/spec/quickstart.md")
+	text, err := os.ReadFile("../../docs/tutorials/kubernetes.md")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -49,7 +49,7 @@ func (s Setting) Ensure(ctx context.Context, c handler.Call) (bool, error) {
 }
 
 // Observe implements handler.Handler.
-func (s Setting) Observe(_ context.Context, l handler.Look) (declared, observed drift.State, err error) {
+func (s Setting) Observe(_ context.Context, l handler.Request) (declared, observed drift.State, err error) {
 	s.Looks.Add(1)
 	path := drift.Path{"value"}
 	declared = drift.State{{Path: path, Value: l.Params["value"]}}
@@ -58,7 +58,7 @@ func (s Setting) Observe(_ context.Context, l handler.Look) (declared, observed 
 	case errors.Is(err, fs.ErrNotExist):
 		return declared, drift.State{{Path: path}}, nil
 	case err != nil:
-		return declared, drift.State{{Path: path, Value: drift.Unread(err)}}, nil
+		return declared, drift.State{{Path: path, Value: drift.UnknownFrom(err)}}, nil
 	}
 	return declared, drift.State{{Path: path, Value: string(data)}}, nil
 }
@@ -81,7 +81,7 @@ func (b blind) Ensure(ctx context.Context, root string, params map[string]string
 	if err != nil {
 		return false, err
 	}
-	changed, err = b.Setting.Ensure(ctx, handler.Call{Look: handler.Look{Params: params}, Tree: tree})
+	changed, err = b.Setting.Ensure(ctx, handler.Call{Request: handler.Request{Params: params}, Tree: tree})
 	return changed, errors.Join(err, tree.Close())
 }
 

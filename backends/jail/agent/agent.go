@@ -14,27 +14,28 @@ import (
 	"sync"
 	"time"
 
-	"github.com/tlspu/keel/api/wire"
+	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail"
-	"github.com/tlspu/keel/backends/jail/drivers"
-	"github.com/tlspu/keel/backends/jail/run"
+	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/supervisor"
 	"github.com/tlspu/keel/core/command"
+	"github.com/tlspu/keel/core/daemon"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/host"
-	"github.com/tlspu/keel/core/httpd"
 	"github.com/tlspu/keel/core/plugin"
+	"github.com/tlspu/keel/core/report"
 )
 
 // An agent manages the jails of one host.
 type agent struct {
 	env     plugin.Env
 	log     *slog.Logger
-	driver  jail.Driver
-	keeper  *jail.Keeper
-	runs    *run.Runs
-	health  httpd.Health
+	drv     driver.Driver
+	keeper  *jail.Manager
+	runs    *supervisor.Supervisor
+	health  daemon.Health
 	metrics *metrics
-	server  *httpd.Server
+	server  *daemon.Server
 	socket  net.Listener
 	close   []func() // in reverse order
 
@@ -57,9 +58,9 @@ func open(ctx context.Context, env plugin.Env, s settings) (*agent, error) {
 
 // listen opens the addresses.
 func (a *agent) listen(ctx context.Context, s settings) (err error) {
-	a.server, err = httpd.Monitor(ctx, s.MetricsAddr, s.HealthAddr, a.metrics.handler(a.log), a.health.Handler(a.env.Now), a.log)
-	if errors.Is(err, httpd.ErrAddress) {
-		err = &plugin.Exit{Code: plugin.ExitInvalid, Err: err}
+	a.server, err = daemon.Monitor(ctx, s.MetricsAddr, s.HealthAddr, a.metrics.handler(a.log), a.health.Handler(a.env.Now), a.log)
+	if errors.Is(err, daemon.ErrAddress) {
+		err = &report.ExitError{Code: report.ExitInvalid, Err: err}
 	}
 	if err != nil {
 		return err
@@ -78,19 +79,19 @@ func (a *agent) end() {
 
 // openHost opens the state directory, the driver and the records.
 func (a *agent) openHost(ctx context.Context, s settings) error {
-	open, err := drivers.Registry().Lookup(s.Driver)
+	open, err := drivers().Lookup(s.Driver)
 	if err != nil {
-		return &plugin.Exit{Code: plugin.ExitInvalid, Err: err}
+		return &report.ExitError{Code: report.ExitInvalid, Err: err}
 	}
 	dir, state, unlock, err := openState(ctx, s.StateDir)
 	if errors.Is(err, fs.ErrPermission) {
-		err = &plugin.Exit{Code: plugin.ExitNeedsRoot, Err: fmt.Errorf("%w: run keel as root, or name a directory of yours", err)}
+		err = &report.ExitError{Code: report.ExitNeedsRoot, Err: fmt.Errorf("%w: run keel as root, or name a directory of yours", err)}
 	}
 	if err != nil {
 		return fmt.Errorf("state-dir: %w", err)
 	}
 	a.close = append(a.close, unlock, func() { _ = state.Close() }) // writes were synced
-	if a.runs, err = run.Open(dir + "/run"); err != nil {
+	if a.runs, err = supervisor.Open(dir + "/run"); err != nil {
 		return fmt.Errorf("state-dir: %w", err)
 	}
 	a.close = append(a.close, func() { _ = a.runs.Close() })
@@ -100,15 +101,15 @@ func (a *agent) openHost(ctx context.Context, s settings) error {
 			return fmt.Errorf("find the UUID of this host: %w: name it with --node-id", err)
 		}
 	}
-	a.driver, err = open(drivers.Host{Run: command.Exec{}, Root: "/", Pool: s.Pool, Runs: a.runs, State: state, UID: a.env.UID, Now: a.env.Now})
+	a.drv, err = open(driverOptions{Run: command.Exec{}, Root: "/", Pool: s.Pool, Runs: a.runs, State: state, UID: a.env.UID, Now: a.env.Now})
 	if err != nil {
 		return err
 	}
-	if _, err := a.driver.Jails.List(ctx); errors.Is(err, fs.ErrNotExist) { // after other errors the agent retries
+	if _, err := a.drv.Jails.List(ctx); errors.Is(err, fs.ErrNotExist) { // after other errors the agent retries
 		return fmt.Errorf("driver %s does not work on this system: %w: simulate a host with --driver memory", s.Driver, err)
 	}
 	a.keeper, err = jail.NewKeeper(ctx, jail.Options{
-		Driver: a.driver, Store: jail.NewStore(state), Pool: s.Pool, Node: node, Now: a.env.Now, Done: a.report,
+		Driver: a.drv, Store: jail.NewStore(state), Pool: s.Pool, Node: node, Now: a.env.Now, Done: a.report,
 		Begin: a.begin, Options: drift.Options{Hook: s.hook},
 	})
 	a.metrics = newMetrics(a.keeper)
@@ -118,11 +119,11 @@ func (a *agent) openHost(ctx context.Context, s settings) error {
 // begin records that the agent works, and whether the host answers.
 func (a *agent) begin() {
 	now := a.env.Now()
-	a.health.Turn(now, jail.Deadline+time.Minute)
+	a.health.Heartbeat(now, jail.Deadline+time.Minute)
 	a.metrics.checked.Set(float64(now.Unix()))
 	var unknown error
 	for _, s := range a.keeper.Status() {
-		if s.Phase == wire.Unknown {
+		if s.Phase == jailapi.Unknown {
 			unknown = fmt.Errorf("jail %s is unknown: %s", s.Name, cmp.Or(s.LastError, "the agent has just started"))
 			break
 		}
@@ -133,7 +134,7 @@ func (a *agent) begin() {
 // openState opens and locks the state directory, and creates it if missing.
 func openState(ctx context.Context, path string) (dir string, state *host.Tree, unlock func(), err error) {
 	if dir, err = filepath.Abs(path); err != nil || path == "" {
-		return "", nil, nil, &plugin.Exit{Code: plugin.ExitInvalid, Err: errors.New("name a directory")}
+		return "", nil, nil, &report.ExitError{Code: report.ExitInvalid, Err: errors.New("name a directory")}
 	}
 	if err := makeDir(dir + "/run"); err != nil {
 		return "", nil, nil, err
@@ -144,7 +145,7 @@ func openState(ctx context.Context, path string) (dir string, state *host.Tree, 
 	once, cancel := context.WithTimeout(ctx, 0)
 	defer cancel()
 	unlock, err = state.LockDirectory(once)
-	if held := (*host.Held)(nil); errors.As(err, &held) {
+	if held := (*host.LockedError)(nil); errors.As(err, &held) {
 		err = fmt.Errorf("%s: another agent uses it: stop that, or name another directory", dir)
 	}
 	if err != nil {
@@ -187,7 +188,7 @@ func (a *agent) run(ctx context.Context) error {
 	defer a.end()
 	running, stop := context.WithCancel(ctx)
 	defer stop()
-	api := &api{log: a.log, keeper: a.keeper, driver: a.driver, runs: a.runs, now: a.env.Now, patience: wire.Patience - 2*time.Second}
+	api := &api{log: a.log, keeper: a.keeper, drv: a.drv, runs: a.runs, now: a.env.Now, patience: jailapi.Patience - 2*time.Second}
 	a.server.Add("socket", a.socket, api.local(running))
 	var others sync.WaitGroup
 	others.Go(func() { a.trim(running) })
@@ -220,7 +221,7 @@ func (a *agent) trim(ctx context.Context) {
 			return
 		case <-tick.C:
 		}
-		text := plugin.OneLine(a.runs.Trim(ctx))
+		text := report.OneLine(a.runs.Trim(ctx))
 		if text != said && text != "" && ctx.Err() == nil {
 			a.log.Warn("cannot cut the output of jails", "err", text)
 		}
@@ -236,7 +237,7 @@ func (a *agent) report(r drift.Result) {
 			log.Info("changed", "step", o.Step.Text)
 		}
 	}
-	said, wait := plugin.OneLine(r.Err), (*drift.Wait)(nil)
+	said, wait := report.OneLine(r.Err), (*drift.Wait)(nil)
 	if errors.As(r.Err, &wait) {
 		said = wait.Reason
 	}

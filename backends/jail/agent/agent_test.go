@@ -16,8 +16,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tlspu/keel/api/wire"
-	"github.com/tlspu/keel/backends/jail"
+	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/test/contract"
@@ -306,11 +306,11 @@ func TestLogs_agentEnds(t *testing.T) {
 
 // endless is a driver whose commands run until they are cancelled, and read nothing.
 type endless struct {
-	jail.Jails
+	driver.Jails
 	ended chan struct{}
 }
 
-func (e endless) Exec(ctx context.Context, _ string, _ jail.Command, s command.Streams) (int, error) {
+func (e endless) Exec(ctx context.Context, _ string, _ driver.Command, s command.Streams) (int, error) {
 	_, _ = io.WriteString(s.Out, "begun")
 	<-ctx.Done()
 	close(e.ended)
@@ -327,17 +327,17 @@ func TestExec_ends(t *testing.T) {
 			a, err := open(ctx, s.env(), s.settings)
 			s.must(err)
 			ended := make(chan struct{})
-			a.driver.Jails = endless{a.driver.Jails, ended}
+			a.drv.Jails = endless{a.drv.Jails, ended}
 			over := make(chan error, 1)
 			go func() { over <- a.run(ctx) }()
 			s.call(t.Context(), "PUT /jails/web", doc("web", 5))
-			res := s.call(t.Context(), "POST /jails/web/exec", "command: [/bin/sh]", "Connection", "Upgrade", "Upgrade", wire.Protocol)
+			res := s.call(t.Context(), "POST /jails/web/exec", "command: [/bin/sh]", "Connection", "Upgrade", "Upgrade", jailapi.Protocol)
 			conn, _ := res.Body.(io.ReadWriteCloser)
-			frames := wire.NewFrames(conn, conn)
+			frames := jailapi.NewFrames(conn, conn)
 			if _, text, err := frames.Receive(); err != nil || string(text) != "begun" {
 				t.Errorf("%s, %v", text, err)
 			}
-			s.must(frames.Send(wire.Stdin, []byte("nobody reads this")))
+			s.must(frames.Send(jailapi.Stdin, []byte("nobody reads this")))
 			if end == "client" {
 				s.must(conn.Close())
 				<-ended

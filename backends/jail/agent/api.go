@@ -13,18 +13,19 @@ import (
 
 	"github.com/tlspu/keel/api/document"
 	apijail "github.com/tlspu/keel/api/jail"
-	"github.com/tlspu/keel/api/wire"
+	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail"
-	"github.com/tlspu/keel/backends/jail/run"
+	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/supervisor"
 	"github.com/tlspu/keel/core/drift"
 )
 
 // An api serves the node API.
 type api struct {
 	log      *slog.Logger
-	keeper   *jail.Keeper
-	driver   jail.Driver
-	runs     *run.Runs
+	keeper   *jail.Manager
+	drv      driver.Driver
+	runs     *supervisor.Supervisor
 	now      func() time.Time
 	patience time.Duration // maximum time for an answer, without sending it
 	commands sync.RWMutex  // ExecJail reads, and the end of the agent writes
@@ -38,8 +39,8 @@ type endpoint func(ctx context.Context, name string, body []byte) (status int, a
 func (a *api) shared() *http.ServeMux {
 	mux := http.NewServeMux()
 	for pattern, e := range map[string]endpoint{
-		wire.PutJail: a.put, wire.GetJails: a.list, wire.GetJail: a.get, wire.DeleteJail: a.remove, wire.DiffJail: a.diff,
-		wire.GetVolumes: a.volumes, wire.GetVolume: a.volume,
+		jailapi.PutJail: a.put, jailapi.GetJails: a.list, jailapi.GetJail: a.get, jailapi.DeleteJail: a.remove, jailapi.DiffJail: a.diff,
+		jailapi.GetVolumes: a.volumes, jailapi.GetVolume: a.volume,
 	} {
 		mux.HandleFunc(pattern, a.handle(e))
 	}
@@ -64,9 +65,9 @@ func (a *api) without(status int, why string) http.HandlerFunc {
 func (a *api) local(ctx context.Context) http.Handler {
 	mux := http.NewServeMux()
 	mux.Handle("/", a.shared())
-	mux.HandleFunc(wire.DeleteVolume, a.handle(a.removeVolume))
-	mux.HandleFunc(wire.GetLogs, func(w http.ResponseWriter, r *http.Request) { a.logs(ctx, w, r) })
-	mux.HandleFunc(wire.ExecJail, func(w http.ResponseWriter, r *http.Request) { a.exec(ctx, w, r) })
+	mux.HandleFunc(jailapi.DeleteVolume, a.handle(a.removeVolume))
+	mux.HandleFunc(jailapi.GetLogs, func(w http.ResponseWriter, r *http.Request) { a.logs(ctx, w, r) })
+	mux.HandleFunc(jailapi.ExecJail, func(w http.ResponseWriter, r *http.Request) { a.exec(ctx, w, r) })
 	return mux
 }
 
@@ -90,8 +91,8 @@ func (a *api) handle(e endpoint) http.HandlerFunc {
 }
 
 func (a *api) send(w http.ResponseWriter, r *http.Request, status int, body any) {
-	kind := wire.Accepted(r.Header.Get("Accept"))
-	text, err := wire.Marshal(body, kind)
+	kind := jailapi.Accepted(r.Header.Get("Accept"))
+	text, err := jailapi.Marshal(body, kind)
 	if err != nil {
 		a.log.Error("cannot encode an answer", "err", err)
 		status, text = http.StatusInternalServerError, nil
@@ -103,7 +104,7 @@ func (a *api) send(w http.ResponseWriter, r *http.Request, status int, body any)
 
 // refuse sends an error.
 func (a *api) refuse(w http.ResponseWriter, r *http.Request, err error) {
-	a.send(w, r, statusOf(err), wire.Error{Error: err.Error()})
+	a.send(w, r, statusOf(err), jailapi.Error{Error: err.Error()})
 }
 
 // An answer is an error with a status.
@@ -120,11 +121,11 @@ func statusOf(err error) int {
 	switch {
 	case errors.As(err, &with):
 		return with.status
-	case errors.Is(err, jail.ErrNotFound):
+	case errors.Is(err, driver.ErrNotFound):
 		return http.StatusNotFound
-	case errors.Is(err, jail.ErrNoSpace):
+	case errors.Is(err, driver.ErrNoSpace):
 		return http.StatusInsufficientStorage
-	case errors.As(err, &immutable), errors.Is(err, jail.ErrExists), errors.Is(err, jail.ErrBusy), errors.Is(err, jail.ErrUnreadable):
+	case errors.As(err, &immutable), errors.Is(err, driver.ErrExists), errors.Is(err, driver.ErrBusy), errors.Is(err, jail.ErrUnreadable):
 		return http.StatusConflict
 	}
 	return http.StatusInternalServerError
@@ -173,7 +174,7 @@ func (a *api) put(ctx context.Context, name string, body []byte) (int, any, erro
 	if err != nil {
 		return 0, nil, unlessBusy(ctx, err)
 	}
-	applied := wire.Applied{Changed: res.Changed, Steps: jail.Steps(res, false)}
+	applied := jailapi.Applied{Changed: res.Changed, Steps: jail.Steps(res, false)}
 	if now := a.find(j.Metadata.Name); now != nil {
 		applied.JailStatus = *now
 	}
@@ -188,7 +189,7 @@ func (a *api) put(ctx context.Context, name string, body []byte) (int, any, erro
 func unlessBusy(ctx context.Context, err error) error {
 	why := ""
 	switch {
-	case errors.Is(err, drift.ErrEnded):
+	case errors.Is(err, drift.ErrStopped):
 		why = "ending"
 	case errors.Is(err, context.DeadlineExceeded) && ctx.Err() != nil:
 		why = "busy with other jails"
@@ -203,16 +204,16 @@ func (a *api) list(context.Context, string, []byte) (int, any, error) {
 }
 
 // find returns the status of a jail, or nil.
-func (a *api) find(name string) *wire.JailStatus {
+func (a *api) find(name string) *jailapi.JailStatus {
 	all := a.keeper.Status()
-	if i := slices.IndexFunc(all, func(s wire.JailStatus) bool { return s.Name == name }); i >= 0 {
+	if i := slices.IndexFunc(all, func(s jailapi.JailStatus) bool { return s.Name == name }); i >= 0 {
 		return &all[i]
 	}
 	return nil
 }
 
 // known returns the status of a jail, or an error.
-func (a *api) known(name string) (*wire.JailStatus, error) {
+func (a *api) known(name string) (*jailapi.JailStatus, error) {
 	if now := a.find(name); now != nil {
 		return now, nil
 	}
@@ -231,7 +232,7 @@ func (a *api) get(_ context.Context, name string, _ []byte) (int, any, error) {
 // remove waits until the command has ended and the jail is gone, or ctx ends.
 func (a *api) remove(ctx context.Context, name string, _ []byte) (int, any, error) {
 	res, err := a.keeper.Delete(ctx, name)
-	if errors.Is(err, jail.ErrNotFound) {
+	if errors.Is(err, driver.ErrNotFound) {
 		return 0, nil, noJail(name)
 	}
 	if err != nil {
@@ -279,7 +280,7 @@ func (a *api) volume(ctx context.Context, name string, _ []byte) (int, any, erro
 	if err != nil {
 		return 0, nil, err
 	}
-	i := slices.IndexFunc(all, func(v wire.Volume) bool { return v.Name == name })
+	i := slices.IndexFunc(all, func(v jailapi.Volume) bool { return v.Name == name })
 	if i < 0 {
 		return 0, nil, &answer{http.StatusNotFound, "there is no volume " + document.Quote(name) + ": keel get volumes lists them"}
 	}

@@ -17,9 +17,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tlspu/keel/api/wire"
+	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail"
-	"github.com/tlspu/keel/backends/jail/memory"
+	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/driver/memory"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/host"
 )
@@ -55,20 +56,20 @@ type bench struct {
 func newBench(t *testing.T, open bool) *bench {
 	t.Helper()
 	b := &bench{T: t, dir: t.TempDir(), machine: memory.New(time.Now)}
-	driver := b.machine.Driver()
-	b.gate = &gate{Jails: driver.Jails, began: make(chan struct{}, 1), open: make(chan struct{})}
+	drv := b.machine.Driver()
+	b.gate = &gate{driver.Jails: drv.Jails, began: make(chan struct{}, 1), open: make(chan struct{})}
 	if open {
 		close(b.gate.open)
 	}
-	driver.Jails = b.gate
+	drv.Jails = b.gate
 	b.must(b.machine.AddImage(t.Context(), "tank/keel/base/x"))
 	files, err := host.OpenTree(b.dir)
 	b.must(err)
 	keeper, err := jail.NewKeeper(t.Context(), jail.Options{
-		Driver: driver, Store: jail.NewStore(files), Pool: "tank", Now: time.Now, Done: func(drift.Result) {},
+		Driver: drv, Store: jail.NewStore(files), Pool: "tank", Now: time.Now, Done: func(drift.Result) {},
 	})
 	b.must(err)
-	b.api = &api{log: slog.New(slog.DiscardHandler), keeper: keeper, driver: driver, now: time.Now, patience: time.Minute}
+	b.api = &api{log: slog.New(slog.DiscardHandler), keeper: keeper, drv: drv, now: time.Now, patience: time.Minute}
 	server := httptest.NewUnstartedServer(b.api.shared())
 	server.Config.ReadTimeout = reading
 	server.Start()
@@ -95,7 +96,7 @@ func (b *bench) must(err error) {
 // ask sends a request and returns the status and the body of its answer.
 func (b *bench) ask(pattern, name, body string) (int, string) {
 	b.Helper()
-	method, path := wire.Endpoint(pattern, name)
+	method, path := jailapi.Endpoint(pattern, name)
 	req, err := http.NewRequestWithContext(b.Context(), method, b.url+path, strings.NewReader(body))
 	b.must(err)
 	res, err := http.DefaultClient.Do(req)
@@ -116,26 +117,26 @@ func (b *bench) gives(pattern, name, body string, status int, text string) {
 
 func TestAPI_badInput(t *testing.T) {
 	b := newBench(t, true)
-	b.gives(wire.PutJail, "web", doc("web", 5), 200, "phase: Running")
+	b.gives(jailapi.PutJail, "web", doc("web", 5), 200, "phase: Running")
 	for _, tt := range []struct {
 		pattern, name, body string
 		status              int
 		want                string
 	}{
-		{wire.PutJail, "web", "spec: [", 400, "line 1"},
-		{wire.PutJail, "web", "", 400, "the document is empty"},
-		{wire.PutJail, "web", strings.Replace(doc("web", 5), "1M", "1X", 1), 400, "spec.resources.memory"},
-		{wire.PutJail, "web", strings.Replace(doc("web", 5), "image:", "imgae:", 1), 400, "imgae"},
-		{wire.PutJail, "db", doc("web", 5), 400, "metadata.name: is web, but the request is for jail \"db\""},
-		{wire.PutJail, "web", strings.Repeat("#", maxBody+1), 413, "the document is larger than 256 KiB"},
-		{wire.PutJail, "db", doc("db", 5), 409, "10.0.60.5 is that of jail web"},
-		{wire.PutJail, "web", doc("web", 6), 409, "spec.network.address: cannot change"},
-		{wire.DiffJail, "web", doc("db", 5), 400, "metadata.name"},
-		{wire.DiffJail, "web", doc("web", 6), 200, "conflict: 'spec.network.address: cannot change"},
-		{wire.GetJail, "db", "", 404, "there is no jail \"db\": keel get jails lists them"},
-		{wire.DeleteJail, "db", "", 404, "there is no jail \"db\""},
-		{wire.GetVolume, "x", "", 404, "there is no volume \"x\""},
-		{wire.GetVolume, "web-data", "", 200, "jails:\n    - web"},
+		{jailapi.PutJail, "web", "spec: [", 400, "line 1"},
+		{jailapi.PutJail, "web", "", 400, "the document is empty"},
+		{jailapi.PutJail, "web", strings.Replace(doc("web", 5), "1M", "1X", 1), 400, "spec.resources.memory"},
+		{jailapi.PutJail, "web", strings.Replace(doc("web", 5), "image:", "imgae:", 1), 400, "imgae"},
+		{jailapi.PutJail, "db", doc("web", 5), 400, "metadata.name: is web, but the request is for jail \"db\""},
+		{jailapi.PutJail, "web", strings.Repeat("#", maxBody+1), 413, "the document is larger than 256 KiB"},
+		{jailapi.PutJail, "db", doc("db", 5), 409, "10.0.60.5 is that of jail web"},
+		{jailapi.PutJail, "web", doc("web", 6), 409, "spec.network.address: cannot change"},
+		{jailapi.DiffJail, "web", doc("db", 5), 400, "metadata.name"},
+		{jailapi.DiffJail, "web", doc("web", 6), 200, "conflict: 'spec.network.address: cannot change"},
+		{jailapi.GetJail, "db", "", 404, "there is no jail \"db\": keel get jails lists them"},
+		{jailapi.DeleteJail, "db", "", 404, "there is no jail \"db\""},
+		{jailapi.GetVolume, "x", "", 404, "there is no volume \"x\""},
+		{jailapi.GetVolume, "web-data", "", 200, "jails:\n    - web"},
 		{"PUT /jails/{name}/replicate-to", "web", "", 501, "does not replicate or back up volumes"},
 		{"GET /replica-targets/{name}", "web", "", 501, "does not replicate"},
 		{"POST /replicas/{name}/force-repin", "web", "", 501, "does not replicate"},
@@ -143,34 +144,34 @@ func TestAPI_badInput(t *testing.T) {
 		{"POST /restore/{name}", "1", "", 501, "does not replicate"},
 		{"PATCH /jails/{name}", "web", "", 404, "PATCH /jails/web: the jail agent has no such endpoint"},
 		// These are only for the socket of the agent.
-		{wire.ExecJail, "web", "command: [/bin/sh]", 404, "no such endpoint"},
-		{wire.GetLogs, "web", "", 404, "no such endpoint"},
-		{wire.DeleteVolume, "web-data", "", 404, "no such endpoint"},
+		{jailapi.ExecJail, "web", "command: [/bin/sh]", 404, "no such endpoint"},
+		{jailapi.GetLogs, "web", "", 404, "no such endpoint"},
+		{jailapi.DeleteVolume, "web-data", "", 404, "no such endpoint"},
 	} {
 		b.gives(tt.pattern, tt.name, tt.body, tt.status, tt.want)
 	}
-	b.gives(wire.GetJails, "", "", 200, "- name: web\n")
+	b.gives(jailapi.GetJails, "", "", 200, "- name: web\n")
 }
 
 func TestAPI_fullPool(t *testing.T) {
 	b := newBench(t, true)
-	b.gives(wire.PutJail, "web", doc("web", 5), 200, "")
+	b.gives(jailapi.PutJail, "web", doc("web", 5), 200, "")
 	b.must(b.machine.SetSpace(t.Context(), 1<<29))
 	const want = "new volumes need 1.0G, and pool tank has 0.5G free"
-	b.gives(wire.DiffJail, "db", doc("db", 6), 200, "failure: 'spec.volumes: "+want)
-	b.gives(wire.PutJail, "db", doc("db", 6), 507, want)
-	b.gives(wire.GetJail, "db", "", 404, "")
-	b.gives(wire.DeleteJail, "web", "", 200, "")
-	b.gives(wire.PutJail, "web", doc("web", 5), 200, "") // its volume exists
+	b.gives(jailapi.DiffJail, "db", doc("db", 6), 200, "failure: 'spec.volumes: "+want)
+	b.gives(jailapi.PutJail, "db", doc("db", 6), 507, want)
+	b.gives(jailapi.GetJail, "db", "", 404, "")
+	b.gives(jailapi.DeleteJail, "web", "", 200, "")
+	b.gives(jailapi.PutJail, "web", doc("web", 5), 200, "") // its volume exists
 }
 
 // TestAPI_unwritable: what cannot be stored is an error, and nothing is started.
 func TestAPI_unwritable(t *testing.T) {
 	b := newBench(t, true)
 	b.must(os.MkdirAll(b.dir+"/web.yaml/full", 0o700))
-	b.gives(wire.PutJail, "web", doc("web", 5), 500, "write record of web: ")
-	b.gives(wire.GetJail, "web", "", 404, "")
-	b.gives(wire.PutJail, "db", doc("db", 5), 200, "")
+	b.gives(jailapi.PutJail, "web", doc("web", 5), 500, "write record of web: ")
+	b.gives(jailapi.GetJail, "web", "", 404, "")
+	b.gives(jailapi.PutJail, "db", doc("db", 5), 200, "")
 	if b.machine.Starts("keel-web") != 0 {
 		t.Error("started without a record")
 	}
@@ -182,29 +183,29 @@ func TestAPI_json(t *testing.T) {
 		"spec": {"image": "base/x", "command": ["/bin/x"], "network": {"vnet": true, "bridge": "keel0", "address": "10.0.0.5/24"},
 		"resources": {"cpu": 0.5, "memory": "1M"}, "restartPolicy": "Never"}}`))
 	b.must(err)
-	req.Header.Set("Accept", wire.JSON)
+	req.Header.Set("Accept", jailapi.JSON)
 	res, err := http.DefaultClient.Do(req)
 	b.must(err)
 	defer func() { _ = res.Body.Close() }()
 	text, err := io.ReadAll(res.Body)
-	if err != nil || res.StatusCode != 200 || !bytes.Contains(text, []byte(`"phase": "Running"`)) || res.Header.Get("Content-Type") != wire.JSON {
+	if err != nil || res.StatusCode != 200 || !bytes.Contains(text, []byte(`"phase": "Running"`)) || res.Header.Get("Content-Type") != jailapi.JSON {
 		t.Errorf("%s, %v:\n%s", res.Status, err, text)
 	}
 }
 
 func TestAPI_volumes(t *testing.T) {
 	b := newBench(t, true)
-	b.gives(wire.PutJail, "web", doc("web", 5), 200, "")
+	b.gives(jailapi.PutJail, "web", doc("web", 5), 200, "")
 	copied := strings.Replace(doc("copy", 6), "copy-data", "web-data", 1)
-	b.gives(wire.PutJail, "copy", copied, 200, "share volume web-data with jail web")
-	if _, answer := b.ask(wire.PutJail, "copy", copied); strings.Contains(answer, "share volume") {
+	b.gives(jailapi.PutJail, "copy", copied, 200, "share volume web-data with jail web")
+	if _, answer := b.ask(jailapi.PutJail, "copy", copied); strings.Contains(answer, "share volume") {
 		t.Errorf("unchanged, and it says again:\n%s", answer)
 	}
-	if err := b.api.keeper.DeleteVolume(t.Context(), "web-data"); !errors.Is(err, jail.ErrBusy) || !strings.Contains(err.Error(), "belongs to the jail copy and the jail web") {
+	if err := b.api.keeper.DeleteVolume(t.Context(), "web-data"); !errors.Is(err, driver.ErrBusy) || !strings.Contains(err.Error(), "belongs to the jail copy and the jail web") {
 		t.Error(err)
 	}
-	b.gives(wire.DeleteJail, "copy", "", 200, "")
-	if err := b.api.keeper.DeleteVolume(t.Context(), "web-data"); !errors.Is(err, jail.ErrBusy) || !strings.Contains(err.Error(), "belongs to the jail web") {
+	b.gives(jailapi.DeleteJail, "copy", "", 200, "")
+	if err := b.api.keeper.DeleteVolume(t.Context(), "web-data"); !errors.Is(err, driver.ErrBusy) || !strings.Contains(err.Error(), "belongs to the jail web") {
 		t.Error(err)
 	}
 	for _, name := range []string{"none", "../jails/web", "a/b", "web-data@x", ""} {
@@ -212,18 +213,18 @@ func TestAPI_volumes(t *testing.T) {
 			t.Errorf("%q: %v", name, err)
 		}
 	}
-	b.gives(wire.DeleteJail, "web", "", 200, "")
+	b.gives(jailapi.DeleteJail, "web", "", 200, "")
 	b.must(b.machine.MarkBusy(t.Context(), "tank/keel/volumes/web-data", true))
 	if err := b.api.keeper.DeleteVolume(t.Context(), "web-data"); statusOf(err) != 409 || !strings.Contains(err.Error(), "volume web-data is mounted, or a process uses it") {
 		t.Error(err)
 	}
 	b.machine.Fail("list datasets", "", errors.New("no answer"))
-	b.gives(wire.GetVolumes, "", "", 500, "no answer")
+	b.gives(jailapi.GetVolumes, "", "", 500, "no answer")
 }
 
 // A gate holds up starts of commands until it is opened.
 type gate struct {
-	jail.Jails
+	driver.Jails
 	began, open chan struct{}
 	deaf        atomic.Bool // commands ignore SIGTERM
 }
@@ -232,16 +233,16 @@ func (g *gate) Stop(ctx context.Context, name string) error {
 	if g.deaf.Load() {
 		return nil
 	}
-	return g.Jails.Stop(ctx, name)
+	return g.driver.Jails.Stop(ctx, name)
 }
 
-func (g *gate) Start(ctx context.Context, name string, c jail.Command) error {
+func (g *gate) Start(ctx context.Context, name string, c driver.Command) error {
 	select {
 	case g.began <- struct{}{}:
 	default:
 	}
 	<-g.open
-	return g.Jails.Start(ctx, name, c)
+	return g.driver.Jails.Start(ctx, name, c)
 }
 
 // TestAPI_slowHost: an answer comes in time, and what began continues.
@@ -250,17 +251,17 @@ func TestAPI_slowHost(t *testing.T) {
 	b.api.patience = 2 * reading // a run may take longer than a client for its request
 	opened := sync.OnceFunc(func() { close(b.gate.open) })
 	defer opened()
-	b.gives(wire.PutJail, "web", doc("web", 5), 202, "phase: Pending")
+	b.gives(jailapi.PutJail, "web", doc("web", 5), 202, "phase: Pending")
 	<-b.gate.began
-	b.gives(wire.GetJail, "web", "", 200, "phase: Pending")
-	b.gives(wire.PutJail, "db", doc("db", 6), 503, "busy with other jails, and has changed nothing")
-	b.gives(wire.DeleteJail, "web", "", 503, "busy")
-	b.gives(wire.DiffJail, "db", doc("db", 6), 200, "would change")
+	b.gives(jailapi.GetJail, "web", "", 200, "phase: Pending")
+	b.gives(jailapi.PutJail, "db", doc("db", 6), 503, "busy with other jails, and has changed nothing")
+	b.gives(jailapi.DeleteJail, "web", "", 503, "busy")
+	b.gives(jailapi.DiffJail, "db", doc("db", 6), 200, "would change")
 	opened()
 	b.api.patience = time.Minute
-	b.gives(wire.PutJail, "web", doc("web", 5), 200, "phase: Running")
-	b.gives(wire.GetJail, "db", "", 404, "")
-	b.gives(wire.DeleteJail, "web", "", 200, "")
+	b.gives(jailapi.PutJail, "web", doc("web", 5), 200, "phase: Running")
+	b.gives(jailapi.GetJail, "db", "", 404, "")
+	b.gives(jailapi.DeleteJail, "web", "", 200, "")
 }
 
 // TestAPI_deleteAndApply: a jail is applied again while the request that deleted its
@@ -269,14 +270,14 @@ func TestAPI_deleteAndApply(t *testing.T) {
 	b := newBench(t, true)
 	b.gate.deaf.Store(true)
 	text := strings.Replace(doc("web", 5), "restartPolicy", "stopGracePeriod: 100ms\n  restartPolicy", 1)
-	b.gives(wire.PutJail, "web", text, 200, "")
+	b.gives(jailapi.PutJail, "web", text, 200, "")
 	again := sync.OnceFunc(func() {
-		for status := 0; status != 200; status, _ = b.ask(wire.PutJail, "web", text) {
+		for status := 0; status != 200; status, _ = b.ask(jailapi.PutJail, "web", text) {
 		}
 	})
 	b.api.now = func() time.Time { again(); return time.Now() } // asked for between two attempts
-	b.gives(wire.DeleteJail, "web", "", 200, "{}")
-	b.gives(wire.GetJail, "web", "", 200, "phase: Running")
+	b.gives(jailapi.DeleteJail, "web", "", 200, "{}")
+	b.gives(jailapi.GetJail, "web", "", 200, "phase: Running")
 }
 
 // TestAPI_slowClient: a client that does not send its document gets an error.

@@ -12,7 +12,7 @@ import (
 
 	"gopkg.in/yaml.v3"
 
-	"github.com/tlspu/keel/api/wire"
+	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/test/contract"
 )
@@ -31,7 +31,7 @@ func request(t *testing.T, dir, pattern, body string, hook drift.Hook) (res drif
 	answer := s.call(t.Context(), pattern, body)
 	text, err := io.ReadAll(answer.Body)
 	s.must(err)
-	var applied wire.Applied
+	var applied jailapi.Applied
 	s.must(yaml.Unmarshal(text, &applied))
 	res.Changed = applied.Changed
 	if answer.StatusCode != http.StatusOK && (answer.StatusCode != http.StatusNotFound || !strings.HasPrefix(pattern, http.MethodDelete)) {

@@ -32,7 +32,7 @@ func TestMetrics_areOnThePage(t *testing.T) {
 		}
 	}
 	want = append(want, "up") // of Prometheus
-	text, rules := page(t, "docs/spec/jail-agent.md"), page(t, "deploy/freebsd/alerts.yaml")
+	text, rules := page(t, "docs/reference/jail-agent.md"), page(t, "deploy/freebsd/alerts.yaml")
 	var listed []string
 	for _, row := range regexp.MustCompile("(?m)^\\| `(keel_[a-z_]+|up)` \\|.*\\| `(\\w+)` \\|$").FindAllStringSubmatch(text, -1) {
 		got, listed = append(got, row[1]), append(listed, row[2])

@@ -12,8 +12,9 @@ import (
 
 	"gopkg.in/yaml.v3"
 
-	"github.com/tlspu/keel/api/wire"
+	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail"
+	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/core/command"
 )
 
@@ -75,20 +76,20 @@ func (a *api) exec(ctx context.Context, w http.ResponseWriter, r *http.Request) 
 	}
 	defer conn.Close() //nolint:errcheck // everything was sent
 	defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
-	if _, err := fmt.Fprintf(conn, "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: %s\r\n\r\n", wire.Protocol); err != nil {
+	if _, err := fmt.Fprintf(conn, "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: %s\r\n\r\n", jailapi.Protocol); err != nil {
 		return
 	}
-	frames := wire.NewFrames(buf, conn)
+	frames := jailapi.NewFrames(buf, conn)
 	status, err := a.attach(ctx, frames, jail.HostName(r.PathValue("name")), request)
 	if err != nil {
-		_ = frames.Send(wire.Failed, []byte(err.Error()))
+		_ = frames.Send(jailapi.Failed, []byte(err.Error()))
 		return
 	}
-	_ = frames.Send(wire.Exited, []byte(strconv.Itoa(status)))
+	_ = frames.Send(jailapi.Exited, []byte(strconv.Itoa(status)))
 }
 
 // readExec returns the command of a request for a running jail.
-func (a *api) readExec(w http.ResponseWriter, r *http.Request) (*wire.Exec, error) {
+func (a *api) readExec(w http.ResponseWriter, r *http.Request) (*jailapi.Exec, error) {
 	now, err := a.known(r.PathValue("name"))
 	if err != nil {
 		return nil, err
@@ -97,14 +98,14 @@ func (a *api) readExec(w http.ResponseWriter, r *http.Request) (*wire.Exec, erro
 	if err != nil {
 		return nil, err
 	}
-	request := new(wire.Exec)
+	request := new(jailapi.Exec)
 	switch err := yaml.Unmarshal(text, request); {
 	case err != nil:
 		return nil, &answer{http.StatusBadRequest, err.Error()}
 	case len(request.Command) == 0 || request.Command[0] == "":
 		return nil, &answer{http.StatusBadRequest, "command: name a command"}
-	case r.Header.Get("Upgrade") != wire.Protocol:
-		return nil, &answer{http.StatusBadRequest, "the request lacks the header Upgrade: " + wire.Protocol}
+	case r.Header.Get("Upgrade") != jailapi.Protocol:
+		return nil, &answer{http.StatusBadRequest, "the request lacks the header Upgrade: " + jailapi.Protocol}
 	case !now.Running:
 		return nil, &answer{http.StatusConflict, fmt.Sprintf("jail %s is not running, it is %s: see keel get jails %s", now.Name, now.Phase, now.Name)}
 	}
@@ -112,13 +113,13 @@ func (a *api) readExec(w http.ResponseWriter, r *http.Request) (*wire.Exec, erro
 }
 
 // attach runs the command with the streams of its client.
-func (a *api) attach(ctx context.Context, frames *wire.Frames, name string, request *wire.Exec) (int, error) {
+func (a *api) attach(ctx context.Context, frames *jailapi.Frames, name string, request *jailapi.Exec) (int, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	in, typed := io.Pipe()
-	streams := command.Streams{In: in, Out: frames.Writer(wire.Stdout), Err: frames.Writer(wire.Stderr)}
+	streams := command.Streams{In: in, Out: frames.Writer(jailapi.Stdout), Err: frames.Writer(jailapi.Stderr)}
 	sizes := make(chan command.Size, 1)
-	cmd := jail.Command{Argv: request.Command}
+	cmd := driver.Command{Argv: request.Command}
 	if t := request.Terminal; t != nil {
 		streams.Terminal, cmd.Terminal = sizes, t.Type
 		sizes <- command.Size{Rows: uint16(t.Rows), Columns: uint16(t.Columns)}
@@ -132,24 +133,24 @@ func (a *api) attach(ctx context.Context, frames *wire.Frames, name string, requ
 		defer cancel()
 		probe(ctx, frames)
 	}()
-	return a.driver.Jails.Exec(ctx, name, cmd, streams)
+	return a.drv.Jails.Exec(ctx, name, cmd, streams)
 }
 
 // receive passes on what the client sends, until it closes the connection.
-func receive(frames *wire.Frames, typed *io.PipeWriter, sizes chan command.Size) error {
+func receive(frames *jailapi.Frames, typed *io.PipeWriter, sizes chan command.Size) error {
 	for {
 		kind, data, err := frames.Receive()
 		if err != nil {
 			return err
 		}
 		switch kind {
-		case wire.Stdin:
+		case jailapi.Stdin:
 			if len(data) == 0 {
 				_ = typed.Close()
 			} else if _, err := typed.Write(data); err != nil {
 				continue // the command does not read any more
 			}
-		case wire.Resize:
+		case jailapi.Resize:
 			var size command.Size
 			if _, err := fmt.Fscan(bytes.NewReader(data), &size.Rows, &size.Columns); err != nil {
 				return fmt.Errorf("size of the terminal: %w", err)
@@ -168,7 +169,7 @@ const probing = 2 * time.Second
 
 // probe returns when ctx ends or the client is gone. receive does not see that while the
 // command does not read its input.
-func probe(ctx context.Context, frames *wire.Frames) {
+func probe(ctx context.Context, frames *jailapi.Frames) {
 	tick := time.NewTicker(probing)
 	defer tick.Stop()
 	for {
@@ -176,7 +177,7 @@ func probe(ctx context.Context, frames *wire.Frames) {
 		case <-ctx.Done():
 			return
 		case <-tick.C:
-			if frames.Send(wire.Stdout, nil) != nil {
+			if frames.Send(jailapi.Stdout, nil) != nil {
 				return
 			}
 		}

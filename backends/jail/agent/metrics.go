@@ -7,18 +7,18 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
-	"github.com/tlspu/keel/api/wire"
+	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail"
 )
 
 // metrics are what the last runs know, computed at each scrape.
 type metrics struct {
-	keeper                  *jail.Keeper
+	keeper                  *jail.Manager
 	jails, failing, restart *prometheus.Desc
 	checked                 prometheus.Gauge
 }
 
-func newMetrics(k *jail.Keeper) *metrics {
+func newMetrics(k *jail.Manager) *metrics {
 	return &metrics{
 		keeper:  k,
 		jails:   prometheus.NewDesc("keel_jails", "Jails by phase.", []string{"phase"}, nil),
@@ -37,7 +37,7 @@ func (m *metrics) Describe(descs chan<- *prometheus.Desc) {
 
 // Collect implements prometheus.Collector.
 func (m *metrics) Collect(out chan<- prometheus.Metric) {
-	phases := map[wire.Phase]int{wire.Pending: 0, wire.Running: 0, wire.BackOff: 0, wire.Stopped: 0, wire.Deleting: 0, wire.Unknown: 0}
+	phases := map[jailapi.Phase]int{jailapi.Pending: 0, jailapi.Running: 0, jailapi.BackOff: 0, jailapi.Stopped: 0, jailapi.Deleting: 0, jailapi.Unknown: 0}
 	failing := 0
 	for _, s := range m.keeper.Status() {
 		phases[s.Phase]++

@@ -20,28 +20,28 @@ import (
 	"gopkg.in/yaml.v3"
 
 	apijail "github.com/tlspu/keel/api/jail"
-	"github.com/tlspu/keel/api/wire"
+	"github.com/tlspu/keel/api/jailapi"
 )
 
 var update = flag.Bool("update", false, "write the description of the node API")
 
-const openAPIFile = "docs/spec/jail-agent.openapi.yaml"
+const openAPIFile = "docs/reference/jail-agent.openapi.yaml"
 
 // bodies has the request and the answers of each endpoint.
 var bodies = map[string]struct {
 	request any
 	answers map[string]any // by status; nil: no body, or text
 }{
-	wire.PutJail:      {apijail.Jail{}, map[string]any{"200": wire.Applied{}, "202": wire.Applied{}}},
-	wire.GetJails:     {nil, map[string]any{"200": []wire.JailStatus{}}},
-	wire.GetJail:      {nil, map[string]any{"200": wire.JailStatus{}}},
-	wire.DeleteJail:   {nil, map[string]any{"200": nil, "202": wire.JailStatus{}}},
-	wire.DiffJail:     {apijail.Jail{}, map[string]any{"200": wire.Comparison{}}},
-	wire.GetLogs:      {nil, map[string]any{"200": nil}},
-	wire.ExecJail:     {wire.Exec{}, map[string]any{"101": nil}},
-	wire.GetVolumes:   {nil, map[string]any{"200": []wire.Volume{}}},
-	wire.GetVolume:    {nil, map[string]any{"200": wire.Volume{}}},
-	wire.DeleteVolume: {nil, map[string]any{"200": nil}},
+	jailapi.PutJail:      {apijail.Jail{}, map[string]any{"200": jailapi.Applied{}, "202": jailapi.Applied{}}},
+	jailapi.GetJails:     {nil, map[string]any{"200": []jailapi.JailStatus{}}},
+	jailapi.GetJail:      {nil, map[string]any{"200": jailapi.JailStatus{}}},
+	jailapi.DeleteJail:   {nil, map[string]any{"200": nil, "202": jailapi.JailStatus{}}},
+	jailapi.DiffJail:     {apijail.Jail{}, map[string]any{"200": jailapi.Comparison{}}},
+	jailapi.GetLogs:      {nil, map[string]any{"200": nil}},
+	jailapi.ExecJail:     {jailapi.Exec{}, map[string]any{"101": nil}},
+	jailapi.GetVolumes:   {nil, map[string]any{"200": []jailapi.Volume{}}},
+	jailapi.GetVolume:    {nil, map[string]any{"200": jailapi.Volume{}}},
+	jailapi.DeleteVolume: {nil, map[string]any{"200": nil}},
 }
 
 // source has the comments of package wire: of constants by value, of types, and of fields
@@ -50,7 +50,7 @@ type source map[string]string
 
 func readSource(t *testing.T) source {
 	t.Helper()
-	names, err := filepath.Glob("../../../api/wire/*.go")
+	names, err := filepath.Glob("../../../api/jailapi/*.go")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -165,7 +165,7 @@ func content(kind string, schema object) object {
 	if kind == "text/plain" {
 		return object{kind: object{"schema": object{"type": "string"}}}
 	}
-	return object{wire.YAML: object{"schema": schema}, wire.JSON: object{"schema": schema}}
+	return object{jailapi.YAML: object{"schema": schema}, jailapi.JSON: object{"schema": schema}}
 }
 
 func (s schemas) endpoint(pattern string) object {
@@ -178,12 +178,12 @@ func (s schemas) endpoint(pattern string) object {
 	if b.request != nil {
 		o["requestBody"] = object{"required": true, "content": content("", s.of(reflect.TypeOf(b.request)))}
 	}
-	answers := object{"default": object{"description": "An error", "content": content("", s.of(reflect.TypeFor[wire.Error]()))}}
+	answers := object{"default": object{"description": "An error", "content": content("", s.of(reflect.TypeFor[jailapi.Error]()))}}
 	for status, body := range b.answers {
 		answer := object{"description": "See the description of the endpoint"}
 		if body != nil {
 			answer["content"] = content("", s.of(reflect.TypeOf(body)))
-		} else if pattern == wire.GetLogs {
+		} else if pattern == jailapi.GetLogs {
 			answer["content"] = content("text/plain", nil)
 		}
 		answers[status] = answer
@@ -213,14 +213,14 @@ func TestOpenAPI(t *testing.T) {
 	made, err := yaml.Marshal(object{
 		"openapi": "3.1.0",
 		"info": object{"title": "The node API of Keel", "version": "1",
-			"description": "HTTP at the Unix socket of a jail agent, see https://github.com/tlspu/keel/blob/main/docs/spec/jail-agent.md"},
+			"description": "HTTP at the Unix socket of a jail agent, see https://github.com/tlspu/keel/blob/main/docs/reference/jail-agent.md"},
 		"servers": []any{object{"url": "http://keel"}},
 		"paths":   paths, "components": object{"schemas": s.all},
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
-	text := "# Made from api/wire by go test ./backends/jail/agent -update; do not edit.\n" + string(made)
+	text := "# Made from api/jailapi by go test ./backends/jail/agent -update; do not edit.\n" + string(made)
 	if *update {
 		if err := os.WriteFile("../../../"+openAPIFile, []byte(text), 0o644); err != nil {
 			t.Fatal(err)

@@ -4,7 +4,7 @@ package agent
 import (
 	"context"
 
-	"github.com/tlspu/keel/api/wire"
+	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/plugin"
 )
@@ -28,9 +28,9 @@ type settings struct {
 	hook drift.Hook // for tests
 }
 
-// Roles returns the subcommands of a host with jails.
-func Roles() []plugin.Role {
-	return []plugin.Role{{
+// Commands returns the subcommands of a host with jails.
+func Commands() []plugin.Command {
+	return []plugin.Command{{
 		Name:    "jail-agent",
 		Summary: "manage the jails of this host",
 		Long: `Manage the jails of this host: create, restart and delete them, as keel apply and
@@ -41,7 +41,7 @@ memory simulates a host, for any user on any system.`,
 		Example: "  keel jail-agent --pool tank\n" +
 			"  keel jail-agent --driver memory --state-dir state --socket run/agent.sock",
 		Settings: func() any {
-			return &settings{place: standard(), Driver: "freebsd", Socket: wire.Socket, MetricsAddr: "127.0.0.1:7623", HealthAddr: "127.0.0.1:7623"}
+			return &settings{place: standard(), Driver: "freebsd", Socket: jailapi.Socket, MetricsAddr: "127.0.0.1:7623", HealthAddr: "127.0.0.1:7623"}
 		},
 		Run: func(ctx context.Context, env plugin.Env, s any) error {
 			a, err := open(ctx, env, *s.(*settings))

@@ -6,14 +6,15 @@ import (
 	"fmt"
 	"path/filepath"
 
-	"github.com/tlspu/keel/backends/jail/memory"
+	"github.com/tlspu/keel/backends/jail/driver/memory"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/plugin"
+	"github.com/tlspu/keel/core/report"
 )
 
 // memoryRole lets something happen to the host that the driver memory simulates.
-func memoryRole() plugin.Role {
-	return plugin.Role{
+func memoryRole() plugin.Command {
+	return plugin.Command{
 		Name: "jail-agent memory", Args: "crash|image NAME",
 		Summary: "let something happen on a simulated host",
 		Long: `Let something happen on the host that the driver memory simulates: the command of a
@@ -27,7 +28,7 @@ jail crashes, or there is a new image. The agent need not run.`,
 		Complete: func(context.Context, plugin.Env, any) []string { return []string{"crash", "image"} },
 		Run: func(_ context.Context, env plugin.Env, s any) error {
 			if len(env.Args) != 2 {
-				return &plugin.Exit{Code: plugin.ExitUsage, Err: errors.New("say what happens: crash JAIL, or image NAME")}
+				return &report.ExitError{Code: report.ExitUsage, Err: errors.New("say what happens: crash JAIL, or image NAME")}
 			}
 			return happen(*s.(*place), env.Args[0], env.Args[1])
 		},
@@ -51,5 +52,5 @@ func happen(s place, event, name string) error {
 	case "image":
 		return disk.Image(name)
 	}
-	return &plugin.Exit{Code: plugin.ExitUsage, Err: plugin.Unknown("event", event, []string{"crash", "image"})}
+	return &report.ExitError{Code: report.ExitUsage, Err: plugin.Unknown("event", event, []string{"crash", "image"})}
 }

@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/tlspu/keel/core/host"
-	"github.com/tlspu/keel/core/plugin"
+	"github.com/tlspu/keel/core/report"
 )
 
 // maxSocket is the maximum length of a socket's path on every system.
@@ -33,7 +33,7 @@ func listen(ctx context.Context, name string, log *slog.Logger) (net.Listener, e
 func listenAt(ctx context.Context, name string, log *slog.Logger) (net.Listener, error) {
 	path, err := filepath.Abs(name)
 	if err != nil || name == "" || len(path) > maxSocket {
-		return nil, &plugin.Exit{Code: plugin.ExitInvalid, Err: fmt.Errorf("name a path of at most %d characters", maxSocket)}
+		return nil, &report.ExitError{Code: report.ExitInvalid, Err: fmt.Errorf("name a path of at most %d characters", maxSocket)}
 	}
 	dir := filepath.Dir(path)
 	if err := makeDir(dir); err != nil {

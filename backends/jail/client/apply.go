@@ -9,9 +9,10 @@ import (
 
 	"github.com/tlspu/keel/api/document"
 	apijail "github.com/tlspu/keel/api/jail"
-	"github.com/tlspu/keel/api/wire"
+	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/plugin"
+	"github.com/tlspu/keel/core/report"
 )
 
 // apply sends a Jail to the agent. A jail that is stored and does not run is an error,
@@ -19,7 +20,7 @@ import (
 func apply(ctx context.Context, env plugin.Env, doc plugin.Doc, dryRun bool) drift.Result {
 	j, err := apijail.Read(doc.Value)
 	if err != nil {
-		return drift.Result{Target: doc.Source, Err: plugin.Invalid(err)}
+		return drift.Result{Target: doc.Source, Err: report.Invalid(err)}
 	}
 	s, name := of(env), j.Metadata.Name
 	r := drift.Result{Target: id(name)}
@@ -27,7 +28,7 @@ func apply(ctx context.Context, env plugin.Env, doc plugin.Doc, dryRun bool) dri
 		c, err := s.compare(ctx, j)
 		switch {
 		case c.Conflict != "":
-			err = &plugin.Exit{Code: plugin.ExitConflict, Err: errors.New(c.Conflict)}
+			err = &report.ExitError{Code: report.ExitConflict, Err: errors.New(c.Conflict)}
 		case c.Failure != "":
 			err = errors.New(c.Failure)
 		}
@@ -37,8 +38,8 @@ func apply(ctx context.Context, env plugin.Env, doc plugin.Doc, dryRun bool) dri
 	}
 	ctx, cancel := context.WithTimeout(ctx, s.Timeout)
 	defer cancel()
-	got, err := s.call(ctx, wire.PutJail, name, j)
-	var applied wire.Applied
+	got, err := s.call(ctx, jailapi.PutJail, name, j)
+	var applied jailapi.Applied
 	if err == nil {
 		err = got.decode(&applied)
 	}
@@ -59,11 +60,11 @@ func apply(ctx context.Context, env plugin.Env, doc plugin.Doc, dryRun bool) dri
 
 // started reports whether the agent has nothing left to do for a jail. A command that
 // failed and is not started again is an error.
-func started(now *wire.JailStatus, err error) (bool, error) {
-	if err == nil && now.Phase == wire.Stopped && now.LastExit != nil && (now.LastExit.Code == nil || *now.LastExit.Code != 0) {
+func started(now *jailapi.JailStatus, err error) (bool, error) {
+	if err == nil && now.Phase == jailapi.Stopped && now.LastExit != nil && (now.LastExit.Code == nil || *now.LastExit.Code != 0) {
 		err = fmt.Errorf("%s: see keel logs %s", cause(now), now.Name)
 	}
-	return now.Phase == wire.Stopped || now.Phase == wire.Running && now.LastError == "", err
+	return now.Phase == jailapi.Stopped || now.Phase == jailapi.Running && now.LastError == "", err
 }
 
 // remove deletes a jail.
@@ -71,17 +72,17 @@ func remove(ctx context.Context, env plugin.Env, name string) error {
 	s := of(env)
 	ctx, cancel := context.WithTimeout(ctx, s.Timeout)
 	defer cancel()
-	got, err := s.call(ctx, wire.DeleteJail, name, nil)
+	got, err := s.call(ctx, jailapi.DeleteJail, name, nil)
 	if err != nil || got.status != http.StatusAccepted {
 		return err
 	}
-	var now wire.JailStatus
+	var now jailapi.JailStatus
 	if err := got.decode(&now); err != nil {
 		return err
 	}
 	if s.Wait {
-		return s.await(ctx, env, &now, func(now *wire.JailStatus, err error) (bool, error) {
-			if exitCode(err) == plugin.ExitNotFound {
+		return s.await(ctx, env, &now, func(now *jailapi.JailStatus, err error) (bool, error) {
+			if exitCode(err) == report.ExitNotFound {
 				return true, nil
 			}
 			again := now.Record.Spec != nil && !now.Record.Deleting // it was applied again
@@ -97,7 +98,7 @@ const polling = 500 * time.Millisecond
 // await asks for the status of a jail until done, which gets each answer, returns true or
 // an error. It prints each new state on standard error, first that of now. An agent that is
 // being restarted is asked again.
-func (s *Settings) await(ctx context.Context, env plugin.Env, now *wire.JailStatus, done func(*wire.JailStatus, error) (bool, error)) error {
+func (s *Settings) await(ctx context.Context, env plugin.Env, now *jailapi.JailStatus, done func(*jailapi.JailStatus, error) (bool, error)) error {
 	tick := time.NewTicker(polling)
 	defer tick.Stop()
 	name, last := now.Name, ""
@@ -110,8 +111,8 @@ func (s *Settings) await(ctx context.Context, env plugin.Env, now *wire.JailStat
 		case <-tick.C:
 		case <-ctx.Done():
 		}
-		next := &wire.JailStatus{}
-		got, err := s.call(ctx, wire.GetJail, name, nil)
+		next := &jailapi.JailStatus{}
+		got, err := s.call(ctx, jailapi.GetJail, name, nil)
 		if err == nil {
 			err = got.decode(next)
 		}
@@ -120,7 +121,7 @@ func (s *Settings) await(ctx context.Context, env plugin.Env, now *wire.JailStat
 			return fmt.Errorf("interrupted while it waits: %s: the agent continues", last)
 		case ctx.Err() != nil:
 			return fmt.Errorf("not done after %s: %s: the agent continues; see keel get jails %s", s.Timeout, last, name)
-		case exitCode(err) == plugin.ExitUnreachable:
+		case exitCode(err) == report.ExitUnreachable:
 			text = err.Error()
 			continue
 		}
@@ -132,7 +133,7 @@ func (s *Settings) await(ctx context.Context, env plugin.Env, now *wire.JailStat
 }
 
 // state says in a few words how a jail is, and why.
-func state(now *wire.JailStatus) string {
+func state(now *jailapi.JailStatus) string {
 	text := string(now.Phase)
 	if why := cause(now); why != "" {
 		text += ": " + why
@@ -144,19 +145,19 @@ func id(name string) string { return "jail/" + name }
 
 // exitCode returns the code of an error, or 0 if it has none.
 func exitCode(err error) int {
-	if exit := (*plugin.Exit)(nil); errors.As(err, &exit) {
+	if exit := (*report.ExitError)(nil); errors.As(err, &exit) {
 		return exit.Code
 	}
 	return 0
 }
 
 // outcomes converts the steps of an answer.
-func outcomes(steps []wire.Step) []drift.Outcome {
+func outcomes(steps []jailapi.Step) []drift.Outcome {
 	list := make([]drift.Outcome, len(steps))
 	for i, s := range steps {
 		o := drift.Outcome{Step: drift.Step{Text: s.Text}}
 		switch s.Result {
-		case plugin.Changed:
+		case report.Changed:
 			o.Changed = true
 		case "undone":
 			o.Undone = true

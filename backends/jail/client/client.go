@@ -17,8 +17,10 @@ import (
 	"gopkg.in/yaml.v3"
 
 	"github.com/tlspu/keel/api/document"
-	"github.com/tlspu/keel/api/wire"
+	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/core/localfile"
 	"github.com/tlspu/keel/core/plugin"
+	"github.com/tlspu/keel/core/report"
 )
 
 // Settings choose the agent. All kinds and subcommands of this package have them.
@@ -28,7 +30,7 @@ type Settings struct {
 	Timeout time.Duration `flag:"timeout" for:"apply|delete" usage:"for jails: maximum time for one of them"`
 }
 
-func settings() Settings { return Settings{Socket: wire.Socket, Timeout: 5 * time.Minute} }
+func settings() Settings { return Settings{Socket: jailapi.Socket, Timeout: 5 * time.Minute} }
 
 func kindSettings() any {
 	s := settings()
@@ -41,10 +43,10 @@ func of(env plugin.Env) *Settings {
 	return s
 }
 
-// Time limits of a request. The agent answers within wire.Patience.
+// Time limits of a request. The agent answers within jailapi.Patience.
 const (
 	connecting = 5 * time.Second
-	answering  = wire.Patience + 10*time.Second
+	answering  = jailapi.Patience + 10*time.Second
 )
 
 // An answer is that of a request that succeeded.
@@ -63,7 +65,7 @@ func (s *Settings) call(ctx context.Context, pattern, name string, body any) (an
 		return answer{}, err
 	}
 	defer res.Body.Close() //nolint:errcheck // it was read to its end
-	text, err := plugin.ReadAll(res.Body, res.ContentLength)
+	text, err := localfile.ReadAll(res.Body, res.ContentLength)
 	if err != nil {
 		return answer{}, s.unreachable(ctx, err)
 	}
@@ -84,19 +86,19 @@ func (s *Settings) send(ctx context.Context, pattern, name, query string, body a
 	var text []byte
 	if body != nil {
 		var err error
-		if text, err = wire.Marshal(body, wire.YAML); err != nil {
+		if text, err = jailapi.Marshal(body, jailapi.YAML); err != nil {
 			return nil, err
 		}
 	}
 	if strings.Contains(pattern, "{name}") && (name == "" || name == "." || name == "..") { // another path in a URL
-		return nil, &plugin.Exit{Code: plugin.ExitNotFound, Err: fmt.Errorf("nothing is called %q: keel get lists the names", name)}
+		return nil, &report.ExitError{Code: report.ExitNotFound, Err: fmt.Errorf("nothing is called %q: keel get lists the names", name)}
 	}
-	method, path := wire.Endpoint(pattern, name)
+	method, path := jailapi.Endpoint(pattern, name)
 	req, err := http.NewRequestWithContext(ctx, method, "http://keel"+path+query, bytes.NewReader(text))
 	if err != nil {
 		return nil, err
 	}
-	req.Header.Set("Content-Type", wire.YAML)
+	req.Header.Set("Content-Type", jailapi.YAML)
 	for i := 0; i < len(headers); i += 2 {
 		req.Header.Set(headers[i], headers[i+1])
 	}
@@ -124,23 +126,23 @@ const maxError = 64 << 10
 
 // refusal returns the error in an answer.
 func refusal(res *http.Response) error {
-	var said wire.Error
+	var said jailapi.Error
 	text, _ := io.ReadAll(io.LimitReader(res.Body, maxError)) // the status is enough
 	if err := yaml.Unmarshal(text, &said); err != nil || said.Error == "" {
 		said.Error = "the jail agent answered " + document.Printable(res.Status) + ": see its log"
 	}
-	code := plugin.ExitFailed
+	code := report.ExitFailed
 	switch res.StatusCode {
 	case http.StatusBadRequest, http.StatusRequestEntityTooLarge:
-		code = plugin.ExitInvalid
+		code = report.ExitInvalid
 	case http.StatusNotFound:
-		code = plugin.ExitNotFound
+		code = report.ExitNotFound
 	case http.StatusConflict:
-		code = plugin.ExitConflict
+		code = report.ExitConflict
 	case http.StatusServiceUnavailable:
-		code = plugin.ExitUnreachable
+		code = report.ExitUnreachable
 	}
-	return &plugin.Exit{Code: code, Err: errors.New(said.Error)}
+	return &report.ExitError{Code: code, Err: errors.New(said.Error)}
 }
 
 // unreachable returns the error for an agent that did not answer.
@@ -161,5 +163,5 @@ func (s *Settings) unreachable(ctx context.Context, err error) error {
 	default:
 		text = at + "the connection broke: " + document.Printable(err.Error()) + ": see its log, and try again"
 	}
-	return &plugin.Exit{Code: plugin.ExitUnreachable, Err: errors.New(text)}
+	return &report.ExitError{Code: report.ExitUnreachable, Err: errors.New(text)}
 }

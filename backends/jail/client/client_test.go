@@ -13,9 +13,10 @@ import (
 	"time"
 
 	apijail "github.com/tlspu/keel/api/jail"
-	"github.com/tlspu/keel/api/wire"
+	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/client"
 	"github.com/tlspu/keel/core/plugin"
+	"github.com/tlspu/keel/core/report"
 )
 
 // handler answers the requests of a test in order. The last answer is repeated.
@@ -30,8 +31,8 @@ func says(status int, body any) http.HandlerFunc {
 	return func(w http.ResponseWriter, _ *http.Request) { answer(w, status, body) }
 }
 
-func phase(p wire.Phase, lastError string) wire.JailStatus {
-	return wire.JailStatus{Name: "web", Phase: p, Running: p == wire.Running, LastError: lastError}
+func phase(p jailapi.Phase, lastError string) jailapi.JailStatus {
+	return jailapi.JailStatus{Name: "web", Phase: p, Running: p == jailapi.Running, LastError: lastError}
 }
 
 // cut closes the connection in the middle of an answer.
@@ -45,18 +46,18 @@ func cut(w http.ResponseWriter, _ *http.Request) {
 func hang(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() }
 
 func code(err error) int {
-	if exit := (*plugin.Exit)(nil); errors.As(err, &exit) {
+	if exit := (*report.ExitError)(nil); errors.As(err, &exit) {
 		return exit.Code
 	}
 	if err != nil {
-		return plugin.ExitFailed
+		return report.ExitFailed
 	}
 	return 0
 }
 
 func TestApplyAndDelete_ofAnAgentWithTrouble(t *testing.T) {
-	starting := says(http.StatusAccepted, wire.Applied{Changed: true, JailStatus: phase(wire.BackOff, "no space")})
-	deleting := says(http.StatusAccepted, phase(wire.Deleting, "busy"))
+	starting := says(http.StatusAccepted, jailapi.Applied{Changed: true, JailStatus: phase(jailapi.BackOff, "no space")})
+	deleting := says(http.StatusAccepted, phase(jailapi.Deleting, "busy"))
 	tests := []struct {
 		name    string
 		answers []http.HandlerFunc
@@ -69,17 +70,17 @@ func TestApplyAndDelete_ofAnAgentWithTrouble(t *testing.T) {
 	}{
 		{name: "stored, and it does not run", answers: []http.HandlerFunc{starting}, want: 16,
 			wantErr: "is stored, but does not run: BackOff: no space: the agent continues; wait with --wait, or see keel get jails web"},
-		{name: "stored, and its command failed", answers: []http.HandlerFunc{says(http.StatusAccepted, wire.Applied{JailStatus: wire.JailStatus{Name: "web", Phase: wire.BackOff, LastExit: &wire.Exit{}}})},
+		{name: "stored, and its command failed", answers: []http.HandlerFunc{says(http.StatusAccepted, jailapi.Applied{JailStatus: jailapi.JailStatus{Name: "web", Phase: jailapi.BackOff, LastExit: &jailapi.Exit{}}})},
 			want: 16, wantErr: "is stored, but does not run: BackOff: its command ended with exit code unknown: the agent continues; wait with --wait, or see keel get jails web"},
-		{name: "waits until it runs", answers: []http.HandlerFunc{starting, says(http.StatusOK, phase(wire.BackOff, "no space")), says(http.StatusOK, phase(wire.Running, ""))},
+		{name: "waits until it runs", answers: []http.HandlerFunc{starting, says(http.StatusOK, phase(jailapi.BackOff, "no space")), says(http.StatusOK, phase(jailapi.Running, ""))},
 			wait: true, wantOut: "Waiting: jail/web: BackOff: no space\n"},
-		{name: "waits until its limits are right", answers: []http.HandlerFunc{starting, says(http.StatusOK, phase(wire.Running, "no limits")), says(http.StatusOK, phase(wire.Running, ""))},
+		{name: "waits until its limits are right", answers: []http.HandlerFunc{starting, says(http.StatusOK, phase(jailapi.Running, "no limits")), says(http.StatusOK, phase(jailapi.Running, ""))},
 			wait: true, wantOut: "Waiting: jail/web: BackOff: no space\nWaiting: jail/web: Running: no limits\n"},
-		{name: "waits for a command that fails", answers: []http.HandlerFunc{starting, says(http.StatusOK, wire.JailStatus{Name: "web", Phase: wire.Stopped, LastExit: &wire.Exit{}})},
+		{name: "waits for a command that fails", answers: []http.HandlerFunc{starting, says(http.StatusOK, jailapi.JailStatus{Name: "web", Phase: jailapi.Stopped, LastExit: &jailapi.Exit{}})},
 			wait: true, want: 16, wantErr: "its command ended with exit code unknown: see keel logs web", wantOut: "Waiting: jail/web: BackOff: no space\n"},
-		{name: "waits for a command that has failed before", answers: []http.HandlerFunc{says(http.StatusOK, wire.Applied{JailStatus: wire.JailStatus{Name: "web", Phase: wire.Stopped, LastExit: &wire.Exit{}}})},
+		{name: "waits for a command that has failed before", answers: []http.HandlerFunc{says(http.StatusOK, jailapi.Applied{JailStatus: jailapi.JailStatus{Name: "web", Phase: jailapi.Stopped, LastExit: &jailapi.Exit{}}})},
 			wait: true, want: 16, wantErr: "its command ended with exit code unknown: see keel logs web"},
-		{name: "waits while the agent is restarted", answers: []http.HandlerFunc{starting, cut, says(http.StatusServiceUnavailable, "starting"), says(http.StatusOK, phase(wire.Running, ""))},
+		{name: "waits while the agent is restarted", answers: []http.HandlerFunc{starting, cut, says(http.StatusServiceUnavailable, "starting"), says(http.StatusOK, phase(jailapi.Running, ""))},
 			wait: true, wantOut: "Waiting: jail/web: BackOff: no space\nWaiting: jail/web: jail agent at SOCKET: the connection broke: unexpected EOF: see its log, and try again\nWaiting: jail/web: starting\n"},
 		{name: "waits as long as it may", answers: []http.HandlerFunc{starting}, wait: true, timeout: 100 * time.Millisecond, want: 16,
 			wantErr: "not done after 100ms: BackOff: no space: the agent continues; see keel get jails web", wantOut: "Waiting: jail/web: BackOff: no space\n"},
@@ -96,10 +97,10 @@ func TestApplyAndDelete_ofAnAgentWithTrouble(t *testing.T) {
 
 		{name: "not deleted yet", remove: true, answers: []http.HandlerFunc{deleting}, want: 16,
 			wantErr: "is not deleted yet: Deleting: busy: the agent continues; wait with --wait, or see keel get jails web"},
-		{name: "waits until it is deleted", remove: true, wait: true, answers: []http.HandlerFunc{deleting, says(http.StatusOK, phase(wire.Deleting, "busy")), says(http.StatusNotFound, "gone")},
+		{name: "waits until it is deleted", remove: true, wait: true, answers: []http.HandlerFunc{deleting, says(http.StatusOK, phase(jailapi.Deleting, "busy")), says(http.StatusNotFound, "gone")},
 			wantOut: "Waiting: jail/web: Deleting: busy\n"},
 		{name: "deleted, and applied again while it waits", remove: true, wait: true, wantOut: "Waiting: jail/web: Deleting: busy\n",
-			answers: []http.HandlerFunc{deleting, says(http.StatusOK, wire.JailStatus{Name: "web", Phase: wire.Running, Record: wire.Record{Spec: &apijail.Jail{}}})}},
+			answers: []http.HandlerFunc{deleting, says(http.StatusOK, jailapi.JailStatus{Name: "web", Phase: jailapi.Running, Record: jailapi.Record{Spec: &apijail.Jail{}}})}},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
@@ -118,7 +119,7 @@ func TestApplyAndDelete_ofAnAgentWithTrouble(t *testing.T) {
 			} else {
 				err = kind.Apply(t.Context(), env, jail(t), false).Err
 			}
-			if got := strings.ReplaceAll(plugin.OneLine(err), s.Socket, "SOCKET"); code(err) != tt.want || !strings.HasSuffix(got, tt.wantErr) || tt.wantErr == "" && got != "" {
+			if got := strings.ReplaceAll(report.OneLine(err), s.Socket, "SOCKET"); code(err) != tt.want || !strings.HasSuffix(got, tt.wantErr) || tt.wantErr == "" && got != "" {
 				t.Errorf("exit %d, want %d: %s", code(err), tt.want, got)
 			}
 			if got := strings.ReplaceAll(out.String(), s.Socket, "SOCKET"); got != tt.wantOut {
@@ -172,8 +173,8 @@ func TestApply_interrupted(t *testing.T) {
 	kind := client.Kinds()[0]
 	s, _ := kind.Settings().(*client.Settings)
 	s.Wait = true
-	s.Socket = listen(t, handler(says(http.StatusAccepted, wire.Applied{JailStatus: phase(wire.Pending, "")}), func(w http.ResponseWriter, _ *http.Request) {
-		answer(w, http.StatusOK, phase(wire.Pending, ""))
+	s.Socket = listen(t, handler(says(http.StatusAccepted, jailapi.Applied{JailStatus: phase(jailapi.Pending, "")}), func(w http.ResponseWriter, _ *http.Request) {
+		answer(w, http.StatusOK, phase(jailapi.Pending, ""))
 		interrupt()
 	}))
 	r := kind.Apply(ctx, plugin.Env{Settings: s, Err: &bytes.Buffer{}}, jail(t), false)
@@ -183,16 +184,16 @@ func TestApply_interrupted(t *testing.T) {
 }
 
 func TestGet_columns(t *testing.T) {
-	status := phase(wire.BackOff, "ended with 2")
+	status := phase(jailapi.BackOff, "ended with 2")
 	two, four := 2, 4
-	status.LastExit, status.Backoff = &wire.Exit{Code: &two}, wire.Backoff{RetryIn: &four}
+	status.LastExit, status.Backoff = &jailapi.Exit{Code: &two}, jailapi.Backoff{RetryIn: &four}
 	zero := 0
-	done := wire.JailStatus{Name: "job", Phase: wire.Stopped, LastExit: &wire.Exit{Code: &zero}}
-	again := wire.JailStatus{Name: "db", Phase: wire.Running, LastExit: &wire.Exit{Code: &two}}
-	unread := phase(wire.Unknown, "record web.yaml: is empty")
-	unread.LastExit = &wire.Exit{}
+	done := jailapi.JailStatus{Name: "job", Phase: jailapi.Stopped, LastExit: &jailapi.Exit{Code: &zero}}
+	again := jailapi.JailStatus{Name: "db", Phase: jailapi.Running, LastExit: &jailapi.Exit{Code: &two}}
+	unread := phase(jailapi.Unknown, "record web.yaml: is empty")
+	unread.LastExit = &jailapi.Exit{}
 	kind := client.Kinds()[0]
-	found, err := kind.Get(t.Context(), plugin.Env{Settings: &client.Settings{Socket: listen(t, handler(says(200, []wire.JailStatus{status, unread, done, again})))}}, "")
+	found, err := kind.Get(t.Context(), plugin.Env{Settings: &client.Settings{Socket: listen(t, handler(says(200, []jailapi.JailStatus{status, unread, done, again})))}}, "")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -4,7 +4,7 @@ import (
 	"context"
 
 	apijail "github.com/tlspu/keel/api/jail"
-	"github.com/tlspu/keel/api/wire"
+	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/plugin"
 )
@@ -35,8 +35,8 @@ func (t *compared) Observe(ctx context.Context) (declared, observed drift.State,
 	return leaves(c.Declared), leaves(c.Observed), err
 }
 
-func (s *Settings) compare(ctx context.Context, j *apijail.Jail) (c wire.Comparison, err error) {
-	got, err := s.call(ctx, wire.DiffJail, j.Metadata.Name, j)
+func (s *Settings) compare(ctx context.Context, j *apijail.Jail) (c jailapi.Comparison, err error) {
+	got, err := s.call(ctx, jailapi.DiffJail, j.Metadata.Name, j)
 	if err == nil {
 		err = got.decode(&c)
 	}
@@ -44,10 +44,10 @@ func (s *Settings) compare(ctx context.Context, j *apijail.Jail) (c wire.Compari
 }
 
 // leaves converts one side of an answer.
-func leaves(side []wire.Leaf) drift.State {
+func leaves(side []jailapi.Leaf) drift.State {
 	state := make(drift.State, len(side))
 	for i, l := range side {
-		leaf := drift.Leaf{Path: l.Path, Value: l.Value, Note: l.Note}
+		leaf := drift.Field{Path: l.Path, Value: l.Value, Note: l.Note}
 		switch {
 		case l.Unknown != "":
 			leaf.Value = drift.Unknown{Kind: l.Kind, Reason: l.Unknown}

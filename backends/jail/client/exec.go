@@ -12,8 +12,9 @@ import (
 
 	"golang.org/x/term"
 
-	"github.com/tlspu/keel/api/wire"
+	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/core/plugin"
+	"github.com/tlspu/keel/core/report"
 )
 
 type execSettings struct {
@@ -21,8 +22,8 @@ type execSettings struct {
 	Terminal bool `flag:"tty" short:"t" usage:"give the command a terminal, for a shell or an editor"`
 }
 
-func execRole() plugin.Role {
-	return plugin.Role{
+func execRole() plugin.Command {
+	return plugin.Command{
 		Name: "exec", Args: "NAME -- COMMAND [ARGUMENT...]", Summary: "run a command in a running jail",
 		Long: `Run a command in a running jail. It gets standard input, and the exit code is that
 of the command. If Keel itself fails, standard error says so. The exit code is then
@@ -50,17 +51,17 @@ In a script that reads its own input, add </dev/null.`,
 func (s *execSettings) run(ctx context.Context, env plugin.Env, name string, argv []string) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	request := wire.Exec{Command: argv}
+	request := jailapi.Exec{Command: argv}
 	var tty *os.File
 	if s.Terminal {
 		var ok bool
 		if tty, ok = env.In.(*os.File); !ok || !term.IsTerminal(int(tty.Fd())) {
 			return usage("standard input is not a terminal: run the command without -t")
 		}
-		request.Terminal = &wire.Terminal{Type: os.Getenv("TERM")}
+		request.Terminal = &jailapi.Terminal{Type: os.Getenv("TERM")}
 		request.Terminal.Columns, request.Terminal.Rows, _ = term.GetSize(int(tty.Fd())) // 0: unknown
 	}
-	res, err := s.send(ctx, wire.ExecJail, name, "", request, "Connection", "Upgrade", "Upgrade", wire.Protocol)
+	res, err := s.send(ctx, jailapi.ExecJail, name, "", request, "Connection", "Upgrade", "Upgrade", jailapi.Protocol)
 	if err != nil {
 		return err
 	}
@@ -70,7 +71,7 @@ func (s *execSettings) run(ctx context.Context, env plugin.Env, name string, arg
 		return fmt.Errorf("the jail agent answered %s: run the same version of keel as the agent", res.Status)
 	}
 	context.AfterFunc(ctx, func() { _ = conn.Close() }) // ends Receive
-	frames := wire.NewFrames(conn, conn)
+	frames := jailapi.NewFrames(conn, conn)
 	if tty != nil {
 		old, err := term.MakeRaw(int(tty.Fd()))
 		if err != nil {
@@ -80,30 +81,30 @@ func (s *execSettings) run(ctx context.Context, env plugin.Env, name string, arg
 		go resize(ctx, frames, tty, *request.Terminal)
 	}
 	go func() {
-		if _, err := io.Copy(frames.Writer(wire.Stdin), env.In); err == nil {
-			_ = frames.Send(wire.Stdin, nil) // the command may have ended
+		if _, err := io.Copy(frames.Writer(jailapi.Stdin), env.In); err == nil {
+			_ = frames.Send(jailapi.Stdin, nil) // the command may have ended
 		}
 	}()
 	return s.receive(ctx, env, frames)
 }
 
 // receive copies the output of a command until it ends.
-func (s *execSettings) receive(ctx context.Context, env plugin.Env, frames *wire.Frames) error {
+func (s *execSettings) receive(ctx context.Context, env plugin.Env, frames *jailapi.Frames) error {
 	for {
 		kind, data, err := frames.Receive()
 		if err != nil {
 			return s.unreachable(ctx, err)
 		}
 		switch kind {
-		case wire.Stdout:
+		case jailapi.Stdout:
 			if _, err := env.Out.Write(data); err != nil {
 				return nil // the program reports it
 			}
-		case wire.Stderr:
+		case jailapi.Stderr:
 			_, _ = env.Err.Write(data)
-		case wire.Failed:
+		case jailapi.Failed:
 			return errors.New(string(data))
-		case wire.Exited:
+		case jailapi.Exited:
 			code, err := strconv.Atoi(string(data))
 			if err != nil {
 				return fmt.Errorf("the jail agent sent an invalid exit code: %w", err)
@@ -111,7 +112,7 @@ func (s *execSettings) receive(ctx context.Context, env plugin.Env, frames *wire
 			if code == 0 {
 				return nil
 			}
-			return &plugin.Exit{Code: code}
+			return &report.ExitError{Code: code}
 		}
 	}
 }
@@ -120,7 +121,7 @@ func (s *execSettings) receive(ctx context.Context, env plugin.Env, frames *wire
 const resizing = 250 * time.Millisecond
 
 // resize sends the size of the terminal after each change, until ctx ends.
-func resize(ctx context.Context, frames *wire.Frames, tty *os.File, last wire.Terminal) {
+func resize(ctx context.Context, frames *jailapi.Frames, tty *os.File, last jailapi.Terminal) {
 	tick := time.NewTicker(resizing)
 	defer tick.Stop()
 	for {
@@ -134,7 +135,7 @@ func resize(ctx context.Context, frames *wire.Frames, tty *os.File, last wire.Te
 			continue
 		}
 		last.Columns, last.Rows = columns, rows
-		if frames.Send(wire.Resize, fmt.Appendf(nil, "%d %d", rows, columns)) != nil {
+		if frames.Send(jailapi.Resize, fmt.Appendf(nil, "%d %d", rows, columns)) != nil {
 			return
 		}
 	}

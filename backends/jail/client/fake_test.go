@@ -16,7 +16,7 @@ import (
 
 	"github.com/tlspu/keel/api/document"
 	apijail "github.com/tlspu/keel/api/jail"
-	"github.com/tlspu/keel/api/wire"
+	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/test/contract"
 )
 
@@ -57,8 +57,8 @@ func newFake(t *testing.T) string {
 	f := &fake{jails: map[string]*apijail.Jail{}, volumes: map[string]int64{}}
 	mux := http.NewServeMux()
 	for pattern, h := range map[string]func(*http.Request) (int, any){
-		wire.PutJail: f.put, wire.GetJail: f.get, wire.GetJails: f.list, wire.DeleteJail: f.remove, wire.DiffJail: f.diff,
-		wire.GetVolume: f.volume, wire.GetVolumes: f.allVolumes, wire.DeleteVolume: f.removeVolume,
+		jailapi.PutJail: f.put, jailapi.GetJail: f.get, jailapi.GetJails: f.list, jailapi.DeleteJail: f.remove, jailapi.DiffJail: f.diff,
+		jailapi.GetVolume: f.volume, jailapi.GetVolumes: f.allVolumes, jailapi.DeleteVolume: f.removeVolume,
 	} {
 		mux.HandleFunc(pattern, func(w http.ResponseWriter, r *http.Request) {
 			f.mu.Lock()
@@ -67,32 +67,32 @@ func newFake(t *testing.T) string {
 			answer(w, status, body)
 		})
 	}
-	mux.HandleFunc(wire.GetLogs, f.logs)
-	mux.HandleFunc(wire.ExecJail, f.exec)
+	mux.HandleFunc(jailapi.GetLogs, f.logs)
+	mux.HandleFunc(jailapi.ExecJail, f.exec)
 	return listen(t, mux)
 }
 
 func answer(w http.ResponseWriter, status int, body any) {
 	if text, ok := body.(string); ok {
-		body = wire.Error{Error: text}
+		body = jailapi.Error{Error: text}
 	}
-	data, _ := wire.Marshal(body, wire.YAML)
+	data, _ := jailapi.Marshal(body, jailapi.YAML)
 	w.WriteHeader(status)
 	_, _ = w.Write(data)
 }
 
 func noJail(name string) string { return "no jail is called " + name }
 
-func (f *fake) status(name string) (s wire.JailStatus) {
+func (f *fake) status(name string) (s jailapi.JailStatus) {
 	j := f.jails[name]
 	p, _ := j.Spec.Network.Prefix()
-	s = wire.JailStatus{Name: name, Record: wire.Record{Spec: j}, Phase: wire.Running, Running: true, PID: 1, Address: p.Addr().String(),
-		Limits: wire.Limits{CPU: j.Spec.Resources.CPU, Memory: j.Spec.Resources.Memory}}
+	s = jailapi.JailStatus{Name: name, Record: jailapi.Record{Spec: j}, Phase: jailapi.Running, Running: true, PID: 1, Address: p.Addr().String(),
+		Limits: jailapi.Limits{CPU: j.Spec.Resources.CPU, Memory: j.Spec.Resources.Memory}}
 	for _, v := range j.Spec.Volumes {
-		s.Volumes = append(s.Volumes, wire.MountedState{Name: v.Name})
+		s.Volumes = append(s.Volumes, jailapi.MountedState{Name: v.Name})
 	}
 	if j.Spec.Image != "base/x" {
-		s.Phase, s.Running, s.LastError = wire.BackOff, false, "image "+j.Spec.Image+" does not exist: create it"
+		s.Phase, s.Running, s.LastError = jailapi.BackOff, false, "image "+j.Spec.Image+" does not exist: create it"
 	}
 	return s
 }
@@ -138,7 +138,7 @@ func (f *fake) put(r *http.Request) (int, any) {
 	for _, v := range j.Spec.Volumes {
 		f.volumes[v.Name], _ = v.Size.Bytes()
 	}
-	a := wire.Applied{Changed: changed, JailStatus: f.status(name)}
+	a := jailapi.Applied{Changed: changed, JailStatus: f.status(name)}
 	if !a.Running {
 		return http.StatusAccepted, a
 	}
@@ -153,7 +153,7 @@ func (f *fake) get(r *http.Request) (int, any) {
 }
 
 func (f *fake) list(*http.Request) (int, any) {
-	all := []wire.JailStatus{}
+	all := []jailapi.JailStatus{}
 	for _, name := range slices.Sorted(maps.Keys(f.jails)) {
 		all = append(all, f.status(name))
 	}
@@ -171,17 +171,17 @@ func (f *fake) diff(r *http.Request) (int, any) {
 	if err != nil {
 		return http.StatusBadRequest, err.Error()
 	}
-	c := wire.Comparison{Conflict: conflict}
+	c := jailapi.Comparison{Conflict: conflict}
 	has := cmp.Or(f.jails[r.PathValue("name")], &apijail.Jail{})
 	leaf := func(name string, want, have any) {
-		l := wire.Leaf{Path: []string{name}, Value: have}
+		l := jailapi.Leaf{Path: []string{name}, Value: have}
 		if want != have && conflict != "" {
 			l.Note = conflict
 		}
-		c.Declared = append(c.Declared, wire.Leaf{Path: []string{name}, Value: want})
+		c.Declared = append(c.Declared, jailapi.Leaf{Path: []string{name}, Value: want})
 		c.Observed = append(c.Observed, l)
 		if want != have {
-			c.Steps = append(c.Steps, wire.Step{Text: "change " + name, Result: "would change"})
+			c.Steps = append(c.Steps, jailapi.Step{Text: "change " + name, Result: "would change"})
 		}
 	}
 	leaf("image", j.Spec.Image, has.Spec.Image)
@@ -190,8 +190,8 @@ func (f *fake) diff(r *http.Request) (int, any) {
 	return http.StatusOK, c
 }
 
-func (f *fake) volumeNamed(name string) wire.Volume {
-	v := wire.Volume{Name: name, Size: f.volumes[name]}
+func (f *fake) volumeNamed(name string) jailapi.Volume {
+	v := jailapi.Volume{Name: name, Size: f.volumes[name]}
 	for jail, j := range f.jails {
 		if slices.ContainsFunc(j.Spec.Volumes, func(v apijail.Volume) bool { return v.Name == name }) {
 			v.Jails = append(v.Jails, jail)
@@ -209,7 +209,7 @@ func (f *fake) volume(r *http.Request) (int, any) {
 }
 
 func (f *fake) allVolumes(*http.Request) (int, any) {
-	all := []wire.Volume{}
+	all := []jailapi.Volume{}
 	for _, name := range slices.Sorted(maps.Keys(f.volumes)) {
 		all = append(all, f.volumeNamed(name))
 	}
@@ -218,7 +218,7 @@ func (f *fake) allVolumes(*http.Request) (int, any) {
 
 func (f *fake) removeVolume(r *http.Request) (int, any) {
 	status, body := f.volume(r)
-	if v, ok := body.(wire.Volume); ok && len(v.Jails) > 0 {
+	if v, ok := body.(jailapi.Volume); ok && len(v.Jails) > 0 {
 		return http.StatusConflict, "volume " + v.Name + " belongs to jail " + strings.Join(v.Jails, ", ")
 	}
 	delete(f.volumes, r.PathValue("name"))
@@ -259,23 +259,23 @@ func (f *fake) exec(w http.ResponseWriter, r *http.Request) {
 		if err != nil {
 			return
 		}
-		if kind == wire.Stdin && len(data) == 0 {
+		if kind == jailapi.Stdin && len(data) == 0 {
 			break
 		}
-		_ = frames.Send(wire.Stdout, data)
+		_ = frames.Send(jailapi.Stdout, data)
 	}
-	_ = frames.Send(wire.Stderr, []byte("root\n"))
-	_ = frames.Send(wire.Exited, []byte("3"))
+	_ = frames.Send(jailapi.Stderr, []byte("root\n"))
+	_ = frames.Send(jailapi.Exited, []byte("3"))
 }
 
 // upgrade answers a request of ExecJail whose body was read.
-func upgrade(w http.ResponseWriter) (net.Conn, *wire.Frames) {
+func upgrade(w http.ResponseWriter) (net.Conn, *jailapi.Frames) {
 	conn, buf, err := http.NewResponseController(w).Hijack()
 	if err != nil {
 		panic(err)
 	}
-	_, _ = fmt.Fprintf(conn, "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: %s\r\n\r\n", wire.Protocol)
-	return conn, wire.NewFrames(buf, conn)
+	_, _ = fmt.Fprintf(conn, "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: %s\r\n\r\n", jailapi.Protocol)
+	return conn, jailapi.NewFrames(buf, conn)
 }
 
 func TestNodeAPI(t *testing.T) {

@@ -6,13 +6,13 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/tlspu/keel/api/wire"
+	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/core/plugin"
 )
 
 // getJails lists jails with their status.
 func getJails(ctx context.Context, env plugin.Env, name string) (plugin.Listing, error) {
-	jails, l, err := list[wire.JailStatus](ctx, of(env), wire.GetJails, wire.GetJail, name)
+	jails, l, err := list[jailapi.JailStatus](ctx, of(env), jailapi.GetJails, jailapi.GetJail, name)
 	l.Wide = []string{"PID", "LAST EXIT", "IMAGE", "CPU", "MEMORY", "VOLUMES"}
 	l.Rows = [][]string{{"NAME", "PHASE", "RESTARTS", "ADDRESS", "PID", "LAST EXIT", "IMAGE", "CPU", "MEMORY", "VOLUMES", "MESSAGE"}}
 	for _, j := range jails {
@@ -37,22 +37,22 @@ func getJails(ctx context.Context, env plugin.Env, name string) (plugin.Listing,
 }
 
 // phase returns the phase, and when the agent acts again.
-func phase(j *wire.JailStatus) string {
-	if j.Phase == wire.BackOff && j.Backoff.RetryIn != nil {
+func phase(j *jailapi.JailStatus) string {
+	if j.Phase == jailapi.BackOff && j.Backoff.RetryIn != nil {
 		return fmt.Sprintf("%s (%ds)", j.Phase, *j.Backoff.RetryIn)
 	}
 	return string(j.Phase)
 }
 
 // cause says why a jail is in its phase: its last error, or how its command ended.
-func cause(j *wire.JailStatus) string {
-	if j.LastError == "" && j.LastExit != nil && (j.Phase == wire.BackOff || j.Phase == wire.Stopped) {
+func cause(j *jailapi.JailStatus) string {
+	if j.LastError == "" && j.LastExit != nil && (j.Phase == jailapi.BackOff || j.Phase == jailapi.Stopped) {
 		return "its command ended with exit code " + lastExit(j.LastExit)
 	}
 	return j.LastError
 }
 
-func lastExit(e *wire.Exit) string {
+func lastExit(e *jailapi.Exit) string {
 	switch {
 	case e == nil:
 		return ""
@@ -71,7 +71,7 @@ func number(n int) string {
 
 // getVolumes lists volumes.
 func getVolumes(ctx context.Context, env plugin.Env, name string) (plugin.Listing, error) {
-	volumes, l, err := list[wire.Volume](ctx, of(env), wire.GetVolumes, wire.GetVolume, name)
+	volumes, l, err := list[jailapi.Volume](ctx, of(env), jailapi.GetVolumes, jailapi.GetVolume, name)
 	l.Rows = [][]string{{"NAME", "SIZE", "JAILS"}}
 	for _, v := range volumes {
 		l.Rows = append(l.Rows, []string{v.Name, size(v.Size), strings.Join(v.Jails, ",")})

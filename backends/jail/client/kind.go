@@ -10,6 +10,7 @@ import (
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/plugin"
+	"github.com/tlspu/keel/core/report"
 )
 
 // Kinds returns the kinds of document and object that jail agents manage, or will manage.
@@ -43,12 +44,12 @@ func parse[T any](docs []plugin.Doc, read func(*document.Value) (*T, error)) (al
 	for i, doc := range docs {
 		one, err := read(doc.Value)
 		if err != nil {
-			errs[i] = plugin.Invalid(err)
+			errs[i] = report.Invalid(err)
 			continue
 		}
 		name := doc.Value.Get("metadata").Get("name").Text
 		if source, again := first[name]; again {
-			errs[i] = plugin.Invalid(fmt.Errorf("metadata.name: %s %s is in %s already", strings.ToLower(doc.Value.Get("kind").Text), name, source))
+			errs[i] = report.Invalid(fmt.Errorf("metadata.name: %s %s is in %s already", strings.ToLower(doc.Value.Get("kind").Text), name, source))
 			continue
 		}
 		all[i], first[name] = one, doc.Source

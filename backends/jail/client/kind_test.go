@@ -12,15 +12,16 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/tlspu/keel/api/document"
-	"github.com/tlspu/keel/api/wire"
+	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/client"
 	"github.com/tlspu/keel/core/plugin"
+	"github.com/tlspu/keel/core/report"
 )
 
 // examples returns the documents on the page of jails, by kind.
 func examples(t *testing.T) map[string]string {
 	t.Helper()
-	page, err := os.ReadFile("../../../docs/spec/jail.md")
+	page, err := os.ReadFile("../../../docs/reference/jail.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -69,7 +70,7 @@ func TestKinds_validate(t *testing.T) {
 			}
 			for i, err := range kind.Validate(t.Context(), plugin.Env{}, docs) {
 				code, text := 0, ""
-				if exit := new(plugin.Exit); errors.As(err, &exit) {
+				if exit := new(report.ExitError); errors.As(err, &exit) {
 					code, text = exit.Code, exit.Error()
 				}
 				if code != want[i].code || !strings.Contains(text, want[i].text) || (err == nil) != (want[i].code == 0) {
@@ -95,7 +96,7 @@ func TestKinds_thatAreOnlyValidated(t *testing.T) {
 
 // The page of jails has every key of a status.
 func TestPage_statusEqualsTheCode(t *testing.T) {
-	page, err := os.ReadFile("../../../docs/spec/jail.md")
+	page, err := os.ReadFile("../../../docs/reference/jail.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -105,7 +106,7 @@ func TestPage_statusEqualsTheCode(t *testing.T) {
 	for _, m := range regexp.MustCompile("(?m)^\\| `([^`]+)` \\|").FindAllStringSubmatch(table, -1) {
 		got = append(got, m[1])
 	}
-	if diff := cmp.Diff(keys(reflect.TypeFor[wire.JailStatus](), ""), got); diff != "" {
+	if diff := cmp.Diff(keys(reflect.TypeFor[jailapi.JailStatus](), ""), got); diff != "" {
 		t.Errorf("-code +page:\n%s", diff)
 	}
 }

@@ -6,22 +6,23 @@ import (
 	"fmt"
 	"io"
 
-	"github.com/tlspu/keel/api/wire"
+	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/plugin"
+	"github.com/tlspu/keel/core/report"
 )
 
-// Roles returns the subcommands for one jail or volume. They talk to the socket of an
+// Commands returns the subcommands for one jail or volume. They talk to the socket of an
 // agent only.
-func Roles() []plugin.Role { return []plugin.Role{logsRole(), execRole(), deleteVolumeRole()} }
+func Commands() []plugin.Command { return []plugin.Command{logsRole(), execRole(), deleteVolumeRole()} }
 
 type logsSettings struct {
 	Settings
 	Follow bool `flag:"follow" short:"f" usage:"go on with new output until Ctrl-C"`
 }
 
-func logsRole() plugin.Role {
-	return plugin.Role{
+func logsRole() plugin.Command {
+	return plugin.Command{
 		Name: "logs", Args: "NAME", Summary: "print the output of a jail's command",
 		Example: "  keel logs web\n  keel logs -f web",
 		Settings: func() any {
@@ -50,7 +51,7 @@ func logsRole() plugin.Role {
 
 // copy copies the output of a jail.
 func (s *logsSettings) copy(ctx context.Context, to io.Writer, name, query string) error {
-	res, err := s.send(ctx, wire.GetLogs, name, query, nil)
+	res, err := s.send(ctx, jailapi.GetLogs, name, query, nil)
 	if err != nil {
 		return err
 	}
@@ -79,8 +80,8 @@ type deleteVolumeSettings struct {
 	Yes bool `flag:"yes" usage:"confirm that the data of the volume is lost"`
 }
 
-func deleteVolumeRole() plugin.Role {
-	return plugin.Role{
+func deleteVolumeRole() plugin.Command {
+	return plugin.Command{
 		Name: "delete-volume", Args: "NAME", Summary: "destroy a volume of jails with its data",
 		Long: `Destroy a volume of jails with its data. Deleting a jail keeps its volumes, so that
 the next jail of that name has them.`,
@@ -99,17 +100,19 @@ the next jail of that name has them.`,
 			case !s.Yes:
 				return usage(fmt.Sprintf("the data of volume %s would be lost: confirm with --yes", env.Args[0]))
 			}
-			if _, err := s.call(ctx, wire.DeleteVolume, env.Args[0], nil); err != nil {
+			if _, err := s.call(ctx, jailapi.DeleteVolume, env.Args[0], nil); err != nil {
 				return err
 			}
-			done := plugin.Results{Out: env.Out, Deleting: true}
+			done := report.Results{Out: env.Out, Deleting: true}
 			done.Add(drift.Result{Target: "volume/" + env.Args[0], Changed: true})
 			return nil
 		},
 	}
 }
 
-func usage(text string) error { return &plugin.Exit{Code: plugin.ExitUsage, Err: errors.New(text)} }
+func usage(text string) error {
+	return &report.ExitError{Code: report.ExitUsage, Err: errors.New(text)}
+}
 
 // names returns the names of all objects, for a shell that completes them.
 func names(ctx context.Context, get func(context.Context, plugin.Env, string) (plugin.Listing, error), s *Settings) []string {

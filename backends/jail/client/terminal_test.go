@@ -14,7 +14,7 @@ import (
 	"golang.org/x/term"
 	"gopkg.in/yaml.v3"
 
-	"github.com/tlspu/keel/api/wire"
+	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/client"
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/plugin"
@@ -34,7 +34,7 @@ func TestExec_terminal(t *testing.T) {
 	sizes <- command.Size{Rows: 30, Columns: 90}
 	keys, press := io.Pipe()
 	socket := listen(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		var request wire.Exec
+		var request jailapi.Exec
 		text, _ := io.ReadAll(r.Body)
 		if err := yaml.Unmarshal(text, &request); err != nil || request.Terminal == nil {
 			answer(w, http.StatusBadRequest, "no terminal")
@@ -42,16 +42,16 @@ func TestExec_terminal(t *testing.T) {
 		}
 		conn, frames := upgrade(w)
 		defer func() { _ = conn.Close() }()
-		_ = frames.Send(wire.Stdout, fmt.Appendf(nil, "%+v\r\n", *request.Terminal))
+		_ = frames.Send(jailapi.Stdout, fmt.Appendf(nil, "%+v\r\n", *request.Terminal))
 		sizes <- command.Size{Rows: 40, Columns: 100}
-		if kind, data, err := frames.Receive(); kind != wire.Resize || err != nil {
-			_ = frames.Send(wire.Failed, fmt.Appendf(nil, "got %c%s", kind, data))
+		if kind, data, err := frames.Receive(); kind != jailapi.Resize || err != nil {
+			_ = frames.Send(jailapi.Failed, fmt.Appendf(nil, "got %c%s", kind, data))
 			return
 		}
 		go func() { _, _ = press.Write([]byte{3}) }() // Ctrl-C
 		_, data, _ := frames.Receive()
-		_ = frames.Send(wire.Stdout, fmt.Appendf(nil, "key %v\r\n", data))
-		_ = frames.Send(wire.Exited, []byte("3"))
+		_ = frames.Send(jailapi.Stdout, fmt.Appendf(nil, "key %v\r\n", data))
+		_ = frames.Send(jailapi.Exited, []byte("3"))
 	}))
 	var out bytes.Buffer
 	status, err := command.Exec{}.Attach(t.Context(), command.Cmd{
@@ -71,8 +71,8 @@ func execInTerminal(t *testing.T, socket string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	roles := client.Roles()
-	role := roles[slices.IndexFunc(roles, func(r plugin.Role) bool { return r.Name == "exec" })]
+	roles := client.Commands()
+	role := roles[slices.IndexFunc(roles, func(r plugin.Command) bool { return r.Name == "exec" })]
 	settings := role.Settings()
 	s := reflect.ValueOf(settings).Elem()
 	s.FieldByName("Socket").SetString(socket)

@@ -16,9 +16,10 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 
 	"github.com/tlspu/keel/api/v1alpha1"
-	"github.com/tlspu/keel/backends/kubernetes/cluster"
-	"github.com/tlspu/keel/core/httpd"
+	"github.com/tlspu/keel/backends/kubernetes/internal/kubeclient"
+	"github.com/tlspu/keel/core/daemon"
 	"github.com/tlspu/keel/core/plugin"
+	"github.com/tlspu/keel/core/report"
 )
 
 // leaseName is the name of the Lease, and of the component in Events.
@@ -32,9 +33,9 @@ type settings struct {
 	HealthAddr     string `flag:"health-addr" usage:"address for /healthz and /readyz, 0: none"`
 }
 
-// Role returns the subcommand controlplane of the backend kubernetes.
-func Role() plugin.Role {
-	return plugin.Role{
+// Command returns the subcommand controlplane of the backend kubernetes.
+func Command() plugin.Command {
+	return plugin.Command{
 		Name: "controlplane", DefaultBackend: "jail",
 		Summary: "manage what concerns all nodes of a cluster",
 		Long: `Manage what concerns all nodes of a cluster until the controller is stopped. It
@@ -59,10 +60,10 @@ Of several instances one leads, and the others wait for its Lease.`,
 type controller struct {
 	settings settings
 	env      plugin.Env
-	client   *cluster.Client // for the Lease only, so that nothing delays it
+	client   *kubeclient.Client // for the Lease only, so that nothing delays it
 	election *election
 	metrics  *metrics
-	health   httpd.Health
+	health   daemon.Health
 	times    times
 }
 
@@ -78,11 +79,11 @@ func newController(env plugin.Env, s settings) (*controller, error) {
 	c := &controller{settings: s, env: env, metrics: newMetrics(env.Version), times: times{source: 30 * time.Second, status: 10 * time.Second, look: time.Minute, agent: 10 * time.Minute}}
 	var err error
 	if c.client, err = c.connect(); err != nil {
-		return nil, &plugin.Exit{Code: plugin.ExitUnreadable, Err: err}
+		return nil, &report.ExitError{Code: report.ExitUnreadable, Err: err}
 	}
 	namespace := cmp.Or(s.LeaseNamespace, c.client.Namespace)
 	if namespace == "" {
-		return nil, &plugin.Exit{Code: plugin.ExitInvalid, Err: errors.New("lease-namespace: is missing: name the namespace for the Lease " + leaseName)}
+		return nil, &report.ExitError{Code: report.ExitInvalid, Err: errors.New("lease-namespace: is missing: name the namespace for the Lease " + leaseName)}
 	}
 	host, err := os.Hostname()
 	if err != nil {
@@ -97,12 +98,12 @@ func newController(env plugin.Env, s settings) (*controller, error) {
 }
 
 // connect returns a client for the controller's own cluster. It sends nothing.
-func (c *controller) connect() (*cluster.Client, error) {
-	return cluster.Connect(c.settings.Kubeconfig, c.options(c.env.Log))
+func (c *controller) connect() (*kubeclient.Client, error) {
+	return kubeclient.Connect(c.settings.Kubeconfig, c.options(c.env.Log))
 }
 
-func (c *controller) options(log *slog.Logger) cluster.Options {
-	return cluster.Options{Agent: leaseName + "/" + c.env.Version, Who: "controller", Scheme: scheme(), Rate: 100, Log: log}
+func (c *controller) options(log *slog.Logger) kubeclient.Options {
+	return kubeclient.Options{Agent: leaseName + "/" + c.env.Version, Who: "controller", Scheme: scheme(), Rate: 100, Log: log}
 }
 
 // scheme has only the types that are followed.
@@ -110,22 +111,22 @@ func scheme() *runtime.Scheme {
 	s := runtime.NewScheme()
 	metav1.AddToGroupVersion(s, corev1.SchemeGroupVersion)
 	s.AddKnownTypeWithName(corev1.SchemeGroupVersion.WithKind("Node"), &nodeObject{})
-	s.AddKnownTypeWithName(corev1.SchemeGroupVersion.WithKind("NodeList"), &cluster.List[nodeObject, *nodeObject]{})
+	s.AddKnownTypeWithName(corev1.SchemeGroupVersion.WithKind("NodeList"), &kubeclient.List[nodeObject, *nodeObject]{})
 	metav1.AddToGroupVersion(s, v1alpha1.GroupVersion)
 	s.AddKnownTypes(v1alpha1.GroupVersion, &v1alpha1.KataConfig{}, &v1alpha1.KataConfigList{},
 		&v1alpha1.NodeConfig{}, &v1alpha1.NodeConfigList{}, &v1alpha1.NodeState{}, &v1alpha1.NodeStateList{})
 	metav1.AddToGroupVersion(s, machineGroup())
 	s.AddKnownTypeWithName(machineGroup().WithKind(machineKind), &machineObject{})
-	s.AddKnownTypeWithName(machineGroup().WithKind(machineKind+"List"), &cluster.List[machineObject, *machineObject]{})
+	s.AddKnownTypeWithName(machineGroup().WithKind(machineKind+"List"), &kubeclient.List[machineObject, *machineObject]{})
 	metav1.AddToGroupVersion(s, coordinationv1.SchemeGroupVersion)
 	return s
 }
 
 // run serves metrics and probes, and leads whenever it has the Lease, until ctx ends.
 func (c *controller) run(ctx context.Context) error {
-	server, err := httpd.Monitor(ctx, c.settings.MetricsAddr, c.settings.HealthAddr, c.metrics.handler(c.env.Log), c.health.Handler(c.env.Now), c.env.Log)
-	if errors.Is(err, httpd.ErrAddress) {
-		err = &plugin.Exit{Code: plugin.ExitInvalid, Err: err}
+	server, err := daemon.Monitor(ctx, c.settings.MetricsAddr, c.settings.HealthAddr, c.metrics.handler(c.env.Log), c.health.Handler(c.env.Now), c.env.Log)
+	if errors.Is(err, daemon.ErrAddress) {
+		err = &report.ExitError{Code: report.ExitInvalid, Err: err}
 	}
 	if err != nil {
 		return err
@@ -145,9 +146,9 @@ func (c *controller) run(ctx context.Context) error {
 }
 
 // turn records for the probes that the controller works, and whether it can reach its cluster.
-func (c *controller) turn(within time.Duration, client *cluster.Client) {
+func (c *controller) turn(within time.Duration, client *kubeclient.Client) {
 	err := client.Err()
-	c.health.Turn(c.env.Now(), within)
+	c.health.Heartbeat(c.env.Now(), within)
 	c.health.SetReady(err == nil, err)
 }
 
@@ -165,7 +166,7 @@ func (c *controller) lead(ctx context.Context) {
 	}
 	s := c.newSite(client, c.env.Log)
 	s.turn = func() { c.turn(5*runTimeout, client) }
-	events := cluster.NewEvents(client, corev1.EventSource{Component: leaseName, Host: c.election.identity}, func(o cluster.Outcome) { c.metrics.wrote("events", o) })
+	events := kubeclient.NewEvents(client, corev1.EventSource{Component: leaseName, Host: c.election.identity}, func(o kubeclient.Outcome) { c.metrics.wrote("events", o) })
 	var running sync.WaitGroup
 	running.Go(func() { events.Run(ctx) })
 	// One line for each kind of object that the controller looks after.

@@ -16,7 +16,7 @@ import (
 	"k8s.io/client-go/rest"
 
 	"github.com/tlspu/keel/api/v1alpha1"
-	"github.com/tlspu/keel/backends/kubernetes/cluster"
+	"github.com/tlspu/keel/backends/kubernetes/internal/kubeclient"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/plugin"
 )
@@ -149,7 +149,7 @@ func TestSummarize_onlyOnChange(t *testing.T) {
 // While the Nodes cannot be read, the result of a new one would look like that of one that is
 // gone, and "all nodes" might be too few.
 func TestSummaryTarget_unreadNodes(t *testing.T) {
-	client, err := cluster.New(&rest.Config{}, "", cluster.Options{Scheme: scheme(), Log: slog.New(slog.DiscardHandler)})
+	client, err := kubeclient.New(&rest.Config{}, "", kubeclient.Options{Scheme: scheme(), Log: slog.New(slog.DiscardHandler)})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -170,7 +170,7 @@ func TestSummaryTarget_unreadNodes(t *testing.T) {
 // earliest.
 func TestNodeConfigs_schedule(t *testing.T) {
 	now := noon
-	client, err := cluster.New(&rest.Config{}, "", cluster.Options{Scheme: scheme()})
+	client, err := kubeclient.New(&rest.Config{}, "", kubeclient.Options{Scheme: scheme()})
 	if err != nil {
 		t.Fatal(err)
 	}

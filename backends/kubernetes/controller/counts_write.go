@@ -10,7 +10,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/tlspu/keel/api/v1alpha1"
-	"github.com/tlspu/keel/backends/kubernetes/cluster"
+	"github.com/tlspu/keel/backends/kubernetes/internal/kubeclient"
 	"github.com/tlspu/keel/core/drift"
 )
 
@@ -40,8 +40,8 @@ func newNodeConfigs(ctx context.Context, s *site) *nodeConfigs {
 	c.configTable.same = func(a, b *v1alpha1.NodeConfig) bool { return a.ResourceVersion == b.ResourceVersion }
 	c.stateTable.row = newState
 	c.stateTable.same = func(a, b *nodeState) bool { return a.version == b.version }
-	follow(ctx, s, &c.configTable, cluster.Feed{Group: v1alpha1.GroupVersion, Resource: "nodeconfigs", Example: &v1alpha1.NodeConfig{}})
-	follow(ctx, s, &c.stateTable, cluster.Feed{Group: v1alpha1.GroupVersion, Resource: "nodestates", Example: &v1alpha1.NodeState{}})
+	follow(ctx, s, &c.configTable, kubeclient.Feed{Group: v1alpha1.GroupVersion, Resource: "nodeconfigs", Example: &v1alpha1.NodeConfig{}})
+	follow(ctx, s, &c.stateTable, kubeclient.Feed{Group: v1alpha1.GroupVersion, Resource: "nodestates", Example: &v1alpha1.NodeState{}})
 	return c
 }
 

@@ -10,7 +10,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/tlspu/keel/api/v1alpha1"
-	"github.com/tlspu/keel/backends/kubernetes/cluster"
+	"github.com/tlspu/keel/backends/kubernetes/internal/kubeclient"
 )
 
 func read(t *testing.T, name string) string {
@@ -25,7 +25,7 @@ func read(t *testing.T, name string) string {
 // The page lists every metric, and the alerts use no other.
 func TestMetrics_areOnThePage(t *testing.T) {
 	m := newMetrics("1")
-	m.wrote("nodes", cluster.Written)
+	m.wrote("nodes", kubeclient.Written)
 	m.counted("kata", &v1alpha1.NodeCounts{Ready: 1})
 	families, err := m.registry.Gather()
 	if err != nil {
@@ -43,7 +43,7 @@ func TestMetrics_areOnThePage(t *testing.T) {
 		names = append(names, f.GetName())
 		rows = append(rows, "| `"+f.GetName()+"` | "+strings.ToLower(f.GetType().String())+" | "+labels+"|")
 	}
-	listed := regexp.MustCompile("(?m)^\\| `keel_[^|]+\\|[^|]+\\|[^|]+\\|").FindAllString(read(t, "docs/spec/controlplane-kubernetes.md"), -1)
+	listed := regexp.MustCompile("(?m)^\\| `keel_[^|]+\\|[^|]+\\|[^|]+\\|").FindAllString(read(t, "docs/concepts/controller.md"), -1)
 	if diff := cmp.Diff(rows, listed); diff != "" {
 		t.Errorf("the page, -want +got:\n%s", diff)
 	}
@@ -57,7 +57,7 @@ func TestMetrics_areOnThePage(t *testing.T) {
 
 // The page explains every reason.
 func TestReasons_areOnThePage(t *testing.T) {
-	page := read(t, "docs/spec/controlplane-kubernetes.md")
+	page := read(t, "docs/concepts/controller.md")
 	for _, m := range regexp.MustCompile(`(?m)^\treason\w+\s+= "(\w+)"`).FindAllStringSubmatch(read(t, "backends/kubernetes/controller/delivery.go"), -1) {
 		if !strings.Contains(page, "`"+m[1]+"`") {
 			t.Errorf("the page lacks %s", m[1])

@@ -19,7 +19,7 @@ import (
 
 	"github.com/tlspu/keel/api/kata"
 	"github.com/tlspu/keel/api/v1alpha1"
-	"github.com/tlspu/keel/backends/kubernetes/cluster"
+	"github.com/tlspu/keel/backends/kubernetes/internal/kubeclient"
 	"github.com/tlspu/keel/core/drift"
 )
 
@@ -29,7 +29,7 @@ const finalizer = "keel.tlspu.io/kata-config"
 // kataConfigs delivers KataConfigs to the Nodes beside them.
 type kataConfigs struct {
 	delivery
-	events  *cluster.Events
+	events  *kubeclient.Events
 	table   table[v1alpha1.KataConfig]
 	configs map[string]*v1alpha1.KataConfig
 	owners  []*kataOwner         // oldest first, without deleted ones
@@ -43,7 +43,7 @@ type kataOwner struct {
 	selector labels.Selector
 }
 
-func newKataConfigs(ctx context.Context, s *site, events *cluster.Events) *kataConfigs {
+func newKataConfigs(ctx context.Context, s *site, events *kubeclient.Events) *kataConfigs {
 	k := &kataConfigs{events: events, configs: map[string]*v1alpha1.KataConfig{}, wrote: map[string]time.Time{}, ending: map[string]look{}}
 	k.delivery = delivery{site: s, prefix: title(""), oldest: k.oldest, sources: map[kata.Ref]*source{}}
 	k.table.row = func(o metav1.Object) *v1alpha1.KataConfig { return o.(*v1alpha1.KataConfig) }
@@ -51,7 +51,7 @@ func newKataConfigs(ctx context.Context, s *site, events *cluster.Events) *kataC
 		return a.UID == b.UID && a.Generation == b.Generation && a.DeletionTimestamp.Equal(b.DeletionTimestamp) &&
 			slices.Equal(a.Finalizers, b.Finalizers) && equality.Semantic.DeepEqual(a.Status, b.Status)
 	}
-	follow(ctx, s, &k.table, cluster.Feed{Group: v1alpha1.GroupVersion, Resource: "kataconfigs", Example: &v1alpha1.KataConfig{}})
+	follow(ctx, s, &k.table, kubeclient.Feed{Group: v1alpha1.GroupVersion, Resource: "kataconfigs", Example: &v1alpha1.KataConfig{}})
 	return k
 }
 
@@ -273,8 +273,8 @@ func (t *kataTarget) Observe(context.Context) (declared, observed drift.State, e
 	declared = drift.State{{Path: drift.Path{heldLeaf}, Value: t.held}}
 	observed = drift.State{{Path: drift.Path{heldLeaf}, Value: slices.Contains(t.now.Finalizers, finalizer)}}
 	if t.held {
-		declared = append(declared, drift.Leaf{Path: drift.Path{statusLeaf}, Value: text(t.status)})
-		observed = append(observed, drift.Leaf{Path: drift.Path{statusLeaf}, Value: text(t.now.Status)})
+		declared = append(declared, drift.Field{Path: drift.Path{statusLeaf}, Value: text(t.status)})
+		observed = append(observed, drift.Field{Path: drift.Path{statusLeaf}, Value: text(t.now.Status)})
 	}
 	return declared, observed, nil
 }

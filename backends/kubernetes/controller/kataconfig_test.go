@@ -11,7 +11,7 @@ import (
 	"k8s.io/client-go/rest"
 
 	"github.com/tlspu/keel/api/v1alpha1"
-	"github.com/tlspu/keel/backends/kubernetes/cluster"
+	"github.com/tlspu/keel/backends/kubernetes/internal/kubeclient"
 	"github.com/tlspu/keel/core/plugin"
 )
 
@@ -19,14 +19,14 @@ import (
 // API server. Its finalizer stays while a Node has the file, for 10 minutes.
 func TestKataConfigs_finalizer(t *testing.T) {
 	now := noon
-	client, err := cluster.New(&rest.Config{}, "", cluster.Options{Scheme: scheme()})
+	client, err := kubeclient.New(&rest.Config{}, "", kubeclient.Options{Scheme: scheme()})
 	if err != nil {
 		t.Fatal(err)
 	}
 	s := (&controller{env: plugin.Env{Now: func() time.Time { return now }}, metrics: newMetrics(""), times: times{agent: 10 * time.Minute}}).newSite(client, nil)
 	ended, end := context.WithCancel(t.Context())
 	end() // the test plays the API server
-	k := newKataConfigs(ended, s, cluster.NewEvents(client, corev1.EventSource{}, nil))
+	k := newKataConfigs(ended, s, kubeclient.NewEvents(client, corev1.EventSource{}, nil))
 	s.nodes["a"] = &node{marks: marks{ref: "{}", owner: "KataConfig kata"}}
 	deleted := func(uid types.UID, finalizers ...string) *v1alpha1.KataConfig {
 		return &v1alpha1.KataConfig{ObjectMeta: metav1.ObjectMeta{Name: "kata", UID: uid, Finalizers: finalizers, DeletionTimestamp: &metav1.Time{Time: now}}}

@@ -10,12 +10,13 @@ import (
 	"github.com/tlspu/keel/api/v1alpha1"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/plugin"
+	"github.com/tlspu/keel/core/report"
 )
 
 // Kind returns the kind KataConfig for the command line. It has no targets on a machine.
 func Kind() plugin.Kind {
 	return plugin.Kind{
-		Name: v1alpha1.KataConfigKind, Plural: "kataconfigs", Elsewhere: "in a cluster: use kubectl",
+		Name: v1alpha1.KataConfigKind, Plural: "kataconfigs", ManagedBy: "in a cluster: use kubectl",
 		Validate: validate, Targets: targets, Apply: apply,
 	}
 }
@@ -38,7 +39,7 @@ func validate(_ context.Context, _ plugin.Env, docs []plugin.Doc) []error {
 		} else if err == nil {
 			first[c.Name] = doc.Source
 		}
-		errs[i] = plugin.Invalid(err)
+		errs[i] = report.Invalid(err)
 	}
 	return errs
 }

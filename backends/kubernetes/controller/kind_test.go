@@ -7,6 +7,7 @@ import (
 
 	"github.com/tlspu/keel/api/document"
 	"github.com/tlspu/keel/core/plugin"
+	"github.com/tlspu/keel/core/report"
 )
 
 const kataConfig = `apiVersion: keel.tlspu.io/v1alpha1
@@ -31,14 +32,14 @@ func TestKind(t *testing.T) {
 		text string
 	}{
 		{0, ""},
-		{plugin.ExitInvalid, "line 5: spec.nodeSelector: names no label"},
-		{plugin.ExitInvalid, "metadata.name: KataConfig kata is in a.yaml already"},
-		{plugin.ExitUnreadable, "kind: is there twice"},
+		{report.ExitInvalid, "line 5: spec.nodeSelector: names no label"},
+		{report.ExitInvalid, "metadata.name: KataConfig kata is in a.yaml already"},
+		{report.ExitUnreadable, "kind: is there twice"},
 	}
 	check := func(i int, err error, text string) {
 		t.Helper()
 		code := 0
-		if exit, ok := errors.AsType[*plugin.Exit](err); ok {
+		if exit, ok := errors.AsType[*report.ExitError](err); ok {
 			code = exit.Code
 		}
 		if code != want[i].code || (err == nil) != (text == "") || err != nil && !strings.Contains(err.Error(), text) {

@@ -13,7 +13,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/rest"
 
-	"github.com/tlspu/keel/backends/kubernetes/cluster"
+	"github.com/tlspu/keel/backends/kubernetes/internal/kubeclient"
 )
 
 // The times of client-go's leader election. A leader stops at least leaseTime-renewTime
@@ -64,7 +64,7 @@ func (e *election) run(ctx context.Context, lead func(context.Context)) {
 		e.waits()
 		l, err := e.acquire(ctx)
 		if err != nil || l == nil {
-			cluster.Sleep(ctx, retryTime)
+			kubeclient.Sleep(ctx, retryTime)
 			continue
 		}
 		e.log.Info("leading", "identity", e.identity)
@@ -79,7 +79,7 @@ func (e *election) run(ctx context.Context, lead func(context.Context)) {
 		running.Wait()
 		e.log.Info("not leading any more", "identity", e.identity)
 		e.release(ctx, l)
-		cluster.Sleep(ctx, retryTime) // lead may have failed at once
+		kubeclient.Sleep(ctx, retryTime) // lead may have failed at once
 	}
 }
 
@@ -149,7 +149,7 @@ func (e *election) renew(ctx context.Context, l *coordinationv1.Lease) (*coordin
 // renewed in time. It returns the last known Lease.
 func (e *election) hold(ctx context.Context, l *coordinationv1.Lease) *coordinationv1.Lease {
 	for {
-		cluster.Sleep(ctx, min(retryTime, e.left()))
+		kubeclient.Sleep(ctx, min(retryTime, e.left()))
 		if ctx.Err() != nil || e.left() <= 0 {
 			return l
 		}
@@ -217,13 +217,13 @@ func (e *election) release(ctx context.Context, l *coordinationv1.Lease) {
 
 // apiLeases stores a Lease on the API server.
 type apiLeases struct {
-	client          *cluster.Client
+	client          *kubeclient.Client
 	namespace, name string
 }
 
 func (s apiLeases) read(ctx context.Context) (*coordinationv1.Lease, error) {
 	l, err := s.send(ctx, s.group().Get().Name(s.name), "get")
-	if cluster.Missing(err) {
+	if kubeclient.Missing(err) {
 		s.client.Heard(s.String(), nil)
 		return nil, nil
 	}
@@ -254,7 +254,7 @@ func (s apiLeases) send(ctx context.Context, request *rest.Request, verb string)
 	if err == nil {
 		err = json.Unmarshal(body, l)
 	}
-	if !cluster.Missing(err) && !apierrors.IsConflict(err) && !apierrors.IsAlreadyExists(err) {
+	if !kubeclient.Missing(err) && !apierrors.IsConflict(err) && !apierrors.IsAlreadyExists(err) {
 		s.client.Heard(s.String(), err)
 	}
 	return l, err

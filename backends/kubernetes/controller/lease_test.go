@@ -12,7 +12,7 @@ import (
 
 	coordinationv1 "k8s.io/api/coordination/v1"
 
-	"github.com/tlspu/keel/backends/kubernetes/cluster"
+	"github.com/tlspu/keel/backends/kubernetes/internal/kubeclient"
 )
 
 // stored is the Lease of a fake API server.
@@ -129,7 +129,7 @@ func newRace(t *testing.T, skews ...time.Duration) *race {
 func (r *race) after(d time.Duration) (leader int) {
 	r.t.Helper()
 	for range d / (100 * time.Millisecond) {
-		cluster.Sleep(r.t.Context(), 100*time.Millisecond) // in virtual time
+		kubeclient.Sleep(r.t.Context(), 100*time.Millisecond) // in virtual time
 		synctest.Wait()
 		leaders, writers := 0, 0
 		leader = -1

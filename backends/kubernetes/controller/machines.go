@@ -8,23 +8,23 @@ import (
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 
-	"github.com/tlspu/keel/backends/kubernetes/cluster"
+	"github.com/tlspu/keel/backends/kubernetes/internal/kubeclient"
 )
 
 // machines delivers the kata configurations of 5-Spot's ScheduledMachines. Their Nodes are
 // in other clusters, and none of these delays another.
 type machines struct {
 	*site
-	events  *cluster.Events
+	events  *kubeclient.Events
 	table   table[machine]
 	all     map[string]*machine
 	remotes map[string]*remote // by "namespace/cluster"
 }
 
-func newMachines(ctx context.Context, s *site, events *cluster.Events) *machines {
+func newMachines(ctx context.Context, s *site, events *kubeclient.Events) *machines {
 	p := &machines{site: s, events: events, all: map[string]*machine{}, remotes: map[string]*remote{}}
 	p.table.row, p.table.same = newMachine, sameMachine
-	feed := cluster.Feed{Group: machineGroup(), Resource: "scheduledmachines", Example: &machineObject{}}
+	feed := kubeclient.Feed{Group: machineGroup(), Resource: "scheduledmachines", Example: &machineObject{}}
 	feed.Heard = func(err error) {
 		if apierrors.IsNotFound(err) {
 			err = nil // 5-Spot is not installed, or not yet

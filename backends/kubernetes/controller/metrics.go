@@ -10,7 +10,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
 	"github.com/tlspu/keel/api/v1alpha1"
-	"github.com/tlspu/keel/backends/kubernetes/cluster"
+	"github.com/tlspu/keel/backends/kubernetes/internal/kubeclient"
 )
 
 // metrics of one instance, in their own registry. They are safe for concurrent use.
@@ -37,7 +37,7 @@ func newMetrics(version string) *metrics {
 	return m
 }
 
-func (m *metrics) wrote(resource string, o cluster.Outcome) {
+func (m *metrics) wrote(resource string, o kubeclient.Outcome) {
 	m.writes.WithLabelValues(resource, string(o)).Inc()
 }
 

@@ -14,7 +14,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 
-	"github.com/tlspu/keel/backends/kubernetes/cluster"
+	"github.com/tlspu/keel/backends/kubernetes/internal/kubeclient"
 )
 
 // A remote is a workload cluster with its ScheduledMachines, and the connection to it.
@@ -69,24 +69,24 @@ func (r *remote) over() bool {
 // run keeps a connection with the current credentials until ctx ends, or nobody needs it.
 func (r *remote) run(ctx context.Context) {
 	var known []byte
-	var client *cluster.Client
+	var client *kubeclient.Client
 	var trouble error
 	stop := func() {}
 	defer func() { stop() }()
 	log := r.machines.log.With("cluster", r.namespace+"/"+r.cluster)
-	for ; ctx.Err() == nil && !r.over(); cluster.Sleep(ctx, r.machines.times.source) {
+	for ; ctx.Err() == nil && !r.over(); kubeclient.Sleep(ctx, r.machines.times.source) {
 		kubeconfig, err := r.kubeconfig(ctx)
 		if err == nil && !bytes.Equal(kubeconfig, known) {
 			stop()
 			known = nil
-			if client, err = cluster.Parse(kubeconfig, r.machines.options(log)); err == nil {
+			if client, err = kubeclient.Parse(kubeconfig, r.machines.options(log)); err == nil {
 				known, stop = kubeconfig, r.connect(ctx, client, log)
 			}
 		}
 		if err == nil {
 			err = client.Err()
 		}
-		if ctx.Err() == nil && err != nil && cluster.Class(err) != cluster.Class(trouble) {
+		if ctx.Err() == nil && err != nil && kubeclient.Class(err) != kubeclient.Class(trouble) {
 			log.Error("workload cluster cannot be reached", "err", err)
 			r.report(err)
 		}
@@ -95,7 +95,7 @@ func (r *remote) run(ctx context.Context) {
 }
 
 // connect starts to deliver in the cluster.
-func (r *remote) connect(ctx context.Context, client *cluster.Client, log *slog.Logger) (stop func()) {
+func (r *remote) connect(ctx context.Context, client *kubeclient.Client, log *slog.Logger) (stop func()) {
 	s := r.machines.newSite(client, log)
 	s.parts = []part{newMachineDelivery(r, s)}
 	r.mu.Lock()
@@ -140,7 +140,7 @@ func (r *remote) kubeconfig(ctx context.Context) ([]byte, error) {
 	for _, k := range secrets {
 		name := r.namespace + "/" + k.Name
 		body, err := client.Do(ctx, client.Group(corev1.SchemeGroupVersion).Get().Namespace(r.namespace).Resource("secrets").Name(k.Name), "get", "secrets", name)
-		if cluster.Missing(err) || apierrors.IsForbidden(err) { // it may be allowed to read only the other
+		if kubeclient.Missing(err) || apierrors.IsForbidden(err) { // it may be allowed to read only the other
 			errs = append(errs, err)
 			continue
 		}

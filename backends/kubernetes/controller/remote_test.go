@@ -13,7 +13,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/rest"
 
-	"github.com/tlspu/keel/backends/kubernetes/cluster"
+	"github.com/tlspu/keel/backends/kubernetes/internal/kubeclient"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/test/kubetest"
 )
@@ -89,7 +89,7 @@ func TestMachines_afterTheLast(t *testing.T) {
 func TestRemote_kubeconfig(t *testing.T) {
 	secret := kubetest.Answer{Code: http.StatusOK, Body: `{"kind":"Secret","apiVersion":"v1","data":{"value":"eA=="}}`}
 	api := kubetest.NewFake(kubetest.InOrder(kubetest.Refusal(http.StatusServiceUnavailable, metav1.StatusReasonServiceUnavailable, "no", ""), secret))
-	client, err := cluster.New(&rest.Config{Transport: api}, "", cluster.Options{Scheme: scheme()})
+	client, err := kubeclient.New(&rest.Config{Transport: api}, "", kubeclient.Options{Scheme: scheme()})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -108,7 +108,7 @@ func TestRemote_kubeconfig(t *testing.T) {
 // A write that comes too late for the known state is no failure: it would raise an alert.
 func TestSite_send_conflict(t *testing.T) {
 	api := kubetest.NewFake(kubetest.InOrder(kubetest.Refusal(http.StatusConflict, metav1.StatusReasonConflict, "no", "")))
-	client, err := cluster.New(&rest.Config{Transport: api}, "", cluster.Options{Scheme: scheme()})
+	client, err := kubeclient.New(&rest.Config{Transport: api}, "", kubeclient.Options{Scheme: scheme()})
 	if err != nil {
 		t.Fatal(err)
 	}

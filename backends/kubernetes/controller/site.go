@@ -12,7 +12,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/rest"
 
-	"github.com/tlspu/keel/backends/kubernetes/cluster"
+	"github.com/tlspu/keel/backends/kubernetes/internal/kubeclient"
 	"github.com/tlspu/keel/core/drift"
 )
 
@@ -35,7 +35,7 @@ type part interface {
 // not wait for each other. Its state belongs to the loop's goroutine.
 type site struct {
 	*controller
-	client *cluster.Client
+	client *kubeclient.Client
 	log    *slog.Logger
 	woken  chan struct{}
 	loop   drift.Loop
@@ -47,10 +47,10 @@ type site struct {
 	running sync.WaitGroup
 }
 
-func (c *controller) newSite(client *cluster.Client, log *slog.Logger) *site {
+func (c *controller) newSite(client *kubeclient.Client, log *slog.Logger) *site {
 	s := &site{controller: c, client: client, log: log, woken: make(chan struct{}, 1), nodes: map[string]*node{}}
 	s.loop = drift.Loop{
-		Refresh: s.refresh, Poll: poll, Woken: s.woken, Deadline: runTimeout, Now: c.env.Now, Done: s.done,
+		Refresh: s.refresh, Poll: poll, Wakeups: s.woken, Deadline: runTimeout, Now: c.env.Now, Done: s.done,
 		Schedule: drift.Schedule{Backoff: drift.Backoff{Min: time.Second, Max: time.Minute}},
 	}
 	return s
@@ -66,12 +66,12 @@ func (s *site) run(ctx context.Context) {
 	s.client.Wait()
 }
 
-func nodesFeed() cluster.Feed {
-	return cluster.Feed{Group: corev1.SchemeGroupVersion, Resource: "nodes", Example: &nodeObject{}, Leading: true}
+func nodesFeed() kubeclient.Feed {
+	return kubeclient.Feed{Group: corev1.SchemeGroupVersion, Resource: "nodes", Example: &nodeObject{}, Leading: true}
 }
 
 // follow fills a table until ctx ends, and wakes the loop after each change.
-func follow[T any](ctx context.Context, s *site, t *table[T], f cluster.Feed) {
+func follow[T any](ctx context.Context, s *site, t *table[T], f kubeclient.Feed) {
 	t.wake, f.Store, f.Newest = s.wake, t, true
 	s.client.Follow(ctx, f)
 }
@@ -122,9 +122,9 @@ func (s *site) send(ctx context.Context, request *rest.Request, verb, resource, 
 	}
 	defer cancel()
 	body, err := s.client.Do(ctx, request, verb, resource, which)
-	if apierrors.IsConflict(err) || cluster.Missing(err) {
+	if apierrors.IsConflict(err) || kubeclient.Missing(err) {
 		return nil, &drift.Wait{Until: s.env.Now().Add(time.Second), Reason: err.Error()}
 	}
-	s.metrics.wrote(resource, cluster.OutcomeOf(err))
+	s.metrics.wrote(resource, kubeclient.OutcomeOf(err))
 	return body, err
 }

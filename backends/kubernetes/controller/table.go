@@ -8,10 +8,10 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/tools/cache"
 
-	"github.com/tlspu/keel/backends/kubernetes/cluster"
+	"github.com/tlspu/keel/backends/kubernetes/internal/kubeclient"
 )
 
-// A table is the store of a cluster.Feed. It keeps a row for each object, and hands the
+// A table is the store of a kubeclient.Feed. It keeps a row for each object, and hands the
 // changes to the loop. Rows are never changed, only replaced.
 type table[T any] struct {
 	// row returns what is needed of an object.
@@ -71,7 +71,7 @@ func (t *table[T]) learn(o metav1.Object) *T {
 	if t.rows[key] == nil {
 		return t.row(o)
 	}
-	if !cluster.Newer(t.known[key], o.GetResourceVersion()) {
+	if !kubeclient.Newer(t.known[key], o.GetResourceVersion()) {
 		if t.put(o) {
 			t.wake() // the watch will not report it as a change
 		}
@@ -107,7 +107,7 @@ func (t *table[T]) Add(v any) error {
 		return fmt.Errorf("a %T has no metadata", v)
 	}
 	t.mu.Lock()
-	changed := !cluster.Newer(t.known[key(o)], o.GetResourceVersion()) && t.put(o)
+	changed := !kubeclient.Newer(t.known[key(o)], o.GetResourceVersion()) && t.put(o)
 	t.mu.Unlock()
 	if changed {
 		t.wake()

@@ -18,6 +18,7 @@ import (
 	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/plugin"
+	"github.com/tlspu/keel/core/report"
 )
 
 // Prefixes of claims on files: on a path, on the file that a path leads to, and on a
@@ -54,7 +55,7 @@ func claimed(nc *v1alpha1.NodeConfig, handlers *plugin.Registry[handler.Handler]
 }
 
 func claimsOf(h handler.Handler, params map[string]string) (claims []string, vague bool) {
-	d, ok := h.(handler.Described)
+	d, ok := h.(handler.Describer)
 	if !ok {
 		return nil, true
 	}
@@ -64,7 +65,7 @@ func claimsOf(h handler.Handler, params map[string]string) (claims []string, vag
 
 // owned returns the readable claims that follow from parameters. Those with templates are
 // not. A part has no claim if its file has none.
-func owned(d handler.Described, params map[string]string) []string {
+func owned(d handler.Describer, params map[string]string) []string {
 	homeless := false
 	return slices.DeleteFunc(d.Claims(params), func(claim string) bool {
 		_, what, _ := strings.Cut(claim, ":")
@@ -327,7 +328,7 @@ func (e exclusive) Texts(ctx context.Context) drift.Texts { return drift.TextsOf
 
 func (e exclusive) Observe(ctx context.Context) (declared, observed drift.State, err error) {
 	if err := e.claims.again(e.id); err != nil {
-		return nil, nil, plugin.Invalid(err)
+		return nil, nil, report.Invalid(err)
 	}
 	return e.Planner.Observe(ctx)
 }
@@ -354,7 +355,7 @@ func (c *Claims) again(id string) error {
 func (e exclusive) Plan(ctx context.Context, r drift.Report) ([]drift.Step, error) {
 	e.claims.Set(e.id, e.config)
 	if err := e.claims.Conflict(e.id); err != nil {
-		return nil, plugin.Invalid(err)
+		return nil, report.Invalid(err)
 	}
 	steps, err := e.Planner.Plan(ctx, r)
 	for i, s := range steps {

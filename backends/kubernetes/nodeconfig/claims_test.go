@@ -284,7 +284,7 @@ func TestClaims_homes(t *testing.T) {
 }
 
 // claimer claims what its parameters say, separated by commas.
-type claimer struct{ handler.Described }
+type claimer struct{ handler.Describer }
 
 func (claimer) Claims(params map[string]string) []string { return strings.Split(params["claims"], ",") }
 

@@ -20,10 +20,11 @@ import (
 
 	"github.com/tlspu/keel/api/document"
 	"github.com/tlspu/keel/api/v1alpha1"
-	"github.com/tlspu/keel/backends/kubernetes/node/render"
+	"github.com/tlspu/keel/backends/kubernetes/nodeconfig/template"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/core/plugin"
+	"github.com/tlspu/keel/core/report"
 )
 
 // A Config is a validated NodeConfig. Do not change it. Pack it if it is stored.
@@ -143,14 +144,14 @@ func judge(problems *document.Problems, spec v1alpha1.NodeConfigSpec, handlers *
 		return
 	}
 	checkParams(problems, h.Validate(spec.Params))
-	listed := render.Data{ConfigMaps: names(spec.ConfigMaps), Secrets: names(spec.Secrets)}
+	listed := template.Data{ConfigMaps: names(spec.ConfigMaps), Secrets: names(spec.Secrets)}
 	for _, key := range slices.Sorted(maps.Keys(spec.Params)) {
-		problems.Check(document.Path{"spec", "params", key}, render.Check(spec.Params[key], listed))
+		problems.Check(document.Path{"spec", "params", key}, template.Check(spec.Params[key], listed))
 	}
 	for field, units := range spec.Units() {
 		for i, unit := range *units {
 			if v1alpha1.IsTemplate(unit) {
-				problems.Check(document.Path{"spec", field}.Item(i), render.Check(unit, listed))
+				problems.Check(document.Path{"spec", field}.Item(i), template.Check(unit, listed))
 			}
 		}
 	}
@@ -173,8 +174,8 @@ func checkParams(problems *document.Problems, err error) {
 }
 
 // names returns the referenced objects without content.
-func names(refs []v1alpha1.DataRef) []render.Object {
-	objects := make([]render.Object, len(refs))
+func names(refs []v1alpha1.DataRef) []template.Object {
+	objects := make([]template.Object, len(refs))
 	for i, ref := range refs {
 		objects[i].As = ref.As
 	}
@@ -220,7 +221,7 @@ func (c *Config) Fault() error {
 	if c.Err == nil {
 		return nil
 	}
-	return &plugin.Fault{Source: c.Source, Err: c.Err}
+	return &report.DocumentError{Source: c.Source, Err: c.Err}
 }
 
 // Unpack returns the spec, after Resolve with the values for this node. Do not change
@@ -271,7 +272,7 @@ func unknownParams(spec v1alpha1.NodeConfigSpec, handlers *plugin.Registry[handl
 	if err != nil {
 		return nil, nil
 	}
-	d, ok := h.(handler.Described)
+	d, ok := h.(handler.Describer)
 	if !ok {
 		return nil, nil
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/plugin"
+	"github.com/tlspu/keel/core/report"
 	"github.com/tlspu/keel/test/contract"
 	"github.com/tlspu/keel/test/nodetest"
 )
@@ -133,12 +134,12 @@ func TestCheckTypos_state(t *testing.T) {
 	}
 }
 
-// TestValidate_repeatedKey checks the exit code in docs/cli/exit-codes.md.
+// TestValidate_repeatedKey checks the exit code in docs/reference/cli/exit-codes.md.
 func TestValidate_repeatedKey(t *testing.T) {
 	w := newWorld(t)
 	errs := validate(t.Context(), w.Env, []plugin.Doc{nodetest.Document("a.yaml", strings.Replace(nodetest.Doc("a", "one"), "value:", "value: x, value:", 1))})
-	var exit *plugin.Exit
-	if !errors.As(errs[0], &exit) || exit.Code != plugin.ExitUnreadable {
+	var exit *report.ExitError
+	if !errors.As(errs[0], &exit) || exit.Code != report.ExitUnreadable {
 		t.Errorf("error %v", errs[0])
 	}
 }

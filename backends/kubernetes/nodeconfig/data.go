@@ -7,9 +7,9 @@ import (
 	"fmt"
 
 	"github.com/tlspu/keel/api/v1alpha1"
-	"github.com/tlspu/keel/backends/kubernetes/node/render"
+	"github.com/tlspu/keel/backends/kubernetes/nodeconfig/template"
 	"github.com/tlspu/keel/core/drift"
-	"github.com/tlspu/keel/core/plugin"
+	"github.com/tlspu/keel/core/report"
 )
 
 // A Datum is a ConfigMap or Secret from a document. If the document is invalid, Err is
@@ -39,7 +39,7 @@ func (d *Datum) Same(other *Datum) bool {
 }
 
 // Fault returns Err with the name of the document.
-func (d *Datum) Fault() error { return &plugin.Fault{Source: d.source, Err: d.Err} }
+func (d *Datum) Fault() error { return &report.DocumentError{Source: d.source, Err: d.Err} }
 
 // A Dataset finds ConfigMaps and Secrets by their titles.
 type Dataset map[string][]*Datum
@@ -104,7 +104,7 @@ func (s Dataset) FindIn(title string, unread error) (*v1alpha1.Data, error) {
 
 // A reading is the data that a NodeConfig references, and what identifies its content.
 type reading struct {
-	configMaps, secrets []render.Object
+	configMaps, secrets []template.Object
 	// digest covers the content of ConfigMaps, and the UID and resourceVersion of
 	// Secrets. It is stored, so it never covers content of Secrets.
 	digest string
@@ -118,9 +118,9 @@ func collect(spec v1alpha1.NodeConfigSpec, find func(title string) (*v1alpha1.Da
 	var errs []error
 	sum := sha256.New()
 	var contents []byte
-	take := func(field, kind string, refs []v1alpha1.DataRef) (objects []render.Object) {
+	take := func(field, kind string, refs []v1alpha1.DataRef) (objects []template.Object) {
 		for i, ref := range refs {
-			o := render.Object{As: ref.As, Title: ref.Title(kind)}
+			o := template.Object{As: ref.As, Title: ref.Title(kind)}
 			data, err := find(o.Title)
 			if data == nil && err == nil && !ref.Optional {
 				err = fmt.Errorf("%s is not there", o.Title)

@@ -9,9 +9,11 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/tlspu/keel/backends/kubernetes/node/facts"
+	"github.com/tlspu/keel/backends/kubernetes/nodeconfig/facts"
 	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/core/localfile"
 	"github.com/tlspu/keel/core/plugin"
+	"github.com/tlspu/keel/core/report"
 )
 
 // Gather collects the facts of a node: from the host, if files is set, and from the
@@ -27,13 +29,13 @@ func Gather(ctx context.Context, files *host.View, file string) (f facts.Facts, 
 	if file == "" {
 		return f, nil, nil
 	}
-	data, err := plugin.ReadEntry(ctx, file)
+	data, err := localfile.ReadEntry(ctx, file)
 	if err != nil {
-		return f, nil, &plugin.Exit{Code: plugin.ExitUnreadable, Err: fmt.Errorf("facts %s: %w", file, err)}
+		return f, nil, &report.ExitError{Code: report.ExitUnreadable, Err: fmt.Errorf("facts %s: %w", file, err)}
 	}
 	given, err := facts.Parse(data)
 	if err != nil {
-		return f, nil, &plugin.Exit{Code: plugin.ExitInvalid, Err: plugin.Named("facts "+file, err)}
+		return f, nil, &report.ExitError{Code: report.ExitInvalid, Err: report.Named("facts "+file, err)}
 	}
 	return f, f.Add(given), nil
 }
@@ -53,11 +55,11 @@ type factSettings struct {
 }
 
 // Machine returns the root to read.
-func (s *factSettings) Machine() (root, execMode string) { return s.Root, "" }
+func (s *factSettings) Host() (root, execMode string) { return s.Root, "" }
 
-// FactsRole returns the subcommand facts.
-func FactsRole() plugin.Role {
-	return plugin.Role{
+// FactsCommand returns the subcommand facts.
+func FactsCommand() plugin.Command {
+	return plugin.Command{
 		Name:    "facts",
 		Summary: "print what is known about this node",
 		Long:    `Print the facts about this node: all, or those that are named as in templates.`,
@@ -69,11 +71,11 @@ func FactsRole() plugin.Role {
 			s := settings.(*factSettings)
 			names, err := factNames(env.Args)
 			if err != nil {
-				return &plugin.Exit{Code: plugin.ExitUsage, Err: err}
+				return &report.ExitError{Code: report.ExitUsage, Err: err}
 			}
 			files, err := host.OpenView(env.Root)
 			if err != nil {
-				return &plugin.Exit{Code: plugin.ExitUnreadable, Err: err}
+				return &report.ExitError{Code: report.ExitUnreadable, Err: err}
 			}
 			f, overruled, err := Gather(ctx, files, s.Facts)
 			WarnOfFacts(env.Log, overruled, s.Facts)
@@ -82,13 +84,13 @@ func FactsRole() plugin.Role {
 			}
 			list := lines(f, names)
 			if s.Output == "json" {
-				return plugin.WriteJSON(env.Out, map[string]any{"facts": list})
+				return report.WriteJSON(env.Out, map[string]any{"facts": list})
 			}
 			var rows [][]string
 			for _, fact := range list {
 				rows = append(rows, fact.row())
 			}
-			return plugin.WriteTable(env.Out, rows)
+			return report.WriteTable(env.Out, rows)
 		},
 	}
 }

@@ -9,7 +9,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/tlspu/keel/core/plugin"
+	"github.com/tlspu/keel/core/report"
 	"github.com/tlspu/keel/test/nodetest"
 )
 
@@ -25,9 +25,9 @@ func printed(t *testing.T, form, file string) (out string, err error) {
 	}
 	var buf bytes.Buffer
 	w.Env.Out = &buf
-	s := FactsRole().Settings().(*factSettings)
+	s := FactsCommand().Settings().(*factSettings)
 	s.Root, s.Facts, s.Output = w.Env.Root, file, form
-	err = FactsRole().Run(t.Context(), w.Env, s)
+	err = FactsCommand().Run(t.Context(), w.Env, s)
 	return buf.String(), err
 }
 
@@ -105,12 +105,12 @@ func TestFacts_fileOfNoUse(t *testing.T) {
 		code int
 		want string
 	}{
-		{filepath.Join(dir, "none"), plugin.ExitUnreadable, "facts " + filepath.Join(dir, "none") + ": no such file or directory"},
-		{bad, plugin.ExitInvalid, "facts " + bad + ": line 1, column 10: os.id: must be a string, write id: \"1\"\n" +
+		{filepath.Join(dir, "none"), report.ExitUnreadable, "facts " + filepath.Join(dir, "none") + ": no such file or directory"},
+		{bad, report.ExitInvalid, "facts " + bad + ": line 1, column 10: os.id: must be a string, write id: \"1\"\n" +
 			"facts " + bad + ": line 2: nodes: unknown key, is node meant? known are node, os, kernel, cluster"},
 	} {
 		_, err := printed(t, "text", tt.file)
-		exit := (*plugin.Exit)(nil)
+		exit := (*report.ExitError)(nil)
 		if !errors.As(err, &exit) || exit.Code != tt.code || err.Error() != tt.want {
 			t.Errorf("%s: error %v, want exit %d: %s", tt.file, err, tt.code, tt.want)
 		}

@@ -15,7 +15,7 @@ import (
 // asking is a handler that observes through a query, whose answer a Pass caches.
 type asking struct{ nodetest.Setting }
 
-func (asking) Observe(ctx context.Context, l handler.Look) (declared, observed drift.State, err error) {
+func (asking) Observe(ctx context.Context, l handler.Request) (declared, observed drift.State, err error) {
 	out, err := l.Query.Run(ctx, command.Cmd{Argv: []string{"value"}, Query: true})
 	if err != nil {
 		return nil, nil, err

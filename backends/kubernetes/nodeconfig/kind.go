@@ -6,16 +6,17 @@ import (
 	"runtime"
 
 	"github.com/tlspu/keel/api/v1alpha1"
-	"github.com/tlspu/keel/backends/kubernetes/node/facts"
+	"github.com/tlspu/keel/backends/kubernetes/nodeconfig/facts"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/plugin"
+	"github.com/tlspu/keel/core/report"
 )
 
 // Kind returns the kind NodeConfig for the command line, with the data that templates
 // read.
 func Kind() plugin.Kind {
 	return plugin.Kind{
-		Name: v1alpha1.Kind, Plural: "nodeconfigs", Elsewhere: "in a cluster: use kubectl",
+		Name: v1alpha1.Kind, Plural: "nodeconfigs", ManagedBy: "in a cluster: use kubectl",
 		Data:     []string{v1alpha1.ConfigMapKind, v1alpha1.SecretKind},
 		Settings: func() any { return &Settings{} },
 		Validate: validate, Targets: targets,
@@ -54,10 +55,10 @@ func validate(ctx context.Context, env plugin.Env, docs []plugin.Doc) []error {
 	set.claim(claims)
 	for i, c := range set.configs {
 		if c == nil {
-			errs[i] = plugin.Invalid(set.data[i].Err)
+			errs[i] = report.Invalid(set.data[i].Err)
 			continue
 		}
-		if errs[i] = plugin.Invalid(errors.Join(c.Err, claims.Conflict(set.id(i)))); errs[i] == nil {
+		if errs[i] = report.Invalid(errors.Join(c.Err, claims.Conflict(set.id(i)))); errs[i] == nil {
 			errs[i] = unknown
 		}
 	}
@@ -79,7 +80,7 @@ func read(env plugin.Env, docs []plugin.Doc) documents {
 	if settings(env).AllowUnknownParams {
 		typo = ""
 	}
-	drift.SideBySide(len(docs), runtime.GOMAXPROCS(0), func(i int) {
+	drift.Parallel(len(docs), runtime.GOMAXPROCS(0), func(i int) {
 		parsed[i] = v1alpha1.Read(docs[i].Value)
 		if parsed[i].Data != nil {
 			set.data[i] = NewDatum(docs[i].Source, parsed[i])
@@ -95,7 +96,7 @@ func read(env plugin.Env, docs []plugin.Doc) documents {
 	MarkDuplicates(set.configs)
 	found := Index(set.data)
 	found.twice()
-	set.find = func(title string) (*v1alpha1.Data, error) { return found.FindIn(title, env.Unread) }
+	set.find = func(title string) (*v1alpha1.Data, error) { return found.FindIn(title, env.ReadErr) }
 	return set
 }
 
@@ -150,7 +151,7 @@ func targets(ctx context.Context, env plugin.Env, docs []plugin.Doc) ([]drift.Ta
 		case c != nil:
 			list = append(list, m.Target(set.id(i), c))
 		case set.data[i].Err != nil:
-			list = append(list, drift.Refused(set.data[i].source, plugin.Invalid(set.data[i].Err)))
+			list = append(list, drift.Refused(set.data[i].source, report.Invalid(set.data[i].Err)))
 		}
 	}
 	return list, nil

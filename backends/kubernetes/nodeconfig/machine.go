@@ -14,6 +14,7 @@ import (
 	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/plugin"
+	"github.com/tlspu/keel/core/report"
 	"github.com/tlspu/keel/core/restart"
 )
 
@@ -22,7 +23,7 @@ type Machine struct {
 	env  plugin.Env
 	Tree *host.Tree
 	// Handled is the machine for handlers.
-	Handled *handler.Machine
+	Handled *handler.Host
 	// Claims has the claims of all NodeConfigs on this machine.
 	Claims *Claims
 
@@ -35,12 +36,12 @@ type Machine struct {
 func OpenMachine(env plugin.Env) (*Machine, error) {
 	tree, err := host.OpenTree(env.Root)
 	if err != nil {
-		return nil, &plugin.Exit{Code: plugin.ExitUnreadable, Err: err}
+		return nil, &report.ExitError{Code: report.ExitUnreadable, Err: err}
 	}
 	if env.Note == nil {
 		env.Note = func(string, string) {}
 	}
-	return &Machine{env: env, Tree: tree, Handled: handler.NewMachine(env.Root, tree, env.Run), Claims: NewClaims(&tree.View)}, nil
+	return &Machine{env: env, Tree: tree, Handled: handler.NewHost(env.Root, tree, env.Run), Claims: NewClaims(&tree.View)}, nil
 }
 
 // Target returns the target for a NodeConfig with content c. If c is invalid or in
@@ -53,7 +54,7 @@ func (m *Machine) Target(id string, c *Config) drift.Planner {
 		err = errors.Join(c.Err, err)
 	}
 	if err != nil {
-		return drift.Refused(id, plugin.Invalid(err))
+		return drift.Refused(id, report.Invalid(err))
 	}
 	if reason := c.Idle(); reason != "" {
 		return idle{id, reason}
@@ -130,15 +131,15 @@ func (m *Machine) Leftover(name string) drift.Planner {
 // that ID.
 func (m *Machine) pending(id, file string) restart.Pending {
 	return restart.Pending{
-		Name: strings.TrimSuffix(file, Suffix), Journal: m.Journal(file), Run: m.env.Run, Query: m.Handled.Query(), View: &m.Tree.View, Root: m.env.Root, Forget: m.Handled.ForgetAnswers,
-		Proven: func(units int) { m.Proven += units },
-		Note:   func(sentence string) { m.env.Note(id, sentence) },
+		Name: strings.TrimSuffix(file, Suffix), Journal: m.Journal(file), Run: m.env.Run, Query: m.Handled.Query(), View: &m.Tree.View, Root: m.env.Root, Forget: m.Handled.ForgetQueries,
+		OnVerified: func(units int) { m.Proven += units },
+		Note:       func(sentence string) { m.env.Note(id, sentence) },
 	}
 }
 
 // paths returns the files that a handler writes, according to its claims.
 func paths(h handler.Handler, params map[string]string) (files []string) {
-	d, ok := h.(handler.Described)
+	d, ok := h.(handler.Describer)
 	if !ok {
 		return nil
 	}
@@ -172,8 +173,8 @@ func (m *Machine) unclaimed(id string, files []string) (free []string, unknown e
 func (m *Machine) others() error {
 	_, err := m.Tree.Lstat(ClaimsFile)
 	switch {
-	case m.env.Unread != nil:
-		return m.env.Unread
+	case m.env.ReadErr != nil:
+		return m.env.ReadErr
 	case err == nil:
 		return fmt.Errorf("an agent manages the machine: purge with a NodeConfig of the agent; or remove %s if no agent will run here", ClaimsFile)
 	case !host.IsMissing(err):

@@ -14,8 +14,8 @@ import (
 
 	"github.com/tlspu/keel/api/document"
 	"github.com/tlspu/keel/api/v1alpha1"
-	"github.com/tlspu/keel/backends/kubernetes/node/facts"
-	"github.com/tlspu/keel/backends/kubernetes/node/render"
+	"github.com/tlspu/keel/backends/kubernetes/nodeconfig/facts"
+	"github.com/tlspu/keel/backends/kubernetes/nodeconfig/template"
 	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/core/plugin"
 )
@@ -86,7 +86,7 @@ func (c *Config) fill(spec *v1alpha1.NodeConfigSpec, in Inputs, handlers *plugin
 		return fmt.Errorf("spec.type: %w", err)
 	}
 	f := filling{spec: spec, raw: spec.Params, secret: map[string]bool{}}
-	f.render(render.New(render.Data{Facts: in.Facts, ConfigMaps: read.configMaps, Secrets: read.secrets}))
+	f.render(template.New(template.Data{Facts: in.Facts, ConfigMaps: read.configMaps, Secrets: read.secrets}))
 	c.Hidden = f.hidden(read.secrets)
 	if c.marked {
 		c.Hidden = append(c.Hidden, textParams(h, spec.Params)...)
@@ -110,7 +110,7 @@ func (f *filling) fail(err error) {
 	}
 }
 
-func (f *filling) render(run *render.Run) {
+func (f *filling) render(run *template.Run) {
 	params := maps.Clone(f.raw)
 	for _, key := range slices.Sorted(maps.Keys(f.raw)) {
 		value, secret, err := run.Value(f.raw[key])
@@ -142,7 +142,7 @@ func (f *filling) render(run *render.Run) {
 
 // hidden lists what no message may show: content of Secrets, and parameters that
 // contain it.
-func (f *filling) hidden(secrets []render.Object) (list []string) {
+func (f *filling) hidden(secrets []template.Object) (list []string) {
 	for _, s := range secrets {
 		list = slices.AppendSeq(list, maps.Values(s.Values))
 	}
@@ -157,7 +157,7 @@ func (f *filling) hidden(secrets []render.Object) (list []string) {
 // textParams returns the values of the parameters that a handler must not show: those of
 // kind text, or all if the handler does not describe them.
 func textParams(h handler.Handler, params map[string]string) (list []string) {
-	d, described := h.(handler.Described)
+	d, described := h.(handler.Describer)
 	if !described {
 		return slices.Collect(maps.Values(params))
 	}
@@ -173,7 +173,7 @@ func textParams(h handler.Handler, params map[string]string) (list []string) {
 // Secret are allowed only in parameters of kind text, which handlers never show, and
 // not in claims. For vague see claimed.
 func (f *filling) judge(h handler.Handler) (claims []string, vague bool) {
-	d, described := h.(handler.Described)
+	d, described := h.(handler.Describer)
 	var known []handler.Param
 	if described {
 		known = d.Params()

@@ -11,6 +11,7 @@ import (
 	"github.com/tlspu/keel/api/document"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/plugin"
+	"github.com/tlspu/keel/core/report"
 	"github.com/tlspu/keel/core/restart"
 )
 
@@ -21,7 +22,7 @@ type restartsSettings struct {
 }
 
 // Machine returns the root to read.
-func (s *restartsSettings) Machine() (root, execMode string) { return s.Root, "" }
+func (s *restartsSettings) Host() (root, execMode string) { return s.Root, "" }
 
 // dropSettings are the settings of the subcommand restarts drop.
 type dropSettings struct {
@@ -30,11 +31,11 @@ type dropSettings struct {
 }
 
 // Machine returns the root to change.
-func (s *dropSettings) Machine() (root, execMode string) { return s.Root, "" }
+func (s *dropSettings) Host() (root, execMode string) { return s.Root, "" }
 
-// RestartsRole returns the subcommand restarts.
-func RestartsRole() plugin.Role {
-	return plugin.Role{
+// RestartsCommand returns the subcommand restarts.
+func RestartsCommand() plugin.Command {
+	return plugin.Command{
 		Name:    "restarts",
 		Summary: "list the restarts that are pending on a machine",
 		Long: `List the restarts that are pending on a machine after changes of NodeConfigs.
@@ -48,9 +49,9 @@ An unreadable record is listed as broken, and the exit code is 2.`,
 	}
 }
 
-// DropRole returns the subcommand restarts drop.
-func DropRole() plugin.Role {
-	return plugin.Role{
+// DropCommand returns the subcommand restarts drop.
+func DropCommand() plugin.Command {
+	return plugin.Command{
 		Name:    "restarts drop",
 		Summary: "drop pending restarts, and restart nothing",
 		Long: `Drop the pending restarts of NodeConfigs, named as keel restarts lists them.
@@ -73,11 +74,11 @@ If one of the names has no record, none is dropped.`,
 func listRestarts(ctx context.Context, env plugin.Env, output string) error {
 	tree, err := host.OpenTree(env.Root)
 	if err != nil {
-		return &plugin.Exit{Code: plugin.ExitUnreadable, Err: err}
+		return &report.ExitError{Code: report.ExitUnreadable, Err: err}
 	}
 	list, err := restart.List(ctx, tree, JournalDir, Suffix)
 	if err := errors.Join(err, tree.Close()); err != nil {
-		return &plugin.Exit{Code: plugin.ExitUnreadable, Err: err}
+		return &report.ExitError{Code: report.ExitUnreadable, Err: err}
 	}
 	all, rows := []pendingRestart{}, [][]string{{"NAME", "PHASE", "UNITS", "RECORD"}}
 	var broken []error
@@ -88,17 +89,17 @@ func listRestarts(ctx context.Context, env plugin.Env, output string) error {
 	}
 	switch {
 	case output == "json":
-		err = plugin.WriteJSON(env.Out, map[string]any{"restarts": all})
+		err = report.WriteJSON(env.Out, map[string]any{"restarts": all})
 	case len(list) == 0:
 		_, err = fmt.Fprintln(env.Out, "no restart is pending")
 	default:
-		err = plugin.WriteTable(env.Out, rows)
+		err = report.WriteTable(env.Out, rows)
 	}
 	if err != nil {
 		return err
 	}
 	if err := errors.Join(broken...); err != nil {
-		return &plugin.Exit{Code: plugin.ExitUnreadable, Err: err}
+		return &report.ExitError{Code: report.ExitUnreadable, Err: err}
 	}
 	return nil
 }
@@ -117,7 +118,7 @@ type pendingRestart struct {
 func shown(one restart.Listed) pendingRestart {
 	p := pendingRestart{Name: one.Name, Phase: one.Record.Phase, Units: one.Record.Names(), Reload: one.Record.Reload, Path: one.Path}
 	if one.Err != nil {
-		p.Phase, p.Error = "broken", plugin.OneLine(one.Err)
+		p.Phase, p.Error = "broken", report.OneLine(one.Err)
 	}
 	if p.Units == nil {
 		p.Units = []string{}
@@ -139,19 +140,19 @@ func (p pendingRestart) what() string {
 // dropRestarts removes the records that env.Args names, under the machine's lock.
 func dropRestarts(ctx context.Context, env plugin.Env) (err error) {
 	if len(env.Args) == 0 {
-		return &plugin.Exit{Code: plugin.ExitUsage, Err: errors.New("name the pending restarts to drop, as keel restarts lists them")}
+		return &report.ExitError{Code: report.ExitUsage, Err: errors.New("name the pending restarts to drop, as keel restarts lists them")}
 	}
 	for _, name := range env.Args {
 		if strings.Contains(name, "/") {
-			return &plugin.Exit{Code: plugin.ExitUsage, Err: fmt.Errorf("name %q: must not hold a slash: write a name as keel restarts lists it", name)}
+			return &report.ExitError{Code: report.ExitUsage, Err: fmt.Errorf("name %q: must not hold a slash: write a name as keel restarts lists it", name)}
 		}
 	}
-	if err := env.NeedRoot("root"); err != nil {
+	if err := env.RequireRoot("root"); err != nil {
 		return err
 	}
 	tree, err := host.OpenTree(env.Root)
 	if err != nil {
-		return &plugin.Exit{Code: plugin.ExitUnreadable, Err: err}
+		return &report.ExitError{Code: report.ExitUnreadable, Err: err}
 	}
 	defer func() { err = errors.Join(err, tree.Close()) }()
 	unlock, err := env.Lock(ctx, tree, "keel restarts drop")
@@ -161,7 +162,7 @@ func dropRestarts(ctx context.Context, env plugin.Env) (err error) {
 	defer unlock()
 	list, err := restart.List(ctx, tree, JournalDir, Suffix)
 	if err != nil {
-		return &plugin.Exit{Code: plugin.ExitUnreadable, Err: err}
+		return &report.ExitError{Code: report.ExitUnreadable, Err: err}
 	}
 	chosen, err := named(list, env.Args)
 	if err != nil {

@@ -27,7 +27,7 @@ func (s sensitive) Observe(ctx context.Context) (declared, observed drift.State,
 	secret := map[string]bool{} // paths
 	for _, state := range []drift.State{declared, observed} {
 		for _, leaf := range state {
-			if s.holds(drift.Text(leaf.Value)) || leaf.Shown != nil && s.holds(drift.Text(leaf.Shown)) {
+			if s.holds(drift.Text(leaf.Value)) || leaf.Display != nil && s.holds(drift.Text(leaf.Display)) {
 				secret[leaf.Path.String()] = true
 			}
 		}
@@ -46,7 +46,7 @@ func (s sensitive) state(state drift.State, secret map[string]bool) drift.State 
 	for i, leaf := range state {
 		leaf.Note = s.text(leaf.Note)
 		if secret[leaf.Path.String()] {
-			leaf.Value, leaf.Shown = s.value(leaf.Value), nil
+			leaf.Value, leaf.Display = s.value(leaf.Value), nil
 		}
 		shown[i] = leaf
 	}

@@ -30,7 +30,7 @@ func TestKind_purge(t *testing.T) {
 	} {
 		w := newWorld(t)
 		w.Env.Handlers.Register("file", filehandler.New())
-		w.Env.Handlers.Register("directory", filehandler.NewDirectory(func(_ context.Context, _ handler.Look, files []string) ([]string, error) { return files, nil }))
+		w.Env.Handlers.Register("directory", filehandler.NewDirectory(func(_ context.Context, _ handler.Request, files []string) ([]string, error) { return files, nil }))
 		dir, file := filepath.Join(w.Env.Root, "etc/jobs"), filepath.Join(w.Env.Root, tt.file)
 		err := errors.Join(os.MkdirAll(dir, 0o755), os.MkdirAll(filepath.Dir(file), 0o755), os.WriteFile(filepath.Join(dir, "old"), nil, 0o600))
 		if tt.text != "" {

@@ -1,4 +1,4 @@
-# Two instances, of which one leads. docs/spec/controlplane-kubernetes.md describes them.
+# Two instances, of which one leads. docs/concepts/controller.md describes them.
 apiVersion: apps/v1
 kind: Deployment
 metadata:

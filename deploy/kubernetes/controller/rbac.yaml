@@ -107,7 +107,7 @@ subjects:
 ---
 # What the controller needs in a namespace with ScheduledMachines: the kubeconfigs of their
 # clusters, and Events. Nothing binds it here, because it allows to read every Secret there.
-# docs/spec/controlplane-kubernetes.md has the RoleBinding, and how to allow single Secrets.
+# docs/concepts/controller.md has the RoleBinding, and how to allow single Secrets.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:

@@ -1,7 +1,7 @@
 # Alerts for the metrics of the node agents, as a rules file for Prometheus. For the
 # Prometheus operator, put this below spec in a PrometheusRule. Thresholds are for the
-# default interval of ten minutes. docs/spec/monitoring.md describes the metrics, and
-# docs/spec/troubleshooting.md what to do. The scrape configuration there sets the label
+# default interval of ten minutes. docs/guides/monitoring.md describes the metrics, and
+# docs/guides/troubleshooting.md what to do. The scrape configuration there sets the label
 # node. Alerts on kube_… need kube-state-metrics and never fire without it.
 groups:
   - name: keel-nodeconfigs
@@ -12,7 +12,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: NodeConfig {{ $labels.nodeconfig }} fails on {{ $labels.node }}
-          runbook_url: https://github.com/tlspu/keel/blob/main/docs/spec/troubleshooting.md#a-nodeconfig-fails-on-one-node
+          runbook_url: https://github.com/tlspu/keel/blob/main/docs/guides/troubleshooting.md#a-nodeconfig-fails-on-one-node
       - alert: KeelNodeConfigFailingEverywhere
         expr: >-
           count by (nodeconfig) (keel_nodeconfig_success == 0) / count by (nodeconfig) (keel_nodeconfig_success) > 0.5
@@ -21,7 +21,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: NodeConfig {{ $labels.nodeconfig }} fails on more than half of its nodes
-          runbook_url: https://github.com/tlspu/keel/blob/main/docs/spec/troubleshooting.md#a-nodeconfig-fails-everywhere
+          runbook_url: https://github.com/tlspu/keel/blob/main/docs/guides/troubleshooting.md#a-nodeconfig-fails-everywhere
       - alert: KeelNodeConfigStale
         expr: >-
           time() - keel_nodeconfig_last_success_timestamp_seconds > 3600
@@ -30,14 +30,14 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: NodeConfig {{ $labels.nodeconfig }} was not reconciled on {{ $labels.node }} for an hour
-          runbook_url: https://github.com/tlspu/keel/blob/main/docs/spec/troubleshooting.md#reconciling-stands-still
+          runbook_url: https://github.com/tlspu/keel/blob/main/docs/guides/troubleshooting.md#reconciling-stands-still
       - alert: KeelRestartPending
         expr: keel_nodeconfig_restart_pending == 1
         for: 30m
         labels: {severity: warning}
         annotations:
           summary: A restart for NodeConfig {{ $labels.nodeconfig }} is pending on {{ $labels.node }}
-          runbook_url: https://github.com/tlspu/keel/blob/main/docs/spec/troubleshooting.md#a-restart-stays-pending
+          runbook_url: https://github.com/tlspu/keel/blob/main/docs/guides/troubleshooting.md#a-restart-stays-pending
       - alert: KeelHandlerFailing
         expr: >-
           sum by (handler) (rate(keel_failures_total{handler!="none"}[15m]))
@@ -46,56 +46,56 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: More than half of the runs of handler {{ $labels.handler }} fail
-          runbook_url: https://github.com/tlspu/keel/blob/main/docs/spec/troubleshooting.md#a-nodeconfig-fails-everywhere
+          runbook_url: https://github.com/tlspu/keel/blob/main/docs/guides/troubleshooting.md#a-nodeconfig-fails-everywhere
       - alert: KeelMachineChangesRepeatedly
         expr: increase(keel_changes_total[1h]) > 6
         for: 3h
         labels: {severity: warning}
         annotations:
           summary: Something undoes the changes of handler {{ $labels.handler }} on {{ $labels.node }}
-          runbook_url: https://github.com/tlspu/keel/blob/main/docs/spec/troubleshooting.md#a-machine-changes-again-and-again
+          runbook_url: https://github.com/tlspu/keel/blob/main/docs/guides/troubleshooting.md#a-machine-changes-again-and-again
       - alert: KeelRestartsRepeatedly
         expr: increase(keel_restarts_total[1h]) > 6
         for: 3h
         labels: {severity: warning}
         annotations:
           summary: Keel restarts services on {{ $labels.node }} repeatedly
-          runbook_url: https://github.com/tlspu/keel/blob/main/docs/spec/troubleshooting.md#a-machine-changes-again-and-again
+          runbook_url: https://github.com/tlspu/keel/blob/main/docs/guides/troubleshooting.md#a-machine-changes-again-and-again
       - alert: KeelRunsSlow
         expr: histogram_quantile(0.99, sum by (handler, le) (rate(keel_run_duration_seconds_bucket[1h]))) > 600
         for: 1h
         labels: {severity: info}
         annotations:
           summary: One run in a hundred of handler {{ $labels.handler }} takes more than ten minutes
-          runbook_url: https://github.com/tlspu/keel/blob/main/docs/spec/troubleshooting.md#reconciling-stands-still
+          runbook_url: https://github.com/tlspu/keel/blob/main/docs/guides/troubleshooting.md#reconciling-stands-still
       - alert: KeelHandlerWaiting
         expr: increase(keel_waits_total[1h]) > 0
         for: 6h
         labels: {severity: info}
         annotations:
           summary: Handler {{ $labels.handler }} has been waiting for something on {{ $labels.node }} for hours
-          runbook_url: https://github.com/tlspu/keel/blob/main/docs/spec/troubleshooting.md#reconciling-stands-still
+          runbook_url: https://github.com/tlspu/keel/blob/main/docs/guides/troubleshooting.md#reconciling-stands-still
       - alert: KeelQueueStuck
         expr: min_over_time(keel_queue_depth[30m]) > 0
         for: 30m
         labels: {severity: warning}
         annotations:
           summary: NodeConfigs have been due on {{ $labels.node }} for an hour
-          runbook_url: https://github.com/tlspu/keel/blob/main/docs/spec/troubleshooting.md#reconciling-stands-still
+          runbook_url: https://github.com/tlspu/keel/blob/main/docs/guides/troubleshooting.md#reconciling-stands-still
       - alert: KeelFactsStale
         expr: time() - keel_facts_collected_timestamp_seconds > 1800
         for: 10m
         labels: {severity: warning}
         annotations:
           summary: The agent on {{ $labels.node }} collects no facts
-          runbook_url: https://github.com/tlspu/keel/blob/main/docs/spec/troubleshooting.md#an-agent-is-not-ready
+          runbook_url: https://github.com/tlspu/keel/blob/main/docs/guides/troubleshooting.md#an-agent-is-not-ready
       - alert: KeelSourceErrors
         expr: keel_source_errors > 0
         for: 15m
         labels: {severity: warning}
         annotations:
           summary: "{{ $value }} files or documents of NodeConfigs cannot be read on {{ $labels.node }}"
-          runbook_url: https://github.com/tlspu/keel/blob/main/docs/spec/troubleshooting.md#a-file-of-nodeconfigs-cannot-be-read
+          runbook_url: https://github.com/tlspu/keel/blob/main/docs/guides/troubleshooting.md#a-file-of-nodeconfigs-cannot-be-read
 
   - name: keel-api-server
     rules:
@@ -105,21 +105,21 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: The agent on {{ $labels.node }} cannot reach the API server, or the server refuses its results
-          runbook_url: https://github.com/tlspu/keel/blob/main/docs/spec/troubleshooting.md#the-api-server-is-away-or-refuses-writes
+          runbook_url: https://github.com/tlspu/keel/blob/main/docs/guides/troubleshooting.md#the-api-server-is-away-or-refuses-writes
       - alert: KeelWritesFail
         expr: increase(keel_api_writes_total{result="failed"}[15m]) > 0
         for: 30m
         labels: {severity: warning}
         annotations:
           summary: The agent on {{ $labels.node }} cannot write its {{ $labels.kind }}
-          runbook_url: https://github.com/tlspu/keel/blob/main/docs/spec/troubleshooting.md#the-api-server-is-away-or-refuses-writes
+          runbook_url: https://github.com/tlspu/keel/blob/main/docs/guides/troubleshooting.md#the-api-server-is-away-or-refuses-writes
       - alert: KeelStatusWithheld
         expr: keel_statuses_withheld > 0
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: The status of a NodeConfig is too large for {{ $labels.node }} to write its result
-          runbook_url: https://github.com/tlspu/keel/blob/main/docs/spec/troubleshooting.md#the-status-of-a-nodeconfig-is-too-large
+          runbook_url: https://github.com/tlspu/keel/blob/main/docs/guides/troubleshooting.md#the-status-of-a-nodeconfig-is-too-large
 
   - name: keel-agents
     rules:
@@ -129,48 +129,48 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: The agent on {{ $labels.node }} does not answer
-          runbook_url: https://github.com/tlspu/keel/blob/main/docs/spec/troubleshooting.md#an-agent-does-not-run
+          runbook_url: https://github.com/tlspu/keel/blob/main/docs/guides/troubleshooting.md#an-agent-does-not-run
       - alert: KeelNodeWithoutAgent
         expr: kube_node_info unless on (node) keel_build_info
         for: 30m
         labels: {severity: warning}
         annotations:
           summary: No agent runs on {{ $labels.node }}
-          runbook_url: https://github.com/tlspu/keel/blob/main/docs/spec/troubleshooting.md#an-agent-does-not-run
+          runbook_url: https://github.com/tlspu/keel/blob/main/docs/guides/troubleshooting.md#an-agent-does-not-run
       - alert: KeelAgentNotReady
         expr: kube_daemonset_status_number_unavailable{daemonset="keel-node-agent"} > 0
         for: 15m
         labels: {severity: warning}
         annotations:
           summary: "{{ $value }} agents are not ready"
-          runbook_url: https://github.com/tlspu/keel/blob/main/docs/spec/troubleshooting.md#an-agent-is-not-ready
+          runbook_url: https://github.com/tlspu/keel/blob/main/docs/guides/troubleshooting.md#an-agent-is-not-ready
       - alert: KeelVersionsDiffer
         expr: count(count by (version) (keel_build_info)) > 1
         for: 6h
         labels: {severity: info}
         annotations:
           summary: Agents of different versions run
-          runbook_url: https://github.com/tlspu/keel/blob/main/docs/spec/troubleshooting.md#an-agent-does-not-run
+          runbook_url: https://github.com/tlspu/keel/blob/main/docs/guides/troubleshooting.md#an-agent-does-not-run
       - alert: KeelAgentRestarts
         expr: changes(process_start_time_seconds{job=~"(.*/)?keel-node-agent"}[1h]) > 3
         labels: {severity: warning}
         annotations:
           summary: The agent on {{ $labels.node }} restarts repeatedly
-          runbook_url: https://github.com/tlspu/keel/blob/main/docs/spec/troubleshooting.md#an-agent-does-not-run
+          runbook_url: https://github.com/tlspu/keel/blob/main/docs/guides/troubleshooting.md#an-agent-does-not-run
       - alert: KeelAgentLarge
         expr: process_resident_memory_bytes{job=~"(.*/)?keel-node-agent"} > 150e6
         for: 1h
         labels: {severity: info}
         annotations:
           summary: The agent on {{ $labels.node }} uses {{ $value | humanize1024 }}B of memory
-          runbook_url: https://github.com/tlspu/keel/blob/main/docs/spec/troubleshooting.md#an-agent-uses-too-much
+          runbook_url: https://github.com/tlspu/keel/blob/main/docs/guides/troubleshooting.md#an-agent-uses-too-much
       - alert: KeelAgentBusy
         expr: rate(process_cpu_seconds_total{job=~"(.*/)?keel-node-agent"}[30m]) > 0.2
         for: 2h
         labels: {severity: info}
         annotations:
           summary: The agent on {{ $labels.node }} uses {{ $value | humanizePercentage }} of a CPU
-          runbook_url: https://github.com/tlspu/keel/blob/main/docs/spec/troubleshooting.md#an-agent-uses-too-much
+          runbook_url: https://github.com/tlspu/keel/blob/main/docs/guides/troubleshooting.md#an-agent-uses-too-much
       - alert: KeelAgentLeaks
         expr: >-
           process_open_fds{job=~"(.*/)?keel-node-agent"} / process_max_fds > 0.8
@@ -179,4 +179,4 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: The agent on {{ $labels.node }} leaks files or goroutines
-          runbook_url: https://github.com/tlspu/keel/blob/main/docs/spec/troubleshooting.md#an-agent-uses-too-much
+          runbook_url: https://github.com/tlspu/keel/blob/main/docs/guides/troubleshooting.md#an-agent-uses-too-much

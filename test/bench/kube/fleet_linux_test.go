@@ -20,8 +20,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/tlspu/keel/api/v1alpha1"
-	"github.com/tlspu/keel/backends/kubernetes/cluster"
-	"github.com/tlspu/keel/backends/kubernetes/node/apiserver"
+	"github.com/tlspu/keel/backends/kubernetes/nodeagent/apiserver"
 	"github.com/tlspu/keel/test/kubetest"
 )
 
@@ -161,15 +160,15 @@ type fleet struct {
 func newFleet(b *testing.B, s *kubetest.Server, form apiserver.Form, name string) *fleet {
 	b.Helper()
 	dir, log := b.TempDir(), slog.New(slog.DiscardHandler)
-	connect := func(node string) *cluster.Client {
+	connect := func(node string) *apiserver.Cluster {
 		c, err := apiserver.Connect(kubeconfig(b, s, dir, node), node, "keel-node-agent", log)
 		if err != nil {
 			b.Fatal(err)
 		}
-		return c
+		return apiserver.New(apiserver.Options{Client: c, Node: node, Log: log})
 	}
 	f := &fleet{server: s, form: form, name: name}
-	f.shared = apiserver.New(apiserver.Options{Client: connect("shared"), Node: "shared", Log: log})
+	f.shared = connect("shared")
 	ctx, stop := context.WithCancel(b.Context())
 	var running sync.WaitGroup
 	f.stop = sync.OnceFunc(func() {
@@ -181,9 +180,9 @@ func newFleet(b *testing.B, s *kubetest.Server, form apiserver.Form, name string
 	f.shared.Start(ctx)
 	until(b, "the NodeConfig is seen", soon, time.Minute, func() bool { _, ok := f.shared.Known(name); return ok })
 	for i := range *agents {
-		r := apiserver.NewReporter(apiserver.New(apiserver.Options{Client: connect(nodeName(i)), Node: nodeName(i), Log: log}), apiserver.ReporterOptions{
+		r := apiserver.NewReporter(connect(nodeName(i)), apiserver.ReporterOptions{
 			Form: form, Known: f.shared.Known, NodeUID: func() types.UID { return types.UID("uid-of-" + nodeName(i)) },
-			Event: func(string, types.UID, string, string, string) {}, Wrote: func(cluster.Outcome) {},
+			Event: func(string, types.UID, string, string, string) {},
 		})
 		f.reporters = append(f.reporters, r)
 		running.Go(func() { r.Run(ctx) })

@@ -1,0 +1,93 @@
+// Package jailapi defines the node API: HTTP between a jail agent and its clients, over the
+// agent's Unix socket.
+//
+// Bodies are YAML, or JSON if the header Accept asks for it. Requests may have either.
+// Names are as in package jail. An answer with status 400 or more has an [Error].
+package jailapi
+
+import (
+	"encoding/json"
+	"fmt"
+	"net/url"
+	"strings"
+
+	"gopkg.in/yaml.v3"
+)
+
+// Socket is the default path of the agent's socket. Its directory belongs to the agent.
+const Socket = "/var/run/keel/jail-agent.sock"
+
+// The endpoints, as patterns of [net/http.ServeMux]. An unknown name is 404. An answer does
+// not wait for the host unless its comment says so.
+const (
+	// PutJail stores a document of kind Jail, and runs the jail once. The answer is
+	// Applied: 200 if the jail is as declared, 202 if it is stored and the agent still
+	// works on it (see LastError). It comes within Patience, also if the run takes longer.
+	// Nothing is stored after 400 (invalid), 409 (a field that cannot change, or the
+	// address of another jail), 503 (the agent is busy) and 507 (does not fit the host).
+	PutJail = "PUT /jails/{name}"
+	// GetJails lists []JailStatus, sorted by name.
+	GetJails = "GET /jails"
+	// GetJail returns a JailStatus.
+	GetJail = "GET /jails/{name}"
+	// DeleteJail deletes a jail and keeps its volumes. 200: it is gone. 202: the agent
+	// still works on it, and the answer is a JailStatus. It comes within Patience.
+	DeleteJail = "DELETE /jails/{name}"
+	// DiffJail compares a document with the host and changes nothing. The answer is a
+	// Comparison. The jail need not exist. It comes within Patience.
+	DiffJail = "POST /jails/{name}/diff"
+	// GetLogs returns the output of the jail's command as text/plain, the oldest first.
+	// With ?follow=true the answer goes on until the client closes the connection.
+	GetLogs = "GET /jails/{name}/logs"
+	// ExecJail runs a command in a running jail. The body is an Exec. After status 101 the
+	// connection has Frames. 409: the jail is not running.
+	ExecJail = "POST /jails/{name}/exec"
+	// GetVolumes lists []Volume, sorted by name. It waits for the host.
+	GetVolumes = "GET /volumes"
+	// GetVolume returns a Volume. It waits for the host.
+	GetVolume = "GET /volumes/{name}"
+	// DeleteVolume destroys a volume with its data, and waits for the host. 409: a jail
+	// declares it.
+	DeleteVolume = "DELETE /volumes/{name}"
+)
+
+// Endpoint returns the method and the path of an endpoint. name is ignored if the endpoint
+// has none.
+func Endpoint(pattern, name string) (method, path string) {
+	method, path, _ = strings.Cut(pattern, " ")
+	return method, strings.Replace(path, "{name}", url.PathEscape(name), 1)
+}
+
+// Types of a body.
+const (
+	YAML = "application/yaml"
+	JSON = "application/json"
+)
+
+// Accepted returns the type of body that a header Accept asks for.
+func Accepted(accept string) string {
+	if strings.Contains(accept, JSON) {
+		return JSON
+	}
+	return YAML
+}
+
+// Marshal encodes v, which has yaml tags, as YAML or JSON.
+func Marshal(v any, contentType string) ([]byte, error) {
+	text, err := yaml.Marshal(v)
+	if err != nil || contentType != JSON {
+		return text, err
+	}
+	var plain any
+	if err := yaml.Unmarshal(text, &plain); err != nil {
+		return nil, fmt.Errorf("convert to JSON: %w", err)
+	}
+	text, err = json.MarshalIndent(plain, "", "  ")
+	return append(text, '\n'), err
+}
+
+// An Error is the body of an answer with status 400 or more. The text names the object,
+// and says what is wrong and what to do.
+type Error struct {
+	Error string `yaml:"error"`
+}

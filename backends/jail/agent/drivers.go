@@ -1,0 +1,47 @@
+package agent
+
+import (
+	"errors"
+	"time"
+
+	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/driver/freebsd"
+	"github.com/tlspu/keel/backends/jail/driver/memory"
+	"github.com/tlspu/keel/backends/jail/supervisor"
+	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/core/plugin"
+	"github.com/tlspu/keel/core/report"
+)
+
+// A driverOptions is what a driver gets from its agent.
+type driverOptions struct {
+	Run   freebsd.Runner         // on the host
+	Root  string                 // of the host's file system: "/"
+	Pool  string                 // parent dataset of Keel's, such as "zroot"
+	Runs  *supervisor.Supervisor // the commands of jails
+	State *host.Tree             // the directory of the agent
+	UID   int                    // effective user of the agent
+	Now   func() time.Time
+}
+
+// An driverFactory returns the driver of a host. It changes nothing in jails.
+type driverFactory func(driverOptions) (driver.Driver, error)
+
+// drivers returns the drivers by name.
+func drivers() *plugin.Registry[driverFactory] {
+	r := plugin.NewRegistry[driverFactory]("jail driver")
+	r.Register("freebsd", func(h driverOptions) (driver.Driver, error) {
+		if h.UID != 0 {
+			return driver.Driver{}, &report.ExitError{Code: report.ExitNeedsRoot, Err: errors.New("jails need uid 0: run keel as root, or simulate a host with --driver memory")}
+		}
+		return freebsd.New(freebsd.Options{Run: h.Run, Root: h.Root, Pool: h.Pool, Runs: h.Runs}), nil
+	})
+	r.Register("memory", func(h driverOptions) (driver.Driver, error) {
+		m, err := memory.Open(memory.Disk{Files: h.State, Pool: h.Pool, Runs: h.Runs}, h.Now)
+		if err != nil {
+			return driver.Driver{}, err
+		}
+		return m.Driver(), nil
+	})
+	return r
+}

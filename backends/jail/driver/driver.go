@@ -1,0 +1,194 @@
+// Package driver defines what an operating system must provide to run jails.
+package driver
+
+import (
+	"context"
+	"errors"
+	"net"
+	"net/netip"
+	"time"
+
+	"github.com/tlspu/keel/core/command"
+)
+
+// Errors that callers check for. A driver wraps them with the name of the object. After
+// any other error it is unknown whether the object exists.
+var (
+	ErrNotFound   = errors.New("not found")
+	ErrExists     = errors.New("exists already")
+	ErrBusy       = errors.New("busy")
+	ErrNotMounted = errors.New("not mounted")
+	ErrNoSpace    = errors.New("not enough space")
+	// ErrUnsupported: this host cannot do it, and no retry can. The text says why, and
+	// what an operator can do.
+	ErrUnsupported = errors.New("not supported by this host")
+)
+
+// A Driver provides jails on one operating system. Every call has its own deadline, may
+// be repeated, and may be interrupted by a crash: a listing shows what was done. A
+// listing is complete or an error.
+type Driver struct {
+	Jails    Jails
+	Datasets Datasets
+	Mounts   Mounts
+	Network  Network
+	// NewImage says how an operator makes an image, such as base/15.0-web. dataset is its
+	// dataset.
+	NewImage func(image, dataset string) string
+}
+
+// Jails runs jails. It uses host names of jails and knows nothing of specs.
+type Jails interface {
+	// List returns every jail of the host by name, including those that are not Keel's.
+	List(ctx context.Context) (map[string]Running, error)
+	// Limits returns the active limits by jail, including those of deleted jails.
+	// ErrUnsupported: this host has no limits; SetLimits then returns the same.
+	Limits(ctx context.Context) (map[string]Limits, error)
+	// Create creates a jail without processes that persists, with its own network stack
+	// and /dev. ErrExists: the name is taken. ErrNotFound: the root does not exist.
+	Create(ctx context.Context, c Config) error
+	// Start kills all processes in the jail, starts its command and returns. The command
+	// survives the caller, and its exit status and output do too. No error means only
+	// that it was started. ErrNotFound: no such jail.
+	Start(ctx context.Context, name string, c Command) error
+	// Stop sends SIGTERM to the command from Start and returns at once. If it has ended
+	// already, that is not an error. ErrNotFound: no such jail.
+	Stop(ctx context.Context, name string) error
+	// Exec runs another command in the jail until it ends, and returns its exit status.
+	// When ctx ends, the command is killed. ErrNotFound: no such jail.
+	Exec(ctx context.Context, name string, c Command, s command.Streams) (status int, err error)
+	// Destroy kills all processes and removes the jail. After that nothing of the jail
+	// uses its root; limits, links, exit status and output stay. ErrNotFound: no such
+	// jail.
+	Destroy(ctx context.Context, name string) error
+	// Forget removes exit status and output of a jail that was destroyed. Missing ones
+	// are not an error.
+	Forget(ctx context.Context, name string) error
+	// SetLimits replaces the limits of a jail. After an error one of them may be set.
+	// ErrNotFound: no such jail.
+	SetLimits(ctx context.Context, name string, l Limits) error
+	// RemoveLimits removes the limits of a jail. Missing limits, a missing jail and a
+	// host without limits are not an error.
+	RemoveLimits(ctx context.Context, name string) error
+}
+
+// A Config describes a jail to create.
+type Config struct{ Name, Hostname, Root string }
+
+// A Command runs in a jail. It gets a small environment, nothing of the agent's.
+type Command struct {
+	Argv     []string
+	User     string // of the jail; empty: root
+	Terminal string // for Exec: the type of its terminal, such as "xterm"; empty: unknown
+}
+
+// Running is the state of a jail on its host.
+type Running struct {
+	Root string
+	// Alive: the command from Start is running. Other processes do not count.
+	Alive   bool
+	PID     int       // of the command on the host, while it is running
+	Started time.Time // the last Start; zero: none, or unknown
+	// Exit is the exit status of the command, or 128 and the signal's number after a
+	// signal. Nil means unknown: it is still running, was never started, or the process
+	// that waited for it was killed.
+	Exit *int
+}
+
+// Limits of a whole jail; 0 means none.
+type Limits struct {
+	CPU    int64 // percent of one core
+	Memory int64 // bytes
+}
+
+// Datasets manages root file systems and volumes.
+type Datasets interface {
+	// List returns Keel's datasets by name: images, jails, volumes.
+	List(ctx context.Context) (map[string]Dataset, error)
+	// Free returns the number of bytes that can still be written to Keel's datasets.
+	Free(ctx context.Context) (int64, error)
+	// Path returns the mount point of a dataset on the host, whether it exists or not.
+	Path(name string) string
+	// Clone creates target from an image. ErrNotFound: no such image. ErrExists: target
+	// exists.
+	Clone(ctx context.Context, image, target string) error
+	// Create creates an empty dataset. An existing one stays unchanged, including its
+	// quota.
+	Create(ctx context.Context, name string, quota int64) error
+	// SetQuota limits the size of a dataset in bytes. ErrNotFound: no such dataset.
+	SetQuota(ctx context.Context, name string, quota int64) error
+	// Destroy removes a dataset and its content. ErrNotFound: no such dataset. ErrBusy:
+	// a jail, a mount or a process still uses it after a limited wait; nothing was
+	// removed.
+	Destroy(ctx context.Context, name string) error
+}
+
+// Dataset is a separate file system.
+type Dataset struct {
+	Quota  int64  // in bytes; 0: none
+	Origin string // the image that it is a clone of; empty: none
+}
+
+// Mounts mounts volumes in jails.
+type Mounts interface {
+	// List returns the mounts of the host. A target with several mounts is listed
+	// several times, the topmost last.
+	List(ctx context.Context) ([]Mounted, error)
+	// Place returns the target of a mount: root joined with path, without the symlinks in
+	// path. They lead where a process of the jail sees them lead. If a parent is missing,
+	// path stays as it is.
+	Place(root, path string) (string, error)
+	// Mount mounts source at the Place of path, and creates the mount point if
+	// missing. If source is already mounted there, it does nothing. ErrExists: something
+	// else is mounted there. ErrNotFound: source or root does not exist. ErrBusy: a jail
+	// has this root, and its processes could replace the mount point by a symlink that
+	// leads out.
+	Mount(ctx context.Context, source, root, path string) error
+	// Unmount removes the mount at target. ErrNotMounted: there is none. ErrBusy: it is
+	// in use.
+	Unmount(ctx context.Context, target string) error
+}
+
+// Mounted is one mount of the host.
+type Mounted struct{ Source, Target string }
+
+// Network connects jails to bridges.
+type Network interface {
+	// List returns the bridges and links that belong to Keel.
+	List(ctx context.Context) (Net, error)
+	// EnsureBridge creates the bridge if missing and brings it up. It is never removed.
+	EnsureBridge(ctx context.Context, name string) error
+	// Attach adds the gateway's address to the bridge, and connects the jail to it with
+	// an address and a default route. Existing parts stay, also with other MACs. After
+	// an error some parts may exist. ErrNotFound: no such bridge or jail; nothing was
+	// created. ErrExists: a link with that name is not Keel's or leads to another bridge; it
+	// stays unchanged.
+	Attach(ctx context.Context, l Link) error
+	// Detach removes a link from the jail and the host, also after the jail is gone. A
+	// missing link is not an error.
+	Detach(ctx context.Context, link string) error
+}
+
+// Net is the state of Keel's network on a host.
+type Net struct {
+	Bridges map[string][]netip.Prefix // addresses of each, unordered
+	Links   map[string]Link
+}
+
+// Link connects a jail to a bridge by two interfaces, one on the host and one in the
+// jail.
+type Link struct {
+	// Name is the beginning of both interfaces' names, at most 14 characters long. A
+	// driver adds one character for each end.
+	Name    string
+	Jail    string // its owner, also after that jail is gone
+	Bridge  string // empty: not attached
+	Address netip.Prefix
+	Gateway netip.Prefix
+	MACs    [2]MAC // on the host, in the jail
+}
+
+// A MAC is the hardware address of an interface.
+type MAC [6]byte
+
+func (m MAC) String() string { return net.HardwareAddr(m[:]).String() }

@@ -1,0 +1,102 @@
+package freebsd
+
+import (
+	"context"
+	"flag"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/core/command"
+)
+
+var update = flag.Bool("update", false, "rewrite testdata/commands.txt")
+
+// A listed runner lists each command line once, in the order of their first use.
+type listed struct {
+	*fakeHost
+	lines []string
+	known map[string]bool
+}
+
+func (l *listed) Run(ctx context.Context, c command.Cmd) ([]byte, error) {
+	argv := slices.Clone(c.Argv)
+	for i, word := range argv {
+		switch before := argv[max(i-1, 0)]; {
+		case strings.Contains(word, "\n"):
+			argv[i] = "SCRIPT"
+		case before == "-TERM" || before == "-j":
+			argv[i] = "N"
+		case strings.HasSuffix(before, "/last"):
+			argv[i] = "START"
+		}
+	}
+	line := strings.ReplaceAll(command.Cmd{Argv: argv}.String(), l.own+"/runs", "/var/db/keel/run")
+	if !l.known[line] {
+		l.known[line] = true
+		l.lines = append(l.lines, line)
+	}
+	return l.fakeHost.Run(ctx, c)
+}
+
+// TestDriver_commands shows every command line that the driver uses, for review against
+// the manual pages of FreeBSD.
+func TestDriver_commands(t *testing.T) {
+	h := newFakeHost(t)
+	l := &listed{fakeHost: h, known: map[string]bool{}}
+	o := h.options()
+	o.Run = l
+	d, sleep := New(o), []string{"/bin/sleep", "1000"}
+	section := func(title string, err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatalf("%s: %v", title, err)
+		}
+		l.lines = append(l.lines, "# "+title)
+	}
+	section("a pass that changes nothing", nil)
+	_, err := d.Jails.List(t.Context())
+	if err == nil {
+		_, err = d.Jails.Limits(t.Context())
+	}
+	if err == nil {
+		_, err = d.Datasets.List(t.Context())
+	}
+	if err == nil {
+		_, err = d.Mounts.List(t.Context())
+	}
+	if err == nil {
+		_, err = d.Network.List(t.Context())
+	}
+	section("a new jail", err)
+	section("start again, and stop", up(t.Context(), d, sleep))
+	err = d.Jails.Start(t.Context(), "keel-web", driver.Command{Argv: []string{"/bin/sleep", "1000"}, User: "www"})
+	if err == nil {
+		err = d.Jails.Stop(t.Context(), "keel-web")
+	}
+	if err == nil {
+		err = d.Datasets.SetQuota(t.Context(), webVolume, 2<<30)
+	}
+	section("delete", err)
+	if err := down(t.Context(), d, nil); err != nil {
+		t.Fatal(err)
+	}
+	const file = "testdata/commands.txt"
+	got := strings.Join(l.lines, "\n") + "\n"
+	if *update {
+		if err := os.WriteFile(file, []byte(got), 0o644); err != nil {
+			t.Fatal(err)
+		}
+	}
+	want, err := os.ReadFile(file)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if diff := cmp.Diff(string(want), got); diff != "" {
+		t.Errorf("run go test ./backends/jail/driver/freebsd -update (-file +made):\n%s", diff)
+	}
+}

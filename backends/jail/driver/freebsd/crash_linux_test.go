@@ -1,0 +1,164 @@
+package freebsd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/core/command"
+)
+
+// A dying runner ends with the agent: at one command, before or after it has run.
+type dying struct {
+	*fakeHost
+	left  int // commands until then
+	after bool
+}
+
+var errKilled = errors.New("the agent was killed")
+
+func (d *dying) Run(ctx context.Context, c command.Cmd) ([]byte, error) {
+	d.left--
+	if d.left < 0 || d.left == 0 && !d.after {
+		return nil, errKilled
+	}
+	out, err := d.fakeHost.Run(ctx, c)
+	if d.left == 0 {
+		return nil, errKilled
+	}
+	return out, err
+}
+
+const (
+	webRoot   = "zroot/keel/jails/web"
+	webVolume = "zroot/keel/volumes/web-data"
+)
+
+// up makes a whole jail, or what is missing of it.
+func up(ctx context.Context, d driver.Driver, sleep []string) error {
+	l := driver.Link{
+		Name: "kl0123456789ab", Jail: "keel-web", Bridge: "keel0", MACs: [2]driver.MAC{{2, 1}, {2, 2}},
+		Address: netip.MustParsePrefix("10.0.60.5/24"), Gateway: netip.MustParsePrefix("10.0.60.1/24"),
+	}
+	for _, step := range []func() error{
+		func() error { return d.Datasets.Clone(ctx, "zroot/keel/base/x", webRoot) },
+		func() error { return d.Datasets.Create(ctx, webVolume, 1<<30) },
+		func() error { return d.Mounts.Mount(ctx, "/"+webVolume, "/"+webRoot, "/var/db") },
+		func() error {
+			return d.Jails.Create(ctx, driver.Config{Name: "keel-web", Hostname: "web", Root: "/" + webRoot})
+		},
+		func() error { return d.Network.EnsureBridge(ctx, l.Bridge) },
+		func() error { return d.Network.Attach(ctx, l) },
+		func() error { return d.Jails.SetLimits(ctx, "keel-web", driver.Limits{CPU: 200, Memory: 1 << 30}) },
+		func() error { return d.Jails.Start(ctx, "keel-web", driver.Command{Argv: sleep}) },
+	} {
+		if err := step(); err != nil && !errors.Is(err, driver.ErrExists) {
+			return err
+		}
+	}
+	return nil
+}
+
+// down removes the jail, but neither its volume nor the bridge.
+func down(ctx context.Context, d driver.Driver, _ []string) error {
+	for _, step := range []func() error{
+		func() error { return d.Network.Detach(ctx, "kl0123456789ab") },
+		func() error { return d.Jails.Destroy(ctx, "keel-web") },
+		func() error { return d.Mounts.Unmount(ctx, "/"+webRoot+"/var/db") },
+		func() error { return d.Datasets.Destroy(ctx, webRoot) },
+		func() error { return d.Jails.RemoveLimits(ctx, "keel-web") },
+		func() error { return d.Jails.Forget(ctx, "keel-web") },
+	} {
+		if err := step(); err != nil && !errors.Is(err, driver.ErrNotFound) && !errors.Is(err, driver.ErrNotMounted) {
+			return err
+		}
+	}
+	return nil
+}
+
+// contents lists everything on the host.
+func (h *fakeHost) contents() []string {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	var lines []string
+	add := func(format string, args ...any) { lines = append(lines, fmt.Sprintf(format, args...)) }
+	for name, c := range h.jails {
+		add("jail %s at %s", name, c.root)
+	}
+	for name, d := range h.datasets {
+		add("dataset %s %s from %s", name, d.quota, d.origin)
+	}
+	for _, i := range h.ifaces {
+		add("interface %s %q %s in %q: %v %v %v", i.name, i.description, i.ether, i.vnet, i.up, i.inet, i.members)
+	}
+	add("mounts %v", h.mounts)
+	add("rules %v", h.rules)
+	slices.Sort(lines)
+	return lines
+}
+
+// TestDriver_killedAtEveryCommand: whenever the agent is killed, the next one finishes the
+// work. Nothing is there twice, and nothing is left.
+func TestDriver_killedAtEveryCommand(t *testing.T) {
+	sleep := wait(t)
+	work := func(t *testing.T, h *fakeHost, f func(context.Context, driver.Driver, []string) error) []string {
+		t.Helper()
+		if err := f(t.Context(), New(h.options()), sleep); err != nil {
+			t.Fatal(err)
+		}
+		return h.contents()
+	}
+	whole := newFakeHost(t)
+	made := work(t, whole, up)
+	removed := work(t, whole, down)
+	if got := strings.Join(removed, "\n"); strings.Contains(got, "web ") || len(made) != len(removed)+5 { // jail, root, its snapshot, two interfaces
+		t.Fatalf("made:\n%s\nremoved:\n%s", strings.Join(made, "\n"), got)
+	}
+	for _, tt := range []struct {
+		name     string
+		f, first func(context.Context, driver.Driver, []string) error
+		want     []string
+	}{{"up", up, nil, made}, {"down", down, up, removed}} {
+		// killedAt reports whether the work needs n commands, and kills the agent there.
+		killedAt := func(t *testing.T, n int, after bool) bool {
+			h := newFakeHost(t)
+			if tt.first != nil {
+				work(t, h, tt.first)
+			}
+			o, killed := h.options(), &dying{h, n, after}
+			o.Run = killed
+			if err := tt.f(t.Context(), New(o), sleep); err == nil && killed.left > 0 {
+				return false
+			}
+			if diff := cmp.Diff(tt.want, work(t, h, tt.f)); diff != "" {
+				t.Errorf("-want +got:\n%s", diff)
+			}
+			return true
+		}
+		const most = 60 // commands, of which some wait for a process
+		var enough atomic.Int64
+		enough.Store(most)
+		for n := range most {
+			t.Run(fmt.Sprintf("%s %d", tt.name, n+1), func(t *testing.T) {
+				t.Parallel()
+				if int64(n) >= enough.Load() {
+					return
+				}
+				if !killedAt(t, n+1, false) || !killedAt(t, n+1, true) {
+					enough.Store(int64(n))
+				}
+				if n+1 == most && enough.Load() == most {
+					t.Errorf("it needs more than %d commands", most)
+				}
+			})
+		}
+	}
+}

@@ -1,0 +1,152 @@
+// Package freebsd is the driver for jails of FreeBSD. It only runs commands of the base
+// system, so it compiles everywhere.
+package freebsd
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"path/filepath"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/supervisor"
+	"github.com/tlspu/keel/core/command"
+	"github.com/tlspu/keel/core/host"
+)
+
+// Options of a driver.
+type Options struct {
+	Run  Runner                 // on the host
+	Root string                 // of the host's file system: "/"
+	Pool string                 // "zroot"
+	Runs *supervisor.Supervisor // on the host
+
+	patience time.Duration // how long to wait for what ends by itself, such as killed processes
+}
+
+// A Runner runs commands on the host.
+type Runner interface {
+	command.Runner
+	command.Attacher
+}
+
+// New returns a driver. It does not access the host.
+func New(o Options) driver.Driver {
+	o.patience = cmp.Or(o.patience, 5*time.Second)
+	h := &machine{Options: o}
+	return driver.Driver{Jails: jails{h}, Datasets: datasets{h}, Mounts: mounts{h}, Network: network{h}, NewImage: newImage}
+}
+
+// machine is the host.
+type machine struct {
+	Options
+	unlimited atomic.Pointer[string] // why it has no limits, once that is known
+	lost      sync.Map               // by jail: the process whose exit status nobody recorded
+}
+
+// Programs of the base system.
+const (
+	daemonPath   = "/usr/sbin/daemon"
+	ifconfigPath = "/sbin/ifconfig"
+	jailPath     = "/usr/sbin/jail"
+	jexecPath    = "/usr/sbin/jexec"
+	jlsPath      = "/usr/sbin/jls"
+	killPath     = "/bin/kill"
+	mountPath    = "/sbin/mount"
+	pkillPath    = "/bin/pkill"
+	psPath       = "/bin/ps"
+	rctlPath     = "/usr/bin/rctl"
+	routePath    = "/sbin/route"
+	umountPath   = "/sbin/umount"
+	zfsPath      = "/sbin/zfs"
+)
+
+// devfsRuleset has the rules of FreeBSD for /dev in jails.
+const devfsRuleset = "4"
+
+// timeout is the time limit for one command.
+const timeout = 30 * time.Second
+
+// ask runs a query.
+func (m *machine) ask(ctx context.Context, argv ...string) (string, error) {
+	out, err := m.Run.Run(ctx, command.Cmd{Argv: argv, Query: true, Timeout: timeout})
+	return string(out), err
+}
+
+// do runs a command that changes something, and returns its output.
+func (m *machine) do(ctx context.Context, argv ...string) (string, error) {
+	out, err := m.Run.Run(ctx, command.Cmd{Argv: argv, Timeout: timeout})
+	return string(out), err
+}
+
+// failed reports whether a command ran and wrote one of the texts to standard error.
+func failed(err error, texts ...string) bool {
+	exit := new(command.ExitError)
+	if !errors.As(err, &exit) {
+		return false
+	}
+	for _, text := range texts {
+		if strings.Contains(exit.Stderr, text) {
+			return true
+		}
+	}
+	return false
+}
+
+// unless returns nil if a command failed with one of the texts, and err otherwise.
+func unless(err error, texts ...string) error {
+	if failed(err, texts...) {
+		return nil
+	}
+	return err
+}
+
+// means adds a meaning to the error of a command that failed with one of the texts.
+func means(err, meaning error, texts ...string) error {
+	if failed(err, texts...) {
+		return fmt.Errorf("%w: %w", meaning, err)
+	}
+	return err
+}
+
+// tree opens a directory of the host. Symlinks in it do not lead out.
+func (m *machine) tree(dir string) (*host.Tree, error) {
+	return host.OpenTree(filepath.Join(m.Root, dir))
+}
+
+// inRoot calls f with the root of a jail.
+func (m *machine) inRoot(root string, f func(*host.Tree) error) error {
+	tree, err := m.tree(root)
+	if err != nil {
+		if host.IsMissing(err) {
+			err = fmt.Errorf("%w: %w", driver.ErrNotFound, err)
+		}
+		return err
+	}
+	defer func() { _ = tree.Close() }()
+	return f(tree)
+}
+
+// again calls f until it returns true. After some time it returns ErrBusy.
+func (m *machine) again(ctx context.Context, what string, f func() (done bool, err error)) error {
+	late, tick := time.NewTimer(m.patience), time.NewTicker(m.patience/100)
+	defer late.Stop()
+	defer tick.Stop()
+	for {
+		if done, err := f(); done || err != nil {
+			return err
+		}
+		select {
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-late.C:
+			return fmt.Errorf("%s, %v later: %w", what, m.patience, driver.ErrBusy)
+		case <-tick.C:
+		}
+	}
+}

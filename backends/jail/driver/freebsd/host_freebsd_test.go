@@ -1,0 +1,304 @@
+//go:build freebsd_vm
+
+package freebsd
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"os"
+	"os/exec"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/supervisor"
+	"github.com/tlspu/keel/core/command"
+	"github.com/tlspu/keel/test/contract"
+	"github.com/tlspu/keel/test/parts"
+)
+
+// These tests need a FreeBSD host that nobody else uses: see docs/develop/testing.md. Each
+// subtest confirms something that the driver, or a service, takes for granted, and that is
+// otherwise only known from transcripts.
+
+// A realHost is this machine.
+type realHost struct {
+	image   string // a dataset
+	scratch string // parent of the datasets that the tests create
+	options Options
+}
+
+func newRealHost(t *testing.T) realHost {
+	t.Helper()
+	parts.Need(t, "root")
+	image := os.Getenv("KEEL_IMAGE")
+	pool, _, ok := strings.Cut(image, "/keel/base/")
+	if !ok {
+		t.Fatalf("KEEL_IMAGE is %q: name the dataset of an image with the base system, such as zroot/keel/base/15.0", image)
+	}
+	runs, err := supervisor.Open(t.TempDir())
+	if err != nil {
+		t.Fatal(err)
+	}
+	h := realHost{image, pool + "/keel/test", Options{Run: command.Exec{}, Root: "/", Pool: pool, Runs: runs}}
+	t.Cleanup(func() {
+		h.clean(t)
+		_ = runs.Close()
+	})
+	h.clean(t)
+	return h
+}
+
+// clean removes what the tests have created.
+func (h realHost) clean(t *testing.T) {
+	t.Helper()
+	ctx, d := context.WithoutCancel(t.Context()), New(h.options)
+	must := func(err error) {
+		if err != nil && !errors.Is(err, driver.ErrNotFound) {
+			t.Fatalf("remove what a test left: %v", err)
+		}
+	}
+	for _, link := range []string{"kl000000000001", "kl000000000002"} {
+		must(d.Network.Detach(ctx, link))
+	}
+	for _, name := range []string{"ka", "ka-b", "kb"} {
+		must(d.Jails.Destroy(ctx, name))
+		must(d.Jails.RemoveLimits(ctx, name))
+		must(d.Jails.Forget(ctx, name))
+	}
+	for _, name := range []string{"kl000000000001a", "keel9999", "keel9998"} { // the first is not Keel's
+		_, err := (&machine{Options: h.options}).do(ctx, ifconfigPath, name, "destroy")
+		must(unless(err, "does not exist"))
+	}
+	mounts, err := d.Mounts.List(ctx)
+	must(err)
+	for _, m := range slices.Backward(mounts) {
+		if strings.HasPrefix(m.Target, d.Datasets.Path(h.scratch)+"/") && strings.HasPrefix(m.Source, "/") {
+			must(d.Mounts.Unmount(ctx, m.Target))
+		}
+	}
+	list, err := d.Datasets.List(ctx)
+	must(err)
+	for _, name := range slices.Backward(slices.Sorted(maps.Keys(list))) { // children first
+		if strings.HasPrefix(name+"/", h.scratch+"/") {
+			must(d.Datasets.Destroy(ctx, name))
+		}
+	}
+}
+
+func TestHost_preflight(t *testing.T) {
+	h := newRealHost(t)
+	for _, c := range (&machine{Options: h.options}).check(t.Context()) {
+		t.Run(c.Name, func(t *testing.T) {
+			if c.Result != present {
+				t.Errorf("%s: %s", c.Result, c.Do)
+			}
+		})
+	}
+}
+
+func TestHost_keepsTheContract(t *testing.T) {
+	h := newRealHost(t)
+	contract.JailDriver(t, contract.JailHost{
+		Image: h.image, Pool: h.scratch,
+		Sleep: []string{"/bin/sh", "-c", `trap "exit 3" USR1; while :; do /bin/sleep 1; done`},
+		Talk:  []string{"/bin/sh", "-c", "cat; /usr/bin/id -un >&2; exit 3"},
+		Driver: func(t *testing.T) driver.Driver {
+			h.clean(t)
+			return New(h.options)
+		},
+		Restart: func(*testing.T, driver.Driver) driver.Driver { return New(h.options) },
+		Exit: func(t *testing.T, d driver.Driver, name string) {
+			list, err := d.Jails.List(t.Context())
+			if err != nil {
+				t.Fatal(err)
+			}
+			pid := strconv.Itoa(list[name].PID)
+			becomes(t, "the command sleeps", func() bool { return exec.Command("/bin/pgrep", "-P", pid, "sleep").Run() == nil })
+			if out, err := exec.Command(killPath, "-USR1", pid).CombinedOutput(); err != nil {
+				t.Fatalf("%v: %s", err, out)
+			}
+		},
+		Foreign: func(t *testing.T, _ driver.Driver, name string) {
+			out, err := exec.Command(ifconfigPath, "epair", "create").Output()
+			if err == nil {
+				err = exec.Command(ifconfigPath, strings.TrimSpace(string(out)), "name", name+"a").Run()
+			}
+			if err != nil {
+				t.Fatal(err)
+			}
+		},
+	})
+}
+
+// becomes waits for a condition.
+func becomes(t *testing.T, what string, is func() bool) {
+	t.Helper()
+	late, look := time.NewTimer(time.Minute), time.NewTicker(50*time.Millisecond)
+	defer late.Stop()
+	defer look.Stop()
+	for !is() {
+		select {
+		case <-late.C:
+			t.Fatalf("this never happened: %s", what)
+		case <-look.C:
+		}
+	}
+}
+
+// TestHost_messages: the driver takes these messages for "it is not there", and the like.
+func TestHost_messages(t *testing.T) {
+	h := newRealHost(t)
+	ctx, d := t.Context(), New(h.options)
+	root := h.scratch + "/ka"
+	link := driver.Link{Name: "kl000000000001", Jail: "ka", Bridge: "keel9999", MACs: [2]driver.MAC{{2, 0, 0x5e, 0, 0x53, 1}, {2, 0, 0x5e, 0, 0x53, 2}}}
+	_ = errors.Join(link.Address.UnmarshalText([]byte("10.99.1.5/24")), link.Gateway.UnmarshalText([]byte("10.99.1.1/24")))
+	for _, do := range []func() error{
+		func() error { return d.Datasets.Clone(ctx, h.image, root) },
+		func() error {
+			return d.Jails.Create(ctx, driver.Config{Name: "ka", Hostname: "ka", Root: "/" + root})
+		},
+		func() error { return d.Network.EnsureBridge(ctx, link.Bridge) },
+		func() error { return d.Network.Attach(ctx, link) },
+	} {
+		if err := do(); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for _, tt := range []struct {
+		what, stderr string
+		argv         []string
+	}{
+		{"a dataset that is not there", noDataset, []string{zfsPath, "get", "-Hp", "type", root + "b"}},
+		{"a dataset that is there", isThere, []string{zfsPath, "create", root}},
+		{"a dataset in use", isBusy, []string{zfsPath, "destroy", root}},
+		{"a mounted dataset", "already mounted", []string{zfsPath, "mount", root}},
+		{"a jail that is there", "already exists", []string{jailPath, "-c", "name=ka", "path=/" + root, "persist"}},
+		{"a jail that is not there", "not found", []string{jailPath, "-R", "kb"}},
+		{"a directory that is not a mount", "not a file system root directory", []string{umountPath, "/" + root + "/etc"}},
+		{"an interface that is not there", "does not exist", []string{ifconfigPath, "kl000000000002a", "destroy"}},
+		{"a member that is on its bridge", "File exists", []string{ifconfigPath, "keel9999", "addm", "kl000000000001a"}},
+		{"a route that is there", "File exists", []string{jexecPath, "ka", routePath, "add", "default", "10.99.1.1"}},
+		{"limits that are not there", "No such process", []string{rctlPath, "-r", "jail:kb"}},
+		{"a value that the kernel does not have", "unknown oid", []string{sysctlPath, "-n", "kern.keel"}},
+		{"a module that is not loaded", "can't find module", []string{kldstatPath, "-m", "keel"}},
+	} {
+		t.Run(tt.what, func(t *testing.T) {
+			_, err := (&machine{Options: h.options}).do(t.Context(), tt.argv...)
+			if !failed(err, tt.stderr) {
+				t.Errorf("got %v, want the message %q", err, tt.stderr)
+			}
+		})
+	}
+}
+
+// TestHost_jail: what nobody sees from outside of a jail.
+func TestHost_jail(t *testing.T) {
+	h := newRealHost(t)
+	ctx, d := t.Context(), New(h.options)
+	root := "/" + h.scratch + "/ka"
+	for _, err := range []error{
+		d.Datasets.Clone(ctx, h.image, root[1:]),
+		d.Jails.Create(ctx, driver.Config{Name: "ka", Hostname: "ka", Root: root}),
+		d.Jails.Start(ctx, "ka", driver.Command{Argv: []string{"/bin/sleep", "1000"}}),
+	} {
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	t.Run("its /dev hides the memory and disks of the host", func(t *testing.T) {
+		_, null := os.Stat(root + "/dev/null")
+		if _, mem := os.Stat(root + "/dev/mem"); null != nil || !os.IsNotExist(mem) {
+			t.Errorf("null: %v, mem: %v", null, mem)
+		}
+	})
+	t.Run("its command has no pipe of the agent", func(t *testing.T) { // daemon would wait for it
+		list, err := d.Jails.List(ctx)
+		if err != nil {
+			t.Fatal(err)
+		}
+		out, err := exec.Command("/usr/bin/procstat", "-f", strconv.Itoa(list["ka"].PID)).Output()
+		if err != nil || regexp.MustCompile(`(?m)^ *\d+ +\S+ +[012] +p `).Match(out) {
+			t.Errorf("%v\n%s", err, out)
+		}
+	})
+	t.Run("its /dev is unmounted with it", func(t *testing.T) {
+		if err := d.Jails.Destroy(ctx, "ka"); err != nil {
+			t.Fatal(err)
+		}
+		mounts, err := d.Mounts.List(ctx)
+		if err != nil || slices.ContainsFunc(mounts, func(m driver.Mounted) bool { return m.Target == root+"/dev" }) {
+			t.Errorf("%v, %v", mounts, err)
+		}
+	})
+}
+
+// TestHost_service: a jail outlives a killed agent, which is started again, and a stopped one.
+func TestHost_service(t *testing.T) {
+	h := newRealHost(t)
+	try := func(argv ...string) (string, error) {
+		out, err := exec.Command(argv[0], argv[1:]...).CombinedOutput()
+		return strings.TrimSpace(string(out)), err
+	}
+	must := func(argv ...string) string {
+		t.Helper()
+		out, err := try(argv...)
+		if err != nil {
+			t.Fatalf("%v: %v: %s", argv, err, out)
+		}
+		return out
+	}
+	const service, keel = "/usr/sbin/service", "/usr/local/bin/keel"
+	if _, err := os.Stat("/usr/local/etc/rc.d/keel_jail_agent"); err != nil {
+		parts.Missing(t, "the package of Keel on this host", "pkg add keel-VERSION-freebsd-ARCH.pkg")
+	}
+	if _, err := try(service, "keel_jail_agent", "onestatus"); err == nil {
+		t.Fatal("the agent is running: stop it first")
+	}
+	document := t.TempDir() + "/jail.yaml"
+	err := os.WriteFile(document, []byte("apiVersion: keel/v1\nkind: Jail\nmetadata: {name: vm-test}\nspec:\n  image: base/"+strings.SplitN(h.image, "/keel/base/", 2)[1]+`
+  command: [/bin/sleep, "1000"]
+  network: {vnet: true, bridge: keel9999, address: 10.99.1.5/24}
+  resources: {cpu: 1, memory: 64M}
+  restartPolicy: Never
+`), 0o600)
+	if err != nil {
+		t.Fatal(err)
+	}
+	process := func() string { return must("/bin/pgrep", "-j", must(jlsPath, "-j", "keel-vm-test", "jid"), "sleep") }
+	agent := func() string {
+		daemon, _ := os.ReadFile("/var/run/keel_jail_agent.pid") // the service may be starting
+		pid, _ := try("/bin/pgrep", "-P", strings.TrimSpace(string(daemon)))
+		return pid
+	}
+	answers := func() bool {
+		_, err := try(keel, "get", "jails")
+		return err == nil
+	}
+
+	must(service, "keel_jail_agent", "onestart")
+	defer must(service, "keel_jail_agent", "onestop")
+	becomes(t, "the agent answers", answers)
+	must(keel, "apply", "-f", document, "--wait")
+	command, first := process(), agent()
+	must(killPath, "-KILL", first)
+	becomes(t, "another agent answers", func() bool { return agent() != first && answers() })
+	if now := process(); now != command {
+		t.Errorf("after a crash of the agent the jail runs %s, not %s", now, command)
+	}
+	must(service, "keel_jail_agent", "onestop")
+	if pid := agent(); pid != "" {
+		t.Errorf("the stopped service has the process %s", pid)
+	}
+	if now := process(); now != command {
+		t.Errorf("without an agent the jail runs %s, not %s", now, command)
+	}
+	must(service, "keel_jail_agent", "onestart")
+	becomes(t, "the agent answers", answers)
+	must(keel, "delete", "jail", "vm-test")
+}

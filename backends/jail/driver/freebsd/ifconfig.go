@@ -1,0 +1,130 @@
+package freebsd
+
+import (
+	"fmt"
+	"math/bits"
+	"net"
+	"net/netip"
+	"strconv"
+	"strings"
+
+	"github.com/tlspu/keel/backends/jail/driver"
+)
+
+// An iface is an interface of the host.
+type iface struct {
+	name, description string
+	up, bridge        bool
+	mac               driver.MAC
+	addresses         [][]string // the words after inet
+	members           []string   // of a bridge
+}
+
+// parseInterfaces parses the output of ifconfig -a. Lines of an interface are indented.
+func parseInterfaces(out string) (map[string]*iface, error) {
+	all := map[string]*iface{}
+	var i *iface
+	for line := range strings.Lines(out) {
+		f := strings.Fields(line)
+		if len(f) == 0 {
+			continue
+		}
+		if line[0] != ' ' && line[0] != '\t' {
+			name, ok := strings.CutSuffix(f[0], ":")
+			if !ok || len(f) < 2 || !strings.HasPrefix(f[1], "flags=") {
+				return nil, fmt.Errorf("list interfaces: ifconfig prints %q", line)
+			}
+			i = &iface{name: name, up: strings.Contains(f[1], "<UP") || strings.Contains(f[1], ",UP")}
+			all[name] = i
+			continue
+		}
+		if i == nil {
+			return nil, fmt.Errorf("list interfaces: ifconfig begins with %q", line)
+		}
+		i.read(f)
+	}
+	return all, nil
+}
+
+// read reads one line of an interface. It ignores everything that the driver does not
+// need.
+func (i *iface) read(f []string) {
+	if len(f) < 2 {
+		return
+	}
+	switch f[0] {
+	case "description:":
+		i.description = strings.Join(f[1:], " ")
+	case "ether":
+		i.mac = parseMAC(f[1])
+	case "inet":
+		i.addresses = append(i.addresses, f[1:])
+	case "member:":
+		i.members = append(i.members, f[1])
+	case "groups:":
+		for _, group := range f[1:] {
+			i.bridge = i.bridge || group == "bridge"
+		}
+	}
+}
+
+// parseMAC returns zeros for an invalid text.
+func parseMAC(text string) (m driver.MAC) {
+	if mac, err := net.ParseMAC(text); err == nil && len(mac) == len(m) {
+		copy(m[:], mac)
+	}
+	return m
+}
+
+// prefixes returns the IPv4 addresses with their prefix lengths.
+func (i *iface) prefixes() ([]netip.Prefix, error) {
+	list := []netip.Prefix{}
+	for _, words := range i.addresses {
+		p, err := parseInet(words)
+		if err != nil {
+			return nil, fmt.Errorf("list interfaces: address %q of %s: %w", strings.Join(words, " "), i.name, err)
+		}
+		list = append(list, p)
+	}
+	return list, nil
+}
+
+// parseInet parses an address such as "10.0.0.1 netmask 0xffffff00", "10.0.0.1 netmask
+// 255.255.255.0" or "10.0.0.1/24".
+func parseInet(words []string) (netip.Prefix, error) {
+	if strings.Contains(words[0], "/") {
+		return netip.ParsePrefix(words[0])
+	}
+	address, err := netip.ParseAddr(words[0])
+	if err != nil {
+		return netip.Prefix{}, err
+	}
+	for k, word := range words[:len(words)-1] {
+		if word != "netmask" {
+			continue
+		}
+		length, err := parseNetmask(words[k+1])
+		return netip.PrefixFrom(address, length), err
+	}
+	return netip.Prefix{}, fmt.Errorf("has no netmask")
+}
+
+func parseNetmask(text string) (length int, err error) {
+	var mask uint32
+	if dotted, err := netip.ParseAddr(text); err == nil && dotted.Is4() {
+		for _, b := range dotted.As4() {
+			mask = mask<<8 | uint32(b)
+		}
+	} else {
+		n, err := strconv.ParseUint(strings.TrimPrefix(text, "0x"), 16, 32)
+		if err != nil {
+			return 0, fmt.Errorf("netmask %q: %w", text, err)
+		}
+		mask = uint32(n)
+	}
+	length = bits.LeadingZeros32(^mask)
+	if mask<<length != 0 {
+		return 0, fmt.Errorf("netmask %q has a hole", text)
+	}
+	return length, nil
+}

@@ -1,0 +1,241 @@
+package freebsd
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/core/host"
+)
+
+type jails struct{ *machine }
+
+// A cell is a jail of the host.
+type cell struct {
+	id   int
+	root string
+}
+
+// cells lists the jails by name.
+func (m *machine) cells(ctx context.Context) (map[string]cell, error) {
+	out, err := m.ask(ctx, jlsPath, "--libxo", "json", "-v")
+	if err != nil {
+		return nil, fmt.Errorf("list jails: %w", err)
+	}
+	return parseJails(out)
+}
+
+// parseJails parses the JSON of jls. The ID of a jail is a number or a string. A jail that
+// is being removed is skipped: a new one may have its name.
+func parseJails(out string) (map[string]cell, error) {
+	var list struct {
+		Information *struct {
+			Jail []struct {
+				JID               json.Number
+				Name, Path, State string
+			}
+		} `json:"jail-information"`
+	}
+	if strings.TrimSpace(out) == "" {
+		return map[string]cell{}, nil // no jails
+	}
+	if err := json.Unmarshal([]byte(out), &list); err != nil {
+		return nil, fmt.Errorf("list jails: read the JSON of jls: %w", err)
+	}
+	if list.Information == nil {
+		return nil, fmt.Errorf("list jails: the JSON of jls has no jail-information")
+	}
+	cells := map[string]cell{}
+	for _, c := range list.Information.Jail {
+		id, err := strconv.Atoi(c.JID.String())
+		if err != nil || id < 1 || c.Name == "" { // pkill takes 0 for all jails
+			return nil, fmt.Errorf("list jails: jls prints a jail with the ID %q and the name %q", c.JID, c.Name)
+		}
+		if c.State != "DYING" {
+			cells[c.Name] = cell{id, c.Path}
+		}
+	}
+	return cells, nil
+}
+
+// find returns a jail, or ErrNotFound.
+func (j jails) find(ctx context.Context, name string) (cell, error) {
+	there, err := j.cells(ctx)
+	if err != nil {
+		return cell{}, err
+	}
+	c, ok := there[name]
+	if !ok {
+		return cell{}, driver.ErrNotFound
+	}
+	return c, nil
+}
+
+// A process of the host.
+type process struct {
+	jail   int // 0: the host
+	zombie bool
+}
+
+func (j jails) processes(ctx context.Context) (map[int]process, error) {
+	out, err := j.ask(ctx, psPath, "-ax", "-o", "pid=", "-o", "jid=", "-o", "state=")
+	if err != nil {
+		return nil, fmt.Errorf("list processes: %w", err)
+	}
+	return parseProcesses(out)
+}
+
+func parseProcesses(out string) (map[int]process, error) {
+	all := map[int]process{}
+	for line := range strings.Lines(out) {
+		f := strings.Fields(line)
+		if len(f) == 0 {
+			continue
+		}
+		if len(f) < 3 {
+			return nil, fmt.Errorf("list processes: ps prints %q, not ID, jail and state", line)
+		}
+		pid, err := strconv.Atoi(f[0])
+		if err != nil {
+			return nil, fmt.Errorf("list processes: ps prints %q: %w", line, err)
+		}
+		id, err := strconv.Atoi(f[1])
+		if err != nil {
+			return nil, fmt.Errorf("list processes: ps prints %q: %w", line, err)
+		}
+		all[pid] = process{jail: id, zombie: f[2][0] == 'Z'}
+	}
+	return all, nil
+}
+
+// recordTime limits how long the end of a command may take to be recorded.
+const recordTime = 5 * time.Second
+
+// List waits while a command is starting or ending: until its exit status is recorded, a
+// success looks like a failure.
+func (j jails) List(ctx context.Context) (map[string]driver.Running, error) {
+	there, err := j.cells(ctx)
+	if err != nil {
+		return nil, err
+	}
+	late, look := time.NewTimer(recordTime), time.NewTicker(recordTime/500)
+	defer late.Stop()
+	defer look.Stop()
+	for last := false; ; {
+		list, changing, err := j.running(ctx, there, last)
+		if err != nil || !changing {
+			return list, err
+		}
+		select {
+		case <-ctx.Done():
+			return nil, fmt.Errorf("list jails: %w", ctx.Err())
+		case <-late.C:
+			last = true
+		case <-look.C:
+		}
+	}
+}
+
+// running returns the state of jails. changing is set if a command neither runs in its jail
+// nor has an exit status. If last is set, that status is lost, and no later call waits for it.
+func (j jails) running(ctx context.Context, there map[string]cell, last bool) (list map[string]driver.Running, changing bool, err error) {
+	processes, err := j.processes(ctx)
+	if err != nil {
+		return nil, false, err
+	}
+	runs, err := j.Runs.List()
+	if err != nil {
+		return nil, false, fmt.Errorf("list commands: %w", err)
+	}
+	list = make(map[string]driver.Running, len(there))
+	for name, c := range there {
+		r, p := runs[name], processes[runs[name].PID]
+		running := driver.Running{Root: c.root, Started: r.Started, Exit: r.Exit}
+		switch {
+		case r.Exit != nil || r.PID == 0:
+		case p.jail == c.id && !p.zombie:
+			running.Alive, running.PID = true, r.PID
+		case last:
+			j.lost.Store(name, r.PID)
+		default:
+			lost, _ := j.lost.Load(name)
+			changing = changing || lost != r.PID
+		}
+		list[name] = running
+	}
+	return list, changing, nil
+}
+
+func (j jails) Create(ctx context.Context, c driver.Config) error {
+	if err := j.create(ctx, c); err != nil {
+		return fmt.Errorf("create jail %s: %w", c.Name, err)
+	}
+	return nil
+}
+
+func (j jails) create(ctx context.Context, c driver.Config) error {
+	there, err := j.cells(ctx)
+	if err != nil {
+		return err
+	}
+	if _, ok := there[c.Name]; ok {
+		return driver.ErrExists
+	}
+	if err := j.mountDataset(ctx, c.Root); err != nil {
+		return err
+	}
+	err = j.inRoot(c.Root, func(tree *host.Tree) error {
+		if links := tree.Symlinks("/dev"); len(links) > 0 { // jail(8) would follow it on the host
+			return fmt.Errorf("%s%s is a symlink of the image: replace it by a directory", c.Root, links[0])
+		}
+		_, err := tree.Mkdir("/dev", 0o755)
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	if err := j.Runs.Clear(c.Name); err != nil {
+		return err
+	}
+	_, err = j.do(ctx, jailPath, "-c", "name="+c.Name, "host.hostname="+c.Hostname, "path="+c.Root, "vnet", "mount.devfs", "devfs_ruleset="+devfsRuleset, "persist")
+	return means(err, driver.ErrExists, "already exists")
+}
+
+// Destroy waits until the killed processes are gone, which use the root until then.
+func (j jails) Destroy(ctx context.Context, name string) error {
+	if err := j.destroy(ctx, name); err != nil {
+		return fmt.Errorf("destroy jail %s: %w", name, err)
+	}
+	return nil
+}
+
+func (j jails) destroy(ctx context.Context, name string) error {
+	c, err := j.find(ctx, name)
+	if err != nil {
+		return err
+	}
+	// Unlike -r, -R does not read /etc/jail.conf, which may be invalid.
+	if _, err := j.do(ctx, jailPath, "-R", name); err != nil {
+		return means(err, driver.ErrNotFound, "not found")
+	}
+	err = j.again(ctx, "its processes have not ended", func() (bool, error) { return j.empty(ctx, c) })
+	if err != nil {
+		return err
+	}
+	return j.unmountDev(ctx, c.root)
+}
+
+// empty reports whether a jail has no processes. A zombie counts: it still uses the root.
+func (j jails) empty(ctx context.Context, c cell) (bool, error) {
+	all, err := j.processes(ctx)
+	for _, p := range all {
+		if p.jail == c.id {
+			return false, nil
+		}
+	}
+	return true, err
+}

@@ -1,0 +1,293 @@
+package freebsd
+
+import (
+	"context"
+	"fmt"
+	"net/netip"
+	"strings"
+
+	"github.com/tlspu/keel/backends/jail/driver"
+)
+
+// A link is a pair of epair interfaces: NAMEa is on the host, NAMEb in the jail. What the
+// host cannot see of the jail's end is in the description of the host's end. An interface
+// without such a description is not Keel's.
+type network struct{ *machine }
+
+// A mark is the description of an interface that belongs to Keel:
+//
+//	keel NAME [JAIL MAC [ADDRESS]]
+//
+// An interface is created with it, and gets its name later. The address is added when the
+// jail has it.
+type mark struct {
+	name    string     // without the letter of the end
+	jail    string     // empty for a bridge
+	mac     driver.MAC // of the jail's end
+	address netip.Prefix
+}
+
+const owner = "keel"
+
+func (m mark) String() string {
+	text := owner + " " + m.name
+	if m.jail != "" {
+		text += " " + m.jail + " " + m.mac.String()
+	}
+	if m.address.IsValid() {
+		text += " " + m.address.String()
+	}
+	return text
+}
+
+// parseMark parses the description of an interface. ok is false if it is not Keel's.
+func parseMark(description string) (m mark, ok bool) {
+	f := strings.Fields(description)
+	if len(f) < 2 || f[0] != owner {
+		return m, false
+	}
+	m.name = f[1]
+	if len(f) > 3 {
+		m.jail, m.mac = f[2], parseMAC(f[3])
+	}
+	if len(f) > 4 {
+		m.address, _ = netip.ParsePrefix(f[4]) // an invalid one is none
+	}
+	return m, true
+}
+
+// hostNet is the network of the host.
+type hostNet struct {
+	all   map[string]*iface
+	marks map[string]mark   // by the interface's current name
+	on    map[string]string // the bridge of each member
+}
+
+func (n network) look(ctx context.Context) (*hostNet, error) {
+	out, err := n.ask(ctx, ifconfigPath, "-a")
+	if err != nil {
+		return nil, fmt.Errorf("list interfaces: %w", err)
+	}
+	all, err := parseInterfaces(out)
+	if err != nil {
+		return nil, err
+	}
+	h := &hostNet{all: all, marks: map[string]mark{}, on: map[string]string{}}
+	for name, i := range all {
+		if m, ok := parseMark(i.description); ok {
+			h.marks[name] = m
+		}
+		for _, member := range i.members {
+			h.on[member] = name
+		}
+	}
+	return h, nil
+}
+
+// marked returns the interface that was made for a bridge or a link, which may still have
+// the name that the system gave it.
+func (h *hostNet) marked(name string) (*iface, mark) {
+	for current, m := range h.marks {
+		if m.name == name {
+			return h.all[current], m
+		}
+	}
+	return nil, mark{}
+}
+
+func (n network) List(ctx context.Context) (driver.Net, error) {
+	h, err := n.look(ctx)
+	if err != nil {
+		return driver.Net{}, err
+	}
+	net := driver.Net{Bridges: map[string][]netip.Prefix{}, Links: map[string]driver.Link{}}
+	for name, i := range h.all {
+		if i.bridge && strings.HasPrefix(name, owner) {
+			if net.Bridges[name], err = i.prefixes(); err != nil {
+				return driver.Net{}, err
+			}
+		}
+		m := h.marks[name]
+		if m.jail == "" {
+			continue
+		}
+		l := driver.Link{Name: m.name, Jail: m.jail, Bridge: h.on[name], Address: m.address, MACs: [2]driver.MAC{i.mac, m.mac}}
+		if end := h.all[m.name+"b"]; end != nil { // not in the jail
+			l.Address, l.MACs[1] = netip.Prefix{}, end.mac
+		}
+		net.Links[m.name] = l
+	}
+	return net, nil
+}
+
+func (n network) EnsureBridge(ctx context.Context, name string) error {
+	if err := n.ensureBridge(ctx, name); err != nil {
+		return fmt.Errorf("ensure bridge %s: %w", name, err)
+	}
+	return nil
+}
+
+func (n network) ensureBridge(ctx context.Context, name string) error {
+	h, err := n.look(ctx)
+	if err != nil {
+		return err
+	}
+	i := h.all[name]
+	switch {
+	case i != nil && !i.bridge:
+		return fmt.Errorf("an interface that is not a bridge has this name: %w", driver.ErrExists)
+	case i != nil && i.up:
+		return nil
+	case i == nil:
+		made, err := n.create(ctx, h, "bridge", mark{name: name})
+		if err != nil {
+			return err
+		}
+		if err := n.set(ctx, made, "name", name); err != nil {
+			return err
+		}
+	}
+	return n.set(ctx, name, "up")
+}
+
+// set runs ifconfig for an interface.
+func (n network) set(ctx context.Context, name string, words ...string) error {
+	_, err := n.do(ctx, append([]string{ifconfigPath, name}, words...)...)
+	return err
+}
+
+// create creates an interface with a mark. It returns the name that the system gave it.
+// If an earlier call was interrupted after that, it returns that interface.
+func (n network) create(ctx context.Context, h *hostNet, kind string, m mark) (string, error) {
+	if i, _ := h.marked(m.name); i != nil {
+		return i.name, nil
+	}
+	out, err := n.do(ctx, ifconfigPath, kind, "create", "description", m.String())
+	name := strings.TrimSpace(out)
+	if err == nil && (!strings.HasPrefix(name, kind) || strings.ContainsAny(name, " \t\n")) {
+		err = fmt.Errorf("ifconfig %s create prints %q, not the name of an interface", kind, out)
+	}
+	return name, err
+}
+
+func (n network) Attach(ctx context.Context, l driver.Link) error {
+	if err := n.attach(ctx, l); err != nil {
+		return fmt.Errorf("attach %s to %s by %s: %w", l.Jail, l.Bridge, l.Name, err)
+	}
+	return nil
+}
+
+func (n network) attach(ctx context.Context, l driver.Link) error {
+	h, err := n.look(ctx)
+	if err != nil {
+		return err
+	}
+	there, err := n.cells(ctx)
+	if err != nil {
+		return err
+	}
+	outer, inner := l.Name+"a", l.Name+"b"
+	bridge, end := h.all[l.Bridge], h.all[inner]
+	_, has := there[l.Jail]
+	made, m := h.marked(l.Name)
+	switch {
+	case bridge == nil || !bridge.bridge:
+		return fmt.Errorf("bridge: %w", driver.ErrNotFound)
+	case !has:
+		return fmt.Errorf("jail: %w", driver.ErrNotFound)
+	case made == nil && (h.all[outer] != nil || end != nil):
+		return fmt.Errorf("an interface with this name is not Keel's: %w", driver.ErrExists)
+	case made != nil && m.jail != l.Jail:
+		return fmt.Errorf("it belongs to %s: %w", m.jail, driver.ErrExists)
+	case made != nil && h.on[made.name] != "" && h.on[made.name] != l.Bridge:
+		return fmt.Errorf("it is on %s: %w", h.on[made.name], driver.ErrExists)
+	}
+	if err := n.gateway(ctx, bridge, l.Gateway); err != nil {
+		return err
+	}
+	outside := end != nil
+	if made == nil || made.name != outer {
+		if err := n.pair(ctx, h, l); err != nil {
+			return err
+		}
+		m.mac, outside = l.MACs[1], true
+	}
+	return n.connect(ctx, l, mark{l.Name, l.Jail, m.mac, l.Address}, h.on[outer] == l.Bridge, outside)
+}
+
+// gateway adds the gateway's address to a bridge. Without alias it would replace that of
+// another network.
+func (n network) gateway(ctx context.Context, bridge *iface, address netip.Prefix) error {
+	has, err := bridge.prefixes()
+	if err != nil {
+		return err
+	}
+	for _, p := range has {
+		if p == address {
+			return nil
+		}
+	}
+	return n.set(ctx, bridge.name, "inet", address.String(), "alias")
+}
+
+// pair creates both ends of a link, or finishes what an earlier call began. The host's end
+// gets its name last.
+func (n network) pair(ctx context.Context, h *hostNet, l driver.Link) error {
+	outer, err := n.create(ctx, h, "epair", mark{name: l.Name, jail: l.Jail, mac: l.MACs[1]})
+	if err != nil {
+		return err
+	}
+	if h.all[l.Name+"b"] == nil {
+		inner := strings.TrimSuffix(outer, "a") + "b"
+		if err := n.set(ctx, inner, "ether", l.MACs[1].String()); err != nil {
+			return err
+		}
+		if err := n.set(ctx, inner, "name", l.Name+"b"); err != nil {
+			return err
+		}
+	}
+	if err := n.set(ctx, outer, "ether", l.MACs[0].String()); err != nil {
+		return err
+	}
+	return n.set(ctx, outer, "name", l.Name+"a")
+}
+
+// connect connects a pair to the bridge and the jail. member says that the host's end is
+// on the bridge already, and outside that the other end is not in the jail yet.
+func (n network) connect(ctx context.Context, l driver.Link, m mark, member, outside bool) error {
+	outer, inner := l.Name+"a", l.Name+"b"
+	var steps [][]string
+	if !member {
+		steps = append(steps, []string{ifconfigPath, l.Bridge, "addm", outer})
+	}
+	steps = append(steps, []string{ifconfigPath, outer, "up"})
+	if outside {
+		steps = append(steps, []string{ifconfigPath, inner, "vnet", l.Jail})
+	}
+	steps = append(steps,
+		[]string{jexecPath, l.Jail, ifconfigPath, "lo0", "inet", "127.0.0.1/8", "up"},
+		[]string{jexecPath, l.Jail, ifconfigPath, inner, "inet", l.Address.String(), "up"},
+		[]string{jexecPath, l.Jail, routePath, "add", "default", l.Gateway.Addr().String()},
+		[]string{ifconfigPath, outer, "description", m.String()})
+	for _, argv := range steps {
+		if _, err := n.do(ctx, argv...); unless(err, "File exists") != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// Detach destroys the host's end, and with it the other one. A running jail must lose its
+// end first: removing the jail would return it to the host.
+func (n network) Detach(ctx context.Context, link string) error {
+	h, err := n.look(ctx)
+	if err == nil {
+		if i, _ := h.marked(link); i != nil {
+			err = unless(n.set(ctx, i.name, "destroy"), "does not exist")
+		}
+	}
+	if err != nil {
+		return fmt.Errorf("detach %s: %w", link, err)
+	}
+	return nil
+}

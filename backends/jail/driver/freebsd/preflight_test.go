@@ -1,0 +1,220 @@
+package freebsd
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+	"runtime"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+	"github.com/google/go-cmp/cmp/cmpopts"
+
+	"github.com/tlspu/keel/core/command"
+	"github.com/tlspu/keel/core/plugin"
+	"github.com/tlspu/keel/core/report"
+)
+
+// A transcript has the output of queries by command line. Output that begins with "!" is an
+// error message, with exit status 1.
+type transcript map[string]string
+
+func (t transcript) Run(_ context.Context, c command.Cmd) ([]byte, error) {
+	out, ok := t[strings.Join(c.Argv, " ")]
+	if !ok || !c.Query {
+		return nil, fmt.Errorf("unexpected command: %s", c)
+	}
+	if message, failed := strings.CutPrefix(out, "!"); failed {
+		return nil, &command.ExitError{Cmd: c, Code: 1, Stderr: message + "\n"}
+	}
+	return []byte(out), nil
+}
+
+func (t transcript) Attach(context.Context, command.Cmd, command.Streams) (int, error) {
+	return 0, errors.New("preflight only asks")
+}
+
+// ready is a host that has everything.
+func ready() transcript {
+	return transcript{
+		"/sbin/sysctl -n kern.osreldate":                                                        "1501000\n",
+		"/sbin/sysctl -n kern.features.vimage":                                                  "1\n",
+		"/sbin/sysctl -n kern.features.rctl":                                                    "1\n",
+		"/sbin/sysctl -n kern.racct.enable":                                                     "1\n",
+		"/sbin/sysctl -n net.inet.ip.forwarding":                                                "1\n",
+		"/usr/sbin/sysrc -n gateway_enable":                                                     "YES\n",
+		"/sbin/kldstat -m if_bridge":                                                            "Id  Refs Name\n483    1 if_bridge\n",
+		"/sbin/kldstat -m if_epair":                                                             "Id  Refs Name\n484    1 if_epair\n",
+		"/sbin/devfs rule -s 4 show":                                                            "100 include 1\n200 include 2\n300 include 3\n400 path fuse unhide\n500 path zfs unhide\n",
+		"/sbin/zfs get -Hp -o value type tank":                                                  "filesystem\n",
+		"/sbin/zfs get -Hp -o value mountpoint,mounted tank/keel":                               "/tank/keel\nyes\n",
+		"/sbin/zfs get -Hp -r -t filesystem -o name,property,value type,quota,origin tank/keel": "tank/keel\ttype\tfilesystem\ntank/keel/base/15.0\ttype\tfilesystem\n",
+		"/sbin/pfctl -s info":                                                                   "Status: Enabled for 0 days 00:26:05           Debug: Urgent\n\nState Table                          Total             Rate\n",
+		"/sbin/pfctl -s nat":                                                                    "nat on vtnet0 inet from 10.0.0.0/16 to any -> (vtnet0) round-robin\nrdr-anchor \"keel-ingress\" all\n",
+		"/sbin/pfctl -s rules":                                                                  "block drop in log all\nanchor \"keel-ingress\" all\npass quick on keel0 all flags S/SA keep state\n",
+	}
+}
+
+// hostWith returns the root of a host with all programs that the driver runs, except some.
+func hostWith(t *testing.T, without ...string) string {
+	t.Helper()
+	root := t.TempDir()
+	for _, path := range []string{
+		"/bin/kill", "/bin/pkill", "/bin/ps", "/sbin/ifconfig", "/sbin/mount", "/sbin/route", "/sbin/umount", "/sbin/zfs",
+		"/usr/bin/rctl", "/usr/sbin/daemon", "/usr/sbin/jail", "/usr/sbin/jexec", "/usr/sbin/jls",
+	} {
+		err := os.MkdirAll(filepath.Join(root, filepath.Dir(path)), 0o755)
+		if err == nil && !slices.Contains(without, path) {
+			err = os.WriteFile(filepath.Join(root, path), nil, 0o755)
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	return root
+}
+
+func TestPreflight(t *testing.T) {
+	const (
+		notPermitted = "!devfs rule: ioctl DEVFSIO_RGETNEXT: Operation not permitted"
+		noPF         = "add the lines of /usr/local/share/examples/keel/pf.conf to /etc/pf.conf, and run sysrc pf_enable=YES && service pf start"
+	)
+	tests := []struct {
+		name    string
+		answers transcript // in place of those of a host that is ready
+		without []string   // programs
+		want    []checked  // that are not ok
+		code    int
+	}{
+		{name: "ready"},
+		{name: "an older release", answers: transcript{"/sbin/sysctl -n kern.osreldate": "1403000\n"}, code: 14,
+			want: []checked{{"FreeBSD 15", missing, "install FreeBSD 15: this is FreeBSD 14, and Keel may misread its commands"}}},
+		{name: "no program for limits", without: []string{"/usr/bin/rctl", "/usr/sbin/jls"}, code: 14,
+			want: []checked{{"programs", missing, "run pkg install FreeBSD-set-base, which has /usr/sbin/jls, /usr/bin/rctl"}}},
+		{name: "a small kernel", code: 14, answers: transcript{
+			"/sbin/sysctl -n kern.features.vimage": "!sysctl: unknown oid 'kern.features.vimage'",
+			"/sbin/sysctl -n kern.features.rctl":   "!sysctl: unknown oid 'kern.features.rctl'",
+			"/sbin/sysctl -n kern.racct.enable":    "!sysctl: unknown oid 'kern.racct.enable'",
+		}, want: []checked{
+			{"network stacks for jails", missing, "boot the kernel GENERIC, or build one with options VIMAGE"},
+			{"resource limits in the kernel", missing, "boot the kernel GENERIC, or build one with options RACCT and RCTL"},
+			{"resource limits enabled", missing, "add kern.racct.enable=1 to /boot/loader.conf, and restart the host"},
+		}},
+		{name: "a new host", code: 14, answers: transcript{
+			"/sbin/sysctl -n kern.racct.enable":                       "0\n",
+			"/sbin/kldstat -m if_bridge":                              "!kldstat: can't find module if_bridge: No such file or directory",
+			"/sbin/kldstat -m if_epair":                               "!kldstat: can't find module if_epair: No such file or directory",
+			"/sbin/devfs rule -s 4 show":                              "",
+			"/sbin/zfs get -Hp -o value mountpoint,mounted tank/keel": "!cannot open 'tank/keel': dataset does not exist",
+			"/sbin/zfs get -Hp -r -t filesystem -o name,property,value type,quota,origin tank/keel": "!cannot open 'tank/keel': dataset does not exist",
+			"/sbin/sysctl -n net.inet.ip.forwarding":                                                "0\n",
+			"/usr/sbin/sysrc -n gateway_enable":                                                     "NO\n",
+			"/sbin/pfctl -s info":                                                                   "!pfctl: /dev/pf: No such file or directory",
+		}, want: []checked{
+			{"module if_bridge", missing, `add if_bridge_load="YES" to /boot/loader.conf, and run kldload if_bridge`},
+			{"module if_epair", missing, `add if_epair_load="YES" to /boot/loader.conf, and run kldload if_epair`},
+			{"resource limits enabled", missing, "add kern.racct.enable=1 to /boot/loader.conf, and restart the host"},
+			{"device rules for jails", missing, "run sysrc devfs_load_rulesets=YES && service devfs restart"},
+			{"dataset", missing, "run zfs create -o mountpoint=/tank/keel tank/keel"},
+			{"image", missing, "run zfs create -p tank/keel/base/15.0, and unpack base.txz of FreeBSD into /tank/keel/base/15.0"},
+			{"forwarding", missing, "run sysrc gateway_enable=YES && sysctl net.inet.ip.forwarding=1"},
+			{"firewall", missing, noPF},
+		}},
+		{name: "another pool", code: 14, answers: transcript{"/sbin/zfs get -Hp -o value type tank": "!cannot open 'tank': dataset does not exist"},
+			want: []checked{{"pool", missing, "run zpool import tank, or name another pool with --pool"}}},
+		{name: "a dataset without a path", code: 14, answers: transcript{"/sbin/zfs get -Hp -o value mountpoint,mounted tank/keel": "none\nno\n"},
+			want: []checked{{"dataset", missing, "run zfs set mountpoint=/tank/keel tank/keel"}}},
+		{name: "a dataset that is not mounted", code: 14, answers: transcript{"/sbin/zfs get -Hp -o value mountpoint,mounted tank/keel": "/tank/keel\nno\n"},
+			want: []checked{{"dataset", missing, "run zfs mount tank/keel"}}},
+		{name: "forwarding until the next boot", code: 14, answers: transcript{"/usr/sbin/sysrc -n gateway_enable": "NO\n"},
+			want: []checked{{"forwarding", missing, "run sysrc gateway_enable=YES && sysctl net.inet.ip.forwarding=1"}}},
+		{name: "pf is loaded and off", code: 14, answers: transcript{"/sbin/pfctl -s info": "Status: Disabled for 0 days 00:00:00          Debug: Urgent\n"},
+			want: []checked{{"firewall", missing, noPF}}},
+		{name: "pf with other rules", code: 14, answers: transcript{
+			"/sbin/pfctl -s nat":   "",
+			"/sbin/pfctl -s rules": "block drop in log all\npass in on keel01 all flags S/SA keep state\nanchor \"keel-ingress/a\" all\n",
+		}, want: []checked{{"firewall", missing,
+			`add to /etc/pf.conf, and run service pf reload: rdr-anchor "keel-ingress"; anchor "keel-ingress"; pass quick on keel0`}}},
+		{name: "not root", code: 13, answers: transcript{"/sbin/devfs rule -s 4 show": notPermitted, "/sbin/pfctl -s info": "!pfctl: /dev/pf: Permission denied"},
+			want: []checked{
+				{"device rules for jails", unknown, "run keel as root: run /sbin/devfs rule -s 4 show: exit status 1: devfs rule: ioctl DEVFSIO_RGETNEXT: Operation not permitted"},
+				{"firewall", unknown, "run keel as root: run /sbin/pfctl -s info: exit status 1: pfctl: /dev/pf: Permission denied"},
+			}},
+		{name: "a pool that does not answer", code: 14, answers: transcript{
+			"/sbin/zfs get -Hp -o value type tank": "!cannot open 'tank': pool I/O is currently suspended",
+			"/sbin/sysctl -n kern.racct.enable":    "0\n",
+		}, want: []checked{
+			{"resource limits enabled", missing, "add kern.racct.enable=1 to /boot/loader.conf, and restart the host"},
+			{"pool", unknown, "find out why this fails: run /sbin/zfs get -Hp -o value type tank: exit status 1: cannot open 'tank': pool I/O is currently suspended"},
+		}},
+	}
+	for _, tt := range tests {
+		t.Run(tt.name, func(t *testing.T) {
+			answers := ready()
+			maps.Copy(answers, tt.answers)
+			var out bytes.Buffer
+			err := preflight(t.Context(), plugin.Env{Out: &out}, preflightSettings{Output: "json"},
+				Options{Run: answers, Root: hostWith(t, tt.without...), Pool: "tank"})
+			exit := new(report.ExitError)
+			if errors.As(err, &exit); exit.Code != tt.code {
+				t.Errorf("got %v, want the exit code %d", err, tt.code)
+			}
+			var all struct{ Prerequisites []checked }
+			if err := json.Unmarshal(out.Bytes(), &all); err != nil || len(all.Prerequisites) != 13 {
+				t.Fatalf("%v, %d prerequisites in\n%s", err, len(all.Prerequisites), &out)
+			}
+			got := slices.DeleteFunc(all.Prerequisites, func(c checked) bool { return c.Result == present && c.Do == "" })
+			if diff := cmp.Diff(tt.want, got, cmpopts.EquateEmpty()); diff != "" {
+				t.Errorf("(-want +got):\n%s", diff)
+			}
+		})
+	}
+}
+
+func TestPreflight_asText(t *testing.T) {
+	answers := ready()
+	answers["/sbin/sysctl -n kern.racct.enable"] = "0\n"
+	var out strings.Builder
+	err := preflight(t.Context(), plugin.Env{Out: &out}, preflightSettings{Output: "text"}, Options{Run: answers, Root: hostWith(t), Pool: "tank"})
+	want := `ok      resource limits in the kernel
+missing resource limits enabled: add kern.racct.enable=1 to /boot/loader.conf, and restart the host
+ok      device rules for jails
+`
+	if err == nil || !strings.Contains(out.String(), want) {
+		t.Errorf("%v\n%s", err, &out)
+	}
+}
+
+// The lines that preflight asks for are in the example that it names.
+func TestPreflight_exampleOfPF(t *testing.T) {
+	text, err := os.ReadFile("../../../../deploy/freebsd/pf.conf")
+	if err != nil {
+		t.Fatal(err)
+	}
+	answers := ready()
+	answers["/sbin/pfctl -s nat"], answers["/sbin/pfctl -s rules"] = "", ""
+	do, err := (&machine{Options: Options{Run: answers}}).firewall(t.Context())
+	_, lines, _ := strings.Cut(do, "service pf reload: ")
+	for line := range strings.SplitSeq(lines, "; ") {
+		if line == "" || !strings.Contains(string(text), "\n"+line+"\n") {
+			t.Errorf("%v: the example lacks %q", err, line)
+		}
+	}
+}
+
+// TestPreflightRole_onLinux: the answers of another system mean nothing.
+func TestPreflightRole_onLinux(t *testing.T) {
+	role := PreflightCommand()
+	var out strings.Builder
+	err := role.Run(t.Context(), plugin.Env{Out: &out}, role.Settings())
+	if want := "run keel jail-agent preflight on the FreeBSD host that will have jails"; runtime.GOOS != "freebsd" && (err == nil || !strings.Contains(err.Error(), want) || out.Len() > 0) {
+		t.Errorf("got %v and %q, want the error %q", err, &out, want)
+	}
+}

@@ -1,0 +1,194 @@
+package freebsd
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"os/exec"
+	"slices"
+	"strconv"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/core/command"
+	"github.com/tlspu/keel/test/parts"
+)
+
+// A zfsHost runs the driver's zfs commands on a real pool, in a mount namespace of its own.
+// It has no jails.
+type zfsHost struct {
+	command.Exec
+	pid string
+}
+
+func (z zfsHost) enter(argv ...string) []string {
+	return append([]string{"nsenter", "-t", z.pid, "-m", "--"}, argv...)
+}
+
+func (z zfsHost) Run(ctx context.Context, c command.Cmd) ([]byte, error) {
+	switch c.Argv[0] {
+	case jlsPath:
+		return nil, nil
+	case zfsPath:
+		if i := slices.Index(c.Argv, "-t"); i > 0 { // zfs-fuse is too old for it, and lists snapshots too
+			c.Argv = slices.Delete(slices.Clone(c.Argv), i, i+2)
+		}
+		c.Argv = z.enter(append([]string{parts.Dir("zfs-fuse") + zfsPath}, c.Argv[1:]...)...)
+	case mountPath:
+		return nil, nil
+	}
+	return z.Exec.Run(ctx, c)
+}
+
+// newPool starts zfs-fuse with the pool tank on a file. Other runs at the same time do not
+// see its mount points.
+func newPool(t *testing.T) zfsHost {
+	t.Helper()
+	parts.Need(t, "root", "mount", "nsenter", "/dev/fuse", "zfs-fuse")
+	programs := parts.Dir("zfs-fuse") + "/sbin/"
+	cmd := exec.Command("sh", "-ec", `mount --make-rprivate /
+		mount -t tmpfs none /run
+		mount -t tmpfs none /var/lib
+		mkdir -p /run/lock /tank
+		mount -t tmpfs none /tank
+		truncate -s 128M /run/disk
+		exec "$0"zfs-fuse --no-daemon --no-kstat-mount`, programs)
+	cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWNS, Pdeathsig: syscall.SIGKILL}
+	var said bytes.Buffer
+	cmd.Stdout, cmd.Stderr = &said, &said
+	if err := cmd.Start(); err != nil {
+		t.Fatal(err)
+	}
+	ended := make(chan struct{})
+	go func() {
+		defer close(ended)
+		_ = cmd.Wait()
+	}()
+	t.Cleanup(func() {
+		_ = cmd.Process.Kill()
+		<-ended
+	})
+	z := zfsHost{pid: strconv.Itoa(cmd.Process.Pid)}
+	late, look := time.NewTimer(time.Minute), time.NewTicker(20*time.Millisecond)
+	defer late.Stop()
+	defer look.Stop()
+	for {
+		_, err := z.Exec.Run(t.Context(), command.Cmd{Argv: z.enter(programs+"zpool", "create", "-m", "/tank", "tank", "/run/disk")})
+		if err == nil {
+			return z
+		}
+		select {
+		case <-look.C:
+		case <-ended:
+			t.Fatalf("zfs-fuse ended: %s", &said)
+		case <-late.C:
+			t.Fatal(err)
+		}
+	}
+}
+
+// TestDatasets_onARealPool runs every zfs command of the driver.
+func TestDatasets_onARealPool(t *testing.T) {
+	z := newPool(t)
+	d := New(Options{Run: z, Root: "/proc/" + z.pid + "/root", Pool: "tank", patience: 500 * time.Millisecond}).Datasets
+	const image, web, data = "tank/keel/base/x", "tank/keel/jails/web", "tank/keel/volumes/data"
+	is := func(what string, err, want error) {
+		t.Helper()
+		if !errors.Is(err, want) {
+			t.Errorf("%s: got %v, want %v", what, err, want)
+		}
+	}
+	has := func(want map[string]driver.Dataset) {
+		t.Helper()
+		list, err := d.List(t.Context())
+		for _, parent := range []string{"tank/keel", "tank/keel/base", "tank/keel/jails", "tank/keel/volumes"} {
+			delete(list, parent)
+		}
+		if diff := cmp.Diff(want, list); diff != "" || err != nil {
+			t.Errorf("%v (-want +got):\n%s", err, diff)
+		}
+	}
+	inside := func(argv ...string) *exec.Cmd {
+		argv = z.enter(argv...)
+		return exec.Command(argv[0], argv[1:]...)
+	}
+	run := func(argv ...string) string {
+		t.Helper()
+		out, err := inside(argv...).CombinedOutput()
+		if err != nil {
+			t.Fatalf("%v: %v: %s", argv, err, out)
+		}
+		return string(out)
+	}
+
+	m := d.(datasets)
+	asks := func(what string, ask question, want string) {
+		t.Helper()
+		if do, err := ask(t.Context()); do != want || err != nil {
+			t.Errorf("preflight %s: got %q, %v, want %q", what, do, err, want)
+		}
+	}
+	const create = "zfs create -o mountpoint=/tank/keel tank/keel"
+	if _, err := d.List(t.Context()); err == nil || !strings.Contains(err.Error(), create) {
+		t.Errorf("without Keel's dataset: %v", err)
+	}
+	asks("of the pool", m.pool, "")
+	asks("without the dataset", m.dataset, "run "+create)
+	run("sh", "-ec", `"$0"`+strings.TrimPrefix(create, "zfs"), parts.Dir("zfs-fuse")+zfsPath)
+	asks("of the dataset", m.dataset, "")
+	asks("without an image", m.image, "run zfs create -p tank/keel/base/15.0, and unpack base.txz of FreeBSD into /tank/keel/base/15.0")
+	is("clone of nothing", d.Clone(t.Context(), image, web), driver.ErrNotFound)
+	is("create", d.Create(t.Context(), image, 0), nil)
+	asks("of the image", m.image, "")
+	run("touch", "/"+image+"/old")
+	is("clone", d.Clone(t.Context(), image, web), nil)
+	is("clone again", d.Clone(t.Context(), image, web), driver.ErrExists)
+	run("touch", "/"+image+"/new")
+	is("a second clone", d.Clone(t.Context(), image, web+"2"), nil)
+	if got := strings.Fields(run("ls", "/"+web, "/"+web+"2")); !slices.Equal(got, []string{"/" + web + ":", "old", "/" + web + "2:", "new", "old"}) {
+		t.Errorf("the clones hold %q", got)
+	}
+	if free, err := d.Free(t.Context()); err != nil || free <= 0 || free >= 128<<20 {
+		t.Errorf("%d bytes are free, %v", free, err)
+	}
+	is("volume", d.Create(t.Context(), data, 64<<20), nil)
+	is("volume again", d.Create(t.Context(), data, 32<<20), nil)
+	has(map[string]driver.Dataset{image: {}, web: {Origin: image}, web + "2": {Origin: image}, data: {Quota: 64 << 20}})
+	is("quota", d.SetQuota(t.Context(), data, 32<<20), nil)
+	is("quota of nothing", d.SetQuota(t.Context(), data+"2", 32<<20), driver.ErrNotFound)
+
+	user := inside("sh", "-c", `cd "$0"; echo; exec cat`, "/"+web)
+	in, err := user.StdinPipe()
+	if err != nil {
+		t.Fatal(err)
+	}
+	out, err := user.StdoutPipe()
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := user.Start(); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := out.Read(make([]byte, 1)); err != nil {
+		t.Fatal(err)
+	}
+	is("destroy while a process uses it", d.Destroy(t.Context(), web), driver.ErrBusy)
+	_ = in.Close()
+	_ = user.Wait()
+	is("destroy", d.Destroy(t.Context(), web), nil)
+	is("destroy again", d.Destroy(t.Context(), web), driver.ErrNotFound)
+
+	is("mount", m.mountDataset(t.Context(), "/"+data), nil)
+	run("umount", "/"+data)
+	is("mount after that", m.mountDataset(t.Context(), "/"+data), nil)
+	run("mountpoint", "/"+data)
+	is("mount of nothing", m.mountDataset(t.Context(), "/"+data+"2"), driver.ErrNotFound)
+	has(map[string]driver.Dataset{image: {}, web + "2": {Origin: image}, data: {Quota: 32 << 20}})
+	is("destroy the last clone", d.Destroy(t.Context(), web+"2"), nil)
+	is("destroy the image, which has no snapshot any more", d.Destroy(t.Context(), image), nil)
+}

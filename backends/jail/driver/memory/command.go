@@ -1,0 +1,119 @@
+package memory
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/core/command"
+)
+
+// A cell is a jail with its command.
+type cell struct {
+	Root    string
+	Alive   bool
+	PID     int
+	Started time.Time
+	Ends    time.Time // when the command ends by itself; zero: never
+	Status  int       // with which it does
+	Exit    *int
+	Starts  int
+}
+
+// end ends the command.
+func (c *cell) end(status int) { c.Alive, c.PID, c.Exit = false, 0, &status }
+
+// exits parses the command that ends by itself:
+//
+//	/exit STATUS [after DURATION]
+//
+// All others run until they are killed, or until Disk.Crash.
+func exits(argv []string) (status int, after time.Duration, ok bool) {
+	if len(argv) < 2 || argv[0] != "/exit" {
+		return 0, 0, false
+	}
+	status, err := strconv.Atoi(argv[1])
+	if err == nil && len(argv) == 4 && argv[2] == "after" {
+		after, err = time.ParseDuration(argv[3])
+	}
+	return status, after, err == nil && (len(argv) == 2 || len(argv) == 4)
+}
+
+func (j jails) Start(ctx context.Context, name string, c driver.Command) error {
+	return j.m.change(ctx, "start", name, func(s *state) error {
+		there, ok := s.Jails[name]
+		if !ok {
+			return driver.ErrNotFound
+		}
+		s.Serial++
+		*there = cell{Root: there.Root, Alive: true, PID: s.Serial, Started: j.m.now(), Starts: there.Starts + 1}
+		if status, after, ok := exits(c.Argv); ok {
+			there.Status, there.Ends = status, there.Started.Add(after)
+		}
+		j.m.disk.print(name, strings.Join(c.Argv, " ")+" was started, as a simulation")
+		return nil
+	})
+}
+
+func (j jails) Stop(ctx context.Context, name string) error {
+	return j.m.change(ctx, "stop", name, func(s *state) error {
+		c, ok := s.Jails[name]
+		if !ok {
+			return driver.ErrNotFound
+		}
+		if c.Alive {
+			c.end(terminated)
+		}
+		return nil
+	})
+}
+
+// terminated is the exit status after SIGTERM.
+const terminated = 128 + 15
+
+// Exec copies the input to the output, writes the name of the user to the error output,
+// and ends as c says: at once with status 0, unless it is the command /exit.
+func (j jails) Exec(ctx context.Context, name string, c driver.Command, s command.Streams) (status int, err error) {
+	err = j.m.read(ctx, "exec", func(state *state) error {
+		if _, ok := state.Jails[name]; !ok {
+			return fmt.Errorf("in %s: %w", name, driver.ErrNotFound)
+		}
+		return nil
+	})
+	if err != nil {
+		return 0, err
+	}
+	if s.Terminal != nil {
+		s.Err = s.Out
+	}
+	if s.In != nil {
+		if _, err := io.Copy(s.Out, s.In); err != nil {
+			return 0, fmt.Errorf("exec %s in %s: %w", c.Argv[0], name, err)
+		}
+	}
+	user := c.User
+	if user == "" {
+		user = "root"
+	}
+	if _, err := fmt.Fprintln(s.Err, user); err != nil {
+		return 0, fmt.Errorf("exec %s in %s: %w", c.Argv[0], name, err)
+	}
+	status, after, _ := exits(c.Argv)
+	if err := pause(ctx, after); err != nil {
+		return 0, fmt.Errorf("exec %s in %s: %w", c.Argv[0], name, err)
+	}
+	return status, nil
+}
+
+func (j jails) Forget(ctx context.Context, name string) error {
+	return j.m.change(ctx, "forget", name, func(*state) error {
+		if j.m.disk == nil || j.m.disk.Runs == nil {
+			return nil
+		}
+		return j.m.disk.Runs.Forget(name)
+	})
+}

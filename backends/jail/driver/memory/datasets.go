@@ -1,0 +1,98 @@
+package memory
+
+import (
+	"context"
+	"slices"
+	"strings"
+
+	"github.com/tlspu/keel/backends/jail/driver"
+)
+
+type datasets struct{ m *Machine }
+
+func (d datasets) List(ctx context.Context) (list map[string]driver.Dataset, err error) {
+	err = d.m.read(ctx, "list datasets", func(s *state) error {
+		list = make(map[string]driver.Dataset, len(s.Datasets))
+		for name, set := range s.Datasets {
+			list[name] = driver.Dataset{Quota: set.Quota, Origin: set.Origin}
+		}
+		return nil
+	})
+	return list, err
+}
+
+func (d datasets) Free(ctx context.Context) (free int64, err error) {
+	err = d.m.read(ctx, "ask for space", func(s *state) error { free = s.Space; return nil })
+	return free, err
+}
+
+func (datasets) Path(name string) string { return "/" + name }
+
+func (d datasets) Clone(ctx context.Context, image, target string) error {
+	return d.m.change(ctx, "clone", target, func(s *state) error {
+		if _, ok := s.Datasets[image]; !ok {
+			return driver.ErrNotFound
+		}
+		if _, ok := s.Datasets[target]; ok {
+			return driver.ErrExists
+		}
+		s.add(target, 0, image)
+		return nil
+	})
+}
+
+func (d datasets) Create(ctx context.Context, name string, quota int64) error {
+	return d.m.change(ctx, "create dataset", name, func(s *state) error {
+		if _, ok := s.Datasets[name]; !ok {
+			s.add(name, quota, "")
+		}
+		return nil
+	})
+}
+
+func (d datasets) SetQuota(ctx context.Context, name string, quota int64) error {
+	return d.m.change(ctx, "set quota", name, func(s *state) error {
+		set, ok := s.Datasets[name]
+		if !ok {
+			return driver.ErrNotFound
+		}
+		set.Quota = quota
+		return nil
+	})
+}
+
+func (d datasets) Destroy(ctx context.Context, name string) error {
+	return d.m.change(ctx, "destroy dataset", name, func(s *state) error {
+		set, ok := s.Datasets[name]
+		switch {
+		case !ok:
+			return driver.ErrNotFound
+		case set.Busy || s.used("/"+name):
+			return driver.ErrBusy
+		}
+		delete(s.Datasets, name)
+		return nil
+	})
+}
+
+// add adds a dataset with the next serial number.
+func (s *state) add(name string, quota int64, origin string) {
+	s.Serial++
+	s.Datasets[name] = &dataset{Serial: s.Serial, Quota: quota, Origin: origin}
+}
+
+// at returns the dataset mounted at path.
+func (s *state) at(path string) (*dataset, bool) {
+	d, ok := s.Datasets[strings.TrimPrefix(path, "/")]
+	return d, ok && strings.HasPrefix(path, "/")
+}
+
+// used reports whether a jail or a mount uses the dataset at path.
+func (s *state) used(path string) bool {
+	for _, c := range s.Jails {
+		if c.Root == path {
+			return true
+		}
+	}
+	return s.mountedBelow(path) || slices.ContainsFunc(s.Mounts, func(m driver.Mounted) bool { return m.Source == path })
+}

@@ -1,0 +1,138 @@
+package memory
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/backends/jail"
+	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/supervisor"
+	"github.com/tlspu/keel/core/host"
+)
+
+// A Disk stores a machine, so that it survives the agent as a real host does. The agent
+// writes memory.json. What other programs let happen to the machine is a line in
+// memory.events, which the agent reads before each operation. So neither needs a lock.
+type Disk struct {
+	Files *host.Tree             // the agent's directory
+	Pool  string                 // parent dataset of Keel's
+	Runs  *supervisor.Supervisor // for the output of commands; nil: none
+}
+
+const (
+	stateFile  = "/memory.json"
+	eventsFile = "/memory.events"
+	maxState   = 256 << 20
+)
+
+// Open returns the machine on a disk, or an empty one.
+func Open(d Disk, now func() time.Time) (*Machine, error) {
+	m := New(now)
+	m.disk = &d
+	return m, d.load(&m.state)
+}
+
+func (d *Disk) load(s *state) error {
+	data, err := d.Files.Read(stateFile, maxState)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if err == nil {
+		err = json.Unmarshal(data, s)
+	}
+	if err != nil {
+		return fmt.Errorf("read the simulated host from memory.json: %w: remove the file to begin with an empty one", err)
+	}
+	return nil
+}
+
+// save writes the state. It does not sync: after a crash of the machine the simulation may
+// be an older one.
+func (d *Disk) save(ctx context.Context, s *state) error {
+	if d == nil {
+		return nil
+	}
+	data, err := json.Marshal(s)
+	if err == nil {
+		_, err = d.Files.Put(context.WithoutCancel(ctx), stateFile, bytes.NewReader(data), host.Attr{Private: true, Unsynced: true})
+	}
+	if err != nil {
+		return fmt.Errorf("save the simulated host: %w", err)
+	}
+	return nil
+}
+
+// Crash ends the command of a jail with status 1. The agent sees it in its next pass.
+func (d *Disk) Crash(name string) error {
+	s := New(nil).state
+	if err := d.load(&s); err != nil {
+		return err
+	}
+	c, ok := s.Jails[jail.HostName(name)]
+	if !ok {
+		var known []string
+		for _, other := range slices.Sorted(maps.Keys(s.Jails)) {
+			known = append(known, strings.TrimPrefix(other, jail.HostName("")))
+		}
+		return fmt.Errorf("crash %s: %w: the simulated host has the jails [%s]", name, driver.ErrNotFound, strings.Join(known, " "))
+	}
+	if !c.Alive {
+		return fmt.Errorf("crash %s: its command is not running: see keel get jails %[1]s", name)
+	}
+	return d.Files.Append(eventsFile, []byte("crash "+name+"\n"))
+}
+
+// Image makes an image, such as base/15.0-web.
+func (d *Disk) Image(name string) error {
+	if err := apijail.CheckImage(name); err != nil {
+		return fmt.Errorf("image %q %w", name, err)
+	}
+	return d.Files.Append(eventsFile, []byte("image "+name+"\n"))
+}
+
+// events applies the events that are new, and reports whether there were any.
+func (d *Disk) events(s *state) (happened bool, err error) {
+	if d == nil {
+		return false, nil
+	}
+	data, next, err := d.Files.Tail(eventsFile, s.Events, 1<<20)
+	if errors.Is(err, fs.ErrNotExist) {
+		return false, nil
+	}
+	if err != nil {
+		return false, fmt.Errorf("read the events of the simulated host: %w", err)
+	}
+	whole := bytes.LastIndexByte(data, '\n') + 1
+	s.Events = next - int64(len(data)-whole)
+	for line := range strings.Lines(string(data[:whole])) {
+		event, name, _ := strings.Cut(strings.TrimSpace(line), " ")
+		switch c := s.Jails[jail.HostName(name)]; event {
+		case "crash":
+			if c != nil && c.Alive {
+				c.end(1)
+				d.print(jail.HostName(name), "it crashed with status 1")
+			}
+		case "image":
+			if image := d.Pool + "/keel/" + name; s.Datasets[image] == nil {
+				s.add(image, 0, "")
+			}
+		}
+	}
+	return whole > 0, nil
+}
+
+// print adds a line to the output of a jail, if there is a disk for it. It may be lost.
+func (d *Disk) print(name, line string) {
+	if d != nil && d.Runs != nil {
+		_ = d.Runs.Print(name, "memory driver: "+line)
+	}
+}

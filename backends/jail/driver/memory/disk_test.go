@@ -1,0 +1,136 @@
+package memory_test
+
+import (
+	"bytes"
+	"errors"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/driver/memory"
+	"github.com/tlspu/keel/backends/jail/supervisor"
+	"github.com/tlspu/keel/core/host"
+)
+
+func disk(t *testing.T) (d memory.Disk, dir string) {
+	t.Helper()
+	dir = t.TempDir()
+	runs := filepath.Join(dir, "run")
+	must(t, os.Mkdir(runs, 0o700))
+	files, err := host.OpenTree(dir)
+	must(t, err)
+	output, err := supervisor.Open(runs)
+	must(t, err)
+	t.Cleanup(func() { must(t, errors.Join(files.Close(), output.Close())) })
+	return memory.Disk{Files: files, Pool: "tank", Runs: output}, dir
+}
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func TestOpen_findsWhatWasThere(t *testing.T) {
+	disk, _ := disk(t)
+	m, err := memory.Open(disk, time.Now)
+	must(t, err)
+	d := m.Driver()
+	must(t, m.AddImage(t.Context(), "tank/base"))
+	must(t, d.Datasets.Clone(t.Context(), "tank/base", "tank/web"))
+	must(t, d.Datasets.Create(t.Context(), "tank/v", 5))
+	must(t, d.Mounts.Mount(t.Context(), "/tank/v", "/tank/web", "/v"))
+	must(t, d.Jails.Create(t.Context(), driver.Config{Name: "web", Root: "/tank/web"}))
+	must(t, d.Jails.Start(t.Context(), "web", driver.Command{}))
+	must(t, m.MarkExited(t.Context(), "web", 3))
+	again, err := memory.Open(disk, time.Now)
+	must(t, err)
+	if diff := cmp.Diff(m.Contents(), again.Contents()); diff != "" || len(again.Contents()) != 5 {
+		t.Errorf("%s\n%v", diff, again.Contents())
+	}
+	list, err := again.Driver().Jails.List(t.Context())
+	if err != nil || list["web"].Exit == nil || *list["web"].Exit != 3 || again.Starts("web") != 1 || again.Serial("tank/web") != 2 {
+		t.Errorf("%+v, %v", list, err)
+	}
+}
+
+func TestOpen_damaged(t *testing.T) {
+	disk, dir := disk(t)
+	for _, text := range []string{"", "{"} {
+		must(t, os.WriteFile(filepath.Join(dir, "memory.json"), []byte(text), 0o600))
+		if _, err := memory.Open(disk, time.Now); err == nil || !strings.Contains(err.Error(), "remove the file to begin with an empty one") {
+			t.Errorf("%q: got %v", text, err)
+		}
+	}
+	must(t, os.Remove(filepath.Join(dir, "memory.json")))
+	m, err := memory.Open(disk, time.Now)
+	must(t, err)
+	must(t, os.Mkdir(filepath.Join(dir, "memory.json"), 0o700))
+	if err := m.AddImage(t.Context(), "x"); err == nil || !strings.Contains(err.Error(), "save the simulated host") {
+		t.Errorf("got %v", err)
+	}
+}
+
+// TestDisk_events: another program lets commands crash and makes images, while the agent
+// runs and before it starts.
+func TestDisk_events(t *testing.T) {
+	disk, _ := disk(t)
+	now := time.Unix(1_800_000_000, 0)
+	open := func() *memory.Machine {
+		t.Helper()
+		m, err := memory.Open(disk, func() time.Time { return now })
+		must(t, err)
+		return m
+	}
+	must(t, disk.Image("base/x"))
+	if err := disk.Image("x"); err == nil || err.Error() != `image "x" must begin with base/, such as base/15.0-web` {
+		t.Errorf("got %v", err)
+	}
+	m := open()
+	d := m.Driver()
+	must(t, d.Datasets.Clone(t.Context(), "tank/keel/base/x", "tank/web"))
+	must(t, d.Jails.Create(t.Context(), driver.Config{Name: "keel-web", Root: "/tank/web"}))
+	if err := disk.Crash("db"); !errors.Is(err, driver.ErrNotFound) || !strings.HasSuffix(err.Error(), "has the jails [web]") {
+		t.Errorf("got %v", err)
+	}
+	if err := disk.Crash("web"); err == nil || !strings.Contains(err.Error(), "crash web: its command is not running") {
+		t.Errorf("got %v", err)
+	}
+	ended := func(want int) {
+		t.Helper()
+		list, err := m.Driver().Jails.List(t.Context())
+		must(t, err)
+		if j := list["keel-web"]; j.Alive || j.Exit == nil || *j.Exit != want {
+			t.Errorf("got %+v, want exit status %d", j, want)
+		}
+	}
+	must(t, d.Jails.Start(t.Context(), "keel-web", driver.Command{Argv: []string{"/sbin/web"}}))
+	must(t, disk.Crash("web"))
+	ended(1)
+	m = open()
+	ended(1)
+	must(t, m.Driver().Jails.Start(t.Context(), "keel-web", driver.Command{Argv: []string{"/exit", "3", "after", "5s"}}))
+	now = now.Add(4999 * time.Millisecond)
+	m = open()
+	if list, err := m.Driver().Jails.List(t.Context()); err != nil || !list["keel-web"].Alive {
+		t.Errorf("before its time: %+v, %v", list, err)
+	}
+	now = now.Add(time.Millisecond)
+	ended(3)
+	var out bytes.Buffer
+	must(t, disk.Runs.CopyOutput(t.Context(), "keel-web", &out, false))
+	const want = `memory driver: /sbin/web was started, as a simulation
+memory driver: it crashed with status 1
+memory driver: /exit 3 after 5s was started, as a simulation
+memory driver: it ended with status 3
+`
+	if diff := cmp.Diff(want, out.String()); diff != "" {
+		t.Error(diff)
+	}
+}

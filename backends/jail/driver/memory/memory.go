@@ -1,0 +1,253 @@
+// Package memory is a driver with jails in memory, as strict as a real host. It is for
+// tests, and the reference for other drivers.
+package memory
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"net/netip"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/tlspu/keel/backends/jail/driver"
+)
+
+// A Machine is a host in memory. All its Drivers share one state, so a restarted agent
+// finds earlier jails. It is safe for concurrent use.
+type Machine struct {
+	now    func() time.Time
+	disk   *Disk // nil: the state is lost with the process
+	mu     sync.Mutex
+	state  state
+	faults func(op, object string) Fault
+	failed map[[2]string]error // see Fail
+}
+
+// state is the content of a snapshot.
+type state struct {
+	Events    int64  // see Disk
+	Serial    int    // of the newest dataset or process
+	Unlimited string // why the host has no limits; empty: it has
+	Space     int64  // free bytes
+	Jails     map[string]*cell
+	Limits    map[string]driver.Limits
+	Datasets  map[string]*dataset
+	Mounts    []driver.Mounted
+	Bridges   map[string][]netip.Prefix
+	Links     map[string]driver.Link
+	Foreign   []string // links that are not Keel's
+}
+
+type dataset struct {
+	Serial int
+	Quota  int64
+	Origin string
+	Busy   bool
+}
+
+// New returns an empty machine. Commands that end by the clock read it from now.
+func New(now func() time.Time) *Machine {
+	return &Machine{now: now, failed: map[[2]string]error{}, state: state{
+		Space:    1 << 40,
+		Jails:    map[string]*cell{},
+		Limits:   map[string]driver.Limits{},
+		Datasets: map[string]*dataset{},
+		Bridges:  map[string][]netip.Prefix{},
+		Links:    map[string]driver.Link{},
+	}}
+}
+
+// Driver returns the facilities of the machine.
+func (m *Machine) Driver() driver.Driver {
+	return driver.Driver{Jails: jails{m}, Datasets: datasets{m}, Mounts: mounts{m}, Network: network{m}, NewImage: func(image, _ string) string {
+		return "run keel jail-agent memory image " + image + ", with the --state-dir of the agent"
+	}}
+}
+
+// read runs f for an operation that changes nothing.
+func (m *Machine) read(ctx context.Context, op string, f func(*state) error) error {
+	return m.do(ctx, op, "", f)
+}
+
+// change runs f and saves a snapshot, even after an error: that may leave a partial
+// change.
+func (m *Machine) change(ctx context.Context, op, object string, f func(*state) error) error {
+	return m.do(ctx, op, object, func(s *state) error {
+		err := f(s)
+		if failed := m.disk.save(ctx, s); failed != nil {
+			return failed
+		}
+		return err
+	})
+}
+
+// do runs one operation under the lock, with its faults.
+func (m *Machine) do(ctx context.Context, op, object string, f func(*state) error) error {
+	fault := m.fault(op, object)
+	err := fault.wait(ctx)
+	if err == nil && (fault.Err == nil || fault.Lost) {
+		err = m.locked(ctx, f)
+	}
+	if err == nil {
+		err = fault.Err
+	}
+	if err != nil && object != "" {
+		return fmt.Errorf("%s %s: %w", op, object, err)
+	}
+	return err
+}
+
+// locked runs f after everything that happened by itself until now.
+func (m *Machine) locked(ctx context.Context, f func(*state) error) error {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	happened, err := m.disk.events(&m.state)
+	if err != nil {
+		return err
+	}
+	for name, c := range m.state.Jails {
+		if c.Alive && !c.Ends.IsZero() && !m.now().Before(c.Ends) {
+			c.end(c.Status)
+			m.disk.print(name, fmt.Sprintf("it ended with status %d", c.Status))
+			happened = true
+		}
+	}
+	if happened {
+		if err := m.disk.save(ctx, &m.state); err != nil {
+			return err
+		}
+	}
+	return f(&m.state)
+}
+
+// AddImage adds an image.
+func (m *Machine) AddImage(ctx context.Context, name string) error {
+	return m.change(ctx, "add image", name, func(s *state) error {
+		s.add(name, 0, "")
+		return nil
+	})
+}
+
+// AddForeignLink adds a link that is not Keel's.
+func (m *Machine) AddForeignLink(ctx context.Context, name string) error {
+	return m.change(ctx, "add link", name, func(s *state) error {
+		s.Foreign = append(s.Foreign, name)
+		return nil
+	})
+}
+
+// MarkExited ends the process of a jail with a status.
+func (m *Machine) MarkExited(ctx context.Context, name string, status int) error {
+	return m.change(ctx, "mark exited", name, func(s *state) error {
+		c, ok := s.Jails[name]
+		if !ok {
+			return driver.ErrNotFound
+		}
+		c.end(status)
+		return nil
+	})
+}
+
+// MarkBusy sets whether a process of the host uses a dataset.
+func (m *Machine) MarkBusy(ctx context.Context, name string, busy bool) error {
+	return m.change(ctx, "mark busy", name, func(s *state) error {
+		d, ok := s.Datasets[name]
+		if !ok {
+			return driver.ErrNotFound
+		}
+		d.Busy = busy
+		return nil
+	})
+}
+
+// WithoutLimits makes the machine a host that cannot limit jails, and says why.
+func (m *Machine) WithoutLimits(ctx context.Context, why string) error {
+	return m.change(ctx, "disable", "limits", func(s *state) error {
+		s.Unlimited = why
+		clear(s.Limits)
+		return nil
+	})
+}
+
+// SetSpace sets the free space in bytes.
+func (m *Machine) SetSpace(ctx context.Context, free int64) error {
+	return m.change(ctx, "set", "space", func(s *state) error { s.Space = free; return nil })
+}
+
+// ForgetExits simulates the death of the processes that waited for the commands: their
+// exit status is lost.
+func (m *Machine) ForgetExits(ctx context.Context) error {
+	return m.change(ctx, "forget", "exits", func(s *state) error {
+		for _, c := range s.Jails {
+			c.Exit = nil
+		}
+		return nil
+	})
+}
+
+// Reboot restarts the host: only its datasets survive.
+func (m *Machine) Reboot(ctx context.Context) error {
+	return m.change(ctx, "reboot", "host", func(s *state) error {
+		clear(s.Jails)
+		clear(s.Limits)
+		clear(s.Bridges)
+		clear(s.Links)
+		s.Mounts, s.Foreign = nil, nil
+		for _, d := range s.Datasets {
+			d.Busy = false
+		}
+		return nil
+	})
+}
+
+// Serial returns a number that differs for a later dataset with the same name; 0: no
+// such dataset.
+func (m *Machine) Serial(name string) int {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if d, ok := m.state.Datasets[name]; ok {
+		return d.Serial
+	}
+	return 0
+}
+
+// Starts returns how often a command was started in a jail since its creation.
+func (m *Machine) Starts(name string) int {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if c, ok := m.state.Jails[name]; ok {
+		return c.Starts
+	}
+	return 0
+}
+
+// Contents lists everything on the machine, one sorted line for each object. Tests use
+// it to find leftovers.
+func (m *Machine) Contents() []string {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	var lines []string
+	add := func(format string, args ...any) { lines = append(lines, fmt.Sprintf(format, args...)) }
+	for name, c := range m.state.Jails {
+		add("jail %s alive=%v", name, c.Alive)
+	}
+	for name, l := range m.state.Limits {
+		add("limits %s cpu=%d memory=%d", name, l.CPU, l.Memory)
+	}
+	for name, d := range m.state.Datasets {
+		add("dataset %s quota=%d", name, d.Quota)
+	}
+	for _, mounted := range m.state.Mounts {
+		add("mount %s on %s", mounted.Source, mounted.Target)
+	}
+	for name, l := range m.state.Links {
+		add("link %s of %s on %s address=%s", name, l.Jail, l.Bridge, l.Address)
+	}
+	for _, name := range slices.Sorted(maps.Keys(m.state.Bridges)) {
+		add("bridge %s %v", name, m.state.Bridges[name])
+	}
+	slices.Sort(lines)
+	return lines
+}

@@ -1,0 +1,65 @@
+package memory
+
+import (
+	"context"
+	"slices"
+	"strings"
+
+	"github.com/tlspu/keel/backends/jail/driver"
+)
+
+type mounts struct{ m *Machine }
+
+func (n mounts) List(ctx context.Context) (list []driver.Mounted, err error) {
+	err = n.m.read(ctx, "list mounts", func(s *state) error { list = slices.Clone(s.Mounts); return nil })
+	return list, err
+}
+
+// Place knows no symlinks: the file systems are empty.
+func (n mounts) Place(root, path string) (string, error) { return root + path, nil }
+
+func (n mounts) Mount(ctx context.Context, source, root, path string) error {
+	target := root + path
+	return n.m.change(ctx, "mount", target, func(s *state) error {
+		for _, there := range s.Mounts {
+			switch {
+			case there.Target != target:
+			case there.Source == source:
+				return nil
+			default:
+				return driver.ErrExists
+			}
+		}
+		for _, dir := range []string{source, root} {
+			if _, ok := s.at(dir); !ok {
+				return driver.ErrNotFound
+			}
+		}
+		for _, c := range s.Jails {
+			if c.Root == root {
+				return driver.ErrBusy
+			}
+		}
+		s.Mounts = append(s.Mounts, driver.Mounted{Source: source, Target: target})
+		return nil
+	})
+}
+
+func (n mounts) Unmount(ctx context.Context, target string) error {
+	return n.m.change(ctx, "unmount", target, func(s *state) error {
+		i := slices.IndexFunc(s.Mounts, func(m driver.Mounted) bool { return m.Target == target })
+		switch {
+		case i < 0:
+			return driver.ErrNotMounted
+		case s.mountedBelow(target):
+			return driver.ErrBusy
+		}
+		s.Mounts = slices.Delete(s.Mounts, i, i+1)
+		return nil
+	})
+}
+
+// mountedBelow reports whether something is mounted inside path.
+func (s *state) mountedBelow(path string) bool {
+	return slices.ContainsFunc(s.Mounts, func(m driver.Mounted) bool { return strings.HasPrefix(m.Target, path+"/") })
+}

@@ -1,0 +1,63 @@
+package memory
+
+import (
+	"context"
+	"maps"
+	"net/netip"
+	"slices"
+
+	"github.com/tlspu/keel/backends/jail/driver"
+)
+
+type network struct{ m *Machine }
+
+func (n network) List(ctx context.Context) (net driver.Net, err error) {
+	err = n.m.read(ctx, "list network", func(s *state) error {
+		net = driver.Net{Bridges: map[string][]netip.Prefix{}, Links: maps.Clone(s.Links)}
+		for name, addresses := range s.Bridges {
+			net.Bridges[name] = slices.Clone(addresses)
+		}
+		return nil
+	})
+	return net, err
+}
+
+func (n network) EnsureBridge(ctx context.Context, name string) error {
+	return n.m.change(ctx, "ensure bridge", name, func(s *state) error {
+		if _, ok := s.Bridges[name]; !ok {
+			s.Bridges[name] = []netip.Prefix{}
+		}
+		return nil
+	})
+}
+
+func (n network) Attach(ctx context.Context, l driver.Link) error {
+	return n.m.change(ctx, "attach", l.Name, func(s *state) error {
+		addresses, ok := s.Bridges[l.Bridge]
+		if !ok {
+			return driver.ErrNotFound
+		}
+		if _, ok := s.Jails[l.Jail]; !ok {
+			return driver.ErrNotFound
+		}
+		there, ok := s.Links[l.Name]
+		if slices.Contains(s.Foreign, l.Name) || ok && (there.Jail != l.Jail || there.Bridge != "" && there.Bridge != l.Bridge) {
+			return driver.ErrExists
+		}
+		if !slices.Contains(addresses, l.Gateway) {
+			s.Bridges[l.Bridge] = append(addresses, l.Gateway)
+		}
+		if ok {
+			l.MACs = there.MACs
+		}
+		s.Links[l.Name] = l
+		return nil
+	})
+}
+
+func (n network) Detach(ctx context.Context, link string) error {
+	return n.m.change(ctx, "detach", link, func(s *state) error {
+		delete(s.Links, link)
+		return nil
+	})
+}

@@ -1,0 +1,17 @@
+package jail
+
+import "fmt"
+
+// A refusal is one of these errors with a text for an operator.
+type refusal struct {
+	is   error
+	text string
+}
+
+func refuse(is error, format string, args ...any) error {
+	return &refusal{is, fmt.Sprintf(format, args...)}
+}
+
+func (r *refusal) Error() string { return r.text }
+
+func (r *refusal) Unwrap() error { return r.is }

@@ -1,0 +1,196 @@
+// Package supervisor runs the commands of jails. A small shell script is the parent of each, so
+// command, exit status and output survive the agent.
+package supervisor
+
+import (
+	"context"
+	"crypto/rand"
+	_ "embed" // for supervise.sh
+	"errors"
+	"fmt"
+	"io/fs"
+	"strconv"
+	"time"
+
+	"github.com/tlspu/keel/core/host"
+)
+
+//go:embed supervise.sh
+var supervise string
+
+// Supervisor has a directory for each jail:
+//
+//	output, output.1   of all its commands; the older part is in output.1
+//	last/pid, last/exit of the last command; their values are the texts of symlinks
+//
+// It is safe for concurrent use, but for two calls for one jail.
+type Supervisor struct {
+	path  string
+	files *host.Tree
+}
+
+// Open returns the Runs in an existing directory, which only the agent may enter. The path
+// must be absolute.
+func Open(path string) (*Supervisor, error) {
+	files, err := host.OpenTree(path)
+	if err != nil {
+		return nil, err
+	}
+	return &Supervisor{path, files}, nil
+}
+
+// Close closes the directory. The commands go on.
+func (r *Supervisor) Close() error { return r.files.Close() }
+
+// A Run is the last command of a jail.
+type Run struct {
+	PID     int       // 0: unknown. The process may have ended without an exit status
+	Started time.Time // zero: unknown
+	Exit    *int      // 128 plus the signal's number after a signal; nil: running, or unknown
+}
+
+// List returns the last command of each jail that had one.
+func (r *Supervisor) List() (map[string]Run, error) {
+	names, err := r.files.List("/")
+	if err != nil {
+		return nil, err
+	}
+	runs := make(map[string]Run, len(names))
+	for _, name := range names {
+		run, err := r.last(name)
+		if err != nil {
+			return nil, err
+		}
+		if !run.Started.IsZero() {
+			runs[name] = run
+		}
+	}
+	return runs, nil
+}
+
+func (r *Supervisor) last(name string) (run Run, err error) {
+	exit, there, err := r.number(name, "exit")
+	if err != nil {
+		return run, err
+	}
+	if there {
+		run.Exit = &exit
+	}
+	if run.PID, there, err = r.number(name, "pid"); err != nil || !there {
+		return run, err
+	}
+	info, err := r.files.Lstat(pathOf(name, "pid"))
+	if errors.Is(err, fs.ErrNotExist) { // removed just now
+		return Run{}, nil
+	}
+	if err != nil {
+		return run, err
+	}
+	run.Started = info.ModTime()
+	return run, nil
+}
+
+func pathOf(name, file string) string { return "/" + name + "/last/" + file }
+
+// number returns the number that is the text of a symlink.
+func (r *Supervisor) number(name, file string) (n int, there bool, err error) {
+	text, err := r.files.Readlink(pathOf(name, file))
+	if host.IsMissing(err) {
+		return 0, false, nil
+	}
+	if err == nil {
+		n, err = strconv.Atoi(text)
+	}
+	return n, err == nil, err
+}
+
+// startTime limits how long a command may take to begin.
+const startTime = 30 * time.Second
+
+// Start starts a command and returns when its process ID is recorded. Whatever ran before
+// must have ended; its record is removed. A start that was interrupted before its process
+// ID was recorded has no effect any more. A command that does not exist has the exit status
+// 127 and a message in its output.
+//
+// detach runs a command in the background, in a session of its own: daemon -f on FreeBSD,
+// setsid -f on Linux.
+func (r *Supervisor) Start(ctx context.Context, name string, argv []string, detach func(ctx context.Context, argv []string) error) error {
+	if err := r.Clear(name); err != nil {
+		return err
+	}
+	start := rand.Text()
+	if _, err := r.files.Mkdir(pathOf(name, start), 0o700); err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, startTime)
+	defer cancel()
+	parent := []string{"/bin/sh", "-c", supervise, "keel-run", r.path + "/" + name + "/last", start}
+	if err := detach(ctx, append(parent, argv...)); err != nil {
+		return err
+	}
+	look := time.NewTicker(5 * time.Millisecond)
+	defer look.Stop()
+	for {
+		switch run, err := r.last(name); {
+		case err != nil:
+			return err
+		case run.PID != 0:
+			return nil
+		case run.Exit != nil:
+			return fmt.Errorf("its process ID could not be recorded: see the end of %s/%s/output", r.path, name)
+		}
+		select {
+		case <-look.C:
+		case <-ctx.Done():
+			return fmt.Errorf("wait for its process ID: %w", ctx.Err())
+		}
+	}
+}
+
+// Clear removes the record of the last command, but not its output.
+func (r *Supervisor) Clear(name string) error { return r.remove("/" + name + "/last") }
+
+// Forget removes everything of a jail whose command has ended.
+func (r *Supervisor) Forget(name string) error { return r.remove("/" + name) }
+
+// remove removes a directory with its content. The parent of a killed command may still
+// record its end, so it tries twice.
+func (r *Supervisor) remove(dir string) (err error) {
+	for range 2 {
+		if err = r.empty(dir); host.IsMissing(err) {
+			return nil
+		}
+		if err == nil {
+			_, err = r.files.Remove(dir)
+		}
+		if err == nil {
+			return nil
+		}
+	}
+	return err
+}
+
+// empty removes the content of a directory.
+func (r *Supervisor) empty(dir string) error {
+	names, err := r.files.List(dir)
+	if err != nil {
+		return err
+	}
+	for _, name := range names {
+		path := dir + "/" + name
+		info, err := r.files.Lstat(path)
+		switch {
+		case errors.Is(err, fs.ErrNotExist):
+		case err != nil:
+			return err
+		case info.IsDir():
+			err = r.remove(path)
+		default:
+			_, err = r.files.Remove(path)
+		}
+		if err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
+	}
+	return nil
+}

@@ -1,0 +1,345 @@
+package supervisor_test
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"io"
+	"log/slog"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/tlspu/keel/backends/jail/supervisor"
+	"github.com/tlspu/keel/core/command"
+	"github.com/tlspu/keel/test/parts"
+)
+
+// site is a directory with Runs of real processes.
+type site struct {
+	testing.TB
+	*supervisor.Supervisor
+	dir string
+}
+
+func open(t testing.TB, dir string) site {
+	t.Helper()
+	r, err := supervisor.Open(dir)
+	if err != nil {
+		t.Fatal(err)
+	}
+	s := site{t, r, dir}
+	t.Cleanup(func() {
+		all, err := r.List()
+		for _, run := range all {
+			if run.Exit == nil && run.PID > 1 {
+				_ = syscall.Kill(run.PID, syscall.SIGKILL)
+			}
+		}
+		s.must(err)
+		for name := range all {
+			s.ended(name)
+		}
+		s.until("without processes", func() bool { return len(parents(t, dir)) == 0 })
+		s.must(r.Close())
+	})
+	return s
+}
+
+// detach fails if a command holds the pipes of its starter.
+func detach(ctx context.Context, argv []string) (err error) {
+	log := slog.New(slog.NewTextHandler(writer(func(line []byte) { err = errors.New(string(line)) }), nil))
+	_, err2 := command.Exec{Log: log}.Run(ctx, command.Cmd{Argv: append([]string{"/usr/bin/setsid", "-f"}, argv...)})
+	return errors.Join(err, err2)
+}
+
+type writer func([]byte)
+
+func (w writer) Write(b []byte) (int, error) {
+	w(b)
+	return len(b), nil
+}
+
+func (s site) must(err error) {
+	s.Helper()
+	if err != nil {
+		s.Fatal(err)
+	}
+}
+
+func (s site) start(name, script string) (pid int) {
+	s.Helper()
+	s.must(s.Start(s.Context(), name, []string{"/bin/sh", "-c", script}, detach))
+	return s.run(name).PID
+}
+
+func (s site) run(name string) run.Run {
+	s.Helper()
+	all, err := s.List()
+	s.must(err)
+	return all[name]
+}
+
+func (s site) until(what string, f func() bool) {
+	s.Helper()
+	late, look := time.NewTimer(time.Minute), time.NewTicker(5*time.Millisecond)
+	defer late.Stop()
+	defer look.Stop()
+	for !f() {
+		select {
+		case <-late.C:
+			s.Fatalf("after a minute: not %s", what)
+		case <-look.C:
+		}
+	}
+}
+
+// ended waits for the exit status.
+func (s site) ended(name string) int {
+	s.Helper()
+	s.until(name+" has ended", func() bool { return s.run(name).Exit != nil })
+	return *s.run(name).Exit
+}
+
+func (s site) output(name string) string {
+	s.Helper()
+	var b bytes.Buffer
+	s.must(s.CopyOutput(s.Context(), name, &b, false))
+	return b.String()
+}
+
+func TestRuns_exitStatus(t *testing.T) {
+	s := open(t, t.TempDir())
+	for _, tt := range []struct {
+		script, output string
+		status         int
+	}{
+		{"exit 0", "", 0},
+		{"echo out; echo err >&2; exit 3", "out\nerr\n", 3},
+		{"cat; pwd", "/\n", 0}, // without input
+		{"kill -TERM $$; echo no", "", 143},
+		{"kill -INT $$; echo no", "", 130},
+		{"kill -QUIT $$; echo no", "", 131},
+		{"kill -KILL $$", "", 137},
+	} {
+		before := time.Now()
+		s.start("a", tt.script)
+		if got := s.ended("a"); got != tt.status {
+			t.Errorf("%s: status %d, want %d", tt.script, got, tt.status)
+		}
+		if started := s.run("a").Started; started.Before(before.Add(-time.Second)) || started.After(time.Now().Add(time.Second)) {
+			t.Errorf("started at %v, want %v", started, before)
+		}
+		if got := s.output("a"); !strings.HasPrefix(got, tt.output) || strings.Contains(got, "no\n") {
+			t.Errorf("%s: output %q, want %q", tt.script, got, tt.output)
+		}
+		s.must(s.Forget("a"))
+	}
+	s.must(s.Start(t.Context(), "a", []string{"/no/such/command"}, detach))
+	if got := s.ended("a"); got != 127 || !strings.Contains(s.output("a"), "/no/such/command: not found") {
+		t.Errorf("missing command: status %d, output %q", got, s.output("a"))
+	}
+	s.must(s.Forget("a"))
+	s.must(s.Forget("a"))
+	if entries, err := os.ReadDir(s.dir); err != nil || len(entries) > 0 {
+		t.Errorf("left: %v, %v", entries, err)
+	}
+}
+
+// TestRuns_startedAgain: the parent of an earlier command does not record its end as that
+// of the next one.
+func TestRuns_startedAgain(t *testing.T) {
+	s := open(t, t.TempDir())
+	first := s.start("a", "exec sleep 1000")
+	second := s.start("a", "exec sleep 1000")
+	s.must(syscall.Kill(first, syscall.SIGKILL))
+	s.until("without the first parent", func() bool { return len(parents(t, s.dir)) == 1 })
+	if got := s.run("a"); got.PID != second || got.Exit != nil {
+		t.Errorf("%+v, want process %d", got, second)
+	}
+}
+
+// TestRuns_lateStart: an agent was killed when it had started a command, and the next agent
+// starts one before the first has begun.
+func TestRuns_lateStart(t *testing.T) {
+	s := open(t, t.TempDir())
+	late := errors.New("killed")
+	var begin []string
+	err := s.Start(t.Context(), "a", []string{"/bin/sh", "-c", "echo first"}, func(_ context.Context, argv []string) error {
+		begin = argv
+		return late
+	})
+	if !errors.Is(err, late) {
+		t.Fatal(err)
+	}
+	second := s.start("a", "exec sleep 1000")
+	if out, err := exec.CommandContext(t.Context(), begin[0], begin[1:]...).CombinedOutput(); err == nil || len(out) > 0 {
+		t.Errorf("the first start: %v\n%s", err, out)
+	}
+	if got := s.run("a"); got.PID != second || got.Exit != nil || s.output("a") != "" {
+		t.Errorf("%+v, output %q, want process %d", got, s.output("a"), second)
+	}
+}
+
+// parents lists the parents of commands in dir: shells that have it as an argument.
+func parents(t testing.TB, dir string) (pids []int) {
+	t.Helper()
+	files, err := filepath.Glob("/proc/[0-9]*/cmdline")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, file := range files {
+		line, err := os.ReadFile(file)
+		if err != nil || !bytes.Contains(line, []byte("\x00keel-run\x00"+dir)) {
+			continue // another process, or one that has ended
+		}
+		pid, err := strconv.Atoi(filepath.Base(filepath.Dir(file)))
+		if err != nil {
+			t.Fatal(err)
+		}
+		pids = append(pids, pid)
+	}
+	return pids
+}
+
+// starterEnv makes the test binary a process that starts a command and is killed.
+const starterEnv = "KEEL_TEST_STARTER"
+
+func TestRuns_starterIsKilled(t *testing.T) {
+	if dir := os.Getenv(starterEnv); dir != "" {
+		r, err := supervisor.Open(dir)
+		if err == nil {
+			err = r.Start(t.Context(), "a", []string{"/bin/sh", "-c", "echo one; while [ ! -e " + dir + "/go ]; do sleep 0.01; done; echo two; exit 3"}, detach)
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		_ = syscall.Kill(0, syscall.SIGKILL) // with its whole process group
+	}
+	s := open(t, t.TempDir())
+	starter := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^TestRuns_starterIsKilled$")
+	starter.Env = append(os.Environ(), starterEnv+"="+s.dir)
+	starter.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
+	if out, err := starter.CombinedOutput(); err == nil || !strings.Contains(err.Error(), "killed") {
+		t.Fatalf("the starter: %v\n%s", err, out)
+	}
+	if run := s.run("a"); run.PID == 0 || run.Exit != nil || syscall.Kill(run.PID, 0) != nil {
+		t.Fatalf("after the death of its starter: %+v", run)
+	}
+	s.must(os.WriteFile(filepath.Join(s.dir, "go"), nil, 0o600))
+	if got := s.ended("a"); got != 3 || s.output("a") != "one\ntwo\n" {
+		t.Errorf("status %d, output %q", got, s.output("a"))
+	}
+}
+
+// TestRuns_parentIsKilled: nobody knows how such a command ends, and it does not seem to
+// run for ever.
+func TestRuns_parentIsKilled(t *testing.T) {
+	s := open(t, t.TempDir())
+	pid := s.start("a", "exec sleep 1000")
+	for _, parent := range parents(t, s.dir) {
+		s.must(syscall.Kill(parent, syscall.SIGKILL))
+	}
+	s.until("without a parent", func() bool { return len(parents(t, s.dir)) == 0 })
+	if err := syscall.Kill(pid, 0); err != nil {
+		t.Errorf("the command ended with its parent: %v", err)
+	}
+	s.must(syscall.Kill(pid, syscall.SIGKILL))
+	if run := s.run("a"); run.PID != pid || run.Exit != nil {
+		t.Errorf("%+v", run)
+	}
+	s.must(s.Clear("a"))
+}
+
+// TestRuns_fullDisk: commands start, run and end, and their exit status is recorded.
+func TestRuns_fullDisk(t *testing.T) {
+	parts.Need(t, "root")
+	dir := t.TempDir()
+	if err := syscall.Mount("keel-test", dir, "tmpfs", 0, "size=1m"); err != nil {
+		parts.Missing(t, "mounts", err.Error())
+	}
+	defer func() {
+		if err := syscall.Unmount(dir, 0); err != nil {
+			t.Error(err)
+		}
+	}()
+	t.Run("full", func(t *testing.T) {
+		s := open(t, dir)
+		fill := func() {
+			t.Helper()
+			f, err := os.OpenFile(filepath.Join(dir, "full"), os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o600)
+			s.must(err)
+			for _, size := range []int{64 << 10, 1} {
+				for err = nil; err == nil; {
+					_, err = f.Write(make([]byte, size))
+				}
+			}
+			s.must(f.Close())
+		}
+		s.start("before", "while [ ! -e "+dir+"/go ]; do echo much output; done; exit 3")
+		fill()
+		s.start("after", "echo x; while [ ! -e "+dir+"/go ]; do sleep 0.01; done; exit 4")
+		for _, name := range []string{"before", "after"} {
+			if run := s.run(name); run.Exit != nil || syscall.Kill(run.PID, 0) != nil {
+				t.Errorf("%s was stopped by the full disk: %+v", name, run)
+			}
+		}
+		s.must(os.Mkdir(filepath.Join(dir, "go"), 0o700))
+		if before, after := s.ended("before"), s.ended("after"); before != 3 || after != 4 {
+			t.Errorf("status %d and %d", before, after)
+		}
+	})
+}
+
+func TestRuns_output(t *testing.T) {
+	s := open(t, t.TempDir())
+	const size = 100 << 20
+	s.must(s.Print("a", "first"))
+	s.start("a", "head -c 104857600 /dev/zero | tr '\\0' x; echo; echo last")
+	s.ended("a")
+	if n := len(s.output("a")); n < size {
+		t.Errorf("%d bytes of output", n)
+	}
+	s.must(s.Trim(t.Context()))
+	s.must(s.Trim(t.Context()))
+	if out := s.output("a"); len(out) != 8<<20 || !strings.HasSuffix(out, "x\nlast\n") {
+		t.Errorf("%d bytes after the cut, the last are %q", len(out), out[max(0, len(out)-10):])
+	}
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	in, out := io.Pipe()
+	ended := make(chan error)
+	go func() { ended <- s.CopyOutput(ctx, "a", out, true) }()
+	seen := make([]byte, 8<<20)
+	_, err := io.ReadFull(in, seen)
+	s.must(err)
+	s.start("a", "echo new")
+	_, err = io.ReadFull(in, seen[:4])
+	s.must(err)
+	cancel()
+	if err := <-ended; err != nil || string(seen[:4]) != "new\n" {
+		t.Errorf("followed: %q, %v", seen[:4], err)
+	}
+}
+
+func TestRuns_trimWithoutAnswer(t *testing.T) {
+	dir := t.TempDir()
+	s := open(t, dir)
+	loop := filepath.Join(dir, "a")
+	s.must(os.Symlink("a", loop))
+	s.must(os.Mkdir(filepath.Join(dir, "b"), 0o700)) // it has written nothing
+	s.must(s.Print("c", strings.Repeat("x", 9<<20)))
+	err := s.Trim(t.Context())
+	s.must(os.Remove(loop))
+	if err == nil || !strings.HasPrefix(err.Error(), "output of a: ") || strings.Contains(err.Error(), "output of b") {
+		t.Errorf("got %v", err)
+	}
+	if n := len(s.output("c")); n != 8<<20 {
+		t.Errorf("%d bytes of another jail", n)
+	}
+}

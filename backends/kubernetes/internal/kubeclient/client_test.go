@@ -1,0 +1,146 @@
+package kubeclient
+
+import (
+	"encoding/base64"
+	"encoding/pem"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/client-go/rest"
+
+	"github.com/tlspu/keel/api/v1alpha1"
+	"github.com/tlspu/keel/test/kubetest"
+)
+
+// options returns those of a client that reads Events, NodeConfigs and NodeStates.
+func options(name string, log *kubetest.Log) Options {
+	s := runtime.NewScheme()
+	metav1.AddToGroupVersion(s, corev1.SchemeGroupVersion)
+	s.AddKnownTypes(corev1.SchemeGroupVersion, &corev1.Event{})
+	if err := v1alpha1.AddToScheme(s); err != nil {
+		panic(err)
+	}
+	if log == nil {
+		log = new(kubetest.Log)
+	}
+	return Options{Agent: "keel-test", Name: name, Scheme: s, Rate: -1, Log: log.Logger()}
+}
+
+// clientOf returns a client whose requests go to transport.
+func clientOf(t *testing.T, transport http.RoundTripper, o Options) *Client {
+	t.Helper()
+	c, err := New(&rest.Config{Host: "https://server", Transport: transport}, "", o)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return c
+}
+
+// If the server refuses a token, a renewed one is read from its own file. The
+// kubeconfig itself is read once: it might name another cluster, and the agent's state
+// belongs to this one. The docs say so.
+func TestConnect_readsATokenAgainAndTheKubeconfigOnce(t *testing.T) {
+	server := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.Header.Get("Authorization") != "Bearer renewed" {
+			http.Error(w, "who is that", http.StatusUnauthorized)
+		}
+	}))
+	defer server.Close()
+	token, kubeconfig := filepath.Join(t.TempDir(), "token"), filepath.Join(t.TempDir(), "kubeconfig")
+	const text = `apiVersion: v1
+kind: Config
+clusters: [{name: c, cluster: {server: %q, certificate-authority-data: %q}}]
+users: [{name: u, user: {%s: %q}}]
+contexts: [{name: c, context: {cluster: c, user: u}}]
+current-context: c
+`
+	authority := base64.StdEncoding.EncodeToString(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw}))
+	write := func(name, content string) {
+		if err := os.WriteFile(name, []byte(content), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	tests := []struct {
+		name, field, value string
+		renew              func()
+		again              bool
+	}{
+		{"a file of its own", "tokenFile", token, func() { write(token, "renewed\n") }, true},
+		{"in the kubeconfig", "token", "expired", func() { write(kubeconfig, fmt.Sprintf(text, server.URL, authority, "token", "renewed")) }, false},
+	}
+	for _, tt := range tests {
+		t.Run(tt.name, func(t *testing.T) {
+			write(token, "expired\n")
+			write(kubeconfig, fmt.Sprintf(text, server.URL, authority, tt.field, tt.value))
+			client, err := Connect(kubeconfig, options("n1", nil))
+			if err != nil {
+				t.Fatal(err)
+			}
+			ask := func() error {
+				return client.Group(corev1.SchemeGroupVersion).Get().AbsPath("/version").Do(t.Context()).Error()
+			}
+			for range 2 { // client-go trusts a token that it has just read
+				if err := ask(); !apierrors.IsUnauthorized(err) {
+					t.Fatalf("got %v, want it refused", err)
+				}
+			}
+			tt.renew()
+			if err := ask(); (err == nil) != tt.again {
+				t.Errorf("with a new token: %v", err)
+			}
+		})
+	}
+	for page, want := range map[string]string{
+		"spec/node-agent.md":      "**The kubeconfig is read once.**",
+		"spec/troubleshooting.md": "restart the agent, which reads server, CA and token from it once",
+		"cli/node-agent.md":       "kubeconfig for the API server, read once",
+	} {
+		if data, err := os.ReadFile("../../../../docs/" + page); err != nil || !strings.Contains(string(data), want) {
+			t.Errorf("docs/%s does not say %q: %v", page, want, err)
+		}
+	}
+}
+
+// A kubeconfig from a Secret gives its author neither files nor commands of this program,
+// and never the pod's own cluster.
+func TestParse(t *testing.T) {
+	t.Setenv("KUBERNETES_SERVICE_HOST", "10.0.0.1")
+	t.Setenv("KUBERNETES_SERVICE_PORT", "443")
+	const text = `apiVersion: v1
+kind: Config
+clusters: [{name: c, cluster: {server: "https://edge:6443", %s}}]
+users: [{name: u, user: {%s}}]
+contexts: [{name: c, context: {cluster: c, user: u, namespace: apps}}]
+current-context: c
+`
+	for _, tt := range []struct{ name, kubeconfig, want string }{
+		{"a token", fmt.Sprintf(text, "insecure-skip-tls-verify: true", "token: hunter2"), ""},
+		{"nothing", "", "invalid configuration: "},
+		{"another kind", "kind: Secret\napiVersion: v1\n", "invalid kubeconfig: not a YAML document of kind Config"},
+		{"no YAML", "token: *hunter2", "invalid kubeconfig: not a YAML document of kind Config"},
+		{"a CA in a file", fmt.Sprintf(text, "certificate-authority: /etc/passwd", "token: hunter2"), "cluster c refers to a file"},
+		{"a token in a file", fmt.Sprintf(text, "", "tokenFile: /var/run/secrets/token"), "user u refers to a file"},
+		{"a certificate in a file", fmt.Sprintf(text, "", "client-certificate: /a, client-key: /b"), "user u refers to a file"},
+		{"a command", fmt.Sprintf(text, "", "exec: {apiVersion: client.authentication.k8s.io/v1, command: sh, interactiveMode: Never}"), "user u gets its credentials from a command"},
+		{"a provider", fmt.Sprintf(text, "", "auth-provider: {name: oidc}"), "user u gets its credentials from a command"},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			c, err := Parse([]byte(tt.kubeconfig), options("c", nil))
+			switch {
+			case tt.want == "" && (err != nil || c.Server != "https://edge:6443" || c.Namespace != "apps"):
+				t.Errorf("got %+v, %v", c, err)
+			case tt.want != "" && (err == nil || !strings.Contains(err.Error(), tt.want) || strings.Contains(err.Error(), "hunter2")):
+				t.Errorf("got %v, want %s", err, tt.want)
+			}
+		})
+	}
+}

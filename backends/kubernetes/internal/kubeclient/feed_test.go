@@ -1,0 +1,146 @@
+package kubeclient
+
+import (
+	"context"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net/url"
+	"strings"
+	"testing"
+	"testing/synctest"
+
+	"github.com/google/go-cmp/cmp"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime/schema"
+
+	"github.com/tlspu/keel/api/v1alpha1"
+	"github.com/tlspu/keel/test/kubetest"
+)
+
+// A watch and a list that are refused alternately are logged once.
+func TestFeed_explainsARightThatIsMissingByTheSameText(t *testing.T) {
+	f := feed{client: &Client{who: "agent"}, Feed: Feed{Resource: "secrets", Namespace: "default", Name: "db"}}
+	want := `give the agent's ServiceAccount get, list and watch on secrets default/db: secrets "db" is forbidden: User "keel" cannot read resource "secrets"`
+	for _, verb := range []string{"list", "watch"} {
+		err := f.explain(apierrors.NewForbidden(schema.GroupResource{Resource: "secrets"}, "db", fmt.Errorf(`User "keel" cannot %s resource "secrets"`, verb)))
+		if err.Error() != want || !apierrors.IsForbidden(err) {
+			t.Errorf("%s: %v, want %s", verb, err, want)
+		}
+	}
+}
+
+// Every request to an unreachable API server gives the same text, so it is logged once.
+func TestFeed_explainsTheSameByTheSameText(t *testing.T) {
+	f := feed{client: &Client{who: "agent"}, Feed: Feed{Resource: "secrets", Namespace: "default", Name: "db"}}
+	refused := errors.New("dial tcp 127.0.0.1:6443: connect: connection refused")
+	for err, want := range map[error]string{
+		&url.Error{Op: "Get", URL: "https://127.0.0.1:6443/x?timeoutSeconds=306", Err: refused}:                    "read secrets default/db: dial tcp 127.0.0.1:6443: connect: connection refused",
+		&url.Error{Op: "Get", URL: "https://127.0.0.1:6443/x?timeoutSeconds=451", Err: refused}:                    "read secrets default/db: dial tcp 127.0.0.1:6443: connect: connection refused",
+		&url.Error{Op: "Get", URL: "https://127.0.0.1:6443/x", Err: x509.UnknownAuthorityError{}}:                  "not of the authority that the agent was given",
+		&url.Error{Op: "Get", URL: "https://user:hunter2@127.0.0.1:6443/x?password=hunter2", Err: errors.New("x")}: "read secrets default/db: x",
+	} {
+		if got := f.explain(err).Error(); !strings.Contains(got, want) || strings.Contains(got, "hunter2") {
+			t.Errorf("%v: %s, want %s", err, got, want)
+		}
+	}
+}
+
+// A server without streamed lists answers the first one from its cache, if that is not prevented.
+func TestFeed_listsTheNewestState(t *testing.T) {
+	for newest, want := range map[bool]string{false: "0", true: ""} {
+		api := kubetest.NewFake(kubetest.InOrder(kubetest.Refusal(403, "Forbidden", "no", "")))
+		f := feed{client: clientOf(t, api, options("", nil)), Feed: Feed{Group: v1alpha1.GroupVersion, Resource: "nodestates", Newest: newest, Heard: func(error) {}}}
+		_, _ = f.listWatch(t.Context()).ListWithContext(t.Context(), metav1.ListOptions{ResourceVersion: "0"})
+		request := api.Requests()[0]
+		at, err := url.Parse(request[strings.Index(request, "/"):])
+		if err != nil || at.Query().Get("resourceVersion") != want {
+			t.Errorf("newest %t: %s, %v, want resourceVersion %q", newest, request, err, want)
+		}
+	}
+}
+
+// The same refusal with different texts is logged once.
+func TestLogChange_logsRepetitionsOnce(t *testing.T) {
+	nodes := schema.GroupResource{Resource: "nodes"}
+	list := &Forbidden{Text: "give it rights", Err: apierrors.NewForbidden(nodes, "n1", errors.New("cannot list"))}
+	watch := &Forbidden{Text: "give it rights", Err: apierrors.NewForbidden(nodes, "n1", errors.New("cannot watch"))}
+	reset, refused := errors.New("read nodes n1: connection reset by peer"), errors.New("read nodes n1: connection refused")
+	var log strings.Builder
+	logger := slog.New(slog.NewTextHandler(&log, nil))
+	var before error
+	for _, err := range []error{nil, list, watch, list, reset, refused, apierrors.NewUnauthorized("no"), nil, nil} {
+		LogChange(logger, "nodes n1", before, err)
+		before = err
+	}
+	var got []string
+	for line := range strings.Lines(log.String()) {
+		_, line, _ = strings.Cut(line, "msg=")
+		got = append(got, strings.TrimSpace(line))
+	}
+	want := []string{
+		`"API server cannot be read" what="nodes n1" err="give it rights"`,
+		`"API server cannot be read" what="nodes n1" err="read nodes n1: connection reset by peer"`,
+		`"API server cannot be read" what="nodes n1" err=no`,
+		`"API server can be read again" what="nodes n1"`,
+	}
+	if diff := cmp.Diff(want, got); diff != "" {
+		t.Errorf("log (-want +got):\n%s", diff)
+	}
+}
+
+// The error of something that is not followed any more does not matter. At the end of the
+// program it still says why something was not sent.
+func TestFollow_forgetsTheErrorWhenStopped(t *testing.T) {
+	for _, stopped := range []bool{true, false} {
+		synctest.Test(t, func(t *testing.T) {
+			api := kubetest.NewFake(kubetest.InOrder(kubetest.Refusal(403, "Forbidden", "no", "")))
+			c := clientOf(t, api, options("", nil))
+			ctx, end := context.WithCancel(t.Context())
+			defer end()
+			stop := c.Follow(ctx, Feed{Group: v1alpha1.GroupVersion, Resource: "nodestates", Name: "a", Example: &v1alpha1.NodeState{}, Store: &Single[v1alpha1.NodeState]{}})
+			synctest.Wait()
+			if c.Trouble("nodestates a") == nil {
+				t.Error("no error")
+			}
+			if !stopped {
+				stop = end
+			}
+			stop()
+			c.Wait()
+			if err := c.Err(); (err == nil) != stopped {
+				t.Errorf("stopped %v: %v", stopped, err)
+			}
+		})
+	}
+}
+
+// A Feed that leads keeps others from listing everything again and again.
+func TestRelist_waitsForTheLeadingFeed(t *testing.T) {
+	for _, leading := range []bool{false, true} {
+		c := clientOf(t, nil, options("", nil))
+		c.leading = leading
+		closed := func(epoch <-chan struct{}) bool {
+			select {
+			case <-epoch:
+				return true
+			default:
+				return false
+			}
+		}
+		first := c.Epoch()
+		c.Relist()
+		second := c.Epoch()
+		c.Relist()
+		if !closed(first) || closed(second) == leading {
+			t.Errorf("leading %v: listed again %v, and once more %v", leading, closed(first), closed(second))
+		}
+		c.listed()
+		third := c.Epoch()
+		if c.Relist(); !closed(third) {
+			t.Errorf("leading %v: not listed again after the list", leading)
+		}
+	}
+}

@@ -1,0 +1,55 @@
+package kubeclient
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"os"
+	"testing"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/tlspu/keel/api/v1alpha1"
+)
+
+// mute is an API server that accepts requests and never answers.
+type mute struct{ requests int }
+
+func (m *mute) RoundTrip(*http.Request) (*http.Response, error) {
+	m.requests++
+	return nil, os.ErrDeadlineExceeded
+}
+
+// The first request without an answer makes the agent not ready.
+func TestFeed_hearsOfNoAnswer(t *testing.T) {
+	for _, tt := range []struct {
+		name string
+		ask  func(ctx context.Context, f feed) error
+	}{
+		{"list", func(ctx context.Context, f feed) error {
+			_, err := f.listWatch(ctx).ListWithContextFunc(ctx, metav1.ListOptions{})
+			return err
+		}},
+		{"watch", func(ctx context.Context, f feed) error {
+			_, err := f.listWatch(ctx).WatchFuncWithContext(ctx, metav1.ListOptions{})
+			return err
+		}},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			server := new(mute)
+			ctx, stop := context.WithCancel(t.Context())
+			defer stop()
+			var heard []error
+			f := feed{client: clientOf(t, server, options("n1", nil)), Feed: Feed{Group: v1alpha1.GroupVersion, Resource: "nodeconfigs", Heard: func(err error) {
+				heard = append(heard, err)
+				stop() // it would ask again when the server is ready
+			}}}
+			if tt.ask(ctx, f) == nil {
+				t.Error("no error")
+			}
+			if len(heard) != 1 || heard[0] == nil || server.requests != 1 {
+				t.Errorf("heard %v after %d requests, want one error after one", errors.Join(heard...), server.requests)
+			}
+		})
+	}
+}

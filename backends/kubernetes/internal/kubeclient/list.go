@@ -1,0 +1,27 @@
+package kubeclient
+
+import (
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime"
+)
+
+// A List has the objects of one kind, for a Go type T that has only a part of them.
+type List[T any, P interface {
+	*T
+	runtime.Object
+}] struct {
+	metav1.TypeMeta `json:",inline"`
+	metav1.ListMeta `json:"metadata"`
+
+	Items []T `json:"items"`
+}
+
+// DeepCopyObject copies every item with its own method.
+func (l *List[T, P]) DeepCopyObject() runtime.Object {
+	c := &List[T, P]{TypeMeta: l.TypeMeta, Items: make([]T, len(l.Items))}
+	l.DeepCopyInto(&c.ListMeta)
+	for i := range l.Items {
+		c.Items[i] = *P(&l.Items[i]).DeepCopyObject().(P)
+	}
+	return c
+}

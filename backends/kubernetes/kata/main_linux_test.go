@@ -1,9 +1,0 @@
-package kata
-
-import (
-	"testing"
-
-	"github.com/tlspu/keel/test/kubetest"
-)
-
-func TestMain(m *testing.M) { kubetest.Main(m) }

@@ -1,0 +1,235 @@
+package kataagent
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net/http"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/client-go/rest"
+
+	"github.com/tlspu/keel/api/kata"
+	"github.com/tlspu/keel/core/drift"
+	"github.com/tlspu/keel/core/plugin"
+	"github.com/tlspu/keel/test/kubetest"
+)
+
+// A site is a host and its Node on a real API server.
+type site struct {
+	testing.TB
+	*kubetest.Server
+	world
+	node   string
+	ref    kata.Ref
+	access *rest.Config
+}
+
+func newSite(t *testing.T, kind string) *site {
+	t.Helper()
+	s := kubetest.Shared(t)
+	node := strings.ToLower(strings.NewReplacer("/", "-", "_", "-").Replace(t.Name()))
+	x := &site{TB: t, Server: s, world: newWorld(t, t.TempDir()), node: node, access: s.Admin()}
+	x.ref = kata.Ref{Namespace: s.Namespace(t, "kata"), Kind: kind, Name: "kata", Key: "kata.toml", RestartService: service}
+	s.Node(t, corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: node}})
+	return x
+}
+
+func (x *site) do(method, path string, content any) {
+	x.Helper()
+	if err := x.Do(x.Context(), x.Admin(), method, path, content, nil); err != nil {
+		x.Fatal(err)
+	}
+}
+
+func (x *site) path() string {
+	return "/api/v1/namespaces/" + x.ref.Namespace + "/" + resource(x.ref)
+}
+
+// annotate sets the reference like a controller; nil removes it.
+func (x *site) annotate(value any) {
+	x.Helper()
+	x.do(http.MethodPatch, "/api/v1/nodes/"+x.node, map[string]any{"metadata": map[string]any{
+		"labels": map[string]any{kata.Label: kata.Enabled}, "annotations": map[string]any{kata.RefAnnotation: value},
+	}})
+}
+
+func (x *site) keys() map[string]string {
+	x.Helper()
+	var n corev1.Node
+	if err := x.Do(x.Context(), x.Admin(), http.MethodGet, "/api/v1/nodes/"+x.node, nil, &n); err != nil {
+		x.Fatal(err)
+	}
+	return nodeOf(n.ObjectMeta).keys
+}
+
+func (x *site) agent(s settings) *agent {
+	x.Helper()
+	s.NodeName, s.HostRoot, s.Kubeconfig = x.node, filepath.Join(x.dir, "host"), x.Kubeconfig(x, x.access)
+	env := plugin.Env{UID: os.Getuid(), Now: time.Now, Version: "test", Out: x.Output(), Log: slog.New(slog.NewTextHandler(x.Output(), nil))}
+	a, err := newAgent(env, s, x.systemd)
+	if err != nil {
+		x.Fatal(err)
+	}
+	return a
+}
+
+// start runs an agent until the test ends or stop is called.
+func (x *site) start(s settings) (a *agent, stop func()) {
+	x.Helper()
+	a = x.agent(s)
+	ctx, cancel := context.WithCancel(x.Context())
+	ended := make(chan error, 1)
+	go func() { ended <- a.manage(ctx) }()
+	stop = func() {
+		if cancel(); ended != nil {
+			if err := <-ended; err != nil {
+				x.Errorf("the agent ended: %v", err)
+			}
+			ended = nil
+		}
+	}
+	x.Cleanup(stop)
+	return a, stop
+}
+
+// await waits until the host has a content and the Node its record.
+func (x *site) await(content string) {
+	x.Helper()
+	kubetest.Await(x, fmt.Sprintf("the host has %q", content), func() bool {
+		text, _ := os.ReadFile(x.world.path())
+		rec, err := kata.ParseRestarted(x.keys()[kata.RestartedAnnotation])
+		return string(text) == content && err == nil && rec.Hash == kata.Hash([]byte(content)) && rec.State == kata.Done
+	})
+}
+
+// The whole way of a file on a real API server, with watches and without.
+func TestAgent_delivers(t *testing.T) {
+	for _, kind := range []string{kata.ConfigMap, kata.Secret} {
+		t.Run(kind, func(t *testing.T) {
+			x := newSite(t, kind)
+			meta := map[string]any{"name": x.ref.Name}
+			field := map[string]string{kata.ConfigMap: "binaryData", kata.Secret: "data"}[kind]
+			x.do(http.MethodPost, x.path(), map[string]any{"metadata": meta, field: map[string][]byte{x.ref.Key: dropIn("A")}})
+			x.annotate(x.ref.String())
+			_, stop := x.start(settings{Poll: 30})
+			x.await(string(dropIn("A")))
+			x.do(http.MethodPatch, x.path()+"/"+x.ref.Name, map[string]any{field: map[string][]byte{x.ref.Key: dropIn("B")}})
+			x.await(string(dropIn("B")))
+			stop()
+			if n := x.restarts(t); n != 2 {
+				t.Errorf("%d restarts, want 2", n)
+			}
+			x.start(settings{Poll: 1})
+			x.annotate(nil)
+			kubetest.Await(t, "the Node is released", func() bool { return len(x.keys()) == 0 })
+			if _, err := os.Stat(x.world.path()); !os.IsNotExist(err) || x.restarts(t) != 1 {
+				t.Errorf("the file: %v, want that it is gone, and one restart", err)
+			}
+		})
+	}
+}
+
+func TestAgent_oneshot(t *testing.T) {
+	x := newSite(t, kata.ConfigMap)
+	x.annotate(x.ref.String())
+	run := func(s settings) error {
+		s.Oneshot = true
+		return x.agent(s).manage(t.Context())
+	}
+	if err := run(settings{}); err != nil || x.restarts(t) != 0 {
+		t.Errorf("no source: %v", err)
+	}
+	x.do(http.MethodPost, x.path(), map[string]any{"metadata": map[string]any{"name": x.ref.Name}, "data": map[string]string{x.ref.Key: "no TOML"}})
+	if err := run(settings{}); err == nil {
+		t.Error("invalid content is no error")
+	}
+	x.do(http.MethodPatch, x.path()+"/"+x.ref.Name, map[string]any{"data": map[string]string{x.ref.Key: string(dropIn("A"))}})
+	if err := run(settings{DryRun: true}); err != nil || len(x.keys()) != 2 || x.restarts(t) != 0 {
+		t.Errorf("a dry run: %v, Node %v", err, x.keys())
+	}
+	if _, err := os.Stat(x.world.path()); !os.IsNotExist(err) {
+		t.Errorf("a dry run wrote the file: %v", err)
+	}
+	if err := run(settings{}); err != nil || x.restarts(t) != 1 {
+		t.Errorf("valid content: %v", err)
+	}
+	x.await(string(dropIn("A")))
+	kubetest.Await(t, "the Node has an Event", func() bool {
+		events := x.Kubectl(t, "", "get", "events", "-n", "default", "--field-selector", "involvedObject.name="+x.node, "-o", "jsonpath={.items[*].message}")
+		return strings.Contains(events, "restart "+service) && strings.Contains(events, "is not valid TOML")
+	})
+}
+
+// These agents watch no Node and look at the file every hour, so only an event wakes them.
+func TestAgent_changesByHand(t *testing.T) {
+	x := newSite(t, kata.ConfigMap)
+	x.do(http.MethodPost, x.path(), map[string]any{"metadata": map[string]any{"name": x.ref.Name}, "data": map[string]string{x.ref.Key: string(dropIn("A"))}})
+	x.annotate(x.ref.String())
+	newAgent := func() *agent {
+		a := x.agent(settings{})
+		a.item.Interval = time.Hour
+		a.loop.Schedule.Put(a.item, a.env.Now(), 0)
+		return a
+	}
+	restored := func() bool {
+		text, err := os.ReadFile(x.world.path())
+		return err == nil && string(text) == string(dropIn("A"))
+	}
+
+	if err := x.agent(settings{Oneshot: true}).manage(t.Context()); err != nil || !restored() {
+		t.Fatalf("the first delivery: %v", err)
+	}
+	a := newAgent()
+	looked, ended := make(chan drift.Result, 10), make(chan error)
+	a.loop.Done = func(res drift.Result) { looked <- res }
+	ctx, stop := context.WithCancel(t.Context())
+	go func() { ended <- a.loop.Run(ctx) }()
+	if res := <-looked; res.Err != nil || res.Changed {
+		t.Errorf("the first look: %+v", res)
+	}
+	x.write(t, "by hand")
+	kubetest.Await(t, "the file is restored", restored)
+	stop()
+	if err := <-ended; !errors.Is(err, context.Canceled) {
+		t.Errorf("the loop ended: %v", err)
+	}
+	a.watch.Close()
+
+	// Another program changes the file each time when the agent has restored it.
+	a = newAgent()
+	now := time.Now()
+	a.env.Now = func() time.Time { return now }
+	a.loop.Now = a.env.Now
+	defer a.watch.Close()
+	a.loop.Pass(t.Context())
+	var delays []string
+	for range 8 {
+		x.write(t, "by a program")
+		kubetest.Await(t, "the agent sees the change", a.touched.Load)
+		began := now
+		for a.loop.Pass(t.Context()); !restored(); a.loop.Pass(t.Context()) {
+			now, _ = a.loop.Schedule.Next()
+		}
+		delays = append(delays, now.Sub(began).String())
+	}
+	if got, want := strings.Join(delays, " "), "0s 1s 2s 4s 8s 16s 30s 30s"; got != want {
+		t.Errorf("the file was restored after %s, want %s", got, want)
+	}
+	x.write(t, string(dropIn("A")))
+	for range 2 { // nobody changes it for a while
+		now = now.Add(lookTime)
+		a.loop.Schedule.Request(path, now)
+		a.loop.Pass(t.Context())
+	}
+	if a.changes.Delay != 0 {
+		t.Errorf("the next change would wait for %s", a.changes.Delay)
+	}
+}

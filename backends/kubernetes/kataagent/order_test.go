@@ -1,0 +1,151 @@
+package kataagent
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"strings"
+	"testing"
+
+	"github.com/tlspu/keel/api/kata"
+	"github.com/tlspu/keel/core/command"
+)
+
+// A disorder is a server and systemd where something else may happen before and after each
+// request and command of the agent.
+type disorder struct {
+	memory
+	t      *testing.T
+	random *rand.Rand
+	left   int    // how much may still happen
+	killed bool   // the agent
+	runs   string // what the service was last started with
+	from   string // letter of the source, or - for none
+	ref    bool
+	log    []string
+}
+
+var errKilled = errors.New("killed")
+
+func (d *disorder) say(format string, args ...any) {
+	d.log = append(d.log, fmt.Sprintf(format, args...))
+}
+
+func (d *disorder) file() string {
+	file, _ := d.summary(d.t)
+	return file
+}
+
+// declare makes the API server have the current source and reference.
+func (d *disorder) declare() {
+	content := dropIn(d.from)
+	if d.from == "-" {
+		content = nil
+	}
+	if d.deliver(d.t, ref, content); !d.ref {
+		d.clear(d.t)
+	}
+	d.say("source %s, reference %t", d.from, d.ref)
+}
+
+func (d *disorder) start(ctx context.Context, c command.Cmd) (out []byte, err error) {
+	if out, err = d.systemd.Run(ctx, c); err == nil && !c.Query {
+		d.runs = d.file()
+		d.say("%s starts with %s", service, d.runs)
+	}
+	return out, err
+}
+
+// happen makes something happen, or nothing.
+func (d *disorder) happen(ctx context.Context) error {
+	if d.left > 0 && d.random.IntN(3) == 0 {
+		d.left--
+		switch n := d.random.IntN(9); n {
+		case 0, 1, 2, 3:
+			d.from = "ABC-"[n : n+1]
+			d.declare()
+		case 4, 5:
+			d.ref = n == 4
+			d.declare()
+		case 6: // the host boots
+			if _, err := d.start(ctx, command.Cmd{Argv: []string{"systemctl", "restart", "--", service}}); err != nil {
+				d.t.Error(err)
+			}
+		case 7:
+			d.killed = true
+		case 8: // as by the kubelet
+			d.set(d.t, func(o *objects) { o.Version++ })
+		}
+	}
+	if d.killed {
+		return errKilled
+	}
+	return nil
+}
+
+func (d *disorder) around(ctx context.Context, f func() error) error {
+	if err := d.happen(ctx); err != nil {
+		return err
+	}
+	err := f()
+	if d.left > 0 && d.random.IntN(8) == 0 {
+		d.left--
+		return errAway // only the answer is lost
+	}
+	return errors.Join(err, d.happen(ctx))
+}
+
+func (d *disorder) Run(ctx context.Context, c command.Cmd) (out []byte, err error) {
+	err = d.around(ctx, func() (err error) { out, err = d.start(ctx, c); return err })
+	return out, err
+}
+
+func (d *disorder) node(ctx context.Context, fresh bool) (n node, err error) {
+	err = d.around(ctx, func() (err error) { n, err = d.memory.node(ctx, fresh); return err })
+	return n, err
+}
+
+func (d *disorder) source(ctx context.Context, ref kata.Ref, fresh bool) (content []byte, err error) {
+	err = d.around(ctx, func() (err error) { content, err = d.memory.source(ctx, ref, fresh); return err })
+	return content, err
+}
+
+func (d *disorder) patch(ctx context.Context, n node, changes map[string]any) (now node, err error) {
+	err = d.around(ctx, func() (err error) { now, err = d.memory.patch(ctx, n, changes); return err })
+	d.say("patch %v: %v", changes, err)
+	return now, err
+}
+
+// In whatever order things happen, in the end the host has the declared file, the service was
+// started with it, and nothing more is done.
+func TestTarget_anyOrder(t *testing.T) {
+	for seed := range uint64(300) {
+		w := newWorld(t, t.TempDir())
+		d := &disorder{memory: memory{world: w}, t: t, random: rand.New(rand.NewPCG(seed, 0)), left: 6, runs: "-", from: "A", ref: true}
+		d.declare()
+		run := func() error {
+			d.killed = false
+			x := w.target(t, d, d)
+			defer x.tree.Close() //nolint:errcheck // many are open otherwise
+			err := ensure(t, x).Err
+			d.say("run: %v", err)
+			return err
+		}
+		for range 4 {
+			_ = run() // may fail while things happen
+		}
+		d.left = 0
+		for tries := 0; run() != nil && tries < 3; tries++ {
+			d.say("again")
+		}
+		want := d.from
+		if !d.ref {
+			want = "-"
+		}
+		lines := len(d.log)
+		if err := run(); err != nil || d.file() != want || d.runs != want || len(d.log) != lines+1 || strings.Contains(strings.Join(d.log, ""), "panic") {
+			t.Fatalf("seed %d: %v, file %s, %s runs with %s, want %s:\n%s", seed, err, d.file(), service, d.runs, want, strings.Join(d.log, "\n"))
+		}
+	}
+}

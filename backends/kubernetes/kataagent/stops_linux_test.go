@@ -1,0 +1,139 @@
+package kataagent
+
+import (
+	"context"
+	"encoding/binary"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/tlspu/keel/core/command"
+	"github.com/tlspu/keel/test/parts"
+)
+
+// The API server stops after each of the requests of a run, and comes back after the next
+// run. Nothing is restarted before it is recorded, and in the end there was one restart.
+func TestTarget_apiServerStops(t *testing.T) {
+	for _, tt := range changesAfterA() {
+		t.Run(tt.what, func(t *testing.T) {
+			failed := 0
+			for answers := 1; failed == answers-1; answers++ {
+				w := newWorld(t, t.TempDir())
+				source("A")(t, w)
+				w.run(t)
+				w.restarts(t)
+				tt.change(t, w)
+				w.set(t, func(o *objects) { o.Stops = answers })
+				recorded := runner{w.systemd, func(ctx context.Context, next command.Runner, c command.Cmd) ([]byte, error) {
+					if _, record := w.summary(t); !c.Query && !strings.Contains(record, ":pending") {
+						t.Errorf("after %d answers: %s, and the record is %s", answers, c, record)
+					}
+					return next.Run(ctx, c)
+				}}
+				if res := ensure(t, w.target(t, &memory{world: w}, recorded)); res.Err != nil {
+					failed++
+				}
+				ensure(t, w.target(t, &memory{world: w}, recorded))
+				w.set(t, func(o *objects) { o.Stops, o.Away = 0, "" })
+				if res := ensure(t, w.target(t, &memory{world: w}, recorded)); res.Err != nil {
+					t.Errorf("after %d answers, and an outage: %v", answers, res.Err)
+				}
+				if file, record := w.summary(t); w.restarts(t) != 1 || file != tt.file || record != tt.record {
+					t.Errorf("after %d answers: file %s, record %s, want %s, %s, and one restart", answers, file, record, tt.file, tt.record)
+				}
+			}
+			if failed < 3 { // the Node, and two records
+				t.Errorf("only %d runs failed", failed)
+			}
+		})
+	}
+}
+
+// k0s restarts containerd for each event in this directory. The rename of a finished file is
+// one.
+func TestTarget_causesOneEvent(t *testing.T) {
+	w := newWorld(t, t.TempDir())
+	fd, err := unix.InotifyInit1(unix.IN_CLOEXEC | unix.IN_NONBLOCK)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer func() { _ = unix.Close(fd) }()
+	if _, err := unix.InotifyAddWatch(fd, filepath.Dir(w.path()), unix.IN_CREATE|unix.IN_MODIFY|unix.IN_MOVE|unix.IN_DELETE); err != nil {
+		t.Fatal(err)
+	}
+	source("A")(t, w)
+	if res := w.run(t); res.Err != nil {
+		t.Fatal(res.Err)
+	}
+	buf := make([]byte, 4096)
+	n, err := unix.Read(fd, buf)
+	if err != nil {
+		t.Fatal(err)
+	}
+	var names []string
+	for event := buf[:n]; len(event) > 0; {
+		end := unix.SizeofInotifyEvent + binary.NativeEndian.Uint32(event[12:])
+		names = append(names, strings.TrimRight(string(event[unix.SizeofInotifyEvent:end]), "\x00"))
+		event = event[end:]
+	}
+	if len(names) != 1 || names[0] != filepath.Base(name) {
+		t.Errorf("events of %q, want one of %s", names, filepath.Base(name))
+	}
+}
+
+// A changed owner is corrected without a restart.
+func TestTarget_owner(t *testing.T) {
+	parts.Need(t, "root")
+	w := newWorld(t, t.TempDir())
+	source("A")(t, w)
+	w.run(t)
+	w.restarts(t)
+	if err := os.Chown(w.path(), 1, 1); err != nil {
+		t.Fatal(err)
+	}
+	if res := w.run(t); res.Err != nil || !res.Changed || w.restarts(t) != 0 {
+		t.Errorf("%+v, want a change without a restart", res)
+	}
+	var info unix.Stat_t
+	if err := unix.Stat(w.path(), &info); err != nil || info.Uid != 0 || info.Gid != 0 {
+		t.Errorf("the file belongs to %d:%d, %v", info.Uid, info.Gid, err)
+	}
+}
+
+// Agents of two DaemonSets on a node wait for each other, and the one that waits too long says
+// what to do. What a killed agent has left is removed.
+func TestAgent_lock(t *testing.T) {
+	w := newWorld(t, t.TempDir())
+	leftover := filepath.Join(w.dir, "host", directory, ".keel-0123456789abcdef.tmp")
+	if err := os.WriteFile(leftover, nil, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	newAgent := func() *agent {
+		return &agent{log: slog.New(slog.DiscardHandler), settings: settings{DryRun: true}, tree: w.target(t, nil, nil).tree}
+	}
+	synctest.Test(t, func(t *testing.T) {
+		unlock, err := newAgent().lock(t.Context())
+		if err != nil {
+			t.Fatal(err)
+		}
+		if _, err := os.Stat(leftover); !os.IsNotExist(err) {
+			t.Errorf("the leftover: %v", err)
+		}
+		began := time.Now()
+		_, err = newAgent().lock(t.Context())
+		if err == nil || !strings.Contains(err.Error(), "remove one of their DaemonSets") || time.Since(began) != lockTime {
+			t.Errorf("after %s: %v", time.Since(began), err)
+		}
+		unlock()
+		if unlock, err = newAgent().lock(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		unlock()
+	})
+}

@@ -1,0 +1,246 @@
+package kataagent
+
+import (
+	"context"
+	"errors"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"testing"
+
+	"github.com/tlspu/keel/api/kata"
+	"github.com/tlspu/keel/core/command"
+	"github.com/tlspu/keel/core/drift"
+	"github.com/tlspu/keel/test/contract"
+)
+
+func TestTarget_contract(t *testing.T) {
+	w := newWorld(t, t.TempDir())
+	source("A")(t, w)
+	ensured := w.run(t)
+	if ensured.Err != nil {
+		t.Fatal(ensured.Err)
+	}
+	w.write(t, "other")
+	contract.Target(t, contract.Targets{
+		New: func(t testing.TB, run command.Runner) []drift.Target {
+			return []drift.Target{w.target(t, &memory{world: w}, run)}
+		},
+		Root: filepath.Join(w.dir, "host"),
+		Drifted: func(t testing.TB) (drift.Planner, func()) {
+			x := w.target(t, &memory{world: w}, w.systemd)
+			return x, func() { w.run(t) }
+		},
+		State: func() (record string) {
+			_, record = w.summary(t)
+			return record
+		},
+	})
+}
+
+// TestTarget_apiServerAway takes away one kind of request after the other. Nothing is
+// restarted before it is recorded, and once the server answers there was one restart.
+func TestTarget_apiServerAway(t *testing.T) {
+	for _, tt := range []struct {
+		name   string
+		change func(*testing.T, world)
+		away   string
+		file   string
+	}{
+		{"all, new content", source("B"), "all", "A"},
+		{"source, new content", source("B"), "source", "A"},
+		{"source, gone", noSource, "source", "A"},
+		{"patch, new content", source("B"), "patch", "B"},
+		{"patch, no source", noSource, "patch", "-"},
+		{"patch, no reference", noRef, "patch", "-"},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			w := newWorld(t, t.TempDir())
+			source("A")(t, w)
+			w.run(t)
+			w.restarts(t)
+			tt.change(t, w)
+			w.set(t, func(o *objects) { o.Away = tt.away })
+			for range 2 {
+				if res := w.run(t); res.Err == nil || !strings.Contains(res.Err.Error(), errAway.Error()) {
+					t.Errorf("error %v, want %v", res.Err, errAway)
+				}
+			}
+			if file, _ := w.summary(t); w.restarts(t) != 0 || file != tt.file {
+				t.Errorf("file %s, want %s, and no restart", file, tt.file)
+			}
+			w.set(t, func(o *objects) { o.Away = "" })
+			if res := w.run(t); res.Err != nil || w.restarts(t) != 1 {
+				t.Errorf("afterwards: %v, want one restart", res.Err)
+			}
+		})
+	}
+}
+
+// oldWatch answers from a state before the last changes until it is asked again.
+func TestTarget_actsOnNoOldNode(t *testing.T) {
+	w := newWorld(t, t.TempDir())
+	source("A")(t, w)
+	old := &memory{world: w}
+	before, err := old.node(t.Context(), true)
+	if err != nil {
+		t.Fatal(err)
+	}
+	w.run(t)
+	w.restarts(t)
+	old.known = &before
+	if res := ensure(t, w.target(t, old, w.systemd)); res.Err != nil || res.Changed || w.restarts(t) != 0 {
+		t.Errorf("acted on an old Node: %+v", res)
+	}
+}
+
+// Two agents on one node, as of two DaemonSets, restart the service once.
+func TestTarget_twoAgents(t *testing.T) {
+	w := newWorld(t, t.TempDir())
+	source("A")(t, w)
+	var agents sync.WaitGroup
+	for range 4 {
+		x := w.target(t, &memory{world: w}, w.systemd)
+		agents.Go(func() {
+			if res := ensure(t, x); res.Err != nil {
+				t.Error(res.Err)
+			}
+		})
+	}
+	agents.Wait()
+	if n := w.restarts(t); n != 1 {
+		t.Errorf("%d restarts", n)
+	}
+}
+
+// busyNode is changed by the kubelet before each patch, and once by somebody else.
+type busyNode struct {
+	*memory
+	rival func()
+}
+
+func (b *busyNode) patch(ctx context.Context, n node, changes map[string]any) (node, error) {
+	if n.version == "1" {
+		if err := b.change(func(o *objects) { o.Version++ }); err != nil {
+			return node{}, err
+		}
+	}
+	if b.rival != nil {
+		b.rival()
+		b.rival = nil
+	}
+	return b.memory.patch(ctx, n, changes)
+}
+
+func TestTarget_nodeThatOthersChange(t *testing.T) {
+	w := newWorld(t, t.TempDir())
+	source("A")(t, w)
+	if res := ensure(t, w.target(t, &busyNode{memory: &memory{world: w}}, w.systemd)); res.Err != nil || w.restarts(t) != 1 {
+		t.Errorf("changed by the kubelet: %v", res.Err)
+	}
+	source("B")(t, w)
+	rival := &busyNode{&memory{world: w}, func() { noRef(t, w) }}
+	if res := ensure(t, w.target(t, rival, w.systemd)); !errors.Is(res.Err, errConflict) || w.restarts(t) != 0 {
+		t.Errorf("the reference goes: %v, want that nothing is restarted", res.Err)
+	}
+	if res := w.run(t); res.Err != nil || w.restarts(t) != 1 {
+		t.Errorf("the next run: %v", res.Err)
+	}
+	if file, record := w.summary(t); file != "-" || record != "no label" {
+		t.Errorf("file %s, record %s", file, record)
+	}
+}
+
+// A missing directory is created, and nothing is left beside it.
+func TestTarget_createsOneName(t *testing.T) {
+	w := newWorld(t, t.TempDir())
+	if err := os.Remove(filepath.Dir(w.path())); err != nil {
+		t.Fatal(err)
+	}
+	source("A")(t, w)
+	if res := w.run(t); res.Err != nil {
+		t.Fatal(res.Err)
+	}
+	info, err := os.Stat(filepath.Dir(w.path()))
+	if err != nil || info.Mode().Perm() != 0o755 {
+		t.Errorf("the missing directory: %v, %v", info, err)
+	}
+	entries, err := os.ReadDir(filepath.Join(w.dir, "host", directory))
+	if err != nil || len(entries) != 1 {
+		t.Errorf("%s has %v, %v", directory, entries, err)
+	}
+}
+
+// During an outage the agent neither asks nor acts: without a client, a request panics.
+func TestRemote_outage(t *testing.T) {
+	r := remote{own: &node{version: "1"}}
+	if n, err := r.node(t.Context(), false); err != nil || n.version != "1" {
+		t.Errorf("the watch works: %v, %v", n, err)
+	}
+	r.failed = errAway
+	if _, err := r.node(t.Context(), false); !errors.Is(err, errAway) {
+		t.Errorf("during an outage: %v", err)
+	}
+}
+
+// A tear-down does not wait for a service that does not exist.
+func TestTarget_releasesAfterMisspeltService(t *testing.T) {
+	w := newWorld(t, t.TempDir())
+	misspelt := ref
+	misspelt.RestartService = "k0swoker.service"
+	w.deliver(t, misspelt, dropIn("A"))
+	if res := w.run(t); res.Err == nil {
+		t.Fatal("a service that does not exist is no error")
+	}
+	w.clear(t)
+	res := w.run(t)
+	if file, record := w.summary(t); res.Err != nil || file != "-" || record != "no label" {
+		t.Errorf("error %v, file %s, record %q, want that the Node is released", res.Err, file, record)
+	}
+}
+
+// The reference goes while the agent records that the stopped service needs no restart.
+func TestTarget_stoppedServiceAndOtherReference(t *testing.T) {
+	w := newWorld(t, t.TempDir())
+	hash := kata.Hash(dropIn("A"))
+	both(source("A"), both(hand("A"), recorded(hash, kata.Restarted{Hash: hash, Unit: service, State: kata.Pending}.String())))(t, w)
+	w.systemd.Change(t, func(d *contract.SystemdState) { d.Units[service].Active = "inactive" })
+	rival := &busyNode{&memory{world: w}, func() { noRef(t, w) }}
+	if res := ensure(t, w.target(t, rival, w.systemd)); !errors.Is(res.Err, errConflict) || errors.As(res.Err, new(*drift.Panic)) {
+		t.Errorf("%v, want only %v", res.Err, errConflict)
+	}
+	if res := w.run(t); res.Err != nil {
+		t.Error(res.Err)
+	}
+	if file, record := w.summary(t); file != "-" || record != "no label" {
+		t.Errorf("file %s, record %s", file, record)
+	}
+}
+
+// The operator of this agent has neither services nor exec modes nor keel apply.
+func TestTarget_advice(t *testing.T) {
+	for _, tt := range []struct {
+		name   string
+		change func(*contract.SystemdState)
+		want   string
+	}{
+		{"masked", func(d *contract.SystemdState) { d.Units[service].Masked = true }, "unmask or stop it, or correct restartService in the KataConfig"},
+		{"no systemd", func(d *contract.SystemdState) { d.Chroot = true }, "run the agent in a privileged pod with hostPID"},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			w := newWorld(t, t.TempDir())
+			source("A")(t, w)
+			w.systemd.Change(t, tt.change)
+			res := w.run(t)
+			if res.Err == nil || !strings.Contains(res.Err.Error(), tt.want) {
+				t.Fatalf("error %v, want %s", res.Err, tt.want)
+			}
+			for _, foreign := range []string{"from services", "exec mode", "--no-restart"} {
+				if strings.Contains(res.Err.Error(), foreign) {
+					t.Errorf("advises %q: %v", foreign, res.Err)
+				}
+			}
+		})
+	}
+}

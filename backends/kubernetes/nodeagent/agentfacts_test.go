@@ -1,0 +1,22 @@
+package nodeagent
+
+import (
+	"strings"
+	"testing"
+	"time"
+)
+
+// The host takes precedence over the file, and the log says so once.
+func TestAgent_factsOfTheMachineCountMore(t *testing.T) {
+	w := newAgentWorld(t)
+	w.osRelease(t, "ID=debian\n")
+	w.factsFile(t, "os: {id: rocky, versionID: '13'}\n")
+	w.write(t, "a.yaml", with("a", "{{ .OS.ID }} {{ .OS.VersionID }}", ""))
+	w.later(t, time.Hour)
+	if got := w.content(t, "a"); got != "debian 13" {
+		t.Errorf("content %q", got)
+	}
+	if n := strings.Count(w.log.String(), "the host reports a different value"); n != 1 {
+		t.Errorf("said %d times:\n%s", n, &w.log)
+	}
+}

@@ -1,0 +1,132 @@
+package apiserver
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/client-go/rest"
+
+	"github.com/tlspu/keel/api/v1alpha1"
+	"github.com/tlspu/keel/backends/kubernetes/internal/kubeclient"
+	"github.com/tlspu/keel/test/kubetest"
+)
+
+// metadata returns the answer to a patch of a NodeConfig.
+func metadata(uid types.UID, rv string) kubetest.Answer {
+	return kubetest.Answer{Code: 200, Body: fmt.Sprintf(`{"kind":"PartialObjectMetadata","apiVersion":"meta.k8s.io/v1","metadata":{"name":"x","uid":%q,"resourceVersion":%q}}`, uid, rv)}
+}
+
+// A desk is a Reporter with everything it needs.
+type desk struct {
+	*Reporter
+	api    *kubetest.Fake
+	log    kubetest.Log
+	events []string
+	wrote  map[kubeclient.Outcome]int
+}
+
+// newDesk returns a Reporter of node n1 for a server that answers with says. It runs
+// until the bubble ends.
+func newDesk(t *testing.T, form Form, says func(string) kubetest.Answer) *desk {
+	d := &desk{wrote: map[kubeclient.Outcome]int{}}
+	c := newQuiet(t, d, says)
+	d.Reporter = NewReporter(c, ReporterOptions{
+		Form: form, Known: c.Known, NodeUID: c.UID,
+		Event: func(name string, uid types.UID, kind, reason, _ string) {
+			d.events = append(d.events, fmt.Sprint(name, " ", uid, " ", kind, " ", reason))
+		},
+		Wrote: func(o kubeclient.Outcome) { d.wrote[o]++ },
+	})
+	d.pause.Jitter = 0
+	d.node("node-1")
+	step := d.sendEntry
+	if form == FormNode {
+		step = d.sendState
+	}
+	kubetest.Run(t, func(ctx context.Context) { d.run(ctx, step) })
+	return d
+}
+
+// newQuiet returns a Cluster of node n1 without feeds. Its server is always ready; it
+// is probed every three seconds.
+func newQuiet(t *testing.T, d *desk, says func(string) kubetest.Answer) *Cluster {
+	d.api = kubetest.NewFake(says)
+	d.api.Ready = true
+	c := New(Options{Client: fakeClient(t, d.api, "", &d.log), Node: "n1", Log: d.log.Logger()})
+	c.configs.synced = true
+	return c
+}
+
+// fakeClient is the client of a node whose requests go to transport.
+func fakeClient(t *testing.T, transport http.RoundTripper, node string, log *kubetest.Log) *kubeclient.Client {
+	t.Helper()
+	c, err := kubeclient.New(&rest.Config{Host: "https://server", Transport: transport}, "", kubeclient.Options{Name: node, Scheme: scheme(), Rate: -1, Log: log.Logger()})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return c
+}
+
+// know sets what the watch shows of a NodeConfig.
+func (d *desk) know(name string, k Known) {
+	d.cluster.configs.mu.Lock()
+	defer d.cluster.configs.mu.Unlock()
+	d.cluster.configs.known[name] = &record{Known: k}
+}
+
+// forget removes a NodeConfig from what the watch shows.
+func (d *desk) forget(name string) {
+	d.cluster.configs.mu.Lock()
+	delete(d.cluster.configs.known, name)
+	d.cluster.configs.mu.Unlock()
+	d.Wake()
+}
+
+// after advances the clock and returns the requests in that time.
+func (d *desk) after(t time.Duration) []string {
+	synctest.Wait()
+	<-time.After(t)
+	synctest.Wait()
+	return d.api.Requests()
+}
+
+// node replaces the Node.
+func (d *desk) node(uid types.UID) {
+	d.cluster.mu.Lock()
+	defer d.cluster.mu.Unlock()
+	d.cluster.own = &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n1", UID: uid}}
+}
+
+// statusOf returns a status with that message and generation.
+func statusOf(message string, generation int64) v1alpha1.NodeStatus {
+	return v1alpha1.NodeStatus{
+		LastRunTime: metav1.Time{Time: time.Date(2026, 10, 15, 12, 0, 0, 0, time.UTC)},
+		LastResult:  v1alpha1.Success, Message: message, ObservedGeneration: generation,
+	}
+}
+
+// entryOf returns that status as it is sent.
+func entryOf(message string, generation int64) string {
+	return fmt.Sprintf(`{"lastRunTime":"2026-10-15T12:00:00Z","lastResult":"success","changed":false,"restartPending":false,"message":%q,"observedGeneration":%d,"triggerDigest":""}`, message, generation)
+}
+
+// deadline returns a context that ends after d.
+func deadline(t *testing.T, d time.Duration) context.Context {
+	ctx, stop := context.WithTimeout(t.Context(), d)
+	t.Cleanup(stop)
+	return ctx
+}
+
+// synced reports whether the NodeState was read.
+func (r *Reporter) synced() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.state.synced
+}

@@ -1,0 +1,189 @@
+package nodeagent
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/tlspu/keel/backends/kubernetes/nodeagent/apiserver"
+	"github.com/tlspu/keel/test/kubetest"
+)
+
+// lastly is a NodeConfig with invalid parameters. An edit of it runs at once, after all
+// others that are due.
+const lastly = "zz-lastly"
+
+// newDebugWorld returns a clusterWorld whose agent logs every run.
+func newDebugWorld(t *testing.T, s *kubetest.Server) *clusterWorld {
+	t.Helper()
+	w := newClusterWorld(t, s)
+	w.Env.Log = slog.New(slog.NewTextHandler(&w.log, &slog.HandlerOptions{Level: slog.LevelDebug}))
+	w.settings.DefaultInterval = 10 * time.Hour
+	w.apply(t, lastly, body{"type": "setting", "params": body{"path": "relative"}})
+	return w
+}
+
+// runs returns how often the agent ran a NodeConfig.
+func (w *clusterWorld) runs(name string) int {
+	n := 0
+	for line := range strings.Lines(w.log.String()) {
+		if strings.Contains(line, " target="+name+" handler=") && strings.Contains(line, " took=") {
+			n++
+		}
+	}
+	return n
+}
+
+// shows reports whether /metrics has a line.
+func (w *clusterWorld) shows(t *testing.T, line string) bool {
+	answer := httptest.NewRecorder()
+	w.agent.metrics.Handler(w.Env.Log).ServeHTTP(answer, httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/metrics", nil))
+	return strings.Contains(answer.Body.String(), "\n"+line+"\n")
+}
+
+// pass waits until the agent has received the current NodeConfigs and has run what was
+// due then.
+func (w *clusterWorld) pass(t *testing.T) {
+	t.Helper()
+	before := w.runs(lastly)
+	value := fmt.Sprint(time.Now().UnixNano())
+	w.do(t, http.MethodPatch, nodeConfigs+"/"+lastly, body{"spec": body{"params": body{"value": value}}})
+	w.until(t, "a pass", func() bool { return w.runs(lastly) > before })
+}
+
+// after advances the agent's clock and waits for a pass. Late steps are reported after
+// the NodeConfig that turn waits for. So it waits for a second turn, which belongs to a
+// later pass.
+func (w *clusterWorld) after(t *testing.T, d time.Duration) {
+	t.Helper()
+	w.ahead.Add(int64(d))
+	w.pass(t)
+	w.pass(t)
+}
+
+// cluster returns the agent's view of the API server.
+func (w *clusterWorld) cluster() *apiserver.Cluster { return w.agent.source.(*clustered).cluster }
+
+// object creates or replaces a ConfigMap or Secret, such as "configmaps/app", for the
+// duration of the test. It waits until the agent has it, if the agent watches it.
+func (w *clusterWorld) object(t *testing.T, path string, content body) {
+	t.Helper()
+	kind, name, _ := strings.Cut(path, "/")
+	all := "/api/v1/namespaces/default/" + kind
+	object := body{"metadata": body{"name": name}}
+	for key, value := range content {
+		object[key] = value
+	}
+	var stored struct {
+		Metadata struct{ ResourceVersion string }
+	}
+	method, at := http.MethodPatch, all+"/"+name
+	if err := w.server.Do(t.Context(), w.server.Admin(), http.MethodGet, at, nil, nil); err != nil {
+		method, at = http.MethodPost, all
+		t.Cleanup(func() { w.remove(t, path) })
+	}
+	if err := w.server.Do(t.Context(), w.server.Admin(), method, at, object, &stored); err != nil {
+		t.Fatal(err)
+	}
+	w.until(t, "the watch of "+path, func() bool {
+		data, err := w.find(path)
+		return err != nil || data == stored.Metadata.ResourceVersion
+	})
+}
+
+// find returns the agent's version of a ConfigMap or Secret.
+func (w *clusterWorld) find(path string) (version string, err error) {
+	kind, name, _ := strings.Cut(path, "/")
+	title := map[string]string{"configmaps": "ConfigMap", "secrets": "Secret"}[kind] + " default/" + name
+	if w.agent == nil {
+		return "", apiserver.ErrPending
+	}
+	data, err := w.cluster().Find(title)
+	if err != nil || data == nil {
+		return "", err
+	}
+	return data.ResourceVersion, nil
+}
+
+// remove deletes a ConfigMap or Secret and waits until the agent knows.
+func (w *clusterWorld) remove(t *testing.T, path string) {
+	t.Helper()
+	_ = w.server.Do(context.WithoutCancel(t.Context()), w.server.Admin(), http.MethodDelete, "/api/v1/namespaces/default/"+path, nil, nil)
+	if t.Context().Err() == nil {
+		w.until(t, "the end of "+path, func() bool { v, _ := w.find(path); return v == "" })
+	}
+}
+
+// patchNode changes the Node and waits until the agent has it.
+func (w *clusterWorld) patchNode(t *testing.T, subresource string, patch body) {
+	t.Helper()
+	before := w.cluster().FactsEdition()
+	w.do(t, http.MethodPatch, "/api/v1/nodes/"+w.node+subresource, patch)
+	w.until(t, "the watch of the Node", func() bool { return w.cluster().FactsEdition() > before })
+}
+
+// last returns the log line of a NodeConfig's last run.
+func (w *clusterWorld) last(name string) (last string) {
+	for line := range strings.Lines(w.log.String()) {
+		if strings.Contains(line, " target="+name+" handler=") {
+			last = line
+		}
+	}
+	return last
+}
+
+// hand writes a file of the machine like a person.
+func (w *clusterWorld) hand(t *testing.T, name, content string) {
+	t.Helper()
+	path := filepath.Join(w.Env.Root, name)
+	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
+		t.Fatal(err)
+	}
+	if err := os.WriteFile(path, []byte(content), 0o644); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// readers lists the verbs that an agent needs for everything it reads.
+func readers() []string { return []string{"get", "list", "watch"} }
+
+// account runs the agent with its own ServiceAccount, which has all permissions of an
+// agent except reading ConfigMaps and Secrets.
+func (w *clusterWorld) account(t *testing.T) {
+	t.Helper()
+	w.may(t, "clusterroles",
+		body{"apiGroups": []string{"keel.tlspu.io"}, "resources": []string{"nodeconfigs"}, "verbs": readers()},
+		body{"apiGroups": []string{"keel.tlspu.io"}, "resources": []string{"nodeconfigs/status"}, "verbs": []string{"patch"}},
+		body{"apiGroups": []string{""}, "resources": []string{"nodes", "namespaces"}, "verbs": readers()},
+		body{"apiGroups": []string{""}, "resources": []string{"events"}, "verbs": []string{"create", "patch"}})
+	w.server.ServiceAccount(t, "default", w.node)
+	w.settings.Kubeconfig = w.server.Kubeconfig(t, w.server.WithToken(w.server.NodeToken(t, "default", w.node, w.node)))
+}
+
+// may grants permissions to the agent's ServiceAccount, in the cluster or a namespace.
+func (w *clusterWorld) may(t *testing.T, roles string, rules ...body) {
+	t.Helper()
+	const api = "/apis/rbac.authorization.k8s.io/v1/"
+	kind := "Role"
+	if roles == "clusterroles" {
+		kind = "ClusterRole"
+	}
+	bindings := api + strings.TrimSuffix(roles, "s") + "bindings"
+	t.Cleanup(func() {
+		for _, path := range []string{api + roles, bindings, "/api/v1/namespaces/default/serviceaccounts"} {
+			_ = w.server.Do(context.WithoutCancel(t.Context()), w.server.Admin(), http.MethodDelete, path+"/"+w.node, nil, nil)
+		}
+	})
+	w.do(t, http.MethodPost, api+roles, body{"metadata": body{"name": w.node}, "rules": rules})
+	w.do(t, http.MethodPost, bindings, body{
+		"metadata": body{"name": w.node}, "roleRef": body{"apiGroup": "rbac.authorization.k8s.io", "kind": kind, "name": w.node},
+		"subjects": []body{{"kind": "ServiceAccount", "namespace": "default", "name": w.node}},
+	})
+}

@@ -1,0 +1,130 @@
+package nodeagent
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/tlspu/keel/backends/kubernetes/nodeconfig"
+	"github.com/tlspu/keel/core/drift"
+	"github.com/tlspu/keel/core/handler"
+	"github.com/tlspu/keel/test/nodetest"
+)
+
+// A scripted source returns the changes that a test sets, and counts how often it is
+// read.
+type scripted struct {
+	source // answers the rest
+	fresh  changes
+	reads  int
+}
+
+func (g *scripted) changes(context.Context, bool) (c changes, err error) {
+	g.reads++
+	c, g.fresh = g.fresh, c
+	return c, nil
+}
+
+// give replaces the source of a new agent.
+func (w *agentWorld) give(t *testing.T) *scripted {
+	t.Helper()
+	w.pass(t)
+	g := &scripted{source: w.agent.source}
+	w.agent.source = g
+	return g
+}
+
+// declared returns a NodeConfig for a file with that value.
+func (w *agentWorld) declared(name, value string) *nodeconfig.Config {
+	return nodeconfig.New(name, nodetest.Read(nodetest.Doc(name, value)), w.Env.Handlers)
+}
+
+// After a change of one NodeConfig only that one runs. The cost of a refresh does not
+// grow with the number of NodeConfigs.
+func TestAgent_costDependsOnWhatChanged(t *testing.T) {
+	// cost returns the allocations of a pass after a change, and the runs in it.
+	cost := func(t *testing.T, others int, change func(w *agentWorld, i int) changes) (allocations float64, runs int64) {
+		w := newAgentWorld(t)
+		w.settings.DryRun = true
+		g := w.give(t)
+		for i := range others {
+			g.fresh.updated = append(g.fresh.updated, w.declared(fmt.Sprint("other-", i), "x"))
+		}
+		w.pass(t)
+		if n := w.looks(); n != int64(others) {
+			t.Fatalf("%d runs of %d", n, others)
+		}
+		const times = 50
+		i := 0
+		allocations = testing.AllocsPerRun(times, func() {
+			i++
+			g.fresh = change(w, i)
+			w.pass(t)
+		})
+		return allocations, w.looks() / (times + 1)
+	}
+	for _, tt := range []struct {
+		name   string
+		change func(w *agentWorld, i int) changes
+		runs   int64
+	}{
+		{"nothing", func(*agentWorld, int) changes { return changes{} }, 0},
+		{"an edit", func(w *agentWorld, i int) changes {
+			c := w.declared("other-7", "edited")
+			c.Generation = int64(i)
+			return changes{updated: []*nodeconfig.Config{c}}
+		}, 1},
+		{"a new one", func(w *agentWorld, i int) changes {
+			return changes{updated: []*nodeconfig.Config{w.declared(fmt.Sprint("new-", i), "x")}}
+		}, 1},
+		{"a deleted one", func(_ *agentWorld, i int) changes { return changes{deleted: []string{fmt.Sprint("other-", i)}} }, 0},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			few, _ := cost(t, 60, tt.change)
+			many, runs := cost(t, 1000, tt.change)
+			t.Logf("%.0f allocations beside 60, %.0f beside 1000", few, many)
+			if many > 1.2*few+10 {
+				t.Errorf("%.0f allocations beside 60 NodeConfigs, %.0f beside 1000", few, many)
+			}
+			if runs != tt.runs {
+				t.Errorf("%d runs, want %d", runs, tt.runs)
+			}
+		})
+	}
+}
+
+// A witness records how often the source was read when it observes.
+type witness struct {
+	nodetest.Setting
+	source *scripted
+	saw    map[string][]int
+}
+
+func (witness) Name() string { return "witness" }
+
+func (h witness) Observe(ctx context.Context, l handler.Request) (declared, observed drift.State, err error) {
+	path := l.Params["path"]
+	h.saw[path] = append(h.saw[path], h.source.reads)
+	return h.Setting.Observe(ctx, l)
+}
+
+// The source is read between two runs, and never during one: all observations of a run
+// are for the same content.
+func TestAgent_readsTheSourceBetweenRuns(t *testing.T) {
+	w := newAgentWorld(t)
+	g := w.give(t)
+	h := witness{w.Handler, g, map[string][]int{}}
+	w.Env.Handlers.Register("witness", h)
+	*w.Handler.Hold = func() { w.clock = w.clock.Add(2 * poll) } // the next read is overdue
+	for _, name := range []string{"a", "b", "c"} {
+		text := strings.Replace(nodetest.Doc(name, "x"), "type: setting", "type: witness", 1)
+		g.fresh.updated = append(g.fresh.updated, nodeconfig.New(name, nodetest.Read(text), w.Env.Handlers))
+	}
+	w.pass(t)
+	if diff := cmp.Diff(map[string][]int{"/etc/a": {1, 1, 1}, "/etc/b": {2, 2, 2}, "/etc/c": {3, 3, 3}}, h.saw); diff != "" {
+		t.Errorf("reads of the source at each observation (-want +got):\n%s", diff)
+	}
+}

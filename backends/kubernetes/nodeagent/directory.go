@@ -1,0 +1,376 @@
+package nodeagent
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"github.com/tlspu/keel/api/v1alpha1"
+	"github.com/tlspu/keel/backends/kubernetes/nodeagent/apiserver"
+	"github.com/tlspu/keel/backends/kubernetes/nodeconfig"
+	"github.com/tlspu/keel/backends/kubernetes/nodeconfig/facts"
+	"github.com/tlspu/keel/core/handler"
+	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/core/localfile"
+	"github.com/tlspu/keel/core/plugin"
+)
+
+const (
+	// racy is the minimum age of a file before its modification time is trusted: file
+	// systems have a resolution of up to two seconds, so two writes may have the same
+	// time.
+	racy = 3 * time.Second
+	// startTime is how long the agent waits at its start for new files: one of them may
+	// own what another NodeConfig claims too.
+	startTime = 4 * racy
+)
+
+// A directory reads NodeConfigs from the files of a directory: *.yaml, *.yml and
+// *.json, except hidden files and subdirectories. It polls, and reads only files that
+// changed. An unreadable file is logged once and removes nothing: its last valid
+// content stays in use. It is not safe for concurrent use.
+type directory struct {
+	dir      string
+	facts    string // file of facts that the machine itself cannot provide; empty: none
+	handlers *plugin.Registry[handler.Handler]
+	now      func() time.Time
+	log      *slog.Logger
+	files    map[string]*file // by name
+	began    time.Time        // first scan
+	round    int              // number of scans
+	held     int              // version of all ConfigMaps and Secrets
+	// Result of the last changes, and the ConfigMaps and Secrets of version indexed.
+	given   map[string]*nodeconfig.Config
+	data    nodeconfig.Dataset
+	indexed int
+	unread  error    // why documents may be missing from data
+	watched []string // titles that NodeConfigs reference
+}
+
+// A file is the state of one file.
+type file struct {
+	path    string
+	round   int         // last scan that found it
+	info    fs.FileInfo // of the content that was read, or must be read
+	since   time.Time   // when info was first seen
+	fresh   bool        // info may hide another write: read again
+	read    bool
+	err     error                // why the whole file is unreadable
+	configs []*nodeconfig.Config // in file order
+	data    []*nodeconfig.Datum  // in file order
+}
+
+// changes returns what changed in the files since the last call. With eager it reads
+// every file at once. Otherwise it leaves a file alone until it has not changed for
+// racy: it may still be growing, and a YAML document that is cut off may be valid. If
+// the directory is unreadable, everything stays as it is.
+func (f *directory) changes(ctx context.Context, eager bool) (c changes, err error) {
+	changed, err := f.scan(ctx, eager)
+	if changed {
+		c = f.compare()
+	}
+	c.partial = f.young()
+	return c, err
+}
+
+// young reports whether the agent has just started and a file is still too new to be
+// read.
+func (f *directory) young() bool {
+	since := f.now().Sub(f.began)
+	return since >= 0 && since < startTime && errors.Is(f.blank(), apiserver.ErrPending)
+}
+
+// compare returns the difference from the last result.
+func (f *directory) compare() (c changes) {
+	before := f.given
+	f.given = map[string]*nodeconfig.Config{}
+	for _, config := range f.configs() {
+		if config.Name == "" || f.given[config.Name] != nil {
+			continue
+		}
+		f.given[config.Name] = config
+		if config != before[config.Name] {
+			c.updated = append(c.updated, config)
+		}
+	}
+	for name := range before {
+		if f.given[name] == nil {
+			c.deleted = append(c.deleted, name)
+		}
+	}
+	if f.held != f.indexed || f.data == nil {
+		titles := nodeconfig.Dataset{}
+		maps.Copy(titles, f.data)
+		f.data, f.indexed = f.index(), f.held
+		maps.Copy(titles, f.data)
+		c.data = slices.Collect(maps.Keys(titles))
+	}
+	if unread := f.blank(); nodeconfig.Text(unread) != nodeconfig.Text(f.unread) {
+		f.unread, c.data = unread, append(c.data, f.watched...)
+	}
+	return c
+}
+
+// blank returns why nothing is known of a file, or nil. As long as one is new, that is
+// apiserver.ErrPending.
+func (f *directory) blank() (err error) {
+	for _, name := range slices.Sorted(maps.Keys(f.files)) {
+		known := f.files[name]
+		switch {
+		case len(known.configs)+len(known.data) > 0:
+		case known.err == nil:
+			return fmt.Errorf("%s: %w", known.path, apiserver.ErrPending)
+		case err == nil:
+			err = fmt.Errorf("%s: %w", known.path, known.err)
+		}
+	}
+	return err
+}
+
+// A listed file is a document file as found in the directory.
+type listed struct {
+	path string
+	info fs.FileInfo
+	err  error // of reading info
+}
+
+// list finds the document files of a directory. If ctx ends it returns at once, also if
+// the directory is on a file server that does not answer.
+func list(ctx context.Context, dir string) ([]listed, error) {
+	return localfile.Await(ctx, func() (files []listed, err error) {
+		entries, err := os.ReadDir(dir)
+		for _, e := range entries {
+			if !localfile.IsDocument(e.Name()) {
+				continue
+			}
+			file := listed{path: filepath.Join(dir, e.Name())}
+			if file.info, file.err = os.Stat(file.path); file.err != nil {
+				if _, gone := os.Lstat(file.path); errors.Is(gone, fs.ErrNotExist) {
+					file.err = nil // deleted since the directory was read; the next scan handles it
+				}
+			}
+			files = append(files, file)
+		}
+		return files, err
+	})
+}
+
+// scan reads files that changed. It reports whether any content changed.
+func (f *directory) scan(ctx context.Context, eager bool) (changed bool, err error) {
+	files, err := list(ctx, f.dir)
+	if err != nil {
+		return false, fmt.Errorf("read directory %s: %w", f.dir, localfile.Cause(err))
+	}
+	if f.files == nil {
+		f.files, f.began = map[string]*file{}, f.now()
+	}
+	f.round++
+	for _, found := range files {
+		name := filepath.Base(found.path)
+		known := f.files[name]
+		if known == nil {
+			known = &file{path: found.path}
+			f.files[name] = known
+		}
+		known.round = f.round
+		if f.read(ctx, known, found, eager) {
+			changed = true
+		}
+		if ctx.Err() != nil {
+			return false, ctx.Err() // unread files are not deleted files
+		}
+	}
+	for name, known := range f.files {
+		if known.round != f.round {
+			delete(f.files, name)
+			changed = true
+			f.held += min(1, len(known.data))
+		}
+	}
+	return changed, nil
+}
+
+// read reads a file if necessary. It reports whether its content changed.
+func (f *directory) read(ctx context.Context, known *file, found listed, eager bool) (changed bool) {
+	info := found.info
+	if info == nil {
+		known.info = nil
+		return found.err != nil && f.broken(known, localfile.Cause(found.err))
+	}
+	now := f.now()
+	if known.info == nil || !sameFile(known.info, info) {
+		known.info, known.since, known.read = info, now, false
+		known.fresh = now.Sub(info.ModTime()) < racy
+	}
+	switch {
+	case known.read && !known.fresh:
+		return false
+	case !known.read && !eager && now.Sub(known.since) < racy && now.Sub(info.ModTime()) < racy:
+		return false // it may still be growing
+	}
+	data, err := localfile.ReadEntry(ctx, known.path)
+	if ctx.Err() != nil {
+		return false
+	}
+	if err != nil {
+		known.info = nil
+		return f.broken(known, err)
+	}
+	known.read = true
+	known.fresh = known.fresh && now.Sub(known.since) < racy
+	return f.take(ctx, known, data)
+}
+
+// sameFile reports whether a file looks unchanged.
+func sameFile(a, b fs.FileInfo) bool {
+	return os.SameFile(a, b) && a.Size() == b.Size() && a.ModTime().Equal(b.ModTime()) && a.Mode() == b.Mode() &&
+		host.ChangeTime(a).Equal(host.ChangeTime(b))
+}
+
+// broken records that a whole file is unreadable.
+func (f *directory) broken(known *file, err error) (changed bool) {
+	if known.err != nil && known.err.Error() == err.Error() {
+		return false
+	}
+	known.err = err
+	kept := 0
+	for _, d := range known.data {
+		if d.Known {
+			kept++
+		}
+	}
+	for i, c := range known.configs {
+		if last := c.Effective(); last != nil {
+			kept++
+			known.configs[i] = last.Faulty(err)
+		}
+	}
+	if kept == 0 {
+		f.log.Error("cannot read file; nothing in it is managed until it is fixed", "file", known.path, "err", err)
+	} else {
+		f.log.Error("cannot read file; keeping its last valid content", "file", known.path, "err", err, "kept", kept)
+	}
+	return true
+}
+
+// take parses the documents of a file.
+func (f *directory) take(ctx context.Context, known *file, data []byte) (changed bool) {
+	docs, err := v1alpha1.Parse(data)
+	if err == nil && len(docs) == 0 {
+		err = errors.New("holds no document; to keep nothing from it any more, remove the file")
+	}
+	if err != nil {
+		return f.broken(known, err)
+	}
+	e := edit{directory: f, known: known, names: map[string]bool{}, changed: known.err != nil}
+	for i, doc := range docs {
+		if ctx.Err() != nil {
+			return false
+		}
+		source := known.source(i, len(docs))
+		if doc.Data != nil {
+			e.datum(source, doc)
+		} else {
+			e.config(source, doc)
+		}
+	}
+	return e.end()
+}
+
+// same reports whether two configs have equal content.
+func same(a, b *nodeconfig.Config) bool {
+	return a.Name == b.Name && a.Digest == b.Digest && a.Generation == b.Generation &&
+		a.Created.Equal(b.Created) && a.Source == b.Source && nodeconfig.Text(a.Err) == nodeconfig.Text(b.Err)
+}
+
+// source names a document for messages.
+func (known *file) source(i, of int) string {
+	if of > 1 {
+		return fmt.Sprintf("%s document %d", known.path, i+1)
+	}
+	return known.path
+}
+
+// configs lists the NodeConfigs of all files, in the order of the file names. A name in
+// two documents is an error in both.
+func (f *directory) configs() []*nodeconfig.Config {
+	var configs []*nodeconfig.Config
+	for _, name := range slices.Sorted(maps.Keys(f.files)) {
+		configs = append(configs, f.files[name].configs...)
+	}
+	nodeconfig.MarkDuplicates(configs)
+	return configs
+}
+
+// index returns the ConfigMaps and Secrets of all files.
+func (f *directory) index() nodeconfig.Dataset {
+	var data []*nodeconfig.Datum
+	for _, name := range slices.Sorted(maps.Keys(f.files)) {
+		data = append(data, f.files[name].data...)
+	}
+	return nodeconfig.Index(data)
+}
+
+func (f *directory) get(title string) (*v1alpha1.Data, error) { return f.data.FindIn(title, f.unread) }
+
+// watch records what is referenced. All files are read anyway.
+func (f *directory) watch(titles []string) { f.watched = titles }
+
+func (f *directory) collectFacts(ctx context.Context, files *host.View) (facts.Facts, []string, error) {
+	return nodeconfig.Gather(ctx, files, f.facts)
+}
+
+// nameless lists errors of files and documents without the name of a NodeConfig.
+func (f *directory) nameless() (unread, invalid []error) {
+	for _, name := range slices.Sorted(maps.Keys(f.files)) {
+		known := f.files[name]
+		if known.err != nil {
+			unread = append(unread, fmt.Errorf("%s: %w", known.path, known.err))
+		}
+		for _, c := range known.configs {
+			if c.Name == "" {
+				invalid = append(invalid, c.Fault())
+			}
+		}
+		for _, d := range known.data {
+			if d.Err != nil {
+				invalid = append(invalid, d.Fault())
+			}
+		}
+	}
+	return unread, invalid
+}
+
+// incomplete returns why not every document was readable, or nil. Only then does a
+// missing name mean that the NodeConfig was deleted.
+func (f *directory) incomplete() (why error) {
+	first := ""
+	for name, known := range f.files {
+		if err := known.incomplete(); err != nil && (why == nil || name < first) {
+			first, why = name, err
+		}
+	}
+	return why
+}
+
+func (known *file) incomplete() error {
+	switch {
+	case known.err != nil:
+		return fmt.Errorf("%s: %w", known.path, known.err)
+	case !known.read:
+		return fmt.Errorf("%s: %w", known.path, apiserver.ErrPending)
+	}
+	for _, c := range known.configs {
+		if c.Name == "" {
+			return c.Fault()
+		}
+	}
+	return nil
+}

@@ -1,0 +1,85 @@
+package nodeagent
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/tlspu/keel/test/nodetest"
+)
+
+// A judge is a handler that calls back for each validation.
+type judge struct {
+	nodetest.Setting
+	judged func()
+}
+
+func (judge) Name() string { return "judge" }
+
+func (j judge) Validate(map[string]string) error {
+	j.judged()
+	return nil
+}
+
+// A signal ends the agent while it reads, in the middle of a file and before the next
+// one. Nothing has changed by then, and nothing counts as deleted.
+func TestAgent_signalEndsReading(t *testing.T) {
+	docs := func(names ...string) (text string) {
+		for _, name := range names {
+			text += strings.Replace(nodetest.Doc(name, "x"), "type: setting", "type: judge", 1)
+		}
+		return text
+	}
+	tests := []struct {
+		name  string
+		files []string
+	}{
+		{"many documents in a file", []string{docs("a", "b", "c", "d")}},
+		{"many files", []string{docs("a"), docs("b"), docs("c"), docs("d")}},
+	}
+	for _, tt := range tests {
+		t.Run(tt.name, func(t *testing.T) {
+			w := newAgentWorld(t)
+			ctx, signal := context.WithCancel(t.Context())
+			judged, end := 0, 0
+			w.Env.Handlers.Register("judge", judge{w.Handler, func() {
+				if judged++; judged == end {
+					signal()
+				}
+			}})
+			write := func() {
+				for i, text := range tt.files {
+					w.write(t, fmt.Sprint(i, ".yaml"), text)
+				}
+			}
+			write()
+			w.pass(t)
+			all := judged
+			if len(w.agent.entries) != 4 {
+				t.Fatalf("%d entries", len(w.agent.entries))
+			}
+
+			for i := range tt.files {
+				tt.files[i] = strings.ReplaceAll(tt.files[i], "value: x", "value: other")
+			}
+			write()
+			looked := w.looks()
+			judged, end = 0, 1
+			if err := w.agent.refresh(ctx); !errors.Is(err, context.Canceled) {
+				t.Errorf("refresh ended with %v", err)
+			}
+			w.loop.Pass(ctx)
+			if judged >= all/2 || w.looks() != 0 || looked == 0 {
+				t.Errorf("after the signal it judged %d of %d times and looked %d times", judged, all, w.looks())
+			}
+			if n := len(w.agent.entries); n != 4 {
+				t.Errorf("%d entries, want all that were there", n)
+			}
+			if log := w.log.String(); strings.Contains(log, "gone") || strings.Contains(log, "cannot read") {
+				t.Errorf("log:\n%s", log)
+			}
+		})
+	}
+}

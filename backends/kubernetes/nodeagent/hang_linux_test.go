@@ -1,0 +1,54 @@
+package nodeagent
+
+import (
+	"context"
+	"errors"
+	"os"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"github.com/tlspu/keel/test/nodetest"
+)
+
+// An agent ends although a file of its directory, or that of the facts, is on a server that
+// does not answer.
+func TestAgent_endsWhileAFileHangs(t *testing.T) {
+	for _, name := range []string{"a.yaml", "facts"} {
+		t.Run(name, func(t *testing.T) {
+			w := newAgentWorld(t)
+			w.Env.Now = time.Now
+			w.settings.Facts = filepath.Join(t.TempDir(), "facts")
+			if err := os.WriteFile(w.settings.Facts, []byte("node: {name: n1}\n"), 0o600); err != nil {
+				t.Fatal(err)
+			}
+			w.write(t, "a.yaml", nodetest.Doc("a", "one"))
+			path := w.settings.Facts
+			if name != "facts" {
+				path = filepath.Join(w.settings.ConfigDir, name)
+			}
+			waits := nodetest.Hold(t, path)
+			ctx, stop := context.WithCancel(t.Context())
+			defer stop()
+			ended := make(chan error, 1)
+			go func() { ended <- Command().Run(ctx, w.Env, &w.settings) }()
+			late := time.After(30 * time.Second) // the kernel lets the file go 45 s after somebody waits
+			select {
+			case <-waits:
+			case <-late:
+				t.Fatal("the agent does not read the file")
+			case err := <-ended:
+				t.Fatalf("the agent has not waited for the file: %v", err)
+			}
+			stop()
+			select {
+			case err := <-ended:
+				if err != nil && !errors.Is(err, context.Canceled) {
+					t.Error(err)
+				}
+			case <-late:
+				t.Fatal("the agent does not end")
+			}
+		})
+	}
+}

@@ -1,0 +1,115 @@
+package nodeagent
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/tlspu/keel/core/drift"
+	"github.com/tlspu/keel/core/handler"
+	"github.com/tlspu/keel/core/plugin"
+	fileplugin "github.com/tlspu/keel/plugins/file"
+	"github.com/tlspu/keel/test/nodetest"
+)
+
+type talker struct {
+	nodetest.Setting
+	how string
+}
+
+func (h talker) Ensure(ctx context.Context, c handler.Call) (bool, error) {
+	params := c.Params
+	switch h.how {
+	case "fails":
+		return false, fmt.Errorf("cannot set %q", params["value"])
+	case "waits":
+		return false, &drift.Wait{Until: time.Now().Add(time.Hour), Reason: "busy with " + params["value"]}
+	case "panics":
+		regexp.MustCompile("(" + params["value"]) // panics with the value in its message
+	case "does nothing":
+		return false, nil
+	}
+	return h.Setting.Ensure(ctx, c)
+}
+
+func (h talker) Observe(ctx context.Context, l handler.Request) (declared, observed drift.State, err error) {
+	params := l.Params
+	switch h.how {
+	case "cannot look":
+		return nil, nil, errors.New("cannot compare " + params["value"])
+	case "panics as it looks":
+		regexp.MustCompile("(" + params["value"])
+	case "does not know":
+		return drift.State{{Path: drift.Path{"value"}, Value: params["value"]}},
+			drift.State{{Path: drift.Path{"value"}, Value: drift.Unknown{Kind: drift.Offline, Reason: "is it " + params["value"] + "?"}, Note: params["value"]}}, nil
+	}
+	return h.Setting.Observe(ctx, l)
+}
+
+// markedConfig is sensitive by annotation and reads no Secret.
+const markedConfig = "apiVersion: keel.tlspu.io/v1alpha1\nkind: NodeConfig\nmetadata: {name: a, annotations: {keel.tlspu.io/sensitive: 'true'}}\nspec:\n" +
+	"  type: file\n  params: {path: /etc/a, value: \"password=" + pass + "\\n\"}\n"
+
+// No Secret is shown, even by a handler that shows all its parameters.
+func TestAgent_handlerThatShowsSecrets(t *testing.T) {
+	for _, how := range []string{"works", "fails", "waits", "panics", "does nothing", "cannot look", "panics as it looks", "does not know"} {
+		for i := range 4 {
+			dry, marked := i%2 == 1, i > 1
+			w := newAgentWorld(t)
+			w.osRelease(t, "ID=debian\n")
+			w.Env.Handlers = plugin.NewRegistry[handler.Handler]("handler")
+			w.Env.Handlers.Register("file", talker{w.Handler, how})
+			w.settings.DryRun = dry
+			if err := os.WriteFile(filepath.Join(w.Env.Root, "etc/a"), []byte("password=old-hunter2\n"), 0o600); err != nil {
+				t.Fatal(err)
+			}
+			w.write(t, "a.yaml", strings.Replace(secretConfig, "content:", "value:", 1))
+			if marked {
+				w.write(t, "a.yaml", markedConfig)
+			}
+			w.write(t, "db.yaml", secretDoc(pass))
+			w.pass(t)
+			if got := w.content(t, "a"); how == "works" && !dry && got != "password="+pass+"\n" {
+				t.Errorf("content %q", got)
+			}
+			if said := w.agent.entries["a"].said; strings.Contains(said, "hunter2") || said == "" && how != "works" && !dry {
+				t.Errorf("%s: said %q", how, said)
+			}
+			if !dry && how != "waits" {
+				w.grep(t)
+			} else if said := w.log.String() + w.out.String(); strings.Contains(said, "hunter2") {
+				t.Errorf("%s: the log shows it:\n%s", how, said)
+			}
+		}
+	}
+}
+
+// The annotation applies at once, also to content that did not change.
+func TestAgent_markedAsSensitive(t *testing.T) {
+	w := newAgentWorld(t)
+	w.osRelease(t, "ID=debian\n")
+	w.Env.Handlers = plugin.NewRegistry[handler.Handler]("handler")
+	w.Env.Handlers.Register("file", fileplugin.New())
+	plain := strings.Replace(strings.Replace(markedConfig, "sensitive: 'true'", "other: 'true'", 1), "value:", "content:", 1)
+	for _, step := range []struct {
+		doc  string
+		mode os.FileMode
+	}{{plain, 0o644}, {strings.Replace(markedConfig, "value:", "content:", 1), 0o600}} {
+		w.write(t, "a.yaml", step.doc)
+		w.later(t, poll)
+		info, err := os.Stat(filepath.Join(w.Env.Root, "etc/a"))
+		if err != nil || info.Mode().Perm() != step.mode {
+			t.Errorf("%v, %v; want mode %v", info, err, step.mode)
+		}
+	}
+	w.write(t, "a.yaml", strings.Replace(markedConfig, "'true'", "'yes'", 1))
+	w.later(t, poll)
+	w.fails(t, "a", `must be "true"`)
+	w.grep(t)
+}

@@ -1,0 +1,163 @@
+package nodeagent
+
+import (
+	"context"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/tlspu/keel/backends/kubernetes/nodeconfig"
+	"github.com/tlspu/keel/core/handler"
+	filehandler "github.com/tlspu/keel/plugins/file"
+	"github.com/tlspu/keel/test/nodetest"
+)
+
+// purger returns a world with the handler directory, in which no package owns a file, and
+// with the named files in /etc/jobs.
+func purger(t *testing.T, names ...string) *agentWorld {
+	w := newAgentWorld(t)
+	w.Env.Handlers.Register("directory", filehandler.NewDirectory(
+		func(_ context.Context, _ handler.Request, files []string) ([]string, error) { return files, nil }))
+	if err := os.MkdirAll(filepath.Join(w.Env.Root, "etc/jobs"), 0o755); err != nil {
+		t.Fatal(err)
+	}
+	for _, name := range names {
+		w.edit(t, "jobs/"+name, "by hand")
+	}
+	return w
+}
+
+func purge(name string) string {
+	return strings.NewReplacer("type: setting", "type: directory", "/etc/"+name, "/etc/jobs", "value", "purge", "x", `"true"`).Replace(nodetest.Doc(name, "x"))
+}
+
+func (w *agentWorld) jobs(t *testing.T) (names string) {
+	t.Helper()
+	entries, err := os.ReadDir(filepath.Join(w.Env.Root, "etc/jobs"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, e := range entries {
+		names += e.Name() + " "
+	}
+	return names
+}
+
+// The NodeConfig for a file that exists may come after the one that purges its directory.
+func TestAgent_purgeWaitsForOtherNodeConfigs(t *testing.T) {
+	w := purger(t, "a", "b", "old")
+	w.write(t, "p.yaml", purge("p"))
+	w.pass(t)
+	for _, name := range []string{"a", "b"} {
+		w.later(t, 20*time.Second)
+		if got, want := w.jobs(t), "a b old "; got != want {
+			t.Fatalf("before %s came: %q, want %q", name, got, want)
+		}
+		w.write(t, name+".yaml", strings.Replace(nodetest.Doc(name, "one"), "/etc/", "/etc/jobs/", 1))
+		w.later(t, poll)
+	}
+	if got := w.log.String(); !strings.Contains(got, "run waits") || strings.Contains(got, "run failed") {
+		t.Errorf("the log has no wait, or an error:\n%s", got)
+	}
+	w.later(t, 40*time.Second)
+	if got, want := w.jobs(t), "a b "; got != want {
+		t.Errorf("after that: %q, want %q", got, want)
+	}
+	w.edit(t, "jobs/new", "by hand")
+	w.later(t, w.settings.DefaultInterval)
+	if got, want := w.jobs(t), "a b "; got != want {
+		t.Errorf("a later file: %q, want %q", got, want)
+	}
+	w.remove(t, "a.yaml") // and comes back under another name
+	w.edit(t, "jobs/new", "by hand")
+	w.later(t, poll)
+	w.loop.Wake("p")
+	w.later(t, 20*time.Second)
+	if got, want := w.jobs(t), "a b new "; got != want {
+		t.Errorf("soon after a NodeConfig was deleted: %q, want %q", got, want)
+	}
+}
+
+// A command that purges while no agent runs learns from the last one that others exist.
+func TestAgent_leavesItsClaims(t *testing.T) {
+	w := purger(t)
+	w.write(t, "a.yaml", nodetest.Doc("a", "one"))
+	w.pass(t)
+	file := filepath.Join(w.Env.Root, nodeconfig.ClaimsFile)
+	if err := os.Remove(file); err != nil { // by hand
+		t.Fatal(err)
+	}
+	w.later(t, w.settings.DefaultInterval)
+	w.stop(t)
+	got, err := os.ReadFile(file)
+	if want := `[{"name":"a","claims":["path:/etc/a"]}]` + "\n"; string(got) != want || err != nil {
+		t.Errorf("recorded %s, %v, want %s", got, err, want)
+	}
+	w = purger(t)
+	w.settings.DryRun = true
+	w.write(t, "a.yaml", nodetest.Doc("a", "one"))
+	w.pass(t)
+	if _, err := os.Stat(filepath.Join(w.Env.Root, "var")); err == nil {
+		t.Error("a dry run recorded claims")
+	}
+}
+
+// An older NodeConfig that is unreadable when the agent starts still owns its file.
+func TestAgent_ownerIsUnreadableAtTheStart(t *testing.T) {
+	same := func(name string) string {
+		return strings.Replace(nodetest.Doc(name, name), "/etc/"+name, "/etc/same", 1)
+	}
+	for why, text := range map[string]string{
+		"no YAML":         "{",
+		"no name":         strings.Replace(same("a"), "name: a", "nam: a", 1),
+		"an unknown type": strings.Replace(same("a"), "type: setting", "type: settings", 1),
+		"no path":         strings.Replace(same("a"), "path:", "pth:", 1),
+	} {
+		t.Run(why, func(t *testing.T) {
+			w := newAgentWorld(t)
+			w.write(t, "a.yaml", same("a"))
+			w.write(t, "b.yaml", same("b"))
+			w.pass(t)
+			for range 2 {
+				w.stop(t)
+				w.write(t, "a.yaml", text)
+				w.pass(t)
+				w.later(t, time.Minute)
+				if got := w.content(t, "same"); got != "a" {
+					t.Errorf("content %q, want that of the older NodeConfig", got)
+				}
+				w.fails(t, "b", "path:/etc/same belongs to the older NodeConfig a")
+			}
+			w.remove(t, "a.yaml")
+			w.later(t, 2*poll)
+			if got := w.content(t, "same"); got != "b" {
+				t.Errorf("content %q after the older NodeConfig was deleted", got)
+			}
+		})
+	}
+}
+
+// A single pass has all documents of a directory at once, but not those of an API server.
+// A NodeConfig that fails does not stop a purge if its claims are known.
+func TestAgent_purgeInASinglePass(t *testing.T) {
+	for server, want := range map[bool]string{false: "c ", true: "c old "} {
+		w := purger(t, "c", "old")
+		w.settings.Once = true
+		w.write(t, "p.yaml", purge("p"))
+		w.write(t, "c.yaml", strings.NewReplacer("/etc/", "/etc/jobs/", "x}", "'{{ .Node.Hostname }}'}").Replace(nodetest.Doc("c", "x")))
+		a, err := newAgent(t.Context(), w.Env, w.settings)
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { _ = a.close(context.WithoutCancel(t.Context())) })
+		if server {
+			a.woken = make(chan struct{})
+		}
+		a.prepare(t.Context()).Pass(t.Context())
+		if got := w.jobs(t); got != want || !strings.Contains(w.out.String(), "error     c: ") {
+			t.Errorf("from an API server: %v: left %q, want %q; output\n%s", server, got, want, &w.out)
+		}
+	}
+}

@@ -1,0 +1,203 @@
+package nodeagent
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/tlspu/keel/api/v1alpha1"
+	"github.com/tlspu/keel/backends/kubernetes/nodeconfig"
+	"github.com/tlspu/keel/test/nodetest"
+)
+
+// A file that is invalid when the agent starts hides no NodeConfig from /metrics, so an
+// alert keeps firing.
+func TestAgent_invalidFileShowsInMetricsAfterARestart(t *testing.T) {
+	const (
+		failing = `keel_nodeconfig_success{nodeconfig="a"} 0`
+		errs    = "keel_source_errors 1"
+		cut     = "{"
+	)
+	tests := []struct {
+		name  string
+		then  func(w *agentWorld) // the fix
+		shown string              // of a afterwards; empty: nothing
+	}{
+		{"and is fixed", func(w *agentWorld) { w.write(t, "a.yaml", nodetest.Doc("a", "two")) }, `keel_nodeconfig_success{nodeconfig="a"} 1`},
+		{"and is removed", func(w *agentWorld) { w.remove(t, "a.yaml") }, ""},
+	}
+	for _, tt := range tests {
+		t.Run(tt.name, func(t *testing.T) {
+			w := newAgentWorld(t)
+			w.write(t, "a.yaml", nodetest.Doc("a", "one"))
+			w.write(t, "b.yaml", nodetest.Doc("b", "one"))
+			w.pass(t)
+			w.write(t, "a.yaml", cut)
+			w.later(t, 5*time.Second)
+			if got := w.metrics(t); !strings.Contains(got, failing) || !strings.Contains(got, errs) {
+				t.Errorf("before the restart:\n%s", got)
+			}
+			if got := w.log.String(); !strings.Contains(got, `msg="cannot read file; keeping its last valid content"`) {
+				t.Errorf("log:\n%s", got)
+			}
+			w.stop(t)
+			w.log.Reset()
+			w.pass(t)
+			if got := w.metrics(t); !strings.Contains(got, failing) || !strings.Contains(got, errs) {
+				t.Errorf("after the restart:\n%s", got)
+			}
+			if got := w.log.String(); !strings.Contains(got, `msg="cannot read file; nothing in it is managed until it is fixed"`) {
+				t.Errorf("log:\n%s", got)
+			}
+			tt.then(w)
+			w.later(t, 5*time.Second)
+			got := w.metrics(t)
+			if !strings.Contains(got, "keel_source_errors 0") || !strings.Contains(got, tt.shown) || tt.shown == "" && strings.Contains(got, `nodeconfig="a"`) {
+				t.Errorf("afterwards:\n%s", got)
+			}
+		})
+	}
+}
+
+// Errors of a directory are counted by what must be fixed.
+func TestAgent_sourceErrors(t *testing.T) {
+	tests := []struct {
+		name, file string
+		want       string
+	}{
+		{"nothing", nodetest.Doc("a", "x"), "keel_source_errors 0"},
+		{"no YAML", "{", "keel_source_errors 1"},
+		{"two documents without a name", "kind: NodeConfig\n---\nkind: NodeConfig\n", "keel_source_errors 2"},
+		{"a ConfigMap", "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: a, namespace: b}\ndata: [x]\n", "keel_source_errors 1"},
+	}
+	for _, tt := range tests {
+		t.Run(tt.name, func(t *testing.T) {
+			w := newAgentWorld(t)
+			w.write(t, "x.yaml", tt.file)
+			w.pass(t)
+			if got := w.metrics(t); !strings.Contains(got, tt.want+"\n") {
+				t.Errorf("want %s:\n%s", tt.want, got)
+			}
+		})
+	}
+}
+
+// The log says whether the last valid content of a ConfigMap is in use. After a restart
+// it is unknown.
+func TestAgent_invalidConfigMapIsLoggedAsItIsUsed(t *testing.T) {
+	const (
+		valid = "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: a, namespace: b}\ndata: {k: v}\n"
+		wrong = "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: a, namespace: b}\ndata: [x]\n"
+	)
+	reads := strings.Replace(nodetest.Doc("x", "'{{ .ConfigMaps.it.k }}'"), "type:", "configMaps: [{namespace: b, name: a, as: it}], type:", 1)
+	tests := []struct {
+		name, file  string
+		used, after string // log messages while the agent runs, and after a restart
+	}{
+		{"the file", "{", `msg="cannot read file; keeping its last valid content"`, `msg="cannot read file; nothing in it is managed until it is fixed"`},
+		{"the document", wrong, `msg="document is invalid; using its last valid content"`, `msg="document is invalid"`},
+	}
+	for _, tt := range tests {
+		t.Run(tt.name, func(t *testing.T) {
+			w := newAgentWorld(t)
+			w.write(t, "data.yaml", valid)
+			w.write(t, "x.yaml", reads)
+			w.pass(t)
+			w.write(t, "data.yaml", tt.file)
+			w.write(t, "x.yaml", strings.Replace(reads, "it.k }}", "it.k }}!", 1))
+			w.later(t, 5*time.Second)
+			if got := w.log.String(); !strings.Contains(got, tt.used) || w.content(t, "x") != "v!" {
+				t.Errorf("the file holds %q; log:\n%s", w.content(t, "x"), got)
+			}
+			w.stop(t)
+			w.log.Reset()
+			w.pass(t)
+			if got := w.log.String(); !strings.Contains(got, tt.after) {
+				t.Errorf("after a restart, log:\n%s", got)
+			}
+			if got := w.metrics(t); !strings.Contains(got, "keel_source_errors 1\n") || w.status(t, "x").LastResult != v1alpha1.Error {
+				t.Errorf("after a restart, status %+v and:\n%s", w.status(t, "x"), got)
+			}
+		})
+	}
+}
+
+// A NodeConfig that applied only to other machines is not shown as failed.
+func TestAgent_excludedNodeConfigOfAnInvalidFileIsNotShown(t *testing.T) {
+	w := newAgentWorld(t)
+	w.factsFile(t, "node: {labels: {role: web}}\n")
+	w.write(t, "a.yaml", strings.Replace(nodetest.Doc("a", "one"), "type:", `nodeSelector: {matchLabels: {role: other}}, type:`, 1))
+	w.pass(t)
+	if s := w.status(t, "a"); !strings.HasPrefix(s.Message, nodeconfig.Excluded) {
+		t.Fatalf("status %+v", s)
+	}
+	w.write(t, "a.yaml", "{")
+	w.stop(t)
+	w.pass(t)
+	if got := w.metrics(t); strings.Contains(got, `nodeconfig="a"`) {
+		t.Errorf("it is shown:\n%s", got)
+	}
+}
+
+// When the agent starts, an optional ConfigMap may be in a file that is not read yet, or
+// invalid. It does not count as missing until all files are known.
+func TestAgent_dataMayBeInAnUnreadFile(t *testing.T) {
+	data := strings.Replace(configMap, "VALUE", "x", 1)
+	for name, begin := range map[string]func(w *agentWorld){
+		"new": func(w *agentWorld) {
+			w.write(t, "data.yaml", data)
+			if err := os.Chtimes(filepath.Join(w.settings.ConfigDir, "data.yaml"), w.clock, w.clock); err != nil {
+				t.Fatal(err)
+			}
+		},
+		"invalid": func(w *agentWorld) { w.write(t, "data.yaml", data+"{") },
+	} {
+		t.Run(name, func(t *testing.T) {
+			w := newAgentWorld(t)
+			w.settings.DefaultInterval = 24 * time.Hour
+			w.write(t, "a.yaml", with("a", "{{ with .ConfigMaps.it }}{{ .text }}{{ else }}none{{ end }}", "  configMaps: [{namespace: default, name: app, as: it, optional: true}]\n"))
+			begin(w)
+			w.pass(t)
+			if got := w.content(t, "a"); got != "" {
+				t.Errorf("at the start: wrote %q", got)
+			}
+			if name == "invalid" {
+				w.fails(t, "a", "ConfigMap default/app is in no document that can be read, and may be in another: ")
+				w.write(t, "data.yaml", data)
+			}
+			w.later(t, 6*time.Second)
+			if got := w.content(t, "a"); got != "x" {
+				t.Errorf("after it was read: %q", got)
+			}
+			w.stop(t)
+			w.write(t, "data.yaml", "{")
+			w.pass(t)
+			w.remove(t, "data.yaml")
+			w.later(t, poll)
+			if got := w.content(t, "a"); got != "none" {
+				t.Errorf("after it was deleted: %q", got)
+			}
+		})
+	}
+}
+
+// A file that is new when the agent starts may own what another NodeConfig claims too.
+func TestAgent_startWaitsForNewFiles(t *testing.T) {
+	w := newAgentWorld(t)
+	w.write(t, "a.yaml", nodetest.Doc("a", "one"))
+	w.write(t, "b.yaml", strings.Replace(nodetest.Doc("a", "two"), "name: a", "name: b", 1)) // the same path
+	if err := os.Chtimes(filepath.Join(w.settings.ConfigDir, "a.yaml"), w.clock, w.clock); err != nil {
+		t.Fatal(err)
+	}
+	w.pass(t)
+	if got := w.content(t, "a"); got != "" {
+		t.Errorf("before all files were read: %q", got)
+	}
+	w.later(t, 6*time.Second)
+	if got := w.content(t, "a"); got != "one" {
+		t.Errorf("after that: %q", got)
+	}
+	w.fails(t, "b", "belongs to the older NodeConfig a")
+}

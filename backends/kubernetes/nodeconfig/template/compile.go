@@ -1,0 +1,233 @@
+package template
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+	"text/template"
+	"text/template/parse"
+)
+
+// mainName is the name of the template for the value itself.
+const mainName = "value"
+
+// Functions that compile inserts. Templates must not call them.
+const (
+	fieldHook = "field" // looks up .A.B
+	emitHook  = "emit"  // before output
+	rangeHook = "each"  // before each range
+	countHook = "count" // before each list of actions
+)
+
+// compile parses a template and inserts hooks:
+//
+//	{{ .A.B }}       becomes  {{ field . "A" "B" | emit }}
+//	{{ range .A }}   becomes  {{ range field . "A" | each }}{{ count N }}
+//
+// So all lookups, output and ranges go through functions of this package. N is the
+// number of actions in one iteration. If knows is set, it returns an error for a path
+// that cannot exist; compile calls it where the path is certain.
+func compile(text string, functions template.FuncMap, knows func(path []string) error) (map[string]*parse.Tree, error) {
+	switch {
+	case len(text) > maxSource:
+		return nil, &problem{text: fmt.Sprintf("the template is longer than %d MiB", maxSource>>20), safe: true}
+	case strings.Count(text, "{{") > maxActions:
+		return nil, &problem{text: fmt.Sprintf("the template has more than %d actions", maxActions), safe: true}
+	}
+	known := map[string]any{"and": true, "or": true, "not": true} // as in Go
+	for name, f := range functions {
+		known[name] = f
+	}
+	trees, err := parse.Parse(mainName, text, "", "", known)
+	if err != nil {
+		return nil, err
+	}
+	c := compiler{trees: trees, walked: map[string]bool{}, knows: knows, dot: []string{}}
+	c.template(mainName)
+	for _, name := range slices.Sorted(maps.Keys(trees)) {
+		c.template(name)
+	}
+	return trees, c.err
+}
+
+// A compiler walks the templates of a value.
+type compiler struct {
+	trees  map[string]*parse.Tree
+	walked map[string]bool // by name; false: it contains the current node
+	tree   *parse.Tree
+	err    error // first error
+	knows  func(path []string) error
+	dot    []string // path of the dot; nil if uncertain
+}
+
+// fail records an error at a node.
+func (c *compiler) fail(n parse.Node, format string, args ...any) {
+	if c.err == nil {
+		where, _ := c.tree.ErrorContext(n)
+		c.err = fmt.Errorf("template: %s: %w", where, &problem{text: fmt.Sprintf(format, args...), safe: true})
+	}
+}
+
+// template walks one template, once. It returns false if the template contains the
+// current node.
+func (c *compiler) template(name string) bool {
+	if done, known := c.walked[name]; known {
+		return done
+	}
+	before, dot := c.tree, c.dot
+	c.walked[name], c.tree = false, c.trees[name]
+	if name != mainName {
+		c.dot = nil // depends on the caller
+	}
+	c.list(c.tree.Root)
+	c.tree, c.dot = before, dot
+	c.walked[name] = true
+	return true
+}
+
+// list walks a list of actions and inserts the hook that counts them.
+func (c *compiler) list(l *parse.ListNode) {
+	if l == nil {
+		return
+	}
+	for _, n := range l.Nodes {
+		c.node(n)
+	}
+	n := 1 + len(l.Nodes)
+	count := call(l.Pos, countHook, &parse.NumberNode{NodeType: parse.NodeNumber, Pos: l.Pos, IsInt: true, Int64: int64(n), Text: strconv.Itoa(n)})
+	l.Nodes = slices.Insert(l.Nodes, 0, parse.Node(&parse.ActionNode{NodeType: parse.NodeAction, Pos: l.Pos, Pipe: pipe(count)}))
+}
+
+func (c *compiler) node(n parse.Node) {
+	switch n := n.(type) {
+	case *parse.ActionNode:
+		c.pipe(n.Pipe)
+		if len(n.Pipe.Decl) == 0 {
+			n.Pipe.Cmds = append(n.Pipe.Cmds, call(n.Pos, emitHook))
+		}
+	case *parse.IfNode:
+		c.pipe(n.Pipe)
+		c.list(n.List)
+		c.list(n.ElseList)
+	case *parse.WithNode:
+		inner := c.pipePlace(n.Pipe)
+		c.pipe(n.Pipe)
+		c.below(inner, n.List)
+		c.list(n.ElseList)
+	case *parse.RangeNode:
+		c.pipe(n.Pipe)
+		c.below(nil, n.List)
+		c.list(n.ElseList)
+		n.Pipe.Cmds = append(n.Pipe.Cmds, call(n.Pos, rangeHook))
+	case *parse.TemplateNode:
+		c.pipe(n.Pipe)
+		if c.trees[n.Name] == nil {
+			c.fail(n, "there is no template %q", n.Name)
+		} else if !c.template(n.Name) {
+			c.fail(n, "template %q calls itself", n.Name)
+		}
+	case *parse.TextNode, *parse.CommentNode, *parse.BreakNode, *parse.ContinueNode:
+	default:
+		c.fail(n, "%s is not known here", n)
+	}
+}
+
+// pipe walks a pipeline, which may be nil.
+func (c *compiler) pipe(p *parse.PipeNode) {
+	if p == nil {
+		return
+	}
+	for i, cmd := range p.Cmds {
+		c.command(cmd, i > 0)
+	}
+}
+
+// command walks a command; piped says that it receives a value.
+func (c *compiler) command(cmd *parse.CommandNode, piped bool) {
+	first := cmd.Args[0]
+	c.checkIndex(cmd)
+	for i, arg := range cmd.Args[1:] {
+		cmd.Args[i+1] = c.arg(arg)
+	}
+	switch n := first.(type) {
+	case *parse.FieldNode, *parse.VariableNode, *parse.ChainNode:
+		path := c.path(n)
+		if path != nil && (piped || len(cmd.Args) > 1) {
+			c.fail(n, "%s is a value and takes nothing", n)
+		}
+		if path != nil {
+			cmd.Args = path
+		}
+	case *parse.PipeNode:
+		c.pipe(n)
+	case *parse.IdentifierNode:
+		if n.Ident == "index" && !piped && len(cmd.Args) > 2 && allText(cmd.Args[2:]) {
+			cmd.Args[0] = parse.NewIdentifier(fieldHook).SetPos(n.Pos) // so that the error can name the key
+		}
+	default:
+		c.path(n) // has no path, but checks the kind of node
+	}
+}
+
+func allText(nodes []parse.Node) bool {
+	for _, n := range nodes {
+		if _, ok := n.(*parse.StringNode); !ok {
+			return false
+		}
+	}
+	return true
+}
+
+// arg walks an argument and returns its replacement.
+func (c *compiler) arg(n parse.Node) parse.Node {
+	if p, ok := n.(*parse.PipeNode); ok {
+		c.pipe(p)
+		return n
+	}
+	path := c.path(n)
+	if path == nil {
+		return n
+	}
+	return pipe(&parse.CommandNode{NodeType: parse.NodeCommand, Pos: n.Position(), Args: path})
+}
+
+// path returns the arguments of the call that looks up .A.B, $x.A or (…).A, or nil for
+// other nodes.
+func (c *compiler) path(n parse.Node) (args []parse.Node) {
+	var base parse.Node
+	var names []string
+	pos := n.Position()
+	c.check(n, c.place(n))
+	switch n := n.(type) {
+	case *parse.FieldNode:
+		base, names = &parse.DotNode{NodeType: parse.NodeDot, Pos: pos}, n.Ident
+	case *parse.VariableNode:
+		base, names = &parse.VariableNode{NodeType: parse.NodeVariable, Pos: pos, Ident: n.Ident[:1]}, n.Ident[1:]
+	case *parse.ChainNode:
+		base, names = c.arg(n.Node), n.Field
+	case *parse.DotNode, *parse.NilNode, *parse.BoolNode, *parse.NumberNode, *parse.StringNode, *parse.IdentifierNode:
+	default:
+		c.fail(n, "%s is not known here", n)
+	}
+	if len(names) == 0 {
+		return nil
+	}
+	args = []parse.Node{parse.NewIdentifier(fieldHook).SetPos(pos), base}
+	for _, name := range names {
+		args = append(args, &parse.StringNode{NodeType: parse.NodeString, Pos: pos, Quoted: strconv.Quote(name), Text: name})
+	}
+	return args
+}
+
+// call returns a command that calls a hook.
+func call(pos parse.Pos, hook string, args ...parse.Node) *parse.CommandNode {
+	return &parse.CommandNode{NodeType: parse.NodeCommand, Pos: pos,
+		Args: append([]parse.Node{parse.NewIdentifier(hook).SetPos(pos)}, args...)}
+}
+
+// pipe returns the pipeline of one command.
+func pipe(cmd *parse.CommandNode) *parse.PipeNode {
+	return &parse.PipeNode{NodeType: parse.NodePipe, Pos: cmd.Pos, Cmds: []*parse.CommandNode{cmd}}
+}

@@ -1,0 +1,240 @@
+package template
+
+import (
+	"errors"
+	"fmt"
+	"strconv"
+	"strings"
+
+	"github.com/tlspu/keel/backends/kubernetes/nodeconfig/facts"
+)
+
+// parts is a value whose parts are looked up by name. Other values in templates are
+// string, bool, int, float64, []string, map[string]string and []map[string]string.
+type parts interface {
+	// part returns the named part. The error may contain name, which is part of the
+	// NodeConfig.
+	part(name string) (any, error)
+	// has reports whether the named part exists. It returns an error if that is
+	// unknown. The error must not contain name, which may come from anywhere.
+	has(name string) (bool, error)
+}
+
+// hooks returns the functions that compile inserts.
+func (r *Run) hooks() map[string]any {
+	return map[string]any{fieldHook: r.field, emitHook: r.emit, rangeHook: r.each, countHook: r.count}
+}
+
+// field looks up a value by a path of names.
+func (r *Run) field(from any, names ...string) (any, error) {
+	path := ""
+	if _, ok := from.(*root); ok {
+		path = "."
+	}
+	for i, name := range names {
+		var err error
+		switch v := from.(type) {
+		case *object:
+			if v == nil {
+				return nil, &problem{safe: true, text: fmt.Sprintf("%s is optional and not there, so it has no %q: ask first, as in {{ with … }}",
+					path+strings.Join(names[:i], "."), name)}
+			}
+			from, err = v.part(name)
+		case parts:
+			from, err = v.part(name)
+		case map[string]string:
+			text, ok := v[name]
+			if !ok {
+				err = fmt.Errorf("%s has no key %q", orThis(path+strings.Join(names[:i], ".")), name)
+			}
+			from = text
+		default:
+			err = fmt.Errorf("%s is %s and has no %q", orThis(path+strings.Join(names[:i], ".")), kind(v), name)
+		}
+		if own := (*problem)(nil); err != nil && !errors.As(err, &own) {
+			err = &problem{text: err.Error(), safe: true}
+		}
+		if err != nil {
+			return nil, err
+		}
+	}
+	if err := r.spend(size(from)); err != nil {
+		return nil, err
+	}
+	return from, nil
+}
+
+func orThis(path string) string {
+	if path == "" || path == "." {
+		return "this value"
+	}
+	return path
+}
+
+// size returns the approximate cost of a lookup, which copies maps.
+func size(v any) int {
+	if m, ok := v.(map[string]string); ok {
+		return 64 * len(m)
+	}
+	return 0
+}
+
+// emit returns the text for output.
+func (r *Run) emit(v any) (string, error) {
+	text, ok := scalar(v)
+	if !ok {
+		return "", &problem{safe: true, text: kind(v) + " cannot be written: name a part of it, repeat it with range, or use toYaml or toJson"}
+	}
+	return text, nil
+}
+
+// each checks the value of a range.
+func (r *Run) each(v any) (any, error) {
+	switch list := v.(type) {
+	case *object:
+		return list.values(), nil
+	case []string, []map[string]string, map[string]string:
+		return v, nil
+	}
+	return nil, &problem{safe: true, text: "range over " + kind(v) + " is refused: only lists and mappings are repeated"}
+}
+
+// scalar returns the text of a string, number or boolean.
+func scalar(v any) (text string, ok bool) {
+	switch v := v.(type) {
+	case string:
+		return v, true
+	case bool:
+		return strconv.FormatBool(v), true
+	case int:
+		return strconv.Itoa(v), true
+	case float64:
+		return strconv.FormatFloat(v, 'f', -1, 64), true
+	}
+	return "", false
+}
+
+// kind names the type of a value without its content.
+func kind(v any) string {
+	switch v.(type) {
+	case nil:
+		return "nothing"
+	case string:
+		return "a text"
+	case bool:
+		return "a truth value"
+	case int, float64:
+		return "a number"
+	case []string, []map[string]string:
+		return "a list"
+	case map[string]string, *object:
+		return "a mapping"
+	case parts:
+		return "a group"
+	}
+	return fmt.Sprintf("a %T", v)
+}
+
+// root is the initial dot of templates.
+type root struct{ run *Run }
+
+func (d *root) part(name string) (any, error) {
+	switch name {
+	case "Node", "OS", "Kernel", "Cluster":
+		return section{&d.run.data.Facts, name}, nil
+	case "ConfigMaps":
+		return group{name, "spec.configMaps", d.run.data.ConfigMaps}, nil
+	case "Secrets":
+		d.run.secret = true
+		return group{name, "spec.secrets", d.run.data.Secrets}, nil
+	}
+	return nil, fmt.Errorf("there is no .%s: use .Node, .OS, .Kernel, .Cluster, .ConfigMaps or .Secrets", name)
+}
+
+func (d *root) has(name string) (bool, error) {
+	_, err := d.part(name)
+	return err == nil, nil
+}
+
+// A section is a group of facts.
+type section struct {
+	facts *facts.Facts
+	name  string
+}
+
+func (s section) part(name string) (any, error) {
+	v, err := s.facts.Lookup(s.name + "." + name)
+	list := []map[string]string{}
+	switch v := v.(type) {
+	case []facts.Address:
+		for _, a := range v {
+			list = append(list, map[string]string{"Type": a.Type, "Address": a.Address})
+		}
+	case []facts.Taint:
+		for _, t := range v {
+			list = append(list, map[string]string{"Key": t.Key, "Value": t.Value, "Effect": t.Effect})
+		}
+	default:
+		return v, err
+	}
+	return list, nil
+}
+
+func (s section) has(name string) (bool, error) {
+	_, err := s.facts.Lookup(s.name + "." + name)
+	if missing := (*facts.Missing)(nil); errors.As(err, &missing) && missing.Reason == "" {
+		return false, nil // known not to exist
+	}
+	if err != nil {
+		return false, failure("hasKey", "%v", err)
+	}
+	return true, nil
+}
+
+// A group has the ConfigMaps or the Secrets of a NodeConfig.
+type group struct {
+	name, list string
+	objects    []Object
+}
+
+func (g group) part(name string) (any, error) {
+	for i := range g.objects {
+		if o := &g.objects[i]; o.As == name && o.Absent {
+			return (*object)(nil), nil
+		} else if o.As == name {
+			return (*object)(o), nil
+		}
+	}
+	return nil, fmt.Errorf("there is no .%s.%s: %s lists nothing as %q", g.name, name, g.list, name)
+}
+
+func (g group) has(name string) (bool, error) {
+	v, err := g.part(name)
+	if err != nil {
+		return false, failure("hasKey", "%v", err)
+	}
+	return v != (*object)(nil), nil
+}
+
+// An object is one ConfigMap or Secret; nil: optional and missing.
+type object Object
+
+func (o *object) values() map[string]string {
+	if o == nil {
+		return map[string]string{}
+	}
+	return o.Values
+}
+
+func (o *object) part(name string) (any, error) {
+	v, ok := o.values()[name]
+	if !ok {
+		return nil, fmt.Errorf("%s has no key %q", o.Title, name)
+	}
+	return v, nil
+}
+
+func (o *object) has(name string) (bool, error) {
+	_, ok := o.values()[name]
+	return ok, nil
+}

@@ -1,0 +1,136 @@
+// Package localfile reads and writes files that the operator names, such as the arguments
+// of -f. Files of a managed host go through package host instead.
+package localfile
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"github.com/tlspu/keel/core/host"
+)
+
+// MaxFile is the maximum size of a file that Keel reads: 16 MiB.
+const MaxFile = 16 << 20
+
+// ReadFile reads a file that an operator named: a regular file, or a pipe such as a
+// shell's <(command). It waits for a pipe until ctx ends. It refuses devices,
+// directories, files larger than MaxFile, and files without a size: reads of some
+// kernel files, such as /proc/kmsg, block. Errors do not include the path.
+func ReadFile(ctx context.Context, path string) ([]byte, error) {
+	return Await(ctx, func() ([]byte, error) { return readFile(path, true) })
+}
+
+// WriteFile writes a result to a file that an operator named. Only the owner can read it.
+// It has the whole old or the whole new content at any time.
+func WriteFile(ctx context.Context, name string, content []byte) error {
+	name, err := filepath.Abs(name)
+	if err != nil {
+		return err
+	}
+	tree, err := host.OpenTree("/")
+	if err != nil {
+		return err
+	}
+	mode := fs.FileMode(0o600)
+	_, err = tree.Put(ctx, name, bytes.NewReader(content), host.Attr{Mode: &mode, Private: true})
+	return errors.Join(err, tree.Close())
+}
+
+// ReadEntry reads a file found in a directory. Unlike ReadFile it refuses pipes, which
+// may have no writer.
+func ReadEntry(ctx context.Context, path string) ([]byte, error) {
+	return Await(ctx, func() ([]byte, error) { return readFile(path, false) })
+}
+
+func readFile(path string, pipes bool) ([]byte, error) {
+	info, err := os.Stat(path)
+	if err != nil {
+		return nil, Cause(err)
+	}
+	switch mode := info.Mode(); {
+	case mode.IsRegular():
+	case mode&fs.ModeNamedPipe != 0 && pipes:
+	case mode&fs.ModeNamedPipe != 0:
+		return nil, errors.New("is a pipe, not a regular file")
+	case mode.IsDir():
+		return nil, errors.New("is a directory, not a file")
+	default:
+		return nil, errors.New("is neither a regular file nor a pipe")
+	}
+	switch {
+	case info.Size() > MaxFile:
+		return nil, errTooLarge()
+	case info.Size() == 0 && info.Mode().IsRegular():
+		real, err := filepath.EvalSymlinks(path)
+		if strings.HasPrefix(real, "/proc/") || strings.HasPrefix(real, "/sys/") {
+			return nil, errors.New("is a kernel file without a size; copy it to a regular file")
+		}
+		return nil, Cause(err)
+	}
+	f, err := os.Open(path)
+	if err != nil {
+		return nil, Cause(err)
+	}
+	defer f.Close() //nolint:errcheck // nothing was written
+	return ReadAll(f, info.Size())
+}
+
+// ReadAll reads r to its end, but at most MaxFile bytes. size is the expected size.
+func ReadAll(r io.Reader, size int64) ([]byte, error) {
+	var buf bytes.Buffer
+	buf.Grow(int(min(max(size, 0), MaxFile)) + bytes.MinRead)
+	if _, err := buf.ReadFrom(io.LimitReader(r, MaxFile+1)); err != nil {
+		return nil, Cause(err)
+	}
+	if buf.Len() > MaxFile {
+		return nil, errTooLarge()
+	}
+	return buf.Bytes(), nil
+}
+
+func errTooLarge() error { return fmt.Errorf("larger than %d MiB", MaxFile>>20) }
+
+// Await runs f, which must only read. If ctx ends first, Await returns and abandons f.
+func Await[T any](ctx context.Context, f func() (T, error)) (found T, err error) {
+	type answer struct {
+		found T
+		err   error
+	}
+	done := make(chan answer, 1)
+	go func() {
+		found, err := f()
+		done <- answer{found, err}
+	}()
+	select {
+	case got := <-done:
+		return got.found, got.err
+	case <-ctx.Done():
+		return found, ctx.Err()
+	}
+}
+
+// IsDocument reports whether a file in a directory is read as documents: *.yaml, *.yml
+// and *.json, except hidden files.
+func IsDocument(name string) bool {
+	switch filepath.Ext(name) {
+	case ".yaml", ".yml", ".json":
+		return !strings.HasPrefix(name, ".")
+	}
+	return false
+}
+
+// Cause returns an error without its path and system call, for messages that already
+// name the file.
+func Cause(err error) error {
+	if p := (*fs.PathError)(nil); errors.As(err, &p) {
+		return p.Err
+	}
+	return err
+}

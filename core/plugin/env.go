@@ -1,0 +1,56 @@
+package plugin
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+
+	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/core/report"
+)
+
+// RequireRoot returns an error if this machine would be changed without uid 0. It compares
+// the root, given by setting, with / by device and inode, so symlinks to / count.
+func (e Env) RequireRoot(setting string) error {
+	if e.UID == 0 {
+		return nil
+	}
+	this, err := os.Stat("/")
+	if err != nil {
+		return err
+	}
+	that, err := os.Stat(e.Root)
+	switch {
+	case err != nil:
+		return &report.ExitError{Code: report.ExitUnreadable, Err: fmt.Errorf("%s: %w", setting, err)}
+	case !os.SameFile(this, that):
+		return nil
+	}
+	return &report.ExitError{Code: report.ExitNeedsRoot, Err: fmt.Errorf("%s %s is this machine: changing it needs uid 0; run keel as root, or look with --dry-run", setting, e.Root)}
+}
+
+// Lock takes the machine's lock for one run of a target; who is named as its holder. It
+// waits at most LockTimeout; if that is 0, it tries once. If tree is no longer at the
+// root's path, that is an error: the run would change another directory.
+func (e Env) Lock(ctx context.Context, tree *host.Tree, who string) (unlock func(), err error) {
+	waiting, cancel := context.WithTimeout(ctx, e.LockTimeout)
+	defer cancel()
+	unlock, err = tree.Lock(waiting, who)
+	if held := (*host.LockedError)(nil); errors.As(err, &held) && ctx.Err() == nil {
+		return nil, fmt.Errorf("the lock of root %s is held by %s, waited %s for it: run again when that has ended, or wait longer with --lock-timeout",
+			e.Root, held.By, e.LockTimeout)
+	}
+	if err != nil {
+		return nil, err
+	}
+	switch replaced, err := tree.Replaced(); {
+	case err != nil:
+		unlock()
+		return nil, err
+	case replaced:
+		unlock()
+		return nil, fmt.Errorf("root %s: another directory is there now, or was mounted there: run again", e.Root)
+	}
+	return unlock, nil
+}

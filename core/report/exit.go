@@ -1,0 +1,53 @@
+package report
+
+import (
+	"errors"
+	"fmt"
+
+	"github.com/tlspu/keel/api/document"
+)
+
+// Exit codes that more than one package uses. Their meaning never changes; see
+// docs/reference/cli/exit-codes.md.
+const (
+	ExitUsage      = 1  // invalid command line
+	ExitUnreadable = 2  // cannot read a document, a settings file or the root
+	ExitInvalid    = 3  // a document or a setting is invalid
+	ExitOutput     = 5  // a result file could not be written
+	ExitIncomplete = 13 // a declared or required value is unknown
+	ExitDrift      = 14 // the machine differs from what is declared or required
+	ExitNeedsRoot  = 15 // changing this machine requires uid 0
+	ExitFailed     = 16 // at least one action failed or was refused
+
+	ExitNotFound    = 30 // an agent or server has no object with that name
+	ExitConflict    = 31 // an agent or server refuses what conflicts with an existing object
+	ExitUnreachable = 32 // an agent or server did not answer
+)
+
+// ExitError is an error with an exit code of the program. It may be wrapped. Errors without
+// an Exit mean ExitFailed. If Err is nil, the program prints no message.
+type ExitError struct {
+	Code int
+	Err  error
+}
+
+func (e *ExitError) Error() string {
+	if e.Err == nil {
+		return fmt.Sprintf("exit %d", e.Code)
+	}
+	return e.Err.Error()
+}
+
+func (e *ExitError) Unwrap() error { return e.Err }
+
+// Invalid returns err with the exit code for an invalid document, or for an unreadable one
+// if a key is repeated. Nil stays nil.
+func Invalid(err error) error {
+	switch {
+	case err == nil:
+		return nil
+	case errors.Is(err, document.Repeated):
+		return &ExitError{Code: ExitUnreadable, Err: err}
+	}
+	return &ExitError{Code: ExitInvalid, Err: err}
+}

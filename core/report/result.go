@@ -1,0 +1,226 @@
+// Package report formats the results of commands and defines their exit codes.
+package report
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+
+	"github.com/tlspu/keel/api/document"
+	"github.com/tlspu/keel/core/drift"
+)
+
+// Results of a target, as printed on its line.
+const (
+	Changed     = "changed"
+	Deleted     = "deleted"
+	Unchanged   = "unchanged"
+	WouldChange = "would change"
+	Failed      = "error"
+	NotStarted  = "not begun" // interrupted before the target was run
+)
+
+// A Result is the result for one target, as JSON and as a line of text. Changed may be
+// true together with an error: something was changed before the error.
+type Result struct {
+	Target  string `json:"target"`
+	Result  string `json:"result"`
+	Changed bool   `json:"changed"`
+	Steps   []Step `json:"steps"`
+	Error   string `json:"error"`
+	Reason  string `json:"reason"`         // why nothing was compared, or empty
+	Text    string `json:"text,omitempty"` // in a dry run: how text would change
+}
+
+// A Step is one step of a plan. Result is "changed", "unchanged", "would change",
+// "undone", "skipped", "noted", "refused" or "failed". Error is the reason for the last
+// three.
+type Step struct {
+	Text   string `json:"text"`
+	Result string `json:"result"`
+	Error  string `json:"error"`
+}
+
+// Results collects the results of the targets of one command, in printed order.
+type Results struct {
+	Out      io.Writer // for the lines; nil: none
+	DryRun   bool
+	Deleting bool // a changed target was deleted
+	List     []Result
+
+	codes map[int]bool
+}
+
+// Add records results and prints their lines.
+func (r *Results) Add(all ...drift.Result) {
+	results := make([]Result, len(all))
+	for i, res := range all {
+		results[i] = r.result(res)
+	}
+	r.add(results...)
+}
+
+// AddText is Add with a printable text, which follows the steps.
+func (r *Results) AddText(res drift.Result, text string) {
+	result := r.result(res)
+	result.Text = text
+	r.add(result)
+}
+
+// NotStarted records a target that did not run because the program was asked to stop, and
+// prints its line.
+func (r *Results) NotStarted(target string) {
+	r.add(Result{Target: target, Result: NotStarted, Steps: []Step{}})
+}
+
+func (r *Results) result(res drift.Result) Result {
+	if res.Err != nil {
+		if r.codes == nil {
+			r.codes = map[int]bool{}
+		}
+		r.codes[failedCode(res.Err)] = true
+	}
+	result := resultOf(res, r.DryRun)
+	if r.Deleting && result.Result == Changed {
+		result.Result = Deleted
+	}
+	return result
+}
+
+func (r *Results) add(results ...Result) {
+	r.List = append(r.List, results...)
+	if r.Out == nil {
+		return
+	}
+	var lines strings.Builder
+	for _, result := range results {
+		lines.WriteString(result.lines())
+	}
+	_, _ = io.WriteString(r.Out, lines.String()) // Env.Out records the error
+}
+
+// Count returns the number of targets with a result, one of the constants.
+func (r *Results) Count(result string) (n int) {
+	for _, one := range r.List {
+		if one.Result == result {
+			n++
+		}
+	}
+	return n
+}
+
+// failedCodes lists the exit codes of targets, most severe first.
+func failedCodes() []int {
+	return []int{ExitUnreadable, ExitInvalid, ExitNeedsRoot, ExitFailed, ExitConflict, ExitNotFound, ExitUnreachable}
+}
+
+// Code returns the exit code of the most severe error, or 0.
+func (r *Results) Code() int {
+	for _, code := range failedCodes() {
+		if r.codes[code] {
+			return code
+		}
+	}
+	return 0
+}
+
+// failedCode returns the exit code for the error of one target.
+func failedCode(err error) int {
+	if exit := (*ExitError)(nil); errors.As(err, &exit) && slices.Contains(failedCodes(), exit.Code) {
+		return exit.Code
+	}
+	return ExitFailed
+}
+
+func resultOf(r drift.Result, dryRun bool) Result {
+	a := Result{Target: r.Target, Changed: r.Changed, Steps: []Step{}}
+	would := false
+	for _, o := range r.Steps {
+		s := stepOf(o, dryRun)
+		would = would || s.Result == WouldChange
+		a.Steps = append(a.Steps, s)
+	}
+	switch {
+	case r.Err != nil:
+		a.Result, a.Error = Failed, OneLine(r.Err)
+	case would:
+		a.Result = WouldChange
+	case r.Changed:
+		a.Result = Changed
+	default:
+		a.Result, a.Reason = Unchanged, notCompared(r.Last())
+	}
+	return a
+}
+
+// notCompared returns why no declared leaf was compared, or "" if one was.
+func notCompared(r drift.Report) string {
+	var reasons []string
+	for _, f := range r {
+		switch f.Verdict {
+		case drift.NotDeclared:
+		case drift.NotCompared:
+			if !slices.Contains(reasons, f.Reason) {
+				reasons = append(reasons, f.Reason)
+			}
+		default:
+			return ""
+		}
+	}
+	return strings.Join(reasons, "; ")
+}
+
+func stepOf(o drift.Outcome, dryRun bool) Step {
+	s := Step{Text: o.Step.Text}
+	switch {
+	case o.Refused != "":
+		s.Result, s.Error = "refused", o.Refused
+	case o.Err != nil && !o.Skipped:
+		s.Result, s.Error = "failed", OneLine(o.Err)
+	case o.Step.Note != "":
+		s.Result, s.Error = "noted", o.Step.Note
+	case dryRun:
+		s.Result = WouldChange
+	case o.Skipped:
+		s.Result = "skipped"
+	case o.Undone:
+		s.Result = "undone"
+	case o.Changed:
+		s.Result = Changed
+	default:
+		s.Result = Unchanged
+	}
+	return s
+}
+
+// lines formats the result as text: one line, one more for each note, and in a dry run for
+// each step.
+func (a Result) lines() string {
+	var b strings.Builder
+	fmt.Fprintf(&b, "%-9s ", a.Result)
+	about := []string{a.Target, cmp.Or(a.Error, a.Reason)} // a target without a name has an error
+	about = slices.DeleteFunc(about, func(s string) bool { return s == "" })
+	b.WriteString(document.Printable(strings.Join(about, ": ")) + "\n")
+	for _, s := range a.Steps {
+		switch {
+		case s.Result == WouldChange:
+			fmt.Fprintf(&b, "  would %s\n", document.Printable(s.Text))
+		case a.Result == WouldChange && s.Error != "", s.Result == "noted":
+			fmt.Fprintf(&b, "  %s: %s: %s\n", s.Result, document.Printable(s.Text), document.Printable(s.Error))
+		}
+	}
+	b.WriteString(Indented(a.Text))
+	return b.String()
+}
+
+// Indented returns the text with two spaces before each line.
+func Indented(text string) string {
+	var b strings.Builder
+	for line := range strings.Lines(text) {
+		b.WriteString("  " + line)
+	}
+	return b.String()
+}

@@ -1,0 +1,49 @@
+package report
+
+import (
+	"errors"
+	"strings"
+
+	"github.com/tlspu/keel/api/document"
+)
+
+// maxLine is the maximum length of one line of an error in messages, in bytes.
+const maxLine = 4 << 10
+
+// Lines returns the lines of an error's text, and shortens long ones. It returns nil for
+// nil.
+func Lines(err error) []string {
+	if err == nil {
+		return nil
+	}
+	lines := strings.Split(err.Error(), "\n")
+	for i, line := range lines {
+		lines[i] = document.Cut(line, maxLine)
+	}
+	return lines
+}
+
+// OneLine returns an error's text on one line, or "" for nil.
+func OneLine(err error) string { return strings.Join(Lines(err), "; ") }
+
+// Named adds a name to the start of each line of an error, unless it is there already.
+func Named(name string, err error) error {
+	lines := Lines(err)
+	for i, line := range lines {
+		if !strings.HasPrefix(line, name+":") {
+			lines[i] = name + ": " + line
+		}
+	}
+	return errors.New(strings.Join(lines, "\n"))
+}
+
+// A DocumentError is an error in a document.
+type DocumentError struct {
+	Source string // as in Doc
+	Err    error
+}
+
+func (f *DocumentError) Error() string { return f.Source + ": " + f.Err.Error() }
+
+// Unwrap returns the error without the name of the document.
+func (f *DocumentError) Unwrap() error { return f.Err }

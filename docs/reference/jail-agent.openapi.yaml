@@ -1,0 +1,613 @@
+# Made from api/jailapi by go test ./backends/jail/agent -update; do not edit.
+components:
+    schemas:
+        Applied:
+            description: Applied is the answer of PutJail.
+            properties:
+                address:
+                    description: without the prefix length
+                    type: string
+                backoff:
+                    $ref: '#/components/schemas/Backoff'
+                changed:
+                    description: the record or the host
+                    type: boolean
+                lastError:
+                    description: LastError is the error of the last run, in one line. It is empty after a success.
+                    type: string
+                lastExit:
+                    $ref: '#/components/schemas/Exit'
+                limits:
+                    $ref: '#/components/schemas/Limits'
+                name:
+                    type: string
+                observedSince:
+                    format: date-time
+                    type: string
+                phase:
+                    type: string
+                pid:
+                    description: of the command, on the host
+                    type: integer
+                record:
+                    $ref: '#/components/schemas/Record'
+                restarts:
+                    description: Restarts and LastExit are known since ObservedSince, when the agent started.
+                    type: integer
+                running:
+                    description: 'Running is also false if it is unknown: see Phase.'
+                    type: boolean
+                startedAt:
+                    format: date-time
+                    type: string
+                steps:
+                    items:
+                        $ref: '#/components/schemas/Step'
+                    type: array
+                volumes:
+                    items:
+                        $ref: '#/components/schemas/MountedState'
+                    type: array
+            required:
+                - backoff
+                - changed
+                - limits
+                - name
+                - observedSince
+                - phase
+                - record
+                - restarts
+                - running
+                - steps
+            type: object
+        Backoff:
+            description: Backoff says when the agent acts again. Both are nil if it need not wait.
+            properties:
+                current_delay_secs:
+                    description: the next delay, after another failure
+                    type:
+                        - integer
+                        - "null"
+                retry_in_secs:
+                    type:
+                        - integer
+                        - "null"
+            required:
+                - current_delay_secs
+                - retry_in_secs
+            type: object
+        Comparison:
+            description: 'A Comparison is the answer of DiffJail: both sides, and what PutJail would do.'
+            properties:
+                conflict:
+                    description: Conflict is the error with which PutJail would answer 409, or empty.
+                    type: string
+                declared:
+                    items:
+                        $ref: '#/components/schemas/Leaf'
+                    type: array
+                failure:
+                    description: Failure is the error with which PutJail would answer 507, or that of the run as far as known, or empty.
+                    type: string
+                observed:
+                    items:
+                        $ref: '#/components/schemas/Leaf'
+                    type: array
+                steps:
+                    items:
+                        $ref: '#/components/schemas/Step'
+                    type: array
+            required:
+                - declared
+                - observed
+                - steps
+            type: object
+        Error:
+            description: An Error is the body of an answer with status 400 or more. The text names the object, and says what is wrong and what to do.
+            properties:
+                error:
+                    type: string
+            required:
+                - error
+            type: object
+        Exec:
+            description: 'Exec is the request of ExecJail. It has the headers "Connection: Upgrade" and "Upgrade: keel-exec".'
+            properties:
+                command:
+                    items:
+                        type: string
+                    type: array
+                terminal:
+                    $ref: '#/components/schemas/Terminal'
+                    description: 'nil: the command gets no terminal'
+            required:
+                - command
+            type: object
+        Exit:
+            description: An Exit is the end of a jail's command.
+            properties:
+                at:
+                    format: date-time
+                    type: string
+                code:
+                    description: 'nil: unknown, and treated as a failure'
+                    type:
+                        - integer
+                        - "null"
+            required:
+                - code
+            type: object
+        JailStatus:
+            description: A JailStatus is what the agent knew about a jail after its last run.
+            properties:
+                address:
+                    description: without the prefix length
+                    type: string
+                backoff:
+                    $ref: '#/components/schemas/Backoff'
+                lastError:
+                    description: LastError is the error of the last run, in one line. It is empty after a success.
+                    type: string
+                lastExit:
+                    $ref: '#/components/schemas/Exit'
+                limits:
+                    $ref: '#/components/schemas/Limits'
+                name:
+                    type: string
+                observedSince:
+                    format: date-time
+                    type: string
+                phase:
+                    type: string
+                pid:
+                    description: of the command, on the host
+                    type: integer
+                record:
+                    $ref: '#/components/schemas/Record'
+                restarts:
+                    description: Restarts and LastExit are known since ObservedSince, when the agent started.
+                    type: integer
+                running:
+                    description: 'Running is also false if it is unknown: see Phase.'
+                    type: boolean
+                startedAt:
+                    format: date-time
+                    type: string
+                volumes:
+                    items:
+                        $ref: '#/components/schemas/MountedState'
+                    type: array
+            required:
+                - backoff
+                - limits
+                - name
+                - observedSince
+                - phase
+                - record
+                - restarts
+                - running
+            type: object
+        Leaf:
+            description: A Leaf is one value of a jail. Value is nil, a string, a bool, a whole number or a list of strings. At most one of Unknown and Skip is set.
+            properties:
+                kind:
+                    type: string
+                note:
+                    description: 'Note, on an observed leaf, says why drift is not corrected: the field cannot change.'
+                    type: string
+                path:
+                    items:
+                        type: string
+                    type: array
+                skip:
+                    description: Skip is the reason why a declared value is not compared.
+                    type: string
+                unknown:
+                    description: Unknown is the reason why an observed value is unknown. Kind is its kind for programs, such as "timeout".
+                    type: string
+                value: {}
+            required:
+                - path
+                - value
+            type: object
+        Limits:
+            description: Limits are the declared limits of a jail.
+            properties:
+                cpu:
+                    type: string
+                memory:
+                    type: string
+                notEnforced:
+                    description: NotEnforced is the reason why the host does not enforce them, or empty.
+                    type: string
+            required: []
+            type: object
+        MountedState:
+            description: MountedState is a volume of a jail. Mounted is also false if it is unknown.
+            properties:
+                mountPath:
+                    type: string
+                mounted:
+                    type: boolean
+                name:
+                    type: string
+                size:
+                    type: string
+            required:
+                - mountPath
+                - mounted
+                - name
+                - size
+            type: object
+        Record:
+            description: A Record is what the agent has stored of a jail. Spec is nil if the record is unreadable.
+            properties:
+                deleting:
+                    type: boolean
+                epair_ordinal:
+                    type: integer
+                spec:
+                    $ref: jail.schema.json
+            required:
+                - deleting
+                - epair_ordinal
+            type: object
+        Step:
+            description: A Step is one action of the agent. Result is as in the output of keel apply.
+            properties:
+                error:
+                    type: string
+                result:
+                    description: '"changed", "unchanged", "would change", "undone", "skipped", "noted", "refused" or "failed"'
+                    type: string
+                text:
+                    type: string
+            required:
+                - result
+                - text
+            type: object
+        Terminal:
+            description: Terminal describes the client's terminal.
+            properties:
+                columns:
+                    type: integer
+                rows:
+                    type: integer
+                type:
+                    description: $TERM
+                    type: string
+            required:
+                - columns
+                - rows
+                - type
+            type: object
+        Volume:
+            description: A Volume is storage on the host. It outlives jails.
+            properties:
+                jails:
+                    description: that declare it
+                    items:
+                        type: string
+                    type: array
+                name:
+                    type: string
+                size:
+                    description: 'the quota in bytes; 0: none'
+                    type: integer
+            required:
+                - jails
+                - name
+                - size
+            type: object
+info:
+    description: HTTP at the Unix socket of a jail agent, see https://github.com/tlspu/keel/blob/main/docs/reference/jail-agent.md
+    title: The node API of Keel
+    version: "1"
+openapi: 3.1.0
+paths:
+    /jails:
+        get:
+            description: GetJails lists []JailStatus, sorted by name.
+            responses:
+                "200":
+                    content:
+                        application/json:
+                            schema:
+                                items:
+                                    $ref: '#/components/schemas/JailStatus'
+                                type: array
+                        application/yaml:
+                            schema:
+                                items:
+                                    $ref: '#/components/schemas/JailStatus'
+                                type: array
+                    description: See the description of the endpoint
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: '#/components/schemas/Error'
+                        application/yaml:
+                            schema:
+                                $ref: '#/components/schemas/Error'
+                    description: An error
+            summary: GetJails lists []JailStatus, sorted by name
+    /jails/{name}:
+        delete:
+            description: 'DeleteJail deletes a jail and keeps its volumes. 200: it is gone. 202: the agent still works on it, and the answer is a JailStatus. It comes within Patience.'
+            parameters:
+                - in: path
+                  name: name
+                  required: true
+                  schema:
+                    type: string
+            responses:
+                "200":
+                    description: See the description of the endpoint
+                "202":
+                    content:
+                        application/json:
+                            schema:
+                                $ref: '#/components/schemas/JailStatus'
+                        application/yaml:
+                            schema:
+                                $ref: '#/components/schemas/JailStatus'
+                    description: See the description of the endpoint
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: '#/components/schemas/Error'
+                        application/yaml:
+                            schema:
+                                $ref: '#/components/schemas/Error'
+                    description: An error
+            summary: DeleteJail deletes a jail and keeps its volumes
+        get:
+            description: GetJail returns a JailStatus.
+            parameters:
+                - in: path
+                  name: name
+                  required: true
+                  schema:
+                    type: string
+            responses:
+                "200":
+                    content:
+                        application/json:
+                            schema:
+                                $ref: '#/components/schemas/JailStatus'
+                        application/yaml:
+                            schema:
+                                $ref: '#/components/schemas/JailStatus'
+                    description: See the description of the endpoint
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: '#/components/schemas/Error'
+                        application/yaml:
+                            schema:
+                                $ref: '#/components/schemas/Error'
+                    description: An error
+            summary: GetJail returns a JailStatus
+        put:
+            description: 'PutJail stores a document of kind Jail, and runs the jail once. The answer is Applied: 200 if the jail is as declared, 202 if it is stored and the agent still works on it (see LastError). It comes within Patience, also if the run takes longer. Nothing is stored after 400 (invalid), 409 (a field that cannot change, or the address of another jail), 503 (the agent is busy) and 507 (does not fit the host).'
+            parameters:
+                - in: path
+                  name: name
+                  required: true
+                  schema:
+                    type: string
+            requestBody:
+                content:
+                    application/json:
+                        schema:
+                            $ref: jail.schema.json
+                    application/yaml:
+                        schema:
+                            $ref: jail.schema.json
+                required: true
+            responses:
+                "200":
+                    content:
+                        application/json:
+                            schema:
+                                $ref: '#/components/schemas/Applied'
+                        application/yaml:
+                            schema:
+                                $ref: '#/components/schemas/Applied'
+                    description: See the description of the endpoint
+                "202":
+                    content:
+                        application/json:
+                            schema:
+                                $ref: '#/components/schemas/Applied'
+                        application/yaml:
+                            schema:
+                                $ref: '#/components/schemas/Applied'
+                    description: See the description of the endpoint
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: '#/components/schemas/Error'
+                        application/yaml:
+                            schema:
+                                $ref: '#/components/schemas/Error'
+                    description: An error
+            summary: PutJail stores a document of kind Jail, and runs the jail once
+    /jails/{name}/diff:
+        post:
+            description: DiffJail compares a document with the host and changes nothing. The answer is a Comparison. The jail need not exist. It comes within Patience.
+            parameters:
+                - in: path
+                  name: name
+                  required: true
+                  schema:
+                    type: string
+            requestBody:
+                content:
+                    application/json:
+                        schema:
+                            $ref: jail.schema.json
+                    application/yaml:
+                        schema:
+                            $ref: jail.schema.json
+                required: true
+            responses:
+                "200":
+                    content:
+                        application/json:
+                            schema:
+                                $ref: '#/components/schemas/Comparison'
+                        application/yaml:
+                            schema:
+                                $ref: '#/components/schemas/Comparison'
+                    description: See the description of the endpoint
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: '#/components/schemas/Error'
+                        application/yaml:
+                            schema:
+                                $ref: '#/components/schemas/Error'
+                    description: An error
+            summary: DiffJail compares a document with the host and changes nothing
+    /jails/{name}/exec:
+        post:
+            description: 'ExecJail runs a command in a running jail. The body is an Exec. After status 101 the connection has Frames. 409: the jail is not running.'
+            parameters:
+                - in: path
+                  name: name
+                  required: true
+                  schema:
+                    type: string
+            requestBody:
+                content:
+                    application/json:
+                        schema:
+                            $ref: '#/components/schemas/Exec'
+                    application/yaml:
+                        schema:
+                            $ref: '#/components/schemas/Exec'
+                required: true
+            responses:
+                "101":
+                    description: See the description of the endpoint
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: '#/components/schemas/Error'
+                        application/yaml:
+                            schema:
+                                $ref: '#/components/schemas/Error'
+                    description: An error
+            summary: ExecJail runs a command in a running jail
+    /jails/{name}/logs:
+        get:
+            description: GetLogs returns the output of the jail's command as text/plain, the oldest first. With ?follow=true the answer goes on until the client closes the connection.
+            parameters:
+                - in: path
+                  name: name
+                  required: true
+                  schema:
+                    type: string
+            responses:
+                "200":
+                    content:
+                        text/plain:
+                            schema:
+                                type: string
+                    description: See the description of the endpoint
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: '#/components/schemas/Error'
+                        application/yaml:
+                            schema:
+                                $ref: '#/components/schemas/Error'
+                    description: An error
+            summary: GetLogs returns the output of the jail's command as text/plain, the oldest first
+    /volumes:
+        get:
+            description: GetVolumes lists []Volume, sorted by name. It waits for the host.
+            responses:
+                "200":
+                    content:
+                        application/json:
+                            schema:
+                                items:
+                                    $ref: '#/components/schemas/Volume'
+                                type: array
+                        application/yaml:
+                            schema:
+                                items:
+                                    $ref: '#/components/schemas/Volume'
+                                type: array
+                    description: See the description of the endpoint
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: '#/components/schemas/Error'
+                        application/yaml:
+                            schema:
+                                $ref: '#/components/schemas/Error'
+                    description: An error
+            summary: GetVolumes lists []Volume, sorted by name
+    /volumes/{name}:
+        delete:
+            description: 'DeleteVolume destroys a volume with its data, and waits for the host. 409: a jail declares it.'
+            parameters:
+                - in: path
+                  name: name
+                  required: true
+                  schema:
+                    type: string
+            responses:
+                "200":
+                    description: See the description of the endpoint
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: '#/components/schemas/Error'
+                        application/yaml:
+                            schema:
+                                $ref: '#/components/schemas/Error'
+                    description: An error
+            summary: DeleteVolume destroys a volume with its data, and waits for the host
+        get:
+            description: GetVolume returns a Volume. It waits for the host.
+            parameters:
+                - in: path
+                  name: name
+                  required: true
+                  schema:
+                    type: string
+            responses:
+                "200":
+                    content:
+                        application/json:
+                            schema:
+                                $ref: '#/components/schemas/Volume'
+                        application/yaml:
+                            schema:
+                                $ref: '#/components/schemas/Volume'
+                    description: See the description of the endpoint
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: '#/components/schemas/Error'
+                        application/yaml:
+                            schema:
+                                $ref: '#/components/schemas/Error'
+                    description: An error
+            summary: GetVolume returns a Volume
+servers:
+    - url: http://keel

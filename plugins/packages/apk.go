@@ -1,0 +1,163 @@
+package packages
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"regexp"
+	"strings"
+
+	"github.com/tlspu/keel/core/command"
+	"github.com/tlspu/keel/core/handler"
+	"github.com/tlspu/keel/core/host"
+)
+
+// Apk is the package manager of Alpine Linux. Its world file lists the packages to keep. It
+// removes all others that no package needs.
+func Apk() Manager {
+	return Manager{Systems: []string{"alpine"}, Locks: []string{"/lib/apk/db/lock", "/usr/lib/apk/db/lock"}, Tool: apk{}}
+}
+
+type apk struct{}
+
+// apkInstalled matches a name and a version.
+var apkInstalled = regexp.MustCompile(`^(.+)-([^-]+-r\d+)$`)
+
+func (apk) Installed(ctx context.Context, l handler.Request, name string) (State, error) {
+	world, err := l.Files.Read("/etc/apk/world", maxConfig)
+	if err != nil && !host.IsMissing(err) {
+		return State{}, err
+	}
+	out, err := ask(ctx, l, "apk", "info", "-v")
+	if err != nil {
+		return State{}, err
+	}
+	s, whole := State{All: out}, false
+	for line := range strings.Lines(out) {
+		whole = whole || strings.HasPrefix(line, "apk-tools-")
+		found := apkInstalled.FindStringSubmatch(strings.TrimSpace(line))
+		if found == nil && strings.HasPrefix(line, name+"-") {
+			return s, fmt.Errorf("apk answers %q: want a name and a version", line)
+		}
+		if found == nil {
+			continue // a group that somebody made with apk add --virtual
+		}
+		if found[1] == name {
+			s.Package, s.There = Package{Version: found[2], Broken: dependency}, true
+		}
+	}
+	begun, err := begun(l.Files, name)
+	if err != nil {
+		return s, err
+	}
+	for word := range strings.FieldsSeq(string(world)) {
+		rest, ok := strings.CutPrefix(word, name)
+		switch {
+		case !s.There || !ok || rest != "" && !strings.Contains("=<>~@", rest[:1]):
+		case begun != "" && rest == "="+begun:
+			s.Broken = "fixed by a killed run"
+		default:
+			s.Broken, s.Held = "", strings.HasPrefix(rest, "=")
+		}
+	}
+	if !whole {
+		return s, lost("apk-tools")
+	}
+	return s, nil
+}
+
+func (apk) Newer(ctx context.Context, l handler.Request) (map[string]string, error) {
+	out, err := ask(ctx, l, "apk", "version", "-l", "<")
+	newer := map[string]string{}
+	for line := range strings.Lines(out) {
+		if f := strings.Fields(line); len(f) > 2 && f[1] == "<" {
+			if found := apkInstalled.FindStringSubmatch(f[0]); found != nil {
+				newer[found[1]] = f[2]
+			}
+		}
+	}
+	return newer, err
+}
+
+// apkPlan matches a planned step, such as "(1/2) Upgrading curl (8.4.0-r0 -> 8.5.0-r0)".
+var apkPlan = regexp.MustCompile(`(?m)^\(\d+/\d+\) [A-Z]\w+ (\S+) \((?:\S+ -> )?(\S+)\)$`)
+
+// Offer simulates an installation, because apk does not always choose the newest version.
+func (apk) Offer(ctx context.Context, l handler.Request, name string) (o Offer, err error) {
+	out, err := ask(ctx, l, "apk", "policy", name)
+	if err != nil {
+		return o, err
+	}
+	version := ""
+	for line := range strings.Lines(out) {
+		switch text := strings.TrimSpace(line); {
+		case !strings.HasPrefix(line, "    "):
+			version = strings.TrimSuffix(text, ":")
+		case strings.HasSuffix(text, "/installed"):
+			o.Candidate = version // unless there is a better one
+		case !strings.HasPrefix(text, "@"): // a repository that is for those who ask for its tag
+			o.Versions = unique(o.Versions, version)
+		}
+	}
+	plan, err := ask(ctx, l, "apk", "add", "--simulate", "--upgrade", name)
+	if exit := new(command.ExitError); errors.As(err, &exit) && exit.Code == 1 {
+		if len(o.Versions) > 0 { // it is there, and something is in its way
+			o.Candidate = o.Versions[0]
+		}
+		_, providers, _ := strings.Cut(exit.Stderr, "provided by:")
+		providers, _, _ = strings.Cut(providers, "required by:")
+		for _, word := range strings.Fields(providers) {
+			if found := apkInstalled.FindStringSubmatch(word); found != nil {
+				word = found[1]
+			}
+			o.Real = unique(o.Real, word)
+		}
+		return o, nil
+	}
+	for _, found := range apkPlan.FindAllStringSubmatch(plan, -1) {
+		if o.Real = []string{found[1]}; found[1] == name { // what it depends on comes before it
+			o.Candidate = found[2]
+		}
+	}
+	return o, err
+}
+
+func (a apk) Do(ctx context.Context, c handler.Call, change Change) error {
+	if change.Action == Refresh {
+		return do(ctx, c, "apk", "update")
+	}
+	return attempt(ctx, c, change, a.change)
+}
+
+func (a apk) change(ctx context.Context, c handler.Call, change Change) error {
+	apk := func(args ...string) error { return do(ctx, c, append([]string{"apk"}, args...)...) }
+	switch change.Action {
+	case Install:
+		offer, err := a.Offer(ctx, c.Request, change.Name)
+		if err != nil {
+			return err
+		}
+		if was := change.Was.Version; was == change.Version || was == "" && offer.Candidate == change.Version {
+			return apk("add", change.Name)
+		}
+		// A run that is killed here leaves the version fixed, which would look held.
+		if err := apk("add", change.Name+"="+change.Version); err != nil {
+			return err
+		}
+		return apk("add", change.Name) // which keeps the version, but no longer fixes it
+	case Remove:
+		out, err := ask(ctx, c.Request, "apk", "del", "--simulate", change.Name)
+		if _, needed, found := strings.Cut(out, "not removed due to:"); found {
+			return fmt.Errorf("package %s is needed by others: %s", change.Name, strings.Join(strings.Fields(needed), " "))
+		}
+		if err != nil {
+			return err
+		}
+		return apk("del", change.Name)
+	case Hold:
+		return apk("add", change.Name+"="+change.Was.Version)
+	case Unhold:
+		return apk("add", change.Name)
+	}
+	return nil // apk leaves nothing to repair
+}

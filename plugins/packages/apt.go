@@ -1,0 +1,205 @@
+package packages
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/tlspu/keel/core/command"
+	"github.com/tlspu/keel/core/handler"
+	"github.com/tlspu/keel/core/host"
+)
+
+// Apt is the package manager of Debian and its like.
+func Apt() Manager {
+	return Manager{
+		Systems: []string{"debian", "ubuntu", "raspbian"},
+		Locks:   []string{"/var/lib/dpkg/lock-frontend", "/var/lib/dpkg/lock", "/var/lib/apt/lists/lock", "/var/cache/apt/archives/lock"},
+		Tool:    apt{},
+	}
+}
+
+type apt struct{}
+
+// Installed asks dpkg. A removed package whose configuration files are left is not
+// installed.
+func (apt) Installed(ctx context.Context, l handler.Request, name string) (State, error) {
+	out, err := ask(ctx, l, "dpkg-query", "-W", "-f", `${Package}\t${Architecture}\t${db:Status-Abbrev}\t${Version}\n`)
+	if err != nil {
+		return State{}, err
+	}
+	s := State{All: out}
+	if s.Interrupted, err = dpkgInterrupted(l.Files, out); err != nil {
+		return s, err
+	}
+	rows, err := rowsOf(name, "dpkg", out)
+	for _, row := range rows {
+		status, version, _ := strings.Cut(row, "\t")
+		if strings.Contains("nc", status[1:2]) {
+			continue
+		}
+		s.Package, s.There = Package{Version: version, Held: status[0] == 'h'}, true
+		switch {
+		case status[1] == 'H', status[2] == 'R':
+			s.Broken = halfInstalled
+		case status[1] == 'U', status[1] == 'F':
+			s.Broken = "half-configured"
+		case !s.Held:
+			s.Broken, err = aptAutomatic(l.Files, name, native(out, "dpkg"))
+		}
+	}
+	return s, err
+}
+
+// dpkgInterrupted describes what dpkg did not complete.
+func dpkgInterrupted(files *host.View, list string) (string, error) {
+	var broken []string
+	for line := range strings.Lines(list) {
+		name, rest, _ := strings.Cut(line, "\t")
+		_, status, _ := strings.Cut(rest, "\t")
+		if len(status) < 4 || status[3] != '\t' {
+			return "", fmt.Errorf("dpkg-query answers %q: want name, architecture, status and version", line)
+		}
+		if !strings.Contains("inc", status[1:2]) { // or triggers must still run
+			broken = append(broken, name)
+		}
+	}
+	if len(broken) > 0 {
+		return "dpkg had not completed " + handler.Listed(broken), nil
+	}
+	updates, err := files.List("/var/lib/dpkg/updates")
+	if len(updates) > 0 {
+		return "dpkg had not written its database", nil
+	}
+	if host.IsMissing(err) {
+		err = nil
+	}
+	return "", err
+}
+
+// aptAutomatic returns dependency for a package that apt removes when nothing needs it.
+func aptAutomatic(files *host.View, name, arch string) (string, error) {
+	text, err := files.Read("/var/lib/apt/extended_states", maxConfig)
+	if err != nil && !host.IsMissing(err) {
+		return "", err
+	}
+	_, stanza, _ := bytes.Cut(append([]byte("\n"), text...), []byte("\nPackage: "+name+"\nArchitecture: "+arch+"\n"))
+	stanza, _, _ = bytes.Cut(stanza, []byte("\n\n"))
+	if bytes.Contains(stanza, []byte("Auto-Installed: 1")) {
+		return dependency, nil
+	}
+	return "", nil
+}
+
+// Newer lists the packages that can be upgraded.
+func (apt) Newer(ctx context.Context, l handler.Request) (map[string]string, error) {
+	out, err := ask(ctx, l, "apt", "list", "--upgradable")
+	newer := map[string]string{}
+	for line := range strings.Lines(out) {
+		// curl/stable-security 7.88.1-10+deb12u8 amd64 [upgradable from: 7.88.1-10+deb12u7]
+		name, rest, ok := strings.Cut(line, "/")
+		if f := strings.Fields(rest); ok && len(f) > 3 && newer[name] == "" {
+			newer[name] = f[1]
+		}
+	}
+	return newer, err
+}
+
+// Offer follows the preferences of the machine. If no package has the name, apt takes it for
+// a regular expression and answers for others.
+func (apt) Offer(ctx context.Context, l handler.Request, name string) (o Offer, err error) {
+	out, err := ask(ctx, l, "apt-cache", "policy", "--", name)
+	if err != nil {
+		return o, err
+	}
+	_, out, _ = strings.Cut("\n"+out, "\n"+name+":\n")
+	for line := range strings.Lines(out) {
+		if line[0] != ' ' {
+			break
+		}
+		if candidate, ok := strings.CutPrefix(line, "  Candidate: "); ok && candidate != "(none)\n" {
+			o.Candidate = strings.TrimSpace(candidate)
+		}
+		// " *** 7.88.1-10 500", or five spaces for one that is not installed.
+		if f := strings.Fields(strings.TrimPrefix(line, " ***")); len(f) == 2 && len(line) > 5 && line[4] == ' ' && line[5] != ' ' {
+			o.Versions = append(o.Versions, f[0])
+		}
+	}
+	if len(o.Versions) > 0 {
+		return o, nil
+	}
+	out, err = ask(ctx, l, "apt-cache", "showpkg", "--", name)
+	_, out, _ = strings.Cut("\n"+out, "\nPackage: "+name+"\n")
+	out, _, _ = strings.Cut(out, "\nPackage: ")
+	_, providers, _ := strings.Cut(out, "\nReverse Provides: \n")
+	for line := range strings.Lines(providers) {
+		if f := strings.Fields(line); len(f) > 0 && !slices.Contains(o.Real, f[0]) {
+			o.Real = append(o.Real, f[0])
+		}
+	}
+	return o, err
+}
+
+// aptFailed matches a mirror that failed. The exit code can be 0 if there are old lists.
+var aptFailed = regexp.MustCompile(`(?m)^Err:\d+ (.*)`)
+
+// Do removes no other package and asks no questions.
+func (apt) Do(ctx context.Context, c handler.Call, change Change) error {
+	do := func(argv ...string) error {
+		out, err := c.Run.Run(ctx, command.Cmd{Argv: argv, Env: []string{"DEBIAN_FRONTEND=noninteractive", "NEEDRESTART_MODE=l", "APT_LISTCHANGES_FRONTEND=none"}})
+		if found := aptFailed.FindSubmatch(out); found != nil && err == nil && change.Action == Refresh {
+			return fmt.Errorf("run apt-get update: no answer that can be used from %s", credentials.ReplaceAllString(string(found[1]), "://"))
+		}
+		return conflict(change, string(out), err)
+	}
+	install := []string{"apt-get", "-q", "-y", "--allow-downgrades", "--no-remove", "-o", "Acquire::Retries=0", "-o", "DPkg::Lock::Timeout=5",
+		"-o", "DPkg::Options::=--force-confdef", "-o", "DPkg::Options::=--force-confold", "install"}
+	switch change.Action {
+	case Refresh:
+		return do("apt-get", "-q", "-o", "APT::Update::Error-Mode=any", "-o", "Acquire::Retries=0", "update")
+	case Repair:
+		err := do("dpkg", "--force-confdef", "--force-confold", "--configure", "-a")
+		if exit := new(command.ExitError); errors.As(err, &exit) && strings.Contains(exit.Stderr, "dependency problems") {
+			return do(append(install, "--fix-broken")...) // what a package needs was not unpacked yet
+		}
+		return err
+	case Install:
+		if change.Was.Broken == dependency && change.Was.Version == change.Version {
+			return do("apt-mark", "manual", "--", change.Name)
+		}
+		if change.Was.Broken == halfInstalled {
+			install = append(install, "--reinstall")
+		}
+		return do(append(install, "--", change.Name+"="+change.Version)...)
+	case Remove:
+		// A failed removal leaves a mark in dpkg's database, so try it without one first.
+		if _, err := ask(ctx, c.Request, "dpkg", "--no-act", "--remove", "--", change.Name); err != nil {
+			return err
+		}
+		return do("dpkg", "--remove", "--", change.Name)
+	}
+	return do("apt-mark", string(change.Action), "--", change.Name)
+}
+
+// conflict adds the names of the packages that an installation would remove to its error.
+func conflict(change Change, out string, err error) error {
+	if exit := new(command.ExitError); errors.As(err, &exit) {
+		out += exit.Stderr // that of a unit has all of it
+	}
+	_, list, found := strings.Cut(out, "The following packages will be REMOVED:\n")
+	if err == nil || !found {
+		return err
+	}
+	var others []string
+	for line := range strings.Lines(list) {
+		if !strings.HasPrefix(line, " ") {
+			break
+		}
+		others = append(others, strings.Fields(line)...)
+	}
+	return fmt.Errorf("%w: %w", conflictsWith(change.Name, others, "apt-get", "install", change.Name+"="+change.Version), err)
+}

@@ -1,0 +1,200 @@
+package packages
+
+import (
+	"context"
+	"errors"
+	"path"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/tlspu/keel/core/handler"
+	"github.com/tlspu/keel/core/host"
+)
+
+// Dnf is the package manager of Fedora, RHEL and their like. On a machine that has only
+// yum, it uses yum, but cannot hold packages.
+func Dnf() Manager {
+	return Manager{
+		Systems: []string{"fedora", "rhel", "centos", "rocky", "almalinux", "ol", "amzn"},
+		Locks:   rpmLocks(), LockedCode: 200, Tool: dnf{},
+	}
+}
+
+type dnf struct{}
+
+// program returns the command that the machine has.
+func (dnf) program(files *host.View) string {
+	if _, err := files.Stat("/usr/bin/dnf"); host.IsMissing(err) {
+		if _, err := files.Stat("/usr/bin/yum"); err == nil {
+			return "yum"
+		}
+	}
+	return "dnf"
+}
+
+// dnfHeld matches the name of a held package, in the files of dnf 4 and dnf 5.
+var dnfHeld = regexp.MustCompile(`(?m)^(?:([^#!\s]+)-\d+:[^-\s]+-[^-\s]+|name *= *"([^"]+)")$`)
+
+func (d dnf) Installed(ctx context.Context, l handler.Request, name string) (State, error) {
+	held := false
+	for _, file := range []string{"/etc/dnf/plugins/versionlock.list", "/etc/dnf/versionlock.toml"} {
+		text, err := l.Files.Read(file, maxConfig)
+		if err != nil && !host.IsMissing(err) {
+			return State{}, err
+		}
+		for _, match := range dnfHeld.FindAllStringSubmatch(string(text), -1) {
+			held = held || match[1]+match[2] == name
+		}
+	}
+	s, err := rpmInstalled(ctx, l, name, held)
+	if err != nil || len(s.Also) == 0 || d.program(l.Files) == "yum" {
+		return s, err
+	}
+	// An interrupted upgrade leaves two versions. The answer excludes kernels and the like.
+	out, err := d.ask(ctx, l, "-q", "repoquery", "--duplicates", "--qf", `%{name}\n`)
+	if slices.Contains(strings.Fields(out), name) {
+		s.Broken = halfInstalled
+	}
+	return s, err
+}
+
+// ask runs a query that does not refresh the lists. A repository whose lists were never
+// fetched has no packages yet.
+func (d dnf) ask(ctx context.Context, l handler.Request, args ...string) (string, error) {
+	return ask(ctx, l, append([]string{d.program(l.Files), "-C", "--setopt=exit_on_lock=True", "--setopt=*.skip_if_unavailable=True"}, args...)...)
+}
+
+// list returns name with architecture, version and repository of packages, the oldest
+// version first. It does not refresh the lists.
+func (d dnf) list(ctx context.Context, l handler.Request, args ...string) (rows [][]string, err error) {
+	out, err := d.ask(ctx, l, append([]string{"-q", "list"}, args...)...)
+	if exited(err, 1) && strings.Contains(strings.ToLower(err.Error()), "no matching packages to list") {
+		return nil, nil
+	}
+	for line := range strings.Lines(out) {
+		f, last := strings.Fields(line), len(rows)-1
+		switch {
+		case len(f) == 0:
+		case line[0] != ' ' && strings.Contains(f[0], "."): // or it is a heading
+			rows = append(rows, f)
+		case line[0] == ' ' && last >= 0 && len(rows[last]) < 3: // a long name has a line of its own
+			rows[last] = append(rows[last], f...)
+		}
+	}
+	return slices.DeleteFunc(rows, func(row []string) bool { return len(row) < 3 }), err
+}
+
+func (d dnf) Newer(ctx context.Context, l handler.Request) (map[string]string, error) {
+	which := "--upgrades"
+	if d.program(l.Files) == "yum" {
+		which = "updates"
+	}
+	rows, err := d.list(ctx, l, which)
+	newer := map[string]string{}
+	for _, row := range rows {
+		newer[row[0][:strings.LastIndexByte(row[0], '.')]] = row[1]
+	}
+	return newer, err
+}
+
+func (d dnf) Offer(ctx context.Context, l handler.Request, name string) (o Offer, err error) {
+	rows, err := d.list(ctx, l, "--showduplicates", name)
+	if err != nil {
+		return o, err
+	}
+	for _, row := range slices.Backward(rows) {
+		if !strings.HasPrefix(row[2], "@") { // which is installed
+			o.Versions = unique(o.Versions, row[1])
+		}
+	}
+	if len(o.Versions) > 0 {
+		o.Candidate = o.Versions[0]
+		return o, nil
+	}
+	if d.program(l.Files) == "yum" {
+		return o, nil // it has no such query
+	}
+	out, err := d.ask(ctx, l, "-q", "repoquery", "--whatprovides", name, "--qf", `%{name}\n`)
+	o.Real = unique(nil, strings.Fields(out)...)
+	return o, err
+}
+
+func (d dnf) Do(ctx context.Context, c handler.Call, change Change) error {
+	program := d.program(c.Files)
+	dnf := func(args ...string) error {
+		return do(ctx, c, append([]string{program, "-q", "-y", "--setopt=exit_on_lock=True"}, args...)...)
+	}
+	switch change.Action {
+	case Refresh:
+		if program == "yum" {
+			return dnf("--setopt=*.skip_if_unavailable=False", "makecache")
+		}
+		return dnf("--setopt=*.skip_if_unavailable=False", "makecache", "--refresh")
+	case Install:
+		verb, err := "install", error(nil)
+		if change.Was.Broken == halfInstalled && change.Was.Version == change.Version {
+			verb = "reinstall"
+		} else if program == "yum" && change.Was.Version != "" {
+			verb, err = d.direction(ctx, c.Request, change)
+		}
+		if err != nil {
+			return err
+		}
+		spec := change.Name + "-" + change.Version
+		plan, err := d.ask(ctx, c.Request, "--assumeno", verb, "--", spec)
+		if err != nil && (!exited(err, 1) || !strings.Contains(plan, "Transaction Summary")) {
+			return err
+		}
+		if others := dnfReplaces(plan); len(others) > 0 {
+			return conflictsWith(change.Name, others, program, verb, spec)
+		}
+		return dnf(verb, "--", spec)
+	case Remove:
+		return rpmRemove(ctx, c, change.Name)
+	case Hold, Unhold:
+		if program == "yum" {
+			return errors.New("hold: Keel holds packages with dnf, and this machine has only yum: leave hold out")
+		}
+		return dnf("versionlock", map[Action]string{Hold: "add", Unhold: "delete"}[change.Action], change.Name)
+	}
+	return nil // rpm leaves nothing to repair
+}
+
+// dnfReplaces returns the packages that an installation would remove, because others have
+// replaced them. No option forbids it. dnf 5 also lists older versions of the same package.
+func dnfReplaces(plan string) (others []string) {
+	by := ""
+	for line := range strings.Lines(plan) {
+		f := strings.Fields(line)
+		switch {
+		case len(f) < 2 || line[0] != ' ':
+		case f[0] != "replacing":
+			by = f[0]
+		default:
+			other := f[1]
+			if len(f) == 3 { // dnf 4 writes name.noarch
+				other = strings.TrimSuffix(other, path.Ext(other))
+			}
+			if other != by {
+				others = unique(others, other)
+			}
+		}
+	}
+	return others
+}
+
+// direction returns the verb with which yum changes a version: its install ignores older ones.
+func (d dnf) direction(ctx context.Context, l handler.Request, change Change) (verb string, err error) {
+	rows, err := d.list(ctx, l, "--showduplicates", change.Name)
+	older := false
+	for _, row := range rows {
+		switch {
+		case row[1] == change.Version:
+			older = true
+		case row[1] == change.Was.Version && older:
+			return "downgrade", err
+		}
+	}
+	return "install", err
+}

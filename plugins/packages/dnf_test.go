@@ -1,0 +1,79 @@
+package packages
+
+import (
+	"maps"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/tlspu/keel/test/contract"
+	"github.com/tlspu/keel/test/recorded"
+)
+
+// Not recorded: this is the output of yum 3 according to its documentation.
+const yumDowngrades = `
+$ RPM
+| rpm	x86_64	1	4.11.3-48.el7
+| curl	x86_64	2	7.29.0-59.el7
+$ yum -C --setopt=exit_on_lock=True --setopt=*.skip_if_unavailable=True -q list --showduplicates curl
+| Installed Packages
+| curl.x86_64                      7.29.0-59.el7                      @base
+| Available Packages
+| curl.x86_64                      7.29.0-57.el7                      base
+| curl.x86_64                      7.29.0-59.el7                      base
+$ yum -C --setopt=exit_on_lock=True --setopt=*.skip_if_unavailable=True -q list --showduplicates curl
+| Installed Packages
+| curl.x86_64                      7.29.0-59.el7                      @base
+| Available Packages
+| curl.x86_64                      7.29.0-57.el7                      base
+| curl.x86_64                      7.29.0-59.el7                      base
+$ yum -C --setopt=exit_on_lock=True --setopt=*.skip_if_unavailable=True --assumeno downgrade -- curl-7.29.0-57.el7
+| Transaction Summary
+= 1
+! Exiting on user command
+$ yum -q -y --setopt=exit_on_lock=True downgrade -- curl-7.29.0-57.el7
+$ RPM
+| rpm	x86_64	1	4.11.3-48.el7
+| curl	x86_64	3	7.29.0-57.el7
+`
+
+func TestYum_downgrades(t *testing.T) {
+	query := `sh -c "exec rpm -qa --qf \"$0\" 2>&1" %{NAME}\t%{ARCH}\t%{INSTALLTIME}\t%|EPOCH?{%{EPOCH}:}:{}|%{VERSION}-%{RELEASE}\n`
+	script, err := recorded.Script(strings.ReplaceAll(strings.TrimSpace(yumDowngrades), "RPM", query))
+	if err != nil {
+		t.Fatal(err)
+	}
+	root, machine := t.TempDir(), &recorded.Runner{Script: script}
+	put(t, root, map[string]string{"/etc/os-release": "ID=centos\n", "/usr/bin/yum": ""})
+	changed, err := with(managers()).Ensure(t.Context(), contract.Call(t, root, machine, map[string]string{"name": "curl", "version": "7.29.0-57.el7"}))
+	if err != nil || !changed {
+		t.Errorf("changed %t, error %v", changed, err)
+	}
+	if err := machine.Left(); err != nil {
+		t.Error(err)
+	}
+}
+
+// The first is recorded. The second is the output of dnf 5 according to its documentation.
+func TestDnf_replaces(t *testing.T) {
+	for plan, want := range map[string][]string{
+		"Installing:\n keel-new             noarch             1-1             test             6.1 k\n     replacing  keel-old8.2.noarch 1-1\n":                                         {"keel-old8.2"},
+		"Upgrading:\n keel-new8.2 noarch 2-1 test 6.1 KiB\n   replacing keel-new8.2 noarch 1-1 test 6.1 KiB\n   replacing keel-old8.2 noarch 1-1 test 6.1 KiB\n\nTransaction Summary:\n": {"keel-old8.2"},
+	} {
+		if got := dnfReplaces(plan); !slices.Equal(got, want) {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	}
+}
+
+// A long name has a line of its own, and messages may stand between packages.
+func TestDnf_lines(t *testing.T) {
+	run := answers{"dnf": func([]string) (string, error) {
+		return "Available Packages\nkeel-with-a-name-that-fills-the-line.noarch\n                       1:1-1      test\nSecurity: kernel-core-4.18 is running\nkeel.noarch 2-1 test\n", nil
+	}}
+	got, err := dnf{}.Newer(t.Context(), contract.Call(t, t.TempDir(), run, nil).Request)
+	want := map[string]string{"keel-with-a-name-that-fills-the-line": "1:1-1", "keel": "2-1"}
+	if !maps.Equal(got, want) || err != nil {
+		t.Errorf("got %v, %v, want %v", got, err, want)
+	}
+}

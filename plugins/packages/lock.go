@@ -1,0 +1,169 @@
+package packages
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/tlspu/keel/core/command"
+	"github.com/tlspu/keel/core/drift"
+	"github.com/tlspu/keel/core/host"
+)
+
+const (
+	// unit is the systemd unit of all changes on a machine. They continue if Keel ends,
+	// and never run concurrently.
+	unit = "keel-packages"
+	// refreshTimeout is how long mirrors may take to answer.
+	refreshTimeout = 5 * time.Minute
+
+	// lockPatience is how long to try for a lock before other NodeConfigs run, lockPoll
+	// the interval between attempts, and lockPause the time until the next run.
+	lockPatience = 5 * time.Second
+	lockPoll     = time.Second
+	lockPause    = 10 * time.Second
+	// unitPause is the same for the unit of a killed agent.
+	unitPause = 2 * time.Second
+
+	// maxLocks is the size limit of /proc/locks.
+	maxLocks = 4 << 20
+)
+
+// credentials matches the user and password in the address of a repository.
+var credentials = regexp.MustCompile(`://[^/\s]*@`)
+
+// mayBeLocked matches what a package manager says that another program has locked, and what
+// systemd-run says of any failure if there is no journal.
+var mayBeLocked = regexp.MustCompile(`(?i)lock|finished with result`)
+
+// patient runs the commands of a package manager. If another program has locked it, it
+// retries for a moment and then returns a *drift.Wait.
+type patient struct {
+	client
+	files  *host.View
+	next   command.Runner
+	action Action // of the commands that are not queries
+}
+
+// Run runs a command. One that changes packages continues if Keel or its pod ends. Some
+// package managers explain a failure on standard output.
+func (p patient) Run(ctx context.Context, c command.Cmd) ([]byte, error) {
+	switch {
+	case c.Query:
+	case p.action == Refresh:
+		c.Timeout = refreshTimeout
+	default:
+		c.Finish, c.Unit = true, unit
+	}
+	late := time.NewTimer(lockPatience)
+	defer late.Stop()
+	poll := time.NewTicker(lockPoll)
+	defer poll.Stop()
+	for {
+		out, err := p.next.Run(ctx, c)
+		exit := new(command.ExitError)
+		if errors.As(err, &exit) {
+			exit.Stderr = credentials.ReplaceAllString(cmp.Or(exit.Stderr, string(out)), "://")
+		}
+		who := p.busy(err, exit)
+		if who == "" {
+			return out, err
+		}
+		select {
+		case <-ctx.Done():
+			return nil, fmt.Errorf("run %s: %w", c, ctx.Err())
+		case <-late.C:
+			return nil, p.wait(who, lockPause)
+		case <-poll.C:
+		}
+	}
+}
+
+func (p patient) wait(who string, pause time.Duration) error {
+	return &drift.Wait{Until: p.now().Add(pause), Reason: "the package manager is locked: " + who, GiveUp: p.want.patience}
+}
+
+// busy returns who has locked the package manager, if a command failed because of that.
+func (p patient) busy(err error, exit *command.ExitError) string {
+	running := (*command.RunningError)(nil)
+	switch {
+	case errors.As(err, &running):
+		return "unit " + running.Unit + " still runs"
+	case !errors.As(err, &exit):
+		return ""
+	case exit.Code == p.LockedCode:
+		said := "another program runs"
+		for line := range strings.Lines(exit.Stderr) {
+			if strings.Contains(line, "locked") {
+				said = strings.TrimSpace(line)
+			}
+		}
+		if strings.Contains(said, "(") { // it names the program
+			return said
+		}
+		return cmp.Or(holder(p.files, p.Manager), said)
+	case !mayBeLocked.MatchString(exit.Stderr): // it failed for another reason
+		return ""
+	}
+	return holder(p.files, p.Manager)
+}
+
+// holder names the process that has locked a package manager, according to /proc: the
+// one with the first of the lock files, because a program's helpers lock the others. It
+// returns "" if there is none, or if /proc does not show it.
+func holder(files *host.View, m Manager) (who string) {
+	locks := append(m.Locks[:len(m.Locks):len(m.Locks)], m.LockFile)
+	first := len(locks)
+	for _, pid := range lockers(files, m) {
+		open, unread := files.List("/proc/" + pid + "/fd")
+		name, _ := files.Read("/proc/"+pid+"/comm", 1<<10)
+		name = bytes.TrimSpace(name)
+		for _, fd := range open {
+			to, err := files.Readlink("/proc/" + pid + "/fd/" + fd)
+			unread = cmp.Or(unread, err)
+			i := slices.IndexFunc(locks, func(lock string) bool { return lock != "" && strings.HasSuffix(to, lock) }) // in a chroot the path is longer
+			if err == nil && i >= 0 && i < first {
+				first, who = i, fmt.Sprintf("process %s (%s)", pid, name)
+			}
+		}
+		// An unprivileged pod may not see what a pacman has open.
+		if who == "" && m.LockFile != "" && unread != nil && !host.IsMissing(unread) && string(name) == "pacman" {
+			who = fmt.Sprintf("process %s (%s)", pid, name)
+		}
+	}
+	return who
+}
+
+// lockers lists the processes that may have locked a package manager. Files of the same
+// name in containers are other files.
+func lockers(files *host.View, m Manager) (processes []string) {
+	if _, err := files.Lstat(m.LockFile); m.LockFile != "" && err == nil {
+		processes, _ = files.List("/proc")
+		return processes
+	}
+	inodes := map[string]bool{}
+	for _, lock := range m.Locks {
+		if info, err := files.Stat(lock); err == nil {
+			inodes[strconv.FormatUint(info.Inode(), 10)] = true
+		}
+	}
+	list, _ := files.Read("/proc/locks", maxLocks)
+	for line := range strings.Lines(string(list)) {
+		// 1: POSIX  ADVISORY  WRITE 1234 08:01:131 0 EOF
+		f := strings.Fields(line)
+		if len(f) < 8 || f[1] == "->" { // an arrow marks a process that waits
+			continue
+		}
+		if inode := f[5][strings.LastIndexByte(f[5], ':')+1:]; inodes[inode] && !slices.Contains(processes, f[4]) {
+			processes = append(processes, f[4])
+		}
+	}
+	return processes
+}

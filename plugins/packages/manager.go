@@ -1,0 +1,171 @@
+package packages
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"slices"
+	"strings"
+
+	"github.com/tlspu/keel/core/command"
+	"github.com/tlspu/keel/core/handler"
+	"github.com/tlspu/keel/core/plugin"
+)
+
+// A Manager is one package manager, registered under its name.
+type Manager struct {
+	Systems []string // IDs in os-release, each exactly
+	// These show that another program has locked it: files with a lock, a file that exists
+	// only during that time, and the exit code of a command that fails because of it.
+	Locks      []string
+	LockFile   string
+	LockedCode int
+	Tool
+}
+
+// A Tool runs the commands of a package manager and parses their output. The handler makes
+// all decisions. A failed query is an error, never "not installed".
+type Tool interface {
+	// Installed lists all packages, and returns one of them. The queries are the same for
+	// every name, unless that package is installed in several versions.
+	Installed(ctx context.Context, l handler.Request, name string) (State, error)
+	// Newer returns the newest version of each package for which the lists have a newer
+	// one than is installed.
+	Newer(ctx context.Context, l handler.Request) (map[string]string, error)
+	// Offer returns what the lists contain for a name, without refreshing them.
+	Offer(ctx context.Context, l handler.Request, name string) (Offer, error)
+	// Owned returns those of the files that belong to a package, in one query.
+	Owned(ctx context.Context, l handler.Request, files []string) ([]string, error)
+	// Do makes one change.
+	Do(ctx context.Context, c handler.Call, change Change) error
+}
+
+// A State is one package on a machine, and what matters about all others.
+type State struct {
+	Package
+	There bool // it is installed, at least in part
+	// Interrupted describes a run that was killed. It must be repaired before any change.
+	Interrupted string
+	// All is the listing of all packages. It differs if any of them changed.
+	All string
+}
+
+// A Package is installed, at least in part.
+type Package struct {
+	Version string
+	Also    []string // other versions that are there beside it, as of kernels
+	Held    bool     // also one that is not there: it cannot be installed
+	// Broken is why the package does not count as installed, such as "half-configured".
+	Broken string
+}
+
+// maxConfig is the size limit of a package manager's own files.
+const maxConfig = 64 << 20
+
+const (
+	// dependency marks a package that is removed when no other needs it.
+	dependency = "only as a dependency"
+	// halfInstalled marks a package that must be installed again.
+	halfInstalled = "half-installed"
+)
+
+func (p Package) String() string {
+	if p.Broken == "" {
+		return p.Version
+	}
+	return p.Version + " (" + p.Broken + ")"
+}
+
+// An Offer is what the lists contain for a name.
+type Offer struct {
+	Candidate string   // the version that the machine's preferences choose; empty: none
+	Versions  []string // all, newest first
+	Real      []string // packages that a virtual name or a group stands for
+}
+
+// A Change is what a package manager must do.
+type Change struct {
+	Action
+	Name    string  // of the package, for all but Refresh and Repair
+	Version string  // for Install
+	Was     Package // what is there
+}
+
+// Action is the kind of a Change.
+type Action string
+
+// The actions.
+const (
+	Refresh Action = "refresh"
+	Repair  Action = "repair" // what State.Interrupted says
+	Install Action = "install"
+	Remove  Action = "remove" // it alone: one that others need is an error
+	Hold    Action = "hold"
+	Unhold  Action = "unhold"
+)
+
+// manager returns the package manager of a machine, by name or by the exact ID in
+// os-release. ID_LIKE does not say how packages are managed.
+func (h Handler) manager(l handler.Request, name string) (Manager, error) {
+	if name != "" {
+		m, err := h.managers.Lookup(name)
+		if err != nil {
+			return m, fmt.Errorf("manager: %w", err)
+		}
+		return m, nil
+	}
+	release, err := l.Files.Release()
+	if err != nil {
+		return Manager{}, fmt.Errorf("find the package manager: %w", err)
+	}
+	id := release["ID"]
+	if id.Err != nil {
+		return Manager{}, fmt.Errorf("find the package manager: %w", id.Err)
+	}
+	var known []string
+	for _, name := range h.managers.Names() {
+		m, err := h.managers.Lookup(name)
+		if err != nil {
+			return m, err
+		}
+		if slices.Contains(m.Systems, id.Value) {
+			return m, nil
+		}
+		known = append(known, m.Systems...)
+	}
+	slices.Sort(known)
+	return Manager{}, fmt.Errorf("find the package manager: %w", plugin.Unknown("ID in os-release", id.Value, known))
+}
+
+// ask runs one query.
+func ask(ctx context.Context, l handler.Request, argv ...string) (string, error) {
+	out, err := l.Query.Run(ctx, command.Cmd{Argv: argv, Query: true})
+	if errors.Is(err, fs.ErrNotExist) {
+		err = missing(argv[0])
+	}
+	return string(out), err
+}
+
+func missing(name string) error {
+	return fmt.Errorf("this machine has no command %s: install it", name)
+}
+
+// do runs one command that changes something.
+func do(ctx context.Context, c handler.Call, argv ...string) error {
+	_, err := c.Run.Run(ctx, command.Cmd{Argv: argv})
+	return err
+}
+
+// conflictsWith returns the error for an installation that would remove other packages. A
+// package that others need cannot be removed first, but replaced by hand with a command.
+func conflictsWith(name string, others []string, command ...string) error {
+	return fmt.Errorf("package %s conflicts with %s, and Keel removes no package unasked: declare that ensure: absent, or replace it by hand with: %s",
+		name, handler.Listed(others), strings.Join(command, " "))
+}
+
+// exited reports whether a command ran and ended with one of the codes.
+func exited(err error, codes ...int) bool {
+	exit := new(command.ExitError)
+	return errors.As(err, &exit) && slices.Contains(codes, exit.Code)
+}

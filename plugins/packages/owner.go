@@ -1,0 +1,181 @@
+package packages
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/tlspu/keel/core/command"
+	"github.com/tlspu/keel/core/handler"
+)
+
+// maxUnowned is about how much one query says on standard error about files that belong to
+// no package, in bytes. An ExitError has the last 4 KiB, which must show other errors too.
+const maxUnowned = 3 << 10
+
+// noOwner matches what package managers say about a file that belongs to no package, and
+// harmless warnings. That dpkg lost the list of files of a package is not harmless.
+var noOwner = regexp.MustCompile(`(?m)^(dpkg-query: no path found matching pattern .*|dpkg-query: warning: parsing file .*\n .*|error: No package owns .*|ERROR: .*: Could not find owner package|(warning|WARNING): .*)$`)
+
+// Unowned returns those of the files that no package owns, according to the machine's own
+// package manager. Their paths must have no symlinks but the last name. It returns an error
+// while packages change: a new file belongs to its package only at the end.
+func (h Handler) Unowned(ctx context.Context, l handler.Request, files []string) (unowned []string, err error) {
+	if len(files) == 0 {
+		return nil, nil
+	}
+	m, err := h.manager(l, "")
+	if err != nil {
+		return nil, err
+	}
+	changing := holder(l.Files, m) // before the query: the files are older than a later run
+	state, err := m.Installed(ctx, l, "")
+	if err != nil { // a lost database owns nothing
+		return nil, err
+	}
+	for _, file := range files {
+		if strings.ContainsFunc(file, func(r rune) bool { return r < ' ' }) {
+			return nil, fmt.Errorf("no package manager can be asked for the file %q: rename or remove it by hand", file)
+		}
+	}
+	for len(files) > 0 {
+		n := 0
+		for said := 0; n < len(files) && said < maxUnowned; n++ {
+			for _, name := range aliases(files[n]) {
+				said += len(name) + 50
+			}
+		}
+		some := files[:n]
+		files = files[n:]
+		owned, err := m.Owned(ctx, l, some)
+		if err != nil {
+			return nil, err
+		}
+		for _, file := range some {
+			if !slices.Contains(owned, file) {
+				unowned = append(unowned, file)
+			}
+		}
+	}
+	switch {
+	case len(unowned) == 0:
+	case changing != "":
+		return nil, fmt.Errorf("packages are changing, so %s may belong to one: wait for %s", unowned[0], changing)
+	case state.Interrupted != "":
+		return nil, fmt.Errorf("%s, so %s may belong to it: complete that first", state.Interrupted, unowned[0])
+	}
+	return unowned, nil
+}
+
+// Owned asks dpkg, which knows files by the path in their package: for /usr/lib/x that can
+// be /lib/x.
+func (apt) Owned(ctx context.Context, l handler.Request, files []string) (owned []string, err error) {
+	literal := strings.NewReplacer(`\`, `\\`, `*`, `\*`, `?`, `\?`, `[`, `\[`)
+	const itself = "/usr/bin/dpkg"
+	argv := []string{"dpkg-query", "-S", itself}
+	for _, file := range files {
+		for _, name := range aliases(file) {
+			argv = append(argv, literal.Replace(name))
+		}
+	}
+	out, err := askOwners(ctx, l, argv...)
+	if err != nil {
+		return nil, err
+	}
+	known := map[string]bool{}
+	for line := range strings.Lines(out) {
+		if _, file, ok := strings.Cut(strings.TrimSuffix(line, "\n"), ": /"); ok {
+			known["/"+file] = true
+		}
+	}
+	if !known[itself] {
+		return nil, lost("dpkg")
+	}
+	return anyOf(files, known), nil
+}
+
+// aliases returns the paths under which a package may have a file of a system whose /lib
+// is a symlink to /usr/lib.
+func aliases(file string) []string {
+	if short, ok := strings.CutPrefix(file, "/usr/"); ok {
+		return []string{file, "/" + short}
+	}
+	return []string{file}
+}
+
+// anyOf returns the files that are known under one of their aliases.
+func anyOf(files []string, known map[string]bool) (owned []string) {
+	for _, file := range files {
+		if slices.ContainsFunc(aliases(file), func(name string) bool { return known[name] }) {
+			owned = append(owned, file)
+		}
+	}
+	return owned
+}
+
+func (dnf) Owned(ctx context.Context, l handler.Request, files []string) ([]string, error) {
+	return rpmOwned(ctx, l, files)
+}
+
+func (zypper) Owned(ctx context.Context, l handler.Request, files []string) ([]string, error) {
+	return rpmOwned(ctx, l, files)
+}
+
+// rpmOwned asks rpm, which names the files that belong to no package, and counts them in
+// its exit code.
+func rpmOwned(ctx context.Context, l handler.Request, files []string) ([]string, error) {
+	out, err := ask(ctx, l, append([]string{"rpm", "-qf", "--qf", `%{NAME}\n`}, files...)...)
+	owned := slices.DeleteFunc(slices.Clone(files), func(file string) bool {
+		return strings.Contains("\n"+out, "\nfile "+file+" is not owned by any package\n")
+	})
+	if none := len(files) - len(owned); none > 0 && exited(err, none) && !strings.Contains(err.Error(), "error: ") {
+		err = nil
+	}
+	return owned, err
+}
+
+// Owned asks pacman.
+func (pacman) Owned(ctx context.Context, l handler.Request, files []string) ([]string, error) {
+	return ownedBy(ctx, l, files, append([]string{"pacman", "-Qo"}, files...)...)
+}
+
+// Owned asks apk, which knows files as dpkg does.
+func (apk) Owned(ctx context.Context, l handler.Request, files []string) ([]string, error) {
+	argv := []string{"apk", "info", "--who-owns"}
+	for _, file := range files {
+		argv = append(argv, aliases(file)...)
+	}
+	return ownedBy(ctx, l, files, argv...)
+}
+
+// ownedBy runs a query that answers "FILE is owned by PACKAGE".
+func ownedBy(ctx context.Context, l handler.Request, files []string, argv ...string) ([]string, error) {
+	out, err := askOwners(ctx, l, argv...)
+	if err != nil {
+		return nil, err
+	}
+	known := map[string]bool{}
+	for line := range strings.Lines(out) {
+		if file, _, ok := strings.Cut(line, " is owned by "); ok {
+			known[file] = true
+		}
+	}
+	return anyOf(files, known), nil
+}
+
+// askOwners runs a query that fails if a file belongs to no package. Any other error may
+// mean that it does not know all files of packages.
+func askOwners(ctx context.Context, l handler.Request, argv ...string) (string, error) {
+	out, err := ask(ctx, l, argv...)
+	if exit := new(command.ExitError); errors.As(err, &exit) && exit.Stderr != "" {
+		other, _, _ := strings.Cut(strings.TrimSpace(noOwner.ReplaceAllString(exit.Stderr, "")), "\n")
+		if other == "" {
+			return out, nil
+		}
+		err = fmt.Errorf("ask %s which package owns a file: %s", argv[0], other)
+	}
+	return out, err
+}

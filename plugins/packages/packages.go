@@ -1,0 +1,185 @@
+// Package packages manages packages with the package manager of the machine: whether one is
+// installed, at which version, and whether it is held.
+package packages
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/tlspu/keel/core/command"
+	"github.com/tlspu/keel/core/drift"
+	"github.com/tlspu/keel/core/handler"
+	"github.com/tlspu/keel/core/plugin"
+)
+
+// Handler manages one package. It keeps no state between calls.
+type Handler struct {
+	managers *plugin.Registry[Manager]
+	now      func() time.Time
+}
+
+// New returns the handler for the package managers of a registry.
+func New(managers *plugin.Registry[Manager]) Handler {
+	return Handler{managers: managers, now: time.Now} //nolint:forbidigo // tests set another clock
+}
+
+// Name is "package".
+func (Handler) Name() string { return "package" }
+
+// Params describes what the handler takes.
+func (Handler) Params() []handler.Param {
+	return []handler.Param{
+		{Name: "name", Kind: "string", Required: true,
+			Help: `The package by its own name: no group, no virtual name, no file.`},
+		{Name: "version", Kind: "string",
+			Help: `The version as the package manager writes it, with its release. "*" stands for any text, as in "5.2.*". A newer one is downgraded. Left out, any version will do.`},
+		{Name: "ensure", Kind: "enum:present|absent|latest", Default: "present",
+			Help: `Whether the package is installed. With latest it is also upgraded, and lists older than an hour are refreshed.`},
+		{Name: "hold", Kind: "bool",
+			Help: `Whether the package is held back from upgrades by others. Left out, a package that is held stays so and is never changed.`},
+		{Name: "manager", Kind: "string",
+			Help: `The package manager by name, as in "apt". Left out, the ID in os-release decides.`},
+		{Name: "lockTimeout", Kind: "duration", Default: defaultLockTimeout,
+			Help: `How long to retry while another program has locked the package manager.`},
+	}
+}
+
+// Claims is the package.
+func (Handler) Claims(params map[string]string) []string {
+	return []string{"package:" + params["name"]}
+}
+
+// Validate reports all missing or invalid parameters.
+func (h Handler) Validate(params map[string]string) error {
+	_, err := h.read(&handler.Values{Params: params, Raw: true})
+	return err
+}
+
+// client is the package manager of a machine, and what is wanted of it.
+type client struct {
+	Handler
+	Manager
+	want want
+}
+
+// client reads the parameters and finds the package manager.
+func (h Handler) client(ctx context.Context, l handler.Request) (c client, err error) {
+	c.Handler = h
+	c.want, err = h.read(l.Values())
+	if err == nil && l.Sensitive {
+		err = errors.New("name: the name and version of a package show in the machine's list of processes: take them from no Secret, and do not mark them sensitive")
+	}
+	if err == nil {
+		err = ctx.Err()
+	}
+	if err == nil {
+		c.Manager, err = h.manager(l, c.want.manager)
+		if err != nil && c.want.manager == "" {
+			err = fmt.Errorf("%w; or name it with the parameter manager", err)
+		}
+	}
+	return c, err
+}
+
+// look asks for the package. For latest, stale lists have no answer.
+func (c client) look(ctx context.Context, l handler.Request) (f found, err error) {
+	p := patient{client: c, files: l.Files, next: l.Query}
+	if err = l.CheckIdle(ctx, unit); errors.As(err, new(*command.RunningError)) {
+		err = p.wait(p.busy(err, nil), unitPause)
+	}
+	if err != nil {
+		return f, err
+	}
+	l.Query = p
+	f.want = c.want
+	if f.State, err = c.Installed(ctx, l, f.want.name); err != nil {
+		return f, err
+	}
+	if i := slices.IndexFunc(f.Also, f.want.accepts); i >= 0 && !f.want.accepts(f.Version) {
+		f.Version = f.Also[i]
+	}
+	if !f.want.latest {
+		return f, nil
+	}
+	if f.stale, err = c.stale(l.Files); err != nil || f.stale {
+		return f, err
+	}
+	newer, err := c.Newer(ctx, l)
+	f.newer = newer[f.want.name]
+	return f, err
+}
+
+// Observe returns the leaf "version", which is nil if the package is not installed, and
+// "hold" if it is declared. With latest, "lists" says whether they are too old to know
+// the latest version.
+func (h Handler) Observe(ctx context.Context, l handler.Request) (declared, observed drift.State, err error) {
+	c, err := h.client(ctx, l)
+	if err != nil {
+		return nil, nil, err
+	}
+	f, err := c.look(ctx, l)
+	if err != nil {
+		return nil, nil, err
+	}
+	leaf := func(name string, want, is any) {
+		declared = append(declared, drift.Field{Path: drift.Path{name}, Value: want})
+		observed = append(observed, drift.Field{Path: drift.Path{name}, Value: is})
+	}
+	leaf("version", f.declared(), f.observed())
+	if f.There && !f.met() && !f.want.absent {
+		declared[0].Display = f.declared() // so that a plan says from what to what
+	}
+	if f.want.hold != nil {
+		leaf("hold", *f.want.hold, f.There && f.Held)
+	}
+	if f.want.latest {
+		leaf("lists", "fresh", map[bool]string{false: "fresh", true: "stale"}[f.stale])
+	}
+	return declared, observed, nil
+}
+
+// found is the state of a package, and what is wanted of it.
+type found struct {
+	State
+	want  want
+	newer string // with latest: a newer version in the lists
+	stale bool   // with latest: the lists are too old to know
+}
+
+// met reports whether the package is as wanted, apart from hold.
+func (f found) met() bool {
+	if f.want.absent || !f.There {
+		return f.want.absent && !f.There
+	}
+	return f.Broken == "" && f.newer == "" && f.want.accepts(f.Version)
+}
+
+func (f found) observed() any {
+	if !f.There {
+		return nil
+	}
+	return f.String()
+}
+
+// declared returns what should be observed. Of several versions that match it is the
+// installed one.
+func (f found) declared() any {
+	switch {
+	case f.met():
+		return f.observed()
+	case f.want.absent:
+		return nil
+	case f.want.version != "":
+		return f.want.version
+	case f.newer != "":
+		return f.newer
+	case f.There:
+		return f.Version // without what is broken
+	case f.want.latest:
+		return "latest"
+	}
+	return "any"
+}

@@ -1,0 +1,278 @@
+package packages
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/tlspu/keel/core/command"
+	"github.com/tlspu/keel/core/handler"
+	"github.com/tlspu/keel/core/host"
+)
+
+// Pacman is the package manager of Arch Linux and its like. It supports only upgrades of the
+// whole system, which Keel never runs. Keel installs packages, and versions in the cache.
+func Pacman() Manager {
+	return Manager{
+		Systems:  []string{"arch", "archarm", "manjaro", "endeavouros"},
+		LockFile: pacmanLock, Tool: pacman{},
+	}
+}
+
+type pacman struct{}
+
+const (
+	pacmanLock   = "/var/lib/pacman/db.lck"
+	pacmanLog    = "/var/log/pacman.log"
+	pacmanConfig = "/etc/pacman.conf"
+	pacmanCache  = "/var/cache/pacman/pkg/"
+)
+
+var errWhole = errors.New("pacman upgrades the whole system or nothing: run pacman -Syu by hand")
+
+func (p pacman) Installed(ctx context.Context, l handler.Request, name string) (State, error) {
+	out, err := ask(ctx, l, "pacman", "-Q")
+	if err != nil {
+		return State{}, err
+	}
+	ignored, err := ask(ctx, l, "pacman-conf", "IgnorePkg")
+	if err != nil {
+		return State{}, err
+	}
+	s, whole := State{All: out}, false
+	for line := range strings.Lines(out) {
+		found, version, _ := strings.Cut(strings.TrimSuffix(line, "\n"), " ")
+		whole = whole || found == "pacman"
+		if found == name {
+			s.Package, s.There = Package{Version: version, Held: slices.Contains(strings.Fields(ignored), name)}, true
+		}
+	}
+	if !whole {
+		return s, lost("pacman")
+	}
+	killed, stale, err := p.killed(l.Files)
+	if stale {
+		s.Interrupted = "pacman was killed"
+	}
+	if killed != "" {
+		s.Interrupted += " while it installed " + killed
+	}
+	begun, unread := begun(l.Files, name)
+	if s.There && (killed == name || begun == s.Version) {
+		s.Broken = halfInstalled
+	}
+	return s, both(err, unread)
+}
+
+// pacmanDone matches an unpacked package in the log of pacman.
+var pacmanDone = regexp.MustCompile(`\[ALPM\] (?:installed|upgraded|downgraded|reinstalled) (\S+) `)
+
+// killed reports whether a killed pacman left its lock, and the package whose script may not
+// have completed.
+func (pacman) killed(files *host.View) (name string, stale bool, err error) {
+	if _, err := files.Lstat(pacmanLock); err != nil {
+		return "", false, nil //nolint:nilerr // pacman says so if it cannot take its lock
+	}
+	if processes, err := files.List("/proc"); err != nil || len(processes) == 0 || holder(files, Pacman()) != "" {
+		return "", false, nil //nolint:nilerr // nobody can tell whether it runs
+	}
+	log, err := files.Read(pacmanLog, maxConfig)
+	last := string(log[strings.LastIndex(string(log), "[ALPM] transaction started")+1:])
+	if done := pacmanDone.FindAllStringSubmatch(last, -1); len(done) > 0 && !strings.Contains(last, "[ALPM] transaction completed") {
+		name = done[len(done)-1][1]
+	}
+	return name, true, err
+}
+
+func (pacman) Newer(context.Context, handler.Request) (map[string]string, error) {
+	return nil, errWhole
+}
+
+// cached returns the versions of a package in the cache and their files, the newest file
+// first.
+func (pacman) cached(ctx context.Context, l handler.Request, name string) (versions, files []string, err error) {
+	out, err := ask(ctx, l, "ls", "-t", pacmanCache)
+	if exited(err, 2) { // there is none
+		return nil, nil, nil
+	}
+	form := regexp.MustCompile(`^` + regexp.QuoteMeta(name) + `-([^-]+-[^-]+)-[^-]+\.pkg\.tar(\.[a-z0-9]+)?$`)
+	for file := range strings.Lines(out) {
+		file = strings.TrimSpace(file)
+		if found := form.FindStringSubmatch(file); found != nil && found[2] != ".sig" {
+			versions, files = append(versions, found[1]), append(files, pacmanCache+file)
+		}
+	}
+	return versions, files, err
+}
+
+func (p pacman) Offer(ctx context.Context, l handler.Request, name string) (o Offer, err error) {
+	if o.Candidate, err = p.candidate(ctx, l, name); err != nil {
+		return o, err
+	}
+	if o.Candidate == "" {
+		out, err := ask(ctx, l, "pacman", "-Sg", "--", name)
+		for line := range strings.Lines(out) {
+			if _, real, ok := strings.Cut(strings.TrimSpace(line), " "); ok {
+				o.Real = append(o.Real, real)
+			}
+		}
+		if !exited(err, 1) {
+			return o, err
+		}
+		out, err = ask(ctx, l, "pacman", "-Sddp", "--print-format", "%n", "--", name)
+		if exited(err, 1) {
+			return o, nil
+		}
+		o.Real = strings.Fields(out)
+		return o, err
+	}
+	cached, _, err := p.cached(ctx, l, name)
+	o.Versions = unique([]string{o.Candidate}, cached...)
+	return o, err
+}
+
+// candidate returns the version in the lists, or "".
+func (pacman) candidate(ctx context.Context, l handler.Request, name string) (string, error) {
+	out, err := ask(ctx, l, "pacman", "-Si", "--", name)
+	if exited(err, 1) && strings.Contains(err.Error(), "was not found") {
+		return "", nil
+	}
+	_, version, _ := strings.Cut(out, "\nVersion         : ")
+	version, _, _ = strings.Cut(version, "\n")
+	return version, err
+}
+
+func (p pacman) Do(ctx context.Context, c handler.Call, change Change) error {
+	switch change.Action {
+	case Refresh:
+		return errWhole
+	case Repair:
+		return p.repair(ctx, c)
+	case Install:
+		return attempt(ctx, c, change, p.install) // it counts as installed even if unpacking failed
+	case Remove:
+		return p.run(ctx, c, "-R", "--noconfirm", "--", change.Name)
+	}
+	return p.ignore(ctx, c, change.Name, change.Action == Hold)
+}
+
+// run runs pacman. It prints the reason of an error in the last line of standard output.
+func (pacman) run(ctx context.Context, c handler.Call, args ...string) error {
+	out, err := c.Run.Run(ctx, command.Cmd{Argv: append([]string{"pacman"}, args...)})
+	lines := strings.Split(strings.TrimSpace(string(out)), "\n")
+	if why, ok := strings.CutPrefix(lines[len(lines)-1], ":: "); ok && exited(err, 1) {
+		return fmt.Errorf("%s: %w", why, err)
+	}
+	return err
+}
+
+// repair removes the lock of a killed pacman, and installs the interrupted package again.
+func (p pacman) repair(ctx context.Context, c handler.Call) error {
+	name, stale, err := p.killed(c.Files)
+	if err != nil || !stale {
+		return err
+	}
+	if _, err := c.Tree.Remove(pacmanLock); err != nil || name == "" {
+		return err
+	}
+	s, err := p.Installed(ctx, c.Request, name)
+	if err != nil || !s.There {
+		return err
+	}
+	return p.install(ctx, c, Change{Name: name, Version: s.Version})
+}
+
+// install installs a version from the cache, or from the lists. It refuses the latter while
+// other packages need an upgrade, because pacman does not support partial upgrades.
+func (p pacman) install(ctx context.Context, c handler.Call, change Change) error {
+	candidate, err := p.candidate(ctx, c.Request, change.Name)
+	if err != nil {
+		return err
+	}
+	if change.Version != candidate {
+		versions, files, err := p.cached(ctx, c.Request, change.Name)
+		if i := slices.Index(versions, change.Version); i >= 0 {
+			return p.run(ctx, c, "-U", "--noconfirm", "--", files[i])
+		}
+		return both(fmt.Errorf("version %s of package %s is not in the cache of pacman", change.Version, change.Name), err)
+	}
+	waiting, err := ask(ctx, c.Request, "pacman", "-Qu")
+	if err != nil && !exited(err, 1) { // which says that there are none
+		return err
+	}
+	if _, err := c.Files.Lstat(pacmanLock); err == nil {
+		waiting = "" // another pacman may be at it; this one will not start beside it
+	}
+	for line := range strings.Lines(waiting) {
+		if name, _, _ := strings.Cut(line, " "); name != change.Name && !strings.HasSuffix(line, " [ignored]\n") {
+			return fmt.Errorf("package %s waits for an upgrade, and others with it: %w", name, errWhole)
+		}
+	}
+	failed, err := p.failed(c.Files)
+	if err != nil {
+		return err
+	}
+	names := []string{change.Name}
+	for _, name := range failed {
+		switch candidate, err := p.candidate(ctx, c.Request, name); {
+		case err != nil:
+			return err
+		case candidate == "":
+			c.Note("pacman could not unpack all of package " + name + ", and no repository has it any more: install it from a file, or remove it")
+		default:
+			names = unique(names, name)
+		}
+	}
+	return p.run(ctx, c, append([]string{"-S", "--noconfirm", "--"}, names...)...)
+}
+
+// pacmanResult matches the result for a package in the log of pacman.
+var pacmanResult = regexp.MustCompile(`\[ALPM\] (error: problem occurred while \w+|installed|upgraded|downgraded|reinstalled|removed) (\S+)`)
+
+// failed returns the packages that pacman could not unpack, such as dependencies. It lists
+// them as installed, and its log says so after the error.
+func (pacman) failed(files *host.View) (names []string, err error) {
+	log, err := files.Read(pacmanLog, maxConfig)
+	if host.IsMissing(err) {
+		return nil, nil
+	}
+	problem := ""
+	for _, found := range pacmanResult.FindAllStringSubmatch(string(log), -1) {
+		switch result, name := found[1], found[2]; {
+		case strings.HasPrefix(result, "error"):
+			problem = name
+		case name == problem && result != "removed":
+			names, problem = unique(names, name), ""
+		default:
+			names = slices.DeleteFunc(names, func(n string) bool { return n == name })
+		}
+	}
+	return names, err
+}
+
+// ignore adds a package to IgnorePkg or removes it.
+func (pacman) ignore(ctx context.Context, c handler.Call, name string, held bool) error {
+	text, err := c.Files.Read(pacmanConfig, maxConfig)
+	if err != nil {
+		return err
+	}
+	var b strings.Builder
+	for line := range strings.Lines(string(text)) {
+		key, value, _ := strings.Cut(line, "=")
+		if names := strings.Fields(value); strings.TrimSpace(key) == "IgnorePkg" && slices.Contains(names, name) {
+			names = slices.DeleteFunc(names, func(n string) bool { return n == name })
+			if line = ""; len(names) > 0 {
+				line = "IgnorePkg = " + strings.Join(names, " ") + "\n"
+			}
+		}
+		b.WriteString(line)
+		if held && strings.TrimSpace(line) == "[options]" {
+			b.WriteString("IgnorePkg = " + name + "\n")
+		}
+	}
+	_, err = c.Tree.Put(ctx, pacmanConfig, strings.NewReader(b.String()), host.Attr{Last: host.Follow, Base: text})
+	return err
+}

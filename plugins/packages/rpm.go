@@ -1,0 +1,91 @@
+package packages
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/tlspu/keel/core/command"
+	"github.com/tlspu/keel/core/handler"
+)
+
+// rpmLocks returns the lock files of rpm, which dnf and zypper use too.
+func rpmLocks() []string {
+	return []string{"/var/lib/rpm/.rpm.lock", "/usr/lib/sysimage/rpm/.rpm.lock", "/usr/share/rpm/.rpm.lock"}
+}
+
+// rpmInstalled asks rpm. If a package is installed in several versions, such as a kernel,
+// Version is the one that was installed last.
+func rpmInstalled(ctx context.Context, l handler.Request, name string, held bool) (State, error) {
+	// rpm leaves out a package that it cannot read. It says so on standard error, and succeeds.
+	out, err := ask(ctx, l, "sh", "-c", `exec rpm -qa --qf "$0" 2>&1`, `%{NAME}\t%{ARCH}\t%{INSTALLTIME}\t%|EPOCH?{%{EPOCH}:}:{}|%{VERSION}-%{RELEASE}\n`)
+	if exit := new(command.ExitError); errors.As(err, &exit) && exit.Code == 127 { // of the shell
+		err = missing("rpm")
+	}
+	if err != nil {
+		return State{}, err
+	}
+	if _, unread, found := strings.Cut("\n"+out, "\nerror: "); found {
+		unread, _, _ = strings.Cut(unread, "\n")
+		return State{}, fmt.Errorf("rpm cannot read all packages: %s: repair its database with rpm --rebuilddb, or restore it from a backup", unread)
+	}
+	rows, err := rowsOf(name, "rpm", out)
+	s := State{All: out, Package: Package{Held: held}}
+	slices.Sort(rows) // by time
+	for _, row := range rows {
+		_, version, _ := strings.Cut(row, "\t")
+		if s.There {
+			s.Also = append(s.Also, s.Version)
+		}
+		s.Package, s.There = Package{Version: version, Also: s.Also, Held: held}, true
+	}
+	return s, err
+}
+
+// rowsOf returns the rows of a package in a list of dpkg or rpm, without name and
+// architecture, and without packages of a foreign architecture. The list must contain the
+// package manager itself: dpkg and rpm do not report that their database is lost.
+func rowsOf(name, manager, list string) (rows []string, err error) {
+	native := native(list, manager)
+	if native == "" {
+		return nil, lost(manager)
+	}
+	for line := range strings.Lines(list) {
+		if row, ok := strings.CutPrefix(line, name+"\t"); ok {
+			arch, rest, _ := strings.Cut(strings.TrimSuffix(row, "\n"), "\t")
+			if arch == native || arch == "all" || arch == "noarch" {
+				rows = append(rows, rest)
+			}
+		}
+	}
+	return rows, nil
+}
+
+// native returns the architecture of the package manager in such a list, or "".
+func native(list, manager string) string {
+	_, own, _ := strings.Cut("\n"+list, "\n"+manager+"\t")
+	arch, _, _ := strings.Cut(own, "\t")
+	return arch
+}
+
+func lost(manager string) error {
+	return fmt.Errorf("the database of %s lists not even %s: restore it from a backup", manager, manager)
+}
+
+// rpmRemove removes a package with rpm: dnf and zypper would also remove the packages that
+// depend on it.
+func rpmRemove(ctx context.Context, c handler.Call, name string) error {
+	return do(ctx, c, "rpm", "-e", "--allmatches", "--", name)
+}
+
+// unique appends the names that are not in the list yet.
+func unique(list []string, names ...string) []string {
+	for _, name := range names {
+		if !slices.Contains(list, name) {
+			list = append(list, name)
+		}
+	}
+	return list
+}

@@ -1,0 +1,134 @@
+package packages
+
+import (
+	"context"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/tlspu/keel/core/handler"
+	"github.com/tlspu/keel/core/host"
+)
+
+// Zypper is the package manager of SUSE.
+func Zypper() Manager {
+	return Manager{
+		Systems: []string{"opensuse-leap", "opensuse-tumbleweed", "sles"},
+		Locks:   rpmLocks(), LockedCode: 7, Tool: zypper{},
+	}
+}
+
+type zypper struct{}
+
+func (zypper) Installed(ctx context.Context, l handler.Request, name string) (State, error) {
+	text, err := l.Files.Read("/etc/zypp/locks", maxConfig)
+	if err != nil && !host.IsMissing(err) {
+		return State{}, err
+	}
+	held := false
+	for line := range strings.Lines(string(text)) {
+		locked, ok := strings.CutPrefix(line, "solvable_name:")
+		held = held || ok && strings.TrimSpace(locked) == name
+	}
+	s, err := rpmInstalled(ctx, l, name, held)
+	if err != nil || len(s.Also) == 0 {
+		return s, err
+	}
+	// An interrupted upgrade leaves two versions. Kernels may have several, and provide this.
+	out, err := ask(ctx, l, "rpm", "-q", "--provides", "--", name)
+	if !strings.Contains(out, "multiversion(") {
+		s.Broken = halfInstalled
+	}
+	return s, err
+}
+
+// table returns the rows of a table that zypper prints, the newest version first. Exit code
+// 104 means no rows, and 106 that a repository was skipped.
+func (zypper) table(ctx context.Context, l handler.Request, args ...string) (rows [][]string, err error) {
+	out, err := ask(ctx, l, append([]string{"zypper", "--non-interactive", "--quiet", "--no-refresh"}, args...)...)
+	if exited(err, 104, 106) {
+		err = nil
+	}
+	_, body, _ := strings.Cut(out, "-+-")
+	for line := range strings.Lines(body) {
+		columns := strings.Split(line, "|")
+		for i := range columns {
+			columns[i] = strings.TrimSpace(columns[i])
+		}
+		if len(columns) > 5 {
+			rows = append(rows, columns)
+		}
+	}
+	return rows, err
+}
+
+func (z zypper) Newer(ctx context.Context, l handler.Request) (map[string]string, error) {
+	rows, err := z.table(ctx, l, "list-updates", "--all") // those that are held too
+	newer := map[string]string{}
+	for _, row := range rows {
+		newer[row[2]] = row[4]
+	}
+	return newer, err
+}
+
+func (z zypper) Offer(ctx context.Context, l handler.Request, name string) (o Offer, err error) {
+	rows, err := z.table(ctx, l, "search", "--details", "--match-exact", "--type", "package", "--", name)
+	if err != nil {
+		return o, err
+	}
+	for _, row := range rows {
+		if row[5] != "(System Packages)" { // which no repository has
+			o.Versions = unique(o.Versions, row[3])
+		}
+	}
+	if len(o.Versions) > 0 {
+		o.Candidate = o.Versions[0]
+		return o, nil
+	}
+	rows, err = z.table(ctx, l, "search", "--details", "--provides", "--match-exact", "--type", "package", "--", name)
+	for _, row := range rows {
+		o.Real = unique(o.Real, row[1])
+	}
+	return o, err
+}
+
+// zypperRemoves matches the packages that an installation would remove. No option forbids it.
+var zypperRemoves = regexp.MustCompile(`going to be REMOVED:\n((?: .*\n)+)`)
+
+func (zypper) Do(ctx context.Context, c handler.Call, change Change) error {
+	zypper := func(args ...string) error {
+		err := do(ctx, c, append([]string{"zypper", "--non-interactive", "--quiet"}, args...)...)
+		if exited(err, 100, 101, 102, 103, 106, 107) { // it is done, and there is more to know
+			return nil
+		}
+		return err
+	}
+	switch change.Action {
+	case Refresh:
+		return zypper("refresh")
+	case Install:
+		argv := []string{"install", "--oldpackage", "--auto-agree-with-licenses"}
+		if change.Was.Broken == halfInstalled {
+			argv = append(argv, "--force")
+		}
+		argv = append(argv, "--", change.Name+"="+change.Version)
+		out, err := ask(ctx, c.Request, append([]string{"zypper", "--non-interactive", "--no-refresh", "install", "--dry-run"}, argv[1:]...)...)
+		if err != nil && !exited(err, 100, 101, 102, 103, 106, 107) {
+			return err
+		}
+		if found := zypperRemoves.FindStringSubmatch(out); found != nil {
+			others := slices.DeleteFunc(strings.Fields(found[1]), func(name string) bool { return name == change.Name })
+			if len(others) > 0 { // not only another version after an interrupted run
+				return conflictsWith(change.Name, others, "zypper", "install", change.Name+"="+change.Version)
+			}
+		}
+		return zypper(argv...)
+	case Remove:
+		return rpmRemove(ctx, c, change.Name)
+	case Hold:
+		return zypper("addlock", "--", change.Name)
+	case Unhold:
+		return zypper("removelock", "--", change.Name)
+	}
+	return nil // rpm leaves nothing to repair
+}
