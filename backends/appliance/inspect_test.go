@@ -18,7 +18,7 @@ import (
 
 // inspected runs "keel inspect" and returns its exit code and its output with ROOT in
 // place of the root.
-func inspected(t *testing.T, s inspectSettings) (code int, document, report string) {
+func inspected(t *testing.T, s inspectSettings) (code int, document, summary string) {
 	t.Helper()
 	var out, errs bytes.Buffer
 	e := env(s.Root, asked{t})
@@ -49,15 +49,15 @@ func TestInspect_roundTrip(t *testing.T) {
 			t.Fatal(err)
 		}
 		before := contract.Snapshot(t, root)
-		_, document, report := inspected(t, inspectSettings{Root: root})
-		if strings.Contains(document+report, "hunter2") {
-			t.Errorf("%s: a secret is in the output:\n%s\n%s", root, document, report)
+		_, document, summary := inspected(t, inspectSettings{Root: root})
+		if strings.Contains(document+summary, "hunter2") {
+			t.Errorf("%s: a secret is in the output:\n%s\n%s", root, document, summary)
 		}
 		for _, x := range targets(specOf(t, document), machineOf(env(root, asked{t}))) {
 			r := drift.Check(t.Context(), x)
 			for _, f := range r.Before {
 				explained := f.Verdict == drift.NotDeclared &&
-					(strings.Contains(report, f.Path.String()+cannot) || strings.Contains(report, "\n"+f.Path[0]+cannot))
+					(strings.Contains(summary, f.Path.String()+cannot) || strings.Contains(summary, "\n"+f.Path[0]+cannot))
 				if f.Verdict != drift.Same && f.Verdict != drift.NotCompared && !explained {
 					t.Errorf("%s: %s: %s, declared %v, observed %v %s", root, f.Path, f.Verdict, f.Declared, f.Observed, f.Reason)
 				}
@@ -79,8 +79,8 @@ func TestInspect_golden(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		code, document, report := inspected(t, inspectSettings{Root: absolute})
-		for name, got := range map[string]string{fmt.Sprintf("inspect.%d.yaml", code): document, "inspect.txt": report} {
+		code, document, summary := inspected(t, inspectSettings{Root: absolute})
+		for name, got := range map[string]string{fmt.Sprintf("inspect.%d.yaml", code): document, "inspect.txt": summary} {
 			name = filepath.Join(filepath.Dir(root), name)
 			if *update {
 				if err := os.WriteFile(name, []byte(got), 0o644); err != nil {
@@ -103,10 +103,10 @@ func TestInspect_keysWithOptions(t *testing.T) {
 	files["a/.ssh/authorized_keys"] = "from=\"192.0.2.*, x\",no-pty ssh-ed25519 AAAA a@b\n"
 	files["b/.ssh/authorized_keys"] = `command="a \\\\" hunter2",from="x" ssh-ed25519 AAAA` + "\n" + `from="command=",a\,command="b, hunter2" ssh-ed25519 AAAA` + "\n" + `environment=A="b"hunter2 ssh-ed25519 AAAA` + "\n"
 	root := files.write(t)
-	code, document, report := inspected(t, inspectSettings{Root: root})
-	if code != 0 || !strings.Contains(document, `from="192.0.2.*, x",no-pty ssh-ed25519 AAAA a@b`) || strings.Contains(document+report, "hunter2") ||
-		!strings.Contains(report, "users.b.authorized_keys: not inferred: a document cannot declare it") {
-		t.Errorf("exit %d, %s\n%s", code, document, report)
+	code, document, summary := inspected(t, inspectSettings{Root: root})
+	if code != 0 || !strings.Contains(document, `from="192.0.2.*, x",no-pty ssh-ed25519 AAAA a@b`) || strings.Contains(document+summary, "hunter2") ||
+		!strings.Contains(summary, "users.b.authorized_keys: not inferred: a document cannot declare it") {
+		t.Errorf("exit %d, %s\n%s", code, document, summary)
 	}
 	if r := full(all(t, document, files), "/"); strings.Contains(r, "hunter2") || !strings.Contains(r, "users.a.authorized_keys: same") {
 		t.Error(r)
@@ -124,11 +124,11 @@ func complete(hostname string) tree {
 // TestInspect_whatCannotBeDeclared: the machine accepts a name that a document does not.
 func TestInspect_whatCannotBeDeclared(t *testing.T) {
 	root := complete("my_blog").write(t)
-	code, document, report := inspected(t, inspectSettings{Root: root})
+	code, document, summary := inspected(t, inspectSettings{Root: root})
 	if code != report.ExitIncomplete || strings.Contains(document, "my_blog") ||
-		!strings.Contains(report, "instance.hostname: not inferred: a document cannot declare it: domain \"my_blog\" is invalid\n") ||
-		!strings.HasSuffix(report, "Error: inspect: required fields not inferred: instance.hostname\n") {
-		t.Errorf("exit %d, %s\n%s", code, document, report)
+		!strings.Contains(summary, "instance.hostname: not inferred: a document cannot declare it: domain \"my_blog\" is invalid\n") ||
+		!strings.HasSuffix(summary, "Error: inspect: required fields not inferred: instance.hostname\n") {
+		t.Errorf("exit %d, %s\n%s", code, document, summary)
 	}
 }
 
@@ -136,9 +136,9 @@ func TestInspect_whatCannotBeDeclared(t *testing.T) {
 func TestInspect_noInterface(t *testing.T) {
 	files := complete("blog")
 	files["etc/network/interfaces"] = "auto eth0\niface eth0 inet static\n"
-	code, document, report := inspected(t, inspectSettings{Root: files.write(t)})
-	if code != report.ExitIncomplete || !strings.HasSuffix(report, "Error: inspect: required fields not inferred: network.interfaces\n") {
-		t.Errorf("exit %d, %s\n%s", code, document, report)
+	code, document, summary := inspected(t, inspectSettings{Root: files.write(t)})
+	if code != report.ExitIncomplete || !strings.HasSuffix(summary, "Error: inspect: required fields not inferred: network.interfaces\n") {
+		t.Errorf("exit %d, %s\n%s", code, document, summary)
 	}
 }
 
@@ -147,8 +147,8 @@ func TestInspect_noInterface(t *testing.T) {
 func TestInspect_lineSeparator(t *testing.T) {
 	files := complete("blog")
 	files["etc/passwd"], files["root/.ssh/authorized_keys"] = "root:x:0:0::/root:/bin/sh\n", "ssh-ed25519 AAAA my\u2028desk\u2029x\n"
-	if code, document, report := inspected(t, inspectSettings{Root: files.write(t)}); code != 0 || !strings.Contains(document, `"ssh-ed25519 AAAA my\Ldesk\Px"`) {
-		t.Errorf("exit %d, %s\n%s", code, document, report)
+	if code, document, summary := inspected(t, inspectSettings{Root: files.write(t)}); code != 0 || !strings.Contains(document, `"ssh-ed25519 AAAA my\Ldesk\Px"`) {
+		t.Errorf("exit %d, %s\n%s", code, document, summary)
 	}
 }
 
@@ -182,7 +182,7 @@ func TestInspect_inputs(t *testing.T) {
 	root["etc/mysql"] = "directory"
 	root["etc/inithooks.conf"] = "export APP_PASS=hunter2\nexport APP_EMAIL=ops@example.org\nexport APP_API_TOKEN=hunter2\nexport APP_db_pass=hunter2\nexport APP_SMTP=smtp://a:hunter2@example.org\nexport APP_SITE=\"a b\"\n"
 	root["etc/keel/monitor.json"] = `{"email": true, "ntfy": {"url": "https://ntfy.example.org/hunter2", "token_file": "/etc/token"}, "telegram": {"chat_id": -1001234567890, "token_file": "/etc/tg"}, "webhook": {"url_file": "/etc/hook"}}`
-	code, document, report := inspected(t, inspectSettings{Root: root.write(t)})
+	code, document, summary := inspected(t, inspectSettings{Root: root.write(t)})
 	_, got, _ := strings.Cut(document, "enabled: false\n")
 	got, _, _ = strings.Cut(got, "hub:")
 	want := `secrets:
@@ -197,8 +197,8 @@ app:
   options:
     site: a b
 `
-	if diff := cmp.Diff(want, got); diff != "" || code != 0 || strings.Contains(document+report, "hunter2") {
-		t.Errorf("exit %d, -want +got:\n%s\n%s", code, diff, report)
+	if diff := cmp.Diff(want, got); diff != "" || code != 0 || strings.Contains(document+summary, "hunter2") {
+		t.Errorf("exit %d, -want +got:\n%s\n%s", code, diff, summary)
 	}
 	_, got, _ = strings.Cut(document, "notify:\n")
 	want = `    email: true

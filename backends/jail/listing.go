@@ -49,7 +49,7 @@ func (k *looker) look(ctx context.Context) (*listing, error) {
 		limits:   ask(ctx, k.drv.Jails.Limits),
 		datasets: ask(ctx, k.drv.Datasets.List),
 		network:  ask(ctx, k.drv.Network.List),
-		mounts:   ask(ctx, k.drv.mounted),
+		mounts:   ask(ctx, func(ctx context.Context) (map[string]string, error) { return listMounts(ctx, k.drv) }),
 	}
 	l.addresses = make(map[netip.Addr]string, len(l.network.value.Links))
 	for _, link := range l.network.value.Links {
@@ -86,7 +86,7 @@ func ask[T any](ctx context.Context, list func(context.Context) (T, error)) answ
 }
 
 // mounted returns the source of each mount by target, of the topmost one only.
-func (d driver.Driver) mounted(ctx context.Context) (map[string]string, error) {
+func listMounts(ctx context.Context, d driver.Driver) (map[string]string, error) {
 	list, err := d.Mounts.List(ctx)
 	sources := make(map[string]string, len(list))
 	for _, m := range list {

@@ -15,7 +15,7 @@ type counter struct {
 
 func (c *counter) List(ctx context.Context) (map[string]driver.Running, error) {
 	c.lists++
-	return c.driver.Jails.List(ctx)
+	return c.Jails.List(ctx)
 }
 
 // liar reports success without destroying anything.
@@ -32,17 +32,17 @@ type rival struct {
 func (r rival) Create(ctx context.Context, c driver.Config) error {
 	mine := c
 	mine.Root = r.root
-	if err := r.driver.Jails.Create(ctx, mine); err != nil {
+	if err := r.Jails.Create(ctx, mine); err != nil {
 		return err
 	}
-	return r.driver.Jails.Create(ctx, c)
+	return r.Jails.Create(ctx, c)
 }
 
 // halfway does the work and then returns an error.
 type halfway struct{ driver.Network }
 
 func (h halfway) Attach(ctx context.Context, l driver.Link) error {
-	if err := h.driver.Network.Attach(ctx, l); err != nil {
+	if err := h.Network.Attach(ctx, l); err != nil {
 		return err
 	}
 	return errors.New("broken at the end")
@@ -52,7 +52,7 @@ func (h halfway) Attach(ctx context.Context, l driver.Link) error {
 type forgetful struct{ driver.Jails }
 
 func (f forgetful) Start(ctx context.Context, name string, c driver.Command) error {
-	if err := f.driver.Jails.Start(ctx, name, c); err != nil {
+	if err := f.Jails.Start(ctx, name, c); err != nil {
 		return err
 	}
 	return errors.New("no answer")
@@ -65,7 +65,7 @@ func (p patient) List(ctx context.Context) (map[string]driver.Running, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, err
 	}
-	return p.driver.Jails.List(ctx)
+	return p.Jails.List(ctx)
 }
 
 // linked has a jail in which the mount path is a symlink.
@@ -77,5 +77,5 @@ type linked struct {
 func (l linked) Place(root, _ string) (string, error) { return root + *l.to, nil }
 
 func (l linked) Mount(ctx context.Context, source, root, _ string) error {
-	return l.driver.Mounts.Mount(ctx, source, root, *l.to)
+	return l.Mounts.Mount(ctx, source, root, *l.to)
 }

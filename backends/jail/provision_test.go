@@ -327,7 +327,7 @@ func TestReconcile_asksOnceAPass(t *testing.T) {
 		b.do(b.keeper.Record(t.Context(), spec(name, func(s *apijail.Spec) { s.Network.Address = address })))
 	}
 	b.pass(0)
-	counted := &counter{driver.Jails: b.machine.Driver().Jails}
+	counted := &counter{Jails: b.machine.Driver().Jails}
 	b.wrap = func(d *driver.Driver) { d.Jails = counted }
 	b.start()
 	b.pass(5 * time.Second)

@@ -35,7 +35,7 @@ func (l *life) see(j driver.Running, now time.Time) {
 	case l.lastExit.Code == nil && j.Exit != nil: // it became known
 		l.lastExit = &jailapi.Exit{Code: j.Exit, At: l.lastExit.At}
 	}
-	l.driver.Running, l.listed = j, nil
+	l.Running, l.listed = j, nil
 }
 
 // ended reports whether a jail had a command that has ended.
@@ -135,9 +135,9 @@ func (t *target) phase() jailapi.Phase {
 		return jailapi.Unknown
 	case t.life.Alive:
 		return jailapi.Running
-	case ended(t.life.driver.Running) && t.rec.leftAlone(exitOf(t.life.driver.Running)):
+	case ended(t.life.Running) && t.rec.leftAlone(exitOf(t.life.Running)):
 		return jailapi.Stopped
-	case ended(t.life.driver.Running) || t.last != nil:
+	case ended(t.life.Running) || t.last != nil:
 		return jailapi.BackOff
 	case !t.rec.Provisioning:
 		return jailapi.Unknown // it was started once, and this agent has not seen it yet

@@ -1,6 +1,5 @@
-// Package daemon is the HTTP server of agents and controllers. Its deadlines and limits
-// protect a process that everybody in a cluster can reach. It has the kubelet's probes;
-// other handlers are passed in. It needs only the standard library.
+// Package daemon provides what Keel's long-running commands share: an HTTP server with
+// timeouts and connection limits, health probes, metrics and graceful shutdown.
 package daemon
 
 import (
@@ -14,6 +13,8 @@ import (
 	"strconv"
 	"sync"
 	"time"
+
+	"github.com/tlspu/keel/core/report"
 )
 
 // ErrAddress is the error of Listen for a setting that is no address.
@@ -68,7 +69,7 @@ func (s *Server) Listen(ctx context.Context, setting, addr string, h http.Handle
 	}
 	_, port, err := net.SplitHostPort(addr)
 	if _, bad := strconv.ParseUint(port, 10, 16); err != nil || bad != nil {
-		return fmt.Errorf("%s %q: %w", setting, addr, ErrAddress)
+		return report.Invalid(fmt.Errorf("%s %q: %w", setting, addr, ErrAddress))
 	}
 	var config net.ListenConfig
 	l, err := config.Listen(ctx, "tcp", addr)
@@ -141,6 +142,22 @@ func (s *Server) Serve(ctx context.Context) error {
 	}
 	stopping.Wait()
 	return failed
+}
+
+// Run serves requests while work runs. The context of work is cancelled when ctx is, or
+// when a listener fails, because a daemon must not keep running without its probes. Run
+// returns once both have stopped.
+func (s *Server) Run(ctx context.Context, work func(context.Context) error) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	served := make(chan error, 1)
+	go func() {
+		defer cancel()
+		served <- s.Serve(ctx)
+	}()
+	err := work(ctx)
+	cancel()
+	return errors.Join(err, <-served)
 }
 
 func (s *Server) server(h http.Handler) *http.Server {

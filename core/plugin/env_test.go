@@ -1,6 +1,8 @@
 package plugin
 
 import (
+	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
@@ -8,6 +10,7 @@ import (
 	"time"
 
 	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/core/report"
 )
 
 // A root that is replaced while a run waits for its lock is not changed.
@@ -41,4 +44,25 @@ func TestEnv_lockOfAReplacedRoot(t *testing.T) {
 		t.Fatal(err)
 	}
 	lock("another directory is there now")
+}
+
+func TestEnv_NeedRoot(t *testing.T) {
+	for _, tt := range []struct {
+		uid  int
+		root string
+		want string
+	}{
+		{0, "/", ""},
+		{1000, t.TempDir(), ""},
+		{1000, "/proc/self/root", "15: host-root /proc/self/root is this machine: changing it needs uid 0; run keel as root, or look with --dry-run"},
+		{1000, "/nowhere", "2: host-root: stat /nowhere: no such file or directory"},
+	} {
+		got := ""
+		if exit := (*report.ExitError)(nil); errors.As(Env{UID: tt.uid, Root: tt.root}.RequireRoot("host-root"), &exit) {
+			got = fmt.Sprintf("%d: %v", exit.Code, exit)
+		}
+		if got != tt.want {
+			t.Errorf("uid %d, root %s: %q, want %q", tt.uid, tt.root, got, tt.want)
+		}
+	}
 }

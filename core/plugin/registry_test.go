@@ -1,7 +1,6 @@
 package plugin
 
 import (
-	"errors"
 	"fmt"
 	"strings"
 	"testing"
@@ -71,20 +70,5 @@ func TestRegistry_programmingErrorsPanic(t *testing.T) {
 			r.Register(tt.name, 2)
 			t.Errorf("Register(%q) returned", tt.name)
 		})
-	}
-}
-
-func TestExit_isFoundWhenWrapped(t *testing.T) {
-	cause := errors.New("open motd.yaml: permission denied")
-	err := fmt.Errorf("read documents: %w", &ExitError{Code: 2, Err: cause})
-	var exit *ExitError
-	if !errors.As(err, &exit) || exit.Code != 2 {
-		t.Errorf("errors.As found %+v", exit)
-	}
-	if !errors.Is(err, cause) {
-		t.Error("the cause is lost")
-	}
-	if got, want := err.Error(), "read documents: open motd.yaml: permission denied"; got != want {
-		t.Errorf("Error() = %q, want %q", got, want)
 	}
 }

@@ -49,27 +49,6 @@ not begun f
 	}
 }
 
-func TestEnv_NeedRoot(t *testing.T) {
-	for _, tt := range []struct {
-		uid  int
-		root string
-		want string
-	}{
-		{0, "/", ""},
-		{1000, t.TempDir(), ""},
-		{1000, "/proc/self/root", "15: host-root /proc/self/root is this machine: changing it needs uid 0; run keel as root, or look with --dry-run"},
-		{1000, "/nowhere", "2: host-root: stat /nowhere: no such file or directory"},
-	} {
-		got := ""
-		if exit := (*ExitError)(nil); errors.As(Env{UID: tt.uid, Root: tt.root}.RequireRoot("host-root"), &exit) {
-			got = fmt.Sprintf("%d: %v", exit.Code, exit)
-		}
-		if got != tt.want {
-			t.Errorf("uid %d, root %s: %q, want %q", tt.uid, tt.root, got, tt.want)
-		}
-	}
-}
-
 // TestLines checks the length limit of a line in messages.
 func TestLines(t *testing.T) {
 	err := errors.New("a\n" + strings.Repeat("b", maxLine+1) + "\nc")
@@ -79,5 +58,20 @@ func TestLines(t *testing.T) {
 	}
 	if got := OneLine(err); len(got) != maxLine+len("a; ; c") || OneLine(nil) != "" {
 		t.Errorf("one line of %d bytes", len(got))
+	}
+}
+
+func TestExit_isFoundWhenWrapped(t *testing.T) {
+	cause := errors.New("open motd.yaml: permission denied")
+	err := fmt.Errorf("read documents: %w", &ExitError{Code: 2, Err: cause})
+	var exit *ExitError
+	if !errors.As(err, &exit) || exit.Code != 2 {
+		t.Errorf("errors.As found %+v", exit)
+	}
+	if !errors.Is(err, cause) {
+		t.Error("the cause is lost")
+	}
+	if got, want := err.Error(), "read documents: open motd.yaml: permission denied"; got != want {
+		t.Errorf("Error() = %q, want %q", got, want)
 	}
 }

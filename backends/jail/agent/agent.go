@@ -58,10 +58,7 @@ func open(ctx context.Context, env plugin.Env, s settings) (*agent, error) {
 
 // listen opens the addresses.
 func (a *agent) listen(ctx context.Context, s settings) (err error) {
-	a.server, err = daemon.Monitor(ctx, s.MetricsAddr, s.HealthAddr, a.metrics.handler(a.log), a.health.Handler(a.env.Now), a.log)
-	if errors.Is(err, daemon.ErrAddress) {
-		err = &report.ExitError{Code: report.ExitInvalid, Err: err}
-	}
+	a.server, err = daemon.Monitor(ctx, s.MetricsAddr, s.HealthAddr, daemon.MetricsHandler(a.metrics.registry(), a.log), a.health.Handler(a.env.Now), a.log)
 	if err != nil {
 		return err
 	}
@@ -192,18 +189,15 @@ func (a *agent) run(ctx context.Context) error {
 	a.server.Add("socket", a.socket, api.local(running))
 	var others sync.WaitGroup
 	others.Go(func() { a.trim(running) })
-	served := make(chan error, 1)
-	go func() {
-		served <- a.server.Serve(running)
-		stop() // nobody could reach it
-	}()
-	a.log.Info("agent started")
-	if strays, _ := a.keeper.Strays(running); len(strays) > 0 { // a run reports the error
-		a.log.Warn("there are jails without a record, which Keel does not manage: check state-dir, or apply them again", "jails", strays)
-	}
-	_ = a.keeper.Run(running) // only ends with running
-	stop()
-	err := <-served
+	err := a.server.Run(running, func(ctx context.Context) error {
+		defer stop()
+		a.log.Info("agent started")
+		if strays, _ := a.keeper.Strays(ctx); len(strays) > 0 { // the loop reports the error
+			a.log.Warn("there are jails without a record, which Keel does not manage: check state-dir, or apply them again", "jails", strays)
+		}
+		_ = a.keeper.Run(ctx) // returns only when ctx is cancelled
+		return nil
+	})
 	others.Wait()
 	api.commands.Lock() // forever: no command outlives the agent
 	a.log.Info("agent ended; the jails continue")

@@ -57,7 +57,7 @@ func newBench(t *testing.T, open bool) *bench {
 	t.Helper()
 	b := &bench{T: t, dir: t.TempDir(), machine: memory.New(time.Now)}
 	drv := b.machine.Driver()
-	b.gate = &gate{driver.Jails: drv.Jails, began: make(chan struct{}, 1), open: make(chan struct{})}
+	b.gate = &gate{Jails: drv.Jails, began: make(chan struct{}, 1), open: make(chan struct{})}
 	if open {
 		close(b.gate.open)
 	}
@@ -233,7 +233,7 @@ func (g *gate) Stop(ctx context.Context, name string) error {
 	if g.deaf.Load() {
 		return nil
 	}
-	return g.driver.Jails.Stop(ctx, name)
+	return g.Jails.Stop(ctx, name)
 }
 
 func (g *gate) Start(ctx context.Context, name string, c driver.Command) error {
@@ -242,7 +242,7 @@ func (g *gate) Start(ctx context.Context, name string, c driver.Command) error {
 	default:
 	}
 	<-g.open
-	return g.driver.Jails.Start(ctx, name, c)
+	return g.Jails.Start(ctx, name, c)
 }
 
 // TestAPI_slowHost: an answer comes in time, and what began continues.

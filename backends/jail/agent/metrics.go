@@ -1,14 +1,11 @@
 package agent
 
 import (
-	"log/slog"
-	"net/http"
-
 	"github.com/prometheus/client_golang/prometheus"
-	"github.com/prometheus/client_golang/prometheus/promhttp"
 
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail"
+	"github.com/tlspu/keel/core/daemon"
 )
 
 // metrics are what the last runs know, computed at each scrape.
@@ -53,16 +50,5 @@ func (m *metrics) Collect(out chan<- prometheus.Metric) {
 }
 
 func (m *metrics) registry() *prometheus.Registry {
-	registry := prometheus.NewRegistry()
-	registry.MustRegister(m, m.checked, prometheus.NewProcessCollector(prometheus.ProcessCollectorOpts{})) //nolint:staticcheck // package collectors, which is to replace it, links database/sql
-	return registry
-}
-
-// handler serves /metrics.
-func (m *metrics) handler(log *slog.Logger) http.Handler {
-	mux := http.NewServeMux()
-	mux.Handle("GET /metrics", promhttp.HandlerFor(m.registry(), promhttp.HandlerOpts{
-		ErrorLog: slog.NewLogLogger(log.Handler(), slog.LevelError), ErrorHandling: promhttp.ContinueOnError, MaxRequestsInFlight: 4,
-	}))
-	return mux
+	return daemon.NewRegistry(m, m.checked)
 }

@@ -78,7 +78,7 @@ func (s site) start(name, script string) (pid int) {
 	return s.run(name).PID
 }
 
-func (s site) run(name string) run.Run {
+func (s site) run(name string) supervisor.Run {
 	s.Helper()
 	all, err := s.List()
 	s.must(err)

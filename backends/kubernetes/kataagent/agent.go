@@ -164,9 +164,9 @@ func (a *agent) listen(ctx context.Context) (*daemon.Server, error) {
 // once makes one run and prints its result.
 func (a *agent) once(ctx context.Context) error {
 	results := report.Results{Out: a.env.Out, DryRun: a.settings.DryRun}
-	report := a.loop.Done
+	onDone := a.loop.Done
 	a.loop.Done = func(res drift.Result) {
-		report(res)
+		onDone(res)
 		results.Add(res)
 	}
 	a.loop.Pass(ctx)
