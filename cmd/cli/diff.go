@@ -9,7 +9,6 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
-	"github.com/spf13/pflag"
 
 	apidoc "github.com/tlspu/keel/api/document"
 	"github.com/tlspu/keel/core/drift"
@@ -35,7 +34,7 @@ type diffSettings struct {
 	onMachine
 	Spec    string `flag:"spec" env:"KEEL_SPEC" usage:"without -f: the appliance's specification"`
 	Require bool   `flag:"require" usage:"fail if the specification does not exist"`
-	Output  string `flag:"output" short:"o" usage:"output format; same as --format" enum:"text|json|junit"`
+	Output  string `flag:"output" short:"o" alias:"format" usage:"output format" enum:"text|json|junit"`
 	selection
 	textSettings
 	ofKind map[string]any // settings of each kind, by name
@@ -63,7 +62,7 @@ file in -f is always an error (exit 2).`,
 		Args:                  noArgs,
 		DisableFlagsInUseLine: true,
 	}
-	cmd = a.withSettings(cmd, "diff", func(cmd *cobra.Command, _ []string) error {
+	return a.withSettings(cmd, "diff", func(cmd *cobra.Command, _ []string) error {
 		if changed(cmd.Flags(), "filename") && changed(cmd.Flags(), "spec") {
 			return usagef("-f and --spec exclude each other")
 		}
@@ -72,13 +71,6 @@ file in -f is always an error (exit 2).`,
 		}
 		return a.reading(cmd.Context(), func(ctx context.Context) error { return a.diff(ctx, s) })
 	}, append([]any{s}, structs...)...)
-	cmd.Flags().SetNormalizeFunc(func(_ *pflag.FlagSet, name string) pflag.NormalizedName {
-		if name == "format" {
-			name = outputFlagName
-		}
-		return pflag.NormalizedName(name)
-	})
-	return cmd
 }
 
 // diff compares and prints the result.

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"fmt"
 	"reflect"
 	"slices"
@@ -15,13 +16,14 @@ import (
 // setting is one exported field of a settings struct. It is a flag, an environment
 // variable and a key in the settings file.
 type setting struct {
-	name  string // of the flag and the key
-	short string // one letter, or empty
-	usage string
-	env   []string // variables; the first one that is set counts
-	enum  []string // valid values; nil: any
-	value reflect.Value
-	also  []reflect.Value // fields of other structs that share the setting
+	name    string // of the flag and the key
+	short   string // one letter, or empty
+	usage   string
+	aliases []string // alternative spellings of the flag
+	env     []string // variables; the first one that is set counts
+	enum    []string // valid values; nil: any
+	value   reflect.Value
+	also    []reflect.Value // fields of other structs that share the setting
 }
 
 // Annotations of a flag, for the generated reference.
@@ -32,7 +34,7 @@ const annotationEnv = "keel-env"
 // ignored. Tags:
 //
 //	flag:"output" short:"o" usage:"text or json" enum:"text|json" env:"KEEL_OUTPUT"
-//	for:"apply|delete"
+//	for:"apply|delete" alias:"format"
 //
 // With the tag for only these subcommands have the setting. Fields of the same name and
 // type share a setting. It panics on an invalid struct.
@@ -80,6 +82,9 @@ func walk(list []setting, section string, v reflect.Value) []setting {
 		if more := field.Tag.Get("env"); more != "" {
 			s.env = append(s.env, more)
 		}
+		if alias := field.Tag.Get("alias"); alias != "" {
+			s.aliases = strings.Split(alias, "|")
+		}
 		if enum := field.Tag.Get("enum"); enum != "" {
 			s.enum = strings.Split(enum, "|")
 		}
@@ -96,10 +101,18 @@ func variable(section, flag string) string {
 
 // addFlags adds a flag to cmd for each setting, with the current value as default.
 func addFlags(cmd *cobra.Command, settings []setting) {
+	canonical := map[string]string{}
+	cmd.Flags().SetNormalizeFunc(func(_ *pflag.FlagSet, name string) pflag.NormalizedName {
+		return pflag.NormalizedName(cmp.Or(canonical[name], name))
+	})
 	for _, s := range settings {
 		usage := s.usage
 		if s.enum != nil {
 			usage += " (" + strings.Join(s.enum, ", ") + ")"
+		}
+		for _, alias := range s.aliases {
+			canonical[alias] = s.name
+			usage += "; alias --" + alias
 		}
 		flags := cmd.Flags()
 		switch v := s.value.Interface().(type) {
