@@ -1,6 +1,7 @@
 package document
 
 import (
+	"cmp"
 	"fmt"
 	"reflect"
 	"slices"
@@ -124,7 +125,7 @@ func (r *reader) texts(v *Value, to reflect.Value, path Path) {
 		}
 		text := reflect.New(to.Type().Elem()).Elem()
 		before := len(r.problems)
-		r.text(value, text, path.Key(k.Text))
+		r.value(value, text, path.Key(k.Text))
 		if len(r.problems) == before {
 			m.SetMapIndex(reflect.ValueOf(k.Text), text)
 		}
@@ -168,7 +169,7 @@ func fieldsOf(t reflect.Type) []field {
 	fields := make([]field, 0, t.NumField())
 	for i := range t.NumField() {
 		f := t.Field(i)
-		name, options, _ := strings.Cut(f.Tag.Get("yaml")+f.Tag.Get("json"), ",")
+		name, options, _ := strings.Cut(cmp.Or(f.Tag.Get("yaml"), f.Tag.Get("json")), ",")
 		switch {
 		case name != "" && name != "-":
 			fields = append(fields, field{name, !strings.Contains(options, "omitempty"), f.Index, f.Type})

@@ -11,28 +11,28 @@ import (
 // An Ingress is a document of kind Ingress: a public host name, with a certificate, that
 // leads to a service. All fields are required.
 type Ingress struct {
-	APIVersion string      `yaml:"apiVersion"`
-	Kind       string      `yaml:"kind"`
-	Metadata   Metadata    `yaml:"metadata"`
-	Spec       IngressSpec `yaml:"spec"`
+	APIVersion string      `json:"apiVersion" yaml:"apiVersion"`
+	Kind       string      `json:"kind" yaml:"kind"`
+	Metadata   Metadata    `json:"metadata" yaml:"metadata"`
+	Spec       IngressSpec `json:"spec" yaml:"spec"`
 }
 
 // IngressSpec is the declared state of an ingress.
 type IngressSpec struct {
-	Host    string  `yaml:"host"`
-	Backend Backend `yaml:"backend"`
-	TLS     TLS     `yaml:"tls"`
+	Host    string  `json:"host" yaml:"host"`
+	Backend Backend `json:"backend" yaml:"backend"`
+	TLS     TLS     `json:"tls" yaml:"tls"`
 }
 
 // A Backend is the service that answers requests.
 type Backend struct {
-	Service string `yaml:"service"`
-	Port    int    `yaml:"port"`
+	Service string `json:"service" yaml:"service"`
+	Port    int    `json:"port" yaml:"port"`
 }
 
 // TLS has what a certificate authority asks for.
 type TLS struct {
-	Email string `yaml:"email"`
+	Email string `json:"email" yaml:"email"`
 }
 
 // ReadIngress decodes and validates a document of kind Ingress, as Read does.

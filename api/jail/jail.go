@@ -20,37 +20,37 @@ const (
 // A Jail is a document of kind Jail. Fields with omitempty are optional in a document,
 // all others are required.
 type Jail struct {
-	APIVersion string   `yaml:"apiVersion"`
-	Kind       string   `yaml:"kind"`
-	Metadata   Metadata `yaml:"metadata"`
-	Spec       Spec     `yaml:"spec"`
+	APIVersion string   `json:"apiVersion" yaml:"apiVersion"`
+	Kind       string   `json:"kind" yaml:"kind"`
+	Metadata   Metadata `json:"metadata" yaml:"metadata"`
+	Spec       Spec     `json:"spec" yaml:"spec"`
 }
 
 // Metadata has the name of a document, which identifies it and never changes.
 type Metadata struct {
-	Name string `yaml:"name"`
+	Name string `json:"name" yaml:"name"`
 }
 
 // Spec is the declared state of a jail.
 type Spec struct {
-	Image         string        `yaml:"image"`
-	Command       []string      `yaml:"command"`
-	Network       Network       `yaml:"network"`
-	Resources     Resources     `yaml:"resources"`
-	RestartPolicy RestartPolicy `yaml:"restartPolicy"`
+	Image         string        `json:"image" yaml:"image"`
+	Command       []string      `json:"command" yaml:"command"`
+	Network       Network       `json:"network" yaml:"network"`
+	Resources     Resources     `json:"resources" yaml:"resources"`
+	RestartPolicy RestartPolicy `json:"restartPolicy" yaml:"restartPolicy"`
 	// StopGracePeriod is the time for the command to end after SIGTERM.
-	StopGracePeriod Period   `yaml:"stopGracePeriod,omitempty"`
-	Volumes         []Volume `yaml:"volumes,omitempty"`
+	StopGracePeriod Period   `json:"stopGracePeriod,omitempty" yaml:"stopGracePeriod,omitempty"`
+	Volumes         []Volume `json:"volumes,omitempty" yaml:"volumes,omitempty"`
 
-	ReplicateTo document.Refused `yaml:"replicateTo,omitempty" refuse:"this version does not replicate volumes; remove it"`
-	Generation  document.Refused `yaml:"generation,omitempty" refuse:"only a control plane sets the generation; remove it"`
+	ReplicateTo document.Refused `json:"-" yaml:"replicateTo,omitempty" refuse:"this version does not replicate volumes; remove it"`
+	Generation  document.Refused `json:"-" yaml:"generation,omitempty" refuse:"only a control plane sets the generation; remove it"`
 }
 
 // Network is a jail's own network stack on a bridge of the host.
 type Network struct {
-	VNET    bool   `yaml:"vnet"`
-	Bridge  string `yaml:"bridge"`
-	Address string `yaml:"address"`
+	VNET    bool   `json:"vnet" yaml:"vnet"`
+	Bridge  string `json:"bridge" yaml:"bridge"`
+	Address string `json:"address" yaml:"address"`
 }
 
 // Prefix returns the address with its prefix length. It does not fail for a valid
@@ -65,8 +65,8 @@ func (n Network) Prefix() (netip.Prefix, error) {
 
 // Resources are the limits of the whole jail.
 type Resources struct {
-	CPU    CPU    `yaml:"cpu"`
-	Memory Memory `yaml:"memory"`
+	CPU    CPU    `json:"cpu" yaml:"cpu"`
+	Memory Memory `json:"memory" yaml:"memory"`
 }
 
 // A RestartPolicy says what happens after a jail's command has ended.
@@ -83,9 +83,9 @@ const (
 // A Volume is storage that outlives the jail. Its name is valid on the whole node: two
 // jails with the same volume name share it.
 type Volume struct {
-	Name      string `yaml:"name"`
-	MountPath string `yaml:"mountPath"`
-	Size      Memory `yaml:"size"`
+	Name      string `json:"name" yaml:"name"`
+	MountPath string `json:"mountPath" yaml:"mountPath"`
+	Size      Memory `json:"size" yaml:"size"`
 }
 
 // Read decodes and validates a document of kind Jail. The error joins all problems in

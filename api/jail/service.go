@@ -9,35 +9,35 @@ import (
 // A Service is a document of kind Service: several jails with the same template behind
 // one address. Fields are required as in a Jail.
 type Service struct {
-	APIVersion string      `yaml:"apiVersion"`
-	Kind       string      `yaml:"kind"`
-	Metadata   Metadata    `yaml:"metadata"`
-	Spec       ServiceSpec `yaml:"spec"`
+	APIVersion string      `json:"apiVersion" yaml:"apiVersion"`
+	Kind       string      `json:"kind" yaml:"kind"`
+	Metadata   Metadata    `json:"metadata" yaml:"metadata"`
+	Spec       ServiceSpec `json:"spec" yaml:"spec"`
 }
 
 // ServiceSpec is the declared state of a service.
 type ServiceSpec struct {
-	Replicas int      `yaml:"replicas"`
-	Port     int      `yaml:"port"`
-	Template Template `yaml:"template"`
+	Replicas int      `json:"replicas" yaml:"replicas"`
+	Port     int      `json:"port" yaml:"port"`
+	Template Template `json:"template" yaml:"template"`
 }
 
 // A Template is the spec of each replica, without its address.
 type Template struct {
-	Image           string          `yaml:"image"`
-	Command         []string        `yaml:"command"`
-	Network         TemplateNetwork `yaml:"network"`
-	Resources       Resources       `yaml:"resources"`
-	RestartPolicy   RestartPolicy   `yaml:"restartPolicy"`
-	StopGracePeriod Period          `yaml:"stopGracePeriod,omitempty"`
-	Volumes         []Volume        `yaml:"volumes,omitempty"`
+	Image           string          `json:"image" yaml:"image"`
+	Command         []string        `json:"command" yaml:"command"`
+	Network         TemplateNetwork `json:"network" yaml:"network"`
+	Resources       Resources       `json:"resources" yaml:"resources"`
+	RestartPolicy   RestartPolicy   `json:"restartPolicy" yaml:"restartPolicy"`
+	StopGracePeriod Period          `json:"stopGracePeriod,omitempty" yaml:"stopGracePeriod,omitempty"`
+	Volumes         []Volume        `json:"volumes,omitempty" yaml:"volumes,omitempty"`
 }
 
 // TemplateNetwork is the network of each replica.
 type TemplateNetwork struct {
-	VNET    bool             `yaml:"vnet"`
-	Bridge  string           `yaml:"bridge"`
-	Address document.Refused `yaml:"address,omitempty" refuse:"each replica gets an address of its node; remove it"`
+	VNET    bool             `json:"vnet" yaml:"vnet"`
+	Bridge  string           `json:"bridge" yaml:"bridge"`
+	Address document.Refused `json:"-" yaml:"address,omitempty" refuse:"each replica gets an address of its node; remove it"`
 }
 
 // ReadService decodes and validates a document of kind Service, as Read does.

@@ -10,8 +10,8 @@ import (
 // Exec is the request of ExecJail. It has the headers "Connection: Upgrade" and "Upgrade:
 // keel-exec".
 type Exec struct {
-	Command  []string  `yaml:"command"`
-	Terminal *Terminal `yaml:"terminal,omitempty"` // nil: the command gets no terminal
+	Command  []string  `json:"command" yaml:"command"`
+	Terminal *Terminal `json:"terminal,omitempty" yaml:"terminal,omitempty"` // nil: the command gets no terminal
 }
 
 // Protocol is the value of the header Upgrade.
@@ -19,9 +19,9 @@ const Protocol = "keel-exec"
 
 // Terminal describes the client's terminal.
 type Terminal struct {
-	Type    string `yaml:"type"` // $TERM
-	Rows    int    `yaml:"rows"`
-	Columns int    `yaml:"columns"`
+	Type    string `json:"type" yaml:"type"` // $TERM
+	Rows    int    `json:"rows" yaml:"rows"`
+	Columns int    `json:"columns" yaml:"columns"`
 }
 
 // A FrameType says what a frame has.

@@ -7,7 +7,6 @@ package jailapi
 
 import (
 	"encoding/json"
-	"fmt"
 	"net/url"
 	"strings"
 
@@ -72,22 +71,17 @@ func Accepted(accept string) string {
 	return YAML
 }
 
-// Marshal encodes v, which has yaml tags, as YAML or JSON.
+// Marshal encodes v as YAML or JSON.
 func Marshal(v any, contentType string) ([]byte, error) {
-	text, err := yaml.Marshal(v)
-	if err != nil || contentType != JSON {
-		return text, err
+	if contentType != JSON {
+		return yaml.Marshal(v)
 	}
-	var plain any
-	if err := yaml.Unmarshal(text, &plain); err != nil {
-		return nil, fmt.Errorf("convert to JSON: %w", err)
-	}
-	text, err = json.MarshalIndent(plain, "", "  ")
+	text, err := json.MarshalIndent(v, "", "  ")
 	return append(text, '\n'), err
 }
 
 // An Error is the body of an answer with status 400 or more. The text names the object,
 // and says what is wrong and what to do.
 type Error struct {
-	Error string `yaml:"error"`
+	Error string `json:"error" yaml:"error"`
 }

@@ -25,104 +25,104 @@ const (
 
 // A JailStatus is what the agent knew about a jail after its last run.
 type JailStatus struct {
-	Name   string `yaml:"name"`
-	Record Record `yaml:"record"`
-	Phase  Phase  `yaml:"phase"`
+	Name   string `json:"name" yaml:"name"`
+	Record Record `json:"record" yaml:"record"`
+	Phase  Phase  `json:"phase" yaml:"phase"`
 	// Running is also false if it is unknown: see Phase.
-	Running   bool       `yaml:"running"`
-	PID       int        `yaml:"pid,omitempty"` // of the command, on the host
-	StartedAt *time.Time `yaml:"startedAt,omitempty"`
+	Running   bool       `json:"running" yaml:"running"`
+	PID       int        `json:"pid,omitempty" yaml:"pid,omitempty"` // of the command, on the host
+	StartedAt *time.Time `json:"startedAt,omitempty" yaml:"startedAt,omitempty"`
 	// Restarts and LastExit are known since ObservedSince, when the agent started.
-	Restarts      int       `yaml:"restarts"`
-	LastExit      *Exit     `yaml:"lastExit,omitempty"`
-	ObservedSince time.Time `yaml:"observedSince"`
+	Restarts      int       `json:"restarts" yaml:"restarts"`
+	LastExit      *Exit     `json:"lastExit,omitempty" yaml:"lastExit,omitempty"`
+	ObservedSince time.Time `json:"observedSince" yaml:"observedSince"`
 	// LastError is the error of the last run, in one line. It is empty after a success.
-	LastError string         `yaml:"lastError,omitempty"`
-	Backoff   Backoff        `yaml:"backoff"`
-	Address   string         `yaml:"address,omitempty"` // without the prefix length
-	Volumes   []MountedState `yaml:"volumes,omitempty"`
-	Limits    Limits         `yaml:"limits"`
+	LastError string         `json:"lastError,omitempty" yaml:"lastError,omitempty"`
+	Backoff   Backoff        `json:"backoff" yaml:"backoff"`
+	Address   string         `json:"address,omitempty" yaml:"address,omitempty"` // without the prefix length
+	Volumes   []MountedState `json:"volumes,omitempty" yaml:"volumes,omitempty"`
+	Limits    Limits         `json:"limits" yaml:"limits"`
 }
 
 // A Record is what the agent has stored of a jail. Spec is nil if the record is unreadable.
 type Record struct {
-	Spec         *jail.Jail `yaml:"spec,omitempty"`
-	EpairOrdinal int        `yaml:"epair_ordinal"`
-	Deleting     bool       `yaml:"deleting"`
+	Spec         *jail.Jail `json:"spec,omitempty" yaml:"spec,omitempty"`
+	EpairOrdinal int        `json:"epair_ordinal" yaml:"epair_ordinal"`
+	Deleting     bool       `json:"deleting" yaml:"deleting"`
 }
 
 // An Exit is the end of a jail's command.
 type Exit struct {
-	Code *int       `yaml:"code"` // nil: unknown, and treated as a failure
-	At   *time.Time `yaml:"at,omitempty"`
+	Code *int       `json:"code" yaml:"code"` // nil: unknown, and treated as a failure
+	At   *time.Time `json:"at,omitempty" yaml:"at,omitempty"`
 }
 
 // Backoff says when the agent acts again. Both are nil if it need not wait.
 type Backoff struct {
-	RetryIn *int `yaml:"retry_in_secs"`
-	Delay   *int `yaml:"current_delay_secs"` // the next delay, after another failure
+	RetryIn *int `json:"retry_in_secs" yaml:"retry_in_secs"`
+	Delay   *int `json:"current_delay_secs" yaml:"current_delay_secs"` // the next delay, after another failure
 }
 
 // MountedState is a volume of a jail. Mounted is also false if it is unknown.
 type MountedState struct {
-	Name      string      `yaml:"name"`
-	MountPath string      `yaml:"mountPath"`
-	Size      jail.Memory `yaml:"size"`
-	Mounted   bool        `yaml:"mounted"`
+	Name      string      `json:"name" yaml:"name"`
+	MountPath string      `json:"mountPath" yaml:"mountPath"`
+	Size      jail.Memory `json:"size" yaml:"size"`
+	Mounted   bool        `json:"mounted" yaml:"mounted"`
 }
 
 // Limits are the declared limits of a jail.
 type Limits struct {
-	CPU    jail.CPU    `yaml:"cpu,omitempty"`
-	Memory jail.Memory `yaml:"memory,omitempty"`
+	CPU    jail.CPU    `json:"cpu,omitempty" yaml:"cpu,omitempty"`
+	Memory jail.Memory `json:"memory,omitempty" yaml:"memory,omitempty"`
 	// NotEnforced is the reason why the host does not enforce them, or empty.
-	NotEnforced string `yaml:"notEnforced,omitempty"`
+	NotEnforced string `json:"notEnforced,omitempty" yaml:"notEnforced,omitempty"`
 }
 
 // A Volume is storage on the host. It outlives jails.
 type Volume struct {
-	Name  string   `yaml:"name"`
-	Size  int64    `yaml:"size"`  // the quota in bytes; 0: none
-	Jails []string `yaml:"jails"` // that declare it
+	Name  string   `json:"name" yaml:"name"`
+	Size  int64    `json:"size" yaml:"size"`   // the quota in bytes; 0: none
+	Jails []string `json:"jails" yaml:"jails"` // that declare it
 }
 
 // Applied is the answer of PutJail.
 type Applied struct {
-	Changed    bool   `yaml:"changed"` // the record or the host
-	Steps      []Step `yaml:"steps"`
+	Changed    bool   `json:"changed" yaml:"changed"` // the record or the host
+	Steps      []Step `json:"steps" yaml:"steps"`
 	JailStatus `yaml:",inline"`
 }
 
 // A Step is one action of the agent. Result is as in the output of keel apply.
 type Step struct {
-	Text   string `yaml:"text"`
-	Result string `yaml:"result"` // "changed", "unchanged", "would change", "undone", "skipped", "noted", "refused" or "failed"
-	Error  string `yaml:"error,omitempty"`
+	Text   string `json:"text" yaml:"text"`
+	Result string `json:"result" yaml:"result"` // "changed", "unchanged", "would change", "undone", "skipped", "noted", "refused" or "failed"
+	Error  string `json:"error,omitempty" yaml:"error,omitempty"`
 }
 
 // A Comparison is the answer of DiffJail: both sides, and what PutJail would do.
 type Comparison struct {
-	Declared []Leaf `yaml:"declared"`
-	Observed []Leaf `yaml:"observed"`
-	Steps    []Step `yaml:"steps"`
+	Declared []Leaf `json:"declared" yaml:"declared"`
+	Observed []Leaf `json:"observed" yaml:"observed"`
+	Steps    []Step `json:"steps" yaml:"steps"`
 	// Conflict is the error with which PutJail would answer 409, or empty.
-	Conflict string `yaml:"conflict,omitempty"`
+	Conflict string `json:"conflict,omitempty" yaml:"conflict,omitempty"`
 	// Failure is the error with which PutJail would answer 507, or that of the run as far as
 	// known, or empty.
-	Failure string `yaml:"failure,omitempty"`
+	Failure string `json:"failure,omitempty" yaml:"failure,omitempty"`
 }
 
 // A Leaf is one value of a jail. Value is nil, a string, a bool, a whole number or a list
 // of strings. At most one of Unknown and Skip is set.
 type Leaf struct {
-	Path  []string `yaml:"path,flow"`
-	Value any      `yaml:"value"`
+	Path  []string `json:"path" yaml:"path,flow"`
+	Value any      `json:"value" yaml:"value"`
 	// Unknown is the reason why an observed value is unknown. Kind is its kind for
 	// programs, such as "timeout".
-	Unknown string `yaml:"unknown,omitempty"`
-	Kind    string `yaml:"kind,omitempty"`
+	Unknown string `json:"unknown,omitempty" yaml:"unknown,omitempty"`
+	Kind    string `json:"kind,omitempty" yaml:"kind,omitempty"`
 	// Skip is the reason why a declared value is not compared.
-	Skip string `yaml:"skip,omitempty"`
+	Skip string `json:"skip,omitempty" yaml:"skip,omitempty"`
 	// Note, on an observed leaf, says why drift is not corrected: the field cannot change.
-	Note string `yaml:"note,omitempty"`
+	Note string `json:"note,omitempty" yaml:"note,omitempty"`
 }

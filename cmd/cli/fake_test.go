@@ -325,7 +325,8 @@ func (b *bench) get(_ context.Context, env plugin.Env, name string) (plugin.List
 	l := plugin.Listing{Rows: [][]string{{"NAME", "STATE", "NOTE"}}, Wide: []string{"NOTE"}}
 	for _, n := range slices.Sorted(maps.Keys(b.have)) {
 		if name == "" || n == name {
-			l.Rows, l.YAML = append(l.Rows, []string{n, b.have[n], ""}), fmt.Appendf(l.YAML, "- name: %s\n", n)
+			objects, _ := l.Object.([]map[string]string)
+			l.Rows, l.Object = append(l.Rows, []string{n, b.have[n], ""}), append(objects, map[string]string{"name": n})
 		}
 	}
 	return l, nil

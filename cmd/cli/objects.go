@@ -69,14 +69,9 @@ With -o yaml and -o json the output has everything that is known.`,
 func (a *app) list(found plugin.Listing, form string) error {
 	switch form {
 	case formYAML:
-		_, err := a.out.Write(found.YAML)
-		return err
+		return yaml.NewEncoder(a.out).Encode(found.Object)
 	case formJSON:
-		var plain any
-		if err := yaml.Unmarshal(found.YAML, &plain); err != nil {
-			return fmt.Errorf("convert to JSON: %w", err)
-		}
-		return report.WriteJSON(a.out, plain)
+		return report.WriteJSON(a.out, found.Object)
 	}
 	rows := make([][]string, len(found.Rows))
 	for i, row := range found.Rows {

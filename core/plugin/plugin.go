@@ -61,8 +61,8 @@ type Listing struct {
 	Rows [][]string
 	// Wide has the headings of columns that only the wide format shows.
 	Wide []string
-	// YAML has the object, or the list of all objects.
-	YAML []byte
+	// Object is the requested object or list. It has json and yaml struct tags.
+	Object any
 }
 
 // Names returns the first column.

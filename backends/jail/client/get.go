@@ -98,12 +98,12 @@ func list[T any](ctx context.Context, s *Settings, all, one, name string) (objec
 		if err == nil {
 			err = got.decode(&objects)
 		}
-		return objects, plugin.Listing{YAML: got.body}, err
+		return objects, plugin.Listing{Object: objects}, err
 	}
 	objects = make([]T, 1)
 	got, err := s.call(ctx, one, name, nil)
 	if err == nil {
 		err = got.decode(&objects[0])
 	}
-	return objects, plugin.Listing{YAML: got.body}, err
+	return objects, plugin.Listing{Object: objects[0]}, err
 }
