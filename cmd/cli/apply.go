@@ -7,6 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/tlspu/keel/cmd/cli/internal/output"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/plugin"
@@ -15,17 +16,17 @@ import (
 
 type applySettings struct {
 	documentSettings
-	onMachine
+	hostSettings
 	DryRun      bool          `flag:"dry-run" usage:"print what would be done, and change nothing"`
 	LockTimeout time.Duration `flag:"lock-timeout" usage:"maximum wait for another run on the same root; 0 does not wait"`
 	Output      string        `flag:"output" short:"o" usage:"output format" enum:"text|json"`
-	textSettings
-	ofKind map[string]any // settings of each kind, by name
+	output.TextSettings
+	kindSettings map[string]any // settings of each kind, by name
 }
 
 func (a *app) applyCommand() *cobra.Command {
-	ofKind, structs := a.kindSettings()
-	s := &applySettings{onMachine: thisMachine(), LockTimeout: defaultLockTimeout, Output: formText, ofKind: ofKind}
+	kindSettings, structs := a.newKindSettings()
+	s := &applySettings{hostSettings: localHost(), LockTimeout: defaultLockTimeout, Output: output.FormatText, kindSettings: kindSettings}
 	cmd := &cobra.Command{
 		Use:   "apply -f FILE|DIR|- [flags]",
 		Short: "Bring a machine to the state that documents declare",
@@ -50,7 +51,7 @@ signal kills the process. In both cases the next apply continues.`,
 		DisableFlagsInUseLine: true,
 	}
 	return a.withSettings(cmd, "apply", func(cmd *cobra.Command, _ []string) error {
-		if err := s.need(); err != nil {
+		if err := s.requireFiles(); err != nil {
 			return err
 		}
 		return a.apply(cmd.Context(), s)
@@ -59,22 +60,22 @@ signal kills the process. In both cases the next apply continues.`,
 
 // apply reconciles the documents, one target after another.
 func (a *app) apply(ctx context.Context, s *applySettings) error {
-	env, err := a.reach(a.env(a.log()), "root", s.Root, s.ExecMode, s.DryRun)
+	env, err := a.withHost(a.env(a.log()), "root", s.Root, s.ExecMode, s.DryRun)
 	if err != nil {
 		return err
 	}
 	env.LockTimeout = s.LockTimeout
-	docs, err := a.documents(ctx, s.Files)
+	docs, err := a.readDocuments(ctx, s.Files)
 	if err != nil {
 		return err
 	}
 	batches := a.batches(docs)
 	v := applyRun{app: a, applySettings: s, env: env, results: report.Results{DryRun: s.DryRun}}
-	if s.Output == formText {
+	if s.Output == output.FormatText {
 		v.results.Out = a.out
 	}
-	v.env.Note, v.env.ReadErr = v.note, unread(docs)
-	if slices.ContainsFunc(batches, batch.changesMachine) && !s.DryRun {
+	v.env.Note, v.env.ReadErr = v.warn, readErrors(docs)
+	if slices.ContainsFunc(batches, batch.changesHost) && !s.DryRun {
 		if err := v.open(); err != nil {
 			return err
 		}
@@ -88,22 +89,22 @@ func (a *app) apply(ctx context.Context, s *applySettings) error {
 	for _, b := range batches {
 		v.batch(ctx, b)
 	}
-	return v.end(ctx)
+	return v.finish(ctx)
 }
 
 // applyRun is one run of apply.
 type applyRun struct {
 	*app
 	*applySettings
-	env     plugin.Env
-	results report.Results
-	tree    *host.Tree // for the lock; nil if this machine is not changed
-	at      string     // target that waits for the lock, for its notes
+	env           plugin.Env
+	results       report.Results
+	tree          *host.Tree // for the lock; nil if this machine is not changed
+	currentTarget string     // target that waits for the lock, for its notes
 }
 
-// changesMachine reports whether apply changes the machine at --root, and not an agent or
+// changesHost reports whether apply changes the machine at --root, and not an agent or
 // server.
-func (b batch) changesMachine() bool { return b.kind.Apply == nil }
+func (b batch) changesHost() bool { return b.kind.Apply == nil }
 
 // open opens the machine for taking the lock.
 func (v *applyRun) open() error {
@@ -114,7 +115,7 @@ func (v *applyRun) open() error {
 	if err != nil {
 		return err
 	}
-	v.tree = tree.WithNotes(func(sentence string) { v.note(v.at, sentence) })
+	v.tree = tree.WithNotes(func(sentence string) { v.warn(v.currentTarget, sentence) })
 	return nil
 }
 
@@ -124,12 +125,12 @@ func (v *applyRun) batch(ctx context.Context, b batch) {
 		v.skip(b)
 		return
 	}
-	v.env.Settings = v.ofKind[b.kind.Name]
-	if !b.changesMachine() {
-		v.hand(ctx, b)
+	v.env.Settings = v.kindSettings[b.kind.Name]
+	if !b.changesHost() {
+		v.submit(ctx, b)
 		return
 	}
-	targets, err := b.made(ctx, v.env)
+	targets, err := b.buildTargets(ctx, v.env)
 	if ctx.Err() != nil {
 		v.skip(b)
 		return
@@ -150,28 +151,28 @@ func (v *applyRun) skip(b batch) {
 	}
 }
 
-// hand sends the valid documents of a kind to the agent or server that manages them.
-func (v *applyRun) hand(ctx context.Context, b batch) {
-	verdicts, err := b.judge(ctx, v.env)
+// submit sends the valid documents of a kind to the agent or server that manages them.
+func (v *applyRun) submit(ctx context.Context, b batch) {
+	errs, err := b.validate(ctx, v.env)
 	for i, doc := range b.docs {
 		switch {
 		case ctx.Err() != nil:
 			v.results.NotStarted(doc.Source)
 		case err != nil:
 			v.results.Add(drift.Result{Target: doc.Source, Err: err})
-		case verdicts[i] != nil:
-			v.results.Add(drift.Result{Target: doc.Source, Err: verdicts[i]})
+		case errs[i] != nil:
+			v.results.Add(drift.Result{Target: doc.Source, Err: errs[i]})
 		default:
 			v.results.Add(b.kind.Apply(ctx, v.env, doc, v.results.DryRun))
 		}
 	}
 }
 
-// end prints the JSON document and returns the exit code.
-func (v *applyRun) end(ctx context.Context) error {
+// finish prints the JSON document and returns the exit code.
+func (v *applyRun) finish(ctx context.Context) error {
 	code := v.results.Code()
 	if ctx.Err() != nil {
-		code = exitInterrupted
+		code = output.ExitInterrupted
 	}
 	if v.results.Out == nil {
 		if err := report.WriteJSON(v.out, v.document(code)); err != nil {
@@ -181,7 +182,7 @@ func (v *applyRun) end(ctx context.Context) error {
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
-	return ended(code)
+	return silentExit(code)
 }
 
 // appliedDocument is the output of apply -o json.
@@ -203,7 +204,7 @@ type appliedDocument struct {
 // document returns all results in printed order.
 func (v *applyRun) document(code int) appliedDocument {
 	r := &v.results
-	d := appliedDocument{Root: v.env.Root, DryRun: r.DryRun, Results: append([]report.Result{}, r.List...), Warnings: v.warned.all(), ExitCode: code}
+	d := appliedDocument{Root: v.env.Root, DryRun: r.DryRun, Results: append([]report.Result{}, r.List...), Warnings: v.warnings.All(), ExitCode: code}
 	d.Counts.Changed, d.Counts.Unchanged, d.Counts.Would = r.Count(report.Changed), r.Count(report.Unchanged), r.Count(report.WouldChange)
 	d.Counts.Errors, d.Counts.NotBegun = r.Count(report.Failed), r.Count(report.NotStarted)
 	return d

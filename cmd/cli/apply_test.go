@@ -130,7 +130,7 @@ func TestApply_output(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			b := newBench(t)
+			b := newFixture(t)
 			if tt.have != nil {
 				b.have = tt.have
 			}
@@ -159,7 +159,7 @@ func TestApply_output(t *testing.T) {
 }
 
 func TestApply_json(t *testing.T) {
-	b := newBench(t)
+	b := newFixture(t)
 	file := b.write("notes.yaml", "kind: Note\nname: a\nwant: \"<é>\"\n---\nkind: Note\nname: b\nwant: x\nfail: disk full\n")
 	code, out, _ := b.run("apply", "--root", b.dir, "-o", "json", "-f", file)
 	if code != 16 {
@@ -220,7 +220,7 @@ func TestApply_rootOfThisMachineNeedsUID0(t *testing.T) {
 	}
 	for _, root := range []string{"/", "//", "/../", "/usr/..", link, link + "/."} {
 		t.Run(root, func(t *testing.T) {
-			b := newBench(t)
+			b := newFixture(t)
 			b.uid = 1000
 			file := b.write("notes.yaml", "kind: Note\nname: a\nwant: one\n")
 			code, out, errs := b.run("apply", "-f", file, "--root", root)
@@ -239,7 +239,7 @@ func TestApply_rootOfThisMachineNeedsUID0(t *testing.T) {
 
 // Only a change of this machine needs uid 0 and the lock.
 func TestApply_toAnAgentWithoutUID0(t *testing.T) {
-	b := newBench(t)
+	b := newFixture(t)
 	b.uid = 1000
 	file := b.write("orders.yaml", "kind: Order\nname: a\n")
 	if code, out, errs := b.run("apply", "-f", file); code != 0 || out != "changed   order/a\n" {
@@ -252,7 +252,7 @@ func TestApply_toAnAgentWithoutUID0(t *testing.T) {
 }
 
 func TestApply_withoutUID0AnotherRootIsTried(t *testing.T) {
-	b := newBench(t)
+	b := newFixture(t)
 	b.uid = 1000
 	code, out, errs := b.run("apply", "-f", b.write("notes.yaml", "kind: Note\nname: a\nwant: one\n"), "--root", b.dir)
 	if code != 0 || out != "changed   a\n" {
@@ -261,7 +261,7 @@ func TestApply_withoutUID0AnotherRootIsTried(t *testing.T) {
 }
 
 func TestApply_wrongRoot(t *testing.T) {
-	b := newBench(t)
+	b := newFixture(t)
 	file := b.write("notes.yaml", "kind: Note\nname: a\nwant: one\n")
 	tests := []struct {
 		name, root string
@@ -283,7 +283,7 @@ func TestApply_wrongRoot(t *testing.T) {
 }
 
 func TestApply_waitsForTheLockAsLongAsItMay(t *testing.T) {
-	b := newBench(t)
+	b := newFixture(t)
 	file := b.write("notes.yaml", "kind: Note\nname: a\nwant: one\n")
 	tree, err := host.OpenTree(b.dir)
 	if err != nil {
@@ -318,7 +318,7 @@ func TestApply_waitsForTheLockAsLongAsItMay(t *testing.T) {
 }
 
 func TestApply_notesAreWarnings(t *testing.T) {
-	b := newBench(t)
+	b := newFixture(t)
 	file := b.write("notes.yaml", "kind: Note\nname: a\nwant: one\n")
 	tree, err := host.OpenTree(b.dir)
 	if err != nil {

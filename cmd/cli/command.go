@@ -1,22 +1,19 @@
 package cli
 
 import (
+	"context"
 	"errors"
 	"fmt"
-	"reflect"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"github.com/tlspu/keel/cmd/cli/internal/config"
 	"github.com/tlspu/keel/core/plugin"
+	"github.com/tlspu/keel/core/report"
 )
-
-// annotationSection is the annotation of a command with the name of its section in the
-// settings file.
-const annotationSection = "keel-section"
 
 // command returns the command tree: cli's own commands and one for each role of a
 // backend.
@@ -24,7 +21,7 @@ func (a *app) command() *cobra.Command {
 	root := &cobra.Command{
 		Use:           "keel COMMAND",
 		Short:         "Manage machines as they are declared",
-		Version:       thisBuild().Version,
+		Version:       buildInfo().Version,
 		Long:          "Keel observes machines, compares them with what is declared, and corrects the difference.",
 		SilenceErrors: true,
 		SilenceUsage:  true,
@@ -36,7 +33,7 @@ func (a *app) command() *cobra.Command {
 	root.SetErr(a.err)
 	root.SetVersionTemplate("{{.Name}} {{.Version}}\n")
 	root.SetFlagErrorFunc(flagError)
-	root.PersistentFlags().String("config", "", "settings file (default $KEEL_CONFIG, else "+defaultConfig+")")
+	root.PersistentFlags().String("config", "", "settings file (default $KEEL_CONFIG, else "+config.DefaultFile+")")
 	root.AddCommand(
 		a.applyCommand(),
 		a.diffCommand(),
@@ -53,13 +50,13 @@ func (a *app) command() *cobra.Command {
 	if kinds := a.objects(func(k plugin.Kind) bool { return k.Delete != nil }); len(kinds) > 0 {
 		root.AddCommand(a.deleteCommand(kinds))
 	}
-	a.addRoles(root)
+	a.addBackendCommands(root)
 	root.SetHelpCommand(helpCommand())
 	root.InitDefaultHelpCmd()
 	root.InitDefaultCompletionCmd(a.args...)
 	describeCompletion(root)
 	root.SetUsageTemplate(usageTemplate)
-	finish(root)
+	finalizeCommand(root)
 	return root
 }
 
@@ -74,7 +71,7 @@ func flagError(cmd *cobra.Command, err error) error {
 	case errors.As(err, &unknown):
 		more := fmt.Sprintf(" (see %s --help)", cmd.CommandPath())
 		name, flags := unknown.GetSpecifiedName(), flagNames(cmd)
-		near := nearest(name, flags)
+		near := config.Nearest(name, flags)
 		for _, flag := range flags {
 			if near == "" && strings.HasSuffix(flag, "-"+name) { // --root for --host-root
 				near = flag
@@ -85,11 +82,8 @@ func flagError(cmd *cobra.Command, err error) error {
 		}
 		return usagef("%w%s", err, more)
 	case errors.As(err, &value):
-		kinds := map[string]any{"bool": false, "int": 0, "duration": time.Duration(0)}
-		if kind, ok := kinds[value.GetFlag().Value.Type()]; ok {
-			if _, better := (setting{value: reflect.ValueOf(kind)}).convert(value.GetValue()); better != nil {
-				return usagef("--%s: %w", value.GetFlag().Name, better)
-			}
+		if err := config.CheckValue(value.GetFlag().Value.Type(), value.GetValue()); err != nil {
+			return usagef("--%s: %w", value.GetFlag().Name, err)
 		}
 	}
 	return &usageError{err}
@@ -101,15 +95,15 @@ func flagNames(cmd *cobra.Command) []string {
 	return list
 }
 
-// finish makes a command without its own work print its subcommands, and turns every
+// finalizeCommand makes a command without its own work print its subcommands, and turns every
 // error in arguments into a usage error.
-func finish(cmd *cobra.Command) {
+func finalizeCommand(cmd *cobra.Command) {
 	for _, sub := range cmd.Commands() {
-		finish(sub)
+		finalizeCommand(sub)
 	}
 	if !cmd.Runnable() && cmd.HasSubCommands() {
 		cmd.Args = cobra.ArbitraryArgs
-		cmd.RunE = group
+		cmd.RunE = runGroup
 		return
 	}
 	if cmd.ValidArgsFunction == nil {
@@ -125,9 +119,9 @@ func finish(cmd *cobra.Command) {
 	}
 }
 
-// group runs a command that only has subcommands: it prints help on standard error and
+// runGroup runs a command that only has subcommands: it prints help on standard error and
 // returns exit code 1.
-func group(cmd *cobra.Command, args []string) error {
+func runGroup(cmd *cobra.Command, args []string) error {
 	if len(args) > 0 {
 		return unknownCommand(cmd, args[0])
 	}
@@ -135,7 +129,7 @@ func group(cmd *cobra.Command, args []string) error {
 	if err := cmd.Help(); err != nil {
 		return err
 	}
-	return ended(exitUsage)
+	return silentExit(report.ExitUsage)
 }
 
 // unknownCommand returns the error for an unknown subcommand. It suggests one with a
@@ -146,7 +140,7 @@ func unknownCommand(cmd *cobra.Command, name string) error {
 			return usagef("unknown command %q for %q (did you mean %s?)", name, cmd.CommandPath(), sub.Name())
 		}
 	}
-	return usagef("unknown command %q for %q%s", name, cmd.CommandPath(), hint(name, subcommands(cmd)))
+	return usagef("unknown command %q for %q%s", name, cmd.CommandPath(), config.Hint(name, subcommands(cmd)))
 }
 
 // noArgs refuses arguments, and says what was probably meant.
@@ -177,12 +171,12 @@ func subcommands(cmd *cobra.Command) []string {
 // withSettings adds flags for settings structs to cmd. Before run they are filled from
 // the settings file, the environment and the flags.
 func (a *app) withSettings(cmd *cobra.Command, section string, run func(cmd *cobra.Command, args []string) error, structs ...any) *cobra.Command {
-	settings := settingsOf(section, structs...)
-	addFlags(cmd, settings)
+	settings := config.SettingsOf(section, structs...)
+	config.AddFlags(cmd, settings)
 	if cmd.Annotations == nil {
 		cmd.Annotations = map[string]string{}
 	}
-	cmd.Annotations[annotationSection] = section
+	cmd.Annotations[config.AnnotationSection] = section
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if err := a.load(cmd.Context(), cmd, section, settings); err != nil {
 			return err
@@ -194,3 +188,14 @@ func (a *app) withSettings(cmd *cobra.Command, section string, run func(cmd *cob
 
 // section returns the name of a subcommand's section: "spec-apply" for "spec apply".
 func section(name string) string { return strings.ReplaceAll(name, " ", "-") }
+
+// load resolves the settings of cmd and records the requested output format.
+func (a *app) load(ctx context.Context, cmd *cobra.Command, section string, settings []config.Setting) error {
+	loader := config.Loader{Log: a.log()}
+	err := loader.Load(ctx, cmd, section, settings)
+	a.format = loader.Format
+	if codeOf(err) == report.ExitUsage {
+		return &usageError{err}
+	}
+	return err
+}

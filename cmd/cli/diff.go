@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	apidoc "github.com/tlspu/keel/api/document"
+	"github.com/tlspu/keel/cmd/cli/internal/output"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/localfile"
 	"github.com/tlspu/keel/core/plugin"
@@ -20,29 +21,29 @@ import (
 // defaultSpec is the path of the appliance's specification.
 const defaultSpec = "/etc/keel/instance.yaml"
 
-// together is the minimum number of targets that are observed side by side: more than
+// minParallelism is the minimum number of targets that are observed side by side: more than
 // processors, because targets wait for commands.
-const together = 16
+const minParallelism = 16
 
 // checkAll observes targets side by side.
 func checkAll(ctx context.Context, targets []drift.Target) []drift.Result {
-	return drift.CheckAll(ctx, targets, max(together, runtime.GOMAXPROCS(0)))
+	return drift.CheckAll(ctx, targets, max(minParallelism, runtime.GOMAXPROCS(0)))
 }
 
 type diffSettings struct {
 	documentSettings
-	onMachine
+	hostSettings
 	Spec    string `flag:"spec" env:"KEEL_SPEC" usage:"without -f: the appliance's specification"`
 	Require bool   `flag:"require" usage:"fail if the specification does not exist"`
 	Output  string `flag:"output" short:"o" alias:"format" usage:"output format" enum:"text|json|junit"`
-	selection
-	textSettings
-	ofKind map[string]any // settings of each kind, by name
+	output.Selection
+	output.TextSettings
+	kindSettings map[string]any // settings of each kind, by name
 }
 
 func (a *app) diffCommand() *cobra.Command {
-	ofKind, structs := a.kindSettings()
-	s := &diffSettings{onMachine: thisMachine(), Spec: defaultSpec, Output: formText, ofKind: ofKind}
+	kindSettings, structs := a.newKindSettings()
+	s := &diffSettings{hostSettings: localHost(), Spec: defaultSpec, Output: output.FormatText, kindSettings: kindSettings}
 	cmd := &cobra.Command{
 		Use:   "diff [-f FILE|DIR|-] [--spec FILE] [flags]",
 		Short: "Compare a machine with what documents declare",
@@ -63,30 +64,30 @@ file in -f is always an error (exit 2).`,
 		DisableFlagsInUseLine: true,
 	}
 	return a.withSettings(cmd, "diff", func(cmd *cobra.Command, _ []string) error {
-		if changed(cmd.Flags(), "filename") && changed(cmd.Flags(), "spec") {
+		if cmd.Flags().Changed("filename") && cmd.Flags().Changed("spec") {
 			return usagef("-f and --spec exclude each other")
 		}
 		if len(s.Files) == 0 && s.Spec == "" {
 			return usagef("--spec is empty: name the appliance's specification, or documents with -f")
 		}
-		return a.reading(cmd.Context(), func(ctx context.Context) error { return a.diff(ctx, s) })
+		return a.runReadOnly(cmd.Context(), func(ctx context.Context) error { return a.diff(ctx, s) })
 	}, append([]any{s}, structs...)...)
 }
 
 // diff compares and prints the result.
 func (a *app) diff(ctx context.Context, s *diffSettings) error {
-	env, err := a.reach(a.env(a.log()), "root", s.Root, s.ExecMode, true)
+	env, err := a.withHost(a.env(a.log()), "root", s.Root, s.ExecMode, true)
 	if err != nil {
 		return err
 	}
-	env.Note = a.note
-	r := comparison{spec: strings.Join(s.Files, ", "), root: env.Root, warned: &a.warned}
+	env.Note = a.warn
+	r := output.Comparison{Spec: strings.Join(s.Files, ", "), Root: env.Root, Warnings: &a.warnings, OnError: a.printError}
 	var docs []document
 	if len(s.Files) > 0 {
-		docs, err = a.documents(ctx, s.Files)
+		docs, err = a.readDocuments(ctx, s.Files)
 	} else {
-		r.spec, r.silent = s.Spec, true
-		docs, err = a.specification(ctx, s.Spec)
+		r.Spec, r.Quiet = s.Spec, true
+		docs, err = a.readSpec(ctx, s.Spec)
 	}
 	if err != nil {
 		return err
@@ -95,40 +96,40 @@ func (a *app) diff(ctx context.Context, s *diffSettings) error {
 		docs = []document{unreadable(s.Spec, fs.ErrNotExist)}
 	}
 	if docs == nil {
-		a.say("%s: not found, nothing to do", apidoc.Printable(s.Spec))
+		a.eprintf("%s: not found, nothing to do", apidoc.Printable(s.Spec))
 		if s.Spec == defaultSpec {
-			a.say("Nothing was compared: neither -f, --spec nor KEEL_SPEC names anything; --require makes this an error")
+			a.eprintf("Nothing was compared: neither -f, --spec nor KEEL_SPEC names anything; --require makes this an error")
 		}
 		return nil
 	}
-	env.ReadErr = unread(docs)
+	env.ReadErr = readErrors(docs)
 	for _, d := range docs {
 		if d.err != nil {
-			r.failed(a, exitWith(d.code, report.Named(d.doc.Source, d.err)))
+			r.AddError(exitWith(d.code, report.Named(d.doc.Source, d.err)))
 		}
 	}
 	for _, b := range a.batches(docs) {
-		env.Settings = s.ofKind[b.kind.Name]
+		env.Settings = s.kindSettings[b.kind.Name]
 		targets, errs := b.targets(ctx, env)
 		if ctx.Err() != nil {
 			break
 		}
 		for _, err := range errs {
-			r.failed(a, err)
+			r.AddError(err)
 		}
 		for i, result := range checkAll(ctx, targets) {
-			result = s.apply(result)
-			r.add(a, result)
-			r.addText(result.Target, s.changed(ctx, targets[i], result))
+			result = s.Apply(result)
+			r.Add(result)
+			r.AddText(result.Target, s.TextDiff(ctx, targets[i], result))
 		}
 	}
 	if err := ctx.Err(); err != nil {
 		return err
 	}
-	if err := s.check(r.fields); err != nil && len(r.codes) == 0 {
-		return err
+	if err := s.Validate(&r); err != nil {
+		return &usageError{err}
 	}
-	return r.print(a.out, s.Output)
+	return r.Print(a.out, s.Output)
 }
 
 // targets returns the targets to compare for a batch, or errors. An error that applies
@@ -140,7 +141,7 @@ func (b batch) targets(ctx context.Context, env plugin.Env) (targets []drift.Tar
 		}
 		return nil, errs
 	}
-	targets, err := b.made(ctx, env)
+	targets, err := b.buildTargets(ctx, env)
 	switch {
 	case err == nil:
 		return targets, nil
@@ -150,9 +151,9 @@ func (b batch) targets(ctx context.Context, env plugin.Env) (targets []drift.Tar
 	return nil, []error{err}
 }
 
-// specification reads the appliance's specification, whatever kind it has. A missing
+// readSpec reads the appliance's specification, whatever kind it has. A missing
 // file is not an error: it returns nothing.
-func (a *app) specification(ctx context.Context, path string) ([]document, error) {
+func (a *app) readSpec(ctx context.Context, path string) ([]document, error) {
 	if _, err := a.kinds().Lookup(instanceKind); err != nil {
 		return nil, usagef("compare what? name documents with -f")
 	}
@@ -160,7 +161,7 @@ func (a *app) specification(ctx context.Context, path string) ([]document, error
 	switch {
 	case ctx.Err() != nil:
 		return nil, ctx.Err()
-	case errors.Is(err, fs.ErrNotExist) && !isSymlink(path):
+	case errors.Is(err, fs.ErrNotExist) && !localfile.IsSymlink(path):
 		return nil, nil
 	case errors.Is(err, fs.ErrNotExist):
 		return []document{unreadable(path, errors.New("is a symlink to a file that is not there"))}, nil

@@ -19,6 +19,7 @@ import (
 
 	"github.com/tlspu/keel/backends/appliance"
 	"github.com/tlspu/keel/core/plugin"
+	"github.com/tlspu/keel/core/report"
 	"github.com/tlspu/keel/test/contract"
 )
 
@@ -52,14 +53,14 @@ func TestDiff_golden(t *testing.T) {
 			c.golden(fmt.Sprintf("out.%d.json", code), document)
 			c.golden("err.txt", errs)
 			if document != "" {
-				agree(t, code, text, document)
+				checkConsistent(t, code, text, document)
 			}
 		})
 	}
 }
 
-// unstorable creates what git cannot store.
-func unstorable(name, root string) error {
+// createSpecialFiles creates what git cannot store.
+func createSpecialFiles(name, root string) error {
 	file := func(name string) string { return filepath.Join(root, name) }
 	switch name {
 	case "pipes":
@@ -81,16 +82,16 @@ func unstorable(name, root string) error {
 
 type goldenCase struct {
 	t           *testing.T
-	b           *bench
+	b           *fixture
 	target, dir string
 }
 
 // newGoldenCase copies a directory of test/fixtures/diff.
 func newGoldenCase(t *testing.T, target string) goldenCase {
 	t.Helper()
-	b := newBench(t)
+	b := newFixture(t)
 	c := goldenCase{t: t, b: b, target: target, dir: filepath.Join(b.dir, "case")}
-	if err := errors.Join(os.CopyFS(c.dir, os.DirFS(target)), unstorable(filepath.Base(target), filepath.Join(c.dir, "root"))); err != nil {
+	if err := errors.Join(os.CopyFS(c.dir, os.DirFS(target)), createSpecialFiles(filepath.Base(target), filepath.Join(c.dir, "root"))); err != nil {
 		t.Fatal(err)
 	}
 	return c
@@ -145,8 +146,8 @@ func (c goldenCase) golden(name, got string) {
 	}
 }
 
-// agree checks that text, JSON and exit code say the same.
-func agree(t *testing.T, code int, text, document string) {
+// checkConsistent checks that text, JSON and exit code say the same.
+func checkConsistent(t *testing.T, code int, text, document string) {
 	t.Helper()
 	var d struct {
 		Fields []struct {
@@ -183,9 +184,9 @@ func agree(t *testing.T, code int, text, document string) {
 	want, state := 0, "no drift"
 	switch {
 	case counts["drift"] > 0:
-		want, state = exitDrift, "drift found"
+		want, state = report.ExitDrift, "drift found"
 	case counts["unknown"] > 0:
-		want, state = exitIncomplete, "no drift, but declared fields could not be observed"
+		want, state = report.ExitIncomplete, "no drift, but declared fields could not be observed"
 	}
 	if lines[len(lines)-1] != summary+state {
 		t.Errorf("summary is %q, want %q", lines[len(lines)-1], summary+state)
@@ -233,10 +234,10 @@ func TestSecrets_areInNoOutput(t *testing.T) {
 			if strings.Contains(out+errs, "hunter2") {
 				t.Errorf("%s: keel %s shows a secret:\n%s\n%s", target, line, out, errs)
 			}
-			if code == exitUsage {
+			if code == report.ExitUsage {
 				t.Fatalf("keel %s: %s", line, errs)
 			}
-			if code != exitUnreadable && code != exitInvalid && out != "" {
+			if code != report.ExitUnreadable && code != report.ExitInvalid && out != "" {
 				answered[line]++
 			}
 		}

@@ -1,9 +1,7 @@
 package cli
 
 import (
-	"errors"
 	"fmt"
-	"io"
 	"os"
 	"path/filepath"
 	"strings"
@@ -12,7 +10,6 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/report"
 )
 
@@ -91,7 +88,7 @@ func TestDiff_output(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			b := newBench(t)
+			b := newFixture(t)
 			b.have = map[string]string{"b": "two", "d": "else"}
 			args := []string{"diff", "--root", b.dir, "-f", b.write("notes.yaml", tt.docs)}
 			for _, arg := range tt.args {
@@ -112,7 +109,7 @@ func TestDiff_output(t *testing.T) {
 }
 
 func TestDiff_json(t *testing.T) {
-	b := newBench(t)
+	b := newFixture(t)
 	file := b.write("notes.yaml", "kind: Note\nname: a\nwant: \"<\\u00e9\\U0001f600\\u007f>\"\n")
 	want := `{
   "spec": "` + file + `",
@@ -259,7 +256,7 @@ func TestDiff_specification(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			b := newBench(t)
+			b := newFixture(t)
 			for name, value := range tt.env {
 				t.Setenv(name, strings.ReplaceAll(value, "DIR", b.dir))
 			}
@@ -289,17 +286,17 @@ func TestDiff_specification(t *testing.T) {
 
 // One slow command delays no other target.
 func TestCommands_observeSideBySide(t *testing.T) {
-	for command, want := range map[string]int{"diff": exitDrift, "apply": exitOK} {
+	for command, want := range map[string]int{"diff": report.ExitDrift, "apply": 0} {
 		t.Run(command, func(t *testing.T) {
-			b := newBench(t)
+			b := newFixture(t)
 			var docs strings.Builder
-			for i := range together {
+			for i := range minParallelism {
 				fmt.Fprintf(&docs, "kind: Note\nname: n%d\nwant: x\n---\n", i)
 			}
 			var looking atomic.Int32
 			all := make(chan struct{})
 			b.looking = func() { // hangs unless all look at once
-				if looking.Add(1) == together {
+				if looking.Add(1) == minParallelism {
 					close(all)
 				}
 				<-all
@@ -308,21 +305,5 @@ func TestCommands_observeSideBySide(t *testing.T) {
 				t.Errorf("exit %d, %s%s", code, out, errs)
 			}
 		})
-	}
-}
-
-func TestComparison_everyErrorNamesItsDocument(t *testing.T) {
-	for _, tt := range []struct {
-		err  error
-		want []string
-	}{
-		{&report.DocumentError{Source: "b.yaml", Err: errors.New("line 3: one\nline 6: two")}, []string{"b: b.yaml: line 3: one", "b: b.yaml: line 6: two"}},
-		{errors.New("disk on fire\nand more"), []string{"b: disk on fire", "b: and more"}},
-	} {
-		c := comparison{}
-		c.add(&app{err: io.Discard}, drift.Result{Target: "b", Err: exitWith(exitInvalid, tt.err)})
-		if diff := cmp.Diff(tt.want, c.errors); diff != "" || c.code() != exitInvalid {
-			t.Errorf("code %d, errors (-want +got):\n%s", c.code(), diff)
-		}
 	}
 }

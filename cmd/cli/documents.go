@@ -29,9 +29,9 @@ type document struct {
 	code   int   // for err
 }
 
-// documents reads the arguments of -f in the order given, or returns when ctx ends. An
+// readDocuments reads the arguments of -f in the order given, or returns when ctx ends. An
 // unreadable source becomes an entry with an error, so that the others are still processed.
-func (a *app) documents(ctx context.Context, names []string) ([]document, error) {
+func (a *app) readDocuments(ctx context.Context, names []string) ([]document, error) {
 	return localfile.Await(ctx, func() ([]document, error) { return a.openAll(ctx, names) })
 }
 
@@ -52,7 +52,7 @@ func (a *app) openAll(ctx context.Context, names []string) ([]document, error) {
 		d := &docs[i]
 		if d.err == nil {
 			if _, err := kinds.Lookup(d.kind); err != nil {
-				d.err, d.code = err, exitInvalid
+				d.err, d.code = err, report.ExitInvalid
 			}
 		}
 		if d.noKind {
@@ -62,8 +62,8 @@ func (a *app) openAll(ctx context.Context, names []string) ([]document, error) {
 	return docs, nil
 }
 
-// unread returns the errors of documents that no kind receives, or nil.
-func unread(docs []document) error {
+// readErrors returns the errors of documents that no kind receives, or nil.
+func readErrors(docs []document) error {
 	var errs []error
 	for _, d := range docs {
 		if d.err != nil {
@@ -136,14 +136,14 @@ func unreadable(source string, err error) document {
 	if source == "-" {
 		source = stdin
 	}
-	return document{doc: plugin.Doc{Source: apidoc.Printable(source)}, err: err, code: exitUnreadable}
+	return document{doc: plugin.Doc{Source: apidoc.Printable(source)}, err: err, code: report.ExitUnreadable}
 }
 
 // kinds returns the kinds of document of all backends. The name of a data kind returns
 // the kind that refers to it. It panics if a name is taken.
 func (a *app) kinds() *plugin.Registry[plugin.Kind] {
 	kinds := plugin.NewRegistry[plugin.Kind]("kind")
-	for _, kind := range a.everyKind() {
+	for _, kind := range a.allKinds() {
 		if kind.Validate == nil {
 			continue
 		}
@@ -155,8 +155,8 @@ func (a *app) kinds() *plugin.Registry[plugin.Kind] {
 	return kinds
 }
 
-// everyKind returns the kinds of all backends, also those without documents.
-func (a *app) everyKind() (list []plugin.Kind) {
+// allKinds returns the kinds of all backends, also those without documents.
+func (a *app) allKinds() (list []plugin.Kind) {
 	for _, name := range a.set.Backends.Names() {
 		backend, _ := a.set.Backends.Lookup(name) // it was just listed
 		list = append(list, backend.Kinds...)
@@ -164,10 +164,10 @@ func (a *app) everyKind() (list []plugin.Kind) {
 	return list
 }
 
-// kindSettings returns new settings of each kind by its name, and all of them in order.
-func (a *app) kindSettings() (of map[string]any, all []any) {
+// newKindSettings returns new settings of each kind by its name, and all of them in order.
+func (a *app) newKindSettings() (of map[string]any, all []any) {
 	of = map[string]any{}
-	for _, kind := range a.everyKind() {
+	for _, kind := range a.allKinds() {
 		if kind.Settings != nil {
 			of[kind.Name] = kind.Settings()
 			all = append(all, of[kind.Name])
@@ -179,9 +179,9 @@ func (a *app) kindSettings() (of map[string]any, all []any) {
 // batch has the documents of one kind with their data, in order. at has the index of
 // each in the list of all documents.
 type batch struct {
-	kind plugin.Kind
-	docs []plugin.Doc
-	at   []int
+	kind    plugin.Kind
+	docs    []plugin.Doc
+	indexes []int
 }
 
 // batches groups documents by kind, in order of first appearance.
@@ -201,24 +201,24 @@ func (a *app) batches(docs []document) []batch {
 			list = append(list, batch{kind: kind})
 		}
 		list[i].docs = append(list[i].docs, d.doc)
-		list[i].at = append(list[i].at, at)
+		list[i].indexes = append(list[i].indexes, at)
 	}
 	return list
 }
 
-// judge validates the documents of a batch. It returns one entry for each, nil if it is
+// validate validates the documents of a batch. It returns one entry for each, nil if it is
 // valid, or an error if ctx ends.
-func (b batch) judge(ctx context.Context, env plugin.Env) ([]error, error) {
-	verdicts, err := localfile.Await(ctx, func() ([]error, error) { return b.kind.Validate(ctx, env, b.docs), ctx.Err() })
-	if err == nil && len(verdicts) != len(b.docs) {
-		err = fmt.Errorf("kind %s judged %d of %d documents (a defect in Keel; please report it)", b.kind.Name, len(verdicts), len(b.docs))
+func (b batch) validate(ctx context.Context, env plugin.Env) ([]error, error) {
+	errs, err := localfile.Await(ctx, func() ([]error, error) { return b.kind.Validate(ctx, env, b.docs), ctx.Err() })
+	if err == nil && len(errs) != len(b.docs) {
+		err = fmt.Errorf("kind %s judged %d of %d documents (a defect in Keel; please report it)", b.kind.Name, len(errs), len(b.docs))
 	}
-	return verdicts, err
+	return errs, err
 }
 
-// made returns the targets of a batch, or when ctx ends. It drops the content of the
+// buildTargets returns the targets of a batch, or when ctx ends. It drops the content of the
 // documents, which needs several times as much memory as their text.
-func (b batch) made(ctx context.Context, env plugin.Env) ([]drift.Target, error) {
+func (b batch) buildTargets(ctx context.Context, env plugin.Env) ([]drift.Target, error) {
 	return localfile.Await(ctx, func() ([]drift.Target, error) {
 		targets, err := b.kind.Targets(ctx, env, b.docs)
 		for i := range b.docs {
@@ -226,4 +226,47 @@ func (b batch) made(ctx context.Context, env plugin.Env) ([]drift.Target, error)
 		}
 		return targets, err
 	})
+}
+
+// split splits a file into documents: YAML, several YAML documents, or JSON. If any
+// part is invalid, it returns none, because the rest may be incomplete. Documents have
+// a printable source; errors have none.
+func split(source string, data []byte) ([]document, error) {
+	source = apidoc.Printable(source)
+	values, err := apidoc.Read(data)
+	if err == nil && len(values) == 0 {
+		err = errors.New("file is empty")
+	}
+	if err != nil {
+		return nil, err
+	}
+	docs := make([]document, len(values))
+	for i, v := range values {
+		docs[i] = detectKind(v)
+		docs[i].doc = plugin.Doc{Source: source, Value: v}
+		if len(values) > 1 {
+			docs[i].doc.Source = fmt.Sprintf("%s document %d", source, i+1)
+		}
+	}
+	return docs, nil
+}
+
+// detectKind returns a document with its kind. A mapping with version 1 and without a kind
+// is an Instance.
+func detectKind(v *apidoc.Value) document {
+	if v.Kind != apidoc.Mapping {
+		return document{err: fmt.Errorf("line %d: top level must be a mapping", v.Line), code: report.ExitUnreadable}
+	}
+	if kind := v.Get("kind"); kind != nil {
+		if kind.Tag != "!!str" || kind.Text == "" {
+			return document{err: fmt.Errorf("line %d: kind: must be a name", kind.Line), code: report.ExitInvalid}
+		}
+		return document{kind: kind.Text}
+	}
+	if version := v.Get("version"); version != nil {
+		if number, _ := version.Scalar(); number == int64(1) {
+			return document{kind: instanceKind}
+		}
+	}
+	return document{err: fmt.Errorf("line %d: names no kind", v.Line), code: report.ExitInvalid, noKind: true}
 }

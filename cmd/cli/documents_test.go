@@ -13,6 +13,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/tlspu/keel/core/localfile"
+	"github.com/tlspu/keel/core/report"
 )
 
 // listed returns source, kind, line, content and error of documents for comparison.
@@ -83,10 +84,10 @@ func TestDocuments_split(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			b := newBench(t)
+			b := newFixture(t)
 			t.Chdir(b.dir)
 			b.write("f", tt.data)
-			docs, err := b.app(io.Discard, io.Discard).documents(t.Context(), []string{"f"})
+			docs, err := b.app(io.Discard, io.Discard).readDocuments(t.Context(), []string{"f"})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -98,7 +99,7 @@ func TestDocuments_split(t *testing.T) {
 }
 
 func TestDocuments_directory(t *testing.T) {
-	b := newBench(t)
+	b := newFixture(t)
 	for _, name := range []string{"b.yaml", "a.yml", "c.json", ".hidden.yaml", "d.yaml~", "#e.yaml#", "f.yaml.swp", "g.txt", "README.md", "sub/h.yaml"} {
 		b.write("docs/"+name, `{"kind": "Note"}`)
 	}
@@ -116,7 +117,7 @@ func TestDocuments_directory(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	docs, err := b.app(io.Discard, io.Discard).documents(t.Context(), []string{dir})
+	docs, err := b.app(io.Discard, io.Discard).readDocuments(t.Context(), []string{dir})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -138,8 +139,8 @@ func TestDocuments_directory(t *testing.T) {
 }
 
 func TestDocuments_directoryWithoutDocuments(t *testing.T) {
-	b := newBench(t)
-	docs, err := b.app(io.Discard, io.Discard).documents(t.Context(), []string{b.dir})
+	b := newFixture(t)
+	docs, err := b.app(io.Discard, io.Discard).readDocuments(t.Context(), []string{b.dir})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -150,14 +151,14 @@ func TestDocuments_directoryWithoutDocuments(t *testing.T) {
 }
 
 func TestDocuments_size(t *testing.T) {
-	b := newBench(t)
+	b := newFixture(t)
 	fits := b.write("fits.yaml", "kind: Note\n"+strings.Repeat("#", localfile.MaxFile-len("kind: Note\n")))
 	sparse := b.write("sparse.yaml", "kind: Note\n")
 	if err := os.Truncate(sparse, 1<<40); err != nil {
 		t.Fatal(err)
 	}
 	b.in = io.MultiReader(strings.NewReader("kind: Note\n"), zeros{})
-	docs, err := b.app(io.Discard, io.Discard).documents(t.Context(), []string{fits, sparse, "-"})
+	docs, err := b.app(io.Discard, io.Discard).readDocuments(t.Context(), []string{fits, sparse, "-"})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -178,14 +179,14 @@ func (zeros) Read(p []byte) (int, error) {
 }
 
 func TestDocuments_aPipeThatIsNamedIsRead(t *testing.T) {
-	b := newBench(t)
+	b := newFixture(t)
 	path := filepath.Join(b.dir, "pipe")
 	if err := syscall.Mkfifo(path, 0o600); err != nil {
 		t.Fatal(err)
 	}
 	written := make(chan error, 1)
 	go func() { written <- os.WriteFile(path, []byte("kind: Note\n"), 0) }()
-	docs, err := b.app(io.Discard, io.Discard).documents(t.Context(), []string{path})
+	docs, err := b.app(io.Discard, io.Discard).readDocuments(t.Context(), []string{path})
 	if err := errors.Join(err, <-written); err != nil {
 		t.Fatal(err)
 	}
@@ -197,12 +198,12 @@ func TestDocuments_aPipeThatIsNamedIsRead(t *testing.T) {
 // A file without an end is refused: the kernel's message buffer is a regular file
 // without a size.
 func TestDocuments_specialFilesAreRefused(t *testing.T) {
-	b := newBench(t)
+	b := newFixture(t)
 	for path, want := range map[string]string{
 		"/proc/kmsg": "kernel file", "/proc/self/stat": "kernel file", "/dev/zero": "neither a regular file nor a pipe", "/dev/tty": "neither a regular file nor a pipe",
 	} {
-		docs, err := b.app(io.Discard, io.Discard).documents(t.Context(), []string{path})
-		if err != nil || len(docs) != 1 || docs[0].err == nil || !strings.Contains(docs[0].err.Error(), want) || docs[0].code != exitUnreadable {
+		docs, err := b.app(io.Discard, io.Discard).readDocuments(t.Context(), []string{path})
+		if err != nil || len(docs) != 1 || docs[0].err == nil || !strings.Contains(docs[0].err.Error(), want) || docs[0].code != report.ExitUnreadable {
 			t.Errorf("%s: %+v, %v", path, docs, err)
 		}
 	}

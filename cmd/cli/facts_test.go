@@ -9,11 +9,12 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/tlspu/keel/cmd/cli/internal/output"
 	"github.com/tlspu/keel/plugins/all"
 )
 
-// real runs a command line of the real binary.
-func (b *bench) real(args ...string) (code int, stdout, stderr string) {
+// runReal runs a command line of the real binary.
+func (b *fixture) runReal(args ...string) (code int, stdout, stderr string) {
 	b.t.Helper()
 	var out, errs safeBuffer
 	set := all.Set()
@@ -21,7 +22,7 @@ func (b *bench) real(args ...string) (code int, stdout, stderr string) {
 		set.Handlers.Register(h.Name(), h)
 	}
 	a := &app{
-		set: set, args: args, in: b.in, out: &output{w: &out}, err: &errs,
+		set: set, args: args, in: b.in, out: output.NewStream(&out), err: &errs,
 		now: b.now, after: b.after, uid: b.uid,
 	}
 	code = a.run(b.ctx)
@@ -47,7 +48,7 @@ const keyData = "apiVersion: v1\nkind: Secret\nmetadata: {name: key}\nstringData
 
 // Commands receive the data that documents refer to, and --facts.
 func TestFacts_andDataReachEveryCommand(t *testing.T) {
-	b := newBench(t)
+	b := newFixture(t)
 	root := b.dir + "/root"
 	b.write("root/etc/hosts", "")
 	b.write("docs/a.yaml", siteData)
@@ -82,34 +83,34 @@ func TestFacts_andDataReachEveryCommand(t *testing.T) {
 			}
 			args = append(args, arg)
 		}
-		code, out, stderr := b.real(args...)
+		code, out, stderr := b.runReal(args...)
 		if code != tt.code || !strings.HasPrefix(out, tt.out) || strings.Contains(out+stderr, "hunter2") {
 			t.Errorf("%s: exit %d, want %d; output:\n%s\nwant:\n%s\nstderr:\n%s", tt.args, code, tt.code, out, tt.out, stderr)
 		}
 	}
-	if code, out, stderr := b.real("facts", "--root="+root, "--facts="+facts, ".Node.Name", "Cluster.Name"); code != 0 ||
+	if code, out, stderr := b.runReal("facts", "--root="+root, "--facts="+facts, ".Node.Name", "Cluster.Name"); code != 0 ||
 		out != ".Node.Name     n1\n.Cluster.Name  unknown: not provided: write it into the file of --facts\n" {
 		t.Errorf("exit %d, %q, %s", code, out, stderr)
 	}
-	if code, out, stderr := b.real("facts", "--root="+root, ".Node.Nam"); code != 1 || out != "" || stderr != "Error: there is no fact .Node.Nam (did you mean .Node.Name?)\n" {
+	if code, out, stderr := b.runReal("facts", "--root="+root, ".Node.Nam"); code != 1 || out != "" || stderr != "Error: there is no fact .Node.Nam (did you mean .Node.Name?)\n" {
 		t.Errorf("exit %d, %q, %s", code, out, stderr)
 	}
-	if code, out, stderr := b.real("facts", "--root="+root, "--facts="+facts); code != 0 || !strings.Contains(out, ".Node.Name              n1\n") {
+	if code, out, stderr := b.runReal("facts", "--root="+root, "--facts="+facts); code != 0 || !strings.Contains(out, ".Node.Name              n1\n") {
 		t.Errorf("facts: exit %d:\n%s%s", code, out, stderr)
 	}
 }
 
 func TestFacts_whatIsNotForThisNode(t *testing.T) {
-	b := newBench(t)
+	b := newFixture(t)
 	root := b.dir + "/root"
 	b.write("root/etc/hosts", "")
 	file := b.write("b.yaml", templated)
 	facts := b.write("facts.yaml", "node: {labels: {role: db}}\n")
-	code, out, stderr := b.real("apply", "-f", file, "--root="+root, "--facts="+facts)
+	code, out, stderr := b.runReal("apply", "-f", file, "--root="+root, "--facts="+facts)
 	if diff := cmp.Diff("unchanged motd: nodeSelector does not match this node\n", out+stderr); code != 0 || diff != "" {
 		t.Errorf("exit %d, output (-want +got):\n%s", code, diff)
 	}
-	code, out, _ = b.real("diff", "-f", file, "--root="+root, "--facts="+facts)
+	code, out, _ = b.runReal("diff", "-f", file, "--root="+root, "--facts="+facts)
 	if want := "motd.spec: not compared (nodeSelector does not match this node)\n"; code != 0 || !strings.HasPrefix(out, want) {
 		t.Errorf("exit %d, output %q, want %q", code, out, want)
 	}
@@ -117,7 +118,7 @@ func TestFacts_whatIsNotForThisNode(t *testing.T) {
 
 // What no machine can have is an error, even without facts.
 func TestValidate_whatNoMachineCanHave(t *testing.T) {
-	b := newBench(t)
+	b := newFixture(t)
 	doc := func(content string) string { return strings.Replace(templated, "{{ .Node.Name }}", content, 1) }
 	for content, want := range map[string]string{
 		"{{ .ImageName }}":          "there is no .ImageName",
@@ -126,7 +127,7 @@ func TestValidate_whatNoMachineCanHave(t *testing.T) {
 		"{{ .Node.ProviderID }}":    "",
 	} {
 		file := b.write("doc.yaml", doc(content))
-		code, _, stderr := b.real("validate", "-f", file)
+		code, _, stderr := b.runReal("validate", "-f", file)
 		if wrong := want != ""; wrong != (code == 3) || !strings.Contains(stderr, want) {
 			t.Errorf("%s: exit %d, %s; want %s", content, code, stderr, want)
 		}
@@ -135,18 +136,18 @@ func TestValidate_whatNoMachineCanHave(t *testing.T) {
 
 // A dry run says that a file loses its mode, and how to preserve it.
 func TestApply_dryRunSaysTheMode(t *testing.T) {
-	b := newBench(t)
+	b := newFixture(t)
 	if err := os.Chmod(b.write("root/etc/x", "old"), 0o440); err != nil {
 		t.Fatal(err)
 	}
 	doc := b.write("x.yaml", "apiVersion: keel.tlspu.io/v1alpha1\nkind: NodeConfig\nmetadata: {name: x}\nspec: {type: file, params: {path: /etc/x, content: new}}\n")
 	step := `ensure path:/etc/x (content, mode from 0440 to 0644 (no mode is given; to keep the file's, write mode: "0440"))`
-	code, out, errs := b.real("apply", "--dry-run", "--root", filepath.Join(b.dir, "root"), "-f", doc)
+	code, out, errs := b.runReal("apply", "--dry-run", "--root", filepath.Join(b.dir, "root"), "-f", doc)
 	if want := "would change x\n  would " + step + "\n  text not shown: not every user may read /etc/x (mode 0440)\n"; code != 0 || out != want || errs != "" {
 		t.Errorf("exit %d, output %q, want %q; err %q", code, out, want, errs)
 	}
 	var got appliedDocument
-	_, out, _ = b.real("apply", "--dry-run", "-o", "json", "--root", filepath.Join(b.dir, "root"), "-f", doc)
+	_, out, _ = b.runReal("apply", "--dry-run", "-o", "json", "--root", filepath.Join(b.dir, "root"), "-f", doc)
 	if err := json.Unmarshal([]byte(out), &got); err != nil || len(got.Results) != 1 || got.Results[0].Steps[0].Text != step {
 		t.Errorf("JSON %s, %v", out, err)
 	}
@@ -155,7 +156,7 @@ func TestApply_dryRunSaysTheMode(t *testing.T) {
 // What no document has may be in a file that cannot be read: a template does not take an
 // optional ConfigMap for missing, and nothing counts as unmanaged.
 func TestApply_besideAnUnreadableFile(t *testing.T) {
-	b := newBench(t)
+	b := newFixture(t)
 	b.write("docs/motd.yaml", `apiVersion: keel.tlspu.io/v1alpha1
 kind: NodeConfig
 metadata: {name: motd}
@@ -176,7 +177,7 @@ spec: {type: directory, params: {path: /etc/app/conf, purge: "true"}}
 		"a ConfigMap no one has": "apiVersion: v1\nkind: ConfigMap\nmetadata: {nam: site}\n",
 	} {
 		b.write("docs/site.yaml", content)
-		code, out, _ := b.real("apply", "--root", filepath.Join(b.dir, "root"), "-f", filepath.Join(b.dir, "docs"))
+		code, out, _ := b.runReal("apply", "--root", filepath.Join(b.dir, "root"), "-f", filepath.Join(b.dir, "docs"))
 		if want := "ConfigMap default/site is in no document that can be read, and may be in another: DIR/docs/site.yaml: "; code == 0 || !strings.Contains(out, want) {
 			t.Errorf("%s: exit %d, output %q, want %q", name, code, out, want)
 		}
@@ -185,7 +186,7 @@ spec: {type: directory, params: {path: /etc/app/conf, purge: "true"}}
 		}
 	}
 	b.write("docs/site.yaml", "{")
-	_, out, _ := b.real("apply", "--root", filepath.Join(b.dir, "root"), "-f", filepath.Join(b.dir, "docs"))
+	_, out, _ := b.runReal("apply", "--root", filepath.Join(b.dir, "root"), "-f", filepath.Join(b.dir, "docs"))
 	if want := "not all NodeConfigs of this machine are known"; !strings.Contains(out, want) {
 		t.Errorf("purge: got %q, want %q", out, want)
 	}

@@ -16,14 +16,15 @@ import (
 	"time"
 
 	apidoc "github.com/tlspu/keel/api/document"
+	"github.com/tlspu/keel/cmd/cli/internal/output"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/core/report"
 )
 
-// bench is a machine in memory, a backend that manages it, and the command line.
-type bench struct {
+// fixture is a machine in memory, a backend that manages it, and the command line.
+type fixture struct {
 	t    *testing.T
 	uid  int
 	in   io.Reader
@@ -42,10 +43,10 @@ type bench struct {
 	waiting  func()            // called when a command starts to wait
 }
 
-func (b *bench) now() time.Time { return time.Unix(1, 0).Add(b.elapsed) }
+func (b *fixture) now() time.Time { return time.Unix(1, 0).Add(b.elapsed) }
 
 // after returns at once and adds d to elapsed.
-func (b *bench) after(d time.Duration) <-chan time.Time {
+func (b *fixture) after(d time.Duration) <-chan time.Time {
 	b.elapsed += d
 	over := make(chan time.Time, 1)
 	over <- b.now()
@@ -55,14 +56,14 @@ func (b *bench) after(d time.Duration) <-chan time.Time {
 	return over
 }
 
-func newBench(t *testing.T) *bench {
-	b := &bench{t: t, in: strings.NewReader(""), dir: t.TempDir(), ctx: t.Context(), have: map[string]string{}}
+func newFixture(t *testing.T) *fixture {
+	b := &fixture{t: t, in: strings.NewReader(""), dir: t.TempDir(), ctx: t.Context(), have: map[string]string{}}
 	t.Setenv("KEEL_CONFIG", b.write("keel.conf", ""))
 	return b
 }
 
 // write writes a file below the bench's directory and returns its path.
-func (b *bench) write(name, content string) string {
+func (b *fixture) write(name, content string) string {
 	b.t.Helper()
 	path := filepath.Join(b.dir, name)
 	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
@@ -75,17 +76,17 @@ func (b *bench) write(name, content string) string {
 }
 
 // run executes a command line.
-func (b *bench) run(args ...string) (code int, stdout, stderr string) {
+func (b *fixture) run(args ...string) (code int, stdout, stderr string) {
 	b.t.Helper()
 	var out, errs safeBuffer
 	code = b.app(&out, &errs, args...).run(b.ctx)
 	return code, out.String(), errs.String()
 }
 
-func (b *bench) app(out, errs io.Writer, args ...string) *app {
+func (b *fixture) app(out, errs io.Writer, args ...string) *app {
 	return &app{
 		set: b.set(), args: args, in: b.in,
-		out: &output{w: out}, err: errs,
+		out: output.NewStream(out), err: errs,
 		now: b.now, after: b.after, uid: b.uid,
 	}
 }
@@ -108,32 +109,32 @@ func (s *safeBuffer) String() string {
 	return s.buf.String()
 }
 
-func (b *bench) set() plugin.Set {
+func (b *fixture) set() plugin.Set {
 	backends := plugin.NewRegistry[plugin.Backend]("backend")
 	backends.Register("notes", plugin.Backend{
 		Name: "notes", Summary: "notes in a map",
 		Kinds: []plugin.Kind{
 			{Name: "Note", Validate: b.validate, Targets: b.targets},
 			{Name: "Instance", Validate: b.validate, Targets: b.instance},
-			{Name: "Order", Plural: "orders", Settings: b.shop, Validate: b.validate, Apply: b.hand, Get: b.get, Delete: b.remove},
+			{Name: "Order", Plural: "orders", Settings: b.shop, Validate: b.validate, Apply: b.submit, Get: b.get, Delete: b.remove},
 			{Name: "Bill", Plural: "bills", Settings: b.shop, Get: b.get},
 		},
 		Commands: []plugin.Command{
-			{Name: "note-agent", Summary: "keep notes", Args: "[NOTE...]", Settings: func() any { return &agentSettings{Dir: "/notes", Every: time.Minute, Count: 3, Root: b.dir} }, Run: b.role,
+			{Name: "note-agent", Summary: "keep notes", Args: "[NOTE...]", Settings: func() any { return &agentSettings{Dir: "/notes", Every: time.Minute, Count: 3, Root: b.dir} }, Run: b.runCommand,
 				Complete: func(_ context.Context, _ plugin.Env, settings any) []string {
 					return []string{settings.(*agentSettings).Dir}
 				}},
-			{Name: "note apply", Summary: "apply a note", Args: "[NOTE...]", Run: b.role},
-			{Name: "serve", Summary: "serve notes", Settings: func() any { return &noteServer{Port: 1} }, Run: b.role},
-			{Name: "print", Summary: "print notes", Run: b.role},
+			{Name: "note apply", Summary: "apply a note", Args: "[NOTE...]", Run: b.runCommand},
+			{Name: "serve", Summary: "serve notes", Settings: func() any { return &noteServer{Port: 1} }, Run: b.runCommand},
+			{Name: "print", Summary: "print notes", Run: b.runCommand},
 		},
 	})
 	backends.Register("sheets", plugin.Backend{
 		Name: "sheets", Summary: "sheets of paper",
 		Commands: []plugin.Command{
-			{Name: "serve", Summary: "serve sheets", Settings: func() any { return &sheetServer{} }, Run: b.role},
-			{Name: "print", DefaultBackend: "sheets", Summary: "print sheets", Settings: func() any { return &sheetServer{} }, Run: b.role},
-			{Name: "sell", DefaultBackend: "stones", Summary: "sell sheets", Settings: func() any { return &sheetServer{} }, Run: b.role},
+			{Name: "serve", Summary: "serve sheets", Settings: func() any { return &sheetServer{} }, Run: b.runCommand},
+			{Name: "print", DefaultBackend: "sheets", Summary: "print sheets", Settings: func() any { return &sheetServer{} }, Run: b.runCommand},
+			{Name: "sell", DefaultBackend: "stones", Summary: "sell sheets", Settings: func() any { return &sheetServer{} }, Run: b.runCommand},
 		},
 	})
 	handlers := plugin.NewRegistry[handler.Handler]("handler")
@@ -166,7 +167,7 @@ type sheetServer struct {
 	Paper string `flag:"paper" usage:"format" enum:"a4|letter"`
 }
 
-func (b *bench) role(_ context.Context, env plugin.Env, settings any) error {
+func (b *fixture) runCommand(_ context.Context, env plugin.Env, settings any) error {
 	b.env, b.settings = env, settings
 	env.Log.Info("ran", "args", env.Args)
 	switch strings.Join(env.Args, " ") {
@@ -215,7 +216,7 @@ func (n note) warn(env plugin.Env, doc plugin.Doc) {
 	}
 }
 
-func (b *bench) validate(_ context.Context, env plugin.Env, docs []plugin.Doc) []error {
+func (b *fixture) validate(_ context.Context, env plugin.Env, docs []plugin.Doc) []error {
 	if b.judging != nil {
 		b.judging()
 	}
@@ -228,7 +229,7 @@ func (b *bench) validate(_ context.Context, env plugin.Env, docs []plugin.Doc) [
 	return errs
 }
 
-func (b *bench) targets(_ context.Context, env plugin.Env, docs []plugin.Doc) ([]drift.Target, error) {
+func (b *fixture) targets(_ context.Context, env plugin.Env, docs []plugin.Doc) ([]drift.Target, error) {
 	b.env = env
 	if b.judging != nil {
 		b.judging()
@@ -240,11 +241,11 @@ func (b *bench) targets(_ context.Context, env plugin.Env, docs []plugin.Doc) ([
 		t := &noteTarget{b, n, err}
 		if err != nil {
 			n.Name = doc.Source
-			targets = append(targets, bare{&noteTarget{b, n, err}})
+			targets = append(targets, readOnlyTarget{&noteTarget{b, n, err}})
 			continue
 		}
 		if n.Want == nil {
-			targets = append(targets, bare{t})
+			targets = append(targets, readOnlyTarget{t})
 			continue
 		}
 		if n.Caches {
@@ -276,10 +277,10 @@ func (c *caching) Plan(ctx context.Context, r drift.Report) ([]drift.Step, error
 	return c.Planner.Plan(ctx, r)
 }
 
-// bare is a target without a plan.
-type bare struct{ drift.Target }
+// readOnlyTarget is a target without a plan.
+type readOnlyTarget struct{ drift.Target }
 
-func (b *bench) instance(_ context.Context, _ plugin.Env, docs []plugin.Doc) ([]drift.Target, error) {
+func (b *fixture) instance(_ context.Context, _ plugin.Env, docs []plugin.Doc) ([]drift.Target, error) {
 	n, err := parse(docs[0])
 	if err == nil && n.Version != 1 {
 		err = &report.ExitError{Code: 3, Err: errors.New("version: must be 1")}
@@ -288,7 +289,7 @@ func (b *bench) instance(_ context.Context, _ plugin.Env, docs []plugin.Doc) ([]
 		return nil, err
 	}
 	n.Name = "instance"
-	return []drift.Target{bare{&noteTarget{b, n, nil}}}, nil
+	return []drift.Target{readOnlyTarget{&noteTarget{b, n, nil}}}, nil
 }
 
 // shop has the settings of Orders and Bills, which go to an agent.
@@ -297,9 +298,9 @@ type shop struct {
 	Wait    time.Duration `flag:"patience" for:"apply" usage:"wait for the order"`
 }
 
-func (b *bench) shop() any { return &shop{Address: "here"} }
+func (b *fixture) shop() any { return &shop{Address: "here"} }
 
-func (b *bench) hand(_ context.Context, env plugin.Env, doc plugin.Doc, dryRun bool) drift.Result {
+func (b *fixture) submit(_ context.Context, env plugin.Env, doc plugin.Doc, dryRun bool) drift.Result {
 	b.env = env
 	n, err := parse(doc)
 	r := drift.Result{Target: "order/" + n.Name, Err: err, Changed: b.have[n.Name] == "" && !dryRun}
@@ -317,7 +318,7 @@ func (b *bench) hand(_ context.Context, env plugin.Env, doc plugin.Doc, dryRun b
 	return r
 }
 
-func (b *bench) get(_ context.Context, env plugin.Env, name string) (plugin.Listing, error) {
+func (b *fixture) get(_ context.Context, env plugin.Env, name string) (plugin.Listing, error) {
 	b.env = env
 	if name != "" && b.have[name] == "" {
 		return plugin.Listing{}, &report.ExitError{Code: report.ExitNotFound, Err: fmt.Errorf("no order is called %s", name)}
@@ -332,14 +333,14 @@ func (b *bench) get(_ context.Context, env plugin.Env, name string) (plugin.List
 	return l, nil
 }
 
-func (b *bench) remove(ctx context.Context, env plugin.Env, name string) error {
+func (b *fixture) remove(ctx context.Context, env plugin.Env, name string) error {
 	_, err := b.get(ctx, env, name)
 	delete(b.have, name)
 	return err
 }
 
 type noteTarget struct {
-	b   *bench
+	b   *fixture
 	n   note
 	err error
 }

@@ -3,7 +3,6 @@ package cli
 import (
 	"context"
 	"fmt"
-	"io/fs"
 	"os"
 	"path/filepath"
 
@@ -33,12 +32,6 @@ func listDirectory(path string) ([]string, error) {
 		}
 	}
 	return files, nil
-}
-
-// isSymlink reports whether path itself is a symlink.
-func isSymlink(path string) bool {
-	info, err := os.Lstat(path)
-	return err == nil && info.Mode()&fs.ModeSymlink != 0
 }
 
 // pathError returns "PATH: reason" without the name of a system call. It makes PATH

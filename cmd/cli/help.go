@@ -4,6 +4,8 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
+
+	"github.com/tlspu/keel/cmd/cli/internal/config"
 )
 
 // usageTemplate is cobra's template with a single usage line.
@@ -69,7 +71,7 @@ func helpCommand() *cobra.Command {
 		RunE: func(cmd *cobra.Command, args []string) error {
 			of, rest, err := cmd.Root().Find(args)
 			if err != nil || len(rest) > 0 {
-				return usagef("unknown command %q%s", strings.Join(args, " "), hint(strings.Join(args, " "), subcommands(cmd.Root())))
+				return usagef("unknown command %q%s", strings.Join(args, " "), config.Hint(strings.Join(args, " "), subcommands(cmd.Root())))
 			}
 			return of.Help()
 		},

@@ -7,45 +7,37 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/tlspu/keel/cmd/cli/internal/config"
+	"github.com/tlspu/keel/cmd/cli/internal/output"
 	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/core/report"
 )
 
-// Output formats.
-const (
-	formText  = "text"
-	formJSON  = "json"
-	formJUnit = "junit" // diff only
-)
+// formatFlag is the value of -o in a command without other settings.
+type formatFlag string
 
-// outputFlagName is the name of the flag for the format.
-const outputFlagName = "output"
-
-// form is the value of -o in a command without other settings.
-type form string
-
-func (f *form) String() string { return string(*f) }
-func (f *form) Type() string   { return "string" }
-func (f *form) Set(text string) error {
-	if text != formText && text != formJSON {
+func (f *formatFlag) String() string { return string(*f) }
+func (f *formatFlag) Type() string   { return "string" }
+func (f *formatFlag) Set(text string) error {
+	if text != output.FormatText && text != output.FormatJSON {
 		return fmt.Errorf("must be one of text, json")
 	}
-	*f = form(text)
+	*f = formatFlag(text)
 	return nil
 }
 
 // listing makes cmd print what list returns: rows as a table, or entries as JSON with -o
 // json.
 func (a *app) listing(cmd *cobra.Command, list func(args []string) (entries any, rows [][]string, err error)) *cobra.Command {
-	output := form(formText)
-	cmd.Flags().VarP(&output, outputFlagName, "o", "form of the output (text, json)")
-	_ = cmd.RegisterFlagCompletionFunc(outputFlagName, cobra.FixedCompletions([]string{formText, formJSON}, cobra.ShellCompDirectiveNoFileComp))
+	format := formatFlag(output.FormatText)
+	cmd.Flags().VarP(&format, config.OutputFlag, "o", "form of the output (text, json)")
+	_ = cmd.RegisterFlagCompletionFunc(config.OutputFlag, cobra.FixedCompletions([]string{output.FormatText, output.FormatJSON}, cobra.ShellCompDirectiveNoFileComp))
 	cmd.RunE = func(_ *cobra.Command, args []string) error {
 		entries, rows, err := list(args)
 		if err != nil {
 			return err
 		}
-		if output == formJSON {
+		if format == output.FormatJSON {
 			return report.WriteJSON(a.out, entries)
 		}
 		return report.WriteTable(a.out, rows)
@@ -99,7 +91,7 @@ is a value for spec.type in a NodeConfig. Parameters in brackets are optional.`,
 					words[i] = "[" + p.Name + "]"
 				}
 			}
-			rows = append(rows, []string{name, orDash(strings.Join(words, " "))})
+			rows = append(rows, []string{name, output.OrDash(strings.Join(words, " "))})
 		}
 		return entries, rows, nil
 	})
@@ -133,7 +125,7 @@ func (a *app) backendsCommand() *cobra.Command {
 			}
 			entries = append(entries, e)
 			rows = append(rows, []string{
-				name, orDash(strings.Join(e.Kinds, ", ")), orDash(strings.Join(e.Subcommands, ", ")), orDash(e.Summary),
+				name, output.OrDash(strings.Join(e.Kinds, ", ")), output.OrDash(strings.Join(e.Subcommands, ", ")), output.OrDash(e.Summary),
 			})
 		}
 		return entries, rows, nil
@@ -177,8 +169,8 @@ with the handler's name as spec.type.`,
 			if p.Required {
 				p.Default = "(required)"
 			}
-			help := wrap(p.Help, helpWidth)
-			rows = append(rows, []string{p.Name, strings.ReplaceAll(p.Kind, "|", " | "), orDash(p.Default), orDash(help[0])})
+			help := output.Wrap(p.Help, helpWidth)
+			rows = append(rows, []string{p.Name, strings.ReplaceAll(p.Kind, "|", " | "), output.OrDash(p.Default), output.OrDash(help[0])})
 			for _, more := range help[1:] {
 				rows = append(rows, []string{"", "", "", more})
 			}

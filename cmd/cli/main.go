@@ -13,29 +13,30 @@ import (
 	"time"
 
 	apidoc "github.com/tlspu/keel/api/document"
+	"github.com/tlspu/keel/cmd/cli/internal/output"
 	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/core/report"
 )
 
 // app is one run of the program with its environment.
 type app struct {
-	set    plugin.Set
-	args   []string // without the program's name
-	in     io.Reader
-	out    *output
-	err    io.Writer
-	now    func() time.Time
-	after  func(time.Duration) <-chan time.Time // like time.After
-	uid    int
-	form   string // output format, once settings are known
-	warned warnings
+	set      plugin.Set
+	args     []string // without the program's name
+	in       io.Reader
+	out      *output.Stream
+	err      io.Writer
+	now      func() time.Time
+	after    func(time.Duration) <-chan time.Time // like time.After
+	uid      int
+	format   string // output format, once settings are known
+	warnings output.WarningList
 }
 
 // Main runs the command line of this process and returns the exit code. SIGINT, SIGTERM
 // and SIGHUP end the command: immediately if it only reads, otherwise after the current
 // step. A second signal kills the process, which is safe at any step.
 func Main(ctx context.Context, set plugin.Set) int {
-	ctx, stop := signal.NotifyContext(ctx, ending()...)
+	ctx, stop := signal.NotifyContext(ctx, shutdownSignals()...)
 	defer stop()
 	context.AfterFunc(ctx, stop)
 	// With a handler for SIGPIPE, a closed pipe is a write error and does not kill the
@@ -47,7 +48,7 @@ func Main(ctx context.Context, set plugin.Set) int {
 		set:   set,
 		args:  os.Args[1:],
 		in:    os.Stdin,
-		out:   &output{w: standardOutput()},
+		out:   output.NewStream(output.Stdout()),
 		err:   os.Stderr,
 		now:   time.Now, //nolint:forbidigo // this is the clock that everybody else is given
 		after: time.After,
@@ -56,9 +57,9 @@ func Main(ctx context.Context, set plugin.Set) int {
 	return a.run(ctx)
 }
 
-// ending lists the signals that end a command. Signals that the parent process ignores,
+// shutdownSignals lists the signals that end a command. Signals that the parent process ignores,
 // as nohup does with SIGHUP, stay ignored.
-func ending() []os.Signal {
+func shutdownSignals() []os.Signal {
 	signals := []os.Signal{syscall.SIGTERM}
 	for _, s := range []os.Signal{os.Interrupt, syscall.SIGHUP} {
 		if !signal.Ignored(s) {
@@ -74,52 +75,52 @@ func (a *app) run(ctx context.Context) int {
 	root.SetArgs(a.args)
 	cmd, err := root.ExecuteContextC(ctx)
 	if ctx.Err() != nil && errors.Is(err, context.Canceled) {
-		err = &report.ExitError{Code: exitInterrupted, Err: err}
+		err = &report.ExitError{Code: output.ExitInterrupted, Err: err}
 	}
-	if lost := a.out.failure(); lost != nil {
+	if lost := a.out.Err(); lost != nil {
 		if errors.Is(lost, syscall.EPIPE) {
-			return exitPipe
+			return output.ExitPipe
 		}
 		err = fmt.Errorf("write standard output: %w", lost)
 	}
 	code := codeOf(err)
-	if err := a.failure(cmd, code, err); err != nil {
-		a.sayError(err)
+	if err := a.printJSONError(cmd, code, err); err != nil {
+		a.printError(err)
 	}
 	var usage *usageError
 	switch {
-	case err == nil, quiet(err):
+	case err == nil, isSilent(err):
 	case errors.As(err, &usage):
-		a.say("Usage: %s", cmd.UseLine())
-		a.sayError(err)
-	case code == exitInterrupted:
-		a.say("Interrupted")
+		a.eprintf("Usage: %s", cmd.UseLine())
+		a.printError(err)
+	case code == output.ExitInterrupted:
+		a.eprintf("Interrupted")
 	default:
-		a.sayError(err)
+		a.printError(err)
 	}
 	return code
 }
 
-// sayError prints err with "Error:" before each line.
-func (a *app) sayError(err error) {
+// printError prints err with "Error:" before each line.
+func (a *app) printError(err error) {
 	for _, line := range report.Lines(err) {
-		a.say("Error: %s", apidoc.Printable(line))
+		a.eprintf("Error: %s", apidoc.Printable(line))
 	}
 }
 
-// say prints a line on standard error and ignores write errors.
-func (a *app) say(format string, args ...any) {
+// eprintf prints a line on standard error and ignores write errors.
+func (a *app) eprintf(format string, args ...any) {
 	_, _ = fmt.Fprintf(a.err, format+"\n", args...)
 }
 
-// reading runs f, which must only read. It returns soon after ctx ends, even if f does
+// runReadOnly runs f, which must only read. It returns soon after ctx ends, even if f does
 // not; a second is enough to stop its child processes. It also ends if standard output
 // is closed. Commands that write do not: a closed pipe must not leave a machine half
 // changed.
-func (a *app) reading(ctx context.Context, f func(ctx context.Context) error) error {
+func (a *app) runReadOnly(ctx context.Context, f func(ctx context.Context) error) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	a.out.whenLost(cancel)
+	a.out.OnError(cancel)
 	var err error
 	done := make(chan struct{})
 	go func() {

@@ -26,7 +26,7 @@ func TestRun_usage(t *testing.T) {
 		{"help of what there is not", []string{"help", "aply"}, 1, "", "Usage: keel help [COMMAND]\nError: unknown command \"aply\" (did you mean apply?)\n"},
 		{"help of what there is not below", []string{"help", "note", "aply"}, 1, "", "Usage: keel help [COMMAND]\nError: unknown command \"note aply\""},
 		{"help of two words", []string{"help", "note", "apply"}, 0, "Apply a note", ""},
-		{"the version", []string{"--version"}, 0, "keel " + thisBuild().Version + "\n", ""},
+		{"the version", []string{"--version"}, 0, "keel " + buildInfo().Version + "\n", ""},
 		{"an unknown command", []string{"aply"}, 1, "", "Usage: keel COMMAND\nError: unknown command \"aply\" for \"keel\" (did you mean apply?)\n"},
 		{"an unknown command with flags", []string{"aply", "-f", "c"}, 1, "", "Usage: keel COMMAND\nError: unknown command \"aply\" for \"keel\" (did you mean apply?)\n"},
 		{"what others call apply --dry-run", []string{"plan", "-f", "c"}, 1, "", "Usage: keel COMMAND\nError: unknown command \"plan\" for \"keel\" (did you mean apply?)\n"},
@@ -49,7 +49,7 @@ func TestRun_usage(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			code, out, errs := newBench(t).run(tt.args...)
+			code, out, errs := newFixture(t).run(tt.args...)
 			if code != tt.want {
 				t.Errorf("exit %d, want %d", code, tt.want)
 			}
@@ -64,7 +64,7 @@ func TestRun_usage(t *testing.T) {
 }
 
 func TestVersion_output(t *testing.T) {
-	b := newBench(t)
+	b := newFixture(t)
 	code, out, _ := b.run("version")
 	if lines := strings.Split(out, "\n"); code != 0 || len(lines) != 4 || !strings.HasPrefix(out, "keel ") {
 		t.Errorf("exit %d, out %q", code, out)
@@ -79,7 +79,7 @@ func TestVersion_output(t *testing.T) {
 }
 
 func TestValidate_output(t *testing.T) {
-	b := newBench(t)
+	b := newFixture(t)
 	good := b.write("good.yaml", "kind: Note\nname: a\nodd: \"odd one\"\n---\nkind: Order\nname: b\n")
 	bad := b.write("bad.yaml", "kind: Note\nname: a\ninvalid: bad mode,bad path\n")
 	broken := b.write("broken.yaml", "kind: [\n")
@@ -117,7 +117,7 @@ func TestValidate_output(t *testing.T) {
 }
 
 func TestValidate_json(t *testing.T) {
-	b := newBench(t)
+	b := newFixture(t)
 	file := b.write("notes.yaml", "kind: Note\nname: a\n---\nkind: Note\ninvalid: bad mode,bad path\n")
 	code, out, errs := b.run("validate", "-f", file, "-o", "json")
 	want := `{
@@ -150,7 +150,7 @@ func TestValidate_json(t *testing.T) {
 }
 
 func TestValidate_whatAKindCannotReadIsUnreadable(t *testing.T) {
-	b := newBench(t)
+	b := newFixture(t)
 	code, _, errs := b.run("validate", "-f", b.write("notes.yaml", "kind: Note\nname: [a]\n"))
 	if code != 2 || !strings.Contains(errs, "line 2: name: must be a string") {
 		t.Errorf("exit %d, want 2; err %q", code, errs)
@@ -199,7 +199,7 @@ func TestList_tables(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			code, out, errs := newBench(t).run(tt.args...)
+			code, out, errs := newFixture(t).run(tt.args...)
 			if code != 0 || errs != "" {
 				t.Errorf("exit %d: %s", code, errs)
 			}
@@ -212,7 +212,7 @@ func TestList_tables(t *testing.T) {
 
 func TestLines_attributes(t *testing.T) {
 	var out strings.Builder
-	b := newBench(t)
+	b := newFixture(t)
 	log := b.app(&out, &out).log()
 	log.Info("not shown")
 	log = log.With("a", 1).WithGroup("g").With("b", "two words")
@@ -224,21 +224,9 @@ func TestLines_attributes(t *testing.T) {
 	}
 }
 
-func TestExitCodes_tableIsInOrder(t *testing.T) {
-	last := -1
-	names := map[string]bool{}
-	for _, c := range exitCodes() {
-		if c.code <= last || c.name == "" || names[c.name] || c.meaning == "" {
-			t.Errorf("row %+v after %d", c, last)
-		}
-		last = c.code
-		names[c.name] = true
-	}
-}
-
 // Warnings are in the JSON of every command that has them.
 func TestJSON_listsWarnings(t *testing.T) {
-	b := newBench(t)
+	b := newFixture(t)
 	file := b.write("notes.yaml", "kind: Note\nname: a\nodd: \"odd\\u001b\"\n")
 	for _, args := range [][]string{{"validate", "-o", "json", "-f", file}, {"apply", "--dry-run", "-o", "json", "--root", b.dir, "-f", file}, {"diff", "-o", "json", "--root", b.dir, "-f", file}} {
 		code, out, errs := b.run(args...)
@@ -257,16 +245,6 @@ func TestJSON_listsWarnings(t *testing.T) {
 		if diff := cmp.Diff(want, got.Warnings); diff != "" || len(want) == 0 {
 			t.Errorf("%v, exit %d: %d warnings (-standard error +JSON):\n%s", args[0], code, len(want), diff)
 		}
-	}
-}
-
-func TestWarnings_areBounded(t *testing.T) {
-	var w warnings
-	for range maxWarnings + 7 {
-		w.add("x")
-	}
-	if list := w.all(); len(list) != maxWarnings+1 || list[maxWarnings] != "and 7 more warnings" {
-		t.Errorf("%d warnings", len(list))
 	}
 }
 

@@ -12,6 +12,8 @@ import (
 	"github.com/spf13/cobra"
 	"gopkg.in/yaml.v3"
 
+	"github.com/tlspu/keel/cmd/cli/internal/config"
+	"github.com/tlspu/keel/cmd/cli/internal/output"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/core/report"
@@ -19,9 +21,9 @@ import (
 
 // Formats of get only.
 const (
-	formTable = "table"
-	formWide  = "wide"
-	formYAML  = "yaml"
+	formatTable = "table"
+	formatWide  = "wide"
+	formatYAML  = "yaml"
 )
 
 type getSettings struct {
@@ -29,8 +31,8 @@ type getSettings struct {
 }
 
 func (a *app) getCommand(kinds objectKinds) *cobra.Command {
-	of, structs := a.kindSettings()
-	s := &getSettings{Output: formTable}
+	of, structs := a.newKindSettings()
+	s := &getSettings{Output: formatTable}
 	cmd := &cobra.Command{
 		Use:   "get [" + strings.Join(kinds.names(), "|") + "] [NAME] [flags]",
 		Short: "Show what an agent or server manages",
@@ -44,7 +46,7 @@ With -o yaml and -o json the output has everything that is known.`,
 		DisableFlagsInUseLine: true,
 	}
 	cmd = a.withSettings(cmd, "get", func(cmd *cobra.Command, args []string) error {
-		if err := a.elsewhere("get", args); err != nil {
+		if err := a.rejectExternalKind("get", args); err != nil {
 			return err
 		}
 		kind, name, err := kinds.parse(args)
@@ -52,32 +54,32 @@ With -o yaml and -o json the output has everything that is known.`,
 			return err
 		}
 		env := a.env(a.log())
-		env.Note, env.Settings = a.note, of[kind.Name]
-		return a.reading(cmd.Context(), func(ctx context.Context) error {
+		env.Note, env.Settings = a.warn, of[kind.Name]
+		return a.runReadOnly(cmd.Context(), func(ctx context.Context) error {
 			found, err := kind.Get(ctx, env, name)
 			if err != nil {
 				return err
 			}
-			return a.list(found, s.Output)
+			return a.printListing(found, s.Output)
 		})
 	}, append([]any{s}, structs...)...)
 	cmd.ValidArgsFunction = a.completeObjects(kinds, of, structs)
 	return cmd
 }
 
-// list prints objects.
-func (a *app) list(found plugin.Listing, form string) error {
+// printListing prints objects.
+func (a *app) printListing(found plugin.Listing, form string) error {
 	switch form {
-	case formYAML:
+	case formatYAML:
 		return yaml.NewEncoder(a.out).Encode(found.Object)
-	case formJSON:
+	case output.FormatJSON:
 		return report.WriteJSON(a.out, found.Object)
 	}
 	rows := make([][]string, len(found.Rows))
 	for i, row := range found.Rows {
 		for column, cell := range row {
-			if form == formWide || !slices.Contains(found.Wide, found.Rows[0][column]) {
-				rows[i] = append(rows[i], orDash(cell))
+			if form == formatWide || !slices.Contains(found.Wide, found.Rows[0][column]) {
+				rows[i] = append(rows[i], output.OrDash(cell))
 			}
 		}
 	}
@@ -85,7 +87,7 @@ func (a *app) list(found plugin.Listing, form string) error {
 }
 
 func (a *app) deleteCommand(kinds objectKinds) *cobra.Command {
-	of, structs := a.kindSettings()
+	of, structs := a.newKindSettings()
 	s := &documentSettings{}
 	cmd := &cobra.Command{
 		Use:   "delete (-f FILE|DIR|- | " + strings.Join(kinds.names(), "|") + " NAME...) [flags]",
@@ -101,19 +103,19 @@ Keel prints a line for each: "deleted" or "error".`,
 	}
 	cmd = a.withSettings(cmd, "delete", func(cmd *cobra.Command, args []string) error {
 		ctx := cmd.Context()
-		if err := a.elsewhere("delete", args); err != nil {
+		if err := a.rejectExternalKind("delete", args); err != nil {
 			return err
 		}
-		var doomed []object
+		var objects []object
 		switch {
 		case len(s.Files) > 0 && len(args) > 0:
 			return usagef("name either documents with -f, or objects")
 		case len(s.Files) > 0:
-			docs, err := a.documents(ctx, s.Files)
+			docs, err := a.readDocuments(ctx, s.Files)
 			if err != nil {
 				return err
 			}
-			doomed = kinds.declared(docs)
+			objects = kinds.declared(docs)
 		case len(args) < 2:
 			return usagef("name the kind and the object, or documents with -f")
 		default:
@@ -126,10 +128,10 @@ Keel prints a line for each: "deleted" or "error".`,
 				return err
 			}
 			for _, name := range args[1:] {
-				doomed = append(doomed, object{kind: kind, name: name})
+				objects = append(objects, object{kind: kind, name: name})
 			}
 		}
-		return a.delete(ctx, doomed, of)
+		return a.delete(ctx, objects, of)
 	}, append([]any{s}, structs...)...)
 	cmd.ValidArgsFunction = a.completeObjects(kinds, of, structs)
 	return cmd
@@ -145,11 +147,11 @@ type object struct {
 func (o object) id() string { return strings.ToLower(o.kind.Name) + "/" + o.name }
 
 // delete deletes objects, one after another.
-func (a *app) delete(ctx context.Context, doomed []object, settings map[string]any) error {
+func (a *app) delete(ctx context.Context, objects []object, settings map[string]any) error {
 	env := a.env(a.log())
-	env.Note = a.note
+	env.Note = a.warn
 	results := report.Results{Out: a.out, Deleting: true}
-	for _, o := range doomed {
+	for _, o := range objects {
 		switch {
 		case o.err.Err != nil:
 			results.Add(o.err)
@@ -164,14 +166,14 @@ func (a *app) delete(ctx context.Context, doomed []object, settings map[string]a
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
-	return ended(results.Code())
+	return silentExit(results.Code())
 }
 
 // objectKinds are the kinds that get or delete can be used with.
 type objectKinds []plugin.Kind
 
 func (a *app) objects(with func(plugin.Kind) bool) objectKinds {
-	return slices.DeleteFunc(a.everyKind(), func(k plugin.Kind) bool { return !with(k) })
+	return slices.DeleteFunc(a.allKinds(), func(k plugin.Kind) bool { return !with(k) })
 }
 
 func (l objectKinds) names() []string {
@@ -182,19 +184,19 @@ func (l objectKinds) names() []string {
 	return names
 }
 
-// called returns a function that reports whether a kind has the name, in either number.
-func called(name string) func(plugin.Kind) bool {
+// hasName returns a function that reports whether a kind has the name, in either number.
+func hasName(name string) func(plugin.Kind) bool {
 	return func(k plugin.Kind) bool { return strings.EqualFold(name, k.Plural) || strings.EqualFold(name, k.Name) }
 }
 
-// elsewhere returns an error if the arguments [KIND] [NAME...] name a kind whose objects
+// rejectExternalKind returns an error if the arguments [KIND] [NAME...] name a kind whose objects
 // another program gets and deletes.
-func (a *app) elsewhere(verb string, args []string) error {
+func (a *app) rejectExternalKind(verb string, args []string) error {
 	if len(args) == 0 {
 		return nil
 	}
 	kinds := a.objects(func(k plugin.Kind) bool { return k.ManagedBy != "" })
-	if at := slices.IndexFunc(kinds, called(args[0])); at >= 0 {
+	if at := slices.IndexFunc(kinds, hasName(args[0])); at >= 0 {
 		return usagef("%s live %s %s %s", kinds[at].Plural, kinds[at].ManagedBy, verb, kinds[at].Plural)
 	}
 	return nil
@@ -206,7 +208,7 @@ func (l objectKinds) parse(args []string) (kind plugin.Kind, name string, err er
 	if len(args) == 0 {
 		return l[0], "", nil
 	}
-	at := slices.IndexFunc(l, called(args[0]))
+	at := slices.IndexFunc(l, hasName(args[0]))
 	switch {
 	case at >= 0 && len(args) > 1:
 		return l[at], args[1], nil
@@ -230,7 +232,7 @@ func (l objectKinds) declared(docs []document) []object {
 		case at < 0:
 			err = fmt.Errorf("kind %s is not deleted by this command, only %s", d.kind, strings.Join(l.names(), ", "))
 		case name == nil || name.Text == "":
-			err = exitWith(exitInvalid, errors.New("metadata.name: is missing"))
+			err = exitWith(report.ExitInvalid, errors.New("metadata.name: is missing"))
 		default:
 			list[i] = object{kind: l[at], name: name.Text}
 			continue
@@ -260,17 +262,17 @@ func (a *app) completeObjects(kinds objectKinds, settings map[string]any, struct
 	}, structs...)
 }
 
-// completionTime is the maximum time of completing a word.
-const completionTime = 2 * time.Second
+// completionTimeout is the maximum time of completing a word.
+const completionTimeout = 2 * time.Second
 
 // completion returns the function of a command that completes arguments with the values
 // from find. The settings in structs are filled in before. It does not complete files.
 func (a *app) completion(find func(ctx context.Context, args []string) []string, structs ...any) cobra.CompletionFunc {
 	return func(cmd *cobra.Command, args []string, _ string) ([]string, cobra.ShellCompDirective) {
-		ctx, cancel := context.WithTimeout(cmd.Context(), completionTime)
+		ctx, cancel := context.WithTimeout(cmd.Context(), completionTimeout)
 		defer cancel()
-		section := cmd.Annotations[annotationSection]
-		if err := a.load(ctx, cmd, section, settingsOf(section, structs...)); err != nil {
+		section := cmd.Annotations[config.AnnotationSection]
+		if err := a.load(ctx, cmd, section, config.SettingsOf(section, structs...)); err != nil {
 			return nil, cobra.ShellCompDirectiveNoFileComp
 		}
 		return find(ctx, args), cobra.ShellCompDirectiveNoFileComp

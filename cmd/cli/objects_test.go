@@ -30,7 +30,7 @@ func TestGet(t *testing.T) {
 			wantErr: "Usage: keel get [orders|bills] [NAME] [flags]\nError: unknown kind \"notes\": use orders or bills\n"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			b := newBench(t)
+			b := newFixture(t)
 			b.have = map[string]string{"a": "ordered", "b": "ordered"}
 			code, out, errs := b.run(append([]string{"get"}, tt.args...)...)
 			if code != tt.want || out != tt.wantOut || errs != tt.wantErr {
@@ -65,7 +65,7 @@ func TestDelete(t *testing.T) {
 			wantErr: "Usage: keel delete (-f FILE|DIR|- | orders NAME...) [flags]\nError: name either documents with -f, or objects\n"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			b := newBench(t)
+			b := newFixture(t)
 			b.have = map[string]string{"a": "ordered", "b": "ordered"}
 			args := append([]string{"delete"}, tt.args...)
 			if tt.docs != "" {
@@ -90,7 +90,7 @@ func TestDelete(t *testing.T) {
 
 func TestDelete_kindWithItsOwnCommand(t *testing.T) {
 	for _, kind := range []string{"volume", "Volumes"} {
-		code, _, errs := newBench(t).real("delete", kind, "web-data")
+		code, _, errs := newFixture(t).runReal("delete", kind, "web-data")
 		if code != 1 || !strings.HasSuffix(errs, "has its own command: use keel delete-volume\n") {
 			t.Errorf("exit %d: %s", code, errs)
 		}
@@ -103,7 +103,7 @@ func TestObjects_ofACluster(t *testing.T) {
 		{"get NodeConfig motd", "nodeconfigs live in a cluster: use kubectl get nodeconfigs"},
 		{"delete nodeconfig motd", "nodeconfigs live in a cluster: use kubectl delete nodeconfigs"},
 	} {
-		code, _, errs := newBench(t).real(strings.Fields(tt.args)...)
+		code, _, errs := newFixture(t).runReal(strings.Fields(tt.args)...)
 		if code != 1 || !strings.HasSuffix(errs, "Error: "+tt.want+"\n") {
 			t.Errorf("%s: exit %d: %s", tt.args, code, errs)
 		}
@@ -112,7 +112,7 @@ func TestObjects_ofACluster(t *testing.T) {
 
 // Settings of kinds are flags, variables and keys of those commands that need them.
 func TestKindSettings(t *testing.T) {
-	b := newBench(t)
+	b := newFixture(t)
 	file := b.write("orders.yaml", "kind: Order\nname: a\n")
 	t.Setenv("KEEL_SHOP", "there")
 	if code, _, errs := b.run("apply", "-f", file, "--patience", "3s"); code != 0 {
@@ -149,7 +149,7 @@ func TestCompletion_ofObjects(t *testing.T) {
 		{[]string{"note-agent", "--dir", "x", ""}, "x\n"},
 		{[]string{"note-agent", "x", ""}, ""},
 	} {
-		b := newBench(t)
+		b := newFixture(t)
 		b.have = map[string]string{"a": "ordered", "b": "ordered"}
 		_, out, _ := b.run(append([]string{"__complete"}, tt.args...)...)
 		if got, _, _ := strings.Cut(out, ":4\n"); got != tt.want { // 4: and no files

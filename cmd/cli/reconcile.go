@@ -17,21 +17,21 @@ const never = 1000 * time.Hour
 // A batchRun reconciles the targets of one kind of document.
 type batchRun struct {
 	*applyRun
-	kind  string
-	loop  drift.Loop
-	ids   []string        // of the targets, in order
-	left  map[string]bool // targets without a result
-	all   map[string]drift.Target
-	waits map[string]string // what each target waits for
+	kind    string
+	loop    drift.Loop
+	ids     []string        // of the targets, in order
+	pending map[string]bool // targets without a result
+	all     map[string]drift.Target
+	waits   map[string]string // what each target waits for
 }
 
 // targets reconciles targets in one pass. Targets that must wait run again when they
 // ask for it, until they give up. The lock is free in the meantime.
 func (v *applyRun) targets(ctx context.Context, targets []drift.Target, kind string) {
-	if v.settled(ctx, targets) {
+	if v.allInSync(ctx, targets) {
 		return
 	}
-	b := &batchRun{applyRun: v, kind: kind, left: map[string]bool{}, all: map[string]drift.Target{}, waits: map[string]string{}}
+	b := &batchRun{applyRun: v, kind: kind, pending: map[string]bool{}, all: map[string]drift.Target{}, waits: map[string]string{}}
 	b.loop.Now, b.loop.Options = v.now, drift.Options{DryRun: v.results.DryRun}
 	b.loop.Done = func(r drift.Result) { b.done(ctx, r) }
 	if !v.results.DryRun {
@@ -52,16 +52,16 @@ func (v *applyRun) targets(ctx context.Context, targets []drift.Target, kind str
 		}
 	}
 	for _, id := range b.ids {
-		if b.left[id] {
-			v.notBegun(id, b.waits[id])
+		if b.pending[id] {
+			v.notStarted(id, b.waits[id])
 		}
 	}
 }
 
-// settled reports whether all targets are as declared, and then records that. It observes
+// allInSync reports whether all targets are as declared, and then records that. It observes
 // them side by side, which is faster than a pass. If one has drifted nothing is recorded:
 // its change may affect the others, so the pass observes all again, without cached answers.
-func (v *applyRun) settled(ctx context.Context, targets []drift.Target) bool {
+func (v *applyRun) allInSync(ctx context.Context, targets []drift.Target) bool {
 	onlyCompared := func(t drift.Target) bool { _, ok := t.(drift.Planner); return !ok }
 	drifted := func(r drift.Result) bool { return r.Err != nil || !r.Before.InSync() }
 	if slices.ContainsFunc(targets, onlyCompared) {
@@ -82,13 +82,13 @@ func (v *applyRun) settled(ctx context.Context, targets []drift.Target) bool {
 // second is reported at once.
 func (b *batchRun) put(ctx context.Context, t drift.Target) {
 	id := t.ID()
-	if b.left[id] {
-		b.results.Add(b.refuse(drift.Check(ctx, t)))
+	if b.pending[id] {
+		b.results.Add(b.rejectReadOnly(drift.Check(ctx, t)))
 		return
 	}
-	b.ids, b.left[id], b.all[id] = append(b.ids, id), true, t
+	b.ids, b.pending[id], b.all[id] = append(b.ids, id), true, t
 	b.loop.Schedule.Put(drift.Item{ID: id, Rank: len(b.ids), Interval: never, Target: func() drift.Target {
-		b.at = id
+		b.currentTarget = id
 		return t
 	}}, b.now(), 0)
 }
@@ -104,14 +104,14 @@ func (b *batchRun) done(ctx context.Context, r drift.Result) {
 	}
 	t := b.all[r.Target]
 	if _, ok := t.(drift.Planner); !ok {
-		r = b.refuse(r)
+		r = b.rejectReadOnly(r)
 	}
 	text := ""
 	if b.results.DryRun {
-		text = b.changed(ctx, t, r)
+		text = b.TextDiff(ctx, t, r)
 	}
 	b.loop.Schedule.Remove(r.Target)
-	delete(b.left, r.Target)
+	delete(b.pending, r.Target)
 	b.results.AddText(r, text)
 }
 
@@ -119,21 +119,21 @@ func (b *batchRun) done(ctx context.Context, r drift.Result) {
 func (b *batchRun) wait(id string, w *drift.Wait) {
 	if b.waits[id] != w.Reason {
 		b.waits[id] = w.Reason
-		b.say("Waiting: %s", apidoc.Printable(fmt.Sprintf("%s: %s; retry after %s, give up after %s", id, w.Reason, w.Until.Sub(b.now()).Round(time.Second), w.GiveUp)))
+		b.eprintf("Waiting: %s", apidoc.Printable(fmt.Sprintf("%s: %s; retry after %s, give up after %s", id, w.Reason, w.Until.Sub(b.now()).Round(time.Second), w.GiveUp)))
 	}
 }
 
-// refuse returns the result for a target that cannot be changed. Its own error, such as
+// rejectReadOnly returns the result for a target that cannot be changed. Its own error, such as
 // an invalid document, takes precedence.
-func (b *batchRun) refuse(r drift.Result) drift.Result {
+func (b *batchRun) rejectReadOnly(r drift.Result) drift.Result {
 	if r.Before != nil || r.Err == nil {
 		r.Err = fmt.Errorf("kind %s is not applied, only compared: see keel diff", b.kind)
 	}
 	return r
 }
 
-// notBegun records a target without a result because the program was asked to stop.
-func (v *applyRun) notBegun(id, reason string) {
+// notStarted records a target without a result because the program was asked to stop.
+func (v *applyRun) notStarted(id, reason string) {
 	if reason != "" {
 		v.results.Add(drift.Result{Target: id, Err: fmt.Errorf("interrupted while it waits: %s", reason)})
 		return

@@ -26,31 +26,31 @@ func TestApply_waits(t *testing.T) {
 		name    string
 		args    []string
 		have    []string
-		waiting func(b *bench, cancel func())
+		waiting func(b *fixture, cancel func())
 		code    int
 		out     string
 		errs    string
 		elapsed time.Duration
 	}{
 		{"nothing", nil, nil, nil, 0, "changed   a\nchanged   b\nchanged   c\n", "", 0},
-		{"others go first, and it is reconciled when the lock is free", nil, []string{"lock"}, func(b *bench, _ func()) {
+		{"others go first, and it is reconciled when the lock is free", nil, []string{"lock"}, func(b *fixture, _ func()) {
 			if b.elapsed == 15*time.Second {
 				delete(b.have, "lock")
 			}
 		}, 0, "changed   b\nchanged   c\nchanged   a\n", first, 15 * time.Second},
-		{"two, each until it can be", nil, []string{"lock", "other"}, func(b *bench, _ func()) {
+		{"two, each until it can be", nil, []string{"lock", "other"}, func(b *fixture, _ func()) {
 			delete(b.have, map[time.Duration]string{5 * time.Second: "other", 10 * time.Second: "lock"}[b.elapsed])
 		}, 0, "changed   b\nchanged   c\nchanged   a\n", first + "Waiting: c: other is there; retry after 5s, give up after 1m0s\n", 10 * time.Second},
 		{"until it gives up", nil, []string{"lock"}, nil, 16,
 			"changed   b\nchanged   c\nerror     a: gave up after 1m0s: lock is there\n", first, time.Minute},
-		{"until it is interrupted", nil, []string{"lock"}, func(_ *bench, cancel func()) { cancel() }, 130,
+		{"until it is interrupted", nil, []string{"lock"}, func(_ *fixture, cancel func()) { cancel() }, 130,
 			"changed   b\nchanged   c\nerror     a: interrupted while it waits: lock is there\n", first, 5 * time.Second},
 		{"not in a dry run", []string{"--dry-run"}, []string{"lock"}, nil, 16,
 			"error     a: waits until 1970-01-01T00:00:06Z: lock is there\nwould change b\n  would write b \"two\"\nwould change c\n  would write c \"three\"\n", "", 0},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			b := newBench(t)
+			b := newFixture(t)
 			for _, name := range tt.have {
 				b.have[name] = "held"
 			}
@@ -75,7 +75,7 @@ func TestApply_waits(t *testing.T) {
 // apply first observes all targets side by side. If one has drifted, the pass must not use
 // what others cached: somebody may have changed the machine since.
 func TestApply_observesAgainAfterDrift(t *testing.T) {
-	b := newBench(t)
+	b := newFixture(t)
 	b.have["a"] = "one"
 	looks := atomic.Int32{}
 	b.looking = func() {
@@ -131,7 +131,7 @@ func (m manager) Ensure(ctx context.Context, c handler.Call) (bool, error) {
 // A complete Wait: a NodeConfig whose handler needs a lock, beside one for a file. The
 // lock becomes free later.
 func TestApply_managerLock(t *testing.T) {
-	b := newBench(t)
+	b := newFixture(t)
 	b.handlers = []handler.Handler{manager{b.now}}
 	held, err := os.Create(filepath.Join(b.dir, "lock"))
 	if err != nil {
@@ -153,7 +153,7 @@ func TestApply_managerLock(t *testing.T) {
 	}
 	docs := b.write("docs.yaml", "apiVersion: keel.tlspu.io/v1alpha1\nkind: NodeConfig\nmetadata: {name: nginx}\nspec: {type: manager, params: {package: nginx, root: "+b.dir+"}, services: []}\n---\n"+
 		"apiVersion: keel.tlspu.io/v1alpha1\nkind: NodeConfig\nmetadata: {name: motd}\nspec: {type: file, params: {path: /etc/motd, content: hello}}\n")
-	code, out, errs := b.real("apply", "--root", root, "-f", docs)
+	code, out, errs := b.runReal("apply", "--root", root, "-f", docs)
 	if want := "changed   motd\nchanged   nginx\n"; code != 0 || out != want {
 		t.Errorf("exit %d, output %q, want %q", code, out, want)
 	}
@@ -163,7 +163,7 @@ func TestApply_managerLock(t *testing.T) {
 	if b.elapsed != 3*time.Second {
 		t.Errorf("waited %s", b.elapsed)
 	}
-	if code, out, _ := b.real("apply", "--root", root, "-f", docs); code != 0 || out != "unchanged nginx\nunchanged motd\n" {
+	if code, out, _ := b.runReal("apply", "--root", root, "-f", docs); code != 0 || out != "unchanged nginx\nunchanged motd\n" {
 		t.Errorf("again: exit %d, %q", code, out)
 	}
 }

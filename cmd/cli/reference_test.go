@@ -12,6 +12,8 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"github.com/tlspu/keel/cmd/cli/internal/config"
+	"github.com/tlspu/keel/cmd/cli/internal/output"
 	"github.com/tlspu/keel/plugins/all"
 )
 
@@ -21,7 +23,7 @@ const generated = "<!-- Made from the code by `make generate`; do not edit. -->\
 // list of commands, and the table of exit codes.
 func TestReference_isFresh(t *testing.T) {
 	dir := filepath.Join("..", "..", "docs", "reference", "cli")
-	root := (&app{set: all.Set(), out: &output{w: io.Discard}, err: io.Discard}).command()
+	root := (&app{set: all.Set(), out: output.NewStream(io.Discard), err: io.Discard}).command()
 	want := map[string]string{"exit-codes.md": exitCodesPage(), "commands.md": commandsPage(root)}
 	for _, cmd := range pages(root) {
 		want[pageName(cmd)] = page(cmd)
@@ -68,7 +70,7 @@ func pages(cmd *cobra.Command) []*cobra.Command {
 		if sub.Name() == "help" || sub.Name() == "completion" || sub.IsAdditionalHelpTopicCommand() {
 			continue
 		}
-		if !sub.HasSubCommands() || sub.Annotations[annotationSection] != "" {
+		if !sub.HasSubCommands() || sub.Annotations[config.AnnotationSection] != "" {
 			list = append(list, sub)
 		}
 		list = append(list, pages(sub)...)
@@ -101,7 +103,7 @@ func page(cmd *cobra.Command) string {
 	if cmd.Example != "" {
 		fmt.Fprintf(&b, "\n```sh\n%s\n```\n", strings.ReplaceAll(cmd.Example, "  keel", "keel"))
 	}
-	section := cmd.Annotations[annotationSection]
+	section := cmd.Annotations[config.AnnotationSection]
 	if section == "" {
 		b.WriteString("\n| flag | default | |\n|---|---|---|\n")
 	} else {
@@ -113,7 +115,7 @@ func page(cmd *cobra.Command) string {
 		}
 		fmt.Fprintf(&b, "| %s | %s |", flagName(f), code(f.DefValue))
 		if section != "" {
-			fmt.Fprintf(&b, " %s |", strings.Join(coded(f.Annotations[annotationEnv]), ", "))
+			fmt.Fprintf(&b, " %s |", strings.Join(coded(f.Annotations[config.AnnotationEnv]), ", "))
 		}
 		fmt.Fprintf(&b, " %s |\n", f.Usage)
 	})
@@ -156,12 +158,12 @@ func exitCodesPage() string {
 	b.WriteString(generated + "# Exit codes\n\nAll commands use this table. A reserved code is not in use yet, but its meaning is fixed.\n\n" +
 		"After several errors the first code in this order counts: 2, 3, 15, 16, 31, 30, 32. For `diff` the order is 2, 3, 14, 13.\n\n" +
 		"| code | name | meaning |\n|---|---|---|\n")
-	for _, c := range exitCodes() {
-		meaning := c.meaning
-		if c.reserved {
+	for _, c := range output.ExitCodes() {
+		meaning := c.Meaning
+		if c.Reserved {
 			meaning = "Reserved. " + meaning
 		}
-		fmt.Fprintf(&b, "| %d | %s | %s |\n", c.code, c.name, meaning)
+		fmt.Fprintf(&b, "| %d | %s | %s |\n", c.Code, c.Name, meaning)
 	}
 	return b.String()
 }

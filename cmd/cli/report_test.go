@@ -34,7 +34,7 @@ func TestFailure_hasAJSONDocument(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			b := newBench(t)
+			b := newFixture(t)
 			b.uid, b.in = 1000, strings.NewReader("kind: Note\n")
 			for name, value := range tt.env {
 				t.Setenv(name, value)
@@ -49,7 +49,7 @@ func TestFailure_hasAJSONDocument(t *testing.T) {
 }
 
 func TestFailure_interrupted(t *testing.T) {
-	b := newBench(t)
+	b := newFixture(t)
 	ctx, interrupt := context.WithCancel(t.Context())
 	b.ctx = ctx
 	interrupt()
@@ -62,7 +62,7 @@ func TestFailure_interrupted(t *testing.T) {
 func TestMessages_namesOfFilesForgeNoLines(t *testing.T) {
 	for _, content := range []string{"kind: Note\nname: a\ninvalid: bad mode,bad path\n", "kind: [\n", ""} {
 		for _, command := range []string{"validate", "diff", "apply"} {
-			b := newBench(t)
+			b := newFixture(t)
 			b.write("docs/a\nError: forged.yaml", content)
 			args := []string{command, "-f", filepath.Join(b.dir, "docs")}
 			if command != "validate" {
@@ -74,7 +74,7 @@ func TestMessages_namesOfFilesForgeNoLines(t *testing.T) {
 			}
 		}
 	}
-	b := newBench(t)
+	b := newFixture(t)
 	if err := os.Mkdir(filepath.Join(b.dir, "x\nError: forged"), 0o755); err != nil {
 		t.Fatal(err)
 	}
@@ -85,7 +85,7 @@ func TestMessages_namesOfFilesForgeNoLines(t *testing.T) {
 
 func TestHelp_oneLineOfUsage(t *testing.T) {
 	for _, args := range [][]string{{"help"}, {"help", "note"}, {"help", "completion"}, {"help", "completion", "bash"}, {"help", "apply"}} {
-		code, out, _ := newBench(t).run(args...)
+		code, out, _ := newFixture(t).run(args...)
 		_, usage, ok := strings.Cut(out, "Usage:\n")
 		usage, _, _ = strings.Cut(usage, "\n\n")
 		if code != 0 || !ok || strings.Contains(usage, "\n") || strings.Contains(out, "[command]") || strings.Contains(out, "Generate the autocompletion") {

@@ -59,12 +59,12 @@ func TestRestarts(t *testing.T) {
 		{name: "no name", args: "restarts drop", code: 1, errs: "name the pending restarts to drop"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			b := newBench(t)
+			b := newFixture(t)
 			b.write("root/etc/hosts", "")
 			for name, text := range tt.records {
 				b.write(restartsDir+name, text)
 			}
-			code, out, errs := b.real(append(strings.Fields(tt.args), "--root", filepath.Join(b.dir, "root"))...)
+			code, out, errs := b.runReal(append(strings.Fields(tt.args), "--root", filepath.Join(b.dir, "root"))...)
 			same := out == tt.stdout || strings.HasPrefix(tt.stdout, `"`) && strings.Contains(out, tt.stdout)
 			if code != tt.code || !same || !strings.Contains(errs, tt.errs) || tt.errs == "" && errs != "" {
 				t.Errorf("exit %d, want %d; output:\n%s\nwant:\n%s\nerr %q, want %q", code, tt.code, out, tt.stdout, errs, tt.errs)
@@ -86,9 +86,9 @@ func TestRestarts(t *testing.T) {
 
 // An unreadable directory is an error, not an empty list.
 func TestRestarts_unreadable(t *testing.T) {
-	b := newBench(t)
+	b := newFixture(t)
 	b.write("root/var/lib/keel/restart", "a file")
-	code, out, errs := b.real("restarts", "--root", filepath.Join(b.dir, "root"))
+	code, out, errs := b.runReal("restarts", "--root", filepath.Join(b.dir, "root"))
 	if code != 2 || out != "" || !strings.Contains(errs, "/var/lib/keel/restart") {
 		t.Errorf("exit %d, output %q, err %q", code, out, errs)
 	}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/tlspu/keel/cmd/cli/internal/config"
 	"github.com/tlspu/keel/test/parts"
 )
 
@@ -73,7 +74,7 @@ func TestSettings_precedence(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			b := newBench(t)
+			b := newFixture(t)
 			t.Setenv("KEEL_CONFIG", b.write("keel.yaml", tt.file))
 			for name, value := range tt.env {
 				t.Setenv(name, value)
@@ -279,7 +280,7 @@ func TestSettings_invalid(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			b := newBench(t)
+			b := newFixture(t)
 			file := b.write("keel.yaml", tt.file)
 			t.Setenv("KEEL_CONFIG", file)
 			for name, value := range tt.env {
@@ -315,12 +316,12 @@ func TestSettings_variablesOfTheirOwn(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			b := newBench(t)
+			b := newFixture(t)
 			for name, value := range tt.env {
 				t.Setenv(name, value)
 			}
 			code, _, errs := b.run(append([]string{"serve", "--log-level=warn"}, tt.args...)...)
-			if errs != tt.wantErr || (code == exitOK) != (tt.wantErr == "") {
+			if errs != tt.wantErr || (code == 0) != (tt.wantErr == "") {
 				t.Fatalf("exit %d, err %q, want %q", code, errs, tt.wantErr)
 			}
 			if got, ok := b.settings.(*noteServer); tt.wantErr == "" && (!ok || *got != tt.want) {
@@ -331,7 +332,7 @@ func TestSettings_variablesOfTheirOwn(t *testing.T) {
 }
 
 func TestSettings_whichFile(t *testing.T) {
-	b := newBench(t)
+	b := newFixture(t)
 	one := b.write("one.yaml", "note-agent:\n  dir: /one\n")
 	two := b.write("two.yaml", "note-agent:\n  dir: /two\n")
 	t.Setenv("KEEL_CONFIG", one)
@@ -360,10 +361,10 @@ func TestSettings_whichFile(t *testing.T) {
 }
 
 func TestSettings_theDefaultFileMayBeMissing(t *testing.T) {
-	if _, err := os.Stat(defaultConfig); err == nil {
-		parts.Missing(t, "a machine without "+defaultConfig, "move that file away")
+	if _, err := os.Stat(config.DefaultFile); err == nil {
+		parts.Missing(t, "a machine without "+config.DefaultFile, "move that file away")
 	}
-	b := newBench(t)
+	b := newFixture(t)
 	t.Setenv("KEEL_CONFIG", "")
 	if code, _, errs := b.run("note-agent", "--log-level", "error"); code != 0 || errs != "" {
 		t.Errorf("exit %d: %s", code, errs)
@@ -371,7 +372,7 @@ func TestSettings_theDefaultFileMayBeMissing(t *testing.T) {
 }
 
 func TestSettings_ownCommandsTakeThemToo(t *testing.T) {
-	b := newBench(t)
+	b := newFixture(t)
 	file := b.write("notes.yaml", "kind: Note\nname: a\nwant: one\n")
 	t.Setenv("KEEL_CONFIG", b.write("keel.yaml", "apply:\n  root: "+b.dir+"\n  filename: ["+file+"]\n  dry-run: true\n"))
 	if code, out, errs := b.run("apply"); code != 0 || out != "would change a\n  would write a \"one\"\n" {
@@ -400,9 +401,9 @@ func TestSettings_programmingErrorsPanic(t *testing.T) {
 					t.Error("no panic")
 				}
 			}()
-			b := newBench(t)
+			b := newFixture(t)
 			root := b.app(os.Stdout, os.Stderr).command()
-			addFlags(root, settingsOf("x", tt.settings))
+			config.AddFlags(root, config.SettingsOf("x", tt.settings))
 		})
 	}
 }

@@ -18,15 +18,15 @@ import (
 // runs Main with a machine that is slow to change or to read.
 func TestMain(m *testing.M) {
 	if kind := os.Getenv("KEEL_TEST_MACHINE"); kind != "" {
-		os.Exit(Main(context.Background(), slowBench(kind).set())) //nolint:forbidigo // here it is the main of a program
+		os.Exit(Main(context.Background(), slowFixture(kind).set())) //nolint:forbidigo // here it is the main of a program
 	}
 	os.Exit(m.Run())
 }
 
-// slowBench returns a machine on which a step, or an observation, prints when it
+// slowFixture returns a machine on which a step, or an observation, prints when it
 // begins. A "slow step" ends after the first signal, others never.
-func slowBench(kind string) *bench {
-	b := &bench{have: map[string]string{}}
+func slowFixture(kind string) *fixture {
+	b := &fixture{have: map[string]string{}}
 	never := make(chan os.Signal)
 	begun := func(until <-chan os.Signal) {
 		_, _ = os.Stdout.WriteString("begun\n")
@@ -35,7 +35,7 @@ func slowBench(kind string) *bench {
 	switch kind {
 	case "slow step":
 		arrived := make(chan os.Signal, 1)
-		signal.Notify(arrived, ending()...)
+		signal.Notify(arrived, shutdownSignals()...)
 		b.during = func() {
 			begun(arrived)
 			<-time.After(300 * time.Millisecond) // Main handles the signal during this step, not before it
@@ -102,7 +102,7 @@ func (c *process) end() (out string, state *os.ProcessState) {
 }
 
 func TestMain_signalLetsTheStepFinish(t *testing.T) {
-	for _, s := range ending() {
+	for _, s := range shutdownSignals() {
 		t.Run(s.String(), func(t *testing.T) {
 			c := start(t, "slow step", "apply", "-f", "-")
 			c.signal(s)
@@ -121,7 +121,7 @@ func TestMain_signalLetsTheStepFinish(t *testing.T) {
 }
 
 func TestMain_signalEndsReading(t *testing.T) {
-	for _, s := range ending() {
+	for _, s := range shutdownSignals() {
 		t.Run(s.String(), func(t *testing.T) {
 			c := start(t, "stuck look", "diff", "-f", "-")
 			c.signal(s)
@@ -180,11 +180,11 @@ func TestMain_standardOutputIsClosed(t *testing.T) {
 }
 
 func TestMain_signalsThatAreIgnoredStayIgnored(t *testing.T) {
-	if slices.Contains(ending(), os.Signal(syscall.SIGHUP)) { // otherwise nohup ignored it already
+	if slices.Contains(shutdownSignals(), os.Signal(syscall.SIGHUP)) { // otherwise nohup ignored it already
 		signal.Ignore(syscall.SIGHUP)
 		defer signal.Reset(syscall.SIGHUP)
 	}
-	if got := ending(); slices.Contains(got, os.Signal(syscall.SIGHUP)) || len(got) == 0 {
+	if got := shutdownSignals(); slices.Contains(got, os.Signal(syscall.SIGHUP)) || len(got) == 0 {
 		t.Errorf("signals that end a command: %v", got)
 	}
 }

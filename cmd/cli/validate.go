@@ -7,6 +7,7 @@ import (
 	"github.com/spf13/cobra"
 
 	apidoc "github.com/tlspu/keel/api/document"
+	"github.com/tlspu/keel/cmd/cli/internal/output"
 	"github.com/tlspu/keel/core/report"
 )
 
@@ -15,7 +16,7 @@ type documentSettings struct {
 	Files []string `flag:"filename" short:"f" usage:"read documents from this file, directory, or - for standard input; may be repeated"`
 }
 
-func (s documentSettings) need() error {
+func (s documentSettings) requireFiles() error {
 	if len(s.Files) == 0 {
 		return usagef("name the documents with -f FILE, -f DIR or -f -")
 	}
@@ -28,8 +29,8 @@ type validateSettings struct {
 }
 
 func (a *app) validateCommand() *cobra.Command {
-	ofKind, structs := a.kindSettings()
-	s := &validateSettings{Output: formText}
+	kindSettings, structs := a.newKindSettings()
+	s := &validateSettings{Output: output.FormatText}
 	cmd := &cobra.Command{
 		Use:   "validate -f FILE|DIR|- [flags]",
 		Short: "Check documents without looking at a machine",
@@ -43,15 +44,15 @@ file, and checks the results.`,
 		DisableFlagsInUseLine: true,
 	}
 	return a.withSettings(cmd, "validate", func(cmd *cobra.Command, _ []string) error {
-		if err := s.need(); err != nil {
+		if err := s.requireFiles(); err != nil {
 			return err
 		}
-		return a.reading(cmd.Context(), func(ctx context.Context) error { return a.validate(ctx, s, ofKind) })
+		return a.runReadOnly(cmd.Context(), func(ctx context.Context) error { return a.validate(ctx, s, kindSettings) })
 	}, append([]any{s}, structs...)...)
 }
 
-// judged is the result of validate for one document, as JSON.
-type judged struct {
+// validationResult is the result of validate for one document, as JSON.
+type validationResult struct {
 	Source string   `json:"source"`
 	Kind   string   `json:"kind"`
 	OK     bool     `json:"ok"`
@@ -60,60 +61,60 @@ type judged struct {
 
 // validate checks documents. It prints a line on standard output for each valid one,
 // and errors on standard error.
-func (a *app) validate(ctx context.Context, s *validateSettings, ofKind map[string]any) error {
-	docs, err := a.documents(ctx, s.Files)
+func (a *app) validate(ctx context.Context, s *validateSettings, kindSettings map[string]any) error {
+	docs, err := a.readDocuments(ctx, s.Files)
 	if err != nil {
 		return err
 	}
-	if err := a.judge(ctx, docs, ofKind); err != nil {
+	if err := a.validateDocuments(ctx, docs, kindSettings); err != nil {
 		return err
 	}
-	results := []judged{}
+	results := []validationResult{}
 	codes := map[int]bool{}
 	for _, d := range docs {
-		j := judged{Source: d.doc.Source, Kind: d.kind, OK: d.err == nil, Errors: []string{}}
+		j := validationResult{Source: d.doc.Source, Kind: d.kind, OK: d.err == nil, Errors: []string{}}
 		switch {
 		case d.err != nil:
 			codes[d.code] = true
 			j.Errors = report.Lines(d.err)
-			a.sayError(report.Named(d.doc.Source, d.err))
-		case s.Output == formText:
+			a.printError(report.Named(d.doc.Source, d.err))
+		case s.Output == output.FormatText:
 			if _, err := fmt.Fprintf(a.out, "%s: ok\n", apidoc.Printable(d.doc.Source)); err != nil {
 				return err
 			}
 		}
 		results = append(results, j)
 	}
-	code := worst([]int{exitUnreadable, exitInvalid}, codes)
-	if s.Output == formJSON {
+	code := output.FirstExitCode([]int{report.ExitUnreadable, report.ExitInvalid}, codes)
+	if s.Output == output.FormatJSON {
 		document := struct {
-			Results  []judged `json:"results"`
-			ExitCode int      `json:"exit_code"`
-			Warnings []string `json:"warnings,omitempty"`
-		}{results, code, a.warned.all()}
+			Results  []validationResult `json:"results"`
+			ExitCode int                `json:"exit_code"`
+			Warnings []string           `json:"warnings,omitempty"`
+		}{results, code, a.warnings.All()}
 		if err := report.WriteJSON(a.out, document); err != nil {
 			return err
 		}
 	}
-	return ended(code)
+	return silentExit(code)
 }
 
-// judge validates docs with their kinds and records the errors in them. ofKind has the
+// validateDocuments validates docs with their kinds and records the errors in them. ofKind has the
 // settings of each kind, by name.
-func (a *app) judge(ctx context.Context, docs []document, ofKind map[string]any) error {
+func (a *app) validateDocuments(ctx context.Context, docs []document, kindSettings map[string]any) error {
 	env := a.env(a.log())
-	env.Note, env.ReadErr = a.note, unread(docs)
+	env.Note, env.ReadErr = a.warn, readErrors(docs)
 	for _, b := range a.batches(docs) {
-		env.Settings = ofKind[b.kind.Name]
-		verdicts, err := b.judge(ctx, env)
+		env.Settings = kindSettings[b.kind.Name]
+		errs, err := b.validate(ctx, env)
 		if err != nil {
 			return err
 		}
-		for i, err := range verdicts {
-			d := &docs[b.at[i]]
-			d.err, d.code = err, exitInvalid
-			if codeOf(err) == exitUnreadable {
-				d.code = exitUnreadable
+		for i, err := range errs {
+			d := &docs[b.indexes[i]]
+			d.err, d.code = err, report.ExitInvalid
+			if codeOf(err) == report.ExitUnreadable {
+				d.code = report.ExitUnreadable
 			}
 		}
 	}

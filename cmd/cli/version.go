@@ -23,8 +23,8 @@ type build struct {
 	Arch    string `json:"arch"`
 }
 
-// thisBuild returns the values from the linker, or those recorded by the go command.
-func thisBuild() build {
+// buildInfo returns the values from the linker, or those recorded by the go command.
+func buildInfo() build {
 	b := build{Version: version, Commit: commit, Go: runtime.Version(), OS: runtime.GOOS, Arch: runtime.GOARCH}
 	if info, ok := debug.ReadBuildInfo(); ok {
 		if b.Version == "" {
@@ -51,7 +51,7 @@ func (a *app) versionCommand() *cobra.Command {
 		Short: "Print the version of this binary",
 		Args:  noArgs,
 	}, func([]string) (any, [][]string, error) {
-		b := thisBuild()
+		b := buildInfo()
 		return b, [][]string{{"keel " + b.Version}, {"commit " + b.Commit}, {b.Go + " " + b.OS + "/" + b.Arch}}, nil
 	})
 }

@@ -134,3 +134,9 @@ func Cause(err error) error {
 	}
 	return err
 }
+
+// IsSymlink reports whether path itself is a symlink.
+func IsSymlink(path string) bool {
+	info, err := os.Lstat(path)
+	return err == nil && info.Mode()&fs.ModeSymlink != 0
+}

@@ -1,4 +1,4 @@
-package cli
+package output
 
 import (
 	"bytes"
@@ -21,7 +21,7 @@ func (p textTarget) Texts(context.Context) drift.Texts { return p.texts }
 
 func TestText_differences(t *testing.T) {
 	const head = "--- /f (observed)\n+++ /f (declared)\n"
-	large := strings.Repeat("x\n", comparedLines+1)
+	large := strings.Repeat("x\n", maxDiffLines+1)
 	tests := []struct{ name, observed, declared, want string }{
 		{"the same", "a\n", "a\n", ""},
 		{"one line", "a\nb\n", "a\nc\n", head + "@@ -1,2 +1,2 @@\n a\n-b\n+c\n"},
@@ -38,10 +38,10 @@ func TestText_differences(t *testing.T) {
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			p := textTarget{texts: drift.Texts{Name: "/f", Observed: []byte(tt.observed), Declared: []byte(tt.declared)}}
-			if diff := cmp.Diff(tt.want, textSettings{}.changed(t.Context(), p, drifted)); diff != "" {
+			if diff := cmp.Diff(tt.want, TextSettings{}.TextDiff(t.Context(), p, drifted)); diff != "" {
 				t.Error(diff)
 			}
-			if got := (textSettings{}).changed(t.Context(), p, drift.Result{Before: drift.Report{{Verdict: drift.Same}}}); got != "" {
+			if got := (TextSettings{}).TextDiff(t.Context(), p, drift.Result{Before: drift.Report{{Verdict: drift.Same}}}); got != "" {
 				t.Errorf("without drift it shows %q", got)
 			}
 		})
@@ -50,11 +50,11 @@ func TestText_differences(t *testing.T) {
 
 // The text is that of the first leaf, here one that --ignore excludes.
 func TestText_ofAnIgnoredLeaf(t *testing.T) {
-	r := selection{Ignore: []string{"motd.content"}}.apply(drift.Result{Target: "motd", Before: drift.Report{
+	r := Selection{Ignore: []string{"motd.content"}}.Apply(drift.Result{Target: "motd", Before: drift.Report{
 		{Path: drift.Path{"content"}, Verdict: drift.Drift}, {Path: drift.Path{"mode"}, Verdict: drift.Drift},
 	}})
 	p := textTarget{texts: drift.Texts{Name: "/f", Declared: []byte("a\n")}}
-	if got := (textSettings{}).changed(t.Context(), p, r); got != "" {
+	if got := (TextSettings{}).TextDiff(t.Context(), p, r); got != "" {
 		t.Errorf("it shows %q", got)
 	}
 }
@@ -62,12 +62,12 @@ func TestText_ofAnIgnoredLeaf(t *testing.T) {
 func TestText_isShortUnlessVerbose(t *testing.T) {
 	drifted := drift.Result{Before: drift.Report{{Verdict: drift.Drift}}}
 	p := textTarget{texts: drift.Texts{Name: "/f", Declared: bytes.Repeat([]byte("x\n"), 100)}}
-	short, whole := textSettings{}.changed(t.Context(), p, drifted), textSettings{Verbose: true}.changed(t.Context(), p, drifted)
+	short, whole := TextSettings{}.TextDiff(t.Context(), p, drifted), TextSettings{Verbose: true}.TextDiff(t.Context(), p, drifted)
 	if n := strings.Count(whole, "\n"); n != 103 {
 		t.Errorf("%d lines with --verbose, want 103", n)
 	}
 	rest, ok := strings.CutSuffix(short, "63 more lines: --verbose shows them\n")
-	if !ok || strings.Count(rest, "\n") != shownLines || !strings.HasPrefix(whole, rest) {
+	if !ok || strings.Count(rest, "\n") != maxShownLines || !strings.HasPrefix(whole, rest) {
 		t.Errorf("got %s", short)
 	}
 }

@@ -41,7 +41,7 @@ func TestRoles_run(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			b := newBench(t)
+			b := newFixture(t)
 			code, out, errs := b.run(append(tt.args, "--log-level=warn")...)
 			if strings.HasPrefix(tt.name, "half") {
 				code, out, errs = b.run(tt.args...)
@@ -67,7 +67,7 @@ func TestRoles_run(t *testing.T) {
 }
 
 func TestRoles_helpWithoutTheDefaultBackend(t *testing.T) {
-	code, out, errs := newBench(t).run("sell", "--help")
+	code, out, errs := newFixture(t).run("sell", "--help")
 	for _, want := range []string{"Sell sheets", "--paper", "kind of machine (sheets); stones is not in this version (default \"stones\")"} {
 		if code != 0 || errs != "" || !strings.Contains(out, want) {
 			t.Errorf("exit %d, err %q, want %q in\n%s", code, errs, want, out)
@@ -76,7 +76,7 @@ func TestRoles_helpWithoutTheDefaultBackend(t *testing.T) {
 }
 
 func TestRoles_sheetPaperMustBeOneOfItsValues(t *testing.T) {
-	b := newBench(t)
+	b := newFixture(t)
 	code, _, errs := b.run("serve", "--backend=sheets", "--paper", "a5")
 	if want := "--paper: must be one of a4, letter, not \"a5\""; code != 1 || !strings.Contains(errs, want) {
 		t.Errorf("exit %d, err %q, want %q", code, errs, want)
@@ -84,7 +84,7 @@ func TestRoles_sheetPaperMustBeOneOfItsValues(t *testing.T) {
 }
 
 func TestRoles_environmentOfOneOnAMachine(t *testing.T) {
-	b := newBench(t)
+	b := newFixture(t)
 	b.uid = 7
 	if code, _, errs := b.run("note-agent"); code != 0 {
 		t.Fatalf("exit %d: %s", code, errs)
@@ -92,13 +92,13 @@ func TestRoles_environmentOfOneOnAMachine(t *testing.T) {
 	if b.env.Root != b.dir || b.env.UID != 7 || b.env.LockTimeout != defaultLockTimeout || b.env.Now == nil {
 		t.Errorf("env %+v", b.env)
 	}
-	if _, ok := b.env.Run.(noMachine); ok {
+	if _, ok := b.env.Run.(noHostRunner); ok {
 		t.Error("it reaches no machine")
 	}
 }
 
 func TestRoles_environmentOfOneOnNoMachine(t *testing.T) {
-	b := newBench(t)
+	b := newFixture(t)
 	if code, _, errs := b.run("note", "apply"); code != 0 {
 		t.Fatalf("exit %d: %s", code, errs)
 	}
@@ -122,7 +122,7 @@ func TestRoles_logFormat(t *testing.T) {
 		{"level", []string{"--log-level", "warn"}, ""},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			b := newBench(t)
+			b := newFixture(t)
 			_, _, errs := b.run(append([]string{"note", "apply", "x"}, tt.args...)...)
 			if !strings.HasSuffix(errs, tt.want) || tt.want == "" && errs != "" {
 				t.Errorf("log %q, want %q", errs, tt.want)

@@ -1,10 +1,12 @@
-package cli
+// Package config binds tagged structs to flags, environment variables and the settings file.
+package config
 
 import (
 	"context"
 	"errors"
 	"fmt"
 	"io/fs"
+	"log/slog"
 	"maps"
 	"os"
 	"regexp"
@@ -20,22 +22,31 @@ import (
 	"github.com/tlspu/keel/core/report"
 )
 
-// defaultConfig is the settings file if neither --config nor $KEEL_CONFIG is set.
-const defaultConfig = "/etc/keel/keel.yaml"
+// DefaultFile is the settings file if neither --config nor $KEEL_CONFIG is set.
+const DefaultFile = "/etc/keel/keel.yaml"
 
-// load fills settings for a subcommand: first the defaults, then the section of the
+// A Loader resolves the settings of one command.
+type Loader struct {
+	// Log receives warnings about settings that have no effect.
+	Log *slog.Logger
+	// Format is the requested output format. Load sets it as early as possible, so that
+	// its own errors can be printed as JSON.
+	Format string
+}
+
+// Load fills settings for a subcommand: first the defaults, then the section of the
 // settings file, the environment and the flags. An error for an unknown key or a wrong
 // type names the key and its position.
-func (a *app) load(ctx context.Context, cmd *cobra.Command, section string, settings []setting) error {
-	a.form = outputVariable(settings)
-	path, file, err := a.readConfig(ctx, cmd)
+func (l *Loader) Load(ctx context.Context, cmd *cobra.Command, section string, settings []Setting) error {
+	l.Format = outputVariable(settings)
+	path, file, err := readConfig(ctx, cmd)
 	if err != nil {
 		return err
 	}
-	a.checkFile(path, file, cmd, section)
+	l.checkFile(path, file, cmd, section)
 	keys, err := inSection(path, file, section, settings)
-	if err := errors.Join(err, a.checkEnvironment(cmd, section)); err != nil {
-		return exitWith(exitInvalid, err)
+	if err := errors.Join(err, l.checkEnvironment(cmd, section)); err != nil {
+		return report.Invalid(err)
 	}
 	v := viper.New()
 	if err := v.MergeConfigMap(map[string]any{section: keys}); err != nil {
@@ -56,22 +67,22 @@ func (a *app) load(ctx context.Context, cmd *cobra.Command, section string, sett
 		if err := s.set(raw); err != nil {
 			where := source(v, cmd, path, key, s)
 			if flag.Changed {
-				return usagef("%s: %w", where, err)
+				return &report.ExitError{Code: report.ExitUsage, Err: fmt.Errorf("%s: %w", where, err)}
 			}
 			errs = append(errs, fmt.Errorf("%s: %w", where, err))
 		}
-		if s.name == outputFlagName {
-			a.form, _ = s.value.Interface().(string)
+		if s.name == OutputFlag {
+			l.Format, _ = s.value.Interface().(string)
 		}
 	}
-	return exitWith(exitInvalid, errors.Join(errs...))
+	return report.Invalid(errors.Join(errs...))
 }
 
 // outputVariable returns the output format set in the environment, or "". It is needed
 // before the settings file is read, for errors of reading it.
-func outputVariable(settings []setting) string {
+func outputVariable(settings []Setting) string {
 	for _, s := range settings {
-		if s.name != outputFlagName {
+		if s.name != OutputFlag {
 			continue
 		}
 		for _, name := range s.env {
@@ -86,19 +97,19 @@ func outputVariable(settings []setting) string {
 // readConfig returns the path of the settings file and its content by section. Only the
 // default file may be missing. viper does not read the file: it ignores case in names
 // and splits them at dots.
-func (a *app) readConfig(ctx context.Context, cmd *cobra.Command) (path string, file map[string]any, err error) {
+func readConfig(ctx context.Context, cmd *cobra.Command) (path string, file map[string]any, err error) {
 	path, must := os.Getenv("KEEL_CONFIG"), true
 	if flag := cmd.Flag("config"); flag != nil && flag.Changed {
 		path = flag.Value.String()
 	}
 	if path == "" {
-		path, must = defaultConfig, false
+		path, must = DefaultFile, false
 	}
 	if path == os.DevNull { // means "none"
 		return path, nil, nil
 	}
 	data, err := localfile.ReadFile(ctx, path)
-	if errors.Is(err, fs.ErrNotExist) && !must && !isSymlink(path) {
+	if errors.Is(err, fs.ErrNotExist) && !must && !localfile.IsSymlink(path) {
 		return path, nil, nil
 	}
 	if ctx.Err() != nil {
@@ -108,7 +119,7 @@ func (a *app) readConfig(ctx context.Context, cmd *cobra.Command) (path string, 
 		file, err = decodeConfig(data)
 	}
 	if err != nil {
-		return path, nil, exitWith(exitUnreadable, report.Named("settings file", report.Named(apidoc.Printable(path), err)))
+		return path, nil, &report.ExitError{Code: report.ExitUnreadable, Err: report.Named("settings file", report.Named(apidoc.Printable(path), err))}
 	}
 	return path, file, nil
 }
@@ -132,7 +143,7 @@ func decodeConfig(data []byte) (file map[string]any, err error) {
 
 // inSection returns the settings in a section of the file. Unknown keys are an error;
 // names are case-sensitive.
-func inSection(path string, file map[string]any, section string, settings []setting) (map[string]any, error) {
+func inSection(path string, file map[string]any, section string, settings []Setting) (map[string]any, error) {
 	keys := map[string]any{}
 	switch content := file[section].(type) {
 	case nil:
@@ -145,7 +156,7 @@ func inSection(path string, file map[string]any, section string, settings []sett
 	var errs []error
 	for _, key := range slices.Sorted(maps.Keys(keys)) {
 		if !slices.Contains(names, key) {
-			errs = append(errs, fmt.Errorf("%s: section %s: unknown key %s%s", path, section, apidoc.Printable(key), hint(key, names)))
+			errs = append(errs, fmt.Errorf("%s: section %s: unknown key %s%s", path, section, apidoc.Printable(key), Hint(key, names)))
 		}
 	}
 	return keys, errors.Join(errs...)
@@ -153,15 +164,15 @@ func inSection(path string, file map[string]any, section string, settings []sett
 
 // checkFile warns of sections that no subcommand reads: from another build, misspelt,
 // or a setting outside its section.
-func (a *app) checkFile(path string, file map[string]any, cmd *cobra.Command, section string) {
+func (l *Loader) checkFile(path string, file map[string]any, cmd *cobra.Command, section string) {
 	known := sections(cmd.Root())
 	for _, name := range slices.Sorted(maps.Keys(file)) {
 		switch {
 		case slices.Contains(known, name):
 		case cmd.Flags().Lookup(name) != nil:
-			a.log().Warn("this setting stands outside of a section and is not read", "file", path, "setting", name, "section", section)
+			l.Log.Warn("this setting stands outside of a section and is not read", "file", path, "setting", name, "section", section)
 		default:
-			a.log().Warn("no subcommand reads this section", withNearest(name, known, "file", path, "section", name)...)
+			l.Log.Warn("no subcommand reads this section", withNearest(name, known, "file", path, "section", name)...)
 		}
 	}
 }
@@ -170,7 +181,7 @@ func (a *app) checkFile(path string, file map[string]any, cmd *cobra.Command, se
 func sections(root *cobra.Command) []string {
 	var list []string
 	for _, cmd := range root.Commands() {
-		if s := cmd.Annotations[annotationSection]; s != "" {
+		if s := cmd.Annotations[AnnotationSection]; s != "" {
 			list = append(list, s)
 		}
 		list = append(list, sections(cmd)...)
@@ -181,9 +192,9 @@ func sections(root *cobra.Command) []string {
 // checkEnvironment returns an error for variables with the prefix of the subcommand
 // that are not settings. It warns of settings without the subcommand in their name.
 // Empty variables are ignored.
-func (a *app) checkEnvironment(cmd *cobra.Command, section string) error {
-	known := variables(cmd.Root())
-	mine := variables(cmd)
+func (l *Loader) checkEnvironment(cmd *cobra.Command, section string) error {
+	known := envNames(cmd.Root())
+	mine := envNames(cmd)
 	var errs []error
 	for _, entry := range slices.Sorted(slices.Values(os.Environ())) {
 		name, value, _ := strings.Cut(entry, "=")
@@ -191,35 +202,35 @@ func (a *app) checkEnvironment(cmd *cobra.Command, section string) error {
 		if !ours || value == "" || slices.Contains(known, name) || serviceLink().MatchString(name) {
 			continue
 		}
-		if owner(name, sections(cmd.Root())) == section {
-			errs = append(errs, fmt.Errorf("environment variable %s: %s has no such setting%s", apidoc.Printable(name), section, hint(name, mine)))
+		if sectionOfEnv(name, sections(cmd.Root())) == section {
+			errs = append(errs, fmt.Errorf("environment variable %s: %s has no such setting%s", apidoc.Printable(name), section, Hint(name, mine)))
 			continue
 		}
-		if full := variable(section, flag); slices.Contains(mine, full) {
-			a.log().Warn("no setting has this environment variable", "variable", name, "nearest", full)
+		if full := envName(section, flag); slices.Contains(mine, full) {
+			l.Log.Warn("no setting has this environment variable", "variable", name, "nearest", full)
 		}
 	}
 	return errors.Join(errs...)
 }
 
-// owner returns the section whose prefix a variable has; the longest prefix counts.
-func owner(name string, sections []string) string {
+// sectionOfEnv returns the section whose prefix a variable has; the longest prefix counts.
+func sectionOfEnv(name string, sections []string) string {
 	longest := ""
 	for _, s := range sections {
-		if strings.HasPrefix(name, variable(s, "")) && len(s) > len(longest) {
+		if strings.HasPrefix(name, envName(s, "")) && len(s) > len(longest) {
 			longest = s
 		}
 	}
 	return longest
 }
 
-// variables lists the environment variables for the settings of a command and its
+// envNames lists the environment variables for the settings of a command and its
 // subcommands.
-func variables(cmd *cobra.Command) []string {
+func envNames(cmd *cobra.Command) []string {
 	var list []string
-	cmd.Flags().VisitAll(func(f *pflag.Flag) { list = append(list, f.Annotations[annotationEnv]...) })
+	cmd.Flags().VisitAll(func(f *pflag.Flag) { list = append(list, f.Annotations[AnnotationEnv]...) })
 	for _, sub := range cmd.Commands() {
-		list = append(list, variables(sub)...)
+		list = append(list, envNames(sub)...)
 	}
 	return list
 }
@@ -231,8 +242,8 @@ func serviceLink() *regexp.Regexp {
 }
 
 // source names where the value of a setting comes from.
-func source(v *viper.Viper, cmd *cobra.Command, file, key string, s setting) string {
-	if changed(cmd.Flags(), s.name) {
+func source(v *viper.Viper, cmd *cobra.Command, file, key string, s Setting) string {
+	if cmd.Flags().Changed(s.name) {
 		return "--" + s.name
 	}
 	for _, name := range s.env {
@@ -246,36 +257,10 @@ func source(v *viper.Viper, cmd *cobra.Command, file, key string, s setting) str
 	return "default of --" + s.name
 }
 
-func names(settings []setting) []string {
+func names(settings []Setting) []string {
 	list := make([]string, len(settings))
 	for i, s := range settings {
 		list[i] = s.name
 	}
 	return list
-}
-
-// withNearest adds the nearest known name to the attributes of a warning.
-func withNearest(name string, known []string, attrs ...any) []any {
-	if near := nearest(name, known); near != "" {
-		attrs = append(attrs, "nearest", near)
-	}
-	return attrs
-}
-
-// hint returns the end of a message about an unknown name.
-func hint(name string, known []string) string {
-	if near := nearest(name, known); near != "" {
-		return fmt.Sprintf(" (did you mean %s?)", near)
-	}
-	return fmt.Sprintf(" (known: %s)", strings.Join(known, ", "))
-}
-
-// nearest returns the known name that was probably meant. A name that differs only in
-// case, or matches the first words of a dotted one, takes precedence over similar ones.
-func nearest(name string, known []string) string {
-	if near := apidoc.Nearest(name, known); near != "" {
-		return near
-	}
-	top, _, _ := strings.Cut(strings.ToLower(name), ".")
-	return apidoc.Nearest(top, known)
 }

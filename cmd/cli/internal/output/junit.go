@@ -1,4 +1,4 @@
-package cli
+package output
 
 import (
 	"encoding/xml"
@@ -33,14 +33,14 @@ type outcome struct {
 }
 
 // junit prints a test for each field. Drift is a failure, and an unknown field an error.
-func (c *comparison) junit(w io.Writer) error {
+func (c *Comparison) junit(w io.Writer) error {
 	n := c.counts()
 	suite := testSuite{
-		Name: "keel diff " + c.spec, Tests: len(c.fields) + len(c.errors),
+		Name: "keel diff " + c.Spec, Tests: len(c.fields) + len(c.errors),
 		Failures: n.Drift, Errors: n.Unknown + len(c.errors), Skipped: n.NotDeclared + n.NotCompared,
 	}
 	for _, f := range c.fields {
-		test, why := testCase{Class: f.Section, Name: f.Field}, &outcome{Message: f.about(), Type: f.Kind}
+		test, why := testCase{Class: f.Section, Name: f.Field}, &outcome{Message: f.detail(), Type: f.Kind}
 		switch f.Status {
 		case drift.Same:
 		case drift.Drift:
@@ -53,7 +53,7 @@ func (c *comparison) junit(w io.Writer) error {
 		suite.Cases = append(suite.Cases, test)
 	}
 	for _, err := range c.errors {
-		suite.Cases = append(suite.Cases, testCase{Class: "documents", Name: c.spec, Error: &outcome{Message: err}})
+		suite.Cases = append(suite.Cases, testCase{Class: "documents", Name: c.Spec, Error: &outcome{Message: err}})
 	}
 	text, err := xml.MarshalIndent(suite, "", "  ")
 	if err != nil {

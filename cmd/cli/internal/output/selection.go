@@ -1,20 +1,21 @@
-package cli
+package output
 
 import (
+	"fmt"
 	"slices"
 	"strings"
 
 	"github.com/tlspu/keel/core/drift"
 )
 
-// selection says which fields of a comparison count. The others are not compared.
-type selection struct {
+// Selection says which fields of a comparison count. The others are not compared.
+type Selection struct {
 	Only   []string `flag:"only" usage:"compare only this field, and those below it; may be repeated"`
 	Ignore []string `flag:"ignore" usage:"do not compare this field, nor those below it; may be repeated"`
 }
 
-// apply returns the result with a reason in place of each verdict that does not count.
-func (s selection) apply(r drift.Result) drift.Result {
+// Apply returns the result with a reason in place of each verdict that does not count.
+func (s Selection) Apply(r drift.Result) drift.Result {
 	r.Before = slices.Clone(r.Before)
 	for i, f := range r.Before {
 		name := fieldName(r.Target, f.Path)
@@ -25,12 +26,15 @@ func (s selection) apply(r drift.Result) drift.Result {
 	return r
 }
 
-// check returns an error if no field matches a prefix in --only: the exit code would say
+// Validate returns an error if no field matches a prefix in --only: the exit code would say
 // nothing about the field that is meant.
-func (s selection) check(fields []field) error {
+func (s Selection) Validate(c *Comparison) error {
+	if len(c.codes) > 0 {
+		return nil // the field may be in a document that failed
+	}
 	for _, prefix := range s.Only {
-		if !slices.ContainsFunc(fields, func(f field) bool { return within(f.Field, []string{prefix}) }) {
-			return usagef("--only: no field is called %s or below it: the names are those in the output", prefix)
+		if !slices.ContainsFunc(c.fields, func(f field) bool { return within(f.Field, []string{prefix}) }) {
+			return fmt.Errorf("--only: no field is called %s or below it: the names are those in the output", prefix)
 		}
 	}
 	return nil

@@ -12,10 +12,12 @@ import (
 	"time"
 
 	"github.com/google/go-cmp/cmp"
+
+	"github.com/tlspu/keel/cmd/cli/internal/output"
 )
 
 func TestApply_interruptFinishesTheStepAndBeginsNoOther(t *testing.T) {
-	b := newBench(t)
+	b := newFixture(t)
 	ctx, interrupt := context.WithCancel(t.Context())
 	b.ctx = ctx
 	b.during = interrupt
@@ -33,7 +35,7 @@ func TestApply_interruptFinishesTheStepAndBeginsNoOther(t *testing.T) {
 }
 
 func TestApply_interruptInTheFirstLook(t *testing.T) {
-	b := newBench(t)
+	b := newFixture(t)
 	ctx, interrupt := context.WithCancel(t.Context())
 	b.ctx = ctx
 	b.looking = interrupt
@@ -44,13 +46,13 @@ func TestApply_interruptInTheFirstLook(t *testing.T) {
 	}
 }
 
-// full is a closed pipe or a full disk after n writes.
-type full struct {
+// failingWriter is a closed pipe or a full disk after n writes.
+type failingWriter struct {
 	n   int
 	err error
 }
 
-func (f *full) Write(p []byte) (int, error) {
+func (f *failingWriter) Write(p []byte) (int, error) {
 	if f.n--; f.n < 0 {
 		return 0, f.err
 	}
@@ -69,10 +71,10 @@ func TestApply_lostOutputStopsNothing(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			b := newBench(t)
+			b := newFixture(t)
 			file := b.write("notes.yaml", "kind: Note\nname: a\nwant: one\n---\nkind: Note\nname: b\nwant: two\n---\nkind: Note\nname: c\nwant: three\n")
 			var errs safeBuffer
-			code := b.app(&full{1, tt.err}, &errs, "apply", "-f", file, "--root", b.dir).run(t.Context())
+			code := b.app(&failingWriter{1, tt.err}, &errs, "apply", "-f", file, "--root", b.dir).run(t.Context())
 			if code != tt.want || errs.String() != tt.wantErr {
 				t.Errorf("exit %d, want %d; err %q", code, tt.want, errs.String())
 			}
@@ -89,16 +91,16 @@ func TestReading_comesBackWhenInterrupted(t *testing.T) {
 	stuck := make(chan struct{})
 	defer close(stuck)
 	start := time.Now()
-	a := newBench(t).app(io.Discard, io.Discard)
-	err := a.reading(ctx, func(context.Context) error { <-stuck; return nil })
+	a := newFixture(t).app(io.Discard, io.Discard)
+	err := a.runReadOnly(ctx, func(context.Context) error { <-stuck; return nil })
 	if !errors.Is(err, context.Canceled) || time.Since(start) > 30*time.Second {
 		t.Errorf("reading: %v after %s", err, time.Since(start))
 	}
 }
 
 func TestReading_endsWithItsOutput(t *testing.T) {
-	a := newBench(t).app(&full{0, syscall.EPIPE}, io.Discard)
-	err := a.reading(t.Context(), func(ctx context.Context) error {
+	a := newFixture(t).app(&failingWriter{0, syscall.EPIPE}, io.Discard)
+	err := a.runReadOnly(t.Context(), func(ctx context.Context) error {
 		_, _ = a.out.Write([]byte("x"))
 		<-ctx.Done()
 		return ctx.Err()
@@ -109,7 +111,7 @@ func TestReading_endsWithItsOutput(t *testing.T) {
 }
 
 func TestApply_standardInputIsInterrupted(t *testing.T) {
-	b := newBench(t)
+	b := newFixture(t)
 	r, w, err := os.Pipe()
 	if err != nil {
 		t.Fatal(err)
@@ -132,14 +134,14 @@ func TestApply_standardInputIsInterrupted(t *testing.T) {
 // that its child processes may need.
 func TestReading_endsWhileJudging(t *testing.T) {
 	for _, command := range []string{"validate", "diff"} {
-		b := newBench(t)
+		b := newFixture(t)
 		docs := b.write("notes.yaml", "kind: Note\nname: a\nwant: one\n")
 		synctest.Test(t, func(t *testing.T) {
 			ctx, cancel := context.WithCancel(t.Context())
 			judged := make(chan struct{})
 			b.ctx, b.judging = ctx, func() { cancel(); <-judged }
 			began := time.Now()
-			if code, _, errs := b.run(command, "-f", docs); code != exitInterrupted || time.Since(began) != 0 {
+			if code, _, errs := b.run(command, "-f", docs); code != output.ExitInterrupted || time.Since(began) != 0 {
 				t.Errorf("%s: exit %d after %s; %s", command, code, time.Since(began), errs)
 			}
 			close(judged)

@@ -1,4 +1,4 @@
-package cli
+package output
 
 import (
 	"errors"
@@ -11,17 +11,19 @@ import (
 	"github.com/tlspu/keel/core/report"
 )
 
-// comparison collects the results of diff.
-type comparison struct {
-	spec, root string
-	// silent keeps standard output empty if nothing was compared, also with JSON. Users
+// Comparison collects the results of diff.
+type Comparison struct {
+	Spec, Root string
+	// Quiet keeps standard output empty if nothing was compared, also with JSON. Users
 	// of an appliance's specification rely on this.
-	silent bool
-	fields []field
-	texts  []sectionText
-	codes  []int // for what could not be compared
-	errors []string
-	warned *warnings
+	Quiet    bool
+	fields   []field
+	texts    []sectionText
+	codes    []int // for what could not be compared
+	errors   []string
+	Warnings *WarningList
+	// OnError is called for each document that could not be compared.
+	OnError func(error)
 }
 
 // field is one finding, in JSON.
@@ -69,25 +71,30 @@ type comparisonDocument struct {
 	Errors []string `json:"errors,omitempty"` // what could not be compared
 }
 
-// failed prints on standard error what could not be compared.
-func (c *comparison) failed(a *app, err error) {
-	code := codeOf(err)
-	if code != exitUnreadable && code != exitInvalid {
-		code = exitIncomplete
+// AddError prints on standard error what could not be compared.
+func (c *Comparison) AddError(err error) {
+	c.addError(err, err)
+}
+
+// addError records err with the exit code of cause.
+func (c *Comparison) addError(err, cause error) {
+	code := report.ExitIncomplete
+	if exit := new(report.ExitError); errors.As(cause, &exit) && (exit.Code == report.ExitUnreadable || exit.Code == report.ExitInvalid) {
+		code = exit.Code
 	}
 	c.codes = append(c.codes, code)
 	c.errors = append(c.errors, report.Lines(err)...)
-	a.sayError(err)
+	c.OnError(err)
 }
 
-// add adds the findings of one target.
-func (c *comparison) add(a *app, r drift.Result) {
+// Add adds the findings of one target.
+func (c *Comparison) Add(r drift.Result) {
 	if r.Before == nil && r.Err != nil {
 		err := r.Err
 		if fault := (*report.DocumentError)(nil); errors.As(err, &fault) {
 			err = report.Named(fault.Source, err)
 		}
-		c.failed(a, exitWith(codeOf(r.Err), report.Named(r.Target, err)))
+		c.addError(report.Named(r.Target, err), r.Err)
 		return
 	}
 	for _, f := range r.Before {
@@ -103,14 +110,15 @@ func fieldName(target string, path drift.Path) string {
 	return strings.TrimSuffix(target+"."+path.String(), ".")
 }
 
-func (c *comparison) addText(section, text string) {
+// AddText adds a text diff after the fields added so far.
+func (c *Comparison) AddText(section, text string) {
 	if text != "" {
 		c.texts = append(c.texts, sectionText{section, text, len(c.fields)})
 	}
 }
 
 // counts counts the verdicts.
-func (c *comparison) counts() counts {
+func (c *Comparison) counts() counts {
 	var n counts
 	for _, f := range c.fields {
 		switch f.Status {
@@ -130,45 +138,45 @@ func (c *comparison) counts() counts {
 }
 
 // code returns the exit code: 2, 3, 14, 13 or 0.
-func (c *comparison) code() int {
+func (c *Comparison) code() int {
 	codes := map[int]bool{}
 	for _, code := range c.codes {
 		codes[code] = true
 	}
 	n := c.counts()
-	codes[exitDrift] = n.Drift > 0
-	codes[exitIncomplete] = codes[exitIncomplete] || n.Unknown > 0
-	return worst([]int{exitUnreadable, exitInvalid, exitDrift, exitIncomplete}, codes)
+	codes[report.ExitDrift] = n.Drift > 0
+	codes[report.ExitIncomplete] = codes[report.ExitIncomplete] || n.Unknown > 0
+	return FirstExitCode([]int{report.ExitUnreadable, report.ExitInvalid, report.ExitDrift, report.ExitIncomplete}, codes)
 }
 
-// print prints the findings. If nothing could be compared, it prints no text: a summary
+// Print prints the findings. If nothing could be compared, it prints no text: a summary
 // would look like a result.
-func (c *comparison) print(w io.Writer, form string) error {
+func (c *Comparison) Print(w io.Writer, form string) error {
 	code := c.code()
 	nothing := len(c.fields) == 0 && len(c.codes) > 0
 	var err error
 	switch {
-	case nothing && (c.silent || form == formText):
-	case form == formJUnit:
+	case nothing && (c.Quiet || form == FormatText):
+	case form == FormatJUnit:
 		err = c.junit(w)
-	case form == formJSON:
+	case form == FormatJSON:
 		err = report.WriteJSON(w, c.document())
 	default:
 		_, err = io.WriteString(w, c.text())
 	}
-	if err != nil {
+	if err != nil || code == 0 {
 		return err
 	}
-	return ended(code)
+	return &report.ExitError{Code: code}
 }
 
-func (c *comparison) document() comparisonDocument {
+func (c *Comparison) document() comparisonDocument {
 	n := c.counts()
 	d := comparisonDocument{
-		Spec: c.spec, Root: c.root, Fields: c.fields, Texts: c.texts, Counts: n,
+		Spec: c.Spec, Root: c.Root, Fields: c.fields, Texts: c.texts, Counts: n,
 		Drift:      n.Drift > 0,
 		Incomplete: n.Unknown > 0 || len(c.codes) > 0,
-		Warnings:   c.warned.all(),
+		Warnings:   c.Warnings.All(),
 		ExitCode:   c.code(),
 		ExitName:   exitName(c.code()),
 		Errors:     c.errors,
@@ -180,7 +188,7 @@ func (c *comparison) document() comparisonDocument {
 }
 
 // text formats a line for each finding and a summary.
-func (c *comparison) text() string {
+func (c *Comparison) text() string {
 	var b strings.Builder
 	texts := c.texts
 	for i, f := range c.fields {
@@ -206,10 +214,10 @@ func (c *comparison) text() string {
 	return b.String()
 }
 
-func (f field) line() string { return fmt.Sprintf("%s: %s (%s)", f.Field, f.Status, f.about()) }
+func (f field) line() string { return fmt.Sprintf("%s: %s (%s)", f.Field, f.Status, f.detail()) }
 
-// about returns the values or the reason.
-func (f field) about() string {
+// detail returns the values or the reason.
+func (f field) detail() string {
 	declared, observed := drift.Text(f.Declared), drift.Text(f.Observed)
 	var about string
 	switch f.Status {

@@ -1,4 +1,4 @@
-package cli
+package output
 
 import (
 	"bytes"
@@ -14,19 +14,19 @@ import (
 )
 
 const (
-	shownLines = 40 // without --verbose
+	maxShownLines = 40 // without --verbose
 	// Larger texts are not compared line by line: the time grows with the square.
-	comparedBytes = 256 << 10
-	comparedLines = 5000
+	maxDiffBytes = 256 << 10
+	maxDiffLines = 5000
 )
 
-type textSettings struct {
+type TextSettings struct {
 	Verbose bool `flag:"verbose" usage:"show each difference of text whole, not only its first 40 lines"`
 }
 
-// changed returns how the text of a target whose first leaf drifted would change, as a unified diff
+// TextDiff returns how the text of a target whose first leaf drifted would change, as a unified diff
 // or the reason why there is none. It is empty if the target has no text, or the same.
-func (s textSettings) changed(ctx context.Context, t drift.Target, r drift.Result) string {
+func (s TextSettings) TextDiff(ctx context.Context, t drift.Target, r drift.Result) string {
 	if len(r.Before) == 0 || r.Before[0].Verdict != drift.Drift {
 		return ""
 	}
@@ -38,8 +38,8 @@ func (s textSettings) changed(ctx context.Context, t drift.Target, r drift.Resul
 		return "text not shown: " + apidoc.Printable(texts.Withheld) + "\n"
 	}
 	lines := unified(texts)
-	if more := len(lines) - shownLines; more > 0 && !s.Verbose {
-		lines = append(lines[:shownLines], fmt.Sprintf("%d more lines: --verbose shows them\n", more))
+	if more := len(lines) - maxShownLines; more > 0 && !s.Verbose {
+		lines = append(lines[:maxShownLines], fmt.Sprintf("%d more lines: --verbose shows them\n", more))
 	}
 	return strings.Join(lines, "")
 }
@@ -48,8 +48,8 @@ func (s textSettings) changed(ctx context.Context, t drift.Target, r drift.Resul
 func incomparable(texts ...[]byte) string {
 	for _, text := range texts {
 		switch {
-		case len(text) > comparedBytes || bytes.Count(text, []byte("\n")) > comparedLines:
-			return fmt.Sprintf("it is larger than %d KiB or %d lines", comparedBytes>>10, comparedLines)
+		case len(text) > maxDiffBytes || bytes.Count(text, []byte("\n")) > maxDiffLines:
+			return fmt.Sprintf("it is larger than %d KiB or %d lines", maxDiffBytes>>10, maxDiffLines)
 		case bytes.IndexByte(text, 0) >= 0 || !utf8.Valid(text):
 			return "it is binary"
 		}

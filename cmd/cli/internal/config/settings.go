@@ -1,4 +1,4 @@
-package cli
+package config
 
 import (
 	"cmp"
@@ -13,9 +13,9 @@ import (
 	"github.com/spf13/pflag"
 )
 
-// setting is one exported field of a settings struct. It is a flag, an environment
+// Setting is one exported field of a settings struct. It is a flag, an environment
 // variable and a key in the settings file.
-type setting struct {
+type Setting struct {
 	name    string // of the flag and the key
 	short   string // one letter, or empty
 	usage   string
@@ -27,9 +27,9 @@ type setting struct {
 }
 
 // Annotations of a flag, for the generated reference.
-const annotationEnv = "keel-env"
+const AnnotationEnv = "keel-env"
 
-// settingsOf lists the fields of settings structs, including embedded ones, in order.
+// SettingsOf lists the fields of settings structs, including embedded ones, in order.
 // section is the subcommand, such as "node-agent". Fields without a flag tag are
 // ignored. Tags:
 //
@@ -38,8 +38,8 @@ const annotationEnv = "keel-env"
 //
 // With the tag for only these subcommands have the setting. Fields of the same name and
 // type share a setting. It panics on an invalid struct.
-func settingsOf(section string, structs ...any) []setting {
-	var list []setting
+func SettingsOf(section string, structs ...any) []Setting {
+	var list []Setting
 	for _, s := range structs {
 		if s == nil {
 			continue
@@ -48,16 +48,16 @@ func settingsOf(section string, structs ...any) []setting {
 		if v.Kind() != reflect.Pointer || v.Elem().Kind() != reflect.Struct {
 			panic(fmt.Sprintf("cli: settings of %s are a %T, want a pointer to a struct", section, s))
 		}
-		list = walk(list, section, v.Elem())
+		list = appendFields(list, section, v.Elem())
 	}
 	return list
 }
 
-func walk(list []setting, section string, v reflect.Value) []setting {
+func appendFields(list []Setting, section string, v reflect.Value) []Setting {
 	for i := range v.NumField() {
 		field := v.Type().Field(i)
 		if field.Anonymous && field.Type.Kind() == reflect.Struct {
-			list = walk(list, section, v.Field(i))
+			list = appendFields(list, section, v.Field(i))
 			continue
 		}
 		name := field.Tag.Get("flag")
@@ -65,18 +65,18 @@ func walk(list []setting, section string, v reflect.Value) []setting {
 		if name == "" || only != "" && !slices.Contains(strings.Split(only, "|"), section) {
 			continue
 		}
-		if at := slices.IndexFunc(list, func(s setting) bool { return s.name == name }); at >= 0 {
+		if at := slices.IndexFunc(list, func(s Setting) bool { return s.name == name }); at >= 0 {
 			if list[at].value.Type() != field.Type {
 				panic(fmt.Sprintf("cli: setting %s of %s has two types", name, section))
 			}
 			list[at].also = append(list[at].also, v.Field(i))
 			continue
 		}
-		s := setting{
+		s := Setting{
 			name:  name,
 			short: field.Tag.Get("short"),
 			usage: field.Tag.Get("usage"),
-			env:   []string{variable(section, name)},
+			env:   []string{envName(section, name)},
 			value: v.Field(i),
 		}
 		if more := field.Tag.Get("env"); more != "" {
@@ -93,14 +93,14 @@ func walk(list []setting, section string, v reflect.Value) []setting {
 	return list
 }
 
-// variable returns the environment variable of a flag, such as
+// envName returns the environment variable of a flag, such as
 // KEEL_NODE_AGENT_CONFIG_DIR.
-func variable(section, flag string) string {
+func envName(section, flag string) string {
 	return "KEEL_" + strings.ToUpper(strings.ReplaceAll(section+"_"+flag, "-", "_"))
 }
 
-// addFlags adds a flag to cmd for each setting, with the current value as default.
-func addFlags(cmd *cobra.Command, settings []setting) {
+// AddFlags adds a flag to cmd for each setting, with the current value as default.
+func AddFlags(cmd *cobra.Command, settings []Setting) {
 	canonical := map[string]string{}
 	cmd.Flags().SetNormalizeFunc(func(_ *pflag.FlagSet, name string) pflag.NormalizedName {
 		return pflag.NormalizedName(cmp.Or(canonical[name], name))
@@ -129,7 +129,7 @@ func addFlags(cmd *cobra.Command, settings []setting) {
 		default:
 			panic(fmt.Sprintf("cli: setting %s is a %T: not a kind of setting", s.name, v))
 		}
-		_ = flags.SetAnnotation(s.name, annotationEnv, s.env) // the flag exists
+		_ = flags.SetAnnotation(s.name, AnnotationEnv, s.env) // the flag exists
 		if s.enum != nil {
 			_ = cmd.RegisterFlagCompletionFunc(s.name, cobra.FixedCompletions(s.enum, cobra.ShellCompDirectiveNoFileComp))
 		}
@@ -138,7 +138,7 @@ func addFlags(cmd *cobra.Command, settings []setting) {
 
 // set sets the value of a setting. raw is a string from a flag or the environment, or a
 // decoded YAML value from the file.
-func (s setting) set(raw any) error {
+func (s Setting) set(raw any) error {
 	value, err := s.convert(raw)
 	if err != nil {
 		return err
@@ -154,7 +154,7 @@ func (s setting) set(raw any) error {
 }
 
 // convert converts raw to the type of the setting, strictly.
-func (s setting) convert(raw any) (any, error) {
+func (s Setting) convert(raw any) (any, error) {
 	text, isText := raw.(string)
 	switch s.value.Interface().(type) {
 	case string:
@@ -196,20 +196,20 @@ func (s setting) convert(raw any) (any, error) {
 		}
 		return d, nil
 	}
-	return filled(texts(raw))
+	return rejectEmpty(toStrings(raw))
 }
 
-// filled returns an error for an empty string in a list.
-func filled(list []string, err error) ([]string, error) {
+// rejectEmpty returns an error for an empty string in a list.
+func rejectEmpty(list []string, err error) ([]string, error) {
 	if i := slices.Index(list, ""); i >= 0 {
 		return nil, fmt.Errorf("must be a list of texts; item %d is empty", i+1)
 	}
 	return list, err
 }
 
-// texts converts a list to []string. A string is split at commas: it comes from the
+// toStrings converts a list to []string. A string is split at commas: it comes from the
 // environment.
-func texts(raw any) ([]string, error) {
+func toStrings(raw any) ([]string, error) {
 	switch list := raw.(type) {
 	case []string:
 		return list, nil
@@ -244,8 +244,30 @@ func describe(raw any) string {
 	return fmt.Sprintf("a %T", raw)
 }
 
-// changed reports whether the flag was given on the command line.
-func changed(flags *pflag.FlagSet, name string) bool {
-	f := flags.Lookup(name)
-	return f != nil && f.Changed
+// AnnotationSection is the annotation of a command with the name of its section in the
+// settings file.
+const AnnotationSection = "keel-section"
+
+// OutputFlag is the name of the flag for the format.
+const OutputFlag = "output"
+
+// RootFlag returns the name of the flag in settings that holds the host's root.
+func RootFlag(settings any, root string) string {
+	for _, s := range SettingsOf("", settings) {
+		if value, ok := s.value.Interface().(string); ok && value == root && strings.HasSuffix(s.name, "root") {
+			return s.name
+		}
+	}
+	return "root"
+}
+
+// CheckValue returns an error if text is not a valid value for a flag of the given pflag
+// type. The wording is the same as for environment variables and the settings file.
+func CheckValue(flagType, text string) error {
+	zero, ok := map[string]any{"bool": false, "int": 0, "duration": time.Duration(0)}[flagType]
+	if !ok {
+		return nil
+	}
+	_, err := Setting{value: reflect.ValueOf(zero)}.convert(text)
+	return err
 }

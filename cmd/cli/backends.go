@@ -12,27 +12,28 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/tlspu/keel/cmd/cli/internal/config"
 	"github.com/tlspu/keel/core/plugin"
 )
 
 // candidate is a role and its backend.
 type candidate struct {
 	backend string
-	role    plugin.Command
+	command plugin.Command
 }
 
-// addRoles adds a subcommand for each role of the backends. A role with several words
+// addBackendCommands adds a subcommand for each role of the backends. A role with several words
 // is nested: "spec apply" is apply below spec.
-func (a *app) addRoles(root *cobra.Command) {
-	roles := map[string][]candidate{}
+func (a *app) addBackendCommands(root *cobra.Command) {
+	commands := map[string][]candidate{}
 	var order []string
 	for _, name := range a.set.Backends.Names() {
 		backend, _ := a.set.Backends.Lookup(name) // it was just listed
 		for _, role := range backend.Commands {
-			if roles[role.Name] == nil {
+			if commands[role.Name] == nil {
 				order = append(order, role.Name)
 			}
-			roles[role.Name] = append(roles[role.Name], candidate{name, role})
+			commands[role.Name] = append(commands[role.Name], candidate{name, role})
 		}
 	}
 	slices.Sort(order) // parents before children
@@ -40,7 +41,7 @@ func (a *app) addRoles(root *cobra.Command) {
 		words := strings.Fields(name)
 		parent := root
 		for _, word := range words[:len(words)-1] {
-			parent = child(parent, word, roles[name][0].backend)
+			parent = child(parent, word, commands[name][0].backend)
 		}
 		last := words[len(words)-1]
 		for _, sub := range parent.Commands() {
@@ -48,7 +49,7 @@ func (a *app) addRoles(root *cobra.Command) {
 				panic(fmt.Sprintf("cli: role %q: the name of another command", name))
 			}
 		}
-		parent.AddCommand(a.roleCommand(last, roles[name]))
+		parent.AddCommand(a.backendCommand(last, commands[name]))
 	}
 }
 
@@ -64,15 +65,15 @@ func child(parent *cobra.Command, word, backend string) *cobra.Command {
 	return sub
 }
 
-// roleCommand returns the subcommand for a role. If several backends have it, one is
+// backendCommand returns the subcommand for a role. If several backends have it, one is
 // selected before flags are parsed, because the flags depend on it.
-func (a *app) roleCommand(name string, candidates []candidate) *cobra.Command {
-	chosen, err := a.choose(candidates)
-	cmd := &cobra.Command{Use: name, Short: sentence(chosen.role.Summary), Long: chosen.role.Long, Example: chosen.role.Example, DisableFlagsInUseLine: true}
-	logging := &logSettings{Format: cmp.Or(chosen.role.LogFormat, "text"), Level: "info"}
+func (a *app) backendCommand(name string, candidates []candidate) *cobra.Command {
+	chosen, err := a.selectBackend(candidates)
+	cmd := &cobra.Command{Use: name, Short: capitalize(chosen.command.Summary), Long: chosen.command.Long, Example: chosen.command.Example, DisableFlagsInUseLine: true}
+	logging := &logSettings{Format: cmp.Or(chosen.command.LogFormat, "text"), Level: "info"}
 	var settings any
-	if chosen.role.Settings != nil {
-		settings = chosen.role.Settings()
+	if chosen.command.Settings != nil {
+		settings = chosen.command.Settings()
 	}
 	run := func(cmd *cobra.Command, args []string) error {
 		if err != nil {
@@ -83,14 +84,14 @@ func (a *app) roleCommand(name string, candidates []candidate) *cobra.Command {
 		if m, ok := settings.(plugin.HostSettings); ok {
 			root, execMode := m.Host()
 			var err error
-			if env, err = a.reach(env, rootFlag(settings, root), root, execMode, false); err != nil {
+			if env, err = a.withHost(env, config.RootFlag(settings, root), root, execMode, false); err != nil {
 				return err
 			}
 		}
-		return chosen.role.Run(cmd.Context(), env, settings)
+		return chosen.command.Run(cmd.Context(), env, settings)
 	}
-	a.withSettings(cmd, section(chosen.role.Name), run, settings, logging)
-	if complete := chosen.role.Complete; complete != nil {
+	a.withSettings(cmd, section(chosen.command.Name), run, settings, logging)
+	if complete := chosen.command.Complete; complete != nil {
 		cmd.ValidArgsFunction = a.completion(func(ctx context.Context, args []string) []string {
 			if len(args) > 0 {
 				return nil
@@ -100,35 +101,25 @@ func (a *app) roleCommand(name string, candidates []candidate) *cobra.Command {
 	}
 	cmd.Use += " [flags]"
 	cmd.Args = noArgs
-	if chosen.role.Args != "" {
-		cmd.Use, cmd.Args = name+" "+chosen.role.Args+" [flags]", cobra.ArbitraryArgs
-		if strings.Contains(chosen.role.Args, " -- ") { // no flag is behind it
-			cmd.Use = name + " [flags] " + chosen.role.Args
+	if chosen.command.Args != "" {
+		cmd.Use, cmd.Args = name+" "+chosen.command.Args+" [flags]", cobra.ArbitraryArgs
+		if strings.Contains(chosen.command.Args, " -- ") { // no flag is behind it
+			cmd.Use = name + " [flags] " + chosen.command.Args
 		}
 	}
-	if standard := defaultBackend(candidates); standard != "" {
+	if defaultName := defaultBackend(candidates); defaultName != "" {
 		names := backendNames(candidates)
 		usage := "kind of machine (" + strings.Join(names, ", ") + ")"
-		if !slices.Contains(names, standard) {
-			usage += "; " + standard + " is not in this version"
+		if !slices.Contains(names, defaultName) {
+			usage += "; " + defaultName + " is not in this version"
 		}
-		cmd.Flags().String("backend", standard, usage)
+		cmd.Flags().String("backend", defaultName, usage)
 	}
 	return cmd
 }
 
-// rootFlag returns the flag whose value is the machine's root.
-func rootFlag(settings any, root string) string {
-	for _, s := range settingsOf("", settings) {
-		if value, ok := s.value.Interface().(string); ok && value == root && strings.HasSuffix(s.name, "root") {
-			return s.name
-		}
-	}
-	return "root"
-}
-
-// sentence capitalises a summary.
-func sentence(summary string) string {
+// capitalize capitalises a summary.
+func capitalize(summary string) string {
 	r, size := utf8.DecodeRuneInString(summary)
 	return string(unicode.ToUpper(r)) + summary[size:]
 }
@@ -136,8 +127,8 @@ func sentence(summary string) string {
 // defaultBackend returns the default of --backend, or "" if there is nothing to choose.
 func defaultBackend(candidates []candidate) string {
 	for _, c := range candidates {
-		if c.role.DefaultBackend != "" {
-			return c.role.DefaultBackend
+		if c.command.DefaultBackend != "" {
+			return c.command.DefaultBackend
 		}
 	}
 	if len(candidates) == 1 {
@@ -146,14 +137,14 @@ func defaultBackend(candidates []candidate) string {
 	return candidates[0].backend
 }
 
-// choose returns the backend in --backend, or the default one. With an error it returns
+// selectBackend returns the backend in --backend, or the default one. With an error it returns
 // another one, for help and flags.
-func (a *app) choose(candidates []candidate) (candidate, error) {
-	standard := defaultBackend(candidates)
-	if standard == "" {
+func (a *app) selectBackend(candidates []candidate) (candidate, error) {
+	defaultName := defaultBackend(candidates)
+	if defaultName == "" {
 		return candidates[0], nil
 	}
-	name := standard
+	name := defaultName
 	for i, arg := range a.args {
 		if arg == "--" {
 			break
@@ -170,9 +161,9 @@ func (a *app) choose(candidates []candidate) (candidate, error) {
 		}
 	}
 	names := backendNames(candidates)
-	if name == standard {
+	if name == defaultName {
 		return candidates[0], fmt.Errorf("%s of backend %s, the default, is not in this version: use --backend=%s",
-			candidates[0].role.Name, name, strings.Join(names, " or --backend="))
+			candidates[0].command.Name, name, strings.Join(names, " or --backend="))
 	}
 	return candidates[0], plugin.Unknown("backend", name, names)
 }

@@ -1,0 +1,34 @@
+package config
+
+import (
+	"fmt"
+	"strings"
+
+	apidoc "github.com/tlspu/keel/api/document"
+)
+
+// withNearest adds the nearest known name to the attributes of a warning.
+func withNearest(name string, known []string, attrs ...any) []any {
+	if near := Nearest(name, known); near != "" {
+		attrs = append(attrs, "nearest", near)
+	}
+	return attrs
+}
+
+// Hint returns the end of a message about an unknown name.
+func Hint(name string, known []string) string {
+	if near := Nearest(name, known); near != "" {
+		return fmt.Sprintf(" (did you mean %s?)", near)
+	}
+	return fmt.Sprintf(" (known: %s)", strings.Join(known, ", "))
+}
+
+// Nearest returns the known name that was probably meant. A name that differs only in
+// case, or matches the first words of a dotted one, takes precedence over similar ones.
+func Nearest(name string, known []string) string {
+	if near := apidoc.Nearest(name, known); near != "" {
+		return near
+	}
+	top, _, _ := strings.Cut(strings.ToLower(name), ".")
+	return apidoc.Nearest(top, known)
+}

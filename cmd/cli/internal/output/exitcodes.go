@@ -1,0 +1,74 @@
+package output
+
+import (
+	"slices"
+
+	"github.com/tlspu/keel/core/report"
+)
+
+// Exit codes that follow the shell convention of 128 plus the signal number.
+const (
+	ExitInterrupted = 130
+	ExitPipe        = 141
+)
+
+// ExitCodeInfo is a row in the only table of exit codes. A reserved code is not in use yet,
+// but its meaning is fixed.
+type ExitCodeInfo struct {
+	Code     int
+	Name     string
+	Meaning  string
+	Reserved bool
+}
+
+// ExitCodes returns the table, sorted. docs/reference/cli/exit-codes.md is generated from it.
+func ExitCodes() []ExitCodeInfo {
+	return []ExitCodeInfo{
+		{0, "ok", "Done, or nothing to do. For diff: no drift.", false},
+		{report.ExitUsage, "usage", "The command line is invalid: unknown command, flag or value.", false},
+		{report.ExitUnreadable, "unreadable", "A document, a settings file, a restart record or the root is unreadable: missing, no permission, not YAML, empty, or with a repeated key.", false},
+		{report.ExitInvalid, "invalid", "A document or a setting is invalid. Every error is printed.", false},
+		{4, "secret", "A referenced secret is missing, or others can read it.", true},
+		{report.ExitOutput, "output", "A result file could not be written.", false},
+		{6, "layer-invalid", "A layer's manifest is invalid.", true},
+		{7, "layer-mismatch", "A layer's tarball, chain or hash does not match.", true},
+		{8, "signature-unverified", "A hash file exists, but its signature was not verified.", true},
+		{9, "not-implemented", "The command is documented but not implemented.", true},
+		{10, "layer-unavailable", "A layer could not be fetched and is not in the cache.", true},
+		{11, "assemble-needs-root", "Assembling a root needs uid 0.", true},
+		{12, "assemble-failed", "Assembling a root failed.", true},
+		{report.ExitIncomplete, "incomplete", "No drift was found, but a declared value is unknown. For inspect and jail-agent preflight: a required value is.", false},
+		{report.ExitDrift, "drift", "The machine differs from what is declared. For jail-agent preflight: something that jails need is missing.", false},
+		{report.ExitNeedsRoot, "needs-root", "Changing this machine (root /) requires uid 0. Nothing was changed.", false},
+		{report.ExitFailed, "failed", "At least one action failed or was refused. Everything else was done.", false},
+		{17, "channel-invalid", "A layer channel's pointer is invalid.", true},
+		{18, "channel-unverified", "A layer channel's pointer is not signed by a known key.", true},
+		{19, "channel-expired", "A layer channel's pointer has expired.", true},
+		{20, "channel-rollback", "A layer channel's pointer is older than the one already seen.", true},
+		{21, "network-not-confirmed", "Confirming a network change was refused.", true},
+		{22, "notify-failed", "No channel accepted the message.", true},
+		{23, "mesh-token-invalid", "A mesh's join token is invalid.", true},
+		{24, "mesh-refused", "The mesh refused the node.", true},
+		{report.ExitNotFound, "not-found", "A remote command: no object has that name.", false},
+		{report.ExitConflict, "conflict", "A remote command: it conflicts with an existing object.", false},
+		{report.ExitUnreachable, "unreachable", "A remote command: the agent or server did not answer.", false},
+		{ExitInterrupted, "interrupted", "A signal ended the command, after the current step if it was writing.", false},
+		{ExitPipe, "broken-pipe", "The reader of standard output closed the pipe. No message is printed.", false},
+	}
+}
+
+func exitName(code int) string {
+	i := slices.IndexFunc(ExitCodes(), func(c ExitCodeInfo) bool { return c.Code == code })
+	return ExitCodes()[i].Name
+}
+
+// FirstExitCode returns the first code in order that is among codes, or 0. It selects the exit
+// code after several errors.
+func FirstExitCode(order []int, codes map[int]bool) int {
+	for _, code := range order {
+		if codes[code] {
+			return code
+		}
+	}
+	return 0
+}
