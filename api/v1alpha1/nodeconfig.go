@@ -216,6 +216,26 @@ const (
 	Error Result = "error"
 )
 
+// Reason is the machine-readable cause of a Result. Later versions may add values.
+// +kubebuilder:validation:MaxLength=32
+// +kubebuilder:validation:Pattern=`^[A-Z][A-Za-z]*$`
+type Reason string
+
+const (
+	// ReasonApplied means that the node matches the spec.
+	ReasonApplied Reason = "Applied"
+	// ReasonSuspended means that nothing was applied because spec.suspend is set.
+	ReasonSuspended Reason = "Suspended"
+	// ReasonNotSelected means that spec.nodeSelector no longer matches the node.
+	ReasonNotSelected Reason = "NotSelected"
+	// ReasonInvalid means that the spec or the data that it references must be corrected.
+	ReasonInvalid Reason = "Invalid"
+	// ReasonConflict means that an older NodeConfig manages the same resource.
+	ReasonConflict Reason = "Conflict"
+	// ReasonFailed means that the run failed and will be retried.
+	ReasonFailed Reason = "Failed"
+)
+
 // NodeStatus is the result on one node. The agent writes it when the outcome, the
 // generation, the digest or a pending restart has changed. LastRunTime is the time of
 // the run with that change. Fields without a value are written too, because a merge
@@ -225,6 +245,9 @@ type NodeStatus struct {
 	LastRunTime metav1.Time `json:"lastRunTime"`
 	// LastResult is the outcome of that run.
 	LastResult Result `json:"lastResult"`
+	// Reason is the machine-readable cause of the result, such as Applied or Conflict.
+	// +optional
+	Reason Reason `json:"reason,omitempty"`
 	// Changed says that this run changed something on the node.
 	// +optional
 	Changed bool `json:"changed"`

@@ -3,7 +3,6 @@ package controller
 import (
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"k8s.io/apimachinery/pkg/api/meta"
@@ -12,7 +11,6 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/tlspu/keel/api/v1alpha1"
-	"github.com/tlspu/keel/backends/kubernetes/nodeconfig"
 )
 
 // skew is the accepted difference between the clocks of nodes and API server.
@@ -80,7 +78,7 @@ func summarize(nc *v1alpha1.NodeConfig, nodes map[string]*node, states map[strin
 				failed, failure = name, name+": "+result.Message
 			}
 			continue
-		case !nc.Spec.Suspend && !result.RestartPending && !strings.HasPrefix(result.Message, nodeconfig.Excluded):
+		case !nc.Spec.Suspend && !result.RestartPending && result.Reason != v1alpha1.ReasonNotSelected:
 			s.Counts.Ready++
 			continue
 		}

@@ -26,6 +26,7 @@ func TestAgent_statusIsWrittenOnlyWhenItChanged(t *testing.T) {
 	want := fmt.Sprintf(`{
   "lastRunTime": "2026-10-15T12:00:00Z",
   "lastResult": "success",
+  "reason": "Applied",
   "changed": true,
   "restartPending": false,
   "message": "configuration applied; first run: /etc/a (value)",

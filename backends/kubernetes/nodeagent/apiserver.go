@@ -95,7 +95,7 @@ type apiReports struct{ *apiserver.Reporter }
 // thousands of nodes would report on one meant for three.
 func (t apiReports) save(_ context.Context, name string, uid types.UID, s v1alpha1.NodeStatus) {
 	before, there := t.Before(name)
-	if there && changed(before, s) || !there && !strings.HasPrefix(s.Message, nodeconfig.Excluded) {
+	if there && changed(before, s) || !there && s.Reason != v1alpha1.ReasonNotSelected {
 		t.Report(name, uid, s)
 	}
 }

@@ -38,6 +38,7 @@ func (e *entry) status(res drift.Result, now time.Time) v1alpha1.NodeStatus {
 	s := v1alpha1.NodeStatus{
 		LastRunTime:        metav1.Time{Time: now.UTC().Truncate(time.Second)},
 		LastResult:         v1alpha1.Success,
+		Reason:             v1alpha1.ReasonApplied,
 		Changed:            res.Changed,
 		RestartPending:     e.pending,
 		ObservedGeneration: e.config.Generation,
@@ -48,9 +49,11 @@ func (e *entry) status(res drift.Result, now time.Time) v1alpha1.NodeStatus {
 	}
 	switch {
 	case res.Err != nil:
-		s.LastResult, s.Message = v1alpha1.Error, report.OneLine(res.Err)
-	case c != nil && c.Idle() != "":
-		s.Message = c.Idle()
+		s.LastResult, s.Reason, s.Message = v1alpha1.Error, v1alpha1.ReasonFailed, report.OneLine(res.Err)
+	case c != nil && c.Excluded:
+		s.Reason, s.Message = v1alpha1.ReasonNotSelected, c.Idle()
+	case c != nil && c.Suspend:
+		s.Reason, s.Message = v1alpha1.ReasonSuspended, c.Idle()
 	default:
 		s.Message = strings.Join(append([]string{e.did(res)}, e.notes...), "; ")
 	}
@@ -134,10 +137,7 @@ func changed(before, s v1alpha1.NodeStatus) bool {
 		s.ObservedGeneration != before.ObservedGeneration || s.TriggerDigest != before.TriggerDigest {
 		return true
 	}
-	idle := func(message string) bool {
-		return strings.HasPrefix(message, nodeconfig.Suspended) || strings.HasPrefix(message, nodeconfig.Excluded)
-	}
-	return s.Message != before.Message && (s.LastResult == v1alpha1.Error || idle(before.Message) || idle(s.Message))
+	return s.Reason != before.Reason || s.Message != before.Message && s.Reason != v1alpha1.ReasonApplied
 }
 
 // statuses stores the status of each NodeConfig in a file.
@@ -264,7 +264,7 @@ func (w *statuses) names() map[string]bool {
 			continue
 		}
 		s, there, err := w.load(file)
-		if err == nil && there && !strings.HasPrefix(s.Message, nodeconfig.Excluded) {
+		if err == nil && there && s.Reason != v1alpha1.ReasonNotSelected {
 			names[name] = true
 		}
 	}

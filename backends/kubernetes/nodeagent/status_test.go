@@ -28,8 +28,8 @@ func TestCut(t *testing.T) {
 }
 
 func TestChanged(t *testing.T) {
-	good := v1alpha1.NodeStatus{LastResult: v1alpha1.Success, Changed: true, Message: "configuration applied", ObservedGeneration: 1, TriggerDigest: "a"}
-	bad := v1alpha1.NodeStatus{LastResult: v1alpha1.Error, Message: "disk full", ObservedGeneration: 1, TriggerDigest: "a"}
+	good := v1alpha1.NodeStatus{LastResult: v1alpha1.Success, Reason: v1alpha1.ReasonApplied, Changed: true, Message: "configuration applied", ObservedGeneration: 1, TriggerDigest: "a"}
+	bad := v1alpha1.NodeStatus{LastResult: v1alpha1.Error, Reason: v1alpha1.ReasonFailed, Message: "disk full", ObservedGeneration: 1, TriggerDigest: "a"}
 	idle := good
 	idle.Changed, idle.Message = false, "configuration in place"
 	with := func(s v1alpha1.NodeStatus, f func(*v1alpha1.NodeStatus)) v1alpha1.NodeStatus { f(&s); return s }
@@ -48,7 +48,7 @@ func TestChanged(t *testing.T) {
 		{"another generation", idle, with(idle, func(s *v1alpha1.NodeStatus) { s.ObservedGeneration = 2 }), true},
 		{"another digest", idle, with(idle, func(s *v1alpha1.NodeStatus) { s.TriggerDigest = "b" }), true},
 		{"a pending restart", idle, with(idle, func(s *v1alpha1.NodeStatus) { s.RestartPending = true }), true},
-		{"suspended no more", with(idle, func(s *v1alpha1.NodeStatus) { s.Message = "suspended" }), idle, true},
+		{"suspended no more", with(idle, func(s *v1alpha1.NodeStatus) { s.Reason = v1alpha1.ReasonSuspended }), idle, true},
 	} {
 		if got := changed(tt.before, tt.s); got != tt.want {
 			t.Errorf("%s: %v, want %v", tt.name, got, tt.want)

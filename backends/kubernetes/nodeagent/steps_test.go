@@ -136,7 +136,7 @@ func TestEntry_status(t *testing.T) {
 	restarted := drift.Outcome{Step: drift.Step{Text: "restart", Writes: []drift.Path{{restart.Field}}}, Changed: true}
 	reloaded := drift.Outcome{Step: drift.Step{Text: "reload", Writes: []drift.Path{{restart.Field, restart.Reload}}}, Changed: true}
 	base := v1alpha1.NodeStatus{
-		LastRunTime: metav1.Time{Time: at.Truncate(time.Second)}, LastResult: v1alpha1.Success, ObservedGeneration: 1, TriggerDigest: "d1",
+		LastRunTime: metav1.Time{Time: at.Truncate(time.Second)}, LastResult: v1alpha1.Success, Reason: v1alpha1.ReasonApplied, ObservedGeneration: 1, TriggerDigest: "d1",
 	}
 	for _, tt := range []struct {
 		name   string
@@ -163,17 +163,17 @@ func TestEntry_status(t *testing.T) {
 		{
 			name: "a restart is pending", change: func(e *entry) { e.pending = true },
 			res: drift.Result{Changed: true, Err: errors.New("restart a.service: job failed")}, want: func(s *v1alpha1.NodeStatus) {
-				s.LastResult, s.Changed, s.RestartPending, s.Message = v1alpha1.Error, true, true, "restart a.service: job failed"
+				s.LastResult, s.Reason, s.Changed, s.RestartPending, s.Message = v1alpha1.Error, v1alpha1.ReasonFailed, true, true, "restart a.service: job failed"
 			},
 		},
 		{name: "an error of lines", res: drift.Result{Err: errors.Join(errors.New("one"), errors.New("two"))}, want: func(s *v1alpha1.NodeStatus) {
-			s.LastResult, s.Message = v1alpha1.Error, "one; two"
+			s.LastResult, s.Reason, s.Message = v1alpha1.Error, v1alpha1.ReasonFailed, "one; two"
 		}},
 		{name: "a long error", res: drift.Result{Err: errors.New(strings.Repeat("x", 1<<20))}, want: func(s *v1alpha1.NodeStatus) {
-			s.LastResult, s.Message = v1alpha1.Error, strings.Repeat("x", v1alpha1.MaxMessage-3)+"…"
+			s.LastResult, s.Reason, s.Message = v1alpha1.Error, v1alpha1.ReasonFailed, strings.Repeat("x", v1alpha1.MaxMessage-3)+"…"
 		}},
-		{name: "suspended", change: func(e *entry) { says(e, func(c *nodeconfig.Config) { c.Suspend = true }) }, want: func(s *v1alpha1.NodeStatus) { s.Message = nodeconfig.Suspended }},
-		{name: "excluded", change: func(e *entry) { says(e, func(c *nodeconfig.Config) { c.Excluded = true }) }, want: func(s *v1alpha1.NodeStatus) { s.Message = nodeconfig.Excluded }},
+		{name: "suspended", change: func(e *entry) { says(e, func(c *nodeconfig.Config) { c.Suspend = true }) }, want: func(s *v1alpha1.NodeStatus) { s.Reason, s.Message = v1alpha1.ReasonSuspended, nodeconfig.Suspended }},
+		{name: "excluded", change: func(e *entry) { says(e, func(c *nodeconfig.Config) { c.Excluded = true }) }, want: func(s *v1alpha1.NodeStatus) { s.Reason, s.Message = v1alpha1.ReasonNotSelected, nodeconfig.Excluded }},
 		{name: "fields of a newer version", change: func(e *entry) { says(e, func(c *nodeconfig.Config) { c.Ignored = []string{"spec.a", "spec.b"} }) }, want: func(s *v1alpha1.NodeStatus) {
 			s.Message = "configuration in place; unknown and without effect: spec.a, spec.b"
 		}},

@@ -84,6 +84,12 @@ spec:
                       format: int64
                       minimum: 0
                       type: integer
+                    reason:
+                      description: Reason is the machine-readable cause of the result,
+                        such as Applied or Conflict.
+                      maxLength: 32
+                      pattern: ^[A-Z][A-Za-z]*$
+                      type: string
                     restartPending:
                       description: RestartPending says that services must still be
                         restarted after a change.
