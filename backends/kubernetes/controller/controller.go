@@ -166,7 +166,7 @@ func (c *controller) lead(ctx context.Context) {
 	}
 	s := c.newSite(client, c.env.Log)
 	s.turn = func() { c.turn(5*runTimeout, client) }
-	events := kubeclient.NewEvents(client, corev1.EventSource{Component: leaseName, Host: c.election.identity}, func(o kubeclient.Outcome) { c.metrics.wrote("events", o) })
+	events := kubeclient.NewEventRecorder(client, corev1.EventSource{Component: leaseName, Host: c.election.identity}, func(o kubeclient.Outcome) { c.metrics.wrote("events", o) })
 	var running sync.WaitGroup
 	running.Go(func() { events.Run(ctx) })
 	// One line for each kind of object that the controller looks after.

@@ -158,7 +158,7 @@ func TestSummaryTarget_unreadNodes(t *testing.T) {
 	s.nodes = nodes
 	target := &summaryTarget{c: &nodeConfigs{site: s}, now: nc}
 	for _, trouble := range []error{errors.New("no connection"), nil} {
-		client.Heard(nodesFeed().String(), trouble)
+		client.RecordResult(nodesFeed().String(), trouble)
 		wait := (*drift.Wait)(nil)
 		if _, _, err := target.Observe(t.Context()); errors.As(err, &wait) != (trouble != nil) {
 			t.Errorf("with the problem %v: %v", trouble, err)

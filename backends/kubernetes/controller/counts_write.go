@@ -40,8 +40,8 @@ func newNodeConfigs(ctx context.Context, s *site) *nodeConfigs {
 	c.configTable.same = func(a, b *v1alpha1.NodeConfig) bool { return a.ResourceVersion == b.ResourceVersion }
 	c.stateTable.row = newState
 	c.stateTable.same = func(a, b *nodeState) bool { return a.version == b.version }
-	follow(ctx, s, &c.configTable, kubeclient.Feed{Group: v1alpha1.GroupVersion, Resource: "nodeconfigs", Example: &v1alpha1.NodeConfig{}})
-	follow(ctx, s, &c.stateTable, kubeclient.Feed{Group: v1alpha1.GroupVersion, Resource: "nodestates", Example: &v1alpha1.NodeState{}})
+	follow(ctx, s, &c.configTable, kubeclient.Watch{Group: v1alpha1.GroupVersion, Resource: "nodeconfigs", Example: &v1alpha1.NodeConfig{}})
+	follow(ctx, s, &c.stateTable, kubeclient.Watch{Group: v1alpha1.GroupVersion, Resource: "nodestates", Example: &v1alpha1.NodeState{}})
 	return c
 }
 
@@ -128,7 +128,7 @@ func (t *summaryTarget) ID() string { return t.id }
 // Observe compares the last known status with the summary. It waits while the Nodes cannot be
 // read: the result of a new one would look like that of one that is gone.
 func (t *summaryTarget) Observe(context.Context) (declared, observed drift.State, err error) {
-	if err := t.c.client.Trouble(nodesFeed().String()); err != nil {
+	if err := t.c.client.LastError(nodesFeed().String()); err != nil {
 		return nil, nil, &drift.Wait{Until: t.c.env.Now().Add(t.c.times.status), Reason: err.Error()}
 	}
 	now := summary{t.now.Status.Counts, t.now.Status.Conditions, gone(t.now, t.c.nodes)}

@@ -29,7 +29,7 @@ const finalizer = "keel.tlspu.io/kata-config"
 // kataConfigs delivers KataConfigs to the Nodes beside them.
 type kataConfigs struct {
 	delivery
-	events  *kubeclient.Events
+	events  *kubeclient.EventRecorder
 	table   table[v1alpha1.KataConfig]
 	configs map[string]*v1alpha1.KataConfig
 	owners  []*kataOwner         // oldest first, without deleted ones
@@ -43,7 +43,7 @@ type kataOwner struct {
 	selector labels.Selector
 }
 
-func newKataConfigs(ctx context.Context, s *site, events *kubeclient.Events) *kataConfigs {
+func newKataConfigs(ctx context.Context, s *site, events *kubeclient.EventRecorder) *kataConfigs {
 	k := &kataConfigs{events: events, configs: map[string]*v1alpha1.KataConfig{}, wrote: map[string]time.Time{}, ending: map[string]look{}}
 	k.delivery = delivery{site: s, prefix: title(""), oldest: k.oldest, sources: map[kata.Ref]*source{}}
 	k.table.row = func(o metav1.Object) *v1alpha1.KataConfig { return o.(*v1alpha1.KataConfig) }
@@ -51,7 +51,7 @@ func newKataConfigs(ctx context.Context, s *site, events *kubeclient.Events) *ka
 		return a.UID == b.UID && a.Generation == b.Generation && a.DeletionTimestamp.Equal(b.DeletionTimestamp) &&
 			slices.Equal(a.Finalizers, b.Finalizers) && equality.Semantic.DeepEqual(a.Status, b.Status)
 	}
-	follow(ctx, s, &k.table, kubeclient.Feed{Group: v1alpha1.GroupVersion, Resource: "kataconfigs", Example: &v1alpha1.KataConfig{}})
+	follow(ctx, s, &k.table, kubeclient.Watch{Group: v1alpha1.GroupVersion, Resource: "kataconfigs", Example: &v1alpha1.KataConfig{}})
 	return k
 }
 

@@ -26,7 +26,7 @@ func TestKataConfigs_finalizer(t *testing.T) {
 	s := (&controller{env: plugin.Env{Now: func() time.Time { return now }}, metrics: newMetrics(""), times: times{agent: 10 * time.Minute}}).newSite(client, nil)
 	ended, end := context.WithCancel(t.Context())
 	end() // the test plays the API server
-	k := newKataConfigs(ended, s, kubeclient.NewEvents(client, corev1.EventSource{}, nil))
+	k := newKataConfigs(ended, s, kubeclient.NewEventRecorder(client, corev1.EventSource{}, nil))
 	s.nodes["a"] = &node{marks: marks{ref: "{}", owner: "KataConfig kata"}}
 	deleted := func(uid types.UID, finalizers ...string) *v1alpha1.KataConfig {
 		return &v1alpha1.KataConfig{ObjectMeta: metav1.ObjectMeta{Name: "kata", UID: uid, Finalizers: finalizers, DeletionTimestamp: &metav1.Time{Time: now}}}

@@ -223,8 +223,8 @@ type apiLeases struct {
 
 func (s apiLeases) read(ctx context.Context) (*coordinationv1.Lease, error) {
 	l, err := s.send(ctx, s.group().Get().Name(s.name), "get")
-	if kubeclient.Missing(err) {
-		s.client.Heard(s.String(), nil)
+	if kubeclient.IsObjectNotFound(err) {
+		s.client.RecordResult(s.String(), nil)
 		return nil, nil
 	}
 	return l, err
@@ -254,8 +254,8 @@ func (s apiLeases) send(ctx context.Context, request *rest.Request, verb string)
 	if err == nil {
 		err = json.Unmarshal(body, l)
 	}
-	if !kubeclient.Missing(err) && !apierrors.IsConflict(err) && !apierrors.IsAlreadyExists(err) {
-		s.client.Heard(s.String(), err)
+	if !kubeclient.IsObjectNotFound(err) && !apierrors.IsConflict(err) && !apierrors.IsAlreadyExists(err) {
+		s.client.RecordResult(s.String(), err)
 	}
 	return l, err
 }

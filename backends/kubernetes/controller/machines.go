@@ -15,21 +15,21 @@ import (
 // in other clusters, and none of these delays another.
 type machines struct {
 	*site
-	events  *kubeclient.Events
+	events  *kubeclient.EventRecorder
 	table   table[machine]
 	all     map[string]*machine
 	remotes map[string]*remote // by "namespace/cluster"
 }
 
-func newMachines(ctx context.Context, s *site, events *kubeclient.Events) *machines {
+func newMachines(ctx context.Context, s *site, events *kubeclient.EventRecorder) *machines {
 	p := &machines{site: s, events: events, all: map[string]*machine{}, remotes: map[string]*remote{}}
 	p.table.row, p.table.same = newMachine, sameMachine
-	feed := kubeclient.Feed{Group: machineGroup(), Resource: "scheduledmachines", Example: &machineObject{}}
-	feed.Heard = func(err error) {
+	feed := kubeclient.Watch{Group: machineGroup(), Resource: "scheduledmachines", Example: &machineObject{}}
+	feed.OnResult = func(err error) {
 		if apierrors.IsNotFound(err) {
 			err = nil // 5-Spot is not installed, or not yet
 		}
-		s.client.Heard(feed.Resource, err)
+		s.client.RecordResult(feed.Resource, err)
 	}
 	follow(ctx, s, &p.table, feed)
 	return p

@@ -86,7 +86,7 @@ func (r *remote) run(ctx context.Context) {
 		if err == nil {
 			err = client.Err()
 		}
-		if ctx.Err() == nil && err != nil && kubeclient.Class(err) != kubeclient.Class(trouble) {
+		if ctx.Err() == nil && err != nil && kubeclient.ErrorClass(err) != kubeclient.ErrorClass(trouble) {
 			log.Error("workload cluster cannot be reached", "err", err)
 			r.report(err)
 		}
@@ -140,7 +140,7 @@ func (r *remote) kubeconfig(ctx context.Context) ([]byte, error) {
 	for _, k := range secrets {
 		name := r.namespace + "/" + k.Name
 		body, err := client.Do(ctx, client.Group(corev1.SchemeGroupVersion).Get().Namespace(r.namespace).Resource("secrets").Name(k.Name), "get", "secrets", name)
-		if kubeclient.Missing(err) || apierrors.IsForbidden(err) { // it may be allowed to read only the other
+		if kubeclient.IsObjectNotFound(err) || apierrors.IsForbidden(err) { // it may be allowed to read only the other
 			errs = append(errs, err)
 			continue
 		}

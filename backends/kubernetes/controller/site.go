@@ -66,14 +66,14 @@ func (s *site) run(ctx context.Context) {
 	s.client.Wait()
 }
 
-func nodesFeed() kubeclient.Feed {
-	return kubeclient.Feed{Group: corev1.SchemeGroupVersion, Resource: "nodes", Example: &nodeObject{}, Leading: true}
+func nodesFeed() kubeclient.Watch {
+	return kubeclient.Watch{Group: corev1.SchemeGroupVersion, Resource: "nodes", Example: &nodeObject{}, Primary: true}
 }
 
 // follow fills a table until ctx ends, and wakes the loop after each change.
-func follow[T any](ctx context.Context, s *site, t *table[T], f kubeclient.Feed) {
+func follow[T any](ctx context.Context, s *site, t *table[T], f kubeclient.Watch) {
 	t.wake, f.Store, f.Newest = s.wake, t, true
-	s.client.Follow(ctx, f)
+	s.client.StartWatch(ctx, f)
 }
 
 func (s *site) wake() {
@@ -122,7 +122,7 @@ func (s *site) send(ctx context.Context, request *rest.Request, verb, resource, 
 	}
 	defer cancel()
 	body, err := s.client.Do(ctx, request, verb, resource, which)
-	if apierrors.IsConflict(err) || kubeclient.Missing(err) {
+	if apierrors.IsConflict(err) || kubeclient.IsObjectNotFound(err) {
 		return nil, &drift.Wait{Until: s.env.Now().Add(time.Second), Reason: err.Error()}
 	}
 	s.metrics.wrote(resource, kubeclient.OutcomeOf(err))

@@ -66,9 +66,9 @@ func (t sourceTarget) read(ctx context.Context) (*source, error) {
 	resource := map[string]string{kata.ConfigMap: "configmaps", kata.Secret: "secrets"}[r.Kind]
 	core := t.d.client.Group(corev1.SchemeGroupVersion)
 	body, err := t.d.client.Do(ctx, core.Get().Namespace(r.Namespace).Resource(resource).Name(r.Name), "get", resource, r.Namespace+"/"+r.Name)
-	if kubeclient.Missing(err) {
+	if kubeclient.IsObjectNotFound(err) {
 		_, err := t.d.client.Do(ctx, core.Get().Resource("namespaces").Name(r.Namespace), "get", "namespaces", r.Namespace)
-		if kubeclient.Missing(err) {
+		if kubeclient.IsObjectNotFound(err) {
 			return &source{reason: reasonNoNamespace, message: "there is no namespace " + r.Namespace}, nil
 		}
 		return &source{reason: reasonNoSource, message: fmt.Sprintf("there is no %s %s in namespace %s", r.Kind, r.Name, r.Namespace)}, nil

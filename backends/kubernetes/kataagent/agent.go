@@ -55,7 +55,7 @@ type agent struct {
 	log      *slog.Logger
 	remote   *remote
 	run      command.Runner // on the host
-	events   *kubeclient.Events
+	events   *kubeclient.EventRecorder
 	metrics  *metrics
 	health   daemon.Health
 	loop     drift.Loop
@@ -86,7 +86,7 @@ func newAgent(env plugin.Env, s settings, run command.Runner) (*agent, error) {
 		return nil, &report.ExitError{Code: report.ExitInvalid, Err: err}
 	}
 	a := &agent{settings: s, env: env, log: env.Log.With("target", path), remote: remote, run: run, metrics: newMetrics()}
-	a.events = kubeclient.NewEvents(remote.client, corev1.EventSource{Component: component, Host: s.NodeName}, func(kubeclient.Outcome) {})
+	a.events = kubeclient.NewEventRecorder(remote.client, corev1.EventSource{Component: component, Host: s.NodeName}, func(kubeclient.Outcome) {})
 	a.loop = drift.Loop{
 		Refresh: a.refresh, Wakeups: remote.woken, Deadline: runTime, Done: a.report, Now: env.Now,
 		Options: drift.Options{DryRun: s.DryRun, Lock: a.lock, Hook: a.hook},

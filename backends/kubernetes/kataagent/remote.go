@@ -62,11 +62,11 @@ func connect(kubeconfig, name, version string, poll time.Duration, now func() ti
 
 // start watches the Node until ctx ends.
 func (r *remote) start(ctx context.Context) {
-	r.client.Follow(ctx, kubeclient.Feed{
-		Group: corev1.SchemeGroupVersion, Resource: "nodes", Name: r.name, Example: &corev1.Node{}, Leading: true,
-		Store: &kubeclient.Single[corev1.Node]{Taken: func(n *corev1.Node, _ bool) { r.take(ctx, n) }},
-		Heard: func(err error) {
-			r.client.Heard("nodes "+r.name, err)
+	r.client.StartWatch(ctx, kubeclient.Watch{
+		Group: corev1.SchemeGroupVersion, Resource: "nodes", Name: r.name, Example: &corev1.Node{}, Primary: true,
+		Store: &kubeclient.ObjectStore[corev1.Node]{OnChange: func(n *corev1.Node, _ bool) { r.take(ctx, n) }},
+		OnResult: func(err error) {
+			r.client.RecordResult("nodes "+r.name, err)
 			r.mu.Lock()
 			defer r.mu.Unlock()
 			r.failed = err
@@ -148,18 +148,18 @@ func (r *remote) follow(ctx context.Context) {
 		read.content, read.at, read.watched = content, r.now(), true
 		r.wake()
 	}
-	f := kubeclient.Feed{Group: corev1.SchemeGroupVersion, Resource: resource(ref), Namespace: ref.Namespace, Name: ref.Name}
+	f := kubeclient.Watch{Group: corev1.SchemeGroupVersion, Resource: resource(ref), Namespace: ref.Namespace, Name: ref.Name}
 	if ref.Kind == kata.Secret {
 		f.Example = &corev1.Secret{}
-		f.Store = &kubeclient.Single[corev1.Secret]{Taken: func(s *corev1.Secret, _ bool) { taken(fromSecret(s, ref.Key)) }}
+		f.Store = &kubeclient.ObjectStore[corev1.Secret]{OnChange: func(s *corev1.Secret, _ bool) { taken(fromSecret(s, ref.Key)) }}
 	} else {
 		f.Example = &corev1.ConfigMap{}
-		f.Store = &kubeclient.Single[corev1.ConfigMap]{Taken: func(c *corev1.ConfigMap, _ bool) { taken(fromConfigMap(c, ref.Key)) }}
+		f.Store = &kubeclient.ObjectStore[corev1.ConfigMap]{OnChange: func(c *corev1.ConfigMap, _ bool) { taken(fromConfigMap(c, ref.Key)) }}
 	}
-	f.Heard = func(err error) {
+	f.OnResult = func(err error) {
 		r.mu.Lock()
 		defer r.mu.Unlock()
-		if forbidden := (*kubeclient.Forbidden)(nil); errors.As(err, &forbidden) {
+		if forbidden := (*kubeclient.ForbiddenError)(nil); errors.As(err, &forbidden) {
 			read.stop()
 		}
 		if err != nil {
@@ -167,7 +167,7 @@ func (r *remote) follow(ctx context.Context) {
 		}
 	}
 	r.read = read
-	read.stop = r.client.Follow(ctx, f)
+	read.stop = r.client.StartWatch(ctx, f)
 }
 
 func resource(ref kata.Ref) string {
@@ -210,7 +210,7 @@ func (r *remote) node(ctx context.Context, fresh bool) (node, error) {
 	r.mu.Lock()
 	own, failed := r.own, r.failed
 	r.mu.Unlock()
-	switch forbidden := (*kubeclient.Forbidden)(nil); {
+	switch forbidden := (*kubeclient.ForbiddenError)(nil); {
 	case fresh, errors.As(failed, &forbidden):
 	case failed != nil:
 		return node{}, failed
@@ -218,7 +218,7 @@ func (r *remote) node(ctx context.Context, fresh bool) (node, error) {
 		return *own, nil
 	}
 	n, err := r.ask(ctx, r.client.Group(corev1.SchemeGroupVersion).Get(), "get")
-	if kubeclient.Missing(err) {
+	if kubeclient.IsObjectNotFound(err) {
 		err = fmt.Errorf("the cluster has no Node %s: is node-name right? %w", r.name, err)
 	}
 	return n, err
@@ -279,7 +279,7 @@ func (r *remote) source(ctx context.Context, ref kata.Ref, fresh bool) ([]byte, 
 	text, err := r.client.Do(ctx, request, "get", resource(ref), ref.Namespace+"/"+ref.Name)
 	var content []byte
 	switch {
-	case kubeclient.Missing(err):
+	case kubeclient.IsObjectNotFound(err):
 	case err != nil:
 		return nil, err
 	case ref.Kind == kata.Secret:
@@ -291,7 +291,7 @@ func (r *remote) source(ctx context.Context, ref kata.Ref, fresh bool) ([]byte, 
 		err = json.Unmarshal(text, c)
 		content = fromConfigMap(c, ref.Key)
 	}
-	if err != nil && !kubeclient.Missing(err) {
+	if err != nil && !kubeclient.IsObjectNotFound(err) {
 		return nil, fmt.Errorf("read %s: the answer of the API server is invalid", title(ref)) // err may quote a Secret
 	}
 	r.mu.Lock()

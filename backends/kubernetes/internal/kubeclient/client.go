@@ -1,9 +1,9 @@
-// Package kubeclient is what agents and controllers need of an API server: a client that
-// survives outages, watches, requests with errors that say what to do, and Events.
+// Package kubeclient connects the node and kata agents to the API server. It provides
+// uncached requests, watches that recover quickly from outages, and Events.
 //
-// It uses only client-go's REST client and reflectors. An informer, or the cache of
-// controller-runtime, would store every object a second time, and a single cache cannot
-// watch objects by name.
+// Requests use controller-runtime's client with a static RESTMapper, so there is no
+// discovery. Watches use plain reflectors: informers keep a second copy of every object
+// and back off for up to a minute after an outage.
 package kubeclient
 
 import (
@@ -31,57 +31,56 @@ import (
 // namespaceFile contains the namespace of the current pod.
 const namespaceFile = "/var/run/secrets/kubernetes.io/serviceaccount/namespace"
 
-// ErrNotPod is the error of Connect outside a pod and without a kubeconfig.
+// ErrNotPod is returned when there is neither a kubeconfig nor an in-cluster
+// configuration.
 var ErrNotPod = errors.New("this is not a pod: name a file with kubeconfig")
 
-// Options of a Client.
+// Options configures a Client.
 type Options struct {
-	// Agent is the name and version of the program, for the server's logs.
+	// Agent is the User-Agent header.
 	Agent string
 	// Who is the program in messages for operators; empty: "agent".
 	Who string
-	// Name is that of the Node or pod. Clients with different names probe a server that
-	// is away at different times.
+	// Name is the Node name. It staggers the readiness probes of different clients.
 	Name string
-	// Scheme has the types that are read, and no others: client-go's own has all of
-	// Kubernetes. Each version of a group needs metav1.AddToGroupVersion.
+	// Scheme contains the types that the client uses. Each group version needs
+	// metav1.AddToGroupVersion.
 	Scheme *runtime.Scheme
-	// Rate is the number of requests a second to each API group; a burst may have five
-	// times as many. 0: 20. Negative: no limit.
+	// Rate limits the requests per second, with a burst of five times as many. It defaults
+	// to 20; a negative value disables the limit.
 	Rate float32
-	// Log gets a line when a resource cannot be read any more, and when it can again.
+	// Log receives a line when a watch starts failing and when it recovers.
 	Log *slog.Logger
 }
 
-// A Client is the connection to one API server. It sends requests, follows resources,
-// and tracks whether the server answers: see Await. A program with several clusters has
-// a Client for each, and none delays another. It is safe for concurrent use.
+// Client is a connection to one API server that tracks whether the server is reachable.
+// It is safe for concurrent use.
 type Client struct {
 	// Server is the URL of the API server.
 	Server string
-	// Namespace is that of the pod, or of the kubeconfig's context. Empty: unknown.
+	// Namespace is the namespace of the pod or the kubeconfig context, if known.
 	Namespace string
 
 	who    string
 	log    *slog.Logger
 	groups map[schema.GroupVersion]*rest.RESTClient
-	bound  string // name of the Node that the token is bound to; empty: none
+	bound  string // the Node that the token is bound to, if any
 
-	probe   func(context.Context) error // nil: the server is ready
+	probe   func(context.Context) error // returns nil if the server is ready
 	phase   time.Duration               // offset of the probes
 	now     func() time.Time
 	running sync.WaitGroup
 
-	mu       sync.Mutex
-	outage   *outage          // nil: the server answers
-	epoch    chan struct{}    // closed when everything must be listed again
-	leading  bool             // there is a leading Feed
-	listing  bool             // a new list was started, and the leading Feed has not got it yet
-	troubles map[string]error // read errors, by what could not be read
+	mu         sync.Mutex
+	outage     *outage          // nil while the server is reachable
+	epoch      chan struct{}    // closed by Relist
+	hasPrimary bool             // a primary Watch exists
+	listing    bool             // the primary Watch has not completed the current relist
+	errs       map[string]error // the latest error of each failing resource
 }
 
-// Connect returns a Client for a kubeconfig file, or for the pod's credentials if the
-// file's name is empty. It sends nothing, so an unreachable API server shows later.
+// Connect returns a Client for the configuration that LoadConfig finds. It makes no
+// requests.
 func Connect(kubeconfig string, o Options) (*Client, error) {
 	if kubeconfig == "" {
 		config, err := rest.InClusterConfig()
@@ -141,18 +140,17 @@ func load(from clientcmd.ClientConfig, o Options) (*Client, error) {
 	return New(config, namespace, o)
 }
 
-// New returns a Client for a server and credentials. It changes config.
+// New returns a Client for config, which it modifies.
 func New(config *rest.Config, namespace string, o Options) (*Client, error) {
 	c := &Client{
 		Server: config.Host, Namespace: namespace, who: cmp.Or(o.Who, "agent"), log: o.Log, bound: boundTo(config),
 		groups: map[schema.GroupVersion]*rest.RESTClient{}, phase: phase(o.Name), now: clock.RealClock{}.Now,
-		epoch: make(chan struct{}), troubles: map[string]error{},
+		epoch: make(chan struct{}), errs: map[string]error{},
 	}
 	c.probe = c.ready
 	config.UserAgent = o.Agent
 	if file := config.BearerTokenFile; file != "" {
-		// The kubelet writes new tokens to this file. After a refusal it is read again
-		// with the next request, but at most once a minute.
+		// The kubelet rotates this file. Reload it after a 401, and otherwise once a minute.
 		config.BearerToken, config.BearerTokenFile = "", ""
 		config.Wrap(transport.ResettableTokenSourceWrapTransport(transport.NewCachedFileTokenSource(file)))
 	}
@@ -160,12 +158,12 @@ func New(config *rest.Config, namespace string, o Options) (*Client, error) {
 	config.Burst = int(5 * config.QPS)
 	config.NegotiatedSerializer = serializer.NewCodecFactory(o.Scheme).WithoutConversion()
 	for _, gv := range o.Scheme.PrioritizedVersionsAllGroups() {
-		of := rest.CopyConfig(config)
-		of.GroupVersion, of.APIPath = &gv, "/apis"
+		spec := rest.CopyConfig(config)
+		spec.GroupVersion, spec.APIPath = &gv, "/apis"
 		if gv.Group == "" {
-			of.APIPath = "/api"
+			spec.APIPath = "/api"
 		}
-		group, err := rest.RESTClientFor(of)
+		group, err := rest.RESTClientFor(spec)
 		if err != nil {
 			return nil, err
 		}
@@ -178,10 +176,9 @@ func New(config *rest.Config, namespace string, o Options) (*Client, error) {
 // scheme. Send requests with Do.
 func (c *Client) Group(gv schema.GroupVersion) rest.Interface { return c.groups[gv] }
 
-// CheckNode returns an error if the client's token is bound to another Node than name.
-// The server would refuse the statuses, but nothing else would stop an agent from
-// applying another node's configuration to this machine. An unbound or unreadable token
-// is accepted.
+// CheckNode returns an error if the token is bound to a different Node, which would make
+// the agent apply another node's configuration to this host. Unbound and opaque tokens
+// are accepted.
 func (c *Client) CheckNode(name string) error {
 	if c.bound == "" || c.bound == name {
 		return nil
@@ -192,7 +189,7 @@ func (c *Client) CheckNode(name string) error {
 // boundTo returns the name of the Node in a token's claims, or "".
 func boundTo(config *rest.Config) string {
 	token := config.BearerToken
-	if config.BearerTokenFile != "" { // takes precedence over the other
+	if config.BearerTokenFile != "" { // takes precedence over BearerToken
 		if data, err := os.ReadFile(config.BearerTokenFile); err == nil {
 			token = strings.TrimSpace(string(data))
 		}

@@ -21,7 +21,7 @@ import (
 	"github.com/tlspu/keel/test/kubetest"
 )
 
-// options returns those of a client that reads Events, NodeConfigs and NodeStates.
+// options returns the Options for a client of Events, NodeConfigs and NodeStates.
 func options(name string, log *kubetest.Log) Options {
 	s := runtime.NewScheme()
 	metav1.AddToGroupVersion(s, corev1.SchemeGroupVersion)
@@ -45,9 +45,8 @@ func clientOf(t *testing.T, transport http.RoundTripper, o Options) *Client {
 	return c
 }
 
-// If the server refuses a token, a renewed one is read from its own file. The
-// kubeconfig itself is read once: it might name another cluster, and the agent's state
-// belongs to this one. The docs say so.
+// A rejected token is reloaded from its file. The kubeconfig is read only once, because a
+// new one could point to a different cluster.
 func TestConnect_readsATokenAgainAndTheKubeconfigOnce(t *testing.T) {
 	server := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Header.Get("Authorization") != "Bearer renewed" {

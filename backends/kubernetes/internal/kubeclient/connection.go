@@ -14,73 +14,70 @@ import (
 )
 
 const (
-	// answerTime is the time limit for one request.
-	answerTime = 30 * time.Second
-	// probeTime is the interval of probes to a server that does not answer. An agent
-	// notices at most this late that the server is back.
-	probeTime = 3 * time.Second
-	// unreadyTime is how long a server may answer that it is not ready. After that it
-	// gets requests anyway, because not all of its checks matter to an agent.
-	unreadyTime = 30 * time.Second
-	// maxAfter limits the time that a server may ask for.
-	maxAfter = 10 * time.Minute
+	// requestTimeout bounds a single request.
+	requestTimeout = 30 * time.Second
+	// probeInterval is how often an unreachable server is probed.
+	probeInterval = 3 * time.Second
+	// unreadyTimeout is how long to wait for a server that responds but fails /readyz. Not
+	// all of its checks matter to an agent.
+	unreadyTimeout = 30 * time.Second
+	// maxRetryAfter caps the delay that a server can request.
+	maxRetryAfter = 10 * time.Minute
 )
 
 // An outage lasts until done is closed.
 type outage struct {
-	done chan struct{}
-	down bool // a probe has failed
-	left bool // the probes ended before the server was ready
+	done      chan struct{}
+	down      bool // a probe has failed
+	cancelled bool // probing was cancelled before the server became ready
 }
 
-// phase returns the offset of a client's probes within probeTime.
+// phase returns the offset of a client's probes within probeInterval.
 func phase(name string) time.Duration {
 	if name == "" {
 		return 0
 	}
 	sum := fnv.New32a()
 	_, _ = sum.Write([]byte(name))
-	return probeTime * time.Duration(sum.Sum32()%1000) / 1000
+	return probeInterval * time.Duration(sum.Sum32()%1000) / 1000
 }
 
-// ready asks whether the server is ready. An answer without a verdict counts as ready.
+// ready probes /readyz. Client errors such as 403 count as ready.
 func (c *Client) ready(ctx context.Context) error {
-	asking, cancel := context.WithTimeout(ctx, answerTime)
+	reqCtx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	err := c.Group(schema.GroupVersion{Version: "v1"}).Get().AbsPath("/readyz").MaxRetries(0).Do(asking).Error()
-	if noAnswer(err) || serverError(err) {
+	err := c.Group(schema.GroupVersion{Version: "v1"}).Get().AbsPath("/readyz").MaxRetries(0).Do(reqCtx).Error()
+	if isUnreachable(err) || serverError(err) {
 		return err
 	}
 	return nil
 }
 
-// noAnswer reports whether a request failed without an answer. An unreadable answer is
-// an answer.
-func noAnswer(err error) bool {
-	request, silence := (*url.Error)(nil), silent{}
-	return errors.As(err, &request) || errors.As(err, &silence)
+// isUnreachable reports whether a request failed without any HTTP response.
+func isUnreachable(err error) bool {
+	request, unreachable := (*url.Error)(nil), unreachableError{}
+	return errors.As(err, &request) || errors.As(err, &unreachable)
 }
 
-// silent is the error of a request without an answer.
-type silent struct{ error }
+// unreachableError marks a request that got no response.
+type unreachableError struct{ error }
 
-func (s silent) Unwrap() error { return s.error }
+func (s unreachableError) Unwrap() error { return s.error }
 
-// serverError reports whether the server has answered that it cannot answer.
+// serverError reports whether err is a 5xx or 429 response.
 func serverError(err error) bool {
 	status := apierrors.APIStatus(nil)
 	return errors.As(err, &status) && (status.Status().Code >= http.StatusInternalServerError || status.Status().Code == http.StatusTooManyRequests)
 }
 
-// RetryAfter returns how long the server asks to wait after an error; 0: it does not.
+// RetryAfter returns the delay that the server requested, or 0.
 func RetryAfter(err error) time.Duration {
 	seconds, _ := apierrors.SuggestsClientDelay(err)
-	return min(time.Duration(seconds)*time.Second, maxAfter)
+	return min(time.Duration(seconds)*time.Second, maxRetryAfter)
 }
 
-// Sleep waits for d or until ctx ends. For no time it makes no timer: where thousands
-// expire at one instant of a synctest, the race detector ends the process
-// (golang/go#78156).
+// Sleep waits for d or until ctx is cancelled. It avoids zero-length timers, which crash
+// the race detector under synctest (golang/go#78156).
 func Sleep(ctx context.Context, d time.Duration) {
 	if d <= 0 {
 		return
@@ -93,25 +90,24 @@ func Sleep(ctx context.Context, d time.Duration) {
 	}
 }
 
-// Await waits after a failed request until the server is ready. It reports whether the
-// server was down, or false if ctx ends.
+// WaitReady blocks until the server is ready and reports whether it was down. It returns
+// false if ctx is cancelled.
 //
-// One goroutine probes the server, and all others wait for it. Otherwise a large number
-// of agents, each retrying all its watches, could keep a starting server from becoming
-// ready.
-func (c *Client) Await(ctx context.Context) (down bool) {
+// All callers share one prober. If every watch of every agent retried on its own, the
+// load could keep a starting server from becoming ready.
+func (c *Client) WaitReady(ctx context.Context) (down bool) {
 	c.mu.Lock()
 	o := c.outage
 	if o == nil {
 		o = &outage{done: make(chan struct{})}
 		c.outage = o
-		go c.watch(ctx, o) // if ctx ends, the next caller starts another
+		go c.probeUntilReady(ctx, o) // if ctx is cancelled, the next caller takes over
 	}
 	c.mu.Unlock()
 	select {
 	case <-o.done:
-		if o.left && ctx.Err() == nil {
-			return c.Await(ctx) || o.down
+		if o.cancelled && ctx.Err() == nil {
+			return c.WaitReady(ctx) || o.down
 		}
 		return o.down
 	case <-ctx.Done():
@@ -119,71 +115,70 @@ func (c *Client) Await(ctx context.Context) (down bool) {
 	}
 }
 
-// watch probes the server until it is ready.
-func (c *Client) watch(ctx context.Context, o *outage) {
-	var answers time.Time // first of consecutive answers "not ready"
+// probeUntilReady ends the outage once the server is ready.
+func (c *Client) probeUntilReady(ctx context.Context, o *outage) {
+	var unreadySince time.Time
 	var err error
 	for {
-		Sleep(ctx, max(probeTime-(time.Duration(c.now().UnixNano())-c.phase)%probeTime, RetryAfter(err)))
+		Sleep(ctx, max(probeInterval-(time.Duration(c.now().UnixNano())-c.phase)%probeInterval, RetryAfter(err)))
 		err = c.probe(ctx)
-		if noAnswer(err) {
-			answers = time.Time{}
-		} else if err != nil && answers.IsZero() {
-			answers = c.now()
+		if isUnreachable(err) {
+			unreadySince = time.Time{}
+		} else if err != nil && unreadySince.IsZero() {
+			unreadySince = c.now()
 		}
-		if err == nil || ctx.Err() != nil || !answers.IsZero() && c.now().Sub(answers) >= unreadyTime {
+		if err == nil || ctx.Err() != nil || !unreadySince.IsZero() && c.now().Sub(unreadySince) >= unreadyTimeout {
 			break
 		}
 		o.down = true
 	}
-	o.left = ctx.Err() != nil
+	o.cancelled = ctx.Err() != nil
 	c.mu.Lock()
 	c.outage = nil
 	c.mu.Unlock()
 	close(o.done)
 }
 
-// Pause waits after a failed write: until the server is ready if it was down, otherwise
-// for the next back-off or the longer time that the server asks for. See Backoff.
-func (c *Client) Pause(ctx context.Context, err error, pause *wait.Backoff) {
-	if (noAnswer(err) || serverError(err)) && RetryAfter(err) == 0 && c.Await(ctx) {
+// WaitRetry blocks until a failed write should be retried: when the server is back after
+// an outage, and otherwise after the backoff or Retry-After, whichever is longer.
+func (c *Client) WaitRetry(ctx context.Context, err error, backoff *wait.Backoff) {
+	if (isUnreachable(err) || serverError(err)) && RetryAfter(err) == 0 && c.WaitReady(ctx) {
 		return
 	}
-	Sleep(ctx, max(RetryAfter(err), pause.Step()))
+	Sleep(ctx, max(RetryAfter(err), backoff.Step()))
 }
 
-// Suspect lists everything again if missing still returns true after a moment. Call it
-// if the server does not have an object that is known here: by then the watch should
-// have reported the deletion.
-func (c *Client) Suspect(missing func() bool) {
-	time.AfterFunc(probeTime, func() {
-		if missing() {
+// RelistIf calls Relist if stale is still true after a grace period. Use it when the
+// server returns 404 for a cached object whose deletion the watch should deliver.
+func (c *Client) RelistIf(stale func() bool) {
+	time.AfterFunc(probeInterval, func() {
+		if stale() {
 			c.Relist()
 		}
 	})
 }
 
-// Relist lists everything again, because the known state is not the server's: it was
-// restored from a backup. It has no effect until the leading Feed has its new list.
+// Relist restarts all watches, for example after etcd was restored from a backup. Further
+// calls are ignored until the primary Watch has its new list.
 func (c *Client) Relist() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if !c.listing {
-		c.listing = c.leading
+		c.listing = c.hasPrimary
 		close(c.epoch)
 		c.epoch = make(chan struct{})
 	}
 }
 
-// listed records that the leading Feed has a new list.
+// listed records that the primary Watch has a new list.
 func (c *Client) listed() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.listing = false
 }
 
-// Epoch returns a channel that is closed when everything is listed again. What was
-// concluded from answers before that may be wrong.
+// Epoch returns a channel that the next Relist closes. State derived from earlier
+// responses is then invalid.
 func (c *Client) Epoch() <-chan struct{} {
 	c.mu.Lock()
 	defer c.mu.Unlock()

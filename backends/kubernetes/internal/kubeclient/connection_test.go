@@ -18,49 +18,48 @@ import (
 	"github.com/tlspu/keel/test/kubetest"
 )
 
-// lineOf returns the client of a node for a server that answers with probe.
-func lineOf(t *testing.T, node string, probe func() error) *Client {
+// probingClient returns a client that uses probe as its readiness check.
+func probingClient(t *testing.T, node string, probe func() error) *Client {
 	c := clientOf(t, nil, options(node, nil))
 	c.probe = func(context.Context) error { return probe() }
 	return c
 }
 
-// All that wait for the server continue soon after it is back. However many wait, there
-// is one probe at a time.
+// All waiters resume soon after the server is back, and share one prober.
 func TestAwait_outages(t *testing.T) {
 	unready := apierrors.NewInternalError(errors.New("etcd failed"))
 	tests := []struct {
-		name string
-		says func(since time.Duration) error // answer of the server at that time
-		want bool                            // the server was down
-		most time.Duration                   // until all continue
+		name    string
+		respond func(since time.Duration) error // the probe result at that time
+		want    bool                            // the server was down
+		most    time.Duration                   // until all waiters resume
 	}{
-		{"it answers", func(time.Duration) error { return nil }, false, probeTime},
+		{"it answers", func(time.Duration) error { return nil }, false, probeInterval},
 		{"an outage of 38 s", func(d time.Duration) error {
 			if d < 38*time.Second {
-				return errNoAnswer
+				return errNoResponse
 			}
 			return nil
-		}, true, 38*time.Second + probeTime},
+		}, true, 38*time.Second + probeInterval},
 		{"it starts, and is not ready for a while", func(d time.Duration) error {
 			switch {
 			case d < 10*time.Second:
-				return errNoAnswer
+				return errNoResponse
 			case d < 20*time.Second:
 				return unready
 			}
 			return nil
-		}, true, 20*time.Second + probeTime},
-		{"it never calls itself ready", func(time.Duration) error { return unready }, true, unreadyTime + 2*probeTime},
+		}, true, 20*time.Second + probeInterval},
+		{"it never calls itself ready", func(time.Duration) error { return unready }, true, unreadyTimeout + 2*probeInterval},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				began, probes := time.Now(), 0
-				c := lineOf(t, "n1", func() error { probes++; return tt.says(time.Since(began)) })
+				c := probingClient(t, "n1", func() error { probes++; return tt.respond(time.Since(began)) })
 				ended := make(chan bool)
 				for range 5 {
-					go func() { ended <- c.Await(t.Context()) }()
+					go func() { ended <- c.WaitReady(t.Context()) }()
 				}
 				for range 5 {
 					if down := <-ended; down != tt.want {
@@ -68,7 +67,7 @@ func TestAwait_outages(t *testing.T) {
 					}
 				}
 				took := time.Since(began)
-				if took > tt.most || time.Duration(probes) > took/probeTime+2 {
+				if took > tt.most || time.Duration(probes) > took/probeInterval+2 {
 					t.Errorf("went on after %s and %d probes", took, probes)
 				}
 			})
@@ -83,37 +82,37 @@ func TestAwait_spreadsAFleet(t *testing.T) {
 		began := time.Now()
 		var counts [parts]atomic.Int32
 		for i := range nodes {
-			c := lineOf(t, fmt.Sprint("worker-", i), func() error {
-				counts[time.Since(began)*parts/(probeTime+1)].Add(1)
+			c := probingClient(t, fmt.Sprint("worker-", i), func() error {
+				counts[time.Since(began)*parts/(probeInterval+1)].Add(1)
 				return nil
 			})
-			go c.Await(t.Context())
+			go c.WaitReady(t.Context())
 		}
-		<-time.After(probeTime)
+		<-time.After(probeInterval)
 		synctest.Wait()
 		for i := range counts {
 			if n := counts[i].Load(); n < nodes/parts/2 || n > nodes/parts*2 {
-				t.Errorf("part %d of %s has %d probes, want about %d", i, probeTime, n, nodes/parts)
+				t.Errorf("part %d of %s has %d probes, want about %d", i, probeInterval, n, nodes/parts)
 			}
 		}
 	})
 }
 
-// A caller that leaves gets no answer, and the others keep waiting.
+// Cancelling one waiter does not release the others.
 func TestAwait_waitsForThoseWhoStay(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		began := time.Now()
-		c := lineOf(t, "n1", func() error {
+		c := probingClient(t, "n1", func() error {
 			if time.Since(began) < time.Minute {
-				return errNoAnswer
+				return errNoResponse
 			}
 			return nil
 		})
 		waiting, leave := context.WithCancel(t.Context())
 		left, stays := make(chan bool), make(chan bool)
-		go func() { left <- c.Await(waiting) }()
+		go func() { left <- c.WaitReady(waiting) }()
 		synctest.Wait()
-		go func() { stays <- c.Await(t.Context()) }()
+		go func() { stays <- c.WaitReady(t.Context()) }()
 		<-time.After(10 * time.Second)
 		leave()
 		if <-left {
@@ -125,14 +124,14 @@ func TestAwait_waitsForThoseWhoStay(t *testing.T) {
 	})
 }
 
-// After a request without an answer a feed repeats it when the server is ready. After
-// an answer the reflector backs off.
+// A watch retries as soon as an unreachable server is back. After an error response, the
+// reflector backs off.
 func TestFeed_asksAgain(t *testing.T) {
 	const empty = `{"kind":"NodeConfigList","apiVersion":"keel.tlspu.io/v1alpha1","metadata":{"resourceVersion":"7"},"items":[]}`
 	away := func(d time.Duration) bool { return d < 38*time.Second }
 	tests := []struct {
 		name    string
-		away    kubetest.Answer // answer of the server and to probes during the outage
+		away    kubetest.Answer // the response to all requests during the outage
 		then    kubetest.Answer
 		ready   bool // probes succeed all the time
 		wantErr bool
@@ -140,12 +139,12 @@ func TestFeed_asksAgain(t *testing.T) {
 		most    time.Duration
 		least   time.Duration
 	}{
-		{"no answer", kubetest.Answer{}, kubetest.Answer{Code: 200, Body: empty}, false, false, 2, 38*time.Second + probeTime, 0},
-		{"an answer that it is not ready", kubetest.Refusal(503, "ServiceUnavailable", "starts", ""), kubetest.Answer{Code: 200, Body: empty}, false, false, 3, 38*time.Second + probeTime, 0},
+		{"no answer", kubetest.Answer{}, kubetest.Answer{Code: 200, Body: empty}, false, false, 2, 38*time.Second + probeInterval, 0},
+		{"an answer that it is not ready", kubetest.Refusal(503, "ServiceUnavailable", "starts", ""), kubetest.Answer{Code: 200, Body: empty}, false, false, 3, 38*time.Second + probeInterval, 0},
 		{"a refusal", kubetest.Refusal(403, "Forbidden", "no", ""), kubetest.Answer{}, true, true, 1, 0, 0},
 		{"an answer that cannot be read", kubetest.Answer{Code: 200, Body: "{"}, kubetest.Answer{}, true, true, 1, 0, 0},
-		{"an error of a server that is ready", kubetest.Refusal(500, "InternalError", "etcd", ""), kubetest.Answer{}, true, true, 1, probeTime, 0},
-		{"a server that is full", kubetest.Answer{Code: 429, Body: "busy", Header: http.Header{"Content-Type": {"text/plain"}, "Retry-After": {"7"}}}, kubetest.Answer{}, true, true, 1, 7*time.Second + probeTime, 7 * time.Second},
+		{"an error of a server that is ready", kubetest.Refusal(500, "InternalError", "etcd", ""), kubetest.Answer{}, true, true, 1, probeInterval, 0},
+		{"a server that is full", kubetest.Answer{Code: 429, Body: "busy", Header: http.Header{"Content-Type": {"text/plain"}, "Retry-After": {"7"}}}, kubetest.Answer{}, true, true, 1, 7*time.Second + probeInterval, 7 * time.Second},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
@@ -164,7 +163,7 @@ func TestFeed_asksAgain(t *testing.T) {
 					}
 					return tt.then
 				})
-				f := feed{client: clientOf(t, api, options("n1", nil)), Feed: Feed{Group: v1alpha1.GroupVersion, Resource: "nodeconfigs", Heard: func(error) {}}}
+				f := watcher{client: clientOf(t, api, options("n1", nil)), Watch: Watch{Group: v1alpha1.GroupVersion, Resource: "nodeconfigs", OnResult: func(error) {}}}
 				_, err := f.listWatch(t.Context()).ListWithContextFunc(t.Context(), metav1.ListOptions{})
 				if took := time.Since(began); (err != nil) != tt.wantErr || asked != tt.asked || took > tt.most || took < tt.least {
 					t.Errorf("%v after %d requests and %s", err, asked, took)

@@ -16,60 +16,59 @@ import (
 	"k8s.io/apimachinery/pkg/util/resourceversion"
 )
 
-// Heard records why what cannot be read, or nil if it can, and logs changes.
-func (c *Client) Heard(what string, err error) {
+// RecordResult stores the result of the latest read of a resource and logs transitions.
+func (c *Client) RecordResult(resource string, err error) {
 	c.mu.Lock()
-	before := c.troubles[what]
+	before := c.errs[resource]
 	if err == nil {
-		delete(c.troubles, what)
+		delete(c.errs, resource)
 	} else {
-		c.troubles[what] = err
+		c.errs[resource] = err
 	}
 	c.mu.Unlock()
-	LogChange(c.log, what, before, err)
+	LogChange(c.log, resource, before, err)
 }
 
-// Trouble returns the last error of what, or nil. For a Feed that is its String.
-func (c *Client) Trouble(what string) error {
+// LastError returns the current error of a resource. The key of a Watch is its String.
+func (c *Client) LastError(resource string) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.troubles[what]
+	return c.errs[resource]
 }
 
-// Err returns why what is known may be outdated: all errors that Heard has recorded.
+// Err joins the current errors of all resources. If it is not nil, caches may be stale.
 func (c *Client) Err() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	var errs []error
-	for _, what := range slices.Sorted(maps.Keys(c.troubles)) {
-		errs = append(errs, c.troubles[what])
+	for _, resource := range slices.Sorted(maps.Keys(c.errs)) {
+		errs = append(errs, c.errs[resource])
 	}
 	return errors.Join(errs...)
 }
 
-// LogChange logs the result of reading what if it is another problem than before.
-func LogChange(log *slog.Logger, what string, before, err error) {
+// LogChange logs a recovery, or an error whose class differs from the previous one.
+func LogChange(log *slog.Logger, resource string, before, err error) {
 	switch {
-	case err != nil && Class(before) != Class(err):
-		log.Error("API server cannot be read", "what", what, "err", err)
+	case err != nil && ErrorClass(before) != ErrorClass(err):
+		log.Error("API server cannot be read", "what", resource, "err", err)
 	case err == nil && before != nil:
-		log.Info("API server can be read again", "what", what)
+		log.Info("API server can be read again", "what", resource)
 	}
 }
 
 // explain adds advice to an error.
-func (f feed) explain(err error) error {
-	err = Bare(err)
+func (f watcher) explain(err error) error {
+	err = StripURL(err)
 	wrong := (*x509.UnknownAuthorityError)(nil)
 	unknown := x509.UnknownAuthorityError{}
 	switch {
 	case err == nil:
 		return nil
 	case apierrors.IsForbidden(err):
-		// List and watch are refused alternately. Use one text, so that it is logged
-		// once.
+		// The reflector alternates between list and watch; keep the message stable.
 		reason := strings.NewReplacer(" cannot list ", " cannot read ", " cannot watch ", " cannot read ").Replace(err.Error())
-		return &Forbidden{fmt.Sprintf("give the %s's ServiceAccount get, list and watch on %s: %s", f.client.who, f, reason), err}
+		return &ForbiddenError{fmt.Sprintf("give the %s's ServiceAccount get, list and watch on %s: %s", f.client.who, f, reason), err}
 	case apierrors.IsUnauthorized(err):
 		return fmt.Errorf("read %s: the API server does not accept the %s's token: it has expired, or is of another cluster: %w", f, f.client.who, err)
 	case apierrors.IsNotFound(err) && f.Namespace == "":
@@ -83,18 +82,17 @@ func (f feed) explain(err error) error {
 	return fmt.Errorf("read %s: %w", f, err)
 }
 
-// Bare removes the request's URL from an error, because it differs each time.
-func Bare(err error) error {
+// StripURL removes the request URL, which varies between retries, from an error.
+func StripURL(err error) error {
 	if request := (*url.Error)(nil); errors.As(err, &request) {
-		return silent{request.Err}
+		return unreachableError{request.Err}
 	}
 	return err
 }
 
-// Class groups errors that are the same problem for an operator, so that it is logged
-// once: a list and a watch are refused with different texts, and an unreachable server
-// gives many.
-func Class(err error) string {
+// ErrorClass groups errors that have the same cause but different texts, so that each
+// cause is logged once.
+func ErrorClass(err error) string {
 	if status := apierrors.APIStatus(nil); errors.As(err, &status) {
 		return fmt.Sprint(status.Status().Code)
 	}
@@ -108,14 +106,14 @@ func Class(err error) string {
 	return "unreachable"
 }
 
-// Forbidden is the error for something that this program has no permission to read.
-type Forbidden struct {
+// ForbiddenError means that RBAC denies a watch.
+type ForbiddenError struct {
 	Text string
 	Err  error
 }
 
-func (e *Forbidden) Error() string { return e.Text }
-func (e *Forbidden) Unwrap() error { return e.Err }
+func (e *ForbiddenError) Error() string { return e.Text }
+func (e *ForbiddenError) Unwrap() error { return e.Err }
 
 // Newer reports whether a resourceVersion is later than another. It is false if they
 // cannot be compared.
@@ -124,20 +122,21 @@ func Newer(a, b string) bool {
 	return err == nil && order > 0
 }
 
-// Missing reports whether the server knows the resource but not the object.
-func Missing(err error) bool {
+// IsObjectNotFound reports whether err is a 404 for an object, as opposed to a missing
+// CRD.
+func IsObjectNotFound(err error) bool {
 	return apierrors.IsNotFound(err) && !apierrors.HasStatusCause(err, metav1.CauseTypeUnexpectedServerResponse)
 }
 
-// General reports whether requests for other objects would get the same error.
-func General(err error) bool {
+// IsSystemic reports whether requests for other objects would fail in the same way.
+func IsSystemic(err error) bool {
 	status := apierrors.APIStatus(nil)
 	if !errors.As(err, &status) {
 		return true
 	}
 	switch code := status.Status().Code; code {
 	case http.StatusNotFound:
-		return !Missing(err)
+		return !IsObjectNotFound(err)
 	case http.StatusForbidden, http.StatusUnauthorized, http.StatusMethodNotAllowed, http.StatusTooManyRequests:
 		return true
 	default:

@@ -20,54 +20,53 @@ import (
 )
 
 const (
-	// maxQueue is the maximum number of waiting Events.
+	// maxQueue limits the number of queued Events.
 	maxQueue = 256
-	// maxRemembered is the number of Events that are remembered to count repetitions.
-	maxRemembered = 512
+	// correlatorSize is the number of recent Events kept for deduplication.
+	correlatorSize = 512
 	// An object may have burst Events of a type at once, and then perSecond.
 	burst     = 25
 	perSecond = 1. / 300
-	// maxForbidden is the number of attempts for a forbidden Event: a starting server
-	// knows no permissions at first.
+	// maxForbidden limits the attempts after a 403. A starting server denies everything
+	// until its RBAC cache has synced.
 	maxForbidden = 4
-	// flushTime is how often Flush looks at what is still to be sent.
-	flushTime = 20 * time.Millisecond
+	// flushInterval is how often Flush checks the queue.
+	flushInterval = 20 * time.Millisecond
 )
 
-// Events emits Kubernetes Events. Repeated Events are counted in one object, and too many
-// about an object are dropped, as for all Kubernetes components.
+// EventRecorder sends Kubernetes Events. client-go's correlator deduplicates and
+// rate-limits them.
 //
-// An Event is also lost if more than 256 are waiting, if the server refuses it, or if
-// the program ends first.
+// An Event is dropped if the queue is full, the server rejects it, or the process exits
+// first.
 //
-// client-go's broadcaster cannot report when everything was sent, and gives up after two
-// minutes. Its correlator links a tenth of the binary.
-type Events struct {
-	client *Client
-	source corev1.EventSource
-	wrote  func(Outcome) // called for every write
-	pause  wait.Backoff  // back-off
-	queue  chan *corev1.Event
+// It replaces client-go's broadcaster, which cannot be flushed before --once exits and
+// drops Events after two minutes of an outage.
+type EventRecorder struct {
+	client  *Client
+	source  corev1.EventSource
+	onWrite func(Outcome) // called for every write
+	backoff wait.Backoff
+	queue   chan *corev1.Event
 
-	mu   sync.Mutex
-	left int   // not sent yet
-	err  error // of the last request, if it failed
+	mu     sync.Mutex
+	queued int   // not sent yet
+	err    error // from the last request
 }
 
-// NewEvents returns Events of a source: the name of the component, and of its node or
-// pod. wrote is called for every write. Call Run to send them.
-func NewEvents(c *Client, source corev1.EventSource, wrote func(Outcome)) *Events {
-	return &Events{client: c, source: source, wrote: wrote, pause: Backoff(), queue: make(chan *corev1.Event, maxQueue)}
+// NewEventRecorder returns a recorder that calls onWrite for every write. Call Run to
+// start it.
+func NewEventRecorder(c *Client, source corev1.EventSource, wrote func(Outcome)) *EventRecorder {
+	return &EventRecorder{client: c, source: source, onWrite: wrote, backoff: Backoff(), queue: make(chan *corev1.Event, maxQueue)}
 }
 
-// Event emits an Event about an object, which needs all fields that identify it. kind is
-// Normal or Warning, reason one word in CamelCase. It never blocks.
-func (e *Events) Event(about corev1.ObjectReference, kind, reason, message string) {
+// Event queues an Event for an object. It never blocks.
+func (e *EventRecorder) Event(about corev1.ObjectReference, kind, reason, message string) {
 	now := metav1.Now()
 	event := &corev1.Event{
 		ObjectMeta: metav1.ObjectMeta{
 			Name:      util.GenerateEventName(about.Name, now.UnixNano()),
-			Namespace: cmp.Or(about.Namespace, metav1.NamespaceDefault), // the server wants that for cluster-scoped objects
+			Namespace: cmp.Or(about.Namespace, metav1.NamespaceDefault), // required for cluster-scoped objects
 		},
 		InvolvedObject:      about,
 		Reason:              reason,
@@ -84,14 +83,14 @@ func (e *Events) Event(about corev1.ObjectReference, kind, reason, message strin
 	defer e.mu.Unlock()
 	select {
 	case e.queue <- event:
-		e.left++
+		e.queued++
 	default:
-		e.wrote(Withheld)
+		e.onWrite(Withheld)
 	}
 }
 
-// Run sends Events until ctx ends. Call it once.
-func (e *Events) Run(ctx context.Context) {
+// Run sends Events until ctx is cancelled. Call it once.
+func (e *EventRecorder) Run(ctx context.Context) {
 	h := history{events: map[string]*corev1.Event{}, limits: map[string]flowcontrol.PassiveRateLimiter{}}
 	for {
 		select {
@@ -101,21 +100,20 @@ func (e *Events) Run(ctx context.Context) {
 			if h.admits(event) {
 				e.send(ctx, event)
 			} else {
-				e.wrote(Withheld)
+				e.onWrite(Withheld)
 			}
 			e.mu.Lock()
-			e.left--
+			e.queued--
 			e.mu.Unlock()
 		}
 	}
 }
 
-// Flush waits until all Events are sent. Run must be running. If ctx ends first, the
-// error says why they were not sent.
-func (e *Events) Flush(ctx context.Context) error {
-	for ; ; Sleep(ctx, flushTime) {
+// Flush waits until Run has sent all queued Events or ctx is cancelled.
+func (e *EventRecorder) Flush(ctx context.Context) error {
+	for ; ; Sleep(ctx, flushInterval) {
 		e.mu.Lock()
-		left, err := e.left, e.err
+		left, err := e.queued, e.err
 		e.mu.Unlock()
 		switch {
 		case left == 0:
@@ -129,24 +127,24 @@ func (e *Events) Flush(ctx context.Context) error {
 	}
 }
 
-// send sends an Event and retries while the server cannot accept it.
-func (e *Events) send(ctx context.Context, event *corev1.Event) {
-	pause := e.pause
+// send writes an Event, retrying transient errors.
+func (e *EventRecorder) send(ctx context.Context, event *corev1.Event) {
+	backoff := e.backoff
 	for tries := 1; ; tries++ {
 		err := e.write(ctx, event)
 		if ctx.Err() != nil {
 			return
 		}
-		e.heard(err)
-		if err == nil || !General(err) || apierrors.IsForbidden(err) && tries == maxForbidden {
-			return // the server would refuse it again
+		e.recordResult(err)
+		if err == nil || !IsSystemic(err) || apierrors.IsForbidden(err) && tries == maxForbidden {
+			return
 		}
-		e.client.Pause(ctx, err, &pause)
+		e.client.WaitRetry(ctx, err, &backoff)
 	}
 }
 
-// heard logs the result of a request if it differs from the last one.
-func (e *Events) heard(err error) {
+// recordResult logs when sending starts to fail and when it recovers.
+func (e *EventRecorder) recordResult(err error) {
 	e.mu.Lock()
 	before := e.err
 	e.err = err
@@ -160,7 +158,7 @@ func (e *Events) heard(err error) {
 }
 
 // write creates an Event, or updates the existing one.
-func (e *Events) write(ctx context.Context, event *corev1.Event) error {
+func (e *EventRecorder) write(ctx context.Context, event *corev1.Event) error {
 	core := e.client.Group(corev1.SchemeGroupVersion)
 	do := func(request *rest.Request, verb string, content any) error {
 		body, err := json.Marshal(content)
@@ -168,12 +166,12 @@ func (e *Events) write(ctx context.Context, event *corev1.Event) error {
 			return err
 		}
 		_, err = e.client.Do(ctx, request.Namespace(event.Namespace).Resource("events").Body(body), verb, "events", "in namespace "+event.Namespace)
-		e.wrote(OutcomeOf(err))
+		e.onWrite(OutcomeOf(err))
 		return err
 	}
 	if event.Count > 1 {
 		err := do(core.Patch(types.MergePatchType).Name(event.Name), "patch", map[string]any{"count": event.Count, "lastTimestamp": event.LastTimestamp})
-		if err == nil || !Missing(err) { // the server deletes Events after an hour
+		if err == nil || !IsObjectNotFound(err) { // the server deletes Events after an hour
 			return err
 		}
 	}
@@ -189,7 +187,7 @@ type history struct {
 // admits reports whether an Event may be sent. It makes a repetition the same Event with
 // a higher count.
 func (h history) admits(event *corev1.Event) bool {
-	if len(h.events) >= maxRemembered {
+	if len(h.events) >= correlatorSize {
 		clear(h.events)
 		clear(h.limits)
 	}

@@ -18,34 +18,33 @@ import (
 	"github.com/tlspu/keel/test/kubetest"
 )
 
-// A desk has what Events need, and what came of them.
-type desk struct {
-	api   *kubetest.Fake
-	log   kubetest.Log
-	mu    sync.Mutex // of wrote
-	wrote map[Outcome]int
+// fixture records the requests, logs and metrics of an EventRecorder.
+type fixture struct {
+	api    *kubetest.Fake
+	log    kubetest.Log
+	mu     sync.Mutex // guards writes
+	writes map[Outcome]int
 }
 
 // after advances the clock and returns the requests in that time.
-func (d *desk) after(t time.Duration) []string {
+func (d *fixture) after(t time.Duration) []string {
 	synctest.Wait()
 	<-time.After(t)
 	synctest.Wait()
 	return d.api.Requests()
 }
 
-// newEvents returns Events of node n1 for a server that answers with says. They run
-// until the bubble ends.
-func newEvents(t *testing.T, says func(string) kubetest.Answer) (*Events, *desk) {
-	d := &desk{api: kubetest.NewFake(says), wrote: map[Outcome]int{}}
+// newEvents starts a recorder for node n1 against a fake server.
+func newEvents(t *testing.T, respond func(string) kubetest.Answer) (*EventRecorder, *fixture) {
+	d := &fixture{api: kubetest.NewFake(respond), writes: map[Outcome]int{}}
 	d.api.Ready = true
 	source := corev1.EventSource{Component: "keel-test", Host: "n1"}
-	e := NewEvents(clientOf(t, d.api, options("", &d.log)), source, func(o Outcome) {
+	e := NewEventRecorder(clientOf(t, d.api, options("", &d.log)), source, func(o Outcome) {
 		d.mu.Lock()
 		defer d.mu.Unlock()
-		d.wrote[o]++
+		d.writes[o]++
 	})
-	e.pause.Jitter = 0
+	e.backoff.Jitter = 0
 	kubetest.Run(t, e.Run)
 	return e, d
 }
@@ -56,13 +55,13 @@ func about(name string, uid types.UID) corev1.ObjectReference {
 }
 
 // flush flushes Events within a time.
-func flush(t *testing.T, e *Events, within time.Duration) error {
+func flush(t *testing.T, e *EventRecorder, within time.Duration) error {
 	ctx, stop := context.WithTimeout(t.Context(), within)
 	defer stop()
 	return e.Flush(ctx)
 }
 
-// echo stores created objects, and answers a patch with a count.
+// echo responds with the request body.
 func echo(request string) kubetest.Answer {
 	_, body, _ := strings.Cut(request, "{")
 	return kubetest.Answer{Code: 201, Body: "{" + body}
@@ -113,13 +112,14 @@ func TestEvents_sayWhatHappened(t *testing.T) {
 		if got = d.after(time.Second); len(got) != 1 || !strings.Contains(got[0], " POST ") {
 			t.Errorf("requests:\n%s", strings.Join(got, "\n"))
 		}
-		if d.wrote[Written] != 4 || d.wrote[Failed] != 1 || d.log.Said() != "" {
-			t.Errorf("metrics %v", d.wrote)
+		if d.writes[Written] != 4 || d.writes[Failed] != 1 || d.log.Said() != "" {
+			t.Errorf("metrics %v", d.writes)
 		}
 	})
 }
 
-// An Event is in the namespace of its object. Objects of one name do not share a count.
+// An Event is created in its object's namespace. Objects with the same name are counted
+// separately.
 func TestEvents_namespaces(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		e, d := newEvents(t, echo)
@@ -187,16 +187,16 @@ func TestEvents_areLimited(t *testing.T) {
 		for i := range 2 * maxQueue {
 			e.Event(about(fmt.Sprint("c", i), "uid"), corev1.EventTypeNormal, "Changed", "configuration applied") // returns at once
 		}
-		if got := d.after(time.Second); len(got) != 1 || d.wrote[Withheld] < maxQueue-1 {
-			t.Errorf("%d requests, metrics %v", len(got), d.wrote)
+		if got := d.after(time.Second); len(got) != 1 || d.writes[Withheld] < maxQueue-1 {
+			t.Errorf("%d requests, metrics %v", len(got), d.writes)
 		}
 		if err := flush(t, e, time.Second); err == nil || !strings.Contains(err.Error(), "Events not sent: create events in namespace default: ") {
 			t.Error(err)
 		}
 		d.api.Say(echo)
 		d.after(time.Minute)
-		if err := e.Flush(t.Context()); err != nil || d.wrote[Written]+d.wrote[Withheld] != 2*maxQueue {
-			t.Errorf("%v, metrics %v", err, d.wrote)
+		if err := e.Flush(t.Context()); err != nil || d.writes[Written]+d.writes[Withheld] != 2*maxQueue {
+			t.Errorf("%v, metrics %v", err, d.writes)
 		}
 		// A NodeConfig with too many Events is throttled.
 		for i := range 100 {

@@ -12,37 +12,37 @@ import (
 	"github.com/tlspu/keel/api/v1alpha1"
 )
 
-// mute is an API server that accepts requests and never answers.
-type mute struct{ requests int }
+// hangingServer accepts requests and never responds.
+type hangingServer struct{ requests int }
 
-func (m *mute) RoundTrip(*http.Request) (*http.Response, error) {
+func (m *hangingServer) RoundTrip(*http.Request) (*http.Response, error) {
 	m.requests++
 	return nil, os.ErrDeadlineExceeded
 }
 
-// The first request without an answer makes the agent not ready.
+// The first request without a response makes the agent unready.
 func TestFeed_hearsOfNoAnswer(t *testing.T) {
 	for _, tt := range []struct {
 		name string
-		ask  func(ctx context.Context, f feed) error
+		ask  func(ctx context.Context, f watcher) error
 	}{
-		{"list", func(ctx context.Context, f feed) error {
+		{"list", func(ctx context.Context, f watcher) error {
 			_, err := f.listWatch(ctx).ListWithContextFunc(ctx, metav1.ListOptions{})
 			return err
 		}},
-		{"watch", func(ctx context.Context, f feed) error {
+		{"watch", func(ctx context.Context, f watcher) error {
 			_, err := f.listWatch(ctx).WatchFuncWithContext(ctx, metav1.ListOptions{})
 			return err
 		}},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			server := new(mute)
+			server := new(hangingServer)
 			ctx, stop := context.WithCancel(t.Context())
 			defer stop()
 			var heard []error
-			f := feed{client: clientOf(t, server, options("n1", nil)), Feed: Feed{Group: v1alpha1.GroupVersion, Resource: "nodeconfigs", Heard: func(err error) {
+			f := watcher{client: clientOf(t, server, options("n1", nil)), Watch: Watch{Group: v1alpha1.GroupVersion, Resource: "nodeconfigs", OnResult: func(err error) {
 				heard = append(heard, err)
-				stop() // it would ask again when the server is ready
+				stop() // it would retry otherwise
 			}}}
 			if tt.ask(ctx, f) == nil {
 				t.Error("no error")

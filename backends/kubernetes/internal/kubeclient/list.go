@@ -5,7 +5,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 )
 
-// A List has the objects of one kind, for a Go type T that has only a part of them.
+// List is the list type for a partially decoded object type T.
 type List[T any, P interface {
 	*T
 	runtime.Object
@@ -16,7 +16,7 @@ type List[T any, P interface {
 	Items []T `json:"items"`
 }
 
-// DeepCopyObject copies every item with its own method.
+// DeepCopyObject implements runtime.Object.
 func (l *List[T, P]) DeepCopyObject() runtime.Object {
 	c := &List[T, P]{TypeMeta: l.TypeMeta, Items: make([]T, len(l.Items))}
 	l.DeepCopyInto(&c.ListMeta)

@@ -13,7 +13,7 @@ import (
 	"k8s.io/klog/v2"
 )
 
-// Backoff returns the back-off of failed writes, for Pause.
+// Backoff returns the backoff for WaitRetry.
 func Backoff() wait.Backoff {
 	return wait.Backoff{Duration: time.Second, Factor: 2, Jitter: 0.5, Steps: 10, Cap: time.Minute}
 }
@@ -22,14 +22,14 @@ func Backoff() wait.Backoff {
 // says which right is missing. verb, resource and which are for messages: "patch",
 // "nodeconfigs/status", "of motd".
 func (c *Client) Do(ctx context.Context, request *rest.Request, verb, resource, which string) ([]byte, error) {
-	ctx, cancel := context.WithTimeout(klog.NewContext(ctx, klog.New(logr.Discard().GetSink())), answerTime)
+	ctx, cancel := context.WithTimeout(klog.NewContext(ctx, klog.New(logr.Discard().GetSink())), requestTimeout)
 	defer cancel()
 	result := request.MaxRetries(0).Do(ctx) // the caller backs off
 	err := result.Error()
 	if err == nil {
 		return result.Raw()
 	}
-	explained := fmt.Errorf("%s %s %s: %w", verb, resource, which, Bare(err))
+	explained := fmt.Errorf("%s %s %s: %w", verb, resource, which, StripURL(err))
 	if apierrors.IsForbidden(err) && strings.Contains(err.Error(), fmt.Sprintf("cannot %s resource", verb)) {
 		explained = fmt.Errorf("%w: give the %s's ServiceAccount %s on %s, as deploy/kubernetes does", explained, c.who, verb, resource)
 	}
@@ -39,14 +39,14 @@ func (c *Client) Do(ctx context.Context, request *rest.Request, verb, resource, 
 // Outcome is the result of a write, for metrics.
 type Outcome string
 
-// Withheld means not attempted: the server would refuse it.
+// Outcomes of a write. Withheld writes were not attempted.
 const (
 	Written  Outcome = "done"
 	Failed   Outcome = "failed"
 	Withheld Outcome = "withheld"
 )
 
-// OutcomeOf returns the Outcome of a write that Do has sent.
+// OutcomeOf returns the Outcome of a write that returned err.
 func OutcomeOf(err error) Outcome {
 	if err != nil {
 		return Failed

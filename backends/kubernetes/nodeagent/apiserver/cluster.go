@@ -97,11 +97,11 @@ func New(o Options) *Cluster {
 // Start follows the API server until ctx ends. Call it once, before other methods. Wait
 // returns when everything that it started has ended.
 func (c *Cluster) Start(ctx context.Context) {
-	c.data.follow = func(f kubeclient.Feed) (stop func()) { return c.client.Follow(ctx, f) }
-	c.client.Follow(ctx, kubeclient.Feed{
-		Group: corev1.SchemeGroupVersion, Resource: "nodes", Name: c.node, Example: &corev1.Node{}, Store: &kubeclient.Single[corev1.Node]{Taken: c.setNode},
+	c.data.follow = func(f kubeclient.Watch) (stop func()) { return c.client.StartWatch(ctx, f) }
+	c.client.StartWatch(ctx, kubeclient.Watch{
+		Group: corev1.SchemeGroupVersion, Resource: "nodes", Name: c.node, Example: &corev1.Node{}, Store: &kubeclient.ObjectStore[corev1.Node]{OnChange: c.setNode},
 	})
-	c.client.Follow(ctx, kubeclient.Feed{Group: v1alpha1.GroupVersion, Resource: "nodeconfigs", Example: &object{}, Store: c.configs, Leading: true})
+	c.client.StartWatch(ctx, kubeclient.Watch{Group: v1alpha1.GroupVersion, Resource: "nodeconfigs", Example: &object{}, Store: c.configs, Primary: true})
 	c.running.Go(func() { c.meet(ctx) })
 }
 
@@ -133,7 +133,7 @@ func (c *Cluster) Known(name string) (Known, bool) { return c.configs.get(name) 
 // watch does not report the deletion soon, everything is listed again: the watch
 // follows an outdated state.
 func (c *Cluster) missing(name string, uid types.UID) {
-	c.client.Suspect(func() bool {
+	c.client.RelistIf(func() bool {
 		k, ok := c.Known(name)
 		return ok && k.UID == uid
 	})
@@ -193,7 +193,7 @@ func (c *Cluster) noNode() error {
 // pending returns the error for something that is still being read, with the reason for
 // the delay.
 func (c *Cluster) pending(what, name string) error {
-	if err := c.client.Trouble(what); err != nil {
+	if err := c.client.LastError(what); err != nil {
 		return fmt.Errorf("%s %w: %w", name, ErrPending, err)
 	}
 	return fmt.Errorf("%s %w", name, ErrPending)
@@ -241,9 +241,9 @@ func (c *Cluster) meet(ctx context.Context) {
 		if ctx.Err() != nil {
 			return true, nil
 		}
-		c.client.Heard(clusterFacts, err)
+		c.client.RecordResult(clusterFacts, err)
 		if err != nil {
-			c.client.Await(ctx)
+			c.client.WaitReady(ctx)
 			return false, nil
 		}
 		c.mu.Lock()
@@ -264,14 +264,14 @@ func (c *Cluster) read(ctx context.Context) (*corev1.Namespace, *version.Info, e
 		err = fmt.Errorf("%w: give the agent's ServiceAccount get on the namespace %s", err, systemSpace)
 	}
 	if err != nil {
-		return nil, nil, fmt.Errorf("read the namespace %s: %w", systemSpace, kubeclient.Bare(err))
+		return nil, nil, fmt.Errorf("read the namespace %s: %w", systemSpace, kubeclient.StripURL(err))
 	}
 	data, err := core.Get().AbsPath("/version").Do(asking).Raw()
 	if err == nil {
 		err = json.Unmarshal(data, v)
 	}
 	if err != nil {
-		return nil, nil, fmt.Errorf("read the API server's version: %w", kubeclient.Bare(err))
+		return nil, nil, fmt.Errorf("read the API server's version: %w", kubeclient.StripURL(err))
 	}
 	return ns, v, nil
 }

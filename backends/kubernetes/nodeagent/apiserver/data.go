@@ -24,8 +24,8 @@ var ErrPending = errors.New("is not read yet")
 
 // data watches the requested ConfigMaps and Secrets, with one watch for each.
 type data struct {
-	follow     func(kubeclient.Feed) (stop func()) // set by Cluster.Start
-	namespaces []string                            // that the agent may read
+	follow     func(kubeclient.Watch) (stop func()) // set by Cluster.Start
+	namespaces []string                             // that the agent may read
 	changed    func()
 	log        *slog.Logger
 
@@ -116,16 +116,16 @@ func split(title string) (kind, namespace, name string) {
 	return kind, namespace, name
 }
 
-func (d *data) feed(title string, w *datum) kubeclient.Feed {
+func (d *data) feed(title string, w *datum) kubeclient.Watch {
 	kind, namespace, name := split(title)
-	f := kubeclient.Feed{Group: corev1.SchemeGroupVersion, Namespace: namespace, Name: name, Heard: func(err error) { d.answered(title, w, err) }}
+	f := kubeclient.Watch{Group: corev1.SchemeGroupVersion, Namespace: namespace, Name: name, OnResult: func(err error) { d.answered(title, w, err) }}
 	if kind == v1alpha1.SecretKind {
 		f.Resource, f.Example = "secrets", &corev1.Secret{}
-		f.Store = &kubeclient.Single[corev1.Secret]{Taken: func(s *corev1.Secret, synced bool) { d.take(title, w, fromSecret(s), synced) }}
+		f.Store = &kubeclient.ObjectStore[corev1.Secret]{OnChange: func(s *corev1.Secret, synced bool) { d.take(title, w, fromSecret(s), synced) }}
 		return f
 	}
 	f.Resource, f.Example = "configmaps", &corev1.ConfigMap{}
-	f.Store = &kubeclient.Single[corev1.ConfigMap]{Taken: func(c *corev1.ConfigMap, synced bool) { d.take(title, w, fromConfigMap(c), synced) }}
+	f.Store = &kubeclient.ObjectStore[corev1.ConfigMap]{OnChange: func(c *corev1.ConfigMap, synced bool) { d.take(title, w, fromConfigMap(c), synced) }}
 	return f
 }
 
@@ -148,7 +148,7 @@ func (d *data) answered(title string, w *datum, err error) {
 	w.mu.Lock()
 	before, was := w.last, fmt.Sprint(w.err)
 	w.last = err
-	forbidden, answer := (*kubeclient.Forbidden)(nil), apierrors.APIStatus(nil)
+	forbidden, answer := (*kubeclient.ForbiddenError)(nil), apierrors.APIStatus(nil)
 	if errors.As(err, &forbidden) {
 		w.refusals++
 	} else {

@@ -19,7 +19,7 @@ func TestData_answers(t *testing.T) {
 	secrets := schema.GroupResource{Resource: "secrets"}
 	away := errors.New("connection refused")
 	problem := error(apierrors.NewInternalError(errors.New("etcd")))
-	forbidden := error(&kubeclient.Forbidden{Text: "give it rights", Err: apierrors.NewForbidden(secrets, "db", errors.New("no rights"))})
+	forbidden := error(&kubeclient.ForbiddenError{Text: "give it rights", Err: apierrors.NewForbidden(secrets, "db", errors.New("no rights"))})
 	for _, tt := range []struct {
 		name    string
 		known   bool

@@ -10,17 +10,17 @@ import (
 
 // Events emits Events about NodeConfigs on one node.
 type Events struct {
-	*kubeclient.Events
+	*kubeclient.EventRecorder
 	node string
 }
 
 // NewEvents returns Events that use the connection of c. Call Run to send them.
 func NewEvents(c *Cluster, wrote func(kubeclient.Outcome)) Events {
-	return Events{kubeclient.NewEvents(c.client, corev1.EventSource{Component: "keel-node-agent", Host: c.node}, wrote), c.node}
+	return Events{kubeclient.NewEventRecorder(c.client, corev1.EventSource{Component: "keel-node-agent", Host: c.node}, wrote), c.node}
 }
 
 // Event emits an Event about the NodeConfig with that UID. See kubeclient.Events.
 func (e Events) Event(name string, uid types.UID, kind, reason, message string) {
 	about := corev1.ObjectReference{APIVersion: v1alpha1.GroupVersion.String(), Kind: v1alpha1.Kind, Name: name, UID: uid}
-	e.Events.Event(about, kind, reason, e.node+": "+message)
+	e.EventRecorder.Event(about, kind, reason, e.node+": "+message)
 }

@@ -36,5 +36,5 @@ func refused(err error, field string, reason metav1.CauseType) bool {
 // general reports whether other statuses would get the same error: not what a policy says
 // about a NodeConfig that was recreated or restored.
 func general(err error) bool {
-	return kubeclient.General(err) && (!apierrors.IsForbidden(err) || !strings.Contains(err.Error(), "status.observedGeneration: is newer than the NodeConfig"))
+	return kubeclient.IsSystemic(err) && (!apierrors.IsForbidden(err) || !strings.Contains(err.Error(), "status.observedGeneration: is newer than the NodeConfig"))
 }

@@ -172,9 +172,9 @@ func (r *Reporter) Run(ctx context.Context) {
 	step := r.sendEntry
 	if r.o.Form == FormNode {
 		step = r.sendState
-		r.cluster.client.Follow(ctx, kubeclient.Feed{
+		r.cluster.client.StartWatch(ctx, kubeclient.Watch{
 			Group: v1alpha1.GroupVersion, Resource: "nodestates", Name: r.cluster.node, Example: &v1alpha1.NodeState{},
-			Store: &kubeclient.Single[v1alpha1.NodeState]{Taken: r.watched},
+			Store: &kubeclient.ObjectStore[v1alpha1.NodeState]{OnChange: r.watched},
 		})
 	}
 	r.run(ctx, step)
@@ -188,7 +188,7 @@ func (r *Reporter) run(ctx context.Context, step func(context.Context) (rest tim
 		r.heard(rest, err)
 		switch {
 		case err != nil:
-			r.cluster.client.Pause(ctx, err, &pause)
+			r.cluster.client.WaitRetry(ctx, err, &pause)
 			continue
 		case rest > 0:
 			timer := time.NewTimer(rest)
@@ -211,7 +211,7 @@ func (r *Reporter) heard(rest time.Duration, err error) {
 	r.err = err
 	r.mu.Unlock()
 	switch {
-	case err != nil && kubeclient.Class(err) != kubeclient.Class(before):
+	case err != nil && kubeclient.ErrorClass(err) != kubeclient.ErrorClass(before):
 		r.cluster.log.Error("statuses cannot be sent", "err", err)
 	case err == nil && before != nil && rest == 0:
 		r.cluster.log.Info("statuses are sent again")

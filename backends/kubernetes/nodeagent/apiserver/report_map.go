@@ -67,14 +67,14 @@ func (r *Reporter) sendEntry(ctx context.Context) (rest time.Duration, err error
 		}
 	case noRoom(err):
 		r.withhold(name, s)
-	case kubeclient.Missing(err):
+	case kubeclient.IsObjectNotFound(err):
 		s.sent = true // it was deleted
 		r.cluster.missing(name, s.uid)
 	case general(err):
 		s.due = r.now().Add(time.Millisecond) // after the others
 		return 0, err
 	default:
-		if kubeclient.Class(s.err) != kubeclient.Class(err) {
+		if kubeclient.ErrorClass(s.err) != kubeclient.ErrorClass(err) {
 			r.cluster.log.Error("status cannot be sent", "target", name, "err", err)
 		}
 		s.err, s.due = err, r.now().Add(max(kubeclient.RetryAfter(err), s.pause.Step()))

@@ -150,7 +150,7 @@ func (r *Reporter) sendState(ctx context.Context) (rest time.Duration, err error
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	switch {
-	case err != nil && !kubeclient.Missing(err):
+	case err != nil && !kubeclient.IsObjectNotFound(err):
 		return 0, err
 	case r.state.lost != now.lost: // the answer is about one that was deleted since
 		return 0, nil

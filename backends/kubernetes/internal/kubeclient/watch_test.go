@@ -20,9 +20,9 @@ import (
 	"github.com/tlspu/keel/test/kubetest"
 )
 
-// A watch and a list that are refused alternately are logged once.
+// Alternating list and watch denials are logged once.
 func TestFeed_explainsARightThatIsMissingByTheSameText(t *testing.T) {
-	f := feed{client: &Client{who: "agent"}, Feed: Feed{Resource: "secrets", Namespace: "default", Name: "db"}}
+	f := watcher{client: &Client{who: "agent"}, Watch: Watch{Resource: "secrets", Namespace: "default", Name: "db"}}
 	want := `give the agent's ServiceAccount get, list and watch on secrets default/db: secrets "db" is forbidden: User "keel" cannot read resource "secrets"`
 	for _, verb := range []string{"list", "watch"} {
 		err := f.explain(apierrors.NewForbidden(schema.GroupResource{Resource: "secrets"}, "db", fmt.Errorf(`User "keel" cannot %s resource "secrets"`, verb)))
@@ -34,7 +34,7 @@ func TestFeed_explainsARightThatIsMissingByTheSameText(t *testing.T) {
 
 // Every request to an unreachable API server gives the same text, so it is logged once.
 func TestFeed_explainsTheSameByTheSameText(t *testing.T) {
-	f := feed{client: &Client{who: "agent"}, Feed: Feed{Resource: "secrets", Namespace: "default", Name: "db"}}
+	f := watcher{client: &Client{who: "agent"}, Watch: Watch{Resource: "secrets", Namespace: "default", Name: "db"}}
 	refused := errors.New("dial tcp 127.0.0.1:6443: connect: connection refused")
 	for err, want := range map[error]string{
 		&url.Error{Op: "Get", URL: "https://127.0.0.1:6443/x?timeoutSeconds=306", Err: refused}:                    "read secrets default/db: dial tcp 127.0.0.1:6443: connect: connection refused",
@@ -52,7 +52,7 @@ func TestFeed_explainsTheSameByTheSameText(t *testing.T) {
 func TestFeed_listsTheNewestState(t *testing.T) {
 	for newest, want := range map[bool]string{false: "0", true: ""} {
 		api := kubetest.NewFake(kubetest.InOrder(kubetest.Refusal(403, "Forbidden", "no", "")))
-		f := feed{client: clientOf(t, api, options("", nil)), Feed: Feed{Group: v1alpha1.GroupVersion, Resource: "nodestates", Newest: newest, Heard: func(error) {}}}
+		f := watcher{client: clientOf(t, api, options("", nil)), Watch: Watch{Group: v1alpha1.GroupVersion, Resource: "nodestates", Newest: newest, OnResult: func(error) {}}}
 		_, _ = f.listWatch(t.Context()).ListWithContext(t.Context(), metav1.ListOptions{ResourceVersion: "0"})
 		request := api.Requests()[0]
 		at, err := url.Parse(request[strings.Index(request, "/"):])
@@ -62,11 +62,11 @@ func TestFeed_listsTheNewestState(t *testing.T) {
 	}
 }
 
-// The same refusal with different texts is logged once.
+// Errors of the same class are logged once.
 func TestLogChange_logsRepetitionsOnce(t *testing.T) {
 	nodes := schema.GroupResource{Resource: "nodes"}
-	list := &Forbidden{Text: "give it rights", Err: apierrors.NewForbidden(nodes, "n1", errors.New("cannot list"))}
-	watch := &Forbidden{Text: "give it rights", Err: apierrors.NewForbidden(nodes, "n1", errors.New("cannot watch"))}
+	list := &ForbiddenError{Text: "give it rights", Err: apierrors.NewForbidden(nodes, "n1", errors.New("cannot list"))}
+	watch := &ForbiddenError{Text: "give it rights", Err: apierrors.NewForbidden(nodes, "n1", errors.New("cannot watch"))}
 	reset, refused := errors.New("read nodes n1: connection reset by peer"), errors.New("read nodes n1: connection refused")
 	var log strings.Builder
 	logger := slog.New(slog.NewTextHandler(&log, nil))
@@ -91,8 +91,8 @@ func TestLogChange_logsRepetitionsOnce(t *testing.T) {
 	}
 }
 
-// The error of something that is not followed any more does not matter. At the end of the
-// program it still says why something was not sent.
+// A stopped watch drops its error. On shutdown the error is kept, to explain unsent
+// writes.
 func TestFollow_forgetsTheErrorWhenStopped(t *testing.T) {
 	for _, stopped := range []bool{true, false} {
 		synctest.Test(t, func(t *testing.T) {
@@ -100,9 +100,9 @@ func TestFollow_forgetsTheErrorWhenStopped(t *testing.T) {
 			c := clientOf(t, api, options("", nil))
 			ctx, end := context.WithCancel(t.Context())
 			defer end()
-			stop := c.Follow(ctx, Feed{Group: v1alpha1.GroupVersion, Resource: "nodestates", Name: "a", Example: &v1alpha1.NodeState{}, Store: &Single[v1alpha1.NodeState]{}})
+			stop := c.StartWatch(ctx, Watch{Group: v1alpha1.GroupVersion, Resource: "nodestates", Name: "a", Example: &v1alpha1.NodeState{}, Store: &ObjectStore[v1alpha1.NodeState]{}})
 			synctest.Wait()
-			if c.Trouble("nodestates a") == nil {
+			if c.LastError("nodestates a") == nil {
 				t.Error("no error")
 			}
 			if !stopped {
@@ -117,11 +117,11 @@ func TestFollow_forgetsTheErrorWhenStopped(t *testing.T) {
 	}
 }
 
-// A Feed that leads keeps others from listing everything again and again.
+// Relists are coalesced until the primary watch has its list.
 func TestRelist_waitsForTheLeadingFeed(t *testing.T) {
 	for _, leading := range []bool{false, true} {
 		c := clientOf(t, nil, options("", nil))
-		c.leading = leading
+		c.hasPrimary = leading
 		closed := func(epoch <-chan struct{}) bool {
 			select {
 			case <-epoch:

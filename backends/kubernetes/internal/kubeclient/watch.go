@@ -1,0 +1,277 @@
+package kubeclient
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"reflect"
+	"time"
+
+	"github.com/go-logr/logr"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/fields"
+	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/runtime/schema"
+	"k8s.io/apimachinery/pkg/watch"
+	"k8s.io/client-go/rest"
+	"k8s.io/client-go/tools/cache"
+	"k8s.io/klog/v2"
+	"k8s.io/utils/ptr"
+)
+
+// slack is how much earlier than requested a server may end a watch.
+const slack = 5 * time.Second
+
+var errNoResponse = unreachableError{errors.New("the API server did not answer, or closed the connection")}
+
+// Watch describes a resource, or a single object, to watch.
+type Watch struct {
+	Group     schema.GroupVersion
+	Resource  string // plural, such as "nodeconfigs"
+	Namespace string // empty for all namespaces or a cluster-scoped resource
+	Name      string // restricts the watch to one object
+	Example   runtime.Object
+	// Store receives the initial list and then the changes, from one goroutine. It may
+	// implement cache.TransformingStore. Use ObjectStore for a single object.
+	Store cache.ReflectorStore
+	// OnResult receives the result of every request. It defaults to Client.RecordResult.
+	OnResult func(error)
+	// Primary marks the one Watch whose new list completes a Relist.
+	Primary bool
+	// Newest makes the first list have the newest state, for those who act on what is not in
+	// it. The cache of one of several servers may be older.
+	Newest bool
+}
+
+// watcher is a running Watch.
+type watcher struct {
+	Watch
+	client       *Client
+	expires      time.Time // expected end of the last watch
+	disconnected bool      // the connection was lost since the last checkRollback
+}
+
+// StartWatch keeps a store up to date until ctx is cancelled or stop is called. It
+// resumes as soon as an unreachable server is back, backs off for up to a minute after an
+// error response, and relists if the server's state was rolled back.
+func (c *Client) StartWatch(ctx context.Context, spec Watch) (stop func()) {
+	resource, forget := spec.String(), spec.OnResult == nil
+	if spec.OnResult == nil {
+		spec.OnResult = func(err error) { c.RecordResult(resource, err) }
+	}
+	if spec.Primary {
+		c.mu.Lock()
+		c.hasPrimary = true
+		c.mu.Unlock()
+	}
+	watchCtx, stop := context.WithCancel(ctx)
+	c.running.Go(func() {
+		watcher{Watch: spec, client: c}.run(watchCtx)
+		if forget && ctx.Err() == nil { // a stopped watch no longer affects readiness
+			c.mu.Lock()
+			delete(c.errs, resource)
+			c.mu.Unlock()
+		}
+	})
+	return stop
+}
+
+// Wait blocks until all watches have exited. Cancel their contexts first.
+func (c *Client) Wait() { c.running.Wait() }
+
+func (f watcher) run(ctx context.Context) {
+	quiet := klog.New(logr.Discard().GetSink()) // errors go to OnResult
+	for ctx.Err() == nil {
+		round, end := context.WithCancel(klog.NewContext(ctx, quiet))
+		epoch := f.client.Epoch()
+		go func() {
+			select {
+			case <-epoch:
+				end()
+			case <-round.Done():
+			}
+		}()
+		r := cache.NewReflectorWithOptions(f.listWatch(round), f.Example, &rollbackGuard{ReflectorStore: f.Store, watcher: f}, cache.ReflectorOptions{Name: f.String(), Logger: &quiet})
+		r.RunWithContext(round)
+		end()
+	}
+}
+
+// String names the resource for messages.
+func (f Watch) String() string {
+	s := f.Resource
+	switch {
+	case f.Namespace != "" && f.Name != "":
+		s += " " + f.Namespace + "/" + f.Name
+	case f.Namespace != "" || f.Name != "":
+		s += " " + f.Namespace + f.Name
+	}
+	return s
+}
+
+// listWatch returns the reflector's requests. Lists use round, because the reflector
+// passes a context that is never cancelled.
+func (f watcher) listWatch(round context.Context) *cache.ListWatch {
+	request := func(options *metav1.ListOptions) *rest.Request {
+		if f.Name != "" {
+			options.FieldSelector = fields.OneTermEqualSelector(metav1.ObjectNameField, f.Name).String()
+		}
+		r := f.client.Group(f.Group).Get().Resource(f.Resource).SpecificallyVersionedParams(options, metav1.ParameterCodec, metav1.SchemeGroupVersion)
+		if f.Namespace != "" {
+			r.Namespace(f.Namespace)
+		}
+		return r.MaxRetries(0) // the reflector retries; built-in retries would hide the error for minutes
+	}
+	return &cache.ListWatch{
+		ListWithContextFunc: func(_ context.Context, options metav1.ListOptions) (list runtime.Object, err error) {
+			if f.Newest && options.ResourceVersion == "0" {
+				options.ResourceVersion = ""
+			}
+			err = f.retry(round, func() error {
+				list, err = request(&options).Do(round).Get()
+				return err
+			})
+			return list, err
+		},
+		WatchFuncWithContext: func(ctx context.Context, options metav1.ListOptions) (w watch.Interface, err error) {
+			options.Watch = true
+			f.disconnected = f.disconnected || f.client.now().Before(f.expires)
+			err = f.retry(ctx, func() error {
+				if err := f.checkRollback(ctx, options.ResourceVersion, request); err != nil {
+					return err
+				}
+				w, err = request(&options).Watch(ctx)
+				if err == nil && reflect.TypeOf(w) == reflect.TypeOf(watch.NewEmptyWatch()) {
+					w, err = nil, errNoResponse // client-go hides connection errors behind an empty watch
+				}
+				return err
+			})
+			f.expires = f.client.now().Add(time.Duration(ptr.Deref(options.TimeoutSeconds, 0))*time.Second - slack)
+			return w, err
+		},
+	}
+}
+
+// retry repeats a request as soon as an unreachable server is back, honouring
+// Retry-After. The reflector would instead relist after a backoff that grows with the
+// outage.
+func (f *watcher) retry(ctx context.Context, request func() error) error {
+	for {
+		err := request()
+		f.notify(ctx, err)
+		if ctx.Err() != nil || !isUnreachable(err) && !serverError(err) {
+			return err
+		}
+		f.disconnected = f.disconnected || isUnreachable(err)
+		Sleep(ctx, RetryAfter(err))
+		if down := f.client.WaitReady(ctx); ctx.Err() != nil || !down && !isUnreachable(err) {
+			return err
+		}
+	}
+}
+
+// checkRollback detects whether etcd was restored to an earlier version during an outage.
+// Such a server accepts a watch from the known version but sends nothing until it has
+// caught up.
+func (f *watcher) checkRollback(ctx context.Context, known string, request func(*metav1.ListOptions) *rest.Request) error {
+	if !f.disconnected || known == "" || known == "0" {
+		return nil
+	}
+	body, err := request(&metav1.ListOptions{Limit: 1}).Do(ctx).Raw()
+	if err != nil {
+		return err
+	}
+	var list metav1.PartialObjectMetadataList
+	if err := json.Unmarshal(body, &list); err != nil {
+		return fmt.Errorf("read the version of the list: %w", err)
+	}
+	f.disconnected = false
+	if Newer(known, list.ResourceVersion) {
+		f.client.Relist()
+	}
+	return nil
+}
+
+// notify reports the result of a request. Cancellations and expired versions are not
+// connection problems.
+func (f watcher) notify(ctx context.Context, err error) {
+	if ctx.Err() != nil || apierrors.IsResourceExpired(err) || apierrors.IsGone(err) {
+		return
+	}
+	f.OnResult(f.explain(err))
+}
+
+// rollbackGuard wraps a store and triggers a Relist when a resourceVersion goes
+// backwards.
+type rollbackGuard struct {
+	cache.ReflectorStore
+	watcher watcher
+	known   string // the latest resourceVersion
+}
+
+// Replace stores a list with its version.
+func (g *rollbackGuard) Replace(list []any, version string) error {
+	g.UpdateResourceVersion(version)
+	err := g.ReflectorStore.Replace(list, version)
+	if g.watcher.Primary {
+		g.watcher.client.listed()
+	}
+	return err
+}
+
+// UpdateResourceVersion records the version of an event.
+func (g *rollbackGuard) UpdateResourceVersion(version string) {
+	older := Newer(g.known, version)
+	g.known = version
+	if older {
+		g.watcher.client.Relist()
+	}
+}
+
+// Transformer returns the wrapped store's transformer, if any.
+func (g *rollbackGuard) Transformer() cache.TransformFunc {
+	if s, ok := g.ReflectorStore.(cache.TransformingStore); ok {
+		return s.Transformer()
+	}
+	return nil
+}
+
+// ObjectStore is the store for a Watch of one object. OnChange receives the object, or
+// nil if it does not exist. synced is true for a complete list and for a deletion.
+type ObjectStore[T any] struct {
+	OnChange func(object *T, synced bool)
+}
+
+// Add stores the object.
+func (s *ObjectStore[T]) Add(object any) error {
+	t, ok := object.(*T)
+	if !ok {
+		return fmt.Errorf("a %T came for a %T", object, t)
+	}
+	s.OnChange(t, false)
+	return nil
+}
+
+// Update is Add.
+func (s *ObjectStore[T]) Update(object any) error { return s.Add(object) }
+
+// Delete records that the object does not exist.
+func (s *ObjectStore[T]) Delete(any) error {
+	s.OnChange(nil, true)
+	return nil
+}
+
+// Replace stores a list with one object or none.
+func (s *ObjectStore[T]) Replace(list []any, _ string) error {
+	var t *T
+	if len(list) > 0 {
+		t, _ = list[0].(*T)
+	}
+	s.OnChange(t, true)
+	return nil
+}
+
+// Resync does nothing.
+func (s *ObjectStore[T]) Resync() error { return nil }
