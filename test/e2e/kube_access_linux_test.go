@@ -82,7 +82,7 @@ func TestKube_badAccess(t *testing.T) {
 		{
 			node: "foreign-1",
 			bad:  func(a *agent) { a.write("ca.crt", authority) },
-			what: "what=nodeconfigs", want: []string{"certificate is not of the authority that the agent was given"},
+			what: "what=nodeconfigs", want: []string{"certificate is not signed by the agent's configured CA"},
 			unready: true, // client-go reads it again every 5 minutes
 		},
 		{
@@ -138,7 +138,7 @@ func TestKube_missingKindsAndRights(t *testing.T) {
 
 	c.kubectl("", "delete", "crd", "nodeconfigs.keel.tlspu.io")
 	a.start()
-	a.refused("what=nodeconfigs", "read nodeconfigs: the API server does not know this resource: is the CRD installed, of this version?")
+	a.refused("what=nodeconfigs", "read nodeconfigs: resource not found; install the CRDs of this Keel version:")
 	install()
 	a.awaitReady()
 	c.apply("rights", fileSpec("/etc/rights", "one"))
@@ -206,7 +206,7 @@ func TestKube_outage(t *testing.T) {
 	if got := h.read("/run/web.running"); got != "version 1" || len(h.starts("web")) != starts+1 {
 		t.Errorf("the service runs with %q and was started %d times, want %d", got, len(h.starts("web")), starts+1)
 	}
-	if n := len(a.said.lines("API server can be read again", "what=nodeconfigs")); n != 1 {
+	if n := len(a.said.lines("API server reads recovered", "what=nodeconfigs")); n != 1 {
 		t.Errorf("it is said %d times that it can be read again\n%s", n, a.said)
 	}
 	c.say("%s", a.said)

@@ -194,7 +194,7 @@ func TestKube_anotherNodesName(t *testing.T) {
 
 	forger.node = "own-2" // the token is still that of own-1
 	forger.start()
-	const why = "node-name: own-2 is another node: the agent's token is bound to own-1"
+	const why = "node-name: own-2 does not match the agent's token, which is bound to own-1"
 	if err := forger.wait(); err == nil || len(forger.said.lines(why)) != 1 {
 		t.Errorf("it ended with %v and said\n%s", err, forger.said)
 	}

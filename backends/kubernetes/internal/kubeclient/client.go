@@ -14,6 +14,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"net/http"
 	"os"
 	"strings"
 	"sync"
@@ -26,6 +27,7 @@ import (
 	"k8s.io/client-go/tools/clientcmd"
 	"k8s.io/client-go/transport"
 	"k8s.io/utils/clock"
+	"sigs.k8s.io/controller-runtime/pkg/client"
 )
 
 // namespaceFile contains the namespace of the current pod.
@@ -33,7 +35,7 @@ const namespaceFile = "/var/run/secrets/kubernetes.io/serviceaccount/namespace"
 
 // ErrNotPod is returned when there is neither a kubeconfig nor an in-cluster
 // configuration.
-var ErrNotPod = errors.New("this is not a pod: name a file with kubeconfig")
+var ErrNotPod = errors.New("not running in a pod: set --kubeconfig")
 
 // Options configures a Client.
 type Options struct {
@@ -63,8 +65,9 @@ type Client struct {
 
 	who    string
 	log    *slog.Logger
-	groups map[schema.GroupVersion]*rest.RESTClient
-	bound  string // the Node that the token is bound to, if any
+	api    client.Client
+	groups map[schema.GroupVersion]*rest.RESTClient // for reflectors and non-resource URLs
+	bound  string                                   // the Node that the token is bound to, if any
 
 	probe   func(context.Context) error // returns nil if the server is ready
 	phase   time.Duration               // offset of the probes
@@ -82,26 +85,42 @@ type Client struct {
 // Connect returns a Client for the configuration that LoadConfig finds. It makes no
 // requests.
 func Connect(kubeconfig string, o Options) (*Client, error) {
-	if kubeconfig == "" {
-		config, err := rest.InClusterConfig()
-		if errors.Is(err, rest.ErrNotInCluster) {
-			return nil, ErrNotPod
-		}
-		if err != nil {
-			return nil, fmt.Errorf("read the pod's access to the API server: %w", err)
-		}
-		space, err := os.ReadFile(namespaceFile)
-		if err != nil && !errors.Is(err, os.ErrNotExist) {
-			return nil, err
-		}
-		return New(config, strings.TrimSpace(string(space)), o)
-	}
-	c, err := load(clientcmd.NewNonInteractiveDeferredLoadingClientConfig(
-		&clientcmd.ClientConfigLoadingRules{ExplicitPath: kubeconfig}, &clientcmd.ConfigOverrides{}), o)
+	config, namespace, err := LoadConfig(kubeconfig)
 	if err != nil {
-		return nil, fmt.Errorf("kubeconfig %s: %w", kubeconfig, err)
+		return nil, err
 	}
-	return c, nil
+	return New(config, namespace, o)
+}
+
+// LoadConfig loads a kubeconfig file, or the in-cluster configuration if the path is empty.
+// namespace is that of the current context or of the pod.
+func LoadConfig(kubeconfig string) (config *rest.Config, namespace string, err error) {
+	if kubeconfig == "" {
+		return inClusterConfig()
+	}
+	loader := clientcmd.NewNonInteractiveDeferredLoadingClientConfig(&clientcmd.ClientConfigLoadingRules{ExplicitPath: kubeconfig}, &clientcmd.ConfigOverrides{})
+	if config, err = loader.ClientConfig(); err == nil {
+		namespace, _, err = loader.Namespace()
+	}
+	if err != nil {
+		return nil, "", fmt.Errorf("kubeconfig %s: %w", kubeconfig, err)
+	}
+	return config, namespace, nil
+}
+
+func inClusterConfig() (*rest.Config, string, error) {
+	config, err := rest.InClusterConfig()
+	if errors.Is(err, rest.ErrNotInCluster) {
+		return nil, "", ErrNotPod
+	}
+	if err != nil {
+		return nil, "", fmt.Errorf("load in-cluster configuration: %w", err)
+	}
+	namespace, err := os.ReadFile(namespaceFile)
+	if err != nil && !errors.Is(err, os.ErrNotExist) {
+		return nil, "", err
+	}
+	return config, strings.TrimSpace(string(namespace)), nil
 }
 
 // Parse returns a Client for the content of a kubeconfig, as from a Secret. Whoever
@@ -156,6 +175,18 @@ func New(config *rest.Config, namespace string, o Options) (*Client, error) {
 	}
 	config.QPS = cmp.Or(o.Rate, 20)
 	config.Burst = int(5 * config.QPS)
+	config.ContentType = runtime.ContentTypeJSON
+	config.WarningHandler = rest.NoWarnings{}
+	httpClient, err := rest.HTTPClientFor(config)
+	if err != nil {
+		return nil, err
+	}
+	c.api, err = client.New(config, client.Options{
+		Scheme: o.Scheme, Mapper: staticMapper(), HTTPClient: &http.Client{Transport: noRetry{cmp.Or(httpClient.Transport, http.DefaultTransport)}},
+	})
+	if err != nil {
+		return nil, err
+	}
 	config.NegotiatedSerializer = serializer.NewCodecFactory(o.Scheme).WithoutConversion()
 	for _, gv := range o.Scheme.PrioritizedVersionsAllGroups() {
 		spec := rest.CopyConfig(config)
@@ -163,7 +194,7 @@ func New(config *rest.Config, namespace string, o Options) (*Client, error) {
 		if gv.Group == "" {
 			spec.APIPath = "/api"
 		}
-		group, err := rest.RESTClientFor(spec)
+		group, err := rest.RESTClientForConfigAndClient(spec, httpClient)
 		if err != nil {
 			return nil, err
 		}
@@ -183,7 +214,7 @@ func (c *Client) CheckNode(name string) error {
 	if c.bound == "" || c.bound == name {
 		return nil
 	}
-	return fmt.Errorf("node-name: %s is another node: the agent's token is bound to %s; give that name, or a token of a pod on %s", name, c.bound, name)
+	return fmt.Errorf("node-name: %s does not match the agent's token, which is bound to %s; use that name, or the token of a pod on %s", name, c.bound, name)
 }
 
 // boundTo returns the name of the Node in a token's claims, or "".

@@ -85,7 +85,8 @@ current-context: c
 				t.Fatal(err)
 			}
 			ask := func() error {
-				return client.Group(corev1.SchemeGroupVersion).Get().AbsPath("/version").Do(t.Context()).Error()
+				_, err := client.ServerVersion(t.Context())
+				return err
 			}
 			for range 2 { // client-go trusts a token that it has just read
 				if err := ask(); !apierrors.IsUnauthorized(err) {

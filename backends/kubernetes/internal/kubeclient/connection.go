@@ -8,8 +8,8 @@ import (
 	"net/url"
 	"time"
 
+	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
-	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apimachinery/pkg/util/wait"
 )
 
@@ -46,7 +46,7 @@ func phase(name string) time.Duration {
 func (c *Client) ready(ctx context.Context) error {
 	reqCtx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	err := c.Group(schema.GroupVersion{Version: "v1"}).Get().AbsPath("/readyz").MaxRetries(0).Do(reqCtx).Error()
+	err := c.groups[corev1.SchemeGroupVersion].Get().AbsPath("/readyz").MaxRetries(0).Do(reqCtx).Error()
 	if isUnreachable(err) || serverError(err) {
 		return err
 	}

@@ -51,9 +51,9 @@ func (c *Client) Err() error {
 func LogChange(log *slog.Logger, resource string, before, err error) {
 	switch {
 	case err != nil && ErrorClass(before) != ErrorClass(err):
-		log.Error("API server cannot be read", "what", resource, "err", err)
+		log.Error("failed to read from the API server", "resource", resource, "err", err)
 	case err == nil && before != nil:
-		log.Info("API server can be read again", "what", resource)
+		log.Info("API server reads recovered", "resource", resource)
 	}
 }
 
@@ -70,20 +70,23 @@ func (f watcher) explain(err error) error {
 		reason := strings.NewReplacer(" cannot list ", " cannot read ", " cannot watch ", " cannot read ").Replace(err.Error())
 		return &ForbiddenError{fmt.Sprintf("give the %s's ServiceAccount get, list and watch on %s: %s", f.client.who, f, reason), err}
 	case apierrors.IsUnauthorized(err):
-		return fmt.Errorf("read %s: the API server does not accept the %s's token: it has expired, or is of another cluster: %w", f, f.client.who, err)
+		return fmt.Errorf("read %s: the API server does not accept the %s's token, which has expired or belongs to another cluster: %w", f, f.client.who, err)
 	case apierrors.IsNotFound(err) && f.Namespace == "":
-		return fmt.Errorf("read %s: the API server does not know this resource: is the CRD installed, of this version? %w", f, err)
+		return fmt.Errorf("read %s: resource not found; install the CRDs of this Keel version: %w", f, err)
 	case errors.As(err, &unknown), errors.As(err, &wrong):
-		return fmt.Errorf("read %s: the API server's certificate is not of the authority that the %s was given: %w", f, f.client.who, err)
+		return fmt.Errorf("read %s: the API server's certificate is not signed by the %s's configured CA: %w", f, f.client.who, err)
 	}
 	if status := apierrors.APIStatus(nil); errors.As(err, &status) && status.Status().Code == http.StatusInternalServerError {
-		return fmt.Errorf("read %s: the API server has a problem: %w", f, err)
+		return fmt.Errorf("read %s: API server error: %w", f, err)
 	}
 	return fmt.Errorf("read %s: %w", f, err)
 }
 
 // StripURL removes the request URL, which varies between retries, from an error.
 func StripURL(err error) error {
+	if status, ok := errors.AsType[*apierrors.StatusError](err); ok {
+		return status
+	}
 	if request := (*url.Error)(nil); errors.As(err, &request) {
 		return unreachableError{request.Err}
 	}

@@ -3,9 +3,7 @@ package kubeclient
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"fmt"
-	"strings"
 	"sync"
 	"time"
 
@@ -14,9 +12,9 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/wait"
-	"k8s.io/client-go/rest"
+	"k8s.io/client-go/tools/record"
 	"k8s.io/client-go/tools/record/util"
-	"k8s.io/client-go/util/flowcontrol"
+	"sigs.k8s.io/controller-runtime/pkg/client"
 )
 
 const (
@@ -24,9 +22,6 @@ const (
 	maxQueue = 256
 	// correlatorSize is the number of recent Events kept for deduplication.
 	correlatorSize = 512
-	// An object may have burst Events of a type at once, and then perSecond.
-	burst     = 25
-	perSecond = 1. / 300
 	// maxForbidden limits the attempts after a 403. A starting server denies everything
 	// until its RBAC cache has synced.
 	maxForbidden = 4
@@ -56,8 +51,8 @@ type EventRecorder struct {
 
 // NewEventRecorder returns a recorder that calls onWrite for every write. Call Run to
 // start it.
-func NewEventRecorder(c *Client, source corev1.EventSource, wrote func(Outcome)) *EventRecorder {
-	return &EventRecorder{client: c, source: source, onWrite: wrote, backoff: Backoff(), queue: make(chan *corev1.Event, maxQueue)}
+func NewEventRecorder(c *Client, source corev1.EventSource, onWrite func(Outcome)) *EventRecorder {
+	return &EventRecorder{client: c, source: source, onWrite: onWrite, backoff: Backoff(), queue: make(chan *corev1.Event, maxQueue)}
 }
 
 // Event queues an Event for an object. It never blocks.
@@ -91,14 +86,14 @@ func (e *EventRecorder) Event(about corev1.ObjectReference, kind, reason, messag
 
 // Run sends Events until ctx is cancelled. Call it once.
 func (e *EventRecorder) Run(ctx context.Context) {
-	h := history{events: map[string]*corev1.Event{}, limits: map[string]flowcontrol.PassiveRateLimiter{}}
+	correlator := record.NewEventCorrelatorWithOptions(record.CorrelatorOptions{LRUCacheSize: correlatorSize})
 	for {
 		select {
 		case <-ctx.Done():
 			return
 		case event := <-e.queue:
-			if h.admits(event) {
-				e.send(ctx, event)
+			if correlated, err := correlator.EventCorrelate(event); err == nil && !correlated.Skip {
+				e.send(ctx, correlated)
 			} else {
 				e.onWrite(Withheld)
 			}
@@ -128,7 +123,7 @@ func (e *EventRecorder) Flush(ctx context.Context) error {
 }
 
 // send writes an Event, retrying transient errors.
-func (e *EventRecorder) send(ctx context.Context, event *corev1.Event) {
+func (e *EventRecorder) send(ctx context.Context, event *record.EventCorrelateResult) {
 	backoff := e.backoff
 	for tries := 1; ; tries++ {
 		err := e.write(ctx, event)
@@ -151,58 +146,22 @@ func (e *EventRecorder) recordResult(err error) {
 	e.mu.Unlock()
 	switch {
 	case err != nil && before == nil:
-		e.client.log.Error("Events cannot be sent, some may be lost", "err", err)
+		e.client.log.Error("failed to send Events; some may be dropped", "err", err)
 	case err == nil && before != nil:
-		e.client.log.Info("Events are sent again")
+		e.client.log.Info("Event delivery recovered")
 	}
 }
 
-// write creates an Event, or updates the existing one.
-func (e *EventRecorder) write(ctx context.Context, event *corev1.Event) error {
-	core := e.client.Group(corev1.SchemeGroupVersion)
-	do := func(request *rest.Request, verb string, content any) error {
-		body, err := json.Marshal(content)
-		if err != nil {
-			return err
-		}
-		_, err = e.client.Do(ctx, request.Namespace(event.Namespace).Resource("events").Body(body), verb, "events", "in namespace "+event.Namespace)
+// write creates an Event, or increments the count of an existing one.
+func (e *EventRecorder) write(ctx context.Context, c *record.EventCorrelateResult) error {
+	if c.Event.Count > 1 {
+		err := e.client.Patch(ctx, c.Event.DeepCopy(), client.RawPatch(types.StrategicMergePatchType, c.Patch))
 		e.onWrite(OutcomeOf(err))
-		return err
-	}
-	if event.Count > 1 {
-		err := do(core.Patch(types.MergePatchType).Name(event.Name), "patch", map[string]any{"count": event.Count, "lastTimestamp": event.LastTimestamp})
-		if err == nil || !IsObjectNotFound(err) { // the server deletes Events after an hour
+		if !IsObjectNotFound(err) { // Events expire after an hour
 			return err
 		}
 	}
-	return do(core.Post().SetHeader("Content-Type", "application/json"), "create", event)
-}
-
-// A history remembers Events, to count repetitions and to limit their number.
-type history struct {
-	events map[string]*corev1.Event
-	limits map[string]flowcontrol.PassiveRateLimiter
-}
-
-// admits reports whether an Event may be sent. It makes a repetition the same Event with
-// a higher count.
-func (h history) admits(event *corev1.Event) bool {
-	if len(h.events) >= correlatorSize {
-		clear(h.events)
-		clear(h.limits)
-	}
-	about := event.InvolvedObject
-	key := strings.Join([]string{about.Kind, about.Namespace, about.Name, string(about.UID), event.Type}, " ")
-	if h.limits[key] == nil {
-		h.limits[key] = flowcontrol.NewTokenBucketPassiveRateLimiter(perSecond, burst)
-	}
-	if !h.limits[key].TryAccept() {
-		return false
-	}
-	key += " " + event.Reason + " " + event.Message
-	if last := h.events[key]; last != nil {
-		event.Name, event.FirstTimestamp, event.Count = last.Name, last.FirstTimestamp, last.Count+1
-	}
-	h.events[key] = event
-	return true
+	err := e.client.Create(ctx, c.Event.DeepCopy())
+	e.onWrite(OutcomeOf(err))
+	return err
 }

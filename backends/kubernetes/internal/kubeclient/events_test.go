@@ -80,6 +80,7 @@ func TestEvents_sayWhatHappened(t *testing.T) {
 		}
 		when := metav1.Time{Time: began.Local()}
 		want := corev1.Event{
+			TypeMeta:       metav1.TypeMeta{APIVersion: "v1", Kind: "Event"},
 			ObjectMeta:     metav1.ObjectMeta{Name: event.Name, Namespace: "default"},
 			InvolvedObject: about("motd", "uid-a"),
 			Reason:         "Failed", Message: "read /etc/motd: permission denied", Type: "Warning", Count: 1,
@@ -162,7 +163,7 @@ func TestEvents_fail(t *testing.T) {
 					t.Errorf("requests at %s, want %s", got, tt.want)
 				}
 				got := d.log.Said()
-				if strings.Count(got, "\n") != 1 || !strings.Contains(got, "create events in namespace default: ") {
+				if strings.Count(got, "\n") != 1 || !strings.Contains(got, "create events default/") {
 					t.Errorf("log:\n%s", got)
 				}
 				if tt.name == "403" && !strings.Contains(got, "give the agent's ServiceAccount create on events, as deploy/kubernetes does") {
@@ -173,7 +174,7 @@ func TestEvents_fail(t *testing.T) {
 				if err := flush(t, e, time.Minute); err != nil {
 					t.Error(err)
 				}
-				if got := d.log.Said(); strings.Count(got, "\n") != 1 || !strings.Contains(got, "Events are sent again") {
+				if got := d.log.Said(); strings.Count(got, "\n") != 1 || !strings.Contains(got, "Event delivery recovered") {
 					t.Errorf("log:\n%s", got)
 				}
 			})
@@ -190,7 +191,7 @@ func TestEvents_areLimited(t *testing.T) {
 		if got := d.after(time.Second); len(got) != 1 || d.writes[Withheld] < maxQueue-1 {
 			t.Errorf("%d requests, metrics %v", len(got), d.writes)
 		}
-		if err := flush(t, e, time.Second); err == nil || !strings.Contains(err.Error(), "Events not sent: create events in namespace default: ") {
+		if err := flush(t, e, time.Second); err == nil || !strings.Contains(err.Error(), "Events not sent: create events default/") {
 			t.Error(err)
 		}
 		d.api.Say(echo)
@@ -202,7 +203,7 @@ func TestEvents_areLimited(t *testing.T) {
 		for i := range 100 {
 			e.Event(about("loud", "uid"), corev1.EventTypeNormal, "Changed", fmt.Sprint("configuration applied ", i))
 		}
-		if got := d.after(5 * time.Minute); len(got) != burst {
+		if got := d.after(5 * time.Minute); len(got) != 25 {
 			t.Errorf("%d requests", len(got))
 		}
 		for range 3 {

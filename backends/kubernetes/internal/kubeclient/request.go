@@ -3,14 +3,25 @@ package kubeclient
 import (
 	"context"
 	"fmt"
+	"net/http"
+	"path"
+	"strconv"
 	"strings"
 	"time"
 
 	"github.com/go-logr/logr"
+	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	"k8s.io/apimachinery/pkg/api/meta"
+	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apimachinery/pkg/util/wait"
+	"k8s.io/apimachinery/pkg/version"
+	"k8s.io/client-go/discovery"
 	"k8s.io/client-go/rest"
 	"k8s.io/klog/v2"
+	"sigs.k8s.io/controller-runtime/pkg/client"
+
+	"github.com/tlspu/keel/api/v1alpha1"
 )
 
 // Backoff returns the backoff for WaitRetry.
@@ -34,6 +45,90 @@ func (c *Client) Do(ctx context.Context, request *rest.Request, verb, resource, 
 		explained = fmt.Errorf("%w: give the %s's ServiceAccount %s on %s, as deploy/kubernetes does", explained, c.who, verb, resource)
 	}
 	return nil, explained
+}
+
+// staticMapper maps the kinds that agents use, so that the client needs no discovery.
+func staticMapper() meta.RESTMapper {
+	m := meta.NewDefaultRESTMapper(nil)
+	for _, kind := range []string{"ConfigMap", "Event", "Secret"} {
+		m.Add(corev1.SchemeGroupVersion.WithKind(kind), meta.RESTScopeNamespace)
+	}
+	for _, kind := range []string{"Namespace", "Node"} {
+		m.Add(corev1.SchemeGroupVersion.WithKind(kind), meta.RESTScopeRoot)
+	}
+	for _, kind := range []string{v1alpha1.Kind, "NodeState"} {
+		m.Add(v1alpha1.GroupVersion.WithKind(kind), meta.RESTScopeRoot)
+	}
+	return m
+}
+
+// Get reads an object from the API server.
+func (c *Client) Get(ctx context.Context, key client.ObjectKey, obj client.Object, opts ...client.GetOption) error {
+	return c.call(ctx, "get", "", key, obj, func(ctx context.Context) error { return c.api.Get(ctx, key, obj, opts...) })
+}
+
+// Create creates obj and updates it from the response.
+func (c *Client) Create(ctx context.Context, obj client.Object) error {
+	return c.call(ctx, "create", "", client.ObjectKeyFromObject(obj), obj, func(ctx context.Context) error { return c.api.Create(ctx, obj) })
+}
+
+// Patch patches obj and updates it from the response.
+func (c *Client) Patch(ctx context.Context, obj client.Object, patch client.Patch) error {
+	return c.call(ctx, "patch", "", client.ObjectKeyFromObject(obj), obj, func(ctx context.Context) error { return c.api.Patch(ctx, obj, patch) })
+}
+
+// PatchStatus is Patch for the status subresource.
+func (c *Client) PatchStatus(ctx context.Context, obj client.Object, patch client.Patch) error {
+	return c.call(ctx, "patch", "status", client.ObjectKeyFromObject(obj), obj, func(ctx context.Context) error { return c.api.Status().Patch(ctx, obj, patch) })
+}
+
+// call runs a request with a timeout. Its error names the object and any missing permission.
+func (c *Client) call(ctx context.Context, verb, subresource string, key client.ObjectKey, obj client.Object, request func(context.Context) error) error {
+	gvk, err := c.api.GroupVersionKindFor(obj)
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(klog.NewContext(ctx, logr.Discard()), requestTimeout)
+	defer cancel()
+	if err = request(ctx); err == nil {
+		return nil
+	}
+	plural, _ := meta.UnsafeGuessKindToResource(gvk)
+	resource := path.Join(plural.Resource, subresource)
+	err = fmt.Errorf("%s %s %s: %w", verb, resource, path.Join(key.Namespace, key.Name), StripURL(err))
+	if apierrors.IsForbidden(err) && strings.Contains(err.Error(), "cannot "+verb+" resource") { // RBAC, not admission
+		return fmt.Errorf("%w: give the agent's ServiceAccount %s on %s, as deploy/kubernetes does", err, verb, resource)
+	}
+	return err
+}
+
+// ServerVersion returns the version of the API server.
+func (c *Client) ServerVersion(ctx context.Context) (*version.Info, error) {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	info, err := discovery.NewDiscoveryClient(c.groups[corev1.SchemeGroupVersion]).ServerVersionWithContext(ctx)
+	if err != nil {
+		return nil, fmt.Errorf("get server version: %w", StripURL(err))
+	}
+	return info, nil
+}
+
+// noRetry turns a response with Retry-After into an error. client-go would repeat the
+// request ten times without backoff or jitter, which a fleet of agents must not do to an
+// overloaded server.
+type noRetry struct{ http.RoundTripper }
+
+func (t noRetry) RoundTrip(req *http.Request) (*http.Response, error) {
+	resp, err := t.RoundTripper.RoundTrip(req)
+	if err != nil {
+		return nil, err
+	}
+	seconds, err := strconv.Atoi(resp.Header.Get("Retry-After"))
+	if err != nil || resp.StatusCode < http.StatusTooManyRequests {
+		return resp, nil
+	}
+	_ = resp.Body.Close()
+	return nil, apierrors.NewGenericServerResponse(resp.StatusCode, req.Method, schema.GroupResource{}, "", "", seconds, false)
 }
 
 // Outcome is the result of a write, for metrics.

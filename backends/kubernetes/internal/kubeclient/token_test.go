@@ -27,7 +27,7 @@ func TestClient_checkNode(t *testing.T) {
 	}{
 		{"its own", rest.Config{BearerToken: bound}, "worker-1", ""},
 		{"another", rest.Config{BearerToken: bound}, "worker-2",
-			"node-name: worker-2 is another node: the agent's token is bound to worker-1; give that name, or a token of a pod on worker-2"},
+			"node-name: worker-2 does not match the agent's token, which is bound to worker-1; use that name, or the token of a pod on worker-2"},
 		{"another, by the file of a pod", rest.Config{BearerTokenFile: file}, "worker-2", "bound to worker-1"},
 		{"the file goes first", rest.Config{BearerToken: token(`{}`), BearerTokenFile: file}, "worker-2", "bound to worker-1"},
 		{"a file that is missing", rest.Config{BearerTokenFile: file + "x"}, "worker-2", ""},

@@ -24,7 +24,7 @@ import (
 // slack is how much earlier than requested a server may end a watch.
 const slack = 5 * time.Second
 
-var errNoResponse = unreachableError{errors.New("the API server did not answer, or closed the connection")}
+var errNoResponse = unreachableError{errors.New("the API server timed out or closed the connection")}
 
 // Watch describes a resource, or a single object, to watch.
 type Watch struct {
@@ -118,7 +118,7 @@ func (f watcher) listWatch(round context.Context) *cache.ListWatch {
 		if f.Name != "" {
 			options.FieldSelector = fields.OneTermEqualSelector(metav1.ObjectNameField, f.Name).String()
 		}
-		r := f.client.Group(f.Group).Get().Resource(f.Resource).SpecificallyVersionedParams(options, metav1.ParameterCodec, metav1.SchemeGroupVersion)
+		r := f.client.groups[f.Group].Get().Resource(f.Resource).SpecificallyVersionedParams(options, metav1.ParameterCodec, metav1.SchemeGroupVersion)
 		if f.Namespace != "" {
 			r.Namespace(f.Namespace)
 		}
@@ -248,7 +248,7 @@ type ObjectStore[T any] struct {
 func (s *ObjectStore[T]) Add(object any) error {
 	t, ok := object.(*T)
 	if !ok {
-		return fmt.Errorf("a %T came for a %T", object, t)
+		return fmt.Errorf("got %T, expected %T", object, t)
 	}
 	s.OnChange(t, false)
 	return nil

@@ -81,10 +81,10 @@ func TestLogChange_logsRepetitionsOnce(t *testing.T) {
 		got = append(got, strings.TrimSpace(line))
 	}
 	want := []string{
-		`"API server cannot be read" what="nodes n1" err="give it rights"`,
-		`"API server cannot be read" what="nodes n1" err="read nodes n1: connection reset by peer"`,
-		`"API server cannot be read" what="nodes n1" err=no`,
-		`"API server can be read again" what="nodes n1"`,
+		`"failed to read from the API server" what="nodes n1" err="give it rights"`,
+		`"failed to read from the API server" what="nodes n1" err="read nodes n1: connection reset by peer"`,
+		`"failed to read from the API server" what="nodes n1" err=no`,
+		`"API server reads recovered" what="nodes n1"`,
 	}
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Errorf("log (-want +got):\n%s", diff)

@@ -223,7 +223,7 @@ func TestCluster_troubles(t *testing.T) {
 		want   string
 	}{
 		{"another token", foreign, "does not accept the agent's token"},
-		{"another authority", &other, "is not of the authority that the agent was given"},
+		{"another authority", &other, "is not signed by the agent's configured CA"},
 		{"nobody there", &away, "connection refused"},
 	}
 	for _, tt := range tests {
@@ -280,7 +280,7 @@ func TestCluster_outage(t *testing.T) {
 
 func TestConnect_refuses(t *testing.T) {
 	t.Setenv("KUBERNETES_SERVICE_HOST", "")
-	for kubeconfig, want := range map[string]string{"": "this is not a pod", "/nonexistent": "kubeconfig /nonexistent: "} {
+	for kubeconfig, want := range map[string]string{"": "not running in a pod", "/nonexistent": "kubeconfig /nonexistent: "} {
 		if _, err := Connect(kubeconfig, "n1", "keel", nil); err == nil || !strings.HasPrefix(err.Error(), want) {
 			t.Errorf("%q: %v, want %s…", kubeconfig, err, want)
 		}
