@@ -73,10 +73,10 @@ func (c *checker) secrets() {
 	for _, name := range c.names("secrets") {
 		at := document.Path{"secrets", name}
 		if !slices.Contains(known, name) && !c.has("appliance") { // a manifest may declare more
-			c.conflict(at, "unknown secret; known are %s", strings.Join(known, ", "))
+			c.conflict(at, "unknown secret; valid keys are %s", strings.Join(known, ", "))
 		}
 		if name != "db_password" && slices.Contains(known, name) && c.text(at.Key("generate")...) == "true" && c.text("first_login_wizard") != "true" {
-			c.conflict(at.Key("generate"), "nobody could log in: set first_login_wizard to true, or use file")
+			c.conflict(at.Key("generate"), "the user could not log in: set first_login_wizard to true, or use file")
 		}
 	}
 }

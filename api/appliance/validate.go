@@ -110,7 +110,7 @@ func unknown(n *node, key string) string {
 	case near != "":
 		return "unknown key, is " + near + " meant? known are " + known
 	}
-	return "unknown key; known are " + known
+	return "unknown key; valid keys are " + known
 }
 
 func null(v *document.Value) bool { return v == nil || v.IsNull() }

@@ -27,7 +27,7 @@ func checkBreaks(text []byte) error {
 			line++
 		case '\r':
 			if !bytes.HasPrefix(text, []byte("\n")) {
-				return fmt.Errorf("line %d: holds a CR without LF, which YAML reads as LF; save the file with LF, or use contentBase64", line)
+				return fmt.Errorf("line %d: contains a CR without LF, which YAML reads as LF; save the file with LF, or use contentBase64", line)
 			}
 		case '\u0085', '\u2028', '\u2029':
 			return fmt.Errorf(`line %d: holds %U, which YAML reads as the end of a line; write "\u%04x" in double quotes, or use contentBase64`, line, r, r)
@@ -76,18 +76,18 @@ var (
 // explain returns a clearer error than the YAML parser's, without parts of the text,
 // which may contain a Secret.
 func explain(err error, text []byte) error {
-	said := strings.TrimPrefix(err.Error(), "yaml: ")
-	said = unknownAnchor.ReplaceAllString(said, "an alias (*) names no anchor; put a value that begins with * in quotes")
+	message := strings.TrimPrefix(err.Error(), "yaml: ")
+	message = unknownAnchor.ReplaceAllString(message, "an alias (*) names no anchor; put a value that begins with * in quotes")
 	advice := ""
 	switch {
-	case strings.HasSuffix(said, "cannot start any token"):
+	case strings.HasSuffix(message, "cannot start any token"):
 		advice = "; put a value that begins with @, ` or % in quotes"
-	case strings.HasSuffix(said, "did not find expected <document start>"):
+	case strings.HasSuffix(message, "did not find expected <document start>"):
 		advice = "; separate documents with ---"
-	case strings.HasSuffix(said, "found incompatible YAML document"):
+	case strings.HasSuffix(message, "found incompatible YAML document"):
 		advice = "; remove the %YAML directive"
 	}
-	if found := errorLine.FindStringSubmatch(said); found != nil && (strings.Contains(said, "tab character") || strings.Contains(said, "any token")) {
+	if found := errorLine.FindStringSubmatch(message); found != nil && (strings.Contains(message, "tab character") || strings.Contains(message, "any token")) {
 		number, _ := strconv.Atoi(found[1])     // digits, as the expression says
 		for at := number; at < number+3; at++ { // the parser's number may be too small
 			if bytes.Contains(indent(text, at), []byte("\t")) {
@@ -95,7 +95,7 @@ func explain(err error, text []byte) error {
 			}
 		}
 	}
-	return fmt.Errorf("not valid YAML: %s%s", said, advice)
+	return fmt.Errorf("not valid YAML: %s%s", message, advice)
 }
 
 // indent returns the spaces and tabs at the beginning of a line, counted from 1.

@@ -226,7 +226,7 @@ func (r *reader) known(key string, fields []field) string {
 			read = append(read, f.name)
 		}
 	}
-	list := "; known are " + strings.Join(read, ", ")
+	list := "; valid keys are " + strings.Join(read, ", ")
 	if near := Nearest(key, names); near != "" && !r.Secret {
 		return fmt.Sprintf(", is %s meant?%s", near, list[1:])
 	}
@@ -242,7 +242,7 @@ func (r *reader) keys(v *Value, path Path, each func(k, value *Value)) bool {
 	}
 	eachKey(v, path, r.fail, func(k, value *Value) {
 		if k.Tag == "!!merge" {
-			r.fail(k, WrongType, path, "merge keys (<<) are not taken here; write the keys themselves")
+			r.fail(k, WrongType, path, "merge keys (<<) are not supported here; write the keys out")
 			return
 		}
 		each(k, value)
@@ -261,7 +261,7 @@ func eachKey(v *Value, path Path, fail func(*Value, Code, Path, string), each fu
 		case e.Key.Kind != Scalar:
 			reason = "a key must be a string; put it in quotes"
 		case repeated:
-			reason, code, at = fmt.Sprintf("is there twice, first in line %d", first), Repeated, path.Key(e.Key.Text)
+			reason, code, at = fmt.Sprintf("is duplicated, first in line %d", first), Repeated, path.Key(e.Key.Text)
 		default:
 			lines[e.Key.Text] = e.Key.Line
 			each(e.Key, e.Value)
@@ -273,7 +273,7 @@ func eachKey(v *Value, path Path, fail func(*Value, Code, Path, string), each fu
 	}
 }
 
-// hint says how to write a value as a string. It repeats only short values, such as a
+// hint describes how to write a value as a string. It repeats only short values, such as a
 // mode, a port or a boolean: a longer one may be a secret.
 func (r *reader) hint(path Path, v *Value) string {
 	switch {

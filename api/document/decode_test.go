@@ -78,10 +78,10 @@ func TestDecode_problems(t *testing.T) {
 		{"required", "on: true\n", false, "line 1: text: is missing"},
 		{"null is not given", "text:\n", false, "line 1: text: is missing"},
 		{"unknown", "text: a\ntxt: b\n", false, "line 2: txt: unknown key, is text meant? known are text, on, count, port, map, list, pointer, every"},
-		{"unknown in a Secret", "text: a\nhunter2: b\n", true, "line 2: unknown key; known are text, on, count, port, map, list, pointer, every"},
+		{"unknown in a Secret", "text: a\nhunter2: b\n", true, "line 2: unknown key; valid keys are text, on, count, port, map, list, pointer, every"},
 		{"refused", "text: a\nstatus: {}\n", false, "line 2: status: is written by the agent"},
-		{"repeated", "text: a\ntext: b\n", false, "line 2: text: is there twice, first in line 1"},
-		{"repeated in a Secret", "text: a\nhunter2: a\nhunter2: b\n", true, "line 2: unknown key; known are text, on, count, port, map, list, pointer, every\nline 3: a key is there twice, first in line 2"},
+		{"repeated", "text: a\ntext: b\n", false, "line 2: text: is duplicated, first in line 1"},
+		{"repeated in a Secret", "text: a\nhunter2: a\nhunter2: b\n", true, "line 2: unknown key; valid keys are text, on, count, port, map, list, pointer, every\nline 3: a key is duplicated, first in line 2"},
 		{"in flow, with a column", "text: a\npointer: {nam: x, name: z}\n", false, "line 2, column 11: pointer.nam: unknown key, is name meant? known are name, tags"},
 		{"JSON", `{"text":"a","list":[{"name":1}]}`, false, `line 1, column 29: list[0].name: must be a string, write name: "1"`},
 		{"a number", "text: 1.10\n", false, `line 1: text: must be a string, write text: "1.10"`},
@@ -97,7 +97,7 @@ func TestDecode_problems(t *testing.T) {
 		{"a null in a map", "text: a\nmap:\n  k:\n", false, `line 3: map.k: must be a string, write k: ""`},
 		{"a key of a map that is no string", "text: a\nmap: {1: x}\n", false, "line 2, column 7: map: a key must be a string; put it in quotes"},
 		{"a key of a Secret that is a text", "text: a\nmap: {my pass phrase: 1}\n", true, "line 2, column 23: map: must be a string, put it in double quotes"},
-		{"merge", "text: a\n<<: {on: true}\n", false, "line 2: merge keys (<<) are not taken here; write the keys themselves"},
+		{"merge", "text: a\n<<: {on: true}\n", false, "line 2: merge keys (<<) are not supported here; write the keys out"},
 		{"a scalar of its own type", "text: a\nevery: 5\n", false, "line 2: every: must be a duration"},
 		{"all at once, in order", "txt: 1\ntext: 1\non: 1\n", false, "line 1: txt: unknown key, is text meant? known are text, on, count, port, map, list, pointer, every\n" +
 			`line 2: text: must be a string, write text: "1"` + "\nline 3: on: must be true or false"},
@@ -140,18 +140,18 @@ func TestLocate(t *testing.T) {
 	}
 	var into sample
 	read := decoder().Decode(v, &into)
-	var judged Problems
-	judged.Add(Path{"text"}, "is empty")
-	judged.Add(Path{"list"}.Item(1).Key("name"), "is bad")
-	judged.Add(Path{"list"}.Item(1).Key("tags").Item(0), "is worse")
-	judged.Add(Path{"list"}.Item(1).Key("gone"), "is not there")
-	judged.Add(Path{"map", "k.l"}, "has a dot")
+	var problems Problems
+	problems.Add(Path{"text"}, "is empty")
+	problems.Add(Path{"list"}.Item(1).Key("name"), "is bad")
+	problems.Add(Path{"list"}.Item(1).Key("tags").Item(0), "is worse")
+	problems.Add(Path{"list"}.Item(1).Key("gone"), "is not there")
+	problems.Add(Path{"map", "k.l"}, "has a dot")
 	want := `line 1: text: must be a string, write text: "1"
 line 4: list[1].name: is bad
 line 4: list[1].gone: is not there
 line 5, column 10: list[1].tags[0]: is worse
 line 7: map.k.l: has a dot`
-	if got := v.Locate(read, judged).Err(); got.Error() != want {
+	if got := v.Locate(read, problems).Err(); got.Error() != want {
 		t.Errorf("got\n%v\nwant\n%s", got, want)
 	}
 }
@@ -161,7 +161,7 @@ func TestMerged(t *testing.T) {
 		{"own key wins", "base: &b {x: 1, y: 2}\na: {<<: *b, y: 3}\n", "map[a:map[x:1 y:3] base:map[x:1 y:2]]", ""},
 		{"the first of several", "b: {<<: [{x: 1}, {x: 2, z: 3}]}\n", "map[b:map[x:1 z:3]]", ""},
 		{"no mapping", "b: {<<: 1}\n", "", "line 1, column 5: b: << takes a mapping or a list of mappings"},
-		{"repeated", "b: 1\nb: 2\n", "", "line 2: b: is there twice, first in line 1"},
+		{"repeated", "b: 1\nb: 2\n", "", "line 2: b: is duplicated, first in line 1"},
 		{"a tag", "b: !!set {x}\n", "", "line 1: b: has an unknown tag"},
 		{"a tag of a scalar", "b: !mine x\n", "", "line 1: b: is not a valid value of its tag; put a value that begins with ! in quotes"},
 		{"keys that are no strings", "1: a\ntrue: b\n", "map[1:a true:b]", ""},

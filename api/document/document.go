@@ -21,17 +21,7 @@ import (
 //
 // If any part of text is not valid YAML in UTF-8, or exceeds a limit, Read returns an
 // error and no documents: the rest may be incomplete. Errors contain no part of text.
-func Read(text []byte) ([]*Value, error) {
-	if short, blocks := cutBlocks(text); len(blocks) > 0 {
-		if docs, err := read(short, blocks); err == nil && len(blocks) == 0 {
-			return docs, nil
-		} // the parser did not find each block where it was cut, and as it was cut
-	}
-	return read(text, nil)
-}
-
-// read is Read for a text with cut blocks. It restores them and removes them from blocks.
-func read(text []byte, blocks map[int]block) (docs []*Value, err error) {
+func Read(text []byte) (docs []*Value, err error) {
 	if bytes.HasPrefix(text, []byte("\xff\xfe")) || bytes.HasPrefix(text, []byte("\xfe\xff")) {
 		return nil, errors.New("is UTF-16, not UTF-8")
 	}
@@ -47,7 +37,6 @@ func read(text []byte, blocks map[int]block) (docs []*Value, err error) {
 		} else if err != nil {
 			return nil, explain(err, text)
 		}
-		restore(top, blocks)
 		if err := (&measure{from: top.Line, sizes: map[*yaml.Node]int{}}).check(top); err != nil {
 			return nil, err
 		}
@@ -78,11 +67,11 @@ func (v *Value) items() (items []*Value, err error) {
 		Items      []*Value `json:"items"`
 	}
 	read := Decoder{Secret: true}.Decode(v, &list)
-	var judged Problems
+	var problems Problems
 	if len(list.Items) == 0 {
-		judged.Add(Path{"items"}, "is empty")
+		problems.Add(Path{"items"}, "is empty")
 	}
-	return list.Items, v.Locate(read, judged).Err()
+	return list.Items, v.Locate(read, problems).Err()
 }
 
 // ReadOne returns the only document of text, or nil if text is empty.
@@ -94,7 +83,7 @@ func ReadOne(text []byte) (*Value, error) {
 	case len(docs) == 0:
 		return nil, nil
 	case len(docs) > 1:
-		return nil, Problem{Code: Syntax, Line: docs[1].Line, Reason: "a second document begins; put it into a file of its own"}
+		return nil, Problem{Code: Syntax, Line: docs[1].Line, Reason: "unexpected second document; move it to a separate file"}
 	}
 	return docs[0], nil
 }

@@ -41,7 +41,7 @@ func escapeJSON(text []byte) []byte {
 	plain := make([]byte, 0, len(text))
 	for len(text) > 0 {
 		r, size := utf8.DecodeRune(text)
-		if unfit(r) {
+		if needsEscape(r) {
 			plain, text = fmt.Appendf(plain, `\u%04x`, r), text[size:]
 			continue
 		}
@@ -61,9 +61,9 @@ func escapeJSON(text []byte) []byte {
 	return plain
 }
 
-// unfit reports whether a JSON string may contain r, but a YAML string only as an
+// needsEscape reports whether a JSON string may contain r, but a YAML string only as an
 // escape: YAML refuses it or reads it as a line break.
-func unfit(r rune) bool {
+func needsEscape(r rune) bool {
 	switch r {
 	case '\u2028', '\u2029', '\ufeff', '\ufffe', '\uffff':
 		return true

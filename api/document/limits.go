@@ -21,11 +21,11 @@ const (
 
 // checkSize returns an error before parsing if a text may contain more than maxMarks
 // values. It counts the characters that begin or end a value, also in quotes and
-// in blocks that were not cut, which only the parser can distinguish. A %TAG directive is an error because the
-// parser compares each with all others.
+// block scalars, which only the parser can distinguish. A %TAG directive is an error
+// because parsing many of them takes quadratic time.
 func checkSize(text []byte) error {
 	if bytes.HasPrefix(text, []byte("%TAG")) || bytes.Contains(text, []byte("\n%TAG")) {
-		return errors.New("holds a %TAG directive; remove it, and the tags that need it")
+		return errors.New("contains a %TAG directive; remove it, and the tags that need it")
 	}
 	if len(text) <= maxMarks {
 		return nil
@@ -90,7 +90,7 @@ func (m *measure) alias(n *yaml.Node, depth int) (int, error) {
 	case n.Alias.Line < m.from:
 		return 0, fmt.Errorf("line %d: an alias names an anchor of another document", n.Line)
 	case known && size == 0:
-		return 0, fmt.Errorf("line %d: an alias stands for something that contains the alias itself", n.Line)
+		return 0, fmt.Errorf("line %d: an alias refers to itself", n.Line)
 	case known:
 		return size, nil
 	}

@@ -54,8 +54,8 @@ func (p Problem) Error() string {
 // Is reports whether target is the Code.
 func (p Problem) Is(target error) bool { return target == p.Code }
 
-// most is the maximum number of problems listed for a document.
-const most = 100
+// limit is the maximum number of problems listed for a document.
+const limit = 100
 
 // Problems are the errors in a document.
 type Problems []Problem
@@ -80,10 +80,10 @@ func (ps Problems) Err() error {
 		return cmp.Or(cmp.Compare(a.Line, b.Line), cmp.Compare(a.Column, b.Column))
 	})
 	var errs []error
-	for _, p := range sorted[:min(most, len(sorted))] {
+	for _, p := range sorted[:min(limit, len(sorted))] {
 		errs = append(errs, p)
 	}
-	if more := len(sorted) - most; more > 0 {
+	if more := len(sorted) - limit; more > 0 {
 		errs = append(errs, fmt.Errorf("and %d more errors", more))
 	}
 	return errors.Join(errs...)
@@ -92,10 +92,10 @@ func (ps Problems) Err() error {
 // Locate adds positions in the file to the problems of a typed value that was decoded
 // from v. It returns them together with the problems of reading. It omits problems of
 // values that could not be read.
-func (v *Value) Locate(read, judged Problems) Problems {
+func (v *Value) Locate(read, problems Problems) Problems {
 	all, finder := slices.Clone(read), finder{}
-	for _, p := range judged {
-		failed := slices.ContainsFunc(read[:min(most, len(read))], func(r Problem) bool {
+	for _, p := range problems {
+		failed := slices.ContainsFunc(read[:min(limit, len(read))], func(r Problem) bool {
 			return (r.Code == WrongType || r.Code == Missing) && p.Path.below(r.Path)
 		})
 		if failed {

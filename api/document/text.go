@@ -9,20 +9,20 @@ import (
 
 // Quote quotes a value for a message, and shortens a long one.
 func Quote(s string) string {
-	const most = 128
-	if len(s) > most {
-		return fmt.Sprintf("%q…", s[:most])
+	const limit = 128
+	if len(s) > limit {
+		return fmt.Sprintf("%q…", s[:limit])
 	}
 	return fmt.Sprintf("%q", s)
 }
 
 // Cut shortens s to at most most bytes, between two characters, and marks the cut.
-func Cut(s string, most int) string {
+func Cut(s string, limit int) string {
 	const mark = "…"
-	if len(s) <= most {
+	if len(s) <= limit {
 		return s
 	}
-	end := most - len(mark)
+	end := limit - len(mark)
 	for end > 0 && !utf8.RuneStart(s[end]) {
 		end--
 	}

@@ -123,14 +123,14 @@ func TestParse_refuses(t *testing.T) {
 		{"apiVersion", "keel/v1", "keel/v2", WrongKind, `line 1: apiVersion: "keel/v2" must be keel/v1`},
 		{"kind", "kind: Jail", "kind: Jale", WrongKind, `line 2: kind: "Jale" must be Jail`},
 		{"unknown field", "bridge: keel0", "bridge: keel0\n    mtu: 9000", document.Unknown,
-			"line 11: spec.network.mtu: unknown key; known are vnet, bridge, address"},
+			"line 11: spec.network.mtu: unknown key; valid keys are vnet, bridge, address"},
 		{"field of the control plane", "restartPolicy: Always", "restartPolicy: Always\n  replicateTo: 192.0.2.1:7622", document.Invalid,
 			"line 16: spec.replicateTo: this version does not replicate volumes; remove it"},
 		{"generation", "restartPolicy: Always", "restartPolicy: Always\n  generation: 3", document.Invalid,
 			"spec.generation: only a control plane sets the generation; remove it"},
-		{"merge key", "bridge: keel0", "bridge: keel0\n    <<: {vnet: true}", document.WrongType, "line 11: spec.network: merge keys (<<) are not taken here"},
+		{"merge key", "bridge: keel0", "bridge: keel0\n    <<: {vnet: true}", document.WrongType, "line 11: spec.network: merge keys (<<) are not supported here; write the keys out"},
 		{"field given twice", "bridge: keel0", "bridge: keel0\n    bridge: keel1", document.Repeated,
-			"line 11: spec.network.bridge: is there twice, first in line 10"},
+			"line 11: spec.network.bridge: is duplicated, first in line 10"},
 		{"missing field", "  restartPolicy: Always\n", "", document.Missing, "line 6: spec.restartPolicy: is missing"},
 		{"null for a required field", "image: base/15.0-postfix", "image:", document.Missing, "spec.image: is missing"},
 		{"missing part of a volume", "      size: 8G\n", "", document.Missing, "line 17: spec.volumes[0].size: is missing"},
@@ -226,7 +226,7 @@ func TestParse_refuses(t *testing.T) {
 			`spec.volumes[1].mountPath: "/var/spool" would hide spec.volumes[0], mounted at /var/spool/postfix before it`},
 
 		{"not YAML", "kind: Jail", "kind: [", document.Syntax, "not valid YAML: "},
-		{"two documents", "apiVersion", "a: b\n---\napiVersion", document.Syntax, "a second document begins; put it into a file of its own"},
+		{"two documents", "apiVersion", "a: b\n---\napiVersion", document.Syntax, "unexpected second document; move it to a separate file"},
 		{"a word", relay, "jail\n", document.WrongType, `line 1: must be a mapping of keys to values`},
 	}
 	for _, tt := range tests {

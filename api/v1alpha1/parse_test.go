@@ -137,9 +137,9 @@ func TestParseNodeConfig_refuses(t *testing.T) {
 			"line 3, column 21: metadata.nane: unknown key, is name meant? known are name, labels, annotations, creationTimestamp, generation, resourceVersion, uid\n" +
 				"line 6: spec.parms: unknown key, is params meant? known are type, params, services, reload, interval, nodeSelector, configMaps, secrets, suspend\n" +
 				"line 7: sepc: unknown key, is spec meant? known are apiVersion, kind, metadata, spec"},
-		{"a key twice", head + "spec:\n  type: file\n  type: package\n", "line 6: spec.type: is there twice, first in line 5"},
-		{"a parameter twice", head + "spec:\n  type: file\n  params:\n    path: /a\n    path: /b\n", "line 8: spec.params.path: is there twice, first in line 7"},
-		{"a merge key", head + "spec:\n  type: file\n  params:\n    <<: {path: /a}\n", "line 7: spec.params: merge keys (<<) are not taken here; write the keys themselves"},
+		{"a key twice", head + "spec:\n  type: file\n  type: package\n", "line 6: spec.type: is duplicated, first in line 5"},
+		{"a parameter twice", head + "spec:\n  type: file\n  params:\n    path: /a\n    path: /b\n", "line 8: spec.params.path: is duplicated, first in line 7"},
+		{"a merge key", head + "spec:\n  type: file\n  params:\n    <<: {path: /a}\n", "line 7: spec.params: merge keys (<<) are not supported here; write the keys out"},
 		{"a key that is a number", head + "spec:\n  type: file\n  params:\n    1: a\n", "line 7: spec.params: a key must be a string; put it in quotes"},
 		{"nothing but a kind", "kind: NodeConfig\n", "line 1: apiVersion: is missing\nline 1: metadata: is missing\nline 1: spec: is missing"},
 		{"another version", "apiVersion: keel.tlspu.io/v1\nkind: NodeConfig\nmetadata: {name: a}\nspec: {type: file}\n",
@@ -199,7 +199,7 @@ func TestParseNodeConfig_refuses(t *testing.T) {
 		{"a long template of a unit", head + "spec: {type: file, services: ['{{" + strings.Repeat("a", 1024) + "']}\n",
 			"line 4, column 31: spec.services[0]: the template is too long, at most 1024 characters"},
 		{"a selector that is none", head + "spec: {type: file, nodeSelector: {role: web}}\n",
-			"line 4, column 35: spec.nodeSelector.role: unknown key; known are matchLabels, matchExpressions"},
+			"line 4, column 35: spec.nodeSelector.role: unknown key; valid keys are matchLabels, matchExpressions"},
 		{"an operator that is none", head + "spec: {type: file, nodeSelector: {matchExpressions: [{key: a, operator: in, values: [b]}]}}\n",
 			`line 4, column 34: spec.nodeSelector: "in" is not a valid label selector operator`},
 		{"a label that is a number", head + "spec: {type: file, nodeSelector: {matchLabels: {rack: 7}}}\n",
@@ -211,7 +211,7 @@ func TestParseNodeConfig_refuses(t *testing.T) {
 				`line 6, column 94: spec.configMaps[2].name: "b_" is not a valid name: use lower case letters, digits, '-' and '.', at most 253 characters` + "\n" +
 				`line 6, column 134: spec.configMaps[3].as: "e-f" is not a valid name in templates: use letters, digits and '_', begin with no digit, at most 63 characters` + "\n" +
 				`line 9, column 33: spec.secrets[1].as: "c" is there twice` + "\n" +
-				`line 10, column 36: spec.secrets[2].key: unknown key; known are namespace, name, as, optional` + "\n" +
+				`line 10, column 36: spec.secrets[2].key: unknown key; valid keys are namespace, name, as, optional` + "\n" +
 				`line 10, column 54: spec.secrets[2].optional: must be true or false`},
 		{"more references than allowed", head + "spec: {type: file, secrets: [" + manyRefs(65) + "]}\n", "line 4, column 29: spec.secrets: holds 65, at most 64"},
 	} {

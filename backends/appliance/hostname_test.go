@@ -117,7 +117,7 @@ func TestReadFQDN_live(t *testing.T) {
 		want                string
 	}{
 		{"answers", "", "blog.example.org\n", nil, "blog.example.org"},
-		{"answers with more", "", "/usr/lib/x.sh: 12: not found\n", nil, "malformed: " + none + "gave no usable answer" + writes},
+		{"output exceeds", "", "/usr/lib/x.sh: 12: not found\n", nil, "malformed: " + none + "gave no usable answer" + writes},
 		{"hosts has a short name first", "127.0.1.1 blog\n", "blog.example.org\n", nil, "blog.example.org"},
 		{"answers the short name", "", "blog\n", nil, "absent: " + none + `answered "blog"` + writes},
 		{"answers nothing", "", "", nil, "absent: " + none + `answered ""` + writes},

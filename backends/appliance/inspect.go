@@ -126,7 +126,7 @@ func (m machine) inspect(ctx context.Context, secrets string) (i inspection, err
 			return i, nil
 		}
 		if !i.drop(problems[0]) {
-			return i, fmt.Errorf("the document is invalid (a defect in Keel; please report it): %w", problems[0])
+			return i, fmt.Errorf("the document is invalid (a bug in Keel; please report it): %w", problems[0])
 		}
 	}
 }

@@ -100,7 +100,7 @@ func (m machine) readAll(ctx context.Context, all []reader) (found [][]reading, 
 		path := strings.Split(all[i].path, ".")
 		defer func() {
 			if recover() != nil {
-				found[i] = []reading{unread(&drift.Unknown{Kind: drift.Bug, Reason: "its reader stopped: a defect in Keel, please report it"}, path...)}
+				found[i] = []reading{unread(&drift.Unknown{Kind: drift.Bug, Reason: "its reader stopped: a bug in Keel, please report it"}, path...)}
 			}
 		}()
 		if problem != nil {

@@ -43,7 +43,7 @@ it until it succeeds or its handler gives up. Standard error has the reason.
 Other documents do not wait for it.
 
 After the first signal (Ctrl-C, SIGTERM, a closed terminal) Keel completes the
-current step and begins no other. It lists the rest as "not begun". A second
+current step and begins no other. It lists the rest as "not started". A second
 signal kills the process. In both cases the next apply continues.`,
 		Example: "  keel apply -f /etc/keel/nodeconfigs --dry-run\n" +
 			"  keel apply -f motd.yaml --root /mnt/debian -o json",

@@ -295,7 +295,7 @@ func TestApply_waitsForTheLockAsLongAsItMay(t *testing.T) {
 	}
 	code, out, _ := b.run("apply", "-f", file, "--root", b.dir, "--lock-timeout", "60ms")
 	want := fmt.Sprintf("error     a: the lock of root %s is held by process %d (another run), waited 60ms for it: "+
-		"run again when that has ended, or wait longer with --lock-timeout\n", b.dir, os.Getpid())
+		"retry when it is released, or wait longer with --lock-timeout\n", b.dir, os.Getpid())
 	if code != 16 || out != want {
 		t.Errorf("exit %d, want 16; out %q", code, out)
 	}

@@ -26,7 +26,7 @@ func TestApply_interruptFinishesTheStepAndBeginsNoOther(t *testing.T) {
 	if code != 130 || errs != "Interrupted\n" {
 		t.Errorf("exit %d, want 130; err %q", code, errs)
 	}
-	if want := "changed   a\nnot begun b\nnot begun " + file + " document 3\n"; out != want {
+	if want := "changed   a\nnot started b\nnot started " + file + " document 3\n"; out != want {
 		t.Errorf("out %q, want %q", out, want)
 	}
 	if diff := cmp.Diff(map[string]string{"a": "one"}, b.have); diff != "" {
@@ -41,7 +41,7 @@ func TestApply_interruptInTheFirstLook(t *testing.T) {
 	b.looking = interrupt
 	file := b.write("notes.yaml", "kind: Note\nname: a\nwant: one\n")
 	code, out, _ := b.run("apply", "-f", file, "--root", b.dir, "-o", "json")
-	if code != 130 || !strings.Contains(out, `"result": "not begun"`) || !strings.Contains(out, `"not_begun": 1`) || len(b.have) > 0 {
+	if code != 130 || !strings.Contains(out, `"result": "not started"`) || !strings.Contains(out, `"not_begun": 1`) || len(b.have) > 0 {
 		t.Errorf("exit %d, out %s, changed %v", code, out, b.have)
 	}
 }

@@ -35,11 +35,11 @@ func TestRestarts(t *testing.T) {
 		{
 			name: "broken", args: "restarts", records: map[string]string{"sshd.json": `{"phase":"restarting"}`}, code: 2,
 			stdout: "NAME  PHASE   UNITS   RECORD\nsshd  broken  (none)  /var/lib/keel/restart/sshd.json\n",
-			errs:   "nobody knows what to restart", left: []string{"sshd.json"},
+			errs:   "phase restarting without units", left: []string{"sshd.json"},
 		},
 		{
 			name: "json", args: "restarts -o json", records: map[string]string{"web.json": web, "x.json": ""}, code: 2,
-			stdout: `"phase": "broken"`, errs: "x.json: holds no record", left: []string{"web.json", "x.json"},
+			stdout: `"phase": "broken"`, errs: "x.json: invalid record", left: []string{"web.json", "x.json"},
 		},
 		{name: "json of none", args: "restarts -o json", stdout: "{\n  \"restarts\": []\n}\n"},
 		{

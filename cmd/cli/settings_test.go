@@ -176,12 +176,12 @@ func TestSettings_invalid(t *testing.T) {
 		},
 		{
 			name: "a second document", file: "serve:\n---\nnote-agent:\n  dir: /x\n", want: 2,
-			wantErr: "Error: settings file: FILE: line 3: a second document begins; put it into a file of its own\n",
+			wantErr: "Error: settings file: FILE: line 3: unexpected second document; move it to a separate file\n",
 		},
 		{
 			name: "keys that come twice", file: "note-agent:\n  dir: /x\n  dir: /y\nserve:\n  a: 1\n  a: 2\n", want: 2,
-			wantErr: "Error: settings file: FILE: line 3: note-agent.dir: is there twice, first in line 2\n" +
-				"Error: settings file: FILE: line 6: serve.a: is there twice, first in line 5\n",
+			wantErr: "Error: settings file: FILE: line 3: note-agent.dir: is duplicated, first in line 2\n" +
+				"Error: settings file: FILE: line 6: serve.a: is duplicated, first in line 5\n",
 		},
 		{
 			name: "a key that is no text", file: "note-agent:\n  1: x\n", want: 3,

@@ -110,7 +110,7 @@ func TestMain_signalLetsTheStepFinish(t *testing.T) {
 			if state.ExitCode() != 130 {
 				t.Errorf("%s; %s", state, c.err.String())
 			}
-			if out != "finished\nchanged   a\nnot begun b\n" {
+			if out != "finished\nchanged   a\nnot started b\n" {
 				t.Errorf("standard output %q", out)
 			}
 			if got := c.err.String(); got != "Interrupted\n" {
@@ -138,7 +138,7 @@ func TestMain_signalEndsReading(t *testing.T) {
 // yet.
 func TestMain_signalEndsJudging(t *testing.T) {
 	for command, want := range map[string]string{
-		"apply":    "not begun stdin document 1\nnot begun stdin document 2\n",
+		"apply":    "not started stdin document 1\nnot started stdin document 2\n",
 		"diff":     "",
 		"validate": "",
 	} {

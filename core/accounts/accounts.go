@@ -89,7 +89,7 @@ func (a List) ID(who string) (int, error) {
 	if digits.MatchString(who) {
 		return Number(who)
 	}
-	err := error(&nobody{a.source.noun, a.files})
+	err := error(&notFoundError{a.source.noun, a.files})
 	for entry := range a.Entries() {
 		if entry[0] != who {
 			continue
@@ -103,14 +103,14 @@ func (a List) ID(who string) (int, error) {
 	return 0, err
 }
 
-// nobody is the error for a missing account.
-type nobody struct{ noun, files string }
+// notFoundError is the error for a missing account.
+type notFoundError struct{ noun, files string }
 
-func (e *nobody) Error() string {
+func (e *notFoundError) Error() string {
 	return fmt.Sprintf("is no %s in %s: create it first, or give the number", e.noun, e.files)
 }
 
-func (e *nobody) Is(target error) bool { return target == fs.ErrNotExist }
+func (e *notFoundError) Is(target error) bool { return target == fs.ErrNotExist }
 
 // Name returns the name for an ID, or the ID itself if no name resolves to it.
 func (a List) Name(id int) string {
@@ -160,7 +160,7 @@ func Number(s string) (int, error) {
 	}
 	n, err := strconv.ParseUint(s, 10, 32)
 	if err != nil || n > maxID {
-		return 0, fmt.Errorf("is higher than any can be (%d)", uint64(maxID))
+		return 0, fmt.Errorf("exceeds the highest valid ID (%d)", uint64(maxID))
 	}
 	return int(n), nil
 }

@@ -18,7 +18,7 @@ type Key struct {
 
 var keyKind = regexp.MustCompile(`^(ssh|ecdsa|sk-ssh|sk-ecdsa)-[A-Za-z0-9@.-]+$`)
 
-// ParseKey splits a line as sshd does: options may contain blanks in quotes.
+// ParseKey splits a line as sshd does: options may contain whitespace in quotes.
 func ParseKey(line string) (k Key, ok bool) {
 	k.Line = strings.TrimSpace(line)
 	rest := k.Line
@@ -42,8 +42,8 @@ func ParseKey(line string) (k Key, ok bool) {
 	return k, true
 }
 
-// Complete reports whether the blob is a whole key of its kind: texts with their lengths
-// before them, of which the first is the kind.
+// Complete reports whether the blob is a well-formed key of the stated type (RFC 4253,
+// section 6.6).
 func (k Key) Complete() bool {
 	blob, err := base64.StdEncoding.DecodeString(k.Blob)
 	fields := 0
@@ -61,7 +61,7 @@ func (k Key) Complete() bool {
 func (k Key) String() string {
 	blob, err := base64.StdEncoding.DecodeString(k.Blob)
 	if k.Kind == "" || err != nil {
-		return "a line that is no key"
+		return "an invalid key line"
 	}
 	sum := sha256.Sum256(blob)
 	return k.Kind + " SHA256:" + base64.RawStdEncoding.EncodeToString(sum[:])

@@ -15,25 +15,24 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Streams connects a command to somebody who uses it. Out and Err are required, and written at
-// the same time.
+// Streams are the standard streams of an interactive command. Out and Err are required
+// and are written concurrently.
 type Streams struct {
-	// In is copied until it ends or the command has ended. The copying may still wait
-	// for In after that: close what is behind it.
+	// In is copied until EOF or until the command exits. A read may still be blocked after
+	// that, so the caller must close the source.
 	In       io.Reader // nil: empty
 	Out, Err io.Writer
-	// Terminal, if set, gives the command a terminal, whose output goes to Out. Each Size
-	// from the channel becomes the terminal's; one that waits there is the first.
+	// Terminal, if set, allocates a pseudo-terminal whose output goes to Out, and delivers
+	// resize events. A value that is already queued sets the initial size.
 	Terminal <-chan Size
 }
 
 // Size is the size of a terminal in characters.
 type Size struct{ Rows, Columns uint16 }
 
-// An Attacher runs a command for somebody who uses it, and returns its exit status: 128
-// plus the signal's number after a signal. Of c it uses Argv and Env. It returns when all
-// output of the command was read. The command is killed when ctx ends; there is no other
-// time limit.
+// An Attacher runs an interactive command and returns its exit status, or 128 plus the
+// signal number. It uses only c.Argv and c.Env, and returns once all output has been
+// copied. The command is killed when ctx is done; there is no other timeout.
 type Attacher interface {
 	Attach(ctx context.Context, c Cmd, s Streams) (status int, err error)
 }
@@ -41,13 +40,13 @@ type Attacher interface {
 // Attach runs c. See Attacher.
 func (e Exec) Attach(ctx context.Context, c Cmd, s Streams) (status int, err error) {
 	if len(c.Argv) == 0 || c.Argv[0] == "" {
-		return 0, errors.New("run: there is no command to run")
+		return 0, errors.New("run: empty command")
 	}
 	if s.In == nil {
 		s.In = strings.NewReader("")
 	}
 	child := prepare(c)
-	var l line
+	var l stdio
 	defer func() { closeAll(l.in, l.out, l.err) }()
 	if s.Terminal == nil {
 		err = l.pipes(child)
@@ -69,14 +68,14 @@ func (e Exec) Attach(ctx context.Context, c Cmd, s Streams) (status int, err err
 		}
 	}()
 	if s.Terminal != nil {
-		go follow(s.Terminal, l.in, ended)
+		go forwardResizes(s.Terminal, l.in, ended)
 	}
-	shown := l.showAll(s)
+	shown := l.copyOutputs(s)
 	killed := killWhenDone(ctx, child.Process.Pid, 0, ended)
 	err = child.Wait()
 	close(ended)
 	cut := <-killed
-	l.end()
+	l.stopCopying()
 	select {
 	case <-shown:
 	case <-ctx.Done():
@@ -91,28 +90,28 @@ func (e Exec) Attach(ctx context.Context, c Cmd, s Streams) (status int, err err
 	return exitCode(child.ProcessState), nil
 }
 
-// A line connects a command and its user. For a terminal in and out are the same, and err
-// is nil.
-type line struct {
+// A stdio holds the pipes or terminal of an attached command. With a terminal, in and out
+// are the same file and err is nil.
+type stdio struct {
 	in, out, err *os.File
 	child        []*os.File // the command's ends
 }
 
-func (l *line) pipes(child *exec.Cmd) error {
+func (l *stdio) pipes(child *exec.Cmd) error {
 	stdin, in, err1 := os.Pipe()
 	out, stdout, err2 := os.Pipe()
-	said, stderr, err3 := os.Pipe()
-	*l = line{in, out, said, []*os.File{stdin, stdout, stderr}}
+	output, stderr, err3 := os.Pipe()
+	*l = stdio{in, out, output, []*os.File{stdin, stdout, stderr}}
 	child.Stdin, child.Stdout, child.Stderr = stdin, stdout, stderr
 	return errors.Join(err1, err2, err3)
 }
 
-func (l *line) terminal(child *exec.Cmd, sizes <-chan Size) error {
+func (l *stdio) terminal(child *exec.Cmd, sizes <-chan Size) error {
 	user, program, err := openTerminal()
 	if err != nil {
 		return fmt.Errorf("open a terminal: %w", err)
 	}
-	*l = line{in: user, out: user, child: []*os.File{program}}
+	*l = stdio{in: user, out: user, child: []*os.File{program}}
 	child.Stdin, child.Stdout, child.Stderr = program, program, program
 	child.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Setctty: true}
 	select {
@@ -123,15 +122,16 @@ func (l *line) terminal(child *exec.Cmd, sizes <-chan Size) error {
 	return nil
 }
 
-// showAll copies the output at the speed of its readers. Then it closes the channel.
-func (l *line) showAll(s Streams) <-chan struct{} {
+// copyOutputs copies stdout and stderr, and closes the returned channel when both are
+// drained.
+func (l *stdio) copyOutputs(s Streams) <-chan struct{} {
 	var copying sync.WaitGroup
 	if l.err == nil {
-		copying.Go(func() { show(s.Out, l.out) })
+		copying.Go(func() { copyOutput(s.Out, l.out) })
 	} else {
 		// A command whose reader is gone gets SIGPIPE.
-		copying.Go(func() { show(s.Out, l.out); closeAll(l.out) })
-		copying.Go(func() { show(s.Err, l.err); closeAll(l.err) })
+		copying.Go(func() { copyOutput(s.Out, l.out); closeAll(l.out) })
+		copying.Go(func() { copyOutput(s.Err, l.err); closeAll(l.err) })
 	}
 	shown := make(chan struct{})
 	go func() {
@@ -141,32 +141,30 @@ func (l *line) showAll(s Streams) <-chan struct{} {
 	return shown
 }
 
-// end lets show finish after the end of the command.
-func (l *line) end() {
+// stopCopying unblocks the output copiers after the command has exited.
+func (l *stdio) stopCopying() {
 	for _, f := range []*os.File{l.out, l.err} {
 		_ = f.SetReadDeadline(time.Unix(1, 0)) // in the past; fails for nil
 	}
 }
 
-// show copies output until no process can write more, or after end for a limited time: see
-// rest.
-func show(to io.Writer, from *os.File) {
+// copyOutput copies output until EOF or, once the command has exited, until the drain timeout.
+func copyOutput(to io.Writer, from *os.File) {
 	_, err := io.Copy(to, from)
 	if errors.Is(err, os.ErrDeadlineExceeded) {
-		_, _ = io.Copy(to, &rest{from, outputDelay})
+		_, _ = io.Copy(to, &drainReader{from, outputDelay})
 	}
 }
 
-// A rest is the output after the end of a command. What the command has said is there
-// already. Other processes may still write: it waits for them, in total, for the time that is
-// left. Time that its reader needs does not count.
-type rest struct {
+// A drainReader reads the remaining output after a command has exited. Background processes may
+// hold the pipe open, so the total time spent waiting for data is limited.
+type drainReader struct {
 	from *os.File
 	left time.Duration
 }
 
-func (r *rest) Read(p []byte) (n int, err error) {
-	began := time.Now() //nolint:forbidigo // a deadline of the system
+func (r *drainReader) Read(p []byte) (n int, err error) {
+	began := time.Now() //nolint:forbidigo // I/O deadlines use the real clock
 	if err := r.from.SetReadDeadline(began.Add(r.left)); err != nil {
 		return 0, err
 	}
@@ -177,12 +175,12 @@ func (r *rest) Read(p []byte) (n int, err error) {
 
 func closeAll(files ...*os.File) {
 	for _, f := range files {
-		_ = f.Close() // also of nil
+		_ = f.Close() // safe on a nil file
 	}
 }
 
-// follow gives a terminal its sizes until the command has ended.
-func follow(sizes <-chan Size, terminal *os.File, ended <-chan struct{}) {
+// forwardResizes applies resize events to the terminal until the command exits.
+func forwardResizes(sizes <-chan Size, terminal *os.File, ended <-chan struct{}) {
 	for {
 		select {
 		case size := <-sizes:
@@ -202,8 +200,8 @@ func resize(terminal *os.File, size Size) {
 	}
 }
 
-// terminalFiles returns both ends of a terminal whose user's end is open already. It
-// closes that after an error.
+// terminalFiles returns both sides of the pseudo-terminal whose master is fd. It closes
+// fd on error.
 func terminalFiles(fd int) (user, program *os.File, err error) {
 	number, err := unix.IoctlGetInt(fd, unix.TIOCGPTN)
 	if err == nil {

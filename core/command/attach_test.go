@@ -20,10 +20,10 @@ func attach(t *testing.T, s command.Streams, script string) (status int, err err
 }
 
 func TestAttach_streams(t *testing.T) {
-	var out, said bytes.Buffer
-	status, err := attach(t, command.Streams{In: strings.NewReader("a b"), Out: &out, Err: &said}, "cat; echo $TERM >&2; exit 3")
-	if err != nil || status != 3 || out.String() != "a b" || said.String() != "dumb\n" {
-		t.Errorf("status %d, output %q, error output %q, %v", status, &out, &said, err)
+	var out, output bytes.Buffer
+	status, err := attach(t, command.Streams{In: strings.NewReader("a b"), Out: &out, Err: &output}, "cat; echo $TERM >&2; exit 3")
+	if err != nil || status != 3 || out.String() != "a b" || output.String() != "dumb\n" {
+		t.Errorf("status %d, output %q, error output %q, %v", status, &out, &output, err)
 	}
 }
 
@@ -51,7 +51,7 @@ func TestAttach_terminal(t *testing.T) {
 	}
 }
 
-// TestAttach_slowReader: what the command has said is not lost if somebody reads it late.
+// TestAttach_slowReader: what the command has said is not lost if someone reads it late.
 func TestAttach_slowReader(t *testing.T) {
 	for name, terminal := range map[string]chan command.Size{"pipes": nil, "terminal": make(chan command.Size)} {
 		t.Run(name, func(t *testing.T) {
@@ -74,7 +74,7 @@ func TestAttach_slowReader(t *testing.T) {
 	}
 }
 
-// TestAttach_noReader: a command ends when nobody reads its output any more.
+// TestAttach_noReader: a command exits when nobody reads its output any more.
 func TestAttach_noReader(t *testing.T) {
 	gone, user := io.Pipe()
 	_ = gone.Close()

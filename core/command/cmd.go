@@ -25,13 +25,19 @@ type Cmd struct {
 }
 
 // A Runner runs one command and returns its standard output. A non-zero exit code gives
-// an *ExitError together with the output. Any other error means that there is no
-// answer: the command did not run, was killed, or was cancelled. That error is
+// an *ExitError together with the output. Any other error means that there is no response:
+// the command did not run, was killed, or was cancelled. That error is
 // fs.ErrNotExist if the machine does not have the command, and context.DeadlineExceeded
 // after a timeout.
 type Runner interface {
 	Run(ctx context.Context, c Cmd) (stdout []byte, err error)
 }
+
+// RunnerFunc adapts a function to a Runner.
+type RunnerFunc func(context.Context, Cmd) ([]byte, error)
+
+// Run calls f.
+func (f RunnerFunc) Run(ctx context.Context, c Cmd) ([]byte, error) { return f(ctx, c) }
 
 // ExitError is the error of a command that ran and failed.
 type ExitError struct {
@@ -40,17 +46,20 @@ type ExitError struct {
 	Stderr string // last 4 KiB
 }
 
+// ErrorOutput returns Stderr, for packages that cannot import this one.
+func (e *ExitError) ErrorOutput() string { return e.Stderr }
+
 // Error returns the arguments, the exit code and the end of standard error.
 func (e *ExitError) Error() string {
 	text := fmt.Sprintf("run %s: exit status %d", e.Cmd, e.Code)
-	if said := lastLines(e.Stderr, maxSaid); said != "" {
-		text += ": " + said
+	if output := lastLines(e.Stderr, maxErrorOutput); output != "" {
+		text += ": " + output
 	}
 	return text
 }
 
-// maxSaid is the maximum length of standard error in an error's text, in bytes.
-const maxSaid = 512
+// maxErrorOutput is the maximum length of standard error in an error's text, in bytes.
+const maxErrorOutput = 512
 
 // maxLine is the maximum length of a command in an error's text, in bytes.
 const maxLine = 300
@@ -63,7 +72,7 @@ func (c Cmd) String() string {
 		if i > 0 {
 			b.WriteByte(' ')
 		}
-		if word == "" || strings.ContainsFunc(word, unclear) {
+		if word == "" || strings.ContainsFunc(word, needsQuotes) {
 			word = strconv.Quote(word)
 		}
 		b.WriteString(word)
@@ -80,7 +89,7 @@ func (c Cmd) GoString() string { return "command.Cmd(" + c.String() + ")" }
 // LogValue keeps Env and Stdin out of logs.
 func (c Cmd) LogValue() slog.Value { return slog.StringValue(c.String()) }
 
-func unclear(r rune) bool {
+func needsQuotes(r rune) bool {
 	return unicode.IsSpace(r) || !unicode.IsPrint(r) || r == '"' || r == '\'' || r == '\\' || r == '`'
 }
 

@@ -1,4 +1,4 @@
-// Package command runs commands on a machine; no other package does. Commands are
-// argument vectors with a deadline and limited output. Queries are separate from
-// changes. Runners provides the ways into the root of a machine.
+// Package command runs external commands on a host, directly, in a chroot or in the
+// namespaces of PID 1. Every command has a timeout and an output limit, and is marked as
+// either a read-only query or a change. No other package starts processes.
 package command

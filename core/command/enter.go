@@ -6,11 +6,11 @@ import "fmt"
 // It wraps no error: a file missing on the way in does not mean that the command is
 // missing.
 type EntryError struct {
-	Into string // a root or a namespace
-	Why  string // the reason and advice
+	Into   string // a root or a namespace
+	Reason string // the reason and advice
 }
 
-func (e *EntryError) Error() string { return fmt.Sprintf("enter %s: %s", e.Into, e.Why) }
+func (e *EntryError) Error() string { return fmt.Sprintf("enter %s: %s", e.Into, e.Reason) }
 
 // privileges is the advice if PID 1's namespaces cannot be entered.
 const privileges = "give the pod hostPID and privileged, or use exec mode chroot"

@@ -8,7 +8,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// canEnter says whether this system has namespaces.
+// canEnter reports whether this system has namespaces.
 const canEnter = true
 
 // A namespace of the host that commands run in.
@@ -63,7 +63,7 @@ func enter(process string, start func() error) error {
 // startInside moves this thread into the namespaces and calls start.
 func startInside(process string, start func() error) error {
 	refused := func(name string, err error) error {
-		return &EntryError{Into: "the " + name + " namespace of " + process, Why: err.Error() + ": " + privileges}
+		return &EntryError{Into: "the " + name + " namespace of " + process, Reason: err.Error() + ": " + privileges}
 	}
 	// Open all first: inside, /proc may differ or be missing.
 	var inside []*os.File

@@ -225,7 +225,7 @@ func TestEnter_movesNoOtherThread(t *testing.T) {
 	}
 }
 
-// A failed entry never looks like an answer of the machine.
+// A failed entry never looks like a response of the machine.
 func TestEnter_failure(t *testing.T) {
 	process := newHost(t, "")
 	broken := t.TempDir()

@@ -28,12 +28,12 @@ const (
 // systemPath is the PATH for commands, on this machine and in a root.
 const systemPath = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 
-// Exec runs commands. The zero value runs them on this machine; Runners returns those
-// that run them in another root or in the namespaces of PID 1.
+// Exec runs commands. The zero value runs them on the local machine. Use At or Host to
+// run them in another root or in the namespaces of PID 1.
 //
 // A command gets LC_ALL=C, empty standard input, a small environment, / as working
 // directory and its own process group. PATH is searched where the command runs. When
-// ctx ends or the time is up, the whole group is killed; a Finish command only when the
+// ctx is done or the time is up, the whole group is killed; a Finish command only when the
 // time is up. Exec keeps 1 MiB of standard output: more is an error for a Query, and is
 // dropped for other commands. A background process that holds standard output open does
 // not block Run. If Exec cannot enter the root or namespaces, the error is an
@@ -53,15 +53,15 @@ type Exec struct {
 func (e Exec) Run(ctx context.Context, c Cmd) ([]byte, error) {
 	switch {
 	case len(c.Argv) == 0 || c.Argv[0] == "":
-		return nil, errors.New("run: there is no command to run")
+		return nil, errors.New("run: empty command")
 	case c.Unit != "" && !c.Finish:
 		return nil, fmt.Errorf("run %s: only a Finish command can be unit %s", c, c.Unit)
 	case c.Unit != "" && c.Stdin != nil:
-		return nil, fmt.Errorf("run %s: unit %s has no standard input to give it", c, c.Unit)
+		return nil, fmt.Errorf("run %s: unit %s does not support standard input", c, c.Unit)
 	case c.Live && e.root != "":
 		return nil, fmt.Errorf("run %s: %w", c, &EntryError{
-			Into: "root " + e.root,
-			Why:  "chroot does not reach the system that runs there: use exec mode nsenter, or run keel on that system itself",
+			Into:   "root " + e.root,
+			Reason: "a chroot cannot control the running system: use exec mode nsenter, or run keel on that system itself",
 		})
 	}
 	if err := ctx.Err(); err != nil {
@@ -84,7 +84,7 @@ func (e Exec) run(ctx context.Context, c Cmd) ([]byte, error) {
 }
 
 // runUntil runs c as a child process. It stops it for a timeout when deadline ends, and
-// for a cancellation when ctx ends. deadline is derived from ctx.
+// for a cancellation when ctx is done. deadline is derived from ctx.
 func (e Exec) runUntil(ctx, deadline context.Context, c Cmd) ([]byte, error) {
 	// Not wrapped: a missing /dev/null is not a missing command.
 	null, err := os.Open(os.DevNull)
@@ -120,11 +120,11 @@ func (e Exec) runUntil(ctx, deadline context.Context, c Cmd) ([]byte, error) {
 	cut := <-killed
 	switch {
 	case c.Query && stdout.over:
-		return nil, fmt.Errorf("run %s: it answers with more than %d bytes, and a cut answer is none", c, maxStdout)
+		return nil, fmt.Errorf("run %s: output exceeds %d bytes", c, maxStdout)
 	case cut && ctx.Err() != nil:
 		return nil, fmt.Errorf("run %s: %w", c, ctx.Err())
 	case cut:
-		return nil, overdue(c)
+		return nil, timeoutError(c)
 	}
 	return e.result(c, err, stdout, stderr)
 }
@@ -136,7 +136,7 @@ func (e Exec) result(c Cmd, err error, stdout *head, stderr *tail) ([]byte, erro
 		if log == nil {
 			log = slog.Default()
 		}
-		log.Warn("a command left a process behind that holds its output", "command", c)
+		log.Warn("a background process is holding the command's output open", "command", c)
 		err = nil
 	}
 	exit := new(exec.ExitError)
@@ -188,11 +188,11 @@ func startHere(child *exec.Cmd) error {
 	return child.Start()
 }
 
-// startInRoot starts the child in e.root. The system does not say whether the root or
+// startInRoot starts the child in e.root. The system does not report whether the root or
 // the program is missing. So both are checked first, and later errors are not wrapped.
 func (e Exec) startInRoot(child *exec.Cmd) error {
 	refused := func(why string) error {
-		return &EntryError{Into: "root " + e.root, Why: why}
+		return &EntryError{Into: "root " + e.root, Reason: why}
 	}
 	switch info, err := os.Stat(e.root); {
 	case err != nil:
@@ -229,12 +229,12 @@ func timeout(c Cmd) time.Duration {
 	return queryTimeout
 }
 
-// overdue returns the error for a timeout.
-func overdue(c Cmd) error {
-	return fmt.Errorf("run %s: it did not end within %s: %w", c, timeout(c), context.DeadlineExceeded)
+// timeoutError returns the error for a timeout.
+func timeoutError(c Cmd) error {
+	return fmt.Errorf("run %s: timed out after %s: %w", c, timeout(c), context.DeadlineExceeded)
 }
 
-// killWhenDone kills the process group when ctx ends, unless ended is closed first.
+// killWhenDone kills the process group when ctx is done, unless ended is closed first.
 // With a grace period the group first gets TERM. After its last signal it sends whether
 // it killed the group.
 func killWhenDone(ctx context.Context, group int, grace time.Duration, ended <-chan struct{}) <-chan bool {

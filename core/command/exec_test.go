@@ -64,8 +64,8 @@ func TestExec_cannotRun(t *testing.T) {
 		absent  bool // fs.ErrNotExist
 		wantErr string
 	}{
-		{"nothing", Exec{}, Cmd{}, false, "there is no command to run"},
-		{"an empty name", Exec{}, Cmd{Argv: []string{""}}, false, "there is no command to run"},
+		{"nothing", Exec{}, Cmd{}, false, "empty command"},
+		{"an empty name", Exec{}, Cmd{Argv: []string{""}}, false, "empty command"},
 		{"no such command", Exec{}, Cmd{Argv: []string{"keel-none"}}, true, "run keel-none: there is no command keel-none in /usr/local/sbin:"},
 		{"no such path", Exec{}, Cmd{Argv: []string{"/nowhere/keel-none"}}, true, "run /nowhere/keel-none: "},
 		{"not executable", Exec{}, Cmd{Argv: []string{plain}}, false, "permission denied"},
@@ -78,7 +78,7 @@ func TestExec_cannotRun(t *testing.T) {
 		{"no such command in a root", Exec{root: empty}, Cmd{Argv: []string{"true"}}, true, "run true: there is no command true in /usr/local/sbin:"},
 		{"no such path in a root", Exec{root: empty}, Cmd{Argv: []string{"/bin/true"}}, true, "run /bin/true: lstat " + empty + "/bin: no such file"},
 		{"a unit that is no transaction", Exec{}, Cmd{Argv: []string{"true"}, Unit: "u"}, false, "only a Finish command can be unit u"},
-		{"a unit with input", Exec{}, Cmd{Argv: []string{"true"}, Unit: "u", Finish: true, Stdin: []byte("x")}, false, "has no standard input"},
+		{"a unit with input", Exec{}, Cmd{Argv: []string{"true"}, Unit: "u", Finish: true, Stdin: []byte("x")}, false, "does not support standard input"},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
@@ -103,7 +103,7 @@ func TestExec_outputIsCapped(t *testing.T) {
 	}
 	endless := Cmd{Argv: []string{"cat", "/dev/zero"}, Query: true}
 	started := time.Now()
-	if out, err = (Exec{}).Run(t.Context(), endless); err == nil || !strings.Contains(err.Error(), "a cut answer is none") || out != nil {
+	if out, err = (Exec{}).Run(t.Context(), endless); err == nil || !strings.Contains(err.Error(), " bytes") || out != nil {
 		t.Errorf("query: got %d bytes, %v, want an error", len(out), err)
 	}
 	if took := time.Since(started); took > soon {
@@ -134,7 +134,7 @@ func TestExec_childThatKeepsStdoutOpen(t *testing.T) {
 	if took := time.Since(started); took > soon {
 		t.Errorf("took %s", took)
 	}
-	if !strings.Contains(log.String(), "holds its output") || !strings.Contains(log.String(), "sleep 60") {
+	if !strings.Contains(log.String(), "a background process is holding the command's output open") || !strings.Contains(log.String(), "sleep 60") {
 		t.Errorf("log: got %q, want it said", log.String())
 	}
 	out, err = e.Run(t.Context(), sh(`sleep 60 & echo $!; exit 7`))
@@ -167,7 +167,7 @@ func TestExec_overdue(t *testing.T) {
 	c := Cmd{Argv: []string{"sleep", "60"}, Timeout: 300 * time.Millisecond}
 	started := time.Now()
 	_, err := Exec{}.Run(t.Context(), c)
-	if !errors.Is(err, context.DeadlineExceeded) || !strings.Contains(err.Error(), "it did not end within 300ms") {
+	if !errors.Is(err, context.DeadlineExceeded) || !strings.Contains(err.Error(), "timed out after 300ms") {
 		t.Errorf("got %v, want it overdue", err)
 	}
 	if took := time.Since(started); took > soon {
@@ -261,7 +261,7 @@ func awaitFile(t *testing.T, path string) []byte {
 	return content
 }
 
-// awaitGone waits until the process has ended; a zombie counts as ended.
+// awaitGone waits until the process has exited; a zombie counts as ended.
 func awaitGone(t *testing.T, pid string) {
 	t.Helper()
 	n, err := strconv.Atoi(strings.TrimSpace(pid))

@@ -2,7 +2,7 @@ package command
 
 import "bytes"
 
-// head keeps the first max bytes written to it. over says that there were more; full,
+// head keeps the first max bytes written to it. over reports that there were more; full,
 // if set, is then called.
 type head struct {
 	max  int

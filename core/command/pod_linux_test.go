@@ -75,7 +75,7 @@ func reachHost(t *testing.T, mode string, run command.Runner) {
 }
 
 // unitThatRuns checks that a command returns at once if its unit is running, and that
-// the name is free as soon as the unit has ended.
+// the name is free as soon as the unit has exited.
 func unitThatRuns(t *testing.T, run command.Runner) {
 	unit := func(script string) error {
 		_, err := run.Run(t.Context(), command.Cmd{Argv: []string{"sh", "-c", script}, Finish: true, Unit: "keel-test"})

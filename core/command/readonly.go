@@ -14,7 +14,7 @@ func NewReadOnly(r Runner) ReadOnly { return ReadOnly{next: r} }
 // Run runs a query. It returns an error for any other command.
 func (r ReadOnly) Run(ctx context.Context, c Cmd) ([]byte, error) {
 	if !c.Query {
-		return nil, fmt.Errorf("run %s: refused: only commands that read are allowed here", c)
+		return nil, fmt.Errorf("run %s: refused: only read-only commands are allowed here", c)
 	}
 	return r.next.Run(ctx, c)
 }

@@ -32,7 +32,7 @@ func TestRecorded_contract(t *testing.T) {
 	})
 }
 
-func TestPass_contract(t *testing.T) {
+func TestCache_contract(t *testing.T) {
 	contract.Runner(t, func(*testing.T, []recorded.Exchange) command.Runner { return command.NewCache(command.Exec{}) })
 }
 

@@ -23,31 +23,31 @@ const (
 // command for one machine must not run on another.
 //
 // An unknown mode is an error at once. A mode that does not work here, such as chroot
-// without uid 0, is an *EntryError of each command, so a caller without commands needs no
+// without root, is an *EntryError of each command, so a caller without commands needs no
 // working mode. Each command is checked again, because roots are mounted and unmounted.
 func At(root, mode string) (Runner, error) {
-	return reach{pid1: "/proc/1", namespaces: canEnter, isRoot: os.Geteuid() == 0}.at(root, mode)
+	return platform{pid1: "/proc/1", namespaces: canEnter, isRoot: os.Geteuid() == 0}.at(root, mode)
 }
 
 // Host returns the Runner for the machine of PID 1, whatever root this process has: for a pod
-// with hostPID that is its host. Commands enter PID 1's namespaces, which requires uid 0, or
+// with hostPID that is its host. Commands enter PID 1's namespaces, which requires root, or
 // run directly if this process is in them.
 func Host() Runner {
 	const pid1 = "/proc/1"
 	if isIn(pid1) {
 		return Exec{}
 	}
-	return machine{reach{pid1: pid1, namespaces: canEnter, isRoot: os.Geteuid() == 0}, pid1 + "/root", Nsenter}
+	return rootRunner{platform{pid1: pid1, namespaces: canEnter, isRoot: os.Geteuid() == 0}, pid1 + "/root", Nsenter}
 }
 
-// reach describes what this machine allows commands to do.
-type reach struct {
+// platform describes which exec modes the local system supports.
+type platform struct {
 	pid1       string // PID 1's directory in /proc
 	namespaces bool   // supported by this system
 	isRoot     bool
 }
 
-func (w reach) at(root, mode string) (Runner, error) {
+func (w platform) at(root, mode string) (Runner, error) {
 	modes := []string{Auto, Direct, Chroot, Nsenter}
 	if !slices.Contains(modes, mode) {
 		return nil, fmt.Errorf("exec mode %q: want one of %s", mode, strings.Join(modes, ", "))
@@ -59,16 +59,16 @@ func (w reach) at(root, mode string) (Runner, error) {
 	if err != nil {
 		return nil, fmt.Errorf("exec mode %s: root %s: %w", mode, root, err)
 	}
-	return machine{w, path, mode}, nil
+	return rootRunner{w, path, mode}, nil
 }
 
-// A machine runs commands in a root.
-type machine struct {
-	reach      reach
+// A rootRunner runs commands in a root.
+type rootRunner struct {
+	reach      platform
 	root, mode string
 }
 
-func (m machine) Run(ctx context.Context, c Cmd) ([]byte, error) {
+func (m rootRunner) Run(ctx context.Context, c Cmd) ([]byte, error) {
 	e, err := m.reach.exec(m.root, m.mode)
 	if err != nil {
 		return nil, fmt.Errorf("run %s: %w", c, err)
@@ -77,9 +77,9 @@ func (m machine) Run(ctx context.Context, c Cmd) ([]byte, error) {
 }
 
 // exec returns the Exec for a clean absolute root, or an *EntryError.
-func (w reach) exec(root, mode string) (Exec, error) {
+func (w platform) exec(root, mode string) (Exec, error) {
 	refused := func(format string, args ...any) (Exec, error) {
-		return Exec{}, &EntryError{Into: "root " + root, Why: fmt.Sprintf(format, args...)}
+		return Exec{}, &EntryError{Into: "root " + root, Reason: fmt.Sprintf(format, args...)}
 	}
 	shared, sharedErr := sameFile(root, filepath.Join(w.pid1, "root"))
 	if mode == Auto {

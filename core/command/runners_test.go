@@ -18,15 +18,15 @@ func TestAt(t *testing.T) {
 	if err := os.Symlink("/", link); err != nil {
 		t.Fatal(err)
 	}
-	privileged := reach{pid1: pid1, namespaces: true, isRoot: true}
-	user := reach{pid1: "/nowhere", namespaces: true}
-	alone := reach{pid1: "/nowhere", namespaces: true, isRoot: true}
-	freebsd := reach{pid1: pid1, isRoot: true}
+	privileged := platform{pid1: pid1, namespaces: true, isRoot: true}
+	user := platform{pid1: "/nowhere", namespaces: true}
+	alone := platform{pid1: "/nowhere", namespaces: true, isRoot: true}
+	freebsd := platform{pid1: pid1, isRoot: true}
 	entering := Exec{process: pid1, booted: filepath.Join(pid1, "root/run/systemd/system")}
 
 	tests := []struct {
 		name       string
-		reach      reach
+		reach      platform
 		root, mode string
 		want       Exec
 		wantErr    string // of the first command
@@ -67,7 +67,7 @@ func TestAt(t *testing.T) {
 				wantError(t, err, tt.wantErr)
 				return
 			}
-			if got, err := tt.reach.exec(run.(machine).root, tt.mode); got != tt.want || err != nil {
+			if got, err := tt.reach.exec(run.(rootRunner).root, tt.mode); got != tt.want || err != nil {
 				t.Errorf("got %+v, %v, want %+v", got, err, tt.want)
 			}
 		})

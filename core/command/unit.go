@@ -9,6 +9,8 @@ import (
 	"os"
 	"strings"
 	"time"
+
+	"github.com/tlspu/keel/core/systemd"
 )
 
 const (
@@ -20,14 +22,14 @@ const (
 
 // RunningError reports that a command did not run because its transient unit is still
 // running, possibly since before this process was started. Its result is lost, so check
-// the effect once it has ended.
+// the effect once it has exited.
 type RunningError struct {
 	Unit string // with its suffix
 }
 
 // Error names the unit.
 func (e *RunningError) Error() string {
-	return fmt.Sprintf("unit %s still runs: retry when it has ended; see systemctl status %s", e.Unit, e.Unit)
+	return fmt.Sprintf("unit %s is still running: retry after it exits; see systemctl status %s", e.Unit, e.Unit)
 }
 
 func (e Exec) hasSystemd() bool {
@@ -51,7 +53,7 @@ type transient func(context.Context, Cmd) ([]byte, error)
 // returns none, and Stderr of an ExitError comes from the journal.
 func (t transient) run(ctx context.Context, c Cmd) ([]byte, error) {
 	unit := unitName(c.Unit)
-	if err := t.free(ctx, c, unit); err != nil {
+	if err := t.checkIdle(ctx, c, unit); err != nil {
 		return nil, err
 	}
 	mark := rand.Text()
@@ -61,28 +63,28 @@ func (t transient) run(ctx context.Context, c Cmd) ([]byte, error) {
 	case err == nil:
 		return nil, nil
 	case errors.Is(err, context.DeadlineExceeded):
-		return nil, overdue(c)
+		return nil, timeoutError(c)
 	case !errors.As(err, &exit):
 		return nil, unitError(c, unit, err)
 	}
 	result := unitResult(exit.Stderr)
 	switch {
 	case result == "timeout":
-		return nil, overdue(c)
+		return nil, timeoutError(c)
 	case result == "" && strings.Contains(exit.Stderr, "Failed to find executable"):
-		return nil, fmt.Errorf("run %s as unit %s: %s: %w", c, unit, lastLines(exit.Stderr, maxSaid), fs.ErrNotExist)
+		return nil, fmt.Errorf("run %s as unit %s: %s: %w", c, unit, lastLines(exit.Stderr, maxErrorOutput), fs.ErrNotExist)
 	case result == "":
-		return nil, fmt.Errorf("run %s as unit %s: it was not started: %s", c, unit, lastLines(exit.Stderr, maxSaid))
+		return nil, fmt.Errorf("run %s as unit %s: it was not started: %s", c, unit, lastLines(exit.Stderr, maxErrorOutput))
 	}
-	said := t.output(ctx, mark)
-	if said == "" {
-		said = exit.Stderr
+	output := t.output(ctx, mark)
+	if output == "" {
+		output = exit.Stderr
 	}
-	return nil, &ExitError{Cmd: c, Code: exit.Code, Stderr: said}
+	return nil, &ExitError{Cmd: c, Code: exit.Code, Stderr: output}
 }
 
-// unitError returns the error for a failed systemctl or systemd-run. It is not wrapped:
-// it must not look like an answer of c.
+// unitError reports a failure of systemctl or systemd-run. It does not wrap err, which
+// callers would mistake for the exit status of c.
 func unitError(c Cmd, unit string, err error) error {
 	return fmt.Errorf("run %s as unit %s: %s", c, unit, err.Error())
 }
@@ -127,27 +129,25 @@ func unitResult(stderr string) string {
 	return ""
 }
 
-// free returns a *RunningError if a unit with that name is running. A failed one keeps its
+// checkIdle returns a *RunningError if a unit with that name is running. A failed one keeps its
 // name for a moment, and is reset.
-func (t transient) free(ctx context.Context, c Cmd, unit string) error {
-	out, err := t(ctx, Cmd{Argv: []string{"systemctl", "show", "-p", "ActiveState", "--", unit}, Query: true})
+func (t transient) checkIdle(ctx context.Context, c Cmd, unit string) error {
+	client := Systemd(RunnerFunc(t))
+	state, err := client.ActiveState(ctx, unit)
 	switch {
 	case ctx.Err() != nil:
 		return fmt.Errorf("run %s: %w", c, ctx.Err())
 	case err != nil:
 		return unitError(c, unit, err)
 	}
-	switch strings.TrimSpace(string(out)) {
-	case "ActiveState=inactive":
+	switch state {
+	case "inactive":
 		return nil
-	case "ActiveState=failed":
-		_, err := t(ctx, Cmd{Argv: []string{"systemctl", "reset-failed", "--", unit}})
-		if exit := new(ExitError); err != nil && !errors.As(err, &exit) { // it may be gone by itself
+	case "failed":
+		if err := client.ResetFailed(ctx, unit); err != nil {
 			return unitError(c, unit, err)
 		}
 		return nil
-	case "":
-		return fmt.Errorf("run %s: systemctl does not say whether unit %s already runs", c, unit)
 	}
 	return fmt.Errorf("run %s: %w", c, &RunningError{Unit: unit})
 }
@@ -155,7 +155,7 @@ func (t transient) free(ctx context.Context, c Cmd, unit string) error {
 // output returns the last output of the command with this mark, if available, to
 // explain its failure.
 func (t transient) output(ctx context.Context, mark string) string {
-	// The last lines may still be on their way to the journal. An old one cannot wait.
+	// Flush the last lines to the journal. Old versions of journalctl lack --sync.
 	_, _ = t(context.WithoutCancel(ctx), Cmd{Argv: []string{"journalctl", "--sync"}, Query: true})
 	out, err := t(context.WithoutCancel(ctx), Cmd{
 		Argv: []string{"journalctl", "-q", "--no-pager", "-o", "cat", "-n", "20", "_TRANSPORT=stdout", "KEEL_RUN=" + mark}, Query: true,
@@ -164,4 +164,17 @@ func (t transient) output(ctx context.Context, mark string) string {
 		return ""
 	}
 	return string(out[max(0, len(out)-maxStderr):])
+}
+
+// Systemd returns a systemd client that runs its commands with r.
+func Systemd(r Runner) systemd.Client {
+	return systemd.Client{
+		Query: func(ctx context.Context, argv []string) ([]byte, error) {
+			return r.Run(ctx, Cmd{Argv: argv, Query: true})
+		},
+		Change: func(ctx context.Context, argv []string, timeout time.Duration) error {
+			_, err := r.Run(ctx, Cmd{Argv: argv, Timeout: timeout})
+			return err
+		},
+	}
 }

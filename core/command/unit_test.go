@@ -28,9 +28,9 @@ const (
 	loaded   = "Failed to start transient service unit: Unit keel-apt.service was already loaded or has a fragment file.\n"
 )
 
-// systemd is a machine whose systemd-run, systemctl and journalctl print files from its
+// fakeSystemd is a machine whose systemd-run, systemctl and journalctl print files from its
 // directory and record their arguments.
-func systemd(t *testing.T, answers map[string]string) (run transient, ran func() []string) {
+func fakeSystemd(t *testing.T, entries map[string]string) (run transient, ran func() []string) {
 	t.Helper()
 	dir := t.TempDir()
 	script := `#!/bin/sh
@@ -40,8 +40,8 @@ cat "$1.err" >&2 2>/dev/null
 cat "$1.out" 2>/dev/null
 exit "$(cat "$1.code" 2>/dev/null || echo 0)"
 `
-	answers["machine"] = script
-	for name, text := range answers {
+	entries["machine"] = script
+	for name, text := range entries {
 		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o755); err != nil {
 			t.Fatal(err)
 		}
@@ -68,7 +68,7 @@ func TestExec_unit(t *testing.T) {
 	const inactive = "ActiveState=inactive\n"
 	tests := []struct {
 		name     string
-		answers  map[string]string
+		entries  map[string]string
 		is       error
 		wantCode int // of an ExitError
 		stderr   string
@@ -78,10 +78,10 @@ func TestExec_unit(t *testing.T) {
 		{"failure, said by the journal", map[string]string{"systemctl.out": inactive, "systemd-run.err": ranBadly, "systemd-run.code": "100", "journalctl.out": "E: no\n"}, nil, 100, "E: no\n", "run apt-get install a$b: exit status 100: E: no"},
 		{"failure without a journal", map[string]string{"systemctl.out": inactive, "systemd-run.err": ranBadly, "systemd-run.code": "100", "journalctl.code": "1"}, nil, 100, ranBadly, "status=100"},
 		{"killed", map[string]string{"systemctl.out": inactive, "systemd-run.err": wasKilled, "systemd-run.code": "255"}, nil, 255, wasKilled, "status=KILL"},
-		{"overdue", map[string]string{"systemctl.out": inactive, "systemd-run.err": ranOut, "systemd-run.code": "1"}, context.DeadlineExceeded, 0, "", "run apt-get install a$b: it did not end within 30m0s"},
+		{"overdue", map[string]string{"systemctl.out": inactive, "systemd-run.err": ranOut, "systemd-run.code": "1"}, context.DeadlineExceeded, 0, "", "run apt-get install a$b: timed out after 30m0s"},
 		{"no such command", map[string]string{"systemctl.out": inactive, "systemd-run.err": notFound, "systemd-run.code": "1"}, fs.ErrNotExist, 0, "", "Failed to find executable apt-get"},
 		{"not started", map[string]string{"systemctl.out": inactive, "systemd-run.err": loaded, "systemd-run.code": "1"}, nil, 0, "", "it was not started: Failed to start transient service unit"},
-		{"one that runs", map[string]string{"systemctl.out": "ActiveState=active\n"}, nil, 0, "", "run apt-get install a$b: unit keel-apt.service still runs: retry when it has ended"},
+		{"one that runs", map[string]string{"systemctl.out": "ActiveState=active\n"}, nil, 0, "", "run apt-get install a$b: unit keel-apt.service is still running: retry after it exits"},
 		{"one that ends", map[string]string{"systemctl.out": "ActiveState=deactivating\n"}, nil, 0, "", "unit keel-apt.service still runs"},
 		{"after one that failed", map[string]string{"systemctl.out": "ActiveState=failed\n", "systemd-run.err": ranWell}, nil, 0, "", ""},
 		{"not known whether one runs", map[string]string{"systemctl.code": "1"}, nil, 0, "", "as unit keel-apt.service: run systemctl show -p ActiveState -- keel-apt.service: exit status 1"},
@@ -89,7 +89,7 @@ func TestExec_unit(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			run, _ := systemd(t, tt.answers)
+			run, _ := fakeSystemd(t, tt.entries)
 			out, err := run.run(t.Context(), Cmd{Argv: []string{"apt-get", "install", "a$b"}, Finish: true, Unit: "keel-apt"})
 			if out != nil {
 				t.Errorf("got output %q, want none", out)
@@ -114,7 +114,7 @@ func TestExec_unit(t *testing.T) {
 
 func TestExec_unitCommandLine(t *testing.T) {
 	t.Parallel()
-	run, ran := systemd(t, map[string]string{"systemctl.out": "ActiveState=inactive\n", "systemd-run.err": ranWell})
+	run, ran := fakeSystemd(t, map[string]string{"systemctl.out": "ActiveState=inactive\n", "systemd-run.err": ranWell})
 	c := Cmd{Argv: []string{"apt-get", "install", "a$b"}, Env: []string{"DEBIAN_FRONTEND=noninteractive"}, Finish: true, Unit: "keel-apt.service", Timeout: 1500 * time.Millisecond}
 	if _, err := run.run(t.Context(), c); err != nil {
 		t.Fatal(err)
@@ -137,7 +137,7 @@ func TestExec_unitCommandLine(t *testing.T) {
 
 func TestExec_unitThatRunsIsFound(t *testing.T) {
 	t.Parallel()
-	run, ran := systemd(t, map[string]string{"systemctl.out": "ActiveState=active\n"})
+	run, ran := fakeSystemd(t, map[string]string{"systemctl.out": "ActiveState=active\n"})
 	_, err := run.run(t.Context(), Cmd{Argv: []string{"apt-get"}, Finish: true, Unit: "keel-apt"})
 	if running := (*RunningError)(nil); !errors.As(err, &running) || running.Unit != "keel-apt.service" {
 		t.Errorf("got %v, want a *RunningError", err)

@@ -27,9 +27,9 @@ func healthy() *Health {
 }
 
 // because returns the state of an agent that is not ready, with its reason.
-func because(why string) *Health {
+func because(reason string) *Health {
 	h := healthy()
-	h.SetReady(false, errors.New(why))
+	h.SetReady(false, errors.New(reason))
 	return h
 }
 
@@ -37,7 +37,7 @@ func TestHealth_Handler(t *testing.T) {
 	stuck := healthy()
 	stuck.Heartbeat(noon.Add(-time.Hour), time.Minute)
 	waiting := because(`no node "web-1": name it with node-name`)
-	const still = "the reconcile loop stands still since 2026-10-15T11:00:00Z, for 1h0m0s; the limit is 1m0s\n"
+	const still = "the reconcile loop has been stalled since 2026-10-15T11:00:00Z, for 1h0m0s; the limit is 1m0s\n"
 	tests := []struct {
 		name         string
 		health       *Health
@@ -89,13 +89,13 @@ func TestHealth_Alive(t *testing.T) {
 		at      time.Time
 		wantErr string
 	}{
-		{"never turned", &Health{}, noon, "the reconcile loop has not begun"},
+		{"never turned", &Health{}, noon, "the reconcile loop has not started"},
 		{"just now", turned(time.Minute), noon, ""},
 		{"within its time", turned(time.Minute), noon.Add(time.Minute), ""},
 		{"a long run", turned(time.Hour), noon.Add(59 * time.Minute), ""},
 		{"a clock that was set back", turned(time.Minute), noon.Add(-time.Hour), ""},
-		{"stands still", turned(time.Minute), noon.Add(61 * time.Second),
-			"the reconcile loop stands still since 2026-10-15T12:00:00Z, for 1m1s; the limit is 1m0s"},
+		{"loop has been stalled since", turned(time.Minute), noon.Add(61 * time.Second),
+			"the reconcile loop has been stalled since 2026-10-15T12:00:00Z, for 1m1s; the limit is 1m0s"},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {

@@ -17,13 +17,13 @@ import (
 	"github.com/tlspu/keel/core/report"
 )
 
-// ErrAddress is the error of Listen for a setting that is no address.
-var ErrAddress = errors.New("is no address: write :PORT or HOST:PORT, such as :8080, or 0 for none")
+// ErrAddress is returned by Listen for a malformed address.
+var ErrAddress = errors.New("invalid address: use :PORT or HOST:PORT, such as :8080, or 0 for none")
 
 // limits protect a server that everybody in the cluster can reach.
 type limits struct {
 	header, read, write, idle time.Duration
-	grace                     time.Duration // for running requests at the end
+	grace                     time.Duration // for in-flight requests at shutdown
 	headers                   int           // bytes
 	conns                     int           // for each address of Listen
 }
@@ -38,14 +38,14 @@ func defaults() limits {
 // A Server serves handlers at any number of addresses. All have deadlines: a handler that
 // streams extends its own with an http.ResponseController.
 type Server struct {
-	log     *slog.Logger
-	limits  limits
-	serving []serving
+	log       *slog.Logger
+	limits    limits
+	endpoints []endpoint
 }
 
-// serving is one open address.
-type serving struct {
-	setting  string // with this address
+// endpoint is one open address.
+type endpoint struct {
+	setting  string // the flag that configured it
 	listener net.Listener
 	handler  http.Handler
 	public   bool // its connections are limited
@@ -54,15 +54,14 @@ type serving struct {
 // New returns a Server without addresses. Call Listen or Add, and then Serve or Close.
 func New(log *slog.Logger) *Server { return &Server{log: log, limits: defaults()} }
 
-// Add makes Serve answer on a listener, which belongs to the Server then. setting names
-// it in logs and errors. The number of its connections is not limited: only trusted clients
-// may reach it.
+// Add serves h on l and takes ownership of l. setting names the listener in logs and
+// errors. Connections are not limited, so only trusted clients may be able to reach it.
 func (s *Server) Add(setting string, l net.Listener, h http.Handler) {
-	s.serving = append(s.serving, serving{setting, l, h, false})
+	s.endpoints = append(s.endpoints, endpoint{setting, l, h, false})
 }
 
 // Listen opens a TCP address for Serve. "0" and "" open none. Every error names the
-// setting and says what to do.
+// setting and describes what to do.
 func (s *Server) Listen(ctx context.Context, setting, addr string, h http.Handler) error {
 	if addr == "" || addr == "0" {
 		return nil
@@ -76,7 +75,7 @@ func (s *Server) Listen(ctx context.Context, setting, addr string, h http.Handle
 	if err != nil {
 		return fmt.Errorf("%s %s: %w: give another address, or 0 for none", setting, addr, err)
 	}
-	s.serving = append(s.serving, serving{setting, l, h, true})
+	s.endpoints = append(s.endpoints, endpoint{setting, l, h, true})
 	return nil
 }
 
@@ -102,23 +101,23 @@ func Monitor(ctx context.Context, metricsAddr, healthAddr string, metrics, probe
 
 // Close closes the addresses of a Server without serving.
 func (s *Server) Close() {
-	for _, a := range s.serving {
+	for _, a := range s.endpoints {
 		_ = a.listener.Close() // nothing was accepted
 	}
 }
 
-// Serve answers requests until ctx ends, then returns nil. Running requests get a few
+// Serve serves requests until ctx is done, then returns nil. Running requests get a few
 // seconds to finish. Call it once.
 func (s *Server) Serve(ctx context.Context) error {
-	ended := make(chan error, len(s.serving))
-	servers := make([]*http.Server, 0, len(s.serving))
-	for _, a := range s.serving {
+	ended := make(chan error, len(s.endpoints))
+	servers := make([]*http.Server, 0, len(s.endpoints))
+	for _, a := range s.endpoints {
 		server := s.server(a.handler)
 		servers = append(servers, server)
 		s.log.Info("serving", "settings", a.setting, "addr", a.listener.Addr().String())
 		l := a.listener
 		if a.public {
-			l = &limited{Listener: l, most: s.limits.conns}
+			l = &limitListener{Listener: l, maxConns: s.limits.conns}
 		}
 		go func() {
 			err := server.Serve(l)
@@ -169,27 +168,27 @@ func (s *Server) server(h http.Handler) *http.Server {
 	}
 }
 
-// A limited listener has a maximum number of connections: one more closes the oldest.
+// A limitListener listener has a maximum number of connections: one more closes the oldest.
 // Otherwise a client with many idle connections could block the kubelet's probes and
 // get the process killed.
-type limited struct {
+type limitListener struct {
 	net.Listener
-	most int
+	maxConns int
 
 	mu   sync.Mutex
-	open []*place // oldest first
+	open []*limitConn // oldest first
 }
 
-func (l *limited) Accept() (net.Conn, error) {
+func (l *limitListener) Accept() (net.Conn, error) {
 	c, err := l.Listener.Accept()
 	if err != nil {
 		return nil, err
 	}
-	p := &place{Conn: c, of: l}
+	p := &limitConn{Conn: c, listener: l}
 	l.mu.Lock()
 	l.open = append(l.open, p)
 	oldest := l.open[0]
-	full := len(l.open) > l.most
+	full := len(l.open) > l.maxConns
 	l.mu.Unlock()
 	if full {
 		_ = oldest.Close() // its client sees it
@@ -197,15 +196,15 @@ func (l *limited) Accept() (net.Conn, error) {
 	return p, nil
 }
 
-// A place is a counted connection.
-type place struct {
+// A limitConn is a counted connection.
+type limitConn struct {
 	net.Conn
-	of *limited
+	listener *limitListener
 }
 
-func (p *place) Close() error {
-	p.of.mu.Lock()
-	p.of.open = slices.DeleteFunc(p.of.open, func(other *place) bool { return other == p })
-	p.of.mu.Unlock()
+func (p *limitConn) Close() error {
+	p.listener.mu.Lock()
+	p.listener.open = slices.DeleteFunc(p.listener.open, func(other *limitConn) bool { return other == p })
+	p.listener.mu.Unlock()
 	return p.Conn.Close()
 }

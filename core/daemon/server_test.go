@@ -17,7 +17,7 @@ const anyPort = "127.0.0.1:0"
 // patience is the time limit for waiting in tests.
 const patience = 20 * time.Second
 
-// metrics answers only /metrics.
+// metrics responds only /metrics.
 func metrics() http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /metrics", func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "up 1\n") })
@@ -60,7 +60,7 @@ func serve(t *testing.T, s *Server) (stop func() error) {
 
 // addrs returns the open addresses, that of metrics first.
 func (s *Server) addrs() (list []net.Addr) {
-	for _, a := range s.serving {
+	for _, a := range s.endpoints {
 		list = append(list, a.listener.Addr())
 	}
 	return list
@@ -81,7 +81,7 @@ func dial(t *testing.T, s *Server) net.Conn {
 	return c
 }
 
-// send sends text and reads the answer to the end of the connection.
+// send sends text and reads the result to the end of the connection.
 func send(t *testing.T, s *Server, text string) string {
 	t.Helper()
 	c := dial(t, s)
@@ -92,7 +92,7 @@ func send(t *testing.T, s *Server, text string) string {
 	if timeout := net.Error(nil); errors.As(err, &timeout) && timeout.Timeout() {
 		t.Fatalf("the connection stays open; it said %q", answer)
 	}
-	return string(answer) // an error is an end too: the server closed a connection with unread data
+	return string(answer) // an error is an end too: the server closed a connection with unreadable data
 }
 
 func get(t *testing.T, addr net.Addr, path string) int {
@@ -164,7 +164,7 @@ func TestMonitor_refuses(t *testing.T) {
 	}
 	defer func() { _ = other.Close() }()
 	taken := other.Addr().String()
-	const write = `: is no address: write :PORT or HOST:PORT, such as :8080, or 0 for none`
+	const write = `: invalid address: use :PORT or HOST:PORT, such as :8080, or 0 for none`
 	tests := []struct {
 		name, metrics, health, want string
 		invalid                     bool
@@ -278,7 +278,7 @@ func TestServe_limitsConnections(t *testing.T) {
 	}
 }
 
-// slow is a handler that answers after let, or ends when its connection is closed.
+// slow is a handler that responds after let, or ends when its connection is closed.
 type slow struct{ entered, let, cut chan struct{} }
 
 func (h slow) ServeHTTP(w http.ResponseWriter, r *http.Request) {

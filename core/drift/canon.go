@@ -78,7 +78,7 @@ func canonList(list []any) any {
 	return out
 }
 
-// Text formats a value for people: "nothing" for nil, list items joined by ", ",
+// Text formats a value for display: "nothing" for nil, list items joined by ", ",
 // "(empty)" for an empty list, "(withheld)" for a Secret, the reason for an Unknown or
 // a Skip.
 func Text(v any) string {

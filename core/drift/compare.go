@@ -2,7 +2,7 @@ package drift
 
 import "slices"
 
-// Verdict is the result for one leaf. Its text is part of the output format.
+// Verdict is the result for one field. Its text is part of the output format.
 type Verdict string
 
 // The verdicts.
@@ -14,20 +14,20 @@ const (
 	NotCompared Verdict = "not compared"
 )
 
-// Finding is the verdict on one leaf. Reason says why the leaf is unknown or not
+// Finding is the verdict on one field. Reason reports why the field is unknown or not
 // compared. Note warns that a change could destroy data.
 type Finding struct {
 	Path               Path
 	Verdict            Verdict
 	Declared, Observed any
-	// Explained: Declared is text for people, which a plan shows too.
+	// Explained is set if Declared is a description for display, which plans show too.
 	Explained    bool
 	Reason, Note string
-	// Kind is that of the Unknown, for programs: "permission".
+	// Kind is the machine-readable cause of an unknown value, such as "permission".
 	Kind string
 }
 
-// Report lists the declared leaves in declared order, then the undeclared ones in
+// Report lists the declared fields in declared order, then the undeclared ones in
 // observed order.
 type Report []Finding
 
@@ -42,7 +42,7 @@ func (r Report) Count(v Verdict) int {
 	return n
 }
 
-// At returns the finding for the leaf at p.
+// At returns the finding for the field at p.
 func (r Report) At(p Path) (f Finding, ok bool) {
 	for _, f := range r {
 		if slices.Equal(f.Path, p) {
@@ -52,33 +52,33 @@ func (r Report) At(p Path) (f Finding, ok bool) {
 	return Finding{}, false
 }
 
-// InSync reports whether every declared leaf is the same or is not compared.
+// InSync reports whether every declared field is the same or is not compared.
 func (r Report) InSync() bool { return r.Count(Drift)+r.Count(Unreadable) == 0 }
 
-// Compare returns the verdict on each leaf. It has no side effects.
+// Compare returns the verdict on each field. It has no side effects.
 //
-// A declared leaf that was not observed is unknown, never same or drift. An Unknown
-// applies to all leaves below it that have no value of their own; the longest path
-// wins. A declared Skip applies to all leaves below it. Undeclared leaves that are nil
+// A declared field that was not observed is unknown, never same or drift. An Unknown
+// applies to all fields below it that have no value of their own; the longest path
+// wins. A declared Skip applies to all fields below it. Undeclared fields that are nil
 // or Unknown are omitted.
 func Compare(declared, observed State) Report {
 	seen := index(observed)
 	var skipped []Path
 	known := make(map[string]bool, len(declared))
 	report := make(Report, 0, len(declared))
-	for _, leaf := range declared {
-		known[leaf.Path.key()] = true
-		if _, ok := leaf.Value.(Skip); ok {
-			skipped = append(skipped, leaf.Path)
+	for _, field := range declared {
+		known[field.Path.key()] = true
+		if _, ok := field.Value.(Skip); ok {
+			skipped = append(skipped, field.Path)
 		}
-		report = append(report, judge(leaf, seen))
+		report = append(report, compareField(field, seen))
 	}
-	for _, leaf := range observed {
-		key := leaf.Path.key()
-		if known[key] || covered(skipped, leaf.Path) {
+	for _, field := range observed {
+		key := field.Path.key()
+		if known[key] || covered(skipped, field.Path) {
 			continue
 		}
-		known[key] = true // list an undeclared leaf only once
+		known[key] = true // list an undeclared field only once
 		if f, ok := undeclared(seen[key]); ok {
 			report = append(report, f)
 		}
@@ -86,16 +86,16 @@ func Compare(declared, observed State) Report {
 	return report
 }
 
-// judge returns the verdict on one declared leaf.
-func judge(leaf Field, seen map[string]Field) Finding {
-	f := Finding{Path: leaf.Path, Declared: leaf.shown(), Explained: leaf.Display != nil}
-	answer, ok := seen[leaf.Path.key()]
-	value := Canon(leaf.Value)
+// compareField returns the verdict on one declared field.
+func compareField(field Field, seen map[string]Field) Finding {
+	f := Finding{Path: field.Path, Declared: field.display(), Explained: field.Display != nil}
+	answer, ok := seen[field.Path.key()]
+	value := Canon(field.Value)
 	switch declared := value.(type) {
 	case Skip:
 		f.Verdict, f.Reason, f.Declared = NotCompared, declared.Reason, Canon(declared.Value)
 		if _, unknown := answer.Value.(Unknown); !unknown {
-			f.Observed = answer.shown()
+			f.Observed = answer.display()
 		}
 		if declared.Withhold {
 			f.Declared, f.Observed = nil, nil
@@ -106,15 +106,15 @@ func judge(leaf Field, seen map[string]Field) Finding {
 		return f.unknown(declared)
 	}
 	if !ok {
-		answer.Value = above(leaf.Path, seen)
+		answer.Value = inheritedUnknown(field.Path, seen)
 	}
 	switch observed := answer.Value.(type) {
 	case Unknown:
 		return f.unknown(observed)
 	case Skip:
-		return f.unknown(Unknown{Bug, "its reader does not answer: " + observed.Reason})
+		return f.unknown(Unknown{Bug, "the reader skipped it: " + observed.Reason})
 	}
-	f.Observed = answer.shown()
+	f.Observed = answer.display()
 	if equal(value, answer.Value) {
 		f.Verdict = Same
 		return f
@@ -128,8 +128,8 @@ func (f Finding) unknown(u Unknown) Finding {
 	return f
 }
 
-// above returns the Unknown at the longest prefix of p, or the zero value.
-func above(p Path, seen map[string]Field) Unknown {
+// inheritedUnknown returns the Unknown at the longest prefix of p, or the zero value.
+func inheritedUnknown(p Path, seen map[string]Field) Unknown {
 	for n := len(p) - 1; n >= 0; n-- {
 		if u, ok := seen[p[:n].key()].Value.(Unknown); ok {
 			return u
@@ -138,10 +138,10 @@ func above(p Path, seen map[string]Field) Unknown {
 	return Unknown{Bug, "not observed"}
 }
 
-// undeclared returns the finding for an observed leaf that is not declared.
-func undeclared(leaf Field) (f Finding, ok bool) {
-	f = Finding{Path: leaf.Path, Verdict: NotDeclared, Observed: leaf.shown()}
-	switch observed := leaf.Value.(type) {
+// undeclared returns the finding for an observed field that is not declared.
+func undeclared(field Field) (f Finding, ok bool) {
+	f = Finding{Path: field.Path, Verdict: NotDeclared, Observed: field.display()}
+	switch observed := field.Value.(type) {
 	case nil, Unknown:
 		return f, false
 	case Skip:
@@ -162,22 +162,22 @@ func covered(prefixes []Path, p Path) bool {
 	return false
 }
 
-// index maps each observed path to its leaf, in canonical form. A value takes
+// index maps each observed path to its field, in canonical form. A value takes
 // precedence over an Unknown at the same path. Reasons of several Unknowns are joined.
 // Two different values become an Unknown: the reader contradicts itself.
 func index(observed State) map[string]Field {
 	contradiction := Unknown{Bug, "observed twice, with different values"}
 	seen := make(map[string]Field, len(observed))
-	for _, leaf := range observed {
-		leaf.Value = Canon(leaf.Value)
-		key := leaf.Path.key()
+	for _, field := range observed {
+		field.Value = Canon(field.Value)
+		key := field.Path.key()
 		before, again := seen[key]
 		if !again {
-			seen[key] = leaf
+			seen[key] = field
 			continue
 		}
 		was, wasUnknown := before.Value.(Unknown)
-		is, isUnknown := leaf.Value.(Unknown)
+		is, isUnknown := field.Value.(Unknown)
 		switch {
 		case wasUnknown && was == contradiction: // a third value does not resolve it
 		case wasUnknown && isUnknown:
@@ -186,10 +186,10 @@ func index(observed State) map[string]Field {
 				seen[key] = before
 			}
 		case wasUnknown:
-			seen[key] = leaf
-		case isUnknown, equal(before.Value, leaf.Value):
+			seen[key] = field
+		case isUnknown, equal(before.Value, field.Value):
 		default:
-			seen[key] = Field{Path: leaf.Path, Value: contradiction}
+			seen[key] = Field{Path: field.Path, Value: contradiction}
 		}
 	}
 	return seen

@@ -91,7 +91,7 @@ func TestCompare(t *testing.T) {
 			"a reader cannot excuse a declared leaf",
 			State{at("a", "x")},
 			State{at("a", Skip{Reason: "no"})},
-			"a: unknown x/nothing (its reader does not answer: no)\n",
+			"a: unknown x/nothing (the reader skipped it: no)\n",
 		},
 		{
 			"a declared value that cannot be compared",
@@ -157,9 +157,9 @@ func TestCompare_onlyDriftHasANote(t *testing.T) {
 
 func TestReport_At(t *testing.T) {
 	r := Compare(State{at("a/b", "x"), at("a.b", "y")}, nil)
-	for _, leaf := range []Field{at("a/b", "x"), at("a.b", "y")} {
-		if f, ok := r.At(leaf.Path); !ok || f.Declared != leaf.Value {
-			t.Errorf("at %q: %+v, %v", []string(leaf.Path), f, ok)
+	for _, field := range []Field{at("a/b", "x"), at("a.b", "y")} {
+		if f, ok := r.At(field.Path); !ok || f.Declared != field.Value {
+			t.Errorf("at %q: %+v, %v", []string(field.Path), f, ok)
 		}
 	}
 	if f, ok := r.At(Path{"a"}); ok {

@@ -8,8 +8,8 @@ import (
 )
 
 // Result describes one run of a target. After is nil if no step was run. Err is set if
-// a step failed, if drift remains that a step should have fixed, or if a declared leaf
-// is unknown: an unread target is not a success.
+// a step failed, if drift remains that a step should have fixed, or if a declared field
+// is unknown: an unreadable target is not a success.
 type Result struct {
 	Target        string
 	Before, After Report // nil: nothing could be observed
@@ -41,9 +41,9 @@ type Options struct {
 // Check observes and compares. Drift is not an error here.
 func Check(ctx context.Context, t Target) Result {
 	res := Result{Target: t.ID()}
-	res.Before, res.Err = look(ctx, t)
+	res.Before, res.Err = observe(ctx, t)
 	if res.Err == nil {
-		res.Err = judgeCheck(res.Before)
+		res.Err = checkError(res.Before)
 	}
 	return res
 }
@@ -77,9 +77,9 @@ func Ensure(ctx context.Context, t Planner, o Options) Result {
 	return Begin(ctx, t, o).Finish(ctx)
 }
 
-// look observes and compares. It turns a panic into an error.
-func look(ctx context.Context, t Target) (r Report, err error) {
-	err = guard(func() error {
+// observe observes and compares. It turns a panic into an error.
+func observe(ctx context.Context, t Target) (r Report, err error) {
+	err = recoverPanic(func() error {
 		declared, observed, err := t.Observe(ctx)
 		if err != nil {
 			return err
@@ -97,15 +97,15 @@ func look(ctx context.Context, t Target) (r Report, err error) {
 	return r, err
 }
 
-// rehearse returns the outcomes of a dry run, including the steps that would be
+// dryRun returns the outcomes of a dry run, including the steps that would be
 // refused or would fail.
-func rehearse(ctx context.Context, r Report, steps []Step) []Outcome {
+func dryRun(ctx context.Context, r Report, steps []Step) []Outcome {
 	outcomes := make([]Outcome, len(steps))
 	for i, s := range steps {
 		o := Outcome{Step: s, Skipped: true}
 		o.Refused, o.Err = refusal(r, s)
 		if !o.Failed() && s.DryRun != nil {
-			if err := guard(func() error { return s.DryRun(ctx) }); err != nil {
+			if err := recoverPanic(func() error { return s.DryRun(ctx) }); err != nil {
 				o.Refused = err.Error()
 			}
 		}
@@ -114,8 +114,8 @@ func rehearse(ctx context.Context, r Report, steps []Step) []Outcome {
 	return outcomes
 }
 
-// Refused returns a target whose runs all fail with err. It stands for an invalid
-// declaration among valid ones.
+// Refused returns a target that always fails with err. It represents an invalid
+// declaration, so that the valid ones can still run.
 func Refused(id string, err error) Planner { return refused{id, err} }
 
 type refused struct {

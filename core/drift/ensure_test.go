@@ -15,7 +15,7 @@ import (
 type shelf struct {
 	want, have map[string]any
 	observe    func() error
-	plan       func(r Report) ([]Step, error) // nil: set each leaf
+	plan       func(r Report) ([]Step, error) // nil: set each field
 	log        []string
 }
 
@@ -131,7 +131,7 @@ func TestEnsure(t *testing.T) {
 				return func(Report) ([]Step, error) { return []Step{s.set("a", "z")}, nil }
 			},
 			changed: true, log: "observe plan set a observe plan set a observe",
-			wantErr: `a is not as declared after "set a": declared x, observed z`,
+			wantErr: `a still differs after "set a": declared x, observed z`,
 		},
 		{
 			name: "drift that only shows after the first round",
@@ -153,7 +153,7 @@ func TestEnsure(t *testing.T) {
 			plan: func(*shelf) func(Report) ([]Step, error) {
 				return func(Report) ([]Step, error) { return nil, nil }
 			},
-			log: "observe plan", wantErr: "a is not as declared and nothing here can correct it: declared x, observed nothing",
+			log: "observe plan", wantErr: "a differs and cannot be corrected automatically: declared x, observed nothing",
 		},
 		{
 			name: "drift under a note is reported and no error",
@@ -201,7 +201,7 @@ func TestEnsure(t *testing.T) {
 			plan: func(*shelf) func(Report) ([]Step, error) {
 				return func(Report) ([]Step, error) { panic("boom") }
 			},
-			log: "observe plan", wantErr: "panic: boom (a defect in Keel; please report it)",
+			log: "observe plan", wantErr: "panic: boom (a bug in Keel; please report it)",
 		},
 	}
 	for _, tt := range tests {
@@ -274,7 +274,7 @@ func TestEnsure_lookAgainFails(t *testing.T) {
 		return nil
 	}
 	res := Ensure(t.Context(), s, Options{})
-	if want := "look again: gone"; fmt.Sprint(res.Err) != want || !res.Changed {
+	if want := "verify the change: gone"; fmt.Sprint(res.Err) != want || !res.Changed {
 		t.Errorf("got %v, changed %v, want %s", res.Err, res.Changed, want)
 	}
 }
@@ -369,7 +369,7 @@ func TestEnsure_cancelled(t *testing.T) {
 		wantErr    string
 	}{
 		{"all was done", map[string]any{"a": "x"}, map[string]any{"a": nil}, "<nil>"},
-		{"a step was not begun", map[string]any{"a": "x", "b": "y"}, map[string]any{"a": nil, "b": nil}, "set b: not begun: context canceled"},
+		{"a step was not begun", map[string]any{"a": "x", "b": "y"}, map[string]any{"a": nil, "b": nil}, "set b: not started: context canceled"},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {

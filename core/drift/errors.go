@@ -5,10 +5,10 @@ import (
 	"strings"
 )
 
-// several joins errors on one line.
-type several []error
+// multiError joins errors on one line.
+type multiError []error
 
-func (s several) Error() string {
+func (s multiError) Error() string {
 	texts := make([]string, len(s))
 	for i, err := range s {
 		texts[i] = err.Error()
@@ -16,11 +16,11 @@ func (s several) Error() string {
 	return strings.Join(texts, "; ")
 }
 
-func (s several) Unwrap() []error { return s }
+func (s multiError) Unwrap() []error { return s }
 
 // join is like errors.Join, but on one line.
 func join(errs []error) error {
-	var some several
+	var some multiError
 	for _, err := range errs {
 		if err != nil {
 			some = append(some, err)
@@ -35,24 +35,24 @@ func join(errs []error) error {
 	return some
 }
 
-// judgeCheck returns the error of a check: the unknown leaves.
-func judgeCheck(r Report) error {
+// checkError returns the error of a check: the unknown fields.
+func checkError(r Report) error {
 	var errs []error
 	for _, f := range r {
 		if f.Verdict == Unreadable {
-			errs = append(errs, unread(f))
+			errs = append(errs, unknownError(f))
 		}
 	}
 	return join(errs)
 }
 
-// Refusal returns why a declared leaf must not be changed: it is unknown, or has a note.
+// Refusal returns the reason why a declared field must not be changed: it is unknown, or has a note.
 func (r Report) Refusal() error {
 	var errs []error
 	for _, f := range r {
 		switch {
 		case f.Verdict == Unreadable:
-			errs = append(errs, unread(f))
+			errs = append(errs, unknownError(f))
 		case f.Verdict == Drift && f.Note != "":
 			errs = append(errs, fmt.Errorf("%s: %s", f.Path, f.Note))
 		}
@@ -60,21 +60,21 @@ func (r Report) Refusal() error {
 	return join(errs)
 }
 
-// judgeRun returns the error of a run: failed steps, and leaves that still differ
+// runError returns the error of a run: failed steps, and leaves that still differ
 // without a failed step that explains them.
-func judgeRun(r Report, outcomes []Outcome) error {
+func runError(r Report, outcomes []Outcome) error {
 	errs := failures(outcomes)
 	for _, f := range r {
 		if f.Verdict == Drift || f.Verdict == Unreadable {
-			errs = append(errs, unsettled(f, outcomes))
+			errs = append(errs, remainingDrift(f, outcomes))
 		}
 	}
 	return join(errs)
 }
 
-// unsettled returns what is wrong with a leaf that differs after the steps, or nil if a
-// failed step or a note already says so.
-func unsettled(f Finding, outcomes []Outcome) error {
+// remainingDrift returns the error for a field that still differs after the steps, or nil if a
+// failed step or a note already explains it.
+func remainingDrift(f Finding, outcomes []Outcome) error {
 	var by *Outcome
 	for i, o := range outcomes {
 		if !touches(o.Step, f.Path) {
@@ -87,18 +87,18 @@ func unsettled(f Finding, outcomes []Outcome) error {
 	}
 	switch {
 	case f.Verdict == Unreadable:
-		return unread(f)
+		return unknownError(f)
 	case by == nil:
-		return fmt.Errorf("%s is not as declared and nothing here can correct it: declared %s, observed %s",
+		return fmt.Errorf("%s differs and cannot be corrected automatically: declared %s, observed %s",
 			f.Path, Text(f.Declared), Text(f.Observed))
 	case by.Step.Do != nil:
-		return fmt.Errorf("%s is not as declared after %q: declared %s, observed %s",
+		return fmt.Errorf("%s still differs after %q: declared %s, observed %s",
 			f.Path, by.Step.Text, Text(f.Declared), Text(f.Observed))
 	}
 	return nil
 }
 
-func unread(f Finding) error { return fmt.Errorf("%s is unknown: %s", f.Path, f.Reason) }
+func unknownError(f Finding) error { return fmt.Errorf("%s is unknown: %s", f.Path, f.Reason) }
 
 // failures lists the errors of steps. It reports only once that the run ended before
 // some steps began.
@@ -111,7 +111,7 @@ func failures(outcomes []Outcome) []error {
 			errs = append(errs, fmt.Errorf("%s: refused: %s", o.Step.Text, o.Refused))
 		case o.Err != nil && o.Skipped:
 			if !ended {
-				errs = append(errs, fmt.Errorf("%s: not begun: %w", o.Step.Text, o.Err))
+				errs = append(errs, fmt.Errorf("%s: not started: %w", o.Step.Text, o.Err))
 			}
 			ended = true
 		case o.Err != nil && strings.HasPrefix(o.Err.Error(), o.Step.Text+": "):

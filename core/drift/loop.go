@@ -30,11 +30,11 @@ type Loop struct {
 	Poll  time.Duration // interval of Refresh; 0: only for Wake and due targets
 	// Wakeups, if set, works like Wake without names, once for each element.
 	Wakeups <-chan struct{}
-	// Deadline limits one run without its late steps, and then the late steps; 0: none.
+	// Deadline limits one run without its deferred steps, and then the deferred steps; 0: none.
 	Deadline time.Duration
 	Options  Options // of each run
 	// Final, if set, reports errors that a retry cannot fix. The target then runs again
-	// after its interval instead of a back-off.
+	// after its interval instead of a backoff.
 	Final func(error) bool
 	// Done receives every Result.
 	Done func(Result)
@@ -55,8 +55,8 @@ type Loop struct {
 // the loop.
 const pause = 100 * time.Millisecond
 
-// ErrStopped is the error of calls after Run has ended.
-var ErrStopped = errors.New("the loop has ended")
+// ErrStopped is returned by Do and Call after Run has returned.
+var ErrStopped = errors.New("the reconcile loop has stopped")
 
 func (l *Loop) init() {
 	l.once.Do(func() {
@@ -83,7 +83,7 @@ func (l *Loop) Wake(ids ...string) {
 	}
 }
 
-// Run makes passes until ctx ends and returns ctx.Err(). A panic becomes the error of
+// Run makes passes until ctx is done and returns ctx.Err(). A panic becomes the error of
 // its target. Run may be called once.
 func (l *Loop) Run(ctx context.Context) error {
 	l.init()
@@ -91,7 +91,7 @@ func (l *Loop) Run(ctx context.Context) error {
 	for {
 		l.pass(ctx)
 		l.passed = l.Now()
-		timer := time.NewTimer(l.rest())
+		timer := time.NewTimer(l.untilNextPass())
 		for waiting := true; waiting; {
 			select {
 			case <-ctx.Done():
@@ -99,7 +99,7 @@ func (l *Loop) Run(ctx context.Context) error {
 				return ctx.Err()
 			case f := <-l.calls:
 				f(ctx)
-				timer.Reset(l.rest())
+				timer.Reset(l.untilNextPass())
 			case <-l.woken:
 				timer.Reset(l.gap())
 			case <-l.Wakeups:
@@ -111,8 +111,8 @@ func (l *Loop) Run(ctx context.Context) error {
 	}
 }
 
-// rest returns the time until the loop has something to do.
-func (l *Loop) rest() time.Duration {
+// untilNextPass returns the time until the loop has something to do.
+func (l *Loop) untilNextPass() time.Duration {
 	const never = time.Hour // the clock may jump ahead in the meantime
 	rest := never
 	if l.Poll > 0 {
@@ -156,7 +156,7 @@ func (l *Loop) refresh(ctx context.Context) bool {
 	named := slices.Collect(maps.Keys(l.named)) // a later one may be newer than what Refresh reads
 	l.mu.Unlock()
 	if l.Refresh != nil {
-		if err := guard(func() error { return l.Refresh(ctx) }); err != nil {
+		if err := recoverPanic(func() error { return l.Refresh(ctx) }); err != nil {
 			l.Done(Result{Err: err})
 			return false
 		}
@@ -178,7 +178,7 @@ func (l *Loop) pass(ctx context.Context) {
 	if len(due) > 0 && l.Begin != nil {
 		l.Begin(ctx, len(due))
 	}
-	var late []*run
+	var deferred []*run
 	for i, e := range due {
 		l.serve(ctx)
 		if i > 0 && l.stale() {
@@ -186,16 +186,16 @@ func (l *Loop) pass(ctx context.Context) {
 		}
 		switch {
 		case ctx.Err() != nil:
-			l.Schedule.give(e)
+			l.Schedule.requeue(e)
 		case l.Schedule.holds(e):
 			if r := l.begin(ctx, e); r.reconciliation != nil && r.reconciliation.HasDeferred() {
-				late = append(late, r)
+				deferred = append(deferred, r)
 			} else {
 				l.end(ctx, r)
 			}
 		}
 	}
-	for _, r := range late {
+	for _, r := range deferred {
 		l.serve(ctx)
 		l.end(ctx, r)
 	}
@@ -217,7 +217,7 @@ func (l *Loop) serve(ctx context.Context) {
 // A run is one run of a target that was taken from the schedule.
 type run struct {
 	entry          *entry
-	why            Trigger
+	trigger        Trigger
 	reconciliation *Reconciliation // nil: only checked, or no target
 	res            Result
 	took           time.Duration
@@ -235,12 +235,12 @@ func (l *Loop) timed(ctx context.Context, r *run, f func(context.Context)) {
 	r.took += l.Now().Sub(began)
 }
 
-// begin runs one target without its late steps.
+// begin runs one target without its deferred steps.
 func (l *Loop) begin(ctx context.Context, e *entry) *run {
-	r := &run{entry: e, why: e.why, res: Result{Target: e.item.ID}}
+	r := &run{entry: e, trigger: e.trigger, res: Result{Target: e.item.ID}}
 	l.timed(ctx, r, func(ctx context.Context) {
 		var t Target
-		r.res.Err = guard(func() error { t = e.item.Target(); return nil })
+		r.res.Err = recoverPanic(func() error { t = e.item.Target(); return nil })
 		if p, ok := t.(Planner); ok {
 			r.reconciliation = Begin(ctx, p, l.Options)
 		} else if t != nil {
@@ -250,13 +250,13 @@ func (l *Loop) begin(ctx context.Context, e *entry) *run {
 	return r
 }
 
-// end runs the late steps and reports the Result.
+// end runs the deferred steps and reports the Result.
 func (l *Loop) end(ctx context.Context, r *run) Result {
 	if r.reconciliation != nil {
 		l.timed(ctx, r, func(ctx context.Context) { r.res = r.reconciliation.Finish(ctx) })
 	}
-	r.res.Trigger, r.res.Took = r.why, r.took
-	r.res.Err = l.Schedule.ran(r.entry, r.res.Err, l.Final, l.Now())
+	r.res.Trigger, r.res.Took = r.trigger, r.took
+	r.res.Err = l.Schedule.complete(r.entry, r.res.Err, l.Final, l.Now())
 	l.Done(r.res)
 	return r.res
 }
@@ -292,7 +292,7 @@ func (l *Loop) Call(ctx context.Context, f func(context.Context)) error {
 	l.init()
 	done := make(chan error, 1)
 	call := func(ctx context.Context) {
-		done <- guard(func() error { f(ctx); return nil })
+		done <- recoverPanic(func() error { f(ctx); return nil })
 	}
 	select {
 	case l.calls <- call:

@@ -7,13 +7,13 @@ import (
 	"time"
 )
 
-// A Target is one thing with a declared and an observed side.
+// A Target is a managed resource with a declared and an observed state.
 type Target interface {
 	// ID names the target in logs, metrics and errors.
 	ID() string
 	// Observe returns both sides in comparable form and changes nothing. It may run
 	// concurrently with other targets. It fails only if nothing could be observed.
-	// Declare a leaf that this machine can never have as Skip; do not observe it as
+	// Declare a field that this machine can never have as Skip; do not observe it as
 	// Unknown.
 	Observe(ctx context.Context) (declared, observed State, err error)
 }
@@ -37,11 +37,11 @@ func Forget(t Target) {
 	}
 }
 
-// A Planner is a Target that can be changed. Ensure calls Plan if a declared leaf is
+// A Planner is a Target that can be changed. Ensure calls Plan if a declared field is
 // not the same. Plan itself changes nothing.
 //
-// Each such leaf must be covered by the Writes of a step. A leaf under Do must be the
-// same afterwards. A leaf under Note is reported without an error. A leaf under Refuse,
+// Each such field must be covered by the Writes of a step. A field under Do must be the
+// same afterwards. A field under Note is reported without an error. A field under Refuse,
 // or under no step, is an error.
 type Planner interface {
 	Target
@@ -49,24 +49,24 @@ type Planner interface {
 }
 
 // A Step is one action. Exactly one of Do, Note and Refuse is set. A path in Writes
-// covers all paths below it. Run refuses a Do that writes a leaf with a note or an
-// unknown leaf.
+// covers all paths below it. Run refuses a Do that writes a field with a note or an
+// unknown field.
 type Step struct {
 	Field  string // a failed step skips the rest of its field and undoes what the field changed; empty: no field
 	Text   string // such as "write /etc/hosts (mode 0644)"; never a secret
 	Writes []Path
-	// AllowUnknown says that Do observes the leaf itself before it writes, so Run allows it
-	// for an unknown leaf. A leaf with a note is still refused.
+	// AllowUnknown reports that Do observes the field itself before it writes, so Run allows it
+	// for an unknown field. A field with a note is still refused.
 	AllowUnknown bool
-	// Deferred steps run after the changes of all targets of a pass. A failed late step
-	// undoes only late steps.
+	// Deferred steps run after the changes of all targets of a pass. A failed deferred step
+	// undoes only deferred steps.
 	Deferred bool
 	Note     string
 	Refuse   string
 	// Do runs one command or one write, with its own deadline. Cancelling the run does
 	// not cancel it, but the deadline of the run applies.
 	Do func(context.Context) (changed bool, err error)
-	// DryRun returns why Do would fail. Only a dry run calls it. It changes nothing.
+	// DryRun returns the reason why Do would fail. Only a dry run calls it. It changes nothing.
 	DryRun func(context.Context) error
 	// Undo reverts Do, with its own deadline. If it is nil, the change stays when a
 	// later step of the field fails.
@@ -116,5 +116,5 @@ type Panic struct {
 }
 
 func (p *Panic) Error() string {
-	return fmt.Sprintf("panic: %v (a defect in Keel; please report it)", p.Value)
+	return fmt.Sprintf("panic: %v (a bug in Keel; please report it)", p.Value)
 }

@@ -9,8 +9,8 @@ import (
 	"time"
 )
 
-// A late target has one leaf and requires a late step after each change.
-type late struct {
+// A deferred target has one field and requires a deferred step after each change.
+type deferred struct {
 	id      string
 	changed bool
 	pending bool
@@ -18,14 +18,14 @@ type late struct {
 	log     *[]string
 }
 
-func (l *late) ID() string { return l.id }
+func (l *deferred) ID() string { return l.id }
 
-func (l *late) Observe(context.Context) (declared, observed State, err error) {
+func (l *deferred) Observe(context.Context) (declared, observed State, err error) {
 	return State{{Path: Path{"a"}, Value: true}, {Path: Path{"late"}, Value: false}},
 		State{{Path: Path{"a"}, Value: l.changed}, {Path: Path{"late"}, Value: l.pending}}, nil
 }
 
-func (l *late) Plan(context.Context, Report) ([]Step, error) {
+func (l *deferred) Plan(context.Context, Report) ([]Step, error) {
 	return []Step{
 		{Field: "f", Text: "change", Writes: []Path{{"a"}}, Do: func(context.Context) (bool, error) {
 			*l.log = append(*l.log, "change "+l.id)
@@ -43,7 +43,7 @@ func (l *late) Plan(context.Context, Report) ([]Step, error) {
 func TestLoop_lateSteps(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var log []string
-		l := loop(time.Minute, &late{id: "a", log: &log}, &late{id: "b", log: &log, fails: errors.New("disk full")}, &late{id: "c", log: &log})
+		l := loop(time.Minute, &deferred{id: "a", log: &log}, &deferred{id: "b", log: &log, fails: errors.New("disk full")}, &deferred{id: "c", log: &log})
 		locked := 0
 		l.Options.Lock = func(context.Context) (func(), error) {
 			log = append(log, "lock")
@@ -64,14 +64,14 @@ func TestLoop_lateSteps(t *testing.T) {
 	})
 }
 
-// Once ctx has ended, no late step begins.
+// Once ctx is done, no deferred step begins.
 func TestReconciliation_endedBeforeTheLateSteps(t *testing.T) {
 	var log []string
 	ctx, cancel := context.WithCancel(t.Context())
-	v := Begin(ctx, &late{id: "a", log: &log}, Options{Lock: func(ctx context.Context) (func(), error) { return func() {}, ctx.Err() }})
+	v := Begin(ctx, &deferred{id: "a", log: &log}, Options{Lock: func(ctx context.Context) (func(), error) { return func() {}, ctx.Err() }})
 	cancel()
 	r := v.Finish(ctx)
-	if !r.Changed || !errors.Is(r.Err, context.Canceled) || !strings.Contains(r.Err.Error(), "late: not begun") || len(log) != 1 {
+	if !r.Changed || !errors.Is(r.Err, context.Canceled) || !strings.Contains(r.Err.Error(), "late: not started") || len(log) != 1 {
 		t.Errorf("%v: changed %t, error %v", log, r.Changed, r.Err)
 	}
 }

@@ -9,7 +9,7 @@ import (
 
 // Run runs the steps in order. If a step fails, Run skips the rest of its field and
 // undoes the field's changes in reverse order; other fields continue. A panic becomes
-// the error of its step and undoes nothing. Once ctx has ended, Run starts no further
+// the error of its step and undoes nothing. Once ctx is done, Run starts no further
 // step and undoes nothing: the next run finds what was done.
 func Run(ctx context.Context, r Report, steps []Step, h Hook) []Outcome {
 	return resume(ctx, r, nil, steps, h)
@@ -31,7 +31,7 @@ func resume(ctx context.Context, r Report, earlier []Outcome, steps []Step, h Ho
 		case run.failed[s.Field]:
 			o.Skipped = true
 		default:
-			run.take(len(earlier)+i, &o)
+			run.step(len(earlier)+i, &o)
 		}
 		run.outcomes = append(run.outcomes, o)
 		if o.Failed() && !o.Skipped {
@@ -49,15 +49,15 @@ type runner struct {
 	outcomes []Outcome
 }
 
-// take runs one step, or refuses it.
-func (r *runner) take(i int, o *Outcome) {
+// step runs one step, or refuses it.
+func (r *runner) step(i int, o *Outcome) {
 	o.Refused, o.Err = refusal(r.report, o.Step)
 	if o.Failed() || o.Step.Do == nil {
 		return
 	}
-	ctx, cancel := finish(r.ctx)
+	ctx, cancel := withoutCancel(r.ctx)
 	defer cancel()
-	o.Err = guard(func() (err error) {
+	o.Err = recoverPanic(func() (err error) {
 		if r.hook != nil {
 			if err := r.hook(r.ctx, i, o.Step, nil); err != nil {
 				return err
@@ -71,7 +71,7 @@ func (r *runner) take(i int, o *Outcome) {
 	}
 }
 
-// refusal returns why a step must not run: it refuses itself, or it writes a leaf that
+// refusal returns the reason why a step must not run: it refuses itself, or it writes a field that
 // is unknown or has a note. A step without exactly one of Do, Note and Refuse is an
 // error.
 func refusal(report Report, s Step) (refused string, err error) {
@@ -83,7 +83,7 @@ func refusal(report Report, s Step) (refused string, err error) {
 	}
 	switch {
 	case kinds != 1:
-		return "", fmt.Errorf("step %q must have exactly one of Do, Note and Refuse (a defect in Keel)", s.Text)
+		return "", fmt.Errorf("step %q must have exactly one of Do, Note and Refuse (a bug in Keel)", s.Text)
 	case s.Refuse != "":
 		return s.Refuse, nil
 	case s.Do == nil:
@@ -103,7 +103,7 @@ func refusal(report Report, s Step) (refused string, err error) {
 	return "", nil
 }
 
-// touches reports whether step s writes the leaf p or a part of it.
+// touches reports whether step s writes the field p or a part of it.
 func touches(s Step, p Path) bool {
 	for _, w := range s.Writes {
 		if w.Covers(p) || p.Covers(w) {
@@ -131,7 +131,7 @@ func (r *runner) fail(field string, cause error) {
 		if o.Step.Field != field || !o.Changed || o.Undone || o.Step.Undo == nil {
 			continue
 		}
-		if err := guard(func() error { return o.Step.Undo(ctx) }); err != nil {
+		if err := recoverPanic(func() error { return o.Step.Undo(ctx) }); err != nil {
 			o.Err = join([]error{o.Err, fmt.Errorf("undo: %w", err)})
 			continue
 		}
@@ -139,9 +139,9 @@ func (r *runner) fail(field string, cause error) {
 	}
 }
 
-// finish returns a context for work that has begun: it has the deadline of ctx, but is
-// not cancelled with it.
-func finish(ctx context.Context) (context.Context, context.CancelFunc) {
+// withoutCancel returns a context for work in progress. It keeps the deadline of ctx but ignores
+// its cancellation.
+func withoutCancel(ctx context.Context) (context.Context, context.CancelFunc) {
 	deadline, ok := ctx.Deadline()
 	if !ok {
 		return context.WithoutCancel(ctx), func() {}
@@ -149,8 +149,8 @@ func finish(ctx context.Context) (context.Context, context.CancelFunc) {
 	return context.WithDeadline(context.WithoutCancel(ctx), deadline)
 }
 
-// guard turns a panic of f into a *Panic.
-func guard(f func() error) (err error) {
+// recoverPanic turns a panic of f into a *Panic.
+func recoverPanic(f func() error) (err error) {
 	defer func() {
 		if v := recover(); v != nil {
 			err = &Panic{Value: v, Stack: debug.Stack()}

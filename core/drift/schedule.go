@@ -18,9 +18,9 @@ const (
 	New       Trigger = "new"       // added by Put
 	Changed   Trigger = "changed"   // replaced by Put
 	Interval  Trigger = "interval"  // its interval has passed since its last run
-	Retry     Trigger = "retry"     // its last run failed, and its back-off has passed
+	Retry     Trigger = "retry"     // its last run failed, and its backoff has passed
 	Waited    Trigger = "wait over" // its last run ended with a Wait, whose time has come
-	Requested Trigger = "asked"     // named by Ask, Wake or Do
+	Requested Trigger = "asked"     // requested by Request, Wake or Do
 )
 
 // An Item is a target in a Schedule.
@@ -38,7 +38,7 @@ type Item struct {
 }
 
 // A Schedule holds when each target is due, and why: when it is new or changed, after
-// its interval, after a back-off that grows with each failure, at the end of a Wait, or
+// its interval, after a backoff that grows with each failure, at the end of a Wait, or
 // on request.
 //
 // If the clock goes back, no target waits longer. If it jumps ahead, each target is due
@@ -55,39 +55,39 @@ type Schedule struct {
 
 // An entry is the state of one target.
 type entry struct {
-	item   Item
-	why    Trigger
-	due    time.Time
-	place  int       // in the queue; -1: not queued, because it runs
-	waited time.Time // first of consecutive Waits
-	retry  BackoffState
+	item    Item
+	trigger Trigger
+	due     time.Time
+	index   int       // in the queue; -1: not queued, because it runs
+	waited  time.Time // first of consecutive Waits
+	retry   BackoffState
 }
 
 // Put adds a target that is due after delay, or replaces it. If the target was due
 // earlier, it stays due then: repeated edits postpone nothing. Put resets its Wait and
-// its back-off. A target that is running becomes due again.
+// its backoff. A target that is running becomes due again.
 func (s *Schedule) Put(i Item, now time.Time, delay time.Duration) {
 	s.tick(now)
-	e, why, due := s.entries[i.ID], Changed, now.Add(delay)
+	e, trigger, due := s.entries[i.ID], Changed, now.Add(delay)
 	switch {
 	case s.entries == nil:
 		s.entries = map[string]*entry{}
 		fallthrough
 	case e == nil:
-		e, why = &entry{place: -1}, New
+		e, trigger = &entry{index: -1}, New
 		s.entries[i.ID] = e
-	case e.place >= 0 && e.due.Before(due):
+	case e.index >= 0 && e.due.Before(due):
 		due = e.due
 	}
 	e.item, e.waited, e.retry = i, time.Time{}, BackoffState{}
-	s.set(e, why, due)
+	s.set(e, trigger, due)
 }
 
 // Remove removes a target. If it is running, it finishes and is not due again.
 func (s *Schedule) Remove(id string) {
 	if e := s.entries[id]; e != nil {
-		if e.place >= 0 {
-			heap.Remove(&s.queue, e.place)
+		if e.index >= 0 {
+			heap.Remove(&s.queue, e.index)
 		}
 		delete(s.entries, id)
 	}
@@ -124,25 +124,25 @@ func (s *Schedule) Next() (at time.Time, ok bool) {
 	return s.queue[0].due, true
 }
 
-// String returns a table for people and tests: one line for each target with time,
+// String returns a table for display and tests: one line for each target with time,
 // reason and ID, in the order in which they are due.
 func (s *Schedule) String() string {
 	var b strings.Builder
 	for _, e := range slices.SortedFunc(slices.Values(s.queue), func(x, y *entry) int {
 		return cmp.Or(x.due.Compare(y.due), x.before(y))
 	}) {
-		fmt.Fprintf(&b, "%s  %-9s  %s\n", e.due.UTC().Format(time.RFC3339), e.why, e.item.ID)
+		fmt.Fprintf(&b, "%s  %-9s  %s\n", e.due.UTC().Format(time.RFC3339), e.trigger, e.item.ID)
 	}
 	return b.String()
 }
 
 // set queues an entry, or moves it in the queue.
-func (s *Schedule) set(e *entry, why Trigger, due time.Time) {
-	e.why, e.due = why, due
-	if e.place < 0 {
+func (s *Schedule) set(e *entry, trigger Trigger, due time.Time) {
+	e.trigger, e.due = trigger, due
+	if e.index < 0 {
 		heap.Push(&s.queue, e)
 	} else {
-		heap.Fix(&s.queue, e.place)
+		heap.Fix(&s.queue, e.index)
 	}
 }
 
@@ -160,8 +160,8 @@ func (s *Schedule) tick(now time.Time) {
 	s.last = now
 }
 
-// take removes the targets due at now from the queue, ordered by rank and ID. Return
-// each with ran or give.
+// take dequeues the targets that are due, ordered by rank and ID. The caller must pass
+// each to complete or requeue.
 func (s *Schedule) take(now time.Time) (due []*entry) {
 	s.tick(now)
 	for len(s.queue) > 0 && !s.queue[0].due.After(now) {
@@ -171,41 +171,41 @@ func (s *Schedule) take(now time.Time) (due []*entry) {
 	return due
 }
 
-// pick removes one target from the queue, due or not; nil if there is none with that
-// ID. Return it with ran.
+// pick dequeues one target, due or not, or returns nil. The caller must pass it to
+// complete.
 func (s *Schedule) pick(id string) *entry {
 	e := s.entries[id]
 	if e == nil {
 		return nil
 	}
-	if e.place >= 0 {
-		heap.Remove(&s.queue, e.place)
+	if e.index >= 0 {
+		heap.Remove(&s.queue, e.index)
 	}
-	e.why, e.waited = Requested, time.Time{}
+	e.trigger, e.waited = Requested, time.Time{}
 	return e
 }
 
 // holds reports whether a taken entry must still run: since then it was not removed,
 // replaced or run by name.
-func (s *Schedule) holds(e *entry) bool { return s.entries[e.item.ID] == e && e.place < 0 }
+func (s *Schedule) holds(e *entry) bool { return s.entries[e.item.ID] == e && e.index < 0 }
 
-// give returns an entry that was taken and did not run.
-func (s *Schedule) give(e *entry) {
+// requeue returns an entry that was taken and did not run.
+func (s *Schedule) requeue(e *entry) {
 	if s.holds(e) {
 		heap.Push(&s.queue, e)
 	}
 }
 
-// ran returns an entry to the queue after a run that ended at now with err. It returns
+// complete returns an entry to the queue after a run that ended at now with err. It returns
 // the error to report: once a target has waited for GiveUp, a Wait is a plain error.
 // final reports errors that a retry cannot fix. If the target was removed, replaced or
-// asked for during the run, that takes precedence.
-func (s *Schedule) ran(e *entry, err error, final func(error) bool, now time.Time) error {
+// requested during the run, that takes precedence.
+func (s *Schedule) complete(e *entry, err error, final func(error) bool, now time.Time) error {
 	s.tick(now)
 	if s.entries[e.item.ID] != e {
 		return err
 	}
-	why, due, waited := Interval, now.Add(e.item.Interval), time.Time{}
+	trigger, due, waited := Interval, now.Add(e.item.Interval), time.Time{}
 	retry := BackoffState{}
 	var w *Wait
 	if errors.As(err, &w) {
@@ -218,14 +218,14 @@ func (s *Schedule) ran(e *entry, err error, final func(error) bool, now time.Tim
 	}
 	switch {
 	case w != nil:
-		why, due, retry = Waited, w.Until, e.retry
+		trigger, due, retry = Waited, w.Until, e.retry
 	case err != nil && s.Backoff.Max > 0 && (final == nil || !final(err)):
 		retry = s.Backoff.Started(e.retry, now)
-		why, due = Retry, retry.Until
+		trigger, due = Retry, retry.Until
 	}
-	if e.place < 0 {
+	if e.index < 0 {
 		e.waited, e.retry = waited, retry
-		s.set(e, why, due)
+		s.set(e, trigger, due)
 	}
 	return err
 }
@@ -235,7 +235,7 @@ func (s *Schedule) ran(e *entry, err error, final func(error) bool, now time.Tim
 func (s *Schedule) align(entries []*entry) {
 	first := map[time.Duration]time.Time{}
 	for _, e := range entries {
-		if s.entries[e.item.ID] != e || e.place < 0 || e.why != Interval {
+		if s.entries[e.item.ID] != e || e.index < 0 || e.trigger != Interval {
 			continue
 		}
 		due, ok := first[e.item.Interval]
@@ -262,12 +262,12 @@ func (q queue) Less(i, j int) bool { return q[i].due.Before(q[j].due) }
 
 func (q queue) Swap(i, j int) {
 	q[i], q[j] = q[j], q[i]
-	q[i].place, q[j].place = i, j
+	q[i].index, q[j].index = i, j
 }
 
 func (q *queue) Push(x any) {
 	e := x.(*entry)
-	e.place = len(*q)
+	e.index = len(*q)
 	*q = append(*q, e)
 }
 
@@ -276,6 +276,6 @@ func (q *queue) Pop() any {
 	e := (*q)[last]
 	(*q)[last] = nil
 	*q = (*q)[:last]
-	e.place = -1
+	e.index = -1
 	return e
 }

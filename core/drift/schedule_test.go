@@ -26,7 +26,7 @@ func TestSchedule(t *testing.T) {
 		return func(s *Schedule, now time.Time) {
 			for _, err := range errs {
 				for _, e := range s.take(now) {
-					_ = s.ran(e, err, final, now)
+					_ = s.complete(e, err, final, now)
 				}
 				now, _ = s.Next()
 			}
@@ -61,20 +61,20 @@ func TestSchedule(t *testing.T) {
 		{"put while it ran", []func(*Schedule, time.Time){put("a"), func(s *Schedule, now time.Time) {
 			e := s.take(now)[0]
 			put("a")(s, now.Add(time.Second))
-			_ = s.ran(e, failed, final, now.Add(2*time.Second))
+			_ = s.complete(e, failed, final, now.Add(2*time.Second))
 		}}, "1s changed a"},
 		{"removed while it ran", []func(*Schedule, time.Time){put("a"), func(s *Schedule, now time.Time) {
 			e := s.take(now)[0]
 			s.Remove("a")
-			_ = s.ran(e, failed, final, now)
+			_ = s.complete(e, failed, final, now)
 		}}, ""},
 		{"removed and put while it ran: another", []func(*Schedule, time.Time){put("a"), func(s *Schedule, now time.Time) {
 			e := s.take(now)[0]
 			s.Remove("a")
 			put("a")(s, now)
-			_ = s.ran(e, failed, final, now)
+			_ = s.complete(e, failed, final, now)
 		}}, "0s new a"},
-		{"taken and not run", []func(*Schedule, time.Time){put("a"), func(s *Schedule, now time.Time) { s.give(s.take(now)[0]) }}, "0s new a"},
+		{"taken and not run", []func(*Schedule, time.Time){put("a"), func(s *Schedule, now time.Time) { s.requeue(s.take(now)[0]) }}, "0s new a"},
 		{"all of them", []func(*Schedule, time.Time){put("a", "b"), ran(failed), func(s *Schedule, now time.Time) { s.All(now) }}, "0s new a, 0s new b"},
 		{"a clock that goes back", []func(*Schedule, time.Time){put("a"), ran(nil), func(s *Schedule, now time.Time) {
 			s.tick(now.Add(-time.Hour))
@@ -182,7 +182,7 @@ func TestSchedule_takesExactlyWhatIsDue(t *testing.T) {
 				case 2:
 					m.left, err = 30*time.Second, &Wait{Until: now.Add(30 * time.Second)}
 				}
-				_ = s.ran(e, err, nil, now)
+				_ = s.complete(e, err, nil, now)
 			}
 			if !slices.Equal(got, want) {
 				t.Fatalf("seed %d: took %v, want %v, at %s of\n%s", seed, got, want, now.UTC().Format(time.RFC3339Nano), table)
@@ -203,7 +203,7 @@ func BenchmarkSchedule_oneChange(b *testing.B) {
 			for b.Loop() {
 				s.Put(Item{ID: "7", Interval: time.Hour}, now, 0)
 				for _, e := range s.take(now) {
-					_ = s.ran(e, nil, nil, now)
+					_ = s.complete(e, nil, nil, now)
 				}
 			}
 		})

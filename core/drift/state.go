@@ -8,8 +8,8 @@ import (
 	"strings"
 )
 
-// Path names one leaf. A segment may contain dots. String joins the segments with dots
-// for people; do not split that text.
+// Path names one field. A segment may contain dots. String joins the segments with dots
+// for display; do not split that text.
 type Path []string
 
 func (p Path) String() string { return strings.Join(p, ".") }
@@ -47,13 +47,13 @@ type Field struct {
 	// Display, if set, replaces Value in output. Example: the spec says "2001:DB8::1",
 	// and Value has the normalised form that is compared.
 	Display any
-	// Note, on an observed leaf, warns that fixing its drift could destroy data.
-	// Compare copies it to the Finding if the leaf drifted.
+	// Note, on an observed field, warns that fixing its drift could destroy data.
+	// Compare copies it to the Finding if the field drifted.
 	Note string
 }
 
-// shown returns the value for output.
-func (l Field) shown() any {
+// display returns the value for output.
+func (l Field) display() any {
 	if l.Display != nil {
 		return Canon(l.Display)
 	}
@@ -69,20 +69,20 @@ const (
 	Permission  = "permission"  // not allowed to read
 	Absent      = "absent"      // the source does not exist
 	Malformed   = "malformed"   // the source exists and is invalid
-	Offline     = "offline"     // only a running system can answer
-	Timeout     = "timeout"     // no answer in time
-	Unsupported = "unsupported" // this system or handler cannot answer
-	Bug         = "bug"         // a defect in Keel
+	Offline     = "offline"     // only observable on a running system
+	Timeout     = "timeout"     // no response in time
+	Unsupported = "unsupported" // not observable on this system or by this handler
+	Bug         = "bug"         // a bug in Keel
 )
 
-// Unknown stands in an observed State for a value that could not be read, at a leaf or
-// at a prefix of leaves. Reason is shown to the operator; Kind is one of the constants
+// Unknown stands in an observed State for a value that could not be read, at a field or
+// at a prefix of fields. Reason is shown to the operator; Kind is one of the constants
 // above.
 type Unknown struct{ Kind, Reason string }
 
-// Skip stands in a declared State for a leaf, or a prefix of leaves, that is not
+// Skip stands in a declared State for a field, or a prefix of fields, that is not
 // compared. Value is the declared value, for output only. Withhold hides the values of
-// both sides. In an observed State, Skip applies only to undeclared leaves.
+// both sides. In an observed State, Skip applies only to undeclared fields.
 type Skip struct {
 	Value    any
 	Reason   string

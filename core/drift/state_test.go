@@ -122,18 +122,18 @@ func TestText(t *testing.T) {
 func TestSecret_isNeverShown(t *testing.T) {
 	const value = "hunter2"
 	s := NewSecret([]byte(value))
-	leaf := Field{Path: Path{"password"}, Value: s, Display: s}
+	field := Field{Path: Path{"password"}, Value: s, Display: s}
 	var out strings.Builder
 	for _, verb := range []string{"%v", "%+v", "%#v", "%s", "%q", "%x", "%X", "%d", "%t", "%T"} {
-		fmt.Fprintf(&out, verb+" "+verb+" "+verb+"\n", s, &s, leaf)
+		fmt.Fprintf(&out, verb+" "+verb+" "+verb+"\n", s, &s, field)
 	}
-	j, err := json.Marshal(map[string]any{"s": s, "p": &s, "leaf": leaf})
+	j, err := json.Marshal(map[string]any{"s": s, "p": &s, "leaf": field})
 	if err != nil {
 		t.Fatal(err)
 	}
 	out.Write(j)
 	for _, h := range []slog.Handler{slog.NewTextHandler(&out, nil), slog.NewJSONHandler(&out, nil)} {
-		slog.New(h).Info("x", "s", s, "leaf", leaf, "state", State{leaf})
+		slog.New(h).Info("x", "s", s, "leaf", field, "state", State{field})
 	}
 	if got := out.String(); strings.Contains(got, value) || strings.Contains(got, fmt.Sprintf("%x", s.digest[:4])) {
 		t.Errorf("shown: %s", got)

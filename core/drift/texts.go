@@ -10,8 +10,8 @@ type Texts struct {
 	Withheld           string
 }
 
-// A Texter is a Target that manages text: that of its first leaf. Only the command line
-// calls Texts, after it found that this leaf drifted. The target must withhold text that may be secret.
+// A Texter is a Target that manages text: that of its first field. Only the command line
+// calls Texts, after it found that this field drifted. The target must withhold text that may be secret.
 type Texter interface {
 	Texts(ctx context.Context) Texts
 }
@@ -22,7 +22,7 @@ func TextsOf(ctx context.Context, t Target) (texts Texts) {
 	if !ok {
 		return Texts{}
 	}
-	err := guard(func() error {
+	err := recoverPanic(func() error {
 		texts = x.Texts(ctx)
 		return nil
 	})

@@ -1,6 +1,6 @@
-// Package handler is the plug-in contract: what a handler must implement (Handler), how
-// it describes itself (Described), the minimum for a private build (Plain), and the
-// adapter to a target of the engine (Machine).
+// Package handler defines the interface that NodeConfig handlers implement, and adapts a
+// handler to a target of the drift engine. Custom builds can implement the smaller Plain
+// interface instead.
 package handler
 
 import (
@@ -31,37 +31,37 @@ type Handler interface {
 	Ensure(ctx context.Context, c Call) (changed bool, err error)
 }
 
-// A Request is the read access of a handler to a machine.
+// A Request holds a handler's parameters and its read-only access to the host.
 type Request struct {
 	ID     string            // of the target
 	Params map[string]string // templates are filled in; read-only
 	Files  *host.View
-	Query  command.Runner // only queries; answers are cached until something changes
+	Query  command.Runner // read-only; results are cached until something changes
 	// Sensitive is set if parameters come from a Secret or are marked sensitive. Show
 	// their content nowhere and keep files private.
 	Sensitive bool
-	// Unclaimed returns those files that no other target is known to claim, see
-	// Described.Claims. The error says why one may claim them all the same; then remove
-	// none.
+	// Unclaimed filters files down to those that no other target claims (see Describer). It
+	// returns an error if the claims are not fully known, in which case no file may be
+	// removed.
 	Unclaimed func(files []string) ([]string, error)
 }
 
-// CheckIdle returns a *command.RunningError while a transient unit runs that a killed
-// process has started. Until it ends, nobody can say what the machine has.
+// CheckIdle returns a *command.RunningError while a transient unit from an earlier,
+// killed run is still active. The host's state is unknown until it exits.
 func (l Request) CheckIdle(ctx context.Context, unit string) error {
 	unit += ".service"
 	if _, err := l.Files.Lstat("/run/systemd/transient/" + unit); host.IsMissing(err) {
 		return nil
 	}
-	out, err := l.Query.Run(ctx, command.Cmd{Argv: []string{"systemctl", "show", "-p", "ActiveState", "--", unit}, Query: true})
-	if state := string(out); err != nil || state == "ActiveState=inactive\n" || state == "ActiveState=failed\n" {
+	state, err := command.Systemd(l.Query).ActiveState(ctx, unit)
+	if err != nil || state == "inactive" || state == "failed" {
 		return err
 	}
 	return &command.RunningError{Unit: unit}
 }
 
-// A Call is the write access of a handler to a machine, valid during one Ensure. The
-// caller holds the machine's lock.
+// A Call extends a Request with write access for the duration of one Ensure. The caller
+// holds the host lock.
 type Call struct {
 	Request
 	Tree *host.Tree
@@ -91,13 +91,13 @@ type Param struct {
 // symlinks; "path:~deploy/.ssh" is in the home of a user, as the machine has it. Two
 // targets with the same claim conflict. "part:/etc/hosts" is a part of the
 // file: it goes with other parts, but not with a path or file. The claims that follow it
-// say which part, such as "line:^127", and are compared only within that file.
+// report which part, such as "line:^127", and are compared only within that file.
 type Describer interface {
 	Params() []Param
 	Claims(params map[string]string) []string
 }
 
-// A Texter is a Handler that manages text: that of its first leaf. Texts returns it before and after Ensure, and
+// A Texter is a Handler that manages text: that of its first field. Texts returns it before and after Ensure, and
 // changes nothing. It is not called if the parameters are sensitive. Withhold text that
 // not every user of the machine may read.
 type Texter interface {

@@ -16,7 +16,7 @@ import (
 )
 
 // lamp is a handler whose machine is a switch. Its query goes through the machine, so a
-// stale cached answer would show.
+// stale cached result would show.
 type lamp struct {
 	on      *bool
 	fail    error
@@ -49,7 +49,7 @@ func (lamp) Params() []Param { return []Param{{Name: "color"}, {Name: "watts"}} 
 
 func (lamp) Claims(map[string]string) []string { return []string{"lamp:desk", "file:/dev/lamp"} }
 
-// Run answers the query.
+// Run responds the query.
 func (l lamp) Run(context.Context, command.Cmd) ([]byte, error) {
 	*l.queries++
 	return fmt.Append(nil, *l.on), nil
@@ -185,7 +185,7 @@ func TestAdapt_isUnknownUntilEnsured(t *testing.T) {
 	}
 }
 
-// systemctl answers with its text.
+// systemctl responds with its text.
 type systemctl string
 
 func (s systemctl) Run(context.Context, command.Cmd) ([]byte, error) {
@@ -203,7 +203,7 @@ func TestLook_unfinished(t *testing.T) {
 		want   string
 	}{
 		{"never started", false, "", ""},
-		{"it runs", true, "ActiveState=active\n", "unit keel-x.service still runs: retry when it has ended; see systemctl status keel-x.service"},
+		{"it runs", true, "ActiveState=active\n", "unit keel-x.service is still running: retry after it exits; see systemctl status keel-x.service"},
 		{"it has just ended", true, "ActiveState=inactive\n", ""},
 		{"it has failed", true, "ActiveState=failed\n", ""},
 		{"systemctl fails", true, "", "no answer"},

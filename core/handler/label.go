@@ -17,7 +17,7 @@ import (
 func (t *target) labels(ctx context.Context) func(path string, mode fs.FileMode) (string, error) {
 	reported := false
 	return func(path string, mode fs.FileMode) (string, error) {
-		if _, err := t.machine.tree.Stat("/sys/fs/selinux/enforce"); host.IsMissing(err) {
+		if _, err := t.host.tree.Stat("/sys/fs/selinux/enforce"); host.IsMissing(err) {
 			return "", nil
 		} else if err != nil {
 			return "", err
@@ -26,12 +26,12 @@ func (t *target) labels(ctx context.Context) func(path string, mode fs.FileMode)
 		if mode.IsDir() {
 			kind = "dir"
 		}
-		out, err := t.machine.pass.Run(ctx, command.Cmd{Argv: []string{"matchpathcon", "-n", "-m", kind, path}, Query: true})
+		out, err := t.host.cache.Run(ctx, command.Cmd{Argv: []string{"matchpathcon", "-n", "-m", kind, path}, Query: true})
 		label := strings.TrimSpace(string(out))
 		switch {
 		case errors.Is(err, fs.ErrNotExist):
 			if !reported {
-				t.spec.Note(path + " gets the SELinux label of its directory, for the machine has no matchpathcon: run restorecon on it if a service may not read it")
+				t.spec.Note(path + " gets the SELinux label of its directory because matchpathcon is not installed: run restorecon on it if a service cannot read it")
 			}
 			reported = true
 			return "", nil

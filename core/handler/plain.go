@@ -6,15 +6,15 @@ import (
 	"github.com/tlspu/keel/core/drift"
 )
 
-// Plain is the minimum for a handler of a private build: it cannot observe, and it
-// accesses the machine at root itself: files by host.OpenTree, commands by command.At.
+// Plain is the minimal handler interface for custom builds. It has no Observe method and
+// accesses the host itself, with host.OpenTree and command.At.
 type Plain interface {
 	Name() string
 	Validate(params map[string]string) error
 	Ensure(ctx context.Context, root string, params map[string]string) (changed bool, err error)
 }
 
-// Adapt turns p into a Handler, which is Described if p is. It has one leaf, "applied",
+// Adapt turns p into a Handler, which is Describer if p is. It has one field, "applied",
 // which is unknown until Ensure has succeeded in the same run. So every run that may
 // change something calls Ensure.
 func Adapt(p Plain) Handler {
@@ -27,14 +27,14 @@ func Adapt(p Plain) Handler {
 	return adapted{p}
 }
 
-// applied is the only leaf of an adapted handler.
+// applied is the only field of an adapted handler.
 const applied = "applied"
 
 type adapted struct{ Plain }
 
 func (a adapted) Observe(context.Context, Request) (declared, observed drift.State, err error) {
 	path := drift.Path{applied}
-	unknown := drift.Unknown{Kind: drift.Unsupported, Reason: "the handler " + a.Name() + " cannot look without acting"}
+	unknown := drift.Unknown{Kind: drift.Unsupported, Reason: "the handler " + a.Name() + " does not support read-only checks"}
 	return drift.State{{Path: path, Value: true}}, drift.State{{Path: path, Value: unknown}}, nil
 }
 
@@ -42,10 +42,10 @@ func (a adapted) Ensure(ctx context.Context, c Call) (changed bool, err error) {
 	return a.Plain.Ensure(ctx, c.root, c.Params)
 }
 
-func (adapted) blind() {}
+func (adapted) plain() {}
 
-// blind reports whether a handler cannot observe.
-func blind(h Handler) bool {
-	_, is := h.(interface{ blind() })
+// isPlain reports whether a handler cannot observe.
+func isPlain(h Handler) bool {
+	_, is := h.(interface{ plain() })
 	return is
 }

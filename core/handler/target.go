@@ -12,33 +12,33 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-// A Host is an open machine with cached observations, which Forget drops.
+// A Host gives handlers access to one machine and caches what they observe.
 type Host struct {
-	root string
-	tree *host.Tree
-	run  command.Runner
-	pass *command.Cache
+	root  string
+	tree  *host.Tree
+	run   command.Runner
+	cache *command.Cache
 }
 
 // NewHost returns the machine at root, for which tree is open and run executes
 // commands. The caller closes tree.
 func NewHost(root string, tree *host.Tree, run command.Runner) *Host {
-	return &Host{root: root, tree: tree, run: run, pass: command.NewCache(run)}
+	return &Host{root: root, tree: tree, run: run, cache: command.NewCache(run)}
 }
 
 // Forget drops cached observations. Call it when a pass begins and after others may
 // have changed the machine.
 func (m *Host) Forget() {
-	m.pass.Forget()
+	m.cache.Forget()
 	m.tree.Forget()
 }
 
-// ForgetQueries drops only cached answers of commands. It is enough under the machine's
+// ForgetQueries drops only cached results of commands. It is enough under the machine's
 // lock: taking the lock drops what the Tree caches if another process had it.
-func (m *Host) ForgetQueries() { m.pass.Forget() }
+func (m *Host) ForgetQueries() { m.cache.Forget() }
 
-// Query returns a Runner for queries. It caches answers until something changes.
-func (m *Host) Query() command.Runner { return command.NewReadOnly(m.pass) }
+// Query returns a Runner for queries. It caches responds until something changes.
+func (m *Host) Query() command.Runner { return command.NewReadOnly(m.cache) }
 
 // A Spec is one setting of a machine.
 type Spec struct {
@@ -57,7 +57,7 @@ func (m *Host) Target(s Spec) drift.Planner {
 	s.Params = maps.Clone(s.Params)
 	if s.Unclaimed == nil {
 		s.Unclaimed = func(files []string) ([]string, error) {
-			return files, errors.New("what other targets manage is not known")
+			return files, errors.New("the claims of other targets are unknown")
 		}
 	}
 	if s.Settled == nil {
@@ -66,12 +66,12 @@ func (m *Host) Target(s Spec) drift.Planner {
 	if s.Note == nil {
 		s.Note = func(string) {}
 	}
-	return &target{machine: m, spec: s}
+	return &target{host: m, spec: s}
 }
 
 type target struct {
-	machine *Host
-	spec    Spec
+	host *Host
+	spec Spec
 	// ensured: the next Observe follows a successful Ensure of a handler that cannot
 	// observe. It returns the declared side.
 	ensured bool
@@ -79,18 +79,18 @@ type target struct {
 
 func (t *target) ID() string { return t.spec.ID }
 
-// Forget drops cached answers of commands.
-func (t *target) Forget() { t.machine.ForgetQueries() }
+// Forget drops cached results of commands.
+func (t *target) Forget() { t.host.ForgetQueries() }
 
-func (t *target) look() Request {
+func (t *target) request() Request {
 	return Request{
-		ID: t.spec.ID, Params: t.spec.Params, Files: &t.machine.tree.View, Query: t.machine.Query(),
+		ID: t.spec.ID, Params: t.spec.Params, Files: &t.host.tree.View, Query: t.host.Query(),
 		Sensitive: t.spec.Sensitive, Unclaimed: t.spec.Unclaimed,
 	}
 }
 
 func (t *target) Observe(ctx context.Context) (declared, observed drift.State, err error) {
-	declared, observed, err = t.spec.Handler.Observe(ctx, t.look())
+	declared, observed, err = t.spec.Handler.Observe(ctx, t.request())
 	if t.ensured {
 		t.ensured, observed = false, declared
 	}
@@ -106,11 +106,11 @@ func (t *target) Texts(ctx context.Context) drift.Texts {
 	case t.spec.Sensitive:
 		return drift.Texts{Withheld: "it is sensitive"}
 	}
-	return h.Texts(ctx, t.look())
+	return h.Texts(ctx, t.request())
 }
 
 func (t *target) Plan(_ context.Context, r drift.Report) ([]drift.Step, error) {
-	step := drift.Step{Text: text(t.spec, r), AllowUnknown: blind(t.spec.Handler)}
+	step := drift.Step{Text: text(t.spec, r), AllowUnknown: isPlain(t.spec.Handler)}
 	for _, f := range r {
 		if f.Verdict != drift.NotDeclared {
 			step.Writes = append(step.Writes, f.Path)
@@ -119,8 +119,8 @@ func (t *target) Plan(_ context.Context, r drift.Report) ([]drift.Step, error) {
 	step.Do = func(ctx context.Context) (bool, error) {
 		defer t.Forget()
 		changed, err := t.spec.Handler.Ensure(ctx, Call{
-			Request: t.look(), Tree: t.machine.tree.WithNotes(t.spec.Note).WithLabels(t.labels(ctx)), Run: t.machine.run,
-			Settled: t.spec.Settled, Note: t.spec.Note, root: t.machine.root,
+			Request: t.request(), Tree: t.host.tree.WithNotes(t.spec.Note).WithLabels(t.labels(ctx)), Run: t.host.run,
+			Settled: t.spec.Settled, Note: t.spec.Note, root: t.host.root,
 		})
 		t.ensured = err == nil && step.AllowUnknown
 		return changed, err
@@ -128,7 +128,7 @@ func (t *target) Plan(_ context.Context, r drift.Report) ([]drift.Step, error) {
 	return []drift.Step{step}, nil
 }
 
-// text describes the step: the first claim and the leaves that differ. If nothing is
+// text describes the step: the first claim and the fields that differ. If nothing is
 // declared to exist, the step removes.
 func text(s Spec, r drift.Report) string {
 	what := s.Handler.Name()

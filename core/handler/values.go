@@ -19,7 +19,7 @@ type Values struct {
 // Values returns a reader of the parameters.
 func (l Request) Values() *Values { return &Values{Params: l.Params, Sensitive: l.Sensitive} }
 
-// A ParamError says what is wrong with a parameter.
+// A ParamError describes what is wrong with a parameter.
 type ParamError struct {
 	Key string
 	Err error
@@ -41,7 +41,7 @@ func (v *Values) Get(key string) (value string, ok bool) {
 // Required is like Get, and records an error if the parameter is missing or empty.
 func (v *Values) Required(key, example string) (value string, ok bool) {
 	if v.Params[key] == "" {
-		v.Fail(key, "is missing: write it as in %q", example)
+		v.Fail(key, "is required, for example %q", example)
 		return "", false
 	}
 	return v.Get(key)

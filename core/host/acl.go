@@ -31,7 +31,7 @@ const aclVersion = 2
 // parseACL parses the value of system.posix_acl_access.
 func parseACL(b []byte) (acl, error) {
 	if len(b) < 4 || (len(b)-4)%8 != 0 || binary.LittleEndian.Uint32(b) != aclVersion {
-		return nil, errors.New("the ACL is in a form that is not known")
+		return nil, errors.New("unsupported ACL format")
 	}
 	var a acl
 	for b = b[4:]; len(b) > 0; b = b[8:] {
@@ -110,9 +110,9 @@ func (a acl) with(perm fs.FileMode) acl {
 	return out
 }
 
-// shown returns the mode as the system shows it: with a mask, the group bits are the
+// statMode returns the mode as the system shows it: with a mask, the group bits are the
 // mask.
-func (a acl) shown() fs.FileMode {
+func (a acl) statMode() fs.FileMode {
 	for _, e := range a {
 		if e.tag == aclMask {
 			return a.perm()&^0o070 | fs.FileMode(e.perm)<<3

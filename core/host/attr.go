@@ -9,7 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Link says how to treat a symlink as last path component.
+// Link describes how to treat a symlink as last path component.
 type Link uint8
 
 // The ways to treat it.
@@ -32,8 +32,8 @@ type Attr struct {
 	// Check receives the path of a private copy with the same base name, before the
 	// file is replaced. If it returns an error, the old file stays.
 	Check func(ctx context.Context, path string) error
-	// Base, if not nil, is the content from which the new one was made. If the file has
-	// another by now, Put returns an error: it would undo somebody else's change.
+	// Base, if not nil, is the content that the new content was derived from. Put fails if
+	// the file has changed since, instead of overwriting that change.
 	Base []byte
 
 	// Unsynced content survives a crash of Keel, but not one of the machine.
@@ -57,8 +57,8 @@ func (a Attr) valid() error {
 	return nil
 }
 
-// look reads the ACL. The mode's group bits become those of the owning group.
-func (f *file) look() (err error) {
+// readACL reads the ACL. The mode's group bits become those of the owning group.
+func (f *file) readACL() (err error) {
 	if f.acl, err = aclOf(f.fd); err != nil {
 		return err
 	}
@@ -71,16 +71,15 @@ func (f *file) look() (err error) {
 // special are the mode bits other than permissions.
 const special = fs.ModeSetuid | fs.ModeSetgid | fs.ModeSticky
 
-// meaning is an Attr applied to one file: its owner, -1 for unchanged, and its mode,
-// nil for unchanged.
-type meaning struct {
+// resolvedAttr is an Attr resolved for one file. An ID of -1 or a nil mode means unchanged.
+type resolvedAttr struct {
 	uid, gid int
 	mode     *fs.FileMode
 }
 
-// meant applies a to the file old, or to a new file if old is nil.
-func (v *View) meant(a Attr, old *file) meaning {
-	m := meaning{uid: -1, gid: -1, mode: a.Mode}
+// resolveAttr resolves a for the existing file old, or for a new file if old is nil.
+func (v *View) resolveAttr(a Attr, old *file) resolvedAttr {
+	m := resolvedAttr{uid: -1, gid: -1, mode: a.Mode}
 	switch {
 	case a.Private:
 		m.uid, m.gid = v.uid, os.Getegid()
@@ -97,7 +96,7 @@ func (v *View) meant(a Attr, old *file) meaning {
 }
 
 // differs reports whether a file does not have these attributes yet.
-func (m meaning) differs(f *file) bool {
+func (m resolvedAttr) differs(f *file) bool {
 	mode := f.info.mode & (fs.ModePerm | special)
 	if f.info.IsDir() {
 		mode &= fs.ModePerm // preserve set-id and sticky bits of directories
@@ -105,13 +104,13 @@ func (m meaning) differs(f *file) bool {
 	return m.owner(f) || m.mode != nil && *m.mode != mode
 }
 
-func (m meaning) owner(f *file) bool {
+func (m resolvedAttr) owner(f *file) bool {
 	return m.uid >= 0 && m.uid != f.info.UID || m.gid >= 0 && m.gid != f.info.GID
 }
 
 // apply sets a file's owner and mode in place. If the owner changes, it also removes
 // set-id bits, which not every system does.
-func (m meaning) apply(f *file) (changed bool, err error) {
+func (m resolvedAttr) apply(f *file) (changed bool, err error) {
 	mode := m.mode
 	if m.owner(f) {
 		if err := ownerError(m.uid, m.gid, unix.Fchown(f.fd, m.uid, m.gid)); err != nil {
@@ -145,7 +144,7 @@ func setAccess(fd int, a acl, mode fs.FileMode) error {
 		return fmt.Errorf("set ACL: %w", err)
 	}
 	if a != nil {
-		mode = mode&special | a.shown()
+		mode = mode&special | a.statMode()
 	}
 	return unix.Fchmod(fd, sysMode(mode))
 }

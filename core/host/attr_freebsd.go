@@ -40,7 +40,7 @@ func aclOf(fd int) (acl, error) {
 		case errno != 0:
 			return nil, fmt.Errorf("read ACL: %w", errno)
 		case raw.count > plainEntries:
-			return nil, errors.New("has an ACL, which would be lost (setfacl -b takes it away)")
+			return nil, errors.New("has an ACL, which would be lost (remove it with setfacl -b)")
 		}
 	}
 	return nil, nil
@@ -58,8 +58,8 @@ func setACL(fd int, _ acl) error {
 // setLabel fails: FreeBSD has no SELinux.
 func setLabel(int, string) error { return unix.ENOTSUP }
 
-// carryAttrs copies a file's user attributes to a new file.
-func carryAttrs(from, to int) (left []string, err error) {
+// copyXattrs copies a file's user attributes to a new file.
+func copyXattrs(from, to int) (left []string, err error) {
 	size, err := unix.FlistxattrNS(from, unix.EXTATTR_NAMESPACE_USER, nil)
 	if errors.Is(err, unix.EOPNOTSUPP) {
 		return nil, nil
@@ -78,14 +78,14 @@ func carryAttrs(from, to int) (left []string, err error) {
 		}
 		name := "user." + string(list[1:n])
 		list = list[n:]
-		if err := carryAttr(from, to, name); err != nil {
+		if err := copyXattr(from, to, name); err != nil {
 			return nil, fmt.Errorf("keep attribute %s: %w", name, err)
 		}
 	}
 	return nil, nil
 }
 
-func carryAttr(from, to int, name string) error {
+func copyXattr(from, to int, name string) error {
 	size, err := unix.Fgetxattr(from, name, nil)
 	if err != nil {
 		return err
@@ -97,11 +97,11 @@ func carryAttr(from, to int, name string) error {
 	return unix.Fsetxattr(to, name, value[:size], 0)
 }
 
-// capable returns false: FreeBSD has no file capabilities.
-func capable(int) bool { return false }
+// hasCapabilities returns false: FreeBSD has no file capabilities.
+func hasCapabilities(int) bool { return false }
 
-// mountPoint reports whether something is mounted on a place.
-func mountPoint(p *place) (bool, error) {
+// mountPoint reports whether something is mounted on the entry.
+func mountPoint(p *dirEntry) (bool, error) {
 	return p.info.id.dev != p.dir.id.dev, nil
 }
 
@@ -114,9 +114,9 @@ const (
 	sfImmutable, sfAppend, sfNoUnlink = 0x20000, 0x40000, 0x100000
 )
 
-// frozen returns the flag that prevents changes of name in the directory dir, or, with
+// immutableFlag returns the flag that prevents changes of name in the directory dir, or, with
 // replaced, its replacement. It returns "" if there is none.
-func frozen(dir int, name string, replaced bool) string {
+func immutableFlag(dir int, name string, replaced bool) string {
 	var st unix.Stat_t
 	if err := unix.Fstatat(dir, name, &st, unix.AT_SYMLINK_NOFOLLOW); err != nil {
 		return ""

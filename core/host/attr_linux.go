@@ -63,24 +63,24 @@ func attrBy(get func([]byte) (int, error)) ([]byte, error) {
 // removes an ACL inherited from the directory.
 func setACL(fd int, a acl) error {
 	if a != nil {
-		return again(func() error { return unix.Fsetxattr(fd, accessACL, a.encode(), 0) })
+		return retryEINTR(func() error { return unix.Fsetxattr(fd, accessACL, a.encode(), 0) })
 	}
-	err := again(func() error { return unix.Fremovexattr(fd, accessACL) })
+	err := retryEINTR(func() error { return unix.Fremovexattr(fd, accessACL) })
 	if errors.Is(err, unix.ENODATA) || errors.Is(err, unix.ENOTSUP) {
 		return nil
 	}
 	return err
 }
 
-// carried reports whether new content keeps an extended attribute: user attributes and
+// keepsXattr reports whether new content keeps an extended attribute: user attributes and
 // security labels are kept, attributes that certify the old content are not.
-func carried(name string) bool {
+func keepsXattr(name string) bool {
 	return strings.HasPrefix(name, "user.") || name == "security.selinux" || strings.HasPrefix(name, "security.SMACK64")
 }
 
-// carryAttrs copies extended attributes to a new file. It returns the names of those it
+// copyXattrs copies extended attributes to a new file. It returns the names of those it
 // leaves behind.
-func carryAttrs(from, to int) (left []string, err error) {
+func copyXattrs(from, to int) (left []string, err error) {
 	list, err := attrBy(func(buf []byte) (int, error) { return unix.Flistxattr(from, buf) })
 	if errors.Is(err, unix.ENOTSUP) {
 		return nil, nil
@@ -92,11 +92,11 @@ func carryAttrs(from, to int) (left []string, err error) {
 		if name == "" || name == accessACL {
 			continue
 		}
-		if !carried(name) {
+		if !keepsXattr(name) {
 			left = append(left, name)
 			continue
 		}
-		if err := carryAttr(from, to, name); err != nil {
+		if err := copyXattr(from, to, name); err != nil {
 			return nil, fmt.Errorf("keep attribute %s: %w", name, err)
 		}
 	}
@@ -104,7 +104,7 @@ func carryAttrs(from, to int) (left []string, err error) {
 	return left, nil
 }
 
-func carryAttr(from, to int, name string) error {
+func copyXattr(from, to int, name string) error {
 	value, err := attrBy(func(buf []byte) (int, error) { return unix.Fgetxattr(from, name, buf) })
 	if err != nil {
 		return err
@@ -113,26 +113,26 @@ func carryAttr(from, to int, name string) error {
 	if err == nil && string(got) == string(value) {
 		return nil // the kernel has set this label already
 	}
-	return again(func() error { return unix.Fsetxattr(to, name, value, 0) })
+	return retryEINTR(func() error { return unix.Fsetxattr(to, name, value, 0) })
 }
 
 // setLabel sets the SELinux label of an open file.
 func setLabel(fd int, label string) error {
-	return again(func() error { return unix.Fsetxattr(fd, "security.selinux", append([]byte(label), 0), 0) })
+	return retryEINTR(func() error { return unix.Fsetxattr(fd, "security.selinux", append([]byte(label), 0), 0) })
 }
 
-// capable reports whether a program has file capabilities. It loses them with a new
+// hasCapabilities reports whether a program has file capabilities. It loses them with a new
 // owner.
-func capable(fd int) bool {
+func hasCapabilities(fd int) bool {
 	n, err := unix.Fgetxattr(fd, "security.capability", nil)
 	return err == nil && n > 0
 }
 
-// mountPoint reports whether something is mounted on a place. Linux before 5.8 does not
-// report this for files; there the rename fails.
-func mountPoint(p *place) (bool, error) {
+// mountPoint reports whether something is mounted on the entry. Linux before 5.8 does not
+// report this for files, so the rename fails instead.
+func mountPoint(p *dirEntry) (bool, error) {
 	var st unix.Statx_t
-	err := again(func() error { return unix.Statx(p.dir.fd, p.name, statxFlags, unix.STATX_TYPE, &st) })
+	err := retryEINTR(func() error { return unix.Statx(p.dir.fd, p.name, statxFlags, unix.STATX_TYPE, &st) })
 	if err != nil && !errors.Is(err, unix.ENOSYS) {
 		return false, err
 	}
@@ -142,10 +142,10 @@ func mountPoint(p *place) (bool, error) {
 	return p.info.IsDir() && p.info.id.dev != p.dir.id.dev, nil
 }
 
-// mountOf returns the number of a mount in mountinfo, or 0 if the system does not say.
+// mountOf returns the mount ID as listed in mountinfo, or 0 if it is unavailable.
 func mountOf(fd int) uint64 {
 	var st unix.Statx_t
-	err := again(func() error { return unix.Statx(fd, "", unix.AT_EMPTY_PATH, unix.STATX_MNT_ID, &st) })
+	err := retryEINTR(func() error { return unix.Statx(fd, "", unix.AT_EMPTY_PATH, unix.STATX_MNT_ID, &st) })
 	if err == nil && st.Mask&unix.STATX_MNT_ID != 0 {
 		return st.Mnt_id
 	}
@@ -161,9 +161,9 @@ func mountOf(fd int) uint64 {
 
 const statxFlags = unix.AT_SYMLINK_NOFOLLOW | unix.AT_NO_AUTOMOUNT
 
-// frozen returns the flag that prevents changes of name in the directory dir, and so
+// immutableFlag returns the flag that prevents changes of name in the directory dir, and so
 // its replacement, or "".
-func frozen(dir int, name string, _ bool) string {
+func immutableFlag(dir int, name string, _ bool) string {
 	var st unix.Statx_t
 	if err := unix.Statx(dir, name, statxFlags, unix.STATX_TYPE, &st); err != nil {
 		return ""

@@ -213,7 +213,7 @@ func TestPut_setID(t *testing.T) {
 		said    string
 	}{
 		{"equal content keeps them", "old", Attr{}, setuid, ""},
-		{"a new owner does not", "old", Attr{UID: id(7)}, 0o755, "went with the old owner"},
+		{"a new owner does not", "old", Attr{UID: id(7)}, 0o755, "changing the owner cleared set-id bits and capabilities"},
 		{"a mode has none", "old", Attr{Mode: mode(0o755)}, 0o755, ""},
 		{"new content has none", "new", Attr{}, 0o755, "set-id bits"},
 		{"new content with mode and owner", "new", Attr{Mode: mode(0o750), UID: id(7), GID: id(7)}, 0o750, "set-id bits"},

@@ -8,31 +8,31 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// private is Keel's own directory on a machine. Only Keel may enter it, and a reboot
+// runtimeDir is Keel's own directory on a machine. Only Keel may enter it, and a reboot
 // removes it.
-const private = "/run/keel"
+const runtimeDir = "/run/keel"
 
 // privateDir opens the private directory and creates it if missing.
-func (t *Tree) privateDir() (*place, error) {
+func (t *Tree) privateDir() (*dirEntry, error) {
 	if _, err := t.Mkdir("/run", 0o755); err != nil {
 		return nil, err
 	}
-	if _, err := t.Own().Mkdir(private, 0o700); err != nil {
+	if _, err := t.Own().Mkdir(runtimeDir, 0o700); err != nil {
 		return nil, err
 	}
-	p, err := t.walk(private+"/.", walkOptions{})
+	p, err := t.walk(runtimeDir+"/.", walkOptions{})
 	if err != nil {
-		return nil, fmt.Errorf("open %s: %w", private, err)
+		return nil, fmt.Errorf("open %s: %w", runtimeDir, err)
 	}
 	if err := t.ownPrivate(p); err != nil {
 		p.close()
-		return nil, fmt.Errorf("open %s: %w", private, err)
+		return nil, fmt.Errorf("open %s: %w", runtimeDir, err)
 	}
 	return p, nil
 }
 
 // ownPrivate makes sure that only Keel may enter it.
-func (t *Tree) ownPrivate(p *place) error {
+func (t *Tree) ownPrivate(p *dirEntry) error {
 	if !t.trusts(p.info.UID) {
 		return fmt.Errorf("belongs to user %d: remove it", p.info.UID)
 	}
@@ -65,10 +65,10 @@ func (t *Tree) check(ctx context.Context, fd int, name string, f func(ctx contex
 	defer empty(tmp.fd)                                   // removes what f created there
 	defer func() { _ = unix.Unlinkat(tmp.fd, name, 0) }() // removes the copy even if no descriptor is left
 	if err := copyTo(ctx, tmp.fd, name, fd); err != nil {
-		return fmt.Errorf("copy it to %s to be checked: %w", private, err)
+		return fmt.Errorf("copy it to %s to be checked: %w", runtimeDir, err)
 	}
-	if err := f(ctx, private+"/"+tmp.name+"/"+name); err != nil {
-		return fmt.Errorf("the new content was refused: %w", err)
+	if err := f(ctx, runtimeDir+"/"+tmp.name+"/"+name); err != nil {
+		return fmt.Errorf("the new content failed validation: %w", err)
 	}
 	return nil
 }

@@ -76,7 +76,7 @@ type readerAt int
 func (fd readerAt) ReadAt(b []byte, off int64) (n int, err error) {
 	for n < len(b) {
 		k := 0
-		err := again(func() (err error) {
+		err := retryEINTR(func() (err error) {
 			k, err = unix.Pread(int(fd), b[n:], off+int64(n))
 			return err
 		})
@@ -91,7 +91,7 @@ func (fd readerAt) ReadAt(b []byte, off int64) (n int, err error) {
 	return n, nil
 }
 
-// copyAll copies r to an open file until ctx ends.
+// copyAll copies r to an open file until ctx is done.
 func copyAll(ctx context.Context, fd int, r io.Reader) error {
 	_, err := io.Copy(&writer{fd: fd, ended: ctx.Err}, r)
 	return err
@@ -103,11 +103,11 @@ type writer struct {
 	ended func() error
 }
 
-const piece = 1 << 20
+const chunkSize = 1 << 20
 
 func (w *writer) Write(b []byte) (n int, err error) {
 	for n < len(b) {
-		next := b[n:min(n+piece, len(b))]
+		next := b[n:min(n+chunkSize, len(b))]
 		if err := w.ended(); err != nil {
 			return n, err
 		}

@@ -1,4 +1,4 @@
-// Package host reads and writes the files of a machine; no other package does. Symlinks
-// cannot lead it out of the root or to another user's files. A file has either its old
-// or its new content, at any time. The package also provides the machine's lock.
+// Package host provides safe access to the files below a host's root directory. Symlinks
+// cannot escape the root or redirect a write to another user's files, and writes are
+// atomic. The package also provides the host lock that serialises Keel processes.
 package host

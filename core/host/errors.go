@@ -21,11 +21,11 @@ func IsBusy(err error) bool {
 	return errors.Is(err, unix.EBUSY) || errors.Is(err, unix.ETXTBSY)
 }
 
-// failed wraps err with the action, the path and advice, unless err has advice already.
+// pathError wraps err with the action, the path and advice, unless err has advice already.
 // It returns nil for nil.
-func failed(verb, path string, err error) error {
+func pathError(verb, path string, err error) error {
 	var advice string
-	switch said := (*advised)(nil); {
+	switch said := (*hintedError)(nil); {
 	case err == nil:
 		return nil
 	case errors.As(err, &said):
@@ -39,13 +39,13 @@ func failed(verb, path string, err error) error {
 	if advice == "" {
 		return fmt.Errorf("%s %s: %w", verb, path, err)
 	}
-	return &advised{fmt.Errorf("%s %s: %w: %s", verb, path, err, advice)}
+	return &hintedError{fmt.Errorf("%s %s: %w: %s", verb, path, err, advice)}
 }
 
-// advised is an error with advice.
-type advised struct{ error }
+// hintedError is an error with advice.
+type hintedError struct{ error }
 
-func (a *advised) Unwrap() error { return a.error }
+func (a *hintedError) Unwrap() error { return a.error }
 
 // mountPointError is the error for a path on which something is mounted. IsBusy knows it.
 type mountPointError string
@@ -59,10 +59,10 @@ func (mountPointError) Is(target error) bool { return target == unix.EBUSY }
 // ownerError names the owner that could not be set.
 func ownerError(uid, gid int, err error) error {
 	if errors.Is(err, unix.EPERM) {
-		return fmt.Errorf("give it to %d:%d, which only root can, where the file system stores owners: %w", uid, gid, err)
+		return fmt.Errorf("chown to %d:%d (requires root and a file system that stores owners): %w", uid, gid, err)
 	}
 	if err != nil {
-		return fmt.Errorf("give it to %d:%d: %w", uid, gid, err)
+		return fmt.Errorf("chown to %d:%d: %w", uid, gid, err)
 	}
 	return nil
 }

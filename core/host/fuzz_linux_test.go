@@ -17,7 +17,7 @@ import (
 
 // FuzzWalk walks odd paths through odd links and compares with what the kernel
 // finds when it may not leave the root either. Everything belongs to one user, so
-// the owner rule has no say.
+// the ownership rule has no say.
 func FuzzWalk(f *testing.F) {
 	for _, seed := range [][3]string{
 		{"/etc/f", "/data", "../f"},
@@ -91,7 +91,7 @@ func FuzzWalk(f *testing.F) {
 	})
 }
 
-// FuzzOwners lets a user make links and then asks for what lies behind them: only
+// FuzzOwners lets a user make links and then requests what lies behind them: only
 // his own files may be read or changed.
 func FuzzOwners(f *testing.F) {
 	for _, seed := range [][3]string{

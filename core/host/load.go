@@ -38,7 +38,7 @@ func (v *View) load(name string, follow bool, max int64) (Info, []byte, error) {
 		return Info{}, nil, err
 	}
 	defer f.close()
-	if err := f.look(); err != nil {
+	if err := f.readACL(); err != nil {
 		return Info{}, nil, err
 	}
 	f.info.ACL, f.info.dir = f.acl != nil, p.dir.id
@@ -55,7 +55,7 @@ func (v *View) load(name string, follow bool, max int64) (Info, []byte, error) {
 // content reads a file from its current position to the end, but at most max+1 bytes.
 func (f *file) content(max int64) ([]byte, error) {
 	size := f.info.size
-	if size == 0 { // as on proc and sysfs, where a sysctl answers only one read, from the start
+	if size == 0 { // proc and sysfs report size 0, and a sysctl must be read in a single call
 		size = 8 << 10
 	}
 	data := make([]byte, 0, min(size, max)+1)

@@ -16,7 +16,7 @@ import (
 // lockPoll is the interval between attempts to take a held lock.
 const lockPoll = 50 * time.Millisecond
 
-// LockedError is the error of Lock if ctx ended while another process had the lock. Cause is
+// LockedError is the error of Lock if ctx was cancelled while another process had the lock. Cause is
 // the error of ctx.
 type LockedError struct {
 	By    string // such as "process 12 (keel apply)"
@@ -28,19 +28,19 @@ func (h *LockedError) Error() string { return fmt.Sprintf("held by %s: %v", h.By
 // Unwrap returns the error of the context.
 func (h *LockedError) Unwrap() error { return h.Cause }
 
-// Lock takes the machine's lock for one run. It tries once, waits until ctx ends, and
-// then returns a *Held. After 2 s it reports the wait as a note, see Noting. who names this program
-// to others that wait: its command without secrets.
+// Lock takes the host lock for one run. It tries at least once, waits until ctx is done,
+// and then returns a *LockedError. After 2 s it reports the wait as a note (see
+// WithNotes). who identifies this process to others and must not contain secrets.
 //
 // The lock is a flock on run/keel/lock below the root. The system releases it when its
 // holder dies; a leftover file means nothing. The lock is not re-entrant, not even
 // within a process: take it around a run, never in handlers or in Put.
 func (t *Tree) Lock(ctx context.Context, who string) (unlock func(), err error) {
 	unlock, err = t.lock(ctx, who)
-	if t.uid != 0 && errors.Is(err, fs.ErrPermission) && !errors.Is(err, errFrozen) {
-		return nil, fmt.Errorf("root %s: lock %s/lock: %w: run keel as root, or as the owner of the root", t.root.Name(), private, err)
+	if t.uid != 0 && errors.Is(err, fs.ErrPermission) && !errors.Is(err, errImmutable) {
+		return nil, fmt.Errorf("root %s: lock %s/lock: %w: run keel as root, or as the owner of the root", t.root.Name(), runtimeDir, err)
 	}
-	return unlock, failed("lock", private+"/lock", err)
+	return unlock, pathError("lock", runtimeDir+"/lock", err)
 }
 
 func (t *Tree) lock(ctx context.Context, who string) (func(), error) {
@@ -57,7 +57,7 @@ func (t *Tree) lock(ctx context.Context, who string) (func(), error) {
 		return nil, err
 	}
 	text := fmt.Sprintf("%d %s\n", os.Getpid(), strings.ReplaceAll(who, "\n", " "))
-	t.inherit(ctx, p.dir, fd, text)
+	t.recoverLock(ctx, p.dir, fd, text)
 	if err := errors.Join(unix.Ftruncate(fd, 0), writeFD(fd, []byte(text))); err != nil {
 		closeFD(fd) // releases the lock
 		return nil, err
@@ -71,7 +71,7 @@ func (t *Tree) lock(ctx context.Context, who string) (func(), error) {
 func (t *Tree) LockDirectory(ctx context.Context) (unlock func(), err error) {
 	name := t.root.Name()
 	if err := ctx.Err(); errors.Is(err, context.Canceled) {
-		return nil, failed("lock", name, err)
+		return nil, pathError("lock", name, err)
 	}
 	fd, err := t.await(ctx, name, func() (fd int, holder string, err error) {
 		if fd, err = t.top().reopen(); err != nil {
@@ -80,18 +80,18 @@ func (t *Tree) LockDirectory(ctx context.Context) (unlock func(), err error) {
 		return lockOpen(fd, func(int) string { return describe("") })
 	})
 	if err != nil {
-		return nil, failed("lock", name, err)
+		return nil, pathError("lock", name, err)
 	}
 	t.Forget() // the last holder may have been killed
 	return sync.OnceFunc(func() { closeFD(fd) }), nil
 }
 
-// await calls try until it returns a locked descriptor or ctx ends.
+// await calls try until it returns a locked descriptor or ctx is done.
 func (t *Tree) await(ctx context.Context, what string, try func() (fd int, holder string, err error)) (fd int, err error) {
 	poll := time.NewTicker(lockPoll)
 	defer poll.Stop()
-	patience := time.NewTimer(t.patience)
-	defer patience.Stop()
+	noteAfter := time.NewTimer(t.noteAfter)
+	defer noteAfter.Stop()
 	for {
 		fd, holder, err := try()
 		if err != nil || fd >= 0 {
@@ -100,16 +100,16 @@ func (t *Tree) await(ctx context.Context, what string, try func() (fd int, holde
 		select {
 		case <-ctx.Done():
 			return -1, &LockedError{holder, ctx.Err()}
-		case <-patience.C:
+		case <-noteAfter.C:
 			t.note("waiting for the lock of %s, held by %s", what, holder)
 		case <-poll.C:
 		}
 	}
 }
 
-// inherit cleans up after a killed holder of the lock: at once in Keel's own directory,
+// recoverLock cleans up after a killed holder of the lock: at once in Keel's own directory,
 // and in other directories when this run uses them.
-func (t *Tree) inherit(ctx context.Context, dir directory, fd int, text string) {
+func (t *Tree) recoverLock(ctx context.Context, dir directory, fd int, text string) {
 	if last := holderIn(fd); last != describe(text) {
 		t.Forget()
 	}
@@ -153,8 +153,8 @@ func openLock(dir int) (fd int, err error) {
 		fd, err = open()
 	}
 	if err != nil {
-		if why := frozen(dir, "lock", false); why != "" {
-			err = isFrozen("", why)
+		if why := immutableFlag(dir, "lock", false); why != "" {
+			err = immutableError("", why)
 		}
 		return -1, err
 	}

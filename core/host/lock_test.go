@@ -53,7 +53,7 @@ func holder(t *testing.T, root string) (cmd *exec.Cmd, release func()) {
 func TestLock_waitsForAnotherProcess(t *testing.T) {
 	root := scratch(t)
 	tree := openTree(t, root)
-	tree.patience = 10 * time.Millisecond
+	tree.noteAfter = 10 * time.Millisecond
 	cmd, release := holder(t, root)
 	who := fmt.Sprintf("process %d (keel apply -f site)", cmd.Process.Pid)
 
@@ -235,7 +235,7 @@ func TestLock_contention(t *testing.T) {
 }
 
 func TestFailed_advisesOnce(t *testing.T) {
-	err := failed("lock", "/run/keel/lock", failed("make directory", "/run/keel", unix.EROFS))
+	err := pathError("lock", "/run/keel/lock", pathError("make directory", "/run/keel", unix.EROFS))
 	if want := "lock /run/keel/lock: make directory /run/keel: read-only file system: remount it writable, then run again"; err.Error() != want || !IsReadOnly(err) {
 		t.Errorf("got %v, want %s", err, want)
 	}
@@ -251,7 +251,7 @@ func TestLockDirectory(t *testing.T) {
 		return tree
 	}
 	one, two := open(), open()
-	two.patience = 10 * time.Millisecond
+	two.noteAfter = 10 * time.Millisecond
 	past, cancel := context.WithDeadline(t.Context(), time.Unix(0, 0))
 	defer cancel()
 	unlock, err := one.LockDirectory(past) // tries once

@@ -17,16 +17,16 @@ func (t *Tree) Append(path string, data []byte) error {
 		err = writeFD(fd, data)
 		closeFD(fd)
 	}
-	return failed("append to", path, err)
+	return pathError("append to", path, err)
 }
 
-// Cut empties a file to which others append, and keeps its last max bytes in the file
-// older. What they append during the call may be lost. If older cannot be written, path is
-// emptied all the same: a log must not fill the disk. Only if ctx ends it stays.
-func (t *Tree) Cut(ctx context.Context, path, older string, max int64) error {
+// Rotate rotates a log by copy and truncate: it saves the last max bytes as older, then
+// empties path. Data appended during the call may be lost. path is emptied even if older
+// cannot be written, so that a log cannot fill the disk.
+func (t *Tree) Rotate(ctx context.Context, path, older string, max int64) error {
 	fd, err := t.openLog(path, unix.O_RDWR)
 	if err != nil {
-		return failed("cut", path, err)
+		return pathError("cut", path, err)
 	}
 	defer closeFD(fd)
 	info, err := fstat(fd, path)
@@ -38,9 +38,9 @@ func (t *Tree) Cut(ctx context.Context, path, older string, max int64) error {
 		_, err = t.Put(ctx, older, last, Attr{Private: true})
 	}
 	if err != nil && ctx.Err() != nil {
-		return failed("cut", path, err)
+		return pathError("cut", path, err)
 	}
-	return failed("cut", path, errors.Join(err, again(func() error { return unix.Ftruncate(fd, 0) })))
+	return pathError("cut", path, errors.Join(err, retryEINTR(func() error { return unix.Ftruncate(fd, 0) })))
 }
 
 // openLog opens a regular file for writing.
@@ -68,7 +68,7 @@ func (t *Tree) openLog(path string, flags int) (fd int, err error) {
 	case info.Links > 1:
 		err = fmt.Errorf("has %d hard links, which would all change", info.Links)
 	default:
-		if err = p.admits(info); err == nil {
+		if err = p.checkOwner(info); err == nil {
 			return fd, nil
 		}
 	}

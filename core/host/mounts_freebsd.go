@@ -2,11 +2,11 @@ package host
 
 import "context"
 
-// bound returns "": FreeBSD cannot mount a single file.
-func bound(context.Context, directory, string) string { return "" }
+// staleBindMounts returns "": FreeBSD cannot mount a single file.
+func staleBindMounts(context.Context, directory, string) string { return "" }
 
-// Loose returns "": on FreeBSD the file system is not checked.
-func (Info) Loose() string { return "" }
+// ModelessFS returns "": on FreeBSD the file system is not checked.
+func (Info) ModelessFS() string { return "" }
 
 // Paths returns the path of a directory without symlinks.
 func (v *View) Paths(name string) ([]string, error) {

@@ -11,11 +11,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// bound describes mounts that still show the previous file after a rename replaced name
+// staleBindMounts describes mounts that still show the previous file after a rename replaced name
 // in a directory. Example: a container with the file as a bind mount still reads the
 // old content. It checks the mounts of all visible processes and returns "" if there is
 // none.
-func bound(ctx context.Context, f directory, name string) string {
+func staleBindMounts(ctx context.Context, f directory, name string) string {
 	self, err := os.ReadFile("/proc/self/mountinfo")
 	if err != nil {
 		return ""
@@ -65,7 +65,7 @@ func namespaces(ctx context.Context) func(yield func(pid, mounts string) bool) {
 			}
 			mounts, err := os.ReadFile("/proc/" + pid + "/mountinfo")
 			if err != nil {
-				continue // the process has ended
+				continue // the process has exited
 			}
 			seen[ns] = true
 			if !yield(pid, string(mounts)) {
@@ -75,10 +75,10 @@ func namespaces(ctx context.Context) func(yield func(pid, mounts string) bool) {
 	}
 }
 
-// Loose returns the name of a file's file system, such as "vfat", if it may ignore
+// ModelessFS returns the name of a file's file system, such as "vfat", if it may ignore
 // modes and owners: chmod and chown succeed there without effect. Otherwise it returns
 // "".
-func (i Info) Loose() string {
+func (i Info) ModelessFS() string {
 	mounts, err := os.ReadFile("/proc/self/mountinfo")
 	if err != nil {
 		return ""

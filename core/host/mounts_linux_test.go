@@ -105,7 +105,7 @@ func TestTree_mountPoints(t *testing.T) {
 	p, err := tree.walk("/etc/hosts", walkOptions{})
 	must(t, err)
 	defer p.close()
-	w := &write{view: &tree.View, place: p, meaning: meaning{uid: -1, gid: -1}}
+	w := &write{view: &tree.View, entry: p, meaning: resolvedAttr{uid: -1, gid: -1}}
 	if _, err := w.run(t.Context(), tree, strings.NewReader("new")); !IsBusy(err) {
 		t.Errorf("renaming over a mount point: %v, want EBUSY", err)
 	}
@@ -186,7 +186,7 @@ func TestTree_readOnlyAndFull(t *testing.T) {
 	}
 }
 
-// A container with the file as a mount still reads the old content, and a note says so.
+// A container with the file as a mount still reads the old content, and a note reports it.
 func TestPut_fileIsMountedElsewhere(t *testing.T) {
 	if !inMounts(t) {
 		return

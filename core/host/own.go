@@ -10,10 +10,10 @@ import (
 // ownDirs lists the directories of Keel's own files on a machine. Directories within
 // others are listed too, because each can be a mount.
 func ownDirs() []string {
-	return []string{private, "/var/lib/keel", "/var/lib/keel/restart", "/var/lib/keel/node-agent"}
+	return []string{runtimeDir, "/var/lib/keel", "/var/lib/keel/restart", "/var/lib/keel/node-agent"}
 }
 
-var errOwn = errors.New("is among the files of Keel itself: name another path")
+var errOwn = errors.New("is reserved for Keel's own files: choose another path")
 
 // OwnPath reports whether a clean path names one of Keel's own files or directories. It
 // cannot see symlinks and mounts that lead there; Put and Remove refuse those too.

@@ -214,7 +214,7 @@ func TestPut_temporaryFileExchanged(t *testing.T) {
 		return errors.Join(os.Rename(found[0], found[0]+".moved"), os.WriteFile(found[0], []byte("other"), 0o644))
 	}
 	changed, err := tree.Put(t.Context(), "/etc/f", strings.NewReader("new"), Attr{Check: exchange})
-	if !changed || err == nil || !strings.Contains(err.Error(), "somebody else replaced it") {
+	if !changed || err == nil || !strings.Contains(err.Error(), "another process replaced it") {
 		t.Errorf("Put = %v, %v, want an error: path holds what somebody else wrote", changed, err)
 	}
 }
@@ -228,7 +228,7 @@ func TestTempDir_isGivenAwayOnlyEmpty(t *testing.T) {
 	defer p.close()
 	// As if bob had replaced the new directory with one of root.
 	tmp := &temp{fd: p.dir.fd}
-	if err := tmp.giveAway(bob, bob); err == nil {
+	if err := tmp.chownDir(bob, bob); err == nil {
 		t.Error("a directory that holds something was given away")
 	}
 	if info, err := tree.Stat("/etc"); err != nil || info.UID != 0 {

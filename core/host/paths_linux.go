@@ -24,7 +24,7 @@ func (v *View) Paths(name string) ([]string, error) {
 	return paths, nil
 }
 
-func (v *View) paths(p *place) (paths []string, err error) {
+func (v *View) paths(p *dirEntry) (paths []string, err error) {
 	data, err := os.ReadFile("/proc/self/mountinfo")
 	if err != nil {
 		return nil, err

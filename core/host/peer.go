@@ -15,7 +15,7 @@ func Peer(c *net.UnixConn) (uid int, err error) {
 		err = errors.Join(err, asked)
 	}
 	if err != nil {
-		return -1, fmt.Errorf("ask for the user at the other end of a socket: %w", err)
+		return -1, fmt.Errorf("get peer credentials: %w", err)
 	}
 	return uid, nil
 }

@@ -41,7 +41,7 @@ import (
 // still correct. ctx can cancel Put until the rename.
 func (t *Tree) Put(ctx context.Context, path string, r io.Reader, a Attr) (changed bool, err error) {
 	changed, err = t.put(ctx, path, r, a)
-	return changed, failed("write", path, err)
+	return changed, pathError("write", path, err)
 }
 
 func (t *Tree) put(ctx context.Context, path string, r io.Reader, a Attr) (bool, error) {
@@ -67,13 +67,13 @@ func (t *Tree) put(ctx context.Context, path string, r io.Reader, a Attr) (bool,
 	return len(made) > 0 || changed, nil
 }
 
-// A write is one Put at a known place.
+// A write is the state of one Put after its path is resolved.
 type write struct {
 	view    *View
-	place   *place
+	entry   *dirEntry
 	attr    Attr
 	old     *file // nil: absent or a symlink
-	meaning meaning
+	meaning resolvedAttr
 }
 
 // prepare returns what to write and where. It refuses what must not be replaced. mkdir
@@ -83,17 +83,17 @@ func (v *View) prepare(path string, a Attr, mkdir func(f directory, name, path s
 	if err != nil {
 		return nil, err
 	}
-	w := &write{view: v, place: p, attr: a}
+	w := &write{view: v, entry: p, attr: a}
 	if p.there && p.info.mode.Type() != linkType {
 		if w.old, err = p.open(); err == nil {
-			err = w.old.look()
+			err = w.old.readACL()
 		}
 	}
 	if err != nil {
 		w.close()
 		return nil, err
 	}
-	w.meaning = v.meant(a, w.old)
+	w.meaning = v.resolveAttr(a, w.old)
 	return w, nil
 }
 
@@ -101,7 +101,7 @@ func (w *write) close() {
 	if w.old != nil {
 		w.old.close()
 	}
-	w.place.close()
+	w.entry.close()
 }
 
 func (w *write) run(ctx context.Context, t *Tree, r io.Reader) (changed bool, err error) {
@@ -117,7 +117,7 @@ func (w *write) run(ctx context.Context, t *Tree, r io.Reader) (changed bool, er
 			}
 		}
 	}
-	home, done, err := w.home()
+	home, done, err := w.tempDir()
 	if err != nil {
 		return false, err
 	}
@@ -144,7 +144,7 @@ func (w *write) run(ctx context.Context, t *Tree, r io.Reader) (changed bool, er
 	return w.replace(ctx, t, tmp)
 }
 
-// A need is what a file with the right content still needs.
+// A need is the remaining work for a file whose content already matches.
 type need int
 
 const (
@@ -171,23 +171,23 @@ func (w *write) fix(t *Tree) (done, changed bool, err error) {
 	if n := w.needs(); n != fixing {
 		return n == nothing, false, nil
 	}
-	if err := w.place.mayFix(); err != nil {
+	if err := w.entry.mayFix(); err != nil {
 		return true, false, err
 	}
 	f := w.old
-	lost := w.meaning.owner(f) && w.meaning.mode == nil && (f.info.mode&special != 0 || capable(f.fd))
+	lost := w.meaning.owner(f) && w.meaning.mode == nil && (f.info.mode&special != 0 || hasCapabilities(f.fd))
 	changed, err = w.meaning.apply(f)
 	if lost && err == nil {
-		t.note("%s: set-id bits and capabilities went with the old owner", w.place.path)
+		t.note("%s: changing the owner cleared set-id bits and capabilities", w.entry.path)
 	}
 	return true, changed, err
 }
 
-// home returns the directory for the temporary file; done closes it.
-func (w *write) home() (f directory, done func(), err error) {
+// tempDir returns the directory for the temporary file; done closes it.
+func (w *write) tempDir() (f directory, done func(), err error) {
 	name := w.attr.Temp
 	if name == "" {
-		return w.place.dir, func() {}, w.place.mayHold()
+		return w.entry.dir, func() {}, w.entry.checkCreate()
 	}
 	p, err := w.view.walk(name+"/.", walkOptions{noLinks: w.attr.NoLinks})
 	if err != nil {
@@ -195,7 +195,7 @@ func (w *write) home() (f directory, done func(), err error) {
 	}
 	// Anyone who may rename files there could exchange the temporary file.
 	shared := p.info.mode&0o002 != 0 && p.info.mode&fs.ModeSticky == 0
-	if shared || !w.view.trusts(p.dir.uid) && p.dir.uid != w.place.dir.uid {
+	if shared || !w.view.trusts(p.dir.uid) && p.dir.uid != w.entry.dir.uid {
 		p.close()
 		return directory{}, nil, fmt.Errorf("temporary directory %s: others may replace files in it", name)
 	}
@@ -204,15 +204,15 @@ func (w *write) home() (f directory, done func(), err error) {
 
 // replace completes the temporary file and renames it.
 func (w *write) replace(ctx context.Context, t *Tree, tmp *temp) (changed bool, err error) {
-	if err := w.place.mayReplace(); err != nil {
+	if err := w.entry.mayReplace(); err != nil {
 		return false, err
 	}
-	dir, err := w.place.dir.reopen()
+	dir, err := w.entry.dir.reopen()
 	if err != nil {
 		return false, err
 	}
 	defer closeFD(dir)
-	left, err := w.dress(t, tmp.fd)
+	left, err := w.setMetadata(t, tmp.fd)
 	if err != nil {
 		return false, err
 	}
@@ -220,7 +220,7 @@ func (w *write) replace(ctx context.Context, t *Tree, tmp *temp) (changed bool, 
 		return false, err
 	}
 	if w.attr.Check != nil {
-		if err := t.check(ctx, tmp.fd, w.place.name, w.attr.Check); err != nil {
+		if err := t.check(ctx, tmp.fd, w.entry.name, w.attr.Check); err != nil {
 			return false, err
 		}
 	}
@@ -236,21 +236,21 @@ func (w *write) replace(ctx context.Context, t *Tree, tmp *temp) (changed bool, 
 	if err != nil {
 		return false, err
 	}
-	err = tmp.rename(w.place.dir, w.place.name)
+	err = tmp.rename(w.entry.dir, w.entry.name)
 	if errors.Is(err, unix.EXDEV) {
 		return false, fmt.Errorf("temporary directory %s is on another file system: %w", w.attr.Temp, err)
 	}
 	if err != nil {
 		return false, err
 	}
-	now, err := lstatat(w.place.dir.fd, w.place.name)
+	now, err := lstatat(w.entry.dir.fd, w.entry.name)
 	if err != nil || now.id != mine.id {
-		return true, errors.New("somebody else replaced it at the same time")
+		return true, errors.New("another process replaced it concurrently")
 	}
 	if err := w.sync(dir); err != nil {
 		return true, err
 	}
-	w.say(ctx, t, left)
+	w.noteLosses(ctx, t, left)
 	return true, nil
 }
 
@@ -263,7 +263,7 @@ func (w *write) sync(fd int) error {
 
 // unchanged returns an error if the old file no longer has the content of attr.Base.
 func (w *write) unchanged() error {
-	now, err := lstatat(w.place.dir.fd, w.place.name)
+	now, err := lstatat(w.entry.dir.fd, w.entry.name)
 	if err != nil {
 		return err
 	}
@@ -274,14 +274,14 @@ func (w *write) unchanged() error {
 		}
 	}
 	if !same {
-		return errors.New("somebody else changed it at the same time: run again")
+		return errors.New("another process changed it concurrently: run again")
 	}
 	return nil
 }
 
-// dress sets a new file's owner, ACL, mode, attributes and labels, in this order. It
+// setMetadata sets a new file's owner, ACL, mode, attributes and labels, in this order. It
 // returns the attributes of the old file that are lost.
-func (w *write) dress(t *Tree, fd int) (left []string, err error) {
+func (w *write) setMetadata(t *Tree, fd int) (left []string, err error) {
 	if m := w.meaning; m.uid >= 0 || m.gid >= 0 {
 		if err := ownerError(m.uid, m.gid, unix.Fchown(fd, m.uid, m.gid)); err != nil {
 			return nil, err
@@ -292,9 +292,9 @@ func (w *write) dress(t *Tree, fd int) (left []string, err error) {
 		return nil, err
 	}
 	if w.old == nil {
-		return nil, t.label(fd, w.place.path, 0)
+		return nil, t.label(fd, w.entry.path, 0)
 	}
-	return carryAttrs(w.old.fd, fd)
+	return copyXattrs(w.old.fd, fd)
 }
 
 // access returns the ACL and the mode for new content.
@@ -318,25 +318,25 @@ func (w *write) access() (acl, fs.FileMode) {
 	return w.old.acl.with(mode), mode
 }
 
-// say notes what the old file had and the new one lacks.
-func (w *write) say(ctx context.Context, t *Tree, left []string) {
+// noteLosses reports the attributes that were lost with the old file.
+func (w *write) noteLosses(ctx context.Context, t *Tree, left []string) {
 	if w.old == nil {
 		return
 	}
 	if was := w.old.info.mode & fs.ModePerm; w.attr.Mode == nil && w.attr.Fresh != 0 && !w.attr.Private && was != w.attr.Fresh {
-		t.note("%s: its mode was %04o and is %04o now, for no mode is given: to keep it, write mode: %q",
-			w.place.path, was, w.attr.Fresh, fmt.Sprintf("%04o", was))
+		t.note("%s: its mode was %04o and is %04o now, because no mode is set: to keep it, write mode: %q",
+			w.entry.path, was, w.attr.Fresh, fmt.Sprintf("%04o", was))
 	}
 	if w.old.info.mode&special != 0 {
 		left = append([]string{"set-id bits"}, left...)
 	}
 	if len(left) > 0 {
-		t.note("%s: the new content does not have the old one's %s", w.place.path, strings.Join(left, ", "))
+		t.note("%s: the new content does not have the old one's %s", w.entry.path, strings.Join(left, ", "))
 	}
 	if n := w.old.info.Links - 1; n > 0 {
-		t.note("%s: the old content stays in %d other hard link(s)", w.place.path, n)
+		t.note("%s: the old content stays in %d other hard link(s)", w.entry.path, n)
 	}
-	if where := bound(ctx, w.place.dir, w.place.name); where != "" {
-		t.note("%s: %s, still show the previous content: restart what uses them", w.place.path, where)
+	if where := staleBindMounts(ctx, w.entry.dir, w.entry.name); where != "" {
+		t.note("%s: %s, still show the previous content: restart what uses them", w.entry.path, where)
 	}
 }

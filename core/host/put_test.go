@@ -113,8 +113,8 @@ func TestPut_refused(t *testing.T) {
 		{"a file as parent", "/etc/f/g", Attr{Parents: 0o755}, "not a directory"},
 		{"a directory", "/etc", Attr{}, "is a directory, not a regular file"},
 		{"a directory by its slash", "/etc/f/", Attr{}, "not a directory"},
-		{"the root", "/", Attr{}, "names a directory"},
-		{"up", "/etc/..", Attr{}, "names a directory"},
+		{"the root", "/", Attr{}, "path must not end in a slash or a dot"},
+		{"up", "/etc/..", Attr{}, "path must not end in a slash or a dot"},
 		{"empty", "", Attr{}, "invalid argument"},
 		{"a NUL", "/etc/f\x00g", Attr{}, "invalid argument"},
 		{"a name too long", "/etc/" + strings.Repeat("n", 256), Attr{}, "file name too long"},
@@ -201,7 +201,7 @@ func TestPut_cancelled(t *testing.T) {
 	}
 }
 
-// Content that was made from another is not written if somebody else changed the file.
+// Content that was made from another is not written if someone else changed the file.
 func TestPut_base(t *testing.T) {
 	root := t.TempDir()
 	file := filepath.Join(root, "hosts")
@@ -294,7 +294,7 @@ func TestPut_parents(t *testing.T) {
 			t.Errorf("%s has mode %v", dir, info.Mode())
 		}
 	}
-	// After an error new directories are removed, unless somebody else uses them by
+	// After an error new directories are removed, unless someone else uses them by
 	// then.
 	for name, busy := range map[string]bool{"n": false, "m": true} {
 		fail := readerFunc(func([]byte) (int, error) {

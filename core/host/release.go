@@ -44,7 +44,7 @@ func parseRelease(file string, data []byte) map[string]Variable {
 		}
 		value, err := unquote(raw)
 		if err == nil && value != "" {
-			err = Plain(value)
+			err = ValidateLine(value)
 		}
 		if err != nil {
 			value, err = "", fmt.Errorf("line %d of %s: %w", number, file, err)
@@ -77,7 +77,7 @@ func unquote(raw string) (string, error) {
 		switch {
 		case quote != 0 && c == quote:
 			if i+1 < len(raw) {
-				return "", errors.New("something follows the closing quote")
+				return "", errors.New("unexpected text after the closing quote")
 			}
 			return b.String(), nil
 		case c == '\\' && quote != '\'':
@@ -99,13 +99,13 @@ func unquote(raw string) (string, error) {
 	return b.String(), nil
 }
 
-// Plain returns an error unless text is a single printable line.
-func Plain(text string) error {
+// ValidateLine returns an error unless text is a single printable line.
+func ValidateLine(text string) error {
 	switch {
 	case text == "":
 		return errors.New("is empty")
 	case strings.ContainsFunc(text, func(r rune) bool { return !unicode.IsPrint(r) || r == unicode.ReplacementChar }):
-		return errors.New("holds what cannot be printed")
+		return errors.New("contains unprintable characters")
 	}
 	return nil
 }

@@ -8,7 +8,7 @@ func FuzzParseRelease(f *testing.F) {
 	f.Add([]byte("ID='\nID=\\"))
 	f.Fuzz(func(t *testing.T, data []byte) {
 		for name, v := range parseRelease("f", data) {
-			if v.Value != "" && (v.Err != nil || Plain(v.Value) != nil) {
+			if v.Value != "" && (v.Err != nil || ValidateLine(v.Value) != nil) {
 				t.Errorf("%s = %+v", name, v)
 			}
 		}

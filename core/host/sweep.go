@@ -18,7 +18,7 @@ type sweeper struct {
 }
 
 // Forget drops the cache of directories without leftovers, so that the next call in
-// each directory looks again. Call it before each pass. Lock calls it if another
+// each directory checks again. Call it before each pass. Lock calls it if another
 // process had the lock in the meantime.
 func (v *View) Forget() {
 	v.sweeper.mu.Lock()
@@ -31,34 +31,34 @@ func (v *View) Forget() {
 // or the zero value. Leftovers changes nothing. It ignores files of a running Put and
 // files that cannot be removed or listed. A missing directory has none.
 func (v *View) Leftovers(path string, last Link, info Info) (n int, err error) {
-	if v.sweeper.knows(info.dir) {
+	if v.sweeper.isClean(info.dir) {
 		return 0, nil
 	}
-	err = v.around(path, last, func(f directory) error {
-		n, err = v.sweeper.look(f, false, false)
+	err = v.withParent(path, last, func(f directory) error {
+		n, err = v.sweeper.scan(f, false, false)
 		return err
 	})
 	if errors.Is(err, fs.ErrPermission) {
 		return 0, nil
 	}
-	return n, failed("look for temporary files beside", path, err)
+	return n, pathError("look for temporary files beside", path, err)
 }
 
 // Sweep removes what Leftovers counts, and notes it. The caller must hold the machine's
 // lock: some file systems do not show which files are in use.
 func (t *Tree) Sweep(path string, last Link) error {
-	err := t.around(path, last, func(f directory) error {
-		n, err := t.sweeper.look(f, true, false)
+	err := t.withParent(path, last, func(f directory) error {
+		n, err := t.sweeper.scan(f, true, false)
 		if n > 0 {
 			t.note("%s: removed %d temporary file(s) beside it that a killed run left", path, n)
 		}
 		return err
 	})
-	return failed("remove temporary files beside", path, err)
+	return pathError("remove temporary files beside", path, err)
 }
 
-// around calls f with the directory in which path ends, if it exists and is writable.
-func (v *View) around(path string, last Link, f func(f directory) error) error {
+// withParent calls f with the parent directory of path, if it exists and is writable.
+func (v *View) withParent(path string, last Link, f func(f directory) error) error {
 	p, err := v.walk(path, walkOptions{follow: last == Follow})
 	if IsMissing(err) {
 		return nil
@@ -67,7 +67,7 @@ func (v *View) around(path string, last Link, f func(f directory) error) error {
 		return err
 	}
 	defer p.close()
-	if p.dir.mayHold() != nil {
+	if p.dir.checkCreate() != nil {
 		return nil
 	}
 	return f(p.dir)
@@ -76,21 +76,21 @@ func (v *View) around(path string, last Link, f func(f directory) error) error {
 // sweep removes leftovers in a directory; with deep also directories that are not
 // empty.
 func (s *sweeper) sweep(f directory, deep bool) error {
-	_, err := s.look(f, true, deep)
+	_, err := s.scan(f, true, deep)
 	return err
 }
 
-// knows reports whether the cache says that a directory has no leftovers.
-func (s *sweeper) knows(dir fileID) bool {
+// isClean reports whether the directory is cached as free of leftovers.
+func (s *sweeper) isClean(dir fileID) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.swept[dir]
 }
 
-// look counts the leftovers in a directory and removes them if remove is set. It caches
+// scan counts the leftovers in a directory and removes them if remove is set. It caches
 // the directory if none is left.
-func (s *sweeper) look(f directory, remove, deep bool) (n int, err error) {
-	if s.knows(f.id) {
+func (s *sweeper) scan(f directory, remove, deep bool) (n int, err error) {
+	if s.isClean(f.id) {
 		return 0, nil
 	}
 	fd, err := f.reopen()
@@ -168,11 +168,11 @@ func (f directory) leftover(name string, remove, deep bool) bool {
 	if remove {
 		return unix.Unlinkat(f.fd, name, unlink) == nil
 	}
-	return !info.IsDir() || holdsNothing(fd)
+	return !info.IsDir() || isEmptyDir(fd)
 }
 
-// holdsNothing reports whether an open directory is certainly empty.
-func holdsNothing(dir int) bool {
+// isEmptyDir reports whether an open directory is certainly empty.
+func isEmptyDir(dir int) bool {
 	fd, err := openat(dir, ".", unix.O_RDONLY|unix.O_DIRECTORY, 0)
 	if err != nil {
 		return false

@@ -6,8 +6,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// again repeats a call that a signal interrupted.
-func again(f func() error) error {
+// retryEINTR repeats a call that a signal interrupted.
+func retryEINTR(f func() error) error {
 	for {
 		if err := f(); !errors.Is(err, unix.EINTR) {
 			return err
@@ -18,7 +18,7 @@ func again(f func() error) error {
 // openat opens name in the directory dir. Child processes do not inherit the
 // descriptor.
 func openat(dir int, name string, flags int, perm uint32) (fd int, err error) {
-	err = again(func() error {
+	err = retryEINTR(func() error {
 		fd, err = unix.Openat(dir, name, flags|unix.O_CLOEXEC, perm)
 		return err
 	})
@@ -28,7 +28,7 @@ func openat(dir int, name string, flags int, perm uint32) (fd int, err error) {
 // fstat describes an open file.
 func fstat(fd int, name string) (Info, error) {
 	var st unix.Stat_t
-	if err := again(func() error { return unix.Fstat(fd, &st) }); err != nil {
+	if err := retryEINTR(func() error { return unix.Fstat(fd, &st) }); err != nil {
 		return Info{}, err
 	}
 	return infoOf(name, &st), nil
@@ -37,7 +37,7 @@ func fstat(fd int, name string) (Info, error) {
 // lstatat describes name in the directory dir without following a symlink.
 func lstatat(dir int, name string) (Info, error) {
 	var st unix.Stat_t
-	err := again(func() error { return unix.Fstatat(dir, name, &st, unix.AT_SYMLINK_NOFOLLOW) })
+	err := retryEINTR(func() error { return unix.Fstatat(dir, name, &st, unix.AT_SYMLINK_NOFOLLOW) })
 	if err != nil {
 		return Info{}, err
 	}
@@ -60,7 +60,7 @@ func readlinkat(dir int, name string) (string, error) {
 
 // readFD reads from the current position; n is 0 at the end.
 func readFD(fd int, buf []byte) (n int, err error) {
-	err = again(func() error {
+	err = retryEINTR(func() error {
 		n, err = unix.Read(fd, buf)
 		return err
 	})
@@ -71,7 +71,7 @@ func readFD(fd int, buf []byte) (n int, err error) {
 func writeFD(fd int, buf []byte) error {
 	for len(buf) > 0 {
 		n, err := 0, error(nil)
-		if err := again(func() error {
+		if err := retryEINTR(func() error {
 			n, err = unix.Write(fd, buf)
 			return err
 		}); err != nil {
@@ -85,7 +85,7 @@ func writeFD(fd int, buf []byte) error {
 // syncFD writes a file or directory to disk. It ignores EINVAL: that file system cannot
 // sync directories.
 func syncFD(fd int) error {
-	err := again(func() error { return unix.Fsync(fd) })
+	err := retryEINTR(func() error { return unix.Fsync(fd) })
 	if errors.Is(err, unix.EINVAL) || errors.Is(err, unix.ENOTSUP) {
 		return nil
 	}
@@ -96,9 +96,9 @@ func syncFD(fd int) error {
 // matters then.
 func closeFD(fd int) { _ = unix.Close(fd) }
 
-// renameUnlessThere checks for the new name, then renames. An empty directory created
+// renameIfAbsent checks for the new name, then renames. An empty directory created
 // between the two calls is lost.
-func renameUnlessThere(oldDir int, oldName string, newDir int, newName string) error {
+func renameIfAbsent(oldDir int, oldName string, newDir int, newName string) error {
 	switch _, err := lstatat(newDir, newName); {
 	case err == nil:
 		return unix.EEXIST

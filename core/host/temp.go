@@ -18,9 +18,9 @@ type temp struct {
 	flag int    // for unlinkat
 }
 
-// rename gives it its final name and replaces what has that name.
+// rename moves the file to its final name, replacing any existing entry.
 func (tmp *temp) rename(dir directory, name string) error {
-	err := again(func() error { return unix.Renameat(tmp.dir.fd, tmp.name, dir.fd, name) })
+	err := retryEINTR(func() error { return unix.Renameat(tmp.dir.fd, tmp.name, dir.fd, name) })
 	if err == nil {
 		tmp.name = ""
 	}
@@ -30,7 +30,7 @@ func (tmp *temp) rename(dir directory, name string) error {
 // renameNew gives it its final name. If that is taken, it returns EEXIST: a plain
 // rename would replace an empty directory that is in use.
 func (tmp *temp) renameNew(dir directory, name string) error {
-	err := again(func() error { return renameNew(tmp.dir.fd, tmp.name, dir.fd, name) })
+	err := retryEINTR(func() error { return renameNew(tmp.dir.fd, tmp.name, dir.fd, name) })
 	if err == nil {
 		tmp.name = ""
 	}
@@ -47,9 +47,9 @@ func (tmp *temp) discard() {
 	}
 }
 
-// giveAway changes the owner of a new directory. In a directory of that user the name
-// may be another directory by now, so only an empty one is changed.
-func (tmp *temp) giveAway(uid, gid int) error {
+// chownDir changes the owner of a new directory. The parent's owner could have swapped it
+// for another one, so it must still be empty.
+func (tmp *temp) chownDir(uid, gid int) error {
 	fd, err := openat(tmp.fd, ".", unix.O_RDONLY|unix.O_DIRECTORY, 0)
 	if err != nil {
 		return err
@@ -59,7 +59,7 @@ func (tmp *temp) giveAway(uid, gid int) error {
 		return err
 	}
 	if len(names) > 0 {
-		return errors.New("somebody else replaced it while it was made")
+		return errors.New("another process replaced it during creation")
 	}
 	return ownerError(uid, gid, unix.Fchown(tmp.fd, uid, gid))
 }
@@ -117,7 +117,7 @@ func (tmp *temp) claim() bool {
 
 // lockFD locks an open file, unless another process has locked it.
 func lockFD(fd int) error {
-	return again(func() error { return unix.Flock(fd, unix.LOCK_EX|unix.LOCK_NB) })
+	return retryEINTR(func() error { return unix.Flock(fd, unix.LOCK_EX|unix.LOCK_NB) })
 }
 
 // tempFile creates an empty file that only its owner may read.

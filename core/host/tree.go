@@ -25,16 +25,16 @@ import (
 // lock.
 type Tree struct {
 	View
-	*writing
+	*sharedState
 	own    bool // allow writes to Keel's own files
 	notes  func(note string)
-	labels func(path string, mode fs.FileMode) (string, error) // see Labelling
+	labels func(path string, mode fs.FileMode) (string, error) // see WithLabels
 }
 
-// writing is the state that all Trees of one OpenTree share.
-type writing struct {
-	random   io.Reader     // for temporary names
-	patience time.Duration // wait for the lock before a note
+// sharedState is the state that all Trees of one OpenTree share.
+type sharedState struct {
+	random    io.Reader     // for temporary names
+	noteAfter time.Duration // how long to wait for the lock before reporting it
 
 	mu sync.Mutex // guards random
 }
@@ -49,7 +49,7 @@ func OpenTree(root string) (*Tree, error) {
 }
 
 func newTree(v *View) *Tree {
-	return &Tree{View: *v, writing: &writing{random: rand.Reader, patience: 2 * time.Second}}
+	return &Tree{View: *v, sharedState: &sharedState{random: rand.Reader, noteAfter: 2 * time.Second}}
 }
 
 // OpenDirectory opens one directory of the machine at root for writing, as a Tree whose
@@ -80,7 +80,7 @@ func OpenDirectory(root, path string) (*Tree, error) {
 // errors.
 func (t *Tree) Remove(path string) (changed bool, err error) {
 	changed, err = t.remove(path)
-	return changed, failed("remove", path, err)
+	return changed, pathError("remove", path, err)
 }
 
 func (t *Tree) remove(path string) (bool, error) {
@@ -98,12 +98,12 @@ func (t *Tree) remove(path string) (bool, error) {
 		return false, err
 	}
 	defer closeFD(dir)
-	err = again(func() error { return unix.Unlinkat(p.dir.fd, p.name, flags) })
+	err = retryEINTR(func() error { return unix.Unlinkat(p.dir.fd, p.name, flags) })
 	switch {
 	case errors.Is(err, unix.ENOENT):
 		return false, nil
 	case errors.Is(err, unix.ENOTEMPTY) || errors.Is(err, unix.EEXIST):
-		return false, errors.New("is a directory that still holds something")
+		return false, errors.New("is a directory that is not empty")
 	case err != nil:
 		return false, err
 	}
@@ -121,11 +121,11 @@ func (f directory) reopen() (int, error) {
 
 // Mkdir creates a directory and missing parents, all with this mode, and reports
 // whether it created any. An existing directory stays unchanged. A directory created in
-// a user's directory belongs to that user: otherwise the owner rule would refuse paths
+// a user's directory belongs to that user: otherwise the ownership rule would refuse paths
 // through it. After an error the new directories are removed again.
 func (t *Tree) Mkdir(path string, mode fs.FileMode) (changed bool, err error) {
 	changed, err = t.mkdir(path, mode)
-	return changed, failed("make directory", path, err)
+	return changed, pathError("make directory", path, err)
 }
 
 func (t *Tree) mkdir(path string, mode fs.FileMode) (made bool, err error) {
@@ -178,7 +178,7 @@ func (n newDirs) undo(v *View) (stays bool) {
 // makeDir creates one directory and adds it to made. It sets owner and mode before the
 // final name.
 func (t *Tree) makeDir(made *newDirs, f directory, name, path string, mode fs.FileMode) error {
-	if err := f.mayHold(); err != nil {
+	if err := f.checkCreate(); err != nil {
 		return err
 	}
 	dir, err := f.reopen()
@@ -192,7 +192,7 @@ func (t *Tree) makeDir(made *newDirs, f directory, name, path string, mode fs.Fi
 	}
 	defer tmp.discard()
 	if !t.trusts(f.uid) {
-		if err := tmp.giveAway(f.uid, f.gid); err != nil {
+		if err := tmp.chownDir(f.uid, f.gid); err != nil {
 			return err
 		}
 	}
@@ -212,7 +212,7 @@ func (t *Tree) makeDir(made *newDirs, f directory, name, path string, mode fs.Fi
 	}
 	switch err := tmp.renameNew(f, name); {
 	case errors.Is(err, unix.EEXIST):
-		return nil // somebody else created it first; the walk checks it
+		return nil // someone else created it first; the walk checks it
 	case err != nil:
 		return err
 	}
@@ -224,7 +224,7 @@ func (t *Tree) makeDir(made *newDirs, f directory, name, path string, mode fs.Fi
 // anything. It replaces a file or another symlink, but not a directory or a device.
 func (t *Tree) Symlink(text, path string) (changed bool, err error) {
 	changed, err = t.symlink(text, path)
-	return changed, failed("link", path, err)
+	return changed, pathError("link", path, err)
 }
 
 func (t *Tree) symlink(text, path string) (bool, error) {
@@ -268,7 +268,7 @@ func (t *Tree) symlink(text, path string) (bool, error) {
 // a mount point; what is mounted there changes.
 func (t *Tree) Chattr(path string, a Attr) (changed bool, err error) {
 	changed, err = t.chattr(path, a)
-	return changed, failed("change attributes of", path, err)
+	return changed, pathError("change attributes of", path, err)
 }
 
 func (t *Tree) chattr(path string, a Attr) (bool, error) {

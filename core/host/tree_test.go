@@ -42,8 +42,8 @@ func TestTree_Remove(t *testing.T) {
 		{"a symlink and not what it leads to", func(s *site) { s.link("/data/f", "root/etc/l", 0) }, "/etc/l", "changed", "root/etc/l"},
 		{"through a symlink", func(s *site) { s.link("/data", "root/l", 0) }, "/l/f", "changed", "root/data/f"},
 		{"an empty directory", func(s *site) { s.directory("root/etc/d", 0) }, "/etc/d", "changed", "root/etc/d"},
-		{"a directory that holds something", nil, "/etc", "remove /etc: is a directory that still holds something", ""},
-		{"the root", nil, "/", "remove /: names a directory by its end, not by its name", ""},
+		{"a directory that holds something", nil, "/etc", "remove /etc: is a directory that is not empty", ""},
+		{"the root", nil, "/", "remove /: path must not end in a slash or a dot", ""},
 		{"a pipe", func(s *site) { must(s.t, unix.Mkfifo(filepath.Join(s.root(), "etc/p"), 0o600)) }, "/etc/p", "changed", "root/etc/p"},
 	}
 	for _, tt := range tests {
@@ -317,7 +317,7 @@ func TestErrors_kinds(t *testing.T) {
 		{nil, false, false, false},
 	}
 	for _, tt := range tests {
-		err := failed("write", "/f", tt.err)
+		err := pathError("write", "/f", tt.err)
 		if IsNoSpace(err) != tt.noSpace || IsReadOnly(err) != tt.readOnly || IsBusy(err) != tt.busy || !errors.Is(err, tt.err) {
 			t.Errorf("%v is taken for something else", err)
 		}
@@ -332,8 +332,8 @@ func TestOpenDirectory(t *testing.T) {
 	must(t, os.Symlink("etc", filepath.Join(root, "conf")))
 	must(t, os.Symlink("../../secret", filepath.Join(root, "etc/k0s/out")))
 	for path, want := range map[string]string{
-		"/etc/linked":  "open directory /etc/linked: /etc/linked is a symlink, and none is allowed here",
-		"/conf/k0s":    "open directory /conf/k0s: /conf is a symlink, and none is allowed here",
+		"/etc/linked":  "open directory /etc/linked: /etc/linked is a symlink, which is not allowed here",
+		"/conf/k0s":    "open directory /conf/k0s: /conf is a symlink, which is not allowed here",
 		"/etc/missing": "open directory /etc/missing: no such file or directory",
 		"/secret":      "open directory /secret: /secret is a regular file, not a directory: not a directory",
 	} {

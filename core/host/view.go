@@ -19,9 +19,9 @@ import (
 // than 40 symlinks is an error. Magic links of proc are refused; files of proc and
 // sysfs can be read.
 //
-// The owner rule stops a user of the machine from leading Keel to files of others.
-// Trusted are root, the user that runs Keel, and the owner of the root directory. For
-// all others:
+// The ownership rule stops an unprivileged user from redirecting Keel to another user's
+// files. It trusts root, the user running Keel and the owner of the root directory. For
+// everyone else:
 //
 //   - A directory of a user does not lead to a directory of another owner: the user
 //     could have moved it there.
@@ -42,7 +42,7 @@ import (
 type View struct {
 	root    *os.File
 	id      fileID
-	mount   uint64 // mount of the root; 0 if the system does not say
+	mount   uint64 // mount ID of the root; 0 if unavailable
 	owner   int    // of the root
 	group   int    // of the root
 	uid     int    // of Keel
@@ -88,7 +88,7 @@ func (v *View) top() directory {
 	return directory{fd: int(v.root.Fd()), uid: v.owner, gid: v.group, id: v.id, view: v}
 }
 
-// trusts reports whether the owner rule does not apply to a user.
+// trusts reports whether the ownership rule does not apply to a user.
 func (v *View) trusts(uid int) bool { return uid == 0 || uid == v.uid || uid == v.owner }
 
 // Read returns the content of a regular file of at most max bytes. Anything else is an
@@ -144,7 +144,7 @@ func (v *View) stat(name string, follow bool) (Info, error) {
 }
 
 // ownGroup replaces the ACL mask in a mode with the permissions of the owning group.
-func (p *place) ownGroup() error {
+func (p *dirEntry) ownGroup() error {
 	if t := p.info.mode.Type(); t != 0 && t != fs.ModeDir || p.info.mode&0o070 == 0 {
 		return nil
 	}
@@ -241,13 +241,13 @@ func (v *View) Place(path string) (Place, error) {
 type file struct {
 	fd   int
 	info Info
-	acl  acl // set by look
+	acl  acl // set by readACL
 }
 
 func (f *file) close() { closeFD(f.fd) } // writers sync before
 
-// open opens a place's regular file for reading.
-func (p *place) open() (*file, error) {
+// open opens the entry for reading. It must be a regular file.
+func (p *dirEntry) open() (*file, error) {
 	switch {
 	case !p.there:
 		return nil, fs.ErrNotExist
@@ -257,8 +257,8 @@ func (p *place) open() (*file, error) {
 	return p.openAs(0)
 }
 
-// openDirectory opens a place's directory to list, change or sync it.
-func (p *place) openDirectory() (*file, error) {
+// openDirectory opens the entry as a directory.
+func (p *dirEntry) openDirectory() (*file, error) {
 	switch {
 	case !p.there:
 		return nil, fs.ErrNotExist
@@ -268,8 +268,8 @@ func (p *place) openDirectory() (*file, error) {
 	return p.openAs(unix.O_DIRECTORY)
 }
 
-// openAs opens the file at the place and applies the owner rule to it.
-func (p *place) openAs(flags int) (*file, error) {
+// openAs opens the entry and checks the ownership rule against the open file.
+func (p *dirEntry) openAs(flags int) (*file, error) {
 	// The flags keep a pipe or terminal that now has this name from blocking or
 	// affecting this process.
 	fd, err := openat(p.dir.fd, p.name, flags|unix.O_RDONLY|unix.O_NOFOLLOW|unix.O_NONBLOCK|unix.O_NOCTTY, 0)
@@ -281,7 +281,7 @@ func (p *place) openAs(flags int) (*file, error) {
 		err = p.wrongKind(info, p.info.Kind())
 	}
 	if err == nil {
-		err = p.admits(info)
+		err = p.checkOwner(info)
 	}
 	if err != nil {
 		closeFD(fd)
@@ -291,7 +291,7 @@ func (p *place) openAs(flags int) (*file, error) {
 }
 
 // wrongKind returns the error for an unexpected type of file.
-func (p *place) wrongKind(info Info, want string) error {
+func (p *dirEntry) wrongKind(info Info, want string) error {
 	if p.linked {
 		return fmt.Errorf("leads to %s, which is %s, not %s", p.path, info.Kind(), want)
 	}

@@ -31,43 +31,43 @@ func (f directory) close() {
 	runtime.KeepAlive(f.view)
 }
 
-// A place is where a path ends: a name in an open directory, and the file there.
-type place struct {
-	dir     directory
-	name    string // "." for the directory itself
-	path    string // on the machine, without symlinks
-	there   bool
-	info    Info      // if it exists
-	leading []leading // symlinks that led here
-	linked  bool      // by a symlink in the last component
-	w       *walk
+// A dirEntry is a resolved path: a name in an open directory, and the file found there.
+type dirEntry struct {
+	dir      directory
+	name     string // "." for the directory itself
+	path     string // on the machine, without symlinks
+	there    bool
+	info     Info           // if it exists
+	followed []followedLink // symlinks that led here
+	linked   bool           // by a symlink in the last component
+	w        *walk
 }
 
-func (p *place) close() { p.dir.close() }
+func (p *dirEntry) close() { p.dir.close() }
 
-// leading is a symlink on the way. Its owners must own the destination.
-type leading struct {
+// followedLink is a symlink that a walk followed. Its owners must also own the destination.
+type followedLink struct {
 	path   string
 	owners []int
 }
 
-// admits returns an error if the owner rule forbids a path to end at info. After
+// checkOwner returns an error if the ownership rule forbids a path to end at info. After
 // opening the file, check again with the info of the open file.
-func (p *place) admits(info Info) error {
+func (p *dirEntry) checkOwner(info Info) error {
 	if info.IsDir() && p.name != "." {
 		if err := p.w.mayEnter(p.dir, info, p.name); err != nil {
 			return err
 		}
 	}
-	for _, l := range p.leading {
-		if err := l.admits(p.path, info.UID); err != nil {
+	for _, l := range p.followed {
+		if err := l.checkOwner(p.path, info.UID); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (l leading) admits(path string, uid int) error {
+func (l followedLink) checkOwner(path string, uid int) error {
 	for _, owner := range l.owners {
 		if owner != uid {
 			return fmt.Errorf("%s is a symlink that user %d made or may replace, and leads to %s of user %d: refused; name that path itself", l.path, owner, path, uid)
@@ -87,10 +87,10 @@ type walkOptions struct {
 type step struct {
 	name   string
 	linked bool // from a symlink's text
-	end    *leading
+	end    *followedLink
 }
 
-// A walk follows one path from the root to its place.
+// A walk resolves one path, starting at the root.
 type walk struct {
 	view  *View
 	opts  walkOptions
@@ -102,9 +102,9 @@ type walk struct {
 	steps int
 }
 
-// walk returns the place that a path names. Only the last component may be missing. The
-// caller closes the place.
-func (v *View) walk(path string, o walkOptions) (*place, error) {
+// walk resolves a path. Only the last component may be missing. The caller closes the
+// result.
+func (v *View) walk(path string, o walkOptions) (*dirEntry, error) {
 	if path == "" || strings.IndexByte(path, 0) >= 0 {
 		return nil, unix.EINVAL
 	}
@@ -113,7 +113,7 @@ func (v *View) walk(path string, o walkOptions) (*place, error) {
 }
 
 // start is walk for a valid path. It also returns the walk, which may have failed.
-func (v *View) start(path string, o walkOptions) (*walk, *place, error) {
+func (v *View) start(path string, o walkOptions) (*walk, *dirEntry, error) {
 	w := &walk{view: v, opts: o, at: v.top()}
 	w.push(path, false)
 	p, err := w.run()
@@ -148,14 +148,14 @@ func (w *walk) push(text string, linked bool) {
 	}
 }
 
-func (w *walk) run() (*place, error) {
+func (w *walk) run() (*dirEntry, error) {
 	for len(w.todo) > 0 {
 		s := w.todo[len(w.todo)-1]
 		w.todo = w.todo[:len(w.todo)-1]
 		var err error
 		switch {
 		case s.end != nil:
-			err = s.end.admits(w.path(), w.at.uid)
+			err = s.end.checkOwner(w.path(), w.at.uid)
 		case s.name == ".":
 		case s.name == "..":
 			err = w.up()
@@ -175,7 +175,7 @@ func (w *walk) run() (*place, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &place{dir: w.at, name: ".", path: w.path(), there: true, info: info, w: w}, nil
+	return &dirEntry{dir: w.at, name: ".", path: w.path(), there: true, info: info, w: w}, nil
 }
 
 // last reports whether no component is left, only ends of symlinks.
@@ -234,7 +234,7 @@ func (w *walk) enter(s step) error {
 	}
 }
 
-// count counts symlinks and retries, so that a walk ends.
+// count limits the number of symlinks and retries, so that a walk terminates.
 func (w *walk) count(name string) error {
 	if w.steps++; w.steps > maxLinks {
 		return fmt.Errorf("%s: more than %d symlinks: %w", w.join(name), maxLinks, unix.ELOOP)
@@ -259,7 +259,7 @@ func (w *walk) into(fd int, name string) error {
 	return nil
 }
 
-// mayEnter is the owner rule for directories: a user's directory must not lead to a
+// mayEnter is the ownership rule for directories: a user's directory must not lead to a
 // directory of another owner, because the user could have moved it there.
 func (w *walk) mayEnter(parent directory, child Info, name string) error {
 	if w.view.trusts(parent.uid) || parent.uid == child.UID || onProc(parent) {
@@ -272,7 +272,7 @@ func (w *walk) mayEnter(parent directory, child Info, name string) error {
 func (w *walk) link(name, text string, info Info) error {
 	path := w.join(name)
 	if w.opts.noLinks {
-		return fmt.Errorf("%s is a symlink, and none is allowed here", path)
+		return fmt.Errorf("%s is a symlink, which is not allowed here", path)
 	}
 	if err := w.count(name); err != nil {
 		return err
@@ -295,7 +295,7 @@ func (w *walk) link(name, text string, info Info) error {
 		}
 	}
 	if owners != nil {
-		w.todo = append(w.todo, step{end: &leading{path: path, owners: owners}})
+		w.todo = append(w.todo, step{end: &followedLink{path: path, owners: owners}})
 	}
 	w.push(text, true)
 	if text[0] == '/' {
@@ -339,15 +339,15 @@ func (w *walk) locked(name string, err error) error {
 }
 
 // finish ends the walk at the last component, or adds a symlink's text.
-func (w *walk) finish(s step) (*place, error) {
-	p := &place{dir: w.at, name: s.name, path: w.join(s.name), linked: s.linked, w: w}
+func (w *walk) finish(s step) (*dirEntry, error) {
+	p := &dirEntry{dir: w.at, name: s.name, path: w.join(s.name), linked: s.linked, w: w}
 	for i := len(w.todo) - 1; i >= 0; i-- {
-		p.leading = append(p.leading, *w.todo[i].end)
+		p.followed = append(p.followed, *w.todo[i].end)
 	}
 	info, err := lstatat(w.at.fd, s.name)
 	if errors.Is(err, unix.ENOENT) {
-		for _, l := range p.leading { // the owner of the directory can replace what is created there
-			if err := l.admits(w.path(), w.at.uid); err != nil {
+		for _, l := range p.followed { // the owner of the directory can replace what is created there
+			if err := l.checkOwner(w.path(), w.at.uid); err != nil {
 				return nil, err
 			}
 		}
@@ -368,7 +368,7 @@ func (w *walk) finish(s step) (*place, error) {
 		return nil, w.link(s.name, text, info)
 	}
 	p.there, p.info = true, info
-	if err := p.admits(info); err != nil {
+	if err := p.checkOwner(info); err != nil {
 		return nil, err
 	}
 	return p, nil

@@ -64,13 +64,13 @@ func kernelFS(f directory) (string, error) {
 // readOnly reports whether an open directory is on a read-only mount.
 func readOnly(f directory) (bool, error) {
 	var st unix.Statfs_t
-	err := again(func() error { return unix.Fstatfs(f.fd, &st) })
+	err := retryEINTR(func() error { return unix.Fstatfs(f.fd, &st) })
 	return st.Flags&unix.MNT_RDONLY != 0, err
 }
 
 func fsType(fd int) (string, error) {
 	var st unix.Statfs_t
-	if err := again(func() error { return unix.Fstatfs(fd, &st) }); err != nil {
+	if err := retryEINTR(func() error { return unix.Fstatfs(fd, &st) }); err != nil {
 		return "", err
 	}
 	return unix.ByteSliceToString(st.Fstypename[:]), nil
@@ -79,5 +79,5 @@ func fsType(fd int) (string, error) {
 // renameNew renames unless the new name is taken, which gives EEXIST. FreeBSD has no
 // atomic call for this.
 func renameNew(oldDir int, oldName string, newDir int, newName string) error {
-	return renameUnlessThere(oldDir, oldName, newDir, newName)
+	return renameIfAbsent(oldDir, oldName, newDir, newName)
 }

@@ -83,13 +83,13 @@ func kernelFS(f directory) (string, error) {
 // readOnly reports whether an open directory is on a read-only mount.
 func readOnly(f directory) (bool, error) {
 	var st unix.Statfs_t
-	err := again(func() error { return unix.Fstatfs(f.fd, &st) })
+	err := retryEINTR(func() error { return unix.Fstatfs(f.fd, &st) })
 	return st.Flags&unix.ST_RDONLY != 0, err
 }
 
 func fsType(fd int) (int64, error) {
 	var st unix.Statfs_t
-	err := again(func() error { return unix.Fstatfs(fd, &st) })
+	err := retryEINTR(func() error { return unix.Fstatfs(fd, &st) })
 	return int64(st.Type), err //nolint:unconvert // narrower on other architectures
 }
 
@@ -98,7 +98,7 @@ func fsType(fd int) (int64, error) {
 func renameNew(oldDir int, oldName string, newDir int, newName string) error {
 	err := unix.Renameat2(oldDir, oldName, newDir, newName, unix.RENAME_NOREPLACE)
 	if errors.Is(err, unix.EINVAL) || errors.Is(err, unix.ENOSYS) {
-		return renameUnlessThere(oldDir, oldName, newDir, newName)
+		return renameIfAbsent(oldDir, oldName, newDir, newName)
 	}
 	return err
 }

@@ -9,17 +9,16 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// watched are the changes of a directory and of the files in it. Each is reported once: a
-// program that always writes there costs nothing until the next look.
+// watched is the inotify mask. It is one-shot, so a program that writes constantly causes
+// at most one event per check.
 const watched = unix.IN_ONESHOT | unix.IN_ONLYDIR | unix.IN_CREATE | unix.IN_DELETE | unix.IN_MOVE |
 	unix.IN_MODIFY | unix.IN_ATTRIB | unix.IN_DELETE_SELF | unix.IN_MOVE_SELF
 
-// settleTime is the time for which a directory must be quiet after a change: an editor makes several.
-const settleTime = 200 * time.Millisecond
+// debounceInterval debounces events, because an editor makes several changes in a row.
+const debounceInterval = 200 * time.Millisecond
 
-// A Watch calls Wake soon after a directory has changed, so that somebody looks at once
-// and not only after an interval. Changes can be missed: never rely on it alone. On FreeBSD it
-// never calls Wake.
+// A Watch calls Wake shortly after a directory changes. Events can be missed, so callers
+// must also poll. On FreeBSD it never calls Wake.
 //
 // Only one goroutine may use it. Wake runs on another.
 type Watch struct {
@@ -29,8 +28,8 @@ type Watch struct {
 	events *os.File // of fd; nil: not open
 }
 
-// Next makes the next change in one of the directories call Wake, once. Call it before each
-// look. It watches the others also if one cannot be watched, such as one that does not exist.
+// Next makes the next change in one of the directories call Wake, once. Call it before each check.
+// It watches the others even if one cannot be watched, such as one that does not exist.
 func (w *Watch) Next(v *View, paths ...string) error {
 	if w.events == nil {
 		fd, err := unix.InotifyInit1(unix.IN_CLOEXEC | unix.IN_NONBLOCK)
@@ -69,7 +68,7 @@ func report(events *os.File, wake func()) {
 		if _, err := events.Read(buf); err != nil {
 			return
 		}
-		quiet.Reset(settleTime)
+		quiet.Reset(debounceInterval)
 	}
 }
 

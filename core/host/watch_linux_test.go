@@ -51,7 +51,7 @@ func TestWatch(t *testing.T) {
 	}
 }
 
-// A look that caused an event would cause the next look, and so on. A program that always
+// A look that caused an event would cause the next check, and so on. A program that always
 // writes must not fill the queue.
 func TestWatch_events(t *testing.T) {
 	root := scratch(t)

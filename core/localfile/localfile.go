@@ -20,7 +20,7 @@ import (
 const MaxFile = 16 << 20
 
 // ReadFile reads a file that an operator named: a regular file, or a pipe such as a
-// shell's <(command). It waits for a pipe until ctx ends. It refuses devices,
+// shell's <(command). It waits for a pipe until ctx is done. It refuses devices,
 // directories, files larger than MaxFile, and files without a size: reads of some
 // kernel files, such as /proc/kmsg, block. Errors do not include the path.
 func ReadFile(ctx context.Context, path string) ([]byte, error) {
@@ -97,16 +97,16 @@ func ReadAll(r io.Reader, size int64) ([]byte, error) {
 
 func errTooLarge() error { return fmt.Errorf("larger than %d MiB", MaxFile>>20) }
 
-// Await runs f, which must only read. If ctx ends first, Await returns and abandons f.
+// Await runs f, which must only read. If ctx is done first, Await returns and abandons f.
 func Await[T any](ctx context.Context, f func() (T, error)) (found T, err error) {
-	type answer struct {
+	type result struct {
 		found T
 		err   error
 	}
-	done := make(chan answer, 1)
+	done := make(chan result, 1)
 	go func() {
 		found, err := f()
-		done <- answer{found, err}
+		done <- result{found, err}
 	}()
 	select {
 	case got := <-done:

@@ -10,7 +10,7 @@ import (
 	"github.com/tlspu/keel/core/report"
 )
 
-// RequireRoot returns an error if this machine would be changed without uid 0. It compares
+// RequireRoot returns an error if this machine would be changed without root. It compares
 // the root, given by setting, with / by device and inode, so symlinks to / count.
 func (e Env) RequireRoot(setting string) error {
 	if e.UID == 0 {
@@ -27,7 +27,7 @@ func (e Env) RequireRoot(setting string) error {
 	case !os.SameFile(this, that):
 		return nil
 	}
-	return &report.ExitError{Code: report.ExitNeedsRoot, Err: fmt.Errorf("%s %s is this machine: changing it needs uid 0; run keel as root, or look with --dry-run", setting, e.Root)}
+	return &report.ExitError{Code: report.ExitNeedsRoot, Err: fmt.Errorf("%s %s is this machine: changing it requires root; run keel as root, or preview with --dry-run", setting, e.Root)}
 }
 
 // Lock takes the machine's lock for one run of a target; who is named as its holder. It
@@ -38,7 +38,7 @@ func (e Env) Lock(ctx context.Context, tree *host.Tree, who string) (unlock func
 	defer cancel()
 	unlock, err = tree.Lock(waiting, who)
 	if held := (*host.LockedError)(nil); errors.As(err, &held) && ctx.Err() == nil {
-		return nil, fmt.Errorf("the lock of root %s is held by %s, waited %s for it: run again when that has ended, or wait longer with --lock-timeout",
+		return nil, fmt.Errorf("the lock of root %s is held by %s, waited %s for it: retry when it is released, or wait longer with --lock-timeout",
 			e.Root, held.By, e.LockTimeout)
 	}
 	if err != nil {
@@ -50,7 +50,7 @@ func (e Env) Lock(ctx context.Context, tree *host.Tree, who string) (unlock func
 		return nil, err
 	case replaced:
 		unlock()
-		return nil, fmt.Errorf("root %s: another directory is there now, or was mounted there: run again", e.Root)
+		return nil, fmt.Errorf("root %s: the directory was replaced or mounted over: run again", e.Root)
 	}
 	return unlock, nil
 }

@@ -43,7 +43,7 @@ func TestEnv_lockOfAReplacedRoot(t *testing.T) {
 	if err := os.Mkdir(root, 0o755); err != nil {
 		t.Fatal(err)
 	}
-	lock("another directory is there now")
+	lock("the directory was replaced or mounted over: run again")
 }
 
 func TestEnv_NeedRoot(t *testing.T) {
@@ -54,7 +54,7 @@ func TestEnv_NeedRoot(t *testing.T) {
 	}{
 		{0, "/", ""},
 		{1000, t.TempDir(), ""},
-		{1000, "/proc/self/root", "15: host-root /proc/self/root is this machine: changing it needs uid 0; run keel as root, or look with --dry-run"},
+		{1000, "/proc/self/root", "15: host-root /proc/self/root is this machine: changing it requires root; run keel as root, or preview with --dry-run"},
 		{1000, "/nowhere", "2: host-root: stat /nowhere: no such file or directory"},
 	} {
 		got := ""

@@ -12,7 +12,7 @@ import (
 	"github.com/tlspu/keel/core/handler"
 )
 
-// A Doc is one document of an operator: a file, or one of several documents in a file.
+// A Doc is one YAML or JSON document of the input.
 type Doc struct {
 	// Source names the document in messages: "motd.yaml", "all.yaml document 2".
 	Source string
@@ -25,13 +25,13 @@ type Kind struct {
 	Name string // "NodeConfig", "Jail", "Instance"
 	// Plural names the objects of this kind for get and delete: "jails".
 	Plural string
-	// ManagedBy says where the objects live if keel neither gets nor deletes them, and ends
-	// with the program that does: "in a cluster: use kubectl".
+	// ManagedBy is the hint that get and delete print for a kind that another tool manages,
+	// such as "in a cluster: use kubectl".
 	ManagedBy string
 	// Data names kinds of document that this kind refers to. They are passed along;
 	// Targets returns a target only for invalid ones.
 	Data []string
-	// Settings returns a pointer to a struct as that of Role.Settings. Its fields become
+	// Settings returns a pointer to a struct as that of Command.Settings. Its fields become
 	// flags of the subcommands in their tag for:"apply|diff|validate|get|delete".
 	// Kinds share a setting of the same name and type. Env.Settings has the struct, filled
 	// in. Nil: the kind has no settings.
@@ -55,7 +55,7 @@ type Kind struct {
 	Delete func(ctx context.Context, env Env, name string) error
 }
 
-// A Listing is the answer of Kind.Get.
+// A Listing is the result of Kind.Get.
 type Listing struct {
 	// Rows is the table. The first row is the heading, the first column the name.
 	Rows [][]string
@@ -75,11 +75,11 @@ func (l Listing) Names() []string {
 }
 
 // A Command is a subcommand of a backend, as typed: "node-agent", "spec apply". If two
-// backends have the same Role, --backend selects one before flags are parsed.
+// backends have the same Command, --backend selects one before flags are parsed.
 type Command struct {
 	Name string
-	// DefaultBackend is the default of --backend; one of the backends with this Role sets
-	// it. If the binary does not have the Role of that backend, --backend must be given.
+	// DefaultBackend is the default of --backend; one of the backends with this Command sets
+	// it. If the binary does not have the Command of that backend, --backend must be given.
 	// Empty: the first by name, and no flag if there is no other.
 	DefaultBackend string
 
@@ -100,23 +100,23 @@ type Command struct {
 	//
 	//	Dir string `flag:"config-dir" usage:"read NodeConfigs from this directory"`
 	//
-	// Embedded structs are included. The settings of a Role that works on a machine
-	// implement OnMachine. Nil: the Role has no settings.
+	// Embedded structs are included. Commands that act on a host implement HostSettings on
+	// this struct. Settings may be nil.
 	Settings func() any
-	// Run does the work with the settings from Settings, filled in. When ctx ends,
+	// Run does the work with the settings from Settings, filled in. When ctx is done,
 	// because the program was asked to stop, Run finishes its current write and returns
 	// nil if there was no error.
 	Run func(ctx context.Context, env Env, settings any) error
 }
 
-// HostSettings is implemented by the settings of a Role that works on a machine. Env.Root,
+// HostSettings is implemented by the settings of a Command that works on a machine. Env.Root,
 // Env.Run and Env.Handlers follow from what it returns. An empty execMode means "auto".
 type HostSettings interface {
 	Host() (root, execMode string)
 }
 
 // A Backend describes one kind of machine: kubernetes, jail, appliance. plugins/all
-// assembles it from Roles and Kinds of several packages. Help and docs are generated
+// assembles it from Commands and Kinds of several packages. Help and docs are generated
 // from it.
 type Backend struct {
 	Name, Summary string
@@ -143,8 +143,8 @@ type Env struct {
 	Note        func(target, sentence string)
 	UID         int           // effective user
 	LockTimeout time.Duration // maximum wait for the machine's lock
-	// ReadErr says which of the documents could not be read, or is nil. What no other
-	// document has may be in them.
+	// ReadErr is set if some input could not be read, in which case the list of documents
+	// is incomplete.
 	ReadErr error
 }
 

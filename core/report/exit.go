@@ -16,12 +16,12 @@ const (
 	ExitOutput     = 5  // a result file could not be written
 	ExitIncomplete = 13 // a declared or required value is unknown
 	ExitDrift      = 14 // the machine differs from what is declared or required
-	ExitNeedsRoot  = 15 // changing this machine requires uid 0
+	ExitNeedsRoot  = 15 // changing this machine requires root
 	ExitFailed     = 16 // at least one action failed or was refused
 
 	ExitNotFound    = 30 // an agent or server has no object with that name
 	ExitConflict    = 31 // an agent or server refuses what conflicts with an existing object
-	ExitUnreachable = 32 // an agent or server did not answer
+	ExitUnreachable = 32 // an agent or server did not respond
 )
 
 // ExitError is an error with an exit code of the program. It may be wrapped. Errors without

@@ -20,7 +20,7 @@ const (
 	Unchanged   = "unchanged"
 	WouldChange = "would change"
 	Failed      = "error"
-	NotStarted  = "not begun" // interrupted before the target was run
+	NotStarted  = "not started" // interrupted before the target was run
 )
 
 // A Result is the result for one target, as JSON and as a line of text. Changed may be
@@ -156,7 +156,7 @@ func resultOf(r drift.Result, dryRun bool) Result {
 	return a
 }
 
-// notCompared returns why no declared leaf was compared, or "" if one was.
+// notCompared returns the reason why no declared field was compared, or "" if one was.
 func notCompared(r drift.Report) string {
 	var reasons []string
 	for _, f := range r {

@@ -39,7 +39,7 @@ unchanged c: suspended; excluded
 error     d\x1b: disk; on fire
 error     d.yaml: no name
 error     e: of no code
-not begun f
+not started f
 `
 	if diff := cmp.Diff(want, out.String()); diff != "" {
 		t.Errorf("lines (-want +got):\n%s", diff)

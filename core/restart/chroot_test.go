@@ -9,7 +9,7 @@ import (
 	"github.com/tlspu/keel/test/parts"
 )
 
-func TestProve_inARealChroot(t *testing.T) {
+func TestVerify_inARealChroot(t *testing.T) {
 	parts.Need(t, "root", "debian-root")
 	root := parts.Dir("debian-root")
 	run, err := command.At(root, command.Chroot)
@@ -20,7 +20,7 @@ func TestProve_inARealChroot(t *testing.T) {
 	if err := j.Save(t.Context(), record(restart.Ensuring, "dbus.service")); err != nil {
 		t.Fatal(err)
 	}
-	_, err = prove(t.Context(), t, run, j)
+	_, err = verify(t.Context(), t, run, j)
 	if err == nil || !strings.Contains(err.Error(), "use exec mode nsenter") {
 		t.Errorf("got %v, want an error that names the mode that works", err)
 	}

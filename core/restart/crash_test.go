@@ -94,7 +94,7 @@ func crashRun(ctx context.Context, dir string, hook drift.Hook) (res drift.Resul
 	return drift.Result{Changed: true, Err: restart.Pending{Journal: j, Run: stepping{at, systemd}}.Verify(ctx)}
 }
 
-func TestProve_killedBetweenEveryTwoSteps(t *testing.T) {
+func TestVerify_killedBetweenEveryTwoSteps(t *testing.T) {
 	// Each happens once and in this order. The exception is a oneshot that systemd
 	// unloads: it leaves no trace for the next process.
 	want := regexp.MustCompile(`^change;daemon-reload;restart a.service;` +

@@ -26,7 +26,7 @@ type File struct {
 // the file with mode 0600 and, if missing, its directory with mode 0700.
 func NewFile(tree *host.Tree, path string) *File { return &File{tree: tree.Own(), path: path} }
 
-// Load reads the record. An unreadable or invalid file is an error that says what to
+// Load reads the record. An unreadable or invalid file is an error that describes what to
 // do: an unknown restart may be pending.
 func (f *File) Load(context.Context) (rec Record, ok bool, err error) {
 	text, err := f.tree.Read(f.path, maxRecord)
@@ -40,7 +40,7 @@ func (f *File) Load(context.Context) (rec Record, ok bool, err error) {
 		rec, err = parse(text)
 	}
 	if err != nil {
-		return Record{}, false, fmt.Errorf("restart journal %s: %w: restart what it may stand for, then drop it with keel restarts drop", f.path, err)
+		return Record{}, false, fmt.Errorf("restart journal %s: %w: restart the affected services manually, then remove it with keel restarts drop", f.path, err)
 	}
 	return rec, true, nil
 }
@@ -50,10 +50,10 @@ func parse(text []byte) (rec Record, err error) {
 	d := json.NewDecoder(bytes.NewReader(text))
 	d.DisallowUnknownFields()
 	if err := d.Decode(&rec); err != nil {
-		return Record{}, fmt.Errorf("holds no record: %w", err)
+		return Record{}, fmt.Errorf("invalid record: %w", err)
 	}
 	if _, err := d.Token(); !errors.Is(err, io.EOF) {
-		return Record{}, errors.New("holds more than a record")
+		return Record{}, errors.New("unexpected data after the record")
 	}
 	return rec, rec.readable()
 }

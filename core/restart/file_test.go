@@ -65,12 +65,12 @@ func TestFile(t *testing.T) {
 func TestFile_broken(t *testing.T) {
 	const good = `{"phase": "restarting", "units": {"a.service": "1"}}`
 	tests := []struct{ name, content, wantErr string }{
-		{"empty", "", "holds no record"},
-		{"cut off", good[:20], "holds no record"},
-		{"zeroes", strings.Repeat("\x00", 100), "holds no record"},
-		{"a list", "[]", "holds no record"},
-		{"more than one", good + good, "holds more than a record"},
-		{"rubbish behind it", good + "x", "holds more than a record"},
+		{"empty", "", "invalid record"},
+		{"cut off", good[:20], "invalid record"},
+		{"zeroes", strings.Repeat("\x00", 100), "invalid record"},
+		{"a list", "[]", "invalid record"},
+		{"more than one", good + good, "unexpected data after the record"},
+		{"rubbish behind it", good + "x", "unexpected data after the record"},
 		{"a key of a later version", `{"phase": "restarting", "later": []}`, `unknown field "later"`},
 		{"restarting without units", `{"phase": "restarting"}`, "phase restarting without units"},
 		{"restarting, and units are null", `{"phase": "restarting", "units": null}`, "phase restarting without units"},
@@ -95,7 +95,7 @@ func TestFile_broken(t *testing.T) {
 				"Load":  loadError(t, j),
 				"Prove": restart.Pending{Journal: j, Run: machine}.Verify(t.Context()),
 			} {
-				for _, text := range []string{"restart journal " + journal, tt.wantErr, "then drop it with keel restarts drop"} {
+				for _, text := range []string{"restart journal " + journal, tt.wantErr, "restart the affected services manually, then remove it with keel restarts drop"} {
 					if err == nil || !strings.Contains(err.Error(), text) {
 						t.Errorf("%s: got %v, want an error that holds %q", what, err, text)
 					}

@@ -10,9 +10,9 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-// A Listed is one record of a directory. If Err is set, the record is unreadable and
+// A Entry is one journal in a directory. If Err is set, the journal is unreadable and
 // Record is empty.
-type Listed struct {
+type Entry struct {
 	Name   string // file name without the suffix
 	Path   string // on the machine
 	Record Record
@@ -22,7 +22,7 @@ type Listed struct {
 // List reads the records in a directory of a machine: the files whose names end in
 // suffix, sorted by name. It changes nothing. A missing directory has no records; an
 // unreadable one is an error.
-func List(ctx context.Context, tree *host.Tree, dir, suffix string) ([]Listed, error) {
+func List(ctx context.Context, tree *host.Tree, dir, suffix string) ([]Entry, error) {
 	files, err := tree.List(dir)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
@@ -30,13 +30,13 @@ func List(ctx context.Context, tree *host.Tree, dir, suffix string) ([]Listed, e
 	if err != nil {
 		return nil, err
 	}
-	var list []Listed
+	var list []Entry
 	for _, file := range files {
 		name, ok := strings.CutSuffix(file, suffix)
 		if !ok {
 			continue
 		}
-		one := Listed{Name: name, Path: path.Join(dir, file)}
+		one := Entry{Name: name, Path: path.Join(dir, file)}
 		rec, open, err := NewFile(tree, one.Path).Load(ctx)
 		if err == nil && !open {
 			continue // removed in the meantime

@@ -3,7 +3,6 @@ package restart
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -12,37 +11,39 @@ import (
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/core/systemd"
 )
 
-// Field is the leaf that lists the units with a pending restart. It is declared as nil,
-// so a pending restart is drift. Below it are the steps without restarts: Reload for a
-// daemon-reload, ReloadUnits for units that are reloaded.
+// Field names the field that lists units with a pending restart. Its declared value is
+// nil, so a pending restart is drift. Reload (a daemon-reload) and ReloadUnits are its
+// subfields for steps that restart nothing.
 const (
 	Field       = "restart"
 	Reload      = "daemon-reload"
 	ReloadUnits = "reload"
 )
 
-// Pending runs the restarts that changes to one thing require. Its targets survive a
-// SIGKILL between any two steps: the next run continues from the journal.
+// Pending performs the restarts that changes to one object require. It survives SIGKILL
+// between any two steps, because the next run resumes from the journal.
 type Pending struct {
-	Name       string // of what changes, for messages; empty: keel restarts does not know the journal
+	Name       string // the object's name in messages; empty if keel restarts does not list this journal
 	Journal    Journal
 	Run        command.Runner
-	Query      command.Runner  // asks equal queries once in a pass
+	Query      command.Runner  // caches queries for one pass
 	View       *host.View      // the machine
 	Root       string          // its root directory, for messages
 	Forget     func()          // drops cached observations of the machine
-	OnVerified func(units int) // receives the number of units whose restart or reload was proven
+	OnVerified func(units int) // receives the number of units whose restart or reload was verified
 	Note       func(sentence string)
 	// Plain restarts services with systemctl restart and systemctl show alone. systemd may
 	// then refuse a start because of the unit's start limit, which is an error.
 	Plain bool
-	// Unlist is the advice how to no longer restart a unit; empty: it is listed in services.
-	// Reach is the advice if systemd does not answer; empty: with exec modes.
-	Unlist, Reach string
-	// Last drops units that do not exist: nobody corrects their names any more.
-	Last bool
+	// RemoveHint is the remedy that errors suggest to stop restarting a unit, and Reach the
+	// remedy when systemd is unreachable. Both default to advice for NodeConfigs.
+	RemoveHint, UnreachableHint string
+	// Final marks the final run for a deleted object. Units that do not exist are dropped,
+	// because their names can no longer be corrected.
+	Final bool
 }
 
 // Units are the systemd units that a change requires to restart and to reload, in order.
@@ -52,20 +53,20 @@ func (u Units) all() []string { return slices.Concat(u.Restart, u.Reload) }
 
 // String is what happens to the units, such as "restart a.service, reload b.service".
 func (u Units) String() string {
-	var said []string
+	var out []string
 	if len(u.Restart) > 0 {
-		said = append(said, "restart "+strings.Join(u.Restart, ", "))
+		out = append(out, "restart "+strings.Join(u.Restart, ", "))
 	}
 	if len(u.Reload) > 0 {
-		said = append(said, "reload "+strings.Join(u.Reload, ", "))
+		out = append(out, "reload "+strings.Join(u.Reload, ", "))
 	}
-	return strings.Join(said, ", ")
+	return strings.Join(out, ", ")
 }
 
 // After returns a target that applies change and then restarts and reloads units. Without
 // units it drops restarts that an earlier change required. paths are the files that
 // change writes: if systemd reads one of them, a change is followed by a daemon-reload,
-// also without units.
+// even without units.
 func (p Pending) After(change drift.Planner, units Units, paths []string) drift.Planner {
 	return &target{Planner: change, pending: p, units: units, paths: paths}
 }
@@ -84,7 +85,7 @@ func (l leftover) ID() string { return l.id }
 func (l leftover) Forget() { l.pending.Forget() }
 
 func (l leftover) Observe(ctx context.Context) (declared, observed drift.State, err error) {
-	none, units := l.pending.leaf(ctx)
+	none, units := l.pending.field(ctx)
 	return drift.State{none}, drift.State{units}, nil
 }
 
@@ -93,29 +94,29 @@ func (l leftover) Plan(ctx context.Context, r drift.Report) ([]drift.Step, error
 	case err != nil:
 		return []drift.Step{l.pending.refuse(r, err)}, nil
 	case open:
-		return []drift.Step{l.pending.step(rec.units(), l.known)}, nil
+		return []drift.Step{l.pending.step(rec.units(), l.dropUnknownUnits)}, nil
 	}
 	return nil, nil
 }
 
-// known drops units that systemd does not know. Otherwise the restart of a misspelt unit
-// would stay pending forever: nobody corrects a name in a leftover record.
-func (l leftover) known(ctx context.Context, rec *Record) error {
+// dropUnknownUnits drops units that systemd does not know. An orphaned record cannot be edited, so
+// the restart of a misspelt unit would otherwise stay pending forever.
+func (l leftover) dropUnknownUnits(ctx context.Context, rec *Record) error {
 	for _, name := range rec.Names() {
-		s, err := look(ctx, l.pending.Run, name)
+		s, err := l.pending.systemd().State(ctx, name)
 		if err != nil {
 			return fmt.Errorf("restart %s: %w", name, err)
 		}
-		if s.load == "not-found" {
+		if s.LoadState == "not-found" {
 			delete(rec.Units, name)
 		}
 	}
 	return nil
 }
 
-// leaf returns both sides of Leaf: declared nil, and the units in the journal as
+// field returns both sides of Field: declared nil, and the units in the journal as
 // observed.
-func (p Pending) leaf(ctx context.Context) (declared, observed drift.Field) {
+func (p Pending) field(ctx context.Context) (declared, observed drift.Field) {
 	declared.Path, observed.Path = drift.Path{Field}, drift.Path{Field}
 	switch rec, open, err := p.Journal.Load(ctx); {
 	case err != nil:
@@ -129,7 +130,7 @@ func (p Pending) leaf(ctx context.Context) (declared, observed drift.Field) {
 	return declared, observed
 }
 
-// step returns the step that restarts and reloads units and proves it. First it calls
+// step returns the step that restarts and reloads units and verifies it. First it calls
 // update, which drops from the record what is no longer required.
 func (p Pending) step(units Units, update func(context.Context, *Record) error) drift.Step {
 	step := drift.Step{
@@ -137,13 +138,13 @@ func (p Pending) step(units Units, update func(context.Context, *Record) error) 
 		Writes:   []drift.Path{{Field}},
 		Deferred: true, // one restart serves all targets of a pass
 		DryRun: func(ctx context.Context) error {
-			return p.left(p.reach(ctx, units))
+			return p.withRemedy(p.dryRun(ctx, units))
 		},
 	}
 	none := len(units.all()) == 0
 	switch {
 	case none:
-		step.Text, step.Writes = "make systemd read its unit files again", []drift.Path{{Field, Reload}}
+		step.Text, step.Writes = "reload the systemd configuration", []drift.Path{{Field, Reload}}
 	case len(units.Restart) == 0:
 		step.Writes = []drift.Path{{Field, ReloadUnits}}
 	}
@@ -154,62 +155,61 @@ func (p Pending) step(units Units, update func(context.Context, *Record) error) 
 		}
 		defer p.Forget()
 		if err := update(ctx, &rec); err != nil {
-			return false, p.left(err)
+			return false, p.withRemedy(err)
 		}
 		if rec.reloads() && !booted(p.View) {
 			p.Note(notBooted)
 			return true, p.Journal.Clear(ctx)
 		}
-		proven, err := p.prove(ctx, rec)
+		verified, err := p.verify(ctx, rec)
 		if err != nil {
 			return false, err
 		}
-		p.OnVerified(proven)
-		return proven > 0 || none, nil
+		p.OnVerified(verified)
+		return verified > 0 || none, nil
 	}
 	return step
 }
 
-// reach returns why the units cannot be restarted; without units, why systemd cannot
-// reload. It adds a note for each unit that would not be restarted, or does not exist: the
-// change itself may install it.
-func (p Pending) reach(ctx context.Context, units Units) error {
+// dryRun checks, for a dry run, that systemd is reachable. It adds a note for each unit
+// that is stopped, masked or missing. Those are not errors, because the change itself may
+// fix them.
+func (p Pending) dryRun(ctx context.Context, units Units) error {
 	if len(units.all()) == 0 && booted(p.View) {
-		_, err := loaded(ctx, p.Run)
+		_, err := p.systemd().UnitsLoadedAt(ctx)
 		return err
 	}
 	for i, name := range units.all() {
-		s, err := look(ctx, p.Run, name)
+		s, err := p.systemd().State(ctx, name)
 		if err != nil {
 			return err
 		}
 		reload := i >= len(units.Restart)
 		switch {
-		case s.load == "masked" && !s.down():
-			p.Note(name + " is masked and runs: unmask or stop it, unless a change of this run does")
-		case s.load == "not-found":
-			p.Note(name + " does not exist on this host: correct the name, unless a change of this run installs it")
-		case reload && s.down() || !reload && s.stopped():
+		case s.LoadState == "masked" && !s.Down():
+			p.Note(name + " is masked but still running: unmask or stop it, unless this run does so")
+		case s.LoadState == "not-found":
+			p.Note(name + " does not exist on this host: correct the name, unless this run installs it")
+		case reload && s.Down() || !reload && s.Stopped():
 			p.Note(name + " " + notRunning(reload))
 		}
 	}
 	return nil
 }
 
-// left adds to an error that no retry can overcome how to drop the pending restart.
-func (p Pending) left(err error) error {
-	if fatal := new(stop); errors.As(err, &fatal) {
-		return p.until(advise(err, cmp.Or(p.Reach, otherwise)))
+// withRemedy adds a remedy to a fatal error.
+func (p Pending) withRemedy(err error) error {
+	if isFatal(err) {
+		return p.withDropHint(systemd.WithHint(err, cmp.Or(p.UnreachableHint, systemd.ExecModeHint)))
 	}
 	return err
 }
 
-// unlist returns how to no longer restart a unit.
-func (p Pending) unlist() string { return cmp.Or(p.Unlist, "remove it from services") }
+// removeHint returns the remedy for a unit that should not be restarted.
+func (p Pending) removeHint() string { return cmp.Or(p.RemoveHint, "remove it from services") }
 
-// until adds to an error how to drop the restart, which stays pending until an operator
-// has acted.
-func (p Pending) until(err error) error {
+// withDropHint appends the command that drops the pending restart to err.
+func (p Pending) withDropHint(err error) error {
 	if p.Name == "" {
 		return err
 	}
@@ -221,17 +221,26 @@ func (p Pending) until(err error) error {
 }
 
 // notBooted is the note after a change of unit files that needs no reload.
-const notBooted = "systemd does not run on this root, so there is no daemon-reload: it reads its unit files when it boots"
+const notBooted = "skipped daemon-reload because systemd is not running on this root"
 
 // refuse returns a step that changes nothing: with an unreadable journal, the pending
 // restarts are unknown.
 func (p Pending) refuse(report drift.Report, err error) drift.Step {
 	step := drift.Step{
 		Text:   "manage " + p.Name,
-		Refuse: "nobody knows which restarts are pending: " + err.Error(),
+		Refuse: "cannot determine pending restarts: " + err.Error(),
 	}
 	for _, f := range report {
 		step.Writes = append(step.Writes, f.Path)
 	}
 	return step
+}
+
+// systemd returns a client for one call. Unit state changes on its own, so cached results
+// are dropped first.
+func (p Pending) systemd() systemd.Client {
+	if cache, ok := p.Run.(*command.Cache); ok {
+		cache.Forget()
+	}
+	return command.Systemd(p.Run).WithTimeout(unitTimeout)
 }

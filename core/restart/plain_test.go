@@ -9,7 +9,7 @@ import (
 	"github.com/tlspu/keel/test/recorded"
 )
 
-func TestProve_plainRunsTwoCommands(t *testing.T) {
+func TestVerify_plainRunsTwoCommands(t *testing.T) {
 	systemd := contract.Systemd{Dir: t.TempDir(), Plain: true}
 	systemd.Add(t, "a.service", contract.SystemdUnit{Type: "simple"})
 	systemd.Add(t, "fails.service", contract.SystemdUnit{Type: "simple"})
@@ -35,7 +35,7 @@ func TestProve_plainRunsTwoCommands(t *testing.T) {
 	}
 }
 
-func TestProve_plainAtTheStartLimit(t *testing.T) {
+func TestVerify_plainAtTheStartLimit(t *testing.T) {
 	limited := unit("simple", "failed", "start-limit-hit", "old")
 	machine := &recorded.Runner{Script: []recorded.Exchange{
 		show("a.service", running("old")), fails(restarts("a.service"), exit(1, limitHit)), show("a.service", limited),
@@ -55,12 +55,12 @@ func TestProve_plainAtTheStartLimit(t *testing.T) {
 	}
 }
 
-func TestProve_adviceOfTheCaller(t *testing.T) {
+func TestVerify_adviceOfTheCaller(t *testing.T) {
 	machine := &recorded.Runner{Script: []recorded.Exchange{
 		show("a.service", running("old")), restarts("a.service"), show("a.service", unit("simple", "inactive", "success", "new")),
 	}}
 	j := &memory{rec: record(restart.Restarting, "a.service=old"), open: true}
-	err := restart.Pending{Journal: j, Run: machine, Plain: true, Unlist: "name another one"}.Verify(t.Context())
+	err := restart.Pending{Journal: j, Run: machine, Plain: true, RemoveHint: "name another one"}.Verify(t.Context())
 	if err == nil || !strings.Contains(err.Error(), "name another one unless it should stay active") || strings.Contains(err.Error(), "from services") {
 		t.Errorf("got %v, want the caller's advice", err)
 	}

@@ -9,56 +9,48 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/host"
 )
 
 // reload makes systemd read its unit files, once for each record. It reports whether it
 // did so now.
-func (p *prover) reload(ctx context.Context) (bool, error) {
+func (p *restarter) reload(ctx context.Context) (bool, error) {
 	if !p.rec.Reload {
 		return false, nil
 	}
 	if err := p.readUnits(ctx); err != nil {
-		what := "nothing is restarted before systemd has read its unit files"
+		what := "restarts postponed because daemon-reload failed"
 		if len(p.rec.Units) == 0 {
-			what = "systemd has not read its unit files"
+			what = "daemon-reload failed"
 		}
-		return false, &stop{fmt.Errorf("%s: %w", what, err)}
+		return false, &fatalError{fmt.Errorf("%s: %w", what, err)}
 	}
 	p.rec.Reload, p.rec.Loaded = false, ""
 	return true, p.save(ctx)
 }
 
-// readUnits runs a daemon-reload and proves that it happened. It does nothing if
+// readUnits runs a daemon-reload and verifies that it happened. It does nothing if
 // systemd has reloaded since the record was saved, as after a killed run or for another
 // record of the same pass.
 //
-// A unit's NeedDaemonReload proves nothing: systemd 252 answers "no" after the unit's
-// first drop-in was added.
-func (p *prover) readUnits(ctx context.Context) error {
-	before, err := loaded(ctx, p.Run)
+// NeedDaemonReload is not reliable: systemd 252 reports "no" after a unit's first drop-in
+// was added.
+func (p *restarter) readUnits(ctx context.Context) error {
+	before, err := p.systemd().UnitsLoadedAt(ctx)
 	if err != nil {
 		return err
 	}
 	if before != "" && p.rec.Loaded != "" && before != p.rec.Loaded {
 		return nil
 	}
-	if _, err := p.Run.Run(ctx, command.Cmd{Argv: []string{"systemctl", "daemon-reload"}, Timeout: unitTime}); err != nil {
-		return explain(err)
+	if err := p.systemd().DaemonReload(ctx); err != nil {
+		return err
 	}
-	after, err := loaded(ctx, p.Run)
+	after, err := p.systemd().UnitsLoadedAt(ctx)
 	if err == nil && before != "" && after == before {
-		err = errors.New("systemctl daemon-reload succeeded, and systemd has not read its unit files again: see journalctl -b -u init.scope")
+		err = errors.New("systemctl daemon-reload exited with 0 but had no effect: see journalctl -b -u init.scope")
 	}
 	return err
-}
-
-// loaded returns the time when systemd last read its unit files, as systemd prints it.
-// It is empty before systemd 250.
-func loaded(ctx context.Context, run command.Runner) (string, error) {
-	said, err := show(ctx, run, []string{"Version"}, "Version,UnitsLoadTimestampMonotonic")
-	return said["UnitsLoadTimestampMonotonic"], err
 }
 
 // booted reports whether systemd runs on a machine, or may run. Otherwise, as on the

@@ -23,7 +23,7 @@ func manager(answer string) recorded.Exchange {
 	return recorded.Exchange{Cmd: command.Cmd{Argv: []string{"systemctl", "show", "-p", "Version,UnitsLoadTimestampMonotonic"}}, Stdout: answer}
 }
 
-func TestProve_reload(t *testing.T) {
+func TestVerify_reload(t *testing.T) {
 	const old = "Version=247\n"
 	tests := []struct {
 		name    string
@@ -36,7 +36,7 @@ func TestProve_reload(t *testing.T) {
 		{"the machine booted since", "3", []recorded.Exchange{loadedAt("0")}, ""},
 		{"nobody knows whether another did", "", []recorded.Exchange{loadedAt("7"), do("daemon-reload"), loadedAt("9")}, ""},
 		{"a systemd that does not say", "", []recorded.Exchange{manager(old), do("daemon-reload"), manager(old)}, ""},
-		{"it did not read them", "3", []recorded.Exchange{loadedAt("3"), do("daemon-reload"), loadedAt("3")}, "has not read its unit files again"},
+		{"it did not read them", "3", []recorded.Exchange{loadedAt("3"), do("daemon-reload"), loadedAt("3")}, "exited with 0 but had no effect"},
 		{"in a chroot", "3", []recorded.Exchange{manager("")}, "use exec mode nsenter"},
 		{"it is refused", "3", []recorded.Exchange{loadedAt("3"), fails(do("daemon-reload"), exit(1, "Access denied\n"))}, "Access denied"},
 	}
@@ -44,7 +44,7 @@ func TestProve_reload(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			machine := &recorded.Runner{Script: tt.script}
 			j := &memory{open: true, rec: restart.Record{Phase: restart.Restarting, Units: map[string]string{}, Reload: true, Loaded: tt.loaded}}
-			_, err := prove(t.Context(), t, machine, j)
+			_, err := verify(t.Context(), t, machine, j)
 			if left := machine.Left(); left != nil {
 				t.Error(left)
 			}
@@ -113,8 +113,8 @@ func TestAfter_unitFile(t *testing.T) {
 	}
 }
 
-// TestAfter_withoutSystemd: where systemd does not run, there is no reload, a note says
-// so, and a pending reload is dropped.
+// TestAfter_withoutSystemd: where systemd does not run, there is no reload, a note reports it,
+// and a pending reload is dropped.
 func TestAfter_withoutSystemd(t *testing.T) {
 	for _, phase := range []string{"", restart.Ensuring, restart.Restarting} {
 		s := newSite(t)
@@ -127,7 +127,7 @@ func TestAfter_withoutSystemd(t *testing.T) {
 		if res := drift.Ensure(t.Context(), target, drift.Options{}); res.Err != nil || !res.Changed {
 			t.Errorf("phase %q: changed %t, error %v", phase, res.Changed, res.Err)
 		}
-		if len(s.notes) != 1 || !strings.Contains(s.notes[0], "systemd does not run on this root") {
+		if len(s.notes) != 1 || !strings.Contains(s.notes[0], "skipped daemon-reload because systemd is not running on this root") {
 			t.Errorf("phase %q: notes %q", phase, s.notes)
 		}
 		if _, open, err := s.journal.Load(t.Context()); err != nil || open {

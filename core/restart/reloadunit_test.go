@@ -24,7 +24,7 @@ func since(at, result string) recorded.Exchange {
 }
 
 // The outputs of systemctl are those of systemd 252 on a booted host.
-func TestProve_reloadsAUnit(t *testing.T) {
+func TestVerify_reloadsAUnit(t *testing.T) {
 	reload := do("reload", "--", "a.service")
 	for _, tt := range []struct {
 		name, phase, mark string
@@ -64,7 +64,7 @@ func TestProve_reloadsAUnit(t *testing.T) {
 			}
 			rec.ReloadUnits = map[string]string{"a.service": tt.mark}
 			machine, j := &recorded.Runner{Script: tt.script}, &memory{open: true, rec: rec}
-			notes, err := prove(t.Context(), t, machine, j)
+			notes, err := verify(t.Context(), t, machine, j)
 			if left := machine.Left(); left != nil {
 				t.Error(left)
 			}

@@ -1,5 +1,5 @@
-// Package restart restarts units after a change: not too few, not too often, and with
-// proof.
+// Package restart restarts systemd units after a change and verifies the result. A
+// journal ensures that a crash neither loses a restart nor repeats it.
 package restart
 
 import (
@@ -8,7 +8,8 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
+
+	"github.com/tlspu/keel/core/systemd"
 )
 
 // The phases of a Record.
@@ -17,10 +18,10 @@ const (
 	Restarting = "restarting"
 )
 
-// Record is the part that must survive a crash. Phase is "ensuring" from before the
-// change, and "restarting" after it. Units maps each unit to the InvocationID it had
-// after the change and before its restart. A unit leaves Units after its restart if its
-// InvocationID cannot prove the restart later.
+// Record is the persistent state of pending restarts. Phase is "ensuring" before the
+// change and "restarting" after it. Units maps each unit to its InvocationID between the
+// change and the restart. A restarted unit is removed from Units if its InvocationID
+// cannot show the restart later.
 //
 // ReloadUnits are those in Units to reload and not to restart, each with the time of its
 // last change of state, as systemd printed it after the change.
@@ -41,7 +42,7 @@ type Journal interface {
 	// Load returns ok=false if there is no record. An unreadable record is an error.
 	Load(ctx context.Context) (rec Record, ok bool, err error)
 	Save(ctx context.Context, r Record) error
-	// Clear records that all restarts are proven: a file is removed, kata writes
+	// Clear records that all restarts are verified: a file is removed, kata writes
 	// "done".
 	Clear(ctx context.Context) error
 }
@@ -51,9 +52,9 @@ type Journal interface {
 // daemon-reload, if one is required, and handles each unit within 90 s:
 //
 //	InvocationID as recorded: restart the unit.
-//	InvocationID new, unit active or a successful oneshot: the restart is proven.
+//	InvocationID new, unit active or a successful oneshot: the restart is verified.
 //	InvocationID new, unit failed: save the new id and return an error. The next
-//	  Prove restarts the unit again; the caller backs off.
+//	  Verify restarts the unit again; the caller backs off.
 //
 // The restart's exit code is the proof for units that systemd has unloaded, such as a
 // finished oneshot. A note names each unit that is stopped, or that systemd did not start
@@ -62,45 +63,46 @@ type Journal interface {
 // A unit to reload is reloaded unless it was started or reloaded since the change, and the
 // exit code is the proof. It is left alone if it does not run.
 //
-// After an error with one unit Prove continues with the others; after a failed
+// After an error with one unit Verify continues with the others; after a failed
 // daemon-reload it stops. A unit stays in the record as long as it may run with its
-// previous configuration, also if systemd refuses to restart it, as for a masked one. A
+// previous configuration, even if systemd refuses to restart it, as for a masked one. A
 // unit that exits at once is reported once and dropped. If systemctl is missing, or
-// answers as in a chroot, Prove returns an error. Without a record it does nothing.
+// responds as in a chroot, Verify returns an error. Without a record it does nothing.
 func (p Pending) Verify(ctx context.Context) error {
 	rec, ok, err := load(ctx, p.Journal)
 	if err != nil || !ok {
 		return err
 	}
-	_, err = p.prove(ctx, rec)
+	_, err = p.verify(ctx, rec)
 	return err
 }
 
-// prove is Prove for a record. It returns how many units were restarted or reloaded.
-func (p Pending) prove(ctx context.Context, rec Record) (proven int, err error) {
+// verify implements Verify for a loaded record. It returns how many units were restarted
+// or reloaded.
+func (p Pending) verify(ctx context.Context, rec Record) (verified int, err error) {
 	if rec.Phase == Ensuring {
-		if err := p.changed(ctx, &rec, rec.Names()); err != nil {
+		if err := p.recordChange(ctx, &rec, rec.Names()); err != nil {
 			return 0, err
 		}
 	}
-	u := prover{Pending: p, rec: &rec}
+	u := restarter{Pending: p, rec: &rec}
 	var failed []error
 	for _, name := range rec.Names() {
-		verb, prove := "restart", u.unit
+		verb, verify := "restart", u.unit
 		if rec.reloadsUnit(name) {
-			verb, prove = "reload", u.reloadUnit
+			verb, verify = "reload", u.reloadUnit
 		}
-		err, note := prove(ctx, name), idle("")
+		err, note := verify(ctx, name), skipReason("")
 		switch {
 		case err == nil:
-			proven++
+			verified++
 			continue
 		case errors.As(err, &note):
 			p.Note(name + " " + string(note))
 			continue
 		}
 		failed = append(failed, fmt.Errorf("%s %s: %w", verb, name, err))
-		if fatal := new(stop); errors.As(err, &fatal) || ctx.Err() != nil {
+		if isFatal(err) || ctx.Err() != nil {
 			break
 		}
 	}
@@ -108,11 +110,11 @@ func (p Pending) prove(ctx context.Context, rec Record) (proven int, err error) 
 		_, err = u.reload(ctx)
 		failed = append(failed, err)
 	}
-	err = p.left(errors.Join(failed...))
+	err = p.withRemedy(errors.Join(failed...))
 	if err == nil || !rec.Reload && len(rec.Units) == 0 {
 		err = errors.Join(err, p.Journal.Clear(ctx))
 	}
-	return proven, err
+	return verified, err
 }
 
 // load reads the record and checks it.
@@ -148,7 +150,7 @@ func (r Record) Names() []string {
 // are the same.
 func (r Record) name(unit string) (name string, ok bool) {
 	for _, name := range append(r.Names(), r.Order...) {
-		if FullName(name) == FullName(unit) {
+		if systemd.FullName(name) == systemd.FullName(unit) {
 			return name, true
 		}
 	}
@@ -181,7 +183,7 @@ func (r Record) valid() error {
 		return fmt.Errorf("phase %q: want %s or %s", r.Phase, Ensuring, Restarting)
 	}
 	for _, name := range slices.Sorted(maps.Keys(r.Units)) {
-		if err := ValidUnit(name); err != nil {
+		if err := systemd.ValidUnit(name); err != nil {
 			return err
 		}
 	}
@@ -192,37 +194,37 @@ func (r Record) valid() error {
 // unit may have left the record.
 func (r Record) readable() error {
 	if r.Phase == Restarting && !r.Reload && r.Units == nil {
-		return errors.New("phase restarting without units: nobody knows what to restart")
+		return errors.New("phase restarting without units")
 	}
 	return r.valid()
 }
 
-// changed records that the change was made: it reads the InvocationIDs of names and saves
-// the record as "restarting". It reads all or saves nothing: an unread id must not look like
-// that of a stopped unit. It drops units that are stopped, because Keel starts no units,
-// unless an earlier restart may have stopped them, see torn.
-func (p Pending) changed(ctx context.Context, rec *Record, names []string) error {
+// recordChange records that the change was made: it reads the units' InvocationIDs and saves
+// the record as "restarting". It saves nothing if a read fails, because a missing ID
+// would look like a stopped unit. Stopped units are dropped, unless an interrupted
+// restart may have stopped them.
+func (p Pending) recordChange(ctx context.Context, rec *Record, names []string) error {
 	var stopped []string
 	for _, name := range names {
-		s, err := look(ctx, p.Run, name)
+		s, err := p.systemd().State(ctx, name)
 		if err != nil {
-			return p.left(fmt.Errorf("restart %s: %w", name, err))
+			return p.withRemedy(fmt.Errorf("restart %s: %w", name, err))
 		}
 		reload := rec.reloadsUnit(name)
-		if reload && s.down() || !reload && s.stopped() && (rec.Units[name] == "" || !torn(name)) {
+		if reload && s.Down() || !reload && s.Stopped() && (rec.Units[name] == "" || !restartsInTwoSteps(name)) {
 			stopped = append(stopped, name+" "+notRunning(reload))
 			delete(rec.Units, name)
 			continue
 		}
-		rec.Units[name] = s.id
+		rec.Units[name] = s.InvocationID
 		if reload {
-			rec.ReloadUnits[name] = s.since
+			rec.ReloadUnits[name] = s.ActiveSince
 		}
 	}
 	if rec.Reload {
-		at, err := loaded(ctx, p.Run)
+		at, err := p.systemd().UnitsLoadedAt(ctx)
 		if err != nil {
-			return p.left(err)
+			return p.withRemedy(err)
 		}
 		rec.Loaded = at
 	}
@@ -232,31 +234,6 @@ func (p Pending) changed(ctx context.Context, rec *Record, names []string) error
 	}
 	for _, sentence := range stopped {
 		p.Note(sentence)
-	}
-	return nil
-}
-
-// maxUnit is the maximum length of a unit name in systemd.
-const maxUnit = 255
-
-// ValidUnit returns an error unless name matches ^[A-Za-z0-9@._:\\][A-Za-z0-9@._:\\-]*$
-// and has at most 255 bytes. To systemctl a valid name is neither an option nor a
-// pattern nor a path.
-func ValidUnit(name string) error {
-	const others = `@._:\-`
-	bad := func(r rune) bool {
-		letter := r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z'
-		return !letter && (r < '0' || r > '9') && !strings.ContainsRune(others, r)
-	}
-	switch {
-	case name == "":
-		return errors.New("unit name is empty")
-	case len(name) > maxUnit:
-		return fmt.Errorf("unit name %q…: has %d bytes, want at most %d", name[:20], len(name), maxUnit)
-	case name[0] == '-':
-		return fmt.Errorf("unit name %q: must not begin with -", name)
-	case strings.ContainsFunc(name, bad):
-		return fmt.Errorf("unit name %q: want letters, digits and %s only", name, others)
 	}
 	return nil
 }

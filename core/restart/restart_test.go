@@ -11,6 +11,7 @@ import (
 
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/restart"
+	"github.com/tlspu/keel/core/systemd"
 	"github.com/tlspu/keel/test/recorded"
 )
 
@@ -125,15 +126,15 @@ func (u *unlimited) Run(ctx context.Context, c command.Cmd) ([]byte, error) {
 		return nil, exit(1, "Failed to reset failed state of unit "+unit+": Unit "+unit+" not loaded.\n")
 	case "restart":
 		if u.unit != unit {
-			u.Errorf("%s may be at its start limit when it is restarted", unit)
+			u.Errorf("%s may be at its start limit when the restart will be retried", unit)
 		}
 		u.unit = ""
 	}
 	return u.Runner.Run(ctx, c)
 }
 
-// prove completes the restarts of a journal.
-func prove(ctx context.Context, t testing.TB, run command.Runner, j restart.Journal) (notes []string, err error) {
+// verify completes the restarts of a journal.
+func verify(ctx context.Context, t testing.TB, run command.Runner, j restart.Journal) (notes []string, err error) {
 	p := restart.Pending{Name: "one", Journal: j, Run: &unlimited{TB: t, Runner: run}, Note: func(sentence string) { notes = append(notes, sentence) }}
 	return notes, p.Verify(ctx)
 }
@@ -149,21 +150,21 @@ func record(phase string, units ...string) restart.Record {
 	return rec
 }
 
-func TestProve_withoutRecord(t *testing.T) {
-	if _, err := prove(t.Context(), t, &recorded.Runner{}, &memory{}); err != nil {
+func TestVerify_withoutRecord(t *testing.T) {
+	if _, err := verify(t.Context(), t, &recorded.Runner{}, &memory{}); err != nil {
 		t.Error(err)
 	}
 }
 
 // A killed process may have ordered the restart. Another order could restart the unit
 // again after its start.
-func TestProve_waitsForARestartThatRuns(t *testing.T) {
+func TestVerify_waitsForARestartThatRuns(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		machine := &recorded.Runner{Script: []recorded.Exchange{
 			show("a.service", running("old")+"Job=371\n"), show("a.service", unit("simple", "deactivating", "success", "old")+"Job=371\n"), show("a.service", running("new")),
 		}}
 		j := &memory{rec: record(restart.Restarting, "a.service=old"), open: true}
-		if _, err := prove(t.Context(), t, machine, j); err != nil || j.open {
+		if _, err := verify(t.Context(), t, machine, j); err != nil || j.open {
 			t.Errorf("got %v, still pending: %t", err, j.open)
 		}
 		if err := machine.Left(); err != nil {
@@ -172,12 +173,12 @@ func TestProve_waitsForARestartThatRuns(t *testing.T) {
 	})
 }
 
-func TestProve_givesUpAfter90Seconds(t *testing.T) {
+func TestVerify_givesUpAfter90Seconds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		machine := answering(func(command.Cmd) (string, error) { return unit("notify", "activating", "success", "new"), nil })
 		j := &memory{rec: record(restart.Restarting, "a.service=old", "b.service=old"), open: true}
 		started := time.Now()
-		_, err := prove(t.Context(), t, machine, j)
+		_, err := verify(t.Context(), t, machine, j)
 		if took := time.Since(started); took != 180*time.Second {
 			t.Errorf("took %s, want 90 s a unit", took)
 		}
@@ -189,21 +190,21 @@ func TestProve_givesUpAfter90Seconds(t *testing.T) {
 	})
 }
 
-func TestProve_cancel(t *testing.T) {
+func TestVerify_cancel(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		machine := answering(func(command.Cmd) (string, error) { return unit("notify", "activating", "success", "new"), nil })
 		j := &memory{rec: record(restart.Restarting, "a.service=old", "b.service=old"), open: true}
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 		defer cancel()
 		started := time.Now()
-		_, err := prove(ctx, t, machine, j)
+		_, err := verify(ctx, t, machine, j)
 		if took := time.Since(started); took != 10*time.Second || err == nil || strings.Contains(err.Error(), "b.service") || !j.open {
 			t.Errorf("got %v after %s, want it to end at once with the first unit", err, took)
 		}
 	})
 }
 
-func TestProve_looksThroughAPass(t *testing.T) {
+func TestVerify_looksThroughAPass(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		looks := 0
 		machine := answering(func(command.Cmd) (string, error) {
@@ -219,7 +220,7 @@ func TestProve_looksThroughAPass(t *testing.T) {
 	})
 }
 
-func TestProve_journalThatCannotBeWritten(t *testing.T) {
+func TestVerify_journalThatCannotBeWritten(t *testing.T) {
 	disk := errors.New("no space left on device")
 	for name, rec := range map[string]restart.Record{
 		"as restarting": record(restart.Ensuring, "a.service"),
@@ -228,7 +229,7 @@ func TestProve_journalThatCannotBeWritten(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			machine := &recorded.Runner{Script: []recorded.Exchange{show("a.service", running("new"))}}
 			j := &memory{rec: rec, open: true, err: disk}
-			if _, err := prove(t.Context(), t, machine, j); !errors.Is(err, disk) || !j.open {
+			if _, err := verify(t.Context(), t, machine, j); !errors.Is(err, disk) || !j.open {
 				t.Errorf("got %v, want the journal's error and nothing restarted", err)
 			}
 			if err := machine.Left(); err != nil {
@@ -277,7 +278,7 @@ func TestValidUnit(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			err := restart.ValidUnit(tt.name)
+			err := systemd.ValidUnit(tt.name)
 			if (err != nil) != (tt.wantErr != "") || err != nil && !strings.Contains(err.Error(), tt.wantErr) {
 				t.Errorf("got %v, want %q", err, tt.wantErr)
 			}

@@ -17,20 +17,20 @@ import (
 // A crash may happen between any two steps of Plan. The next run depends on the
 // journal:
 //
-//	no record: nothing was changed, or all restarts are proven.
+//	no record: nothing was changed, or all restarts are verified.
 //	"ensuring": the change may be complete, partial or missing. Apply it again, then
 //	  restart the units, even if nothing was left to change.
 //	"restarting": the change was made. Restart the units that have not been restarted
 //	  since. If there is new drift, the journal returns to "ensuring": all units are
 //	  restarted after the new change.
 type target struct {
-	drift.Planner // the change's
+	drift.Planner // applies the change
 	pending       Pending
 	units         Units
 	paths         []string
-	// The last observation, and whether the next Observe returns it again: a change
-	// that cannot be observed answers only once after it was made, and the restarts
-	// need a second observation.
+	// The last observation, and whether the next Observe must repeat it. A handler without
+	// Observe reports success only once, but the restart step triggers a second
+	// observation.
 	mu                 sync.Mutex // Observe may run concurrently
 	declared, observed drift.State
 	again              bool
@@ -39,7 +39,7 @@ type target struct {
 // Forget drops cached observations, those of the change included.
 func (t *target) Forget() { t.pending.Forget() }
 
-// Observe appends Leaf to what the change observes.
+// Observe appends Field to what the change observes.
 func (t *target) Observe(ctx context.Context) (declared, observed drift.State, err error) {
 	if declared, observed = t.repeated(); declared == nil {
 		if declared, observed, err = t.Planner.Observe(ctx); err != nil {
@@ -52,7 +52,7 @@ func (t *target) Observe(ctx context.Context) (declared, observed drift.State, e
 	if err := t.pending.check(ctx, t.units); err != nil {
 		return nil, nil, err
 	}
-	none, units := t.pending.leaf(ctx)
+	none, units := t.pending.field(ctx)
 	return append(slices.Clip(declared), none), append(slices.Clip(observed), units), nil
 }
 
@@ -70,8 +70,8 @@ func (t *target) repeated() (declared, observed drift.State) {
 	return t.declared, t.observed
 }
 
-// Plan returns the change's steps. If it requires restarts, they stand between steps
-// that save the journal, record what must be restarted, and restart and prove.
+// Plan returns the change's steps. If the change requires restarts, Plan wraps them in
+// steps that write the journal and then restart and verify the units.
 func (t *target) Plan(ctx context.Context, r drift.Report) ([]drift.Step, error) {
 	rec, open, err := t.pending.Journal.Load(ctx)
 	if err != nil {
@@ -83,11 +83,11 @@ func (t *target) Plan(ctx context.Context, r drift.Report) ([]drift.Step, error)
 		if reload {
 			t.pending.Note(notBooted)
 		}
-		return t.alone(ctx, others, open)
+		return t.planWithoutRestart(ctx, others, open)
 	}
 	if open && others.InSync() {
 		if rec.Phase == Restarting {
-			return []drift.Step{t.rest(rec)}, nil
+			return []drift.Step{t.resume(rec)}, nil
 		}
 		others = r // apply the change again: it may be incomplete
 	}
@@ -95,7 +95,7 @@ func (t *target) Plan(ctx context.Context, r drift.Report) ([]drift.Step, error)
 	if err != nil || !drift.Acts(steps) {
 		return steps, err
 	}
-	return t.around(r, steps, rec, open), nil
+	return t.withJournal(r, steps, rec, open), nil
 }
 
 // reloads reports whether systemd reads one of the files that the change writes.
@@ -103,9 +103,9 @@ func (t *target) reloads() bool {
 	return slices.ContainsFunc(t.paths, func(path string) bool { return unitFile(t.pending.View, path) })
 }
 
-// alone returns the steps of a change that requires nothing after it, and one that drops
-// the existing record, if open.
-func (t *target) alone(ctx context.Context, others drift.Report, open bool) (steps []drift.Step, err error) {
+// planWithoutRestart plans a change that needs no restart, and drops the existing record if there is
+// one.
+func (t *target) planWithoutRestart(ctx context.Context, others drift.Report, open bool) (steps []drift.Step, err error) {
 	if !others.InSync() {
 		steps, err = t.Planner.Plan(ctx, others)
 	}
@@ -123,18 +123,18 @@ func (t *target) drop() drift.Step {
 	}
 }
 
-// rest returns the step for what is left to restart after a change that was made.
-func (t *target) rest(rec Record) drift.Step {
-	t.list(&rec)
+// resume returns the step for the restarts that an earlier run left pending.
+func (t *target) resume(rec Record) drift.Step {
+	t.syncUnits(&rec)
 	if len(rec.Units) == 0 && !rec.Reload {
 		return t.drop()
 	}
-	return t.pending.step(rec.units(), t.listed)
+	return t.pending.step(rec.units(), t.syncRecord)
 }
 
-// around puts the change's steps between those that write the journal. before is the
+// withJournal puts the change's steps between those that write the journal. before is the
 // existing record, if open.
-func (t *target) around(r drift.Report, steps []drift.Step, before Record, open bool) []drift.Step {
+func (t *target) withJournal(r drift.Report, steps []drift.Step, before Record, open bool) []drift.Step {
 	all := t.units.all()
 	rec := Record{Phase: Ensuring, Units: map[string]string{}, Order: all, Reload: true}
 	for _, unit := range all {
@@ -144,7 +144,7 @@ func (t *target) around(r drift.Report, steps []drift.Step, before Record, open 
 	t.setReloads(&rec)
 	needed := strings.Join(all, ", ") + " may need a restart"
 	if len(all) == 0 {
-		needed = "systemd may have to read its unit files again"
+		needed = "systemd may need a daemon-reload"
 	}
 	const field = "change and restarts"
 	save := drift.Step{
@@ -175,41 +175,41 @@ func (t *target) around(r drift.Report, steps []drift.Step, before Record, open 
 		Field: field,
 		Text:  "record what must be restarted",
 		Do: func(ctx context.Context) (bool, error) {
-			same, err := made && !save.AllowUnknown && t.same(ctx, r), ctx.Err()
+			same, err := made && !save.AllowUnknown && t.hadNoEffect(ctx, r), ctx.Err()
 			if err != nil {
 				return false, err
 			}
 			if made && !same || open && before.Phase == Ensuring {
-				return false, t.pending.changed(ctx, &rec, rec.Names())
+				return false, t.pending.recordChange(ctx, &rec, rec.Names())
 			}
-			return false, restore(ctx) // no effect: earlier proofs stay valid
+			return false, restore(ctx) // the change had no effect
 		},
 	}
-	prove := t.pending.step(t.units, t.listed)
-	prove.Field = field
-	if do := prove.Do; save.AllowUnknown {
-		prove.Do = func(ctx context.Context) (bool, error) {
+	verify := t.pending.step(t.units, t.syncRecord)
+	verify.Field = field
+	if do := verify.Do; save.AllowUnknown {
+		verify.Do = func(ctx context.Context) (bool, error) {
 			t.mu.Lock()
 			t.again = true
 			t.mu.Unlock()
 			return do(ctx)
 		}
 	}
-	return slices.Concat([]drift.Step{save}, ensure, []drift.Step{settle, prove})
+	return slices.Concat([]drift.Step{save}, ensure, []drift.Step{settle, verify})
 }
 
-// listed updates the record to the units that are declared now.
-func (t *target) listed(ctx context.Context, rec *Record) error {
-	if added := t.list(rec); len(added) > 0 && rec.Phase == Restarting {
-		return t.pending.changed(ctx, rec, added)
+// syncRecord updates the record to the units that are declared now.
+func (t *target) syncRecord(ctx context.Context, rec *Record) error {
+	if added := t.syncUnits(rec); len(added) > 0 && rec.Phase == Restarting {
+		return t.pending.recordChange(ctx, rec, added)
 	}
 	return nil
 }
 
-// list drops units from the record that are no longer declared, and adds and returns
+// syncUnits drops units from the record that are no longer declared, and adds and returns
 // those that are new: they run with the configuration from before the change too. A unit
 // that has left the record stays out of it.
-func (t *target) list(rec *Record) (added []string) {
+func (t *target) syncUnits(rec *Record) (added []string) {
 	units := map[string]string{}
 	for _, unit := range t.units.all() {
 		was, known := rec.name(unit)
@@ -237,9 +237,9 @@ func (t *target) setReloads(rec *Record) {
 	}
 }
 
-// same reports whether all drift is still there after the change, as with chmod on some
+// hadNoEffect reports whether all drift is still there after the change, as with chmod on some
 // file systems. Such a change requires no restart.
-func (t *target) same(ctx context.Context, before drift.Report) bool {
+func (t *target) hadNoEffect(ctx context.Context, before drift.Report) bool {
 	declared, observed, err := t.Planner.Observe(ctx)
 	if err != nil {
 		return false

@@ -41,11 +41,11 @@ func (c change) Plan(context.Context, drift.Report) ([]drift.Step, error) {
 // site is a machine with a change that requires restarts.
 type site struct {
 	*nodetest.World
-	value   string
-	tree    *host.Tree
-	journal *restart.File
-	proven  int
-	notes   []string
+	value    string
+	tree     *host.Tree
+	journal  *restart.File
+	verified int
+	notes    []string
 }
 
 func newSite(t *testing.T) *site {
@@ -62,7 +62,7 @@ func newSite(t *testing.T) *site {
 func (s *site) pending(run command.Runner) restart.Pending {
 	return restart.Pending{
 		Name: "one", Journal: s.journal, Run: run, View: &s.tree.View, Forget: func() {},
-		OnVerified: func(units int) { s.proven += units }, Note: func(sentence string) { s.notes = append(s.notes, sentence) },
+		OnVerified: func(units int) { s.verified += units }, Note: func(sentence string) { s.notes = append(s.notes, sentence) },
 	}
 }
 
@@ -93,7 +93,7 @@ func TestPending_contract(t *testing.T) {
 	})
 }
 
-// Two targets share one record: after one has proven the restarts, the other has
+// Two targets share one record: after one has verified the restarts, the other has
 // nothing to do.
 func TestPending_provesOnce(t *testing.T) {
 	s := newSite(t)
@@ -101,8 +101,8 @@ func TestPending_provesOnce(t *testing.T) {
 		t.Fatalf("changed %t, error %v", res.Changed, res.Err)
 	}
 	s.Restarts(t, "daemon-reload", "restart a.service", "restart b.service")
-	if s.proven != 2 {
-		t.Errorf("%d restarts proven, want 2", s.proven)
+	if s.verified != 2 {
+		t.Errorf("%d restarts proven, want 2", s.verified)
 	}
 	if res := drift.Ensure(t.Context(), s.pending(s.Systemd).Leftover("gone"), drift.Options{}); res.Err != nil || res.Changed {
 		t.Errorf("leftover: changed %t, error %v", res.Changed, res.Err)
@@ -197,8 +197,8 @@ func TestAfter_stoppedBeforeItsRestart(t *testing.T) {
 // A dry run fails if systemd cannot be reached, and notes stopped and missing units.
 func TestAfter_dryRun(t *testing.T) {
 	const stopped = "a.service is not running, so it is not restarted"
-	const masked = "a.service is masked and runs: unmask or stop it, unless a change of this run does"
-	const missing = "a.service does not exist on this host: correct the name, unless a change of this run installs it"
+	const masked = "a.service is masked but still running: unmask or stop it, unless this run does so"
+	const missing = "a.service does not exist on this host: correct the name, unless this run installs it"
 	of := func(a, b string) contract.SystemdState {
 		return contract.SystemdState{Units: map[string]*contract.SystemdUnit{"a.service": {Type: "simple", Active: a}, "b.service": {Type: "simple", Active: b}}}
 	}

@@ -24,8 +24,8 @@ func (Handler) Name() string { return "symlink" }
 // Params lists the parameters.
 func (Handler) Params() []handler.Param {
 	return []handler.Param{
-		{Name: "path", Kind: "path", Required: true, Help: "Where the symlink is."},
-		{Name: "target", Kind: "string", Required: true, Help: "What the symlink says, as it is: nothing has to be there."},
+		{Name: "path", Kind: "path", Required: true, Help: "The path of the symlink."},
+		{Name: "target", Kind: "string", Required: true, Help: "The symlink's target, which does not have to exist."},
 	}
 }
 
@@ -40,7 +40,7 @@ func (Handler) Validate(params map[string]string) error {
 
 func read(v *handler.Values) error {
 	if p, ok := v.Required("path", "/etc/localtime"); ok && (!path.IsAbs(p) || path.Clean(p) != p) {
-		v.Fail("path", "%s must be absolute and in its shortest form", v.Show(p))
+		v.Fail("path", "%s must be a clean absolute path", v.Show(p))
 	}
 	v.Required("target", "/usr/share/zoneinfo/UTC")
 	return v.Err()

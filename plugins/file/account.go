@@ -40,7 +40,7 @@ func (a account) id(files *host.View) (*int, error) {
 	return &id, nil
 }
 
-// observed returns the leaf for a file owned by id: the account as the parameter spells
+// observed returns the field for a file owned by id: the account as the parameter spells
 // it if it is the same, else the name or ID of the other.
 func (a account) observed(files *host.View, id int) any {
 	want, err := a.id(files)

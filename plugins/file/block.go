@@ -31,7 +31,7 @@ func (Block) Params() []handler.Param {
 		{Name: "marker", Kind: "string", Default: defaultMarker,
 			Help: `The line before the block, with BEGIN in the place of {mark}, and after it, with END. It must be a comment in this file. Each block of a file needs its own.`},
 		{Name: "ensure", Kind: "enum:present|absent", Default: "present",
-			Help: `Whether the block is there. With absent its markers go too.`},
+			Help: `Whether the block exists. With absent its markers are removed too.`},
 	}
 }
 
@@ -46,8 +46,8 @@ type block struct {
 	absent bool
 }
 
-func readBlock(p *params) (partOf, error) {
-	w := want{}
+func readBlock(p *params) (filePart, error) {
+	w := desired{}
 	p.path(&w)
 	w.absent = p.Absent()
 	content := p.text("content")
@@ -66,13 +66,13 @@ func readBlock(p *params) (partOf, error) {
 	for l := range strings.Lines(content) {
 		l = strings.TrimSuffix(l, "\n")
 		if l == end || l == b.lines[0] {
-			p.Fail("content", "holds a line that is a marker of the block: choose another marker")
+			p.Fail("content", "contains one of the block's markers: choose another marker")
 			break
 		}
 		b.lines = append(b.lines, l)
 	}
 	b.lines = append(b.lines, end)
-	return partOf{want: w, part: b, sensitive: p.Sensitive}, p.Err()
+	return filePart{desired: w, part: b, sensitive: p.Sensitive}, p.Err()
 }
 
 func (b block) declared() (name, value string) {
@@ -88,7 +88,7 @@ func (b block) edit(t text) (edited text, at []int, err error) {
 	case len(at) == 0:
 		return t.insert(len(t), b.lines...), nil, nil
 	case len(at) != 2 || t[at[0]].text != begin || t[at[1]].text != end:
-		return nil, at, fmt.Errorf("the markers in %s must be one BEGIN and one END after it: correct them by hand", numbers(at))
+		return nil, at, fmt.Errorf("the markers in %s must be one BEGIN and one END after it: correct them by hand", lineNumbers(at))
 	case b.absent:
 		return t.cut(at[0], at[1]+1), at, nil
 	}

@@ -23,7 +23,7 @@ type Directory struct{ unowned Unowned }
 // Unowned returns those of the files that no package owns.
 type Unowned func(ctx context.Context, l handler.Request, files []string) ([]string, error)
 
-// NewDirectory returns the handler. It asks unowned before it removes a file.
+// NewDirectory returns the handler. It queries unowned before it removes a file.
 func NewDirectory(unowned Unowned) Directory { return Directory{unowned} }
 
 // Name returns "directory".
@@ -35,13 +35,13 @@ func (Directory) Params() []handler.Param {
 		{Name: "path", Kind: "path", Required: true,
 			Help: `The directory. A symlink to one is followed.`},
 		{Name: "mode", Kind: "mode",
-			Help: `Permissions in octal, as in "0750". Left out, a new directory gets 0755, and one that exists keeps its mode.`},
+			Help: `Permissions in octal, as in "0750". If omitted, a new directory gets 0755, and one that exists keeps its mode.`},
 		{Name: "owner", Kind: "user",
-			Help: `The owner by name or number. Left out, it is not managed.`},
+			Help: `The owner by name or number. If omitted, it is not managed.`},
 		{Name: "group", Kind: "string",
-			Help: `The group by name or number. Left out, it is not managed.`},
+			Help: `The group by name or number. If omitted, it is not managed.`},
 		{Name: "ensure", Kind: "enum:present|absent", Default: "present",
-			Help: `Whether the directory is there. With absent only an empty one is removed.`},
+			Help: `Whether the directory exists. With absent only an empty one is removed.`},
 		{Name: "purge", Kind: "bool", Default: "false",
 			Help: `Whether to remove files and symlinks directly in it that no NodeConfig manages and no package owns.`},
 	}
@@ -58,22 +58,22 @@ func (Directory) Validate(values map[string]string) error {
 	return err
 }
 
-func readDirectory(p *params) (w want, purge bool, err error) {
+func readDirectory(p *params) (w desired, purge bool, err error) {
 	p.path(&w)
 	w.absent = p.Absent()
 	p.mode(&w)
 	w.owner, w.group, w.link = p.account("owner", accounts.Users()), p.account("group", accounts.Groups()), host.Follow
 	if purge = p.Flag("purge"); purge && w.absent {
-		p.Fail("purge", "an absent directory holds nothing: remove purge, or write ensure: present")
-	} else if purge && busy(w.path) {
-		p.Fail("purge", "%s", busyText(p.Show(w.path)))
+		p.Fail("purge", "cannot purge an absent directory: remove purge, or write ensure: present")
+	} else if purge && purgeUnsafe(w.path) {
+		p.Fail("purge", "%s", purgeUnsafeReason(p.Show(w.path)))
 	}
 	return w, purge, p.Err()
 }
 
-// busy reports whether programs create files in a directory that neither a package nor a
-// NodeConfig knows, and that the system needs.
-func busy(dir string) bool {
+// purgeUnsafe reports whether a directory holds essential files that belong to no package, so
+// that purging it would break the system.
+func purgeUnsafe(dir string) bool {
 	parent := path.Dir(dir)
 	if dir == "" {
 		return false // a template
@@ -98,27 +98,27 @@ func busy(dir string) bool {
 	return slices.Contains([]string{"/", "/usr", "/usr/local", "/var"}, parent)
 }
 
-func busyText(dir string) string {
+func purgeUnsafeReason(dir string) string {
 	return "is refused for " + dir + ": the system needs files there that no package owns: name a directory below it"
 }
 
-// Observe returns the leaf "type", and "mode", "owner" and "group" if they are declared.
+// Observe returns the field "type", and "mode", "owner" and "group" if they are declared.
 // With purge, "unmanaged" lists what would be removed.
 func (d Directory) Observe(ctx context.Context, c handler.Request) (declared, observed drift.State, err error) {
 	w, purge, err := readDirectory(&params{c.Values()})
 	if err = cmp.Or(err, ctx.Err()); err != nil {
 		return nil, nil, err
 	}
-	l := look{files: c.Files, want: w}
+	l := observation{files: c.Files, want: w}
 	info, err := w.directory(c.Files)
 	attribute := func(name string, want any, value func() any) {
 		switch {
 		case host.IsMissing(err):
-			l.leaf(name, want, nil)
+			l.field(name, want, nil)
 		case err != nil:
-			l.leaf(name, want, drift.UnknownFrom(err))
+			l.field(name, want, drift.UnknownFrom(err))
 		default:
-			l.leaf(name, want, value())
+			l.field(name, want, value())
 		}
 	}
 	var kind any = "a directory"
@@ -137,7 +137,7 @@ func (d Directory) Observe(ctx context.Context, c handler.Request) (declared, ob
 	}
 	l.predictRefusal(func() error { return w.directoryRefusal(c.Files) })
 	if purge {
-		l.leaf("unmanaged", []string{}, []string{})
+		l.field("unmanaged", []string{}, []string{})
 		last := len(l.observed) - 1
 		strays, err := d.unmanaged(ctx, c, w.path)
 		files := make([]string, len(strays))
@@ -155,7 +155,7 @@ func (d Directory) Observe(ctx context.Context, c handler.Request) (declared, ob
 }
 
 // directory describes what is at the path.
-func (w want) directory(files *host.View) (host.Info, error) {
+func (w desired) directory(files *host.View) (host.Info, error) {
 	if w.absent {
 		return files.Lstat(w.path)
 	}
@@ -163,10 +163,10 @@ func (w want) directory(files *host.View) (host.Info, error) {
 }
 
 // attributes reports whether any is declared.
-func (w want) attributes() bool { return w.mode != nil || w.owner.named() || w.group.named() }
+func (w desired) attributes() bool { return w.mode != nil || w.owner.named() || w.group.named() }
 
-// directoryRefusal returns why the directory cannot be created, changed or removed.
-func (w want) directoryRefusal(files *host.View) error {
+// directoryRefusal returns the reason why the directory cannot be created, changed or removed.
+func (w desired) directoryRefusal(files *host.View) error {
 	info, err := w.directory(files)
 	switch {
 	case host.IsMissing(err) && w.absent:
@@ -183,7 +183,7 @@ func (w want) directoryRefusal(files *host.View) error {
 	case w.absent:
 		names, err := files.List(w.path)
 		if len(names) > 0 {
-			return fmt.Errorf("remove %s: it is not empty: remove what it holds first, such as %s", w.path, names[0])
+			return fmt.Errorf("remove %s: it is not empty: remove its contents first, such as %s", w.path, names[0])
 		}
 		return cmp.Or(err, files.CanRemove(w.path))
 	}
@@ -194,15 +194,15 @@ func (w want) directoryRefusal(files *host.View) error {
 	return files.CanChattr(w.path, a)
 }
 
-// A stray is a file that nobody manages, as it was before that was found out.
-type stray struct {
+// A unmanagedFile is an unmanaged file, with its metadata from before the ownership query.
+type unmanagedFile struct {
 	path string
 	host.Info
 }
 
 // unmanaged returns the regular files and symlinks directly in a directory that no
 // NodeConfig claims and no package owns. Mounts are not among them.
-func (d Directory) unmanaged(ctx context.Context, l handler.Request, dir string) (strays []stray, err error) {
+func (d Directory) unmanaged(ctx context.Context, l handler.Request, dir string) (strays []unmanagedFile, err error) {
 	dir, err = l.Files.Resolve(dir)
 	if host.IsMissing(err) {
 		return nil, nil
@@ -221,8 +221,8 @@ func (d Directory) unmanaged(ctx context.Context, l handler.Request, dir string)
 	if err != nil {
 		return nil, fmt.Errorf("purge %s: %w", dir, err)
 	}
-	if i := slices.IndexFunc(paths, busy); i >= 0 {
-		return nil, errors.New("purge " + busyText(paths[i]))
+	if i := slices.IndexFunc(paths, purgeUnsafe); i >= 0 {
+		return nil, errors.New("purge " + purgeUnsafeReason(paths[i]))
 	}
 	found, files := map[string]host.Info{}, []string{}
 	for _, name := range names {
@@ -254,7 +254,7 @@ func (d Directory) unmanaged(ctx context.Context, l handler.Request, dir string)
 		case err != nil:
 			return nil, err
 		default:
-			strays, names = append(strays, stray{path.Join(dir, name), found[name]}), append(names, name)
+			strays, names = append(strays, unmanagedFile{path.Join(dir, name), found[name]}), append(names, name)
 		}
 	}
 	if unknown != nil && len(strays) > 0 { // it makes no difference where nothing would be removed
@@ -276,7 +276,7 @@ func (d Directory) Ensure(ctx context.Context, c handler.Call) (changed bool, er
 	if w.absent {
 		return c.Tree.Remove(w.path)
 	}
-	var strays []stray
+	var strays []unmanagedFile
 	if purge {
 		l := c.Request
 		l.Query = c.Run // without a cache
@@ -293,7 +293,7 @@ func (d Directory) Ensure(ctx context.Context, c handler.Call) (changed bool, er
 			break
 		}
 		if now, err := c.Files.Lstat(s.path); err != nil || now.Inode() != s.Inode() || !now.ModTime().Equal(s.ModTime()) {
-			continue // somebody has just replaced it, such as a package manager
+			continue // someone has just replaced it, such as a package manager
 		}
 		var gone bool
 		if gone, err = c.Tree.Remove(s.path); gone {
@@ -304,7 +304,7 @@ func (d Directory) Ensure(ctx context.Context, c handler.Call) (changed bool, er
 	return changed, err
 }
 
-func (w want) makeDirectory(c handler.Call) (changed bool, err error) {
+func (w desired) makeDirectory(c handler.Call) (changed bool, err error) {
 	a, err := w.attr(c.Files, false)
 	if err != nil {
 		return false, err

@@ -17,7 +17,7 @@ import (
 	"github.com/tlspu/keel/test/contract"
 )
 
-// packaged says that packages own all files whose name begins with "pkg".
+// packaged reports that packages own all files whose name begins with "pkg".
 func packaged(_ context.Context, _ handler.Request, files []string) (unowned []string, err error) {
 	return slices.DeleteFunc(slices.Clone(files), func(file string) bool { return strings.HasPrefix(path.Base(file), "pkg") }), nil
 }
@@ -148,7 +148,7 @@ func TestDirectory_purgeRefused(t *testing.T) {
 	}
 }
 
-// An API server that does not answer is no error where nothing would be removed.
+// An API server that does not respond is no error where nothing would be removed.
 func TestDirectory_nothingToPurge(t *testing.T) {
 	root := rooted(t, entry{path: "etc/cron.d/pkg"})
 	c := call(t, root, map[string]string{"path": "/etc/cron.d", "purge": "true"})
@@ -163,7 +163,7 @@ func TestDirectory_nothingToPurge(t *testing.T) {
 func TestDirectory_refusals(t *testing.T) {
 	for _, tt := range []struct{ name, params, want string }{
 		{"a file in its place", "path=/file", "/file is a regular file, not a directory"},
-		{"it is not empty", "path=/full;ensure=absent", "remove /full: it is not empty: remove what it holds first, such as f"},
+		{"it is not empty", "path=/full;ensure=absent", "remove /full: it is not empty: remove its contents first, such as f"},
 		{"nobody has that name", "path=/full;owner=nobody-here", "owner: "},
 	} {
 		t.Run(tt.name, func(t *testing.T) {

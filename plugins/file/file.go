@@ -13,7 +13,7 @@ import (
 )
 
 const (
-	freshMode   fs.FileMode = 0o644 // for new content without a mode
+	defaultMode fs.FileMode = 0o644 // for new content without a mode
 	privateMode fs.FileMode = 0o600 // for new sensitive content without a mode
 	parentMode  fs.FileMode = 0o755 // for missing parent directories
 )
@@ -32,21 +32,21 @@ func (Handler) Name() string { return "file" }
 func (Handler) Params() []handler.Param {
 	return []handler.Param{
 		{Name: "path", Kind: "path", Required: true,
-			Help: `The file: an absolute path in its shortest form, of less than 4096 bytes.`},
+			Help: `A clean absolute path, shorter than 4096 bytes.`},
 		{Name: "content", Kind: "text",
-			Help: `What the file holds, byte for byte: no newline is added or taken, and "" makes an empty file. A present file needs either content or contentBase64, an absent one takes neither.`},
+			Help: `The file's exact content: no newline is added or removed, and "" makes an empty file. A present file needs either content or contentBase64, an absent one takes neither.`},
 		{Name: "contentBase64", Kind: "text",
 			Help: `The content in base64 (standard alphabet, with padding), for bytes that YAML cannot hold.`},
 		{Name: "mode", Kind: "mode",
-			Help: `Permissions in octal, as in "0644", without special bits. Left out, new and replaced content gets 0644 (0600 when it is sensitive), and a file whose content is right keeps its mode.`},
+			Help: `Permissions in octal, as in "0644", without special bits. If omitted, new and replaced content gets 0644 (0600 when it is sensitive), and a file whose content is right keeps its mode.`},
 		{Name: "owner", Kind: "user",
-			Help: `The owner by name, from the machine's own etc/passwd, or by number. Left out, a replaced file keeps its owner.`},
+			Help: `The owner by name, from the machine's own etc/passwd, or by number. If omitted, a replaced file keeps its owner.`},
 		{Name: "group", Kind: "string",
-			Help: `The group by name, from the machine's own etc/group, or by number. Left out, a replaced file keeps its group.`},
+			Help: `The group by name, from the machine's own etc/group, or by number. If omitted, a replaced file keeps its group.`},
 		{Name: "ensure", Kind: "enum:present|absent", Default: "present",
-			Help: `Whether the file is there. With absent a symlink is removed itself, not what it leads to.`},
+			Help: `Whether the file exists. With absent a symlink is removed itself, not what it leads to.`},
 		{Name: "link", Kind: "enum:follow|replace|refuse", Default: "follow",
-			Help: `What is done when path is a symlink: keep the file it leads to, put a file in its place, or refuse.`},
+			Help: `What to do if path is a symlink: manage its target, replace it with a file, or fail.`},
 		{Name: "validate", Kind: "string",
 			Help: `A command that must accept new content before it replaces the file, as in "sshd -t -f %s". %s is the path of a copy. It runs on the host, without a shell.`},
 	}
@@ -56,7 +56,7 @@ func (Handler) Params() []handler.Param {
 // path leads to.
 func (Handler) Claims(params map[string]string) []string {
 	claims := []string{"path:" + params["path"]}
-	if link := params["link"]; params["ensure"] != "absent" && link != "replace" && link != "refuse" { // also if it is unknown
+	if link := params["link"]; params["ensure"] != "absent" && link != "replace" && link != "refuse" { // even if it is unknown
 		claims = append(claims, "file:"+params["path"])
 	}
 	return claims
@@ -91,7 +91,7 @@ func (Handler) Ensure(ctx context.Context, c handler.Call) (changed bool, err er
 	return changed, err
 }
 
-func put(ctx context.Context, c handler.Call, w want) (changed bool, err error) {
+func put(ctx context.Context, c handler.Call, w desired) (changed bool, err error) {
 	a, err := w.attr(c.Files, c.Sensitive)
 	if err != nil {
 		return false, err
@@ -104,7 +104,7 @@ func put(ctx context.Context, c handler.Call, w want) (changed bool, err error) 
 }
 
 // advise adds to an error which parameter can help.
-func (w want) advise(files *host.View, err error) error {
+func (w desired) advise(files *host.View, err error) error {
 	if !host.IsReadOnly(err) || w.link != host.Follow {
 		return err
 	}
@@ -115,9 +115,9 @@ func (w want) advise(files *host.View, err error) error {
 }
 
 // attr returns the attributes for writing the file.
-func (w want) attr(files *host.View, sensitive bool) (a host.Attr, err error) {
+func (w desired) attr(files *host.View, sensitive bool) (a host.Attr, err error) {
 	a = host.Attr{
-		Mode: w.mode, Fresh: freshMode,
+		Mode: w.mode, Fresh: defaultMode,
 		Last: w.link, Parents: parentMode,
 		Private: sensitive,
 	}
@@ -130,7 +130,7 @@ func (w want) attr(files *host.View, sensitive bool) (a host.Attr, err error) {
 
 // last returns how to treat a symlink as last path component. For ensure: absent it is
 // never followed.
-func (w want) last() host.Link {
+func (w desired) last() host.Link {
 	if w.absent {
 		return host.Replace
 	}
@@ -138,7 +138,7 @@ func (w want) last() host.Link {
 }
 
 // remove removes a regular file or a symlink, nothing else.
-func remove(tree *host.Tree, w want) (changed bool, err error) {
+func remove(tree *host.Tree, w desired) (changed bool, err error) {
 	info, err := tree.Lstat(w.path)
 	switch {
 	case host.IsMissing(err):
@@ -146,7 +146,7 @@ func remove(tree *host.Tree, w want) (changed bool, err error) {
 	case err != nil:
 		return false, err
 	case info.Mode().Type() == fs.ModeSymlink && w.link == host.Refuse:
-		return false, fmt.Errorf("remove %s: it is a symlink, and link: refuse forbids to touch it", w.path)
+		return false, fmt.Errorf("remove %s: it is a symlink, and link is set to refuse", w.path)
 	case info.Mode().Type() != fs.ModeSymlink && !info.Mode().IsRegular():
 		return false, fmt.Errorf("remove %s: it is %s, and only files and symlinks are removed: remove it by hand, or name another path",
 			w.path, info.Kind())

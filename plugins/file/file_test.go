@@ -68,7 +68,7 @@ func rooted(t testing.TB, entries ...entry) string {
 	return root
 }
 
-// call returns a call on root. secret says that its parameters come from a Secret.
+// call returns a call on root. secret reports that its parameters come from a Secret.
 func call(t testing.TB, root string, params map[string]string) handler.Call {
 	t.Helper()
 	return contract.Call(t, root, nil, params)
@@ -294,7 +294,7 @@ func TestEnsure_refusals(t *testing.T) {
 	}{
 		{"a directory", []entry{{path: "etc/f/"}}, nil, []string{"write /etc/f", "a directory"}},
 		{"a symlink to a directory", []entry{{path: "run/"}, {path: "etc/f", link: "/run"}}, nil, []string{"/etc/f", "/run", "a directory"}},
-		{"a symlink to a device that is not there", []entry{{path: "dev/"}, {path: "etc/f", link: "/dev/null"}}, nil, []string{"/etc/f", "/dev/null", "a device"}},
+		{"a symlink to a device that does not exist", []entry{{path: "dev/"}, {path: "etc/f", link: "/dev/null"}}, nil, []string{"/etc/f", "/dev/null", "a device"}},
 		{"a symlink into a directory that is not there", []entry{{path: "etc/f", link: "/run/lost/f"}}, nil, []string{"/etc/f"}},
 		{"a symlink to itself", []entry{{path: "etc/f", link: "f"}}, nil, []string{"/etc/f", "links"}},
 		{"a symlink, when links are refused", []entry{{path: "run/f"}, {path: "etc/f", link: "/run/f"}}, []string{"link", "refuse"}, []string{"/etc/f", "a symlink"}},

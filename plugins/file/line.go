@@ -27,11 +27,11 @@ func (Line) Params() []handler.Param {
 		{Name: "line", Kind: "text",
 			Help: `The whole line, without a newline. Required, unless the line is absent and match finds it.`},
 		{Name: "match", Kind: "string",
-			Help: `A regular expression for the line to replace or remove. It must match line too. Left out, only an equal line counts.`},
+			Help: `A regular expression for the line to replace or remove. It must match line too. If omitted, only an equal line counts.`},
 		{Name: "ensure", Kind: "enum:present|absent", Default: "present",
-			Help: `Whether the line is there.`},
+			Help: `Whether the line exists.`},
 		{Name: "after", Kind: "string",
-			Help: `A regular expression for the line after which a new one is added. Left out, that is the last line.`},
+			Help: `A regular expression for the line after which a new one is added. If omitted, that is the last line.`},
 		{Name: "before", Kind: "string",
 			Help: `A regular expression for the line before which a new one is added.`},
 	}
@@ -49,8 +49,8 @@ type line struct {
 	absent               bool
 }
 
-func readLine(p *params) (partOf, error) {
-	w, l := want{}, line{}
+func readLine(p *params) (filePart, error) {
+	w, l := desired{}, line{}
 	p.path(&w)
 	w.absent = p.Absent()
 	l.absent = w.absent
@@ -67,9 +67,9 @@ func readLine(p *params) (partOf, error) {
 		p.Fail("match", "does not match line, so that the next run would add it again: extend the expression")
 	}
 	if l.after != nil && l.before != nil {
-		p.Fail("before", "after is set too: give one of the two")
+		p.Fail("before", "after is set too: set only one of them")
 	}
-	return partOf{want: w, part: l, sensitive: p.Sensitive}, p.Err()
+	return filePart{desired: w, part: l, sensitive: p.Sensitive}, p.Err()
 }
 
 // text returns a parameter that becomes a part of a text file.
@@ -77,9 +77,9 @@ func (p *params) text(key string) string {
 	value, _ := p.Get(key)
 	switch {
 	case key != "content" && strings.ContainsAny(value, "\x00\r\n"):
-		p.Fail(key, "holds a line break or a NUL byte: remove it; the line ends as the others in the file do")
+		p.Fail(key, "contains a line break or a NUL byte: remove it; the file's line ending is added automatically")
 	case strings.ContainsAny(value, "\x00\r"):
-		p.Fail(key, "holds a carriage return or a NUL byte: remove it; the lines end as the others in the file do")
+		p.Fail(key, "contains a carriage return or a NUL byte: remove it; the file's line ending is added automatically")
 	}
 	return value
 }
@@ -107,7 +107,7 @@ func (l line) edit(t text) (edited text, at []int, err error) {
 	if l.match == nil {
 		at = t.find(func(line string) bool { return line == l.text })
 	} else if at = t.find(l.match.MatchString); len(at) > 1 {
-		return nil, at, fmt.Errorf("%s match, and only one may: make match more exact, or remove the others by hand", numbers(at))
+		return nil, at, fmt.Errorf("%s match, and only one may: make match more exact, or remove the others by hand", lineNumbers(at))
 	}
 	switch {
 	case l.absent:
@@ -115,7 +115,7 @@ func (l line) edit(t text) (edited text, at []int, err error) {
 			t = t.cut(at[i], at[i]+1)
 		}
 	case len(at) == 0:
-		i, err := l.place(t)
+		i, err := l.insertIndex(t)
 		if err != nil {
 			return nil, nil, err
 		}
@@ -127,8 +127,8 @@ func (l line) edit(t text) (edited text, at []int, err error) {
 	return t, at, nil
 }
 
-// place returns the index at which to insert a new line.
-func (l line) place(t text) (int, error) {
+// insertIndex returns the index at which to insert a new line.
+func (l line) insertIndex(t text) (int, error) {
 	key, near, offset := "after", l.after, 1
 	if l.before != nil {
 		key, near, offset = "before", l.before, 0
@@ -138,10 +138,10 @@ func (l line) place(t text) (int, error) {
 	}
 	switch at := t.find(near.MatchString); len(at) {
 	case 0:
-		return 0, fmt.Errorf("no line matches %s, so the new line has no place: correct the expression", key)
+		return 0, fmt.Errorf("no line matches %s, so the new line cannot be positioned: correct the expression", key)
 	case 1:
 		return at[0] + offset, nil
 	default:
-		return 0, fmt.Errorf("%s match %s, and only one may: make the expression more exact", numbers(at), key)
+		return 0, fmt.Errorf("%s match %s, and only one may: make the expression more exact", lineNumbers(at), key)
 	}
 }

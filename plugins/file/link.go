@@ -23,9 +23,9 @@ func (Link) Name() string { return "link" }
 func (Link) Params() []handler.Param {
 	return []handler.Param{
 		{Name: "path", Kind: "path", Required: true,
-			Help: `Where the symlink is.`},
+			Help: `The path of the symlink.`},
 		{Name: "target", Kind: "string", Required: true,
-			Help: `The path that the symlink holds, as it is: nothing has to be there. A relative one starts at the symlink's directory.`},
+			Help: `The symlink's target, which does not have to exist. A relative one starts at the symlink's directory.`},
 		{Name: "force", Kind: "bool", Default: "false",
 			Help: `Whether the symlink replaces a regular file. Another symlink is always replaced, a directory never.`},
 	}
@@ -47,29 +47,29 @@ type symlink struct {
 }
 
 func readLink(p *params) (symlink, error) {
-	w, l := want{}, symlink{}
+	w, l := desired{}, symlink{}
 	p.path(&w)
 	l.path, l.force = w.path, p.Flag("force")
 	target, ok := p.Get("target")
 	l.target = target
 	switch _, set := p.Params["target"]; {
 	case !set, ok && target == "":
-		p.Fail("target", `is missing: say where the symlink leads, as in target: "/usr/share/zoneinfo/UTC"`)
+		p.Fail("target", `is missing: specify the symlink's target, as in target: "/usr/share/zoneinfo/UTC"`)
 	case strings.ContainsRune(target, 0), len(target) >= maxPath:
-		p.Fail("target", "holds a NUL byte, or is longer than %d bytes", maxPath-1)
+		p.Fail("target", "contains a NUL byte, or is longer than %d bytes", maxPath-1)
 	case ok && l.path != "" && (path.Clean(target) == l.path || path.Join(path.Dir(l.path), target) == l.path):
-		p.Fail("target", "is path itself, so that the symlink would lead nowhere: name what it must lead to")
+		p.Fail("target", "equals path, so the symlink would point to itself")
 	}
 	return l, p.Err()
 }
 
-// Observe returns the leaf "target", which is nil if nothing is at the path.
+// Observe returns the field "target", which is nil if nothing is at the path.
 func (Link) Observe(ctx context.Context, c handler.Request) (declared, observed drift.State, err error) {
 	want, err := readLink(&params{c.Values()})
 	if err = errors.Join(err, ctx.Err()); err != nil {
 		return nil, nil, err
 	}
-	found, err := want.look(c.Files)
+	found, err := want.observe(c.Files)
 	if err != nil {
 		found.Value = drift.UnknownFrom(err)
 	} else if found.Value != want.target {
@@ -86,7 +86,7 @@ func (Link) Ensure(ctx context.Context, c handler.Call) (changed bool, err error
 	if err = errors.Join(err, ctx.Err()); err != nil {
 		return false, err
 	}
-	if found, err := want.look(c.Files); err != nil || found.Value == want.target {
+	if found, err := want.observe(c.Files); err != nil || found.Value == want.target {
 		return false, err
 	}
 	if err := want.refusal(c.Files); err != nil {
@@ -100,24 +100,24 @@ func (Link) Ensure(ctx context.Context, c handler.Call) (changed bool, err error
 	return made || changed, err
 }
 
-// look returns the leaf for what is at the path: the symlink's text, nil for nothing, or
+// observe returns the field for what is at the path: the symlink's text, nil for nothing, or
 // false for something else.
-func (l symlink) look(files *host.View) (leaf drift.Field, err error) {
-	leaf.Path = drift.Path{"target"}
+func (l symlink) observe(files *host.View) (field drift.Field, err error) {
+	field.Path = drift.Path{"target"}
 	info, err := files.Lstat(l.path)
 	switch {
 	case host.IsMissing(err):
 		err = nil
 	case err != nil:
 	case info.Mode().Type() == fs.ModeSymlink:
-		leaf.Value, err = files.Readlink(l.path)
+		field.Value, err = files.Readlink(l.path)
 	default:
-		leaf.Value, leaf.Display = false, info.Kind()
+		field.Value, field.Display = false, info.Kind()
 	}
-	return leaf, err
+	return field, err
 }
 
-// refusal returns why the symlink cannot be created.
+// refusal returns the reason why the symlink cannot be created.
 func (l symlink) refusal(files *host.View) error {
 	info, err := files.Lstat(l.path)
 	switch {

@@ -16,11 +16,11 @@ import (
 // differs from the declared one has drifted anyway.
 const maxRead = 64 << 20
 
-// Observe returns the leaf "content", and "mode", "owner" and "group" if they are
+// Observe returns the field "content", and "mode", "owner" and "group" if they are
 // declared. For a sensitive call it returns all of them and "acl". Without a declared
 // mode, "mode" appears if replacing the content will change it. Content is shown as
 // digest and size, or withheld if sensitive. nil means absent. If Ensure would refuse
-// the change, the first leaf that differs has the reason as its Note.
+// the change, the first field that differs has the reason as its Note.
 func (Handler) Observe(ctx context.Context, c handler.Request) (declared, observed drift.State, err error) {
 	w, err := parse(c)
 	if err == nil {
@@ -29,7 +29,7 @@ func (Handler) Observe(ctx context.Context, c handler.Request) (declared, observ
 	if err != nil {
 		return nil, nil, err
 	}
-	l := look{files: c.Files, want: w, sensitive: c.Sensitive}
+	l := observation{files: c.Files, want: w, sensitive: c.Sensitive}
 	if w.absent {
 		l.absent()
 	} else {
@@ -40,17 +40,17 @@ func (Handler) Observe(ctx context.Context, c handler.Request) (declared, observ
 	return l.declared, l.observed, nil
 }
 
-// look collects both sides.
-type look struct {
+// observation collects both sides.
+type observation struct {
 	files              *host.View
-	want               want
+	want               desired
 	sensitive          bool
 	declared, observed drift.State
 	info               host.Info // at the path; zero if absent
 }
 
 // content returns the value for content, to show and to compare.
-func (l *look) content(b []byte) any {
+func (l *observation) content(b []byte) any {
 	if l.sensitive {
 		return drift.NewSecret(b)
 	}
@@ -59,35 +59,35 @@ func (l *look) content(b []byte) any {
 
 func digest(b []byte) string { return fmt.Sprintf("sha256:%x (%d bytes)", sha256.Sum256(b), len(b)) }
 
-func (l *look) leaf(name string, declared, observed any) {
+func (l *observation) field(name string, declared, observed any) {
 	p := drift.Path{name}
 	l.declared = append(l.declared, drift.Field{Path: p, Value: declared})
 	l.observed = append(l.observed, drift.Field{Path: p, Value: observed})
 }
 
-// leftovers adds a leaf if temporary files of a killed run exist. They may contain a
+// leftovers adds a field if temporary files of a killed run exist. They may contain a
 // secret, so they must be removed even if the file itself is unchanged.
-func (l *look) leftovers() {
+func (l *observation) leftovers() {
 	if _, unknown := l.observed[0].Value.(drift.Unknown); unknown {
-		return // other leaves will report the cause; nothing is written then
+		return // other fields will report the cause; nothing is written then
 	}
 	n, err := l.files.Leftovers(l.want.path, l.want.last(), l.info)
 	if err != nil {
-		l.leaf("leftovers", nil, drift.UnknownFrom(err))
+		l.field("leftovers", nil, drift.UnknownFrom(err))
 	} else if n > 0 {
-		l.leaf("leftovers", nil, fmt.Sprintf("%d temporary file(s) of a killed run", n))
+		l.field("leftovers", nil, fmt.Sprintf("%d temporary file(s) of a killed run", n))
 	}
 }
 
-// predictRefusal adds the reason to the first leaf that differs if Ensure would refuse
+// predictRefusal adds the reason to the first field that differs if Ensure would refuse
 // the change.
-func (l *look) predictRefusal(refusal func() error) {
-	for i, leaf := range l.observed {
-		_, unknown := leaf.Value.(drift.Unknown)
-		if leaf.Note != "" || unknown {
+func (l *observation) predictRefusal(refusal func() error) {
+	for i, field := range l.observed {
+		_, unknown := field.Value.(drift.Unknown)
+		if field.Note != "" || unknown {
 			return // already has the reason
 		}
-		if leaf.Value == l.declared[i].Value {
+		if field.Value == l.declared[i].Value {
 			continue
 		}
 		if err := refusal(); err != nil {
@@ -98,7 +98,7 @@ func (l *look) predictRefusal(refusal func() error) {
 }
 
 // refusal returns the error that Ensure would return before it writes anything.
-func (l *look) refusal() error {
+func (l *observation) refusal() error {
 	if l.want.absent {
 		return l.files.CanRemove(l.want.path)
 	}
@@ -109,52 +109,52 @@ func (l *look) refusal() error {
 	return l.want.advise(l.files, l.files.CanPut(l.want.path, []byte(l.want.content), a))
 }
 
-// other adds the leaf for anything but a regular file. It has a note with the reason
+// other adds the field for anything but a regular file. It has a note with the reason
 // why it stays, unless it is a symlink that may be removed or replaced.
-func (l *look) other(declared any, info host.Info) {
+func (l *observation) other(declared any, info host.Info) {
 	what := info.Kind()
 	note := fmt.Sprintf("%s is %s, not a regular file: name another path, or remove it by hand", l.want.path, what)
 	own, err := l.files.Lstat(l.want.path)
 	switch {
 	case err != nil:
-		l.leaf("content", declared, drift.UnknownFrom(err))
+		l.field("content", declared, drift.UnknownFrom(err))
 		return
 	case own.Mode().Type() == fs.ModeSymlink:
 		text, err := l.files.Readlink(l.want.path)
 		if err != nil {
-			l.leaf("content", declared, drift.UnknownFrom(err))
+			l.field("content", declared, drift.UnknownFrom(err))
 			return
 		}
 		what, note = "a symlink to "+text, ""
 		switch {
 		case l.want.link == host.Refuse:
-			note = "it is a symlink, and link: refuse forbids to touch it"
+			note = "it is a symlink, and link is set to refuse"
 		case info.Mode().Type() != fs.ModeSymlink:
 			what += ", " + info.Kind()
 			note = "what the symlink leads to is not a regular file: write link: replace to put a file in the symlink's place"
 		}
 	}
-	l.leaf("content", declared, what)
+	l.field("content", declared, what)
 	l.observed[len(l.observed)-1].Note = note
 }
 
-// absent adds the leaf for ensure: absent, without reading content.
-func (l *look) absent() {
+// absent adds the field for ensure: absent, without reading content.
+func (l *observation) absent() {
 	info, err := l.files.Lstat(l.want.path)
 	l.info = info
 	switch {
 	case host.IsMissing(err):
-		l.leaf("content", nil, nil)
+		l.field("content", nil, nil)
 	case err != nil:
-		l.leaf("content", nil, drift.UnknownFrom(err))
+		l.field("content", nil, drift.UnknownFrom(err))
 	case info.Mode().IsRegular():
-		l.leaf("content", nil, fmt.Sprintf("a file (%d bytes)", info.Size()))
+		l.field("content", nil, fmt.Sprintf("a file (%d bytes)", info.Size()))
 	default:
 		l.other(nil, info)
 	}
 }
 
-func (l *look) present() {
+func (l *observation) present() {
 	w, follow := l.want, l.want.link == host.Follow
 	info, data, err := l.files.Load(w.path, follow, max(maxRead, int64(len(w.content))))
 	l.info = info
@@ -165,13 +165,13 @@ func (l *look) present() {
 	}
 	switch {
 	case host.IsMissing(err):
-		l.leaf("content", expected, nil)
+		l.field("content", expected, nil)
 	case err != nil:
-		l.leaf("content", expected, drift.UnknownFrom(err))
+		l.field("content", expected, drift.UnknownFrom(err))
 	case data != nil:
-		l.leaf("content", expected, found)
+		l.field("content", expected, found)
 	case info.Mode().IsRegular():
-		l.leaf("content", expected, fmt.Sprintf("other content (%d bytes)", info.Size()))
+		l.field("content", expected, fmt.Sprintf("other content (%d bytes)", info.Size()))
 	default:
 		l.other(expected, info)
 	}
@@ -182,20 +182,20 @@ func (l *look) present() {
 	attribute := func(name string, declared any, value func() any) {
 		switch {
 		case host.IsMissing(err):
-			l.leaf(name, declared, nil)
+			l.field(name, declared, nil)
 		case err != nil:
-			l.leaf(name, declared, drift.UnknownFrom(err))
+			l.field(name, declared, drift.UnknownFrom(err))
 		default:
-			l.leaf(name, declared, value())
+			l.field(name, declared, value())
 			l.explain(info)
 		}
 	}
 	switch {
 	case w.mode != nil:
 		attribute("mode", octal(*w.mode), func() any { return octal(info.Mode()) })
-	case replaced && info.Mode() != freshMode:
-		l.leaf("mode", octal(freshMode), octal(info.Mode()))
-		l.declared[len(l.declared)-1].Display = fmt.Sprintf("%s (no mode is given; to keep the file's, write mode: %q)", octal(freshMode), octal(info.Mode().Perm()))
+	case replaced && info.Mode() != defaultMode:
+		l.field("mode", octal(defaultMode), octal(info.Mode()))
+		l.declared[len(l.declared)-1].Display = fmt.Sprintf("%s (no mode is given; to keep the file's, write mode: %q)", octal(defaultMode), octal(info.Mode().Perm()))
 	}
 	if w.owner.named() {
 		attribute("owner", w.owner.text, func() any { return w.owner.observed(l.files, info.UID) })
@@ -208,25 +208,25 @@ func (l *look) present() {
 	}
 }
 
-// explain adds to the last leaf, if it differs, that the file system may be the cause.
-func (l *look) explain(info host.Info) {
+// explain adds to the last field, if it differs, that the file system may be the cause.
+func (l *observation) explain(info host.Info) {
 	last := len(l.observed) - 1
 	if l.observed[last].Value == l.declared[last].Value {
 		return
 	}
-	if kind := info.Loose(); kind != "" {
+	if kind := info.ModelessFS(); kind != "" {
 		l.observed[last].Display = fmt.Sprintf("%v (%s may not store another: declare this one, or mount it with other options)", l.observed[last].Value, kind)
 	}
 }
 
-func (l *look) stat(follow bool) (host.Info, error) {
+func (l *observation) stat(follow bool) (host.Info, error) {
 	if follow {
 		return l.files.Stat(l.want.path)
 	}
 	return l.files.Lstat(l.want.path)
 }
 
-// shared returns the leaf for a file's ACL. A secret file must not have one.
+// shared returns the field for a file's ACL. A secret file must not have one.
 func shared(info host.Info) any {
 	if info.ACL {
 		return "others have access"

@@ -18,7 +18,7 @@ import (
 func TestObserve_leaves(t *testing.T) {
 	const hello = "sha256:5891b5b522d5df086d0ff0b110fbd9d21bb4fc7163af34d08286a2e846f6be03 (6 bytes)"
 	const nothing = "sha256:e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855 (0 bytes)"
-	leaf := func(name string, value any) drift.Field { return drift.Field{Path: drift.Path{name}, Value: value} }
+	field := func(name string, value any) drift.Field { return drift.Field{Path: drift.Path{name}, Value: value} }
 	stays := func(value any, note string) drift.State {
 		return drift.State{{Path: drift.Path{"content"}, Value: value, Note: note}}
 	}
@@ -32,42 +32,42 @@ func TestObserve_leaves(t *testing.T) {
 		observed drift.State
 	}{
 		{"no file", nil, with("mode", "640"),
-			drift.State{leaf("content", hello), leaf("mode", "0640")},
-			drift.State{leaf("content", nil), leaf("mode", nil)}},
+			drift.State{field("content", hello), field("mode", "0640")},
+			drift.State{field("content", nil), field("mode", nil)}},
 		{"the file", []entry{{path: "etc/motd", content: "hello\n", mode: 0o604}}, with("mode", "640", "owner", uid),
-			drift.State{leaf("content", hello), leaf("mode", "0640"), leaf("owner", uid)},
-			drift.State{leaf("content", hello), leaf("mode", "0604"), leaf("owner", uid)}},
+			drift.State{field("content", hello), field("mode", "0640"), field("owner", uid)},
+			drift.State{field("content", hello), field("mode", "0604"), field("owner", uid)}},
 		{"an empty file", []entry{{path: "etc/motd"}}, with(),
-			drift.State{leaf("content", hello)},
-			drift.State{leaf("content", nothing)}},
+			drift.State{field("content", hello)},
+			drift.State{field("content", nothing)}},
 		{"a directory", []entry{{path: "etc/motd/"}}, with(),
-			drift.State{leaf("content", hello)}, stays("a directory", noFile)},
+			drift.State{field("content", hello)}, stays("a directory", noFile)},
 		{"a symlink to a directory", []entry{{path: "run/"}, {path: "etc/motd", link: "../run"}}, with(),
-			drift.State{leaf("content", hello)}, stays("a symlink to ../run, a directory", "what the symlink leads to is not a regular file: write link: replace to put a file in the symlink's place")},
+			drift.State{field("content", hello)}, stays("a symlink to ../run, a directory", "what the symlink leads to is not a regular file: write link: replace to put a file in the symlink's place")},
 		{"a directory below a linked directory", []entry{{path: "run/motd/"}, {path: "etc", link: "run"}}, with(),
-			drift.State{leaf("content", hello)}, stays("a directory", noFile)},
+			drift.State{field("content", hello)}, stays("a directory", noFile)},
 		{"a symlink, when links are refused", []entry{{path: "etc/motd", link: "x"}}, with("link", "refuse"),
-			drift.State{leaf("content", hello)}, stays("a symlink to x", "it is a symlink, and link: refuse forbids to touch it")},
+			drift.State{field("content", hello)}, stays("a symlink to x", "it is a symlink, and link is set to refuse")},
 		{"to be absent, and a symlink, when links are refused", []entry{{path: "etc/motd", link: "x"}}, with("-content", "ensure", "absent", "link", "refuse"),
-			drift.State{leaf("content", nil)}, stays("a symlink to x", "it is a symlink, and link: refuse forbids to touch it")},
+			drift.State{field("content", nil)}, stays("a symlink to x", "it is a symlink, and link is set to refuse")},
 		{"a symlink to replace", []entry{{path: "etc/motd", link: "hello"}, {path: "etc/hello", content: "hello\n"}}, with("link", "replace"),
-			drift.State{leaf("content", hello)}, drift.State{leaf("content", "a symlink to hello")}},
+			drift.State{field("content", hello)}, drift.State{field("content", "a symlink to hello")}},
 		{"to be empty, and a directory", []entry{{path: "etc/motd/"}}, with("content", ""),
-			drift.State{leaf("content", nothing)}, stays("a directory", noFile)},
+			drift.State{field("content", nothing)}, stays("a directory", noFile)},
 		{"to be empty, and a symlink to replace", []entry{{path: "etc/motd", link: "x"}, {path: "etc/x"}}, with("content", "", "link", "replace"),
-			drift.State{leaf("content", nothing)}, drift.State{leaf("content", "a symlink to x")}},
+			drift.State{field("content", nothing)}, drift.State{field("content", "a symlink to x")}},
 		{"a file where its directory would be", []entry{{path: "etc", content: "x"}}, with("mode", "640"),
-			drift.State{leaf("content", hello), leaf("mode", "0640")},
-			append(stays(nil, "write /etc/motd: /etc is a regular file, not a directory: not a directory"), leaf("mode", nil))},
+			drift.State{field("content", hello), field("mode", "0640")},
+			append(stays(nil, "write /etc/motd: /etc is a regular file, not a directory: not a directory"), field("mode", nil))},
 		{"to be absent, and a file", []entry{{path: "etc/motd", content: "old"}}, with("-content", "ensure", "absent"),
-			drift.State{leaf("content", nil)}, drift.State{leaf("content", "a file (3 bytes)")}},
+			drift.State{field("content", nil)}, drift.State{field("content", "a file (3 bytes)")}},
 		{"to be absent, and a symlink", []entry{{path: "etc/motd", link: "x"}}, with("-content", "ensure", "absent"),
-			drift.State{leaf("content", nil)}, drift.State{leaf("content", "a symlink to x")}},
+			drift.State{field("content", nil)}, drift.State{field("content", "a symlink to x")}},
 		{"to be absent, and a directory", []entry{{path: "etc/motd/"}}, with("-content", "ensure", "absent"),
-			drift.State{leaf("content", nil)}, stays("a directory", noFile)},
+			drift.State{field("content", nil)}, stays("a directory", noFile)},
 		{"an owner who is not there", []entry{{path: "etc/motd", content: "hello\n"}, {path: "etc/passwd", content: etcPasswd}}, with("owner", "mallory"),
-			drift.State{leaf("content", hello), leaf("owner", "mallory")},
-			drift.State{leaf("content", hello), leaf("owner", drift.Unknown{Kind: drift.Absent, Reason: `owner: "mallory" is no user in /etc/passwd: create it first, or give the number`})}},
+			drift.State{field("content", hello), field("owner", "mallory")},
+			drift.State{field("content", hello), field("owner", drift.Unknown{Kind: drift.Absent, Reason: `owner: "mallory" is no user in /etc/passwd: create it first, or give the number`})}},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
@@ -94,7 +94,7 @@ func TestObserve_largeFile(t *testing.T) {
 	}
 }
 
-// Content of a sensitive call appears in no leaf, plan or error.
+// Content of a sensitive call appears in no field, plan or error.
 func TestSensitive_showsNoContent(t *testing.T) {
 	const secret = "hunter2-hunter2"
 	for name, before := range map[string][]entry{
@@ -153,7 +153,7 @@ func TestTarget_refusesInThePlan(t *testing.T) {
 	}
 }
 
-// Without mode, replaced content gets 0644. Observe and Ensure say so, and how to
+// Without mode, replaced content gets 0644. Observe and Ensure report so, and how to
 // preserve the previous mode.
 func TestObserve_modeThatGoesWithTheContent(t *testing.T) {
 	for name, tt := range map[string]struct {
@@ -161,8 +161,8 @@ func TestObserve_modeThatGoesWithTheContent(t *testing.T) {
 		want string // declared mode in the drift; empty: no drift
 		note string
 	}{
-		"0440":  {0o440, `0644 (no mode is given; to keep the file's, write mode: "0440")`, `/f: its mode was 0440 and is 0644 now, for no mode is given: to keep it, write mode: "0440"`},
-		"04755": {0o755 | fs.ModeSetuid, `0644 (no mode is given; to keep the file's, write mode: "0755")`, `/f: its mode was 0755 and is 0644 now, for no mode is given: to keep it, write mode: "0755"`},
+		"0440":  {0o440, `0644 (no mode is given; to keep the file's, write mode: "0440")`, `/f: its mode was 0440 and is 0644 now, because no mode is set: to keep it, write mode: "0440"`},
+		"04755": {0o755 | fs.ModeSetuid, `0644 (no mode is given; to keep the file's, write mode: "0755")`, `/f: its mode was 0755 and is 0644 now, because no mode is set: to keep it, write mode: "0755"`},
 		"0644":  {0o644, "", ""},
 	} {
 		t.Run(name, func(t *testing.T) {

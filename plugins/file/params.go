@@ -21,8 +21,8 @@ const (
 	maxName = 255
 )
 
-// want is the declared state.
-type want struct {
+// desired is the declared state.
+type desired struct {
 	path         string
 	content      string
 	mode         *fs.FileMode // nil: not declared
@@ -35,7 +35,7 @@ type want struct {
 // parse reads rendered parameters. The error names each invalid key, and shows no value
 // if the call is sensitive. Sensitive files get mode 0600 and Keel's own user and
 // group, unless others are declared.
-func parse(l handler.Request) (want, error) {
+func parse(l handler.Request) (desired, error) {
 	p := &params{l.Values()}
 	w := p.read()
 	if l.Sensitive {
@@ -44,7 +44,7 @@ func parse(l handler.Request) (want, error) {
 	return w, p.Err()
 }
 
-func (w *want) private() {
+func (w *desired) private() {
 	if w.mode == nil {
 		m := privateMode
 		w.mode = &m
@@ -60,8 +60,8 @@ func (w *want) private() {
 // params reads the parameters of files.
 type params struct{ *handler.Values }
 
-func (p *params) read() want {
-	w := want{}
+func (p *params) read() desired {
+	w := desired{}
 	p.path(&w)
 	w.absent = p.Absent()
 	p.content(&w)
@@ -73,7 +73,7 @@ func (p *params) read() want {
 	return w
 }
 
-func (p *params) path(w *want) {
+func (p *params) path(w *desired) {
 	if _, set := p.Params["path"]; !set {
 		p.Fail("path", `is missing: name the file, as in path: "/etc/motd"`)
 		return
@@ -87,7 +87,7 @@ func (p *params) path(w *want) {
 	case v == "":
 		p.Fail("path", `is empty: name the file, as in path: "/etc/motd"`)
 	case strings.ContainsRune(v, 0):
-		p.Fail("path", "%s holds a NUL byte, which no file name can", p.Show(v))
+		p.Fail("path", "%s contains a NUL byte", p.Show(v))
 	case v[0] != '/':
 		p.Fail("path", "%s must be absolute: begin it with a slash", p.Show(v))
 	case len(v) >= maxPath:
@@ -95,9 +95,9 @@ func (p *params) path(w *want) {
 	case path.Clean(v) == "/":
 		p.Fail("path", "%s is the root directory: name a file", p.Show(v))
 	case path.Clean(v) != v:
-		p.Fail("path", "%s is not in its shortest form: write %s", p.Show(v), p.Show(path.Clean(v)))
+		p.Fail("path", "%s is not a clean path: write %s", p.Show(v), p.Show(path.Clean(v)))
 	case host.OwnPath(v):
-		p.Fail("path", "%s is among the files of Keel itself: name another path", p.Show(v))
+		p.Fail("path", "%s is reserved for Keel's own files: choose another path", p.Show(v))
 	default:
 		for name := range strings.SplitSeq(v, "/") {
 			if len(name) > maxName {
@@ -114,7 +114,7 @@ func (p *params) present() bool {
 	return !set || value == "present"
 }
 
-func (p *params) content(w *want) {
+func (p *params) content(w *desired) {
 	_, text := p.Params["content"]
 	_, coded := p.Params["contentBase64"]
 	ensure, judged := p.Get("ensure")
@@ -125,7 +125,7 @@ func (p *params) content(w *want) {
 	}
 	switch {
 	case text && coded:
-		p.Fail("contentBase64", "content is set too: give one of the two")
+		p.Fail("contentBase64", "content is set too: set only one of them")
 	case ensure == "absent" && text:
 		p.Fail("content", "an absent file has no content: remove content, or write ensure: present")
 	case ensure == "absent" && coded:
@@ -146,7 +146,7 @@ func (p *params) content(w *want) {
 	}
 }
 
-func (p *params) mode(w *want) {
+func (p *params) mode(w *desired) {
 	v, ok := p.Get("mode")
 	if !ok {
 		return
@@ -177,7 +177,7 @@ func (p *params) account(key string, from accounts.Source) account {
 	case v == "":
 		p.Fail(key, "is empty: name a %s, or leave %s out", from, key)
 	case strings.Contains(v, ":"):
-		p.Fail(key, "%s holds a colon: owner and group are parameters of their own", p.Show(v))
+		p.Fail(key, "%s contains a colon: owner and group are separate parameters", p.Show(v))
 	case v[0] == '-', v[0] == '+', strings.ContainsAny(v, "/\x00\n"):
 		p.Fail(key, "%s is not the name or number of a %s", p.Show(v), from)
 	case accounts.IsNumber(v):
@@ -189,7 +189,7 @@ func (p *params) account(key string, from accounts.Source) account {
 	return a
 }
 
-func (p *params) link(w *want) {
+func (p *params) link(w *desired) {
 	w.link = host.Follow
 	switch v, ok := p.Get("link"); {
 	case !ok, v == "follow":

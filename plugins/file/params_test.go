@@ -98,13 +98,13 @@ func TestValidate_refusalsSayWhatToWrite(t *testing.T) {
 		{"mode with set-user-id", with("mode", "4750"), []string{`mode: "4750"`, "special bits", `"0750"`}},
 		{"mode that is symbolic", with("mode", "u=rw"), []string{`mode: "u=rw"`, "octal", `"0644"`}},
 		{"path not in its shortest form", with("path", "/etc//motd/"), []string{`path: "/etc//motd/"`, `"/etc/motd"`}},
-		{"Keel's own lock", with("path", "/run/keel/lock"), []string{`path: "/run/keel/lock"`, "is among the files of Keel itself"}},
-		{"Keel's own record", with("path", "/var/lib/keel/restart/other.json"), []string{"path", "is among the files of Keel itself"}},
+		{"Keel's own lock", with("path", "/run/keel/lock"), []string{`path: "/run/keel/lock"`, "is reserved for Keel's own files: choose another path"}},
+		{"Keel's own record", with("path", "/var/lib/keel/restart/other.json"), []string{"path", "is reserved for Keel's own files: choose another path"}},
 		{"relative path", with("path", "etc/motd"), []string{`path: "etc/motd"`, "absolute"}},
 		{"no content", with("-content"), []string{"content", "contentBase64", `content: ""`, "ensure: absent"}},
 		{"ensure", with("ensure", "purged"), []string{`ensure: "purged"`, `"present"`, `"absent"`}},
 		{"link", with("link", "x"), []string{`link: "x"`, `"follow"`, `"replace"`, `"refuse"`}},
-		{"owner and group in one", with("owner", "www:www"), []string{`owner: "www:www"`, "parameters of their own"}},
+		{"owner and group in one", with("owner", "www:www"), []string{`owner: "www:www"`, "contains a colon: owner and group are separate parameters"}},
 		{"everything at once", with("path", "x", "mode", "9", "owner", "-", "link", "x"), []string{"path:", "mode:", "owner:", "link:"}},
 	}
 	for _, tt := range tests {
@@ -136,7 +136,7 @@ func TestParse_mode(t *testing.T) {
 
 func TestParse_defaults(t *testing.T) {
 	got, err := parse(handler.Request{Params: with()})
-	want := want{
+	want := desired{
 		path: "/etc/motd", content: "hello\n", link: host.Follow,
 		owner: account{key: "owner", from: accounts.Users()}, group: account{key: "group", from: accounts.Groups()},
 	}

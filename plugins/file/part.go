@@ -19,13 +19,13 @@ type part interface {
 	// edit returns the text with the part as declared, and the indexes of the part's
 	// lines; none if the part is not there before or after the edit.
 	edit(t text) (edited text, at []int, err error)
-	// declared returns the name and the text of the part's leaf.
+	// declared returns the name and the text of the part's field.
 	declared() (name, value string)
 }
 
 // A partHandler implements what the handlers of parts have in common. The function
 // reads their parameters.
-type partHandler func(*params) (partOf, error)
+type partHandler func(*params) (filePart, error)
 
 // Validate names every missing or invalid parameter.
 func (read partHandler) Validate(values map[string]string) error {
@@ -33,7 +33,7 @@ func (read partHandler) Validate(values map[string]string) error {
 	return err
 }
 
-// Observe returns one leaf for the part, nil if the file does not contain it.
+// Observe returns one field for the part, nil if the file does not contain it.
 func (read partHandler) Observe(ctx context.Context, l handler.Request) (declared, observed drift.State, err error) {
 	p, err := read(&params{l.Values()})
 	if err := cmp.Or(err, ctx.Err()); err != nil {
@@ -50,7 +50,7 @@ func (read partHandler) Ensure(ctx context.Context, c handler.Call) (changed boo
 	if err := cmp.Or(err, ctx.Err()); err != nil {
 		return false, err
 	}
-	e, err := p.look(c.Files)
+	e, err := p.load(c.Files)
 	if err != nil {
 		return false, err
 	}
@@ -63,15 +63,15 @@ func (read partHandler) Ensure(ctx context.Context, c handler.Call) (changed boo
 	return changed, err
 }
 
-// A partOf is a part of a file.
-type partOf struct {
-	want
+// A filePart is a declared line or block together with its file.
+type filePart struct {
+	desired
 	part
 	sensitive bool
 }
 
-// An edited is a file before and after an edit.
-type edited struct {
+// An editResult holds a file's content before and after an edit.
+type editResult struct {
 	info    host.Info
 	content []byte
 	next    []byte
@@ -79,16 +79,16 @@ type edited struct {
 	at      []int
 }
 
-// look reads the file and edits it in memory. If it returns nil, the error says why the
-// file cannot be read. Otherwise the error says why the part cannot be changed as
+// load reads the file and edits it in memory. If it returns nil, the error reports why the
+// file cannot be read. Otherwise the error reports why the part cannot be changed as
 // declared.
-func (p partOf) look(files *host.View) (*edited, error) {
+func (p filePart) load(files *host.View) (*editResult, error) {
 	info, content, err := files.Load(p.path, true, maxText)
 	switch {
 	case host.IsMissing(err) && p.absent:
-		return &edited{same: true}, nil
+		return &editResult{same: true}, nil
 	case host.IsMissing(err):
-		return &edited{}, fmt.Errorf("change %s: it does not exist: create it first, or manage the whole file", p.path)
+		return &editResult{}, fmt.Errorf("change %s: it does not exist: create it first, or manage the whole file", p.path)
 	case err != nil:
 		return nil, err
 	case !info.Mode().IsRegular():
@@ -96,9 +96,9 @@ func (p partOf) look(files *host.View) (*edited, error) {
 	case content == nil:
 		return nil, fmt.Errorf("change %s: it is larger than %d bytes, the limit for changing a part: manage the whole file", p.path, maxText)
 	case bytes.IndexByte(content, 0) >= 0:
-		return nil, fmt.Errorf("change %s: it is binary, not text: it holds a NUL byte", p.path)
+		return nil, fmt.Errorf("change %s: it is binary, not text: it contains a NUL byte", p.path)
 	}
-	e := &edited{info: info, content: content}
+	e := &editResult{info: info, content: content}
 	next, at, err := p.edit(split(content))
 	if e.at = at; err != nil {
 		return e, fmt.Errorf("change %s: %w", p.path, err)
@@ -111,12 +111,12 @@ func (p partOf) look(files *host.View) (*edited, error) {
 	return e, nil
 }
 
-// attr preserves owner, mode and labels, and a change that somebody else makes meanwhile.
-func (e *edited) attr() host.Attr { return host.Attr{Last: host.Follow, Base: e.content} }
+// attr preserves owner, mode and labels, and a change that someone else makes meanwhile.
+func (e *editResult) attr() host.Attr { return host.Attr{Last: host.Follow, Base: e.content} }
 
-func (p partOf) observe(files *host.View) (declared, observed drift.State) {
+func (p filePart) observe(files *host.View) (declared, observed drift.State) {
 	name, text := p.declared()
-	l := look{files: files, want: want{path: p.path}, sensitive: p.sensitive}
+	l := observation{files: files, want: desired{path: p.path}, sensitive: p.sensitive}
 	var value any
 	switch {
 	case p.absent:
@@ -125,24 +125,24 @@ func (p partOf) observe(files *host.View) (declared, observed drift.State) {
 	default:
 		value = text
 	}
-	e, err := p.look(files)
+	e, err := p.load(files)
 	if e == nil {
-		l.leaf(name, value, drift.UnknownFrom(err))
+		l.field(name, value, drift.UnknownFrom(err))
 		return l.declared, l.observed
 	}
-	if l.leaf(name, value, value); !e.same {
+	if l.field(name, value, value); !e.same {
 		if err == nil {
 			err = files.CanPut(p.path, e.next, e.attr())
 		}
-		leaf := &l.observed[0]
-		if leaf.Value = nil; len(e.at) > 0 {
-			leaf.Value, leaf.Display = false, numbers(e.at) // false equals no text
+		field := &l.observed[0]
+		if field.Value = nil; len(e.at) > 0 {
+			field.Value, field.Display = false, lineNumbers(e.at) // false equals no text
 			if !p.absent {
-				leaf.Display = "other text in " + numbers(e.at)
+				field.Display = "other text in " + lineNumbers(e.at)
 			}
 		}
 		if err != nil {
-			leaf.Note = err.Error()
+			field.Note = err.Error()
 		}
 	}
 	l.info = e.info

@@ -242,7 +242,7 @@ func TestPart_observed(t *testing.T) {
 }
 
 func TestBlock_namesACarriageReturn(t *testing.T) {
-	for content, want := range map[string]string{"a\nb\n": "", "a\r\nb\r\n": "holds a carriage return"} {
+	for content, want := range map[string]string{"a\nb\n": "", "a\r\nb\r\n": "contains a carriage return or a NUL byte: remove it; the file's line ending is added automatically"} {
 		err := NewBlock().Validate(map[string]string{"path": "/f", "content": content})
 		if (err == nil) != (want == "") || !strings.Contains(fmt.Sprint(err), want) {
 			t.Errorf("%q: %v, want %q", content, err, want)

@@ -88,8 +88,8 @@ func (t text) find(match func(line string) bool) (at []int) {
 	return at
 }
 
-// numbers lists line numbers, counted from 1.
-func numbers(at []int) string {
+// lineNumbers lists line numbers, counted from 1.
+func lineNumbers(at []int) string {
 	if len(at) == 1 {
 		return fmt.Sprintf("line %d", at[0]+1)
 	}

@@ -37,7 +37,7 @@ func (read partHandler) Texts(_ context.Context, l handler.Request) drift.Texts 
 	if err != nil {
 		return drift.Texts{Withheld: err.Error()}
 	}
-	e, err := p.look(l.Files)
+	e, err := p.load(l.Files)
 	switch {
 	case err != nil:
 		return drift.Texts{Withheld: err.Error()}
@@ -47,7 +47,8 @@ func (read partHandler) Texts(_ context.Context, l handler.Request) drift.Texts 
 	return texts(l.Files, p.path, e.info, e.content, e.next, nil)
 }
 
-// texts withholds what not every user may read: it may hold secrets of others.
+// texts withholds the content of a file that is not world-readable, because it may
+// contain secrets.
 func texts(files *host.View, name string, info host.Info, observed, declared []byte, err error) drift.Texts {
 	switch {
 	case err != nil:
@@ -60,7 +61,7 @@ func texts(files *host.View, name string, info host.Info, observed, declared []b
 	case info.Mode()&0o004 == 0:
 		err = fmt.Errorf("not every user may read %s (mode %s)", name, octal(info.Mode()))
 	default:
-		err = closed(files, name)
+		err = checkWorldSearchable(files, name)
 	}
 	if err != nil {
 		return drift.Texts{Withheld: err.Error()}
@@ -68,8 +69,8 @@ func texts(files *host.View, name string, info host.Info, observed, declared []b
 	return drift.Texts{Name: name, Observed: observed, Declared: declared}
 }
 
-// closed returns an error if not every user may enter the directories of a file.
-func closed(files *host.View, name string) error {
+// checkWorldSearchable returns an error unless all parent directories are world-searchable.
+func checkWorldSearchable(files *host.View, name string) error {
 	dir, err := files.Resolve(name)
 	for err == nil && dir != "/" {
 		dir = path.Dir(dir)

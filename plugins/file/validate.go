@@ -10,10 +10,10 @@ import (
 	"github.com/tlspu/keel/core/handler"
 )
 
-// copied is the placeholder for the path of the copy in the validate command.
-const copied = "%s"
+// pathPlaceholder is the placeholder for the path of the copy in the validate command.
+const pathPlaceholder = "%s"
 
-func (p *params) validate(w *want) {
+func (p *params) validate(w *desired) {
 	v, ok := p.Get("validate")
 	if !ok {
 		return
@@ -23,19 +23,19 @@ func (p *params) validate(w *want) {
 	case ensure == "absent":
 		p.Fail("validate", "an absent file has no content to check: remove validate, or write ensure: present")
 	case strings.ContainsAny(v, "\"'`\\|&;<>$\x00"):
-		p.Fail("validate", "%s needs a shell, and none runs it: write a program and its arguments, with spaces between them", p.Show(v))
-	case len(words) == 0 || strings.Contains(words[0], copied) || !strings.Contains(v, copied):
-		p.Fail("validate", `%s does not say what to check: name a program, and %%s for the file, as in "sshd -t -f %%s"`, p.Show(v))
+		p.Fail("validate", "%s uses shell syntax, which is not supported: write a program and its arguments, separated by spaces", p.Show(v))
+	case len(words) == 0 || strings.Contains(words[0], pathPlaceholder) || !strings.Contains(v, pathPlaceholder):
+		p.Fail("validate", `%s lacks a program or the file placeholder: name a program, and %%s for the file, as in "sshd -t -f %%s"`, p.Show(v))
 	}
 	w.validate = words
 }
 
 // check runs the validate command on a copy of the new content. Its error contains the
 // command's output, unless the call is sensitive.
-func (w want) check(ctx context.Context, c handler.Call, path string) error {
+func (w desired) check(ctx context.Context, c handler.Call, path string) error {
 	argv := make([]string, len(w.validate))
 	for i, word := range w.validate {
-		argv[i] = strings.ReplaceAll(word, copied, path)
+		argv[i] = strings.ReplaceAll(word, pathPlaceholder, path)
 	}
 	out, err := c.Run.Run(ctx, command.Cmd{Argv: argv})
 	exit := new(command.ExitError)
@@ -44,9 +44,9 @@ func (w want) check(ctx context.Context, c handler.Call, path string) error {
 	case err == nil || ctx.Err() != nil:
 		return errors.Join(ctx.Err())
 	case c.Sensitive && ended:
-		return fmt.Errorf("validate: the command ended with exit status %d, and what it said is withheld: run it by hand", exit.Code)
+		return fmt.Errorf("validate: the command exited with status %d, and its output is withheld: run it by hand", exit.Code)
 	case c.Sensitive:
-		return errors.New("validate: the command did not run to its end, and its error is withheld: run it by hand")
+		return errors.New("validate: the command did not complete, and its error is withheld: run it by hand")
 	case ended && strings.TrimSpace(exit.Stderr) == "":
 		err = &command.ExitError{Cmd: exit.Cmd, Code: exit.Code, Stderr: string(out)}
 	}

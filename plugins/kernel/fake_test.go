@@ -31,7 +31,7 @@ func files(pairs ...string) func(testing.TB, string) {
 	}
 }
 
-// fake answers as sysctl, modprobe and the kernel of a root do.
+// fake responds as sysctl, modprobe and the kernel of a root do.
 type fake struct{ root string }
 
 func (f fake) Run(_ context.Context, c command.Cmd) ([]byte, error) {

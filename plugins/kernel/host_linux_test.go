@@ -39,7 +39,7 @@ func TestHost(t *testing.T) {
 			file: "ls /etc/sysctl.d | grep -c ttl; sysctl -n net.ipv4.ip_default_ttl", live: "0\n64"},
 		{name: "half a value", handler: Sysctl{}, params: set("net.ipv4.ip_local_port_range", "40000"), wantErr: `the kernel has "40000 60999"`,
 			file: "ls /etc/sysctl.d | grep -c range; sysctl -n net.ipv4.ip_local_port_range", live: "0\n32768\t60999"},
-		{name: "several settings", handler: Sysctl{}, params: set("net.ipv4", "1"), wantErr: "net.ipv4 holds several settings",
+		{name: "is a group of settings", handler: Sysctl{}, params: set("net.ipv4", "1"), wantErr: "net.ipv4 is a group of settings",
 			file: "ls /etc/sysctl.d | grep -c 'ipv4.conf$'; true", live: "0"},
 		{name: "a setting that is not there", handler: Sysctl{}, params: set("net.ipv4.nope", "4"), wantErr: "No such file or directory: correct the key",
 			file: "ls /etc/sysctl.d | grep -c nope; true", live: "0"},

@@ -19,12 +19,12 @@ import (
 const maxText = 4 << 20
 
 // stopped is the reason why the running kernel is not compared.
-const stopped = "this root has no /proc/sys, so its kernel does not run: the value applies when it boots"
+const stopped = "this root has no /proc/sys, so it is not booted: the value applies at the next boot"
 
 // running reports whether the kernel of a root runs.
 func running(files *host.View) (bool, error) {
 	if _, err := files.Stat("/etc/rc.subr"); err == nil {
-		return false, errors.New("this root is FreeBSD's: only Linux has what this handler manages")
+		return false, errors.New("this handler supports only Linux, and this root is FreeBSD")
 	} else if !host.IsMissing(err) {
 		return false, err
 	}
@@ -52,8 +52,8 @@ func (c config) attr() host.Attr {
 	return host.Attr{Mode: &mode, Parents: 0o755, Private: c.sensitive}
 }
 
-// shown returns the value of a leaf.
-func shown(text string, sensitive bool) any {
+// displayValue returns the value of a field.
+func displayValue(text string, sensitive bool) any {
 	switch {
 	case text == "":
 		return nil
@@ -63,10 +63,10 @@ func shown(text string, sensitive bool) any {
 	return text
 }
 
-// observe returns the leaf of the file on both sides. value is the declared one.
+// observe returns the field of the file on both sides. value is the declared one.
 func (c config) observe(files *host.View, value string) (declared, observed drift.Field) {
 	path := drift.Path{c.leaf}
-	declared = drift.Field{Path: path, Value: shown(value, c.sensitive)}
+	declared = drift.Field{Path: path, Value: displayValue(value, c.sensitive)}
 	observed = drift.Field{Path: path}
 	content, err := files.Read(c.path, maxText)
 	switch {
@@ -107,10 +107,10 @@ func (c config) write(ctx context.Context, tree *host.Tree, check func(ctx conte
 // lastSysctl is read after all others.
 const lastSysctl = "/etc/sysctl.conf"
 
-// configured calls f with each file of directories such as /etc/sysctl.d, in the order in
+// eachConfigFile calls f with each file of directories such as /etc/sysctl.d, in the order in
 // which programs read them: by name. A name in an earlier directory hides that in a later one.
 // Files are skipped up to the name after.
-func configured(files *host.View, program, after string, f func(name, text string)) error {
+func eachConfigFile(files *host.View, program, after string, f func(name, text string)) error {
 	paths := map[string]string{}
 	for _, dir := range []string{"/etc", "/run", "/usr/local/lib", "/usr/lib", "/lib"} {
 		dir += "/" + program + ".d"

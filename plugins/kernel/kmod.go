@@ -34,7 +34,7 @@ func (Kmod) Params() []handler.Param {
 
 // Claims returns the module and its files.
 func (Kmod) Claims(params map[string]string) []string {
-	name := normal(params["module"])
+	name := normalizeName(params["module"])
 	if !isModule(name) {
 		return []string{"kmod:" + params["module"]}
 	}
@@ -58,13 +58,13 @@ var moduleName = regexp.MustCompile(`^\w+$`) // {1,55} takes long to compile
 
 func isModule(name string) bool { return len(name) <= 55 && moduleName.MatchString(name) }
 
-// normal returns a module's name as the kernel lists it.
-func normal(name string) string { return strings.ReplaceAll(name, "-", "_") }
+// normalizeName returns a module's name as the kernel lists it.
+func normalizeName(name string) string { return strings.ReplaceAll(name, "-", "_") }
 
 func readModule(p *handler.Values) (module, error) {
 	var m module
 	if v, ok := p.Required("module", "br_netfilter"); ok {
-		if m.name = normal(v); v[0] == '-' || !isModule(m.name) {
+		if m.name = normalizeName(v); v[0] == '-' || !isModule(m.name) {
 			p.Fail("module", `%s is not the name of a module: write it without path and ".ko", as in "br_netfilter"`, p.Show(v))
 		}
 	}
@@ -102,7 +102,7 @@ func (m module) options(sensitive bool) config {
 	return c
 }
 
-// Observe returns the leaves "options" and "boot" for the two files, and "loaded".
+// Observe returns the fields "options" and "boot" for the two files, and "loaded".
 func (Kmod) Observe(ctx context.Context, l handler.Request) (declared, observed drift.State, err error) {
 	m, err := readModule(l.Values())
 	if err := cmp.Or(err, ctx.Err()); err != nil {
@@ -142,9 +142,9 @@ func (m module) blacklist(files *host.View) (file string, err error) {
 	if m.absent {
 		return "", nil
 	}
-	err = configured(files, "modprobe", "", func(name, text string) {
+	err = eachConfigFile(files, "modprobe", "", func(name, text string) {
 		for line := range strings.Lines(text) {
-			if f := strings.Fields(line); len(f) == 2 && f[0] == "blacklist" && normal(f[1]) == m.name {
+			if f := strings.Fields(line); len(f) == 2 && f[0] == "blacklist" && normalizeName(f[1]) == m.name {
 				file = name
 			}
 		}
@@ -165,21 +165,21 @@ func (m module) loaded(files *host.View) drift.Field {
 			return drift.Field{Value: true}
 		}
 	}
-	switch within, err := m.within(files); {
+	switch within, err := m.builtIn(files); {
 	case err != nil:
 		return drift.Field{Value: drift.UnknownFrom(err)}
 	case within:
 		return drift.Field{Value: true, Note: "it is built into the kernel, so it cannot be unloaded"}
 	case !modular:
 		return drift.Field{Value: drift.Unknown{Kind: drift.Unsupported,
-			Reason: "this kernel has no modules, and does not list " + m.name + " among its own parts: it needs a kernel with it"}}
+			Reason: "this kernel has no modules, and does not list " + m.name + " as built in: use a kernel that includes it"}}
 	}
 	return drift.Field{Value: false}
 }
 
-// within reports whether the running kernel has a module built in that it does not list
+// builtIn reports whether the running kernel has a module built in that it does not list
 // as loaded.
-func (m module) within(files *host.View) (bool, error) {
+func (m module) builtIn(files *host.View) (bool, error) {
 	if _, err := files.Stat("/sys/module/" + m.name); !host.IsMissing(err) {
 		return err == nil, err
 	}
@@ -191,7 +191,7 @@ func (m module) within(files *host.View) (bool, error) {
 	if host.IsMissing(err) {
 		return false, nil
 	}
-	return strings.Contains(normal(string(list)), "/"+m.name+".ko"), err
+	return strings.Contains(normalizeName(string(list)), "/"+m.name+".ko"), err
 }
 
 // Ensure loads or unloads the module, and writes its files. If modprobe fails, no new
@@ -243,7 +243,7 @@ func (m module) probe(ctx context.Context, c handler.Call, program string) (chan
 	case failed != nil:
 		return changed, failed
 	case !changed:
-		return false, fmt.Errorf("loaded: %s succeeded, and module %s is still as it was: see its configuration in /etc/modprobe.d", program, m.name)
+		return false, fmt.Errorf("loaded: %s succeeded, and module %s did not change state: see its configuration in /etc/modprobe.d", program, m.name)
 	}
 	return true, nil
 }

@@ -91,21 +91,21 @@ func readSysctl(p *handler.Values) (sysctl, error) {
 		}
 	}
 	if v, ok := p.Required("value", "1"); ok {
-		if s.value = plain(v); s.value == "" || strings.ContainsAny(strings.TrimSpace(v), "\n\r\x00") {
+		if s.value = normalizeValue(v); s.value == "" || strings.ContainsAny(strings.TrimSpace(v), "\n\r\x00") {
 			p.Fail("value", "is not one line of text: write the value as sysctl prints it")
 		}
 	}
 	return s, p.Err()
 }
 
-// plain returns a value with single spaces. The kernel separates numbers by tabs.
-func plain(value string) string { return strings.Join(strings.Fields(value), " ") }
+// normalizeValue returns a value with single spaces. The kernel separates numbers by tabs.
+func normalizeValue(value string) string { return strings.Join(strings.Fields(value), " ") }
 
 func (s sysctl) config(sensitive bool) config {
 	return config{leaf: "boot", path: s.key.file(), text: s.key.String() + " = " + s.value, sensitive: sensitive}
 }
 
-// Observe returns the leaves "boot" and "live": the value in the files, and that of the
+// Observe returns the fields "boot" and "live": the value in the files, and that of the
 // running kernel.
 func (Sysctl) Observe(ctx context.Context, l handler.Request) (declared, observed drift.State, err error) {
 	s, err := readSysctl(l.Values())
@@ -121,10 +121,10 @@ func (s sysctl) observe(ctx context.Context, l handler.Request) (declared, obser
 		return nil, nil, err
 	}
 	boot, found := s.config(l.Sensitive).observe(l.Files, s.value)
-	if file, value, err := s.later(l.Files); err != nil {
+	if file, value, err := s.override(l.Files); err != nil {
 		found = drift.Field{Path: boot.Path, Value: drift.UnknownFrom(err)}
 	} else if file != "" {
-		found.Value = shown("overridden with "+value, l.Sensitive)
+		found.Value = displayValue("overridden with "+value, l.Sensitive)
 		found.Note = file + " is read later and sets another value: remove the line there"
 	}
 	live := drift.Field{Path: drift.Path{"live"}, Value: boot.Value}
@@ -134,11 +134,11 @@ func (s sysctl) observe(ctx context.Context, l handler.Request) (declared, obser
 	}
 	now := drift.Field{Path: live.Path}
 	if info, err := l.Files.Stat("/proc/sys/" + strings.Join(s.key, "/")); err == nil && info.IsDir() {
-		now.Value = drift.UnknownFrom(fmt.Errorf("%s holds several settings: name one of them", s.key))
+		now.Value = drift.UnknownFrom(fmt.Errorf("%s is a group of settings: name one of them", s.key))
 	} else if value, err := s.live(ctx, l.Query); err != nil {
 		now.Value = drift.UnknownFrom(err)
 	} else {
-		now.Value = cmp.Or(shown(value, l.Sensitive), any("(empty)"))
+		now.Value = cmp.Or(displayValue(value, l.Sensitive), any("(empty)"))
 	}
 	return drift.State{boot, live}, drift.State{found, now}, nil
 }
@@ -150,12 +150,12 @@ func (s sysctl) live(ctx context.Context, run command.Runner) (string, error) {
 	if exit := new(command.ExitError); errors.As(err, &exit) {
 		return "", fmt.Errorf("%w: correct the key, or load the module that it belongs to", err)
 	}
-	return plain(string(out)), err
+	return normalizeValue(string(out)), err
 }
 
-// later returns the file that gives the key another value after this one, if any.
-func (s sysctl) later(files *host.View) (file, value string, err error) {
-	err = configured(files, "sysctl", path.Base(s.key.file()), func(name, text string) {
+// override returns the file that gives the key another value after this one, if any.
+func (s sysctl) override(files *host.View) (file, value string, err error) {
+	err = eachConfigFile(files, "sysctl", path.Base(s.key.file()), func(name, text string) {
 		if v, ok := s.find(text); ok {
 			file, value = name, v
 		}
@@ -172,7 +172,7 @@ func (s sysctl) find(text string) (value string, ok bool) {
 		name, v, set := strings.Cut(strings.TrimSpace(line), "=")
 		k, err := parseKey(strings.TrimSpace(strings.TrimPrefix(name, "-")))
 		if set && err == nil && slices.Equal(k, s.key) {
-			value, ok = plain(v), true
+			value, ok = normalizeValue(v), true
 		}
 	}
 	return value, ok
@@ -230,7 +230,7 @@ func (s sysctl) load(ctx context.Context, c handler.Call, file string) (changed 
 	case c.Sensitive:
 		err = fmt.Errorf("live: after sysctl set %s, the kernel has another value", s.key)
 	default:
-		err = fmt.Errorf("live: after sysctl set %s to %q, the kernel has %q: declare a value that it takes as it is", s.key, s.value, now)
+		err = fmt.Errorf("live: after sysctl set %s to %q, the kernel has %q: declare a value that the kernel accepts unchanged", s.key, s.value, now)
 	}
 	if now == before {
 		return false, err

@@ -65,7 +65,7 @@ func TestSysctl_refuses(t *testing.T) {
 		{"a later file that is hidden", "1", []string{"usr/lib/sysctl.d/zz.conf", "net.ipv4.ip_forward = 0", "etc/sysctl.d/zz.conf", ""}, ""},
 		{"an earlier file", "1", []string{"etc/sysctl.d/10-net.conf", "net.ipv4.ip_forward=0"}, ""},
 		{"an earlier file that is not read", "1", []string{"etc/sysctl.d/10-net.conf", strings.Repeat("#", maxText+1)}, ""},
-		{"FreeBSD", "1", []string{"etc/rc.subr", ""}, "this root is FreeBSD's"},
+		{"FreeBSD", "1", []string{"etc/rc.subr", ""}, "this handler supports only Linux, and this root is FreeBSD"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			root := t.TempDir()
@@ -101,7 +101,7 @@ func TestSysctl_comparesWhatTheKernelPrints(t *testing.T) {
 			t.Errorf("got %v, %v", changed, err)
 		}
 	}
-	for key, want := range map[string]string{"net.ipv4.nope": "load the module", "net.ipv4": "net.ipv4 holds several settings"} {
+	for key, want := range map[string]string{"net.ipv4.nope": "load the module", "net.ipv4": "net.ipv4 is a group of settings"} {
 		call.Params["key"] = key
 		declared, observed, err := Sysctl{}.Observe(t.Context(), call.Request)
 		f, _ := drift.Compare(declared, observed).At(drift.Path{"live"})

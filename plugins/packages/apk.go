@@ -28,7 +28,7 @@ func (apk) Installed(ctx context.Context, l handler.Request, name string) (State
 	if err != nil && !host.IsMissing(err) {
 		return State{}, err
 	}
-	out, err := ask(ctx, l, "apk", "info", "-v")
+	out, err := query(ctx, l, "apk", "info", "-v")
 	if err != nil {
 		return State{}, err
 	}
@@ -37,37 +37,37 @@ func (apk) Installed(ctx context.Context, l handler.Request, name string) (State
 		whole = whole || strings.HasPrefix(line, "apk-tools-")
 		found := apkInstalled.FindStringSubmatch(strings.TrimSpace(line))
 		if found == nil && strings.HasPrefix(line, name+"-") {
-			return s, fmt.Errorf("apk answers %q: want a name and a version", line)
+			return s, fmt.Errorf("unexpected apk output %q: want a name and a version", line)
 		}
 		if found == nil {
-			continue // a group that somebody made with apk add --virtual
+			continue // a group that someone made with apk add --virtual
 		}
 		if found[1] == name {
-			s.Package, s.There = Package{Version: found[2], Broken: dependency}, true
+			s.Package, s.Present = Package{Version: found[2], Broken: dependency}, true
 		}
 	}
-	begun, err := begun(l.Files, name)
+	begun, err := unfinishedVersion(l.Files, name)
 	if err != nil {
 		return s, err
 	}
 	for word := range strings.FieldsSeq(string(world)) {
 		rest, ok := strings.CutPrefix(word, name)
 		switch {
-		case !s.There || !ok || rest != "" && !strings.Contains("=<>~@", rest[:1]):
+		case !s.Present || !ok || rest != "" && !strings.Contains("=<>~@", rest[:1]):
 		case begun != "" && rest == "="+begun:
-			s.Broken = "fixed by a killed run"
+			s.Broken = "pinned by an interrupted run"
 		default:
 			s.Broken, s.Held = "", strings.HasPrefix(rest, "=")
 		}
 	}
 	if !whole {
-		return s, lost("apk-tools")
+		return s, corruptDatabase("apk-tools")
 	}
 	return s, nil
 }
 
 func (apk) Newer(ctx context.Context, l handler.Request) (map[string]string, error) {
-	out, err := ask(ctx, l, "apk", "version", "-l", "<")
+	out, err := query(ctx, l, "apk", "version", "-l", "<")
 	newer := map[string]string{}
 	for line := range strings.Lines(out) {
 		if f := strings.Fields(line); len(f) > 2 && f[1] == "<" {
@@ -84,7 +84,7 @@ var apkPlan = regexp.MustCompile(`(?m)^\(\d+/\d+\) [A-Z]\w+ (\S+) \((?:\S+ -> )?
 
 // Offer simulates an installation, because apk does not always choose the newest version.
 func (apk) Offer(ctx context.Context, l handler.Request, name string) (o Offer, err error) {
-	out, err := ask(ctx, l, "apk", "policy", name)
+	out, err := query(ctx, l, "apk", "policy", name)
 	if err != nil {
 		return o, err
 	}
@@ -95,13 +95,13 @@ func (apk) Offer(ctx context.Context, l handler.Request, name string) (o Offer, 
 			version = strings.TrimSuffix(text, ":")
 		case strings.HasSuffix(text, "/installed"):
 			o.Candidate = version // unless there is a better one
-		case !strings.HasPrefix(text, "@"): // a repository that is for those who ask for its tag
+		case !strings.HasPrefix(text, "@"): // a tagged repository, used only on request
 			o.Versions = unique(o.Versions, version)
 		}
 	}
-	plan, err := ask(ctx, l, "apk", "add", "--simulate", "--upgrade", name)
+	plan, err := query(ctx, l, "apk", "add", "--simulate", "--upgrade", name)
 	if exit := new(command.ExitError); errors.As(err, &exit) && exit.Code == 1 {
-		if len(o.Versions) > 0 { // it is there, and something is in its way
+		if len(o.Versions) > 0 { // the package exists but has a conflict
 			o.Candidate = o.Versions[0]
 		}
 		_, providers, _ := strings.Cut(exit.Stderr, "provided by:")
@@ -110,12 +110,12 @@ func (apk) Offer(ctx context.Context, l handler.Request, name string) (o Offer, 
 			if found := apkInstalled.FindStringSubmatch(word); found != nil {
 				word = found[1]
 			}
-			o.Real = unique(o.Real, word)
+			o.Providers = unique(o.Providers, word)
 		}
 		return o, nil
 	}
 	for _, found := range apkPlan.FindAllStringSubmatch(plan, -1) {
-		if o.Real = []string{found[1]}; found[1] == name { // what it depends on comes before it
+		if o.Providers = []string{found[1]}; found[1] == name { // what it depends on comes before it
 			o.Candidate = found[2]
 		}
 	}
@@ -137,16 +137,16 @@ func (a apk) change(ctx context.Context, c handler.Call, change Change) error {
 		if err != nil {
 			return err
 		}
-		if was := change.Was.Version; was == change.Version || was == "" && offer.Candidate == change.Version {
+		if was := change.Current.Version; was == change.Version || was == "" && offer.Candidate == change.Version {
 			return apk("add", change.Name)
 		}
-		// A run that is killed here leaves the version fixed, which would look held.
+		// A kill at this point leaves the version pinned, which would look like a hold.
 		if err := apk("add", change.Name+"="+change.Version); err != nil {
 			return err
 		}
-		return apk("add", change.Name) // which keeps the version, but no longer fixes it
+		return apk("add", change.Name) // keeps the version but removes the pin
 	case Remove:
-		out, err := ask(ctx, c.Request, "apk", "del", "--simulate", change.Name)
+		out, err := query(ctx, c.Request, "apk", "del", "--simulate", change.Name)
 		if _, needed, found := strings.Cut(out, "not removed due to:"); found {
 			return fmt.Errorf("package %s is needed by others: %s", change.Name, strings.Join(strings.Fields(needed), " "))
 		}
@@ -155,7 +155,7 @@ func (a apk) change(ctx context.Context, c handler.Call, change Change) error {
 		}
 		return apk("del", change.Name)
 	case Hold:
-		return apk("add", change.Name+"="+change.Was.Version)
+		return apk("add", change.Name+"="+change.Current.Version)
 	case Unhold:
 		return apk("add", change.Name)
 	}

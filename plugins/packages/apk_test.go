@@ -21,17 +21,17 @@ type apkMachine struct{ *fakeMachine }
 func (m apkMachine) Run(ctx context.Context, c command.Cmd) ([]byte, error) {
 	args := slices.DeleteFunc(slices.Clone(c.Argv[1:]), func(arg string) bool { return arg == "--simulate" || arg == "--upgrade" })
 	simulate := len(args) < len(c.Argv)-1
-	ask := func(verb, name, version string) (string, error) {
+	query := func(verb, name, version string) (string, error) {
 		out, err := m.fakeMachine.Run(ctx, command.Cmd{Argv: []string{"fake", verb, name, version}, Query: slices.Contains([]string{"list", "newer", "offer"}, verb)})
 		return string(out), err
 	}
-	listed, err := ask("list", "", "")
+	listed, err := query("list", "", "")
 	if err != nil {
 		return nil, err
 	}
 	installed := parseFake(listed)
 	name, fixed, _ := strings.Cut(args[len(args)-1], "=")
-	offered, _ := ask("offer", name, "")
+	offered, _ := query("offer", name, "")
 	versions := strings.Fields(offered)
 	out := ""
 	switch args[0] {
@@ -40,14 +40,14 @@ func (m apkMachine) Run(ctx context.Context, c command.Cmd) ([]byte, error) {
 			out += name + "-" + installed[name] + "\n"
 		}
 	case "version":
-		newer, err := ask("newer", "", "")
+		newer, err := query("newer", "", "")
 		out = "Installed:                                Available:\n"
 		for name, version := range parseFake(newer) {
 			out += fmt.Sprintf("%-39s < %s \n", name+"-"+installed[name], version)
 		}
 		return []byte(out), err
 	case "update":
-		_, err := ask("refresh", "", "")
+		_, err := query("refresh", "", "")
 		return []byte("OK: 4 distinct packages available\n"), err
 	case "policy":
 		if len(versions) > 0 && versions[0] != "virtual" {
@@ -65,7 +65,7 @@ func (m apkMachine) Run(ctx context.Context, c command.Cmd) ([]byte, error) {
 			return []byte("World updated, but the following packages are not removed due to:\n  keel-tool: keel-user\n\nOK: 8 MiB in 16 packages\n"), nil
 		}
 		if !simulate {
-			_, err = ask("remove", name, "")
+			_, err = query("remove", name, "")
 			m.world(name, "")
 		}
 		return []byte("(1/1) Purging " + name + "\n"), err
@@ -93,7 +93,7 @@ func (m apkMachine) Run(ctx context.Context, c command.Cmd) ([]byte, error) {
 			out = fmt.Sprintf("(1/1) Installing %s (%s)\n", name, version)
 		}
 		if !simulate {
-			_, err = ask("install", name, version)
+			_, err = query("install", name, version)
 			m.world(name, args[len(args)-1])
 		}
 		return []byte(out + "OK: 8 MiB in 17 packages\n"), err
@@ -178,7 +178,7 @@ func TestApk_killedBetweenTwoCommands(t *testing.T) {
 		if world, _ := os.ReadFile(filepath.Join(m.root, "etc/apk/world")); !changed || err != nil || string(world) != "apk-tools\n"+want {
 			t.Errorf("hold %q: changed %t, error %v, and the world is %q, want %s", hold, changed, err, world, want)
 		}
-		// A version that somebody fixes later is held.
+		// A version that someone fixes later is held.
 		m.world("keel-tool", "keel-tool=1-r1")
 		params = map[string]string{"name": "keel-tool", "ensure": "absent"}
 		if _, err := with(managers()).Ensure(t.Context(), contract.Call(t, m.root, m, params)); err == nil || !strings.Contains(err.Error(), "is held at 1-r1") {

@@ -14,7 +14,7 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-// Apt is the package manager of Debian and its like.
+// Apt returns the package manager of Debian and its derivatives.
 func Apt() Manager {
 	return Manager{
 		Systems: []string{"debian", "ubuntu", "raspbian"},
@@ -25,10 +25,10 @@ func Apt() Manager {
 
 type apt struct{}
 
-// Installed asks dpkg. A removed package whose configuration files are left is not
+// Installed queries dpkg. A removed package whose configuration files are left is not
 // installed.
 func (apt) Installed(ctx context.Context, l handler.Request, name string) (State, error) {
-	out, err := ask(ctx, l, "dpkg-query", "-W", "-f", `${Package}\t${Architecture}\t${db:Status-Abbrev}\t${Version}\n`)
+	out, err := query(ctx, l, "dpkg-query", "-W", "-f", `${Package}\t${Architecture}\t${db:Status-Abbrev}\t${Version}\n`)
 	if err != nil {
 		return State{}, err
 	}
@@ -42,7 +42,7 @@ func (apt) Installed(ctx context.Context, l handler.Request, name string) (State
 		if strings.Contains("nc", status[1:2]) {
 			continue
 		}
-		s.Package, s.There = Package{Version: version, Held: status[0] == 'h'}, true
+		s.Package, s.Present = Package{Version: version, Held: status[0] == 'h'}, true
 		switch {
 		case status[1] == 'H', status[2] == 'R':
 			s.Broken = halfInstalled
@@ -62,7 +62,7 @@ func dpkgInterrupted(files *host.View, list string) (string, error) {
 		name, rest, _ := strings.Cut(line, "\t")
 		_, status, _ := strings.Cut(rest, "\t")
 		if len(status) < 4 || status[3] != '\t' {
-			return "", fmt.Errorf("dpkg-query answers %q: want name, architecture, status and version", line)
+			return "", fmt.Errorf("unexpected dpkg-query output %q: want name, architecture, status and version", line)
 		}
 		if !strings.Contains("inc", status[1:2]) { // or triggers must still run
 			broken = append(broken, name)
@@ -97,7 +97,7 @@ func aptAutomatic(files *host.View, name, arch string) (string, error) {
 
 // Newer lists the packages that can be upgraded.
 func (apt) Newer(ctx context.Context, l handler.Request) (map[string]string, error) {
-	out, err := ask(ctx, l, "apt", "list", "--upgradable")
+	out, err := query(ctx, l, "apt", "list", "--upgradable")
 	newer := map[string]string{}
 	for line := range strings.Lines(out) {
 		// curl/stable-security 7.88.1-10+deb12u8 amd64 [upgradable from: 7.88.1-10+deb12u7]
@@ -109,10 +109,10 @@ func (apt) Newer(ctx context.Context, l handler.Request) (map[string]string, err
 	return newer, err
 }
 
-// Offer follows the preferences of the machine. If no package has the name, apt takes it for
-// a regular expression and answers for others.
+// Offer respects the host's apt preferences. apt treats an unknown name as a regular
+// expression, so results for other packages are ignored.
 func (apt) Offer(ctx context.Context, l handler.Request, name string) (o Offer, err error) {
-	out, err := ask(ctx, l, "apt-cache", "policy", "--", name)
+	out, err := query(ctx, l, "apt-cache", "policy", "--", name)
 	if err != nil {
 		return o, err
 	}
@@ -132,13 +132,13 @@ func (apt) Offer(ctx context.Context, l handler.Request, name string) (o Offer, 
 	if len(o.Versions) > 0 {
 		return o, nil
 	}
-	out, err = ask(ctx, l, "apt-cache", "showpkg", "--", name)
+	out, err = query(ctx, l, "apt-cache", "showpkg", "--", name)
 	_, out, _ = strings.Cut("\n"+out, "\nPackage: "+name+"\n")
 	out, _, _ = strings.Cut(out, "\nPackage: ")
 	_, providers, _ := strings.Cut(out, "\nReverse Provides: \n")
 	for line := range strings.Lines(providers) {
-		if f := strings.Fields(line); len(f) > 0 && !slices.Contains(o.Real, f[0]) {
-			o.Real = append(o.Real, f[0])
+		if f := strings.Fields(line); len(f) > 0 && !slices.Contains(o.Providers, f[0]) {
+			o.Providers = append(o.Providers, f[0])
 		}
 	}
 	return o, err
@@ -147,12 +147,12 @@ func (apt) Offer(ctx context.Context, l handler.Request, name string) (o Offer, 
 // aptFailed matches a mirror that failed. The exit code can be 0 if there are old lists.
 var aptFailed = regexp.MustCompile(`(?m)^Err:\d+ (.*)`)
 
-// Do removes no other package and asks no questions.
+// Do never prompts and never removes other packages.
 func (apt) Do(ctx context.Context, c handler.Call, change Change) error {
 	do := func(argv ...string) error {
 		out, err := c.Run.Run(ctx, command.Cmd{Argv: argv, Env: []string{"DEBIAN_FRONTEND=noninteractive", "NEEDRESTART_MODE=l", "APT_LISTCHANGES_FRONTEND=none"}})
 		if found := aptFailed.FindSubmatch(out); found != nil && err == nil && change.Action == Refresh {
-			return fmt.Errorf("run apt-get update: no answer that can be used from %s", credentials.ReplaceAllString(string(found[1]), "://"))
+			return fmt.Errorf("run apt-get update: cannot fetch %s", credentials.ReplaceAllString(string(found[1]), "://"))
 		}
 		return conflict(change, string(out), err)
 	}
@@ -168,16 +168,16 @@ func (apt) Do(ctx context.Context, c handler.Call, change Change) error {
 		}
 		return err
 	case Install:
-		if change.Was.Broken == dependency && change.Was.Version == change.Version {
+		if change.Current.Broken == dependency && change.Current.Version == change.Version {
 			return do("apt-mark", "manual", "--", change.Name)
 		}
-		if change.Was.Broken == halfInstalled {
+		if change.Current.Broken == halfInstalled {
 			install = append(install, "--reinstall")
 		}
 		return do(append(install, "--", change.Name+"="+change.Version)...)
 	case Remove:
 		// A failed removal leaves a mark in dpkg's database, so try it without one first.
-		if _, err := ask(ctx, c.Request, "dpkg", "--no-act", "--remove", "--", change.Name); err != nil {
+		if _, err := query(ctx, c.Request, "dpkg", "--no-act", "--remove", "--", change.Name); err != nil {
 			return err
 		}
 		return do("dpkg", "--remove", "--", change.Name)
@@ -188,7 +188,7 @@ func (apt) Do(ctx context.Context, c handler.Call, change Change) error {
 // conflict adds the names of the packages that an installation would remove to its error.
 func conflict(change Change, out string, err error) error {
 	if exit := new(command.ExitError); errors.As(err, &exit) {
-		out += exit.Stderr // that of a unit has all of it
+		out += exit.Stderr // a transient unit reports all output as stderr
 	}
 	_, list, found := strings.Cut(out, "The following packages will be REMOVED:\n")
 	if err == nil || !found {

@@ -141,8 +141,8 @@ func aptBrokenDatabase(h *installed) {
 	h.sh("cp /var/lib/dpkg/status /run/status")
 	for how, want := range map[string]string{
 		"echo garbage >>/var/lib/dpkg/status": "parsing file '/var/lib/dpkg/status'",
-		": >/var/lib/dpkg/status":             "lists not even dpkg",
-		"rm /var/lib/dpkg/status":             "lists not even dpkg",
+		": >/var/lib/dpkg/status":             "does not even list dpkg",
+		"rm /var/lib/dpkg/status":             "does not even list dpkg",
 	} {
 		h.sh(how)
 		h.want(h.ensure("name=keel-slow"), false, want)
@@ -155,7 +155,7 @@ func aptBrokenDatabase(h *installed) {
 func aptMirror(h *installed) {
 	h.want(h.ensure("name=keel-conf version=1-1"), true, "")
 	h.sh("cp /etc/apt/sources.list /run; echo 'deb [trusted=yes] http://127.0.0.1:9/ ./' >>/etc/apt/sources.list; rm " + listsFile)
-	h.want(h.ensure("name=keel-conf ensure=latest"), false, "refresh the lists of packages: ")
+	h.want(h.ensure("name=keel-conf ensure=latest"), false, "refresh the package index: ")
 	h.want(h.ensure("name=keel-tool ensure=latest"), false, "; retry after ") // without another refresh
 	if got := h.status("keel-conf"); got != "ii 1-1" {
 		h.Errorf("dpkg says %q", got)

@@ -68,7 +68,7 @@ func TestApt_refreshFailsWithOneMirror(t *testing.T) {
 	}
 }
 
-// apt records for each architecture whether somebody asked for a package.
+// apt records for each architecture whether someone requested a package.
 func TestApt_dependencyOfItsArchitecture(t *testing.T) {
 	root := t.TempDir()
 	put(t, root, map[string]string{"/var/lib/apt/extended_states": "Package: a\nArchitecture: i386\nAuto-Installed: 1\n\nPackage: a\nArchitecture: amd64\nAuto-Installed: 0\n\n" +

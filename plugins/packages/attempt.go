@@ -8,12 +8,12 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-// attempts has a file for each package whose installation did not succeed yet, with its
-// version. It is for package managers that do not know that themselves.
+// attempts holds one marker file per unfinished installation, for package managers that
+// do not track this themselves.
 const attempts = "/var/cache/keel/packages/"
 
-// attempt makes a change to one package. Until an installation succeeds, begun returns its
-// version, also after a kill.
+// attempt changes one package. It keeps a marker until an installation succeeds, so that
+// a kill is detected.
 func attempt(ctx context.Context, c handler.Call, change Change, do func(context.Context, handler.Call, Change) error) error {
 	file := attempts + change.Name
 	if change.Action == Install {
@@ -28,8 +28,8 @@ func attempt(ctx context.Context, c handler.Call, change Change, do func(context
 	return err
 }
 
-// begun returns the version of a package whose installation did not succeed yet, or "".
-func begun(files *host.View, name string) (version string, err error) {
+// unfinishedVersion returns the version of a package whose installation did not succeed yet, or "".
+func unfinishedVersion(files *host.View, name string) (version string, err error) {
 	text, err := files.Read(attempts+name, 1<<10)
 	if host.IsMissing(err) {
 		return "", nil

@@ -12,8 +12,8 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-// Dnf is the package manager of Fedora, RHEL and their like. On a machine that has only
-// yum, it uses yum, but cannot hold packages.
+// Dnf returns the package manager of Fedora, RHEL and their derivatives. It falls back to
+// yum, which does not support holds.
 func Dnf() Manager {
 	return Manager{
 		Systems: []string{"fedora", "rhel", "centos", "rocky", "almalinux", "ol", "amzn"},
@@ -51,24 +51,24 @@ func (d dnf) Installed(ctx context.Context, l handler.Request, name string) (Sta
 	if err != nil || len(s.Also) == 0 || d.program(l.Files) == "yum" {
 		return s, err
 	}
-	// An interrupted upgrade leaves two versions. The answer excludes kernels and the like.
-	out, err := d.ask(ctx, l, "-q", "repoquery", "--duplicates", "--qf", `%{name}\n`)
+	// An interrupted upgrade leaves two versions. The result excludes kernels and the like.
+	out, err := d.query(ctx, l, "-q", "repoquery", "--duplicates", "--qf", `%{name}\n`)
 	if slices.Contains(strings.Fields(out), name) {
 		s.Broken = halfInstalled
 	}
 	return s, err
 }
 
-// ask runs a query that does not refresh the lists. A repository whose lists were never
+// query runs a query that does not refresh the lists. A repository whose lists were never
 // fetched has no packages yet.
-func (d dnf) ask(ctx context.Context, l handler.Request, args ...string) (string, error) {
-	return ask(ctx, l, append([]string{d.program(l.Files), "-C", "--setopt=exit_on_lock=True", "--setopt=*.skip_if_unavailable=True"}, args...)...)
+func (d dnf) query(ctx context.Context, l handler.Request, args ...string) (string, error) {
+	return query(ctx, l, append([]string{d.program(l.Files), "-C", "--setopt=exit_on_lock=True", "--setopt=*.skip_if_unavailable=True"}, args...)...)
 }
 
 // list returns name with architecture, version and repository of packages, the oldest
 // version first. It does not refresh the lists.
 func (d dnf) list(ctx context.Context, l handler.Request, args ...string) (rows [][]string, err error) {
-	out, err := d.ask(ctx, l, append([]string{"-q", "list"}, args...)...)
+	out, err := d.query(ctx, l, append([]string{"-q", "list"}, args...)...)
 	if exited(err, 1) && strings.Contains(strings.ToLower(err.Error()), "no matching packages to list") {
 		return nil, nil
 	}
@@ -115,8 +115,8 @@ func (d dnf) Offer(ctx context.Context, l handler.Request, name string) (o Offer
 	if d.program(l.Files) == "yum" {
 		return o, nil // it has no such query
 	}
-	out, err := d.ask(ctx, l, "-q", "repoquery", "--whatprovides", name, "--qf", `%{name}\n`)
-	o.Real = unique(nil, strings.Fields(out)...)
+	out, err := d.query(ctx, l, "-q", "repoquery", "--whatprovides", name, "--qf", `%{name}\n`)
+	o.Providers = unique(nil, strings.Fields(out)...)
 	return o, err
 }
 
@@ -133,16 +133,16 @@ func (d dnf) Do(ctx context.Context, c handler.Call, change Change) error {
 		return dnf("--setopt=*.skip_if_unavailable=False", "makecache", "--refresh")
 	case Install:
 		verb, err := "install", error(nil)
-		if change.Was.Broken == halfInstalled && change.Was.Version == change.Version {
+		if change.Current.Broken == halfInstalled && change.Current.Version == change.Version {
 			verb = "reinstall"
-		} else if program == "yum" && change.Was.Version != "" {
+		} else if program == "yum" && change.Current.Version != "" {
 			verb, err = d.direction(ctx, c.Request, change)
 		}
 		if err != nil {
 			return err
 		}
 		spec := change.Name + "-" + change.Version
-		plan, err := d.ask(ctx, c.Request, "--assumeno", verb, "--", spec)
+		plan, err := d.query(ctx, c.Request, "--assumeno", verb, "--", spec)
 		if err != nil && (!exited(err, 1) || !strings.Contains(plan, "Transaction Summary")) {
 			return err
 		}
@@ -192,7 +192,7 @@ func (d dnf) direction(ctx context.Context, l handler.Request, change Change) (v
 		switch {
 		case row[1] == change.Version:
 			older = true
-		case row[1] == change.Was.Version && older:
+		case row[1] == change.Current.Version && older:
 			return "downgrade", err
 		}
 	}

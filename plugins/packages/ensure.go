@@ -12,7 +12,7 @@ import (
 	"github.com/tlspu/keel/core/handler"
 )
 
-// Ensure installs, changes or removes the package. It looks at the result of each action.
+// Ensure installs, changes or removes the package. It inspects the result of each action.
 // Refreshing the lists is not a change.
 func (h Handler) Ensure(ctx context.Context, c handler.Call) (changed bool, err error) {
 	j := &job{call: c}
@@ -20,21 +20,21 @@ func (h Handler) Ensure(ctx context.Context, c handler.Call) (changed bool, err 
 		return false, err
 	}
 	j.call.Query = c.Run // another program may have changed packages since the last query
-	if err := j.see(ctx); err != nil {
+	if err := j.observe(ctx); err != nil {
 		return false, err
 	}
 	before := j.found.State
 	err = j.run(ctx)
-	return j.blind || !reflect.DeepEqual(before, j.found.State), err
+	return j.stateUnknown || !reflect.DeepEqual(before, j.found.State), err
 }
 
 // job is one Ensure.
 type job struct {
 	client
-	call      handler.Call
-	found     found
-	blind     bool // the state after the last action is unknown
-	refreshed bool
+	call         handler.Call
+	found        packageState
+	stateUnknown bool // the state after the last action is unknown
+	refreshed    bool
 }
 
 func (j *job) run(ctx context.Context) error {
@@ -50,11 +50,11 @@ func (j *job) run(ctx context.Context) error {
 	}
 	// A package that was released for the change is held again, also after an error.
 	hold := j.want.hold
-	if hold == nil || !j.found.There || j.found.Held == *hold || err != nil && !held {
+	if hold == nil || !j.found.Present || j.found.Held == *hold || err != nil && !held {
 		return err
 	}
 	action := map[bool]Action{true: Hold, false: Unhold}[*hold]
-	err = both(err, j.do(ctx, action, ""))
+	err = joinErrors(err, j.do(ctx, action, ""))
 	if err == nil && j.found.Held != *hold {
 		err = fmt.Errorf("%s package %s: the package manager reports no error, but it has no effect", action, j.want.name)
 	}
@@ -69,7 +69,7 @@ func (j *job) change(ctx context.Context) error {
 	}
 	// If the repair fails, the change may still succeed.
 	broken := j.repair(ctx)
-	if wait := (*drift.Wait)(nil); j.blind || errors.As(broken, &wait) {
+	if wait := (*drift.Wait)(nil); j.stateUnknown || errors.As(broken, &wait) {
 		return broken
 	}
 	if j.found.met() {
@@ -116,7 +116,7 @@ func (j *job) repair(ctx context.Context) error {
 // choose returns the version to install: the present one if only its installation is not
 // complete. It refreshes the lists once if they lack it.
 func (j *job) choose(ctx context.Context) (string, error) {
-	present := j.found.There && j.found.newer == "" && j.want.accepts(j.found.Version)
+	present := j.found.Present && j.found.newer == "" && j.want.accepts(j.found.Version)
 	if present && j.found.Broken != halfInstalled {
 		return j.found.Version, nil
 	}
@@ -136,7 +136,7 @@ func (j *job) choose(ctx context.Context) (string, error) {
 			return offer.Versions[i], nil
 		}
 		if j.refreshed || refresh != nil {
-			return "", both(j.missing(offer), refresh)
+			return "", joinErrors(j.missing(offer), refresh)
 		}
 		refresh = j.refresh(ctx)
 		if wait := (*drift.Wait)(nil); errors.As(refresh, &wait) {
@@ -147,7 +147,7 @@ func (j *job) choose(ctx context.Context) (string, error) {
 
 func (j *job) offer(ctx context.Context) (Offer, error) {
 	l := j.call.Request
-	l.Query = patient{client: j.client, files: l.Files, next: l.Query}
+	l.Query = retryingRunner{client: j.client, files: l.Files, next: l.Query}
 	return j.Offer(ctx, l, j.want.name)
 }
 
@@ -158,35 +158,35 @@ func (j *job) missing(o Offer) error {
 	case len(o.Versions) > 0 && j.want.version == "":
 		return fmt.Errorf("name: the preferences of this machine allow no version of package %s: change them, or set the parameter version to one of %s", name, handler.Listed(o.Versions))
 	case len(o.Versions) > 0:
-		return fmt.Errorf("version: the lists of the package manager have no version %s of package %s: use one of %s", j.want.version, name, handler.Listed(o.Versions))
-	case len(o.Real) > 0:
-		return fmt.Errorf("name: %s is no package, but a name for others: use one of %s", name, handler.Listed(o.Real))
+		return fmt.Errorf("version: the package index has no version %s of package %s: use one of %s", j.want.version, name, handler.Listed(o.Versions))
+	case len(o.Providers) > 0:
+		return fmt.Errorf("name: %s is a virtual package: use one of %s", name, handler.Listed(o.Providers))
 	}
-	return fmt.Errorf("name: the lists of the package manager have no package %s: correct the name, or add its repository", name)
+	return fmt.Errorf("name: the package index has no package %s: correct the name, or add its repository", name)
 }
 
-// do runs one action and looks at the result.
+// do runs one action and inspects the result.
 func (j *job) do(ctx context.Context, a Action, version string) error {
-	return both(j.act(ctx, a, version), j.see(ctx))
+	return joinErrors(j.act(ctx, a, version), j.observe(ctx))
 }
 
 func (j *job) act(ctx context.Context, a Action, version string) error {
 	c := j.call
-	c.Run = patient{client: j.client, files: c.Files, next: c.Run, action: a}
+	c.Run = retryingRunner{client: j.client, files: c.Files, next: c.Run, action: a}
 	c.Query = c.Run
-	return j.Do(ctx, c, Change{Action: a, Name: j.want.name, Version: version, Was: j.found.Package})
+	return j.Do(ctx, c, Change{Action: a, Name: j.want.name, Version: version, Current: j.found.Package})
 }
 
-func (j *job) see(ctx context.Context) error {
-	found, err := j.look(ctx, j.call.Request)
-	if j.blind = err != nil; !j.blind {
+func (j *job) observe(ctx context.Context) error {
+	found, err := j.client.observe(ctx, j.call.Request)
+	if j.stateUnknown = err != nil; !j.stateUnknown {
 		j.found = found
 	}
 	return err
 }
 
-// both joins two errors on one line.
-func both(a, b error) error {
+// joinErrors joins two errors on one line.
+func joinErrors(a, b error) error {
 	if a == nil || b == nil {
 		return cmp.Or(a, b)
 	}

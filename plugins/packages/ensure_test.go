@@ -102,7 +102,7 @@ func TestHandler_findsTheManager(t *testing.T) {
 	}
 }
 
-// The os-release of a root does not prove that it has a package manager.
+// The os-release of a root does not verify that it has a package manager.
 func TestHandler_saysWhichCommandIsMissing(t *testing.T) {
 	run := answers{
 		"dpkg-query": func([]string) (string, error) { return "", fmt.Errorf("run dpkg-query: %w", fs.ErrNotExist) },
@@ -134,7 +134,7 @@ func TestEnsure_refreshesForTheLatest(t *testing.T) {
 		return strings.Count(strings.Join(run.commands, "\n"), "fake refresh")
 	}
 	run.fail, run.err = "fake refresh", errors.New("no route to the mirror")
-	if n := ensure(false, "refresh the lists of packages: no route to the mirror"); n != 1 {
+	if n := ensure(false, "refresh the package index: no route to the mirror"); n != 1 {
 		t.Errorf("%d refreshes", n)
 	}
 	now = now.Add(30 * time.Second)
@@ -155,7 +155,7 @@ func TestEnsure_refreshesForTheLatest(t *testing.T) {
 	}
 }
 
-// hangs is a mirror that accepts connections and never answers.
+// hangs is a mirror that accepts connections and never responds.
 type hangs struct{ command.Runner }
 
 func (h hangs) Run(ctx context.Context, c command.Cmd) ([]byte, error) {
@@ -199,7 +199,7 @@ func TestEnsure_waitsForAUnitThatRuns(t *testing.T) {
 		if !errors.As(err, &wait) || wait.GiveUp != 7*time.Minute || !strings.Contains(wait.Reason, "keel-packages.service") || changed {
 			t.Errorf("got %v, changed %t, want a wait for the unit", err, changed)
 		}
-		if took := time.Since(start); took != lockPatience {
+		if took := time.Since(start); took != lockRetryTimeout {
 			t.Errorf("it was tried for %s", took)
 		}
 	})
@@ -221,7 +221,7 @@ func TestEnsure_killedAtEveryChange(t *testing.T) {
 	}
 }
 
-// The exit code of a package manager does not prove what it has done.
+// The exit code of a package manager does not verify what it has done.
 func TestEnsure_looksAtTheResult(t *testing.T) {
 	for command, params := range map[string]map[string]string{
 		"install": {"name": "keel-tool", "version": "1-1"},
@@ -275,7 +275,7 @@ func TestWant_accepts(t *testing.T) {
 		{"2.3+b", "2.3+b", true},
 		{"2.3", "2x3", false},
 	} {
-		if got := (want{version: tt.want}).accepts(tt.version); got != tt.ok {
+		if got := (desired{version: tt.want}).accepts(tt.version); got != tt.ok {
 			t.Errorf("%q accepts %q: %t", tt.want, tt.version, got)
 		}
 	}

@@ -20,15 +20,15 @@ import (
 type fake struct{}
 
 func (fake) Installed(ctx context.Context, l handler.Request, name string) (State, error) {
-	out, err := ask(ctx, l, "fake", "list")
+	out, err := query(ctx, l, "fake", "list")
 	installed := parseFake(out)
 	rest, there := installed[name]
 	version, held, _ := strings.Cut(rest, " ")
-	return State{Package: Package{Version: version, Held: held != ""}, There: there, Interrupted: installed["interrupted"], All: out}, err
+	return State{Package: Package{Version: version, Held: held != ""}, Present: there, Interrupted: installed["interrupted"], All: out}, err
 }
 
 func (fake) Newer(ctx context.Context, l handler.Request) (map[string]string, error) {
-	out, err := ask(ctx, l, "fake", "newer")
+	out, err := query(ctx, l, "fake", "newer")
 	newer := map[string]string{}
 	for line := range strings.Lines(out) {
 		f := strings.Fields(line)
@@ -38,9 +38,9 @@ func (fake) Newer(ctx context.Context, l handler.Request) (map[string]string, er
 }
 
 func (fake) Offer(ctx context.Context, l handler.Request, name string) (o Offer, err error) {
-	out, err := ask(ctx, l, "fake", "offer", name)
+	out, err := query(ctx, l, "fake", "offer", name)
 	if real, ok := strings.CutPrefix(out, "virtual "); ok {
-		return Offer{Real: strings.Fields(real)}, err
+		return Offer{Providers: strings.Fields(real)}, err
 	}
 	if o.Versions = strings.Fields(out); len(o.Versions) > 0 {
 		o.Candidate = o.Versions[0]

@@ -19,8 +19,7 @@ const (
 	// maxAge is the age at which lists are stale.
 	maxAge = time.Hour
 	// retryRefresh is how long a failed refresh is not repeated, and retryTimes the same as
-	// a multiple of the time that it took. Other NodeConfigs wait for a mirror that does not
-	// answer.
+	// a multiple of the time that it took. Other NodeConfigs wait for a mirror that does not respond.
 	retryRefresh = time.Minute
 	retryTimes   = 10
 )
@@ -34,8 +33,8 @@ func (h Handler) lists(files *host.View) (age, pause time.Duration, failure stri
 	}
 	first, failure, _ := strings.Cut(string(text), "\n")
 	when, wait, _ := strings.Cut(first, " ")
-	at, unread := time.Parse(time.RFC3339, when)
-	if age = h.now().Sub(at); unread != nil || age < 0 { // the clock may have been set back
+	at, readErr := time.Parse(time.RFC3339, when)
+	if age = h.now().Sub(at); readErr != nil || age < 0 { // the clock may have been set back
 		age = maxAge
 	}
 	pause, _ = time.ParseDuration(wait)
@@ -60,7 +59,7 @@ func (j *job) refresh(ctx context.Context) error {
 	start := j.now()
 	pause, failure = 0, ""
 	if err = j.act(ctx, Refresh, ""); err != nil {
-		err = fmt.Errorf("refresh the lists of packages: %w", err)
+		err = fmt.Errorf("refresh the package index: %w", err)
 		if wait := (*drift.Wait)(nil); ctx.Err() != nil || errors.As(err, &wait) {
 			return err
 		}
@@ -70,8 +69,8 @@ func (j *job) refresh(ctx context.Context) error {
 	j.refreshed = err == nil
 	text := fmt.Sprintf("%s %s\n%s", j.now().UTC().Format(time.RFC3339), pause, failure)
 	_, putErr := j.call.Tree.Put(ctx, listsFile, strings.NewReader(text), host.Attr{Fresh: 0o600, Parents: 0o755})
-	if err = both(err, putErr); err != nil {
+	if err = joinErrors(err, putErr); err != nil {
 		return err
 	}
-	return j.see(ctx)
+	return j.observe(ctx)
 }

@@ -18,17 +18,17 @@ import (
 )
 
 const (
-	// unit is the systemd unit of all changes on a machine. They continue if Keel ends,
-	// and never run concurrently.
+	// unit is the transient unit that runs all package changes. They survive Keel's exit
+	// and never overlap.
 	unit = "keel-packages"
 	// refreshTimeout is how long mirrors may take to answer.
 	refreshTimeout = 5 * time.Minute
 
-	// lockPatience is how long to try for a lock before other NodeConfigs run, lockPoll
-	// the interval between attempts, and lockPause the time until the next run.
-	lockPatience = 5 * time.Second
-	lockPoll     = time.Second
-	lockPause    = 10 * time.Second
+	// lockRetryTimeout is how long to retry a lock before yielding to other NodeConfigs,
+	// lockPoll the interval between attempts, and lockPause the delay until the next run.
+	lockRetryTimeout = 5 * time.Second
+	lockPoll         = time.Second
+	lockPause        = 10 * time.Second
 	// unitPause is the same for the unit of a killed agent.
 	unitPause = 2 * time.Second
 
@@ -39,22 +39,22 @@ const (
 // credentials matches the user and password in the address of a repository.
 var credentials = regexp.MustCompile(`://[^/\s]*@`)
 
-// mayBeLocked matches what a package manager says that another program has locked, and what
-// systemd-run says of any failure if there is no journal.
+// mayBeLocked matches the lock errors of package managers, and the generic failure of
+// systemd-run on a host without a journal.
 var mayBeLocked = regexp.MustCompile(`(?i)lock|finished with result`)
 
-// patient runs the commands of a package manager. If another program has locked it, it
+// retryingRunner runs the commands of a package manager. If another program has locked it, it
 // retries for a moment and then returns a *drift.Wait.
-type patient struct {
+type retryingRunner struct {
 	client
 	files  *host.View
 	next   command.Runner
 	action Action // of the commands that are not queries
 }
 
-// Run runs a command. One that changes packages continues if Keel or its pod ends. Some
-// package managers explain a failure on standard output.
-func (p patient) Run(ctx context.Context, c command.Cmd) ([]byte, error) {
+// Run runs a command. Changes continue even if Keel or its pod is stopped. Some package
+// managers report failures on standard output.
+func (p retryingRunner) Run(ctx context.Context, c command.Cmd) ([]byte, error) {
 	switch {
 	case c.Query:
 	case p.action == Refresh:
@@ -62,7 +62,7 @@ func (p patient) Run(ctx context.Context, c command.Cmd) ([]byte, error) {
 	default:
 		c.Finish, c.Unit = true, unit
 	}
-	late := time.NewTimer(lockPatience)
+	late := time.NewTimer(lockRetryTimeout)
 	defer late.Stop()
 	poll := time.NewTicker(lockPoll)
 	defer poll.Stop()
@@ -86,12 +86,12 @@ func (p patient) Run(ctx context.Context, c command.Cmd) ([]byte, error) {
 	}
 }
 
-func (p patient) wait(who string, pause time.Duration) error {
-	return &drift.Wait{Until: p.now().Add(pause), Reason: "the package manager is locked: " + who, GiveUp: p.want.patience}
+func (p retryingRunner) wait(who string, pause time.Duration) error {
+	return &drift.Wait{Until: p.now().Add(pause), Reason: "the package manager is locked: " + who, GiveUp: p.want.lockTimeout}
 }
 
 // busy returns who has locked the package manager, if a command failed because of that.
-func (p patient) busy(err error, exit *command.ExitError) string {
+func (p retryingRunner) busy(err error, exit *command.ExitError) string {
 	running := (*command.RunningError)(nil)
 	switch {
 	case errors.As(err, &running):
@@ -99,16 +99,16 @@ func (p patient) busy(err error, exit *command.ExitError) string {
 	case !errors.As(err, &exit):
 		return ""
 	case exit.Code == p.LockedCode:
-		said := "another program runs"
+		message := "another program runs"
 		for line := range strings.Lines(exit.Stderr) {
 			if strings.Contains(line, "locked") {
-				said = strings.TrimSpace(line)
+				message = strings.TrimSpace(line)
 			}
 		}
-		if strings.Contains(said, "(") { // it names the program
-			return said
+		if strings.Contains(message, "(") { // it names the program
+			return message
 		}
-		return cmp.Or(holder(p.files, p.Manager), said)
+		return cmp.Or(holder(p.files, p.Manager), message)
 	case !mayBeLocked.MatchString(exit.Stderr): // it failed for another reason
 		return ""
 	}
@@ -122,19 +122,19 @@ func holder(files *host.View, m Manager) (who string) {
 	locks := append(m.Locks[:len(m.Locks):len(m.Locks)], m.LockFile)
 	first := len(locks)
 	for _, pid := range lockers(files, m) {
-		open, unread := files.List("/proc/" + pid + "/fd")
+		open, readErr := files.List("/proc/" + pid + "/fd")
 		name, _ := files.Read("/proc/"+pid+"/comm", 1<<10)
 		name = bytes.TrimSpace(name)
 		for _, fd := range open {
 			to, err := files.Readlink("/proc/" + pid + "/fd/" + fd)
-			unread = cmp.Or(unread, err)
+			readErr = cmp.Or(readErr, err)
 			i := slices.IndexFunc(locks, func(lock string) bool { return lock != "" && strings.HasSuffix(to, lock) }) // in a chroot the path is longer
 			if err == nil && i >= 0 && i < first {
 				first, who = i, fmt.Sprintf("process %s (%s)", pid, name)
 			}
 		}
 		// An unprivileged pod may not see what a pacman has open.
-		if who == "" && m.LockFile != "" && unread != nil && !host.IsMissing(unread) && string(name) == "pacman" {
+		if who == "" && m.LockFile != "" && readErr != nil && !host.IsMissing(readErr) && string(name) == "pacman" {
 			who = fmt.Sprintf("process %s (%s)", pid, name)
 		}
 	}

@@ -16,8 +16,8 @@ import (
 // A Manager is one package manager, registered under its name.
 type Manager struct {
 	Systems []string // IDs in os-release, each exactly
-	// These show that another program has locked it: files with a lock, a file that exists
-	// only during that time, and the exit code of a command that fails because of it.
+	// Signs that another program holds the lock: locked files, a lock file that exists only
+	// while held, and the exit code of a command that could not get it.
 	Locks      []string
 	LockFile   string
 	LockedCode int
@@ -41,10 +41,10 @@ type Tool interface {
 	Do(ctx context.Context, c handler.Call, change Change) error
 }
 
-// A State is one package on a machine, and what matters about all others.
+// A State describes one package and the overall condition of the package database.
 type State struct {
 	Package
-	There bool // it is installed, at least in part
+	Present bool // it is installed, at least in part
 	// Interrupted describes a run that was killed. It must be repaired before any change.
 	Interrupted string
 	// All is the listing of all packages. It differs if any of them changed.
@@ -77,11 +77,11 @@ func (p Package) String() string {
 	return p.Version + " (" + p.Broken + ")"
 }
 
-// An Offer is what the lists contain for a name.
+// An Offer is what the package index provides for a name.
 type Offer struct {
 	Candidate string   // the version that the machine's preferences choose; empty: none
 	Versions  []string // all, newest first
-	Real      []string // packages that a virtual name or a group stands for
+	Providers []string // packages that a virtual name or a group stands for
 }
 
 // A Change is what a package manager must do.
@@ -89,7 +89,7 @@ type Change struct {
 	Action
 	Name    string  // of the package, for all but Refresh and Repair
 	Version string  // for Install
-	Was     Package // what is there
+	Current Package // what is there
 }
 
 // Action is the kind of a Change.
@@ -98,9 +98,9 @@ type Action string
 // The actions.
 const (
 	Refresh Action = "refresh"
-	Repair  Action = "repair" // what State.Interrupted says
+	Repair  Action = "repair" // complete the run that State.Interrupted describes
 	Install Action = "install"
-	Remove  Action = "remove" // it alone: one that others need is an error
+	Remove  Action = "remove" // fails if other packages depend on it
 	Hold    Action = "hold"
 	Unhold  Action = "unhold"
 )
@@ -138,8 +138,8 @@ func (h Handler) manager(l handler.Request, name string) (Manager, error) {
 	return Manager{}, fmt.Errorf("find the package manager: %w", plugin.Unknown("ID in os-release", id.Value, known))
 }
 
-// ask runs one query.
-func ask(ctx context.Context, l handler.Request, argv ...string) (string, error) {
+// query runs one query.
+func query(ctx context.Context, l handler.Request, argv ...string) (string, error) {
 	out, err := l.Query.Run(ctx, command.Cmd{Argv: argv, Query: true})
 	if errors.Is(err, fs.ErrNotExist) {
 		err = missing(argv[0])
@@ -160,7 +160,7 @@ func do(ctx context.Context, c handler.Call, argv ...string) error {
 // conflictsWith returns the error for an installation that would remove other packages. A
 // package that others need cannot be removed first, but replaced by hand with a command.
 func conflictsWith(name string, others []string, command ...string) error {
-	return fmt.Errorf("package %s conflicts with %s, and Keel removes no package unasked: declare that ensure: absent, or replace it by hand with: %s",
+	return fmt.Errorf("package %s conflicts with %s, and Keel does not remove undeclared packages: declare that ensure: absent, or replace it by hand with: %s",
 		name, handler.Listed(others), strings.Join(command, " "))
 }
 

@@ -12,12 +12,12 @@ import (
 	"github.com/tlspu/keel/core/handler"
 )
 
-// maxUnowned is about how much one query says on standard error about files that belong to
-// no package, in bytes. An ExitError has the last 4 KiB, which must show other errors too.
+// maxUnowned limits the expected stderr of one query, in bytes. An ExitError keeps only
+// the last 4 KiB, and real errors must not be pushed out.
 const maxUnowned = 3 << 10
 
-// noOwner matches what package managers say about a file that belongs to no package, and
-// harmless warnings. That dpkg lost the list of files of a package is not harmless.
+// noOwner matches the messages for a file that belongs to no package, and harmless
+// warnings. A missing dpkg file list is not harmless.
 var noOwner = regexp.MustCompile(`(?m)^(dpkg-query: no path found matching pattern .*|dpkg-query: warning: parsing file .*\n .*|error: No package owns .*|ERROR: .*: Could not find owner package|(warning|WARNING): .*)$`)
 
 // Unowned returns those of the files that no package owns, according to the machine's own
@@ -38,14 +38,14 @@ func (h Handler) Unowned(ctx context.Context, l handler.Request, files []string)
 	}
 	for _, file := range files {
 		if strings.ContainsFunc(file, func(r rune) bool { return r < ' ' }) {
-			return nil, fmt.Errorf("no package manager can be asked for the file %q: rename or remove it by hand", file)
+			return nil, fmt.Errorf("cannot query the package manager for the file %q: rename or remove it by hand", file)
 		}
 	}
 	for len(files) > 0 {
 		n := 0
-		for said := 0; n < len(files) && said < maxUnowned; n++ {
+		for message := 0; n < len(files) && message < maxUnowned; n++ {
 			for _, name := range aliases(files[n]) {
-				said += len(name) + 50
+				message += len(name) + 50
 			}
 		}
 		some := files[:n]
@@ -70,7 +70,7 @@ func (h Handler) Unowned(ctx context.Context, l handler.Request, files []string)
 	return unowned, nil
 }
 
-// Owned asks dpkg, which knows files by the path in their package: for /usr/lib/x that can
+// Owned queries dpkg, which knows files by the path in their package: for /usr/lib/x that can
 // be /lib/x.
 func (apt) Owned(ctx context.Context, l handler.Request, files []string) (owned []string, err error) {
 	literal := strings.NewReplacer(`\`, `\\`, `*`, `\*`, `?`, `\?`, `[`, `\[`)
@@ -92,7 +92,7 @@ func (apt) Owned(ctx context.Context, l handler.Request, files []string) (owned 
 		}
 	}
 	if !known[itself] {
-		return nil, lost("dpkg")
+		return nil, corruptDatabase("dpkg")
 	}
 	return anyOf(files, known), nil
 }
@@ -124,10 +124,10 @@ func (zypper) Owned(ctx context.Context, l handler.Request, files []string) ([]s
 	return rpmOwned(ctx, l, files)
 }
 
-// rpmOwned asks rpm, which names the files that belong to no package, and counts them in
+// rpmOwned queries rpm, which names the files that belong to no package, and counts them in
 // its exit code.
 func rpmOwned(ctx context.Context, l handler.Request, files []string) ([]string, error) {
-	out, err := ask(ctx, l, append([]string{"rpm", "-qf", "--qf", `%{NAME}\n`}, files...)...)
+	out, err := query(ctx, l, append([]string{"rpm", "-qf", "--qf", `%{NAME}\n`}, files...)...)
 	owned := slices.DeleteFunc(slices.Clone(files), func(file string) bool {
 		return strings.Contains("\n"+out, "\nfile "+file+" is not owned by any package\n")
 	})
@@ -137,12 +137,12 @@ func rpmOwned(ctx context.Context, l handler.Request, files []string) ([]string,
 	return owned, err
 }
 
-// Owned asks pacman.
+// Owned queries pacman.
 func (pacman) Owned(ctx context.Context, l handler.Request, files []string) ([]string, error) {
 	return ownedBy(ctx, l, files, append([]string{"pacman", "-Qo"}, files...)...)
 }
 
-// Owned asks apk, which knows files as dpkg does.
+// Owned queries apk, which knows files as dpkg does.
 func (apk) Owned(ctx context.Context, l handler.Request, files []string) ([]string, error) {
 	argv := []string{"apk", "info", "--who-owns"}
 	for _, file := range files {
@@ -151,7 +151,7 @@ func (apk) Owned(ctx context.Context, l handler.Request, files []string) ([]stri
 	return ownedBy(ctx, l, files, argv...)
 }
 
-// ownedBy runs a query that answers "FILE is owned by PACKAGE".
+// ownedBy runs a query that responds "FILE is owned by PACKAGE".
 func ownedBy(ctx context.Context, l handler.Request, files []string, argv ...string) ([]string, error) {
 	out, err := askOwners(ctx, l, argv...)
 	if err != nil {
@@ -169,7 +169,7 @@ func ownedBy(ctx context.Context, l handler.Request, files []string, argv ...str
 // askOwners runs a query that fails if a file belongs to no package. Any other error may
 // mean that it does not know all files of packages.
 func askOwners(ctx context.Context, l handler.Request, argv ...string) (string, error) {
-	out, err := ask(ctx, l, argv...)
+	out, err := query(ctx, l, argv...)
 	if exit := new(command.ExitError); errors.As(err, &exit) && exit.Stderr != "" {
 		other, _, _ := strings.Cut(strings.TrimSpace(noOwner.ReplaceAllString(exit.Stderr, "")), "\n")
 		if other == "" {

@@ -17,7 +17,7 @@ func (fake) Owned(context.Context, handler.Request, []string) ([]string, error) 
 	return nil, errors.New("fake packages have no files")
 }
 
-// answers is a Runner with an answer for each program.
+// responds is a Runner with a response for each program.
 type answers map[string]func(argv []string) (string, error)
 
 func (a answers) Run(_ context.Context, c command.Cmd) ([]byte, error) {
@@ -38,7 +38,7 @@ func TestOwned_answers(t *testing.T) {
 	}{
 		{"dpkg, with diversions", apt{}, "dpkg: /usr/bin/dpkg\ndiversion by dash from: /bin/a\na, b: /usr/bin/b\n", failed(1, "dpkg-query: no path found matching pattern /bin/c\n"), []string{"/usr/bin/a", "/usr/bin/b"}, ""},
 		{"dpkg that lost the files of a package", apt{}, "dpkg: /usr/bin/dpkg\n", failed(1, "dpkg-query: warning: files list file for package 'a' missing; assuming package has no files currently installed\ndpkg-query: no path found matching pattern /bin/a\n"), nil, "files list file for package 'a' missing"},
-		{"dpkg without its lists", apt{}, "", failed(1, "dpkg-query: no path found matching pattern /usr/bin/dpkg\n"), nil, "lists not even dpkg"},
+		{"dpkg without its lists", apt{}, "", failed(1, "dpkg-query: no path found matching pattern /usr/bin/dpkg\n"), nil, "does not even list dpkg"},
 		{"dpkg that fails", apt{}, "dpkg: /usr/bin/dpkg\n", failed(2, "I/O error"), nil, "I/O error"},
 		{"rpm that fails", dnf{}, "", failed(1, "cannot open the database"), nil, "cannot open the database"},
 		{"rpm", dnf{}, "file /usr/bin/b is not owned by any package\na\nfile /usr/bin/c is not owned by any package\n", failed(2, ""), []string{"/usr/bin/a"}, ""},
@@ -98,7 +98,7 @@ func TestUnowned_whilePackagesChange(t *testing.T) {
 	}
 }
 
-// The handler directory asks too. It has no parameter for the package manager.
+// The handler directory queries too. It has no parameter for the package manager.
 func TestUnowned_namesNoParameterOfOthers(t *testing.T) {
 	for release, want := range map[string]string{
 		"ID=mint\n":   `find the package manager: unknown ID in os-release "mint": use `,

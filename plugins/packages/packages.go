@@ -33,15 +33,15 @@ func (Handler) Name() string { return "package" }
 func (Handler) Params() []handler.Param {
 	return []handler.Param{
 		{Name: "name", Kind: "string", Required: true,
-			Help: `The package by its own name: no group, no virtual name, no file.`},
+			Help: `The package name. Groups, virtual packages and files are not supported.`},
 		{Name: "version", Kind: "string",
-			Help: `The version as the package manager writes it, with its release. "*" stands for any text, as in "5.2.*". A newer one is downgraded. Left out, any version will do.`},
+			Help: `The version as the package manager writes it, with its release. "*" stands for any text, as in "5.2.*". A newer one is downgraded. If omitted, any version will do.`},
 		{Name: "ensure", Kind: "enum:present|absent|latest", Default: "present",
 			Help: `Whether the package is installed. With latest it is also upgraded, and lists older than an hour are refreshed.`},
 		{Name: "hold", Kind: "bool",
-			Help: `Whether the package is held back from upgrades by others. Left out, a package that is held stays so and is never changed.`},
+			Help: `Whether the package is held back from upgrades by others. If omitted, a package that is held stays so and is never changed.`},
 		{Name: "manager", Kind: "string",
-			Help: `The package manager by name, as in "apt". Left out, the ID in os-release decides.`},
+			Help: `The package manager by name, as in "apt". If omitted, the ID in os-release decides.`},
 		{Name: "lockTimeout", Kind: "duration", Default: defaultLockTimeout,
 			Help: `How long to retry while another program has locked the package manager.`},
 	}
@@ -62,7 +62,7 @@ func (h Handler) Validate(params map[string]string) error {
 type client struct {
 	Handler
 	Manager
-	want want
+	want desired
 }
 
 // client reads the parameters and finds the package manager.
@@ -70,7 +70,7 @@ func (h Handler) client(ctx context.Context, l handler.Request) (c client, err e
 	c.Handler = h
 	c.want, err = h.read(l.Values())
 	if err == nil && l.Sensitive {
-		err = errors.New("name: the name and version of a package show in the machine's list of processes: take them from no Secret, and do not mark them sensitive")
+		err = errors.New("name: the name and version of a package appear in the process list: do not take them from a Secret or mark them sensitive")
 	}
 	if err == nil {
 		err = ctx.Err()
@@ -84,9 +84,9 @@ func (h Handler) client(ctx context.Context, l handler.Request) (c client, err e
 	return c, err
 }
 
-// look asks for the package. For latest, stale lists have no answer.
-func (c client) look(ctx context.Context, l handler.Request) (f found, err error) {
-	p := patient{client: c, files: l.Files, next: l.Query}
+// observe queries the package. With ensure: latest, a stale index makes it unknown.
+func (c client) observe(ctx context.Context, l handler.Request) (f packageState, err error) {
+	p := retryingRunner{client: c, files: l.Files, next: l.Query}
 	if err = l.CheckIdle(ctx, unit); errors.As(err, new(*command.RunningError)) {
 		err = p.wait(p.busy(err, nil), unitPause)
 	}
@@ -112,15 +112,15 @@ func (c client) look(ctx context.Context, l handler.Request) (f found, err error
 	return f, err
 }
 
-// Observe returns the leaf "version", which is nil if the package is not installed, and
-// "hold" if it is declared. With latest, "lists" says whether they are too old to know
+// Observe returns the field "version", which is nil if the package is not installed, and
+// "hold" if it is declared. With latest, "lists" reports whether they are too old to know
 // the latest version.
 func (h Handler) Observe(ctx context.Context, l handler.Request) (declared, observed drift.State, err error) {
 	c, err := h.client(ctx, l)
 	if err != nil {
 		return nil, nil, err
 	}
-	f, err := c.look(ctx, l)
+	f, err := c.observe(ctx, l)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -129,11 +129,11 @@ func (h Handler) Observe(ctx context.Context, l handler.Request) (declared, obse
 		observed = append(observed, drift.Field{Path: drift.Path{name}, Value: is})
 	}
 	leaf("version", f.declared(), f.observed())
-	if f.There && !f.met() && !f.want.absent {
+	if f.Present && !f.met() && !f.want.absent {
 		declared[0].Display = f.declared() // so that a plan says from what to what
 	}
 	if f.want.hold != nil {
-		leaf("hold", *f.want.hold, f.There && f.Held)
+		leaf("hold", *f.want.hold, f.Present && f.Held)
 	}
 	if f.want.latest {
 		leaf("lists", "fresh", map[bool]string{false: "fresh", true: "stale"}[f.stale])
@@ -141,24 +141,24 @@ func (h Handler) Observe(ctx context.Context, l handler.Request) (declared, obse
 	return declared, observed, nil
 }
 
-// found is the state of a package, and what is wanted of it.
-type found struct {
+// packageState is the state of a package, and what is wanted of it.
+type packageState struct {
 	State
-	want  want
+	want  desired
 	newer string // with latest: a newer version in the lists
 	stale bool   // with latest: the lists are too old to know
 }
 
 // met reports whether the package is as wanted, apart from hold.
-func (f found) met() bool {
-	if f.want.absent || !f.There {
-		return f.want.absent && !f.There
+func (f packageState) met() bool {
+	if f.want.absent || !f.Present {
+		return f.want.absent && !f.Present
 	}
 	return f.Broken == "" && f.newer == "" && f.want.accepts(f.Version)
 }
 
-func (f found) observed() any {
-	if !f.There {
+func (f packageState) observed() any {
+	if !f.Present {
 		return nil
 	}
 	return f.String()
@@ -166,7 +166,7 @@ func (f found) observed() any {
 
 // declared returns what should be observed. Of several versions that match it is the
 // installed one.
-func (f found) declared() any {
+func (f packageState) declared() any {
 	switch {
 	case f.met():
 		return f.observed()
@@ -176,7 +176,7 @@ func (f found) declared() any {
 		return f.want.version
 	case f.newer != "":
 		return f.newer
-	case f.There:
+	case f.Present:
 		return f.Version // without what is broken
 	case f.want.latest:
 		return "latest"

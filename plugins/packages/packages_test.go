@@ -140,7 +140,7 @@ func TestManagers_contract(t *testing.T) {
 // whole returns the error of a package manager that upgrades only the whole system.
 func whole(manager string) string {
 	if manager == "pacman" {
-		return errWhole.Error()
+		return errPartialUpgrade.Error()
 	}
 	return ""
 }

@@ -31,14 +31,14 @@ const (
 	pacmanCache  = "/var/cache/pacman/pkg/"
 )
 
-var errWhole = errors.New("pacman upgrades the whole system or nothing: run pacman -Syu by hand")
+var errPartialUpgrade = errors.New("pacman upgrades the whole system or nothing: run pacman -Syu by hand")
 
 func (p pacman) Installed(ctx context.Context, l handler.Request, name string) (State, error) {
-	out, err := ask(ctx, l, "pacman", "-Q")
+	out, err := query(ctx, l, "pacman", "-Q")
 	if err != nil {
 		return State{}, err
 	}
-	ignored, err := ask(ctx, l, "pacman-conf", "IgnorePkg")
+	ignored, err := query(ctx, l, "pacman-conf", "IgnorePkg")
 	if err != nil {
 		return State{}, err
 	}
@@ -47,11 +47,11 @@ func (p pacman) Installed(ctx context.Context, l handler.Request, name string) (
 		found, version, _ := strings.Cut(strings.TrimSuffix(line, "\n"), " ")
 		whole = whole || found == "pacman"
 		if found == name {
-			s.Package, s.There = Package{Version: version, Held: slices.Contains(strings.Fields(ignored), name)}, true
+			s.Package, s.Present = Package{Version: version, Held: slices.Contains(strings.Fields(ignored), name)}, true
 		}
 	}
 	if !whole {
-		return s, lost("pacman")
+		return s, corruptDatabase("pacman")
 	}
 	killed, stale, err := p.killed(l.Files)
 	if stale {
@@ -60,11 +60,11 @@ func (p pacman) Installed(ctx context.Context, l handler.Request, name string) (
 	if killed != "" {
 		s.Interrupted += " while it installed " + killed
 	}
-	begun, unread := begun(l.Files, name)
-	if s.There && (killed == name || begun == s.Version) {
+	begun, readErr := unfinishedVersion(l.Files, name)
+	if s.Present && (killed == name || begun == s.Version) {
 		s.Broken = halfInstalled
 	}
-	return s, both(err, unread)
+	return s, joinErrors(err, readErr)
 }
 
 // pacmanDone matches an unpacked package in the log of pacman.
@@ -74,7 +74,7 @@ var pacmanDone = regexp.MustCompile(`\[ALPM\] (?:installed|upgraded|downgraded|r
 // have completed.
 func (pacman) killed(files *host.View) (name string, stale bool, err error) {
 	if _, err := files.Lstat(pacmanLock); err != nil {
-		return "", false, nil //nolint:nilerr // pacman says so if it cannot take its lock
+		return "", false, nil //nolint:nilerr // pacman reports it if it cannot take its lock
 	}
 	if processes, err := files.List("/proc"); err != nil || len(processes) == 0 || holder(files, Pacman()) != "" {
 		return "", false, nil //nolint:nilerr // nobody can tell whether it runs
@@ -88,13 +88,13 @@ func (pacman) killed(files *host.View) (name string, stale bool, err error) {
 }
 
 func (pacman) Newer(context.Context, handler.Request) (map[string]string, error) {
-	return nil, errWhole
+	return nil, errPartialUpgrade
 }
 
 // cached returns the versions of a package in the cache and their files, the newest file
 // first.
 func (pacman) cached(ctx context.Context, l handler.Request, name string) (versions, files []string, err error) {
-	out, err := ask(ctx, l, "ls", "-t", pacmanCache)
+	out, err := query(ctx, l, "ls", "-t", pacmanCache)
 	if exited(err, 2) { // there is none
 		return nil, nil, nil
 	}
@@ -113,20 +113,20 @@ func (p pacman) Offer(ctx context.Context, l handler.Request, name string) (o Of
 		return o, err
 	}
 	if o.Candidate == "" {
-		out, err := ask(ctx, l, "pacman", "-Sg", "--", name)
+		out, err := query(ctx, l, "pacman", "-Sg", "--", name)
 		for line := range strings.Lines(out) {
 			if _, real, ok := strings.Cut(strings.TrimSpace(line), " "); ok {
-				o.Real = append(o.Real, real)
+				o.Providers = append(o.Providers, real)
 			}
 		}
 		if !exited(err, 1) {
 			return o, err
 		}
-		out, err = ask(ctx, l, "pacman", "-Sddp", "--print-format", "%n", "--", name)
+		out, err = query(ctx, l, "pacman", "-Sddp", "--print-format", "%n", "--", name)
 		if exited(err, 1) {
 			return o, nil
 		}
-		o.Real = strings.Fields(out)
+		o.Providers = strings.Fields(out)
 		return o, err
 	}
 	cached, _, err := p.cached(ctx, l, name)
@@ -136,7 +136,7 @@ func (p pacman) Offer(ctx context.Context, l handler.Request, name string) (o Of
 
 // candidate returns the version in the lists, or "".
 func (pacman) candidate(ctx context.Context, l handler.Request, name string) (string, error) {
-	out, err := ask(ctx, l, "pacman", "-Si", "--", name)
+	out, err := query(ctx, l, "pacman", "-Si", "--", name)
 	if exited(err, 1) && strings.Contains(err.Error(), "was not found") {
 		return "", nil
 	}
@@ -148,7 +148,7 @@ func (pacman) candidate(ctx context.Context, l handler.Request, name string) (st
 func (p pacman) Do(ctx context.Context, c handler.Call, change Change) error {
 	switch change.Action {
 	case Refresh:
-		return errWhole
+		return errPartialUpgrade
 	case Repair:
 		return p.repair(ctx, c)
 	case Install:
@@ -179,7 +179,7 @@ func (p pacman) repair(ctx context.Context, c handler.Call) error {
 		return err
 	}
 	s, err := p.Installed(ctx, c.Request, name)
-	if err != nil || !s.There {
+	if err != nil || !s.Present {
 		return err
 	}
 	return p.install(ctx, c, Change{Name: name, Version: s.Version})
@@ -197,10 +197,10 @@ func (p pacman) install(ctx context.Context, c handler.Call, change Change) erro
 		if i := slices.Index(versions, change.Version); i >= 0 {
 			return p.run(ctx, c, "-U", "--noconfirm", "--", files[i])
 		}
-		return both(fmt.Errorf("version %s of package %s is not in the cache of pacman", change.Version, change.Name), err)
+		return joinErrors(fmt.Errorf("version %s of package %s is not in the cache of pacman", change.Version, change.Name), err)
 	}
-	waiting, err := ask(ctx, c.Request, "pacman", "-Qu")
-	if err != nil && !exited(err, 1) { // which says that there are none
+	waiting, err := query(ctx, c.Request, "pacman", "-Qu")
+	if err != nil && !exited(err, 1) { // which reports that there are none
 		return err
 	}
 	if _, err := c.Files.Lstat(pacmanLock); err == nil {
@@ -208,7 +208,7 @@ func (p pacman) install(ctx context.Context, c handler.Call, change Change) erro
 	}
 	for line := range strings.Lines(waiting) {
 		if name, _, _ := strings.Cut(line, " "); name != change.Name && !strings.HasSuffix(line, " [ignored]\n") {
-			return fmt.Errorf("package %s waits for an upgrade, and others with it: %w", name, errWhole)
+			return fmt.Errorf("package %s waits for an upgrade, and others with it: %w", name, errPartialUpgrade)
 		}
 	}
 	failed, err := p.failed(c.Files)
@@ -233,7 +233,7 @@ func (p pacman) install(ctx context.Context, c handler.Call, change Change) erro
 var pacmanResult = regexp.MustCompile(`\[ALPM\] (error: problem occurred while \w+|installed|upgraded|downgraded|reinstalled|removed) (\S+)`)
 
 // failed returns the packages that pacman could not unpack, such as dependencies. It lists
-// them as installed, and its log says so after the error.
+// them as installed, and its log reports it after the error.
 func (pacman) failed(files *host.View) (names []string, err error) {
 	log, err := files.Read(pacmanLog, maxConfig)
 	if host.IsMissing(err) {

@@ -21,18 +21,18 @@ var (
 	versionForm = regexp.MustCompile(`^[A-Za-z0-9*][A-Za-z0-9+._~^:*-]*$`)
 )
 
-// want is what the parameters ask for.
-type want struct {
+// desired is the declared state of a package.
+type desired struct {
 	name           string
 	version        string // may hold "*"; empty: any
 	absent, latest bool
 	hold           *bool // nil: not named
 	manager        string
-	patience       time.Duration // with others who have the lock
+	lockTimeout    time.Duration // how long to wait for another program's lock
 }
 
 // read names every missing or invalid parameter.
-func (h Handler) read(v *handler.Values) (w want, err error) {
+func (h Handler) read(v *handler.Values) (w desired, err error) {
 	if name, ok := v.Required("name", "curl"); ok {
 		if w.name = name; len(name) > maxText || !nameForm.MatchString(name) {
 			v.Fail("name", "%s is not the name of a package: write one name of letters, digits and + . _ -, and the packages of a group one by one", v.Show(name))
@@ -49,7 +49,7 @@ func (h Handler) read(v *handler.Values) (w want, err error) {
 		}
 	}
 	if _, set := v.Params["version"]; set && (w.absent || w.latest) {
-		v.Fail("version", "goes with ensure: present only: remove version, or write ensure: present")
+		v.Fail("version", "requires ensure: present: remove version, or write ensure: present")
 	}
 	if _, ok := v.Get("hold"); ok {
 		held := v.Flag("hold")
@@ -66,20 +66,20 @@ func (h Handler) read(v *handler.Values) (w want, err error) {
 	if !ok {
 		timeout = defaultLockTimeout
 	}
-	if w.patience, err = time.ParseDuration(timeout); err != nil || w.patience <= 0 {
+	if w.lockTimeout, err = time.ParseDuration(timeout); err != nil || w.lockTimeout <= 0 {
 		v.Fail("lockTimeout", `%s is not a duration: write one such as "10m"`, v.Show(timeout))
 	}
 	return w, v.Err()
 }
 
-// accepts reports whether a version is as asked for. An epoch that is left out matches
+// accepts reports whether a version is as requested. An epoch that is left out matches
 // any, since not all that print versions print it.
-func (w want) accepts(version string) bool {
+func (w desired) accepts(version string) bool {
 	_, bare, epoch := strings.Cut(version, ":")
 	return w.matches(version) || epoch && !strings.Contains(w.version, ":") && w.matches(bare)
 }
 
-func (w want) matches(version string) bool {
+func (w desired) matches(version string) bool {
 	ok, err := path.Match(cmp.Or(w.version, "*"), version)
 	return ok && err == nil
 }

@@ -16,30 +16,30 @@ func rpmLocks() []string {
 	return []string{"/var/lib/rpm/.rpm.lock", "/usr/lib/sysimage/rpm/.rpm.lock", "/usr/share/rpm/.rpm.lock"}
 }
 
-// rpmInstalled asks rpm. If a package is installed in several versions, such as a kernel,
+// rpmInstalled queries rpm. If a package is installed in several versions, such as a kernel,
 // Version is the one that was installed last.
 func rpmInstalled(ctx context.Context, l handler.Request, name string, held bool) (State, error) {
-	// rpm leaves out a package that it cannot read. It says so on standard error, and succeeds.
-	out, err := ask(ctx, l, "sh", "-c", `exec rpm -qa --qf "$0" 2>&1`, `%{NAME}\t%{ARCH}\t%{INSTALLTIME}\t%|EPOCH?{%{EPOCH}:}:{}|%{VERSION}-%{RELEASE}\n`)
+	// rpm leaves out a package that it cannot read. It reports it on standard error, and succeeds.
+	out, err := query(ctx, l, "sh", "-c", `exec rpm -qa --qf "$0" 2>&1`, `%{NAME}\t%{ARCH}\t%{INSTALLTIME}\t%|EPOCH?{%{EPOCH}:}:{}|%{VERSION}-%{RELEASE}\n`)
 	if exit := new(command.ExitError); errors.As(err, &exit) && exit.Code == 127 { // of the shell
 		err = missing("rpm")
 	}
 	if err != nil {
 		return State{}, err
 	}
-	if _, unread, found := strings.Cut("\n"+out, "\nerror: "); found {
-		unread, _, _ = strings.Cut(unread, "\n")
-		return State{}, fmt.Errorf("rpm cannot read all packages: %s: repair its database with rpm --rebuilddb, or restore it from a backup", unread)
+	if _, readErr, found := strings.Cut("\n"+out, "\nerror: "); found {
+		readErr, _, _ = strings.Cut(readErr, "\n")
+		return State{}, fmt.Errorf("rpm cannot read all packages: %s: repair its database with rpm --rebuilddb, or restore it from a backup", readErr)
 	}
 	rows, err := rowsOf(name, "rpm", out)
 	s := State{All: out, Package: Package{Held: held}}
 	slices.Sort(rows) // by time
 	for _, row := range rows {
 		_, version, _ := strings.Cut(row, "\t")
-		if s.There {
+		if s.Present {
 			s.Also = append(s.Also, s.Version)
 		}
-		s.Package, s.There = Package{Version: version, Also: s.Also, Held: held}, true
+		s.Package, s.Present = Package{Version: version, Also: s.Also, Held: held}, true
 	}
 	return s, err
 }
@@ -50,7 +50,7 @@ func rpmInstalled(ctx context.Context, l handler.Request, name string, held bool
 func rowsOf(name, manager, list string) (rows []string, err error) {
 	native := native(list, manager)
 	if native == "" {
-		return nil, lost(manager)
+		return nil, corruptDatabase(manager)
 	}
 	for line := range strings.Lines(list) {
 		if row, ok := strings.CutPrefix(line, name+"\t"); ok {
@@ -70,8 +70,8 @@ func native(list, manager string) string {
 	return arch
 }
 
-func lost(manager string) error {
-	return fmt.Errorf("the database of %s lists not even %s: restore it from a backup", manager, manager)
+func corruptDatabase(manager string) error {
+	return fmt.Errorf("the database of %s does not even list %s: restore it from a backup", manager, manager)
 }
 
 // rpmRemove removes a package with rpm: dnf and zypper would also remove the packages that

@@ -73,7 +73,7 @@ func fullFileSystem(h *installed) {
 	h.want(h.ensure("name=keel-needs ensure=absent"), true, "")
 }
 
-// A package can be held although somebody has removed it.
+// A package can be held although someone has removed it.
 func removedWhileHeld(h *installed) {
 	h.want(h.ensure("name=keel-big hold=true"), true, "")
 	h.sh(map[string]string{"apt": "dpkg --remove", "rpm": "rpm -e", "pacman": "pacman -R --noconfirm"}[h.packages] + " keel-big")
@@ -87,24 +87,24 @@ func removedWhileHeld(h *installed) {
 
 func pacmanPartialUpgrade(h *installed) {
 	h.sh("publish keel-new 1 groups keel-group\npublish keel-tool 2\n" + synced)
-	h.want(h.ensure("name=keel-new"), false, "package keel-tool waits for an upgrade, and others with it: "+errWhole.Error())
-	h.want(h.ensure("name=keel-group"), false, "keel-group is no package, but a name for others: use one of keel-new")
+	h.want(h.ensure("name=keel-new"), false, "package keel-tool waits for an upgrade, and others with it: "+errPartialUpgrade.Error())
+	h.want(h.ensure("name=keel-group"), false, "keel-group is a virtual package: use one of keel-new")
 	h.want(h.ensure("name=keel-tool version=2-1"), true, "")
 	h.want(h.ensure("name=keel-new"), true, "")
 }
 
 func rpmMirror(h *installed) {
 	h.sh("printf '[dead]\nname=dead\nenabled=1\nbaseurl=http://127.0.0.1:9/\n' | tee /etc/yum.repos.d/dead.repo >/etc/zypp/repos.d/dead.repo; rm " + listsFile)
-	h.want(h.ensure("name=keel-tool ensure=latest"), false, "refresh the lists of packages: ")
+	h.want(h.ensure("name=keel-tool ensure=latest"), false, "refresh the package index: ")
 	h.sh("rm /etc/yum.repos.d/dead.repo /etc/zypp/repos.d/dead.repo")
 }
 
-// A package that replaces another one removes it. That must have been asked for.
+// A package that replaces another one removes it. That must have been requested.
 func rpmReplaces(h *installed) {
 	h.sh("publish keel-new 1 provides 'keel-tool\nObsoletes: keel-tool'\npublish keel-user 1 depends keel-tool\nrm " + listsFile)
 	h.want(h.ensure("name=keel-user"), true, "")
 	refused := fmt.Sprint(h.ensure("name=keel-new").Err)
-	_, byHand, ok := strings.Cut(refused, "conflicts with keel-tool, and Keel removes no package unasked: declare that ensure: absent, or replace it by hand with: ")
+	_, byHand, ok := strings.Cut(refused, "conflicts with keel-tool, and Keel does not remove undeclared packages: declare that ensure: absent, or replace it by hand with: ")
 	if !ok {
 		h.Fatalf("got %s", refused)
 	}

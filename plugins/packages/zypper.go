@@ -35,7 +35,7 @@ func (zypper) Installed(ctx context.Context, l handler.Request, name string) (St
 		return s, err
 	}
 	// An interrupted upgrade leaves two versions. Kernels may have several, and provide this.
-	out, err := ask(ctx, l, "rpm", "-q", "--provides", "--", name)
+	out, err := query(ctx, l, "rpm", "-q", "--provides", "--", name)
 	if !strings.Contains(out, "multiversion(") {
 		s.Broken = halfInstalled
 	}
@@ -45,7 +45,7 @@ func (zypper) Installed(ctx context.Context, l handler.Request, name string) (St
 // table returns the rows of a table that zypper prints, the newest version first. Exit code
 // 104 means no rows, and 106 that a repository was skipped.
 func (zypper) table(ctx context.Context, l handler.Request, args ...string) (rows [][]string, err error) {
-	out, err := ask(ctx, l, append([]string{"zypper", "--non-interactive", "--quiet", "--no-refresh"}, args...)...)
+	out, err := query(ctx, l, append([]string{"zypper", "--non-interactive", "--quiet", "--no-refresh"}, args...)...)
 	if exited(err, 104, 106) {
 		err = nil
 	}
@@ -87,7 +87,7 @@ func (z zypper) Offer(ctx context.Context, l handler.Request, name string) (o Of
 	}
 	rows, err = z.table(ctx, l, "search", "--details", "--provides", "--match-exact", "--type", "package", "--", name)
 	for _, row := range rows {
-		o.Real = unique(o.Real, row[1])
+		o.Providers = unique(o.Providers, row[1])
 	}
 	return o, err
 }
@@ -108,11 +108,11 @@ func (zypper) Do(ctx context.Context, c handler.Call, change Change) error {
 		return zypper("refresh")
 	case Install:
 		argv := []string{"install", "--oldpackage", "--auto-agree-with-licenses"}
-		if change.Was.Broken == halfInstalled {
+		if change.Current.Broken == halfInstalled {
 			argv = append(argv, "--force")
 		}
 		argv = append(argv, "--", change.Name+"="+change.Version)
-		out, err := ask(ctx, c.Request, append([]string{"zypper", "--non-interactive", "--no-refresh", "install", "--dry-run"}, argv[1:]...)...)
+		out, err := query(ctx, c.Request, append([]string{"zypper", "--non-interactive", "--no-refresh", "install", "--dry-run"}, argv[1:]...)...)
 		if err != nil && !exited(err, 100, 101, 102, 103, 106, 107) {
 			return err
 		}

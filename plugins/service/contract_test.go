@@ -13,7 +13,7 @@ import (
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/handler"
-	"github.com/tlspu/keel/core/restart"
+	"github.com/tlspu/keel/core/systemd"
 	"github.com/tlspu/keel/test/contract"
 	"github.com/tlspu/keel/test/parts"
 )
@@ -22,7 +22,7 @@ import (
 type offline struct{ argv []string }
 
 // newOffline runs systemctl with the root's dynamic loader, so that it needs neither
-// uid 0 nor a chroot.
+// root nor a chroot.
 func newOffline(t testing.TB, root string) offline {
 	t.Helper()
 	debian := parts.Dir("debian-root")
@@ -191,9 +191,9 @@ func TestSystemd_runsFewCommands(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			root := t.TempDir()
 			image(map[string]string{"run/systemd/system/x": "", packaged + "other.service": sleeps + install})(t, root)
-			systemd := contract.Systemd{Dir: t.TempDir()}
-			systemd.Add(t, restart.FullName(c.params["unit"]), c.unit)
-			run := &logging{Runner: booted{newOffline(t, root), systemd}}
+			manager := contract.Systemd{Dir: t.TempDir()}
+			manager.Add(t, systemd.FullName(c.params["unit"]), c.unit)
+			run := &logging{Runner: booted{newOffline(t, root), manager}}
 			target := contract.Machine(t, root, run).Target(handler.Spec{ID: "x", Handler: New(), Params: c.params})
 			res := drift.Ensure(t.Context(), target, drift.Options{Lock: func(context.Context) (func(), error) { return func() {}, nil }})
 			if res.Err != nil || res.Changed != (c.changes != nil) || run.queries != c.queries {

@@ -16,7 +16,7 @@ import (
 // freebsd uses service(8), which reads and writes rc.conf like rc does.
 type freebsd struct{}
 
-func (f freebsd) look(ctx context.Context, l handler.Request, w want) leaves {
+func (f freebsd) observe(ctx context.Context, l handler.Request, w desired) fields {
 	name := strings.TrimSuffix(w.unit, ".service")
 	scripts := []string{"/etc/rc.d/" + name, "/usr/local/etc/rc.d/" + name}
 	for i, script := range scripts {
@@ -31,7 +31,7 @@ func (f freebsd) look(ctx context.Context, l handler.Request, w want) leaves {
 			return w.all(noScript(name, "/etc/rc.d and /usr/local/etc/rc.d"))
 		}
 	}
-	found := leaves{masked: unmaskable()}
+	found := fields{masked: unmaskable()}
 	if _, declared := w.settings[enabled]; declared {
 		found[enabled] = f.enabled(ctx, l, scripts)
 	}
@@ -44,7 +44,7 @@ func (f freebsd) look(ctx context.Context, l handler.Request, w want) leaves {
 func (freebsd) enabled(ctx context.Context, l handler.Request, scripts []string) drift.Field {
 	out, err := l.Query.Run(ctx, command.Cmd{Argv: []string{"service", "-e"}, Query: true})
 	if err == nil && len(out) == 0 {
-		err = errors.New("service -e lists nothing, and some services of the base system are always enabled")
+		err = errors.New("service -e returned an empty list, which is not plausible")
 	}
 	if err != nil {
 		return drift.Field{Value: drift.UnknownFrom(err)}
@@ -54,7 +54,7 @@ func (freebsd) enabled(ctx context.Context, l handler.Request, scripts []string)
 	})}
 }
 
-// active asks about one service: FreeBSD has no list of running services.
+// active queries one service, because FreeBSD cannot list the running ones.
 func (freebsd) active(ctx context.Context, l handler.Request, name string) drift.Field {
 	out, err := l.Query.Run(ctx, command.Cmd{Argv: []string{"service", name, "onestatus"}, Query: true, Live: true})
 	exit, elsewhere := new(command.ExitError), new(command.EntryError)
@@ -69,7 +69,7 @@ func (freebsd) active(ctx context.Context, l handler.Request, name string) drift
 	return drift.Field{Value: drift.UnknownFrom(err)}
 }
 
-func (freebsd) set(ctx context.Context, c handler.Call, w want, setting string, _ leaves) error {
+func (freebsd) set(ctx context.Context, c handler.Call, w desired, setting string, _ fields) error {
 	name, to := strings.TrimSuffix(w.unit, ".service"), w.settings[setting]
 	switch {
 	case setting == active && to:

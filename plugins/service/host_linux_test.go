@@ -17,7 +17,7 @@ import (
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/core/host"
-	"github.com/tlspu/keel/core/restart"
+	"github.com/tlspu/keel/core/systemd"
 	"github.com/tlspu/keel/test/contract"
 	"github.com/tlspu/keel/test/machine"
 )
@@ -100,7 +100,7 @@ func settings(t *testing.T, h *machine.Host) {
 		{before: "systemctl enable /opt/linked.service", unit: "linked.service", settings: "enabled=false", wantErr: "which systemctl disable removes too", is: "enabled inactive"},
 		{unit: "failing.service", settings: "active=true", changed: true, wantErr: "Job for failing.service failed", is: "disabled failed"},
 		{unit: "failing.service", settings: "active=false", is: "disabled failed"},
-		{unit: "once.service", settings: "active=true", wantErr: "it is a oneshot", is: "disabled inactive"},
+		{unit: "once.service", settings: "active=true", wantErr: "a oneshot unit does not stay active: omit active", is: "disabled inactive"},
 		{unit: "nope.service", settings: "enabled=false active=false", wantErr: "systemd has no such unit", is: " inactive"},
 		{unit: "nope.socket", settings: "active=false masked=true", changed: true, is: "masked inactive"},
 		{unit: "tmp.mount", settings: "active=true", is: " active"},
@@ -110,7 +110,7 @@ func settings(t *testing.T, h *machine.Host) {
 				h.Exec(t, "sh", "-ec", c.before)
 			}
 			check(t, ensure(t, m, c.unit, strings.Fields(c.settings)...), c.changed, c.wantErr)
-			name := restart.FullName(c.unit)
+			name := systemd.FullName(c.unit)
 			is := h.Exec(t, "sh", "-c", "systemctl is-enabled -- $0 2>/dev/null; true", name) + " " + h.Exec(t, "sh", "-c", "systemctl is-active -- $0; true", name)
 			if is != c.is {
 				t.Errorf("systemctl says %q, want %q", is, c.is)

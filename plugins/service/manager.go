@@ -10,25 +10,25 @@ import (
 
 // A manager is the init system of a root: systemd, OpenRC or FreeBSD's rc.
 type manager interface {
-	// look returns a leaf for each setting in w. Its value is a bool, a text for any
-	// other state, Unknown, or a Skip if this root can never have an answer. Its Note
-	// says why Keel cannot change it.
-	look(ctx context.Context, l handler.Request, w want) leaves
+	// observe returns a field for each declared setting. The value is a bool, a string for any
+	// other state, Unknown, or Skip if the setting does not apply to this root. Note
+	// explains why Keel cannot change it.
+	observe(ctx context.Context, l handler.Request, w desired) fields
 	// set changes one setting of a unit to that in w.
-	set(ctx context.Context, c handler.Call, w want, setting string, now leaves) error
+	set(ctx context.Context, c handler.Call, w desired, setting string, now fields) error
 }
 
-// find returns the init system that is running in the root, or else the one that is
+// detectManager returns the init system that is running in the root, or else the one that is
 // installed.
-func find(files *host.View) (manager, error) {
+func detectManager(files *host.View) (manager, error) {
 	const systemdRuns, openrcRuns = "/run/systemd/system", "/run/openrc/softlevel"
 	for _, known := range []struct {
 		path    string
 		manager manager
 	}{
-		{systemdRuns, &systemd{running: true}},
+		{systemdRuns, &systemdManager{running: true}},
 		{openrcRuns, openrc{running: true}},
-		{"/lib/systemd/systemd", &systemd{}},
+		{"/lib/systemd/systemd", &systemdManager{}},
 		{"/sbin/openrc-run", openrc{}},
 		{"/etc/rc.subr", freebsd{}},
 	} {
@@ -39,8 +39,8 @@ func find(files *host.View) (manager, error) {
 			return nil, err
 		}
 	}
-	return nil, errors.New("this root has neither systemd, nor OpenRC, nor FreeBSD's rc: a service needs one of them")
+	return nil, errors.New("no supported init system found: need systemd, OpenRC or FreeBSD rc")
 }
 
 // stopped is the reason why running services are not compared.
-const stopped = "this root does not run: its services start when it boots"
+const stopped = "this root is not booted"

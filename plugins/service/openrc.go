@@ -20,7 +20,7 @@ func levels() []string {
 	return []string{"/etc/runlevels/sysinit", "/etc/runlevels/boot", "/etc/runlevels/default"}
 }
 
-func (o openrc) look(ctx context.Context, l handler.Request, w want) leaves {
+func (o openrc) observe(ctx context.Context, l handler.Request, w desired) fields {
 	name := strings.TrimSuffix(w.unit, ".service")
 	switch _, err := l.Files.Stat("/etc/init.d/" + name); {
 	case host.IsMissing(err):
@@ -28,7 +28,7 @@ func (o openrc) look(ctx context.Context, l handler.Request, w want) leaves {
 	case err != nil:
 		return w.all(drift.UnknownFrom(err))
 	}
-	found := leaves{enabled: {Value: false}, masked: unmaskable()}
+	found := fields{enabled: {Value: false}, masked: unmaskable()}
 	for _, level := range levels() {
 		switch _, err := l.Files.Lstat(path.Join(level, name)); {
 		case err == nil:
@@ -71,7 +71,7 @@ func (o openrc) active(ctx context.Context, l handler.Request, name string) drif
 	return drift.Field{Value: drift.Unknown{Kind: drift.Malformed, Reason: "rc-status does not list it: see rc-service " + name + " status"}}
 }
 
-func (openrc) set(ctx context.Context, c handler.Call, w want, setting string, _ leaves) error {
+func (openrc) set(ctx context.Context, c handler.Call, w desired, setting string, _ fields) error {
 	name, to := strings.TrimSuffix(w.unit, ".service"), w.settings[setting]
 	switch {
 	case setting == active && to:
@@ -92,7 +92,7 @@ func (openrc) set(ctx context.Context, c handler.Call, w want, setting string, _
 
 // live runs a command that starts or stops a service.
 func live(ctx context.Context, c handler.Call, argv ...string) error {
-	_, err := c.Run.Run(ctx, command.Cmd{Argv: argv, Live: true, Timeout: unitTime})
+	_, err := c.Run.Run(ctx, command.Cmd{Argv: argv, Live: true, Timeout: unitTimeout})
 	return err
 }
 
@@ -101,7 +101,7 @@ func noScript(name, directories string) drift.Unknown {
 	return drift.Unknown{Kind: drift.Absent, Reason: "there is no " + name + " in " + directories + ": install its package first, or correct the name"}
 }
 
-// unmaskable returns the leaf for masked on an init system without masks.
+// unmaskable returns the field for masked on an init system without masks.
 func unmaskable() drift.Field {
 	return drift.Field{Value: false, Note: "only systemd can mask a unit: set enabled and active to false"}
 }

@@ -113,7 +113,7 @@ func TestFreeBSD_transcripts(t *testing.T) {
 			service(list, 0, "-e"), service("sshd enabled in /etc/rc.conf\n", 0, "sshd", "enable"),
 			service(list+"/etc/rc.d/sshd\n", 0, "-e"),
 		}},
-		{name: "nothing is listed", unit: "sshd", setting: enabled, value: "false", script: []recorded.Exchange{service("", 0, "-e")}, wantErr: "service -e lists nothing"},
+		{name: "nothing is listed", unit: "sshd", setting: enabled, value: "false", script: []recorded.Exchange{service("", 0, "-e")}, wantErr: "service -e returned an empty list, which is not plausible"},
 		{name: "it runs", unit: "sshd.service", setting: active, value: "true", script: []recorded.Exchange{service("sshd is running as pid 741.\n", 0, "sshd", "onestatus")}},
 		{name: "start", unit: "nginx", setting: active, value: "true", changed: true, script: []recorded.Exchange{
 			service("nginx is not running.\n", 1, "nginx", "onestatus"), service("nginx is not running.\n", 1, "nginx", "onestatus"), // an error is not cached
@@ -125,7 +125,7 @@ func TestFreeBSD_transcripts(t *testing.T) {
 			Err: &command.ExitError{Code: 1, Stderr: "/etc/rc.d/sshd: unknown directive 'onestatus'.\n"},
 		}}},
 		{name: "a root that is reached by chroot", unit: "sshd", setting: active, value: "true", script: []recorded.Exchange{{
-			Cmd: command.Cmd{Argv: []string{"service", "sshd", "onestatus"}}, Err: &command.EntryError{Into: "root /jail", Why: "x"},
+			Cmd: command.Cmd{Argv: []string{"service", "sshd", "onestatus"}}, Err: &command.EntryError{Into: "root /jail", Reason: "x"},
 		}}},
 		{name: "no such service", unit: "nope", setting: enabled, value: "false", wantErr: "there is no nope in /etc/rc.d and /usr/local/etc/rc.d"},
 	} {
@@ -141,7 +141,7 @@ func TestFreeBSD_transcripts(t *testing.T) {
 
 func TestFind_namesWhatIsMissing(t *testing.T) {
 	declared, _, err := New().Observe(t.Context(), contract.Call(t, t.TempDir(), nil, map[string]string{"unit": "web", enabled: "true"}).Request)
-	if err == nil || !strings.Contains(err.Error(), "neither systemd, nor OpenRC, nor FreeBSD's rc") || errors.Is(err, os.ErrNotExist) {
+	if err == nil || !strings.Contains(err.Error(), "no supported init system found: need systemd, OpenRC or FreeBSD rc") || errors.Is(err, os.ErrNotExist) {
 		t.Errorf("got %v, %v", declared, err)
 	}
 }

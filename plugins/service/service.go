@@ -8,7 +8,7 @@ import (
 
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/handler"
-	"github.com/tlspu/keel/core/restart"
+	"github.com/tlspu/keel/core/systemd"
 )
 
 // Handler manages one unit through the init system of its root.
@@ -26,17 +26,17 @@ func (Handler) Params() []handler.Param {
 		{Name: "unit", Kind: "string", Required: true,
 			Help: `The unit, as in "ssh.service" or "apt-daily.timer". A name without a type is a service.`},
 		{Name: enabled, Kind: "bool",
-			Help: `Whether it starts at boot. Left out, that is not managed.`},
+			Help: `Whether it starts at boot. Not managed if omitted.`},
 		{Name: active, Kind: "bool",
-			Help: `Whether it runs now. Left out, that is not managed.`},
+			Help: `Whether it runs now. Not managed if omitted.`},
 		{Name: masked, Kind: "bool",
-			Help: `Whether nothing can start it. Left out, a masked unit stays masked, and enabling or starting it is an error.`},
+			Help: `Whether the unit is masked. If omitted, a masked unit stays masked, and enabling or starting it is an error.`},
 	}
 }
 
 // Claims returns the unit with its type.
 func (Handler) Claims(params map[string]string) []string {
-	return []string{"unit:" + restart.FullName(params["unit"])}
+	return []string{"unit:" + systemd.FullName(params["unit"])}
 }
 
 // Validate names every missing or invalid parameter.
@@ -45,25 +45,25 @@ func (Handler) Validate(params map[string]string) error {
 	return err
 }
 
-// Observe returns a leaf for each declared setting.
+// Observe returns a field for each declared setting.
 func (Handler) Observe(ctx context.Context, l handler.Request) (declared, observed drift.State, err error) {
 	w, err := read(l.Values())
 	if err != nil {
 		return nil, nil, err
 	}
-	m, err := find(l.Files)
+	m, err := detectManager(l.Files)
 	if err != nil {
 		return nil, nil, err
 	}
-	found := m.look(ctx, l, w)
+	found := m.observe(ctx, l, w)
 	for _, setting := range w.order() {
-		leaf, path := found[setting], drift.Path{setting}
+		field, path := found[setting], drift.Path{setting}
 		var to any = w.settings[setting]
-		if skip, ok := leaf.Value.(drift.Skip); ok {
+		if skip, ok := field.Value.(drift.Skip); ok {
 			skip.Value, to = to, skip
 		} else {
-			leaf.Path = path
-			observed = append(observed, leaf)
+			field.Path = path
+			observed = append(observed, field)
 		}
 		declared = append(declared, drift.Field{Path: path, Value: to})
 	}
@@ -71,19 +71,19 @@ func (Handler) Observe(ctx context.Context, l handler.Request) (declared, observ
 }
 
 // Ensure changes one setting after another. It returns an error for a setting that cannot
-// be changed before it changes any. The engine observes the result, so Ensure looks again
+// be changed before it changes any. The engine observes the result, so Ensure checks again
 // only after a failure, and after an unmask: a mask hides the state of the unit below it.
 func (h Handler) Ensure(ctx context.Context, c handler.Call) (changed bool, err error) {
 	w, err := read(c.Values())
 	if err != nil {
 		return false, err
 	}
-	m, err := find(c.Files)
+	m, err := detectManager(c.Files)
 	if err != nil {
 		return false, err
 	}
 	l := c.Request
-	now := m.look(ctx, l, w)
+	now := m.observe(ctx, l, w)
 	l.Query = c.Run // without a cache
 	for _, setting := range w.order() {
 		if err := errors.Join(ctx.Err(), w.refusal(now)); err != nil {
@@ -92,7 +92,7 @@ func (h Handler) Ensure(ctx context.Context, c handler.Call) (changed bool, err 
 		if w.met(setting, now) {
 			continue
 		}
-		if wait := w.begun(setting, now, h.now()); wait != nil {
+		if wait := w.inProgress(setting, now, h.now()); wait != nil {
 			return changed, wait
 		}
 		before, failed := now, m.set(ctx, c, w, setting, now)
@@ -100,7 +100,7 @@ func (h Handler) Ensure(ctx context.Context, c handler.Call) (changed bool, err 
 			changed = true
 			continue
 		}
-		now = m.look(ctx, l, w)
+		now = m.observe(ctx, l, w)
 		changed = changed || failed == nil || now.differs(before)
 		if err := w.outcome(setting, now, failed, h.now()); err != nil {
 			return changed, err

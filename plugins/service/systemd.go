@@ -14,14 +14,14 @@ import (
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/core/host"
-	"github.com/tlspu/keel/core/restart"
+	"github.com/tlspu/keel/core/systemd"
 )
 
-// systemd uses the root's own systemctl, also if the root does not run: only that
+// systemdManager uses the root's own systemctl, even if the root does not run: only that
 // version knows the meaning of its [Install] sections.
-type systemd struct {
-	running bool
-	fresh   bool // it has read its unit files during this Ensure
+type systemdManager struct {
+	running  bool
+	reloaded bool // daemon-reload has run during this Ensure
 }
 
 // Where systemctl creates its symlinks: permanently, and until the next boot.
@@ -30,22 +30,22 @@ const (
 	transient  = "/run/systemd/system"
 )
 
-// passing is the value of a setting that is true only until the next boot.
-const passing = "true until the next boot"
+// runtimeOnly is the value of a setting that is true only until the next boot.
+const runtimeOnly = "true until the next boot"
 
-func (s *systemd) look(ctx context.Context, l handler.Request, w want) leaves {
+func (s *systemdManager) observe(ctx context.Context, l handler.Request, w desired) fields {
 	state, err := fileState(ctx, l, w.unit)
 	if err != nil {
 		return w.all(drift.UnknownFrom(err))
 	}
-	found, loaded := leaves{}, false
+	found, loaded := fields{}, false
 	if _, declared := w.settings[active]; declared {
 		found[active], loaded = s.active(ctx, l, w, state)
 	}
 	switch {
 	case state == "alias":
 		return w.all(drift.Unknown{Kind: drift.Unsupported, Reason: "it is an alias of another unit: name that one, which systemctl status shows"})
-	case state == "" && w.asks(masked, true): // before its installation, or after its removal
+	case state == "" && w.wants(masked, true): // before its installation, or after its removal
 		missing := w.all(false)
 		maps.Copy(missing, found) // it may still run
 		return missing
@@ -55,9 +55,9 @@ func (s *systemd) look(ctx context.Context, l handler.Request, w want) leaves {
 	found[enabled] = enabledAs(state)
 	found[masked] = drift.Field{Value: state == "masked"}
 	if state == "masked-runtime" {
-		found[masked] = drift.Field{Value: passing}
+		found[masked] = drift.Field{Value: runtimeOnly}
 	}
-	if err := foresee(l.Files, w, found); err != nil {
+	if err := noteObstacles(l.Files, w, found); err != nil {
 		return w.all(drift.UnknownFrom(err))
 	}
 	return found
@@ -69,7 +69,7 @@ func enabledAs(state string) drift.Field {
 	case "enabled":
 		return drift.Field{Value: true}
 	case "enabled-runtime":
-		return drift.Field{Value: passing}
+		return drift.Field{Value: runtimeOnly}
 	case "disabled", "linked", "linked-runtime", "masked", "masked-runtime":
 		return drift.Field{Value: false}
 	case "static":
@@ -77,21 +77,21 @@ func enabledAs(state string) drift.Field {
 	case "indirect":
 		return drift.Field{Value: false, Note: "it is indirect: name the unit or the instance that its [Install] section stands for"}
 	case "", "generated", "transient":
-		return drift.Field{Value: drift.Unknown{Kind: drift.Unsupported, Reason: "it has no unit file of its own: what made it, such as /etc/fstab or a script in /etc/init.d, decides whether it starts at boot"}}
+		return drift.Field{Value: drift.Unknown{Kind: drift.Unsupported, Reason: "the unit is generated or transient: its source, such as /etc/fstab or a script in /etc/init.d, decides whether it starts at boot"}}
 	}
-	return drift.Field{Value: drift.Unknown{Kind: drift.Malformed, Reason: "systemctl list-unit-files calls it " + state + ": see systemctl status"}}
+	return drift.Field{Value: drift.Unknown{Kind: drift.Malformed, Reason: "systemctl list-unit-files reports the state " + state + ": see systemctl status"}}
 }
 
-// foresee adds notes for what systemctl would refuse, or would change in addition.
-func foresee(files *host.View, w want, found leaves) error {
+// noteObstacles adds notes for what systemctl would refuse, or would change in addition.
+func noteObstacles(files *host.View, w desired, found fields) error {
 	note := func(setting, text string) {
-		leaf := found[setting]
-		leaf.Note = text
-		found[setting] = leaf
+		field := found[setting]
+		field.Note = text
+		found[setting] = field
 	}
-	if found[masked].Value != false && !w.asks(masked, false) {
+	if found[masked].Value != false && !w.wants(masked, false) {
 		for _, setting := range []string{enabled, active} {
-			if !w.asks(setting, true) {
+			if !w.wants(setting, true) {
 				continue // a masked unit can still run, and be stopped
 			}
 			note(setting, `it is masked, and Keel unmasks a unit only where that is declared: write masked: "false"`)
@@ -108,9 +108,9 @@ func foresee(files *host.View, w want, found leaves) error {
 		}
 	case err != nil:
 		return err
-	case w.asks(masked, true):
+	case w.wants(masked, true):
 		note(masked, own+" is in the way of the symlink that masks it: remove that file first")
-	case w.asks(enabled, false) && info.Mode().Type() == fs.ModeSymlink && found[masked].Value == false:
+	case w.wants(enabled, false) && info.Mode().Type() == fs.ModeSymlink && found[masked].Value == false:
 		note(enabled, own+" is a symlink to its unit file, which systemctl disable removes too: put the file itself there")
 	}
 	return nil
@@ -119,18 +119,9 @@ func foresee(files *host.View, w want, found leaves) error {
 // fileState returns the state of a unit file, as in systemctl list-unit-files, or "" if
 // there is none.
 func fileState(ctx context.Context, l handler.Request, unit string) (string, error) {
-	// Each unit file costs systemd a millisecond, so it lists one type only. An empty list
-	// would be an error of systemctl, but every system has basic.target.
-	argv := []string{"systemctl", "list-unit-files", "--full", "--no-legend", "--", "basic.target", "*" + path.Ext(unit)}
-	out, err := l.Query.Run(ctx, command.Cmd{Argv: argv, Query: true})
+	states, err := command.Systemd(l.Query).UnitFiles(ctx, path.Ext(unit))
 	if err != nil {
 		return "", err
-	}
-	states := map[string]string{}
-	for line := range strings.Lines(string(out)) {
-		if f := strings.Fields(line); len(f) > 1 {
-			states[f[0]] = f[1]
-		}
 	}
 	if alias, err := isAlias(l.Files, unit, states); alias || err != nil {
 		return "alias", err
@@ -187,65 +178,65 @@ func instanceState(files *host.View, unit string) (string, error) {
 	return "disabled", nil
 }
 
-// active returns the leaf for active, and whether systemd has loaded the unit.
-func (s *systemd) active(ctx context.Context, l handler.Request, w want, file string) (drift.Field, bool) {
+// active returns the field for active, and whether systemd has loaded the unit.
+func (s *systemdManager) active(ctx context.Context, l handler.Request, w desired, file string) (drift.Field, bool) {
 	if !s.running {
 		return drift.Field{Value: drift.Skip{Reason: stopped}}, false
 	}
-	units, err := restart.Show(ctx, l.Query, "ActiveState", "*"+path.Ext(w.unit))
+	units, err := command.Systemd(l.Query).Show(ctx, "ActiveState", "*"+path.Ext(w.unit))
 	if err != nil {
-		return drift.Field{Value: drift.UnknownFrom(err)}, false
+		return drift.Field{Value: drift.UnknownFrom(systemd.WithHint(err, systemd.ExecModeHint))}, false
 	}
 	unit, loaded := units[w.unit]
-	leaf := drift.Field{Value: false}
+	field := drift.Field{Value: false}
 	switch state := unit["ActiveState"]; state {
 	case "active", "reloading", "refreshing":
-		leaf.Value = true
+		field.Value = true
 	case "failed":
-		leaf.Display = "failed, see journalctl -u " + w.unit
+		field.Display = "failed, see journalctl -u " + w.unit
 	case "inactive", "":
 	default:
-		leaf.Value = state // starting or stopping
+		field.Value = state // starting or stopping
 	}
-	if leaf.Value != false || !w.asks(active, true) || !loaded && file == "" {
-		return leaf, loaded
+	if field.Value != false || !w.wants(active, true) || !loaded && file == "" {
+		return field, loaded
 	}
 	// Only needed for a unit that must be started.
-	switch units, err := restart.Show(ctx, l.Query, "Type,RemainAfterExit", w.unit); {
+	switch units, err := command.Systemd(l.Query).Show(ctx, "Type,RemainAfterExit", w.unit); {
 	case err != nil:
-		leaf.Value = drift.UnknownFrom(err)
+		field.Value = drift.UnknownFrom(err)
 	case units[w.unit]["Type"] == "oneshot" && units[w.unit]["RemainAfterExit"] == "no":
-		leaf.Note = "it is a oneshot, which ends when its work is done: leave active out, or set RemainAfterExit=yes in the unit"
+		field.Note = "a oneshot unit does not stay active: omit active, or set RemainAfterExit=yes in the unit"
 	}
-	return leaf, loaded
+	return field, loaded
 }
 
-// unitTime is longer than systemd's default timeout for starting or stopping a unit.
-const unitTime = 2 * time.Minute
+// unitTimeout is longer than systemd's default timeout for starting or stopping a unit.
+const unitTimeout = 2 * time.Minute
 
-// set runs one command, of which each that changes symlinks also makes systemd read its
-// unit files. Before a start that happens in any case, so that the unit starts with its
-// current files.
-func (s *systemd) set(ctx context.Context, c handler.Call, w want, setting string, now leaves) error {
+// set runs the systemctl verb for one setting. It runs daemon-reload before a start,
+// unless an earlier verb did, so that the unit starts with its current files.
+func (s *systemdManager) set(ctx context.Context, c handler.Call, w desired, setting string, now fields) error {
 	verbs := map[string]map[bool]string{
 		enabled: {true: "enable", false: "disable"},
 		masked:  {true: "mask", false: "unmask"},
 		active:  {true: "start", false: "stop"},
 	}
 	to := w.settings[setting]
-	argv := []string{"systemctl", verbs[setting][to]}
+	client := command.Systemd(c.Run).WithTimeout(unitTimeout)
+	var flags []string
 	switch {
-	case w.asks(active, true) && setting == active && !s.fresh:
-		if _, err := c.Run.Run(ctx, command.Cmd{Argv: []string{"systemctl", "daemon-reload"}, Timeout: unitTime}); err != nil {
+	case w.wants(active, true) && setting == active && !s.reloaded:
+		if err := client.DaemonReload(ctx); err != nil {
 			return err
 		}
 	case setting == active:
-	case !to && now[setting].Value == passing:
-		argv = append(argv, "--runtime")
-	case w.asks(masked, true) && setting == enabled:
-		argv = append(argv, "--no-reload") // the mask that follows does it
+	case !to && now[setting].Value == runtimeOnly:
+		flags = append(flags, "--runtime")
+	case w.wants(masked, true) && setting == enabled:
+		flags = append(flags, "--no-reload") // the mask that follows does it
 	}
-	_, err := c.Run.Run(ctx, command.Cmd{Argv: append(argv, "--", w.unit), Timeout: unitTime})
-	s.fresh = err == nil
+	err := client.Do(ctx, verbs[setting][to], w.unit, flags...)
+	s.reloaded = err == nil
 	return err
 }

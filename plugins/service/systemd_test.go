@@ -56,7 +56,7 @@ func TestSystemd_recorded(t *testing.T) {
 // Every state that systemctl has now is handled; an unknown one is not guessed.
 func TestEnabledAs(t *testing.T) {
 	for state, want := range map[string]any{
-		"enabled": true, "enabled-runtime": passing, "disabled": false, "linked": false, "linked-runtime": false,
+		"enabled": true, "enabled-runtime": runtimeOnly, "disabled": false, "linked": false, "linked-runtime": false,
 		"masked": false, "masked-runtime": false, "static": false, "indirect": false,
 		"generated": "made it", "transient": "made it", "bad": "calls it bad", "new": "calls it new",
 	} {

@@ -27,7 +27,7 @@ func parseKeys(text string) ([]accounts.Key, error) {
 		case !ok || !k.Complete():
 			return keys, fmt.Errorf("line %d is not a public key: copy the whole line from a file such as id_ed25519.pub", n)
 		case slices.ContainsFunc(keys, func(o accounts.Key) bool { return o.Kind == k.Kind && o.Blob == k.Blob }):
-			return keys, fmt.Errorf("line %d has a key of an earlier line: remove one of them", n)
+			return keys, fmt.Errorf("line %d repeats an earlier key: remove one of them", n)
 		}
 		keys = append(keys, k)
 	}
@@ -39,7 +39,7 @@ func blank(line string) bool {
 	return line == "" || line[0] == '#'
 }
 
-// show returns the value of the leaf for declared keys.
+// show returns the value of the field for declared keys.
 func show(keys []accounts.Key, sensitive bool) any {
 	lines, names := "", []string{}
 	for _, k := range keys {
@@ -95,7 +95,7 @@ const (
 	fileMode fs.FileMode = 0o600
 	dirMode  fs.FileMode = 0o700
 
-	// strict is the value of the leaf strictModes if sshd accepts the file.
+	// strict is the value of the field strictModes if sshd accepts the file.
 	strict = "as sshd requires"
 )
 
@@ -132,9 +132,9 @@ func readKeys(files *host.View, entry []string, want []accounts.Key) (k keyFile)
 		return k
 	}
 	k.next, k.found = merge(string(text), want)
-	other, unread := files.Read(k.path+"2", maxKeys)
+	other, readErr := files.Read(k.path+"2", maxKeys)
 	_, others := merge(string(other), nil)
-	if unread != nil && !host.IsMissing(unread) { // the user must not stop Keel with it
+	if readErr != nil && !host.IsMissing(readErr) { // the user must not stop Keel with it
 		others = []string{"authorized_keys2, which Keel cannot read"}
 	}
 	if len(others) > 0 {

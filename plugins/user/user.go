@@ -28,19 +28,19 @@ func (Handler) Name() string { return "user" }
 func (Handler) Params() []handler.Param {
 	return []handler.Param{
 		{Name: "name", Kind: "string", Required: true,
-			Help: `The name to log in with.`},
+			Help: `The login name.`},
 		{Name: "uid", Kind: "int",
-			Help: `The user's number. Left out, a new user gets the next free one.`},
+			Help: `The UID. If omitted, a new user gets the next free one.`},
 		{Name: "group", Kind: "string",
-			Help: `The primary group, by name or number. Left out, a new user gets a group of the same name.`},
+			Help: `The primary group, by name or number. If omitted, a new user gets a group of the same name.`},
 		{Name: "groups", Kind: "list",
-			Help: `All other groups, with commas between them, as in "sudo,adm". Others are taken away, and "" means none. Left out, they are not managed.`},
+			Help: `Comma-separated supplementary groups, as in "sudo,adm". Others are removed, and "" means none. If omitted, they are not managed.`},
 		{Name: "shell", Kind: "path",
-			Help: `The login shell. Left out, a new user gets the default of useradd.`},
+			Help: `The login shell. If omitted, a new user gets the default of useradd.`},
 		{Name: "home", Kind: "path",
-			Help: `The home directory, which is created with a new user. Left out, it is the default of useradd.`},
+			Help: `The home directory, which is created with a new user. If omitted, it is the default of useradd.`},
 		{Name: "authorizedKeys", Kind: "text",
-			Help: `The SSH keys that can log in as the user, one a line, as in authorized_keys. Others are removed, and "" means none. Left out, they are not managed.`},
+			Help: `The SSH keys that can log in as the user, one per line, as in authorized_keys. Others are removed, and "" means none. If omitted, they are not managed.`},
 		{Name: "ensure", Kind: "enum:present|absent", Default: "present",
 			Help: `Whether the user exists. With absent the home directory stays.`},
 	}
@@ -63,8 +63,8 @@ func (Handler) Validate(params map[string]string) error {
 	return err
 }
 
-// want is the declared state. Empty or nil: not declared.
-type want struct {
+// desired is the declared state. Empty or nil: not declared.
+type desired struct {
 	name, group, shell, home string
 	uid                      *int
 	groups                   *[]string // sorted
@@ -74,8 +74,8 @@ type want struct {
 
 var userName = regexp.MustCompile(`^[A-Za-z_][A-Za-z0-9_.-]{0,31}$`)
 
-func read(v *handler.Values) (want, error) {
-	w := want{absent: v.Absent()}
+func read(v *handler.Values) (desired, error) {
+	w := desired{absent: v.Absent()}
 	text := func(key string, valid func(string) bool, hint string) string {
 		value, ok := v.Get(key)
 		if ok && !valid(value) {
@@ -91,7 +91,7 @@ func read(v *handler.Values) (want, error) {
 	if value, ok := v.Get("uid"); ok {
 		uid, err := accounts.Number(value)
 		if w.uid = &uid; err != nil {
-			v.Fail("uid", "%s is not the number of a user: write digits, as in \"1200\"", v.Show(value))
+			v.Fail("uid", "%s is not a UID: write digits, as in \"1200\"", v.Show(value))
 		}
 	}
 	w.group = text("group", isGroup, "name one group")
@@ -117,7 +117,7 @@ func read(v *handler.Values) (want, error) {
 	if w.absent {
 		for _, key := range []string{"uid", "group", "groups", "shell", "home", "authorizedKeys"} {
 			if _, ok := v.Params[key]; ok {
-				v.Fail(key, "a user that is absent has none: remove %s, or write ensure: present", key)
+				v.Fail(key, "not allowed for an absent user: remove %s, or write ensure: present", key)
 			}
 		}
 		if w.name == "root" {
@@ -127,13 +127,13 @@ func read(v *handler.Values) (want, error) {
 	return w, v.Err()
 }
 
-// Observe returns the leaf "user", and one for each declared property.
+// Observe returns the field "user", and one for each declared property.
 func (Handler) Observe(ctx context.Context, l handler.Request) (declared, observed drift.State, err error) {
 	w, err := read(l.Values())
 	if err := cmp.Or(err, ctx.Err()); err != nil {
 		return nil, nil, err
 	}
-	o, err := w.look(ctx, l)
+	o, err := w.observe(ctx, l)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -169,7 +169,7 @@ func (Handler) Ensure(ctx context.Context, c handler.Call) (changed bool, err er
 	if err := cmp.Or(err, ctx.Err()); err != nil {
 		return false, err
 	}
-	before, err := w.look(ctx, c.Request)
+	before, err := w.observe(ctx, c.Request)
 	if err != nil {
 		return false, err
 	}
@@ -178,9 +178,9 @@ func (Handler) Ensure(ctx context.Context, c handler.Call) (changed bool, err er
 		return false, err
 	}
 	now := before
-	if before.half != nil {
-		if before.half[noteField] == homeless && begun(c.Files, before.half) {
-			changed, err = c.Tree.Remove(before.half[homeField])
+	if before.partial != nil {
+		if before.partial[noteField] == homeless && homeIncomplete(c.Files, before.partial) {
+			changed, err = c.Tree.Remove(before.partial[homeField])
 		}
 		if err == nil {
 			err = transaction(ctx, c, "userdel", "--", w.name)
@@ -188,10 +188,10 @@ func (Handler) Ensure(ctx context.Context, c handler.Call) (changed bool, err er
 		if err != nil {
 			return changed, err
 		}
-		if now, err = w.look(ctx, c.Request); err != nil {
+		if now, err = w.observe(ctx, c.Request); err != nil {
 			return true, err
 		}
-		now.half = before.half
+		now.partial = before.partial
 	}
 	if argv := w.command(now, report); argv != nil {
 		failed := transaction(ctx, c, argv...)
@@ -203,10 +203,10 @@ func (Handler) Ensure(ctx context.Context, c handler.Call) (changed bool, err er
 				failed = fmt.Errorf("%w; remove the user without a home: %w", failed, err)
 			}
 		}
-		if now, err = w.look(ctx, c.Request); err != nil {
+		if now, err = w.observe(ctx, c.Request); err != nil {
 			return failed == nil, cmp.Or(failed, err)
 		}
-		changed = !slices.Equal(slices.Concat(now.entry, now.half), slices.Concat(before.entry, before.half)) || !slices.Equal(now.member, before.member)
+		changed = !slices.Equal(slices.Concat(now.entry, now.partial), slices.Concat(before.entry, before.partial)) || !slices.Equal(now.member, before.member)
 		if failed != nil || w.absent {
 			return changed, failed
 		}
@@ -222,7 +222,7 @@ func (Handler) Ensure(ctx context.Context, c handler.Call) (changed bool, err er
 }
 
 // command returns the command that makes the user as declared, or nil.
-func (w want) command(is *look, report drift.Report) []string {
+func (w desired) command(is *observation, report drift.Report) []string {
 	if w.absent {
 		return []string{"userdel", "--", w.name}
 	}
@@ -239,16 +239,16 @@ func (w want) command(is *look, report drift.Report) []string {
 	if is.joins {
 		argv = append(argv, "-g", w.name)
 	}
-	if is.half != nil && w.uid == nil {
-		argv = append(argv, "-u", is.half[uidField]) // files in its home have that owner
+	if is.partial != nil && w.uid == nil {
+		argv = append(argv, "-u", is.partial[uidField]) // files in its home have that owner
 	}
-	for _, option := range []struct{ leaf, flag, value string }{
+	for _, option := range []struct{ field, flag, value string }{
 		{"uid", "-u", ""}, {"group", "-g", w.group}, {"groups", "-G", ""}, {"shell", "-s", w.shell}, {"home", "-d", w.home},
 	} {
-		if f, _ := report.At(drift.Path{option.leaf}); f.Verdict != drift.Drift {
+		if f, _ := report.At(drift.Path{option.field}); f.Verdict != drift.Drift {
 			continue
 		}
-		switch option.leaf {
+		switch option.field {
 		case "uid":
 			option.value = fmt.Sprint(*w.uid)
 		case "groups":

@@ -177,8 +177,8 @@ func TestEnsure_refuses(t *testing.T) {
 		want   string
 	}{
 		{"a uid that is taken", with("eve", "uid", "1000"), "uid: it belongs to user bob"},
-		{"another uid", with("bob", "uid", "1001"), "uid: the number of a user that exists is not changed"},
-		{"another home", with("bob", "home", "/srv/bob"), "home: the home of a user that exists is not moved"},
+		{"another uid", with("bob", "uid", "1001"), "uid: the UID of an existing user is not changed, because files would keep the old one: declare the current UID"},
+		{"another home", with("bob", "home", "/srv/bob"), "home: the home of an existing user is not moved"},
 		{"an unknown group", with("eve", "groups", "wheel"), "groups: wheel is no group in /etc/group"},
 		{"a group of the system with its name", with("adm"), "user: the system has a group adm: declare the primary group"},
 		{"an unknown primary group", with("eve", "group", "wheel"), "group: wheel is no group in /etc/group"},
@@ -216,7 +216,7 @@ func TestEnsure_leavesNoUserWithoutHome(t *testing.T) {
 }
 
 // A killed useradd leaves a user without home. The next run creates it, and keeps what
-// belongs to somebody else.
+// belongs to someone else.
 func TestEnsure_continuesAfterAKill(t *testing.T) {
 	parts.Need(t, "root")
 	for _, c := range []struct {

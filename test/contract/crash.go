@@ -28,7 +28,7 @@ type Crashes struct {
 	Run func(ctx context.Context, dir string, hook drift.Hook) drift.Result
 	// Check checks the machine after a killed run, a complete one and one more.
 	Check func(t testing.TB, dir string)
-	// Steps says that Run does nothing between two steps. Then it is killed once there, not
+	// Steps reports that Run does nothing between two steps. Then it is killed once there, not
 	// twice.
 	Steps bool
 }

@@ -41,7 +41,7 @@ type Good struct {
 	Params map[string]string
 	// Setup prepares the empty machine before the first Ensure; nil leaves it empty.
 	Setup func(t testing.TB, root string)
-	// Met says that after Setup nothing is left to do: the first Ensure also returns
+	// Met reports that after Setup nothing is left to do: the first Ensure also returns
 	// false.
 	Met bool
 	// Sensitive marks the calls as sensitive.

@@ -57,7 +57,7 @@ func judgeTool(params map[string]string) error {
 	return nil
 }
 
-// has asks the machine. Only exit code 1 means that the tool is not installed.
+// has queries the machine. Only exit code 1 means that the tool is not installed.
 func has(ctx context.Context, run command.Runner, name string) (bool, error) {
 	_, err := run.Run(ctx, command.Cmd{Argv: []string{"has", name}, Query: true})
 	exit := new(command.ExitError)

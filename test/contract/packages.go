@@ -62,7 +62,7 @@ func PackageManager(t *testing.T, p Packages) {
 		{name: "the latest again", params: params{"ensure": "latest"}, same: true, lists: true},
 		{name: "release again", params: params{"hold": "false"}, want: state{three, false}, lists: true},
 		{name: "no such package", params: params{"name": "keel-nothing"}, wantErr: "have no package keel-nothing"},
-		{name: "a virtual name", params: params{"name": "keel-virtual"}, wantErr: "keel-virtual is no package, but a name for others: use one of keel-tool"},
+		{name: "a virtual name", params: params{"name": "keel-virtual"}, wantErr: "keel-virtual is a virtual package: use one of keel-tool"},
 		{name: "what conflicts with another", params: params{"name": "keel-rival"}, wantErr: "keel-tool"},
 		{name: "what needs another", params: params{"name": "keel-user"}, want: state{one, false}},
 		{name: "remove what is needed", params: params{"ensure": "absent"}, wantErr: "keel-user"},

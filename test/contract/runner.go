@@ -12,7 +12,7 @@ import (
 )
 
 // Runner runs the contract of command.Runner. made is called once for each case, with
-// its commands and the answers of a real machine; a Runner that executes commands
+// its commands and the results of a real machine; a Runner that executes commands
 // ignores them. The commands are queries available on every Unix.
 func Runner(t *testing.T, made func(t *testing.T, script []recorded.Exchange) command.Runner) {
 	query := func(argv ...string) command.Cmd { return command.Cmd{Argv: argv, Query: true} }

@@ -30,7 +30,7 @@ type Systemd struct {
 // A SystemdUnit is a unit of Systemd.
 type SystemdUnit struct {
 	Type      string // simple, or oneshot
-	Forgotten bool   // no unit refers to the oneshot: it is unloaded after it has ended
+	Forgotten bool   // no unit refers to the oneshot: it is unloaded after it has exited
 	Fails     int    // number of next starts that fail
 	Reloads   bool   // it can be reloaded
 	Masked    bool
@@ -43,7 +43,7 @@ type SystemdUnit struct {
 // SystemdState is the stored state of a Systemd.
 type SystemdState struct {
 	Units  map[string]*SystemdUnit
-	Chroot bool     // answers like systemctl in a chroot
+	Chroot bool     // responds like systemctl in a chroot
 	Log    []string // commands that changed something, such as "restart a.service", and notes
 	Starts int
 	Loads  int // how often it has read its unit files
@@ -84,7 +84,7 @@ func (s Systemd) Log(t testing.TB) (log []string) {
 	return log
 }
 
-// Run answers like systemctl.
+// Run responds like systemctl.
 func (s Systemd) Run(ctx context.Context, c command.Cmd) (out []byte, err error) {
 	if err := ctx.Err(); err != nil {
 		return nil, fmt.Errorf("run %s: %w", c, err)
@@ -232,7 +232,7 @@ func (d *SystemdState) start(u *SystemdUnit) {
 	}
 }
 
-// change stores the changes that f makes, also if f fails. Processes and goroutines take
+// change stores the changes that f makes, even if f fails. Processes and goroutines take
 // turns.
 func (s Systemd) change(f func(d *SystemdState) error) (err error) {
 	name := filepath.Join(s.Dir, "systemd.json")

@@ -23,7 +23,7 @@ type Targets struct {
 	// New returns the targets with a Runner that refuses all commands except queries.
 	// It is called several times, and its results must not share state.
 	New func(t testing.TB, run command.Runner) []drift.Target
-	// Run answers the targets' queries; nil if they run no commands.
+	// Run responds the targets' queries; nil if they run no commands.
 	Run command.Runner
 	// Root is the directory of the observed machine; empty: none.
 	Root string
@@ -41,7 +41,7 @@ const soon = 10 * time.Second
 
 // Target runs the contract of targets: observing changes nothing, returns the same
 // result twice and concurrently, uses only legal values, and never treats a missing
-// answer as an answer.
+// answer as a response.
 func Target(t *testing.T, c Targets) {
 	t.Helper()
 	run := &queries{next: c.Run}
@@ -194,8 +194,8 @@ func targetCancelled(t *testing.T, ts []drift.Target) {
 	}
 }
 
-// targetSilence removes the answer for each observed path, one at a time. The declared
-// leaves there must become unknown, neither same nor drift.
+// targetSilence removes the result for each observed path, one at a time. The declared fields
+// there must become unknown, neither same nor drift.
 func targetSilence(t *testing.T, ts []drift.Target) {
 	for _, x := range ts {
 		declared, observed := observe(t, x)

@@ -113,7 +113,7 @@ func brokenTargets() []broken {
 }
 
 // TestTarget_catches runs the suite in a separate process on targets that break one
-// rule each, to prove that it can fail.
+// rule each, to verify that it can fail.
 func TestTarget_catches(t *testing.T) {
 	for _, b := range brokenTargets() {
 		t.Run(b.name, func(t *testing.T) {

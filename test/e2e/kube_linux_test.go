@@ -300,7 +300,7 @@ func (a *agent) wait() error {
 	}
 	err := a.process.Signal(syscall.SIGQUIT) // makes it print its goroutines
 	<-a.process.Ended()
-	return errors.Join(fmt.Errorf("it did not end within %s", endTime), err)
+	return errors.Join(fmt.Errorf("timed out after %s", endTime), err)
 }
 
 // buffer may be read while a process writes to it.

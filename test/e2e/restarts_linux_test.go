@@ -58,7 +58,7 @@ func TestApply_restarts(t *testing.T) {
 			says: "stopped.service is not running, so it is not restarted",
 		},
 		{
-			name:    "a failed unit is restarted",
+			name:    "a failed unthe restart will be retried",
 			units:   map[string]string{"failed.service": "[Service]\nExecStartPre=test -e /run/cured\n" + strings.TrimPrefix(logged, "[Service]\n")},
 			prepare: "! systemctl start failed.service; touch /run/cured", services: "failed.service",
 			starts: "failed.service", states: map[string]string{"failed.service": "active"},
@@ -76,7 +76,7 @@ func TestApply_restarts(t *testing.T) {
 			},
 			running: "condition.service execcondition.service", services: "condition.service, execcondition.service",
 			states: map[string]string{"condition.service": "inactive", "execcondition.service": "inactive"},
-			says:   "condition.service does not run after its restart",
+			says:   "condition.service is inactive after its restart: a start condition was not met, or it exited",
 		},
 		{
 			name:  "a masked unit",

@@ -1,5 +1,5 @@
-// Package parts checks for what tests need besides Go: uid 0, strace, a Debian root. If
-// a part is missing, it skips the test and says how to get it. With CI=true it fails
+// Package parts checks for what tests need besides Go: root, strace, a Debian root. If
+// a part is missing, it skips the test and describes how to get it. With CI=true it fails
 // the test instead, so that a skip never looks like a success.
 package parts
 
@@ -14,7 +14,7 @@ import (
 )
 
 // Need skips t, or fails it if CI=true, unless every named part exists. A name is
-// "root" (uid 0), "debian-root", "packages-root", "services-root" and "zfs-fuse" (see Dir),
+// "root" (root), "debian-root", "packages-root", "services-root" and "zfs-fuse" (see Dir),
 // "cgroup2" and "mounted root" (mounts of this process), "/dev/fuse", a command that Path
 // knows, or a command on PATH.
 func Need(t testing.TB, names ...string) {
@@ -34,7 +34,7 @@ func Need(t testing.TB, names ...string) {
 func logRoot(t testing.TB, name string) { t.Log("uses " + name) }
 
 // Missing skips t, or fails it if CI=true, because of a part that only the test itself
-// can check. how says how to get it.
+// can check. how describes how to get it.
 func Missing(t testing.TB, name, how string) {
 	t.Helper()
 	if os.Getenv("CI") == "true" {

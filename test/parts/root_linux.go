@@ -8,7 +8,7 @@ import (
 )
 
 // Debian returns a writable Debian root for a test: an overlay over the shared one, for
-// the duration of the test. It needs uid 0.
+// the duration of the test. It needs root.
 func Debian(t testing.TB) string { return overlay(t, "debian-root") }
 
 // Packages returns a new root with rpm, dnf, zypper and pacman as Debian ships them.

@@ -11,7 +11,7 @@ import (
 	"testing"
 )
 
-// A rule says what packages of this repository may import. Import paths of own packages
+// A rule describes what packages of this repository may import. Import paths of own packages
 // are relative to the module.
 type rule struct {
 	name   string

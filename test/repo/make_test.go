@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-// Without Go, make says so and where to get it. Targets without Go still work.
+// Without Go, make reports it and where to get it. Targets without Go still work.
 func TestMake_saysThatGoIsMissing(t *testing.T) {
 	bin := t.TempDir()
 	for _, tool := range []string{"sh", "git", "sed", "awk", "cat", "cksum", "tr"} {

@@ -37,7 +37,7 @@ func (r *Supervisor) Trim(ctx context.Context) error {
 			continue
 		}
 		if err == nil {
-			err = r.files.Cut(ctx, file, file+".1", maxOutput)
+			err = r.files.Rotate(ctx, file, file+".1", maxOutput)
 		}
 		if err != nil {
 			errs = append(errs, fmt.Errorf("output of %s: %w", name, err))

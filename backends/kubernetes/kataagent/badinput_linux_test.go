@@ -121,9 +121,9 @@ func TestTarget_oddHosts(t *testing.T) {
 		{"the file is a pipe", "", func(t *testing.T, w world) { must(t, syscall.Mkfifo(w.path(), 0o644)) },
 			"/etc/k0s/containerd.d/kata.toml is a named pipe, not a regular file: remove it"},
 		{"the file is a symlink", "", func(t *testing.T, w world) { link(t, w, w.path()) },
-			"/etc/k0s/containerd.d/kata.toml is a symlink, and none is allowed here: remove it"},
+			"/etc/k0s/containerd.d/kata.toml is a symlink, which is not allowed here: remove it"},
 		{"its directory is a symlink", "", func(t *testing.T, w world) { link(t, w, filepath.Dir(w.path())) },
-			"/etc/k0s/containerd.d is a symlink, and none is allowed here: remove it"},
+			"/etc/k0s/containerd.d is a symlink, which is not allowed here: remove it"},
 		{"its directory is a file", "", func(t *testing.T, w world) {
 			must(t, os.Remove(filepath.Dir(w.path())))
 			must(t, os.WriteFile(filepath.Dir(w.path()), nil, 0o644))

@@ -38,7 +38,7 @@ type file struct {
 
 func readFile(tree *host.Tree) (file, error) {
 	if links := tree.Symlinks(name); len(links) > 0 {
-		return file{}, fmt.Errorf("%s%s is a symlink, and none is allowed here: remove it", directory, links[0])
+		return file{}, fmt.Errorf("%s%s is a symlink, which is not allowed here: remove it", directory, links[0])
 	}
 	info, content, err := tree.Load(name, false, maxContent)
 	switch {

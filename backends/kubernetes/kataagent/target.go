@@ -260,9 +260,9 @@ func (t *target) begin(ctx context.Context) (bool, error) {
 func (t *target) restart(unit string) func(context.Context) (bool, error) {
 	return func(ctx context.Context) (bool, error) {
 		p := restart.Pending{
-			Journal: &journal{t, unit}, Run: t.run, Note: t.note, Plain: true, Last: t.want.release,
-			Unlist: "correct restartService in the KataConfig, or in the Node's annotation " + kata.RefAnnotation,
-			Reach:  "run the agent in a privileged pod with hostPID, on a host with systemd",
+			Journal: &journal{t, unit}, Run: t.run, Note: t.note, Plain: true, Final: t.want.release,
+			RemoveHint:      "correct restartService in the KataConfig, or in the Node's annotation " + kata.RefAnnotation,
+			UnreachableHint: "run the agent in a privileged pod with hostPID, on a host with systemd",
 		}
 		err := p.Verify(ctx)
 		return err == nil, err

@@ -198,9 +198,9 @@ func TestAgent_dryRunLogsTheSteps(t *testing.T) {
 // An interrupted single pass prints a result for every NodeConfig.
 func TestRole_onceInterrupted(t *testing.T) {
 	for _, tt := range []struct{ name, services, want string }{
-		{"in its only step", "", "changed   a\nnot begun b\nnot begun c\n"},
+		{"in its only step", "", "changed   a\nnot started b\nnot started c\n"},
 		{"between its steps", "services: [a.service], ",
-			"error     a: record what must be restarted: not begun: context canceled\nnot begun b\nnot begun c\n"},
+			"error     a: record what must be restarted: not started: context canceled\nnot started b\nnot started c\n"},
 	} {
 		w := newAgentWorld(t)
 		w.settings.Once = true

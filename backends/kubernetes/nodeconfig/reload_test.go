@@ -42,10 +42,10 @@ func TestTarget_unitFileWithoutServices(t *testing.T) {
 	}
 	w.Restarts(t, "daemon-reload")
 	if diff := cmp.Diff([]string{
-		"record that systemd may have to read its unit files again",
+		"record that systemd may need a daemon-reload",
 		"ensure path:/etc/systemd/system/a.service.d/10.conf (value)",
 		"record what must be restarted",
-		"make systemd read its unit files again",
+		"reload the systemd configuration",
 	}, texts(res)); diff != "" {
 		t.Errorf("steps (-want +got):\n%s", diff)
 	}
@@ -84,7 +84,7 @@ func TestTarget_unitFileOfAnImage(t *testing.T) {
 	if res := w.ensure(t, unitDoc); res.Err != nil || !res.Changed {
 		t.Errorf("changed %t, error %v", res.Changed, res.Err)
 	}
-	want := []string{"one: systemd does not run on this root, so there is no daemon-reload: it reads its unit files when it boots"}
+	want := []string{"one: skipped daemon-reload because systemd is not running on this root"}
 	if diff := cmp.Diff(want, notes); diff != "" {
 		t.Errorf("notes (-want +got):\n%s", diff)
 	}

@@ -115,7 +115,7 @@ type pendingRestart struct {
 	Error  string   `json:"error"`
 }
 
-func shown(one restart.Listed) pendingRestart {
+func shown(one restart.Entry) pendingRestart {
 	p := pendingRestart{Name: one.Name, Phase: one.Record.Phase, Units: one.Record.Names(), Reload: one.Record.Reload, Path: one.Path}
 	if one.Err != nil {
 		p.Phase, p.Error = "broken", report.OneLine(one.Err)
@@ -185,7 +185,7 @@ func dropRestarts(ctx context.Context, env plugin.Env) (err error) {
 }
 
 // named returns the records for names, each once. A name without a record is an error.
-func named(list []restart.Listed, names []string) (chosen []restart.Listed, err error) {
+func named(list []restart.Entry, names []string) (chosen []restart.Entry, err error) {
 	var all []string
 	for _, one := range list {
 		all = append(all, one.Name)

@@ -71,7 +71,7 @@ func readKernel(files *host.View) (release, why string) {
 		return "", err.Error()
 	}
 	release = strings.TrimSuffix(string(data), "\n")
-	if err := host.Plain(release); err != nil {
+	if err := host.ValidateLine(release); err != nil {
 		return "", fmt.Sprintf("%s: %v", kernelFile, err)
 	}
 	return release, ""

@@ -62,7 +62,7 @@ func hostname(files *host.View) string {
 func oneWord(files *host.View, path string) string {
 	data, err := files.Read(path, maxKernel)
 	text := strings.Trim(string(data), " \t\r\n")
-	if err != nil || host.Plain(text) != nil || strings.ContainsAny(text, " #") {
+	if err != nil || host.ValidateLine(text) != nil || strings.ContainsAny(text, " #") {
 		return ""
 	}
 	return text

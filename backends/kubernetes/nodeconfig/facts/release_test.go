@@ -90,7 +90,7 @@ func TestFromHost_kernel(t *testing.T) {
 			".Kernel.Release is not known: /proc/sys/kernel/osrelease is not there: is /proc mounted below the root?"},
 		{"empty", map[string]string{"proc/sys/kernel/osrelease": "\n"}, ".Kernel.Release is not known: /proc/sys/kernel/osrelease: is empty"},
 		{"not for people", map[string]string{"proc/sys/kernel/osrelease": "6\x1b[2J\n"},
-			".Kernel.Release is not known: /proc/sys/kernel/osrelease: holds what cannot be printed"},
+			".Kernel.Release is not known: /proc/sys/kernel/osrelease: contains unprintable characters"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			if got := got(FromHost(root(t, tt.files)), "Kernel.Release")["Kernel.Release"]; got != tt.want {
@@ -121,14 +121,14 @@ func TestParseRelease(t *testing.T) {
 		{"other scripts", `NAME="Čajová"`, "Čajová"},
 		{"no closing quote", `NAME="Debian`, ".OS.Name is not known: line 1 of " + f + ": the closing quote is missing"},
 		{"a closing quote that is escaped", `NAME="Debian\"`, ".OS.Name is not known: line 1 of " + f + ": the closing quote is missing"},
-		{"joined quotes", `NAME="a"'b'`, ".OS.Name is not known: line 1 of " + f + ": something follows the closing quote"},
-		{"a comment behind", `NAME="a" # b`, ".OS.Name is not known: line 1 of " + f + ": something follows the closing quote"},
+		{"joined quotes", `NAME="a"'b'`, ".OS.Name is not known: line 1 of " + f + ": unexpected text after the closing quote"},
+		{"a comment behind", `NAME="a" # b`, ".OS.Name is not known: line 1 of " + f + ": unexpected text after the closing quote"},
 		{"a space without quotes", `NAME=a b`, `.OS.Name is not known: line 1 of ` + f + `: ' ' must be escaped, or the value put in quotes`},
 		{"another variable", `NAME="$ID"`, `.OS.Name is not known: line 1 of ` + f + `: '$' must be escaped, or the value put in quotes`},
 		{"a command", "NAME=`id`", ".OS.Name is not known: line 1 of " + f + ": '`' must be escaped, or the value put in quotes"},
 		{"a backslash at the end", `NAME=a\`, ".OS.Name is not known: line 1 of " + f + ": ends with a backslash"},
-		{"an escape sequence", "NAME=\"\x1b[2J\"", ".OS.Name is not known: line 1 of " + f + ": holds what cannot be printed"},
-		{"no UTF-8", "NAME=\"\xff\"", ".OS.Name is not known: line 1 of " + f + ": holds what cannot be printed"},
+		{"an escape sequence", "NAME=\"\x1b[2J\"", ".OS.Name is not known: line 1 of " + f + ": contains unprintable characters"},
+		{"no UTF-8", "NAME=\"\xff\"", ".OS.Name is not known: line 1 of " + f + ": contains unprintable characters"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			f := FromHost(root(t, map[string]string{"etc/os-release": tt.line}))

@@ -18,7 +18,7 @@ func (f runFunc) Run(ctx context.Context, c command.Cmd) ([]byte, error) { retur
 
 func query(argv ...string) command.Cmd { return command.Cmd{Argv: argv, Query: true} }
 
-// counting answers each command with the number of commands before it.
+// counting responds each command with the number of commands before it.
 type counting struct {
 	mu sync.Mutex
 	n  int
@@ -34,7 +34,7 @@ func (r *counting) Run(_ context.Context, c command.Cmd) ([]byte, error) {
 	return fmt.Appendf(nil, "%d", r.n), nil
 }
 
-func TestPass_remembers(t *testing.T) {
+func TestCache_remembers(t *testing.T) {
 	write := command.Cmd{Argv: []string{"write"}}
 	failedWrite := command.Cmd{Argv: []string{"fail"}}
 	tests := []struct {
@@ -67,7 +67,7 @@ func TestPass_remembers(t *testing.T) {
 	}
 }
 
-func TestPass_forgets(t *testing.T) {
+func TestCache_forgets(t *testing.T) {
 	p := command.NewCache(new(counting))
 	first, _ := p.Run(t.Context(), query("a"))
 	first[0] = 'x' // callers may modify their copy
@@ -80,7 +80,7 @@ func TestPass_forgets(t *testing.T) {
 	}
 }
 
-func TestPass_doesNotRememberErrors(t *testing.T) {
+func TestCache_doesNotRememberErrors(t *testing.T) {
 	p := command.NewCache(new(counting))
 	for want := 1; want <= 2; want++ {
 		_, err := p.Run(t.Context(), query("fail"))
@@ -91,7 +91,7 @@ func TestPass_doesNotRememberErrors(t *testing.T) {
 	}
 }
 
-func TestPass_asksOnceInFlight(t *testing.T) {
+func TestCache_asksOnceInFlight(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		next, release := new(counting), make(chan struct{})
 		p := command.NewCache(runFunc(func(ctx context.Context, c command.Cmd) ([]byte, error) {
@@ -112,7 +112,7 @@ func TestPass_asksOnceInFlight(t *testing.T) {
 	})
 }
 
-func TestPass_cancelOfTheFirstCaller(t *testing.T) {
+func TestCache_cancelOfTheFirstCaller(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		release := make(chan struct{})
 		p := command.NewCache(runFunc(func(ctx context.Context, _ command.Cmd) ([]byte, error) {
@@ -140,7 +140,7 @@ func TestPass_cancelOfTheFirstCaller(t *testing.T) {
 	})
 }
 
-func TestPass_cancelOfTheLastCallerEndsTheQuery(t *testing.T) {
+func TestCache_cancelOfTheLastCallerEndsTheQuery(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ended := 0
 		p := command.NewCache(runFunc(func(ctx context.Context, _ command.Cmd) ([]byte, error) {
@@ -165,7 +165,7 @@ func TestPass_cancelOfTheLastCallerEndsTheQuery(t *testing.T) {
 	})
 }
 
-func TestPass_answerAskedBeforeAWriteIsNotRemembered(t *testing.T) {
+func TestCache_answerAskedBeforeAWriteIsNotRemembered(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		next, release := new(counting), make(chan struct{})
 		p := command.NewCache(runFunc(func(ctx context.Context, c command.Cmd) ([]byte, error) {

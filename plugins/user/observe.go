@@ -13,18 +13,18 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-// look is what a machine's files say about a user.
-type look struct {
+// observation is the observed state of a user.
+type observation struct {
 	declared, observed drift.State
 	entry              []string // of /etc/passwd; nil: there is no such user
-	half               []string // instead of entry, for a user that must be created again
+	partial            []string // instead of entry, for a user that must be created again
 	found              bool     // the declared home exists
-	joins              bool     // a group of its name, which an earlier user may have left
+	joins              bool     // a group with the user's name already exists
 	member             []string // of these groups, sorted
 	keys               keyFile
 }
 
-func (o *look) leaf(name string, declared, observed any, note string) {
+func (o *observation) field(name string, declared, observed any, note string) {
 	path := drift.Path{name}
 	o.declared = append(o.declared, drift.Field{Path: path, Value: declared})
 	o.observed = append(o.observed, drift.Field{Path: path, Value: observed, Note: note})
@@ -39,8 +39,8 @@ const (
 	shellField = 6
 )
 
-// look reads the user. An unreadable list of users or groups is an error.
-func (w want) look(ctx context.Context, l handler.Request) (*look, error) {
+// observe reads the user. An unreadable list of users or groups is an error.
+func (w desired) observe(ctx context.Context, l handler.Request) (*observation, error) {
 	if err := l.CheckIdle(ctx, unit); err != nil {
 		return nil, err
 	}
@@ -52,7 +52,7 @@ func (w want) look(ctx context.Context, l handler.Request) (*look, error) {
 	if err != nil {
 		return nil, err
 	}
-	o := &look{}
+	o := &observation{}
 	for entry := range users.Entries() {
 		if entry[0] == w.name && o.entry == nil {
 			o.entry = entry
@@ -75,13 +75,13 @@ func (w want) look(ctx context.Context, l handler.Request) (*look, error) {
 	}
 	if o.entry != nil && strings.HasPrefix(o.entry[noteField], unfinished) && !w.absent {
 		name = w.name + ", not finished"
-		o.entry, o.half = nil, o.entry
+		o.entry, o.partial = nil, o.entry
 	}
 	if w.absent {
-		o.leaf("user", nil, name, "")
+		o.field("user", nil, name, "")
 		return o, nil
 	}
-	o.leaf("user", w.name, name, o.namesake(w, groups))
+	o.field("user", w.name, name, o.checkSameNameGroup(w, groups))
 	o.uid(w, users)
 	o.group(w, groups)
 	o.paths(w, l.Files)
@@ -94,10 +94,10 @@ func (w want) look(ctx context.Context, l handler.Request) (*look, error) {
 // firstGroup is the lowest number of a group that belongs to a person.
 const firstGroup = 1000
 
-// namesake looks for a group with the name of a new user, which useradd would refuse to
-// create. It returns why the user must not join it.
-func (o *look) namesake(w want, groups accounts.List) (refusal string) {
-	if o.entry != nil || o.half != nil || w.group != "" {
+// checkSameNameGroup looks for a group with the name of a new user, which useradd would refuse to
+// create. It returns the reason why the user must not join it.
+func (o *observation) checkSameNameGroup(w desired, groups accounts.List) (refusal string) {
+	if o.entry != nil || o.partial != nil || w.group != "" {
 		return ""
 	}
 	gid, err := groups.ID(w.name)
@@ -107,9 +107,9 @@ func (o *look) namesake(w want, groups accounts.List) (refusal string) {
 	return "the system has a group " + w.name + ": declare the primary group of the user"
 }
 
-// begun reports whether a killed useradd has created the home of a user and nothing in it. It
+// homeIncomplete reports whether a killed useradd has created the home of a user and nothing in it. It
 // may lack its owner and mode.
-func begun(files *host.View, entry []string) bool {
+func homeIncomplete(files *host.View, entry []string) bool {
 	info, err := files.Lstat(entry[homeField])
 	if err != nil || !info.IsDir() || info.UID != 0 && strconv.Itoa(info.UID) != entry[uidField] {
 		return false
@@ -118,8 +118,8 @@ func begun(files *host.View, entry []string) bool {
 	return err == nil && len(names) == 0
 }
 
-// uid adds the leaf for a declared number.
-func (o *look) uid(w want, users accounts.List) {
+// uid adds the field for a declared number.
+func (o *observation) uid(w desired, users accounts.List) {
 	if w.uid == nil {
 		return
 	}
@@ -127,15 +127,15 @@ func (o *look) uid(w want, users accounts.List) {
 	note := ""
 	if o.entry != nil {
 		is = o.entry[uidField]
-		note = "the number of a user that exists is not changed, since files elsewhere would keep the old one: declare it as it is, or remove the user first"
+		note = "the UID of an existing user is not changed, because files would keep the old one: declare the current UID, or remove the user first"
 	} else if owner := users.Name(*w.uid); owner != strconv.Itoa(*w.uid) && owner != w.name {
 		note = fmt.Sprintf("it belongs to user %s: choose another", owner)
 	}
-	o.leaf("uid", strconv.Itoa(*w.uid), is, note)
+	o.field("uid", strconv.Itoa(*w.uid), is, note)
 }
 
-// group adds the leaves for the primary group and the others.
-func (o *look) group(w want, groups accounts.List) {
+// group adds the fields for the primary group and the others.
+func (o *observation) group(w desired, groups accounts.List) {
 	missing := func(name string) string {
 		if _, err := groups.ID(name); err != nil {
 			return fmt.Sprintf("%s %v", name, err)
@@ -153,7 +153,7 @@ func (o *look) group(w want, groups accounts.List) {
 				is = w.group
 			}
 		}
-		o.leaf("group", w.group, is, missing(w.group))
+		o.field("group", w.group, is, missing(w.group))
 	}
 	if w.groups == nil {
 		return
@@ -168,11 +168,11 @@ func (o *look) group(w want, groups accounts.List) {
 			note = missing(name)
 		}
 	}
-	o.leaf("groups", *w.groups, is, note)
+	o.field("groups", *w.groups, is, note)
 }
 
-// paths adds the leaves for shell and home.
-func (o *look) paths(w want, files *host.View) {
+// paths adds the fields for shell and home.
+func (o *observation) paths(w desired, files *host.View) {
 	field := func(i int) any {
 		if o.entry == nil {
 			return nil
@@ -182,41 +182,41 @@ func (o *look) paths(w want, files *host.View) {
 	if w.shell != "" {
 		note := ""
 		if _, err := files.Stat(w.shell); err != nil {
-			note = fmt.Sprintf("nobody could log in: %v: install the shell first", err)
+			note = fmt.Sprintf("the user could not log in: %v: install the shell first", err)
 		}
-		o.leaf("shell", w.shell, field(shellField), note)
+		o.field("shell", w.shell, field(shellField), note)
 	}
 	if w.home != "" {
 		note := ""
 		if o.entry != nil {
-			note = "the home of a user that exists is not moved: run usermod -m -d, or declare it as it is"
+			note = "the home of an existing user is not moved: run usermod -m -d, or declare it as it is"
 		} else {
 			_, err := files.Lstat(w.home)
 			o.found = !host.IsMissing(err)
 		}
-		o.leaf("home", w.home, field(homeField), note)
+		o.field("home", w.home, field(homeField), note)
 	}
 }
 
-// authorizedKeys adds the leaves for the SSH keys, and for whether sshd accepts the
+// authorizedKeys adds the fields for the SSH keys, and for whether sshd accepts the
 // file.
-func (o *look) authorizedKeys(w want, l handler.Request) {
+func (o *observation) authorizedKeys(w desired, l handler.Request) {
 	want := show(*w.keys, l.Sensitive)
 	if o.entry == nil {
-		o.leaf("authorizedKeys", want, nil, "")
+		o.field("authorizedKeys", want, nil, "")
 		return
 	}
 	o.keys = readKeys(l.Files, o.entry, *w.keys)
 	switch {
 	case o.keys.err != nil:
-		o.leaf("authorizedKeys", want, drift.UnknownFrom(o.keys.err), "")
+		o.field("authorizedKeys", want, drift.UnknownFrom(o.keys.err), "")
 		return
 	case o.keys.same:
-		o.leaf("authorizedKeys", want, want, "")
+		o.field("authorizedKeys", want, want, "")
 	case l.Sensitive:
-		o.leaf("authorizedKeys", want, "other keys", o.keys.refusal)
+		o.field("authorizedKeys", want, "other keys", o.keys.refusal)
 	default:
-		o.leaf("authorizedKeys", want, o.keys.found, o.keys.refusal)
+		o.field("authorizedKeys", want, o.keys.found, o.keys.refusal)
 	}
-	o.leaf("strictModes", strict, o.keys.modes, o.keys.refusal)
+	o.field("strictModes", strict, o.keys.modes, o.keys.refusal)
 }

@@ -14,8 +14,8 @@ import (
 	"github.com/tlspu/keel/test/recorded"
 )
 
-func TestProve(t *testing.T) {
-	overdue := fmt.Errorf("run systemctl: it did not end within 1m30s: %w", context.DeadlineExceeded)
+func TestVerify(t *testing.T) {
+	overdue := fmt.Errorf("run systemctl: timed out after 1m30s: %w", context.DeadlineExceeded)
 	reload := record(restart.Restarting, "a.service=old")
 	reload.Reload = true
 	tests := []struct {
@@ -84,7 +84,7 @@ func TestProve(t *testing.T) {
 			name:    "a failed reload stops restarts",
 			rec:     restart.Record{Phase: restart.Restarting, Units: map[string]string{"a.service": "old", "b.service": "old"}, Reload: true},
 			script:  []recorded.Exchange{show("a.service", running("old")), loadedAt("0"), fails(do("daemon-reload"), exit(1, "Failed to reload daemon: No space left\n"))},
-			wantErr: []string{"restart a.service: nothing is restarted before systemd has read its unit files", "No space left"},
+			wantErr: []string{"restart a.service: restarts postponed because daemon-reload failed", "No space left"},
 		},
 		{
 			name: "one that fails does not keep others from it",
@@ -115,7 +115,7 @@ func TestProve(t *testing.T) {
 			rec:    record(restart.Restarting, "a.service=old"),
 			script: []recorded.Exchange{show("a.service", running("old")), restarts("a.service"), show("a.service", unit("simple", "inactive", "exec-condition", "new"))},
 			saved:  []string{"restarting map[] reload=false"},
-			notes:  []string{"a.service does not run after its restart: a condition of it is not met, or it has ended; see journalctl"},
+			notes:  []string{"a.service is inactive after its restart: a start condition was not met, or it exited; see journalctl"},
 		},
 		{
 			name:    "a unit that refuses to be stopped by hand",
@@ -135,7 +135,7 @@ func TestProve(t *testing.T) {
 			name:    "a restart that did not end is not known",
 			rec:     record(restart.Restarting, "a.service=old"),
 			script:  []recorded.Exchange{show("a.service", running("old")), fails(restarts("a.service"), overdue)},
-			wantErr: []string{"it did not end within 1m30s"},
+			wantErr: []string{"timed out after 1m30s"},
 		},
 		{
 			name:   "restarted although systemctl failed",
@@ -185,21 +185,21 @@ func TestProve(t *testing.T) {
 			rec:    record(restart.Restarting, "a.service=old"),
 			script: []recorded.Exchange{show("a.service", running("old")), restarts("a.service"), show("a.service", skipped)},
 			saved:  []string{"restarting map[] reload=false"},
-			notes:  []string{"a.service does not run after its restart: a condition of it is not met, or it has ended; see journalctl"},
+			notes:  []string{"a.service is inactive after its restart: a start condition was not met, or it exited; see journalctl"},
 		},
 		{
 			name:   "a condition that is not met, of a unit that is forgotten",
 			rec:    record(restart.Restarting, "a.service=old"),
 			script: []recorded.Exchange{show("a.service", running("old")), restarts("a.service"), show("a.service", unit("simple", "inactive", "success", ""))},
 			saved:  []string{"restarting map[] reload=false"},
-			notes:  []string{"a.service does not run after its restart: a condition of it is not met, or it has ended; see journalctl"},
+			notes:  []string{"a.service is inactive after its restart: a start condition was not met, or it exited; see journalctl"},
 		},
 		{
 			name:    "a service that ends at once",
 			rec:     record(restart.Restarting, "a.service=old"),
 			script:  []recorded.Exchange{show("a.service", running("old")), restarts("a.service"), show("a.service", unit("simple", "inactive", "success", "new"))},
 			saved:   []string{"restarting map[] reload=false"},
-			wantErr: []string{"it was restarted and has ended"},
+			wantErr: []string{"the unit exited after its restart"},
 		},
 		{
 			name:   "one that stopped since",
@@ -301,7 +301,7 @@ func TestProve(t *testing.T) {
 			name:    "a chroot that systemctl ignores",
 			rec:     record(restart.Ensuring, "a.service", "b.service"),
 			script:  []recorded.Exchange{show("a.service", "")},
-			wantErr: []string{"restart a.service: systemctl answers without ActiveState, as it does in a chroot", "use exec mode nsenter"},
+			wantErr: []string{"restart a.service: systemctl output lacks ActiveState, as it does in a chroot", "use exec mode nsenter"},
 		},
 		{
 			name:    "a chroot that systemctl ignores, after the change",
@@ -313,13 +313,13 @@ func TestProve(t *testing.T) {
 			name:    "a systemd too old for ids",
 			rec:     record(restart.Ensuring, "a.service"),
 			script:  []recorded.Exchange{show("a.service", "ActiveState=active\n")},
-			wantErr: []string{"systemctl answers without InvocationID"},
+			wantErr: []string{"systemctl output lacks InvocationID"},
 		},
 		{
 			name:    "no systemd",
 			rec:     record(restart.Ensuring, "a.service", "b.service"),
 			script:  []recorded.Exchange{fails(show("a.service", ""), exit(1, outsideIsNotSystemd))},
-			wantErr: []string{"restart a.service: systemctl does not reach systemd: System has not been booted with systemd as init system (PID 1). Can't operate: use exec mode nsenter"},
+			wantErr: []string{"restart a.service: systemctl cannot reach systemd: System has not been booted with systemd as init system (PID 1). Can't operate: use exec mode nsenter"},
 		},
 		{
 			name:    "no systemctl",
@@ -342,7 +342,7 @@ func TestProve(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				machine := &recorded.Runner{Script: tt.script}
 				j := &memory{rec: tt.rec, open: true}
-				notes, err := prove(t.Context(), t, machine, j)
+				notes, err := verify(t.Context(), t, machine, j)
 				if left := machine.Left(); left != nil {
 					t.Error(left)
 				}

@@ -16,7 +16,7 @@ import (
 // flags such as immutable. It does not run a.Check, and does not check disk space or,
 // for a user other than root, permissions. So Put may still fail.
 func (v *View) CanPut(path string, content []byte, a Attr) error {
-	return failed("write", path, v.canPut(path, content, a))
+	return pathError("write", path, v.canPut(path, content, a))
 }
 
 func (v *View) canPut(path string, content []byte, a Attr) error {
@@ -25,7 +25,7 @@ func (v *View) canPut(path string, content []byte, a Attr) error {
 	}
 	possible := errors.New("the directory would be new and empty")
 	w, err := v.prepare(path, a, func(f directory, _, _ string) error {
-		if err := f.mayHold(); err != nil {
+		if err := f.checkCreate(); err != nil {
 			return err
 		}
 		return possible
@@ -49,14 +49,14 @@ func (v *View) canPut(path string, content []byte, a Attr) error {
 	}
 	switch needs {
 	case fixing:
-		return w.place.mayFix()
+		return w.entry.mayFix()
 	case newFile:
-		_, done, err := w.home()
+		_, done, err := w.tempDir()
 		if err != nil {
 			return err
 		}
 		done()
-		return w.place.mayReplace()
+		return w.entry.mayReplace()
 	}
 	return nil
 }
@@ -68,12 +68,12 @@ func (v *View) CanChattr(path string, a Attr) error {
 	if f != nil {
 		f.close()
 	}
-	return failed("change attributes of", path, err)
+	return pathError("change attributes of", path, err)
 }
 
-// fixable returns a file whose attributes differ from a, and what they mean for it; nil
-// if they are equal.
-func (v *View) fixable(path string, a Attr) (f *file, m meaning, err error) {
+// fixable opens the file and resolves a for it. It returns nil if the attributes already
+// match.
+func (v *View) fixable(path string, a Attr) (f *file, m resolvedAttr, err error) {
 	a = Attr{Mode: a.Mode, UID: a.UID, GID: a.GID, Last: a.Last, NoLinks: a.NoLinks, own: a.own, mounted: true}
 	if err := a.valid(); err != nil {
 		return nil, m, err
@@ -91,8 +91,8 @@ func (v *View) fixable(path string, a Attr) (f *file, m meaning, err error) {
 	if err != nil {
 		return nil, m, err
 	}
-	if err = f.look(); err == nil {
-		if m = v.meant(a, f); m.differs(f) {
+	if err = f.readACL(); err == nil {
+		if m = v.resolveAttr(a, f); m.differs(f) {
 			if err = p.mayChattr(f); err == nil {
 				return f, m, nil
 			}
@@ -102,11 +102,11 @@ func (v *View) fixable(path string, a Attr) (f *file, m meaning, err error) {
 	return nil, m, err
 }
 
-// mayChattr returns why the attributes of the place's open file cannot change.
-func (p *place) mayChattr(f *file) error {
+// mayChattr returns an error if the attributes of the open file cannot be changed.
+func (p *dirEntry) mayChattr(f *file) error {
 	switch {
 	case f.info.IsDir(): // a mounted one is on a file system of its own
-		return cmp.Or(p.frozen(false), p.w.locked(p.name, directory{fd: f.fd, id: f.info.id}.mayHold()))
+		return cmp.Or(p.checkMutable(false), p.w.locked(p.name, directory{fd: f.fd, id: f.info.id}.checkCreate()))
 	case f.info.Links > 1:
 		return fmt.Errorf("has %d hard links, which would all change", f.info.Links)
 	}
@@ -120,11 +120,11 @@ func (v *View) CanRemove(path string) error {
 	if p != nil {
 		p.close()
 	}
-	return failed("remove", path, err)
+	return pathError("remove", path, err)
 }
 
-// removable returns the place to remove; p is nil if nothing is there, or on error.
-func (v *View) removable(path string, own bool) (p *place, err error) {
+// removable returns the entry to remove, or nil if it does not exist.
+func (v *View) removable(path string, own bool) (p *dirEntry, err error) {
 	p, err = v.locate(path, Attr{own: own}, nil)
 	if IsMissing(err) {
 		return nil, nil
@@ -146,9 +146,9 @@ func (v *View) removable(path string, own bool) (p *place, err error) {
 	return p, nil
 }
 
-// locate returns the place to change and refuses places that must not change. If
-// a.Parents is set, it calls mkdir for a missing parent.
-func (v *View) locate(path string, a Attr, mkdir func(f directory, name, path string) error) (*place, error) {
+// locate resolves the entry to change and rejects protected ones. If a.Parents is set, it
+// calls mkdir for each missing parent.
+func (v *View) locate(path string, a Attr, mkdir func(f directory, name, path string) error) (*dirEntry, error) {
 	o := walkOptions{follow: a.Last == Follow, noLinks: a.NoLinks}
 	if a.Parents != 0 {
 		o.mkdir = func(w *walk, name string) (err error) {
@@ -180,24 +180,24 @@ func (v *View) locate(path string, a Attr, mkdir func(f directory, name, path st
 	return p, nil
 }
 
-// changeable returns an error if nothing may be written or removed at a place.
-func (p *place) changeable(a Attr) error {
+// changeable returns an error if the entry must not be written or removed.
+func (p *dirEntry) changeable(a Attr) error {
 	if p.name == "." {
-		return errors.New("names a directory by its end, not by its name")
+		return errors.New("path must not end in a slash or a dot")
 	}
 	if a.Last == Refuse && p.there && p.info.mode.Type() == linkType {
-		return errors.New("is a symlink, and none is allowed here")
+		return errors.New("is a symlink, which is not allowed here")
 	}
 	kind, err := kernelFS(p.dir)
 	if err != nil {
 		return err
 	}
 	if kind != "" {
-		return fmt.Errorf("is on %s, whose files are the kernel's own", kind)
+		return fmt.Errorf("is on %s, a kernel file system", kind)
 	}
 	if !p.there {
 		if p.linked && strings.HasPrefix(p.path, "/dev/") {
-			return fmt.Errorf("leads to %s, a device that is not there", p.path)
+			return fmt.Errorf("leads to %s, a device that does not exist", p.path)
 		}
 		return nil
 	}
@@ -206,56 +206,58 @@ func (p *place) changeable(a Attr) error {
 		return err
 	}
 	if mounted && (!a.mounted || !p.info.IsDir()) {
-		return &advised{mountPointError(p.path)}
+		return &hintedError{mountPointError(p.path)}
 	}
 	return nil
 }
 
-// mayFix returns why a changeable file cannot be changed in place.
-func (p *place) mayFix() error {
+// mayFix returns the reason why a changeable file cannot be changed in place.
+func (p *dirEntry) mayFix() error {
 	if err := p.dir.writable(); err != nil {
 		return p.w.locked(p.name, err)
 	}
-	return p.frozen(false)
+	return p.checkMutable(false)
 }
 
-// mayReplace returns why a changeable place cannot get a new file.
-func (p *place) mayReplace() error {
-	if err := p.frozen(true); err != nil {
+// mayReplace returns an error if the entry cannot be replaced by a new file.
+func (p *dirEntry) mayReplace() error {
+	if err := p.checkMutable(true); err != nil {
 		return err
 	}
-	return p.mayHold()
+	return p.checkCreate()
 }
 
-// mayHold returns why nothing can be created beside a changeable place.
-func (p *place) mayHold() error { return p.w.locked(p.name, p.dir.mayHold()) }
+// checkCreate returns an error if no file can be created in the entry's directory.
+func (p *dirEntry) checkCreate() error { return p.w.locked(p.name, p.dir.checkCreate()) }
 
-func (p *place) frozen(replaced bool) error {
-	if why := frozen(p.dir.fd, p.name, replaced); why != "" {
-		return isFrozen("", why)
+func (p *dirEntry) checkMutable(replaced bool) error {
+	if why := immutableFlag(p.dir.fd, p.name, replaced); why != "" {
+		return immutableError("", why)
 	}
 	return nil
 }
 
-// errFrozen is the error for flags such as immutable, which bind root too.
-var errFrozen = fmt.Errorf("%w", unix.EPERM)
+// errImmutable is the error for flags such as immutable, which bind root too.
+var errImmutable = fmt.Errorf("%w", unix.EPERM)
 
-func isFrozen(what, why string) error { return fmt.Errorf("%sis %s: %w", what, why, errFrozen) }
+func immutableError(what, why string) error {
+	return fmt.Errorf("%sis %s: %w", what, why, errImmutable)
+}
 
-// mayHold returns why nothing can be created or removed in a directory.
-func (f directory) mayHold() error {
+// checkCreate returns the reason why nothing can be created or removed in a directory.
+func (f directory) checkCreate() error {
 	kind, err := kernelFS(f)
 	if err != nil {
 		return err
 	}
 	if kind != "" {
-		return fmt.Errorf("it is on %s, whose files are the kernel's own", kind)
+		return fmt.Errorf("it is on %s, a kernel file system", kind)
 	}
 	if err := f.writable(); err != nil {
 		return err
 	}
-	if why := frozen(f.fd, ".", false); why != "" {
-		return isFrozen("its directory ", why)
+	if why := immutableFlag(f.fd, ".", false); why != "" {
+		return immutableError("its directory ", why)
 	}
 	return nil
 }

@@ -11,44 +11,44 @@ import (
 
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/handler"
-	"github.com/tlspu/keel/core/restart"
+	"github.com/tlspu/keel/core/systemd"
 )
 
-// The settings of a unit: names of parameters and of leaves.
+// The settings of a unit: names of parameters and of fields.
 const (
 	enabled = "enabled"
 	active  = "active"
 	masked  = "masked"
 )
 
-// want is the declared state.
-type want struct {
+// desired is the declared state.
+type desired struct {
 	unit     string // with its type
 	settings map[string]bool
 }
 
-// asks reports whether a setting is declared with that value.
-func (w want) asks(setting string, to bool) bool {
+// wants reports whether a setting is declared with that value.
+func (w desired) wants(setting string, to bool) bool {
 	value, declared := w.settings[setting]
 	return declared && value == to
 }
 
 // order returns the settings in the order of changes: a masked unit can be neither
 // enabled nor disabled.
-func (w want) order() []string {
+func (w desired) order() []string {
 	order := []string{masked, enabled, active}
-	if w.asks(masked, true) {
+	if w.wants(masked, true) {
 		order = []string{active, enabled, masked}
 	}
 	return slices.DeleteFunc(order, func(setting string) bool { _, declared := w.settings[setting]; return !declared })
 }
 
 // read names every missing or invalid parameter.
-func read(v *handler.Values) (want, error) {
-	w := want{settings: map[string]bool{}}
+func read(v *handler.Values) (desired, error) {
+	w := desired{settings: map[string]bool{}}
 	if unit, ok := v.Required("unit", "ssh.service"); ok {
-		w.unit = restart.FullName(unit)
-		if err := restart.ValidUnit(w.unit); err != nil {
+		w.unit = systemd.FullName(unit)
+		if err := systemd.ValidUnit(w.unit); err != nil {
 			v.Fail("unit", "%w", err)
 		}
 	}
@@ -62,8 +62,8 @@ func read(v *handler.Values) (want, error) {
 	}
 	switch {
 	case !managed:
-		v.Fail(enabled, "is not set, nor are active and masked, so nothing is managed: set at least one")
-	case w.asks(masked, true) && (w.asks(enabled, true) || w.asks(active, true)):
+		v.Fail(enabled, "at least one of enabled, active and masked is required")
+	case w.wants(masked, true) && (w.wants(enabled, true) || w.wants(active, true)):
 		v.Fail(masked, "a masked unit cannot start: remove masked, or set enabled and active to false")
 	case strings.Contains(w.unit, "@.") && v.Params[active] != "":
 		v.Fail(active, "%s is a template, which never runs: name an instance, as in %q", w.unit, strings.Replace(w.unit, "@.", "@NAME.", 1))
@@ -71,12 +71,12 @@ func read(v *handler.Values) (want, error) {
 	return w, v.Err()
 }
 
-// leaves are the observed settings.
-type leaves map[string]drift.Field
+// fields are the observed settings.
+type fields map[string]drift.Field
 
 // all returns the same value for each declared setting.
-func (w want) all(value any) leaves {
-	found := leaves{}
+func (w desired) all(value any) fields {
+	found := fields{}
 	for setting := range w.settings {
 		found[setting] = drift.Field{Value: value}
 	}
@@ -84,9 +84,9 @@ func (w want) all(value any) leaves {
 }
 
 // differs reports whether a setting certainly changed.
-func (l leaves) differs(before leaves) bool {
-	for setting, leaf := range l {
-		if _, unknown := leaf.Value.(drift.Unknown); !unknown && (leaf.Value != before[setting].Value || leaf.Display != before[setting].Display) {
+func (l fields) differs(before fields) bool {
+	for setting, field := range l {
+		if _, unknown := field.Value.(drift.Unknown); !unknown && (field.Value != before[setting].Value || field.Display != before[setting].Display) {
 			return true
 		}
 	}
@@ -94,13 +94,13 @@ func (l leaves) differs(before leaves) bool {
 }
 
 // met reports whether a setting is as declared, or does not apply to this root.
-func (w want) met(setting string, now leaves) bool {
+func (w desired) met(setting string, now fields) bool {
 	_, skipped := now[setting].Value.(drift.Skip)
 	return skipped || now[setting].Value == w.settings[setting]
 }
 
-// refusal returns why a setting is unknown or cannot be changed, or nil.
-func (w want) refusal(now leaves) error {
+// refusal returns the reason why a setting is unknown or cannot be changed, or nil.
+func (w desired) refusal(now fields) error {
 	var errs []error
 	for _, setting := range w.order() {
 		why := now[setting].Note
@@ -115,27 +115,27 @@ func (w want) refusal(now leaves) error {
 }
 
 const (
-	retryAfter = 10 * time.Second // while a unit is starting or stopping
-	giveUp     = 30 * time.Minute
+	retryAfter        = 10 * time.Second // while a unit is starting or stopping
+	transitionTimeout = 30 * time.Minute
 )
 
-// begun returns a Wait if the unit is already starting or stopping as declared: a second
+// inProgress returns a Wait if the unit is already starting or stopping as declared: a second
 // command would block until it has done so, and other targets with it.
-func (w want) begun(setting string, now leaves, at time.Time) error {
+func (w desired) inProgress(setting string, now fields, at time.Time) error {
 	states := map[bool][]any{true: {"activating", "starting"}, false: {"deactivating", "stopping"}}
 	if setting == active && slices.Contains(states[w.settings[active]], now[active].Value) {
-		return &drift.Wait{Until: at.Add(retryAfter), Reason: fmt.Sprintf("%s is %v", w.unit, now[active].Value), GiveUp: giveUp}
+		return &drift.Wait{Until: at.Add(retryAfter), Reason: fmt.Sprintf("%s is %v", w.unit, now[active].Value), GiveUp: transitionTimeout}
 	}
 	return nil
 }
 
 // outcome returns the result of a command according to the state after it.
-func (w want) outcome(setting string, now leaves, failed error, at time.Time) error {
+func (w desired) outcome(setting string, now fields, failed error, at time.Time) error {
 	if !errors.Is(failed, context.DeadlineExceeded) {
 		return failed
 	}
 	if w.met(setting, now) {
 		return nil
 	}
-	return cmp.Or(w.begun(setting, now, at), failed)
+	return cmp.Or(w.inProgress(setting, now, at), failed)
 }

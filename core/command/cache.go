@@ -1,0 +1,70 @@
+package command
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"sync"
+)
+
+// Cache is a Runner that caches the output of queries until any other command runs, so
+// results are never older than the last change. Identical concurrent queries run once,
+// and errors are not cached. It is safe for concurrent use.
+type Cache struct {
+	next Runner
+
+	mu      sync.Mutex
+	entries map[string]*cacheEntry // by query
+}
+
+// An cacheEntry is the output of one query, once known.
+type cacheEntry struct {
+	lock  chan struct{} // semaphore that guards the other fields
+	known bool
+	out   []byte
+}
+
+// NewCache returns an empty cache in front of r.
+func NewCache(r Runner) *Cache { return &Cache{next: r, entries: map[string]*cacheEntry{}} }
+
+// Forget drops all results, including those of queries in flight. Call it after a change
+// that bypassed the cache.
+func (p *Cache) Forget() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.entries = map[string]*cacheEntry{}
+}
+
+// Run serves a query from the cache if possible. Any other command clears the cache, even
+// if it fails. The cache key is the arguments, environment and input.
+func (p *Cache) Run(ctx context.Context, c Cmd) ([]byte, error) {
+	if !c.Query {
+		p.Forget()
+		defer p.Forget()
+		return p.next.Run(ctx, c)
+	}
+	key := fmt.Sprintf("%q %q %q", c.Argv, c.Env, c.Stdin)
+	p.mu.Lock()
+	a := p.entries[key]
+	if a == nil {
+		a = &cacheEntry{lock: make(chan struct{}, 1)}
+		p.entries[key] = a
+	}
+	p.mu.Unlock()
+	select {
+	case a.lock <- struct{}{}:
+		defer func() { <-a.lock }()
+	case <-ctx.Done():
+	}
+	if err := ctx.Err(); err != nil {
+		return nil, fmt.Errorf("run %s: %w", c, err)
+	}
+	if !a.known {
+		out, err := p.next.Run(ctx, c)
+		if err != nil {
+			return out, err
+		}
+		a.out, a.known = out, true
+	}
+	return bytes.Clone(a.out), nil
+}

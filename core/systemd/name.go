@@ -1,0 +1,44 @@
+package systemd
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+)
+
+// maxUnit is the maximum length of a unit name in systemd.
+const maxUnit = 255
+
+// ValidUnit returns an error unless name matches ^[A-Za-z0-9@._:\\][A-Za-z0-9@._:\\-]*$
+// and has at most 255 bytes. To systemctl a valid name is neither an option nor a
+// pattern nor a path.
+func ValidUnit(name string) error {
+	const others = `@._:\-`
+	bad := func(r rune) bool {
+		letter := r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z'
+		return !letter && (r < '0' || r > '9') && !strings.ContainsRune(others, r)
+	}
+	switch {
+	case name == "":
+		return errors.New("unit name is empty")
+	case len(name) > maxUnit:
+		return fmt.Errorf("unit name %q…: has %d bytes, want at most %d", name[:20], len(name), maxUnit)
+	case name[0] == '-':
+		return fmt.Errorf("unit name %q: must not begin with -", name)
+	case strings.ContainsFunc(name, bad):
+		return fmt.Errorf("unit name %q: want letters, digits and %s only", name, others)
+	}
+	return nil
+}
+
+// FullName adds the default type to a unit's name, like systemctl.
+func FullName(unit string) string {
+	types := []string{
+		"service", "socket", "timer", "path", "target", "mount", "automount", "swap", "slice", "scope", "device",
+	}
+	if unit == "" || slices.Contains(types, unit[strings.LastIndexByte(unit, '.')+1:]) {
+		return unit
+	}
+	return unit + ".service"
+}

@@ -1,0 +1,156 @@
+package systemd
+
+import (
+	"context"
+	"slices"
+	"strings"
+)
+
+// State is the runtime state of a unit. See org.freedesktop.systemd1(5) for the values.
+type State struct {
+	LoadState    string
+	ActiveState  string
+	InvocationID string // empty if the unit never ran or has been unloaded
+	Type         string
+	Result       string
+	ReloadResult string
+	// ActiveSince is the monotonic time of an active unit's last state change, which
+	// includes reloads. It is empty unless the unit is active.
+	ActiveSince     string
+	ConditionFailed bool // a condition prevented the last start
+	HasJob          bool // a start, stop or restart is queued or running
+}
+
+// StartedSince reports whether the unit has a different invocation than the given one.
+func (s State) StartedSince(invocationID string) bool {
+	return s.InvocationID != "" && s.InvocationID != invocationID
+}
+
+// Succeeded reports whether the unit is a oneshot that finished successfully.
+func (s State) Succeeded() bool {
+	return s.Type == "oneshot" && s.ActiveState == "inactive" && s.Result == "success"
+}
+
+// Skipped reports whether a condition or ExecCondition prevented the start, which systemd
+// does not count as a failure.
+func (s State) Skipped() bool {
+	return s.ActiveState == "inactive" && (s.Result == "success" && s.ConditionFailed || s.Result == "exec-condition")
+}
+
+// Stopped reports whether the unit exists and is inactive. It is false for a oneshot,
+// where inactive means finished.
+func (s State) Stopped() bool {
+	exists := s.LoadState == "loaded" || s.LoadState == "masked"
+	return exists && s.ActiveState == "inactive" && s.Type != "oneshot"
+}
+
+// Down reports whether the unit exists and has no process to reload.
+func (s State) Down() bool {
+	return s.LoadState != "not-found" && slices.Contains([]string{"inactive", "failed", "deactivating"}, s.ActiveState)
+}
+
+// State returns the state of a unit.
+func (c Client) State(ctx context.Context, unit string) (State, error) {
+	const properties = "LoadState,ActiveState,Type,Result,ConditionResult,ConditionTimestampMonotonic,InvocationID,StateChangeTimestampMonotonic,ReloadResult,Job"
+	p, err := c.show(ctx, []string{"ActiveState", "InvocationID"}, properties, "--", unit)
+	set := func(key string) bool { return p[key] != "" && p[key] != "0" }
+	s := State{
+		LoadState:       p["LoadState"],
+		ActiveState:     p["ActiveState"],
+		InvocationID:    p["InvocationID"],
+		Type:            p["Type"],
+		Result:          p["Result"],
+		ReloadResult:    p["ReloadResult"],
+		ConditionFailed: set("ConditionTimestampMonotonic") && p["ConditionResult"] == "no",
+		HasJob:          set("Job"),
+	}
+	if s.ActiveState == "active" {
+		s.ActiveSince = p["StateChangeTimestampMonotonic"]
+	}
+	return s, err
+}
+
+// ActiveState returns only the ActiveState property of a unit.
+func (c Client) ActiveState(ctx context.Context, unit string) (string, error) {
+	p, err := c.show(ctx, []string{"ActiveState"}, "ActiveState", "--", unit)
+	return p["ActiveState"], err
+}
+
+// SocketService returns the service that a socket activates, or "" if the socket starts
+// an instance per connection.
+func (c Client) SocketService(ctx context.Context, socket string) (string, error) {
+	p, err := c.show(ctx, []string{"ActiveState"}, "ActiveState,Accept,Triggers", "--", socket)
+	if p["Accept"] != "no" {
+		return "", err
+	}
+	return p["Triggers"], nil
+}
+
+// UnitsLoadedAt returns the monotonic time of the last daemon-reload, as systemd prints
+// it. It is empty before systemd 250.
+func (c Client) UnitsLoadedAt(ctx context.Context) (string, error) {
+	p, err := c.show(ctx, []string{"Version"}, "Version,UnitsLoadTimestampMonotonic")
+	return p["UnitsLoadTimestampMonotonic"], err
+}
+
+// Show returns the given comma-separated properties by unit name. A glob pattern matches
+// only units that are not inactive.
+func (c Client) Show(ctx context.Context, properties string, patterns ...string) (map[string]map[string]string, error) {
+	const rootSlice = "-.slice" // always active, so an empty list is never mistaken for a result
+	out, err := c.query(ctx, append([]string{"show", "-p", "Id," + properties, "--", rootSlice}, patterns...)...)
+	if err != nil {
+		return nil, err
+	}
+	units := map[string]map[string]string{}
+	for block := range strings.SplitSeq(out, "\n\n") {
+		p := parseProperties(block)
+		units[p["Id"]] = p
+	}
+	if units[rootSlice] == nil {
+		return nil, &UnreachableError{"systemctl does not list " + rootSlice + ", so it does not reach systemd"}
+	}
+	return units, nil
+}
+
+// UnitFiles returns the enablement state of all unit files with a suffix such as
+// ".service". Listing one type saves about a millisecond for every other file.
+func (c Client) UnitFiles(ctx context.Context, suffix string) (map[string]string, error) {
+	// systemctl fails on an empty list, and every system has basic.target.
+	out, err := c.query(ctx, "list-unit-files", "--full", "--no-legend", "--", "basic.target", "*"+suffix)
+	if err != nil {
+		return nil, err
+	}
+	states := map[string]string{}
+	for line := range strings.Lines(out) {
+		if f := strings.Fields(line); len(f) > 1 {
+			states[f[0]] = f[1]
+		}
+	}
+	return states, nil
+}
+
+// show runs systemctl show. In a chroot that prints nothing and exits with 0, so a missing
+// required property is an error.
+func (c Client) show(ctx context.Context, required []string, args ...string) (map[string]string, error) {
+	out, err := c.query(ctx, append([]string{"show", "-p"}, args...)...)
+	if err != nil {
+		return nil, err
+	}
+	p := parseProperties(out)
+	for _, key := range required {
+		if _, ok := p[key]; !ok {
+			return nil, &UnreachableError{"systemctl output lacks " + key + ", as it does in a chroot, where it restarts nothing"}
+		}
+	}
+	return p, nil
+}
+
+func parseProperties(text string) map[string]string {
+	p := map[string]string{}
+	for line := range strings.Lines(text) {
+		if key, value, ok := strings.Cut(strings.TrimSuffix(line, "\n"), "="); ok {
+			p[key] = value
+		}
+	}
+	return p
+}
