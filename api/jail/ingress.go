@@ -24,13 +24,13 @@ type IngressSpec struct {
 	TLS     TLS     `json:"tls" yaml:"tls"`
 }
 
-// A Backend is the service that answers requests.
+// A Backend is the service that receives the requests.
 type Backend struct {
 	Service string `json:"service" yaml:"service"`
 	Port    int    `json:"port" yaml:"port"`
 }
 
-// TLS has what a certificate authority asks for.
+// TLS holds the ACME account settings.
 type TLS struct {
 	Email string `json:"email" yaml:"email"`
 }
@@ -40,26 +40,26 @@ func ReadIngress(v *document.Value) (*Ingress, error) { return read[Ingress](v) 
 
 // Validate returns all problems of an ingress from any source.
 func (i *Ingress) Validate() document.Problems {
-	c := &checker{}
+	c := &validator{}
 	c.head(i.APIVersion, i.Kind, IngressKind, i.Metadata)
 	at, backend := document.Path{"spec"}, document.Path{"spec", "backend"}
-	c.is(BadHost, at.Key("host"), i.Spec.Host, checkHost(i.Spec.Host))
-	c.is(BadName, backend.Key("service"), i.Spec.Backend.Service, CheckName(i.Spec.Backend.Service))
+	c.check(BadHost, at.Key("host"), i.Spec.Host, checkHost(i.Spec.Host))
+	c.check(BadName, backend.Key("service"), i.Spec.Backend.Service, CheckName(i.Spec.Backend.Service))
 	c.port(backend.Key("port"), i.Spec.Backend.Port)
-	c.is(BadEmail, at.Key("tls").Key("email"), i.Spec.TLS.Email, checkEmail(i.Spec.TLS.Email))
+	c.check(BadEmail, at.Key("tls").Key("email"), i.Spec.TLS.Email, checkEmail(i.Spec.TLS.Email))
 	return c.problems
 }
 
-// checkHost checks a host name as a certificate can have it.
+// checkHost checks that a certificate can be issued for the host name.
 func checkHost(host string) error {
-	const most = 253
+	const limit = 253
 	labels := strings.Split(host, ".")
-	if len(labels) < 2 || len(host) > most {
-		return fmt.Errorf("must be a full host name of at most %d characters, such as www.example.net", most)
+	if len(labels) < 2 || len(host) > limit {
+		return fmt.Errorf("must be a full host name of at most %d characters, such as www.example.net", limit)
 	}
 	for _, label := range labels {
 		if CheckName(strings.ToLower(label)) != nil {
-			return fmt.Errorf("may only hold parts of 1 to 63 letters, digits and hyphens, which begin and end with a letter or a digit")
+			return fmt.Errorf("may only contain parts of 1 to 63 letters, digits and hyphens, which begin and end with a letter or a digit")
 		}
 	}
 	return nil

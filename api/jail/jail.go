@@ -69,7 +69,7 @@ type Resources struct {
 	Memory Memory `json:"memory" yaml:"memory"`
 }
 
-// A RestartPolicy says what happens after a jail's command has ended.
+// A RestartPolicy determines what happens when a jail's command exits.
 type RestartPolicy string
 
 // Always restarts it. OnFailure restarts it unless its exit status is known to be 0.

@@ -14,8 +14,8 @@ type CPU string
 // Limits of a CPU value in percent: a hundredth of a core, and more cores than any
 // machine has.
 const (
-	leastCores = 0.01
-	mostCores  = 65536
+	minCores = 0.01
+	maxCores = 65536
 )
 
 // Percent returns the limit in percent of one core, at least 1.
@@ -26,13 +26,13 @@ func (c CPU) Percent() (int64, error) {
 	cores, err := strconv.ParseFloat(string(c), 64)
 	switch {
 	case octal(strings.TrimPrefix(string(c), "+")):
-		return 0, fmt.Errorf("begins with 0, as an octal number does: write it without")
+		return 0, fmt.Errorf("must not have a leading zero")
 	case err != nil || math.IsInf(cores, 0) || math.IsNaN(cores):
 		return 0, fmt.Errorf("is not a decimal number of cores, such as 2 or 0.5")
-	case cores < leastCores:
-		return 0, fmt.Errorf("must be at least %v cores", leastCores)
-	case cores > mostCores:
-		return 0, fmt.Errorf("must be at most %v cores", mostCores)
+	case cores < minCores:
+		return 0, fmt.Errorf("must be at least %v cores", minCores)
+	case cores > maxCores:
+		return 0, fmt.Errorf("must be at most %v cores", maxCores)
 	}
 	return int64(math.Round(cores * 100)), nil
 }
@@ -63,11 +63,11 @@ func (m Memory) Bytes() (int64, error) {
 	n, err := strconv.ParseInt(number, 10, 64)
 	switch {
 	case octal(number):
-		return 0, fmt.Errorf("begins with 0, as an octal number does: write it without")
+		return 0, fmt.Errorf("must not have a leading zero")
 	case err != nil || n > math.MaxInt64/unit:
-		return 0, fmt.Errorf("is larger than can be counted")
+		return 0, fmt.Errorf("is too large")
 	case n == 0:
-		return 0, fmt.Errorf("must be more than nothing")
+		return 0, fmt.Errorf("must be greater than 0")
 	}
 	return n * unit, nil
 }
@@ -86,7 +86,7 @@ type Period string
 // The default Period and the longest one.
 const (
 	defaultPeriod = 10 * time.Second
-	mostPeriod    = 2 * time.Minute
+	maxPeriod     = 2 * time.Minute
 )
 
 // Duration returns the length: 10 s if the document has none.
@@ -95,7 +95,7 @@ func (p Period) Duration() (time.Duration, error) {
 		return defaultPeriod, nil
 	}
 	d, err := time.ParseDuration(string(p))
-	if err != nil || d > mostPeriod || !only(string(p), digits+"hms") {
+	if err != nil || d > maxPeriod || !only(string(p), digits+"hms") {
 		return 0, fmt.Errorf("must be a duration from 0s to 2m, such as 30s")
 	}
 	return d, nil

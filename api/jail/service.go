@@ -45,21 +45,21 @@ func ReadService(v *document.Value) (*Service, error) { return read[Service](v) 
 
 // Replicas are named NAME-0 to NAME-9999, and their volumes NAME-0-VOLUME.
 const (
-	mostReplicas = 10000
-	replicaName  = len("-9999")
+	maxReplicas = 10000
+	replicaName = len("-9999")
 )
 
 // Validate returns all problems of a service from any source.
 func (s *Service) Validate() document.Problems {
-	c := &checker{}
+	c := &validator{}
 	c.head(s.APIVersion, s.Kind, ServiceKind, s.Metadata)
 	name, at := s.Metadata.Name, document.Path{"spec"}
 	fits := len(name) <= maxName-replicaName
 	if !fits && len(name) <= maxName {
-		c.bad(BadName, document.Path{"metadata", "name"}, name, fmt.Sprintf("is longer than %d characters, and a replica's name has %d more", maxName-replicaName, replicaName))
+		c.fail(BadName, document.Path{"metadata", "name"}, name, fmt.Sprintf("is longer than %d characters, and a replica's name has %d more", maxName-replicaName, replicaName))
 	}
-	if s.Spec.Replicas < 0 || s.Spec.Replicas > mostReplicas {
-		c.bad(BadReplicas, at.Key("replicas"), fmt.Sprint(s.Spec.Replicas), fmt.Sprintf("must be from 0 to %d", mostReplicas))
+	if s.Spec.Replicas < 0 || s.Spec.Replicas > maxReplicas {
+		c.fail(BadReplicas, at.Key("replicas"), fmt.Sprint(s.Spec.Replicas), fmt.Sprintf("must be from 0 to %d", maxReplicas))
 	}
 	c.port(at.Key("port"), s.Spec.Port)
 	t := &s.Spec.Template
@@ -70,15 +70,15 @@ func (s *Service) Validate() document.Problems {
 	})
 	for i, v := range t.Volumes {
 		if full := len(name) + replicaName + len("-") + len(v.Name); fits && len(v.Name) <= maxName && full > maxName {
-			c.bad(BadName, at.Key("volumes").Item(i).Key("name"), v.Name,
+			c.fail(BadName, at.Key("volumes").Item(i).Key("name"), v.Name,
 				fmt.Sprintf("is too long: the volume of a replica, %s-9999-%s, would have more than %d characters", name, v.Name, maxName))
 		}
 	}
 	return c.problems
 }
 
-func (c *checker) port(at document.Path, port int) {
+func (c *validator) port(at document.Path, port int) {
 	if port < 1 || port > 65535 {
-		c.bad(BadPort, at, fmt.Sprint(port), "must be from 1 to 65535")
+		c.fail(BadPort, at, fmt.Sprint(port), "must be from 1 to 65535")
 	}
 }

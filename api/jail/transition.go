@@ -7,7 +7,7 @@ import (
 )
 
 // Transition returns an error if the jail old cannot be changed to next. It joins an
-// *ImmutableError for each field that cannot change, and a last error that says what to do.
+// *ImmutableError for each field that cannot change, and a last error that describes what to do.
 func Transition(old, next *Jail) error {
 	var errs []error
 	change := func(path, was, is string) {

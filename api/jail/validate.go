@@ -9,29 +9,29 @@ import (
 	"github.com/tlspu/keel/api/document"
 )
 
-// checker collects problems.
-type checker struct{ problems document.Problems }
+// validator collects problems.
+type validator struct{ problems document.Problems }
 
-func (c *checker) bad(code document.Code, path document.Path, value, reason string) {
+func (c *validator) fail(code document.Code, path document.Path, value, reason string) {
 	c.problems = append(c.problems, document.Problem{Code: code, Path: path, Value: value, Reason: reason})
 }
 
-// is records err as a problem, unless it is nil.
-func (c *checker) is(code document.Code, path document.Path, value string, err error) {
+// check records err as a problem, unless it is nil.
+func (c *validator) check(code document.Code, path document.Path, value string, err error) {
 	if err != nil {
-		c.bad(code, path, value, err.Error())
+		c.fail(code, path, value, err.Error())
 	}
 }
 
-// head checks what documents of every kind have.
-func (c *checker) head(apiVersion, kind, want string, m Metadata) {
+// head validates the fields that all kinds share.
+func (c *validator) head(apiVersion, kind, want string, m Metadata) {
 	if apiVersion != APIVersion {
-		c.bad(WrongKind, document.Path{"apiVersion"}, apiVersion, "must be "+APIVersion)
+		c.fail(WrongKind, document.Path{"apiVersion"}, apiVersion, "must be "+APIVersion)
 	}
 	if kind != want {
-		c.bad(WrongKind, document.Path{"kind"}, kind, "must be "+want)
+		c.fail(WrongKind, document.Path{"kind"}, kind, "must be "+want)
 	}
-	c.is(BadName, document.Path{"metadata", "name"}, m.Name, CheckName(m.Name))
+	c.check(BadName, document.Path{"metadata", "name"}, m.Name, CheckName(m.Name))
 }
 
 // reserved is the name of the jail in which Keel runs the web server of Ingresses.
@@ -39,36 +39,36 @@ const reserved = "ingress"
 
 // Validate returns all problems of a jail from any source.
 func (j *Jail) Validate() document.Problems {
-	c := &checker{}
+	c := &validator{}
 	c.head(j.APIVersion, j.Kind, Kind, j.Metadata)
 	if j.Metadata.Name == reserved {
-		c.bad(BadName, document.Path{"metadata", "name"}, reserved, "is reserved for the jail that serves Ingresses: choose another name")
+		c.fail(BadName, document.Path{"metadata", "name"}, reserved, "is reserved for the jail that serves Ingresses: choose another name")
 	}
-	c.is(BadAddress, document.Path{"spec", "network", "address"}, j.Spec.Network.Address, checkAddress(j.Spec.Network.Address))
+	c.check(BadAddress, document.Path{"spec", "network", "address"}, j.Spec.Network.Address, checkAddress(j.Spec.Network.Address))
 	c.workload(document.Path{"spec"}, &j.Spec)
 	return c.problems
 }
 
 // workload checks everything in a spec but its address.
-func (c *checker) workload(at document.Path, s *Spec) {
-	c.is(BadImage, at.Key("image"), s.Image, CheckImage(s.Image))
+func (c *validator) workload(at document.Path, s *Spec) {
+	c.check(BadImage, at.Key("image"), s.Image, CheckImage(s.Image))
 	c.command(at.Key("command"), s.Command)
 	network := at.Key("network")
 	if !s.Network.VNET {
-		c.bad(BadNetwork, network.Key("vnet"), "", "must be true: jails that share the host's network are not supported")
+		c.fail(BadNetwork, network.Key("vnet"), "", "must be true: jails that share the host's network are not supported")
 	}
-	c.is(BadNetwork, network.Key("bridge"), s.Network.Bridge, checkBridge(s.Network.Bridge))
+	c.check(BadNetwork, network.Key("bridge"), s.Network.Bridge, checkBridge(s.Network.Bridge))
 	_, err := s.Resources.CPU.Percent()
-	c.is(BadCPU, at.Key("resources").Key("cpu"), string(s.Resources.CPU), err)
+	c.check(BadCPU, at.Key("resources").Key("cpu"), string(s.Resources.CPU), err)
 	_, err = s.Resources.Memory.Bytes()
-	c.is(BadMemory, at.Key("resources").Key("memory"), string(s.Resources.Memory), err)
+	c.check(BadMemory, at.Key("resources").Key("memory"), string(s.Resources.Memory), err)
 	switch s.RestartPolicy {
 	case Always, OnFailure, Never:
 	default:
-		c.bad(BadPolicy, at.Key("restartPolicy"), string(s.RestartPolicy), "must be Always, OnFailure or Never")
+		c.fail(BadPolicy, at.Key("restartPolicy"), string(s.RestartPolicy), "must be Always, OnFailure or Never")
 	}
 	_, err = s.StopGracePeriod.Duration()
-	c.is(BadPeriod, at.Key("stopGracePeriod"), string(s.StopGracePeriod), err)
+	c.check(BadPeriod, at.Key("stopGracePeriod"), string(s.StopGracePeriod), err)
 	c.volumes(at.Key("volumes"), s.Volumes)
 }
 
@@ -84,7 +84,7 @@ func CheckName(name string) error {
 	case len(name) > maxName:
 		return fmt.Errorf("is longer than %d characters", maxName)
 	case !only(name, lower+digits+"-"):
-		return fmt.Errorf("may only hold lower case letters, digits and hyphens")
+		return fmt.Errorf("may only contain lower case letters, digits and hyphens")
 	case name[0] == '-' || name[len(name)-1] == '-':
 		return fmt.Errorf("must begin and end with a letter or a digit")
 	}
@@ -110,7 +110,7 @@ func CheckImage(image string) error {
 	}
 	for segment := range strings.SplitSeq(rest, "/") {
 		if segment == "" || segment == "." || segment == ".." || !only(segment, lower+digits+"-.") {
-			return fmt.Errorf("may only hold lower case letters, digits, hyphens and dots between its slashes")
+			return fmt.Errorf("may only contain lower case letters, digits, hyphens and dots between its slashes")
 		}
 	}
 	return nil
@@ -120,23 +120,23 @@ func CheckImage(image string) error {
 // declare one that no record can hold.
 const maxCommand = 64 << 10
 
-func (c *checker) command(at document.Path, argv []string) {
+func (c *validator) command(at document.Path, argv []string) {
 	if len(argv) == 0 {
-		c.bad(BadCommand, at, "", "is empty: give the program and its arguments")
+		c.fail(BadCommand, at, "", "is empty: give the program and its arguments")
 		return
 	}
 	if !strings.HasPrefix(argv[0], "/") {
-		c.bad(BadCommand, at.Item(0), argv[0], "must be an absolute path inside the jail")
+		c.fail(BadCommand, at.Item(0), argv[0], "must be an absolute path inside the jail")
 	}
 	size := 0
 	for i, arg := range argv {
 		size += len(arg) + 1
 		if strings.ContainsRune(arg, 0) {
-			c.bad(BadCommand, at.Item(i), arg, "holds a NUL character, which no argument can")
+			c.fail(BadCommand, at.Item(i), arg, "must not contain a NUL character")
 		}
 	}
 	if size > maxCommand {
-		c.bad(BadCommand, at, "", fmt.Sprintf("is longer than %d KiB in all: put the rest into a file of the image", maxCommand>>10))
+		c.fail(BadCommand, at, "", fmt.Sprintf("is longer than %d KiB in all: put the rest into a file of the image", maxCommand>>10))
 	}
 }
 
@@ -161,17 +161,17 @@ func checkAddress(text string) error {
 	case err != nil:
 		return fmt.Errorf("must be an IPv4 address with its prefix length, such as 10.0.60.5/24")
 	case !p.Addr().Is4():
-		return fmt.Errorf("is an IPv6 address, and jails have only IPv4: take one such as 10.0.60.5/24")
+		return fmt.Errorf("is an IPv6 address, and jails have only IPv4: choose one such as 10.0.60.5/24")
 	case !unicast(p.Addr()):
-		return fmt.Errorf("is no address that a jail can have: take one of a private network, such as 10.0.60.5/24")
+		return fmt.Errorf("is not a usable unicast address: choose one in a private network, such as 10.0.60.5/24")
 	case !unicast(Gateway(p).Addr()):
 		return fmt.Errorf("has a prefix length that is too short: the gateway of %v would be %v, which no host can have", p.Masked(), Gateway(p).Addr())
 	case p.Addr() == p.Masked().Addr():
-		return fmt.Errorf("is the network's own address: take another one of %v", p.Masked())
+		return fmt.Errorf("is the network's own address: choose another address in %v", p.Masked())
 	case p.Addr() == broadcast(p):
-		return fmt.Errorf("is the broadcast address: take another one of %v", p.Masked())
+		return fmt.Errorf("is the broadcast address: choose another address in %v", p.Masked())
 	case p.Addr() == Gateway(p).Addr():
-		return fmt.Errorf("is the gateway, which the bridge itself has: take another one of %v", p.Masked())
+		return fmt.Errorf("is the gateway address of the bridge: choose another address in %v", p.Masked())
 	}
 	return nil
 }
@@ -191,25 +191,25 @@ func broadcast(p netip.Prefix) netip.Addr {
 	return netip.AddrFrom4(a)
 }
 
-func (c *checker) volumes(volumes document.Path, list []Volume) {
+func (c *validator) volumes(volumes document.Path, list []Volume) {
 	for i, v := range list {
 		at := volumes.Item(i).Key
-		c.is(BadName, at("name"), v.Name, CheckName(v.Name))
+		c.check(BadName, at("name"), v.Name, CheckName(v.Name))
 		for k, earlier := range list[:i] {
 			if earlier.Name == v.Name {
-				c.bad(Duplicate, at("name"), v.Name, fmt.Sprintf("is the name of %v already", volumes.Item(k)))
+				c.fail(Duplicate, at("name"), v.Name, fmt.Sprintf("is the name of %v already", volumes.Item(k)))
 				break
 			}
 		}
 		_, err := v.Size.Bytes()
-		c.is(BadMemory, at("size"), string(v.Size), err)
+		c.check(BadMemory, at("size"), string(v.Size), err)
 		if err := CheckMountPath(v.MountPath); err != nil {
-			c.bad(BadMountPath, at("mountPath"), v.MountPath, err.Error())
+			c.fail(BadMountPath, at("mountPath"), v.MountPath, err.Error())
 			continue
 		}
 		for k, earlier := range list[:i] {
 			if within(earlier.MountPath, v.MountPath) {
-				c.bad(BadMountPath, at("mountPath"), v.MountPath,
+				c.fail(BadMountPath, at("mountPath"), v.MountPath,
 					fmt.Sprintf("would hide %v, mounted at %s before it", volumes.Item(k), earlier.MountPath))
 				break
 			}
@@ -225,11 +225,11 @@ func CheckMountPath(p string) error {
 	case p == "/":
 		return fmt.Errorf("is the jail's root: mount below it")
 	case path.Clean(p) != p:
-		return fmt.Errorf("must be written without .., ., empty parts and a slash at its end")
+		return fmt.Errorf("must be a clean path, without .., ., repeated slashes or a trailing slash")
 	case !only(p, lower+strings.ToUpper(lower)+digits+"/-._"):
-		return fmt.Errorf("may only hold letters, digits, slashes, hyphens, dots and underscores")
+		return fmt.Errorf("may only contain letters, digits, slashes, hyphens, dots and underscores")
 	case within(p, "/dev"):
-		return fmt.Errorf("lies in /dev, which every jail gets from its host")
+		return fmt.Errorf("is below /dev, which the host provides")
 	}
 	return nil
 }

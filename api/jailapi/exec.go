@@ -24,11 +24,11 @@ type Terminal struct {
 	Columns int    `json:"columns" yaml:"columns"`
 }
 
-// A FrameType says what a frame has.
+// A FrameType identifies the payload of a frame.
 type FrameType byte
 
 // The frames. The client sends Stdin and Resize. The agent sends Stdout, Stderr and at last
-// Exited or Failed. If the client closes the connection earlier, the agent ends the command.
+// Exited or Failed. If the client closes the connection earlier, the agent exits the command.
 const (
 	Stdin  FrameType = 'i' // input; an empty frame ends it
 	Resize FrameType = 'w' // new size of the terminal: "ROWS COLUMNS"

@@ -1,8 +1,8 @@
 // Package jailapi defines the node API: HTTP between a jail agent and its clients, over the
 // agent's Unix socket.
 //
-// Bodies are YAML, or JSON if the header Accept asks for it. Requests may have either.
-// Names are as in package jail. An answer with status 400 or more has an [Error].
+// Bodies are YAML, or JSON if the header Accept requests it. Requests may have either.
+// Names are as in package jail. A response with status 400 or more has an [Error].
 package jailapi
 
 import (
@@ -16,12 +16,12 @@ import (
 // Socket is the default path of the agent's socket. Its directory belongs to the agent.
 const Socket = "/var/run/keel/jail-agent.sock"
 
-// The endpoints, as patterns of [net/http.ServeMux]. An unknown name is 404. An answer does
-// not wait for the host unless its comment says so.
+// The endpoints, as patterns of [net/http.ServeMux]. An unknown name is 404. A response does
+// not wait for the host unless its comment reports it.
 const (
-	// PutJail stores a document of kind Jail, and runs the jail once. The answer is
+	// PutJail stores a document of kind Jail, and runs the jail once. The response is
 	// Applied: 200 if the jail is as declared, 202 if it is stored and the agent still
-	// works on it (see LastError). It comes within Patience, also if the run takes longer.
+	// works on it (see LastError). It comes within ResponseTimeout, even if the run takes longer.
 	// Nothing is stored after 400 (invalid), 409 (a field that cannot change, or the
 	// address of another jail), 503 (the agent is busy) and 507 (does not fit the host).
 	PutJail = "PUT /jails/{name}"
@@ -30,13 +30,13 @@ const (
 	// GetJail returns a JailStatus.
 	GetJail = "GET /jails/{name}"
 	// DeleteJail deletes a jail and keeps its volumes. 200: it is gone. 202: the agent
-	// still works on it, and the answer is a JailStatus. It comes within Patience.
+	// still works on it, and the response is a JailStatus. It comes within ResponseTimeout.
 	DeleteJail = "DELETE /jails/{name}"
-	// DiffJail compares a document with the host and changes nothing. The answer is a
-	// Comparison. The jail need not exist. It comes within Patience.
+	// DiffJail compares a document with the host and changes nothing. The response is a
+	// Comparison. The jail need not exist. It comes within ResponseTimeout.
 	DiffJail = "POST /jails/{name}/diff"
 	// GetLogs returns the output of the jail's command as text/plain, the oldest first.
-	// With ?follow=true the answer goes on until the client closes the connection.
+	// With ?follow=true the response goes on until the client closes the connection.
 	GetLogs = "GET /jails/{name}/logs"
 	// ExecJail runs a command in a running jail. The body is an Exec. After status 101 the
 	// connection has Frames. 409: the jail is not running.
@@ -63,7 +63,7 @@ const (
 	JSON = "application/json"
 )
 
-// Accepted returns the type of body that a header Accept asks for.
+// Accepted returns the type of body that a header Accept requests.
 func Accepted(accept string) string {
 	if strings.Contains(accept, JSON) {
 		return JSON
@@ -80,8 +80,8 @@ func Marshal(v any, contentType string) ([]byte, error) {
 	return append(text, '\n'), err
 }
 
-// An Error is the body of an answer with status 400 or more. The text names the object,
-// and says what is wrong and what to do.
+// An Error is the body of a response with status 400 or more. The text names the object,
+// and describes what is wrong and what to do.
 type Error struct {
 	Error string `json:"error" yaml:"error"`
 }

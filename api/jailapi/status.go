@@ -6,21 +6,21 @@ import (
 	"github.com/tlspu/keel/api/jail"
 )
 
-// Patience is the maximum time until the agent answers. If a run of a jail takes longer,
-// the agent answers with status 202 and completes the run.
-const Patience = 20 * time.Second
+// ResponseTimeout is the longest that the agent takes to respond. If reconciling takes longer,
+// it responds with 202 and continues in the background.
+const ResponseTimeout = 20 * time.Second
 
-// A Phase says in one word how a jail is.
+// A Phase summarises the state of a jail.
 type Phase string
 
 // The phases.
 const (
 	Pending  Phase = "Pending"  // the agent has not started the command yet
 	Running  Phase = "Running"  // the command runs
-	BackOff  Phase = "BackOff"  // the command ended or an action failed; the agent retries later
-	Stopped  Phase = "Stopped"  // the command ended, and the restart policy leaves it so
+	BackOff  Phase = "BackOff"  // the command exited or an action failed; the agent retries later
+	Stopped  Phase = "Stopped"  // the command exited, and the restart policy leaves it so
 	Deleting Phase = "Deleting" // the agent deletes the jail
-	Unknown  Phase = "Unknown"  // the host does not answer, the agent has just started, or the record is unreadable
+	Unknown  Phase = "Unknown"  // the host does not respond, the agent has just started, or the record is unreadable
 )
 
 // A JailStatus is what the agent knew about a jail after its last run.
@@ -51,7 +51,7 @@ type Record struct {
 	Deleting     bool       `json:"deleting" yaml:"deleting"`
 }
 
-// An Exit is the end of a jail's command.
+// An Exit records how a jail's command exited.
 type Exit struct {
 	Code *int       `json:"code" yaml:"code"` // nil: unknown, and treated as a failure
 	At   *time.Time `json:"at,omitempty" yaml:"at,omitempty"`
@@ -86,7 +86,7 @@ type Volume struct {
 	Jails []string `json:"jails" yaml:"jails"` // that declare it
 }
 
-// Applied is the answer of PutJail.
+// Applied is the response of PutJail.
 type Applied struct {
 	Changed    bool   `json:"changed" yaml:"changed"` // the record or the host
 	Steps      []Step `json:"steps" yaml:"steps"`
@@ -100,21 +100,21 @@ type Step struct {
 	Error  string `json:"error,omitempty" yaml:"error,omitempty"`
 }
 
-// A Comparison is the answer of DiffJail: both sides, and what PutJail would do.
+// A Comparison is the response of DiffJail: both sides, and what PutJail would do.
 type Comparison struct {
-	Declared []Leaf `json:"declared" yaml:"declared"`
-	Observed []Leaf `json:"observed" yaml:"observed"`
-	Steps    []Step `json:"steps" yaml:"steps"`
-	// Conflict is the error with which PutJail would answer 409, or empty.
+	Declared []Field `json:"declared" yaml:"declared"`
+	Observed []Field `json:"observed" yaml:"observed"`
+	Steps    []Step  `json:"steps" yaml:"steps"`
+	// Conflict is the error with which PutJail would return 409, or empty.
 	Conflict string `json:"conflict,omitempty" yaml:"conflict,omitempty"`
-	// Failure is the error with which PutJail would answer 507, or that of the run as far as
+	// Failure is the error with which PutJail would return 507, or that of the run as far as
 	// known, or empty.
 	Failure string `json:"failure,omitempty" yaml:"failure,omitempty"`
 }
 
-// A Leaf is one value of a jail. Value is nil, a string, a bool, a whole number or a list
+// A Field is one value of a jail. Value is nil, a string, a bool, a whole number or a list
 // of strings. At most one of Unknown and Skip is set.
-type Leaf struct {
+type Field struct {
 	Path  []string `json:"path" yaml:"path,flow"`
 	Value any      `json:"value" yaml:"value"`
 	// Unknown is the reason why an observed value is unknown. Kind is its kind for
@@ -123,6 +123,6 @@ type Leaf struct {
 	Kind    string `json:"kind,omitempty" yaml:"kind,omitempty"`
 	// Skip is the reason why a declared value is not compared.
 	Skip string `json:"skip,omitempty" yaml:"skip,omitempty"`
-	// Note, on an observed leaf, says why drift is not corrected: the field cannot change.
+	// Note, on an observed field, explains why drift is not corrected: the field cannot change.
 	Note string `json:"note,omitempty" yaml:"note,omitempty"`
 }

@@ -26,13 +26,13 @@ const (
 // bench is a host with an agent. The test drives its passes and its clock.
 type bench struct {
 	*testing.T
-	machine    *memory.Machine
+	machine    *memory.Host
 	dir        string // of the records
 	runOptions drift.Options
 	wrap       func(*driver.Driver) // nil: use the machine's own driver
 	node       string
 	now        time.Time
-	keeper     *jail.Manager
+	manager    *jail.Manager
 	results    map[string]drift.Result // of the last pass, by target
 }
 
@@ -47,9 +47,9 @@ func newBench(t *testing.T) *bench {
 // start starts an agent, also again. The host and the records stay.
 func (b *bench) start() {
 	b.Helper()
-	k, err := jail.NewKeeper(b.Context(), b.options())
+	k, err := jail.NewManager(b.Context(), b.options())
 	b.do(err)
-	b.keeper = k
+	b.manager = k
 }
 
 func (b *bench) options() jail.Options {
@@ -84,13 +84,13 @@ func (b *bench) pass(later time.Duration) {
 	b.Helper()
 	b.now = b.now.Add(later)
 	b.results = map[string]drift.Result{}
-	b.keeper.Pass(b.Context())
+	b.manager.Pass(b.Context())
 }
 
 // up applies a jail and checks that it runs.
 func (b *bench) up(name string, edit func(*apijail.Spec)) {
 	b.Helper()
-	b.do(b.keeper.Record(b.Context(), spec(name, edit)))
+	b.do(b.manager.Record(b.Context(), spec(name, edit)))
 	b.pass(0)
 	b.ok(name)
 	b.running(name, true)

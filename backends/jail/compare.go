@@ -16,14 +16,14 @@ import (
 
 // Compare compares a valid spec with the host, and returns what Apply would do. It changes
 // nothing and does not wait for running jails.
-func (k *Manager) Compare(ctx context.Context, j *apijail.Jail) (c jailapi.Comparison, err error) {
-	conflict := k.conflict(j)
-	k.mu.Lock()
-	there, known := k.shown[j.Metadata.Name]
-	k.mu.Unlock()
+func (m *Manager) Compare(ctx context.Context, j *apijail.Jail) (c jailapi.Comparison, err error) {
+	conflict := m.conflict(j)
+	m.mu.Lock()
+	there, known := m.snapshots[j.Metadata.Name]
+	m.mu.Unlock()
 	old := there.record.Spec
 	t := &target{
-		host: &looker{drv: k.options.Driver}, pool: k.options.Pool, node: k.options.Node, now: k.options.Now,
+		host: &hostCache{drv: m.options.Driver}, pool: m.options.Pool, node: m.options.Node, now: m.options.Now,
 		rec: Record{Spec: j, Provisioning: !known || there.record.Provisioning, Volumes: there.record.Volumes},
 	}
 	if old != nil {
@@ -35,9 +35,9 @@ func (k *Manager) Compare(ctx context.Context, j *apijail.Jail) (c jailapi.Compa
 	}
 	var full error
 	if !known {
-		full = k.room(ctx, t.host, j)
+		full = m.checkSpace(ctx, t.host, j)
 	}
-	t.excuse(declared, observed)
+	t.skipIfStopped(declared, observed)
 	s := sides{declared, observed}
 	s.document(j, old)
 	switch {
@@ -54,21 +54,20 @@ func (k *Manager) Compare(ctx context.Context, j *apijail.Jail) (c jailapi.Compa
 		}
 		c.Steps = slices.DeleteFunc(Steps(res, true), func(s jailapi.Step) bool { return s.Result == "noted" })
 	}
-	c.Declared, c.Observed = leaves(s.declared), leaves(s.observed)
+	c.Declared, c.Observed = toFields(s.declared), toFields(s.observed)
 	return c, nil
 }
 
-// excuse marks the leaf running as not compared if the restart policy leaves the jail as it
-// is.
-func (t *target) excuse(declared, observed drift.State) {
+// skipIfStopped skips the "running" field if the restart policy leaves the jail stopped.
+func (t *target) skipIfStopped(declared, observed drift.State) {
 	r := drift.Compare(declared, observed)
 	running, _ := r.At(drift.Path{"running"})
 	exit, ended := r.At(drift.Path{"exit"})
-	if running.Verdict != drift.Drift || !ended || !t.rec.leftAlone(exit.Observed) {
+	if running.Verdict != drift.Drift || !ended || !t.rec.staysStopped(exit.Observed) {
 		return
 	}
 	i := slices.IndexFunc(declared, func(l drift.Field) bool { return l.Path.String() == "running" })
-	declared[i].Value = drift.Skip{Value: true, Reason: fmt.Sprintf("its command has ended and restartPolicy is %s", t.rec.Spec.Spec.RestartPolicy)}
+	declared[i].Value = drift.Skip{Value: true, Reason: fmt.Sprintf("its command has exited and restartPolicy is %s", t.rec.Spec.Spec.RestartPolicy)}
 }
 
 // document adds the fields that only the record has. old is nil if there is none.
@@ -87,10 +86,10 @@ func (s *sides) document(j, old *apijail.Jail) {
 		if old.Spec.Command != nil {
 			command = old.Spec.Command
 		}
-		s.leaf(j.Spec.Command, command, "command")
+		s.field(j.Spec.Command, command, "command")
 	}
-	s.leaf(string(j.Spec.RestartPolicy), text(string(old.Spec.RestartPolicy)), "restartPolicy")
-	s.leaf(text(string(j.Spec.StopGracePeriod)), text(string(old.Spec.StopGracePeriod)), "stopGracePeriod")
+	s.field(string(j.Spec.RestartPolicy), text(string(old.Spec.RestartPolicy)), "restartPolicy")
+	s.field(text(string(j.Spec.StopGracePeriod)), text(string(old.Spec.StopGracePeriod)), "stopGracePeriod")
 }
 
 // immutable adds a note to the fields that cannot change, from the error of Transition. Their
@@ -105,26 +104,26 @@ func (s *sides) immutable(err error) {
 			path := strings.Split(strings.TrimPrefix(e.Path, "spec."), ".")
 			same := func(l drift.Field) bool { return slices.Equal(l.Path, path) }
 			s.declared, s.observed = slices.DeleteFunc(s.declared, same), slices.DeleteFunc(s.observed, same)
-			s.leaf(e.New, e.Old, path...)
+			s.field(e.New, e.Old, path...)
 			s.observed[len(s.observed)-1].Note = "cannot change: delete the jail and apply it again (its volumes stay)"
 		}
 	}
 }
 
-// leaves converts one side of a comparison.
-func leaves(side drift.State) []jailapi.Leaf {
-	list := make([]jailapi.Leaf, len(side))
+// toFields converts one side of a comparison.
+func toFields(side drift.State) []jailapi.Field {
+	list := make([]jailapi.Field, len(side))
 	for i, l := range side {
-		leaf := jailapi.Leaf{Path: l.Path, Note: l.Note}
+		field := jailapi.Field{Path: l.Path, Note: l.Note}
 		switch value := l.Value.(type) {
 		case drift.Unknown:
-			leaf.Unknown, leaf.Kind = value.Reason, value.Kind
+			field.Unknown, field.Kind = value.Reason, value.Kind
 		case drift.Skip:
-			leaf.Value, leaf.Skip = value.Value, value.Reason
+			field.Value, field.Skip = value.Value, value.Reason
 		default:
-			leaf.Value = value
+			field.Value = value
 		}
-		list[i] = leaf
+		list[i] = field
 	}
 	return list
 }

@@ -11,17 +11,17 @@ import (
 	"github.com/tlspu/keel/core/drift"
 )
 
-// compared returns the texts of the steps, and the leaves that differ.
+// compared returns the texts of the steps, and the fields that differ.
 func (b *bench) compared(j *apijail.Jail) (steps, differ []string, c jailapi.Comparison) {
 	b.Helper()
-	c, err := b.keeper.Compare(b.Context(), j)
+	c, err := b.manager.Compare(b.Context(), j)
 	b.do(err)
 	for _, s := range c.Steps {
 		steps = append(steps, s.Text)
 	}
 	for _, l := range c.Declared {
 		path := strings.Join(l.Path, ".")
-		o := c.Observed[slices.IndexFunc(c.Observed, func(o jailapi.Leaf) bool { return strings.Join(o.Path, ".") == path })]
+		o := c.Observed[slices.IndexFunc(c.Observed, func(o jailapi.Field) bool { return strings.Join(o.Path, ".") == path })]
 		if l.Skip == "" && o.Unknown == "" && textOf(l.Value) != textOf(o.Value) {
 			differ = append(differ, path)
 		}
@@ -58,7 +58,7 @@ func TestCompare(t *testing.T) {
 
 	b.do(b.machine.AddImage(t.Context(), pool+"/keel/base/x"))
 	_, _, c := b.compared(spec("web", func(s *apijail.Spec) { s.Image = "base/x" }))
-	i := slices.IndexFunc(c.Observed, func(l jailapi.Leaf) bool { return slices.Equal(l.Path, []string{"image"}) })
+	i := slices.IndexFunc(c.Observed, func(l jailapi.Field) bool { return slices.Equal(l.Path, []string{"image"}) })
 	if got := c.Observed[i]; got.Value != image || !strings.HasPrefix(got.Note, "cannot change: ") {
 		t.Errorf("another image: %+v", got)
 	}

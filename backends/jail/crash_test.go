@@ -22,7 +22,7 @@ import (
 type crashSite struct {
 	testing.TB
 	dir     string
-	machine *memory.Machine
+	machine *memory.Host
 }
 
 func openSite(t testing.TB, dir string) crashSite {
@@ -45,19 +45,19 @@ func (s crashSite) do(err error) {
 
 // run starts an agent that makes one pass and ends.
 func (s crashSite) run(ctx context.Context, hook drift.Hook) (res drift.Result) {
-	k := s.keeper(ctx, hook, &res)
+	k := s.manager(ctx, hook, &res)
 	k.Pass(ctx)
 	return res
 }
 
-func (s crashSite) keeper(ctx context.Context, hook drift.Hook, res *drift.Result) *jail.Manager {
+func (s crashSite) manager(ctx context.Context, hook drift.Hook, res *drift.Result) *jail.Manager {
 	s.Helper()
 	records := filepath.Join(s.dir, "records")
 	s.do(os.MkdirAll(records, 0o700))
 	tree, err := host.OpenTree(records)
 	s.do(err)
 	s.Cleanup(func() { _ = tree.Close() })
-	k, err := jail.NewKeeper(ctx, jail.Options{
+	k, err := jail.NewManager(ctx, jail.Options{
 		Driver: s.machine.Driver(), Store: jail.NewStore(tree), Pool: pool,
 		Options: drift.Options{Hook: hook}, Now: time.Now, Done: func(r drift.Result) { *res = r },
 	})
@@ -76,7 +76,7 @@ func (s crashSite) made(p apijail.RestartPolicy) {
 func (s crashSite) recorded(p apijail.RestartPolicy) {
 	s.Helper()
 	s.do(s.machine.AddImage(s.Context(), pool+"/keel/"+image))
-	k := s.keeper(s.Context(), nil, new(drift.Result))
+	k := s.manager(s.Context(), nil, new(drift.Result))
 	s.do(k.Record(s.Context(), spec("web", policy(p))))
 }
 
@@ -168,7 +168,7 @@ func TestCrash_restartWithoutMount(t *testing.T) {
 func TestCrash_delete(t *testing.T) {
 	crashes(t, func(s crashSite) {
 		s.made(apijail.Always)
-		k := s.keeper(s.Context(), nil, new(drift.Result))
+		k := s.manager(s.Context(), nil, new(drift.Result))
 		s.do(k.RecordDelete(s.Context(), "web"))
 	}, func(s crashSite) {
 		s.ends(emptied, 3)

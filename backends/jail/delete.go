@@ -9,23 +9,23 @@ import (
 	"github.com/tlspu/keel/core/drift"
 )
 
-// stop asks the command of a jail to end, and then waits for that as long as the spec
-// allows. It returns nothing when the jail may be deleted. Other jails do not wait: the
-// time passes between runs.
+// stop sends SIGTERM and then returns a Wait until the command has exited or the grace
+// period is over, so that other jails are not blocked. It returns nothing once the jail
+// may be deleted.
 func (p *plan) stop() ([]drift.Step, error) {
 	t := p.t
 	grace, _ := p.spec.StopGracePeriod.Duration() // a record has a valid spec
 	t.mu.Lock()
 	passed := t.now().Sub(t.stopped)
-	asked := !t.stopped.IsZero()
+	requested := !t.stopped.IsZero()
 	t.mu.Unlock()
 	switch {
 	case p.observed("running") != true || grace == 0:
 		return nil, nil
-	case !asked:
+	case !requested:
 		p.do("delete", "ask the command of "+p.host+" to end", nil, func(ctx context.Context) error {
 			t.mu.Lock()
-			t.stopped = t.now() // even if it cannot be asked, the deletion continues after that time
+			t.stopped = t.now() // the grace period starts even if the signal fails
 			t.mu.Unlock()
 			return t.host.drv.Jails.Stop(ctx, p.host)
 		}, nil)
@@ -33,7 +33,7 @@ func (p *plan) stop() ([]drift.Step, error) {
 	case passed < 0 || passed >= grace: // negative: the clock went back
 		return nil, nil
 	}
-	const soon = 200 * time.Millisecond // most commands end at once
+	const soon = 200 * time.Millisecond // most commands exit immediately
 	return nil, &drift.Wait{Until: t.now().Add(min(max(passed, soon), grace-passed)), Reason: "the command of " + p.host + " is ending"}
 }
 
@@ -61,18 +61,18 @@ func (p *plan) delete() {
 	if p.drifts("dataset") {
 		dataset := rootDataset(t.pool, t.name())
 		p.try(field, "destroy dataset "+dataset, writes("dataset"),
-			func(ctx context.Context) error { return gone(d.Datasets.Destroy(ctx, dataset), driver.ErrNotFound) }, nil)
+			func(ctx context.Context) error { return ignore(d.Datasets.Destroy(ctx, dataset), driver.ErrNotFound) }, nil)
 	}
 	if p.drifts("resources") {
 		p.try(field, "remove limits of "+p.host, writes("resources"),
 			func(ctx context.Context) error { return d.Jails.RemoveLimits(ctx, p.host) }, nil)
 	}
-	p.try(field, "remove the record of "+t.name(), writes("record"), p.unrecord, nil)
+	p.try(field, "remove the record of "+t.name(), writes("record"), p.removeRecord, nil)
 }
 
-// unrecord removes the record and the output once an observation shows that nothing else
+// removeRecord removes the record and the output once an observation shows that nothing else
 // is left.
-func (p *plan) unrecord(ctx context.Context) error {
+func (p *plan) removeRecord(ctx context.Context) error {
 	p.t.host.forget()
 	declared, observed, err := p.t.Observe(ctx)
 	if err != nil {

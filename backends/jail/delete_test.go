@@ -15,7 +15,7 @@ func TestDelete_order(t *testing.T) {
 	b.up("web", func(s *apijail.Spec) {
 		s.Volumes = append(s.Volumes, apijail.Volume{Name: "inner", MountPath: "/var/db/inner", Size: "1G"})
 	})
-	b.do(b.keeper.RecordDelete(t.Context(), "web"))
+	b.do(b.manager.RecordDelete(t.Context(), "web"))
 	if !strings.Contains(b.read("web.yaml"), "deleting: true") {
 		t.Error("the record does not say that the jail is being deleted")
 	}
@@ -37,15 +37,15 @@ func TestDelete_order(t *testing.T) {
 	b.equal("records", b.records(), []string(nil))
 	b.pass(5 * time.Second)
 	b.equal("runs", len(b.results), 0)
-	if err := b.keeper.RecordDelete(t.Context(), "web"); !errors.Is(err, driver.ErrNotFound) {
+	if err := b.manager.RecordDelete(t.Context(), "web"); !errors.Is(err, driver.ErrNotFound) {
 		t.Errorf("a second delete: %v", err)
 	}
 }
 
 func TestDelete_neverProvisioned(t *testing.T) {
 	b := newBench(t)
-	b.do(b.keeper.Record(t.Context(), spec("web", nil)))
-	b.do(b.keeper.RecordDelete(t.Context(), "web"))
+	b.do(b.manager.Record(t.Context(), spec("web", nil)))
+	b.do(b.manager.RecordDelete(t.Context(), "web"))
 	b.pass(0)
 	b.ok("web")
 	b.equal("steps", b.took("web"), []string{"remove the record of web"})
@@ -66,7 +66,7 @@ func TestDelete_goesOnByItself(t *testing.T) {
 				b := newBench(t)
 				b.up("web", nil)
 				volume := b.machine.Serial("tank/keel/volumes/web-data")
-				b.do(b.keeper.RecordDelete(t.Context(), "web"))
+				b.do(b.manager.RecordDelete(t.Context(), "web"))
 				b.machine.Fail(tt.op, tt.object, errors.New("broken"))
 				b.pass(0)
 				b.fails("web", tt.op+" "+tt.object+": broken")
@@ -76,7 +76,7 @@ func TestDelete_goesOnByItself(t *testing.T) {
 					b.start()
 				} else {
 					b.pass(time.Second)
-					b.fails("web", "web deletion continues after a pause")
+					b.fails("web", "web deletion continues after a backoff")
 				}
 				b.pass(time.Second)
 				b.ok("web")
@@ -92,7 +92,7 @@ func TestDelete_busy(t *testing.T) {
 	b := newBench(t)
 	b.up("web", nil)
 	b.do(b.machine.MarkBusy(t.Context(), "tank/keel/jails/web", true))
-	b.do(b.keeper.RecordDelete(t.Context(), "web"))
+	b.do(b.manager.RecordDelete(t.Context(), "web"))
 	b.pass(0)
 	b.fails("web", "busy")
 	if err := b.result("web").Err; !errors.Is(err, driver.ErrBusy) {
@@ -110,7 +110,7 @@ func TestDelete_busy(t *testing.T) {
 func TestDelete_recordGoesLast(t *testing.T) {
 	b := newBench(t)
 	b.up("web", nil)
-	b.do(b.keeper.RecordDelete(t.Context(), "web"))
+	b.do(b.manager.RecordDelete(t.Context(), "web"))
 	b.wrap = func(d *driver.Driver) { d.Datasets = liar{d.Datasets} }
 	b.start()
 	b.pass(0)
@@ -121,7 +121,7 @@ func TestDelete_recordGoesLast(t *testing.T) {
 func TestDelete_ofAnUnknownHostWaits(t *testing.T) {
 	b := newBench(t)
 	b.up("web", nil)
-	b.do(b.keeper.RecordDelete(t.Context(), "web"))
+	b.do(b.manager.RecordDelete(t.Context(), "web"))
 	before := b.contents()
 	b.machine.Fail("list datasets", "", errors.New("no answer"))
 	b.pass(0)

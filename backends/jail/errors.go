@@ -2,7 +2,7 @@ package jail
 
 import "fmt"
 
-// A refusal is one of these errors with a text for an operator.
+// A refusal wraps a sentinel error of package driver with a message for the operator.
 type refusal struct {
 	is   error
 	text string

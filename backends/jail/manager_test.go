@@ -56,17 +56,17 @@ func TestApply_refuses(t *testing.T) {
 	}
 	b := newBench(t)
 	b.up("web", nil)
-	b.do(b.keeper.Record(t.Context(), spec("job-1d4ae010f045", at("10.0.60.51/24")))) // only begins like that of web
-	b.do(b.keeper.Record(t.Context(), spec("wide", func(s *apijail.Spec) {
+	b.do(b.manager.Record(t.Context(), spec("job-1d4ae010f045", at("10.0.60.51/24")))) // only begins like that of web
+	b.do(b.manager.Record(t.Context(), spec("wide", func(s *apijail.Spec) {
 		s.Network.Address = "10.0.70.1/16"
 		s.Volumes = append(s.Volumes, apijail.Volume{Name: "wide-log", MountPath: "/var/db/log", Size: "1G"})
 	})))
-	b.do(b.keeper.Record(t.Context(), spec("old", at("10.0.60.8/24"))))
-	b.do(b.keeper.RecordDelete(t.Context(), "old"))
+	b.do(b.manager.Record(t.Context(), spec("old", at("10.0.60.8/24"))))
+	b.do(b.manager.RecordDelete(t.Context(), "old"))
 	before := b.read("web.yaml") + b.read("old.yaml")
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			err := b.keeper.Record(t.Context(), tt.jail)
+			err := b.manager.Record(t.Context(), tt.jail)
 			if err == nil || !strings.Contains(err.Error(), tt.want) || tt.is != nil && !errors.Is(err, tt.is) {
 				t.Errorf("got %v, want %s", err, tt.want)
 			}
@@ -76,20 +76,20 @@ func TestApply_refuses(t *testing.T) {
 	b.equal("records", b.records(), []string{"job-1d4ae010f045.yaml", "old.yaml", "web.yaml", "wide.yaml"})
 }
 
-// TestKeeper_hangingHost: no client waits longer than it can.
-func TestKeeper_hangingHost(t *testing.T) {
+// TestManager_hangingHost: no client waits longer than it can.
+func TestManager_hangingHost(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := memory.New(time.Now)
 		if err := m.AddImage(t.Context(), pool+"/keel/volumes/old"); err != nil {
 			t.Fatal(err)
 		}
-		m.Disturb(func(string, string) memory.Fault { return memory.Fault{Delay: time.Hour} })
+		m.InjectFaults(func(string, string) memory.Fault { return memory.Fault{Delay: time.Hour} })
 		tree, err := host.OpenTree(t.TempDir())
 		if err != nil {
 			t.Fatal(err)
 		}
 		defer func() { _ = tree.Close() }()
-		k, err := jail.NewKeeper(t.Context(), jail.Options{
+		k, err := jail.NewManager(t.Context(), jail.Options{
 			Driver: m.Driver(), Store: jail.NewStore(tree), Pool: pool, Now: time.Now, Done: func(drift.Result) {},
 		})
 		if err != nil {
@@ -103,11 +103,11 @@ func TestKeeper_hangingHost(t *testing.T) {
 		}()
 		patient := func(f func(context.Context)) {
 			t.Helper()
-			ctx, cancel := context.WithTimeout(t.Context(), jailapi.Patience)
+			ctx, cancel := context.WithTimeout(t.Context(), jailapi.ResponseTimeout)
 			defer cancel()
 			began := time.Now()
 			f(ctx)
-			if took := time.Since(began); took > jailapi.Patience {
+			if took := time.Since(began); took > jailapi.ResponseTimeout {
 				t.Errorf("took %v", took)
 			}
 		}
@@ -148,10 +148,10 @@ func TestApply_ordinals(t *testing.T) {
 	b.up("b", at("10.0.60.12/24"))
 	b.start()
 	b.up("c", at("10.0.60.13/24"))
-	b.do(b.keeper.Record(t.Context(), spec("a", func(s *apijail.Spec) {
+	b.do(b.manager.Record(t.Context(), spec("a", func(s *apijail.Spec) {
 		s.Network.Address, s.Resources.CPU = "10.0.60.11/24", "3"
 	})))
-	b.do(b.keeper.RecordDelete(t.Context(), "b"))
+	b.do(b.manager.RecordDelete(t.Context(), "b"))
 	b.pass(time.Minute)
 	b.ok("b")
 	b.pass(time.Minute)
@@ -163,8 +163,8 @@ func TestApply_ordinals(t *testing.T) {
 	}
 }
 
-// TestKeeper_run covers the loop, its clock, and calls from outside.
-func TestKeeper_run(t *testing.T) {
+// TestManager_run covers the loop, its clock, and calls from outside.
+func TestManager_run(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := memory.New(time.Now)
 		if err := m.AddImage(t.Context(), "tank/keel/"+image); err != nil {
@@ -176,7 +176,7 @@ func TestKeeper_run(t *testing.T) {
 		}
 		defer func() { _ = tree.Close() }()
 		var runs []error
-		k, err := jail.NewKeeper(t.Context(), jail.Options{
+		k, err := jail.NewManager(t.Context(), jail.Options{
 			Driver: m.Driver(), Store: jail.NewStore(tree), Pool: pool, Now: time.Now,
 			Done: func(r drift.Result) { runs = append(runs, r.Err) },
 		})
@@ -205,7 +205,7 @@ func TestKeeper_run(t *testing.T) {
 		if m.Starts("keel-web") != 2 {
 			t.Errorf("%d starts after a crash and a pass", m.Starts("keel-web"))
 		}
-		// It crashes at once, and the back-off of 2 s is respected between two passes.
+		// It crashes at once, and the backoff of 2 s is respected between two passes.
 		if err := m.MarkExited(t.Context(), "keel-web", 1); err != nil {
 			t.Fatal(err)
 		}
@@ -214,7 +214,7 @@ func TestKeeper_run(t *testing.T) {
 		if m.Starts("keel-web") != 3 {
 			t.Errorf("%d starts after two crashes", m.Starts("keel-web"))
 		}
-		// A change ends the back-off.
+		// A change ends the backoff.
 		if err := m.MarkExited(t.Context(), "keel-web", 1); err != nil {
 			t.Fatal(err)
 		}
@@ -248,7 +248,7 @@ func TestTarget_keepsTheContract(t *testing.T) {
 		"nothing":  func(*bench) {},
 		"running":  func(b *bench) { b.pass(0) },
 		"crashed":  func(b *bench) { b.pass(0); b.do(b.machine.MarkExited(t.Context(), "keel-a", 1)) },
-		"deleting": func(b *bench) { b.pass(0); b.do(b.keeper.RecordDelete(b.Context(), "a")) },
+		"deleting": func(b *bench) { b.pass(0); b.do(b.manager.RecordDelete(b.Context(), "a")) },
 		"unknown": func(b *bench) {
 			for _, op := range []string{"list jails", "list limits", "list datasets", "list mounts", "list network"} {
 				b.machine.Fail(op, "", errors.New("no answer"))
@@ -258,12 +258,12 @@ func TestTarget_keepsTheContract(t *testing.T) {
 	for name, prepare := range states {
 		t.Run(name, func(t *testing.T) {
 			b := newBench(t)
-			b.do(b.keeper.Record(t.Context(), spec("a", nil)))
-			b.do(b.keeper.Record(t.Context(), spec("b", at("10.0.60.9/24"))))
+			b.do(b.manager.Record(t.Context(), spec("a", nil)))
+			b.do(b.manager.Record(t.Context(), spec("b", at("10.0.60.9/24"))))
 			prepare(b)
 			contract.Target(t, contract.Targets{
 				New: func(testing.TB, command.Runner) []drift.Target {
-					k, err := jail.NewKeeper(t.Context(), b.options())
+					k, err := jail.NewManager(t.Context(), b.options())
 					b.do(err)
 					return k.Targets()
 				},
@@ -277,11 +277,11 @@ func TestTarget_keepsTheContract(t *testing.T) {
 // A jail that another process starts while this one waits for the lock stays unchanged.
 func TestTarget_freshUnderTheLock(t *testing.T) {
 	b := newBench(t)
-	b.do(b.keeper.Record(t.Context(), spec("a", nil)))
+	b.do(b.manager.Record(t.Context(), spec("a", nil)))
 	b.pass(0)
 	b.do(b.machine.Reboot(t.Context()))
 	fresh := func() []drift.Target {
-		k, err := jail.NewKeeper(t.Context(), b.options())
+		k, err := jail.NewManager(t.Context(), b.options())
 		b.do(err)
 		return k.Targets()
 	}
@@ -299,14 +299,14 @@ func TestTarget_freshUnderTheLock(t *testing.T) {
 	})
 }
 
-// TestTarget_cancelledIsNotUnknown: a question that was cancelled with a run is asked
+// TestTarget_cancelledIsNotUnknown: a query that was cancelled with a run is asked
 // again in the next one, and not treated as unknown.
 func TestTarget_cancelledIsNotUnknown(t *testing.T) {
 	b := newBench(t)
 	b.up("web", nil)
 	b.wrap = func(d *driver.Driver) { d.Jails = patient{d.Jails} }
 	b.start()
-	list := b.keeper.Targets()
+	list := b.manager.Targets()
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	if _, _, err := list[0].Observe(ctx); !errors.Is(err, context.Canceled) {

@@ -58,7 +58,7 @@ func (f forgetful) Start(ctx context.Context, name string, c driver.Command) err
 	return errors.New("no answer")
 }
 
-// patient answers only while the caller still waits.
+// patient responds only while the caller still waits.
 type patient struct{ driver.Jails }
 
 func (p patient) List(ctx context.Context) (map[string]driver.Running, error) {

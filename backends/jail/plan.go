@@ -22,7 +22,7 @@ type plan struct {
 	stuck bool // the jail could not be removed
 }
 
-// Plan returns the steps for a report. While any leaf is unknown it changes nothing.
+// Plan returns the steps for a report. While any field is unknown it changes nothing.
 func (t *target) Plan(_ context.Context, r drift.Report) ([]drift.Step, error) {
 	if err := unknown(r); err != nil {
 		return nil, err
@@ -37,14 +37,14 @@ func (t *target) Plan(_ context.Context, r drift.Report) ([]drift.Step, error) {
 		if steps, err := p.stop(); steps != nil || err != nil {
 			return steps, err
 		}
-		return p.paced("deletion continues", p.delete)
+		return p.withBackoff("deletion continues", p.delete)
 	case !exists && p.drifts("image") && p.drifts("dataset"):
 		image := imageDataset(t.pool, p.spec.Image)
 		p.refuse("create jail "+p.host, fmt.Sprintf("there is no image %s: %s", p.spec.Image, t.host.drv.NewImage(p.spec.Image, image)))
 		return p.steps, nil
 	}
 	p.otherImage()
-	if p.lost() {
+	if p.refuseLostVolume() {
 		return p.steps, nil
 	}
 	if other := p.observed("network", "taken"); other != nil && p.drifts("network", "address") {
@@ -53,14 +53,14 @@ func (t *target) Plan(_ context.Context, r drift.Report) ([]drift.Step, error) {
 	}
 	switch {
 	case !exists:
-		return p.paced("is created again", p.provision)
+		return p.withBackoff("is created again", p.provision)
 	case !p.drifts("running"):
 		p.repair()
-	case t.rec.leftAlone(p.observed("exit")):
+	case t.rec.staysStopped(p.observed("exit")):
 		p.steps = append(p.steps, drift.Step{Text: "leave " + p.host + " as it is", Writes: []drift.Path{{}},
-			Note: fmt.Sprintf("its command has ended and restartPolicy is %s", p.spec.RestartPolicy)})
+			Note: fmt.Sprintf("its command has exited and restartPolicy is %s", p.spec.RestartPolicy)})
 	default:
-		return p.paced("is started again", p.restart)
+		return p.withBackoff("is started again", p.restart)
 	}
 	return p.steps, nil
 }
@@ -89,9 +89,9 @@ func (p *plan) otherImage() {
 	}
 }
 
-// lost refuses to replace a volume that is gone by an empty one, and reports whether there is
+// refuseLostVolume refuses to replace a volume that is gone by an empty one, and reports whether there is
 // one.
-func (p *plan) lost() bool {
+func (p *plan) refuseLostVolume() bool {
 	for _, v := range p.spec.Volumes {
 		at := []string{"volumes", v.Name, "size"}
 		if f, _ := p.r.At(at); f.Observed == nil && p.t.rec.had(v.Name) {
@@ -103,10 +103,10 @@ func (p *plan) lost() bool {
 	return false
 }
 
-// paced returns the steps, or a Wait during a back-off.
-func (p *plan) paced(what string, steps func()) ([]drift.Step, error) {
+// withBackoff returns the steps, or a Wait during a backoff.
+func (p *plan) withBackoff(what string, steps func()) ([]drift.Step, error) {
 	p.t.mu.Lock()
-	pause, last := p.t.pause, p.t.last
+	pause, last := p.t.backoff, p.t.lastErr
 	p.t.mu.Unlock()
 	if backoff().Ready(pause, p.t.now()) {
 		steps()
@@ -114,28 +114,28 @@ func (p *plan) paced(what string, steps func()) ([]drift.Step, error) {
 	}
 	why := ""
 	if status := p.observed("exit"); last != nil {
-		why = fmt.Sprintf(", the last try failed: %v", last)
+		why = fmt.Sprintf(", the last attempt failed: %v", last)
 	} else if status != nil {
-		why = fmt.Sprintf(", its command ended, exit status %v", status)
+		why = fmt.Sprintf(", command exited with status %v", status)
 	}
-	return nil, &drift.Wait{Until: pause.Until, Reason: p.t.name() + " " + what + " after a pause" + why}
+	return nil, &drift.Wait{Until: pause.Until, Reason: p.t.name() + " " + what + " after a backoff" + why}
 }
 
-// leftAlone reports whether the restart policy forbids a start after this exit status,
+// staysStopped reports whether the restart policy forbids a start after this exit status,
 // see exitOf. A jail whose provisioning was interrupted counts as not started yet, and so
 // does a new command.
-func (r *Record) leftAlone(exit any) bool {
+func (r *Record) staysStopped(exit any) bool {
 	policy := r.Spec.Spec.RestartPolicy
 	return !r.Provisioning && r.Ran == nil && (policy == apijail.Never || policy == apijail.OnFailure && exit == int64(0))
 }
 
-// observed returns the value of a leaf on the host.
+// observed returns the value of a field on the host.
 func (p *plan) observed(path ...string) any {
 	f, _ := p.r.At(path)
 	return f.Observed
 }
 
-// drifts reports whether a leaf, or one below it, has drifted.
+// drifts reports whether a field, or one below it, has drifted.
 func (p *plan) drifts(path ...string) bool {
 	for _, f := range p.r {
 		if f.Verdict == drift.Drift && drift.Path(path).Covers(f.Path) {
@@ -173,22 +173,22 @@ func (p *plan) do(field, text string, writes []drift.Path, do, undo action) {
 	p.steps = append(p.steps, step)
 }
 
-// try adds a step that counts as a start: the first one in a plan begins the back-off,
+// try adds a step that counts as a start: the first one in a plan begins the backoff,
 // whatever its result.
 func (p *plan) try(field, text string, writes []drift.Path, do, undo action) {
 	p.do(field, text, writes, func(ctx context.Context) error {
 		if !p.armed {
 			p.armed = true
 			p.t.mu.Lock()
-			p.t.pause = backoff().Started(p.t.pause, p.t.now())
+			p.t.backoff = backoff().Started(p.t.backoff, p.t.now())
 			p.t.mu.Unlock()
 		}
 		return do(ctx)
 	}, undo)
 }
 
-// gone turns an error that says "absent" into success.
-func gone(err error, absent error) error {
+// ignore returns nil if err is the given "does not exist" error.
+func ignore(err error, absent error) error {
 	if errors.Is(err, absent) {
 		return nil
 	}

@@ -31,7 +31,7 @@ import (
 type chaos struct {
 	*testing.T
 	dir     string
-	machine *memory.Machine
+	machine *memory.Host
 
 	mu     sync.Mutex // guards what the test shares with the agent's goroutine
 	random *rand.Rand
@@ -39,12 +39,12 @@ type chaos struct {
 	calm   bool // no more faults
 
 	// The agent.
-	keeper *jail.Manager
-	files  *host.Tree
-	stop   context.CancelFunc
-	ended  chan struct{}
-	life   int // operations until it is killed
-	dead   bool
+	manager *jail.Manager
+	files   *host.Tree
+	stop    context.CancelFunc
+	ended   chan struct{}
+	life    int // operations until it is killed
+	dead    bool
 
 	// declared has, for each name, the jails that the agent may have a record of: one, or
 	// more after a call whose answer was lost. nil: none.
@@ -108,7 +108,7 @@ func (c *chaos) run() {
 	if err := c.machine.AddImage(c.Context(), pool+"/keel/"+image); err != nil {
 		c.Fatal(err)
 	}
-	c.machine.Disturb(c.fault)
+	c.machine.InjectFaults(c.fault)
 	c.start()
 	for range 25 {
 		synctest.Wait() // one thing at a time, so that a seed always does the same
@@ -126,7 +126,7 @@ func (c *chaos) run() {
 		c.restart()
 	}
 	var left string
-	for range 60 { // longer than the longest back-off
+	for range 60 { // longer than the longest backoff
 		<-time.After(20 * time.Second)
 		synctest.Wait()
 		if left = c.left(); left == "" {
@@ -178,7 +178,7 @@ func (c *chaos) start() {
 		c.Fatal(err)
 	}
 	c.dead, c.life, c.files = false, c.n(300), files
-	c.keeper, err = jail.NewKeeper(c.Context(), jail.Options{
+	c.manager, err = jail.NewManager(c.Context(), jail.Options{
 		Driver: c.machine.Driver(), Store: jail.NewStore(files), Pool: pool, Now: time.Now,
 		Done: func(r drift.Result) {
 			if r.Err != nil {
@@ -195,7 +195,7 @@ func (c *chaos) start() {
 	go func(k *jail.Manager) {
 		_ = k.Run(ctx)
 		close(ended)
-	}(c.keeper)
+	}(c.manager)
 }
 
 func (c *chaos) restart() {
@@ -215,11 +215,11 @@ func (c *chaos) happen() {
 	switch c.n(10) {
 	case 0, 1, 2:
 		j := spec(name, c.edit(name))
-		res, err := c.keeper.Apply(c.Context(), j)
+		res, err := c.manager.Apply(c.Context(), j)
 		c.say("apply %s: %v, %v", name, err, res.Err)
 		c.declare(name, j, err)
 	case 3, 4:
-		res, err := c.keeper.Delete(c.Context(), name)
+		res, err := c.manager.Delete(c.Context(), name)
 		c.say("delete %s: %v, %v", name, err, res.Err)
 		if !errors.Is(err, driver.ErrNotFound) {
 			c.declare(name, nil, err)
@@ -240,11 +240,11 @@ func (c *chaos) happen() {
 
 // undisturbed runs what does not come from the agent.
 func (c *chaos) undisturbed(f func() error) {
-	c.machine.Disturb(nil)
+	c.machine.InjectFaults(nil)
 	if err := f(); err != nil && !errors.Is(err, driver.ErrNotFound) {
 		c.Error(err)
 	}
-	c.machine.Disturb(c.fault)
+	c.machine.InjectFaults(c.fault)
 }
 
 // edit returns a change that a jail allows at any time.
@@ -258,7 +258,7 @@ func (c *chaos) edit(name string) func(*apijail.Spec) {
 	}
 }
 
-// declare records the request and its answer. After a lost answer both states are possible.
+// declare records the request and its result. After a lost answer both states are possible.
 func (c *chaos) declare(name string, j *apijail.Jail, err error) {
 	switch {
 	case err == nil:
@@ -276,7 +276,7 @@ func (c *chaos) declare(name string, j *apijail.Jail, err error) {
 func (c *chaos) left() string {
 	records := map[string]*apijail.Jail{}
 	var want, stopped []string
-	for _, s := range c.keeper.Status() {
+	for _, s := range c.manager.Status() {
 		j := s.Record.Spec
 		if s.LastError != "" || s.Record.Deleting || s.Phase != jailapi.Running && s.Phase != jailapi.Stopped {
 			return fmt.Sprintf("%s is %s: %s", s.Name, s.Phase, s.LastError)

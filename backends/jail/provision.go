@@ -27,7 +27,7 @@ func (p *plan) provision() {
 		image := imageDataset(t.pool, p.spec.Image)
 		p.try(up, fmt.Sprintf("clone %s to %s", image, dataset), []drift.Path{{"dataset"}, {"image"}},
 			func(ctx context.Context) error { return d.Datasets.Clone(ctx, image, dataset) },
-			func(ctx context.Context) error { return gone(d.Datasets.Destroy(ctx, dataset), driver.ErrNotFound) })
+			func(ctx context.Context) error { return ignore(d.Datasets.Destroy(ctx, dataset), driver.ErrNotFound) })
 	}
 	p.volumes()
 	p.try(up, "create jail "+p.host, writes("root"),
@@ -49,14 +49,14 @@ func (p *plan) provisioning() {
 	for _, v := range p.spec.Volumes {
 		volumes = append(volumes, v.Name)
 	}
-	p.try(up, "record that "+p.t.name()+" is being made", nil, func(ctx context.Context) error {
+	p.try(up, "record that "+p.t.name()+" is being created", nil, func(ctx context.Context) error {
 		return p.t.record(ctx, func(r *Record) { r.Provisioning, r.Volumes, r.Ran = true, volumes, nil })
 	}, nil)
 }
 
 // destroy kills all processes of the jail and removes it, if it exists.
 func (p *plan) destroy(ctx context.Context) error {
-	return gone(p.t.host.drv.Jails.Destroy(ctx, p.host), driver.ErrNotFound)
+	return ignore(p.t.host.drv.Jails.Destroy(ctx, p.host), driver.ErrNotFound)
 }
 
 // unmount removes the mounts of a volume in the jail. There is another one than usual if a
@@ -65,7 +65,7 @@ func (p *plan) unmount(ctx context.Context, v apijail.Volume) error {
 	mounts, err := listMounts(ctx, p.t.host.drv)
 	errs := []error{err}
 	for _, place := range p.t.places(mounts, v) {
-		errs = append(errs, gone(p.t.host.drv.Mounts.Unmount(ctx, place), driver.ErrNotMounted))
+		errs = append(errs, ignore(p.t.host.drv.Mounts.Unmount(ctx, place), driver.ErrNotMounted))
 	}
 	return errors.Join(errs...)
 }
@@ -114,7 +114,7 @@ func (p *plan) bringUp(undo bool) {
 		started = err == nil
 		if started && !undo {
 			t.mu.Lock()
-			t.life.restarts++
+			t.history.restarts++
 			t.mu.Unlock()
 		}
 		return err

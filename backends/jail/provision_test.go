@@ -44,7 +44,7 @@ func TestProvision_order(t *testing.T) {
 
 func TestProvision_withoutImage(t *testing.T) {
 	b := newBench(t)
-	b.do(b.keeper.Record(t.Context(), spec("web", func(s *apijail.Spec) { s.Image = "base/none" })))
+	b.do(b.manager.Record(t.Context(), spec("web", func(s *apijail.Spec) { s.Image = "base/none" })))
 	b.pass(0)
 	b.fails("web", "there is no image base/none: run keel jail-agent memory image base/none")
 	b.equal("host", b.contents(), []string(nil))
@@ -73,7 +73,7 @@ func TestProvision_failedStepLeavesNothingButVolumes(t *testing.T) {
 		t.Run(tt.op, func(t *testing.T) {
 			b := newBench(t)
 			b.machine.Fail(tt.op, tt.object, errors.New("broken"))
-			b.do(b.keeper.Record(t.Context(), spec("web", nil)))
+			b.do(b.manager.Record(t.Context(), spec("web", nil)))
 			b.pass(0)
 			b.fails("web", tt.op+" "+tt.object+": broken")
 			if text := b.result("web").Err.Error(); !strings.HasSuffix(text, ": broken") {
@@ -83,12 +83,12 @@ func TestProvision_failedStepLeavesNothingButVolumes(t *testing.T) {
 
 			b.machine.Fail(tt.op, tt.object, nil)
 			b.pass(500 * time.Millisecond)
-			b.fails("web", "web is created again after a pause, the last try failed: ")
+			b.fails("web", "web is created again after a backoff, the last attempt failed: ")
 			b.pass(500 * time.Millisecond)
 			b.ok("web")
 			b.running("web", true)
 			if strings.Contains(b.read("web.yaml"), "provisioning") {
-				t.Error("the record still says that the jail is being made")
+				t.Error("the record still says that the jail is being created")
 			}
 		})
 	}
@@ -98,7 +98,7 @@ func TestProvision_doesNotTakeWhatIsOthers(t *testing.T) {
 	t.Run("link", func(t *testing.T) {
 		b := newBench(t)
 		b.do(b.machine.AddForeignLink(t.Context(), "kl4b5e57f6eb2f"))
-		b.do(b.keeper.Record(t.Context(), spec("web", nil)))
+		b.do(b.manager.Record(t.Context(), spec("web", nil)))
 		b.pass(0)
 		b.fails("web", "attach kl4b5e57f6eb2f: exists already")
 		b.equal("host", b.contents(), []string{"dataset tank/keel/volumes/web-data quota=8589934592"})
@@ -108,10 +108,10 @@ func TestProvision_doesNotTakeWhatIsOthers(t *testing.T) {
 		b.do(b.machine.AddImage(t.Context(), "tank/other"))
 		b.do(b.machine.Driver().Jails.Create(t.Context(), driver.Config{Name: "keel-web", Root: "/tank/other"}))
 		before := b.contents()
-		b.do(b.keeper.Record(t.Context(), spec("web", nil)))
+		b.do(b.manager.Record(t.Context(), spec("web", nil)))
 		b.pass(0)
 		b.fails("web", "keel-web is a jail that Keel did not create, its root is /tank/other")
-		b.do(b.keeper.RecordDelete(t.Context(), "web"))
+		b.do(b.manager.RecordDelete(t.Context(), "web"))
 		b.pass(time.Second)
 		b.fails("web", "keel-web is a jail that Keel did not create")
 		b.equal("host", b.contents(), before)
@@ -123,7 +123,7 @@ func TestProvision_takesBackWhatAFailedStepLeft(t *testing.T) {
 	b := newBench(t)
 	b.wrap = func(d *driver.Driver) { d.Network = halfway{d.Network} }
 	b.start()
-	b.do(b.keeper.Record(t.Context(), spec("web", nil)))
+	b.do(b.manager.Record(t.Context(), spec("web", nil)))
 	b.pass(0)
 	b.fails("web", "broken at the end")
 	b.equal("host", b.contents(), []string{"dataset tank/keel/volumes/web-data quota=8589934592"})
@@ -136,7 +136,7 @@ func TestProvision_takesNoVolumeFromARunningCommand(t *testing.T) {
 	b.wrap = func(d *driver.Driver) { d.Jails = forgetful{d.Jails} }
 	b.start()
 	b.machine.Fail("destroy jail", "keel-web", errors.New("broken"))
-	b.do(b.keeper.Record(t.Context(), spec("web", nil)))
+	b.do(b.manager.Record(t.Context(), spec("web", nil)))
 	b.pass(0)
 	b.fails("web", "no answer")
 	b.running("web", true)
@@ -151,7 +151,7 @@ func TestProvision_doesNotTakeBackWhatARivalMade(t *testing.T) {
 	b.do(b.machine.AddImage(t.Context(), "tank/other"))
 	b.wrap = func(d *driver.Driver) { d.Jails = rival{d.Jails, "/tank/other"} }
 	b.start()
-	b.do(b.keeper.Record(t.Context(), spec("web", nil)))
+	b.do(b.manager.Record(t.Context(), spec("web", nil)))
 	b.pass(0)
 	b.fails("web", "create keel-web: exists already")
 	b.equal("host", b.contents(), []string{
@@ -166,10 +166,10 @@ func TestProvision_doesNotTakeAnothersLink(t *testing.T) {
 	b.do(d.Jails.Create(t.Context(), driver.Config{Name: "other", Root: "/tank/other"}))
 	b.do(d.Network.EnsureBridge(t.Context(), "keel0"))
 	b.do(d.Network.Attach(t.Context(), driver.Link{Name: "kl4b5e57f6eb2f", Jail: "other", Bridge: "keel0", Address: netip.MustParsePrefix("10.0.60.7/24")}))
-	b.do(b.keeper.Record(t.Context(), spec("web", nil)))
+	b.do(b.manager.Record(t.Context(), spec("web", nil)))
 	b.pass(0)
 	b.fails("web", "attach kl4b5e57f6eb2f: exists already")
-	b.do(b.keeper.RecordDelete(t.Context(), "web"))
+	b.do(b.manager.RecordDelete(t.Context(), "web"))
 	b.pass(0)
 	b.ok("web")
 	if !b.has("link kl4b5e57f6eb2f of other on keel0 address=10.0.60.7/24") {
@@ -235,7 +235,7 @@ func TestProvision_volumeIsGone(t *testing.T) {
 func TestProvision_volumeIsGoneBeforeTheStart(t *testing.T) {
 	const volume = "tank/keel/volumes/web-data"
 	tests := map[string]func(b *bench){
-		"the first start": func(b *bench) { b.do(b.keeper.Record(t.Context(), spec("web", nil))) },
+		"the first start": func(b *bench) { b.do(b.manager.Record(t.Context(), spec("web", nil))) },
 		"a start after a reboot": func(b *bench) {
 			b.up("web", nil)
 			b.do(b.machine.Reboot(t.Context()))
@@ -243,7 +243,7 @@ func TestProvision_volumeIsGoneBeforeTheStart(t *testing.T) {
 		"a changed command": func(b *bench) {
 			b.up("web", nil)
 			b.do(b.machine.MarkExited(t.Context(), "keel-web", 1))
-			b.do(b.keeper.Record(t.Context(), spec("web", func(s *apijail.Spec) { s.Command = []string{"/bin/other"} })))
+			b.do(b.manager.Record(t.Context(), spec("web", func(s *apijail.Spec) { s.Command = []string{"/bin/other"} })))
 		},
 	}
 	for name, begin := range tests {
@@ -261,7 +261,7 @@ func TestProvision_volumeIsGoneBeforeTheStart(t *testing.T) {
 			b.fails("web", "web had this volume, and it is gone: restore it, or import its pool")
 			b.running("web", false)
 
-			b.do(b.keeper.RecordDelete(t.Context(), "web"))
+			b.do(b.manager.RecordDelete(t.Context(), "web"))
 			b.pass(time.Minute)
 			b.ok("web")
 			b.up("web", nil)
@@ -271,7 +271,7 @@ func TestProvision_volumeIsGoneBeforeTheStart(t *testing.T) {
 
 func TestProvision_recordThatCannotBeWrittenDoesNotStopTheJail(t *testing.T) {
 	b := newBench(t)
-	b.do(b.keeper.Record(t.Context(), spec("web", func(s *apijail.Spec) { s.Volumes = nil })))
+	b.do(b.manager.Record(t.Context(), spec("web", func(s *apijail.Spec) { s.Volumes = nil })))
 	b.breakStore()
 	b.pass(0)
 	b.fails("web", "record that web was started: write record of web")
@@ -281,14 +281,14 @@ func TestProvision_recordThatCannotBeWrittenDoesNotStopTheJail(t *testing.T) {
 	b.ok("web")
 	b.equal("starts", b.machine.Starts("keel-web"), 1)
 	if strings.Contains(b.read("web.yaml"), "provisioning") {
-		t.Error("the record still says that the jail is being made")
+		t.Error("the record still says that the jail is being created")
 	}
 }
 
 func TestReconcile_oneFailingJailDoesNotStopOthers(t *testing.T) {
 	b := newBench(t)
 	for name, address := range map[string]string{"a": "10.0.60.5/24", "b": "10.0.60.6/24", "c": "10.0.61.7/24"} {
-		b.do(b.keeper.Record(t.Context(), spec(name, func(s *apijail.Spec) { s.Network.Address = address })))
+		b.do(b.manager.Record(t.Context(), spec(name, func(s *apijail.Spec) { s.Network.Address = address })))
 	}
 	b.machine.Fail("create", "keel-b", errors.New("broken"))
 	b.pass(0)
@@ -301,7 +301,7 @@ func TestReconcile_oneFailingJailDoesNotStopOthers(t *testing.T) {
 }
 
 // TestReconcile_unknownIsNotActedOn: if a host cannot be listed, nothing changes, and
-// its jails get no back-off.
+// its jails get no backoff.
 func TestReconcile_unknownIsNotActedOn(t *testing.T) {
 	for _, op := range []string{"list jails", "list limits", "list datasets", "list mounts", "list network"} {
 		t.Run(op, func(t *testing.T) {
@@ -324,7 +324,7 @@ func TestReconcile_unknownIsNotActedOn(t *testing.T) {
 func TestReconcile_asksOnceAPass(t *testing.T) {
 	b := newBench(t)
 	for name, address := range map[string]string{"a": "10.0.60.5/24", "b": "10.0.60.6/24", "c": "10.0.61.7/24"} {
-		b.do(b.keeper.Record(t.Context(), spec(name, func(s *apijail.Spec) { s.Network.Address = address })))
+		b.do(b.manager.Record(t.Context(), spec(name, func(s *apijail.Spec) { s.Network.Address = address })))
 	}
 	b.pass(0)
 	counted := &counter{Jails: b.machine.Driver().Jails}
@@ -364,14 +364,14 @@ func TestProvision_afterHalfARollback(t *testing.T) {
 }
 
 // TestProvision_withoutLimits: a host that cannot limit jails runs them, and the report
-// says that nothing limits them.
+// reports that nothing limits them.
 func TestProvision_withoutLimits(t *testing.T) {
 	b := newBench(t)
 	b.do(b.machine.WithoutLimits(t.Context(), "set kern.racct.enable=1"))
 	b.up("web", nil)
 	f, _ := b.result("web").Last().At(drift.Path{"resources", "memory"})
 	b.equal("memory", []any{f.Verdict, f.Reason}, []any{drift.NotCompared, "limits are not supported by this host: set kern.racct.enable=1"})
-	b.do(b.keeper.RecordDelete(t.Context(), "web"))
+	b.do(b.manager.RecordDelete(t.Context(), "web"))
 	b.pass(0)
 	b.ok("web")
 	b.equal("records", b.records(), []string(nil))

@@ -48,7 +48,7 @@ func TestRestart_mountsBeforeTheJailExists(t *testing.T) {
 	b.ok("web")
 	b.equal("steps", b.took("web"), []string{
 		"destroy jail keel-web, to mount web-data before it is created again",
-		"record that web is being made",
+		"record that web is being created",
 		"mount tank/keel/volumes/web-data at /var/db of keel-web",
 		"create jail keel-web",
 		"attach keel-web to keel0 by kl4b5e57f6eb2f with 10.0.60.5/24",
@@ -83,7 +83,7 @@ func TestRestart_changedSymlink(t *testing.T) {
 	b.running("web", true)
 	mounted("/srv/b")
 	to = "/srv/c"
-	b.do(b.keeper.RecordDelete(t.Context(), "web"))
+	b.do(b.manager.RecordDelete(t.Context(), "web"))
 	b.pass(time.Minute)
 	b.ok("web")
 	b.equal("host", b.contents(), []string{"dataset tank/keel/volumes/web-data quota=8589934592"})
@@ -157,18 +157,18 @@ func TestRestart_changedCommand(t *testing.T) {
 		if ended {
 			b.do(b.machine.MarkExited(t.Context(), "keel-web", 1))
 			b.pass(5 * time.Second)
-			b.do(b.keeper.Record(t.Context(), spec("web", other)))
+			b.do(b.manager.Record(t.Context(), spec("web", other)))
 			b.start()
 		} else {
-			b.do(b.keeper.Record(t.Context(), spec("web", other)))
+			b.do(b.manager.Record(t.Context(), spec("web", other)))
 			b.start()
 			b.pass(5 * time.Second)
 			b.ok("web")
 			b.equal("steps", b.took("web"), []string{"start /bin/other in keel-web"})
 			b.equal("note", b.result("web").Steps[0].Step.Note, "the earlier command is still running, and the changed one starts when that ends")
-			c, err := b.keeper.Compare(t.Context(), spec("web", other))
+			c, err := b.manager.Compare(t.Context(), spec("web", other))
 			b.do(err)
-			i := slices.IndexFunc(c.Observed, func(l jailapi.Leaf) bool { return l.Path[0] == "command" })
+			i := slices.IndexFunc(c.Observed, func(l jailapi.Field) bool { return l.Path[0] == "command" })
 			b.equal("diff", c.Observed[i].Value, any([]string{"/usr/local/sbin/web", "-f"}))
 			b.do(b.machine.MarkExited(t.Context(), "keel-web", 0))
 		}
@@ -238,7 +238,7 @@ func TestRestart_backoffEndsOnlyByUnbrokenRunning(t *testing.T) {
 	b.ok("web")
 	crash()
 	b.pass(63 * time.Second)
-	b.fails("web", "web is started again after a pause")
+	b.fails("web", "web is started again after a backoff")
 	b.pass(time.Second) // 128 s
 	b.ok("web")
 	for range 14 { // running for 65 s
@@ -259,10 +259,10 @@ func TestRepair_limitsOnlyWhenTheyDiffer(t *testing.T) {
 	b := newBench(t)
 	b.up("web", nil)
 	b.do(b.machine.Driver().Jails.SetLimits(t.Context(), "keel-web", limits(150, 1)))
-	b.pass(0) // even during the back-off
+	b.pass(0) // even during the backoff
 	b.ok("web")
 	b.equal("steps", b.took("web"), []string{"limit keel-web to 1.5 cpu and 512M of memory"})
-	b.do(b.keeper.Record(t.Context(), spec("web", func(s *apijail.Spec) { s.Resources = apijail.Resources{CPU: "2", Memory: "1G"} })))
+	b.do(b.manager.Record(t.Context(), spec("web", func(s *apijail.Spec) { s.Resources = apijail.Resources{CPU: "2", Memory: "1G"} })))
 	b.pass(0)
 	b.ok("web")
 	b.equal("steps", b.took("web"), []string{"limit keel-web to 2 cpu and 1G of memory"})
@@ -300,7 +300,7 @@ func TestRepair_doesNotMountUnderARunningCommand(t *testing.T) {
 func TestRepair_anotherBridgeWaitsForTheNextStart(t *testing.T) {
 	b := newBench(t)
 	b.up("web", nil)
-	b.do(b.keeper.Record(t.Context(), spec("web", func(s *apijail.Spec) { s.Network.Bridge = "keel7" })))
+	b.do(b.manager.Record(t.Context(), spec("web", func(s *apijail.Spec) { s.Network.Bridge = "keel7" })))
 	b.pass(5 * time.Second)
 	b.ok("web")
 	b.equal("note", b.result("web").Steps[0].Step.Note, "keel-web keeps its link to keel0 until it is started again")

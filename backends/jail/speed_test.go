@@ -25,7 +25,7 @@ func BenchmarkKeeper_pass(b *testing.B) {
 				b.Fatal(err)
 			}
 			defer func() { _ = files.Close() }()
-			k, err := jail.NewKeeper(b.Context(), jail.Options{
+			k, err := jail.NewManager(b.Context(), jail.Options{
 				Driver: m.Driver(), Store: jail.NewStore(files), Pool: pool, Now: func() time.Time { return now },
 				Done: func(r drift.Result) {
 					if r.Err != nil {
@@ -46,7 +46,7 @@ func BenchmarkKeeper_pass(b *testing.B) {
 			}
 			k.Pass(b.Context())
 			commands := 0
-			m.Disturb(func(op, _ string) memory.Fault {
+			m.InjectFaults(func(op, _ string) memory.Fault {
 				n := 1
 				if op == "list jails" { // by jls and ps
 					n = 2

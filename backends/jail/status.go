@@ -14,52 +14,52 @@ import (
 	"github.com/tlspu/keel/core/drift"
 )
 
-// life is what the runs of a jail learned about its command.
-type life struct {
+// history is the observed history of a jail's command.
+type history struct {
 	driver.Running
-	listed   error         // why the jail could not be listed
-	lastExit *jailapi.Exit // nil: none since the Keeper was made
-	of       time.Time     // the start of the command that had lastExit
-	restarts int
+	listErr   error         // why the jail could not be listed
+	lastExit  *jailapi.Exit // nil: none since the Manager was made
+	exitedRun time.Time     // the start of the command that had lastExit
+	restarts  int
 }
 
-// see records the state of a jail at now.
-func (l *life) see(j driver.Running, now time.Time) {
+// observe records the state of a jail at now.
+func (l *history) observe(j driver.Running, now time.Time) {
 	switch {
-	case !ended(j):
-	case !l.of.Equal(j.Started):
-		l.lastExit, l.of = &jailapi.Exit{Code: j.Exit}, j.Started
+	case !exited(j):
+	case !l.exitedRun.Equal(j.Started):
+		l.lastExit, l.exitedRun = &jailapi.Exit{Code: j.Exit}, j.Started
 		if l.Started.Equal(j.Started) && l.Alive {
-			l.lastExit.At = &now // else it ended before anybody looked
+			l.lastExit.At = &now // otherwise the time of the exit is unknown
 		}
 	case l.lastExit.Code == nil && j.Exit != nil: // it became known
 		l.lastExit = &jailapi.Exit{Code: j.Exit, At: l.lastExit.At}
 	}
-	l.Running, l.listed = j, nil
+	l.Running, l.listErr = j, nil
 }
 
-// ended reports whether a jail had a command that has ended.
-func ended(j driver.Running) bool { return !j.Alive && !j.Started.IsZero() }
+// exited reports whether a jail had a command that has ended.
+func exited(j driver.Running) bool { return !j.Alive && !j.Started.IsZero() }
 
-// A shown is the published state of a jail.
-type shown struct {
-	status jailapi.JailStatus
-	pause  drift.BackoffState
-	record Record
-	frozen error // why the record cannot be read
+// A snapshot is the published state of a jail.
+type snapshot struct {
+	status  jailapi.JailStatus
+	backoff drift.BackoffState
+	record  Record
+	readErr error // why the record cannot be read
 }
 
 // Status returns what is known of every jail since its last run, sorted by name. It never
 // waits for a run or for the host. Do not change what the results point to.
-func (k *Manager) Status() []jailapi.JailStatus {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	now := k.options.Now()
-	list := make([]jailapi.JailStatus, 0, len(k.shown))
-	for _, name := range slices.Sorted(maps.Keys(k.shown)) {
-		s := k.shown[name]
-		if left := s.pause.Until.Sub(now); left > 0 && !s.status.Running {
-			retry, delay := int(left/time.Second), int(s.pause.Delay/time.Second)
+func (m *Manager) Status() []jailapi.JailStatus {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	now := m.options.Now()
+	list := make([]jailapi.JailStatus, 0, len(m.snapshots))
+	for _, name := range slices.Sorted(maps.Keys(m.snapshots)) {
+		s := m.snapshots[name]
+		if left := s.backoff.Until.Sub(now); left > 0 && !s.status.Running {
+			retry, delay := int(left/time.Second), int(s.backoff.Delay/time.Second)
 			s.status.Backoff = jailapi.Backoff{RetryIn: &retry, Delay: &delay}
 		}
 		list = append(list, s.status)
@@ -67,54 +67,54 @@ func (k *Manager) Status() []jailapi.JailStatus {
 	return list
 }
 
-// Strays returns the jails that have a root file system and no record, sorted by name. Keel
+// Unmanaged returns the jails that have a root file system and no record, sorted by name. Keel
 // does not manage them.
-func (k *Manager) Strays(ctx context.Context) ([]string, error) {
-	all, err := k.options.Driver.Datasets.List(ctx)
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	strays := slices.DeleteFunc(below(all, rootDataset(k.options.Pool, "")), func(name string) bool {
-		_, known := k.shown[name]
+func (m *Manager) Unmanaged(ctx context.Context) ([]string, error) {
+	all, err := m.options.Driver.Datasets.List(ctx)
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	strays := slices.DeleteFunc(below(all, rootDataset(m.options.Pool, "")), func(name string) bool {
+		_, known := m.snapshots[name]
 		return known
 	})
 	return strays, err
 }
 
-// show publishes a status.
-func (k *Manager) show(name string, s shown) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	s.status.Name, s.status.ObservedSince = name, k.since
-	k.shown[name] = s
+// publish publishes a status.
+func (m *Manager) publish(name string, s snapshot) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	s.status.Name, s.status.ObservedSince = name, m.since
+	m.snapshots[name] = s
 }
 
-// hide removes the status of a jail without a record.
-func (k *Manager) hide(name string) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	delete(k.shown, name)
+// unpublish removes the status of a jail without a record.
+func (m *Manager) unpublish(name string) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	delete(m.snapshots, name)
 }
 
 // status returns the state of a jail after its last run.
-func (t *target) status() shown {
+func (t *target) status() snapshot {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	spec := &t.rec.Spec.Spec
 	s := jailapi.JailStatus{
 		Record:   jailapi.Record{Spec: t.rec.Spec, EpairOrdinal: t.rec.EpairOrdinal, Deleting: t.rec.Deleting},
 		Phase:    t.phase(),
-		Running:  t.life.Alive && t.life.listed == nil,
-		PID:      t.life.PID,
-		Restarts: t.life.restarts,
-		LastExit: t.life.lastExit,
+		Running:  t.history.Alive && t.history.listErr == nil,
+		PID:      t.history.PID,
+		Restarts: t.history.restarts,
+		LastExit: t.history.lastExit,
 		Address:  linkOf(t.node, t.rec.Spec).Address.Addr().String(),
 		Limits:   jailapi.Limits{CPU: spec.Resources.CPU, Memory: spec.Resources.Memory},
 	}
-	if started := t.life.Started; s.Running && !started.IsZero() {
+	if started := t.history.Started; s.Running && !started.IsZero() {
 		s.StartedAt = &started
 	}
-	if t.last != nil {
-		s.LastError = strings.Join(strings.Fields(t.last.Error()), " ")
+	if t.lastErr != nil {
+		s.LastError = strings.Join(strings.Fields(t.lastErr.Error()), " ")
 	}
 	for _, v := range spec.Volumes {
 		f, _ := t.report.At(drift.Path{"volumes", v.Name, "mounted"})
@@ -123,7 +123,7 @@ func (t *target) status() shown {
 	if f, _ := t.report.At(drift.Path{"resources", "memory"}); f.Verdict == drift.NotCompared {
 		s.Limits.NotEnforced = f.Reason
 	}
-	return shown{status: s, pause: t.pause, record: t.rec}
+	return snapshot{status: s, backoff: t.backoff, record: t.rec}
 }
 
 // phase is called with t.mu held.
@@ -131,13 +131,13 @@ func (t *target) phase() jailapi.Phase {
 	switch {
 	case t.rec.Deleting:
 		return jailapi.Deleting
-	case t.life.listed != nil:
+	case t.history.listErr != nil:
 		return jailapi.Unknown
-	case t.life.Alive:
+	case t.history.Alive:
 		return jailapi.Running
-	case ended(t.life.Running) && t.rec.leftAlone(exitOf(t.life.Running)):
+	case exited(t.history.Running) && t.rec.staysStopped(exitOf(t.history.Running)):
 		return jailapi.Stopped
-	case ended(t.life.Running) || t.last != nil:
+	case exited(t.history.Running) || t.lastErr != nil:
 		return jailapi.BackOff
 	case !t.rec.Provisioning:
 		return jailapi.Unknown // it was started once, and this agent has not seen it yet
@@ -145,7 +145,7 @@ func (t *target) phase() jailapi.Phase {
 	return jailapi.Pending
 }
 
-// exitOf returns the value of the leaf exit.
+// exitOf returns the value of the field exit.
 func exitOf(j driver.Running) any {
 	if j.Exit == nil {
 		return "unknown"
@@ -153,7 +153,7 @@ func exitOf(j driver.Running) any {
 	return int64(*j.Exit)
 }
 
-// lastError returns err as the last error of a jail, unless it only says that a run waits.
+// lastError returns err as the last error of a jail, unless it only reports that a run waits.
 func lastError(last, err error) error {
 	if wait := (*drift.Wait)(nil); errors.As(err, &wait) {
 		return last
@@ -162,6 +162,6 @@ func lastError(last, err error) error {
 }
 
 // unreadable returns the state of a jail whose record cannot be read.
-func unreadable(err error) shown {
-	return shown{status: jailapi.JailStatus{Phase: jailapi.Unknown, LastError: fmt.Sprint(err)}, frozen: err}
+func unreadable(err error) snapshot {
+	return snapshot{status: jailapi.JailStatus{Phase: jailapi.Unknown, LastError: fmt.Sprint(err)}, readErr: err}
 }

@@ -12,7 +12,7 @@ import (
 
 func (b *bench) status() jailapi.JailStatus {
 	b.Helper()
-	list := b.keeper.Status()
+	list := b.manager.Status()
 	if len(list) != 1 {
 		b.Fatalf("statuses: %+v", list)
 	}
@@ -27,7 +27,7 @@ func TestStatus_ofALife(t *testing.T) {
 		b.equal("phase", b.status().Phase, want)
 	}
 	onFailure := func(s *apijail.Spec) { s.RestartPolicy = apijail.OnFailure }
-	b.do(b.keeper.Record(t.Context(), spec("web", onFailure)))
+	b.do(b.manager.Record(t.Context(), spec("web", onFailure)))
 	phase(jailapi.Pending)
 
 	b.machine.Fail("create", "keel-web", errors.New("broken\nbadly"))
@@ -51,10 +51,10 @@ func TestStatus_ofALife(t *testing.T) {
 	})
 
 	b.do(b.machine.MarkExited(t.Context(), "keel-web", 3))
-	b.pass(time.Second) // within the back-off
+	b.pass(time.Second) // within the backoff
 	ended := b.now
 	phase(jailapi.BackOff)
-	b.fails("web", "web is started again after a pause, its command ended, exit status 3")
+	b.fails("web", "web is started again after a backoff, command exited with status 3")
 	b.pass(time.Second)
 	phase(jailapi.Running)
 	b.equal("restarts", b.status().Restarts, 1)
@@ -76,15 +76,15 @@ func TestStatus_ofALife(t *testing.T) {
 	b.equal("last exit", b.status().LastExit, &jailapi.Exit{Code: code(0)})
 
 	b.machine.Fail("destroy jail", "keel-web", errors.New("broken"))
-	b.do(b.keeper.RecordDelete(t.Context(), "web"))
+	b.do(b.manager.RecordDelete(t.Context(), "web"))
 	b.pass(0)
 	phase(jailapi.Deleting)
 	b.machine.Fail("destroy jail", "keel-web", nil)
 	b.pass(time.Minute)
-	b.equal("statuses after the deletion", len(b.keeper.Status()), 0)
+	b.equal("statuses after the deletion", len(b.manager.Status()), 0)
 }
 
-// TestStatus_unknownExit: nobody saw how the command ended, so it counts as a failure.
+// TestStatus_unknownExit: nobody saw how the command exited, so it counts as a failure.
 func TestStatus_unknownExit(t *testing.T) {
 	b := newBench(t)
 	b.up("web", policy(apijail.OnFailure))
@@ -92,7 +92,7 @@ func TestStatus_unknownExit(t *testing.T) {
 	b.do(b.machine.ForgetExits(t.Context()))
 	b.pass(0)
 	ended := b.now
-	b.fails("web", "its command ended, exit status unknown")
+	b.fails("web", ", command exited with status unknown")
 	b.pass(time.Millisecond)
 	b.pass(time.Second)
 	b.running("web", true)
@@ -113,7 +113,7 @@ func TestStrays_ofJails(t *testing.T) {
 	for _, name := range []string{"old", "web/data"} {
 		b.do(b.machine.AddImage(t.Context(), "tank/keel/jails/"+name))
 	}
-	strays, err := b.keeper.Strays(t.Context())
+	strays, err := b.manager.Unmanaged(t.Context())
 	b.do(err)
 	b.equal("strays", strays, []string{"old"})
 }
@@ -123,7 +123,7 @@ func TestDelete_grace(t *testing.T) {
 	b := newBench(t)
 	b.up("web", func(s *apijail.Spec) { s.StopGracePeriod = "3s" })
 	b.machine.Fail("stop", "keel-web", errors.New("ignored"))
-	b.do(b.keeper.RecordDelete(t.Context(), "web"))
+	b.do(b.manager.RecordDelete(t.Context(), "web"))
 	b.pass(0)
 	b.fails("web", "stop keel-web: ignored")
 	for later := range 3 {

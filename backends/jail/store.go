@@ -60,8 +60,8 @@ func NewStore(files *host.Tree) *Store { return &Store{files} }
 
 const suffix = ".yaml"
 
-// most is the maximum size of a record in bytes.
-const most = 1 << 20
+// maxRecordSize is the maximum size of a record in bytes.
+const maxRecordSize = 1 << 20
 
 // Load returns all records by name, and for each that cannot be read the reason. Keel
 // deletes jails according to records, so nothing is known of a jail without a readable one.
@@ -98,7 +98,7 @@ func (s *Store) read(name string) (r Record, err error) {
 	file := "/" + name + suffix
 	var data []byte
 	if _, err = s.files.Lstat(file); err == nil {
-		data, err = s.files.Read(file, most)
+		data, err = s.files.Read(file, maxRecordSize)
 		if errors.Is(err, fs.ErrNotExist) {
 			err = errors.New("is a symlink, and its target is missing") // the record is not
 		}
@@ -128,7 +128,7 @@ func parseRecord(data []byte, name string) (r Record, err error) {
 		return r, err
 	}
 	if r.Spec.Metadata.Name != name {
-		return r, fmt.Errorf("holds the jail %q, which belongs into another file", r.Spec.Metadata.Name)
+		return r, fmt.Errorf("holds the jail %q, which does not match the file name", r.Spec.Metadata.Name)
 	}
 	return r, v.Get("spec").Locate(nil, r.Spec.Validate()).Err()
 }

@@ -57,8 +57,8 @@ func (b *bench) load() map[string]jail.Record {
 	return records
 }
 
-// TestStore_unreadable: a jail whose record is unreadable stays as it is, whatever is asked
-// for, and the others are managed.
+// TestStore_unreadable: a jail whose record is unreadable stays as it is, whatever is requested,
+// and the others are managed.
 func TestStore_unreadable(t *testing.T) {
 	tests := []struct{ name, old, next, want string }{
 		{"half written", "metadata:", "metadata: [", "record a.yaml: not valid YAML: "},
@@ -68,7 +68,7 @@ func TestStore_unreadable(t *testing.T) {
 		{"unknown field", "epair_ordinal: ", "deletingg: true\nepair_ordinal: ", "deletingg: unknown key, is deleting meant?"},
 		{"unknown field of the spec", "bridge:", "brigde:", "spec.spec.network.brigde: unknown key, is bridge meant?"},
 		{"of a newer version", "epair_ordinal: ", "version: 2\nepair_ordinal: ", `record a.yaml: a newer version of Keel wrote it (version "2"): start that one`},
-		{"another jail's", "name: a\n", "name: c\n", `record a.yaml: holds the jail "c", which belongs into another file`},
+		{"another jail's", "name: a\n", "name: c\n", `record a.yaml: holds the jail "c", which does not match the file name`},
 		{"invalid", "cpu: \"1.5\"", "cpu: lots", `spec.resources.cpu: "lots" is not a decimal number`},
 	}
 	for _, tt := range tests {
@@ -84,7 +84,7 @@ func TestStore_unreadable(t *testing.T) {
 			b.start()
 			b.do(b.machine.MarkExited(t.Context(), "keel-a", 1))
 			b.do(b.machine.MarkExited(t.Context(), "keel-b", 1))
-			for _, err := range []error{b.keeper.Record(t.Context(), spec("a", nil)), b.keeper.RecordDelete(t.Context(), "a")} {
+			for _, err := range []error{b.manager.Record(t.Context(), spec("a", nil)), b.manager.RecordDelete(t.Context(), "a")} {
 				if !errors.Is(err, jail.ErrUnreadable) {
 					t.Errorf("got %v", err)
 				}
@@ -93,7 +93,7 @@ func TestStore_unreadable(t *testing.T) {
 			b.fails("a", tt.want)
 			b.running("a", false)
 			b.running("b", true)
-			status := b.keeper.Status()[0]
+			status := b.manager.Status()[0]
 			if status.Name != "a" || status.Phase != jailapi.Unknown || !strings.Contains(status.LastError, tt.want) || !strings.HasSuffix(status.LastError, "fix it, or move it away and Keel no longer manages the jail") {
 				t.Errorf("status: %+v, want %s", status, tt.want)
 			}
@@ -119,9 +119,9 @@ func TestStore_movedAway(t *testing.T) {
 	b.fails("a", "record a.yaml: is a symlink, and its target is missing")
 	b.do(os.Remove(file))
 	b.pass(5 * time.Second)
-	b.equal("status", len(b.keeper.Status()), 0)
+	b.equal("status", len(b.manager.Status()), 0)
 	b.running("a", true)
-	b.do(b.keeper.Record(t.Context(), spec("b", nil)))
+	b.do(b.manager.Record(t.Context(), spec("b", nil)))
 	b.pass(0)
 	b.fails("b", "keel-a has the address 10.0.60.5/24, and Keel does not manage that jail")
 }

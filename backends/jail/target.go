@@ -28,12 +28,12 @@ func backoff() drift.Backoff {
 //	volumes.NAME.size, .mounted
 //	network.link, .bridge, .address, .gateway, .macs; taken is another jail with the address
 //	resources.cpu, .memory         active limits; skipped if the host has none
-//	running                        its command runs; exit is the exit status if it has ended
-//	provisioned                    of a running jail: its record says so
+//	running                        its command runs; exit is the exit status if it has exited
+//	provisioned                    of a running jail: its record reports it
 //	command                        of a running jail, if it is not the declared one
 //	record, stopping               of a jail that is being deleted
 type target struct {
-	host  *looker
+	host  *hostCache
 	store *Store
 	pool  string
 	node  string
@@ -45,9 +45,9 @@ type target struct {
 	report drift.Report // of the last run
 
 	mu      sync.Mutex
-	pause   drift.BackoffState
-	last    error // error of the last run that did more than wait
-	life    life
+	backoff drift.BackoffState
+	lastErr error // error of the last run that did more than wait
+	history history
 	stopped time.Time // when the command was asked to end, for a deletion
 }
 
@@ -72,14 +72,14 @@ func (t *target) rootPath() string {
 // sides collects both sides of a comparison.
 type sides struct{ declared, observed drift.State }
 
-func (s *sides) leaf(want, have any, path ...string) {
+func (s *sides) field(want, have any, path ...string) {
 	s.declared = append(s.declared, drift.Field{Path: path, Value: want})
 	s.observed = append(s.observed, drift.Field{Path: path, Value: have})
 }
 
-// Observe answers from listings. If one failed, its leaves are unknown.
+// Observe responds from listings. If one failed, its fields are unknown.
 func (t *target) Observe(ctx context.Context) (declared, observed drift.State, err error) {
-	l, err := t.host.look(ctx)
+	l, err := t.host.list(ctx)
 	if err != nil {
 		return nil, nil, fmt.Errorf("look at %s: %w", t.ID(), err)
 	}
@@ -94,13 +94,13 @@ func (t *target) Observe(ctx context.Context) (declared, observed drift.State, e
 		if !t.gone {
 			record = "deleting"
 		}
-		s.leaf(nil, record, "record")
+		s.field(nil, record, "record")
 	}
 	return s.declared, s.observed, nil
 }
 
-// unless returns want, or nil if the jail is being deleted.
-func (t *target) unless(want any) any {
+// unlessDeleting returns want, or nil if the jail is being deleted.
+func (t *target) unlessDeleting(want any) any {
 	if t.rec.Deleting {
 		return nil
 	}
@@ -126,16 +126,16 @@ func (t *target) observeRoot(s *sides, l *listing) {
 		}
 	}
 	if !t.rec.Deleting {
-		s.leaf(image, origin, "image")
+		s.field(image, origin, "image")
 	}
-	s.leaf(t.unless(name), dataset, "dataset")
+	s.field(t.unlessDeleting(name), dataset, "dataset")
 	if j, ok := l.jails.value[HostName(t.name())]; ok {
 		root = j.Root
 	}
 	if l.jails.err != nil {
 		root = drift.UnknownFrom(l.jails.err)
 	}
-	s.leaf(t.unless(t.rootPath()), root, "root")
+	s.field(t.unlessDeleting(t.rootPath()), root, "root")
 }
 
 func (t *target) observeVolumes(s *sides, l *listing) {
@@ -150,13 +150,13 @@ func (t *target) observeVolumes(s *sides, l *listing) {
 			if l.datasets.err != nil {
 				size = drift.UnknownFrom(l.datasets.err)
 			}
-			s.leaf(want, size, "volumes", v.Name, "size")
+			s.field(want, size, "volumes", v.Name, "size")
 		}
 		mounted := t.mounted(l.mounts.value, v)
 		if l.mounts.err != nil {
 			mounted = drift.UnknownFrom(l.mounts.err)
 		}
-		s.leaf(!t.rec.Deleting, mounted, "volumes", v.Name, "mounted")
+		s.field(!t.rec.Deleting, mounted, "volumes", v.Name, "mounted")
 	}
 }
 
@@ -207,15 +207,15 @@ func (t *target) observeNetwork(s *sides, l *listing) {
 		name = drift.UnknownFrom(l.network.err)
 		bridge, address, gateway, macs = name, name, name, name
 	}
-	s.leaf(t.unless(want.Name), name, "network", "link")
+	s.field(t.unlessDeleting(want.Name), name, "network", "link")
 	if !t.rec.Deleting {
 		if other := l.addresses[want.Address.Addr()]; other != "" && other != want.Jail {
 			s.observed = append(s.observed, drift.Field{Path: drift.Path{"network", "taken"}, Value: other})
 		}
-		s.leaf(want.Bridge, bridge, "network", "bridge")
-		s.leaf(want.Address.String(), address, "network", "address")
-		s.leaf(want.Gateway.String(), gateway, "network", "gateway")
-		s.leaf(macsText(want), macs, "network", "macs")
+		s.field(want.Bridge, bridge, "network", "bridge")
+		s.field(want.Address.String(), address, "network", "address")
+		s.field(want.Gateway.String(), gateway, "network", "gateway")
+		s.field(macsText(want), macs, "network", "macs")
 	}
 }
 
@@ -224,39 +224,39 @@ func macsText(l driver.Link) []string { return []string{l.MACs[0].String(), l.MA
 func (t *target) observeLimits(s *sides, l *listing) {
 	want := limitsOf(&t.rec.Spec.Spec)
 	have := l.limits.value[HostName(t.name())]
-	leaf := func(want, have int64, name string) {
+	field := func(want, have int64, name string) {
 		var observed any
 		if have != 0 {
 			observed = have
 		}
 		switch {
 		case errors.Is(l.limits.err, driver.ErrUnsupported):
-			s.leaf(drift.Skip{Value: t.unless(want), Reason: l.limits.err.Error()}, nil, "resources", name)
+			s.field(drift.Skip{Value: t.unlessDeleting(want), Reason: l.limits.err.Error()}, nil, "resources", name)
 			return
 		case l.limits.err != nil:
 			observed = drift.UnknownFrom(l.limits.err)
 		}
-		s.leaf(t.unless(want), observed, "resources", name)
+		s.field(t.unlessDeleting(want), observed, "resources", name)
 	}
-	leaf(want.CPU, have.CPU, "cpu")
-	leaf(want.Memory, have.Memory, "memory")
+	field(want.CPU, have.CPU, "cpu")
+	field(want.Memory, have.Memory, "memory")
 }
 
 // observeRunning also records how long the jail has been running, which resets its
-// back-off.
+// backoff.
 func (t *target) observeRunning(s *sides, l *listing) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if l.jails.err != nil {
-		t.life.listed = l.jails.err
+		t.history.listErr = l.jails.err
 		if !t.rec.Deleting {
-			s.leaf(true, drift.UnknownFrom(l.jails.err), "running")
+			s.field(true, drift.UnknownFrom(l.jails.err), "running")
 		}
 		return
 	}
 	j := l.jails.value[HostName(t.name())]
-	t.pause = backoff().Seen(t.pause, j.Alive, t.now())
-	t.life.see(j, t.now())
+	t.backoff = backoff().Seen(t.backoff, j.Alive, t.now())
+	t.history.observe(j, t.now())
 	only := func(value any, name string) {
 		s.observed = append(s.observed, drift.Field{Path: drift.Path{name}, Value: value})
 	}
@@ -265,14 +265,14 @@ func (t *target) observeRunning(s *sides, l *listing) {
 		only(!t.stopped.IsZero(), "stopping")
 		return
 	}
-	s.leaf(true, j.Alive, "running")
+	s.field(true, j.Alive, "running")
 	if j.Alive {
-		s.leaf(true, !t.rec.Provisioning, "provisioned")
+		s.field(true, !t.rec.Provisioning, "provisioned")
 		if t.rec.Ran != nil {
-			s.leaf(t.rec.Spec.Spec.Command, t.rec.Ran, "command")
+			s.field(t.rec.Spec.Spec.Command, t.rec.Ran, "command")
 		}
 	}
-	if ended(j) {
+	if exited(j) {
 		only(exitOf(j), "exit")
 	}
 }
@@ -289,7 +289,7 @@ func (t *target) record(ctx context.Context, change func(*Record)) error {
 }
 
 // replace records a new spec for the jail, and reports whether it is another one. It ends
-// the current back-off, but does not reset its length.
+// the current backoff, but does not reset its length.
 func (t *target) replace(ctx context.Context, j *apijail.Jail) (changed bool, err error) {
 	if reflect.DeepEqual(t.rec.Spec, j) {
 		return false, nil
@@ -297,7 +297,7 @@ func (t *target) replace(ctx context.Context, j *apijail.Jail) (changed bool, er
 	if err := t.record(ctx, func(r *Record) { r.Ran, r.Spec = r.ran(j), j }); err != nil {
 		return false, err
 	}
-	t.hurry()
+	t.skipBackoff()
 	return true, nil
 }
 
@@ -306,12 +306,12 @@ func (t *target) ran(r drift.Result) {
 	t.report = r.Last()
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.last = lastError(t.last, r.Err)
+	t.lastErr = lastError(t.lastErr, r.Err)
 }
 
-// hurry ends the current back-off.
-func (t *target) hurry() {
+// skipBackoff ends the current backoff.
+func (t *target) skipBackoff() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.pause.Until = time.Time{}
+	t.backoff.Until = time.Time{}
 }

@@ -16,16 +16,16 @@ import (
 	"github.com/tlspu/keel/core/drift"
 )
 
-// Volumes asks the host for all volumes, and returns them sorted by name.
-func (k *Manager) Volumes(ctx context.Context) ([]jailapi.Volume, error) {
-	all, err := k.options.Driver.Datasets.List(ctx)
+// Volumes queries the host for all volumes, and returns them sorted by name.
+func (m *Manager) Volumes(ctx context.Context) ([]jailapi.Volume, error) {
+	all, err := m.options.Driver.Datasets.List(ctx)
 	if err != nil {
 		return nil, err
 	}
 	volumes := []jailapi.Volume{}
-	for _, name := range below(all, volumeDataset(k.options.Pool, "")) {
-		size := all[volumeDataset(k.options.Pool, name)].Quota
-		volumes = append(volumes, jailapi.Volume{Name: name, Size: size, Jails: k.users(name)})
+	for _, name := range below(all, volumeDataset(m.options.Pool, "")) {
+		size := all[volumeDataset(m.options.Pool, name)].Quota
+		volumes = append(volumes, jailapi.Volume{Name: name, Size: size, Jails: m.users(name)})
 	}
 	return volumes, nil
 }
@@ -42,12 +42,12 @@ func below(all map[string]driver.Dataset, parent string) (names []string) {
 }
 
 // users returns the jails that declare a volume, sorted. It is safe for concurrent use.
-func (k *Manager) users(volume string) []string {
-	k.mu.Lock()
-	defer k.mu.Unlock()
+func (m *Manager) users(volume string) []string {
+	m.mu.Lock()
+	defer m.mu.Unlock()
 	jails := []string{}
-	for _, name := range slices.Sorted(maps.Keys(k.shown)) {
-		if j := k.shown[name].record.Spec; j != nil && slices.ContainsFunc(j.Spec.Volumes, func(v apijail.Volume) bool { return v.Name == volume }) {
+	for _, name := range slices.Sorted(maps.Keys(m.snapshots)) {
+		if j := m.snapshots[name].record.Spec; j != nil && slices.ContainsFunc(j.Spec.Volumes, func(v apijail.Volume) bool { return v.Name == volume }) {
 			jails = append(jails, name)
 		}
 	}
@@ -56,10 +56,10 @@ func (k *Manager) users(volume string) []string {
 
 // sharing returns a note for each volume that another jail declares too: a copied document
 // may still have the name of the other's volume.
-func (k *Manager) sharing(j *apijail.Jail) []drift.Outcome {
+func (m *Manager) sharing(j *apijail.Jail) []drift.Outcome {
 	var notes []drift.Outcome
 	for _, v := range j.Spec.Volumes {
-		others := slices.DeleteFunc(k.users(v.Name), func(name string) bool { return name == j.Metadata.Name })
+		others := slices.DeleteFunc(m.users(v.Name), func(name string) bool { return name == j.Metadata.Name })
 		if len(others) > 0 {
 			notes = append(notes, drift.Outcome{Step: drift.Step{
 				Text: fmt.Sprintf("share volume %s with jail %s", v.Name, strings.Join(others, " and jail ")),
@@ -71,17 +71,17 @@ func (k *Manager) sharing(j *apijail.Jail) []drift.Outcome {
 }
 
 // DeleteVolume destroys a volume with its data. ErrNotFound: there is none. ErrBusy: a jail
-// declares it, or may declare it. If ctx ends before, it does nothing; if ctx ends
-// afterwards, the deletion goes on, and the error says so. Run must be running.
-func (k *Manager) DeleteVolume(ctx context.Context, name string) error {
+// declares it, or may declare it. If ctx is done before, it does nothing; if ctx is done
+// afterwards, the deletion goes on, and the error reports it. Run must be running.
+func (m *Manager) DeleteVolume(ctx context.Context, name string) error {
 	if err := apijail.CheckName(name); err != nil {
 		return noVolume(name)
 	}
 	var called, failed error
 	if !finished(ctx, func(begun func()) {
-		called = k.loop.Call(ctx, func(ctx context.Context) {
+		called = m.loop.Call(ctx, func(ctx context.Context) {
 			begun()
-			failed = k.deleteVolume(ctx, name)
+			failed = m.deleteVolume(ctx, name)
 		})
 	}) {
 		return fmt.Errorf("volume %s is still being deleted: see keel get volumes", name)
@@ -89,15 +89,15 @@ func (k *Manager) DeleteVolume(ctx context.Context, name string) error {
 	return cmp.Or(called, failed)
 }
 
-func (k *Manager) deleteVolume(ctx context.Context, name string) error {
-	if users := k.users(name); len(users) > 0 {
+func (m *Manager) deleteVolume(ctx context.Context, name string) error {
+	if users := m.users(name); len(users) > 0 {
 		return refuse(driver.ErrBusy, "volume %s belongs to the jail %s: delete a jail before its volumes", name, strings.Join(users, " and the jail "))
 	}
-	for _, jail := range slices.Sorted(maps.Keys(k.frozen)) {
-		return fmt.Errorf("volume %s may belong to jail %s: %w: %w", name, jail, k.frozen[jail], driver.ErrBusy)
+	for _, jail := range slices.Sorted(maps.Keys(m.readErr)) {
+		return fmt.Errorf("volume %s may belong to jail %s: %w: %w", name, jail, m.readErr[jail], driver.ErrBusy)
 	}
-	defer k.host.forget()
-	err := k.options.Driver.Datasets.Destroy(ctx, volumeDataset(k.options.Pool, name))
+	defer m.host.forget()
+	err := m.options.Driver.Datasets.Destroy(ctx, volumeDataset(m.options.Pool, name))
 	switch {
 	case errors.Is(err, driver.ErrNotFound):
 		return noVolume(name)
@@ -113,18 +113,18 @@ func noVolume(name string) error {
 	return refuse(driver.ErrNotFound, "there is no volume %s: keel get volumes lists them", document.Quote(name))
 }
 
-// room returns an error if the volumes that a new jail needs do not fit the pool. If the
-// host does not answer soon, the run reports that: a client waits for this question.
-func (k *Manager) room(ctx context.Context, host *looker, j *apijail.Jail) error {
-	ctx, cancel := context.WithTimeout(ctx, jailapi.Patience/2)
+// checkSpace returns an error if a jail's new volumes exceed the pool's free space. A client is
+// waiting, so query errors are left for the reconcile loop to report.
+func (m *Manager) checkSpace(ctx context.Context, host *hostCache, j *apijail.Jail) error {
+	ctx, cancel := context.WithTimeout(ctx, jailapi.ResponseTimeout/2)
 	defer cancel()
-	l, err := host.look(ctx)
+	l, err := host.list(ctx)
 	if err != nil || l.datasets.err != nil {
 		return nil
 	}
 	var sizes []int64
 	for _, v := range j.Spec.Volumes {
-		if _, there := l.datasets.value[volumeDataset(k.options.Pool, v.Name)]; !there {
+		if _, there := l.datasets.value[volumeDataset(m.options.Pool, v.Name)]; !there {
 			size, _ := v.Size.Bytes() // valid, as a caller checked
 			sizes = append(sizes, size)
 		}
@@ -132,17 +132,17 @@ func (k *Manager) room(ctx context.Context, host *looker, j *apijail.Jail) error
 	if len(sizes) == 0 {
 		return nil
 	}
-	free, err := k.options.Driver.Datasets.Free(ctx)
+	free, err := m.options.Driver.Datasets.Free(ctx)
 	if err != nil {
 		return nil
 	}
-	asked := 0.0
+	requested := 0.0
 	for _, size := range sizes {
-		asked += float64(size)
+		requested += float64(size)
 	}
-	if asked <= float64(free) {
+	if requested <= float64(free) {
 		return nil
 	}
 	return refuse(driver.ErrNoSpace, "spec.volumes: new volumes need %.1fG, and pool %s has %.1fG free: declare smaller ones, or free space",
-		asked/(1<<30), k.options.Pool, float64(free)/(1<<30))
+		requested/(1<<30), m.options.Pool, float64(free)/(1<<30))
 }

@@ -31,7 +31,7 @@ type agent struct {
 	env     plugin.Env
 	log     *slog.Logger
 	drv     driver.Driver
-	keeper  *jail.Manager
+	manager *jail.Manager
 	runs    *supervisor.Supervisor
 	health  daemon.Health
 	metrics *metrics
@@ -39,18 +39,18 @@ type agent struct {
 	socket  net.Listener
 	close   []func() // in reverse order
 
-	said map[string]string // last error or wait by target; only for the loop's goroutine
+	lastErr map[string]string // last error or wait by target; only for the loop's goroutine
 }
 
 // open takes the state directory and opens all addresses. Call run after it.
 func open(ctx context.Context, env plugin.Env, s settings) (*agent, error) {
-	a := &agent{env: env, log: env.Log, said: map[string]string{}}
+	a := &agent{env: env, log: env.Log, lastErr: map[string]string{}}
 	err := a.openHost(ctx, s)
 	if err == nil {
 		err = a.listen(ctx, s)
 	}
 	if err != nil {
-		a.end()
+		a.release()
 		return nil, err
 	}
 	return a, nil
@@ -67,8 +67,8 @@ func (a *agent) listen(ctx context.Context, s settings) (err error) {
 	return err
 }
 
-// end releases what open has opened.
-func (a *agent) end() {
+// release releases what open has opened.
+func (a *agent) release() {
 	for i := len(a.close) - 1; i >= 0; i-- {
 		a.close[i]()
 	}
@@ -105,21 +105,21 @@ func (a *agent) openHost(ctx context.Context, s settings) error {
 	if _, err := a.drv.Jails.List(ctx); errors.Is(err, fs.ErrNotExist) { // after other errors the agent retries
 		return fmt.Errorf("driver %s does not work on this system: %w: simulate a host with --driver memory", s.Driver, err)
 	}
-	a.keeper, err = jail.NewKeeper(ctx, jail.Options{
+	a.manager, err = jail.NewManager(ctx, jail.Options{
 		Driver: a.drv, Store: jail.NewStore(state), Pool: s.Pool, Node: node, Now: a.env.Now, Done: a.report,
 		Begin: a.begin, Options: drift.Options{Hook: s.hook},
 	})
-	a.metrics = newMetrics(a.keeper)
+	a.metrics = newMetrics(a.manager)
 	return err
 }
 
-// begin records that the agent works, and whether the host answers.
+// begin records that the agent works, and whether the host responds.
 func (a *agent) begin() {
 	now := a.env.Now()
 	a.health.Heartbeat(now, jail.Deadline+time.Minute)
 	a.metrics.checked.Set(float64(now.Unix()))
 	var unknown error
-	for _, s := range a.keeper.Status() {
+	for _, s := range a.manager.Status() {
 		if s.Phase == jailapi.Unknown {
 			unknown = fmt.Errorf("jail %s is unknown: %s", s.Name, cmp.Or(s.LastError, "the agent has just started"))
 			break
@@ -177,38 +177,38 @@ func hostID(root string) (string, error) {
 	return os.Hostname()
 }
 
-// trimming is the time between two looks at the output of jails.
-const trimming = 5 * time.Second
+// rotateInterval is the time between two inspects the output of jails.
+const rotateInterval = 5 * time.Second
 
-// run manages the jails and answers requests until ctx ends.
+// run manages the jails and serves requests until ctx is done.
 func (a *agent) run(ctx context.Context) error {
-	defer a.end()
+	defer a.release()
 	running, stop := context.WithCancel(ctx)
 	defer stop()
-	api := &api{log: a.log, keeper: a.keeper, drv: a.drv, runs: a.runs, now: a.env.Now, patience: jailapi.Patience - 2*time.Second}
+	api := &api{log: a.log, manager: a.manager, drv: a.drv, runs: a.runs, now: a.env.Now, timeout: jailapi.ResponseTimeout - 2*time.Second}
 	a.server.Add("socket", a.socket, api.local(running))
 	var others sync.WaitGroup
 	others.Go(func() { a.trim(running) })
 	err := a.server.Run(running, func(ctx context.Context) error {
 		defer stop()
 		a.log.Info("agent started")
-		if strays, _ := a.keeper.Strays(ctx); len(strays) > 0 { // the loop reports the error
+		if strays, _ := a.manager.Unmanaged(ctx); len(strays) > 0 { // the loop reports the error
 			a.log.Warn("there are jails without a record, which Keel does not manage: check state-dir, or apply them again", "jails", strays)
 		}
-		_ = a.keeper.Run(ctx) // returns only when ctx is cancelled
+		_ = a.manager.Run(ctx) // returns only when ctx is cancelled
 		return nil
 	})
 	others.Wait()
 	api.commands.Lock() // forever: no command outlives the agent
-	a.log.Info("agent ended; the jails continue")
+	a.log.Info("agent stopped; jails keep running")
 	return err
 }
 
-// trim limits the output of jails until ctx ends.
+// trim limits the output of jails until ctx is done.
 func (a *agent) trim(ctx context.Context) {
-	tick := time.NewTicker(trimming)
+	tick := time.NewTicker(rotateInterval)
 	defer tick.Stop()
-	said := ""
+	lastErr := ""
 	for {
 		select {
 		case <-ctx.Done():
@@ -216,10 +216,10 @@ func (a *agent) trim(ctx context.Context) {
 		case <-tick.C:
 		}
 		text := report.OneLine(a.runs.Trim(ctx))
-		if text != said && text != "" && ctx.Err() == nil {
-			a.log.Warn("cannot cut the output of jails", "err", text)
+		if text != lastErr && text != "" && ctx.Err() == nil {
+			a.log.Warn("cannot rotate jail logs", "err", text)
 		}
-		said = text
+		lastErr = text
 	}
 }
 
@@ -231,23 +231,23 @@ func (a *agent) report(r drift.Result) {
 			log.Info("changed", "step", o.Step.Text)
 		}
 	}
-	said, wait := report.OneLine(r.Err), (*drift.Wait)(nil)
+	lastErr, wait := report.OneLine(r.Err), (*drift.Wait)(nil)
 	if errors.As(r.Err, &wait) {
-		said = wait.Reason
+		lastErr = wait.Reason
 	}
-	before := a.said[r.Target]
+	before := a.lastErr[r.Target]
 	switch {
 	case errors.Is(r.Err, context.Canceled):
 		return
-	case said == before:
+	case lastErr == before:
 	case wait != nil:
-		log.Info("waiting", "reason", said)
-	case said != "":
-		log.Error("run failed", "err", said)
+		log.Info("waiting", "reason", lastErr)
+	case lastErr != "":
+		log.Error("run failed", "err", lastErr)
 	default:
 		log.Info("recovered")
 	}
-	if a.said[r.Target] = said; said == "" {
-		delete(a.said, r.Target)
+	if a.lastErr[r.Target] = lastErr; lastErr == "" {
+		delete(a.lastErr, r.Target)
 	}
 }

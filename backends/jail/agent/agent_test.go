@@ -40,14 +40,14 @@ func newSite(t testing.TB) *site {
 	t.Cleanup(func() { _ = os.RemoveAll(dir) })
 	s := siteIn(t, dir)
 	s.must(os.Mkdir(s.settings.StateDir, 0o700))
-	s.must(happen(s.settings.place, "image", "base/x"))
+	s.must(inject(s.settings.stateSettings, "image", "base/x"))
 	return s
 }
 
 // siteIn returns the host in a directory.
 func siteIn(t testing.TB, dir string) *site {
 	return &site{TB: t, log: io.Discard, settings: settings{
-		place: place{StateDir: filepath.Join(dir, "state"), Pool: "tank"}, Driver: "memory", Socket: filepath.Join(dir, "run", "agent.sock"),
+		stateSettings: stateSettings{StateDir: filepath.Join(dir, "state"), Pool: "tank"}, Driver: "memory", Socket: filepath.Join(dir, "run", "agent.sock"),
 		NodeID: "test", MetricsAddr: "0", HealthAddr: "0",
 	}}
 }
@@ -100,7 +100,7 @@ func (s *site) fails(change func(*settings), want string) {
 	change(&other)
 	a, err := open(s.Context(), s.env(), other)
 	if err == nil {
-		a.end()
+		a.release()
 		s.Errorf("started, want %s", want)
 	} else if !strings.Contains(err.Error(), want) {
 		s.Errorf("got %v, want %s", err, want)
@@ -113,7 +113,7 @@ func TestOpen_refuses(t *testing.T) {
 	s.start()
 	elsewhere := func(c *settings) { c.StateDir = filepath.Join(dir, "other") }
 	s.fails(func(*settings) {}, "state-dir: "+s.settings.StateDir+": another agent uses it")
-	s.fails(elsewhere, "agent.sock: another agent answers there: stop it, or name another path")
+	s.fails(elsewhere, "agent.sock: another agent is listening on it: stop it, or name another path")
 	s.must(os.WriteFile(dir+"/run/file", nil, 0o600))
 	s.must(os.Mkdir(dir+"/shared", 0o755))
 	for _, tt := range []struct {
@@ -126,7 +126,7 @@ func TestOpen_refuses(t *testing.T) {
 		{func(c *settings) { c.StateDir = dir + "/run/file" }, "is a regular file"},
 		{func(c *settings) { c.StateDir = "" }, "state-dir: name a directory"},
 		{func(c *settings) { c.Driver = "docker" }, `unknown jail driver "docker": use freebsd or memory`},
-		{func(c *settings) { c.MetricsAddr = "x" }, `metrics-addr "x": is no address`},
+		{func(c *settings) { c.MetricsAddr = "x" }, `metrics-addr "x": is not a usable unicast address: choose one in a private network`},
 	} {
 		s.fails(func(c *settings) {
 			elsewhere(c)
@@ -200,7 +200,7 @@ func TestListen_stale(t *testing.T) {
 	s.start()
 }
 
-// TestTrusted: another user gets no answer, whatever the permissions of the socket are.
+// TestTrusted: another user gets no response, whatever the permissions of the socket are.
 func TestTrusted(t *testing.T) {
 	s := newSite(t)
 	s.must(os.Mkdir(filepath.Dir(s.settings.Socket), 0o700))
@@ -225,7 +225,7 @@ func TestTrusted(t *testing.T) {
 	}
 }
 
-// call sends a request to the socket and returns the answer.
+// call sends a request to the socket and returns the result.
 func (s *site) call(ctx context.Context, pattern, body string, headers ...string) *http.Response {
 	s.Helper()
 	method, path, _ := strings.Cut(pattern, " ")
@@ -243,7 +243,7 @@ func (s *site) call(ctx context.Context, pattern, body string, headers ...string
 	return res
 }
 
-// TestRun_otherStateDirectory: after a reboot nothing else says that there should be jails.
+// TestRun_otherStateDirectory: after a reboot nothing else reports that there should be jails.
 func TestRun_otherStateDirectory(t *testing.T) {
 	s := newSite(t)
 	stop := s.start()
@@ -267,7 +267,7 @@ func TestRun_otherStateDirectory(t *testing.T) {
 	}
 }
 
-// TestLogs_manyClients: other clients do not end the answer for one that follows.
+// TestLogs_manyClients: other clients do not end the result for one that follows.
 func TestLogs_manyClients(t *testing.T) {
 	s := newSite(t)
 	s.start()
@@ -279,7 +279,7 @@ func TestLogs_manyClients(t *testing.T) {
 		defer func() { _ = conn.Close() }()
 	}
 	s.call(t.Context(), "GET /jails", "") // all are accepted
-	s.must(happen(s.settings.place, "crash", "web"))
+	s.must(inject(s.settings.stateSettings, "crash", "web"))
 	for line := ""; !strings.Contains(line, "it crashed"); {
 		var err error
 		line, err = output.ReadString('\n')
@@ -317,7 +317,7 @@ func (e endless) Exec(ctx context.Context, _ string, _ driver.Command, s command
 	return 0, ctx.Err()
 }
 
-// TestExec_ends: a command ends with its client, and with the agent.
+// TestExec_ends: a command exits with its client, and with the agent.
 func TestExec_ends(t *testing.T) {
 	for _, end := range []string{"client", "agent"} {
 		t.Run(end, func(t *testing.T) {

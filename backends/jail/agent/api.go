@@ -23,16 +23,16 @@ import (
 // An api serves the node API.
 type api struct {
 	log      *slog.Logger
-	keeper   *jail.Manager
+	manager  *jail.Manager
 	drv      driver.Driver
 	runs     *supervisor.Supervisor
 	now      func() time.Time
-	patience time.Duration // maximum time for an answer, without sending it
-	commands sync.RWMutex  // ExecJail reads, and the end of the agent writes
+	timeout  time.Duration // for handling one request
+	commands sync.RWMutex  // read-locked by each exec, write-locked at shutdown
 }
 
-// An endpoint answers a request for an object, with its body. For the status of an error
-// see statusOf.
+// An endpoint handles a request for the named object. statusOf maps its error to an HTTP
+// status.
 type endpoint func(ctx context.Context, name string, body []byte) (status int, answer any, err error)
 
 // shared returns the endpoints that a control plane may use, too.
@@ -47,16 +47,16 @@ func (a *api) shared() *http.ServeMux {
 	for _, pattern := range []string{
 		"PUT /jails/{name}/replicate-to", "GET /replica-targets/{name}", "POST /replicas/{name}/force-repin", "POST /backup/{name}", "POST /restore/{name}",
 	} {
-		mux.HandleFunc(pattern, a.without(http.StatusNotImplemented, "this version of keel does not replicate or back up volumes"))
+		mux.HandleFunc(pattern, a.always(http.StatusNotImplemented, "this version of keel does not replicate or back up volumes"))
 	}
-	mux.HandleFunc("/", a.without(http.StatusNotFound, "the jail agent has no such endpoint"))
+	mux.HandleFunc("/", a.always(http.StatusNotFound, "the jail agent has no such endpoint"))
 	return mux
 }
 
-// without answers requests for what the agent does not have.
-func (a *api) without(status int, why string) http.HandlerFunc {
+// always returns a handler that always fails with the given status.
+func (a *api) always(status int, why string) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
-		a.refuse(w, r, &answer{status, fmt.Sprintf("%s %s: %s", r.Method, document.Printable(r.URL.Path), why)})
+		a.sendError(w, r, &statusError{status, fmt.Sprintf("%s %s: %s", r.Method, document.Printable(r.URL.Path), why)})
 	}
 }
 
@@ -71,19 +71,19 @@ func (a *api) local(ctx context.Context) http.Handler {
 	return mux
 }
 
-// handle returns a handler that sends the answer of an endpoint.
+// handle returns a handler that sends the result of an endpoint.
 func (a *api) handle(e endpoint) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		body, err := read(w, r)
 		if err != nil {
-			a.refuse(w, r, err)
+			a.sendError(w, r, err)
 			return
 		}
-		ctx, cancel := context.WithTimeout(r.Context(), a.patience)
+		ctx, cancel := context.WithTimeout(r.Context(), a.timeout)
 		defer cancel()
 		status, answer, err := e(ctx, r.PathValue("name"), body)
 		if err != nil {
-			a.refuse(w, r, err)
+			a.sendError(w, r, err)
 			return
 		}
 		a.send(w, r, status, answer)
@@ -94,7 +94,7 @@ func (a *api) send(w http.ResponseWriter, r *http.Request, status int, body any)
 	kind := jailapi.Accepted(r.Header.Get("Accept"))
 	text, err := jailapi.Marshal(body, kind)
 	if err != nil {
-		a.log.Error("cannot encode an answer", "err", err)
+		a.log.Error("cannot encode the response", "err", err)
 		status, text = http.StatusInternalServerError, nil
 	}
 	w.Header().Set("Content-Type", kind)
@@ -102,21 +102,21 @@ func (a *api) send(w http.ResponseWriter, r *http.Request, status int, body any)
 	_, _ = w.Write(text) // the client may be gone
 }
 
-// refuse sends an error.
-func (a *api) refuse(w http.ResponseWriter, r *http.Request, err error) {
+// sendError sends an error.
+func (a *api) sendError(w http.ResponseWriter, r *http.Request, err error) {
 	a.send(w, r, statusOf(err), jailapi.Error{Error: err.Error()})
 }
 
-// An answer is an error with a status.
-type answer struct {
+// An statusError is an error with a status.
+type statusError struct {
 	status int
 	text   string
 }
 
-func (e *answer) Error() string { return e.text }
+func (e *statusError) Error() string { return e.text }
 
 func statusOf(err error) int {
-	var with *answer
+	var with *statusError
 	var immutable *apijail.ImmutableError
 	switch {
 	case errors.As(err, &with):
@@ -138,10 +138,10 @@ const maxBody = 256 << 10
 func read(w http.ResponseWriter, r *http.Request) ([]byte, error) {
 	text, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxBody))
 	if large := (*http.MaxBytesError)(nil); errors.As(err, &large) {
-		return nil, &answer{http.StatusRequestEntityTooLarge, fmt.Sprintf("the document is larger than %d KiB", maxBody>>10)}
+		return nil, &statusError{http.StatusRequestEntityTooLarge, fmt.Sprintf("the document is larger than %d KiB", maxBody>>10)}
 	}
 	if err != nil {
-		return nil, &answer{http.StatusBadRequest, "the request is incomplete: " + err.Error()}
+		return nil, &statusError{http.StatusBadRequest, "the request is incomplete: " + err.Error()}
 	}
 	return text, nil
 }
@@ -160,7 +160,7 @@ func readJail(name string, body []byte) (*apijail.Jail, error) {
 		err = fmt.Errorf("metadata.name: is %s, but the request is for jail %s", j.Metadata.Name, document.Quote(name))
 	}
 	if err != nil {
-		return nil, &answer{http.StatusBadRequest, err.Error()}
+		return nil, &statusError{http.StatusBadRequest, err.Error()}
 	}
 	return j, nil
 }
@@ -170,7 +170,7 @@ func (a *api) put(ctx context.Context, name string, body []byte) (int, any, erro
 	if err != nil {
 		return 0, nil, err
 	}
-	res, err := a.keeper.Apply(ctx, j)
+	res, err := a.manager.Apply(ctx, j)
 	if err != nil {
 		return 0, nil, unlessBusy(ctx, err)
 	}
@@ -196,16 +196,16 @@ func unlessBusy(ctx context.Context, err error) error {
 	default:
 		return err
 	}
-	return &answer{http.StatusServiceUnavailable, "the jail agent is " + why + ", and has changed nothing: try again"}
+	return &statusError{http.StatusServiceUnavailable, "the jail agent is " + why + ", and has changed nothing: try again"}
 }
 
 func (a *api) list(context.Context, string, []byte) (int, any, error) {
-	return http.StatusOK, a.keeper.Status(), nil
+	return http.StatusOK, a.manager.Status(), nil
 }
 
 // find returns the status of a jail, or nil.
 func (a *api) find(name string) *jailapi.JailStatus {
-	all := a.keeper.Status()
+	all := a.manager.Status()
 	if i := slices.IndexFunc(all, func(s jailapi.JailStatus) bool { return s.Name == name }); i >= 0 {
 		return &all[i]
 	}
@@ -221,7 +221,7 @@ func (a *api) known(name string) (*jailapi.JailStatus, error) {
 }
 
 func noJail(name string) error {
-	return &answer{http.StatusNotFound, "there is no jail " + document.Quote(name) + ": keel get jails lists them"}
+	return &statusError{http.StatusNotFound, "there is no jail " + document.Quote(name) + ": keel get jails lists them"}
 }
 
 func (a *api) get(_ context.Context, name string, _ []byte) (int, any, error) {
@@ -229,18 +229,18 @@ func (a *api) get(_ context.Context, name string, _ []byte) (int, any, error) {
 	return http.StatusOK, now, err
 }
 
-// remove waits until the command has ended and the jail is gone, or ctx ends.
+// remove waits until the command has exited and the jail is gone, or ctx is done.
 func (a *api) remove(ctx context.Context, name string, _ []byte) (int, any, error) {
-	res, err := a.keeper.Delete(ctx, name)
+	res, err := a.manager.Delete(ctx, name)
 	if errors.Is(err, driver.ErrNotFound) {
 		return 0, nil, noJail(name)
 	}
 	if err != nil {
 		return 0, nil, unlessBusy(ctx, err)
 	}
-	for wait := (*drift.Wait)(nil); errors.As(res.Err, &wait) && pause(ctx, wait.Until.Sub(a.now())); {
-		if res, err = a.keeper.Continue(ctx, name); err != nil {
-			res.Err = err // its status says whether it is gone
+	for wait := (*drift.Wait)(nil); errors.As(res.Err, &wait) && sleep(ctx, wait.Until.Sub(a.now())); {
+		if res, err = a.manager.Continue(ctx, name); err != nil {
+			res.Err = err // its status reports whether it is gone
 		}
 	}
 	if now := a.find(name); res.Err != nil && now != nil && now.Record.Deleting {
@@ -249,8 +249,8 @@ func (a *api) remove(ctx context.Context, name string, _ []byte) (int, any, erro
 	return http.StatusOK, struct{}{}, nil
 }
 
-// pause waits, and reports whether ctx has not ended.
-func pause(ctx context.Context, d time.Duration) bool {
+// sleep waits, and reports whether ctx has not ended.
+func sleep(ctx context.Context, d time.Duration) bool {
 	timer := time.NewTimer(d)
 	defer timer.Stop()
 	select {
@@ -266,27 +266,27 @@ func (a *api) diff(ctx context.Context, name string, body []byte) (int, any, err
 	if err != nil {
 		return 0, nil, err
 	}
-	c, err := a.keeper.Compare(ctx, j)
+	c, err := a.manager.Compare(ctx, j)
 	return http.StatusOK, c, err
 }
 
 func (a *api) volumes(ctx context.Context, _ string, _ []byte) (int, any, error) {
-	all, err := a.keeper.Volumes(ctx)
+	all, err := a.manager.Volumes(ctx)
 	return http.StatusOK, all, err
 }
 
 func (a *api) volume(ctx context.Context, name string, _ []byte) (int, any, error) {
-	all, err := a.keeper.Volumes(ctx)
+	all, err := a.manager.Volumes(ctx)
 	if err != nil {
 		return 0, nil, err
 	}
 	i := slices.IndexFunc(all, func(v jailapi.Volume) bool { return v.Name == name })
 	if i < 0 {
-		return 0, nil, &answer{http.StatusNotFound, "there is no volume " + document.Quote(name) + ": keel get volumes lists them"}
+		return 0, nil, &statusError{http.StatusNotFound, "there is no volume " + document.Quote(name) + ": keel get volumes lists them"}
 	}
 	return http.StatusOK, all[i], nil
 }
 
 func (a *api) removeVolume(ctx context.Context, name string, _ []byte) (int, any, error) {
-	return http.StatusOK, struct{}{}, unlessBusy(ctx, a.keeper.DeleteVolume(ctx, name))
+	return http.StatusOK, struct{}{}, unlessBusy(ctx, a.manager.DeleteVolume(ctx, name))
 }

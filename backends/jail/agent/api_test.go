@@ -47,7 +47,7 @@ const reading = 200 * time.Millisecond
 type bench struct {
 	*testing.T
 	dir     string // of the records
-	machine *memory.Machine
+	machine *memory.Host
 	gate    *gate
 	api     *api
 	url     string
@@ -65,18 +65,18 @@ func newBench(t *testing.T, open bool) *bench {
 	b.must(b.machine.AddImage(t.Context(), "tank/keel/base/x"))
 	files, err := host.OpenTree(b.dir)
 	b.must(err)
-	keeper, err := jail.NewKeeper(t.Context(), jail.Options{
+	manager, err := jail.NewManager(t.Context(), jail.Options{
 		Driver: drv, Store: jail.NewStore(files), Pool: "tank", Now: time.Now, Done: func(drift.Result) {},
 	})
 	b.must(err)
-	b.api = &api{log: slog.New(slog.DiscardHandler), keeper: keeper, drv: drv, now: time.Now, patience: time.Minute}
+	b.api = &api{log: slog.New(slog.DiscardHandler), manager: manager, drv: drv, now: time.Now, timeout: time.Minute}
 	server := httptest.NewUnstartedServer(b.api.shared())
 	server.Config.ReadTimeout = reading
 	server.Start()
 	b.url = server.URL
 	ctx, cancel := context.WithCancel(t.Context())
 	var running sync.WaitGroup
-	running.Go(func() { _ = keeper.Run(ctx) })
+	running.Go(func() { _ = manager.Run(ctx) })
 	t.Cleanup(func() {
 		cancel()
 		server.Close()
@@ -93,7 +93,7 @@ func (b *bench) must(err error) {
 	}
 }
 
-// ask sends a request and returns the status and the body of its answer.
+// ask sends a request and returns the status and the body of its result.
 func (b *bench) ask(pattern, name, body string) (int, string) {
 	b.Helper()
 	method, path := jailapi.Endpoint(pattern, name)
@@ -107,7 +107,7 @@ func (b *bench) ask(pattern, name, body string) (int, string) {
 	return res.StatusCode, string(text)
 }
 
-// gives checks the status and a part of an answer.
+// gives checks the status and a part of a response.
 func (b *bench) gives(pattern, name, body string, status int, text string) {
 	b.Helper()
 	if got, answer := b.ask(pattern, name, body); got != status || !strings.Contains(answer, text) {
@@ -201,21 +201,21 @@ func TestAPI_volumes(t *testing.T) {
 	if _, answer := b.ask(jailapi.PutJail, "copy", copied); strings.Contains(answer, "share volume") {
 		t.Errorf("unchanged, and it says again:\n%s", answer)
 	}
-	if err := b.api.keeper.DeleteVolume(t.Context(), "web-data"); !errors.Is(err, driver.ErrBusy) || !strings.Contains(err.Error(), "belongs to the jail copy and the jail web") {
+	if err := b.api.manager.DeleteVolume(t.Context(), "web-data"); !errors.Is(err, driver.ErrBusy) || !strings.Contains(err.Error(), "belongs to the jail copy and the jail web") {
 		t.Error(err)
 	}
 	b.gives(jailapi.DeleteJail, "copy", "", 200, "")
-	if err := b.api.keeper.DeleteVolume(t.Context(), "web-data"); !errors.Is(err, driver.ErrBusy) || !strings.Contains(err.Error(), "belongs to the jail web") {
+	if err := b.api.manager.DeleteVolume(t.Context(), "web-data"); !errors.Is(err, driver.ErrBusy) || !strings.Contains(err.Error(), "belongs to the jail web") {
 		t.Error(err)
 	}
 	for _, name := range []string{"none", "../jails/web", "a/b", "web-data@x", ""} {
-		if err := b.api.keeper.DeleteVolume(t.Context(), name); statusOf(err) != 404 || !strings.HasSuffix(err.Error(), "keel get volumes lists them") {
+		if err := b.api.manager.DeleteVolume(t.Context(), name); statusOf(err) != 404 || !strings.HasSuffix(err.Error(), "keel get volumes lists them") {
 			t.Errorf("%q: %v", name, err)
 		}
 	}
 	b.gives(jailapi.DeleteJail, "web", "", 200, "")
 	b.must(b.machine.MarkBusy(t.Context(), "tank/keel/volumes/web-data", true))
-	if err := b.api.keeper.DeleteVolume(t.Context(), "web-data"); statusOf(err) != 409 || !strings.Contains(err.Error(), "volume web-data is mounted, or a process uses it") {
+	if err := b.api.manager.DeleteVolume(t.Context(), "web-data"); statusOf(err) != 409 || !strings.Contains(err.Error(), "volume web-data is mounted, or a process uses it") {
 		t.Error(err)
 	}
 	b.machine.Fail("list datasets", "", errors.New("no answer"))
@@ -245,10 +245,10 @@ func (g *gate) Start(ctx context.Context, name string, c driver.Command) error {
 	return g.Jails.Start(ctx, name, c)
 }
 
-// TestAPI_slowHost: an answer comes in time, and what began continues.
+// TestAPI_slowHost: a response comes in time, and what began continues.
 func TestAPI_slowHost(t *testing.T) {
 	b := newBench(t, false)
-	b.api.patience = 2 * reading // a run may take longer than a client for its request
+	b.api.timeout = 2 * reading // a run may take longer than a client for its request
 	opened := sync.OnceFunc(func() { close(b.gate.open) })
 	defer opened()
 	b.gives(jailapi.PutJail, "web", doc("web", 5), 202, "phase: Pending")
@@ -258,7 +258,7 @@ func TestAPI_slowHost(t *testing.T) {
 	b.gives(jailapi.DeleteJail, "web", "", 503, "busy")
 	b.gives(jailapi.DiffJail, "db", doc("db", 6), 200, "would change")
 	opened()
-	b.api.patience = time.Minute
+	b.api.timeout = time.Minute
 	b.gives(jailapi.PutJail, "web", doc("web", 5), 200, "phase: Running")
 	b.gives(jailapi.GetJail, "db", "", 404, "")
 	b.gives(jailapi.DeleteJail, "web", "", 200, "")
@@ -275,7 +275,7 @@ func TestAPI_deleteAndApply(t *testing.T) {
 		for status := 0; status != 200; status, _ = b.ask(jailapi.PutJail, "web", text) {
 		}
 	})
-	b.api.now = func() time.Time { again(); return time.Now() } // asked for between two attempts
+	b.api.now = func() time.Time { again(); return time.Now() } // requested between two attempts
 	b.gives(jailapi.DeleteJail, "web", "", 200, "{}")
 	b.gives(jailapi.GetJail, "web", "", 200, "phase: Running")
 }

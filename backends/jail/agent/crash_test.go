@@ -43,7 +43,7 @@ func request(t *testing.T, dir, pattern, body string, hook drift.Hook) (res drif
 func emptySite(t testing.TB, dir string) {
 	s := siteIn(t, dir)
 	s.must(os.Mkdir(s.settings.StateDir, 0o700))
-	s.must(happen(s.settings.place, "image", "base/x"))
+	s.must(inject(s.settings.stateSettings, "image", "base/x"))
 }
 
 // TestCrash_put: an agent that was killed while it answered PUT continues from its record.

@@ -32,7 +32,7 @@ func drivers() *plugin.Registry[driverFactory] {
 	r := plugin.NewRegistry[driverFactory]("jail driver")
 	r.Register("freebsd", func(h driverOptions) (driver.Driver, error) {
 		if h.UID != 0 {
-			return driver.Driver{}, &report.ExitError{Code: report.ExitNeedsRoot, Err: errors.New("jails need uid 0: run keel as root, or simulate a host with --driver memory")}
+			return driver.Driver{}, &report.ExitError{Code: report.ExitNeedsRoot, Err: errors.New("managing jails requires root: run keel as root, or simulate a host with --driver memory")}
 		}
 		return freebsd.New(freebsd.Options{Run: h.Run, Root: h.Root, Pool: h.Pool, Runs: h.Runs}), nil
 	})

@@ -26,14 +26,14 @@ func (a *api) logs(ctx context.Context, w http.ResponseWriter, r *http.Request) 
 		_, err = read(w, r)
 	}
 	if err != nil {
-		a.refuse(w, r, err)
+		a.sendError(w, r, err)
 		return
 	}
 	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
 	out := &stream{w, http.NewResponseController(w)}
 	err = out.control.SetWriteDeadline(time.Time{})
 	if err == nil {
-		_, err = out.Write(nil) // a client that follows sees that the answer began
+		_, err = out.Write(nil) // flush the headers
 	}
 	asked, cancel := context.WithCancel(r.Context())
 	defer cancel()
@@ -45,11 +45,11 @@ func (a *api) logs(ctx context.Context, w http.ResponseWriter, r *http.Request) 
 		a.log.Warn("cannot send the output of a jail", "target", name, "err", err)
 	}
 	if err != nil || ctx.Err() != nil {
-		panic(http.ErrAbortHandler) // the client sees that the answer is not complete
+		panic(http.ErrAbortHandler) // the client sees that the result is not complete
 	}
 }
 
-// A stream sends each part at once.
+// A stream flushes after every write.
 type stream struct {
 	http.ResponseWriter
 	control *http.ResponseController
@@ -60,18 +60,18 @@ func (s *stream) Write(p []byte) (int, error) {
 	return n, errors.Join(err, s.control.Flush())
 }
 
-// exec runs a command in a running jail until it ends, its client is gone, or ctx ends.
+// exec runs a command in a running jail until it ends, its client is gone, or ctx is done.
 func (a *api) exec(ctx context.Context, w http.ResponseWriter, r *http.Request) {
 	a.commands.RLock()
 	defer a.commands.RUnlock()
 	request, err := a.readExec(w, r)
 	if err != nil {
-		a.refuse(w, r, err)
+		a.sendError(w, r, err)
 		return
 	}
 	conn, buf, err := http.NewResponseController(w).Hijack()
 	if err != nil {
-		a.refuse(w, r, err)
+		a.sendError(w, r, err)
 		return
 	}
 	defer conn.Close() //nolint:errcheck // everything was sent
@@ -101,13 +101,13 @@ func (a *api) readExec(w http.ResponseWriter, r *http.Request) (*jailapi.Exec, e
 	request := new(jailapi.Exec)
 	switch err := yaml.Unmarshal(text, request); {
 	case err != nil:
-		return nil, &answer{http.StatusBadRequest, err.Error()}
+		return nil, &statusError{http.StatusBadRequest, err.Error()}
 	case len(request.Command) == 0 || request.Command[0] == "":
-		return nil, &answer{http.StatusBadRequest, "command: name a command"}
+		return nil, &statusError{http.StatusBadRequest, "command: name a command"}
 	case r.Header.Get("Upgrade") != jailapi.Protocol:
-		return nil, &answer{http.StatusBadRequest, "the request lacks the header Upgrade: " + jailapi.Protocol}
+		return nil, &statusError{http.StatusBadRequest, "the request lacks the header Upgrade: " + jailapi.Protocol}
 	case !now.Running:
-		return nil, &answer{http.StatusConflict, fmt.Sprintf("jail %s is not running, it is %s: see keel get jails %s", now.Name, now.Phase, now.Name)}
+		return nil, &statusError{http.StatusConflict, fmt.Sprintf("jail %s is not running, it is %s: see keel get jails %s", now.Name, now.Phase, now.Name)}
 	}
 	return request, nil
 }
@@ -131,7 +131,7 @@ func (a *api) attach(ctx context.Context, frames *jailapi.Frames, name string, r
 	defer in.Close() //nolint:errcheck // ends receive if it waits for the command
 	go func() {
 		defer cancel()
-		probe(ctx, frames)
+		keepAlive(ctx, frames)
 	}()
 	return a.drv.Jails.Exec(ctx, name, cmd, streams)
 }
@@ -164,13 +164,13 @@ func receive(frames *jailapi.Frames, typed *io.PipeWriter, sizes chan command.Si
 	}
 }
 
-// probing is the time between two probes.
-const probing = 2 * time.Second
+// keepAliveInterval is the interval between keep-alive frames.
+const keepAliveInterval = 2 * time.Second
 
-// probe returns when ctx ends or the client is gone. receive does not see that while the
-// command does not read its input.
-func probe(ctx context.Context, frames *jailapi.Frames) {
-	tick := time.NewTicker(probing)
+// keepAlive sends keep-alive frames until ctx is done or the client disconnects. receive
+// cannot notice a disconnect while the command is not reading its input.
+func keepAlive(ctx context.Context, frames *jailapi.Frames) {
+	tick := time.NewTicker(keepAliveInterval)
 	defer tick.Stop()
 	for {
 		select {

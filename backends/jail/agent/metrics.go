@@ -10,14 +10,14 @@ import (
 
 // metrics are what the last runs know, computed at each scrape.
 type metrics struct {
-	keeper                  *jail.Manager
+	manager                 *jail.Manager
 	jails, failing, restart *prometheus.Desc
 	checked                 prometheus.Gauge
 }
 
 func newMetrics(k *jail.Manager) *metrics {
 	return &metrics{
-		keeper:  k,
+		manager: k,
 		jails:   prometheus.NewDesc("keel_jails", "Jails by phase.", []string{"phase"}, nil),
 		failing: prometheus.NewDesc("keel_jails_failing", "Jails whose last run had an error, also while they run.", nil, nil),
 		restart: prometheus.NewDesc("keel_jail_restarts_total", "Restarts of a jail's command since the agent started.", []string{"jail"}, nil),
@@ -36,7 +36,7 @@ func (m *metrics) Describe(descs chan<- *prometheus.Desc) {
 func (m *metrics) Collect(out chan<- prometheus.Metric) {
 	phases := map[jailapi.Phase]int{jailapi.Pending: 0, jailapi.Running: 0, jailapi.BackOff: 0, jailapi.Stopped: 0, jailapi.Deleting: 0, jailapi.Unknown: 0}
 	failing := 0
-	for _, s := range m.keeper.Status() {
+	for _, s := range m.manager.Status() {
 		phases[s.Phase]++
 		if s.LastError != "" {
 			failing++

@@ -27,7 +27,7 @@ var update = flag.Bool("update", false, "write the description of the node API")
 
 const openAPIFile = "docs/reference/jail-agent.openapi.yaml"
 
-// bodies has the request and the answers of each endpoint.
+// bodies has the request and the results of each endpoint.
 var bodies = map[string]struct {
 	request any
 	answers map[string]any // by status; nil: no body, or text

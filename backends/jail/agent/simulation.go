@@ -12,30 +12,30 @@ import (
 	"github.com/tlspu/keel/core/report"
 )
 
-// memoryRole lets something happen to the host that the driver memory simulates.
-func memoryRole() plugin.Command {
+// memoryCommand injects an event into the host that the memory driver simulates.
+func memoryCommand() plugin.Command {
 	return plugin.Command{
 		Name: "jail-agent memory", Args: "crash|image NAME",
-		Summary: "let something happen on a simulated host",
-		Long: `Let something happen on the host that the driver memory simulates: the command of a
-jail crashes, or there is a new image. The agent need not run.`,
+		Summary: "inject an event into a simulated host",
+		Long: `Inject an event into the host that the memory driver simulates: crash a jail's
+command, or add an image. The agent does not have to be running.`,
 		Example: "  keel jail-agent memory image base/15.0-web --state-dir state\n" +
 			"  keel jail-agent memory crash web --state-dir state",
 		Settings: func() any {
-			s := standard()
+			s := defaultState()
 			return &s
 		},
 		Complete: func(context.Context, plugin.Env, any) []string { return []string{"crash", "image"} },
 		Run: func(_ context.Context, env plugin.Env, s any) error {
 			if len(env.Args) != 2 {
-				return &report.ExitError{Code: report.ExitUsage, Err: errors.New("say what happens: crash JAIL, or image NAME")}
+				return &report.ExitError{Code: report.ExitUsage, Err: errors.New("specify an event: crash JAIL, or image NAME")}
 			}
-			return happen(*s.(*place), env.Args[0], env.Args[1])
+			return inject(*s.(*stateSettings), env.Args[0], env.Args[1])
 		},
 	}
 }
 
-func happen(s place, event, name string) error {
+func inject(s stateSettings, event, name string) error {
 	dir, err := filepath.Abs(s.StateDir)
 	if err != nil {
 		return err

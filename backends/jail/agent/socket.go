@@ -56,7 +56,7 @@ func listenAt(ctx context.Context, name string, log *slog.Logger) (net.Listener,
 		return nil, err
 	}
 	defer unlock()
-	if err := free(ctx, path); err != nil {
+	if err := removeStaleSocket(ctx, path); err != nil {
 		return nil, err
 	}
 	var config net.ListenConfig
@@ -70,9 +70,9 @@ func listenAt(ctx context.Context, name string, log *slog.Logger) (net.Listener,
 	return &trusted{l, []int{0, os.Geteuid()}, log}, nil
 }
 
-// free removes the socket of an agent that was killed. One that answers is an error, and
-// so is any other file.
-func free(ctx context.Context, path string) error {
+// removeStaleSocket removes a stale socket. It fails if an agent is listening, or if the path is not a
+// socket.
+func removeStaleSocket(ctx context.Context, path string) error {
 	info, err := os.Lstat(path)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
@@ -86,7 +86,7 @@ func free(ctx context.Context, path string) error {
 	switch {
 	case err == nil:
 		_ = conn.Close()
-		return errors.New("another agent answers there: stop it, or name another path")
+		return errors.New("another agent is listening on it: stop it, or name another path")
 	case !strings.Contains(err.Error(), "connection refused"):
 		return fmt.Errorf("another agent may be there: %w: stop it, or name another path", err)
 	}
@@ -94,7 +94,7 @@ func free(ctx context.Context, path string) error {
 }
 
 // A trusted listener only accepts connections of some users. The permissions of its path
-// ensure that already, unless somebody changes them.
+// ensure that already, unless someone changes them.
 type trusted struct {
 	net.Listener
 	uids []int

@@ -22,7 +22,7 @@ func apply(ctx context.Context, env plugin.Env, doc plugin.Doc, dryRun bool) dri
 	if err != nil {
 		return drift.Result{Target: doc.Source, Err: report.Invalid(err)}
 	}
-	s, name := of(env), j.Metadata.Name
+	s, name := settingsOf(env), j.Metadata.Name
 	r := drift.Result{Target: id(name)}
 	if dryRun {
 		c, err := s.compare(ctx, j)
@@ -69,7 +69,7 @@ func started(now *jailapi.JailStatus, err error) (bool, error) {
 
 // remove deletes a jail.
 func remove(ctx context.Context, env plugin.Env, name string) error {
-	s := of(env)
+	s := settingsOf(env)
 	ctx, cancel := context.WithTimeout(ctx, s.Timeout)
 	defer cancel()
 	got, err := s.call(ctx, jailapi.DeleteJail, name, nil)
@@ -92,14 +92,13 @@ func remove(ctx context.Context, env plugin.Env, name string) error {
 	return fmt.Errorf("is not deleted yet: %s: the agent continues; wait with --wait, or see keel get jails %s", state(&now), name)
 }
 
-// polling is the time between two questions of --wait.
-const polling = 500 * time.Millisecond
+// pollInterval is how often --wait polls the status.
+const pollInterval = 500 * time.Millisecond
 
-// await asks for the status of a jail until done, which gets each answer, returns true or
-// an error. It prints each new state on standard error, first that of now. An agent that is
-// being restarted is asked again.
+// await polls a jail's status until done returns true or an error. It prints each new
+// state to standard error, and keeps polling while the agent restarts.
 func (s *Settings) await(ctx context.Context, env plugin.Env, now *jailapi.JailStatus, done func(*jailapi.JailStatus, error) (bool, error)) error {
-	tick := time.NewTicker(polling)
+	tick := time.NewTicker(pollInterval)
 	defer tick.Stop()
 	name, last := now.Name, ""
 	for text := state(now); ; {
@@ -132,7 +131,7 @@ func (s *Settings) await(ctx context.Context, env plugin.Env, now *jailapi.JailS
 	}
 }
 
-// state says in a few words how a jail is, and why.
+// state formats the phase of a jail and its cause.
 func state(now *jailapi.JailStatus) string {
 	text := string(now.Phase)
 	if why := cause(now); why != "" {
@@ -151,7 +150,7 @@ func exitCode(err error) int {
 	return 0
 }
 
-// outcomes converts the steps of an answer.
+// outcomes converts the steps of a response.
 func outcomes(steps []jailapi.Step) []drift.Outcome {
 	list := make([]drift.Outcome, len(steps))
 	for i, s := range steps {

@@ -1,5 +1,5 @@
-// Package client is the command line's side of the node API: kinds and subcommands that
-// ask a jail agent over its Unix socket.
+// Package client implements the jail kinds and commands of the CLI on top of the node
+// API.
 package client
 
 import (
@@ -27,7 +27,7 @@ import (
 type Settings struct {
 	Socket  string        `flag:"socket" env:"KEEL_SOCKET" for:"apply|diff|get|delete|logs|exec|delete-volume" usage:"for jails: socket of the jail agent"`
 	Wait    bool          `flag:"wait" for:"apply|delete" usage:"for jails: wait until the agent is done, and show what it waits for"`
-	Timeout time.Duration `flag:"timeout" for:"apply|delete" usage:"for jails: maximum time for one of them"`
+	Timeout time.Duration `flag:"timeout" for:"apply|delete" usage:"for jails: timeout for each jail"`
 }
 
 func settings() Settings { return Settings{Socket: jailapi.Socket, Timeout: 5 * time.Minute} }
@@ -37,51 +37,51 @@ func kindSettings() any {
 	return &s
 }
 
-// of returns the settings in the environment of a kind.
-func of(env plugin.Env) *Settings {
+// settingsOf returns the settings in the environment of a kind.
+func settingsOf(env plugin.Env) *Settings {
 	s, _ := env.Settings.(*Settings) // made by kindSettings
 	return s
 }
 
-// Time limits of a request. The agent answers within jailapi.Patience.
+// Time limits of a request. The agent responds within jailapi.ResponseTimeout.
 const (
-	connecting = 5 * time.Second
-	answering  = jailapi.Patience + 10*time.Second
+	dialTimeout    = 5 * time.Second
+	requestTimeout = jailapi.ResponseTimeout + 10*time.Second
 )
 
-// An answer is that of a request that succeeded.
-type answer struct {
+// An response is the status and body of a successful request.
+type response struct {
 	status int
 	body   []byte
 }
 
-// call sends a request and reads the answer, which must be small. A body is encoded as
+// call sends a request and reads the result, which must be small. A body is encoded as
 // YAML.
-func (s *Settings) call(ctx context.Context, pattern, name string, body any) (answer, error) {
-	ctx, cancel := context.WithTimeout(ctx, answering)
+func (s *Settings) call(ctx context.Context, pattern, name string, body any) (response, error) {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	res, err := s.send(ctx, pattern, name, "", body)
 	if err != nil {
-		return answer{}, err
+		return response{}, err
 	}
 	defer res.Body.Close() //nolint:errcheck // it was read to its end
 	text, err := localfile.ReadAll(res.Body, res.ContentLength)
 	if err != nil {
-		return answer{}, s.unreachable(ctx, err)
+		return response{}, s.unreachable(ctx, err)
 	}
-	return answer{res.StatusCode, text}, nil
+	return response{res.StatusCode, text}, nil
 }
 
 // decode decodes the body. Unknown keys are ignored: the agent may be newer.
-func (a answer) decode(into any) error {
+func (a response) decode(into any) error {
 	if err := yaml.Unmarshal(a.body, into); err != nil {
-		return fmt.Errorf("read the answer of the jail agent: %w: run the same version of keel as the agent", err)
+		return fmt.Errorf("decode the jail agent's response: %w: run the same version of keel as the agent", err)
 	}
 	return nil
 }
 
-// send sends a request and returns the answer with its body unread. An answer with a
-// status of 300 or more becomes an error with the exit code for it.
+// send sends a request. The caller reads and closes the response body. A status of 300 or
+// more becomes an error with the matching exit code.
 func (s *Settings) send(ctx context.Context, pattern, name, query string, body any, headers ...string) (*http.Response, error) {
 	var text []byte
 	if body != nil {
@@ -91,7 +91,7 @@ func (s *Settings) send(ctx context.Context, pattern, name, query string, body a
 		}
 	}
 	if strings.Contains(pattern, "{name}") && (name == "" || name == "." || name == "..") { // another path in a URL
-		return nil, &report.ExitError{Code: report.ExitNotFound, Err: fmt.Errorf("nothing is called %q: keel get lists the names", name)}
+		return nil, &report.ExitError{Code: report.ExitNotFound, Err: fmt.Errorf("no object is named %q: keel get lists the names", name)}
 	}
 	method, path := jailapi.Endpoint(pattern, name)
 	req, err := http.NewRequestWithContext(ctx, method, "http://keel"+path+query, bytes.NewReader(text))
@@ -105,9 +105,9 @@ func (s *Settings) send(ctx context.Context, pattern, name, query string, body a
 	transport := &http.Transport{
 		DisableKeepAlives:     true,
 		DisableCompression:    true,
-		ResponseHeaderTimeout: answering,
+		ResponseHeaderTimeout: requestTimeout,
 		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
-			return (&net.Dialer{Timeout: connecting}).DialContext(ctx, "unix", s.Socket)
+			return (&net.Dialer{Timeout: dialTimeout}).DialContext(ctx, "unix", s.Socket)
 		},
 	}
 	res, err := transport.RoundTrip(req)
@@ -116,7 +116,7 @@ func (s *Settings) send(ctx context.Context, pattern, name, query string, body a
 	}
 	if res.StatusCode >= http.StatusMultipleChoices {
 		defer res.Body.Close() //nolint:errcheck // nothing was written
-		return nil, refusal(res)
+		return nil, responseError(res)
 	}
 	return res, nil
 }
@@ -124,12 +124,12 @@ func (s *Settings) send(ctx context.Context, pattern, name, query string, body a
 // maxError is the maximum size of an error that is read.
 const maxError = 64 << 10
 
-// refusal returns the error in an answer.
-func refusal(res *http.Response) error {
-	var said jailapi.Error
+// responseError returns the error in a response.
+func responseError(res *http.Response) error {
+	var body jailapi.Error
 	text, _ := io.ReadAll(io.LimitReader(res.Body, maxError)) // the status is enough
-	if err := yaml.Unmarshal(text, &said); err != nil || said.Error == "" {
-		said.Error = "the jail agent answered " + document.Printable(res.Status) + ": see its log"
+	if err := yaml.Unmarshal(text, &body); err != nil || body.Error == "" {
+		body.Error = "the jail agent responded with " + document.Printable(res.Status) + ": see its log"
 	}
 	code := report.ExitFailed
 	switch res.StatusCode {
@@ -142,10 +142,10 @@ func refusal(res *http.Response) error {
 	case http.StatusServiceUnavailable:
 		code = report.ExitUnreachable
 	}
-	return &report.ExitError{Code: code, Err: errors.New(said.Error)}
+	return &report.ExitError{Code: code, Err: errors.New(body.Error)}
 }
 
-// unreachable returns the error for an agent that did not answer.
+// unreachable returns the error for an agent that did not respond.
 func (s *Settings) unreachable(ctx context.Context, err error) error {
 	if errors.Is(ctx.Err(), context.Canceled) {
 		return ctx.Err()
@@ -159,7 +159,7 @@ func (s *Settings) unreachable(ctx context.Context, err error) error {
 	case errors.Is(err, fs.ErrNotExist), strings.Contains(err.Error(), "connection refused"):
 		text = at + "is not running: start it with keel jail-agent, or name its socket with --socket"
 	case errors.Is(err, context.DeadlineExceeded), errors.As(err, &timeout) && timeout.Timeout():
-		text = at + "no answer in time: see its log, and try again"
+		text = at + "request timed out: see its log, and try again"
 	default:
 		text = at + "the connection broke: " + document.Printable(err.Error()) + ": see its log, and try again"
 	}

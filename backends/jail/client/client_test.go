@@ -19,7 +19,7 @@ import (
 	"github.com/tlspu/keel/core/report"
 )
 
-// handler answers the requests of a test in order. The last answer is repeated.
+// handler responds the requests of a test in order. The last answer is repeated.
 func handler(answers ...http.HandlerFunc) http.Handler {
 	var n atomic.Int64
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -28,14 +28,14 @@ func handler(answers ...http.HandlerFunc) http.Handler {
 }
 
 func says(status int, body any) http.HandlerFunc {
-	return func(w http.ResponseWriter, _ *http.Request) { answer(w, status, body) }
+	return func(w http.ResponseWriter, _ *http.Request) { response(w, status, body) }
 }
 
 func phase(p jailapi.Phase, lastError string) jailapi.JailStatus {
 	return jailapi.JailStatus{Name: "web", Phase: p, Running: p == jailapi.Running, LastError: lastError}
 }
 
-// cut closes the connection in the middle of an answer.
+// cut closes the connection in the middle of a response.
 func cut(w http.ResponseWriter, _ *http.Request) {
 	w.Header().Set("Content-Length", "100")
 	_, _ = w.Write([]byte("name: "))
@@ -71,15 +71,15 @@ func TestApplyAndDelete_ofAnAgentWithTrouble(t *testing.T) {
 		{name: "stored, and it does not run", answers: []http.HandlerFunc{starting}, want: 16,
 			wantErr: "is stored, but does not run: BackOff: no space: the agent continues; wait with --wait, or see keel get jails web"},
 		{name: "stored, and its command failed", answers: []http.HandlerFunc{says(http.StatusAccepted, jailapi.Applied{JailStatus: jailapi.JailStatus{Name: "web", Phase: jailapi.BackOff, LastExit: &jailapi.Exit{}}})},
-			want: 16, wantErr: "is stored, but does not run: BackOff: its command ended with exit code unknown: the agent continues; wait with --wait, or see keel get jails web"},
+			want: 16, wantErr: "is stored, but does not run: BackOff: command exited with status unknown: the agent continues; wait with --wait, or see keel get jails web"},
 		{name: "waits until it runs", answers: []http.HandlerFunc{starting, says(http.StatusOK, phase(jailapi.BackOff, "no space")), says(http.StatusOK, phase(jailapi.Running, ""))},
 			wait: true, wantOut: "Waiting: jail/web: BackOff: no space\n"},
 		{name: "waits until its limits are right", answers: []http.HandlerFunc{starting, says(http.StatusOK, phase(jailapi.Running, "no limits")), says(http.StatusOK, phase(jailapi.Running, ""))},
 			wait: true, wantOut: "Waiting: jail/web: BackOff: no space\nWaiting: jail/web: Running: no limits\n"},
 		{name: "waits for a command that fails", answers: []http.HandlerFunc{starting, says(http.StatusOK, jailapi.JailStatus{Name: "web", Phase: jailapi.Stopped, LastExit: &jailapi.Exit{}})},
-			wait: true, want: 16, wantErr: "its command ended with exit code unknown: see keel logs web", wantOut: "Waiting: jail/web: BackOff: no space\n"},
+			wait: true, want: 16, wantErr: "command exited with status unknown: see keel logs web", wantOut: "Waiting: jail/web: BackOff: no space\n"},
 		{name: "waits for a command that has failed before", answers: []http.HandlerFunc{says(http.StatusOK, jailapi.Applied{JailStatus: jailapi.JailStatus{Name: "web", Phase: jailapi.Stopped, LastExit: &jailapi.Exit{}}})},
-			wait: true, want: 16, wantErr: "its command ended with exit code unknown: see keel logs web"},
+			wait: true, want: 16, wantErr: "command exited with status unknown: see keel logs web"},
 		{name: "waits while the agent is restarted", answers: []http.HandlerFunc{starting, cut, says(http.StatusServiceUnavailable, "starting"), says(http.StatusOK, phase(jailapi.Running, ""))},
 			wait: true, wantOut: "Waiting: jail/web: BackOff: no space\nWaiting: jail/web: jail agent at SOCKET: the connection broke: unexpected EOF: see its log, and try again\nWaiting: jail/web: starting\n"},
 		{name: "waits as long as it may", answers: []http.HandlerFunc{starting}, wait: true, timeout: 100 * time.Millisecond, want: 16,
@@ -87,12 +87,12 @@ func TestApplyAndDelete_ofAnAgentWithTrouble(t *testing.T) {
 		{name: "deleted while it waits", answers: []http.HandlerFunc{starting, says(http.StatusNotFound, "no jail is called web")}, wait: true, want: 30, wantErr: "no jail is called web",
 			wantOut: "Waiting: jail/web: BackOff: no space\n"},
 		{name: "does not fit", answers: []http.HandlerFunc{says(http.StatusInsufficientStorage, "needs 2G, 1G is free")}, want: 16, wantErr: "needs 2G, 1G is free"},
-		{name: "no answer", answers: []http.HandlerFunc{hang}, timeout: 50 * time.Millisecond, want: 32, wantErr: "jail agent at SOCKET: no answer in time: see its log, and try again"},
+		{name: "no answer", answers: []http.HandlerFunc{hang}, timeout: 50 * time.Millisecond, want: 32, wantErr: "jail agent at SOCKET: request timed out: see its log, and try again"},
 		{name: "half an answer", answers: []http.HandlerFunc{cut}, want: 32, wantErr: "jail agent at SOCKET: the connection broke: unexpected EOF: see its log, and try again"},
 		{name: "an error without a text", answers: []http.HandlerFunc{func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(500) }}, want: 16,
-			wantErr: "the jail agent answered 500 Internal Server Error: see its log"},
+			wantErr: "the jail agent responded with 500 Internal Server Error: see its log"},
 		{name: "a redirect", remove: true, answers: []http.HandlerFunc{func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(307) }}, want: 16,
-			wantErr: "the jail agent answered 307 Temporary Redirect: see its log"},
+			wantErr: "the jail agent responded with 307 Temporary Redirect: see its log"},
 		{name: "another program", answers: []http.HandlerFunc{says(http.StatusOK, []string{"x"})}, want: 16, wantErr: "run the same version of keel as the agent"},
 
 		{name: "not deleted yet", remove: true, answers: []http.HandlerFunc{deleting}, want: 16,
@@ -161,20 +161,20 @@ func TestDelete_nameOfADirectory(t *testing.T) {
 	for _, name := range []string{"", ".", ".."} {
 		kind := client.Kinds()[0]
 		err := kind.Delete(t.Context(), plugin.Env{Settings: &client.Settings{Socket: "none", Timeout: time.Minute}}, name)
-		if code(err) != 30 || !strings.Contains(err.Error(), "nothing is called ") {
+		if code(err) != 30 || !strings.Contains(err.Error(), "no object is named ") {
 			t.Errorf("%q: exit %d: %v", name, code(err), err)
 		}
 	}
 }
 
-// An interrupted command says that the agent continues.
+// An interrupted command reports that the agent continues.
 func TestApply_interrupted(t *testing.T) {
 	ctx, interrupt := context.WithCancel(t.Context())
 	kind := client.Kinds()[0]
 	s, _ := kind.Settings().(*client.Settings)
 	s.Wait = true
 	s.Socket = listen(t, handler(says(http.StatusAccepted, jailapi.Applied{JailStatus: phase(jailapi.Pending, "")}), func(w http.ResponseWriter, _ *http.Request) {
-		answer(w, http.StatusOK, phase(jailapi.Pending, ""))
+		response(w, http.StatusOK, phase(jailapi.Pending, ""))
 		interrupt()
 	}))
 	r := kind.Apply(ctx, plugin.Env{Settings: s, Err: &bytes.Buffer{}}, jail(t), false)
@@ -201,7 +201,7 @@ func TestGet_columns(t *testing.T) {
 		"NAME|PHASE|RESTARTS|ADDRESS|PID|LAST EXIT|IMAGE|CPU|MEMORY|VOLUMES|MESSAGE",
 		"web|BackOff (4s)|0|||2|||||ended with 2",
 		"web|Unknown|0|||unknown|||||record web.yaml: is empty",
-		"job|Stopped|0|||0|||||its command ended with exit code 0",
+		"job|Stopped|0|||0|||||command exited with status 0",
 		"db|Running|0|||2|||||",
 	} {
 		if got := strings.Join(found.Rows[i], "|"); got != want {

@@ -17,22 +17,22 @@ func targets(_ context.Context, env plugin.Env, docs []plugin.Doc) ([]drift.Targ
 	for i, j := range jails {
 		list[i] = drift.Refused(docs[i].Source, errs[i])
 		if j != nil {
-			list[i] = &compared{of(env), j}
+			list[i] = &remoteTarget{settingsOf(env), j}
 		}
 	}
 	return list, nil
 }
 
-type compared struct {
+type remoteTarget struct {
 	agent *Settings
 	jail  *apijail.Jail
 }
 
-func (t *compared) ID() string { return id(t.jail.Metadata.Name) }
+func (t *remoteTarget) ID() string { return id(t.jail.Metadata.Name) }
 
-func (t *compared) Observe(ctx context.Context) (declared, observed drift.State, err error) {
+func (t *remoteTarget) Observe(ctx context.Context) (declared, observed drift.State, err error) {
 	c, err := t.agent.compare(ctx, t.jail)
-	return leaves(c.Declared), leaves(c.Observed), err
+	return fromFields(c.Declared), fromFields(c.Observed), err
 }
 
 func (s *Settings) compare(ctx context.Context, j *apijail.Jail) (c jailapi.Comparison, err error) {
@@ -43,18 +43,18 @@ func (s *Settings) compare(ctx context.Context, j *apijail.Jail) (c jailapi.Comp
 	return c, err
 }
 
-// leaves converts one side of an answer.
-func leaves(side []jailapi.Leaf) drift.State {
+// fromFields converts one side of a response.
+func fromFields(side []jailapi.Field) drift.State {
 	state := make(drift.State, len(side))
 	for i, l := range side {
-		leaf := drift.Field{Path: l.Path, Value: l.Value, Note: l.Note}
+		field := drift.Field{Path: l.Path, Value: l.Value, Note: l.Note}
 		switch {
 		case l.Unknown != "":
-			leaf.Value = drift.Unknown{Kind: l.Kind, Reason: l.Unknown}
+			field.Value = drift.Unknown{Kind: l.Kind, Reason: l.Unknown}
 		case l.Skip != "":
-			leaf.Value = drift.Skip{Value: l.Value, Reason: l.Skip}
+			field.Value = drift.Skip{Value: l.Value, Reason: l.Skip}
 		}
-		state[i] = leaf
+		state[i] = field
 	}
 	return state
 }

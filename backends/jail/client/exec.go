@@ -22,7 +22,7 @@ type execSettings struct {
 	Terminal bool `flag:"tty" short:"t" usage:"give the command a terminal, for a shell or an editor"`
 }
 
-func execRole() plugin.Command {
+func execCommand() plugin.Command {
 	return plugin.Command{
 		Name: "exec", Args: "NAME -- COMMAND [ARGUMENT...]", Summary: "run a command in a running jail",
 		Long: `Run a command in a running jail. It gets standard input, and the exit code is that
@@ -65,10 +65,10 @@ func (s *execSettings) run(ctx context.Context, env plugin.Env, name string, arg
 	if err != nil {
 		return err
 	}
-	defer res.Body.Close() //nolint:errcheck // the agent ends the command
+	defer res.Body.Close() //nolint:errcheck // the agent exits the command
 	conn, ok := res.Body.(io.ReadWriteCloser)
 	if !ok || res.StatusCode != http.StatusSwitchingProtocols {
-		return fmt.Errorf("the jail agent answered %s: run the same version of keel as the agent", res.Status)
+		return fmt.Errorf("the jail agent responded with %s: run the same version of keel as the agent", res.Status)
 	}
 	context.AfterFunc(ctx, func() { _ = conn.Close() }) // ends Receive
 	frames := jailapi.NewFrames(conn, conn)
@@ -117,12 +117,12 @@ func (s *execSettings) receive(ctx context.Context, env plugin.Env, frames *jail
 	}
 }
 
-// resizing is the time between two looks at the size of the terminal.
-const resizing = 250 * time.Millisecond
+// resizeInterval is how often the terminal size is polled.
+const resizeInterval = 250 * time.Millisecond
 
-// resize sends the size of the terminal after each change, until ctx ends.
+// resize sends the size of the terminal after each change, until ctx is done.
 func resize(ctx context.Context, frames *jailapi.Frames, tty *os.File, last jailapi.Terminal) {
-	tick := time.NewTicker(resizing)
+	tick := time.NewTicker(resizeInterval)
 	defer tick.Stop()
 	for {
 		select {

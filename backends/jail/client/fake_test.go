@@ -64,7 +64,7 @@ func newFake(t *testing.T) string {
 			f.mu.Lock()
 			defer f.mu.Unlock()
 			status, body := h(r)
-			answer(w, status, body)
+			response(w, status, body)
 		})
 	}
 	mux.HandleFunc(jailapi.GetLogs, f.logs)
@@ -72,7 +72,7 @@ func newFake(t *testing.T) string {
 	return listen(t, mux)
 }
 
-func answer(w http.ResponseWriter, status int, body any) {
+func response(w http.ResponseWriter, status int, body any) {
 	if text, ok := body.(string); ok {
 		body = jailapi.Error{Error: text}
 	}
@@ -173,20 +173,20 @@ func (f *fake) diff(r *http.Request) (int, any) {
 	}
 	c := jailapi.Comparison{Conflict: conflict}
 	has := cmp.Or(f.jails[r.PathValue("name")], &apijail.Jail{})
-	leaf := func(name string, want, have any) {
-		l := jailapi.Leaf{Path: []string{name}, Value: have}
+	field := func(name string, want, have any) {
+		l := jailapi.Field{Path: []string{name}, Value: have}
 		if want != have && conflict != "" {
 			l.Note = conflict
 		}
-		c.Declared = append(c.Declared, jailapi.Leaf{Path: []string{name}, Value: want})
+		c.Declared = append(c.Declared, jailapi.Field{Path: []string{name}, Value: want})
 		c.Observed = append(c.Observed, l)
 		if want != have {
 			c.Steps = append(c.Steps, jailapi.Step{Text: "change " + name, Result: "would change"})
 		}
 	}
-	leaf("image", j.Spec.Image, has.Spec.Image)
-	leaf("memory", string(j.Spec.Resources.Memory), string(has.Spec.Resources.Memory))
-	leaf("volumes", fmt.Sprint(j.Spec.Volumes), fmt.Sprint(has.Spec.Volumes))
+	field("image", j.Spec.Image, has.Spec.Image)
+	field("memory", string(j.Spec.Resources.Memory), string(has.Spec.Resources.Memory))
+	field("volumes", fmt.Sprint(j.Spec.Volumes), fmt.Sprint(has.Spec.Volumes))
 	return http.StatusOK, c
 }
 
@@ -230,7 +230,7 @@ func (f *fake) known(w http.ResponseWriter, r *http.Request) bool {
 	defer f.mu.Unlock()
 	name := r.PathValue("name")
 	if f.jails[name] == nil {
-		answer(w, http.StatusNotFound, noJail(name))
+		response(w, http.StatusNotFound, noJail(name))
 	}
 	return f.jails[name] != nil
 }
@@ -268,7 +268,7 @@ func (f *fake) exec(w http.ResponseWriter, r *http.Request) {
 	_ = frames.Send(jailapi.Exited, []byte("3"))
 }
 
-// upgrade answers a request of ExecJail whose body was read.
+// upgrade responds a request of ExecJail whose body was read.
 func upgrade(w http.ResponseWriter) (net.Conn, *jailapi.Frames) {
 	conn, buf, err := http.NewResponseController(w).Hijack()
 	if err != nil {

@@ -12,7 +12,7 @@ import (
 
 // getJails lists jails with their status.
 func getJails(ctx context.Context, env plugin.Env, name string) (plugin.Listing, error) {
-	jails, l, err := list[jailapi.JailStatus](ctx, of(env), jailapi.GetJails, jailapi.GetJail, name)
+	jails, l, err := list[jailapi.JailStatus](ctx, settingsOf(env), jailapi.GetJails, jailapi.GetJail, name)
 	l.Wide = []string{"PID", "LAST EXIT", "IMAGE", "CPU", "MEMORY", "VOLUMES"}
 	l.Rows = [][]string{{"NAME", "PHASE", "RESTARTS", "ADDRESS", "PID", "LAST EXIT", "IMAGE", "CPU", "MEMORY", "VOLUMES", "MESSAGE"}}
 	for _, j := range jails {
@@ -44,10 +44,10 @@ func phase(j *jailapi.JailStatus) string {
 	return string(j.Phase)
 }
 
-// cause says why a jail is in its phase: its last error, or how its command ended.
+// cause reports why a jail is in its phase: its last error, or how its command exited.
 func cause(j *jailapi.JailStatus) string {
 	if j.LastError == "" && j.LastExit != nil && (j.Phase == jailapi.BackOff || j.Phase == jailapi.Stopped) {
-		return "its command ended with exit code " + lastExit(j.LastExit)
+		return "command exited with status " + lastExit(j.LastExit)
 	}
 	return j.LastError
 }
@@ -71,7 +71,7 @@ func number(n int) string {
 
 // getVolumes lists volumes.
 func getVolumes(ctx context.Context, env plugin.Env, name string) (plugin.Listing, error) {
-	volumes, l, err := list[jailapi.Volume](ctx, of(env), jailapi.GetVolumes, jailapi.GetVolume, name)
+	volumes, l, err := list[jailapi.Volume](ctx, settingsOf(env), jailapi.GetVolumes, jailapi.GetVolume, name)
 	l.Rows = [][]string{{"NAME", "SIZE", "JAILS"}}
 	for _, v := range volumes {
 		l.Rows = append(l.Rows, []string{v.Name, size(v.Size), strings.Join(v.Jails, ",")})
@@ -91,7 +91,7 @@ func size(bytes int64) string {
 	return strconv.FormatInt(bytes, 10) + []string{"", "K", "M", "G"}[unit]
 }
 
-// list asks for all objects, or for the named one. The Listing has no table yet.
+// list requests all objects, or for the named one. The Listing has no table yet.
 func list[T any](ctx context.Context, s *Settings, all, one, name string) (objects []T, l plugin.Listing, err error) {
 	if name == "" {
 		got, err := s.call(ctx, all, "", nil)

@@ -63,7 +63,7 @@ func TestKinds_validate(t *testing.T) {
 				text string
 			}{
 				{0, ""},
-				{3, `metadata.name: "Bad" may only hold`},
+				{3, `metadata.name: "Bad" may only contain`},
 				{3, "metadata.name: " + strings.ToLower(kind.Name) + " " + name + " is in good.yaml already"},
 				{2, "kind: is there twice"},
 				{0, ""},
@@ -81,7 +81,7 @@ func TestKinds_validate(t *testing.T) {
 	}
 }
 
-// Apply says what a Service and an Ingress need.
+// Apply describes what a Service and an Ingress need.
 func TestKinds_thatAreOnlyValidated(t *testing.T) {
 	for _, name := range []string{"Service", "Ingress"} {
 		kinds := client.Kinds()

@@ -37,7 +37,7 @@ func TestExec_terminal(t *testing.T) {
 		var request jailapi.Exec
 		text, _ := io.ReadAll(r.Body)
 		if err := yaml.Unmarshal(text, &request); err != nil || request.Terminal == nil {
-			answer(w, http.StatusBadRequest, "no terminal")
+			response(w, http.StatusBadRequest, "no terminal")
 			return
 		}
 		conn, frames := upgrade(w)

@@ -19,7 +19,7 @@ var (
 	ErrBusy       = errors.New("busy")
 	ErrNotMounted = errors.New("not mounted")
 	ErrNoSpace    = errors.New("not enough space")
-	// ErrUnsupported: this host cannot do it, and no retry can. The text says why, and
+	// ErrUnsupported: this host cannot do it, and no retry can. The text reports why, and
 	// what an operator can do.
 	ErrUnsupported = errors.New("not supported by this host")
 )
@@ -32,7 +32,7 @@ type Driver struct {
 	Datasets Datasets
 	Mounts   Mounts
 	Network  Network
-	// NewImage says how an operator makes an image, such as base/15.0-web. dataset is its
+	// NewImage describes how an operator makes an image, such as base/15.0-web. dataset is its
 	// dataset.
 	NewImage func(image, dataset string) string
 }
@@ -51,11 +51,11 @@ type Jails interface {
 	// survives the caller, and its exit status and output do too. No error means only
 	// that it was started. ErrNotFound: no such jail.
 	Start(ctx context.Context, name string, c Command) error
-	// Stop sends SIGTERM to the command from Start and returns at once. If it has ended
+	// Stop sends SIGTERM to the command from Start and returns at once. If it has exited
 	// already, that is not an error. ErrNotFound: no such jail.
 	Stop(ctx context.Context, name string) error
 	// Exec runs another command in the jail until it ends, and returns its exit status.
-	// When ctx ends, the command is killed. ErrNotFound: no such jail.
+	// When ctx is done, the command is killed. ErrNotFound: no such jail.
 	Exec(ctx context.Context, name string, c Command, s command.Streams) (status int, err error)
 	// Destroy kills all processes and removes the jail. After that nothing of the jail
 	// uses its root; limits, links, exit status and output stay. ErrNotFound: no such

@@ -47,14 +47,14 @@ func (r *Supervisor) Trim(ctx context.Context) error {
 }
 
 // CopyOutput writes the output of a jail to w, the oldest first. With follow it goes on with
-// new output until ctx ends, which is no error. Output that Trim cuts meanwhile may be missing.
+// new output until ctx is done, which is no error. Output that Trim cuts meanwhile may be missing.
 func (r *Supervisor) CopyOutput(ctx context.Context, name string, w io.Writer, follow bool) error {
 	file := "/" + name + "/output"
 	if _, err := r.copy(ctx, w, file+".1", 0); err != nil {
 		return err
 	}
-	look := time.NewTicker(250 * time.Millisecond)
-	defer look.Stop()
+	poll := time.NewTicker(250 * time.Millisecond)
+	defer poll.Stop()
 	for offset := int64(0); ; {
 		next, err := r.copy(ctx, w, file, offset)
 		if err != nil || !follow {
@@ -62,7 +62,7 @@ func (r *Supervisor) CopyOutput(ctx context.Context, name string, w io.Writer, f
 		}
 		offset = next
 		select {
-		case <-look.C:
+		case <-poll.C:
 		case <-ctx.Done():
 			return nil
 		}

@@ -29,8 +29,8 @@ type Supervisor struct {
 	files *host.Tree
 }
 
-// Open returns the Runs in an existing directory, which only the agent may enter. The path
-// must be absolute.
+// Open returns a Supervisor for an existing directory that only the agent can access. The
+// path must be absolute.
 func Open(path string) (*Supervisor, error) {
 	files, err := host.OpenTree(path)
 	if err != nil {
@@ -104,8 +104,8 @@ func (r *Supervisor) number(name, file string) (n int, there bool, err error) {
 	return n, err == nil, err
 }
 
-// startTime limits how long a command may take to begin.
-const startTime = 30 * time.Second
+// startTimeout limits how long a command may take to begin.
+const startTimeout = 30 * time.Second
 
 // Start starts a command and returns when its process ID is recorded. Whatever ran before
 // must have ended; its record is removed. A start that was interrupted before its process
@@ -122,14 +122,14 @@ func (r *Supervisor) Start(ctx context.Context, name string, argv []string, deta
 	if _, err := r.files.Mkdir(pathOf(name, start), 0o700); err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(ctx, startTime)
+	ctx, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
 	parent := []string{"/bin/sh", "-c", supervise, "keel-run", r.path + "/" + name + "/last", start}
 	if err := detach(ctx, append(parent, argv...)); err != nil {
 		return err
 	}
-	look := time.NewTicker(5 * time.Millisecond)
-	defer look.Stop()
+	poll := time.NewTicker(5 * time.Millisecond)
+	defer poll.Stop()
 	for {
 		switch run, err := r.last(name); {
 		case err != nil:
@@ -140,7 +140,7 @@ func (r *Supervisor) Start(ctx context.Context, name string, argv []string, deta
 			return fmt.Errorf("its process ID could not be recorded: see the end of %s/%s/output", r.path, name)
 		}
 		select {
-		case <-look.C:
+		case <-poll.C:
 		case <-ctx.Done():
 			return fmt.Errorf("wait for its process ID: %w", ctx.Err())
 		}
@@ -150,7 +150,7 @@ func (r *Supervisor) Start(ctx context.Context, name string, argv []string, deta
 // Clear removes the record of the last command, but not its output.
 func (r *Supervisor) Clear(name string) error { return r.remove("/" + name + "/last") }
 
-// Forget removes everything of a jail whose command has ended.
+// Forget removes everything of a jail whose command has exited.
 func (r *Supervisor) Forget(name string) error { return r.remove("/" + name) }
 
 // remove removes a directory with its content. The parent of a killed command may still

@@ -87,14 +87,14 @@ func (s site) run(name string) supervisor.Run {
 
 func (s site) until(what string, f func() bool) {
 	s.Helper()
-	late, look := time.NewTimer(time.Minute), time.NewTicker(5*time.Millisecond)
+	late, poll := time.NewTimer(time.Minute), time.NewTicker(5*time.Millisecond)
 	defer late.Stop()
-	defer look.Stop()
+	defer poll.Stop()
 	for !f() {
 		select {
 		case <-late.C:
 			s.Fatalf("after a minute: not %s", what)
-		case <-look.C:
+		case <-poll.C:
 		}
 	}
 }
@@ -237,7 +237,7 @@ func TestRuns_starterIsKilled(t *testing.T) {
 	}
 }
 
-// TestRuns_parentIsKilled: nobody knows how such a command ends, and it does not seem to
+// TestRuns_parentIsKilled: nobody knows how such a command exits, and it does not seem to
 // run for ever.
 func TestRuns_parentIsKilled(t *testing.T) {
 	s := open(t, t.TempDir())

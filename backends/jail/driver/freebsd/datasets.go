@@ -11,21 +11,21 @@ import (
 	"github.com/tlspu/keel/backends/jail/driver"
 )
 
-type datasets struct{ *machine }
+type datasets struct{ *system }
 
 // Messages of zfs(8).
 const (
-	noDataset = "dataset does not exist"
-	isThere   = "dataset already exists"
-	isBusy    = "busy" // "dataset is busy", "pool or dataset is busy", "Device busy"
+	noDataset     = "dataset does not exist"
+	datasetExists = "dataset already exists"
+	isBusy        = "busy" // "dataset is busy", "pool or dataset is busy", "Device busy"
 )
 
 func (datasets) Path(name string) string { return "/" + name }
 
 func (d datasets) List(ctx context.Context) (map[string]driver.Dataset, error) {
 	top := d.Pool + "/keel"
-	// Without -t, the snapshots of volumes could make the answer too large.
-	out, err := d.ask(ctx, zfsPath, "get", "-Hp", "-r", "-t", "filesystem", "-o", "name,property,value", "type,quota,origin", top)
+	// Without -t, the snapshots of volumes could make the result too large.
+	out, err := d.query(ctx, zfsPath, "get", "-Hp", "-r", "-t", "filesystem", "-o", "name,property,value", "type,quota,origin", top)
 	if err != nil {
 		if failed(err, noDataset) {
 			err = fmt.Errorf("import the pool, or create the dataset with %s: %w", createTop(top), err)
@@ -36,13 +36,13 @@ func (d datasets) List(ctx context.Context) (map[string]driver.Dataset, error) {
 }
 
 func (d datasets) Free(ctx context.Context) (int64, error) {
-	out, err := d.ask(ctx, zfsPath, "get", "-Hp", "-o", "value", "available", d.Pool+"/keel")
+	out, err := d.query(ctx, zfsPath, "get", "-Hp", "-o", "value", "available", d.Pool+"/keel")
 	var free int64
 	if err == nil {
 		free, err = strconv.ParseInt(strings.TrimSpace(out), 10, 64)
 	}
 	if err != nil {
-		return 0, fmt.Errorf("ask for the free space of pool %s: %w", d.Pool, err)
+		return 0, fmt.Errorf("get the free space of pool %s: %w", d.Pool, err)
 	}
 	return free, nil
 }
@@ -95,13 +95,13 @@ func (d datasets) Clone(ctx context.Context, image, target string) error {
 
 func (d datasets) clone(ctx context.Context, snapshot, target string) error {
 	_, err := d.do(ctx, zfsPath, "snapshot", snapshot)
-	if failed(err, isThere) { // an earlier call was interrupted
+	if failed(err, datasetExists) { // an earlier call was interrupted
 		if _, err = d.do(ctx, zfsPath, "destroy", "-d", snapshot); err == nil {
 			_, err = d.do(ctx, zfsPath, "snapshot", snapshot)
 		}
 	}
 	if err != nil {
-		return means(means(err, driver.ErrNotFound, noDataset), driver.ErrExists, isThere) // with the clone that uses it
+		return classify(classify(err, driver.ErrNotFound, noDataset), driver.ErrExists, datasetExists) // with the clone that uses it
 	}
 	_, err = d.do(ctx, zfsPath, "create", "-p", path.Dir(target))
 	if err == nil {
@@ -110,7 +110,7 @@ func (d datasets) clone(ctx context.Context, snapshot, target string) error {
 	if _, late := d.do(ctx, zfsPath, "destroy", "-d", snapshot); err == nil { // once it has no clone
 		err = late
 	}
-	return means(err, driver.ErrExists, isThere)
+	return classify(err, driver.ErrExists, datasetExists)
 }
 
 // quotaOf returns the property for a number of bytes. ZFS refuses 0 for none.
@@ -130,27 +130,27 @@ func (d datasets) Create(ctx context.Context, name string, quota int64) error {
 
 func (d datasets) SetQuota(ctx context.Context, name string, quota int64) error {
 	if _, err := d.do(ctx, zfsPath, "set", quotaOf(quota), name); err != nil {
-		return fmt.Errorf("set quota of %s: %w", name, means(err, driver.ErrNotFound, noDataset))
+		return fmt.Errorf("set quota of %s: %w", name, classify(err, driver.ErrNotFound, noDataset))
 	}
 	return nil
 }
 
 // mountDataset mounts the dataset of a path that is not mounted, as after an interrupted
 // clone or destroy.
-func (m *machine) mountDataset(ctx context.Context, path string) error {
+func (m *system) mountDataset(ctx context.Context, path string) error {
 	_, err := m.do(ctx, zfsPath, "mount", strings.TrimPrefix(path, "/"))
-	return means(unless(err, "already mounted"), driver.ErrNotFound, noDataset)
+	return classify(unless(err, "already mounted"), driver.ErrNotFound, noDataset)
 }
 
 // Destroy waits for killed processes, which use the dataset for a moment.
 func (d datasets) Destroy(ctx context.Context, name string) error {
 	var last error
-	err := d.again(ctx, "it is still in use", func() (bool, error) {
+	err := d.waitFor(ctx, "it is still in use", func() (bool, error) {
 		_, last = d.do(ctx, zfsPath, "destroy", name)
 		if failed(last, isBusy) {
 			return false, d.leftDev(ctx, d.Path(name))
 		}
-		return true, means(last, driver.ErrNotFound, noDataset)
+		return true, classify(last, driver.ErrNotFound, noDataset)
 	})
 	if errors.Is(err, driver.ErrBusy) {
 		err = fmt.Errorf("%w: %w", err, last)
@@ -163,7 +163,7 @@ func (d datasets) Destroy(ctx context.Context, name string) error {
 
 // leftDev unmounts the /dev of a jail that was removed just before a crash.
 func (d datasets) leftDev(ctx context.Context, root string) error {
-	there, err := d.cells(ctx)
+	there, err := d.listJails(ctx)
 	if err != nil {
 		return err
 	}

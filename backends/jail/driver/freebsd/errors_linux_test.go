@@ -30,7 +30,7 @@ func (f failing) Run(_ context.Context, c command.Cmd) ([]byte, error) {
 	return nil, &command.ExitError{Cmd: c, Code: 1, Stderr: f.stderr + "\n"}
 }
 
-// TestMessages: the messages of several releases have the meaning that the Keeper needs.
+// TestMessages: the messages of several releases have the meaning that the Manager needs.
 func TestMessages(t *testing.T) {
 	other := errors.New("an error that no caller checks for")
 	destroy := func(ctx context.Context, d driver.Driver) error { return d.Datasets.Destroy(ctx, "zroot/ka") }
@@ -71,7 +71,7 @@ func TestMessages(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.stderr, func(t *testing.T) {
-			err := tt.do(t.Context(), New(Options{Run: failing{stderr: tt.stderr}, Root: t.TempDir(), Pool: "zroot", patience: time.Millisecond}))
+			err := tt.do(t.Context(), New(Options{Run: failing{stderr: tt.stderr}, Root: t.TempDir(), Pool: "zroot", waitTimeout: time.Millisecond}))
 			got := err
 			if err != nil {
 				got = other
@@ -91,7 +91,7 @@ func TestMessages(t *testing.T) {
 	}
 }
 
-// TestLimits_ofAHostWithout: no later run asks a kernel that has no limits.
+// TestLimits_ofAHostWithout: no later run queries a kernel that has no limits.
 func TestLimits_ofAHostWithout(t *testing.T) {
 	h := newFakeHost(t)
 	h.noRACCT = true
@@ -118,7 +118,7 @@ func TestMount_symlinksOfAnImage(t *testing.T) {
 		{"/etc", "/link/a", "a symlink leads to /etc, which is not there"},
 		{"link", "/link/a", "too many levels of symbolic links"},
 		{"/", "/link", "leads to /, which is the jail's root"},
-		{"/", "/link/dev/a", "leads to /dev/a, which lies in /dev"},
+		{"/", "/link/dev/a", "leads to /dev/a, which is below /dev, which the host provides"},
 		{"/var", "/link", "/zroot/keel/volumes/own is mounted in it, at " + root + "/var/own"},
 		{"/var", "/link/own", "/zroot/keel/volumes/own is mounted there"},
 		{"/var", "/link/own/a", root + "/var/own/a"},

@@ -19,7 +19,7 @@ import (
 	"github.com/tlspu/keel/core/command"
 )
 
-// A fakeHost answers the driver's commands as FreeBSD does, with the messages that are
+// A fakeHost responds the driver's commands as FreeBSD does, with the messages that are
 // known of it. The commands in its jails are real processes, in a real directory.
 type fakeHost struct {
 	root    string // its file system
@@ -29,7 +29,7 @@ type fakeHost struct {
 
 	mu       sync.Mutex
 	nextJail int
-	jails    map[string]cell
+	jails    map[string]jailInfo
 	rules    []string
 	datasets map[string]*fakeDataset
 	mounts   [][3]string // source, target, type
@@ -63,7 +63,7 @@ exec "$@"
 
 func newFakeHost(t testing.TB) *fakeHost {
 	t.Helper()
-	h := &fakeHost{root: t.TempDir(), own: t.TempDir(), jails: map[string]cell{}, datasets: map[string]*fakeDataset{}}
+	h := &fakeHost{root: t.TempDir(), own: t.TempDir(), jails: map[string]jailInfo{}, datasets: map[string]*fakeDataset{}}
 	for _, dir := range []string{h.own + "/name", h.own + "/id", h.own + "/runs"} {
 		if err := os.MkdirAll(dir, 0o755); err != nil {
 			t.Fatal(err)
@@ -202,7 +202,7 @@ func (h *fakeHost) daemon(argv []string) answer {
 	return answer{}
 }
 
-// Attach runs jexec for somebody who uses it.
+// Attach runs jexec for someone who uses it.
 func (h *fakeHost) Attach(ctx context.Context, c command.Cmd, s command.Streams) (int, error) {
 	c.Argv = append([]string{h.own + "/jexec"}, c.Argv[1:]...)
 	return command.Exec{}.Attach(ctx, c, s)
@@ -269,7 +269,7 @@ func (h *fakeHost) jail(args ...string) answer {
 		return fails("mount_devfs: %s/dev: No such file or directory", root)
 	}
 	h.nextJail++
-	h.jails[name] = cell{h.nextJail, root}
+	h.jails[name] = jailInfo{h.nextJail, root}
 	h.mounts = append(h.mounts, [3]string{"devfs", root + "/dev", "devfs"})
 	_ = os.WriteFile(h.own+"/name/"+name, []byte(strconv.Itoa(h.nextJail)), 0o644)
 	return answer{}

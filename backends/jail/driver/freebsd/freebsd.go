@@ -26,7 +26,7 @@ type Options struct {
 	Pool string                 // "zroot"
 	Runs *supervisor.Supervisor // on the host
 
-	patience time.Duration // how long to wait for what ends by itself, such as killed processes
+	waitTimeout time.Duration // how long to wait for killed processes and busy datasets
 }
 
 // A Runner runs commands on the host.
@@ -37,13 +37,13 @@ type Runner interface {
 
 // New returns a driver. It does not access the host.
 func New(o Options) driver.Driver {
-	o.patience = cmp.Or(o.patience, 5*time.Second)
-	h := &machine{Options: o}
+	o.waitTimeout = cmp.Or(o.waitTimeout, 5*time.Second)
+	h := &system{Options: o}
 	return driver.Driver{Jails: jails{h}, Datasets: datasets{h}, Mounts: mounts{h}, Network: network{h}, NewImage: newImage}
 }
 
-// machine is the host.
-type machine struct {
+// system holds the state that all parts of the driver share.
+type system struct {
 	Options
 	unlimited atomic.Pointer[string] // why it has no limits, once that is known
 	lost      sync.Map               // by jail: the process whose exit status nobody recorded
@@ -72,14 +72,14 @@ const devfsRuleset = "4"
 // timeout is the time limit for one command.
 const timeout = 30 * time.Second
 
-// ask runs a query.
-func (m *machine) ask(ctx context.Context, argv ...string) (string, error) {
+// query runs a query.
+func (m *system) query(ctx context.Context, argv ...string) (string, error) {
 	out, err := m.Run.Run(ctx, command.Cmd{Argv: argv, Query: true, Timeout: timeout})
 	return string(out), err
 }
 
 // do runs a command that changes something, and returns its output.
-func (m *machine) do(ctx context.Context, argv ...string) (string, error) {
+func (m *system) do(ctx context.Context, argv ...string) (string, error) {
 	out, err := m.Run.Run(ctx, command.Cmd{Argv: argv, Timeout: timeout})
 	return string(out), err
 }
@@ -106,8 +106,8 @@ func unless(err error, texts ...string) error {
 	return err
 }
 
-// means adds a meaning to the error of a command that failed with one of the texts.
-func means(err, meaning error, texts ...string) error {
+// classify wraps err with a sentinel if the command's stderr contains one of the texts.
+func classify(err, meaning error, texts ...string) error {
 	if failed(err, texts...) {
 		return fmt.Errorf("%w: %w", meaning, err)
 	}
@@ -115,12 +115,12 @@ func means(err, meaning error, texts ...string) error {
 }
 
 // tree opens a directory of the host. Symlinks in it do not lead out.
-func (m *machine) tree(dir string) (*host.Tree, error) {
+func (m *system) tree(dir string) (*host.Tree, error) {
 	return host.OpenTree(filepath.Join(m.Root, dir))
 }
 
 // inRoot calls f with the root of a jail.
-func (m *machine) inRoot(root string, f func(*host.Tree) error) error {
+func (m *system) inRoot(root string, f func(*host.Tree) error) error {
 	tree, err := m.tree(root)
 	if err != nil {
 		if host.IsMissing(err) {
@@ -132,9 +132,9 @@ func (m *machine) inRoot(root string, f func(*host.Tree) error) error {
 	return f(tree)
 }
 
-// again calls f until it returns true. After some time it returns ErrBusy.
-func (m *machine) again(ctx context.Context, what string, f func() (done bool, err error)) error {
-	late, tick := time.NewTimer(m.patience), time.NewTicker(m.patience/100)
+// waitFor polls f until it returns true, and returns ErrBusy after the timeout.
+func (m *system) waitFor(ctx context.Context, what string, f func() (done bool, err error)) error {
+	late, tick := time.NewTimer(m.waitTimeout), time.NewTicker(m.waitTimeout/100)
 	defer late.Stop()
 	defer tick.Stop()
 	for {
@@ -145,7 +145,7 @@ func (m *machine) again(ctx context.Context, what string, f func() (done bool, e
 		case <-ctx.Done():
 			return ctx.Err()
 		case <-late.C:
-			return fmt.Errorf("%s, %v later: %w", what, m.patience, driver.ErrBusy)
+			return fmt.Errorf("%s, %v later: %w", what, m.waitTimeout, driver.ErrBusy)
 		case <-tick.C:
 		}
 	}

@@ -19,7 +19,7 @@ import (
 )
 
 func (h *fakeHost) options() Options {
-	return Options{Run: h, Root: h.root, Pool: "zroot", Runs: h.runs, patience: time.Second}
+	return Options{Run: h, Root: h.root, Pool: "zroot", Runs: h.runs, waitTimeout: time.Second}
 }
 
 // wait is a command that runs until it gets a signal. SIGUSR1 ends it with status 3.
@@ -48,7 +48,7 @@ func catches(t *testing.T, pid int, s syscall.Signal) bool {
 	return caught>>(s-1)&1 == 1
 }
 
-// TestDriver_keepsTheContract runs the contract on a host that answers by transcripts.
+// TestDriver_keepsTheContract runs the contract on a host that responds by transcripts.
 func TestDriver_keepsTheContract(t *testing.T) {
 	hosts := map[*testing.T]*fakeHost{}
 	contract.JailDriver(t, contract.JailHost{

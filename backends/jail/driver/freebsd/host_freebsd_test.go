@@ -72,7 +72,7 @@ func (h realHost) clean(t *testing.T) {
 		must(d.Jails.Forget(ctx, name))
 	}
 	for _, name := range []string{"kl000000000001a", "keel9999", "keel9998"} { // the first is not Keel's
-		_, err := (&machine{Options: h.options}).do(ctx, ifconfigPath, name, "destroy")
+		_, err := (&system{Options: h.options}).do(ctx, ifconfigPath, name, "destroy")
 		must(unless(err, "does not exist"))
 	}
 	mounts, err := d.Mounts.List(ctx)
@@ -93,7 +93,7 @@ func (h realHost) clean(t *testing.T) {
 
 func TestHost_preflight(t *testing.T) {
 	h := newRealHost(t)
-	for _, c := range (&machine{Options: h.options}).check(t.Context()) {
+	for _, c := range (&system{Options: h.options}).check(t.Context()) {
 		t.Run(c.Name, func(t *testing.T) {
 			if c.Result != present {
 				t.Errorf("%s: %s", c.Result, c.Do)
@@ -175,7 +175,7 @@ func TestHost_messages(t *testing.T) {
 		argv         []string
 	}{
 		{"a dataset that is not there", noDataset, []string{zfsPath, "get", "-Hp", "type", root + "b"}},
-		{"a dataset that is there", isThere, []string{zfsPath, "create", root}},
+		{"a dataset that is there", datasetExists, []string{zfsPath, "create", root}},
 		{"a dataset in use", isBusy, []string{zfsPath, "destroy", root}},
 		{"a mounted dataset", "already mounted", []string{zfsPath, "mount", root}},
 		{"a jail that is there", "already exists", []string{jailPath, "-c", "name=ka", "path=/" + root, "persist"}},
@@ -189,7 +189,7 @@ func TestHost_messages(t *testing.T) {
 		{"a module that is not loaded", "can't find module", []string{kldstatPath, "-m", "keel"}},
 	} {
 		t.Run(tt.what, func(t *testing.T) {
-			_, err := (&machine{Options: h.options}).do(t.Context(), tt.argv...)
+			_, err := (&system{Options: h.options}).do(t.Context(), tt.argv...)
 			if !failed(err, tt.stderr) {
 				t.Errorf("got %v, want the message %q", err, tt.stderr)
 			}
@@ -287,7 +287,7 @@ func TestHost_service(t *testing.T) {
 	must(keel, "apply", "-f", document, "--wait")
 	command, first := process(), agent()
 	must(killPath, "-KILL", first)
-	becomes(t, "another agent answers", func() bool { return agent() != first && answers() })
+	becomes(t, "another agent is listening on it", func() bool { return agent() != first && answers() })
 	if now := process(); now != command {
 		t.Errorf("after a crash of the agent the jail runs %s, not %s", now, command)
 	}

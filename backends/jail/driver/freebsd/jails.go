@@ -12,17 +12,17 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-type jails struct{ *machine }
+type jails struct{ *system }
 
-// A cell is a jail of the host.
-type cell struct {
+// A jailInfo is a jail of the host.
+type jailInfo struct {
 	id   int
 	root string
 }
 
-// cells lists the jails by name.
-func (m *machine) cells(ctx context.Context) (map[string]cell, error) {
-	out, err := m.ask(ctx, jlsPath, "--libxo", "json", "-v")
+// listJails lists the jails by name.
+func (m *system) listJails(ctx context.Context) (map[string]jailInfo, error) {
+	out, err := m.query(ctx, jlsPath, "--libxo", "json", "-v")
 	if err != nil {
 		return nil, fmt.Errorf("list jails: %w", err)
 	}
@@ -31,7 +31,7 @@ func (m *machine) cells(ctx context.Context) (map[string]cell, error) {
 
 // parseJails parses the JSON of jls. The ID of a jail is a number or a string. A jail that
 // is being removed is skipped: a new one may have its name.
-func parseJails(out string) (map[string]cell, error) {
+func parseJails(out string) (map[string]jailInfo, error) {
 	var list struct {
 		Information *struct {
 			Jail []struct {
@@ -41,7 +41,7 @@ func parseJails(out string) (map[string]cell, error) {
 		} `json:"jail-information"`
 	}
 	if strings.TrimSpace(out) == "" {
-		return map[string]cell{}, nil // no jails
+		return map[string]jailInfo{}, nil // no jails
 	}
 	if err := json.Unmarshal([]byte(out), &list); err != nil {
 		return nil, fmt.Errorf("list jails: read the JSON of jls: %w", err)
@@ -49,28 +49,28 @@ func parseJails(out string) (map[string]cell, error) {
 	if list.Information == nil {
 		return nil, fmt.Errorf("list jails: the JSON of jls has no jail-information")
 	}
-	cells := map[string]cell{}
+	cells := map[string]jailInfo{}
 	for _, c := range list.Information.Jail {
 		id, err := strconv.Atoi(c.JID.String())
 		if err != nil || id < 1 || c.Name == "" { // pkill takes 0 for all jails
 			return nil, fmt.Errorf("list jails: jls prints a jail with the ID %q and the name %q", c.JID, c.Name)
 		}
 		if c.State != "DYING" {
-			cells[c.Name] = cell{id, c.Path}
+			cells[c.Name] = jailInfo{id, c.Path}
 		}
 	}
 	return cells, nil
 }
 
 // find returns a jail, or ErrNotFound.
-func (j jails) find(ctx context.Context, name string) (cell, error) {
-	there, err := j.cells(ctx)
+func (j jails) find(ctx context.Context, name string) (jailInfo, error) {
+	there, err := j.listJails(ctx)
 	if err != nil {
-		return cell{}, err
+		return jailInfo{}, err
 	}
 	c, ok := there[name]
 	if !ok {
-		return cell{}, driver.ErrNotFound
+		return jailInfo{}, driver.ErrNotFound
 	}
 	return c, nil
 }
@@ -82,7 +82,7 @@ type process struct {
 }
 
 func (j jails) processes(ctx context.Context) (map[int]process, error) {
-	out, err := j.ask(ctx, psPath, "-ax", "-o", "pid=", "-o", "jid=", "-o", "state=")
+	out, err := j.query(ctx, psPath, "-ax", "-o", "pid=", "-o", "jid=", "-o", "state=")
 	if err != nil {
 		return nil, fmt.Errorf("list processes: %w", err)
 	}
@@ -112,17 +112,17 @@ func parseProcesses(out string) (map[int]process, error) {
 	return all, nil
 }
 
-// recordTime limits how long the end of a command may take to be recorded.
-const recordTime = 5 * time.Second
+// exitRecordTimeout limits how long the end of a command may take to be recorded.
+const exitRecordTimeout = 5 * time.Second
 
 // List waits while a command is starting or ending: until its exit status is recorded, a
 // success looks like a failure.
 func (j jails) List(ctx context.Context) (map[string]driver.Running, error) {
-	there, err := j.cells(ctx)
+	there, err := j.listJails(ctx)
 	if err != nil {
 		return nil, err
 	}
-	late, look := time.NewTimer(recordTime), time.NewTicker(recordTime/500)
+	late, look := time.NewTimer(exitRecordTimeout), time.NewTicker(exitRecordTimeout/500)
 	defer late.Stop()
 	defer look.Stop()
 	for last := false; ; {
@@ -142,7 +142,7 @@ func (j jails) List(ctx context.Context) (map[string]driver.Running, error) {
 
 // running returns the state of jails. changing is set if a command neither runs in its jail
 // nor has an exit status. If last is set, that status is lost, and no later call waits for it.
-func (j jails) running(ctx context.Context, there map[string]cell, last bool) (list map[string]driver.Running, changing bool, err error) {
+func (j jails) running(ctx context.Context, there map[string]jailInfo, last bool) (list map[string]driver.Running, changing bool, err error) {
 	processes, err := j.processes(ctx)
 	if err != nil {
 		return nil, false, err
@@ -178,7 +178,7 @@ func (j jails) Create(ctx context.Context, c driver.Config) error {
 }
 
 func (j jails) create(ctx context.Context, c driver.Config) error {
-	there, err := j.cells(ctx)
+	there, err := j.listJails(ctx)
 	if err != nil {
 		return err
 	}
@@ -202,7 +202,7 @@ func (j jails) create(ctx context.Context, c driver.Config) error {
 		return err
 	}
 	_, err = j.do(ctx, jailPath, "-c", "name="+c.Name, "host.hostname="+c.Hostname, "path="+c.Root, "vnet", "mount.devfs", "devfs_ruleset="+devfsRuleset, "persist")
-	return means(err, driver.ErrExists, "already exists")
+	return classify(err, driver.ErrExists, "already exists")
 }
 
 // Destroy waits until the killed processes are gone, which use the root until then.
@@ -220,9 +220,9 @@ func (j jails) destroy(ctx context.Context, name string) error {
 	}
 	// Unlike -r, -R does not read /etc/jail.conf, which may be invalid.
 	if _, err := j.do(ctx, jailPath, "-R", name); err != nil {
-		return means(err, driver.ErrNotFound, "not found")
+		return classify(err, driver.ErrNotFound, "not found")
 	}
-	err = j.again(ctx, "its processes have not ended", func() (bool, error) { return j.empty(ctx, c) })
+	err = j.waitFor(ctx, "its processes have not exited", func() (bool, error) { return j.empty(ctx, c) })
 	if err != nil {
 		return err
 	}
@@ -230,7 +230,7 @@ func (j jails) destroy(ctx context.Context, name string) error {
 }
 
 // empty reports whether a jail has no processes. A zombie counts: it still uses the root.
-func (j jails) empty(ctx context.Context, c cell) (bool, error) {
+func (j jails) empty(ctx context.Context, c jailInfo) (bool, error) {
 	all, err := j.processes(ctx)
 	for _, p := range all {
 		if p.jail == c.id {

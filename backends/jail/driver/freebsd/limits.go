@@ -33,7 +33,7 @@ func (j jails) rctl(ctx context.Context, run func(context.Context, ...string) (s
 }
 
 func (j jails) Limits(ctx context.Context) (map[string]driver.Limits, error) {
-	out, err := j.rctl(ctx, j.ask)
+	out, err := j.rctl(ctx, j.query)
 	if err != nil {
 		return nil, fmt.Errorf("list limits: %w", err)
 	}

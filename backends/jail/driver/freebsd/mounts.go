@@ -13,10 +13,10 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-type mounts struct{ *machine }
+type mounts struct{ *system }
 
 func (m mounts) List(ctx context.Context) ([]driver.Mounted, error) {
-	out, err := m.ask(ctx, mountPath, "-p")
+	out, err := m.query(ctx, mountPath, "-p")
 	if err != nil {
 		return nil, fmt.Errorf("list mounts: %w", err)
 	}
@@ -77,7 +77,7 @@ func (m mounts) Mount(ctx context.Context, source, root, path string) error {
 }
 
 func (m mounts) mount(ctx context.Context, source, root, path string) error {
-	cells, err := m.cells(ctx)
+	cells, err := m.listJails(ctx)
 	if err != nil {
 		return err
 	}
@@ -157,15 +157,15 @@ func (m mounts) Unmount(ctx context.Context, target string) error {
 	if err == nil {
 		_, err = m.do(ctx, umountPath, target)
 	}
-	err = means(err, driver.ErrNotMounted, "not a file system root directory", "not currently mounted", "No such file or directory")
-	if err = means(err, driver.ErrBusy, isBusy); err != nil {
+	err = classify(err, driver.ErrNotMounted, "not a file system root directory", "not currently mounted", "No such file or directory")
+	if err = classify(err, driver.ErrBusy, isBusy); err != nil {
 		return fmt.Errorf("unmount %s: %w", target, err)
 	}
 	return nil
 }
 
 // unmountDev unmounts the /dev of a removed jail, which jail(8) leaves mounted.
-func (m *machine) unmountDev(ctx context.Context, root string) error {
+func (m *system) unmountDev(ctx context.Context, root string) error {
 	err := mounts{m}.Unmount(ctx, root+"/dev")
 	if errors.Is(err, driver.ErrNotMounted) {
 		return nil

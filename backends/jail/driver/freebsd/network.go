@@ -12,7 +12,7 @@ import (
 // A link is a pair of epair interfaces: NAMEa is on the host, NAMEb in the jail. What the
 // host cannot see of the jail's end is in the description of the host's end. An interface
 // without such a description is not Keel's.
-type network struct{ *machine }
+type network struct{ *system }
 
 // A mark is the description of an interface that belongs to Keel:
 //
@@ -63,8 +63,8 @@ type hostNet struct {
 	on    map[string]string // the bridge of each member
 }
 
-func (n network) look(ctx context.Context) (*hostNet, error) {
-	out, err := n.ask(ctx, ifconfigPath, "-a")
+func (n network) interfaces(ctx context.Context) (*hostNet, error) {
+	out, err := n.query(ctx, ifconfigPath, "-a")
 	if err != nil {
 		return nil, fmt.Errorf("list interfaces: %w", err)
 	}
@@ -96,7 +96,7 @@ func (h *hostNet) marked(name string) (*iface, mark) {
 }
 
 func (n network) List(ctx context.Context) (driver.Net, error) {
-	h, err := n.look(ctx)
+	h, err := n.interfaces(ctx)
 	if err != nil {
 		return driver.Net{}, err
 	}
@@ -128,7 +128,7 @@ func (n network) EnsureBridge(ctx context.Context, name string) error {
 }
 
 func (n network) ensureBridge(ctx context.Context, name string) error {
-	h, err := n.look(ctx)
+	h, err := n.interfaces(ctx)
 	if err != nil {
 		return err
 	}
@@ -178,11 +178,11 @@ func (n network) Attach(ctx context.Context, l driver.Link) error {
 }
 
 func (n network) attach(ctx context.Context, l driver.Link) error {
-	h, err := n.look(ctx)
+	h, err := n.interfaces(ctx)
 	if err != nil {
 		return err
 	}
-	there, err := n.cells(ctx)
+	there, err := n.listJails(ctx)
 	if err != nil {
 		return err
 	}
@@ -252,7 +252,7 @@ func (n network) pair(ctx context.Context, h *hostNet, l driver.Link) error {
 	return n.set(ctx, outer, "name", l.Name+"a")
 }
 
-// connect connects a pair to the bridge and the jail. member says that the host's end is
+// connect connects a pair to the bridge and the jail. member reports that the host's end is
 // on the bridge already, and outside that the other end is not in the jail yet.
 func (n network) connect(ctx context.Context, l driver.Link, m mark, member, outside bool) error {
 	outer, inner := l.Name+"a", l.Name+"b"
@@ -280,7 +280,7 @@ func (n network) connect(ctx context.Context, l driver.Link, m mark, member, out
 // Detach destroys the host's end, and with it the other one. A running jail must lose its
 // end first: removing the jail would return it to the host.
 func (n network) Detach(ctx context.Context, link string) error {
-	h, err := n.look(ctx)
+	h, err := n.interfaces(ctx)
 	if err == nil {
 		if i, _ := h.marked(link); i != nil {
 			err = unless(n.set(ctx, i.name, "destroy"), "does not exist")

@@ -28,7 +28,7 @@ func parses[T any](t *testing.T, parse func(string) (T, error), shapes []shape[T
 				}
 				return
 			}
-			if diff := cmp.Diff(tt.want, got, cmp.AllowUnexported(cell{}, process{}), cmp.Comparer(func(a, b netip.Prefix) bool { return a == b })); diff != "" || err != nil {
+			if diff := cmp.Diff(tt.want, got, cmp.AllowUnexported(jailInfo{}, process{}), cmp.Comparer(func(a, b netip.Prefix) bool { return a == b })); diff != "" || err != nil {
 				t.Errorf("%v (-want +got):\n%s", err, diff)
 			}
 		})
@@ -36,19 +36,19 @@ func parses[T any](t *testing.T, parse func(string) (T, error), shapes []shape[T
 }
 
 func TestParseJails(t *testing.T) {
-	parses(t, parseJails, []shape[map[string]cell]{
+	parses(t, parseJails, []shape[map[string]jailInfo]{
 		{name: "version 2", out: `{"__version": "2", "jail-information": {"jail": [{"jid":2,"hostname":"web01","path":"/usr/local/jails/web01/root","name":"web01","state":"ACTIVE","cpusetid":5, "ipv4_addrs": ["192.0.2.98"], "ipv6_addrs": []}, {"jid":105,"hostname":"","path":"/zroot/jails/83","name":"83","state":"ACTIVE","cpusetid":7, "ipv4_addrs": ["192.0.2.112","192.0.2.113"], "ipv6_addrs": ["2001:db8:20::532"]}]}
 }
-`, want: map[string]cell{"web01": {2, "/usr/local/jails/web01/root"}, "83": {105, "/zroot/jails/83"}}},
+`, want: map[string]jailInfo{"web01": {2, "/usr/local/jails/web01/root"}, "83": {105, "/zroot/jails/83"}}},
 		{name: "an ID that is a string", out: `{"__version": "2", "jail-information": {"jail": [{"jid":"1","name":"db01","host.hostname":"db01", "ip4.addr": [],"path":"/j/db01"}]}}`,
-			want: map[string]cell{"db01": {1, "/j/db01"}}},
+			want: map[string]jailInfo{"db01": {1, "/j/db01"}}},
 		{name: "version 1", out: `{"__version": "1", "jail-information": {"jail": [{"jid":1,"hostname":"irc","path":"/usr/jails/irc","name":"irc","state":"ACTIVE","cpusetid":2, "ipv4_addrs": ["192.0.2.2","2001:db8:d0::3a4d:c002"]}]}
-}`, want: map[string]cell{"irc": {1, "/usr/jails/irc"}}},
-		{name: "none", out: `{"__version":"2","jail-information":{"jail":[]}}`, want: map[string]cell{}},
-		{name: "none, and no list", out: `{"jail-information": {}}`, want: map[string]cell{}},
-		{name: "none, and no output", out: "\n", want: map[string]cell{}},
+}`, want: map[string]jailInfo{"irc": {1, "/usr/jails/irc"}}},
+		{name: "none", out: `{"__version":"2","jail-information":{"jail":[]}}`, want: map[string]jailInfo{}},
+		{name: "none, and no list", out: `{"jail-information": {}}`, want: map[string]jailInfo{}},
+		{name: "none, and no output", out: "\n", want: map[string]jailInfo{}},
 		{name: "a dying one with the name of a new one", out: `{"jail-information": {"jail": [{"jid":8,"path":"/new","name":"web","state":"ACTIVE"}, {"jid":7,"path":"/old","name":"web","state":"DYING"}]}}`,
-			want: map[string]cell{"web": {8, "/new"}}},
+			want: map[string]jailInfo{"web": {8, "/new"}}},
 		{name: "no name", out: `{"jail-information": {"jail": [{"jid":8,"path":"/new"}]}}`, wantErr: `the ID "8" and the name ""`},
 		{name: "the ID of the host", out: `{"jail-information": {"jail": [{"jid":0,"path":"/new","name":"a"}]}}`, wantErr: `the ID "0" and the name "a"`},
 		{name: "text", out: "   JID  IP Address      Hostname                      Path\n", wantErr: "read the JSON of jls"},

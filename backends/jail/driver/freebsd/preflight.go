@@ -15,11 +15,11 @@ import (
 const (
 	present = "ok"
 	missing = "missing"
-	unknown = "unknown" // the host did not answer
+	unknown = "unknown" // the host did not respond
 )
 
-// A checked prerequisite is one printed line.
-type checked struct {
+// A checkResult is the result for one prerequisite.
+type checkResult struct {
 	Name   string `json:"name"`
 	Result string `json:"result"`
 	Do     string `json:"do"` // one sentence, empty if there is nothing to do
@@ -38,8 +38,8 @@ func PreflightCommand() plugin.Command {
 		Long: `Check whether this FreeBSD host has what jails need: kernel, modules, datasets,
 forwarding, firewall. For everything that is missing, print what to do.
 
-Nothing is changed. Run it as root: some questions are answered only to root. The
-exit code is 14 if something is missing, and 13 if an answer is unknown.`,
+Nothing is changed. Run it as root: some checks require it. The
+exit code is 14 if something is missing, and 13 if a result is unknown.`,
 		Example:  "  keel jail-agent preflight\n  keel jail-agent preflight --pool tank -o json",
 		Settings: func() any { return &preflightSettings{Pool: "zroot", Output: "text"} },
 		Run: func(ctx context.Context, env plugin.Env, s any) error {
@@ -54,7 +54,7 @@ exit code is 14 if something is missing, and 13 if an answer is unknown.`,
 
 // preflight prints the result of each check.
 func preflight(ctx context.Context, env plugin.Env, s preflightSettings, o Options) error {
-	all := (&machine{Options: o}).check(ctx)
+	all := (&system{Options: o}).check(ctx)
 	var err error
 	if s.Output == "json" {
 		err = report.WriteJSON(env.Out, map[string]any{"prerequisites": all})
@@ -82,12 +82,12 @@ func preflight(ctx context.Context, env plugin.Env, s preflightSettings, o Optio
 	return nil
 }
 
-// check asks for all prerequisites, in the order in which an operator sets them up.
-func (m *machine) check(ctx context.Context) []checked {
-	var all []checked
+// check evaluates all prerequisites, in the order in which an operator sets them up.
+func (m *system) check(ctx context.Context) []checkResult {
+	var all []checkResult
 	for _, p := range m.prerequisites() {
-		c := checked{Name: p.name, Result: present}
-		do, err := p.ask(ctx)
+		c := checkResult{Name: p.name, Result: present}
+		do, err := p.check(ctx)
 		switch {
 		case failed(err, "Operation not permitted", "Permission denied", "permission denied"):
 			c.Result, c.Do = unknown, "run keel as root: "+report.OneLine(err)

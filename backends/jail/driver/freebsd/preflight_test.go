@@ -88,21 +88,21 @@ func TestPreflight(t *testing.T) {
 	)
 	tests := []struct {
 		name    string
-		answers transcript // in place of those of a host that is ready
-		without []string   // programs
-		want    []checked  // that are not ok
+		answers transcript    // in place of those of a host that is ready
+		without []string      // programs
+		want    []checkResult // that are not ok
 		code    int
 	}{
 		{name: "ready"},
 		{name: "an older release", answers: transcript{"/sbin/sysctl -n kern.osreldate": "1403000\n"}, code: 14,
-			want: []checked{{"FreeBSD 15", missing, "install FreeBSD 15: this is FreeBSD 14, and Keel may misread its commands"}}},
+			want: []checkResult{{"FreeBSD 15", missing, "install FreeBSD 15: this is FreeBSD 14, and Keel may misread its commands"}}},
 		{name: "no program for limits", without: []string{"/usr/bin/rctl", "/usr/sbin/jls"}, code: 14,
-			want: []checked{{"programs", missing, "run pkg install FreeBSD-set-base, which has /usr/sbin/jls, /usr/bin/rctl"}}},
+			want: []checkResult{{"programs", missing, "run pkg install FreeBSD-set-base, which has /usr/sbin/jls, /usr/bin/rctl"}}},
 		{name: "a small kernel", code: 14, answers: transcript{
 			"/sbin/sysctl -n kern.features.vimage": "!sysctl: unknown oid 'kern.features.vimage'",
 			"/sbin/sysctl -n kern.features.rctl":   "!sysctl: unknown oid 'kern.features.rctl'",
 			"/sbin/sysctl -n kern.racct.enable":    "!sysctl: unknown oid 'kern.racct.enable'",
-		}, want: []checked{
+		}, want: []checkResult{
 			{"network stacks for jails", missing, "boot the kernel GENERIC, or build one with options VIMAGE"},
 			{"resource limits in the kernel", missing, "boot the kernel GENERIC, or build one with options RACCT and RCTL"},
 			{"resource limits enabled", missing, "add kern.racct.enable=1 to /boot/loader.conf, and restart the host"},
@@ -117,7 +117,7 @@ func TestPreflight(t *testing.T) {
 			"/sbin/sysctl -n net.inet.ip.forwarding":                                                "0\n",
 			"/usr/sbin/sysrc -n gateway_enable":                                                     "NO\n",
 			"/sbin/pfctl -s info":                                                                   "!pfctl: /dev/pf: No such file or directory",
-		}, want: []checked{
+		}, want: []checkResult{
 			{"module if_bridge", missing, `add if_bridge_load="YES" to /boot/loader.conf, and run kldload if_bridge`},
 			{"module if_epair", missing, `add if_epair_load="YES" to /boot/loader.conf, and run kldload if_epair`},
 			{"resource limits enabled", missing, "add kern.racct.enable=1 to /boot/loader.conf, and restart the host"},
@@ -128,29 +128,29 @@ func TestPreflight(t *testing.T) {
 			{"firewall", missing, noPF},
 		}},
 		{name: "another pool", code: 14, answers: transcript{"/sbin/zfs get -Hp -o value type tank": "!cannot open 'tank': dataset does not exist"},
-			want: []checked{{"pool", missing, "run zpool import tank, or name another pool with --pool"}}},
+			want: []checkResult{{"pool", missing, "run zpool import tank, or name another pool with --pool"}}},
 		{name: "a dataset without a path", code: 14, answers: transcript{"/sbin/zfs get -Hp -o value mountpoint,mounted tank/keel": "none\nno\n"},
-			want: []checked{{"dataset", missing, "run zfs set mountpoint=/tank/keel tank/keel"}}},
+			want: []checkResult{{"dataset", missing, "run zfs set mountpoint=/tank/keel tank/keel"}}},
 		{name: "a dataset that is not mounted", code: 14, answers: transcript{"/sbin/zfs get -Hp -o value mountpoint,mounted tank/keel": "/tank/keel\nno\n"},
-			want: []checked{{"dataset", missing, "run zfs mount tank/keel"}}},
+			want: []checkResult{{"dataset", missing, "run zfs mount tank/keel"}}},
 		{name: "forwarding until the next boot", code: 14, answers: transcript{"/usr/sbin/sysrc -n gateway_enable": "NO\n"},
-			want: []checked{{"forwarding", missing, "run sysrc gateway_enable=YES && sysctl net.inet.ip.forwarding=1"}}},
+			want: []checkResult{{"forwarding", missing, "run sysrc gateway_enable=YES && sysctl net.inet.ip.forwarding=1"}}},
 		{name: "pf is loaded and off", code: 14, answers: transcript{"/sbin/pfctl -s info": "Status: Disabled for 0 days 00:00:00          Debug: Urgent\n"},
-			want: []checked{{"firewall", missing, noPF}}},
+			want: []checkResult{{"firewall", missing, noPF}}},
 		{name: "pf with other rules", code: 14, answers: transcript{
 			"/sbin/pfctl -s nat":   "",
 			"/sbin/pfctl -s rules": "block drop in log all\npass in on keel01 all flags S/SA keep state\nanchor \"keel-ingress/a\" all\n",
-		}, want: []checked{{"firewall", missing,
+		}, want: []checkResult{{"firewall", missing,
 			`add to /etc/pf.conf, and run service pf reload: rdr-anchor "keel-ingress"; anchor "keel-ingress"; pass quick on keel0`}}},
 		{name: "not root", code: 13, answers: transcript{"/sbin/devfs rule -s 4 show": notPermitted, "/sbin/pfctl -s info": "!pfctl: /dev/pf: Permission denied"},
-			want: []checked{
+			want: []checkResult{
 				{"device rules for jails", unknown, "run keel as root: run /sbin/devfs rule -s 4 show: exit status 1: devfs rule: ioctl DEVFSIO_RGETNEXT: Operation not permitted"},
 				{"firewall", unknown, "run keel as root: run /sbin/pfctl -s info: exit status 1: pfctl: /dev/pf: Permission denied"},
 			}},
 		{name: "a pool that does not answer", code: 14, answers: transcript{
 			"/sbin/zfs get -Hp -o value type tank": "!cannot open 'tank': pool I/O is currently suspended",
 			"/sbin/sysctl -n kern.racct.enable":    "0\n",
-		}, want: []checked{
+		}, want: []checkResult{
 			{"resource limits enabled", missing, "add kern.racct.enable=1 to /boot/loader.conf, and restart the host"},
 			{"pool", unknown, "find out why this fails: run /sbin/zfs get -Hp -o value type tank: exit status 1: cannot open 'tank': pool I/O is currently suspended"},
 		}},
@@ -166,11 +166,11 @@ func TestPreflight(t *testing.T) {
 			if errors.As(err, &exit); exit.Code != tt.code {
 				t.Errorf("got %v, want the exit code %d", err, tt.code)
 			}
-			var all struct{ Prerequisites []checked }
+			var all struct{ Prerequisites []checkResult }
 			if err := json.Unmarshal(out.Bytes(), &all); err != nil || len(all.Prerequisites) != 13 {
 				t.Fatalf("%v, %d prerequisites in\n%s", err, len(all.Prerequisites), &out)
 			}
-			got := slices.DeleteFunc(all.Prerequisites, func(c checked) bool { return c.Result == present && c.Do == "" })
+			got := slices.DeleteFunc(all.Prerequisites, func(c checkResult) bool { return c.Result == present && c.Do == "" })
 			if diff := cmp.Diff(tt.want, got, cmpopts.EquateEmpty()); diff != "" {
 				t.Errorf("(-want +got):\n%s", diff)
 			}
@@ -192,7 +192,7 @@ ok      device rules for jails
 	}
 }
 
-// The lines that preflight asks for are in the example that it names.
+// The lines that preflight requests are in the example that it names.
 func TestPreflight_exampleOfPF(t *testing.T) {
 	text, err := os.ReadFile("../../../../deploy/freebsd/pf.conf")
 	if err != nil {
@@ -200,7 +200,7 @@ func TestPreflight_exampleOfPF(t *testing.T) {
 	}
 	answers := ready()
 	answers["/sbin/pfctl -s nat"], answers["/sbin/pfctl -s rules"] = "", ""
-	do, err := (&machine{Options: Options{Run: answers}}).firewall(t.Context())
+	do, err := (&system{Options: Options{Run: answers}}).firewall(t.Context())
 	_, lines, _ := strings.Cut(do, "service pf reload: ")
 	for line := range strings.SplitSeq(lines, "; ") {
 		if line == "" || !strings.Contains(string(text), "\n"+line+"\n") {
@@ -209,7 +209,7 @@ func TestPreflight_exampleOfPF(t *testing.T) {
 	}
 }
 
-// TestPreflightRole_onLinux: the answers of another system mean nothing.
+// TestPreflightRole_onLinux: the results of another system mean nothing.
 func TestPreflightRole_onLinux(t *testing.T) {
 	role := PreflightCommand()
 	var out strings.Builder

@@ -24,15 +24,15 @@ const release = 15
 
 // A prerequisite is something that a host needs before it can have jails.
 type prerequisite struct {
-	name string
-	ask  question
+	name  string
+	check checkFunc
 }
 
-// A question returns what to do, or "" if the host has the prerequisite. An error means that
-// this is unknown.
-type question func(context.Context) (do string, err error)
+// A checkFunc returns the remedy, or "" if the prerequisite is met. An error means that
+// the result is unknown.
+type checkFunc func(context.Context) (do string, err error)
 
-func (m *machine) prerequisites() []prerequisite {
+func (m *system) prerequisites() []prerequisite {
 	return []prerequisite{
 		{"FreeBSD " + strconv.Itoa(release), m.release},
 		{"programs", m.programs},
@@ -51,12 +51,12 @@ func (m *machine) prerequisites() []prerequisite {
 }
 
 // sysctl returns a value of the kernel, or "" if the kernel does not have it.
-func (m *machine) sysctl(ctx context.Context, name string) (string, error) {
-	out, err := m.ask(ctx, sysctlPath, "-n", name)
+func (m *system) sysctl(ctx context.Context, name string) (string, error) {
+	out, err := m.query(ctx, sysctlPath, "-n", name)
 	return strings.TrimSpace(out), unless(err, "unknown oid")
 }
 
-func (m *machine) isSet(name, do string) question {
+func (m *system) isSet(name, do string) checkFunc {
 	return func(ctx context.Context) (string, error) {
 		value, err := m.sysctl(ctx, name)
 		if err != nil || value == "1" {
@@ -66,7 +66,7 @@ func (m *machine) isSet(name, do string) question {
 	}
 }
 
-func (m *machine) release(ctx context.Context) (string, error) {
+func (m *system) release(ctx context.Context) (string, error) {
 	value, err := m.sysctl(ctx, "kern.osreldate")
 	if err != nil {
 		return "", err
@@ -83,7 +83,7 @@ func (m *machine) release(ctx context.Context) (string, error) {
 
 // programs checks the programs that the driver runs. A host installed from packages may
 // lack some.
-func (m *machine) programs(context.Context) (string, error) {
+func (m *system) programs(context.Context) (string, error) {
 	view, err := host.OpenView(m.Root)
 	if err != nil {
 		return "", err
@@ -105,9 +105,9 @@ func (m *machine) programs(context.Context) (string, error) {
 	return "run pkg install FreeBSD-set-base, which has " + strings.Join(absent, ", "), nil
 }
 
-func (m *machine) module(name string) question {
+func (m *system) module(name string) checkFunc {
 	return func(ctx context.Context) (string, error) {
-		_, err := m.ask(ctx, kldstatPath, "-m", name)
+		_, err := m.query(ctx, kldstatPath, "-m", name)
 		if failed(err, "can't find module") {
 			return fmt.Sprintf(`add %s_load="YES" to /boot/loader.conf, and run kldload %[1]s`, name), nil
 		}
@@ -117,16 +117,16 @@ func (m *machine) module(name string) question {
 
 // deviceRules checks the ruleset of /dev in jails. An empty one would show the disks of the
 // host.
-func (m *machine) deviceRules(ctx context.Context) (string, error) {
-	out, err := m.ask(ctx, devfsPath, "rule", "-s", devfsRuleset, "show")
+func (m *system) deviceRules(ctx context.Context) (string, error) {
+	out, err := m.query(ctx, devfsPath, "rule", "-s", devfsRuleset, "show")
 	if err != nil || regexp.MustCompile(`(?m)^\d+ include 1$`).MatchString(out) {
 		return "", err
 	}
 	return "run sysrc devfs_load_rulesets=YES && service devfs restart", nil
 }
 
-func (m *machine) pool(ctx context.Context) (string, error) {
-	_, err := m.ask(ctx, zfsPath, "get", "-Hp", "-o", "value", "type", m.Pool)
+func (m *system) pool(ctx context.Context) (string, error) {
+	_, err := m.query(ctx, zfsPath, "get", "-Hp", "-o", "value", "type", m.Pool)
 	if failed(err, noDataset) {
 		return fmt.Sprintf("run zpool import %s, or name another pool with --pool", m.Pool), nil
 	}
@@ -135,9 +135,9 @@ func (m *machine) pool(ctx context.Context) (string, error) {
 
 // dataset checks the parent of all datasets of Keel, whose path must be that of its name.
 // Pools often have none, and their datasets inherit that.
-func (m *machine) dataset(ctx context.Context) (string, error) {
+func (m *system) dataset(ctx context.Context) (string, error) {
 	name := m.Pool + "/keel"
-	out, err := m.ask(ctx, zfsPath, "get", "-Hp", "-o", "value", "mountpoint,mounted", name)
+	out, err := m.query(ctx, zfsPath, "get", "-Hp", "-o", "value", "mountpoint,mounted", name)
 	if failed(err, noDataset) {
 		return "run " + createTop(name), nil
 	}
@@ -156,7 +156,7 @@ func (m *machine) dataset(ctx context.Context) (string, error) {
 // createTop returns the command that creates the parent of all datasets of Keel.
 func createTop(name string) string { return fmt.Sprintf("zfs create -o mountpoint=/%s %[1]s", name) }
 
-func (m *machine) image(ctx context.Context) (string, error) {
+func (m *system) image(ctx context.Context) (string, error) {
 	list, err := datasets{m}.List(ctx)
 	if err != nil && !failed(err, noDataset) {
 		return "", err
@@ -175,12 +175,12 @@ func newImage(_, dataset string) string {
 }
 
 // forwarding checks it for now and for the next boot.
-func (m *machine) forwarding(ctx context.Context) (string, error) {
+func (m *system) forwarding(ctx context.Context) (string, error) {
 	now, err := m.sysctl(ctx, "net.inet.ip.forwarding")
 	if err != nil {
 		return "", err
 	}
-	boot, err := m.ask(ctx, sysrcPath, "-n", "gateway_enable")
+	boot, err := m.query(ctx, sysrcPath, "-n", "gateway_enable")
 	if err != nil || now == "1" && regexp.MustCompile(`^(?i:yes|true|on|1)\s*$`).MatchString(boot) {
 		return "", err
 	}
@@ -188,8 +188,8 @@ func (m *machine) forwarding(ctx context.Context) (string, error) {
 }
 
 // firewall checks that pf is on, and has the lines of deploy/freebsd/pf.conf.
-func (m *machine) firewall(ctx context.Context) (string, error) {
-	info, err := m.ask(ctx, pfctlPath, "-s", "info")
+func (m *system) firewall(ctx context.Context) (string, error) {
+	info, err := m.query(ctx, pfctlPath, "-s", "info")
 	if err != nil && !failed(err, "/dev/pf: No such file or directory") {
 		return "", err
 	}
@@ -202,7 +202,7 @@ func (m *machine) firewall(ctx context.Context) (string, error) {
 		{"rules", `(?m)^anchor "keel-ingress"`, `anchor "keel-ingress"`},
 		{"rules", `(?m)^pass .*\bon keel0\b`, "pass quick on keel0"},
 	} {
-		out, err := m.ask(ctx, pfctlPath, "-s", rule.list)
+		out, err := m.query(ctx, pfctlPath, "-s", rule.list)
 		if err != nil {
 			return "", err
 		}

@@ -29,7 +29,7 @@ func (c *charged) Run(ctx context.Context, cmd command.Cmd) ([]byte, error) {
 }
 
 // BenchmarkKeeper_apply measures the time from a new document to a running jail, while the
-// Keeper also looks after the jails before it. Run it with -benchtime 100x.
+// Manager also looks after the jails before it. Run it with -benchtime 100x.
 func BenchmarkKeeper_apply(b *testing.B) {
 	h := newFakeHost(b)
 	run := &charged{fakeHost: h}
@@ -40,7 +40,7 @@ func BenchmarkKeeper_apply(b *testing.B) {
 		b.Fatal(err)
 	}
 	defer func() { _ = store.Close() }()
-	k, err := jail.NewKeeper(b.Context(), jail.Options{
+	k, err := jail.NewManager(b.Context(), jail.Options{
 		Driver: New(o), Store: jail.NewStore(store), Pool: "zroot", Node: "a", Now: time.Now, Done: func(drift.Result) {},
 	})
 	if err != nil {

@@ -25,7 +25,7 @@ func (j jails) start(ctx context.Context, name string, c driver.Command) error {
 	if err != nil {
 		return err
 	}
-	err = j.again(ctx, "its earlier processes have not ended", func() (bool, error) {
+	err = j.waitFor(ctx, "its earlier processes have not exited", func() (bool, error) {
 		if ended, err := j.empty(ctx, there); ended || err != nil {
 			return ended, err
 		}

@@ -95,7 +95,7 @@ func newPool(t *testing.T) zfsHost {
 // TestDatasets_onARealPool runs every zfs command of the driver.
 func TestDatasets_onARealPool(t *testing.T) {
 	z := newPool(t)
-	d := New(Options{Run: z, Root: "/proc/" + z.pid + "/root", Pool: "tank", patience: 500 * time.Millisecond}).Datasets
+	d := New(Options{Run: z, Root: "/proc/" + z.pid + "/root", Pool: "tank", waitTimeout: 500 * time.Millisecond}).Datasets
 	const image, web, data = "tank/keel/base/x", "tank/keel/jails/web", "tank/keel/volumes/data"
 	is := func(what string, err, want error) {
 		t.Helper()
@@ -127,7 +127,7 @@ func TestDatasets_onARealPool(t *testing.T) {
 	}
 
 	m := d.(datasets)
-	asks := func(what string, ask question, want string) {
+	asks := func(what string, ask checkFunc, want string) {
 		t.Helper()
 		if do, err := ask(t.Context()); do != want || err != nil {
 			t.Errorf("preflight %s: got %q, %v, want %q", what, do, err, want)

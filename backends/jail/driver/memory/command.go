@@ -12,20 +12,20 @@ import (
 	"github.com/tlspu/keel/core/command"
 )
 
-// A cell is a jail with its command.
-type cell struct {
+// A jailState is a jail with its command.
+type jailState struct {
 	Root    string
 	Alive   bool
 	PID     int
 	Started time.Time
-	Ends    time.Time // when the command ends by itself; zero: never
+	Ends    time.Time // when the command exits by itself; zero: never
 	Status  int       // with which it does
 	Exit    *int
 	Starts  int
 }
 
 // end ends the command.
-func (c *cell) end(status int) { c.Alive, c.PID, c.Exit = false, 0, &status }
+func (c *jailState) end(status int) { c.Alive, c.PID, c.Exit = false, 0, &status }
 
 // exits parses the command that ends by itself:
 //
@@ -50,7 +50,7 @@ func (j jails) Start(ctx context.Context, name string, c driver.Command) error {
 			return driver.ErrNotFound
 		}
 		s.Serial++
-		*there = cell{Root: there.Root, Alive: true, PID: s.Serial, Started: j.m.now(), Starts: there.Starts + 1}
+		*there = jailState{Root: there.Root, Alive: true, PID: s.Serial, Started: j.m.now(), Starts: there.Starts + 1}
 		if status, after, ok := exits(c.Argv); ok {
 			there.Status, there.Ends = status, there.Started.Add(after)
 		}

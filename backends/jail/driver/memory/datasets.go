@@ -8,7 +8,7 @@ import (
 	"github.com/tlspu/keel/backends/jail/driver"
 )
 
-type datasets struct{ m *Machine }
+type datasets struct{ m *Host }
 
 func (d datasets) List(ctx context.Context) (list map[string]driver.Dataset, err error) {
 	err = d.m.read(ctx, "list datasets", func(s *state) error {

@@ -19,9 +19,9 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-// A Disk stores a machine, so that it survives the agent as a real host does. The agent
-// writes memory.json. What other programs let happen to the machine is a line in
-// memory.events, which the agent reads before each operation. So neither needs a lock.
+// A Disk persists a simulated host across restarts of the agent. The agent writes
+// memory.json. Other processes append events to memory.events, which the agent reads
+// before each operation, so no lock is needed.
 type Disk struct {
 	Files *host.Tree             // the agent's directory
 	Pool  string                 // parent dataset of Keel's
@@ -35,7 +35,7 @@ const (
 )
 
 // Open returns the machine on a disk, or an empty one.
-func Open(d Disk, now func() time.Time) (*Machine, error) {
+func Open(d Disk, now func() time.Time) (*Host, error) {
 	m := New(now)
 	m.disk = &d
 	return m, d.load(&m.state)

@@ -82,7 +82,7 @@ func TestOpen_damaged(t *testing.T) {
 func TestDisk_events(t *testing.T) {
 	disk, _ := disk(t)
 	now := time.Unix(1_800_000_000, 0)
-	open := func() *memory.Machine {
+	open := func() *memory.Host {
 		t.Helper()
 		m, err := memory.Open(disk, func() time.Time { return now })
 		must(t, err)

@@ -9,16 +9,16 @@ import (
 type Fault struct {
 	Delay time.Duration // before the operation
 	Err   error
-	Lost  bool // the operation is done, and only its answer is lost
+	Lost  bool // the operation is done, and only its result is lost
 }
 
-// patience is the time limit for an operation, like that for a command of a real host.
-const patience = 30 * time.Second
+// operationTimeout is the time limit for an operation, like that for a command of a real host.
+const operationTimeout = 30 * time.Second
 
-// Disturb sets who decides on faults: f is called before every operation. An operation is
+// InjectFaults sets who decides on faults: f is called before every operation. An operation is
 // named by the first words of its errors, such as "start". "list jails", "list limits",
 // "list datasets", "list mounts" and "list network" have no object. Nil ends all faults.
-func (m *Machine) Disturb(f func(op, object string) Fault) {
+func (m *Host) InjectFaults(f func(op, object string) Fault) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.faults = f
@@ -26,13 +26,13 @@ func (m *Machine) Disturb(f func(op, object string) Fault) {
 
 // Fail makes an operation fail until it is called with a nil error. See Disturb for its
 // name.
-func (m *Machine) Fail(op, object string, err error) {
+func (m *Host) Fail(op, object string, err error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.failed[[2]string{op, object}] = err
 }
 
-func (m *Machine) fault(op, object string) Fault {
+func (m *Host) fault(op, object string) Fault {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if err := m.failed[[2]string{op, object}]; err != nil || m.faults == nil {
@@ -47,12 +47,12 @@ func (f Fault) wait(ctx context.Context) error {
 	if f.Delay == 0 {
 		return nil
 	}
-	limit, cancel := context.WithTimeout(ctx, patience)
+	limit, cancel := context.WithTimeout(ctx, operationTimeout)
 	defer cancel()
 	return pause(limit, f.Delay)
 }
 
-// pause returns after a time, or with an error when ctx ends.
+// pause returns after a time, or with an error when ctx is done.
 func pause(ctx context.Context, d time.Duration) error {
 	timer := time.NewTimer(d)
 	defer timer.Stop()

@@ -8,7 +8,7 @@ import (
 	"github.com/tlspu/keel/backends/jail/driver"
 )
 
-type jails struct{ m *Machine }
+type jails struct{ m *Host }
 
 func (j jails) List(ctx context.Context) (list map[string]driver.Running, err error) {
 	err = j.m.read(ctx, "list jails", func(s *state) error {
@@ -37,7 +37,7 @@ func (j jails) Create(ctx context.Context, c driver.Config) error {
 		if _, ok := s.at(c.Root); !ok {
 			return driver.ErrNotFound
 		}
-		s.Jails[c.Name] = &cell{Root: c.Root}
+		s.Jails[c.Name] = &jailState{Root: c.Root}
 		return nil
 	})
 }

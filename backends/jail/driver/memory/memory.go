@@ -14,9 +14,9 @@ import (
 	"github.com/tlspu/keel/backends/jail/driver"
 )
 
-// A Machine is a host in memory. All its Drivers share one state, so a restarted agent
+// A Host is a host in memory. All its Drivers share one state, so a restarted agent
 // finds earlier jails. It is safe for concurrent use.
-type Machine struct {
+type Host struct {
 	now    func() time.Time
 	disk   *Disk // nil: the state is lost with the process
 	mu     sync.Mutex
@@ -31,7 +31,7 @@ type state struct {
 	Serial    int    // of the newest dataset or process
 	Unlimited string // why the host has no limits; empty: it has
 	Space     int64  // free bytes
-	Jails     map[string]*cell
+	Jails     map[string]*jailState
 	Limits    map[string]driver.Limits
 	Datasets  map[string]*dataset
 	Mounts    []driver.Mounted
@@ -48,10 +48,10 @@ type dataset struct {
 }
 
 // New returns an empty machine. Commands that end by the clock read it from now.
-func New(now func() time.Time) *Machine {
-	return &Machine{now: now, failed: map[[2]string]error{}, state: state{
+func New(now func() time.Time) *Host {
+	return &Host{now: now, failed: map[[2]string]error{}, state: state{
 		Space:    1 << 40,
-		Jails:    map[string]*cell{},
+		Jails:    map[string]*jailState{},
 		Limits:   map[string]driver.Limits{},
 		Datasets: map[string]*dataset{},
 		Bridges:  map[string][]netip.Prefix{},
@@ -60,20 +60,20 @@ func New(now func() time.Time) *Machine {
 }
 
 // Driver returns the facilities of the machine.
-func (m *Machine) Driver() driver.Driver {
+func (m *Host) Driver() driver.Driver {
 	return driver.Driver{Jails: jails{m}, Datasets: datasets{m}, Mounts: mounts{m}, Network: network{m}, NewImage: func(image, _ string) string {
 		return "run keel jail-agent memory image " + image + ", with the --state-dir of the agent"
 	}}
 }
 
 // read runs f for an operation that changes nothing.
-func (m *Machine) read(ctx context.Context, op string, f func(*state) error) error {
+func (m *Host) read(ctx context.Context, op string, f func(*state) error) error {
 	return m.do(ctx, op, "", f)
 }
 
 // change runs f and saves a snapshot, even after an error: that may leave a partial
 // change.
-func (m *Machine) change(ctx context.Context, op, object string, f func(*state) error) error {
+func (m *Host) change(ctx context.Context, op, object string, f func(*state) error) error {
 	return m.do(ctx, op, object, func(s *state) error {
 		err := f(s)
 		if failed := m.disk.save(ctx, s); failed != nil {
@@ -84,7 +84,7 @@ func (m *Machine) change(ctx context.Context, op, object string, f func(*state) 
 }
 
 // do runs one operation under the lock, with its faults.
-func (m *Machine) do(ctx context.Context, op, object string, f func(*state) error) error {
+func (m *Host) do(ctx context.Context, op, object string, f func(*state) error) error {
 	fault := m.fault(op, object)
 	err := fault.wait(ctx)
 	if err == nil && (fault.Err == nil || fault.Lost) {
@@ -100,7 +100,7 @@ func (m *Machine) do(ctx context.Context, op, object string, f func(*state) erro
 }
 
 // locked runs f after everything that happened by itself until now.
-func (m *Machine) locked(ctx context.Context, f func(*state) error) error {
+func (m *Host) locked(ctx context.Context, f func(*state) error) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	happened, err := m.disk.events(&m.state)
@@ -123,7 +123,7 @@ func (m *Machine) locked(ctx context.Context, f func(*state) error) error {
 }
 
 // AddImage adds an image.
-func (m *Machine) AddImage(ctx context.Context, name string) error {
+func (m *Host) AddImage(ctx context.Context, name string) error {
 	return m.change(ctx, "add image", name, func(s *state) error {
 		s.add(name, 0, "")
 		return nil
@@ -131,7 +131,7 @@ func (m *Machine) AddImage(ctx context.Context, name string) error {
 }
 
 // AddForeignLink adds a link that is not Keel's.
-func (m *Machine) AddForeignLink(ctx context.Context, name string) error {
+func (m *Host) AddForeignLink(ctx context.Context, name string) error {
 	return m.change(ctx, "add link", name, func(s *state) error {
 		s.Foreign = append(s.Foreign, name)
 		return nil
@@ -139,7 +139,7 @@ func (m *Machine) AddForeignLink(ctx context.Context, name string) error {
 }
 
 // MarkExited ends the process of a jail with a status.
-func (m *Machine) MarkExited(ctx context.Context, name string, status int) error {
+func (m *Host) MarkExited(ctx context.Context, name string, status int) error {
 	return m.change(ctx, "mark exited", name, func(s *state) error {
 		c, ok := s.Jails[name]
 		if !ok {
@@ -151,7 +151,7 @@ func (m *Machine) MarkExited(ctx context.Context, name string, status int) error
 }
 
 // MarkBusy sets whether a process of the host uses a dataset.
-func (m *Machine) MarkBusy(ctx context.Context, name string, busy bool) error {
+func (m *Host) MarkBusy(ctx context.Context, name string, busy bool) error {
 	return m.change(ctx, "mark busy", name, func(s *state) error {
 		d, ok := s.Datasets[name]
 		if !ok {
@@ -162,8 +162,8 @@ func (m *Machine) MarkBusy(ctx context.Context, name string, busy bool) error {
 	})
 }
 
-// WithoutLimits makes the machine a host that cannot limit jails, and says why.
-func (m *Machine) WithoutLimits(ctx context.Context, why string) error {
+// WithoutLimits makes the machine a host that cannot limit jails, and reports why.
+func (m *Host) WithoutLimits(ctx context.Context, why string) error {
 	return m.change(ctx, "disable", "limits", func(s *state) error {
 		s.Unlimited = why
 		clear(s.Limits)
@@ -172,13 +172,13 @@ func (m *Machine) WithoutLimits(ctx context.Context, why string) error {
 }
 
 // SetSpace sets the free space in bytes.
-func (m *Machine) SetSpace(ctx context.Context, free int64) error {
+func (m *Host) SetSpace(ctx context.Context, free int64) error {
 	return m.change(ctx, "set", "space", func(s *state) error { s.Space = free; return nil })
 }
 
 // ForgetExits simulates the death of the processes that waited for the commands: their
 // exit status is lost.
-func (m *Machine) ForgetExits(ctx context.Context) error {
+func (m *Host) ForgetExits(ctx context.Context) error {
 	return m.change(ctx, "forget", "exits", func(s *state) error {
 		for _, c := range s.Jails {
 			c.Exit = nil
@@ -188,7 +188,7 @@ func (m *Machine) ForgetExits(ctx context.Context) error {
 }
 
 // Reboot restarts the host: only its datasets survive.
-func (m *Machine) Reboot(ctx context.Context) error {
+func (m *Host) Reboot(ctx context.Context) error {
 	return m.change(ctx, "reboot", "host", func(s *state) error {
 		clear(s.Jails)
 		clear(s.Limits)
@@ -204,7 +204,7 @@ func (m *Machine) Reboot(ctx context.Context) error {
 
 // Serial returns a number that differs for a later dataset with the same name; 0: no
 // such dataset.
-func (m *Machine) Serial(name string) int {
+func (m *Host) Serial(name string) int {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if d, ok := m.state.Datasets[name]; ok {
@@ -214,7 +214,7 @@ func (m *Machine) Serial(name string) int {
 }
 
 // Starts returns how often a command was started in a jail since its creation.
-func (m *Machine) Starts(name string) int {
+func (m *Host) Starts(name string) int {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if c, ok := m.state.Jails[name]; ok {
@@ -225,7 +225,7 @@ func (m *Machine) Starts(name string) int {
 
 // Contents lists everything on the machine, one sorted line for each object. Tests use
 // it to find leftovers.
-func (m *Machine) Contents() []string {
+func (m *Host) Contents() []string {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	var lines []string

@@ -11,7 +11,7 @@ import (
 )
 
 func TestMachine_keepsTheContract(t *testing.T) {
-	machines := map[*testing.T]*memory.Machine{}
+	machines := map[*testing.T]*memory.Host{}
 	made := func(t *testing.T) driver.Driver {
 		m := memory.New(time.Now)
 		machines[t] = m

@@ -8,7 +8,7 @@ import (
 	"github.com/tlspu/keel/backends/jail/driver"
 )
 
-type mounts struct{ m *Machine }
+type mounts struct{ m *Host }
 
 func (n mounts) List(ctx context.Context) (list []driver.Mounted, err error) {
 	err = n.m.read(ctx, "list mounts", func(s *state) error { list = slices.Clone(s.Mounts); return nil })

@@ -9,7 +9,7 @@ import (
 	"github.com/tlspu/keel/backends/jail/driver"
 )
 
-type network struct{ m *Machine }
+type network struct{ m *Host }
 
 func (n network) List(ctx context.Context) (net driver.Net, err error) {
 	err = n.m.read(ctx, "list network", func(s *state) error {

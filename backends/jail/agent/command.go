@@ -1,4 +1,5 @@
-// Package agent is the agent of a host with jails: it manages them and serves the node API.
+// Package agent implements keel jail-agent, which manages the jails of one host and
+// serves the node API.
 package agent
 
 import (
@@ -9,16 +10,16 @@ import (
 	"github.com/tlspu/keel/core/plugin"
 )
 
-// place says where an agent has its state.
-type place struct {
+// stateSettings holds the settings that locate the agent's state.
+type stateSettings struct {
 	StateDir string `flag:"state-dir" usage:"directory of the agent: records, output of jails"`
 	Pool     string `flag:"pool" usage:"ZFS pool, or dataset, with the dataset keel"`
 }
 
-func standard() place { return place{StateDir: "/var/db/keel", Pool: "zroot"} }
+func defaultState() stateSettings { return stateSettings{StateDir: "/var/db/keel", Pool: "zroot"} }
 
 type settings struct {
-	place
+	stateSettings
 	Driver      string `flag:"driver" usage:"freebsd, or memory for a simulation"`
 	Socket      string `flag:"socket" env:"KEEL_SOCKET" usage:"Unix socket for keel apply and other commands"`
 	NodeID      string `flag:"node-id" usage:"name of this host, unique on its networks; none: its UUID"`
@@ -33,15 +34,14 @@ func Commands() []plugin.Command {
 	return []plugin.Command{{
 		Name:    "jail-agent",
 		Summary: "manage the jails of this host",
-		Long: `Manage the jails of this host: create, restart and delete them, as keel apply and
-keel delete say.
+		Long: `Run the jail agent, which creates, restarts and deletes the jails of this host.
 
-The jails continue when the agent ends, and the next agent finds them. The driver
-memory simulates a host, for any user on any system.`,
+Jails keep running when the agent stops, and the next agent adopts them. The
+memory driver simulates a host and needs no privileges.`,
 		Example: "  keel jail-agent --pool tank\n" +
 			"  keel jail-agent --driver memory --state-dir state --socket run/agent.sock",
 		Settings: func() any {
-			return &settings{place: standard(), Driver: "freebsd", Socket: jailapi.Socket, MetricsAddr: "127.0.0.1:7623", HealthAddr: "127.0.0.1:7623"}
+			return &settings{stateSettings: defaultState(), Driver: "freebsd", Socket: jailapi.Socket, MetricsAddr: "127.0.0.1:7623", HealthAddr: "127.0.0.1:7623"}
 		},
 		Run: func(ctx context.Context, env plugin.Env, s any) error {
 			a, err := open(ctx, env, *s.(*settings))
@@ -50,5 +50,5 @@ memory simulates a host, for any user on any system.`,
 			}
 			return a.run(ctx)
 		},
-	}, memoryRole()}
+	}, memoryCommand()}
 }

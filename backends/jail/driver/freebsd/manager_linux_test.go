@@ -32,10 +32,10 @@ func (c *counted) Run(ctx context.Context, cmd command.Cmd) ([]byte, error) {
 	return c.fakeHost.Run(ctx, cmd)
 }
 
-// keep runs an agent's Keeper until stop is called.
+// keep runs an agent's Manager until stop is called.
 func keep(t *testing.T, d driver.Driver, store *host.Tree) (k *jail.Manager, stop func()) {
 	t.Helper()
-	k, err := jail.NewKeeper(t.Context(), jail.Options{
+	k, err := jail.NewManager(t.Context(), jail.Options{
 		Driver: d, Store: jail.NewStore(store), Pool: "zroot", Node: "a", Now: time.Now, Done: func(drift.Result) {},
 	})
 	if err != nil {
@@ -52,9 +52,9 @@ func keep(t *testing.T, d driver.Driver, store *host.Tree) (k *jail.Manager, sto
 	}
 }
 
-// TestKeeper_lifeOfAJail: a jail is applied, crashes, is restarted, survives its agent, and
-// is deleted. The host answers by transcripts.
-func TestKeeper_lifeOfAJail(t *testing.T) {
+// TestManager_lifeOfAJail: a jail is applied, crashes, is restarted, survives its agent, and
+// is deleted. The host responds by transcripts.
+func TestManager_lifeOfAJail(t *testing.T) {
 	h := newFakeHost(t)
 	run := &counted{fakeHost: h}
 	o := h.options()

@@ -14,14 +14,16 @@ import (
 
 // Commands returns the subcommands for one jail or volume. They talk to the socket of an
 // agent only.
-func Commands() []plugin.Command { return []plugin.Command{logsRole(), execRole(), deleteVolumeRole()} }
+func Commands() []plugin.Command {
+	return []plugin.Command{logsCommand(), execCommand(), deleteVolumeCommand()}
+}
 
 type logsSettings struct {
 	Settings
-	Follow bool `flag:"follow" short:"f" usage:"go on with new output until Ctrl-C"`
+	Follow bool `flag:"follow" short:"f" usage:"stream new output until interrupted"`
 }
 
-func logsRole() plugin.Command {
+func logsCommand() plugin.Command {
 	return plugin.Command{
 		Name: "logs", Args: "NAME", Summary: "print the output of a jail's command",
 		Example: "  keel logs web\n  keel logs -f web",
@@ -80,9 +82,9 @@ type deleteVolumeSettings struct {
 	Yes bool `flag:"yes" usage:"confirm that the data of the volume is lost"`
 }
 
-func deleteVolumeRole() plugin.Command {
+func deleteVolumeCommand() plugin.Command {
 	return plugin.Command{
-		Name: "delete-volume", Args: "NAME", Summary: "destroy a volume of jails with its data",
+		Name: "delete-volume", Args: "NAME", Summary: "destroy a jail volume and its data",
 		Long: `Destroy a volume of jails with its data. Deleting a jail keeps its volumes, so that
 the next jail of that name has them.`,
 		Example: "  keel get volumes\n  keel delete-volume web-data --yes",
