@@ -1,10 +1,12 @@
 SHELL := /bin/sh
 GO ?= go
 export CGO_ENABLED ?= 0
+# Builds, tests and linters share compiled packages only if all of them use -trimpath.
+export GOFLAGS += -trimpath -buildvcs=false
 
 # Built or downloaded once: the linter and the parts of the tests.
 CACHE := $(abspath $(or $(KEEL_CACHE),.cache))
-TOOLS := $(CACHE)/tools/$(shell cat tools/go.mod tools/go.sum | cksum | tr ' ' -)-$(shell $(GO) env GOVERSION 2>/dev/null)
+TOOLS := $(CACHE)/tools/$(shell cat tools/dev/go.mod tools/dev/go.sum | cksum | tr ' ' -)-$(shell $(GO) env GOVERSION 2>/dev/null)
 GIT := git -c safe.directory='*'
 VERSION := $(or $(shell $(GIT) describe --tags --always --abbrev=12 --dirty 2>/dev/null),unknown)
 COMMIT := $(or $(shell $(GIT) rev-parse HEAD 2>/dev/null),unknown)
@@ -15,13 +17,13 @@ STAMP := -X github.com/tlspu/keel/cmd/cli.version=$(VERSION) -X github.com/tlspu
 BUILD := GOWORK=off $(GO) build -trimpath -buildvcs=false -ldflags '-s -w $(STAMP)'
 PLATFORMS := linux-amd64 linux-arm64 freebsd-amd64 freebsd-arm64
 
-# An image has the time of its commit. Set IMAGE_NAME to publish it.
+# The image is dated with the commit time, so that it is reproducible.
 TIME := $(or $(SOURCE_DATE_EPOCH),$(shell $(GIT) log -1 --format=%ct 2>/dev/null),0)
-IMAGE := dist/keel-$(VERSION)-image.tar
-IMAGE_NAME := docker.io/library/keel
+IMAGE := docker.io/library/keel
+IMAGE_FILE := dist/keel-$(VERSION)-image.tar
 IMAGE_ARCH := amd64 arm64
 
-.PHONY: go help build run test parts lint generate verify bench dist image clean
+.PHONY: go help build run test test-short soak parts lint generate verify bench dist image push clean
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## /{printf "%-10s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -31,18 +33,24 @@ go:
 	@command -v $(GO) >/dev/null || { \
 		echo "make: $(GO) is not in PATH: install Go $$(sed -n 's/^go //p' go.mod) or later from https://go.dev/dl, or add it: PATH=/usr/local/go/bin:\$$PATH make $(MAKECMDGOALS)" >&2; exit 1; }
 
-build run test parts lint generate verify bench dist image: | go
+build run test test-short soak parts lint generate verify bench dist image push: | go
 
 build: ## bin/keel, a static binary stamped with the version
-	@echo 'Compiling bin/keel: seconds from the cache of Go, 2 to 10 minutes the first time' >&2
+	@echo 'Compiling bin/keel: a few seconds when cached, several minutes the first time' >&2
 	@$(BUILD) -o bin/keel ./cmd/keel
 
 run: build ## show Keel managing an example root; as root after make parts, also a node of a cluster
 	@test/e2e/run.sh
 	@test/e2e/cluster.sh '$(CACHE)'
 
-test: ## run all tests of both modules, with -race if there is a C compiler; list skips at the end
-	@PATH='$(TOOLS)':"$$PATH" $(GO) run ./test/report
+test: $(TOOLS)/gotestsum ## run all tests with the race detector, and list the skipped ones
+	@PATH='$(TOOLS)':"$$PATH" test/run.sh
+
+test-short: $(TOOLS)/gotestsum ## run the unit tests: no root, no race detector
+	@$< --format-hide-empty-pkg --hide-summary=skipped -- -short ./api/... ./core/... ./plugins/... ./backends/... ./cmd/cli/...
+
+soak: $(TOOLS)/gotestsum ## run the long test campaigns; needs make parts
+	@KEEL_SOAK=1 $< --format=testname --format-hide-empty-pkg -- -run '^TestSoak' -p 1 -timeout 0 ./...
 
 parts: $(TOOLS)/controller-gen ## as root on Debian: install and build what tests need
 	@test/parts/debian.sh '$(CACHE)'
@@ -51,11 +59,11 @@ parts: $(TOOLS)/controller-gen ## as root on Debian: install and build what test
 	@test/parts/zfs.sh '$(CACHE)'
 	@test/parts/kube.sh '$(CACHE)'
 
-lint: $(TOOLS)/golangci-lint ## golangci-lint over both modules, for linux and for freebsd; go vet for arm64
-	for os in linux freebsd; do \
-		GOOS=$$os $< run --allow-parallel-runners ./... && \
-		(cd api && GOOS=$$os $< run --allow-parallel-runners -c ../.golangci.yml ./...) && \
-		GOOS=$$os GOARCH=arm64 $(GO) vet -tags freebsd_vm ./... ./api/... || exit 1; \
+lint: $(TOOLS)/golangci-lint ## run golangci-lint on both modules, for linux/amd64 and freebsd/arm64
+	for p in linux-amd64 freebsd-arm64; do \
+		export GOOS=$${p%-*} GOARCH=$${p#*-} && \
+		$< run --allow-parallel-runners --build-tags freebsd_vm ./... && \
+		(cd api && $< run --allow-parallel-runners -c ../.golangci.yml ./...) || exit 1; \
 	done
 
 generate: $(TOOLS)/controller-gen ## generate deepcopy code, CRDs and docs
@@ -81,25 +89,36 @@ dist: ## dist/keel-VERSION-OS-ARCH for linux and freebsd on amd64 and arm64, pac
 		GOOS=$${p%-*} GOARCH=$${p#*-} $(BUILD) -o dist/keel-$(VERSION)-$$p ./cmd/keel || exit 1; \
 	done
 	@for b in dist/keel-*-freebsd-*; do \
-		echo "$$b.pkg" && $(GO) run ./deploy/freebsd -version '$(VERSION)' -time '$(TIME)' "$$b" >"$$b.pkg" || exit 1; \
+		echo "$$b.pkg" && $(GO) run ./tools/freebsdpkg -version '$(VERSION)' -time '$(TIME)' "$$b" >"$$b.pkg" || exit 1; \
 	done
 	cd dist && sha256sum keel-* >SHA256SUMS
 
+# $(call image,FLAGS) builds a binary for each architecture and runs the image tool on them.
+image = tmp=$$(mktemp -d) && trap 'rm -rf "$$tmp"' EXIT && \
+	for a in $(IMAGE_ARCH); do GOOS=linux GOARCH=$$a $(BUILD) -o "$$tmp/$$a" ./cmd/keel || exit 1; done && \
+	$(GO) run ./tools/image $(1) -name '$(IMAGE)' -version '$(VERSION)' -commit '$(COMMIT)' -time '$(TIME)' \
+		$(foreach a,$(IMAGE_ARCH),"$(a)=$$tmp/$(a)")
+
 image: ## dist/keel-VERSION-image.tar, an OCI image for linux on amd64 and arm64
-	@mkdir -p '$(dir $(IMAGE))'
-	@for a in $(IMAGE_ARCH); do GOOS=linux GOARCH=$$a $(BUILD) -o '$(IMAGE)'.$$a ./cmd/keel || exit 1; done
-	@$(GO) run ./deploy/image -name '$(IMAGE_NAME)' -version '$(VERSION)' -commit '$(COMMIT)' -time '$(TIME)' \
-		$(foreach a,$(IMAGE_ARCH),'$(a)=$(IMAGE).$(a)') >'$(IMAGE).new'
-	@rm -f $(foreach a,$(IMAGE_ARCH),'$(IMAGE).$(a)')
-	@mv '$(IMAGE).new' '$(IMAGE)' && echo '$(IMAGE)'
+	@mkdir -p '$(dir $(IMAGE_FILE))'
+	@$(call image) >'$(IMAGE_FILE).new'
+	@mv '$(IMAGE_FILE).new' '$(IMAGE_FILE)' && echo '$(IMAGE_FILE)'
+
+push: ## build the image and push it: make push IMAGE=registry.example.com/keel
+	@[ '$(origin IMAGE)' != file ] || { echo 'make push: set IMAGE, as in IMAGE=registry.example.com/keel' >&2; exit 1; }
+	@$(call image,-push)
 
 clean: ## remove build output, but not the cache
 	rm -rf bin dist
 
 $(TOOLS)/golangci-lint: | go
 	@echo 'Compiling golangci-lint: some minutes, once' >&2
-	cd tools && GOWORK=off $(GO) build -buildvcs=false -o '$@' github.com/golangci/golangci-lint/v2/cmd/golangci-lint
+	cd tools/dev && GOWORK=off $(GO) build -buildvcs=false -o '$@' github.com/golangci/golangci-lint/v2/cmd/golangci-lint
 
 $(TOOLS)/controller-gen: | go
 	@echo 'Compiling controller-gen: a minute or two, once' >&2
-	cd tools && GOWORK=off $(GO) build -buildvcs=false -o '$@' sigs.k8s.io/controller-tools/cmd/controller-gen
+	cd tools/dev && GOWORK=off $(GO) build -buildvcs=false -o '$@' sigs.k8s.io/controller-tools/cmd/controller-gen
+
+$(TOOLS)/gotestsum: | go
+	@echo 'Compiling gotestsum: under a minute, once' >&2
+	@cd tools/dev && GOWORK=off $(GO) build -o '$@' gotest.tools/gotestsum

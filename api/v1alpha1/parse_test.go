@@ -153,7 +153,7 @@ func TestParseNodeConfig_refuses(t *testing.T) {
 				"line 4, column 14: spec.type: must be a string, write type: \"n\""},
 		{"an empty name", strings.Replace(head, "motd}", "''}", 1) + "spec: {type: file}\n",
 			`line 3, column 18: metadata.name: "" is not a valid name: use lower case letters, digits, '-' and '.', begin and end with a letter or digit, at most 253 characters`},
-		{"must not have a leading zero", head + "spec:\n  type: file\n  params:\n    mode: 0644\n", `line 7: spec.params.mode: must be a string, write mode: "0644"`},
+		{"an octal number", head + "spec:\n  type: file\n  params:\n    mode: 0644\n", `line 7: spec.params.mode: must be a string, write mode: "0644"`},
 		{"a truth value", head + "spec: {type: file, params: {a: true}}\n", `line 4, column 32: spec.params.a: must be a string, write a: "true"`},
 		{"a truth value of YAML 1.1", head + "spec: {type: file, params: {a: Yes}}\n", `line 4, column 32: spec.params.a: must be a string, write a: "true", or a: "Yes" if it is text`},
 		{"no value", head + "spec:\n  type: file\n  params:\n    content:\n", `line 7: spec.params.content: must be a string, write content: ""`},

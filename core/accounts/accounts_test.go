@@ -70,8 +70,8 @@ func TestList_ID(t *testing.T) {
 		{"a fragment with a colon", "fragment2", 0, "is no user"},
 		{"a comment", "# kept by hand", 0, "is no user"},
 		{"no name", "", 0, "is no user"},
-		{"a number that is too high", "4294967295", 0, "higher"},
-		{"a number far too high", "99999999999999999999", 0, "higher"},
+		{"a number that is too high", "4294967295", 0, "highest"},
+		{"a number far too high", "99999999999999999999", 0, "highest"},
 	}
 	a := List{source: Users(), files: "/etc/passwd", text: etcPasswd}
 	for _, tt := range tests {

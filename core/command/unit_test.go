@@ -82,10 +82,10 @@ func TestExec_unit(t *testing.T) {
 		{"no such command", map[string]string{"systemctl.out": inactive, "systemd-run.err": notFound, "systemd-run.code": "1"}, fs.ErrNotExist, 0, "", "Failed to find executable apt-get"},
 		{"not started", map[string]string{"systemctl.out": inactive, "systemd-run.err": loaded, "systemd-run.code": "1"}, nil, 0, "", "it was not started: Failed to start transient service unit"},
 		{"one that runs", map[string]string{"systemctl.out": "ActiveState=active\n"}, nil, 0, "", "run apt-get install a$b: unit keel-apt.service is still running: retry after it exits"},
-		{"one that ends", map[string]string{"systemctl.out": "ActiveState=deactivating\n"}, nil, 0, "", "unit keel-apt.service still runs"},
+		{"one that ends", map[string]string{"systemctl.out": "ActiveState=deactivating\n"}, nil, 0, "", "unit keel-apt.service is still running"},
 		{"after one that failed", map[string]string{"systemctl.out": "ActiveState=failed\n", "systemd-run.err": ranWell}, nil, 0, "", ""},
 		{"not known whether one runs", map[string]string{"systemctl.code": "1"}, nil, 0, "", "as unit keel-apt.service: run systemctl show -p ActiveState -- keel-apt.service: exit status 1"},
-		{"an answer that says nothing", map[string]string{}, nil, 0, "", "does not say whether unit keel-apt.service already runs"},
+		{"an answer that says nothing", map[string]string{}, nil, 0, "", "systemctl output lacks ActiveState"},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {

@@ -84,14 +84,14 @@ components:
                     type: string
                 declared:
                     items:
-                        $ref: '#/components/schemas/Leaf'
+                        $ref: '#/components/schemas/Field'
                     type: array
                 failure:
                     description: Failure is the error with which PutJail would answer 507, or that of the run as far as known, or empty.
                     type: string
                 observed:
                     items:
-                        $ref: '#/components/schemas/Leaf'
+                        $ref: '#/components/schemas/Field'
                     type: array
                 steps:
                     items:
@@ -187,8 +187,8 @@ components:
                 - restarts
                 - running
             type: object
-        Leaf:
-            description: A Leaf is one value of a jail. Value is nil, a string, a bool, a whole number or a list of strings. At most one of Unknown and Skip is set.
+        Field:
+            description: A Field is one value of a jail. Value is nil, a string, a bool, a whole number or a list of strings. At most one of Unknown and Skip is set.
             properties:
                 kind:
                     type: string

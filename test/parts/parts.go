@@ -19,19 +19,15 @@ import (
 // knows, or a command on PATH.
 func Need(t testing.TB, names ...string) {
 	t.Helper()
+	if testing.Short() {
+		t.Skipf("needs %s: not used with -short", strings.Join(names, ", "))
+	}
 	for _, name := range names {
 		if err := find(name); err != nil {
 			Missing(t, name, err.Error())
 		}
-		if strings.HasSuffix(name, "-root") {
-			logRoot(t, name)
-		}
 	}
 }
-
-// logRoot marks a test that runs real programs of a Debian. Command report lists them. It
-// is no helper, so that the line is not among those that make run prints.
-func logRoot(t testing.TB, name string) { t.Log("uses " + name) }
 
 // Missing skips t, or fails it if CI=true, because of a part that only the test itself
 // can check. how describes how to get it.

@@ -38,11 +38,3 @@ func TestMake_saysThatGoIsMissing(t *testing.T) {
 		t.Errorf("make help: %v\n%s", err, out)
 	}
 }
-
-// A cold linter on a busy machine needs more time than any limit of its own. CI has a
-// limit.
-func TestLint_hasNoTimeoutOfItsOwn(t *testing.T) {
-	if config := read(t, ".golangci.yml"); !strings.Contains(config, "\nrun:\n  timeout: 0s") {
-		t.Error(".golangci.yml sets a timeout, or leaves it to a default")
-	}
-}

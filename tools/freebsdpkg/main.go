@@ -1,4 +1,4 @@
-// Command freebsd writes a package of Keel for pkg(8) of FreeBSD to standard output. make
+// Command freebsdpkg writes a package of Keel for pkg(8) of FreeBSD to standard output. make
 // dist runs it.
 //
 // The same input gives the same bytes. It needs neither FreeBSD nor uid 0.
@@ -23,10 +23,11 @@ func main() {
 // run writes the package for the arguments.
 func run(args []string, out io.Writer) error {
 	flags := flag.NewFlagSet("freebsd", flag.ContinueOnError)
-	version := flags.String("version", "", "of Keel")
-	seconds := flags.Int64("time", 0, "of the commit, in seconds since 1970")
+	version := flags.String("version", "", "Keel's version")
+	seconds := flags.Int64("time", 0, "commit time in Unix seconds")
+	dir := flags.String("files", "deploy/freebsd", "directory with the rc.d scripts and pf.conf")
 	flags.Usage = func() {
-		_, _ = fmt.Fprintln(flags.Output(), "usage: freebsd -version V -time SECONDS BINARY >FILE")
+		_, _ = fmt.Fprintln(flags.Output(), "usage: freebsdpkg -version V -time SECONDS BINARY >FILE")
 		flags.PrintDefaults()
 	}
 	if err := flags.Parse(args); err != nil {
@@ -39,7 +40,7 @@ func run(args []string, out io.Writer) error {
 	if err != nil {
 		return err
 	}
-	if err := write(out, *version, time.Unix(*seconds, 0), keel); err != nil {
+	if err := write(out, os.DirFS(*dir), *version, time.Unix(*seconds, 0), keel); err != nil {
 		return fmt.Errorf("%s: %w", flags.Arg(0), err)
 	}
 	return nil

@@ -6,17 +6,14 @@ import (
 	"compress/gzip"
 	"crypto/sha256"
 	"debug/elf"
-	"embed"
 	"encoding/json"
 	"fmt"
 	"io"
+	"io/fs"
 	"regexp"
 	"strings"
 	"time"
 )
-
-//go:embed rc.d pf.conf
-var files embed.FS
 
 // A manifest describes a package. pkg(8) reads it as UCL, which JSON is, too.
 type manifest struct {
@@ -45,7 +42,7 @@ type file struct {
 
 // write writes the package: two manifests, of which the compact one lists no files, and the
 // files.
-func write(out io.Writer, version string, made time.Time, keel []byte) error {
+func write(out io.Writer, files fs.FS, version string, made time.Time, keel []byte) error {
 	abi, err := abiOf(keel)
 	if err != nil {
 		return err
@@ -62,7 +59,7 @@ func write(out io.Writer, version string, made time.Time, keel []byte) error {
 		{"rc.d/keel_jail_agent", "/usr/local/etc/rc.d/keel_jail_agent", 0o555},
 		{"pf.conf", "/usr/local/share/examples/keel/pf.conf", 0o444},
 	} {
-		data, err := files.ReadFile(f.from)
+		data, err := fs.ReadFile(files, f.from)
 		if err != nil {
 			return err
 		}

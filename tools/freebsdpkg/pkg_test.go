@@ -41,7 +41,7 @@ func build(t *testing.T, version string, keel []byte) ([]byte, error) {
 		t.Fatal(err)
 	}
 	var out bytes.Buffer
-	err := run([]string{"-version", version, "-time", "1700000000", name}, &out)
+	err := run([]string{"-files", "../../deploy/freebsd", "-version", version, "-time", "1700000000", name}, &out)
 	return out.Bytes(), err
 }
 
@@ -149,7 +149,7 @@ func TestServices_haveAllSettings(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		script, err := files.ReadFile("rc.d/" + service)
+		script, err := os.ReadFile("../../deploy/freebsd/rc.d/" + service)
 		if err != nil {
 			t.Fatal(err)
 		}

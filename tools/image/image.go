@@ -2,16 +2,28 @@ package main
 
 import (
 	"archive/tar"
+	"bytes"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"io/fs"
+	"maps"
+	"os"
 	"regexp"
+	"slices"
 	"time"
 
-	"github.com/opencontainers/go-digest"
-	"github.com/opencontainers/image-spec/specs-go"
-	v1 "github.com/opencontainers/image-spec/specs-go/v1"
+	"github.com/google/go-containerregistry/pkg/authn"
+	"github.com/google/go-containerregistry/pkg/name"
+	v1 "github.com/google/go-containerregistry/pkg/v1"
+	"github.com/google/go-containerregistry/pkg/v1/empty"
+	"github.com/google/go-containerregistry/pkg/v1/layout"
+	"github.com/google/go-containerregistry/pkg/v1/mutate"
+	"github.com/google/go-containerregistry/pkg/v1/remote"
+	"github.com/google/go-containerregistry/pkg/v1/tarball"
+	"github.com/google/go-containerregistry/pkg/v1/types"
+	oci "github.com/opencontainers/image-spec/specs-go/v1"
 )
 
 // release has the metadata of an archive.
@@ -36,132 +48,131 @@ func (r release) check() error {
 	return nil
 }
 
-// about returns the annotations. They are also set as labels, which more programs show.
-func (r release) about() map[string]string {
+// annotations returns the annotations. They are also set as labels, which more programs show.
+func (r release) annotations() map[string]string {
 	return map[string]string{
-		v1.AnnotationTitle:    "keel",
-		v1.AnnotationSource:   "https://github.com/tlspu/keel",
-		v1.AnnotationVersion:  r.version,
-		v1.AnnotationRevision: r.commit,
-		v1.AnnotationCreated:  r.created.Format(time.RFC3339),
+		oci.AnnotationTitle:    "keel",
+		oci.AnnotationSource:   "https://github.com/tlspu/keel",
+		oci.AnnotationVersion:  r.version,
+		oci.AnnotationRevision: r.commit,
+		oci.AnnotationCreated:  r.created.Format(time.RFC3339),
 	}
 }
 
-// image is the image for one architecture: its manifest and blobs.
-type image struct {
-	manifest v1.Descriptor
-	config   v1.Descriptor
-	layers   []v1.Descriptor
-	blobs    map[digest.Digest][]byte
-}
-
-// newImage returns an image with one layer: Keel, and mount points for the host and a
-// temporary directory.
-func newImage(r release, arch string, keel []byte) (image, error) {
-	im := image{blobs: map[digest.Digest][]byte{}}
-	made, err := newLayer([]file{
-		{name: "host", mode: fs.ModeDir | 0o755, time: r.created},
-		{name: "tmp", mode: fs.ModeDir | fs.ModeSticky | 0o777, time: r.created},
-		{name: "usr/bin/keel", mode: 0o755, data: keel, time: r.created},
-	})
+// newImage returns an image with one layer: Keel and the mount points that pods use.
+func newImage(r release, arch string, keel []byte) (v1.Image, error) {
+	var buf bytes.Buffer
+	w := tar.NewWriter(&buf)
+	if err := errors.Join(
+		r.addFile(w, "host/", 0o755, nil),
+		r.addFile(w, "tmp/", 0o1777, nil),
+		r.addFile(w, "usr/", 0o755, nil),
+		r.addFile(w, "usr/bin/", 0o755, nil),
+		r.addFile(w, "usr/bin/keel", 0o755, keel),
+		w.Close(),
+	); err != nil {
+		return nil, err
+	}
+	open := func() (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(buf.Bytes())), nil }
+	layer, err := tarball.LayerFromOpener(open, tarball.WithMediaType(types.OCILayer), tarball.WithCompressedCaching)
 	if err != nil {
-		return image{}, err
+		return nil, err
 	}
-	im.layers = []v1.Descriptor{im.add(v1.MediaTypeImageLayerGzip, made.blob)}
-	config := v1.Image{
-		Created:  &r.created,
-		Platform: v1.Platform{OS: "linux", Architecture: arch},
-		Config: v1.ImageConfig{
+	created := v1.Time{Time: r.created}
+	base := mutate.ConfigMediaType(mutate.MediaType(empty.Image, types.OCIManifestSchema1), types.OCIConfigJSON)
+	img, err := mutate.ConfigFile(base, &v1.ConfigFile{
+		Created: created, OS: "linux", Architecture: arch, RootFS: v1.RootFS{Type: "layers"},
+		Config: v1.Config{
 			User:       "0:0",
 			Env:        []string{"PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"},
 			Entrypoint: []string{"/usr/bin/keel"},
 			WorkingDir: "/",
-			Labels:     r.about(),
+			Labels:     r.annotations(),
 		},
-		RootFS:  v1.RootFS{Type: "layers", DiffIDs: []digest.Digest{made.diffID}},
-		History: []v1.History{{Created: &r.created, CreatedBy: "make image: keel " + r.version}},
-	}
-	if im.config, err = im.addJSON(v1.MediaTypeImageConfig, config); err != nil {
-		return image{}, err
-	}
-	im.manifest, err = im.addJSON(v1.MediaTypeImageManifest, v1.Manifest{
-		Versioned:   specs.Versioned{SchemaVersion: 2},
-		MediaType:   v1.MediaTypeImageManifest,
-		Config:      im.config,
-		Layers:      im.layers,
-		Annotations: r.about(),
 	})
-	im.manifest.Platform = &config.Platform
-	return im, err
-}
-
-// add stores a blob and returns its descriptor.
-func (im image) add(mediaType string, blob []byte) v1.Descriptor {
-	sum := digest.FromBytes(blob)
-	im.blobs[sum] = blob
-	return v1.Descriptor{MediaType: mediaType, Digest: sum, Size: int64(len(blob))}
-}
-
-func (im image) addJSON(mediaType string, v any) (v1.Descriptor, error) {
-	blob, err := json.Marshal(v)
-	return im.add(mediaType, blob), err
-}
-
-// loadable is an entry of manifest.json, which docker load reads if Docker does not use
-// the containerd image store. It does not support several architectures, so each has
-// its own tag there.
-type loadable struct {
-	Config   string
-	RepoTags []string
-	Layers   []string
-}
-
-// archive writes an OCI image layout with one image for several architectures.
-func archive(out io.Writer, r release, images []image) error {
-	whole := image{blobs: map[digest.Digest][]byte{}}
-	index := v1.Index{Versioned: specs.Versioned{SchemaVersion: 2}, MediaType: v1.MediaTypeImageIndex, Annotations: r.about()}
-	var docker []loadable
-	for _, im := range images {
-		entry := loadable{Config: blobName(im.config.Digest), RepoTags: []string{r.name + ":" + r.version + "-" + im.manifest.Platform.Architecture}}
-		for _, l := range im.layers {
-			entry.Layers = append(entry.Layers, blobName(l.Digest))
-		}
-		docker = append(docker, entry)
-		index.Manifests = append(index.Manifests, im.manifest)
-		for sum, blob := range im.blobs {
-			whole.blobs[sum] = blob
-		}
+	if err != nil {
+		return nil, err
 	}
-	top, err := whole.addJSON(v1.MediaTypeImageIndex, index)
+	return mutate.Append(img, mutate.Addendum{Layer: layer, History: v1.History{Created: created, CreatedBy: "make image: keel " + r.version}})
+}
+
+// addFile writes a reproducible tar entry. A name with a trailing slash is a directory.
+func (r release) addFile(w *tar.Writer, path string, mode int64, data []byte) error {
+	if err := w.WriteHeader(&tar.Header{Name: path, Mode: mode, Size: int64(len(data)), ModTime: r.created}); err != nil {
+		return err
+	}
+	_, err := w.Write(data)
+	return err
+}
+
+// newIndex combines images, keyed by architecture, into a multi-platform image.
+func newIndex(r release, images map[string]v1.Image) v1.ImageIndex {
+	index := mutate.Annotations(empty.Index, r.annotations()).(v1.ImageIndex)
+	for _, arch := range slices.Sorted(maps.Keys(images)) {
+		index = mutate.AppendManifests(index, mutate.IndexAddendum{
+			Add: images[arch], Descriptor: v1.Descriptor{Platform: &v1.Platform{OS: "linux", Architecture: arch}},
+		})
+	}
+	return index
+}
+
+// push uploads the images with the credentials of docker login, and prints the reference.
+func push(out io.Writer, r release, images map[string]v1.Image) error {
+	tag, err := name.NewTag(r.name, name.WithDefaultTag(r.version))
 	if err != nil {
 		return err
 	}
-	top.Annotations = map[string]string{
-		v1.AnnotationRefName:       r.version,
-		"io.containerd.image.name": r.name + ":" + r.version,
+	if err := remote.WriteIndex(tag, newIndex(r, images), remote.WithAuthFromKeychain(authn.DefaultKeychain)); err != nil {
+		return fmt.Errorf("push %s: %w", tag.Name(), err)
 	}
-	files := map[string]file{}
-	put := func(name string, data []byte) {
-		files[name] = file{name: name, mode: 0o644, data: data, time: r.created}
-	}
-	for name, v := range map[string]any{
-		v1.ImageLayoutFile: v1.ImageLayout{Version: v1.ImageLayoutVersion},
-		v1.ImageIndexFile:  v1.Index{Versioned: specs.Versioned{SchemaVersion: 2}, MediaType: v1.MediaTypeImageIndex, Manifests: []v1.Descriptor{top}},
-		"manifest.json":    docker,
-	} {
-		data, err := json.Marshal(v)
-		if err != nil {
-			return err
-		}
-		put(name, data)
-	}
-	for sum, blob := range whole.blobs {
-		put(blobName(sum), blob)
-	}
-	return writeTar(tar.NewWriter(out), files)
+	_, err = fmt.Fprintln(out, tag.Name())
+	return err
 }
 
-// blobName returns the path of a blob in the layout.
-func blobName(sum digest.Digest) string {
-	return v1.ImageBlobsDir + "/" + sum.Algorithm().String() + "/" + sum.Encoded()
+// archive writes the images as a tarball of an OCI image layout.
+func archive(out io.Writer, r release, images map[string]v1.Image) error {
+	dir, err := os.MkdirTemp("", "keel-image")
+	if err != nil {
+		return err
+	}
+	defer func() { _ = os.RemoveAll(dir) }()
+	p, err := layout.Write(dir, empty.Index)
+	if err != nil {
+		return err
+	}
+	names := map[string]string{oci.AnnotationRefName: r.version, "io.containerd.image.name": r.name + ":" + r.version}
+	if err := p.AppendIndex(newIndex(r, images), layout.WithAnnotations(names)); err != nil {
+		return err
+	}
+	docker, err := dockerManifest(r, images)
+	if err != nil {
+		return err
+	}
+	w, files := tar.NewWriter(out), os.DirFS(dir)
+	err = fs.WalkDir(files, ".", func(path string, d fs.DirEntry, err error) error {
+		if err != nil || d.IsDir() {
+			return err
+		}
+		data, err := fs.ReadFile(files, path)
+		return errors.Join(err, r.addFile(w, path, 0o644, data))
+	})
+	return errors.Join(err, r.addFile(w, "manifest.json", 0o644, docker), w.Close())
+}
+
+// dockerManifest returns the manifest.json that Docker's classic image store reads. That
+// store has no multi-platform images, so each architecture gets its own tag.
+func dockerManifest(r release, images map[string]v1.Image) ([]byte, error) {
+	var list tarball.Manifest
+	for _, arch := range slices.Sorted(maps.Keys(images)) {
+		m, err := images[arch].Manifest()
+		if err != nil {
+			return nil, err
+		}
+		list = append(list, tarball.Descriptor{
+			Config:   "blobs/sha256/" + m.Config.Digest.Hex,
+			Layers:   []string{"blobs/sha256/" + m.Layers[0].Digest.Hex},
+			RepoTags: []string{r.name + ":" + r.version + "-" + arch},
+		})
+	}
+	return json.Marshal(list)
 }

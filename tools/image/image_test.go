@@ -4,7 +4,10 @@ import (
 	"archive/tar"
 	"bytes"
 	"fmt"
+	"io"
 	"io/fs"
+	"log"
+	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"strings"
@@ -12,6 +15,10 @@ import (
 	"time"
 
 	"github.com/google/go-cmp/cmp"
+	"github.com/google/go-containerregistry/pkg/name"
+	"github.com/google/go-containerregistry/pkg/registry"
+	"github.com/google/go-containerregistry/pkg/v1/remote"
+	"github.com/google/go-containerregistry/pkg/v1/validate"
 	v1 "github.com/opencontainers/image-spec/specs-go/v1"
 
 	"github.com/tlspu/keel/test/machine"
@@ -265,23 +272,27 @@ type full struct{}
 
 func (full) Write([]byte) (int, error) { return 0, fmt.Errorf("no space") }
 
-// Unpack, which the tests use, reports invalid images.
-func TestUnpack_refusesAnotherContent(t *testing.T) {
-	archive := newInputs(t).archive()
-	for old, other := range map[string]string{
-		`"User":"0:0"`:                 `"User":"1:1"`, // a blob that does not match its digest
-		`"imageLayoutVersion":"1.0.0"`: `"imageLayoutVersion":"2.0.0"`,
-		`"digest":"sha256:`:            `"digest":"sha512:`,
-	} {
-		changed := bytes.ReplaceAll(archive, []byte(old), []byte(other))
-		if bytes.Equal(changed, archive) {
-			t.Errorf("the archive has no %s", old)
+func TestRun_pushes(t *testing.T) {
+	server := httptest.NewServer(registry.New(registry.Logger(log.New(io.Discard, "", 0))))
+	defer server.Close()
+	repo := strings.TrimPrefix(server.URL, "http://") + "/keel"
+	for given, want := range map[string]string{repo: repo + ":v1.2.3", repo + ":dev": repo + ":dev"} {
+		if got := string(newInputs(t).archive("-push", "-name", given)); got != want+"\n" {
+			t.Errorf("pushed %q, want %s", got, want)
 		}
-		if _, err := machine.Unpack(bytes.NewReader(changed), "amd64", t.TempDir()); err == nil {
-			t.Errorf("with %s in place of %s it is unpacked", other, old)
+		ref, err := name.ParseReference(want)
+		if err != nil {
+			t.Fatal(err)
 		}
-	}
-	if _, err := machine.Unpack(bytes.NewReader(archive), "riscv64", t.TempDir()); err == nil {
-		t.Error("an image for riscv64 is unpacked, and there is none")
+		index, err := remote.Index(ref)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := validate.Index(index); err != nil {
+			t.Error(err)
+		}
+		if m, err := index.IndexManifest(); err != nil || len(m.Manifests) != 2 {
+			t.Errorf("index %+v, %v, want two platforms", m, err)
+		}
 	}
 }

@@ -1,7 +1,6 @@
-// Command image writes an archive with Keel as a container image to standard output: an
-// OCI image layout in a tar. make image runs it.
-//
-// The same input gives the same bytes. It needs neither a container engine nor uid 0.
+// Command image builds Keel's container image, and either pushes it or writes an OCI
+// archive to standard output. The build is reproducible and needs neither a container
+// engine nor root. make image and make push run it.
 package main
 
 import (
@@ -9,9 +8,10 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"slices"
 	"strings"
 	"time"
+
+	v1 "github.com/google/go-containerregistry/pkg/v1"
 )
 
 func main() {
@@ -26,9 +26,10 @@ func run(args []string, out io.Writer) error {
 	var r release
 	flags := flag.NewFlagSet("image", flag.ContinueOnError)
 	flags.StringVar(&r.name, "name", "docker.io/library/keel", "the image's name, with the registry")
-	flags.StringVar(&r.version, "version", "", "of Keel; also the image's tag")
-	flags.StringVar(&r.commit, "commit", "", "that Keel is built from")
-	seconds := flags.Int64("time", 0, "of the commit, in seconds since 1970")
+	flags.StringVar(&r.version, "version", "", "Keel's version, used as the tag")
+	flags.StringVar(&r.commit, "commit", "", "source commit")
+	seconds := flags.Int64("time", 0, "commit time in Unix seconds")
+	pushing := flags.Bool("push", false, "push the image instead of writing an archive; -name may include a tag")
 	flags.Usage = func() {
 		_, _ = fmt.Fprintln(flags.Output(), "usage: image -version V -commit C -time SECONDS ARCH=BINARY… >FILE")
 		flags.PrintDefaults()
@@ -37,38 +38,41 @@ func run(args []string, out io.Writer) error {
 		return err
 	}
 	r.created = time.Unix(*seconds, 0).UTC()
-	if err := r.check(); err != nil {
-		return err
-	}
-	var images []image
+	images := map[string]v1.Image{}
 	for _, arg := range flags.Args() {
 		arch, binary, ok := strings.Cut(arg, "=")
 		if !ok {
 			return fmt.Errorf("argument %q: want ARCH=BINARY, as in amd64=bin/keel", arg)
 		}
-		if slices.ContainsFunc(images, func(im image) bool { return im.manifest.Platform.Architecture == arch }) {
+		if images[arch] != nil {
 			return fmt.Errorf("argument %q: there is a binary for %s already", arg, arch)
 		}
 		im, err := load(r, arch, binary)
 		if err != nil {
 			return err
 		}
-		images = append(images, im)
+		images[arch] = im
 	}
 	if len(images) == 0 {
 		return fmt.Errorf("there is no binary to put into an image: want ARCH=BINARY, as in amd64=bin/keel")
+	}
+	if *pushing {
+		return push(out, r, images)
+	}
+	if err := r.check(); err != nil {
+		return err
 	}
 	return archive(out, r, images)
 }
 
 // load returns the image for one architecture.
-func load(r release, arch, binary string) (image, error) {
+func load(r release, arch, binary string) (v1.Image, error) {
 	keel, err := os.ReadFile(binary)
 	if err != nil {
-		return image{}, err
+		return nil, err
 	}
 	if err := static(keel, arch); err != nil {
-		return image{}, fmt.Errorf("%s: %w", binary, err)
+		return nil, fmt.Errorf("%s: %w", binary, err)
 	}
 	return newImage(r, arch, keel)
 }

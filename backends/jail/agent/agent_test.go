@@ -126,7 +126,7 @@ func TestOpen_refuses(t *testing.T) {
 		{func(c *settings) { c.StateDir = dir + "/run/file" }, "is a regular file"},
 		{func(c *settings) { c.StateDir = "" }, "state-dir: name a directory"},
 		{func(c *settings) { c.Driver = "docker" }, `unknown jail driver "docker": use freebsd or memory`},
-		{func(c *settings) { c.MetricsAddr = "x" }, `metrics-addr "x": is not a usable unicast address: choose one in a private network`},
+		{func(c *settings) { c.MetricsAddr = "x" }, `metrics-addr "x": invalid address`},
 	} {
 		s.fails(func(c *settings) {
 			elsewhere(c)

@@ -226,7 +226,11 @@ func TestOpenAPI(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if diff := cmp.Diff(text, page(t, openAPIFile)); diff != "" {
+	file, err := os.ReadFile("../../../" + openAPIFile)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if diff := cmp.Diff(text, string(file)); diff != "" {
 		t.Errorf("run go test ./backends/jail/agent -update (-made +file):\n%s", diff)
 	}
 }

@@ -245,7 +245,7 @@ func TestElection_pausedProcess(t *testing.T) {
 	for _, later := range []time.Time{now.Add(renewTime), now.Round(0).Add(renewTime)} {
 		e.now = func() time.Time { return later }
 		if _, _, err := e.guard(t.Context()); !errors.Is(err, errNotLeading) {
-			t.Errorf("a write after a backoff: %v", err)
+			t.Errorf("a write after a pause: %v", err)
 		}
 	}
 }

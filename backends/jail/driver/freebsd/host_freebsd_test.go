@@ -287,7 +287,7 @@ func TestHost_service(t *testing.T) {
 	must(keel, "apply", "-f", document, "--wait")
 	command, first := process(), agent()
 	must(killPath, "-KILL", first)
-	becomes(t, "another agent is listening on it", func() bool { return agent() != first && answers() })
+	becomes(t, "another agent responds", func() bool { return agent() != first && answers() })
 	if now := process(); now != command {
 		t.Errorf("after a crash of the agent the jail runs %s, not %s", now, command)
 	}

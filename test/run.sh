@@ -1,0 +1,26 @@
+#!/bin/sh
+# Runs all tests of both modules through gotestsum. With CI=true, a skipped test or a
+# missing race detector is a failure.
+set -eu
+
+race=
+if printf '#include <stdlib.h>\nint main(void) { return 0; }\n' | $(go env CC) -x c -o /dev/null - 2>/dev/null; then
+	race=-race
+	export CGO_ENABLED=1
+else
+	echo 'The race detector needs a C compiler: apt-get install gcc libc6-dev' >&2
+	[ "${CI:-}" != true ] || exit 1
+fi
+
+events=$(mktemp)
+trap 'rm -f "$events"' EXIT
+
+# Results are printed in this order. core comes first because it compiles in seconds. The
+# end-to-end tests come next because they take longest, and mostly wait.
+echo 'Running tests. The first run also compiles the Kubernetes libraries, which takes minutes.'
+gotestsum --format-hide-empty-pkg --jsonfile "$events" -- $race -p 3 -timeout 40m ./core/... ./test/... work
+
+if [ "${CI:-}" = true ] && grep -q '"Action":"skip".*"Test":' "$events"; then
+	echo 'Skipped tests are not allowed with CI=true.' >&2
+	exit 1
+fi
