@@ -24,16 +24,16 @@ func domain() kind {
 		case !ok || strings.TrimSpace(s) == "":
 			return "must be a domain name"
 		case !IsDomain(s):
-			return fmt.Sprintf("domain %q is invalid", shown(s))
+			return fmt.Sprintf("domain %q is invalid", redactURL(s))
 		}
 		return quoted(v)
 	}
-	k.form = lower
+	k.normalize = lower
 	return k
 }
 
-// shown returns a value for an error, unless it may be a URL with a password.
-func shown(s string) string {
+// redactURL returns a value for an error, unless it may be a URL with a password.
+func redactURL(s string) string {
 	if strings.ContainsAny(s, "@") || strings.Contains(s, "//") {
 		return "…"
 	}
@@ -70,7 +70,7 @@ func notLabel(r rune) bool {
 // address returns the kind of an IPv4 or IPv6 address, which may have a zone.
 func address() kind {
 	ip := schema{"anyOf": []schema{{"format": "ipv4"}, {"format": "ipv6"}, {"pattern": "^[0-9A-Fa-f:.]+%[^\\s/%]+$"}}, "type": "string"}
-	return kind{schema: ip, form: canonical, check: func(v *document.Value) string {
+	return kind{schema: ip, normalize: canonical, check: func(v *document.Value) string {
 		s, ok := scalar(v).(string)
 		if _, err := ParseAddress(s); ok && err == nil {
 			return ""
@@ -83,7 +83,7 @@ func address() kind {
 		case v.IsNull():
 			s = "nothing"
 		default:
-			s = document.Printable(shown(v.Text))
+			s = document.Printable(redactURL(v.Text))
 		}
 		return s + " is not an address"
 	}}
@@ -105,7 +105,7 @@ func ParseAddress(s string) (netip.Addr, error) {
 
 // local returns the kind of an address of a database server. A name is refused: Debian
 // knows localhost as 127.0.0.1 only, so it reaches one of two families.
-func literal() kind {
+func literalAddress() kind {
 	k := address()
 	check := k.check
 	k.check = func(v *document.Value) string {
@@ -127,7 +127,7 @@ func addressIn(family string) kind {
 		a, err := netip.ParseAddr(s)
 		return err == nil && a.Zone() == "" && familyOf(a) == family
 	})
-	k.form = canonical
+	k.normalize = canonical
 	return k
 }
 
@@ -146,7 +146,7 @@ func interfaceIn(family string) kind {
 		return err == nil && familyOf(a) == family &&
 			(a.Is4() || !a.IsLinkLocalUnicast() && !a.IsLoopback() && !a.IsMulticast() && !a.IsUnspecified())
 	})
-	k.form = canonical
+	k.normalize = canonical
 	return k
 }
 
@@ -156,7 +156,7 @@ func prefix() kind {
 		p, err := netip.ParsePrefix(s)
 		return err == nil && p.Masked() == p && p.Bits() > 0
 	})
-	k.form = canonical
+	k.normalize = canonical
 	return k
 }
 
@@ -178,7 +178,7 @@ func canonical(s string) string {
 func endpoint() kind {
 	k := text(schema{"type": "string", "pattern": "^(?:\\[[0-9A-Fa-f:.]+\\]|[^\\[\\]:/@\\s]+):[0-9]{1,5}$"},
 		"must be host:port or [address]:port", func(s string) bool { _, _, ok := splitEndpoint(s); return ok })
-	k.form = func(s string) string {
+	k.normalize = func(s string) string {
 		host, port, ok := splitEndpoint(strings.TrimSpace(s))
 		if !ok {
 			return lower(s)
@@ -204,17 +204,17 @@ func splitEndpoint(s string) (host, port string, ok bool) {
 	return host, port, err != nil && IsDomain(host)
 }
 
-// link returns the kind of an https URL. No message repeats it: it may be a credential.
-func link(expression, must string) kind {
-	k := matching(expression, must)
+// httpsURL returns the kind of an https URL. No message repeats it: it may be a credential.
+func httpsURL(expression, msg string) kind {
+	k := matching(expression, msg)
 	check := k.check
 	k.check = func(v *document.Value) string {
 		u, err := url.Parse(v.Text)
 		if err != nil || check(v) != "" || u.User != nil || u.Hostname() == "" {
-			return must
+			return msg
 		}
 		_, err = strconv.ParseUint(cmp.Or(u.Port(), "443"), 10, 16)
-		return unless(err == nil, must)
+		return unless(err == nil, msg)
 	}
 	return k
 }

@@ -9,7 +9,7 @@ import (
 
 // conflicts checks the rules between fields. A value that is wrong by itself is reported
 // already, and these rules pass over it.
-func (c *checker) conflicts() {
+func (c *validator) conflicts() {
 	c.interfaces()
 	c.wireguard()
 	c.secrets()
@@ -20,7 +20,7 @@ func (c *checker) conflicts() {
 }
 
 // conflict adds a problem at a path. A missing value has the position of what is above it.
-func (c *checker) conflict(path document.Path, format string, args ...any) {
+func (c *validator) conflict(path document.Path, format string, args ...any) {
 	at := c.spec.root
 	for _, name := range path {
 		next := at.Get(name)
@@ -33,7 +33,7 @@ func (c *checker) conflict(path document.Path, format string, args ...any) {
 }
 
 // text returns the text of the scalar at a path, or "".
-func (c *checker) text(path ...string) string { return textOf(c.spec.Get(path...)) }
+func (c *validator) text(path ...string) string { return textOf(c.spec.Get(path...)) }
 
 func textOf(v *document.Value) string {
 	if v == nil || v.Kind != document.Scalar {
@@ -42,10 +42,10 @@ func textOf(v *document.Value) string {
 	return v.Text
 }
 
-func (c *checker) has(path ...string) bool { return !null(c.spec.Get(path...)) }
+func (c *validator) has(path ...string) bool { return !null(c.spec.Get(path...)) }
 
 // names returns the keys of the mapping at a path.
-func (c *checker) names(path ...string) (names []string) {
+func (c *validator) names(path ...string) (names []string) {
 	if v := c.spec.Get(path...); v != nil {
 		for _, e := range v.Entries {
 			names = append(names, e.Key.Text)
@@ -54,7 +54,7 @@ func (c *checker) names(path ...string) (names []string) {
 	return names
 }
 
-func (c *checker) interfaces() {
+func (c *validator) interfaces() {
 	for _, name := range c.names("network", "interfaces") {
 		for _, family := range []string{"ipv6", "ipv4"} {
 			at := document.Path{"network", "interfaces", name, family}
@@ -68,7 +68,7 @@ func (c *checker) interfaces() {
 	}
 }
 
-func (c *checker) secrets() {
+func (c *validator) secrets() {
 	known := []string{"root_password", "db_password", "app_password"}
 	for _, name := range c.names("secrets") {
 		at := document.Path{"secrets", name}
@@ -81,7 +81,7 @@ func (c *checker) secrets() {
 	}
 }
 
-func (c *checker) database() {
+func (c *validator) database() {
 	at := document.Path{"database", "server", "replication"}
 	if c.text("database", "server", "role") == "replica" && !c.has(at.Key("primary")...) && !c.has("appliance", "vip") {
 		c.conflict(at.Key("primary"), "required when role is replica")
@@ -90,13 +90,13 @@ func (c *checker) database() {
 		return
 	}
 	for _, origin := range c.spec.Get(at.Key("allowed_from")...).Items {
-		if wrong := grant(origin.Text); wrong != "" {
-			c.fail(at.Key("allowed_from"), origin, "%s", wrong)
+		if msg := checkMariaDBOrigin(origin.Text); msg != "" {
+			c.fail(at.Key("allowed_from"), origin, "%s", msg)
 		}
 	}
 }
 
-func (c *checker) monitor() {
+func (c *validator) monitor() {
 	disk := document.Path{"monitor", "checks", "disk"}
 	levels := map[string]float64{"warn": 80, "critical": 90}
 	for name := range levels {
@@ -134,7 +134,7 @@ func (c *checker) monitor() {
 }
 
 // appliance checks what the manifests of appliances require, apart from the manifests.
-func (c *checker) appliance() {
+func (c *validator) appliance() {
 	advanced := c.text("installation", "mode") == "cloud_advanced"
 	if len(c.names("overlays")) > 0 && !c.has("appliance") {
 		c.conflict(document.Path{"overlays"}, "appliance is required: its name says which overlays exist")
@@ -147,7 +147,7 @@ func (c *checker) appliance() {
 	}
 }
 
-func (c *checker) cloud() {
+func (c *validator) cloud() {
 	if key := c.spec.Get("cloud", "api_key"); !null(key) && key.Kind == document.Mapping && !c.has("cloud", "set") {
 		c.conflict(document.Path{"cloud", "set"}, "required when api_key is not skip")
 	}

@@ -16,34 +16,34 @@ type kind struct {
 	schema schema
 	// check returns what is wrong with a value that is not null, or "".
 	check func(v *document.Value) string
-	// form returns the form for comparison; nil: trimmed text.
-	form func(string) string
+	// normalize returns the form for comparison; nil: trimmed text.
+	normalize func(string) string
 
 	// item is the kind of the items of a list, which has at least one of them if some is
 	// set. The order matters, except in a set.
-	item      *kind
-	some, set bool
+	item          *kind
+	nonEmpty, set bool
 	// records is set for a list of mappings. Its rows are below "*". Each mapping is known
 	// by the value of the key by; without one the list is a single value.
 	records bool
-	by      string
+	key     string
 
 	// required is the problem of a mapping without this key, or "".
 	required string
 	// name is the kind of the names for which "*" stands in the path.
 	name *kind
-	// preset is the value if the mapping does not declare this key. If given is set, a
+	// defaultValue is the value if the mapping does not declare this key. If given is set, a
 	// key and its value, the mapping must have it.
-	preset any
-	given  []string
-	// was is the deprecated name of the key, or "".
-	was string
-	// refers is set for a value that may be a reference to a file with a secret.
-	refers bool
+	defaultValue any
+	defaultIf    []string
+	// deprecatedName is the deprecated name of the key, or "".
+	deprecatedName string
+	// secretRef is set for a value that may be a reference to a file with a secret.
+	secretRef bool
 }
 
-// spelled returns the kind of a text with several spellings. form returns one of them.
-func spelled(form func(string) string, k kind) kind { k.form = form; return k }
+// normalizedBy returns the kind of a text with several spellings. form returns one of them.
+func normalizedBy(form func(string) string, k kind) kind { k.normalize = form; return k }
 
 // zone returns one name of a time zone: those in Etc that have a short name are the same.
 func zone(s string) string { return strings.TrimPrefix(strings.TrimSpace(s), "Etc/") }
@@ -58,9 +58,12 @@ func locale(s string) string {
 
 func required(k kind) kind { k.required = "is missing"; return k }
 
-func preset(value any, k kind, given ...string) kind { k.preset, k.given = value, given; return k }
+func withDefault(value any, k kind, given ...string) kind {
+	k.defaultValue, k.defaultIf = value, given
+	return k
+}
 
-func renamed(was string, k kind) kind { k.was = was; return k }
+func renamed(was string, k kind) kind { k.deprecatedName = was; return k }
 
 func named(name, k kind) kind { k.name = &name; return k }
 
@@ -71,11 +74,11 @@ func listOf(item kind) kind { return kind{item: &item} }
 // setOf returns the kind of a list whose order does not matter.
 func setOf(item kind) kind { return kind{item: &item, set: true} }
 
-// some returns the kind of a list with at least one item.
-func some(k kind) kind { k.some = true; return k }
+// nonEmpty returns the kind of a list with at least one item.
+func nonEmpty(k kind) kind { k.nonEmpty = true; return k }
 
 // records returns the kind of a list of mappings, each known by the value of a key.
-func records(by string) kind { return kind{records: true, by: by} }
+func records(by string) kind { return kind{records: true, key: by} }
 
 // section returns the kind of a mapping with its own rows.
 func section() kind { return kind{} }
@@ -84,63 +87,63 @@ func anything() kind {
 	return kind{schema: schema{}, check: func(*document.Value) string { return "" }}
 }
 
-// plain returns the kind of a single value, whatever its type.
-func plain() kind {
+// anyScalar returns the kind of a single value, whatever its type.
+func anyScalar() kind {
 	return kind{schema: schema{"not": schema{"type": []string{"object", "array"}}}, check: func(v *document.Value) string {
 		return unless(v.Kind == document.Scalar && !v.IsNull(), "must be a single value")
 	}}
 }
 
 func version() kind {
-	must := fmt.Sprintf("must be %d", Version)
-	return kind{required: must, schema: schema{"const": Version}, check: func(v *document.Value) string {
-		return unless(scalar(v) == int64(Version), must)
+	msg := fmt.Sprintf("must be %d", Version)
+	return kind{required: msg, schema: schema{"const": Version}, check: func(v *document.Value) string {
+		return unless(scalar(v) == int64(Version), msg)
 	}}
 }
 
 func boolean() kind {
 	return kind{schema: schema{"type": "boolean"}, check: func(v *document.Value) string {
 		_, ok := scalar(v).(bool)
-		return unless(ok, "must be true or false"+truth(v, "; %s is a text"))
+		return unless(ok, "must be true or false"+yamlBoolHint(v, "; %s is a text"))
 	}}
 }
 
-// whole returns the kind of a whole number.
-func whole(low, high int64) kind {
+// integer returns the kind of a whole number.
+func integer(low, high int64) kind {
 	return kind{schema: schema{"type": "integer", "minimum": low, "maximum": high}, check: func(v *document.Value) string {
 		n, ok := scalar(v).(int64)
 		return unless(ok && low <= n && n <= high, fmt.Sprintf("must be a whole number from %d to %d", low, high))
 	}}
 }
 
-// above0 returns the kind of a number above 0 and below a limit, which may be 0 for none.
-func above0(below float64) kind {
-	must, limits := "must be a number above 0", schema{"type": "number", "exclusiveMinimum": 0}
-	if below > 0 {
-		must += fmt.Sprintf(" and below %v", below)
-		limits["exclusiveMaximum"] = below
+// positiveNumber returns the kind of a number above 0 and below a limit, which may be 0 for none.
+func positiveNumber(children float64) kind {
+	msg, limits := "must be a number above 0", schema{"type": "number", "exclusiveMinimum": 0}
+	if children > 0 {
+		msg += fmt.Sprintf(" and below %v", children)
+		limits["exclusiveMaximum"] = children
 	}
 	return kind{schema: limits, check: func(v *document.Value) string {
 		n, ok := number(v)
-		return unless(ok && n > 0 && (below == 0 || n < below), must)
+		return unless(ok && n > 0 && (children == 0 || n < children), msg)
 	}}
 }
 
-// word returns the kind of a value that is one of several words.
-func word(words ...string) kind {
+// enum returns the kind of a value that is one of several words.
+func enum(words ...string) kind {
 	last := len(words) - 1
-	must := "must be " + strings.Join(words[:last], ", ") + " or " + words[last]
+	msg := "must be " + strings.Join(words[:last], ", ") + " or " + words[last]
 	return kind{schema: schema{"enum": words}, check: func(v *document.Value) string {
 		s, ok := scalar(v).(string)
-		return unless(ok && slices.Contains(words, s), must+truth(v, "; some YAML readers take %s for a truth value"))
+		return unless(ok && slices.Contains(words, s), msg+yamlBoolHint(v, "; some YAML readers take %s for a truth value"))
 	}}
 }
 
 // matching returns the kind of a text that matches a whole regular expression.
-func matching(expression, must string) kind {
+func matching(expression, msg string) kind {
 	expression = "^(?:" + expression + ")$"
 	compiled := sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(expression) })
-	return text(schema{"type": "string", "pattern": expression}, must, func(s string) bool { return compiled().MatchString(s) })
+	return text(schema{"type": "string", "pattern": expression}, msg, func(s string) bool { return compiled().MatchString(s) })
 }
 
 // sshKey returns the kind of a public key. Its options matter, its comment does not. The
@@ -154,7 +157,7 @@ func sshKey() kind {
 	)
 	k := matching(line, `must be one line such as ssh-ed25519 AAAA… name; it may begin with options such as from="…", but not with command= or environment=`)
 	parts := sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile("^" + line + "$") })
-	k.form = func(s string) string {
+	k.normalize = func(s string) string {
 		s = strings.TrimSpace(s)
 		if found := parts().FindStringSubmatch(s); found != nil {
 			return strings.TrimSpace(strings.Join(found[1:], " "))
@@ -166,28 +169,28 @@ func sshKey() kind {
 
 // text returns the kind of a text for which ok returns true. The message does not repeat
 // the value, which may be a secret in the wrong place.
-func text(s schema, must string, ok func(string) bool) kind {
+func text(s schema, msg string, ok func(string) bool) kind {
 	return kind{schema: s, check: func(v *document.Value) string {
 		switch {
 		case v.Kind != document.Scalar || !ok(v.Text):
-			return must + truth(v, "; some YAML readers take %s for a truth value")
+			return msg + yamlBoolHint(v, "; some YAML readers take %s for a truth value")
 		case v.IsString():
 			return ""
 		}
-		return "must be in double quotes" + truth(v, ": some YAML readers take a plain %s for a truth value")
+		return "must be in double quotes" + yamlBoolHint(v, ": some YAML readers take a plain %s for a truth value")
 	}}
 }
 
 // skipOr returns the kind of a value that may also be the word skip.
-func skipOr(k kind, must string) kind {
-	k = either(matching("[Ss][Kk][Ii][Pp]", must), k)
-	k.form = lower
+func skipOr(k kind, msg string) kind {
+	k = either(matching("[Ss][Kk][Ii][Pp]", msg), k)
+	k.normalize = lower
 	return k
 }
 
 // either returns the kind of a value that may have one of two kinds.
 func either(k, other kind) kind {
-	return kind{refers: other.refers, schema: schema{"anyOf": []schema{k.schema, other.schema}}, check: func(v *document.Value) string {
+	return kind{secretRef: other.secretRef, schema: schema{"anyOf": []schema{k.schema, other.schema}}, check: func(v *document.Value) string {
 		if other.check(v) == "" {
 			return ""
 		}
@@ -198,19 +201,19 @@ func either(k, other kind) kind {
 // secret returns the kind of a reference to a secret: a mapping with only the key file or,
 // if generate is set, only the key generate.
 func secret(file kind, generate bool) kind {
-	keys, must := schema{"file": file.schema}, "must have only the key file"
+	keys, msg := schema{"file": file.schema}, "must have only the key file"
 	if generate {
-		keys["generate"], must = schema{"const": true}, "exactly one of file, generate is required"
+		keys["generate"], msg = schema{"const": true}, "exactly one of file, generate is required"
 	}
 	return kind{
-		refers: true,
-		schema: schema{"type": "object", "properties": keys, "additionalProperties": false, "minProperties": 1, "maxProperties": 1},
+		secretRef: true,
+		schema:    schema{"type": "object", "properties": keys, "additionalProperties": false, "minProperties": 1, "maxProperties": 1},
 		check: func(v *document.Value) string {
 			switch {
 			case v.Kind != document.Mapping:
 				return "must be a mapping: the secret itself does not belong here"
 			case len(v.Entries) != 1 || keys[v.Entries[0].Key.Text] == nil:
-				return must
+				return msg
 			case v.Entries[0].Key.Text == "generate":
 				return unless(scalar(v.Entries[0].Value) == true, "generate must be true")
 			}
@@ -221,9 +224,9 @@ func secret(file kind, generate bool) kind {
 
 // comparable returns the form of a value, or of each item of a list.
 func (k kind) comparable(value any) any {
-	form := k.form
+	form := k.normalize
 	if k.item != nil {
-		form = k.item.form
+		form = k.item.normalize
 	}
 	if form == nil {
 		form = strings.TrimSpace
@@ -249,16 +252,16 @@ func (k kind) comparable(value any) any {
 	return value
 }
 
-func unless(ok bool, wrong string) string {
+func unless(ok bool, msg string) string {
 	if ok {
 		return ""
 	}
-	return wrong
+	return msg
 }
 
-// truth formats a plain yes, no, on or off, which is a text in YAML 1.2 and a truth value
+// yamlBoolHint formats a plain yes, no, on or off, which is a text in YAML 1.2 and a truth value
 // in YAML 1.1. It returns "" for other values.
-func truth(v *document.Value, format string) string {
+func yamlBoolHint(v *document.Value, format string) string {
 	if v.Kind != document.Scalar || v.Tag != "!!str" || v.IsString() {
 		return ""
 	}

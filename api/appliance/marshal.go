@@ -11,7 +11,7 @@ import (
 // Marshal returns a document that declares these leaves, the reverse of [Spec.Leaves].
 // Its sections are in canonical order, the keys below in that of the leaves. Call Read and
 // Validate to find out whether it is valid.
-func Marshal(leaves []Leaf) ([]byte, error) {
+func Marshal(entries []Entry) ([]byte, error) {
 	top, fields := &yaml.Node{Kind: yaml.MappingNode}, tree()
 	for _, name := range fields.names {
 		if name == "version" {
@@ -19,11 +19,11 @@ func Marshal(leaves []Leaf) ([]byte, error) {
 				return nil, err
 			}
 		}
-		for _, leaf := range leaves {
-			if leaf.Path[0] != name {
+		for _, entry := range entries {
+			if entry.Path[0] != name {
 				continue
 			}
-			if err := put(top, fields, leaf.Path, leaf.Value); err != nil {
+			if err := put(top, fields, entry.Path, entry.Value); err != nil {
 				return nil, err
 			}
 		}
@@ -44,24 +44,24 @@ func escapeBreaks(n *yaml.Node) {
 	if strings.ContainsAny(n.Value, "\u2028\u2029") {
 		n.Style = yaml.DoubleQuotedStyle
 	}
-	for _, below := range n.Content {
-		escapeBreaks(below)
+	for _, children := range n.Content {
+		escapeBreaks(children)
 	}
 }
 
 // put adds a value at a path below the mapping or the list of mappings at.
 func put(at *yaml.Node, n *node, path []string, value any) error {
-	below := child(at, n, path[0])
+	children := child(at, n, path[0])
 	if len(path) > 1 {
-		if below.Kind == 0 {
-			below.Kind = yaml.MappingNode
-			if next := n.get(path[0]); next != nil && next.is.records {
-				below.Kind = yaml.SequenceNode
+		if children.Kind == 0 {
+			children.Kind = yaml.MappingNode
+			if next := n.get(path[0]); next != nil && next.kind.records {
+				children.Kind = yaml.SequenceNode
 			}
 		}
-		return put(below, n.get(path[0]), path[1:], value)
+		return put(children, n.get(path[0]), path[1:], value)
 	}
-	return below.Encode(value)
+	return children.Encode(value)
 }
 
 // child returns the value of a key in a mapping, or the mapping with that name in a list.
@@ -71,7 +71,7 @@ func child(at *yaml.Node, n *node, name string) *yaml.Node {
 		i := slices.IndexFunc(at.Content, func(item *yaml.Node) bool { return item.Content[1].Value == name })
 		if i < 0 {
 			item := &yaml.Node{Kind: yaml.MappingNode}
-			_ = child(item, nil, n.is.by).Encode(name) // a string can be encoded
+			_ = child(item, nil, n.kind.key).Encode(name) // a string can be encoded
 			at.Content, i = append(at.Content, item), len(at.Content)
 		}
 		return at.Content[i]

@@ -18,7 +18,7 @@ func origin() kind {
 			_, noPrefix := netip.ParsePrefix(s)
 			return noAddress == nil || noPrefix == nil || isPattern(s) || IsDomain(s) && !isLocalhost(s)
 		})
-	k.form = hosts
+	k.normalize = normalizeOrigin
 	return k
 }
 
@@ -26,9 +26,9 @@ func isPattern(s string) bool {
 	return strings.ContainsAny(s, "%_") && strings.Trim(s, originCharacters) == ""
 }
 
-// hosts returns the form of an origin. A network, MariaDB's pattern for it, and the only
+// normalizeOrigin returns the form of an origin. A network, MariaDB's pattern for it, and the only
 // address in it are the same. Names are never resolved.
-func hosts(s string) string {
+func normalizeOrigin(s string) string {
 	p, err := netip.ParsePrefix(strings.TrimSpace(s))
 	if err != nil {
 		p = patternPrefix(strings.TrimSpace(s))
@@ -66,10 +66,10 @@ func patternPrefix(s string) netip.Prefix {
 	return netip.PrefixFrom(a, 16*n)
 }
 
-// grant returns why a grant of MariaDB cannot hold exactly this origin, or "". The server
+// checkMariaDBOrigin returns why a grant of MariaDB cannot hold exactly this origin, or "". The server
 // compares the text of an address with a pattern, so a network must end at a group, and
 // each address in it must begin with the same text.
-func grant(s string) string {
+func checkMariaDBOrigin(s string) string {
 	if isPattern(s) && strings.Contains(s, "::") {
 		return "MariaDB matches the text of an address: write all groups of the pattern, without ::"
 	}

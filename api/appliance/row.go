@@ -10,13 +10,13 @@ import (
 // A row of the table.
 type row struct {
 	path    document.Path
-	is      kind
+	kind    kind
 	reasons []reason
 }
 
 // field returns a row. The path has dots between its keys.
-func field(path string, is kind, reasons ...reason) row {
-	return row{strings.Split(path, "."), is, reasons}
+func field(path string, k kind, reasons ...reason) row {
+	return row{strings.Split(path, "."), k, reasons}
 }
 
 // A reason says why a field is not compared.
@@ -25,19 +25,19 @@ type reason struct {
 	why func(*Spec) string
 	// withheld removes the values from all output.
 	withheld bool
-	// single shows everything below a mapping as one line.
-	single bool
+	// collapsed shows everything below a mapping as one line.
+	collapsed bool
 }
 
 func because(text string) reason { return reason{why: func(*Spec) string { return text }} }
 
 func (r reason) withhold() reason { r.withheld = true; return r }
 
-func (r reason) whole() reason { r.single = true; return r }
+func (r reason) collapse() reason { r.collapsed = true; return r }
 
 // ifReference is the reason for a value that may be a reference to a secret.
 func ifReference(path ...string) reason {
-	return reason{single: true, why: func(s *Spec) string {
+	return reason{collapsed: true, why: func(s *Spec) string {
 		if v := s.Get(path...); v != nil && v.Kind == document.Mapping {
 			return "secret reference"
 		}
@@ -90,13 +90,13 @@ type Field struct {
 	Reason string
 	// Withhold removes the values from all output.
 	Withhold bool
-	is       kind
+	kind     kind
 }
 
 // Field returns the row of the table for a path. The reason may depend on the document.
 func (s *Spec) Field(path []string) Field {
 	r := s.fields.find(path)
-	f := Field{Path: r.path.String(), is: r.is}
+	f := Field{Path: r.path.String(), kind: r.kind}
 	for _, reason := range r.reasons {
 		if why := reason.why(s); why != "" {
 			f.Reason = why
@@ -109,13 +109,13 @@ func (s *Spec) Field(path []string) Field {
 // Comparable returns a value in the form in which two values are equal if they mean the
 // same: names in lower case, addresses in canonical form, sets sorted. An empty list
 // means nothing.
-func (f Field) Comparable(value any) any { return f.is.comparable(value) }
+func (f Field) Comparable(value any) any { return f.kind.comparable(value) }
 
 // A node is a key of the document with the keys below it.
 type node struct {
 	row
-	names []string // in canonical order
-	below map[string]*node
+	names    []string // in canonical order
+	children map[string]*node
 }
 
 // tree returns the structure of a document.
@@ -124,13 +124,13 @@ func tree() *node {
 	for _, r := range table() {
 		at := top
 		for i, name := range r.path {
-			next := at.below[name]
+			next := at.children[name]
 			if next == nil {
 				next = &node{row: row{path: r.path[:i+1]}}
-				if at.below == nil {
-					at.below = map[string]*node{}
+				if at.children == nil {
+					at.children = map[string]*node{}
 				}
-				at.names, at.below[name] = append(at.names, name), next
+				at.names, at.children[name] = append(at.names, name), next
 			}
 			at = next
 		}
@@ -144,10 +144,10 @@ func (n *node) get(name string) *node {
 	if n == nil {
 		return nil
 	}
-	if next := n.below[name]; next != nil {
+	if next := n.children[name]; next != nil {
 		return next
 	}
-	return n.below["*"]
+	return n.children["*"]
 }
 
 // find returns the longest row for a path, or the first that shows everything below it as
@@ -155,7 +155,7 @@ func (n *node) get(name string) *node {
 func (n *node) find(path []string) row {
 	for _, name := range path {
 		next := n.get(name)
-		if next == nil || n.whole() {
+		if next == nil || n.collapsed() {
 			break
 		}
 		n = next
@@ -163,6 +163,6 @@ func (n *node) find(path []string) row {
 	return n.row
 }
 
-func (r row) whole() bool {
-	return slices.ContainsFunc(r.reasons, func(why reason) bool { return why.single })
+func (r row) collapsed() bool {
+	return slices.ContainsFunc(r.reasons, func(why reason) bool { return why.collapsed })
 }

@@ -58,8 +58,8 @@ database.client.replicas [host ::2 port 1 host ::3]`},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			got := ""
-			for _, leaf := range specOf(t, tt.text).Leaves() {
-				got += fmt.Sprintf("\n%s %v", strings.Join(leaf.Path, "."), leaf.Value)
+			for _, entry := range specOf(t, tt.text).Entries() {
+				got += fmt.Sprintf("\n%s %v", strings.Join(entry.Path, "."), entry.Value)
 			}
 			if diff := cmp.Diff(tt.want, got); diff != "" {
 				t.Errorf("-want +got:\n%s", diff)
@@ -175,7 +175,7 @@ func TestTable_isTested(t *testing.T) {
 			}
 		}
 		for _, item := range v.Items {
-			if n.is.records {
+			if n.kind.records {
 				walk(n.get("*"), item)
 			}
 		}
@@ -202,8 +202,8 @@ func TestMarshal(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		leaves := slices.DeleteFunc(spec.Leaves(), func(l Leaf) bool { return l.Value == nil || l.Path[len(l.Path)-1] == "replicas" })
-		made, err := Marshal(leaves)
+		entries := slices.DeleteFunc(spec.Entries(), func(l Entry) bool { return l.Value == nil || l.Path[len(l.Path)-1] == "replicas" })
+		made, err := Marshal(entries)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -211,17 +211,17 @@ func TestMarshal(t *testing.T) {
 		if err != nil {
 			t.Fatalf("%v\n%s", err, made)
 		}
-		got := again.Leaves()
-		for _, want := range leaves {
-			if !slices.ContainsFunc(got, func(l Leaf) bool { return cmp.Equal(l, want) }) {
+		got := again.Entries()
+		for _, want := range entries {
+			if !slices.ContainsFunc(got, func(l Entry) bool { return cmp.Equal(l, want) }) {
 				t.Errorf("%v is not in\n%s", want, made)
 			}
 		}
-		if len(got) != len(leaves) {
-			t.Errorf("%d leaves became %d:\n%s", len(leaves), len(got), made)
+		if len(got) != len(entries) {
+			t.Errorf("%d leaves became %d:\n%s", len(entries), len(got), made)
 		}
 	}
-	made, err := Marshal([]Leaf{
+	made, err := Marshal([]Entry{
 		{[]string{"security", "alerts"}, "no"}, {[]string{"network", "overlay", "wireguard", "peers", key, "allowed_ips"}, []string{"fd00::2/128"}},
 		{[]string{"instance", "hostname"}, "blog"}, {[]string{"network", "interfaces", "7", "ipv4", "method"}, "dhcp"},
 	})

@@ -19,33 +19,33 @@ func JSONSchema() ([]byte, error) {
 }
 
 func (n *node) schema() schema {
-	switch is := n.is; {
-	case is.records:
+	switch k := n.kind; {
+	case k.records:
 		return schema{"type": "array", "items": n.get("*").schema()}
-	case is.item != nil && is.some:
-		return schema{"type": "array", "items": is.item.schema, "minItems": 1}
-	case is.item != nil:
-		return schema{"type": "array", "items": is.item.schema}
-	case is.check != nil:
-		return maps.Clone(is.schema)
+	case k.item != nil && k.nonEmpty:
+		return schema{"type": "array", "items": k.item.schema, "minItems": 1}
+	case k.item != nil:
+		return schema{"type": "array", "items": k.item.schema}
+	case k.check != nil:
+		return maps.Clone(k.schema)
 	}
 	s, keys, missing := schema{"type": "object", "additionalProperties": false}, schema{}, []string{}
 	for _, name := range n.names {
-		below := n.below[name]
-		value := below.schema()
-		if below.is.required != "" {
+		children := n.children[name]
+		value := children.schema()
+		if children.kind.required != "" {
 			missing = append(missing, name)
 		} else if len(value) > 0 {
 			value = orNull(value)
 		}
-		if old := below.is.was; old != "" {
+		if old := children.kind.deprecatedName; old != "" {
 			keys[old] = maps.Clone(value)
 			keys[old].(schema)["deprecated"] = true
 		}
 		if name != "*" {
 			keys[name] = value
-		} else if below.is.name != nil {
-			s["patternProperties"] = schema{below.is.name.schema["pattern"].(string): value}
+		} else if children.kind.name != nil {
+			s["patternProperties"] = schema{children.kind.name.schema["pattern"].(string): value}
 		} else {
 			s["additionalProperties"] = value
 		}

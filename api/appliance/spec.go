@@ -37,10 +37,10 @@ type Spec struct {
 	fields *node
 }
 
-// A Leaf is one declared value. Mappings are not leaves, but their values are, except
+// A Entry is one declared value. Mappings are not leaves, but their values are, except
 // where the table shows a whole mapping as one line: that leaf has no value. A null or an
 // empty mapping declares nothing and is not a leaf.
-type Leaf struct {
+type Entry struct {
 	// Path has one element for each key. A key may contain dots.
 	Path []string
 	// Value is a string, bool, int64 or float64, or a []any of these.
@@ -72,10 +72,10 @@ func Read(v *document.Value) (*Spec, error) {
 // rename gives deprecated keys in v, which is at path, their present names.
 func (s *Spec) rename(n *node, path document.Path, v *document.Value) {
 	for _, name := range n.names {
-		below := n.below[name]
-		s.renameKey(v, path, below.is.was, name)
+		children := n.children[name]
+		s.renameKey(v, path, children.kind.deprecatedName, name)
 		if next := v.Get(name); next != nil {
-			s.rename(below, path.Key(name), next)
+			s.rename(children, path.Key(name), next)
 		}
 	}
 }
@@ -106,74 +106,74 @@ func (s *Spec) Get(path ...string) *document.Value {
 	return v
 }
 
-// Leaves returns the declared values of a valid document in its order, without "version".
+// Entries returns the declared values of a valid document in its order, without "version".
 // Where a value is missing that has a default on a machine, the default is declared.
-func (s *Spec) Leaves() []Leaf {
-	var list []Leaf
+func (s *Spec) Entries() []Entry {
+	var list []Entry
 	for _, e := range s.root.Entries {
 		if e.Key.Text != "version" {
-			list = s.fields.get(e.Key.Text).leaves(list, document.Path{e.Key.Text}, e.Value)
+			list = s.fields.get(e.Key.Text).entries(list, document.Path{e.Key.Text}, e.Value)
 		}
 	}
 	return list
 }
 
-// leaves appends the leaves of v, which is at path. n is nil below the last row.
-func (n *node) leaves(to []Leaf, path document.Path, v *document.Value) []Leaf {
+// entries appends the leaves of v, which is at path. n is nil below the last row.
+func (n *node) entries(to []Entry, path document.Path, v *document.Value) []Entry {
 	switch {
 	case v.IsNull() || v.Kind == document.Mapping && len(v.Entries) == 0:
 		return to
-	case v.Kind == document.List && n != nil && n.is.records:
+	case v.Kind == document.List && n != nil && n.kind.records:
 		return n.records(to, path, v)
 	case v.Kind != document.Mapping:
-		return append(to, Leaf{Path: path, Value: v.Plain()})
-	case n != nil && n.whole():
-		return append(to, Leaf{Path: path})
+		return append(to, Entry{Path: path, Value: v.Plain()})
+	case n != nil && n.collapsed():
+		return append(to, Entry{Path: path})
 	}
-	first, last := n.presets(path, v)
+	first, last := n.defaults(path, v)
 	to = append(to, first...)
 	for _, e := range v.Entries {
-		to = n.get(e.Key.Text).leaves(to, path.Key(e.Key.Text), e.Value)
+		to = n.get(e.Key.Text).entries(to, path.Key(e.Key.Text), e.Value)
 	}
 	return append(to, last...)
 }
 
-// presets returns the defaults of a mapping that does not declare them. Those at the
+// defaults returns the defaults of a mapping that does not declare them. Those at the
 // beginning of its rows come before what it declares.
-func (n *node) presets(path document.Path, v *document.Value) (first, last []Leaf) {
+func (n *node) defaults(path document.Path, v *document.Value) (first, last []Entry) {
 	if n == nil {
 		return nil, nil
 	}
 	list := &first
 	for _, name := range n.names {
-		switch is := n.below[name].is; {
-		case is.preset == nil:
+		switch k := n.children[name].kind; {
+		case k.defaultValue == nil:
 			list = &last
-		case null(v.Get(name)) && (is.given == nil || scalar(v.Get(is.given[0])) == is.given[1]):
-			*list = append(*list, Leaf{Path: path.Key(name), Value: is.preset})
+		case null(v.Get(name)) && (k.defaultIf == nil || scalar(v.Get(k.defaultIf[0])) == k.defaultIf[1]):
+			*list = append(*list, Entry{Path: path.Key(name), Value: k.defaultValue})
 		}
 	}
 	return first, last
 }
 
 // records appends the leaves of a list of mappings: those of each mapping, or one.
-func (n *node) records(to []Leaf, path document.Path, v *document.Value) []Leaf {
+func (n *node) records(to []Entry, path document.Path, v *document.Value) []Entry {
 	var items []any
 	for _, item := range v.Items {
 		var words []string
 		for _, e := range item.Entries {
 			name := e.Key.Text
 			switch {
-			case n.is.by == "":
+			case n.kind.key == "":
 				words = append(words, name, e.Value.Text)
-			case name != n.is.by:
-				to = n.get("*").get(name).leaves(to, path.Key(item.Get(n.is.by).Text).Key(name), e.Value)
+			case name != n.kind.key:
+				to = n.get("*").get(name).entries(to, path.Key(item.Get(n.kind.key).Text).Key(name), e.Value)
 			}
 		}
 		items = append(items, strings.Join(words, " "))
 	}
-	if n.is.by == "" {
-		to = append(to, Leaf{Path: path, Value: items})
+	if n.kind.key == "" {
+		to = append(to, Entry{Path: path, Value: items})
 	}
 	return to
 }

@@ -162,7 +162,7 @@ hub: *n
 	if err != nil {
 		t.Fatal(err)
 	}
-	want := []Leaf{
+	want := []Entry{
 		{[]string{"network", "nameservers"}, []any{"2001:db8::53", "192.0.2.53"}},
 		{[]string{"network", "interfaces", "eth0.45", "ipv4", "method"}, "dhcp"},
 		{[]string{"users", "eve", "groups"}, []any{}},
@@ -181,7 +181,7 @@ hub: *n
 		{[]string{"database", "client", "replicas"}, []any{"host ::1 port 1", "host ::2"}},
 		{[]string{"hub", "email"}, true},
 	}
-	got := spec.Leaves()
+	got := spec.Entries()
 	if len(got) != len(want) {
 		t.Errorf("got %d leaves, want %d: %v", len(got), len(want), got)
 	}
@@ -229,12 +229,12 @@ func FuzzParse(f *testing.F) {
 		if problems != nil {
 			return
 		}
-		if _, err := Marshal(spec.Leaves()); err != nil {
+		if _, err := Marshal(spec.Entries()); err != nil {
 			t.Error(err)
 		}
 		seen := map[string]bool{}
-		for _, leaf := range spec.Leaves() {
-			key := fmt.Sprintf("%q", leaf.Path)
+		for _, entry := range spec.Entries() {
+			key := fmt.Sprintf("%q", entry.Path)
 			if seen[key] {
 				t.Errorf("leaf %s is there twice", key)
 			}

@@ -15,20 +15,20 @@ func table() []row {
 		key      = matching("[A-Za-z0-9+/]{42}[AEIMQUYcgkosw048]=", "must be a WireGuard key: 44 characters, as wg pubkey prints it")
 		absolute = matching(`/[^\x00]*`, "must be an absolute path")
 		chat     = matching("-?[0-9]+|@[A-Za-z0-9_]{5,}", "must be a number or @name")
-		port     = whole(1, 65535)
-		percent  = above0(100)
-		positive = above0(0)
-		minutes  = whole(1, 3840)
+		port     = integer(1, 65535)
+		percent  = positiveNumber(100)
+		positive = positiveNumber(0)
+		minutes  = integer(1, 3840)
 		password = secret(matching(`[^\x00]+`, "must be a path"), true)
 		token    = secret(matching(`[^\x00]+`, "must be a path"), false) // from elsewhere
 		wgKey    = secret(matching("/[A-Za-z0-9._/-]+", "must be an absolute path of letters, digits and ._-/"), false)
-		url      = link(`https://[^\s/?#@]+(?:[/?#][^\s]*)?`, "must be an https URL without user and password, or a mapping with the key file")
+		url      = httpsURL(`https://[^\s/?#@]+(?:[/?#][^\s]*)?`, "must be an https URL without user and password, or a mapping with the key file")
 
-		never       = because("values are never read, on either side").withhold().whole()
-		consumed    = because("inithooks.conf is root only and consumed at first boot, so these values leave no trace").withhold().whole()
-		firstBoot   = because("a switch of the first boot that leaves no trace").whole()
-		answers     = because("answers for the first boot that leave no trace").withhold().whole()
-		chosenOnce  = because("chosen once, and recorded nowhere on the machine").withhold().whole()
+		never       = because("values are never read, on either side").withhold().collapse()
+		consumed    = because("inithooks.conf is root only and consumed at first boot, so these values leave no trace").withhold().collapse()
+		firstBoot   = because("a switch of the first boot that leaves no trace").collapse()
+		answers     = because("answers for the first boot that leave no trace").withhold().collapse()
+		chosenOnce  = because("chosen once, and recorded nowhere on the machine").withhold().collapse()
 		consent     = because("consent to register an account: the machine records the account, not the consent")
 		firstUpdate = because("a first boot input: 95secupdates installs the pending security updates once, and the appliance's update schedule, which is what the machine shows, is the same whichever value was used")
 		channels    = because("notification channels are neither compared nor repeated: their URLs can be credentials").withhold()
@@ -45,28 +45,28 @@ func table() []row {
 		field("instance.hostname", domain()),
 		field("instance.fqdn", domain()),
 
-		field("network.managed_by", word("host", "file")),
-		field("network.interfaces.*.ipv6.method", required(word("static", "dhcp", "auto", "manual", "none"))),
+		field("network.managed_by", enum("host", "file")),
+		field("network.interfaces.*.ipv6.method", required(enum("static", "dhcp", "auto", "manual", "none"))),
 		field("network.interfaces.*.ipv6.address", interfaceIn("IPv6")),
 		field("network.interfaces.*.ipv6.gateway", addressIn("IPv6")),
-		field("network.interfaces.*.ipv6.slaac", preset(true, boolean(), "method", "static")),
-		field("network.interfaces.*.ipv4.method", required(word("static", "dhcp", "manual", "none"))),
+		field("network.interfaces.*.ipv6.slaac", withDefault(true, boolean(), "method", "static")),
+		field("network.interfaces.*.ipv4.method", required(enum("static", "dhcp", "manual", "none"))),
 		field("network.interfaces.*.ipv4.address", interfaceIn("IPv4")),
 		field("network.interfaces.*.ipv4.gateway", addressIn("IPv4")),
 		field("network.nameservers", listOf(address())),
-		field("network.overlay.wireguard.interface", preset("wg0", matching("[A-Za-z0-9_=+.-]{1,15}", "must be the name of an interface"))),
-		field("network.overlay.wireguard.listen_port", preset(int64(51820), port)),
+		field("network.overlay.wireguard.interface", withDefault("wg0", matching("[A-Za-z0-9_=+.-]{1,15}", "must be the name of an interface"))),
+		field("network.overlay.wireguard.listen_port", withDefault(int64(51820), port)),
 		field("network.overlay.wireguard.address", required(interfaceIn("IPv6"))),
 		field("network.overlay.wireguard.ipv4_address", interfaceIn("IPv4")),
 		field("network.overlay.wireguard.private_key", wgKey, reference),
 		field("network.overlay.wireguard.peers", records("public_key")),
 		field("network.overlay.wireguard.peers.*.public_key", required(key)),
 		field("network.overlay.wireguard.peers.*.endpoint", endpoint()),
-		field("network.overlay.wireguard.peers.*.allowed_ips", required(some(setOf(prefix())))),
+		field("network.overlay.wireguard.peers.*.allowed_ips", required(nonEmpty(setOf(prefix())))),
 		field("network.overlay.wireguard.peers.*.persistent_keepalive", port),
 
 		field("tls.acme.enabled", boolean()),
-		field("tls.acme.challenge", word("http-01", "dns-01"), ifACME),
+		field("tls.acme.challenge", enum("http-01", "dns-01"), ifACME),
 		field("tls.acme.domains", listOf(domain()), ifACME),
 		field("tls.acme.agree_tos", boolean(), consent, ifACME),
 
@@ -76,7 +76,7 @@ func table() []row {
 		field("app", section(), consumed),
 		field("app.email", email),
 		field("app.domain", domain()),
-		field("app.options.*", named(variable, plain())),
+		field("app.options.*", named(variable, anyScalar())),
 
 		field("hub.api_key", skipOr(password, "must be 'skip' or a secret mapping"), ifReference("hub", "api_key")),
 
@@ -93,28 +93,28 @@ func table() []row {
 		field("users.*.groups", setOf(user)),
 		field("users.*.authorized_keys", listOf(sshKey())),
 
-		field("locale.timezone", spelled(zone, matching("[A-Za-z0-9_+-]+(?:/[A-Za-z0-9_+-]+)*", "must be a time zone such as Europe/Lisbon"))),
-		field("locale.lang", spelled(locale, matching("[A-Za-z0-9_.@-]+", "must be a locale such as pt_PT.UTF-8"))),
+		field("locale.timezone", normalizedBy(zone, matching("[A-Za-z0-9_+-]+(?:/[A-Za-z0-9_+-]+)*", "must be a time zone such as Europe/Lisbon"))),
+		field("locale.lang", normalizedBy(locale, matching("[A-Za-z0-9_.@-]+", "must be a locale such as pt_PT.UTF-8"))),
 
-		field("database.server.engine", required(word("mariadb", "postgresql", "redis"))),
-		field("database.server.role", required(word("standalone", "primary", "replica")), paired),
-		field("database.server.listen", some(setOf(literal())), paired),
-		field("database.server.replication.primary.host", required(literal()), ifReplica, paired),
+		field("database.server.engine", required(enum("mariadb", "postgresql", "redis"))),
+		field("database.server.role", required(enum("standalone", "primary", "replica")), paired),
+		field("database.server.listen", nonEmpty(setOf(literalAddress())), paired),
+		field("database.server.replication.primary.host", required(literalAddress()), ifReplica, paired),
 		field("database.server.replication.primary.port", port, ifReplica, paired),
 		field("database.server.replication.allowed_from", setOf(origin()), ifPrimary, paired),
 		field("database.server.replication.secret", password, reference),
-		field("database.client.engine", required(word("mariadb", "postgresql", "redis"))),
+		field("database.client.engine", required(enum("mariadb", "postgresql", "redis"))),
 		field("database.client.primary", required(section())),
-		field("database.client.primary.host", required(literal())),
+		field("database.client.primary.host", required(literalAddress())),
 		field("database.client.primary.port", port),
 		field("database.client.primary.name", single),
 		field("database.client.primary.user", single),
 		field("database.client.primary.secret", password, reference),
 		field("database.client.replicas", records("")),
-		field("database.client.replicas.*.host", required(literal())),
+		field("database.client.replicas.*.host", required(literalAddress())),
 		field("database.client.replicas.*.port", port),
 
-		field("monitor.enabled", preset(false, boolean())),
+		field("monitor.enabled", withDefault(false, boolean())),
 		field("monitor.checks.disk.warn", percent, ifMonitor),
 		field("monitor.checks.disk.critical", percent, ifMonitor),
 		field("monitor.checks.inodes.critical", percent, ifMonitor),
@@ -132,7 +132,7 @@ func table() []row {
 		field("monitor.checks.network.*.for_minutes", minutes, ifMonitor),
 		field("monitor.notify.email", boolean(), channels, ifMonitor),
 		field("monitor.notify.details", boolean(), channels, ifMonitor),
-		field("monitor.notify.telegram.chat_id", required(either(chat, whole(math.MinInt64, math.MaxInt64))), channels, ifMonitor),
+		field("monitor.notify.telegram.chat_id", required(either(chat, integer(math.MinInt64, math.MaxInt64))), channels, ifMonitor),
 		field("monitor.notify.telegram.token", required(token), channels, ifMonitor),
 		field("monitor.notify.ntfy.url", required(either(url, token)), channels, ifMonitor),
 		field("monitor.notify.ntfy.token", token, channels, ifMonitor),
@@ -142,13 +142,13 @@ func table() []row {
 		field("appliance.vip", addressIn("IPv6")),
 
 		field("installation", section(), chosenOnce),
-		field("installation.mode", required(word("simple", "cloud_simple", "cloud_advanced"))),
+		field("installation.mode", required(enum("simple", "cloud_simple", "cloud_advanced"))),
 
-		field("overlays.*", word("enabled", "disabled")),
+		field("overlays.*", enum("enabled", "disabled")),
 
 		field("firewall.enabled", boolean()),
 
-		field("cloud.endpoint", link(`https://[^\s/?#@]+/?`, "must be an https URL with only a host and a port")),
+		field("cloud.endpoint", httpsURL(`https://[^\s/?#@]+/?`, "must be an https URL with only a host and a port")),
 		field("cloud.api_key", required(skipOr(token, "must be 'skip' or a mapping with the key file"))),
 		field("cloud.entry_secret", token),
 		field("cloud.set", matching("[a-z0-9](?:[a-z0-9-]{0,61}[a-z0-9])?", "must be one lower-case label of a domain name")),

@@ -8,23 +8,23 @@ import (
 	"github.com/tlspu/keel/api/document"
 )
 
-// private returns the networks that an overlay may use: others belong to somebody.
-func private() []netip.Prefix {
+// privateRanges returns the networks that an overlay may use: others belong to somebody.
+func privateRanges() []netip.Prefix {
 	return []netip.Prefix{
 		netip.MustParsePrefix("fc00::/7"), netip.MustParsePrefix("10.0.0.0/8"), netip.MustParsePrefix("172.16.0.0/12"),
 		netip.MustParsePrefix("192.168.0.0/16"), netip.MustParsePrefix("100.64.0.0/10"),
 	}
 }
 
-// places are networks that the document names, with their paths.
-type places []struct {
+// networks are networks that the document names, with their paths.
+type networks []struct {
 	netip.Prefix
 	path document.Path
 }
 
 // add adds the network of an address, with or without a prefix length. It ignores other
 // texts, such as names.
-func (all *places) add(s string, path document.Path) {
+func (all *networks) add(s string, path document.Path) {
 	p, err := netip.ParsePrefix(s)
 	if a, single := netip.ParseAddr(s); single == nil {
 		p, err = netip.PrefixFrom(a.WithZone(""), a.BitLen()), nil
@@ -39,7 +39,7 @@ func (all *places) add(s string, path document.Path) {
 
 // wireguard checks the overlay network: its routes must not capture the way to the
 // network below it.
-func (c *checker) wireguard() {
+func (c *validator) wireguard() {
 	at := document.Path{"network", "overlay", "wireguard"}
 	if !c.has(at...) {
 		if c.has("appliance", "vip") {
@@ -61,7 +61,7 @@ func (c *checker) wireguard() {
 		}
 	}
 	for _, key := range []string{"address", "ipv4_address"} {
-		c.inside(at.Key(key), c.spec.Get(at.Key(key)...), outside)
+		c.checkOverlayPrefix(at.Key(key), c.spec.Get(at.Key(key)...), outside)
 	}
 
 	c.vip(at, peers)
@@ -87,24 +87,24 @@ func (c *checker) wireguard() {
 				c.fail(path.Key("allowed_ips"), item, "%s is also in peers[%d]", route, first)
 			}
 			routes[route] = i
-			c.inside(path.Key("allowed_ips"), item, outside)
+			c.checkOverlayPrefix(path.Key("allowed_ips"), item, outside)
 		}
 	}
 }
 
 // device returns the name of the WireGuard interface.
-func (c *checker) device() string {
+func (c *validator) device() string {
 	return cmp.Or(c.text("network", "overlay", "wireguard", "interface"), "wg0")
 }
 
-// inside checks that a network of the overlay is private, and apart from other networks.
-func (c *checker) inside(path document.Path, v *document.Value, outside places) {
+// checkOverlayPrefix checks that a network of the overlay is private, and apart from other networks.
+func (c *validator) checkOverlayPrefix(path document.Path, v *document.Value, outside networks) {
 	p, err := netip.ParsePrefix(textOf(v))
 	if err != nil {
 		return
 	}
 	p = p.Masked()
-	if !slices.ContainsFunc(private(), func(all netip.Prefix) bool { return all.Bits() <= p.Bits() && all.Contains(p.Addr()) }) {
+	if !slices.ContainsFunc(privateRanges(), func(all netip.Prefix) bool { return all.Bits() <= p.Bits() && all.Contains(p.Addr()) }) {
 		c.fail(path, v, "%v must be in fc00::/7, or in a private network of IPv4", p)
 	}
 	for _, other := range outside {
@@ -116,7 +116,7 @@ func (c *checker) inside(path document.Path, v *document.Value, outside places) 
 }
 
 // uplinks returns the networks and gateways of the interfaces.
-func (c *checker) uplinks() (all places) {
+func (c *validator) uplinks() (all networks) {
 	for _, name := range c.names("network", "interfaces") {
 		for _, family := range []string{"ipv6", "ipv4"} {
 			for _, key := range []string{"address", "gateway"} {
@@ -129,7 +129,7 @@ func (c *checker) uplinks() (all places) {
 }
 
 // vip checks the address that the two nodes of a pair share.
-func (c *checker) vip(at document.Path, peers []*document.Value) {
+func (c *validator) vip(at document.Path, peers []*document.Value) {
 	path := document.Path{"appliance", "vip"}
 	vip, err := netip.ParseAddr(c.text(path...))
 	own, bad := netip.ParsePrefix(c.text(at.Key("address")...))

@@ -1,49 +1,22 @@
 package appliance
 
 import (
-	"context"
 	"maps"
 	"strings"
 	"testing"
 	"time"
 
 	apispec "github.com/tlspu/keel/api/appliance"
+	"github.com/tlspu/keel/backends/appliance/observe"
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/drift"
+	"github.com/tlspu/keel/test/appliancetest"
 	"github.com/tlspu/keel/test/contract"
 )
 
-// tampered is a runner with one command that fails, hangs or answers something else.
-type tampered struct {
-	answers
-	command string
-	with    func() ([]byte, error)
-}
-
-func (r tampered) Run(ctx context.Context, c command.Cmd) ([]byte, error) {
-	if strings.Contains(strings.Join(c.Argv, " "), r.command) {
-		return r.with()
-	}
-	return r.answers.Run(ctx, c)
-}
-
-// broken returns ways in which a command can fail.
-func broken() map[string]func() ([]byte, error) {
-	say := func(text string) func() ([]byte, error) { return func() ([]byte, error) { return []byte(text), nil } }
-	return map[string]func() ([]byte, error){
-		"fails":             func() ([]byte, error) { return nil, &command.ExitError{Code: 1} },
-		"hangs":             func() ([]byte, error) { return nil, context.DeadlineExceeded },
-		"says an error":     say("ERROR: out of memory\n"),
-		"says two words":    say("Terminated: 15\n"),
-		"says rubbish":      say("\xff\x00\n\t\n:\n"),
-		"is another's tool": say("usage: x [-h]\n  -h: help\n"),
-		"is a script":       say("/usr/lib/x.sh: 12: exec: x: not found\n"),
-	}
-}
-
-// everything returns a running machine, and a document that declares every section as the
+// fullHost returns a running machine, and a document that declares every section as the
 // machine is.
-func everything(t *testing.T) (root, spec string, run answers) {
+func fullHost(t *testing.T) (root, spec string, run appliancetest.Outputs) {
 	t.Helper()
 	files, spec := fixture(t, "appliance-full")
 	overlay, network := fixture(t, "wireguard-same")
@@ -81,7 +54,7 @@ cloud: {api_key: skip}
 		}
 	}
 	const recent = "\t1796083140\n" // a minute before today
-	return files.write(t), spec, answers{
+	return files.Write(t), spec, appliancetest.Outputs{
 		"hostname -f": "blog.example.org\n",
 		"ip -6 addr":  "3: eth1: <UP> mtu 1500\n    inet6 2001:db8::1/64 scope global dynamic mngtmpaddr\n",
 		"ip link":     "4: wg0: <UP> mtu 1280 qdisc noqueue\n",
@@ -96,16 +69,16 @@ cloud: {api_key: skip}
 // TestTargets_brokenCommands: a field that depends on a broken command is unknown, and nothing
 // drifts.
 func TestTargets_brokenCommands(t *testing.T) {
-	root, spec, run := everything(t)
+	root, spec, run := fullHost(t)
 	check := func(run command.Runner) drift.Report {
 		var all drift.Report
-		for _, x := range targets(specOf(t, spec), machine{root: root, live: true, run: run, now: func() time.Time { return today }}) {
+		for _, x := range targets(appliancetest.ParseSpec(t, spec), observe.Host{Root: root, Live: true, Run: run, Now: func() time.Time { return appliancetest.Today }}) {
 			all = append(all, drift.Check(t.Context(), x).Before...)
 		}
 		return all
 	}
 	if r := check(run); r.Count(drift.Drift)+r.Count(drift.Unreadable) > 0 {
-		t.Fatalf("with right answers:\n%s", full(r, root))
+		t.Fatalf("with right answers:\n%s", formatReport(r, root))
 	}
 	const role = "database.server.role"
 	depends := map[string]string{
@@ -114,10 +87,10 @@ func TestTargets_brokenCommands(t *testing.T) {
 		"ss -lntH": "database.server.listen", "REPLICA STATUS": role, "REPLICA HOSTS": role, "VARIABLES": role, "mysql.user": role,
 	}
 	for what := range run {
-		for how, with := range broken() {
-			r := check(tampered{run, what, with})
+		for how, with := range appliancetest.Faults() {
+			r := check(appliancetest.FaultyRunner{Outputs: run, Command: what, Fault: with})
 			if r.Count(drift.Drift) > 0 || !strings.Contains(verdicts(r), depends[what]+" unknown\n") {
-				t.Errorf("%s %s, and %s is not unknown, or something drifts:\n%s", what, how, depends[what], full(r, root))
+				t.Errorf("%s %s, and %s is not unknown, or something drifts:\n%s", what, how, depends[what], formatReport(r, root))
 			}
 		}
 	}
@@ -126,16 +99,18 @@ func TestTargets_brokenCommands(t *testing.T) {
 // TestTargets_contractOfAllSections runs the contract on a machine whose commands work, and
 // with all of them broken.
 func TestTargets_contractOfAllSections(t *testing.T) {
-	root, spec, run := everything(t)
+	root, spec, run := fullHost(t)
 	check := func(name string, run command.Runner) {
 		t.Run(name, func(t *testing.T) {
 			contract.Target(t, contract.Targets{Root: root, Run: run, New: func(t testing.TB, run command.Runner) []drift.Target {
-				return targets(specOf(t, spec), machine{root: root, live: true, run: run, now: func() time.Time { return today }})
+				return targets(appliancetest.ParseSpec(t, spec), observe.Host{Root: root, Live: true, Run: run, Now: func() time.Time { return appliancetest.Today }})
 			}})
 		})
 	}
 	check("all work", run)
-	for how, with := range broken() {
-		check("each "+how, tampered{run, "", with})
+	for how, with := range appliancetest.Faults() {
+		check("each "+how, appliancetest.FaultyRunner{Outputs: run, Command: "", Fault: with})
 	}
 }
+
+const peerKey = "mJ0e0M1Yp5yqkq6l6sZbY3bD7xkQvU1Wk0o3g5y2n3M="

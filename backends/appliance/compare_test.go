@@ -6,11 +6,13 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/tlspu/keel/backends/appliance/observe"
 	"github.com/tlspu/keel/core/drift"
+	"github.com/tlspu/keel/test/appliancetest"
 )
 
-// full formats a report with all details.
-func full(r drift.Report, root string) string {
+// formatReport formats a report with all details.
+func formatReport(r drift.Report, root string) string {
 	var b strings.Builder
 	for _, f := range r {
 		b.WriteString(f.Path.String() + ": " + string(f.Verdict) + " " + drift.Text(f.Declared) + "/" + drift.Text(f.Observed))
@@ -25,9 +27,9 @@ func full(r drift.Report, root string) string {
 	return strings.ReplaceAll(b.String(), root, "ROOT")
 }
 
-// plain returns a machine on which every field is readable.
-func plain() tree {
-	return tree{
+// basicTree returns a machine on which every field is readable.
+func basicTree() appliancetest.Tree {
+	return appliancetest.Tree{
 		"etc/hostname":           "blog\n",
 		"etc/hosts":              "127.0.0.1 localhost\n127.0.1.1 blog.example.org blog\n",
 		"etc/resolv.conf":        "nameserver 192.0.2.53\nnameserver 2001:db8::53\n",
@@ -35,14 +37,14 @@ func plain() tree {
 	}
 }
 
-const plainSpec = `version: 1
+const basicSpec = `version: 1
 instance: {hostname: blog, fqdn: blog.example.org}
 network: {nameservers: ["2001:db8::53", 192.0.2.53]}
 `
 
 func TestCompare_nameserversCountOnce(t *testing.T) {
-	root := plain().write(t)
-	got := full(reportOf(t, "version: 1\nnetwork: {nameservers: ['2001:db8::53', 192.0.2.53, '2001:DB8:0::53']}\n", root), root)
+	root := basicTree().Write(t)
+	got := formatReport(reportOf(t, "version: 1\nnetwork: {nameservers: ['2001:db8::53', 192.0.2.53, '2001:DB8:0::53']}\n", root), root)
 	want := "network.nameservers: same 2001:db8::53, 192.0.2.53, 2001:DB8:0::53/2001:db8::53, 192.0.2.53\n"
 	if !strings.HasSuffix(got, want) {
 		t.Errorf("got %q, want %q", got, want)
@@ -50,12 +52,12 @@ func TestCompare_nameserversCountOnce(t *testing.T) {
 }
 
 func TestCompare_showsValuesAsTheyAreHeld(t *testing.T) {
-	root := tree{
+	root := appliancetest.Tree{
 		"etc/hostname":    "BLOG\n",
 		"etc/hosts":       "192.0.2.10 Blog.Example.ORG. blog\n",
 		"etc/resolv.conf": "nameserver 2001:DB8:0::53\n",
-	}.write(t)
-	got := full(reportOf(t, `version: 1
+	}.Write(t)
+	got := formatReport(reportOf(t, `version: 1
 network: {nameservers: ["2001:0db8::53"]}
 instance: {fqdn: " blog.example.org.. ", hostname: Blog}
 `, root), root)
@@ -71,50 +73,50 @@ network.nameservers: same 2001:0db8::53/2001:db8::53
 func TestCompare_verdicts(t *testing.T) {
 	for _, tt := range []struct {
 		name, spec string
-		change     tree
+		change     appliancetest.Tree
 		want       string
 	}{
-		{"all the same", plainSpec, nil, "instance.hostname: same blog/blog\ninstance.fqdn: same blog.example.org/blog.example.org\nnetwork.nameservers: same 2001:db8::53, 192.0.2.53/2001:db8::53, 192.0.2.53\n"},
+		{"all the same", basicSpec, nil, "instance.hostname: same blog/blog\ninstance.fqdn: same blog.example.org/blog.example.org\nnetwork.nameservers: same 2001:db8::53, 192.0.2.53/2001:db8::53, 192.0.2.53\n"},
 		{
 			"nothing declared", "version: 1\n", nil,
 			"instance.hostname: not declared nothing/blog\ninstance.fqdn: not declared nothing/blog.example.org\nnetwork.nameservers: not declared nothing/2001:db8::53, 192.0.2.53\n",
 		},
-		{"null and empty sections declare nothing", "version: 1\ninstance:\nnetwork: {nameservers: }\n", tree{"etc/hosts": "", "etc/resolv.conf": ""}, "instance.hostname: not declared nothing/blog\n"},
+		{"null and empty sections declare nothing", "version: 1\ninstance:\nnetwork: {nameservers: }\n", appliancetest.Tree{"etc/hosts": "", "etc/resolv.conf": ""}, "instance.hostname: not declared nothing/blog\n"},
 		{
 			"undeclared after declared, unknown ones left out", "version: 1\ninstance: {fqdn: blog.example.org}\n",
-			tree{"etc/resolv.conf": "nameserver 127.0.0.1\n"}, "instance.fqdn: same blog.example.org/blog.example.org\ninstance.hostname: not declared nothing/blog\n",
+			appliancetest.Tree{"etc/resolv.conf": "nameserver 127.0.0.1\n"}, "instance.fqdn: same blog.example.org/blog.example.org\ninstance.hostname: not declared nothing/blog\n",
 		},
-		{"no server, none declared", "version: 1\ninstance: {hostname: blog, fqdn: blog.example.org}\nnetwork: {nameservers: []}\n", tree{"etc/resolv.conf": ""}, "instance.hostname: same blog/blog\ninstance.fqdn: same blog.example.org/blog.example.org\nnetwork.nameservers: same (empty)/nothing\n"},
+		{"no server, none declared", "version: 1\ninstance: {hostname: blog, fqdn: blog.example.org}\nnetwork: {nameservers: []}\n", appliancetest.Tree{"etc/resolv.conf": ""}, "instance.hostname: same blog/blog\ninstance.fqdn: same blog.example.org/blog.example.org\nnetwork.nameservers: same (empty)/nothing\n"},
 		{"servers, none declared", "version: 1\nnetwork: {nameservers: []}\n", nil, "instance.hostname: not declared nothing/blog\ninstance.fqdn: not declared nothing/blog.example.org\nnetwork.nameservers: drift (empty)/2001:db8::53, 192.0.2.53\n"},
-		{"no server, some declared", "version: 1\nnetwork: {nameservers: [192.0.2.53]}\n", tree{"etc/resolv.conf": "", "etc/hostname": ""}, "network.nameservers: drift 192.0.2.53/nothing\n"},
+		{"no server, some declared", "version: 1\nnetwork: {nameservers: [192.0.2.53]}\n", appliancetest.Tree{"etc/resolv.conf": "", "etc/hostname": ""}, "network.nameservers: drift 192.0.2.53/nothing\n"},
 		{
 			"order of servers counts", "version: 1\ninstance: {hostname: blog, fqdn: blog.example.org}\nnetwork: {nameservers: [192.0.2.53, \"2001:db8::53\"]}\n", nil,
 			"instance.hostname: same blog/blog\ninstance.fqdn: same blog.example.org/blog.example.org\nnetwork.nameservers: drift 192.0.2.53, 2001:db8::53/2001:db8::53, 192.0.2.53\n",
 		},
 		{
 			"drift with a note, same without", "version: 1\ninstance: {hostname: blog, fqdn: blog.example.org}\nnetwork: {nameservers: [192.0.2.54]}\n",
-			tree{"etc/resolv.conf": "# Generated by NetworkManager\nnameserver 192.0.2.53\n"},
+			appliancetest.Tree{"etc/resolv.conf": "# Generated by NetworkManager\nnameserver 192.0.2.53\n"},
 			"instance.hostname: same blog/blog\ninstance.fqdn: same blog.example.org/blog.example.org\nnetwork.nameservers: drift 192.0.2.54/192.0.2.53 note ROOT/etc/resolv.conf is written by NetworkManager: change the servers there\n",
 		},
 		{
 			"values that are not UTF-8", "version: 1\nlocale: {timezone: Europe/Lisbon}\nsecurity: {alerts: a@example.org}\n",
-			tree{"etc/hostname": "", "etc/resolv.conf": "", "etc/timezone": "Europe/Lisb\xf3n\n", "etc/aliases": "# caf\xe9\nnews: root\nroot: \xe9@example.org\n"},
+			appliancetest.Tree{"etc/hostname": "", "etc/resolv.conf": "", "etc/timezone": "Europe/Lisb\xf3n\n", "etc/aliases": "# caf\xe9\nnews: root\nroot: \xe9@example.org\n"},
 			"security.alerts: unknown a@example.org/nothing because ROOT/etc/aliases, root alias has a value that is not UTF-8 text\n" +
 				"security.updates_at_first_boot: not declared nothing/skip\n" +
 				"locale.timezone: unknown Europe/Lisbon/nothing because ROOT/etc/localtime is not a symlink; ROOT/etc/timezone not readable: is not UTF-8 text\n",
 		},
 		{
-			"a note on what is the same is not shown", plainSpec, tree{"etc/resolv.conf": "# Generated by NetworkManager\nnameserver 192.0.2.53\nnameserver 2001:db8::53\n"},
+			"a note on what is the same is not shown", basicSpec, appliancetest.Tree{"etc/resolv.conf": "# Generated by NetworkManager\nnameserver 192.0.2.53\nnameserver 2001:db8::53\n"},
 			"instance.hostname: same blog/blog\ninstance.fqdn: same blog.example.org/blog.example.org\nnetwork.nameservers: same 2001:db8::53, 192.0.2.53/2001:db8::53, 192.0.2.53\n",
 		},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			machine := plain()
+			tree := basicTree()
 			for name, content := range tt.change {
-				machine[name] = content
+				tree[name] = content
 			}
-			root := machine.write(t)
-			if diff := cmp.Diff(tt.want, full(reportOf(t, tt.spec, root), root)); diff != "" {
+			root := tree.Write(t)
+			if diff := cmp.Diff(tt.want, formatReport(reportOf(t, tt.spec, root), root)); diff != "" {
 				t.Errorf("-want +got:\n%s", diff)
 			}
 		})
@@ -126,10 +128,10 @@ const firstUpdate = "a first boot input: 95secupdates installs the pending secur
 const channels = "notification channels are neither compared nor repeated: their URLs can be credentials"
 
 func TestCompare_sectionsThatAreNotCompared(t *testing.T) {
-	machine := plain()
-	machine["etc/aliases"], machine["etc/monit/conf.d/keel.conf"] = "root: ops@example.org\n", monitorHeader
-	root := machine.write(t)
-	got := full(reportOf(t, `version: 1
+	tree := basicTree()
+	tree["etc/aliases"], tree["etc/monit/conf.d/keel.conf"] = "root: ops@example.org\n", "# written by keel"
+	root := tree.Write(t)
+	got := formatReport(reportOf(t, `version: 1
 secrets: {root_password: {file: /etc/hunter2}, db_password: {generate: true}}
 network:
   nameservers: ["2001:db8::53", 192.0.2.53]
@@ -158,7 +160,7 @@ hub: {api_key: {file: /etc/hunter2}}
 		"monitor.enabled: same true/true\n" +
 		"monitor.notify.email: not compared nothing/nothing because " + channels + "\n" +
 		"monitor.notify.ntfy.url: not compared nothing/nothing because " + channels + "\n" +
-		"appliance.name: not compared core/nothing because " + notYet + "\n" +
+		"appliance.name: not compared core/nothing because " + reasonUnsupported + "\n" +
 		"installation: not compared nothing/nothing because chosen once, and recorded nowhere on the machine\n"
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Errorf("-want +got:\n%s", diff)
@@ -170,7 +172,7 @@ hub: {api_key: {file: /etc/hunter2}}
 func TestCompare_withheldAlthoughRead(t *testing.T) {
 	url := drift.Path{"monitor", "notify", "ntfy", "url"}
 	fqdn := drift.Path{"instance", "fqdn"}
-	got := full(drift.Compare(
+	got := formatReport(drift.Compare(
 		drift.State{{Path: url, Value: drift.Skip{Reason: channels, Withhold: true}}, {Path: fqdn, Value: "blog.example.org"}},
 		drift.State{{Path: url, Value: "https://hunter2/"}, {Path: fqdn, Value: "a.example.org"}, {Path: fqdn, Value: "b.example.org"}},
 	), "/")
@@ -182,8 +184,8 @@ func TestCompare_withheldAlthoughRead(t *testing.T) {
 }
 
 func TestCompare_rootThatIsNoMachine(t *testing.T) {
-	root := tree{"x": ""}.write(t)
-	got := full(reportOf(t, plainSpec, root), root)
+	root := appliancetest.Tree{"x": ""}.Write(t)
+	got := formatReport(reportOf(t, basicSpec, root), root)
 	want := "instance.hostname: unknown blog/nothing because ROOT/etc not present\n" +
 		"instance.fqdn: unknown blog.example.org/nothing because ROOT/etc not present\n" +
 		"network.nameservers: unknown 2001:db8::53, 192.0.2.53/nothing because ROOT/etc not present\n"
@@ -195,11 +197,11 @@ func TestCompare_rootThatIsNoMachine(t *testing.T) {
 // TestReaders_readWhatIsCompared: the field table compares every leaf that a reader
 // returns.
 func TestReaders_readWhatIsCompared(t *testing.T) {
-	m, spec := machineAt(t, plain().write(t), nil), specOf(t, "version: 1\n")
+	h, spec := appliancetest.HostAt(t, basicTree().Write(t), nil), appliancetest.ParseSpec(t, "version: 1\n")
 	for _, r := range readers() {
-		for _, leaf := range r.read(t.Context(), m) {
-			if row := spec.Field(leaf.Path); !r.covers(leaf.Path) || row.Reason != "" && row.Reason != firstUpdate { // inspect needs it
-				t.Errorf("the reader of %s answers for %s, which is not compared: %q", r.path, leaf.Path, row.Reason)
+		for _, entry := range r.Read(t.Context(), h) {
+			if row := spec.Field(entry.Path); !r.Covers(entry.Path) || row.Reason != "" && row.Reason != firstUpdate { // inspect needs it
+				t.Errorf("the reader of %s answers for %s, which is not compared: %q", r.Path, entry.Path, row.Reason)
 			}
 		}
 	}
@@ -210,25 +212,25 @@ func TestReaders_readWhatIsCompared(t *testing.T) {
 func TestCompare_oneEditOneDrift(t *testing.T) {
 	for _, tt := range []struct {
 		name, spec string
-		change     tree
+		change     appliancetest.Tree
 		want       string
 	}{
-		{"hostname declared", strings.Replace(plainSpec, "hostname: blog", "hostname: shop", 1), nil, "instance.hostname"},
-		{"fqdn declared", strings.Replace(plainSpec, "fqdn: blog", "fqdn: www", 1), nil, "instance.fqdn"},
-		{"nameservers declared", strings.Replace(plainSpec, "192.0.2.53", "192.0.2.54", 1), nil, "network.nameservers"},
-		{"a nameserver less declared", strings.Replace(plainSpec, ", 192.0.2.53", "", 1), nil, "network.nameservers"},
-		{"nameservers permuted", strings.Replace(plainSpec, `"2001:db8::53", 192.0.2.53`, `192.0.2.53, "2001:db8::53"`, 1), nil, "network.nameservers"},
-		{"hosts edited", plainSpec, tree{"etc/hosts": "127.0.1.1 blog.example.net blog\n"}, "instance.fqdn"},
-		{"resolv.conf edited", plainSpec, tree{"etc/resolv.conf": "nameserver 192.0.2.53\n"}, "network.nameservers"},
-		{"interfaces edited", plainSpec, tree{"usr/sbin/resolvconf": "", "etc/network/interfaces": "iface lo inet loopback\n dns-nameservers 192.0.2.9\n"}, "network.nameservers"},
-		{"hostname edited, hosts with it", plainSpec, tree{"etc/hostname": "shop\n", "etc/hosts": "127.0.1.1 blog.example.org shop\n"}, "instance.hostname"},
+		{"hostname declared", strings.Replace(basicSpec, "hostname: blog", "hostname: shop", 1), nil, "instance.hostname"},
+		{"fqdn declared", strings.Replace(basicSpec, "fqdn: blog", "fqdn: www", 1), nil, "instance.fqdn"},
+		{"nameservers declared", strings.Replace(basicSpec, "192.0.2.53", "192.0.2.54", 1), nil, "network.nameservers"},
+		{"a nameserver less declared", strings.Replace(basicSpec, ", 192.0.2.53", "", 1), nil, "network.nameservers"},
+		{"nameservers permuted", strings.Replace(basicSpec, `"2001:db8::53", 192.0.2.53`, `192.0.2.53, "2001:db8::53"`, 1), nil, "network.nameservers"},
+		{"hosts edited", basicSpec, appliancetest.Tree{"etc/hosts": "127.0.1.1 blog.example.net blog\n"}, "instance.fqdn"},
+		{"resolv.conf edited", basicSpec, appliancetest.Tree{"etc/resolv.conf": "nameserver 192.0.2.53\n"}, "network.nameservers"},
+		{"interfaces edited", basicSpec, appliancetest.Tree{"usr/sbin/resolvconf": "", "etc/network/interfaces": "iface lo inet loopback\n dns-nameservers 192.0.2.9\n"}, "network.nameservers"},
+		{"hostname edited, hosts with it", basicSpec, appliancetest.Tree{"etc/hostname": "shop\n", "etc/hosts": "127.0.1.1 blog.example.org shop\n"}, "instance.hostname"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			machine := plain()
+			tree := basicTree()
 			for name, content := range tt.change {
-				machine[name] = content
+				tree[name] = content
 			}
-			r := reportOf(t, tt.spec, machine.write(t))
+			r := reportOf(t, tt.spec, tree.Write(t))
 			if len(r) != 3 || r.Count(drift.Drift) != 1 || r.Count(drift.Same) != 2 {
 				t.Fatalf("got\n%s", verdicts(r))
 			}
@@ -271,16 +273,16 @@ func TestCompare_spellingIsNotDrift(t *testing.T) {
 	}
 	want := "instance.hostname same\ninstance.fqdn same\nnetwork.nameservers same\n"
 	for how, write := range files {
-		machine := plain()
-		for name, content := range machine {
+		tree := basicTree()
+		for name, content := range tree {
 			if name == "etc/resolv.conf" && (how == "CRLF" || how == "indented") {
 				continue // the resolver does not read it
 			}
-			machine[name] = write(content)
+			tree[name] = write(content)
 		}
-		root := machine.write(t)
+		root := tree.Write(t)
 		for style, spec := range specs {
-			if got := verdicts(reportOf(t, spec(plainSpec), root)); got != want {
+			if got := verdicts(reportOf(t, spec(basicSpec), root)); got != want {
 				t.Errorf("files: %s, spec: %s:\n%s", how, style, got)
 			}
 		}
@@ -289,12 +291,38 @@ func TestCompare_spellingIsNotDrift(t *testing.T) {
 
 // TestCompare_unreadableIsNotDrift: a directory is in place of a file.
 func TestCompare_unreadableIsNotDrift(t *testing.T) {
-	for name := range plain() {
-		machine := plain()
-		machine[name] = "directory"
-		r := reportOf(t, plainSpec, machine.write(t))
+	for name := range basicTree() {
+		tree := basicTree()
+		tree[name] = "directory"
+		r := reportOf(t, basicSpec, tree.Write(t))
 		if r.Count(drift.Drift) > 0 || r.Count(drift.Unreadable) == 0 {
 			t.Errorf("without %s:\n%s", name, verdicts(r))
 		}
+	}
+}
+
+// TestCompare_readOnly: a replica that accepts writes is drift, although no document
+// declares it.
+func TestCompare_readOnly(t *testing.T) {
+	root := appliancetest.Tree{"etc/x": "", "usr/sbin/mariadbd": ""}.Write(t)
+	const declared = "version: 1\ndatabase: {server: {engine: mariadb, role: replica, replication: {primary: {host: 192.0.2.1}}}}\n"
+	for _, tt := range []struct{ name, spec, readOnly, status, want string }{
+		{"a replica", declared, "ON", "Master_Host: 192.0.2.1", "database.server.read_only same\n"},
+		{"a replica that accepts writes", declared, "OFF", "Master_Host: 192.0.2.1", "database.server.read_only drift\n"},
+		{"a server that applications cannot write to", declared, "ON", "", "database.server.read_only drift\n"},
+		{"not declared", "version: 1\n", "OFF", "Master_Host: 192.0.2.1", ""},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			run := appliancetest.Outputs{"REPLICA STATUS": tt.status, "REPLICA HOSTS": "", "mysql.user": "", "VARIABLES": "Variable_name\tValue\nread_only\t" + tt.readOnly + "\n", "ss": ""}
+			got := ""
+			for _, x := range targets(appliancetest.ParseSpec(t, tt.spec), observe.Host{Root: root, Live: true, Run: run}) {
+				if x.ID() == "database" {
+					got = verdicts(drift.Check(t.Context(), x).Before)
+				}
+			}
+			if at := strings.Index(got, "database.server.read_only"); at < 0 && tt.want != "" || at >= 0 && !strings.HasPrefix(got[at:], tt.want) || at >= 0 && tt.want == "" {
+				t.Errorf("got\n%s", got)
+			}
+		})
 	}
 }

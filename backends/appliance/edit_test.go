@@ -7,7 +7,9 @@ import (
 
 	apispec "github.com/tlspu/keel/api/appliance"
 	"github.com/tlspu/keel/api/document"
+	"github.com/tlspu/keel/backends/appliance/observe"
 	"github.com/tlspu/keel/core/drift"
+	"github.com/tlspu/keel/test/appliancetest"
 )
 
 // TestCompare_oneEditOneDriftEverywhere edits each field of the table once, in a document
@@ -23,18 +25,18 @@ func TestCompare_oneEditOneDriftEverywhere(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		_, text, _ := inspected(t, inspectSettings{Root: root})
-		spec := specOf(t, text)
-		for i, leaf := range spec.Leaves() {
-			field := spec.Field(leaf.Path)
+		_, text, _ := runInspect(t, inspectSettings{Root: root})
+		spec := appliancetest.ParseSpec(t, text)
+		for i, entry := range spec.Entries() {
+			field := spec.Field(entry.Path)
 			if field.Reason != "" || edited[field.Path] {
 				continue
 			}
 			edited[field.Path] = true
-			leaves := slices.Clone(spec.Leaves())
-			leaves[i].Value = edit(leaf.Value)
-			if got := drifted(t, leaves, root); len(got) != 1 || got[0] != drift.Path(leaf.Path).String() {
-				t.Errorf("%s: %v was edited to %v, and %q drifted", leaf.Path, leaf.Value, leaves[i].Value, got)
+			fields := slices.Clone(spec.Entries())
+			fields[i].Value = edit(entry.Value)
+			if got := drifted(t, fields, root); len(got) != 1 || got[0] != drift.Path(entry.Path).String() {
+				t.Errorf("%s: %v was edited to %v, and %q drifted", entry.Path, entry.Value, fields[i].Value, got)
 			}
 		}
 	}
@@ -63,9 +65,9 @@ func edit(value any) any {
 }
 
 // drifted compares a document, which may be invalid, and returns the fields that drifted.
-func drifted(t *testing.T, leaves []apispec.Leaf, root string) (fields []string) {
+func drifted(t *testing.T, entries []apispec.Entry, root string) (fields []string) {
 	t.Helper()
-	text, err := apispec.Marshal(leaves)
+	text, err := apispec.Marshal(entries)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -77,7 +79,7 @@ func drifted(t *testing.T, leaves []apispec.Leaf, root string) (fields []string)
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, x := range targets(spec, machineOf(env(root, asked{t}))) {
+	for _, x := range targets(spec, observe.NewHost(env(root, appliancetest.NoCommands{TB: t}))) {
 		for _, f := range drift.Check(t.Context(), x).Before {
 			if f.Verdict == drift.Drift {
 				fields = append(fields, f.Path.String())
@@ -99,9 +101,9 @@ func declarable(t *testing.T) (paths []string) {
 		if err != nil || spec.Validate() != nil {
 			continue
 		}
-		for _, leaf := range spec.Leaves() {
-			field := spec.Field(leaf.Path)
-			covered := slices.ContainsFunc(readers(), func(r reader) bool { return r.covers(leaf.Path) })
+		for _, entry := range spec.Entries() {
+			field := spec.Field(entry.Path)
+			covered := slices.ContainsFunc(readers(), func(r observe.Reader) bool { return r.Covers(entry.Path) })
 			if field.Reason == "" && covered && !slices.Contains(paths, field.Path) {
 				paths = append(paths, field.Path)
 			}

@@ -8,17 +8,18 @@ import (
 	"testing"
 
 	"github.com/tlspu/keel/core/drift"
+	"github.com/tlspu/keel/test/appliancetest"
 )
 
 // fixture returns the files and the document of a directory in test/fixtures/diff.
-func fixture(t *testing.T, name string) (files tree, spec string) {
+func fixture(t *testing.T, name string) (files appliancetest.Tree, spec string) {
 	t.Helper()
 	dir := filepath.Join("../../test/fixtures/diff", name)
 	text, err := os.ReadFile(filepath.Join(dir, "spec.yaml"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	files = tree{}
+	files = appliancetest.Tree{}
 	root := filepath.Join(dir, "root")
 	err = filepath.WalkDir(root, func(file string, entry fs.DirEntry, err error) error {
 		if err != nil || entry.IsDir() {
@@ -43,18 +44,18 @@ func fixture(t *testing.T, name string) (files tree, spec string) {
 	return files, string(text)
 }
 
-// all compares every section.
-func all(t *testing.T, spec string, files tree) (report drift.Report) {
+// diffAll compares every section.
+func diffAll(t *testing.T, spec string, files appliancetest.Tree) (report drift.Report) {
 	t.Helper()
-	m := machineAt(t, files.write(t), nil)
-	for _, x := range targets(specOf(t, spec), m) {
+	h := appliancetest.HostAt(t, files.Write(t), nil)
+	for _, x := range targets(appliancetest.ParseSpec(t, spec), h) {
 		report = append(report, drift.Check(t.Context(), x).Before...)
 	}
 	return report
 }
 
-// machines are fixtures that are as declared.
-var machines = []string{
+// inSyncFixtures are fixtures that are as declared.
+var inSyncFixtures = []string{
 	"appliance-full", "appliance-container", "appliance-core", "appliance-database", "appliance-static",
 	"users-same", "interfaces-same", "interfaces-networkd", "wireguard-same", "monitor-same", "database-same", "tls-same",
 }
@@ -63,13 +64,13 @@ var machines = []string{
 // that a power cut can leave, and by other bytes that are no text: what was the same may
 // become unknown, but not drift.
 func TestFixtures_unreadableIsNotDrift(t *testing.T) {
-	for _, name := range machines {
+	for _, name := range inSyncFixtures {
 		files, spec := fixture(t, name)
 		for file, content := range files {
 			for how, damaged := range map[string]string{"a loop": "-> " + filepath.Base(file), "zeros": strings.Repeat("\x00", 64), "no text": "\xff\xfe\x80\n"} {
 				files[file] = damaged
-				if r := all(t, spec, files); r.Count(drift.Drift) > 0 {
-					t.Errorf("%s with %s in %s:\n%s", name, how, file, full(r, "/"))
+				if r := diffAll(t, spec, files); r.Count(drift.Drift) > 0 {
+					t.Errorf("%s with %s in %s:\n%s", name, how, file, formatReport(r, "/"))
 				}
 			}
 			files[file] = content
@@ -79,9 +80,9 @@ func TestFixtures_unreadableIsNotDrift(t *testing.T) {
 
 // TestFixtures_spellingIsNotDrift changes how each file is written, not its meaning.
 func TestFixtures_spellingIsNotDrift(t *testing.T) {
-	for _, name := range machines {
+	for _, name := range inSyncFixtures {
 		files, spec := fixture(t, name)
-		want := verdicts(all(t, spec, files))
+		want := verdicts(diffAll(t, spec, files))
 		for how, write := range map[string]func(string) string{
 			"CRLF":        func(s string) string { return strings.ReplaceAll(s, "\n", "\r\n") },
 			"no line end": func(s string) string { return strings.TrimSuffix(s, "\n") },
@@ -96,7 +97,7 @@ func TestFixtures_spellingIsNotDrift(t *testing.T) {
 					continue // they mean something there
 				}
 				files[file] = write(content)
-				if got := verdicts(all(t, spec, files)); got != want {
+				if got := verdicts(diffAll(t, spec, files)); got != want {
 					t.Errorf("%s, %s in %s:\n%s", name, how, file, got)
 				}
 				files[file] = content

@@ -7,7 +7,9 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/tlspu/keel/backends/appliance/observe"
 	"github.com/tlspu/keel/core/drift"
+	"github.com/tlspu/keel/test/appliancetest"
 )
 
 func TestReadWireGuard_live(t *testing.T) {
@@ -19,10 +21,10 @@ func TestReadWireGuard_live(t *testing.T) {
 		file += "[Peer]\nPublicKey = " + key(name) + "\nAllowedIPs = " + ip + "\n"
 		spec += "      - {public_key: " + key(name) + ", allowed_ips: ['" + ip + "']}\n"
 	}
-	root := tree{"etc/wireguard/wg0.conf": file + "PersistentKeepalive = 25\n"}.write(t)
-	compare := func(spec string, run answers) (got string) {
-		m := machine{root: root, live: true, run: run, now: func() time.Time { return time.Unix(10_000, 0) }}
-		for _, x := range targets(specOf(t, spec), m) {
+	root := appliancetest.Tree{"etc/wireguard/wg0.conf": file + "PersistentKeepalive = 25\n"}.Write(t)
+	compare := func(spec string, run appliancetest.Outputs) (got string) {
+		h := observe.Host{Root: root, Live: true, Run: run, Now: func() time.Time { return time.Unix(10_000, 0) }}
+		for _, x := range targets(appliancetest.ParseSpec(t, spec), h) {
 			for _, f := range drift.Check(t.Context(), x).Before {
 				if name := f.Path.String(); strings.HasSuffix(name, "mtu") || strings.Contains(name, "handshake") {
 					got += strings.TrimPrefix(name, "network.overlay.wireguard.") + " " + string(f.Verdict) + " " + drift.Text(f.Observed) + f.Reason + "\n"
@@ -31,7 +33,7 @@ func TestReadWireGuard_live(t *testing.T) {
 		}
 		return got
 	}
-	got := compare(spec, answers{
+	got := compare(spec, appliancetest.Outputs{
 		"wg show wg0 latest-handshakes": key("a") + "\t9900\n" + key("b") + "\t9000\n" + key("c") + "\t0\n",
 		"ip link show dev wg0":          "7: wg0: <POINTOPOINT,NOARP,UP,LOWER_UP> mtu 1420 qdisc noqueue\n",
 	})
@@ -43,17 +45,17 @@ func TestReadWireGuard_live(t *testing.T) {
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Errorf("-want +got:\n%s", diff)
 	}
-	got = compare(spec, answers{})
+	got = compare(spec, appliancetest.Outputs{})
 	want = "mtu unknown nothingip link show dev wg0 exited 1\nhandshakes unknown nothingwg show wg0 latest-handshakes exited 1\n"
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Errorf("-want +got:\n%s", diff)
 	}
-	got = compare(spec, answers{"ip link": "usage: ip [-h]\n", "wg show": "usage: wg [-h]\n"})
+	got = compare(spec, appliancetest.Outputs{"ip link": "usage: ip [-h]\n", "wg show": "usage: wg [-h]\n"})
 	want = "mtu unknown nothingip link show dev wg0 gave no usable answer\nhandshakes unknown nothingwg show wg0 latest-handshakes gave no usable answer\n"
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Errorf("-want +got:\n%s", diff)
 	}
-	if got := compare("version: 1\n", answers{}); got != "" {
+	if got := compare("version: 1\n", appliancetest.Outputs{}); got != "" {
 		t.Errorf("nothing is declared, got\n%s", got)
 	}
 }

@@ -14,6 +14,8 @@ import (
 
 	apispec "github.com/tlspu/keel/api/appliance"
 	"github.com/tlspu/keel/api/document"
+	"github.com/tlspu/keel/backends/appliance/observe"
+	"github.com/tlspu/keel/backends/appliance/observe/system"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/localfile"
 	"github.com/tlspu/keel/core/plugin"
@@ -48,14 +50,14 @@ never read: the document refers to files that you must create.`,
 			if s.Output != "" && filepath.Clean(s.Output) == filepath.Clean(s.Report) {
 				return &report.ExitError{Code: report.ExitUsage, Err: errors.New("--output and --report name one file: the report would replace the document")}
 			}
-			i, err := machineOf(env).inspect(ctx, s.SecretsDir)
+			i, err := inspect(ctx, observe.NewHost(env), s.SecretsDir)
 			if err != nil {
 				return err
 			}
-			if err := deliver(ctx, env.Out, s.Output, i.document); err != nil {
+			if err := writeOutput(ctx, env.Out, s.Output, i.document); err != nil {
 				return err
 			}
-			if err := deliver(ctx, env.Err, s.Report, i.report()); err != nil {
+			if err := writeOutput(ctx, env.Err, s.Report, i.report()); err != nil {
 				return err
 			}
 			if missing := i.missing(); len(missing) > 0 {
@@ -66,8 +68,8 @@ never read: the document refers to files that you must create.`,
 	}
 }
 
-// deliver writes text to a file, or to w if there is none.
-func deliver(ctx context.Context, w io.Writer, file string, text []byte) error {
+// writeOutput writes text to a file, or to w if there is none.
+func writeOutput(ctx context.Context, w io.Writer, file string, text []byte) error {
 	if file == "" {
 		_, err := w.Write(text)
 		return err
@@ -85,31 +87,31 @@ func deliver(ctx context.Context, w io.Writer, file string, text []byte) error {
 type inspection struct {
 	document []byte
 	spec     *apispec.Spec
-	readings []reading
+	readings []observe.Reading
 	secrets  string // directory for references to secrets
 }
 
 // inspect reads the machine.
-func (m machine) inspect(ctx context.Context, secrets string) (i inspection, err error) {
-	found, err := m.readAll(ctx, slices.Concat(readers(), inputs(), []reader{{path: "identity", read: readIdentity}}))
+func inspect(ctx context.Context, h observe.Host, secrets string) (i inspection, err error) {
+	found, err := h.ReadAll(ctx, slices.Concat(readers(), inspectOnlyReaders(), []observe.Reader{{Path: "identity", Read: system.ReadIdentity}}))
 	if err != nil {
 		return i, err
 	}
 	i.secrets = secrets
 	last := len(found) - 1
-	i.readings = slices.DeleteFunc(slices.Concat(found[:last]...), func(r reading) bool { return r.unlisted })
-	header := fmt.Sprintf("# The appliance at %s: %s.\n# The report of keel inspect has what could not be read: add it here.\n", m.root, drift.Text(found[last][0].Value))
+	i.readings = slices.DeleteFunc(slices.Concat(found[:last]...), func(r observe.Reading) bool { return r.Unlisted })
+	header := fmt.Sprintf("# The appliance at %s: %s.\n# The report of keel inspect has what could not be read: add it here.\n", h.Root, drift.Text(found[last][0].Value))
 	for {
-		var leaves []apispec.Leaf
+		var fields []apispec.Entry
 		for _, r := range i.readings {
 			switch _, unknown := r.Value.(drift.Unknown); {
-			case r.secret != "":
-				leaves = append(leaves, apispec.Leaf{Path: append(slices.Clip(r.Path), "file"), Value: path.Join(secrets, r.secret)})
+			case r.Secret != "":
+				fields = append(fields, apispec.Entry{Path: append(slices.Clip(r.Path), "file"), Value: path.Join(secrets, r.Secret)})
 			case r.Value != nil && !unknown:
-				leaves = append(leaves, apispec.Leaf{Path: r.Path, Value: r.Value})
+				fields = append(fields, apispec.Entry{Path: r.Path, Value: r.Value})
 			}
 		}
-		text, err := apispec.Marshal(leaves)
+		text, err := apispec.Marshal(fields)
 		if err != nil {
 			return i, err
 		}
@@ -139,44 +141,31 @@ func (i *inspection) drop(p document.Problem) bool {
 		at = at[:item]
 	}
 	for ; len(at) > 0; at = at[:len(at)-1] {
-		kept := slices.DeleteFunc(slices.Clone(i.readings), func(r reading) bool {
+		kept := slices.DeleteFunc(slices.Clone(i.readings), func(r observe.Reading) bool {
 			_, unknown := r.Value.(drift.Unknown)
-			return at.Covers(r.Path) && !unknown && (r.Value != nil || r.secret != "")
+			return at.Covers(r.Path) && !unknown && (r.Value != nil || r.Secret != "")
 		})
 		if len(kept) < len(i.readings) {
-			i.readings = append(kept, unread(&drift.Unknown{Kind: drift.Unsupported, Reason: "a document cannot declare it: " + p.Reason}, at...))
+			i.readings = append(kept, observe.Unreadable(&drift.Unknown{Kind: drift.Unsupported, Reason: "a document cannot declare it: " + p.Reason}, at...))
 			return true
 		}
 	}
 	return false
 }
 
-// readIdentity reads name, version, release and architecture of the appliance's image.
-func readIdentity(_ context.Context, m machine) []reading {
-	identity := "unknown appliance"
-	name := firstWord(m.file("/etc/turnkey_version").text)
-	for _, made := range []string{"turnkey-", "keel-"} {
-		parts := strings.Split(strings.TrimPrefix(name, made), "-")
-		if n := len(parts); strings.HasPrefix(name, made) && n > 3 && !strings.ContainsFunc(name, unprintable) {
-			identity = fmt.Sprintf("%s %s (%s, %s)", strings.Join(parts[:n-3], "-"), parts[n-3], parts[n-2], parts[n-1])
-		}
-	}
-	return []reading{found(identity, "", "identity")}
-}
-
 // missing returns the required fields that could not be read, or of which nothing is known.
 func (i inspection) missing() (names []string) {
 	for _, r := range readers() {
-		known := func(found reading) bool {
+		known := func(found observe.Reading) bool {
 			_, unknown := found.Value.(drift.Unknown)
-			return r.covers(found.Path) && !unknown && found.Value != nil
+			return r.Covers(found.Path) && !unknown && found.Value != nil
 		}
-		lacks := func(found reading) bool {
+		lacks := func(found observe.Reading) bool {
 			_, unknown := found.Value.(drift.Unknown)
-			return found.Path.String() == r.path && (unknown || found.Value == nil)
+			return found.Path.String() == r.Path && (unknown || found.Value == nil)
 		}
-		if r.required && (slices.ContainsFunc(i.readings, lacks) || !slices.ContainsFunc(i.readings, known)) {
-			names = append(names, r.path)
+		if r.Required && (slices.ContainsFunc(i.readings, lacks) || !slices.ContainsFunc(i.readings, known)) {
+			names = append(names, r.Path)
 		}
 	}
 	return names
@@ -187,9 +176,9 @@ func (i inspection) report() []byte {
 	var b bytes.Buffer
 	inferred, not, secrets := 0, 0, 0
 	for _, r := range i.readings {
-		about, value := r.source, drift.Text(r.Value)
-		if r.remark != "" {
-			about += "; " + r.remark
+		about, value := r.Source, drift.Text(r.Value)
+		if r.Remark != "" {
+			about += "; " + r.Remark
 		}
 		_, unknown := r.Value.(drift.Unknown)
 		if i.spec.Field(r.Path).Withhold && !unknown {
@@ -200,9 +189,9 @@ func (i inspection) report() []byte {
 		case unknown:
 			not++
 			line = "not inferred: " + value
-		case r.secret != "":
+		case r.Secret != "":
 			secrets++
-			line = fmt.Sprintf("%s (not extracted: put the secret there, with mode 0600)", path.Join(i.secrets, r.secret))
+			line = fmt.Sprintf("%s (not extracted: put the secret there, with mode 0600)", path.Join(i.secrets, r.Secret))
 		case r.Value != nil:
 			inferred++
 			line = fmt.Sprintf("%s (from %s)", value, about)

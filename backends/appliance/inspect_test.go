@@ -11,17 +11,19 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/tlspu/keel/backends/appliance/observe"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/report"
+	"github.com/tlspu/keel/test/appliancetest"
 	"github.com/tlspu/keel/test/contract"
 )
 
-// inspected runs "keel inspect" and returns its exit code and its output with ROOT in
+// runInspect runs "keel inspect" and returns its exit code and its output with ROOT in
 // place of the root.
-func inspected(t *testing.T, s inspectSettings) (code int, document, summary string) {
+func runInspect(t *testing.T, s inspectSettings) (code int, document, summary string) {
 	t.Helper()
 	var out, errs bytes.Buffer
-	e := env(s.Root, asked{t})
+	e := env(s.Root, appliancetest.NoCommands{TB: t})
 	e.Out, e.Err = &out, &errs
 	s.SecretsDir = "/etc/keel/secrets"
 	err := InspectCommand().Run(t.Context(), e, &s)
@@ -49,11 +51,11 @@ func TestInspect_roundTrip(t *testing.T) {
 			t.Fatal(err)
 		}
 		before := contract.Snapshot(t, root)
-		_, document, summary := inspected(t, inspectSettings{Root: root})
+		_, document, summary := runInspect(t, inspectSettings{Root: root})
 		if strings.Contains(document+summary, "hunter2") {
 			t.Errorf("%s: a secret is in the output:\n%s\n%s", root, document, summary)
 		}
-		for _, x := range targets(specOf(t, document), machineOf(env(root, asked{t}))) {
+		for _, x := range targets(appliancetest.ParseSpec(t, document), observe.NewHost(env(root, appliancetest.NoCommands{TB: t}))) {
 			r := drift.Check(t.Context(), x)
 			for _, f := range r.Before {
 				explained := f.Verdict == drift.NotDeclared &&
@@ -79,7 +81,7 @@ func TestInspect_golden(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		code, document, summary := inspected(t, inspectSettings{Root: absolute})
+		code, document, summary := runInspect(t, inspectSettings{Root: absolute})
 		for name, got := range map[string]string{fmt.Sprintf("inspect.%d.yaml", code): document, "inspect.txt": summary} {
 			name = filepath.Join(filepath.Dir(root), name)
 			if *update {
@@ -102,20 +104,20 @@ func TestInspect_keysWithOptions(t *testing.T) {
 	files["etc/passwd"], files["etc/group"] = "a:x:1:1::/a:/bin/sh\nb:x:2:2::/b:/bin/sh\n", ""
 	files["a/.ssh/authorized_keys"] = "from=\"192.0.2.*, x\",no-pty ssh-ed25519 AAAA a@b\n"
 	files["b/.ssh/authorized_keys"] = `command="a \\\\" hunter2",from="x" ssh-ed25519 AAAA` + "\n" + `from="command=",a\,command="b, hunter2" ssh-ed25519 AAAA` + "\n" + `environment=A="b"hunter2 ssh-ed25519 AAAA` + "\n"
-	root := files.write(t)
-	code, document, summary := inspected(t, inspectSettings{Root: root})
+	root := files.Write(t)
+	code, document, summary := runInspect(t, inspectSettings{Root: root})
 	if code != 0 || !strings.Contains(document, `from="192.0.2.*, x",no-pty ssh-ed25519 AAAA a@b`) || strings.Contains(document+summary, "hunter2") ||
 		!strings.Contains(summary, "users.b.authorized_keys: not inferred: a document cannot declare it") {
 		t.Errorf("exit %d, %s\n%s", code, document, summary)
 	}
-	if r := full(all(t, document, files), "/"); strings.Contains(r, "hunter2") || !strings.Contains(r, "users.a.authorized_keys: same") {
+	if r := formatReport(diffAll(t, document, files), "/"); strings.Contains(r, "hunter2") || !strings.Contains(r, "users.a.authorized_keys: same") {
 		t.Error(r)
 	}
 }
 
 // complete returns a machine with every required value.
-func complete(hostname string) tree {
-	return tree{
+func complete(hostname string) appliancetest.Tree {
+	return appliancetest.Tree{
 		"etc/hostname": hostname + "\n", "etc/resolv.conf": "", "etc/aliases": "root: ops@example.org\n",
 		"etc/network/interfaces": "auto eth0\niface eth0 inet dhcp\n",
 	}
@@ -123,8 +125,8 @@ func complete(hostname string) tree {
 
 // TestInspect_whatCannotBeDeclared: the machine accepts a name that a document does not.
 func TestInspect_whatCannotBeDeclared(t *testing.T) {
-	root := complete("my_blog").write(t)
-	code, document, summary := inspected(t, inspectSettings{Root: root})
+	root := complete("my_blog").Write(t)
+	code, document, summary := runInspect(t, inspectSettings{Root: root})
 	if code != report.ExitIncomplete || strings.Contains(document, "my_blog") ||
 		!strings.Contains(summary, "instance.hostname: not inferred: a document cannot declare it: domain \"my_blog\" is invalid\n") ||
 		!strings.HasSuffix(summary, "Error: inspect: required fields not inferred: instance.hostname\n") {
@@ -136,7 +138,7 @@ func TestInspect_whatCannotBeDeclared(t *testing.T) {
 func TestInspect_noInterface(t *testing.T) {
 	files := complete("blog")
 	files["etc/network/interfaces"] = "auto eth0\niface eth0 inet static\n"
-	code, document, summary := inspected(t, inspectSettings{Root: files.write(t)})
+	code, document, summary := runInspect(t, inspectSettings{Root: files.Write(t)})
 	if code != report.ExitIncomplete || !strings.HasSuffix(summary, "Error: inspect: required fields not inferred: network.interfaces\n") {
 		t.Errorf("exit %d, %s\n%s", code, document, summary)
 	}
@@ -147,18 +149,18 @@ func TestInspect_noInterface(t *testing.T) {
 func TestInspect_lineSeparator(t *testing.T) {
 	files := complete("blog")
 	files["etc/passwd"], files["root/.ssh/authorized_keys"] = "root:x:0:0::/root:/bin/sh\n", "ssh-ed25519 AAAA my\u2028desk\u2029x\n"
-	if code, document, summary := inspected(t, inspectSettings{Root: files.write(t)}); code != 0 || !strings.Contains(document, `"ssh-ed25519 AAAA my\Ldesk\Px"`) {
+	if code, document, summary := runInspect(t, inspectSettings{Root: files.Write(t)}); code != 0 || !strings.Contains(document, `"ssh-ed25519 AAAA my\Ldesk\Px"`) {
 		t.Errorf("exit %d, %s\n%s", code, document, summary)
 	}
 }
 
 func TestInspect_files(t *testing.T) {
-	dir, root := t.TempDir(), complete("blog").write(t)
+	dir, root := t.TempDir(), complete("blog").Write(t)
 	s := inspectSettings{Root: root, Output: filepath.Join(dir, "a.yaml"), Report: filepath.Join(dir, "a.txt")}
 	if err := os.WriteFile(s.Output, []byte("old"), 0o644); err != nil {
 		t.Fatal(err)
 	}
-	if code, out, errs := inspected(t, s); code != 0 || out != "" || errs != "" {
+	if code, out, errs := runInspect(t, s); code != 0 || out != "" || errs != "" {
 		t.Errorf("exit %d, %q, %q", code, out, errs)
 	}
 	for file, want := range map[string]string{s.Output: "hostname: blog\n", s.Report: "spec complete\n"} {
@@ -168,11 +170,11 @@ func TestInspect_files(t *testing.T) {
 			t.Errorf("%s: %v, %v, %v, %s", file, err, bad, info.Mode(), data)
 		}
 	}
-	if code, _, _ := inspected(t, inspectSettings{Root: root, Output: s.Output, Report: dir + "/./a.yaml"}); code != report.ExitUsage {
+	if code, _, _ := runInspect(t, inspectSettings{Root: root, Output: s.Output, Report: dir + "/./a.yaml"}); code != report.ExitUsage {
 		t.Errorf("exit %d for the document and the report in one file", code)
 	}
 	s.Output = filepath.Join(dir, "none", "a.yaml")
-	if code, _, errs := inspected(t, s); code != report.ExitOutput || !strings.Contains(errs, "create the directory "+filepath.Dir(s.Output)+" first") {
+	if code, _, errs := runInspect(t, s); code != report.ExitOutput || !strings.Contains(errs, "create the directory "+filepath.Dir(s.Output)+" first") {
 		t.Errorf("exit %d, %q", code, errs)
 	}
 }
@@ -182,7 +184,7 @@ func TestInspect_inputs(t *testing.T) {
 	root["etc/mysql"] = "directory"
 	root["etc/inithooks.conf"] = "export APP_PASS=hunter2\nexport APP_EMAIL=ops@example.org\nexport APP_API_TOKEN=hunter2\nexport APP_db_pass=hunter2\nexport APP_SMTP=smtp://a:hunter2@example.org\nexport APP_SITE=\"a b\"\n"
 	root["etc/keel/monitor.json"] = `{"email": true, "ntfy": {"url": "https://ntfy.example.org/hunter2", "token_file": "/etc/token"}, "telegram": {"chat_id": -1001234567890, "token_file": "/etc/tg"}, "webhook": {"url_file": "/etc/hook"}}`
-	code, document, summary := inspected(t, inspectSettings{Root: root.write(t)})
+	code, document, summary := runInspect(t, inspectSettings{Root: root.Write(t)})
 	_, got, _ := strings.Cut(document, "enabled: false\n")
 	got, _, _ = strings.Cut(got, "hub:")
 	want := `secrets:

@@ -12,6 +12,7 @@ import (
 	"fmt"
 
 	apispec "github.com/tlspu/keel/api/appliance"
+	"github.com/tlspu/keel/backends/appliance/observe"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/core/report"
@@ -48,7 +49,7 @@ func parse(env plugin.Env, doc plugin.Doc) (*apispec.Spec, error) {
 // instanceTargets returns a target for each section of the document. A machine has one
 // instance document, so a second one becomes an error.
 func instanceTargets(_ context.Context, env plugin.Env, docs []plugin.Doc) ([]drift.Target, error) {
-	m := machineOf(env)
+	h := observe.NewHost(env)
 	var all []drift.Target
 	first := ""
 	for _, doc := range docs {
@@ -61,7 +62,7 @@ func instanceTargets(_ context.Context, env plugin.Env, docs []plugin.Doc) ([]dr
 			continue
 		}
 		first = doc.Source
-		all = append(all, targets(spec, m)...)
+		all = append(all, targets(spec, h)...)
 	}
 	return all, nil
 }

@@ -12,6 +12,9 @@ import (
 
 	apispec "github.com/tlspu/keel/api/appliance"
 	"github.com/tlspu/keel/api/document"
+	"github.com/tlspu/keel/backends/appliance/observe"
+	"github.com/tlspu/keel/backends/appliance/observe/network"
+	"github.com/tlspu/keel/backends/appliance/observe/system"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/core/report"
@@ -28,11 +31,11 @@ func RenderCommand() plugin.Command {
 		Long: `Print the variables of /etc/inithooks.conf that follow from an appliance's
 specification. Secrets are masked. Nothing is written.`,
 		Example:  "  keel spec render --spec instance.yaml",
-		Settings: func() any { s := ownSpec(); return &s },
+		Settings: func() any { s := defaultSpecSettings(); return &s },
 		Run: func(ctx context.Context, env plugin.Env, settings any) error {
 			s := settings.(*specSettings)
-			return s.with(ctx, env, true, func(spec *apispec.Spec, files *host.View) error {
-				container, problem := machine{root: env.Root, files: files}.exists(containerMarker)
+			return s.withSpec(ctx, env, true, func(spec *apispec.Spec, files *host.View) error {
+				container, problem := observe.Host{Root: env.Root, Files: files}.Exists(network.ContainerMarker)
 				if problem != nil {
 					return &report.ExitError{Code: report.ExitUnreadable, Err: errors.New(problem.Reason)}
 				}
@@ -122,7 +125,7 @@ func (b *bootSettings) copy(variable string, path ...string) {
 	if truth || slices.Contains([]string{"skip", "force"}, strings.ToLower(text)) {
 		text = strings.ToUpper(text)
 	}
-	if v.Kind != document.Scalar || looksSecret(variable, v.Text) && !slices.Contains([]string{"SKIP", "FORCE", "TRUE", "FALSE"}, text) {
+	if v.Kind != document.Scalar || system.MayBeSecret(variable, v.Text) && !slices.Contains([]string{"SKIP", "FORCE", "TRUE", "FALSE"}, text) {
 		text = masked
 	}
 	b.set(variable, text)

@@ -8,6 +8,9 @@ import (
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
+
+	"github.com/tlspu/keel/backends/appliance/observe/network"
+	"github.com/tlspu/keel/test/appliancetest"
 )
 
 func TestFirstBoot(t *testing.T) {
@@ -78,7 +81,7 @@ IP6_CONFIG=dhcp`,
 		},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			b := firstBoot(specOf(t, "version: 1\n"+tt.text), false)
+			b := firstBoot(appliancetest.ParseSpec(t, "version: 1\n"+tt.text), false)
 			got := strings.ReplaceAll(strings.Join(b.lines, "\n"), "export ", "")
 			for _, note := range b.notes {
 				got += "\n! " + note
@@ -91,13 +94,13 @@ IP6_CONFIG=dhcp`,
 }
 
 func TestRenderRole(t *testing.T) {
-	root := tree{containerMarker[1:]: ""}.write(t)
+	root := appliancetest.Tree{network.ContainerMarker[1:]: ""}.Write(t)
 	file := filepath.Join(t.TempDir(), "spec.yaml")
 	if err := os.WriteFile(file, []byte("version: 1\ninstance: {hostname: blog}\nnetwork: {interfaces: {eth0: {ipv4: {method: dhcp}}}}\n"), 0o644); err != nil {
 		t.Fatal(err)
 	}
 	var out, errs bytes.Buffer
-	e := env(root, asked{t})
+	e := env(root, appliancetest.NoCommands{TB: t})
 	e.Out, e.Err = &out, &errs
 	if err := RenderCommand().Run(t.Context(), e, &specSettings{Spec: file, Root: root}); err != nil || out.String() != "export HOSTNAME=blog\n" || errs.String() != "" {
 		t.Errorf("%v, %q, %q", err, out.String(), errs.String())

@@ -7,44 +7,46 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/tlspu/keel/backends/appliance/observe"
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/drift"
+	"github.com/tlspu/keel/test/appliancetest"
 )
 
 // slow needs 5 s for each command.
 type slow struct {
-	answers
-	asked *atomic.Int32
+	appliancetest.Outputs
+	result *atomic.Int32
 }
 
 func (s slow) Run(ctx context.Context, c command.Cmd) ([]byte, error) {
-	s.asked.Add(1)
+	s.result.Add(1)
 	select {
 	case <-time.After(5 * time.Second):
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}
-	return s.answers.Run(ctx, c)
+	return s.Outputs.Run(ctx, c)
 }
 
 // TestTargets_slowCommands: sections wait side by side, so the slowest decides. That is the
 // database: it asks the server, and then for the sockets with its port.
 func TestTargets_slowCommands(t *testing.T) {
 	const key = "AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA="
-	root := tree{
+	root := appliancetest.Tree{
 		"etc/hostname": "blog\n", "etc/hosts": "127.0.1.1 blog\n", "etc/nsswitch.conf": "hosts: files\n",
 		"etc/network/interfaces": "auto eth0\niface eth0 inet6 dhcp\n", "usr/sbin/mariadbd": "",
 		"etc/wireguard/wg0.conf": "[Interface]\nMTU = 1280\nAddress = 2001:db8::1/64\n[Peer]\nPublicKey = " + key + "\nAllowedIPs = 2001:db8::2/128\n",
-	}.write(t)
-	run := slow{asked: new(atomic.Int32), answers: answers{
+	}.Write(t)
+	run := slow{result: new(atomic.Int32), Outputs: appliancetest.Outputs{
 		"hostname": "blog.example.org\n", "REPLICA STATUS": "", "REPLICA HOSTS": "", "mysql.user": "", "VARIABLES": "Variable_name\tValue\nport\t3306\n", "ss": "LISTEN 0 80 [::]:3306 [::]:*\n",
 	}}
 	synctest.Test(t, func(t *testing.T) {
-		all := targets(specOf(t, "version: 1\n"), machine{root: root, live: true, run: run, now: time.Now})
+		all := targets(appliancetest.ParseSpec(t, "version: 1\n"), observe.Host{Root: root, Live: true, Run: run, Now: time.Now})
 		begin := time.Now()
 		drift.CheckAll(t.Context(), all, len(all))
-		if took, asked := time.Since(begin), run.asked.Load(); took != 10*time.Second || asked < 9 {
-			t.Errorf("%d commands took %v", asked, took)
+		if took, result := time.Since(begin), run.result.Load(); took != 10*time.Second || result < 9 {
+			t.Errorf("%d commands took %v", result, took)
 		}
 	})
 }

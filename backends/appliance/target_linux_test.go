@@ -14,7 +14,7 @@ import (
 
 func TestObserve_devicesAreUnknown(t *testing.T) {
 	parts.Need(t, "root")
-	root := plain().write(t)
+	root := basicTree().Write(t)
 	const zero = 1<<8 | 5
 	for _, name := range []string{"etc/hostname", "etc/hosts", "etc/resolv.conf", "etc/network/interfaces"} {
 		file := filepath.Join(root, name)
@@ -22,7 +22,7 @@ func TestObserve_devicesAreUnknown(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if r := reportOf(t, plainSpec, root); r.Count(drift.Unreadable) != 3 {
+	if r := reportOf(t, basicSpec, root); r.Count(drift.Unreadable) != 3 {
 		t.Errorf("got\n%s", verdicts(r))
 	}
 }
@@ -32,7 +32,7 @@ func TestObserve_devicesAreUnknown(t *testing.T) {
 func TestObserve_withoutPermissionIsUnknown(t *testing.T) {
 	for _, name := range []string{"etc/hostname", "etc/hosts", "etc/resolv.conf", "etc/network/interfaces", "etc/network", "etc"} {
 		t.Run(name, func(t *testing.T) {
-			root := plain().write(t)
+			root := basicTree().Write(t)
 			if err := os.Chmod(filepath.Join(root, name), 0); err != nil {
 				t.Fatal(err)
 			}
@@ -43,7 +43,7 @@ func TestObserve_withoutPermissionIsUnknown(t *testing.T) {
 				}
 			}
 			asNobody(t, func() {
-				r := reportOf(t, plainSpec, root)
+				r := reportOf(t, basicSpec, root)
 				if r.Count(drift.Drift) > 0 || r.Count(drift.Unreadable) == 0 {
 					t.Errorf("got\n%s", verdicts(r))
 				}

@@ -24,7 +24,9 @@ type specSettings struct {
 	Root string `flag:"root" usage:"directory of the machine's root file system, with the files of secrets"`
 }
 
-func ownSpec() specSettings { return specSettings{Spec: "/etc/keel/instance.yaml", Root: "/"} }
+func defaultSpecSettings() specSettings {
+	return specSettings{Spec: "/etc/keel/instance.yaml", Root: "/"}
+}
 
 // Machine returns the root with the files of secrets.
 func (s *specSettings) Host() (root, execMode string) { return s.Root, "" }
@@ -45,10 +47,10 @@ Such a file must exist, and only root or the calling user may read it. keel
 validate -f does the same without these files. If the specification does not
 exist, standard error says so and the exit code is 0.`,
 		Example:  "  keel spec validate --spec instance.yaml --no-secret-files",
-		Settings: func() any { return &validateSettings{specSettings: ownSpec()} },
+		Settings: func() any { return &validateSettings{specSettings: defaultSpecSettings()} },
 		Run: func(ctx context.Context, env plugin.Env, settings any) error {
 			s := settings.(*validateSettings)
-			return s.with(ctx, env, !s.NoSecretFiles, func(*apispec.Spec, *host.View) error {
+			return s.withSpec(ctx, env, !s.NoSecretFiles, func(*apispec.Spec, *host.View) error {
 				checked := "checked"
 				if s.NoSecretFiles {
 					checked = "not checked"
@@ -60,9 +62,9 @@ exist, standard error says so and the exit code is 0.`,
 	}
 }
 
-// with calls do with a valid specification and the files of the machine. Its errors name
+// withSpec calls do with a valid specification and the files of the machine. Its errors name
 // the specification. If that does not exist, with says so and returns nil.
-func (s *specSettings) with(ctx context.Context, env plugin.Env, secrets bool, do func(*apispec.Spec, *host.View) error) error {
+func (s *specSettings) withSpec(ctx context.Context, env plugin.Env, secrets bool, do func(*apispec.Spec, *host.View) error) error {
 	name := document.Printable(s.Spec)
 	failed := func(code int, err error) error { return &report.ExitError{Code: code, Err: report.Named(name, err)} }
 	value, err := readDocument(ctx, s.Spec)

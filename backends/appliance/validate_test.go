@@ -11,10 +11,11 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/tlspu/keel/core/report"
+	"github.com/tlspu/keel/test/appliancetest"
 )
 
 func TestValidateRole(t *testing.T) {
-	root := tree{"s/good": "hunter2", "s/loose": "hunter2", "s/link": "-> good", "s/directory": "directory"}.write(t)
+	root := appliancetest.Tree{"s/good": "hunter2", "s/loose": "hunter2", "s/link": "-> good", "s/directory": "directory"}.Write(t)
 	for name, mode := range map[string]os.FileMode{"good": 0o600, "loose": 0o640, "directory": 0o700} {
 		if err := os.Chmod(filepath.Join(root, "s", name), mode); err != nil {
 			t.Fatal(err)
@@ -68,7 +69,7 @@ func TestValidateRole(t *testing.T) {
 				}
 			}
 			var out, errs bytes.Buffer
-			e := env(root, asked{t})
+			e := env(root, appliancetest.NoCommands{TB: t})
 			e.Out, e.Err, e.UID = &out, &errs, os.Geteuid()
 			code, exit := 0, new(report.ExitError)
 			if err := ValidateCommand().Run(t.Context(), e, &validateSettings{specSettings{Spec: file, Root: root}, tt.noFiles}); errors.As(err, &exit) {

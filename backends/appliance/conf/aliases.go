@@ -16,11 +16,11 @@ func ParseAliases(text string) map[string][]string {
 		logical = ""
 	}
 	for line := range strings.Lines(text) {
-		trimmed := strings.Trim(line, Blanks)
+		trimmed := strings.Trim(line, Whitespace)
 		if trimmed == "" || trimmed[0] == '#' {
 			continue
 		}
-		if !strings.ContainsRune(Blanks, rune(line[0])) {
+		if !strings.ContainsRune(Whitespace, rune(line[0])) {
 			end()
 		}
 		logical += " " + trimmed
@@ -37,7 +37,7 @@ func splitQuoted(text string, at byte, n int) []string {
 	var part strings.Builder
 	quoted, comment := false, 0
 	end := func() {
-		if word := strings.Trim(part.String(), Blanks); word != "" || n > 0 {
+		if word := strings.Trim(part.String(), Whitespace); word != "" || n > 0 {
 			parts = append(parts, word)
 		}
 		part.Reset()

@@ -20,14 +20,14 @@ func ParseConninfo(text string) (host, port string, err error) {
 	}
 	values := map[string]string{}
 	for {
-		if text = strings.TrimLeft(text, Blanks); text == "" {
+		if text = strings.TrimLeft(text, Whitespace); text == "" {
 			return conninfoHost(values), values["port"], nil
 		}
 		key, rest, ok := strings.Cut(text, "=")
-		if key = strings.TrimRight(key, Blanks); !ok || key == "" || strings.ContainsAny(key, Blanks) {
+		if key = strings.TrimRight(key, Whitespace); !ok || key == "" || strings.ContainsAny(key, Whitespace) {
 			return "", "", errConninfo
 		}
-		if values[key], text, ok = conninfoValue(strings.TrimLeft(rest, Blanks)); !ok {
+		if values[key], text, ok = conninfoValue(strings.TrimLeft(rest, Whitespace)); !ok {
 			return "", "", errConninfo
 		}
 	}
@@ -51,7 +51,7 @@ func conninfoValue(text string) (value, rest string, ok bool) {
 		case c == '\\' && i+1 < len(text):
 			i++
 			b.WriteByte(text[i])
-		case quoted && c == '\'', !quoted && strings.ContainsRune(Blanks, rune(c)):
+		case quoted && c == '\'', !quoted && strings.ContainsRune(Whitespace, rune(c)):
 			return b.String(), text[i+1:], true
 		case c != '\\':
 			b.WriteByte(c)

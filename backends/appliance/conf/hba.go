@@ -31,7 +31,7 @@ type HBAName struct {
 func ParseHBA(text string) ([]HBARule, error) {
 	var rules []HBARule
 	logical, start := "", 0
-	for number, line := range physical(text) {
+	for number, line := range rawLines(text) {
 		if logical == "" {
 			start = number
 		}
@@ -41,20 +41,20 @@ func ParseHBA(text string) ([]HBARule, error) {
 		}
 		fields, ok := hbaFields(logical)
 		if logical = ""; !ok {
-			return nil, refused(start, "a quote without an end")
+			return nil, syntaxError(start, "a quote without an end")
 		}
 		if len(fields) == 0 {
 			continue
 		}
 		rule, what := hbaRule(fields)
 		if what != "" {
-			return nil, refused(start, what)
+			return nil, syntaxError(start, what)
 		}
 		rule.Line = start
 		rules = append(rules, rule)
 	}
 	if logical != "" {
-		return nil, refused(start, "a backslash at the end of the file")
+		return nil, syntaxError(start, "a backslash at the end of the file")
 	}
 	return rules, nil
 }

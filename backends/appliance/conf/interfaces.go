@@ -22,8 +22,8 @@ type Stanza struct {
 // statement is an option of the previous one.
 func Stanzas(source, text string) []Stanza {
 	var found []Stanza
-	for _, line := range joined(text) {
-		if opens(line[0]) {
+	for _, line := range logicalLines(text) {
+		if startsStanza(line[0]) {
 			found = append(found, Stanza{Words: line, Source: source})
 		} else if n := len(found); n > 0 {
 			found[n-1].Options = append(found[n-1].Options, line)
@@ -32,8 +32,8 @@ func Stanzas(source, text string) []Stanza {
 	return found
 }
 
-// joined returns the words of each logical line that is not blank.
-func joined(text string) [][]string {
+// logicalLines returns the words of each logical line that is not blank.
+func logicalLines(text string) [][]string {
 	var all [][]string
 	logical := ""
 	end := func() {
@@ -44,7 +44,7 @@ func joined(text string) [][]string {
 	}
 	for line := range strings.Lines(text) {
 		line = strings.TrimRight(line, "\r\n")
-		if strings.HasPrefix(strings.Trim(line, Blanks), "#") {
+		if strings.HasPrefix(strings.Trim(line, Whitespace), "#") {
 			continue
 		}
 		more, continued := strings.CutSuffix(line, `\`)
@@ -57,7 +57,7 @@ func joined(text string) [][]string {
 	return all
 }
 
-func opens(word string) bool {
+func startsStanza(word string) bool {
 	switch word {
 	case "iface", "mapping", "auto", "source", "source-directory", "rename", "template", "no-auto-down", "no-scripts":
 		return true
@@ -162,7 +162,7 @@ func (i *Interface) read(options [][]string) {
 			}
 			values[name] = value
 		case "pre-up":
-			if i.Family == "inet6" && turnsOff(o[1:], i.Name) {
+			if i.Family == "inet6" && disablesAutoconf(o[1:], i.Name) {
 				i.NoSLAAC = true
 			}
 		}
@@ -245,8 +245,8 @@ func maskBits(a netip.Addr, mask string) (bits int, ok bool) {
 	return ones, netip.PrefixFrom(all, ones).Masked().Addr() == m
 }
 
-// turnsOff reports whether a command is sysctl with autoconf=0 for an interface.
-func turnsOff(command []string, name string) bool {
+// disablesAutoconf reports whether a command is sysctl with autoconf=0 for an interface.
+func disablesAutoconf(command []string, name string) bool {
 	if len(command) == 0 || path.Base(command[0]) != "sysctl" {
 		return false
 	}

@@ -102,12 +102,12 @@ func FuzzInterfaces(f *testing.F) {
 		words := 0
 		stanzas := Stanzas("F", text)
 		for _, s := range stanzas {
-			if len(s.Words) == 0 || !opens(s.Words[0]) {
+			if len(s.Words) == 0 || !startsStanza(s.Words[0]) {
 				t.Errorf("stanza %q of %q", s.Words, text)
 			}
 			words += len(s.Words)
 			for _, option := range s.Options {
-				if len(option) == 0 || opens(option[0]) {
+				if len(option) == 0 || startsStanza(option[0]) {
 					t.Errorf("option %q of %q", option, text)
 				}
 				words += len(option)

@@ -34,8 +34,8 @@ func ParseMariaDB(text string) ([]Directive, error) {
 		switch {
 		case line == "":
 		case line[0] == '!':
-			keyword, path, _ := strings.Cut(strings.Trim(line[1:], Blanks), " ")
-			d := Directive{Line: number, Name: IncludeIfExists, Args: []string{strings.Trim(path, Blanks)}}
+			keyword, path, _ := strings.Cut(strings.Trim(line[1:], Whitespace), " ")
+			d := Directive{Line: number, Name: IncludeIfExists, Args: []string{strings.Trim(path, Whitespace)}}
 			if keyword == "includedir" {
 				d.Name = IncludeDir
 			}
@@ -45,16 +45,16 @@ func ParseMariaDB(text string) ([]Directive, error) {
 		case line[0] == '[':
 			end := strings.IndexByte(line, ']')
 			if end < 0 {
-				return nil, refused(number, "a group without ]")
+				return nil, syntaxError(number, "a group without ]")
 			}
-			group = strings.TrimRight(line[1:end], Blanks)
+			group = strings.TrimRight(line[1:end], Whitespace)
 		case group == "":
-			return nil, refused(number, "an option before the first [group]")
+			return nil, syntaxError(number, "an option before the first [group]")
 		default:
 			key, value, assigned := strings.Cut(uncommented(line), "=")
 			d := Directive{Line: number, Group: group, Name: optionName(key)}
 			if assigned {
-				d.Args = []string{unquoteOption(strings.Trim(value, Blanks))}
+				d.Args = []string{unquoteOption(strings.Trim(value, Whitespace))}
 			}
 			if d.Name == "bind_address" || d.Name == "skip_networking" {
 				found = append(found, d)
@@ -65,7 +65,7 @@ func ParseMariaDB(text string) ([]Directive, error) {
 }
 
 func optionName(key string) string {
-	key = strings.ReplaceAll(strings.ToLower(strings.Trim(key, Blanks)), "-", "_")
+	key = strings.ReplaceAll(strings.ToLower(strings.Trim(key, Whitespace)), "-", "_")
 	return strings.TrimPrefix(strings.TrimPrefix(key, "loose_"), "enable_")
 }
 

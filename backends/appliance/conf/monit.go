@@ -57,7 +57,7 @@ func ParseMonit(text string) (services []MonitService, settings []Directive) {
 			settings = append(settings, Directive{Name: Include, Args: []string{p.text()}})
 		default:
 			if rest, ok := strings.CutPrefix(word, forMinutes); ok {
-				minutes, _ = number(strings.Trim(rest, Blanks), 1<<20)
+				minutes, _ = number(strings.Trim(rest, Whitespace), 1<<20)
 			}
 		}
 	}

@@ -77,7 +77,7 @@ func (n *names) match(stanzas []Stanza, pattern, class string) {
 	pattern, ok := strings.CutPrefix(pattern, "/")
 	pattern, _, _ = strings.Cut(pattern, "/")
 	for _, s := range stanzas {
-		if ok && s.Words[0] == "iface" && len(s.Words) > 1 && globs(pattern, s.Words[1]) {
+		if ok && s.Words[0] == "iface" && len(s.Words) > 1 && globMatch(pattern, s.Words[1]) {
 			n.begin(s.Words[1], class)
 		}
 	}
@@ -85,7 +85,7 @@ func (n *names) match(stanzas []Stanza, pattern, class string) {
 
 func sortedKeys[V any](m map[string]V) []string { return slices.Sorted(maps.Keys(m)) }
 
-func globs(pattern, name string) bool {
+func globMatch(pattern, name string) bool {
 	ok, err := path.Match(pattern, name)
 	return ok && err == nil
 }
@@ -98,7 +98,7 @@ func (n *names) dropMapped(stanzas []Stanza) {
 			continue
 		}
 		mapped := func(name string) bool {
-			return slices.ContainsFunc(s.Words[1:], func(pattern string) bool { return globs(pattern, name) })
+			return slices.ContainsFunc(s.Words[1:], func(pattern string) bool { return globMatch(pattern, name) })
 		}
 		add := func(name string) {
 			if mapped(name) && !done[name] && name != "lo" {

@@ -35,13 +35,13 @@ func ParseNetwork(text string) Network {
 		case "Match.Name":
 			n.Names = assign(n.Names, s.value)
 		case "Link.Unmanaged":
-			n.unmanaged = truth(s.value) == "yes"
+			n.unmanaged = normalizeBool(s.value) == "yes"
 		case "Network.DHCP":
-			n.dhcp = truth(s.value)
+			n.dhcp = normalizeBool(s.value)
 		case "Network.IPv6AcceptRA", "Network.IPv6AcceptRouterAdvertisements":
-			n.acceptRA = truth(s.value)
+			n.acceptRA = normalizeBool(s.value)
 		case "Network.LinkLocalAddressing":
-			n.linkLocal = truth(s.value)
+			n.linkLocal = normalizeBool(s.value)
 		case "Network.Bridge", "Network.Bond":
 			n.member = s.value != ""
 		case "Network.Address", "Address.Address":
@@ -71,8 +71,8 @@ func assign(list []string, value string) []string {
 	return append(list, Words(value)...)
 }
 
-// truth returns yes or no for the spellings of a boolean, and other words in lower case.
-func truth(value string) string {
+// normalizeBool returns yes or no for the spellings of a boolean, and other words in lower case.
+func normalizeBool(value string) string {
 	switch value = strings.ToLower(value); value {
 	case "1", "yes", "y", "true", "t", "on", "both":
 		return "yes"
@@ -91,7 +91,7 @@ func truth(value string) string {
 func unfolded(text string) iter.Seq2[int, string] {
 	return func(yield func(int, string) bool) {
 		logical, start := "", 0
-		for number, line := range numbered(text) {
+		for number, line := range trimmedLines(text) {
 			if line != "" && strings.ContainsRune("#;", rune(line[0])) {
 				continue
 			}
@@ -103,13 +103,13 @@ func unfolded(text string) iter.Seq2[int, string] {
 				logical += " "
 				continue
 			}
-			if !yield(start, strings.Trim(logical, Blanks)) {
+			if !yield(start, strings.Trim(logical, Whitespace)) {
 				return
 			}
 			logical = ""
 		}
 		if logical != "" {
-			yield(start, strings.Trim(logical, Blanks))
+			yield(start, strings.Trim(logical, Whitespace))
 		}
 	}
 }
@@ -165,5 +165,5 @@ func (n Network) Interfaces(source, name string) []Interface {
 // Matches reports whether [Match] names an interface. It is sure only without Conditions.
 func (n Network) Matches(name string) bool {
 	not := len(n.Names) > 0 && strings.HasPrefix(n.Names[0], "!")
-	return not != slices.ContainsFunc(n.Names, func(pattern string) bool { return globs(strings.TrimPrefix(pattern, "!"), name) })
+	return not != slices.ContainsFunc(n.Names, func(pattern string) bool { return globMatch(strings.TrimPrefix(pattern, "!"), name) })
 }

@@ -17,19 +17,19 @@ var qualifiedName = regexp.MustCompile(`^[A-Za-z_]\w*\.[A-Za-z_]\w*$`)
 // Args, and nothing else of it is kept. An error means that the server refuses the file.
 func ParsePostgreSQL(text string) ([]Directive, error) {
 	var found []Directive
-	for number, line := range numbered(text) {
+	for number, line := range trimmedLines(text) {
 		if line == "" || line[0] == '#' {
 			continue
 		}
 		end := strings.IndexFunc(line, func(r rune) bool { return strings.ContainsRune("='# \t\r", r) })
 		if end <= 0 {
-			return nil, refused(number, "not a setting of postgresql.conf")
+			return nil, syntaxError(number, "not a setting of postgresql.conf")
 		}
 		name := strings.ToLower(line[:end])
-		rest := strings.TrimLeft(strings.TrimPrefix(strings.TrimLeft(line[end:], Blanks), "="), Blanks)
+		rest := strings.TrimLeft(strings.TrimPrefix(strings.TrimLeft(line[end:], Whitespace), "="), Whitespace)
 		match := postgresValue.FindStringSubmatch(rest)
 		if match == nil || qualifiedName.MatchString(match[1]) {
-			return nil, refused(number, "not a setting of postgresql.conf")
+			return nil, syntaxError(number, "not a setting of postgresql.conf")
 		}
 		value := unquotePostgres(match[1])
 		d := Directive{Line: number, Name: name, Args: []string{value}}
@@ -37,7 +37,7 @@ func ParsePostgreSQL(text string) ([]Directive, error) {
 		case name == "primary_conninfo":
 			host, port, err := ParseConninfo(value)
 			if err != nil {
-				return nil, refused(number, "not a connection string of libpq")
+				return nil, syntaxError(number, "not a connection string of libpq")
 			}
 			d.Args = []string{host, port}
 		case !slices.Contains([]string{Include, IncludeIfExists, IncludeDir, "listen_addresses", "port", "hba_file", "data_directory"}, name):

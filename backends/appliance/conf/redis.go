@@ -9,13 +9,13 @@ import (
 // ParseRedis parses a redis.conf. An error means that the server refuses to start.
 func ParseRedis(text string) ([]Directive, error) {
 	var found []Directive
-	for number, line := range numbered(text) {
+	for number, line := range trimmedLines(text) {
 		if line == "" || line[0] == '#' {
 			continue
 		}
 		args, ok := redisWords(line)
 		if !ok {
-			return nil, refused(number, "unbalanced quotes")
+			return nil, syntaxError(number, "unbalanced quotes")
 		}
 		if len(args) == 0 {
 			continue
@@ -35,11 +35,11 @@ func ParseRedis(text string) ([]Directive, error) {
 // quotes only \'. After a closing quote, a blank must follow.
 func redisWords(line string) (words []string, ok bool) {
 	for {
-		if line = strings.TrimLeft(line, Blanks); line == "" {
+		if line = strings.TrimLeft(line, Whitespace); line == "" {
 			return words, true
 		}
 		var word strings.Builder
-		for line != "" && !strings.ContainsRune(Blanks, rune(line[0])) {
+		for line != "" && !strings.ContainsRune(Whitespace, rune(line[0])) {
 			quote := line[0]
 			if quote != '"' && quote != '\'' {
 				word.WriteByte(line[0])
@@ -47,7 +47,7 @@ func redisWords(line string) (words []string, ok bool) {
 				continue
 			}
 			inner, rest, closed := redisQuoted(line[1:], quote)
-			if !closed || rest != "" && !strings.ContainsRune(Blanks, rune(rest[0])) {
+			if !closed || rest != "" && !strings.ContainsRune(Whitespace, rune(rest[0])) {
 				return nil, false
 			}
 			word.WriteString(inner)

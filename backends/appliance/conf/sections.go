@@ -25,12 +25,12 @@ func sections(lines iter.Seq2[int, string]) iter.Seq[setting] {
 			s := setting{line: number}
 			if name, ok := strings.CutPrefix(line, "["); ok {
 				section, _, ok = strings.Cut(name, "]")
-				if section = strings.Trim(section, Blanks); !ok {
+				if section = strings.Trim(section, Whitespace); !ok {
 					section = ""
 				}
 			} else {
 				key, value, assigned := strings.Cut(line, "=")
-				s.key, s.value, s.assigned = strings.Trim(key, Blanks), strings.Trim(value, Blanks), assigned
+				s.key, s.value, s.assigned = strings.Trim(key, Whitespace), strings.Trim(value, Whitespace), assigned
 			}
 			if s.section = section; !yield(s) {
 				return
@@ -42,8 +42,8 @@ func sections(lines iter.Seq2[int, string]) iter.Seq[setting] {
 // stripped yields lines without the comments that remove cuts off.
 func stripped(text string, remove func(line string) string) iter.Seq2[int, string] {
 	return func(yield func(int, string) bool) {
-		for number, line := range numbered(text) {
-			if !yield(number, strings.Trim(remove(line), Blanks)) {
+		for number, line := range trimmedLines(text) {
+			if !yield(number, strings.Trim(remove(line), Whitespace)) {
 				return
 			}
 		}

@@ -11,7 +11,7 @@ import (
 func Assignments(text string, names ...string) map[string]string {
 	values := map[string]string{}
 	for _, line := range Lines(text) {
-		name, rest, ok := strings.Cut(strings.TrimLeft(strings.TrimPrefix(line, "export "), Blanks), "=")
+		name, rest, ok := strings.Cut(strings.TrimLeft(strings.TrimPrefix(line, "export "), Whitespace), "=")
 		if !ok || !slices.Contains(names, name) {
 			continue
 		}
@@ -30,7 +30,7 @@ func shellWord(text string) (word string, ok bool) {
 	for i := 0; i < len(text); i++ {
 		c := text[i]
 		switch {
-		case quote == 0 && strings.ContainsRune(Blanks+";", rune(c)):
+		case quote == 0 && strings.ContainsRune(Whitespace+";", rune(c)):
 			return b.String(), true
 		case quote != '\'' && (c == '$' || c == '`'):
 			return "", false

@@ -7,13 +7,13 @@ import "strings"
 // pattern of an Include. It never fails.
 func ParseSSHD(text string) ([]Directive, error) {
 	var found []Directive
-	for number, line := range numbered(text) {
+	for number, line := range trimmedLines(text) {
 		line, _, _ = strings.Cut(line, "#")
-		end := strings.IndexAny(line, Blanks+"=")
+		end := strings.IndexAny(line, Whitespace+"=")
 		if end < 0 {
 			continue
 		}
-		args := Words(strings.ReplaceAll(strings.TrimLeft(line[end:], Blanks+"="), `"`, ""))
+		args := Words(strings.ReplaceAll(strings.TrimLeft(line[end:], Whitespace+"="), `"`, ""))
 		switch name := strings.ToLower(strings.Trim(line[:end], `"`)); name {
 		case "authorizedkeysfile":
 			found = append(found, Directive{Line: number, Name: name, Args: args})

@@ -53,7 +53,7 @@ func ParseWireGuard(text string) (w WireGuard, err error) {
 			ok = false
 		}
 		if !ok {
-			return WireGuard{}, refused(s.line, "not a valid setting of wg-quick")
+			return WireGuard{}, syntaxError(s.line, "not a valid setting of wg-quick")
 		}
 	}
 	seen := map[string]bool{}
@@ -142,7 +142,7 @@ func isEndpoint(s string) bool {
 // prefixes parses a list of addresses with or without a prefix length.
 func prefixes(list string) (found []netip.Prefix, ok bool) {
 	for word := range strings.SplitSeq(list, ",") {
-		if word = strings.Trim(word, Blanks); word == "" {
+		if word = strings.Trim(word, Whitespace); word == "" {
 			continue
 		}
 		p, err := netip.ParsePrefix(word)

@@ -1,0 +1,135 @@
+package database
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"net/netip"
+	"regexp"
+	"strconv"
+	"strings"
+
+	"github.com/tlspu/keel/backends/appliance/observe"
+	"github.com/tlspu/keel/core/drift"
+)
+
+// A client is how an application reaches its database. The password is not read.
+type client struct{ engine, host, port, name, user string }
+
+// ReadClient reads the settings of the first application that has some.
+func ReadClient(_ context.Context, h observe.Host) []observe.Reading {
+	base := []string{"database", "client"}
+	for _, app := range []struct {
+		files string
+		read  func(text string) (client, string)
+	}{
+		{"/var/www/*/wp-config.php", wordPress},
+		{"/var/www/wp-config.php", wordPress},
+		{"/var/www/nodebb/config.json", nodeBB},
+		{"/opt/nodebb/config.json", nodeBB},
+	} {
+		names, problem := h.Glob(app.files)
+		if problem != nil {
+			return []observe.Reading{observe.Unreadable(problem, base...)}
+		}
+		for _, name := range names {
+			file := h.ReadFile(name)
+			if file.Absent() {
+				continue
+			}
+			if !file.OK() {
+				return []observe.Reading{observe.Unreadable(file.Problem, base...)}
+			}
+			c, invalid := app.read(file.Text)
+			if _, err := netip.ParseAddr(c.host); invalid == "" && err != nil {
+				invalid = fmt.Sprintf("names the database host %q, and a document needs an address", c.host)
+			}
+			if invalid != "" {
+				return []observe.Reading{observe.Unreadable(&drift.Unknown{Kind: drift.Unsupported, Reason: file.Source + " " + invalid}, base...)}
+			}
+			return c.readings(file.Source)
+		}
+	}
+	return []observe.Reading{noReplicas()}
+}
+
+func (c client) readings(source string) []observe.Reading {
+	at := func(names ...string) []string { return append([]string{"database", "client"}, names...) }
+	all := []observe.Reading{observe.Found(c.engine, source, at("engine")...), observe.Found(c.host, source, at("primary", "host")...)}
+	if port, err := strconv.ParseInt(c.port, 10, 32); err == nil {
+		all = append(all, observe.Found(port, source, at("primary", "port")...))
+	}
+	if c.name != "" {
+		all = append(all, observe.Found(c.name, source, at("primary", "name")...))
+	}
+	if c.user != "" {
+		all = append(all, observe.Found(c.user, source, at("primary", "user")...))
+	}
+	return append(all, noReplicas())
+}
+
+// noReplicas is the reading of the replicas for every application.
+func noReplicas() observe.Reading {
+	return observe.Unreadable(&drift.Unknown{Kind: drift.Unsupported, Reason: "no configuration file of an application names replicas"}, "database", "client", "replicas")
+}
+
+// wordPressDefine is a line such as define( 'DB_NAME', 'blog' ); of wp-config.php.
+var wordPressDefine = regexp.MustCompile(`(?m)^[ \t]*define\s*\(\s*['"](DB_NAME|DB_USER|DB_HOST)['"]\s*,\s*(?:'([^'\\]*)'|"([^"\\$]*)")\s*\)`)
+
+// phpToken is a text in quotes or a comment of PHP.
+var phpToken = regexp.MustCompile(`(?s)'(?:[^'\\]|\\.)*'|"(?:[^"\\]|\\.)*"|/\*.*?(?:\*/|\z)|(?://|#)[^\n]*`)
+
+func wordPress(text string) (c client, invalid string) {
+	text = phpToken.ReplaceAllStringFunc(text, func(token string) string {
+		if token[0] == '/' || token[0] == '#' {
+			return ""
+		}
+		return token
+	})
+	values := map[string]string{}
+	for _, match := range wordPressDefine.FindAllStringSubmatch(text, -1) {
+		value := match[2] + match[3]
+		if first, again := values[match[1]]; again && value != first { // a condition may choose one
+			return c, "defines " + match[1] + " more than once"
+		}
+		values[match[1]] = value
+	}
+	if values["DB_HOST"] == "" {
+		return c, "does not say in plain text where the database is"
+	}
+	c = client{engine: "mariadb", name: values["DB_NAME"], user: values["DB_USER"], host: values["DB_HOST"]}
+	if a, err := netip.ParseAddrPort(c.host); err == nil {
+		c.host, c.port = a.Addr().String(), strconv.Itoa(int(a.Port()))
+	}
+	return c, ""
+}
+
+func nodeBB(text string) (c client, invalid string) {
+	type settings struct {
+		Host, Username string
+		Port, Database any
+	}
+	var config struct {
+		Database        string
+		Redis, Postgres settings
+	}
+	if json.Unmarshal([]byte(text), &config) != nil { // its text may quote a password
+		return c, "is not valid JSON"
+	}
+	s := config.Redis
+	switch config.Database {
+	case "redis":
+		c.engine = "redis"
+	case "postgres":
+		c.engine, s = "postgresql", config.Postgres
+	default:
+		return c, "uses a kind of database that a document cannot declare"
+	}
+	c.host, c.user = strings.Trim(s.Host, "[]"), s.Username
+	for to, value := range map[*string]any{&c.port: s.Port, &c.name: s.Database} {
+		if value != nil {
+			*to = fmt.Sprint(value)
+		}
+	}
+	return c, ""
+}

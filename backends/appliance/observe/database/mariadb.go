@@ -1,0 +1,126 @@
+package database
+
+import (
+	"context"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"github.com/tlspu/keel/backends/appliance/conf"
+	"github.com/tlspu/keel/backends/appliance/observe"
+	"github.com/tlspu/keel/core/drift"
+)
+
+// readMariaDB asks a MariaDB server for its role. Nothing in its files says it.
+func readMariaDB(ctx context.Context, h observe.Host) (s server, problem *drift.Unknown) {
+	texts, problem := queryAll(ctx, h, []string{"mariadb", "--batch", "--execute"},
+		`SHOW REPLICA STATUS\G`, "SHOW REPLICA HOSTS",
+		"SHOW GLOBAL VARIABLES WHERE Variable_name IN ('wsrep_on', 'port', 'read_only')",
+		"SELECT Host FROM mysql.user WHERE Repl_slave_priv = 'Y'")
+	if problem != nil {
+		return s, problem
+	}
+	status, variables := parseKeyValues(texts[0]), map[string]string{}
+	replicas, ok := column(texts[1], "Server_id")
+	names, named := column(texts[2], "Variable_name")
+	hosts, granted := column(texts[3], "Host")
+	host, replica := status["Master_Host"]
+	if !ok || !named || !granted || len(names) == 0 || !replica && strings.Trim(texts[0], conf.Whitespace) != "" {
+		return s, &drift.Unknown{Kind: drift.Malformed, Reason: "mariadb answered with something else than the table that was asked for"}
+	}
+	for _, line := range strings.Split(texts[2], "\n") {
+		name, value, _ := strings.Cut(line, "\t")
+		variables[name] = value
+	}
+	s = server{role: "standalone", source: "mariadb --execute", port: variables["port"], readOnly: variables["read_only"], allowed: mariadbOrigins(hosts)}
+	switch {
+	case strings.EqualFold(variables["wsrep_on"], "on"):
+		return s, &drift.Unknown{Kind: drift.Unsupported, Reason: "it is in a Galera cluster, which a document cannot declare"}
+	case replica:
+		s.role, s.primaryHost, s.primaryPort = "replica", host, status["Master_Port"]
+	case len(replicas) > 0 || len(s.allowed) > 0:
+		s.role = "primary"
+	}
+	return s, nil
+}
+
+// column returns the first column of a table, which must have that name. An empty table
+// has no names.
+func column(text, name string) (values []string, ok bool) {
+	if text == "" {
+		return nil, true
+	}
+	for line := range strings.SplitSeq(strings.TrimSuffix(text, "\n"), "\n") {
+		value, _, _ := strings.Cut(line, "\t")
+		values = append(values, value)
+	}
+	return values[1:], values[0] == name
+}
+
+// parseKeyValues returns the values in lines "name: value".
+func parseKeyValues(text string) map[string]string {
+	values := map[string]string{}
+	for _, line := range conf.Lines(text) {
+		if name, value, ok := strings.Cut(line, ":"); ok {
+			values[name] = strings.Trim(value, conf.Whitespace)
+		}
+	}
+	return values
+}
+
+// mariadbOrigins returns the clients that accounts of MariaDB are for, without this
+// machine. "10.0.0.0/255.0.0.0" is a network; any other name with a "/" matches no client.
+func mariadbOrigins(hosts []string) (origins []string) {
+	for _, host := range hosts {
+		address, mask, network := strings.Cut(host, "/")
+		if network {
+			p, ok := conf.Prefix(address, mask)
+			if _, err := netip.ParseAddr(mask); err != nil || !ok || !p.Addr().Is4() {
+				continue
+			}
+			host = p.String()
+		}
+		if host == "" {
+			host = "%"
+		}
+		if !localOrigin(host) && !slices.Contains(origins, host) {
+			origins = append(origins, host)
+		}
+	}
+	return origins
+}
+
+// mariadbListen reads bind_address of the server's groups in the option files.
+func mariadbListen(h observe.Host) ([]string, string, *drift.Unknown) {
+	name := "/etc/mysql/my.cnf"
+	if exists, _ := h.Exists(name); !exists {
+		name = "/etc/my.cnf"
+	}
+	options, problem := h.Directives(name, ".cnf", conf.ParseMariaDB)
+	listen := []string{"::"} // by default all
+	for _, o := range options {
+		group, version, _ := strings.Cut(o.Group, "-")
+		if !slices.Contains([]string{"mysqld", "server", "mariadb", "mariadbd", "galera"}, group) && o.Group != "client-server" {
+			continue
+		}
+		switch {
+		case version != "" && o.Group != "client-server":
+			problem = &drift.Unknown{Kind: drift.Unsupported, Reason: h.DisplayPath(name) + " has options for one version of the server, in [" + o.Group + "]"}
+		case o.Name == "skip_networking" && (len(o.Args) == 0 || !slices.Contains([]string{"0", "off", "false"}, strings.ToLower(o.Args[0]))):
+			return nil, h.DisplayPath(name), problem
+		case o.Name == "bind_address" && len(o.Args) == 1:
+			listen = listenWords(o.Args[0])
+		}
+	}
+	return listen, h.DisplayPath(name), problem
+}
+
+// listenWords splits a list of addresses with commas.
+func listenWords(list string) (addresses []string) {
+	for word := range strings.SplitSeq(list, ",") {
+		if word = strings.Trim(word, conf.Whitespace); word != "" {
+			addresses = append(addresses, anyAddress(word))
+		}
+	}
+	return addresses
+}

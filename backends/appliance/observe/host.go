@@ -1,0 +1,238 @@
+// Package observe gives readers read-only access to a host and defines what they return.
+// Its subpackages contain the readers, which diff, inspect and apply share.
+package observe
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"path"
+	"strings"
+	"time"
+	"unicode/utf8"
+
+	"github.com/tlspu/keel/backends/appliance/conf"
+	"github.com/tlspu/keel/core/command"
+	"github.com/tlspu/keel/core/drift"
+	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/core/plugin"
+)
+
+// HostsFile is the static table of host names.
+const HostsFile = "/etc/hosts"
+
+const (
+	// maxFile is the maximum size of a file in bytes, and maxHosts that of /etc/hosts, which
+	// may block many names.
+	maxFile  = 1 << 20
+	maxHosts = 16 << 20
+	// DefaultTimeout is the time limit for a command that a healthy machine answers at
+	// once.
+	DefaultTimeout = 10 * time.Second
+	// maxLinks is the maximum number of symlinks to follow for messages.
+	maxLinks = 40
+)
+
+// FS is the part of host.View that readers need.
+type FS interface {
+	Read(path string, max int64) ([]byte, error)
+	List(path string) ([]string, error)
+	Readlink(path string) (string, error)
+	Stat(path string) (host.Info, error)
+	Lstat(path string) (host.Info, error)
+}
+
+// TextFS refuses files that say nothing because they are no text: those with a NUL byte,
+// such as the zeros that a power cut can leave, and those whose every line, apart from
+// comments, is not UTF-8.
+type TextFS struct{ *host.View }
+
+func (t TextFS) Read(path string, max int64) ([]byte, error) {
+	data, err := t.View.Read(path, max)
+	if bytes.IndexByte(data, 0) >= 0 {
+		return nil, errors.New("contains NUL bytes: it is damaged, or not text")
+	}
+	if !utf8.Valid(data) && !hasText(data) {
+		return nil, errors.New("is not UTF-8 text")
+	}
+	return data, err
+}
+
+// hasText reports whether a line that is no comment is UTF-8, or all lines are comments.
+func hasText(data []byte) bool {
+	all := true
+	for line := range bytes.Lines(data) {
+		line = bytes.Trim(line, conf.Whitespace)
+		switch {
+		case len(line) == 0 || line[0] == '#' || line[0] == ';':
+		case utf8.Valid(line):
+			return true
+		default:
+			all = false
+		}
+	}
+	return all
+}
+
+// A Host gives readers access to the files below root and, on a running system, to
+// commands. It cannot change anything.
+type Host struct {
+	Root  string // absolute, for messages
+	Live  bool   // root is the running system
+	Files FS
+	Run   command.Runner
+	Now   func() time.Time
+}
+
+// NewHost returns the machine of a command. It asks each question once.
+func NewHost(env plugin.Env) Host {
+	root := path.Clean(env.Root)
+	h := Host{Root: root, Live: root == "/", Now: env.Now}
+	if h.Live {
+		h.Run = command.NewReadOnly(command.NewCache(env.Run))
+	}
+	return h
+}
+
+// An Content is the text of a file or a command, or the problem of reading it.
+type Content struct {
+	Source  string // as shown to operators: the path with the root, or the command line
+	Text    string // valid UTF-8
+	Problem *drift.Unknown
+}
+
+// OK reports whether there is a text.
+func (a Content) OK() bool { return a.Problem == nil }
+
+// Absent reports whether the source does not exist, which is an answer. Any other
+// problem is not.
+func (a Content) Absent() bool { return a.Problem != nil && a.Problem.Kind == drift.Absent }
+
+// DisplayPath returns a path as shown to operators.
+func (h Host) DisplayPath(name string) string { return path.Join(h.Root, name) }
+
+// ReadFile reads a file of the machine. Invalid UTF-8 becomes the replacement character.
+func (h Host) ReadFile(name string) Content {
+	a := Content{Source: h.DisplayPath(name)}
+	limit := int64(maxFile)
+	if name == HostsFile {
+		limit = maxHosts
+	}
+	data, err := h.Files.Read(name, limit)
+	switch {
+	case err == nil:
+		a.Text = strings.ToValidUTF8(string(data), "\uFFFD")
+	case host.IsMissing(err):
+		a.Problem = h.missing(name)
+	default:
+		a.Problem = ReadError(a.Source, err)
+	}
+	return a
+}
+
+// Exists reports whether one of several paths exists. A dangling symlink exists. The file
+// is not opened, so it may be a secret.
+func (h Host) Exists(names ...string) (bool, *drift.Unknown) {
+	for _, name := range names {
+		_, err := h.Files.Lstat(name)
+		switch {
+		case err == nil:
+			return true, nil
+		case !host.IsMissing(err):
+			return false, ReadError(h.DisplayPath(name), err)
+		}
+	}
+	return false, nil
+}
+
+// missing returns the problem for a missing file. If a symlink leads to a directory
+// that is filled at run time, the file is unknown, not absent, on a machine that does
+// not run.
+func (h Host) missing(name string) *drift.Unknown {
+	target := h.ResolveLinks(name)
+	switch {
+	case target == name:
+		return &drift.Unknown{Kind: drift.Absent, Reason: h.DisplayPath(name) + " not present"}
+	case h.Live || !strings.HasPrefix(target, "/run/"):
+		return &drift.Unknown{Kind: drift.Absent, Reason: fmt.Sprintf("%s leads to %s: not present", h.DisplayPath(name), target)}
+	}
+	return &drift.Unknown{Kind: drift.Offline, Reason: fmt.Sprintf("%s leads to %s, which is written at run time: not present", h.DisplayPath(name), target)}
+}
+
+// ResolveLinks follows the symlinks in name as far as possible. The result need not
+// exist.
+func (h Host) ResolveLinks(name string) string {
+	at, todo := "/", strings.Split(name, "/")
+	for links := 0; len(todo) > 0; {
+		next := path.Join(at, todo[0])
+		todo = todo[1:]
+		target, err := h.Files.Readlink(next)
+		if links++; err != nil || target == "" || links > maxLinks {
+			at = next
+			continue
+		}
+		if path.IsAbs(target) {
+			at = "/"
+		}
+		todo = append(strings.Split(target, "/"), todo...)
+	}
+	return at
+}
+
+// Query runs a query that a healthy machine answers at once on the running system. It
+// runs nothing offline.
+func (h Host) Query(ctx context.Context, argv ...string) Content {
+	return h.QueryTimeout(ctx, DefaultTimeout, argv...)
+}
+
+// QueryTimeout is like command, with a time limit.
+func (h Host) QueryTimeout(ctx context.Context, limit time.Duration, argv ...string) Content {
+	a := Content{Source: strings.Join(argv, " ")}
+	if !h.Live {
+		a.Problem = &drift.Unknown{Kind: drift.Offline, Reason: a.Source + " not run: the root is not the live system"}
+		return a
+	}
+	out, err := h.Run.Run(ctx, command.Cmd{Argv: argv, Query: true, Timeout: limit})
+	exit := new(command.ExitError)
+	switch {
+	case err == nil:
+		a.Text = strings.ToValidUTF8(string(out), "\uFFFD")
+	case errors.Is(err, context.DeadlineExceeded):
+		a.Problem = &drift.Unknown{Kind: drift.Timeout, Reason: fmt.Sprintf("%s timed out after %v", a.Source, limit)}
+	case errors.As(err, &exit):
+		a.Problem = &drift.Unknown{Kind: drift.Malformed, Reason: fmt.Sprintf("%s exited %d", a.Source, exit.Code)}
+	default:
+		a.Problem = &drift.Unknown{Kind: drift.UnknownFrom(err).Kind, Reason: fmt.Sprintf("%s failed: %s", a.Source, cause(err))}
+	}
+	return a
+}
+
+// ReadError returns why source has no answer.
+func ReadError(source string, err error) *drift.Unknown {
+	u := drift.UnknownFrom(err)
+	switch u.Kind {
+	case drift.Absent:
+		u.Reason = source + " not present"
+	case drift.Permission:
+		u.Reason = source + " permission denied (root only)"
+	case drift.Timeout:
+		u.Reason = source + " not read: " + cause(err)
+	default:
+		u.Reason = source + " not readable: " + cause(err)
+	}
+	return &u
+}
+
+// cause returns the text of err without the operation, which the reason already names.
+func cause(err error) string {
+	if inner := errors.Unwrap(err); inner != nil {
+		return inner.Error()
+	}
+	return err.Error()
+}
+
+// UnexpectedOutput returns the problem of a command that says something else than it was asked.
+func UnexpectedOutput(result Content) *drift.Unknown {
+	return &drift.Unknown{Kind: drift.Malformed, Reason: result.Source + " gave no usable answer"}
+}

@@ -1,0 +1,99 @@
+package network
+
+import (
+	"fmt"
+	"path"
+	"strings"
+
+	"github.com/tlspu/keel/backends/appliance/conf"
+	"github.com/tlspu/keel/backends/appliance/observe"
+	"github.com/tlspu/keel/core/drift"
+)
+
+const interfacesFile = "/etc/network/interfaces"
+
+// loadStanzas reads interfaces(5) and every file that it includes, in place. A missing
+// file is empty. An unreadable one makes everything unknown.
+func loadStanzas(h observe.Host) ([]conf.Stanza, *drift.Unknown) {
+	r := interfacesReader{h: h}
+	if problem := r.file(interfacesFile, 0); problem != nil {
+		return nil, problem
+	}
+	return r.statements, nil
+}
+
+type interfacesReader struct {
+	h          observe.Host
+	files      int
+	statements []conf.Stanza
+}
+
+func (r *interfacesReader) file(name string, depth int) *drift.Unknown {
+	file := r.h.ReadFile(name)
+	switch {
+	case file.Absent():
+		return nil
+	case !file.OK():
+		return file.Problem
+	}
+	if r.files++; depth > observe.MaxIncludeDepth || r.files > observe.MaxIncludedFiles {
+		return &drift.Unknown{Kind: drift.Malformed, Reason: file.Source + " is named by too many files: one names itself"}
+	}
+	for _, s := range conf.Stanzas(file.Source, file.Text) {
+		if s.Words[0] != "source" && s.Words[0] != "source-directory" {
+			r.statements = append(r.statements, s)
+			continue
+		}
+		for _, pattern := range s.Words[1:] {
+			if problem := r.follow(s, path.Dir(name), pattern, depth); problem != nil {
+				return problem
+			}
+		}
+	}
+	return nil
+}
+
+// follow reads the files that match one word of a source statement.
+func (r *interfacesReader) follow(s conf.Stanza, dir, pattern string, depth int) *drift.Unknown {
+	if strings.ContainsAny(pattern, "$`~\"'\\{}|&;<>()") {
+		return &drift.Unknown{Kind: drift.Unsupported, Reason: fmt.Sprintf("%s names %q, which only a shell can expand", s.Source, pattern)}
+	}
+	if !path.IsAbs(pattern) {
+		pattern = path.Join(dir, pattern)
+	}
+	names, problem := r.h.Glob(pattern)
+	if problem != nil {
+		return problem
+	}
+	if s.Words[0] == "source-directory" {
+		dirs := names
+		names = nil
+		for _, dir := range dirs {
+			below, problem := r.h.List(dir)
+			if problem != nil {
+				return problem
+			}
+			for _, name := range below {
+				if runParts(name) {
+					names = append(names, path.Join(dir, name))
+				}
+			}
+		}
+	}
+	for _, name := range names {
+		if info, err := r.h.Files.Stat(name); err == nil && info.IsDir() {
+			continue // like ifupdown
+		}
+		if problem := r.file(name, depth+1); problem != nil {
+			return problem
+		}
+	}
+	return nil
+}
+
+// runParts reports whether source-directory reads a file with that name.
+func runParts(name string) bool {
+	return name != "" && !strings.ContainsFunc(name, func(r rune) bool {
+		return r != '-' && r != '_' && (r < '0' || r > '9') && (r < 'A' || r > 'Z') && (r < 'a' || r > 'z')
+	})
+}

@@ -1,0 +1,195 @@
+// Package network reads the interfaces, name servers and WireGuard configuration of a host.
+package network
+
+import (
+	"context"
+	"fmt"
+	"path"
+	"slices"
+	"strings"
+
+	"github.com/tlspu/keel/backends/appliance/conf"
+	"github.com/tlspu/keel/backends/appliance/observe"
+	"github.com/tlspu/keel/core/drift"
+)
+
+// ContainerMarker exists in a container whose host manages the network.
+const ContainerMarker = "/var/lib/turnkey-info/inithooks.service/lxc"
+
+// ReadManagedBy reads whether the host of a container configures the network.
+func ReadManagedBy(_ context.Context, h observe.Host) []observe.Reading {
+	at := []string{"network", "managed_by"}
+	uplinks, problem := configuredInterfaces(h)
+	if len(uplinks) == 0 {
+		return []observe.Reading{observe.Unreadable(problem, at...)}
+	}
+	r := observe.Found("file", uplinks[0].Source, at...)
+	switch exists, problem := h.Exists(ContainerMarker); {
+	case problem != nil:
+		return []observe.Reading{observe.Unreadable(problem, at...)}
+	case exists:
+		r.Value, r.Source = "host", h.DisplayPath(ContainerMarker)
+	}
+	return []observe.Reading{r}
+}
+
+// ReadInterfaces reads the network interfaces that ifupdown or systemd-networkd
+// configures.
+func ReadInterfaces(ctx context.Context, h observe.Host) []observe.Reading {
+	at := []string{"network", "interfaces"}
+	uplinks, problem := configuredInterfaces(h)
+	var all []observe.Reading
+	if problem != nil {
+		all = append(all, observe.Unreadable(problem, at...))
+	}
+	for _, i := range uplinks {
+		all = append(all, interfaceReadings(ctx, h, i)...)
+	}
+	return all
+}
+
+// interfaceReadings returns the readings of one address family.
+func interfaceReadings(ctx context.Context, h observe.Host, i conf.Interface) []observe.Reading {
+	at := []string{"network", "interfaces"}
+	if i.Name != "" {
+		at = append(at, i.Name)
+	}
+	if i.Start == "hotplug" && h.Live {
+		if exists, problem := h.Exists("/sys/class/net/" + i.Name); problem == nil && !exists {
+			return []observe.Reading{observe.Unreadable(&drift.Unknown{Kind: drift.Absent, Reason: fmt.Sprintf("%s configures %s when it appears, and it is not present", i.Source, i.Name)}, at...)}
+		}
+	}
+	methods := []string{"static", "dhcp", "manual"}
+	switch i.Family {
+	case "inet":
+		at = append(at, "ipv4")
+	case "inet6":
+		at, methods = append(at, "ipv6"), append(methods, "auto")
+	}
+	if i.Problem != "" {
+		return []observe.Reading{observe.Unreadable(&drift.Unknown{Kind: drift.Unsupported, Reason: i.Problem}, at...)}
+	}
+	if !slices.Contains(methods, i.Method) {
+		return []observe.Reading{observe.Unreadable(&drift.Unknown{Kind: drift.Unsupported, Reason: fmt.Sprintf("method %s in %s has no equivalent in a document", i.Method, i.Source)}, at...)}
+	}
+	if i.Start == "" && i.Method != "manual" {
+		return []observe.Reading{observe.Unreadable(&drift.Unknown{Kind: drift.Unsupported, Reason: fmt.Sprintf("%s configures %s, but does not bring it up at boot: add the line auto %s", i.Source, i.Name, i.Name)}, at...)}
+	}
+	value := func(v any, name string) observe.Reading {
+		return observe.Found(v, i.Source, append(slices.Clone(at), name)...)
+	}
+	method := value(i.Method, "method")
+	if i.Family == "inet6" && i.Method == "dhcp" {
+		method = dhcpOrAuto(ctx, h, i, method)
+	}
+	all := []observe.Reading{method}
+	if i.Address.IsValid() {
+		all = append(all, value(i.Address.String(), "address"))
+	}
+	if i.Gateway.IsValid() {
+		all = append(all, value(i.Gateway.String(), "gateway"))
+	}
+	if i.Family == "inet6" && i.Method == "static" {
+		all = append(all, value(!i.NoSLAAC, "slaac"))
+	}
+	return all
+}
+
+// dhcpOrAuto finds out what "inet6 dhcp" of interfaces(5) means: it is also written for
+// SLAAC. A lease shows DHCPv6, an address from a router advertisement SLAAC.
+func dhcpOrAuto(ctx context.Context, h observe.Host, i conf.Interface, method observe.Reading) observe.Reading {
+	if !strings.HasPrefix(i.Source, h.DisplayPath("/etc/network/")) {
+		return method // networkd has a word for each
+	}
+	const dhcpcd, dhclient = "/var/lib/dhcpcd/*.lease6", "/var/lib/dhcp/dhclient6*.leases"
+	for _, pattern := range []string{dhcpcd, dhclient} {
+		names, problem := h.Glob(pattern)
+		if problem != nil {
+			return observe.Unreadable(problem, method.Path...)
+		}
+		for _, name := range names {
+			parts := strings.Split(path.Base(name), ".")
+			info, err := h.Files.Stat(name)
+			if err == nil && info.Size() > 0 && (slices.Contains(parts, i.Name) || len(parts) == 2 && parts[0] == "dhclient6") {
+				method.Remark = h.DisplayPath(name) + " is a lease"
+				return method
+			}
+		}
+	}
+	result := h.Query(ctx, "ip", "-6", "addr", "show")
+	if address := advertised(result.Text, i.Name); address != "" {
+		method.Value, method.Remark = "auto", result.Source+" shows "+address+", from a router advertisement"
+		return method
+	}
+	reason := result.Source + " lists no address from a router advertisement"
+	if !result.OK() {
+		reason = result.Problem.Reason
+	}
+	return observe.Unreadable(&drift.Unknown{Kind: drift.Unsupported, Reason: fmt.Sprintf("%s: inet6 dhcp of %s stands for DHCPv6 and for SLAAC; %s; no lease in %s or %s",
+		i.Source, i.Name, reason, h.DisplayPath(dhcpcd), h.DisplayPath(dhclient))}, method.Path...)
+}
+
+// advertised returns a global address of an interface that SLAAC made, according to
+// "ip addr show".
+func advertised(text, name string) string {
+	current := ""
+	for line := range strings.Lines(text) {
+		words := conf.Words(line)
+		switch {
+		case len(words) > 1 && line[0] != ' ':
+			current, _, _ = strings.Cut(strings.TrimSuffix(words[1], ":"), "@")
+		case len(words) > 3 && words[0] == "inet6" && current == name && slices.Contains(words, "global") && slices.Contains(words, "mngtmpaddr"):
+			return words[1]
+		}
+	}
+	return ""
+}
+
+// configuredInterfaces returns the interfaces that the machine's files configure. With a problem,
+// others may exist.
+func configuredInterfaces(h observe.Host) ([]conf.Interface, *drift.Unknown) {
+	stanzas, problem := loadStanzas(h)
+	if problem != nil {
+		return nil, problem
+	}
+	uplinks := conf.Interfaces(stanzas)
+	networkd, other := networkdInterfaces(h)
+	if other == nil {
+		other = checkOtherManagers(h, networkd)
+	}
+	ifup, problem := h.Exists("/sbin/ifup")
+	switch {
+	case problem != nil:
+		return nil, problem
+	case len(uplinks) > 0 && (ifup || len(networkd) == 0 && other == nil):
+		return uplinks, other
+	case len(networkd) > 0 || other != nil:
+		return networkd, other
+	}
+	if exists, _ := h.Exists(interfacesFile); !exists {
+		return nil, &drift.Unknown{Kind: drift.Absent, Reason: h.DisplayPath(interfacesFile) + " not present"}
+	}
+	return nil, &drift.Unknown{Kind: drift.Absent, Reason: h.DisplayPath(interfacesFile) + " has no interface stanza besides lo"}
+}
+
+// checkOtherManagers returns a problem if a program configures interfaces whose files Keel does
+// not read.
+func checkOtherManagers(h observe.Host, networkd []conf.Interface) *drift.Unknown {
+	for _, manager := range []struct{ name, files string }{
+		{"netplan", "/etc/netplan/*.yaml"},
+		{"NetworkManager", "/etc/NetworkManager/system-connections/*"},
+	} {
+		names, problem := h.Glob(manager.files)
+		if problem != nil {
+			return problem
+		}
+		rendered := func(i conf.Interface) bool { return strings.Contains(i.Source, "/run/systemd/network/") }
+		if manager.name == "netplan" && slices.ContainsFunc(networkd, rendered) {
+			continue // networkd has its result
+		}
+		if len(names) > 0 {
+			return &drift.Unknown{Kind: drift.Unsupported, Reason: fmt.Sprintf("%s configures interfaces in %s, which keel does not read", manager.name, h.DisplayPath(names[0]))}
+		}
+	}
+	return nil
+}

@@ -1,0 +1,215 @@
+package network
+
+import (
+	"context"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"github.com/tlspu/keel/backends/appliance/conf"
+	"github.com/tlspu/keel/backends/appliance/observe"
+	"github.com/tlspu/keel/core/drift"
+)
+
+// The file and the address of systemd-resolved: the file has the servers behind the
+// address.
+const upstreams = "/run/systemd/resolve/resolv.conf"
+
+func isStub(a netip.Addr) bool {
+	return a == netip.AddrFrom4([4]byte{127, 0, 0, 53}) || a == netip.AddrFrom4([4]byte{127, 0, 0, 54})
+}
+
+// ReadNameservers reads the name servers of the machine: first those in dns-nameservers
+// options of interfaces(5), then those in resolv.conf, without duplicates, IPv6 first.
+// A loopback address is a local resolver that hides its servers. It is omitted, with a
+// note.
+func ReadNameservers(_ context.Context, h observe.Host) []observe.Reading {
+	all, problem := findNameservers(h)
+	if problem != nil {
+		return []observe.Reading{observe.Unreadable(problem, "network", "nameservers")}
+	}
+	var value any // absent
+	if len(all.servers) > 0 {
+		value = addressStrings(all.servers)
+	}
+	r := observe.Found(value, all.source, "network", "nameservers")
+	r.Note = all.note
+	return []observe.Reading{r}
+}
+
+// nameservers are the servers found, with notes for changing them.
+type nameservers struct {
+	servers      []netip.Addr
+	source, note string
+}
+
+func findNameservers(h observe.Host) (nameservers, *drift.Unknown) {
+	used, unused, problem := dnsOptions(h)
+	if problem != nil {
+		return nameservers{}, problem
+	}
+	file := h.ReadFile("/etc/resolv.conf")
+	noFile := file.Absent() || !file.OK() && file.Problem.Kind == drift.Offline
+	if !file.OK() && (!noFile || len(used) == 0) {
+		return nameservers{}, file.Problem
+	}
+	named, odd := resolvers(file.Source, file.Text)
+	first := min(len(named), maxServers)
+	used = append(used, named[:first]...)
+	source := sources(used)
+	if problem := ambiguous(used); problem != nil {
+		return nameservers{}, problem
+	}
+	notes := []string{unused, odd, ignoredServersHint(file.Source, named[first:])}
+	servers, local := split(addressesOf(used))
+	switch {
+	case len(servers) > 0 && len(local) > 0:
+		notes = append(notes, fmt.Sprintf("%s also names %s, a resolver on this machine whose own servers are not seen", file.Source, addressStrings(local)[0]))
+		return nameservers{servers, source, joinHints(notes)}, nil
+	case len(servers) > 0 || len(local) == 0:
+		notes = append(notes, writtenBy(file.Source, resolvConfManager(h, "/etc/resolv.conf", file.Text)))
+		return nameservers{servers, source, joinHints(notes)}, nil
+	case !slices.ContainsFunc(local, func(a netip.Addr) bool { return !isStub(a) }):
+		return upstream(h, file.Source, local[0])
+	}
+	return nameservers{}, &drift.Unknown{
+		Kind:   drift.Unsupported,
+		Reason: fmt.Sprintf("%s names only %s, a resolver on this machine whose own servers are not seen", file.Source, addressStrings(local)[0]),
+	}
+}
+
+// upstream reads the servers behind systemd-resolved.
+func upstream(h observe.Host, source string, stub netip.Addr) (nameservers, *drift.Unknown) {
+	file := h.ReadFile(upstreams)
+	switch {
+	case file.OK():
+		named, _ := resolvers(file.Source, file.Text)
+		servers, _ := split(addressesOf(named)) // it uses all of them
+		return nameservers{servers, file.Source, writtenBy(file.Source, "systemd-resolved")}, nil
+	case file.Absent():
+		kind := drift.Absent
+		if !h.Live {
+			kind = drift.Offline
+		}
+		return nameservers{}, &drift.Unknown{Kind: kind, Reason: fmt.Sprintf(
+			"%s names %v, the address of systemd-resolved; %s, where its servers are written at run time, not present", source, stub, file.Source)}
+	}
+	return nameservers{}, file.Problem
+}
+
+// split separates servers from local resolvers, removes duplicates and puts IPv6 first.
+func split(all []netip.Addr) (servers, local []netip.Addr) {
+	for _, a := range all {
+		list := &servers
+		if a.Unmap().IsLoopback() || a.IsUnspecified() { // resolvers treat 0.0.0.0 as the local host
+			list = &local
+		}
+		if !slices.Contains(*list, a) {
+			*list = append(*list, a)
+		}
+	}
+	slices.SortStableFunc(servers, func(a, b netip.Addr) int { return family(a) - family(b) })
+	return servers, local
+}
+
+func family(a netip.Addr) int {
+	if a.Is4() {
+		return 1
+	}
+	return 0
+}
+
+// dnsOptions returns the dns-nameservers of interfaces(5) in file order. They reach
+// resolv.conf only through a program such as resolvconf(8); without one they have no
+// effect, and a note says so.
+func dnsOptions(h observe.Host) (found []server, note string, problem *drift.Unknown) {
+	statements, problem := loadStanzas(h)
+	if problem != nil {
+		return nil, "", problem
+	}
+	for _, s := range statements {
+		if s.Words[0] != "iface" {
+			continue
+		}
+		for _, option := range s.Options {
+			if option[0] != "dns-nameservers" && option[0] != "dns-nameserver" {
+				continue
+			}
+			for _, word := range option[1:] {
+				if a, ok := readServer(s.Source, word); ok {
+					found = append(found, a)
+				}
+			}
+		}
+	}
+	if len(found) == 0 {
+		return nil, "", nil
+	}
+	// These apply dns-nameservers: resolvconf, openresolv, that of systemd, and ifupdown's
+	// script for systemd-resolved.
+	installed, problem := h.Exists("/sbin/resolvconf", "/usr/sbin/resolvconf", "/etc/network/if-up.d/resolved")
+	if problem != nil {
+		return nil, "", problem
+	}
+	if !installed {
+		return nil, fmt.Sprintf("dns-nameservers in %s has no effect: no resolvconf is installed", found[0].source), nil
+	}
+	return found, "", nil
+}
+
+// resolvConfManager returns the program that writes resolv.conf, according to its location or its
+// comments, or "" if a person may have written it.
+func resolvConfManager(h observe.Host, name, text string) string {
+	target := h.ResolveLinks(name)
+	var comments strings.Builder
+	for line := range strings.Lines(text) {
+		if line = strings.Trim(line, conf.Whitespace); strings.HasPrefix(line, "#") || strings.HasPrefix(line, ";") {
+			comments.WriteString(strings.ToLower(line) + "\n")
+		}
+	}
+	for _, w := range []struct{ name, dir, mark string }{
+		{"systemd-resolved", "/run/systemd/resolve/", "managed by man:systemd-resolved"},
+		{"resolvconf", "/run/resolvconf/", "resolvconf"},
+		{"NetworkManager", "/run/NetworkManager/", "generated by networkmanager"},
+		{"connman", "/run/connman/", "generated by connection manager"},
+		{"dhcpcd", "/run/dhcpcd/", "generated by dhcpcd"},
+		{"tailscale", "/run/tailscale/", "generated by tailscale"},
+	} {
+		if strings.HasPrefix(target, w.dir) || strings.Contains(comments.String(), w.mark) {
+			return w.name
+		}
+	}
+	return ""
+}
+
+func writtenBy(source, program string) string {
+	if program == "" {
+		return ""
+	}
+	return fmt.Sprintf("%s is written by %s: change the servers there", source, program)
+}
+
+// sources returns the files that name servers.
+func sources(servers []server) string {
+	var files []string
+	for _, s := range servers {
+		if !slices.Contains(files, s.source) {
+			files = append(files, s.source)
+		}
+	}
+	return strings.Join(files, ", ")
+}
+
+// joinHints joins notes and skips empty ones.
+func joinHints(notes []string) string {
+	return strings.Join(slices.DeleteFunc(notes, func(note string) bool { return note == "" }), "; ")
+}
+
+func addressStrings(addresses []netip.Addr) []string {
+	words := make([]string, len(addresses))
+	for i, a := range addresses {
+		words[i] = a.String()
+	}
+	return words
+}

@@ -1,0 +1,112 @@
+package network
+
+import (
+	"fmt"
+	"maps"
+	"path"
+	"slices"
+	"strings"
+
+	"github.com/tlspu/keel/backends/appliance/conf"
+	"github.com/tlspu/keel/backends/appliance/observe"
+	"github.com/tlspu/keel/core/drift"
+)
+
+// A networkFile is a .network file of systemd-networkd with its drop-ins.
+type networkFile struct {
+	conf.Network
+	source string
+}
+
+// networkdInterfaces returns the interfaces that the files of systemd-networkd name. The problem
+// says which files may concern others. Files below /usr are defaults for containers and
+// tunnels, and only fill in drop-ins.
+func networkdInterfaces(h observe.Host) ([]conf.Interface, *drift.Unknown) {
+	files, problem := networkFiles(h)
+	if problem != nil {
+		return nil, problem
+	}
+	var names []string
+	if h.Live {
+		if names, problem = h.List("/sys/class/net"); problem != nil {
+			return nil, problem
+		}
+	}
+	for _, f := range files {
+		for _, name := range f.Names {
+			if !strings.ContainsAny(name, "*?[!") {
+				names = append(names, name)
+			} else if !h.Live && problem == nil {
+				problem = &drift.Unknown{Kind: drift.Offline, Reason: fmt.Sprintf("%s configures the interfaces that match %s, which only the running system knows", f.source, name)}
+			}
+		}
+		if f.Conditions && problem == nil {
+			problem = &drift.Unknown{Kind: drift.Unsupported, Reason: f.source + " chooses interfaces by more than their name"}
+		}
+	}
+	slices.Sort(names)
+	var found []conf.Interface
+	for _, name := range slices.Compact(names) {
+		at := slices.IndexFunc(files, func(f networkFile) bool { return f.Conditions || f.Matches(name) })
+		switch {
+		case at < 0 || name == "lo":
+		case files[at].Conditions:
+			found = append(found, conf.Interface{Name: name, Source: files[at].source, Problem: files[at].source + " chooses interfaces by more than their name"})
+		default:
+			found = append(found, files[at].Interfaces(files[at].source, name)...)
+		}
+	}
+	return found, problem
+}
+
+// networkFiles returns the files in the order in which systemd-networkd tries them.
+func networkFiles(h observe.Host) ([]networkFile, *drift.Unknown) {
+	dirs := []string{"/etc/systemd/network", "/run/systemd/network", "/usr/lib/systemd/network"}
+	names, problem := layeredFiles(h, dirs[:2], "", ".network")
+	if problem != nil {
+		return nil, problem
+	}
+	var files []networkFile
+	for _, name := range names {
+		if h.ResolveLinks(name) == "/dev/null" {
+			continue // it hides a file of this name
+		}
+		more, problem := layeredFiles(h, dirs, path.Base(name)+".d", ".conf")
+		if problem != nil {
+			return nil, problem
+		}
+		text := ""
+		for _, part := range append([]string{name}, more...) {
+			file := h.ReadFile(part)
+			if !file.OK() {
+				return nil, file.Problem
+			}
+			text += file.Text + "\n"
+		}
+		files = append(files, networkFile{conf.ParseNetwork(text), h.DisplayPath(name)})
+	}
+	return files, nil
+}
+
+// layeredFiles returns the files with a suffix in a directory below several others, sorted by
+// name. A file hides those of the same name in later directories.
+func layeredFiles(h observe.Host, dirs []string, below, suffix string) ([]string, *drift.Unknown) {
+	at := map[string]string{}
+	for _, dir := range dirs {
+		dir = path.Join(dir, below)
+		all, problem := h.List(dir)
+		if problem != nil {
+			return nil, problem
+		}
+		for _, name := range all {
+			if strings.HasSuffix(name, suffix) && at[name] == "" {
+				at[name] = path.Join(dir, name)
+			}
+		}
+	}
+	var paths []string
+	for _, name := range slices.Sorted(maps.Keys(at)) {
+		paths = append(paths, at[name])
+	}
+	return paths, nil
+}

@@ -1,0 +1,165 @@
+// Package system reads the host name, users, locale, mail aliases and monitoring of a host.
+package system
+
+import (
+	"context"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+	"unicode"
+
+	"github.com/tlspu/keel/backends/appliance/conf"
+	"github.com/tlspu/keel/backends/appliance/observe"
+	"github.com/tlspu/keel/core/drift"
+)
+
+// ReadHostname reads the name that the machine gets at boot.
+func ReadHostname(_ context.Context, h observe.Host) []observe.Reading {
+	name, problem := hostname(h)
+	if problem != nil {
+		return []observe.Reading{observe.Unreadable(problem, "instance", "hostname")}
+	}
+	return []observe.Reading{observe.Found(name, h.DisplayPath("/etc/hostname"), "instance", "hostname")}
+}
+
+// hostname returns the first word of the first line that is not a comment.
+func hostname(h observe.Host) (string, *drift.Unknown) {
+	file := h.ReadFile("/etc/hostname")
+	if !file.OK() {
+		return "", file.Problem
+	}
+	all := conf.Lines(file.Text)
+	if len(all) == 0 {
+		return "", &drift.Unknown{Kind: drift.Absent, Reason: file.Source + " file is empty"}
+	}
+	name := conf.Words(all[0])[0]
+	if strings.ContainsFunc(name, unprintable) {
+		return "", &drift.Unknown{Kind: drift.Malformed, Reason: file.Source + " holds no name: its first word is not text"}
+	}
+	if strings.Contains(name, "?") {
+		return "", &drift.Unknown{Kind: drift.Unsupported, Reason: fmt.Sprintf("%s holds a pattern, %s: systemd fills in a hexadecimal digit for each ? at boot", file.Source, name)}
+	}
+	return name, nil
+}
+
+func unprintable(r rune) bool { return r == unicode.ReplacementChar || !unicode.IsPrint(r) }
+
+// ReadFQDN reads the host's fully qualified name. The first source that has one counts:
+// /etc/hosts, on a running system "hostname -f", then a host name with a domain.
+func ReadFQDN(ctx context.Context, h observe.Host) []observe.Reading {
+	fqdn := func(value any, source string) observe.Reading {
+		return observe.Found(value, source, "instance", "fqdn")
+	}
+	name, problem := hostname(h)
+	if problem != nil {
+		return []observe.Reading{fqdn(drift.Unknown{Kind: problem.Kind, Reason: "no hostname to look up: " + problem.Reason}, "")}
+	}
+	hosts := h.ReadFile(observe.HostsFile)
+	if !hosts.OK() && !hosts.Absent() {
+		return []observe.Reading{fqdn(*hosts.Problem, "")} // the file would take precedence
+	}
+	found := lookup(hosts.Text, name)
+	if full := found.fqdn(); full != "" {
+		return []observe.Reading{fqdn(full, hosts.Source)}
+	}
+	result := queryFQDN(ctx, h)
+	reported := conf.FirstWord(result.Text)
+	if result.OK() && qualified(reported) {
+		return []observe.Reading{fqdn(reported, result.Source)}
+	}
+	if found.line == 0 && qualified(name) {
+		full := fqdn(name, h.DisplayPath("/etc/hostname"))
+		full.Remark = "the host name has a domain"
+		return []observe.Reading{full}
+	}
+
+	kind, reasons := drift.Absent, make([]string, 0, 3)
+	switch {
+	case hosts.Absent():
+		reasons = append(reasons, hosts.Problem.Reason)
+	case found.full != "":
+		reasons = append(reasons, fmt.Sprintf("%s has no fully qualified name for %s: line %d answers for it, with %s, before %s",
+			hosts.Source, name, found.line, found.canonical, found.full))
+	default:
+		reasons = append(reasons, fmt.Sprintf("%s has no fully qualified name for %s", hosts.Source, name))
+	}
+	if result.OK() {
+		reasons = append(reasons, fmt.Sprintf("%s answered %q", result.Source, reported))
+	} else {
+		kind = result.Problem.Kind
+		reasons = append(reasons, result.Problem.Reason)
+	}
+	reasons = append(reasons, "the system phase of apply writes it (spec apply --system-only)")
+	return []observe.Reading{fqdn(drift.Unknown{Kind: kind, Reason: strings.Join(reasons, "; ")}, "")}
+}
+
+// queryFQDN runs "hostname -f", unless that would ask another machine.
+func queryFQDN(ctx context.Context, h observe.Host) observe.Content {
+	services, problem := nameServices(h, "hosts")
+	if h.Live && (problem != nil || !slices.Equal(services, []string{"files"})) {
+		return observe.Content{Source: "hostname -f", Problem: &drift.Unknown{Kind: drift.Unsupported, Reason: fmt.Sprintf(
+			"hostname -f not run: by %s it would ask more than /etc/hosts, such as DNS", h.DisplayPath(nsswitch))}}
+	}
+	result := h.Query(ctx, "hostname", "-f")
+	if result.OK() && len(conf.Words(result.Text)) > 1 { // an error message
+		result.Problem = observe.UnexpectedOutput(result)
+	}
+	return result
+}
+
+// qualified reports whether a name has a domain.
+func qualified(name string) bool {
+	return strings.Contains(strings.TrimRight(name, "."), ".") && !strings.ContainsFunc(name, unprintable)
+}
+
+// hostsMatch is what /etc/hosts has about one name.
+type hostsMatch struct {
+	canonical string // first name on the first line with the name
+	line      int    // number of that line; 0: none
+	full      string // first name in the file with a domain whose first label is the name
+}
+
+// fqdn returns the answer of a resolver: the canonical name, if it has a domain. If no
+// line has the name itself, the resolver does not answer from the file, so nothing
+// contradicts the full name there.
+func (e hostsMatch) fqdn() string {
+	switch {
+	case e.line == 0:
+		return e.full
+	case qualified(e.canonical):
+		return e.canonical
+	}
+	return ""
+}
+
+// lookup reads /etc/hosts like a resolver: "#" starts a comment, a line without an
+// address is ignored, and the first line with the name counts.
+func lookup(hosts, name string) hostsMatch {
+	var found hostsMatch
+	number := 0
+	for text := range strings.Lines(hosts) {
+		number++
+		text, _, _ = strings.Cut(text, "#")
+		line := conf.Words(text)
+		if len(line) < 2 || !isAddress(line[0]) {
+			continue
+		}
+		for _, word := range line[1:] {
+			if found.line == 0 && strings.EqualFold(word, name) {
+				found.canonical, found.line = line[1], number
+			}
+			label, _, _ := strings.Cut(word, ".")
+			if found.full == "" && qualified(word) && strings.EqualFold(label, name) {
+				found.full = word
+			}
+		}
+	}
+	return found
+}
+
+// isAddress reports whether inet_pton accepts an address, which excludes zones.
+func isAddress(s string) bool {
+	a, err := netip.ParseAddr(s)
+	return err == nil && a.Zone() == ""
+}

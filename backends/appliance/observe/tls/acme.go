@@ -1,0 +1,188 @@
+// Package tls reads the ACME configuration and the served certificate of a host.
+package tls
+
+import (
+	"context"
+	"crypto/x509"
+	"encoding/pem"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/tlspu/keel/backends/appliance/conf"
+	"github.com/tlspu/keel/backends/appliance/observe"
+	"github.com/tlspu/keel/core/drift"
+)
+
+const (
+	servedCertificate = "/etc/ssl/private/cert.pem"
+	// maxCertificates is the maximum number of certificates in a file.
+	maxCertificates = 8
+)
+
+// ReadACME reads whether the machine serves a certificate that dehydrated requested, and
+// for which domains. It reads no private key.
+func ReadACME(_ context.Context, h observe.Host) []observe.Reading {
+	at := func(name string) []string { return []string{"tls", "acme", name} }
+	off := func(source, remark string) observe.Reading {
+		r := observe.Found(false, source, at("enabled")...)
+		r.Remark = remark
+		return r
+	}
+	exists, problem := h.Exists("/etc/dehydrated")
+	if problem != nil {
+		return []observe.Reading{observe.Unreadable(problem, "tls", "acme")}
+	}
+	if !exists {
+		if other := checkOtherClients(h); other != nil {
+			return []observe.Reading{observe.Unreadable(other, "tls", "acme")}
+		}
+		return []observe.Reading{off(h.DisplayPath("/etc/dehydrated"), "no ACME client is set up")}
+	}
+	var domains []string
+	var sources []string
+	for _, name := range []string{"/etc/dehydrated/confconsole.domains.txt", "/etc/dehydrated/domains.txt"} {
+		file := h.ReadFile(name)
+		if !file.OK() && !file.Absent() {
+			return []observe.Reading{observe.Unreadable(file.Problem, "tls", "acme")}
+		}
+		sources = append(sources, file.Source)
+		if domains = dehydratedDomains(file.Text); len(domains) > 0 {
+			sources = sources[len(sources)-1:]
+			break
+		}
+	}
+	if len(domains) == 0 {
+		return []observe.Reading{off(strings.Join(sources, ", "), "no domains are listed")}
+	}
+	return []observe.Reading{certificate(h, domains), challenge(h), observe.Found(domains, sources[0], at("domains")...)}
+}
+
+// checkOtherClients returns a problem if another ACME client is set up.
+func checkOtherClients(h observe.Host) *drift.Unknown {
+	for _, client := range []struct{ name, files string }{
+		{"certbot", "/etc/letsencrypt/renewal/*.conf"},
+		{"acme.sh", "/root/.acme.sh/*/*.conf"},
+		{"lego", "/etc/lego/certificates/*.json"},
+	} {
+		names, problem := h.Glob(client.files)
+		if problem != nil {
+			return problem
+		}
+		if len(names) > 0 {
+			return &drift.Unknown{Kind: drift.Unsupported, Reason: fmt.Sprintf("%s requests certificates, see %s; keel reads only dehydrated", client.name, h.DisplayPath(names[0]))}
+		}
+	}
+	return nil
+}
+
+// dehydratedDomains returns the names in a domains.txt, without the aliases of
+// certificates after ">".
+func dehydratedDomains(text string) (domains []string) {
+	seen := map[string]bool{}
+	for _, line := range conf.Lines(text) {
+		line, _, _ = strings.Cut(line, ">")
+		for _, domain := range conf.Words(line) {
+			if !seen[domain] {
+				seen[domain], domains = true, append(domains, domain)
+			}
+		}
+	}
+	return domains
+}
+
+func challenge(h observe.Host) observe.Reading {
+	at := []string{"tls", "acme", "challenge"}
+	for _, name := range []string{"/etc/dehydrated/confconsole.config", "/etc/dehydrated/config"} {
+		file := h.ReadFile(name)
+		if !file.OK() && !file.Absent() {
+			return observe.Unreadable(file.Problem, at...)
+		}
+		switch kind := conf.Assignments(file.Text, "CHALLENGETYPE")["CHALLENGETYPE"]; kind {
+		case "":
+		case "http-01", "dns-01":
+			return observe.Found(kind, file.Source, at...)
+		default:
+			return observe.Unreadable(&drift.Unknown{Kind: drift.Unsupported, Reason: fmt.Sprintf("%s sets the challenge %q, which a document cannot declare", file.Source, kind)}, at...)
+		}
+	}
+	r := observe.Found("http-01", h.DisplayPath("/etc/dehydrated/config"), at...)
+	r.Remark = "the default of dehydrated"
+	return r
+}
+
+// certificate reads from the served certificate whether ACME is on: a CA issued it, it is
+// valid now, and it covers the domains.
+func certificate(h observe.Host, domains []string) observe.Reading {
+	file := h.ReadFile(servedCertificate)
+	r := observe.Found(false, file.Source, "tls", "acme", "enabled")
+	if file.Absent() {
+		r.Remark = "no certificate is served"
+		return r
+	}
+	if !file.OK() {
+		return observe.Unreadable(file.Problem, r.Path...)
+	}
+	leaf, err := leafOf([]byte(file.Text))
+	if err != nil {
+		return observe.Unreadable(&drift.Unknown{Kind: drift.Malformed, Reason: file.Source + " " + err.Error()}, r.Path...)
+	}
+	now := h.Now()
+	uncovered := slices.DeleteFunc(slices.Clone(domains), func(domain string) bool { return covered(leaf, domain) })
+	switch {
+	case selfSigned(leaf):
+		r.Remark = "the certificate is self-signed"
+	case now.Before(leaf.NotBefore):
+		return observe.Unreadable(&drift.Unknown{Kind: drift.Unsupported, Reason: fmt.Sprintf("%s is valid from %s on: check the clock", file.Source, leaf.NotBefore.Format("2006-01-02"))}, r.Path...)
+	case !now.Before(leaf.NotAfter):
+		r.Remark = "the certificate expired on " + leaf.NotAfter.Format("2006-01-02")
+	case len(uncovered) > 0:
+		r.Remark = "the certificate does not cover " + strings.Join(uncovered, ", ")
+	default:
+		r.Value, r.Remark = true, fmt.Sprintf("issued by %s, valid until %s", leaf.Issuer, leaf.NotAfter.Format("2006-01-02"))
+	}
+	if r.Value == false {
+		r.Note = r.Remark
+	}
+	return r
+}
+
+// leafOf returns the certificate of the server in a PEM file: the first that is not of a
+// CA, else the first.
+func leafOf(data []byte) (leaf *x509.Certificate, err error) {
+	for range maxCertificates {
+		var block *pem.Block
+		if block, data = pem.Decode(data); block == nil {
+			break
+		}
+		if block.Type != "CERTIFICATE" {
+			continue
+		}
+		c, err := x509.ParseCertificate(block.Bytes)
+		if err != nil {
+			return nil, fmt.Errorf("has a certificate that is not valid")
+		}
+		if !c.IsCA {
+			return c, nil
+		}
+		if leaf == nil {
+			leaf = c
+		}
+	}
+	if leaf == nil {
+		return nil, fmt.Errorf("has no certificate")
+	}
+	return leaf, nil
+}
+
+// selfSigned reports whether the key of a certificate signed it. The names are no proof:
+// a CA may have the name of its certificate.
+func selfSigned(c *x509.Certificate) bool {
+	return c.CheckSignature(c.SignatureAlgorithm, c.RawTBSCertificate, c.Signature) == nil
+}
+
+// covered reports whether a certificate is valid for a domain, which may be a wildcard.
+func covered(c *x509.Certificate, domain string) bool {
+	domain = strings.TrimRight(domain, ".")
+	return c.VerifyHostname(domain) == nil || slices.ContainsFunc(c.DNSNames, func(name string) bool { return strings.EqualFold(name, domain) })
+}

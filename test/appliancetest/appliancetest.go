@@ -1,0 +1,132 @@
+// Package appliancetest provides fake hosts and table runners for tests of appliance readers.
+package appliancetest
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+	apispec "github.com/tlspu/keel/api/appliance"
+
+	"github.com/tlspu/keel/api/document"
+	"github.com/tlspu/keel/backends/appliance/observe"
+	"github.com/tlspu/keel/core/command"
+	"github.com/tlspu/keel/core/drift"
+	"github.com/tlspu/keel/core/host"
+)
+
+// Today is the clock of tests.
+var Today = time.Date(2026, 12, 1, 0, 0, 0, 0, time.UTC)
+
+// Tree maps paths of a machine to contents; "-> x" is a symlink to x, "folder" a
+// directory.
+type Tree map[string]string
+
+// Write creates the tree in a new directory.
+func (t Tree) Write(tb testing.TB) string {
+	tb.Helper()
+	root := tb.TempDir()
+	for name, content := range t {
+		file := filepath.Join(root, name)
+		err := os.MkdirAll(filepath.Dir(file), 0o755)
+		target, link := strings.CutPrefix(content, "-> ")
+		switch {
+		case err != nil:
+		case link:
+			err = os.Symlink(target, file)
+		case content == "directory":
+			err = os.MkdirAll(file, 0o755)
+		default:
+			err = os.WriteFile(file, []byte(content), 0o644)
+		}
+		if err != nil {
+			tb.Fatal(err)
+		}
+	}
+	return root
+}
+
+// HostAt returns the machine with that root. It is live if run is not nil.
+func HostAt(tb testing.TB, root string, run command.Runner) observe.Host {
+	tb.Helper()
+	view, err := host.OpenView(root)
+	if err != nil {
+		tb.Fatal(err)
+	}
+	tb.Cleanup(func() { _ = view.Close() })
+	return observe.Host{Root: root, Live: run != nil, Files: observe.TextFS{View: view}, Run: run, Now: func() time.Time { return Today }}
+}
+
+// ParseSpec reads a valid document.
+func ParseSpec(tb testing.TB, text string) *apispec.Spec {
+	tb.Helper()
+	v, err := document.ReadOne([]byte(text))
+	if err != nil {
+		tb.Fatal(err)
+	}
+	spec, err := apispec.Read(v)
+	if err != nil {
+		tb.Fatal(err)
+	}
+	if errs := spec.Validate(); errs != nil {
+		tb.Fatal(errs)
+	}
+	return spec
+}
+
+// FormatValue formats the only reading: "kind: reason" for an Unknown, with root replaced by
+// ROOT.
+func FormatValue(root string, s []observe.Reading) string {
+	text := drift.Text(s[0].Value)
+	if u, ok := s[0].Value.(drift.Unknown); ok {
+		text = u.Kind + ": " + u.Reason
+	}
+	return strings.ReplaceAll(text, root, "ROOT")
+}
+
+// FormatReadings formats readings, one a line: "path value", or "path ? reason".
+func FormatReadings(root string, all []observe.Reading) string {
+	var b strings.Builder
+	for _, r := range all {
+		if u, ok := r.Value.(drift.Unknown); ok {
+			fmt.Fprintf(&b, "%s ? %s", r.Path, u.Reason)
+		} else {
+			fmt.Fprintf(&b, "%s %s", r.Path, drift.Text(drift.Canon(r.Value)))
+		}
+		for name, text := range map[string]string{" secret ": r.Secret, " note ": r.Note} {
+			if text != "" {
+				b.WriteString(name + text)
+			}
+		}
+		b.WriteString("\n")
+	}
+	return strings.ReplaceAll(b.String(), root, "ROOT")
+}
+
+// A ReaderCase is a machine with the readings of one reader.
+type ReaderCase = struct {
+	Name  string
+	Files Tree
+	Want  string
+}
+
+func RunReaderCases(t *testing.T, read func(context.Context, observe.Host) []observe.Reading, cases []ReaderCase) {
+	t.Helper()
+	for _, tt := range cases {
+		t.Run(tt.Name, func(t *testing.T) {
+			root := tt.Files.Write(t)
+			got := FormatReadings(root, read(t.Context(), HostAt(t, root, nil)))
+			if diff := cmp.Diff(tt.Want, got); diff != "" {
+				t.Errorf("-want +got:\n%s", diff)
+			}
+			if strings.Contains(got, "hunter2") {
+				t.Errorf("a secret is shown:\n%s", got)
+			}
+		})
+	}
+}
