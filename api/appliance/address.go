@@ -42,7 +42,7 @@ func redactURL(s string) string {
 
 // IsDomain reports whether s is a domain name: at most 253 characters, in labels of 1
 // to 63 letters, digits and hyphens, without a hyphen at either end of a label.
-// Surrounding blanks and trailing dots are allowed.
+// Surrounding white space and trailing dots are allowed.
 func IsDomain(s string) bool {
 	s = strings.TrimRight(strings.TrimSpace(s), ".")
 	if len(s) > 253 {
@@ -67,7 +67,7 @@ func notLabel(r rune) bool {
 	return true
 }
 
-// address returns the kind of an IPv4 or IPv6 address, which may have a zone.
+// address accepts an IPv4 or IPv6 address with an optional zone.
 func address() kind {
 	ip := schema{"anyOf": []schema{{"format": "ipv4"}, {"format": "ipv6"}, {"pattern": "^[0-9A-Fa-f:.]+%[^\\s/%]+$"}}, "type": "string"}
 	return kind{schema: ip, normalize: canonical, check: func(v *document.Value) string {
@@ -103,8 +103,8 @@ func ParseAddress(s string) (netip.Addr, error) {
 	return a, nil
 }
 
-// local returns the kind of an address of a database server. A name is refused: Debian
-// knows localhost as 127.0.0.1 only, so it reaches one of two families.
+// literalAddress is like address, with a specific error for localhost: Debian resolves it
+// to only one address family.
 func literalAddress() kind {
 	k := address()
 	check := k.check
@@ -121,7 +121,7 @@ func isLocalhost(name string) bool {
 	return slices.Contains([]string{"localhost", "ip6-localhost", "ip6-loopback"}, lower(name))
 }
 
-// addressIn returns the kind of an address of a family, IPv4 or IPv6.
+// addressIn accepts an address of the given family, "IPv4" or "IPv6".
 func addressIn(family string) kind {
 	k := text(schema{"type": "string", "format": strings.ToLower(family)}, "must be an "+family+" address", func(s string) bool {
 		a, err := netip.ParseAddr(s)
@@ -138,7 +138,7 @@ func familyOf(a netip.Addr) string {
 	return "IPv6"
 }
 
-// interfaceIn returns the kind of the address of an interface, with its prefix length.
+// interfaceIn accepts an interface address in CIDR notation.
 func interfaceIn(family string) kind {
 	k := text(prefixes(), "must be an "+family+" address with a prefix length, which other hosts can reach", func(s string) bool {
 		p, err := netip.ParsePrefix(s)
@@ -150,9 +150,9 @@ func interfaceIn(family string) kind {
 	return k
 }
 
-// prefix returns the kind of a network, without bits of a host.
+// prefix accepts a CIDR network without host bits.
 func prefix() kind {
-	k := text(prefixes(), "must be a network such as fd00:1::/64, without bits of a host", func(s string) bool {
+	k := text(prefixes(), "must be a network such as fd00:1::/64, without host bits", func(s string) bool {
 		p, err := netip.ParsePrefix(s)
 		return err == nil && p.Masked() == p && p.Bits() > 0
 	})
@@ -162,7 +162,7 @@ func prefix() kind {
 
 func prefixes() schema { return schema{"type": "string", "pattern": "^[0-9A-Fa-f:.]+/[0-9]{1,3}$"} }
 
-// canonical returns the form of addresses and prefixes.
+// canonical normalizes addresses and prefixes.
 func canonical(s string) string {
 	s = strings.TrimSpace(s)
 	if a, err := ParseAddress(s); err == nil {
@@ -174,7 +174,7 @@ func canonical(s string) string {
 	return lower(s)
 }
 
-// endpoint returns the kind of a host with a port.
+// endpoint accepts host:port.
 func endpoint() kind {
 	k := text(schema{"type": "string", "pattern": "^(?:\\[[0-9A-Fa-f:.]+\\]|[^\\[\\]:/@\\s]+):[0-9]{1,5}$"},
 		"must be host:port or [address]:port", func(s string) bool { _, _, ok := splitEndpoint(s); return ok })
@@ -204,7 +204,7 @@ func splitEndpoint(s string) (host, port string, ok bool) {
 	return host, port, err != nil && IsDomain(host)
 }
 
-// httpsURL returns the kind of an https URL. No message repeats it: it may be a credential.
+// httpsURL accepts an https URL. Errors never quote it because it may be a credential.
 func httpsURL(expression, msg string) kind {
 	k := matching(expression, msg)
 	check := k.check

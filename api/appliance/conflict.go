@@ -7,8 +7,8 @@ import (
 	"github.com/tlspu/keel/api/document"
 )
 
-// conflicts checks the rules between fields. A value that is wrong by itself is reported
-// already, and these rules pass over it.
+// conflicts runs the cross-field validation. It skips values that are invalid on their
+// own.
 func (c *validator) conflicts() {
 	c.interfaces()
 	c.wireguard()
@@ -19,7 +19,8 @@ func (c *validator) conflicts() {
 	c.cloud()
 }
 
-// conflict adds a problem at a path. A missing value has the position of what is above it.
+// conflict records a problem at path, using the nearest existing ancestor for the
+// position.
 func (c *validator) conflict(path document.Path, format string, args ...any) {
 	at := c.spec.root
 	for _, name := range path {
@@ -133,11 +134,11 @@ func (c *validator) monitor() {
 	}
 }
 
-// appliance checks what the manifests of appliances require, apart from the manifests.
+// appliance validates the appliance sections as far as is possible without manifests.
 func (c *validator) appliance() {
 	advanced := c.text("installation", "mode") == "cloud_advanced"
 	if len(c.names("overlays")) > 0 && !c.has("appliance") {
-		c.conflict(document.Path{"overlays"}, "appliance is required: its name says which overlays exist")
+		c.conflict(document.Path{"overlays"}, "appliance is required: its manifest defines the overlays")
 	}
 	if c.text("overlays", "etcd") == "enabled" && !advanced {
 		c.conflict(document.Path{"overlays", "etcd"}, "installation.mode must be cloud_advanced")

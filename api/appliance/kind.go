@@ -10,45 +10,44 @@ import (
 	"github.com/tlspu/keel/api/document"
 )
 
-// A kind of value: which values are valid, and when two values mean the same.
+// A kind defines how values of a field are validated and normalized.
 type kind struct {
-	// schema is what JSON Schema can say of it.
+	// schema is the equivalent JSON Schema.
 	schema schema
-	// check returns what is wrong with a value that is not null, or "".
+	// check returns a validation message for a non-null value, or "" if it is valid.
 	check func(v *document.Value) string
-	// normalize returns the form for comparison; nil: trimmed text.
+	// normalize returns the value to compare. The default trims white space.
 	normalize func(string) string
 
-	// item is the kind of the items of a list, which has at least one of them if some is
-	// set. The order matters, except in a set.
+	// item is the element kind of a list. Order matters unless set is true.
 	item          *kind
 	nonEmpty, set bool
-	// records is set for a list of mappings. Its rows are below "*". Each mapping is known
-	// by the value of the key by; without one the list is a single value.
+	// records marks a list of mappings, whose rows are under "*". Items are identified by
+	// key; without a key the list is compared as one value.
 	records bool
 	key     string
 
-	// required is the problem of a mapping without this key, or "".
+	// required is the message for a missing value, or "" if the field is optional.
 	required string
-	// name is the kind of the names for which "*" stands in the path.
+	// name validates the map keys that "*" matches.
 	name *kind
-	// defaultValue is the value if the mapping does not declare this key. If given is set, a
-	// key and its value, the mapping must have it.
+	// defaultValue applies if the field is omitted. defaultIf optionally restricts it to
+	// mappings with the given key and value.
 	defaultValue any
 	defaultIf    []string
-	// deprecatedName is the deprecated name of the key, or "".
+	// deprecatedName is the key's former name, if any.
 	deprecatedName string
-	// secretRef is set for a value that may be a reference to a file with a secret.
+	// secretRef marks values that may reference a secret file.
 	secretRef bool
 }
 
-// normalizedBy returns the kind of a text with several spellings. form returns one of them.
+// normalizedBy sets the normalization function of k.
 func normalizedBy(form func(string) string, k kind) kind { k.normalize = form; return k }
 
-// zone returns one name of a time zone: those in Etc that have a short name are the same.
+// zone normalizes a time zone, so that Etc/UTC equals UTC.
 func zone(s string) string { return strings.TrimPrefix(strings.TrimSpace(s), "Etc/") }
 
-// locale returns a locale with its character set as the C library compares it: UTF-8 is
+// locale returns a locale with its character set as libc compares it: UTF-8 is
 // utf8.
 func locale(s string) string {
 	language, rest, _ := strings.Cut(strings.TrimSpace(s), ".")
@@ -67,30 +66,30 @@ func renamed(was string, k kind) kind { k.deprecatedName = was; return k }
 
 func named(name, k kind) kind { k.name = &name; return k }
 
-// listOf returns the kind of a list whose order matters. A repeated item counts once,
-// and an empty list means nothing.
+// listOf accepts an ordered list. Duplicates are ignored and an empty list equals no
+// value.
 func listOf(item kind) kind { return kind{item: &item} }
 
-// setOf returns the kind of a list whose order does not matter.
+// setOf accepts an unordered list.
 func setOf(item kind) kind { return kind{item: &item, set: true} }
 
-// nonEmpty returns the kind of a list with at least one item.
+// nonEmpty requires at least one item.
 func nonEmpty(k kind) kind { k.nonEmpty = true; return k }
 
-// records returns the kind of a list of mappings, each known by the value of a key.
+// records accepts a list of mappings identified by the given key.
 func records(by string) kind { return kind{records: true, key: by} }
 
-// section returns the kind of a mapping with its own rows.
+// section accepts a mapping whose keys have their own rows.
 func section() kind { return kind{} }
 
 func anything() kind {
 	return kind{schema: schema{}, check: func(*document.Value) string { return "" }}
 }
 
-// anyScalar returns the kind of a single value, whatever its type.
+// anyScalar accepts a scalar of any type.
 func anyScalar() kind {
 	return kind{schema: schema{"not": schema{"type": []string{"object", "array"}}}, check: func(v *document.Value) string {
-		return unless(v.Kind == document.Scalar && !v.IsNull(), "must be a single value")
+		return unless(v.Kind == document.Scalar && !v.IsNull(), "must be a scalar")
 	}}
 }
 
@@ -104,50 +103,51 @@ func version() kind {
 func boolean() kind {
 	return kind{schema: schema{"type": "boolean"}, check: func(v *document.Value) string {
 		_, ok := scalar(v).(bool)
-		return unless(ok, "must be true or false"+yamlBoolHint(v, "; %s is a text"))
+		return unless(ok, "must be true or false"+yamlBoolHint(v, "; %s is a string"))
 	}}
 }
 
-// integer returns the kind of a whole number.
+// integer accepts an integer from low to high.
 func integer(low, high int64) kind {
 	return kind{schema: schema{"type": "integer", "minimum": low, "maximum": high}, check: func(v *document.Value) string {
 		n, ok := scalar(v).(int64)
-		return unless(ok && low <= n && n <= high, fmt.Sprintf("must be a whole number from %d to %d", low, high))
+		return unless(ok && low <= n && n <= high, fmt.Sprintf("must be an integer from %d to %d", low, high))
 	}}
 }
 
-// positiveNumber returns the kind of a number above 0 and below a limit, which may be 0 for none.
-func positiveNumber(children float64) kind {
-	msg, limits := "must be a number above 0", schema{"type": "number", "exclusiveMinimum": 0}
-	if children > 0 {
-		msg += fmt.Sprintf(" and below %v", children)
-		limits["exclusiveMaximum"] = children
+// positiveNumber accepts a number greater than 0 and less than limit. A limit of 0 means
+// no upper bound.
+func positiveNumber(limit float64) kind {
+	msg, limits := "must be a number greater than 0", schema{"type": "number", "exclusiveMinimum": 0}
+	if limit > 0 {
+		msg += fmt.Sprintf(" and less than %v", limit)
+		limits["exclusiveMaximum"] = limit
 	}
 	return kind{schema: limits, check: func(v *document.Value) string {
 		n, ok := number(v)
-		return unless(ok && n > 0 && (children == 0 || n < children), msg)
+		return unless(ok && n > 0 && (limit == 0 || n < limit), msg)
 	}}
 }
 
-// enum returns the kind of a value that is one of several words.
+// enum accepts one of the given strings.
 func enum(words ...string) kind {
 	last := len(words) - 1
 	msg := "must be " + strings.Join(words[:last], ", ") + " or " + words[last]
 	return kind{schema: schema{"enum": words}, check: func(v *document.Value) string {
 		s, ok := scalar(v).(string)
-		return unless(ok && slices.Contains(words, s), msg+yamlBoolHint(v, "; some YAML readers take %s for a truth value"))
+		return unless(ok && slices.Contains(words, s), msg+yamlBoolHint(v, "; YAML 1.1 parses %s as a boolean"))
 	}}
 }
 
-// matching returns the kind of a text that matches a whole regular expression.
+// matching accepts a string that matches the anchored regular expression.
 func matching(expression, msg string) kind {
 	expression = "^(?:" + expression + ")$"
 	compiled := sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(expression) })
 	return text(schema{"type": "string", "pattern": expression}, msg, func(s string) bool { return compiled().MatchString(s) })
 }
 
-// sshKey returns the kind of a public key. Its options matter, its comment does not. The
-// options command and environment may hold passwords, so a document cannot have them.
+// sshKey accepts an authorized_keys line. Options are compared, the comment is not. The
+// command and environment options are rejected because they may contain passwords.
 func sshKey() kind {
 	const (
 		quoted  = `"(?:[^"\\\r\n]|\\+[^\\\r\n])*"` // \" is a quote in it
@@ -167,28 +167,28 @@ func sshKey() kind {
 	return k
 }
 
-// text returns the kind of a text for which ok returns true. The message does not repeat
-// the value, which may be a secret in the wrong place.
+// text accepts a string for which ok returns true. Messages never quote the value, which
+// may be a misplaced secret.
 func text(s schema, msg string, ok func(string) bool) kind {
 	return kind{schema: s, check: func(v *document.Value) string {
 		switch {
 		case v.Kind != document.Scalar || !ok(v.Text):
-			return msg + yamlBoolHint(v, "; some YAML readers take %s for a truth value")
+			return msg + yamlBoolHint(v, "; YAML 1.1 parses %s as a boolean")
 		case v.IsString():
 			return ""
 		}
-		return "must be in double quotes" + yamlBoolHint(v, ": some YAML readers take a plain %s for a truth value")
+		return "must be in double quotes" + yamlBoolHint(v, ": YAML 1.1 parses a plain %s as a boolean")
 	}}
 }
 
-// skipOr returns the kind of a value that may also be the word skip.
+// skipOr accepts k or the keyword "skip".
 func skipOr(k kind, msg string) kind {
 	k = either(matching("[Ss][Kk][Ii][Pp]", msg), k)
 	k.normalize = lower
 	return k
 }
 
-// either returns the kind of a value that may have one of two kinds.
+// either accepts values of both kinds.
 func either(k, other kind) kind {
 	return kind{secretRef: other.secretRef, schema: schema{"anyOf": []schema{k.schema, other.schema}}, check: func(v *document.Value) string {
 		if other.check(v) == "" {
@@ -198,8 +198,7 @@ func either(k, other kind) kind {
 	}}
 }
 
-// secret returns the kind of a reference to a secret: a mapping with only the key file or,
-// if generate is set, only the key generate.
+// secret accepts {file: PATH} and, if generate is set, {generate: true}.
 func secret(file kind, generate bool) kind {
 	keys, msg := schema{"file": file.schema}, "must have only the key file"
 	if generate {
@@ -211,7 +210,7 @@ func secret(file kind, generate bool) kind {
 		check: func(v *document.Value) string {
 			switch {
 			case v.Kind != document.Mapping:
-				return "must be a mapping: the secret itself does not belong here"
+				return "must be a mapping: use a file reference instead of a literal secret"
 			case len(v.Entries) != 1 || keys[v.Entries[0].Key.Text] == nil:
 				return msg
 			case v.Entries[0].Key.Text == "generate":
@@ -222,7 +221,7 @@ func secret(file kind, generate bool) kind {
 	}
 }
 
-// comparable returns the form of a value, or of each item of a list.
+// comparable normalizes a value or each item of a list.
 func (k kind) comparable(value any) any {
 	form := k.normalize
 	if k.item != nil {
@@ -259,8 +258,8 @@ func unless(ok bool, msg string) string {
 	return msg
 }
 
-// yamlBoolHint formats a plain yes, no, on or off, which is a text in YAML 1.2 and a truth value
-// in YAML 1.1. It returns "" for other values.
+// yamlBoolHint formats a hint for an unquoted yes, no, on or off, which YAML 1.1 parses
+// as a boolean. It returns "" for other values.
 func yamlBoolHint(v *document.Value, format string) string {
 	if v.Kind != document.Scalar || v.Tag != "!!str" || v.IsString() {
 		return ""
@@ -287,5 +286,5 @@ func number(v *document.Value) (n float64, ok bool) {
 	return 0, false
 }
 
-// lower returns the form of names and words: lower case, without trailing dots.
+// lower normalizes names and keywords to lower case without trailing dots.
 func lower(s string) string { return strings.ToLower(strings.TrimRight(strings.TrimSpace(s), ".")) }

@@ -8,9 +8,8 @@ import (
 	"gopkg.in/yaml.v3"
 )
 
-// Marshal returns a document that declares these leaves, the reverse of [Spec.Leaves].
-// Its sections are in canonical order, the keys below in that of the leaves. Call Read and
-// Validate to find out whether it is valid.
+// Marshal is the inverse of [Spec.Entries]. It writes sections in canonical order and
+// does not validate the result.
 func Marshal(entries []Entry) ([]byte, error) {
 	top, fields := &yaml.Node{Kind: yaml.MappingNode}, tree()
 	for _, name := range fields.names {
@@ -38,30 +37,30 @@ func Marshal(entries []Entry) ([]byte, error) {
 	return text.Bytes(), to.Close()
 }
 
-// escapeBreaks puts texts in double quotes that have one of the characters that YAML reads
-// as the end of a line. The encoder escapes them only there.
+// escapeBreaks double-quotes strings with Unicode line separators, which the encoder
+// escapes only in that style.
 func escapeBreaks(n *yaml.Node) {
 	if strings.ContainsAny(n.Value, "\u2028\u2029") {
 		n.Style = yaml.DoubleQuotedStyle
 	}
-	for _, children := range n.Content {
-		escapeBreaks(children)
+	for _, sub := range n.Content {
+		escapeBreaks(sub)
 	}
 }
 
 // put adds a value at a path below the mapping or the list of mappings at.
 func put(at *yaml.Node, n *node, path []string, value any) error {
-	children := child(at, n, path[0])
+	sub := child(at, n, path[0])
 	if len(path) > 1 {
-		if children.Kind == 0 {
-			children.Kind = yaml.MappingNode
+		if sub.Kind == 0 {
+			sub.Kind = yaml.MappingNode
 			if next := n.get(path[0]); next != nil && next.kind.records {
-				children.Kind = yaml.SequenceNode
+				sub.Kind = yaml.SequenceNode
 			}
 		}
-		return put(children, n.get(path[0]), path[1:], value)
+		return put(sub, n.get(path[0]), path[1:], value)
 	}
-	return children.Encode(value)
+	return sub.Encode(value)
 }
 
 // child returns the value of a key in a mapping, or the mapping with that name in a list.

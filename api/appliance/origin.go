@@ -9,8 +9,8 @@ import (
 
 const originCharacters = "0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz:._%-"
 
-// origin returns the kind of the hosts that may replicate: an address, a network, a host
-// pattern of MariaDB, or a name.
+// origin accepts a replication client: an address, a network, a MariaDB host pattern or a
+// name.
 func origin() kind {
 	k := text(schema{"type": "string", "pattern": "^[0-9A-Za-z:._%/-]+$"},
 		"must be an address, a network, a host pattern or a domain name; write ::1 or 127.0.0.1 for localhost", func(s string) bool {
@@ -26,8 +26,8 @@ func isPattern(s string) bool {
 	return strings.ContainsAny(s, "%_") && strings.Trim(s, originCharacters) == ""
 }
 
-// normalizeOrigin returns the form of an origin. A network, MariaDB's pattern for it, and the only
-// address in it are the same. Names are never resolved.
+// normalizeOrigin converts MariaDB host patterns to networks and single-address networks
+// to addresses. Names are never resolved.
 func normalizeOrigin(s string) string {
 	p, err := netip.ParsePrefix(strings.TrimSpace(s))
 	if err != nil {
@@ -66,9 +66,9 @@ func patternPrefix(s string) netip.Prefix {
 	return netip.PrefixFrom(a, 16*n)
 }
 
-// checkMariaDBOrigin returns why a grant of MariaDB cannot hold exactly this origin, or "". The server
-// compares the text of an address with a pattern, so a network must end at a group, and
-// each address in it must begin with the same text.
+// checkMariaDBOrigin returns a message if a MariaDB grant cannot express the origin.
+// MariaDB matches addresses as text, so a network must end on a group boundary and all
+// its addresses must share a textual prefix.
 func checkMariaDBOrigin(s string) string {
 	if isPattern(s) && strings.Contains(s, "::") {
 		return "MariaDB matches the text of an address: write all groups of the pattern, without ::"

@@ -7,7 +7,7 @@ import (
 	"github.com/tlspu/keel/api/document"
 )
 
-// A row of the table.
+// A row defines one field of the spec.
 type row struct {
 	path    document.Path
 	kind    kind
@@ -19,7 +19,7 @@ func field(path string, k kind, reasons ...reason) row {
 	return row{strings.Split(path, "."), k, reasons}
 }
 
-// A reason says why a field is not compared.
+// A reason explains why a field is not compared.
 type reason struct {
 	// why returns the reason, or "" if the field is compared with this document.
 	why func(*Spec) string
@@ -35,7 +35,7 @@ func (r reason) withhold() reason { r.withheld = true; return r }
 
 func (r reason) collapse() reason { r.collapsed = true; return r }
 
-// ifReference is the reason for a value that may be a reference to a secret.
+// ifReference skips a field whose value is a secret reference.
 func ifReference(path ...string) reason {
 	return reason{collapsed: true, why: func(s *Spec) string {
 		if v := s.Get(path...); v != nil && v.Kind == document.Mapping {
@@ -45,8 +45,7 @@ func ifReference(path ...string) reason {
 	}}
 }
 
-// whileOff is the reason for the settings of a feature that the document does not enable.
-// They describe nothing that the machine must have.
+// whileOff skips the settings of a disabled feature.
 func whileOff(feature ...string) reason {
 	return reason{why: func(s *Spec) string {
 		enabled := s.Get(append(slices.Clip(feature), "enabled")...)
@@ -61,7 +60,7 @@ func whileOff(feature ...string) reason {
 	}}
 }
 
-// unlessRole is the reason for a field that applies to one role of a database server.
+// unlessRole skips a field unless the database server is declared with that role.
 func unlessRole(role string) reason {
 	return reason{why: func(s *Spec) string {
 		declared, _ := scalar(s.Get("database", "server", "role")).(string)
@@ -72,7 +71,7 @@ func unlessRole(role string) reason {
 	}}
 }
 
-// onPair is the reason for what changes when the nodes of a pair change places.
+// onPair skips fields that change when a pair of nodes fails over.
 func onPair() reason {
 	return reason{why: func(s *Spec) string {
 		if v := s.Get("appliance", "vip"); v == nil || v.IsNull() {
@@ -82,11 +81,11 @@ func onPair() reason {
 	}}
 }
 
-// A Field says how the values at one path are compared.
+// A Field describes how the values at one path are compared.
 type Field struct {
-	// Path is that of its row in the table: users.*.shell.
+	// Path is the row's pattern, such as users.*.shell.
 	Path string
-	// Reason says why they are not compared, or is empty.
+	// Reason explains why they are not compared, or is empty.
 	Reason string
 	// Withhold removes the values from all output.
 	Withhold bool
@@ -106,19 +105,18 @@ func (s *Spec) Field(path []string) Field {
 	return f
 }
 
-// Comparable returns a value in the form in which two values are equal if they mean the
-// same: names in lower case, addresses in canonical form, sets sorted. An empty list
-// means nothing.
+// Comparable normalizes a value for comparison: names in lower case, canonical addresses,
+// sorted sets, and nil for an empty list.
 func (f Field) Comparable(value any) any { return f.kind.comparable(value) }
 
-// A node is a key of the document with the keys below it.
+// A node is a key in the schema tree.
 type node struct {
 	row
 	names    []string // in canonical order
 	children map[string]*node
 }
 
-// tree returns the structure of a document.
+// tree builds the schema tree from the field table.
 func tree() *node {
 	top := &node{}
 	for _, r := range table() {

@@ -192,7 +192,7 @@ func TestTable_isTested(t *testing.T) {
 	}
 }
 
-// TestMarshal: a document that is written from the leaves of another declares the same.
+// TestMarshal: a document that is written from the fields of another declares the same.
 func TestMarshal(t *testing.T) {
 	for text, problems := range examples(t) {
 		if len(problems) > 0 {

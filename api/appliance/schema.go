@@ -14,7 +14,7 @@ type schema = map[string]any
 func JSONSchema() ([]byte, error) {
 	s := tree().schema()
 	s["$schema"] = "https://json-schema.org/draft/2020-12/schema"
-	s["title"] = "Description of an appliance"
+	s["title"] = "Keel instance spec"
 	return json.MarshalIndent(s, "", "  ")
 }
 
@@ -31,21 +31,21 @@ func (n *node) schema() schema {
 	}
 	s, keys, missing := schema{"type": "object", "additionalProperties": false}, schema{}, []string{}
 	for _, name := range n.names {
-		children := n.children[name]
-		value := children.schema()
-		if children.kind.required != "" {
+		sub := n.children[name]
+		value := sub.schema()
+		if sub.kind.required != "" {
 			missing = append(missing, name)
 		} else if len(value) > 0 {
 			value = orNull(value)
 		}
-		if old := children.kind.deprecatedName; old != "" {
+		if old := sub.kind.deprecatedName; old != "" {
 			keys[old] = maps.Clone(value)
 			keys[old].(schema)["deprecated"] = true
 		}
 		if name != "*" {
 			keys[name] = value
-		} else if children.kind.name != nil {
-			s["patternProperties"] = schema{children.kind.name.schema["pattern"].(string): value}
+		} else if sub.kind.name != nil {
+			s["patternProperties"] = schema{sub.kind.name.schema["pattern"].(string): value}
 		} else {
 			s["additionalProperties"] = value
 		}

@@ -1,6 +1,5 @@
-// Package appliance reads the description of an appliance instance: a YAML document
-// with a top-level "version: 1". It validates a document and lists the declared values
-// as leaves, in the order of the document.
+// Package appliance parses and validates instance specs: YAML documents with a top-level
+// "version: 1" that describe one appliance.
 //
 // To add a field:
 //
@@ -10,10 +9,9 @@
 //     ./backends/appliance -update" for the JSON Schema.
 //  3. Add a line to readers in backends/appliance, unless a reader covers the path.
 //     Until then keel diff lists the field as not compared.
-//  4. Add a machine with it to test/fixtures/diff.
+//  4. Add a host with it to test/fixtures/diff.
 //
-// [Read] refuses what is not an instance document. [Spec.Validate] reports all errors
-// in one.
+// [Read] parses a spec and [Spec.Validate] reports all its errors.
 package appliance
 
 import (
@@ -30,16 +28,15 @@ const Version = 1
 
 // A Spec is an instance document. It does not change after reading.
 type Spec struct {
-	// Warnings has a sentence for each deprecated key.
+	// Warnings lists the deprecated keys in use.
 	Warnings []string
 
 	root   *document.Value
 	fields *node
 }
 
-// A Entry is one declared value. Mappings are not leaves, but their values are, except
-// where the table shows a whole mapping as one line: that leaf has no value. A null or an
-// empty mapping declares nothing and is not a leaf.
+// An Entry is one declared scalar or list. A section that is reported as a single line is
+// an Entry without a value. Nulls and empty mappings produce no Entry.
 type Entry struct {
 	// Path has one element for each key. A key may contain dots.
 	Path []string
@@ -51,8 +48,8 @@ type Entry struct {
 // report. "version" is not a section.
 func Sections() []string { return tree().names[1:] }
 
-// Read returns an error, without the name of the source, for no value, a repeated key, an
-// unknown tag or a top level that is not a mapping. Call Validate for all other errors.
+// Read parses a spec. It fails on an empty document, a duplicate key, an unknown tag or a
+// top level that is not a mapping. Validate reports all other errors.
 func Read(v *document.Value) (*Spec, error) {
 	if v == nil {
 		return nil, errors.New("file is empty")
@@ -69,13 +66,13 @@ func Read(v *document.Value) (*Spec, error) {
 	return s, nil
 }
 
-// rename gives deprecated keys in v, which is at path, their present names.
+// rename replaces deprecated keys in v with their current names.
 func (s *Spec) rename(n *node, path document.Path, v *document.Value) {
 	for _, name := range n.names {
-		children := n.children[name]
-		s.renameKey(v, path, children.kind.deprecatedName, name)
+		sub := n.children[name]
+		s.renameKey(v, path, sub.kind.deprecatedName, name)
 		if next := v.Get(name); next != nil {
-			s.rename(children, path.Key(name), next)
+			s.rename(sub, path.Key(name), next)
 		}
 	}
 }
@@ -107,7 +104,7 @@ func (s *Spec) Get(path ...string) *document.Value {
 }
 
 // Entries returns the declared values of a valid document in its order, without "version".
-// Where a value is missing that has a default on a machine, the default is declared.
+// Where a value is missing that has a default on a host, the default is declared.
 func (s *Spec) Entries() []Entry {
 	var list []Entry
 	for _, e := range s.root.Entries {
@@ -118,7 +115,7 @@ func (s *Spec) Entries() []Entry {
 	return list
 }
 
-// entries appends the leaves of v, which is at path. n is nil below the last row.
+// entries appends the fields of v, which is at path. n is nil below the last row.
 func (n *node) entries(to []Entry, path document.Path, v *document.Value) []Entry {
 	switch {
 	case v.IsNull() || v.Kind == document.Mapping && len(v.Entries) == 0:
@@ -156,7 +153,7 @@ func (n *node) defaults(path document.Path, v *document.Value) (first, last []En
 	return first, last
 }
 
-// records appends the leaves of a list of mappings: those of each mapping, or one.
+// records appends the fields of a list of mappings: those of each mapping, or one.
 func (n *node) records(to []Entry, path document.Path, v *document.Value) []Entry {
 	var items []any
 	for _, item := range v.Items {

@@ -8,7 +8,7 @@ import "math"
 func table() []row {
 	var (
 		variable = matching("[A-Za-z_][A-Za-z0-9_]*", "is not a valid variable name: use letters, digits and _")
-		device   = matching("[A-Za-z0-9_.-]{1,15}", "is not the name of an interface: use up to 15 letters, digits, _, . and -")
+		device   = matching("[A-Za-z0-9_.-]{1,15}", "is not a valid interface name: use up to 15 letters, digits, _, . and -")
 		user     = matching("[a-z_][a-z0-9_-]{0,31}[$]?", "is not a valid name: use up to 32 lower-case letters, digits, _ and -")
 		single   = matching(`[^\s]+`, "must be a single word")
 		email    = matching(`[^\s@]+@[^\s@]+\.[^\s@]+`, "must be an email address")
@@ -20,14 +20,14 @@ func table() []row {
 		positive = positiveNumber(0)
 		minutes  = integer(1, 3840)
 		password = secret(matching(`[^\x00]+`, "must be a path"), true)
-		token    = secret(matching(`[^\x00]+`, "must be a path"), false) // from elsewhere
+		token    = secret(matching(`[^\x00]+`, "must be a path"), false) // issued by a service, so it cannot be generated
 		wgKey    = secret(matching("/[A-Za-z0-9._/-]+", "must be an absolute path of letters, digits and ._-/"), false)
 		url      = httpsURL(`https://[^\s/?#@]+(?:[/?#][^\s]*)?`, "must be an https URL without user and password, or a mapping with the key file")
 
 		never       = because("values are never read, on either side").withhold().collapse()
 		consumed    = because("inithooks.conf is root only and consumed at first boot, so these values leave no trace").withhold().collapse()
-		firstBoot   = because("a switch of the first boot that leaves no trace").collapse()
-		answers     = because("answers for the first boot that leave no trace").withhold().collapse()
+		firstBoot   = because("a first-boot switch that leaves no trace").collapse()
+		answers     = because("first-boot inputs that leave no trace").withhold().collapse()
 		chosenOnce  = because("chosen once, and recorded nowhere on the machine").withhold().collapse()
 		consent     = because("consent to register an account: the machine records the account, not the consent")
 		firstUpdate = because("a first boot input: 95secupdates installs the pending security updates once, and the appliance's update schedule, which is what the machine shows, is the same whichever value was used")
@@ -54,7 +54,7 @@ func table() []row {
 		field("network.interfaces.*.ipv4.address", interfaceIn("IPv4")),
 		field("network.interfaces.*.ipv4.gateway", addressIn("IPv4")),
 		field("network.nameservers", listOf(address())),
-		field("network.overlay.wireguard.interface", withDefault("wg0", matching("[A-Za-z0-9_=+.-]{1,15}", "must be the name of an interface"))),
+		field("network.overlay.wireguard.interface", withDefault("wg0", matching("[A-Za-z0-9_=+.-]{1,15}", "must be a valid interface name"))),
 		field("network.overlay.wireguard.listen_port", withDefault(int64(51820), port)),
 		field("network.overlay.wireguard.address", required(interfaceIn("IPv6"))),
 		field("network.overlay.wireguard.ipv4_address", interfaceIn("IPv4")),
@@ -138,7 +138,7 @@ func table() []row {
 		field("monitor.notify.ntfy.token", token, channels, ifMonitor),
 		field("monitor.notify.webhook.url", required(either(url, token)), channels, ifMonitor),
 
-		field("appliance.name", required(matching("[a-z][a-z0-9-]{0,31}", "must be the name of an appliance: up to 32 lower-case letters, digits and -"))),
+		field("appliance.name", required(matching("[a-z][a-z0-9-]{0,31}", "must be a valid appliance name: up to 32 lower-case letters, digits and -"))),
 		field("appliance.vip", addressIn("IPv6")),
 
 		field("installation", section(), chosenOnce),
@@ -151,7 +151,7 @@ func table() []row {
 		field("cloud.endpoint", httpsURL(`https://[^\s/?#@]+/?`, "must be an https URL with only a host and a port")),
 		field("cloud.api_key", required(skipOr(token, "must be 'skip' or a mapping with the key file"))),
 		field("cloud.entry_secret", token),
-		field("cloud.set", matching("[a-z0-9](?:[a-z0-9-]{0,61}[a-z0-9])?", "must be one lower-case label of a domain name")),
+		field("cloud.set", matching("[a-z0-9](?:[a-z0-9-]{0,61}[a-z0-9])?", "must be a lower-case DNS label")),
 		field("cloud.ca_file", absolute),
 	}
 }

@@ -8,7 +8,7 @@ import (
 )
 
 // Validate returns all problems of the document, each with its position. It does not
-// access a machine or the files of secrets. No problem contains a URL or a secret.
+// access a host or the secret files. No problem contains a URL or a secret.
 func (s *Spec) Validate() document.Problems {
 	c := &validator{spec: s}
 	c.mapping(s.fields, nil, s.root)
@@ -16,8 +16,7 @@ func (s *Spec) Validate() document.Problems {
 	return c.problems
 }
 
-// ValidateFiles returns the problems of the files with secrets that a valid document
-// refers to. check returns what is wrong with a file.
+// ValidateFiles calls check for each secret file that a valid spec references.
 func (s *Spec) ValidateFiles(check func(path document.Path, file string) error) document.Problems {
 	c := &validator{spec: s, file: check}
 	c.mapping(s.fields, nil, s.root)
@@ -85,19 +84,19 @@ func (c *validator) mapping(n *node, path document.Path, v *document.Value) {
 		return
 	}
 	for _, name := range n.names {
-		if children := n.children[name]; children.kind.required != "" && null(v.Get(name)) {
-			c.fail(path.Key(name), v, "%s", children.kind.required)
+		if sub := n.children[name]; sub.kind.required != "" && null(v.Get(name)) {
+			c.fail(path.Key(name), v, "%s", sub.kind.required)
 		}
 	}
 	for _, e := range v.Entries {
-		children, at := n.get(e.Key.Text), path.Key(e.Key.Text)
+		sub, at := n.get(e.Key.Text), path.Key(e.Key.Text)
 		switch {
-		case children == nil:
+		case sub == nil:
 			c.fail(at, e.Key, "%s", unknown(n, e.Key.Text))
-		case children.kind.name != nil && children.kind.name.check(e.Key) != "":
-			c.fail(at, e.Key, "%s", children.kind.name.check(e.Key))
+		case sub.kind.name != nil && sub.kind.name.check(e.Key) != "":
+			c.fail(at, e.Key, "%s", sub.kind.name.check(e.Key))
 		case !null(e.Value):
-			c.value(children, at, e.Value)
+			c.value(sub, at, e.Value)
 		}
 	}
 }

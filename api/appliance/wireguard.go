@@ -8,7 +8,7 @@ import (
 	"github.com/tlspu/keel/api/document"
 )
 
-// privateRanges returns the networks that an overlay may use: others belong to somebody.
+// privateRanges returns the address ranges that an overlay may use.
 func privateRanges() []netip.Prefix {
 	return []netip.Prefix{
 		netip.MustParsePrefix("fc00::/7"), netip.MustParsePrefix("10.0.0.0/8"), netip.MustParsePrefix("172.16.0.0/12"),
@@ -16,7 +16,7 @@ func privateRanges() []netip.Prefix {
 	}
 }
 
-// networks are networks that the document names, with their paths.
+// networks lists prefixes together with the fields that declare them.
 type networks []struct {
 	netip.Prefix
 	path document.Path
@@ -37,8 +37,7 @@ func (all *networks) add(s string, path document.Path) {
 	}
 }
 
-// wireguard checks the overlay network: its routes must not capture the way to the
-// network below it.
+// wireguard validates the overlay network. Its routes must not capture underlay traffic.
 func (c *validator) wireguard() {
 	at := document.Path{"network", "overlay", "wireguard"}
 	if !c.has(at...) {
@@ -105,7 +104,7 @@ func (c *validator) checkOverlayPrefix(path document.Path, v *document.Value, ou
 	}
 	p = p.Masked()
 	if !slices.ContainsFunc(privateRanges(), func(all netip.Prefix) bool { return all.Bits() <= p.Bits() && all.Contains(p.Addr()) }) {
-		c.fail(path, v, "%v must be in fc00::/7, or in a private network of IPv4", p)
+		c.fail(path, v, "%v must be in fc00::/7, or in a private IPv4 range", p)
 	}
 	for _, other := range outside {
 		if p.Overlaps(other.Prefix) {

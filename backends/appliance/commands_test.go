@@ -14,8 +14,8 @@ import (
 	"github.com/tlspu/keel/test/contract"
 )
 
-// fullHost returns a running machine, and a document that declares every section as the
-// machine is.
+// fullHost returns a running host, and a document that declares every section as the
+// host is.
 func fullHost(t *testing.T) (root, spec string, run appliancetest.Outputs) {
 	t.Helper()
 	files, spec := fixture(t, "appliance-full")
@@ -96,7 +96,7 @@ func TestTargets_brokenCommands(t *testing.T) {
 	}
 }
 
-// TestTargets_contractOfAllSections runs the contract on a machine whose commands work, and
+// TestTargets_contractOfAllSections runs the contract on a host whose commands work, and
 // with all of them broken.
 func TestTargets_contractOfAllSections(t *testing.T) {
 	root, spec, run := fullHost(t)

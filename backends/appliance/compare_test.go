@@ -27,7 +27,7 @@ func formatReport(r drift.Report, root string) string {
 	return strings.ReplaceAll(b.String(), root, "ROOT")
 }
 
-// basicTree returns a machine on which every field is readable.
+// basicTree returns a host on which every field is readable.
 func basicTree() appliancetest.Tree {
 	return appliancetest.Tree{
 		"etc/hostname":           "blog\n",
@@ -155,8 +155,8 @@ hub: {api_key: {file: /etc/hunter2}}
 		"hub.api_key: not compared nothing/skip because secret reference\n" +
 		"security.alerts: same ops@example.org/ops@example.org\n" +
 		"security.updates_at_first_boot: not compared skip/skip because " + firstUpdate + "\n" +
-		"first_login_wizard: not compared false/nothing because a switch of the first boot that leaves no trace\n" +
-		"preseed: not compared nothing/nothing because answers for the first boot that leave no trace\n" +
+		"first_login_wizard: not compared false/nothing because a first-boot switch that leaves no trace\n" +
+		"preseed: not compared nothing/nothing because first-boot inputs that leave no trace\n" +
 		"monitor.enabled: same true/true\n" +
 		"monitor.notify.email: not compared nothing/nothing because " + channels + "\n" +
 		"monitor.notify.ntfy.url: not compared nothing/nothing because " + channels + "\n" +
@@ -167,7 +167,7 @@ hub: {api_key: {file: /etc/hunter2}}
 	}
 }
 
-// TestCompare_withheldAlthoughRead: a withheld leaf shows neither the reader's
+// TestCompare_withheldAlthoughRead: a withheld field shows neither the reader's
 // message nor a contradicting value.
 func TestCompare_withheldAlthoughRead(t *testing.T) {
 	url := drift.Path{"monitor", "notify", "ntfy", "url"}
@@ -183,7 +183,7 @@ func TestCompare_withheldAlthoughRead(t *testing.T) {
 	}
 }
 
-func TestCompare_rootThatIsNoMachine(t *testing.T) {
+func TestCompare_rootWithoutEtc(t *testing.T) {
 	root := appliancetest.Tree{"x": ""}.Write(t)
 	got := formatReport(reportOf(t, basicSpec, root), root)
 	want := "instance.hostname: unknown blog/nothing because ROOT/etc not present\n" +
@@ -194,7 +194,7 @@ func TestCompare_rootThatIsNoMachine(t *testing.T) {
 	}
 }
 
-// TestReaders_readWhatIsCompared: the field table compares every leaf that a reader
+// TestReaders_readWhatIsCompared: the field table compares every field that a reader
 // returns.
 func TestReaders_readWhatIsCompared(t *testing.T) {
 	h, spec := appliancetest.HostAt(t, basicTree().Write(t), nil), appliancetest.ParseSpec(t, "version: 1\n")
@@ -207,7 +207,7 @@ func TestReaders_readWhatIsCompared(t *testing.T) {
 	}
 }
 
-// TestCompare_oneEditOneDrift: an edit of one field, in the spec or on the machine,
+// TestCompare_oneEditOneDrift: an edit of one field, in the spec or on the host,
 // gives one line of drift.
 func TestCompare_oneEditOneDrift(t *testing.T) {
 	for _, tt := range []struct {
@@ -243,7 +243,7 @@ func TestCompare_oneEditOneDrift(t *testing.T) {
 	}
 }
 
-// TestCompare_spellingIsNotDrift changes only how the machine and the spec are written,
+// TestCompare_spellingIsNotDrift changes only how the host and the spec are written,
 // not their meaning.
 func TestCompare_spellingIsNotDrift(t *testing.T) {
 	files := map[string]func(string) string{

@@ -13,7 +13,7 @@ import (
 )
 
 // TestCompare_oneEditOneDriftEverywhere edits each field of the table once, in a document
-// that inspect wrote from a machine of the fixtures. Exactly that field drifts.
+// that inspect wrote from a host of the fixtures. Exactly that field drifts.
 func TestCompare_oneEditOneDriftEverywhere(t *testing.T) {
 	roots, err := filepath.Glob("../../test/fixtures/diff/*/root")
 	if err != nil {
@@ -41,7 +41,7 @@ func TestCompare_oneEditOneDriftEverywhere(t *testing.T) {
 		}
 	}
 	for _, path := range declarable(t) {
-		if !edited[path] && path != "database.client.replicas" { // nothing on a machine has these
+		if !edited[path] && path != "database.client.replicas" { // nothing on a host has these
 			t.Errorf("no machine of the fixtures has %s", path)
 		}
 	}

@@ -51,7 +51,7 @@ func TestReadWireGuard_live(t *testing.T) {
 		t.Errorf("-want +got:\n%s", diff)
 	}
 	got = compare(spec, appliancetest.Outputs{"ip link": "usage: ip [-h]\n", "wg show": "usage: wg [-h]\n"})
-	want = "mtu unknown nothingip link show dev wg0 gave no usable answer\nhandshakes unknown nothingwg show wg0 latest-handshakes gave no usable answer\n"
+	want = "mtu unknown nothingip link show dev wg0 returned unexpected output\nhandshakes unknown nothingwg show wg0 latest-handshakes returned unexpected output\n"
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Errorf("-want +got:\n%s", diff)
 	}

@@ -11,7 +11,7 @@ import (
 	"github.com/tlspu/keel/test/appliancetest"
 )
 
-// reportOf compares a document with the machine at root. Other sections than instance and
+// reportOf compares a document with the host at root. Other sections than instance and
 // network are only in the report if they are declared.
 func reportOf(tb testing.TB, text, root string) drift.Report {
 	tb.Helper()

@@ -23,32 +23,32 @@ import (
 )
 
 type inspectSettings struct {
-	Root       string `flag:"root" usage:"directory of the machine's root file system"`
-	Output     string `flag:"output" usage:"write the document to this file, readable only by its owner; none: standard output"`
-	Report     string `flag:"report" usage:"write to this file where each value is from, and what is missing; none: standard error"`
-	SecretsDir string `flag:"secrets-dir" usage:"directory in the document's references to secrets; not read"`
+	Root       string `flag:"root" usage:"root directory of the host"`
+	Output     string `flag:"output" usage:"write the spec to this file (mode 0600) instead of standard output"`
+	Report     string `flag:"report" usage:"write the report to this file instead of standard error"`
+	SecretsDir string `flag:"secrets-dir" usage:"directory to use in generated secret references"`
 }
 
-// Machine returns the root to read.
+// Host implements plugin.HostSettings.
 func (s *inspectSettings) Host() (root, execMode string) { return s.Root, "" }
 
 // InspectCommand returns the subcommand inspect.
 func InspectCommand() plugin.Command {
 	return plugin.Command{
 		Name:    "inspect",
-		Summary: "write the description of an appliance as it is",
-		Long: `Read an appliance and write a document that describes it, for keel diff.
+		Summary: "generate an instance spec from an appliance",
+		Long: `Generate an instance spec from the current state of an appliance.
 
-The report has a line for each value with its source, and for each value that
-could not be read. The exit code is 13 if a required one is missing. Secrets are
-never read: the document refers to files that you must create.`,
+The report lists the source of each value and the values that could not be read.
+The exit code is 13 if a required value is missing. Secrets are never read: the
+spec references files that you create afterwards.`,
 		Example: "  keel inspect --output instance.yaml\n" +
 			"  keel inspect --root /mnt/old-appliance --output old.yaml --report old.txt",
 		Settings: func() any { return &inspectSettings{Root: "/", SecretsDir: "/etc/keel/secrets"} },
 		Run: func(ctx context.Context, env plugin.Env, settings any) error {
 			s := settings.(*inspectSettings)
 			if s.Output != "" && filepath.Clean(s.Output) == filepath.Clean(s.Report) {
-				return &report.ExitError{Code: report.ExitUsage, Err: errors.New("--output and --report name one file: the report would replace the document")}
+				return &report.ExitError{Code: report.ExitUsage, Err: errors.New("--output and --report must be different files")}
 			}
 			i, err := inspect(ctx, observe.NewHost(env), s.SecretsDir)
 			if err != nil {
@@ -83,7 +83,7 @@ func writeOutput(ctx context.Context, w io.Writer, file string, text []byte) err
 	return nil
 }
 
-// An inspection is a machine as a document, with all readings.
+// An inspection holds a generated spec and the readings it was built from.
 type inspection struct {
 	document []byte
 	spec     *apispec.Spec
@@ -91,7 +91,7 @@ type inspection struct {
 	secrets  string // directory for references to secrets
 }
 
-// inspect reads the machine.
+// inspect runs all readers and builds a valid spec from their readings.
 func inspect(ctx context.Context, h observe.Host, secrets string) (i inspection, err error) {
 	found, err := h.ReadAll(ctx, slices.Concat(readers(), inspectOnlyReaders(), []observe.Reader{{Path: "identity", Read: system.ReadIdentity}}))
 	if err != nil {
@@ -100,7 +100,7 @@ func inspect(ctx context.Context, h observe.Host, secrets string) (i inspection,
 	i.secrets = secrets
 	last := len(found) - 1
 	i.readings = slices.DeleteFunc(slices.Concat(found[:last]...), func(r observe.Reading) bool { return r.Unlisted })
-	header := fmt.Sprintf("# The appliance at %s: %s.\n# The report of keel inspect has what could not be read: add it here.\n", h.Root, drift.Text(found[last][0].Value))
+	header := fmt.Sprintf("# The appliance at %s: %s.\n# Add the values that the keel inspect report lists as not inferred.\n", h.Root, drift.Text(found[last][0].Value))
 	for {
 		var fields []apispec.Entry
 		for _, r := range i.readings {
@@ -133,8 +133,8 @@ func inspect(ctx context.Context, h observe.Host, secrets string) (i inspection,
 	}
 }
 
-// drop replaces the readings that make the document invalid, such as a name that the
-// machine accepts and a document does not. It reports whether there were any.
+// drop marks the readings behind a validation problem as not inferred, for example a host
+// name that the kernel accepts but the schema does not. It reports whether it found any.
 func (i *inspection) drop(p document.Problem) bool {
 	at := drift.Path(p.Path)
 	if item := slices.IndexFunc(at, func(name string) bool { return strings.HasPrefix(name, "[") }); item >= 0 {
@@ -146,7 +146,7 @@ func (i *inspection) drop(p document.Problem) bool {
 			return at.Covers(r.Path) && !unknown && (r.Value != nil || r.Secret != "")
 		})
 		if len(kept) < len(i.readings) {
-			i.readings = append(kept, observe.Unreadable(&drift.Unknown{Kind: drift.Unsupported, Reason: "a document cannot declare it: " + p.Reason}, at...))
+			i.readings = append(kept, observe.Unreadable(&drift.Unknown{Kind: drift.Unsupported, Reason: "not valid in a spec: " + p.Reason}, at...))
 			return true
 		}
 	}

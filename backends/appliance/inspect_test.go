@@ -36,15 +36,15 @@ func runInspect(t *testing.T, s inspectSettings) (code int, document, summary st
 	return code, strings.ReplaceAll(out.String(), s.Root, "ROOT"), strings.ReplaceAll(errs.String(), s.Root, "ROOT")
 }
 
-// TestInspect_roundTrip: a document that inspect writes has no drift from the machine it
-// describes. It declares everything that diff observes, or the report says why not. Neither
-// changes the machine.
+// TestInspect_roundTrip: a document that inspect writes has no drift from the host it
+// describes. It declares everything that diff observes, or the report explains why not. Neither
+// changes the host.
 func TestInspect_roundTrip(t *testing.T) {
 	roots, err := filepath.Glob("../../test/fixtures/diff/*/root")
 	if err != nil || len(roots) < 40 {
 		t.Fatalf("%d roots, %v", len(roots), err)
 	}
-	const cannot = ": not inferred: a document cannot declare it"
+	const cannot = ": not inferred: not valid in a spec"
 	for _, root := range roots {
 		root, err := filepath.Abs(root)
 		if err != nil {
@@ -107,7 +107,7 @@ func TestInspect_keysWithOptions(t *testing.T) {
 	root := files.Write(t)
 	code, document, summary := runInspect(t, inspectSettings{Root: root})
 	if code != 0 || !strings.Contains(document, `from="192.0.2.*, x",no-pty ssh-ed25519 AAAA a@b`) || strings.Contains(document+summary, "hunter2") ||
-		!strings.Contains(summary, "users.b.authorized_keys: not inferred: a document cannot declare it") {
+		!strings.Contains(summary, "users.b.authorized_keys: not inferred: not valid in a spec") {
 		t.Errorf("exit %d, %s\n%s", code, document, summary)
 	}
 	if r := formatReport(diffAll(t, document, files), "/"); strings.Contains(r, "hunter2") || !strings.Contains(r, "users.a.authorized_keys: same") {
@@ -115,7 +115,7 @@ func TestInspect_keysWithOptions(t *testing.T) {
 	}
 }
 
-// complete returns a machine with every required value.
+// complete returns a host with every required value.
 func complete(hostname string) appliancetest.Tree {
 	return appliancetest.Tree{
 		"etc/hostname": hostname + "\n", "etc/resolv.conf": "", "etc/aliases": "root: ops@example.org\n",
@@ -123,12 +123,12 @@ func complete(hostname string) appliancetest.Tree {
 	}
 }
 
-// TestInspect_whatCannotBeDeclared: the machine accepts a name that a document does not.
-func TestInspect_whatCannotBeDeclared(t *testing.T) {
+// TestInspect_inexpressibleValues: the host accepts a name that a document does not.
+func TestInspect_inexpressibleValues(t *testing.T) {
 	root := complete("my_blog").Write(t)
 	code, document, summary := runInspect(t, inspectSettings{Root: root})
 	if code != report.ExitIncomplete || strings.Contains(document, "my_blog") ||
-		!strings.Contains(summary, "instance.hostname: not inferred: a document cannot declare it: domain \"my_blog\" is invalid\n") ||
+		!strings.Contains(summary, "instance.hostname: not inferred: not valid in a spec: domain \"my_blog\" is invalid\n") ||
 		!strings.HasSuffix(summary, "Error: inspect: required fields not inferred: instance.hostname\n") {
 		t.Errorf("exit %d, %s\n%s", code, document, summary)
 	}

@@ -1,10 +1,10 @@
 // Package appliance compares an appliance with its description. Each section of an
-// instance document is a target. The observed side comes from the machine's files and,
+// instance document is a target. The observed side comes from the host's files and,
 // on a running system, from query commands. The package changes nothing and reads no
 // secrets.
 //
-// The table in api/appliance says which fields exist and how they are compared; readers
-// lists what reads them on a machine. A field that no reader covers is not compared.
+// The table in api/appliance defines which fields exist and how they are compared; readers
+// lists what reads them on a host. A field that no reader covers is not compared.
 package appliance
 
 import (
@@ -23,7 +23,7 @@ func Kind() plugin.Kind {
 	return plugin.Kind{Name: "Instance", Validate: validate, Targets: instanceTargets}
 }
 
-// validate checks each document without access to a machine or to the files of secrets.
+// validate checks each document without access to a host or to the secret files.
 // The exit code is 2 for an unreadable document and 3 for an invalid one.
 func validate(_ context.Context, env plugin.Env, docs []plugin.Doc) []error {
 	errs := make([]error, len(docs))
@@ -46,7 +46,7 @@ func parse(env plugin.Env, doc plugin.Doc) (*apispec.Spec, error) {
 	return spec, report.Invalid(spec.Validate().Err())
 }
 
-// instanceTargets returns a target for each section of the document. A machine has one
+// instanceTargets returns a target for each section of the document. A host has one
 // instance document, so a second one becomes an error.
 func instanceTargets(_ context.Context, env plugin.Env, docs []plugin.Doc) ([]drift.Target, error) {
 	h := observe.NewHost(env)
@@ -55,7 +55,7 @@ func instanceTargets(_ context.Context, env plugin.Env, docs []plugin.Doc) ([]dr
 	for _, doc := range docs {
 		spec, err := parse(env, doc)
 		if err == nil && first != "" {
-			err = report.Invalid(fmt.Errorf("a machine has one instance document, and %s is one already", first))
+			err = report.Invalid(fmt.Errorf("only one instance spec is allowed, and %s was already given", first))
 		}
 		if err != nil {
 			all = append(all, drift.Refused(doc.Source, err))

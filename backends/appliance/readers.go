@@ -8,8 +8,7 @@ import (
 	"github.com/tlspu/keel/backends/appliance/observe/tls"
 )
 
-// readers returns the readers in the order of undeclared values. A field without a
-// reader is not compared.
+// readers returns the readers in report order. Fields without a reader are not compared.
 func readers() []observe.Reader {
 	return []observe.Reader{
 		{Path: "instance.hostname", Read: system.ReadHostname, Required: true},
@@ -31,7 +30,8 @@ func readers() []observe.Reader {
 	}
 }
 
-// inspectOnlyReaders returns readers of what diff never compares, but a complete document has.
+// inspectOnlyReaders returns the readers for fields that inspect writes but diff never
+// compares.
 func inspectOnlyReaders() []observe.Reader {
 	return []observe.Reader{
 		{Path: "secrets", Read: system.ReadSecrets},

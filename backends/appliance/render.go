@@ -20,16 +20,16 @@ import (
 	"github.com/tlspu/keel/core/report"
 )
 
-// masked stands for a secret.
+// masked replaces secret values in previews.
 const masked = "[masked]"
 
 // RenderCommand returns the subcommand spec render.
 func RenderCommand() plugin.Command {
 	return plugin.Command{
 		Name:    "spec render",
-		Summary: "print what an appliance's specification means for the first boot",
-		Long: `Print the variables of /etc/inithooks.conf that follow from an appliance's
-specification. Secrets are masked. Nothing is written.`,
+		Summary: "print the first-boot variables for an instance spec",
+		Long: `Print the /etc/inithooks.conf variables for an instance spec, with secrets
+masked. Nothing is written.`,
 		Example:  "  keel spec render --spec instance.yaml",
 		Settings: func() any { s := defaultSpecSettings(); return &s },
 		Run: func(ctx context.Context, env plugin.Env, settings any) error {
@@ -60,7 +60,7 @@ specification. Secrets are masked. Nothing is written.`,
 type bootSettings struct {
 	spec  *apispec.Spec
 	lines []string
-	notes []string // what the file cannot hold
+	notes []string // warnings about values the file cannot hold
 }
 
 // firstBoot returns the settings of the first boot with masked secrets. They have no
@@ -138,8 +138,8 @@ func (b *bootSettings) set(variable, value string) {
 	b.lines = append(b.lines, "export "+variable+"="+value)
 }
 
-// network sets the variables of one interface: the first boot configures no more. The last
-// block of a family counts.
+// network sets the interface variables. inithooks configures a single interface, so the
+// last block of each address family wins.
 func (b *bootSettings) network() {
 	values := map[string]string{}
 	four, six := "", ""
@@ -168,7 +168,7 @@ func (b *bootSettings) network() {
 			values["IP6_CONFIG"] = method
 			switch method {
 			case "auto":
-				values["IP6_CONFIG"] = "dhcp" // ifupdown has one word for both
+				values["IP6_CONFIG"] = "dhcp" // inithooks uses dhcp for both
 			case "static":
 				values["IP6_ADDRESS"], values["IP6_GW"] = at("ipv6", "address"), at("ipv6", "gateway")
 				if at("ipv6", "slaac") == "false" {
@@ -226,7 +226,7 @@ func (b *bootSettings) servers(values map[string]string, four, six string) {
 	}
 	for _, server := range all {
 		if !written[server] {
-			b.notes = append(b.notes, "inithooks.conf has no place for the name server "+server)
+			b.notes = append(b.notes, "inithooks.conf cannot hold the name server "+server)
 		}
 	}
 }

@@ -54,8 +54,8 @@ IP6_GW=fe80::1
 IP6_SLAAC=no
 IP6_DNS1=2001:db8::53
 IP6_DNS2=192.0.2.53
-! inithooks.conf has no place for the name server 2001:db8::54
-! inithooks.conf has no place for the name server 192.0.2.54`,
+! inithooks.conf cannot hold the name server 2001:db8::54
+! inithooks.conf cannot hold the name server 192.0.2.54`,
 		},
 		{
 			"two static families", "network: {interfaces: {eth0: {" + static6 + ", " + static4 + "}}, " + servers + "}", `IP_CONFIG=static
@@ -93,7 +93,7 @@ IP6_CONFIG=dhcp`,
 	}
 }
 
-func TestRenderRole(t *testing.T) {
+func TestRenderCommand(t *testing.T) {
 	root := appliancetest.Tree{network.ContainerMarker[1:]: ""}.Write(t)
 	file := filepath.Join(t.TempDir(), "spec.yaml")
 	if err := os.WriteFile(file, []byte("version: 1\ninstance: {hostname: blog}\nnetwork: {interfaces: {eth0: {ipv4: {method: dhcp}}}}\n"), 0o644); err != nil {

@@ -39,7 +39,7 @@ func TestJSONSchema_isFresh(t *testing.T) {
 }
 
 // TestJSONSchema_agrees gives the documents of the parser's tests to the JSON Schema. It
-// refuses those with a problem that is not marked "~", and no others.
+// rejects those with a problem that is not marked "~", and no others.
 func TestJSONSchema_agrees(t *testing.T) {
 	compiler := jsonschema.NewCompiler()
 	compiler.AssertFormat()

@@ -29,8 +29,8 @@ func (s slow) Run(ctx context.Context, c command.Cmd) ([]byte, error) {
 	return s.Outputs.Run(ctx, c)
 }
 
-// TestTargets_slowCommands: sections wait side by side, so the slowest decides. That is the
-// database: it asks the server, and then for the sockets with its port.
+// TestTargets_slowCommands: sections wait concurrently, so the slowest decides. That is the
+// database: it queries the server, and then for the sockets with its port.
 func TestTargets_slowCommands(t *testing.T) {
 	const key = "AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA="
 	root := appliancetest.Tree{

@@ -12,9 +12,9 @@ import (
 )
 
 // reasonUnsupported is the reason for not comparing a field without a reader.
-const reasonUnsupported = "this version of keel does not read it on a machine"
+const reasonUnsupported = "not supported by this version of keel"
 
-// A target is one section of the spec, compared with the machine. It has no Plan.
+// A target is one section of the spec, compared with the host. It has no Plan.
 type target struct {
 	section  string
 	spec     *apispec.Spec
@@ -43,7 +43,7 @@ func readersOf(section string) []observe.Reader {
 	return slices.DeleteFunc(readers(), func(r observe.Reader) bool { return !strings.HasPrefix(r.Path+".", section+".") })
 }
 
-// declare returns a declared leaf with its value, or with the reason why it is not
+// declare returns a declared field with its value, or with the reason why it is not
 // compared.
 func declare(field apispec.Field, entry apispec.Entry) drift.Field {
 	to := drift.Field{Path: entry.Path, Value: entry.Value}
@@ -63,8 +63,8 @@ func declare(field apispec.Field, entry apispec.Entry) drift.Field {
 // ID returns the name of the section.
 func (t *target) ID() string { return t.section }
 
-// Observe returns both sides in the forms of the field table. Output shows the original
-// values, so different spellings are not drift. It fails if the root cannot be opened.
+// Observe returns the normalized desired and observed state. It fails only if the root
+// cannot be opened.
 func (t *target) Observe(ctx context.Context) (declared, observed drift.State, err error) {
 	sectionReaders := readersOf(t.section)
 	if len(sectionReaders) == 0 {
@@ -91,13 +91,13 @@ func (t *target) declares(p drift.Path) bool {
 	return slices.ContainsFunc(t.declared, func(d drift.Field) bool { return p.Covers(d.Path) })
 }
 
-// expects reports whether the document declares something beside a value that follows from
-// others.
+// expects reports whether a derived field applies, which it does if the spec declares one
+// of its siblings.
 func (t *target) expects(r observe.Reading) bool {
 	return r.Expected != nil && t.declares(r.Path[:len(r.Path)-1])
 }
 
-// observe returns the leaves of one reader, and nil for each declared leaf that it does
+// observe returns the fields of one reader, and nil for each declared field that it does
 // not mention.
 func (t *target) observe(r observe.Reader, found []observe.Reading) (observed drift.State) {
 	for _, reading := range found {
@@ -106,7 +106,7 @@ func (t *target) observe(r observe.Reader, found []observe.Reading) (observed dr
 		}
 		field, entry := t.spec.Field(reading.Path), reading.Field
 		if reading.Secret != "" {
-			entry.Value = drift.NewSecret(nil) // differs from every declared word, and shows none
+			entry.Value = drift.NewSecret(nil) // never equal to a declared value, and never printed
 		}
 		if _, unknown := entry.Value.(drift.Unknown); field.Withhold && !unknown {
 			entry.Value = drift.Skip{Reason: field.Reason, Withhold: true}
@@ -129,7 +129,7 @@ func (t *target) observe(r observe.Reader, found []observe.Reading) (observed dr
 	return observed
 }
 
-// isText reports whether a text or a list of texts is valid UTF-8. Reading a file replaces
+// isText reports whether a string or a list of texts is valid UTF-8. Reading a file replaces
 // invalid bytes.
 func isText(value any) bool {
 	list, _ := value.([]string)
@@ -139,7 +139,7 @@ func isText(value any) bool {
 	return !slices.ContainsFunc(list, func(s string) bool { return !utf8.ValidString(s) || strings.ContainsRune(s, utf8.RuneError) })
 }
 
-// normalize converts a leaf for comparison and keeps the original for output.
+// normalize converts a field for comparison and keeps the original for output.
 func normalize(field apispec.Field, entry drift.Field) drift.Field {
 	entry.Value = drift.Canon(entry.Value)
 	entry.Display = entry.Value

@@ -28,7 +28,7 @@ func TestObserve_devicesAreUnknown(t *testing.T) {
 }
 
 // TestObserve_withoutPermissionIsUnknown removes the read permission of one file at a
-// time: each leaf that needs it becomes unknown, none drifts.
+// time: each field that needs it becomes unknown, none drifts.
 func TestObserve_withoutPermissionIsUnknown(t *testing.T) {
 	for _, name := range []string{"etc/hostname", "etc/hosts", "etc/resolv.conf", "etc/network/interfaces", "etc/network", "etc"} {
 		t.Run(name, func(t *testing.T) {

@@ -115,14 +115,14 @@ func TestKind_documents(t *testing.T) {
 	}
 	want := []string{
 		"bad.yaml: top level must be a mapping", "wrong.yaml: line 1: version: must be 1", "instance", "network",
-		"b.yaml: a machine has one instance document, and a.yaml is one already",
+		"b.yaml: only one instance spec is allowed, and a.yaml was already given",
 	}
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Errorf("-want +got:\n%s", diff)
 	}
 }
 
-func TestKind_rootThatIsNotThere(t *testing.T) {
+func TestKind_missingRoot(t *testing.T) {
 	root := filepath.Join(t.TempDir(), "gone")
 	targets, err := Kind().Targets(t.Context(), env(root, appliancetest.NoCommands{TB: t}), []plugin.Doc{instance("i.yaml", basicSpec)})
 	if err != nil {
@@ -136,7 +136,7 @@ func TestKind_rootThatIsNotThere(t *testing.T) {
 	}
 }
 
-// TestKind_live reads this machine: the declared sections must give a result, using only
+// TestKind_live reads this host: the declared sections must give a result, using only
 // queries that end soon.
 func TestKind_live(t *testing.T) {
 	run := &recordingRunner{}
@@ -171,7 +171,7 @@ func (q *recordingRunner) Run(_ context.Context, c command.Cmd) ([]byte, error) 
 // TestObserve_specialFilesAreUnknown replaces each file by something that could
 // block or fill the memory.
 func TestObserve_specialFilesAreUnknown(t *testing.T) {
-	files := map[string]string{ // each with a leaf that depends on it
+	files := map[string]string{ // each with a field that depends on it
 		"etc/hostname": "instance.hostname", "etc/hosts": "instance.fqdn",
 		"etc/resolv.conf": "network.nameservers", "etc/network/interfaces": "network.nameservers",
 	}

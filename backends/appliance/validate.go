@@ -18,34 +18,33 @@ import (
 	"github.com/tlspu/keel/core/report"
 )
 
-// specSettings are those of the subcommands about a specification.
+// specSettings holds the flags shared by the spec subcommands.
 type specSettings struct {
-	Spec string `flag:"spec" env:"KEEL_SPEC" usage:"the appliance's specification"`
-	Root string `flag:"root" usage:"directory of the machine's root file system, with the files of secrets"`
+	Spec string `flag:"spec" env:"KEEL_SPEC" usage:"path to the instance spec"`
+	Root string `flag:"root" usage:"root directory of the host"`
 }
 
 func defaultSpecSettings() specSettings {
 	return specSettings{Spec: "/etc/keel/instance.yaml", Root: "/"}
 }
 
-// Machine returns the root with the files of secrets.
+// Host implements plugin.HostSettings.
 func (s *specSettings) Host() (root, execMode string) { return s.Root, "" }
 
 type validateSettings struct {
 	specSettings
-	NoSecretFiles bool `flag:"no-secret-files" usage:"do not check the files of secrets"`
+	NoSecretFiles bool `flag:"no-secret-files" usage:"skip the checks of secret files"`
 }
 
 // ValidateCommand returns the subcommand spec validate.
 func ValidateCommand() plugin.Command {
 	return plugin.Command{
 		Name:    "spec validate",
-		Summary: "check an appliance's specification and the files of its secrets",
-		Long: `Check an appliance's specification, and the files of secrets that it refers to.
+		Summary: "validate an instance spec and its secret files",
+		Long: `Validate an instance spec and the secret files that it references.
 
-Such a file must exist, and only root or the calling user may read it. keel
-validate -f does the same without these files. If the specification does not
-exist, standard error says so and the exit code is 0.`,
+Secret files must exist and be readable only by root or the current user.
+A missing spec is reported on standard error and exits 0.`,
 		Example:  "  keel spec validate --spec instance.yaml --no-secret-files",
 		Settings: func() any { return &validateSettings{specSettings: defaultSpecSettings()} },
 		Run: func(ctx context.Context, env plugin.Env, settings any) error {
@@ -62,8 +61,8 @@ exist, standard error says so and the exit code is 0.`,
 	}
 }
 
-// withSpec calls do with a valid specification and the files of the machine. Its errors name
-// the specification. If that does not exist, with says so and returns nil.
+// withSpec loads and validates the spec, then calls do. A missing spec is reported on
+// standard error and is not an error.
 func (s *specSettings) withSpec(ctx context.Context, env plugin.Env, secrets bool, do func(*apispec.Spec, *host.View) error) error {
 	name := document.Printable(s.Spec)
 	failed := func(code int, err error) error { return &report.ExitError{Code: code, Err: report.Named(name, err)} }
@@ -117,11 +116,11 @@ func readDocument(ctx context.Context, file string) (*document.Value, error) {
 	return v, err
 }
 
-// checkSecret returns why a file is no safe place for a secret. It does not read it.
+// checkSecret verifies the type, mode and owner of a secret file without reading it.
 func checkSecret(files *host.View, uid int, path document.Path, file string) error {
 	info, err := files.Lstat(file)
 	switch {
-	case errors.Is(err, fs.ErrNotExist) && path[len(path)-1] == "private_key": // apply makes it
+	case errors.Is(err, fs.ErrNotExist) && path[len(path)-1] == "private_key": // may be generated later
 		return nil
 	case errors.Is(err, fs.ErrNotExist):
 		return fmt.Errorf("%s: secret file not found", file)
@@ -137,8 +136,8 @@ func checkSecret(files *host.View, uid int, path document.Path, file string) err
 	return nil
 }
 
-// checkPeers returns an error if a WireGuard peer has the public key of this machine. It
-// passes over a private key that it cannot read.
+// checkPeers rejects a WireGuard peer that has this host's own public key. An unreadable
+// private key is ignored.
 func checkPeers(spec *apispec.Spec, files *host.View, file string) error {
 	text, err := files.Read(file, 1<<10)
 	if err != nil {

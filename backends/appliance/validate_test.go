@@ -14,7 +14,7 @@ import (
 	"github.com/tlspu/keel/test/appliancetest"
 )
 
-func TestValidateRole(t *testing.T) {
+func TestValidateCommand(t *testing.T) {
 	root := appliancetest.Tree{"s/good": "hunter2", "s/loose": "hunter2", "s/link": "-> good", "s/directory": "directory"}.Write(t)
 	for name, mode := range map[string]os.FileMode{"good": 0o600, "loose": 0o640, "directory": 0o700} {
 		if err := os.Chmod(filepath.Join(root, "s", name), mode); err != nil {

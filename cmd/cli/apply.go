@@ -17,8 +17,8 @@ import (
 type applySettings struct {
 	documentSettings
 	hostSettings
-	DryRun      bool          `flag:"dry-run" usage:"print what would be done, and change nothing"`
-	LockTimeout time.Duration `flag:"lock-timeout" usage:"maximum wait for another run on the same root; 0 does not wait"`
+	DryRun      bool          `flag:"dry-run" usage:"print the planned changes without applying them"`
+	LockTimeout time.Duration `flag:"lock-timeout" usage:"how long to wait for the host lock; 0 fails immediately"`
 	Output      string        `flag:"output" short:"o" usage:"output format" enum:"text|json"`
 	output.TextSettings
 	kindSettings map[string]any // settings of each kind, by name
@@ -29,22 +29,20 @@ func (a *app) applyCommand() *cobra.Command {
 	s := &applySettings{hostSettings: localHost(), LockTimeout: defaultLockTimeout, Output: output.FormatText, kindSettings: kindSettings}
 	cmd := &cobra.Command{
 		Use:   "apply -f FILE|DIR|- [flags]",
-		Short: "Bring a machine to the state that documents declare",
+		Short: "Reconcile a host with the given documents",
 
 		SuggestFor: []string{"plan", "create", "start"}, // plan means apply --dry-run
-		Long: `Bring a machine to the state that documents declare.
+		Long: `Reconcile a host with the given documents.
 
-Keel applies all documents, even if some fail. It prints a line for each:
-"changed", "unchanged" or "error". With --dry-run it prints "would change", the
-steps, and how text would change. A second apply changes nothing.
+Each document is reported as "changed", "unchanged" or "error". A failure does
+not stop the other documents. --dry-run prints the planned steps and text diffs
+instead. Applying the same documents again changes nothing.
 
-If a document must wait, for example for a package manager's lock, Keel retries
-it until it succeeds or its handler gives up. Standard error has the reason.
-Other documents do not wait for it.
+A blocked document, for example one waiting for the package manager's lock, is
+retried until it succeeds or times out. It does not delay the others.
 
-After the first signal (Ctrl-C, SIGTERM, a closed terminal) Keel completes the
-current step and begins no other. It lists the rest as "not started". A second
-signal kills the process. In both cases the next apply continues.`,
+On SIGINT, SIGTERM or SIGHUP, Keel finishes the current step and skips the rest.
+A second signal kills it. In both cases it is safe to run apply again.`,
 		Example: "  keel apply -f /etc/keel/nodeconfigs --dry-run\n" +
 			"  keel apply -f motd.yaml --root /mnt/debian -o json",
 		Args:                  noArgs,
@@ -79,7 +77,7 @@ func (a *app) apply(ctx context.Context, s *applySettings) error {
 		if err := v.open(); err != nil {
 			return err
 		}
-		defer func() { _ = v.tree.Close() }() // nothing was written
+		defer func() { _ = v.tree.Close() }() // only used for locking
 	}
 	for _, d := range docs {
 		if d.err != nil {
@@ -92,21 +90,21 @@ func (a *app) apply(ctx context.Context, s *applySettings) error {
 	return v.finish(ctx)
 }
 
-// applyRun is one run of apply.
+// applyRun holds the state of one apply invocation.
 type applyRun struct {
 	*app
 	*applySettings
 	env           plugin.Env
 	results       report.Results
-	tree          *host.Tree // for the lock; nil if this machine is not changed
-	currentTarget string     // target that waits for the lock, for its notes
+	tree          *host.Tree // for the lock; nil if this host is not changed
+	currentTarget string     // labels warnings printed while waiting for the lock
 }
 
-// changesHost reports whether apply changes the machine at --root, and not an agent or
+// changesHost reports whether apply changes the host at --root, and not an agent or
 // server.
 func (b batch) changesHost() bool { return b.kind.Apply == nil }
 
-// open opens the machine for taking the lock.
+// open checks permissions and opens the root so that it can be locked.
 func (v *applyRun) open() error {
 	if err := v.env.RequireRoot("root"); err != nil {
 		return err

@@ -76,7 +76,7 @@ func TestApply_output(t *testing.T) {
 			name:    "what can only be compared cannot be applied",
 			docs:    "version: 1\n",
 			want:    16,
-			wantOut: "error     instance: kind Instance is not applied, only compared: see keel diff\n",
+			wantOut: "error     instance: kind Instance does not support apply: use keel diff\n",
 		},
 		{
 			name:    "what is not compared says why",
@@ -237,7 +237,7 @@ func TestApply_rootOfThisMachineNeedsUID0(t *testing.T) {
 	}
 }
 
-// Only a change of this machine needs uid 0 and the lock.
+// Only a change of this host needs uid 0 and the lock.
 func TestApply_toAnAgentWithoutUID0(t *testing.T) {
 	b := newFixture(t)
 	b.uid = 1000
@@ -268,9 +268,9 @@ func TestApply_wrongRoot(t *testing.T) {
 		want       int
 		wantErr    string
 	}{
-		{"missing", b.dir + "/none", 2, "Error: root " + b.dir + "/none: no such file or directory: name the machine's root with --root; / is this machine\n"},
+		{"missing", b.dir + "/none", 2, "Error: root " + b.dir + "/none: no such file or directory: specify the host's root directory with --root; / is the local host\n"},
 		{"a file", file, 2, "Error: root " + file + ": is not a directory\n"},
-		{"empty", "", 1, "Usage: keel apply -f FILE|DIR|- [flags]\nError: --root is empty: name the directory of the machine, or /\n"},
+		{"empty", "", 1, "Usage: keel apply -f FILE|DIR|- [flags]\nError: --root is empty: specify the host's root directory, or /\n"},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
@@ -282,7 +282,7 @@ func TestApply_wrongRoot(t *testing.T) {
 	}
 }
 
-func TestApply_waitsForTheLockAsLongAsItMay(t *testing.T) {
+func TestApply_lockTimeout(t *testing.T) {
 	b := newFixture(t)
 	file := b.write("notes.yaml", "kind: Note\nname: a\nwant: one\n")
 	tree, err := host.OpenTree(b.dir)

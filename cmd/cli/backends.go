@@ -16,19 +16,19 @@ import (
 	"github.com/tlspu/keel/core/plugin"
 )
 
-// candidate is a role and its backend.
+// candidate is one backend's implementation of a command.
 type candidate struct {
 	backend string
 	command plugin.Command
 }
 
-// addBackendCommands adds a subcommand for each role of the backends. A role with several words
-// is nested: "spec apply" is apply below spec.
+// addBackendCommands registers the backends' commands. Multi-word names such as "spec
+// apply" become nested commands.
 func (a *app) addBackendCommands(root *cobra.Command) {
 	commands := map[string][]candidate{}
 	var order []string
 	for _, name := range a.set.Backends.Names() {
-		backend, _ := a.set.Backends.Lookup(name) // it was just listed
+		backend, _ := a.set.Backends.Lookup(name) // the name comes from Names
 		for _, role := range backend.Commands {
 			if commands[role.Name] == nil {
 				order = append(order, role.Name)
@@ -46,27 +46,27 @@ func (a *app) addBackendCommands(root *cobra.Command) {
 		last := words[len(words)-1]
 		for _, sub := range parent.Commands() {
 			if sub.Name() == last {
-				panic(fmt.Sprintf("cli: role %q: the name of another command", name))
+				panic(fmt.Sprintf("cli: duplicate command %q", name))
 			}
 		}
 		parent.AddCommand(a.backendCommand(last, commands[name]))
 	}
 }
 
-// child returns the command word below parent, and creates it for backend if missing.
+// child returns the named subcommand of parent, creating it if necessary.
 func child(parent *cobra.Command, word, backend string) *cobra.Command {
 	for _, sub := range parent.Commands() {
 		if sub.Name() == word {
 			return sub
 		}
 	}
-	sub := &cobra.Command{Use: word + " COMMAND", Short: "Commands of backend " + backend, DisableFlagsInUseLine: true}
+	sub := &cobra.Command{Use: word + " COMMAND", Short: "Manage " + backend + " " + word + "s", DisableFlagsInUseLine: true}
 	parent.AddCommand(sub)
 	return sub
 }
 
-// backendCommand returns the subcommand for a role. If several backends have it, one is
-// selected before flags are parsed, because the flags depend on it.
+// backendCommand builds a cobra command. If several backends implement it, the backend is
+// selected before flag parsing because it determines the flags.
 func (a *app) backendCommand(name string, candidates []candidate) *cobra.Command {
 	chosen, err := a.selectBackend(candidates)
 	cmd := &cobra.Command{Use: name, Short: capitalize(chosen.command.Summary), Long: chosen.command.Long, Example: chosen.command.Example, DisableFlagsInUseLine: true}
@@ -103,13 +103,13 @@ func (a *app) backendCommand(name string, candidates []candidate) *cobra.Command
 	cmd.Args = noArgs
 	if chosen.command.Args != "" {
 		cmd.Use, cmd.Args = name+" "+chosen.command.Args+" [flags]", cobra.ArbitraryArgs
-		if strings.Contains(chosen.command.Args, " -- ") { // no flag is behind it
+		if strings.Contains(chosen.command.Args, " -- ") { // flags must precede "--"
 			cmd.Use = name + " [flags] " + chosen.command.Args
 		}
 	}
 	if defaultName := defaultBackend(candidates); defaultName != "" {
 		names := backendNames(candidates)
-		usage := "kind of machine (" + strings.Join(names, ", ") + ")"
+		usage := "backend to use (" + strings.Join(names, ", ") + ")"
 		if !slices.Contains(names, defaultName) {
 			usage += "; " + defaultName + " is not in this version"
 		}
@@ -118,7 +118,7 @@ func (a *app) backendCommand(name string, candidates []candidate) *cobra.Command
 	return cmd
 }
 
-// capitalize capitalises a summary.
+// capitalize converts the first letter to upper case.
 func capitalize(summary string) string {
 	r, size := utf8.DecodeRuneInString(summary)
 	return string(unicode.ToUpper(r)) + summary[size:]
@@ -137,8 +137,8 @@ func defaultBackend(candidates []candidate) string {
 	return candidates[0].backend
 }
 
-// selectBackend returns the backend in --backend, or the default one. With an error it returns
-// another one, for help and flags.
+// selectBackend returns the implementation selected by --backend. On error it also
+// returns a fallback, so that --help still works.
 func (a *app) selectBackend(candidates []candidate) (candidate, error) {
 	defaultName := defaultBackend(candidates)
 	if defaultName == "" {

@@ -9,7 +9,7 @@ import (
 	"github.com/tlspu/keel/core/command"
 )
 
-func TestRoles_run(t *testing.T) {
+func TestBackendCommands_run(t *testing.T) {
 	tests := []struct {
 		name         string
 		args         []string
@@ -25,7 +25,7 @@ func TestRoles_run(t *testing.T) {
 		{name: "chosen", args: []string{"serve", "--backend", "notes", "--port", "2"}, wantSettings: &noteServer{Port: 2}},
 		{name: "chosen, and its flags are there", args: []string{"serve", "--paper", "letter", "--backend=sheets"}, wantSettings: &sheetServer{Paper: "letter"}},
 		{name: "a choice that has no default", args: []string{"serve", "--backend=sheets"}, wantSettings: &sheetServer{}},
-		{name: "a root that is not there", args: []string{"note-agent", "--root", "/none"}, want: 2, wantErr: "Error: root /none: no such file or directory: name the machine's root with --root; / is this machine\n"},
+		{name: "a root that is not there", args: []string{"note-agent", "--root", "/none"}, want: 2, wantErr: "Error: root /none: no such file or directory: specify the host's root directory with --root; / is the local host\n"},
 		{name: "flags of the other are not", args: []string{"serve", "--port", "2", "--backend=sheets"}, want: 1, wantErr: "Usage: keel serve [flags]\nError: unknown flag: --port (see keel serve --help)\n"},
 		{name: "a backend that there is not", args: []string{"serve", "--backend", "stone"}, want: 1, wantErr: "Usage: keel serve [flags]\nError: unknown backend \"stone\": use notes or sheets\n"},
 		{name: "a default that is not the first", args: []string{"print"}, wantSettings: &sheetServer{}},
@@ -66,16 +66,16 @@ func TestRoles_run(t *testing.T) {
 	}
 }
 
-func TestRoles_helpWithoutTheDefaultBackend(t *testing.T) {
+func TestBackendCommands_helpWithoutTheDefaultBackend(t *testing.T) {
 	code, out, errs := newFixture(t).run("sell", "--help")
-	for _, want := range []string{"Sell sheets", "--paper", "kind of machine (sheets); stones is not in this version (default \"stones\")"} {
+	for _, want := range []string{"Sell sheets", "--paper", "backend to use (sheets); stones is not in this version (default \"stones\")"} {
 		if code != 0 || errs != "" || !strings.Contains(out, want) {
 			t.Errorf("exit %d, err %q, want %q in\n%s", code, errs, want, out)
 		}
 	}
 }
 
-func TestRoles_sheetPaperMustBeOneOfItsValues(t *testing.T) {
+func TestBackendCommands_sheetPaperMustBeOneOfItsValues(t *testing.T) {
 	b := newFixture(t)
 	code, _, errs := b.run("serve", "--backend=sheets", "--paper", "a5")
 	if want := "--paper: must be one of a4, letter, not \"a5\""; code != 1 || !strings.Contains(errs, want) {
@@ -83,7 +83,7 @@ func TestRoles_sheetPaperMustBeOneOfItsValues(t *testing.T) {
 	}
 }
 
-func TestRoles_environmentOfOneOnAMachine(t *testing.T) {
+func TestBackendCommands_envWithHost(t *testing.T) {
 	b := newFixture(t)
 	b.uid = 7
 	if code, _, errs := b.run("note-agent"); code != 0 {
@@ -97,7 +97,7 @@ func TestRoles_environmentOfOneOnAMachine(t *testing.T) {
 	}
 }
 
-func TestRoles_environmentOfOneOnNoMachine(t *testing.T) {
+func TestBackendCommands_envWithoutHost(t *testing.T) {
 	b := newFixture(t)
 	if code, _, errs := b.run("note", "apply"); code != 0 {
 		t.Fatalf("exit %d: %s", code, errs)
@@ -106,12 +106,12 @@ func TestRoles_environmentOfOneOnNoMachine(t *testing.T) {
 		t.Errorf("root %q", b.env.Root)
 	}
 	_, err := b.env.Run.Run(t.Context(), command.Cmd{Argv: []string{"true"}, Query: true})
-	if err == nil || err.Error() != "run true: this command looks at no machine" {
+	if err == nil || err.Error() != "run true: this command has no access to a host" {
 		t.Errorf("a command: %v", err)
 	}
 }
 
-func TestRoles_logFormat(t *testing.T) {
+func TestBackendCommands_logFormat(t *testing.T) {
 	for _, tt := range []struct {
 		name string
 		args []string
@@ -131,10 +131,10 @@ func TestRoles_logFormat(t *testing.T) {
 	}
 }
 
-func TestRoles_suggestTheFlagOfTheSpecification(t *testing.T) {
+func TestBackendCommands_suggestTheFlagOfTheSpecification(t *testing.T) {
 	c := newGoldenCase(t, diffCases+"/appliance-full")
 	code, out, errs := c.run("spec validate /case/spec.yaml")
-	want := "Usage: keel spec validate [flags]\nError: unexpected argument \"/case/spec.yaml\": name the specification with --spec\n"
+	want := "Usage: keel spec validate [flags]\nError: unexpected argument \"/case/spec.yaml\": use --spec to specify the spec\n"
 	if code != 1 || out != "" || errs != want {
 		t.Errorf("exit %d, out %q, err %q, want %q", code, out, errs, want)
 	}

@@ -15,14 +15,13 @@ import (
 	"github.com/tlspu/keel/core/report"
 )
 
-// command returns the command tree: cli's own commands and one for each role of a
-// backend.
+// command builds the command tree from the built-in and backend commands.
 func (a *app) command() *cobra.Command {
 	root := &cobra.Command{
 		Use:           "keel COMMAND",
-		Short:         "Manage machines as they are declared",
+		Short:         "Keep hosts in their declared state",
 		Version:       buildInfo().Version,
-		Long:          "Keel observes machines, compares them with what is declared, and corrects the difference.",
+		Long:          "Keel detects and corrects configuration drift on Kubernetes nodes, jail hosts and appliances.",
 		SilenceErrors: true,
 		SilenceUsage:  true,
 
@@ -60,7 +59,7 @@ func (a *app) command() *cobra.Command {
 	return root
 }
 
-// flagError improves an error about a flag: it suggests a similar flag, or says which
+// flagError improves an error about a flag: it suggests a similar flag, or defines which
 // values are valid, in the same words as for environment variables.
 func flagError(cmd *cobra.Command, err error) error {
 	var unknown *pflag.NotExistError
@@ -95,8 +94,8 @@ func flagNames(cmd *cobra.Command) []string {
 	return list
 }
 
-// finalizeCommand makes a command without its own work print its subcommands, and turns every
-// error in arguments into a usage error.
+// finalizeCommand recursively makes command groups print their help and wraps argument
+// errors as usage errors.
 func finalizeCommand(cmd *cobra.Command) {
 	for _, sub := range cmd.Commands() {
 		finalizeCommand(sub)
@@ -107,7 +106,7 @@ func finalizeCommand(cmd *cobra.Command) {
 		return
 	}
 	if cmd.ValidArgsFunction == nil {
-		cmd.ValidArgsFunction = cobra.NoFileCompletions // files are values of flags
+		cmd.ValidArgsFunction = cobra.NoFileCompletions // file names are only passed through flags
 	}
 	if check := cmd.Args; check != nil {
 		cmd.Args = func(cmd *cobra.Command, args []string) error {
@@ -143,7 +142,7 @@ func unknownCommand(cmd *cobra.Command, name string) error {
 	return usagef("unknown command %q for %q%s", name, cmd.CommandPath(), config.Hint(name, subcommands(cmd)))
 }
 
-// noArgs refuses arguments, and says what was probably meant.
+// noArgs rejects positional arguments and suggests the flag to use instead.
 func noArgs(cmd *cobra.Command, args []string) error {
 	switch {
 	case len(args) == 0:
@@ -151,9 +150,9 @@ func noArgs(cmd *cobra.Command, args []string) error {
 	case cmd.HasSubCommands():
 		return unknownCommand(cmd, args[0])
 	case cmd.Flags().Lookup("filename") != nil:
-		return fmt.Errorf("unexpected argument %q: name documents with -f", args[0])
+		return fmt.Errorf("unexpected argument %q: use -f to specify documents", args[0])
 	case cmd.Flags().Lookup("spec") != nil:
-		return fmt.Errorf("unexpected argument %q: name the specification with --spec", args[0])
+		return fmt.Errorf("unexpected argument %q: use --spec to specify the spec", args[0])
 	}
 	return fmt.Errorf("unexpected argument %q", args[0])
 }

@@ -18,14 +18,14 @@ import (
 	"github.com/tlspu/keel/core/report"
 )
 
-// defaultSpec is the path of the appliance's specification.
+// defaultSpec is the path of the appliance's spec.
 const defaultSpec = "/etc/keel/instance.yaml"
 
-// minParallelism is the minimum number of targets that are observed side by side: more than
-// processors, because targets wait for commands.
+// minParallelism is the minimum number of targets observed concurrently. It exceeds the
+// CPU count because targets mostly wait for subprocesses.
 const minParallelism = 16
 
-// checkAll observes targets side by side.
+// checkAll observes targets concurrently.
 func checkAll(ctx context.Context, targets []drift.Target) []drift.Result {
 	return drift.CheckAll(ctx, targets, max(minParallelism, runtime.GOMAXPROCS(0)))
 }
@@ -33,8 +33,8 @@ func checkAll(ctx context.Context, targets []drift.Target) []drift.Result {
 type diffSettings struct {
 	documentSettings
 	hostSettings
-	Spec    string `flag:"spec" env:"KEEL_SPEC" usage:"without -f: the appliance's specification"`
-	Require bool   `flag:"require" usage:"fail if the specification does not exist"`
+	Spec    string `flag:"spec" env:"KEEL_SPEC" usage:"instance spec to compare if -f is not given"`
+	Require bool   `flag:"require" usage:"fail if the spec does not exist"`
 	Output  string `flag:"output" short:"o" alias:"format" usage:"output format" enum:"text|json|junit"`
 	output.Selection
 	output.TextSettings
@@ -46,17 +46,14 @@ func (a *app) diffCommand() *cobra.Command {
 	s := &diffSettings{hostSettings: localHost(), Spec: defaultSpec, Output: output.FormatText, kindSettings: kindSettings}
 	cmd := &cobra.Command{
 		Use:   "diff [-f FILE|DIR|-] [--spec FILE] [flags]",
-		Short: "Compare a machine with what documents declare",
-		Long: `Compare a machine with what documents declare, and change nothing.
+		Short: "Report drift between a host and its desired state",
+		Long: `Report drift between a host and its desired state. Nothing is modified.
 
-Each declared value is "same", "drift", "unknown" or "not compared". Unknown
-means that the machine's value is unreadable. A value that exists but is not
-declared is "not declared". For a text file that drifted, a unified diff leads
-from the machine's text to the declared one.
+Each field is "same", "drift", "unknown" (it could not be read), "not compared"
+or "not declared". Text files that drifted are shown as a unified diff.
 
-Without -f Keel compares the appliance's specification. If it does not exist,
-standard error says so and the exit code is 0, or 2 with --require. A missing
-file in -f is always an error (exit 2).`,
+Without -f, the appliance's instance spec is compared. A missing spec exits 0,
+or 2 with --require. A missing -f file always exits 2.`,
 		Example: "  keel diff -f /etc/keel/nodeconfigs\n" +
 			"  keel diff --only network --ignore network.nameservers\n" +
 			"  keel diff --spec old.yaml --root /mnt/old-appliance --format json",
@@ -65,10 +62,10 @@ file in -f is always an error (exit 2).`,
 	}
 	return a.withSettings(cmd, "diff", func(cmd *cobra.Command, _ []string) error {
 		if cmd.Flags().Changed("filename") && cmd.Flags().Changed("spec") {
-			return usagef("-f and --spec exclude each other")
+			return usagef("-f and --spec are mutually exclusive")
 		}
 		if len(s.Files) == 0 && s.Spec == "" {
-			return usagef("--spec is empty: name the appliance's specification, or documents with -f")
+			return usagef("--spec is empty: specify an instance spec, or documents with -f")
 		}
 		return a.runReadOnly(cmd.Context(), func(ctx context.Context) error { return a.diff(ctx, s) })
 	}, append([]any{s}, structs...)...)
@@ -98,7 +95,7 @@ func (a *app) diff(ctx context.Context, s *diffSettings) error {
 	if docs == nil {
 		a.eprintf("%s: not found, nothing to do", apidoc.Printable(s.Spec))
 		if s.Spec == defaultSpec {
-			a.eprintf("Nothing was compared: neither -f, --spec nor KEEL_SPEC names anything; --require makes this an error")
+			a.eprintf("Nothing was compared: -f, --spec and KEEL_SPEC are not set; --require makes this an error")
 		}
 		return nil
 	}
@@ -137,7 +134,7 @@ func (a *app) diff(ctx context.Context, s *diffSettings) error {
 func (b batch) targets(ctx context.Context, env plugin.Env) (targets []drift.Target, errs []error) {
 	if b.kind.Targets == nil {
 		for _, doc := range b.docs {
-			errs = append(errs, fmt.Errorf("%s: kind %s is not compared here", doc.Source, b.kind.Name))
+			errs = append(errs, fmt.Errorf("%s: kind %s does not support diff", doc.Source, b.kind.Name))
 		}
 		return nil, errs
 	}
@@ -151,11 +148,10 @@ func (b batch) targets(ctx context.Context, env plugin.Env) (targets []drift.Tar
 	return nil, []error{err}
 }
 
-// readSpec reads the appliance's specification, whatever kind it has. A missing
-// file is not an error: it returns nothing.
+// readSpec reads path as an instance spec. It returns nil if the file does not exist.
 func (a *app) readSpec(ctx context.Context, path string) ([]document, error) {
 	if _, err := a.kinds().Lookup(instanceKind); err != nil {
-		return nil, usagef("compare what? name documents with -f")
+		return nil, usagef("no documents specified: use -f")
 	}
 	data, err := localfile.ReadFile(ctx, path)
 	switch {
@@ -164,7 +160,7 @@ func (a *app) readSpec(ctx context.Context, path string) ([]document, error) {
 	case errors.Is(err, fs.ErrNotExist) && !localfile.IsSymlink(path):
 		return nil, nil
 	case errors.Is(err, fs.ErrNotExist):
-		return []document{unreadable(path, errors.New("is a symlink to a file that is not there"))}, nil
+		return []document{unreadable(path, errors.New("is a dangling symlink"))}, nil
 	case err != nil:
 		return []document{unreadable(path, err)}, nil
 	}

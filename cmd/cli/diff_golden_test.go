@@ -28,7 +28,7 @@ var update = flag.Bool("update", false, "rewrite the goldens")
 const diffCases = "../../test/fixtures/diff"
 
 // TestDiff_golden runs "keel diff" in each directory of test/fixtures/diff. It has a
-// spec, a machine's root and the expected text and JSON, with the exit code in the file
+// spec, a host's root and the expected text and JSON, with the exit code in the file
 // names. Nothing below the root may change.
 func TestDiff_golden(t *testing.T) {
 	dirs, err := filepath.Glob(diffCases + "/*/root")
@@ -46,7 +46,7 @@ func TestDiff_golden(t *testing.T) {
 			if same != code || again != errs {
 				t.Errorf("text exits %d and says %q, JSON exits %d and says %q", code, errs, same, again)
 			}
-			if strings.Contains(text+document+errs, "hunter2") { // it is in every place for a secret
+			if strings.Contains(text+document+errs, "hunter2") { // the fixtures use this value for every secret
 				t.Error("a secret is shown")
 			}
 			c.golden(fmt.Sprintf("out.%d.txt", code), text)
@@ -146,7 +146,7 @@ func (c goldenCase) golden(name, got string) {
 	}
 }
 
-// checkConsistent checks that text, JSON and exit code say the same.
+// checkConsistent verifies that the text report, the JSON report and the exit code agree.
 func checkConsistent(t *testing.T, code int, text, document string) {
 	t.Helper()
 	var d struct {
@@ -196,10 +196,10 @@ func checkConsistent(t *testing.T, code int, text, document string) {
 	}
 }
 
-// secretFile matches the references to secrets in a specification.
+// secretFile matches the references to secrets in a spec.
 var secretFile = regexp.MustCompile(`file: "?(/[^ ,}"\n]+)`)
 
-// TestSecrets_areInNoOutput: hunter2 is in every place for a secret: in specifications, in
+// TestSecrets_areInNoOutput: hunter2 is in every place for a secret: in specs, in
 // the files they refer to, and in the configuration of services. No command shows it.
 func TestSecrets_areInNoOutput(t *testing.T) {
 	commands := []string{

@@ -63,7 +63,7 @@ func TestDiff_output(t *testing.T) {
 			name:    "what cannot be compared",
 			docs:    "kind: Order\nname: a\n",
 			want:    13,
-			wantErr: "Error: DIR/notes.yaml: kind Order is not compared here\n",
+			wantErr: "Error: DIR/notes.yaml: kind Order does not support diff\n",
 		},
 		{
 			name:    "a file that is missing",
@@ -174,7 +174,7 @@ func TestDiff_specification(t *testing.T) {
 		},
 		{
 			name: "absent where nobody named it", spec: "none",
-			wantErr: "/etc/keel/instance.yaml: not found, nothing to do\nNothing was compared: neither -f, --spec nor KEEL_SPEC names anything; --require makes this an error\n",
+			wantErr: "/etc/keel/instance.yaml: not found, nothing to do\nNothing was compared: -f, --spec and KEEL_SPEC are not set; --require makes this an error\n",
 		},
 		{
 			name: "absent, and required", spec: "none", args: []string{"--spec", "DIR/spec.yaml", "--require"}, want: 2,
@@ -186,15 +186,15 @@ func TestDiff_specification(t *testing.T) {
 		},
 		{
 			name: "a link to nothing", spec: "none", args: []string{"--spec", "DIR/link.yaml"}, want: 2,
-			wantErr: "Error: DIR/link.yaml: is a symlink to a file that is not there\n",
+			wantErr: "Error: DIR/link.yaml: is a dangling symlink\n",
 		},
 		{
 			name: "a name that is empty", spec: "none", args: []string{"--spec", ""}, want: 1,
-			wantErr: "Usage: keel diff [-f FILE|DIR|-] [--spec FILE] [flags]\nError: --spec is empty: name the appliance's specification, or documents with -f\n",
+			wantErr: "Usage: keel diff [-f FILE|DIR|-] [--spec FILE] [flags]\nError: --spec is empty: specify an instance spec, or documents with -f\n",
 		},
 		{
 			name: "documents whose name is empty", spec: "version: 1\n", args: []string{"-f", ""}, want: 1,
-			wantErr: "Usage: keel diff [-f FILE|DIR|-] [--spec FILE] [flags]\nError: --filename: must be a list of texts; item 1 is empty\n",
+			wantErr: "Usage: keel diff [-f FILE|DIR|-] [--spec FILE] [flags]\nError: --filename: must be a list of strings; item 1 is empty\n",
 		},
 		{
 			name: "the flag wins over the environment", spec: "version: 1\n", args: []string{"--spec", "DIR/spec.yaml"}, env: map[string]string{"KEEL_SPEC": "DIR/none.yaml"},
@@ -251,7 +251,7 @@ func TestDiff_specification(t *testing.T) {
 		},
 		{
 			name: "both", spec: "version: 1\n", args: []string{"--spec", "DIR/spec.yaml", "-f", "DIR/spec.yaml"}, want: 1,
-			wantErr: "Usage: keel diff [-f FILE|DIR|-] [--spec FILE] [flags]\nError: -f and --spec exclude each other\n",
+			wantErr: "Usage: keel diff [-f FILE|DIR|-] [--spec FILE] [flags]\nError: -f and --spec are mutually exclusive\n",
 		},
 	}
 	for _, tt := range tests {
@@ -285,7 +285,7 @@ func TestDiff_specification(t *testing.T) {
 }
 
 // One slow command delays no other target.
-func TestCommands_observeSideBySide(t *testing.T) {
+func TestCommands_observeConcurrently(t *testing.T) {
 	for command, want := range map[string]int{"diff": report.ExitDrift, "apply": 0} {
 		t.Run(command, func(t *testing.T) {
 			b := newFixture(t)
@@ -295,7 +295,7 @@ func TestCommands_observeSideBySide(t *testing.T) {
 			}
 			var looking atomic.Int32
 			all := make(chan struct{})
-			b.looking = func() { // hangs unless all look at once
+			b.looking = func() { // deadlocks unless all targets are observed concurrently
 				if looking.Add(1) == minParallelism {
 					close(all)
 				}

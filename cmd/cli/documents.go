@@ -17,19 +17,19 @@ import (
 )
 
 // instanceKind is the kind of a document with version 1 and without a kind: an
-// appliance's specification.
+// appliance's spec.
 const instanceKind = "Instance"
 
-// document is one document of an operator, or the error of reading it.
+// document is a parsed input document, or the error that prevented parsing it.
 type document struct {
 	doc    plugin.Doc
 	kind   string
 	noKind bool
 	err    error // unreadable or invalid
-	code   int   // for err
+	code   int   // exit code for err
 }
 
-// readDocuments reads the arguments of -f in the order given, or returns when ctx ends. An
+// readDocuments reads the arguments of -f in the order given, or returns when ctx is cancelled. An
 // unreadable source becomes an entry with an error, so that the others are still processed.
 func (a *app) readDocuments(ctx context.Context, names []string) ([]document, error) {
 	return localfile.Await(ctx, func() ([]document, error) { return a.openAll(ctx, names) })
@@ -62,7 +62,7 @@ func (a *app) openAll(ctx context.Context, names []string) ([]document, error) {
 	return docs, nil
 }
 
-// readErrors returns the errors of documents that no kind receives, or nil.
+// readErrors joins the errors of all documents that failed to load.
 func readErrors(docs []document) error {
 	var errs []error
 	for _, d := range docs {
@@ -81,7 +81,7 @@ func kindHint(names []string) string {
 		text = " (" + strings.Join(others, ", ") + ")"
 	}
 	if len(others) < len(names) {
-		text += "; an appliance's description has no kind and starts with version: 1 (a number)"
+		text += "; an instance spec has no kind and starts with version: 1 (a number)"
 	}
 	return text
 }
@@ -139,8 +139,8 @@ func unreadable(source string, err error) document {
 	return document{doc: plugin.Doc{Source: apidoc.Printable(source)}, err: err, code: report.ExitUnreadable}
 }
 
-// kinds returns the kinds of document of all backends. The name of a data kind returns
-// the kind that refers to it. It panics if a name is taken.
+// kinds returns a registry of all document kinds. A data kind such as ConfigMap resolves
+// to the kind that consumes it. It panics on duplicate names.
 func (a *app) kinds() *plugin.Registry[plugin.Kind] {
 	kinds := plugin.NewRegistry[plugin.Kind]("kind")
 	for _, kind := range a.allKinds() {
@@ -158,13 +158,14 @@ func (a *app) kinds() *plugin.Registry[plugin.Kind] {
 // allKinds returns the kinds of all backends, also those without documents.
 func (a *app) allKinds() (list []plugin.Kind) {
 	for _, name := range a.set.Backends.Names() {
-		backend, _ := a.set.Backends.Lookup(name) // it was just listed
+		backend, _ := a.set.Backends.Lookup(name) // the name comes from Names
 		list = append(list, backend.Kinds...)
 	}
 	return list
 }
 
-// newKindSettings returns new settings of each kind by its name, and all of them in order.
+// newKindSettings allocates the settings struct of every kind and returns them both by
+// kind name and as a list.
 func (a *app) newKindSettings() (of map[string]any, all []any) {
 	of = map[string]any{}
 	for _, kind := range a.allKinds() {
@@ -176,8 +177,7 @@ func (a *app) newKindSettings() (of map[string]any, all []any) {
 	return of, all
 }
 
-// batch has the documents of one kind with their data, in order. at has the index of
-// each in the list of all documents.
+// batch holds the documents of one kind. indexes gives their positions in the input.
 type batch struct {
 	kind    plugin.Kind
 	docs    []plugin.Doc
@@ -193,7 +193,7 @@ func (a *app) batches(docs []document) []batch {
 		if d.err != nil {
 			continue
 		}
-		kind, _ := kinds.Lookup(d.kind) // checked by documents
+		kind, _ := kinds.Lookup(d.kind) // checked by readDocuments
 		i, ok := number[kind.Name]
 		if !ok {
 			i = len(list)
@@ -207,17 +207,17 @@ func (a *app) batches(docs []document) []batch {
 }
 
 // validate validates the documents of a batch. It returns one entry for each, nil if it is
-// valid, or an error if ctx ends.
+// valid, or an error if ctx is cancelled.
 func (b batch) validate(ctx context.Context, env plugin.Env) ([]error, error) {
 	errs, err := localfile.Await(ctx, func() ([]error, error) { return b.kind.Validate(ctx, env, b.docs), ctx.Err() })
 	if err == nil && len(errs) != len(b.docs) {
-		err = fmt.Errorf("kind %s judged %d of %d documents (a defect in Keel; please report it)", b.kind.Name, len(errs), len(b.docs))
+		err = fmt.Errorf("kind %s validated %d of %d documents (a bug in Keel; please report it)", b.kind.Name, len(errs), len(b.docs))
 	}
 	return errs, err
 }
 
-// buildTargets returns the targets of a batch, or when ctx ends. It drops the content of the
-// documents, which needs several times as much memory as their text.
+// buildTargets converts the batch to targets and releases the parsed documents, which use
+// several times the memory of their source. It returns early if ctx is cancelled.
 func (b batch) buildTargets(ctx context.Context, env plugin.Env) ([]drift.Target, error) {
 	return localfile.Await(ctx, func() ([]drift.Target, error) {
 		targets, err := b.kind.Targets(ctx, env, b.docs)
@@ -268,5 +268,5 @@ func detectKind(v *apidoc.Value) document {
 			return document{kind: instanceKind}
 		}
 	}
-	return document{err: fmt.Errorf("line %d: names no kind", v.Line), code: report.ExitInvalid, noKind: true}
+	return document{err: fmt.Errorf("line %d: kind is missing", v.Line), code: report.ExitInvalid, noKind: true}
 }

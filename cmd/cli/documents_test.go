@@ -65,9 +65,9 @@ func TestDocuments_split(t *testing.T) {
 			"f|Note|1 map[kind:Note text:/etc 😀 \\/ é \" \\ud83d\\ude00]",
 		}},
 		{"JSON of half a pair", `{"kind": "Note", "text": "\ud83d"}`, []string{"f|2|not valid YAML: found invalid Unicode character escape code"}},
-		{"no kind", "name: a\n", []string{"f|3|line 1: names no kind (Note, Order); an appliance's description has no kind and starts with version: 1 (a number)"}},
-		{"version 2 without a kind", "version: 2\n", []string{"f|3|line 1: names no kind (Note, Order); an appliance's description has no kind and starts with version: 1 (a number)"}},
-		{"version as text", "version: \"1\"\n", []string{"f|3|line 1: names no kind (Note, Order); an appliance's description has no kind and starts with version: 1 (a number)"}},
+		{"no kind", "name: a\n", []string{"f|3|line 1: kind is missing (Note, Order); an instance spec has no kind and starts with version: 1 (a number)"}},
+		{"version 2 without a kind", "version: 2\n", []string{"f|3|line 1: kind is missing (Note, Order); an instance spec has no kind and starts with version: 1 (a number)"}},
+		{"version as text", "version: \"1\"\n", []string{"f|3|line 1: kind is missing (Note, Order); an instance spec has no kind and starts with version: 1 (a number)"}},
 		{"a kind that is a list", "kind: [Note]\n", []string{"f|3|line 1: kind: must be a name"}},
 		{"a kind that is a number", "a: b\nkind: 1\n", []string{"f|3|line 2: kind: must be a name"}},
 		{"a list", "- kind: Note\n", []string{"f|2|line 1: top level must be a mapping"}},
@@ -195,8 +195,7 @@ func TestDocuments_aPipeThatIsNamedIsRead(t *testing.T) {
 	}
 }
 
-// A file without an end is refused: the kernel's message buffer is a regular file
-// without a size.
+// Endless files such as /proc/kmsg are rejected instead of blocking.
 func TestDocuments_specialFilesAreRefused(t *testing.T) {
 	b := newFixture(t)
 	for path, want := range map[string]string{

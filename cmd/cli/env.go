@@ -16,18 +16,18 @@ import (
 	"github.com/tlspu/keel/core/report"
 )
 
-// hostSettings has the settings of every command that accesses a machine.
+// hostSettings holds the flags shared by commands that access a host.
 type hostSettings struct {
-	Root     string `flag:"root" usage:"directory of the machine's root file system"`
-	ExecMode string `flag:"exec-mode" usage:"how commands reach the root" enum:"auto|direct|chroot|nsenter"`
+	Root     string `flag:"root" usage:"root directory of the host"`
+	ExecMode string `flag:"exec-mode" usage:"how to run commands in the root" enum:"auto|direct|chroot|nsenter"`
 }
 
 func localHost() hostSettings { return hostSettings{Root: "/", ExecMode: command.Auto} }
 
-// defaultLockTimeout is how long a run waits for the machine's lock.
+// defaultLockTimeout is how long a run waits for the host's lock.
 const defaultLockTimeout = 5 * time.Minute
 
-// env returns the Env for a command that accesses no machine.
+// env returns the Env for a command that accesses no host.
 func (a *app) env(log *slog.Logger) plugin.Env {
 	return plugin.Env{
 		Version:  buildInfo().Version,
@@ -42,11 +42,11 @@ func (a *app) env(log *slog.Logger) plugin.Env {
 	}
 }
 
-// withHost adds the machine at root to env; flag names the setting. With look only queries
-// can run there.
+// withHost points env at the host mounted at root. flag is the flag name used in errors.
+// If readOnly is set, only query commands may run.
 func (a *app) withHost(env plugin.Env, flag, root, execMode string, readOnly bool) (plugin.Env, error) {
 	if root == "" {
-		return env, usagef("--%s is empty: name the directory of the machine, or /", flag)
+		return env, usagef("--%s is empty: specify the host's root directory, or /", flag)
 	}
 	path, err := filepath.Abs(root)
 	if err != nil {
@@ -54,7 +54,7 @@ func (a *app) withHost(env plugin.Env, flag, root, execMode string, readOnly boo
 	}
 	info, err := os.Stat(path)
 	if errors.Is(err, fs.ErrNotExist) {
-		return env, exitWith(report.ExitUnreadable, fmt.Errorf("root %w: name the machine's root with --%s; / is this machine", pathError(path, err), flag))
+		return env, exitWith(report.ExitUnreadable, fmt.Errorf("root %w: specify the host's root directory with --%s; / is the local host", pathError(path, err), flag))
 	}
 	if err != nil {
 		return env, exitWith(report.ExitUnreadable, fmt.Errorf("root %w", pathError(path, err)))
@@ -76,9 +76,9 @@ func (a *app) withHost(env plugin.Env, flag, root, execMode string, readOnly boo
 	return env, nil
 }
 
-// noHostRunner refuses all commands.
+// noHostRunner rejects all commands.
 type noHostRunner struct{}
 
 func (noHostRunner) Run(_ context.Context, c command.Cmd) ([]byte, error) {
-	return nil, fmt.Errorf("run %s: this command looks at no machine", c)
+	return nil, fmt.Errorf("run %s: this command has no access to a host", c)
 }

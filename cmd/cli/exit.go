@@ -23,7 +23,7 @@ func exitCodesTopic() *cobra.Command {
 			fmt.Fprintf(&b, "\n  %3d  %-13s %s", c.Code, c.Name, c.Meaning)
 		}
 	}
-	return &cobra.Command{Use: "exit-codes", Short: "What the exit codes mean", Long: b.String()}
+	return &cobra.Command{Use: "exit-codes", Short: "List the exit codes", Long: b.String()}
 }
 
 // usageError is an error in the command line. It is printed with the command's usage

@@ -116,8 +116,8 @@ func TestFacts_whatIsNotForThisNode(t *testing.T) {
 	}
 }
 
-// What no machine can have is an error, even without facts.
-func TestValidate_whatNoMachineCanHave(t *testing.T) {
+// A reference to a fact that cannot exist is an error even without --facts.
+func TestValidate_impossibleFacts(t *testing.T) {
 	b := newFixture(t)
 	doc := func(content string) string { return strings.Replace(templated, "{{ .Node.Name }}", content, 1) }
 	for content, want := range map[string]string{
@@ -134,8 +134,8 @@ func TestValidate_whatNoMachineCanHave(t *testing.T) {
 	}
 }
 
-// A dry run says that a file loses its mode, and how to preserve it.
-func TestApply_dryRunSaysTheMode(t *testing.T) {
+// A dry run reports that a file loses its mode, and how to preserve it.
+func TestApply_dryRunShowsMode(t *testing.T) {
 	b := newFixture(t)
 	if err := os.Chmod(b.write("root/etc/x", "old"), 0o440); err != nil {
 		t.Fatal(err)
@@ -153,8 +153,8 @@ func TestApply_dryRunSaysTheMode(t *testing.T) {
 	}
 }
 
-// What no document has may be in a file that cannot be read: a template does not take an
-// optional ConfigMap for missing, and nothing counts as unmanaged.
+// An unreadable file may contain any object, so an optional ConfigMap is not treated as
+// missing and no file is treated as unmanaged.
 func TestApply_besideAnUnreadableFile(t *testing.T) {
 	b := newFixture(t)
 	b.write("docs/motd.yaml", `apiVersion: keel.tlspu.io/v1alpha1

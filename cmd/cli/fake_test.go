@@ -23,7 +23,7 @@ import (
 	"github.com/tlspu/keel/core/report"
 )
 
-// fixture is a machine in memory, a backend that manages it, and the command line.
+// fixture wires the CLI to a fake backend that manages an in-memory host.
 type fixture struct {
 	t    *testing.T
 	uid  int
@@ -32,7 +32,7 @@ type fixture struct {
 	ctx  context.Context
 	mu   sync.Mutex
 	have map[string]string
-	// Settings and Env of the last role that ran.
+	// Settings and Env passed to the last backend command.
 	settings any
 	env      plugin.Env
 	during   func()            // called within a step
@@ -62,7 +62,7 @@ func newFixture(t *testing.T) *fixture {
 	return b
 }
 
-// write writes a file below the bench's directory and returns its path.
+// write writes a file below the fixture's directory and returns its path.
 func (b *fixture) write(name, content string) string {
 	b.t.Helper()
 	path := filepath.Join(b.dir, name)
@@ -179,7 +179,7 @@ func (b *fixture) runCommand(_ context.Context, env plugin.Env, settings any) er
 	return nil
 }
 
-// note is the content of a document of the bench.
+// note is the document type of the fake backend.
 type note struct {
 	Kind    string  `yaml:"kind"`
 	Version int     `yaml:"version"`
@@ -191,9 +191,9 @@ type note struct {
 	Skip    string  `yaml:"skip"`   // why it is not compared
 	Remark  string  `yaml:"remark"` // note on the drift
 	Odd     string  `yaml:"odd"`    // text of a warning
-	Wait    string  `yaml:"wait"`   // what it waits for while have contains that
+	Wait    string  `yaml:"wait"`   // reason to wait, for as long as have contains it
 	Fail    string  `yaml:"fail"`
-	Caches  bool    `yaml:"caches"` // observes only once until it must forget
+	Caches  bool    `yaml:"caches"` // cache the first observation until Forget
 }
 
 func parse(doc plugin.Doc) (n note, err error) {
@@ -257,7 +257,7 @@ func (b *fixture) targets(_ context.Context, env plugin.Env, docs []plugin.Doc) 
 	return targets, nil
 }
 
-// caching is a target that answers from its first observation.
+// caching is a target that caches its first observation.
 type caching struct {
 	drift.Planner
 	declared, observed drift.State

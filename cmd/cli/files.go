@@ -13,7 +13,7 @@ import (
 // stdin is the name of standard input in messages.
 const stdin = "stdin"
 
-// readStdin reads standard input until its end or until ctx ends.
+// readStdin reads standard input until its end or until ctx is cancelled.
 func (a *app) readStdin(ctx context.Context) ([]byte, error) {
 	return localfile.Await(ctx, func() ([]byte, error) { return localfile.ReadAll(a.in, 0) })
 }

@@ -24,10 +24,10 @@ Topics:{{range .Commands}}{{if .IsAdditionalHelpTopicCommand}}
 Flags:
 {{.LocalFlags.FlagUsages | trimTrailingWhitespaces}}{{end}}{{if .HasAvailableInheritedFlags}}
 
-Flags of every command:
+Global Flags:
 {{.InheritedFlags.FlagUsages | trimTrailingWhitespaces}}{{end}}{{if .HasAvailableSubCommands}}
 
-"{{.CommandPath}} COMMAND --help" says more about a command{{if .HasHelpSubCommands}}, "{{.CommandPath}} help TOPIC" about a topic{{end}}.{{end}}
+Use "{{.CommandPath}} COMMAND --help" for more information about a command{{if .HasHelpSubCommands}}, "{{.CommandPath}} help TOPIC" about a topic{{end}}.{{end}}
 `
 
 // describeCompletion adapts the texts of cobra's completion command.
@@ -43,7 +43,7 @@ func describeCompletion(root *cobra.Command) {
 			continue
 		}
 		cmd.Use, cmd.DisableFlagsInUseLine = "completion SHELL", true
-		cmd.Short, cmd.Long = "Print a script that completes command lines in a shell", ""
+		cmd.Short, cmd.Long = "Generate a shell completion script", ""
 		for _, shell := range cmd.Commands() {
 			shell.Use, shell.DisableFlagsInUseLine = shell.Name()+" [flags]", true
 			shell.Short, shell.Long = "Print the completion script for "+shell.Name(), ""

@@ -34,7 +34,7 @@ func TestApply_interruptFinishesTheStepAndBeginsNoOther(t *testing.T) {
 	}
 }
 
-func TestApply_interruptInTheFirstLook(t *testing.T) {
+func TestApply_interruptDuringObservation(t *testing.T) {
 	b := newFixture(t)
 	ctx, interrupt := context.WithCancel(t.Context())
 	b.ctx = ctx
@@ -85,7 +85,7 @@ func TestApply_lostOutputStopsNothing(t *testing.T) {
 	}
 }
 
-func TestReading_comesBackWhenInterrupted(t *testing.T) {
+func TestRunReadOnly_comesBackWhenInterrupted(t *testing.T) {
 	ctx, interrupt := context.WithCancel(t.Context())
 	interrupt()
 	stuck := make(chan struct{})
@@ -98,7 +98,7 @@ func TestReading_comesBackWhenInterrupted(t *testing.T) {
 	}
 }
 
-func TestReading_endsWithItsOutput(t *testing.T) {
+func TestRunReadOnly_endsWithItsOutput(t *testing.T) {
 	a := newFixture(t).app(&failingWriter{0, syscall.EPIPE}, io.Discard)
 	err := a.runReadOnly(t.Context(), func(ctx context.Context) error {
 		_, _ = a.out.Write([]byte("x"))
@@ -130,9 +130,9 @@ func TestApply_standardInputIsInterrupted(t *testing.T) {
 	}
 }
 
-// A command that only reads ends at once while documents are judged, not after the second
-// that its child processes may need.
-func TestReading_endsWhileJudging(t *testing.T) {
+// A read-only command that is interrupted during validation exits immediately, without
+// the grace period for subprocesses.
+func TestRunReadOnly_endsWhileValidating(t *testing.T) {
 	for _, command := range []string{"validate", "diff"} {
 		b := newFixture(t)
 		docs := b.write("notes.yaml", "kind: Note\nname: a\nwant: one\n")

@@ -30,7 +30,7 @@ func (f *formatFlag) Set(text string) error {
 // json.
 func (a *app) listing(cmd *cobra.Command, list func(args []string) (entries any, rows [][]string, err error)) *cobra.Command {
 	format := formatFlag(output.FormatText)
-	cmd.Flags().VarP(&format, config.OutputFlag, "o", "form of the output (text, json)")
+	cmd.Flags().VarP(&format, config.OutputFlag, "o", "output format (text, json)")
 	_ = cmd.RegisterFlagCompletionFunc(config.OutputFlag, cobra.FixedCompletions([]string{output.FormatText, output.FormatJSON}, cobra.ShellCompDirectiveNoFileComp))
 	cmd.RunE = func(_ *cobra.Command, args []string) error {
 		entries, rows, err := list(args)
@@ -71,7 +71,7 @@ func (a *app) handlersCommand() *cobra.Command {
 	}
 	return a.listing(&cobra.Command{
 		Use:   "handlers",
-		Short: "List the handlers in this binary: the values of spec.type",
+		Short: "List the available handlers (values for spec.type)",
 		Long: `List the handlers in this binary with their parameters. The name of a handler
 is a value for spec.type in a NodeConfig. Parameters in brackets are optional.`,
 		Example: "  keel handlers\n" +
@@ -82,7 +82,7 @@ is a value for spec.type in a NodeConfig. Parameters in brackets are optional.`,
 		entries := []entry{}
 		rows := [][]string{{"HANDLER", "PARAMETERS"}}
 		for _, name := range handlers.Names() {
-			h, _ := handlers.Lookup(name) // it was just listed
+			h, _ := handlers.Lookup(name) // the name comes from Names
 			params := parameters(h)
 			entries = append(entries, entry{name, params})
 			words := make([]string, len(params))
@@ -106,13 +106,13 @@ func (a *app) backendsCommand() *cobra.Command {
 	}
 	return a.listing(&cobra.Command{
 		Use:   "backends",
-		Short: "List the backends in this binary, their documents and subcommands",
+		Short: "List the available backends with their kinds and commands",
 		Args:  noArgs,
 	}, func([]string) (any, [][]string, error) {
 		entries := []entry{}
 		rows := [][]string{{"BACKEND", "KINDS", "SUBCOMMANDS", "SUMMARY"}}
 		for _, name := range a.set.Backends.Names() {
-			backend, _ := a.set.Backends.Lookup(name) // it was just listed
+			backend, _ := a.set.Backends.Lookup(name) // the name comes from Names
 			e := entry{name, backend.Summary, []string{}, []string{}}
 			for _, k := range backend.Kinds {
 				if k.Validate == nil {
@@ -145,7 +145,7 @@ with the handler's name as spec.type.`,
 			"  keel explain file -o json",
 		Args: func(_ *cobra.Command, args []string) error {
 			if len(args) != 1 {
-				return errors.New("name one handler, as keel handlers lists them")
+				return errors.New("specify exactly one handler (see keel handlers)")
 			}
 			return nil
 		},
@@ -175,7 +175,7 @@ with the handler's name as spec.type.`,
 				rows = append(rows, []string{"", "", "", more})
 			}
 		}
-		rows = append(rows, []string{"Examples of Keel's own handlers: https://github.com/tlspu/keel/blob/main/docs/reference/handlers.md"})
+		rows = append(rows, []string{"Examples for the built-in handlers: https://github.com/tlspu/keel/blob/main/docs/reference/handlers.md"})
 		return params, rows, nil
 	})
 }

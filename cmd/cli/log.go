@@ -8,16 +8,16 @@ import (
 	"github.com/tlspu/keel/cmd/cli/internal/output"
 )
 
-// logSettings are settings of every role.
+// logSettings holds the logging flags of backend commands.
 type logSettings struct {
 	Format string `flag:"log-format" usage:"log format on standard error" enum:"text|json"`
 	Level  string `flag:"log-level" usage:"minimum log level" enum:"debug|info|warn|error"`
 }
 
-// logger returns the logger of a role.
+// logger returns a structured logger that writes to w.
 func (s logSettings) logger(w io.Writer) *slog.Logger {
 	var level slog.Level
-	_ = level.UnmarshalText([]byte(s.Level)) // checked to be valid
+	_ = level.UnmarshalText([]byte(s.Level)) // validated by the enum tag
 	options := &slog.HandlerOptions{Level: level}
 	if s.Format == "json" {
 		return slog.New(slog.NewJSONHandler(w, options))
@@ -31,7 +31,7 @@ func (a *app) log() *slog.Logger {
 	return slog.New(output.NewLogHandler(a.err, &a.warnings))
 }
 
-// warn prints a note on a target or a document as a warning.
+// warn prints a warning about a target or document.
 func (a *app) warn(target, sentence string) {
 	text := apidoc.Printable(target + ": " + sentence)
 	a.warnings.Add(text)

@@ -1,5 +1,5 @@
-// Package cli is the command line: the command tree with the roles of the backends,
-// settings, logs, output formats and exit codes.
+// Package cli implements the keel command line: the built-in commands, and the commands
+// that backends register.
 package cli
 
 import (
@@ -18,7 +18,7 @@ import (
 	"github.com/tlspu/keel/core/report"
 )
 
-// app is one run of the program with its environment.
+// app holds the dependencies and state of one CLI invocation.
 type app struct {
 	set      plugin.Set
 	args     []string // without the program's name
@@ -32,9 +32,9 @@ type app struct {
 	warnings output.WarningList
 }
 
-// Main runs the command line of this process and returns the exit code. SIGINT, SIGTERM
-// and SIGHUP end the command: immediately if it only reads, otherwise after the current
-// step. A second signal kills the process, which is safe at any step.
+// Main runs the CLI and returns the exit code. SIGINT, SIGTERM and SIGHUP stop read-only
+// commands immediately and others after the current step. A second signal kills the
+// process, which is safe at any point.
 func Main(ctx context.Context, set plugin.Set) int {
 	ctx, stop := signal.NotifyContext(ctx, shutdownSignals()...)
 	defer stop()
@@ -50,7 +50,7 @@ func Main(ctx context.Context, set plugin.Set) int {
 		in:    os.Stdin,
 		out:   output.NewStream(output.Stdout()),
 		err:   os.Stderr,
-		now:   time.Now, //nolint:forbidigo // this is the clock that everybody else is given
+		now:   time.Now, //nolint:forbidigo // the real clock is injected here
 		after: time.After,
 		uid:   os.Geteuid(),
 	}
@@ -113,10 +113,9 @@ func (a *app) eprintf(format string, args ...any) {
 	_, _ = fmt.Fprintf(a.err, format+"\n", args...)
 }
 
-// runReadOnly runs f, which must only read. It returns soon after ctx ends, even if f does
-// not; a second is enough to stop its child processes. It also ends if standard output
-// is closed. Commands that write do not: a closed pipe must not leave a machine half
-// changed.
+// runReadOnly runs f, which must not modify anything. If ctx is cancelled or standard
+// output is closed, f gets one second to stop its subprocesses and is then abandoned.
+// Commands that write must not use it: a closed pipe must not leave a host half changed.
 func (a *app) runReadOnly(ctx context.Context, f func(ctx context.Context) error) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()

@@ -34,13 +34,13 @@ func TestRun_usage(t *testing.T) {
 		{"an unknown command of two words with flags", []string{"note", "aply", "--root=/"}, 1, "", "Usage: keel note COMMAND\nError: unknown command \"aply\" for \"keel note\" (did you mean apply?)\n"},
 		{"an unknown flag", []string{"apply", "--rot", "/"}, 1, "", "Usage: keel apply -f FILE|DIR|- [flags]\nError: unknown flag: --rot (did you mean --root?)\n"},
 		{"an unknown flag of keel", []string{"--rot"}, 1, "", "Usage: keel COMMAND\nError: unknown flag: --rot (see keel --help)\n"},
-		{"an argument too much", []string{"apply", "x"}, 1, "", "Usage: keel apply -f FILE|DIR|- [flags]\nError: unexpected argument \"x\": name documents with -f\n"},
-		{"no documents", []string{"apply"}, 1, "", "Usage: keel apply -f FILE|DIR|- [flags]\nError: name the documents with -f FILE, -f DIR or -f -\n"},
+		{"an argument too much", []string{"apply", "x"}, 1, "", "Usage: keel apply -f FILE|DIR|- [flags]\nError: unexpected argument \"x\": use -f to specify documents\n"},
+		{"no documents", []string{"apply"}, 1, "", "Usage: keel apply -f FILE|DIR|- [flags]\nError: no documents specified: use -f FILE, -f DIR or -f -\n"},
 		{"no documents to judge", []string{"validate"}, 1, "", "Usage: keel validate -f FILE|DIR|- [flags]\nError: name the documents"},
 		{"a form that there is not", []string{"handlers", "-o", "yaml"}, 1, "", "Usage: keel handlers [flags]\nError: invalid argument \"yaml\" for \"-o, --output\" flag: must be one of text, json\n"},
 		{"a form of apply that there is not", []string{"apply", "-f", "x", "-o", "yaml"}, 1, "", "Usage: keel apply -f FILE|DIR|- [flags]\nError: --output: must be one of text, json, not \"yaml\"\n"},
 		{"an exec mode that there is not", []string{"apply", "-f", "x", "--exec-mode", "ssh"}, 1, "", "Usage: keel apply -f FILE|DIR|- [flags]\nError: --exec-mode: must be one of auto, direct, chroot, nsenter, not \"ssh\"\n"},
-		{"nothing to explain", []string{"explain"}, 1, "", "Usage: keel explain HANDLER [flags]\nError: name one handler, as keel handlers lists them\n"},
+		{"nothing to explain", []string{"explain"}, 1, "", "Usage: keel explain HANDLER [flags]\nError: specify exactly one handler (see keel handlers)\n"},
 		{"a handler that there is not", []string{"explain", "stmp"}, 1, "", "Usage: keel explain HANDLER [flags]\nError: unknown handler \"stmp\": use stamp\n"},
 		{"completion", []string{"completion", "bash"}, 0, "# bash completion V2 for keel", ""},
 		{"completion of a handler", []string{"__complete", "explain", ""}, 0, "stamp\n", ""},
@@ -173,7 +173,7 @@ func TestList_tables(t *testing.T) {
 			"path       path               (required)  where\n" +
 			"ink        enum:blue | black  blue        colour of the ink; either is kept dry, in the dark, and far\n" +
 			"                                          away from whatever the pen may be\n" +
-			"Examples of Keel's own handlers: https://github.com/tlspu/keel/blob/main/docs/reference/handlers.md\n"},
+			"Examples for the built-in handlers: https://github.com/tlspu/keel/blob/main/docs/reference/handlers.md\n"},
 		{"handlers as JSON", []string{"handlers", "-o", "json"}, `[
   {
     "name": "stamp",

@@ -19,7 +19,7 @@ import (
 	"github.com/tlspu/keel/core/report"
 )
 
-// Formats of get only.
+// Output formats specific to get.
 const (
 	formatTable = "table"
 	formatWide  = "wide"
@@ -35,13 +35,11 @@ func (a *app) getCommand(kinds objectKinds) *cobra.Command {
 	s := &getSettings{Output: formatTable}
 	cmd := &cobra.Command{
 		Use:   "get [" + strings.Join(kinds.names(), "|") + "] [NAME] [flags]",
-		Short: "Show what an agent or server manages",
+		Short: "List or show objects managed by an agent",
 
 		SuggestFor: []string{"list", "ls", "ps", "status", "describe"},
-		Long: `Show what an agent or server manages: a table of all objects of a kind, or the
-object with this name. Without a kind the first one is used.
-
-With -o yaml and -o json the output has everything that is known.`,
+		Long: `List the objects of a kind, or show one by name. The kind defaults to the first
+one in the usage line. Use -o yaml or -o json for the full objects.`,
 		Args:                  cobra.MaximumNArgs(2),
 		DisableFlagsInUseLine: true,
 	}
@@ -91,13 +89,11 @@ func (a *app) deleteCommand(kinds objectKinds) *cobra.Command {
 	s := &documentSettings{}
 	cmd := &cobra.Command{
 		Use:   "delete (-f FILE|DIR|- | " + strings.Join(kinds.names(), "|") + " NAME...) [flags]",
-		Short: "Delete what an agent or server manages",
+		Short: "Delete objects managed by an agent",
 
 		SuggestFor: []string{"destroy", "remove", "rm"},
-		Long: `Delete what an agent or server manages: the named objects, or those that documents
-declare. Of a document only the kind and the name count.
-
-Keel prints a line for each: "deleted" or "error".`,
+		Long: `Delete objects by name, or those declared in the given documents. Only the kind
+and name of a document are used. Each object is reported as "deleted" or "error".`,
 		Args:                  cobra.ArbitraryArgs,
 		DisableFlagsInUseLine: true,
 	}
@@ -109,7 +105,7 @@ Keel prints a line for each: "deleted" or "error".`,
 		var objects []object
 		switch {
 		case len(s.Files) > 0 && len(args) > 0:
-			return usagef("name either documents with -f, or objects")
+			return usagef("-f and object names are mutually exclusive")
 		case len(s.Files) > 0:
 			docs, err := a.readDocuments(ctx, s.Files)
 			if err != nil {
@@ -117,7 +113,7 @@ Keel prints a line for each: "deleted" or "error".`,
 			}
 			objects = kinds.declared(docs)
 		case len(args) < 2:
-			return usagef("name the kind and the object, or documents with -f")
+			return usagef("specify a kind and a name, or documents with -f")
 		default:
 			own := "delete-" + strings.TrimSuffix(strings.ToLower(args[0]), "s")
 			kind, _, err := kinds.parse(args)
@@ -137,7 +133,7 @@ Keel prints a line for each: "deleted" or "error".`,
 	return cmd
 }
 
-// An object is one that delete deletes, or the error of the document that declares it.
+// An object identifies something to delete, or holds the error from its document.
 type object struct {
 	kind plugin.Kind
 	name string
@@ -184,7 +180,7 @@ func (l objectKinds) names() []string {
 	return names
 }
 
-// hasName returns a function that reports whether a kind has the name, in either number.
+// hasName returns a predicate that matches a kind by its singular or plural name.
 func hasName(name string) func(plugin.Kind) bool {
 	return func(k plugin.Kind) bool { return strings.EqualFold(name, k.Plural) || strings.EqualFold(name, k.Name) }
 }
@@ -230,7 +226,7 @@ func (l objectKinds) declared(docs []document) []object {
 		switch {
 		case err != nil:
 		case at < 0:
-			err = fmt.Errorf("kind %s is not deleted by this command, only %s", d.kind, strings.Join(l.names(), ", "))
+			err = fmt.Errorf("kind %s does not support delete; supported kinds: %s", d.kind, strings.Join(l.names(), ", "))
 		case name == nil || name.Text == "":
 			err = exitWith(report.ExitInvalid, errors.New("metadata.name: is missing"))
 		default:
@@ -242,7 +238,7 @@ func (l objectKinds) declared(docs []document) []object {
 	return list
 }
 
-// completeObjects completes the kind, and the name by asking for all of the kind.
+// completeObjects provides shell completion for kinds and object names.
 func (a *app) completeObjects(kinds objectKinds, settings map[string]any, structs []any) cobra.CompletionFunc {
 	return a.completion(func(ctx context.Context, args []string) []string {
 		if len(args) == 0 {
@@ -262,7 +258,7 @@ func (a *app) completeObjects(kinds objectKinds, settings map[string]any, struct
 	}, structs...)
 }
 
-// completionTimeout is the maximum time of completing a word.
+// completionTimeout bounds the requests made for shell completion.
 const completionTimeout = 2 * time.Second
 
 // completion returns the function of a command that completes arguments with the values

@@ -56,13 +56,13 @@ func TestDelete(t *testing.T) {
 		{name: "some are not there", docs: "kind: Order\nmetadata: {name: c}\n---\nkind: Order\nmetadata: {name: a}\n", want: 30,
 			wantOut: "error     order/c: no order is called c\ndeleted   order/a\n", after: "b"},
 		{name: "documents that name nothing", docs: "kind: Note\n---\nkind: Order\n---\nname: a\n", want: 3, after: "a b",
-			wantOut: "error     DIR/docs.yaml document 1: kind Note is not deleted by this command, only orders\n" +
+			wantOut: "error     DIR/docs.yaml document 1: kind Note does not support delete; supported kinds: orders\n" +
 				"error     DIR/docs.yaml document 2: metadata.name: is missing\n" +
-				"error     DIR/docs.yaml document 3: line 5: names no kind (Note, Order); an appliance's description has no kind and starts with version: 1 (a number)\n"},
+				"error     DIR/docs.yaml document 3: line 5: kind is missing (Note, Order); an instance spec has no kind and starts with version: 1 (a number)\n"},
 		{name: "a name without a kind", args: []string{"a"}, want: 1, after: "a b",
-			wantErr: "Usage: keel delete (-f FILE|DIR|- | orders NAME...) [flags]\nError: name the kind and the object, or documents with -f\n"},
+			wantErr: "Usage: keel delete (-f FILE|DIR|- | orders NAME...) [flags]\nError: specify a kind and a name, or documents with -f\n"},
 		{name: "both", args: []string{"orders", "a"}, docs: "kind: Order\n", want: 1, after: "a b",
-			wantErr: "Usage: keel delete (-f FILE|DIR|- | orders NAME...) [flags]\nError: name either documents with -f, or objects\n"},
+			wantErr: "Usage: keel delete (-f FILE|DIR|- | orders NAME...) [flags]\nError: -f and object names are mutually exclusive\n"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			b := newFixture(t)

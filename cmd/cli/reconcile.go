@@ -19,14 +19,14 @@ type batchRun struct {
 	*applyRun
 	kind    string
 	loop    drift.Loop
-	ids     []string        // of the targets, in order
+	ids     []string        // target IDs in input order
 	pending map[string]bool // targets without a result
 	all     map[string]drift.Target
 	waits   map[string]string // what each target waits for
 }
 
-// targets reconciles targets in one pass. Targets that must wait run again when they
-// ask for it, until they give up. The lock is free in the meantime.
+// targets reconciles targets in one pass. A target that returns drift.Wait is retried
+// until its deadline; the lock is released between attempts.
 func (v *applyRun) targets(ctx context.Context, targets []drift.Target, kind string) {
 	if v.allInSync(ctx, targets) {
 		return
@@ -58,9 +58,9 @@ func (v *applyRun) targets(ctx context.Context, targets []drift.Target, kind str
 	}
 }
 
-// allInSync reports whether all targets are as declared, and then records that. It observes
-// them side by side, which is faster than a pass. If one has drifted nothing is recorded:
-// its change may affect the others, so the pass observes all again, without cached answers.
+// allInSync is the fast path: it checks all targets concurrently and records the results
+// if none drifted. Otherwise it drops cached observations, because correcting one target
+// may affect the others.
 func (v *applyRun) allInSync(ctx context.Context, targets []drift.Target) bool {
 	onlyCompared := func(t drift.Target) bool { _, ok := t.(drift.Planner); return !ok }
 	drifted := func(r drift.Result) bool { return r.Err != nil || !r.Before.InSync() }
@@ -127,15 +127,15 @@ func (b *batchRun) wait(id string, w *drift.Wait) {
 // an invalid document, takes precedence.
 func (b *batchRun) rejectReadOnly(r drift.Result) drift.Result {
 	if r.Before != nil || r.Err == nil {
-		r.Err = fmt.Errorf("kind %s is not applied, only compared: see keel diff", b.kind)
+		r.Err = fmt.Errorf("kind %s does not support apply: use keel diff", b.kind)
 	}
 	return r
 }
 
-// notStarted records a target without a result because the program was asked to stop.
+// notStarted records a target that was skipped because of a shutdown signal.
 func (v *applyRun) notStarted(id, reason string) {
 	if reason != "" {
-		v.results.Add(drift.Result{Target: id, Err: fmt.Errorf("interrupted while it waits: %s", reason)})
+		v.results.Add(drift.Result{Target: id, Err: fmt.Errorf("interrupted while waiting: %s", reason)})
 		return
 	}
 	v.results.NotStarted(id)

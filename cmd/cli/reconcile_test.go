@@ -44,7 +44,7 @@ func TestApply_waits(t *testing.T) {
 		{"until it gives up", nil, []string{"lock"}, nil, 16,
 			"changed   b\nchanged   c\nerror     a: gave up after 1m0s: lock is there\n", first, time.Minute},
 		{"until it is interrupted", nil, []string{"lock"}, func(_ *fixture, cancel func()) { cancel() }, 130,
-			"changed   b\nchanged   c\nerror     a: interrupted while it waits: lock is there\n", first, 5 * time.Second},
+			"changed   b\nchanged   c\nerror     a: interrupted while waiting: lock is there\n", first, 5 * time.Second},
 		{"not in a dry run", []string{"--dry-run"}, []string{"lock"}, nil, 16,
 			"error     a: waits until 1970-01-01T00:00:06Z: lock is there\nwould change b\n  would write b \"two\"\nwould change c\n  would write c \"three\"\n", "", 0},
 	}
@@ -72,8 +72,8 @@ func TestApply_waits(t *testing.T) {
 	}
 }
 
-// apply first observes all targets side by side. If one has drifted, the pass must not use
-// what others cached: somebody may have changed the machine since.
+// apply first observes all targets concurrently. If one has drifted, the pass must not use
+// what others cached: somebody may have changed the host since.
 func TestApply_observesAgainAfterDrift(t *testing.T) {
 	b := newFixture(t)
 	b.have["a"] = "one"

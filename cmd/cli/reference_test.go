@@ -156,7 +156,7 @@ func coded(texts []string) []string {
 func exitCodesPage() string {
 	var b strings.Builder
 	b.WriteString(generated + "# Exit codes\n\nAll commands use this table. A reserved code is not in use yet, but its meaning is fixed.\n\n" +
-		"After several errors the first code in this order counts: 2, 3, 15, 16, 31, 30, 32. For `diff` the order is 2, 3, 14, 13.\n\n" +
+		"If several errors occur, the order of precedence is: 2, 3, 15, 16, 31, 30, 32. For `diff` the order is 2, 3, 14, 13.\n\n" +
 		"| code | name | meaning |\n|---|---|---|\n")
 	for _, c := range output.ExitCodes() {
 		meaning := c.Meaning

@@ -20,11 +20,11 @@ func TestFailure_hasAJSONDocument(t *testing.T) {
 		want int
 		text string // in the document
 	}{
-		{"apply to no root", []string{"apply", "-f", "-", "--root", "/none", "-o", "json"}, nil, 2, "root /none: no such file or directory: name the machine's root with --root; / is this machine"},
+		{"apply to no root", []string{"apply", "-f", "-", "--root", "/none", "-o", "json"}, nil, 2, "root /none: no such file or directory: specify the host's root directory with --root; / is the local host"},
 		{"apply to this machine without uid 0", []string{"apply", "-f", "-", "--root", "/", "-o", "json"}, nil, 15,
-			"root / is this machine: changing it requires root; run keel as root, or preview with --dry-run"},
-		{"diff of no root", []string{"diff", "-f", "-", "--root", "/none", "--format=json"}, nil, 2, "root /none: no such file or directory: name the machine's root with --root; / is this machine"},
-		{"no documents", []string{"validate", "-o", "json"}, nil, 1, "name the documents with -f FILE, -f DIR or -f -"},
+			"root / is this machine: changing it needs uid 0; run keel as root, or look with --dry-run"},
+		{"diff of no root", []string{"diff", "-f", "-", "--root", "/none", "--format=json"}, nil, 2, "root /none: no such file or directory: specify the host's root directory with --root; / is the local host"},
+		{"no documents", []string{"validate", "-o", "json"}, nil, 1, "no documents specified: use -f FILE, -f DIR or -f -"},
 		{"an unknown flag", []string{"validate", "-o", "json", "--nope"}, nil, 1, "unknown flag: --nope (see keel validate --help)"},
 		{"no settings file", []string{"validate", "-f", "-"}, map[string]string{"KEEL_VALIDATE_OUTPUT": "json", "KEEL_CONFIG": "/none"}, 2,
 			"settings file: /none: no such file or directory"},
@@ -59,7 +59,7 @@ func TestFailure_interrupted(t *testing.T) {
 	}
 }
 
-func TestMessages_namesOfFilesForgeNoLines(t *testing.T) {
+func TestMessages_escapeFileNames(t *testing.T) {
 	for _, content := range []string{"kind: Note\nname: a\ninvalid: bad mode,bad path\n", "kind: [\n", ""} {
 		for _, command := range []string{"validate", "diff", "apply"} {
 			b := newFixture(t)

@@ -117,26 +117,26 @@ func TestSettings_invalid(t *testing.T) {
 		{
 			name: "every wrong type is named", file: "note-agent:\n  dir: 1\n  every: 5\n  count: many\n  verbose: maybe\n  tag: 1\n", want: 3,
 			wantErr: "Error: FILE: note-agent: verbose: must be true or false, not \"maybe\"\n" +
-				"Error: FILE: note-agent: dir: must be text, not 1\n" +
+				"Error: FILE: note-agent: dir: must be a string, not 1\n" +
 				"Error: FILE: note-agent: every: must be a duration such as 30s or 5m, not 5\n" +
-				"Error: FILE: note-agent: count: must be a whole number, not \"many\"\n" +
-				"Error: FILE: note-agent: tag: must be a list of texts, not 1\n",
+				"Error: FILE: note-agent: count: must be an integer, not \"many\"\n" +
+				"Error: FILE: note-agent: tag: must be a list of strings, not 1\n",
 		},
 		{
 			name: "a number among texts", file: "note-agent:\n  tag: [a, 1]\n", want: 3,
-			wantErr: "Error: FILE: note-agent: tag: must be a list of texts; item 2 is 1\n",
+			wantErr: "Error: FILE: note-agent: tag: must be a list of strings; item 2 is 1\n",
 		},
 		{
 			name: "a mapping for a text", file: "note-agent:\n  dir:\n    a: b\n", want: 3,
-			wantErr: "Error: FILE: note-agent: dir: must be text, not a mapping\n",
+			wantErr: "Error: FILE: note-agent: dir: must be a string, not a mapping\n",
 		},
 		{
 			name: "a wrong variable", env: map[string]string{"KEEL_NOTE_AGENT_COUNT": "many"}, want: 3,
-			wantErr: "Error: environment variable KEEL_NOTE_AGENT_COUNT: must be a whole number, not \"many\"\n",
+			wantErr: "Error: environment variable KEEL_NOTE_AGENT_COUNT: must be an integer, not \"many\"\n",
 		},
 		{
 			name: "a wrong flag", args: []string{"--count", "many"}, want: 1,
-			wantErr: "Usage: keel note-agent [NOTE...] [flags]\nError: --count: must be a whole number, not \"many\"\n",
+			wantErr: "Usage: keel note-agent [NOTE...] [flags]\nError: --count: must be an integer, not \"many\"\n",
 		},
 		{
 			name: "a duration without a unit", args: []string{"--every", "5"}, want: 1,
@@ -197,7 +197,7 @@ func TestSettings_invalid(t *testing.T) {
 		},
 		{
 			name: "a dotted name is no section", file: "note-agent:\n  count: 7\nnote-agent.count: many\n",
-			wantErr: "Warning: no subcommand reads this section file=FILE section=note-agent.count nearest=note-agent\n",
+			wantErr: "Warning: ignoring unknown section file=FILE section=note-agent.count nearest=note-agent\n",
 		},
 		{
 			name: "a dotted key is no setting", file: "note-agent:\n  dir.x: many\n", want: 3,
@@ -205,7 +205,7 @@ func TestSettings_invalid(t *testing.T) {
 		},
 		{
 			name: "a section in capitals", file: "NOTE-AGENT:\n  count: many\n",
-			wantErr: "Warning: no subcommand reads this section file=FILE section=NOTE-AGENT nearest=note-agent\n",
+			wantErr: "Warning: ignoring unknown section file=FILE section=NOTE-AGENT nearest=note-agent\n",
 		},
 		{
 			name: "a key in capitals beside the right one", file: "note-agent:\n  count: 7\n  COUNT: 8\n", want: 3,
@@ -233,24 +233,24 @@ func TestSettings_invalid(t *testing.T) {
 		},
 		{
 			name: "nothing but a comma", env: map[string]string{"KEEL_NOTE_AGENT_TAG": ","}, want: 3,
-			wantErr: "Error: environment variable KEEL_NOTE_AGENT_TAG: must be a list of texts; item 1 is empty\n",
+			wantErr: "Error: environment variable KEEL_NOTE_AGENT_TAG: must be a list of strings; item 1 is empty\n",
 		},
 		{
 			name: "an empty text among others", file: "note-agent:\n  tag: [a, '']\n", want: 3,
-			wantErr: "Error: FILE: note-agent: tag: must be a list of texts; item 2 is empty\n",
+			wantErr: "Error: FILE: note-agent: tag: must be a list of strings; item 2 is empty\n",
 		},
 		{
 			name: "an empty text as a flag", args: []string{"--tag="}, want: 1,
-			wantErr: "Usage: keel note-agent [NOTE...] [flags]\nError: --tag: must be a list of texts; item 1 is empty\n",
+			wantErr: "Usage: keel note-agent [NOTE...] [flags]\nError: --tag: must be a list of strings; item 1 is empty\n",
 		},
 		{
 			name: "a section that nobody reads, and one of another binary", file: "note-agnt:\n  dir: /x\nfoo: 1\n",
-			wantErr: "Warning: no subcommand reads this section file=FILE section=foo\n" +
-				"Warning: no subcommand reads this section file=FILE section=note-agnt nearest=note-agent\n",
+			wantErr: "Warning: ignoring unknown section file=FILE section=foo\n" +
+				"Warning: ignoring unknown section file=FILE section=note-agnt nearest=note-agent\n",
 		},
 		{
 			name: "a setting outside of its section", file: "dir: /x\n",
-			wantErr: "Warning: this setting stands outside of a section and is not read file=FILE setting=dir section=note-agent\n",
+			wantErr: "Warning: ignoring setting outside of a section file=FILE setting=dir section=note-agent\n",
 		},
 		{
 			name: "variables that are no settings, and an error in the file", want: 3,
@@ -264,8 +264,8 @@ func TestSettings_invalid(t *testing.T) {
 		},
 		{
 			name: "a variable without the subcommand", env: map[string]string{"KEEL_DIR": "/x", "KEEL_LOG_LEVEL": "info", "KEEL_CACHE": "/x"},
-			wantErr: "Warning: no setting has this environment variable variable=KEEL_DIR nearest=KEEL_NOTE_AGENT_DIR\n" +
-				"Warning: no setting has this environment variable variable=KEEL_LOG_LEVEL nearest=KEEL_NOTE_AGENT_LOG_LEVEL\n",
+			wantErr: "Warning: ignoring unknown environment variable variable=KEEL_DIR nearest=KEEL_NOTE_AGENT_DIR\n" +
+				"Warning: ignoring unknown environment variable variable=KEEL_LOG_LEVEL nearest=KEEL_NOTE_AGENT_LOG_LEVEL\n",
 		},
 		{
 			name: "variables of another subcommand", env: map[string]string{"KEEL_APPLY_ROOT": "/x", "KEEL_APPLY_ROTO": "/x", "KEEL_SPEC": "/x"},
@@ -311,7 +311,7 @@ func TestSettings_variablesOfTheirOwn(t *testing.T) {
 		{name: "empty ones", env: map[string]string{"NOTE_PORT": "", "ONESHOT": ""}, want: noteServer{Port: 1}},
 		{name: "the subcommand's counts first", env: map[string]string{"NOTE_PORT": "7", "KEEL_SERVE_PORT": "8", "ONESHOT": "true", "KEEL_SERVE_ONCE": "false"}, want: noteServer{Port: 8}},
 		{name: "flags count before them", env: map[string]string{"NOTE_PORT": "7", "ONESHOT": "1"}, args: []string{"--port=9", "--once=false"}, want: noteServer{Port: 9}},
-		{name: "no number", env: map[string]string{"NOTE_PORT": "tcp://10.0.0.1:80"}, wantErr: "Error: environment variable NOTE_PORT: must be a whole number, not \"tcp://10.0.0.1:80\"\n"},
+		{name: "no number", env: map[string]string{"NOTE_PORT": "tcp://10.0.0.1:80"}, wantErr: "Error: environment variable NOTE_PORT: must be an integer, not \"tcp://10.0.0.1:80\"\n"},
 		{name: "no truth value", env: map[string]string{"ONESHOT": "once"}, wantErr: "Error: environment variable ONESHOT: must be true or false, not \"once\"\n"},
 	}
 	for _, tt := range tests {

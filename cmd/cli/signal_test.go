@@ -15,7 +15,7 @@ import (
 )
 
 // TestMain makes the test binary act as the program if KEEL_TEST_MACHINE is set: it
-// runs Main with a machine that is slow to change or to read.
+// runs Main with a host that is slow to change or to read.
 func TestMain(m *testing.M) {
 	if kind := os.Getenv("KEEL_TEST_MACHINE"); kind != "" {
 		os.Exit(Main(context.Background(), slowFixture(kind).set())) //nolint:forbidigo // here it is the main of a program
@@ -23,7 +23,7 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// slowFixture returns a machine on which a step, or an observation, prints when it
+// slowFixture returns a host on which a step, or an observation, prints when it
 // begins. A "slow step" ends after the first signal, others never.
 func slowFixture(kind string) *fixture {
 	b := &fixture{have: map[string]string{}}
@@ -136,7 +136,7 @@ func TestMain_signalEndsReading(t *testing.T) {
 
 // A signal ends a command during a long validation, also apply: nothing has changed
 // yet.
-func TestMain_signalEndsJudging(t *testing.T) {
+func TestMain_signalEndsValidating(t *testing.T) {
 	for command, want := range map[string]string{
 		"apply":    "not started stdin document 1\nnot started stdin document 2\n",
 		"diff":     "",

@@ -11,14 +11,14 @@ import (
 	"github.com/tlspu/keel/core/report"
 )
 
-// documentSettings has the flag -f.
+// documentSettings holds the -f flag.
 type documentSettings struct {
 	Files []string `flag:"filename" short:"f" usage:"read documents from this file, directory, or - for standard input; may be repeated"`
 }
 
 func (s documentSettings) requireFiles() error {
 	if len(s.Files) == 0 {
-		return usagef("name the documents with -f FILE, -f DIR or -f -")
+		return usagef("no documents specified: use -f FILE, -f DIR or -f -")
 	}
 	return nil
 }
@@ -33,11 +33,10 @@ func (a *app) validateCommand() *cobra.Command {
 	s := &validateSettings{Output: output.FormatText}
 	cmd := &cobra.Command{
 		Use:   "validate -f FILE|DIR|- [flags]",
-		Short: "Check documents without looking at a machine",
-		Long: `Check documents without access to a machine.
+		Short: "Validate documents without accessing a host",
+		Long: `Validate documents without accessing a host.
 
-With --facts Keel also fills the templates of NodeConfigs with the facts in that
-file, and checks the results.`,
+With --facts, NodeConfig templates are also rendered and the results validated.`,
 		Example: "  keel validate -f /etc/keel/nodeconfigs\n" +
 			"  keel validate -f motd.yaml -f - < sshd.yaml",
 		Args:                  noArgs,

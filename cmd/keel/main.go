@@ -1,4 +1,4 @@
-// Command keel manages machines as declared.
+// Command keel manages hosts as declared.
 //
 // A private build, with its own handlers, is this file as main.go of another module,
 // with one more statement for each handler:

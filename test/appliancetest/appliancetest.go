@@ -20,10 +20,10 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-// Today is the clock of tests.
+// Today is the fake current time.
 var Today = time.Date(2026, 12, 1, 0, 0, 0, 0, time.UTC)
 
-// Tree maps paths of a machine to contents; "-> x" is a symlink to x, "folder" a
+// Tree maps paths of a host to contents; "-> x" is a symlink to x, "folder" a
 // directory.
 type Tree map[string]string
 
@@ -51,7 +51,7 @@ func (t Tree) Write(tb testing.TB) string {
 	return root
 }
 
-// HostAt returns the machine with that root. It is live if run is not nil.
+// HostAt returns the host with that root. It is live if run is not nil.
 func HostAt(tb testing.TB, root string, run command.Runner) observe.Host {
 	tb.Helper()
 	view, err := host.OpenView(root)
@@ -108,13 +108,14 @@ func FormatReadings(root string, all []observe.Reading) string {
 	return strings.ReplaceAll(b.String(), root, "ROOT")
 }
 
-// A ReaderCase is a machine with the readings of one reader.
+// A ReaderCase pairs a file tree with the expected FormatReadings output.
 type ReaderCase = struct {
 	Name  string
 	Files Tree
 	Want  string
 }
 
+// RunReaderCases runs read against each case on an offline root.
 func RunReaderCases(t *testing.T, read func(context.Context, observe.Host) []observe.Reading, cases []ReaderCase) {
 	t.Helper()
 	for _, tt := range cases {

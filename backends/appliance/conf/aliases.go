@@ -3,7 +3,7 @@ package conf
 import "strings"
 
 // ParseAliases parses aliases(5) of Postfix, and returns the recipients of each name, in
-// lower case. If a name is there twice, the first one counts. Recipients are as written
+// lower case. If a name is there twice, the first one wins. Recipients are as written
 // but for quotes: an address, a local name, "|command", "/file" or ":include:/file".
 func ParseAliases(text string) map[string][]string {
 	all := map[string][]string{}
@@ -29,7 +29,7 @@ func ParseAliases(text string) map[string][]string {
 	return all
 }
 
-// splitQuoted splits a text at a separator outside of quotes and comments in
+// splitQuoted splits a string at a separator outside of quotes and comments in
 // parentheses, into at most n parts, and removes the quotes. Empty parts of a list are
 // left out.
 func splitQuoted(text string, at byte, n int) []string {

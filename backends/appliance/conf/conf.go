@@ -1,6 +1,6 @@
-// Package conf parses configuration files of a machine, each by its manual page. It
-// opens no files: an include is a value that the caller follows. It keeps no passwords
-// and no private keys, and an error has a line number but no text of the file.
+// Package conf parses host configuration files. It does no I/O: callers follow includes.
+// Results never contain passwords or private keys, and errors contain line numbers but no
+// file content.
 package conf
 
 import (
@@ -9,15 +9,15 @@ import (
 	"strings"
 )
 
-// Whitespace are the white space characters of C, without those of Unicode.
+// Whitespace lists the characters that isspace(3) accepts in the C locale.
 const Whitespace = " \t\n\v\f\r"
 
-// Words splits a line at blanks.
+// Words splits a line at white space.
 func Words(line string) []string {
 	return strings.FieldsFunc(line, func(r rune) bool { return strings.ContainsRune(Whitespace, r) })
 }
 
-// Lines returns the trimmed lines of a text, without blank lines and comment lines. Text
+// Lines returns the trimmed lines of a string, without blank lines and comment lines. Text
 // after a value stays.
 func Lines(text string) []string {
 	var kept []string
@@ -29,7 +29,7 @@ func Lines(text string) []string {
 	return kept
 }
 
-// rawLines yields the lines of a text with their numbers, from 1, without LF or CRLF.
+// rawLines yields the lines of a string with their numbers, from 1, without LF or CRLF.
 func rawLines(text string) iter.Seq2[int, string] {
 	return func(yield func(int, string) bool) {
 		number := 0
@@ -41,7 +41,7 @@ func rawLines(text string) iter.Seq2[int, string] {
 	}
 }
 
-// trimmedLines yields the trimmed lines of a text with their numbers.
+// trimmedLines yields the trimmed lines of a string with their numbers.
 func trimmedLines(text string) iter.Seq2[int, string] {
 	return func(yield func(int, string) bool) {
 		for number, line := range rawLines(text) {
@@ -52,8 +52,8 @@ func trimmedLines(text string) iter.Seq2[int, string] {
 	}
 }
 
-// syntaxError is the error for a line that makes a program refuse the file. The text of the
-// line may be a secret, so what must be a constant.
+// syntaxError reports a line that the real program rejects. what must not quote the line,
+// which may contain a secret.
 func syntaxError(line int, what string) error { return fmt.Errorf("line %d: %s", line, what) }
 
 // FirstWord returns the first word of text, or "".

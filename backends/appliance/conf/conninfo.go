@@ -41,7 +41,7 @@ func conninfoHost(values map[string]string) string {
 	return values["host"]
 }
 
-// conninfoValue cuts the value at the start of a text: a word, or a text in single
+// conninfoValue cuts the value at the start of a string: a word, or a string in single
 // quotes. A backslash escapes the next character in both.
 func conninfoValue(text string) (value, rest string, ok bool) {
 	text, quoted := strings.CutPrefix(text, "'")

@@ -27,7 +27,7 @@ type HBAName struct {
 }
 
 // ParseHBA parses a pg_hba.conf of PostgreSQL 14 or newer. An error means that the server
-// refuses the whole file.
+// rejects the whole file.
 func ParseHBA(text string) ([]HBARule, error) {
 	var rules []HBARule
 	logical, start := "", 0
@@ -62,7 +62,7 @@ func ParseHBA(text string) ([]HBARule, error) {
 // hbaFields splits a line into fields, each a list of names with commas. "#" begins a
 // comment, and "" in quotes is a quote.
 func hbaFields(line string) (fields [][]HBAName, ok bool) {
-	more := false // a comma right behind a name continues the field
+	more := false // a trailing comma continues the field
 	for {
 		line = strings.TrimLeft(line, " \t\r\n,")
 		if line == "" || line[0] == '#' {
@@ -94,7 +94,7 @@ func hbaFields(line string) (fields [][]HBAName, ok bool) {
 	}
 }
 
-// hbaRule reads the fields of a record. If it is not valid, what says why.
+// hbaRule parses one record. what describes the error if it is invalid.
 func hbaRule(fields [][]HBAName) (rule HBARule, what string) {
 	one := func() (word string) { // the next field, if it is a single word
 		if len(fields) > 0 && len(fields[0]) == 1 {

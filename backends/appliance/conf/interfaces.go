@@ -14,11 +14,11 @@ import (
 type Stanza struct {
 	Words   []string   // "iface eth0 inet static"
 	Options [][]string // "address 192.0.2.1/24"
-	Source  string     // the file, as shown to operators
+	Source  string     // the file, for messages
 }
 
 // Stanzas parses one file of interfaces(5) like ifupdown: comments are whole lines, a
-// backslash joins two lines, leading blanks are ignored, and a line that starts no
+// backslash joins two lines, leading white space are ignored, and a line that starts no
 // statement is an option of the previous one.
 func Stanzas(source, text string) []Stanza {
 	var found []Stanza
@@ -72,14 +72,14 @@ type Interface struct {
 	Method  string // static, dhcp, auto, manual …
 	Address netip.Prefix
 	Gateway netip.Addr
-	// NoSLAAC: the file turns IPv6 autoconfiguration off.
+	// NoSLAAC is set if IPv6 autoconfiguration is disabled.
 	NoSLAAC bool
-	// Start says when the interface is brought up: "auto", "hotplug" or another class of
+	// Start specifies when the interface is brought up: "auto", "hotplug" or another class of
 	// allow-, or "" for never.
 	Start  string
 	Source string
-	// Problem is the reason why the file gives no single answer. The values are then
-	// incomplete. If Name is empty, other interfaces may exist.
+	// Problem explains why the configuration is ambiguous or invalid; the other fields are
+	// then incomplete. With an empty Name it applies to all interfaces.
 	Problem string
 }
 
@@ -240,7 +240,7 @@ func maskBits(a netip.Addr, mask string) (bits int, ok bool) {
 	for _, b := range m.AsSlice() {
 		ones += mathbits.OnesCount8(b)
 	}
-	// All ones of a mask are at its start, so masking changes nothing.
+	// A valid mask has only leading ones.
 	all, _ := netip.AddrFromSlice(bytes.Repeat([]byte{0xff}, a.BitLen()/8))
 	return ones, netip.PrefixFrom(all, ones).Masked().Addr() == m
 }

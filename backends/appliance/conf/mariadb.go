@@ -6,12 +6,12 @@ import "strings"
 // kept, so none is a password. Names are in lower case.
 type Directive struct {
 	Line  int
-	Group string // of MariaDB
+	Group string // MariaDB option group
 	Name  string
 	Args  []string
 }
 
-// Names of directives that include files, as all formats here give them.
+// Include directives, normalized across all formats.
 const (
 	Include         = "include"
 	IncludeIfExists = "include_if_exists"
@@ -19,7 +19,7 @@ const (
 )
 
 // ParseMariaDB parses an option file of MariaDB, like my_print_defaults(1). Names have "_"
-// for "-". An option without a value has no Args. An error means that the server refuses
+// for "-". An option without a value has no Args. An error means that the server rejects
 // to start.
 func ParseMariaDB(text string) ([]Directive, error) {
 	var found []Directive

@@ -8,8 +8,7 @@ import (
 	"strings"
 )
 
-// names says which network interfaces the stanzas of interfaces(5) configure. The name
-// in an iface line is a logical one, by default that of the interface.
+// names maps the logical names in iface lines to physical interfaces.
 type names struct {
 	of       map[string][]string // interfaces by logical name
 	start    map[string]string   // class by interface: auto, hotplug
@@ -18,7 +17,7 @@ type names struct {
 
 func readNames(stanzas []Stanza) names {
 	n := names{of: map[string][]string{}, start: map[string]string{"lo": "auto"}}
-	logical := map[string]bool{}   // names that are not those of interfaces
+	logical := map[string]bool{}   // names used only as logical names
 	elsewhere := map[string]bool{} // interfaces with a stanza of another name
 	for _, s := range stanzas {
 		for _, o := range s.Options {

@@ -10,8 +10,8 @@ import (
 // A Network is a file of systemd.network(5) with its drop-ins, as far as it configures
 // addresses.
 type Network struct {
-	// Names are the interface names and patterns in [Match]. Conditions: there are others,
-	// which only the running system can check.
+	// Names holds the Name= patterns in [Match]. Conditions is set if [Match] has other
+	// keys, which Keel cannot evaluate.
 	Names      []string
 	Conditions bool
 
@@ -162,7 +162,7 @@ func (n Network) Interfaces(source, name string) []Interface {
 	return found
 }
 
-// Matches reports whether [Match] names an interface. It is sure only without Conditions.
+// Matches reports whether Name= matches the interface. It ignores other conditions.
 func (n Network) Matches(name string) bool {
 	not := len(n.Names) > 0 && strings.HasPrefix(n.Names[0], "!")
 	return not != slices.ContainsFunc(n.Names, func(pattern string) bool { return globMatch(strings.TrimPrefix(pattern, "!"), name) })

@@ -14,7 +14,7 @@ var postgresValue = regexp.MustCompile(`^('(?:[^'\\]|\\.|'')*'|[A-Za-z_][\w.:/-]
 var qualifiedName = regexp.MustCompile(`^[A-Za-z_]\w*\.[A-Za-z_]\w*$`)
 
 // ParsePostgreSQL parses a postgresql.conf. primary_conninfo has the host and the port as
-// Args, and nothing else of it is kept. An error means that the server refuses the file.
+// Args, and nothing else of it is kept. An error means that the server rejects the file.
 func ParsePostgreSQL(text string) ([]Directive, error) {
 	var found []Directive
 	for number, line := range trimmedLines(text) {

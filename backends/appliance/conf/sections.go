@@ -13,7 +13,7 @@ type setting struct {
 	assigned            bool // the line has a "="
 }
 
-// sections yields the settings of a text, whose lines were read with the comments of
+// sections yields the settings of a string, whose lines were read with the comments of
 // its format already removed.
 func sections(lines iter.Seq2[int, string]) iter.Seq[setting] {
 	return func(yield func(setting) bool) {

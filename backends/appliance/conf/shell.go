@@ -6,7 +6,7 @@ import (
 )
 
 // Assignments returns the values of some variables in a file that a shell or pam_env(8)
-// reads, such as /etc/default/locale. The last value counts. Others are not kept, since
+// reads, such as /etc/default/locale. The last value wins. Others are not kept, since
 // they may be passwords. A value that a shell must expand is left out.
 func Assignments(text string, names ...string) map[string]string {
 	values := map[string]string{}
@@ -23,7 +23,7 @@ func Assignments(text string, names ...string) map[string]string {
 	return values
 }
 
-// shellWord reads the word at the start of a text, with the quotes of sh(1).
+// shellWord reads the word at the start of a string, with the quotes of sh(1).
 func shellWord(text string) (word string, ok bool) {
 	var b strings.Builder
 	quote := byte(0)

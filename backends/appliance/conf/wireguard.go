@@ -8,7 +8,7 @@ import (
 	"strings"
 )
 
-// A WireGuard is a file of wg-quick(8), whose settings for peers are those of wg(8).
+// WireGuard is a parsed wg-quick(8) configuration file.
 type WireGuard struct {
 	Addresses  []netip.Prefix
 	ListenPort int // 0: any
@@ -17,7 +17,7 @@ type WireGuard struct {
 	// key is in this file; it is never kept.
 	KeyFile   string
 	InlineKey bool
-	// Commands: the file runs other commands, which may add addresses and peers.
+	// Commands is set if other hooks run, which may add addresses and peers.
 	Commands bool
 	Peers    []Peer
 }
@@ -30,7 +30,7 @@ type Peer struct {
 	Keepalive  int // seconds, 0: off
 }
 
-// ParseWireGuard parses a file of wg-quick(8). An error means that wg refuses the file.
+// ParseWireGuard parses a file of wg-quick(8). An error means that wg rejects the file.
 func ParseWireGuard(text string) (w WireGuard, err error) {
 	comment := func(line string) string { before, _, _ := strings.Cut(line, "#"); return before }
 	for s := range sections(stripped(text, comment)) {
@@ -118,7 +118,7 @@ func (p *Peer) set(key, value string) (ok bool) {
 	return ok
 }
 
-// isEndpoint reports whether a text is host:port. An IPv6 address needs brackets, since
+// isEndpoint reports whether a string is host:port. An IPv6 address needs brackets, since
 // its last group could be a port.
 func isEndpoint(s string) bool {
 	at := strings.LastIndex(s, ":")

@@ -51,7 +51,7 @@ func (h Host) Glob(pattern string) ([]string, *drift.Unknown) {
 	return found, nil
 }
 
-// GlobExisting is like glob, without paths that do not exist.
+// GlobExisting is like Glob but omits paths that do not exist.
 func (h Host) GlobExisting(pattern string) (existing []string, problem *drift.Unknown) {
 	names, problem := h.Glob(pattern)
 	for _, name := range names {

@@ -23,12 +23,10 @@ import (
 const HostsFile = "/etc/hosts"
 
 const (
-	// maxFile is the maximum size of a file in bytes, and maxHosts that of /etc/hosts, which
-	// may block many names.
+	// File size limits in bytes. /etc/hosts may hold large block lists.
 	maxFile  = 1 << 20
 	maxHosts = 16 << 20
-	// DefaultTimeout is the time limit for a command that a healthy machine answers at
-	// once.
+	// DefaultTimeout bounds commands that normally return immediately.
 	DefaultTimeout = 10 * time.Second
 	// maxLinks is the maximum number of symlinks to follow for messages.
 	maxLinks = 40
@@ -43,9 +41,8 @@ type FS interface {
 	Lstat(path string) (host.Info, error)
 }
 
-// TextFS refuses files that say nothing because they are no text: those with a NUL byte,
-// such as the zeros that a power cut can leave, and those whose every line, apart from
-// comments, is not UTF-8.
+// TextFS rejects binary or corrupted files: those with a NUL byte, as left by a power
+// failure, and those without any valid UTF-8 line outside comments.
 type TextFS struct{ *host.View }
 
 func (t TextFS) Read(path string, max int64) ([]byte, error) {
@@ -85,7 +82,7 @@ type Host struct {
 	Now   func() time.Time
 }
 
-// NewHost returns the machine of a command. It asks each question once.
+// NewHost returns the host that env points to. Query results are cached.
 func NewHost(env plugin.Env) Host {
 	root := path.Clean(env.Root)
 	h := Host{Root: root, Live: root == "/", Now: env.Now}
@@ -95,24 +92,24 @@ func NewHost(env plugin.Env) Host {
 	return h
 }
 
-// An Content is the text of a file or a command, or the problem of reading it.
+// Content is the text of a file or the output of a command, or the reason it is
+// unavailable.
 type Content struct {
-	Source  string // as shown to operators: the path with the root, or the command line
+	Source  string // for messages: the path with the root, or the command line
 	Text    string // valid UTF-8
 	Problem *drift.Unknown
 }
 
-// OK reports whether there is a text.
+// OK reports whether the read succeeded.
 func (a Content) OK() bool { return a.Problem == nil }
 
-// Absent reports whether the source does not exist, which is an answer. Any other
-// problem is not.
+// Absent reports whether the source is known not to exist, as opposed to unreadable.
 func (a Content) Absent() bool { return a.Problem != nil && a.Problem.Kind == drift.Absent }
 
-// DisplayPath returns a path as shown to operators.
+// DisplayPath returns name prefixed with the root, for messages.
 func (h Host) DisplayPath(name string) string { return path.Join(h.Root, name) }
 
-// ReadFile reads a file of the machine. Invalid UTF-8 becomes the replacement character.
+// ReadFile reads a file of the host. Invalid UTF-8 becomes the replacement character.
 func (h Host) ReadFile(name string) Content {
 	a := Content{Source: h.DisplayPath(name)}
 	limit := int64(maxFile)
@@ -146,18 +143,17 @@ func (h Host) Exists(names ...string) (bool, *drift.Unknown) {
 	return false, nil
 }
 
-// missing returns the problem for a missing file. If a symlink leads to a directory
-// that is filled at run time, the file is unknown, not absent, on a machine that does
-// not run.
+// missing explains a missing file. On an offline root, a symlink into /run is unknown
+// rather than absent.
 func (h Host) missing(name string) *drift.Unknown {
 	target := h.ResolveLinks(name)
 	switch {
 	case target == name:
 		return &drift.Unknown{Kind: drift.Absent, Reason: h.DisplayPath(name) + " not present"}
 	case h.Live || !strings.HasPrefix(target, "/run/"):
-		return &drift.Unknown{Kind: drift.Absent, Reason: fmt.Sprintf("%s leads to %s: not present", h.DisplayPath(name), target)}
+		return &drift.Unknown{Kind: drift.Absent, Reason: fmt.Sprintf("%s links to %s: not present", h.DisplayPath(name), target)}
 	}
-	return &drift.Unknown{Kind: drift.Offline, Reason: fmt.Sprintf("%s leads to %s, which is written at run time: not present", h.DisplayPath(name), target)}
+	return &drift.Unknown{Kind: drift.Offline, Reason: fmt.Sprintf("%s links to %s, which is written at run time: not present", h.DisplayPath(name), target)}
 }
 
 // ResolveLinks follows the symlinks in name as far as possible. The result need not
@@ -180,13 +176,12 @@ func (h Host) ResolveLinks(name string) string {
 	return at
 }
 
-// Query runs a query that a healthy machine answers at once on the running system. It
-// runs nothing offline.
+// Query runs a read-only command on a live host. Nothing is run on an offline root.
 func (h Host) Query(ctx context.Context, argv ...string) Content {
 	return h.QueryTimeout(ctx, DefaultTimeout, argv...)
 }
 
-// QueryTimeout is like command, with a time limit.
+// QueryTimeout is Query with a custom timeout.
 func (h Host) QueryTimeout(ctx context.Context, limit time.Duration, argv ...string) Content {
 	a := Content{Source: strings.Join(argv, " ")}
 	if !h.Live {
@@ -208,7 +203,7 @@ func (h Host) QueryTimeout(ctx context.Context, limit time.Duration, argv ...str
 	return a
 }
 
-// ReadError returns why source has no answer.
+// ReadError converts an error from reading source to an Unknown.
 func ReadError(source string, err error) *drift.Unknown {
 	u := drift.UnknownFrom(err)
 	switch u.Kind {
@@ -232,7 +227,7 @@ func cause(err error) string {
 	return err.Error()
 }
 
-// UnexpectedOutput returns the problem of a command that says something else than it was asked.
+// UnexpectedOutput returns the Unknown for command output that cannot be parsed.
 func UnexpectedOutput(result Content) *drift.Unknown {
-	return &drift.Unknown{Kind: drift.Malformed, Reason: result.Source + " gave no usable answer"}
+	return &drift.Unknown{Kind: drift.Malformed, Reason: result.Source + " returned unexpected output"}
 }

@@ -14,8 +14,8 @@ const (
 	MaxIncludedFiles = 256
 )
 
-// Directives reads a configuration file and, in place, every file that it includes. In a
-// directory only names with the suffix count. A missing first file is empty.
+// Directives parses a configuration file and expands its includes in place. Directory
+// includes are filtered by suffix. A missing top-level file is treated as empty.
 func (h Host) Directives(name, suffix string, parse func(string) ([]conf.Directive, error)) ([]conf.Directive, *drift.Unknown) {
 	r := includes{h: h, suffix: suffix, parse: parse}
 	if problem := r.file(name, 0, true); problem != nil {
@@ -41,7 +41,7 @@ func (r *includes) file(name string, depth int, optional bool) *drift.Unknown {
 		return file.Problem
 	}
 	if r.files++; depth > MaxIncludeDepth || r.files > MaxIncludedFiles {
-		return &drift.Unknown{Kind: drift.Malformed, Reason: file.Source + " is named by too many files: one names itself"}
+		return &drift.Unknown{Kind: drift.Malformed, Reason: file.Source + " is part of an include loop, or too many files are included"}
 	}
 	all, err := r.parse(file.Text)
 	if err != nil {
@@ -53,7 +53,7 @@ func (r *includes) file(name string, depth int, optional bool) *drift.Unknown {
 			continue
 		}
 		if len(d.Args) != 1 || d.Args[0] == "" {
-			return &drift.Unknown{Kind: drift.Malformed, Reason: fmt.Sprintf("%s line %d includes no single path", file.Source, d.Line)}
+			return &drift.Unknown{Kind: drift.Malformed, Reason: fmt.Sprintf("%s line %d must include exactly one path", file.Source, d.Line)}
 		}
 		to := d.Args[0]
 		if !path.IsAbs(to) {

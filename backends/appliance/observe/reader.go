@@ -10,12 +10,12 @@ import (
 	"github.com/tlspu/keel/core/report"
 )
 
-// A Reader answers for every field at and below its path: a declared field that it does
-// not mention does not exist on the machine. It changes nothing.
+// A Reader observes all fields under Path. A declared field that it does not return is
+// absent on the host.
 type Reader struct {
 	Path string
 	Read func(ctx context.Context, h Host) []Reading
-	// Required makes the document of a machine incomplete without this value.
+	// Required makes inspect exit with code 13 if the field cannot be read.
 	Required bool
 }
 
@@ -32,23 +32,22 @@ func (r Reader) Covers(p drift.Path) bool {
 	return false
 }
 
-// A Reading is what a reader says about one value. diff uses the leaf, inspect all of it.
+// A Reading is an observed field with its provenance.
 type Reading struct {
-	// Leaf has the value, nil for an absent one, or a drift.Unknown, which applies to
-	// everything at and below its path. A value and an Unknown may have the same path:
-	// diff compares the value, and inspect also reports what is missing from it.
+	// Field holds the value, nil if absent, or a drift.Unknown that covers the whole
+	// subtree. If a value and an Unknown share a path, diff compares the value and inspect
+	// reports both.
 	drift.Field
-	Source string // of the value, as shown to operators: /etc/hostname
-	// Remark explains a value that was not read itself but follows from something else.
+	Source string // file or command the value came from
+	// Remark explains how an indirect value was inferred.
 	Remark string
-	// Secret names a secret that the operator must put into a file. The value is then
-	// never read: inspect writes a reference to that file.
+	// Secret is the name of a secret file. inspect writes a reference to it instead of a
+	// value.
 	Secret string
-	// Unlisted: only a document that declares the field shows it.
+	// Unlisted hides the field unless the spec declares it.
 	Unlisted bool
-	// Expected is the right value of an unlisted field that no document can declare. It
-	// follows from other values on the machine. A document that declares something beside
-	// the field shows it.
+	// Expected is the desired value of a derived field, such as read_only on a replica. It
+	// is compared if the spec declares a sibling field.
 	Expected any
 }
 
@@ -62,8 +61,8 @@ func Unreadable(problem *drift.Unknown, path ...string) Reading {
 	return Reading{Field: drift.Field{Path: path, Value: *problem}}
 }
 
-// ReadAll returns what each reader says. The readers run side by side, because some wait
-// for commands. It fails if the root cannot be opened or ctx ends.
+// ReadAll runs the readers concurrently. It fails if the root cannot be opened or ctx is
+// cancelled.
 func (h Host) ReadAll(ctx context.Context, all []Reader) (found [][]Reading, err error) {
 	view, err := host.OpenView(h.Root)
 	if err != nil {
@@ -77,7 +76,7 @@ func (h Host) ReadAll(ctx context.Context, all []Reader) (found [][]Reading, err
 		path := strings.Split(all[i].Path, ".")
 		defer func() {
 			if recover() != nil {
-				found[i] = []Reading{Unreadable(&drift.Unknown{Kind: drift.Bug, Reason: "its reader stopped: a defect in Keel, please report it"}, path...)}
+				found[i] = []Reading{Unreadable(&drift.Unknown{Kind: drift.Bug, Reason: "the reader panicked: a bug in Keel; please report it"}, path...)}
 			}
 		}()
 		if problem != nil {
@@ -89,8 +88,7 @@ func (h Host) ReadAll(ctx context.Context, all []Reader) (found [][]Reading, err
 	return found, ctx.Err()
 }
 
-// checkRoot returns a problem if the root has no /etc, because of a missing mount or a
-// wrong path. Its files then say nothing.
+// checkRoot detects a root without /etc, usually a wrong path or a missing mount.
 func (h Host) checkRoot() *drift.Unknown {
 	info, err := h.Files.Stat("/etc")
 	switch {

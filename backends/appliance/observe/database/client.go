@@ -13,10 +13,10 @@ import (
 	"github.com/tlspu/keel/core/drift"
 )
 
-// A client is how an application reaches its database. The password is not read.
+// A client holds an application's connection settings, without the password.
 type client struct{ engine, host, port, name, user string }
 
-// ReadClient reads the settings of the first application that has some.
+// ReadClient reads the database settings of the first supported application it finds.
 func ReadClient(_ context.Context, h observe.Host) []observe.Reading {
 	base := []string{"database", "client"}
 	for _, app := range []struct {
@@ -42,7 +42,7 @@ func ReadClient(_ context.Context, h observe.Host) []observe.Reading {
 			}
 			c, invalid := app.read(file.Text)
 			if _, err := netip.ParseAddr(c.host); invalid == "" && err != nil {
-				invalid = fmt.Sprintf("names the database host %q, and a document needs an address", c.host)
+				invalid = fmt.Sprintf("names the database host %q, but the spec requires an address", c.host)
 			}
 			if invalid != "" {
 				return []observe.Reading{observe.Unreadable(&drift.Unknown{Kind: drift.Unsupported, Reason: file.Source + " " + invalid}, base...)}
@@ -68,15 +68,15 @@ func (c client) readings(source string) []observe.Reading {
 	return append(all, noReplicas())
 }
 
-// noReplicas is the reading of the replicas for every application.
+// noReplicas reports the replicas as unknown: no supported application configures them.
 func noReplicas() observe.Reading {
-	return observe.Unreadable(&drift.Unknown{Kind: drift.Unsupported, Reason: "no configuration file of an application names replicas"}, "database", "client", "replicas")
+	return observe.Unreadable(&drift.Unknown{Kind: drift.Unsupported, Reason: "no supported application configures read replicas"}, "database", "client", "replicas")
 }
 
 // wordPressDefine is a line such as define( 'DB_NAME', 'blog' ); of wp-config.php.
 var wordPressDefine = regexp.MustCompile(`(?m)^[ \t]*define\s*\(\s*['"](DB_NAME|DB_USER|DB_HOST)['"]\s*,\s*(?:'([^'\\]*)'|"([^"\\$]*)")\s*\)`)
 
-// phpToken is a text in quotes or a comment of PHP.
+// phpToken matches a PHP string literal or comment.
 var phpToken = regexp.MustCompile(`(?s)'(?:[^'\\]|\\.)*'|"(?:[^"\\]|\\.)*"|/\*.*?(?:\*/|\z)|(?://|#)[^\n]*`)
 
 func wordPress(text string) (c client, invalid string) {
@@ -89,13 +89,13 @@ func wordPress(text string) (c client, invalid string) {
 	values := map[string]string{}
 	for _, match := range wordPressDefine.FindAllStringSubmatch(text, -1) {
 		value := match[2] + match[3]
-		if first, again := values[match[1]]; again && value != first { // a condition may choose one
+		if first, again := values[match[1]]; again && value != first { // the definitions may be conditional
 			return c, "defines " + match[1] + " more than once"
 		}
 		values[match[1]] = value
 	}
 	if values["DB_HOST"] == "" {
-		return c, "does not say in plain text where the database is"
+		return c, "does not define DB_HOST as a string literal"
 	}
 	c = client{engine: "mariadb", name: values["DB_NAME"], user: values["DB_USER"], host: values["DB_HOST"]}
 	if a, err := netip.ParseAddrPort(c.host); err == nil {
@@ -113,7 +113,7 @@ func nodeBB(text string) (c client, invalid string) {
 		Database        string
 		Redis, Postgres settings
 	}
-	if json.Unmarshal([]byte(text), &config) != nil { // its text may quote a password
+	if json.Unmarshal([]byte(text), &config) != nil { // the error may quote a password
 		return c, "is not valid JSON"
 	}
 	s := config.Redis
@@ -123,7 +123,7 @@ func nodeBB(text string) (c client, invalid string) {
 	case "postgres":
 		c.engine, s = "postgresql", config.Postgres
 	default:
-		return c, "uses a kind of database that a document cannot declare"
+		return c, "uses an unsupported database engine"
 	}
 	c.host, c.user = strings.Trim(s.Host, "[]"), s.Username
 	for to, value := range map[*string]any{&c.port: s.Port, &c.name: s.Database} {

@@ -27,7 +27,7 @@ func TestReadDatabaseServer(t *testing.T) {
 		}, at + ".engine mariadb\n" + at + ".listen ::1, 192.0.2.1\n" + at + " ? mariadb is installed (ROOT/usr/sbin/mariadbd), but its role is unknown: mariadb --batch --execute SHOW REPLICA STATUS\\G not run: the root is not the live system\n"},
 		{"Redis, a replica", appliancetest.Tree{"usr/bin/redis-server": "", "etc/redis/redis.conf": "bind 127.0.0.1 -::1\nmasterauth hunter2\nreplicaof 192.0.2.1 6380\n"},
 			at + ".engine redis\n" + at + ".role replica" + readOnly + "\n" + at + ".listen 127.0.0.1, ::1\n" + at + ".replication.primary.host 192.0.2.1\n" + at + ".replication.primary.port 6380\n" +
-				at + ".replication.allowed_from ? only a primary has replicas, and the role of the server is replica\n"},
+				at + ".replication.allowed_from ? only a primary has replicas, and the server's role is replica\n"},
 		{"Redis, a former replica", appliancetest.Tree{"usr/bin/redis-server": "", "etc/redis/redis.conf": "bind *\nreplicaof 192.0.2.1 6379\nreplicaof NO one\n"},
 			at + ".engine redis\n" + at + ".listen 0.0.0.0\n" + at + " ? redis is installed (ROOT/usr/bin/redis-server), but its role is unknown: ROOT/etc/redis/redis.conf names no primary, and only a running server knows whether it has replicas\n"},
 		{"Redis, no replica", appliancetest.Tree{"usr/bin/redis-server": "", "etc/redis/redis.conf": "bind * -::*\n"},
@@ -36,11 +36,11 @@ func TestReadDatabaseServer(t *testing.T) {
 			"usr/lib/postgresql/15/bin/postgres": "", "etc/postgresql/15/main/postgresql.conf": "data_directory = '/srv/pg'\nlisten_addresses = '*'\n",
 			"etc/postgresql/15/main/pg_hba.conf": "local all all peer\nhost replication all 127.0.0.1/32 md5\nhost replication rep 192.0.2.0 255.255.255.0 scram-sha-256\nhost \"replication\" a 10.0.0.0/8 md5\n",
 			"srv/pg/postgresql.auto.conf":        "listen_addresses = '192.0.2.5'\n", "srv/pg/PG_VERSION": "15\n",
-		}, at + ".engine postgresql\n" + at + ".role primary" + writable + "\n" + at + ".listen 192.0.2.5\n" + at + ".replication.primary ? only a replica has a primary, and the role of the server is primary\n" + at + ".replication.allowed_from 192.0.2.0/24\n"},
+		}, at + ".engine postgresql\n" + at + ".role primary" + writable + "\n" + at + ".listen 192.0.2.5\n" + at + ".replication.primary ? only a replica has a primary, and the server's role is primary\n" + at + ".replication.allowed_from 192.0.2.0/24\n"},
 		{"PostgreSQL, a replica", appliancetest.Tree{
 			"usr/lib/postgresql/15/bin/postgres": "", "etc/postgresql/15/main/postgresql.conf": "data_directory = '/srv/pg'\nprimary_conninfo = 'host=192.0.2.1 password=hunter2'\n", "srv/pg/standby.signal": "", "srv/pg/PG_VERSION": "15\n",
 		}, at + ".engine postgresql\n" + at + ".role replica" + readOnly + "\n" + at + ".listen ? ROOT/etc/postgresql/15/main/postgresql.conf lets it listen on localhost, whose addresses only the running system knows\n" +
-			at + ".replication.primary.host 192.0.2.1\n" + at + ".replication.allowed_from ? only a primary has replicas, and the role of the server is replica\n"},
+			at + ".replication.primary.host 192.0.2.1\n" + at + ".replication.allowed_from ? only a primary has replicas, and the server's role is replica\n"},
 		{"PostgreSQL, a broken file", appliancetest.Tree{
 			"usr/lib/postgresql/15/bin/postgres": "", "etc/postgresql/15/main/postgresql.conf": "listen_addresses = '*'\n", "etc/postgresql/15/main/pg_hba.conf": "host all all a.example.org/32 trust\n", "etc/postgresql/15/main/PG_VERSION": "15\n",
 		}, at + ".engine postgresql\n" + at + ".listen 0.0.0.0, ::\n" + at + " ? postgresql is installed (ROOT/usr/lib/postgresql/15/bin/postgres), but its role is unknown: ROOT/etc/postgresql/15/main/pg_hba.conf line 1: a host name with a prefix length, or an invalid prefix\n"},
@@ -58,7 +58,7 @@ func TestReadDatabaseServer(t *testing.T) {
 func TestReadDatabaseServer_live(t *testing.T) {
 	const at = "database.server"
 	const sockets = "LISTEN 0 80 127.0.0.1:3306 0.0.0.0:*\nLISTEN 0 80 [::1]:3306 [::]:*\nLISTEN 0 80 *:5432 *:*\nLISTEN 0 80 *:6379 *:*\n"
-	const noPrimary = ".replication.allowed_from ? only a primary has replicas, and the role of the server is replica\n"
+	const noPrimary = ".replication.allowed_from ? only a primary has replicas, and the server's role is replica\n"
 	for _, tt := range []struct {
 		name, binary string
 		run          appliancetest.Outputs
@@ -67,7 +67,7 @@ func TestReadDatabaseServer_live(t *testing.T) {
 		{"MariaDB, a primary", "usr/sbin/mariadbd", appliancetest.Outputs{
 			"REPLICA STATUS": "", "REPLICA HOSTS": "", "VARIABLES": "Variable_name\tValue\nport\t3306\nwsrep_on\tOFF\n",
 			"mysql.user": "Host\nlocalhost\n127.0.0.1\n::1\n192.0.2.%\n10.0.0.0/255.0.0.0\n2001:db8:5::/64\n2001:db8:5:%\n", "ss -lntH": sockets,
-		}, at + ".engine mariadb\n" + at + ".role primary" + writable + "\n" + at + ".listen 127.0.0.1, ::1\n" + at + ".replication.primary ? only a replica has a primary, and the role of the server is primary\n" +
+		}, at + ".engine mariadb\n" + at + ".role primary" + writable + "\n" + at + ".listen 127.0.0.1, ::1\n" + at + ".replication.primary ? only a replica has a primary, and the server's role is primary\n" +
 			at + ".replication.allowed_from 192.0.2.%, 10.0.0.0/8, 2001:db8:5:%\n"},
 		{"MariaDB, a replica", "usr/sbin/mariadbd", appliancetest.Outputs{
 			"REPLICA STATUS": "*************************** 1. row ***************************\n  Master_Host: 2001:db8::1\n  Master_Port: 3307\n  Last_IO_Error: x: hunter2\n",
@@ -76,7 +76,7 @@ func TestReadDatabaseServer_live(t *testing.T) {
 		{"MariaDB, stopped", "usr/sbin/mariadbd", appliancetest.Outputs{"ss -lntH": ""},
 			at + ".engine mariadb\n" + at + ".listen ? ss -lntH lists no socket with port 3306\n" + at + " ? mariadb is installed (ROOT/usr/sbin/mariadbd), but its role is unknown: mariadb --batch --execute SHOW REPLICA STATUS\\G exited 1\n"},
 		{"PostgreSQL, standalone", "usr/lib/postgresql/15/bin/postgres", appliancetest.Outputs{"is_in_recovery": "f\t0\t5432\n", "wal_receiver": "", "current_setting('primary_conninfo')": "\n", "hba_file_rules": "127.0.0.1\t255.255.255.255\tf\n", "ss -lntH": sockets},
-			at + ".engine postgresql\n" + at + ".role standalone" + writable + "\n" + at + ".listen ::\n" + at + ".replication.primary ? only a replica has a primary, and the role of the server is standalone\n" + at + ".replication.allowed_from ? only a primary has replicas, and the role of the server is standalone\n"},
+			at + ".engine postgresql\n" + at + ".role standalone" + writable + "\n" + at + ".listen ::\n" + at + ".replication.primary ? only a replica has a primary, and the server's role is standalone\n" + at + ".replication.allowed_from ? only a primary has replicas, and the server's role is standalone\n"},
 		{"PostgreSQL, a replica", "usr/lib/postgresql/15/bin/postgres", appliancetest.Outputs{
 			"is_in_recovery": "t\t0\t5432\n", "wal_receiver": "user=rep password='hunter2 host=x' host=192.0.2.1 port=5433\n", "current_setting('primary_conninfo')": "host=gone\n", "hba_file_rules": "", "ss -lntH": sockets,
 		}, at + ".engine postgresql\n" + at + ".role replica" + readOnly + "\n" + at + ".listen ::\n" + at + ".replication.primary.host 192.0.2.1\n" + at + ".replication.primary.port 5433\n" + at + noPrimary},
@@ -85,7 +85,7 @@ func TestReadDatabaseServer_live(t *testing.T) {
 		{"Redis, half an answer", "usr/bin/redis-server", appliancetest.Outputs{"INFO replication": "role:master\r\nconn", "INFO": "x:0\n", "ss -lntH": sockets},
 			at + ".engine redis\n" + at + ".listen ::\n" + at + " ? redis is installed (ROOT/usr/bin/redis-server), but its role is unknown: redis-cli INFO lacks connected_slaves or cluster_enabled\n"},
 		{"Redis, a primary", "usr/bin/redis-server", appliancetest.Outputs{"INFO replication": "# Replication\r\nrole:master\r\nconnected_slaves:1\r\n", "INFO cluster": "cluster_enabled:0\r\n", "INFO server": "tcp_port:6379\r\n", "ss -lntH": sockets},
-			at + ".engine redis\n" + at + ".role primary" + writable + "\n" + at + ".listen ::\n" + at + ".replication.primary ? only a replica has a primary, and the role of the server is primary\n" + at + ".replication.allowed_from ? Redis has no list of clients that may replicate\n"},
+			at + ".engine redis\n" + at + ".role primary" + writable + "\n" + at + ".listen ::\n" + at + ".replication.primary ? only a replica has a primary, and the server's role is primary\n" + at + ".replication.allowed_from ? Redis has no list of clients that may replicate\n"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			root := appliancetest.Tree{tt.binary: ""}.Write(t)
@@ -96,7 +96,7 @@ func TestReadDatabaseServer_live(t *testing.T) {
 	}
 }
 
-// TestReadDatabaseServer_brokenCommands: a broken answer makes values unknown, and never
+// TestReadDatabaseServer_brokenCommands: broken output makes values unknown, and never
 // other ones.
 func TestReadDatabaseServer_brokenCommands(t *testing.T) {
 	const mariadb, postgres, redis = "usr/sbin/mariadbd", "usr/lib/postgresql/15/bin/postgres", "usr/bin/redis-server"
@@ -142,7 +142,7 @@ func TestReadDatabaseServer_brokenCommands(t *testing.T) {
 
 func TestReadDatabaseClient(t *testing.T) {
 	const at = "database.client"
-	const replicas = at + ".replicas ? no configuration file of an application names replicas\n"
+	const replicas = at + ".replicas ? no supported application configures read replicas\n"
 	appliancetest.RunReaderCases(t, ReadClient, []appliancetest.ReaderCase{
 		{"WordPress", appliancetest.Tree{"var/www/wordpress/wp-config.php": "<?php\n// define('DB_HOST', 'old');\ndefine( 'DB_NAME', 'blog' );\ndefine(\"DB_USER\", \"wp\");\ndefine('DB_PASSWORD', 'hunter2');\ndefine('DB_HOST', '[::1]:3306');\n"},
 			at + ".engine mariadb\n" + at + ".primary.host ::1\n" + at + ".primary.port 3306\n" + at + ".primary.name blog\n" + at + ".primary.user wp\n" + replicas},
@@ -150,8 +150,8 @@ func TestReadDatabaseClient(t *testing.T) {
 			at + ".engine mariadb\n" + at + ".primary.host 192.0.2.3\n" + replicas},
 		{"WordPress, one server of several", appliancetest.Tree{"var/www/wp-config.php": "<?php\nif (getenv('STAGING')) {\n  define('DB_HOST', '192.0.2.1');\n} else {\n  define('DB_HOST', '192.0.2.2');\n}\n"},
 			at + " ? ROOT/var/www/wp-config.php defines DB_HOST more than once\n"},
-		{"a host name", appliancetest.Tree{"var/www/wp-config.php": "define('DB_HOST', 'localhost');"}, at + " ? ROOT/var/www/wp-config.php names the database host \"localhost\", and a document needs an address\n"},
-		{"from the environment", appliancetest.Tree{"var/www/wp-config.php": "define('DB_HOST', getenv('X'));"}, at + " ? ROOT/var/www/wp-config.php does not say in plain text where the database is\n"},
+		{"a host name", appliancetest.Tree{"var/www/wp-config.php": "define('DB_HOST', 'localhost');"}, at + " ? ROOT/var/www/wp-config.php names the database host \"localhost\", but the spec requires an address\n"},
+		{"from the environment", appliancetest.Tree{"var/www/wp-config.php": "define('DB_HOST', getenv('X'));"}, at + " ? ROOT/var/www/wp-config.php does not define DB_HOST as a string literal\n"},
 		{"NodeBB", appliancetest.Tree{"opt/nodebb/config.json": `{"secret": "hunter2", "database": "redis", "redis": {"host": "192.0.2.1", "port": "6379", "password": "hunter2", "database": 0}}`},
 			at + ".engine redis\n" + at + ".primary.host 192.0.2.1\n" + at + ".primary.port 6379\n" + at + ".primary.name 0\n" + replicas},
 		{"NodeBB, broken", appliancetest.Tree{"opt/nodebb/config.json": `{"redis": {"password": hunter2`}, at + " ? ROOT/opt/nodebb/config.json is not valid JSON\n"},

@@ -11,7 +11,7 @@ import (
 	"github.com/tlspu/keel/core/drift"
 )
 
-// readMariaDB asks a MariaDB server for its role. Nothing in its files says it.
+// readMariaDB queries the server for its role, which its option files do not record.
 func readMariaDB(ctx context.Context, h observe.Host) (s server, problem *drift.Unknown) {
 	texts, problem := queryAll(ctx, h, []string{"mariadb", "--batch", "--execute"},
 		`SHOW REPLICA STATUS\G`, "SHOW REPLICA HOSTS",
@@ -26,7 +26,7 @@ func readMariaDB(ctx context.Context, h observe.Host) (s server, problem *drift.
 	hosts, granted := column(texts[3], "Host")
 	host, replica := status["Master_Host"]
 	if !ok || !named || !granted || len(names) == 0 || !replica && strings.Trim(texts[0], conf.Whitespace) != "" {
-		return s, &drift.Unknown{Kind: drift.Malformed, Reason: "mariadb answered with something else than the table that was asked for"}
+		return s, &drift.Unknown{Kind: drift.Malformed, Reason: "mariadb returned unexpected output"}
 	}
 	for _, line := range strings.Split(texts[2], "\n") {
 		name, value, _ := strings.Cut(line, "\t")
@@ -35,7 +35,7 @@ func readMariaDB(ctx context.Context, h observe.Host) (s server, problem *drift.
 	s = server{role: "standalone", source: "mariadb --execute", port: variables["port"], readOnly: variables["read_only"], allowed: mariadbOrigins(hosts)}
 	switch {
 	case strings.EqualFold(variables["wsrep_on"], "on"):
-		return s, &drift.Unknown{Kind: drift.Unsupported, Reason: "it is in a Galera cluster, which a document cannot declare"}
+		return s, &drift.Unknown{Kind: drift.Unsupported, Reason: "it is in a Galera cluster, which the spec does not support"}
 	case replica:
 		s.role, s.primaryHost, s.primaryPort = "replica", host, status["Master_Port"]
 	case len(replicas) > 0 || len(s.allowed) > 0:
@@ -44,8 +44,8 @@ func readMariaDB(ctx context.Context, h observe.Host) (s server, problem *drift.
 	return s, nil
 }
 
-// column returns the first column of a table, which must have that name. An empty table
-// has no names.
+// column returns the first column of batch output, and whether it has the expected
+// heading. An empty result has no heading.
 func column(text, name string) (values []string, ok bool) {
 	if text == "" {
 		return nil, true
@@ -68,8 +68,8 @@ func parseKeyValues(text string) map[string]string {
 	return values
 }
 
-// mariadbOrigins returns the clients that accounts of MariaDB are for, without this
-// machine. "10.0.0.0/255.0.0.0" is a network; any other name with a "/" matches no client.
+// mariadbOrigins returns the remote hosts among MariaDB account hosts.
+// "10.0.0.0/255.0.0.0" is a network; other values with a "/" match no client.
 func mariadbOrigins(hosts []string) (origins []string) {
 	for _, host := range hosts {
 		address, mask, network := strings.Cut(host, "/")

@@ -12,8 +12,7 @@ import (
 	"github.com/tlspu/keel/core/drift"
 )
 
-// readPostgreSQL asks a PostgreSQL server for its role, or reads it from the files of one
-// that does not run.
+// readPostgreSQL queries the server for its role, or reads its files on an offline root.
 func readPostgreSQL(ctx context.Context, h observe.Host) (s server, problem *drift.Unknown) {
 	if !h.Live {
 		return postgresFiles(h)
@@ -28,7 +27,7 @@ func readPostgreSQL(ctx context.Context, h observe.Host) (s server, problem *dri
 	}
 	state := strings.Split(strings.TrimSpace(texts[0]), "\t")
 	if len(state) != 3 {
-		return s, &drift.Unknown{Kind: drift.Malformed, Reason: "psql does not say whether it is in recovery"}
+		return s, &drift.Unknown{Kind: drift.Malformed, Reason: "psql returned unexpected output for pg_is_in_recovery()"}
 	}
 	s = server{role: "standalone", source: "psql", port: state[2]}
 	for _, line := range conf.Lines(texts[3]) {
@@ -53,7 +52,7 @@ func readPostgreSQL(ctx context.Context, h observe.Host) (s server, problem *dri
 	return s, nil
 }
 
-// allow adds a client that may replicate, unless it is this machine.
+// allow adds a client that may replicate, unless it is this host.
 func (s *server) allow(address, mask string) {
 	if p, ok := conf.Prefix(address, mask); ok {
 		address = p.String()
@@ -74,7 +73,7 @@ func postgresConf(h observe.Host) (string, *drift.Unknown) {
 		all = append(all, names...)
 	}
 	if len(all) != 1 {
-		return "", &drift.Unknown{Kind: drift.Unsupported, Reason: fmt.Sprintf("%d clusters have a postgresql.conf, and a document describes one", len(all))}
+		return "", &drift.Unknown{Kind: drift.Unsupported, Reason: fmt.Sprintf("%d clusters have a postgresql.conf, but only one is supported", len(all))}
 	}
 	return all[0], nil
 }

@@ -10,8 +10,7 @@ import (
 	"github.com/tlspu/keel/core/drift"
 )
 
-// readRedis asks a Redis server for its role. The file of one that does not run says it
-// only for a replica.
+// readRedis queries the server for its role. Offline, only a replica can be recognized.
 func readRedis(ctx context.Context, h observe.Host) (s server, problem *drift.Unknown) {
 	options, name, problem := redisConf(h)
 	cli := []string{"redis-cli", "INFO"}
@@ -44,7 +43,7 @@ func readRedis(ctx context.Context, h observe.Host) (s server, problem *drift.Un
 	s = server{source: "redis-cli INFO replication", port: info["tcp_port"]}
 	switch {
 	case info["cluster_enabled"] == "1":
-		return s, &drift.Unknown{Kind: drift.Unsupported, Reason: "it is in a Redis cluster, which a document cannot declare"}
+		return s, &drift.Unknown{Kind: drift.Unsupported, Reason: "it is in a Redis cluster, which the spec does not support"}
 	case info["role"] == "slave":
 		s.role, s.primaryHost, s.primaryPort = "replica", info["master_host"], info["master_port"]
 	case info["role"] != "master":

@@ -16,19 +16,18 @@ import (
 	"github.com/tlspu/keel/core/drift"
 )
 
-// Timeout is the time limit for a question to a database server.
+// Timeout bounds each database query.
 const Timeout = 15 * time.Second
 
-// A server is what a database server says about itself.
+// A server holds the replication state of a database server.
 type server struct {
 	role        string   // standalone, primary or replica
 	port        string   // "" for the default
-	primaryHost string   // of the primary, if it is a replica
-	primaryPort string   // port of the primary
+	primaryHost string   // replicas only
+	primaryPort string   // replicas only
 	allowed     []string // clients that may replicate from it
-	source      string   // as shown to operators
-	// readOnly says whether the server refuses writes: ON or OFF, or "" if that follows
-	// from the role.
+	source      string   // for messages
+	// readOnly is MariaDB's read_only variable, or "" if the server has none.
 	readOnly string
 }
 
@@ -37,7 +36,7 @@ type engine struct {
 	name     string
 	port     string
 	binaries []string // patterns
-	// read asks a running server, and reads the files of one that does not run.
+	// read returns the server's replication state.
 	read func(ctx context.Context, h observe.Host) (server, *drift.Unknown)
 	// listen reads the addresses that the files let it listen on.
 	listen func(h observe.Host) (addresses []string, source string, problem *drift.Unknown)
@@ -103,8 +102,8 @@ func ReadServer(ctx context.Context, h observe.Host) []observe.Reading {
 	return append(all, readOnly)
 }
 
-// replication returns what the role says about replication. The other half is unknown: a
-// document may declare it for a role that the machine does not have.
+// replication returns the replication fields. Those that do not apply to the observed
+// role are unknown, so that a role mismatch is a single drift line.
 func (s server) replication(e engine) []observe.Reading {
 	at := func(names ...string) []string {
 		return append([]string{"database", "server", "replication"}, names...)
@@ -115,7 +114,7 @@ func (s server) replication(e engine) []observe.Reading {
 	var all []observe.Reading
 	switch {
 	case s.role != "replica":
-		all = append(all, unknown("only a replica has a primary, and the role of the server is "+s.role, "primary"))
+		all = append(all, unknown("only a replica has a primary, and the server's role is "+s.role, "primary"))
 	case s.primaryHost == "":
 		all = append(all, unknown(s.source+" does not name the primary", "primary"))
 	default:
@@ -126,7 +125,7 @@ func (s server) replication(e engine) []observe.Reading {
 	}
 	switch {
 	case s.role != "primary":
-		return append(all, unknown("only a primary has replicas, and the role of the server is "+s.role, "allowed_from"))
+		return append(all, unknown("only a primary has replicas, and the server's role is "+s.role, "allowed_from"))
 	case e.name == "redis":
 		return append(all, unknown("Redis has no list of clients that may replicate", "allowed_from"))
 	}
@@ -180,7 +179,7 @@ func anyAddress(s string) string {
 	return s
 }
 
-// localOrigin reports whether a client address is this machine.
+// localOrigin reports whether a client address is this host.
 func localOrigin(s string) bool {
 	if s == "" || s == "localhost" {
 		return true
@@ -190,7 +189,7 @@ func localOrigin(s string) bool {
 	return err == nil && a.Unmap().IsLoopback()
 }
 
-// queryAll runs several queries of a database side by side. The problem is the first one.
+// queryAll runs queries concurrently and returns their output or the first failure.
 func queryAll(ctx context.Context, h observe.Host, argv []string, queries ...string) ([]string, *drift.Unknown) {
 	answers := make([]observe.Content, len(queries))
 	var all sync.WaitGroup

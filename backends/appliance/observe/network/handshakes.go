@@ -16,8 +16,7 @@ import (
 // renews a session in use after 2 minutes.
 const maxHandshakeAge = 3 * time.Minute
 
-// overlayState reads what only the kernel knows of a WireGuard interface: whether its peers
-// answer, and the MTU that the file sets. No document declares these.
+// overlayState reads the handshakes and MTU of a running WireGuard interface.
 func overlayState(ctx context.Context, h observe.Host, device string, w conf.WireGuard) []observe.Reading {
 	if !h.Live {
 		return nil

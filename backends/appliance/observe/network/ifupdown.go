@@ -37,7 +37,7 @@ func (r *interfacesReader) file(name string, depth int) *drift.Unknown {
 		return file.Problem
 	}
 	if r.files++; depth > observe.MaxIncludeDepth || r.files > observe.MaxIncludedFiles {
-		return &drift.Unknown{Kind: drift.Malformed, Reason: file.Source + " is named by too many files: one names itself"}
+		return &drift.Unknown{Kind: drift.Malformed, Reason: file.Source + " is part of an include loop, or too many files are included"}
 	}
 	for _, s := range conf.Stanzas(file.Source, file.Text) {
 		if s.Words[0] != "source" && s.Words[0] != "source-directory" {

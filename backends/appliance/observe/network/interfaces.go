@@ -70,7 +70,7 @@ func interfaceReadings(ctx context.Context, h observe.Host, i conf.Interface) []
 		return []observe.Reading{observe.Unreadable(&drift.Unknown{Kind: drift.Unsupported, Reason: i.Problem}, at...)}
 	}
 	if !slices.Contains(methods, i.Method) {
-		return []observe.Reading{observe.Unreadable(&drift.Unknown{Kind: drift.Unsupported, Reason: fmt.Sprintf("method %s in %s has no equivalent in a document", i.Method, i.Source)}, at...)}
+		return []observe.Reading{observe.Unreadable(&drift.Unknown{Kind: drift.Unsupported, Reason: fmt.Sprintf("method %s in %s has no spec equivalent", i.Method, i.Source)}, at...)}
 	}
 	if i.Start == "" && i.Method != "manual" {
 		return []observe.Reading{observe.Unreadable(&drift.Unknown{Kind: drift.Unsupported, Reason: fmt.Sprintf("%s configures %s, but does not bring it up at boot: add the line auto %s", i.Source, i.Name, i.Name)}, at...)}
@@ -99,7 +99,7 @@ func interfaceReadings(ctx context.Context, h observe.Host, i conf.Interface) []
 // SLAAC. A lease shows DHCPv6, an address from a router advertisement SLAAC.
 func dhcpOrAuto(ctx context.Context, h observe.Host, i conf.Interface, method observe.Reading) observe.Reading {
 	if !strings.HasPrefix(i.Source, h.DisplayPath("/etc/network/")) {
-		return method // networkd has a word for each
+		return method // networkd distinguishes the two
 	}
 	const dhcpcd, dhclient = "/var/lib/dhcpcd/*.lease6", "/var/lib/dhcp/dhclient6*.leases"
 	for _, pattern := range []string{dhcpcd, dhclient} {
@@ -125,7 +125,7 @@ func dhcpOrAuto(ctx context.Context, h observe.Host, i conf.Interface, method ob
 	if !result.OK() {
 		reason = result.Problem.Reason
 	}
-	return observe.Unreadable(&drift.Unknown{Kind: drift.Unsupported, Reason: fmt.Sprintf("%s: inet6 dhcp of %s stands for DHCPv6 and for SLAAC; %s; no lease in %s or %s",
+	return observe.Unreadable(&drift.Unknown{Kind: drift.Unsupported, Reason: fmt.Sprintf("%s: inet6 dhcp of %s can mean DHCPv6 or SLAAC; %s; no lease in %s or %s",
 		i.Source, i.Name, reason, h.DisplayPath(dhcpcd), h.DisplayPath(dhclient))}, method.Path...)
 }
 
@@ -145,8 +145,8 @@ func advertised(text, name string) string {
 	return ""
 }
 
-// configuredInterfaces returns the interfaces that the machine's files configure. With a problem,
-// others may exist.
+// configuredInterfaces returns the interfaces in the host's configuration files. If it
+// also returns a problem, the list may be incomplete.
 func configuredInterfaces(h observe.Host) ([]conf.Interface, *drift.Unknown) {
 	stanzas, problem := loadStanzas(h)
 	if problem != nil {
@@ -185,7 +185,7 @@ func checkOtherManagers(h observe.Host, networkd []conf.Interface) *drift.Unknow
 		}
 		rendered := func(i conf.Interface) bool { return strings.Contains(i.Source, "/run/systemd/network/") }
 		if manager.name == "netplan" && slices.ContainsFunc(networkd, rendered) {
-			continue // networkd has its result
+			continue // already rendered to networkd files
 		}
 		if len(names) > 0 {
 			return &drift.Unknown{Kind: drift.Unsupported, Reason: fmt.Sprintf("%s configures interfaces in %s, which keel does not read", manager.name, h.DisplayPath(names[0]))}

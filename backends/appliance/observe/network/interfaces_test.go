@@ -21,12 +21,12 @@ network.interfaces.eth0.ipv4.method static
 network.interfaces.eth0.ipv4.address 192.0.2.10/24
 `},
 		{"DHCPv6 or SLAAC, without a lease", appliancetest.Tree{"etc/network/interfaces": "auto eth0\niface eth0 inet6 dhcp\n"},
-			"network.interfaces.eth0.ipv6.method ? ROOT/etc/network/interfaces: inet6 dhcp of eth0 stands for DHCPv6 and for SLAAC; ip -6 addr show not run: the root is not the live system; no lease in ROOT/var/lib/dhcpcd/*.lease6 or ROOT/var/lib/dhcp/dhclient6*.leases\n"},
+			"network.interfaces.eth0.ipv6.method ? ROOT/etc/network/interfaces: inet6 dhcp of eth0 can mean DHCPv6 or SLAAC; ip -6 addr show not run: the root is not the live system; no lease in ROOT/var/lib/dhcpcd/*.lease6 or ROOT/var/lib/dhcp/dhclient6*.leases\n"},
 		{"DHCPv6 with a lease", appliancetest.Tree{"etc/network/interfaces": "auto eth0\niface eth0 inet6 dhcp\n", "var/lib/dhcp/dhclient6.eth0.leases": "lease"}, "network.interfaces.eth0.ipv6.method dhcp\n"},
 		{"the lease of another interface, and an empty one", appliancetest.Tree{
 			"etc/network/interfaces":             "auto eth0\niface eth0 inet6 auto\niface eth0 inet v4tunnel\n",
 			"var/lib/dhcp/dhclient6.eth1.leases": "lease", "var/lib/dhcpcd/eth0.lease6": "",
-		}, "network.interfaces.eth0.ipv6.method auto\nnetwork.interfaces.eth0.ipv4 ? method v4tunnel in ROOT/etc/network/interfaces has no equivalent in a document\n"},
+		}, "network.interfaces.eth0.ipv6.method auto\nnetwork.interfaces.eth0.ipv4 ? method v4tunnel in ROOT/etc/network/interfaces has no spec equivalent\n"},
 		{"interfaces.d is there, and nothing includes it", appliancetest.Tree{
 			"etc/network/interfaces": "auto eth0\niface eth0 inet static\n  address 192.0.2.10/24\n", "etc/network/interfaces.d/eth0": "iface eth0 inet dhcp\n",
 		}, "network.interfaces.eth0.ipv4.method static\nnetwork.interfaces.eth0.ipv4.address 192.0.2.10/24\n"},
@@ -34,7 +34,7 @@ network.interfaces.eth0.ipv4.address 192.0.2.10/24
 		{"brought up by another program", appliancetest.Tree{"etc/network/interfaces": "iface eth0 inet manual\n"}, "network.interfaces.eth0.ipv4.method manual\n"},
 		{"no stanza", appliancetest.Tree{"etc/network/interfaces": "auto lo\niface lo inet loopback\n"}, "network.interfaces ? ROOT/etc/network/interfaces has no interface stanza besides lo\n"},
 		{"no file", appliancetest.Tree{"etc/x": ""}, "network.interfaces ? ROOT/etc/network/interfaces not present\n"},
-		{"a source that names itself", appliancetest.Tree{"etc/network/interfaces": "source interfaces\n"}, "network.interfaces ? ROOT/etc/network/interfaces is named by too many files: one names itself\n"},
+		{"a source that names itself", appliancetest.Tree{"etc/network/interfaces": "source interfaces\n"}, "network.interfaces ? ROOT/etc/network/interfaces is part of an include loop, or too many files are included\n"},
 		{"networkd", appliancetest.Tree{
 			"etc/systemd/network/10-a.network":              "[Match]\nName=eth0\n[Network]\nDHCP=ipv4\n",
 			"usr/lib/systemd/network/10-a.network.d/x.conf": "[Network]\nIPv6AcceptRA=no\n",
@@ -42,7 +42,7 @@ network.interfaces.eth0.ipv4.address 192.0.2.10/24
 			"etc/systemd/network/30-c.network":              "-> /dev/null",
 		}, "network.interfaces.eth0.ipv4.method dhcp\nnetwork.interfaces.eth1.ipv6.method auto\nnetwork.interfaces.eth1.ipv4.method static\nnetwork.interfaces.eth1.ipv4.address 192.0.2.9/24\n"},
 		{"networkd by pattern", appliancetest.Tree{"etc/systemd/network/a.network": "[Match]\nName=en*\n[Network]\nDHCP=yes\n"},
-			"network.interfaces ? ROOT/etc/systemd/network/a.network configures the interfaces that match en*, which only the running system knows\n"},
+			"network.interfaces ? ROOT/etc/systemd/network/a.network configures the interfaces that match en*, which can only be determined on the live system\n"},
 		{"netplan", appliancetest.Tree{"etc/netplan/50-cloud-init.yaml": "network: {}\n", "etc/network/interfaces": "auto lo\n"},
 			"network.interfaces ? netplan configures interfaces in ROOT/etc/netplan/50-cloud-init.yaml, which keel does not read\n"},
 		{"NetworkManager beside ifupdown", appliancetest.Tree{

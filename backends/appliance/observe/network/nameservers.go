@@ -12,15 +12,14 @@ import (
 	"github.com/tlspu/keel/core/drift"
 )
 
-// The file and the address of systemd-resolved: the file has the servers behind the
-// address.
+// upstreams lists the servers behind the systemd-resolved stub.
 const upstreams = "/run/systemd/resolve/resolv.conf"
 
 func isStub(a netip.Addr) bool {
 	return a == netip.AddrFrom4([4]byte{127, 0, 0, 53}) || a == netip.AddrFrom4([4]byte{127, 0, 0, 54})
 }
 
-// ReadNameservers reads the name servers of the machine: first those in dns-nameservers
+// ReadNameservers reads the name servers of the host: first those in dns-nameservers
 // options of interfaces(5), then those in resolv.conf, without duplicates, IPv6 first.
 // A loopback address is a local resolver that hides its servers. It is omitted, with a
 // note.
@@ -38,7 +37,7 @@ func ReadNameservers(_ context.Context, h observe.Host) []observe.Reading {
 	return []observe.Reading{r}
 }
 
-// nameservers are the servers found, with notes for changing them.
+// nameservers holds the effective servers, their source, and a hint on changing them.
 type nameservers struct {
 	servers      []netip.Addr
 	source, note string
@@ -65,7 +64,7 @@ func findNameservers(h observe.Host) (nameservers, *drift.Unknown) {
 	servers, local := split(addressesOf(used))
 	switch {
 	case len(servers) > 0 && len(local) > 0:
-		notes = append(notes, fmt.Sprintf("%s also names %s, a resolver on this machine whose own servers are not seen", file.Source, addressStrings(local)[0]))
+		notes = append(notes, fmt.Sprintf("%s also names %s, a local resolver with unknown upstream servers", file.Source, addressStrings(local)[0]))
 		return nameservers{servers, source, joinHints(notes)}, nil
 	case len(servers) > 0 || len(local) == 0:
 		notes = append(notes, writtenBy(file.Source, resolvConfManager(h, "/etc/resolv.conf", file.Text)))
@@ -75,7 +74,7 @@ func findNameservers(h observe.Host) (nameservers, *drift.Unknown) {
 	}
 	return nameservers{}, &drift.Unknown{
 		Kind:   drift.Unsupported,
-		Reason: fmt.Sprintf("%s names only %s, a resolver on this machine whose own servers are not seen", file.Source, addressStrings(local)[0]),
+		Reason: fmt.Sprintf("%s names only %s, a local resolver with unknown upstream servers", file.Source, addressStrings(local)[0]),
 	}
 }
 
@@ -85,7 +84,7 @@ func upstream(h observe.Host, source string, stub netip.Addr) (nameservers, *dri
 	switch {
 	case file.OK():
 		named, _ := resolvers(file.Source, file.Text)
-		servers, _ := split(addressesOf(named)) // it uses all of them
+		servers, _ := split(addressesOf(named)) // resolved has no limit of three
 		return nameservers{servers, file.Source, writtenBy(file.Source, "systemd-resolved")}, nil
 	case file.Absent():
 		kind := drift.Absent
@@ -122,7 +121,7 @@ func family(a netip.Addr) int {
 
 // dnsOptions returns the dns-nameservers of interfaces(5) in file order. They reach
 // resolv.conf only through a program such as resolvconf(8); without one they have no
-// effect, and a note says so.
+// effect, and a note reports that.
 func dnsOptions(h observe.Host) (found []server, note string, problem *drift.Unknown) {
 	statements, problem := loadStanzas(h)
 	if problem != nil {

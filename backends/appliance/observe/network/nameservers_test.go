@@ -21,15 +21,15 @@ func TestReadNameservers(t *testing.T) {
 		{"each once", resolv("nameserver 2001:db8::1\nnameserver 2001:DB8:0::1\nnameserver 192.0.2.53\n"), "2001:db8::1, 192.0.2.53", ""},
 		{
 			"three are asked", resolv("nameserver 192.0.2.4\nnameserver 192.0.2.3\nnameserver x\nnameserver 192.0.2.3\nnameserver 192.0.2.2\nnameserver 2001:db8::1\n"),
-			"192.0.2.4, 192.0.2.3", "ROOT/etc/resolv.conf also names 192.0.2.2, 2001:db8::1, never asked: the resolver asks the first 3",
+			"192.0.2.4, 192.0.2.3", "ROOT/etc/resolv.conf also names 192.0.2.2, 2001:db8::1, which is unused: the resolver queries only the first 3",
 		},
 		{
 			"three are asked, resolvers on this machine among them", resolv("nameserver 127.0.0.1\nnameserver ::1\nnameserver 127.0.0.1\nnameserver 192.0.2.2\n"),
-			"unsupported: ROOT/etc/resolv.conf names only 127.0.0.1, a resolver on this machine whose own servers are not seen", "",
+			"unsupported: ROOT/etc/resolv.conf names only 127.0.0.1, a local resolver with unknown upstream servers", "",
 		},
-		{"blanks before the keyword", resolv(" nameserver 192.0.2.53\n\tnameserver 192.0.2.54\nnameserver 192.0.2.55\n"), "192.0.2.55", "the resolver passes over line 1 of ROOT/etc/resolv.conf: begin it with nameserver, a space and the address, and end it with LF"},
-		{"only space and tab are blanks", resolv("nameserver\v192.0.2.1\nnameserver 192.0.2.2\f\nnameserver \t 192.0.2.3\t; x\n"), "192.0.2.3", "the resolver passes over line 1 of ROOT/etc/resolv.conf: begin it with nameserver, a space and the address, and end it with LF"},
-		{"a no-break space is no blank", resolv("nameserver\u00a0192.0.2.1\nnameserver 192.0.2.2\u00a0\nnameserver 192.0.2.3\n"), "192.0.2.3", "the resolver passes over line 1 of ROOT/etc/resolv.conf: begin it with nameserver, a space and the address, and end it with LF"},
+		{"blanks before the keyword", resolv(" nameserver 192.0.2.53\n\tnameserver 192.0.2.54\nnameserver 192.0.2.55\n"), "192.0.2.55", "the resolver ignores line 1 of ROOT/etc/resolv.conf: begin it with nameserver, a space and the address, and end it with LF"},
+		{"only space and tab are blanks", resolv("nameserver\v192.0.2.1\nnameserver 192.0.2.2\f\nnameserver \t 192.0.2.3\t; x\n"), "192.0.2.3", "the resolver ignores line 1 of ROOT/etc/resolv.conf: begin it with nameserver, a space and the address, and end it with LF"},
+		{"a no-break space is no blank", resolv("nameserver\u00a0192.0.2.1\nnameserver 192.0.2.2\u00a0\nnameserver 192.0.2.3\n"), "192.0.2.3", "the resolver ignores line 1 of ROOT/etc/resolv.conf: begin it with nameserver, a space and the address, and end it with LF"},
 		{
 			"a leading zero is octal", resolv("nameserver 192.0.2.1\nnameserver 192.000.002.053\n"),
 			"unsupported: ROOT/etc/resolv.conf names 192.000.002.053, which the resolver reads as 192.0.2.43: write four decimal numbers without leading zeros", "",
@@ -38,10 +38,10 @@ func TestReadNameservers(t *testing.T) {
 			"loopback, in octal", resolv("nameserver 127.0.0.01\n"),
 			"unsupported: ROOT/etc/resolv.conf names 127.0.0.01, which the resolver reads as 127.0.0.1: write four decimal numbers without leading zeros", "",
 		},
-		{"octal where nobody asks", resolv("nameserver 192.0.2.1\nnameserver 192.0.2.2\nnameserver 192.0.2.3\nnameserver 192.0.2.010\n"), "192.0.2.1, 192.0.2.2, 192.0.2.3", "ROOT/etc/resolv.conf also names 192.0.2.8, never asked: the resolver asks the first 3"},
+		{"octal where nobody asks", resolv("nameserver 192.0.2.1\nnameserver 192.0.2.2\nnameserver 192.0.2.3\nnameserver 192.0.2.010\n"), "192.0.2.1, 192.0.2.2, 192.0.2.3", "ROOT/etc/resolv.conf also names 192.0.2.8, which is unused: the resolver queries only the first 3"},
 		{
 			"a CR is part of the address", resolv("nameserver 192.0.2.1\r\nnameserver 192.0.2.2\n"),
-			"192.0.2.2", "the resolver passes over line 1 of ROOT/etc/resolv.conf: begin it with nameserver, a space and the address, and end it with LF",
+			"192.0.2.2", "the resolver ignores line 1 of ROOT/etc/resolv.conf: begin it with nameserver, a space and the address, and end it with LF",
 		},
 		{"with a zone", resolv("search example.org\nnameserver 192.0.2.53\nnameserver fe80::c256:27ff:fe00:53%eth0\n"), "fe80::c256:27ff:fe00:53%eth0, 192.0.2.53", ""},
 		{"one address in two zones", resolv("nameserver fe80::1%eth0\nnameserver fe80::1%eth1\n"), "fe80::1%eth0, fe80::1%eth1", ""},
@@ -52,25 +52,25 @@ func TestReadNameservers(t *testing.T) {
 		{"not UTF-8", resolv("\xff\xfe\nnameserver 192.0.2.53\nnameserver 192.0.2.\xff\n"), "192.0.2.53", ""},
 		{"absent", appliancetest.Tree{"etc": "directory"}, "absent: ROOT/etc/resolv.conf not present", ""},
 		{"a directory", appliancetest.Tree{"etc/resolv.conf": "directory"}, "malformed: ROOT/etc/resolv.conf not readable: is a directory, not a regular file", ""},
-		{"a resolver on this machine", resolv("nameserver 127.0.0.1\nnameserver ::1\n"), "unsupported: ROOT/etc/resolv.conf names only 127.0.0.1, a resolver on this machine whose own servers are not seen", ""},
-		{"no address in particular", resolv("nameserver 0.0.0.0\n"), "unsupported: ROOT/etc/resolv.conf names only 0.0.0.0, a resolver on this machine whose own servers are not seen", ""},
+		{"a resolver on this machine", resolv("nameserver 127.0.0.1\nnameserver ::1\n"), "unsupported: ROOT/etc/resolv.conf names only 127.0.0.1, a local resolver with unknown upstream servers", ""},
+		{"no address in particular", resolv("nameserver 0.0.0.0\n"), "unsupported: ROOT/etc/resolv.conf names only 0.0.0.0, a local resolver with unknown upstream servers", ""},
 		{
 			"a resolver on this machine beside a server", resolv("nameserver 127.0.0.53\nnameserver 192.0.2.2\n"),
-			"192.0.2.2", "ROOT/etc/resolv.conf also names 127.0.0.53, a resolver on this machine whose own servers are not seen",
+			"192.0.2.2", "ROOT/etc/resolv.conf also names 127.0.0.53, a local resolver with unknown upstream servers",
 		},
 		{
 			"link out of an offline root, to what is not there", appliancetest.Tree{"etc/resolv.conf": "-> /run/systemd/resolve/stub-resolv.conf"},
-			"offline: ROOT/etc/resolv.conf leads to /run/systemd/resolve/stub-resolv.conf, which is written at run time: not present", "",
+			"offline: ROOT/etc/resolv.conf links to /run/systemd/resolve/stub-resolv.conf, which is written at run time: not present", "",
 		},
 		{
 			"links of links, relative", appliancetest.Tree{"etc/resolv.conf": "-> resolvconf/run/resolv.conf", "etc/resolvconf/run": "-> ../../run/resolvconf"},
-			"offline: ROOT/etc/resolv.conf leads to /run/resolvconf/resolv.conf, which is written at run time: not present", "",
+			"offline: ROOT/etc/resolv.conf links to /run/resolvconf/resolv.conf, which is written at run time: not present", "",
 		},
 		{
 			"var/run is run", appliancetest.Tree{"etc/resolv.conf": "-> ../var/run/NetworkManager/resolv.conf", "var/run": "-> /run"},
-			"offline: ROOT/etc/resolv.conf leads to /run/NetworkManager/resolv.conf, which is written at run time: not present", "",
+			"offline: ROOT/etc/resolv.conf links to /run/NetworkManager/resolv.conf, which is written at run time: not present", "",
 		},
-		{"link to nothing", appliancetest.Tree{"etc/resolv.conf": "-> /srv/resolv.conf"}, "absent: ROOT/etc/resolv.conf leads to /srv/resolv.conf: not present", ""},
+		{"link to nothing", appliancetest.Tree{"etc/resolv.conf": "-> /srv/resolv.conf"}, "absent: ROOT/etc/resolv.conf links to /srv/resolv.conf: not present", ""},
 		{
 			"the stub of systemd-resolved", appliancetest.Tree{
 				"etc/resolv.conf":                      "-> ../run/systemd/resolve/stub-resolv.conf",
@@ -147,7 +147,7 @@ func TestReadNameservers_interfaces(t *testing.T) {
 		},
 		{
 			"a file that names itself", appliancetest.Tree{"etc/network/interfaces": "source /etc/network/interfaces\n"},
-			"malformed: ROOT/etc/network/interfaces is named by too many files: one names itself",
+			"malformed: ROOT/etc/network/interfaces is part of an include loop, or too many files are included",
 		},
 		{
 			"a shell's work", appliancetest.Tree{"etc/network/interfaces": "source $HOME/*\n"},

@@ -18,9 +18,8 @@ type networkFile struct {
 	source string
 }
 
-// networkdInterfaces returns the interfaces that the files of systemd-networkd name. The problem
-// says which files may concern others. Files below /usr are defaults for containers and
-// tunnels, and only fill in drop-ins.
+// networkdInterfaces returns the interfaces configured by systemd-networkd, and a problem
+// if the list may be incomplete. Vendor files under /usr contribute only drop-ins.
 func networkdInterfaces(h observe.Host) ([]conf.Interface, *drift.Unknown) {
 	files, problem := networkFiles(h)
 	if problem != nil {
@@ -37,11 +36,11 @@ func networkdInterfaces(h observe.Host) ([]conf.Interface, *drift.Unknown) {
 			if !strings.ContainsAny(name, "*?[!") {
 				names = append(names, name)
 			} else if !h.Live && problem == nil {
-				problem = &drift.Unknown{Kind: drift.Offline, Reason: fmt.Sprintf("%s configures the interfaces that match %s, which only the running system knows", f.source, name)}
+				problem = &drift.Unknown{Kind: drift.Offline, Reason: fmt.Sprintf("%s configures the interfaces that match %s, which can only be determined on the live system", f.source, name)}
 			}
 		}
 		if f.Conditions && problem == nil {
-			problem = &drift.Unknown{Kind: drift.Unsupported, Reason: f.source + " chooses interfaces by more than their name"}
+			problem = &drift.Unknown{Kind: drift.Unsupported, Reason: f.source + " has [Match] conditions other than Name="}
 		}
 	}
 	slices.Sort(names)
@@ -51,7 +50,7 @@ func networkdInterfaces(h observe.Host) ([]conf.Interface, *drift.Unknown) {
 		switch {
 		case at < 0 || name == "lo":
 		case files[at].Conditions:
-			found = append(found, conf.Interface{Name: name, Source: files[at].source, Problem: files[at].source + " chooses interfaces by more than their name"})
+			found = append(found, conf.Interface{Name: name, Source: files[at].source, Problem: files[at].source + " has [Match] conditions other than Name="})
 		default:
 			found = append(found, files[at].Interfaces(files[at].source, name)...)
 		}
@@ -69,7 +68,7 @@ func networkFiles(h observe.Host) ([]networkFile, *drift.Unknown) {
 	var files []networkFile
 	for _, name := range names {
 		if h.ResolveLinks(name) == "/dev/null" {
-			continue // it hides a file of this name
+			continue // masked
 		}
 		more, problem := layeredFiles(h, dirs, path.Base(name)+".d", ".conf")
 		if problem != nil {

@@ -10,7 +10,7 @@ import (
 	"github.com/tlspu/keel/core/drift"
 )
 
-// maxServers is the number of name servers in resolv.conf that the C library uses; it
+// maxServers is the number of name servers in resolv.conf that libc uses; it
 // ignores the rest.
 const maxServers = 3
 
@@ -21,7 +21,7 @@ type server struct {
 	source string // the file
 }
 
-// inetAton parses an IPv4 address like inet_aton of the C library: one to four numbers
+// inetAton parses an IPv4 address like inet_aton of libc: one to four numbers
 // in decimal, octal (017) or hexadecimal (0x0f). The last one fills the rest of the 32
 // bits.
 func inetAton(s string) (a netip.Addr, ok bool) {
@@ -35,7 +35,7 @@ func inetAton(s string) (a netip.Addr, ok bool) {
 		if i == len(parts)-1 {
 			bits = 8 * (5 - len(parts))
 		}
-		// ParseUint also accepts 0b, 0o and _, unlike the C library.
+		// ParseUint also accepts 0b, 0o and _, unlike libc.
 		if part == "" || part[0] < '0' || part[0] > '9' || len(part) > 1 && strings.ContainsAny(part[1:2], "bBoO") || strings.Contains(part, "_") {
 			return a, false
 		}
@@ -61,7 +61,7 @@ func readServer(source, word string) (s server, ok bool) {
 }
 
 // resolvers returns the name servers of a resolv.conf in order, parsed like the C
-// library does: the keyword is at the start of the line, blanks are space and tab, and
+// library does: the keyword is at the start of the line, white space are space and tab, and
 // invalid addresses are ignored. The note names the first ignored line that looks valid
 // to a person.
 func resolvers(source, text string) (found []server, note string) {
@@ -74,14 +74,14 @@ func resolvers(source, text string) (found []server, note string) {
 		}
 		if seen := strings.Fields(line); note == "" && len(seen) > 1 && seen[0] == "nameserver" {
 			if _, ok := readServer(source, seen[1]); ok {
-				note = fmt.Sprintf("the resolver passes over line %d of %s: begin it with nameserver, a space and the address, and end it with LF", number, source)
+				note = fmt.Sprintf("the resolver ignores line %d of %s: begin it with nameserver, a space and the address, and end it with LF", number, source)
 			}
 		}
 	}
 	return found, note
 }
 
-// nameserver returns the word in a line of resolv.conf that the C library reads as
+// nameserver returns the word in a line of resolv.conf that libc reads as
 // address, or "".
 func nameserver(line string) string {
 	rest, ok := strings.CutPrefix(line, "nameserver")
@@ -95,8 +95,8 @@ func nameserver(line string) string {
 	return word
 }
 
-// ambiguous returns the problem of an address that the C library reads differently than
-// people, and that other resolvers refuse: 192.0.2.053 is 192.0.2.43.
+// ambiguous rejects addresses that glibc parses as octal or hexadecimal and other
+// resolvers reject: 192.0.2.053 is 192.0.2.43.
 func ambiguous(servers []server) *drift.Unknown {
 	for _, s := range servers {
 		if _, err := netip.ParseAddr(s.word); err != nil {
@@ -112,7 +112,7 @@ func ignoredServersHint(source string, never []server) string {
 	if len(never) == 0 {
 		return ""
 	}
-	return fmt.Sprintf("%s also names %s, never asked: the resolver asks the first %d", source, strings.Join(addressStrings(addressesOf(never)), ", "), maxServers)
+	return fmt.Sprintf("%s also names %s, which is unused: the resolver queries only the first %d", source, strings.Join(addressStrings(addressesOf(never)), ", "), maxServers)
 }
 
 // addressesOf returns the addresses of servers.

@@ -43,7 +43,7 @@ func ReadWireGuard(ctx context.Context, h observe.Host) []observe.Reading {
 	device := strings.TrimSuffix(path.Base(name), ".conf")
 	add(device, "interface")
 	if len(names) > 1 {
-		all[0].Note = fmt.Sprintf("%s has more interfaces, and a document one", h.DisplayPath("/etc/wireguard"))
+		all[0].Note = fmt.Sprintf("%s configures several interfaces, but the spec describes one", h.DisplayPath("/etc/wireguard"))
 	}
 	for _, family := range []struct {
 		name string

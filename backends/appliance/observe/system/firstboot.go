@@ -12,7 +12,7 @@ import (
 	"github.com/tlspu/keel/core/drift"
 )
 
-// ReadSecrets names the secrets that the machine needs. It reads none of them.
+// ReadSecrets names the secrets that the host needs. It reads none of them.
 func ReadSecrets(_ context.Context, h observe.Host) []observe.Reading {
 	first := conf.Assignments(h.ReadFile(inithooksConf).Text, "DB_PASS", "APP_PASS")
 	database, _ := h.Exists("/etc/mysql", "/etc/postgresql")
@@ -30,7 +30,7 @@ func ReadSecrets(_ context.Context, h observe.Host) []observe.Reading {
 	return all
 }
 
-// ReadApp reads the answers for the first boot, apart from those that may be secrets.
+// ReadApp reads the application's first-boot variables, except possible secrets.
 func ReadApp(_ context.Context, h observe.Host) []observe.Reading {
 	file := h.ReadFile(inithooksConf)
 	switch {

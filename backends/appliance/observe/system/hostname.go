@@ -14,7 +14,7 @@ import (
 	"github.com/tlspu/keel/core/drift"
 )
 
-// ReadHostname reads the name that the machine gets at boot.
+// ReadHostname reads the name that the host gets at boot.
 func ReadHostname(_ context.Context, h observe.Host) []observe.Reading {
 	name, problem := hostname(h)
 	if problem != nil {
@@ -35,7 +35,7 @@ func hostname(h observe.Host) (string, *drift.Unknown) {
 	}
 	name := conf.Words(all[0])[0]
 	if strings.ContainsFunc(name, unprintable) {
-		return "", &drift.Unknown{Kind: drift.Malformed, Reason: file.Source + " holds no name: its first word is not text"}
+		return "", &drift.Unknown{Kind: drift.Malformed, Reason: file.Source + " contains a host name with unprintable characters"}
 	}
 	if strings.Contains(name, "?") {
 		return "", &drift.Unknown{Kind: drift.Unsupported, Reason: fmt.Sprintf("%s holds a pattern, %s: systemd fills in a hexadecimal digit for each ? at boot", file.Source, name)}
@@ -45,7 +45,7 @@ func hostname(h observe.Host) (string, *drift.Unknown) {
 
 func unprintable(r rune) bool { return r == unicode.ReplacementChar || !unicode.IsPrint(r) }
 
-// ReadFQDN reads the host's fully qualified name. The first source that has one counts:
+// ReadFQDN reads the host's fully qualified name. The first source that has one wins:
 // /etc/hosts, on a running system "hostname -f", then a host name with a domain.
 func ReadFQDN(ctx context.Context, h observe.Host) []observe.Reading {
 	fqdn := func(value any, source string) observe.Reading {
@@ -79,13 +79,13 @@ func ReadFQDN(ctx context.Context, h observe.Host) []observe.Reading {
 	case hosts.Absent():
 		reasons = append(reasons, hosts.Problem.Reason)
 	case found.full != "":
-		reasons = append(reasons, fmt.Sprintf("%s has no fully qualified name for %s: line %d answers for it, with %s, before %s",
+		reasons = append(reasons, fmt.Sprintf("%s has no fully qualified name for %s: line %d resolves it to %s, before %s",
 			hosts.Source, name, found.line, found.canonical, found.full))
 	default:
 		reasons = append(reasons, fmt.Sprintf("%s has no fully qualified name for %s", hosts.Source, name))
 	}
 	if result.OK() {
-		reasons = append(reasons, fmt.Sprintf("%s answered %q", result.Source, reported))
+		reasons = append(reasons, fmt.Sprintf("%s returned %q", result.Source, reported))
 	} else {
 		kind = result.Problem.Kind
 		reasons = append(reasons, result.Problem.Reason)
@@ -94,12 +94,12 @@ func ReadFQDN(ctx context.Context, h observe.Host) []observe.Reading {
 	return []observe.Reading{fqdn(drift.Unknown{Kind: kind, Reason: strings.Join(reasons, "; ")}, "")}
 }
 
-// queryFQDN runs "hostname -f", unless that would ask another machine.
+// queryFQDN runs "hostname -f", unless that could send a DNS query.
 func queryFQDN(ctx context.Context, h observe.Host) observe.Content {
 	services, problem := nameServices(h, "hosts")
 	if h.Live && (problem != nil || !slices.Equal(services, []string{"files"})) {
 		return observe.Content{Source: "hostname -f", Problem: &drift.Unknown{Kind: drift.Unsupported, Reason: fmt.Sprintf(
-			"hostname -f not run: by %s it would ask more than /etc/hosts, such as DNS", h.DisplayPath(nsswitch))}}
+			"hostname -f not run: according to %s it could query DNS", h.DisplayPath(nsswitch))}}
 	}
 	result := h.Query(ctx, "hostname", "-f")
 	if result.OK() && len(conf.Words(result.Text)) > 1 { // an error message
@@ -113,16 +113,15 @@ func qualified(name string) bool {
 	return strings.Contains(strings.TrimRight(name, "."), ".") && !strings.ContainsFunc(name, unprintable)
 }
 
-// hostsMatch is what /etc/hosts has about one name.
+// hostsMatch is the result of looking up a name in /etc/hosts.
 type hostsMatch struct {
 	canonical string // first name on the first line with the name
 	line      int    // number of that line; 0: none
 	full      string // first name in the file with a domain whose first label is the name
 }
 
-// fqdn returns the answer of a resolver: the canonical name, if it has a domain. If no
-// line has the name itself, the resolver does not answer from the file, so nothing
-// contradicts the full name there.
+// fqdn returns the canonical name if it is fully qualified. If no line has the short
+// name, it falls back to a qualified name with that first label.
 func (e hostsMatch) fqdn() string {
 	switch {
 	case e.line == 0:
@@ -134,7 +133,7 @@ func (e hostsMatch) fqdn() string {
 }
 
 // lookup reads /etc/hosts like a resolver: "#" starts a comment, a line without an
-// address is ignored, and the first line with the name counts.
+// address is ignored, and the first line with the name wins.
 func lookup(hosts, name string) hostsMatch {
 	var found hostsMatch
 	number := 0

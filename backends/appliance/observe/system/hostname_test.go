@@ -28,14 +28,14 @@ func TestReadHostname(t *testing.T) {
 		{"comments only", appliancetest.Tree{"etc/hostname": "# none\n"}, "absent: ROOT/etc/hostname file is empty"},
 		{"a directory", appliancetest.Tree{"etc/hostname": "directory"}, "malformed: ROOT/etc/hostname not readable: is a directory, not a regular file"},
 		{"no text", appliancetest.Tree{"etc/hostname": "bl\xffog\n"}, "malformed: ROOT/etc/hostname not readable: is not UTF-8 text"},
-		{"a first line that is no text", appliancetest.Tree{"etc/hostname": "bl\xffog\nblog\n"}, "malformed: ROOT/etc/hostname holds no name: its first word is not text"},
+		{"a first line that is no text", appliancetest.Tree{"etc/hostname": "bl\xffog\nblog\n"}, "malformed: ROOT/etc/hostname contains a host name with unprintable characters"},
 		{"NUL", appliancetest.Tree{"etc/hostname": "blog\x00\n"}, "malformed: ROOT/etc/hostname not readable: contains NUL bytes: it is damaged, or not text"},
 		{"a pattern", appliancetest.Tree{"etc/hostname": "edge-????\n"}, "unsupported: ROOT/etc/hostname holds a pattern, edge-????: systemd fills in a hexadecimal digit for each ? at boot"},
-		{"a no-break space is no blank", appliancetest.Tree{"etc/hostname": "blog\u00a0x\n"}, "malformed: ROOT/etc/hostname holds no name: its first word is not text"},
-		{"a no-break space before the name", appliancetest.Tree{"etc/hostname": "\u00a0blog\n"}, "malformed: ROOT/etc/hostname holds no name: its first word is not text"},
+		{"a no-break space is no blank", appliancetest.Tree{"etc/hostname": "blog\u00a0x\n"}, "malformed: ROOT/etc/hostname contains a host name with unprintable characters"},
+		{"a no-break space before the name", appliancetest.Tree{"etc/hostname": "\u00a0blog\n"}, "malformed: ROOT/etc/hostname contains a host name with unprintable characters"},
 		{"a link inside", appliancetest.Tree{"etc/hostname": "-> /srv/name", "srv/name": "blog\n"}, "blog"},
-		{"a link to nothing", appliancetest.Tree{"etc/hostname": "-> /srv/name"}, "absent: ROOT/etc/hostname leads to /srv/name: not present"},
-		{"a link into run", appliancetest.Tree{"etc/hostname": "-> ../run/name"}, "offline: ROOT/etc/hostname leads to /run/name, which is written at run time: not present"},
+		{"a link to nothing", appliancetest.Tree{"etc/hostname": "-> /srv/name"}, "absent: ROOT/etc/hostname links to /srv/name: not present"},
+		{"a link into run", appliancetest.Tree{"etc/hostname": "-> ../run/name"}, "offline: ROOT/etc/hostname links to /run/name, which is written at run time: not present"},
 		{"a link to itself", appliancetest.Tree{"etc/hostname": "-> hostname"}, "malformed: ROOT/etc/hostname not readable: /etc/hostname: more than 40 symlinks: too many levels of symbolic links"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
@@ -63,16 +63,16 @@ func TestReadFQDN_offline(t *testing.T) {
 		{"an address that inet_pton refuses", "blog\n", "192.0.2.010 a.example.org blog\nfe80::1%eth0 b.example.org blog\n192.0.2.7 blog.example.org blog\n", "blog.example.org"},
 		{"upper case", "BLOG\n", "192.0.2.5 Blog.Example.Org blog\n", "Blog.Example.Org"},
 		{"dot at the end", "blog\n", "192.0.2.5 blog.example.org. blog\n", "blog.example.org."},
-		{"short name first on the line", "blog\n", "192.0.2.10 blog blog.example.org\n", none + ": line 1 answers for it, with blog, before blog.example.org" + written},
+		{"short name first on the line", "blog\n", "192.0.2.10 blog blog.example.org\n", none + ": line 1 resolves it to blog, before blog.example.org" + written},
 		{"only a dot at the end", "blog\n", "192.0.2.10 blog. blog\n", none + written},
-		{"shadowed", "blog\n", "127.0.1.1 blog\n192.0.2.10 blog.example.org blog\n", none + ": line 1 answers for it, with blog, before blog.example.org" + written},
-		{"shadowed by an alias", "blog\n", "127.0.0.1 localhost blog\n192.0.2.10 blog.example.org blog\n", none + ": line 1 answers for it, with localhost, before blog.example.org" + written},
+		{"shadowed", "blog\n", "127.0.1.1 blog\n192.0.2.10 blog.example.org blog\n", none + ": line 1 resolves it to blog, before blog.example.org" + written},
+		{"shadowed by an alias", "blog\n", "127.0.0.1 localhost blog\n192.0.2.10 blog.example.org blog\n", none + ": line 1 resolves it to localhost, before blog.example.org" + written},
 		{"an alias of another name", "blog\n", "127.0.0.1 localhost.localdomain localhost blog\n", "localhost.localdomain"},
 		{"shadow line is a comment", "blog\n", "#127.0.1.1 blog\n192.0.2.10 blog.example.org blog\n", "blog.example.org"},
 		{"shadow line has no address", "blog\n", "127.0.1 blog\n192.0.2.10 blog.example.org blog\n", "blog.example.org"},
 		{"an address alone", "blog\n", "127.0.1.1\n192.0.2.10 blog.example.org blog\n", "blog.example.org"},
 		{"the short name is not listed", "blog\n", "192.0.2.10 blog.example.org\n", "blog.example.org"},
-		{"a line for the short name wins over one that has it as first label", "blog\n", "192.0.2.10 blog.example.org\n127.0.1.1 blog\n", none + ": line 2 answers for it, with blog, before blog.example.org" + written},
+		{"a line for the short name wins over one that has it as first label", "blog\n", "192.0.2.10 blog.example.org\n127.0.1.1 blog\n", none + ": line 2 resolves it to blog, before blog.example.org" + written},
 		{"another host", "blog\n", "192.0.2.10 weblog.example.org weblog\n", none + written},
 		{"3 MB against advertising", "blog\n", strings.Repeat("0.0.0.0 ads.example.net\n", 130_000) + "192.0.2.10 blog.example.org blog\n", "blog.example.org"},
 		{"no hosts", "blog\n", "", none + written},
@@ -115,7 +115,7 @@ func TestReadFQDN_live(t *testing.T) {
 		want                string
 	}{
 		{"answers", "", "blog.example.org\n", nil, "blog.example.org"},
-		{"output exceeds", "", "/usr/lib/x.sh: 12: not found\n", nil, "malformed: " + none + "gave no usable answer" + writes},
+		{"answers with more", "", "/usr/lib/x.sh: 12: not found\n", nil, "malformed: " + none + "returned unexpected output" + writes},
 		{"hosts has a short name first", "127.0.1.1 blog\n", "blog.example.org\n", nil, "blog.example.org"},
 		{"answers the short name", "", "blog\n", nil, "absent: " + none + `answered "blog"` + writes},
 		{"answers nothing", "", "", nil, "absent: " + none + `answered ""` + writes},
@@ -137,19 +137,19 @@ func TestReadFQDN_live(t *testing.T) {
 	}
 }
 
-// TestReadFQDN_liveAsksNoOtherMachine: with this nsswitch.conf, "hostname -f" asks DNS.
-func TestReadFQDN_liveAsksNoOtherMachine(t *testing.T) {
+// TestReadFQDN_liveSendsNoDNSQuery: with this nsswitch.conf, "hostname -f" queries DNS.
+func TestReadFQDN_liveSendsNoDNSQuery(t *testing.T) {
 	for _, services := range []string{"", "hosts: files dns\n", "hosts: files mdns4_minimal [NOTFOUND=return] dns\n"} {
 		root := appliancetest.Tree{"etc/hostname": "blog\n", "etc/hosts": "", "etc/nsswitch.conf": services}.Write(t)
-		want := "unsupported: ROOT/etc/hosts has no fully qualified name for blog; hostname -f not run: by ROOT/etc/nsswitch.conf it would ask more than /etc/hosts, such as DNS; the system phase of apply writes it (spec apply --system-only)"
+		want := "unsupported: ROOT/etc/hosts has no fully qualified name for blog; hostname -f not run: according to ROOT/etc/nsswitch.conf it could query DNS; the system phase of apply writes it (spec apply --system-only)"
 		if got := appliancetest.FormatValue(root, ReadFQDN(t.Context(), appliancetest.HostAt(t, root, appliancetest.NoCommands{TB: t}))); got != want {
 			t.Errorf("got  %s\nwant %s", got, want)
 		}
 	}
 }
 
-// TestReadFQDN_liveRunsNothingIfHostsAnswer: a name in the file needs no command.
-func TestReadFQDN_liveRunsNothingIfHostsAnswer(t *testing.T) {
+// TestReadFQDN_liveRunsNothingIfHostsMatches: a name in the file needs no command.
+func TestReadFQDN_liveRunsNothingIfHostsMatches(t *testing.T) {
 	root := appliancetest.Tree{"etc/hostname": "blog\n", "etc/hosts": "192.0.2.1 blog.example.org blog\n"}.Write(t)
 	if got := appliancetest.FormatValue(root, ReadFQDN(t.Context(), appliancetest.HostAt(t, root, appliancetest.NoCommands{TB: t}))); got != "blog.example.org" {
 		t.Error(got)

@@ -12,8 +12,8 @@ import (
 	"github.com/tlspu/keel/core/drift"
 )
 
-// ReadTimezone reads the time zone that the C library uses: the target of the symlink
-// /etc/localtime. Without one, /etc/timezone says which zone is meant.
+// ReadTimezone reads the time zone that libc uses: the target of the symlink
+// /etc/localtime. Without one, /etc/timezone defines which zone is meant.
 func ReadTimezone(_ context.Context, h observe.Host) []observe.Reading {
 	const link = "/etc/localtime"
 	at := []string{"locale", "timezone"}
@@ -28,12 +28,12 @@ func ReadTimezone(_ context.Context, h observe.Host) []observe.Reading {
 		zone = strings.TrimPrefix(strings.TrimPrefix(zone, "posix/"), "right/")
 		r := observe.Found(zone, h.DisplayPath(link), at...)
 		if named != "" && named != zone {
-			r.Note = fmt.Sprintf("%s says %s, which the C library does not read", file.Source, named)
+			r.Note = fmt.Sprintf("%s specifies %s, but libc ignores that file", file.Source, named)
 		}
 		return []observe.Reading{r}
 	}
 	if target != "" {
-		return []observe.Reading{observe.Unreadable(&drift.Unknown{Kind: drift.Unsupported, Reason: fmt.Sprintf("%s leads to %s, which names no time zone", h.DisplayPath(link), target)}, at...)}
+		return []observe.Reading{observe.Unreadable(&drift.Unknown{Kind: drift.Unsupported, Reason: fmt.Sprintf("%s links to %s, which is not in the zoneinfo database", h.DisplayPath(link), target)}, at...)}
 	}
 	if !file.OK() {
 		return []observe.Reading{observe.Unreadable(&drift.Unknown{Kind: file.Problem.Kind, Reason: h.DisplayPath(link) + " is not a symlink; " + file.Problem.Reason}, at...)}

@@ -9,12 +9,12 @@ import (
 func TestReadLocale(t *testing.T) {
 	appliancetest.RunReaderCases(t, ReadTimezone, []appliancetest.ReaderCase{
 		{"the C library's zone counts", appliancetest.Tree{"etc/timezone": "Europe/Berlin\n", "etc/localtime": "-> ../usr/share/zoneinfo/Europe/Lisbon"},
-			"locale.timezone Europe/Lisbon note ROOT/etc/timezone says Europe/Berlin, which the C library does not read\n"},
+			"locale.timezone Europe/Lisbon note ROOT/etc/timezone specifies Europe/Berlin, but libc ignores that file\n"},
 		{"only the symlink", appliancetest.Tree{"etc/localtime": "-> /usr/share/zoneinfo/posix/Etc/UTC"}, "locale.timezone Etc/UTC\n"},
 		{"two slashes", appliancetest.Tree{"etc/localtime": "-> /usr/share/zoneinfo//Europe/Lisbon"}, "locale.timezone Europe/Lisbon\n"},
 		{"a copy of the zone", appliancetest.Tree{"etc/timezone": "# x\nEurope/Berlin\n", "etc/localtime": "TZif2"}, "locale.timezone Europe/Berlin\n"},
 		{"only the name", appliancetest.Tree{"etc/timezone": "Europe/Berlin\n"}, "locale.timezone Europe/Berlin\n"},
-		{"a zone of its own", appliancetest.Tree{"etc/timezone": "Europe/Berlin\n", "etc/localtime": "-> /srv/zone"}, "locale.timezone ? ROOT/etc/localtime leads to /srv/zone, which names no time zone\n"},
+		{"a zone of its own", appliancetest.Tree{"etc/timezone": "Europe/Berlin\n", "etc/localtime": "-> /srv/zone"}, "locale.timezone ? ROOT/etc/localtime links to /srv/zone, which is not in the zoneinfo database\n"},
 		{"neither", appliancetest.Tree{"etc/x": ""}, "locale.timezone ? ROOT/etc/localtime is not a symlink; ROOT/etc/timezone not present\n"},
 		{"no name", appliancetest.Tree{"etc/timezone": "\n"}, "locale.timezone ? ROOT/etc/localtime is not a symlink; ROOT/etc/timezone file is empty\n"},
 	})

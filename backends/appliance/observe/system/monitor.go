@@ -15,7 +15,7 @@ import (
 
 const (
 	monitorFile = "/etc/monit/conf.d/keel.conf"
-	// monitorHeader begins the files for Monit that Keel writes.
+	// monitorHeader marks Monit files as managed by Keel.
 	monitorHeader = "# written by keel"
 	monitRC       = "/etc/monit/monitrc"
 	// defaultCycle is the default time between two checks of Monit, in seconds.
@@ -27,7 +27,7 @@ func ReadMonitor(_ context.Context, h observe.Host) []observe.Reading {
 	file := h.ReadFile(monitorFile)
 	if file.Absent() {
 		r := observe.Found(false, file.Source, "monitor", "enabled")
-		r.Remark = "keel wrote no checks for Monit"
+		r.Remark = "no Monit checks are installed"
 		return []observe.Reading{r}
 	}
 	if !file.OK() {
@@ -72,11 +72,11 @@ func monitCycle(h observe.Host, own string) (cycle int, included bool, problem *
 type checks struct {
 	source  string
 	cycle   int
-	problem *drift.Unknown // of the cycle
+	problem *drift.Unknown // set if the poll interval is unknown
 	all     []observe.Reading
 }
 
-// service reads one service of Monit. Those of file systems have one threshold together.
+// service extracts the thresholds of one Monit service. All file systems share theirs.
 func (c *checks) service(s conf.MonitService) {
 	name, ok := strings.CutPrefix(s.Name, "keel_")
 	if !ok {
@@ -105,7 +105,7 @@ func (c *checks) service(s conf.MonitService) {
 	}
 }
 
-// add adds a value. Two different ones of one field become unknown.
+// add records a value. Conflicting values make the field unknown.
 func (c *checks) add(value any, path ...string) {
 	r := observe.Found(value, c.source, append([]string{"monitor", "checks"}, path...)...)
 	at := slices.IndexFunc(c.all, func(o observe.Reading) bool { return slices.Equal(o.Path, r.Path) })

@@ -14,13 +14,13 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-// Files of the first boot and of cron-apt.
+// Configuration files of inithooks and cron-apt.
 const (
 	inithooksConf = "/etc/inithooks.conf"
 	cronAptConfig = "/etc/cron-apt/config"
 )
 
-// ReadAlerts reads who gets the mail for root. "skip" means that it stays on the machine.
+// ReadAlerts reads who gets the mail for root. "skip" means that it stays on the host.
 func ReadAlerts(_ context.Context, h observe.Host) []observe.Reading {
 	at := []string{"security", "alerts"}
 	file := h.ReadFile("/etc/aliases")
@@ -47,7 +47,7 @@ func ReadAlerts(_ context.Context, h observe.Host) []observe.Reading {
 		}
 	}
 	r := observe.Found("skip", file.Source, at...)
-	r.Remark = "root's mail goes to no other machine"
+	r.Remark = "root's mail is delivered locally"
 	return []observe.Reading{r}
 }
 
@@ -76,8 +76,8 @@ func checkForwardFiles(h observe.Host, names []string) *drift.Unknown {
 	return nil
 }
 
-// alertsAtFirstBoot answers from the settings of the first boot and of cron-apt, on a
-// machine without aliases.
+// alertsAtFirstBoot falls back to the inithooks and cron-apt settings if /etc/aliases is
+// missing.
 func alertsAtFirstBoot(h observe.Host, missing *drift.Unknown, at []string) observe.Reading {
 	first := h.ReadFile(inithooksConf)
 	if !first.OK() && !first.Absent() {
@@ -88,7 +88,7 @@ func alertsAtFirstBoot(h observe.Host, missing *drift.Unknown, at []string) obse
 			alerts = "skip"
 		}
 		r := observe.Found(alerts, first.Source, at...)
-		r.Remark = "the answer for the first boot; " + missing.Reason
+		r.Remark = "first-boot setting; " + missing.Reason
 		return r
 	}
 	if config := h.ReadFile(cronAptConfig); conf.Assignments(config.Text, "MAILON")["MAILON"] == "never" {
@@ -103,8 +103,7 @@ func alertsAtFirstBoot(h observe.Host, missing *drift.Unknown, at []string) obse
 	return observe.Unreadable(&drift.Unknown{Kind: missing.Kind, Reason: missing.Reason + "; " + reason}, at...)
 }
 
-// recipients returns where mail for a local name ends: addresses with a domain, and all
-// other recipients. It follows aliases of aliases.
+// recipients expands an alias recursively into remote addresses and local recipients.
 func recipients(aliases map[string][]string, name string) (addresses, local []string) {
 	seen, todo := map[string]bool{}, []string{name}
 	for len(todo) > 0 {
@@ -125,8 +124,8 @@ func recipients(aliases map[string][]string, name string) (addresses, local []st
 	return addresses, local
 }
 
-// ReadFirstBootUpdates reads whether the first boot installed security updates. Only its
-// settings say so; the schedule of updates is a hint.
+// ReadFirstBootUpdates reads whether the first boot installed security updates, using the
+// update schedule as a proxy if there is no record.
 func ReadFirstBootUpdates(_ context.Context, h observe.Host) []observe.Reading {
 	at := []string{"security", "updates_at_first_boot"}
 	setting := func(text string) string { return conf.Assignments(text, "SEC_UPDATES")["SEC_UPDATES"] }
@@ -138,7 +137,7 @@ func ReadFirstBootUpdates(_ context.Context, h observe.Host) []observe.Reading {
 			return ""
 		}
 	}
-	const proxy = "the schedule of updates; the first boot left no other trace"
+	const proxy = "the update schedule, used as a proxy"
 	for _, trace := range []struct {
 		file, remark string
 		value        func(text string) string
@@ -159,11 +158,11 @@ func ReadFirstBootUpdates(_ context.Context, h observe.Host) []observe.Reading {
 		}
 	}
 	r := observe.Found("skip", h.DisplayPath("/etc/cron-apt"), at...)
-	r.Remark = "no schedule of updates; the first boot left no other trace"
+	r.Remark = "no update schedule, used as a proxy"
 	return []observe.Reading{r}
 }
 
-// ReadHub reads whether the machine is registered with the hub. The key is never read.
+// ReadHub reads whether the host is registered with the hub. The key is never read.
 func ReadHub(_ context.Context, h observe.Host) []observe.Reading {
 	at := []string{"hub", "api_key"}
 	key, problem := h.Exists("/etc/keel/secrets/cloud_api_key")

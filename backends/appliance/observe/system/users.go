@@ -51,7 +51,7 @@ func ReadUsers(_ context.Context, h observe.Host) []observe.Reading {
 		_, unknown := keys.Value.(drift.Unknown)
 		shell := observe.Found(entry[6], source, "users", name, "shell")
 		if entry[6] == "" {
-			shell.Value, shell.Remark = "/bin/sh", "the shell of an account without one"
+			shell.Value, shell.Remark = "/bin/sh", "the default for an empty shell field"
 		}
 		member := observe.Found(nil, h.DisplayPath("/etc/group"), "users", name, "groups")
 		if groupsErr != nil {
@@ -166,7 +166,7 @@ func checkAccountSources(h observe.Host, users accounts.List) *drift.Unknown {
 	}
 	for _, service := range services {
 		if !slices.Contains([]string{"files", "compat", "systemd", "altfiles", "usrfiles"}, service) && service[0] != '[' {
-			return &drift.Unknown{Kind: drift.Unsupported, Reason: fmt.Sprintf("%s also takes accounts from %s, which was not asked", h.DisplayPath(nsswitch), service)}
+			return &drift.Unknown{Kind: drift.Unsupported, Reason: fmt.Sprintf("%s also takes accounts from %s, which keel does not query", h.DisplayPath(nsswitch), service)}
 		}
 	}
 	return nil
@@ -174,7 +174,7 @@ func checkAccountSources(h observe.Host, users accounts.List) *drift.Unknown {
 
 const nsswitch = "/etc/nsswitch.conf"
 
-// nameServices returns where the C library looks names of a database up, see
+// nameServices returns where libc looks names of a database up, see
 // nsswitch.conf(5).
 func nameServices(h observe.Host, database string) (services []string, problem *drift.Unknown) {
 	file := h.ReadFile(nsswitch)

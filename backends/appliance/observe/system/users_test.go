@@ -35,7 +35,7 @@ users.admin.groups sudo, adm note its primary group is admin
 		{"no group", appliancetest.Tree{"etc/passwd": "a:x:1:1::/a:/bin/sh\n"}, "users.a.authorized_keys nothing\nusers.a.shell /bin/sh\nusers.a.groups ? ROOT/etc/group not present\n"},
 		{"accounts of another source", appliancetest.Tree{"etc/passwd": "+::::::\n-guest\n", "etc/group": ""}, "users ? ROOT/etc/passwd includes accounts of another source (+)\n"},
 		{"LDAP", appliancetest.Tree{"etc/passwd": "# x\n", "etc/group": "", "etc/nsswitch.conf": "passwd: files [NOTFOUND=continue] ldap # x\n"},
-			"users ? ROOT/etc/nsswitch.conf also takes accounts from ldap, which was not asked\n"},
+			"users ? ROOT/etc/nsswitch.conf also takes accounts from ldap, which keel does not query\n"},
 		{"sshd reads the usual files", appliancetest.Tree{"etc/passwd": "a:x:1:1::/a:/bin/sh\n", "etc/group": "", "a/.ssh/authorized_keys": key,
 			"etc/ssh/sshd_config": "#AuthorizedKeysFile /x\nInclude /etc/ssh/sshd_config.d/*.conf /etc/none\nauthorizedkeysfile=%h/.ssh/authorized_keys \".ssh/authorized_keys2\" # x\n"},
 			"users.a.authorized_keys " + key + "\nusers.a.shell /bin/sh\nusers.a.groups nothing\n"},

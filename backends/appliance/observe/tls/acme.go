@@ -20,7 +20,7 @@ const (
 	maxCertificates = 8
 )
 
-// ReadACME reads whether the machine serves a certificate that dehydrated requested, and
+// ReadACME reads whether the host serves a certificate that dehydrated requested, and
 // for which domains. It reads no private key.
 func ReadACME(_ context.Context, h observe.Host) []observe.Reading {
 	at := func(name string) []string { return []string{"tls", "acme", name} }
@@ -103,7 +103,7 @@ func challenge(h observe.Host) observe.Reading {
 		case "http-01", "dns-01":
 			return observe.Found(kind, file.Source, at...)
 		default:
-			return observe.Unreadable(&drift.Unknown{Kind: drift.Unsupported, Reason: fmt.Sprintf("%s sets the challenge %q, which a document cannot declare", file.Source, kind)}, at...)
+			return observe.Unreadable(&drift.Unknown{Kind: drift.Unsupported, Reason: fmt.Sprintf("%s sets the challenge %q, which the spec does not support", file.Source, kind)}, at...)
 		}
 	}
 	r := observe.Found("http-01", h.DisplayPath("/etc/dehydrated/config"), at...)
@@ -147,8 +147,8 @@ func certificate(h observe.Host, domains []string) observe.Reading {
 	return r
 }
 
-// leafOf returns the certificate of the server in a PEM file: the first that is not of a
-// CA, else the first.
+// leafOf returns the first non-CA certificate in a PEM file, or else the first
+// certificate.
 func leafOf(data []byte) (leaf *x509.Certificate, err error) {
 	for range maxCertificates {
 		var block *pem.Block
@@ -175,8 +175,8 @@ func leafOf(data []byte) (leaf *x509.Certificate, err error) {
 	return leaf, nil
 }
 
-// selfSigned reports whether the key of a certificate signed it. The names are no proof:
-// a CA may have the name of its certificate.
+// selfSigned checks the signature instead of comparing subject and issuer, which may be
+// equal in a CA-issued certificate.
 func selfSigned(c *x509.Certificate) bool {
 	return c.CheckSignature(c.SignatureAlgorithm, c.RawTBSCertificate, c.Signature) == nil
 }

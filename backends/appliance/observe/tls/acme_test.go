@@ -89,7 +89,7 @@ func TestReadACME(t *testing.T) {
 			"etc/dehydrated/confconsole.config": "CHALLENGETYPE=\"dns-01\"\nPROVIDER_KEY=hunter2\n",
 		}, "tls.acme.enabled false\ntls.acme.challenge dns-01\ntls.acme.domains a.example.org\n"},
 		appliancetest.ReaderCase{"another challenge", appliancetest.Tree{"etc/dehydrated/domains.txt": "a.example.org\n", "etc/dehydrated/config": "CHALLENGETYPE=tls-alpn-01\n"},
-			"tls.acme.enabled false\ntls.acme.challenge ? ROOT/etc/dehydrated/config sets the challenge \"tls-alpn-01\", which a document cannot declare\ntls.acme.domains a.example.org\n"},
+			"tls.acme.enabled false\ntls.acme.challenge ? ROOT/etc/dehydrated/config sets the challenge \"tls-alpn-01\", which the spec does not support\ntls.acme.domains a.example.org\n"},
 		appliancetest.ReaderCase{"certbot", appliancetest.Tree{"etc/letsencrypt/renewal/a.conf": ""}, "tls.acme ? certbot requests certificates, see ROOT/etc/letsencrypt/renewal/a.conf; keel reads only dehydrated\n"},
 	))
 }

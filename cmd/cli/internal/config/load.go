@@ -170,9 +170,9 @@ func (l *Loader) checkFile(path string, file map[string]any, cmd *cobra.Command,
 		switch {
 		case slices.Contains(known, name):
 		case cmd.Flags().Lookup(name) != nil:
-			l.Log.Warn("this setting stands outside of a section and is not read", "file", path, "setting", name, "section", section)
+			l.Log.Warn("ignoring setting outside of a section", "file", path, "setting", name, "section", section)
 		default:
-			l.Log.Warn("no subcommand reads this section", withNearest(name, known, "file", path, "section", name)...)
+			l.Log.Warn("ignoring unknown section", withNearest(name, known, "file", path, "section", name)...)
 		}
 	}
 }
@@ -207,13 +207,13 @@ func (l *Loader) checkEnvironment(cmd *cobra.Command, section string) error {
 			continue
 		}
 		if full := envName(section, flag); slices.Contains(mine, full) {
-			l.Log.Warn("no setting has this environment variable", "variable", name, "nearest", full)
+			l.Log.Warn("ignoring unknown environment variable", "variable", name, "nearest", full)
 		}
 	}
 	return errors.Join(errs...)
 }
 
-// sectionOfEnv returns the section whose prefix a variable has; the longest prefix counts.
+// sectionOfEnv returns the section whose prefix a variable has; the longest prefix wins.
 func sectionOfEnv(name string, sections []string) string {
 	longest := ""
 	for _, s := range sections {

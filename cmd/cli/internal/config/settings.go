@@ -16,17 +16,17 @@ import (
 // Setting is one exported field of a settings struct. It is a flag, an environment
 // variable and a key in the settings file.
 type Setting struct {
-	name    string // of the flag and the key
+	name    string // flag name and key in the settings file
 	short   string // one letter, or empty
 	usage   string
 	aliases []string // alternative spellings of the flag
-	env     []string // variables; the first one that is set counts
+	env     []string // environment variables, in order of precedence
 	enum    []string // valid values; nil: any
 	value   reflect.Value
 	also    []reflect.Value // fields of other structs that share the setting
 }
 
-// Annotations of a flag, for the generated reference.
+// AnnotationEnv is the flag annotation that lists its environment variables.
 const AnnotationEnv = "keel-env"
 
 // SettingsOf lists the fields of settings structs, including embedded ones, in order.
@@ -36,8 +36,9 @@ const AnnotationEnv = "keel-env"
 //	flag:"output" short:"o" usage:"text or json" enum:"text|json" env:"KEEL_OUTPUT"
 //	for:"apply|delete" alias:"format"
 //
-// With the tag for only these subcommands have the setting. Fields of the same name and
-// type share a setting. It panics on an invalid struct.
+// The "for" tag restricts a setting to the listed subcommands, and "alias" adds flag
+// spellings. Fields with the same name and type share a setting. SettingsOf panics on an
+// invalid struct.
 func SettingsOf(section string, structs ...any) []Setting {
 	var list []Setting
 	for _, s := range structs {
@@ -127,7 +128,7 @@ func AddFlags(cmd *cobra.Command, settings []Setting) {
 		case []string:
 			flags.StringArrayP(s.name, s.short, v, usage)
 		default:
-			panic(fmt.Sprintf("cli: setting %s is a %T: not a kind of setting", s.name, v))
+			panic(fmt.Sprintf("cli: setting %s is a %T: unsupported type", s.name, v))
 		}
 		_ = flags.SetAnnotation(s.name, AnnotationEnv, s.env) // the flag exists
 		if s.enum != nil {
@@ -161,7 +162,7 @@ func (s Setting) convert(raw any) (any, error) {
 		if isText {
 			return text, nil
 		}
-		return nil, fmt.Errorf("must be text, not %s", describe(raw))
+		return nil, fmt.Errorf("must be a string, not %s", describe(raw))
 	case bool:
 		if b, ok := raw.(bool); ok {
 			return b, nil
@@ -180,7 +181,7 @@ func (s Setting) convert(raw any) (any, error) {
 		if n, err := strconv.Atoi(text); isText && err == nil {
 			return n, nil
 		}
-		return nil, fmt.Errorf("must be a whole number, not %s", describe(raw))
+		return nil, fmt.Errorf("must be an integer, not %s", describe(raw))
 	case time.Duration:
 		d, ok := raw.(time.Duration)
 		if !ok {
@@ -202,7 +203,7 @@ func (s Setting) convert(raw any) (any, error) {
 // rejectEmpty returns an error for an empty string in a list.
 func rejectEmpty(list []string, err error) ([]string, error) {
 	if i := slices.Index(list, ""); i >= 0 {
-		return nil, fmt.Errorf("must be a list of texts; item %d is empty", i+1)
+		return nil, fmt.Errorf("must be a list of strings; item %d is empty", i+1)
 	}
 	return list, err
 }
@@ -220,13 +221,13 @@ func toStrings(raw any) ([]string, error) {
 		for i, item := range list {
 			text, ok := item.(string)
 			if !ok {
-				return nil, fmt.Errorf("must be a list of texts; item %d is %s", i+1, describe(item))
+				return nil, fmt.Errorf("must be a list of strings; item %d is %s", i+1, describe(item))
 			}
 			values[i] = text
 		}
 		return values, nil
 	}
-	return nil, fmt.Errorf("must be a list of texts, not %s", describe(raw))
+	return nil, fmt.Errorf("must be a list of strings, not %s", describe(raw))
 }
 
 // describe names a value of the settings file for a message.
@@ -244,11 +245,11 @@ func describe(raw any) string {
 	return fmt.Sprintf("a %T", raw)
 }
 
-// AnnotationSection is the annotation of a command with the name of its section in the
-// settings file.
+// AnnotationSection is the command annotation that names its section in the settings
+// file.
 const AnnotationSection = "keel-section"
 
-// OutputFlag is the name of the flag for the format.
+// OutputFlag is the flag that selects the output format.
 const OutputFlag = "output"
 
 // RootFlag returns the name of the flag in settings that holds the host's root.

@@ -15,7 +15,7 @@ func withNearest(name string, known []string, attrs ...any) []any {
 	return attrs
 }
 
-// Hint returns the end of a message about an unknown name.
+// Hint returns an error suffix that suggests a similar name or lists the known ones.
 func Hint(name string, known []string) string {
 	if near := Nearest(name, known); near != "" {
 		return fmt.Sprintf(" (did you mean %s?)", near)

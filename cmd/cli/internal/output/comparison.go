@@ -14,12 +14,12 @@ import (
 // Comparison collects the results of diff.
 type Comparison struct {
 	Spec, Root string
-	// Quiet keeps standard output empty if nothing was compared, also with JSON. Users
-	// of an appliance's specification rely on this.
+	// Quiet suppresses all output, including JSON, if nothing was compared. Callers of diff
+	// --spec rely on this.
 	Quiet    bool
 	fields   []field
 	texts    []sectionText
-	codes    []int // for what could not be compared
+	codes    []int // exit codes of failed documents
 	errors   []string
 	Warnings *WarningList
 	// OnError is called for each document that could not be compared.
@@ -38,15 +38,15 @@ type field struct {
 	Kind     string        `json:"kind,omitempty"` // why it is unknown: "permission"
 }
 
-// sectionText shows how the text of one target would change. It follows the first
-// fields, as many as there were before it.
+// sectionText is the text diff of one target. fields is the number of report lines that
+// precede it.
 type sectionText struct {
 	Section string `json:"section"`
 	Text    string `json:"text"`
 	fields  int
 }
 
-// counts has the number of each verdict.
+// counts holds the number of fields per status.
 type counts struct {
 	Same        int `json:"same"`
 	Drift       int `json:"drift"`
@@ -71,7 +71,7 @@ type comparisonDocument struct {
 	Errors []string `json:"errors,omitempty"` // what could not be compared
 }
 
-// AddError prints on standard error what could not be compared.
+// AddError records a document that could not be compared.
 func (c *Comparison) AddError(err error) {
 	c.addError(err, err)
 }
@@ -110,7 +110,7 @@ func fieldName(target string, path drift.Path) string {
 	return strings.TrimSuffix(target+"."+path.String(), ".")
 }
 
-// AddText adds a text diff after the fields added so far.
+// AddText adds a string diff after the fields added so far.
 func (c *Comparison) AddText(section, text string) {
 	if text != "" {
 		c.texts = append(c.texts, sectionText{section, text, len(c.fields)})

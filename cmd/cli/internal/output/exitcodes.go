@@ -12,8 +12,8 @@ const (
 	ExitPipe        = 141
 )
 
-// ExitCodeInfo is a row in the only table of exit codes. A reserved code is not in use yet,
-// but its meaning is fixed.
+// ExitCodeInfo documents an exit code. Reserved codes have a fixed meaning but are not
+// used yet.
 type ExitCodeInfo struct {
 	Code     int
 	Name     string
@@ -24,7 +24,7 @@ type ExitCodeInfo struct {
 // ExitCodes returns the table, sorted. docs/reference/cli/exit-codes.md is generated from it.
 func ExitCodes() []ExitCodeInfo {
 	return []ExitCodeInfo{
-		{0, "ok", "Done, or nothing to do. For diff: no drift.", false},
+		{0, "ok", "Success, or nothing to do. For diff: no drift.", false},
 		{report.ExitUsage, "usage", "The command line is invalid: unknown command, flag or value.", false},
 		{report.ExitUnreadable, "unreadable", "A document, a settings file, a restart record or the root is unreadable: missing, no permission, not YAML, empty, or with a repeated key.", false},
 		{report.ExitInvalid, "invalid", "A document or a setting is invalid. Every error is printed.", false},
@@ -37,9 +37,9 @@ func ExitCodes() []ExitCodeInfo {
 		{10, "layer-unavailable", "A layer could not be fetched and is not in the cache.", true},
 		{11, "assemble-needs-root", "Assembling a root needs uid 0.", true},
 		{12, "assemble-failed", "Assembling a root failed.", true},
-		{report.ExitIncomplete, "incomplete", "No drift was found, but a declared value is unknown. For inspect and jail-agent preflight: a required value is.", false},
-		{report.ExitDrift, "drift", "The machine differs from what is declared. For jail-agent preflight: something that jails need is missing.", false},
-		{report.ExitNeedsRoot, "needs-root", "Changing this machine (root /) requires uid 0. Nothing was changed.", false},
+		{report.ExitIncomplete, "incomplete", "No drift was found, but a declared value is unknown. For inspect and jail-agent preflight: a required value is unknown.", false},
+		{report.ExitDrift, "drift", "Drift was found. For jail-agent preflight: a prerequisite is missing.", false},
+		{report.ExitNeedsRoot, "needs-root", "Modifying the local host (root /) requires root. Nothing was changed.", false},
 		{report.ExitFailed, "failed", "At least one action failed or was refused. Everything else was done.", false},
 		{17, "channel-invalid", "A layer channel's pointer is invalid.", true},
 		{18, "channel-unverified", "A layer channel's pointer is not signed by a known key.", true},
@@ -49,10 +49,10 @@ func ExitCodes() []ExitCodeInfo {
 		{22, "notify-failed", "No channel accepted the message.", true},
 		{23, "mesh-token-invalid", "A mesh's join token is invalid.", true},
 		{24, "mesh-refused", "The mesh refused the node.", true},
-		{report.ExitNotFound, "not-found", "A remote command: no object has that name.", false},
-		{report.ExitConflict, "conflict", "A remote command: it conflicts with an existing object.", false},
-		{report.ExitUnreachable, "unreachable", "A remote command: the agent or server did not answer.", false},
-		{ExitInterrupted, "interrupted", "A signal ended the command, after the current step if it was writing.", false},
+		{report.ExitNotFound, "not-found", "The agent has no object with that name.", false},
+		{report.ExitConflict, "conflict", "The request conflicts with an existing object.", false},
+		{report.ExitUnreachable, "unreachable", "The agent or server is unreachable.", false},
+		{ExitInterrupted, "interrupted", "Interrupted by a signal. A write in progress was completed first.", false},
 		{ExitPipe, "broken-pipe", "The reader of standard output closed the pipe. No message is printed.", false},
 	}
 }

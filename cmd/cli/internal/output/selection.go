@@ -8,13 +8,13 @@ import (
 	"github.com/tlspu/keel/core/drift"
 )
 
-// Selection says which fields of a comparison count. The others are not compared.
+// Selection holds the --only and --ignore filters.
 type Selection struct {
-	Only   []string `flag:"only" usage:"compare only this field, and those below it; may be repeated"`
-	Ignore []string `flag:"ignore" usage:"do not compare this field, nor those below it; may be repeated"`
+	Only   []string `flag:"only" usage:"compare only this field and its children; may be repeated"`
+	Ignore []string `flag:"ignore" usage:"skip this field and its children; may be repeated"`
 }
 
-// Apply returns the result with a reason in place of each verdict that does not count.
+// Apply marks the fields that the filters exclude as not compared.
 func (s Selection) Apply(r drift.Result) drift.Result {
 	r.Before = slices.Clone(r.Before)
 	for i, f := range r.Before {
@@ -26,15 +26,15 @@ func (s Selection) Apply(r drift.Result) drift.Result {
 	return r
 }
 
-// Validate returns an error if no field matches a prefix in --only: the exit code would say
-// nothing about the field that is meant.
+// Validate returns an error if an --only prefix matches no field, so that a typo cannot
+// pass as success.
 func (s Selection) Validate(c *Comparison) error {
 	if len(c.codes) > 0 {
 		return nil // the field may be in a document that failed
 	}
 	for _, prefix := range s.Only {
 		if !slices.ContainsFunc(c.fields, func(f field) bool { return within(f.Field, []string{prefix}) }) {
-			return fmt.Errorf("--only: no field is called %s or below it: the names are those in the output", prefix)
+			return fmt.Errorf("--only: no field matches %s: use a name from the diff output", prefix)
 		}
 	}
 	return nil

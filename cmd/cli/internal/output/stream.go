@@ -9,8 +9,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Stream is standard output. After the first failed write it writes nothing more and
-// calls lost, if set.
+// Stream wraps standard output. It remembers the first write error and rejects all later
+// writes.
 type Stream struct {
 	w io.Writer
 
@@ -65,7 +65,7 @@ func (o *Stream) Err() error {
 // started without one. In that case Go opens /dev/null for reading and writing, where
 // output would be lost without an error.
 func Stdout() io.Writer {
-	if nullReadWrite(1) && !nullReadWrite(0) { // for a daemon all three are the same
+	if nullReadWrite(1) && !nullReadWrite(0) { // daemons redirect all three streams to /dev/null
 		return closedWriter{}
 	}
 	return os.Stdout

@@ -15,17 +15,18 @@ import (
 
 const (
 	maxShownLines = 40 // without --verbose
-	// Larger texts are not compared line by line: the time grows with the square.
+	// Size limits, because the diff algorithm is quadratic.
 	maxDiffBytes = 256 << 10
 	maxDiffLines = 5000
 )
 
+// TextSettings holds the flags that control text diffs.
 type TextSettings struct {
-	Verbose bool `flag:"verbose" usage:"show each difference of text whole, not only its first 40 lines"`
+	Verbose bool `flag:"verbose" usage:"show complete text diffs instead of the first 40 lines"`
 }
 
-// TextDiff returns how the text of a target whose first leaf drifted would change, as a unified diff
-// or the reason why there is none. It is empty if the target has no text, or the same.
+// TextDiff returns a unified diff for a target whose first field drifted, or the reason
+// why the diff is withheld. It returns "" for other targets.
 func (s TextSettings) TextDiff(ctx context.Context, t drift.Target, r drift.Result) string {
 	if len(r.Before) == 0 || r.Before[0].Verdict != drift.Drift {
 		return ""
@@ -66,7 +67,7 @@ func unified(t drift.Texts) []string {
 	})
 	var lines []string
 	for line := range strings.Lines(text) {
-		parts := strings.Split(strings.TrimSuffix(line, "\n"), "\t") // tabs stay
+		parts := strings.Split(strings.TrimSuffix(line, "\n"), "\t") // keep tabs
 		for i, part := range parts {
 			parts[i] = apidoc.Printable(part)
 		}
@@ -75,7 +76,7 @@ func unified(t drift.Texts) []string {
 	return lines
 }
 
-// linesOf splits a text. A last line without a newline gets the mark of diff(1), so that
+// linesOf splits a string. A last line without a newline gets the mark of diff(1), so that
 // it differs from one with a newline.
 func linesOf(text []byte) []string {
 	lines := strings.SplitAfter(string(text), "\n")

@@ -48,8 +48,8 @@ func TestText_differences(t *testing.T) {
 	}
 }
 
-// The text is that of the first leaf, here one that --ignore excludes.
-func TestText_ofAnIgnoredLeaf(t *testing.T) {
+// The text is that of the first field, here one that --ignore excludes.
+func TestText_ofAnIgnoredField(t *testing.T) {
 	r := Selection{Ignore: []string{"motd.content"}}.Apply(drift.Result{Target: "motd", Before: drift.Report{
 		{Path: drift.Path{"content"}, Verdict: drift.Drift}, {Path: drift.Path{"mode"}, Verdict: drift.Drift},
 	}})
