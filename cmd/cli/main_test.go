@@ -19,9 +19,9 @@ func TestRun_usage(t *testing.T) {
 		wantOut string // beginning
 		wantErr string // beginning
 	}{
-		{"no command", nil, 1, "", "Keel observes machines, compares"},
-		{"help", []string{"--help"}, 0, "Keel observes machines, compares", ""},
-		{"help of a command", []string{"help", "apply"}, 0, "Bring a machine to the state", ""},
+		{"no command", nil, 1, "", "Keel detects"},
+		{"help", []string{"--help"}, 0, "Keel detects", ""},
+		{"help of a command", []string{"help", "apply"}, 0, "Reconcile a host", ""},
 		{"help of a topic", []string{"help", "exit-codes"}, 0, "Exit codes of keel", ""},
 		{"help of what there is not", []string{"help", "aply"}, 1, "", "Usage: keel help [COMMAND]\nError: unknown command \"aply\" (did you mean apply?)\n"},
 		{"help of what there is not below", []string{"help", "note", "aply"}, 1, "", "Usage: keel help [COMMAND]\nError: unknown command \"note aply\""},
@@ -36,7 +36,7 @@ func TestRun_usage(t *testing.T) {
 		{"an unknown flag of keel", []string{"--rot"}, 1, "", "Usage: keel COMMAND\nError: unknown flag: --rot (see keel --help)\n"},
 		{"an argument too much", []string{"apply", "x"}, 1, "", "Usage: keel apply -f FILE|DIR|- [flags]\nError: unexpected argument \"x\": use -f to specify documents\n"},
 		{"no documents", []string{"apply"}, 1, "", "Usage: keel apply -f FILE|DIR|- [flags]\nError: no documents specified: use -f FILE, -f DIR or -f -\n"},
-		{"no documents to judge", []string{"validate"}, 1, "", "Usage: keel validate -f FILE|DIR|- [flags]\nError: name the documents"},
+		{"no documents to validate", []string{"validate"}, 1, "", "Usage: keel validate -f FILE|DIR|- [flags]\nError: no documents specified"},
 		{"a form that there is not", []string{"handlers", "-o", "yaml"}, 1, "", "Usage: keel handlers [flags]\nError: invalid argument \"yaml\" for \"-o, --output\" flag: must be one of text, json\n"},
 		{"a form of apply that there is not", []string{"apply", "-f", "x", "-o", "yaml"}, 1, "", "Usage: keel apply -f FILE|DIR|- [flags]\nError: --output: must be one of text, json, not \"yaml\"\n"},
 		{"an exec mode that there is not", []string{"apply", "-f", "x", "--exec-mode", "ssh"}, 1, "", "Usage: keel apply -f FILE|DIR|- [flags]\nError: --exec-mode: must be one of auto, direct, chroot, nsenter, not \"ssh\"\n"},
