@@ -53,11 +53,11 @@ type chaos struct {
 
 var errFault, errKilled = errors.New("fault"), errors.New("the agent was killed")
 
-var seeds = flag.Uint64("seeds", 25, "how many sequences FuzzKeeper tries")
+var seeds = flag.Uint64("seeds", 25, "how many sequences FuzzManager tries")
 
-// FuzzKeeper: any sequence of applies, deletes, crashes, reboots, faults and killed agents
+// FuzzManager: any sequence of applies, deletes, crashes, reboots, faults and killed agents
 // ends, once faults stop, in exactly the declared state, with nothing left over.
-func FuzzKeeper(f *testing.F) {
+func FuzzManager(f *testing.F) {
 	for seed := range *seeds {
 		f.Add(seed)
 	}

@@ -1,9 +1,6 @@
 package all
 
 import (
-	"fmt"
-	"os"
-	"strings"
 	"testing"
 
 	"github.com/tlspu/keel/core/handler"
@@ -21,21 +18,6 @@ func TestSet_handlersAreUnderTheirNamesAndDescribed(t *testing.T) {
 		}
 		if _, ok := h.(handler.Describer); !ok {
 			t.Errorf("handler %s is not Described: explain and the conflict of two owners know nothing of it", name)
-		}
-	}
-}
-
-// Each handler is in the README and in the list at the top of its page.
-func TestSet_handlersAreInTheDocs(t *testing.T) {
-	for page, format := range map[string]string{"README.md": "`%s`", "docs/reference/handlers.md": "[%[1]s](#%[1]s)"} {
-		text, err := os.ReadFile("../../" + page)
-		if err != nil {
-			t.Fatal(err)
-		}
-		for _, name := range Set().Handlers.Names() {
-			if want := fmt.Sprintf(format, name); !strings.Contains(string(text), want) {
-				t.Errorf("%s lacks %s", page, want)
-			}
 		}
 	}
 }

@@ -49,7 +49,7 @@ func dependOn(t testing.TB, dir string) {
 	}
 }
 
-// testing.md shows the output of make run, except for times.
+// The tour shows the output of make run, except for times, and the README an excerpt.
 func TestMakeRun_printsWhatTheReadmeShows(t *testing.T) {
 	cmd := exec.Command("sh", "-c", "./run.sh && ./cluster.sh /without-parts")
 	cmd.Env = append(os.Environ(), "KEEL_BIN="+keel(t))
@@ -57,17 +57,28 @@ func TestMakeRun_printsWhatTheReadmeShows(t *testing.T) {
 	if err != nil {
 		t.Fatalf("run.sh: %v\n%s", err, out)
 	}
+	tour, err := os.ReadFile("../../docs/tutorials/tour.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, block, ok := strings.Cut(string(tour), "```\n$ make run\n")
+	if !ok {
+		t.Fatal("tour.md has no block that starts with $ make run")
+	}
+	block, _, _ = strings.Cut(block, "```\n")
+	if diff := cmp.Diff(timeless(string(out)), timeless(block)); diff != "" {
+		t.Errorf("make run prints (-), tour.md shows (+):\n%s", diff)
+	}
 	readme, err := os.ReadFile("../../README.md")
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, block, ok := strings.Cut(string(readme), "```\n$ make run\n")
-	if !ok {
-		t.Fatal("README.md has no block that starts with $ make run")
-	}
-	block, _, _ = strings.Cut(block, "```\n")
-	if diff := cmp.Diff(timeless(string(out)), timeless(block)); diff != "" {
-		t.Errorf("make run prints (-), README.md shows (+):\n%s", diff)
+	_, excerpt, _ := strings.Cut(string(readme), "```console\n")
+	excerpt, _, _ = strings.Cut(excerpt, "```")
+	for part := range strings.SplitSeq(excerpt, "…\n") {
+		if part == "" || !strings.Contains(string(out), part) {
+			t.Errorf("README.md shows %q, which make run does not print", part)
+		}
 	}
 }
 

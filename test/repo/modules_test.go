@@ -54,6 +54,6 @@ func TestRelease_hasNoReplace(t *testing.T) {
 		return // not the commit of a release
 	}
 	if strings.Contains(read(t, "go.mod"), "\nreplace ") {
-		t.Errorf("%s still has a replace in go.mod: see docs/adr/0002-two-modules.md", strings.TrimSpace(string(tag)))
+		t.Errorf("%s still has a replace in go.mod: see ADR 0002", strings.TrimSpace(string(tag)))
 	}
 }
