@@ -20,12 +20,12 @@ type Data struct {
 	Values          map[string]string // arbitrary bytes
 }
 
-// Title returns the name for messages.
-func (d *Data) Title() string { return d.Kind + " " + d.Namespace + "/" + d.Name }
+// Key returns the name for messages.
+func (d *Data) Key() string { return d.Kind + " " + d.Namespace + "/" + d.Name }
 
-// Title returns the title of the referenced Data; kind is ConfigMapKind or SecretKind.
-func (r DataRef) Title(kind string) string {
-	return (&Data{Kind: kind, Namespace: r.Namespace, Name: r.Name}).Title()
+// Key returns the title of the referenced Data; kind is ConfigMapKind or SecretKind.
+func (r DataRef) Key(kind string) string {
+	return (&Data{Kind: kind, Namespace: r.Namespace, Name: r.Name}).Key()
 }
 
 // A dataFile is a ConfigMap or Secret in a file. It accepts what the API server
@@ -79,59 +79,59 @@ func readData(v *document.Value, kind string) (*Data, document.Problems) {
 		d.metadata(f.dataFile)
 		d.values("data", f.Data, false)
 		for key := range f.BinaryData {
-			if _, there := f.Data[key]; there {
-				d.wrong.Add(document.Path{"binaryData", key}, "is in data too")
+			if _, exists := f.Data[key]; exists {
+				d.problems.Add(document.Path{"binaryData", key}, "is in data too")
 			}
 		}
 		d.values("binaryData", f.BinaryData, true)
 	}
-	return d.Data, v.Locate(read, d.wrong)
+	return d.Data, v.Locate(read, d.problems)
 }
 
 // A dataReader fills a Data and collects problems.
 type dataReader struct {
 	*Data
-	wrong document.Problems
+	problems document.Problems
 }
 
 func (d *dataReader) metadata(f dataFile) {
 	m := f.Metadata
 	d.UID, d.ResourceVersion = m.UID, m.ResourceVersion
 	if f.APIVersion != "v1" {
-		d.wrong.Add(document.Path{"apiVersion"}, "must be v1")
+		d.problems.Add(document.Path{"apiVersion"}, "must be v1")
 	}
 	switch at := (document.Path{"metadata", "name"}); {
 	case CheckName(m.Name) == nil:
 		d.Name = m.Name
 	case d.Kind == SecretKind:
-		d.wrong.Add(at, "is not a valid name: use lower case letters, digits, '-' and '.', at most 253 characters")
+		d.problems.Add(at, "is not a valid name: use lower case letters, digits, '-' and '.', at most 253 characters")
 	default:
-		d.wrong.Check(at, CheckName(m.Name))
+		d.problems.Check(at, CheckName(m.Name))
 	}
 	if m.Namespace == "" {
 		return
 	}
 	d.Namespace = m.Namespace
 	if len(validation.IsDNS1123Label(m.Namespace)) > 0 {
-		d.wrong.Add(document.Path{"metadata", "namespace"}, "is not a valid namespace: use lower case letters, digits and '-', at most 63 characters")
+		d.problems.Add(document.Path{"metadata", "namespace"}, "is not a valid namespace: use lower case letters, digits and '-', at most 63 characters")
 	}
 }
 
 // values reads a mapping of data, in base64 if coded is set.
-func (d *dataReader) values(name string, values map[string]string, coded bool) {
+func (d *dataReader) values(name string, values map[string]string, encoded bool) {
 	for key, value := range values {
 		at := document.Path{name, key}
 		if len(validation.IsConfigMapKey(key)) > 0 {
 			if d.Kind == SecretKind { // the key may be misplaced text
 				at = document.Path{name}
 			}
-			d.wrong.Add(at, "is not a key: use letters, digits, '-', '_' and '.', at most 253")
+			d.problems.Add(at, "is not a key: use letters, digits, '-', '_' and '.', at most 253")
 			continue
 		}
-		if coded {
+		if encoded {
 			b, err := base64.StdEncoding.DecodeString(value) // ignores line breaks
 			if err != nil {
-				d.wrong.Add(at, "must be base64, of the standard alphabet and with padding")
+				d.problems.Add(at, "must be base64, of the standard alphabet and with padding")
 			}
 			value = string(b)
 		}

@@ -100,7 +100,7 @@ func FuzzParse_data(f *testing.F) {
 				t.Error("a document is both or neither")
 			}
 			if doc.Data != nil && doc.Err == nil && (doc.Data.Name == "" || doc.Data.Namespace == "") {
-				t.Errorf("accepted %s", doc.Data.Title())
+				t.Errorf("accepted %s", doc.Data.Key())
 			}
 		}
 	})

@@ -129,12 +129,12 @@ func (c *KataConfig) Validate() document.Problems {
 	if _, used := s.MatchLabels[kata.Label]; used || slices.ContainsFunc(s.MatchExpressions, func(r metav1.LabelSelectorRequirement) bool { return r.Key == kata.Label }) {
 		ps.Add(at, "uses the label %s, which the delivery sets and removes: select nodes by another label", kata.Label)
 	}
-	for _, wrong := range c.Ref().Invalid() {
-		at := document.Path{"spec", "source", wrong.Field}
-		if wrong.Field == "restartService" {
-			at = document.Path{"spec", wrong.Field}
+	for _, problems := range c.Ref().Invalid() {
+		at := document.Path{"spec", "source", problems.Field}
+		if problems.Field == "restartService" {
+			at = document.Path{"spec", problems.Field}
 		}
-		ps.Add(at, "%s", wrong.Reason)
+		ps.Add(at, "%s", problems.Reason)
 	}
 	return ps
 }
@@ -148,5 +148,5 @@ func ReadKataConfig(v *document.Value) (*KataConfig, error) {
 	}}
 	problems := document.Decoder{Scalars: scalars()}.Decode(v, f)
 	c := &KataConfig{TypeMeta: f.typeMeta(), ObjectMeta: f.Metadata.objectMeta(), Spec: f.Spec}
-	return c, v.Locate(problems, f.judge(KataConfigKind, c.Validate())).Err()
+	return c, v.Locate(problems, f.validate(KataConfigKind, c.Validate())).Err()
 }

@@ -55,7 +55,7 @@ func Read(v *document.Value) Document {
 	f := new(file[NodeConfigSpec])
 	problems := document.Decoder{Scalars: scalars()}.Decode(v, f)
 	nc := &NodeConfig{TypeMeta: f.typeMeta(), ObjectMeta: f.Metadata.objectMeta(), Spec: f.Spec}
-	problems = v.Locate(problems, f.judge(Kind, nc.Validate()))
+	problems = v.Locate(problems, f.validate(Kind, nc.Validate()))
 	if CheckName(nc.Name) != nil { // do not use it
 		nc.Name = ""
 	}
@@ -76,8 +76,8 @@ func (f *file[_]) typeMeta() metav1.TypeMeta {
 	return metav1.TypeMeta{APIVersion: f.APIVersion, Kind: f.Kind}
 }
 
-// judge adds the problems of apiVersion and kind to those of the object.
-func (f *file[_]) judge(kind string, problems document.Problems) document.Problems {
+// validate adds the problems of apiVersion and kind to those of the object.
+func (f *file[_]) validate(kind string, problems document.Problems) document.Problems {
 	if f.APIVersion != GroupVersion.String() {
 		problems.Add(document.Path{"apiVersion"}, "must be %s", GroupVersion)
 	}

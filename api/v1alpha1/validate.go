@@ -37,11 +37,11 @@ func (nc *NodeConfig) Validate() document.Problems {
 
 // atMost adds a problem and returns false if count exceeds most. The content need not
 // be checked then.
-func atMost(ps *document.Problems, at document.Path, count, most int) bool {
-	if count > most {
-		ps.Add(at, "holds %d, at most %d", count, most)
+func atMost(ps *document.Problems, at document.Path, count, limit int) bool {
+	if count > limit {
+		ps.Add(at, "holds %d, at most %d", count, limit)
 	}
-	return count <= most
+	return count <= limit
 }
 
 // checkUnits reports invalid units and units that are already in seen, and adds units

@@ -40,7 +40,7 @@ func (c change) Plan(context.Context, drift.Report) ([]drift.Step, error) {
 
 // site is a machine with a change that requires restarts.
 type site struct {
-	*nodetest.World
+	*nodetest.Fixture
 	value    string
 	tree     *host.Tree
 	journal  *restart.File
@@ -49,13 +49,13 @@ type site struct {
 }
 
 func newSite(t *testing.T) *site {
-	w := nodetest.NewWorld(t)
+	w := nodetest.NewFixture(t)
 	tree, err := host.OpenTree(w.Env.Root)
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = tree.Close() })
-	return &site{World: w, value: "old", tree: tree, journal: restart.NewFile(tree, "/var/lib/keel/restart/one.json")}
+	return &site{Fixture: w, value: "old", tree: tree, journal: restart.NewFile(tree, "/var/lib/keel/restart/one.json")}
 }
 
 // pending returns the restarts that changes of s require, with commands going to run.

@@ -16,14 +16,14 @@ func Hold(t testing.TB, path string) (waits <-chan os.Signal) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	asked := make(chan os.Signal, 1)
-	signal.Notify(asked, unix.SIGIO) // what the holder of a lease gets
+	opened := make(chan os.Signal, 1)
+	signal.Notify(opened, unix.SIGIO) // what the holder of a lease gets
 	t.Cleanup(func() {
-		signal.Stop(asked)
+		signal.Stop(opened)
 		_ = f.Close() // nothing was written
 	})
 	if _, err := unix.FcntlInt(f.Fd(), unix.F_SETLEASE, unix.F_WRLCK); err != nil {
 		t.Fatalf("take a lease on %s: %v", path, err)
 	}
-	return asked
+	return opened
 }

@@ -15,10 +15,10 @@ import (
 
 // A Setting is a handler for tests. It manages a file with a value.
 type Setting struct {
-	Fail  *error        // returned by Ensure after it has changed something
-	Looks *atomic.Int64 // number of Observe calls
-	Calls *atomic.Int64 // number of Ensure calls
-	Hold  *func()       // called by Ensure before it changes anything
+	Fail         *error        // returned by Ensure after it has changed something
+	Observations *atomic.Int64 // number of Observe calls
+	Calls        *atomic.Int64 // number of Ensure calls
+	Hold         *func()       // called by Ensure before it changes anything
 }
 
 // NewSetting returns a Setting with zero counts.
@@ -50,7 +50,7 @@ func (s Setting) Ensure(ctx context.Context, c handler.Call) (bool, error) {
 
 // Observe implements handler.Handler.
 func (s Setting) Observe(_ context.Context, l handler.Request) (declared, observed drift.State, err error) {
-	s.Looks.Add(1)
+	s.Observations.Add(1)
 	path := drift.Path{"value"}
 	declared = drift.State{{Path: path, Value: l.Params["value"]}}
 	data, err := l.Files.Read(l.Params["path"], 1<<20)
@@ -71,12 +71,12 @@ func (Setting) Params() []handler.Param {
 // Claims implements handler.Described.
 func (Setting) Claims(params map[string]string) []string { return []string{"path:" + params["path"]} }
 
-// blind is a Setting that cannot observe.
-type blind struct{ Setting }
+// writeOnly is a Setting that cannot observe.
+type writeOnly struct{ Setting }
 
-func (blind) Name() string { return "blind" }
+func (writeOnly) Name() string { return "blind" }
 
-func (b blind) Ensure(ctx context.Context, root string, params map[string]string) (changed bool, err error) {
+func (b writeOnly) Ensure(ctx context.Context, root string, params map[string]string) (changed bool, err error) {
 	tree, err := host.OpenTree(root)
 	if err != nil {
 		return false, err
@@ -89,7 +89,7 @@ func (b blind) Ensure(ctx context.Context, root string, params map[string]string
 func Handlers(s Setting) *plugin.Registry[handler.Handler] {
 	r := plugin.NewRegistry[handler.Handler]("handler")
 	r.Register("setting", s)
-	r.Register("blind", handler.Adapt(blind{s}))
+	r.Register("blind", handler.Adapt(writeOnly{s}))
 	return r
 }
 

@@ -14,16 +14,16 @@ import (
 	"github.com/tlspu/keel/test/contract"
 )
 
-// A World is a machine with a handler and a systemd for tests.
-type World struct {
+// A Fixture is a machine with a handler and a systemd for tests.
+type Fixture struct {
 	Env     plugin.Env
 	Handler Setting
 	Systemd contract.Systemd
 }
 
-// NewWorld returns a machine without files on which a.service and b.service run.
-func NewWorld(t testing.TB) *World {
-	w := &World{Handler: NewSetting(), Systemd: contract.Systemd{Dir: t.TempDir()}}
+// NewFixture returns a machine without files on which a.service and b.service run.
+func NewFixture(t testing.TB) *Fixture {
+	w := &Fixture{Handler: NewSetting(), Systemd: contract.Systemd{Dir: t.TempDir()}}
 	w.Systemd.Add(t, "a.service", contract.SystemdUnit{Type: "simple"})
 	w.Systemd.Add(t, "b.service", contract.SystemdUnit{Type: "simple"})
 	w.Env = plugin.Env{
@@ -37,7 +37,7 @@ func NewWorld(t testing.TB) *World {
 }
 
 // Edit writes /etc/one like a person.
-func (w *World) Edit(t testing.TB, value string) {
+func (w *Fixture) Edit(t testing.TB, value string) {
 	t.Helper()
 	file := filepath.Join(w.Env.Root, "etc/one")
 	if err := os.MkdirAll(filepath.Dir(file), 0o755); err != nil {
@@ -49,7 +49,7 @@ func (w *World) Edit(t testing.TB, value string) {
 }
 
 // Restarts checks what systemctl has changed since the last call.
-func (w *World) Restarts(t testing.TB, want ...string) {
+func (w *Fixture) Restarts(t testing.TB, want ...string) {
 	t.Helper()
 	if diff := cmp.Diff(want, w.Systemd.Log(t)); diff != "" {
 		t.Errorf("systemctl (-want +got):\n%s", diff)

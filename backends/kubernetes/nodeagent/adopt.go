@@ -34,7 +34,7 @@ func (a *agent) adopt(ctx context.Context) {
 		if !ok {
 			continue
 		}
-		id, owner := nodeconfig.LeftoverID+name, owners[file]
+		id, owner := nodeconfig.OrphanPrefix+name, owners[file]
 		e := a.entries[owner]
 		switch {
 		case e != nil && a.managed(owner, e):

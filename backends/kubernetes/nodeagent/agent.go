@@ -9,7 +9,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/tlspu/keel/backends/kubernetes/nodeagent/monitor"
+	"github.com/tlspu/keel/backends/kubernetes/nodeagent/metrics"
 	"github.com/tlspu/keel/backends/kubernetes/nodeconfig"
 	"github.com/tlspu/keel/backends/kubernetes/nodeconfig/facts"
 	"github.com/tlspu/keel/core/daemon"
@@ -24,12 +24,12 @@ import (
 type agent struct {
 	settings settings
 	env      plugin.Env
-	machine  *nodeconfig.Machine
+	machine  *nodeconfig.Host
 	source   source
 	woken    <-chan struct{} // has an element if the source has changed; nil: the source is polled
 	reports  reports         // nil in a dry run
 	events   events          // nil: no Events
-	metrics  *monitor.Metrics
+	metrics  *metrics.Metrics
 	health   daemon.Health
 	ends     []func(context.Context) error // called by close before the machine is closed
 
@@ -65,11 +65,11 @@ func newAgent(ctx context.Context, env plugin.Env, s settings) (*agent, error) {
 	a := &agent{
 		results:  report.Results{Out: env.Out, DryRun: s.DryRun},
 		settings: s, env: env, entries: map[string]*entry{}, readers: map[string]map[string]bool{},
-		metrics: monitor.New(env.Version, env.Handlers.Names()),
+		metrics: metrics.New(env.Version, env.Handlers.Names()),
 	}
 	a.env.Note = a.note
 	open := a.openDirectory
-	if s.Source == fromCluster {
+	if s.Source == sourceKube {
 		open = a.openCluster
 	}
 	if err := open(ctx); err != nil {
@@ -151,7 +151,7 @@ func (a *agent) prepare(ctx context.Context) *drift.Loop {
 	l := &a.loop
 	l.Schedule.Backoff = drift.Backoff{Min: time.Second, Max: 5 * time.Minute}
 	l.Refresh, l.Begin, l.Final, l.Now = a.refresh, a.begin, invalidConfig, a.env.Now
-	l.Poll, l.Wakeups, l.Deadline = poll, a.woken, runTimeout
+	l.Poll, l.Wakeups, l.Deadline = pollInterval, a.woken, runTimeout
 	l.Options = drift.Options{DryRun: a.settings.DryRun, Lock: a.lock}
 	l.Done = func(res drift.Result) {
 		if ctx.Err() != nil && errors.Is(res.Err, context.Canceled) {

@@ -16,7 +16,7 @@ import (
 )
 
 func TestAgent_statusIsWrittenOnlyWhenItChanged(t *testing.T) {
-	w := newAgentWorld(t)
+	w := newDirFixture(t)
 	w.write(t, "a.yaml", strings.Replace(nodetest.Doc("a", "one"), "name: a", "name: a, generation: 7", 1))
 	w.pass(t)
 	digest := w.status(t, "a").TriggerDigest
@@ -48,14 +48,14 @@ func TestAgent_statusIsWrittenOnlyWhenItChanged(t *testing.T) {
 	before.Unchanged(t, w.settings.StateDir, "an hour of nothing to do, and a new agent")
 
 	w.write(t, "a.yaml", strings.Replace(nodetest.Doc("a", "one"), "name: a", "name: a, generation: 8", 1))
-	w.later(t, poll)
+	w.later(t, pollInterval)
 	if s := w.status(t, "a"); s.ObservedGeneration != 8 || s.Changed || s.Message != "configuration in place" {
 		t.Errorf("status of a new generation: %+v", s)
 	}
 }
 
 func TestAgent_statusOfWhatIsGone(t *testing.T) {
-	w := newAgentWorld(t)
+	w := newDirFixture(t)
 	w.write(t, "a.yaml", nodetest.Doc("a", "one"))
 	w.write(t, "b.yaml", nodetest.Doc("b", "one"))
 	w.pass(t)
@@ -64,7 +64,7 @@ func TestAgent_statusOfWhatIsGone(t *testing.T) {
 		t.Fatal(err)
 	}
 	w.remove(t, "b.yaml")
-	w.later(t, poll)
+	w.later(t, pollInterval)
 	if diff := cmp.Diff([]string{"a.json", "foreign.json"}, w.states(t)); diff != "" {
 		t.Errorf("statuses (-want +got):\n%s", diff)
 	}
@@ -75,12 +75,12 @@ func TestAgent_statusOfWhatIsGone(t *testing.T) {
 	w.remove(t, "a.yaml")
 	w.write(t, "broken.yaml", "a: [")
 	w.pass(t)
-	w.later(t, poll)
+	w.later(t, pollInterval)
 	if diff := cmp.Diff([]string{"a.json", "foreign.json"}, w.states(t)); diff != "" {
 		t.Errorf("statuses while a file is broken, which may hold a (-want +got):\n%s", diff)
 	}
 	w.remove(t, "broken.yaml")
-	w.later(t, poll)
+	w.later(t, pollInterval)
 	if diff := cmp.Diff([]string{"foreign.json"}, w.states(t)); diff != "" {
 		t.Errorf("statuses (-want +got):\n%s", diff)
 	}
@@ -88,7 +88,7 @@ func TestAgent_statusOfWhatIsGone(t *testing.T) {
 
 func TestAgent_brokenStatusIsSetAside(t *testing.T) {
 	for _, content := range []string{"", "{", `{"lastResult":"success"}`, "null", `{"lastRunTime":"2026-10-15T12:00:00Z","lastResult":"fine"}`} {
-		w := newAgentWorld(t)
+		w := newDirFixture(t)
 		w.write(t, "a.yaml", nodetest.Doc("a", "one"))
 		if err := os.MkdirAll(w.settings.StateDir, 0o700); err != nil {
 			t.Fatal(err)
@@ -112,7 +112,7 @@ func TestAgent_brokenStatusIsSetAside(t *testing.T) {
 
 // If the directory of statuses is removed, the next run creates it again.
 func TestAgent_statusesAreRemoved(t *testing.T) {
-	w := newAgentWorld(t)
+	w := newDirFixture(t)
 	w.write(t, "a.yaml", nodetest.Doc("a", "one"))
 	w.pass(t)
 	for name, makeAgain := range map[string]bool{"gone": false, "another in its place": true} {
@@ -139,7 +139,7 @@ func TestAgent_statusesAreRemoved(t *testing.T) {
 
 // Errors name a status by its path on this machine.
 func TestAgent_statusThatCannotBeWritten(t *testing.T) {
-	w := newAgentWorld(t)
+	w := newDirFixture(t)
 	w.write(t, "a.yaml", nodetest.Doc("a", "one"))
 	file := filepath.Join(w.settings.StateDir, "a.json")
 	if err := os.MkdirAll(file, 0o700); err != nil {
@@ -157,14 +157,14 @@ func TestAgent_statusThatCannotBeWritten(t *testing.T) {
 // A NodeConfig can be edited between its change and its restart, while others run. The
 // status must not claim that the edit was applied.
 func TestAgent_editedBeforeItsRestart(t *testing.T) {
-	w := newAgentWorld(t)
+	w := newDirFixture(t)
 	doc := strings.Replace(nodetest.Doc("a", "one"), "spec: {", "spec: {services: [a.service], ", 1)
 	w.write(t, "a.yaml", doc)
 	w.write(t, "b.yaml", nodetest.Doc("b", "one"))
 	*w.Handler.Hold = func() {
 		if w.Handler.Calls.Load() == 2 {
 			w.write(t, "a.yaml", strings.Replace(doc, "one", "two", 1))
-			w.clock = w.clock.Add(poll)
+			w.clock = w.clock.Add(pollInterval)
 		}
 	}
 	w.write(t, "c.yaml", nodetest.Doc("c", "one"))

@@ -19,14 +19,14 @@ import (
 )
 
 func TestAgent_runsWhatIsDue(t *testing.T) {
-	w := newAgentWorld(t)
+	w := newDirFixture(t)
 	w.write(t, "a.yaml", nodetest.Doc("a", "one"))
 	w.write(t, "b.yaml", strings.Replace(nodetest.Doc("b", "one"), "spec: {", "spec: {interval: 30s, ", 1))
 	w.pass(t)
 	if w.content(t, "a") != "one" || w.content(t, "b") != "one" {
 		t.Fatalf("a holds %q, b %q", w.content(t, "a"), w.content(t, "b"))
 	}
-	w.looks()
+	w.observations()
 	for _, tt := range []struct {
 		name string
 		do   func()
@@ -43,7 +43,7 @@ func TestAgent_runsWhatIsDue(t *testing.T) {
 	} {
 		tt.do()
 		w.later(t, tt.wait)
-		if got := w.looks(); got != tt.want {
+		if got := w.observations(); got != tt.want {
 			t.Errorf("%s: %d looks, want %d", tt.name, got, tt.want)
 		}
 	}
@@ -58,7 +58,7 @@ func TestAgent_runsWhatIsDue(t *testing.T) {
 }
 
 func TestAgent_backsOff(t *testing.T) {
-	w := newAgentWorld(t)
+	w := newDirFixture(t)
 	*w.Handler.Fail = errors.New("disk on fire")
 	w.write(t, "a.yaml", nodetest.Doc("a", "one"))
 	w.pass(t)
@@ -69,7 +69,7 @@ func TestAgent_backsOff(t *testing.T) {
 	calls()
 	var tries []int // seconds after the first failure
 	for s := 2; s <= 1300; s += 2 {
-		w.later(t, poll)
+		w.later(t, pollInterval)
 		if calls() > 0 {
 			tries = append(tries, s)
 			_ = os.Remove(filepath.Join(w.Env.Root, "etc/a")) // or there would be nothing to do
@@ -94,7 +94,7 @@ func TestAgent_backsOff(t *testing.T) {
 }
 
 func TestAgent_waitIsNoFailure(t *testing.T) {
-	w := newAgentWorld(t)
+	w := newDirFixture(t)
 	w.write(t, "a.yaml", nodetest.Doc("a", "one"))
 	*w.Handler.Fail = &drift.Wait{Until: w.clock.Add(time.Minute), Reason: "dpkg is busy"}
 	w.pass(t)
@@ -103,12 +103,12 @@ func TestAgent_waitIsNoFailure(t *testing.T) {
 	}
 	_ = os.Remove(filepath.Join(w.Env.Root, "etc/a"))
 	w.Handler.Calls.Store(0)
-	w.later(t, time.Minute-poll)
+	w.later(t, time.Minute-pollInterval)
 	if n := w.Handler.Calls.Load(); n != 0 {
 		t.Errorf("%d tries before the time", n)
 	}
 	*w.Handler.Fail = nil
-	w.later(t, poll)
+	w.later(t, pollInterval)
 	if s := w.status(t, "a"); s.LastResult != v1alpha1.Success {
 		t.Errorf("status %+v", s)
 	}
@@ -117,16 +117,16 @@ func TestAgent_waitIsNoFailure(t *testing.T) {
 // A Wait is logged once however often it is retried, and so is the error after its time
 // limit. An edit ends it.
 func TestAgent_waitIsLoggedOnce(t *testing.T) {
-	w := newAgentWorld(t)
+	w := newDirFixture(t)
 	w.write(t, "a.yaml", nodetest.Doc("a", "one"))
 	*w.Handler.Hold = func() {
 		_ = os.Remove(filepath.Join(w.Env.Root, "etc/a")) // or there would be nothing to do
-		*w.Handler.Fail = &drift.Wait{Until: w.clock.Add(poll), Reason: "dpkg is busy", GiveUp: time.Minute}
+		*w.Handler.Fail = &drift.Wait{Until: w.clock.Add(pollInterval), Reason: "dpkg is busy", GiveUp: time.Minute}
 	}
 	w.pass(t)
 	for range 300 {
 		_ = os.Remove(filepath.Join(w.Env.Root, "etc/a"))
-		w.later(t, poll)
+		w.later(t, pollInterval)
 	}
 	waits, gaveUp := strings.Count(w.log.String(), "run waits"), strings.Count(w.log.String(), `"gave up after 1m0s: dpkg is busy"`)
 	if waits != 1 || gaveUp != 1 || w.status(t, "a").LastResult != v1alpha1.Error {
@@ -138,13 +138,13 @@ func TestAgent_waitIsLoggedOnce(t *testing.T) {
 }
 
 func TestAgent_editEndsAWait(t *testing.T) {
-	w := newAgentWorld(t)
+	w := newDirFixture(t)
 	w.write(t, "a.yaml", nodetest.Doc("a", "one"))
 	*w.Handler.Fail = &drift.Wait{Until: w.clock.Add(time.Hour), Reason: "dpkg is busy"}
 	w.pass(t)
 	*w.Handler.Fail = nil
 	w.write(t, "a.yaml", nodetest.Doc("a", "two"))
-	w.later(t, 2*poll)
+	w.later(t, 2*pollInterval)
 	if got := w.content(t, "a"); got != "two" {
 		t.Errorf("content %q", got)
 	}
@@ -154,7 +154,7 @@ func TestAgent_editEndsAWait(t *testing.T) {
 }
 
 func TestAgent_invalidIsNotRetried(t *testing.T) {
-	w := newAgentWorld(t)
+	w := newDirFixture(t)
 	w.write(t, "a.yaml", nodetest.Doc("a", "one"))
 	w.write(t, "b.yaml", strings.Replace(nodetest.Doc("b", "one"), "path: /", "path: ", 1))
 	w.pass(t)
@@ -173,12 +173,12 @@ func TestAgent_invalidIsNotRetried(t *testing.T) {
 
 // The last valid content of a file stays in force, and the status has the error.
 func TestAgent_lastValidContentStays(t *testing.T) {
-	w := newAgentWorld(t)
+	w := newDirFixture(t)
 	w.write(t, "a.yaml", nodetest.Doc("a", "one"))
 	w.pass(t)
 	digest := w.status(t, "a").TriggerDigest
 	w.write(t, "a.yaml", "apiVersion: keel.tlspu.io/v1alpha1\nkind: NodeCon")
-	w.later(t, poll)
+	w.later(t, pollInterval)
 	s := w.status(t, "a")
 	if s.LastResult != v1alpha1.Error || !strings.HasSuffix(s.Message, "; what it said before is kept") || s.TriggerDigest != digest {
 		t.Errorf("status %+v", s)
@@ -191,14 +191,14 @@ func TestAgent_lastValidContentStays(t *testing.T) {
 		t.Errorf("content %q", got)
 	}
 	w.write(t, "a.yaml", nodetest.Doc("a", "one"))
-	w.later(t, poll)
+	w.later(t, pollInterval)
 	if s := w.status(t, "a"); s.LastResult != v1alpha1.Success {
 		t.Errorf("status %+v", s)
 	}
 }
 
 func TestAgent_conflict(t *testing.T) {
-	w := newAgentWorld(t)
+	w := newDirFixture(t)
 	if err := os.MkdirAll(filepath.Join(w.Env.Root, "etc"), 0o755); err != nil {
 		t.Fatal(err)
 	}
@@ -212,7 +212,7 @@ func TestAgent_conflict(t *testing.T) {
 		t.Errorf("content %q", got)
 	}
 	w.write(t, "b.yaml", strings.Replace(nodetest.Doc("b", "old"), "name: b", "name: b, creationTimestamp: 2026-01-01T00:00:00Z", 1))
-	w.later(t, poll)
+	w.later(t, pollInterval)
 	if got := w.content(t, "b"); got != "old" {
 		t.Errorf("content %q", got)
 	}
@@ -225,14 +225,14 @@ func TestAgent_conflict(t *testing.T) {
 		t.Errorf("content %q: they take turns", got)
 	}
 	w.remove(t, "b.yaml")
-	w.later(t, poll)
+	w.later(t, pollInterval)
 	if got := w.content(t, "b"); got != "young" {
 		t.Errorf("content %q after the older one is gone", got)
 	}
 }
 
 func TestAgent_suspended(t *testing.T) {
-	w := newAgentWorld(t)
+	w := newDirFixture(t)
 	w.write(t, "a.yaml", strings.Replace(nodetest.Doc("a", "one"), "spec: {", "spec: {suspend: true, ", 1))
 	w.write(t, "b.yaml", strings.Replace(nodetest.Doc("b", "one"), "/etc/b", "/etc/a", 1))
 	w.pass(t)
@@ -243,21 +243,21 @@ func TestAgent_suspended(t *testing.T) {
 		t.Error("a suspended NodeConfig, or one that claims what it owns, was applied")
 	}
 	w.write(t, "a.yaml", nodetest.Doc("a", "one"))
-	w.later(t, poll)
+	w.later(t, pollInterval)
 	if s := w.status(t, "a"); s.Message != "configuration applied; edited: /etc/a (value)" || w.content(t, "a") != "one" {
 		t.Errorf("status %+v, content %q", s, w.content(t, "a"))
 	}
 }
 
 func TestAgent_pendingRestart(t *testing.T) {
-	w := newAgentWorld(t)
+	w := newDirFixture(t)
 	w.Systemd.Change(t, func(u *contract.SystemdState) { u.Units["b.service"].Fails = 2 })
 	w.write(t, "a.yaml", strings.Replace(nodetest.Doc("a", "one"), "spec: {", "spec: {services: [a.service, b.service], ", 1))
 	w.pass(t)
 	if s := w.status(t, "a"); !s.RestartPending || s.LastResult != v1alpha1.Error || !s.Changed {
 		t.Errorf("status %+v", s)
 	}
-	w.later(t, 2*poll)
+	w.later(t, 2*pollInterval)
 	w.Restarts(t, "daemon-reload", "restart a.service", "restart b.service", "restart b.service", "restart b.service")
 	if s := w.status(t, "a"); s.RestartPending || s.LastResult != v1alpha1.Success || s.Message != "services restarted" {
 		t.Errorf("status %+v", s)
@@ -268,13 +268,13 @@ func TestAgent_pendingRestart(t *testing.T) {
 
 // Restarts of a deleted NodeConfig stay pending.
 func TestAgent_orphanJournal(t *testing.T) {
-	w := newAgentWorld(t)
+	w := newDirFixture(t)
 	w.Systemd.Change(t, func(u *contract.SystemdState) { u.Units["b.service"].Fails = 2 })
 	w.write(t, "a.yaml", strings.Replace(nodetest.Doc("a", "one"), "spec: {", "spec: {services: [a.service, b.service], ", 1))
 	w.pass(t)
 	w.remove(t, "a.yaml")
 	w.Systemd.Log(t)
-	w.later(t, poll)
+	w.later(t, pollInterval)
 	metrics := w.metrics(t)
 	for _, want := range []string{`keel_nodeconfig_restart_pending{nodeconfig="restart/a"} 1`, `keel_nodeconfig_success{nodeconfig="restart/a"} 0`} {
 		if !strings.Contains(metrics, want) {
@@ -282,7 +282,7 @@ func TestAgent_orphanJournal(t *testing.T) {
 		}
 	}
 	w.stop(t) // also for a new agent
-	w.later(t, 2*poll)
+	w.later(t, 2*pollInterval)
 	w.Restarts(t, "restart b.service", "restart b.service")
 	if entries, err := os.ReadDir(filepath.Join(w.Env.Root, nodeconfig.JournalDir)); err != nil || len(entries) != 0 {
 		t.Errorf("journals %v, %v", entries, err)
@@ -300,7 +300,7 @@ func TestAgent_orphanJournal(t *testing.T) {
 
 // An edit that makes a NodeConfig invalid does not hide a pending restart.
 func TestAgent_restartPendingBesideAnError(t *testing.T) {
-	w := newAgentWorld(t)
+	w := newDirFixture(t)
 	w.Systemd.Change(t, func(u *contract.SystemdState) { u.Units["b.service"].Fails = 99 })
 	w.write(t, "a.yaml", strings.Replace(nodetest.Doc("a", "one"), "spec: {", "spec: {services: [b.service], ", 1))
 	w.pass(t)
@@ -317,7 +317,7 @@ func TestAgent_restartPendingBesideAnError(t *testing.T) {
 }
 
 func TestAgent_brokenOrphanJournalRefuses(t *testing.T) {
-	w := newAgentWorld(t)
+	w := newDirFixture(t)
 	file := filepath.Join(w.Env.Root, nodeconfig.JournalDir, "gone.json")
 	if err := os.MkdirAll(filepath.Dir(file), 0o700); err != nil {
 		t.Fatal(err)
@@ -338,7 +338,7 @@ func TestAgent_brokenOrphanJournalRefuses(t *testing.T) {
 
 // Once a misspelt unit is fixed in the NodeConfig, its restart is no longer pending.
 func TestAgent_misspeltUnit(t *testing.T) {
-	w := newAgentWorld(t)
+	w := newDirFixture(t)
 	with := func(units string) string {
 		return strings.Replace(nodetest.Doc("a", "one"), "spec: {", "spec: {services: ["+units+"], ", 1)
 	}
@@ -348,7 +348,7 @@ func TestAgent_misspeltUnit(t *testing.T) {
 		t.Errorf("status %+v", s)
 	}
 	w.write(t, "a.yaml", with("a.service"))
-	w.later(t, poll)
+	w.later(t, pollInterval)
 	if s := w.status(t, "a"); s.RestartPending || s.LastResult != v1alpha1.Success {
 		t.Errorf("status %+v", s)
 	}
@@ -358,7 +358,7 @@ func TestAgent_misspeltUnit(t *testing.T) {
 // An unknown parameter is reported in the status, also beside an error, which it may
 // explain.
 func TestAgent_unknownParametersAreReported(t *testing.T) {
-	w := newAgentWorld(t)
+	w := newDirFixture(t)
 	w.write(t, "a.yaml", strings.Replace(nodetest.Doc("a", "one"), "value:", "valeu: x, value:", 1))
 	w.write(t, "b.yaml", strings.Replace(nodetest.Doc("b", "one"), "path: /", "pth: /, path: ", 1))
 	w.pass(t)

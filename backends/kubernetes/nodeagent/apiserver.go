@@ -15,7 +15,7 @@ import (
 	"github.com/tlspu/keel/api/v1alpha1"
 	"github.com/tlspu/keel/backends/kubernetes/internal/kubeclient"
 	"github.com/tlspu/keel/backends/kubernetes/nodeagent/apiserver"
-	"github.com/tlspu/keel/backends/kubernetes/nodeagent/monitor"
+	"github.com/tlspu/keel/backends/kubernetes/nodeagent/metrics"
 	"github.com/tlspu/keel/backends/kubernetes/nodeconfig"
 	"github.com/tlspu/keel/backends/kubernetes/nodeconfig/facts"
 	"github.com/tlspu/keel/core/handler"
@@ -50,9 +50,9 @@ func (a *agent) openCluster(ctx context.Context) (err error) {
 	if len(namespaces) == 0 && client.Namespace != "" {
 		namespaces = []string{client.Namespace}
 	}
-	c := apiserver.New(apiserver.Options{Client: client, Node: s.NodeName, Namespaces: namespaces, Log: a.env.Log})
+	c := apiserver.NewCache(apiserver.Options{Client: client, Node: s.NodeName, Namespaces: namespaces, Log: a.env.Log})
 	a.source = &clustered{cluster: c, handlers: a.env.Handlers, log: a.env.Log}
-	a.woken = c.Woken()
+	a.woken = c.Notify()
 	running, stop := context.WithCancel(context.WithoutCancel(ctx)) // results of the last run are still sent
 	a.ends = append(a.ends, func(context.Context) error { stop(); c.Wait(); return nil })
 	c.Start(running)
@@ -63,13 +63,13 @@ func (a *agent) openCluster(ctx context.Context) (err error) {
 }
 
 // openReports starts sending results to the API server.
-func (a *agent) openReports(ctx context.Context, c *apiserver.Cluster) {
-	events := apiserver.NewEvents(c, func(o kubeclient.Outcome) { a.metrics.Wrote(monitor.Event, monitor.Outcome(o)) })
-	reporter := apiserver.NewReporter(c, apiserver.ReporterOptions{
-		Form: apiserver.Form(a.settings.Status), Known: c.Known, NodeUID: c.UID, Event: events.Event,
-		Wrote: func(o kubeclient.Outcome) { a.metrics.Wrote(monitor.Status, monitor.Outcome(o)) },
+func (a *agent) openReports(ctx context.Context, c *apiserver.Cache) {
+	events := apiserver.NewEvents(c, func(o kubeclient.Outcome) { a.metrics.Wrote(metrics.Event, metrics.Outcome(o)) })
+	reporter := apiserver.NewStore(c, apiserver.ReporterOptions{
+		Mode: apiserver.Mode(a.settings.Status), Known: c.Metadata, NodeUID: c.NodeUID, Event: events.Event,
+		OnWrite: func(o kubeclient.Outcome) { a.metrics.Wrote(metrics.Status, metrics.Outcome(o)) },
 	})
-	a.metrics.Withheld(reporter.Held)
+	a.metrics.Withheld(reporter.Withheld)
 	a.reports, a.events = apiReports{reporter}, events
 	var running sync.WaitGroup
 	running.Go(func() { reporter.Run(ctx) })
@@ -89,14 +89,14 @@ func (a *agent) openReports(ctx context.Context, c *apiserver.Cluster) {
 }
 
 // apiReports sends results to an API server.
-type apiReports struct{ *apiserver.Reporter }
+type apiReports struct{ *apiserver.Store }
 
 // save sends nothing for a NodeConfig that never applied to this node. Otherwise
 // thousands of nodes would report on one meant for three.
 func (t apiReports) save(_ context.Context, name string, uid types.UID, s v1alpha1.NodeStatus) {
-	before, there := t.Before(name)
-	if there && changed(before, s) || !there && s.Reason != v1alpha1.ReasonNotSelected {
-		t.Report(name, uid, s)
+	before, exists := t.Current(name)
+	if exists && changed(before, s) || !exists && s.Reason != v1alpha1.ReasonNotSelected {
+		t.Enqueue(name, uid, s)
 	}
 }
 
@@ -152,7 +152,7 @@ func (a *agent) missing() error {
 
 // A clustered source provides the NodeConfigs of an API server.
 type clustered struct {
-	cluster  *apiserver.Cluster
+	cluster  *apiserver.Cache
 	handlers *plugin.Registry[handler.Handler]
 	log      *slog.Logger
 	facts    int // version of the facts that changes last reported
@@ -161,16 +161,16 @@ type clustered struct {
 // changes returns what the watches received. It fails until everything was read once.
 // After that, an unreachable API server is not an error.
 func (s *clustered) changes(ctx context.Context, _ bool) (c changes, err error) {
-	updated, gone, synced := s.cluster.Take()
+	updated, gone, synced := s.cluster.Drain()
 	for _, n := range updated {
 		if ctx.Err() != nil {
 			return changes{}, ctx.Err()
 		}
-		c.updated = append(c.updated, s.config(n))
+		c.Updated = append(c.Updated, s.config(n))
 	}
-	c.deleted, c.data = gone, s.cluster.TakeData()
+	c.Deleted, c.Data = gone, s.cluster.DrainData()
 	before := s.facts
-	s.facts = s.cluster.FactsEdition()
+	s.facts = s.cluster.FactsVersion()
 	c.facts = s.facts != before
 	err = s.cluster.Err()
 	if !synced && err == nil {
@@ -190,16 +190,16 @@ func (s *clustered) config(n apiserver.NodeConfig) *nodeconfig.Config {
 	return c
 }
 
-func (s *clustered) watch(titles []string) { s.cluster.Want(titles) }
+func (s *clustered) WatchData(keys []string) { s.cluster.WatchData(keys) }
 
-func (s *clustered) get(title string) (*v1alpha1.Data, error) { return s.cluster.Find(title) }
+func (s *clustered) Data(key string) (*v1alpha1.Data, error) { return s.cluster.Data(key) }
 
 func (s *clustered) collectFacts(_ context.Context, files *host.View) (f facts.Facts, overruled []string, err error) {
 	f = facts.FromHost(files)
 	return f, nil, s.cluster.SetFacts(&f)
 }
 
-// incomplete returns nil: an invalid object does not hide others.
-func (s *clustered) incomplete() error { return nil }
+// Incomplete returns nil: an invalid object does not hide others.
+func (s *clustered) Incomplete() error { return nil }
 
-func (s *clustered) nameless() (unread, invalid []error) { return nil, nil }
+func (s *clustered) Errors() (unread, invalid []error) { return nil, nil }

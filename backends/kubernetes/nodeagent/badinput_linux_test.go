@@ -75,7 +75,7 @@ func (loud) Observe(context.Context, handler.Request) (declared, observed drift.
 // A NodeConfig that the API server refuses never reaches an agent.
 func TestCluster_refusedByTheServer(t *testing.T) {
 	s := kubetest.Shared(t)
-	w := newClusterWorld(t, s)
+	w := newKubeFixture(t, s)
 	for want, spec := range map[string]body{
 		"spec.services[0]":  {"type": "setting", "services": []string{"a b.service"}},
 		"spec.interval":     {"type": "setting", "interval": "5s"},
@@ -95,7 +95,7 @@ func TestCluster_refusedByTheServer(t *testing.T) {
 // An invalid NodeConfig on the API server gets an error with the reason. It changes
 // nothing, is not retried constantly, and does not affect others.
 func TestCluster_badInput(t *testing.T) {
-	w := newDebugWorld(t, kubetest.Shared(t))
+	w := newDebugFixture(t, kubetest.Shared(t))
 	newerCRD(t, w.server)
 	w.Env.Handlers.Register("loud", loud{w.Handler})
 	params := func(value string) body { return body{"path": "/etc/bad", "value": value} }
@@ -232,7 +232,7 @@ func TestCluster_badInput(t *testing.T) {
 // Without permission to read ConfigMaps the agent names the missing permission. It
 // continues as soon as it is granted.
 func TestCluster_forbidden(t *testing.T) {
-	w := newDebugWorld(t, kubetest.Shared(t))
+	w := newDebugFixture(t, kubetest.Shared(t))
 	w.account(t)
 	w.object(t, "configmaps/forbidden", body{"data": body{"text": "x"}})
 	w.apply(t, "forbidden", body{
@@ -258,7 +258,7 @@ func TestCluster_forbidden(t *testing.T) {
 
 // If the Node is replaced, the facts follow, and no fact of the old Node is used.
 func TestCluster_nodeIsReplaced(t *testing.T) {
-	w := newDebugWorld(t, kubetest.Shared(t))
+	w := newDebugFixture(t, kubetest.Shared(t))
 	w.apply(t, "replaced", body{"type": "setting", "interval": "10m", "params": body{"path": "/etc/role", "value": "{{ .Node.Labels.role }}"}})
 	w.apply(t, "replaced-version", body{"type": "setting", "interval": "10m", "params": body{"path": "/etc/version", "value": "{{ .Node.KubeletVersion }}"}})
 	w.start(t)

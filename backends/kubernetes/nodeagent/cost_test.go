@@ -29,7 +29,7 @@ func (g *scripted) changes(context.Context, bool) (c changes, err error) {
 }
 
 // give replaces the source of a new agent.
-func (w *agentWorld) give(t *testing.T) *scripted {
+func (w *dirFixture) give(t *testing.T) *scripted {
 	t.Helper()
 	w.pass(t)
 	g := &scripted{source: w.agent.source}
@@ -38,7 +38,7 @@ func (w *agentWorld) give(t *testing.T) *scripted {
 }
 
 // declared returns a NodeConfig for a file with that value.
-func (w *agentWorld) declared(name, value string) *nodeconfig.Config {
+func (w *dirFixture) declared(name, value string) *nodeconfig.Config {
 	return nodeconfig.New(name, nodetest.Read(nodetest.Doc(name, value)), w.Env.Handlers)
 }
 
@@ -46,15 +46,15 @@ func (w *agentWorld) declared(name, value string) *nodeconfig.Config {
 // grow with the number of NodeConfigs.
 func TestAgent_costDependsOnWhatChanged(t *testing.T) {
 	// cost returns the allocations of a pass after a change, and the runs in it.
-	cost := func(t *testing.T, others int, change func(w *agentWorld, i int) changes) (allocations float64, runs int64) {
-		w := newAgentWorld(t)
+	cost := func(t *testing.T, others int, change func(w *dirFixture, i int) changes) (allocations float64, runs int64) {
+		w := newDirFixture(t)
 		w.settings.DryRun = true
 		g := w.give(t)
 		for i := range others {
-			g.fresh.updated = append(g.fresh.updated, w.declared(fmt.Sprint("other-", i), "x"))
+			g.fresh.Updated = append(g.fresh.Updated, w.declared(fmt.Sprint("other-", i), "x"))
 		}
 		w.pass(t)
-		if n := w.looks(); n != int64(others) {
+		if n := w.observations(); n != int64(others) {
 			t.Fatalf("%d runs of %d", n, others)
 		}
 		const times = 50
@@ -64,23 +64,23 @@ func TestAgent_costDependsOnWhatChanged(t *testing.T) {
 			g.fresh = change(w, i)
 			w.pass(t)
 		})
-		return allocations, w.looks() / (times + 1)
+		return allocations, w.observations() / (times + 1)
 	}
 	for _, tt := range []struct {
 		name   string
-		change func(w *agentWorld, i int) changes
+		change func(w *dirFixture, i int) changes
 		runs   int64
 	}{
-		{"nothing", func(*agentWorld, int) changes { return changes{} }, 0},
-		{"an edit", func(w *agentWorld, i int) changes {
+		{"nothing", func(*dirFixture, int) changes { return changes{} }, 0},
+		{"an edit", func(w *dirFixture, i int) changes {
 			c := w.declared("other-7", "edited")
 			c.Generation = int64(i)
-			return changes{updated: []*nodeconfig.Config{c}}
+			return changes{Updated: []*nodeconfig.Config{c}}
 		}, 1},
-		{"a new one", func(w *agentWorld, i int) changes {
-			return changes{updated: []*nodeconfig.Config{w.declared(fmt.Sprint("new-", i), "x")}}
+		{"a new one", func(w *dirFixture, i int) changes {
+			return changes{Updated: []*nodeconfig.Config{w.declared(fmt.Sprint("new-", i), "x")}}
 		}, 1},
-		{"a deleted one", func(_ *agentWorld, i int) changes { return changes{deleted: []string{fmt.Sprint("other-", i)}} }, 0},
+		{"a deleted one", func(_ *dirFixture, i int) changes { return changes{Deleted: []string{fmt.Sprint("other-", i)}} }, 0},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			few, _ := cost(t, 60, tt.change)
@@ -114,14 +114,14 @@ func (h witness) Observe(ctx context.Context, l handler.Request) (declared, obse
 // The source is read between two runs, and never during one: all observations of a run
 // are for the same content.
 func TestAgent_readsTheSourceBetweenRuns(t *testing.T) {
-	w := newAgentWorld(t)
+	w := newDirFixture(t)
 	g := w.give(t)
 	h := witness{w.Handler, g, map[string][]int{}}
 	w.Env.Handlers.Register("witness", h)
-	*w.Handler.Hold = func() { w.clock = w.clock.Add(2 * poll) } // the next read is overdue
+	*w.Handler.Hold = func() { w.clock = w.clock.Add(2 * pollInterval) } // the next read is overdue
 	for _, name := range []string{"a", "b", "c"} {
 		text := strings.Replace(nodetest.Doc(name, "x"), "type: setting", "type: witness", 1)
-		g.fresh.updated = append(g.fresh.updated, nodeconfig.New(name, nodetest.Read(text), w.Env.Handlers))
+		g.fresh.Updated = append(g.fresh.Updated, nodeconfig.New(name, nodetest.Read(text), w.Env.Handlers))
 	}
 	w.pass(t)
 	if diff := cmp.Diff(map[string][]int{"/etc/a": {1, 1, 1}, "/etc/b": {2, 2, 2}, "/etc/c": {3, 3, 3}}, h.saw); diff != "" {

@@ -21,9 +21,9 @@ import (
 )
 
 // newDebianWorld returns an agent for a real Debian, reached through chroot.
-func newDebianWorld(t *testing.T) *agentWorld {
+func newDebianWorld(t *testing.T) *dirFixture {
 	parts.Need(t, "root", "debian-root")
-	w := newAgentWorld(t)
+	w := newDirFixture(t)
 	w.Env.Root = parts.Debian(t)
 	w.settings.HostRoot, w.settings.Once = w.Env.Root, true
 	run, err := command.At(w.Env.Root, command.Chroot)
@@ -60,7 +60,7 @@ spec:
 		if got := w.content(t, "motd"); got != "kept\n" {
 			t.Errorf("pass %d: content %q", pass, got)
 		}
-		m, err := nodeconfig.OpenMachine(w.Env)
+		m, err := nodeconfig.OpenHost(w.Env)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -23,13 +23,13 @@ import (
 )
 
 const (
-	// racy is the minimum age of a file before its modification time is trusted: file
+	// settleDelay is the minimum age of a file before its modification time is trusted: file
 	// systems have a resolution of up to two seconds, so two writes may have the same
 	// time.
-	racy = 3 * time.Second
-	// startTime is how long the agent waits at its start for new files: one of them may
+	settleDelay = 3 * time.Second
+	// startupTimeout is how long the agent waits at its start for new files: one of them may
 	// own what another NodeConfig claims too.
-	startTime = 4 * racy
+	startupTimeout = 4 * settleDelay
 )
 
 // A directory reads NodeConfigs from the files of a directory: *.yaml, *.yml and
@@ -37,20 +37,20 @@ const (
 // changed. An unreadable file is logged once and removes nothing: its last valid
 // content stays in use. It is not safe for concurrent use.
 type directory struct {
-	dir      string
-	facts    string // file of facts that the machine itself cannot provide; empty: none
-	handlers *plugin.Registry[handler.Handler]
-	now      func() time.Time
-	log      *slog.Logger
-	files    map[string]*file // by name
-	began    time.Time        // first scan
-	round    int              // number of scans
-	held     int              // version of all ConfigMaps and Secrets
+	dir         string
+	facts       string // file of facts that the machine itself cannot provide; empty: none
+	handlers    *plugin.Registry[handler.Handler]
+	now         func() time.Time
+	log         *slog.Logger
+	files       map[string]*file // by name
+	started     time.Time        // first scan
+	round       int              // number of scans
+	dataVersion int              // version of all ConfigMaps and Secrets
 	// Result of the last changes, and the ConfigMaps and Secrets of version indexed.
-	given   map[string]*nodeconfig.Config
+	current map[string]*nodeconfig.Config
 	data    nodeconfig.Dataset
 	indexed int
-	unread  error    // why documents may be missing from data
+	readErr error    // why documents may be missing from data
 	watched []string // titles that NodeConfigs reference
 }
 
@@ -62,9 +62,9 @@ type file struct {
 	since   time.Time   // when info was first seen
 	fresh   bool        // info may hide another write: read again
 	read    bool
-	err     error                // why the whole file is unreadable
-	configs []*nodeconfig.Config // in file order
-	data    []*nodeconfig.Datum  // in file order
+	err     error                      // why the whole file is unreadable
+	configs []*nodeconfig.Config       // in file order
+	data    []*nodeconfig.DataDocument // in file order
 }
 
 // changes returns what changed in the files since the last call. With eager it reads
@@ -76,51 +76,51 @@ func (f *directory) changes(ctx context.Context, eager bool) (c changes, err err
 	if changed {
 		c = f.compare()
 	}
-	c.partial = f.young()
+	c.Partial = f.startingUp()
 	return c, err
 }
 
-// young reports whether the agent has just started and a file is still too new to be
+// startingUp reports whether the agent has just started and a file is still too new to be
 // read.
-func (f *directory) young() bool {
-	since := f.now().Sub(f.began)
-	return since >= 0 && since < startTime && errors.Is(f.blank(), apiserver.ErrPending)
+func (f *directory) startingUp() bool {
+	since := f.now().Sub(f.started)
+	return since >= 0 && since < startupTimeout && errors.Is(f.unloadedErr(), apiserver.ErrPending)
 }
 
 // compare returns the difference from the last result.
 func (f *directory) compare() (c changes) {
-	before := f.given
-	f.given = map[string]*nodeconfig.Config{}
+	before := f.current
+	f.current = map[string]*nodeconfig.Config{}
 	for _, config := range f.configs() {
-		if config.Name == "" || f.given[config.Name] != nil {
+		if config.Name == "" || f.current[config.Name] != nil {
 			continue
 		}
-		f.given[config.Name] = config
+		f.current[config.Name] = config
 		if config != before[config.Name] {
-			c.updated = append(c.updated, config)
+			c.Updated = append(c.Updated, config)
 		}
 	}
 	for name := range before {
-		if f.given[name] == nil {
-			c.deleted = append(c.deleted, name)
+		if f.current[name] == nil {
+			c.Deleted = append(c.Deleted, name)
 		}
 	}
-	if f.held != f.indexed || f.data == nil {
-		titles := nodeconfig.Dataset{}
-		maps.Copy(titles, f.data)
-		f.data, f.indexed = f.index(), f.held
-		maps.Copy(titles, f.data)
-		c.data = slices.Collect(maps.Keys(titles))
+	if f.dataVersion != f.indexed || f.data == nil {
+		keys := nodeconfig.Dataset{}
+		maps.Copy(keys, f.data)
+		f.data, f.indexed = f.index(), f.dataVersion
+		maps.Copy(keys, f.data)
+		c.Data = slices.Collect(maps.Keys(keys))
 	}
-	if unread := f.blank(); nodeconfig.Text(unread) != nodeconfig.Text(f.unread) {
-		f.unread, c.data = unread, append(c.data, f.watched...)
+	if unread := f.unloadedErr(); nodeconfig.ErrorText(unread) != nodeconfig.ErrorText(f.readErr) {
+		f.readErr, c.Data = unread, append(c.Data, f.watched...)
 	}
 	return c
 }
 
-// blank returns why nothing is known of a file, or nil. As long as one is new, that is
+// unloadedErr returns why nothing is known of a file, or nil. As long as one is new, that is
 // apiserver.ErrPending.
-func (f *directory) blank() (err error) {
+func (f *directory) unloadedErr() (err error) {
 	for _, name := range slices.Sorted(maps.Keys(f.files)) {
 		known := f.files[name]
 		switch {
@@ -134,8 +134,8 @@ func (f *directory) blank() (err error) {
 	return err
 }
 
-// A listed file is a document file as found in the directory.
-type listed struct {
+// A dirEntry file is a document file as found in the directory.
+type dirEntry struct {
 	path string
 	info fs.FileInfo
 	err  error // of reading info
@@ -143,14 +143,14 @@ type listed struct {
 
 // list finds the document files of a directory. If ctx ends it returns at once, also if
 // the directory is on a file server that does not answer.
-func list(ctx context.Context, dir string) ([]listed, error) {
-	return localfile.Await(ctx, func() (files []listed, err error) {
+func list(ctx context.Context, dir string) ([]dirEntry, error) {
+	return localfile.Await(ctx, func() (files []dirEntry, err error) {
 		entries, err := os.ReadDir(dir)
 		for _, e := range entries {
 			if !localfile.IsDocument(e.Name()) {
 				continue
 			}
-			file := listed{path: filepath.Join(dir, e.Name())}
+			file := dirEntry{path: filepath.Join(dir, e.Name())}
 			if file.info, file.err = os.Stat(file.path); file.err != nil {
 				if _, gone := os.Lstat(file.path); errors.Is(gone, fs.ErrNotExist) {
 					file.err = nil // deleted since the directory was read; the next scan handles it
@@ -169,7 +169,7 @@ func (f *directory) scan(ctx context.Context, eager bool) (changed bool, err err
 		return false, fmt.Errorf("read directory %s: %w", f.dir, localfile.Cause(err))
 	}
 	if f.files == nil {
-		f.files, f.began = map[string]*file{}, f.now()
+		f.files, f.started = map[string]*file{}, f.now()
 	}
 	f.round++
 	for _, found := range files {
@@ -191,28 +191,28 @@ func (f *directory) scan(ctx context.Context, eager bool) (changed bool, err err
 		if known.round != f.round {
 			delete(f.files, name)
 			changed = true
-			f.held += min(1, len(known.data))
+			f.dataVersion += min(1, len(known.data))
 		}
 	}
 	return changed, nil
 }
 
 // read reads a file if necessary. It reports whether its content changed.
-func (f *directory) read(ctx context.Context, known *file, found listed, eager bool) (changed bool) {
+func (f *directory) read(ctx context.Context, known *file, found dirEntry, eager bool) (changed bool) {
 	info := found.info
 	if info == nil {
 		known.info = nil
-		return found.err != nil && f.broken(known, localfile.Cause(found.err))
+		return found.err != nil && f.markUnreadable(known, localfile.Cause(found.err))
 	}
 	now := f.now()
 	if known.info == nil || !sameFile(known.info, info) {
 		known.info, known.since, known.read = info, now, false
-		known.fresh = now.Sub(info.ModTime()) < racy
+		known.fresh = now.Sub(info.ModTime()) < settleDelay
 	}
 	switch {
 	case known.read && !known.fresh:
 		return false
-	case !known.read && !eager && now.Sub(known.since) < racy && now.Sub(info.ModTime()) < racy:
+	case !known.read && !eager && now.Sub(known.since) < settleDelay && now.Sub(info.ModTime()) < settleDelay:
 		return false // it may still be growing
 	}
 	data, err := localfile.ReadEntry(ctx, known.path)
@@ -221,11 +221,11 @@ func (f *directory) read(ctx context.Context, known *file, found listed, eager b
 	}
 	if err != nil {
 		known.info = nil
-		return f.broken(known, err)
+		return f.markUnreadable(known, err)
 	}
 	known.read = true
-	known.fresh = known.fresh && now.Sub(known.since) < racy
-	return f.take(ctx, known, data)
+	known.fresh = known.fresh && now.Sub(known.since) < settleDelay
+	return f.parse(ctx, known, data)
 }
 
 // sameFile reports whether a file looks unchanged.
@@ -234,22 +234,22 @@ func sameFile(a, b fs.FileInfo) bool {
 		host.ChangeTime(a).Equal(host.ChangeTime(b))
 }
 
-// broken records that a whole file is unreadable.
-func (f *directory) broken(known *file, err error) (changed bool) {
+// markUnreadable records that a whole file is unreadable.
+func (f *directory) markUnreadable(known *file, err error) (changed bool) {
 	if known.err != nil && known.err.Error() == err.Error() {
 		return false
 	}
 	known.err = err
 	kept := 0
 	for _, d := range known.data {
-		if d.Known {
+		if d.Valid {
 			kept++
 		}
 	}
 	for i, c := range known.configs {
 		if last := c.Effective(); last != nil {
 			kept++
-			known.configs[i] = last.Faulty(err)
+			known.configs[i] = last.WithError(err)
 		}
 	}
 	if kept == 0 {
@@ -260,14 +260,14 @@ func (f *directory) broken(known *file, err error) (changed bool) {
 	return true
 }
 
-// take parses the documents of a file.
-func (f *directory) take(ctx context.Context, known *file, data []byte) (changed bool) {
+// parse parses the documents of a file.
+func (f *directory) parse(ctx context.Context, known *file, data []byte) (changed bool) {
 	docs, err := v1alpha1.Parse(data)
 	if err == nil && len(docs) == 0 {
 		err = errors.New("holds no document; to keep nothing from it any more, remove the file")
 	}
 	if err != nil {
-		return f.broken(known, err)
+		return f.markUnreadable(known, err)
 	}
 	e := edit{directory: f, known: known, names: map[string]bool{}, changed: known.err != nil}
 	for i, doc := range docs {
@@ -287,7 +287,7 @@ func (f *directory) take(ctx context.Context, known *file, data []byte) (changed
 // same reports whether two configs have equal content.
 func same(a, b *nodeconfig.Config) bool {
 	return a.Name == b.Name && a.Digest == b.Digest && a.Generation == b.Generation &&
-		a.Created.Equal(b.Created) && a.Source == b.Source && nodeconfig.Text(a.Err) == nodeconfig.Text(b.Err)
+		a.Created.Equal(b.Created) && a.Source == b.Source && nodeconfig.ErrorText(a.Err) == nodeconfig.ErrorText(b.Err)
 }
 
 // source names a document for messages.
@@ -311,24 +311,24 @@ func (f *directory) configs() []*nodeconfig.Config {
 
 // index returns the ConfigMaps and Secrets of all files.
 func (f *directory) index() nodeconfig.Dataset {
-	var data []*nodeconfig.Datum
+	var data []*nodeconfig.DataDocument
 	for _, name := range slices.Sorted(maps.Keys(f.files)) {
 		data = append(data, f.files[name].data...)
 	}
 	return nodeconfig.Index(data)
 }
 
-func (f *directory) get(title string) (*v1alpha1.Data, error) { return f.data.FindIn(title, f.unread) }
+func (f *directory) Data(key string) (*v1alpha1.Data, error) { return f.data.FindIn(key, f.readErr) }
 
-// watch records what is referenced. All files are read anyway.
-func (f *directory) watch(titles []string) { f.watched = titles }
+// WatchData records what is referenced. All files are read anyway.
+func (f *directory) WatchData(keys []string) { f.watched = keys }
 
 func (f *directory) collectFacts(ctx context.Context, files *host.View) (facts.Facts, []string, error) {
-	return nodeconfig.Gather(ctx, files, f.facts)
+	return nodeconfig.CollectFacts(ctx, files, f.facts)
 }
 
-// nameless lists errors of files and documents without the name of a NodeConfig.
-func (f *directory) nameless() (unread, invalid []error) {
+// Errors lists errors of files and documents without the name of a NodeConfig.
+func (f *directory) Errors() (unread, invalid []error) {
 	for _, name := range slices.Sorted(maps.Keys(f.files)) {
 		known := f.files[name]
 		if known.err != nil {
@@ -336,21 +336,21 @@ func (f *directory) nameless() (unread, invalid []error) {
 		}
 		for _, c := range known.configs {
 			if c.Name == "" {
-				invalid = append(invalid, c.Fault())
+				invalid = append(invalid, c.SourceErr())
 			}
 		}
 		for _, d := range known.data {
 			if d.Err != nil {
-				invalid = append(invalid, d.Fault())
+				invalid = append(invalid, d.SourceErr())
 			}
 		}
 	}
 	return unread, invalid
 }
 
-// incomplete returns why not every document was readable, or nil. Only then does a
+// Incomplete returns why not every document was readable, or nil. Only then does a
 // missing name mean that the NodeConfig was deleted.
-func (f *directory) incomplete() (why error) {
+func (f *directory) Incomplete() (why error) {
 	first := ""
 	for name, known := range f.files {
 		if err := known.incomplete(); err != nil && (why == nil || name < first) {
@@ -369,7 +369,7 @@ func (known *file) incomplete() error {
 	}
 	for _, c := range known.configs {
 		if c.Name == "" {
-			return c.Fault()
+			return c.SourceErr()
 		}
 	}
 	return nil

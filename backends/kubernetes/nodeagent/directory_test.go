@@ -26,13 +26,13 @@ var now = time.Date(2026, 10, 15, 12, 0, 0, 0, time.UTC)
 type testDirectory struct {
 	*directory
 	clock time.Time
-	said  bytes.Buffer
+	logs  bytes.Buffer
 }
 
 func newTestDirectory(t *testing.T) *testDirectory {
 	f := &testDirectory{clock: now}
 	f.directory = &directory{dir: t.TempDir(), handlers: nodetest.Handlers(nodetest.NewSetting()), now: func() time.Time { return f.clock },
-		log: slog.New(slog.NewTextHandler(&f.said, &slog.HandlerOptions{ReplaceAttr: func(_ []string, a slog.Attr) slog.Attr {
+		log: slog.New(slog.NewTextHandler(&f.logs, &slog.HandlerOptions{ReplaceAttr: func(_ []string, a slog.Attr) slog.Attr {
 			if a.Key == slog.TimeKey {
 				return slog.Attr{}
 			}
@@ -58,7 +58,7 @@ func (f *testDirectory) write(t *testing.T, name, content string) {
 func (f *testDirectory) poll(t *testing.T) (changed bool) {
 	t.Helper()
 	for range 3 {
-		f.clock = f.clock.Add(poll)
+		f.clock = f.clock.Add(pollInterval)
 		again, err := f.scan(t.Context(), false)
 		if err != nil {
 			t.Fatal(err)
@@ -127,8 +127,8 @@ func TestDirectory_readsWhatChanged(t *testing.T) {
 		t.Error("a removal was not seen")
 	}
 	f.want(t, map[string]string{"a": "one", "d": "one"})
-	if f.said.Len() > 0 {
-		t.Errorf("said:\n%s", &f.said)
+	if f.logs.Len() > 0 {
+		t.Errorf("said:\n%s", &f.logs)
 	}
 }
 
@@ -235,14 +235,14 @@ func TestDirectory_waitsForAWriter(t *testing.T) {
 	if changed, err := f.scan(t.Context(), false); changed || err != nil {
 		t.Errorf("changed %v, error %v", changed, err)
 	}
-	if f.incomplete() == nil {
+	if f.Incomplete() == nil {
 		t.Error("the directory is whole although a file was not read")
 	}
 	f.write(t, "a.yaml", whole)
 	f.poll(t)
 	f.want(t, map[string]string{"a": "one"})
-	if f.said.Len() > 0 {
-		t.Errorf("said:\n%s", &f.said)
+	if f.logs.Len() > 0 {
+		t.Errorf("said:\n%s", &f.logs)
 	}
 }
 
@@ -261,7 +261,7 @@ func TestDirectory_waitsUntilAFileIsStill(t *testing.T) {
 				}
 			}
 			for i := range 20 {
-				f.clock = f.clock.Add(poll)
+				f.clock = f.clock.Add(pollInterval)
 				grow(len(whole) - 20 + i)
 				if changed, err := f.scan(t.Context(), false); changed || err != nil {
 					t.Fatalf("after %d writes: changed %v, error %v", i+1, changed, err)
@@ -273,8 +273,8 @@ func TestDirectory_waitsUntilAFileIsStill(t *testing.T) {
 				t.Error("a file that is still was not read")
 			}
 			f.want(t, map[string]string{"a": "one"})
-			if f.said.Len() > 0 {
-				t.Errorf("said:\n%s", &f.said)
+			if f.logs.Len() > 0 {
+				t.Errorf("said:\n%s", &f.logs)
 			}
 		})
 	}
@@ -287,7 +287,7 @@ func TestDirectory_previousContentWhileAFileGrows(t *testing.T) {
 	f.poll(t)
 	two := nodetest.Doc("a", "two")
 	for i := range 5 {
-		f.clock = f.clock.Add(poll)
+		f.clock = f.clock.Add(pollInterval)
 		f.write(t, "a.yaml", two+strings.Repeat("#", i))
 		if _, err := f.scan(t.Context(), false); err != nil {
 			t.Fatal(err)
@@ -312,18 +312,18 @@ func TestDirectory_brokenFileIsNoRemoval(t *testing.T) {
 			f.write(t, "a.yaml", tt.content)
 			f.poll(t)
 			f.want(t, map[string]string{"a": "one (" + tt.err + ")", "b": "one (" + tt.err + ")"})
-			if f.incomplete() == nil {
+			if f.Incomplete() == nil {
 				t.Error("the directory is whole")
 			}
 			f.write(t, "a.yaml", tt.content+"\n# another\n")
 			f.poll(t)
-			if n := strings.Count(f.said.String(), "\n"); n != 1 {
-				t.Errorf("%d lines were logged, want 1:\n%s", n, &f.said)
+			if n := strings.Count(f.logs.String(), "\n"); n != 1 {
+				t.Errorf("%d lines were logged, want 1:\n%s", n, &f.logs)
 			}
 			f.write(t, "a.yaml", nodetest.Doc("a", "one"))
 			f.poll(t)
 			f.want(t, map[string]string{"a": "one"})
-			if f.incomplete() != nil {
+			if f.Incomplete() != nil {
 				t.Error("the directory is not whole again")
 			}
 		})
@@ -355,12 +355,12 @@ func TestDirectory_badDocumentsFromTheStart(t *testing.T) {
 	f.poll(t)
 	f.want(t, map[string]string{"a": "one", "b": "nothing (line 10, column 38: spec.params.path: must be absolute)",
 		"": `nothing (line 12: kind: must be NodeConfig, ConfigMap or Secret, not "Pod")`})
-	unread, invalid := f.nameless()
+	unread, invalid := f.Errors()
 	if len(unread) != 0 || len(invalid) != 1 {
 		t.Errorf("unread %v, invalid %v", unread, invalid)
 	}
-	if n := strings.Count(f.said.String(), "level=ERROR"); n != 1 || !strings.Contains(f.said.String(), "a.yaml document 3: line 12") {
-		t.Errorf("said:\n%s", &f.said)
+	if n := strings.Count(f.logs.String(), "level=ERROR"); n != 1 || !strings.Contains(f.logs.String(), "a.yaml document 3: line 12") {
+		t.Errorf("said:\n%s", &f.logs)
 	}
 }
 
@@ -373,7 +373,7 @@ func TestDirectory_nameInTwoFiles(t *testing.T) {
 	configs := f.configs()
 	for i, other := range []string{"b.yaml", "a.yaml", "a.yaml"} {
 		want := "metadata.name: x is the name in " + filepath.Join(f.dir, other) + " too, so none of them is applied: rename or remove one"
-		if got := nodeconfig.Text(configs[i].Err); got != want || configs[i].Effective() != nil {
+		if got := nodeconfig.ErrorText(configs[i].Err); got != want || configs[i].Effective() != nil {
 			t.Errorf("%s: error %q, want %q", configs[i].Source, got, want)
 		}
 	}
@@ -408,7 +408,7 @@ func TestDirectory_pipesAndDeadLinks(t *testing.T) {
 		t.Fatal(err)
 	}
 	f.poll(t)
-	unread, _ := f.nameless()
+	unread, _ := f.Errors()
 	var got []string
 	for _, err := range unread {
 		got = append(got, strings.TrimPrefix(err.Error(), f.dir+"/"))
@@ -416,8 +416,8 @@ func TestDirectory_pipesAndDeadLinks(t *testing.T) {
 	if diff := cmp.Diff([]string{"dead.yaml: no such file or directory", "zero.yaml: is neither a regular file nor a pipe"}, got); diff != "" {
 		t.Errorf("unread (-want +got):\n%s", diff)
 	}
-	if n := strings.Count(f.said.String(), "\n"); n != 2 {
-		t.Errorf("%d lines were logged, want 2:\n%s", n, &f.said)
+	if n := strings.Count(f.logs.String(), "\n"); n != 2 {
+		t.Errorf("%d lines were logged, want 2:\n%s", n, &f.logs)
 	}
 }
 
@@ -427,7 +427,7 @@ func TestDirectory_warnsOfUnknownParameters(t *testing.T) {
 	f.poll(t)
 	want := "level=WARN msg=\"unknown parameter has no effect\" target=a handler=setting param=color source=" + f.dir + "/a.yaml known=path,value\n" +
 		"level=WARN msg=\"unknown parameter has no effect; is the nearest one meant?\" target=a handler=setting param=vlaue source=" + f.dir + "/a.yaml nearest=value\n"
-	if diff := cmp.Diff(want, f.said.String()); diff != "" {
+	if diff := cmp.Diff(want, f.logs.String()); diff != "" {
 		t.Errorf("said (-want +got):\n%s", diff)
 	}
 }

@@ -13,7 +13,7 @@ import (
 // An edit during a pass takes effect before the NodeConfig's own run in the same pass.
 // If it references new data, the NodeConfig runs once that is known.
 func TestCluster_editedDuringAPass(t *testing.T) {
-	w := newDebugWorld(t, kubetest.Shared(t))
+	w := newDebugFixture(t, kubetest.Shared(t))
 	w.object(t, "configmaps/during", body{"data": body{"text": "from a ConfigMap"}})
 	for _, name := range []string{"during-a", "during-b", "during-c"} {
 		w.apply(t, name, body{"type": "setting", "params": body{"path": "/etc/" + name, "value": "x"}})
@@ -35,8 +35,8 @@ func TestCluster_editedDuringAPass(t *testing.T) {
 		"params": body{"value": "{{ .ConfigMaps.it.text }}"}, "configMaps": []body{{"namespace": "default", "name": "during", "as": "it"}},
 	}})
 	w.until(t, "that both edits are known", func() bool {
-		b, _ := w.cluster().Known("during-b")
-		c, _ := w.cluster().Known("during-c")
+		b, _ := w.cluster().Metadata("during-b")
+		c, _ := w.cluster().Metadata("during-c")
 		return b.Generation == 2 && c.Generation == 2
 	})
 	close(leave)

@@ -13,7 +13,7 @@ type edit struct {
 	directory *directory
 	known     *file
 	configs   []*nodeconfig.Config
-	data      []*nodeconfig.Datum
+	data      []*nodeconfig.DataDocument
 	names     map[string]bool // of NodeConfigs, and titles of data
 	invalid   error           // first error
 	changed   bool
@@ -38,7 +38,7 @@ func (e *edit) config(source string, doc v1alpha1.Document) {
 		c = e.known.configs[i]
 	} else {
 		e.changed = true
-		e.directory.say(doc, c)
+		e.directory.record(doc, c)
 	}
 	e.configs = append(e.configs, c)
 	e.note(c.Name, c.Err)
@@ -57,21 +57,21 @@ func (e *edit) before(name string) *nodeconfig.Config {
 // datum adds a ConfigMap or Secret. If it is invalid, its last valid content stays in
 // use.
 func (e *edit) datum(source string, doc v1alpha1.Document) {
-	d := nodeconfig.NewDatum(source, doc)
+	d := nodeconfig.NewDataDocument(source, doc)
 	for _, k := range e.known.data {
-		if d.Err != nil && d.Named() && k.Known && k.Data.Title() == d.Data.Title() {
-			d.Data, d.Sum, d.Known = k.Data, k.Sum, true
+		if d.Err != nil && d.Named() && k.Valid && k.Data.Key() == d.Data.Key() {
+			d.Data, d.Sum, d.Valid = k.Data, k.Sum, true
 		}
 	}
 	if i := len(e.data); d.Err != nil && (i >= len(e.known.data) || !d.Same(e.known.data[i])) {
-		if d.Known {
-			e.directory.log.Error("document is invalid; using its last valid content", "err", shown(d.Fault()))
+		if d.Valid {
+			e.directory.log.Error("document is invalid; using its last valid content", "err", shown(d.SourceErr()))
 		} else {
-			e.directory.log.Error("document is invalid", "err", shown(d.Fault()))
+			e.directory.log.Error("document is invalid", "err", shown(d.SourceErr()))
 		}
 	}
 	e.data = append(e.data, d)
-	e.note(d.Data.Title(), d.Err)
+	e.note(d.Data.Key(), d.Err)
 }
 
 // end stores the new content of the file and reports whether it changed. If a document
@@ -80,17 +80,17 @@ func (e *edit) datum(source string, doc v1alpha1.Document) {
 func (e *edit) end() (changed bool) {
 	for _, c := range e.known.configs {
 		if last := c.Effective(); e.invalid != nil && last != nil && !e.names[c.Name] {
-			e.changed = e.changed || nodeconfig.Text(c.Err) != e.invalid.Error()
-			e.configs = append(e.configs, last.Faulty(e.invalid))
+			e.changed = e.changed || nodeconfig.ErrorText(c.Err) != e.invalid.Error()
+			e.configs = append(e.configs, last.WithError(e.invalid))
 		}
 	}
 	for _, d := range e.known.data {
-		if e.invalid != nil && d.Known && !e.names[d.Data.Title()] {
+		if e.invalid != nil && d.Valid && !e.names[d.Data.Key()] {
 			e.data = append(e.data, d)
 		}
 	}
-	if !slices.EqualFunc(e.data, e.known.data, (*nodeconfig.Datum).Same) {
-		e.directory.held++
+	if !slices.EqualFunc(e.data, e.known.data, (*nodeconfig.DataDocument).Same) {
+		e.directory.dataVersion++
 		e.changed = true
 	}
 	changed = e.changed || len(e.configs) != len(e.known.configs)
@@ -98,13 +98,13 @@ func (e *edit) end() (changed bool) {
 	return changed
 }
 
-// say logs warnings and errors of a new or changed document. Errors of a document with
+// record logs warnings and errors of a new or changed document. Errors of a document with
 // a name appear in its status and are logged when it runs.
-func (f *directory) say(doc v1alpha1.Document, c *nodeconfig.Config) {
+func (f *directory) record(doc v1alpha1.Document, c *nodeconfig.Config) {
 	switch {
 	case c.Err == nil:
 		nodeconfig.Warn(f.log, c.Source, doc, f.handlers)
 	case c.Name == "":
-		f.log.Error("document is invalid", "err", shown(c.Fault()))
+		f.log.Error("document is invalid", "err", shown(c.SourceErr()))
 	}
 }

@@ -65,7 +65,7 @@ func (a *agent) trigger(id string, e *entry) trigger {
 	}
 	t := trigger{
 		uid: e.config.UID, generation: e.config.Generation, interval: a.interval(e),
-		err: nodeconfig.Text(e.config.Err), conflict: nodeconfig.Text(a.machine.Claims.Conflict(id)),
+		err: nodeconfig.ErrorText(e.config.Err), conflict: nodeconfig.ErrorText(a.machine.Claims.Conflict(id)),
 	}
 	if c := e.content; c != nil {
 		t.digest, t.secrets, t.excluded = c.Digest, c.Secrets, c.Excluded

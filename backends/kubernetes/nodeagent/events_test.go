@@ -13,15 +13,15 @@ import (
 	"github.com/tlspu/keel/test/nodetest"
 )
 
-// heard is a list of Events, one line each.
-type heard []string
+// eventLog is a list of Events, one line each.
+type eventLog []string
 
-func (h *heard) Event(name string, uid types.UID, kind, reason, message string) {
+func (h *eventLog) Event(name string, uid types.UID, kind, reason, message string) {
 	*h = append(*h, strings.Join([]string{name, kind, reason, message}, " "))
 }
 
 // take returns the Events since the last call.
-func (h *heard) take() []string {
+func (h *eventLog) take() []string {
 	all := *h
 	*h = nil
 	return all
@@ -29,10 +29,10 @@ func (h *heard) take() []string {
 
 // A change gives one Event; a lasting state gives no more.
 func TestAgent_emitsEvents(t *testing.T) {
-	w := newAgentWorld(t)
+	w := newDirFixture(t)
 	w.write(t, "a.yaml", nodetest.Doc("a", "one"))
 	w.pass(t)
-	sink := new(heard)
+	sink := new(eventLog)
 	w.agent.events = sink
 	for _, tt := range []struct {
 		name string
@@ -41,7 +41,7 @@ func TestAgent_emitsEvents(t *testing.T) {
 		want []string
 	}{
 		{"nothing to do", func() {}, 20 * time.Minute, nil},
-		{"an edit", func() { w.write(t, "a.yaml", nodetest.Doc("a", "two")) }, poll, []string{"a Normal Changed configuration applied; edited: /etc/a (value)"}},
+		{"an edit", func() { w.write(t, "a.yaml", nodetest.Doc("a", "two")) }, pollInterval, []string{"a Normal Changed configuration applied; edited: /etc/a (value)"}},
 		{"drift", func() { w.edit(t, "a", "by hand") }, 20 * time.Minute, []string{"a Normal Changed configuration applied; drifted: /etc/a (value)"}},
 		{"a handler that fails", func() {
 			*w.Handler.Fail = errors.New("disk on fire")
@@ -53,7 +53,7 @@ func TestAgent_emitsEvents(t *testing.T) {
 		{"a service that fails to start", func() {
 			w.Systemd.Change(t, func(u *contract.SystemdState) { u.Units["a.service"].Fails = 1 })
 			w.write(t, "c.yaml", strings.Replace(nodetest.Doc("c", "one"), "spec: {", "spec: {services: [a.service], ", 1))
-		}, poll, []string{"c Normal Changed configuration applied; first run: /etc/c (value)", "c Warning Failed ", "c Warning RestartPending services wait for a restart that a change needs"}},
+		}, pollInterval, []string{"c Normal Changed configuration applied; first run: /etc/c (value)", "c Warning Failed ", "c Warning RestartPending services wait for a restart that a change needs"}},
 		{"and starts at the next try", func() {}, time.Minute, []string{"c Normal Changed services restarted", "c Normal Recovered recovered"}},
 	} {
 		tt.do()

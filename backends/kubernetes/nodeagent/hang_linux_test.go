@@ -16,7 +16,7 @@ import (
 func TestAgent_endsWhileAFileHangs(t *testing.T) {
 	for _, name := range []string{"a.yaml", "facts"} {
 		t.Run(name, func(t *testing.T) {
-			w := newAgentWorld(t)
+			w := newDirFixture(t)
 			w.Env.Now = time.Now
 			w.settings.Facts = filepath.Join(t.TempDir(), "facts")
 			if err := os.WriteFile(w.settings.Facts, []byte("node: {name: n1}\n"), 0o600); err != nil {

@@ -23,7 +23,7 @@ func (a *agent) checkRoot(ctx context.Context) {
 		err = a.reopen(ctx)
 	}
 	switch before := a.unreached; {
-	case err != nil && nodeconfig.Text(err) == nodeconfig.Text(before), err == nil && before == nil && !replaced:
+	case err != nil && nodeconfig.ErrorText(err) == nodeconfig.ErrorText(before), err == nil && before == nil && !replaced:
 		return
 	case err != nil:
 		a.env.Log.Error("root cannot be opened; nothing is kept until it can", "root", a.env.Root, "err", err)
@@ -59,7 +59,7 @@ func (a *agent) reopen(ctx context.Context) error {
 // openMachine opens the machine at the root's path, with the claims that the last agent
 // recorded there.
 func (a *agent) openMachine(ctx context.Context) error {
-	m, err := nodeconfig.OpenMachine(a.env)
+	m, err := nodeconfig.OpenHost(a.env)
 	if err != nil {
 		return err
 	}
@@ -116,7 +116,7 @@ func (a *agent) collect(ctx context.Context) (changed bool) {
 	if ready && reflect.DeepEqual(f, *a.facts) {
 		return false
 	}
-	nodeconfig.WarnOfFacts(a.env.Log, overruled, a.settings.Facts)
+	nodeconfig.WarnOverridden(a.env.Log, overruled, a.settings.Facts)
 	a.facts = &f
 	return true
 }
@@ -127,5 +127,5 @@ func trouble(err error) string {
 	if errors.Is(err, apiserver.ErrPending) {
 		return ""
 	}
-	return nodeconfig.Text(err)
+	return nodeconfig.ErrorText(err)
 }

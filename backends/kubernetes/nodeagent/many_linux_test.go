@@ -60,7 +60,7 @@ func used(t *testing.T) time.Duration {
 // With ten thousand NodeConfigs an agent starts quickly, is idle at rest, needs little
 // memory, and applies one edit.
 func TestCluster_tenThousandNodeConfigs(t *testing.T) {
-	w := newClusterWorld(t, kubetest.Start(t, kubetest.Options{}))
+	w := newKubeFixture(t, kubetest.Start(t, kubetest.Options{}))
 	number, mine := 10_000, 100
 	if raced() {
 		number = 2_000
@@ -121,7 +121,7 @@ func TestCluster_tenThousandNodeConfigs(t *testing.T) {
 }
 
 // fill creates many NodeConfigs at once, on a server for this test alone.
-func (w *clusterWorld) fill(t *testing.T, number int, spec func(i int) body) {
+func (w *kubeFixture) fill(t *testing.T, number int, spec func(i int) body) {
 	t.Helper()
 	var making sync.WaitGroup
 	numbers := make(chan int)
@@ -152,7 +152,7 @@ func (w *clusterWorld) fill(t *testing.T, number int, spec func(i int) body) {
 
 // After a deletion nothing is left: no watch, no series, no entry.
 func TestCluster_deletionLeavesNothing(t *testing.T) {
-	w := newDebugWorld(t, kubetest.Shared(t))
+	w := newDebugFixture(t, kubetest.Shared(t))
 	w.start(t)
 	w.pass(t)
 	before := runtime.NumGoroutine()
@@ -188,6 +188,6 @@ func TestCluster_deletionLeavesNothing(t *testing.T) {
 		t.Error(err)
 	}
 	if n := len(w.agent.entries); n != 1 {
-		t.Errorf("%d entries, want that of %s", n, lastly)
+		t.Errorf("%d entries, want that of %s", n, sentinel)
 	}
 }

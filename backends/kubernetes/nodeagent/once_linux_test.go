@@ -13,7 +13,7 @@ import (
 // A single pass ends by itself, also if it watched ConfigMaps, and has reported its
 // results by then.
 func TestCluster_onceEnds(t *testing.T) {
-	w := newClusterWorld(t, kubetest.Shared(t))
+	w := newKubeFixture(t, kubetest.Shared(t))
 	name := w.node
 	w.do(t, http.MethodPost, "/api/v1/namespaces/default/configmaps", body{"metadata": body{"name": name}, "data": body{"host": "db-1"}})
 	w.apply(t, name, body{"type": "setting", "params": body{"path": "/etc/once", "value": "{{ .ConfigMaps.c.host }}"},

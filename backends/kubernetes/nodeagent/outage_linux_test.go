@@ -19,7 +19,7 @@ import (
 // makes pending restarts. Afterwards it reports the results once.
 func TestCluster_outage(t *testing.T) {
 	t.Parallel()
-	w := newDebugWorld(t, kubetest.Start(t, kubetest.Options{}))
+	w := newDebugFixture(t, kubetest.Start(t, kubetest.Options{}))
 	var inside, most atomic.Int64
 	*w.Handler.Hold = func() {
 		most.Store(max(most.Load(), inside.Add(1)))
@@ -118,7 +118,7 @@ func TestCluster_outage(t *testing.T) {
 // If a server refuses writes, it gets the statuses once it accepts them again.
 func TestCluster_writesAreRefused(t *testing.T) {
 	t.Parallel()
-	w := newDebugWorld(t, kubetest.Start(t, kubetest.Options{}))
+	w := newDebugFixture(t, kubetest.Start(t, kubetest.Options{}))
 	w.apply(t, "refused", body{"type": "setting", "params": body{"path": "/etc/refused", "value": "x"}})
 	w.start(t)
 	w.until(t, "the first status", func() bool { s, _ := w.status(t, "refused"); return s.Changed })
@@ -144,7 +144,7 @@ func TestCluster_writesAreRefused(t *testing.T) {
 // A status that cannot be sent makes the agent not ready until its NodeConfig is
 // deleted: then nothing is left to send, although the permission is still missing.
 func TestCluster_statusOfADeletedNodeConfig(t *testing.T) {
-	w := newDebugWorld(t, kubetest.Shared(t))
+	w := newDebugFixture(t, kubetest.Shared(t))
 	w.account(t)
 	w.apply(t, "unsent", body{"type": "setting", "params": body{"path": "/etc/unsent", "value": "x"}})
 	w.start(t)
@@ -166,7 +166,7 @@ func TestCluster_statusOfADeletedNodeConfig(t *testing.T) {
 // However the clock jumps, no NodeConfig waits longer than its interval, and none runs
 // constantly.
 func TestCluster_clockJumps(t *testing.T) {
-	w := newDebugWorld(t, kubetest.Shared(t))
+	w := newDebugFixture(t, kubetest.Shared(t))
 	w.apply(t, "jumps", body{"type": "setting", "interval": "1h", "params": body{"path": "/etc/jumps", "value": "x"}})
 	w.apply(t, "jumps-fails", body{"type": "blind", "interval": "1h", "params": body{"path": "/dev/null/jumps", "value": "x"}})
 	w.start(t)
@@ -206,7 +206,7 @@ func TestCluster_clockJumps(t *testing.T) {
 // reason and reports nothing.
 func TestCluster_serverIsStartedAgain(t *testing.T) {
 	t.Parallel()
-	w := newDebugWorld(t, kubetest.Start(t, kubetest.Options{}))
+	w := newDebugFixture(t, kubetest.Start(t, kubetest.Options{}))
 	w.account(t)
 	w.may(t, "namespaces/default/roles", body{"apiGroups": []string{""}, "resources": []string{"configmaps", "secrets"}, "verbs": readers()})
 	w.object(t, "configmaps/again", body{"data": body{"text": "x"}})
@@ -242,7 +242,7 @@ func TestCluster_serverIsStartedAgain(t *testing.T) {
 func TestCluster_agentIsStartedAgain(t *testing.T) {
 	for _, form := range []string{"map", "node"} {
 		t.Run(form, func(t *testing.T) {
-			w := newDebugWorld(t, kubetest.Shared(t))
+			w := newDebugFixture(t, kubetest.Shared(t))
 			w.settings.Status = form
 			for i := range 5 {
 				w.apply(t, fmt.Sprintf("restarted-%d", i), body{"type": "setting", "params": body{"path": fmt.Sprintf("/etc/restarted-%d", i), "value": "x"}})
@@ -280,12 +280,12 @@ func TestCluster_agentIsStartedAgain(t *testing.T) {
 
 // rewritten reports whether the NodeState's statuses differ from those of the first
 // runs, which changed something.
-func (w *clusterWorld) rewritten(t *testing.T) bool {
+func (w *kubeFixture) rewritten(t *testing.T) bool {
 	t.Helper()
 	var state v1alpha1.NodeState
 	w.ask(t, "/apis/keel.tlspu.io/v1alpha1/nodestates/"+w.node, &state)
 	for name, s := range state.Status.Configs {
-		if name != lastly && !s.Changed {
+		if name != sentinel && !s.Changed {
 			return true
 		}
 	}

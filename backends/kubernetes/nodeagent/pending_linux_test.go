@@ -27,7 +27,7 @@ import (
 )
 
 // starts returns how often a unit was started.
-func (w *clusterWorld) starts(t *testing.T, unit string) (n int) {
+func (w *kubeFixture) starts(t *testing.T, unit string) (n int) {
 	t.Helper()
 	w.Systemd.Change(t, func(u *contract.SystemdState) { n = u.Units[unit].Starts })
 	return n
@@ -35,22 +35,22 @@ func (w *clusterWorld) starts(t *testing.T, unit string) (n int) {
 
 // fails makes the next n starts of a unit fail. It returns how often the unit was started
 // before.
-func (w *clusterWorld) fails(t *testing.T, unit string, n int) (starts int) {
+func (w *kubeFixture) fails(t *testing.T, unit string, n int) (starts int) {
 	t.Helper()
 	w.Systemd.Change(t, func(u *contract.SystemdState) { u.Units[unit].Fails, starts = n, u.Units[unit].Starts })
 	return starts
 }
 
 // journaled reports whether a NodeConfig has a restart journal on the machine.
-func (w *clusterWorld) journaled(name string) bool {
+func (w *kubeFixture) journaled(name string) bool {
 	_, err := os.Stat(w.Env.Root + nodeconfig.JournalDir + "/" + name + nodeconfig.Suffix)
 	return err == nil
 }
 
 // note writes a journal as a killed agent would leave it.
-func (w *clusterWorld) note(t *testing.T, name string, phase string, unit string) {
+func (w *kubeFixture) note(t *testing.T, name string, phase string, unit string) {
 	t.Helper()
-	m, err := nodeconfig.OpenMachine(w.Env)
+	m, err := nodeconfig.OpenHost(w.Env)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -65,7 +65,7 @@ func (w *clusterWorld) note(t *testing.T, name string, phase string, unit string
 }
 
 // metric returns the value of a series, given with its labels.
-func (w *clusterWorld) metric(t *testing.T, series string) string {
+func (w *kubeFixture) metric(t *testing.T, series string) string {
 	t.Helper()
 	answer := httptest.NewRecorder()
 	w.agent.metrics.Handler(w.Env.Log).ServeHTTP(answer, httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/metrics", nil))
@@ -77,7 +77,7 @@ func (w *clusterWorld) metric(t *testing.T, series string) string {
 }
 
 // events returns the Events of a NodeConfig, such as "Warning Failed".
-func (w *clusterWorld) events(t *testing.T, name string) map[string]string {
+func (w *kubeFixture) events(t *testing.T, name string) map[string]string {
 	t.Helper()
 	var list corev1.EventList
 	w.ask(t, "/api/v1/namespaces/default/events?fieldSelector=involvedObject.name="+name, &list)
@@ -88,7 +88,7 @@ func (w *clusterWorld) events(t *testing.T, name string) map[string]string {
 	return said
 }
 
-func (w *clusterWorld) ask(t *testing.T, path string, into any) {
+func (w *kubeFixture) ask(t *testing.T, path string, into any) {
 	t.Helper()
 	if err := w.server.Do(t.Context(), w.server.Admin(), http.MethodGet, path, nil, into); err != nil {
 		t.Fatal(err)
@@ -101,7 +101,7 @@ func serviced(name, value string) body {
 
 // restartPending in the status matches the journal on the machine.
 func TestCluster_restartPending(t *testing.T) {
-	w := newDebugWorld(t, kubetest.Shared(t))
+	w := newDebugFixture(t, kubetest.Shared(t))
 	w.fails(t, "a.service", 2)
 	w.apply(t, "pending", serviced("pending", "x"))
 	w.start(t)
@@ -125,17 +125,17 @@ func TestCluster_restartPending(t *testing.T) {
 // Pending restarts stay required after a NodeConfig is deleted, or edited so that it is
 // no longer managed.
 func TestCluster_orphanJournals(t *testing.T) {
-	for name, change := range map[string]func(w *clusterWorld, t *testing.T, path string){
-		"deleted": func(w *clusterWorld, t *testing.T, path string) { w.do(t, http.MethodDelete, path, nil) },
-		"invalid": func(w *clusterWorld, t *testing.T, path string) {
+	for name, change := range map[string]func(w *kubeFixture, t *testing.T, path string){
+		"deleted": func(w *kubeFixture, t *testing.T, path string) { w.do(t, http.MethodDelete, path, nil) },
+		"invalid": func(w *kubeFixture, t *testing.T, path string) {
 			w.do(t, http.MethodPatch, path, body{"spec": body{"params": body{"path": "etc"}}})
 		},
-		"for other nodes": func(w *clusterWorld, t *testing.T, path string) {
+		"for other nodes": func(w *kubeFixture, t *testing.T, path string) {
 			w.do(t, http.MethodPatch, path, body{"spec": body{"nodeSelector": body{"matchLabels": body{"role": "db"}}}})
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			w := newDebugWorld(t, kubetest.Shared(t))
+			w := newDebugFixture(t, kubetest.Shared(t))
 			w.fails(t, "a.service", 1000)
 			w.apply(t, "orphan", serviced("orphan", "x"))
 			w.start(t)
@@ -157,7 +157,7 @@ func TestCluster_orphanJournals(t *testing.T) {
 
 // A deletion during a pass takes effect even if nothing else becomes due.
 func TestCluster_deletedDuringAPass(t *testing.T) {
-	w := newDebugWorld(t, kubetest.Shared(t))
+	w := newDebugFixture(t, kubetest.Shared(t))
 	w.settings.Status = "node"
 	w.fails(t, "a.service", 1000)
 	w.apply(t, "during-b", serviced("during-b", "x"))
@@ -181,7 +181,7 @@ func TestCluster_deletedDuringAPass(t *testing.T) {
 	<-entered
 	w.fails(t, "a.service", 0)
 	w.do(t, http.MethodDelete, nodeConfigs+"/during-b", nil)
-	w.until(t, "that it is gone is known", func() bool { _, there := w.cluster().Known("during-b"); return !there })
+	w.until(t, "that it is gone is known", func() bool { _, exists := w.cluster().Metadata("during-b"); return !exists })
 	close(leave)
 	w.until(t, "the pending restart", func() bool { return !w.journaled("during-b") })
 	w.until(t, "its status is removed", func() bool { a, b := state(); return a && !b })
@@ -191,7 +191,7 @@ func TestCluster_deletedDuringAPass(t *testing.T) {
 // required, but not those of an unfinished change.
 func TestCluster_startedWithoutAServer(t *testing.T) {
 	t.Parallel()
-	w := newDebugWorld(t, kubetest.Start(t, kubetest.Options{}))
+	w := newDebugFixture(t, kubetest.Start(t, kubetest.Options{}))
 	w.apply(t, "made", serviced("made", "x"))
 	spec := serviced("making", "x")
 	spec["services"] = []string{"b.service"}
@@ -223,7 +223,7 @@ func TestCluster_startedWithoutAServer(t *testing.T) {
 
 // A Wait is neither a failure nor a result.
 func TestCluster_waitIsNoResult(t *testing.T) {
-	w := newDebugWorld(t, kubetest.Shared(t))
+	w := newDebugFixture(t, kubetest.Shared(t))
 	w.apply(t, "waits", body{"type": "blind", "params": body{"path": "/etc/waits", "value": "x"}})
 	w.start(t)
 	w.until(t, "the status", func() bool { s, _ := w.status(t, "waits"); return s.Changed })
@@ -262,7 +262,7 @@ func TestCluster_waitIsNoResult(t *testing.T) {
 // Restarts that are required whatever a NodeConfig says now do not wait for data that
 // it references.
 func TestAgent_journalOfWhatIsNotRead(t *testing.T) {
-	w := &clusterWorld{World: nodetest.NewWorld(t)}
+	w := &kubeFixture{Fixture: nodetest.NewFixture(t)}
 	w.Env.Log = nodetest.Log(t)
 	w.note(t, "made", restart.Restarting, "a.service")
 	w.note(t, "making", restart.Ensuring, "b.service")
@@ -270,7 +270,7 @@ func TestAgent_journalOfWhatIsNotRead(t *testing.T) {
 	if err := os.WriteFile(w.Env.Root+nodeconfig.JournalDir+"/broken.json", []byte("{"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	m, err := nodeconfig.OpenMachine(w.Env)
+	m, err := nodeconfig.OpenHost(w.Env)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -296,7 +296,7 @@ func TestAgent_journalOfWhatIsNotRead(t *testing.T) {
 		a.adopt(t.Context())
 		var got []string
 		for _, id := range slices.Sorted(maps.Keys(a.entries)) {
-			if name, is := strings.CutPrefix(id, nodeconfig.LeftoverID); is {
+			if name, is := strings.CutPrefix(id, nodeconfig.OrphanPrefix); is {
 				got = append(got, name)
 			}
 		}

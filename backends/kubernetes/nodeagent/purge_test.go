@@ -16,8 +16,8 @@ import (
 
 // purger returns a world with the handler directory, in which no package owns a file, and
 // with the named files in /etc/jobs.
-func purger(t *testing.T, names ...string) *agentWorld {
-	w := newAgentWorld(t)
+func purger(t *testing.T, names ...string) *dirFixture {
+	w := newDirFixture(t)
 	w.Env.Handlers.Register("directory", filehandler.NewDirectory(
 		func(_ context.Context, _ handler.Request, files []string) ([]string, error) { return files, nil }))
 	if err := os.MkdirAll(filepath.Join(w.Env.Root, "etc/jobs"), 0o755); err != nil {
@@ -33,7 +33,7 @@ func purge(name string) string {
 	return strings.NewReplacer("type: setting", "type: directory", "/etc/"+name, "/etc/jobs", "value", "purge", "x", `"true"`).Replace(nodetest.Doc(name, "x"))
 }
 
-func (w *agentWorld) jobs(t *testing.T) (names string) {
+func (w *dirFixture) jobs(t *testing.T) (names string) {
 	t.Helper()
 	entries, err := os.ReadDir(filepath.Join(w.Env.Root, "etc/jobs"))
 	if err != nil {
@@ -56,7 +56,7 @@ func TestAgent_purgeWaitsForOtherNodeConfigs(t *testing.T) {
 			t.Fatalf("before %s came: %q, want %q", name, got, want)
 		}
 		w.write(t, name+".yaml", strings.Replace(nodetest.Doc(name, "one"), "/etc/", "/etc/jobs/", 1))
-		w.later(t, poll)
+		w.later(t, pollInterval)
 	}
 	if got := w.log.String(); !strings.Contains(got, "run waits") || strings.Contains(got, "run failed") {
 		t.Errorf("the log has no wait, or an error:\n%s", got)
@@ -72,7 +72,7 @@ func TestAgent_purgeWaitsForOtherNodeConfigs(t *testing.T) {
 	}
 	w.remove(t, "a.yaml") // and comes back under another name
 	w.edit(t, "jobs/new", "by hand")
-	w.later(t, poll)
+	w.later(t, pollInterval)
 	w.loop.Wake("p")
 	w.later(t, 20*time.Second)
 	if got, want := w.jobs(t), "a b new "; got != want {
@@ -116,7 +116,7 @@ func TestAgent_ownerIsUnreadableAtTheStart(t *testing.T) {
 		"no path":         strings.Replace(same("a"), "path:", "pth:", 1),
 	} {
 		t.Run(why, func(t *testing.T) {
-			w := newAgentWorld(t)
+			w := newDirFixture(t)
 			w.write(t, "a.yaml", same("a"))
 			w.write(t, "b.yaml", same("b"))
 			w.pass(t)
@@ -131,7 +131,7 @@ func TestAgent_ownerIsUnreadableAtTheStart(t *testing.T) {
 				w.fails(t, "b", "path:/etc/same belongs to the older NodeConfig a")
 			}
 			w.remove(t, "a.yaml")
-			w.later(t, 2*poll)
+			w.later(t, 2*pollInterval)
 			if got := w.content(t, "same"); got != "b" {
 				t.Errorf("content %q after the older NodeConfig was deleted", got)
 			}

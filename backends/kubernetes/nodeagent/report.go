@@ -7,7 +7,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/tlspu/keel/api/v1alpha1"
-	"github.com/tlspu/keel/backends/kubernetes/nodeagent/monitor"
+	"github.com/tlspu/keel/backends/kubernetes/nodeagent/metrics"
 	"github.com/tlspu/keel/core/drift"
 )
 
@@ -60,21 +60,21 @@ func (a *agent) emit(name string, e *entry, was before, res drift.Result) {
 // count updates metrics after a run. It includes pending restarts of deleted
 // NodeConfigs, which otherwise only the log shows.
 func (a *agent) count(name string, e *entry, res drift.Result, took time.Duration, now time.Time) {
-	restarts := a.machine.Proven
-	a.machine.Proven = 0
-	handler := monitor.NoHandler
+	restarts := a.machine.Restarted
+	a.machine.Restarted = 0
+	handler := metrics.NoHandler
 	if e.config != nil {
 		handler = e.config.Handler
 	}
-	v := monitor.Run{
+	v := metrics.Run{
 		NodeConfig: name, Handler: handler, Changed: res.Changed, Pending: e.pending, Took: took, End: now,
-		Restarts: restarts, Result: monitor.Succeeded, Excluded: e.content != nil && e.content.Excluded,
+		Restarts: restarts, Result: metrics.Succeeded, Excluded: e.content != nil && e.content.Excluded,
 	}
 	switch {
 	case waits(res):
-		v.Result = monitor.Waiting
+		v.Result = metrics.Waiting
 	case res.Err != nil:
-		v.Result = monitor.Failed
+		v.Result = metrics.Failed
 	}
 	a.metrics.Ran(v)
 }
@@ -86,7 +86,7 @@ func (a *agent) show(ready bool, why error) {
 		a.metrics.Reachable(a.blind == nil && (a.reports == nil || a.reports.err() == nil))
 		return
 	}
-	unread, invalid := a.source.nameless()
+	unread, invalid := a.source.Errors()
 	n := len(unread) + len(invalid)
 	if a.blind != nil {
 		n++
@@ -106,7 +106,7 @@ func (a *agent) account() {
 			a.unseen = s.names()
 		}
 	}
-	whole := a.blind == nil && a.source.incomplete() == nil
+	whole := a.blind == nil && a.source.Incomplete() == nil
 	for name := range a.unseen {
 		switch {
 		case a.entries[name] != nil:

@@ -18,7 +18,7 @@ import (
 )
 
 // factsFile writes the file of --facts.
-func (w *agentWorld) factsFile(t *testing.T, content string) {
+func (w *dirFixture) factsFile(t *testing.T, content string) {
 	t.Helper()
 	if w.settings.Facts == "" {
 		w.settings.Facts = filepath.Join(t.TempDir(), "facts.yaml")
@@ -29,7 +29,7 @@ func (w *agentWorld) factsFile(t *testing.T, content string) {
 }
 
 // osRelease writes os-release on the machine.
-func (w *agentWorld) osRelease(t *testing.T, content string) {
+func (w *dirFixture) osRelease(t *testing.T, content string) {
 	t.Helper()
 	if err := os.MkdirAll(filepath.Join(w.Env.Root, "etc"), 0o755); err != nil {
 		t.Fatal(err)
@@ -46,7 +46,7 @@ func with(name, value, spec string) string {
 }
 
 // fails checks the error in a NodeConfig's status.
-func (w *agentWorld) fails(t *testing.T, name, want string) {
+func (w *dirFixture) fails(t *testing.T, name, want string) {
 	t.Helper()
 	if s := w.status(t, name); s.LastResult != v1alpha1.Error || !strings.Contains(s.Message, want) {
 		t.Errorf("status of %s: %+v, want an error with %q", name, s, want)
@@ -54,7 +54,7 @@ func (w *agentWorld) fails(t *testing.T, name, want string) {
 }
 
 func TestAgent_templates(t *testing.T) {
-	w := newAgentWorld(t)
+	w := newDirFixture(t)
 	w.osRelease(t, "ID=debian\n")
 	w.factsFile(t, "node: {labels: {role: web, unit: a}}\n")
 	w.write(t, "a.yaml", with("a", "{{ .OS.ID }} {{ .Node.Labels.role }}", "  services: ['{{ .Node.Labels.unit }}.service']\n  interval: 1h\n"))
@@ -76,7 +76,7 @@ func TestAgent_templates(t *testing.T) {
 	// After new facts, what succeeded waits for its interval, and what failed runs at
 	// once.
 	w.factsFile(t, "node: {name: n1, labels: {role: db, unit: b}}\n")
-	w.later(t, 5*time.Minute+poll)
+	w.later(t, 5*time.Minute+pollInterval)
 	if w.content(t, "a") != "debian web" || w.content(t, "b") != "n1" {
 		t.Errorf("after the facts changed: %q, %q", w.content(t, "a"), w.content(t, "b"))
 	}
@@ -89,7 +89,7 @@ func TestAgent_templates(t *testing.T) {
 
 // If collecting facts fails, NodeConfigs are still managed with the previous facts.
 func TestAgent_factsCannotBeCollected(t *testing.T) {
-	w := newAgentWorld(t)
+	w := newDirFixture(t)
 	w.factsFile(t, "node: {name: n1}\n")
 	w.write(t, "a.yaml", with("a", "{{ .Node.Name }}", ""))
 	w.pass(t)
@@ -112,7 +112,7 @@ func TestAgent_factsCannotBeCollected(t *testing.T) {
 }
 
 func TestAgent_nodeSelector(t *testing.T) {
-	w := newAgentWorld(t)
+	w := newDirFixture(t)
 	w.factsFile(t, "node: {labels: {role: web}}\n")
 	w.settings.FactsInterval = time.Minute
 	w.write(t, "all.yaml", with("all", "one", "  nodeSelector: {}\n"))
@@ -129,7 +129,7 @@ func TestAgent_nodeSelector(t *testing.T) {
 		}
 	}
 	w.factsFile(t, "node: {labels: {role: db}}\n")
-	w.later(t, time.Minute+poll)
+	w.later(t, time.Minute+pollInterval)
 	if w.content(t, "db") != "one" || w.content(t, "web") != "one" {
 		t.Error("another label selects nothing at once, or what was done is undone")
 	}
@@ -141,7 +141,7 @@ func TestAgent_nodeSelector(t *testing.T) {
 
 // Without labels it is unknown whether a selector matches.
 func TestAgent_nodeSelectorWithoutLabels(t *testing.T) {
-	w := newAgentWorld(t)
+	w := newDirFixture(t)
 	w.write(t, "a.yaml", with("a", "one", "  nodeSelector: {matchLabels: {role: web}}\n"))
 	w.pass(t)
 	w.fails(t, "a", "spec.nodeSelector: .Node.Labels is not known: not provided: write it into the file of --facts")
@@ -153,7 +153,7 @@ func TestAgent_nodeSelectorWithoutLabels(t *testing.T) {
 // A NodeConfig that does not apply to this node owns nothing here, and its pending
 // restarts are completed.
 func TestAgent_excludedOwnsNothing(t *testing.T) {
-	w := newAgentWorld(t)
+	w := newDirFixture(t)
 	w.factsFile(t, "node: {labels: {role: web}}\n")
 	both := func(name, role string) string {
 		return strings.Replace(with(name, name, "  nodeSelector: {matchLabels: {role: "+role+"}}\n"), "path: /etc/"+name, "path: /etc/same", 1)
@@ -177,7 +177,7 @@ func TestAgent_excludedOwnsNothing(t *testing.T) {
 // A filled template claims what it names, even if another template of the NodeConfig
 // fails.
 func TestAgent_claimsOfTemplates(t *testing.T) {
-	w := newAgentWorld(t)
+	w := newDirFixture(t)
 	w.factsFile(t, "node: {name: n1}\n")
 	w.write(t, "a.yaml", strings.Replace(with("a", "a", ""), "path: /etc/a", `path: "/etc/{{ .Node.Name }}"`, 1))
 	w.write(t, "b.yaml", strings.Replace(with("b", "b", ""), "path: /etc/b", "path: /etc/n1", 1))
@@ -194,7 +194,7 @@ func TestAgent_claimsOfTemplates(t *testing.T) {
 const configMap = "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: app}\ndata: {text: VALUE}\n"
 
 func TestAgent_configMaps(t *testing.T) {
-	w := newAgentWorld(t)
+	w := newDirFixture(t)
 	w.settings.DefaultInterval = 24 * time.Hour
 	w.write(t, "a.yaml", with("a", "<{{ .ConfigMaps.it.text }}>", "  configMaps: [{namespace: default, name: app, as: it}]\n"))
 	w.write(t, "b.yaml", with("b", "{{ with .ConfigMaps.it }}{{ .text }}{{ else }}none{{ end }}", "  configMaps: [{namespace: default, name: app, as: it, optional: true}]\n"))
@@ -204,27 +204,27 @@ func TestAgent_configMaps(t *testing.T) {
 	if w.content(t, "a") != "" || w.content(t, "b") != "none" {
 		t.Errorf("before it is there: %q, %q", w.content(t, "a"), w.content(t, "b"))
 	}
-	w.looks()
+	w.observations()
 	w.write(t, "data.yaml", strings.Replace(configMap, "VALUE", "x", 1))
-	w.later(t, poll)
+	w.later(t, pollInterval)
 	if w.content(t, "a") != "<x>" || w.content(t, "b") != "x" {
 		t.Errorf("it appeared: %q, %q", w.content(t, "a"), w.content(t, "b"))
 	}
-	if n := w.looks(); n > 6 {
+	if n := w.observations(); n > 6 {
 		t.Errorf("%d looks: one that reads nothing ran too", n)
 	}
 	digest := w.status(t, "a").TriggerDigest
 	w.write(t, "data.yaml", strings.Replace(configMap, "VALUE", "two", 1))
-	w.later(t, poll)
+	w.later(t, pollInterval)
 	if w.content(t, "a") != "<two>" || w.status(t, "a").TriggerDigest == digest {
 		t.Errorf("it changed: %q, digest %s", w.content(t, "a"), digest)
 	}
 
 	// An invalid ConfigMap does not count as deleted.
 	w.write(t, "data.yaml", strings.Replace(configMap, "VALUE", "7", 1))
-	w.later(t, poll)
+	w.later(t, pollInterval)
 	w.write(t, "data.yaml", "a: [")
-	w.later(t, poll)
+	w.later(t, pollInterval)
 	w.write(t, "data.yaml", nodetest.Doc("d", "one")+"---\nkind: Pod\n")
 	w.later(t, time.Hour)
 	if s := w.status(t, "a"); w.content(t, "a") != "<two>" || s.LastResult != v1alpha1.Success {
@@ -235,11 +235,11 @@ func TestAgent_configMaps(t *testing.T) {
 	}
 	w.write(t, "data.yaml", strings.Replace(configMap, "VALUE", "three", 1))
 	w.write(t, "again.yaml", strings.Replace(configMap, "VALUE", "three", 1))
-	w.later(t, poll)
+	w.later(t, pollInterval)
 	w.fails(t, "a", "spec.configMaps[0]: ConfigMap default/app is in ")
 	w.remove(t, "again.yaml")
 	w.remove(t, "data.yaml")
-	w.later(t, poll)
+	w.later(t, pollInterval)
 	w.fails(t, "a", "spec.configMaps[0]: ConfigMap default/app is not there")
 	if w.content(t, "a") != "<two>" || w.content(t, "b") != "none" {
 		t.Errorf("it is gone: %q, %q", w.content(t, "a"), w.content(t, "b"))
@@ -247,7 +247,7 @@ func TestAgent_configMaps(t *testing.T) {
 }
 
 func TestAgent_onceSaysWhatIsWrongWithData(t *testing.T) {
-	w := newAgentWorld(t)
+	w := newDirFixture(t)
 	w.settings.Once = true
 	w.write(t, "a.yaml", nodetest.Doc("a", "one"))
 	w.write(t, "b.yaml", strings.Replace(configMap, "VALUE", "8080", 1))
@@ -270,7 +270,7 @@ func secretDoc(value string) string {
 }
 
 func TestAgent_secrets(t *testing.T) {
-	w := newAgentWorld(t)
+	w := newDirFixture(t)
 	w.Env.Handlers.Register("file", fileplugin.New())
 	w.Env.Log = slog.New(slog.NewTextHandler(&w.log, &slog.HandlerOptions{Level: slog.LevelDebug}))
 	w.settings.DefaultInterval = 24 * time.Hour
@@ -279,7 +279,7 @@ func TestAgent_secrets(t *testing.T) {
 	w.pass(t)
 	w.fails(t, "a", "spec.secrets[0]: Secret default/db is not there")
 	w.write(t, "db.yaml", secretDoc(pass))
-	w.later(t, poll)
+	w.later(t, pollInterval)
 	if got := w.content(t, "a"); got != "password="+pass+"\n" {
 		t.Errorf("content %q", got)
 	}
@@ -291,7 +291,7 @@ func TestAgent_secrets(t *testing.T) {
 	// not reveal it.
 	digest := w.status(t, "a").TriggerDigest
 	w.write(t, "db.yaml", secretDoc(pass+"-2"))
-	w.later(t, poll)
+	w.later(t, pollInterval)
 	if got := w.content(t, "a"); got != "password="+pass+"-2\n" {
 		t.Errorf("content %q", got)
 	}
@@ -299,7 +299,7 @@ func TestAgent_secrets(t *testing.T) {
 		t.Errorf("digest %s before, %s after: it depends on the value", digest, got)
 	}
 	w.write(t, "db.yaml", strings.Replace(secretDoc(pass+"-2"), "'1'", "'2'", 1))
-	w.later(t, poll)
+	w.later(t, pollInterval)
 	if got := w.status(t, "a"); got.TriggerDigest != digest {
 		// A new digest alone does not write the status; the next change does.
 		t.Logf("status %+v", got)
@@ -312,26 +312,26 @@ func TestAgent_secrets(t *testing.T) {
 		"    x: '{{ fail .Secrets.db.password }}'\n",
 	} {
 		w.write(t, "a.yaml", strings.Replace(secretConfig, "    path:", spec+"    path:", 1))
-		w.later(t, poll)
+		w.later(t, pollInterval)
 		w.fails(t, "a", ":")
 	}
 	w.write(t, "a.yaml", strings.Replace(secretConfig, " content:", " contentBase64:", 1))
-	w.later(t, poll)
+	w.later(t, pollInterval)
 	w.fails(t, "a", "it is not shown: check contentBase64")
 	w.write(t, "a.yaml", strings.Replace(secretConfig, "path: /etc/a", "path: '/etc/{{ .Secrets.db.password }}'", 1))
-	w.later(t, poll)
+	w.later(t, pollInterval)
 	w.fails(t, "a", "spec.params.path: must not come from a Secret: it is shown in plans and messages")
 	w.write(t, "a.yaml", secretConfig+"  services: ['{{ .Secrets.db.password }}.service']\n")
-	w.later(t, poll)
+	w.later(t, pollInterval)
 	w.fails(t, "a", "spec.services[0]: must not come from a Secret: names of units are shown")
 	w.write(t, "db.yaml", strings.Replace(secretDoc(pass), "stringData: {password: ", "data: {password: ", 1))
-	w.later(t, poll)
+	w.later(t, pollInterval)
 	w.fails(t, "a", "")
 	w.grep(t)
 }
 
 // grep searches everything the agent wrote for the password, except the managed file.
-func (w *agentWorld) grep(t *testing.T) {
+func (w *dirFixture) grep(t *testing.T) {
 	t.Helper()
 	said := map[string]string{"log": w.log.String(), "output": w.out.String()}
 	err := filepath.Walk(filepath.Dir(w.settings.StateDir), func(path string, info os.FileInfo, err error) error {
@@ -357,7 +357,7 @@ func (w *agentWorld) grep(t *testing.T) {
 
 // The command line prints no Secret.
 func TestTargets_secretsAreWithheld(t *testing.T) {
-	w := newAgentWorld(t)
+	w := newDirFixture(t)
 	w.Env.Handlers.Register("file", fileplugin.New())
 	w.osRelease(t, "ID=debian\n")
 	docs := []plugin.Doc{nodetest.Document("a.yaml", secretConfig), nodetest.Document("db.yaml", secretDoc(pass))}
@@ -394,7 +394,7 @@ func TestTargets_secretsAreWithheld(t *testing.T) {
 }
 
 func TestValidate_withFacts(t *testing.T) {
-	w := newAgentWorld(t)
+	w := newDirFixture(t)
 	w.factsFile(t, "os: {id: debian}\n")
 	docs := []plugin.Doc{
 		nodetest.Document("a.yaml", with("a", "{{ .OS.ID }}", "")),
@@ -421,7 +421,7 @@ func TestValidate_withFacts(t *testing.T) {
 	} {
 		w.Env.Settings = &nodeconfig.Settings{Facts: tt.facts}
 		for i, err := range nodeconfig.Kind().Validate(t.Context(), w.Env, docs) {
-			if got := nodeconfig.Text(err); got != tt.want[i] {
+			if got := nodeconfig.ErrorText(err); got != tt.want[i] {
 				t.Errorf("facts %q, %s: %q, want %q", tt.facts, docs[i].Source, got, tt.want[i])
 			}
 		}
@@ -434,7 +434,7 @@ func TestValidate_withFacts(t *testing.T) {
 
 // Content that is not valid text reaches the machine unchanged.
 func TestResolve_bytes(t *testing.T) {
-	w := newAgentWorld(t)
+	w := newDirFixture(t)
 	w.write(t, "a.yaml", with("a", "{{ .ConfigMaps.it.bin }}{{ .Secrets.s.bin }}", "  configMaps: [{namespace: default, name: app, as: it}]\n  secrets: [{namespace: x, name: s, as: s}]\n")+
 		"---\napiVersion: v1\nkind: ConfigMap\nmetadata: {name: app}\nbinaryData: {bin: /wD+}\n---\napiVersion: v1\nkind: Secret\nmetadata: {name: s, namespace: x}\ndata: {bin: gP8=}\n")
 	w.pass(t)
@@ -445,7 +445,7 @@ func TestResolve_bytes(t *testing.T) {
 
 // Facts are those of the machine that is now at the root's path.
 func TestAgent_factsOfAnotherRoot(t *testing.T) {
-	w := newAgentWorld(t)
+	w := newDirFixture(t)
 	w.osRelease(t, "ID=debian\n")
 	w.write(t, "a.yaml", with("a", "{{ .OS.ID }}", ""))
 	w.pass(t)
@@ -455,7 +455,7 @@ func TestAgent_factsOfAnotherRoot(t *testing.T) {
 	w.later(t, time.Hour)
 	w.fails(t, "a", "the machine is out of reach")
 	w.osRelease(t, "ID=rocky\n")
-	w.later(t, poll)
+	w.later(t, pollInterval)
 	if got := w.content(t, "a"); got != "rocky" {
 		t.Errorf("content %q, log:\n%s", got, &w.log)
 	}

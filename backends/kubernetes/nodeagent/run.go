@@ -23,7 +23,7 @@ func (a *agent) target(id string, e *entry) drift.Target {
 	case a.unreached != nil:
 		return unreached(id, a.unreached)
 	case e.config == nil:
-		return a.machine.Leftover(strings.TrimPrefix(id, nodeconfig.LeftoverID))
+		return a.machine.OrphanTarget(strings.TrimPrefix(id, nodeconfig.OrphanPrefix))
 	case e.of == nil:
 		return a.machine.Target(id, e.config)
 	}
@@ -108,7 +108,7 @@ func withInvalid(c *nodeconfig.Config, err error) error {
 	if c == nil || c.Err == nil || c.Last == nil {
 		return err
 	}
-	invalid := &report.ExitError{Code: report.ExitInvalid, Err: fmt.Errorf("%w; what it said before is kept", c.Fault())}
+	invalid := &report.ExitError{Code: report.ExitInvalid, Err: fmt.Errorf("%w; what it said before is kept", c.SourceErr())}
 	return errors.Join(invalid, err)
 }
 
@@ -179,7 +179,7 @@ func (a *agent) once(ctx context.Context) error {
 	if a.blind != nil {
 		return &report.ExitError{Code: report.ExitUnreadable, Err: a.blind}
 	}
-	unread, invalid := a.source.nameless()
+	unread, invalid := a.source.Errors()
 	for _, err := range unread {
 		a.results.Add(drift.Result{Err: &report.ExitError{Code: report.ExitUnreadable, Err: err}})
 	}

@@ -75,12 +75,12 @@ func (a *agent) incomplete() error {
 	if !a.began {
 		return a.waiting()
 	}
-	return cmp.Or(a.blind, a.source.incomplete())
+	return cmp.Or(a.blind, a.source.Incomplete())
 }
 
 // begin begins a pass. It drops cached observations, including where symlinks lead.
 func (a *agent) begin(ctx context.Context, due int) {
-	a.machine.Handled.Forget()
+	a.machine.Handlers.Forget()
 	a.queue = due
 	a.metrics.Queue(due)
 	a.recordClaims(ctx)
@@ -94,14 +94,14 @@ func (a *agent) read(ctx context.Context) map[string]bool {
 	if ctx.Err() != nil {
 		return nil // the agent ends
 	}
-	if nodeconfig.Text(err) != nodeconfig.Text(a.blind) && a.woken == nil {
+	if nodeconfig.ErrorText(err) != nodeconfig.ErrorText(a.blind) && a.woken == nil {
 		if err != nil {
 			a.env.Log.Error("cannot read directory; keeping the last valid content of every file", "err", err)
 		} else {
 			a.env.Log.Info("directory can be read again", "config-dir", a.settings.ConfigDir)
 		}
 	}
-	if !a.looked && err == nil && !fresh.partial {
+	if !a.looked && err == nil && !fresh.Partial {
 		a.looked, a.unswept = true, a.reports != nil
 	}
 	a.blind = err
@@ -109,7 +109,7 @@ func (a *agent) read(ctx context.Context) map[string]bool {
 		a.collected = time.Time{}
 	}
 	changed := map[string]bool{}
-	for _, c := range fresh.updated {
+	for _, c := range fresh.Updated {
 		e := a.entries[c.Name]
 		if e == nil {
 			e = &entry{early: !a.began}
@@ -118,15 +118,15 @@ func (a *agent) read(ctx context.Context) map[string]bool {
 		e.config = c
 		changed[c.Name] = true
 	}
-	for _, name := range fresh.deleted {
+	for _, name := range fresh.Deleted {
 		if a.entries[name] != nil {
 			a.env.Log.Info("NodeConfig is gone; what it did stays", "target", name)
 			a.forget(name)
 			changed[name] = true // its journal may still exist
 		}
 	}
-	for _, title := range fresh.data {
-		maps.Copy(changed, a.readers[title])
+	for _, key := range fresh.Data {
+		maps.Copy(changed, a.readers[key])
 	}
 	return changed
 }
@@ -159,14 +159,14 @@ func (a *agent) resolve(changed map[string]bool) {
 		}
 		var reads []string
 		if e.of != nil && !e.content.Excluded {
-			reads = e.of.Reads
+			reads = e.of.DataKeys
 		}
 		a.reference(id, e, reads)
 		a.machine.Claims.Set(id, e.claimant())
 	}
 	if a.rewatch {
 		a.rewatch = false
-		a.source.watch(slices.Sorted(maps.Keys(a.readers)))
+		a.source.WatchData(slices.Sorted(maps.Keys(a.readers)))
 	}
 	for _, id := range a.machine.Claims.Changed() {
 		changed[id] = true
@@ -175,26 +175,26 @@ func (a *agent) resolve(changed map[string]bool) {
 
 // resolved returns what a NodeConfig says on this node, see nodeconfig.Config.Resolve.
 func (a *agent) resolved(c *nodeconfig.Config) *nodeconfig.Config {
-	return c.Resolve(nodeconfig.Inputs{Facts: *a.facts, Find: a.source.get}, a.env.Handlers)
+	return c.Resolve(nodeconfig.Inputs{Facts: *a.facts, Find: a.source.Data}, a.env.Handlers)
 }
 
 // reference records which ConfigMaps and Secrets an entry references.
-func (a *agent) reference(id string, e *entry, titles []string) {
-	if slices.Equal(e.reads, titles) {
+func (a *agent) reference(id string, e *entry, keys []string) {
+	if slices.Equal(e.reads, keys) {
 		return
 	}
-	for _, title := range e.reads {
-		if delete(a.readers[title], id); len(a.readers[title]) == 0 {
-			delete(a.readers, title)
+	for _, key := range e.reads {
+		if delete(a.readers[key], id); len(a.readers[key]) == 0 {
+			delete(a.readers, key)
 		}
 	}
-	for _, title := range titles {
-		if a.readers[title] == nil {
-			a.readers[title] = map[string]bool{}
+	for _, key := range keys {
+		if a.readers[key] == nil {
+			a.readers[key] = map[string]bool{}
 		}
-		a.readers[title][id] = true
+		a.readers[key][id] = true
 	}
-	e.reads, a.rewatch = titles, true
+	e.reads, a.rewatch = keys, true
 }
 
 // schedule schedules a NodeConfig whose trigger changed: at once, or after this node's
@@ -233,7 +233,7 @@ func (a *agent) delay(id string, e *entry, t trigger) time.Duration {
 		return 0
 	}
 	window := min(t.interval/10, maxSpread)
-	return share(window, a.settings.NodeName, id, strconv.FormatInt(t.generation, 10), t.digest)
+	return jitter(window, a.settings.NodeName, id, strconv.FormatInt(t.generation, 10), t.digest)
 }
 
 // mass reports whether a change affects all nodes. A change of whether the node is
@@ -244,9 +244,9 @@ func (e *entry) mass(t trigger) bool {
 		(t.uid != before.uid || t.generation != before.generation || t.digest != before.digest && t.excluded == before.excluded)
 }
 
-// share returns a part of window that depends only on words, so a restarted agent gets
+// jitter returns a part of window that depends only on words, so a restarted agent gets
 // the same one.
-func share(window time.Duration, words ...string) time.Duration {
+func jitter(window time.Duration, words ...string) time.Duration {
 	sum := sha256.Sum256([]byte(strings.Join(words, "\x00")))
 	const parts = 1 << 16
 	return window * time.Duration(binary.BigEndian.Uint16(sum[:])) / parts

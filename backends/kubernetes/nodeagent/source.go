@@ -20,26 +20,26 @@ type source interface {
 	// earlier results stay valid. If ctx ends, changes returns soon and without a
 	// result.
 	changes(ctx context.Context, eager bool) (changes, error)
-	// watch sets the titles of the ConfigMaps and Secrets that are referenced.
-	watch(titles []string)
-	// get returns one of those, like nodeconfig.Inputs.Find.
-	get(title string) (*v1alpha1.Data, error)
+	// WatchData sets the titles of the ConfigMaps and Secrets that are referenced.
+	WatchData(keys []string)
+	// Data returns one of those, like nodeconfig.Inputs.Find.
+	Data(key string) (*v1alpha1.Data, error)
 	// collectFacts collects facts of the machine and of the source.
 	collectFacts(ctx context.Context, files *host.View) (f facts.Facts, overruled []string, err error)
-	// incomplete returns why a missing name does not mean that the NodeConfig was
+	// Incomplete returns why a missing name does not mean that the NodeConfig was
 	// deleted, or nil if it does.
-	incomplete() error
-	// nameless lists errors without a NodeConfig's name: unreadable files and invalid
+	Incomplete() error
+	// Errors lists errors without a NodeConfig's name: unreadable files and invalid
 	// documents.
-	nameless() (unread, invalid []error)
+	Errors() (unread, invalid []error)
 }
 
 // changes are the changes in a source.
 type changes struct {
-	partial bool                 // a file is too new to be read; only soon after the start
-	updated []*nodeconfig.Config // new or changed, each with a name
-	deleted []string             // names
-	data    []string             // titles of ConfigMaps and Secrets for which get returns something new
+	Partial bool                 // a file is too new to be read; only soon after the start
+	Updated []*nodeconfig.Config // new or changed, each with a name
+	Deleted []string             // names
+	Data    []string             // titles of ConfigMaps and Secrets for which get returns something new
 	facts   bool                 // collectFacts returns something new
 }
 

@@ -22,15 +22,15 @@ func TestAgent_invalidFileShowsInMetricsAfterARestart(t *testing.T) {
 	)
 	tests := []struct {
 		name  string
-		then  func(w *agentWorld) // the fix
+		then  func(w *dirFixture) // the fix
 		shown string              // of a afterwards; empty: nothing
 	}{
-		{"and is fixed", func(w *agentWorld) { w.write(t, "a.yaml", nodetest.Doc("a", "two")) }, `keel_nodeconfig_success{nodeconfig="a"} 1`},
-		{"and is removed", func(w *agentWorld) { w.remove(t, "a.yaml") }, ""},
+		{"and is fixed", func(w *dirFixture) { w.write(t, "a.yaml", nodetest.Doc("a", "two")) }, `keel_nodeconfig_success{nodeconfig="a"} 1`},
+		{"and is removed", func(w *dirFixture) { w.remove(t, "a.yaml") }, ""},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			w := newAgentWorld(t)
+			w := newDirFixture(t)
 			w.write(t, "a.yaml", nodetest.Doc("a", "one"))
 			w.write(t, "b.yaml", nodetest.Doc("b", "one"))
 			w.pass(t)
@@ -74,7 +74,7 @@ func TestAgent_sourceErrors(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			w := newAgentWorld(t)
+			w := newDirFixture(t)
 			w.write(t, "x.yaml", tt.file)
 			w.pass(t)
 			if got := w.metrics(t); !strings.Contains(got, tt.want+"\n") {
@@ -101,7 +101,7 @@ func TestAgent_invalidConfigMapIsLoggedAsItIsUsed(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			w := newAgentWorld(t)
+			w := newDirFixture(t)
 			w.write(t, "data.yaml", valid)
 			w.write(t, "x.yaml", reads)
 			w.pass(t)
@@ -126,7 +126,7 @@ func TestAgent_invalidConfigMapIsLoggedAsItIsUsed(t *testing.T) {
 
 // A NodeConfig that applied only to other machines is not shown as failed.
 func TestAgent_excludedNodeConfigOfAnInvalidFileIsNotShown(t *testing.T) {
-	w := newAgentWorld(t)
+	w := newDirFixture(t)
 	w.factsFile(t, "node: {labels: {role: web}}\n")
 	w.write(t, "a.yaml", strings.Replace(nodetest.Doc("a", "one"), "type:", `nodeSelector: {matchLabels: {role: other}}, type:`, 1))
 	w.pass(t)
@@ -145,17 +145,17 @@ func TestAgent_excludedNodeConfigOfAnInvalidFileIsNotShown(t *testing.T) {
 // invalid. It does not count as missing until all files are known.
 func TestAgent_dataMayBeInAnUnreadFile(t *testing.T) {
 	data := strings.Replace(configMap, "VALUE", "x", 1)
-	for name, begin := range map[string]func(w *agentWorld){
-		"new": func(w *agentWorld) {
+	for name, begin := range map[string]func(w *dirFixture){
+		"new": func(w *dirFixture) {
 			w.write(t, "data.yaml", data)
 			if err := os.Chtimes(filepath.Join(w.settings.ConfigDir, "data.yaml"), w.clock, w.clock); err != nil {
 				t.Fatal(err)
 			}
 		},
-		"invalid": func(w *agentWorld) { w.write(t, "data.yaml", data+"{") },
+		"invalid": func(w *dirFixture) { w.write(t, "data.yaml", data+"{") },
 	} {
 		t.Run(name, func(t *testing.T) {
-			w := newAgentWorld(t)
+			w := newDirFixture(t)
 			w.settings.DefaultInterval = 24 * time.Hour
 			w.write(t, "a.yaml", with("a", "{{ with .ConfigMaps.it }}{{ .text }}{{ else }}none{{ end }}", "  configMaps: [{namespace: default, name: app, as: it, optional: true}]\n"))
 			begin(w)
@@ -175,7 +175,7 @@ func TestAgent_dataMayBeInAnUnreadFile(t *testing.T) {
 			w.write(t, "data.yaml", "{")
 			w.pass(t)
 			w.remove(t, "data.yaml")
-			w.later(t, poll)
+			w.later(t, pollInterval)
 			if got := w.content(t, "a"); got != "none" {
 				t.Errorf("after it was deleted: %q", got)
 			}
@@ -185,7 +185,7 @@ func TestAgent_dataMayBeInAnUnreadFile(t *testing.T) {
 
 // A file that is new when the agent starts may own what another NodeConfig claims too.
 func TestAgent_startWaitsForNewFiles(t *testing.T) {
-	w := newAgentWorld(t)
+	w := newDirFixture(t)
 	w.write(t, "a.yaml", nodetest.Doc("a", "one"))
 	w.write(t, "b.yaml", strings.Replace(nodetest.Doc("a", "two"), "name: a", "name: b", 1)) // the same path
 	if err := os.Chtimes(filepath.Join(w.settings.ConfigDir, "a.yaml"), w.clock, w.clock); err != nil {

@@ -186,11 +186,11 @@ func (w *statuses) path(file string) string { return filepath.Join(w.dir, file) 
 // save writes a status if it changed. An error is logged, and the next run retries.
 func (w *statuses) save(ctx context.Context, name string, _ types.UID, s v1alpha1.NodeStatus) {
 	file := nodeconfig.FileName(name)
-	before, there, err := w.load(file)
+	before, exists, err := w.load(file)
 	if err != nil {
 		w.setAside(ctx, file, err)
 	}
-	if there && err == nil && !changed(before, s) {
+	if exists && err == nil && !changed(before, s) {
 		return
 	}
 	data, err := json.MarshalIndent(s, "", "  ")
@@ -212,7 +212,7 @@ func (w *statuses) put(ctx context.Context, file string, data []byte) error {
 }
 
 // load reads a status; there is false if it does not exist.
-func (w *statuses) load(file string) (s v1alpha1.NodeStatus, there bool, err error) {
+func (w *statuses) load(file string) (s v1alpha1.NodeStatus, exists bool, err error) {
 	data, err := w.tree.Read(w.path(file), maxStatus)
 	if errors.Is(err, fs.ErrNotExist) {
 		return s, false, nil
@@ -263,8 +263,8 @@ func (w *statuses) names() map[string]bool {
 		if !ours || nodeconfig.FileName(name) != file {
 			continue
 		}
-		s, there, err := w.load(file)
-		if err == nil && there && s.Reason != v1alpha1.ReasonNotSelected {
+		s, exists, err := w.load(file)
+		if err == nil && exists && s.Reason != v1alpha1.ReasonNotSelected {
 			names[name] = true
 		}
 	}
@@ -285,7 +285,7 @@ func (w *statuses) sweep(byFile map[string]string) {
 		if _, exists := byFile[file]; exists || !strings.HasSuffix(file, nodeconfig.Suffix) {
 			continue
 		}
-		if _, there, err := w.load(file); err != nil || !there {
+		if _, exists, err := w.load(file); err != nil || !exists {
 			continue
 		}
 		if _, err := w.tree.Remove(w.path(file)); err != nil {

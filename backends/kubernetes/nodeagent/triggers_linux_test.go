@@ -14,7 +14,7 @@ import (
 
 // What causes a run, and what does not.
 func TestCluster_causesOfRuns(t *testing.T) {
-	w := newDebugWorld(t, kubetest.Shared(t))
+	w := newDebugFixture(t, kubetest.Shared(t))
 	w.object(t, "configmaps/triggers", body{"data": body{"text": "one"}})
 	w.object(t, "secrets/triggers", body{"stringData": body{"text": "1"}})
 	w.start(t)
@@ -111,7 +111,7 @@ func TestCluster_causesOfRuns(t *testing.T) {
 
 // A NodeConfig that is edited constantly still runs.
 func TestCluster_editsThatKeepComing(t *testing.T) {
-	w := newDebugWorld(t, kubetest.Shared(t))
+	w := newDebugFixture(t, kubetest.Shared(t))
 	w.start(t)
 	w.pass(t)
 	w.apply(t, "edits", body{"type": "setting", "interval": "1m", "params": body{"path": "/etc/edits", "value": "0"}})
@@ -127,23 +127,23 @@ func TestCluster_editsThatKeepComing(t *testing.T) {
 	}
 }
 
-// judged counts validations of parameters, which happen whenever templates are filled.
-type judged struct {
+// validated counts validations of parameters, which happen whenever templates are filled.
+type validated struct {
 	nodetest.Setting
 	times *atomic.Int64
 }
 
-func (judged) Name() string { return "judged" }
+func (validated) Name() string { return "judged" }
 
-func (h judged) Validate(map[string]string) error {
+func (h validated) Validate(map[string]string) error {
 	h.times.Add(1)
 	return nil
 }
 
 // A change of a ConfigMap does not affect NodeConfigs that do not reference it.
 func TestCluster_dataOfOthers(t *testing.T) {
-	w := newDebugWorld(t, kubetest.Shared(t))
-	h := judged{w.Handler, new(atomic.Int64)}
+	w := newDebugFixture(t, kubetest.Shared(t))
+	h := validated{w.Handler, new(atomic.Int64)}
 	w.Env.Handlers.Register("judged", h)
 	w.object(t, "configmaps/others", body{"data": body{"text": "one"}})
 	w.apply(t, "others-a", body{"type": "judged", "params": body{"path": "/etc/a", "value": "{{ .Node.Name }}"}})

@@ -46,7 +46,7 @@ func cutFile(claim string) (file string, ok bool) {
 //
 // vague is true if the list may be incomplete: the type is unknown, or a claim contains a
 // template or is unreadable, such as that of a misspelt parameter.
-func claimed(nc *v1alpha1.NodeConfig, handlers *plugin.Registry[handler.Handler]) (claims []string, vague bool) {
+func claimed(nc *v1alpha1.NodeConfig, handlers *plugin.Registry[handler.Handler]) (claims []string, partial bool) {
 	h, err := handlers.Lookup(nc.Spec.Type)
 	if err != nil || nc.Name == "" {
 		return nil, true
@@ -54,25 +54,25 @@ func claimed(nc *v1alpha1.NodeConfig, handlers *plugin.Registry[handler.Handler]
 	return claimsOf(h, nc.Spec.Params)
 }
 
-func claimsOf(h handler.Handler, params map[string]string) (claims []string, vague bool) {
+func claimsOf(h handler.Handler, params map[string]string) (claims []string, partial bool) {
 	d, ok := h.(handler.Describer)
 	if !ok {
 		return nil, true
 	}
-	claims = owned(d, params)
+	claims = staticClaims(d, params)
 	return claims, len(claims) < len(d.Claims(params))
 }
 
-// owned returns the readable claims that follow from parameters. Those with templates are
+// staticClaims returns the readable claims that follow from parameters. Those with templates are
 // not. A part has no claim if its file has none.
-func owned(d handler.Describer, params map[string]string) []string {
-	homeless := false
+func staticClaims(d handler.Describer, params map[string]string) []string {
+	fileUnknown := false
 	return slices.DeleteFunc(d.Claims(params), func(claim string) bool {
 		_, what, _ := strings.Cut(claim, ":")
 		file, is := cutFile(claim)
 		_, _, home := accounts.InHome(file)
-		drop := homeless || v1alpha1.IsTemplate(claim) || what == "" || is && (!path.IsAbs(file) && !home || len(file) > maxPath)
-		homeless = homeless || drop && strings.HasPrefix(claim, partClaim)
+		drop := fileUnknown || v1alpha1.IsTemplate(claim) || what == "" || is && (!path.IsAbs(file) && !home || len(file) > maxPath)
+		fileUnknown = fileUnknown || drop && strings.HasPrefix(claim, partClaim)
 		return drop
 	})
 }
@@ -105,11 +105,11 @@ const maxPath = 4095
 // that share something with them, not on all claims. Claims is safe for concurrent use.
 type Claims struct {
 	mu          sync.Mutex
-	machine     *host.View
-	claimants   map[string]*claimant
-	of          map[thing]map[*claimant]bool
-	unsettled   []thing          // things whose claims changed
-	directories map[string]thing // cache since the last settle
+	view        *host.View
+	members     map[string]*member
+	byResource  map[resource]map[*member]bool
+	dirty       []resource          // things whose claims changed
+	directories map[string]resource // cache since the last settle
 	changed     map[string]bool
 	changes     int // made to the machine by targets
 
@@ -119,8 +119,8 @@ type Claims struct {
 	unsaved bool      // claims differ from those in ClaimsFile
 }
 
-// A claimant is a NodeConfig and what it claims, in the order of its claims.
-type claimant struct {
+// A member is a NodeConfig and what it claims, in the order of its claims.
+type member struct {
 	id       string
 	config   *Config
 	known    []string // the last claims that were all readable
@@ -131,15 +131,15 @@ type claimant struct {
 
 // A claim is on one thing. Two claims on one thing conflict unless both share it.
 type claim struct {
-	thing
+	resource
 	text   string
 	shares bool
 }
 
 // NewClaims compares files on machine, or by path if machine is nil.
-func NewClaims(machine *host.View) *Claims {
+func NewClaims(view *host.View) *Claims {
 	return &Claims{
-		machine: machine, claimants: map[string]*claimant{}, of: map[thing]map[*claimant]bool{}, directories: map[string]thing{}, changed: map[string]bool{},
+		view: view, members: map[string]*member{}, byResource: map[resource]map[*member]bool{}, directories: map[string]resource{}, changed: map[string]bool{},
 		missing: errors.New("they were not read yet"),
 	}
 }
@@ -152,27 +152,27 @@ func (c *Claims) Set(id string, config *Config) {
 }
 
 func (c *Claims) set(id string, config *Config) {
-	m := c.claimants[id]
+	m := c.members[id]
 	if m == nil {
-		m = &claimant{id: id, config: new(Config)}
-		c.claimants[id] = m
+		m = &member{id: id, config: new(Config)}
+		c.members[id] = m
 	}
-	c.leave(m)
-	c.edited = c.edited || !config.sameToOthers(m.config)
-	c.unsaved = c.unsaved || !config.Created.Equal(m.config.Created) || !config.vague && !slices.Equal(config.claims, m.known)
-	t := things{machine: c.machine, directories: c.directories}
+	c.release(m)
+	c.edited = c.edited || !config.equivalent(m.config)
+	c.unsaved = c.unsaved || !config.Created.Equal(m.config.Created) || !config.partial && !slices.Equal(config.claims, m.known)
+	t := resolver{view: c.view, directories: c.directories}
 	m.config, m.claims, m.seen = config, t.of(config.claims), c.changes
-	if config.vague {
+	if config.partial {
 		m.claims = append(m.claims, t.of(m.known)...)
 	} else {
 		m.known = config.claims
 	}
 	for _, on := range m.claims {
-		if c.of[on.thing] == nil {
-			c.of[on.thing] = map[*claimant]bool{}
+		if c.byResource[on.resource] == nil {
+			c.byResource[on.resource] = map[*member]bool{}
 		}
-		c.of[on.thing][m] = true
-		c.unsettled = append(c.unsettled, on.thing)
+		c.byResource[on.resource][m] = true
+		c.dirty = append(c.dirty, on.resource)
 	}
 	if len(m.claims) == 0 && m.conflict != nil {
 		m.conflict, c.changed[id] = nil, true
@@ -187,21 +187,21 @@ func (c *Claims) Remove(id string) {
 }
 
 func (c *Claims) remove(id string) {
-	if m := c.claimants[id]; m != nil {
-		c.leave(m)
-		delete(c.claimants, id)
+	if m := c.members[id]; m != nil {
+		c.release(m)
+		delete(c.members, id)
 		delete(c.changed, id)
-		c.edited, c.unsaved = c.edited || !m.config.sameToOthers(new(Config)), true
+		c.edited, c.unsaved = c.edited || !m.config.equivalent(new(Config)), true
 	}
 }
 
-// leave removes a claimant from its things.
-func (c *Claims) leave(m *claimant) {
+// release removes a claimant from its things.
+func (c *Claims) release(m *member) {
 	for _, on := range m.claims {
-		if delete(c.of[on.thing], m); len(c.of[on.thing]) == 0 {
-			delete(c.of, on.thing)
+		if delete(c.byResource[on.resource], m); len(c.byResource[on.resource]) == 0 {
+			delete(c.byResource, on.resource)
 		}
-		c.unsettled = append(c.unsettled, on.thing)
+		c.dirty = append(c.dirty, on.resource)
 	}
 }
 
@@ -209,8 +209,8 @@ func (c *Claims) leave(m *claimant) {
 func (c *Claims) Conflict(id string) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.settle()
-	if m := c.claimants[id]; m != nil {
+	c.resolveConflicts()
+	if m := c.members[id]; m != nil {
 		return m.conflict
 	}
 	return nil
@@ -220,50 +220,50 @@ func (c *Claims) Conflict(id string) error {
 func (c *Claims) Changed() []string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.settle()
+	c.resolveConflicts()
 	ids := slices.Sorted(maps.Keys(c.changed))
 	clear(c.changed)
 	return ids
 }
 
-// settle finds the owners again for all changed things and those connected with them.
-func (c *Claims) settle() {
-	if len(c.unsettled) == 0 {
+// resolveConflicts finds the owners again for all changed things and those connected with them.
+func (c *Claims) resolveConflicts() {
+	if len(c.dirty) == 0 {
 		return
 	}
-	var concerned []*claimant
-	seen, known := map[thing]bool{}, map[*claimant]bool{}
-	for next := c.unsettled; len(next) > 0; {
+	var affected []*member
+	seen, known := map[resource]bool{}, map[*member]bool{}
+	for next := c.dirty; len(next) > 0; {
 		on := next[len(next)-1]
 		next = next[:len(next)-1]
 		if seen[on] {
 			continue
 		}
 		seen[on] = true
-		for m := range c.of[on] {
+		for m := range c.byResource[on] {
 			if !known[m] {
 				known[m] = true
-				concerned = append(concerned, m)
+				affected = append(affected, m)
 				for _, also := range m.claims {
-					next = append(next, also.thing)
+					next = append(next, also.resource)
 				}
 			}
 		}
 	}
-	c.unsettled = nil
+	c.dirty = nil
 	clear(c.directories)
-	slices.SortFunc(concerned, (*claimant).compare)
-	owners := make(map[thing]owner, len(concerned))
-	for _, m := range concerned {
-		before := Text(m.conflict)
-		if m.conflict = m.take(owners); Text(m.conflict) != before {
+	slices.SortFunc(affected, (*member).compare)
+	owners := make(map[resource]owner, len(affected))
+	for _, m := range affected {
+		before := ErrorText(m.conflict)
+		if m.conflict = m.acquire(owners); ErrorText(m.conflict) != before {
 			c.changed[m.id] = true
 		}
 	}
 }
 
 // compare orders claimants; the first one is the owner.
-func (m *claimant) compare(other *claimant) int {
+func (m *member) compare(other *member) int {
 	switch {
 	case m.config.older(other.config):
 		return -1
@@ -273,20 +273,20 @@ func (m *claimant) compare(other *claimant) int {
 	return cmp.Or(cmp.Compare(m.config.Source, other.config.Source), cmp.Compare(m.id, other.id)) // same name in two documents
 }
 
-// take makes a claimant the owner of what it claims, unless another owns one of these
+// acquire makes a claimant the owner of what it claims, unless another owns one of these
 // things.
-func (m *claimant) take(owners map[thing]owner) (conflict error) {
+func (m *member) acquire(owners map[resource]owner) (conflict error) {
 	for _, on := range m.claims {
-		if by, ok := owners[on.thing]; ok && (!by.shares || !on.shares) {
+		if by, ok := owners[on.resource]; ok && (!by.shares || !on.shares) {
 			if m.config.Err != nil {
 				return nil
 			}
-			return by.refuse(on.text)
+			return by.conflictError(on.text)
 		}
 	}
 	for _, on := range m.claims {
-		if _, ok := owners[on.thing]; !ok { // two claims may mean the same thing
-			owners[on.thing] = owner{m.config, on}
+		if _, ok := owners[on.resource]; !ok { // two claims may mean the same thing
+			owners[on.resource] = owner{m.config, on}
 		}
 	}
 	return nil
@@ -298,7 +298,7 @@ type owner struct {
 	claim
 }
 
-func (o owner) refuse(claim string) error {
+func (o owner) conflictError(claim string) error {
 	as := ""
 	if o.text != claim {
 		as = ", as " + o.text
@@ -327,25 +327,25 @@ type exclusive struct {
 func (e exclusive) Texts(ctx context.Context) drift.Texts { return drift.TextsOf(ctx, e.Planner) }
 
 func (e exclusive) Observe(ctx context.Context) (declared, observed drift.State, err error) {
-	if err := e.claims.again(e.id); err != nil {
+	if err := e.claims.recheck(e.id); err != nil {
 		return nil, nil, report.Invalid(err)
 	}
 	return e.Planner.Observe(ctx)
 }
 
-// after looks up the claims of a NodeConfig after it has changed the machine.
-func (c *Claims) after(id string, config *Config) {
+// hostChanged looks up the claims of a NodeConfig after it has changed the machine.
+func (c *Claims) hostChanged(id string, config *Config) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.changes++
 	c.set(id, config)
 }
 
-// again looks up the claims of a NodeConfig if a target has changed the machine since,
+// recheck looks up the claims of a NodeConfig if a target has changed the machine since,
 // and returns its conflict. One that was deleted during its run claims nothing any more.
-func (c *Claims) again(id string) error {
+func (c *Claims) recheck(id string) error {
 	c.mu.Lock()
-	if m := c.claimants[id]; m != nil && m.seen != c.changes {
+	if m := c.members[id]; m != nil && m.seen != c.changes {
 		c.set(id, m.config)
 	}
 	c.mu.Unlock()
@@ -363,7 +363,7 @@ func (e exclusive) Plan(ctx context.Context, r drift.Report) ([]drift.Step, erro
 			steps[i].Do = func(ctx context.Context) (bool, error) {
 				changed, err := do(ctx)
 				if changed {
-					e.claims.after(e.id, e.config)
+					e.claims.hostChanged(e.id, e.config)
 				}
 				return changed, err
 			}

@@ -55,8 +55,8 @@ func linked(t *testing.T) *host.View {
 }
 
 // conflicts returns the Conflict of each config.
-func conflicts(configs []*Config, machine *host.View) map[*Config]error {
-	claims := NewClaims(machine)
+func conflicts(configs []*Config, view *host.View) map[*Config]error {
+	claims := NewClaims(view)
 	for _, c := range configs {
 		claims.Set(c.Name, c)
 	}
@@ -74,7 +74,7 @@ func TestClaims(t *testing.T) {
 		c.Err = errors.New("mode: 8888")
 		return c
 	}
-	machine := linked(t)
+	view := linked(t)
 	for _, tt := range []struct {
 		name    string
 		configs []*Config
@@ -126,7 +126,7 @@ func TestClaims(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			for range 2 {
 				var got []string
-				lost := conflicts(tt.configs, machine)
+				lost := conflicts(tt.configs, view)
 				for _, c := range slices.SortedFunc(maps.Keys(lost), func(a, b *Config) int { return strings.Compare(a.Name, b.Name) }) {
 					got = append(got, c.Name+": "+lost[c].Error())
 				}
@@ -193,7 +193,7 @@ func TestClaims_sameAsFromScratch(t *testing.T) {
 			}
 			lost := conflicts(slices.Collect(maps.Values(now)), nil)
 			for name, c := range now {
-				if got, want := Text(claims.Conflict(name)), Text(lost[c]); got != want {
+				if got, want := ErrorText(claims.Conflict(name)), ErrorText(lost[c]); got != want {
 					t.Fatalf("seed %d: %s: got %q, want %q", seed, name, got, want)
 				}
 			}
@@ -204,8 +204,8 @@ func TestClaims_sameAsFromScratch(t *testing.T) {
 // Which files are free is known only if every NodeConfig is known and none is vague.
 func TestClaims_unclaimed(t *testing.T) {
 	claims := NewClaims(linked(t))
-	vague := claiming("c", 0, "path:/etc/c")
-	vague.vague = true
+	partial := claiming("c", 0, "path:/etc/c")
+	partial.partial = true
 	for _, step := range []struct {
 		name    string
 		do      func()
@@ -219,12 +219,12 @@ func TestClaims_unclaimed(t *testing.T) {
 			claims.Set("p", claiming("p", 0, "part:/link/p", "line:x"))
 		}, []string{"/etc/a", "/etc/c"}, "not all NodeConfigs of this machine are known"},
 		{"all are known", func() { claims.Complete(nil, time.Time{}) }, []string{"/etc/a", "/etc/c"}, ""},
-		{"one is vague", func() { claims.Set("c", vague) }, []string{"/etc/a"}, "what NodeConfig c manages is not known"},
+		{"one is vague", func() { claims.Set("c", partial) }, []string{"/etc/a"}, "what NodeConfig c manages is not known"},
 		{"it is gone", func() { claims.Remove("c") }, []string{"/etc/a", "/etc/c"}, ""},
 	} {
 		step.do()
 		got, err := claims.Unclaimed("a", []string{"/etc/a", "/etc/b", "/etc/c", "/etc/x", "/etc/p"})
-		if diff := cmp.Diff(step.want, got); diff != "" || !strings.HasPrefix(Text(err), step.wantErr) || (err == nil) != (step.wantErr == "") {
+		if diff := cmp.Diff(step.want, got); diff != "" || !strings.HasPrefix(ErrorText(err), step.wantErr) || (err == nil) != (step.wantErr == "") {
 			t.Errorf("%s: error %v, want %q (-want +got):\n%s", step.name, err, step.wantErr, diff)
 		}
 	}
@@ -234,7 +234,7 @@ func TestClaims_unclaimed(t *testing.T) {
 		"path: /etc/a, value: x": false, "path: '/etc/{{ .Node.Name }}', value: x": true, "path: /etc/a, value: '{{ .Node.Name }}'": false,
 	} {
 		doc := nodetest.Document("a", "apiVersion: keel.tlspu.io/v1alpha1\nkind: NodeConfig\nmetadata: {name: a}\nspec: {type: setting, params: {"+params+"}}\n")
-		if got := read(w.Env, []plugin.Doc{doc}).configs[0].vague; got != want {
+		if got := read(w.Env, []plugin.Doc{doc}).configs[0].partial; got != want {
 			t.Errorf("%s: vague %v, want %v", params, got, want)
 		}
 	}
@@ -243,11 +243,11 @@ func TestClaims_unclaimed(t *testing.T) {
 // The keys of a user are where its home is on this machine, for conflicts and for a purge.
 func TestClaims_homes(t *testing.T) {
 	root := t.TempDir()
-	machine, err := host.OpenView(root)
+	view, err := host.OpenView(root)
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { _ = machine.Close() })
+	t.Cleanup(func() { _ = view.Close() })
 	write := func(name, text string) {
 		t.Helper()
 		file := filepath.Join(root, name)
@@ -260,7 +260,7 @@ func TestClaims_homes(t *testing.T) {
 	write("srv/bob/.ssh/authorized_keys", "")
 	for user, want := range map[string]string{"bob": "/srv/bob", "nohome": "", "eve": "/data/eve"} {
 		keys := want + "/.ssh/authorized_keys"
-		claims := NewClaims(machine)
+		claims := NewClaims(view)
 		claims.Complete(nil, time.Time{})
 		claims.Set("u", claiming("u", 1, "user:"+user, "path:~"+user+"/.ssh/authorized_keys"))
 		claims.Set("f", claiming("f", 2, "path:"+keys))
@@ -276,7 +276,7 @@ func TestClaims_homes(t *testing.T) {
 	if err := errors.Join(os.Remove(passwd), os.Mkdir(passwd, 0o700)); err != nil {
 		t.Fatal(err)
 	}
-	claims := NewClaims(machine)
+	claims := NewClaims(view)
 	claims.Complete(nil, time.Time{})
 	if free, err := claims.Unclaimed("p", []string{"/srv/x"}); err == nil {
 		t.Errorf("without the list of users: unclaimed %q", free)
@@ -299,7 +299,7 @@ func TestOwned_parts(t *testing.T) {
 		"path:/{{ .a }},package:nginx": {"package:nginx"},
 		"path:~bob/.ssh,path:~/x":      {"path:~bob/.ssh"},
 	} {
-		if diff := cmp.Diff(want, owned(claimer{}, map[string]string{"claims": claims})); diff != "" {
+		if diff := cmp.Diff(want, staticClaims(claimer{}, map[string]string{"claims": claims})); diff != "" {
 			t.Errorf("%s (-want +got):\n%s", claims, diff)
 		}
 	}
@@ -332,16 +332,16 @@ func TestKind_directoryThatARunMakes(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		said := map[string]string{}
+		text := map[string]string{}
 		for _, target := range ts {
-			said[target.ID()] = Text(drift.Ensure(t.Context(), target.(drift.Planner), drift.Options{}).Err)
+			text[target.ID()] = ErrorText(drift.Ensure(t.Context(), target.(drift.Planner), drift.Options{}).Err)
 		}
 		content, err := os.ReadFile(filepath.Join(w.Env.Root, "opt/app/f"))
-		if string(content) != "older" || err != nil || said["a"] != "" {
-			t.Errorf("%v: content %q, %v, want that of the older; errors %q", names, content, err, said)
+		if string(content) != "older" || err != nil || text["a"] != "" {
+			t.Errorf("%v: content %q, %v, want that of the older; errors %q", names, content, err, text)
 		}
-		if names[0] == "a" && !strings.Contains(said["b"], "belongs to the older NodeConfig a") {
-			t.Errorf("said of the younger: %q", said["b"])
+		if names[0] == "a" && !strings.Contains(text["b"], "belongs to the older NodeConfig a") {
+			t.Errorf("said of the younger: %q", text["b"])
 		}
 	}
 }
@@ -353,8 +353,8 @@ func TestClaims_againAfterAnEdit(t *testing.T) {
 	claims.Set("b", claiming("b", 0, "path:/y"))
 	claims.Remove("a")
 	claims.Set("b", claiming("b", 0, "path:/z"))
-	claims.after("c", claiming("c", 1, "path:/x"))
-	err := errors.Join(claims.again("a"), claims.again("b"), claims.Conflict("c"))
+	claims.hostChanged("c", claiming("c", 1, "path:/x"))
+	err := errors.Join(claims.recheck("a"), claims.recheck("b"), claims.Conflict("c"))
 	claims.Set("d", claiming("d", 2, "path:/y"))
 	if err = errors.Join(err, claims.Conflict("d")); err != nil {
 		t.Errorf("what was given up still has an owner: %v", err)
@@ -378,13 +378,13 @@ func TestKind_symlinkThatARunMakes(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	said := ""
+	text := ""
 	for _, target := range ts {
-		said += target.ID() + ": " + Text(drift.Ensure(t.Context(), target.(drift.Planner), drift.Options{}).Err) + "\n"
+		text += target.ID() + ": " + ErrorText(drift.Ensure(t.Context(), target.(drift.Planner), drift.Options{}).Err) + "\n"
 	}
 	content, err := os.ReadFile(filepath.Join(dir, "f"))
-	if string(content) != "older" || err != nil || !strings.HasPrefix(said, "a: \nb: \nc: path:/srv/f belongs to the older NodeConfig b") {
-		t.Errorf("content %q, %v, want that of the older; errors:\n%s", content, err, said)
+	if string(content) != "older" || err != nil || !strings.HasPrefix(text, "a: \nb: \nc: path:/srv/f belongs to the older NodeConfig b") {
+		t.Errorf("content %q, %v, want that of the older; errors:\n%s", content, err, text)
 	}
 }
 
@@ -447,7 +447,7 @@ func TestKind_oneFile(t *testing.T) {
 			if err := os.Symlink("x", filepath.Join(w.Env.Root, "etc/l")); err != nil {
 				t.Fatal(err)
 			}
-			if got := Text(validate(t.Context(), w.Env, tt.docs)[1]); got != tt.validate {
+			if got := ErrorText(validate(t.Context(), w.Env, tt.docs)[1]); got != tt.validate {
 				t.Errorf("validate: %q, want %q", got, tt.validate)
 			}
 			ts, err := targets(t.Context(), w.Env, tt.docs)
@@ -456,7 +456,7 @@ func TestKind_oneFile(t *testing.T) {
 			}
 			var got string
 			for _, target := range ts {
-				got = Text(drift.Ensure(t.Context(), target.(drift.Planner), drift.Options{}).Err)
+				got = ErrorText(drift.Ensure(t.Context(), target.(drift.Planner), drift.Options{}).Err)
 			}
 			if got != tt.apply {
 				t.Errorf("apply: %q, want %q", got, tt.apply)

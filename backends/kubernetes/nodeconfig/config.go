@@ -41,8 +41,8 @@ type Config struct {
 	Interval   time.Duration
 	Suspend    bool
 	claims     []string
-	vague      bool     // claims may be incomplete
-	Reads      []string // titles of the ConfigMaps and Secrets
+	partial    bool     // claims may be incomplete
+	DataKeys   []string // titles of the ConfigMaps and Secrets
 	Ignored    []string // fields and parameters without effect
 	marked     bool     // sensitive by annotation
 	depends    bool     // on this node: has templates, a selector or references to data; or marked
@@ -54,33 +54,33 @@ type Config struct {
 	Secrets   drift.Secret
 	// Err says why the document is invalid. Last is then the last valid content, if
 	// known.
-	Err   error
-	Last  *Config
-	twice bool // another document has the same name
+	Err       error
+	Last      *Config
+	duplicate bool // another document has the same name
 }
 
 // New validates a document. If it is invalid, the result's Err is set.
 func New(source string, doc v1alpha1.Document, handlers *plugin.Registry[handler.Handler]) *Config {
-	return judged(source, doc, handlers, typo)
+	return newConfig(source, doc, handlers, typo)
 }
 
 // typo is the error for an unknown parameter that resembles a known one.
 const typo = "unknown parameter; write %s"
 
-// judged is New with another text for typo; "" accepts such parameters.
-func judged(source string, doc v1alpha1.Document, handlers *plugin.Registry[handler.Handler], typo string) *Config {
+// newConfig is New with another text for typo; "" accepts such parameters.
+func newConfig(source string, doc v1alpha1.Document, handlers *plugin.Registry[handler.Handler], typo string) *Config {
 	nc := doc.NodeConfig
 	c := &Config{
 		Source: source, Name: nc.Name, Handler: nc.Spec.Type, UID: nc.UID, Created: nc.CreationTimestamp.Time, Generation: nc.Generation,
 		Spec: nc.Spec, Suspend: nc.Spec.Suspend, Err: doc.Err,
 	}
 	_, c.marked = nc.Annotations[v1alpha1.SensitiveAnnotation]
-	c.claims, c.vague = claimed(nc, handlers)
+	c.claims, c.partial = claimed(nc, handlers)
 	unknown, known := unknownParams(nc.Spec, handlers)
 	for _, key := range unknown {
 		c.Ignored = append(c.Ignored, "spec.params."+key)
 	}
-	c.depends, c.Reads = c.marked || depends(nc.Spec), reads(nc.Spec)
+	c.depends, c.DataKeys = c.marked || depends(nc.Spec), dataKeys(nc.Spec)
 	if i := nc.Spec.Interval; i != nil && i.Duration >= v1alpha1.MinInterval {
 		c.Interval = nc.Spec.Interval.Duration
 	}
@@ -89,7 +89,7 @@ func judged(source string, doc v1alpha1.Document, handlers *plugin.Registry[hand
 		if typo != "" {
 			checkTypos(&problems, nc.Spec, unknown, known, typo)
 		}
-		judge(&problems, nc.Spec, handlers)
+		validateSpec(&problems, nc.Spec, handlers)
 		if doc.Value != nil {
 			problems = doc.Value.Locate(nil, problems)
 		}
@@ -125,19 +125,19 @@ func depends(spec v1alpha1.NodeConfigSpec) bool {
 	return templates || spec.NodeSelector != nil || len(spec.ConfigMaps)+len(spec.Secrets) > 0
 }
 
-// reads returns the titles of the ConfigMaps and Secrets that a spec references.
-func reads(spec v1alpha1.NodeConfigSpec) (titles []string) {
+// dataKeys returns the titles of the ConfigMaps and Secrets that a spec references.
+func dataKeys(spec v1alpha1.NodeConfigSpec) (keys []string) {
 	for _, ref := range spec.ConfigMaps {
-		titles = append(titles, ref.Title(v1alpha1.ConfigMapKind))
+		keys = append(keys, ref.Key(v1alpha1.ConfigMapKind))
 	}
 	for _, ref := range spec.Secrets {
-		titles = append(titles, ref.Title(v1alpha1.SecretKind))
+		keys = append(keys, ref.Key(v1alpha1.SecretKind))
 	}
-	return titles
+	return keys
 }
 
-// judge runs the checks that require the handler.
-func judge(problems *document.Problems, spec v1alpha1.NodeConfigSpec, handlers *plugin.Registry[handler.Handler]) {
+// validateSpec runs the checks that require the handler.
+func validateSpec(problems *document.Problems, spec v1alpha1.NodeConfigSpec, handlers *plugin.Registry[handler.Handler]) {
 	h, err := handlers.Lookup(spec.Type)
 	if err != nil {
 		problems.Check(document.Path{"spec", "type"}, err)
@@ -209,15 +209,15 @@ func (c *Config) Idle() string {
 	return ""
 }
 
-// Faulty returns an invalid config with c as its last valid content.
-func (c *Config) Faulty(err error) *Config {
+// WithError returns an invalid config with c as its last valid content.
+func (c *Config) WithError(err error) *Config {
 	bad := *c
 	bad.Err, bad.Last = err, c
 	return &bad
 }
 
-// Fault returns Err with the name of the document.
-func (c *Config) Fault() error {
+// SourceErr returns Err with the name of the document.
+func (c *Config) SourceErr() error {
 	if c.Err == nil {
 		return nil
 	}
@@ -307,27 +307,27 @@ func MarkDuplicates(configs []*Config) {
 		if c == nil || c.Name == "" {
 			continue
 		}
-		j, there := first[c.Name]
-		if !there {
+		j, exists := first[c.Name]
+		if !exists {
 			first[c.Name] = i
 			continue
 		}
-		configs[i] = c.clash(configs[j].Source)
-		if !configs[j].twice {
-			configs[j] = configs[j].clash(c.Source)
+		configs[i] = c.duplicateOf(configs[j].Source)
+		if !configs[j].duplicate {
+			configs[j] = configs[j].duplicateOf(c.Source)
 		}
 	}
 }
 
-func (c *Config) clash(other string) *Config {
+func (c *Config) duplicateOf(other string) *Config {
 	bad := *c
-	bad.twice, bad.Last = true, nil
+	bad.duplicate, bad.Last = true, nil
 	bad.Err = errors.Join(c.Err, fmt.Errorf("metadata.name: %s is the name in %s too, so none of them is applied: rename or remove one", c.Name, other))
 	return &bad
 }
 
-// Text returns the text of an error, or "" for nil.
-func Text(err error) string {
+// ErrorText returns the text of an error, or "" for nil.
+func ErrorText(err error) string {
 	if err == nil {
 		return ""
 	}

@@ -41,11 +41,11 @@ func TestTargets_contract(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			m, err := OpenMachine(env)
+			m, err := OpenHost(env)
 			if err != nil {
 				t.Fatal(err)
 			}
-			return append(ts, m.Leftover("open"))
+			return append(ts, m.OrphanTarget("open"))
 		},
 		Run:  w.Systemd,
 		Root: w.Env.Root,
@@ -76,8 +76,8 @@ func TestTargets_badDocumentsLetOthersGoOn(t *testing.T) {
 	}
 	for i, target := range ts {
 		res := drift.Ensure(t.Context(), target.(drift.Planner), drift.Options{})
-		if res.Target != want[i].id || Text(res.Err) != want[i].err {
-			t.Errorf("%s: target %q, error %q, want %q, %q", docs[i].Source, res.Target, Text(res.Err), want[i].id, want[i].err)
+		if res.Target != want[i].id || ErrorText(res.Err) != want[i].err {
+			t.Errorf("%s: target %q, error %q, want %q, %q", docs[i].Source, res.Target, ErrorText(res.Err), want[i].id, want[i].err)
 		}
 	}
 	if entries, err := os.ReadDir(filepath.Join(w.Env.Root, "etc")); err != nil || len(entries) != 1 {
@@ -96,18 +96,18 @@ func TestValidate_refusesTypos(t *testing.T) {
 		nodetest.Document("c.yaml", strings.Replace(nodetest.Doc("c", "one"), "value:", "color: x, value:", 1)),
 	}
 	// An agent has no flag that accepts it.
-	if c := New("a.yaml", nodetest.Read(typo), w.Env.Handlers); Text(c.Err) != "line 5, column 53: spec.params.vlaue: unknown parameter; write value" {
-		t.Errorf("an agent says %q", Text(c.Err))
+	if c := New("a.yaml", nodetest.Read(typo), w.Env.Handlers); ErrorText(c.Err) != "line 5, column 53: spec.params.vlaue: unknown parameter; write value" {
+		t.Errorf("an agent says %q", ErrorText(c.Err))
 	}
 	for _, allowed := range []bool{false, true} {
 		w.Env.Settings = &Settings{AllowUnknownParams: allowed}
 		errs := validate(t.Context(), w.Env, docs)
 		const want = "spec.params.vlaue: unknown parameter; write value, or accept it with --allow-unknown-params"
-		if got := Text(errs[0]); strings.Contains(got, want) == allowed {
+		if got := ErrorText(errs[0]); strings.Contains(got, want) == allowed {
 			t.Errorf("allowed %t: %q", allowed, got)
 		}
 		for i := range 2 {
-			if got := Text(errs[i+1]); strings.Contains(got, "unknown parameter") {
+			if got := ErrorText(errs[i+1]); strings.Contains(got, "unknown parameter") {
 				t.Errorf("allowed %t, document %d: %q", allowed, i+1, got)
 			}
 		}
@@ -128,7 +128,7 @@ func TestCheckTypos_state(t *testing.T) {
 		var problems document.Problems
 		spec := v1alpha1.NodeConfigSpec{Params: map[string]string{"state": "absent"}}
 		checkTypos(&problems, spec, []string{"state"}, tc.known, typo)
-		if got := Text(problems.Err()); got != tc.want {
+		if got := ErrorText(problems.Err()); got != tc.want {
 			t.Errorf("known %q: %q, want %q", tc.known, got, tc.want)
 		}
 	}
@@ -160,7 +160,7 @@ func TestValidate_judgesEachDocument(t *testing.T) {
 		"metadata.name: a is the name in a.yaml too, so none of them is applied: rename or remove one",
 		`line 5, column 19: spec.services[0]: "a b" is not a valid systemd unit name: use letters, digits and @ . _ : \ -, and do not begin with -`,
 	} {
-		if got := Text(errs[i]); got != want {
+		if got := ErrorText(errs[i]); got != want {
 			t.Errorf("document %d: %q, want %q", i, got, want)
 		}
 	}

@@ -12,41 +12,41 @@ import (
 	"github.com/tlspu/keel/core/report"
 )
 
-// A Datum is a ConfigMap or Secret from a document. If the document is invalid, Err is
+// A DataDocument is a ConfigMap or Secret from a document. If the document is invalid, Err is
 // set and Data is the last valid content, if known.
-type Datum struct {
+type DataDocument struct {
 	source string // of the document, for messages
 	Data   *v1alpha1.Data
-	Known  bool         // Data is valid
+	Valid  bool         // Data is valid
 	Sum    drift.Secret // of the values; only in memory
 	Err    error
 }
 
-// NewDatum reads the ConfigMap or Secret of a document.
-func NewDatum(source string, doc v1alpha1.Document) *Datum {
-	d := &Datum{source: source, Data: doc.Data, Known: doc.Err == nil, Err: doc.Err}
+// NewDataDocument reads the ConfigMap or Secret of a document.
+func NewDataDocument(source string, doc v1alpha1.Document) *DataDocument {
+	d := &DataDocument{source: source, Data: doc.Data, Valid: doc.Err == nil, Err: doc.Err}
 	d.Sum = drift.NewSecret(packed(doc.Data.Values))
 	return d
 }
 
 // Named reports whether the document contains the object's name.
-func (d *Datum) Named() bool { return d.Data.Name != "" }
+func (d *DataDocument) Named() bool { return d.Data.Name != "" }
 
 // Same reports whether two data have equal content.
-func (d *Datum) Same(other *Datum) bool {
-	return d.source == other.source && d.Data.Title() == other.Data.Title() && d.Known == other.Known && d.Sum == other.Sum &&
-		d.Data.UID == other.Data.UID && d.Data.ResourceVersion == other.Data.ResourceVersion && Text(d.Err) == Text(other.Err)
+func (d *DataDocument) Same(other *DataDocument) bool {
+	return d.source == other.source && d.Data.Key() == other.Data.Key() && d.Valid == other.Valid && d.Sum == other.Sum &&
+		d.Data.UID == other.Data.UID && d.Data.ResourceVersion == other.Data.ResourceVersion && ErrorText(d.Err) == ErrorText(other.Err)
 }
 
-// Fault returns Err with the name of the document.
-func (d *Datum) Fault() error { return &report.DocumentError{Source: d.source, Err: d.Err} }
+// SourceErr returns Err with the name of the document.
+func (d *DataDocument) SourceErr() error { return &report.DocumentError{Source: d.source, Err: d.Err} }
 
 // A Dataset finds ConfigMaps and Secrets by their titles.
-type Dataset map[string][]*Datum
+type Dataset map[string][]*DataDocument
 
 // Index returns the Dataset of data. Entries may be nil. Those without a name have the
 // title "".
-func Index(data []*Datum) Dataset {
+func Index(data []*DataDocument) Dataset {
 	set := Dataset{}
 	for _, d := range data {
 		switch {
@@ -54,17 +54,17 @@ func Index(data []*Datum) Dataset {
 		case !d.Named():
 			set[""] = append(set[""], d)
 		default:
-			set[d.Data.Title()] = append(set[d.Data.Title()], d)
+			set[d.Data.Key()] = append(set[d.Data.Key()], d)
 		}
 	}
 	return set
 }
 
-// twice sets an error on every datum that is in more than one document.
-func (s Dataset) twice() {
-	for title := range s {
-		if _, err := s.Find(title); len(s[title]) > 1 && title != "" {
-			for _, d := range s[title] {
+// markDuplicates sets an error on every datum that is in more than one document.
+func (s Dataset) markDuplicates() {
+	for key := range s {
+		if _, err := s.Find(key); len(s[key]) > 1 && key != "" {
+			for _, d := range s[key] {
 				d.Err = errors.Join(d.Err, err)
 			}
 		}
@@ -73,37 +73,37 @@ func (s Dataset) twice() {
 
 // Find returns a ConfigMap or Secret, or nil if no document has it. An error means that
 // it exists but is invalid.
-func (s Dataset) Find(title string) (*v1alpha1.Data, error) {
-	found := s[title]
+func (s Dataset) Find(key string) (*v1alpha1.Data, error) {
+	found := s[key]
 	switch {
 	case len(found) == 0:
 		return nil, nil
 	case len(found) > 1:
-		return nil, fmt.Errorf("%s is in %s and in %s: remove one", title, found[0].source, found[1].source)
-	case !found[0].Known:
-		return nil, fmt.Errorf("%s is invalid: %w", title, found[0].Fault())
+		return nil, fmt.Errorf("%s is in %s and in %s: remove one", key, found[0].source, found[1].source)
+	case !found[0].Valid:
+		return nil, fmt.Errorf("%s is invalid: %w", key, found[0].SourceErr())
 	}
 	return found[0].Data, nil
 }
 
 // FindIn is Find where some documents could not be read, or unread is nil. A ConfigMap or
 // Secret that no other document has may be in them, so that is an error.
-func (s Dataset) FindIn(title string, unread error) (*v1alpha1.Data, error) {
-	data, err := s.Find(title)
+func (s Dataset) FindIn(key string, readErr error) (*v1alpha1.Data, error) {
+	data, err := s.Find(key)
 	if data != nil || err != nil {
 		return data, err
 	}
-	if nameless := s[""]; unread == nil && len(nameless) > 0 {
-		unread = nameless[0].Fault()
+	if nameless := s[""]; readErr == nil && len(nameless) > 0 {
+		readErr = nameless[0].SourceErr()
 	}
-	if unread != nil {
-		err = fmt.Errorf("%s is in no document that can be read, and may be in another: %w", title, unread)
+	if readErr != nil {
+		err = fmt.Errorf("%s is in no document that can be read, and may be in another: %w", key, readErr)
 	}
 	return nil, err
 }
 
-// A reading is the data that a NodeConfig references, and what identifies its content.
-type reading struct {
+// A referencedData is the data that a NodeConfig references, and what identifies its content.
+type referencedData struct {
 	configMaps, secrets []template.Object
 	// digest covers the content of ConfigMaps, and the UID and resourceVersion of
 	// Secrets. It is stored, so it never covers content of Secrets.
@@ -114,13 +114,13 @@ type reading struct {
 
 // collect returns the data that a NodeConfig references. The error names everything
 // that is missing and not optional.
-func collect(spec v1alpha1.NodeConfigSpec, find func(title string) (*v1alpha1.Data, error)) (r reading, err error) {
+func collect(spec v1alpha1.NodeConfigSpec, find func(key string) (*v1alpha1.Data, error)) (r referencedData, err error) {
 	var errs []error
 	sum := sha256.New()
 	var contents []byte
 	take := func(field, kind string, refs []v1alpha1.DataRef) (objects []template.Object) {
 		for i, ref := range refs {
-			o := template.Object{As: ref.As, Title: ref.Title(kind)}
+			o := template.Object{As: ref.As, Title: ref.Key(kind)}
 			data, err := find(o.Title)
 			if data == nil && err == nil && !ref.Optional {
 				err = fmt.Errorf("%s is not there", o.Title)

@@ -16,11 +16,11 @@ import (
 	"github.com/tlspu/keel/core/report"
 )
 
-// Gather collects the facts of a node: from the host, if files is set, and from the
+// CollectFacts collects the facts of a node: from the host, if files is set, and from the
 // operator's file, if it has a name. For most facts the host takes precedence;
 // overruled lists those for which the file has a different value. For facts of the Node
 // the file takes precedence.
-func Gather(ctx context.Context, files *host.View, file string) (f facts.Facts, overruled []string, err error) {
+func CollectFacts(ctx context.Context, files *host.View, file string) (f facts.Facts, overridden []string, err error) {
 	f = facts.Given()
 	if files != nil {
 		f = facts.FromHost(files)
@@ -40,9 +40,9 @@ func Gather(ctx context.Context, files *host.View, file string) (f facts.Facts, 
 	return f, f.Add(given), nil
 }
 
-// WarnOfFacts logs which facts of a file have no effect.
-func WarnOfFacts(log *slog.Logger, overruled []string, file string) {
-	for _, fact := range overruled {
+// WarnOverridden logs which facts of a file have no effect.
+func WarnOverridden(log *slog.Logger, overridden []string, file string) {
+	for _, fact := range overridden {
 		log.Warn("ignoring fact from file: the host reports a different value", "fact", fact, "file", file)
 	}
 }
@@ -77,8 +77,8 @@ func FactsCommand() plugin.Command {
 			if err != nil {
 				return &report.ExitError{Code: report.ExitUnreadable, Err: err}
 			}
-			f, overruled, err := Gather(ctx, files, s.Facts)
-			WarnOfFacts(env.Log, overruled, s.Facts)
+			f, overridden, err := CollectFacts(ctx, files, s.Facts)
+			WarnOverridden(env.Log, overridden, s.Facts)
 			if err := errors.Join(err, files.Close()); err != nil {
 				return err
 			}

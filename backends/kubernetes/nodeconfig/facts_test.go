@@ -16,7 +16,7 @@ import (
 // printed returns the output of the subcommand facts on a machine with an os-release.
 func printed(t *testing.T, form, file string) (out string, err error) {
 	t.Helper()
-	w := nodetest.NewWorld(t)
+	w := nodetest.NewFixture(t)
 	if err := os.MkdirAll(filepath.Join(w.Env.Root, "etc"), 0o755); err != nil {
 		t.Fatal(err)
 	}

@@ -46,7 +46,7 @@ func validate(ctx context.Context, env plugin.Env, docs []plugin.Doc) []error {
 	var unknown error
 	if file := settings(env).Facts; file != "" {
 		var f facts.Facts
-		if f, _, unknown = Gather(ctx, nil, file); unknown == nil {
+		if f, _, unknown = CollectFacts(ctx, nil, file); unknown == nil {
 			set.resolve(Inputs{Facts: f, Find: set.find}, env)
 		}
 	}
@@ -67,14 +67,14 @@ func validate(ctx context.Context, env plugin.Env, docs []plugin.Doc) []error {
 
 // documents are validated documents by kind.
 type documents struct {
-	configs []*Config // nil if it is data
-	data    []*Datum  // nil if it is a NodeConfig
-	find    func(title string) (*v1alpha1.Data, error)
+	configs []*Config       // nil if it is data
+	data    []*DataDocument // nil if it is a NodeConfig
+	find    func(key string) (*v1alpha1.Data, error)
 }
 
 // read reads and validates documents, each by itself and together.
 func read(env plugin.Env, docs []plugin.Doc) documents {
-	set := documents{configs: make([]*Config, len(docs)), data: make([]*Datum, len(docs))}
+	set := documents{configs: make([]*Config, len(docs)), data: make([]*DataDocument, len(docs))}
 	parsed := make([]v1alpha1.Document, len(docs))
 	typo := typo + ", or accept it with --allow-unknown-params"
 	if settings(env).AllowUnknownParams {
@@ -83,9 +83,9 @@ func read(env plugin.Env, docs []plugin.Doc) documents {
 	drift.Parallel(len(docs), runtime.GOMAXPROCS(0), func(i int) {
 		parsed[i] = v1alpha1.Read(docs[i].Value)
 		if parsed[i].Data != nil {
-			set.data[i] = NewDatum(docs[i].Source, parsed[i])
+			set.data[i] = NewDataDocument(docs[i].Source, parsed[i])
 		} else {
-			set.configs[i] = judged(docs[i].Source, parsed[i], env.Handlers, typo)
+			set.configs[i] = newConfig(docs[i].Source, parsed[i], env.Handlers, typo)
 		}
 	})
 	for i, c := range set.configs {
@@ -95,8 +95,8 @@ func read(env plugin.Env, docs []plugin.Doc) documents {
 	}
 	MarkDuplicates(set.configs)
 	found := Index(set.data)
-	found.twice()
-	set.find = func(title string) (*v1alpha1.Data, error) { return found.FindIn(title, env.ReadErr) }
+	found.markDuplicates()
+	set.find = func(key string) (*v1alpha1.Data, error) { return found.FindIn(key, env.ReadErr) }
 	return set
 }
 
@@ -104,7 +104,7 @@ func read(env plugin.Env, docs []plugin.Doc) documents {
 // or not unique.
 func (s documents) id(i int) string {
 	c := s.configs[i]
-	if c.Name == "" || c.twice {
+	if c.Name == "" || c.duplicate {
 		return c.Source
 	}
 	return c.Name
@@ -131,20 +131,20 @@ func (s documents) resolve(in Inputs, env plugin.Env) {
 // targets returns a target for every NodeConfig and every invalid ConfigMap or Secret.
 // They share the machine's cache. The machine stays open while the targets are in use.
 func targets(ctx context.Context, env plugin.Env, docs []plugin.Doc) ([]drift.Target, error) {
-	m, err := OpenMachine(env)
+	m, err := OpenHost(env)
 	if err != nil {
 		return nil, err
 	}
 	file := settings(env).Facts
-	f, overruled, err := Gather(ctx, &m.Tree.View, file)
+	f, overridden, err := CollectFacts(ctx, &m.Tree.View, file)
 	if err != nil {
 		return nil, err
 	}
-	WarnOfFacts(env.Log, overruled, file)
+	WarnOverridden(env.Log, overridden, file)
 	set := read(env, docs)
 	set.resolve(Inputs{Facts: f, Find: set.find}, env)
 	set.claim(m.Claims)
-	m.command = true
+	m.cli = true
 	var list []drift.Target
 	for i, c := range set.configs {
 		switch {

@@ -28,12 +28,12 @@ type recorded struct {
 	Claims  []string  `json:"claims"`
 }
 
-// errRecalled is the error of a NodeConfig that only ClaimsFile has.
-var errRecalled = errors.New("was not read since the agent started")
+// errNotLoaded is the error of a NodeConfig that only ClaimsFile has.
+var errNotLoaded = errors.New("was not read since the agent started")
 
 // RecallClaims reads what the last agent recorded. So a NodeConfig that is unreadable now
 // still owns what it claimed, and no younger one takes it over.
-func (m *Machine) RecallClaims() error {
+func (m *Host) RecallClaims() error {
 	data, err := m.Tree.Read(ClaimsFile, maxRecord)
 	if host.IsMissing(err) {
 		return nil
@@ -46,7 +46,7 @@ func (m *Machine) RecallClaims() error {
 		return fmt.Errorf("%s: %w", ClaimsFile, err)
 	}
 	for _, r := range list {
-		m.Claims.Set(r.Name, &Config{Name: r.Name, Source: r.Name, Created: r.Created, claims: r.Claims, Err: errRecalled})
+		m.Claims.Set(r.Name, &Config{Name: r.Name, Source: r.Name, Created: r.Created, claims: r.Claims, Err: errNotLoaded})
 	}
 	m.Claims.mu.Lock()
 	defer m.Claims.mu.Unlock()
@@ -54,10 +54,10 @@ func (m *Machine) RecallClaims() error {
 	return nil
 }
 
-// forgetRecalled removes the NodeConfigs that only ClaimsFile has.
-func (c *Claims) forgetRecalled() {
-	for id, m := range c.claimants {
-		if errors.Is(m.config.Err, errRecalled) {
+// dropRestored removes the NodeConfigs that only ClaimsFile has.
+func (c *Claims) dropRestored() {
+	for id, m := range c.members {
+		if errors.Is(m.config.Err, errNotLoaded) {
 			c.remove(id)
 		}
 	}
@@ -65,7 +65,7 @@ func (c *Claims) forgetRecalled() {
 
 // RecordClaims writes ClaimsFile if claims have changed or the file is missing. An agent
 // calls it before it runs NodeConfigs.
-func (m *Machine) RecordClaims(ctx context.Context) error {
+func (m *Host) RecordClaims(ctx context.Context) error {
 	_, err := m.Tree.Lstat(ClaimsFile)
 	list := m.Claims.changedRecord(host.IsMissing(err))
 	if list == nil {
@@ -93,7 +93,7 @@ func (c *Claims) changedRecord(missing bool) []recorded {
 	}
 	c.unsaved = false
 	list := []recorded{}
-	for _, m := range c.claimants {
+	for _, m := range c.members {
 		if len(m.known) > 0 {
 			list = append(list, recorded{m.config.Name, m.config.Created, m.known})
 		}

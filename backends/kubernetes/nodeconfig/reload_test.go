@@ -80,7 +80,7 @@ func TestTarget_unitFileOfAnImage(t *testing.T) {
 	w := newWorld(t)
 	w.Env.Run = bare{}
 	var notes []string
-	w.Env.Note = func(target, sentence string) { notes = append(notes, target+": "+sentence) }
+	w.Env.Note = func(target, note string) { notes = append(notes, target+": "+note) }
 	if res := w.ensure(t, unitDoc); res.Err != nil || !res.Changed {
 		t.Errorf("changed %t, error %v", res.Changed, res.Err)
 	}

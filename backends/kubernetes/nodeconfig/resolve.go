@@ -25,7 +25,7 @@ type Inputs struct {
 	Facts facts.Facts
 	// Find returns a ConfigMap or Secret by title, or nil if it does not exist. An
 	// error means that it is unknown or invalid.
-	Find func(title string) (*v1alpha1.Data, error)
+	Find func(key string) (*v1alpha1.Data, error)
 }
 
 // Resolve returns c for this node: with templates filled and validated again, or
@@ -43,9 +43,9 @@ func (c *Config) Resolve(in Inputs, handlers *plugin.Registry[handler.Handler]) 
 	switch {
 	case err != nil:
 	case r.Excluded:
-		r.claims, r.vague = nil, false
+		r.claims, r.partial = nil, false
 	default:
-		err = r.fill(&spec, in, handlers)
+		err = r.render(&spec, in, handlers)
 	}
 	r.Err = err
 	return &r
@@ -70,8 +70,8 @@ func Excludes(selector *metav1.LabelSelector, f facts.Facts) (bool, error) {
 	return !s.Matches(labels.Set(value.(map[string]string))), nil
 }
 
-// fill fills the templates of spec and validates the result.
-func (c *Config) fill(spec *v1alpha1.NodeConfigSpec, in Inputs, handlers *plugin.Registry[handler.Handler]) error {
+// render fills the templates of spec and validates the result.
+func (c *Config) render(spec *v1alpha1.NodeConfigSpec, in Inputs, handlers *plugin.Registry[handler.Handler]) error {
 	read, err := collect(*spec, in.Find)
 	if read.digest != "" {
 		sum := sha256.Sum256([]byte(c.Digest + " " + read.digest))
@@ -85,32 +85,32 @@ func (c *Config) fill(spec *v1alpha1.NodeConfigSpec, in Inputs, handlers *plugin
 	if err != nil {
 		return fmt.Errorf("spec.type: %w", err)
 	}
-	f := filling{spec: spec, raw: spec.Params, secret: map[string]bool{}}
+	f := renderer{spec: spec, raw: spec.Params, secret: map[string]bool{}}
 	f.render(template.New(template.Data{Facts: in.Facts, ConfigMaps: read.configMaps, Secrets: read.secrets}))
 	c.Hidden = f.hidden(read.secrets)
 	if c.marked {
 		c.Hidden = append(c.Hidden, textParams(h, spec.Params)...)
 	}
-	c.claims, c.vague = f.judge(h)
+	c.claims, c.partial = f.validate(h)
 	c.Spec, c.packed = *spec, nil
 	return errors.Join(f.errs...)
 }
 
-// A filling is a spec during the filling of its templates.
-type filling struct {
+// A renderer is a spec during the filling of its templates.
+type renderer struct {
 	spec   *v1alpha1.NodeConfigSpec // filled as far as possible
 	raw    map[string]string        // parameters before filling
 	secret map[string]bool          // parameters that came from a Secret
 	errs   []error
 }
 
-func (f *filling) fail(err error) {
+func (f *renderer) fail(err error) {
 	if err != nil {
 		f.errs = append(f.errs, err)
 	}
 }
 
-func (f *filling) render(run *template.Run) {
+func (f *renderer) render(run *template.Run) {
 	params := maps.Clone(f.raw)
 	for _, key := range slices.Sorted(maps.Keys(f.raw)) {
 		value, secret, err := run.Value(f.raw[key])
@@ -142,7 +142,7 @@ func (f *filling) render(run *template.Run) {
 
 // hidden lists what no message may show: content of Secrets, and parameters that
 // contain it.
-func (f *filling) hidden(secrets []template.Object) (list []string) {
+func (f *renderer) hidden(secrets []template.Object) (list []string) {
 	for _, s := range secrets {
 		list = slices.AppendSeq(list, maps.Values(s.Values))
 	}
@@ -169,10 +169,10 @@ func textParams(h handler.Handler, params map[string]string) (list []string) {
 	return list
 }
 
-// judge validates the parameters with the handler and returns the claims. Values from a
+// validate validates the parameters with the handler and returns the claims. Values from a
 // Secret are allowed only in parameters of kind text, which handlers never show, and
 // not in claims. For vague see claimed.
-func (f *filling) judge(h handler.Handler) (claims []string, vague bool) {
+func (f *renderer) validate(h handler.Handler) (claims []string, partial bool) {
 	d, described := h.(handler.Describer)
 	var known []handler.Param
 	if described {
@@ -196,9 +196,9 @@ func (f *filling) judge(h handler.Handler) (claims []string, vague bool) {
 			f.fail(errors.New("spec.params: what the NodeConfig owns must not come from a Secret: it is shown in plans and messages"))
 		}
 	}
-	claims, vague = claimsOf(h, shown)
+	claims, partial = claimsOf(h, shown)
 	if len(f.errs) > 0 {
-		return claims, vague
+		return claims, partial
 	}
 	var problems document.Problems
 	if checkParams(&problems, h.Validate(shown)); problems != nil {
@@ -207,7 +207,7 @@ func (f *filling) judge(h handler.Handler) (claims []string, vague bool) {
 		slices.Sort(hidden)
 		f.fail(fmt.Errorf("spec.params: a value that came from a Secret is not valid; it is not shown: check %s", strings.Join(hidden, ", ")))
 	}
-	return claims, vague
+	return claims, partial
 }
 
 // Depends reports whether other facts or data may change c.

@@ -83,8 +83,8 @@ func listRestarts(ctx context.Context, env plugin.Env, output string) error {
 	all, rows := []pendingRestart{}, [][]string{{"NAME", "PHASE", "UNITS", "RECORD"}}
 	var broken []error
 	for _, one := range list {
-		p := shown(one)
-		all, rows = append(all, p), append(rows, []string{p.Name, p.Phase, p.what(), p.Path})
+		p := newPendingRestart(one)
+		all, rows = append(all, p), append(rows, []string{p.Name, p.Phase, p.summary(), p.Path})
 		broken = append(broken, one.Err)
 	}
 	switch {
@@ -115,7 +115,7 @@ type pendingRestart struct {
 	Error  string   `json:"error"`
 }
 
-func shown(one restart.Entry) pendingRestart {
+func newPendingRestart(one restart.Entry) pendingRestart {
 	p := pendingRestart{Name: one.Name, Phase: one.Record.Phase, Units: one.Record.Names(), Reload: one.Record.Reload, Path: one.Path}
 	if one.Err != nil {
 		p.Phase, p.Error = "broken", report.OneLine(one.Err)
@@ -126,8 +126,8 @@ func shown(one restart.Entry) pendingRestart {
 	return p
 }
 
-// what describes the pending work.
-func (p pendingRestart) what() string {
+// summary describes the pending work.
+func (p pendingRestart) summary() string {
 	switch {
 	case len(p.Units) > 0:
 		return strings.Join(p.Units, ", ")
@@ -172,12 +172,12 @@ func dropRestarts(ctx context.Context, env plugin.Env) (err error) {
 		if err := restart.NewFile(tree, one.Path).Clear(ctx); err != nil {
 			return fmt.Errorf("drop %s: %w", one.Name, err)
 		}
-		p := shown(one)
-		said := p.Phase + " " + p.what()
+		p := newPendingRestart(one)
+		text := p.Phase + " " + p.summary()
 		if one.Err != nil {
-			said = "broken record " + p.Path
+			text = "broken record " + p.Path
 		}
-		if _, err := fmt.Fprintf(env.Out, "dropped   %s: %s\n", document.Printable(one.Name), document.Printable(said)); err != nil {
+		if _, err := fmt.Fprintf(env.Out, "dropped   %s: %s\n", document.Printable(one.Name), document.Printable(text)); err != nil {
 			return err
 		}
 	}

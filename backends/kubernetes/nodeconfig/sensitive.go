@@ -15,20 +15,20 @@ import (
 // handler shows them anyway, in leaves, steps or errors, they are hidden here.
 type sensitive struct {
 	drift.Planner
-	hiding
+	redactor
 }
 
 func (s sensitive) Observe(ctx context.Context) (declared, observed drift.State, err error) {
-	defer s.panics()
+	defer s.redactPanic()
 	declared, observed, err = s.Planner.Observe(ctx)
 	if err != nil {
 		return nil, nil, s.err(err)
 	}
 	secret := map[string]bool{} // paths
 	for _, state := range []drift.State{declared, observed} {
-		for _, leaf := range state {
-			if s.holds(drift.Text(leaf.Value)) || leaf.Display != nil && s.holds(drift.Text(leaf.Display)) {
-				secret[leaf.Path.String()] = true
+		for _, field := range state {
+			if s.leaks(drift.Text(field.Value)) || field.Display != nil && s.leaks(drift.Text(field.Display)) {
+				secret[field.Path.String()] = true
 			}
 		}
 	}
@@ -43,12 +43,12 @@ func (s sensitive) Texts(ctx context.Context) drift.Texts {
 // state returns a state whose secret leaves can be compared but not read.
 func (s sensitive) state(state drift.State, secret map[string]bool) drift.State {
 	shown := make(drift.State, len(state))
-	for i, leaf := range state {
-		leaf.Note = s.text(leaf.Note)
-		if secret[leaf.Path.String()] {
-			leaf.Value, leaf.Display = s.value(leaf.Value), nil
+	for i, field := range state {
+		field.Note = s.text(field.Note)
+		if secret[field.Path.String()] {
+			field.Value, field.Display = s.value(field.Value), nil
 		}
-		shown[i] = leaf
+		shown[i] = field
 	}
 	return shown
 }
@@ -69,20 +69,20 @@ func (s sensitive) value(value any) any {
 }
 
 func (s sensitive) Plan(ctx context.Context, r drift.Report) ([]drift.Step, error) {
-	defer s.panics()
+	defer s.redactPanic()
 	steps, err := s.Planner.Plan(ctx, r)
 	for i, step := range steps {
 		steps[i].Text, steps[i].Note, steps[i].Refuse = s.text(step.Text), s.text(step.Note), s.text(step.Refuse)
 		if do := step.Do; do != nil {
 			steps[i].Do = func(ctx context.Context) (bool, error) {
-				defer s.panics()
+				defer s.redactPanic()
 				changed, err := do(ctx)
 				return changed, s.err(err)
 			}
 		}
 		if undo := step.Undo; undo != nil {
 			steps[i].Undo = func(ctx context.Context) error {
-				defer s.panics()
+				defer s.redactPanic()
 				return s.err(undo(ctx))
 			}
 		}
@@ -90,33 +90,33 @@ func (s sensitive) Plan(ctx context.Context, r drift.Report) ([]drift.Step, erro
 	return steps, s.err(err)
 }
 
-// panics is deferred. It removes secrets from a panic.
-func (s sensitive) panics() {
+// redactPanic is deferred. It removes secrets from a panic.
+func (s sensitive) redactPanic() {
 	if v := recover(); v != nil {
 		panic(s.text(fmt.Sprint(v))) // the engine turns it into an error
 	}
 }
 
 const (
-	// hiddenText replaces a text that contains a secret.
-	hiddenText = "details are withheld, because they contain sensitive values"
-	// leastHidden is the length of the shortest value to search for. Shorter ones
+	// redactedText replaces a text that contains a secret.
+	redactedText = "details are withheld, because they contain sensitive values"
+	// minSecretLength is the length of the shortest value to search for. Shorter ones
 	// appear in other texts by chance, and can be guessed anyway.
-	leastHidden = 4
-	// mostShown is the length of the longest text to search. Longer ones are withheld.
-	mostShown = 64 << 10
+	minSecretLength = 4
+	// maxScanLength is the length of the longest text to search. Longer ones are withheld.
+	maxScanLength = 64 << 10
 )
 
-// A hiding withholds texts that contain sensitive values: whole, a single line of
+// A redactor withholds texts that contain sensitive values: whole, a single line of
 // one, quoted or in base64.
-type hiding struct{ values []string }
+type redactor struct{ values []string }
 
-// holds reports whether a text must be withheld.
-func (h hiding) holds(text string) bool {
-	if len(text) > mostShown {
+// leaks reports whether a text must be withheld.
+func (h redactor) leaks(text string) bool {
+	if len(text) > maxScanLength {
 		return true
 	}
-	has := func(part string) bool { return len(part) >= leastHidden && strings.Contains(text, part) }
+	has := func(part string) bool { return len(part) >= minSecretLength && strings.Contains(text, part) }
 	for _, value := range h.values {
 		quoted := strconv.Quote(value)
 		if has(value) || has(quoted[1:len(quoted)-1]) || has(base64.RawStdEncoding.EncodeToString([]byte(value))) {
@@ -131,20 +131,20 @@ func (h hiding) holds(text string) bool {
 	return false
 }
 
-func (h hiding) text(text string) string {
-	if h.holds(text) {
-		return hiddenText
+func (h redactor) text(text string) string {
+	if h.leaks(text) {
+		return redactedText
 	}
 	return text
 }
 
 // err returns err without secrets. A Wait stays a Wait.
-func (h hiding) err(err error) error {
-	if err == nil || !h.holds(err.Error()) {
+func (h redactor) err(err error) error {
+	if err == nil || !h.leaks(err.Error()) {
 		return err
 	}
 	if wait := (*drift.Wait)(nil); errors.As(err, &wait) {
-		return &drift.Wait{Until: wait.Until, GiveUp: wait.GiveUp, Reason: hiddenText}
+		return &drift.Wait{Until: wait.Until, GiveUp: wait.GiveUp, Reason: redactedText}
 	}
-	return errors.New(hiddenText)
+	return errors.New(redactedText)
 }

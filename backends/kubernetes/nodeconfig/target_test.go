@@ -17,9 +17,9 @@ import (
 )
 
 // world is a machine with one NodeConfig.
-type world struct{ *nodetest.World }
+type world struct{ *nodetest.Fixture }
 
-func newWorld(t testing.TB) *world { return &world{nodetest.NewWorld(t)} }
+func newWorld(t testing.TB) *world { return &world{nodetest.NewFixture(t)} }
 
 const settingDoc = `apiVersion: keel.tlspu.io/v1alpha1
 kind: NodeConfig
@@ -49,7 +49,7 @@ func (w *world) ensure(t testing.TB, doc string) drift.Result {
 // journal opens the journal of the NodeConfig.
 func (w *world) journal(t testing.TB) *restart.File {
 	t.Helper()
-	m, err := OpenMachine(w.Env)
+	m, err := OpenHost(w.Env)
 	if err != nil {
 		t.Fatal(err)
 	}

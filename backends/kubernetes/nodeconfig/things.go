@@ -8,37 +8,37 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-// A thing identifies what is claimed. For a file it is the nearest existing directory
+// A resource identifies what is claimed. For a file it is the nearest existing directory
 // and the rest of the path, whatever symlinks and mounts lead there. A part is the file
 // and the claim. Otherwise it is the claim itself.
-type thing struct {
+type resource struct {
 	directory host.Identity
 	rest      string
 }
 
-// things converts claims to things.
-type things struct {
-	machine     *host.View // nil: compare paths
-	directories map[string]thing
+// resolver converts claims to things.
+type resolver struct {
+	view        *host.View // nil: compare paths
+	directories map[string]resource
 }
 
 // cut returns the path of a claim on a file of this machine.
-func (t things) cut(claim string) (file string, ok bool) {
+func (t resolver) cut(claim string) (file string, ok bool) {
 	file, ok = cutFile(claim)
 	if user, rest, is := accounts.InHome(file); is {
-		home, _ := accounts.Home(t.machine, user) // Unclaimed reports an error
+		home, _ := accounts.Home(t.view, user) // Unclaimed reports an error
 		file = home + "/" + rest
 	}
 	return file, ok
 }
 
-func (t things) of(texts []string) (claims []claim) {
-	within := thing{}
+func (t resolver) of(texts []string) (claims []claim) {
+	within := resource{}
 	for _, text := range texts {
 		file, ok := t.cut(text)
 		switch {
 		case !ok:
-			claims = append(claims, claim{thing{within.directory, within.rest + text}, text, false})
+			claims = append(claims, claim{resource{within.directory, within.rest + text}, text, false})
 		case strings.HasPrefix(text, partClaim):
 			within = t.file(file)
 			claims = append(claims, claim{t.path(file), text, true}, claim{within, text, true})
@@ -53,16 +53,16 @@ func (t things) of(texts []string) (claims []claim) {
 }
 
 // file returns what a path leads to. If it leads nowhere, that is the path.
-func (t things) file(name string) thing {
-	if t.machine != nil {
-		if at, err := t.machine.Place(name); err == nil {
-			return thing{at.Directory, "/" + at.Name}
+func (t resolver) file(name string) resource {
+	if t.view != nil {
+		if at, err := t.view.Place(name); err == nil {
+			return resource{at.Directory, "/" + at.Name}
 		}
 	}
 	return t.path(name)
 }
 
-func (t things) path(name string) thing {
+func (t resolver) path(name string) resource {
 	dir, name := path.Split(path.Clean(name))
 	at := t.directory(path.Clean(dir))
 	at.rest += "/" + name
@@ -70,13 +70,13 @@ func (t things) path(name string) thing {
 }
 
 // directory identifies a directory by its nearest existing parent that is readable.
-func (t things) directory(name string) thing {
+func (t resolver) directory(name string) resource {
 	if at, ok := t.directories[name]; ok {
 		return at
 	}
-	at, found := thing{}, false
-	if t.machine != nil {
-		place, err := t.machine.Place(name + "/")
+	at, found := resource{}, false
+	if t.view != nil {
+		place, err := t.view.Place(name + "/")
 		at.directory, found = place.Directory, err == nil
 	}
 	if !found && name != "/" {

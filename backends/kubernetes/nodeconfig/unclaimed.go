@@ -15,10 +15,10 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-// settleTime is how long no NodeConfig may have changed before an unclaimed file is
+// quietPeriod is how long no NodeConfig may have changed before an unclaimed file is
 // removed. Those of one kubectl apply come one after another, and so do those that an
 // agent finds when it starts.
-const settleTime = 30 * time.Second
+const quietPeriod = 30 * time.Second
 
 // Complete records why NodeConfigs of this machine may be unknown, or nil. Call it after
 // changes. A command has all its documents at once; it passes no time.
@@ -26,7 +26,7 @@ func (c *Claims) Complete(missing error, now time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.missing != nil && missing == nil {
-		c.forgetRecalled()
+		c.dropRestored()
 		c.edited = true // a source that is back may be behind
 	}
 	if c.missing = missing; c.edited {
@@ -34,16 +34,16 @@ func (c *Claims) Complete(missing error, now time.Time) {
 	}
 }
 
-// sameToOthers reports whether a new version of a NodeConfig makes no difference for
+// equivalent reports whether a new version of a NodeConfig makes no difference for
 // other NodeConfigs on this machine.
-func (c *Config) sameToOthers(before *Config) bool {
+func (c *Config) equivalent(before *Config) bool {
 	if c.Excluded {
 		c = new(Config)
 	}
 	if before.Excluded {
 		before = new(Config)
 	}
-	return c.Digest == before.Digest && c.vague == before.vague && slices.Equal(c.claims, before.claims)
+	return c.Digest == before.Digest && c.partial == before.partial && slices.Equal(c.claims, before.claims)
 }
 
 // Settled returns a *drift.Wait if NodeConfigs changed a moment ago. Another one that
@@ -51,7 +51,7 @@ func (c *Config) sameToOthers(before *Config) bool {
 func (c *Claims) Settled(now time.Time) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if until := c.edit.Add(settleTime); now.Before(until) {
+	if until := c.edit.Add(quietPeriod); now.Before(until) {
 		return &drift.Wait{Until: until, Reason: "NodeConfigs changed a moment ago, and one that claims a file to remove may follow"}
 	}
 	return nil
@@ -65,21 +65,21 @@ func (c *Claims) Unclaimed(id string, files []string) (free []string, unknown er
 	defer c.mu.Unlock()
 	if c.missing != nil {
 		unknown = fmt.Errorf("not all NodeConfigs of this machine are known, so a file may belong to one of them: %w", c.missing)
-	} else if _, err := accounts.Home(c.machine, ""); err != nil {
+	} else if _, err := accounts.Home(c.view, ""); err != nil {
 		unknown = fmt.Errorf("the homes of users are not known, so a file may belong to a user's NodeConfig: %w", err)
 	}
-	t := things{machine: c.machine, directories: map[string]thing{}} // symlinks may have changed since Set
-	taken, spelled := map[thing]bool{}, map[thing]string{}
-	for _, other := range slices.Sorted(maps.Keys(c.claimants)) {
+	t := resolver{view: c.view, directories: map[string]resource{}} // symlinks may have changed since Set
+	taken, spelled := map[resource]bool{}, map[resource]string{}
+	for _, other := range slices.Sorted(maps.Keys(c.members)) {
 		if other == id {
 			continue
 		}
-		config := c.claimants[other].config
-		if config.vague && unknown == nil {
+		config := c.members[other].config
+		if config.partial && unknown == nil {
 			unknown = fmt.Errorf("what NodeConfig %s manages is not known, so a file may belong to it: correct it first", cmp.Or(config.Name, config.Source))
 		}
 		for _, on := range t.of(config.claims) {
-			taken[on.thing] = true
+			taken[on.resource] = true
 			spelled[on.lower()] = on.rest
 		}
 	}
@@ -98,17 +98,17 @@ func (c *Claims) Unclaimed(id string, files []string) (free []string, unknown er
 
 // isSymlink reports whether a file is a symlink, or may be one.
 func (c *Claims) isSymlink(file string) bool {
-	info, err := c.machine.Lstat(file)
+	info, err := c.view.Lstat(file)
 	return err != nil || info.Mode().Type() == fs.ModeSymlink
 }
 
 // used returns the symlinks that lead to what other NodeConfigs claim.
-func (c *Claims) used(id string, t things) map[thing]bool {
-	used := map[thing]bool{}
-	for other, m := range c.claimants {
+func (c *Claims) used(id string, t resolver) map[resource]bool {
+	used := map[resource]bool{}
+	for other, m := range c.members {
 		for _, claim := range m.config.claims {
 			if file, ok := t.cut(claim); ok && other != id {
-				for _, link := range c.machine.Symlinks(file) {
+				for _, link := range c.view.Symlinks(file) {
 					used[t.path(link)] = true
 				}
 			}
@@ -118,7 +118,7 @@ func (c *Claims) used(id string, t things) map[thing]bool {
 }
 
 // lower returns the thing that two names share if their directory ignores case.
-func (t thing) lower() thing { return thing{t.directory, strings.ToLower(t.rest)} }
+func (t resource) lower() resource { return resource{t.directory, strings.ToLower(t.rest)} }
 
 // sameFile reports whether another spelling of a file's name leads to the same file, or
 // may do so.
@@ -126,10 +126,10 @@ func (c *Claims) sameFile(file, spelled string) bool {
 	if spelled == "" {
 		return false
 	}
-	other, err := c.machine.Lstat(path.Dir(file) + spelled)
+	other, err := c.view.Lstat(path.Dir(file) + spelled)
 	if host.IsMissing(err) {
 		return false
 	}
-	this, unknown := c.machine.Lstat(file)
+	this, unknown := c.view.Lstat(file)
 	return err != nil || unknown != nil || this.Inode() == other.Inode()
 }

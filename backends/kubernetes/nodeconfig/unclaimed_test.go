@@ -45,7 +45,7 @@ func TestKind_purge(t *testing.T) {
 			t.Fatal(err)
 		}
 		for i, want := range []string{"", tt.want} {
-			if err := drift.Ensure(t.Context(), ts[i].(drift.Planner), drift.Options{}).Err; !strings.Contains(Text(err), want) || (err == nil) != (want == "") {
+			if err := drift.Ensure(t.Context(), ts[i].(drift.Planner), drift.Options{}).Err; !strings.Contains(ErrorText(err), want) || (err == nil) != (want == "") {
 				t.Errorf("%s: %s: %v, want %q", tt.name, ts[i].ID(), err, want)
 			}
 		}
@@ -59,19 +59,19 @@ func TestKind_purge(t *testing.T) {
 // What cannot be found out is a refusal, not the answer that there is no agent.
 func TestMachine_others(t *testing.T) {
 	w := newWorld(t)
-	m, err := OpenMachine(w.Env)
+	m, err := OpenHost(w.Env)
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = m.Tree.Close() })
-	if err := m.others(); err != nil {
+	if err := m.checkSoleManager(); err != nil {
 		t.Errorf("on a new machine: %v", err)
 	}
 	lib := filepath.Join(w.Env.Root, "var/lib")
 	if err := errors.Join(os.MkdirAll(lib, 0o755), os.Symlink("keel", filepath.Join(lib, "keel"))); err != nil {
 		t.Fatal(err)
 	}
-	if err := m.others(); err == nil || !strings.HasPrefix(err.Error(), "find out whether an agent manages the machine: ") {
+	if err := m.checkSoleManager(); err == nil || !strings.HasPrefix(err.Error(), "find out whether an agent manages the machine: ") {
 		t.Errorf("behind a symlink to itself: %v", err)
 	}
 }
@@ -84,12 +84,12 @@ func TestClaims_unclaimedWithoutCase(t *testing.T) {
 	if err := errors.Join(write("job"), os.Link(filepath.Join(root, "job"), filepath.Join(root, "Job")), write("other"), write("Other"), write("THIRD")); err != nil {
 		t.Fatal(err)
 	}
-	machine, err := host.OpenView(root)
+	view, err := host.OpenView(root)
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { _ = machine.Close() })
-	claims := NewClaims(machine)
+	t.Cleanup(func() { _ = view.Close() })
+	claims := NewClaims(view)
 	claims.Set("a", claiming("a", 0, "path:/Job", "path:/Other", "path:/third"))
 	claims.Complete(nil, time.Time{})
 	free, err := claims.Unclaimed("p", []string{"/job", "/other", "/THIRD"})

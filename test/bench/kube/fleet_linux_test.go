@@ -39,7 +39,7 @@ const etcdQuota = "--quota-backend-bytes=8589934592"
 // status after one edit, in each form. An agent is only its Reporter, without the run.
 func BenchmarkFleet(b *testing.B) {
 	var found []cost
-	for _, form := range []apiserver.Form{apiserver.FormMap, apiserver.FormNode} {
+	for _, form := range []apiserver.Mode{apiserver.ModeMap, apiserver.ModeNode} {
 		b.Run(string(form), func(b *testing.B) { found = append(found, measure(b, form)) })
 	}
 	table := [][]string{{fmt.Sprintf("%d agents, one edit spread over %s, %d watches of the NodeConfigs", *agents, *window, *watches)}, {"---"},
@@ -64,7 +64,7 @@ func megabytes(bytes float64) string { return fmt.Sprintf("%.2f MB", bytes/1e6) 
 
 // cost is the cost of one edit.
 type cost struct {
-	form           apiserver.Form
+	form           apiserver.Mode
 	took           time.Duration
 	stored, size   int
 	patches        []time.Duration
@@ -74,7 +74,7 @@ type cost struct {
 	api, store     float64 // seconds
 }
 
-func measure(b *testing.B, form apiserver.Form) cost {
+func measure(b *testing.B, form apiserver.Mode) cost {
 	s := serve(b, kubetest.Options{EtcdArgs: []string{etcdQuota}})
 	const name = "fleet"
 	config := nodeConfig(name, strings.Repeat("setting = 0123456789\n", 20))
@@ -83,7 +83,7 @@ func measure(b *testing.B, form apiserver.Form) cost {
 	}
 	f := newFleet(b, s, form, name)
 	progress("%s: %d agents write for the first time", form, *agents)
-	if form == apiserver.FormMap {
+	if form == apiserver.ModeMap {
 		fillMap(b, s, name, *agents)
 	} else {
 		f.write(b, 1, *window)
@@ -94,7 +94,7 @@ func measure(b *testing.B, form apiserver.Form) cost {
 	before, seen, from := figures(b, s), w.bytes.Load(), time.Now()
 	patch(b, s, nodeConfigs+"/"+name, object{"spec": object{"params": object{"content": "edited\n"}}})
 	until(b, "the edit is seen", time.Millisecond, time.Minute, func() bool {
-		k, _ := f.shared.Known(name)
+		k, _ := f.shared.Metadata(name)
 		return k.Generation == 2
 	})
 	f.write(b, 2, *window)
@@ -150,22 +150,22 @@ func figures(b *testing.B, s *kubetest.Server) numbers {
 // A fleet has the Reporters of many agents. They share one watch of the NodeConfigs.
 type fleet struct {
 	server    *kubetest.Server
-	form      apiserver.Form
+	form      apiserver.Mode
 	name      string // of the NodeConfig
-	shared    *apiserver.Cluster
-	reporters []*apiserver.Reporter
+	shared    *apiserver.Cache
+	reporters []*apiserver.Store
 	stop      func() // ends everything; may be called again
 }
 
-func newFleet(b *testing.B, s *kubetest.Server, form apiserver.Form, name string) *fleet {
+func newFleet(b *testing.B, s *kubetest.Server, form apiserver.Mode, name string) *fleet {
 	b.Helper()
 	dir, log := b.TempDir(), slog.New(slog.DiscardHandler)
-	connect := func(node string) *apiserver.Cluster {
+	connect := func(node string) *apiserver.Cache {
 		c, err := apiserver.Connect(kubeconfig(b, s, dir, node), node, "keel-node-agent", log)
 		if err != nil {
 			b.Fatal(err)
 		}
-		return apiserver.New(apiserver.Options{Client: c, Node: node, Log: log})
+		return apiserver.NewCache(apiserver.Options{Client: c, Node: node, Log: log})
 	}
 	f := &fleet{server: s, form: form, name: name}
 	f.shared = connect("shared")
@@ -178,10 +178,10 @@ func newFleet(b *testing.B, s *kubetest.Server, form apiserver.Form, name string
 	})
 	b.Cleanup(f.stop)
 	f.shared.Start(ctx)
-	until(b, "the NodeConfig is seen", soon, time.Minute, func() bool { _, ok := f.shared.Known(name); return ok })
+	until(b, "the NodeConfig is seen", soon, time.Minute, func() bool { _, ok := f.shared.Metadata(name); return ok })
 	for i := range *agents {
-		r := apiserver.NewReporter(connect(nodeName(i)), apiserver.ReporterOptions{
-			Form: form, Known: f.shared.Known, NodeUID: func() types.UID { return types.UID("uid-of-" + nodeName(i)) },
+		r := apiserver.NewStore(connect(nodeName(i)), apiserver.ReporterOptions{
+			Mode: form, Known: f.shared.Metadata, NodeUID: func() types.UID { return types.UID("uid-of-" + nodeName(i)) },
 			Event: func(string, types.UID, string, string, string) {},
 		})
 		f.reporters = append(f.reporters, r)
@@ -194,7 +194,7 @@ func newFleet(b *testing.B, s *kubetest.Server, form apiserver.Form, name string
 // window, and waits until all are stored.
 func (f *fleet) write(b *testing.B, generation int64, window time.Duration) {
 	b.Helper()
-	known, _ := f.shared.Known(f.name)
+	known, _ := f.shared.Metadata(f.name)
 	ctx, cancel := context.WithTimeout(b.Context(), window+*most)
 	defer cancel()
 	var writing sync.WaitGroup
@@ -204,7 +204,7 @@ func (f *fleet) write(b *testing.B, generation int64, window time.Duration) {
 			timer := time.NewTimer(rand.N(window))
 			defer timer.Stop()
 			<-timer.C
-			r.Report(f.name, known.UID, status(generation))
+			r.Enqueue(f.name, known.UID, status(generation))
 			if err := r.Flush(ctx); err != nil && unsent.Add(1) == 1 {
 				progress("%v", err)
 			}

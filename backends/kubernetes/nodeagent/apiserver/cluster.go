@@ -29,8 +29,8 @@ import (
 const (
 	// answerTime is the time limit for one request.
 	answerTime = 30 * time.Second
-	// systemSpace is the namespace whose UID is the cluster's ID.
-	systemSpace = "kube-system"
+	// systemNamespace is the namespace whose UID is the cluster's ID.
+	systemNamespace = "kube-system"
 )
 
 // Connect returns the client of the agent on a node for a kubeconfig file, or for the
@@ -57,25 +57,25 @@ func scheme() *runtime.Scheme {
 	return s
 }
 
-// A Cluster holds the last known state of the API server. Its methods are safe for
+// A Cache holds the last known state of the API server. Its methods are safe for
 // concurrent use and never wait for the server.
-type Cluster struct {
+type Cache struct {
 	client  *kubeclient.Client
 	node    string // name of the agent's Node
 	log     *slog.Logger
 	woken   chan struct{}
-	configs *configs
-	data    *data
+	configs *configStore
+	data    *dataStore
 
 	running sync.WaitGroup
 
-	mu      sync.Mutex
-	own     *corev1.Node // last known Node
-	gone    bool         // the Node was deleted
-	asked   bool         // the server has answered whether the Node exists
-	edition int          // version of the facts of Node and cluster
-	system  *corev1.Namespace
-	version *version.Info
+	mu           sync.Mutex
+	nodeObject   *corev1.Node // last known Node
+	deleted      bool         // the Node was deleted
+	nodeSynced   bool         // the server has answered whether the Node exists
+	factsVersion int          // version of the facts of Node and cluster
+	system       *corev1.Namespace
+	version      *version.Info
 }
 
 // Options of a Cluster.
@@ -86,113 +86,115 @@ type Options struct {
 	Log        *slog.Logger
 }
 
-// New returns a Cluster. Call Start to follow the API server.
-func New(o Options) *Cluster {
-	c := &Cluster{client: o.Client, node: o.Node, log: o.Log, woken: make(chan struct{}, 1)}
-	c.configs = newConfigs(o.Node, c.wake)
-	c.data = &data{namespaces: o.Namespaces, changed: c.wake, log: o.Log, watches: map[string]*datum{}, renewed: map[string]bool{}}
+// NewCache returns a Cluster. Call Start to follow the API server.
+func NewCache(o Options) *Cache {
+	c := &Cache{client: o.Client, node: o.Node, log: o.Log, woken: make(chan struct{}, 1)}
+	c.configs = newConfigStore(o.Node, c.wake)
+	c.data = &dataStore{namespaces: o.Namespaces, changed: c.wake, log: o.Log, watches: map[string]*dataWatch{}, modified: map[string]bool{}}
 	return c
 }
 
 // Start follows the API server until ctx ends. Call it once, before other methods. Wait
 // returns when everything that it started has ended.
-func (c *Cluster) Start(ctx context.Context) {
-	c.data.follow = func(f kubeclient.Watch) (stop func()) { return c.client.StartWatch(ctx, f) }
+func (c *Cache) Start(ctx context.Context) {
+	c.data.start = func(f kubeclient.Watch) (stop func()) { return c.client.StartWatch(ctx, f) }
 	c.client.StartWatch(ctx, kubeclient.Watch{
 		Group: corev1.SchemeGroupVersion, Resource: "nodes", Name: c.node, Example: &corev1.Node{}, Store: &kubeclient.ObjectStore[corev1.Node]{OnChange: c.setNode},
 	})
 	c.client.StartWatch(ctx, kubeclient.Watch{Group: v1alpha1.GroupVersion, Resource: "nodeconfigs", Example: &object{}, Store: c.configs, Primary: true})
-	c.running.Go(func() { c.meet(ctx) })
+	c.running.Go(func() { c.loadClusterFacts(ctx) })
 }
 
 // Wait waits for the end of what Start started.
-func (c *Cluster) Wait() {
+func (c *Cache) Wait() {
 	c.client.Wait()
 	c.running.Wait()
 }
 
-// Woken returns a channel that has an element if anything changed since the last
+// Notify returns a channel that has an element if anything changed since the last
 // receive.
-func (c *Cluster) Woken() <-chan struct{} { return c.woken }
+func (c *Cache) Notify() <-chan struct{} { return c.woken }
 
-func (c *Cluster) wake() {
+func (c *Cache) wake() {
 	select {
 	case c.woken <- struct{}{}:
 	default: // there is an element already
 	}
 }
 
-// Take returns NodeConfigs that are new or changed since the last call, and the names
+// Drain returns NodeConfigs that are new or changed since the last call, and the names
 // of deleted ones. synced is false until all were read once.
-func (c *Cluster) Take() (changes []NodeConfig, gone []string, synced bool) { return c.configs.take() }
+func (c *Cache) Drain() (changes []NodeConfig, deleted []string, synced bool) {
+	return c.configs.drain()
+}
 
-// Known returns what the watch last reported about a NodeConfig.
-func (c *Cluster) Known(name string) (Known, bool) { return c.configs.get(name) }
+// Metadata returns what the watch last reported about a NodeConfig.
+func (c *Cache) Metadata(name string) (Metadata, bool) { return c.configs.get(name) }
 
 // missing says that the server does not have a NodeConfig that is known here. If the
 // watch does not report the deletion soon, everything is listed again: the watch
 // follows an outdated state.
-func (c *Cluster) missing(name string, uid types.UID) {
+func (c *Cache) missing(name string, uid types.UID) {
 	c.client.RelistIf(func() bool {
-		k, ok := c.Known(name)
+		k, ok := c.Metadata(name)
 		return ok && k.UID == uid
 	})
 }
 
-// Want says which ConfigMaps and Secrets are needed, by their titles. The others
+// WatchData says which ConfigMaps and Secrets are needed, by their titles. The others
 // are forgotten. It comes after Start.
-func (c *Cluster) Want(titles []string) { c.data.want(titles) }
+func (c *Cache) WatchData(keys []string) { c.data.watch(keys) }
 
-// Find returns a ConfigMap or Secret from Want, or nil if it does not exist. The error
+// Data returns a ConfigMap or Secret from Want, or nil if it does not exist. The error
 // is ErrPending while that is unknown.
-func (c *Cluster) Find(title string) (*v1alpha1.Data, error) { return c.data.find(title) }
+func (c *Cache) Data(key string) (*v1alpha1.Data, error) { return c.data.find(key) }
 
-// TakeData returns the titles for which Find has changed since the last call.
-func (c *Cluster) TakeData() []string { return c.data.taken() }
+// DrainData returns the titles for which Find has changed since the last call.
+func (c *Cache) DrainData() []string { return c.data.drain() }
 
-// FactsEdition returns the version of the facts of Node and cluster.
-func (c *Cluster) FactsEdition() int {
+// FactsVersion returns the version of the facts of Node and cluster.
+func (c *Cache) FactsVersion() int {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.edition
+	return c.factsVersion
 }
 
-// UID returns the Node's UID; empty: unknown or deleted.
-func (c *Cluster) UID() types.UID {
+// NodeUID returns the Node's UID; empty: unknown or deleted.
+func (c *Cache) NodeUID() types.UID {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.own == nil || c.gone {
+	if c.nodeObject == nil || c.deleted {
 		return ""
 	}
-	return c.own.UID
+	return c.nodeObject.UID
 }
 
 // SetFacts sets the facts that come from the API server. The error is ErrPending while
 // they are unknown, or says that the Node does not exist.
-func (c *Cluster) SetFacts(f *facts.Facts) error {
+func (c *Cache) SetFacts(f *facts.Facts) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	switch {
-	case c.own == nil && c.asked:
+	case c.nodeObject == nil && c.nodeSynced:
 		return c.noNode()
-	case c.own == nil:
+	case c.nodeObject == nil:
 		return c.pending("nodes "+c.node, "the Node "+c.node)
 	case c.system == nil || c.version == nil:
-		return c.pending(clusterFacts, "the namespace "+systemSpace)
+		return c.pending(clusterFacts, "the namespace "+systemNamespace)
 	}
-	f.SetNode(c.own)
+	f.SetNode(c.nodeObject)
 	f.SetSystem(c.system)
 	f.SetServer(c.client.Server, c.version)
 	return nil
 }
 
-func (c *Cluster) noNode() error {
+func (c *Cache) noNode() error {
 	return fmt.Errorf("the cluster has no Node %s: is node-name right?", c.node)
 }
 
 // pending returns the error for something that is still being read, with the reason for
 // the delay.
-func (c *Cluster) pending(what, name string) error {
+func (c *Cache) pending(what, name string) error {
 	if err := c.client.LastError(what); err != nil {
 		return fmt.Errorf("%s %w: %w", name, ErrPending, err)
 	}
@@ -200,30 +202,30 @@ func (c *Cluster) pending(what, name string) error {
 }
 
 // Err returns why the known state may be outdated: a read error, or a deleted Node.
-func (c *Cluster) Err() error {
+func (c *Cache) Err() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.gone {
+	if c.deleted {
 		return errors.Join(c.noNode(), c.client.Err())
 	}
 	return c.client.Err()
 }
 
 // setNode stores the Node. If it was deleted, its last content stays known.
-func (c *Cluster) setNode(n *corev1.Node, synced bool) {
+func (c *Cache) setNode(n *corev1.Node, synced bool) {
 	c.mu.Lock()
 	if n != nil {
 		n.ManagedFields, n.Status.Images = nil, nil // most of its size
-		c.own = n
+		c.nodeObject = n
 	}
-	if gone := n == nil && c.own != nil; gone != c.gone {
-		c.gone = gone
-		if gone {
+	if deleted := n == nil && c.nodeObject != nil; deleted != c.deleted {
+		c.deleted = deleted
+		if deleted {
 			c.log.Warn("Node is gone; what it said last is used", "node", c.node)
 		}
 	}
-	c.asked = c.asked || synced
-	c.edition++
+	c.nodeSynced = c.nodeSynced || synced
+	c.factsVersion++
 	c.mu.Unlock()
 	c.wake()
 }
@@ -231,8 +233,8 @@ func (c *Cluster) setNode(n *corev1.Node, synced bool) {
 // clusterFacts names what meet reads.
 const clusterFacts = "facts of the cluster"
 
-// meet reads the facts of the cluster and retries until it has them.
-func (c *Cluster) meet(ctx context.Context) {
+// loadClusterFacts reads the facts of the cluster and retries until it has them.
+func (c *Cache) loadClusterFacts(ctx context.Context) {
 	// The back-off is for refusals. After an outage the connection wakes this
 	// goroutine.
 	backoff := wait.Backoff{Duration: time.Second, Factor: 2, Jitter: 0.5, Steps: 6, Cap: 30 * time.Second}
@@ -248,23 +250,23 @@ func (c *Cluster) meet(ctx context.Context) {
 		}
 		c.mu.Lock()
 		c.system, c.version = ns, v
-		c.edition++
+		c.factsVersion++
 		c.mu.Unlock()
 		c.wake()
 		return true, nil
 	})
 }
 
-func (c *Cluster) read(ctx context.Context) (*corev1.Namespace, *version.Info, error) {
+func (c *Cache) read(ctx context.Context) (*corev1.Namespace, *version.Info, error) {
 	asking, cancel := context.WithTimeout(ctx, answerTime)
 	defer cancel()
 	ns, v, core := new(corev1.Namespace), new(version.Info), c.client.Group(corev1.SchemeGroupVersion)
-	err := core.Get().Resource("namespaces").Name(systemSpace).Do(asking).Into(ns)
+	err := core.Get().Resource("namespaces").Name(systemNamespace).Do(asking).Into(ns)
 	if apierrors.IsForbidden(err) {
-		err = fmt.Errorf("%w: give the agent's ServiceAccount get on the namespace %s", err, systemSpace)
+		err = fmt.Errorf("%w: give the agent's ServiceAccount get on the namespace %s", err, systemNamespace)
 	}
 	if err != nil {
-		return nil, nil, fmt.Errorf("read the namespace %s: %w", systemSpace, kubeclient.StripURL(err))
+		return nil, nil, fmt.Errorf("read the namespace %s: %w", systemNamespace, kubeclient.StripURL(err))
 	}
 	data, err := core.Get().AbsPath("/version").Do(asking).Raw()
 	if err == nil {

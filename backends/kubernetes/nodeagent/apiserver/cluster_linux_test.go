@@ -21,14 +21,14 @@ import (
 const nodeConfigs = "/apis/keel.tlspu.io/v1alpha1/nodeconfigs"
 
 // started returns a Cluster that follows the shared server, which has the CRDs.
-func started(t *testing.T, s *kubetest.Server, access *rest.Config, o Options) *Cluster {
+func started(t *testing.T, s *kubetest.Server, access *rest.Config, o Options) *Cache {
 	t.Helper()
 	var err error
 	o.Log = slog.New(slog.NewTextHandler(t.Output(), nil))
 	if o.Client, err = Connect(s.Kubeconfig(t, access), o.Node, "keel-test/"+t.Name(), o.Log); err != nil {
 		t.Fatal(err)
 	}
-	c := New(o)
+	c := NewCache(o)
 	ctx, stop := context.WithCancel(t.Context())
 	t.Cleanup(func() { stop(); c.Wait() })
 	c.Start(ctx)
@@ -67,20 +67,20 @@ func TestCluster_facts(t *testing.T) {
 	s.Node(t, node("facts-1"))
 	var f facts.Facts
 	kubetest.Await(t, "facts", func() bool { return c.SetFacts(&f) == nil })
-	first := c.UID()
+	first := c.NodeUID()
 	if f.Node.Labels["role"] != "web" || f.Cluster.ID == "" || f.Cluster.Version != "v1.37.2" || f.Cluster.Server != s.URL || f.Cluster.Platform == "" || first == "" {
 		t.Errorf("facts %+v", f)
 	}
 
-	edition := c.FactsEdition()
+	edition := c.FactsVersion()
 	do(t, s, http.MethodPatch, "/api/v1/nodes/facts-1", body{"metadata": body{"labels": body{"role": "db"}}})
 	kubetest.Await(t, "another label", func() bool {
-		return c.FactsEdition() != edition && c.SetFacts(&f) == nil && f.Node.Labels["role"] == "db"
+		return c.FactsVersion() != edition && c.SetFacts(&f) == nil && f.Node.Labels["role"] == "db"
 	})
 
 	// The facts of a deleted Node stay known, but do not apply to its successor.
 	do(t, s, http.MethodDelete, "/api/v1/nodes/facts-1", nil)
-	kubetest.Await(t, "the Node is gone", func() bool { return c.UID() == "" })
+	kubetest.Await(t, "the Node is gone", func() bool { return c.NodeUID() == "" })
 	if err := c.Err(); err == nil || !strings.Contains(err.Error(), "no Node facts-1") {
 		t.Errorf("error %v", err)
 	}
@@ -88,10 +88,10 @@ func TestCluster_facts(t *testing.T) {
 		t.Errorf("without a Node: %v, %+v", err, f.Node)
 	}
 	s.Node(t, corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "facts-1"}})
-	kubetest.Await(t, "the successor", func() bool { return c.UID() != "" })
+	kubetest.Await(t, "the successor", func() bool { return c.NodeUID() != "" })
 	err := c.SetFacts(&f)
 	_, hasLabel := f.Node.Labels["role"]
-	if _, missing := f.Lookup("Node.KubeletVersion"); err != nil || hasLabel || c.UID() == first || missing == nil || !strings.Contains(missing.Error(), "not reported") {
+	if _, missing := f.Lookup("Node.KubeletVersion"); err != nil || hasLabel || c.NodeUID() == first || missing == nil || !strings.Contains(missing.Error(), "not reported") {
 		t.Errorf("the successor: %v, %v, %+v", err, missing, f.Node)
 	}
 }
@@ -109,9 +109,9 @@ func TestCluster_nodeConfigs(t *testing.T) {
 	c := started(t, s, s.Admin(), Options{Node: "n1"})
 	var changes []NodeConfig
 	take := func() bool {
-		var gone []string
-		changes, gone, _ = c.Take()
-		return len(changes)+len(gone) > 0
+		var deleted []string
+		changes, deleted, _ = c.Drain()
+		return len(changes)+len(deleted) > 0
 	}
 	kubetest.Await(t, "the first list", take)
 	if len(changes) != 1 || changes[0].Name != "watched" || changes[0].Document.Err != nil || changes[0].Document.NodeConfig.Spec.Params["content"] != "one\n" || changes[0].Created.IsZero() {
@@ -123,21 +123,21 @@ func TestCluster_nodeConfigs(t *testing.T) {
 		"n2": body{"lastRunTime": "2026-10-15T12:00:00Z", "lastResult": "success"},
 	}}})
 	kubetest.Await(t, "the status", func() bool {
-		k, _ := c.Known("watched")
-		return k.Own != nil && k.Own.Message == "m" && k.Observed == 1 && k.Size > 100
+		k, _ := c.Metadata("watched")
+		return k.Status != nil && k.Status.Message == "m" && k.Observed == 1 && k.Size > 100
 	})
 	if take() {
 		t.Errorf("a status counts as a change: %+v", changes)
 	}
 	do(t, s, http.MethodPatch, nodeConfigs+"/watched", body{"spec": body{"suspend": true}})
 	kubetest.Await(t, "the edit", take)
-	if len(changes) != 1 || !changes[0].Document.NodeConfig.Spec.Suspend || changes[0].Generation != 2 || changes[0].Own == nil {
+	if len(changes) != 1 || !changes[0].Document.NodeConfig.Spec.Suspend || changes[0].Generation != 2 || changes[0].Status == nil {
 		t.Errorf("changes %+v", changes)
 	}
 	do(t, s, http.MethodDelete, nodeConfigs+"/watched", nil)
-	kubetest.Await(t, "the end", func() bool { _, there := c.Known("watched"); return !there })
-	if _, gone, synced := c.Take(); !slices.Equal(gone, []string{"watched"}) || !synced {
-		t.Errorf("gone %v, synced %v", gone, synced)
+	kubetest.Await(t, "the end", func() bool { _, existing := c.Metadata("watched"); return !existing })
+	if _, deleted, synced := c.Drain(); !slices.Equal(deleted, []string{"watched"}) || !synced {
+		t.Errorf("gone %v, synced %v", deleted, synced)
 	}
 }
 
@@ -152,20 +152,20 @@ func TestCluster_data(t *testing.T) {
 	began := time.Now()
 	c := started(t, s, s.WithToken(token), Options{Node: "data-1", Namespaces: []string{space}})
 	config, secret, outside := "ConfigMap "+space+"/a", "Secret "+space+"/b", "Secret "+other+"/c"
-	if _, err := c.Find(config); !errors.Is(err, ErrPending) {
+	if _, err := c.Data(config); !errors.Is(err, ErrPending) {
 		t.Errorf("before it is wanted: %v", err)
 	}
-	c.Want([]string{config, secret, outside})
-	if _, err := c.Find(outside); err == nil || errors.Is(err, ErrPending) || !strings.Contains(err.Error(), "add "+other+" to source-namespaces (now "+space+")") {
+	c.WatchData([]string{config, secret, outside})
+	if _, err := c.Data(outside); err == nil || errors.Is(err, ErrPending) || !strings.Contains(err.Error(), "add "+other+" to source-namespaces (now "+space+")") {
 		t.Errorf("outside: %v", err)
 	}
-	for _, title := range []string{config, secret} {
+	for _, key := range []string{config, secret} {
 		kubetest.Await(t, "forbidden", func() bool {
-			_, err := c.Find(title)
+			_, err := c.Data(key)
 			return err != nil && !errors.Is(err, ErrPending)
 		})
-		if _, err := c.Find(title); !strings.Contains(err.Error(), "give the agent's ServiceAccount get, list and watch on") {
-			t.Errorf("%s: %v", title, err)
+		if _, err := c.Data(key); !strings.Contains(err.Error(), "give the agent's ServiceAccount get, list and watch on") {
+			t.Errorf("%s: %v", key, err)
 		}
 	}
 
@@ -178,27 +178,27 @@ func TestCluster_data(t *testing.T) {
 	do(t, s, http.MethodPost, rbac+"/rolebindings", body{"metadata": body{"name": "read"},
 		"roleRef":  body{"apiGroup": "rbac.authorization.k8s.io", "kind": "Role", "name": "read"},
 		"subjects": []any{body{"kind": "ServiceAccount", "name": "agent", "namespace": space}}})
-	for _, title := range []string{config, secret} {
-		kubetest.Await(t, "allowed", func() bool { d, err := c.Find(title); return d == nil && err == nil })
+	for _, key := range []string{config, secret} {
+		kubetest.Await(t, "allowed", func() bool { d, err := c.Data(key); return d == nil && err == nil })
 	}
-	c.TakeData()
+	c.DrainData()
 	do(t, s, http.MethodPost, "/api/v1/namespaces/"+space+"/configmaps", body{"metadata": body{"name": "a"}, "data": body{"k": "v"}, "binaryData": body{"b": "/w=="}})
 	do(t, s, http.MethodPost, "/api/v1/namespaces/"+space+"/secrets", body{"metadata": body{"name": "b"}, "data": body{"k": "AP8="}})
 	kubetest.Await(t, "both are there", func() bool {
-		a, _ := c.Find(config)
-		b, _ := c.Find(secret)
+		a, _ := c.Data(config)
+		b, _ := c.Data(secret)
 		return a != nil && a.Values["k"] == "v" && a.Values["b"] == "\xff" && b != nil && b.Values["k"] == "\x00\xff" && b.UID != "" && b.ResourceVersion != ""
 	})
-	if got := c.TakeData(); !slices.Contains(got, config) || !slices.Contains(got, secret) || len(c.TakeData()) > 0 {
+	if got := c.DrainData(); !slices.Contains(got, config) || !slices.Contains(got, secret) || len(c.DrainData()) > 0 {
 		t.Errorf("taken: %q, want both, once", got)
 	}
 
-	c.Want([]string{secret})
-	if _, err := c.Find(config); !errors.Is(err, ErrPending) {
+	c.WatchData([]string{secret})
+	if _, err := c.Data(config); !errors.Is(err, ErrPending) {
 		t.Errorf("no more wanted: %v", err)
 	}
 	do(t, s, http.MethodDelete, "/api/v1/namespaces/"+space+"/secrets/b", nil)
-	kubetest.Await(t, "it is gone", func() bool { d, err := c.Find(secret); return d == nil && err == nil })
+	kubetest.Await(t, "it is gone", func() bool { d, err := c.Data(secret); return d == nil && err == nil })
 
 	for _, r := range s.Requests(t, began) {
 		if !strings.HasSuffix(r.UserAgent, t.Name()) || r.Resource != "configmaps" && r.Resource != "secrets" {
@@ -215,8 +215,8 @@ func TestCluster_troubles(t *testing.T) {
 	foreign := s.WithToken("no-token")
 	other := *s.Admin()
 	other.CAData = kubetest.Start(t, kubetest.Options{}).Admin().CAData
-	away := *s.Admin()
-	away.Host = "https://127.0.0.1:1"
+	down := *s.Admin()
+	down.Host = "https://127.0.0.1:1"
 	tests := []struct {
 		name   string
 		access *rest.Config
@@ -224,7 +224,7 @@ func TestCluster_troubles(t *testing.T) {
 	}{
 		{"another token", foreign, "does not accept the agent's token"},
 		{"another authority", &other, "is not signed by the agent's configured CA"},
-		{"nobody there", &away, "connection refused"},
+		{"nobody there", &down, "connection refused"},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
@@ -233,7 +233,7 @@ func TestCluster_troubles(t *testing.T) {
 				err := c.Err()
 				return err != nil && strings.Contains(err.Error(), "nodeconfigs") && strings.Contains(err.Error(), tt.want)
 			})
-			if _, _, synced := c.Take(); synced {
+			if _, _, synced := c.Drain(); synced {
 				t.Error("nothing was read, and it says that everything was")
 			}
 			kubetest.Await(t, "facts", func() bool {
@@ -251,19 +251,19 @@ func TestCluster_outage(t *testing.T) {
 	s.Node(t, node("n1"))
 	c := started(t, s, s.Admin(), Options{Node: "n1", Namespaces: []string{"default"}})
 	do(t, s, http.MethodPost, "/api/v1/namespaces/default/configmaps", body{"metadata": body{"name": "a"}, "data": body{"k": "v"}})
-	c.Want([]string{"ConfigMap default/a"})
+	c.WatchData([]string{"ConfigMap default/a"})
 	kubetest.Await(t, "everything is known", func() bool {
-		d, err := c.Find("ConfigMap default/a")
-		_, _, synced := c.Take()
+		d, err := c.Data("ConfigMap default/a")
+		_, _, synced := c.Drain()
 		return d != nil && err == nil && synced && c.SetFacts(new(facts.Facts)) == nil
 	})
 	s.API.Stop()
 	kubetest.Await(t, "the trouble", func() bool { return c.Err() != nil })
-	if d, err := c.Find("ConfigMap default/a"); d == nil || err != nil || c.SetFacts(new(facts.Facts)) != nil {
+	if d, err := c.Data("ConfigMap default/a"); d == nil || err != nil || c.SetFacts(new(facts.Facts)) != nil {
 		t.Errorf("away: %v, %v", d, err)
 	}
-	c.Want([]string{"ConfigMap default/a", "ConfigMap default/b"})
-	if _, err := c.Find("ConfigMap default/b"); !errors.Is(err, ErrPending) {
+	c.WatchData([]string{"ConfigMap default/a", "ConfigMap default/b"})
+	if _, err := c.Data("ConfigMap default/b"); !errors.Is(err, ErrPending) {
 		t.Errorf("wanted while the server is away: %v", err)
 	}
 	if err := s.API.Start(t.Context()); err != nil {
@@ -272,8 +272,8 @@ func TestCluster_outage(t *testing.T) {
 	do(t, s, http.MethodPatch, "/api/v1/namespaces/default/configmaps/a", body{"data": body{"k": "w"}})
 	kubetest.Await(t, "the trouble has ended", func() bool { return c.Err() == nil })
 	kubetest.Await(t, "what changed", func() bool {
-		a, _ := c.Find("ConfigMap default/a")
-		b, err := c.Find("ConfigMap default/b")
+		a, _ := c.Data("ConfigMap default/a")
+		b, err := c.Data("ConfigMap default/b")
 		return a != nil && a.Values["k"] == "w" && b == nil && err == nil
 	})
 }

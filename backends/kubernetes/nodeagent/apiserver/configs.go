@@ -21,7 +21,7 @@ import (
 
 // A NodeConfig is a new or changed NodeConfig.
 type NodeConfig struct {
-	Known
+	Metadata
 	Name     string
 	Created  time.Time
 	Document v1alpha1.Document // validated like a document in a file
@@ -30,66 +30,66 @@ type NodeConfig struct {
 	Ignored []string
 }
 
-// configs is the store of the watch on NodeConfigs. After Take it keeps only what is
+// configStore is the store of the watch on NodeConfigs. After Take it keeps only what is
 // needed to detect changes, not the specs.
-type configs struct {
+type configStore struct {
 	node    string
 	changed func()
 
 	mu      sync.Mutex
 	known   map[string]*record
 	changes map[string]NodeConfig // not taken yet
-	gone    map[string]bool       // not taken yet
+	deleted map[string]bool       // not taken yet
 	synced  bool
 }
 
 // A record is what stays in memory of a NodeConfig.
 type record struct {
-	Known
+	Metadata
 	content [32]byte // digest of the spec and v1alpha1.SensitiveAnnotation
 }
 
-func newConfigs(node string, changed func()) *configs {
-	return &configs{node: node, changed: changed, known: map[string]*record{}, changes: map[string]NodeConfig{}, gone: map[string]bool{}}
+func newConfigStore(node string, changed func()) *configStore {
+	return &configStore{node: node, changed: changed, known: map[string]*record{}, changes: map[string]NodeConfig{}, deleted: map[string]bool{}}
 }
 
-// take returns the changes since the last call.
-func (s *configs) take() (changes []NodeConfig, gone []string, synced bool) {
+// drain returns the changes since the last call.
+func (s *configStore) drain() (changes []NodeConfig, deleted []string, synced bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, c := range s.changes {
 		changes = append(changes, c)
 	}
-	for name := range s.gone {
-		gone = append(gone, name)
+	for name := range s.deleted {
+		deleted = append(deleted, name)
 	}
 	clear(s.changes)
-	clear(s.gone)
-	return changes, gone, s.synced
+	clear(s.deleted)
+	return changes, deleted, s.synced
 }
 
-func (s *configs) get(name string) (Known, bool) {
+func (s *configStore) get(name string) (Metadata, bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	r := s.known[name]
 	if r == nil {
-		return Known{}, false
+		return Metadata{}, false
 	}
-	return r.Known, true
+	return r.Metadata, true
 }
 
 // lacks reports whether it is certain that no NodeConfig has that name.
-func (s *configs) lacks(name string) bool {
+func (s *configStore) lacks(name string) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.synced && s.known[name] == nil
 }
 
 // Transformer makes objects small as soon as they are read.
-func (s *configs) Transformer() cache.TransformFunc {
+func (s *configStore) Transformer() cache.TransformFunc {
 	return func(v any) (any, error) {
 		if o, ok := v.(*object); ok {
-			o.slim(s.node)
+			o.trim(s.node)
 		}
 		return v, nil
 	}
@@ -97,7 +97,7 @@ func (s *configs) Transformer() cache.TransformFunc {
 
 // Add stores an object that is new or changed. Only a different spec, UID or
 // v1alpha1.SensitiveAnnotation counts as a change, not other metadata and statuses.
-func (s *configs) Add(v any) error {
+func (s *configStore) Add(v any) error {
 	o, ok := v.(*object)
 	if !ok {
 		return fmt.Errorf("a %T came for a NodeConfig", v)
@@ -112,10 +112,10 @@ func (s *configs) Add(v any) error {
 }
 
 // Update is Add.
-func (s *configs) Update(v any) error { return s.Add(v) }
+func (s *configStore) Update(v any) error { return s.Add(v) }
 
 // Delete records that a NodeConfig was deleted.
-func (s *configs) Delete(v any) error {
+func (s *configStore) Delete(v any) error {
 	o, ok := v.(*object)
 	if !ok {
 		return fmt.Errorf("a %T came for a NodeConfig that is gone", v)
@@ -128,17 +128,17 @@ func (s *configs) Delete(v any) error {
 }
 
 // Replace stores a complete list, as at the start and after a broken watch.
-func (s *configs) Replace(list []any, _ string) error {
+func (s *configStore) Replace(list []any, _ string) error {
 	s.mu.Lock()
-	there := make(map[string]bool, len(list))
+	existing := make(map[string]bool, len(list))
 	for _, v := range list {
 		if o, ok := v.(*object); ok {
-			there[o.Name] = true
+			existing[o.Name] = true
 			s.put(o)
 		}
 	}
 	for name := range s.known {
-		if !there[name] {
+		if !existing[name] {
 			s.drop(name)
 		}
 	}
@@ -149,21 +149,21 @@ func (s *configs) Replace(list []any, _ string) error {
 }
 
 // Resync does nothing.
-func (s *configs) Resync() error { return nil }
+func (s *configStore) Resync() error { return nil }
 
-func (s *configs) drop(name string) {
+func (s *configStore) drop(name string) {
 	delete(s.known, name)
 	delete(s.changes, name)
-	s.gone[name] = true
+	s.deleted[name] = true
 }
 
 // put stores an object and reports whether it is new or changed.
-func (s *configs) put(o *object) (changes bool) {
-	o.slim(s.node)
+func (s *configStore) put(o *object) (changes bool) {
+	o.trim(s.node)
 	mark, marked := o.Annotations[v1alpha1.SensitiveAnnotation]
-	r := record{content: sha256.Sum256(fmt.Appendf(nil, "%t %q %s", marked, mark, o.Spec)), Known: Known{
+	r := record{content: sha256.Sum256(fmt.Appendf(nil, "%t %q %s", marked, mark, o.Spec)), Metadata: Metadata{
 		UID: o.UID, ResourceVersion: o.ResourceVersion, Generation: o.Generation,
-		Observed: o.Status.ObservedGeneration, Own: o.own(s.node), Size: o.bytes,
+		Observed: o.Status.ObservedGeneration, Status: o.nodeStatus(s.node), Size: o.bytes,
 	}}
 	before := s.known[o.Name]
 	s.known[o.Name] = &r
@@ -171,8 +171,8 @@ func (s *configs) put(o *object) (changes bool) {
 		return false
 	}
 	doc, ignored := o.document()
-	s.changes[o.Name] = NodeConfig{Known: r.Known, Name: o.Name, Created: o.CreationTimestamp.Time, Document: doc, Ignored: ignored}
-	delete(s.gone, o.Name)
+	s.changes[o.Name] = NodeConfig{Metadata: r.Metadata, Name: o.Name, Created: o.CreationTimestamp.Time, Document: doc, Ignored: ignored}
+	delete(s.deleted, o.Name)
 	return true
 }
 
@@ -200,22 +200,22 @@ func (o *object) document() (doc v1alpha1.Document, ignored []string) {
 	return doc, ignored
 }
 
-// slim removes what this node does not need. A second call changes nothing.
-func (o *object) slim(node string) {
+// trim removes what this node does not need. A second call changes nothing.
+func (o *object) trim(node string) {
 	if o.bytes == 0 {
 		o.bytes = o.size()
 	}
 	o.ManagedFields = nil
-	if own := o.own(node); own == nil {
+	if own := o.nodeStatus(node); own == nil {
 		o.Status.Nodes = nil
 	} else if data, err := json.Marshal(map[string]any{node: own}); err == nil {
 		o.Status.Nodes = data
 	}
 }
 
-// own returns this node's entry of the status without decoding the others. An
+// nodeStatus returns this node's entry of the status without decoding the others. An
 // unreadable entry counts as missing and will be overwritten.
-func (o *object) own(node string) *v1alpha1.NodeStatus {
+func (o *object) nodeStatus(node string) *v1alpha1.NodeStatus {
 	if !bytes.Contains(o.Status.Nodes, []byte(`"`+node+`"`)) {
 		return nil
 	}
@@ -242,13 +242,13 @@ func (o *object) own(node string) *v1alpha1.NodeStatus {
 	return nil
 }
 
-// A Known is what the watch last reported about a NodeConfig, except its spec.
-type Known struct {
+// A Metadata is what the watch last reported about a NodeConfig, except its spec.
+type Metadata struct {
 	UID             types.UID
 	ResourceVersion string
 	Generation      int64
 	Observed        int64                // status.observedGeneration
-	Own             *v1alpha1.NodeStatus // this node's entry of status.nodes; nil: none
+	Status          *v1alpha1.NodeStatus // this node's entry of status.nodes; nil: none
 	Size            int                  // approximate size in bytes on the API server
 }
 

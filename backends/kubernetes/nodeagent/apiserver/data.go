@@ -22,162 +22,162 @@ import (
 // begun, or the API server is unreachable.
 var ErrPending = errors.New("is not read yet")
 
-// data watches the requested ConfigMaps and Secrets, with one watch for each.
-type data struct {
-	follow     func(kubeclient.Watch) (stop func()) // set by Cluster.Start
+// dataStore watches the requested ConfigMaps and Secrets, with one watch for each.
+type dataStore struct {
+	start      func(kubeclient.Watch) (stop func()) // set by Cluster.Start
 	namespaces []string                             // that the agent may read
 	changed    func()
 	log        *slog.Logger
 
-	mu      sync.Mutex
-	watches map[string]*datum // by title
-	renewed map[string]bool   // titles of those that changed since taken
+	mu       sync.Mutex
+	watches  map[string]*dataWatch // by title
+	modified map[string]bool       // titles of those that changed since taken
 }
 
-// enough is the number of consecutive refusals that count as a lost permission. With
+// maxDenials is the number of consecutive refusals that count as a lost permission. With
 // back-off they take about ten seconds.
-const enough = 7
+const maxDenials = 7
 
-// A datum is one watched ConfigMap or Secret.
-type datum struct {
+// A dataWatch is one watched ConfigMap or Secret.
+type dataWatch struct {
 	stop func()
 	mu   sync.Mutex
 	data *v1alpha1.Data // nil: does not exist
 	err  error          // why it is unknown
 	last error          // of the last request
 
-	refusals int // consecutive refusals
+	denials int // consecutive refusals
 }
 
-// want follows the objects of these titles, "Secret ns/name", and stops following
+// watch follows the objects of these titles, "Secret ns/name", and stops following
 // all others.
-func (d *data) want(titles []string) {
+func (d *dataStore) watch(keys []string) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	wanted := map[string]bool{}
-	for _, title := range titles {
-		wanted[title] = true
-		if d.watches[title] != nil || d.outside(title) != nil {
+	for _, key := range keys {
+		wanted[key] = true
+		if d.watches[key] != nil || d.checkNamespace(key) != nil {
 			continue
 		}
-		w := &datum{err: fmt.Errorf("%s %w", title, ErrPending)}
-		d.watches[title] = w
-		w.stop = d.follow(d.feed(title, w))
+		w := &dataWatch{err: fmt.Errorf("%s %w", key, ErrPending)}
+		d.watches[key] = w
+		w.stop = d.start(d.newWatch(key, w))
 	}
-	for title, w := range d.watches {
-		if !wanted[title] {
+	for key, w := range d.watches {
+		if !wanted[key] {
 			w.stop()
-			delete(d.watches, title)
-			delete(d.renewed, title)
+			delete(d.watches, key)
+			delete(d.modified, key)
 		}
 	}
 }
 
 // find returns a watched object, or nil if it does not exist. The error says that it
 // must not be read or is unknown.
-func (d *data) find(title string) (*v1alpha1.Data, error) {
-	if err := d.outside(title); err != nil {
+func (d *dataStore) find(key string) (*v1alpha1.Data, error) {
+	if err := d.checkNamespace(key); err != nil {
 		return nil, err
 	}
 	d.mu.Lock()
-	w := d.watches[title]
+	w := d.watches[key]
 	d.mu.Unlock()
 	if w == nil {
-		return nil, fmt.Errorf("%s %w", title, ErrPending)
+		return nil, fmt.Errorf("%s %w", key, ErrPending)
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.data, w.err
 }
 
-// taken returns the titles of those that changed since the last call.
-func (d *data) taken() []string {
+// drain returns the titles of those that changed since the last call.
+func (d *dataStore) drain() []string {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	titles := slices.Sorted(maps.Keys(d.renewed))
-	clear(d.renewed)
-	return titles
+	keys := slices.Sorted(maps.Keys(d.modified))
+	clear(d.modified)
+	return keys
 }
 
-// outside returns an error if an object must not be read.
-func (d *data) outside(title string) error {
-	_, namespace, _ := split(title)
+// checkNamespace returns an error if an object must not be read.
+func (d *dataStore) checkNamespace(key string) error {
+	_, namespace, _ := split(key)
 	if slices.Contains(d.namespaces, namespace) {
 		return nil
 	}
 	return fmt.Errorf("%s is outside the namespaces that the agent reads: add %s to source-namespaces (now %s) and give the agent's ServiceAccount get, list and watch there",
-		title, namespace, cmp.Or(strings.Join(d.namespaces, ", "), "none"))
+		key, namespace, cmp.Or(strings.Join(d.namespaces, ", "), "none"))
 }
 
 // split splits a title of v1alpha1.Data.
-func split(title string) (kind, namespace, name string) {
-	kind, rest, _ := strings.Cut(title, " ")
+func split(key string) (kind, namespace, name string) {
+	kind, rest, _ := strings.Cut(key, " ")
 	namespace, name, _ = strings.Cut(rest, "/")
 	return kind, namespace, name
 }
 
-func (d *data) feed(title string, w *datum) kubeclient.Watch {
-	kind, namespace, name := split(title)
-	f := kubeclient.Watch{Group: corev1.SchemeGroupVersion, Namespace: namespace, Name: name, OnResult: func(err error) { d.answered(title, w, err) }}
+func (d *dataStore) newWatch(key string, w *dataWatch) kubeclient.Watch {
+	kind, namespace, name := split(key)
+	f := kubeclient.Watch{Group: corev1.SchemeGroupVersion, Namespace: namespace, Name: name, OnResult: func(err error) { d.onResult(key, w, err) }}
 	if kind == v1alpha1.SecretKind {
 		f.Resource, f.Example = "secrets", &corev1.Secret{}
-		f.Store = &kubeclient.ObjectStore[corev1.Secret]{OnChange: func(s *corev1.Secret, synced bool) { d.take(title, w, fromSecret(s), synced) }}
+		f.Store = &kubeclient.ObjectStore[corev1.Secret]{OnChange: func(s *corev1.Secret, synced bool) { d.store(key, w, fromSecret(s), synced) }}
 		return f
 	}
 	f.Resource, f.Example = "configmaps", &corev1.ConfigMap{}
-	f.Store = &kubeclient.ObjectStore[corev1.ConfigMap]{OnChange: func(c *corev1.ConfigMap, synced bool) { d.take(title, w, fromConfigMap(c), synced) }}
+	f.Store = &kubeclient.ObjectStore[corev1.ConfigMap]{OnChange: func(c *corev1.ConfigMap, synced bool) { d.store(key, w, fromConfigMap(c), synced) }}
 	return f
 }
 
-// take stores the content of an object.
-func (d *data) take(title string, w *datum, data *v1alpha1.Data, synced bool) {
+// store stores the content of an object.
+func (d *dataStore) store(key string, w *dataWatch, data *v1alpha1.Data, synced bool) {
 	w.mu.Lock()
 	w.data = data
 	if synced || data != nil {
 		w.err = nil
 	}
 	w.mu.Unlock()
-	d.renew(title)
+	d.markChanged(key)
 }
 
-// answered records the result of a request for an object. A refusal is an answer.
+// onResult records the result of a request for an object. A refusal is an answer.
 // "Forbidden" applies to a known object too: the permission was revoked. But a server
 // that has just started knows no permissions for some seconds, so only repeated
 // refusals count. During an outage or a server error the known content stays.
-func (d *data) answered(title string, w *datum, err error) {
+func (d *dataStore) onResult(key string, w *dataWatch, err error) {
 	w.mu.Lock()
 	before, was := w.last, fmt.Sprint(w.err)
 	w.last = err
 	forbidden, answer := (*kubeclient.ForbiddenError)(nil), apierrors.APIStatus(nil)
 	if errors.As(err, &forbidden) {
-		w.refusals++
+		w.denials++
 	} else {
-		w.refusals = 0
+		w.denials = 0
 	}
 	switch {
 	case err == nil:
-	case w.refusals > 0 && w.refusals < enough && w.err == nil:
-	case w.refusals > 0:
+	case w.denials > 0 && w.denials < maxDenials && w.err == nil:
+	case w.denials > 0:
 		w.data, w.err = nil, err
 	case w.err == nil:
 	case errors.As(err, &answer):
 		w.err = err
 	default:
-		w.err = fmt.Errorf("%s %w: %w", title, ErrPending, err)
+		w.err = fmt.Errorf("%s %w: %w", key, ErrPending, err)
 	}
-	renewed := fmt.Sprint(w.err) != was
+	modified := fmt.Sprint(w.err) != was
 	w.mu.Unlock()
-	kubeclient.LogChange(d.log, title, before, err)
-	if renewed {
-		d.renew(title)
+	kubeclient.LogChange(d.log, key, before, err)
+	if modified {
+		d.markChanged(key)
 	}
 }
 
-// renew records that an object has changed.
-func (d *data) renew(title string) {
+// markChanged records that an object has changed.
+func (d *dataStore) markChanged(key string) {
 	d.mu.Lock()
-	if d.watches[title] != nil {
-		d.renewed[title] = true
+	if d.watches[key] != nil {
+		d.modified[key] = true
 	}
 	d.mu.Unlock()
 	d.changed()

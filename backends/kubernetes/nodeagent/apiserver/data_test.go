@@ -17,7 +17,7 @@ import (
 // The known state of an object after a sequence of answers.
 func TestData_answers(t *testing.T) {
 	secrets := schema.GroupResource{Resource: "secrets"}
-	away := errors.New("connection refused")
+	down := errors.New("connection refused")
 	problem := error(apierrors.NewInternalError(errors.New("etcd")))
 	forbidden := error(&kubeclient.ForbiddenError{Text: "give it rights", Err: apierrors.NewForbidden(secrets, "db", errors.New("no rights"))})
 	for _, tt := range []struct {
@@ -29,25 +29,25 @@ func TestData_answers(t *testing.T) {
 		still   bool // the previous state is still known
 	}{
 		{name: "nothing yet", pending: true},
-		{name: "away from the start", answers: []error{away}, pending: true},
+		{name: "away from the start", answers: []error{down}, pending: true},
 		{name: "a problem from the start", answers: []error{problem}, refused: true},
 		{name: "forbidden from the start", answers: []error{forbidden}, refused: true},
-		{name: "forbidden, and then away", answers: []error{forbidden, away}, pending: true},
+		{name: "forbidden, and then away", answers: []error{forbidden, down}, pending: true},
 		{name: "known", known: true, still: true},
-		{name: "known, and then away", known: true, answers: []error{away, away}, still: true},
-		{name: "known, and then a problem", known: true, answers: []error{problem, away}, still: true},
-		{name: "a server that has just started", known: true, answers: slices.Concat([]error{away}, slices.Repeat([]error{forbidden}, enough-1), []error{nil}), still: true},
-		{name: "forbidden once, now and then", known: true, answers: slices.Repeat([]error{forbidden, nil}, enough), still: true},
-		{name: "the right was taken away", known: true, answers: slices.Repeat([]error{forbidden}, enough), refused: true},
+		{name: "known, and then away", known: true, answers: []error{down, down}, still: true},
+		{name: "known, and then a problem", known: true, answers: []error{problem, down}, still: true},
+		{name: "a server that has just started", known: true, answers: slices.Concat([]error{down}, slices.Repeat([]error{forbidden}, maxDenials-1), []error{nil}), still: true},
+		{name: "forbidden once, now and then", known: true, answers: slices.Repeat([]error{forbidden, nil}, maxDenials), still: true},
+		{name: "the right was taken away", known: true, answers: slices.Repeat([]error{forbidden}, maxDenials), refused: true},
 	} {
-		d := &data{changed: func() {}, log: slog.New(slog.DiscardHandler), watches: map[string]*datum{}, renewed: map[string]bool{}}
-		const title = "Secret default/db"
-		w := &datum{err: fmt.Errorf("%s %w", title, ErrPending)}
+		d := &dataStore{changed: func() {}, log: slog.New(slog.DiscardHandler), watches: map[string]*dataWatch{}, modified: map[string]bool{}}
+		const key = "Secret default/db"
+		w := &dataWatch{err: fmt.Errorf("%s %w", key, ErrPending)}
 		if tt.known {
-			d.take(title, w, &v1alpha1.Data{}, true)
+			d.store(key, w, &v1alpha1.Data{}, true)
 		}
 		for _, err := range tt.answers {
-			d.answered(title, w, err)
+			d.onResult(key, w, err)
 		}
 		pending := errors.Is(w.err, ErrPending)
 		if pending != tt.pending || (w.err != nil && !pending) != tt.refused || (w.data != nil) != tt.still {

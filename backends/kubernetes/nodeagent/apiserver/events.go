@@ -15,7 +15,7 @@ type Events struct {
 }
 
 // NewEvents returns Events that use the connection of c. Call Run to send them.
-func NewEvents(c *Cluster, wrote func(kubeclient.Outcome)) Events {
+func NewEvents(c *Cache, wrote func(kubeclient.Outcome)) Events {
 	return Events{kubeclient.NewEventRecorder(c.client, corev1.EventSource{Component: "keel-node-agent", Host: c.node}, wrote), c.node}
 }
 

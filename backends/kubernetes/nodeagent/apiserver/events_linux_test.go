@@ -22,7 +22,7 @@ func eventsOn(t *testing.T, s *kubetest.Server, access *rest.Config, node string
 	if err != nil {
 		t.Fatal(err)
 	}
-	c := New(Options{Client: client, Node: node, Log: log.Logger()})
+	c := NewCache(Options{Client: client, Node: node, Log: log.Logger()})
 	e := NewEvents(c, func(kubeclient.Outcome) {})
 	kubetest.Run(t, e.Run)
 	return e

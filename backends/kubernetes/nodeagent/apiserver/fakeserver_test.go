@@ -27,7 +27,7 @@ type body = map[string]any
 // with a real server, a watch sends nothing older than its start.
 type fakeServer struct {
 	mu      sync.Mutex
-	away    bool
+	down    bool
 	takes   int // accepted requests a second; others get a Retry-After of a second; 0: no limit
 	second  int // requests in the current second
 	came    int
@@ -125,7 +125,7 @@ func (s *fakeServer) restore() {
 func (s *fakeServer) stop() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.away = true
+	s.down = true
 	for w := range s.streams {
 		w.end()
 	}
@@ -135,7 +135,7 @@ func (s *fakeServer) stop() {
 func (s *fakeServer) start() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.away = false
+	s.down = false
 }
 
 // requests returns the requests since the last call.
@@ -148,9 +148,9 @@ func (s *fakeServer) requests() []fakeRequest {
 }
 
 func (s *fakeServer) RoundTrip(r *http.Request) (*http.Response, error) {
-	verb, took := verbOf(r), answerTakes
+	verb, took := verbOf(r), responseLatency
 	if verb == "list" || verb == "stream" {
-		took = listTakes
+		took = listLatency
 	}
 	kubeclient.Sleep(r.Context(), took)
 	s.mu.Lock()
@@ -159,7 +159,7 @@ func (s *fakeServer) RoundTrip(r *http.Request) (*http.Response, error) {
 	if err := r.Context().Err(); err != nil {
 		return nil, err
 	}
-	if s.away {
+	if s.down {
 		return nil, errors.New("connection refused")
 	}
 	if second := time.Now().Second(); second != s.second {
@@ -175,8 +175,8 @@ func (s *fakeServer) RoundTrip(r *http.Request) (*http.Response, error) {
 
 // Response times of the server.
 const (
-	answerTakes = 10 * time.Millisecond
-	listTakes   = 100 * time.Millisecond
+	responseLatency = 10 * time.Millisecond
+	listLatency     = 100 * time.Millisecond
 )
 
 func verbOf(r *http.Request) string {
@@ -353,9 +353,9 @@ func fakeConfig(value string) body {
 }
 
 // join runs the Cluster of a node until the bubble ends.
-func (s *fakeServer) join(t *testing.T, name string, log *kubetest.Log) *Cluster {
+func (s *fakeServer) join(t *testing.T, name string, log *kubetest.Log) *Cache {
 	t.Helper()
-	c := New(Options{Client: fakeClient(t, s, name, log), Node: name, Log: log.Logger()})
+	c := NewCache(Options{Client: fakeClient(t, s, name, log), Node: name, Log: log.Logger()})
 	joined(t, c.Start, c.Wait)
 	return c
 }

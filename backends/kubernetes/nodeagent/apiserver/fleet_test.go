@@ -12,27 +12,27 @@ import (
 const (
 	// soon is the maximum delay of an edit and of a status after an outage.
 	soon = 5 * time.Second
-	// probeTime is the interval of the probes that package cluster sends in an outage.
-	probeTime = 3 * time.Second
+	// probeInterval is the interval of the probes that package cluster sends in an outage.
+	probeInterval = 3 * time.Second
 )
 
 // A fleet is many agents on one server.
 type fleet struct {
 	server    *fakeServer
-	clusters  []*Cluster
-	reporters []*Reporter
+	clusters  []*Cache
+	reporters []*Store
 }
 
 func newFleet(t *testing.T, nodes int) *fleet {
 	f := &fleet{server: newFakeServer()}
 	log := new(kubetest.Log)
-	f.server.put(fakeSpaces, systemSpace, nil, true)
+	f.server.put(fakeSpaces, systemNamespace, nil, true)
 	f.server.put(fakeConfigs, "motd", fakeConfig("x"), true)
 	for i := range nodes {
 		name := fmt.Sprint("worker-", i)
 		f.server.put(fakeNodes, name, nil, true)
 		c := f.server.join(t, name, log)
-		f.clusters, f.reporters = append(f.clusters, c), append(f.reporters, c.reporter(t, FormMap))
+		f.clusters, f.reporters = append(f.clusters, c), append(f.reporters, c.reporter(t, ModeMap))
 	}
 	<-time.After(time.Minute)
 	return f
@@ -41,8 +41,8 @@ func newFleet(t *testing.T, nodes int) *fleet {
 // report makes each agent send a status.
 func (f *fleet) report() {
 	for i, r := range f.reporters {
-		known, _ := f.clusters[i].Known("motd")
-		r.Report("motd", known.UID, statusOf("m", 1))
+		known, _ := f.clusters[i].Metadata("motd")
+		r.Enqueue("motd", known.UID, statusOf("m", 1))
 	}
 }
 
@@ -50,7 +50,7 @@ func (f *fleet) report() {
 func (f *fleet) late() (n int) {
 	for i, c := range f.clusters {
 		_, unsent := f.reporters[i].unsent()
-		if k, _ := c.Known("motd"); k.Generation < 2 || unsent != nil {
+		if k, _ := c.Metadata("motd"); k.Generation < 2 || unsent != nil {
 			n++
 		}
 	}
@@ -59,14 +59,14 @@ func (f *fleet) late() (n int) {
 
 // busiest counts the requests that came since they were counted last, all and those of
 // the tenth of a second with the most.
-func (s *fakeServer) busiest() (total, most int) {
+func (s *fakeServer) busiest() (total, limit int) {
 	tenths := map[int64]int{}
 	for _, q := range s.requests() {
 		tenth := q.at.UnixMilli() / 100
 		tenths[tenth]++
-		total, most = total+1, max(most, tenths[tenth])
+		total, limit = total+1, max(limit, tenths[tenth])
 	}
-	return total, most
+	return total, limit
 }
 
 // After an outage of 40 s a thousand agents soon have the changes and have sent their
@@ -74,7 +74,7 @@ func (s *fakeServer) busiest() (total, most int) {
 // Retry-After.
 func TestCluster_fleetAfterAnOutage(t *testing.T) {
 	const (
-		probes = int(38*time.Second/probeTime) + 1
+		probes = int(38*time.Second/probeInterval) + 1
 		needs  = 6 // requests: a probe, two versions, two watches, a status
 	)
 	tests := []struct {
@@ -85,7 +85,7 @@ func TestCluster_fleetAfterAnOutage(t *testing.T) {
 		total int           // maximum requests of each node
 		tenth int           // maximum of all nodes in a tenth of a second
 	}{
-		{"a server that takes all", 1000, 0, soon, needs + 1, 2 * needs * 1000 / int(probeTime/(time.Second/10))},
+		{"a server that takes all", 1000, 0, soon, needs + 1, 2 * needs * 1000 / int(probeInterval/(time.Second/10))},
 		{"a server that takes 100 requests a second", 200, 100, 2 * time.Minute, 2 * needs, 100},
 	}
 	for _, tt := range tests {

@@ -17,12 +17,12 @@ func TestCluster_recoversSoonAfterAnOutage(t *testing.T) {
 	s.InstallCRDs(t, "../../../../deploy/kubernetes/crd")
 	s.Node(t, node("n1"))
 	c := started(t, s, s.Admin(), Options{Node: "n1"})
-	r := c.reporter(t, FormMap)
+	r := c.reporter(t, ModeMap)
 	declare(t, s, "edited", "x")
 	known := await(t, c, "edited")
 	s.API.Stop()
 	stopped := time.Now()
-	r.Report("edited", known.UID, statusOf("m", known.Generation))
+	r.Enqueue("edited", known.UID, statusOf("m", known.Generation))
 	kubetest.Await(t, "that both fail shows", func() bool { return c.Err() != nil && r.Err() != nil })
 	kubetest.Await(t, "an outage of 20 s", func() bool { return time.Since(stopped) > 20*time.Second })
 	if err := s.API.Start(t.Context()); err != nil {
@@ -30,7 +30,7 @@ func TestCluster_recoversSoonAfterAnOutage(t *testing.T) {
 	}
 	back := time.Now()
 	do(t, s, http.MethodPatch, nodeConfigs+"/edited", body{"spec": body{"params": body{"content": "y"}}})
-	kubetest.Await(t, "the edit", func() bool { k, _ := c.Known("edited"); return k.Generation == 2 })
+	kubetest.Await(t, "the edit", func() bool { k, _ := c.Metadata("edited"); return k.Generation == 2 })
 	edit := time.Since(back)
 	kubetest.Await(t, "the status", func() bool { return r.Err() == nil && r.Flush(t.Context()) == nil })
 	status := time.Since(back)
@@ -65,20 +65,20 @@ func TestCluster_etcdIsRestored(t *testing.T) {
 		declare(t, s, fmt.Sprint("undone-", i), "x")
 	}
 	kubetest.Await(t, "everything", func() bool {
-		k, _ := c.Known("edited")
-		_, last := c.Known("undone-49")
+		k, _ := c.Metadata("edited")
+		_, last := c.Metadata("undone-49")
 		return k.Generation == 2 && last
 	})
 	restore()
 	declare(t, s, "new", "x")
 	kubetest.Await(t, "what the backup holds", func() bool {
-		k, _ := c.Known("edited")
-		_, undone := c.Known("undone-0")
-		_, there := c.Known("new")
-		return k.Generation == 1 && !undone && there
+		k, _ := c.Metadata("edited")
+		_, undone := c.Metadata("undone-0")
+		_, existing := c.Metadata("new")
+		return k.Generation == 1 && !undone && existing
 	})
 	do(t, s, http.MethodPatch, nodeConfigs+"/edited", body{"spec": body{"params": body{"content": "z"}}})
-	kubetest.Await(t, "an edit after it", func() bool { k, _ := c.Known("edited"); return k.Generation == 2 })
+	kubetest.Await(t, "an edit after it", func() bool { k, _ := c.Metadata("edited"); return k.Generation == 2 })
 }
 
 func declare(t *testing.T, s *kubetest.Server, name, content string) {
@@ -90,8 +90,8 @@ func declare(t *testing.T, s *kubetest.Server, name, content string) {
 }
 
 // await waits until a NodeConfig is known.
-func await(t *testing.T, c *Cluster, name string) (k Known) {
+func await(t *testing.T, c *Cache, name string) (k Metadata) {
 	t.Helper()
-	kubetest.Await(t, name, func() (ok bool) { k, ok = c.Known(name); return ok })
+	kubetest.Await(t, name, func() (ok bool) { k, ok = c.Metadata(name); return ok })
 	return k
 }

@@ -10,17 +10,17 @@ import (
 	"github.com/tlspu/keel/backends/kubernetes/internal/kubeclient"
 )
 
-// errNoRoom is the error of a withheld status.
-var errNoRoom = errors.New("there is no room for it")
+// errTooLarge is the error of a withheld status.
+var errTooLarge = errors.New("there is no room for it")
 
-// noRoom reports whether the object would be too large for the server or for etcd.
-func noRoom(err error) bool {
-	return errors.Is(err, errNoRoom) || refused(err, "status.nodes", metav1.CauseTypeTooMany) || apierrors.IsRequestEntityTooLargeError(err) ||
+// isTooLarge reports whether the object would be too large for the server or for etcd.
+func isTooLarge(err error) bool {
+	return errors.Is(err, errTooLarge) || hasCause(err, "status.nodes", metav1.CauseTypeTooMany) || apierrors.IsRequestEntityTooLargeError(err) ||
 		strings.Contains(err.Error(), "request is too large") || strings.Contains(err.Error(), "message larger than max")
 }
 
-// refused reports whether the server found a field invalid for that reason.
-func refused(err error, field string, reason metav1.CauseType) bool {
+// hasCause reports whether the server found a field invalid for that reason.
+func hasCause(err error, field string, reason metav1.CauseType) bool {
 	status := apierrors.APIStatus(nil)
 	if !apierrors.IsInvalid(err) || !errors.As(err, &status) || status.Status().Details == nil {
 		return false
@@ -33,8 +33,8 @@ func refused(err error, field string, reason metav1.CauseType) bool {
 	return false
 }
 
-// general reports whether other statuses would get the same error: not what a policy says
+// isSystemic reports whether other statuses would get the same error: not what a policy says
 // about a NodeConfig that was recreated or restored.
-func general(err error) bool {
+func isSystemic(err error) bool {
 	return kubeclient.IsSystemic(err) && (!apierrors.IsForbidden(err) || !strings.Contains(err.Error(), "status.observedGeneration: is newer than the NodeConfig"))
 }

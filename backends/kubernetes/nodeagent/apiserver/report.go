@@ -20,104 +20,104 @@ import (
 	"github.com/tlspu/keel/backends/kubernetes/internal/kubeclient"
 )
 
-// Form is where statuses are written.
-type Form string
+// Mode is where statuses are written.
+type Mode string
 
 const (
-	// FormMap writes them to status.nodes of each NodeConfig.
-	FormMap Form = "map"
-	// FormNode writes them to status.configs of the Node's NodeState.
-	FormNode Form = "node"
+	// ModeMap writes them to status.nodes of each NodeConfig.
+	ModeMap Mode = "map"
+	// ModeNode writes them to status.configs of the Node's NodeState.
+	ModeNode Mode = "node"
 )
 
-// retryTime is the time until the next attempt for a status that was too large.
-const retryTime = 10 * time.Minute
+// tooLargeRetryInterval is the time until the next attempt for a status that was too large.
+const tooLargeRetryInterval = 10 * time.Minute
 
-// flushTime is how often Flush looks at what is still to be sent.
-const flushTime = 20 * time.Millisecond
+// flushInterval is how often Flush looks at what is still to be sent.
+const flushInterval = 20 * time.Millisecond
 
 // ReporterOptions configure a Reporter. The functions must not call the Reporter.
 type ReporterOptions struct {
-	Form    Form
-	Known   func(name string) (Known, bool) // what the watch showed last
-	NodeUID func() types.UID                // of the Node; empty if unknown or deleted
+	Mode    Mode
+	Known   func(name string) (Metadata, bool) // what the watch showed last
+	NodeUID func() types.UID                   // of the Node; empty if unknown or deleted
 	// Event emits an Event about a NodeConfig. Wrote is called for every write.
-	Event func(name string, uid types.UID, kind, reason, message string)
-	Wrote func(kubeclient.Outcome)
+	Event   func(name string, uid types.UID, kind, reason, message string)
+	OnWrite func(kubeclient.Outcome)
 }
 
-// A Reporter sends results of runs to the API server. It sends the latest status of
+// A Store sends results of runs to the API server. It sends the latest status of
 // each NodeConfig and retries until the server has it. Statuses that are still waiting
 // when the program ends are lost; the next agent runs the NodeConfigs and reports
 // again.
 //
 // Its methods are safe for concurrent use. Only Run and Flush block.
-type Reporter struct {
+type Store struct {
 	o       ReporterOptions
-	cluster *Cluster
-	pause   wait.Backoff // back-off
+	cluster *Cache
+	backoff wait.Backoff // back-off
 	woken   chan struct{}
 	now     func() time.Time
 
 	mu      sync.Mutex
 	epoch   <-chan struct{} // closed when the server has returned to an earlier state
-	reports map[string]*report
+	updates map[string]*update
 	state   state // in the node form
 	err     error // why nothing can be sent; nil if nothing is waiting
 }
 
-// A report is the latest status of one NodeConfig.
-type report struct {
+// A update is the latest status of one NodeConfig.
+type update struct {
 	uid     types.UID // of the NodeConfig that ran
 	status  v1alpha1.NodeStatus
 	sent    bool         // the server has accepted it
 	version string       // in the map form, the NodeConfig's resourceVersion with it
 	err     error        // why the server refused this status alone; errNoRoom: it is withheld
 	due     time.Time    // the earliest is sent first
-	pause   wait.Backoff // back-off of this status alone
+	backoff wait.Backoff // back-off of this status alone
 }
 
-// NewReporter returns a Reporter that uses the connection of c. Call Run to send
+// NewStore returns a Reporter that uses the connection of c. Call Run to send
 // statuses.
-func NewReporter(c *Cluster, o ReporterOptions) *Reporter {
-	if o.Wrote == nil {
-		o.Wrote = func(kubeclient.Outcome) {}
+func NewStore(c *Cache, o ReporterOptions) *Store {
+	if o.OnWrite == nil {
+		o.OnWrite = func(kubeclient.Outcome) {}
 	}
-	return &Reporter{
-		o: o, cluster: c, pause: kubeclient.Backoff(), woken: make(chan struct{}, 1), now: clock.RealClock{}.Now, epoch: c.client.Epoch(), reports: map[string]*report{},
+	return &Store{
+		o: o, cluster: c, backoff: kubeclient.Backoff(), woken: make(chan struct{}, 1), now: clock.RealClock{}.Now, epoch: c.client.Epoch(), updates: map[string]*update{},
 	}
 }
 
-// Report queues the status of a NodeConfig and replaces one that is still waiting. uid
+// Enqueue queues the status of a NodeConfig and replaces one that is still waiting. uid
 // is that of the NodeConfig that ran: a recreated one does not get this status.
-func (r *Reporter) Report(name string, uid types.UID, s v1alpha1.NodeStatus) {
+func (r *Store) Enqueue(name string, uid types.UID, s v1alpha1.NodeStatus) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	next := &report{uid: uid, status: s, due: r.now(), pause: r.pause}
-	if before := r.reports[name]; before != nil && before.uid == uid {
+	next := &update{uid: uid, status: s, due: r.now(), backoff: r.backoff}
+	if before := r.updates[name]; before != nil && before.uid == uid {
 		next.err = before.err // it was logged already
 	}
-	r.reports[name] = next
+	r.updates[name] = next
 	r.Wake()
 }
 
 // Wake makes Run check what to write, after a NodeConfig was deleted.
-func (r *Reporter) Wake() {
+func (r *Store) Wake() {
 	select {
 	case r.woken <- struct{}{}:
 	default: // it will check already
 	}
 }
 
-// Before returns the status that the server has or will have, as far as known: the
+// Current returns the status that the server has or will have, as far as known: the
 // waiting one, else the last sent one until the watch shows it, else the one from the
 // watch. ok is false if there is none.
-func (r *Reporter) Before(name string) (s v1alpha1.NodeStatus, ok bool) {
+func (r *Store) Current(name string) (s v1alpha1.NodeStatus, ok bool) {
 	k, known := r.o.Known(name)
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.restore()
-	own := r.reports[name]
+	r.checkEpoch()
+	own := r.updates[name]
 	if own != nil && own.uid != k.UID {
 		own = nil
 	}
@@ -126,22 +126,22 @@ func (r *Reporter) Before(name string) (s v1alpha1.NodeStatus, ok bool) {
 		return s, false
 	case own != nil && (!own.sent || kubeclient.Newer(own.version, k.ResourceVersion)):
 		return own.status, true
-	case r.o.Form == FormNode && !r.foreign():
+	case r.o.Mode == ModeNode && !r.staleOwner():
 		s, ok = r.state.configs()[name]
 		return s, ok
-	case r.o.Form == FormMap && k.Own != nil:
-		return *k.Own, true
+	case r.o.Mode == ModeMap && k.Status != nil:
+		return *k.Status, true
 	}
 	return s, false
 }
 
-// restore drops the record of sent statuses if the server has returned to an earlier
+// checkEpoch drops the record of sent statuses if the server has returned to an earlier
 // state.
-func (r *Reporter) restore() {
+func (r *Store) checkEpoch() {
 	select {
 	case <-r.epoch:
 		r.epoch = r.cluster.client.Epoch()
-		r.lose()
+		r.invalidate()
 		r.state.synced = false
 	default:
 	}
@@ -149,17 +149,17 @@ func (r *Reporter) restore() {
 
 // Err returns why statuses cannot be sent at the moment, if one is waiting. A refusal
 // of a single status is only logged.
-func (r *Reporter) Err() error {
+func (r *Store) Err() error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.err
 }
 
-// Held returns the number of withheld statuses.
-func (r *Reporter) Held() (n int) {
+// Withheld returns the number of withheld statuses.
+func (r *Store) Withheld() (n int) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	for _, s := range r.reports {
+	for _, s := range r.updates {
 		if s.withheld() {
 			n++
 		}
@@ -168,27 +168,27 @@ func (r *Reporter) Held() (n int) {
 }
 
 // Run sends queued statuses until ctx ends, one request at a time. Call it once.
-func (r *Reporter) Run(ctx context.Context) {
+func (r *Store) Run(ctx context.Context) {
 	step := r.sendEntry
-	if r.o.Form == FormNode {
+	if r.o.Mode == ModeNode {
 		step = r.sendState
 		r.cluster.client.StartWatch(ctx, kubeclient.Watch{
 			Group: v1alpha1.GroupVersion, Resource: "nodestates", Name: r.cluster.node, Example: &v1alpha1.NodeState{},
-			Store: &kubeclient.ObjectStore[v1alpha1.NodeState]{OnChange: r.watched},
+			Store: &kubeclient.ObjectStore[v1alpha1.NodeState]{OnChange: r.onNodeState},
 		})
 	}
 	r.run(ctx, step)
 }
 
-// run takes one step after another, and waits for rest or a wake-up when there is
+// run takes one step after another, and waits for rest or a Wake-up when there is
 // nothing to do. An error of a step is one that all requests would get.
-func (r *Reporter) run(ctx context.Context, step func(context.Context) (rest time.Duration, err error)) {
-	for pause := r.pause; ctx.Err() == nil; {
+func (r *Store) run(ctx context.Context, step func(context.Context) (rest time.Duration, err error)) {
+	for backoff := r.backoff; ctx.Err() == nil; {
 		rest, err := step(ctx)
-		r.heard(rest, err)
+		r.recordResult(rest, err)
 		switch {
 		case err != nil:
-			r.cluster.client.WaitRetry(ctx, err, &pause)
+			r.cluster.client.WaitRetry(ctx, err, &backoff)
 			continue
 		case rest > 0:
 			timer := time.NewTimer(rest)
@@ -199,13 +199,13 @@ func (r *Reporter) run(ctx context.Context, step func(context.Context) (rest tim
 			}
 			timer.Stop()
 		}
-		pause = r.pause
+		backoff = r.backoff
 	}
 }
 
-// heard records the result of a step and logs it if it differs from the last one. If
+// recordResult records the result of a step and logs it if it differs from the last one. If
 // nothing is waiting it drops the last error: no write would follow that could clear it.
-func (r *Reporter) heard(rest time.Duration, err error) {
+func (r *Store) recordResult(rest time.Duration, err error) {
 	r.mu.Lock()
 	before := r.err
 	r.err = err
@@ -219,34 +219,34 @@ func (r *Reporter) heard(rest time.Duration, err error) {
 }
 
 // write sends a write and counts it, see kubeclient.Client.Do.
-func (r *Reporter) write(ctx context.Context, request *rest.Request, verb, resource, which string) ([]byte, error) {
+func (r *Store) write(ctx context.Context, request *rest.Request, verb, resource, which string) ([]byte, error) {
 	answer, err := r.cluster.client.Do(ctx, request, verb, resource, which)
-	r.o.Wrote(kubeclient.OutcomeOf(err))
+	r.o.OnWrite(kubeclient.OutcomeOf(err))
 	return answer, err
 }
 
-func (s *report) withheld() bool { return errors.Is(s.err, errNoRoom) }
+func (s *update) withheld() bool { return errors.Is(s.err, errTooLarge) }
 
 // withhold delays a status that is too large, and reports that once.
-func (r *Reporter) withhold(name string, s *report) {
-	s.due = r.now().Add(retryTime)
+func (r *Store) withhold(name string, s *update) {
+	s.due = r.now().Add(tooLargeRetryInterval)
 	if s.withheld() {
 		return
 	}
 	why := "the NodeState is full"
-	if r.o.Form == FormMap {
+	if r.o.Mode == ModeMap {
 		why = "with the results of all nodes the NodeConfig is too large for the API server; run the agents with --status=node"
 		r.o.Event(name, s.uid, "Warning", "StatusTooLarge", "the result of node "+r.cluster.node+" is withheld: "+why)
 	}
-	s.err = fmt.Errorf("%w: %s", errNoRoom, why)
-	r.o.Wrote(kubeclient.Withheld)
+	s.err = fmt.Errorf("%w: %s", errTooLarge, why)
+	r.o.OnWrite(kubeclient.Withheld)
 	r.cluster.log.Error("status is withheld", "target", name, "err", s.err)
 }
 
 // Flush waits until everything queued is sent. Run must be running. If ctx ends first,
 // or the rest is withheld, the error names what was not sent, and why.
-func (r *Reporter) Flush(ctx context.Context) error {
-	for ; ; kubeclient.Sleep(ctx, flushTime) {
+func (r *Store) Flush(ctx context.Context) error {
+	for ; ; kubeclient.Sleep(ctx, flushInterval) {
 		if final, err := r.unsent(); final || ctx.Err() != nil {
 			return err
 		}
@@ -255,14 +255,14 @@ func (r *Reporter) Flush(ctx context.Context) error {
 
 // unsent returns an error that names what was not sent, or nil. It is final if all of
 // that is withheld.
-func (r *Reporter) unsent() (final bool, err error) {
-	const most = 5
+func (r *Store) unsent() (final bool, err error) {
+	const limit = 5
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	var names []string
 	why, final := r.err, true
-	for _, name := range slices.Sorted(maps.Keys(r.reports)) {
-		if s := r.reports[name]; !s.sent {
+	for _, name := range slices.Sorted(maps.Keys(r.updates)) {
+		if s := r.updates[name]; !s.sent {
 			names = append(names, name)
 			why, final = cmp.Or(why, s.err), final && s.withheld() && r.now().Before(s.due)
 		}
@@ -270,8 +270,8 @@ func (r *Reporter) unsent() (final bool, err error) {
 	switch {
 	case len(names) == 0:
 		return true, nil
-	case len(names) > most:
-		names = append(names[:most], fmt.Sprintf("%d more", len(names)-most))
+	case len(names) > limit:
+		names = append(names[:limit], fmt.Sprintf("%d more", len(names)-limit))
 	}
 	return final, fmt.Errorf("status not sent of %s: %w", strings.Join(names, ", "), cmp.Or(why, r.cluster.Err(), errors.New("there was no time")))
 }

@@ -32,12 +32,12 @@ func TestReporter_tooLarge(t *testing.T) {
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				d := newDesk(t, FormMap, kubetest.InOrder(tt.answer))
-				d.know("motd", Known{UID: "a", Size: tt.size})
-				d.know("sshd", Known{UID: "b"})
+				d := newFixture(t, ModeMap, kubetest.InOrder(tt.answer))
+				d.know("motd", Metadata{UID: "a", Size: tt.size})
+				d.know("sshd", Metadata{UID: "b"})
 				for _, message := range []string{"m", "m2"} { // it stays withheld
-					d.Report("motd", "a", statusOf(message, 0))
-					if got := d.after(time.Hour - time.Second); len(got) != tt.requests*int(time.Hour/retryTime) {
+					d.Enqueue("motd", "a", statusOf(message, 0))
+					if got := d.after(time.Hour - time.Second); len(got) != tt.requests*int(time.Hour/tooLargeRetryInterval) {
 						t.Errorf("requests:\n%s", strings.Join(got, "\n"))
 					}
 				}
@@ -47,21 +47,21 @@ func TestReporter_tooLarge(t *testing.T) {
 				if got := d.log.Said(); strings.Count(got, "\n") != 1 || !strings.Contains(got, "--status=node") {
 					t.Errorf("log:\n%s", got)
 				}
-				if s, ok := d.Before("motd"); !ok || s.Message != "m2" || d.wrote[kubeclient.Withheld] != 1 || d.Held() != 1 {
+				if s, ok := d.Current("motd"); !ok || s.Message != "m2" || d.wrote[kubeclient.Withheld] != 1 || d.Withheld() != 1 {
 					t.Errorf("before: %v, %v; metrics %v", s, ok, d.wrote)
 				}
 				if err := d.Flush(t.Context()); err == nil || !strings.HasPrefix(err.Error(), "status not sent of motd: there is no room for it: ") {
 					t.Error(err)
 				}
 				d.api.Say(kubetest.InOrder(metadata("b", "8")))
-				d.Report("sshd", "b", statusOf("m", 0)) // others go on
+				d.Enqueue("sshd", "b", statusOf("m", 0)) // others go on
 				if got := d.after(0); len(got) != 1 {
 					t.Errorf("requests:\n%s", strings.Join(got, "\n"))
 				}
 				d.api.Say(kubetest.InOrder(metadata("a", "8")))
-				d.know("motd", Known{UID: "a", Size: tt.size / 2})
-				if got := d.after(retryTime); len(got) != 1 || !strings.Contains(got[0], `"m2"`) || d.Held() != 0 {
-					t.Errorf("requests:\n%s\n%d withheld", strings.Join(got, "\n"), d.Held())
+				d.know("motd", Metadata{UID: "a", Size: tt.size / 2})
+				if got := d.after(tooLargeRetryInterval); len(got) != 1 || !strings.Contains(got[0], `"m2"`) || d.Withheld() != 0 {
+					t.Errorf("requests:\n%s\n%d withheld", strings.Join(got, "\n"), d.Withheld())
 				}
 			})
 		})
@@ -70,14 +70,14 @@ func TestReporter_tooLarge(t *testing.T) {
 
 func TestReporter_flush(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		d := newDesk(t, FormMap, kubetest.InOrder(kubetest.Answer{}))
+		d := newFixture(t, ModeMap, kubetest.InOrder(kubetest.Answer{}))
 		if err := d.Flush(t.Context()); err != nil {
 			t.Errorf("nothing waits: %v", err)
 		}
 		for i := range 7 {
 			name := fmt.Sprint("c", i)
-			d.know(name, Known{UID: "a"})
-			d.Report(name, "a", statusOf("m", 0))
+			d.know(name, Metadata{UID: "a"})
+			d.Enqueue(name, "a", statusOf("m", 0))
 		}
 		d.after(100 * time.Second)
 		began := time.Now()
@@ -101,15 +101,15 @@ func TestReporter_flush(t *testing.T) {
 // An existing entry may be replaced beyond the limit for new ones.
 func TestReporter_tooLargeForNewEntries(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		d := newDesk(t, FormMap, kubetest.InOrder(metadata("a", "8"), metadata("a", "9")))
+		d := newFixture(t, ModeMap, kubetest.InOrder(metadata("a", "8"), metadata("a", "9")))
 		own := statusOf("before", 0)
-		d.know("motd", Known{UID: "a", Size: maxSize + 1000, Own: &own})
-		d.Report("motd", "a", statusOf("m", 0))
+		d.know("motd", Metadata{UID: "a", Size: maxSize + 1000, Status: &own})
+		d.Enqueue("motd", "a", statusOf("m", 0))
 		if got := d.after(time.Minute); len(got) != 1 || len(d.events) != 0 {
 			t.Errorf("requests:\n%s\nEvents %v", strings.Join(got, "\n"), d.events)
 		}
-		d.know("motd", Known{UID: "a", ResourceVersion: "8", Size: maxReplaced, Own: &own})
-		d.Report("motd", "a", statusOf("m2", 0))
+		d.know("motd", Metadata{UID: "a", ResourceVersion: "8", Size: maxReplaced, Status: &own})
+		d.Enqueue("motd", "a", statusOf("m2", 0))
 		if got := d.after(time.Minute); len(got) != 0 || len(d.events) != 1 {
 			t.Errorf("requests:\n%s\nEvents %v", strings.Join(got, "\n"), d.events)
 		}
@@ -118,12 +118,12 @@ func TestReporter_tooLargeForNewEntries(t *testing.T) {
 
 func TestReporter_err(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		d := newDesk(t, FormMap, kubetest.InOrder(kubetest.Refusal(403, metav1.StatusReasonForbidden, "is forbidden", ""), metadata("a", "8")))
-		d.know("motd", Known{UID: "a"})
+		d := newFixture(t, ModeMap, kubetest.InOrder(kubetest.Refusal(403, metav1.StatusReasonForbidden, "is forbidden", ""), metadata("a", "8")))
+		d.know("motd", Metadata{UID: "a"})
 		if err := d.Err(); err != nil {
 			t.Error(err)
 		}
-		d.Report("motd", "a", statusOf("m", 0))
+		d.Enqueue("motd", "a", statusOf("m", 0))
 		if got := d.after(time.Millisecond); len(got) != 1 || d.Err() == nil {
 			t.Errorf("after %d requests: %v", len(got), d.Err())
 		}
@@ -137,26 +137,26 @@ func TestReporter_err(t *testing.T) {
 // write that never comes.
 func TestReporter_errOnlyWhileSomethingWaits(t *testing.T) {
 	forbidden := kubetest.Refusal(403, metav1.StatusReasonForbidden, "is forbidden", "")
-	gone := kubetest.Refusal(404, metav1.StatusReasonNotFound, "not found", "")
+	deleted := kubetest.Refusal(404, metav1.StatusReasonNotFound, "not found", "")
 	tests := []struct {
 		name   string
-		answer kubetest.Answer // to the first requests for motd
-		later  kubetest.Answer // to later ones
-		then   func(d *desk)   // after the first failure
+		answer kubetest.Answer  // to the first requests for motd
+		later  kubetest.Answer  // to later ones
+		then   func(d *fixture) // after the first failure
 	}{
-		{"deleted", forbidden, forbidden, func(d *desk) { d.forget("motd") }},
-		{"deleted while the server is away", kubetest.Answer{}, kubetest.Answer{}, func(d *desk) { d.forget("motd"); d.api.Say(kubetest.InOrder(metadata("a", "8"))) }},
-		{"recreated", forbidden, forbidden, func(d *desk) { d.know("motd", Known{UID: "b"}) }},
-		{"answered 404", kubetest.Answer{}, gone, func(*desk) {}},
-		{"withheld", forbidden, kubetest.Answer{Code: 413, Body: "Request entity too large", Header: http.Header{"Content-Type": {"text/plain"}}}, func(*desk) {}},
-		{"refused for itself", forbidden, kubetest.Refusal(422, metav1.StatusReasonInvalid, "is invalid", ""), func(*desk) {}},
+		{"deleted", forbidden, forbidden, func(d *fixture) { d.forget("motd") }},
+		{"deleted while the server is away", kubetest.Answer{}, kubetest.Answer{}, func(d *fixture) { d.forget("motd"); d.api.Say(kubetest.InOrder(metadata("a", "8"))) }},
+		{"recreated", forbidden, forbidden, func(d *fixture) { d.know("motd", Metadata{UID: "b"}) }},
+		{"answered 404", kubetest.Answer{}, deleted, func(*fixture) {}},
+		{"withheld", forbidden, kubetest.Answer{Code: 413, Body: "Request entity too large", Header: http.Header{"Content-Type": {"text/plain"}}}, func(*fixture) {}},
+		{"refused for itself", forbidden, kubetest.Refusal(422, metav1.StatusReasonInvalid, "is invalid", ""), func(*fixture) {}},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				d := newDesk(t, FormMap, kubetest.InOrder(tt.answer, tt.later))
-				d.know("motd", Known{UID: "a"})
-				d.Report("motd", "a", statusOf("m", 0))
+				d := newFixture(t, ModeMap, kubetest.InOrder(tt.answer, tt.later))
+				d.know("motd", Metadata{UID: "a"})
+				d.Enqueue("motd", "a", statusOf("m", 0))
 				d.after(time.Millisecond)
 				if d.Err() == nil {
 					t.Fatal("no error while it cannot be sent")
@@ -173,11 +173,11 @@ func TestReporter_errOnlyWhileSomethingWaits(t *testing.T) {
 // The error stays while other statuses are waiting.
 func TestReporter_errOfWhatIsStillToBeSent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		d := newDesk(t, FormMap, kubetest.InOrder(kubetest.Answer{}))
-		d.know("motd", Known{UID: "a"})
-		d.know("sshd", Known{UID: "b"})
-		d.Report("motd", "a", statusOf("m", 0))
-		d.Report("sshd", "b", statusOf("m", 0))
+		d := newFixture(t, ModeMap, kubetest.InOrder(kubetest.Answer{}))
+		d.know("motd", Metadata{UID: "a"})
+		d.know("sshd", Metadata{UID: "b"})
+		d.Enqueue("motd", "a", statusOf("m", 0))
+		d.Enqueue("sshd", "b", statusOf("m", 0))
 		d.after(time.Minute)
 		d.forget("motd")
 		if d.after(time.Minute); d.Err() == nil {
@@ -189,19 +189,19 @@ func TestReporter_errOfWhatIsStillToBeSent(t *testing.T) {
 // Each withheld status counts once, however often the Reporter wakes up.
 func TestReporter_countsWithheldOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		d := newDesk(t, FormMap, kubetest.InOrder(metadata("x", "8")))
-		d.know("fits", Known{UID: "x"})
+		d := newFixture(t, ModeMap, kubetest.InOrder(metadata("x", "8")))
+		d.know("fits", Metadata{UID: "x"})
 		for i := range 200 {
 			name := fmt.Sprint("large-", i)
-			d.know(name, Known{UID: "a", Size: maxSize})
-			d.Report(name, "a", statusOf("m", 0))
+			d.know(name, Metadata{UID: "a", Size: maxSize})
+			d.Enqueue(name, "a", statusOf("m", 0))
 		}
 		for range 10 {
-			d.Report("fits", "x", statusOf("m", 0))
+			d.Enqueue("fits", "x", statusOf("m", 0))
 			d.after(time.Minute)
 		}
-		if d.wrote[kubeclient.Withheld] != 200 || d.Held() != 200 {
-			t.Errorf("%d counted and %d withheld, want 200", d.wrote[kubeclient.Withheld], d.Held())
+		if d.wrote[kubeclient.Withheld] != 200 || d.Withheld() != 200 {
+			t.Errorf("%d counted and %d withheld, want 200", d.wrote[kubeclient.Withheld], d.Withheld())
 		}
 	})
 }

@@ -15,7 +15,7 @@ func TestReporter_map(t *testing.T) {
 	s := server(t)
 	deploy(t, s)
 	config(t, s, "motd")
-	first, second := deployedAgent(t, s, "map-1.example", FormMap), deployedAgent(t, s, "map-2", FormMap)
+	first, second := deployedAgent(t, s, "map-1.example", ModeMap), deployedAgent(t, s, "map-2", ModeMap)
 	began := time.Now()
 	first.send(t, "motd", statusOf("first", 1))
 	second.send(t, "motd", statusOf("second", 1))
@@ -27,17 +27,17 @@ func TestReporter_map(t *testing.T) {
 	}
 	first.wrote(t, s, began, "patch nodeconfigs/status motd 200", "patch nodeconfigs/status motd 200")
 	kubetest.Await(t, "the watch shows it", func() bool {
-		k, _ := first.watch.Known("motd")
-		st, ok := first.Before("motd")
-		return k.Own != nil && *k.Own == got.Nodes["map-1.example"] && ok && st == *k.Own
+		k, _ := first.watch.Metadata("motd")
+		st, ok := first.Current("motd")
+		return k.Status != nil && *k.Status == got.Nodes["map-1.example"] && ok && st == *k.Status
 	})
 
 	// The first agent's cache is old when the second has seen the next generation.
-	kubetest.Await(t, "what the first agent knows", func() bool { k, _ := first.watch.Known("motd"); return k.Observed == 1 })
+	kubetest.Await(t, "what the first agent knows", func() bool { k, _ := first.watch.Metadata("motd"); return k.Observed == 1 })
 	do(t, s, http.MethodPatch, nodeConfigs+"/motd", body{"spec": body{"suspend": true}})
 	do(t, s, http.MethodPatch, nodeConfigs+"/motd", body{"spec": body{"suspend": false}})
-	kubetest.Await(t, "generation 3", func() bool { k, _ := second.watch.Known("motd"); return k.Generation == 3 })
-	kubetest.Await(t, "generation 3", func() bool { k, _ := first.watch.Known("motd"); return k.Generation == 3 })
+	kubetest.Await(t, "generation 3", func() bool { k, _ := second.watch.Metadata("motd"); return k.Generation == 3 })
+	kubetest.Await(t, "generation 3", func() bool { k, _ := first.watch.Metadata("motd"); return k.Generation == 3 })
 	first.freeze(t, "motd")
 	second.send(t, "motd", statusOf("third generation", 3))
 	began = time.Now()
@@ -57,12 +57,12 @@ func TestReporter_madeAgain(t *testing.T) {
 	s := server(t)
 	deploy(t, s)
 	old := config(t, s, "recreated")
-	a := deployedAgent(t, s, "recreated-1", FormMap)
+	a := deployedAgent(t, s, "recreated-1", ModeMap)
 	a.send(t, "recreated", statusOf("of the old", 1))
 	a.freeze(t, "recreated")
 	do(t, s, http.MethodDelete, nodeConfigs+"/recreated", nil)
 	began := time.Now()
-	a.Report("recreated", old, statusOf("of the deleted", 1))
+	a.Enqueue("recreated", old, statusOf("of the deleted", 1))
 	if err := a.Flush(deadline(t, time.Minute)); err != nil {
 		t.Error(err)
 	}
@@ -75,23 +75,23 @@ func TestReporter_madeAgain(t *testing.T) {
 		body{"metadata": body{"uid": old}, "status": body{"observedGeneration": 1}}, nil); err != nil {
 		t.Errorf("a patch with another UID: %v", err)
 	}
-	a.Report("recreated", old, statusOf("of the old", 1))
+	a.Enqueue("recreated", old, statusOf("of the old", 1))
 	if err := a.Flush(deadline(t, time.Minute)); err != nil {
 		t.Error(err)
 	}
 	a.thaw("recreated")
-	kubetest.Await(t, "the watch shows the new one", func() bool { k, _ := a.watch.Known("recreated"); return k.UID == again && k.Own != nil })
-	if st, ok := a.Before("recreated"); !ok || st.Message != "of the old" {
+	kubetest.Await(t, "the watch shows the new one", func() bool { k, _ := a.watch.Metadata("recreated"); return k.UID == again && k.Status != nil })
+	if st, ok := a.Current("recreated"); !ok || st.Message != "of the old" {
 		t.Errorf("the status that the first run is compared with is %+v", st)
 	}
 	began = time.Now()
-	a.Report("recreated", old, statusOf("of the old", 1))
+	a.Enqueue("recreated", old, statusOf("of the old", 1))
 	if err := a.Flush(deadline(t, time.Minute)); err != nil {
 		t.Error(err)
 	}
 	a.send(t, "recreated", statusOf("of the new", 1))
 	a.wrote(t, s, began, "patch nodeconfigs/status recreated 200")
-	if st, ok := a.Before("recreated"); !ok || st.Message != "of the new" || configOf(t, s, "recreated").Status.Nodes["recreated-1"].Message != "of the new" {
+	if st, ok := a.Current("recreated"); !ok || st.Message != "of the new" || configOf(t, s, "recreated").Status.Nodes["recreated-1"].Message != "of the new" {
 		t.Errorf("before %+v", st)
 	}
 
@@ -104,9 +104,9 @@ func TestReporter_madeAgain(t *testing.T) {
 	a.mu.Unlock()
 	do(t, s, http.MethodDelete, nodeConfigs+"/recreated", nil)
 	last := config(t, s, "recreated")
-	a.Report("recreated", again, statusOf("of generation 5", 5))
+	a.Enqueue("recreated", again, statusOf("of generation 5", 5))
 	kubetest.Await(t, "it is refused", func() bool { return strings.Contains(a.log.Said(), "is newer than the NodeConfig") })
-	kubetest.Await(t, "the watch shows the last one", func() bool { k, _ := a.watch.Known("recreated"); return k.UID == last })
+	kubetest.Await(t, "the watch shows the last one", func() bool { k, _ := a.watch.Metadata("recreated"); return k.UID == last })
 	a.thaw("recreated")
 	if err := a.Flush(deadline(t, time.Minute)); err != nil {
 		t.Error(err)
@@ -136,10 +136,10 @@ func TestReporter_outage(t *testing.T) {
 		}, ""},
 		"no space": {func(t *testing.T) { s.RefuseWrites(t, true) }, func(t *testing.T) { s.RefuseWrites(t, false) }, "database space exceeded"},
 	}
-	for _, form := range []Form{FormMap, FormNode} {
+	for _, mode := range []Mode{ModeMap, ModeNode} {
 		for what, outage := range outages {
-			t.Run(string(form)+", "+what, func(t *testing.T) {
-				a := deployedAgent(t, s, fmt.Sprintf("outage-%s-%d", form, len(what)), form)
+			t.Run(string(mode)+", "+what, func(t *testing.T) {
+				a := deployedAgent(t, s, fmt.Sprintf("outage-%s-%d", mode, len(what)), mode)
 				for _, name := range names {
 					a.send(t, name, statusOf("before", 1))
 				}
@@ -153,7 +153,7 @@ func TestReporter_outage(t *testing.T) {
 				if err := a.Flush(deadline(t, 2500*time.Millisecond)); err == nil || !strings.HasPrefix(err.Error(), "status not sent of outage-1, outage-2, outage-3, outage-4, outage-5: ") || !strings.Contains(err.Error(), outage.log) {
 					t.Error(err)
 				}
-				if st, ok := a.Before("outage-3"); !ok || st.Message != "during 99" {
+				if st, ok := a.Current("outage-3"); !ok || st.Message != "during 99" {
 					t.Errorf("before %v", st)
 				}
 				// The back-off is at least 0.5 s, 1 s, 2 s …; Flush ends it once.
@@ -167,9 +167,9 @@ func TestReporter_outage(t *testing.T) {
 					t.Error(err)
 				}
 				for _, name := range names {
-					st, ok := a.Before(name)
+					st, ok := a.Current(name)
 					stored := configOf(t, s, name).Status.Nodes[a.cluster.node]
-					if form == FormNode {
+					if mode == ModeNode {
 						stored = stateOf(t, s, a.cluster.node).Status.Configs[name]
 					}
 					if !ok || st.Message != "during 99" || stored.Message != "during 99" {
@@ -177,7 +177,7 @@ func TestReporter_outage(t *testing.T) {
 					}
 				}
 				want := 5
-				if form == FormNode {
+				if mode == ModeNode {
 					want = 1
 				}
 				good := func() (n int) { // a request may have come before the end, and succeeded after it
@@ -208,16 +208,16 @@ func TestReporter_withoutRights(t *testing.T) {
 	s.Kubectl(t, "", "create", "clusterrolebinding", space, "--clusterrole=keel-test-read-"+space, "--serviceaccount="+space+":agent")
 	s.Kubectl(t, "", "create", "clusterrole", "keel-test-read-"+space, "--verb=get,list,watch", "--resource=nodes,nodeconfigs.keel.tlspu.io,nodestates.keel.tlspu.io")
 	s.Node(t, node("rights-1"))
-	for form, want := range map[Form]string{
-		FormMap:  "give the agent's ServiceAccount patch on nodeconfigs/status, as deploy/kubernetes does",
-		FormNode: "give the agent's ServiceAccount create on nodestates, as deploy/kubernetes does",
+	for mode, want := range map[Mode]string{
+		ModeMap:  "give the agent's ServiceAccount patch on nodeconfigs/status, as deploy/kubernetes does",
+		ModeNode: "give the agent's ServiceAccount create on nodestates, as deploy/kubernetes does",
 	} {
-		a, _ := agentOn(t, s, s.WithToken(s.NodeToken(t, space, "agent", "rights-1")), "rights-1", form)
+		a, _ := agentOn(t, s, s.WithToken(s.NodeToken(t, space, "agent", "rights-1")), "rights-1", mode)
 		a.hand(t, "rights", statusOf("m", 1))
 		var log string
 		kubetest.Await(t, want, func() bool { log += a.log.Said(); return strings.Contains(log, want) })
 		if err := a.Flush(deadline(t, time.Millisecond)); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("%s: %v", form, err)
+			t.Errorf("%s: %v", mode, err)
 		}
 	}
 }
@@ -227,10 +227,10 @@ func TestReporter_tooLargeForTheServer(t *testing.T) {
 	s := server(t)
 	deploy(t, s)
 	config(t, s, "large")
-	a := deployedAgent(t, s, "large-1", FormMap)
+	a := deployedAgent(t, s, "large-1", ModeMap)
 	a.send(t, "large", statusOf("fits", 1))
 	do(t, s, http.MethodPatch, nodeConfigs+"/large", body{"spec": body{"params": body{"content": strings.Repeat("x", 1_399_900)}}})
-	kubetest.Await(t, "the size is known", func() bool { k, _ := a.watch.Known("large"); return k.Size > 1_399_900 })
+	kubetest.Await(t, "the size is known", func() bool { k, _ := a.watch.Metadata("large"); return k.Size > 1_399_900 })
 	began := time.Now()
 	a.hand(t, "large", statusOf("does not fit", 2))
 	if err := a.Flush(deadline(t, time.Minute)); err == nil || !strings.Contains(err.Error(), "--status=node") {
@@ -242,7 +242,7 @@ func TestReporter_tooLargeForTheServer(t *testing.T) {
 	}
 	a.mu.Unlock()
 	do(t, s, http.MethodPatch, nodeConfigs+"/large", body{"spec": body{"params": nil}})
-	kubetest.Await(t, "the size is known", func() bool { k, _ := a.watch.Known("large"); return k.Size < 1000 })
+	kubetest.Await(t, "the size is known", func() bool { k, _ := a.watch.Metadata("large"); return k.Size < 1000 })
 	a.send(t, "large", statusOf("fits again", 3))
 	a.wrote(t, s, began, "patch nodeconfigs/status large 200")
 }

@@ -26,15 +26,15 @@ const (
 )
 
 // next returns the status that is due first, and the time until then.
-func (r *Reporter) next() (name string, s *report, rest time.Duration) {
+func (r *Store) next() (name string, s *update, rest time.Duration) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.restore()
-	for n, other := range r.reports {
+	r.checkEpoch()
+	for n, other := range r.updates {
 		k, ok := r.o.Known(n)
 		switch {
 		case !ok || k.UID != other.uid || other.sent && !kubeclient.Newer(other.version, k.ResourceVersion):
-			delete(r.reports, n) // it was deleted or recreated, or the watch shows the status
+			delete(r.updates, n) // it was deleted or recreated, or the watch shows the status
 		case other.sent:
 		case s == nil || other.due.Before(s.due) || other.due.Equal(s.due) && n < name:
 			name, s = n, other
@@ -47,7 +47,7 @@ func (r *Reporter) next() (name string, s *report, rest time.Duration) {
 }
 
 // sendEntry writes the status that is due first to its NodeConfig, see run.
-func (r *Reporter) sendEntry(ctx context.Context) (rest time.Duration, err error) {
+func (r *Store) sendEntry(ctx context.Context) (rest time.Duration, err error) {
 	name, s, rest := r.next()
 	if rest > 0 {
 		return rest, nil
@@ -65,26 +65,26 @@ func (r *Reporter) sendEntry(ctx context.Context) (rest time.Duration, err error
 		if kubeclient.Newer(k.ResourceVersion, version) {
 			r.cluster.client.Relist()
 		}
-	case noRoom(err):
+	case isTooLarge(err):
 		r.withhold(name, s)
 	case kubeclient.IsObjectNotFound(err):
 		s.sent = true // it was deleted
 		r.cluster.missing(name, s.uid)
-	case general(err):
+	case isSystemic(err):
 		s.due = r.now().Add(time.Millisecond) // after the others
 		return 0, err
 	default:
 		if kubeclient.ErrorClass(s.err) != kubeclient.ErrorClass(err) {
 			r.cluster.log.Error("status cannot be sent", "target", name, "err", err)
 		}
-		s.err, s.due = err, r.now().Add(max(kubeclient.RetryAfter(err), s.pause.Step()))
+		s.err, s.due = err, r.now().Add(max(kubeclient.RetryAfter(err), s.backoff.Step()))
 	}
 	return 0, nil
 }
 
 // patchEntry writes this node's entry in the status of a NodeConfig. It returns the new
 // resourceVersion.
-func (r *Reporter) patchEntry(ctx context.Context, name string, s v1alpha1.NodeStatus, k Known) (version string, err error) {
+func (r *Store) patchEntry(ctx context.Context, name string, s v1alpha1.NodeStatus, k Metadata) (version string, err error) {
 	status := map[string]any{"nodes": map[string]v1alpha1.NodeStatus{r.cluster.node: s}}
 	// If the watch does not show this generation, the server may not know it either:
 	// the NodeConfig was restored from a backup.
@@ -95,16 +95,16 @@ func (r *Reporter) patchEntry(ctx context.Context, name string, s v1alpha1.NodeS
 	if err != nil {
 		return "", err
 	}
-	most := maxSize
-	if k.Own != nil {
-		most = maxReplaced
+	limit := maxSize
+	if k.Status != nil {
+		limit = maxReplaced
 	}
-	if k.Size+len(body) > most {
-		return "", errNoRoom
+	if k.Size+len(body) > limit {
+		return "", errTooLarge
 	}
 	answer, err := r.write(ctx, r.cluster.client.Group(v1alpha1.GroupVersion).Patch(types.MergePatchType).Resource("nodeconfigs").Name(name).SubResource("status").
 		SetHeader("Accept", metadataOnly).Body(body), "patch", "nodeconfigs/status", "of "+name)
-	if status["observedGeneration"] != nil && refused(err, "status.observedGeneration", metav1.CauseTypeFieldValueInvalid) {
+	if status["observedGeneration"] != nil && hasCause(err, "status.observedGeneration", metav1.CauseTypeFieldValueInvalid) {
 		k.Observed = s.ObservedGeneration // another agent has seen a newer one
 		return r.patchEntry(ctx, name, s, k)
 	}

@@ -35,13 +35,13 @@ func (s *state) configs() map[string]v1alpha1.NodeStatus {
 	return s.object.Status.Configs
 }
 
-// watched stores what the watch shows.
-func (r *Reporter) watched(s *v1alpha1.NodeState, synced bool) {
+// onNodeState stores what the watch shows.
+func (r *Store) onNodeState(s *v1alpha1.NodeState, synced bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.restore()
+	r.checkEpoch()
 	if s == nil {
-		r.lose()
+		r.invalidate()
 	} else {
 		r.adopt(s)
 	}
@@ -51,29 +51,29 @@ func (r *Reporter) watched(s *v1alpha1.NodeState, synced bool) {
 
 // adopt stores a NodeState from the watch or an answer. It ignores an older one than
 // the known one, because the watch is later than the answer.
-func (r *Reporter) adopt(s *v1alpha1.NodeState) {
+func (r *Store) adopt(s *v1alpha1.NodeState) {
 	if r.state.object == nil || !kubeclient.Newer(r.state.version, s.ResourceVersion) {
 		s.ManagedFields = nil
 		r.state.object, r.state.version = s, s.ResourceVersion
 	}
 }
 
-// lose records that what was sent does not exist any more: the NodeState was deleted, by
+// invalidate records that what was sent does not exist any more: the NodeState was deleted, by
 // a person or by the garbage collector after its Node, or the server was restored.
-func (r *Reporter) lose() {
+func (r *Store) invalidate() {
 	r.state.object = nil
 	r.state.lost++
-	for name, s := range r.reports {
-		if r.o.Form == FormMap && s.sent {
-			delete(r.reports, name) // the watch shows what the server has
+	for name, s := range r.updates {
+		if r.o.Mode == ModeMap && s.sent {
+			delete(r.updates, name) // the watch shows what the server has
 		}
 		s.sent = false
 	}
 }
 
-// foreign reports whether the NodeState belongs to a Node that no longer exists. Entries
+// staleOwner reports whether the NodeState belongs to a Node that no longer exists. Entries
 // that this agent did not write come from another machine then.
-func (r *Reporter) foreign() bool {
+func (r *Store) staleOwner() bool {
 	uid := r.o.NodeUID()
 	return uid != "" && r.state.object != nil && !slices.ContainsFunc(r.state.object.OwnerReferences, func(o metav1.OwnerReference) bool {
 		return o.Kind == "Node" && o.UID == uid
@@ -81,21 +81,21 @@ func (r *Reporter) foreign() bool {
 }
 
 // changes returns the entries to write, and nil for the entries to remove.
-func (r *Reporter) changes() map[string]*v1alpha1.NodeStatus {
-	changes, there, foreign := map[string]*v1alpha1.NodeStatus{}, r.state.configs(), r.foreign()
-	for name := range there {
-		if foreign && r.reports[name] == nil || r.cluster.configs.lacks(name) {
+func (r *Store) changes() map[string]*v1alpha1.NodeStatus {
+	changes, existing, foreign := map[string]*v1alpha1.NodeStatus{}, r.state.configs(), r.staleOwner()
+	for name := range existing {
+		if foreign && r.updates[name] == nil || r.cluster.configs.lacks(name) {
 			changes[name] = nil
 		}
 	}
-	room := maxEntries - len(there) + len(changes)
-	for _, name := range slices.SortedFunc(maps.Keys(r.reports), func(a, b string) int {
-		return cmp.Or(r.reports[a].due.Compare(r.reports[b].due), cmp.Compare(a, b))
+	room := maxEntries - len(existing) + len(changes)
+	for _, name := range slices.SortedFunc(maps.Keys(r.updates), func(a, b string) int {
+		return cmp.Or(r.updates[a].due.Compare(r.updates[b].due), cmp.Compare(a, b))
 	}) {
-		s := r.reports[name]
-		_, has := there[name]
+		s := r.updates[name]
+		_, has := existing[name]
 		if k, ok := r.o.Known(name); !ok || k.UID != s.uid {
-			delete(r.reports, name) // it was deleted or recreated
+			delete(r.updates, name) // it was deleted or recreated
 		} else if !s.sent && (has || room > 0) {
 			changes[name] = &s.status
 			if !has {
@@ -110,13 +110,13 @@ func (r *Reporter) changes() map[string]*v1alpha1.NodeStatus {
 
 // sendState takes the next step, see run: it creates the NodeState, sends everything that
 // waits in one patch, or makes the current Node the owner.
-func (r *Reporter) sendState(ctx context.Context) (rest time.Duration, err error) {
+func (r *Store) sendState(ctx context.Context) (rest time.Duration, err error) {
 	r.mu.Lock()
-	r.restore()
-	now, changes, foreign := r.state, r.changes(), r.foreign()
+	r.checkEpoch()
+	now, changes, foreign := r.state, r.changes(), r.staleOwner()
 	r.mu.Unlock()
 	if !now.synced || len(changes) == 0 && !foreign {
-		return time.Hour, nil // the watch and Report wake it
+		return time.Hour, nil // the watch and Report Wake it
 	}
 	node, client := r.cluster.node, r.cluster.client.Group(v1alpha1.GroupVersion)
 	meta := metav1.ObjectMeta{Name: node, OwnerReferences: []metav1.OwnerReference{
@@ -155,17 +155,17 @@ func (r *Reporter) sendState(ctx context.Context) (rest time.Duration, err error
 	case r.state.lost != now.lost: // the answer is about one that was deleted since
 		return 0, nil
 	case err != nil:
-		r.lose()
+		r.invalidate()
 		return 0, nil
 	}
 	r.adopt(s)
 	if kubeclient.Newer(now.version, s.ResourceVersion) {
 		r.cluster.client.Relist()
 	}
-	if len(changes) == 0 && r.foreign() {
+	if len(changes) == 0 && r.staleOwner() {
 		return 0, fmt.Errorf("the NodeState %s did not become the Node's", node)
 	}
-	for name, own := range r.reports {
+	for name, own := range r.updates {
 		if now.object != nil && changes[name] == &own.status {
 			own.sent, own.err = true, nil
 		}

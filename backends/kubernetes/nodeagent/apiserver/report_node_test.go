@@ -30,15 +30,15 @@ func patchedState(configs string) string {
 
 // A stateServer is the part of an API server that a NodeState needs.
 type stateServer struct {
-	object *v1alpha1.NodeState
-	rv     int
-	made   int
-	says   func(request string) (kubetest.Answer, bool) // takes precedence over the stored object
+	object  *v1alpha1.NodeState
+	rv      int
+	made    int
+	respond func(request string) (kubetest.Answer, bool) // takes precedence over the stored object
 }
 
 func (s *stateServer) answer(request string) kubetest.Answer {
-	if s.says != nil {
-		if a, ok := s.says(request); ok {
+	if s.respond != nil {
+		if a, ok := s.respond(request); ok {
 			return a
 		}
 	}
@@ -100,22 +100,22 @@ func stored(owner types.UID, configs ...string) *v1alpha1.NodeState {
 
 // newStateDesk returns a desk in the node form, whose watch has shown the server's
 // object.
-func newStateDesk(t *testing.T, object *v1alpha1.NodeState) (*desk, *stateServer) {
+func newStateDesk(t *testing.T, object *v1alpha1.NodeState) (*fixture, *stateServer) {
 	s := &stateServer{object: object, rv: 1}
-	d := newDesk(t, FormNode, s.answer)
+	d := newFixture(t, ModeNode, s.answer)
 	for _, name := range []string{"motd", "sshd", "issue"} {
-		d.know(name, Known{UID: "a"})
+		d.know(name, Metadata{UID: "a"})
 	}
 	if object == nil {
-		d.watched(nil, true)
+		d.onNodeState(nil, true)
 	} else {
-		d.watched(object.DeepCopy(), true)
+		d.onNodeState(object.DeepCopy(), true)
 	}
 	return d, s
 }
 
 // of removes the times of requests.
-func (d *desk) of(requests []string) (list []string) {
+func (d *fixture) of(requests []string) (list []string) {
 	for _, r := range requests {
 		_, r, _ = strings.Cut(r, " ")
 		list = append(list, r)
@@ -123,16 +123,16 @@ func (d *desk) of(requests []string) (list []string) {
 	return list
 }
 
-func (d *desk) wants(t *testing.T, want ...string) {
+func (d *fixture) wants(t *testing.T, want ...string) {
 	t.Helper()
 	if diff := cmp.Diff(want, d.of(d.after(0))); diff != "" {
 		t.Errorf("requests (-want +got):\n%s", diff)
 	}
 }
 
-func (d *desk) has(t *testing.T, name, want string) {
+func (d *fixture) has(t *testing.T, name, want string) {
 	t.Helper()
-	if s, ok := d.Before(name); ok != (want != "") || s.Message != want {
+	if s, ok := d.Current(name); ok != (want != "") || s.Message != want {
 		t.Errorf("before, of %s: %v, %v, want %q", name, s, ok, want)
 	}
 }
@@ -142,8 +142,8 @@ func TestReporter_makesItsNodeState(t *testing.T) {
 		d, _ := newStateDesk(t, nil)
 		d.wants(t)
 		d.node("")
-		d.Report("motd", "a", statusOf("m", 1))
-		d.Report("sshd", "a", statusOf("s", 2))
+		d.Enqueue("motd", "a", statusOf("m", 1))
+		d.Enqueue("sshd", "a", statusOf("s", 2))
 		d.wants(t)
 		if got := d.log.Said(); got != "" || d.Err() != nil { // the Node is being read, or the Cluster reports that it does not exist
 			t.Errorf("%v, log:\n%s", d.Err(), got)
@@ -154,7 +154,7 @@ func TestReporter_makesItsNodeState(t *testing.T) {
 			t.Errorf("requests (-want +got):\n%s", diff)
 		}
 		d.has(t, "motd", "m")
-		d.Report("motd", "a", statusOf("m2", 1))
+		d.Enqueue("motd", "a", statusOf("m2", 1))
 		d.wants(t, patchedState(`"motd":`+entryOf("m2", 1)))
 		d.has(t, "motd", "m2")
 		if err := d.Flush(t.Context()); err != nil {
@@ -166,20 +166,20 @@ func TestReporter_makesItsNodeState(t *testing.T) {
 func TestReporter_readsItsNodeState(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &stateServer{object: stored("node-1", "motd", "sshd", "gone"), rv: 1}
-		d := newDesk(t, FormNode, s.answer)
-		d.know("motd", Known{UID: "a"})
-		d.know("sshd", Known{UID: "a"})
-		d.Report("motd", "a", statusOf("m", 1))
+		d := newFixture(t, ModeNode, s.answer)
+		d.know("motd", Metadata{UID: "a"})
+		d.know("sshd", Metadata{UID: "a"})
+		d.Enqueue("motd", "a", statusOf("m", 1))
 		d.wants(t)
 		d.has(t, "sshd", "")
 		if err := d.Flush(deadline(t, time.Second)); err == nil || err.Error() != "status not sent of motd: there was no time" || d.synced() {
 			t.Error(err)
 		}
-		d.watched(s.object.DeepCopy(), true)
+		d.onNodeState(s.object.DeepCopy(), true)
 		d.wants(t, patchedState(`"gone":null,"motd":`+entryOf("m", 1)))
 		d.has(t, "sshd", "stored")
-		d.know("issue", Known{UID: "a"})
-		d.Report("issue", "a", statusOf("i", 1))
+		d.know("issue", Metadata{UID: "a"})
+		d.Enqueue("issue", "a", statusOf("i", 1))
 		d.wants(t, patchedState(`"issue":`+entryOf("i", 1)))
 		d.wants(t)
 		d.forget("issue")
@@ -190,10 +190,10 @@ func TestReporter_readsItsNodeState(t *testing.T) {
 		changed := s.object.DeepCopy()
 		changed.ResourceVersion = "100"
 		delete(changed.Status.Configs, "sshd")
-		d.watched(changed, false)
+		d.onNodeState(changed, false)
 		d.has(t, "sshd", "")
 		old := stored("node-1", "sshd") // arrives late
-		d.watched(old, false)
+		d.onNodeState(old, false)
 		d.has(t, "sshd", "")
 		// The NodeConfig is recreated.
 		d.has(t, "motd", "m")
@@ -208,30 +208,30 @@ func TestReporter_losesItsNodeState(t *testing.T) {
 		t.Run(how, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				d, s := newStateDesk(t, nil)
-				d.Report("motd", "a", statusOf("m", 1))
+				d.Enqueue("motd", "a", statusOf("m", 1))
 				d.wants(t, creation, patchedState(`"motd":`+entryOf("m", 1)))
 				switch how {
 				case "the watch reports it":
-					d.Report("sshd", "a", statusOf("s", 1))
+					d.Enqueue("sshd", "a", statusOf("s", 1))
 					d.after(0)
 					d.api.Change(func() { s.object = nil })
-					d.watched(nil, true)
+					d.onNodeState(nil, true)
 					d.wants(t, creation, all)
 				case "a request fails":
 					d.api.Change(func() { s.object = nil })
-					d.Report("sshd", "a", statusOf("s", 1))
+					d.Enqueue("sshd", "a", statusOf("s", 1))
 					d.wants(t, patchedState(`"sshd":`+entryOf("s", 1)), creation, all)
 				default:
 					d.api.Change(func() {
-						s.says = func(string) (kubetest.Answer, bool) {
-							s.says = nil
+						s.respond = func(string) (kubetest.Answer, bool) {
+							s.respond = nil
 							a := s.answer(patchedState(`"sshd":` + entryOf("s", 1)))
 							s.object = nil
-							d.watched(nil, true)
+							d.onNodeState(nil, true)
 							return a, true
 						}
 					})
-					d.Report("sshd", "a", statusOf("s", 1))
+					d.Enqueue("sshd", "a", statusOf("s", 1))
 					d.wants(t, patchedState(`"sshd":`+entryOf("s", 1)), creation, all)
 				}
 				d.has(t, "motd", "m")
@@ -251,13 +251,13 @@ func TestReporter_nodeIsReplaced(t *testing.T) {
 		d.has(t, "motd", "")
 		take := `PATCH` + states + `/n1 {"metadata":{"name":"n1","uid":"state-0",` + ownerNode1 + `}}`
 		d.wants(t, patchedState(`"issue":null,"motd":null,"sshd":null`), take)
-		d.Report("motd", "a", statusOf("m", 1))
+		d.Enqueue("motd", "a", statusOf("m", 1))
 		d.wants(t, patchedState(`"motd":`+entryOf("m", 1)))
 		d.has(t, "motd", "m")
 
 		// The Node is replaced while this agent runs: it is the same machine.
 		d.node("node-2")
-		d.Report("sshd", "a", statusOf("s", 1))
+		d.Enqueue("sshd", "a", statusOf("s", 1))
 		d.wants(t, patchedState(`"sshd":`+entryOf("s", 1)), strings.ReplaceAll(take, "node-1", "node-2"))
 		d.has(t, "motd", "m")
 		d.has(t, "sshd", "s")
@@ -265,7 +265,7 @@ func TestReporter_nodeIsReplaced(t *testing.T) {
 		// The garbage collector was faster.
 		d.node("node-3")
 		d.api.Change(func() { s.object = nil })
-		d.Report("issue", "a", statusOf("i", 1))
+		d.Enqueue("issue", "a", statusOf("i", 1))
 		issue := `"issue":` + entryOf("i", 1)
 		d.wants(t, patchedState(issue), strings.ReplaceAll(creation, "node-1", "node-3"),
 			patchedState(issue+`,"motd":`+entryOf("m", 1)+`,"sshd":`+entryOf("s", 1)))
@@ -280,12 +280,12 @@ func TestReporter_ownerIsNotTaken(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d, s := newStateDesk(t, nil)
 		d.api.Change(func() {
-			s.says = func(string) (kubetest.Answer, bool) {
+			s.respond = func(string) (kubetest.Answer, bool) {
 				data, err := json.Marshal(stored("node-0"))
 				return kubetest.Answer{Code: 200, Body: string(data)}, err == nil
 			}
 		})
-		d.watched(stored("node-0"), false)
+		d.onNodeState(stored("node-0"), false)
 		if got := d.after(10 * time.Second); len(got) != 4 {
 			t.Errorf("requests:\n%s", strings.Join(got, "\n"))
 		}
@@ -300,9 +300,9 @@ func TestReporter_stateExists(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d, s := newStateDesk(t, nil)
 		d.api.Change(func() { s.object = stored("node-1", "sshd") })
-		d.Report("motd", "a", statusOf("m", 1))
+		d.Enqueue("motd", "a", statusOf("m", 1))
 		d.wants(t, creation)
-		d.watched(s.object.DeepCopy(), false)
+		d.onNodeState(s.object.DeepCopy(), false)
 		if diff := cmp.Diff([]string{patchedState(`"motd":` + entryOf("m", 1))}, d.of(d.after(time.Second))); diff != "" {
 			t.Errorf("requests (-want +got):\n%s", diff)
 		}
@@ -316,18 +316,18 @@ func TestReporter_stateRefused(t *testing.T) {
 		d, s := newStateDesk(t, stored("node-1", "old", "motd"))
 		d.wants(t, patchedState(`"old":null`)) // before the server refuses anything
 		d.api.Change(func() {
-			s.says = func(string) (kubetest.Answer, bool) {
+			s.respond = func(string) (kubetest.Answer, bool) {
 				return kubetest.Refusal(422, metav1.StatusReasonInvalid, "is invalid", ""), true
 			}
 		})
-		d.Report("motd", "a", statusOf("m", 1))
+		d.Enqueue("motd", "a", statusOf("m", 1))
 		if got := d.after(150 * time.Second); len(got) != 8 || d.Err() == nil {
 			t.Errorf("%v, requests:\n%s", d.Err(), strings.Join(got, "\n"))
 		}
 		if err := d.Flush(deadline(t, time.Millisecond)); err == nil || !strings.HasPrefix(err.Error(), "status not sent of motd: patch ") {
 			t.Error(err)
 		}
-		d.api.Change(func() { s.says = nil })
+		d.api.Change(func() { s.respond = nil })
 		if err := d.Flush(t.Context()); err != nil || len(s.object.Status.Configs) != 1 {
 			t.Errorf("%v, %v", err, s.object.Status.Configs)
 		}
@@ -342,16 +342,16 @@ func TestReporter_stateMadeAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d, s := newStateDesk(t, stored("node-1", "motd"))
 		d.api.Change(func() {
-			s.says = func(string) (kubetest.Answer, bool) {
-				s.says = nil
+			s.respond = func(string) (kubetest.Answer, bool) {
+				s.respond = nil
 				s.object, s.rv = stored("node-1"), 5
 				s.object.UID, s.object.ResourceVersion = "state-1", "5"
-				d.watched(nil, true)
-				d.watched(s.object.DeepCopy(), false)
+				d.onNodeState(nil, true)
+				d.onNodeState(s.object.DeepCopy(), false)
 				return kubetest.Refusal(404, metav1.StatusReasonNotFound, "not found", ""), true
 			}
 		})
-		d.Report("motd", "a", statusOf("m", 1))
+		d.Enqueue("motd", "a", statusOf("m", 1))
 		patch := patchedState(`"motd":` + entryOf("m", 1))
 		d.wants(t, patch, patch)
 		d.has(t, "motd", "m")
@@ -361,13 +361,13 @@ func TestReporter_stateMadeAgain(t *testing.T) {
 func TestReporter_stateIsFull(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &stateServer{}
-		d := newDesk(t, FormNode, s.answer)
+		d := newFixture(t, ModeNode, s.answer)
 		for i := range maxEntries + 2 {
 			name := fmt.Sprintf("c%04d", i)
-			d.know(name, Known{UID: "a"})
-			d.Report(name, "a", statusOf("m", 1))
+			d.know(name, Metadata{UID: "a"})
+			d.Enqueue(name, "a", statusOf("m", 1))
 		}
-		d.watched(nil, true)
+		d.onNodeState(nil, true)
 		if got := d.after(0); len(got) != 2 || len(s.object.Status.Configs) != maxEntries {
 			t.Errorf("%d requests, %d entries", len(got), len(s.object.Status.Configs))
 		}
@@ -377,7 +377,7 @@ func TestReporter_stateIsFull(t *testing.T) {
 		if got := d.log.Said(); strings.Count(got, "\n") != 2 || len(d.events) != 0 || !strings.Contains(got, "status is withheld\" target=c1001") {
 			t.Errorf("log:\n%s\nEvents %v", got, d.events)
 		}
-		d.Report("c0000", "a", statusOf("m2", 1))
+		d.Enqueue("c0000", "a", statusOf("m2", 1))
 		if got := d.after(0); len(got) != 1 || len(s.object.Status.Configs) != maxEntries {
 			t.Errorf("%d requests, %d entries", len(got), len(s.object.Status.Configs))
 		}

@@ -28,36 +28,36 @@ func TestReporter_writesItsEntry(t *testing.T) {
 	const newer = "ValidatingAdmissionPolicy 'keel' denied request: status.observedGeneration: is newer than the NodeConfig"
 	tests := []struct {
 		name    string
-		known   Known
+		known   Metadata
 		answers []kubetest.Answer
-		then    Known // from the watch, after the first requests
+		then    Metadata // from the watch, after the first requests
 		want    []string
 		again   []string // after a minute
 	}{
-		{"of a new generation", Known{UID: "a", Generation: 3, Observed: 2}, []kubetest.Answer{metadata("a", "8")}, Known{},
+		{"of a new generation", Metadata{UID: "a", Generation: 3, Observed: 2}, []kubetest.Answer{metadata("a", "8")}, Metadata{},
 			[]string{patched("0s", `,"observedGeneration":3`, "m", 3)}, nil},
-		{"of one that was observed", Known{UID: "a", Generation: 3, Observed: 3}, []kubetest.Answer{metadata("a", "8")}, Known{},
+		{"of one that was observed", Metadata{UID: "a", Generation: 3, Observed: 3}, []kubetest.Answer{metadata("a", "8")}, Metadata{},
 			[]string{patched("0s", "", "m", 3)}, nil},
-		{"of one that is gone by a backup", Known{UID: "a", Generation: 2, Observed: 2}, []kubetest.Answer{metadata("a", "8")}, Known{},
+		{"of one that is gone by a backup", Metadata{UID: "a", Generation: 2, Observed: 2}, []kubetest.Answer{metadata("a", "8")}, Metadata{},
 			[]string{patched("0s", "", "m", 3)}, nil},
-		{"of one that is older than another agent's", Known{UID: "a", Generation: 3, Observed: 2},
-			[]kubetest.Answer{kubetest.Refusal(422, metav1.StatusReasonInvalid, "never goes back", never), metadata("a", "8")}, Known{},
+		{"of one that is older than another agent's", Metadata{UID: "a", Generation: 3, Observed: 2},
+			[]kubetest.Answer{kubetest.Refusal(422, metav1.StatusReasonInvalid, "never goes back", never), metadata("a", "8")}, Metadata{},
 			[]string{patched("0s", `,"observedGeneration":3`, "m", 3), patched("0s", "", "m", 3)}, nil},
-		{"recreated, and the watch is late", Known{UID: "a", Generation: 3}, []kubetest.Answer{kubetest.Refusal(403, metav1.StatusReasonForbidden, newer, "")}, Known{UID: "b", Generation: 1},
+		{"recreated, and the watch is late", Metadata{UID: "a", Generation: 3}, []kubetest.Answer{kubetest.Refusal(403, metav1.StatusReasonForbidden, newer, "")}, Metadata{UID: "b", Generation: 1},
 			[]string{patched("0s", `,"observedGeneration":3`, "m", 3)}, nil},
-		{"restored, and the watch is late", Known{UID: "a", Generation: 3},
-			[]kubetest.Answer{kubetest.Refusal(403, metav1.StatusReasonForbidden, newer, ""), metadata("a", "8")}, Known{UID: "a", Generation: 2},
+		{"restored, and the watch is late", Metadata{UID: "a", Generation: 3},
+			[]kubetest.Answer{kubetest.Refusal(403, metav1.StatusReasonForbidden, newer, ""), metadata("a", "8")}, Metadata{UID: "a", Generation: 2},
 			[]string{patched("0s", `,"observedGeneration":3`, "m", 3)}, []string{patched("1s", "", "m", 3)}},
-		{"gone", Known{UID: "a", Generation: 3, Observed: 3}, []kubetest.Answer{kubetest.Refusal(404, metav1.StatusReasonNotFound, "not found", "")}, Known{},
+		{"gone", Metadata{UID: "a", Generation: 3, Observed: 3}, []kubetest.Answer{kubetest.Refusal(404, metav1.StatusReasonNotFound, "not found", "")}, Metadata{},
 			[]string{patched("0s", "", "m", 3)}, nil},
-		{"recreated", Known{UID: "b", Generation: 3, Observed: 3}, []kubetest.Answer{metadata("b", "8")}, Known{}, nil, nil},
+		{"recreated", Metadata{UID: "b", Generation: 3, Observed: 3}, []kubetest.Answer{metadata("b", "8")}, Metadata{}, nil, nil},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				d := newDesk(t, FormMap, kubetest.InOrder(tt.answers...))
+				d := newFixture(t, ModeMap, kubetest.InOrder(tt.answers...))
 				d.know("motd", tt.known)
-				d.Report("motd", "a", statusOf("m", 3))
+				d.Enqueue("motd", "a", statusOf("m", 3))
 				if diff := cmp.Diff(tt.want, d.after(0)); diff != "" {
 					t.Errorf("requests (-want +got):\n%s", diff)
 				}
@@ -109,14 +109,14 @@ func TestReporter_retries(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				ok := false
-				d := newDesk(t, FormMap, func(string) kubetest.Answer {
+				d := newFixture(t, ModeMap, func(string) kubetest.Answer {
 					if ok {
 						return metadata("a", "8")
 					}
 					return tt.answer
 				})
-				d.know("motd", Known{UID: "a", Generation: 1, Observed: 1})
-				d.Report("motd", "a", statusOf("m", 1))
+				d.know("motd", Metadata{UID: "a", Generation: 1, Observed: 1})
+				d.Enqueue("motd", "a", statusOf("m", 1))
 				var times []string
 				for _, r := range d.after(150 * time.Second) {
 					times = append(times, strings.Fields(r)[0])
@@ -128,7 +128,7 @@ func TestReporter_retries(t *testing.T) {
 					!strings.Contains(got, "patch nodeconfigs/status of motd") {
 					t.Errorf("log:\n%s", got)
 				}
-				if s, known := d.Before("motd"); !known || s.Message != "m" {
+				if s, known := d.Current("motd"); !known || s.Message != "m" {
 					t.Errorf("before: %v, %v", s, known)
 				}
 				d.api.Change(func() { ok = true })
@@ -149,34 +149,34 @@ func TestReporter_retries(t *testing.T) {
 
 func TestReporter_latestWins(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		away := true
-		var d *desk
-		d = newDesk(t, FormMap, func(request string) kubetest.Answer {
+		down := true
+		var d *fixture
+		d = newFixture(t, ModeMap, func(request string) kubetest.Answer {
 			switch {
-			case away:
+			case down:
 				return kubetest.Answer{}
 			case strings.Contains(request, `"third"`):
-				d.Report("motd", "a", statusOf("fourth", 1)) // while the third is being sent
+				d.Enqueue("motd", "a", statusOf("fourth", 1)) // while the third is being sent
 			}
 			return metadata("a", "8")
 		})
 		for _, name := range []string{"motd", "issue", "sshd"} {
-			d.know(name, Known{UID: "a", Generation: 1, Observed: 1, ResourceVersion: "7"})
-			d.Report(name, "a", statusOf("first", 1))
+			d.know(name, Metadata{UID: "a", Generation: 1, Observed: 1, ResourceVersion: "7"})
+			d.Enqueue(name, "a", statusOf("first", 1))
 		}
 		d.after(time.Minute)
-		d.Report("motd", "a", statusOf("second", 1))
-		d.Report("motd", "a", statusOf("third", 1))
+		d.Enqueue("motd", "a", statusOf("second", 1))
+		d.Enqueue("motd", "a", statusOf("third", 1))
 		d.forget("issue")
 		d.forget("sshd")
 		d.after(0)
-		d.api.Change(func() { away = false })
+		d.api.Change(func() { down = false })
 		got := d.after(time.Minute)
 		want := []string{patched("1m14s", "", "third", 1), patched("1m14s", "", "fourth", 1)}
 		if diff := cmp.Diff(want, got); diff != "" {
 			t.Errorf("requests (-want +got):\n%s", diff)
 		}
-		if s, ok := d.Before("motd"); !ok || s.Message != "fourth" {
+		if s, ok := d.Current("motd"); !ok || s.Message != "fourth" {
 			t.Errorf("before: %v, %v", s, ok)
 		}
 	})
@@ -195,7 +195,7 @@ func TestReporter_others(t *testing.T) {
 }
 
 func others(t *testing.T, refused kubetest.Answer) {
-	d := newDesk(t, FormMap, func(request string) kubetest.Answer {
+	d := newFixture(t, ModeMap, func(request string) kubetest.Answer {
 		if strings.Contains(request, "/c5/") {
 			return refused
 		}
@@ -203,15 +203,15 @@ func others(t *testing.T, refused kubetest.Answer) {
 	})
 	for i := range 10 {
 		name := fmt.Sprint("c", i)
-		d.know(name, Known{UID: "a"})
-		d.Report(name, "a", statusOf("m", 0))
+		d.know(name, Metadata{UID: "a"})
+		d.Enqueue(name, "a", statusOf("m", 0))
 	}
 	if got := d.after(0); len(got) != 10 || !strings.Contains(got[0], "/c0/") || !strings.Contains(got[9], "/c9/") {
 		t.Errorf("requests:\n%s", strings.Join(got, "\n"))
 	}
 	d.after(time.Minute)
-	d.know("new", Known{UID: "a"})
-	d.Report("new", "a", statusOf("m", 0))
+	d.know("new", Metadata{UID: "a"})
+	d.Enqueue("new", "a", statusOf("m", 0))
 	if got := d.after(0); len(got) != 1 {
 		t.Errorf("requests:\n%s", strings.Join(got, "\n"))
 	}
@@ -221,7 +221,7 @@ func others(t *testing.T, refused kubetest.Answer) {
 		d.api.Change(func() { // no answer comes before all are reported
 			d.api.Says = kubetest.InOrder(kubetest.Refusal(403, metav1.StatusReasonForbidden, "no", ""))
 			for i := range 10 {
-				d.Report(fmt.Sprint("c", i), "a", statusOf("m2", 0))
+				d.Enqueue(fmt.Sprint("c", i), "a", statusOf("m2", 0))
 			}
 		})
 		got := d.after(10 * time.Second)
@@ -246,26 +246,26 @@ func others(t *testing.T, refused kubetest.Answer) {
 // one with the same name.
 func TestReporter_anotherOfThatName(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		d := newDesk(t, FormMap, kubetest.InOrder(kubetest.Answer{}))
-		d.know("motd", Known{UID: "a", ResourceVersion: "7"})
-		d.Report("motd", "a", statusOf("of a", 1))
+		d := newFixture(t, ModeMap, kubetest.InOrder(kubetest.Answer{}))
+		d.know("motd", Metadata{UID: "a", ResourceVersion: "7"})
+		d.Enqueue("motd", "a", statusOf("of a", 1))
 		d.after(0)
-		d.know("motd", Known{UID: "b", ResourceVersion: "9"})
-		if s, ok := d.Before("motd"); ok {
+		d.know("motd", Metadata{UID: "b", ResourceVersion: "9"})
+		if s, ok := d.Current("motd"); ok {
 			t.Errorf("before %v", s)
 		}
-		d.Report("motd", "b", statusOf("of b", 1))
+		d.Enqueue("motd", "b", statusOf("of b", 1))
 		d.api.Say(func(string) kubetest.Answer {
 			// While the old one's status is being sent.
-			d.know("motd", Known{UID: "c", ResourceVersion: "9"})
-			d.Report("motd", "c", statusOf("of c", 1))
+			d.know("motd", Metadata{UID: "c", ResourceVersion: "9"})
+			d.Enqueue("motd", "c", statusOf("of c", 1))
 			d.api.Says = kubetest.InOrder(metadata("c", "10"))
 			return kubetest.Refusal(404, metav1.StatusReasonNotFound, "not found", "")
 		})
 		if diff := cmp.Diff([]string{patched("4s", "", "of b", 1), patched("4s", "", "of c", 1)}, d.after(time.Minute)); diff != "" {
 			t.Errorf("requests (-want +got):\n%s", diff)
 		}
-		if s, ok := d.Before("motd"); !ok || s.Message != "of c" {
+		if s, ok := d.Current("motd"); !ok || s.Message != "of c" {
 			t.Errorf("before %v", s)
 		}
 	})
@@ -273,43 +273,43 @@ func TestReporter_anotherOfThatName(t *testing.T) {
 
 func TestReporter_before(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		d := newDesk(t, FormMap, kubetest.InOrder(kubetest.Answer{}))
+		d := newFixture(t, ModeMap, kubetest.InOrder(kubetest.Answer{}))
 		before := func(want string) {
 			t.Helper()
-			s, ok := d.Before("motd")
+			s, ok := d.Current("motd")
 			if ok != (want != "") || s.Message != want {
 				t.Errorf("before: %v, %v, want %q", s, ok, want)
 			}
 		}
 		own := func(message string) *v1alpha1.NodeStatus { s := statusOf(message, 1); return &s }
 		before("")
-		d.know("motd", Known{UID: "a", ResourceVersion: "9"})
+		d.know("motd", Metadata{UID: "a", ResourceVersion: "9"})
 		before("")
-		d.know("motd", Known{UID: "a", ResourceVersion: "9", Own: own("watched")})
+		d.know("motd", Metadata{UID: "a", ResourceVersion: "9", Status: own("watched")})
 		before("watched")
-		d.Report("motd", "a", statusOf("waits", 1))
+		d.Enqueue("motd", "a", statusOf("waits", 1))
 		d.after(0)
 		before("waits")
 		d.api.Say(kubetest.InOrder(metadata("a", "10")))
 		d.after(time.Minute)
 		before("waits")
-		d.know("motd", Known{UID: "a", ResourceVersion: "9", Own: own("old")}) // the watch is late
+		d.know("motd", Metadata{UID: "a", ResourceVersion: "9", Status: own("old")}) // the watch is late
 		before("waits")
-		d.know("motd", Known{UID: "a", ResourceVersion: "10", Own: own("waits")})
+		d.know("motd", Metadata{UID: "a", ResourceVersion: "10", Status: own("waits")})
 		before("waits")
-		d.know("motd", Known{UID: "a", ResourceVersion: "11"}) // somebody removed it
+		d.know("motd", Metadata{UID: "a", ResourceVersion: "11"}) // somebody removed it
 		before("")
-		d.know("motd", Known{UID: "b", ResourceVersion: "12"})
+		d.know("motd", Metadata{UID: "b", ResourceVersion: "12"})
 		before("")
 
 		// The NodeConfig was recreated while the watch is late, and has the old one's
 		// status.
 		d.api.Say(kubetest.InOrder(metadata("c", "20")))
-		d.Report("motd", "b", statusOf("of b", 1))
+		d.Enqueue("motd", "b", statusOf("of b", 1))
 		d.after(0)
-		d.know("motd", Known{UID: "c", ResourceVersion: "20", Own: own("of b")})
+		d.know("motd", Metadata{UID: "c", ResourceVersion: "20", Status: own("of b")})
 		before("of b")
-		d.Report("motd", "c", statusOf("of c", 1))
+		d.Enqueue("motd", "c", statusOf("of c", 1))
 		before("of c")
 	})
 }

@@ -83,32 +83,32 @@ func stateOf(t *testing.T, s *kubetest.Server, name string) *v1alpha1.NodeState 
 
 // An agent is a Reporter with the permissions of an agent, and its watch.
 type agent struct {
-	*Reporter
-	watch  *Cluster
+	*Store
+	watch  *Cache
 	log    kubetest.Log
 	access *rest.Config
-	name   string           // of its client, in the audit log
-	stale  map[string]Known // what the watch must show although it is outdated
+	name   string              // of its client, in the audit log
+	stale  map[string]Metadata // what the watch must show although it is outdated
 	mu     sync.Mutex
 	events []string
 }
 
-func (a *agent) known(name string) (Known, bool) {
+func (a *agent) known(name string) (Metadata, bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if k, ok := a.stale[name]; ok {
 		return k, true
 	}
-	return a.watch.Known(name)
+	return a.watch.Metadata(name)
 }
 
 // freeze makes the watch show the current state of a NodeConfig until it is thawed.
 func (a *agent) freeze(t *testing.T, name string) {
 	t.Helper()
-	kubetest.Await(t, "it is known", func() bool { _, ok := a.watch.Known(name); return ok })
+	kubetest.Await(t, "it is known", func() bool { _, ok := a.watch.Metadata(name); return ok })
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.stale[name], _ = a.watch.Known(name)
+	a.stale[name], _ = a.watch.Metadata(name)
 }
 
 func (a *agent) thaw(name string) {
@@ -118,16 +118,16 @@ func (a *agent) thaw(name string) {
 }
 
 // agentOn starts the agent on an existing node. It ends with t or by stop.
-func agentOn(t *testing.T, s *kubetest.Server, access *rest.Config, node string, form Form) (a *agent, stop func()) {
+func agentOn(t *testing.T, s *kubetest.Server, access *rest.Config, node string, mode Mode) (a *agent, stop func()) {
 	t.Helper()
-	a = &agent{access: access, name: fmt.Sprintf("%s/%s/%d", t.Name(), node, time.Now().UnixNano()), stale: map[string]Known{}}
+	a = &agent{access: access, name: fmt.Sprintf("%s/%s/%d", t.Name(), node, time.Now().UnixNano()), stale: map[string]Metadata{}}
 	client, err := Connect(s.Kubeconfig(t, access), node, a.name, a.log.Logger())
 	if err != nil {
 		t.Fatal(err)
 	}
-	a.watch = New(Options{Client: client, Node: node, Log: a.log.Logger()})
-	a.Reporter = NewReporter(a.watch, ReporterOptions{
-		Form: form, Known: a.known, NodeUID: a.watch.UID, Wrote: func(kubeclient.Outcome) {},
+	a.watch = NewCache(Options{Client: client, Node: node, Log: a.log.Logger()})
+	a.Store = NewStore(a.watch, ReporterOptions{
+		Mode: mode, Known: a.known, NodeUID: a.watch.NodeUID, OnWrite: func(kubeclient.Outcome) {},
 		Event: func(name string, _ types.UID, kind, reason, message string) {
 			a.mu.Lock()
 			defer a.mu.Unlock()
@@ -149,10 +149,10 @@ func agentOn(t *testing.T, s *kubetest.Server, access *rest.Config, node string,
 
 // deployedAgent returns an agent with the permissions in deploy/kubernetes, on a new
 // node.
-func deployedAgent(t *testing.T, s *kubetest.Server, name string, form Form) *agent {
+func deployedAgent(t *testing.T, s *kubetest.Server, name string, mode Mode) *agent {
 	t.Helper()
 	s.Node(t, node(name))
-	a, _ := agentOn(t, s, s.WithToken(s.NodeToken(t, "keel-system", "keel-node-agent", name)), name, form)
+	a, _ := agentOn(t, s, s.WithToken(s.NodeToken(t, "keel-system", "keel-node-agent", name)), name, mode)
 	return a
 }
 
@@ -168,9 +168,9 @@ func (a *agent) send(t *testing.T, name string, st v1alpha1.NodeStatus) {
 
 func (a *agent) hand(t *testing.T, name string, st v1alpha1.NodeStatus) {
 	t.Helper()
-	var k Known
+	var k Metadata
 	kubetest.Await(t, "it is known", func() (ok bool) { k, ok = a.known(name); return ok })
-	a.Report(name, k.UID, st)
+	a.Enqueue(name, k.UID, st)
 }
 
 // writes lists the agent's writes since from.

@@ -23,31 +23,31 @@ func metadata(uid types.UID, rv string) kubetest.Answer {
 	return kubetest.Answer{Code: 200, Body: fmt.Sprintf(`{"kind":"PartialObjectMetadata","apiVersion":"meta.k8s.io/v1","metadata":{"name":"x","uid":%q,"resourceVersion":%q}}`, uid, rv)}
 }
 
-// A desk is a Reporter with everything it needs.
-type desk struct {
-	*Reporter
+// A fixture is a Reporter with everything it needs.
+type fixture struct {
+	*Store
 	api    *kubetest.Fake
 	log    kubetest.Log
 	events []string
 	wrote  map[kubeclient.Outcome]int
 }
 
-// newDesk returns a Reporter of node n1 for a server that answers with says. It runs
+// newFixture returns a Reporter of node n1 for a server that answers with says. It runs
 // until the bubble ends.
-func newDesk(t *testing.T, form Form, says func(string) kubetest.Answer) *desk {
-	d := &desk{wrote: map[kubeclient.Outcome]int{}}
-	c := newQuiet(t, d, says)
-	d.Reporter = NewReporter(c, ReporterOptions{
-		Form: form, Known: c.Known, NodeUID: c.UID,
+func newFixture(t *testing.T, mode Mode, respond func(string) kubetest.Answer) *fixture {
+	d := &fixture{wrote: map[kubeclient.Outcome]int{}}
+	c := newQuiet(t, d, respond)
+	d.Store = NewStore(c, ReporterOptions{
+		Mode: mode, Known: c.Metadata, NodeUID: c.NodeUID,
 		Event: func(name string, uid types.UID, kind, reason, _ string) {
 			d.events = append(d.events, fmt.Sprint(name, " ", uid, " ", kind, " ", reason))
 		},
-		Wrote: func(o kubeclient.Outcome) { d.wrote[o]++ },
+		OnWrite: func(o kubeclient.Outcome) { d.wrote[o]++ },
 	})
-	d.pause.Jitter = 0
+	d.backoff.Jitter = 0
 	d.node("node-1")
 	step := d.sendEntry
-	if form == FormNode {
+	if mode == ModeNode {
 		step = d.sendState
 	}
 	kubetest.Run(t, func(ctx context.Context) { d.run(ctx, step) })
@@ -56,10 +56,10 @@ func newDesk(t *testing.T, form Form, says func(string) kubetest.Answer) *desk {
 
 // newQuiet returns a Cluster of node n1 without feeds. Its server is always ready; it
 // is probed every three seconds.
-func newQuiet(t *testing.T, d *desk, says func(string) kubetest.Answer) *Cluster {
-	d.api = kubetest.NewFake(says)
+func newQuiet(t *testing.T, d *fixture, respond func(string) kubetest.Answer) *Cache {
+	d.api = kubetest.NewFake(respond)
 	d.api.Ready = true
-	c := New(Options{Client: fakeClient(t, d.api, "", &d.log), Node: "n1", Log: d.log.Logger()})
+	c := NewCache(Options{Client: fakeClient(t, d.api, "", &d.log), Node: "n1", Log: d.log.Logger()})
 	c.configs.synced = true
 	return c
 }
@@ -75,14 +75,14 @@ func fakeClient(t *testing.T, transport http.RoundTripper, node string, log *kub
 }
 
 // know sets what the watch shows of a NodeConfig.
-func (d *desk) know(name string, k Known) {
+func (d *fixture) know(name string, k Metadata) {
 	d.cluster.configs.mu.Lock()
 	defer d.cluster.configs.mu.Unlock()
-	d.cluster.configs.known[name] = &record{Known: k}
+	d.cluster.configs.known[name] = &record{Metadata: k}
 }
 
 // forget removes a NodeConfig from what the watch shows.
-func (d *desk) forget(name string) {
+func (d *fixture) forget(name string) {
 	d.cluster.configs.mu.Lock()
 	delete(d.cluster.configs.known, name)
 	d.cluster.configs.mu.Unlock()
@@ -90,7 +90,7 @@ func (d *desk) forget(name string) {
 }
 
 // after advances the clock and returns the requests in that time.
-func (d *desk) after(t time.Duration) []string {
+func (d *fixture) after(t time.Duration) []string {
 	synctest.Wait()
 	<-time.After(t)
 	synctest.Wait()
@@ -98,10 +98,10 @@ func (d *desk) after(t time.Duration) []string {
 }
 
 // node replaces the Node.
-func (d *desk) node(uid types.UID) {
+func (d *fixture) node(uid types.UID) {
 	d.cluster.mu.Lock()
 	defer d.cluster.mu.Unlock()
-	d.cluster.own = &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n1", UID: uid}}
+	d.cluster.nodeObject = &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n1", UID: uid}}
 }
 
 // statusOf returns a status with that message and generation.
@@ -125,7 +125,7 @@ func deadline(t *testing.T, d time.Duration) context.Context {
 }
 
 // synced reports whether the NodeState was read.
-func (r *Reporter) synced() bool {
+func (r *Store) synced() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.state.synced

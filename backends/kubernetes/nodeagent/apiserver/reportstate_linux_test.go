@@ -19,7 +19,7 @@ func TestReporter_node(t *testing.T) {
 	s.Node(t, node("state-1.example"))
 	access := s.WithToken(s.NodeToken(t, "keel-system", "keel-node-agent", "state-1.example"))
 	began := time.Now()
-	a, stop := agentOn(t, s, access, "state-1.example", FormNode)
+	a, stop := agentOn(t, s, access, "state-1.example", ModeNode)
 	kubetest.Await(t, "it is synced", a.synced)
 	a.send(t, "motd", statusOf("first", 1))
 	a.hand(t, "sshd", statusOf("first", 1))
@@ -27,7 +27,7 @@ func TestReporter_node(t *testing.T) {
 	a.send(t, "motd", statusOf("second", 1))
 	got := stateOf(t, s, "state-1.example")
 	if len(got.Status.Configs) != 3 || got.Status.Configs["motd"].Message != "second" || len(got.OwnerReferences) != 1 ||
-		got.OwnerReferences[0].UID != a.watch.UID() || got.OwnerReferences[0].Kind != "Node" {
+		got.OwnerReferences[0].UID != a.watch.NodeUID() || got.OwnerReferences[0].Kind != "Node" {
 		t.Errorf("NodeState %+v", got)
 	}
 	kubetest.Await(t, "the audit log has it", func() bool { return len(a.writes(t, s, began)) >= 3 })
@@ -49,42 +49,42 @@ func TestReporter_node(t *testing.T) {
 	})
 	// Somebody removes an entry. The next run reports it again.
 	do(t, s, http.MethodPatch, path+"/status", body{"status": body{"configs": body{"issue": nil}}})
-	kubetest.Await(t, "the watch shows it", func() bool { _, ok := a.Before("issue"); return !ok })
+	kubetest.Await(t, "the watch shows it", func() bool { _, ok := a.Current("issue"); return !ok })
 
 	// A NodeConfig is deleted while no agent runs.
 	stop()
 	do(t, s, http.MethodDelete, nodeConfigs+"/sshd", nil)
-	a, _ = agentOn(t, s, access, "state-1.example", FormNode)
-	kubetest.Await(t, "it is synced", func() bool { _, _, synced := a.watch.Take(); return synced && a.synced() })
+	a, _ = agentOn(t, s, access, "state-1.example", ModeNode)
+	kubetest.Await(t, "it is synced", func() bool { _, _, synced := a.watch.Drain(); return synced && a.synced() })
 	a.Wake()
 	kubetest.Await(t, "its entry is removed", func() bool {
 		got = stateOf(t, s, "state-1.example")
 		return len(got.Status.Configs) == 1 && got.Status.Configs["motd"].Message == "second"
 	})
-	if st, ok := a.Before("motd"); !ok || st.Message != "second" {
+	if st, ok := a.Current("motd"); !ok || st.Message != "second" {
 		t.Errorf("before %+v", st)
 	}
 
 	// The Node is replaced.
-	before := a.watch.UID()
+	before := a.watch.NodeUID()
 	do(t, s, http.MethodDelete, "/api/v1/nodes/state-1.example", nil)
 	s.Node(t, node("state-1.example"))
-	kubetest.Await(t, "the new Node", func() bool { return a.watch.UID() != before && a.watch.UID() != "" })
-	if st, ok := a.Before("motd"); ok {
+	kubetest.Await(t, "the new Node", func() bool { return a.watch.NodeUID() != before && a.watch.NodeUID() != "" })
+	if st, ok := a.Current("motd"); ok {
 		t.Errorf("the new Node has a status of the old one: %+v", st)
 	}
 	began = time.Now()
 	a.send(t, "issue", statusOf("third", 1))
 	kubetest.Await(t, "the new Node owns the NodeState", func() bool {
 		got = stateOf(t, s, "state-1.example")
-		return got.OwnerReferences[0].UID == a.watch.UID()
+		return got.OwnerReferences[0].UID == a.watch.NodeUID()
 	})
 	if len(got.Status.Configs) != 1 || got.Status.Configs["issue"].Message != "third" {
 		t.Errorf("NodeState %+v", got)
 	}
 	a.wrote(t, s, began, "patch nodestates/status state-1.example 200", "patch nodestates state-1.example 200")
-	const gone = "level=WARN msg=\"Node is gone; what it said last is used\" node=state-1.example\n"
-	if log := strings.ReplaceAll(a.log.Said(), gone, ""); log != "" { // the watch may show only the new Node
+	const deleted = "level=WARN msg=\"Node is gone; what it said last is used\" node=state-1.example\n"
+	if log := strings.ReplaceAll(a.log.Said(), deleted, ""); log != "" { // the watch may show only the new Node
 		t.Errorf("log:\n%s", log)
 	}
 }
@@ -94,9 +94,9 @@ func TestReporter_idle(t *testing.T) {
 	s := server(t)
 	deploy(t, s)
 	config(t, s, "rest")
-	for _, form := range []Form{FormMap, FormNode} {
+	for _, mode := range []Mode{ModeMap, ModeNode} {
 		started := time.Now()
-		a := deployedAgent(t, s, "rest-"+string(form), form)
+		a := deployedAgent(t, s, "rest-"+string(mode), mode)
 		kubetest.Await(t, "the watches", func() bool {
 			watched := map[string]bool{}
 			for _, r := range s.Requests(t, started) {
@@ -108,8 +108,8 @@ func TestReporter_idle(t *testing.T) {
 		})
 		a.send(t, "rest", statusOf("m", 1))
 		kubetest.Await(t, "the watch shows it", func() bool {
-			k, _ := a.watch.Known("rest")
-			return form == FormNode || k.Own != nil
+			k, _ := a.watch.Metadata("rest")
+			return mode == ModeNode || k.Status != nil
 		})
 		began := time.Now()
 		a.send(t, "rest", statusOf("m2", 1))
@@ -123,7 +123,7 @@ func TestReporter_idle(t *testing.T) {
 			}
 		}
 		if len(got) != 1 {
-			t.Errorf("%s: requests %v", form, got)
+			t.Errorf("%s: requests %v", mode, got)
 		}
 	}
 }

@@ -26,8 +26,8 @@ func joined(t *testing.T, start func(ctx context.Context), wait func()) {
 }
 
 // reporter runs a Reporter beside a Cluster.
-func (c *Cluster) reporter(t *testing.T, form Form) *Reporter {
-	r := NewReporter(c, ReporterOptions{Form: form, Known: c.Known, NodeUID: c.UID, Wrote: func(kubeclient.Outcome) {}})
+func (c *Cache) reporter(t *testing.T, mode Mode) *Store {
+	r := NewStore(c, ReporterOptions{Mode: mode, Known: c.Metadata, NodeUID: c.NodeUID, OnWrite: func(kubeclient.Outcome) {}})
 	kubetest.Run(t, r.Run)
 	return r
 }
@@ -36,31 +36,31 @@ func (c *Cluster) reporter(t *testing.T, form Form) *Reporter {
 // listed again, once, even if no watch reports it.
 func TestCluster_seesThatTheServerWentBack(t *testing.T) {
 	tests := []struct {
-		name string
-		form Form
-		kept bool // the NodeState survives the restore
-		do   func(s *fakeServer, r *Reporter)
-		most time.Duration // until everything is known
+		name  string
+		mode  Mode
+		kept  bool // the NodeState survives the restore
+		do    func(s *fakeServer, r *Store)
+		limit time.Duration // until everything is known
 	}{
-		{"a status of a NodeConfig that is not there", FormMap, false, func(_ *fakeServer, r *Reporter) {
-			r.Report("undone", "uid-undone", statusOf("m", 1))
-		}, probeTime + time.Second},
-		{"statuses are answered with older versions", FormMap, false, func(_ *fakeServer, r *Reporter) {
+		{"a status of a NodeConfig that is not there", ModeMap, false, func(_ *fakeServer, r *Store) {
+			r.Enqueue("undone", "uid-undone", statusOf("m", 1))
+		}, probeInterval + time.Second},
+		{"statuses are answered with older versions", ModeMap, false, func(_ *fakeServer, r *Store) {
 			for i := range 20 {
-				r.Report(fmt.Sprint("both-", i), types.UID(fmt.Sprint("uid-both-", i)), statusOf("m", 1))
+				r.Enqueue(fmt.Sprint("both-", i), types.UID(fmt.Sprint("uid-both-", i)), statusOf("m", 1))
 			}
 		}, time.Second},
-		{"a NodeState that is not there", FormNode, false, func(_ *fakeServer, r *Reporter) {
-			r.Report("both-1", "uid-both-1", statusOf("m", 1))
-		}, probeTime + time.Second},
-		{"a NodeState of an older version", FormNode, true, func(_ *fakeServer, r *Reporter) {
-			r.Report("both-1", "uid-both-1", statusOf("m", 1))
+		{"a NodeState that is not there", ModeNode, false, func(_ *fakeServer, r *Store) {
+			r.Enqueue("both-1", "uid-both-1", statusOf("m", 1))
+		}, probeInterval + time.Second},
+		{"a NodeState of an older version", ModeNode, true, func(_ *fakeServer, r *Store) {
+			r.Enqueue("both-1", "uid-both-1", statusOf("m", 1))
 		}, time.Second},
-		{"an event of an older version", FormMap, false, func(s *fakeServer, _ *Reporter) {
+		{"an event of an older version", ModeMap, false, func(s *fakeServer, _ *Store) {
 			s.show(fakeConfigs, watch.Modified, body{"apiVersion": fakeKinds[fakeConfigs][0], "kind": fakeKinds[fakeConfigs][1],
 				"metadata": body{"name": "both-1", "uid": "uid-both-1", "resourceVersion": "20"}})
 		}, time.Second},
-		{"a list of an older version", FormMap, false, func(s *fakeServer, _ *Reporter) {
+		{"a list of an older version", ModeMap, false, func(s *fakeServer, _ *Store) {
 			s.show(fakeConfigs, watch.Error, body{"kind": "Status", "apiVersion": "v1", "status": "Failure", "reason": "Expired", "code": 410})
 		}, 15 * time.Second}, // with the reflector's back-off
 	}
@@ -69,23 +69,23 @@ func TestCluster_seesThatTheServerWentBack(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				var log kubetest.Log
 				s := newFakeServer()
-				s.put(fakeSpaces, systemSpace, nil, true)
+				s.put(fakeSpaces, systemNamespace, nil, true)
 				s.put(fakeNodes, "n1", nil, true)
 				s.put(fakeConfigs, "undone", fakeConfig("x"), true)
 				for i := range 20 {
 					s.put(fakeConfigs, fmt.Sprint("both-", i), fakeConfig("x"), true)
 				}
 				c := s.join(t, "n1", &log)
-				r := c.reporter(t, tt.form)
+				r := c.reporter(t, tt.mode)
 				<-time.After(time.Second)
-				r.Report("both-0", "uid-both-0", statusOf("before", 1))
+				r.Enqueue("both-0", "uid-both-0", statusOf("before", 1))
 				<-time.After(time.Minute)
-				if _, ok := c.Known("undone"); !ok || r.Err() != nil {
+				if _, ok := c.Metadata("undone"); !ok || r.Err() != nil {
 					t.Fatalf("undone is not known, %v", r.Err())
 				}
 
 				s.restore()
-				s.put(fakeSpaces, systemSpace, nil, true)
+				s.put(fakeSpaces, systemNamespace, nil, true)
 				s.put(fakeNodes, "n1", body{"status": body{"nodeInfo": body{"kubeletVersion": "old"}}}, true)
 				s.put(fakeConfigs, "new", fakeConfig("x"), true)
 				for i := range 20 {
@@ -95,17 +95,17 @@ func TestCluster_seesThatTheServerWentBack(t *testing.T) {
 					s.put(fakeStates, "n1", body{"metadata": body{"ownerReferences": []body{{"kind": "Node", "uid": "uid-n1"}}}}, true)
 				}
 				<-time.After(time.Minute)
-				if _, ok := c.Known("undone"); !ok {
+				if _, ok := c.Metadata("undone"); !ok {
 					t.Fatal("it is known already; what is tested?")
 				}
 				s.requests()
 				tt.do(s, r)
-				<-time.After(tt.most)
+				<-time.After(tt.limit)
 				synctest.Wait()
-				_, undone := c.Known("undone")
-				_, added := c.Known("new")
+				_, undone := c.Metadata("undone")
+				_, added := c.Metadata("new")
 				if undone || !added {
-					t.Errorf("after %s what was undone is known: %v, and what is new: %v", tt.most, undone, added)
+					t.Errorf("after %s what was undone is known: %v, and what is new: %v", tt.limit, undone, added)
 				}
 				lists := 0
 				for _, q := range s.requests() {

@@ -20,7 +20,7 @@ func TestCluster_secretsAreNowhereElse(t *testing.T) {
 	const secret = "\x00\xffhunter2-correct-horse\n"
 	for name, dry := range map[string]bool{"for real": false, "in a dry run": true} {
 		t.Run(name, func(t *testing.T) {
-			w := newDebugWorld(t, kubetest.Shared(t))
+			w := newDebugFixture(t, kubetest.Shared(t))
 			w.settings.DryRun = dry
 			w.Env.Handlers.Register("file", fileplugin.New())
 			for _, how := range []string{"fails", "panics", "does nothing", "cannot look", "does not know"} {
@@ -74,7 +74,7 @@ func TestCluster_secretsAreNowhereElse(t *testing.T) {
 				}
 				w.until(t, "an Event", func() bool { return w.events(t, "hidden-fails")["Warning Failed"] != "" })
 			}
-			said := map[string]string{"log": w.log.String(), "output": "", "ready": nodeconfig.Text(w.agent.health.Ready())}
+			said := map[string]string{"log": w.log.String(), "output": "", "ready": nodeconfig.ErrorText(w.agent.health.Ready())}
 			for _, path := range []string{nodeConfigs, "/api/v1/events", "/apis/keel.tlspu.io/v1alpha1/nodestates"} {
 				var list json.RawMessage
 				w.ask(t, path, &list)

@@ -16,22 +16,22 @@ import (
 	"github.com/tlspu/keel/test/kubetest"
 )
 
-// lastly is a NodeConfig with invalid parameters. An edit of it runs at once, after all
+// sentinel is a NodeConfig with invalid parameters. An edit of it runs at once, after all
 // others that are due.
-const lastly = "zz-lastly"
+const sentinel = "zz-lastly"
 
-// newDebugWorld returns a clusterWorld whose agent logs every run.
-func newDebugWorld(t *testing.T, s *kubetest.Server) *clusterWorld {
+// newDebugFixture returns a clusterWorld whose agent logs every run.
+func newDebugFixture(t *testing.T, s *kubetest.Server) *kubeFixture {
 	t.Helper()
-	w := newClusterWorld(t, s)
+	w := newKubeFixture(t, s)
 	w.Env.Log = slog.New(slog.NewTextHandler(&w.log, &slog.HandlerOptions{Level: slog.LevelDebug}))
 	w.settings.DefaultInterval = 10 * time.Hour
-	w.apply(t, lastly, body{"type": "setting", "params": body{"path": "relative"}})
+	w.apply(t, sentinel, body{"type": "setting", "params": body{"path": "relative"}})
 	return w
 }
 
 // runs returns how often the agent ran a NodeConfig.
-func (w *clusterWorld) runs(name string) int {
+func (w *kubeFixture) runs(name string) int {
 	n := 0
 	for line := range strings.Lines(w.log.String()) {
 		if strings.Contains(line, " target="+name+" handler=") && strings.Contains(line, " took=") {
@@ -42,7 +42,7 @@ func (w *clusterWorld) runs(name string) int {
 }
 
 // shows reports whether /metrics has a line.
-func (w *clusterWorld) shows(t *testing.T, line string) bool {
+func (w *kubeFixture) shows(t *testing.T, line string) bool {
 	answer := httptest.NewRecorder()
 	w.agent.metrics.Handler(w.Env.Log).ServeHTTP(answer, httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/metrics", nil))
 	return strings.Contains(answer.Body.String(), "\n"+line+"\n")
@@ -50,18 +50,18 @@ func (w *clusterWorld) shows(t *testing.T, line string) bool {
 
 // pass waits until the agent has received the current NodeConfigs and has run what was
 // due then.
-func (w *clusterWorld) pass(t *testing.T) {
+func (w *kubeFixture) pass(t *testing.T) {
 	t.Helper()
-	before := w.runs(lastly)
+	before := w.runs(sentinel)
 	value := fmt.Sprint(time.Now().UnixNano())
-	w.do(t, http.MethodPatch, nodeConfigs+"/"+lastly, body{"spec": body{"params": body{"value": value}}})
-	w.until(t, "a pass", func() bool { return w.runs(lastly) > before })
+	w.do(t, http.MethodPatch, nodeConfigs+"/"+sentinel, body{"spec": body{"params": body{"value": value}}})
+	w.until(t, "a pass", func() bool { return w.runs(sentinel) > before })
 }
 
 // after advances the agent's clock and waits for a pass. Late steps are reported after
 // the NodeConfig that turn waits for. So it waits for a second turn, which belongs to a
 // later pass.
-func (w *clusterWorld) after(t *testing.T, d time.Duration) {
+func (w *kubeFixture) after(t *testing.T, d time.Duration) {
 	t.Helper()
 	w.ahead.Add(int64(d))
 	w.pass(t)
@@ -69,11 +69,11 @@ func (w *clusterWorld) after(t *testing.T, d time.Duration) {
 }
 
 // cluster returns the agent's view of the API server.
-func (w *clusterWorld) cluster() *apiserver.Cluster { return w.agent.source.(*clustered).cluster }
+func (w *kubeFixture) cluster() *apiserver.Cache { return w.agent.source.(*clustered).cluster }
 
 // object creates or replaces a ConfigMap or Secret, such as "configmaps/app", for the
 // duration of the test. It waits until the agent has it, if the agent watches it.
-func (w *clusterWorld) object(t *testing.T, path string, content body) {
+func (w *kubeFixture) object(t *testing.T, path string, content body) {
 	t.Helper()
 	kind, name, _ := strings.Cut(path, "/")
 	all := "/api/v1/namespaces/default/" + kind
@@ -99,13 +99,13 @@ func (w *clusterWorld) object(t *testing.T, path string, content body) {
 }
 
 // find returns the agent's version of a ConfigMap or Secret.
-func (w *clusterWorld) find(path string) (version string, err error) {
+func (w *kubeFixture) find(path string) (version string, err error) {
 	kind, name, _ := strings.Cut(path, "/")
-	title := map[string]string{"configmaps": "ConfigMap", "secrets": "Secret"}[kind] + " default/" + name
+	key := map[string]string{"configmaps": "ConfigMap", "secrets": "Secret"}[kind] + " default/" + name
 	if w.agent == nil {
 		return "", apiserver.ErrPending
 	}
-	data, err := w.cluster().Find(title)
+	data, err := w.cluster().Data(key)
 	if err != nil || data == nil {
 		return "", err
 	}
@@ -113,7 +113,7 @@ func (w *clusterWorld) find(path string) (version string, err error) {
 }
 
 // remove deletes a ConfigMap or Secret and waits until the agent knows.
-func (w *clusterWorld) remove(t *testing.T, path string) {
+func (w *kubeFixture) remove(t *testing.T, path string) {
 	t.Helper()
 	_ = w.server.Do(context.WithoutCancel(t.Context()), w.server.Admin(), http.MethodDelete, "/api/v1/namespaces/default/"+path, nil, nil)
 	if t.Context().Err() == nil {
@@ -122,15 +122,15 @@ func (w *clusterWorld) remove(t *testing.T, path string) {
 }
 
 // patchNode changes the Node and waits until the agent has it.
-func (w *clusterWorld) patchNode(t *testing.T, subresource string, patch body) {
+func (w *kubeFixture) patchNode(t *testing.T, subresource string, patch body) {
 	t.Helper()
-	before := w.cluster().FactsEdition()
+	before := w.cluster().FactsVersion()
 	w.do(t, http.MethodPatch, "/api/v1/nodes/"+w.node+subresource, patch)
-	w.until(t, "the watch of the Node", func() bool { return w.cluster().FactsEdition() > before })
+	w.until(t, "the watch of the Node", func() bool { return w.cluster().FactsVersion() > before })
 }
 
 // last returns the log line of a NodeConfig's last run.
-func (w *clusterWorld) last(name string) (last string) {
+func (w *kubeFixture) last(name string) (last string) {
 	for line := range strings.Lines(w.log.String()) {
 		if strings.Contains(line, " target="+name+" handler=") {
 			last = line
@@ -140,7 +140,7 @@ func (w *clusterWorld) last(name string) (last string) {
 }
 
 // hand writes a file of the machine like a person.
-func (w *clusterWorld) hand(t *testing.T, name, content string) {
+func (w *kubeFixture) hand(t *testing.T, name, content string) {
 	t.Helper()
 	path := filepath.Join(w.Env.Root, name)
 	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
@@ -156,7 +156,7 @@ func readers() []string { return []string{"get", "list", "watch"} }
 
 // account runs the agent with its own ServiceAccount, which has all permissions of an
 // agent except reading ConfigMaps and Secrets.
-func (w *clusterWorld) account(t *testing.T) {
+func (w *kubeFixture) account(t *testing.T) {
 	t.Helper()
 	w.may(t, "clusterroles",
 		body{"apiGroups": []string{"keel.tlspu.io"}, "resources": []string{"nodeconfigs"}, "verbs": readers()},
@@ -168,7 +168,7 @@ func (w *clusterWorld) account(t *testing.T) {
 }
 
 // may grants permissions to the agent's ServiceAccount, in the cluster or a namespace.
-func (w *clusterWorld) may(t *testing.T, roles string, rules ...body) {
+func (w *kubeFixture) may(t *testing.T, roles string, rules ...body) {
 	t.Helper()
 	const api = "/apis/rbac.authorization.k8s.io/v1/"
 	kind := "Role"

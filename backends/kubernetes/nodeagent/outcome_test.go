@@ -11,7 +11,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/tlspu/keel/api/v1alpha1"
-	"github.com/tlspu/keel/backends/kubernetes/nodeagent/monitor"
+	"github.com/tlspu/keel/backends/kubernetes/nodeagent/metrics"
 	"github.com/tlspu/keel/backends/kubernetes/nodeconfig"
 	"github.com/tlspu/keel/backends/kubernetes/nodeconfig/facts"
 	"github.com/tlspu/keel/core/drift"
@@ -64,14 +64,14 @@ func TestAgent_waitsForFactsAndNodeConfigs(t *testing.T) {
 		{name: "the server is away later", looked: true, known: true, blind: away, wantReady: true, wantWhy: away.Error()},
 		{name: "facts cannot be collected later", looked: true, known: true, unknown: errors.New("no Node n"), wantReady: true},
 	} {
-		a := &agent{looked: tt.looked, blind: tt.blind, unknown: tt.unknown, source: new(directory), metrics: monitor.New("v", nil)}
+		a := &agent{looked: tt.looked, blind: tt.blind, unknown: tt.unknown, source: new(directory), metrics: metrics.New("v", nil)}
 		if tt.known {
 			a.facts = new(facts.Facts)
 		}
 		if got := a.ready(); got != tt.wantReady {
 			t.Errorf("%s: ready %v", tt.name, got)
 		}
-		if got := nodeconfig.Text(a.health.Ready()); got != tt.wantWhy {
+		if got := nodeconfig.ErrorText(a.health.Ready()); got != tt.wantWhy {
 			t.Errorf("%s: the probe says %q, want %q", tt.name, got, tt.wantWhy)
 		}
 	}
@@ -103,7 +103,7 @@ func TestExcludes(t *testing.T) {
 		var f facts.Facts
 		f.Node.Labels = labels
 		got, err := nodeconfig.Excludes(tt.selector, f)
-		if got != tt.want || nodeconfig.Text(err) != tt.wantErr {
+		if got != tt.want || nodeconfig.ErrorText(err) != tt.wantErr {
 			t.Errorf("%s: %v, %v; want %v, %s", tt.name, got, err, tt.want, tt.wantErr)
 		}
 	}
@@ -123,7 +123,7 @@ func TestNewConfig_judges(t *testing.T) {
 		"two errors":          {"type: setting, services: ['{{ uper }}']", "spec.params.path: must be absolute\nline 4, column 34: spec.services[0]: "},
 	} {
 		doc := nodetest.Read("apiVersion: keel.tlspu.io/v1alpha1\nkind: NodeConfig\nmetadata: {name: a}\nspec: {" + tt.spec + "}\n")
-		got := nodeconfig.Text(nodeconfig.New("a", doc, nodetest.Handlers(nodetest.NewSetting())).Err)
+		got := nodeconfig.ErrorText(nodeconfig.New("a", doc, nodetest.Handlers(nodetest.NewSetting())).Err)
 		if tt.want == "" && got != "" || !strings.Contains(got, tt.want) {
 			t.Errorf("%s: %q, want %q", name, got, tt.want)
 		}

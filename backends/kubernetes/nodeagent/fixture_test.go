@@ -18,9 +18,9 @@ import (
 	"github.com/tlspu/keel/test/nodetest"
 )
 
-// An agentWorld is a machine with an agent and a clock that the test sets.
-type agentWorld struct {
-	*nodetest.World
+// An dirFixture is a machine with an agent and a clock that the test sets.
+type dirFixture struct {
+	*nodetest.Fixture
 	settings settings
 	agent    *agent
 	loop     *drift.Loop
@@ -28,11 +28,11 @@ type agentWorld struct {
 	out, log bytes.Buffer
 }
 
-func newAgentWorld(t *testing.T) *agentWorld {
-	w := &agentWorld{World: nodetest.NewWorld(t), clock: now}
+func newDirFixture(t *testing.T) *dirFixture {
+	w := &dirFixture{Fixture: nodetest.NewFixture(t), clock: now}
 	dir := t.TempDir()
 	w.settings = *Command().Settings().(*settings)
-	w.settings.Source = fromDirectory
+	w.settings.Source = sourceDir
 	w.settings.HostRoot = w.Env.Root
 	w.settings.ConfigDir, w.settings.StateDir = filepath.Join(dir, "configs"), filepath.Join(dir, "var/state")
 	if err := os.Mkdir(w.settings.ConfigDir, 0o755); err != nil {
@@ -46,7 +46,7 @@ func newAgentWorld(t *testing.T) *agentWorld {
 }
 
 // pass makes one pass. The first one starts the agent.
-func (w *agentWorld) pass(t *testing.T) {
+func (w *dirFixture) pass(t *testing.T) {
 	t.Helper()
 	if w.agent == nil {
 		a, err := newAgent(t.Context(), w.Env, w.settings)
@@ -61,16 +61,16 @@ func (w *agentWorld) pass(t *testing.T) {
 }
 
 // later advances the clock, with a pass every two seconds.
-func (w *agentWorld) later(t *testing.T, d time.Duration) {
+func (w *dirFixture) later(t *testing.T, d time.Duration) {
 	t.Helper()
 	for end := w.clock.Add(d); w.clock.Before(end); {
-		w.clock = w.clock.Add(min(poll, end.Sub(w.clock)))
+		w.clock = w.clock.Add(min(pollInterval, end.Sub(w.clock)))
 		w.pass(t)
 	}
 }
 
 // stop stops the agent. The next pass starts another.
-func (w *agentWorld) stop(t *testing.T) {
+func (w *dirFixture) stop(t *testing.T) {
 	t.Helper()
 	if err := w.agent.close(t.Context()); err != nil {
 		t.Error(err)
@@ -79,7 +79,7 @@ func (w *agentWorld) stop(t *testing.T) {
 }
 
 // write writes a file of NodeConfigs with an older modification time.
-func (w *agentWorld) write(t *testing.T, name, content string) {
+func (w *dirFixture) write(t *testing.T, name, content string) {
 	t.Helper()
 	path := filepath.Join(w.settings.ConfigDir, name)
 	if err := os.WriteFile(path, []byte(content), 0o600); err != nil {
@@ -91,7 +91,7 @@ func (w *agentWorld) write(t *testing.T, name, content string) {
 	}
 }
 
-func (w *agentWorld) remove(t *testing.T, name string) {
+func (w *dirFixture) remove(t *testing.T, name string) {
 	t.Helper()
 	if err := os.Remove(filepath.Join(w.settings.ConfigDir, name)); err != nil {
 		t.Fatal(err)
@@ -99,7 +99,7 @@ func (w *agentWorld) remove(t *testing.T, name string) {
 }
 
 // status reads the status of a NodeConfig.
-func (w *agentWorld) status(t *testing.T, name string) (s v1alpha1.NodeStatus) {
+func (w *dirFixture) status(t *testing.T, name string) (s v1alpha1.NodeStatus) {
 	t.Helper()
 	data, err := os.ReadFile(filepath.Join(w.settings.StateDir, name+".json"))
 	if err == nil {
@@ -112,7 +112,7 @@ func (w *agentWorld) status(t *testing.T, name string) (s v1alpha1.NodeStatus) {
 }
 
 // states lists the files in the directory of statuses.
-func (w *agentWorld) states(t *testing.T) (names []string) {
+func (w *dirFixture) states(t *testing.T) (names []string) {
 	t.Helper()
 	entries, err := os.ReadDir(w.settings.StateDir)
 	if err != nil {
@@ -125,25 +125,25 @@ func (w *agentWorld) states(t *testing.T) (names []string) {
 }
 
 // metrics returns the agent's metrics.
-func (w *agentWorld) metrics(t *testing.T) string {
+func (w *dirFixture) metrics(t *testing.T) string {
 	t.Helper()
 	answer := httptest.NewRecorder()
 	w.agent.metrics.Handler(w.Env.Log).ServeHTTP(answer, httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/metrics", nil))
 	return answer.Body.String()
 }
 
-// looks returns how often the handler has observed since the last call.
-func (w *agentWorld) looks() int64 { return w.Handler.Looks.Swap(0) }
+// observations returns how often the handler has observed since the last call.
+func (w *dirFixture) observations() int64 { return w.Handler.Observations.Swap(0) }
 
 // edit replaces a managed file by hand.
-func (w *agentWorld) edit(t *testing.T, name, content string) {
+func (w *dirFixture) edit(t *testing.T, name, content string) {
 	t.Helper()
 	if err := os.WriteFile(filepath.Join(w.Env.Root, "etc", name), []byte(content), 0o600); err != nil {
 		t.Fatal(err)
 	}
 }
 
-func (w *agentWorld) content(t *testing.T, name string) string {
+func (w *dirFixture) content(t *testing.T, name string) string {
 	t.Helper()
 	data, err := os.ReadFile(filepath.Join(w.Env.Root, "etc", name))
 	if err != nil && !errors.Is(err, os.ErrNotExist) {
@@ -153,7 +153,7 @@ func (w *agentWorld) content(t *testing.T, name string) string {
 }
 
 // run runs the role like the command line.
-func (w *agentWorld) run(t *testing.T) error {
+func (w *dirFixture) run(t *testing.T) error {
 	t.Helper()
 	return Command().Run(t.Context(), w.Env, &w.settings)
 }

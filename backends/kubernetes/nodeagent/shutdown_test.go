@@ -10,16 +10,16 @@ import (
 	"github.com/tlspu/keel/test/nodetest"
 )
 
-// A judge is a handler that calls back for each validation.
-type judge struct {
+// A validatingHandler is a handler that calls back for each validation.
+type validatingHandler struct {
 	nodetest.Setting
-	judged func()
+	validated func()
 }
 
-func (judge) Name() string { return "judge" }
+func (validatingHandler) Name() string { return "judge" }
 
-func (j judge) Validate(map[string]string) error {
-	j.judged()
+func (j validatingHandler) Validate(map[string]string) error {
+	j.validated()
 	return nil
 }
 
@@ -41,11 +41,11 @@ func TestAgent_signalEndsReading(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			w := newAgentWorld(t)
+			w := newDirFixture(t)
 			ctx, signal := context.WithCancel(t.Context())
-			judged, end := 0, 0
-			w.Env.Handlers.Register("judge", judge{w.Handler, func() {
-				if judged++; judged == end {
+			validated, end := 0, 0
+			w.Env.Handlers.Register("judge", validatingHandler{w.Handler, func() {
+				if validated++; validated == end {
 					signal()
 				}
 			}})
@@ -56,7 +56,7 @@ func TestAgent_signalEndsReading(t *testing.T) {
 			}
 			write()
 			w.pass(t)
-			all := judged
+			all := validated
 			if len(w.agent.entries) != 4 {
 				t.Fatalf("%d entries", len(w.agent.entries))
 			}
@@ -65,14 +65,14 @@ func TestAgent_signalEndsReading(t *testing.T) {
 				tt.files[i] = strings.ReplaceAll(tt.files[i], "value: x", "value: other")
 			}
 			write()
-			looked := w.looks()
-			judged, end = 0, 1
+			looked := w.observations()
+			validated, end = 0, 1
 			if err := w.agent.refresh(ctx); !errors.Is(err, context.Canceled) {
 				t.Errorf("refresh ended with %v", err)
 			}
 			w.loop.Pass(ctx)
-			if judged >= all/2 || w.looks() != 0 || looked == 0 {
-				t.Errorf("after the signal it judged %d of %d times and looked %d times", judged, all, w.looks())
+			if validated >= all/2 || w.observations() != 0 || looked == 0 {
+				t.Errorf("after the signal it judged %d of %d times and looked %d times", validated, all, w.observations())
 			}
 			if n := len(w.agent.entries); n != 4 {
 				t.Errorf("%d entries, want all that were there", n)

@@ -18,22 +18,22 @@ import (
 	"github.com/tlspu/keel/core/restart"
 )
 
-// A Machine is the open machine at a root.
-type Machine struct {
+// A Host is the open machine at a root.
+type Host struct {
 	env  plugin.Env
 	Tree *host.Tree
-	// Handled is the machine for handlers.
-	Handled *handler.Host
+	// Handlers is the machine for handlers.
+	Handlers *handler.Host
 	// Claims has the claims of all NodeConfigs on this machine.
 	Claims *Claims
 
-	Proven int // units whose restart was proven
+	Restarted int // units whose restart was proven
 
-	command bool // a command opened it, not an agent
+	cli bool // a command opened it, not an agent
 }
 
-// OpenMachine opens the machine of env. A long-running caller must close its tree.
-func OpenMachine(env plugin.Env) (*Machine, error) {
+// OpenHost opens the machine of env. A long-running caller must close its tree.
+func OpenHost(env plugin.Env) (*Host, error) {
 	tree, err := host.OpenTree(env.Root)
 	if err != nil {
 		return nil, &report.ExitError{Code: report.ExitUnreadable, Err: err}
@@ -41,15 +41,15 @@ func OpenMachine(env plugin.Env) (*Machine, error) {
 	if env.Note == nil {
 		env.Note = func(string, string) {}
 	}
-	return &Machine{env: env, Tree: tree, Handled: handler.NewHost(env.Root, tree, env.Run), Claims: NewClaims(&tree.View)}, nil
+	return &Host{env: env, Tree: tree, Handlers: handler.NewHost(env.Root, tree, env.Run), Claims: NewClaims(&tree.View)}, nil
 }
 
 // Target returns the target for a NodeConfig with content c. If c is invalid or in
 // conflict according to m.Claims, every run fails.
-func (m *Machine) Target(id string, c *Config) drift.Planner {
+func (m *Host) Target(id string, c *Config) drift.Planner {
 	err := m.Claims.Conflict(id)
 	if c.Err != nil && id != c.Source {
-		err = errors.Join(c.Fault(), err)
+		err = errors.Join(c.SourceErr(), err)
 	} else {
 		err = errors.Join(c.Err, err)
 	}
@@ -67,12 +67,12 @@ func (m *Machine) Target(id string, c *Config) drift.Planner {
 	if err != nil {
 		return drift.Refused(id, fmt.Errorf("spec.type: %w", err))
 	}
-	hidden := hiding{values: c.Hidden}
-	var inner drift.Planner = exclusive{m.Handled.Target(handler.Spec{
+	hidden := redactor{values: c.Hidden}
+	var inner drift.Planner = exclusive{m.Handlers.Target(handler.Spec{
 		ID: id, Handler: h, Params: spec.Params, Sensitive: c.sensitive,
 		Unclaimed: func(files []string) ([]string, error) { return m.unclaimed(id, files) },
 		Settled:   func() error { return m.Claims.Settled(m.env.Now()) },
-		Note:      func(sentence string) { m.env.Note(id, hidden.text(sentence)) },
+		Note:      func(note string) { m.env.Note(id, hidden.text(note)) },
 	}), m.Claims, id, c}
 	if c.sensitive {
 		inner = sensitive{inner, hidden}
@@ -104,36 +104,36 @@ const JournalDir = "/var/lib/keel/restart"
 // FileName returns the name of the files for a NodeConfig. If name is too long for a
 // file, part of it is replaced by a digest, after a character that is invalid in names.
 func FileName(name string) string {
-	const most = 200
-	if len(name) > most {
+	const limit = 200
+	if len(name) > limit {
 		sum := sha256.Sum256([]byte(name))
-		name = name[:most] + "~" + hex.EncodeToString(sum[:16])
+		name = name[:limit] + "~" + hex.EncodeToString(sum[:16])
 	}
 	return name + Suffix
 }
 
 // Journal returns the restart journal in a file of JournalDir.
-func (m *Machine) Journal(file string) restart.Journal {
+func (m *Host) Journal(file string) restart.Journal {
 	return restart.NewFile(m.Tree, path.Join(JournalDir, file))
 }
 
-// LeftoverID is the prefix of a leftover's ID. Names of NodeConfigs contain no slash.
-const LeftoverID = "restart/"
+// OrphanPrefix is the prefix of a leftover's ID. Names of NodeConfigs contain no slash.
+const OrphanPrefix = "restart/"
 
-// Leftover returns the target for a record whose NodeConfig is deleted or no longer
+// OrphanTarget returns the target for a record whose NodeConfig is deleted or no longer
 // readable. name is the record's file without Suffix.
-func (m *Machine) Leftover(name string) drift.Planner {
-	id := LeftoverID + name
+func (m *Host) OrphanTarget(name string) drift.Planner {
+	id := OrphanPrefix + name
 	return m.pending(id, name+Suffix).Leftover(id)
 }
 
 // pending returns the restarts recorded in a file of JournalDir, for the target with
 // that ID.
-func (m *Machine) pending(id, file string) restart.Pending {
+func (m *Host) pending(id, file string) restart.Pending {
 	return restart.Pending{
-		Name: strings.TrimSuffix(file, Suffix), Journal: m.Journal(file), Run: m.env.Run, Query: m.Handled.Query(), View: &m.Tree.View, Root: m.env.Root, Forget: m.Handled.ForgetQueries,
-		OnVerified: func(units int) { m.Proven += units },
-		Note:       func(sentence string) { m.env.Note(id, sentence) },
+		Name: strings.TrimSuffix(file, Suffix), Journal: m.Journal(file), Run: m.env.Run, Query: m.Handlers.Query(), View: &m.Tree.View, Root: m.env.Root, Forget: m.Handlers.ForgetQueries,
+		OnVerified: func(units int) { m.Restarted += units },
+		Note:       func(note string) { m.env.Note(id, note) },
 	}
 }
 
@@ -143,7 +143,7 @@ func paths(h handler.Handler, params map[string]string) (files []string) {
 	if !ok {
 		return nil
 	}
-	for _, claim := range owned(d, params) {
+	for _, claim := range staticClaims(d, params) {
 		if file, is := cutFile(claim); is {
 			files = append(files, file)
 		}
@@ -156,21 +156,21 @@ const AgentState = "/var/lib/keel/node-agent"
 
 // unclaimed is Claims.Unclaimed. A command also leaves out what an agent has recorded, so
 // that its error names only files that may go.
-func (m *Machine) unclaimed(id string, files []string) (free []string, unknown error) {
-	if !m.command {
+func (m *Host) unclaimed(id string, files []string) (free []string, unknown error) {
+	if !m.cli {
 		return m.Claims.Unclaimed(id, files)
 	}
-	m.Claims.Complete(m.others(), time.Time{})
+	m.Claims.Complete(m.checkSoleManager(), time.Time{})
 	free, unknown = m.Claims.Unclaimed(id, files)
-	agent := Machine{Tree: m.Tree, Claims: NewClaims(&m.Tree.View)}
+	agent := Host{Tree: m.Tree, Claims: NewClaims(&m.Tree.View)}
 	if unknown != nil && agent.RecallClaims() == nil {
 		free, _ = agent.Claims.Unclaimed(id, free) // unknown has the error
 	}
 	return free, unknown
 }
 
-// others returns why the documents of a command may not be all of this machine, or nil.
-func (m *Machine) others() error {
+// checkSoleManager returns why the documents of a command may not be all of this machine, or nil.
+func (m *Host) checkSoleManager() error {
 	_, err := m.Tree.Lstat(ClaimsFile)
 	switch {
 	case m.env.ReadErr != nil:

@@ -29,9 +29,9 @@ type body = map[string]any
 
 const nodeConfigs = "/apis/keel.tlspu.io/v1alpha1/nodeconfigs"
 
-// A clusterWorld is a machine with a Node on a real API server, and an agent.
-type clusterWorld struct {
-	*nodetest.World
+// A kubeFixture is a machine with a Node on a real API server, and an agent.
+type kubeFixture struct {
+	*nodetest.Fixture
 	server   *kubetest.Server
 	node     string
 	settings settings
@@ -58,11 +58,11 @@ func (b *syncedBuffer) String() string {
 	return b.b.String()
 }
 
-// newClusterWorld creates a Node for the test on a server with the CRDs.
-func newClusterWorld(t *testing.T, s *kubetest.Server) *clusterWorld {
+// newKubeFixture creates a Node for the test on a server with the CRDs.
+func newKubeFixture(t *testing.T, s *kubetest.Server) *kubeFixture {
 	t.Helper()
 	s.InstallCRDs(t, "../../../deploy/kubernetes/crd")
-	w := &clusterWorld{World: nodetest.NewWorld(t), server: s, node: strings.ToLower(strings.NewReplacer("/", "-", "_", "-").Replace(t.Name()))}
+	w := &kubeFixture{Fixture: nodetest.NewFixture(t), server: s, node: strings.ToLower(strings.NewReplacer("/", "-", "_", "-").Replace(t.Name()))}
 	s.Node(t, corev1.Node{
 		ObjectMeta: metav1.ObjectMeta{Name: w.node, Labels: map[string]string{"role": "web"}},
 		Status:     corev1.NodeStatus{NodeInfo: corev1.NodeSystemInfo{KubeletVersion: "v1.37.2"}},
@@ -79,7 +79,7 @@ func newClusterWorld(t *testing.T, s *kubetest.Server) *clusterWorld {
 }
 
 // start runs the agent until the test ends or end is called.
-func (w *clusterWorld) start(t *testing.T) {
+func (w *kubeFixture) start(t *testing.T) {
 	t.Helper()
 	ctx, stop := context.WithCancel(t.Context())
 	a, err := newAgent(ctx, w.Env, w.settings)
@@ -106,7 +106,7 @@ func (w *clusterWorld) start(t *testing.T) {
 	})
 }
 
-func (w *clusterWorld) do(t *testing.T, method, path string, content any) {
+func (w *kubeFixture) do(t *testing.T, method, path string, content any) {
 	t.Helper()
 	if err := w.server.Do(t.Context(), w.server.Admin(), method, path, content, nil); err != nil {
 		t.Fatal(err)
@@ -114,7 +114,7 @@ func (w *clusterWorld) do(t *testing.T, method, path string, content any) {
 }
 
 // apply creates a NodeConfig for the duration of the test.
-func (w *clusterWorld) apply(t *testing.T, name string, spec body) {
+func (w *kubeFixture) apply(t *testing.T, name string, spec body) {
 	t.Helper()
 	w.do(t, http.MethodPost, nodeConfigs, body{
 		"apiVersion": "keel.tlspu.io/v1alpha1", "kind": "NodeConfig", "metadata": body{"name": name}, "spec": spec,
@@ -125,7 +125,7 @@ func (w *clusterWorld) apply(t *testing.T, name string, spec body) {
 }
 
 // status returns this node's status of a NodeConfig.
-func (w *clusterWorld) status(t *testing.T, name string) (v1alpha1.NodeStatus, bool) {
+func (w *kubeFixture) status(t *testing.T, name string) (v1alpha1.NodeStatus, bool) {
 	t.Helper()
 	var nc struct{ Status v1alpha1.NodeConfigStatus } // the spec may be of another version
 	if err := w.server.Do(t.Context(), w.server.Admin(), http.MethodGet, nodeConfigs+"/"+name, nil, &nc); err != nil {
@@ -136,18 +136,18 @@ func (w *clusterWorld) status(t *testing.T, name string) (v1alpha1.NodeStatus, b
 }
 
 // until waits for a condition.
-func (w *clusterWorld) until(t *testing.T, what string, ok func() bool) {
+func (w *kubeFixture) until(t *testing.T, what string, ok func() bool) {
 	t.Helper()
 	kubetest.Await(t, what, ok)
 }
 
-func (w *clusterWorld) content(name string) string {
+func (w *kubeFixture) content(name string) string {
 	data, _ := os.ReadFile(w.Env.Root + "/etc/" + name)
 	return string(data)
 }
 
 func TestCluster_keepsANode(t *testing.T) {
-	w := newClusterWorld(t, kubetest.Shared(t))
+	w := newKubeFixture(t, kubetest.Shared(t))
 	w.start(t)
 	w.apply(t, "motd", body{"type": "setting", "interval": "10s", "params": body{"path": "/etc/motd", "value": "role {{ .Node.Labels.role }}"}})
 	w.until(t, "the file", func() bool { return w.content("motd") == "role web" })
@@ -185,7 +185,7 @@ func TestCluster_keepsANode(t *testing.T) {
 // kubectl apply of a directory creates the NodeConfig that purges a directory, and then the
 // one for a file that is there.
 func TestCluster_purge(t *testing.T) {
-	w := newClusterWorld(t, kubetest.Shared(t))
+	w := newKubeFixture(t, kubetest.Shared(t))
 	w.Env.Handlers.Register("directory", filehandler.NewDirectory(
 		func(_ context.Context, _ handler.Request, files []string) ([]string, error) { return files, nil }))
 	jobs := filepath.Join(w.Env.Root, "etc/jobs")
@@ -209,7 +209,7 @@ func TestCluster_purge(t *testing.T) {
 }
 
 func TestCluster_readsWhatItNames(t *testing.T) {
-	w := newDebugWorld(t, kubetest.Shared(t))
+	w := newDebugFixture(t, kubetest.Shared(t))
 	name := w.node
 	w.apply(t, name, body{
 		"type": "setting", "interval": "1h", "params": body{"path": "/etc/db", "value": "{{ .ConfigMaps.c.host }}:{{ .Secrets.s.password }}"},
@@ -235,7 +235,7 @@ func TestCluster_readsWhatItNames(t *testing.T) {
 
 // A NodeConfig that never applied to this node has no status from it.
 func TestCluster_excludedNodesAreSilent(t *testing.T) {
-	w := newClusterWorld(t, kubetest.Shared(t))
+	w := newKubeFixture(t, kubetest.Shared(t))
 	w.start(t)
 	spec := body{"type": "setting", "interval": "10s", "nodeSelector": body{"matchLabels": body{"role": "db"}}, "params": body{"path": "/etc/db", "value": "x"}}
 	w.apply(t, w.node, spec)
@@ -257,7 +257,7 @@ func TestCluster_excludedNodesAreSilent(t *testing.T) {
 // With the token of one node, the agent refuses to run for another node: it would apply
 // the wrong NodeConfigs here.
 func TestCluster_refusesTheNameOfAnotherNode(t *testing.T) {
-	w := newClusterWorld(t, kubetest.Shared(t))
+	w := newKubeFixture(t, kubetest.Shared(t))
 	w.account(t)
 	w.settings.NodeName = "another"
 	_, err := newAgent(t.Context(), w.Env, w.settings)

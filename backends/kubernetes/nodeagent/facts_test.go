@@ -8,7 +8,7 @@ import (
 
 // The host takes precedence over the file, and the log says so once.
 func TestAgent_factsOfTheMachineCountMore(t *testing.T) {
-	w := newAgentWorld(t)
+	w := newDirFixture(t)
 	w.osRelease(t, "ID=debian\n")
 	w.factsFile(t, "os: {id: rocky, versionID: '13'}\n")
 	w.write(t, "a.yaml", with("a", "{{ .OS.ID }} {{ .OS.VersionID }}", ""))

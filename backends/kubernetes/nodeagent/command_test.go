@@ -19,7 +19,7 @@ import (
 )
 
 func TestAgent_dryRunWritesNothing(t *testing.T) {
-	w := newAgentWorld(t)
+	w := newDirFixture(t)
 	w.settings.DryRun, w.settings.Once = true, true
 	w.write(t, "a.yaml", strings.Replace(nodetest.Doc("a", "one"), "spec: {", "spec: {services: [a.service], ", 1))
 	orphan := filepath.Join(w.Env.Root, nodeconfig.JournalDir, "gone.json")
@@ -47,52 +47,52 @@ func TestAgent_dryRunWritesNothing(t *testing.T) {
 func TestRole_once(t *testing.T) {
 	for _, tt := range []struct {
 		name    string
-		arrange func(w *agentWorld)
+		arrange func(w *dirFixture)
 		out     string
 		code    int
 	}{
-		{"in order", func(w *agentWorld) {
+		{"in order", func(w *dirFixture) {
 			w.write(t, "b.yaml", nodetest.Doc("b", "one"))
 			w.write(t, "a.yaml", nodetest.Doc("a", "one"))
 		},
 			"changed   a\nchanged   b\n", 0},
-		{"nothing to do", func(w *agentWorld) { w.write(t, "a.yaml", nodetest.Doc("a", "one")); w.keep("a", "one") },
+		{"nothing to do", func(w *dirFixture) { w.write(t, "a.yaml", nodetest.Doc("a", "one")); w.keep("a", "one") },
 			"unchanged a\n", 0},
-		{"suspended", func(w *agentWorld) {
+		{"suspended", func(w *dirFixture) {
 			w.write(t, "a.yaml", strings.Replace(nodetest.Doc("a", "one"), "spec: {", "spec: {suspend: true, ", 1))
 		}, "unchanged a: suspended\n", 0},
-		{"invalid", func(w *agentWorld) {
+		{"invalid", func(w *dirFixture) {
 			w.write(t, "a.yaml", nodetest.Doc("a", "one"))
 			w.write(t, "b.yaml", strings.Replace(nodetest.Doc("b", "one"), "path: /", "path: ", 1))
 		}, "changed   a\nerror     b: DIR/b.yaml: line 5, column 38: spec.params.path: must be absolute\n", 3},
-		{"invalid and without a name", func(w *agentWorld) { w.write(t, "b.yaml", "kind: Pod\n") },
+		{"invalid and without a name", func(w *dirFixture) { w.write(t, "b.yaml", "kind: Pod\n") },
 			"error     DIR/b.yaml: line 1: kind: must be NodeConfig, ConfigMap or Secret, not \"Pod\"\n", 3},
-		{"a name twice", func(w *agentWorld) {
+		{"a name twice", func(w *dirFixture) {
 			w.write(t, "a.yaml", nodetest.Doc("a", "one"))
 			w.write(t, "b.yaml", nodetest.Doc("a", "two"))
 		},
 			"error     a: DIR/a.yaml: metadata.name: a is the name in DIR/b.yaml too, so none of them is applied: rename or remove one\n", 3},
-		{"unreadable", func(w *agentWorld) { w.write(t, "a.yaml", nodetest.Doc("a", "one")); w.write(t, "b.yaml", "a: [") },
+		{"unreadable", func(w *dirFixture) { w.write(t, "a.yaml", nodetest.Doc("a", "one")); w.write(t, "b.yaml", "a: [") },
 			"changed   a\nerror     DIR/b.yaml: not valid YAML: line 1: did not find expected node content\n", 2},
-		{"failed", func(w *agentWorld) {
+		{"failed", func(w *dirFixture) {
 			w.write(t, "a.yaml", nodetest.Doc("a", "one"))
 			*w.Handler.Fail = errors.New("disk\non fire")
 		},
 			"error     a: ensure path:/etc/a (value): disk; on fire\n", 16},
-		{"all of it", func(w *agentWorld) {
+		{"all of it", func(w *dirFixture) {
 			w.write(t, "a.yaml", nodetest.Doc("a", "one"))
 			w.write(t, "b.yaml", "a: [")
 			w.write(t, "c.yaml", strings.Replace(nodetest.Doc("c", "one"), "path: /", "path: ", 1))
 			*w.Handler.Fail = errors.New("disk on fire")
 		}, "error     a: ensure path:/etc/a (value): disk on fire\nerror     c: DIR/c.yaml: line 5, column 38: spec.params.path: must be absolute\n" +
 			"error     DIR/b.yaml: not valid YAML: line 1: did not find expected node content\n", 2},
-		{"no directory", func(w *agentWorld) { w.settings.ConfigDir = "/nowhere" }, "", 2},
-		{"no address", func(w *agentWorld) { w.settings.Once, w.settings.MetricsAddr = false, "8080" }, "", 3},
-		{"no machine", func(w *agentWorld) { w.Env.Root = "/nowhere" }, "", 2},
-		{"a short interval", func(w *agentWorld) { w.settings.DefaultInterval = time.Second }, "", 3},
-		{"one directory for both", func(w *agentWorld) { w.settings.StateDir = w.settings.ConfigDir }, "", 3},
-		{"this machine, and not root", func(w *agentWorld) { w.Env.Root, w.Env.UID = "/", 1000 }, "", 15},
-		{"this machine through a link, and not root", func(w *agentWorld) {
+		{"no directory", func(w *dirFixture) { w.settings.ConfigDir = "/nowhere" }, "", 2},
+		{"no address", func(w *dirFixture) { w.settings.Once, w.settings.MetricsAddr = false, "8080" }, "", 3},
+		{"no machine", func(w *dirFixture) { w.Env.Root = "/nowhere" }, "", 2},
+		{"a short interval", func(w *dirFixture) { w.settings.DefaultInterval = time.Second }, "", 3},
+		{"one directory for both", func(w *dirFixture) { w.settings.StateDir = w.settings.ConfigDir }, "", 3},
+		{"this machine, and not root", func(w *dirFixture) { w.Env.Root, w.Env.UID = "/", 1000 }, "", 15},
+		{"this machine through a link, and not root", func(w *dirFixture) {
 			link := filepath.Join(t.TempDir(), "link")
 			if err := os.Symlink("/", link); err != nil {
 				t.Fatal(err)
@@ -101,7 +101,7 @@ func TestRole_once(t *testing.T) {
 		}, "", 15},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			w := newAgentWorld(t)
+			w := newDirFixture(t)
 			w.settings.Once = true
 			dir := w.settings.ConfigDir
 			tt.arrange(w)
@@ -129,7 +129,7 @@ func (full) Write([]byte) (int, error) { return 0, errors.New("no space left") }
 
 // Lost output does not stop a run; the program reports it at the end.
 func TestRole_onceWithoutOutput(t *testing.T) {
-	w := newAgentWorld(t)
+	w := newDirFixture(t)
 	w.settings.Once, w.Env.Out = true, full{}
 	w.write(t, "a.yaml", nodetest.Doc("a", "one"))
 	w.write(t, "b.yaml", nodetest.Doc("b", "one"))
@@ -142,14 +142,14 @@ func TestRole_onceWithoutOutput(t *testing.T) {
 }
 
 // keep writes a value to the file of a NodeConfig.
-func (w *agentWorld) keep(name, value string) {
+func (w *dirFixture) keep(name, value string) {
 	_ = os.MkdirAll(filepath.Join(w.Env.Root, "etc"), 0o755)
 	_ = os.WriteFile(filepath.Join(w.Env.Root, "etc", name), []byte(value), 0o644)
 }
 
 // After a signal the current step completes; the next agent does the rest.
 func TestAgent_signalLetsAStepFinish(t *testing.T) {
-	w := newAgentWorld(t)
+	w := newDirFixture(t)
 	w.Env.Now = time.Now
 	w.write(t, "a.yaml", strings.Replace(nodetest.Doc("a", "one"), "spec: {", "spec: {services: [a.service], ", 1))
 	ctx, cancel := context.WithCancel(t.Context())
@@ -167,7 +167,7 @@ func TestAgent_signalLetsAStepFinish(t *testing.T) {
 	if log := w.log.String(); strings.Contains(log, "failed") || !strings.Contains(log, "agent ended") {
 		t.Errorf("log:\n%s", log)
 	}
-	m, err := nodeconfig.OpenMachine(w.Env)
+	m, err := nodeconfig.OpenHost(w.Env)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -184,7 +184,7 @@ func TestAgent_signalLetsAStepFinish(t *testing.T) {
 }
 
 func TestAgent_dryRunLogsTheSteps(t *testing.T) {
-	w := newAgentWorld(t)
+	w := newDirFixture(t)
 	w.settings.DryRun = true
 	w.write(t, "a.yaml", nodetest.Doc("a", "one"))
 	w.pass(t)
@@ -202,7 +202,7 @@ func TestRole_onceInterrupted(t *testing.T) {
 		{"between its steps", "services: [a.service], ",
 			"error     a: record what must be restarted: not started: context canceled\nnot started b\nnot started c\n"},
 	} {
-		w := newAgentWorld(t)
+		w := newDirFixture(t)
 		w.settings.Once = true
 		for _, name := range []string{"a", "b", "c"} {
 			w.write(t, name+".yaml", strings.Replace(nodetest.Doc(name, "one"), "spec: {", "spec: {"+tt.services, 1))
@@ -235,7 +235,7 @@ func TestSettings_sourceNamespaces(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			s := Command().Settings().(*settings)
 			s.NodeName, s.SourceNamespaces = "n", []string{"default", tt.space}
-			if got := nodeconfig.Text(s.complete()); got != tt.want {
+			if got := nodeconfig.ErrorText(s.complete()); got != tt.want {
 				t.Errorf("got %q, want %q", got, tt.want)
 			}
 		})

@@ -61,7 +61,7 @@ func TestAgent_handlerThatShowsSecrets(t *testing.T) {
 	for _, how := range []string{"works", "fails", "waits", "panics", "does nothing", "cannot look", "panics as it looks", "does not know"} {
 		for i := range 4 {
 			dry, marked := i%2 == 1, i > 1
-			w := newAgentWorld(t)
+			w := newDirFixture(t)
 			w.osRelease(t, "ID=debian\n")
 			w.Env.Handlers = plugin.NewRegistry[handler.Handler]("handler")
 			w.Env.Handlers.Register("file", talker{w.Handler, how})
@@ -92,7 +92,7 @@ func TestAgent_handlerThatShowsSecrets(t *testing.T) {
 
 // The annotation applies at once, also to content that did not change.
 func TestAgent_markedAsSensitive(t *testing.T) {
-	w := newAgentWorld(t)
+	w := newDirFixture(t)
 	w.osRelease(t, "ID=debian\n")
 	w.Env.Handlers = plugin.NewRegistry[handler.Handler]("handler")
 	w.Env.Handlers.Register("file", fileplugin.New())
@@ -102,14 +102,14 @@ func TestAgent_markedAsSensitive(t *testing.T) {
 		mode os.FileMode
 	}{{plain, 0o644}, {strings.Replace(markedConfig, "value:", "content:", 1), 0o600}} {
 		w.write(t, "a.yaml", step.doc)
-		w.later(t, poll)
+		w.later(t, pollInterval)
 		info, err := os.Stat(filepath.Join(w.Env.Root, "etc/a"))
 		if err != nil || info.Mode().Perm() != step.mode {
 			t.Errorf("%v, %v; want mode %v", info, err, step.mode)
 		}
 	}
 	w.write(t, "a.yaml", strings.Replace(markedConfig, "'true'", "'yes'", 1))
-	w.later(t, poll)
+	w.later(t, pollInterval)
 	w.fails(t, "a", `must be "true"`)
 	w.grep(t)
 }

@@ -18,9 +18,9 @@ import (
 )
 
 const (
-	// poll is the interval for checking the source, the root and the age of facts.
+	// pollInterval is the interval for checking the source, the root and the age of facts.
 	// Changes from an API server arrive without polling.
-	poll = 2 * time.Second
+	pollInterval = 2 * time.Second
 	// runTimeout is the time limit for one run: a package transaction of half an hour,
 	// and restarts.
 	runTimeout = time.Hour
@@ -28,8 +28,8 @@ const (
 
 // Sources of NodeConfigs.
 const (
-	fromCluster   = "kubernetes"
-	fromDirectory = "dir"
+	sourceKube = "kubernetes"
+	sourceDir  = "dir"
 )
 
 // settings of the agent. Settings of one source are refused with the other.
@@ -61,7 +61,7 @@ type settings struct {
 // effect.
 func (s *settings) complete() error {
 	var idle []string
-	if s.Source == fromDirectory {
+	if s.Source == sourceDir {
 		idle = given(map[string]bool{
 			"node-name": s.NodeName != "", "kubeconfig": s.Kubeconfig != "",
 			"source-namespaces": len(s.SourceNamespaces) > 0, "status": s.Status != "",
@@ -76,7 +76,7 @@ func (s *settings) complete() error {
 	switch {
 	case len(idle) > 0:
 		return invalid("%s: has no effect with source=%s: leave it out, or set another source", strings.Join(idle, ", "), s.Source)
-	case s.Source == fromCluster && s.NodeName == "":
+	case s.Source == sourceKube && s.NodeName == "":
 		return invalid("node-name: is missing: give the name of this machine's Node; a pod has it from spec.nodeName")
 	case slices.ContainsFunc(s.SourceNamespaces, notNamespace):
 		i := slices.IndexFunc(s.SourceNamespaces, notNamespace)
@@ -127,7 +127,7 @@ every NodeConfig once and prints a line for each. The exit code has the result.`
 			"  keel node-agent --source=dir --config-dir nodeconfigs --state-dir state --host-root root --once --dry-run",
 		Settings: func() any {
 			return &settings{
-				Source: fromCluster, HostRoot: "/host", ExecMode: "auto", FactsInterval: 5 * time.Minute,
+				Source: sourceKube, HostRoot: "/host", ExecMode: "auto", FactsInterval: 5 * time.Minute,
 				DefaultInterval: v1alpha1.DefaultInterval, LockTimeout: 5 * time.Minute,
 			}
 		},

@@ -21,11 +21,11 @@ func TestShare_isSpreadEvenly(t *testing.T) {
 	var counts [parts]int
 	for i := range nodes {
 		words := []string{fmt.Sprintf("node-%03d", i), "motd", "7", "sha256:1"}
-		at := share(maxSpread, words...)
+		at := jitter(maxSpread, words...)
 		if at < 0 || at >= maxSpread {
 			t.Fatalf("%s is outside of %s", at, maxSpread)
 		}
-		if again := share(maxSpread, words...); again != at {
+		if again := jitter(maxSpread, words...); again != at {
 			t.Fatalf("%v: %s, and then %s", words, at, again)
 		}
 		counts[at*parts/maxSpread]++
@@ -35,7 +35,7 @@ func TestShare_isSpreadEvenly(t *testing.T) {
 			t.Errorf("%d of %d nodes come in part %d of %d: %v", n, nodes, i, parts, counts)
 		}
 	}
-	if share(0, "a") != 0 {
+	if jitter(0, "a") != 0 {
 		t.Error("an empty window has parts")
 	}
 }
@@ -46,7 +46,7 @@ func TestShare_dependsOnEveryWord(t *testing.T) {
 	for _, words := range [][]string{
 		{"n", "motd", "1", "d"}, {"m", "motd", "1", "d"}, {"n", "issue", "1", "d"}, {"n", "motd", "2", "d"}, {"n", "motd", "1", "e"}, {"nm", "otd", "1", "d"},
 	} {
-		at := share(time.Hour, words...)
+		at := jitter(time.Hour, words...)
 		if seen[at] != nil {
 			t.Errorf("%v and %v come at once, at %s", seen[at], words, at)
 		}
@@ -58,7 +58,7 @@ func TestShare_dependsOnEveryWord(t *testing.T) {
 func scheduled(t *testing.T) (a *agent, e *entry) {
 	t.Helper()
 	a = &agent{woken: make(chan struct{}), looked: true, began: true, entries: map[string]*entry{}}
-	a.machine = &nodeconfig.Machine{Claims: nodeconfig.NewClaims(nil)}
+	a.machine = &nodeconfig.Host{Claims: nodeconfig.NewClaims(nil)}
 	a.settings.NodeName, a.settings.DefaultInterval = "n", 10*time.Minute
 	a.facts = new(facts.Facts)
 	a.env.Log = slog.New(slog.DiscardHandler)
@@ -233,7 +233,7 @@ func TestSchedule_beforeTheAgentIsReady(t *testing.T) {
 
 // A handler learns which files nobody claims only while the source is complete.
 func TestAgent_unclaimedNeedsACompleteSource(t *testing.T) {
-	w := newAgentWorld(t)
+	w := newDirFixture(t)
 	w.write(t, "a.yaml", nodetest.Doc("a", "one"))
 	w.write(t, "b.yaml", nodetest.Doc("b", "one"))
 	w.pass(t)

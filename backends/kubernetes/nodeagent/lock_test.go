@@ -18,12 +18,12 @@ import (
 // slow is a setting that reports the start and end of each change.
 type slow struct {
 	nodetest.Setting
-	say func(what string)
+	record func(what string)
 }
 
 func (s slow) Ensure(ctx context.Context, c handler.Call) (bool, error) {
-	s.say("begin")
-	defer s.say("end")
+	s.record("begin")
+	defer s.record("end")
 	pause := time.NewTimer(20 * time.Millisecond)
 	defer pause.Stop()
 	<-pause.C
@@ -85,11 +85,11 @@ func TestAgent_twoOnOneMachine(t *testing.T) {
 
 // oneOfTwo runs an agent in its own process, with a slow handler.
 func oneOfTwo(t *testing.T, dir string) {
-	w := newAgentWorld(t)
+	w := newDirFixture(t)
 	w.Env.Root, w.Env.Now = filepath.Join(dir, "root"), time.Now
 	w.settings.ConfigDir, w.settings.Once = filepath.Join(dir, "configs"), true
 	w.Env.Handlers = plugin.NewRegistry[handler.Handler]("handler")
-	say := func(what string) {
+	record := func(what string) {
 		f, err := os.OpenFile(filepath.Join(dir, "log"), os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o600)
 		if err == nil {
 			_, err = fmt.Fprintf(f, "%s:%d\n", what, os.Getpid())
@@ -100,7 +100,7 @@ func oneOfTwo(t *testing.T, dir string) {
 		}
 		_ = f.Close()
 	}
-	w.Env.Handlers.Register("setting", slow{w.Handler, say})
+	w.Env.Handlers.Register("setting", slow{w.Handler, record})
 	if err := w.run(t); err != nil {
 		t.Errorf("%v:\n%s", err, w.out.String())
 	}

@@ -15,7 +15,7 @@ import (
 // The agent manages what is at the root's path now, such as a disk that was mounted
 // late or a replaced image.
 func TestAgent_anotherRoot(t *testing.T) {
-	w := newAgentWorld(t)
+	w := newDirFixture(t)
 	w.write(t, "a.yaml", nodetest.Doc("a", "one"))
 	w.write(t, "b.yaml", strings.Replace(nodetest.Doc("b", "one"), "spec: {", "spec: {services: [b.service], ", 1))
 	w.pass(t)
@@ -41,22 +41,22 @@ func TestAgent_anotherRoot(t *testing.T) {
 	if n := strings.Count(w.log.String(), "another directory is at the root"); n != 1 {
 		t.Errorf("said %d times:\n%s", n, &w.log)
 	}
-	w.looks()
+	w.observations()
 	w.later(t, time.Minute)
-	if n := w.looks(); n != 0 {
+	if n := w.observations(); n != 0 {
 		t.Errorf("%d looks at a root that stayed", n)
 	}
 }
 
 // A missing root is an error, never a success.
 func TestAgent_noRoot(t *testing.T) {
-	w := newAgentWorld(t)
+	w := newDirFixture(t)
 	w.write(t, "a.yaml", nodetest.Doc("a", "one"))
 	w.pass(t)
 	if err := os.Rename(w.Env.Root, w.Env.Root+".old"); err != nil {
 		t.Fatal(err)
 	}
-	w.later(t, poll)
+	w.later(t, pollInterval)
 	s := w.status(t, "a")
 	if s.LastResult != v1alpha1.Error || !strings.Contains(s.Message, w.Env.Root) || s.RestartPending {
 		t.Errorf("status %+v", s)
@@ -71,7 +71,7 @@ func TestAgent_noRoot(t *testing.T) {
 	if err := os.Rename(w.Env.Root+".old", w.Env.Root); err != nil {
 		t.Fatal(err)
 	}
-	w.later(t, poll)
+	w.later(t, pollInterval)
 	if s := w.status(t, "a"); s.LastResult != v1alpha1.Success {
 		t.Errorf("status %+v", s)
 	}

@@ -10,7 +10,7 @@ import (
 )
 
 func TestHiding(t *testing.T) {
-	h := hiding{values: []string{"hunter2\n", "-----BEGIN KEY-----\nAAAABBBB\n", "a\"b\x00\xffc", "no", ""}}
+	h := redactor{values: []string{"hunter2\n", "-----BEGIN KEY-----\nAAAABBBB\n", "a\"b\x00\xffc", "no", ""}}
 	for _, tt := range []struct {
 		name, text string
 		want       bool
@@ -23,19 +23,19 @@ func TestHiding(t *testing.T) {
 		{"as it is", "bad value a\"b\x00\xffc", true},
 		{"in base64", "Authorization: Basic aHVudGVyMgo=", true},
 		{"short ones stand everywhere", "no such file", false},
-		{"too long to be looked at", strings.Repeat("x", mostShown+1), true},
+		{"too long to be looked at", strings.Repeat("x", maxScanLength+1), true},
 	} {
-		if got := h.holds(tt.text); got != tt.want {
+		if got := h.leaks(tt.text); got != tt.want {
 			t.Errorf("%s: %v, want %v", tt.name, got, tt.want)
 		}
 	}
-	if (hiding{}).holds("anything") {
+	if (redactor{}).leaks("anything") {
 		t.Error("without Secrets something is hidden")
 	}
 }
 
 func TestHiding_errors(t *testing.T) {
-	h := hiding{values: []string{"hunter2"}}
+	h := redactor{values: []string{"hunter2"}}
 	plain := errors.New("disk on fire")
 	if got := h.err(plain); !errors.Is(got, plain) {
 		t.Errorf("an error without a secret became %v", got)

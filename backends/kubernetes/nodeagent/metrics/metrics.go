@@ -1,10 +1,10 @@
-// Package monitor provides the metrics of a node agent. It does not depend on the agent.
+// Package metrics provides the metrics of a node agent. It does not depend on the agent.
 //
 // No label contains a message or a parameter. The number of series is limited: the
 // label handler has the names of the handlers in the binary and "none". The label
 // nodeconfig has the names of the NodeConfigs that this node has now, with three series
 // each.
-package monitor
+package metrics
 
 import (
 	"runtime"
