@@ -88,7 +88,7 @@ func TestKube_badAccess(t *testing.T) {
 		{
 			node: "absent-1",
 			bad:  func(a *agent) { c.kubectl("", "delete", "node", a.node) },
-			what: "collecting facts failed", want: []string{"the cluster has no Node absent-1: is node-name right?"},
+			what: "failed to collect facts", want: []string{"the cluster has no Node absent-1: is node-name right?"},
 			fix: func(a *agent) { c.node(a.node, nil) },
 		},
 	}

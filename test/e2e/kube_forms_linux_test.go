@@ -235,6 +235,6 @@ func TestKube_twoAgentsOnOneHost(t *testing.T) {
 		t.Errorf("journals are left: %s", left)
 	}
 	for i, a := range agents {
-		c.say("agent %d changed %d times", i, len(a.said.lines("run changed the machine")))
+		c.say("agent %d changed %d times", i, len(a.said.lines("run changed the host")))
 	}
 }

@@ -1,236 +1,229 @@
-// Package nodeagent is the agent of one node. It has a source of NodeConfigs (a directory of
-// files, or an API server) and a schedule for reconciling them. It reports in its log,
-// statuses, Events and metrics.
+// Package nodeagent reconciles one host against a set of NodeConfigs.
+//
+// Data flows one way, on the goroutine of a drift.Loop:
+//
+//	source.Source -> catalog -> scheduler -> runner -> reporter -> status.Store
+//
+// The catalog resolves NodeConfigs for this node, the scheduler decides when each one is
+// due, the runner applies it to the host, and the reporter publishes the outcome. Only
+// backend.go knows whether the source is a directory or an API server.
 package nodeagent
 
 import (
 	"context"
 	"errors"
-	"fmt"
+	"maps"
+	"strings"
 	"time"
 
 	"github.com/tlspu/keel/backends/kubernetes/nodeagent/metrics"
 	"github.com/tlspu/keel/backends/kubernetes/nodeconfig"
-	"github.com/tlspu/keel/backends/kubernetes/nodeconfig/facts"
 	"github.com/tlspu/keel/core/daemon"
 	"github.com/tlspu/keel/core/drift"
-	"github.com/tlspu/keel/core/localfile"
 	"github.com/tlspu/keel/core/plugin"
-	"github.com/tlspu/keel/core/report"
 )
 
-// An agent manages a machine according to NodeConfigs. Its state belongs to the loop's
-// goroutine.
+const (
+	// pollInterval is how often the source, the host root and the age of the facts are
+	// checked.
+	pollInterval = 2 * time.Second
+	// runTimeout bounds one run. It allows for a long package transaction and restarts.
+	runTimeout = time.Hour
+	// shutdownTimeout bounds the flush of statuses and Events on exit.
+	shutdownTimeout = 10 * time.Second
+)
+
+// agent connects the stages of the pipeline.
 type agent struct {
 	settings settings
 	env      plugin.Env
-	machine  *nodeconfig.Host
-	source   source
-	woken    <-chan struct{} // has an element if the source has changed; nil: the source is polled
-	reports  reports         // nil in a dry run
-	events   events          // nil: no Events
+	backend  *backend
 	metrics  *metrics.Metrics
 	health   daemon.Health
-	ends     []func(context.Context) error // called by close before the machine is closed
+	loop     drift.Loop
 
-	facts     *facts.Facts // nil until they were collected
-	collected time.Time    // when facts were last collected; zero: they are due
-	unknown   error        // error of the last collection of facts
-
-	loop    drift.Loop
-	entries map[string]*entry          // by target ID
-	readers map[string]map[string]bool // IDs of NodeConfigs that reference a ConfigMap or Secret, by its title
-	rewatch bool                       // readers differs from what the source watches
-
-	looked    bool            // the source was read once
-	began     bool            // enough is known to run NodeConfigs
-	blind     error           // error of the last read of the source
-	unreached error           // error of opening the machine's root
-	unswept   bool            // statuses of deleted NodeConfigs may exist
-	unseen    map[string]bool // names from account
-	running   string          // target ID, for notes
-	queue     int             // targets left in the current pass
-	results   report.Results  // of a single pass
+	catalog   *catalog
+	scheduler *scheduler
+	runner    *runner
+	reporter  *reporter
 }
 
-// newAgent opens everything the agent needs. In a dry run it changes nothing.
+// newAgent validates the settings and opens the host and the backend.
 func newAgent(ctx context.Context, env plugin.Env, s settings) (*agent, error) {
 	if err := s.complete(); err != nil {
 		return nil, err
 	}
-	if err := mayChange(env, s); err != nil {
+	env.LockTimeout = s.LockTimeout
+	a := &agent{settings: s, env: env, metrics: metrics.New(env.Version, env.Handlers.Names()), runner: newRunner(env, s.DryRun)}
+	err := a.runner.checkPrivileges()
+	if err == nil {
+		a.backend, err = openBackend(ctx, env, s, a.metrics)
+	}
+	if err != nil {
 		return nil, err
 	}
-	env.LockTimeout = s.LockTimeout
-	a := &agent{
-		results:  report.Results{Out: env.Out, DryRun: s.DryRun},
-		settings: s, env: env, entries: map[string]*entry{}, readers: map[string]map[string]bool{},
-		metrics: metrics.New(env.Version, env.Handlers.Names()),
-	}
-	a.env.Note = a.note
-	open := a.openDirectory
-	if s.Source == sourceKube {
-		open = a.openCluster
-	}
-	if err := open(ctx); err != nil {
+	if err := a.runner.openHost(ctx); err != nil {
 		return nil, errors.Join(err, a.close(ctx))
 	}
+	a.catalog = newCatalog(env, a.backend.source, s.FactsInterval)
+	a.scheduler = &scheduler{
+		schedule: &a.loop.Schedule, log: env.Log, defaultInterval: s.DefaultInterval, spread: a.backend.spread,
+		states: map[string]*scheduleState{}, target: a.startRun,
+	}
+	a.reporter = newReporter(env, s, a.backend, a.metrics)
 	return a, nil
 }
 
-// openDirectory makes a directory the source of NodeConfigs.
-func (a *agent) openDirectory(ctx context.Context) (err error) {
-	s := a.settings
-	if _, err := list(ctx, s.ConfigDir); err != nil {
-		return &report.ExitError{Code: report.ExitUnreadable, Err: fmt.Errorf("config-dir %s: %w", s.ConfigDir, localfile.Cause(err))}
-	}
-	if err = a.openMachine(ctx); err != nil {
-		return err
-	}
-	a.source = &directory{dir: s.ConfigDir, facts: s.Facts, handlers: a.env.Handlers, now: a.env.Now, log: a.env.Log}
-	if a.collect(ctx); a.unknown != nil || s.DryRun {
-		return a.unknown
-	}
-	statuses, err := openStatuses(s.StateDir, s.ConfigDir, a.env.Log)
-	if err == nil {
-		a.reports = statuses
-		a.ends = append(a.ends, statuses.close)
-	}
-	return err
-}
-
-// run runs the agent as its settings say.
+// run reconciles until ctx is cancelled, or once with --once.
 func (a *agent) run(ctx context.Context) error {
 	if a.settings.Once {
-		return a.once(ctx)
+		return a.runOnce(ctx)
 	}
-	server, err := a.listen(ctx)
+	a.heartbeat()
+	s := a.settings
+	server, err := daemon.Monitor(ctx, s.MetricsAddr, s.HealthAddr, a.metrics.Handler(a.env.Log), a.health.Handler(a.env.Now), a.env.Log)
 	if err != nil {
 		return err
 	}
-	running, stop := context.WithCancel(ctx)
-	defer stop()
-	served := make(chan error, 1)
-	go func() {
-		served <- server.Serve(running)
-		stop() // do not run without probes
-	}()
-	err = a.manage(running)
-	stop()
-	return errors.Join(err, <-served)
+	return server.Run(ctx, a.reconcile)
 }
 
-// listen opens the addresses of metrics and probes.
-func (a *agent) listen(ctx context.Context) (*daemon.Server, error) {
-	a.health.Heartbeat(a.env.Now(), runTimeout+endTime) // the loop begins soon
-	s := a.settings
-	server, err := daemon.Monitor(ctx, s.MetricsAddr, s.HealthAddr, a.metrics.Handler(a.env.Log), a.health.Handler(a.env.Now), a.env.Log)
-	if errors.Is(err, daemon.ErrAddress) {
-		err = &report.ExitError{Code: report.ExitInvalid, Err: err}
-	}
-	return server, err
-}
-
-// close closes everything within a limited time.
-func (a *agent) close(ctx context.Context) error {
-	ending, cancel := context.WithTimeout(context.WithoutCancel(ctx), endTime)
-	defer cancel()
-	var errs []error
-	for _, end := range a.ends {
-		errs = append(errs, end(ending))
-	}
-	if a.machine != nil {
-		_ = a.machine.Tree.Close() // writes were synced
-	}
-	return errors.Join(errs...)
-}
-
-// prepare returns the loop. Its context outlives ctx for writing statuses.
-func (a *agent) prepare(ctx context.Context) *drift.Loop {
-	writing := context.WithoutCancel(ctx)
-	l := &a.loop
-	l.Schedule.Backoff = drift.Backoff{Min: time.Second, Max: 5 * time.Minute}
-	l.Refresh, l.Begin, l.Final, l.Now = a.refresh, a.begin, invalidConfig, a.env.Now
-	l.Poll, l.Wakeups, l.Deadline = pollInterval, a.woken, runTimeout
-	l.Options = drift.Options{DryRun: a.settings.DryRun, Lock: a.lock}
-	l.Done = func(res drift.Result) {
-		if ctx.Err() != nil && errors.Is(res.Err, context.Canceled) {
-			a.stopped(res)
-			return
-		}
-		a.report(writing, res)
-	}
-	return l
-}
-
-// invalidConfig reports whether an error is in the NodeConfig itself. A retry cannot
-// fix it.
-func invalidConfig(err error) bool {
-	exit := (*report.ExitError)(nil)
-	return errors.As(err, &exit) && exit.Code == report.ExitInvalid
-}
-
-// mayChange returns an error if this machine would be changed without uid 0.
-func mayChange(env plugin.Env, s settings) error {
-	if s.DryRun {
-		return nil
-	}
-	return env.RequireRoot("host-root")
-}
-
-// lock takes the machine's lock for one run.
-func (a *agent) lock(ctx context.Context) (func(), error) {
-	tree := a.machine.Tree.WithNotes(func(sentence string) { a.warn(a.running, sentence) })
-	return a.env.Lock(ctx, tree, "keel node-agent")
-}
-
-// manage runs NodeConfigs when they are due, until ctx ends. It completes a step that
-// has begun.
-func (a *agent) manage(ctx context.Context) error {
+// reconcile runs the loop until ctx is cancelled. A step in progress is completed.
+func (a *agent) reconcile(ctx context.Context) error {
 	a.env.Log.Info("agent started", "source", a.settings.Source, "root", a.env.Root, "dry-run", a.settings.DryRun)
 	err := a.prepare(ctx).Run(ctx)
 	if ctx.Err() != nil {
-		a.env.Log.Info("agent ended")
+		a.env.Log.Info("agent stopped")
 		return nil
 	}
 	return err
 }
 
-// note logs a sentence about a run for the operator and adds it to the status, such as
-// lost attributes of a file or units that were not restarted.
-func (a *agent) note(target, sentence string) {
-	if e := a.entries[target]; e != nil {
-		e.notes = append(e.notes, sentence)
+// close flushes the backend and closes the host.
+func (a *agent) close(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), shutdownTimeout)
+	defer cancel()
+	defer a.runner.closeHost()
+	return a.backend.close(ctx)
+}
+
+// heartbeat tells the liveness probe that the loop is making progress.
+func (a *agent) heartbeat() { a.health.Heartbeat(a.env.Now(), runTimeout+shutdownTimeout) }
+
+// prepare configures and returns the loop.
+func (a *agent) prepare(ctx context.Context) *drift.Loop {
+	l := &a.loop
+	l.Schedule.Backoff = drift.Backoff{Min: time.Second, Max: 5 * time.Minute}
+	l.Refresh, l.Begin, l.Final, l.Now = a.refresh, a.beginPass, isInvalid, a.env.Now
+	l.Poll, l.Wakeups, l.Deadline = pollInterval, a.backend.source.Notify(), runTimeout
+	l.Options = drift.Options{DryRun: a.settings.DryRun, Lock: a.runner.lock}
+	l.Done = func(res drift.Result) { a.finishRun(ctx, res) }
+	return l
+}
+
+// refresh passes the changes of the source on to the scheduler. Its cost is proportional
+// to the number of changes.
+func (a *agent) refresh(ctx context.Context) error {
+	now := a.env.Now()
+	a.heartbeat()
+	if a.runner.checkRoot(ctx) {
+		a.catalog.hostChanged(a.runner.host)
+		a.scheduler.reset(now)
 	}
-	a.warn(target, sentence)
-}
-
-// warn logs a sentence about a target that is not an error.
-func (a *agent) warn(target, sentence string) {
-	a.env.Log.Warn("note on a target", "target", target, "note", sentence)
-}
-
-// ready reports whether facts and all NodeConfigs are known. Before that, missing and
-// unread are the same.
-func (a *agent) ready() bool {
-	ready := a.looked && a.facts != nil
-	a.show(ready, a.waiting())
-	return ready
-}
-
-// waiting returns what the start waits for, or nil.
-func (a *agent) waiting() error {
-	switch {
-	case !a.looked && a.blind != nil:
-		return a.blind
-	case !a.looked:
-		return errors.New("the NodeConfigs were not read yet")
-	case a.facts == nil && a.unknown != nil:
-		return a.unknown
-	case a.facts == nil:
-		return errors.New("the facts were not collected yet")
-	case a.reports != nil:
-		return errors.Join(a.blind, a.reports.err())
+	changed, deleted := a.catalog.sync(ctx, a.runner.host, a.runner.rootErr == nil)
+	if err := ctx.Err(); err != nil {
+		return err
 	}
-	return a.blind
+	for _, name := range deleted {
+		a.env.Log.Info("NodeConfig deleted; its changes remain on the host", "target", name)
+		a.forget(name)
+	}
+	for _, name := range changed {
+		a.scheduler.update(name, a.catalog.entries[name], now)
+	}
+	if !a.scheduler.started || len(changed)+len(deleted) > 0 {
+		a.adoptOrphans(ctx)
+	}
+	a.scheduler.started = a.catalog.ready()
+
+	incomplete := a.catalog.incomplete()
+	if a.backend.snapshot {
+		now = time.Time{} // no further NodeConfig can arrive, so a purge need not wait
+	}
+	a.runner.host.Claims.Complete(incomplete, now)
+	if incomplete == nil {
+		a.reporter.prune(maps.Keys(a.catalog.entries))
+	}
+	a.health.SetReady(a.catalog.ready(), errors.Join(a.catalog.err(), a.backend.store.Err()))
+	a.metrics.FactsCollected(a.catalog.facts.collected)
+	a.backend.updateMetrics(a.catalog)
+	return ctx.Err()
+}
+
+// forget drops all state of a target.
+func (a *agent) forget(id string) {
+	a.scheduler.remove(id)
+	a.runner.forget(id)
+	a.reporter.forget(id)
+}
+
+func (a *agent) beginPass(ctx context.Context, due int) {
+	a.reporter.setQueueDepth(due)
+	a.runner.beginPass(ctx)
+	a.adoptOrphans(ctx)
+}
+
+func (a *agent) startRun(id string) drift.Target {
+	a.heartbeat()
+	e := a.catalog.entries[id]
+	return a.runner.start(id, e, a.catalog.render(e))
+}
+
+func (a *agent) finishRun(ctx context.Context, res drift.Result) {
+	if ctx.Err() != nil && errors.Is(res.Err, context.Canceled) {
+		a.reporter.interrupted(res)
+		return
+	}
+	if res.Target == "" {
+		a.env.Log.Error("reconciliation pass aborted", "err", res.Err)
+		return
+	}
+	ctx = context.WithoutCancel(ctx) // the last result is reported during shutdown too
+	o, ok := a.runner.finish(ctx, res)
+	if !ok {
+		return
+	}
+	a.scheduler.finished(o)
+	a.reporter.report(ctx, o)
+	if o.config == nil && o.Err == nil && !a.settings.DryRun {
+		a.forget(o.Target) // orphaned restarts are complete
+	}
+}
+
+// adoptOrphans schedules the pending restarts that no NodeConfig will complete, because
+// it was deleted, is invalid or no longer selects this node.
+func (a *agent) adoptOrphans(ctx context.Context) {
+	journals := a.runner.journals()
+	if len(journals) == 0 {
+		return
+	}
+	owners := make(map[string]entry, len(a.catalog.entries))
+	for name, e := range a.catalog.entries {
+		owners[nodeconfig.FileName(name)] = e
+	}
+	for _, file := range journals {
+		name := strings.TrimSuffix(file, nodeconfig.Suffix)
+		id, owner := nodeconfig.OrphanPrefix+name, owners[file]
+		adopted := a.scheduler.has(id)
+		switch {
+		case owner.managed() && adopted:
+			a.forget(id)
+		case owner.managed(), adopted:
+		case (!a.catalog.ready() || owner.awaitingData()) && !a.runner.changeCommitted(ctx, file):
+			// The owner may still turn up and finish its change first.
+		default:
+			a.env.Log.Info("resuming pending restarts of an unmanaged NodeConfig", "target", name)
+			a.scheduler.addOrphan(id, a.env.Now())
+		}
+	}
 }

@@ -86,7 +86,7 @@ func TestAgent_backsOff(t *testing.T) {
 	if s := w.status(t, "a"); s.LastResult != v1alpha1.Success || w.content(t, "a") != "one" {
 		t.Errorf("status %+v, content %q", s, w.content(t, "a"))
 	}
-	for _, msg := range []string{"run failed", "run changed the machine"} {
+	for _, msg := range []string{"run failed", "run changed the host"} {
 		if !regexp.MustCompile(msg + `" .* cause="first run: /etc/a \(value\)"`).MatchString(w.log.String()) {
 			t.Errorf("no line %q with the cause in\n%s", msg, &w.log)
 		}
@@ -128,7 +128,7 @@ func TestAgent_waitIsLoggedOnce(t *testing.T) {
 		_ = os.Remove(filepath.Join(w.Env.Root, "etc/a"))
 		w.later(t, pollInterval)
 	}
-	waits, gaveUp := strings.Count(w.log.String(), "run waits"), strings.Count(w.log.String(), `"gave up after 1m0s: dpkg is busy"`)
+	waits, gaveUp := strings.Count(w.log.String(), "run deferred"), strings.Count(w.log.String(), `"gave up after 1m0s: dpkg is busy"`)
 	if waits != 1 || gaveUp != 1 || w.status(t, "a").LastResult != v1alpha1.Error {
 		t.Errorf("%d waits and %d failures:\n%s", waits, gaveUp, &w.log)
 	}
@@ -180,7 +180,7 @@ func TestAgent_lastValidContentStays(t *testing.T) {
 	w.write(t, "a.yaml", "apiVersion: keel.tlspu.io/v1alpha1\nkind: NodeCon")
 	w.later(t, pollInterval)
 	s := w.status(t, "a")
-	if s.LastResult != v1alpha1.Error || !strings.HasSuffix(s.Message, "; what it said before is kept") || s.TriggerDigest != digest {
+	if s.LastResult != v1alpha1.Error || !strings.HasSuffix(s.Message, "; using the last valid version") || s.TriggerDigest != digest {
 		t.Errorf("status %+v", s)
 	}
 	if err := os.Remove(filepath.Join(w.Env.Root, "etc/a")); err != nil {
@@ -290,8 +290,8 @@ func TestAgent_orphanJournal(t *testing.T) {
 	if got := w.states(t); len(got) != 0 {
 		t.Errorf("statuses %v", got)
 	}
-	if len(w.agent.entries) != 0 {
-		t.Errorf("%d entries are remembered", len(w.agent.entries))
+	if len(w.agent.scheduler.states) != 0 {
+		t.Errorf("%d entries are remembered", len(w.agent.scheduler.states))
 	}
 	if metrics := w.metrics(t); strings.Contains(metrics, "restart/a") || !strings.Contains(metrics, `keel_runs_total{handler="none"} 1`) {
 		t.Errorf("metrics of what is no longer pending, or none of its run:\n%s", metrics)
@@ -362,10 +362,10 @@ func TestAgent_unknownParametersAreReported(t *testing.T) {
 	w.write(t, "a.yaml", strings.Replace(nodetest.Doc("a", "one"), "value:", "valeu: x, value:", 1))
 	w.write(t, "b.yaml", strings.Replace(nodetest.Doc("b", "one"), "path: /", "pth: /, path: ", 1))
 	w.pass(t)
-	if s := w.status(t, "a"); s.Message != "configuration applied; first run: /etc/a (value); unknown and without effect: spec.params.valeu" {
+	if s := w.status(t, "a"); s.Message != "configuration applied; first run: /etc/a (value); ignored unknown fields: spec.params.valeu" {
 		t.Errorf("status %+v", s)
 	}
-	if s := w.status(t, "b"); !strings.HasSuffix(s.Message, "params.path: must be absolute; unknown and without effect: spec.params.pth") {
+	if s := w.status(t, "b"); !strings.HasSuffix(s.Message, "params.path: must be absolute; ignored unknown fields: spec.params.pth") {
 		t.Errorf("status %+v", s)
 	}
 }

@@ -211,7 +211,7 @@ func TestCluster_badInput(t *testing.T) {
 		w.pass(t)
 		w.after(t, maxSpread)
 		w.until(t, "its status", func() bool { _, ok := w.status(t, "bad-newer"); return ok })
-		const want = "; unknown and without effect: spec.configMaps[0].watch, spec.rollout"
+		const want = "; ignored unknown fields: spec.configMaps[0].watch, spec.rollout"
 		if s, _ := w.status(t, "bad-newer"); w.content("newer") != "one" || s.LastResult != v1alpha1.Success || !strings.HasSuffix(s.Message, want) {
 			t.Errorf("content %q, status %+v, want %q", w.content("newer"), s, want)
 		}

@@ -17,15 +17,6 @@ import (
 	"github.com/tlspu/keel/core/report"
 )
 
-const (
-	// pollInterval is the interval for checking the source, the root and the age of facts.
-	// Changes from an API server arrive without polling.
-	pollInterval = 2 * time.Second
-	// runTimeout is the time limit for one run: a package transaction of half an hour,
-	// and restarts.
-	runTimeout = time.Hour
-)
-
 // Sources of NodeConfigs.
 const (
 	sourceKube = "kubernetes"

@@ -164,7 +164,7 @@ func TestAgent_signalLetsAStepFinish(t *testing.T) {
 	if got := w.states(t); len(got) != 0 {
 		t.Errorf("a run that was called off wrote %v", got)
 	}
-	if log := w.log.String(); strings.Contains(log, "failed") || !strings.Contains(log, "agent ended") {
+	if log := w.log.String(); strings.Contains(log, "failed") || !strings.Contains(log, "agent stopped") {
 		t.Errorf("log:\n%s", log)
 	}
 	m, err := nodeconfig.OpenHost(w.Env)
@@ -188,7 +188,7 @@ func TestAgent_dryRunLogsTheSteps(t *testing.T) {
 	w.settings.DryRun = true
 	w.write(t, "a.yaml", nodetest.Doc("a", "one"))
 	w.pass(t)
-	for _, want := range []string{`msg="run would change the machine" target=a `, `msg="run would take a step" target=a `, `step="ensure path:/etc/a (value)"`} {
+	for _, want := range []string{`msg="run would change the host" target=a `, `msg="planned step" target=a `, `step="ensure path:/etc/a (value)"`} {
 		if !strings.Contains(w.log.String(), want) {
 			t.Errorf("the log does not hold %s:\n%s", want, w.log.String())
 		}

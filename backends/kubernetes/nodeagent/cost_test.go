@@ -8,6 +8,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/tlspu/keel/backends/kubernetes/nodeagent/source"
 	"github.com/tlspu/keel/backends/kubernetes/nodeconfig"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/handler"
@@ -17,12 +18,12 @@ import (
 // A scripted source returns the changes that a test sets, and counts how often it is
 // read.
 type scripted struct {
-	source // answers the rest
-	fresh  changes
-	reads  int
+	source.Source
+	fresh source.Changes
+	reads int
 }
 
-func (g *scripted) changes(context.Context, bool) (c changes, err error) {
+func (g *scripted) Changes(context.Context) (c source.Changes, err error) {
 	g.reads++
 	c, g.fresh = g.fresh, c
 	return c, nil
@@ -32,8 +33,8 @@ func (g *scripted) changes(context.Context, bool) (c changes, err error) {
 func (w *dirFixture) give(t *testing.T) *scripted {
 	t.Helper()
 	w.pass(t)
-	g := &scripted{source: w.agent.source}
-	w.agent.source = g
+	g := &scripted{Source: w.agent.catalog.source}
+	w.agent.catalog.source = g
 	return g
 }
 
@@ -46,7 +47,7 @@ func (w *dirFixture) declared(name, value string) *nodeconfig.Config {
 // grow with the number of NodeConfigs.
 func TestAgent_costDependsOnWhatChanged(t *testing.T) {
 	// cost returns the allocations of a pass after a change, and the runs in it.
-	cost := func(t *testing.T, others int, change func(w *dirFixture, i int) changes) (allocations float64, runs int64) {
+	cost := func(t *testing.T, others int, change func(w *dirFixture, i int) source.Changes) (allocations float64, runs int64) {
 		w := newDirFixture(t)
 		w.settings.DryRun = true
 		g := w.give(t)
@@ -68,19 +69,21 @@ func TestAgent_costDependsOnWhatChanged(t *testing.T) {
 	}
 	for _, tt := range []struct {
 		name   string
-		change func(w *dirFixture, i int) changes
+		change func(w *dirFixture, i int) source.Changes
 		runs   int64
 	}{
-		{"nothing", func(*dirFixture, int) changes { return changes{} }, 0},
-		{"an edit", func(w *dirFixture, i int) changes {
+		{"nothing", func(*dirFixture, int) source.Changes { return source.Changes{} }, 0},
+		{"an edit", func(w *dirFixture, i int) source.Changes {
 			c := w.declared("other-7", "edited")
 			c.Generation = int64(i)
-			return changes{Updated: []*nodeconfig.Config{c}}
+			return source.Changes{Updated: []*nodeconfig.Config{c}}
 		}, 1},
-		{"a new one", func(w *dirFixture, i int) changes {
-			return changes{Updated: []*nodeconfig.Config{w.declared(fmt.Sprint("new-", i), "x")}}
+		{"a new one", func(w *dirFixture, i int) source.Changes {
+			return source.Changes{Updated: []*nodeconfig.Config{w.declared(fmt.Sprint("new-", i), "x")}}
 		}, 1},
-		{"a deleted one", func(_ *dirFixture, i int) changes { return changes{Deleted: []string{fmt.Sprint("other-", i)}} }, 0},
+		{"a deleted one", func(_ *dirFixture, i int) source.Changes {
+			return source.Changes{Deleted: []string{fmt.Sprint("other-", i)}}
+		}, 0},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			few, _ := cost(t, 60, tt.change)

@@ -33,7 +33,7 @@ func TestAgent_emitsEvents(t *testing.T) {
 	w.write(t, "a.yaml", nodetest.Doc("a", "one"))
 	w.pass(t)
 	sink := new(eventLog)
-	w.agent.events = sink
+	w.agent.reporter.event = sink.Event
 	for _, tt := range []struct {
 		name string
 		do   func()
@@ -53,7 +53,7 @@ func TestAgent_emitsEvents(t *testing.T) {
 		{"a service that fails to start", func() {
 			w.Systemd.Change(t, func(u *contract.SystemdState) { u.Units["a.service"].Fails = 1 })
 			w.write(t, "c.yaml", strings.Replace(nodetest.Doc("c", "one"), "spec: {", "spec: {services: [a.service], ", 1))
-		}, pollInterval, []string{"c Normal Changed configuration applied; first run: /etc/c (value)", "c Warning Failed ", "c Warning RestartPending services wait for a restart that a change needs"}},
+		}, pollInterval, []string{"c Normal Changed configuration applied; first run: /etc/c (value)", "c Warning Failed ", "c Warning RestartPending services must be restarted to pick up a change"}},
 		{"and starts at the next try", func() {}, time.Minute, []string{"c Normal Changed services restarted", "c Normal Recovered recovered"}},
 	} {
 		tt.do()

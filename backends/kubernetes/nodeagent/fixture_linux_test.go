@@ -12,7 +12,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tlspu/keel/backends/kubernetes/nodeagent/apiserver"
+	"github.com/tlspu/keel/backends/kubernetes/nodeagent/source"
+	kubesource "github.com/tlspu/keel/backends/kubernetes/nodeagent/source/kube"
 	"github.com/tlspu/keel/test/kubetest"
 )
 
@@ -69,7 +70,9 @@ func (w *kubeFixture) after(t *testing.T, d time.Duration) {
 }
 
 // cluster returns the agent's view of the API server.
-func (w *kubeFixture) cluster() *apiserver.Cache { return w.agent.source.(*clustered).cluster }
+func (w *kubeFixture) cluster() *kubesource.Cache {
+	return w.agent.backend.source.(*kubesource.Source).Cache
+}
 
 // object creates or replaces a ConfigMap or Secret, such as "configmaps/app", for the
 // duration of the test. It waits until the agent has it, if the agent watches it.
@@ -103,7 +106,7 @@ func (w *kubeFixture) find(path string) (version string, err error) {
 	kind, name, _ := strings.Cut(path, "/")
 	key := map[string]string{"configmaps": "ConfigMap", "secrets": "Secret"}[kind] + " default/" + name
 	if w.agent == nil {
-		return "", apiserver.ErrPending
+		return "", source.ErrNotSynced
 	}
 	data, err := w.cluster().Data(key)
 	if err != nil || data == nil {

@@ -18,6 +18,9 @@ import (
 	"github.com/tlspu/keel/test/nodetest"
 )
 
+// now is the initial time of the fake clock.
+var now = time.Date(2026, 10, 15, 12, 0, 0, 0, time.UTC)
+
 // An dirFixture is a machine with an agent and a clock that the test sets.
 type dirFixture struct {
 	*nodetest.Fixture

@@ -198,7 +198,7 @@ func TestCluster_purge(t *testing.T) {
 	}
 	w.start(t)
 	w.apply(t, "jobs", body{"type": "directory", "interval": "10s", "params": body{"path": "/etc/jobs", "purge": "true"}})
-	w.until(t, "the wait", func() bool { return strings.Contains(w.log.String(), "run waits") })
+	w.until(t, "the wait", func() bool { return strings.Contains(w.log.String(), "run deferred") })
 	w.apply(t, "job", body{"type": "setting", "interval": "10s", "params": body{"path": "/etc/jobs/a", "value": "one"}})
 	w.until(t, "the status of the file", func() bool { _, ok := w.status(t, "job"); return ok })
 	w.ahead.Add(int64(time.Minute))

@@ -187,7 +187,7 @@ func TestCluster_deletionLeavesNothing(t *testing.T) {
 	if err := w.end(); err != nil {
 		t.Error(err)
 	}
-	if n := len(w.agent.entries); n != 1 {
+	if n := len(w.agent.scheduler.states); n != 1 {
 		t.Errorf("%d entries, want that of %s", n, sentinel)
 	}
 }

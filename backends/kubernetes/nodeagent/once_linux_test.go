@@ -28,7 +28,7 @@ func TestCluster_onceEnds(t *testing.T) {
 		if err != nil {
 			t.Error(err)
 		}
-	case <-time.After(settleTime):
+	case <-time.After(syncTimeout):
 		t.Fatalf("it has not ended\n%s", w.log.String())
 	}
 	if s, _ := w.status(t, name); s.LastResult != v1alpha1.Success || !s.Changed || w.content("once") != "db-1" {

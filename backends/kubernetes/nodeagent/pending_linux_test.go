@@ -17,8 +17,9 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/tlspu/keel/api/v1alpha1"
-	"github.com/tlspu/keel/backends/kubernetes/nodeagent/apiserver"
+	"github.com/tlspu/keel/backends/kubernetes/nodeagent/source"
 	"github.com/tlspu/keel/backends/kubernetes/nodeconfig"
+	"github.com/tlspu/keel/backends/kubernetes/nodeconfig/facts"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/restart"
 	"github.com/tlspu/keel/test/contract"
@@ -275,7 +276,7 @@ func TestAgent_journalOfWhatIsNotRead(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer func() { _ = m.Tree.Close() }()
-	pending := fmt.Errorf("ConfigMap default/x %w", apiserver.ErrPending)
+	pending := fmt.Errorf("ConfigMap default/x %w", source.ErrNotSynced)
 	for _, tt := range []struct {
 		name  string
 		ready bool
@@ -288,14 +289,15 @@ func TestAgent_journalOfWhatIsNotRead(t *testing.T) {
 		{"it cannot be kept", true, errors.New("an error"), "broken made making"},
 	} {
 		w.Env.Now = func() time.Time { return now }
-		a := &agent{env: w.Env, machine: m, began: tt.ready, entries: map[string]*entry{}}
+		a := &agent{env: w.Env, runner: &runner{host: m}, catalog: newCatalog(w.Env, nil, 0), scheduler: newScheduleFixture().scheduler}
+		a.catalog.synced, a.catalog.facts.current = tt.ready, new(facts.Facts)
 		for _, name := range []string{"broken", "made", "making"} {
 			c := &nodeconfig.Config{Name: name, Err: tt.err}
-			a.entries[name] = &entry{declared: declared{config: c, of: c, content: c}}
+			a.catalog.entries[name] = entry{config: c, resolved: c}
 		}
-		a.adopt(t.Context())
+		a.adoptOrphans(t.Context())
 		var got []string
-		for _, id := range slices.Sorted(maps.Keys(a.entries)) {
+		for _, id := range slices.Sorted(maps.Keys(a.scheduler.states)) {
 			if name, is := strings.CutPrefix(id, nodeconfig.OrphanPrefix); is {
 				got = append(got, name)
 			}

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tlspu/keel/backends/kubernetes/nodeconfig"
+	"github.com/tlspu/keel/backends/kubernetes/nodeconfig/claims"
 	"github.com/tlspu/keel/core/handler"
 	filehandler "github.com/tlspu/keel/plugins/file"
 	"github.com/tlspu/keel/test/nodetest"
@@ -58,7 +58,7 @@ func TestAgent_purgeWaitsForOtherNodeConfigs(t *testing.T) {
 		w.write(t, name+".yaml", strings.Replace(nodetest.Doc(name, "one"), "/etc/", "/etc/jobs/", 1))
 		w.later(t, pollInterval)
 	}
-	if got := w.log.String(); !strings.Contains(got, "run waits") || strings.Contains(got, "run failed") {
+	if got := w.log.String(); !strings.Contains(got, "run deferred") || strings.Contains(got, "run failed") {
 		t.Errorf("the log has no wait, or an error:\n%s", got)
 	}
 	w.later(t, 40*time.Second)
@@ -85,7 +85,7 @@ func TestAgent_leavesItsClaims(t *testing.T) {
 	w := purger(t)
 	w.write(t, "a.yaml", nodetest.Doc("a", "one"))
 	w.pass(t)
-	file := filepath.Join(w.Env.Root, nodeconfig.ClaimsFile)
+	file := filepath.Join(w.Env.Root, claims.File)
 	if err := os.Remove(file); err != nil { // by hand
 		t.Fatal(err)
 	}
@@ -153,7 +153,7 @@ func TestAgent_purgeInASinglePass(t *testing.T) {
 		}
 		t.Cleanup(func() { _ = a.close(context.WithoutCancel(t.Context())) })
 		if server {
-			a.woken = make(chan struct{})
+			a.backend.snapshot = false
 		}
 		a.prepare(t.Context()).Pass(t.Context())
 		if got := w.jobs(t); got != want || !strings.Contains(w.out.String(), "error     c: ") {

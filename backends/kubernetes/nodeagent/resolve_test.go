@@ -102,7 +102,7 @@ func TestAgent_factsCannotBeCollected(t *testing.T) {
 	if got := w.content(t, "a"); got != "n1" {
 		t.Errorf("content %q", got)
 	}
-	if n := strings.Count(w.log.String(), "collecting facts failed"); n != 1 {
+	if n := strings.Count(w.log.String(), "failed to collect facts"); n != 1 {
 		t.Errorf("said %d times:\n%s", n, &w.log)
 	}
 	w.stop(t)

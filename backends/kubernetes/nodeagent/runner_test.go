@@ -38,7 +38,7 @@ func TestAgent_anotherRoot(t *testing.T) {
 	if files, err := os.ReadDir(filepath.Join(w.Env.Root, nodeconfig.JournalDir)); err != nil || len(files) > 0 {
 		t.Errorf("journals of the new root: %v, %v", files, err)
 	}
-	if n := strings.Count(w.log.String(), "another directory is at the root"); n != 1 {
+	if n := strings.Count(w.log.String(), "host root was replaced"); n != 1 {
 		t.Errorf("said %d times:\n%s", n, &w.log)
 	}
 	w.observations()
@@ -65,7 +65,7 @@ func TestAgent_noRoot(t *testing.T) {
 	if _, err := os.Stat(w.Env.Root); err == nil {
 		t.Error("the root was made")
 	}
-	if n := strings.Count(w.log.String(), "root cannot be opened"); n != 1 {
+	if n := strings.Count(w.log.String(), "failed to open host root"); n != 1 {
 		t.Errorf("said %d times:\n%s", n, &w.log)
 	}
 	if err := os.Rename(w.Env.Root+".old", w.Env.Root); err != nil {

@@ -9,14 +9,13 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tlspu/keel/backends/kubernetes/nodeagent/apiserver"
+	"github.com/tlspu/keel/backends/kubernetes/nodeagent/source"
 	"github.com/tlspu/keel/backends/kubernetes/nodeconfig"
-	"github.com/tlspu/keel/backends/kubernetes/nodeconfig/facts"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/test/nodetest"
 )
 
-func TestShare_isSpreadEvenly(t *testing.T) {
+func TestJitter_isSpreadEvenly(t *testing.T) {
 	const nodes, parts = 1000, 10
 	var counts [parts]int
 	for i := range nodes {
@@ -41,7 +40,7 @@ func TestShare_isSpreadEvenly(t *testing.T) {
 }
 
 // The share depends on every word, and on the boundaries between words.
-func TestShare_dependsOnEveryWord(t *testing.T) {
+func TestJitter_dependsOnEveryWord(t *testing.T) {
 	seen := map[time.Duration][]string{}
 	for _, words := range [][]string{
 		{"n", "motd", "1", "d"}, {"m", "motd", "1", "d"}, {"n", "issue", "1", "d"}, {"n", "motd", "2", "d"}, {"n", "motd", "1", "e"}, {"nm", "otd", "1", "d"},
@@ -54,56 +53,70 @@ func TestShare_dependsOnEveryWord(t *testing.T) {
 	}
 }
 
-// scheduled returns an agent of an API server with one NodeConfig that ran at now.
-func scheduled(t *testing.T) (a *agent, e *entry) {
-	t.Helper()
-	a = &agent{woken: make(chan struct{}), looked: true, began: true, entries: map[string]*entry{}}
-	a.machine = &nodeconfig.Host{Claims: nodeconfig.NewClaims(nil)}
-	a.settings.NodeName, a.settings.DefaultInterval = "n", 10*time.Minute
-	a.facts = new(facts.Facts)
-	a.env.Log = slog.New(slog.DiscardHandler)
-	e = &entry{declared: declared{config: &nodeconfig.Config{Name: "motd", UID: "1", Generation: 1, Digest: "d1"}}}
-	e.of, e.content = e.config, e.config
-	a.entries["motd"] = e
-	a.schedule("motd", now)
-	ran(t, a, e, now)
-	return a, e
+// scheduleFixture drives a scheduler with a single NodeConfig.
+type scheduleFixture struct {
+	*scheduler
+	loop  drift.Loop
+	entry entry
 }
 
-// ran records a successful run at at.
-func ran(t *testing.T, a *agent, e *entry, at time.Time) {
-	t.Helper()
-	a.loop.Schedule.Request("motd", at)
-	l := drift.Loop{Schedule: a.loop.Schedule, Now: func() time.Time { return at }, Done: func(drift.Result) {}}
-	item := drift.Item{ID: "motd", Interval: a.interval(e), Target: func() drift.Target { return drift.Refused("motd", nil) }}
-	l.Schedule.Put(item, at, 0)
-	l.Pass(t.Context())
-	a.loop.Schedule = l.Schedule
-	e.early, e.ranFor = false, e.scheduled
+func newScheduleFixture() *scheduleFixture {
+	f := &scheduleFixture{entry: testEntry()}
+	f.scheduler = &scheduler{
+		schedule: &f.loop.Schedule, log: slog.New(slog.DiscardHandler), defaultInterval: 10 * time.Minute, spread: spreadByNode("n"),
+		states: map[string]*scheduleState{}, started: true, target: func(id string) drift.Target { return drift.Refused(id, nil) },
+	}
+	return f
 }
 
-// says changes the content of an entry.
-func says(e *entry, change func(*nodeconfig.Config)) {
-	c := *e.config
-	change(&c)
-	e.config, e.of, e.content = &c, &c, &c
+func testEntry() entry {
+	c := &nodeconfig.Config{Name: "motd", UID: "1", Generation: 1, Digest: "d1"}
+	return entry{config: c, resolved: c}
 }
 
-// due returns how long after at the NodeConfig runs, and why; "" for never.
-func due(t *testing.T, a *agent, at time.Time) (in time.Duration, why string) {
-	t.Helper()
-	fields := strings.Fields(a.loop.Schedule.String())
-	next, ok := a.loop.Schedule.Next()
+// scheduled returns a fixture whose NodeConfig has just run.
+func scheduled(t *testing.T) *scheduleFixture {
+	f := newScheduleFixture()
+	f.update("motd", f.entry, now)
+	f.run(t, now)
+	return f
+}
+
+// run records a successful run.
+func (f *scheduleFixture) run(t *testing.T, at time.Time) {
+	f.schedule.Request("motd", at)
+	f.loop.Now = func() time.Time { return at }
+	f.loop.Done = func(res drift.Result) { f.finished(outcome{Result: res, entry: f.entry}) }
+	f.loop.Pass(t.Context())
+}
+
+func (f *scheduleFixture) edit(change func(*nodeconfig.Config)) { change(f.entry.config) }
+
+// due returns the delay and the reason of the next run. why is empty if none is scheduled.
+func (f *scheduleFixture) due(at time.Time) (in time.Duration, why string) {
+	next, ok := f.schedule.Next()
 	if !ok {
 		return 0, ""
 	}
-	return next.Sub(at), fields[1]
+	return next.Sub(at), strings.Fields(f.schedule.String())[1]
+}
+
+func TestSchedule_interval(t *testing.T) {
+	for interval, want := range map[time.Duration]time.Duration{0: 10 * time.Minute, 10 * time.Second: 10 * time.Second} {
+		f := newScheduleFixture()
+		f.entry.config.Interval = interval
+		f.update("motd", f.entry, now)
+		f.run(t, now)
+		if in, _ := f.due(now); in != want {
+			t.Errorf("interval %s: due in %s, want %s", interval, in, want)
+		}
+	}
 }
 
 func TestSchedule_whatIsNewForAllNodesIsSpread(t *testing.T) {
 	for _, tt := range []struct {
 		name   string
-		before func(a *agent, e *entry)
+		before func(f *scheduleFixture)
 		change func(c *nodeconfig.Config)
 		spread bool
 		why    string // empty: "changed"
@@ -114,43 +127,39 @@ func TestSchedule_whatIsNewForAllNodesIsSpread(t *testing.T) {
 		{name: "other data", change: func(c *nodeconfig.Config) { c.Digest = "d2" }, spread: true},
 		{name: "a label: excluded", change: func(c *nodeconfig.Config) { c.Excluded = true }},
 		{name: "a label: excluded, and what it references is not read then", change: func(c *nodeconfig.Config) { c.Excluded, c.Digest = true, "d2" }},
-		{name: "a label: not excluded any more", change: func(c *nodeconfig.Config) { c.Excluded, c.Digest = false, "d1" }, before: func(a *agent, e *entry) {
-			says(e, func(c *nodeconfig.Config) { c.Excluded, c.Digest = true, "d2" })
-			a.schedule("motd", now)
-			ran(t, a, e, now)
+		{name: "a label: not excluded any more", change: func(c *nodeconfig.Config) { c.Excluded, c.Digest = false, "d1" }, before: func(f *scheduleFixture) {
+			f.edit(func(c *nodeconfig.Config) { c.Excluded, c.Digest = true, "d2" })
+			f.update("motd", f.entry, now)
+			f.run(t, now)
 		}},
 		{name: "another generation that excludes", change: func(c *nodeconfig.Config) { c.Generation++; c.Excluded = true }, spread: true},
 		{name: "a fact a template cannot do without", change: func(c *nodeconfig.Config) { c.Err = errors.New("no Node.InternalIP") }},
-		{name: "it failed before", change: func(c *nodeconfig.Config) { c.Generation++ }, before: func(_ *agent, e *entry) { e.said = "disk on fire" }},
-		{name: "a directory is this node's alone", change: func(c *nodeconfig.Config) { c.Generation++ }, before: func(a *agent, _ *entry) { a.woken = nil }},
-		{name: "created", change: func(c *nodeconfig.Config) { c.Generation++ }, before: func(a *agent, e *entry) {
-			a.loop.Schedule.Remove("motd")
-			*e = entry{declared: declared{config: e.config}}
+		{name: "it failed before", change: func(c *nodeconfig.Config) { c.Generation++ }, before: func(f *scheduleFixture) {
+			f.finished(outcome{Result: drift.Result{Target: "motd", Err: errors.New("disk on fire")}, entry: f.entry})
+		}},
+		{name: "a directory is this node's alone", change: func(c *nodeconfig.Config) { c.Generation++ }, before: func(f *scheduleFixture) { f.spread = noSpread }},
+		{name: "created", change: func(c *nodeconfig.Config) { c.Generation++ }, before: func(f *scheduleFixture) {
+			f.remove("motd")
 		}, spread: true, why: "new"},
-		{name: "there at the start, and its data is read later", change: func(*nodeconfig.Config) {}, before: func(a *agent, e *entry) {
-			a.loop.Schedule.Remove("motd")
-			*e = entry{declared: declared{config: e.config}, early: true}
+		{name: "there at the start, and its data is read later", change: func(*nodeconfig.Config) {}, before: func(f *scheduleFixture) {
+			f.remove("motd")
+			f.started = false
+			f.update("motd", entry{config: f.entry.config, resolved: &nodeconfig.Config{Err: source.ErrNotSynced}}, now)
+			f.started = true
 		}, why: "new"},
-		{name: "in conflict with an older one", change: func(*nodeconfig.Config) {}, before: func(a *agent, _ *entry) {
-			claims := func(name string) *nodeconfig.Config {
-				doc := nodetest.Read(nodetest.Doc("a", "x"))
-				c := nodeconfig.New(name, doc, nodetest.Handlers(nodetest.NewSetting()))
-				c.Name = name
-				return c
-			}
-			a.machine.Claims.Set("a", claims("a"))
-			a.machine.Claims.Set("motd", claims("motd"))
+		{name: "in conflict with an older one", change: func(*nodeconfig.Config) {}, before: func(f *scheduleFixture) {
+			f.entry.conflict = errors.New("owned by another")
 		}},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			a, e := scheduled(t)
+			f := scheduled(t)
 			if tt.before != nil {
-				tt.before(a, e)
+				tt.before(f)
 			}
-			says(e, tt.change)
+			f.edit(tt.change)
 			at := now.Add(time.Minute)
-			a.schedule("motd", at)
-			in, why := due(t, a, at)
+			f.update("motd", f.entry, at)
+			in, why := f.due(at)
 			if want := cmp.Or(tt.why, "changed"); why != want {
 				t.Fatalf("due in %s because %q, want %q", in, why, want)
 			}
@@ -167,10 +176,10 @@ func TestSchedule_withinATenthOfTheInterval(t *testing.T) {
 	} {
 		var latest time.Duration
 		for g := range int64(200) {
-			a, e := scheduled(t)
-			says(e, func(c *nodeconfig.Config) { c.Interval, c.Generation = tt.interval, g+2 })
-			a.schedule("motd", now)
-			in, _ := due(t, a, now)
+			f := scheduled(t)
+			f.edit(func(c *nodeconfig.Config) { c.Interval, c.Generation = tt.interval, g+2 })
+			f.update("motd", f.entry, now)
+			in, _ := f.due(now)
 			latest = max(latest, in)
 		}
 		if latest >= tt.most || latest < tt.most/2 {
@@ -182,14 +191,14 @@ func TestSchedule_withinATenthOfTheInterval(t *testing.T) {
 // A NodeConfig that is edited every second still runs, and no later than after a single
 // edit.
 func TestSchedule_editsThatKeepComing(t *testing.T) {
-	a, e := scheduled(t)
+	f := scheduled(t)
 	clock, runs := now, 0
 	for s := range 600 {
 		clock = clock.Add(time.Second)
-		says(e, func(c *nodeconfig.Config) { c.Generation++ })
-		a.schedule("motd", clock)
-		if in, _ := due(t, a, clock); in <= 0 {
-			ran(t, a, e, clock)
+		f.edit(func(c *nodeconfig.Config) { c.Generation++ })
+		f.update("motd", f.entry, clock)
+		if in, _ := f.due(clock); in <= 0 {
+			f.run(t, clock)
 			runs++
 		}
 		if s == 60 && runs == 0 {
@@ -204,30 +213,20 @@ func TestSchedule_editsThatKeepComing(t *testing.T) {
 // A NodeConfig with unknown data does not run, whatever else changes. Its delay counts
 // from when the data is known.
 func TestSchedule_unread(t *testing.T) {
-	a, e := scheduled(t)
-	says(e, func(c *nodeconfig.Config) {
+	f := scheduled(t)
+	f.edit(func(c *nodeconfig.Config) {
 		c.Generation++
-		c.Err = fmt.Errorf("ConfigMap default/app %w", apiserver.ErrPending)
+		c.Err = fmt.Errorf("ConfigMap default/app %w", source.ErrNotSynced)
 	})
-	a.schedule("motd", now)
-	if in, why := due(t, a, now); why != "" {
+	f.update("motd", f.entry, now)
+	if in, why := f.due(now); why != "" {
 		t.Errorf("due in %s (%s), before what it references is known", in, why)
 	}
-	says(e, func(c *nodeconfig.Config) { c.Err = nil })
+	f.edit(func(c *nodeconfig.Config) { c.Err = nil })
 	at := now.Add(time.Hour)
-	a.schedule("motd", at)
-	if in, why := due(t, a, at); in <= 0 || in > time.Minute || why != "new" {
+	f.update("motd", f.entry, at)
+	if in, why := f.due(at); in <= 0 || in > time.Minute || why != "new" {
 		t.Errorf("due %s after it was read (%s)", in, why)
-	}
-}
-
-func TestSchedule_beforeTheAgentIsReady(t *testing.T) {
-	a, e := scheduled(t)
-	a.began = false
-	says(e, func(c *nodeconfig.Config) { c.Generation++ })
-	a.schedule("motd", now)
-	if in, why := due(t, a, now); why != "" {
-		t.Errorf("due in %s (%s)", in, why)
 	}
 }
 
@@ -238,7 +237,7 @@ func TestAgent_unclaimedNeedsACompleteSource(t *testing.T) {
 	w.write(t, "b.yaml", nodetest.Doc("b", "one"))
 	w.pass(t)
 	free := func() string {
-		return fmt.Sprint(w.agent.machine.Claims.Unclaimed("a", []string{"/etc/a", "/etc/b", "/etc/x"}))
+		return fmt.Sprint(w.agent.runner.host.Claims.Unclaimed("a", []string{"/etc/a", "/etc/b", "/etc/x"}))
 	}
 	if got, want := free(), "[/etc/a /etc/x] <nil>"; got != want {
 		t.Errorf("got %s, want %s", got, want)

@@ -78,7 +78,7 @@ func TestAgent_handlerThatShowsSecrets(t *testing.T) {
 			if got := w.content(t, "a"); how == "works" && !dry && got != "password="+pass+"\n" {
 				t.Errorf("content %q", got)
 			}
-			if said := w.agent.entries["a"].said; strings.Contains(said, "hunter2") || said == "" && how != "works" && !dry {
+			if said := w.agent.reporter.history["a"].lastErr; strings.Contains(said, "hunter2") || said == "" && how != "works" && !dry {
 				t.Errorf("%s: said %q", how, said)
 			}
 			if !dry && how != "waits" {

@@ -57,8 +57,8 @@ func TestAgent_signalEndsReading(t *testing.T) {
 			write()
 			w.pass(t)
 			all := validated
-			if len(w.agent.entries) != 4 {
-				t.Fatalf("%d entries", len(w.agent.entries))
+			if len(w.agent.scheduler.states) != 4 {
+				t.Fatalf("%d entries", len(w.agent.scheduler.states))
 			}
 
 			for i := range tt.files {
@@ -74,10 +74,10 @@ func TestAgent_signalEndsReading(t *testing.T) {
 			if validated >= all/2 || w.observations() != 0 || looked == 0 {
 				t.Errorf("after the signal it judged %d of %d times and looked %d times", validated, all, w.observations())
 			}
-			if n := len(w.agent.entries); n != 4 {
+			if n := len(w.agent.scheduler.states); n != 4 {
 				t.Errorf("%d entries, want all that were there", n)
 			}
-			if log := w.log.String(); strings.Contains(log, "gone") || strings.Contains(log, "cannot read") {
+			if log := w.log.String(); strings.Contains(log, "deleted") || strings.Contains(log, "cannot read") {
 				t.Errorf("log:\n%s", log)
 			}
 		})

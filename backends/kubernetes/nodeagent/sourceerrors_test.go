@@ -141,7 +141,7 @@ func TestAgent_excludedNodeConfigOfAnInvalidFileIsNotShown(t *testing.T) {
 	}
 }
 
-// When the agent starts, an optional ConfigMap may be in a file that is not read yet, or
+// When the agent starts, an optional ConfigMap may be in a file that not synced yet, or
 // invalid. It does not count as missing until all files are known.
 func TestAgent_dataMayBeInAnUnreadFile(t *testing.T) {
 	data := strings.Replace(configMap, "VALUE", "x", 1)

@@ -20,6 +20,7 @@ import (
 
 	"github.com/tlspu/keel/api/document"
 	"github.com/tlspu/keel/api/v1alpha1"
+	"github.com/tlspu/keel/backends/kubernetes/nodeconfig/claims"
 	"github.com/tlspu/keel/backends/kubernetes/nodeconfig/template"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/handler"
@@ -75,7 +76,10 @@ func newConfig(source string, doc v1alpha1.Document, handlers *plugin.Registry[h
 		Spec: nc.Spec, Suspend: nc.Spec.Suspend, Err: doc.Err,
 	}
 	_, c.marked = nc.Annotations[v1alpha1.SensitiveAnnotation]
-	c.claims, c.partial = claimed(nc, handlers)
+	c.partial = true
+	if h, err := handlers.Lookup(nc.Spec.Type); err == nil && nc.Name != "" {
+		c.claims, c.partial = claims.Of(h, nc.Spec.Params) // even if invalid, so that no other NodeConfig takes over
+	}
 	unknown, known := unknownParams(nc.Spec, handlers)
 	for _, key := range unknown {
 		c.Ignored = append(c.Ignored, "spec.params."+key)
@@ -195,7 +199,6 @@ func (c *Config) Effective() *Config {
 const (
 	Suspended = "suspended"
 	Excluded  = "nodeSelector does not match this node"
-	Gone      = "is gone"
 )
 
 // Idle returns why c is not applied, or "".
@@ -234,19 +237,6 @@ func (c *Config) Unpack() (spec v1alpha1.NodeConfigSpec, err error) {
 		return spec, fmt.Errorf("unpack %s: %w", c.Name, err)
 	}
 	return spec, nil
-}
-
-// older reports whether c owns what both claim: it has the earlier creation time, or
-// the same and the first name. Objects of the API server have a creation time and take
-// precedence over copies in files, which have none.
-func (c *Config) older(d *Config) bool {
-	switch {
-	case c.Created.IsZero() != d.Created.IsZero():
-		return d.Created.IsZero()
-	case !c.Created.Equal(d.Created):
-		return c.Created.Before(d.Created)
-	}
-	return c.Name < d.Name
 }
 
 // checkTypos refuses an unknown parameter that is within two letters of a known one that
@@ -326,10 +316,23 @@ func (c *Config) duplicateOf(other string) *Config {
 	return &bad
 }
 
-// ErrorText returns the text of an error, or "" for nil.
-func ErrorText(err error) string {
-	if err == nil {
+// Subject returns what the NodeConfig manages, for messages: a path, or a claim such as
+// package:NAME. It is empty if that is unknown.
+func (c *Config) Subject() string {
+	if len(c.claims) == 0 {
 		return ""
 	}
-	return err.Error()
+	if file, is := claims.CutFile(c.claims[0]); is {
+		return file
+	}
+	return c.claims[0]
+}
+
+// Claimant returns what the claims registry needs to know about c.
+func (c *Config) Claimant() *claims.Claimant {
+	claimant := &claims.Claimant{Name: c.Name, Source: c.Source, Created: c.Created, Err: c.Err}
+	if !c.Excluded {
+		claimant.Digest, claimant.Claims, claimant.Partial = c.Digest, c.claims, c.partial
+	}
+	return claimant
 }

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/tlspu/keel/backends/kubernetes/nodeconfig/claims"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/core/host"
@@ -25,7 +26,7 @@ type Host struct {
 	// Handlers is the machine for handlers.
 	Handlers *handler.Host
 	// Claims has the claims of all NodeConfigs on this machine.
-	Claims *Claims
+	Claims *claims.Registry
 
 	Restarted int // units whose restart was proven
 
@@ -41,7 +42,7 @@ func OpenHost(env plugin.Env) (*Host, error) {
 	if env.Note == nil {
 		env.Note = func(string, string) {}
 	}
-	return &Host{env: env, Tree: tree, Handlers: handler.NewHost(env.Root, tree, env.Run), Claims: NewClaims(&tree.View)}, nil
+	return &Host{env: env, Tree: tree, Handlers: handler.NewHost(env.Root, tree, env.Run), Claims: claims.NewRegistry(&tree.View)}, nil
 }
 
 // Target returns the target for a NodeConfig with content c. If c is invalid or in
@@ -68,16 +69,16 @@ func (m *Host) Target(id string, c *Config) drift.Planner {
 		return drift.Refused(id, fmt.Errorf("spec.type: %w", err))
 	}
 	hidden := redactor{values: c.Hidden}
-	var inner drift.Planner = exclusive{m.Handlers.Target(handler.Spec{
+	inner := m.Claims.Guard(m.Handlers.Target(handler.Spec{
 		ID: id, Handler: h, Params: spec.Params, Sensitive: c.sensitive,
 		Unclaimed: func(files []string) ([]string, error) { return m.unclaimed(id, files) },
 		Settled:   func() error { return m.Claims.Settled(m.env.Now()) },
 		Note:      func(note string) { m.env.Note(id, hidden.text(note)) },
-	}), m.Claims, id, c}
+	}), id, c.Claimant())
 	if c.sensitive {
 		inner = sensitive{inner, hidden}
 	}
-	units, files := restart.Units{Restart: spec.Services, Reload: spec.Reload}, paths(h, spec.Params)
+	units, files := restart.Units{Restart: spec.Services, Reload: spec.Reload}, claims.Files(h, spec.Params)
 	if settings(m.env).NoRestart {
 		units, files = restart.Units{}, nil
 	}
@@ -137,20 +138,6 @@ func (m *Host) pending(id, file string) restart.Pending {
 	}
 }
 
-// paths returns the files that a handler writes, according to its claims.
-func paths(h handler.Handler, params map[string]string) (files []string) {
-	d, ok := h.(handler.Describer)
-	if !ok {
-		return nil
-	}
-	for _, claim := range staticClaims(d, params) {
-		if file, is := cutFile(claim); is {
-			files = append(files, file)
-		}
-	}
-	return files
-}
-
 // AgentState is the directory of the agent's statuses, below the machine's root.
 const AgentState = "/var/lib/keel/node-agent"
 
@@ -162,21 +149,21 @@ func (m *Host) unclaimed(id string, files []string) (free []string, unknown erro
 	}
 	m.Claims.Complete(m.checkSoleManager(), time.Time{})
 	free, unknown = m.Claims.Unclaimed(id, files)
-	agent := Host{Tree: m.Tree, Claims: NewClaims(&m.Tree.View)}
-	if unknown != nil && agent.RecallClaims() == nil {
-		free, _ = agent.Claims.Unclaimed(id, free) // unknown has the error
+	agent := claims.NewRegistry(&m.Tree.View)
+	if unknown != nil && agent.Load() == nil {
+		free, _ = agent.Unclaimed(id, free) // unknown has the error
 	}
 	return free, unknown
 }
 
 // checkSoleManager returns why the documents of a command may not be all of this machine, or nil.
 func (m *Host) checkSoleManager() error {
-	_, err := m.Tree.Lstat(ClaimsFile)
+	_, err := m.Tree.Lstat(claims.File)
 	switch {
 	case m.env.ReadErr != nil:
 		return m.env.ReadErr
 	case err == nil:
-		return fmt.Errorf("an agent manages the machine: purge with a NodeConfig of the agent; or remove %s if no agent will run here", ClaimsFile)
+		return fmt.Errorf("an agent manages the machine: purge with a NodeConfig of the agent; or remove %s if no agent will run here", claims.File)
 	case !host.IsMissing(err):
 		return fmt.Errorf("find out whether an agent manages the machine: %w", err)
 	}

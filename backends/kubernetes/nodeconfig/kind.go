@@ -6,6 +6,7 @@ import (
 	"runtime"
 
 	"github.com/tlspu/keel/api/v1alpha1"
+	"github.com/tlspu/keel/backends/kubernetes/nodeconfig/claims"
 	"github.com/tlspu/keel/backends/kubernetes/nodeconfig/facts"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/plugin"
@@ -51,14 +52,14 @@ func validate(ctx context.Context, env plugin.Env, docs []plugin.Doc) []error {
 		}
 	}
 	errs := make([]error, len(docs))
-	claims := NewClaims(nil)
-	set.claim(claims)
+	registry := claims.NewRegistry(nil)
+	set.claim(registry)
 	for i, c := range set.configs {
 		if c == nil {
 			errs[i] = report.Invalid(set.data[i].Err)
 			continue
 		}
-		if errs[i] = report.Invalid(errors.Join(c.Err, claims.Conflict(set.id(i)))); errs[i] == nil {
+		if errs[i] = report.Invalid(errors.Join(c.Err, registry.Conflict(set.id(i)))); errs[i] == nil {
 			errs[i] = unknown
 		}
 	}
@@ -111,10 +112,10 @@ func (s documents) id(i int) string {
 }
 
 // claim adds the claims of the NodeConfigs.
-func (s documents) claim(claims *Claims) {
+func (s documents) claim(registry *claims.Registry) {
 	for i, c := range s.configs {
 		if c != nil {
-			claims.Set(s.id(i), c)
+			registry.Set(s.id(i), c.Claimant())
 		}
 	}
 }

@@ -14,6 +14,7 @@ import (
 
 	"github.com/tlspu/keel/api/document"
 	"github.com/tlspu/keel/api/v1alpha1"
+	"github.com/tlspu/keel/backends/kubernetes/nodeconfig/claims"
 	"github.com/tlspu/keel/backends/kubernetes/nodeconfig/facts"
 	"github.com/tlspu/keel/backends/kubernetes/nodeconfig/template"
 	"github.com/tlspu/keel/core/handler"
@@ -172,7 +173,7 @@ func textParams(h handler.Handler, params map[string]string) (list []string) {
 // validate validates the parameters with the handler and returns the claims. Values from a
 // Secret are allowed only in parameters of kind text, which handlers never show, and
 // not in claims. For vague see claimed.
-func (f *renderer) validate(h handler.Handler) (claims []string, partial bool) {
+func (f *renderer) validate(h handler.Handler) (owned []string, partial bool) {
 	d, described := h.(handler.Describer)
 	var known []handler.Param
 	if described {
@@ -196,9 +197,9 @@ func (f *renderer) validate(h handler.Handler) (claims []string, partial bool) {
 			f.fail(errors.New("spec.params: what the NodeConfig owns must not come from a Secret: it is shown in plans and messages"))
 		}
 	}
-	claims, partial = claimsOf(h, shown)
+	owned, partial = claims.Of(h, shown)
 	if len(f.errs) > 0 {
-		return claims, partial
+		return owned, partial
 	}
 	var problems document.Problems
 	if checkParams(&problems, h.Validate(shown)); problems != nil {
@@ -207,7 +208,7 @@ func (f *renderer) validate(h handler.Handler) (claims []string, partial bool) {
 		slices.Sort(hidden)
 		f.fail(fmt.Errorf("spec.params: a value that came from a Secret is not valid; it is not shown: check %s", strings.Join(hidden, ", ")))
 	}
-	return claims, partial
+	return owned, partial
 }
 
 // Depends reports whether other facts or data may change c.

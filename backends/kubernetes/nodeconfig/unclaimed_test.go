@@ -7,13 +7,10 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
-	"github.com/google/go-cmp/cmp"
-
+	"github.com/tlspu/keel/backends/kubernetes/nodeconfig/claims"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/handler"
-	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/plugin"
 	filehandler "github.com/tlspu/keel/plugins/file"
 	"github.com/tlspu/keel/test/nodetest"
@@ -26,7 +23,7 @@ func TestKind_purge(t *testing.T) {
 		name, file, text, want string // a file on the machine
 	}{
 		{"no agent", "/var/lib/keel/restart/notes", "", ""},
-		{"an agent", ClaimsFile, `[{"name":"b","claims":["path:/etc/jobs/agent"]}]`, "purge /etc/jobs of old: not all NodeConfigs of this machine are known, so a file may belong to one of them: an agent manages the machine: "},
+		{"an agent", claims.File, `[{"name":"b","claims":["path:/etc/jobs/agent"]}]`, "purge /etc/jobs of old: not all NodeConfigs of this machine are known, so a file may belong to one of them: an agent manages the machine: "},
 	} {
 		w := newWorld(t)
 		w.Env.Handlers.Register("file", filehandler.New())
@@ -73,38 +70,5 @@ func TestMachine_others(t *testing.T) {
 	}
 	if err := m.checkSoleManager(); err == nil || !strings.HasPrefix(err.Error(), "find out whether an agent manages the machine: ") {
 		t.Errorf("behind a symlink to itself: %v", err)
-	}
-}
-
-// Where case makes no difference, the name in the directory may differ from the claimed
-// one. Two hard links stand for that here.
-func TestClaims_unclaimedWithoutCase(t *testing.T) {
-	root := t.TempDir()
-	write := func(name string) error { return os.WriteFile(filepath.Join(root, name), nil, 0o600) }
-	if err := errors.Join(write("job"), os.Link(filepath.Join(root, "job"), filepath.Join(root, "Job")), write("other"), write("Other"), write("THIRD")); err != nil {
-		t.Fatal(err)
-	}
-	view, err := host.OpenView(root)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { _ = view.Close() })
-	claims := NewClaims(view)
-	claims.Set("a", claiming("a", 0, "path:/Job", "path:/Other", "path:/third"))
-	claims.Complete(nil, time.Time{})
-	free, err := claims.Unclaimed("p", []string{"/job", "/other", "/THIRD"})
-	if diff := cmp.Diff([]string{"/other", "/THIRD"}, free); diff != "" || err != nil {
-		t.Errorf("%v (-want +got):\n%s", err, diff)
-	}
-}
-
-// A symlink stays if a claimed path leads through it, also in several steps.
-func TestClaims_unclaimedSymlinks(t *testing.T) {
-	claims := NewClaims(linked(t)) // /link leads to /etc, /etc/dead to /srv/new
-	claims.Set("a", claiming("a", 0, "path:/link/dead/x"))
-	claims.Complete(nil, time.Time{})
-	free, err := claims.Unclaimed("p", []string{"/link", "/etc/dead", "/etc/l", "/etc/round"})
-	if diff := cmp.Diff([]string{"/etc/l", "/etc/round"}, free); diff != "" || err != nil {
-		t.Errorf("%v (-want +got):\n%s", err, diff)
 	}
 }

@@ -20,7 +20,8 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/tlspu/keel/api/v1alpha1"
-	"github.com/tlspu/keel/backends/kubernetes/nodeagent/apiserver"
+	kubesource "github.com/tlspu/keel/backends/kubernetes/nodeagent/source/kube"
+	kubestatus "github.com/tlspu/keel/backends/kubernetes/nodeagent/status/kube"
 	"github.com/tlspu/keel/test/kubetest"
 )
 
@@ -39,7 +40,7 @@ const etcdQuota = "--quota-backend-bytes=8589934592"
 // status after one edit, in each form. An agent is only its Reporter, without the run.
 func BenchmarkFleet(b *testing.B) {
 	var found []cost
-	for _, form := range []apiserver.Mode{apiserver.ModeMap, apiserver.ModeNode} {
+	for _, form := range []kubestatus.Mode{kubestatus.ModeMap, kubestatus.ModeNode} {
 		b.Run(string(form), func(b *testing.B) { found = append(found, measure(b, form)) })
 	}
 	table := [][]string{{fmt.Sprintf("%d agents, one edit spread over %s, %d watches of the NodeConfigs", *agents, *window, *watches)}, {"---"},
@@ -64,7 +65,7 @@ func megabytes(bytes float64) string { return fmt.Sprintf("%.2f MB", bytes/1e6) 
 
 // cost is the cost of one edit.
 type cost struct {
-	form           apiserver.Mode
+	form           kubestatus.Mode
 	took           time.Duration
 	stored, size   int
 	patches        []time.Duration
@@ -74,7 +75,7 @@ type cost struct {
 	api, store     float64 // seconds
 }
 
-func measure(b *testing.B, form apiserver.Mode) cost {
+func measure(b *testing.B, form kubestatus.Mode) cost {
 	s := serve(b, kubetest.Options{EtcdArgs: []string{etcdQuota}})
 	const name = "fleet"
 	config := nodeConfig(name, strings.Repeat("setting = 0123456789\n", 20))
@@ -83,7 +84,7 @@ func measure(b *testing.B, form apiserver.Mode) cost {
 	}
 	f := newFleet(b, s, form, name)
 	progress("%s: %d agents write for the first time", form, *agents)
-	if form == apiserver.ModeMap {
+	if form == kubestatus.ModeMap {
 		fillMap(b, s, name, *agents)
 	} else {
 		f.write(b, 1, *window)
@@ -150,25 +151,25 @@ func figures(b *testing.B, s *kubetest.Server) numbers {
 // A fleet has the Reporters of many agents. They share one watch of the NodeConfigs.
 type fleet struct {
 	server    *kubetest.Server
-	form      apiserver.Mode
+	form      kubestatus.Mode
 	name      string // of the NodeConfig
-	shared    *apiserver.Cache
-	reporters []*apiserver.Store
+	shared    *kubesource.Cache
+	reporters []*kubestatus.Store
 	stop      func() // ends everything; may be called again
 }
 
-func newFleet(b *testing.B, s *kubetest.Server, form apiserver.Mode, name string) *fleet {
+func newFleet(b *testing.B, s *kubetest.Server, form kubestatus.Mode, name string) *fleet {
 	b.Helper()
 	dir, log := b.TempDir(), slog.New(slog.DiscardHandler)
-	connect := func(node string) *apiserver.Cache {
-		c, err := apiserver.Connect(kubeconfig(b, s, dir, node), node, "keel-node-agent", log)
+	connect := func(node string) kubesource.Options {
+		c, err := kubesource.Connect(kubeconfig(b, s, dir, node), node, "keel-node-agent", log)
 		if err != nil {
 			b.Fatal(err)
 		}
-		return apiserver.NewCache(apiserver.Options{Client: c, Node: node, Log: log})
+		return kubesource.Options{Client: c, Node: node, Log: log}
 	}
 	f := &fleet{server: s, form: form, name: name}
-	f.shared = connect("shared")
+	f.shared = kubesource.NewCache(connect("shared"))
 	ctx, stop := context.WithCancel(b.Context())
 	var running sync.WaitGroup
 	f.stop = sync.OnceFunc(func() {
@@ -180,8 +181,8 @@ func newFleet(b *testing.B, s *kubetest.Server, form apiserver.Mode, name string
 	f.shared.Start(ctx)
 	until(b, "the NodeConfig is seen", soon, time.Minute, func() bool { _, ok := f.shared.Metadata(name); return ok })
 	for i := range *agents {
-		r := apiserver.NewStore(connect(nodeName(i)), apiserver.ReporterOptions{
-			Mode: form, Known: f.shared.Metadata, NodeUID: func() types.UID { return types.UID("uid-of-" + nodeName(i)) },
+		r := kubestatus.NewStore(kubestatus.Options{
+			Mode: form, Client: connect(nodeName(i)).Client, Node: nodeName(i), Log: log, Cache: sharedCache{f.shared, nodeName(i)},
 			Event: func(string, types.UID, string, string, string) {},
 		})
 		f.reporters = append(f.reporters, r)
@@ -259,3 +260,11 @@ func status(generation int64) v1alpha1.NodeStatus {
 		ObservedGeneration: generation, TriggerDigest: hex.EncodeToString(sum[:]),
 	}
 }
+
+// sharedCache lets all simulated agents use one watch.
+type sharedCache struct {
+	*kubesource.Cache
+	node string
+}
+
+func (c sharedCache) NodeUID() types.UID { return types.UID("uid-of-" + c.node) }

@@ -7,6 +7,8 @@
 package metrics
 
 import (
+	"log/slog"
+	"net/http"
 	"runtime"
 	"slices"
 	"strings"
@@ -14,6 +16,8 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promauto"
+
+	"github.com/tlspu/keel/core/daemon"
 )
 
 // NoHandler is the label for runs without a handler of the binary.
@@ -80,7 +84,7 @@ type Metrics struct {
 // New returns the metrics of an agent of that version with these handlers. Counters
 // start at 0, so that the first failure is an increase.
 func New(version string, handlers []string) *Metrics {
-	m := &Metrics{registry: prometheus.NewRegistry(), handlers: slices.Clone(handlers)}
+	m := &Metrics{registry: daemon.NewRegistry(), handlers: slices.Clone(handlers)}
 	registered := promauto.With(m.registry)
 	counter := func(name, help string, labels ...string) *prometheus.CounterVec {
 		return registered.NewCounterVec(prometheus.CounterOpts{Name: name, Help: help}, labels)
@@ -104,7 +108,7 @@ func New(version string, handlers []string) *Metrics {
 
 	m.success = gauges("keel_nodeconfig_success", "1 if the last run succeeded, 0 if it failed.", "nodeconfig")
 	m.succeeded = gauges("keel_nodeconfig_last_success_timestamp_seconds", "When a run last succeeded.", "nodeconfig")
-	m.pending = gauges("keel_nodeconfig_restart_pending", "1 while services wait for a restart that a change needs.", "nodeconfig")
+	m.pending = gauges("keel_nodeconfig_restart_pending", "1 while services must be restarted to pick up a change.", "nodeconfig")
 
 	m.facts = gauge("keel_facts_collected_timestamp_seconds", "When facts were last collected; 0 before the first time.")
 	m.queue = gauge("keel_queue_depth", "NodeConfigs that are due and not reconciled yet; those that wait do not count.")
@@ -113,7 +117,6 @@ func New(version string, handlers []string) *Metrics {
 	m.sourceErrors = gauges("keel_source_errors", "Files and documents of the directory that are not readable as NodeConfigs.")
 	registered.NewGaugeFunc(prometheus.GaugeOpts{Name: "go_goroutines", Help: "Number of goroutines that currently exist."},
 		func() float64 { return float64(runtime.NumGoroutine()) })
-	m.registry.MustRegister(prometheus.NewProcessCollector(prometheus.ProcessCollectorOpts{})) //nolint:staticcheck // package collectors, which is to replace it, links database/sql
 
 	for _, h := range append(m.handlers, NoHandler) {
 		for _, c := range []*prometheus.CounterVec{m.runs, m.failures, m.waits, m.changes, m.restarts} {
@@ -126,6 +129,11 @@ func New(version string, handlers []string) *Metrics {
 		}
 	}
 	return m
+}
+
+// Handler serves /metrics.
+func (m *Metrics) Handler(log *slog.Logger) http.Handler {
+	return daemon.MetricsHandler(m.registry, log)
 }
 
 // buckets range from checking one file to a package transaction of half an hour.
@@ -179,7 +187,7 @@ func (m *Metrics) Forget(nodeConfig string) {
 func (m *Metrics) Missing(nodeConfig string) { m.success.WithLabelValues(valid(nodeConfig)).Set(0) }
 
 // FactsCollected sets when facts were collected.
-func (m *Metrics) FactsCollected(at time.Time) { m.facts.Set(seconds(at)) }
+func (m *Metrics) FactsCollected(at time.Time) { m.facts.Set(max(seconds(at), 0)) }
 
 // Queue sets how many NodeConfigs are due and did not run yet.
 func (m *Metrics) Queue(due int) { m.queue.Set(float64(due)) }

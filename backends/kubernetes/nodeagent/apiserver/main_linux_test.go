@@ -1,9 +1,0 @@
-package apiserver
-
-import (
-	"testing"
-
-	"github.com/tlspu/keel/test/kubetest"
-)
-
-func TestMain(m *testing.M) { kubetest.Main(m) }

@@ -1,0 +1,129 @@
+package nodeagent
+
+import (
+	"context"
+	"errors"
+	"sync"
+
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/tlspu/keel/backends/kubernetes/internal/kubeclient"
+	"github.com/tlspu/keel/backends/kubernetes/nodeagent/metrics"
+	"github.com/tlspu/keel/backends/kubernetes/nodeagent/source"
+	"github.com/tlspu/keel/backends/kubernetes/nodeagent/source/dir"
+	kubesource "github.com/tlspu/keel/backends/kubernetes/nodeagent/source/kube"
+	"github.com/tlspu/keel/backends/kubernetes/nodeagent/status"
+	"github.com/tlspu/keel/backends/kubernetes/nodeagent/status/file"
+	kubestatus "github.com/tlspu/keel/backends/kubernetes/nodeagent/status/kube"
+	"github.com/tlspu/keel/core/plugin"
+	"github.com/tlspu/keel/core/report"
+)
+
+// backend bundles everything that differs between --source=dir and --source=kubernetes.
+type backend struct {
+	source source.Source
+	store  status.Store
+	event  eventFunc
+	spread spreadFunc
+	// snapshot is set if the first read of the source returns all there will ever be.
+	snapshot bool
+	// updateMetrics exports the health of the source after each sync.
+	updateMetrics func(*catalog)
+	close         func(context.Context) error
+}
+
+// openBackend opens the backend that the settings select. In a dry run it writes nothing.
+func openBackend(ctx context.Context, env plugin.Env, s settings, m *metrics.Metrics) (*backend, error) {
+	b := &backend{
+		store:  status.Discard{},
+		event:  func(string, types.UID, string, string, string) {},
+		spread: noSpread,
+		close:  func(context.Context) error { return nil },
+	}
+	if s.Source == sourceDir {
+		return b, b.openDir(ctx, env, s, m)
+	}
+	return b, b.openKube(ctx, env, s, m)
+}
+
+func (b *backend) openDir(ctx context.Context, env plugin.Env, s settings, m *metrics.Metrics) (err error) {
+	b.snapshot = s.Once
+	if b.source, err = dir.Open(ctx, env, dir.Options{Dir: s.ConfigDir, FactsFile: s.Facts, Eager: s.Once}); err != nil {
+		return err
+	}
+	var missing map[string]bool // NodeConfigs that have a stored status but no document
+	if !s.DryRun {
+		store, err := file.Open(s.StateDir, s.ConfigDir, env.Log)
+		if err != nil {
+			return err
+		}
+		b.store, b.close, missing = store, store.Close, store.Names()
+	}
+	b.updateMetrics = func(c *catalog) {
+		unreadable, invalid := b.source.Errors()
+		if c.sourceErr != nil {
+			unreadable = append(unreadable, c.sourceErr)
+		}
+		m.SourceErrors(len(unreadable) + len(invalid))
+		// A missing NodeConfig may be in an unreadable file. Export it as failed, so that
+		// its alert keeps firing across a restart of the agent.
+		for name := range missing {
+			switch _, found := c.entries[name]; {
+			case found:
+				delete(missing, name)
+			case c.incomplete() == nil:
+				delete(missing, name)
+				m.Forget(name)
+			case c.ready():
+				m.Missing(name)
+			}
+		}
+	}
+	return nil
+}
+
+// openKube does not wait for the API server. The log and the readiness probe show whether
+// it is reachable.
+func (b *backend) openKube(ctx context.Context, env plugin.Env, s settings, m *metrics.Metrics) error {
+	client, err := kubesource.Connect(s.Kubeconfig, s.NodeName, "keel-node-agent", env.Log)
+	if err != nil {
+		return &report.ExitError{Code: report.ExitUnreadable, Err: err}
+	}
+	if err := client.CheckNode(s.NodeName); err != nil {
+		return report.Invalid(err)
+	}
+	namespaces := s.SourceNamespaces
+	if len(namespaces) == 0 && client.Namespace != "" {
+		namespaces = []string{client.Namespace}
+	}
+	cache := kubesource.NewCache(kubesource.Options{Client: client, Node: s.NodeName, Namespaces: namespaces, Log: env.Log})
+	events := kubestatus.NewEvents(client, s.NodeName, func(o kubeclient.Outcome) { m.Wrote(metrics.Event, metrics.Outcome(o)) })
+	store := kubestatus.NewStore(kubestatus.Options{
+		Client: client, Node: s.NodeName, Log: env.Log, Mode: kubestatus.Mode(s.Status), Cache: cache, Event: events.Event,
+		OnWrite: func(o kubeclient.Outcome) { m.Wrote(metrics.Status, metrics.Outcome(o)) },
+	})
+	b.source, b.spread = kubesource.NewSource(cache, env.Handlers), spreadByNode(s.NodeName)
+	b.updateMetrics = func(c *catalog) { m.Reachable(c.sourceErr == nil && store.Err() == nil) }
+
+	ctx, stop := context.WithCancel(context.WithoutCancel(ctx)) // outlives a signal, for the final flush
+	cache.Start(ctx)
+	var writers sync.WaitGroup
+	if !s.DryRun {
+		b.store, b.event = store, events.Event
+		m.Withheld(store.Withheld)
+		writers.Go(func() { store.Run(ctx) })
+		writers.Go(func() { events.Run(ctx) })
+	}
+	b.close = func(ctx context.Context) error {
+		err := errors.Join(store.Flush(ctx), events.Flush(ctx))
+		stop()
+		writers.Wait()
+		cache.Wait()
+		if err != nil && !s.Once {
+			env.Log.Warn("exiting with unsent results; they will be reported after the next start", "err", report.OneLine(err))
+			return nil
+		}
+		return err
+	}
+	return nil
+}

@@ -1,0 +1,243 @@
+package nodeagent
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/tlspu/keel/api/v1alpha1"
+	"github.com/tlspu/keel/backends/kubernetes/nodeagent/source"
+	"github.com/tlspu/keel/backends/kubernetes/nodeconfig"
+	"github.com/tlspu/keel/backends/kubernetes/nodeconfig/claims"
+	"github.com/tlspu/keel/core/drift"
+	"github.com/tlspu/keel/core/plugin"
+)
+
+// entry is a snapshot of one NodeConfig on this node. The zero value stands for a
+// NodeConfig that no longer exists.
+type entry struct {
+	// config is the document from the source. It may be invalid.
+	config *nodeconfig.Config
+	// resolved is its last valid version, resolved for this node, or nil. To save memory
+	// it does not retain rendered templates.
+	resolved *nodeconfig.Config
+	// conflict is set if an older NodeConfig claims the same resource.
+	conflict error
+}
+
+// awaitingData reports whether a referenced ConfigMap or Secret has not synced yet.
+func (e entry) awaitingData() bool {
+	return e.resolved != nil && errors.Is(e.resolved.Err, source.ErrNotSynced)
+}
+
+// excluded reports whether the nodeSelector does not match this node.
+func (e entry) excluded() bool { return e.resolved != nil && e.resolved.Excluded }
+
+// managed reports whether runs apply the NodeConfig, or would if it were not suspended.
+func (e entry) managed() bool {
+	return e.resolved != nil && e.resolved.Err == nil && !e.excluded() && e.conflict == nil
+}
+
+func (e entry) claimant() *claims.Claimant { return cmp.Or(e.resolved, e.config).Claimant() }
+
+// revision identifies the desired state of a NodeConfig.
+type revision struct {
+	uid        types.UID
+	generation int64
+	digest     string
+	secrets    drift.Secret
+	excluded   bool
+}
+
+func (e entry) revision() (r revision) {
+	if c := e.config; c != nil {
+		r.uid, r.generation = c.UID, c.Generation
+	}
+	if c := e.resolved; c != nil {
+		r.digest, r.secrets, r.excluded = c.Digest, c.Secrets, c.Excluded
+	}
+	return r
+}
+
+// catalog holds the desired state: the NodeConfigs of a source, resolved against the
+// facts of this node and checked for conflicts.
+type catalog struct {
+	env     plugin.Env
+	source  source.Source
+	facts   factCache
+	entries map[string]entry // by name
+	refs    refIndex
+
+	synced    bool  // the source has been read completely at least once
+	sourceErr error // from the latest read
+}
+
+func newCatalog(env plugin.Env, src source.Source, factsInterval time.Duration) *catalog {
+	return &catalog{
+		env: env, source: src, facts: factCache{interval: factsInterval, log: env.Log}, entries: map[string]entry{},
+		refs: refIndex{keys: map[string][]string{}, users: map[string]map[string]bool{}},
+	}
+}
+
+// sync reads the source and returns the names of the affected entries. It returns no
+// changed entries until the catalog is ready, and then all of them.
+func (c *catalog) sync(ctx context.Context, h *nodeconfig.Host, hostAvailable bool) (changed, deleted []string) {
+	wasReady := c.ready()
+	changes, err := c.source.Changes(ctx)
+	if ctx.Err() != nil {
+		return nil, nil
+	}
+	c.sourceErr, c.synced = err, c.synced || err == nil && !changes.Partial
+
+	dirty := map[string]bool{}
+	for _, config := range changes.Updated {
+		c.entries[config.Name], dirty[config.Name] = entry{config: config}, true
+	}
+	for _, name := range changes.Deleted {
+		if _, ok := c.entries[name]; ok {
+			delete(c.entries, name)
+			c.refs.set(name, nil)
+			h.Claims.Remove(name)
+			deleted = append(deleted, name)
+		}
+	}
+	for _, key := range changes.Data {
+		maps.Copy(dirty, c.refs.users[key])
+	}
+	if changes.Facts {
+		c.facts.invalidate()
+	}
+	hadFacts := c.facts.current != nil
+	if hostAvailable && c.facts.refresh(ctx, c.source, &h.Tree.View, c.env.Now()) {
+		for name, e := range c.entries {
+			if !hadFacts || e.resolved != nil && e.resolved.Depends() {
+				dirty[name] = true
+			}
+		}
+	}
+	if c.facts.current != nil {
+		c.resolve(dirty, h.Claims)
+	}
+	switch {
+	case wasReady:
+		changed = slices.Collect(maps.Keys(dirty))
+	case c.ready():
+		changed = slices.Collect(maps.Keys(c.entries))
+	}
+	return changed, deleted
+}
+
+// resolve updates the dirty entries, their claims and the watched data. It adds the
+// entries whose conflict changed as a result to dirty.
+func (c *catalog) resolve(dirty map[string]bool, registry *claims.Registry) {
+	for name := range dirty {
+		e := entry{config: c.entries[name].config}
+		var keys []string
+		if valid := e.config.Effective(); valid != nil {
+			if e.resolved = c.render(e); e.resolved != valid {
+				e.resolved.Spec, e.resolved.Hidden = v1alpha1.NodeConfigSpec{}, nil
+			}
+			if !e.excluded() {
+				keys = valid.DataKeys
+			}
+		}
+		c.entries[name] = e
+		c.refs.set(name, keys)
+		registry.Set(name, e.claimant())
+	}
+	if c.refs.modified {
+		c.refs.modified = false
+		c.source.WatchData(slices.Sorted(maps.Keys(c.refs.users)))
+	}
+	for _, name := range registry.Changed() {
+		if _, ok := c.entries[name]; ok {
+			dirty[name] = true
+		}
+	}
+	for name := range dirty {
+		e := c.entries[name]
+		e.conflict = registry.Conflict(name)
+		c.entries[name] = e
+	}
+}
+
+// render returns the last valid version of e with its templates rendered, or e.config if
+// there is none.
+func (c *catalog) render(e entry) *nodeconfig.Config {
+	if e.config == nil || e.config.Effective() == nil {
+		return e.config
+	}
+	return e.config.Effective().Resolve(nodeconfig.Inputs{Facts: *c.facts.current, Find: c.source.Data}, c.env.Handlers)
+}
+
+// hostChanged registers all claims with h and discards the facts of the previous host.
+func (c *catalog) hostChanged(h *nodeconfig.Host) {
+	c.facts.invalidate()
+	for name, e := range c.entries {
+		h.Claims.Set(name, e.claimant())
+	}
+}
+
+// ready reports whether the NodeConfigs and the facts have been loaded. It never reverts
+// to false.
+func (c *catalog) ready() bool { return c.synced && c.facts.current != nil }
+
+// err explains why the catalog is not ready or may be stale.
+func (c *catalog) err() error {
+	switch {
+	case !c.synced:
+		return cmp.Or(c.sourceErr, fmt.Errorf("NodeConfigs %w", source.ErrNotSynced))
+	case c.facts.current == nil:
+		return cmp.Or(c.facts.err, errors.New("facts not collected yet"))
+	}
+	return c.sourceErr
+}
+
+// incomplete returns an error while NodeConfigs may exist that the catalog lacks.
+func (c *catalog) incomplete() error { return cmp.Or(c.err(), c.source.Incomplete()) }
+
+// unsynced returns an error that lists everything that has not been loaded yet.
+func (c *catalog) unsynced() error {
+	if !c.ready() {
+		return c.err()
+	}
+	var errs []error
+	for _, name := range slices.Sorted(maps.Keys(c.entries)) {
+		if e := c.entries[name]; e.awaitingData() {
+			errs = append(errs, fmt.Errorf("%s: %w", name, e.resolved.Err))
+		}
+	}
+	return errors.Join(errs...)
+}
+
+// refIndex tracks which NodeConfigs reference which ConfigMaps and Secrets.
+type refIndex struct {
+	keys     map[string][]string        // by NodeConfig name
+	users    map[string]map[string]bool // NodeConfig names by key
+	modified bool
+}
+
+func (x *refIndex) set(name string, keys []string) {
+	if slices.Equal(x.keys[name], keys) {
+		return
+	}
+	x.modified = true
+	for _, key := range x.keys[name] {
+		if delete(x.users[key], name); len(x.users[key]) == 0 {
+			delete(x.users, key)
+		}
+	}
+	delete(x.keys, name)
+	for _, key := range keys {
+		if x.users[key] == nil {
+			x.users[key] = map[string]bool{}
+		}
+		x.users[key][name], x.keys[name] = true, keys
+	}
+}

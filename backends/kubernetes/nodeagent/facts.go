@@ -1,0 +1,53 @@
+package nodeagent
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"log/slog"
+	"reflect"
+	"time"
+
+	"github.com/tlspu/keel/backends/kubernetes/nodeagent/source"
+	"github.com/tlspu/keel/backends/kubernetes/nodeconfig"
+	"github.com/tlspu/keel/backends/kubernetes/nodeconfig/facts"
+	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/core/report"
+)
+
+// factCache holds the most recently collected facts.
+type factCache struct {
+	interval time.Duration
+	log      *slog.Logger
+
+	current   *facts.Facts // nil until the first success
+	collected time.Time    // last success
+	attempted time.Time    // last attempt
+	err       error        // from the last attempt
+}
+
+func (c *factCache) invalidate() { c.attempted = time.Time{} }
+
+// refresh collects the facts if they have expired and reports whether they changed. On
+// failure the cached facts remain in use.
+func (c *factCache) refresh(ctx context.Context, src source.Source, files *host.View, now time.Time) bool {
+	if age := now.Sub(c.attempted); c.current != nil && age >= 0 && age < c.interval {
+		return false
+	}
+	f, err := src.Facts(ctx, files)
+	switch {
+	case ctx.Err() != nil:
+		return false
+	case errors.Is(cmp.Or(err, c.err), source.ErrNotSynced): // the source logs why
+	case err != nil && err.Error() != nodeconfig.ErrorText(c.err):
+		c.log.Error("failed to collect facts; using cached facts if available", "err", report.OneLine(err))
+	case err == nil && c.err != nil:
+		c.log.Info("fact collection recovered")
+	}
+	if c.attempted, c.err = now, err; err != nil {
+		return false
+	}
+	changed := !reflect.DeepEqual(c.current, &f)
+	c.current, c.collected = &f, now
+	return changed
+}

@@ -1,0 +1,71 @@
+package nodeagent
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/tlspu/keel/core/drift"
+	"github.com/tlspu/keel/core/report"
+)
+
+// syncTimeout is how long --once waits for the source to sync.
+const syncTimeout = time.Minute
+
+// runOnce reconciles every NodeConfig once. The error carries the exit code.
+func (a *agent) runOnce(ctx context.Context) error {
+	loop, results := a.prepare(ctx), a.reporter.results
+	if !a.backend.snapshot {
+		if err := a.waitForSync(ctx); err != nil {
+			return err
+		}
+	}
+	loop.Pass(ctx)
+	if ctx.Err() != nil {
+		skipped := maps.Clone(a.scheduler.states)
+		for _, r := range results.List {
+			delete(skipped, r.Target)
+		}
+		for _, id := range slices.Sorted(maps.Keys(skipped)) {
+			results.NotStarted(id)
+		}
+		return ctx.Err()
+	}
+	if err := a.catalog.err(); err != nil {
+		return &report.ExitError{Code: report.ExitUnreadable, Err: err}
+	}
+	unreadable, invalid := a.backend.source.Errors()
+	for _, err := range unreadable {
+		results.Add(drift.Result{Err: &report.ExitError{Code: report.ExitUnreadable, Err: err}})
+	}
+	for _, err := range invalid {
+		results.Add(drift.Result{Err: report.Invalid(err)})
+	}
+	if failed := results.Count(report.Failed); failed > 0 {
+		return &report.ExitError{Code: results.Code(), Err: fmt.Errorf("%d of %d runs failed", failed, len(results.List))}
+	}
+	return nil
+}
+
+// waitForSync blocks until the NodeConfigs, their data and the facts are loaded.
+func (a *agent) waitForSync(ctx context.Context) error {
+	timeout := time.After(syncTimeout)
+	for {
+		if err := a.refresh(ctx); err != nil {
+			return err
+		}
+		unsynced := a.catalog.unsynced()
+		if unsynced == nil {
+			return nil
+		}
+		select {
+		case <-a.backend.source.Notify():
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-timeout:
+			return &report.ExitError{Code: report.ExitUnreadable, Err: fmt.Errorf("timed out after %s: %w", syncTimeout, unsynced)}
+		}
+	}
+}

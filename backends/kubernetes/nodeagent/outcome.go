@@ -1,0 +1,158 @@
+package nodeagent
+
+import (
+	"cmp"
+	"errors"
+	"slices"
+	"strings"
+	"time"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/tlspu/keel/api/v1alpha1"
+	"github.com/tlspu/keel/backends/kubernetes/nodeagent/metrics"
+	"github.com/tlspu/keel/backends/kubernetes/nodeconfig"
+	"github.com/tlspu/keel/core/drift"
+	"github.com/tlspu/keel/core/report"
+	"github.com/tlspu/keel/core/restart"
+)
+
+// maxCause limits the cause of a change, in bytes, to leave room in the status message.
+const maxCause = 160
+
+// outcome is the result of one run together with the entry that it applied.
+type outcome struct {
+	drift.Result
+	entry
+
+	finished       time.Time
+	converged      bool // the host matches the entry
+	restartPending bool
+	restarts       int      // number of verified restarts
+	notes          []string // warnings for the operator
+}
+
+// isInvalid reports whether err is caused by the NodeConfig itself, so that a retry
+// cannot help.
+func isInvalid(err error) bool {
+	exit, ok := errors.AsType[*report.ExitError](err)
+	return ok && exit.Code == report.ExitInvalid
+}
+
+// deferred reports whether the run was postponed, which is neither success nor failure.
+func (o outcome) deferred() bool { return errors.As(o.Err, new(*drift.Wait)) }
+
+func (o outcome) handler() string {
+	if o.config == nil {
+		return metrics.NoHandler
+	}
+	return o.config.Handler
+}
+
+// errorText formats the error for logs and Events. It omits the retry time of a Wait, so
+// that repeated errors compare equal.
+func (o outcome) errorText() string {
+	text := report.OneLine(o.Err)
+	if wait, ok := errors.AsType[*drift.Wait](o.Err); ok {
+		text = strings.Replace(text, wait.Error(), wait.Reason, 1)
+	}
+	return nodeconfig.Truncate(text, nodeconfig.MaxLogMessage)
+}
+
+func (o outcome) reason() v1alpha1.Reason {
+	switch {
+	case o.Err != nil && o.conflict != nil:
+		return v1alpha1.ReasonConflict
+	case isInvalid(o.Err):
+		return v1alpha1.ReasonInvalid
+	case o.Err != nil:
+		return v1alpha1.ReasonFailed
+	case o.excluded():
+		return v1alpha1.ReasonNotSelected
+	case o.resolved.Suspend:
+		return v1alpha1.ReasonSuspended
+	}
+	return v1alpha1.ReasonApplied
+}
+
+func (o outcome) status(cause string) v1alpha1.NodeStatus {
+	s := v1alpha1.NodeStatus{
+		LastRunTime:        metav1.Time{Time: o.finished.UTC().Truncate(time.Second)},
+		LastResult:         v1alpha1.Success,
+		Reason:             o.reason(),
+		Changed:            o.Changed,
+		RestartPending:     o.restartPending,
+		ObservedGeneration: o.config.Generation,
+		TriggerDigest:      o.revision().digest,
+	}
+	if o.Err != nil {
+		s.LastResult, s.Message = v1alpha1.Error, report.OneLine(o.Err)
+	} else {
+		s.Message = cmp.Or(o.resolved.Idle(), strings.Join(append([]string{o.summary(cause)}, o.notes...), "; "))
+	}
+	if len(o.config.Ignored) > 0 {
+		s.Message += "; ignored unknown fields: " + strings.Join(o.config.Ignored, ", ")
+	}
+	s.Message = nodeconfig.Truncate(s.Message, v1alpha1.MaxMessage)
+	return s
+}
+
+// cause explains why the run changed the host, without values: "drifted: /etc/motd
+// (content, mode)". applied is the last revision that converged. The cause is empty if the
+// run only restarted services.
+func (o outcome) cause(applied revision) string {
+	if o.resolved == nil || !o.performed("") {
+		return ""
+	}
+	text := "edited"
+	switch applied {
+	case revision{}:
+		text = "first run"
+	case o.revision():
+		text = "drifted"
+	}
+	if subject := o.resolved.Subject(); subject != "" {
+		text += ": " + subject
+	}
+	var fields []string
+	for _, f := range o.Before {
+		if f.Verdict == drift.Drift && !slices.Equal(f.Path, drift.Path{restart.Field}) {
+			fields = append(fields, f.Path.String())
+		}
+	}
+	if len(fields) > 0 {
+		text += " (" + strings.Join(fields, ", ") + ")"
+	}
+	return nodeconfig.Truncate(text, maxCause)
+}
+
+// summary lists the actions of the run, followed by their cause.
+func (o outcome) summary(cause string) string {
+	var done []string
+	for _, a := range []struct{ action, text string }{
+		{"", "configuration applied"},
+		{restart.Reload, "unit files reloaded"},
+		{restart.ReloadUnits, "services reloaded"},
+		{restart.Field, "services restarted"},
+	} {
+		if o.performed(a.action) {
+			done = append(done, a.text)
+		}
+	}
+	text := cmp.Or(strings.Join(done, ", "), "configuration in place")
+	if cause != "" {
+		text += "; " + cause
+	}
+	return text
+}
+
+// performed reports whether a step with the given restart action changed the host. The
+// empty action selects the handler's own steps.
+func (o outcome) performed(action string) bool {
+	return slices.ContainsFunc(o.Steps, func(s drift.Outcome) bool {
+		if w := s.Step.Writes; len(w) == 1 && w[0][0] == restart.Field {
+			return s.Changed && action == w[0][len(w[0])-1]
+		}
+		return s.Changed && action == ""
+	})
+}

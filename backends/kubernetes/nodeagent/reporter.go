@@ -1,0 +1,170 @@
+package nodeagent
+
+import (
+	"context"
+	"iter"
+	"log/slog"
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/tlspu/keel/api/v1alpha1"
+	"github.com/tlspu/keel/backends/kubernetes/nodeagent/metrics"
+	"github.com/tlspu/keel/backends/kubernetes/nodeagent/status"
+	"github.com/tlspu/keel/backends/kubernetes/nodeconfig"
+	"github.com/tlspu/keel/core/drift"
+	"github.com/tlspu/keel/core/plugin"
+	"github.com/tlspu/keel/core/report"
+)
+
+// Event reasons; see docs/reference/monitoring.md.
+const (
+	eventChanged        = "Changed"
+	eventFailed         = "Failed"
+	eventConflict       = "Conflict"
+	eventRecovered      = "Recovered"
+	eventRestartPending = "RestartPending"
+)
+
+// eventFunc records an Event for a NodeConfig. Delivery is best effort.
+type eventFunc func(name string, uid types.UID, eventType, reason, message string)
+
+// reporter publishes outcomes as logs, Events, metrics and statuses.
+type reporter struct {
+	log     *slog.Logger
+	store   status.Store
+	event   eventFunc
+	metrics *metrics.Metrics
+	results *report.Results // replaces the log with --once; otherwise nil
+	dryRun  bool
+
+	history    map[string]history // by target ID
+	queueDepth int
+	pruned     bool // no target has been deleted since the last prune
+}
+
+// history is what the reporter remembers of earlier runs, to report only transitions.
+type history struct {
+	applied        revision // the last one that converged
+	lastErr        string
+	restartPending bool
+}
+
+func newReporter(env plugin.Env, s settings, b *backend, m *metrics.Metrics) *reporter {
+	r := &reporter{log: env.Log, store: b.store, event: b.event, metrics: m, dryRun: s.DryRun, history: map[string]history{}}
+	if s.Once {
+		r.results = &report.Results{Out: env.Out, DryRun: s.DryRun}
+	}
+	return r
+}
+
+func (r *reporter) report(ctx context.Context, o outcome) {
+	prev := r.history[o.Target]
+	next := history{applied: prev.applied, lastErr: o.errorText(), restartPending: o.restartPending}
+	if o.converged {
+		next.applied = o.revision()
+	}
+	r.history[o.Target] = next
+
+	cause := o.cause(prev.applied)
+	r.recordMetrics(o)
+	if r.results != nil {
+		r.results.Add(o.Result)
+	} else {
+		r.logOutcome(o, cause, prev)
+	}
+	if o.config != nil && !o.deferred() {
+		r.recordEvents(o, cause, prev)
+		r.store.Save(ctx, o.Target, o.config.UID, o.status(cause))
+	}
+}
+
+// interrupted handles a run that a signal cut short. It gets no status, because the next
+// agent completes it; --once prints how far it got.
+func (r *reporter) interrupted(res drift.Result) {
+	if r.results != nil && slices.ContainsFunc(res.Steps, func(s drift.Outcome) bool { return !s.Skipped }) {
+		r.results.Add(res)
+	}
+}
+
+func (r *reporter) forget(id string) {
+	delete(r.history, id)
+	r.metrics.Forget(id)
+	r.pruned = false
+}
+
+// prune removes the statuses of deleted NodeConfigs. existing must be complete.
+func (r *reporter) prune(existing iter.Seq[string]) {
+	if !r.pruned {
+		r.pruned = true
+		r.store.Prune(slices.Collect(existing))
+	}
+}
+
+func (r *reporter) setQueueDepth(n int) {
+	r.queueDepth = max(n, 0)
+	r.metrics.Queue(r.queueDepth)
+}
+
+// logOutcome logs a run. A repeated error is logged at debug level.
+func (r *reporter) logOutcome(o outcome, cause string, prev history) {
+	log := r.log.With("target", o.Target, "handler", o.handler(), "changed", o.Changed, "took", o.Took)
+	if cause != "" {
+		log = log.With("cause", cause)
+	}
+	switch err := o.errorText(); {
+	case o.deferred() && err != prev.lastErr:
+		log.Info("run deferred", "err", err)
+	case o.Err != nil && err != prev.lastErr:
+		log.Error("run failed", "err", err, "restart-pending", o.restartPending)
+	case r.dryRun && slices.ContainsFunc(o.Steps, func(s drift.Outcome) bool { return s.Step.Do != nil }):
+		log.Info("run would change the host")
+		for _, s := range o.Steps {
+			log.Info("planned step", "step", s.Step.Text)
+		}
+	case o.Changed:
+		log.Info("run changed the host")
+	case o.Err == nil && prev.lastErr != "":
+		log.Info("recovered")
+	default:
+		log.Debug("run done", "err", err)
+	}
+}
+
+// recordEvents records one Event per change or transition.
+func (r *reporter) recordEvents(o outcome, cause string, prev history) {
+	event := func(eventType, reason, message string) {
+		r.event(o.Target, o.config.UID, eventType, reason, nodeconfig.Truncate(message, v1alpha1.MaxMessage))
+	}
+	if o.Changed {
+		event(corev1.EventTypeNormal, eventChanged, o.summary(cause))
+	}
+	switch err := o.errorText(); {
+	case err == prev.lastErr:
+	case o.Err == nil:
+		event(corev1.EventTypeNormal, eventRecovered, "recovered")
+	case o.conflict != nil:
+		event(corev1.EventTypeWarning, eventConflict, err)
+	default:
+		event(corev1.EventTypeWarning, eventFailed, err)
+	}
+	if o.restartPending && !prev.restartPending {
+		event(corev1.EventTypeWarning, eventRestartPending, "services must be restarted to pick up a change")
+	}
+}
+
+func (r *reporter) recordMetrics(o outcome) {
+	r.setQueueDepth(r.queueDepth - 1)
+	run := metrics.Run{
+		NodeConfig: o.Target, Handler: o.handler(), Result: metrics.Succeeded, Changed: o.Changed, Restarts: o.restarts,
+		Pending: o.restartPending, Excluded: o.excluded(), Took: o.Took, End: o.finished,
+	}
+	switch {
+	case o.deferred():
+		run.Result = metrics.Waiting
+	case o.Err != nil:
+		run.Result = metrics.Failed
+	}
+	r.metrics.Ran(run)
+}

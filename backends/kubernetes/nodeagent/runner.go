@@ -1,0 +1,182 @@
+package nodeagent
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"slices"
+	"strings"
+
+	"github.com/tlspu/keel/backends/kubernetes/nodeconfig"
+	"github.com/tlspu/keel/core/drift"
+	"github.com/tlspu/keel/core/plugin"
+	"github.com/tlspu/keel/core/report"
+	"github.com/tlspu/keel/core/restart"
+)
+
+// runner owns the host. It turns entries into targets, and results into outcomes.
+type runner struct {
+	env    plugin.Env
+	dryRun bool
+
+	host    *nodeconfig.Host
+	rootErr error               // set while the host root cannot be opened
+	active  map[string]*outcome // runs in progress; several may be waiting for their restarts
+	pending map[string]bool     // targets whose last run left a restart pending
+}
+
+func newRunner(env plugin.Env, dryRun bool) *runner {
+	r := &runner{env: env, dryRun: dryRun, active: map[string]*outcome{}, pending: map[string]bool{}}
+	r.env.Note = r.note
+	return r
+}
+
+func (r *runner) checkPrivileges() error {
+	if r.dryRun {
+		return nil
+	}
+	return r.env.RequireRoot("host-root")
+}
+
+// openHost opens the host root, replacing the previous one, and restores its claims.
+func (r *runner) openHost(ctx context.Context) error {
+	if err := r.checkPrivileges(); err != nil {
+		return err
+	}
+	h, err := nodeconfig.OpenHost(r.env)
+	if err != nil {
+		return err
+	}
+	r.closeHost()
+	r.host = h
+	if err := h.Claims.Load(); err != nil {
+		r.env.Log.Error("failed to load claims; an invalid NodeConfig may lose its files to another", "err", err)
+	}
+	r.saveClaims(ctx)
+	return nil
+}
+
+func (r *runner) closeHost() {
+	if r.host != nil {
+		_ = r.host.Tree.Close() // all writes have been synced
+	}
+}
+
+// checkRoot reopens the host if another directory has appeared at the root path, and
+// reports whether the root or its availability changed. Commands use the path, so a stale
+// handle would observe one directory while they modify another.
+func (r *runner) checkRoot(ctx context.Context) (changed bool) {
+	replaced, err := r.host.Tree.Replaced()
+	if err == nil && replaced {
+		err = r.openHost(ctx)
+	}
+	switch {
+	case err == nil && replaced:
+		r.env.Log.Warn("host root was replaced or remounted; reconciling everything", "root", r.env.Root)
+	case nodeconfig.ErrorText(err) == nodeconfig.ErrorText(r.rootErr):
+		return false
+	case err != nil:
+		r.env.Log.Error("failed to open host root; reconciliation is paused", "root", r.env.Root, "err", err)
+	default:
+		r.env.Log.Info("host root is available again; reconciling everything", "root", r.env.Root)
+	}
+	r.rootErr = err
+	return true
+}
+
+// beginPass drops cached observations and persists the claims before anything is changed.
+func (r *runner) beginPass(ctx context.Context) {
+	r.host.Handlers.Forget()
+	r.saveClaims(ctx)
+}
+
+func (r *runner) saveClaims(ctx context.Context) {
+	if r.dryRun || r.rootErr != nil {
+		return
+	}
+	if err := r.host.Claims.Save(ctx, r.host.Tree); err != nil {
+		r.env.Log.Error("failed to save claims; keel apply may purge files that this agent manages", "err", err)
+	}
+}
+
+// lock acquires the host lock for one run.
+func (r *runner) lock(ctx context.Context) (func(), error) {
+	tree := r.host.Tree.WithNotes(func(note string) { r.env.Log.Warn("warning while locking the host", "note", note) })
+	return r.env.Lock(ctx, tree, "keel node-agent")
+}
+
+// note logs a warning from a run and attaches it to the outcome.
+func (r *runner) note(id, note string) {
+	if o := r.active[id]; o != nil {
+		o.notes = append(o.notes, note)
+	}
+	r.env.Log.Warn("run produced a warning", "target", id, "note", note)
+}
+
+// start returns the target for a run of e. The outcome describes e even if the NodeConfig
+// is edited during the run.
+func (r *runner) start(id string, e entry, rendered *nodeconfig.Config) drift.Target {
+	r.active[id] = &outcome{entry: e}
+	switch {
+	case r.rootErr != nil:
+		return drift.Refused(id, &report.ExitError{Code: report.ExitUnreadable, Err: fmt.Errorf("host root is unavailable: %w", r.rootErr)})
+	case rendered == nil:
+		return r.host.OrphanTarget(strings.TrimPrefix(id, nodeconfig.OrphanPrefix))
+	}
+	return r.host.Target(id, rendered)
+}
+
+// finish returns the outcome of a run, or false if its NodeConfig was deleted meanwhile.
+func (r *runner) finish(ctx context.Context, res drift.Result) (outcome, bool) {
+	id := res.Target
+	o := r.active[id]
+	if o == nil {
+		return outcome{}, false
+	}
+	delete(r.active, id)
+	if r.rootErr == nil {
+		r.pending[id] = r.restartPending(ctx, res)
+	}
+	o.Result, o.finished, o.restartPending, o.conflict = res, r.env.Now(), r.pending[id], r.host.Claims.Conflict(id)
+	o.restarts, r.host.Restarted = r.host.Restarted, 0
+	o.converged = res.Err == nil && !r.dryRun && !o.excluded()
+	if c := o.config; c != nil && c.Err != nil && c.Last != nil {
+		o.Err = errors.Join(report.Invalid(fmt.Errorf("%w; using the last valid version", c.SourceErr())), o.Err)
+	}
+	return *o, true
+}
+
+func (r *runner) forget(id string) {
+	delete(r.active, id)
+	delete(r.pending, id)
+}
+
+// restartPending reports whether a restart is pending after a run. If the run did not
+// observe that, the journal decides; an unreadable journal counts as pending.
+func (r *runner) restartPending(ctx context.Context, res drift.Result) bool {
+	if f, ok := res.Last().At(drift.Path{restart.Field}); ok {
+		return f.Verdict != drift.Same
+	}
+	_, open, err := r.host.Journal(nodeconfig.FileName(res.Target)).Load(ctx)
+	return open || err != nil
+}
+
+// journals returns the file names of the restart journals on the host.
+func (r *runner) journals() []string {
+	if r.rootErr != nil {
+		return nil
+	}
+	files, err := r.host.Tree.List(nodeconfig.JournalDir)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		r.env.Log.Error("failed to list restart journals; restarts of deleted NodeConfigs remain pending", "err", err)
+	}
+	return slices.DeleteFunc(files, func(file string) bool { return !strings.HasSuffix(file, nodeconfig.Suffix) })
+}
+
+// changeCommitted reports whether a journal records a completed change, whose restarts
+// are required regardless of the current spec.
+func (r *runner) changeCommitted(ctx context.Context, journal string) bool {
+	record, open, err := r.host.Journal(journal).Load(ctx)
+	return err == nil && open && record.Phase == restart.Restarting
+}

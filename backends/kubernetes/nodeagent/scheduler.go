@@ -1,0 +1,135 @@
+package nodeagent
+
+import (
+	"cmp"
+	"crypto/sha256"
+	"encoding/binary"
+	"errors"
+	"log/slog"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/tlspu/keel/backends/kubernetes/nodeconfig"
+	"github.com/tlspu/keel/core/drift"
+)
+
+// maxSpread is the longest window over which the nodes spread a cluster-wide change.
+const maxSpread = time.Minute
+
+// Orphaned restarts run before NodeConfigs.
+const (
+	orphanRank = iota
+	nodeConfigRank
+)
+
+// scheduler decides when each NodeConfig is due after a change. Intervals and retries are
+// handled by drift.Schedule.
+type scheduler struct {
+	schedule        *drift.Schedule
+	log             *slog.Logger
+	defaultInterval time.Duration
+	spread          spreadFunc
+	target          func(id string) drift.Target // called when a run starts
+
+	states  map[string]*scheduleState // by target ID
+	started bool                      // the initial NodeConfigs have been scheduled
+}
+
+type scheduleState struct {
+	scheduled trigger  // zero while the target is not in the schedule
+	lastRun   revision // what the last run applied
+	urgent    bool     // skip the spread: the first run after startup, or after a failure
+}
+
+// trigger holds everything whose change makes a NodeConfig due.
+type trigger struct {
+	revision
+	interval time.Duration
+	errs     string
+}
+
+// update schedules a NodeConfig if its trigger has changed. A NodeConfig does not run
+// while its data has not synced.
+func (s *scheduler) update(name string, e entry, now time.Time) {
+	state := s.states[name]
+	if state == nil {
+		state = &scheduleState{urgent: !s.started}
+		s.states[name] = state
+	}
+	if e.awaitingData() {
+		s.schedule.Remove(name)
+		state.scheduled = trigger{}
+		return
+	}
+	t := trigger{
+		revision: e.revision(), interval: cmp.Or(e.config.Interval, s.defaultInterval),
+		errs: nodeconfig.ErrorText(errors.Join(e.config.Err, cmp.Or(e.resolved, e.config).Err, e.conflict)),
+	}
+	if t == state.scheduled {
+		return
+	}
+	state.scheduled = t
+	var delay time.Duration
+	if !state.urgent && isClusterWide(state.lastRun, t.revision) {
+		delay = s.spread(name, t)
+	}
+	s.schedule.Put(s.item(name, nodeConfigRank, t.interval), now, delay)
+	if delay >= time.Second {
+		s.log.Info("run delayed to spread the change across nodes", "target", name, "in", delay.Round(time.Second))
+	}
+}
+
+func (s *scheduler) addOrphan(id string, now time.Time) {
+	s.states[id] = &scheduleState{}
+	s.schedule.Put(s.item(id, orphanRank, s.defaultInterval), now, 0)
+}
+
+func (s *scheduler) item(id string, rank int, interval time.Duration) drift.Item {
+	return drift.Item{ID: id, Rank: rank, Interval: interval, Target: func() drift.Target { return s.target(id) }}
+}
+
+func (s *scheduler) has(id string) bool { return s.states[id] != nil }
+
+func (s *scheduler) remove(id string) {
+	delete(s.states, id)
+	s.schedule.Remove(id)
+}
+
+// reset makes every target due immediately.
+func (s *scheduler) reset(now time.Time) {
+	for _, state := range s.states {
+		state.urgent = true
+	}
+	s.schedule.All(now)
+}
+
+// finished records the outcome of a run.
+func (s *scheduler) finished(o outcome) {
+	state := s.states[o.Target]
+	state.lastRun, state.urgent = o.revision(), o.Err != nil
+}
+
+// isClusterWide reports whether all nodes see a change at the same time. A change in
+// selection alone comes from this node's labels.
+func isClusterWide(from, to revision) bool {
+	return from.uid != to.uid || from.generation != to.generation || from.digest != to.digest && from.excluded == to.excluded
+}
+
+// spreadFunc returns how long this node delays a cluster-wide change.
+type spreadFunc func(name string, t trigger) time.Duration
+
+func noSpread(string, trigger) time.Duration { return 0 }
+
+// spreadByNode spreads the nodes over a tenth of the interval, up to maxSpread.
+func spreadByNode(node string) spreadFunc {
+	return func(name string, t trigger) time.Duration {
+		return jitter(min(t.interval/10, maxSpread), node, name, strconv.FormatInt(t.generation, 10), t.digest)
+	}
+}
+
+// jitter hashes keys to an offset within window, which is stable across restarts.
+func jitter(window time.Duration, keys ...string) time.Duration {
+	sum := sha256.Sum256([]byte(strings.Join(keys, "\x00")))
+	return window * time.Duration(binary.BigEndian.Uint16(sum[:])) / (1 << 16)
+}

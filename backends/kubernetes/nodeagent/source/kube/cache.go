@@ -1,0 +1,257 @@
+// Package kube connects the agent of one node to the API server. It watches the
+// Node, the NodeConfigs and the data that they reference, and it sends statuses and
+// Events.
+package kube
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"sync"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/apimachinery/pkg/util/wait"
+	"k8s.io/apimachinery/pkg/version"
+	"k8s.io/utils/clock"
+
+	"github.com/tlspu/keel/api/v1alpha1"
+	"github.com/tlspu/keel/backends/kubernetes/internal/kubeclient"
+	"github.com/tlspu/keel/backends/kubernetes/nodeagent/source"
+	"github.com/tlspu/keel/backends/kubernetes/nodeconfig/facts"
+)
+
+const (
+	// systemNamespace is the namespace whose UID is the cluster's ID.
+	systemNamespace = "kube-system"
+)
+
+// Connect returns the client of the agent on a node for a kubeconfig file, or for the
+// pod's credentials if the file's name is empty. agent is its name and version for the
+// server's logs.
+func Connect(kubeconfig, node, agent string, log *slog.Logger) (*kubeclient.Client, error) {
+	c, err := kubeclient.Connect(kubeconfig, kubeclient.Options{Agent: agent, Name: node, Scheme: Scheme(), Log: log})
+	if errors.Is(err, kubeclient.ErrNotPod) {
+		err = fmt.Errorf("%w, or manage the NodeConfigs of a directory with source=dir", err)
+	}
+	return c, err
+}
+
+// Scheme has only the types that are read.
+func Scheme() *runtime.Scheme {
+	s := runtime.NewScheme()
+	metav1.AddToGroupVersion(s, corev1.SchemeGroupVersion)
+	s.AddKnownTypes(corev1.SchemeGroupVersion, &corev1.Node{}, &corev1.NodeList{}, &corev1.ConfigMap{}, &corev1.ConfigMapList{},
+		&corev1.Secret{}, &corev1.SecretList{}, &corev1.Namespace{}, &corev1.Event{})
+	metav1.AddToGroupVersion(s, v1alpha1.GroupVersion)
+	s.AddKnownTypes(v1alpha1.GroupVersion, &v1alpha1.NodeState{}, &v1alpha1.NodeStateList{})
+	s.AddKnownTypeWithName(v1alpha1.GroupVersion.WithKind(v1alpha1.Kind), &object{})
+	s.AddKnownTypeWithName(v1alpha1.GroupVersion.WithKind(v1alpha1.Kind+"List"), &kubeclient.List[object, *object]{})
+	return s
+}
+
+// A Cache holds the last known state of the API server. Its methods are safe for
+// concurrent use and never wait for the server.
+type Cache struct {
+	client  *kubeclient.Client
+	node    string // name of the agent's Node
+	log     *slog.Logger
+	woken   chan struct{}
+	configs *configStore
+	data    *dataStore
+
+	running sync.WaitGroup
+
+	mu           sync.Mutex
+	nodeObject   *corev1.Node // last known Node
+	deleted      bool         // the Node was deleted
+	nodeSynced   bool         // the server has answered whether the Node exists
+	factsVersion int          // version of the facts of Node and cluster
+	system       *corev1.Namespace
+	version      *version.Info
+}
+
+// Options of a Cluster.
+type Options struct {
+	Client     *kubeclient.Client
+	Node       string   // name of the agent's Node
+	Namespaces []string // of readable ConfigMaps and Secrets
+	Log        *slog.Logger
+}
+
+// NewCache returns a Cluster. Call Start to follow the API server.
+func NewCache(o Options) *Cache {
+	c := &Cache{client: o.Client, node: o.Node, log: o.Log, woken: make(chan struct{}, 1)}
+	c.configs = newConfigStore(o.Node, c.wake)
+	c.data = &dataStore{namespaces: o.Namespaces, changed: c.wake, log: o.Log, watches: map[string]*dataWatch{}, modified: map[string]bool{}}
+	return c
+}
+
+// Start follows the API server until ctx ends. Call it once, before other methods. Wait
+// returns when everything that it started has ended.
+func (c *Cache) Start(ctx context.Context) {
+	c.data.start = func(f kubeclient.Watch) (stop func()) { return c.client.StartWatch(ctx, f) }
+	c.client.StartWatch(ctx, kubeclient.Watch{
+		Group: corev1.SchemeGroupVersion, Resource: "nodes", Name: c.node, Example: &corev1.Node{}, Store: &kubeclient.ObjectStore[corev1.Node]{OnChange: c.setNode},
+	})
+	c.client.StartWatch(ctx, kubeclient.Watch{Group: v1alpha1.GroupVersion, Resource: "nodeconfigs", Example: &object{}, Store: c.configs, Primary: true})
+	c.running.Go(func() { c.loadClusterFacts(ctx) })
+}
+
+// Wait waits for the end of what Start started.
+func (c *Cache) Wait() {
+	c.client.Wait()
+	c.running.Wait()
+}
+
+// Notify returns a channel that has an element if anything changed since the last
+// receive.
+func (c *Cache) Notify() <-chan struct{} { return c.woken }
+
+func (c *Cache) wake() {
+	select {
+	case c.woken <- struct{}{}:
+	default: // there is an element already
+	}
+}
+
+// Drain returns NodeConfigs that are new or changed since the last call, and the names
+// of deleted ones. synced is false until all were read once.
+func (c *Cache) Drain() (changes []NodeConfig, deleted []string, synced bool) {
+	return c.configs.drain()
+}
+
+// Metadata returns what the watch last reported about a NodeConfig.
+func (c *Cache) Metadata(name string) (Metadata, bool) { return c.configs.get(name) }
+
+// Absent reports whether a NodeConfig is known not to exist.
+func (c *Cache) Absent(name string) bool { return c.configs.lacks(name) }
+
+// WatchData says which ConfigMaps and Secrets are needed, by their titles. The others
+// are forgotten. It comes after Start.
+func (c *Cache) WatchData(keys []string) { c.data.watch(keys) }
+
+// Data returns a ConfigMap or Secret from Want, or nil if it does not exist. The error
+// is source.ErrNotSynced while that is unknown.
+func (c *Cache) Data(key string) (*v1alpha1.Data, error) { return c.data.find(key) }
+
+// DrainData returns the titles for which Find has changed since the last call.
+func (c *Cache) DrainData() []string { return c.data.drain() }
+
+// FactsVersion returns the version of the facts of Node and cluster.
+func (c *Cache) FactsVersion() int {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.factsVersion
+}
+
+// NodeUID returns the Node's UID; empty: unknown or deleted.
+func (c *Cache) NodeUID() types.UID {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.nodeObject == nil || c.deleted {
+		return ""
+	}
+	return c.nodeObject.UID
+}
+
+// SetFacts sets the facts that come from the API server. The error is source.ErrNotSynced while
+// they are unknown, or says that the Node does not exist.
+func (c *Cache) SetFacts(f *facts.Facts) error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	switch {
+	case c.nodeObject == nil && c.nodeSynced:
+		return c.noNode()
+	case c.nodeObject == nil:
+		return c.pending("nodes "+c.node, "the Node "+c.node)
+	case c.system == nil || c.version == nil:
+		return c.pending(clusterFacts, "the namespace "+systemNamespace)
+	}
+	f.SetNode(c.nodeObject)
+	f.SetSystem(c.system)
+	f.SetServer(c.client.Server, c.version)
+	return nil
+}
+
+func (c *Cache) noNode() error {
+	return fmt.Errorf("the cluster has no Node %s: is node-name right?", c.node)
+}
+
+// pending returns the error for something that is still being read, with the reason for
+// the delay.
+func (c *Cache) pending(what, name string) error {
+	if err := c.client.LastError(what); err != nil {
+		return fmt.Errorf("%s %w: %w", name, source.ErrNotSynced, err)
+	}
+	return fmt.Errorf("%s %w", name, source.ErrNotSynced)
+}
+
+// Err returns why the known state may be outdated: a read error, or a deleted Node.
+func (c *Cache) Err() error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.deleted {
+		return errors.Join(c.noNode(), c.client.Err())
+	}
+	return c.client.Err()
+}
+
+// setNode stores the Node. If it was deleted, its last content stays known.
+func (c *Cache) setNode(n *corev1.Node, synced bool) {
+	c.mu.Lock()
+	if n != nil {
+		n.ManagedFields, n.Status.Images = nil, nil // most of its size
+		c.nodeObject = n
+	}
+	if deleted := n == nil && c.nodeObject != nil; deleted != c.deleted {
+		c.deleted = deleted
+		if deleted {
+			c.log.Warn("Node is gone; what it said last is used", "node", c.node)
+		}
+	}
+	c.nodeSynced = c.nodeSynced || synced
+	c.factsVersion++
+	c.mu.Unlock()
+	c.wake()
+}
+
+// clusterFacts names what meet reads.
+const clusterFacts = "facts of the cluster"
+
+// loadClusterFacts reads the facts of the cluster and retries until it has them.
+func (c *Cache) loadClusterFacts(ctx context.Context) {
+	// The back-off is for refusals. After an outage the connection wakes this
+	// goroutine.
+	backoff := wait.Backoff{Duration: time.Second, Factor: 2, Jitter: 0.5, Steps: 6, Cap: 30 * time.Second}
+	_ = backoff.DelayWithReset(clock.RealClock{}, 5*time.Minute).Until(ctx, true, true, func(ctx context.Context) (bool, error) {
+		ns, v, err := c.read(ctx)
+		if ctx.Err() != nil {
+			return true, nil
+		}
+		c.client.RecordResult(clusterFacts, err)
+		if err != nil {
+			c.client.WaitReady(ctx)
+			return false, nil
+		}
+		c.mu.Lock()
+		c.system, c.version = ns, v
+		c.factsVersion++
+		c.mu.Unlock()
+		c.wake()
+		return true, nil
+	})
+}
+
+func (c *Cache) read(ctx context.Context) (*corev1.Namespace, *version.Info, error) {
+	ns := new(corev1.Namespace)
+	if err := c.client.Get(ctx, types.NamespacedName{Name: systemNamespace}, ns); err != nil {
+		return nil, nil, err
+	}
+	v, err := c.client.ServerVersion(ctx)
+	return ns, v, err
+}

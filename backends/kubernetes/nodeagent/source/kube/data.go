@@ -1,0 +1,212 @@
+package kube
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"log/slog"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+
+	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/tlspu/keel/api/v1alpha1"
+	"github.com/tlspu/keel/backends/kubernetes/internal/kubeclient"
+	"github.com/tlspu/keel/backends/kubernetes/nodeagent/source"
+)
+
+// dataStore watches the requested ConfigMaps and Secrets, with one watch for each.
+type dataStore struct {
+	start      func(kubeclient.Watch) (stop func()) // set by Cluster.Start
+	namespaces []string                             // that the agent may read
+	changed    func()
+	log        *slog.Logger
+
+	mu       sync.Mutex
+	watches  map[string]*dataWatch // by title
+	modified map[string]bool       // titles of those that changed since taken
+}
+
+// maxDenials is the number of consecutive refusals that count as a lost permission. With
+// back-off they take about ten seconds.
+const maxDenials = 7
+
+// A dataWatch is one watched ConfigMap or Secret.
+type dataWatch struct {
+	stop func()
+	mu   sync.Mutex
+	data *v1alpha1.Data // nil: does not exist
+	err  error          // why it is unknown
+	last error          // of the last request
+
+	denials int // consecutive refusals
+}
+
+// watch follows the objects of these titles, "Secret ns/name", and stops following
+// all others.
+func (d *dataStore) watch(keys []string) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	wanted := map[string]bool{}
+	for _, key := range keys {
+		wanted[key] = true
+		if d.watches[key] != nil || d.checkNamespace(key) != nil {
+			continue
+		}
+		w := &dataWatch{err: fmt.Errorf("%s %w", key, source.ErrNotSynced)}
+		d.watches[key] = w
+		w.stop = d.start(d.newWatch(key, w))
+	}
+	for key, w := range d.watches {
+		if !wanted[key] {
+			w.stop()
+			delete(d.watches, key)
+			delete(d.modified, key)
+		}
+	}
+}
+
+// find returns a watched object, or nil if it does not exist. The error says that it
+// must not be read or is unknown.
+func (d *dataStore) find(key string) (*v1alpha1.Data, error) {
+	if err := d.checkNamespace(key); err != nil {
+		return nil, err
+	}
+	d.mu.Lock()
+	w := d.watches[key]
+	d.mu.Unlock()
+	if w == nil {
+		return nil, fmt.Errorf("%s %w", key, source.ErrNotSynced)
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.data, w.err
+}
+
+// drain returns the titles of those that changed since the last call.
+func (d *dataStore) drain() []string {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	keys := slices.Sorted(maps.Keys(d.modified))
+	clear(d.modified)
+	return keys
+}
+
+// checkNamespace returns an error if an object must not be read.
+func (d *dataStore) checkNamespace(key string) error {
+	_, namespace, _ := split(key)
+	if slices.Contains(d.namespaces, namespace) {
+		return nil
+	}
+	return fmt.Errorf("%s is outside the namespaces that the agent reads: add %s to source-namespaces (now %s) and give the agent's ServiceAccount get, list and watch there",
+		key, namespace, cmp.Or(strings.Join(d.namespaces, ", "), "none"))
+}
+
+// split splits a title of v1alpha1.Data.
+func split(key string) (kind, namespace, name string) {
+	kind, rest, _ := strings.Cut(key, " ")
+	namespace, name, _ = strings.Cut(rest, "/")
+	return kind, namespace, name
+}
+
+func (d *dataStore) newWatch(key string, w *dataWatch) kubeclient.Watch {
+	kind, namespace, name := split(key)
+	f := kubeclient.Watch{Group: corev1.SchemeGroupVersion, Namespace: namespace, Name: name, OnResult: func(err error) { d.onResult(key, w, err) }}
+	if kind == v1alpha1.SecretKind {
+		f.Resource, f.Example = "secrets", &corev1.Secret{}
+		f.Store = &kubeclient.ObjectStore[corev1.Secret]{OnChange: func(s *corev1.Secret, synced bool) { d.store(key, w, fromSecret(s), synced) }}
+		return f
+	}
+	f.Resource, f.Example = "configmaps", &corev1.ConfigMap{}
+	f.Store = &kubeclient.ObjectStore[corev1.ConfigMap]{OnChange: func(c *corev1.ConfigMap, synced bool) { d.store(key, w, fromConfigMap(c), synced) }}
+	return f
+}
+
+// store stores the content of an object.
+func (d *dataStore) store(key string, w *dataWatch, data *v1alpha1.Data, synced bool) {
+	w.mu.Lock()
+	w.data = data
+	if synced || data != nil {
+		w.err = nil
+	}
+	w.mu.Unlock()
+	d.markChanged(key)
+}
+
+// onResult records the result of a request for an object. A refusal is an answer.
+// "Forbidden" applies to a known object too: the permission was revoked. But a server
+// that has just started knows no permissions for some seconds, so only repeated
+// refusals count. During an outage or a server error the known content stays.
+func (d *dataStore) onResult(key string, w *dataWatch, err error) {
+	w.mu.Lock()
+	before, was := w.last, fmt.Sprint(w.err)
+	w.last = err
+	forbidden, answer := (*kubeclient.ForbiddenError)(nil), apierrors.APIStatus(nil)
+	if errors.As(err, &forbidden) {
+		w.denials++
+	} else {
+		w.denials = 0
+	}
+	switch {
+	case err == nil:
+	case w.denials > 0 && w.denials < maxDenials && w.err == nil:
+	case w.denials > 0:
+		w.data, w.err = nil, err
+	case w.err == nil:
+	case errors.As(err, &answer):
+		w.err = err
+	default:
+		w.err = fmt.Errorf("%s %w: %w", key, source.ErrNotSynced, err)
+	}
+	modified := fmt.Sprint(w.err) != was
+	w.mu.Unlock()
+	kubeclient.LogChange(d.log, key, before, err)
+	if modified {
+		d.markChanged(key)
+	}
+}
+
+// markChanged records that an object has changed.
+func (d *dataStore) markChanged(key string) {
+	d.mu.Lock()
+	if d.watches[key] != nil {
+		d.modified[key] = true
+	}
+	d.mu.Unlock()
+	d.changed()
+}
+
+func fromConfigMap(c *corev1.ConfigMap) *v1alpha1.Data {
+	if c == nil {
+		return nil
+	}
+	d := named(v1alpha1.ConfigMapKind, c.ObjectMeta)
+	for key, value := range c.BinaryData {
+		d.Values[key] = string(value)
+	}
+	for key, value := range c.Data {
+		d.Values[key] = value
+	}
+	return d
+}
+
+func fromSecret(s *corev1.Secret) *v1alpha1.Data {
+	if s == nil {
+		return nil
+	}
+	d := named(v1alpha1.SecretKind, s.ObjectMeta)
+	for key, value := range s.Data {
+		d.Values[key] = string(value)
+	}
+	return d
+}
+
+func named(kind string, m metav1.ObjectMeta) *v1alpha1.Data {
+	return &v1alpha1.Data{
+		Kind: kind, Namespace: m.Namespace, Name: m.Name, UID: m.UID, ResourceVersion: m.ResourceVersion, Values: map[string]string{},
+	}
+}

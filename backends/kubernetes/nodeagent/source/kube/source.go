@@ -1,0 +1,72 @@
+package kube
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/tlspu/keel/backends/kubernetes/nodeagent/source"
+	"github.com/tlspu/keel/backends/kubernetes/nodeconfig"
+	"github.com/tlspu/keel/backends/kubernetes/nodeconfig/facts"
+	"github.com/tlspu/keel/core/handler"
+	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/core/plugin"
+)
+
+// Source provides the NodeConfigs in a Cache to the agent.
+type Source struct {
+	*Cache
+
+	handlers  *plugin.Registry[handler.Handler]
+	lastFacts int // FactsVersion at the previous call to Changes
+}
+
+var _ source.Source = (*Source)(nil)
+
+// NewSource returns a Source that validates NodeConfigs against handlers.
+func NewSource(c *Cache, handlers *plugin.Registry[handler.Handler]) *Source {
+	return &Source{Cache: c, handlers: handlers}
+}
+
+// Changes returns what the watches have received. It also returns an error until the
+// initial list is complete, and while a watch is failing.
+func (s *Source) Changes(ctx context.Context) (source.Changes, error) {
+	updated, deleted, synced := s.Drain()
+	version := s.FactsVersion()
+	changes := source.Changes{Deleted: deleted, Data: s.DrainData(), Facts: version != s.lastFacts}
+	s.lastFacts = version
+	for _, nc := range updated {
+		if ctx.Err() != nil {
+			return source.Changes{}, ctx.Err()
+		}
+		changes.Updated = append(changes.Updated, s.config(nc))
+	}
+	err := s.Err()
+	if !synced && err == nil {
+		err = fmt.Errorf("NodeConfigs %w", source.ErrNotSynced)
+	}
+	return changes, err
+}
+
+func (s *Source) config(nc NodeConfig) *nodeconfig.Config {
+	c := nodeconfig.New(nc.Name, nc.Document, s.handlers)
+	c.UID, c.Ignored = nc.UID, append(c.Ignored, nc.Ignored...)
+	nodeconfig.Warn(s.log, "API server", nc.Document, s.handlers) // may explain why c is invalid
+	if len(nc.Ignored) > 0 {
+		s.log.Warn("fields have no effect: this version does not know them", "target", nc.Name, "fields", nc.Ignored)
+	}
+	c.Pack()
+	return c
+}
+
+// Facts combines the facts of the host with those of its Node and the cluster.
+func (s *Source) Facts(_ context.Context, files *host.View) (facts.Facts, error) {
+	f := facts.FromHost(files)
+	err := s.SetFacts(&f)
+	return f, err
+}
+
+// Incomplete returns nil, because an invalid object cannot hide others.
+func (*Source) Incomplete() error { return nil }
+
+// Errors returns nothing, because every API object has a name.
+func (*Source) Errors() (unreadable, invalid []error) { return nil, nil }

@@ -1,0 +1,187 @@
+// Package file stores the status of each NodeConfig in a JSON file.
+package file
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/tlspu/keel/api/v1alpha1"
+	"github.com/tlspu/keel/backends/kubernetes/nodeagent/status"
+	"github.com/tlspu/keel/backends/kubernetes/nodeconfig"
+	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/core/report"
+)
+
+// maxStatus is the maximum size of a status file in bytes.
+const maxStatus = 64 << 10
+
+// broken is the extension for an unreadable status.
+const broken = ".broken"
+
+// Store stores the status of each NodeConfig in a file.
+type Store struct {
+	tree *host.Tree // of this machine, so errors have paths as known here
+	dir  string     // absolute
+	log  *slog.Logger
+}
+
+// Open creates the directory if missing. It must not be the directory of the
+// NodeConfigs, which would read the statuses.
+func Open(dir, configDir string, log *slog.Logger) (*Store, error) {
+	path, err := filepath.Abs(dir)
+	if err != nil || dir == "" {
+		return nil, &report.ExitError{Code: report.ExitInvalid, Err: errors.New("state-dir: name a directory")}
+	}
+	this, err := host.OpenTree("/")
+	if err != nil {
+		return nil, err
+	}
+	w := &Store{tree: this.Own(), dir: path, log: log}
+	if err := w.make(); err != nil {
+		return nil, errors.Join(fmt.Errorf("state-dir: %w", err), this.Close())
+	}
+	if state, err := os.Stat(path); err == nil {
+		if configs, err := os.Stat(configDir); err == nil && os.SameFile(state, configs) {
+			err := &report.ExitError{Code: report.ExitInvalid, Err: fmt.Errorf("state-dir %s: is the config-dir too: name another directory", dir)}
+			return nil, errors.Join(err, this.Close())
+		}
+	}
+	return w, nil
+}
+
+// make creates the directory, which may have been removed in the meantime.
+func (w *Store) make() error {
+	if _, err := w.tree.Mkdir(filepath.Dir(w.dir), 0o755); err != nil {
+		return err
+	}
+	_, err := w.tree.Mkdir(w.dir, 0o700) // messages and digests are for root only
+	return err
+}
+
+// path returns the path of a status file.
+func (w *Store) path(file string) string { return filepath.Join(w.dir, file) }
+
+// Save writes a status if it changed. An error is logged, and the next run retries.
+func (w *Store) Save(ctx context.Context, name string, _ types.UID, s v1alpha1.NodeStatus) {
+	file := nodeconfig.FileName(name)
+	before, exists, err := w.load(file)
+	if err != nil {
+		w.setAside(ctx, file, err)
+	}
+	if exists && err == nil && !status.NeedsUpdate(before, s) {
+		return
+	}
+	data, err := json.MarshalIndent(s, "", "  ")
+	if err == nil {
+		err = w.put(ctx, file, append(data, '\n'))
+	}
+	if err != nil {
+		w.log.Error("status cannot be written", "target", name, "err", err)
+	}
+}
+
+func (w *Store) put(ctx context.Context, file string, data []byte) error {
+	if err := w.make(); err != nil {
+		return err
+	}
+	mode := fs.FileMode(0o600)
+	_, err := w.tree.Put(ctx, w.path(file), bytes.NewReader(data), host.Attr{Mode: &mode})
+	return err
+}
+
+// load reads a status; there is false if it does not exist.
+func (w *Store) load(file string) (s v1alpha1.NodeStatus, exists bool, err error) {
+	data, err := w.tree.Read(w.path(file), maxStatus)
+	if errors.Is(err, fs.ErrNotExist) {
+		return s, false, nil
+	}
+	if err != nil {
+		return s, true, err
+	}
+	dec := json.NewDecoder(bytes.NewReader(data))
+	dec.DisallowUnknownFields()
+	if err := dec.Decode(&s); err != nil {
+		return s, true, err
+	}
+	if dec.More() || s.LastRunTime.IsZero() || s.LastResult != v1alpha1.Success && s.LastResult != v1alpha1.Error {
+		return s, true, errors.New("is no status")
+	}
+	return s, true, nil
+}
+
+// setAside renames a broken status so that a person can read it.
+func (w *Store) setAside(ctx context.Context, file string, why error) {
+	data, err := w.tree.Read(w.path(file), maxStatus)
+	if err == nil {
+		err = w.put(ctx, file+broken, data)
+	}
+	if err != nil {
+		w.log.Error("status is broken and is replaced", "file", w.path(file), "err", why)
+		return
+	}
+	w.log.Error("status is broken; setting it aside and writing it again", "file", w.path(file), "aside", w.path(file+broken), "err", why)
+}
+
+// Err returns nil: write errors are logged.
+func (w *Store) Err() error { return nil }
+
+// Close closes the directory. All statuses are already on disk.
+func (w *Store) Close(context.Context) error { return w.tree.Close() }
+
+// Names lists the NodeConfigs with a status on this machine, except those whose names
+// are too long for a file.
+func (w *Store) Names() map[string]bool {
+	names := map[string]bool{}
+	files, err := w.tree.List(w.dir)
+	if err != nil && !host.IsMissing(err) {
+		w.log.Error("statuses cannot be listed", "err", err)
+	}
+	for _, file := range files {
+		name, ours := strings.CutSuffix(file, nodeconfig.Suffix)
+		if !ours || nodeconfig.FileName(name) != file {
+			continue
+		}
+		s, exists, err := w.load(file)
+		if err == nil && exists && s.Reason != v1alpha1.ReasonNotSelected {
+			names[name] = true
+		}
+	}
+	return names
+}
+
+// Prune removes the statuses of deleted NodeConfigs. Files that are not statuses stay.
+func (w *Store) Prune(keep []string) {
+	kept := make(map[string]bool, len(keep))
+	for _, name := range keep {
+		kept[nodeconfig.FileName(name)] = true
+	}
+	files, err := w.tree.List(w.dir)
+	if host.IsMissing(err) {
+		return
+	}
+	if err != nil {
+		w.log.Error("statuses cannot be listed", "err", err)
+		return
+	}
+	for _, file := range files {
+		if kept[file] || !strings.HasSuffix(file, nodeconfig.Suffix) {
+			continue
+		}
+		if _, exists, err := w.load(file); err != nil || !exists {
+			continue
+		}
+		if _, err := w.tree.Remove(w.path(file)); err != nil {
+			w.log.Error("status of a NodeConfig that is gone cannot be removed", "file", w.path(file), "err", err)
+		}
+	}
+}

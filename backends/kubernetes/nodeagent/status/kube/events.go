@@ -1,0 +1,26 @@
+package kube
+
+import (
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/tlspu/keel/api/v1alpha1"
+	"github.com/tlspu/keel/backends/kubernetes/internal/kubeclient"
+)
+
+// Events emits Events about NodeConfigs on one node.
+type Events struct {
+	*kubeclient.EventRecorder
+	node string
+}
+
+// NewEvents returns Events that use the connection of c. Call Run to send them.
+func NewEvents(c *kubeclient.Client, node string, onWrite func(kubeclient.Outcome)) Events {
+	return Events{kubeclient.NewEventRecorder(c, corev1.EventSource{Component: "keel-node-agent", Host: node}, onWrite), node}
+}
+
+// Event emits an Event about the NodeConfig with that UID. See kubeclient.Events.
+func (e Events) Event(name string, uid types.UID, kind, reason, message string) {
+	about := corev1.ObjectReference{APIVersion: v1alpha1.GroupVersion.String(), Kind: v1alpha1.Kind, Name: name, UID: uid}
+	e.EventRecorder.Event(about, kind, reason, e.node+": "+message)
+}

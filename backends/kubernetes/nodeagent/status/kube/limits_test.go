@@ -1,0 +1,208 @@
+package kube
+
+import (
+	"fmt"
+	"net/http"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/tlspu/keel/backends/kubernetes/internal/kubeclient"
+	kubesource "github.com/tlspu/keel/backends/kubernetes/nodeagent/source/kube"
+	"github.com/tlspu/keel/test/kubetest"
+)
+
+func TestReporter_tooLarge(t *testing.T) {
+	const many = `{"causes":[{"reason":"FieldValueTooMany","message":"Too many: 5001","field":"status.nodes"}]}`
+	tests := []struct {
+		name     string
+		size     int
+		answer   kubetest.Answer
+		requests int // of the first try, and as many each 10 minutes
+	}{
+		{"as the watch shows", maxSize - 50, kubetest.Answer{}, 0},
+		{"for the server", 1000, kubetest.Answer{Code: 413, Body: "Request entity too large", Header: http.Header{"Content-Type": {"text/plain"}}}, 1},
+		{"for etcd", 1000, kubetest.Refusal(500, "", "etcdserver: request is too large", ""), 1},
+		{"for etcd's client", 1000, kubetest.Refusal(500, "", "rpc error: trying to send message larger than max (3 vs. 2)", ""), 1},
+		{"too many nodes", 1000, kubetest.Refusal(422, metav1.StatusReasonInvalid, "is invalid", many), 1},
+	}
+	for _, tt := range tests {
+		t.Run(tt.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				d := newFixture(t, ModeMap, kubetest.InOrder(tt.answer))
+				d.know("motd", kubesource.Metadata{UID: "a", Size: tt.size})
+				d.know("sshd", kubesource.Metadata{UID: "b"})
+				for _, message := range []string{"m", "m2"} { // it stays withheld
+					d.Enqueue("motd", "a", statusOf(message, 0))
+					if got := d.after(time.Hour - time.Second); len(got) != tt.requests*int(time.Hour/tooLargeRetryInterval) {
+						t.Errorf("requests:\n%s", strings.Join(got, "\n"))
+					}
+				}
+				if diff := cmp.Diff([]string{"motd a Warning StatusTooLarge"}, d.events); diff != "" {
+					t.Errorf("Events (-want +got):\n%s", diff)
+				}
+				if got := d.log.Said(); strings.Count(got, "\n") != 1 || !strings.Contains(got, "--status=node") {
+					t.Errorf("log:\n%s", got)
+				}
+				if s, ok := d.Current("motd"); !ok || s.Message != "m2" || d.wrote[kubeclient.Withheld] != 1 || d.Withheld() != 1 {
+					t.Errorf("before: %v, %v; metrics %v", s, ok, d.wrote)
+				}
+				if err := d.Flush(t.Context()); err == nil || !strings.HasPrefix(err.Error(), "status not sent of motd: there is no room for it: ") {
+					t.Error(err)
+				}
+				d.api.Say(kubetest.InOrder(metadata("b", "8")))
+				d.Enqueue("sshd", "b", statusOf("m", 0)) // others go on
+				if got := d.after(0); len(got) != 1 {
+					t.Errorf("requests:\n%s", strings.Join(got, "\n"))
+				}
+				d.api.Say(kubetest.InOrder(metadata("a", "8")))
+				d.know("motd", kubesource.Metadata{UID: "a", Size: tt.size / 2})
+				if got := d.after(tooLargeRetryInterval); len(got) != 1 || !strings.Contains(got[0], `"m2"`) || d.Withheld() != 0 {
+					t.Errorf("requests:\n%s\n%d withheld", strings.Join(got, "\n"), d.Withheld())
+				}
+			})
+		})
+	}
+}
+
+func TestReporter_flush(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		d := newFixture(t, ModeMap, kubetest.InOrder(kubetest.Answer{}))
+		if err := d.Flush(t.Context()); err != nil {
+			t.Errorf("nothing waits: %v", err)
+		}
+		for i := range 7 {
+			name := fmt.Sprint("c", i)
+			d.know(name, kubesource.Metadata{UID: "a"})
+			d.Enqueue(name, "a", statusOf("m", 0))
+		}
+		d.after(100 * time.Second)
+		began := time.Now()
+		err := d.Flush(deadline(t, 2500*time.Millisecond))
+		if err == nil || !strings.HasPrefix(err.Error(), "status not sent of c0, c1, c2, c3, c4, 2 more: patch nodeconfigs/status c") || !strings.HasSuffix(err.Error(), "connection refused") {
+			t.Error(err)
+		}
+		if took := time.Since(began); took != 2500*time.Millisecond {
+			t.Errorf("it took %v", took)
+		}
+		d.api.Say(kubetest.InOrder(metadata("a", "8")))
+		if err := d.Flush(t.Context()); err != nil {
+			t.Error(err)
+		}
+		if got := d.after(0); len(got) != 7 {
+			t.Errorf("requests:\n%s", strings.Join(got, "\n"))
+		}
+	})
+}
+
+// An existing entry may be replaced beyond the limit for new ones.
+func TestReporter_tooLargeForNewEntries(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		d := newFixture(t, ModeMap, kubetest.InOrder(metadata("a", "8"), metadata("a", "9")))
+		own := statusOf("before", 0)
+		d.know("motd", kubesource.Metadata{UID: "a", Size: maxSize + 1000, Status: &own})
+		d.Enqueue("motd", "a", statusOf("m", 0))
+		if got := d.after(time.Minute); len(got) != 1 || len(d.events) != 0 {
+			t.Errorf("requests:\n%s\nEvents %v", strings.Join(got, "\n"), d.events)
+		}
+		d.know("motd", kubesource.Metadata{UID: "a", ResourceVersion: "8", Size: maxReplaced, Status: &own})
+		d.Enqueue("motd", "a", statusOf("m2", 0))
+		if got := d.after(time.Minute); len(got) != 0 || len(d.events) != 1 {
+			t.Errorf("requests:\n%s\nEvents %v", strings.Join(got, "\n"), d.events)
+		}
+	})
+}
+
+func TestReporter_err(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		d := newFixture(t, ModeMap, kubetest.InOrder(kubetest.Refusal(403, metav1.StatusReasonForbidden, "is forbidden", ""), metadata("a", "8")))
+		d.know("motd", kubesource.Metadata{UID: "a"})
+		if err := d.Err(); err != nil {
+			t.Error(err)
+		}
+		d.Enqueue("motd", "a", statusOf("m", 0))
+		if got := d.after(time.Millisecond); len(got) != 1 || d.Err() == nil {
+			t.Errorf("after %d requests: %v", len(got), d.Err())
+		}
+		if got := d.after(time.Minute); len(got) != 1 || d.Err() != nil {
+			t.Errorf("after %d requests: %v", len(got), d.Err())
+		}
+	})
+}
+
+// Without waiting statuses there is no error: readiness would otherwise wait for a
+// write that never comes.
+func TestReporter_errOnlyWhileSomethingWaits(t *testing.T) {
+	forbidden := kubetest.Refusal(403, metav1.StatusReasonForbidden, "is forbidden", "")
+	deleted := kubetest.Refusal(404, metav1.StatusReasonNotFound, "not found", "")
+	tests := []struct {
+		name   string
+		answer kubetest.Answer  // to the first requests for motd
+		later  kubetest.Answer  // to later ones
+		then   func(d *fixture) // after the first failure
+	}{
+		{"deleted", forbidden, forbidden, func(d *fixture) { d.forget("motd") }},
+		{"deleted while the server is away", kubetest.Answer{}, kubetest.Answer{}, func(d *fixture) { d.forget("motd"); d.api.Say(kubetest.InOrder(metadata("a", "8"))) }},
+		{"recreated", forbidden, forbidden, func(d *fixture) { d.know("motd", kubesource.Metadata{UID: "b"}) }},
+		{"answered 404", kubetest.Answer{}, deleted, func(*fixture) {}},
+		{"withheld", forbidden, kubetest.Answer{Code: 413, Body: "Request entity too large", Header: http.Header{"Content-Type": {"text/plain"}}}, func(*fixture) {}},
+		{"refused for itself", forbidden, kubetest.Refusal(422, metav1.StatusReasonInvalid, "is invalid", ""), func(*fixture) {}},
+	}
+	for _, tt := range tests {
+		t.Run(tt.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				d := newFixture(t, ModeMap, kubetest.InOrder(tt.answer, tt.later))
+				d.know("motd", kubesource.Metadata{UID: "a"})
+				d.Enqueue("motd", "a", statusOf("m", 0))
+				d.after(time.Millisecond)
+				if d.Err() == nil {
+					t.Fatal("no error while it cannot be sent")
+				}
+				tt.then(d)
+				if d.after(time.Minute); d.Err() != nil {
+					t.Errorf("nothing is waiting, and yet: %v", d.Err())
+				}
+			})
+		})
+	}
+}
+
+// The error stays while other statuses are waiting.
+func TestReporter_errOfWhatIsStillToBeSent(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		d := newFixture(t, ModeMap, kubetest.InOrder(kubetest.Answer{}))
+		d.know("motd", kubesource.Metadata{UID: "a"})
+		d.know("sshd", kubesource.Metadata{UID: "b"})
+		d.Enqueue("motd", "a", statusOf("m", 0))
+		d.Enqueue("sshd", "b", statusOf("m", 0))
+		d.after(time.Minute)
+		d.forget("motd")
+		if d.after(time.Minute); d.Err() == nil {
+			t.Error("no error, although one cannot be sent")
+		}
+	})
+}
+
+// Each withheld status counts once, however often the Reporter wakes up.
+func TestReporter_countsWithheldOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		d := newFixture(t, ModeMap, kubetest.InOrder(metadata("x", "8")))
+		d.know("fits", kubesource.Metadata{UID: "x"})
+		for i := range 200 {
+			name := fmt.Sprint("large-", i)
+			d.know(name, kubesource.Metadata{UID: "a", Size: maxSize})
+			d.Enqueue(name, "a", statusOf("m", 0))
+		}
+		for range 10 {
+			d.Enqueue("fits", "x", statusOf("m", 0))
+			d.after(time.Minute)
+		}
+		if d.wrote[kubeclient.Withheld] != 200 || d.Withheld() != 200 {
+			t.Errorf("%d counted and %d withheld, want 200", d.wrote[kubeclient.Withheld], d.Withheld())
+		}
+	})
+}

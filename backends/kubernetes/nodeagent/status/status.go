@@ -1,0 +1,44 @@
+// Package status defines where the node agent stores its results. Package file writes
+// them to a directory, and package kube to a Kubernetes API server.
+package status
+
+import (
+	"context"
+
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/tlspu/keel/api/v1alpha1"
+)
+
+// Store persists the latest result of each NodeConfig. Reconciliation never depends on
+// it: a Store logs and retries its own failures.
+type Store interface {
+	// Save stores s unless it is equivalent to the stored status; see NeedsUpdate.
+	Save(ctx context.Context, name string, uid types.UID, s v1alpha1.NodeStatus)
+	// Prune removes the statuses of deleted NodeConfigs. keep lists the existing ones.
+	Prune(keep []string)
+	// Err returns the error that currently prevents writes, if any.
+	Err() error
+}
+
+// Discard is the Store for dry runs.
+type Discard struct{}
+
+// Save does nothing.
+func (Discard) Save(context.Context, string, types.UID, v1alpha1.NodeStatus) {}
+
+// Prune does nothing.
+func (Discard) Prune([]string) {}
+
+// Err returns nil.
+func (Discard) Err() error { return nil }
+
+// NeedsUpdate reports whether next must replace the stored status. A successful run that
+// changed nothing does not, so an idle agent makes no writes.
+func NeedsUpdate(stored, next v1alpha1.NodeStatus) bool {
+	stored.LastRunTime, stored.Changed = next.LastRunTime, false
+	if next.Reason == v1alpha1.ReasonApplied {
+		stored.Message = next.Message // it describes the last change, which is still accurate
+	}
+	return stored != next
+}

@@ -1,0 +1,71 @@
+package claims
+
+import (
+	"context"
+
+	"github.com/tlspu/keel/core/drift"
+	"github.com/tlspu/keel/core/report"
+)
+
+// Guard wraps a target so that it fails while an older NodeConfig owns one of its claims.
+func (c *Registry) Guard(target drift.Planner, id string, config *Claimant) drift.Planner {
+	return exclusive{target, c, id, config}
+}
+
+// An exclusive target is managed only while no older NodeConfig claims the same thing.
+// It looks its claims up again before a change, under the machine's lock, and after a
+// change of any target: a new directory or symlink may lead to the same file.
+type exclusive struct {
+	drift.Planner
+	claims *Registry
+	id     string
+	config *Claimant
+}
+
+func (e exclusive) Texts(ctx context.Context) drift.Texts { return drift.TextsOf(ctx, e.Planner) }
+
+func (e exclusive) Observe(ctx context.Context) (declared, observed drift.State, err error) {
+	if err := e.claims.recheck(e.id); err != nil {
+		return nil, nil, report.Invalid(err)
+	}
+	return e.Planner.Observe(ctx)
+}
+
+func (e exclusive) Plan(ctx context.Context, r drift.Report) ([]drift.Step, error) {
+	e.claims.Set(e.id, e.config)
+	if err := e.claims.Conflict(e.id); err != nil {
+		return nil, report.Invalid(err)
+	}
+	steps, err := e.Planner.Plan(ctx, r)
+	for i, s := range steps {
+		if do := s.Do; do != nil {
+			steps[i].Do = func(ctx context.Context) (bool, error) {
+				changed, err := do(ctx)
+				if changed {
+					e.claims.hostChanged(e.id, e.config)
+				}
+				return changed, err
+			}
+		}
+	}
+	return steps, err
+}
+
+// hostChanged looks up the claims of a NodeConfig after it has changed the machine.
+func (c *Registry) hostChanged(id string, config *Claimant) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.changes++
+	c.set(id, config)
+}
+
+// recheck looks up the claims of a NodeConfig if a target has changed the machine since,
+// and returns its conflict. One that was deleted during its run claims nothing any more.
+func (c *Registry) recheck(id string) error {
+	c.mu.Lock()
+	if m := c.members[id]; m != nil && m.seen != c.changes {
+		c.set(id, m.config)
+	}
+	c.mu.Unlock()
+	return c.Conflict(id)
+}
