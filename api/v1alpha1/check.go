@@ -24,9 +24,9 @@ func CheckName(name string) error {
 func CheckInterval(d time.Duration) error {
 	switch {
 	case d < MinInterval:
-		return fmt.Errorf("%s is too short, the least is %s", d, MinInterval)
+		return fmt.Errorf("%s is too short, the minimum is %s", d, MinInterval)
 	case d > MaxInterval:
-		return fmt.Errorf("%s is too long, the most is 8760h", d)
+		return fmt.Errorf("%s is too long, the maximum is 8760h", d)
 	}
 	return nil
 }
@@ -36,9 +36,9 @@ func CheckInterval(d time.Duration) error {
 func CheckUnit(name string) error {
 	switch {
 	case name == "":
-		return fmt.Errorf("the name of a unit is empty")
+		return fmt.Errorf("unit name must not be empty")
 	case len(name) > MaxUnitName:
-		return fmt.Errorf("%s is too long for the name of a unit, at most %d characters", document.Quote(name), MaxUnitName)
+		return fmt.Errorf("%s is too long for a unit name, at most %d characters", document.Quote(name), MaxUnitName)
 	case name[0] == '-' || strings.ContainsFunc(name, notInUnit):
 		return fmt.Errorf(`%s is not a valid systemd unit name: use letters, digits and @ . _ : \ -, and do not begin with -`, document.Quote(name))
 	}

@@ -20,10 +20,10 @@ type Data struct {
 	Values          map[string]string // arbitrary bytes
 }
 
-// Key returns the name for messages.
+// Key identifies the object as "Kind namespace/name".
 func (d *Data) Key() string { return d.Kind + " " + d.Namespace + "/" + d.Name }
 
-// Key returns the title of the referenced Data; kind is ConfigMapKind or SecretKind.
+// Key returns the key of the referenced object. kind is ConfigMapKind or SecretKind.
 func (r DataRef) Key(kind string) string {
 	return (&Data{Kind: kind, Namespace: r.Namespace, Name: r.Name}).Key()
 }
@@ -117,12 +117,12 @@ func (d *dataReader) metadata(f dataFile) {
 	}
 }
 
-// values reads a mapping of data, in base64 if coded is set.
+// values reads a data mapping and decodes base64 if encoded is set.
 func (d *dataReader) values(name string, values map[string]string, encoded bool) {
 	for key, value := range values {
 		at := document.Path{name, key}
 		if len(validation.IsConfigMapKey(key)) > 0 {
-			if d.Kind == SecretKind { // the key may be misplaced text
+			if d.Kind == SecretKind { // an invalid key may be a misplaced secret value
 				at = document.Path{name}
 			}
 			d.problems.Add(at, "is not a key: use letters, digits, '-', '_' and '.', at most 253")

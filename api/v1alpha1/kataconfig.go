@@ -46,7 +46,7 @@ type KataConfigSpec struct {
 	// matchLabels: {kubernetes.io/os: linux}.
 	// +required
 	// +kubebuilder:validation:XValidation:rule="has(self.matchLabels) && size(self.matchLabels) > 0 || has(self.matchExpressions) && size(self.matchExpressions) > 0",message="names no label; for every node write matchLabels: {kubernetes.io/os: linux}"
-	// +kubebuilder:validation:XValidation:rule="!has(self.matchExpressions) || self.matchExpressions.all(e, e.operator in ['In', 'NotIn'] ? has(e.values) && size(e.values) > 0 : e.operator in ['Exists', 'DoesNotExist'] && !has(e.values))",message="has an operator that is none of In, NotIn, Exists and DoesNotExist, or values that do not go with it"
+	// +kubebuilder:validation:XValidation:rule="!has(self.matchExpressions) || self.matchExpressions.all(e, e.operator in ['In', 'NotIn'] ? has(e.values) && size(e.values) > 0 : e.operator in ['Exists', 'DoesNotExist'] && !has(e.values))",message="operator must be In or NotIn with values, or Exists or DoesNotExist without"
 	// +kubebuilder:validation:XValidation:rule="!(has(self.matchLabels) && '5spot.finos.org/kata-config' in self.matchLabels) && !(has(self.matchExpressions) && self.matchExpressions.exists(e, e.key == '5spot.finos.org/kata-config'))",message="uses the label 5spot.finos.org/kata-config, which the delivery sets and removes: select nodes by another label"
 	NodeSelector metav1.LabelSelector `json:"nodeSelector"`
 	// Source is the ConfigMap or Secret with the content.

@@ -1,6 +1,5 @@
-// Package v1alpha1 has the Kubernetes types of group keel.tlspu.io, version v1alpha1,
-// and a strict parser for the same documents in files. Others may import it, so it has
-// few dependencies.
+// Package v1alpha1 contains the keel.tlspu.io/v1alpha1 API types and a strict parser for
+// the same documents in files.
 // +kubebuilder:object:generate=true
 // +groupName=keel.tlspu.io
 package v1alpha1
@@ -20,18 +19,17 @@ const (
 	MinInterval = 10 * time.Second
 	// MaxInterval is the longest valid interval of a NodeConfig, a year.
 	MaxInterval = 8760 * time.Hour
-	// MaxServices is the maximum number of services in a NodeConfig, and of units to
-	// reload.
+	// MaxServices limits the length of spec.services and spec.reload.
 	MaxServices = 64
 	// MaxParams is the maximum number of parameters in a NodeConfig.
 	MaxParams = 256
 	// DefaultInterval applies if neither the NodeConfig nor the agent sets one.
 	DefaultInterval = 10 * time.Minute
-	// MaxUnitName is the maximum length of the name of a systemd unit in bytes.
+	// MaxUnitName limits a systemd unit name, in bytes.
 	MaxUnitName = 255
-	// MaxUnitTemplate is the maximum length of a template for such a name in bytes.
+	// MaxUnitTemplate limits a templated unit name, in bytes.
 	MaxUnitTemplate = 1024
-	// MaxMessage is the maximum length of the message of a NodeStatus in bytes.
+	// MaxMessage limits NodeStatus.Message, in bytes.
 	MaxMessage = 256
 	// SensitiveAnnotation marks a NodeConfig as sensitive. Its only valid value is "true".
 	SensitiveAnnotation = "keel.tlspu.io/sensitive"
@@ -40,8 +38,8 @@ const (
 	MaxRefs = 64
 )
 
-// A NodeConfig is one setting of a node's operating system. The agent of every selected
-// node manages it.
+// NodeConfig declares one operating system setting, which the agent on every selected
+// node enforces.
 // +kubebuilder:object:root=true
 // +kubebuilder:subresource:status
 // +kubebuilder:resource:scope=Cluster,shortName=nc,categories=keel
@@ -53,22 +51,22 @@ const (
 // +kubebuilder:printcolumn:name="Interval",type=string,JSONPath=`.spec.interval`,priority=1
 // +kubebuilder:printcolumn:name="Suspend",type=boolean,JSONPath=`.spec.suspend`,priority=1
 // +kubebuilder:printcolumn:name="Age",type=date,JSONPath=`.metadata.creationTimestamp`
-// +kubebuilder:validation:XValidation:rule="!has(oldSelf.status) || !has(oldSelf.status.observedGeneration) || (has(self.status) && has(self.status.observedGeneration) && self.status.observedGeneration >= oldSelf.status.observedGeneration)",message="never goes back; leave it out of the patch",fieldPath=".status.observedGeneration"
+// +kubebuilder:validation:XValidation:rule="!has(oldSelf.status) || !has(oldSelf.status.observedGeneration) || (has(self.status) && has(self.status.observedGeneration) && self.status.observedGeneration >= oldSelf.status.observedGeneration)",message="must not decrease; omit it from the patch",fieldPath=".status.observedGeneration"
 type NodeConfig struct {
 	metav1.TypeMeta `json:",inline"`
 	// +optional
 	metav1.ObjectMeta `json:"metadata,omitempty"`
 
-	// Spec is the declared state of the node.
+	// Spec is the desired state.
 	// +required
 	Spec NodeConfigSpec `json:"spec"`
-	// Status is what the agents and the controller report.
+	// Status is the observed state, written by the agents and the controller.
 	// +optional
 	Status NodeConfigStatus `json:"status,omitempty"`
 }
 
-// NodeConfigSpec is the declared state of the node.
-// +kubebuilder:validation:XValidation:rule="!has(self.reload) || !has(self.services) || !self.reload.exists(u, u in self.services)",message="has a unit that services lists too",fieldPath=".reload"
+// NodeConfigSpec is the desired state of a NodeConfig.
+// +kubebuilder:validation:XValidation:rule="!has(self.reload) || !has(self.services) || !self.reload.exists(u, u in self.services)",message="must not overlap with services",fieldPath=".reload"
 type NodeConfigSpec struct {
 	// Type names the handler that manages this setting; `keel handlers` lists them.
 	// +required
@@ -90,8 +88,8 @@ type NodeConfigSpec struct {
 	// +kubebuilder:validation:items:MaxLength=1024
 	// +kubebuilder:validation:items:Pattern=`^([A-Za-z0-9@._:\\][A-Za-z0-9@._:\\-]{0,254}|[\s\S]*\{\{[\s\S]*)$`
 	Services []string `json:"services,omitempty"`
-	// Reload are the systemd units to reload after a change. A unit that does not run
-	// stays stopped. A name that contains "{{" is a template.
+	// Reload lists the systemd units to reload after a change. Inactive units are not
+	// started. A name that contains "{{" is a template.
 	// +optional
 	// +listType=set
 	// +kubebuilder:validation:MaxItems=64
@@ -99,17 +97,17 @@ type NodeConfigSpec struct {
 	// +kubebuilder:validation:items:MaxLength=1024
 	// +kubebuilder:validation:items:Pattern=`^([A-Za-z0-9@._:\\][A-Za-z0-9@._:\\-]{0,254}|[\s\S]*\{\{[\s\S]*)$`
 	Reload []string `json:"reload,omitempty"`
-	// Interval is the time between two runs, 10s to 8760h. Absent: the agent's default
-	// interval.
+	// Interval is how often to check for drift, from 10s to 8760h. Defaults to the agent's
+	// --default-interval.
 	// +optional
 	// +kubebuilder:validation:Type=string
 	// +kubebuilder:validation:Pattern=`^([0-9]+(\.[0-9]+)?(ns|us|µs|ms|s|m|h))+$`
 	// +kubebuilder:validation:MaxLength=64
 	// +kubebuilder:validation:XValidation:rule="self.matches('^([0-9]{1,5}([.][0-9]+)?h|[0-9]{1,7}([.][0-9]+)?m|[0-9]{1,9}([.][0-9]+)?s|[0-9]{1,12}([.][0-9]+)?ms|[0-9]{1,15}([.][0-9]+)?(us|µs)|[0-9]{1,18}([.][0-9]+)?ns)+$') && duration(self) >= duration('10s') && duration(self) <= duration('8760h')",message="must be from 10s to 8760h"
 	Interval *metav1.Duration `json:"interval,omitempty"`
-	// NodeSelector selects nodes by their labels. Absent: every node.
+	// NodeSelector selects nodes by label. Defaults to all nodes.
 	// +optional
-	// +kubebuilder:validation:XValidation:rule="!has(self.matchExpressions) || self.matchExpressions.all(e, e.operator in ['In', 'NotIn'] ? has(e.values) && size(e.values) > 0 : e.operator in ['Exists', 'DoesNotExist'] && !has(e.values))",message="has an operator that is none of In, NotIn, Exists and DoesNotExist, or values that do not go with it"
+	// +kubebuilder:validation:XValidation:rule="!has(self.matchExpressions) || self.matchExpressions.all(e, e.operator in ['In', 'NotIn'] ? has(e.values) && size(e.values) > 0 : e.operator in ['Exists', 'DoesNotExist'] && !has(e.values))",message="operator must be In or NotIn with values, or Exists or DoesNotExist without"
 	NodeSelector *metav1.LabelSelector `json:"nodeSelector,omitempty"`
 	// ConfigMaps are available in templates as .ConfigMaps.<as>.<key>.
 	// +optional
@@ -123,7 +121,7 @@ type NodeConfigSpec struct {
 	// +listMapKey=as
 	// +kubebuilder:validation:MaxItems=64
 	Secrets []DataRef `json:"secrets,omitempty"`
-	// Suspend stops changes on the nodes, and the status says so.
+	// Suspend pauses reconciliation on all nodes.
 	// +optional
 	Suspend bool `json:"suspend,omitempty"`
 }
@@ -152,24 +150,23 @@ type DataRef struct {
 	// +kubebuilder:validation:MaxLength=63
 	// +kubebuilder:validation:Pattern=`^[A-Za-z_][A-Za-z0-9_]*$`
 	As string `json:"as"`
-	// Optional accepts that the object does not exist.
+	// Optional allows the object to be missing.
 	// +optional
 	Optional bool `json:"optional,omitempty"`
 }
 
-// NodeConfigStatus is what the agents and the controller report.
+// NodeConfigStatus is the observed state of a NodeConfig.
 type NodeConfigStatus struct {
 	// ObservedGeneration is the newest generation an agent has seen. It never
 	// decreases.
 	// +optional
 	// +kubebuilder:validation:Minimum=0
 	ObservedGeneration int64 `json:"observedGeneration,omitempty"`
-	// Nodes has the result of each node by the node's name. An agent writes only the
-	// entry of its own node.
+	// Nodes maps node names to results. Each agent writes only its own entry.
 	// +optional
 	// +kubebuilder:validation:MaxProperties=5000
 	Nodes map[string]NodeStatus `json:"nodes,omitempty"`
-	// Counts are the selected nodes by their state. The controller writes them.
+	// Counts summarizes the selected nodes. It is written by the controller.
 	// +optional
 	Counts *NodeCounts `json:"counts,omitempty"`
 	// Conditions are Ready and Progressing. The controller writes them.
@@ -211,8 +208,7 @@ type Result string
 const (
 	// Success means that the node matches the NodeConfig.
 	Success Result = "success"
-	// Error means that the node does not match, or that this is unknown. The message
-	// says why.
+	// Error means that the node does not match, or could not be checked.
 	Error Result = "error"
 )
 
@@ -236,10 +232,8 @@ const (
 	ReasonFailed Reason = "Failed"
 )
 
-// NodeStatus is the result on one node. The agent writes it when the outcome, the
-// generation, the digest or a pending restart has changed. LastRunTime is the time of
-// the run with that change. Fields without a value are written too, because a merge
-// patch clears only what it names.
+// NodeStatus is the result on one node. The agent updates it only when a run changes the
+// node or has a different outcome.
 type NodeStatus struct {
 	// LastRunTime is the time of the run with this result.
 	LastRunTime metav1.Time `json:"lastRunTime"`
@@ -248,24 +242,22 @@ type NodeStatus struct {
 	// Reason is the machine-readable cause of the result, such as Applied or Conflict.
 	// +optional
 	Reason Reason `json:"reason,omitempty"`
-	// Changed says that this run changed something on the node.
+	// Changed is true if the run modified the node.
 	// +optional
 	Changed bool `json:"changed"`
-	// RestartPending says that services must still be restarted after a change.
+	// RestartPending is true while services still need a restart after a change.
 	// +optional
 	RestartPending bool `json:"restartPending"`
-	// Message says what was done or what is wrong, in at most 256 bytes.
+	// Message describes the change or the error, in at most 256 bytes.
 	// +optional
 	// +kubebuilder:validation:MaxLength=256
 	// +kubebuilder:validation:XValidation:rule="bytes(self).size() <= 256",message="is too long, at most 256 bytes"
 	Message string `json:"message"`
-	// ObservedGeneration is the generation of this result; 0 for a NodeConfig without
-	// one.
+	// ObservedGeneration is the generation that this result refers to.
 	// +optional
 	// +kubebuilder:validation:Minimum=0
 	ObservedGeneration int64 `json:"observedGeneration"`
-	// TriggerDigest is the digest of the content of this result. With another digest
-	// the NodeConfig is due at once.
+	// TriggerDigest identifies the spec and referenced data that this result refers to.
 	// +optional
 	// +kubebuilder:validation:MaxLength=128
 	TriggerDigest string `json:"triggerDigest"`

@@ -2,10 +2,9 @@ package v1alpha1
 
 import metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-// A NodeState has the results of one node's agent for all NodeConfigs. It is the
-// alternative to status.nodes of the NodeConfigs, which is too small for a cluster with
-// many nodes. It has the name of its Node, and only the agent of that node writes it.
-// The Node owns it, so the garbage collector deletes it after the Node.
+// NodeState holds the results of all NodeConfigs on one node. Large clusters use it
+// instead of status.nodes. It is named after its Node and garbage-collected with it, and
+// only that node's agent writes it.
 // +kubebuilder:object:root=true
 // +kubebuilder:subresource:status
 // +kubebuilder:resource:scope=Cluster,shortName=nst,categories=keel
@@ -14,15 +13,15 @@ type NodeState struct {
 	// +optional
 	metav1.ObjectMeta `json:"metadata,omitempty"`
 
-	// Status is what the agent reports.
+	// Status is written by the agent.
 	// +optional
 	Status NodeStateStatus `json:"status,omitempty"`
 }
 
-// NodeStateStatus is what the agent of one node reports.
+// NodeStateStatus holds the results of one agent.
 type NodeStateStatus struct {
-	// Configs has the result of each NodeConfig by its name, at most 1000. The agent
-	// removes the entry of a deleted NodeConfig.
+	// Configs maps NodeConfig names to results. The agent removes the entries of deleted
+	// NodeConfigs.
 	// +optional
 	// +kubebuilder:validation:MaxProperties=1000
 	Configs map[string]NodeStatus `json:"configs,omitempty"`

@@ -20,8 +20,8 @@ type Document struct {
 	Data *Data
 	// Err joins all errors in the document, one line each.
 	Err error
-	// Value is the NodeConfig as written, to locate further errors. It is nil for an
-	// object of an API server.
+	// Value is the parsed source, used to add positions to later errors. It is nil for API
+	// objects.
 	Value *document.Value
 }
 
@@ -56,7 +56,7 @@ func Read(v *document.Value) Document {
 	problems := document.Decoder{Scalars: scalars()}.Decode(v, f)
 	nc := &NodeConfig{TypeMeta: f.typeMeta(), ObjectMeta: f.Metadata.objectMeta(), Spec: f.Spec}
 	problems = v.Locate(problems, f.validate(Kind, nc.Validate()))
-	if CheckName(nc.Name) != nil { // do not use it
+	if CheckName(nc.Name) != nil { // callers use the name in file paths
 		nc.Name = ""
 	}
 	return Document{NodeConfig: nc, Err: problems.Err(), Value: v}
@@ -89,7 +89,7 @@ func (f *file[_]) validate(kind string, problems document.Problems) document.Pro
 
 type metadataFile struct {
 	Name              string            `json:"name"`
-	Namespace         document.Refused  `json:"namespace,omitempty" refuse:"this kind belongs to the whole cluster and has no namespace; remove it"`
+	Namespace         document.Refused  `json:"namespace,omitempty" refuse:"this kind is cluster-scoped and has no namespace; remove it"`
 	Labels            map[string]string `json:"labels,omitempty"`
 	Annotations       map[string]string `json:"annotations,omitempty"`
 	CreationTimestamp metav1.Time       `json:"creationTimestamp,omitempty"`
@@ -117,7 +117,7 @@ func (m *metadataFile) objectMeta() metav1.ObjectMeta {
 	}
 }
 
-// scalars returns decoders for the types of Kubernetes that are written as text.
+// scalars returns decoders for Kubernetes types that are encoded as strings.
 func scalars() map[reflect.Type]document.ScalarType {
 	return map[reflect.Type]document.ScalarType{
 		reflect.TypeFor[metav1.Time](): {

@@ -4,8 +4,7 @@ import (
 	"github.com/tlspu/keel/api/document"
 )
 
-// Validate returns all problems of a NodeConfig from any source. It needs neither a
-// handler nor a machine.
+// Validate runs the checks that need neither a handler nor a host.
 func (nc *NodeConfig) Validate() document.Problems {
 	var ps document.Problems
 	ps.Check(document.Path{"metadata", "name"}, CheckName(nc.Name))
@@ -35,8 +34,7 @@ func (nc *NodeConfig) Validate() document.Problems {
 	return ps
 }
 
-// atMost adds a problem and returns false if count exceeds most. The content need not
-// be checked then.
+// atMost adds a problem and returns false if count exceeds limit.
 func atMost(ps *document.Problems, at document.Path, count, limit int) bool {
 	if count > limit {
 		ps.Add(at, "holds %d, at most %d", count, limit)

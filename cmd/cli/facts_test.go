@@ -63,12 +63,12 @@ func TestFacts_andDataReachEveryCommand(t *testing.T) {
 	}{
 		{"validate -f docs", 0, "DIR/docs/a.yaml: ok\nDIR/docs/b.yaml: ok\nDIR/docs/c.yaml: ok\n"},
 		{"validate -f docs --facts", 0, "DIR/docs/a.yaml: ok\nDIR/docs/b.yaml: ok\nDIR/docs/c.yaml: ok\n"},
-		{"apply -f docs --root", 3, "error     motd: DIR/docs/b.yaml: spec.nodeSelector: .Node.Labels is not known: not provided: write it into the file of --facts\n"},
+		{"apply -f docs --root", 3, "error     motd: DIR/docs/b.yaml: spec.nodeSelector: .Node.Labels is not known: not provided: add it to the --facts file\n"},
 		{"diff -f docs --facts --root", 14, "motd.content: drift (declared " + withheld + ", observed nothing)\n"},
 		{"apply -f docs --facts --root --dry-run", 0, "would change motd\n  would ensure path:/etc/motd (content, mode, owner, group)\n"},
 		{"apply -f docs --facts --root", 0, "changed   motd\n"},
 		{"apply -f docs --facts --root", 0, "unchanged motd\n"},
-		{"apply -f docs/b.yaml --facts --root", 3, "error     motd: DIR/docs/b.yaml: spec.configMaps[0]: ConfigMap default/site is not there; spec.secrets[0]: Secret default/key is not there\n"},
+		{"apply -f docs/b.yaml --facts --root", 3, "error     motd: DIR/docs/b.yaml: spec.configMaps[0]: ConfigMap default/site not found; spec.secrets[0]: Secret default/key is not there\n"},
 		{"apply -f docs/a.yaml --root", 0, ""},
 	} {
 		var args []string
@@ -89,10 +89,10 @@ func TestFacts_andDataReachEveryCommand(t *testing.T) {
 		}
 	}
 	if code, out, stderr := b.runReal("facts", "--root="+root, "--facts="+facts, ".Node.Name", "Cluster.Name"); code != 0 ||
-		out != ".Node.Name     n1\n.Cluster.Name  unknown: not provided: write it into the file of --facts\n" {
+		out != ".Node.Name     n1\n.Cluster.Name  unknown: not provided: add it to the --facts file\n" {
 		t.Errorf("exit %d, %q, %s", code, out, stderr)
 	}
-	if code, out, stderr := b.runReal("facts", "--root="+root, ".Node.Nam"); code != 1 || out != "" || stderr != "Error: there is no fact .Node.Nam (did you mean .Node.Name?)\n" {
+	if code, out, stderr := b.runReal("facts", "--root="+root, ".Node.Nam"); code != 1 || out != "" || stderr != "Error: unknown fact .Node.Nam (did you mean .Node.Name?)\n" {
 		t.Errorf("exit %d, %q, %s", code, out, stderr)
 	}
 	if code, out, stderr := b.runReal("facts", "--root="+root, "--facts="+facts); code != 0 || !strings.Contains(out, ".Node.Name              n1\n") {
@@ -122,8 +122,8 @@ func TestValidate_impossibleFacts(t *testing.T) {
 	doc := func(content string) string { return strings.Replace(templated, "{{ .Node.Name }}", content, 1) }
 	for content, want := range map[string]string{
 		"{{ .ImageName }}":          "there is no .ImageName",
-		"{{ .Node.Nam }}":           "there is no fact .Node.Nam (did you mean .Node.Name?)",
-		"{{ .ConfigMaps.other.x }}": `spec.configMaps lists nothing as "other"`,
+		"{{ .Node.Nam }}":           "unknown fact .Node.Nam (did you mean .Node.Name?)",
+		"{{ .ConfigMaps.other.x }}": `spec.configMaps has no entry named "other"`,
 		"{{ .Node.ProviderID }}":    "",
 	} {
 		file := b.write("doc.yaml", doc(content))
@@ -178,7 +178,7 @@ spec: {type: directory, params: {path: /etc/app/conf, purge: "true"}}
 	} {
 		b.write("docs/site.yaml", content)
 		code, out, _ := b.runReal("apply", "--root", filepath.Join(b.dir, "root"), "-f", filepath.Join(b.dir, "docs"))
-		if want := "ConfigMap default/site is in no document that can be read, and may be in another: DIR/docs/site.yaml: "; code == 0 || !strings.Contains(out, want) {
+		if want := "ConfigMap default/site not found, but it may be in an unreadable document: DIR/docs/site.yaml: "; code == 0 || !strings.Contains(out, want) {
 			t.Errorf("%s: exit %d, output %q, want %q", name, code, out, want)
 		}
 		if got, err := os.ReadFile(filepath.Join(b.dir, "root/etc/motd")); string(got) != "root@site\n" {
@@ -187,7 +187,7 @@ spec: {type: directory, params: {path: /etc/app/conf, purge: "true"}}
 	}
 	b.write("docs/site.yaml", "{")
 	_, out, _ := b.runReal("apply", "--root", filepath.Join(b.dir, "root"), "-f", filepath.Join(b.dir, "docs"))
-	if want := "not all NodeConfigs of this machine are known"; !strings.Contains(out, want) {
+	if want := "some NodeConfigs of this host are unknown"; !strings.Contains(out, want) {
 		t.Errorf("purge: got %q, want %q", out, want)
 	}
 }

@@ -143,7 +143,7 @@ func TestSettings_invalid(t *testing.T) {
 			wantErr: "Usage: keel note-agent [NOTE...] [flags]\nError: --every: must be a duration such as 30s or 5m, not \"5\"\n",
 		},
 		{
-			name: "a truth value that is none", args: []string{"--verbose=maybe"}, want: 1,
+			name: "a boolean that is none", args: []string{"--verbose=maybe"}, want: 1,
 			wantErr: "Usage: keel note-agent [NOTE...] [flags]\nError: --verbose: must be true or false, not \"maybe\"\n",
 		},
 		{
@@ -307,7 +307,7 @@ func TestSettings_variablesOfTheirOwn(t *testing.T) {
 		want    noteServer
 		wantErr string
 	}{
-		{name: "a number and a truth value", env: map[string]string{"NOTE_PORT": "7", "ONESHOT": "true"}, want: noteServer{Port: 7, Once: true}},
+		{name: "a number and a boolean", env: map[string]string{"NOTE_PORT": "7", "ONESHOT": "true"}, want: noteServer{Port: 7, Once: true}},
 		{name: "empty ones", env: map[string]string{"NOTE_PORT": "", "ONESHOT": ""}, want: noteServer{Port: 1}},
 		{name: "the subcommand's counts first", env: map[string]string{"NOTE_PORT": "7", "KEEL_SERVE_PORT": "8", "ONESHOT": "true", "KEEL_SERVE_ONCE": "false"}, want: noteServer{Port: 8}},
 		{name: "flags count before them", env: map[string]string{"NOTE_PORT": "7", "ONESHOT": "1"}, args: []string{"--port=9", "--once=false"}, want: noteServer{Port: 9}},

@@ -1,4 +1,4 @@
-// Command bench compares the built bin/keel with other programs on this machine. Runs
+// Command bench compares the built bin/keel with other programs on this host. Runs
 // of the programs alternate, so that the ratios are meaningful. It prints a table for
 // docs/develop/performance.md.
 package main

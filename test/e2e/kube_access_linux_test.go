@@ -149,7 +149,7 @@ func TestKube_missingKindsAndRights(t *testing.T) {
 	c.edit("rights", object{"params": object{"content": "two\n"}})
 	kubetest.Await(t, "the edit is made", func() bool { return a.on("etc/rights") == "two\n" })
 	kubetest.Await(t, "the log says what is missing", func() bool {
-		return len(a.said.lines("statuses cannot be sent", "give the agent's ServiceAccount patch on nodeconfigs/status")) == 1
+		return len(a.said.lines("failed to send statuses", "give the agent's ServiceAccount patch on nodeconfigs/status")) == 1
 	})
 	if err := a.end(); err != nil {
 		t.Errorf("the agent ended with %v\n%s", err, a.said)

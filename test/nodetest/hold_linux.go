@@ -8,7 +8,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Hold makes a file hang like one on a file server that does not answer: opening it waits
+// Hold makes a file hang like one on a file server that does not respond: opening it waits
 // until the test ends, for at most 45 s. The channel has an element when somebody waits.
 func Hold(t testing.TB, path string) (waits <-chan os.Signal) {
 	t.Helper()

@@ -1,4 +1,4 @@
-// Package nodetest is shared by tests of NodeConfigs: a handler, and a machine with it
+// Package nodetest is shared by tests of NodeConfigs: a handler, and a host with it
 // and a fake systemd.
 package nodetest
 
@@ -14,14 +14,14 @@ import (
 	"github.com/tlspu/keel/test/contract"
 )
 
-// A Fixture is a machine with a handler and a systemd for tests.
+// A Fixture is a host with a handler and a systemd for tests.
 type Fixture struct {
 	Env     plugin.Env
 	Handler Setting
 	Systemd contract.Systemd
 }
 
-// NewFixture returns a machine without files on which a.service and b.service run.
+// NewFixture returns a host without files on which a.service and b.service run.
 func NewFixture(t testing.TB) *Fixture {
 	w := &Fixture{Handler: NewSetting(), Systemd: contract.Systemd{Dir: t.TempDir()}}
 	w.Systemd.Add(t, "a.service", contract.SystemdUnit{Type: "simple"})

@@ -137,7 +137,7 @@ func TestAgent_statusesAreRemoved(t *testing.T) {
 	}
 }
 
-// Errors name a status by its path on this machine.
+// Errors name a status by its path on this host.
 func TestAgent_statusThatCannotBeWritten(t *testing.T) {
 	w := newDirFixture(t)
 	w.write(t, "a.yaml", nodetest.Doc("a", "one"))
@@ -146,7 +146,7 @@ func TestAgent_statusThatCannotBeWritten(t *testing.T) {
 		t.Fatal(err)
 	}
 	w.pass(t)
-	if got := w.log.String(); !strings.Contains(got, `"status cannot be written" target=a err="write `+file+": ") {
+	if got := w.log.String(); !strings.Contains(got, `"failed to write status" target=a err="write `+file+": ") {
 		t.Errorf("log:\n%s", got)
 	}
 	if w.content(t, "a") != "one" {

@@ -97,10 +97,10 @@ func (b *backend) openKube(ctx context.Context, env plugin.Env, s settings, m *m
 		namespaces = []string{client.Namespace}
 	}
 	cache := kubesource.NewCache(kubesource.Options{Client: client, Node: s.NodeName, Namespaces: namespaces, Log: env.Log})
-	events := kubestatus.NewEvents(client, s.NodeName, func(o kubeclient.Outcome) { m.Wrote(metrics.Event, metrics.Outcome(o)) })
+	events := kubestatus.NewEvents(client, s.NodeName, func(o kubeclient.Outcome) { m.CountWrite(metrics.Event, metrics.Outcome(o)) })
 	store := kubestatus.NewStore(kubestatus.Options{
 		Client: client, Node: s.NodeName, Log: env.Log, Mode: kubestatus.Mode(s.Status), Cache: cache, Event: events.Event,
-		OnWrite: func(o kubeclient.Outcome) { m.Wrote(metrics.Status, metrics.Outcome(o)) },
+		OnWrite: func(o kubeclient.Outcome) { m.CountWrite(metrics.Status, metrics.Outcome(o)) },
 	})
 	b.source, b.spread = kubesource.NewSource(cache, env.Handlers), spreadByNode(s.NodeName)
 	b.updateMetrics = func(c *catalog) { m.Reachable(c.sourceErr == nil && store.Err() == nil) }

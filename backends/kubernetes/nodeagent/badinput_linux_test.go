@@ -72,7 +72,7 @@ func (loud) Observe(context.Context, handler.Request) (declared, observed drift.
 	return drift.State{{Path: path, Value: true}}, drift.State{{Path: path, Value: false}}, nil
 }
 
-// A NodeConfig that the API server refuses never reaches an agent.
+// A NodeConfig that the API server rejects never reaches an agent.
 func TestCluster_refusedByTheServer(t *testing.T) {
 	s := kubetest.Shared(t)
 	w := newKubeFixture(t, s)
@@ -122,8 +122,8 @@ func TestCluster_badInput(t *testing.T) {
 		{"no-function", body{"type": "setting", "params": params("{{ uper .Node.Name }}")}, `function "uper" not defined`},
 		{"no-fact", body{"type": "setting", "params": params("{{ .Node.Size }}")}, "spec.params.value: "},
 		{"no-label", body{"type": "setting", "params": params("{{ .Node.Labels.none }}")}, "spec.params.value: "},
-		{"no-configmap", body{"type": "setting", "params": params("x"), "configMaps": reads("default", "bad-later")}, "ConfigMap default/bad-later is not there"},
-		{"no-secret", body{"type": "setting", "params": params("x"), "secrets": reads("default", "bad-later")}, "Secret default/bad-later is not there"},
+		{"no-configmap", body{"type": "setting", "params": params("x"), "configMaps": reads("default", "bad-later")}, "ConfigMap default/bad-later not found"},
+		{"no-secret", body{"type": "setting", "params": params("x"), "secrets": reads("default", "bad-later")}, "Secret default/bad-later not found"},
 		{"no-key", body{"type": "setting", "params": params("{{ .ConfigMaps.it.none }}"), "configMaps": reads("default", "bad")}, "none"},
 		{"outside", body{"type": "setting", "params": params("x"), "configMaps": reads("kube-system", "x")}, "add kube-system to source-namespaces"},
 		{"loud", body{"type": "loud"}, "it says: no no"},

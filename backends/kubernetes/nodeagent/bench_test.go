@@ -21,7 +21,7 @@ import (
 // manyFiles is the number of files, each with one NodeConfig.
 const manyFiles = 10_000
 
-// many creates a directory of NodeConfigs of about 500 bytes, and a machine that
+// many creates a directory of NodeConfigs of about 500 bytes, and a host that
 // matches them.
 func many(b *testing.B) (plugin.Env, settings) {
 	dir := b.TempDir()

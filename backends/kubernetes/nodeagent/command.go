@@ -17,72 +17,71 @@ import (
 	"github.com/tlspu/keel/core/report"
 )
 
-// Sources of NodeConfigs.
+// Values of --source.
 const (
 	sourceKube = "kubernetes"
 	sourceDir  = "dir"
 )
 
-// settings of the agent. Settings of one source are refused with the other.
+// settings holds the flags of keel node-agent.
 type settings struct {
-	Source string `flag:"source" enum:"kubernetes|dir" usage:"where NodeConfigs come from: the API server, or the files of a directory"`
+	Source string `flag:"source" enum:"kubernetes|dir" usage:"where to read NodeConfigs from"`
 
-	NodeName         string   `flag:"node-name" usage:"name of this machine's Node (kubernetes)"`
-	Kubeconfig       string   `flag:"kubeconfig" usage:"kubeconfig for the API server, read once; none: the pod's credentials (kubernetes)"`
-	SourceNamespaces []string `flag:"source-namespaces" usage:"namespaces with readable ConfigMaps and Secrets; none: the agent's own (kubernetes)"`
-	Status           string   `flag:"status" enum:"map|node" usage:"where to write results: to each NodeConfig, or to one NodeState for the node; none: map (kubernetes)"`
+	NodeName         string   `flag:"node-name" usage:"name of this Node (kubernetes)"`
+	Kubeconfig       string   `flag:"kubeconfig" usage:"path to a kubeconfig; defaults to the in-cluster configuration (kubernetes)"`
+	SourceNamespaces []string `flag:"source-namespaces" usage:"namespaces to read ConfigMaps and Secrets from; defaults to the agent's own (kubernetes)"`
+	Status           string   `flag:"status" enum:"map|node" usage:"write results to each NodeConfig (map, the default) or to one NodeState per node (kubernetes)"`
 
-	ConfigDir string `flag:"config-dir" usage:"directory of NodeConfig files; none: /etc/keel/nodeconfigs (dir)"`
-	Facts     string `flag:"facts" usage:"file of facts that the host cannot know, for templates and selectors (dir)"`
-	StateDir  string `flag:"state-dir" usage:"directory of this machine, not of host-root, for the status of each NodeConfig; none: /var/lib/keel/node-agent (dir)"`
+	ConfigDir string `flag:"config-dir" usage:"directory of NodeConfig files; defaults to /etc/keel/nodeconfigs (dir)"`
+	Facts     string `flag:"facts" usage:"file with additional facts for templates and selectors (dir)"`
+	StateDir  string `flag:"state-dir" usage:"directory for status files, not relative to host-root; defaults to /var/lib/keel/node-agent (dir)"`
 
-	MetricsAddr string `flag:"metrics-addr" usage:"address for /metrics, 0: none; default: :8080 (kubernetes), none (dir)"`
-	HealthAddr  string `flag:"health-addr" usage:"address for /healthz and /readyz, 0: none; default: :8081 (kubernetes), none (dir)"`
+	MetricsAddr string `flag:"metrics-addr" usage:"address for /metrics, or 0 to disable; defaults to :8080 (kubernetes) or 0 (dir)"`
+	HealthAddr  string `flag:"health-addr" usage:"address for /healthz and /readyz, or 0 to disable; defaults to :8081 (kubernetes) or 0 (dir)"`
 
-	HostRoot        string        `flag:"host-root" usage:"directory of the machine's root file system; / is this machine"`
-	ExecMode        string        `flag:"exec-mode" enum:"auto|direct|chroot|nsenter" usage:"how commands reach the machine"`
-	DefaultInterval time.Duration `flag:"default-interval" usage:"time between two runs of a NodeConfig without interval"`
-	FactsInterval   time.Duration `flag:"facts-interval" usage:"time between two collections of facts"`
-	LockTimeout     time.Duration `flag:"lock-timeout" usage:"maximum wait of a run for another run of keel on the machine"`
+	HostRoot        string        `flag:"host-root" usage:"path to the host's root file system"`
+	ExecMode        string        `flag:"exec-mode" enum:"auto|direct|chroot|nsenter" usage:"how to run commands on the host"`
+	DefaultInterval time.Duration `flag:"default-interval" usage:"reconciliation interval for NodeConfigs without spec.interval"`
+	FactsInterval   time.Duration `flag:"facts-interval" usage:"how often to collect facts"`
+	LockTimeout     time.Duration `flag:"lock-timeout" usage:"how long to wait for the host lock"`
 	Once            bool          `flag:"once" usage:"reconcile every NodeConfig once, print a line for each, and exit"`
-	DryRun          bool          `flag:"dry-run" usage:"write nothing, and log what would be done"`
+	DryRun          bool          `flag:"dry-run" usage:"log planned changes without applying them"`
 }
 
-// complete fills in the defaults of the source. It refuses settings that would have no
-// effect.
+// complete applies source-specific defaults and rejects flags that belong to the other
+// source.
 func (s *settings) complete() error {
 	var idle []string
 	if s.Source == sourceDir {
-		idle = given(map[string]bool{
+		idle = setFlags(map[string]bool{
 			"node-name": s.NodeName != "", "kubeconfig": s.Kubeconfig != "",
 			"source-namespaces": len(s.SourceNamespaces) > 0, "status": s.Status != "",
 		})
 		s.ConfigDir = cmp.Or(s.ConfigDir, "/etc/keel/nodeconfigs")
 		s.StateDir = cmp.Or(s.StateDir, nodeconfig.AgentState)
 	} else {
-		idle = given(map[string]bool{"config-dir": s.ConfigDir != "", "facts": s.Facts != "", "state-dir": s.StateDir != ""})
+		idle = setFlags(map[string]bool{"config-dir": s.ConfigDir != "", "facts": s.Facts != "", "state-dir": s.StateDir != ""})
 		s.Status = cmp.Or(s.Status, "map")
 		s.MetricsAddr, s.HealthAddr = cmp.Or(s.MetricsAddr, ":8080"), cmp.Or(s.HealthAddr, ":8081")
 	}
 	switch {
 	case len(idle) > 0:
-		return invalid("%s: has no effect with source=%s: leave it out, or set another source", strings.Join(idle, ", "), s.Source)
+		return invalid("%s: has no effect with source=%s: remove it or change --source", strings.Join(idle, ", "), s.Source)
 	case s.Source == sourceKube && s.NodeName == "":
-		return invalid("node-name: is missing: give the name of this machine's Node; a pod has it from spec.nodeName")
+		return invalid("node-name: is required: set it to this host's Node name (spec.nodeName in a pod)")
 	case slices.ContainsFunc(s.SourceNamespaces, notNamespace):
 		i := slices.IndexFunc(s.SourceNamespaces, notNamespace)
-		return invalid("source-namespaces: %q is not a valid namespace: name each namespace, there is no wildcard", s.SourceNamespaces[i])
+		return invalid("source-namespaces: %q is not a valid namespace: wildcards are not supported; list each namespace", s.SourceNamespaces[i])
 	case s.DefaultInterval < v1alpha1.MinInterval:
 		return invalid("default-interval: %w", v1alpha1.CheckInterval(s.DefaultInterval))
 	}
 	return nil
 }
 
-// notNamespace reports whether a name is invalid for a namespace.
 func notNamespace(name string) bool { return len(validation.IsDNS1123Label(name)) > 0 }
 
-// given lists the settings that are set.
-func given(settings map[string]bool) (names []string) {
+// setFlags returns the sorted names of the flags that are set.
+func setFlags(settings map[string]bool) (names []string) {
 	for name, is := range settings {
 		if is {
 			names = append(names, name)
@@ -99,20 +98,19 @@ func invalid(format string, args ...any) error {
 // Machine returns the root to manage.
 func (s *settings) Host() (root, execMode string) { return s.HostRoot, s.ExecMode }
 
-// Command returns the subcommand node-agent.
+// Command returns the node-agent command.
 func Command() plugin.Command {
 	return plugin.Command{
 		Name:    "node-agent",
-		Summary: "manage a machine as NodeConfigs say",
-		Long: `Manage a machine according to NodeConfigs until the agent is stopped. They come from
-an API server, for the host of a Kubernetes node, or from the files of a directory.
+		Summary: "reconcile a host against NodeConfigs",
+		Long: `Continuously reconcile a host against NodeConfigs from a Kubernetes API server or a
+directory.
 
-Keel reconciles new and edited NodeConfigs at once. Those of an API server may wait up
-to a minute, so that not all nodes begin together. Keel reconciles each NodeConfig
-again after its interval, and after a failure it retries with back-off.
+A NodeConfig runs when it is created or edited, again at its interval, and with backoff
+after a failure. In a cluster, the nodes spread a change over up to a minute.
 
-After SIGTERM or Ctrl-C Keel completes the current step. With --once it reconciles
-every NodeConfig once and prints a line for each. The exit code has the result.`,
+On SIGTERM or Ctrl-C the agent finishes the current step and exits. With --once it
+reconciles every NodeConfig once and reports the result in its exit code.`,
 		Example: "  keel node-agent --node-name worker-1\n" +
 			"  keel node-agent --source=dir --config-dir /etc/keel/nodeconfigs --host-root /\n" +
 			"  keel node-agent --source=dir --config-dir nodeconfigs --state-dir state --host-root root --once --dry-run",

@@ -229,8 +229,8 @@ func TestSettings_sourceNamespaces(t *testing.T) {
 		want  string
 	}{
 		{"a name", "keel-system", ""},
-		{"a sign for all", "*", `source-namespaces: "*" is not a valid namespace: name each namespace, there is no wildcard`},
-		{"nothing", "", `source-namespaces: "" is not a valid namespace: name each namespace, there is no wildcard`},
+		{"a sign for all", "*", `source-namespaces: "*" is not a valid namespace: wildcards are not supported; list each namespace`},
+		{"nothing", "", `source-namespaces: "" is not a valid namespace: wildcards are not supported; list each namespace`},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			s := Command().Settings().(*settings)

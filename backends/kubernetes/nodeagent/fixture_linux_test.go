@@ -142,7 +142,7 @@ func (w *kubeFixture) last(name string) (last string) {
 	return last
 }
 
-// hand writes a file of the machine like a person.
+// hand writes a file of the host like a person.
 func (w *kubeFixture) hand(t *testing.T, name, content string) {
 	t.Helper()
 	path := filepath.Join(w.Env.Root, name)

@@ -21,7 +21,7 @@ import (
 // now is the initial time of the fake clock.
 var now = time.Date(2026, 10, 15, 12, 0, 0, 0, time.UTC)
 
-// An dirFixture is a machine with an agent and a clock that the test sets.
+// An dirFixture is a host with an agent and a clock that the test sets.
 type dirFixture struct {
 	*nodetest.Fixture
 	settings settings

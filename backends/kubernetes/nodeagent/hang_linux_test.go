@@ -12,7 +12,7 @@ import (
 )
 
 // An agent ends although a file of its directory, or that of the facts, is on a server that
-// does not answer.
+// does not respond.
 func TestAgent_endsWhileAFileHangs(t *testing.T) {
 	for _, name := range []string{"a.yaml", "facts"} {
 		t.Run(name, func(t *testing.T) {

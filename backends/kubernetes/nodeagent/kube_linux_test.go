@@ -29,7 +29,7 @@ type body = map[string]any
 
 const nodeConfigs = "/apis/keel.tlspu.io/v1alpha1/nodeconfigs"
 
-// A kubeFixture is a machine with a Node on a real API server, and an agent.
+// A kubeFixture is a host with a Node on a real API server, and an agent.
 type kubeFixture struct {
 	*nodetest.Fixture
 	server   *kubetest.Server
@@ -218,7 +218,7 @@ func TestCluster_readsWhatItNames(t *testing.T) {
 	w.start(t)
 	w.until(t, "what is missing", func() bool {
 		s, _ := w.status(t, name)
-		return s.LastResult == v1alpha1.Error && strings.Contains(s.Message, "ConfigMap default/"+name+" is not there")
+		return s.LastResult == v1alpha1.Error && strings.Contains(s.Message, "ConfigMap default/"+name+" not found")
 	})
 	w.object(t, "configmaps/"+name, body{"data": body{"host": "db-1"}})
 	w.object(t, "secrets/"+name, body{"stringData": body{"password": "hunter2"}})
@@ -254,7 +254,7 @@ func TestCluster_excludedNodesAreSilent(t *testing.T) {
 	}
 }
 
-// With the token of one node, the agent refuses to run for another node: it would apply
+// With the token of one node, the agent rejects to run for another node: it would apply
 // the wrong NodeConfigs here.
 func TestCluster_refusesTheNameOfAnotherNode(t *testing.T) {
 	w := newKubeFixture(t, kubetest.Shared(t))

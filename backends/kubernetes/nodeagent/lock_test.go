@@ -33,7 +33,7 @@ func (s slow) Ensure(ctx context.Context, c handler.Call) (bool, error) {
 // twoEnv is the test's directory, in a child process.
 const twoEnv = "KEEL_TEST_TWO_AGENTS"
 
-// Two agents on one machine exclude each other with the machine's lock.
+// Two agents on one host exclude each other with the host's lock.
 func TestAgent_twoOnOneMachine(t *testing.T) {
 	if dir := os.Getenv(twoEnv); dir != "" {
 		oneOfTwo(t, dir)

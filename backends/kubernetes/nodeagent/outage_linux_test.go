@@ -115,7 +115,7 @@ func TestCluster_outage(t *testing.T) {
 	}
 }
 
-// If a server refuses writes, it gets the statuses once it accepts them again.
+// If a server rejects writes, it gets the statuses once it accepts them again.
 func TestCluster_writesAreRefused(t *testing.T) {
 	t.Parallel()
 	w := newDebugFixture(t, kubetest.Start(t, kubetest.Options{}))
@@ -132,7 +132,7 @@ func TestCluster_writesAreRefused(t *testing.T) {
 	w.until(t, "that metric and probe say it", func() bool { return w.agent.health.Ready() != nil && w.shows(t, "keel_api_server_reachable 0") })
 	before, _ := w.status(t, "refused")
 	w.server.RefuseWrites(t, false)
-	w.ahead.Add(int64(time.Minute)) // the longest back-off
+	w.ahead.Add(int64(time.Minute)) // the longest backoff
 	w.pass(t)
 	w.until(t, "the status", func() bool {
 		s, _ := w.status(t, "refused")
@@ -202,7 +202,7 @@ func TestCluster_clockJumps(t *testing.T) {
 	w.until(t, "a run after its interval", func() bool { return w.runs("jumps") > before })
 }
 
-// A restarted server refuses requests for a moment. The agent drops nothing for that
+// A restarted server rejects requests for a moment. The agent drops nothing for that
 // reason and reports nothing.
 func TestCluster_serverIsStartedAgain(t *testing.T) {
 	t.Parallel()

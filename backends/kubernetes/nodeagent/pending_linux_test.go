@@ -42,7 +42,7 @@ func (w *kubeFixture) fails(t *testing.T, unit string, n int) (starts int) {
 	return starts
 }
 
-// journaled reports whether a NodeConfig has a restart journal on the machine.
+// journaled reports whether a NodeConfig has a restart journal on the host.
 func (w *kubeFixture) journaled(name string) bool {
 	_, err := os.Stat(w.Env.Root + nodeconfig.JournalDir + "/" + name + nodeconfig.Suffix)
 	return err == nil
@@ -100,7 +100,7 @@ func serviced(name, value string) body {
 	return body{"type": "setting", "services": []string{"a.service"}, "params": body{"path": "/etc/" + name, "value": value}}
 }
 
-// restartPending in the status matches the journal on the machine.
+// restartPending in the status matches the journal on the host.
 func TestCluster_restartPending(t *testing.T) {
 	w := newDebugFixture(t, kubetest.Shared(t))
 	w.fails(t, "a.service", 2)
@@ -147,7 +147,7 @@ func TestCluster_orphanJournals(t *testing.T) {
 				t.Fatal("the journal is closed, and nothing was restarted")
 			}
 			before := w.fails(t, "a.service", 0)
-			w.ahead.Add(int64(5 * time.Minute)) // the longest back-off
+			w.ahead.Add(int64(5 * time.Minute)) // the longest backoff
 			w.until(t, "the end of the journal", func() bool { return !w.journaled("orphan") })
 			if n := w.starts(t, "a.service") - before; n != 1 {
 				t.Errorf("%d restarts, want 1", n)

@@ -104,7 +104,7 @@ func (r *reporter) prune(existing iter.Seq[string]) {
 
 func (r *reporter) setQueueDepth(n int) {
 	r.queueDepth = max(n, 0)
-	r.metrics.Queue(r.queueDepth)
+	r.metrics.SetQueueDepth(r.queueDepth)
 }
 
 // logOutcome logs a run. A repeated error is logged at debug level.
@@ -166,5 +166,5 @@ func (r *reporter) recordMetrics(o outcome) {
 	case o.Err != nil:
 		run.Result = metrics.Failed
 	}
-	r.metrics.Ran(run)
+	r.metrics.ObserveRun(run)
 }

@@ -28,7 +28,7 @@ func (w *dirFixture) factsFile(t *testing.T, content string) {
 	}
 }
 
-// osRelease writes os-release on the machine.
+// osRelease writes os-release on the host.
 func (w *dirFixture) osRelease(t *testing.T, content string) {
 	t.Helper()
 	if err := os.MkdirAll(filepath.Join(w.Env.Root, "etc"), 0o755); err != nil {
@@ -144,7 +144,7 @@ func TestAgent_nodeSelectorWithoutLabels(t *testing.T) {
 	w := newDirFixture(t)
 	w.write(t, "a.yaml", with("a", "one", "  nodeSelector: {matchLabels: {role: web}}\n"))
 	w.pass(t)
-	w.fails(t, "a", "spec.nodeSelector: .Node.Labels is not known: not provided: write it into the file of --facts")
+	w.fails(t, "a", "spec.nodeSelector: .Node.Labels is not known: not provided: add it to the --facts file")
 	if w.content(t, "a") != "" {
 		t.Error("it was kept")
 	}
@@ -200,7 +200,7 @@ func TestAgent_configMaps(t *testing.T) {
 	w.write(t, "b.yaml", with("b", "{{ with .ConfigMaps.it }}{{ .text }}{{ else }}none{{ end }}", "  configMaps: [{namespace: default, name: app, as: it, optional: true}]\n"))
 	w.write(t, "c.yaml", with("c", "one", ""))
 	w.pass(t)
-	w.fails(t, "a", "spec.configMaps[0]: ConfigMap default/app is not there")
+	w.fails(t, "a", "spec.configMaps[0]: ConfigMap default/app not found")
 	if w.content(t, "a") != "" || w.content(t, "b") != "none" {
 		t.Errorf("before it is there: %q, %q", w.content(t, "a"), w.content(t, "b"))
 	}
@@ -240,7 +240,7 @@ func TestAgent_configMaps(t *testing.T) {
 	w.remove(t, "again.yaml")
 	w.remove(t, "data.yaml")
 	w.later(t, pollInterval)
-	w.fails(t, "a", "spec.configMaps[0]: ConfigMap default/app is not there")
+	w.fails(t, "a", "spec.configMaps[0]: ConfigMap default/app not found")
 	if w.content(t, "a") != "<two>" || w.content(t, "b") != "none" {
 		t.Errorf("it is gone: %q, %q", w.content(t, "a"), w.content(t, "b"))
 	}
@@ -277,7 +277,7 @@ func TestAgent_secrets(t *testing.T) {
 	w.osRelease(t, "ID=debian\n")
 	w.write(t, "a.yaml", secretConfig)
 	w.pass(t)
-	w.fails(t, "a", "spec.secrets[0]: Secret default/db is not there")
+	w.fails(t, "a", "spec.secrets[0]: Secret default/db not found")
 	w.write(t, "db.yaml", secretDoc(pass))
 	w.later(t, pollInterval)
 	if got := w.content(t, "a"); got != "password="+pass+"\n" {
@@ -323,7 +323,7 @@ func TestAgent_secrets(t *testing.T) {
 	w.fails(t, "a", "spec.params.path: must not come from a Secret: it is shown in plans and messages")
 	w.write(t, "a.yaml", secretConfig+"  services: ['{{ .Secrets.db.password }}.service']\n")
 	w.later(t, pollInterval)
-	w.fails(t, "a", "spec.services[0]: must not come from a Secret: names of units are shown")
+	w.fails(t, "a", "spec.services[0]: must not come from a Secret: unit names appear in messages")
 	w.write(t, "db.yaml", strings.Replace(secretDoc(pass), "stringData: {password: ", "data: {password: ", 1))
 	w.later(t, pollInterval)
 	w.fails(t, "a", "")
@@ -413,7 +413,7 @@ func TestValidate_withFacts(t *testing.T) {
 	}{
 		{"", []string{"", "", "", "ConfigMap default/app is in d.yaml and in h.yaml: remove one", uper, "", "",
 			"line 4, column 14: data.text: must be a string, write text: \"7\"\nConfigMap default/app is in d.yaml and in h.yaml: remove one"}},
-		{w.settings.Facts, []string{"", "spec.params.value: line 1, column 4: .Node.Name is not known: not provided: write it into the file of --facts",
+		{w.settings.Facts, []string{"", "spec.params.value: line 1, column 4: .Node.Name is not known: not provided: add it to the --facts file",
 			"spec.configMaps[0]: ConfigMap default/app is in d.yaml and in h.yaml: remove one", "ConfigMap default/app is in d.yaml and in h.yaml: remove one", uper,
 			"spec.params.path: must be absolute",
 			`spec.services[0]: "debian " is not a valid systemd unit name: use letters, digits and @ . _ : \ -, and do not begin with -`,
@@ -432,7 +432,7 @@ func TestValidate_withFacts(t *testing.T) {
 	}
 }
 
-// Content that is not valid text reaches the machine unchanged.
+// Content that is not valid text reaches the host unchanged.
 func TestResolve_bytes(t *testing.T) {
 	w := newDirFixture(t)
 	w.write(t, "a.yaml", with("a", "{{ .ConfigMaps.it.bin }}{{ .Secrets.s.bin }}", "  configMaps: [{namespace: default, name: app, as: it}]\n  secrets: [{namespace: x, name: s, as: s}]\n")+
@@ -443,7 +443,7 @@ func TestResolve_bytes(t *testing.T) {
 	}
 }
 
-// Facts are those of the machine that is now at the root's path.
+// Facts are those of the host that is now at the root's path.
 func TestAgent_factsOfAnotherRoot(t *testing.T) {
 	w := newDirFixture(t)
 	w.osRelease(t, "ID=debian\n")

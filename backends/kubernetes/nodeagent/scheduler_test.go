@@ -244,7 +244,7 @@ func TestAgent_unclaimedNeedsACompleteSource(t *testing.T) {
 	}
 	w.write(t, "c.yaml", "{")
 	w.later(t, 5*time.Second)
-	if got, want := free(), "[/etc/a /etc/x] not all NodeConfigs of this machine are known, so a file may belong to one of them: "+w.settings.ConfigDir+"/c.yaml: "; !strings.HasPrefix(got, want) {
+	if got, want := free(), "[/etc/a /etc/x] some NodeConfigs of this host are unknown, so a file may belong to one of them: "+w.settings.ConfigDir+"/c.yaml: "; !strings.HasPrefix(got, want) {
 		t.Errorf("beside a file that cannot be read: got %s, want %s", got, want)
 	}
 }

@@ -124,7 +124,7 @@ func TestAgent_invalidConfigMapIsLoggedAsItIsUsed(t *testing.T) {
 	}
 }
 
-// A NodeConfig that applied only to other machines is not shown as failed.
+// A NodeConfig that applied only to other hosts is not shown as failed.
 func TestAgent_excludedNodeConfigOfAnInvalidFileIsNotShown(t *testing.T) {
 	w := newDirFixture(t)
 	w.factsFile(t, "node: {labels: {role: web}}\n")
@@ -164,7 +164,7 @@ func TestAgent_dataMayBeInAnUnreadFile(t *testing.T) {
 				t.Errorf("at the start: wrote %q", got)
 			}
 			if name == "invalid" {
-				w.fails(t, "a", "ConfigMap default/app is in no document that can be read, and may be in another: ")
+				w.fails(t, "a", "ConfigMap default/app not found, but it may be in an unreadable document: ")
 				w.write(t, "data.yaml", data)
 			}
 			w.later(t, 6*time.Second)

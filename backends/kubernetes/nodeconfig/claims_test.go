@@ -107,7 +107,7 @@ func TestKind_oneFile(t *testing.T) {
 	for _, tt := range []struct {
 		name     string
 		docs     []plugin.Doc
-		validate string // error for b without a machine
+		validate string // error for b without a host
 		apply    string
 		content  string
 	}{

@@ -1,7 +1,6 @@
-// Package nodeconfig turns a NodeConfig document into a target on this node. New reads
-// and validates it, Config.Resolve applies facts, ConfigMaps and Secrets, Claims finds
-// conflicts, and Machine.Target returns the target. The command line (Kind) and the
-// agent share this code.
+// Package nodeconfig turns a NodeConfig document into a drift.Target, for both the CLI
+// and the node agent. New validates the document, Config.Resolve renders it for a node,
+// and Host.Target builds the target.
 package nodeconfig
 
 import (
@@ -28,33 +27,32 @@ import (
 	"github.com/tlspu/keel/core/report"
 )
 
-// A Config is a validated NodeConfig. Do not change it. Pack it if it is stored.
+// Config is a validated NodeConfig. Treat it as immutable, and call Pack before retaining
+// it.
 type Config struct {
-	Source     string // of the document, for messages
-	Name       string // of the NodeConfig; empty if the document has none
+	Source     string // where the document came from, for messages
+	Name       string // empty if the document has no valid name
 	Handler    string // spec.type
 	UID        types.UID
 	Created    time.Time
 	Generation int64
 	Spec       v1alpha1.NodeConfigSpec // empty when packed
 	packed     []byte                  // spec as JSON
-	Digest     string                  // of packed and marked; empty if Err is set
+	Digest     string                  // covers the spec and the sensitive annotation; empty if Err is set
 	Interval   time.Duration
 	Suspend    bool
 	claims     []string
 	partial    bool     // claims may be incomplete
-	DataKeys   []string // titles of the ConfigMaps and Secrets
-	Ignored    []string // fields and parameters without effect
+	DataKeys   []string // referenced ConfigMaps and Secrets
+	Ignored    []string // unknown parameters
 	marked     bool     // sensitive by annotation
-	depends    bool     // on this node: has templates, a selector or references to data; or marked
-	// Set by Resolve: whether the selector does not match, and what distinguishes the
-	// contents of the Secrets.
+	depends    bool     // Resolve is required
+	// Set by Resolve.
 	Excluded  bool
 	sensitive bool
-	Hidden    []string // values from Secrets; only during a run
+	Hidden    []string // values to redact
 	Secrets   drift.Secret
-	// Err says why the document is invalid. Last is then the last valid content, if
-	// known.
+	// Err is set if the document is invalid. Last is then the last valid version, if any.
 	Err       error
 	Last      *Config
 	duplicate bool // another document has the same name
@@ -68,7 +66,8 @@ func New(source string, doc v1alpha1.Document, handlers *plugin.Registry[handler
 // typo is the error for an unknown parameter that resembles a known one.
 const typo = "unknown parameter; write %s"
 
-// newConfig is New with another text for typo; "" accepts such parameters.
+// newConfig is New with a custom format for misspelled parameters. An empty format
+// accepts them.
 func newConfig(source string, doc v1alpha1.Document, handlers *plugin.Registry[handler.Handler], typo string) *Config {
 	nc := doc.NodeConfig
 	c := &Config{
@@ -102,8 +101,7 @@ func newConfig(source string, doc v1alpha1.Document, handlers *plugin.Registry[h
 	return c
 }
 
-// Pack reduces the memory of a new config: an agent may have ten thousand but needs few
-// at a time. It also sets Digest.
+// Pack serializes the spec to save memory, and sets Digest.
 func (c *Config) Pack() {
 	spec := c.Spec
 	c.Spec = v1alpha1.NodeConfigSpec{}
@@ -129,7 +127,7 @@ func depends(spec v1alpha1.NodeConfigSpec) bool {
 	return templates || spec.NodeSelector != nil || len(spec.ConfigMaps)+len(spec.Secrets) > 0
 }
 
-// dataKeys returns the titles of the ConfigMaps and Secrets that a spec references.
+// dataKeys returns the keys of the ConfigMaps and Secrets that a spec references.
 func dataKeys(spec v1alpha1.NodeConfigSpec) (keys []string) {
 	for _, ref := range spec.ConfigMaps {
 		keys = append(keys, ref.Key(v1alpha1.ConfigMapKind))
@@ -186,8 +184,7 @@ func names(refs []v1alpha1.DataRef) []template.Object {
 	return objects
 }
 
-// Effective returns the content to manage: the config, or its last valid content, or
-// nil.
+// Effective returns c if it is valid, otherwise its last valid version or nil.
 func (c *Config) Effective() *Config {
 	if c.Err == nil {
 		return c
@@ -195,13 +192,13 @@ func (c *Config) Effective() *Config {
 	return c.Last
 }
 
-// Reasons why a NodeConfig is not applied.
+// Messages for a NodeConfig that is skipped.
 const (
 	Suspended = "suspended"
 	Excluded  = "nodeSelector does not match this node"
 )
 
-// Idle returns why c is not applied, or "".
+// Idle returns the message for a skipped NodeConfig, or "".
 func (c *Config) Idle() string {
 	switch {
 	case c.Excluded:
@@ -227,8 +224,7 @@ func (c *Config) SourceErr() error {
 	return &report.DocumentError{Source: c.Source, Err: c.Err}
 }
 
-// Unpack returns the spec, after Resolve with the values for this node. Do not change
-// it.
+// Unpack returns the spec, which the caller must not modify.
 func (c *Config) Unpack() (spec v1alpha1.NodeConfigSpec, err error) {
 	if c.packed == nil {
 		return c.Spec, nil
@@ -239,8 +235,8 @@ func (c *Config) Unpack() (spec v1alpha1.NodeConfigSpec, err error) {
 	return spec, nil
 }
 
-// checkTypos refuses an unknown parameter that is within two letters of a known one that
-// is not set. Otherwise the known one would get its default. Ansible's state is refused
+// checkTypos rejects an unknown parameter that is within two letters of a known one that
+// is not set. Otherwise the known one would get its default. Ansible's state is rejected
 // too: handlers call it ensure or active.
 func checkTypos(problems *document.Problems, spec v1alpha1.NodeConfigSpec, unknown, known []string, typo string) {
 	known = slices.DeleteFunc(known, func(name string) bool { _, given := spec.Params[name]; return given })
@@ -281,10 +277,10 @@ func Warn(log *slog.Logger, source string, doc v1alpha1.Document, handlers *plug
 	for _, key := range unknown {
 		args := []any{"target", doc.NodeConfig.Name, "handler", spec.Type, "param", key, "source", source}
 		if near := document.Nearest(key, known); near != "" {
-			log.Warn("unknown parameter has no effect; is the nearest one meant?", append(args, "nearest", near)...)
+			log.Warn("ignoring unknown parameter, possibly a typo", append(args, "nearest", near)...)
 			continue
 		}
-		log.Warn("unknown parameter has no effect", append(args, "known", strings.Join(known, ","))...)
+		log.Warn("ignoring unknown parameter", append(args, "known", strings.Join(known, ","))...)
 	}
 }
 

@@ -15,10 +15,10 @@ import (
 // A DataDocument is a ConfigMap or Secret from a document. If the document is invalid, Err is
 // set and Data is the last valid content, if known.
 type DataDocument struct {
-	source string // of the document, for messages
+	source string // where the document came from, for messages
 	Data   *v1alpha1.Data
 	Valid  bool         // Data is valid
-	Sum    drift.Secret // of the values; only in memory
+	Sum    drift.Secret // digest of the values; never persisted
 	Err    error
 }
 
@@ -32,7 +32,7 @@ func NewDataDocument(source string, doc v1alpha1.Document) *DataDocument {
 // Named reports whether the document contains the object's name.
 func (d *DataDocument) Named() bool { return d.Data.Name != "" }
 
-// Same reports whether two data have equal content.
+// Same reports whether two documents are equal.
 func (d *DataDocument) Same(other *DataDocument) bool {
 	return d.source == other.source && d.Data.Key() == other.Data.Key() && d.Valid == other.Valid && d.Sum == other.Sum &&
 		d.Data.UID == other.Data.UID && d.Data.ResourceVersion == other.Data.ResourceVersion && ErrorText(d.Err) == ErrorText(other.Err)
@@ -41,11 +41,10 @@ func (d *DataDocument) Same(other *DataDocument) bool {
 // SourceErr returns Err with the name of the document.
 func (d *DataDocument) SourceErr() error { return &report.DocumentError{Source: d.source, Err: d.Err} }
 
-// A Dataset finds ConfigMaps and Secrets by their titles.
+// Dataset indexes ConfigMaps and Secrets by key.
 type Dataset map[string][]*DataDocument
 
-// Index returns the Dataset of data. Entries may be nil. Those without a name have the
-// title "".
+// Index builds a Dataset. It skips nil entries and stores unnamed documents under "".
 func Index(data []*DataDocument) Dataset {
 	set := Dataset{}
 	for _, d := range data {
@@ -60,7 +59,7 @@ func Index(data []*DataDocument) Dataset {
 	return set
 }
 
-// markDuplicates sets an error on every datum that is in more than one document.
+// markDuplicates invalidates every object that is defined more than once.
 func (s Dataset) markDuplicates() {
 	for key := range s {
 		if _, err := s.Find(key); len(s[key]) > 1 && key != "" {
@@ -86,8 +85,8 @@ func (s Dataset) Find(key string) (*v1alpha1.Data, error) {
 	return found[0].Data, nil
 }
 
-// FindIn is Find where some documents could not be read, or unread is nil. A ConfigMap or
-// Secret that no other document has may be in them, so that is an error.
+// FindIn is like Find, but a missing object is an error if readErr is set or a document
+// has no name, because the object may be defined there.
 func (s Dataset) FindIn(key string, readErr error) (*v1alpha1.Data, error) {
 	data, err := s.Find(key)
 	if data != nil || err != nil {
@@ -97,18 +96,19 @@ func (s Dataset) FindIn(key string, readErr error) (*v1alpha1.Data, error) {
 		readErr = nameless[0].SourceErr()
 	}
 	if readErr != nil {
-		err = fmt.Errorf("%s is in no document that can be read, and may be in another: %w", key, readErr)
+		err = fmt.Errorf("%s not found, but it may be in an unreadable document: %w", key, readErr)
 	}
 	return nil, err
 }
 
-// A referencedData is the data that a NodeConfig references, and what identifies its content.
+// referencedData holds the ConfigMaps and Secrets of a NodeConfig.
 type referencedData struct {
 	configMaps, secrets []template.Object
-	// digest covers the content of ConfigMaps, and the UID and resourceVersion of
-	// Secrets. It is stored, so it never covers content of Secrets.
+	// digest covers the content of ConfigMaps, but only the UID and resourceVersion of
+	// Secrets, because it appears in the status.
 	digest string
-	// sum covers the content of Secrets without a resourceVersion. It stays in memory.
+	// sum covers the content of Secrets, which have no resourceVersion in files. It is
+	// never persisted.
 	sum drift.Secret
 }
 
@@ -120,21 +120,21 @@ func collect(spec v1alpha1.NodeConfigSpec, find func(key string) (*v1alpha1.Data
 	var contents []byte
 	take := func(field, kind string, refs []v1alpha1.DataRef) (objects []template.Object) {
 		for i, ref := range refs {
-			o := template.Object{As: ref.As, Title: ref.Key(kind)}
-			data, err := find(o.Title)
+			o := template.Object{As: ref.As, Key: ref.Key(kind)}
+			data, err := find(o.Key)
 			if data == nil && err == nil && !ref.Optional {
-				err = fmt.Errorf("%s is not there", o.Title)
+				err = fmt.Errorf("%s not found", o.Key)
 			}
 			if err != nil {
 				errs = append(errs, fmt.Errorf("spec.%s[%d]: %w", field, i, err))
 				continue
 			}
-			sum.Write(packed([]string{o.Title, ref.As}))
+			sum.Write(packed([]string{o.Key, ref.As}))
 			if o.Absent = data == nil; !o.Absent {
 				o.Values = data.Values
 				if kind == v1alpha1.SecretKind {
 					sum.Write(packed([]string{string(data.UID), data.ResourceVersion}))
-					contents = append(append(contents, o.Title...), packed(data.Values)...)
+					contents = append(append(contents, o.Key...), packed(data.Values)...)
 				} else {
 					sum.Write(packed(data.Values))
 				}
@@ -151,5 +151,5 @@ func collect(spec v1alpha1.NodeConfigSpec, find func(key string) (*v1alpha1.Data
 	return r, errors.Join(errs...)
 }
 
-// packed encodes a list or map of texts. Only equal ones give equal bytes.
+// packed encodes a list or map of strings unambiguously.
 func packed(texts any) []byte { return fmt.Appendf(nil, "%q", texts) }

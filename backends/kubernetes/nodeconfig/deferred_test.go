@@ -134,7 +134,7 @@ func TestTarget_noSystemctl(t *testing.T) {
 }
 
 // TestTarget_oneRestartForAPass: NodeConfigs of one pass that list the same unit share
-// one restart, proven for each. A failed change of one does not stop the others.
+// one restart, verified for each. A failed change of one does not stop the others.
 func TestTarget_oneRestartForAPass(t *testing.T) {
 	w := newWorld(t)
 	var docs []plugin.Doc

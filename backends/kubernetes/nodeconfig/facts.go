@@ -16,15 +16,14 @@ import (
 	"github.com/tlspu/keel/core/report"
 )
 
-// CollectFacts collects the facts of a node: from the host, if files is set, and from the
-// operator's file, if it has a name. For most facts the host takes precedence;
-// overruled lists those for which the file has a different value. For facts of the Node
-// the file takes precedence.
+// CollectFacts merges the facts of the host with those in a file; both are optional. The
+// file wins for Node facts and the host for all others. overridden lists the values in
+// the file that were ignored.
 func CollectFacts(ctx context.Context, files *host.View, file string) (f facts.Facts, overridden []string, err error) {
-	f = facts.Given()
+	f = facts.Empty()
 	if files != nil {
 		f = facts.FromHost(files)
-		defer func() { f.AddMachine(files) }()
+		defer func() { f.AddHostDefaults(files) }()
 	}
 	if file == "" {
 		return f, nil, nil
@@ -40,29 +39,29 @@ func CollectFacts(ctx context.Context, files *host.View, file string) (f facts.F
 	return f, f.Add(given), nil
 }
 
-// WarnOverridden logs which facts of a file have no effect.
+// WarnOverridden logs the ignored values of a facts file.
 func WarnOverridden(log *slog.Logger, overridden []string, file string) {
 	for _, fact := range overridden {
 		log.Warn("ignoring fact from file: the host reports a different value", "fact", fact, "file", file)
 	}
 }
 
-// factSettings are the settings of the subcommand facts.
+// factSettings holds the flags of keel facts.
 type factSettings struct {
-	Root   string `flag:"root" usage:"directory of the machine's root file system"`
-	Facts  string `flag:"facts" usage:"file of facts that the host cannot know"`
+	Root   string `flag:"root" usage:"path to the host's root file system"`
+	Facts  string `flag:"facts" usage:"file with additional facts"`
 	Output string `flag:"output" short:"o" enum:"text|json" usage:"output format"`
 }
 
 // Machine returns the root to read.
 func (s *factSettings) Host() (root, execMode string) { return s.Root, "" }
 
-// FactsCommand returns the subcommand facts.
+// FactsCommand returns the facts command.
 func FactsCommand() plugin.Command {
 	return plugin.Command{
 		Name:    "facts",
-		Summary: "print what is known about this node",
-		Long:    `Print the facts about this node: all, or those that are named as in templates.`,
+		Summary: "print the facts of this node",
+		Long:    `Print all facts of this node, or only the given ones. Use the same names as in templates.`,
 		Args:    "[FACT...]",
 		Example: "  keel facts --facts facts.yaml\n" +
 			"  keel facts .OS.ID .Node.Labels -o json",
@@ -125,7 +124,7 @@ func lines(f facts.Facts, names []string) []fact {
 	for _, name := range names {
 		line := fact{Name: "." + name, State: "known"}
 		value, err := f.Lookup(name)
-		missing := (*facts.Missing)(nil)
+		missing := (*facts.MissingError)(nil)
 		switch {
 		case err == nil:
 			line.Value = value
@@ -141,7 +140,7 @@ func lines(f facts.Facts, names []string) []fact {
 	return list
 }
 
-// row is the fact in a table.
+// row formats the fact as a table row.
 func (f fact) row() []string {
 	text := "(none)"
 	switch v := f.Value.(type) {

@@ -13,7 +13,7 @@ import (
 	"github.com/tlspu/keel/test/nodetest"
 )
 
-// printed returns the output of the subcommand facts on a machine with an os-release.
+// printed returns the output of the subcommand facts on a host with an os-release.
 func printed(t *testing.T, form, file string) (out string, err error) {
 	t.Helper()
 	w := nodetest.NewFixture(t)
@@ -41,7 +41,7 @@ func TestFacts_text(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	const nobody = "unknown: not provided: write it into the file of --facts\n"
+	const nobody = "unknown: not provided: add it to the --facts file\n"
 	want := ".Node.Name              web-\\x1b1\n" +
 		".Node.InternalIP        " + nobody +
 		".Node.ExternalIP        (none)\n" +
@@ -67,7 +67,7 @@ func TestFacts_text(t *testing.T) {
 		".OS.VersionCodename     (none)\n" +
 		".OS.Name                unknown: line 2 of /etc/os-release: the closing quote is missing\n" +
 		".OS.PrettyName          (none)\n" +
-		".Kernel.Release         unknown: /proc/sys/kernel/osrelease is not there: is /proc mounted below the root?\n" +
+		".Kernel.Release         unknown: /proc/sys/kernel/osrelease not found: is /proc mounted below the root?\n" +
 		".Cluster.ID             " + nobody +
 		".Cluster.Name           " + nobody +
 		".Cluster.Platform       " + nobody +

@@ -19,21 +19,21 @@ import (
 	"github.com/tlspu/keel/core/restart"
 )
 
-// A Host is the open machine at a root.
+// Host is an opened root file system to which NodeConfigs are applied.
 type Host struct {
 	env  plugin.Env
 	Tree *host.Tree
-	// Handlers is the machine for handlers.
+	// Handlers is the view of the host that handlers share.
 	Handlers *handler.Host
-	// Claims has the claims of all NodeConfigs on this machine.
+	// Claims holds the claims of all NodeConfigs on the host.
 	Claims *claims.Registry
 
-	Restarted int // units whose restart was proven
+	Restarted int // number of verified restarts
 
-	cli bool // a command opened it, not an agent
+	cli bool // opened by the CLI rather than an agent
 }
 
-// OpenHost opens the machine of env. A long-running caller must close its tree.
+// OpenHost opens env.Root. Long-running callers must close Tree.
 func OpenHost(env plugin.Env) (*Host, error) {
 	tree, err := host.OpenTree(env.Root)
 	if err != nil {
@@ -99,11 +99,11 @@ func (s idle) Plan(context.Context, drift.Report) ([]drift.Step, error) { return
 // Suffix is the extension of all files that Keel writes for a NodeConfig.
 const Suffix = ".json"
 
-// JournalDir is the directory of the restart journals, below the machine's root.
+// JournalDir is the directory of the restart journals, below the host's root.
 const JournalDir = "/var/lib/keel/restart"
 
-// FileName returns the name of the files for a NodeConfig. If name is too long for a
-// file, part of it is replaced by a digest, after a character that is invalid in names.
+// FileName returns the state file name for a NodeConfig. Long names are truncated and
+// suffixed with a digest.
 func FileName(name string) string {
 	const limit = 200
 	if len(name) > limit {
@@ -118,11 +118,12 @@ func (m *Host) Journal(file string) restart.Journal {
 	return restart.NewFile(m.Tree, path.Join(JournalDir, file))
 }
 
-// OrphanPrefix is the prefix of a leftover's ID. Names of NodeConfigs contain no slash.
+// OrphanPrefix starts the ID of an OrphanTarget. It cannot collide with a NodeConfig
+// name.
 const OrphanPrefix = "restart/"
 
-// OrphanTarget returns the target for a record whose NodeConfig is deleted or no longer
-// readable. name is the record's file without Suffix.
+// OrphanTarget returns a target that completes the restarts of a deleted or unreadable
+// NodeConfig. name is the journal's file name without Suffix.
 func (m *Host) OrphanTarget(name string) drift.Planner {
 	id := OrphanPrefix + name
 	return m.pending(id, name+Suffix).Leftover(id)
@@ -138,11 +139,11 @@ func (m *Host) pending(id, file string) restart.Pending {
 	}
 }
 
-// AgentState is the directory of the agent's statuses, below the machine's root.
+// AgentState is the default directory for status files.
 const AgentState = "/var/lib/keel/node-agent"
 
-// unclaimed is Claims.Unclaimed. A command also leaves out what an agent has recorded, so
-// that its error names only files that may go.
+// unclaimed wraps claims.Registry.Unclaimed. The CLI also excludes the files that an
+// agent has claimed, so that its error lists only removable files.
 func (m *Host) unclaimed(id string, files []string) (free []string, unknown error) {
 	if !m.cli {
 		return m.Claims.Unclaimed(id, files)
@@ -151,21 +152,22 @@ func (m *Host) unclaimed(id string, files []string) (free []string, unknown erro
 	free, unknown = m.Claims.Unclaimed(id, files)
 	agent := claims.NewRegistry(&m.Tree.View)
 	if unknown != nil && agent.Load() == nil {
-		free, _ = agent.Unclaimed(id, free) // unknown has the error
+		free, _ = agent.Unclaimed(id, free) // already failing
 	}
 	return free, unknown
 }
 
-// checkSoleManager returns why the documents of a command may not be all of this machine, or nil.
+// checkSoleManager returns an error if the host may have NodeConfigs besides the CLI's
+// documents.
 func (m *Host) checkSoleManager() error {
 	_, err := m.Tree.Lstat(claims.File)
 	switch {
 	case m.env.ReadErr != nil:
 		return m.env.ReadErr
 	case err == nil:
-		return fmt.Errorf("an agent manages the machine: purge with a NodeConfig of the agent; or remove %s if no agent will run here", claims.File)
+		return fmt.Errorf("an agent manages this host: purge through the agent, or remove %s if no agent will run here", claims.File)
 	case !host.IsMissing(err):
-		return fmt.Errorf("find out whether an agent manages the machine: %w", err)
+		return fmt.Errorf("check whether an agent manages this host: %w", err)
 	}
 	return nil
 }

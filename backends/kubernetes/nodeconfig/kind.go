@@ -13,8 +13,7 @@ import (
 	"github.com/tlspu/keel/core/report"
 )
 
-// Kind returns the kind NodeConfig for the command line, with the data that templates
-// read.
+// Kind returns the NodeConfig kind for the CLI.
 func Kind() plugin.Kind {
 	return plugin.Kind{
 		Name: v1alpha1.Kind, Plural: "nodeconfigs", ManagedBy: "in a cluster: use kubectl",
@@ -24,9 +23,9 @@ func Kind() plugin.Kind {
 	}
 }
 
-// Settings are those of the kind NodeConfig.
+// Settings holds the NodeConfig-specific flags of apply, diff and validate.
 type Settings struct {
-	Facts              string `flag:"facts" for:"apply|diff|validate" usage:"for NodeConfigs: file of facts that the host cannot know"`
+	Facts              string `flag:"facts" for:"apply|diff|validate" usage:"for NodeConfigs: file with additional facts"`
 	AllowUnknownParams bool   `flag:"allow-unknown-params" for:"apply|diff|validate" usage:"for NodeConfigs: accept an unknown parameter that resembles a known one"`
 	NoRestart          bool   `flag:"no-restart" for:"apply" usage:"for NodeConfigs: restart no services, and drop pending restarts; for building an image"`
 }
@@ -39,9 +38,8 @@ func settings(env plugin.Env) Settings {
 	return Settings{}
 }
 
-// validate checks documents without a machine. It finds two that claim the same path,
-// but not two paths that lead to the same file. With a file of facts it also checks
-// filled templates.
+// validate checks documents without a host, so it cannot detect conflicts through
+// symlinks. With --facts it also validates the rendered templates.
 func validate(ctx context.Context, env plugin.Env, docs []plugin.Doc) []error {
 	set := read(env, docs)
 	var unknown error
@@ -73,7 +71,7 @@ type documents struct {
 	find    func(key string) (*v1alpha1.Data, error)
 }
 
-// read reads and validates documents, each by itself and together.
+// read validates the documents and checks for duplicates.
 func read(env plugin.Env, docs []plugin.Doc) documents {
 	set := documents{configs: make([]*Config, len(docs)), data: make([]*DataDocument, len(docs))}
 	parsed := make([]v1alpha1.Document, len(docs))
@@ -130,7 +128,7 @@ func (s documents) resolve(in Inputs, env plugin.Env) {
 }
 
 // targets returns a target for every NodeConfig and every invalid ConfigMap or Secret.
-// They share the machine's cache. The machine stays open while the targets are in use.
+// They share the host's cache. The host stays open while the targets are in use.
 func targets(ctx context.Context, env plugin.Env, docs []plugin.Doc) ([]drift.Target, error) {
 	m, err := OpenHost(env)
 	if err != nil {

@@ -17,8 +17,8 @@ func ErrorText(err error) string {
 	return err.Error()
 }
 
-// Truncate shortens s to at most most bytes, without splitting a character, and marks the
-// cut. It also removes control characters, which may come from a command's output.
+// Truncate returns s as one printable line of at most limit bytes, with an ellipsis if it
+// was shortened.
 func Truncate(s string, limit int) string {
 	return document.Cut(document.Printable(strings.NewReplacer("\n", " ", "\t", " ").Replace(strings.ToValidUTF8(s, "\uFFFD"))), limit)
 }

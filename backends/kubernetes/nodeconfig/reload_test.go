@@ -93,7 +93,7 @@ func TestTarget_unitFileOfAnImage(t *testing.T) {
 	}
 }
 
-// pass runs NodeConfigs on the machine at root in one pass.
+// pass runs NodeConfigs on the host at root in one pass.
 func pass(ctx context.Context, root string, s contract.Systemd, hook drift.Hook, docs ...string) (all drift.Result) {
 	env := plugin.Env{Root: root, Run: s, Handlers: nodetest.Handlers(nodetest.NewSetting())}
 	var list []plugin.Doc

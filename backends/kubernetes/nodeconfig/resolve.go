@@ -24,14 +24,12 @@ import (
 // Inputs determine the content of a NodeConfig on this node.
 type Inputs struct {
 	Facts facts.Facts
-	// Find returns a ConfigMap or Secret by title, or nil if it does not exist. An
-	// error means that it is unknown or invalid.
+	// Find returns a ConfigMap or Secret by key, or nil if it does not exist.
 	Find func(key string) (*v1alpha1.Data, error)
 }
 
-// Resolve returns c for this node: with templates filled and validated again, or
-// Excluded if its selector does not match. Errors are in the result's Err. A config
-// that depends on nothing is returned unchanged.
+// Resolve evaluates the selector, renders the templates and validates the result. Errors
+// are stored in the result's Err. A static config is returned as is.
 func (c *Config) Resolve(in Inputs, handlers *plugin.Registry[handler.Handler]) *Config {
 	if !c.depends || c.Err != nil {
 		return c
@@ -71,7 +69,7 @@ func Excludes(selector *metav1.LabelSelector, f facts.Facts) (bool, error) {
 	return !s.Matches(labels.Set(value.(map[string]string))), nil
 }
 
-// render fills the templates of spec and validates the result.
+// render renders the templates of spec and validates the result.
 func (c *Config) render(spec *v1alpha1.NodeConfigSpec, in Inputs, handlers *plugin.Registry[handler.Handler]) error {
 	read, err := collect(*spec, in.Find)
 	if read.digest != "" {
@@ -97,11 +95,11 @@ func (c *Config) render(spec *v1alpha1.NodeConfigSpec, in Inputs, handlers *plug
 	return errors.Join(f.errs...)
 }
 
-// A renderer is a spec during the filling of its templates.
+// renderer holds a spec while its templates are rendered.
 type renderer struct {
-	spec   *v1alpha1.NodeConfigSpec // filled as far as possible
-	raw    map[string]string        // parameters before filling
-	secret map[string]bool          // parameters that came from a Secret
+	spec   *v1alpha1.NodeConfigSpec
+	raw    map[string]string // parameters before rendering
+	secret map[string]bool   // parameters that came from a Secret
 	errs   []error
 }
 
@@ -129,7 +127,7 @@ func (f *renderer) render(run *template.Run) {
 			switch {
 			case err != nil:
 			case secret:
-				err = errors.New("must not come from a Secret: names of units are shown")
+				err = errors.New("must not come from a Secret: unit names appear in messages")
 			default:
 				filled[i], err = value, v1alpha1.CheckUnit(value)
 			}
@@ -141,8 +139,8 @@ func (f *renderer) render(run *template.Run) {
 	}
 }
 
-// hidden lists what no message may show: content of Secrets, and parameters that
-// contain it.
+// hidden returns the values to redact: all Secret data and the parameters derived from
+// it.
 func (f *renderer) hidden(secrets []template.Object) (list []string) {
 	for _, s := range secrets {
 		list = slices.AppendSeq(list, maps.Values(s.Values))
@@ -170,9 +168,8 @@ func textParams(h handler.Handler, params map[string]string) (list []string) {
 	return list
 }
 
-// validate validates the parameters with the handler and returns the claims. Values from a
-// Secret are allowed only in parameters of kind text, which handlers never show, and
-// not in claims. For vague see claimed.
+// validate checks the rendered parameters and returns their claims. Secret data is
+// allowed only in text parameters, which handlers never print.
 func (f *renderer) validate(h handler.Handler) (owned []string, partial bool) {
 	d, described := h.(handler.Describer)
 	var known []handler.Param
@@ -194,7 +191,7 @@ func (f *renderer) validate(h handler.Handler) (owned []string, partial bool) {
 	}
 	if described {
 		if !slices.Equal(d.Claims(shown), d.Claims(f.spec.Params)) {
-			f.fail(errors.New("spec.params: what the NodeConfig owns must not come from a Secret: it is shown in plans and messages"))
+			f.fail(errors.New("spec.params: the name of the managed resource must not come from a Secret: it is shown in plans and messages"))
 		}
 	}
 	owned, partial = claims.Of(h, shown)

@@ -15,30 +15,30 @@ import (
 	"github.com/tlspu/keel/core/restart"
 )
 
-// restartsSettings are the settings of the subcommand restarts.
+// restartsSettings holds the flags of keel restarts.
 type restartsSettings struct {
-	Root   string `flag:"root" usage:"directory of the machine's root file system"`
+	Root   string `flag:"root" usage:"path to the host's root file system"`
 	Output string `flag:"output" short:"o" usage:"output format" enum:"text|json"`
 }
 
 // Machine returns the root to read.
 func (s *restartsSettings) Host() (root, execMode string) { return s.Root, "" }
 
-// dropSettings are the settings of the subcommand restarts drop.
+// dropSettings holds the flags of keel restarts drop.
 type dropSettings struct {
-	Root        string        `flag:"root" usage:"directory of the machine's root file system"`
-	LockTimeout time.Duration `flag:"lock-timeout" usage:"maximum wait for another run on the same root; 0 does not wait"`
+	Root        string        `flag:"root" usage:"path to the host's root file system"`
+	LockTimeout time.Duration `flag:"lock-timeout" usage:"how long to wait for the host lock; 0 fails immediately"`
 }
 
 // Machine returns the root to change.
 func (s *dropSettings) Host() (root, execMode string) { return s.Root, "" }
 
-// RestartsCommand returns the subcommand restarts.
+// RestartsCommand returns the restarts command.
 func RestartsCommand() plugin.Command {
 	return plugin.Command{
 		Name:    "restarts",
-		Summary: "list the restarts that are pending on a machine",
-		Long: `List the restarts that are pending on a machine after changes of NodeConfigs.
+		Summary: "list pending service restarts",
+		Long: `List the service restarts that NodeConfig changes have left pending on a host.
 An unreadable record is listed as broken, and the exit code is 2.`,
 		Example: "  keel restarts\n" +
 			"  keel restarts --root /mnt/debian -o json",
@@ -49,11 +49,11 @@ An unreadable record is listed as broken, and the exit code is 2.`,
 	}
 }
 
-// DropCommand returns the subcommand restarts drop.
+// DropCommand returns the restarts drop command.
 func DropCommand() plugin.Command {
 	return plugin.Command{
 		Name:    "restarts drop",
-		Summary: "drop pending restarts, and restart nothing",
+		Summary: "discard pending restarts",
 		Long: `Drop the pending restarts of NodeConfigs, named as keel restarts lists them.
 Nothing is restarted: a service runs with its previous configuration until
 something else restarts it. A broken record is dropped in the same way.
@@ -137,14 +137,14 @@ func (p pendingRestart) summary() string {
 	return "(none)"
 }
 
-// dropRestarts removes the records that env.Args names, under the machine's lock.
+// dropRestarts removes the records that env.Args names, under the host's lock.
 func dropRestarts(ctx context.Context, env plugin.Env) (err error) {
 	if len(env.Args) == 0 {
-		return &report.ExitError{Code: report.ExitUsage, Err: errors.New("name the pending restarts to drop, as keel restarts lists them")}
+		return &report.ExitError{Code: report.ExitUsage, Err: errors.New("specify at least one name from keel restarts")}
 	}
 	for _, name := range env.Args {
 		if strings.Contains(name, "/") {
-			return &report.ExitError{Code: report.ExitUsage, Err: fmt.Errorf("name %q: must not hold a slash: write a name as keel restarts lists it", name)}
+			return &report.ExitError{Code: report.ExitUsage, Err: fmt.Errorf("name %q: must not contain a slash: use a name from keel restarts", name)}
 		}
 	}
 	if err := env.RequireRoot("root"); err != nil {

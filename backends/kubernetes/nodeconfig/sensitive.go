@@ -11,8 +11,8 @@ import (
 	"github.com/tlspu/keel/core/drift"
 )
 
-// A sensitive target has parameters that came from a Secret, or is marked. If its
-// handler shows them anyway, in leaves, steps or errors, they are hidden here.
+// sensitive wraps the target of a sensitive NodeConfig and redacts any secret that its
+// handler leaks into fields, steps or errors.
 type sensitive struct {
 	drift.Planner
 	redactor
@@ -35,12 +35,12 @@ func (s sensitive) Observe(ctx context.Context) (declared, observed drift.State,
 	return s.state(declared, secret), s.state(observed, secret), nil
 }
 
-// Texts returns only the reason why there are none.
+// Texts suppresses the content diff.
 func (s sensitive) Texts(ctx context.Context) drift.Texts {
 	return drift.Texts{Withheld: drift.TextsOf(ctx, s.Planner).Withheld}
 }
 
-// state returns a state whose secret leaves can be compared but not read.
+// state replaces secret fields with values that can be compared but not printed.
 func (s sensitive) state(state drift.State, secret map[string]bool) drift.State {
 	shown := make(drift.State, len(state))
 	for i, field := range state {
@@ -107,8 +107,8 @@ const (
 	maxScanLength = 64 << 10
 )
 
-// A redactor withholds texts that contain sensitive values: whole, a single line of
-// one, quoted or in base64.
+// redactor suppresses messages that contain a secret, one of its lines, or its quoted or
+// base64 form.
 type redactor struct{ values []string }
 
 // leaks reports whether a text must be withheld.

@@ -16,7 +16,7 @@ import (
 	"github.com/tlspu/keel/test/nodetest"
 )
 
-// world is a machine with one NodeConfig.
+// world is a host with one NodeConfig.
 type world struct{ *nodetest.Fixture }
 
 func newWorld(t testing.TB) *world { return &world{nodetest.NewFixture(t)} }

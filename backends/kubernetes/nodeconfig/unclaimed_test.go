@@ -16,14 +16,14 @@ import (
 	"github.com/tlspu/keel/test/nodetest"
 )
 
-// A command takes its documents for all there are, unless an agent manages the machine or
+// A command takes its documents for all there are, unless an agent manages the host or
 // may do so. The agent need not run.
 func TestKind_purge(t *testing.T) {
 	for _, tt := range []struct {
-		name, file, text, want string // a file on the machine
+		name, file, text, want string // a file on the host
 	}{
 		{"no agent", "/var/lib/keel/restart/notes", "", ""},
-		{"an agent", claims.File, `[{"name":"b","claims":["path:/etc/jobs/agent"]}]`, "purge /etc/jobs of old: not all NodeConfigs of this machine are known, so a file may belong to one of them: an agent manages the machine: "},
+		{"an agent", claims.File, `[{"name":"b","claims":["path:/etc/jobs/agent"]}]`, "purge /etc/jobs of old: some NodeConfigs of this host are unknown, so a file may belong to one of them: an agent manages this host: "},
 	} {
 		w := newWorld(t)
 		w.Env.Handlers.Register("file", filehandler.New())
@@ -53,7 +53,7 @@ func TestKind_purge(t *testing.T) {
 	}
 }
 
-// What cannot be found out is a refusal, not the answer that there is no agent.
+// What cannot be found out is a rejection, not the response that there is no agent.
 func TestMachine_others(t *testing.T) {
 	w := newWorld(t)
 	m, err := OpenHost(w.Env)
@@ -68,7 +68,7 @@ func TestMachine_others(t *testing.T) {
 	if err := errors.Join(os.MkdirAll(lib, 0o755), os.Symlink("keel", filepath.Join(lib, "keel"))); err != nil {
 		t.Fatal(err)
 	}
-	if err := m.checkSoleManager(); err == nil || !strings.HasPrefix(err.Error(), "find out whether an agent manages the machine: ") {
+	if err := m.checkSoleManager(); err == nil || !strings.HasPrefix(err.Error(), "check whether an agent manages this host: ") {
 		t.Errorf("behind a symlink to itself: %v", err)
 	}
 }

@@ -252,7 +252,7 @@ spec:
             type: object
             x-kubernetes-validations:
             - fieldPath: .reload
-              message: has a unit that services lists too
+              message: must not overlap with services
               rule: '!has(self.reload) || !has(self.services) || !self.reload.exists(u,
                 u in self.services)'
           status:
@@ -425,7 +425,7 @@ spec:
         type: object
         x-kubernetes-validations:
         - fieldPath: .status.observedGeneration
-          message: never goes back; leave it out of the patch
+          message: must not decrease; omit it from the patch
           rule: '!has(oldSelf.status) || !has(oldSelf.status.observedGeneration) ||
             (has(self.status) && has(self.status.observedGeneration) && self.status.observedGeneration
             >= oldSelf.status.observedGeneration)'

@@ -21,7 +21,7 @@ import (
 
 func base64of(data []byte) string { return base64.StdEncoding.EncodeToString(data) }
 
-// An agent is the built binary, which manages a directory as the root of a machine.
+// An agent is the built binary, which manages a directory as the root of a host.
 type agent struct {
 	process *machine.Process
 	root    string

@@ -37,7 +37,7 @@ var (
 const etcdQuota = "--quota-backend-bytes=8589934592"
 
 // BenchmarkFleet measures what it costs the API server when many agents write their
-// status after one edit, in each form. An agent is only its Reporter, without the run.
+// status after one edit, in each form. An agent is only its Store, without the run.
 func BenchmarkFleet(b *testing.B) {
 	var found []cost
 	for _, form := range []kubestatus.Mode{kubestatus.ModeMap, kubestatus.ModeNode} {

@@ -90,14 +90,14 @@ func each(b *testing.B, f func(i int) error) {
 	}
 }
 
-// errBusy is the answer of a server that has no time.
+// errBusy is the response of a server that has no time.
 var errBusy = errors.New("429 Too Many Requests")
 
 // A kataFleet sends the requests of all agents.
 type kataFleet struct {
 	server *kubetest.Server
 	client *http.Client
-	accept string // form of answers
+	accept string // form of responses
 	stop   func()
 
 	version  atomic.Int64 // of the content
@@ -167,7 +167,7 @@ func (f *kataFleet) check(b *testing.B) {
 	}
 }
 
-// agent looks at the source every 30 s, and again after a back-off if the server has no
+// agent looks at the source every 30 s, and again after a backoff if the server has no
 // time.
 func (f *kataFleet) agent(ctx context.Context, node string, watch bool) error {
 	known := fmt.Sprint(f.version.Load())
@@ -239,7 +239,7 @@ func (f *kataFleet) look(ctx context.Context, node, known string, watch bool) (s
 }
 
 // send sends a request of the agent on a node, and counts it and its answer. begun, if not
-// nil, is called when the answer begins.
+// nil, is called when the response begins.
 func (f *kataFleet) send(ctx context.Context, node, method, path string, body any, into io.Writer, begun func()) error {
 	var data bytes.Buffer
 	if body != nil {

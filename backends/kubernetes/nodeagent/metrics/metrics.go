@@ -1,9 +1,7 @@
-// Package metrics provides the metrics of a node agent. It does not depend on the agent.
+// Package metrics defines the Prometheus metrics of the node agent.
 //
-// No label contains a message or a parameter. The number of series is limited: the
-// label handler has the names of the handlers in the binary and "none". The label
-// nodeconfig has the names of the NodeConfigs that this node has now, with three series
-// each.
+// Cardinality is bounded: the only variable labels are the registered handlers and the
+// NodeConfigs that currently select the node. No label contains a message or a parameter.
 package metrics
 
 import (
@@ -20,13 +18,13 @@ import (
 	"github.com/tlspu/keel/core/daemon"
 )
 
-// NoHandler is the label for runs without a handler of the binary.
+// NoHandler is the handler label for unknown types and orphaned restarts.
 const NoHandler = "none"
 
 // Result is the result of a run.
 type Result uint8
 
-// Waiting is neither success nor failure: the NodeConfig runs again later.
+// Results of a run. A waiting run was deferred and counts as neither success nor failure.
 const (
 	Succeeded Result = iota
 	Failed
@@ -35,13 +33,13 @@ const (
 
 // A Run is the outcome of one run of a NodeConfig.
 type Run struct {
-	NodeConfig string // its name, or another ID of the agent
-	Handler    string // spec.type; NoHandler if the binary does not have it
+	NodeConfig string // target ID
+	Handler    string // spec.type
 	Result     Result
-	Changed    bool // something was changed on the machine
-	Restarts   int  // services with a proven restart
+	Changed    bool // the host was modified
+	Restarts   int  // verified restarts
 	Pending    bool // restarts are pending after the run
-	Excluded   bool // the selector does not match the node; there are no series then
+	Excluded   bool // the selector does not match, so the series are removed
 	Took       time.Duration
 	End        time.Time
 }
@@ -58,15 +56,15 @@ const (
 // Outcome is the result of a write.
 type Outcome string
 
-// Withheld means not attempted: too large, or too many.
+// Outcomes of a write. Withheld writes were too large or rate-limited.
 const (
 	Done     Outcome = "done"
-	Refused  Outcome = "failed"
+	Rejected Outcome = "failed"
 	Withheld Outcome = "withheld"
 )
 
-// Metrics are the metrics of one agent, in their own registry. All methods are safe for
-// concurrent use. Do not call Ran and Forget for the same NodeConfig concurrently.
+// Metrics holds the registry of one agent. It is safe for concurrent use, except that
+// ObserveRun and Forget must not race for the same NodeConfig.
 type Metrics struct {
 	registry *prometheus.Registry
 	handlers []string
@@ -76,13 +74,13 @@ type Metrics struct {
 	success, succeeded, pending              *prometheus.GaugeVec
 
 	facts, queue prometheus.Gauge
-	sourceErrors *prometheus.GaugeVec // without labels, like reachable
+	sourceErrors *prometheus.GaugeVec // a vector without labels, so that it is absent until set
 	writes       *prometheus.CounterVec
-	reachable    *prometheus.GaugeVec // without labels, so that it is absent until it is known
+	reachable    *prometheus.GaugeVec // likewise
 }
 
-// New returns the metrics of an agent of that version with these handlers. Counters
-// start at 0, so that the first failure is an increase.
+// New registers the metrics. Counters are initialized to 0, so that increase() sees the
+// first failure.
 func New(version string, handlers []string) *Metrics {
 	m := &Metrics{registry: daemon.NewRegistry(), handlers: slices.Clone(handlers)}
 	registered := promauto.With(m.registry)
@@ -94,16 +92,16 @@ func New(version string, handlers []string) *Metrics {
 	}
 	gauge := func(name, help string) prometheus.Gauge { return gauges(name, help).WithLabelValues() }
 
-	gauges("keel_build_info", "1; the labels name the running binary.", "version", "goversion").
+	gauges("keel_build_info", "Version of the running binary; always 1.", "version", "goversion").
 		WithLabelValues(valid(version), runtime.Version()).Set(1)
 
-	m.runs = counter("keel_runs_total", "Runs of NodeConfigs that ended.", "handler")
-	m.failures = counter("keel_failures_total", "Runs that ended with an error.", "handler")
-	m.waits = counter("keel_waits_total", "Runs that were put off, which is no failure.", "handler")
-	m.changes = counter("keel_changes_total", "Runs that changed something on the machine, failed or not.", "handler")
-	m.restarts = counter("keel_restarts_total", "Services restarted or reloaded, and proven to have been.", "handler")
+	m.runs = counter("keel_runs_total", "Completed NodeConfig runs.", "handler")
+	m.failures = counter("keel_failures_total", "Failed runs.", "handler")
+	m.waits = counter("keel_waits_total", "Deferred runs.", "handler")
+	m.changes = counter("keel_changes_total", "Runs that changed the host, including failed ones.", "handler")
+	m.restarts = counter("keel_restarts_total", "Verified service restarts and reloads.", "handler")
 	m.duration = registered.NewHistogramVec(prometheus.HistogramOpts{
-		Name: "keel_run_duration_seconds", Help: "How long runs took, including the wait for the machine's lock.", Buckets: buckets(),
+		Name: "keel_run_duration_seconds", Help: "Run duration, including the wait for the host lock.", Buckets: buckets(),
 	}, []string{"handler"})
 
 	m.success = gauges("keel_nodeconfig_success", "1 if the last run succeeded, 0 if it failed.", "nodeconfig")
@@ -111,10 +109,10 @@ func New(version string, handlers []string) *Metrics {
 	m.pending = gauges("keel_nodeconfig_restart_pending", "1 while services must be restarted to pick up a change.", "nodeconfig")
 
 	m.facts = gauge("keel_facts_collected_timestamp_seconds", "When facts were last collected; 0 before the first time.")
-	m.queue = gauge("keel_queue_depth", "NodeConfigs that are due and not reconciled yet; those that wait do not count.")
+	m.queue = gauge("keel_queue_depth", "NodeConfigs that are due, excluding deferred ones.")
 	m.writes = counter("keel_api_writes_total", "Writes to the API server.", "kind", "result")
-	m.reachable = gauges("keel_api_server_reachable", "1 while the API server answers and takes results, 0 while it does not.")
-	m.sourceErrors = gauges("keel_source_errors", "Files and documents of the directory that are not readable as NodeConfigs.")
+	m.reachable = gauges("keel_api_server_reachable", "1 if the API server is reachable and accepts writes, otherwise 0.")
+	m.sourceErrors = gauges("keel_source_errors", "Unreadable files and invalid documents in the config directory.")
 	registered.NewGaugeFunc(prometheus.GaugeOpts{Name: "go_goroutines", Help: "Number of goroutines that currently exist."},
 		func() float64 { return float64(runtime.NumGoroutine()) })
 
@@ -124,7 +122,7 @@ func New(version string, handlers []string) *Metrics {
 		}
 	}
 	for _, kind := range []Kind{Status, Event} {
-		for _, o := range []Outcome{Done, Refused, Withheld} {
+		for _, o := range []Outcome{Done, Rejected, Withheld} {
 			m.writes.WithLabelValues(string(kind), string(o))
 		}
 	}
@@ -141,8 +139,8 @@ func buckets() []float64 {
 	return []float64{0.005, 0.025, 0.1, 0.5, 2, 10, 30, 120, 600, 1800}
 }
 
-// Ran counts a run. A waiting run does not change the last result of the NodeConfig.
-func (m *Metrics) Ran(v Run) {
+// ObserveRun records a run. A deferred run leaves the last result unchanged.
+func (m *Metrics) ObserveRun(v Run) {
 	h := v.Handler
 	if !slices.Contains(m.handlers, h) {
 		h = NoHandler
@@ -165,7 +163,7 @@ func (m *Metrics) Ran(v Run) {
 		return
 	}
 	name := valid(v.NodeConfig)
-	m.pending.WithLabelValues(name).Set(truth(v.Pending))
+	m.pending.WithLabelValues(name).Set(boolValue(v.Pending))
 	switch v.Result {
 	case Succeeded:
 		m.success.WithLabelValues(name).Set(1)
@@ -189,33 +187,30 @@ func (m *Metrics) Missing(nodeConfig string) { m.success.WithLabelValues(valid(n
 // FactsCollected sets when facts were collected.
 func (m *Metrics) FactsCollected(at time.Time) { m.facts.Set(max(seconds(at), 0)) }
 
-// Queue sets how many NodeConfigs are due and did not run yet.
-func (m *Metrics) Queue(due int) { m.queue.Set(float64(due)) }
+// SetQueueDepth sets the number of NodeConfigs that are due.
+func (m *Metrics) SetQueueDepth(due int) { m.queue.Set(float64(due)) }
 
-// Wrote counts a write to the API server.
-func (m *Metrics) Wrote(k Kind, o Outcome) { m.writes.WithLabelValues(string(k), string(o)).Inc() }
+// CountWrite counts a write to the API server.
+func (m *Metrics) CountWrite(k Kind, o Outcome) { m.writes.WithLabelValues(string(k), string(o)).Inc() }
 
 // Withheld registers a function that returns the number of withheld statuses. Call it
 // once.
 func (m *Metrics) Withheld(held func() int) {
 	promauto.With(m.registry).NewGaugeFunc(
-		prometheus.GaugeOpts{Name: "keel_statuses_withheld", Help: "Statuses that are not written because there is no room for them."},
+		prometheus.GaugeOpts{Name: "keel_statuses_withheld", Help: "Statuses not written because the object would be too large."},
 		func() float64 { return float64(held()) })
 }
 
-// SourceErrors sets the number of unreadable files and invalid documents in the
-// directory. The metric exists only after the first call, which an agent of an API
-// server never makes.
+// SourceErrors sets the number of unreadable files and invalid documents.
 func (m *Metrics) SourceErrors(n int) { m.sourceErrors.WithLabelValues().Set(float64(n)) }
 
-// Reachable sets whether the API server answers and accepts results. The metric exists
-// only after the first call, which an agent of a directory never makes.
-func (m *Metrics) Reachable(answers bool) { m.reachable.WithLabelValues().Set(truth(answers)) }
+// Reachable sets whether the API server is reachable and accepts writes.
+func (m *Metrics) Reachable(reachable bool) { m.reachable.WithLabelValues().Set(boolValue(reachable)) }
 
 // valid returns s as a valid label value.
 func valid(s string) string { return strings.ToValidUTF8(s, "\uFFFD") }
 
-func truth(b bool) float64 {
+func boolValue(b bool) float64 {
 	if b {
 		return 1
 	}

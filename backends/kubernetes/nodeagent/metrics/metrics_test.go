@@ -40,13 +40,13 @@ func scrape(t *testing.T, m *Metrics) (lines []string) {
 // populated returns the metrics of an agent after all kinds of events.
 func populated() *Metrics {
 	m := metrics()
-	m.Ran(Run{NodeConfig: "motd", Handler: "file", Changed: true, Restarts: 2, Took: 7 * time.Millisecond, End: noon})
-	m.Ran(Run{NodeConfig: "nginx", Handler: "package", Result: Failed, Pending: true, Took: time.Minute, End: noon})
-	m.Ran(Run{NodeConfig: "typo", Handler: "fiel", Result: Failed, End: noon})
+	m.ObserveRun(Run{NodeConfig: "motd", Handler: "file", Changed: true, Restarts: 2, Took: 7 * time.Millisecond, End: noon})
+	m.ObserveRun(Run{NodeConfig: "nginx", Handler: "package", Result: Failed, Pending: true, Took: time.Minute, End: noon})
+	m.ObserveRun(Run{NodeConfig: "typo", Handler: "fiel", Result: Failed, End: noon})
 	m.FactsCollected(noon)
-	m.Queue(3)
-	m.Wrote(Status, Done)
-	m.Wrote(Event, Withheld)
+	m.SetQueueDepth(3)
+	m.CountWrite(Status, Done)
+	m.CountWrite(Event, Withheld)
 	m.Reachable(true)
 	m.SourceErrors(2)
 	m.Withheld(func() int { return 5 })
@@ -109,39 +109,39 @@ func TestMetrics(t *testing.T) {
 		want []string // new or changed lines
 	}{
 		{"nothing", func(*Metrics) {}, nil},
-		{"a run with nothing to do", func(m *Metrics) { m.Ran(run) }, append([]string{success, succeeded, settled}, counted...)},
-		{"a change and restarts", func(m *Metrics) { m.Ran(with(func(v *Run) { v.Changed, v.Restarts = true, 3 })) },
+		{"a run with nothing to do", func(m *Metrics) { m.ObserveRun(run) }, append([]string{success, succeeded, settled}, counted...)},
+		{"a change and restarts", func(m *Metrics) { m.ObserveRun(with(func(v *Run) { v.Changed, v.Restarts = true, 3 })) },
 			append([]string{success, succeeded, settled, `keel_changes_total{handler="file"} 1`, `keel_restarts_total{handler="file"} 3`}, counted...)},
-		{"a failure", func(m *Metrics) { m.Ran(with(func(v *Run) { v.Result = Failed })) },
+		{"a failure", func(m *Metrics) { m.ObserveRun(with(func(v *Run) { v.Result = Failed })) },
 			append([]string{failure, settled, `keel_failures_total{handler="file"} 1`}, counted...)},
 		{"a failed restart", func(m *Metrics) {
-			m.Ran(with(func(v *Run) { v.Result, v.Changed, v.Pending = Failed, true, true }))
+			m.ObserveRun(with(func(v *Run) { v.Result, v.Changed, v.Pending = Failed, true, true }))
 		}, append([]string{failure, pending, `keel_changes_total{handler="file"} 1`, `keel_failures_total{handler="file"} 1`}, counted...)},
-		{"a wait says nothing of the result", func(m *Metrics) { m.Ran(with(func(v *Run) { v.Result = Waiting })) },
+		{"a wait says nothing of the result", func(m *Metrics) { m.ObserveRun(with(func(v *Run) { v.Result = Waiting })) },
 			append([]string{settled, `keel_waits_total{handler="file"} 1`}, counted...)},
 		{"a failure leaves the time of the last success", func(m *Metrics) {
-			m.Ran(Run{NodeConfig: "motd", Handler: "file", End: noon})
-			m.Ran(Run{NodeConfig: "motd", Handler: "file", End: noon.Add(time.Hour), Result: Failed})
+			m.ObserveRun(Run{NodeConfig: "motd", Handler: "file", End: noon})
+			m.ObserveRun(Run{NodeConfig: "motd", Handler: "file", End: noon.Add(time.Hour), Result: Failed})
 			m.duration.Reset()
 			m.runs.Reset()
 		}, []string{failure, succeeded, settled, `keel_failures_total{handler="file"} 1`}},
 		{"a handler that the binary lacks", func(m *Metrics) {
-			m.Ran(Run{NodeConfig: "a", Handler: "made-up-1", Result: Failed})
-			m.Ran(Run{NodeConfig: "a", Handler: "made-up-2", Result: Failed})
+			m.ObserveRun(Run{NodeConfig: "a", Handler: "made-up-1", Result: Failed})
+			m.ObserveRun(Run{NodeConfig: "a", Handler: "made-up-2", Result: Failed})
 			m.duration.Reset()
 		}, []string{
 			`keel_failures_total{handler="none"} 2`, `keel_runs_total{handler="none"} 2`,
 			`keel_nodeconfig_success{nodeconfig="a"} 0`, `keel_nodeconfig_restart_pending{nodeconfig="a"} 0`,
 		}},
 		{"a name of any bytes", func(m *Metrics) {
-			m.Ran(Run{NodeConfig: "restart/\xff\"\n", Handler: "file", Result: Waiting})
+			m.ObserveRun(Run{NodeConfig: "restart/\xff\"\n", Handler: "file", Result: Waiting})
 			m.duration.Reset()
 			m.runs.Reset()
 			m.waits.Reset()
 		}, []string{`keel_nodeconfig_restart_pending{nodeconfig="restart/` + "\uFFFD" + `\"\n"} 0`}},
 		{"a NodeConfig that is gone", func(m *Metrics) {
-			m.Ran(run)
-			m.Ran(Run{NodeConfig: "\xff", Handler: "file", Took: run.Took})
+			m.ObserveRun(run)
+			m.ObserveRun(Run{NodeConfig: "\xff", Handler: "file", Took: run.Took})
 			m.duration.Reset()
 			m.runs.Reset()
 			m.Forget("motd")
@@ -149,19 +149,19 @@ func TestMetrics(t *testing.T) {
 			m.Forget("never there")
 		}, nil},
 		{"a NodeConfig that its selector excludes", func(m *Metrics) {
-			m.Ran(with(func(v *Run) { v.Result = Failed }))
-			m.Ran(with(func(v *Run) { v.Excluded = true }))
+			m.ObserveRun(with(func(v *Run) { v.Result = Failed }))
+			m.ObserveRun(with(func(v *Run) { v.Excluded = true }))
 			m.duration.Reset()
 		}, []string{`keel_runs_total{handler="file"} 2`, `keel_failures_total{handler="file"} 1`}},
-		{"a queue", func(m *Metrics) { m.Queue(7) }, []string{"keel_queue_depth 7"}},
-		{"a queue that is empty again", func(m *Metrics) { m.Queue(7); m.Queue(0) }, nil},
+		{"a queue", func(m *Metrics) { m.SetQueueDepth(7) }, []string{"keel_queue_depth 7"}},
+		{"a queue that is empty again", func(m *Metrics) { m.SetQueueDepth(7); m.SetQueueDepth(0) }, nil},
 		{"facts", func(m *Metrics) { m.FactsCollected(noon.Add(250 * time.Millisecond)) },
 			[]string{"keel_facts_collected_timestamp_seconds 1.79206560025e+09"}},
 		{"writes", func(m *Metrics) {
-			m.Wrote(Status, Done)
-			m.Wrote(Status, Done)
-			m.Wrote(Status, Withheld)
-			m.Wrote(Event, Refused)
+			m.CountWrite(Status, Done)
+			m.CountWrite(Status, Done)
+			m.CountWrite(Status, Withheld)
+			m.CountWrite(Event, Rejected)
 		}, []string{
 			`keel_api_writes_total{kind="status",result="done"} 2`, `keel_api_writes_total{kind="status",result="withheld"} 1`,
 			`keel_api_writes_total{kind="event",result="failed"} 1`,
@@ -203,11 +203,11 @@ func TestMetrics_concurrentUse(t *testing.T) {
 	m := metrics()
 	var all sync.WaitGroup
 	for _, do := range []func(){
-		func() { m.Ran(Run{NodeConfig: "a", Handler: "file", End: noon}) },
-		func() { m.Ran(Run{NodeConfig: "b", Handler: "other", Result: Failed}) },
+		func() { m.ObserveRun(Run{NodeConfig: "a", Handler: "file", End: noon}) },
+		func() { m.ObserveRun(Run{NodeConfig: "b", Handler: "other", Result: Failed}) },
 		func() { m.Forget("a"); m.Forget("b") },
-		func() { m.Wrote(Status, Refused); m.Reachable(false) },
-		func() { m.Queue(1); m.FactsCollected(noon) },
+		func() { m.CountWrite(Status, Rejected); m.Reachable(false) },
+		func() { m.SetQueueDepth(1); m.FactsCollected(noon) },
 		func() { scrape(t, m) },
 	} {
 		all.Go(func() {
@@ -234,7 +234,7 @@ func TestMetrics_concurrentUse(t *testing.T) {
 // Two agents in one process, as in tests, share nothing.
 func TestNew_hasARegistryOfItsOwn(t *testing.T) {
 	a, b := metrics(), metrics()
-	a.Queue(5)
+	a.SetQueueDepth(5)
 	for _, line := range scrape(t, b) {
 		if line == "keel_queue_depth 5" {
 			t.Error("shared")
@@ -245,7 +245,7 @@ func TestNew_hasARegistryOfItsOwn(t *testing.T) {
 func BenchmarkScrape(b *testing.B) {
 	m := metrics()
 	for i := range 200 {
-		m.Ran(Run{NodeConfig: "nodeconfig-" + string(rune('a'+i%26)) + strings.Repeat("x", i/26), Handler: "file", End: noon})
+		m.ObserveRun(Run{NodeConfig: "nodeconfig-" + string(rune('a'+i%26)) + strings.Repeat("x", i/26), Handler: "file", End: noon})
 	}
 	h := m.Handler(slog.New(slog.DiscardHandler))
 	b.ReportAllocs()

@@ -24,9 +24,8 @@ type Claimant struct {
 	Err     error // set if the NodeConfig is invalid
 }
 
-// older reports whether c owns what both claim: it has the earlier creation time, or
-// the same and the first name. Objects of the API server have a creation time and take
-// precedence over copies in files, which have none.
+// older reports whether c wins a conflict with d: by creation time, then by name.
+// Documents without a creation time lose to those with one.
 func (c *Claimant) older(d *Claimant) bool {
 	switch {
 	case c.Created.IsZero() != d.Created.IsZero():
@@ -37,8 +36,7 @@ func (c *Claimant) older(d *Claimant) bool {
 	return c.Name < d.Name
 }
 
-// equivalent reports whether a new version of a NodeConfig makes no difference for
-// other NodeConfigs on this machine.
+// equivalent reports whether replacing before with c has no effect on other NodeConfigs.
 func (c *Claimant) equivalent(before *Claimant) bool {
 	return c.Digest == before.Digest && c.Partial == before.Partial && slices.Equal(c.Claims, before.Claims)
 }
@@ -64,8 +62,8 @@ func Of(h handler.Handler, params map[string]string) (claims []string, partial b
 	return claims, len(claims) < len(d.Claims(params))
 }
 
-// staticClaims returns the readable claims that follow from parameters. Those with templates are
-// not. A part has no claim if its file has none.
+// staticClaims returns the claims that are neither templated nor malformed. If a file is
+// dropped, so are its parts.
 func staticClaims(d handler.Describer, params map[string]string) []string {
 	fileUnknown := false
 	return slices.DeleteFunc(d.Claims(params), func(claim string) bool {
@@ -78,8 +76,7 @@ func staticClaims(d handler.Describer, params map[string]string) []string {
 	})
 }
 
-// maxPath is the length of the longest valid path in bytes. A longer one claims
-// nothing.
+// maxPath is the longest path that can be claimed, in bytes.
 const maxPath = 4095
 
 // Files returns the files that a handler writes, according to its claims.

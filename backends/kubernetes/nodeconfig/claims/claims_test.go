@@ -27,7 +27,7 @@ func claiming(name string, created int, claims ...string) *Claimant {
 	return c
 }
 
-// linked returns a machine on which /link leads to /etc, /etc/l to /etc/x, /etc/dead to
+// linked returns a host on which /link leads to /etc, /etc/l to /etc/x, /etc/dead to
 // /srv/new and /etc/round to itself.
 func linked(t *testing.T) *host.View {
 	root := t.TempDir()
@@ -134,7 +134,7 @@ func TestClaims(t *testing.T) {
 	}
 }
 
-// Without a machine only paths are compared.
+// Without a host only paths are compared.
 func TestClaims_literally(t *testing.T) {
 	a, b, c := claiming("a", 0, "path:/etc/x", "file:/etc/x"), claiming("b", 0, "path:/link/x"), claiming("c", 0, "path:/etc/./x")
 	lost := conflicts([]*Claimant{a, b, c}, nil)
@@ -196,7 +196,7 @@ func TestClaims_sameAsFromScratch(t *testing.T) {
 	}
 }
 
-// Which files are free is known only if every NodeConfig is known and none is vague.
+// Which files are free is known only if every NodeConfig is known and none is partial.
 func TestClaims_unclaimed(t *testing.T) {
 	claims := NewRegistry(linked(t))
 	partial := claiming("c", 0, "path:/etc/c")
@@ -212,9 +212,9 @@ func TestClaims_unclaimed(t *testing.T) {
 			claims.Set("b", claiming("b", 0, "path:/link/b", "package:b"))
 			claims.Set("l", claiming("l", 0, "path:/srv/l", "file:/link/l"))
 			claims.Set("p", claiming("p", 0, "part:/link/p", "line:x"))
-		}, []string{"/etc/a", "/etc/c"}, "not all NodeConfigs of this machine are known"},
+		}, []string{"/etc/a", "/etc/c"}, "some NodeConfigs of this host are unknown"},
 		{"all are known", func() { claims.Complete(nil, time.Time{}) }, []string{"/etc/a", "/etc/c"}, ""},
-		{"one is vague", func() { claims.Set("c", partial) }, []string{"/etc/a"}, "what NodeConfig c manages is not known"},
+		{"one is vague", func() { claims.Set("c", partial) }, []string{"/etc/a"}, "the resources of NodeConfig c are unknown"},
 		{"it is gone", func() { claims.Remove("c") }, []string{"/etc/a", "/etc/c"}, ""},
 	} {
 		step.do()
@@ -225,7 +225,7 @@ func TestClaims_unclaimed(t *testing.T) {
 	}
 }
 
-// The keys of a user are where its home is on this machine, for conflicts and for a purge.
+// The keys of a user are where its home is on this host, for conflicts and for a purge.
 func TestClaims_homes(t *testing.T) {
 	root := t.TempDir()
 	view, err := host.OpenView(root)

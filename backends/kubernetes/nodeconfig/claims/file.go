@@ -14,31 +14,31 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-// File is where an agent records what its NodeConfigs claim, below the machine's
-// root. If it exists, an agent manages the machine.
+// File is where an agent persists its claims, relative to the host root. Its presence
+// tells keel apply that an agent manages the host.
 const File = "/var/lib/keel/claims.json"
 
 // maxRecord is the maximum size of File in bytes.
 const maxRecord = 256 << 20
 
-// A recorded NodeConfig is an entry of File.
-type recorded struct {
+// record is one entry in File.
+type record struct {
 	Name    string    `json:"name"`
 	Created time.Time `json:"created,omitzero"`
 	Claims  []string  `json:"claims"`
 }
 
-// errNotLoaded is the error of a NodeConfig that only File has.
-var errNotLoaded = errors.New("was not read since the agent started")
+// errNotLoaded marks a claimant that is known only from File.
+var errNotLoaded = errors.New("not loaded since the agent started")
 
-// Load reads what the last agent recorded. So a NodeConfig that is unreadable now
-// still owns what it claimed, and no younger one takes it over.
+// Load restores the claims from File, so that a NodeConfig that has become unreadable
+// keeps its resources across a restart.
 func (c *Registry) Load() error {
 	data, err := c.view.Read(File, maxRecord)
 	if host.IsMissing(err) {
 		return nil
 	}
-	var list []recorded
+	var list []record
 	if err == nil {
 		err = json.Unmarshal(data, &list)
 	}
@@ -54,7 +54,7 @@ func (c *Registry) Load() error {
 	return nil
 }
 
-// dropRestored removes the NodeConfigs that only File has.
+// dropRestored removes the claimants that are known only from File.
 func (c *Registry) dropRestored() {
 	for id, m := range c.members {
 		if errors.Is(m.config.Err, errNotLoaded) {
@@ -84,20 +84,20 @@ func (c *Registry) Save(ctx context.Context, tree *host.Tree) error {
 	return err
 }
 
-// changedRecord returns the entries of File, or nil if it has them.
-func (c *Registry) changedRecord(missing bool) []recorded {
+// changedRecord returns the new content of File, or nil if it is up to date.
+func (c *Registry) changedRecord(missing bool) []record {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if !c.unsaved && !missing {
 		return nil
 	}
 	c.unsaved = false
-	list := []recorded{}
+	list := []record{}
 	for _, m := range c.members {
 		if len(m.known) > 0 {
-			list = append(list, recorded{m.config.Name, m.config.Created, m.known})
+			list = append(list, record{m.config.Name, m.config.Created, m.known})
 		}
 	}
-	slices.SortFunc(list, func(a, b recorded) int { return strings.Compare(a.Name, b.Name) })
+	slices.SortFunc(list, func(a, b record) int { return strings.Compare(a.Name, b.Name) })
 	return list
 }

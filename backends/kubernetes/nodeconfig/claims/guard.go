@@ -12,9 +12,9 @@ func (c *Registry) Guard(target drift.Planner, id string, config *Claimant) drif
 	return exclusive{target, c, id, config}
 }
 
-// An exclusive target is managed only while no older NodeConfig claims the same thing.
-// It looks its claims up again before a change, under the machine's lock, and after a
-// change of any target: a new directory or symlink may lead to the same file.
+// exclusive resolves its claims again under the host lock and after any target has
+// changed the host, because a new directory or symlink can make two paths refer to the
+// same file.
 type exclusive struct {
 	drift.Planner
 	claims *Registry
@@ -51,7 +51,7 @@ func (e exclusive) Plan(ctx context.Context, r drift.Report) ([]drift.Step, erro
 	return steps, err
 }
 
-// hostChanged looks up the claims of a NodeConfig after it has changed the machine.
+// hostChanged invalidates the resolved claims after a NodeConfig has modified the host.
 func (c *Registry) hostChanged(id string, config *Claimant) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -59,8 +59,8 @@ func (c *Registry) hostChanged(id string, config *Claimant) {
 	c.set(id, config)
 }
 
-// recheck looks up the claims of a NodeConfig if a target has changed the machine since,
-// and returns its conflict. One that was deleted during its run claims nothing any more.
+// recheck returns the conflict of a NodeConfig, resolving its claims again if the host
+// has changed.
 func (c *Registry) recheck(id string) error {
 	c.mu.Lock()
 	if m := c.members[id]; m != nil && m.seen != c.changes {

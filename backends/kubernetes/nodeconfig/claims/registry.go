@@ -12,67 +12,66 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-// Prefixes of claims on files: on a path, on the file that a path leads to, and on a
-// part of both. Several NodeConfigs may claim parts of one file. What follows a claim on
-// a part names the part, such as "line:^Port", and has one owner within the file.
+// Prefixes of file claims: the path itself, the file that it resolves to, and a shared
+// claim on both. The claims after a "part:" claim, such as "line:^Port", are exclusive
+// within that file.
 const (
 	pathClaim = "path:"
 	fileClaim = "file:"
 	partClaim = "part:"
 )
 
-// Registry finds conflicts: two NodeConfigs that claim the same thing. The older one is
-// the owner. Files are compared after following symlinks and mounts on the machine, or
-// by path if there is no machine.
+// Registry detects NodeConfigs that claim the same resource; the oldest one owns it.
+// Paths are compared after resolving symlinks and mounts.
 //
-// A NodeConfig in conflict is not managed and owns nothing, so its other claims are
-// free for the next one. Suspended and invalid NodeConfigs own what they claim; for an
-// invalid one no conflict is reported.
+// A NodeConfig that loses a conflict owns nothing. Suspended and invalid NodeConfigs keep
+// their resources, and no conflict is reported for an invalid one.
 //
-// Set looks up the files. The cost of a change depends on its own claims and the claims
-// that share something with them, not on all claims. Claims is safe for concurrent use.
+// Updates are incremental: they visit only the claimants that share resources. A Registry
+// is safe for concurrent use.
 type Registry struct {
 	mu          sync.Mutex
 	view        *host.View
 	members     map[string]*member
 	byResource  map[resource]map[*member]bool
-	dirty       []resource          // things whose claims changed
-	directories map[string]resource // cache since the last settle
+	dirty       []resource          // resources whose claimants changed
+	directories map[string]resource // cleared by resolveConflicts
 	changed     map[string]bool
-	changes     int // made to the machine by targets
+	changes     int // number of host modifications
 
 	missing error     // see Complete
 	edited  bool      // since the last Complete
-	edit    time.Time // last one
+	edit    time.Time // time of the last edit
 	unsaved bool      // claims differ from those in File
 }
 
-// A member is a NodeConfig and what it claims, in the order of its claims.
+// member is a registered Claimant with its resolved claims.
 type member struct {
 	id       string
 	config   *Claimant
-	known    []string // the last claims that were all readable
-	seen     int      // Registry.changes when its claims were looked up
+	known    []string // the last complete list of claims
+	seen     int      // Registry.changes when the claims were resolved
 	claims   []claim
 	conflict error
 }
 
-// A claim is on one thing. Two claims on one thing conflict unless both share it.
+// claim is a resolved claim. Two claims on a resource conflict unless both are shared.
 type claim struct {
 	resource
 	text   string
 	shares bool
 }
 
-// NewRegistry compares files on machine, or by path if machine is nil.
+// NewRegistry returns a Registry that resolves paths in view. If view is nil, paths are
+// compared literally.
 func NewRegistry(view *host.View) *Registry {
 	return &Registry{
 		view: view, members: map[string]*member{}, byResource: map[resource]map[*member]bool{}, directories: map[string]resource{}, changed: map[string]bool{},
-		missing: errors.New("they were not read yet"),
+		missing: errors.New("NodeConfigs not synced yet"),
 	}
 }
 
-// Set records what a NodeConfig claims and replaces the previous claims of that ID.
+// Set adds or replaces a claimant.
 func (c *Registry) Set(id string, config *Claimant) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -123,7 +122,7 @@ func (c *Registry) remove(id string) {
 	}
 }
 
-// release removes a claimant from its things.
+// release removes a member from the resource index.
 func (c *Registry) release(m *member) {
 	for _, on := range m.claims {
 		if delete(c.byResource[on.resource], m); len(c.byResource[on.resource]) == 0 {
@@ -133,7 +132,7 @@ func (c *Registry) release(m *member) {
 	}
 }
 
-// Conflict returns why a NodeConfig must not be managed, or nil.
+// Conflict returns an error if an older NodeConfig owns one of the claims of id.
 func (c *Registry) Conflict(id string) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -154,7 +153,8 @@ func (c *Registry) Changed() []string {
 	return ids
 }
 
-// resolveConflicts finds the owners again for all changed things and those connected with them.
+// resolveConflicts recomputes the owners of the dirty resources and of all resources
+// connected to them.
 func (c *Registry) resolveConflicts() {
 	if len(c.dirty) == 0 {
 		return
@@ -201,8 +201,7 @@ func (m *member) compare(other *member) int {
 	return cmp.Or(cmp.Compare(m.config.Source, other.config.Source), cmp.Compare(m.id, other.id)) // same name in two documents
 }
 
-// acquire makes a claimant the owner of what it claims, unless another owns one of these
-// things.
+// acquire takes ownership of all of the member's resources, or of none if one is taken.
 func (m *member) acquire(owners map[resource]owner) (conflict error) {
 	for _, on := range m.claims {
 		if by, ok := owners[on.resource]; ok && (!by.shares || !on.shares) {
@@ -213,14 +212,14 @@ func (m *member) acquire(owners map[resource]owner) (conflict error) {
 		}
 	}
 	for _, on := range m.claims {
-		if _, ok := owners[on.resource]; !ok { // two claims may mean the same thing
+		if _, ok := owners[on.resource]; !ok { // two claims may resolve to the same resource
 			owners[on.resource] = owner{m.config, on}
 		}
 	}
 	return nil
 }
 
-// An owner is the first claimant of a thing, with its claim.
+// owner is the oldest claimant of a resource.
 type owner struct {
 	config *Claimant
 	claim

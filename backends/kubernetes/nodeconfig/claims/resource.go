@@ -8,21 +8,20 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-// A resource identifies what is claimed. For a file it is the nearest existing directory
-// and the rest of the path, whatever symlinks and mounts lead there. A part is the file
-// and the claim. Otherwise it is the claim itself.
+// resource is the identity of a claimed object. A file is identified by its nearest
+// existing directory and the remaining path, which is independent of symlinks and mounts.
 type resource struct {
 	directory host.Identity
 	rest      string
 }
 
-// resolver converts claims to things.
+// resolver converts claims to resources.
 type resolver struct {
-	view        *host.View // nil: compare paths
+	view        *host.View // nil to compare paths literally
 	directories map[string]resource
 }
 
-// cut returns the path of a claim on a file of this machine.
+// cut returns the path of a file claim, with ~user expanded.
 func (t resolver) cut(claim string) (file string, ok bool) {
 	file, ok = CutFile(claim)
 	if user, rest, is := accounts.InHome(file); is {
@@ -42,7 +41,7 @@ func (t resolver) of(texts []string) (claims []claim) {
 		case strings.HasPrefix(text, partClaim):
 			within = t.file(file)
 			claims = append(claims, claim{t.path(file), text, true}, claim{within, text, true})
-			within.rest += "\x00" // no path has one
+			within.rest += "\x00" // cannot occur in a path
 		case strings.HasPrefix(text, fileClaim):
 			claims = append(claims, claim{t.file(file), text, false})
 		default:
@@ -52,7 +51,7 @@ func (t resolver) of(texts []string) (claims []claim) {
 	return claims
 }
 
-// file returns what a path leads to. If it leads nowhere, that is the path.
+// file resolves symlinks in name, falling back to the path itself.
 func (t resolver) file(name string) resource {
 	if t.view != nil {
 		if at, err := t.view.Place(name); err == nil {

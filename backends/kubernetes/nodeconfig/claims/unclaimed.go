@@ -15,46 +15,43 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-// quietPeriod is how long no NodeConfig may have changed before an unclaimed file is
-// removed. Those of one kubectl apply come one after another, and so do those that an
-// agent finds when it starts.
+// quietPeriod is how long all NodeConfigs must be unchanged before a purge. The objects
+// of one kubectl apply arrive one at a time.
 const quietPeriod = 30 * time.Second
 
-// Complete records why NodeConfigs of this machine may be unknown, or nil. Call it after
-// changes. A command has all its documents at once; it passes no time.
+// Complete records whether all NodeConfigs are known; missing is nil if so. Call it after
+// each batch of changes. A zero time skips the quiet period.
 func (c *Registry) Complete(missing error, now time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.missing != nil && missing == nil {
 		c.dropRestored()
-		c.edited = true // a source that is back may be behind
+		c.edited = true // a source that has just recovered may still lag
 	}
 	if c.missing = missing; c.edited {
 		c.edited, c.edit = false, now
 	}
 }
 
-// Settled returns a *drift.Wait if NodeConfigs changed a moment ago. Another one that
-// claims an unclaimed file may follow.
+// Settled returns a *drift.Wait during the quiet period.
 func (c *Registry) Settled(now time.Time) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if until := c.edit.Add(quietPeriod); now.Before(until) {
-		return &drift.Wait{Until: until, Reason: "NodeConfigs changed a moment ago, and one that claims a file to remove may follow"}
+		return &drift.Wait{Until: until, Reason: "NodeConfigs changed recently; delaying the purge in case another one claims a file"}
 	}
 	return nil
 }
 
-// Unclaimed returns those files that no other NodeConfig is known to claim. The error
-// says why one may claim them all the same: not all NodeConfigs are known, or one is
-// vague.
+// Unclaimed returns the files that no other NodeConfig claims. It also returns an error
+// if that is uncertain, because NodeConfigs or claims are missing.
 func (c *Registry) Unclaimed(id string, files []string) (free []string, unknown error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.missing != nil {
-		unknown = fmt.Errorf("not all NodeConfigs of this machine are known, so a file may belong to one of them: %w", c.missing)
+		unknown = fmt.Errorf("some NodeConfigs of this host are unknown, so a file may belong to one of them: %w", c.missing)
 	} else if _, err := accounts.Home(c.view, ""); err != nil {
-		unknown = fmt.Errorf("the homes of users are not known, so a file may belong to a user's NodeConfig: %w", err)
+		unknown = fmt.Errorf("home directories are unknown, so a file may belong to a user's NodeConfig: %w", err)
 	}
 	t := resolver{view: c.view, directories: map[string]resource{}} // symlinks may have changed since Set
 	taken, spelled := map[resource]bool{}, map[resource]string{}
@@ -64,7 +61,7 @@ func (c *Registry) Unclaimed(id string, files []string) (free []string, unknown 
 		}
 		config := c.members[other].config
 		if config.Partial && unknown == nil {
-			unknown = fmt.Errorf("what NodeConfig %s manages is not known, so a file may belong to it: correct it first", cmp.Or(config.Name, config.Source))
+			unknown = fmt.Errorf("the resources of NodeConfig %s are unknown, so a file may belong to it: correct it first", cmp.Or(config.Name, config.Source))
 		}
 		for _, on := range t.of(config.Claims) {
 			taken[on.resource] = true
@@ -90,7 +87,7 @@ func (c *Registry) isSymlink(file string) bool {
 	return err != nil || info.Mode().Type() == fs.ModeSymlink
 }
 
-// used returns the symlinks that lead to what other NodeConfigs claim.
+// used returns the symlinks on the paths that other NodeConfigs claim.
 func (c *Registry) used(id string, t resolver) map[resource]bool {
 	used := map[resource]bool{}
 	for other, m := range c.members {
@@ -105,7 +102,7 @@ func (c *Registry) used(id string, t resolver) map[resource]bool {
 	return used
 }
 
-// lower returns the thing that two names share if their directory ignores case.
+// lower folds case, for case-insensitive directories.
 func (t resource) lower() resource { return resource{t.directory, strings.ToLower(t.rest)} }
 
 // sameFile reports whether another spelling of a file's name leads to the same file, or

@@ -1,6 +1,5 @@
-// Package facts collects what is known about a node: from its host, from the API
-// server, and from a file of the operator. It also holds the reasons for unknown facts.
-// An unknown fact is an error, never a guess.
+// Package facts collects information about a node from its host, the API server and an
+// optional file. Looking up an unknown fact is an error; no default is guessed.
 package facts
 
 import (
@@ -13,18 +12,17 @@ import (
 	"github.com/tlspu/keel/api/document"
 )
 
-// Facts are the facts of a node. An empty field is unknown if Unread has a reason for
-// it; otherwise the fact is known to have no value.
+// Facts describes a node. An empty field is unknown if Unavailable has a reason for it,
+// and otherwise known to be unset.
 type Facts struct {
 	Node    Node    `json:"node"`
 	OS      OS      `json:"os"`
 	Kernel  Kernel  `json:"kernel"`
 	Cluster Cluster `json:"cluster"`
 
-	// Unread has the reasons for unknown facts, by field, "Node.Name", or by group,
-	// "Node". The field takes precedence, and an empty reason means that the fact has
-	// no value.
-	Unread map[string]string `json:"-"`
+	// Unavailable maps a fact ("Node.Name") or a group ("Node") to the reason why it is
+	// unknown. The fact takes precedence; an empty reason means unset.
+	Unavailable map[string]string `json:"-"`
 }
 
 // Node has the facts from the Node object of the Kubernetes API.
@@ -66,7 +64,7 @@ type Taint struct {
 // OS has the facts from os-release, with the names of its variables.
 type OS struct {
 	ID              string `json:"id" release:"ID"`
-	IDLike          string `json:"idLike" release:"ID_LIKE"` // IDs separated by spaces; empty: like no other
+	IDLike          string `json:"idLike" release:"ID_LIKE"` // space-separated IDs
 	VersionID       string `json:"versionID" release:"VERSION_ID"`
 	VersionCodename string `json:"versionCodename" release:"VERSION_CODENAME"`
 	Name            string `json:"name" release:"NAME"`
@@ -87,8 +85,7 @@ type Cluster struct {
 	Server   string `json:"server"`
 }
 
-// Names lists the facts in the order of the types, with their names in templates:
-// "Node.Name".
+// Names returns the template names of all facts, such as "Node.Name".
 func Names() []string {
 	var names []string
 	each(&Facts{}, func(group, field reflect.StructField, _ reflect.Value) {
@@ -108,21 +105,21 @@ func each(f *Facts, do func(group, field reflect.StructField, value reflect.Valu
 	}
 }
 
-// A Missing is the error for a fact without a value.
-type Missing struct {
+// MissingError is returned for a fact that is unknown or unset.
+type MissingError struct {
 	Fact   string // "Node.Name"
-	Reason string // why it is unknown; empty: it has no value
+	Reason string // empty if the fact is known to be unset
 }
 
-func (m *Missing) Error() string {
+func (m *MissingError) Error() string {
 	if m.Reason == "" {
-		return "." + m.Fact + ": this node has none"
+		return "." + m.Fact + ": not set on this node"
 	}
 	return "." + m.Fact + " is not known: " + m.Reason
 }
 
-// Lookup returns a fact by name: a string, a map of strings, []string, []Address or
-// []Taint. The caller may modify it. The error for a fact without a value is a *Missing. A list, a map and
+// Lookup returns a copy of a fact: a string, map[string]string, []string, []Address or
+// []Taint. It returns a *MissingError for an unknown or unset fact. Lists, maps and
 // OS.IDLike may be empty.
 func (f *Facts) Lookup(fact string) (any, error) {
 	group, field, _ := strings.Cut(fact, ".")
@@ -135,7 +132,7 @@ func (f *Facts) Lookup(fact string) (any, error) {
 		return nil, Unknown(fact)
 	}
 	if reason := f.reason(fact); empty(value) && (reason != "" || value.Kind() == reflect.String && fact != "OS.IDLike") {
-		return nil, &Missing{Fact: fact, Reason: reason}
+		return nil, &MissingError{Fact: fact, Reason: reason}
 	}
 	switch v := value.Interface().(type) {
 	case map[string]string:
@@ -151,25 +148,25 @@ func (f *Facts) Lookup(fact string) (any, error) {
 	}
 }
 
-// Unknown returns the error for the name of a fact that does not exist.
+// Unknown returns the error for an invalid fact name.
 func Unknown(fact string) error {
 	if near := document.Nearest(fact, Names()); near != "" {
-		return fmt.Errorf("there is no fact .%s (did you mean .%s?)", fact, near)
+		return fmt.Errorf("unknown fact .%s (did you mean .%s?)", fact, near)
 	}
-	return fmt.Errorf("there is no fact .%s: keel facts lists all of them", fact)
+	return fmt.Errorf("unknown fact .%s: keel facts lists all of them", fact)
 }
 
 // empty reports whether a field has no content.
 func empty(field reflect.Value) bool {
-	return field.Len() == 0 // length of a text, a list or a map
+	return field.Len() == 0
 }
 
 // reason returns why an empty fact is unknown.
 func (f *Facts) reason(fact string) string {
-	reason, ok := f.Unread[fact]
+	reason, ok := f.Unavailable[fact]
 	if !ok {
 		group, _, _ := strings.Cut(fact, ".")
-		reason = f.Unread[group]
+		reason = f.Unavailable[group]
 	}
 	return reason
 }
@@ -181,9 +178,9 @@ func clone(m map[string]string) map[string]string {
 	return c
 }
 
-// Add sets facts that are unknown in f from given, including those without a value. It
-// returns the facts for which f already has a different value, which it keeps.
-func (f *Facts) Add(given Facts) (overruled []string) {
+// Add copies the facts that are unknown in f from given. It returns the names of
+// conflicting facts, for which f keeps its value.
+func (f *Facts) Add(given Facts) (overridden []string) {
 	from := reflect.ValueOf(&given).Elem()
 	each(f, func(group, field reflect.StructField, value reflect.Value) {
 		fact := group.Name + "." + field.Name
@@ -193,20 +190,20 @@ func (f *Facts) Add(given Facts) (overruled []string) {
 			value.Set(other)
 		case !empty(other):
 			if !reflect.DeepEqual(value.Interface(), other.Interface()) {
-				overruled = append(overruled, fact)
+				overridden = append(overridden, fact)
 			}
 		case empty(value) && f.reason(fact) != "" && given.reason(fact) != notGiven:
 			f.note(fact, given.reason(fact))
 		}
 	})
-	return overruled
+	return overridden
 }
 
 // note records why a fact, or a group of facts, is unknown if it is empty. An empty
 // reason means that it has no value.
 func (f *Facts) note(what, why string) {
-	if f.Unread == nil {
-		f.Unread = map[string]string{}
+	if f.Unavailable == nil {
+		f.Unavailable = map[string]string{}
 	}
-	f.Unread[what] = why
+	f.Unavailable[what] = why
 }

@@ -26,7 +26,7 @@ kernel:
 	}
 	want := map[string]any{
 		"Node.Name":       "web-1",
-		"Node.ExternalIP": ".Node.ExternalIP: this node has none",
+		"Node.ExternalIP": ".Node.ExternalIP: not set on this node",
 		"Node.InternalIP": ".Node.InternalIP is not known: " + notGiven,
 		"Node.Labels":     map[string]string{"role": "web", "topology.kubernetes.io/zone": "a"},
 		"Node.Addresses":  []Address{{"InternalIP", "10.0.0.1"}},
@@ -48,7 +48,7 @@ kernel:
 
 func TestParse_nothing(t *testing.T) {
 	for _, doc := range []string{"", "# nothing\n", "null\n", "{}", "node: {}"} {
-		if f, err := Parse([]byte(doc)); err != nil || f.Unread["Node"] == "" {
+		if f, err := Parse([]byte(doc)); err != nil || f.Unavailable["Node"] == "" {
 			t.Errorf("%q: %+v, %v", doc, f, err)
 		}
 	}
@@ -57,20 +57,20 @@ func TestParse_nothing(t *testing.T) {
 func TestParse_refuses(t *testing.T) {
 	for _, tt := range []struct{ name, doc, want string }{
 		{"no YAML", "node: [", "not valid YAML: line 1: did not find expected node content"},
-		{"two documents of facts", "node: {}\n---\nos: {}\n", "line 3: a second document of this kind; give one of facts, one Node, one Namespace"},
-		{"another kind", "kind: Pod\n", "line 1: kind: must be Node or Namespace, or the keys of facts be given without a kind"},
+		{"two documents of facts", "node: {}\n---\nos: {}\n", "line 3: duplicate document: at most one facts mapping, one Node and one Namespace are allowed"},
+		{"another kind", "kind: Pod\n", "line 1: kind: must be Node or Namespace; omit kind for a facts mapping"},
 		{"another namespace", "kind: Namespace\nmetadata: {name: default, uid: a}\n", "line 2: metadata: must be that of the namespace kube-system, with its uid"},
 		{"a Node without a name", "kind: Node\nmetadata: {}\n", "line 2: metadata.name: is missing"},
 		{"no Node", "kind: Node\nmetadata: []\n", "line 1: is not a valid Node: json: cannot unmarshal array into Go struct field Node.metadata of type v1.ObjectMeta"},
-		{"a Node and facts that differ", "kind: Node\nmetadata: {name: a}\n---\nnode: {name: b}\n", ".Node.Name: is another one in the object of the same file"},
+		{"a Node and facts that differ", "kind: Node\nmetadata: {name: a}\n---\nnode: {name: b}\n", ".Node.Name: conflicts with the object in the same file"},
 		{"a list", "- a\n", "line 1: must be a mapping of keys to values"},
 		{"an unknown group", "nodes: {}\n", "line 1: nodes: unknown key, is node meant? known are node, os, kernel, cluster"},
 		{"an unknown fact", "os:\n  ID: a\n", "line 2: os.ID: unknown key; valid keys are id, idLike, versionID, versionCodename, name, prettyName"},
 		{"twice", "os: {id: a, id: b}\n", "line 1, column 13: os.id: is duplicated, first in line 1"},
 		{"a number", "os: {versionID: 13}\n", "line 1, column 17: os.versionID: must be a string, write versionID: \"13\""},
-		{"empty", "node: {externalIP: ''}\n", "line 1, column 20: node.externalIP: is empty: write null where there is none, leave it out where you do not know"},
+		{"empty", "node: {externalIP: ''}\n", "line 1, column 20: node.externalIP: is empty: write null if it is unset, or omit it if it is unknown"},
 		{"a label that is a number", "node: {labels: {rack: 7}}\n", "line 1, column 23: node.labels.rack: must be a string, write rack: \"7\""},
-		{"no value of a label", "node: {labels: {a: 'b c'}}\n", "line 1, column 20: node.labels.a: is not a valid value of a label: a valid label must be an empty string or consist of alphanumeric characters, '-', '_' or '.', and must start and end with an alphanumeric character (e.g. 'MyValue',  or 'my_value',  or '12345', regex used for validation is '(([A-Za-z0-9][-A-Za-z0-9_.]*)?[A-Za-z0-9])?')"},
+		{"no value of a label", "node: {labels: {a: 'b c'}}\n", "line 1, column 20: node.labels.a: is not a valid label value: a valid label must be an empty string or consist of alphanumeric characters, '-', '_' or '.', and must start and end with an alphanumeric character (e.g. 'MyValue',  or 'my_value',  or '12345', regex used for validation is '(([A-Za-z0-9][-A-Za-z0-9_.]*)?[A-Za-z0-9])?')"},
 		{"half an address", "node: {addresses: [{type: a}]}\n", "line 1, column 20: node.addresses[0]: must have type and address"},
 		{"half a taint", "node: {taints: [{key: a}]}\n", "line 1, column 17: node.taints[0]: must have key and effect"},
 		{"an address of nothing", "node: {addresses: [{type: a, address: null}]}\n", "line 1, column 20: node.addresses[0]: must have type and address"},
@@ -113,7 +113,7 @@ func TestAdd(t *testing.T) {
 		t.Errorf("overruled (-want +got):\n%s", diff)
 	}
 	want := map[string]any{
-		"Node.Name": "a", "Node.ExternalIP": ".Node.ExternalIP: this node has none", "Node.Hostname": ".Node.Hostname is not known: " + notGiven,
+		"Node.Name": "a", "Node.ExternalIP": ".Node.ExternalIP: not set on this node", "Node.Hostname": ".Node.Hostname is not known: " + notGiven,
 		"OS.ID": "debian", "OS.VersionCodename": "trixie",
 	}
 	if diff := cmp.Diff(want, got(f, "Node.Name", "Node.ExternalIP", "Node.Hostname", "OS.ID", "OS.VersionCodename")); diff != "" {
@@ -122,7 +122,7 @@ func TestAdd(t *testing.T) {
 }
 
 func TestLookup_noSuchFact(t *testing.T) {
-	f := Given()
+	f := Empty()
 	for _, name := range []string{"", "Node", "Node.", "Node.name", "Unread.Node", "Pod.Name", "Node.Name.x"} {
 		if value, err := f.Lookup(name); err == nil || !strings.HasPrefix(err.Error(), "there is no fact ") {
 			t.Errorf("Lookup(%q) = %v, %v", name, value, err)

@@ -9,8 +9,8 @@ import (
 	"github.com/tlspu/keel/api/document"
 )
 
-// Parse reads facts written by a person: a mapping with the groups node, os, kernel and
-// cluster in YAML or JSON. Names of facts are in lower case.
+// Parse reads a facts file: a YAML or JSON mapping with the groups node, os, kernel and
+// cluster.
 //
 //	node:
 //	  name: web-1
@@ -22,7 +22,7 @@ import (
 // The file may also contain a Node and the namespace kube-system as kubectl prints
 // them.
 func Parse(data []byte) (Facts, error) {
-	f, given := Given(), Given()
+	f, given := Empty(), Empty()
 	docs, err := document.Read(data)
 	if err != nil {
 		return f, err
@@ -30,33 +30,33 @@ func Parse(data []byte) (Facts, error) {
 	var problems document.Problems
 	seen := map[string]bool{}
 	for _, v := range docs {
-		var read, judged document.Problems
+		var read, invalid document.Problems
 		kind := ""
 		if k := v.Get("kind"); k != nil {
 			kind = k.Text
 		}
 		switch {
 		case seen[kind]:
-			judged.Add(nil, "a second document of this kind; give one of facts, one Node, one Namespace")
+			invalid.Add(nil, "duplicate document: at most one facts mapping, one Node and one Namespace are allowed")
 		case kind == "":
 			read = document.Decoder{Optional: true}.Decode(v, &given)
-			judged = given.judge(v)
+			invalid = given.validate(v)
 		case kind == "Node" || kind == "Namespace":
-			judged = f.setObject(kind, v)
+			invalid = f.setObject(kind, v)
 		default:
-			judged.Add(document.Path{"kind"}, "must be Node or Namespace, or the keys of facts be given without a kind")
+			invalid.Add(document.Path{"kind"}, "must be Node or Namespace; omit kind for a facts mapping")
 		}
 		seen[kind] = true
-		problems = append(problems, v.Locate(read, judged)...)
+		problems = append(problems, v.Locate(read, invalid)...)
 	}
 	for _, fact := range f.Add(given) {
-		problems.Add(nil, ".%s: is another one in the object of the same file", fact)
+		problems.Add(nil, ".%s: conflicts with the object in the same file", fact)
 	}
 	return f, problems.Err()
 }
 
-// judge validates the facts read from v, and records which have no value.
-func (f *Facts) judge(v *document.Value) (ps document.Problems) {
+// validate checks the facts decoded from v and records which are explicitly unset.
+func (f *Facts) validate(v *document.Value) (ps document.Problems) {
 	each(f, func(group, field reflect.StructField, value reflect.Value) {
 		path := document.Path{group.Tag.Get("json"), field.Tag.Get("json")}
 		at := v.Get(path[0]).Get(path[1])
@@ -67,7 +67,7 @@ func (f *Facts) judge(v *document.Value) (ps document.Problems) {
 		switch value := value.Interface().(type) {
 		case string:
 			if value == "" && !at.IsNull() {
-				ps.Add(path, "is empty: write null where there is none, leave it out where you do not know")
+				ps.Add(path, "is empty: write null if it is unset, or omit it if it is unknown")
 			}
 		case []Address:
 			for i, a := range value {
@@ -83,23 +83,23 @@ func (f *Facts) judge(v *document.Value) (ps document.Problems) {
 			}
 		case map[string]string:
 			if fact == "Node.Labels" {
-				judgeLabels(&ps, path, value)
+				validateLabels(&ps, path, value)
 			}
 		}
 		if empty(value) {
-			f.Unread[fact] = ""
+			f.Unavailable[fact] = ""
 		}
 	})
 	return ps
 }
 
-func judgeLabels(ps *document.Problems, path document.Path, labels map[string]string) {
+func validateLabels(ps *document.Problems, path document.Path, labels map[string]string) {
 	for key, value := range labels {
 		if wrong := validation.IsQualifiedName(key); len(wrong) > 0 {
-			ps.Add(path.Key(key), "is not a valid key of a label: %s", strings.Join(wrong, "; "))
+			ps.Add(path.Key(key), "is not a valid label key: %s", strings.Join(wrong, "; "))
 		}
 		if wrong := validation.IsValidLabelValue(value); len(wrong) > 0 {
-			ps.Add(path.Key(key), "is not a valid value of a label: %s", strings.Join(wrong, "; "))
+			ps.Add(path.Key(key), "is not a valid label value: %s", strings.Join(wrong, "; "))
 		}
 	}
 }

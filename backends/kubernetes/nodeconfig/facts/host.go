@@ -17,26 +17,26 @@ const (
 	kernelFile = "/proc/sys/kernel/osrelease"
 )
 
-// notGiven is the reason why a fact of the API server is unknown without one.
-const notGiven = "not provided: write it into the file of --facts"
+// notGiven is the reason for Node and cluster facts when there is no API server.
+const notGiven = "not provided: add it to the --facts file"
 
 // FromHost returns the facts of the host: operating system and kernel.
 func FromHost(files *host.View) Facts {
-	f := Given()
-	f.Unread["OS"] = f.readRelease(files)
-	f.Kernel.Release, f.Unread["Kernel"] = readKernel(files)
-	for group, why := range f.Unread {
+	f := Empty()
+	f.Unavailable["OS"] = f.readRelease(files)
+	f.Kernel.Release, f.Unavailable["Kernel"] = readKernel(files)
+	for group, why := range f.Unavailable {
 		if why == "" {
-			delete(f.Unread, group)
+			delete(f.Unavailable, group)
 		}
 	}
 	return f
 }
 
-// Given returns facts that are all unknown, to be filled from a file without access to
-// a machine.
-func Given() Facts {
-	return Facts{Unread: map[string]string{"Node": notGiven, "OS": notGiven, "Kernel": notGiven, "Cluster": notGiven}}
+// Empty returns facts that are all unknown, to be filled from a file without access to
+// a host.
+func Empty() Facts {
+	return Facts{Unavailable: map[string]string{"Node": notGiven, "OS": notGiven, "Kernel": notGiven, "Cluster": notGiven}}
 }
 
 // readRelease sets the facts from os-release, without defaults for variables that are
@@ -53,19 +53,19 @@ func (f *Facts) readRelease(files *host.View) (why string) {
 		}
 		v := variables[name]
 		if v.Err != nil {
-			f.Unread[group.Name+"."+field.Name] = v.Err.Error()
+			f.Unavailable[group.Name+"."+field.Name] = v.Err.Error()
 		}
 		value.SetString(v.Value)
 	})
 	return ""
 }
 
-// readKernel reads the release of the running kernel. Without /proc, as on the disk of
-// another machine, it is unknown: the kernel below Keel may be another.
+// readKernel reads the running kernel's release from the host's /proc. It never falls
+// back to Keel's own kernel, because the root may be a mounted disk.
 func readKernel(files *host.View) (release, why string) {
 	data, err := files.Read(kernelFile, maxKernel)
 	if host.IsMissing(err) {
-		return "", kernelFile + " is not there: is /proc mounted below the root?"
+		return "", kernelFile + " not found: is /proc mounted below the root?"
 	}
 	if err != nil {
 		return "", err.Error()

@@ -10,10 +10,9 @@ import (
 )
 
 const (
-	// nameAnnotation is the annotation of the namespace kube-system with the cluster's
-	// name.
-	nameAnnotation = "keel.tlspu.io/cluster-name"
-	systemSpace    = "kube-system"
+	// nameAnnotation on the kube-system namespace holds the cluster name.
+	nameAnnotation  = "keel.tlspu.io/cluster-name"
+	systemNamespace = "kube-system"
 
 	// notReported is the reason why the status of a new Node is unknown.
 	notReported = "the kubelet has not reported it yet"
@@ -26,7 +25,7 @@ func (f *Facts) SetNode(n *corev1.Node) {
 	f.Node = Node{
 		Name: n.Name, Labels: clone(n.Labels), Annotations: clone(n.Annotations),
 		PodCIDRs: n.Spec.PodCIDRs, ProviderID: n.Spec.ProviderID,
-		Conditions: map[string]string{}, Capacity: amounts(n.Status.Capacity), Allocatable: amounts(n.Status.Allocatable),
+		Conditions: map[string]string{}, Capacity: quantities(n.Status.Capacity), Allocatable: quantities(n.Status.Allocatable),
 		KubeletVersion: info.KubeletVersion, ContainerRuntime: info.ContainerRuntimeVersion, MachineID: info.MachineID,
 		BootID: info.BootID, SystemUUID: info.SystemUUID, Architecture: info.Architecture,
 	}
@@ -62,8 +61,8 @@ func (f *Facts) SetSystem(ns *corev1.Namespace) {
 	f.note("Cluster.Name", "")
 }
 
-// amounts returns quantities by resource name, as Kubernetes formats them.
-func amounts(list corev1.ResourceList) map[string]string {
+// quantities returns quantities by resource name, as Kubernetes formats them.
+func quantities(list corev1.ResourceList) map[string]string {
 	m := make(map[string]string, len(list))
 	for name, amount := range list {
 		m[string(name)] = amount.String()
@@ -95,8 +94,8 @@ func (f *Facts) setObject(kind string, v *document.Value) document.Problems {
 		ps.Add(document.Path{"metadata", "name"}, "is missing")
 	case kind == "Node":
 		f.SetNode(&node)
-	case ns.Name != systemSpace || ns.UID == "":
-		ps.Add(document.Path{"metadata"}, "must be that of the namespace %s, with its uid", systemSpace)
+	case ns.Name != systemNamespace || ns.UID == "":
+		ps.Add(document.Path{"metadata"}, "must be that of the namespace %s, with its uid", systemNamespace)
 	default:
 		f.SetSystem(&ns)
 	}

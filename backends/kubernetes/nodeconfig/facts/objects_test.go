@@ -69,7 +69,7 @@ func TestParse_objects(t *testing.T) {
 		t.Errorf("cluster (-want +got):\n%s", diff)
 	}
 	missing := map[string]any{
-		"Node.ExternalIP": ".Node.ExternalIP: this node has none",
+		"Node.ExternalIP": ".Node.ExternalIP: not set on this node",
 		"Cluster.Version": ".Cluster.Version is not known: " + notGiven,
 		"OS.ID":           ".OS.ID is not known: " + notGiven,
 	}
@@ -77,10 +77,10 @@ func TestParse_objects(t *testing.T) {
 		t.Error(diff)
 	}
 
-	// With a machine the result is the same.
+	// With a host the result is the same.
 	machine := FromHost(root(t, map[string]string{"etc/os-release": "ID=debian\n"}))
-	if overruled := machine.Add(f); overruled != nil {
-		t.Errorf("overruled %v", overruled)
+	if overridden := machine.Add(f); overridden != nil {
+		t.Errorf("overruled %v", overridden)
 	}
 	missing["OS.ID"], missing["Node.Name"] = "debian", "web-1"
 	if diff := cmp.Diff(missing, got(machine, "Node.ExternalIP", "Cluster.Version", "OS.ID", "Node.Name")); diff != "" {
@@ -90,14 +90,14 @@ func TestParse_objects(t *testing.T) {
 
 // A new Node has no status, so the facts from it are unknown.
 func TestSetNode_withoutStatus(t *testing.T) {
-	f := Given()
+	f := Empty()
 	n := &corev1.Node{}
 	n.Name, n.Labels = "a", map[string]string{"role": "web"}
 	f.SetNode(n)
 	n.Labels["role"] = "db"
 	want := map[string]any{
 		"Node.Name": "a", "Node.Labels": map[string]string{"role": "web"},
-		"Node.ProviderID": ".Node.ProviderID: this node has none",
+		"Node.ProviderID": ".Node.ProviderID: not set on this node",
 		"Node.InternalIP": ".Node.InternalIP is not known: " + notReported,
 		"Node.MachineID":  ".Node.MachineID is not known: " + notReported,
 		"Node.Conditions": ".Node.Conditions is not known: " + notReported,
@@ -114,11 +114,11 @@ func TestSetNode_withoutStatus(t *testing.T) {
 }
 
 func TestSetSystem_withoutAName(t *testing.T) {
-	f := Given()
+	f := Empty()
 	ns := &corev1.Namespace{}
 	ns.UID = "0a1b"
 	f.SetSystem(ns)
-	want := map[string]any{"Cluster.ID": "0a1b", "Cluster.Name": ".Cluster.Name: this node has none"}
+	want := map[string]any{"Cluster.ID": "0a1b", "Cluster.Name": ".Cluster.Name: not set on this node"}
 	if diff := cmp.Diff(want, got(f, "Cluster.ID", "Cluster.Name")); diff != "" {
 		t.Error(diff)
 	}

@@ -11,7 +11,7 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-// root returns a machine with files. A content that begins with "-> " is a symlink.
+// root returns a host with files. A content that begins with "-> " is a symlink.
 func root(t *testing.T, files map[string]string) *host.View {
 	t.Helper()
 	dir := t.TempDir()
@@ -64,7 +64,7 @@ func TestFromHost_findsTheRelease(t *testing.T) {
 		{"in /usr/lib alone", map[string]string{"usr/lib/os-release": "ID=vendor\n"}, "vendor"},
 		{"a link to nothing", map[string]string{"etc/os-release": "-> nowhere", "usr/lib/os-release": "ID=vendor\n"}, "vendor"},
 		{"nowhere", map[string]string{"etc/hosts": ""}, ".OS.ID is not known: neither /etc/os-release nor /usr/lib/os-release is there"},
-		{"empty", map[string]string{"etc/os-release": ""}, ".OS.ID: this node has none"},
+		{"empty", map[string]string{"etc/os-release": ""}, ".OS.ID: not set on this node"},
 		{"what cannot be read is not absent", map[string]string{"etc/os-release/x": "", "usr/lib/os-release": other},
 			".OS.ID is not known: read /etc/os-release: is a directory, not a regular file"},
 		{"larger than any", map[string]string{"etc/os-release": "ID=a\n" + strings.Repeat("#", 64<<10), "usr/lib/os-release": other},
@@ -87,7 +87,7 @@ func TestFromHost_kernel(t *testing.T) {
 	}{
 		{"there", map[string]string{"proc/sys/kernel/osrelease": "6.12.94-amd64\n"}, "6.12.94-amd64"},
 		{"no /proc: the kernel below Keel is no answer", map[string]string{"etc/hosts": ""},
-			".Kernel.Release is not known: /proc/sys/kernel/osrelease is not there: is /proc mounted below the root?"},
+			".Kernel.Release is not known: /proc/sys/kernel/osrelease not found: is /proc mounted below the root?"},
 		{"empty", map[string]string{"proc/sys/kernel/osrelease": "\n"}, ".Kernel.Release is not known: /proc/sys/kernel/osrelease: is empty"},
 		{"not for people", map[string]string{"proc/sys/kernel/osrelease": "6\x1b[2J\n"},
 			".Kernel.Release is not known: /proc/sys/kernel/osrelease: contains unprintable characters"},
@@ -109,11 +109,11 @@ func TestParseRelease(t *testing.T) {
 		{"double quotes", `NAME="Debian GNU/Linux"`, "Debian GNU/Linux"},
 		{"escapes in double quotes", `NAME="a \$b \"c\" \\ \` + "`" + `d\` + "`" + ` \e"`, "a $b \"c\" \\ `d` \\e"},
 		{"single quotes", `NAME='a "b" \c $d'`, `a "b" \c $d`},
-		{"empty quotes", `NAME=""`, ".OS.Name: this node has none"},
-		{"nothing", `NAME=`, ".OS.Name: this node has none"},
+		{"empty quotes", `NAME=""`, ".OS.Name: not set on this node"},
+		{"nothing", `NAME=`, ".OS.Name: not set on this node"},
 		{"spaces around", "  NAME=a\t \r", "a"},
-		{"a comment", `# NAME=a`, ".OS.Name: this node has none"},
-		{"another case", `name=a`, ".OS.Name: this node has none"},
+		{"a comment", `# NAME=a`, ".OS.Name: not set on this node"},
+		{"another case", `name=a`, ".OS.Name: not set on this node"},
 		{"no last line end", "ID=b\nNAME=a", "a"},
 		{"twice, the last counts", "NAME=a\nNAME=b", "b"},
 		{"an invalid line, then a valid one", "NAME='a\nNAME=b", "b"},

@@ -9,7 +9,7 @@ import (
 	"gopkg.in/yaml.v3"
 )
 
-// eq reports whether a value equals one of others, which must be of its kind.
+// eq reports whether v equals any of others, which must have the same type.
 func (r *Run) eq(v any, others ...any) (bool, error) {
 	if len(others) == 0 {
 		return false, failure("eq", "there is nothing to compare with")
@@ -39,12 +39,12 @@ func (r *Run) same(function string, a, b any) (bool, error) {
 	return a == b, r.spend(len(s))
 }
 
-// ordered returns a function that compares two numbers. Strings are refused: "9" would
+// ordered returns a function that compares two numbers. Strings are rejected: "9" would
 // come after "10".
 func (r *Run) ordered(name string) func(a, b any) (bool, error) {
 	return func(a, b any) (bool, error) {
 		if !isNumber(a) || !isNumber(b) {
-			return false, failure(name, "%s and %s have no order: compare numbers, which int makes of text", kind(a), kind(b))
+			return false, failure(name, "%s and %s have no order: convert strings with int first", kind(a), kind(b))
 		}
 		x, y := number(a), number(b)
 		switch name {
@@ -62,9 +62,9 @@ func (r *Run) ordered(name string) func(a, b any) (bool, error) {
 // semverCompare reports whether a version meets a constraint such as ">=1.30-0", as in
 // Helm.
 func (r *Run) semverCompare(constraint, version string) (bool, error) {
-	const most = 256 // bytes
-	if len(constraint) > most || len(version) > most {
-		return false, failure("semverCompare", "the constraint or the version is longer than %d bytes", most)
+	const limit = 256 // bytes
+	if len(constraint) > limit || len(version) > limit {
+		return false, failure("semverCompare", "the constraint or the version is longer than %d bytes", limit)
 	}
 	c, err := semver.NewConstraint(constraint)
 	if err != nil {
@@ -114,9 +114,9 @@ func (r *Run) index(v any, keys ...any) (any, error) {
 		name, isName := key.(string)
 		n, isNumber := key.(int)
 		switch list := v.(type) {
-		case parts, map[string]string:
+		case container, map[string]string:
 			if !isName {
-				return nil, failure("index", "%s has no part by the number", kind(v))
+				return nil, failure("index", "%s cannot be indexed by number", kind(v))
 			}
 			part, err := r.field(list, name)
 			if err != nil {
@@ -125,16 +125,16 @@ func (r *Run) index(v any, keys ...any) (any, error) {
 			v = part
 		case []string:
 			if !isNumber || n < 0 || n >= len(list) {
-				return nil, failure("index", "the list has no such part, only 0 to %d", len(list)-1)
+				return nil, failure("index", "index out of range 0 to %d", len(list)-1)
 			}
 			v = list[n]
 		case []map[string]string:
 			if !isNumber || n < 0 || n >= len(list) {
-				return nil, failure("index", "the list has no such part, only 0 to %d", len(list)-1)
+				return nil, failure("index", "index out of range 0 to %d", len(list)-1)
 			}
 			v = list[n]
 		default:
-			return nil, failure("index", "%s has no parts", kind(v))
+			return nil, failure("index", "%s cannot be indexed", kind(v))
 		}
 	}
 	return v, nil
@@ -144,7 +144,7 @@ func (r *Run) index(v any, keys ...any) (any, error) {
 // ConfigMap or Secret exists. An unknown fact is an error.
 func (r *Run) hasKey(v any, key string) (bool, error) {
 	switch v := v.(type) {
-	case parts:
+	case container:
 		return v.has(key)
 	case map[string]string:
 		_, ok := v[key]
@@ -207,7 +207,7 @@ func (r *Run) toJSON(v any) (string, error) {
 	if enc.Encode(v) != nil {
 		return "", failure("toJson", "the value cannot be encoded")
 	}
-	return r.give("toJson", string(bytes.TrimSuffix(b.Bytes(), []byte("\n"))))
+	return r.result("toJson", string(bytes.TrimSuffix(b.Bytes(), []byte("\n"))))
 }
 
 // toYAML encodes a value as YAML without the final newline.
@@ -220,5 +220,5 @@ func (r *Run) toYAML(v any) (string, error) {
 	if err != nil {
 		return "", failure("toYaml", "the value cannot be encoded")
 	}
-	return r.give("toYaml", string(bytes.TrimSuffix(b, []byte("\n"))))
+	return r.result("toYaml", string(bytes.TrimSuffix(b, []byte("\n"))))
 }

@@ -26,15 +26,15 @@ const (
 //	{{ .A.B }}       becomes  {{ field . "A" "B" | emit }}
 //	{{ range .A }}   becomes  {{ range field . "A" | each }}{{ count N }}
 //
-// So all lookups, output and ranges go through functions of this package. N is the
-// number of actions in one iteration. If knows is set, it returns an error for a path
-// that cannot exist; compile calls it where the path is certain.
-func compile(text string, functions template.FuncMap, knows func(path []string) error) (map[string]*parse.Tree, error) {
+// This routes all lookups, output and ranges through this package. N is the number of
+// actions per iteration. checkPath, if set, validates every path that is known
+// statically.
+func compile(text string, functions template.FuncMap, checkPath func(path []string) error) (map[string]*parse.Tree, error) {
 	switch {
 	case len(text) > maxSource:
-		return nil, &problem{text: fmt.Sprintf("the template is longer than %d MiB", maxSource>>20), safe: true}
+		return nil, &funcError{text: fmt.Sprintf("the template is longer than %d MiB", maxSource>>20), safe: true}
 	case strings.Count(text, "{{") > maxActions:
-		return nil, &problem{text: fmt.Sprintf("the template has more than %d actions", maxActions), safe: true}
+		return nil, &funcError{text: fmt.Sprintf("the template has more than %d actions", maxActions), safe: true}
 	}
 	known := map[string]any{"and": true, "or": true, "not": true} // as in Go
 	for name, f := range functions {
@@ -44,7 +44,7 @@ func compile(text string, functions template.FuncMap, knows func(path []string) 
 	if err != nil {
 		return nil, err
 	}
-	c := compiler{trees: trees, walked: map[string]bool{}, knows: knows, dot: []string{}}
+	c := compiler{trees: trees, walked: map[string]bool{}, checkPath: checkPath, dot: []string{}}
 	c.template(mainName)
 	for _, name := range slices.Sorted(maps.Keys(trees)) {
 		c.template(name)
@@ -54,24 +54,23 @@ func compile(text string, functions template.FuncMap, knows func(path []string) 
 
 // A compiler walks the templates of a value.
 type compiler struct {
-	trees  map[string]*parse.Tree
-	walked map[string]bool // by name; false: it contains the current node
-	tree   *parse.Tree
-	err    error // first error
-	knows  func(path []string) error
-	dot    []string // path of the dot; nil if uncertain
+	trees     map[string]*parse.Tree
+	walked    map[string]bool // false while the template is being walked
+	tree      *parse.Tree
+	err       error // first error
+	checkPath func(path []string) error
+	dot       []string // path of the dot; nil if uncertain
 }
 
 // fail records an error at a node.
 func (c *compiler) fail(n parse.Node, format string, args ...any) {
 	if c.err == nil {
 		where, _ := c.tree.ErrorContext(n)
-		c.err = fmt.Errorf("template: %s: %w", where, &problem{text: fmt.Sprintf(format, args...), safe: true})
+		c.err = fmt.Errorf("template: %s: %w", where, &funcError{text: fmt.Sprintf(format, args...), safe: true})
 	}
 }
 
-// template walks one template, once. It returns false if the template contains the
-// current node.
+// template walks a template once. It returns false on recursion.
 func (c *compiler) template(name string) bool {
 	if done, known := c.walked[name]; known {
 		return done
@@ -112,13 +111,13 @@ func (c *compiler) node(n parse.Node) {
 		c.list(n.List)
 		c.list(n.ElseList)
 	case *parse.WithNode:
-		inner := c.pipePlace(n.Pipe)
+		inner := c.pipePath(n.Pipe)
 		c.pipe(n.Pipe)
-		c.below(inner, n.List)
+		c.walkAt(inner, n.List)
 		c.list(n.ElseList)
 	case *parse.RangeNode:
 		c.pipe(n.Pipe)
-		c.below(nil, n.List)
+		c.walkAt(nil, n.List)
 		c.list(n.ElseList)
 		n.Pipe.Cmds = append(n.Pipe.Cmds, call(n.Pos, rangeHook))
 	case *parse.TemplateNode:
@@ -144,7 +143,7 @@ func (c *compiler) pipe(p *parse.PipeNode) {
 	}
 }
 
-// command walks a command; piped says that it receives a value.
+// command walks a command. piped is true if it receives the previous result.
 func (c *compiler) command(cmd *parse.CommandNode, piped bool) {
 	first := cmd.Args[0]
 	c.checkIndex(cmd)
@@ -155,7 +154,7 @@ func (c *compiler) command(cmd *parse.CommandNode, piped bool) {
 	case *parse.FieldNode, *parse.VariableNode, *parse.ChainNode:
 		path := c.path(n)
 		if path != nil && (piped || len(cmd.Args) > 1) {
-			c.fail(n, "%s is a value and takes nothing", n)
+			c.fail(n, "%s is not a function", n)
 		}
 		if path != nil {
 			cmd.Args = path
@@ -199,7 +198,7 @@ func (c *compiler) path(n parse.Node) (args []parse.Node) {
 	var base parse.Node
 	var names []string
 	pos := n.Position()
-	c.check(n, c.place(n))
+	c.check(n, c.staticPath(n))
 	switch n := n.(type) {
 	case *parse.FieldNode:
 		base, names = &parse.DotNode{NodeType: parse.NodeDot, Pos: pos}, n.Ident

@@ -6,7 +6,7 @@ import (
 	"text/template/parse"
 )
 
-// A new kind of node in a later Go must be refused, not run without hooks.
+// A new kind of node in a later Go must be rejected, not run without hooks.
 func TestCompile_refusesWhatItDoesNotKnow(t *testing.T) {
 	tree := parse.New(mainName)
 	if _, err := tree.Parse("{{ 1 }}", "", "", map[string]*parse.Tree{}); err != nil {

@@ -8,23 +8,23 @@ import (
 	"strings"
 )
 
-// A problem is the error of a function of this package.
-type problem struct {
-	function string // as called by the template; empty: not called by name
+// funcError is an error raised by a template function or hook.
+type funcError struct {
+	function string // empty for hooks
 	text     string
-	safe     bool // text contains only parts of the NodeConfig or of facts
+	safe     bool // text cannot contain Secret data
 }
 
-func (p *problem) Error() string {
+func (p *funcError) Error() string {
 	if p.function == "" {
 		return p.text
 	}
 	return p.function + ": " + p.text
 }
 
-// failure returns a problem whose text may contain part of a value.
+// failure returns an error whose text may contain a value.
 func failure(function, format string, args ...any) error {
-	return &problem{function: function, text: fmt.Sprintf(format, args...)}
+	return &funcError{function: function, text: fmt.Sprintf(format, args...)}
 }
 
 const withheld = "details are withheld, because this NodeConfig reads Secrets"
@@ -33,12 +33,12 @@ var (
 	// position matches the start of a text/template error: template: value:LINE:COLUMN:
 	// executing "NAME" at <NODE>: REASON
 	position = regexp.MustCompile(`^template: ` + mainName + `:(\d+)(?::(\d+))?: (?:executing ".*?" at <(?s:.*?)>: )?(?:error calling (\w+): )?`)
-	// harmless matches reasons of text/template that contain no value.
+	// harmless matches the text/template errors that contain no values.
 	harmless = regexp.MustCompile(`^(wrong number of args for \w+: want (at least )?\d+ got \d+|wrong type for value; expected \S+; got \S+)$`)
 )
 
-// explain formats an error for people: position, function and reason. With withhold, it
-// omits a reason that may contain a Secret.
+// explain formats an error as position, function and reason. With withhold, it omits a
+// reason that may contain Secret data.
 func explain(err error, withhold bool) error {
 	text, where, function := err.Error(), "", ""
 	if m := position.FindStringSubmatch(text); m != nil {
@@ -51,7 +51,7 @@ func explain(err error, withhold bool) error {
 			function += ": "
 		}
 	}
-	own := (*problem)(nil)
+	own := (*funcError)(nil)
 	switch {
 	case errors.As(err, &own) && (own.safe || !withhold):
 		text = own.Error()

@@ -33,7 +33,7 @@ func (r *Run) functions() template.FuncMap {
 		"upper": r.text("upper", strings.ToUpper), "lower": r.text("lower", strings.ToLower), "trim": r.text("trim", strings.TrimSpace),
 		"trimPrefix": r.trimPrefix, "trimSuffix": r.trimSuffix, "replace": r.replace, "indent": r.indent, "nindent": r.nindent,
 		"semverCompare": r.semverCompare,
-		"contains":      r.asks(strings.Contains), "hasPrefix": r.asks(strings.HasPrefix), "hasSuffix": r.asks(strings.HasSuffix),
+		"contains":      r.predicate(strings.Contains), "hasPrefix": r.predicate(strings.HasPrefix), "hasSuffix": r.predicate(strings.HasSuffix),
 		"b64enc": r.text("b64enc", func(s string) string { return base64.StdEncoding.EncodeToString([]byte(s)) }), "b64dec": r.b64dec,
 		"sha256sum": r.text("sha256sum", func(s string) string {
 			sum := sha256.Sum256([]byte(s))
@@ -42,36 +42,35 @@ func (r *Run) functions() template.FuncMap {
 	}
 }
 
-// give checks the text that a function returns.
-func (r *Run) give(function, s string) (string, error) {
+// result enforces the size limits on a function's result.
+func (r *Run) result(function, s string) (string, error) {
 	if len(s) > MaxOutput {
 		return "", tooLong(function)
 	}
 	return s, r.spend(len(s))
 }
 
-// text returns a function from string to string whose result grows little.
+// text adapts a string function whose output is not much longer than its input.
 func (r *Run) text(name string, f func(string) string) func(string) (string, error) {
 	return func(s string) (string, error) {
 		if err := r.spend(len(s)); err != nil {
 			return "", err
 		}
-		return r.give(name, f(s))
+		return r.result(name, f(s))
 	}
 }
 
-// asks returns a function that searches a string for a part, which is the first
-// argument.
-func (r *Run) asks(f func(s, part string) bool) func(part, s string) (bool, error) {
+// predicate adapts a string test to pipeline argument order.
+func (r *Run) predicate(f func(s, part string) bool) func(part, s string) (bool, error) {
 	return func(part, s string) (bool, error) { return f(s, part), r.spend(len(part) + len(s)) }
 }
 
 func (r *Run) trimPrefix(prefix, s string) (string, error) {
-	return r.give("trimPrefix", strings.TrimPrefix(s, prefix))
+	return r.result("trimPrefix", strings.TrimPrefix(s, prefix))
 }
 
 func (r *Run) trimSuffix(suffix, s string) (string, error) {
-	return r.give("trimSuffix", strings.TrimSuffix(s, suffix))
+	return r.result("trimSuffix", strings.TrimSuffix(s, suffix))
 }
 
 func (r *Run) replace(old, with, s string) (string, error) {
@@ -85,7 +84,7 @@ func (r *Run) replace(old, with, s string) (string, error) {
 	if err := r.spend(len(s)); err != nil {
 		return "", err
 	}
-	return r.give("replace", strings.ReplaceAll(s, old, with))
+	return r.result("replace", strings.ReplaceAll(s, old, with))
 }
 
 // indent puts n spaces before every line.
@@ -96,21 +95,21 @@ func (r *Run) nindent(n int, s string) (string, error) { return r.indented("nind
 
 func (r *Run) indented(name, start string, n int, s string) (string, error) {
 	if n < 0 {
-		return "", failure(name, "the number of spaces is less than none")
+		return "", failure(name, "the number of spaces must not be negative")
 	}
 	if add(len(start)+len(s), times(n, 1+strings.Count(s, "\n"))) > MaxOutput {
 		return "", tooLong(name)
 	}
 	pad := strings.Repeat(" ", n)
-	return r.give(name, start+pad+strings.ReplaceAll(s, "\n", "\n"+pad))
+	return r.result(name, start+pad+strings.ReplaceAll(s, "\n", "\n"+pad))
 }
 
 func (r *Run) b64dec(s string) (string, error) {
 	b, err := base64.StdEncoding.DecodeString(s)
 	if err != nil {
-		return "", failure("b64dec", "the text is no base64 (standard alphabet, with padding)")
+		return "", failure("b64dec", "the text is not valid base64 (standard alphabet, with padding)")
 	}
-	return r.give("b64dec", string(b))
+	return r.result("b64dec", string(b))
 }
 
 // quote puts a value in double quotes, valid in YAML and Go.
@@ -122,7 +121,7 @@ func (r *Run) quote(v any) (string, error) {
 	if !utf8.ValidString(s) {
 		return "", failure("quote", "the text is not UTF-8")
 	}
-	return r.give("quote", strconv.Quote(s))
+	return r.result("quote", strconv.Quote(s))
 }
 
 // split splits a string at a separator.
@@ -144,7 +143,7 @@ func (r *Run) join(separator string, list []string) (string, error) {
 	if size > add(MaxOutput, len(separator)) {
 		return "", tooLong("join")
 	}
-	return r.give("join", strings.Join(list, separator))
+	return r.result("join", strings.Join(list, separator))
 }
 
 // orElse returns value, or other if value is empty.
@@ -169,7 +168,7 @@ func (r *Run) required(message string, value any) (any, error) {
 
 func (r *Run) fail(message string) (string, error) { return "", failure("fail", "%s", message) }
 
-// int converts a value to a whole number, in decimal.
+// int converts a value to a decimal integer.
 func (r *Run) int(v any) (int, error) {
 	switch v := v.(type) {
 	case int:
@@ -178,9 +177,9 @@ func (r *Run) int(v any) (int, error) {
 		if n, err := strconv.Atoi(v); err == nil && v[0] != '+' {
 			return n, nil
 		}
-		return 0, failure("int", "the text is no whole number")
+		return 0, failure("int", "the text is not an integer")
 	}
-	return 0, failure("int", "%s is no whole number", kind(v))
+	return 0, failure("int", "%s is not an integer", kind(v))
 }
 
 // print joins strings, numbers and booleans.
@@ -196,7 +195,7 @@ func (r *Run) print(values ...any) (string, error) {
 		}
 		b.WriteString(s)
 	}
-	return r.give("print", b.String())
+	return r.result("print", b.String())
 }
 
 // maxFormat is the maximum length of a format.
@@ -217,7 +216,7 @@ func (r *Run) printf(format string, values ...any) (string, error) {
 			continue
 		}
 		if len(rest) == 0 {
-			return "", failure("printf", "the format wants more values")
+			return "", failure("printf", "too few arguments for the format")
 		}
 		_, isText := rest[0].(string)
 		_, isInt := rest[0].(int)
@@ -229,14 +228,14 @@ func (r *Run) printf(format string, values ...any) (string, error) {
 	}
 	switch {
 	case len(rest) > 0:
-		return "", failure("printf", "the format wants fewer values")
+		return "", failure("printf", "too many arguments for the format")
 	case strings.Contains(verb.ReplaceAllString(format, ""), "%"):
-		return "", failure("printf", "the format has a verb that is not known: use %%s %%q %%d %%x %%v %%%%")
+		return "", failure("printf", "unsupported format verb: use %%s %%q %%d %%x %%v %%%%")
 	case size > 4*MaxOutput:
 		return "", tooLong("printf")
 	}
 	if err := r.spend(size); err != nil {
 		return "", err
 	}
-	return r.give("printf", fmt.Sprintf(format, values...))
+	return r.result("printf", fmt.Sprintf(format, values...))
 }

@@ -1,7 +1,6 @@
-// Package template fills the templates in a NodeConfig. They use Go's text/template,
-// restricted so that users of a cluster may write them: a missing value is an error
-// instead of "<no value>", every function reports invalid input, and time and memory
-// are limited.
+// Package template renders the templates in a NodeConfig. It restricts text/template for
+// untrusted input: missing values are errors, functions validate their arguments, and
+// time and memory are bounded.
 package template
 
 import (
@@ -38,7 +37,7 @@ type Data struct {
 // An Object is a ConfigMap or Secret that the NodeConfig references.
 type Object struct {
 	As     string // name in templates
-	Title  string // name in messages: "Secret kube-system/db"
+	Key    string // name in messages: "Secret kube-system/db"
 	Absent bool   // optional and missing
 	Values map[string]string
 }
@@ -59,8 +58,7 @@ func New(d Data) *Run {
 	return r
 }
 
-// Value renders a value. A value without a template is returned unchanged. secret says
-// that the result contains data from a Secret.
+// Value renders one value. secret reports whether the result contains Secret data.
 func (r *Run) Value(value string) (text string, secret bool, err error) {
 	if !v1alpha1.IsTemplate(value) {
 		return value, false, nil
@@ -91,16 +89,14 @@ func (r *Run) run(value string) (string, error) {
 	return w.text.String(), nil
 }
 
-// Check returns an error for a template that is invalid on every node: it does not
-// parse, calls an unknown function, or uses a fact, ConfigMap or Secret that does not
-// exist. Of the objects in d only the names matter. With Secrets the error contains no
-// values.
+// Check validates a template without rendering it: its syntax, functions, facts and data
+// references. It uses only the names of the objects in d.
 func Check(value string, d Data) error {
 	if !v1alpha1.IsTemplate(value) {
 		return nil
 	}
 	r := New(d)
-	if _, err := compile(value, r.callable, (&root{r}).knows); err != nil {
+	if _, err := compile(value, r.callable, (&root{r}).checkPath); err != nil {
 		return explain(err, len(d.Secrets) > 0)
 	}
 	return nil
@@ -109,23 +105,23 @@ func Check(value string, d Data) error {
 // count counts actions.
 func (r *Run) count(n int) (string, error) {
 	if r.steps += n; r.steps > maxSteps {
-		return "", &problem{text: fmt.Sprintf("the templates of this NodeConfig run more than %d actions", maxSteps), safe: true}
+		return "", &funcError{text: fmt.Sprintf("the templates of this NodeConfig run more than %d actions", maxSteps), safe: true}
 	}
 	return "", nil
 }
 
-// spend counts bytes.
+// spend charges n bytes against maxWork.
 func (r *Run) spend(n int) error {
 	if r.work = add(r.work, n); r.work > maxWork {
-		return &problem{text: fmt.Sprintf("the templates of this NodeConfig handle more than %d MiB", maxWork>>20), safe: true}
+		return &funcError{text: fmt.Sprintf("the templates of this NodeConfig handle more than %d MiB", maxWork>>20), safe: true}
 	}
 	return nil
 }
 
-// add returns a + b, limited to the largest int. Both must not be negative.
+// add is saturating addition of non-negative numbers.
 func add(a, b int) int { return a + min(b, math.MaxInt-a) }
 
-// times returns a * b, limited in the same way.
+// times is saturating multiplication.
 func times(a, b int) int {
 	if a > 0 && b > math.MaxInt/a {
 		return math.MaxInt
@@ -133,7 +129,7 @@ func times(a, b int) int {
 	return a * b
 }
 
-// A writer receives the output of a template and refuses more than MaxOutput.
+// A writer receives the output of a template and rejects more than MaxOutput.
 type writer struct {
 	run  *Run
 	text strings.Builder
@@ -150,5 +146,5 @@ func (w *writer) Write(p []byte) (int, error) {
 }
 
 func tooLong(function string) error {
-	return &problem{function: function, text: fmt.Sprintf("gives more than %d MiB", MaxOutput>>20), safe: true}
+	return &funcError{function: function, text: fmt.Sprintf("gives more than %d MiB", MaxOutput>>20), safe: true}
 }

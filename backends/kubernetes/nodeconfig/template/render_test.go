@@ -14,17 +14,17 @@ import (
 
 // data returns the input for a node with some facts.
 func data() Data {
-	f := facts.Given()
+	f := facts.Empty()
 	f.Node.Name, f.Node.Labels = "web-1", map[string]string{"role": "web", "topology.kubernetes.io/zone": "a", "empty": ""}
 	f.Node.Taints, f.Node.KubeletVersion = []facts.Taint{{Key: "gpu", Effect: "NoSchedule"}}, "v1.30.2-gke.100"
 	f.Node.Addresses = []facts.Address{{Type: "InternalIP", Address: "10.0.0.1"}, {Type: "Hostname", Address: "web"}}
-	f.Unread["Node.ExternalIP"] = ""
-	f.OS, f.Unread["OS"] = facts.OS{ID: "debian", VersionID: "13"}, ""
+	f.Unavailable["Node.ExternalIP"] = ""
+	f.OS, f.Unavailable["OS"] = facts.OS{ID: "debian", VersionID: "13"}, ""
 	return Data{
 		Facts: f,
 		ConfigMaps: []Object{
-			{As: "app", Title: "ConfigMap default/app", Values: map[string]string{"motd": "hello\nworld\n", "port": "8080", "tls.crt": "crt", "yes": "true"}},
-			{As: "maybe", Title: "ConfigMap default/maybe", Absent: true},
+			{As: "app", Key: "ConfigMap default/app", Values: map[string]string{"motd": "hello\nworld\n", "port": "8080", "tls.crt": "crt", "yes": "true"}},
+			{As: "maybe", Key: "ConfigMap default/maybe", Absent: true},
 		},
 	}
 }
@@ -34,7 +34,7 @@ const password = "hunter2-Zm9vYmFy"
 // secretData returns the same with Secrets.
 func secretData() Data {
 	d := data()
-	d.Secrets = []Object{{As: "db", Title: "Secret default/db", Values: map[string]string{"password": password, "bytes": "\xff\x00\xfe"}}}
+	d.Secrets = []Object{{As: "db", Key: "Secret default/db", Values: map[string]string{"password": password, "bytes": "\xff\x00\xfe"}}}
 	return d
 }
 
@@ -130,36 +130,36 @@ func TestValue_functions(t *testing.T) {
 func TestValue_refuses(t *testing.T) {
 	many := strings.Repeat("{{ 1 }}", maxActions+1)
 	for _, tt := range []struct{ name, template, want string }{
-		{"a fact nobody gave", "a\n{{ .Node.Hostname }}", "line 2, column 4: .Node.Hostname is not known: not provided: write it into the file of --facts"},
-		{"there is none", `{{ .Node.ExternalIP }}`, "line 1, column 4: .Node.ExternalIP: this node has none"},
-		{"no such fact", `{{ .Node.Nam }}`, "line 1, column 4: there is no fact .Node.Nam (did you mean .Node.Name?)"},
-		{"in a condition", `{{ if .Node.Hostname }}a{{ end }}`, "line 1, column 7: .Node.Hostname is not known: not provided: write it into the file of --facts"},
-		{"piped into default", `{{ .Node.Hostname | default "a" }}`, "line 1, column 4: .Node.Hostname is not known: not provided: write it into the file of --facts"},
-		{"whether there is one, nobody knows", `{{ hasKey .Node "Hostname" }}`, "line 1, column 4: hasKey: .Node.Hostname is not known: not provided: write it into the file of --facts"},
+		{"a fact nobody gave", "a\n{{ .Node.Hostname }}", "line 2, column 4: .Node.Hostname is not known: not provided: add it to the --facts file"},
+		{"there is none", `{{ .Node.ExternalIP }}`, "line 1, column 4: .Node.ExternalIP: not set on this node"},
+		{"no such fact", `{{ .Node.Nam }}`, "line 1, column 4: unknown fact .Node.Nam (did you mean .Node.Name?)"},
+		{"in a condition", `{{ if .Node.Hostname }}a{{ end }}`, "line 1, column 7: .Node.Hostname is not known: not provided: add it to the --facts file"},
+		{"piped into default", `{{ .Node.Hostname | default "a" }}`, "line 1, column 4: .Node.Hostname is not known: not provided: add it to the --facts file"},
+		{"whether there is one, nobody knows", `{{ hasKey .Node "Hostname" }}`, "line 1, column 4: hasKey: .Node.Hostname is not known: not provided: add it to the --facts file"},
 		{"no such data", `{{ .Values.x }}`, "line 1, column 4: there is no .Values: use .Node, .OS, .Kernel, .Cluster, .ConfigMaps or .Secrets"},
 		{"a missing label", `{{ .Node.Labels.rack }}`, `line 1, column 4: .Node.Labels has no key "rack"`},
 		{"index of a missing label", `{{ index .Node.Labels "rack" }}`, `line 1, column 4: this value has no key "rack"`},
 		{"piped index of a missing label", `{{ "rack" | index .Node.Labels }}`, `line 1, column 13: index: this value has no key "rack"`},
 		{"a missing key", `{{ .ConfigMaps.app.mots }}`, `line 1, column 4: ConfigMap default/app has no key "mots"`},
 		{"a missing key of a variable", `{{ $a := .ConfigMaps.app }}{{ $a.mots }}`, `line 1, column 31: ConfigMap default/app has no key "mots"`},
-		{"a key of what is not there", `{{ .ConfigMaps.maybe.a }}`, `line 1, column 4: .ConfigMaps.maybe is optional and not there, so it has no "a": ask first, as in {{ with … }}`},
-		{"a ConfigMap that is not listed", `{{ .ConfigMaps.other.a }}`, `line 1, column 4: there is no .ConfigMaps.other: spec.configMaps lists nothing as "other"`},
+		{"a key of what is not there", `{{ .ConfigMaps.maybe.a }}`, `line 1, column 4: .ConfigMaps.maybe is optional and missing, so it has no "a": check first, as in {{ with … }}`},
+		{"a ConfigMap that is not listed", `{{ .ConfigMaps.other.a }}`, `line 1, column 4: there is no .ConfigMaps.other: spec.configMaps has no entry named "other"`},
 		{"a part of a text", `{{ .Node.Name.x }}`, `line 1, column 4: .Node.Name is a text and has no "x"`},
 		{"a part of nothing", `{{ nil.x }}`, "line 1: unexpected . after term \"nil\""},
 		{"nothing", `{{ nil }}`, "line 1, column 4: nil is not a command"},
 		{"nothing, printed", `{{ print nil }}`, "line 1, column 4: print: nothing cannot be printed"},
 		{"an unset variable", `{{ $x := nil }}{{ $x }}`, "line 1, column 10: nil is not a command"},
-		{"everything", `{{ . }}`, "line 1, column 4: a group cannot be written: name a part of it, repeat it with range, or use toYaml or toJson"},
+		{"everything", `{{ . }}`, "line 1, column 4: a group cannot be written: select a field, or use range, toYaml or toJson"},
 		{"everything as JSON", `{{ toJson . }}`, "line 1, column 4: toJson: a group cannot be encoded"},
-		{"a mapping", `{{ .Node.Labels }}`, "line 1, column 4: a mapping cannot be written: name a part of it, repeat it with range, or use toYaml or toJson"},
-		{"a ConfigMap", `{{ .ConfigMaps.app }}`, "line 1, column 4: a mapping cannot be written: name a part of it, repeat it with range, or use toYaml or toJson"},
-		{"a method", `{{ .Node.String }}`, "line 1, column 4: there is no fact .Node.String: keel facts lists all of them"},
-		{"arguments of a value", `{{ .Node.Name "x" }}`, "line 1, column 9: .Node.Name is a value and takes nothing"},
-		{"a value in the middle", `{{ 1 | .Node.Name }}`, "line 1, column 13: .Node.Name is a value and takes nothing"},
-		{"range over a number", `{{ range 1000000000 }}{{ end }}`, "line 1, column 10: range over a number is refused: only lists and mappings are repeated"},
-		{"range over a length", `{{ range len "abc" }}{{ end }}`, "line 1, column 10: range over a number is refused: only lists and mappings are repeated"},
-		{"range over text", `{{ range $i := .Node.Name }}{{ end }}`, "line 1, column 10: range over a text is refused: only lists and mappings are repeated"},
-		{"range over facts", `{{ range .Node }}{{ end }}`, "line 1, column 10: range over a group is refused: only lists and mappings are repeated"},
+		{"a mapping", `{{ .Node.Labels }}`, "line 1, column 4: a mapping cannot be written: select a field, or use range, toYaml or toJson"},
+		{"a ConfigMap", `{{ .ConfigMaps.app }}`, "line 1, column 4: a mapping cannot be written: select a field, or use range, toYaml or toJson"},
+		{"a method", `{{ .Node.String }}`, "line 1, column 4: unknown fact .Node.String: keel facts lists all of them"},
+		{"arguments of a value", `{{ .Node.Name "x" }}`, "line 1, column 9: .Node.Name is not a function"},
+		{"a value in the middle", `{{ 1 | .Node.Name }}`, "line 1, column 13: .Node.Name is not a function"},
+		{"range over a number", `{{ range 1000000000 }}{{ end }}`, "line 1, column 10: range over a number is not supported: use a list or mapping"},
+		{"range over a length", `{{ range len "abc" }}{{ end }}`, "line 1, column 10: range over a number is not supported: use a list or mapping"},
+		{"range over text", `{{ range $i := .Node.Name }}{{ end }}`, "line 1, column 10: range over a text is not supported: use a list or mapping"},
+		{"range over facts", `{{ range .Node }}{{ end }}`, "line 1, column 10: range over a group is not supported: use a list or mapping"},
 		{"a template that calls itself", `{{ define "x" }}{{ template "x" }}{{ end }}{{ template "x" }}`, `line 1, column 29: template "x" calls itself`},
 		{"two that call each other", `{{ define "x" }}{{ template "y" }}{{ end }}{{ define "y" }}{{ template "x" }}{{ end }}{{ template "x" }}`, `line 1, column 72: template "x" calls itself`},
 		{"no such template", `{{ template "x" }}`, `line 1, column 13: there is no template "x"`},
@@ -175,38 +175,38 @@ func TestValue_refuses(t *testing.T) {
 		{"fail", `{{ fail "this OS is not known" }}`, "line 1, column 4: fail: this OS is not known"},
 		{"required", `{{ required "a role is needed" "" }}`, "line 1, column 4: required: a role is needed"},
 		{"required, an empty mapping", `{{ required "some keys are needed" .ConfigMaps.maybe }}`, "line 1, column 4: required: some keys are needed"},
-		{"b64dec", `{{ b64dec "rubbish!" }}`, "line 1, column 4: b64dec: the text is no base64 (standard alphabet, with padding)"},
+		{"b64dec", `{{ b64dec "rubbish!" }}`, "line 1, column 4: b64dec: the text is not valid base64 (standard alphabet, with padding)"},
 		{"semverCompare without a version", `{{ semverCompare ">=1.30-0" "trixie" }}`, "line 1, column 4: semverCompare: the text is not a semantic version like 1.30.2"},
 		{"semverCompare with another constraint", `{{ semverCompare "about 1" "1.30" }}`, "line 1, column 4: semverCompare: the constraint is not valid, write one like >=1.30-0"},
 		{"semverCompare of long texts", `{{ semverCompare (printf "%99d%99d%99d" 1 2 3) "1.30" }}`, "line 1, column 4: semverCompare: the constraint or the version is longer than 256 bytes"},
-		{"b64dec without padding", `{{ b64dec "YQ" }}`, "line 1, column 4: b64dec: the text is no base64 (standard alphabet, with padding)"},
-		{"int of rubbish", `{{ int "1x" }}`, "line 1, column 4: int: the text is no whole number"},
-		{"int of nothing", `{{ int "" }}`, "line 1, column 4: int: the text is no whole number"},
-		{"int of a fraction", `{{ int 1.5 }}`, "line 1, column 4: int: a number is no whole number"},
-		{"order of texts", `{{ lt "9" "10" }}`, "line 1, column 4: lt: a text and a text have no order: compare numbers, which int makes of text"},
+		{"b64dec without padding", `{{ b64dec "YQ" }}`, "line 1, column 4: b64dec: the text is not valid base64 (standard alphabet, with padding)"},
+		{"int of rubbish", `{{ int "1x" }}`, "line 1, column 4: int: the text is not an integer"},
+		{"int of nothing", `{{ int "" }}`, "line 1, column 4: int: the text is not an integer"},
+		{"int of a fraction", `{{ int 1.5 }}`, "line 1, column 4: int: a number is not an integer"},
+		{"order of texts", `{{ lt "9" "10" }}`, "line 1, column 4: lt: a text and a text have no order: convert strings with int first"},
 		{"eq of two kinds", `{{ eq .OS.VersionID 13 }}`, "line 1, column 4: eq: a text and a number cannot be compared"},
 		{"eq of mappings", `{{ eq .Node.Labels .Node.Labels }}`, "line 1, column 4: eq: a mapping and a mapping cannot be compared"},
 		{"eq of one", `{{ eq "a" }}`, "line 1, column 4: eq: there is nothing to compare with"},
 		{"replace nothing", `{{ replace "" "a" "b" }}`, "line 1, column 4: replace: the text to replace is empty"},
 		{"split by nothing", `{{ split "" "b" }}`, "line 1, column 4: split: the separator is empty"},
-		{"indent by less than none", `{{ indent -1 "a" }}`, "line 1, column 4: indent: the number of spaces is less than none"},
-		{"printf, too few", `{{ printf "%s" }}`, "line 1, column 4: printf: the format wants more values"},
-		{"printf, too many", `{{ printf "a" 1 }}`, "line 1, column 4: printf: the format wants fewer values"},
+		{"indent by less than none", `{{ indent -1 "a" }}`, "line 1, column 4: indent: the number of spaces must not be negative"},
+		{"printf, too few", `{{ printf "%s" }}`, "line 1, column 4: printf: too few arguments for the format"},
+		{"printf, too many", `{{ printf "a" 1 }}`, "line 1, column 4: printf: too many arguments for the format"},
 		{"printf, a wrong kind", `{{ printf "%d" "7" }}`, "line 1, column 4: printf: %d does not take a text"},
 		{"printf, nothing", `{{ printf "%v" nil }}`, "line 1, column 4: printf: %v does not take nothing"},
-		{"printf, a strange verb", `{{ printf "%T" 1 }}`, "line 1, column 4: printf: the format wants fewer values"},
-		{"printf, a width from a value", `{{ printf "%*d" 9 1 }}`, "line 1, column 4: printf: the format wants fewer values"},
-		{"printf, a wide one", `{{ printf "%999999d" 1 }}`, "line 1, column 4: printf: the format wants fewer values"},
-		{"printf, a percent sign alone", `{{ printf "100%" }}`, "line 1, column 4: printf: the format has a verb that is not known: use %s %q %d %x %v %%"},
+		{"printf, a strange verb", `{{ printf "%T" 1 }}`, "line 1, column 4: printf: too many arguments for the format"},
+		{"printf, a width from a value", `{{ printf "%*d" 9 1 }}`, "line 1, column 4: printf: too many arguments for the format"},
+		{"printf, a wide one", `{{ printf "%999999d" 1 }}`, "line 1, column 4: printf: too many arguments for the format"},
+		{"printf, a percent sign alone", `{{ printf "100%" }}`, "line 1, column 4: printf: unsupported format verb: use %s %q %d %x %v %%"},
 		{"printf, a long format", `{{ printf "` + strings.Repeat("%", maxFormat+1) + `" }}`, "line 1, column 4: printf: the format is longer than 4096 bytes"},
 		{"text where a number goes", `{{ indent "2" "a" }}`, `line 1, column 11: expected integer; found "2"`},
 		{"a mapping where text goes", `{{ upper .Node.Labels }}`, "line 1, column 15: wrong type for value; expected string; got map[string]string"},
 		{"one argument too few", `{{ replace "a" "b" }}`, "line 1, column 4: wrong number of args for replace: want 3 got 2"},
 		{"len of a group", `{{ len .Node }}`, "line 1, column 4: len: a group has no length"},
-		{"index past the end", `{{ index (split "," "a") 1 }}`, "line 1, column 4: index: the list has no such part, only 0 to 0"},
-		{"index of text", `{{ index "abc" 1 }}`, "line 1, column 4: index: a text has no parts"},
-		{"index of a mapping by number", `{{ index .Node.Labels 1 }}`, "line 1, column 4: index: a mapping has no part by the number"},
-		{"a complex number", `{{ 1i }}`, "line 1, column 4: a complex128 cannot be written: name a part of it, repeat it with range, or use toYaml or toJson"},
+		{"index past the end", `{{ index (split "," "a") 1 }}`, "line 1, column 4: index: index out of range 0 to 0"},
+		{"index of text", `{{ index "abc" 1 }}`, "line 1, column 4: index: a text cannot be indexed"},
+		{"index of a mapping by number", `{{ index .Node.Labels 1 }}`, "line 1, column 4: index: a mapping cannot be indexed by number"},
+		{"a complex number", `{{ 1i }}`, "line 1, column 4: a complex128 cannot be written: select a field, or use range, toYaml or toJson"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			got, _, err := New(data()).Value(tt.template)
@@ -317,9 +317,9 @@ func TestValue_showsNoSecret(t *testing.T) {
 	for _, tt := range []struct{ template, want string }{
 		{`{{ .Secrets.db.passwrod }}`, `line 1, column 4: Secret default/db has no key "passwrod"`},
 		{`{{ index .Secrets.db "tls.key" }}`, `line 1, column 4: Secret default/db has no key "tls.key"`},
-		{`{{ .Secrets.other.a }}`, `line 1, column 4: there is no .Secrets.other: spec.secrets lists nothing as "other"`},
-		{`{{ .Node.Hostname }}`, "line 1, column 4: .Node.Hostname is not known: not provided: write it into the file of --facts"},
-		{`{{ range .Secrets.db.password }}{{ end }}`, "line 1, column 10: range over a text is refused: only lists and mappings are repeated"},
+		{`{{ .Secrets.other.a }}`, `line 1, column 4: there is no .Secrets.other: spec.secrets has no entry named "other"`},
+		{`{{ .Node.Hostname }}`, "line 1, column 4: .Node.Hostname is not known: not provided: add it to the --facts file"},
+		{`{{ range .Secrets.db.password }}{{ end }}`, "line 1, column 10: range over a text is not supported: use a list or mapping"},
 		{`{{ index .Node.Labels .Secrets.db.password }}`, "line 1, column 4: index: " + withheld},
 		{`{{ hasKey .Secrets .Secrets.db.password }}`, "line 1, column 4: hasKey: " + withheld},
 		{`{{ hasKey .Node .Secrets.db.password }}`, "line 1, column 4: hasKey: " + withheld},
@@ -361,15 +361,15 @@ func TestCheck(t *testing.T) {
 		{"plain }}", false, ""},
 		{"{{ .Node.ProviderID | upper }}{{ .ConfigMaps.site.anything }}{{ .Node.Labels.anything }}{{ index .ConfigMaps \"site\" \"a.b\" }}", false, ""},
 		{"{{ .ImageName }}", false, "line 1, column 4: there is no .ImageName: use .Node, .OS, .Kernel, .Cluster, .ConfigMaps or .Secrets"},
-		{"a\n{{ if .Node.Nmee }}{{ end }}", false, "line 2, column 12: there is no fact .Node.Nmee (did you mean .Node.Name?)"},
-		{"{{ with .Node }}{{ .Name }}{{ .Nmee }}{{ end }}", false, "line 1, column 31: there is no fact .Node.Nmee (did you mean .Node.Name?)"},
-		{"{{ range .Node.Addresses }}{{ .Type }}{{ $.Node.Nmee }}{{ else }}{{ .OS.ID }}{{ end }}", false, "line 1, column 43: there is no fact .Node.Nmee (did you mean .Node.Name?)"},
+		{"a\n{{ if .Node.Nmee }}{{ end }}", false, "line 2, column 12: unknown fact .Node.Nmee (did you mean .Node.Name?)"},
+		{"{{ with .Node }}{{ .Name }}{{ .Nmee }}{{ end }}", false, "line 1, column 31: unknown fact .Node.Nmee (did you mean .Node.Name?)"},
+		{"{{ range .Node.Addresses }}{{ .Type }}{{ $.Node.Nmee }}{{ else }}{{ .OS.ID }}{{ end }}", false, "line 1, column 43: unknown fact .Node.Nmee (did you mean .Node.Name?)"},
 		{"{{ range .Node.Addresses }}{{ else }}{{ .Type }}{{ end }}", false, "line 1, column 41: there is no .Type: use .Node, .OS, .Kernel, .Cluster, .ConfigMaps or .Secrets"},
-		{"{{ printf \"%s\" .OS.Nmee | upper }}", false, "line 1, column 19: there is no fact .OS.Nmee (did you mean .OS.Name?)"},
-		{"{{ .ConfigMaps.other.key }}", false, `line 1, column 15: there is no .ConfigMaps.other: spec.configMaps lists nothing as "other"`},
-		{`{{ index .ConfigMaps "other" "key" }}`, false, `line 1, column 4: there is no .ConfigMaps.other: spec.configMaps lists nothing as "other"`},
-		{"{{ .Secrets.db.key }}{{ .Secrets.other.key }}", true, `line 1, column 33: there is no .Secrets.other: spec.secrets lists nothing as "other"`},
-		{"{{ .Secrets.db.key }}", false, `line 1, column 12: there is no .Secrets.db: spec.secrets lists nothing as "db"`},
+		{"{{ printf \"%s\" .OS.Nmee | upper }}", false, "line 1, column 19: unknown fact .OS.Nmee (did you mean .OS.Name?)"},
+		{"{{ .ConfigMaps.other.key }}", false, `line 1, column 15: there is no .ConfigMaps.other: spec.configMaps has no entry named "other"`},
+		{`{{ index .ConfigMaps "other" "key" }}`, false, `line 1, column 4: there is no .ConfigMaps.other: spec.configMaps has no entry named "other"`},
+		{"{{ .Secrets.db.key }}{{ .Secrets.other.key }}", true, `line 1, column 33: there is no .Secrets.other: spec.secrets has no entry named "other"`},
+		{"{{ .Secrets.db.key }}", false, `line 1, column 12: there is no .Secrets.db: spec.secrets has no entry named "db"`},
 		{`{{ define "a" }}{{ .Anything }}{{ $.Anything }}{{ end }}{{ template "a" . }}{{ $x := .Node }}{{ $x.Anything }}`, false, ""},
 		{"{{ .Node.Name | uper }}", false, `line 1: function "uper" not defined`},
 		{"{{ .Node.Name | uper }}", true, "line 1: " + withheld},
@@ -428,7 +428,7 @@ func FuzzValue(f *testing.F) {
 				t.Errorf("gives %q", text)
 			}
 		}
-		// What Check refuses may be in a branch that was not taken.
+		// What Check rejects may be in a branch that was not taken.
 		if err := Check(value, secretData()); err != nil && !strings.Contains(err.Error(), "there is no ") {
 			t.Errorf("is rendered and does not pass the check: %v", err)
 		}

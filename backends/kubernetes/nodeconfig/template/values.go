@@ -9,14 +9,13 @@ import (
 	"github.com/tlspu/keel/backends/kubernetes/nodeconfig/facts"
 )
 
-// parts is a value whose parts are looked up by name. Other values in templates are
-// string, bool, int, float64, []string, map[string]string and []map[string]string.
-type parts interface {
-	// part returns the named part. The error may contain name, which is part of the
-	// NodeConfig.
-	part(name string) (any, error)
-	// has reports whether the named part exists. It returns an error if that is
-	// unknown. The error must not contain name, which may come from anywhere.
+// container is a value with named fields. All other template values are string, bool,
+// int, float64, []string, map[string]string or []map[string]string.
+type container interface {
+	// get returns a field. The error may contain name, which is a literal in the template.
+	get(name string) (any, error)
+	// has reports whether a field exists. The error must not contain name, which may be
+	// Secret data.
 	has(name string) (bool, error)
 }
 
@@ -36,12 +35,12 @@ func (r *Run) field(from any, names ...string) (any, error) {
 		switch v := from.(type) {
 		case *object:
 			if v == nil {
-				return nil, &problem{safe: true, text: fmt.Sprintf("%s is optional and not there, so it has no %q: ask first, as in {{ with … }}",
+				return nil, &funcError{safe: true, text: fmt.Sprintf("%s is optional and missing, so it has no %q: check first, as in {{ with … }}",
 					path+strings.Join(names[:i], "."), name)}
 			}
-			from, err = v.part(name)
-		case parts:
-			from, err = v.part(name)
+			from, err = v.get(name)
+		case container:
+			from, err = v.get(name)
 		case map[string]string:
 			text, ok := v[name]
 			if !ok {
@@ -51,8 +50,8 @@ func (r *Run) field(from any, names ...string) (any, error) {
 		default:
 			err = fmt.Errorf("%s is %s and has no %q", orThis(path+strings.Join(names[:i], ".")), kind(v), name)
 		}
-		if own := (*problem)(nil); err != nil && !errors.As(err, &own) {
-			err = &problem{text: err.Error(), safe: true}
+		if own := (*funcError)(nil); err != nil && !errors.As(err, &own) {
+			err = &funcError{text: err.Error(), safe: true}
 		}
 		if err != nil {
 			return nil, err
@@ -83,7 +82,7 @@ func size(v any) int {
 func (r *Run) emit(v any) (string, error) {
 	text, ok := scalar(v)
 	if !ok {
-		return "", &problem{safe: true, text: kind(v) + " cannot be written: name a part of it, repeat it with range, or use toYaml or toJson"}
+		return "", &funcError{safe: true, text: kind(v) + " cannot be written: select a field, or use range, toYaml or toJson"}
 	}
 	return text, nil
 }
@@ -96,7 +95,7 @@ func (r *Run) each(v any) (any, error) {
 	case []string, []map[string]string, map[string]string:
 		return v, nil
 	}
-	return nil, &problem{safe: true, text: "range over " + kind(v) + " is refused: only lists and mappings are repeated"}
+	return nil, &funcError{safe: true, text: "range over " + kind(v) + " is not supported: use a list or mapping"}
 }
 
 // scalar returns the text of a string, number or boolean.
@@ -122,14 +121,14 @@ func kind(v any) string {
 	case string:
 		return "a text"
 	case bool:
-		return "a truth value"
+		return "a boolean"
 	case int, float64:
 		return "a number"
 	case []string, []map[string]string:
 		return "a list"
 	case map[string]string, *object:
 		return "a mapping"
-	case parts:
+	case container:
 		return "a group"
 	}
 	return fmt.Sprintf("a %T", v)
@@ -138,7 +137,7 @@ func kind(v any) string {
 // root is the initial dot of templates.
 type root struct{ run *Run }
 
-func (d *root) part(name string) (any, error) {
+func (d *root) get(name string) (any, error) {
 	switch name {
 	case "Node", "OS", "Kernel", "Cluster":
 		return section{&d.run.data.Facts, name}, nil
@@ -152,7 +151,7 @@ func (d *root) part(name string) (any, error) {
 }
 
 func (d *root) has(name string) (bool, error) {
-	_, err := d.part(name)
+	_, err := d.get(name)
 	return err == nil, nil
 }
 
@@ -162,7 +161,7 @@ type section struct {
 	name  string
 }
 
-func (s section) part(name string) (any, error) {
+func (s section) get(name string) (any, error) {
 	v, err := s.facts.Lookup(s.name + "." + name)
 	list := []map[string]string{}
 	switch v := v.(type) {
@@ -182,7 +181,7 @@ func (s section) part(name string) (any, error) {
 
 func (s section) has(name string) (bool, error) {
 	_, err := s.facts.Lookup(s.name + "." + name)
-	if missing := (*facts.Missing)(nil); errors.As(err, &missing) && missing.Reason == "" {
+	if missing := (*facts.MissingError)(nil); errors.As(err, &missing) && missing.Reason == "" {
 		return false, nil // known not to exist
 	}
 	if err != nil {
@@ -197,7 +196,7 @@ type group struct {
 	objects    []Object
 }
 
-func (g group) part(name string) (any, error) {
+func (g group) get(name string) (any, error) {
 	for i := range g.objects {
 		if o := &g.objects[i]; o.As == name && o.Absent {
 			return (*object)(nil), nil
@@ -205,18 +204,18 @@ func (g group) part(name string) (any, error) {
 			return (*object)(o), nil
 		}
 	}
-	return nil, fmt.Errorf("there is no .%s.%s: %s lists nothing as %q", g.name, name, g.list, name)
+	return nil, fmt.Errorf("there is no .%s.%s: %s has no entry named %q", g.name, name, g.list, name)
 }
 
 func (g group) has(name string) (bool, error) {
-	v, err := g.part(name)
+	v, err := g.get(name)
 	if err != nil {
 		return false, failure("hasKey", "%v", err)
 	}
 	return v != (*object)(nil), nil
 }
 
-// An object is one ConfigMap or Secret; nil: optional and missing.
+// object is a ConfigMap or Secret. It is nil if an optional reference is missing.
 type object Object
 
 func (o *object) values() map[string]string {
@@ -226,10 +225,10 @@ func (o *object) values() map[string]string {
 	return o.Values
 }
 
-func (o *object) part(name string) (any, error) {
+func (o *object) get(name string) (any, error) {
 	v, ok := o.values()[name]
 	if !ok {
-		return nil, fmt.Errorf("%s has no key %q", o.Title, name)
+		return nil, fmt.Errorf("%s has no key %q", o.Key, name)
 	}
 	return v, nil
 }

@@ -25,12 +25,11 @@ import (
 )
 
 const (
-	// settleDelay is the minimum age of a file before its modification time is trusted: file
-	// systems have a resolution of up to two seconds, so two writes may have the same
-	// time.
+	// settleDelay is how old a file must be before its mtime is trusted. Timestamps can
+	// have a resolution of two seconds, so two writes may share one.
 	settleDelay = 3 * time.Second
-	// startupTimeout is how long the agent waits at its start for new files: one of them may
-	// own what another NodeConfig claims too.
+	// startupTimeout bounds the initial wait for recently written files, which may win a
+	// conflict with other NodeConfigs.
 	startupTimeout = 4 * settleDelay
 )
 
@@ -52,10 +51,9 @@ func Open(ctx context.Context, env plugin.Env, o Options) (*Source, error) {
 	return &Source{Options: o, handlers: env.Handlers, now: env.Now, log: env.Log}, nil
 }
 
-// A Source reads NodeConfigs from the files of a directory: *.yaml, *.yml and
-// *.json, except hidden files and subdirectories. It polls, and reads only files that
-// changed. An unreadable file is logged once and removes nothing: its last valid
-// content stays in use. It is not safe for concurrent use.
+// Source polls a directory for *.yaml, *.yml and *.json files, skipping hidden files and
+// subdirectories. If a file becomes unreadable, its last valid content stays in use.
+// Source is not safe for concurrent use.
 type Source struct {
 	Options
 	handlers    *plugin.Registry[handler.Handler]
@@ -64,34 +62,32 @@ type Source struct {
 	files       map[string]*file // by name
 	started     time.Time        // first scan
 	round       int              // number of scans
-	dataVersion int              // version of all ConfigMaps and Secrets
-	// Result of the last changes, and the ConfigMaps and Secrets of version indexed.
+	dataVersion int              // incremented when any ConfigMap or Secret changes
+	// The state as of the last call to Changes.
 	current    map[string]*nodeconfig.Config
 	data       nodeconfig.Dataset
 	indexed    int
-	readErr    error    // why documents may be missing from data
+	readErr    error    // set while data may be missing documents
 	scanErr    error    // from the last scan
 	overridden []string // facts of FactsFile that the host contradicts
-	watched    []string // titles that NodeConfigs reference
+	watched    []string // keys of referenced data
 }
 
-// A file is the state of one file.
+// file is the cached state of one file.
 type file struct {
 	path    string
-	round   int         // last scan that found it
-	info    fs.FileInfo // of the content that was read, or must be read
-	since   time.Time   // when info was first seen
-	fresh   bool        // info may hide another write: read again
+	round   int // last scan that found it
+	info    fs.FileInfo
+	since   time.Time // when info was first seen
+	fresh   bool      // too recent to trust the mtime, so it is read again
 	read    bool
-	err     error                      // why the whole file is unreadable
+	err     error                      // set if the whole file is unreadable
 	configs []*nodeconfig.Config       // in file order
 	data    []*nodeconfig.DataDocument // in file order
 }
 
-// Changes returns what changed in the files since the last call. With eager it reads
-// every file at once. Otherwise it leaves a file alone until it has not changed for
-// racy: it may still be growing, and a YAML document that is cut off may be valid. If
-// the directory is unreadable, everything stays as it is.
+// Changes scans the directory. Unless Eager is set, a file is read only after it has been
+// stable for settleDelay, because a half-written YAML document may still be valid.
 func (f *Source) Changes(ctx context.Context) (c source.Changes, err error) {
 	changed, err := f.scan(ctx, f.Eager)
 	switch {
@@ -141,37 +137,37 @@ func (f *Source) compare() (c source.Changes) {
 		maps.Copy(keys, f.data)
 		c.Data = slices.Collect(maps.Keys(keys))
 	}
-	if unread := f.unloadedErr(); nodeconfig.ErrorText(unread) != nodeconfig.ErrorText(f.readErr) {
-		f.readErr, c.Data = unread, append(c.Data, f.watched...)
+	if unreadable := f.unloadedErr(); nodeconfig.ErrorText(unreadable) != nodeconfig.ErrorText(f.readErr) {
+		f.readErr, c.Data = unreadable, append(c.Data, f.watched...)
 	}
 	return c
 }
 
-// unloadedErr returns why nothing is known of a file, or nil. As long as one is new, that is
-// source.ErrNotSynced.
+// unloadedErr returns an error if some file has never been loaded: source.ErrNotSynced
+// for a new file, otherwise its read error.
 func (f *Source) unloadedErr() (err error) {
 	for _, name := range slices.Sorted(maps.Keys(f.files)) {
-		known := f.files[name]
+		cached := f.files[name]
 		switch {
-		case len(known.configs)+len(known.data) > 0:
-		case known.err == nil:
-			return fmt.Errorf("%s: %w", known.path, source.ErrNotSynced)
+		case len(cached.configs)+len(cached.data) > 0:
+		case cached.err == nil:
+			return fmt.Errorf("%s: %w", cached.path, source.ErrNotSynced)
 		case err == nil:
-			err = fmt.Errorf("%s: %w", known.path, known.err)
+			err = fmt.Errorf("%s: %w", cached.path, cached.err)
 		}
 	}
 	return err
 }
 
-// A dirEntry file is a document file as found in the directory.
+// dirEntry is a document file found by list.
 type dirEntry struct {
 	path string
 	info fs.FileInfo
-	err  error // of reading info
+	err  error // from stat
 }
 
-// list finds the document files of a directory. If ctx ends it returns at once, also if
-// the directory is on a file server that does not answer.
+// list returns the document files in dir. It honours ctx even on a hung network file
+// system.
 func list(ctx context.Context, dir string) ([]dirEntry, error) {
 	return localfile.Await(ctx, func() (files []dirEntry, err error) {
 		entries, err := os.ReadDir(dir)
@@ -203,58 +199,58 @@ func (f *Source) scan(ctx context.Context, eager bool) (changed bool, err error)
 	f.round++
 	for _, found := range files {
 		name := filepath.Base(found.path)
-		known := f.files[name]
-		if known == nil {
-			known = &file{path: found.path}
-			f.files[name] = known
+		cached := f.files[name]
+		if cached == nil {
+			cached = &file{path: found.path}
+			f.files[name] = cached
 		}
-		known.round = f.round
-		if f.read(ctx, known, found, eager) {
+		cached.round = f.round
+		if f.read(ctx, cached, found, eager) {
 			changed = true
 		}
 		if ctx.Err() != nil {
-			return false, ctx.Err() // unread files are not deleted files
+			return false, ctx.Err() // do not treat the remaining files as deleted
 		}
 	}
-	for name, known := range f.files {
-		if known.round != f.round {
+	for name, cached := range f.files {
+		if cached.round != f.round {
 			delete(f.files, name)
 			changed = true
-			f.dataVersion += min(1, len(known.data))
+			f.dataVersion += min(1, len(cached.data))
 		}
 	}
 	return changed, nil
 }
 
 // read reads a file if necessary. It reports whether its content changed.
-func (f *Source) read(ctx context.Context, known *file, found dirEntry, eager bool) (changed bool) {
+func (f *Source) read(ctx context.Context, cached *file, found dirEntry, eager bool) (changed bool) {
 	info := found.info
 	if info == nil {
-		known.info = nil
-		return found.err != nil && f.markUnreadable(known, localfile.Cause(found.err))
+		cached.info = nil
+		return found.err != nil && f.markUnreadable(cached, localfile.Cause(found.err))
 	}
 	now := f.now()
-	if known.info == nil || !sameFile(known.info, info) {
-		known.info, known.since, known.read = info, now, false
-		known.fresh = now.Sub(info.ModTime()) < settleDelay
+	if cached.info == nil || !sameFile(cached.info, info) {
+		cached.info, cached.since, cached.read = info, now, false
+		cached.fresh = now.Sub(info.ModTime()) < settleDelay
 	}
 	switch {
-	case known.read && !known.fresh:
+	case cached.read && !cached.fresh:
 		return false
-	case !known.read && !eager && now.Sub(known.since) < settleDelay && now.Sub(info.ModTime()) < settleDelay:
-		return false // it may still be growing
+	case !cached.read && !eager && now.Sub(cached.since) < settleDelay && now.Sub(info.ModTime()) < settleDelay:
+		return false // it may still be being written
 	}
-	data, err := localfile.ReadEntry(ctx, known.path)
+	data, err := localfile.ReadEntry(ctx, cached.path)
 	if ctx.Err() != nil {
 		return false
 	}
 	if err != nil {
-		known.info = nil
-		return f.markUnreadable(known, err)
+		cached.info = nil
+		return f.markUnreadable(cached, err)
 	}
-	known.read = true
-	known.fresh = known.fresh && now.Sub(known.since) < settleDelay
-	return f.parse(ctx, known, data)
+	cached.read = true
+	cached.fresh = cached.fresh && now.Sub(cached.since) < settleDelay
+	return f.parse(ctx, cached, data)
 }
 
 // sameFile reports whether a file looks unchanged.
@@ -264,53 +260,53 @@ func sameFile(a, b fs.FileInfo) bool {
 }
 
 // markUnreadable records that a whole file is unreadable.
-func (f *Source) markUnreadable(known *file, err error) (changed bool) {
-	if known.err != nil && known.err.Error() == err.Error() {
+func (f *Source) markUnreadable(cached *file, err error) (changed bool) {
+	if cached.err != nil && cached.err.Error() == err.Error() {
 		return false
 	}
-	known.err = err
+	cached.err = err
 	kept := 0
-	for _, d := range known.data {
+	for _, d := range cached.data {
 		if d.Valid {
 			kept++
 		}
 	}
-	for i, c := range known.configs {
+	for i, c := range cached.configs {
 		if last := c.Effective(); last != nil {
 			kept++
-			known.configs[i] = last.WithError(err)
+			cached.configs[i] = last.WithError(err)
 		}
 	}
 	if kept == 0 {
-		f.log.Error("cannot read file; nothing in it is managed until it is fixed", "file", known.path, "err", err)
+		f.log.Error("cannot read file; nothing in it is managed until it is fixed", "file", cached.path, "err", err)
 	} else {
-		f.log.Error("cannot read file; keeping its last valid content", "file", known.path, "err", err, "kept", kept)
+		f.log.Error("cannot read file; keeping its last valid content", "file", cached.path, "err", err, "kept", kept)
 	}
 	return true
 }
 
 // parse parses the documents of a file.
-func (f *Source) parse(ctx context.Context, known *file, data []byte) (changed bool) {
+func (f *Source) parse(ctx context.Context, cached *file, data []byte) (changed bool) {
 	docs, err := v1alpha1.Parse(data)
 	if err == nil && len(docs) == 0 {
-		err = errors.New("holds no document; to keep nothing from it any more, remove the file")
+		err = errors.New("contains no documents; delete the file to stop managing its NodeConfigs")
 	}
 	if err != nil {
-		return f.markUnreadable(known, err)
+		return f.markUnreadable(cached, err)
 	}
-	e := edit{directory: f, known: known, names: map[string]bool{}, changed: known.err != nil}
+	e := edit{directory: f, cached: cached, names: map[string]bool{}, changed: cached.err != nil}
 	for i, doc := range docs {
 		if ctx.Err() != nil {
 			return false
 		}
-		origin := known.source(i, len(docs))
+		origin := cached.source(i, len(docs))
 		if doc.Data != nil {
-			e.datum(origin, doc)
+			e.addData(origin, doc)
 		} else {
-			e.config(origin, doc)
+			e.addConfig(origin, doc)
 		}
 	}
-	return e.end()
+	return e.commit()
 }
 
 // same reports whether two configs have equal content.
@@ -320,15 +316,15 @@ func same(a, b *nodeconfig.Config) bool {
 }
 
 // source names a document for messages.
-func (known *file) source(i, of int) string {
+func (cached *file) source(i, of int) string {
 	if of > 1 {
-		return fmt.Sprintf("%s document %d", known.path, i+1)
+		return fmt.Sprintf("%s document %d", cached.path, i+1)
 	}
-	return known.path
+	return cached.path
 }
 
-// configs lists the NodeConfigs of all files, in the order of the file names. A name in
-// two documents is an error in both.
+// configs returns the NodeConfigs of all files, ordered by file name. Duplicates are
+// marked invalid.
 func (f *Source) configs() []*nodeconfig.Config {
 	var configs []*nodeconfig.Config
 	for _, name := range slices.Sorted(maps.Keys(f.files)) {
@@ -363,50 +359,49 @@ func (f *Source) Facts(ctx context.Context, files *host.View) (facts.Facts, erro
 // Data returns a ConfigMap or Secret, or nil if no file contains it.
 func (f *Source) Data(key string) (*v1alpha1.Data, error) { return f.data.FindIn(key, f.readErr) }
 
-// WatchData records what is referenced. All files are read anyway.
+// WatchData records which keys are referenced.
 func (f *Source) WatchData(keys []string) { f.watched = keys }
 
-// Errors lists errors of files and documents without the name of a NodeConfig.
-func (f *Source) Errors() (unread, invalid []error) {
+// Errors returns the errors that cannot be attributed to a named NodeConfig.
+func (f *Source) Errors() (unreadable, invalid []error) {
 	for _, name := range slices.Sorted(maps.Keys(f.files)) {
-		known := f.files[name]
-		if known.err != nil {
-			unread = append(unread, fmt.Errorf("%s: %w", known.path, known.err))
+		cached := f.files[name]
+		if cached.err != nil {
+			unreadable = append(unreadable, fmt.Errorf("%s: %w", cached.path, cached.err))
 		}
-		for _, c := range known.configs {
+		for _, c := range cached.configs {
 			if c.Name == "" {
 				invalid = append(invalid, c.SourceErr())
 			}
 		}
-		for _, d := range known.data {
+		for _, d := range cached.data {
 			if d.Err != nil {
 				invalid = append(invalid, d.SourceErr())
 			}
 		}
 	}
-	return unread, invalid
+	return unreadable, invalid
 }
 
-// Incomplete returns why not every document was readable, or nil. Only then does a
-// missing name mean that the NodeConfig was deleted.
+// Incomplete returns an error if any file or document could not be loaded.
 func (f *Source) Incomplete() (why error) {
 	first := ""
-	for name, known := range f.files {
-		if err := known.incomplete(); err != nil && (why == nil || name < first) {
+	for name, cached := range f.files {
+		if err := cached.incomplete(); err != nil && (why == nil || name < first) {
 			first, why = name, err
 		}
 	}
 	return why
 }
 
-func (known *file) incomplete() error {
+func (cached *file) incomplete() error {
 	switch {
-	case known.err != nil:
-		return fmt.Errorf("%s: %w", known.path, known.err)
-	case !known.read:
-		return fmt.Errorf("%s: %w", known.path, source.ErrNotSynced)
+	case cached.err != nil:
+		return fmt.Errorf("%s: %w", cached.path, cached.err)
+	case !cached.read:
+		return fmt.Errorf("%s: %w", cached.path, source.ErrNotSynced)
 	}
-	for _, c := range known.configs {
+	for _, c := range cached.configs {
 		if c.Name == "" {
 			return c.SourceErr()
 		}

@@ -303,8 +303,8 @@ func TestDirectory_previousContentWhileAFileGrows(t *testing.T) {
 func TestDirectory_brokenFileIsNoRemoval(t *testing.T) {
 	for _, tt := range []struct{ name, content, err string }{
 		{"half a document", "kind: NodeConfig\nmeta", "not valid YAML: line 2: could not find expected ':'"},
-		{"empty", "", "holds no document; to keep nothing from it any more, remove the file"},
-		{"only comments", "# a: b\n", "holds no document; to keep nothing from it any more, remove the file"},
+		{"empty", "", "contains no documents; delete the file to stop managing its NodeConfigs"},
+		{"only comments", "# a: b\n", "contains no documents; delete the file to stop managing its NodeConfigs"},
 		{"larger than anything", strings.Repeat("# 0123456789\n", localfile.MaxFile/13+1), "larger than 16 MiB"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
@@ -342,7 +342,7 @@ func TestDirectory_oneBadDocument(t *testing.T) {
 	f.poll(t)
 	const invalid = `line 10, column 14: spec.type: unknown handler "seting": use blind or setting`
 	f.want(t, map[string]string{"a": "two", "b": "one (" + invalid + ")",
-		"c": "one (missing in a file that has an error: " + invalid + ")"})
+		"c": "one (missing from a file with errors: " + invalid + ")"})
 	if f.poll(t) {
 		t.Error("changed although nobody wrote")
 	}
@@ -357,9 +357,9 @@ func TestDirectory_badDocumentsFromTheStart(t *testing.T) {
 	f.poll(t)
 	f.want(t, map[string]string{"a": "one", "b": "nothing (line 10, column 38: spec.params.path: must be absolute)",
 		"": `nothing (line 12: kind: must be NodeConfig, ConfigMap or Secret, not "Pod")`})
-	unread, invalid := f.Errors()
-	if len(unread) != 0 || len(invalid) != 1 {
-		t.Errorf("unread %v, invalid %v", unread, invalid)
+	unreadable, invalid := f.Errors()
+	if len(unreadable) != 0 || len(invalid) != 1 {
+		t.Errorf("unread %v, invalid %v", unreadable, invalid)
 	}
 	if n := strings.Count(f.logs.String(), "level=ERROR"); n != 1 || !strings.Contains(f.logs.String(), "a.yaml document 3: line 12") {
 		t.Errorf("said:\n%s", &f.logs)
@@ -410,9 +410,9 @@ func TestDirectory_pipesAndDeadLinks(t *testing.T) {
 		t.Fatal(err)
 	}
 	f.poll(t)
-	unread, _ := f.Errors()
+	unreadable, _ := f.Errors()
 	var got []string
-	for _, err := range unread {
+	for _, err := range unreadable {
 		got = append(got, strings.TrimPrefix(err.Error(), f.Dir+"/"))
 	}
 	if diff := cmp.Diff([]string{"dead.yaml: no such file or directory", "zero.yaml: is neither a regular file nor a pipe"}, got); diff != "" {
@@ -427,8 +427,8 @@ func TestDirectory_warnsOfUnknownParameters(t *testing.T) {
 	f := newTestDirectory(t)
 	f.write(t, "a.yaml", strings.Replace(nodetest.Doc("a", "one"), "value: one", "value: one, vlaue: secret, color: secret", 1))
 	f.poll(t)
-	want := "level=WARN msg=\"unknown parameter has no effect\" target=a handler=setting param=color source=" + f.Dir + "/a.yaml known=path,value\n" +
-		"level=WARN msg=\"unknown parameter has no effect; is the nearest one meant?\" target=a handler=setting param=vlaue source=" + f.Dir + "/a.yaml nearest=value\n"
+	want := "level=WARN msg=\"ignoring unknown parameter\" target=a handler=setting param=color source=" + f.Dir + "/a.yaml known=path,value\n" +
+		"level=WARN msg=\"ignoring unknown parameter, possibly a typo\" target=a handler=setting param=vlaue source=" + f.Dir + "/a.yaml nearest=value\n"
 	if diff := cmp.Diff(want, f.logs.String()); diff != "" {
 		t.Errorf("said (-want +got):\n%s", diff)
 	}

@@ -12,10 +12,10 @@ import (
 // An edit compares a file's new content with the previous one.
 type edit struct {
 	directory *Source
-	known     *file
+	cached    *file
 	configs   []*nodeconfig.Config
 	data      []*nodeconfig.DataDocument
-	names     map[string]bool // of NodeConfigs, and titles of data
+	names     map[string]bool // NodeConfig names and data keys
 	invalid   error           // first error
 	changed   bool
 }
@@ -24,30 +24,30 @@ type edit struct {
 func (e *edit) note(name string, err error) {
 	e.names[name] = true
 	if e.invalid == nil && err != nil {
-		e.invalid = fmt.Errorf("missing in a file that has an error: %w", err)
+		e.invalid = fmt.Errorf("missing from a file with errors: %w", err)
 	}
 }
 
-// config adds a NodeConfig.
-func (e *edit) config(origin string, doc v1alpha1.Document) {
+// addConfig adds a NodeConfig.
+func (e *edit) addConfig(origin string, doc v1alpha1.Document) {
 	c := nodeconfig.New(origin, doc, e.directory.handlers)
 	c.Pack()
 	if c.Err != nil && c.Name != "" {
-		c.Last = e.before(c.Name)
+		c.Last = e.lastValid(c.Name)
 	}
-	if i := len(e.configs); i < len(e.known.configs) && same(c, e.known.configs[i]) {
-		c = e.known.configs[i]
+	if i := len(e.configs); i < len(e.cached.configs) && same(c, e.cached.configs[i]) {
+		c = e.cached.configs[i]
 	} else {
 		e.changed = true
-		e.directory.record(doc, c)
+		e.directory.logDocument(doc, c)
 	}
 	e.configs = append(e.configs, c)
 	e.note(c.Name, c.Err)
 }
 
-// before returns the last valid content of a NodeConfig.
-func (e *edit) before(name string) *nodeconfig.Config {
-	for _, k := range e.known.configs {
+// lastValid returns the last valid content of a NodeConfig.
+func (e *edit) lastValid(name string) *nodeconfig.Config {
+	for _, k := range e.cached.configs {
 		if k.Name == name {
 			return k.Effective()
 		}
@@ -55,16 +55,16 @@ func (e *edit) before(name string) *nodeconfig.Config {
 	return nil
 }
 
-// datum adds a ConfigMap or Secret. If it is invalid, its last valid content stays in
+// addData adds a ConfigMap or Secret. If it is invalid, its last valid content stays in
 // use.
-func (e *edit) datum(origin string, doc v1alpha1.Document) {
+func (e *edit) addData(origin string, doc v1alpha1.Document) {
 	d := nodeconfig.NewDataDocument(origin, doc)
-	for _, k := range e.known.data {
+	for _, k := range e.cached.data {
 		if d.Err != nil && d.Named() && k.Valid && k.Data.Key() == d.Data.Key() {
 			d.Data, d.Sum, d.Valid = k.Data, k.Sum, true
 		}
 	}
-	if i := len(e.data); d.Err != nil && (i >= len(e.known.data) || !d.Same(e.known.data[i])) {
+	if i := len(e.data); d.Err != nil && (i >= len(e.cached.data) || !d.Same(e.cached.data[i])) {
 		if d.Valid {
 			e.directory.log.Error("document is invalid; using its last valid content", "err", logText(d.SourceErr()))
 		} else {
@@ -75,33 +75,32 @@ func (e *edit) datum(origin string, doc v1alpha1.Document) {
 	e.note(d.Data.Key(), d.Err)
 }
 
-// end stores the new content of the file and reports whether it changed. If a document
-// is invalid, others may be missing because of that, so what the file no longer
-// contains is kept.
-func (e *edit) end() (changed bool) {
-	for _, c := range e.known.configs {
+// commit stores the new content and reports whether it changed. While any document is
+// invalid, missing ones are retained, because the error may be hiding them.
+func (e *edit) commit() (changed bool) {
+	for _, c := range e.cached.configs {
 		if last := c.Effective(); e.invalid != nil && last != nil && !e.names[c.Name] {
 			e.changed = e.changed || nodeconfig.ErrorText(c.Err) != e.invalid.Error()
 			e.configs = append(e.configs, last.WithError(e.invalid))
 		}
 	}
-	for _, d := range e.known.data {
+	for _, d := range e.cached.data {
 		if e.invalid != nil && d.Valid && !e.names[d.Data.Key()] {
 			e.data = append(e.data, d)
 		}
 	}
-	if !slices.EqualFunc(e.data, e.known.data, (*nodeconfig.DataDocument).Same) {
+	if !slices.EqualFunc(e.data, e.cached.data, (*nodeconfig.DataDocument).Same) {
 		e.directory.dataVersion++
 		e.changed = true
 	}
-	changed = e.changed || len(e.configs) != len(e.known.configs)
-	e.known.err, e.known.configs, e.known.data = nil, e.configs, e.data
+	changed = e.changed || len(e.configs) != len(e.cached.configs)
+	e.cached.err, e.cached.configs, e.cached.data = nil, e.configs, e.data
 	return changed
 }
 
-// record logs warnings and errors of a new or changed document. Errors of a document with
-// a name appear in its status and are logged when it runs.
-func (f *Source) record(doc v1alpha1.Document, c *nodeconfig.Config) {
+// logDocument logs the problems of a new or changed document. Errors of a named
+// NodeConfig are reported by its run instead.
+func (f *Source) logDocument(doc v1alpha1.Document, c *nodeconfig.Config) {
 	switch {
 	case c.Err == nil:
 		nodeconfig.Warn(f.log, c.Source, doc, f.handlers)

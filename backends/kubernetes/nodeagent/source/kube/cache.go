@@ -1,6 +1,5 @@
-// Package kube connects the agent of one node to the API server. It watches the
-// Node, the NodeConfigs and the data that they reference, and it sends statuses and
-// Events.
+// Package kube watches the NodeConfigs, the data that they reference, and the agent's
+// Node on a Kubernetes API server.
 package kube
 
 import (
@@ -30,18 +29,17 @@ const (
 	systemNamespace = "kube-system"
 )
 
-// Connect returns the client of the agent on a node for a kubeconfig file, or for the
-// pod's credentials if the file's name is empty. agent is its name and version for the
-// server's logs.
+// Connect returns a client for the node agent. An empty kubeconfig selects the in-cluster
+// configuration.
 func Connect(kubeconfig, node, agent string, log *slog.Logger) (*kubeclient.Client, error) {
 	c, err := kubeclient.Connect(kubeconfig, kubeclient.Options{Agent: agent, Name: node, Scheme: Scheme(), Log: log})
 	if errors.Is(err, kubeclient.ErrNotPod) {
-		err = fmt.Errorf("%w, or manage the NodeConfigs of a directory with source=dir", err)
+		err = fmt.Errorf("%w, or use --source=dir", err)
 	}
 	return c, err
 }
 
-// Scheme has only the types that are read.
+// Scheme returns the types that the node agent uses.
 func Scheme() *runtime.Scheme {
 	s := runtime.NewScheme()
 	metav1.AddToGroupVersion(s, corev1.SchemeGroupVersion)
@@ -60,7 +58,7 @@ type Cache struct {
 	client  *kubeclient.Client
 	node    string // name of the agent's Node
 	log     *slog.Logger
-	woken   chan struct{}
+	notify  chan struct{}
 	configs *configStore
 	data    *dataStore
 
@@ -69,30 +67,30 @@ type Cache struct {
 	mu           sync.Mutex
 	nodeObject   *corev1.Node // last known Node
 	deleted      bool         // the Node was deleted
-	nodeSynced   bool         // the server has answered whether the Node exists
-	factsVersion int          // version of the facts of Node and cluster
+	nodeSynced   bool         // the initial list of the Node is complete
+	factsVersion int          // incremented when the Node or cluster facts change
 	system       *corev1.Namespace
 	version      *version.Info
 }
 
-// Options of a Cluster.
+// Options configures a Cache.
 type Options struct {
 	Client     *kubeclient.Client
 	Node       string   // name of the agent's Node
-	Namespaces []string // of readable ConfigMaps and Secrets
+	Namespaces []string // where ConfigMaps and Secrets may be read
 	Log        *slog.Logger
 }
 
-// NewCache returns a Cluster. Call Start to follow the API server.
+// NewCache returns an empty Cache. Call Start to fill it.
 func NewCache(o Options) *Cache {
-	c := &Cache{client: o.Client, node: o.Node, log: o.Log, woken: make(chan struct{}, 1)}
+	c := &Cache{client: o.Client, node: o.Node, log: o.Log, notify: make(chan struct{}, 1)}
 	c.configs = newConfigStore(o.Node, c.wake)
 	c.data = &dataStore{namespaces: o.Namespaces, changed: c.wake, log: o.Log, watches: map[string]*dataWatch{}, modified: map[string]bool{}}
 	return c
 }
 
-// Start follows the API server until ctx ends. Call it once, before other methods. Wait
-// returns when everything that it started has ended.
+// Start starts the watches, which run until ctx is cancelled. Call it once, before any
+// other method.
 func (c *Cache) Start(ctx context.Context) {
 	c.data.start = func(f kubeclient.Watch) (stop func()) { return c.client.StartWatch(ctx, f) }
 	c.client.StartWatch(ctx, kubeclient.Watch{
@@ -102,54 +100,53 @@ func (c *Cache) Start(ctx context.Context) {
 	c.running.Go(func() { c.loadClusterFacts(ctx) })
 }
 
-// Wait waits for the end of what Start started.
+// Wait blocks until all watches have exited.
 func (c *Cache) Wait() {
 	c.client.Wait()
 	c.running.Wait()
 }
 
-// Notify returns a channel that has an element if anything changed since the last
-// receive.
-func (c *Cache) Notify() <-chan struct{} { return c.woken }
+// Notify returns a channel that is signalled after each change.
+func (c *Cache) Notify() <-chan struct{} { return c.notify }
 
 func (c *Cache) wake() {
 	select {
-	case c.woken <- struct{}{}:
-	default: // there is an element already
+	case c.notify <- struct{}{}:
+	default: // already signalled
 	}
 }
 
-// Drain returns NodeConfigs that are new or changed since the last call, and the names
-// of deleted ones. synced is false until all were read once.
+// Drain returns the NodeConfigs that were changed or deleted since the last call. synced
+// is false until the initial list is complete.
 func (c *Cache) Drain() (changes []NodeConfig, deleted []string, synced bool) {
 	return c.configs.drain()
 }
 
-// Metadata returns what the watch last reported about a NodeConfig.
+// Metadata returns the cached metadata of a NodeConfig.
 func (c *Cache) Metadata(name string) (Metadata, bool) { return c.configs.get(name) }
 
 // Absent reports whether a NodeConfig is known not to exist.
-func (c *Cache) Absent(name string) bool { return c.configs.lacks(name) }
+func (c *Cache) Absent(name string) bool { return c.configs.absent(name) }
 
-// WatchData says which ConfigMaps and Secrets are needed, by their titles. The others
-// are forgotten. It comes after Start.
+// WatchData watches the ConfigMaps and Secrets with these keys, and stops watching all
+// others.
 func (c *Cache) WatchData(keys []string) { c.data.watch(keys) }
 
-// Data returns a ConfigMap or Secret from Want, or nil if it does not exist. The error
-// is source.ErrNotSynced while that is unknown.
+// Data returns a watched ConfigMap or Secret, or nil if it does not exist. It returns
+// source.ErrNotSynced until that is known.
 func (c *Cache) Data(key string) (*v1alpha1.Data, error) { return c.data.find(key) }
 
-// DrainData returns the titles for which Find has changed since the last call.
+// DrainData returns the keys whose Data changed since the last call.
 func (c *Cache) DrainData() []string { return c.data.drain() }
 
-// FactsVersion returns the version of the facts of Node and cluster.
+// FactsVersion increases whenever the Node or cluster facts change.
 func (c *Cache) FactsVersion() int {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.factsVersion
 }
 
-// NodeUID returns the Node's UID; empty: unknown or deleted.
+// NodeUID returns the UID of the Node, or "" if it is unknown or deleted.
 func (c *Cache) NodeUID() types.UID {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -159,8 +156,8 @@ func (c *Cache) NodeUID() types.UID {
 	return c.nodeObject.UID
 }
 
-// SetFacts sets the facts that come from the API server. The error is source.ErrNotSynced while
-// they are unknown, or says that the Node does not exist.
+// SetFacts adds the Node and cluster facts to f. It fails if they have not synced or the
+// Node was never found.
 func (c *Cache) SetFacts(f *facts.Facts) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -182,8 +179,7 @@ func (c *Cache) noNode() error {
 	return fmt.Errorf("the cluster has no Node %s: is node-name right?", c.node)
 }
 
-// pending returns the error for something that is still being read, with the reason for
-// the delay.
+// pending returns source.ErrNotSynced together with the watch's current error.
 func (c *Cache) pending(what, name string) error {
 	if err := c.client.LastError(what); err != nil {
 		return fmt.Errorf("%s %w: %w", name, source.ErrNotSynced, err)
@@ -191,7 +187,7 @@ func (c *Cache) pending(what, name string) error {
 	return fmt.Errorf("%s %w", name, source.ErrNotSynced)
 }
 
-// Err returns why the known state may be outdated: a read error, or a deleted Node.
+// Err returns an error while a watch is failing or the Node is deleted.
 func (c *Cache) Err() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -201,17 +197,17 @@ func (c *Cache) Err() error {
 	return c.client.Err()
 }
 
-// setNode stores the Node. If it was deleted, its last content stays known.
+// setNode stores the Node. After a deletion, the last version stays cached.
 func (c *Cache) setNode(n *corev1.Node, synced bool) {
 	c.mu.Lock()
 	if n != nil {
-		n.ManagedFields, n.Status.Images = nil, nil // most of its size
+		n.ManagedFields, n.Status.Images = nil, nil // large and unused
 		c.nodeObject = n
 	}
 	if deleted := n == nil && c.nodeObject != nil; deleted != c.deleted {
 		c.deleted = deleted
 		if deleted {
-			c.log.Warn("Node is gone; what it said last is used", "node", c.node)
+			c.log.Warn("Node not found; using cached facts", "node", c.node)
 		}
 	}
 	c.nodeSynced = c.nodeSynced || synced
@@ -220,13 +216,12 @@ func (c *Cache) setNode(n *corev1.Node, synced bool) {
 	c.wake()
 }
 
-// clusterFacts names what meet reads.
+// clusterFacts is the key under which loadClusterFacts records its errors.
 const clusterFacts = "facts of the cluster"
 
 // loadClusterFacts reads the facts of the cluster and retries until it has them.
 func (c *Cache) loadClusterFacts(ctx context.Context) {
-	// The back-off is for refusals. After an outage the connection wakes this
-	// goroutine.
+	// The backoff applies to error responses; WaitReady handles outages.
 	backoff := wait.Backoff{Duration: time.Second, Factor: 2, Jitter: 0.5, Steps: 6, Cap: 30 * time.Second}
 	_ = backoff.DelayWithReset(clock.RealClock{}, 5*time.Minute).Until(ctx, true, true, func(ctx context.Context) (bool, error) {
 		ns, v, err := c.read(ctx)

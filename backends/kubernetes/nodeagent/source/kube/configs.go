@@ -19,7 +19,7 @@ import (
 	"github.com/tlspu/keel/api/v1alpha1"
 )
 
-// A NodeConfig is a new or changed NodeConfig.
+// NodeConfig is an added or modified object.
 type NodeConfig struct {
 	Metadata
 	Name     string
@@ -30,20 +30,20 @@ type NodeConfig struct {
 	Ignored []string
 }
 
-// configStore is the store of the watch on NodeConfigs. After Take it keeps only what is
-// needed to detect changes, not the specs.
+// configStore is the reflector store for NodeConfigs. It drops each spec once it has been
+// drained.
 type configStore struct {
 	node    string
 	changed func()
 
 	mu      sync.Mutex
 	known   map[string]*record
-	changes map[string]NodeConfig // not taken yet
-	deleted map[string]bool       // not taken yet
+	changes map[string]NodeConfig // not drained yet
+	deleted map[string]bool       // not drained yet
 	synced  bool
 }
 
-// A record is what stays in memory of a NodeConfig.
+// record is the part of a NodeConfig that stays in memory.
 type record struct {
 	Metadata
 	content [32]byte // digest of the spec and v1alpha1.SensitiveAnnotation
@@ -78,14 +78,14 @@ func (s *configStore) get(name string) (Metadata, bool) {
 	return r.Metadata, true
 }
 
-// lacks reports whether it is certain that no NodeConfig has that name.
-func (s *configStore) lacks(name string) bool {
+// absent reports whether a NodeConfig is known not to exist.
+func (s *configStore) absent(name string) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.synced && s.known[name] == nil
 }
 
-// Transformer makes objects small as soon as they are read.
+// Transformer trims objects as they are decoded.
 func (s *configStore) Transformer() cache.TransformFunc {
 	return func(v any) (any, error) {
 		if o, ok := v.(*object); ok {
@@ -100,7 +100,7 @@ func (s *configStore) Transformer() cache.TransformFunc {
 func (s *configStore) Add(v any) error {
 	o, ok := v.(*object)
 	if !ok {
-		return fmt.Errorf("a %T came for a NodeConfig", v)
+		return fmt.Errorf("got %T, expected a NodeConfig", v)
 	}
 	s.mu.Lock()
 	changes := s.put(o)
@@ -118,7 +118,7 @@ func (s *configStore) Update(v any) error { return s.Add(v) }
 func (s *configStore) Delete(v any) error {
 	o, ok := v.(*object)
 	if !ok {
-		return fmt.Errorf("a %T came for a NodeConfig that is gone", v)
+		return fmt.Errorf("got %T, expected a NodeConfig", v)
 	}
 	s.mu.Lock()
 	s.drop(o.Name)
@@ -127,7 +127,7 @@ func (s *configStore) Delete(v any) error {
 	return nil
 }
 
-// Replace stores a complete list, as at the start and after a broken watch.
+// Replace stores the result of a list.
 func (s *configStore) Replace(list []any, _ string) error {
 	s.mu.Lock()
 	existing := make(map[string]bool, len(list))
@@ -200,7 +200,7 @@ func (o *object) document() (doc v1alpha1.Document, ignored []string) {
 	return doc, ignored
 }
 
-// trim removes what this node does not need. A second call changes nothing.
+// trim removes managed fields and the statuses of other nodes. It is idempotent.
 func (o *object) trim(node string) {
 	if o.bytes == 0 {
 		o.bytes = o.size()
@@ -242,18 +242,18 @@ func (o *object) nodeStatus(node string) *v1alpha1.NodeStatus {
 	return nil
 }
 
-// A Metadata is what the watch last reported about a NodeConfig, except its spec.
+// Metadata is the cached state of a NodeConfig, without its spec.
 type Metadata struct {
 	UID             types.UID
 	ResourceVersion string
 	Generation      int64
 	Observed        int64                // status.observedGeneration
-	Status          *v1alpha1.NodeStatus // this node's entry of status.nodes; nil: none
+	Status          *v1alpha1.NodeStatus // this node's entry in status.nodes, if any
 	Size            int                  // approximate size in bytes on the API server
 }
 
-// An object is a NodeConfig as received, with the large parts not decoded: of a status
-// written by thousands of nodes an agent needs one entry.
+// object is a partially decoded NodeConfig. Its status can have thousands of entries, of
+// which an agent needs one.
 type object struct {
 	metav1.TypeMeta   `json:",inline"`
 	metav1.ObjectMeta `json:"metadata"`
@@ -264,7 +264,7 @@ type object struct {
 		Nodes              json.RawMessage `json:"nodes"`
 	} `json:"status"`
 
-	bytes int // approximate size in bytes on the API server; 0: not computed
+	bytes int // size before trimming
 }
 
 // DeepCopyObject shares the raw parts, which never change.

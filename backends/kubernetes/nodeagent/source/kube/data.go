@@ -21,33 +21,32 @@ import (
 
 // dataStore watches the requested ConfigMaps and Secrets, with one watch for each.
 type dataStore struct {
-	start      func(kubeclient.Watch) (stop func()) // set by Cluster.Start
-	namespaces []string                             // that the agent may read
+	start      func(kubeclient.Watch) (stop func()) // set by Cache.Start
+	namespaces []string                             // allowed namespaces
 	changed    func()
 	log        *slog.Logger
 
 	mu       sync.Mutex
-	watches  map[string]*dataWatch // by title
-	modified map[string]bool       // titles of those that changed since taken
+	watches  map[string]*dataWatch // by key
+	modified map[string]bool       // keys changed since the last drain
 }
 
-// maxDenials is the number of consecutive refusals that count as a lost permission. With
-// back-off they take about ten seconds.
+// maxDenials is how many consecutive 403 responses, about ten seconds' worth, mean that
+// access was revoked.
 const maxDenials = 7
 
 // A dataWatch is one watched ConfigMap or Secret.
 type dataWatch struct {
 	stop func()
 	mu   sync.Mutex
-	data *v1alpha1.Data // nil: does not exist
-	err  error          // why it is unknown
-	last error          // of the last request
+	data *v1alpha1.Data // nil if the object does not exist
+	err  error          // set while its state is unknown
+	last error          // from the last request
 
-	denials int // consecutive refusals
+	denials int // consecutive 403 responses
 }
 
-// watch follows the objects of these titles, "Secret ns/name", and stops following
-// all others.
+// watch starts and stops watches to match keys.
 func (d *dataStore) watch(keys []string) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -70,8 +69,7 @@ func (d *dataStore) watch(keys []string) {
 	}
 }
 
-// find returns a watched object, or nil if it does not exist. The error says that it
-// must not be read or is unknown.
+// find implements Cache.Data.
 func (d *dataStore) find(key string) (*v1alpha1.Data, error) {
 	if err := d.checkNamespace(key); err != nil {
 		return nil, err
@@ -87,7 +85,7 @@ func (d *dataStore) find(key string) (*v1alpha1.Data, error) {
 	return w.data, w.err
 }
 
-// drain returns the titles of those that changed since the last call.
+// drain returns the keys that changed since the last call.
 func (d *dataStore) drain() []string {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -96,17 +94,17 @@ func (d *dataStore) drain() []string {
 	return keys
 }
 
-// checkNamespace returns an error if an object must not be read.
+// checkNamespace rejects keys outside the allowed namespaces.
 func (d *dataStore) checkNamespace(key string) error {
 	_, namespace, _ := split(key)
 	if slices.Contains(d.namespaces, namespace) {
 		return nil
 	}
-	return fmt.Errorf("%s is outside the namespaces that the agent reads: add %s to source-namespaces (now %s) and give the agent's ServiceAccount get, list and watch there",
+	return fmt.Errorf("%s is not in an allowed namespace: add %s to source-namespaces (now %s) and give the agent's ServiceAccount get, list and watch there",
 		key, namespace, cmp.Or(strings.Join(d.namespaces, ", "), "none"))
 }
 
-// split splits a title of v1alpha1.Data.
+// split parses the result of v1alpha1.Data.Key.
 func split(key string) (kind, namespace, name string) {
 	kind, rest, _ := strings.Cut(key, " ")
 	namespace, name, _ = strings.Cut(rest, "/")
@@ -126,7 +124,7 @@ func (d *dataStore) newWatch(key string, w *dataWatch) kubeclient.Watch {
 	return f
 }
 
-// store stores the content of an object.
+// store caches an object.
 func (d *dataStore) store(key string, w *dataWatch, data *v1alpha1.Data, synced bool) {
 	w.mu.Lock()
 	w.data = data
@@ -137,15 +135,14 @@ func (d *dataStore) store(key string, w *dataWatch, data *v1alpha1.Data, synced 
 	d.markChanged(key)
 }
 
-// onResult records the result of a request for an object. A refusal is an answer.
-// "Forbidden" applies to a known object too: the permission was revoked. But a server
-// that has just started knows no permissions for some seconds, so only repeated
-// refusals count. During an outage or a server error the known content stays.
+// onResult handles the result of a watch request. Cached content survives outages and
+// server errors, but is dropped when access is revoked. A starting server briefly denies
+// everything, so only repeated denials count.
 func (d *dataStore) onResult(key string, w *dataWatch, err error) {
 	w.mu.Lock()
 	before, was := w.last, fmt.Sprint(w.err)
 	w.last = err
-	forbidden, answer := (*kubeclient.ForbiddenError)(nil), apierrors.APIStatus(nil)
+	forbidden, response := (*kubeclient.ForbiddenError)(nil), apierrors.APIStatus(nil)
 	if errors.As(err, &forbidden) {
 		w.denials++
 	} else {
@@ -157,7 +154,7 @@ func (d *dataStore) onResult(key string, w *dataWatch, err error) {
 	case w.denials > 0:
 		w.data, w.err = nil, err
 	case w.err == nil:
-	case errors.As(err, &answer):
+	case errors.As(err, &response):
 		w.err = err
 	default:
 		w.err = fmt.Errorf("%s %w: %w", key, source.ErrNotSynced, err)

@@ -15,31 +15,31 @@ import (
 	"github.com/tlspu/keel/backends/kubernetes/nodeagent/source"
 )
 
-// The known state of an object after a sequence of answers.
+// The known state of an object after a sequence of responses.
 func TestData_answers(t *testing.T) {
 	secrets := schema.GroupResource{Resource: "secrets"}
 	down := errors.New("connection refused")
 	problem := error(apierrors.NewInternalError(errors.New("etcd")))
 	forbidden := error(&kubeclient.ForbiddenError{Text: "give it rights", Err: apierrors.NewForbidden(secrets, "db", errors.New("no rights"))})
 	for _, tt := range []struct {
-		name    string
-		known   bool
-		answers []error
-		pending bool
-		refused bool
-		still   bool // the previous state is still known
+		name      string
+		known     bool
+		responses []error
+		pending   bool
+		refused   bool
+		still     bool // the previous state is still known
 	}{
 		{name: "nothing yet", pending: true},
-		{name: "away from the start", answers: []error{down}, pending: true},
-		{name: "a problem from the start", answers: []error{problem}, refused: true},
-		{name: "forbidden from the start", answers: []error{forbidden}, refused: true},
-		{name: "forbidden, and then away", answers: []error{forbidden, down}, pending: true},
+		{name: "away from the start", responses: []error{down}, pending: true},
+		{name: "a problem from the start", responses: []error{problem}, refused: true},
+		{name: "forbidden from the start", responses: []error{forbidden}, refused: true},
+		{name: "forbidden, and then away", responses: []error{forbidden, down}, pending: true},
 		{name: "known", known: true, still: true},
-		{name: "known, and then away", known: true, answers: []error{down, down}, still: true},
-		{name: "known, and then a problem", known: true, answers: []error{problem, down}, still: true},
-		{name: "a server that has just started", known: true, answers: slices.Concat([]error{down}, slices.Repeat([]error{forbidden}, maxDenials-1), []error{nil}), still: true},
-		{name: "forbidden once, now and then", known: true, answers: slices.Repeat([]error{forbidden, nil}, maxDenials), still: true},
-		{name: "the right was taken away", known: true, answers: slices.Repeat([]error{forbidden}, maxDenials), refused: true},
+		{name: "known, and then away", known: true, responses: []error{down, down}, still: true},
+		{name: "known, and then a problem", known: true, responses: []error{problem, down}, still: true},
+		{name: "a server that has just started", known: true, responses: slices.Concat([]error{down}, slices.Repeat([]error{forbidden}, maxDenials-1), []error{nil}), still: true},
+		{name: "forbidden once, now and then", known: true, responses: slices.Repeat([]error{forbidden, nil}, maxDenials), still: true},
+		{name: "the right was taken away", known: true, responses: slices.Repeat([]error{forbidden}, maxDenials), refused: true},
 	} {
 		d := &dataStore{changed: func() {}, log: slog.New(slog.DiscardHandler), watches: map[string]*dataWatch{}, modified: map[string]bool{}}
 		const key = "Secret default/db"
@@ -47,7 +47,7 @@ func TestData_answers(t *testing.T) {
 		if tt.known {
 			d.store(key, w, &v1alpha1.Data{}, true)
 		}
-		for _, err := range tt.answers {
+		for _, err := range tt.responses {
 			d.onResult(key, w, err)
 		}
 		pending := errors.Is(w.err, source.ErrNotSynced)

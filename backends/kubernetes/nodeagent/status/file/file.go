@@ -25,42 +25,42 @@ import (
 // maxStatus is the maximum size of a status file in bytes.
 const maxStatus = 64 << 10
 
-// broken is the extension for an unreadable status.
-const broken = ".broken"
+// corruptSuffix is appended to the backup of a corrupt status file.
+const corruptSuffix = ".broken"
 
-// Store stores the status of each NodeConfig in a file.
+// Store keeps one status file per NodeConfig.
 type Store struct {
-	tree *host.Tree // of this machine, so errors have paths as known here
+	tree *host.Tree // the agent's own root, not the managed one
 	dir  string     // absolute
 	log  *slog.Logger
 }
 
-// Open creates the directory if missing. It must not be the directory of the
-// NodeConfigs, which would read the statuses.
+// Open creates dir if needed. It must differ from configDir, or the statuses would be
+// read as documents.
 func Open(dir, configDir string, log *slog.Logger) (*Store, error) {
 	path, err := filepath.Abs(dir)
 	if err != nil || dir == "" {
-		return nil, &report.ExitError{Code: report.ExitInvalid, Err: errors.New("state-dir: name a directory")}
+		return nil, &report.ExitError{Code: report.ExitInvalid, Err: errors.New("state-dir: must not be empty")}
 	}
-	this, err := host.OpenTree("/")
+	root, err := host.OpenTree("/")
 	if err != nil {
 		return nil, err
 	}
-	w := &Store{tree: this.Own(), dir: path, log: log}
-	if err := w.make(); err != nil {
-		return nil, errors.Join(fmt.Errorf("state-dir: %w", err), this.Close())
+	w := &Store{tree: root.Own(), dir: path, log: log}
+	if err := w.ensureDir(); err != nil {
+		return nil, errors.Join(fmt.Errorf("state-dir: %w", err), root.Close())
 	}
 	if state, err := os.Stat(path); err == nil {
 		if configs, err := os.Stat(configDir); err == nil && os.SameFile(state, configs) {
-			err := &report.ExitError{Code: report.ExitInvalid, Err: fmt.Errorf("state-dir %s: is the config-dir too: name another directory", dir)}
-			return nil, errors.Join(err, this.Close())
+			err := &report.ExitError{Code: report.ExitInvalid, Err: fmt.Errorf("state-dir %s: must differ from config-dir", dir)}
+			return nil, errors.Join(err, root.Close())
 		}
 	}
 	return w, nil
 }
 
-// make creates the directory, which may have been removed in the meantime.
-func (w *Store) make() error {
+// ensureDir creates the directory, which may have been removed in the meantime.
+func (w *Store) ensureDir() error {
 	if _, err := w.tree.Mkdir(filepath.Dir(w.dir), 0o755); err != nil {
 		return err
 	}
@@ -76,7 +76,7 @@ func (w *Store) Save(ctx context.Context, name string, _ types.UID, s v1alpha1.N
 	file := nodeconfig.FileName(name)
 	before, exists, err := w.load(file)
 	if err != nil {
-		w.setAside(ctx, file, err)
+		w.backUp(ctx, file, err)
 	}
 	if exists && err == nil && !status.NeedsUpdate(before, s) {
 		return
@@ -86,12 +86,12 @@ func (w *Store) Save(ctx context.Context, name string, _ types.UID, s v1alpha1.N
 		err = w.put(ctx, file, append(data, '\n'))
 	}
 	if err != nil {
-		w.log.Error("status cannot be written", "target", name, "err", err)
+		w.log.Error("failed to write status", "target", name, "err", err)
 	}
 }
 
 func (w *Store) put(ctx context.Context, file string, data []byte) error {
-	if err := w.make(); err != nil {
+	if err := w.ensureDir(); err != nil {
 		return err
 	}
 	mode := fs.FileMode(0o600)
@@ -99,7 +99,7 @@ func (w *Store) put(ctx context.Context, file string, data []byte) error {
 	return err
 }
 
-// load reads a status; there is false if it does not exist.
+// load reads a status file.
 func (w *Store) load(file string) (s v1alpha1.NodeStatus, exists bool, err error) {
 	data, err := w.tree.Read(w.path(file), maxStatus)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -114,22 +114,22 @@ func (w *Store) load(file string) (s v1alpha1.NodeStatus, exists bool, err error
 		return s, true, err
 	}
 	if dec.More() || s.LastRunTime.IsZero() || s.LastResult != v1alpha1.Success && s.LastResult != v1alpha1.Error {
-		return s, true, errors.New("is no status")
+		return s, true, errors.New("not a valid status")
 	}
 	return s, true, nil
 }
 
-// setAside renames a broken status so that a person can read it.
-func (w *Store) setAside(ctx context.Context, file string, why error) {
+// backUp keeps a copy of a corrupt status file for inspection.
+func (w *Store) backUp(ctx context.Context, file string, why error) {
 	data, err := w.tree.Read(w.path(file), maxStatus)
 	if err == nil {
-		err = w.put(ctx, file+broken, data)
+		err = w.put(ctx, file+corruptSuffix, data)
 	}
 	if err != nil {
-		w.log.Error("status is broken and is replaced", "file", w.path(file), "err", why)
+		w.log.Error("replacing corrupt status file", "file", w.path(file), "err", why)
 		return
 	}
-	w.log.Error("status is broken; setting it aside and writing it again", "file", w.path(file), "aside", w.path(file+broken), "err", why)
+	w.log.Error("replacing corrupt status file after backing it up", "file", w.path(file), "backup", w.path(file+corruptSuffix), "err", why)
 }
 
 // Err returns nil: write errors are logged.
@@ -138,13 +138,13 @@ func (w *Store) Err() error { return nil }
 // Close closes the directory. All statuses are already on disk.
 func (w *Store) Close(context.Context) error { return w.tree.Close() }
 
-// Names lists the NodeConfigs with a status on this machine, except those whose names
-// are too long for a file.
+// Names returns the NodeConfigs that selected this host according to the stored statuses.
+// Names that FileName shortens are omitted.
 func (w *Store) Names() map[string]bool {
 	names := map[string]bool{}
 	files, err := w.tree.List(w.dir)
 	if err != nil && !host.IsMissing(err) {
-		w.log.Error("statuses cannot be listed", "err", err)
+		w.log.Error("failed to list status files", "err", err)
 	}
 	for _, file := range files {
 		name, ours := strings.CutSuffix(file, nodeconfig.Suffix)
@@ -170,7 +170,7 @@ func (w *Store) Prune(keep []string) {
 		return
 	}
 	if err != nil {
-		w.log.Error("statuses cannot be listed", "err", err)
+		w.log.Error("failed to list status files", "err", err)
 		return
 	}
 	for _, file := range files {
@@ -181,7 +181,7 @@ func (w *Store) Prune(keep []string) {
 			continue
 		}
 		if _, err := w.tree.Remove(w.path(file)); err != nil {
-			w.log.Error("status of a NodeConfig that is gone cannot be removed", "file", w.path(file), "err", err)
+			w.log.Error("failed to remove the status of a deleted NodeConfig", "file", w.path(file), "err", err)
 		}
 	}
 }

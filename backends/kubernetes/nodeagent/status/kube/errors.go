@@ -11,7 +11,7 @@ import (
 )
 
 // errTooLarge is the error of a withheld status.
-var errTooLarge = errors.New("there is no room for it")
+var errTooLarge = errors.New("status too large")
 
 // isTooLarge reports whether the object would be too large for the server or for etcd.
 func isTooLarge(err error) bool {
@@ -19,7 +19,7 @@ func isTooLarge(err error) bool {
 		strings.Contains(err.Error(), "request is too large") || strings.Contains(err.Error(), "message larger than max")
 }
 
-// hasCause reports whether the server found a field invalid for that reason.
+// hasCause reports whether err is a validation error with the given field and cause.
 func hasCause(err error, field string, reason metav1.CauseType) bool {
 	status := apierrors.APIStatus(nil)
 	if !apierrors.IsInvalid(err) || !errors.As(err, &status) || status.Status().Details == nil {
@@ -33,8 +33,9 @@ func hasCause(err error, field string, reason metav1.CauseType) bool {
 	return false
 }
 
-// isSystemic reports whether other statuses would get the same error: not what a policy says
-// about a NodeConfig that was recreated or restored.
+// isSystemic is kubeclient.IsSystemic, except for the admission policy's denial of a
+// stale generation, which affects one object. Admission denials carry no structured
+// cause.
 func isSystemic(err error) bool {
 	return kubeclient.IsSystemic(err) && (!apierrors.IsForbidden(err) || !strings.Contains(err.Error(), "status.observedGeneration: is newer than the NodeConfig"))
 }

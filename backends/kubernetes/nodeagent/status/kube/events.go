@@ -14,12 +14,12 @@ type Events struct {
 	node string
 }
 
-// NewEvents returns Events that use the connection of c. Call Run to send them.
+// NewEvents returns the recorder for a node. Call Run to start it.
 func NewEvents(c *kubeclient.Client, node string, onWrite func(kubeclient.Outcome)) Events {
 	return Events{kubeclient.NewEventRecorder(c, corev1.EventSource{Component: "keel-node-agent", Host: node}, onWrite), node}
 }
 
-// Event emits an Event about the NodeConfig with that UID. See kubeclient.Events.
+// Event queues an Event for a NodeConfig.
 func (e Events) Event(name string, uid types.UID, kind, reason, message string) {
 	about := corev1.ObjectReference{APIVersion: v1alpha1.GroupVersion.String(), Kind: v1alpha1.Kind, Name: name, UID: uid}
 	e.EventRecorder.Event(about, kind, reason, e.node+": "+message)

@@ -170,7 +170,7 @@ func (s *fakeServer) RoundTrip(r *http.Request) (*http.Response, error) {
 		full.Header.Set("Retry-After", "1")
 		return full, nil
 	}
-	return s.answer(r, verb), nil
+	return s.response(r, verb), nil
 }
 
 // Response times of the server.
@@ -194,7 +194,7 @@ func verbOf(r *http.Request) string {
 	return r.Method
 }
 
-func (s *fakeServer) answer(r *http.Request, verb string) *http.Response {
+func (s *fakeServer) response(r *http.Request, verb string) *http.Response {
 	switch verb {
 	case "list", "version":
 		return s.list(r)
@@ -352,7 +352,7 @@ func fakeConfig(value string) body {
 	return body{"spec": body{"type": "file", "params": body{"path": "/etc/" + value, "content": value}}}
 }
 
-// join runs the Cluster of a node until the bubble ends.
+// join runs the Cluster of a node until the test ends.
 func (s *fakeServer) join(t *testing.T, name string, log *kubetest.Log) *watcher {
 	t.Helper()
 	return startWatcher(t, fakeClient(t, s, name, log), name, log)

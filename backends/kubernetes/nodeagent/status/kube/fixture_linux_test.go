@@ -84,7 +84,7 @@ func stateOf(t *testing.T, s *kubetest.Server, name string) *v1alpha1.NodeState 
 	return state
 }
 
-// An agent is a Reporter with the permissions of an agent, and its watch.
+// An agent is a Store with the permissions of an agent, and its watch.
 type agent struct {
 	*Store
 	watch  *kubesource.Cache
@@ -171,13 +171,13 @@ func deployedAgent(t *testing.T, s *kubetest.Server, name string, mode Mode) *ag
 // server has it.
 func (a *agent) send(t *testing.T, name string, st v1alpha1.NodeStatus) {
 	t.Helper()
-	a.hand(t, name, st)
+	a.enqueue(t, name, st)
 	if err := a.Flush(deadline(t, time.Minute)); err != nil {
 		t.Fatalf("%v\n%s", err, a.log.Said())
 	}
 }
 
-func (a *agent) hand(t *testing.T, name string, st v1alpha1.NodeStatus) {
+func (a *agent) enqueue(t *testing.T, name string, st v1alpha1.NodeStatus) {
 	t.Helper()
 	var k kubesource.Metadata
 	kubetest.Await(t, "it is known", func() (ok bool) { k, ok = a.known(name); return ok })

@@ -20,12 +20,12 @@ import (
 	"github.com/tlspu/keel/test/kubetest"
 )
 
-// metadata returns the answer to a patch of a NodeConfig.
+// metadata returns the response to a patch of a NodeConfig.
 func metadata(uid types.UID, rv string) kubetest.Answer {
 	return kubetest.Answer{Code: 200, Body: fmt.Sprintf(`{"kind":"PartialObjectMetadata","apiVersion":"meta.k8s.io/v1","metadata":{"name":"x","uid":%q,"resourceVersion":%q}}`, uid, rv)}
 }
 
-// A fixture is a Reporter with everything it needs.
+// A fixture is a Store with everything it needs.
 type fixture struct {
 	*Store
 	cache  fakeCache
@@ -35,8 +35,8 @@ type fixture struct {
 	wrote  map[kubeclient.Outcome]int
 }
 
-// newFixture returns a Reporter of node n1 for a server that answers with says. It runs
-// until the bubble ends.
+// newFixture returns a Store of node n1 for a server that responds with says. It runs
+// until the test ends.
 func newFixture(t *testing.T, mode Mode, respond func(string) kubetest.Answer) *fixture {
 	d := &fixture{wrote: map[kubeclient.Outcome]int{}}
 	d.api = kubetest.NewFake(respond)
@@ -119,8 +119,8 @@ func (c *fakeCache) Absent(name string) bool { _, ok := c.configs.Load(name); re
 func (c *fakeCache) NodeUID() types.UID      { return c.node.Load().(types.UID) }
 func (c *fakeCache) Err() error              { return nil }
 
-func (d *fixture) know(name string, m kubesource.Metadata) { d.cache.configs.Store(name, m) }
-func (d *fixture) node(uid types.UID)                      { d.cache.node.Store(uid) }
+func (d *fixture) setMetadata(name string, m kubesource.Metadata) { d.cache.configs.Store(name, m) }
+func (d *fixture) node(uid types.UID)                             { d.cache.node.Store(uid) }
 
 func (d *fixture) forget(name string) {
 	d.cache.configs.Delete(name)

@@ -21,7 +21,7 @@ func TestReporter_tooLarge(t *testing.T) {
 	tests := []struct {
 		name     string
 		size     int
-		answer   kubetest.Answer
+		response kubetest.Answer
 		requests int // of the first try, and as many each 10 minutes
 	}{
 		{"as the watch shows", maxSize - 50, kubetest.Answer{}, 0},
@@ -33,9 +33,9 @@ func TestReporter_tooLarge(t *testing.T) {
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				d := newFixture(t, ModeMap, kubetest.InOrder(tt.answer))
-				d.know("motd", kubesource.Metadata{UID: "a", Size: tt.size})
-				d.know("sshd", kubesource.Metadata{UID: "b"})
+				d := newFixture(t, ModeMap, kubetest.InOrder(tt.response))
+				d.setMetadata("motd", kubesource.Metadata{UID: "a", Size: tt.size})
+				d.setMetadata("sshd", kubesource.Metadata{UID: "b"})
 				for _, message := range []string{"m", "m2"} { // it stays withheld
 					d.Enqueue("motd", "a", statusOf(message, 0))
 					if got := d.after(time.Hour - time.Second); len(got) != tt.requests*int(time.Hour/tooLargeRetryInterval) {
@@ -51,7 +51,7 @@ func TestReporter_tooLarge(t *testing.T) {
 				if s, ok := d.Current("motd"); !ok || s.Message != "m2" || d.wrote[kubeclient.Withheld] != 1 || d.Withheld() != 1 {
 					t.Errorf("before: %v, %v; metrics %v", s, ok, d.wrote)
 				}
-				if err := d.Flush(t.Context()); err == nil || !strings.HasPrefix(err.Error(), "status not sent of motd: there is no room for it: ") {
+				if err := d.Flush(t.Context()); err == nil || !strings.HasPrefix(err.Error(), "status not sent for motd: there is no room for it: ") {
 					t.Error(err)
 				}
 				d.api.Say(kubetest.InOrder(metadata("b", "8")))
@@ -60,7 +60,7 @@ func TestReporter_tooLarge(t *testing.T) {
 					t.Errorf("requests:\n%s", strings.Join(got, "\n"))
 				}
 				d.api.Say(kubetest.InOrder(metadata("a", "8")))
-				d.know("motd", kubesource.Metadata{UID: "a", Size: tt.size / 2})
+				d.setMetadata("motd", kubesource.Metadata{UID: "a", Size: tt.size / 2})
 				if got := d.after(tooLargeRetryInterval); len(got) != 1 || !strings.Contains(got[0], `"m2"`) || d.Withheld() != 0 {
 					t.Errorf("requests:\n%s\n%d withheld", strings.Join(got, "\n"), d.Withheld())
 				}
@@ -77,13 +77,13 @@ func TestReporter_flush(t *testing.T) {
 		}
 		for i := range 7 {
 			name := fmt.Sprint("c", i)
-			d.know(name, kubesource.Metadata{UID: "a"})
+			d.setMetadata(name, kubesource.Metadata{UID: "a"})
 			d.Enqueue(name, "a", statusOf("m", 0))
 		}
 		d.after(100 * time.Second)
 		began := time.Now()
 		err := d.Flush(deadline(t, 2500*time.Millisecond))
-		if err == nil || !strings.HasPrefix(err.Error(), "status not sent of c0, c1, c2, c3, c4, 2 more: patch nodeconfigs/status c") || !strings.HasSuffix(err.Error(), "connection refused") {
+		if err == nil || !strings.HasPrefix(err.Error(), "status not sent for c0, c1, c2, c3, c4, 2 more: patch nodeconfigs/status c") || !strings.HasSuffix(err.Error(), "connection refused") {
 			t.Error(err)
 		}
 		if took := time.Since(began); took != 2500*time.Millisecond {
@@ -104,12 +104,12 @@ func TestReporter_tooLargeForNewEntries(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := newFixture(t, ModeMap, kubetest.InOrder(metadata("a", "8"), metadata("a", "9")))
 		own := statusOf("before", 0)
-		d.know("motd", kubesource.Metadata{UID: "a", Size: maxSize + 1000, Status: &own})
+		d.setMetadata("motd", kubesource.Metadata{UID: "a", Size: maxSize + 1000, Status: &own})
 		d.Enqueue("motd", "a", statusOf("m", 0))
 		if got := d.after(time.Minute); len(got) != 1 || len(d.events) != 0 {
 			t.Errorf("requests:\n%s\nEvents %v", strings.Join(got, "\n"), d.events)
 		}
-		d.know("motd", kubesource.Metadata{UID: "a", ResourceVersion: "8", Size: maxReplaced, Status: &own})
+		d.setMetadata("motd", kubesource.Metadata{UID: "a", ResourceVersion: "8", Size: maxReplaced, Status: &own})
 		d.Enqueue("motd", "a", statusOf("m2", 0))
 		if got := d.after(time.Minute); len(got) != 0 || len(d.events) != 1 {
 			t.Errorf("requests:\n%s\nEvents %v", strings.Join(got, "\n"), d.events)
@@ -120,7 +120,7 @@ func TestReporter_tooLargeForNewEntries(t *testing.T) {
 func TestReporter_err(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := newFixture(t, ModeMap, kubetest.InOrder(kubetest.Refusal(403, metav1.StatusReasonForbidden, "is forbidden", ""), metadata("a", "8")))
-		d.know("motd", kubesource.Metadata{UID: "a"})
+		d.setMetadata("motd", kubesource.Metadata{UID: "a"})
 		if err := d.Err(); err != nil {
 			t.Error(err)
 		}
@@ -140,14 +140,14 @@ func TestReporter_errOnlyWhileSomethingWaits(t *testing.T) {
 	forbidden := kubetest.Refusal(403, metav1.StatusReasonForbidden, "is forbidden", "")
 	deleted := kubetest.Refusal(404, metav1.StatusReasonNotFound, "not found", "")
 	tests := []struct {
-		name   string
-		answer kubetest.Answer  // to the first requests for motd
-		later  kubetest.Answer  // to later ones
-		then   func(d *fixture) // after the first failure
+		name     string
+		response kubetest.Answer  // to the first requests for motd
+		later    kubetest.Answer  // to later ones
+		then     func(d *fixture) // after the first failure
 	}{
 		{"deleted", forbidden, forbidden, func(d *fixture) { d.forget("motd") }},
 		{"deleted while the server is away", kubetest.Answer{}, kubetest.Answer{}, func(d *fixture) { d.forget("motd"); d.api.Say(kubetest.InOrder(metadata("a", "8"))) }},
-		{"recreated", forbidden, forbidden, func(d *fixture) { d.know("motd", kubesource.Metadata{UID: "b"}) }},
+		{"recreated", forbidden, forbidden, func(d *fixture) { d.setMetadata("motd", kubesource.Metadata{UID: "b"}) }},
 		{"answered 404", kubetest.Answer{}, deleted, func(*fixture) {}},
 		{"withheld", forbidden, kubetest.Answer{Code: 413, Body: "Request entity too large", Header: http.Header{"Content-Type": {"text/plain"}}}, func(*fixture) {}},
 		{"refused for itself", forbidden, kubetest.Refusal(422, metav1.StatusReasonInvalid, "is invalid", ""), func(*fixture) {}},
@@ -155,8 +155,8 @@ func TestReporter_errOnlyWhileSomethingWaits(t *testing.T) {
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				d := newFixture(t, ModeMap, kubetest.InOrder(tt.answer, tt.later))
-				d.know("motd", kubesource.Metadata{UID: "a"})
+				d := newFixture(t, ModeMap, kubetest.InOrder(tt.response, tt.later))
+				d.setMetadata("motd", kubesource.Metadata{UID: "a"})
 				d.Enqueue("motd", "a", statusOf("m", 0))
 				d.after(time.Millisecond)
 				if d.Err() == nil {
@@ -175,8 +175,8 @@ func TestReporter_errOnlyWhileSomethingWaits(t *testing.T) {
 func TestReporter_errOfWhatIsStillToBeSent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := newFixture(t, ModeMap, kubetest.InOrder(kubetest.Answer{}))
-		d.know("motd", kubesource.Metadata{UID: "a"})
-		d.know("sshd", kubesource.Metadata{UID: "b"})
+		d.setMetadata("motd", kubesource.Metadata{UID: "a"})
+		d.setMetadata("sshd", kubesource.Metadata{UID: "b"})
 		d.Enqueue("motd", "a", statusOf("m", 0))
 		d.Enqueue("sshd", "b", statusOf("m", 0))
 		d.after(time.Minute)
@@ -187,14 +187,14 @@ func TestReporter_errOfWhatIsStillToBeSent(t *testing.T) {
 	})
 }
 
-// Each withheld status counts once, however often the Reporter wakes up.
+// Each withheld status counts once, however often the Store wakes up.
 func TestReporter_countsWithheldOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := newFixture(t, ModeMap, kubetest.InOrder(metadata("x", "8")))
-		d.know("fits", kubesource.Metadata{UID: "x"})
+		d.setMetadata("fits", kubesource.Metadata{UID: "x"})
 		for i := range 200 {
 			name := fmt.Sprint("large-", i)
-			d.know(name, kubesource.Metadata{UID: "a", Size: maxSize})
+			d.setMetadata(name, kubesource.Metadata{UID: "a", Size: maxSize})
 			d.Enqueue(name, "a", statusOf("m", 0))
 		}
 		for range 10 {

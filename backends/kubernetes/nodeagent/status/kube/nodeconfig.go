@@ -19,8 +19,8 @@ const (
 	// limit of etcd is 1.5 MiB, and an administrator must still be able to edit the
 	// object.
 	maxSize = 1_200_000
-	// maxReplaced is the limit for replacing an existing entry, which hardly grows: an
-	// old success must not hide a failure.
+	// maxReplaced is the higher limit for replacing an existing entry, so that a stale
+	// success cannot hide a failure.
 	maxReplaced = 1_400_000
 )
 
@@ -30,7 +30,7 @@ func (r *Store) next() (name string, s *update, rest time.Duration) {
 	defer r.mu.Unlock()
 	r.checkEpoch()
 	for n, other := range r.updates {
-		k, ok := r.o.Cache.Metadata(n)
+		k, ok := r.opts.Cache.Metadata(n)
 		switch {
 		case !ok || k.UID != other.uid || other.sent && !kubeclient.Newer(other.version, k.ResourceVersion):
 			delete(r.updates, n) // it was deleted or recreated, or the watch shows the status
@@ -40,44 +40,44 @@ func (r *Store) next() (name string, s *update, rest time.Duration) {
 		}
 	}
 	if s == nil {
-		return "", nil, time.Hour // Report wakes it
+		return "", nil, time.Hour // until woken by Enqueue
 	}
 	return name, s, s.due.Sub(r.now())
 }
 
-// sendEntry writes the status that is due first to its NodeConfig, see run.
+// sendEntry patches the next due status into its NodeConfig.
 func (r *Store) sendEntry(ctx context.Context) (rest time.Duration, err error) {
 	name, s, rest := r.next()
 	if rest > 0 {
 		return rest, nil
 	}
-	k, _ := r.o.Cache.Metadata(name)
+	k, _ := r.opts.Cache.Metadata(name)
 	version, err := r.patchEntry(ctx, name, s.status, k)
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	switch {
 	case err == nil:
 		if s.err != nil {
-			r.o.Log.Info("status is sent again", "target", name)
+			r.opts.Log.Info("status update recovered", "target", name)
 		}
 		s.sent, s.version, s.err = true, version, nil
 		if kubeclient.Newer(k.ResourceVersion, version) {
-			r.o.Client.Relist()
+			r.opts.Client.Relist()
 		}
 	case isTooLarge(err):
 		r.withhold(name, s)
 	case kubeclient.IsObjectNotFound(err):
 		s.sent = true // it was deleted
-		r.o.Client.RelistIf(func() bool {
-			cached, ok := r.o.Cache.Metadata(name)
+		r.opts.Client.RelistIf(func() bool {
+			cached, ok := r.opts.Cache.Metadata(name)
 			return ok && cached.UID == s.uid
 		})
 	case isSystemic(err):
-		s.due = r.now().Add(time.Millisecond) // after the others
+		s.due = r.now().Add(time.Millisecond) // move to the back of the queue
 		return 0, err
 	default:
 		if kubeclient.ErrorClass(s.err) != kubeclient.ErrorClass(err) {
-			r.o.Log.Error("status cannot be sent", "target", name, "err", err)
+			r.opts.Log.Error("failed to update status", "target", name, "err", err)
 		}
 		s.err, s.due = err, r.now().Add(max(kubeclient.RetryAfter(err), s.backoff.Step()))
 	}
@@ -87,9 +87,9 @@ func (r *Store) sendEntry(ctx context.Context) (rest time.Duration, err error) {
 // patchEntry writes this node's entry in the status of a NodeConfig. It returns the new
 // resourceVersion.
 func (r *Store) patchEntry(ctx context.Context, name string, s v1alpha1.NodeStatus, k kubesource.Metadata) (version string, err error) {
-	status := map[string]any{"nodes": map[string]v1alpha1.NodeStatus{r.o.Node: s}}
-	// If the watch does not show this generation, the server may not know it either:
-	// the NodeConfig was restored from a backup.
+	status := map[string]any{"nodes": map[string]v1alpha1.NodeStatus{r.opts.Node: s}}
+	// A generation beyond the cached one means that the NodeConfig was restored from a
+	// backup.
 	if g := s.ObservedGeneration; g > k.Observed && g <= k.Generation {
 		status["observedGeneration"] = g
 	}
@@ -107,8 +107,8 @@ func (r *Store) patchEntry(ctx context.Context, name string, s v1alpha1.NodeStat
 	// Request only metadata: the full response has the status of every node.
 	obj := &metav1.PartialObjectMetadata{ObjectMeta: metav1.ObjectMeta{Name: name}}
 	obj.SetGroupVersionKind(v1alpha1.GroupVersion.WithKind(v1alpha1.Kind))
-	err = r.o.Client.PatchStatus(ctx, obj, client.RawPatch(types.MergePatchType, body))
-	r.o.OnWrite(kubeclient.OutcomeOf(err))
+	err = r.opts.Client.PatchStatus(ctx, obj, client.RawPatch(types.MergePatchType, body))
+	r.opts.OnWrite(kubeclient.OutcomeOf(err))
 	if status["observedGeneration"] != nil && hasCause(err, "status.observedGeneration", metav1.CauseTypeFieldValueInvalid) {
 		k.Observed = s.ObservedGeneration // another agent has seen a newer one
 		return r.patchEntry(ctx, name, s, k)

@@ -20,10 +20,10 @@ import (
 // maxEntries is the maximum number of entries in a NodeState, as in its CRD.
 const maxEntries = 1000
 
-// state is the known state of the NodeState.
+// state caches this node's NodeState.
 type state struct {
-	synced  bool                // it was read, if it exists
-	object  *v1alpha1.NodeState // the newest from the watch or an answer; nil: none
+	synced  bool                // the initial list is complete
+	object  *v1alpha1.NodeState // the newest version from the watch or a write, if any
 	version string              // the last known resourceVersion, also after a deletion
 	lost    int                 // number of deletions
 }
@@ -35,7 +35,7 @@ func (s *state) configs() map[string]v1alpha1.NodeStatus {
 	return s.object.Status.Configs
 }
 
-// onNodeState stores what the watch shows.
+// onNodeState handles a watch event.
 func (r *Store) onNodeState(s *v1alpha1.NodeState, synced bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -49,8 +49,8 @@ func (r *Store) onNodeState(s *v1alpha1.NodeState, synced bool) {
 	r.wake()
 }
 
-// adopt stores a NodeState from the watch or an answer. It ignores an older one than
-// the known one, because the watch is later than the answer.
+// adopt caches s unless a newer version is cached, since the watch lags behind write
+// responses.
 func (r *Store) adopt(s *v1alpha1.NodeState) {
 	if r.state.object == nil || !kubeclient.Newer(r.state.version, s.ResourceVersion) {
 		s.ManagedFields = nil
@@ -58,23 +58,23 @@ func (r *Store) adopt(s *v1alpha1.NodeState) {
 	}
 }
 
-// invalidate records that what was sent does not exist any more: the NodeState was deleted, by
-// a person or by the garbage collector after its Node, or the server was restored.
+// invalidate forgets which statuses were sent, after the NodeState was deleted or etcd
+// was restored.
 func (r *Store) invalidate() {
 	r.state.object = nil
 	r.state.lost++
 	for name, s := range r.updates {
-		if r.o.Mode == ModeMap && s.sent {
-			delete(r.updates, name) // the watch shows what the server has
+		if r.opts.Mode == ModeMap && s.sent {
+			delete(r.updates, name) // the cache is authoritative again
 		}
 		s.sent = false
 	}
 }
 
-// staleOwner reports whether the NodeState belongs to a Node that no longer exists. Entries
-// that this agent did not write come from another machine then.
+// staleOwner reports whether the NodeState is owned by an earlier Node of the same name,
+// whose entries no longer apply.
 func (r *Store) staleOwner() bool {
-	uid := r.o.Cache.NodeUID()
+	uid := r.opts.Cache.NodeUID()
 	return uid != "" && r.state.object != nil && !slices.ContainsFunc(r.state.object.OwnerReferences, func(o metav1.OwnerReference) bool {
 		return o.Kind == "Node" && o.UID == uid
 	})
@@ -84,7 +84,7 @@ func (r *Store) staleOwner() bool {
 func (r *Store) changes() map[string]*v1alpha1.NodeStatus {
 	changes, existing, foreign := map[string]*v1alpha1.NodeStatus{}, r.state.configs(), r.staleOwner()
 	for name := range existing {
-		if foreign && r.updates[name] == nil || r.o.Cache.Absent(name) {
+		if foreign && r.updates[name] == nil || r.opts.Cache.Absent(name) {
 			changes[name] = nil
 		}
 	}
@@ -94,7 +94,7 @@ func (r *Store) changes() map[string]*v1alpha1.NodeStatus {
 	}) {
 		s := r.updates[name]
 		_, has := existing[name]
-		if k, ok := r.o.Cache.Metadata(name); !ok || k.UID != s.uid {
+		if k, ok := r.opts.Cache.Metadata(name); !ok || k.UID != s.uid {
 			delete(r.updates, name) // it was deleted or recreated
 		} else if !s.sent && (has || room > 0) {
 			changes[name] = &s.status
@@ -108,29 +108,29 @@ func (r *Store) changes() map[string]*v1alpha1.NodeStatus {
 	return changes
 }
 
-// sendState takes the next step, see run: it creates the NodeState, sends everything that
-// waits in one patch, or makes the current Node the owner.
+// sendState writes all queued statuses to the NodeState, creating or adopting it as
+// needed.
 func (r *Store) sendState(ctx context.Context) (rest time.Duration, err error) {
 	r.mu.Lock()
 	r.checkEpoch()
 	now, changes, foreign := r.state, r.changes(), r.staleOwner()
 	r.mu.Unlock()
 	if !now.synced || len(changes) == 0 && !foreign {
-		return time.Hour, nil // the watch and Report wake it
+		return time.Hour, nil // until woken by the watch or Enqueue
 	}
-	owner := r.o.Cache.NodeUID()
+	owner := r.opts.Cache.NodeUID()
 	if now.object == nil && owner == "" {
 		return time.Second, nil // the Node has not synced, or was deleted
 	}
 	s, err := r.writeState(ctx, now.object, owner, changes)
-	r.o.OnWrite(kubeclient.OutcomeOf(err))
+	r.opts.OnWrite(kubeclient.OutcomeOf(err))
 
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	switch {
 	case err != nil && !kubeclient.IsObjectNotFound(err):
 		return 0, err
-	case r.state.lost != now.lost: // the answer is about one that was deleted since
+	case r.state.lost != now.lost: // deleted while the request was in flight
 		return 0, nil
 	case err != nil:
 		r.invalidate()
@@ -138,10 +138,10 @@ func (r *Store) sendState(ctx context.Context) (rest time.Duration, err error) {
 	}
 	r.adopt(s)
 	if kubeclient.Newer(now.version, s.ResourceVersion) {
-		r.o.Client.Relist()
+		r.opts.Client.Relist()
 	}
 	if len(changes) == 0 && r.staleOwner() {
-		return 0, fmt.Errorf("NodeState %s is still owned by a deleted Node", r.o.Node)
+		return 0, fmt.Errorf("NodeState %s is still owned by a deleted Node", r.opts.Node)
 	}
 	for name, own := range r.updates {
 		if now.object != nil && changes[name] == &own.status {
@@ -155,16 +155,16 @@ func (r *Store) sendState(ctx context.Context) (rest time.Duration, err error) {
 // changed entries if there are any, and otherwise updates the owner.
 func (r *Store) writeState(ctx context.Context, current *v1alpha1.NodeState, owner types.UID, changes map[string]*v1alpha1.NodeStatus) (*v1alpha1.NodeState, error) {
 	s := &v1alpha1.NodeState{ObjectMeta: metav1.ObjectMeta{
-		Name:            r.o.Node,
-		OwnerReferences: []metav1.OwnerReference{{APIVersion: "v1", Kind: "Node", Name: r.o.Node, UID: owner}},
+		Name:            r.opts.Node,
+		OwnerReferences: []metav1.OwnerReference{{APIVersion: "v1", Kind: "Node", Name: r.opts.Node, UID: owner}},
 	}}
 	if current == nil {
-		return s, r.o.Client.Create(ctx, s)
+		return s, r.opts.Client.Create(ctx, s)
 	}
-	send, patch := r.o.Client.PatchStatus, map[string]any{"status": map[string]any{"configs": changes}}
+	send, patch := r.opts.Client.PatchStatus, map[string]any{"status": map[string]any{"configs": changes}}
 	if len(changes) == 0 {
 		s.UID = current.UID // a precondition
-		send, patch = r.o.Client.Patch, map[string]any{"metadata": s.ObjectMeta}
+		send, patch = r.opts.Client.Patch, map[string]any{"metadata": s.ObjectMeta}
 	}
 	data, err := json.Marshal(patch)
 	if err != nil {

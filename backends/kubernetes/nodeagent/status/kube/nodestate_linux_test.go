@@ -22,8 +22,8 @@ func TestReporter_node(t *testing.T) {
 	a, stop := agentOn(t, s, access, "state-1.example", ModeNode)
 	kubetest.Await(t, "it is synced", a.synced)
 	a.send(t, "motd", statusOf("first", 1))
-	a.hand(t, "sshd", statusOf("first", 1))
-	a.hand(t, "issue", statusOf("first", 1))
+	a.enqueue(t, "sshd", statusOf("first", 1))
+	a.enqueue(t, "issue", statusOf("first", 1))
 	a.send(t, "motd", statusOf("second", 1))
 	got := stateOf(t, s, "state-1.example")
 	if len(got.Status.Configs) != 3 || got.Status.Configs["motd"].Message != "second" || len(got.OwnerReferences) != 1 ||
@@ -83,7 +83,7 @@ func TestReporter_node(t *testing.T) {
 		t.Errorf("NodeState %+v", got)
 	}
 	a.wrote(t, s, began, "patch nodestates/status state-1.example 200", "patch nodestates state-1.example 200")
-	const deleted = "level=WARN msg=\"Node is gone; what it said last is used\" node=state-1.example\n"
+	const deleted = "level=WARN msg=\"Node not found; using cached facts\" node=state-1.example\n"
 	if log := strings.ReplaceAll(a.log.Said(), deleted, ""); log != "" { // the watch may show only the new Node
 		t.Errorf("log:\n%s", log)
 	}

@@ -37,7 +37,7 @@ type stateServer struct {
 	respond func(request string) (kubetest.Answer, bool) // takes precedence over the stored object
 }
 
-func (s *stateServer) answer(request string) kubetest.Answer {
+func (s *stateServer) response(request string) kubetest.Answer {
 	if s.respond != nil {
 		if a, ok := s.respond(request); ok {
 			return a
@@ -103,9 +103,9 @@ func stored(owner types.UID, configs ...string) *v1alpha1.NodeState {
 // object.
 func newStateDesk(t *testing.T, object *v1alpha1.NodeState) (*fixture, *stateServer) {
 	s := &stateServer{object: object, rv: 1}
-	d := newFixture(t, ModeNode, s.answer)
+	d := newFixture(t, ModeNode, s.response)
 	for _, name := range []string{"motd", "sshd", "issue"} {
-		d.know(name, kubesource.Metadata{UID: "a"})
+		d.setMetadata(name, kubesource.Metadata{UID: "a"})
 	}
 	if object == nil {
 		d.onNodeState(nil, true)
@@ -167,19 +167,19 @@ func TestReporter_makesItsNodeState(t *testing.T) {
 func TestReporter_readsItsNodeState(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &stateServer{object: stored("node-1", "motd", "sshd", "gone"), rv: 1}
-		d := newFixture(t, ModeNode, s.answer)
-		d.know("motd", kubesource.Metadata{UID: "a"})
-		d.know("sshd", kubesource.Metadata{UID: "a"})
+		d := newFixture(t, ModeNode, s.response)
+		d.setMetadata("motd", kubesource.Metadata{UID: "a"})
+		d.setMetadata("sshd", kubesource.Metadata{UID: "a"})
 		d.Enqueue("motd", "a", statusOf("m", 1))
 		d.wants(t)
 		d.has(t, "sshd", "")
-		if err := d.Flush(deadline(t, time.Second)); err == nil || err.Error() != "status not sent of motd: there was no time" || d.synced() {
+		if err := d.Flush(deadline(t, time.Second)); err == nil || err.Error() != "status not sent for motd: timed out" || d.synced() {
 			t.Error(err)
 		}
 		d.onNodeState(s.object.DeepCopy(), true)
 		d.wants(t, patchedState(`"gone":null,"motd":`+entryOf("m", 1)))
 		d.has(t, "sshd", "stored")
-		d.know("issue", kubesource.Metadata{UID: "a"})
+		d.setMetadata("issue", kubesource.Metadata{UID: "a"})
 		d.Enqueue("issue", "a", statusOf("i", 1))
 		d.wants(t, patchedState(`"issue":`+entryOf("i", 1)))
 		d.wants(t)
@@ -226,7 +226,7 @@ func TestReporter_losesItsNodeState(t *testing.T) {
 					d.api.Change(func() {
 						s.respond = func(string) (kubetest.Answer, bool) {
 							s.respond = nil
-							a := s.answer(patchedState(`"sshd":` + entryOf("s", 1)))
+							a := s.response(patchedState(`"sshd":` + entryOf("s", 1)))
 							s.object = nil
 							d.onNodeState(nil, true)
 							return a, true
@@ -256,7 +256,7 @@ func TestReporter_nodeIsReplaced(t *testing.T) {
 		d.wants(t, patchedState(`"motd":`+entryOf("m", 1)))
 		d.has(t, "motd", "m")
 
-		// The Node is replaced while this agent runs: it is the same machine.
+		// The Node is replaced while this agent runs: it is the same host.
 		d.node("node-2")
 		d.Enqueue("sshd", "a", statusOf("s", 1))
 		d.wants(t, patchedState(`"sshd":`+entryOf("s", 1)), strings.ReplaceAll(take, "node-1", "node-2"))
@@ -311,11 +311,11 @@ func TestReporter_stateExists(t *testing.T) {
 	})
 }
 
-// What the server refuses is retried with back-off.
+// What the server rejects is retried with backoff.
 func TestReporter_stateRefused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d, s := newStateDesk(t, stored("node-1", "old", "motd"))
-		d.wants(t, patchedState(`"old":null`)) // before the server refuses anything
+		d.wants(t, patchedState(`"old":null`)) // before the server rejects anything
 		d.api.Change(func() {
 			s.respond = func(string) (kubetest.Answer, bool) {
 				return kubetest.Refusal(422, metav1.StatusReasonInvalid, "is invalid", ""), true
@@ -325,7 +325,7 @@ func TestReporter_stateRefused(t *testing.T) {
 		if got := d.after(150 * time.Second); len(got) != 8 || d.Err() == nil {
 			t.Errorf("%v, requests:\n%s", d.Err(), strings.Join(got, "\n"))
 		}
-		if err := d.Flush(deadline(t, time.Millisecond)); err == nil || !strings.HasPrefix(err.Error(), "status not sent of motd: patch ") {
+		if err := d.Flush(deadline(t, time.Millisecond)); err == nil || !strings.HasPrefix(err.Error(), "status not sent for motd: patch ") {
 			t.Error(err)
 		}
 		d.api.Change(func() { s.respond = nil })
@@ -362,17 +362,17 @@ func TestReporter_stateMadeAgain(t *testing.T) {
 func TestReporter_stateIsFull(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &stateServer{}
-		d := newFixture(t, ModeNode, s.answer)
+		d := newFixture(t, ModeNode, s.response)
 		for i := range maxEntries + 2 {
 			name := fmt.Sprintf("c%04d", i)
-			d.know(name, kubesource.Metadata{UID: "a"})
+			d.setMetadata(name, kubesource.Metadata{UID: "a"})
 			d.Enqueue(name, "a", statusOf("m", 1))
 		}
 		d.onNodeState(nil, true)
 		if got := d.after(0); len(got) != 2 || len(s.object.Status.Configs) != maxEntries {
 			t.Errorf("%d requests, %d entries", len(got), len(s.object.Status.Configs))
 		}
-		if err := d.Flush(t.Context()); err == nil || err.Error() != "status not sent of c1000, c1001: there is no room for it: the NodeState is full" {
+		if err := d.Flush(t.Context()); err == nil || err.Error() != "status not sent for c1000, c1001: there is no room for it: the NodeState is full" {
 			t.Error(err)
 		}
 		if got := d.log.Said(); strings.Count(got, "\n") != 2 || len(d.events) != 0 || !strings.Contains(got, "status is withheld\" target=c1001") {

@@ -10,7 +10,7 @@ import (
 	"github.com/tlspu/keel/test/kubetest"
 )
 
-// After an outage long enough for a long back-off, an edit arrives and a status is sent
+// After an outage long enough for a long backoff, an edit arrives and a status is sent
 // within moments, with few requests.
 func TestCluster_recoversSoonAfterAnOutage(t *testing.T) {
 	t.Parallel()

@@ -36,7 +36,7 @@ func (w *watcher) store(t *testing.T, mode Mode) *Store {
 	return r
 }
 
-// If an answer shows that the server has returned to an earlier state, everything is
+// If a response shows that the server has returned to an earlier state, everything is
 // listed again, once, even if no watch reports it.
 func TestCluster_seesThatTheServerWentBack(t *testing.T) {
 	tests := []struct {
@@ -66,7 +66,7 @@ func TestCluster_seesThatTheServerWentBack(t *testing.T) {
 		}, time.Second},
 		{"a list of an older version", ModeMap, false, func(s *fakeServer, _ *Store) {
 			s.show(fakeConfigs, watch.Error, body{"kind": "Status", "apiVersion": "v1", "status": "Failure", "reason": "Expired", "code": 410})
-		}, 15 * time.Second}, // with the reflector's back-off
+		}, 15 * time.Second}, // with the reflector's backoff
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {

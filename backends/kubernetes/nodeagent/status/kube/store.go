@@ -23,7 +23,7 @@ import (
 	"github.com/tlspu/keel/backends/kubernetes/nodeagent/status"
 )
 
-// Mode is where statuses are written.
+// Mode selects where statuses are written.
 type Mode string
 
 const (
@@ -36,7 +36,7 @@ const (
 // tooLargeRetryInterval is the time until the next attempt for a status that was too large.
 const tooLargeRetryInterval = 10 * time.Minute
 
-// flushInterval is how often Flush looks at what is still to be sent.
+// flushInterval is how often Flush checks the queue.
 const flushInterval = 20 * time.Millisecond
 
 // Cache is the watched cluster state that a Store needs; see kubesource.Cache.
@@ -54,43 +54,40 @@ type Options struct {
 	Log    *slog.Logger
 	Mode   Mode
 	Cache  Cache
-	// Event emits an Event about a NodeConfig. Wrote is called for every write.
+	// Event records an Event for a NodeConfig. OnWrite, if set, is called for every write.
 	Event   func(name string, uid types.UID, kind, reason, message string)
 	OnWrite func(kubeclient.Outcome)
 }
 
-// A Store sends results of runs to the API server. It sends the latest status of
-// each NodeConfig and retries until the server has it. Statuses that are still waiting
-// when the program ends are lost; the next agent runs the NodeConfigs and reports
-// again.
+// Store writes the latest status of each NodeConfig in the background and retries until
+// the API server accepts it.
 //
 // Its methods are safe for concurrent use. Only Run and Flush block.
 type Store struct {
-	o       Options
-	backoff wait.Backoff // back-off
-	woken   chan struct{}
+	opts    Options
+	backoff wait.Backoff
+	wakeups chan struct{}
 	now     func() time.Time
 
 	mu      sync.Mutex
-	epoch   <-chan struct{} // closed when the server has returned to an earlier state
+	epoch   <-chan struct{} // see kubeclient.Client.Epoch
 	updates map[string]*update
-	state   state // in the node form
-	err     error // why nothing can be sent; nil if nothing is waiting
+	state   state // ModeNode only
+	err     error // the error that blocks all queued writes
 }
 
-// A update is the latest status of one NodeConfig.
+// update is the latest status of one NodeConfig.
 type update struct {
 	uid     types.UID // of the NodeConfig that ran
 	status  v1alpha1.NodeStatus
-	sent    bool         // the server has accepted it
-	version string       // in the map form, the NodeConfig's resourceVersion with it
-	err     error        // why the server refused this status alone; errNoRoom: it is withheld
-	due     time.Time    // the earliest is sent first
-	backoff wait.Backoff // back-off of this status alone
+	sent    bool      // the server has accepted it
+	version string    // resourceVersion after the write, in ModeMap
+	err     error     // specific to this update; errTooLarge if it is withheld
+	due     time.Time // the earliest is sent first
+	backoff wait.Backoff
 }
 
-// NewStore returns a Reporter that uses the connection of c. Call Run to send
-// statuses.
+// NewStore returns a Store. Call Run to start it.
 func NewStore(o Options) *Store {
 	if o.OnWrite == nil {
 		o.OnWrite = func(kubeclient.Outcome) {}
@@ -99,7 +96,7 @@ func NewStore(o Options) *Store {
 		o.OnWrite = func(kubeclient.Outcome) {}
 	}
 	return &Store{
-		o: o, backoff: kubeclient.Backoff(), woken: make(chan struct{}, 1), now: clock.RealClock{}.Now, epoch: o.Client.Epoch(), updates: map[string]*update{},
+		opts: o, backoff: kubeclient.Backoff(), wakeups: make(chan struct{}, 1), now: clock.RealClock{}.Now, epoch: o.Client.Epoch(), updates: map[string]*update{},
 	}
 }
 
@@ -115,8 +112,8 @@ func (r *Store) Save(_ context.Context, name string, uid types.UID, s v1alpha1.N
 // Prune triggers the removal of entries whose NodeConfig is absent from the Cache.
 func (r *Store) Prune([]string) { r.wake() }
 
-// Enqueue queues the status of a NodeConfig and replaces one that is still waiting. uid
-// is that of the NodeConfig that ran: a recreated one does not get this status.
+// Enqueue queues a status, replacing any queued one. It is dropped if the NodeConfig no
+// longer has this UID.
 func (r *Store) Enqueue(name string, uid types.UID, s v1alpha1.NodeStatus) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -128,19 +125,18 @@ func (r *Store) Enqueue(name string, uid types.UID, s v1alpha1.NodeStatus) {
 	r.wake()
 }
 
-// wake makes Run check what to write, after a NodeConfig was deleted.
+// wake makes Run check the queue.
 func (r *Store) wake() {
 	select {
-	case r.woken <- struct{}{}:
-	default: // it will check already
+	case r.wakeups <- struct{}{}:
+	default: // already signalled
 	}
 }
 
-// Current returns the status that the server has or will have, as far as known: the
-// waiting one, else the last sent one until the watch shows it, else the one from the
-// watch. ok is false if there is none.
+// Current returns the latest status of a NodeConfig, including a write that the watch has
+// not delivered yet.
 func (r *Store) Current(name string) (s v1alpha1.NodeStatus, ok bool) {
-	k, known := r.o.Cache.Metadata(name)
+	k, known := r.opts.Cache.Metadata(name)
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.checkEpoch()
@@ -153,29 +149,28 @@ func (r *Store) Current(name string) (s v1alpha1.NodeStatus, ok bool) {
 		return s, false
 	case own != nil && (!own.sent || kubeclient.Newer(own.version, k.ResourceVersion)):
 		return own.status, true
-	case r.o.Mode == ModeNode && !r.staleOwner():
+	case r.opts.Mode == ModeNode && !r.staleOwner():
 		s, ok = r.state.configs()[name]
 		return s, ok
-	case r.o.Mode == ModeMap && k.Status != nil:
+	case r.opts.Mode == ModeMap && k.Status != nil:
 		return *k.Status, true
 	}
 	return s, false
 }
 
-// checkEpoch drops the record of sent statuses if the server has returned to an earlier
-// state.
+// checkEpoch invalidates the sent statuses after a relist.
 func (r *Store) checkEpoch() {
 	select {
 	case <-r.epoch:
-		r.epoch = r.o.Client.Epoch()
+		r.epoch = r.opts.Client.Epoch()
 		r.invalidate()
 		r.state.synced = false
 	default:
 	}
 }
 
-// Err returns why statuses cannot be sent at the moment, if one is waiting. A refusal
-// of a single status is only logged.
+// Err returns the error that blocks all queued writes. Errors of individual statuses are
+// only logged.
 func (r *Store) Err() error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -194,34 +189,34 @@ func (r *Store) Withheld() (n int) {
 	return n
 }
 
-// Run sends queued statuses until ctx ends, one request at a time. Call it once.
+// Run sends queued statuses, one request at a time, until ctx is cancelled. Call it once.
 func (r *Store) Run(ctx context.Context) {
 	step := r.sendEntry
-	if r.o.Mode == ModeNode {
+	if r.opts.Mode == ModeNode {
 		step = r.sendState
-		r.o.Client.StartWatch(ctx, kubeclient.Watch{
-			Group: v1alpha1.GroupVersion, Resource: "nodestates", Name: r.o.Node, Example: &v1alpha1.NodeState{},
+		r.opts.Client.StartWatch(ctx, kubeclient.Watch{
+			Group: v1alpha1.GroupVersion, Resource: "nodestates", Name: r.opts.Node, Example: &v1alpha1.NodeState{},
 			Store: &kubeclient.ObjectStore[v1alpha1.NodeState]{OnChange: r.onNodeState},
 		})
 	}
 	r.run(ctx, step)
 }
 
-// run takes one step after another, and waits for rest or a wake-up when there is
-// nothing to do. An error of a step is one that all requests would get.
+// run calls step repeatedly. step returns how long to idle, or an error that affects all
+// writes.
 func (r *Store) run(ctx context.Context, step func(context.Context) (rest time.Duration, err error)) {
 	for backoff := r.backoff; ctx.Err() == nil; {
 		rest, err := step(ctx)
 		r.recordResult(rest, err)
 		switch {
 		case err != nil:
-			r.o.Client.WaitRetry(ctx, err, &backoff)
+			r.opts.Client.WaitRetry(ctx, err, &backoff)
 			continue
 		case rest > 0:
 			timer := time.NewTimer(rest)
 			select {
 			case <-ctx.Done():
-			case <-r.woken:
+			case <-r.wakeups:
 			case <-timer.C:
 			}
 			timer.Stop()
@@ -230,8 +225,8 @@ func (r *Store) run(ctx context.Context, step func(context.Context) (rest time.D
 	}
 }
 
-// recordResult records the result of a step and logs it if it differs from the last one. If
-// nothing is waiting it drops the last error: no write would follow that could clear it.
+// recordResult logs when writes start to fail and when they recover. An empty queue
+// clears the error, because no later write would.
 func (r *Store) recordResult(rest time.Duration, err error) {
 	r.mu.Lock()
 	before := r.err
@@ -239,9 +234,9 @@ func (r *Store) recordResult(rest time.Duration, err error) {
 	r.mu.Unlock()
 	switch {
 	case err != nil && kubeclient.ErrorClass(err) != kubeclient.ErrorClass(before):
-		r.o.Log.Error("statuses cannot be sent", "err", err)
+		r.opts.Log.Error("failed to send statuses", "err", err)
 	case err == nil && before != nil && rest == 0:
-		r.o.Log.Info("statuses are sent again")
+		r.opts.Log.Info("status updates recovered")
 	}
 }
 
@@ -254,17 +249,17 @@ func (r *Store) withhold(name string, s *update) {
 		return
 	}
 	why := "the NodeState is full"
-	if r.o.Mode == ModeMap {
-		why = "with the results of all nodes the NodeConfig is too large for the API server; run the agents with --status=node"
-		r.o.Event(name, s.uid, "Warning", "StatusTooLarge", "the result of node "+r.o.Node+" is withheld: "+why)
+	if r.opts.Mode == ModeMap {
+		why = "the NodeConfig would exceed the API server's size limit; run the agents with --status=node"
+		r.opts.Event(name, s.uid, "Warning", "StatusTooLarge", "the result of node "+r.opts.Node+" is withheld: "+why)
 	}
 	s.err = fmt.Errorf("%w: %s", errTooLarge, why)
-	r.o.OnWrite(kubeclient.Withheld)
-	r.o.Log.Error("status is withheld", "target", name, "err", s.err)
+	r.opts.OnWrite(kubeclient.Withheld)
+	r.opts.Log.Error("status is withheld", "target", name, "err", s.err)
 }
 
-// Flush waits until everything queued is sent. Run must be running. If ctx ends first,
-// or the rest is withheld, the error names what was not sent, and why.
+// Flush waits until Run has sent all queued statuses. It fails if ctx is cancelled or
+// only withheld ones remain.
 func (r *Store) Flush(ctx context.Context) error {
 	for ; ; kubeclient.Sleep(ctx, flushInterval) {
 		if final, err := r.unsent(); final || ctx.Err() != nil {
@@ -273,8 +268,8 @@ func (r *Store) Flush(ctx context.Context) error {
 	}
 }
 
-// unsent returns an error that names what was not sent, or nil. It is final if all of
-// that is withheld.
+// unsent returns an error that lists the unsent statuses. final is true if waiting will
+// not help.
 func (r *Store) unsent() (final bool, err error) {
 	const limit = 5
 	r.mu.Lock()
@@ -293,5 +288,5 @@ func (r *Store) unsent() (final bool, err error) {
 	case len(names) > limit:
 		names = append(names[:limit], fmt.Sprintf("%d more", len(names)-limit))
 	}
-	return final, fmt.Errorf("status not sent of %s: %w", strings.Join(names, ", "), cmp.Or(why, r.o.Cache.Err(), errors.New("there was no time")))
+	return final, fmt.Errorf("status not sent for %s: %w", strings.Join(names, ", "), cmp.Or(why, r.opts.Cache.Err(), errors.New("timed out")))
 }

@@ -116,7 +116,7 @@ func TestReporter_madeAgain(t *testing.T) {
 	}
 }
 
-// During an outage, or while the server refuses writes, only the latest statuses are
+// During an outage, or while the server rejects writes, only the latest statuses are
 // kept. Each is sent once afterwards.
 func TestReporter_outage(t *testing.T) {
 	s := server(t)
@@ -147,16 +147,16 @@ func TestReporter_outage(t *testing.T) {
 				outage.begin(t)
 				for i := range 100 {
 					for _, name := range names {
-						a.hand(t, name, statusOf(fmt.Sprint("during ", i), 1))
+						a.enqueue(t, name, statusOf(fmt.Sprint("during ", i), 1))
 					}
 				}
-				if err := a.Flush(deadline(t, 2500*time.Millisecond)); err == nil || !strings.HasPrefix(err.Error(), "status not sent of outage-1, outage-2, outage-3, outage-4, outage-5: ") || !strings.Contains(err.Error(), outage.log) {
+				if err := a.Flush(deadline(t, 2500*time.Millisecond)); err == nil || !strings.HasPrefix(err.Error(), "status not sent for outage-1, outage-2, outage-3, outage-4, outage-5: ") || !strings.Contains(err.Error(), outage.log) {
 					t.Error(err)
 				}
 				if st, ok := a.Current("outage-3"); !ok || st.Message != "during 99" {
 					t.Errorf("before %v", st)
 				}
-				// The back-off is at least 0.5 s, 1 s, 2 s …; Flush ends it once.
+				// The backoff is at least 0.5 s, 1 s, 2 s …; Flush ends it once.
 				took := time.Since(began)
 				if tries := len(a.writes(t, s, began)); tries > 2+int(math.Log2(took.Seconds()/0.5+1)) {
 					t.Errorf("%d writes in %s", tries, took)
@@ -168,9 +168,9 @@ func TestReporter_outage(t *testing.T) {
 				}
 				for _, name := range names {
 					st, ok := a.Current(name)
-					stored := configOf(t, s, name).Status.Nodes[a.o.Node]
+					stored := configOf(t, s, name).Status.Nodes[a.opts.Node]
 					if mode == ModeNode {
-						stored = stateOf(t, s, a.o.Node).Status.Configs[name]
+						stored = stateOf(t, s, a.opts.Node).Status.Configs[name]
 					}
 					if !ok || st.Message != "during 99" || stored.Message != "during 99" {
 						t.Errorf("%s: before %v, stored %v", name, st, stored)
@@ -192,7 +192,7 @@ func TestReporter_outage(t *testing.T) {
 				if got := a.writes(t, s, ended); good() != want || len(got) > want+3 {
 					t.Errorf("wrote:\n%s", strings.Join(got, "\n"))
 				}
-				if log := a.log.Said(); strings.Count(log, "msg=\"statuses cannot be sent\"") > 3 || strings.Count(log, "msg=\"statuses are sent again\"") != 1 {
+				if log := a.log.Said(); strings.Count(log, "msg=\"failed to send statuses\"") > 3 || strings.Count(log, "msg=\"status updates recovered\"") != 1 {
 					t.Errorf("log:\n%s", log)
 				}
 			})
@@ -213,7 +213,7 @@ func TestReporter_withoutRights(t *testing.T) {
 		ModeNode: "give the agent's ServiceAccount create on nodestates, as deploy/kubernetes does",
 	} {
 		a, _ := agentOn(t, s, s.WithToken(s.NodeToken(t, space, "agent", "rights-1")), "rights-1", mode)
-		a.hand(t, "rights", statusOf("m", 1))
+		a.enqueue(t, "rights", statusOf("m", 1))
 		var log string
 		kubetest.Await(t, want, func() bool { log += a.log.Said(); return strings.Contains(log, want) })
 		if err := a.Flush(deadline(t, time.Millisecond)); err == nil || !strings.Contains(err.Error(), want) {
@@ -232,7 +232,7 @@ func TestReporter_tooLargeForTheServer(t *testing.T) {
 	do(t, s, http.MethodPatch, nodeConfigs+"/large", body{"spec": body{"params": body{"content": strings.Repeat("x", 1_399_900)}}})
 	kubetest.Await(t, "the size is known", func() bool { k, _ := a.watch.Metadata("large"); return k.Size > 1_399_900 })
 	began := time.Now()
-	a.hand(t, "large", statusOf("does not fit", 2))
+	a.enqueue(t, "large", statusOf("does not fit", 2))
 	if err := a.Flush(deadline(t, time.Minute)); err == nil || !strings.Contains(err.Error(), "--status=node") {
 		t.Error(err)
 	}

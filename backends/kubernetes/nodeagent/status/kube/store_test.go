@@ -25,15 +25,15 @@ func patched(at, more, message string, generation int64) string {
 }
 
 func TestReporter_writesItsEntry(t *testing.T) {
-	const never = `{"causes":[{"reason":"FieldValueInvalid","message":"never goes back","field":"status.observedGeneration"}]}`
+	const never = `{"causes":[{"reason":"FieldValueInvalid","message":"must not decrease","field":"status.observedGeneration"}]}`
 	const newer = "ValidatingAdmissionPolicy 'keel' denied request: status.observedGeneration: is newer than the NodeConfig"
 	tests := []struct {
-		name    string
-		known   kubesource.Metadata
-		answers []kubetest.Answer
-		then    kubesource.Metadata // from the watch, after the first requests
-		want    []string
-		again   []string // after a minute
+		name      string
+		known     kubesource.Metadata
+		responses []kubetest.Answer
+		then      kubesource.Metadata // from the watch, after the first requests
+		want      []string
+		again     []string // after a minute
 	}{
 		{"of a new generation", kubesource.Metadata{UID: "a", Generation: 3, Observed: 2}, []kubetest.Answer{metadata("a", "8")}, kubesource.Metadata{},
 			[]string{patched("0s", `,"observedGeneration":3`, "m", 3)}, nil},
@@ -42,7 +42,7 @@ func TestReporter_writesItsEntry(t *testing.T) {
 		{"of one that is gone by a backup", kubesource.Metadata{UID: "a", Generation: 2, Observed: 2}, []kubetest.Answer{metadata("a", "8")}, kubesource.Metadata{},
 			[]string{patched("0s", "", "m", 3)}, nil},
 		{"of one that is older than another agent's", kubesource.Metadata{UID: "a", Generation: 3, Observed: 2},
-			[]kubetest.Answer{kubetest.Refusal(422, metav1.StatusReasonInvalid, "never goes back", never), metadata("a", "8")}, kubesource.Metadata{},
+			[]kubetest.Answer{kubetest.Refusal(422, metav1.StatusReasonInvalid, "must not decrease", never), metadata("a", "8")}, kubesource.Metadata{},
 			[]string{patched("0s", `,"observedGeneration":3`, "m", 3), patched("0s", "", "m", 3)}, nil},
 		{"recreated, and the watch is late", kubesource.Metadata{UID: "a", Generation: 3}, []kubetest.Answer{kubetest.Refusal(403, metav1.StatusReasonForbidden, newer, "")}, kubesource.Metadata{UID: "b", Generation: 1},
 			[]string{patched("0s", `,"observedGeneration":3`, "m", 3)}, nil},
@@ -56,8 +56,8 @@ func TestReporter_writesItsEntry(t *testing.T) {
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				d := newFixture(t, ModeMap, kubetest.InOrder(tt.answers...))
-				d.know("motd", tt.known)
+				d := newFixture(t, ModeMap, kubetest.InOrder(tt.responses...))
+				d.setMetadata("motd", tt.known)
 				d.Enqueue("motd", "a", statusOf("m", 3))
 				if diff := cmp.Diff(tt.want, d.after(0)); diff != "" {
 					t.Errorf("requests (-want +got):\n%s", diff)
@@ -68,7 +68,7 @@ func TestReporter_writesItsEntry(t *testing.T) {
 					}
 				}
 				if tt.then.UID != "" {
-					d.know("motd", tt.then)
+					d.setMetadata("motd", tt.then)
 				}
 				if diff := cmp.Diff(tt.again, d.after(time.Minute)); diff != "" {
 					t.Errorf("requests later (-want +got):\n%s", diff)
@@ -82,17 +82,17 @@ func TestReporter_writesItsEntry(t *testing.T) {
 }
 
 // probed lists the times of requests that fail although the server is ready: each waits
-// for a probe and for the back-off.
+// for a probe and for the backoff.
 const probed = "0s 4s 8s 13s 23s 40s 1m14s 2m15s"
 
 func TestReporter_retries(t *testing.T) {
 	later := http.Header{"Retry-After": {"7"}, "Content-Type": {"text/plain"}}
 	const forbidden = `nodeconfigs.keel.tlspu.io "motd" is forbidden: User "x" cannot patch resource "nodeconfigs/status" in API group "keel.tlspu.io" at the cluster scope`
 	tests := []struct {
-		name   string
-		answer kubetest.Answer
-		want   string // when requests arrived
-		log    string // after the first failure; later ones log nothing
+		name     string
+		response kubetest.Answer
+		want     string // when requests arrived
+		log      string // after the first failure; later ones log nothing
 	}{
 		{"no connection", kubetest.Answer{}, probed, "connection refused"},
 		{"500", kubetest.Refusal(500, "", "etcdserver: mvcc: database space exceeded", ""), probed, "database space exceeded"},
@@ -114,9 +114,9 @@ func TestReporter_retries(t *testing.T) {
 					if ok {
 						return metadata("a", "8")
 					}
-					return tt.answer
+					return tt.response
 				})
-				d.know("motd", kubesource.Metadata{UID: "a", Generation: 1, Observed: 1})
+				d.setMetadata("motd", kubesource.Metadata{UID: "a", Generation: 1, Observed: 1})
 				d.Enqueue("motd", "a", statusOf("m", 1))
 				var times []string
 				for _, r := range d.after(150 * time.Second) {
@@ -137,7 +137,7 @@ func TestReporter_retries(t *testing.T) {
 				if err := d.Flush(t.Context()); err != nil {
 					t.Error(err)
 				}
-				if got := d.log.Said(); strings.Count(got, "\n") != 1 || !strings.Contains(got, "sent again") {
+				if got := d.log.Said(); strings.Count(got, "\n") != 1 || !strings.Contains(got, " recovered") {
 					t.Errorf("log:\n%s", got)
 				}
 				if d.wrote[kubeclient.Written] == 0 || d.wrote[kubeclient.Failed] < 2 && tt.name != "no JSON" {
@@ -162,7 +162,7 @@ func TestReporter_latestWins(t *testing.T) {
 			return metadata("a", "8")
 		})
 		for _, name := range []string{"motd", "issue", "sshd"} {
-			d.know(name, kubesource.Metadata{UID: "a", Generation: 1, Observed: 1, ResourceVersion: "7"})
+			d.setMetadata(name, kubesource.Metadata{UID: "a", Generation: 1, Observed: 1, ResourceVersion: "7"})
 			d.Enqueue(name, "a", statusOf("first", 1))
 		}
 		d.after(time.Minute)
@@ -183,7 +183,7 @@ func TestReporter_latestWins(t *testing.T) {
 	})
 }
 
-// One refusal does not delay the others. If all fail, one request is enough.
+// One rejection does not delay the others. If all fail, one request is enough.
 func TestReporter_others(t *testing.T) {
 	for name, refused := range map[string]kubetest.Answer{
 		"invalid": kubetest.Refusal(422, metav1.StatusReasonInvalid, "is invalid", ""),
@@ -204,22 +204,22 @@ func others(t *testing.T, refused kubetest.Answer) {
 	})
 	for i := range 10 {
 		name := fmt.Sprint("c", i)
-		d.know(name, kubesource.Metadata{UID: "a"})
+		d.setMetadata(name, kubesource.Metadata{UID: "a"})
 		d.Enqueue(name, "a", statusOf("m", 0))
 	}
 	if got := d.after(0); len(got) != 10 || !strings.Contains(got[0], "/c0/") || !strings.Contains(got[9], "/c9/") {
 		t.Errorf("requests:\n%s", strings.Join(got, "\n"))
 	}
 	d.after(time.Minute)
-	d.know("new", kubesource.Metadata{UID: "a"})
+	d.setMetadata("new", kubesource.Metadata{UID: "a"})
 	d.Enqueue("new", "a", statusOf("m", 0))
 	if got := d.after(0); len(got) != 1 {
 		t.Errorf("requests:\n%s", strings.Join(got, "\n"))
 	}
 
-	// Writes are forbidden, then allowed, twice. Each time the back-off starts again.
+	// Writes are forbidden, then allowed, twice. Each time the backoff starts again.
 	for range 2 {
-		d.api.Change(func() { // no answer comes before all are reported
+		d.api.Change(func() { // no response comes before all are reported
 			d.api.Says = kubetest.InOrder(kubetest.Refusal(403, metav1.StatusReasonForbidden, "no", ""))
 			for i := range 10 {
 				d.Enqueue(fmt.Sprint("c", i), "a", statusOf("m2", 0))
@@ -248,17 +248,17 @@ func others(t *testing.T, refused kubetest.Answer) {
 func TestReporter_anotherOfThatName(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := newFixture(t, ModeMap, kubetest.InOrder(kubetest.Answer{}))
-		d.know("motd", kubesource.Metadata{UID: "a", ResourceVersion: "7"})
+		d.setMetadata("motd", kubesource.Metadata{UID: "a", ResourceVersion: "7"})
 		d.Enqueue("motd", "a", statusOf("of a", 1))
 		d.after(0)
-		d.know("motd", kubesource.Metadata{UID: "b", ResourceVersion: "9"})
+		d.setMetadata("motd", kubesource.Metadata{UID: "b", ResourceVersion: "9"})
 		if s, ok := d.Current("motd"); ok {
 			t.Errorf("before %v", s)
 		}
 		d.Enqueue("motd", "b", statusOf("of b", 1))
 		d.api.Say(func(string) kubetest.Answer {
 			// While the old one's status is being sent.
-			d.know("motd", kubesource.Metadata{UID: "c", ResourceVersion: "9"})
+			d.setMetadata("motd", kubesource.Metadata{UID: "c", ResourceVersion: "9"})
 			d.Enqueue("motd", "c", statusOf("of c", 1))
 			d.api.Says = kubetest.InOrder(metadata("c", "10"))
 			return kubetest.Refusal(404, metav1.StatusReasonNotFound, "not found", "")
@@ -284,9 +284,9 @@ func TestReporter_before(t *testing.T) {
 		}
 		own := func(message string) *v1alpha1.NodeStatus { s := statusOf(message, 1); return &s }
 		before("")
-		d.know("motd", kubesource.Metadata{UID: "a", ResourceVersion: "9"})
+		d.setMetadata("motd", kubesource.Metadata{UID: "a", ResourceVersion: "9"})
 		before("")
-		d.know("motd", kubesource.Metadata{UID: "a", ResourceVersion: "9", Status: own("watched")})
+		d.setMetadata("motd", kubesource.Metadata{UID: "a", ResourceVersion: "9", Status: own("watched")})
 		before("watched")
 		d.Enqueue("motd", "a", statusOf("waits", 1))
 		d.after(0)
@@ -294,13 +294,13 @@ func TestReporter_before(t *testing.T) {
 		d.api.Say(kubetest.InOrder(metadata("a", "10")))
 		d.after(time.Minute)
 		before("waits")
-		d.know("motd", kubesource.Metadata{UID: "a", ResourceVersion: "9", Status: own("old")}) // the watch is late
+		d.setMetadata("motd", kubesource.Metadata{UID: "a", ResourceVersion: "9", Status: own("old")}) // the watch is late
 		before("waits")
-		d.know("motd", kubesource.Metadata{UID: "a", ResourceVersion: "10", Status: own("waits")})
+		d.setMetadata("motd", kubesource.Metadata{UID: "a", ResourceVersion: "10", Status: own("waits")})
 		before("waits")
-		d.know("motd", kubesource.Metadata{UID: "a", ResourceVersion: "11"}) // somebody removed it
+		d.setMetadata("motd", kubesource.Metadata{UID: "a", ResourceVersion: "11"}) // somebody removed it
 		before("")
-		d.know("motd", kubesource.Metadata{UID: "b", ResourceVersion: "12"})
+		d.setMetadata("motd", kubesource.Metadata{UID: "b", ResourceVersion: "12"})
 		before("")
 
 		// The NodeConfig was recreated while the watch is late, and has the old one's
@@ -308,7 +308,7 @@ func TestReporter_before(t *testing.T) {
 		d.api.Say(kubetest.InOrder(metadata("c", "20")))
 		d.Enqueue("motd", "b", statusOf("of b", 1))
 		d.after(0)
-		d.know("motd", kubesource.Metadata{UID: "c", ResourceVersion: "20", Status: own("of b")})
+		d.setMetadata("motd", kubesource.Metadata{UID: "c", ResourceVersion: "20", Status: own("of b")})
 		before("of b")
 		d.Enqueue("motd", "c", statusOf("of c", 1))
 		before("of c")

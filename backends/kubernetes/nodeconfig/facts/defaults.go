@@ -18,9 +18,9 @@ const (
 	internalIP = "InternalIP"
 )
 
-// AddMachine sets facts that neither a Node object nor a file provides, from the host:
-// name, addresses, processors and memory.
-func (f *Facts) AddMachine(files *host.View) {
+// AddHostDefaults derives the name, addresses and capacity from the host if neither a
+// Node nor a file provides them.
+func (f *Facts) AddHostDefaults(files *host.View) {
 	unknown := func(fact string) bool { return f.reason(fact) != "" }
 	if f.Node.Hostname == "" && unknown("Node.Hostname") {
 		f.Node.Hostname = hostname(files)
@@ -29,7 +29,7 @@ func (f *Facts) AddMachine(files *host.View) {
 		for _, a := range list {
 			f.Node.Addresses = append(f.Node.Addresses, Address{internalIP, a.String()})
 		}
-		// With several addresses it is unknown which one is meant.
+		// Several addresses would be ambiguous.
 		if f.Node.InternalIP == "" && unknown("Node.InternalIP") && len(list) == 1 {
 			f.Node.InternalIP = list[0].String()
 		}
@@ -39,9 +39,8 @@ func (f *Facts) AddMachine(files *host.View) {
 	}
 }
 
-// hostname returns the host's name. A container has a name of its own, and the kernel
-// returns that one there. Then, and without a running kernel, it returns the name in
-// /etc/hostname.
+// hostname returns the kernel's host name, or /etc/hostname in a container or an offline
+// root.
 func hostname(files *host.View) string {
 	own, err := files.Readlink("/proc/self/ns/uts")
 	machines, other := files.Readlink("/proc/1/ns/uts")
@@ -52,7 +51,7 @@ func hostname(files *host.View) string {
 	if name == "" || name == "(none)" {
 		name = oneWord(files, "/etc/hostname")
 	}
-	if strings.Contains(name, "?") { // systemd fills that in
+	if strings.Contains(name, "?") { // a systemd placeholder
 		return ""
 	}
 	return name
@@ -106,8 +105,7 @@ func count(list string) (n int, ok bool) {
 	return n, true
 }
 
-// addresses returns the addresses under which others can reach the host, IPv4 first,
-// from the network namespace of PID 1.
+// addresses returns the global addresses in the network namespace of PID 1, IPv4 first.
 func addresses(files *host.View) (list []netip.Addr) {
 	trie, err := files.Read("/proc/1/net/fib_trie", maxTable)
 	if err != nil {

@@ -26,7 +26,7 @@ func TestAddMachine(t *testing.T) {
 	const unknown = " is not known: " + notGiven
 	for _, tt := range []struct {
 		name   string
-		change map[string]string // on the machine; "": missing
+		change map[string]string // on the host; "": missing
 		given  string
 		want   map[string]any
 	}{
@@ -45,7 +45,7 @@ func TestAddMachine(t *testing.T) {
 		}, "", map[string]any{"Node.Hostname": "old", "Node.Addresses": ".Node.Addresses" + unknown, "Node.Capacity": ".Node.Capacity" + unknown}},
 		{"half a capacity is none", map[string]string{"proc/meminfo": "MemFree: 1 kB\n"}, "", map[string]any{"Node.Capacity": ".Node.Capacity" + unknown}},
 		{"what a file gives", nil, "node: {hostname: given, capacity: {cpu: '9'}, internalIP: null, addresses: [{type: ExternalIP, address: 1.2.3.4}]}\n", map[string]any{
-			"Node.Hostname": "given", "Node.Capacity": map[string]string{"cpu": "9"}, "Node.InternalIP": ".Node.InternalIP: this node has none",
+			"Node.Hostname": "given", "Node.Capacity": map[string]string{"cpu": "9"}, "Node.InternalIP": ".Node.InternalIP: not set on this node",
 			"Node.Addresses": []Address{{"ExternalIP", "1.2.3.4"}},
 		}},
 	} {
@@ -63,7 +63,7 @@ func TestAddMachine(t *testing.T) {
 				t.Fatal(err)
 			}
 			f.Add(given)
-			f.AddMachine(view)
+			f.AddHostDefaults(view)
 			var names []string
 			for name := range tt.want {
 				names = append(names, name)

@@ -7,9 +7,9 @@ import (
 	"github.com/tlspu/keel/backends/kubernetes/nodeconfig/facts"
 )
 
-// place returns the path that a node leads to, or nil if it is uncertain: variables and
-// arguments of templates are not tracked.
-func (c *compiler) place(n parse.Node) []string {
+// staticPath returns the data path of a node, or nil if it depends on variables or
+// template arguments.
+func (c *compiler) staticPath(n parse.Node) []string {
 	var base, names []string
 	switch n := n.(type) {
 	case *parse.DotNode:
@@ -27,16 +27,16 @@ func (c *compiler) place(n parse.Node) []string {
 	return append(append([]string{}, base...), names...)
 }
 
-// pipePlace returns the path of a pipeline that consists only of a path.
-func (c *compiler) pipePlace(p *parse.PipeNode) []string {
+// pipePath returns the path of a pipeline that consists only of a path.
+func (c *compiler) pipePath(p *parse.PipeNode) []string {
 	if len(p.Cmds) != 1 || len(p.Cmds[0].Args) != 1 {
 		return nil
 	}
-	return c.place(p.Cmds[0].Args[0])
+	return c.staticPath(p.Cmds[0].Args[0])
 }
 
-// below walks a list in which the dot is at place.
-func (c *compiler) below(place []string, l *parse.ListNode) {
+// walkAt walks a list with the dot set to place.
+func (c *compiler) walkAt(place []string, l *parse.ListNode) {
 	before := c.dot
 	c.dot = place
 	c.list(l)
@@ -49,7 +49,7 @@ func (c *compiler) checkIndex(cmd *parse.CommandNode) {
 	if !ok || name.Ident != "index" || len(cmd.Args) < 3 || !allText(cmd.Args[2:]) {
 		return
 	}
-	place := c.place(cmd.Args[1])
+	place := c.staticPath(cmd.Args[1])
 	if place == nil {
 		return
 	}
@@ -59,27 +59,26 @@ func (c *compiler) checkIndex(cmd *parse.CommandNode) {
 	c.check(cmd, place)
 }
 
-// check records an error if no node of any cluster has this path.
+// check records an error if the path can never exist.
 func (c *compiler) check(n parse.Node, place []string) {
-	if c.knows == nil || place == nil {
+	if c.checkPath == nil || place == nil {
 		return
 	}
-	if err := c.knows(place); err != nil {
+	if err := c.checkPath(place); err != nil {
 		c.fail(n, "%v", err)
 	}
 }
 
-// knows returns an error if a path exists on no node. Facts that depend on the node are
-// accepted.
-func (d *root) knows(path []string) error {
+// checkPath rejects paths that cannot exist on any node.
+func (d *root) checkPath(path []string) error {
 	var at any = d
 	for _, name := range path {
-		in, ok := at.(parts)
+		in, ok := at.(container)
 		if _, leaf := at.(*object); leaf || !ok {
 			return nil
 		}
-		found, err := in.part(name)
-		if missing := (*facts.Missing)(nil); errors.As(err, &missing) {
+		found, err := in.get(name)
+		if missing := (*facts.MissingError)(nil); errors.As(err, &missing) {
 			return nil
 		}
 		if err != nil {
