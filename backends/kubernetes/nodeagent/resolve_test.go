@@ -453,7 +453,7 @@ func TestAgent_factsOfAnotherRoot(t *testing.T) {
 		t.Fatal(err)
 	}
 	w.later(t, time.Hour)
-	w.fails(t, "a", "the machine is out of reach")
+	w.fails(t, "a", "host root is unavailable")
 	w.osRelease(t, "ID=rocky\n")
 	w.later(t, pollInterval)
 	if got := w.content(t, "a"); got != "rocky" {

@@ -118,8 +118,8 @@ spec:
                     linux}'
                   rule: has(self.matchLabels) && size(self.matchLabels) > 0 || has(self.matchExpressions)
                     && size(self.matchExpressions) > 0
-                - message: has an operator that is none of In, NotIn, Exists and DoesNotExist,
-                    or values that do not go with it
+                - message: operator must be In or NotIn with values, or Exists or
+                    DoesNotExist without
                   rule: '!has(self.matchExpressions) || self.matchExpressions.all(e,
                     e.operator in [''In'', ''NotIn''] ? has(e.values) && size(e.values)
                     > 0 : e.operator in [''Exists'', ''DoesNotExist''] && !has(e.values))'

@@ -49,8 +49,8 @@ spec:
     schema:
       openAPIV3Schema:
         description: |-
-          A NodeConfig is one setting of a node's operating system. The agent of every selected
-          node manages it.
+          NodeConfig declares one operating system setting, which the agent on every selected
+          node enforces.
         properties:
           apiVersion:
             description: |-
@@ -70,7 +70,7 @@ spec:
           metadata:
             type: object
           spec:
-            description: Spec is the declared state of the node.
+            description: Spec is the desired state.
             properties:
               configMaps:
                 description: ConfigMaps are available in templates as .ConfigMaps.<as>.<key>.
@@ -94,7 +94,7 @@ spec:
                       pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                       type: string
                     optional:
-                      description: Optional accepts that the object does not exist.
+                      description: Optional allows the object to be missing.
                       type: boolean
                   required:
                   - as
@@ -108,8 +108,8 @@ spec:
                 x-kubernetes-list-type: map
               interval:
                 description: |-
-                  Interval is the time between two runs, 10s to 8760h. Absent: the agent's default
-                  interval.
+                  Interval is how often to check for drift, from 10s to 8760h. Defaults to the agent's
+                  --default-interval.
                 maxLength: 64
                 pattern: ^([0-9]+(\.[0-9]+)?(ns|us|µs|ms|s|m|h))+$
                 type: string
@@ -118,8 +118,8 @@ spec:
                   rule: self.matches('^([0-9]{1,5}([.][0-9]+)?h|[0-9]{1,7}([.][0-9]+)?m|[0-9]{1,9}([.][0-9]+)?s|[0-9]{1,12}([.][0-9]+)?ms|[0-9]{1,15}([.][0-9]+)?(us|µs)|[0-9]{1,18}([.][0-9]+)?ns)+$')
                     && duration(self) >= duration('10s') && duration(self) <= duration('8760h')
               nodeSelector:
-                description: 'NodeSelector selects nodes by their labels. Absent:
-                  every node.'
+                description: NodeSelector selects nodes by label. Defaults to all
+                  nodes.
                 properties:
                   matchExpressions:
                     description: matchExpressions is a list of label selector requirements.
@@ -165,8 +165,8 @@ spec:
                 type: object
                 x-kubernetes-map-type: atomic
                 x-kubernetes-validations:
-                - message: has an operator that is none of In, NotIn, Exists and DoesNotExist,
-                    or values that do not go with it
+                - message: operator must be In or NotIn with values, or Exists or
+                    DoesNotExist without
                   rule: '!has(self.matchExpressions) || self.matchExpressions.all(e,
                     e.operator in [''In'', ''NotIn''] ? has(e.values) && size(e.values)
                     > 0 : e.operator in [''Exists'', ''DoesNotExist''] && !has(e.values))'
@@ -180,8 +180,8 @@ spec:
                 type: object
               reload:
                 description: |-
-                  Reload are the systemd units to reload after a change. A unit that does not run
-                  stays stopped. A name that contains "{{" is a template.
+                  Reload lists the systemd units to reload after a change. Inactive units are not
+                  started. A name that contains "{{" is a template.
                 items:
                   maxLength: 1024
                   minLength: 1
@@ -212,7 +212,7 @@ spec:
                       pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                       type: string
                     optional:
-                      description: Optional accepts that the object does not exist.
+                      description: Optional allows the object to be missing.
                       type: boolean
                   required:
                   - as
@@ -237,8 +237,7 @@ spec:
                 type: array
                 x-kubernetes-list-type: set
               suspend:
-                description: Suspend stops changes on the nodes, and the status says
-                  so.
+                description: Suspend pauses reconciliation on all nodes.
                 type: boolean
               type:
                 description: Type names the handler that manages this setting; `keel
@@ -256,7 +255,8 @@ spec:
               rule: '!has(self.reload) || !has(self.services) || !self.reload.exists(u,
                 u in self.services)'
           status:
-            description: Status is what the agents and the controller report.
+            description: Status is the observed state, written by the agents and the
+              controller.
             properties:
               conditions:
                 description: Conditions are Ready and Progressing. The controller
@@ -321,8 +321,8 @@ spec:
                 - type
                 x-kubernetes-list-type: map
               counts:
-                description: Counts are the selected nodes by their state. The controller
-                  writes them.
+                description: Counts summarizes the selected nodes. It is written by
+                  the controller.
                 properties:
                   failed:
                     description: Failed nodes report an error.
@@ -353,14 +353,11 @@ spec:
               nodes:
                 additionalProperties:
                   description: |-
-                    NodeStatus is the result on one node. The agent writes it when the outcome, the
-                    generation, the digest or a pending restart has changed. LastRunTime is the time of
-                    the run with that change. Fields without a value are written too, because a merge
-                    patch clears only what it names.
+                    NodeStatus is the result on one node. The agent updates it only when a run changes the
+                    node or has a different outcome.
                   properties:
                     changed:
-                      description: Changed says that this run changed something on
-                        the node.
+                      description: Changed is true if the run modified the node.
                       type: boolean
                     lastResult:
                       description: LastResult is the outcome of that run.
@@ -373,17 +370,16 @@ spec:
                       format: date-time
                       type: string
                     message:
-                      description: Message says what was done or what is wrong, in
-                        at most 256 bytes.
+                      description: Message describes the change or the error, in at
+                        most 256 bytes.
                       maxLength: 256
                       type: string
                       x-kubernetes-validations:
                       - message: is too long, at most 256 bytes
                         rule: bytes(self).size() <= 256
                     observedGeneration:
-                      description: |-
-                        ObservedGeneration is the generation of this result; 0 for a NodeConfig without
-                        one.
+                      description: ObservedGeneration is the generation that this
+                        result refers to.
                       format: int64
                       minimum: 0
                       type: integer
@@ -394,22 +390,20 @@ spec:
                       pattern: ^[A-Z][A-Za-z]*$
                       type: string
                     restartPending:
-                      description: RestartPending says that services must still be
-                        restarted after a change.
+                      description: RestartPending is true while services still need
+                        a restart after a change.
                       type: boolean
                     triggerDigest:
-                      description: |-
-                        TriggerDigest is the digest of the content of this result. With another digest
-                        the NodeConfig is due at once.
+                      description: TriggerDigest identifies the spec and referenced
+                        data that this result refers to.
                       maxLength: 128
                       type: string
                   required:
                   - lastResult
                   - lastRunTime
                   type: object
-                description: |-
-                  Nodes has the result of each node by the node's name. An agent writes only the
-                  entry of its own node.
+                description: Nodes maps node names to results. Each agent writes only
+                  its own entry.
                 maxProperties: 5000
                 type: object
               observedGeneration:

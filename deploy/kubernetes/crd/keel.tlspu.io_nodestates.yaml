@@ -22,10 +22,9 @@ spec:
     schema:
       openAPIV3Schema:
         description: |-
-          A NodeState has the results of one node's agent for all NodeConfigs. It is the
-          alternative to status.nodes of the NodeConfigs, which is too small for a cluster with
-          many nodes. It has the name of its Node, and only the agent of that node writes it.
-          The Node owns it, so the garbage collector deletes it after the Node.
+          NodeState holds the results of all NodeConfigs on one node. Large clusters use it
+          instead of status.nodes. It is named after its Node and garbage-collected with it, and
+          only that node's agent writes it.
         properties:
           apiVersion:
             description: |-
@@ -45,19 +44,16 @@ spec:
           metadata:
             type: object
           status:
-            description: Status is what the agent reports.
+            description: Status is written by the agent.
             properties:
               configs:
                 additionalProperties:
                   description: |-
-                    NodeStatus is the result on one node. The agent writes it when the outcome, the
-                    generation, the digest or a pending restart has changed. LastRunTime is the time of
-                    the run with that change. Fields without a value are written too, because a merge
-                    patch clears only what it names.
+                    NodeStatus is the result on one node. The agent updates it only when a run changes the
+                    node or has a different outcome.
                   properties:
                     changed:
-                      description: Changed says that this run changed something on
-                        the node.
+                      description: Changed is true if the run modified the node.
                       type: boolean
                     lastResult:
                       description: LastResult is the outcome of that run.
@@ -70,17 +66,16 @@ spec:
                       format: date-time
                       type: string
                     message:
-                      description: Message says what was done or what is wrong, in
-                        at most 256 bytes.
+                      description: Message describes the change or the error, in at
+                        most 256 bytes.
                       maxLength: 256
                       type: string
                       x-kubernetes-validations:
                       - message: is too long, at most 256 bytes
                         rule: bytes(self).size() <= 256
                     observedGeneration:
-                      description: |-
-                        ObservedGeneration is the generation of this result; 0 for a NodeConfig without
-                        one.
+                      description: ObservedGeneration is the generation that this
+                        result refers to.
                       format: int64
                       minimum: 0
                       type: integer
@@ -91,13 +86,12 @@ spec:
                       pattern: ^[A-Z][A-Za-z]*$
                       type: string
                     restartPending:
-                      description: RestartPending says that services must still be
-                        restarted after a change.
+                      description: RestartPending is true while services still need
+                        a restart after a change.
                       type: boolean
                     triggerDigest:
-                      description: |-
-                        TriggerDigest is the digest of the content of this result. With another digest
-                        the NodeConfig is due at once.
+                      description: TriggerDigest identifies the spec and referenced
+                        data that this result refers to.
                       maxLength: 128
                       type: string
                   required:
@@ -105,8 +99,8 @@ spec:
                   - lastRunTime
                   type: object
                 description: |-
-                  Configs has the result of each NodeConfig by its name, at most 1000. The agent
-                  removes the entry of a deleted NodeConfig.
+                  Configs maps NodeConfig names to results. The agent removes the entries of deleted
+                  NodeConfigs.
                 maxProperties: 1000
                 type: object
             type: object

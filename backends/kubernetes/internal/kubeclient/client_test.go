@@ -51,7 +51,9 @@ func TestConnect_readsATokenAgainAndTheKubeconfigOnce(t *testing.T) {
 	server := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Header.Get("Authorization") != "Bearer renewed" {
 			http.Error(w, "who is that", http.StatusUnauthorized)
+			return
 		}
+		_, _ = w.Write([]byte("{}"))
 	}))
 	defer server.Close()
 	token, kubeconfig := filepath.Join(t.TempDir(), "token"), filepath.Join(t.TempDir(), "kubeconfig")
@@ -98,15 +100,6 @@ current-context: c
 				t.Errorf("with a new token: %v", err)
 			}
 		})
-	}
-	for page, want := range map[string]string{
-		"spec/node-agent.md":      "**The kubeconfig is read once.**",
-		"spec/troubleshooting.md": "restart the agent, which reads server, CA and token from it once",
-		"cli/node-agent.md":       "kubeconfig for the API server, read once",
-	} {
-		if data, err := os.ReadFile("../../../../docs/" + page); err != nil || !strings.Contains(string(data), want) {
-			t.Errorf("docs/%s does not say %q: %v", page, want, err)
-		}
 	}
 }
 

@@ -39,7 +39,7 @@ func TestFeed_explainsTheSameByTheSameText(t *testing.T) {
 	for err, want := range map[error]string{
 		&url.Error{Op: "Get", URL: "https://127.0.0.1:6443/x?timeoutSeconds=306", Err: refused}:                    "read secrets default/db: dial tcp 127.0.0.1:6443: connect: connection refused",
 		&url.Error{Op: "Get", URL: "https://127.0.0.1:6443/x?timeoutSeconds=451", Err: refused}:                    "read secrets default/db: dial tcp 127.0.0.1:6443: connect: connection refused",
-		&url.Error{Op: "Get", URL: "https://127.0.0.1:6443/x", Err: x509.UnknownAuthorityError{}}:                  "not of the authority that the agent was given",
+		&url.Error{Op: "Get", URL: "https://127.0.0.1:6443/x", Err: x509.UnknownAuthorityError{}}:                  "not signed by the agent's configured CA",
 		&url.Error{Op: "Get", URL: "https://user:hunter2@127.0.0.1:6443/x?password=hunter2", Err: errors.New("x")}: "read secrets default/db: x",
 	} {
 		if got := f.explain(err).Error(); !strings.Contains(got, want) || strings.Contains(got, "hunter2") {
@@ -81,10 +81,10 @@ func TestLogChange_logsRepetitionsOnce(t *testing.T) {
 		got = append(got, strings.TrimSpace(line))
 	}
 	want := []string{
-		`"failed to read from the API server" what="nodes n1" err="give it rights"`,
-		`"failed to read from the API server" what="nodes n1" err="read nodes n1: connection reset by peer"`,
-		`"failed to read from the API server" what="nodes n1" err=no`,
-		`"API server reads recovered" what="nodes n1"`,
+		`"failed to read from the API server" resource="nodes n1" err="give it rights"`,
+		`"failed to read from the API server" resource="nodes n1" err="read nodes n1: connection reset by peer"`,
+		`"failed to read from the API server" resource="nodes n1" err=no`,
+		`"API server reads recovered" resource="nodes n1"`,
 	}
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Errorf("log (-want +got):\n%s", diff)

@@ -290,7 +290,7 @@ func TestReporter_ownerIsNotTaken(t *testing.T) {
 		if got := d.after(10 * time.Second); len(got) != 4 {
 			t.Errorf("requests:\n%s", strings.Join(got, "\n"))
 		}
-		if got := d.log.Said(); strings.Count(got, "\n") != 1 || !strings.Contains(got, "did not become the Node's") {
+		if got := d.log.Said(); strings.Count(got, "\n") != 1 || !strings.Contains(got, "still owned by a deleted Node") {
 			t.Errorf("log:\n%s", got)
 		}
 	})
