@@ -20,6 +20,9 @@ const (
 	Enabled = "enabled"
 	// RefAnnotation has the Ref of a Node. Only the controller writes it.
 	RefAnnotation = "5spot.finos.org/kata-config-ref"
+	// OwnerAnnotation records, as JSON, which object the reference was written for. Only
+	// Keel's controller uses it.
+	OwnerAnnotation = "keel.tlspu.io/kata-config-owner"
 	// AppliedAnnotation has the Hash of the content that the agent last restarted the
 	// service for, or Absent.
 	AppliedAnnotation = "5spot.finos.org/kata-config-applied"

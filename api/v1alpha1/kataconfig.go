@@ -12,11 +12,16 @@ import (
 // KataConfigKind is the kind of a KataConfig document.
 const KataConfigKind = "KataConfig"
 
-// KataConfigReady is the condition of a KataConfig.
-const KataConfigReady = "KataConfigReady"
+// Condition types of a KataConfig, in addition to Ready, Reconciling and Stalled.
+const (
+	// KataConfigReady mirrors Ready.
+	KataConfigReady = "KataConfigReady"
+	// SourceReadyCondition is true if the source exists and holds valid TOML.
+	SourceReadyCondition = "SourceReady"
+)
 
-// A KataConfig delivers the content of a ConfigMap or Secret to the selected nodes, as
-// configuration of containerd for Kata Containers.
+// KataConfig delivers the content of a ConfigMap or Secret to the selected nodes, as
+// a containerd drop-in for Kata Containers.
 // +kubebuilder:object:root=true
 // +kubebuilder:subresource:status
 // +kubebuilder:resource:scope=Cluster,shortName=kc,categories=keel
@@ -31,18 +36,19 @@ type KataConfig struct {
 	// +optional
 	metav1.ObjectMeta `json:"metadata,omitempty"`
 
-	// Spec says what to deliver, and where.
+	// Spec defines the content to deliver and the nodes to deliver it to.
 	// +required
 	Spec KataConfigSpec `json:"spec"`
-	// Status is what the controller reports.
+	// Status is the observed state of the delivery.
 	// +optional
+	// +kubebuilder:default={"observedGeneration":-1}
 	Status KataConfigStatus `json:"status,omitempty"`
 }
 
-// KataConfigSpec says what to deliver, and where.
+// KataConfigSpec defines the content to deliver and the nodes to deliver it to.
 type KataConfigSpec struct {
-	// NodeSelector selects nodes by their labels. It must name a label: an empty selector
-	// is refused, because it would restart the service on every node. For every node write
+	// NodeSelector selects nodes by their labels. An empty selector
+	// is rejected, because it would restart the service on every node. For every node write
 	// matchLabels: {kubernetes.io/os: linux}.
 	// +required
 	// +kubebuilder:validation:XValidation:rule="has(self.matchLabels) && size(self.matchLabels) > 0 || has(self.matchExpressions) && size(self.matchExpressions) > 0",message="names no label; for every node write matchLabels: {kubernetes.io/os: linux}"
@@ -61,7 +67,7 @@ type KataConfigSpec struct {
 	RestartService string `json:"restartService,omitempty"`
 }
 
-// A KataSource is a key of a ConfigMap or Secret.
+// KataSource selects a key of a ConfigMap or Secret.
 type KataSource struct {
 	// Kind of the object.
 	// +required
@@ -86,16 +92,18 @@ type KataSource struct {
 	Key string `json:"key,omitempty"`
 }
 
-// KataConfigStatus is what the controller reports.
+// KataConfigStatus is the observed state of the delivery.
 type KataConfigStatus struct {
-	// ObservedGeneration is the generation that the status describes.
+	// ObservedGeneration is the generation that the status describes, or -1 before the first reconcile.
 	// +optional
-	// +kubebuilder:validation:Minimum=0
 	ObservedGeneration int64 `json:"observedGeneration,omitempty"`
+	// ContentHash is the SHA-256 of the content that the status describes.
+	// +optional
+	ContentHash string `json:"contentHash,omitempty"`
 	// Counts are the selected nodes by their state.
 	// +optional
 	Counts *NodeCounts `json:"counts,omitempty"`
-	// Conditions has KataConfigReady, which is true if every selected node has the content.
+	// Conditions are Ready, Reconciling, Stalled, SourceReady and KataConfigReady.
 	// +optional
 	// +listType=map
 	// +listMapKey=type
@@ -110,7 +118,7 @@ type KataConfigList struct {
 	Items           []KataConfig `json:"items"`
 }
 
-// Ref returns what the annotation of the selected nodes says.
+// Ref returns the reference that the controller writes to the selected nodes.
 func (c *KataConfig) Ref() kata.Ref {
 	s := &c.Spec
 	return kata.Ref{Namespace: s.Source.Namespace, Kind: s.Source.Kind, Name: s.Source.Name, Key: s.Source.Key, RestartService: s.RestartService}
@@ -129,12 +137,12 @@ func (c *KataConfig) Validate() document.Problems {
 	if _, used := s.MatchLabels[kata.Label]; used || slices.ContainsFunc(s.MatchExpressions, func(r metav1.LabelSelectorRequirement) bool { return r.Key == kata.Label }) {
 		ps.Add(at, "uses the label %s, which the delivery sets and removes: select nodes by another label", kata.Label)
 	}
-	for _, problems := range c.Ref().Invalid() {
-		at := document.Path{"spec", "source", problems.Field}
-		if problems.Field == "restartService" {
-			at = document.Path{"spec", problems.Field}
+	for _, fieldErr := range c.Ref().Invalid() {
+		at := document.Path{"spec", "source", fieldErr.Field}
+		if fieldErr.Field == "restartService" {
+			at = document.Path{"spec", fieldErr.Field}
 		}
-		ps.Add(at, "%s", problems.Reason)
+		ps.Add(at, "%s", fieldErr.Reason)
 	}
 	return ps
 }

@@ -60,15 +60,26 @@ func (s *Server) Add(setting string, l net.Listener, h http.Handler) {
 	s.endpoints = append(s.endpoints, endpoint{setting, l, h, false})
 }
 
+// ValidateAddress checks the syntax of a listen address. "0" and "" disable a listener.
+func ValidateAddress(setting, addr string) error {
+	if addr == "" || addr == "0" {
+		return nil
+	}
+	_, port, err := net.SplitHostPort(addr)
+	if _, portErr := strconv.ParseUint(port, 10, 16); err != nil || portErr != nil {
+		return report.Invalid(fmt.Errorf("%s %q: %w", setting, addr, ErrAddress))
+	}
+	return nil
+}
+
 // Listen opens a TCP address for Serve. "0" and "" open none. Every error names the
 // setting and describes what to do.
 func (s *Server) Listen(ctx context.Context, setting, addr string, h http.Handler) error {
 	if addr == "" || addr == "0" {
 		return nil
 	}
-	_, port, err := net.SplitHostPort(addr)
-	if _, bad := strconv.ParseUint(port, 10, 16); err != nil || bad != nil {
-		return report.Invalid(fmt.Errorf("%s %q: %w", setting, addr, ErrAddress))
+	if err := ValidateAddress(setting, addr); err != nil {
+		return err
 	}
 	var config net.ListenConfig
 	l, err := config.Listen(ctx, "tcp", addr)

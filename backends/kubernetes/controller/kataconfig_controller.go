@@ -1,361 +1,193 @@
 package controller
 
 import (
-	"cmp"
 	"context"
-	"encoding/json"
 	"fmt"
-	"maps"
-	"slices"
-	"strings"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/equality"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/apimachinery/pkg/api/meta"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/client-go/tools/events"
+	ctrl "sigs.k8s.io/controller-runtime"
+	"sigs.k8s.io/controller-runtime/pkg/client"
+	"sigs.k8s.io/controller-runtime/pkg/controller/controllerutil"
 
-	"github.com/tlspu/keel/api/kata"
 	"github.com/tlspu/keel/api/v1alpha1"
-	"github.com/tlspu/keel/backends/kubernetes/internal/kubeclient"
-	"github.com/tlspu/keel/core/drift"
 )
 
-// finalizer keeps a deleted KataConfig until its Nodes are torn down.
-const finalizer = "keel.tlspu.io/kata-config"
+// kataFinalizer keeps a deleted KataConfig until its Nodes are torn down.
+const kataFinalizer = "keel.tlspu.io/kata-config"
 
-// kataConfigs delivers KataConfigs to the Nodes beside them.
-type kataConfigs struct {
-	delivery
-	events  *kubeclient.EventRecorder
-	table   table[v1alpha1.KataConfig]
-	configs map[string]*v1alpha1.KataConfig
-	owners  []*kataOwner         // oldest first, without deleted ones
-	wrote   map[string]time.Time // when the status was last written
-	ending  map[string]look      // the first one after the deletion: before that nobody asked the agents
+// KataConfigReconciler resolves a KataConfig's source and reports the progress of its
+// delivery. NodeReconciler acts on the SourceReady condition that it publishes.
+type KataConfigReconciler struct {
+	client.Client
+	Timing
+	APIReader  client.Reader
+	Recorder   events.EventRecorder
+	NodesGauge *prometheus.GaugeVec
+
+	timers map[string]*kataTimers // by name; the controller has a single worker
 }
 
-// A kataOwner is a KataConfig with its selector.
-type kataOwner struct {
-	owner
-	selector labels.Selector
+// kataTimers is the in-memory state for one KataConfig.
+type kataTimers struct {
+	uid      types.UID
+	throttle statusThrottle
+	progress progressTracker
+	// teardownStart is when this process first saw the deletion. The deletion timestamp
+	// would also count time during which no controller was running to release the Nodes.
+	teardownStart time.Time
 }
 
-func newKataConfigs(ctx context.Context, s *site, events *kubeclient.EventRecorder) *kataConfigs {
-	k := &kataConfigs{events: events, configs: map[string]*v1alpha1.KataConfig{}, wrote: map[string]time.Time{}, ending: map[string]look{}}
-	k.delivery = delivery{site: s, prefix: title(""), oldest: k.oldest, sources: map[kata.Ref]*source{}}
-	k.table.row = func(o metav1.Object) *v1alpha1.KataConfig { return o.(*v1alpha1.KataConfig) }
-	k.table.same = func(a, b *v1alpha1.KataConfig) bool {
-		return a.UID == b.UID && a.Generation == b.Generation && a.DeletionTimestamp.Equal(b.DeletionTimestamp) &&
-			slices.Equal(a.Finalizers, b.Finalizers) && equality.Semantic.DeepEqual(a.Status, b.Status)
+// +kubebuilder:rbac:groups=keel.tlspu.io,resources=kataconfigs,verbs=list;watch;patch
+// +kubebuilder:rbac:groups=keel.tlspu.io,resources=kataconfigs/status,verbs=patch
+// +kubebuilder:rbac:groups=events.k8s.io,namespace=default,resources=events,verbs=create;patch
+
+// Reconcile updates the finalizer and the status of a KataConfig.
+func (r *KataConfigReconciler) Reconcile(ctx context.Context, req ctrl.Request) (ctrl.Result, error) {
+	kc := &v1alpha1.KataConfig{}
+	if err := r.Get(ctx, req.NamespacedName, kc); err != nil {
+		if apierrors.IsNotFound(err) {
+			delete(r.timers, req.Name)
+			r.NodesGauge.DeletePartialMatch(prometheus.Labels{"kataconfig": req.Name})
+		}
+		return ctrl.Result{}, client.IgnoreNotFound(err)
 	}
-	follow(ctx, s, &k.table, kubeclient.Watch{Group: v1alpha1.GroupVersion, Resource: "kataconfigs", Example: &v1alpha1.KataConfig{}})
-	return k
+	timers := r.timersFor(kc)
+	if delay := timers.throttle.remaining(kc, r.Now()); delay > 0 {
+		return ctrl.Result{RequeueAfter: delay}, nil
+	}
+	nodes, err := listNodes(ctx, r.Client)
+	if err != nil {
+		return ctrl.Result{}, err
+	}
+	if kc.DeletionTimestamp.IsZero() {
+		err = r.reconcileNormal(ctx, kc, nodes, timers)
+	} else {
+		err = r.reconcileDelete(ctx, kc, nodes, timers)
+	}
+	if err != nil {
+		return requeueOnConflict(err)
+	}
+	timers.throttle = newStatusThrottle(kc, len(nodes), r.Now())
+	return ctrl.Result{RequeueAfter: r.PollInterval}, nil
 }
 
-// title names a KataConfig in OwnerAnnotation and in the schedule.
-func title(name string) string { return v1alpha1.KataConfigKind + " " + name }
+func (r *KataConfigReconciler) reconcileNormal(ctx context.Context, kc *v1alpha1.KataConfig, nodes map[string]*nodeInfo, timers *kataTimers) error {
+	if base := kc.DeepCopy(); controllerutil.AddFinalizer(kc, kataFinalizer) {
+		if err := r.Patch(ctx, kc, lockedMergeFrom(base)); err != nil {
+			return fmt.Errorf("add finalizer: %w", err)
+		}
+	}
+	claims, err := listKataClaims(ctx, r.Client)
+	if err != nil {
+		return err
+	}
 
-func (k *kataConfigs) refresh(_ context.Context, nodes []string) {
-	configs, synced := k.table.take(k.configs)
-	if !synced {
-		return
+	var source sourceStatus
+	if err := kc.Validate().Err(); err != nil {
+		source = sourceStatus{reason: reasonInvalidReference, message: err.Error()}
+	} else {
+		source = resolveSource(ctx, r.APIReader, kc.Ref())
 	}
-	first := k.owners == nil
-	if len(configs) > 0 || first {
-		k.own()
-	}
-	if len(configs) > 0 || first || k.renewed {
-		k.renewed = false
-		nodes = slices.Collect(maps.Keys(k.nodes))
-	}
-	k.schedule(nodes)
-	for _, name := range configs {
-		if k.configs[name] == nil {
-			k.loop.Schedule.Remove(title(name))
-			delete(k.wrote, name)
-			delete(k.ending, name)
-			k.metrics.counted(name, nil)
-		}
-	}
-	if len(configs)+len(nodes) == 0 {
-		return
-	}
-	now := k.env.Now()
-	for name, c := range k.configs {
-		delay := time.Duration(0)
-		if c.Status.ObservedGeneration == c.Generation && c.DeletionTimestamp == nil {
-			delay = max(k.times.status/10, k.wrote[name].Add(k.times.status).Sub(now))
-		}
-		k.loop.Schedule.Put(drift.Item{ID: title(c.Name), Interval: k.times.look, Target: func() drift.Target { return k.target(name) }}, now, delay)
-	}
+	base := kc.DeepCopy()
+	kc.Status.ContentHash = source.hash
+	meta.SetStatusCondition(&kc.Status.Conditions, newKataCondition(kc, v1alpha1.SourceReadyCondition, source.reason, source.message))
+
+	timers.progress.prune(nodes)
+	return r.patchStatus(ctx, kc, base, summarizeDelivery(newKataClaim(kc), claims, nodes, func(n *nodeInfo) bool {
+		return timers.progress.idleTime(n, source.hash, r.Now()) > r.AgentTimeout
+	}))
 }
 
-// own finds out which KataConfigs declare what. One without the finalizer touches no Node,
-// because its deletion could leave the file there.
-func (k *kataConfigs) own() {
-	k.owners = []*kataOwner{}
-	configs := slices.SortedFunc(maps.Values(k.configs), func(a, b *v1alpha1.KataConfig) int {
-		return cmp.Or(a.CreationTimestamp.Compare(b.CreationTimestamp.Time), strings.Compare(a.Name, b.Name))
-	})
-	var all []*owner
-	for _, c := range configs {
-		if c.DeletionTimestamp != nil {
-			continue
-		}
-		o := &kataOwner{owner: owner{title: title(c.Name), ref: c.Ref()}, selector: labels.Nothing()}
-		o.idle, o.early = c.Validate().Err() != nil, !slices.Contains(c.Finalizers, finalizer)
-		if selector, err := metav1.LabelSelectorAsSelector(&c.Spec.NodeSelector); err == nil {
-			o.selector = selector
-		}
-		k.owners, all = append(k.owners, o), append(all, &o.owner)
+// reconcileDelete removes the finalizer once all Nodes are torn down or the timeout expires.
+func (r *KataConfigReconciler) reconcileDelete(ctx context.Context, kc *v1alpha1.KataConfig, nodes map[string]*nodeInfo, timers *kataTimers) error {
+	if !controllerutil.ContainsFinalizer(kc, kataFinalizer) {
+		return nil
 	}
-	k.need(all)
-}
-
-func (k *kataConfigs) oldest(_ string, n *node) *owner {
-	for _, o := range k.owners {
-		if o.selector.Matches(n.labels) {
-			return &o.owner
+	if timers.teardownStart.IsZero() {
+		timers.teardownStart = r.Now()
+	}
+	remaining := awaitingTeardown(kc, nodes)
+	if len(remaining) == 0 { // the cache may not show a Node that was assigned a moment ago
+		live, err := fetchNodes(ctx, r.APIReader)
+		if err != nil {
+			return err
 		}
+		remaining = awaitingTeardown(kc, live)
+	}
+
+	base := kc.DeepCopy()
+	if count := int32(len(remaining)); count > 0 && r.Now().Sub(timers.teardownStart) < r.AgentTimeout {
+		message := fmt.Sprintf("waiting up to %s for the file to be removed from %s", r.AgentTimeout, describeNodes(remaining))
+		return r.patchStatus(ctx, kc, base, kataSummary{v1alpha1.NodeCounts{Matched: count, Pending: count}, reasonPending, message})
+	}
+	controllerutil.RemoveFinalizer(kc, kataFinalizer)
+	if err := r.Patch(ctx, kc, lockedMergeFrom(base)); err != nil {
+		return fmt.Errorf("remove finalizer: %w", err)
+	}
+	if len(remaining) > 0 {
+		recordEvent(r.Recorder, kc, "TearDown", reasonTearDownIncomplete,
+			fmt.Sprintf("teardown timed out after %s on %s; the agent will remove the file when it runs again", r.AgentTimeout, describeNodes(remaining)))
 	}
 	return nil
 }
 
-// A kataTarget reports on a KataConfig, and lets a deleted one go after the tear-down.
-type kataTarget struct {
-	k      *kataConfigs
-	id     string
-	now    *v1alpha1.KataConfig // nil: it is gone
-	known  string               // its resourceVersion
-	held   bool                 // the finalizer must be there
-	status v1alpha1.KataConfigStatus
-	left   []string // Nodes that were not torn down in time
+// patchStatus publishes a summary as status and metrics, and as an Event if its reason is new.
+func (r *KataConfigReconciler) patchStatus(ctx context.Context, kc, base *v1alpha1.KataConfig, s kataSummary) error {
+	kc.Status.ObservedGeneration, kc.Status.Counts = kc.Generation, &s.counts
+	ready := newKataCondition(kc, v1alpha1.KataConfigReady, s.reason, s.message)
+	meta.SetStatusCondition(&kc.Status.Conditions, ready)
+	// A missing source is not stalled: GitOps tools may create it after the KataConfig.
+	setReadiness(&kc.Status.Conditions, ready, s.counts.Failed > 0 || s.reason == reasonInvalidReference || s.reason == reasonInvalidContent)
+	for state, count := range map[string]int32{"ready": s.counts.Ready, "failed": s.counts.Failed, "pending": s.counts.Pending} {
+		r.NodesGauge.WithLabelValues(kc.Name, state).Set(float64(count))
+	}
+	if equality.Semantic.DeepEqual(base.Status, kc.Status) {
+		return nil
+	}
+	if err := r.Status().Patch(ctx, kc, lockedMergeFrom(base)); err != nil {
+		return fmt.Errorf("patch status: %w", err)
+	}
+	if before := meta.FindStatusCondition(base.Status.Conditions, v1alpha1.ReadyCondition); before == nil || before.Reason != s.reason {
+		recordEvent(r.Recorder, kc, "Deliver", s.reason, s.message)
+	}
+	return nil
 }
 
-// target returns the target for the current state, which it does not leave during a run.
-func (k *kataConfigs) target(name string) drift.Target {
-	t := &kataTarget{k: k, id: title(name)}
-	t.now, t.known = k.table.get(name)
-	if t.now != nil {
-		t.judge()
+// newKataCondition returns a condition whose status follows from the reason.
+func newKataCondition(kc *v1alpha1.KataConfig, conditionType, reason, message string) metav1.Condition {
+	c := metav1.Condition{Type: conditionType, Status: metav1.ConditionFalse, ObservedGeneration: kc.Generation, Reason: reason, Message: message}
+	switch reason {
+	case reasonReady, reasonNoNodes:
+		c.Status = metav1.ConditionTrue
+	case reasonSourceUnknown:
+		c.Status = metav1.ConditionUnknown
 	}
-	return t
+	return c
 }
 
-func (t *kataTarget) judge() {
-	c, now := t.now, t.k.env.Now()
-	t.held = true
-	t.status = *c.Status.DeepCopy()
-	if t.k.unread(c) {
-		return // the previous status stays for a moment
+func (r *KataConfigReconciler) timersFor(kc *v1alpha1.KataConfig) *kataTimers {
+	if r.timers == nil {
+		r.timers = map[string]*kataTimers{}
 	}
-	t.status.ObservedGeneration = c.Generation
-	condition := metav1.Condition{Type: v1alpha1.KataConfigReady, Status: metav1.ConditionFalse, ObservedGeneration: c.Generation, LastTransitionTime: metav1.Time{Time: now}}
-	if c.DeletionTimestamp != nil {
-		if t.k.ending[c.Name].uid != c.UID {
-			t.k.ending[c.Name] = look{c.UID, now}
-		}
-		left := t.k.remaining(title(c.Name))
-		t.held = len(left) > 0 && now.Sub(t.k.ending[c.Name].at) < t.k.times.agent &&
-			slices.Contains(c.Finalizers, finalizer) // the server accepts no new one
-		if !t.held {
-			t.left = left
-		}
-		condition.Reason = reasonPending
-		condition.Message = fmt.Sprintf("the file must be removed from %s, for at most %s", some(left), t.k.times.agent)
-		t.status.Counts = &v1alpha1.NodeCounts{Matched: int32(len(left)), Pending: int32(len(left))}
-	} else {
-		counts, reason, message := t.k.count(c)
-		t.status.Counts, condition.Reason, condition.Message = &counts, reason, message
-		switch reason {
-		case reasonReady, reasonNoNodes:
-			condition.Status = metav1.ConditionTrue
-		case reasonUnread:
-			condition.Status = metav1.ConditionUnknown
-		}
+	if t := r.timers[kc.Name]; t == nil || t.uid != kc.UID {
+		r.timers[kc.Name] = &kataTimers{uid: kc.UID, progress: progressTracker{}}
 	}
-	meta.SetStatusCondition(&t.status.Conditions, condition)
-	t.k.metrics.counted(c.Name, t.status.Counts)
+	return r.timers[kc.Name]
 }
 
-// unread reports whether a KataConfig waits for the first answer about its source.
-func (k *kataConfigs) unread(c *v1alpha1.KataConfig) bool {
-	s := k.sources[(&owner{ref: c.Ref()}).content()]
-	return c.DeletionTimestamp == nil && s != nil && !s.known() && s.message == ""
-}
-
-// remaining returns the Nodes of an owner that are not torn down.
-func (k *kataConfigs) remaining(title string) (left []string) {
-	for name, n := range k.nodes {
-		if n.title() == title && (n.ref != "" || n.applied != "" || n.labels[kata.Label] != "") {
-			left = append(left, name)
-		}
-	}
-	slices.Sort(left)
-	return left
-}
-
-// some names the first of several Nodes.
-func some(nodes []string) string {
-	switch len(nodes) {
-	case 0:
-		return "no node"
-	case 1:
-		return "node " + nodes[0]
-	}
-	return fmt.Sprintf("%d nodes, such as %s", len(nodes), nodes[0])
-}
-
-// count returns the state of the delivery to all selected Nodes. The reason is that of the
-// worst.
-func (k *kataConfigs) count(c *v1alpha1.KataConfig) (counts v1alpha1.NodeCounts, reason, message string) {
-	i := slices.IndexFunc(k.owners, func(o *kataOwner) bool { return o.title == title(c.Name) })
-	if i < 0 {
-		return counts, reasonPending, "it was not read yet"
-	}
-	o := k.owners[i]
-	s := k.source(&o.owner)
-	first := map[string]string{} // reasons, with the first Node of each
-	for _, name := range slices.Sorted(maps.Keys(k.nodes)) {
-		n := k.nodes[name]
-		if !o.selector.Matches(n.labels) {
-			continue
-		}
-		counts.Matched++
-		reason, why := state(n, &o.owner, k.oldest(name, n), s, k.prefix, k.late(n, s))
-		switch reason {
-		case reasonReady:
-			counts.Ready++
-		case reasonPending:
-			counts.Pending++
-		default:
-			counts.Failed++
-		}
-		if first[reason] == "" {
-			first[reason] = name + ": " + why
-		}
-	}
-	err := c.Validate().Err()
-	switch {
-	case err != nil:
-		return counts, reasonInvalid, err.Error()
-	case s.known() && !s.present():
-		return counts, s.reason, s.message
-	case !s.known() && s.message != "":
-		return counts, reasonUnread, s.message
-	case counts.Matched == 0:
-		return counts, reasonNoNodes, "spec.nodeSelector matches no node"
-	}
-	for _, reason := range []string{reasonNodeDown, reasonConflict, reasonWriteFailed, reasonRestartFailed, reasonPending} {
-		if example := first[reason]; example != "" {
-			return counts, reason, fmt.Sprintf("%d of %d nodes are ready; %s", counts.Ready, counts.Matched, example)
-		}
-	}
-	return counts, reasonReady, fmt.Sprintf("all %d nodes have the content", counts.Matched)
-}
-
-func (t *kataTarget) ID() string { return t.id }
-
-// The leaves of a kataTarget.
-const (
-	heldLeaf   = "finalizer"
-	statusLeaf = "status"
-)
-
-// Observe compares the object with what it must be.
-func (t *kataTarget) Observe(context.Context) (declared, observed drift.State, err error) {
-	if t.now == nil {
-		return nil, nil, nil
-	}
-	declared = drift.State{{Path: drift.Path{heldLeaf}, Value: t.held}}
-	observed = drift.State{{Path: drift.Path{heldLeaf}, Value: slices.Contains(t.now.Finalizers, finalizer)}}
-	if t.held {
-		declared = append(declared, drift.Field{Path: drift.Path{statusLeaf}, Value: text(t.status)})
-		observed = append(observed, drift.Field{Path: drift.Path{statusLeaf}, Value: text(t.now.Status)})
-	}
-	return declared, observed, nil
-}
-
-func text(status any) string {
-	data, _ := json.Marshal(status) // has only values that can be encoded
-	return string(data)
-}
-
-// Plan returns a patch for each difference.
-func (t *kataTarget) Plan(_ context.Context, r drift.Report) (steps []drift.Step, err error) {
-	if f, _ := r.At(drift.Path{heldLeaf}); f.Verdict == drift.Drift {
-		steps = append(steps, drift.Step{Text: "patch the finalizer", Writes: []drift.Path{{heldLeaf}}, Do: t.hold})
-	}
-	if f, _ := r.At(drift.Path{statusLeaf}); f.Verdict == drift.Drift {
-		steps = append(steps, drift.Step{Text: "patch the status", Writes: []drift.Path{{statusLeaf}}, Do: t.report})
-	}
-	return steps, nil
-}
-
-// hold adds or removes the finalizer.
-func (t *kataTarget) hold(ctx context.Context) (bool, error) {
-	list := slices.DeleteFunc(slices.Clone(t.now.Finalizers), func(f string) bool { return f == finalizer })
-	if t.held {
-		list = append(list, finalizer)
-	}
-	changed, err := t.patch(ctx, "", map[string]any{"metadata": map[string]any{"finalizers": list}})
-	if err == nil && len(t.left) > 0 {
-		t.event("Warning", "TearDownIncomplete", fmt.Sprintf("after %s the file may still be on %s: an agent removes it when the node is back", t.k.times.agent, some(t.left)))
-	}
-	return changed, err
-}
-
-// report writes the status, and emits an Event for a new reason.
-func (t *kataTarget) report(ctx context.Context) (bool, error) {
-	t.k.wrote[t.now.Name] = t.k.env.Now()
-	before := meta.FindStatusCondition(t.now.Status.Conditions, v1alpha1.KataConfigReady)
-	changed, err := t.patch(ctx, "status", map[string]any{"status": t.status})
-	if after := meta.FindStatusCondition(t.status.Conditions, v1alpha1.KataConfigReady); err == nil && (before == nil || before.Reason != after.Reason) {
-		kind := "Normal"
-		if !slices.Contains([]string{reasonReady, reasonNoNodes, reasonPending}, after.Reason) {
-			kind = "Warning"
-		}
-		t.event(kind, after.Reason, after.Message)
-	}
-	return changed, err
-}
-
-func (t *kataTarget) event(kind, reason, message string) {
-	t.k.events.Event(corev1.ObjectReference{
-		APIVersion: v1alpha1.GroupVersion.String(), Kind: v1alpha1.KataConfigKind, Name: t.now.Name, UID: t.now.UID,
-	}, kind, reason, message)
-}
-
-// patch changes the object if it is still the one that is known.
-func (t *kataTarget) patch(ctx context.Context, part string, change map[string]any) (bool, error) {
-	name, resource := t.now.Name, "kataconfigs"
-	metadata, _ := change["metadata"].(map[string]any)
-	if metadata == nil {
-		metadata = map[string]any{}
-		change["metadata"] = metadata
-	}
-	metadata["resourceVersion"] = t.known
-	body, err := json.Marshal(change)
-	if err != nil {
-		return false, err
-	}
-	request := t.k.client.Group(v1alpha1.GroupVersion).Patch(types.MergePatchType).Resource(resource).Name(name).Body(body)
-	if part != "" {
-		request.SubResource(part)
-		resource += "/" + part
-	}
-	answer, err := t.k.send(ctx, request, "patch", resource, name)
-	if err != nil {
-		return false, err
-	}
-	c := new(v1alpha1.KataConfig)
-	if err := json.Unmarshal(answer, c); err != nil {
-		return true, fmt.Errorf("patch %s of %s: read the answer: %w", resource, name, err)
-	}
-	t.now, t.known = c, c.ResourceVersion
-	t.k.table.learn(c)
-	return true, nil
+// SetupWithManager registers the reconciler with the manager.
+func (r *KataConfigReconciler) SetupWithManager(mgr ctrl.Manager) error {
+	return ctrl.NewControllerManagedBy(mgr).
+		For(&v1alpha1.KataConfig{}).
+		Watches(&corev1.Node{}, enqueueAll(r.Client, &v1alpha1.KataConfigList{}), nodeChanged()).
+		WithOptions(controllerOptions(1)).
+		Complete(r)
 }

@@ -7,85 +7,86 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/meta"
 
 	"github.com/tlspu/keel/api/kata"
+	"github.com/tlspu/keel/api/v1alpha1"
 	"github.com/tlspu/keel/test/kubetest"
 )
 
-// TestKataConfig follows one KataConfig from its creation to its end, with agents played by
-// the test.
+// TestKataConfig covers the life cycle of one KataConfig.
 func TestKataConfig(t *testing.T) {
-	w := newWorld(t)
-	w.node("kata-1", corev1.ConditionTrue, map[string]string{"kata": "yes"})
-	w.node("kata-2", corev1.ConditionFalse, map[string]string{"kata": "yes"})
-	w.node("kata-3", corev1.ConditionTrue, nil)
-	w.start()
-	w.create("kata", "kata", "dropin")
-	w.condition("kata", reasonNoSource, "no ConfigMap dropin in namespace "+kata.DefaultNamespace)
-	if got := w.get("kata-1").stamp(); got != (stamp{}) {
+	e := newTestEnv(t)
+	e.createNode("kata-1", corev1.ConditionTrue, map[string]string{"kata": "yes"})
+	e.createNode("kata-2", corev1.ConditionFalse, map[string]string{"kata": "yes"})
+	e.createNode("kata-3", corev1.ConditionTrue, nil)
+	e.startManager()
+	e.createKataConfig("kata", "kata", "dropin")
+	e.awaitCondition("kata", reasonSourceNotFound, "ConfigMap 5spot-system/dropin not found")
+	if got := e.getNode("kata-1").assignment(); got != (assignment{}) {
 		t.Fatalf("a Node is labelled without a source: %+v", got)
 	}
 
 	// The source appears later, at first with another key.
-	w.source("dropin", "other")
-	w.condition("kata", reasonNoKey, "has no key "+kata.DefaultKey)
-	w.do(http.MethodPatch, sources+"/dropin", object{"data": object{kata.DefaultKey: "a = 1"}}, nil)
-	want := stamped("kata", "dropin")
-	w.await("kata-1", want)
-	w.agent("kata-1")
-	w.condition("kata", reasonPending, "1 of 2 nodes are ready; kata-2: the Node is not Ready")
-	if got := w.get("kata-2").stamp(); got != (stamp{}) {
+	e.createSource("dropin", "other")
+	e.awaitCondition("kata", reasonKeyNotFound, "has no key "+kata.DefaultKey)
+	e.do(http.MethodPatch, sources+"/dropin", object{"data": object{kata.DefaultKey: "a = 1"}}, nil)
+	want := assigned("kata", "dropin")
+	e.awaitAssignment("kata-1", want)
+	e.simulateAgent("kata-1")
+	e.awaitCondition("kata", reasonPending, "1 of 2 nodes are ready; kata-2: the Node is not Ready")
+	if got := e.getNode("kata-2").assignment(); got != (assignment{}) {
 		t.Errorf("a Node that is not Ready is labelled: %+v", got)
 	}
-	w.setReady("kata-2", corev1.ConditionTrue)
-	w.await("kata-2", want)
-	w.agent("kata-2")
-	c := w.condition("kata", reasonReady, "all 2 nodes have the content")
+	e.setReady("kata-2", corev1.ConditionTrue)
+	e.awaitAssignment("kata-2", want)
+	e.simulateAgent("kata-2")
+	c := e.awaitCondition("kata", reasonReady, "all 2 nodes have the content")
 	if c.Status.Counts.Matched != 2 || c.Status.Counts.Ready != 2 {
 		t.Errorf("counts %+v", c.Status.Counts)
 	}
-	w.rests("dropin")
+	e.expectIdle("dropin")
 
 	// The source vanishes. On one Node the agent notices first, on the other the
 	// controller: both end in the same state.
-	released := stamp{kata.Enabled, "", "KataConfig kata" + released}
-	w.do(http.MethodDelete, sources+"/dropin", nil, nil)
-	w.agent("kata-1")
+	released := assignment{kata.Enabled, "", releasedBy("kata")}
+	e.do(http.MethodDelete, sources+"/dropin", nil, nil)
+	e.simulateAgent("kata-1")
 	for _, name := range []string{"kata-1", "kata-2"} {
-		kubetest.Await(t, name+" has no reference", func() bool { return w.get(name).ref == "" })
-		w.agent(name)
-		w.await(name, stamp{})
+		kubetest.Await(t, name+" has no reference", func() bool { return e.getNode(name).ref == "" })
+		e.simulateAgent(name)
+		e.awaitAssignment(name, assignment{})
 	}
-	w.source("dropin", kata.DefaultKey)
+	e.createSource("dropin", kata.DefaultKey)
 
-	// The end.
+	// Deletion waits for both agents.
 	for _, name := range []string{"kata-1", "kata-2"} {
-		w.await(name, want)
-		w.agent(name)
+		e.awaitAssignment(name, want)
+		e.simulateAgent(name)
 	}
-	w.do(http.MethodDelete, kataConfigPath+"/kata", nil, nil)
-	w.await("kata-1", released)
-	w.condition("kata", reasonPending, "must be removed from")
-	w.agent("kata-1")
-	w.await("kata-1", stamp{})
-	w.await("kata-2", released)
-	w.agent("kata-2")
-	w.gone("kata")
+	e.do(http.MethodDelete, kataConfigPath+"/kata", nil, nil)
+	e.awaitAssignment("kata-1", released)
+	e.awaitCondition("kata", reasonPending, "to be removed from")
+	e.simulateAgent("kata-1")
+	e.awaitAssignment("kata-1", assignment{})
+	e.awaitAssignment("kata-2", released)
+	e.simulateAgent("kata-2")
+	e.awaitDeleted("kata")
 }
 
-// rests checks that the controller reads a source again and again, and writes neither Nodes
+// expectIdle checks that the controller keeps polling a source but writes neither Nodes
 // nor KataConfigs.
-func (w world) rests(source string) {
-	w.t.Helper()
+func (e testEnv) expectIdle(source string) {
+	e.t.Helper()
 	from := time.Now()
-	kubetest.Await(w.t, "the controller reads the source three times", func() bool {
+	kubetest.Await(e.t, "the controller reads the source three times", func() bool {
 		reads := 0
-		for _, r := range w.Requests(w.t, from) {
-			if r.User != "system:serviceaccount:keel-system:"+leaseName {
+		for _, r := range e.Requests(e.t, from) {
+			if r.User != "system:serviceaccount:keel-system:"+component {
 				continue
 			}
 			if r.Writes() && (r.Resource == "nodes" || r.Resource == "kataconfigs") {
-				w.t.Fatalf("without a change: %s %s", r.Verb, r.Path)
+				e.t.Fatalf("without a change: %s %s", r.Verb, r.Path)
 			}
 			if r.Resource == "configmaps" && r.Name == source {
 				reads++
@@ -95,77 +96,119 @@ func (w world) rests(source string) {
 	})
 }
 
-// Of two KataConfigs for a Node the older has it. Then the other gets it without a gap.
+// The older of two KataConfigs owns a Node. Deleting it hands the Node over without a teardown.
 func TestKataConfig_conflicts(t *testing.T) {
-	w := newWorld(t)
-	w.node("both", corev1.ConditionTrue, map[string]string{"one": "yes", "two": "yes"})
-	w.node("foreign", corev1.ConditionTrue, map[string]string{"three": "yes"})
-	w.do(http.MethodPatch, "/api/v1/nodes/foreign", object{"metadata": object{"annotations": object{kata.RefAnnotation: "{}"}}}, nil)
-	w.source("shared", kata.DefaultKey)
-	stop := w.start()
-	w.create("one", "one", "shared")
-	w.await("both", stamped("one", "shared"))
+	e := newTestEnv(t)
+	e.createNode("both", corev1.ConditionTrue, map[string]string{"one": "yes", "two": "yes"})
+	e.createNode("foreign", corev1.ConditionTrue, map[string]string{"three": "yes"})
+	e.do(http.MethodPatch, "/api/v1/nodes/foreign", object{"metadata": object{"annotations": object{kata.RefAnnotation: "{}"}}}, nil)
+	e.createSource("shared", kata.DefaultKey)
+	leader := e.startManager()
+	e.createKataConfig("one", "one", "shared")
+	e.awaitAssignment("both", assigned("one", "shared"))
 
-	// A reference that was removed by hand comes back, and that of a program that removes it
-	// again does not.
+	// A removed reference is restored, but only once.
 	remove := func(key string) {
 		t.Helper()
-		w.do(http.MethodPatch, "/api/v1/nodes/both", object{"metadata": object{"annotations": object{key: nil}}}, nil)
+		e.do(http.MethodPatch, "/api/v1/nodes/both", object{"metadata": object{"annotations": object{key: nil}}}, nil)
 	}
-	again := stamped("one", "shared")
-	again.owner += restored(again.ref)
+	again := assigned("one", "shared")
+	again.owner = restoredBy("one", again.ref)
 	remove(kata.RefAnnotation)
-	w.await("both", again)
+	e.awaitAssignment("both", again)
 	remove(kata.RefAnnotation)
-	w.condition("one", reasonConflict, "both: another program changes its annotation")
-	remove(OwnerAnnotation)
-	w.await("both", stamped("one", "shared"))
+	e.awaitCondition("one", reasonConflict, "both: another program keeps changing annotation")
+	remove(kata.OwnerAnnotation)
+	e.awaitAssignment("both", assigned("one", "shared"))
 
-	created := w.condition("one", reasonPending).CreationTimestamp
+	created := e.awaitCondition("one", reasonPending).CreationTimestamp
 	kubetest.Await(t, "the next second has begun, so that their ages differ", func() bool { return time.Since(created.Time) > time.Second })
-	w.create("two", "two", "shared")
-	w.create("three", "three", "shared")
-	w.condition("two", reasonConflict, "both: it belongs to KataConfig one, which is older")
-	w.condition("three", reasonConflict, "another program has set its annotation")
+	e.createKataConfig("two", "two", "shared")
+	e.createKataConfig("three", "three", "shared")
+	e.awaitCondition("two", reasonConflict, "both: owned by KataConfig one, which is older")
+	e.awaitCondition("three", reasonConflict, "another program has set annotation")
 
-	// Another instance continues where the first one was.
-	w.start()
-	stop()
-	w.do(http.MethodDelete, kataConfigPath+"/one", nil, nil)
-	w.await("both", stamped("two", "shared"))
-	w.gone("one") // nobody waits for the agent: it has the file of the other
-	if got := w.get("foreign").ref; got != "{}" {
+	// A standby replica takes over.
+	e.startManager()
+	leader.stop()
+	e.do(http.MethodDelete, kataConfigPath+"/one", nil, nil)
+	e.awaitAssignment("both", assigned("two", "shared"))
+	e.awaitDeleted("one") // no teardown to wait for
+	if got := e.getNode("foreign").ref; got != "{}" {
 		t.Errorf("the reference of another program is %s", got)
 	}
-	w.do(http.MethodDelete, "/api/v1/nodes/both", nil, nil)
-	w.do(http.MethodDelete, kataConfigPath+"/two", nil, nil)
-	w.do(http.MethodDelete, kataConfigPath+"/three", nil, nil)
-	w.gone("two") // its Node is gone
-	w.gone("three")
+	e.do(http.MethodDelete, "/api/v1/nodes/both", nil, nil)
+	e.do(http.MethodDelete, kataConfigPath+"/two", nil, nil)
+	e.do(http.MethodDelete, kataConfigPath+"/three", nil, nil)
+	e.awaitDeleted("two") // its Node is gone
+	e.awaitDeleted("three")
 }
 
-// Agents that never answer do not hold a deleted KataConfig for ever.
+// Unresponsive agents do not block deletion forever.
 func TestKataConfig_deletedWithoutAgents(t *testing.T) {
-	w := newWorld(t)
-	w.patience = 3 * time.Second
-	w.node("silent", corev1.ConditionTrue, map[string]string{"silent": "yes"})
-	w.source("unread", kata.DefaultKey)
-	w.start()
-	w.create("silent", "silent", "unread")
-	w.await("silent", stamped("silent", "unread"))
-	w.condition("silent", reasonWriteFailed, "silent: the agent has not written the content")
-	w.do(http.MethodDelete, kataConfigPath+"/silent", nil, nil)
-	w.gone("silent")
-	kubetest.Await(t, "an Event names the Node", func() bool { return w.hasEvent("default", "silent", "TearDownIncomplete", "node silent") })
-	w.await("silent", stamp{kata.Enabled, "", "KataConfig silent" + released}) // its agent tears down later
+	e := newTestEnv(t)
+	e.agentTimeout = 3 * time.Second
+	e.createNode("silent", corev1.ConditionTrue, map[string]string{"silent": "yes"})
+	e.createSource("unread", kata.DefaultKey)
+	e.startManager()
+	e.createKataConfig("silent", "silent", "unread")
+	e.awaitAssignment("silent", assigned("silent", "unread"))
+	e.awaitCondition("silent", reasonWriteFailed, "silent: timed out waiting for the agent to write the content")
+	e.do(http.MethodDelete, kataConfigPath+"/silent", nil, nil)
+	e.awaitDeleted("silent")
+	kubetest.Await(t, "an Event names the Node", func() bool { return e.hasEvent("default", "silent", "TearDownIncomplete", "node silent") })
+	e.awaitAssignment("silent", assignment{kata.Enabled, "", releasedBy("silent")}) // its agent tears down later
 }
 
-// TestPermissions has what the controller's token must not do.
+// Ready, Reconciling and Stalled track new content and new Nodes, although neither changes
+// the generation.
+func TestKataConfig_kstatus(t *testing.T) {
+	e := newTestEnv(t)
+	expect := func(reason string, counts v1alpha1.NodeCounts, content, trueCondition string) {
+		t.Helper()
+		status := e.awaitCondition("gate", reason).Status
+		if *status.Counts != counts || status.ContentHash != kata.Hash([]byte(content)) {
+			t.Errorf("%s: counts %+v, hash %s; want %+v and the hash of %q", reason, status.Counts, status.ContentHash, counts, content)
+		}
+		for _, name := range []string{"Ready", "Reconciling", "Stalled"} {
+			if meta.IsStatusConditionTrue(status.Conditions, name) != (name == trueCondition) {
+				t.Errorf("want only %s to be true: %+v", trueCondition, status.Conditions)
+			}
+		}
+	}
+	setContent := func(content string) {
+		e.do(http.MethodPatch, sources+"/gate", object{"data": object{kata.DefaultKey: content}}, nil)
+	}
+	e.createSource("gate", kata.DefaultKey)
+	e.createKataConfig("gate", "gate", "gate")
+	var created v1alpha1.KataConfig
+	if e.do(http.MethodGet, kataConfigPath+"/gate", nil, &created); created.Status.ObservedGeneration != -1 {
+		t.Errorf("kstatus would consider an unreconciled object current: %+v", created.Status)
+	}
+	e.startManager()
+	expect(reasonNoNodes, v1alpha1.NodeCounts{}, "a = 1", "Ready")
+
+	e.createNode("gate", corev1.ConditionTrue, map[string]string{"gate": "yes"})
+	expect(reasonPending, v1alpha1.NodeCounts{Matched: 1, Pending: 1}, "a = 1", "Reconciling")
+	e.awaitAssignment("gate", assigned("gate", "gate"))
+	e.simulateAgent("gate")
+	expect(reasonReady, v1alpha1.NodeCounts{Matched: 1, Ready: 1}, "a = 1", "Ready")
+
+	setContent("a = 2")
+	expect(reasonPending, v1alpha1.NodeCounts{Matched: 1, Pending: 1}, "a = 2", "Reconciling")
+
+	setContent("not TOML")
+	expect(reasonInvalidContent, v1alpha1.NodeCounts{Matched: 1, Failed: 1}, "not TOML", "Stalled")
+	e.awaitCondition("gate", reasonInvalidContent, "not valid TOML at line 1")
+	e.awaitAssignment("gate", assigned("gate", "gate"))
+}
+
+// TestPermissions checks the limits that RBAC and the admission policy put on the controller.
 func TestPermissions(t *testing.T) {
-	w := newWorld(t)
-	w.node("permissions", corev1.ConditionTrue, nil)
-	w.create("permissions", "nobody", "none")
-	access := w.WithToken(w.NodeToken(t, "keel-system", leaseName, "permissions"))
+	e := newTestEnv(t)
+	e.createNode("permissions", corev1.ConditionTrue, nil)
+	e.createKataConfig("permissions", "nobody", "none")
+	access := e.WithToken(e.NodeToken(t, "keel-system", component, "permissions"))
 	const node, config = "/api/v1/nodes/permissions", kataConfigPath + "/permissions"
 	annotate := func(key string) object { return object{"metadata": object{"annotations": object{key: "x"}}} }
 	for _, tt := range []struct {
@@ -178,11 +221,11 @@ func TestPermissions(t *testing.T) {
 		{"another label", http.MethodPatch, node, object{"metadata": object{"labels": object{"a": "b"}}}, false},
 		{"a taint", http.MethodPatch, node, object{"spec": object{"taints": []object{{"key": "a", "effect": "NoExecute"}}}}, false},
 		{"a Node's finalizer", http.MethodPatch, node, object{"metadata": object{"finalizers": []string{"x/y"}}}, false},
-		{"its finalizer for a Node", http.MethodPatch, node, object{"metadata": object{"finalizers": []string{finalizer}}}, false},
+		{"its finalizer for a Node", http.MethodPatch, node, object{"metadata": object{"finalizers": []string{kataFinalizer}}}, false},
 		{"the status of a Node", http.MethodPatch, node + "/status", object{}, false},
 		{"delete a Node", http.MethodDelete, node, nil, false},
-		{"its finalizer", http.MethodPatch, config, object{"metadata": object{"finalizers": []string{finalizer}}}, true},
-		{"another finalizer", http.MethodPatch, config, object{"metadata": object{"finalizers": []string{finalizer, "x/y"}}}, false},
+		{"its finalizer", http.MethodPatch, config, object{"metadata": object{"finalizers": []string{kataFinalizer}}}, true},
+		{"another finalizer", http.MethodPatch, config, object{"metadata": object{"finalizers": []string{kataFinalizer, "x/y"}}}, false},
 		{"the spec of a KataConfig", http.MethodPatch, config, object{"spec": object{"restartService": "sshd.service"}}, false},
 		{"delete a KataConfig", http.MethodDelete, config, nil, false},
 		{"list Secrets of sources", http.MethodGet, "/api/v1/namespaces/5spot-system/secrets", nil, false},
@@ -193,10 +236,10 @@ func TestPermissions(t *testing.T) {
 		}, false},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			ask := func() int {
+			statusCode := func() int {
 				status := (*kubetest.StatusError)(nil)
-				// An allowed write must leave nothing, or the next one would change nothing.
-				if err := w.Do(t.Context(), access, tt.method, tt.path+"?dryRun=All", tt.body, nil); errors.As(err, &status) {
+				// Use a dry run, or a repeated write would be a no-op.
+				if err := e.Do(t.Context(), access, tt.method, tt.path+"?dryRun=All", tt.body, nil); errors.As(err, &status) {
 					return status.Code
 				} else if err != nil {
 					t.Fatal(err)
@@ -205,7 +248,7 @@ func TestPermissions(t *testing.T) {
 			}
 			want := map[bool]int{true: 0, false: http.StatusForbidden}[tt.allowed]
 			// A new policy applies after a moment.
-			kubetest.Await(t, tt.name+" is answered as it must be", func() bool { return ask() == want })
+			kubetest.Await(t, tt.name+" gets the expected response", func() bool { return statusCode() == want })
 		})
 	}
 }

@@ -1,5 +1,3 @@
-// Package controller manages what concerns all nodes of a cluster: KataConfigs, and the
-// summaries in the status of NodeConfigs.
 package controller
 
 import (
@@ -13,7 +11,7 @@ import (
 	"github.com/tlspu/keel/core/report"
 )
 
-// Kind returns the kind KataConfig for the command line. It has no targets on a machine.
+// Kind registers KataConfig with the CLI, which can validate but not apply it.
 func Kind() plugin.Kind {
 	return plugin.Kind{
 		Name: v1alpha1.KataConfigKind, Plural: "kataconfigs", ManagedBy: "in a cluster: use kubectl",
@@ -21,21 +19,21 @@ func Kind() plugin.Kind {
 	}
 }
 
-// apply refuses a KataConfig without asking for root first, as changes of a machine do.
+// apply rejects a KataConfig up front, so that the CLI does not demand root first.
 func apply(_ context.Context, _ plugin.Env, doc plugin.Doc, _ bool) drift.Result {
 	return drift.Result{Target: doc.Source, Err: errKubectl}
 }
 
 var errKubectl = errors.New("a KataConfig belongs in a cluster, not on a machine: use kubectl apply -f or kubectl diff -f")
 
-// validate checks documents. If two have the same name, the later one gets an error.
+// validate returns one error per document. A duplicate name is reported on the later one.
 func validate(_ context.Context, _ plugin.Env, docs []plugin.Doc) []error {
 	errs := make([]error, len(docs))
 	first := map[string]string{}
 	for i, doc := range docs {
 		c, err := v1alpha1.ReadKataConfig(doc.Value)
-		if source, again := first[c.Name]; again && err == nil {
-			err = fmt.Errorf("metadata.name: KataConfig %s is in %s already", c.Name, source)
+		if source, duplicate := first[c.Name]; duplicate && err == nil {
+			err = fmt.Errorf("metadata.name: KataConfig %s is already defined in %s", c.Name, source)
 		} else if err == nil {
 			first[c.Name] = doc.Source
 		}

@@ -1,66 +1,118 @@
 package controller
 
 import (
-	"maps"
+	"context"
+	"encoding/json"
+	"fmt"
+	"reflect"
+	"slices"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
-	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/types"
+	ctrl "sigs.k8s.io/controller-runtime"
+	"sigs.k8s.io/controller-runtime/pkg/builder"
+	"sigs.k8s.io/controller-runtime/pkg/client"
+	"sigs.k8s.io/controller-runtime/pkg/event"
+	"sigs.k8s.io/controller-runtime/pkg/predicate"
 
 	"github.com/tlspu/keel/api/kata"
 )
 
-// OwnerAnnotation names whose reference a Node has: "KataConfig kata". Agents ignore it.
-const OwnerAnnotation = "keel.tlspu.io/kata-config-owner"
-
-// A node is what the controller keeps of a Node.
-type node struct {
-	uid     types.UID
-	created time.Time
-	labels  labels.Set
-	ready   bool
-	seen    time.Time // when this controller first saw this state
-	marks
+// nodeInfo holds the fields of a Node that the reconcilers base their decisions on.
+type nodeInfo struct {
+	name            string
+	uid             types.UID
+	resourceVersion string
+	created         time.Time
+	labels          labels.Set // may be shared with the cache; read-only
+	ready           bool
+	kataAnnotations
 }
 
-// marks are the annotations for the delivery of kata configurations.
-type marks struct{ ref, owner, applied, restarted string }
+// kataAnnotations are the raw values of the annotations defined in package kata.
+type kataAnnotations struct{ ref, owner, applied, restarted string }
 
-func newNode(o metav1.Object, now time.Time) *node {
-	a := o.GetAnnotations()
-	n := &node{
-		uid: o.GetUID(), created: o.GetCreationTimestamp().Time, labels: o.GetLabels(), seen: now,
-		marks: marks{ref: a[kata.RefAnnotation], owner: a[OwnerAnnotation], applied: a[kata.AppliedAnnotation], restarted: a[kata.RestartedAnnotation]},
+func newNodeInfo(n *corev1.Node) *nodeInfo {
+	return &nodeInfo{
+		name: n.Name, uid: n.UID, resourceVersion: n.ResourceVersion, created: n.CreationTimestamp.Time, labels: n.Labels,
+		ready: slices.ContainsFunc(n.Status.Conditions, func(c corev1.NodeCondition) bool {
+			return c.Type == corev1.NodeReady && c.Status == corev1.ConditionTrue
+		}),
+		kataAnnotations: kataAnnotations{
+			ref:       n.Annotations[kata.RefAnnotation],
+			owner:     n.Annotations[kata.OwnerAnnotation],
+			applied:   n.Annotations[kata.AppliedAnnotation],
+			restarted: n.Annotations[kata.RestartedAnnotation],
+		},
 	}
-	if o, ok := o.(*nodeObject); ok {
-		for _, c := range o.Status.Conditions {
-			n.ready = n.ready || c.Type == corev1.NodeReady && c.Status == corev1.ConditionTrue
+}
+
+// nodeChanged filters out Node updates that leave nodeInfo unchanged, such as heartbeats.
+func nodeChanged() builder.Predicates {
+	return builder.WithPredicates(predicate.Funcs{UpdateFunc: func(e event.UpdateEvent) bool {
+		before, after := newNodeInfo(e.ObjectOld.(*corev1.Node)), newNodeInfo(e.ObjectNew.(*corev1.Node))
+		before.resourceVersion = after.resourceVersion
+		return !reflect.DeepEqual(before, after)
+	}})
+}
+
+// listNodes returns all cached Nodes by name.
+func listNodes(ctx context.Context, c client.Reader) (map[string]*nodeInfo, error) {
+	nodes := map[string]*nodeInfo{}
+	_, err := listNodesInto(ctx, c, nodes, client.UnsafeDisableDeepCopy)
+	return nodes, err
+}
+
+// fetchNodes reads all Nodes from an API server, in pages to bound memory use.
+func fetchNodes(ctx context.Context, apiReader client.Reader) (map[string]*nodeInfo, error) {
+	const pageSize = 500
+	nodes, token := map[string]*nodeInfo{}, ""
+	for {
+		next, err := listNodesInto(ctx, apiReader, nodes, client.Limit(pageSize), client.Continue(token))
+		if err != nil || next == "" {
+			return nodes, err
 		}
+		token = next
 	}
-	return n
 }
 
-func sameNode(a, b *node) bool {
-	return a.uid == b.uid && a.ready == b.ready && a.marks == b.marks && maps.Equal(a.labels, b.labels)
+func listNodesInto(ctx context.Context, c client.Reader, nodes map[string]*nodeInfo, opts ...client.ListOption) (continueToken string, err error) {
+	var list corev1.NodeList
+	if err := c.List(ctx, &list, opts...); err != nil {
+		return "", fmt.Errorf("list nodes: %w", err)
+	}
+	for i := range list.Items {
+		nodes[list.Items[i].Name] = newNodeInfo(&list.Items[i])
+	}
+	return list.Continue, nil
 }
 
-// A nodeObject is a Node as received, without the parts that are not needed. The names of
-// its images alone are most of a Node.
-type nodeObject struct {
-	metav1.TypeMeta   `json:",inline"`
-	metav1.ObjectMeta `json:"metadata"`
-
-	Status struct {
-		Conditions []corev1.NodeCondition `json:"conditions"`
-	} `json:"status"`
-}
-
-// DeepCopyObject shares the conditions, which never change.
-func (o *nodeObject) DeepCopyObject() runtime.Object {
-	c := *o
-	o.DeepCopyInto(&c.ObjectMeta)
-	return &c
+// patchAssignment writes the assignment if it differs, and fails with a conflict if the
+// Node has changed since it was read.
+func patchAssignment(ctx context.Context, c client.Writer, n *nodeInfo, desired assignment) error {
+	if desired == n.assignment() {
+		return nil
+	}
+	orNull := func(value string) *string {
+		if value == "" {
+			return nil
+		}
+		return &value
+	}
+	patch, err := json.Marshal(map[string]any{"metadata": map[string]any{
+		"resourceVersion": n.resourceVersion,
+		"labels":          map[string]*string{kata.Label: orNull(desired.label)},
+		"annotations":     map[string]*string{kata.RefAnnotation: orNull(desired.ref), kata.OwnerAnnotation: orNull(desired.owner)},
+	}})
+	if err != nil {
+		return err
+	}
+	if err := c.Patch(ctx, &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: n.name}}, client.RawPatch(types.MergePatchType, patch)); err != nil {
+		return fmt.Errorf("patch Node %s: %w", n.name, err)
+	}
+	ctrl.LoggerFrom(ctx).Info("updated kata assignment", "node", n.name, "ref", desired.ref, "owner", desired.owner)
+	return nil
 }

@@ -3,165 +3,154 @@ package controller
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
-	"time"
+	"reflect"
 
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/equality"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/apimachinery/pkg/types"
+	ctrl "sigs.k8s.io/controller-runtime"
+	"sigs.k8s.io/controller-runtime/pkg/client"
 
 	"github.com/tlspu/keel/api/v1alpha1"
 	"github.com/tlspu/keel/backends/kubernetes/internal/kubeclient"
-	"github.com/tlspu/keel/core/drift"
 )
 
-// nodeConfigs writes counts and conditions to the status of NodeConfigs, and removes the
-// results of Nodes that are gone.
-type nodeConfigs struct {
-	*site
-	configTable table[v1alpha1.NodeConfig]
-	configs     map[string]*v1alpha1.NodeConfig
-	stateTable  table[nodeState]
-	states      map[string]*nodeState
-	due         map[string]bool // since the last look
-	looked      map[string]look // when the results were last counted, by NodeConfig
+// NodeConfigReconciler aggregates the per-node results of a NodeConfig into counts and
+// conditions, and prunes the results of deleted Nodes.
+type NodeConfigReconciler struct {
+	client.Client
+	Timing
+	APIReader client.Reader
+
+	throttles map[string]statusThrottle // by name; the controller has a single worker
 }
 
-// A look is when the controller looked at an object. A later object of the same name has
-// another UID.
-type look struct {
-	uid types.UID
-	at  time.Time
-}
+// The admission policy keel-nodeconfig-summary defines the verb summarize. Never grant write
+// access to nodeconfigs themselves: it is equivalent to root on every node.
+// +kubebuilder:rbac:groups=keel.tlspu.io,resources=nodeconfigs;nodestates,verbs=list;watch
+// +kubebuilder:rbac:groups=keel.tlspu.io,resources=nodeconfigs/status,verbs=patch;summarize
 
-// newNodeConfigs follows the NodeConfigs and NodeStates until ctx ends.
-func newNodeConfigs(ctx context.Context, s *site) *nodeConfigs {
-	c := &nodeConfigs{site: s, configs: map[string]*v1alpha1.NodeConfig{}, states: map[string]*nodeState{}, due: map[string]bool{}, looked: map[string]look{}}
-	c.configTable.row = slimConfig
-	c.configTable.same = func(a, b *v1alpha1.NodeConfig) bool { return a.ResourceVersion == b.ResourceVersion }
-	c.stateTable.row = newState
-	c.stateTable.same = func(a, b *nodeState) bool { return a.version == b.version }
-	follow(ctx, s, &c.configTable, kubeclient.Watch{Group: v1alpha1.GroupVersion, Resource: "nodeconfigs", Example: &v1alpha1.NodeConfig{}})
-	follow(ctx, s, &c.stateTable, kubeclient.Watch{Group: v1alpha1.GroupVersion, Resource: "nodestates", Example: &v1alpha1.NodeState{}})
-	return c
-}
-
-// slimConfig drops what the counts do not need.
-func slimConfig(o metav1.Object) *v1alpha1.NodeConfig {
-	nc := *o.(*v1alpha1.NodeConfig)
-	nc.Annotations = nil // kubectl apply stores the spec there
-	nc.Spec = v1alpha1.NodeConfigSpec{NodeSelector: nc.Spec.NodeSelector, Suspend: nc.Spec.Suspend}
-	nc.Status.Nodes = slimResults(nc.Status.Nodes)
-	return &nc
-}
-
-func newState(o metav1.Object) *nodeState {
-	s := &nodeState{version: o.GetResourceVersion(), results: slimResults(o.(*v1alpha1.NodeState).Status.Configs)}
-	for _, owner := range o.GetOwnerReferences() {
-		if owner.Kind == "Node" {
-			s.owner = owner.UID
-		}
+// Reconcile updates the status of a NodeConfig.
+func (r *NodeConfigReconciler) Reconcile(ctx context.Context, req ctrl.Request) (ctrl.Result, error) {
+	nc := &v1alpha1.NodeConfig{}
+	if err := r.Get(ctx, req.NamespacedName, nc); err != nil {
+		delete(r.throttles, req.Name)
+		return ctrl.Result{}, client.IgnoreNotFound(err)
 	}
-	return s
+	if delay := r.throttles[nc.Name].remaining(nc, r.Now()); delay > 0 {
+		return ctrl.Result{RequeueAfter: delay}, nil
+	}
+	nodes, err := listNodes(ctx, r.Client)
+	if err != nil {
+		return ctrl.Result{}, err
+	}
+	stale := staleResults(nc, nodes)
+	if current, err := r.cacheIsCurrent(ctx, stale, nodes); err != nil {
+		return ctrl.Result{}, err
+	} else if !current {
+		return ctrl.Result{RequeueAfter: r.PollInterval}, nil
+	}
+	states, err := r.listNodeStates(ctx)
+	if err != nil {
+		return ctrl.Result{}, err
+	}
+	r.throttles[nc.Name] = newStatusThrottle(nc, len(nodes), r.Now())
+
+	// A conflict must not delay the summary. The write that caused it triggers another reconcile.
+	if err := r.pruneResults(ctx, nc.DeepCopy(), stale); err != nil && !apierrors.IsConflict(err) {
+		return ctrl.Result{}, client.IgnoreNotFound(err)
+	}
+	return requeueOnConflict(r.patchSummary(ctx, nc, summarize(nc, nodes, states, r.Now())))
 }
 
-// slimResults drops the digests, the largest part of most results.
-func slimResults(results map[string]v1alpha1.NodeStatus) map[string]v1alpha1.NodeStatus {
-	slim := make(map[string]v1alpha1.NodeStatus, len(results))
-	for name, r := range results {
-		r.TriggerDigest = ""
-		slim[name] = r
-	}
-	return slim
-}
-
-// refresh schedules the NodeConfigs whose counts may have changed. It limits how often that
-// is for each: counting takes milliseconds with thousands of nodes, and all agents receive
-// what is written.
-func (c *nodeConfigs) refresh(_ context.Context, nodes []string) {
-	configs, read := c.configTable.take(c.configs)
-	states, synced := c.stateTable.take(c.states)
-	for _, name := range configs {
-		c.due[name] = true
-	}
-	if len(nodes)+len(states) > 0 {
-		for name := range c.configs {
-			c.due[name] = true
-		}
-	}
-	if !read || !synced {
-		return
-	}
-	now := c.env.Now()
-	for name := range c.due {
-		id, nc := "NodeConfig "+name, c.configs[name]
-		if nc == nil {
-			c.loop.Schedule.Remove(id)
-			delete(c.looked, name)
+// cacheIsCurrent confirms that those of the named Nodes that the cache lacks do not exist.
+// To an outdated cache, a new Node's result looks like that of a deleted one.
+func (r *NodeConfigReconciler) cacheIsCurrent(ctx context.Context, names []string, cached map[string]*nodeInfo) (bool, error) {
+	for _, name := range names {
+		if cached[name] != nil {
 			continue
 		}
-		delay := time.Duration(0)
-		if last := c.looked[name]; last.uid == nc.UID {
-			delay = max(0, last.at.Add(c.times.status).Sub(now))
+		if err := r.APIReader.Get(ctx, client.ObjectKey{Name: name}, &corev1.Node{}); !kubeclient.IsObjectNotFound(err) {
+			return false, err
 		}
-		c.loop.Schedule.Put(drift.Item{ID: id, Rank: 2, Interval: time.Hour, Target: func() drift.Target { return c.target(id, name) }}, now, delay)
 	}
-	clear(c.due)
-}
-
-// A summaryTarget is the summary in the status of one NodeConfig.
-type summaryTarget struct {
-	c    *nodeConfigs
-	id   string
-	now  *v1alpha1.NodeConfig
-	want summary
-}
-
-// target counts the results for a NodeConfig.
-func (c *nodeConfigs) target(id, name string) drift.Target {
-	nc, now := c.configs[name], c.env.Now()
-	c.looked[name] = look{nc.UID, now}
-	return &summaryTarget{c: c, id: id, now: nc, want: summarize(nc, c.nodes, c.states, now)}
-}
-
-func (t *summaryTarget) ID() string { return t.id }
-
-// Observe compares the last known status with the summary. It waits while the Nodes cannot be
-// read: the result of a new one would look like that of one that is gone.
-func (t *summaryTarget) Observe(context.Context) (declared, observed drift.State, err error) {
-	if err := t.c.client.LastError(nodesFeed().String()); err != nil {
-		return nil, nil, &drift.Wait{Until: t.c.env.Now().Add(t.c.times.status), Reason: err.Error()}
-	}
-	now := summary{t.now.Status.Counts, t.now.Status.Conditions, gone(t.now, t.c.nodes)}
-	return drift.State{{Path: drift.Path{statusLeaf}, Value: text(t.want)}}, drift.State{{Path: drift.Path{statusLeaf}, Value: text(now)}}, nil
-}
-
-// Plan returns the patch.
-func (t *summaryTarget) Plan(context.Context, drift.Report) ([]drift.Step, error) {
-	return []drift.Step{{Text: "patch the status", Writes: []drift.Path{{statusLeaf}}, Do: t.patch}}, nil
-}
-
-// patch writes only what the controller owns, and no resourceVersion: agents write their
-// results to the same object all the time, and each of them would be a conflict.
-func (t *summaryTarget) patch(ctx context.Context) (changed bool, err error) {
-	status := map[string]any{"counts": t.want.Counts, "conditions": t.want.Conditions}
-	remove := map[string]any{}
-	for _, name := range gone(t.now, t.c.nodes) {
-		remove[name] = nil
-		status["nodes"] = remove
-	}
-	body, err := json.Marshal(map[string]any{"status": status})
-	if err != nil {
-		return false, err
-	}
-	request := t.c.client.Group(v1alpha1.GroupVersion).Patch(types.MergePatchType).Resource("nodeconfigs").Name(t.now.Name).SubResource("status").Body(body)
-	answer, err := t.c.send(ctx, request, "patch", "nodeconfigs/status", "of "+t.now.Name)
-	if err != nil {
-		return false, err
-	}
-	nc := new(v1alpha1.NodeConfig)
-	if err := json.Unmarshal(answer, nc); err != nil {
-		return true, fmt.Errorf("patch nodeconfigs/status of %s: read the answer: %w", t.now.Name, err)
-	}
-	t.now = t.c.configTable.learn(nc)
 	return true, nil
+}
+
+func (r *NodeConfigReconciler) listNodeStates(ctx context.Context) (map[string]*nodeState, error) {
+	var list v1alpha1.NodeStateList
+	if err := r.List(ctx, &list, client.UnsafeDisableDeepCopy); err != nil {
+		return nil, fmt.Errorf("list NodeStates: %w", err)
+	}
+	states := make(map[string]*nodeState, len(list.Items))
+	for _, item := range list.Items {
+		states[item.Name] = &nodeState{results: item.Status.Configs}
+		for _, owner := range item.OwnerReferences {
+			if owner.Kind == "Node" {
+				states[item.Name].owner = owner.UID
+			}
+		}
+	}
+	return states, nil
+}
+
+func (r *NodeConfigReconciler) pruneResults(ctx context.Context, nc *v1alpha1.NodeConfig, names []string) error {
+	if len(names) == 0 {
+		return nil
+	}
+	base := nc.DeepCopy()
+	for _, name := range names {
+		delete(nc.Status.Nodes, name)
+	}
+	return r.Status().Patch(ctx, nc, lockedMergeFrom(base))
+}
+
+// patchSummary writes the counts and conditions if they have changed.
+//
+// Every agent writes to the same object, so a lock on its resourceVersion would starve the
+// controller during a rollout. JSON Patch tests lock the spec and the previous summary instead.
+func (r *NodeConfigReconciler) patchSummary(ctx context.Context, nc *v1alpha1.NodeConfig, s summary) error {
+	if equality.Semantic.DeepEqual(s, summary{nc.Status.Counts, nc.Status.Conditions}) {
+		return nil
+	}
+	type operation struct {
+		Op    string `json:"op"`
+		Path  string `json:"path"`
+		Value any    `json:"value"`
+	}
+	ops := []operation{
+		{"test", "/metadata/uid", nc.UID},
+		{"test", "/metadata/generation", nc.Generation},
+		{"test", "/status/conditions", nc.Status.Conditions},
+		{"add", "/status/counts", s.Counts},
+		{"add", "/status/conditions", s.Conditions},
+	}
+	if reflect.ValueOf(nc.Status).IsZero() { // there may be no status to add to yet
+		ops = []operation{{"test", "/metadata/resourceVersion", nc.ResourceVersion}, {"add", "/status", s}}
+	}
+	patch, err := json.Marshal(ops)
+	if err != nil {
+		return err
+	}
+	err = r.Status().Patch(ctx, nc, client.RawPatch(types.JSONPatchType, patch))
+	// The API server reports a failed test as Invalid, but without the causes of a validation error.
+	if e, ok := errors.AsType[*apierrors.StatusError](err); ok && apierrors.IsInvalid(e) && (e.ErrStatus.Details == nil || len(e.ErrStatus.Details.Causes) == 0) {
+		return apierrors.NewConflict(v1alpha1.GroupVersion.WithResource("nodeconfigs").GroupResource(), nc.Name, err)
+	}
+	return err
+}
+
+// SetupWithManager registers the reconciler with the manager.
+func (r *NodeConfigReconciler) SetupWithManager(mgr ctrl.Manager) error {
+	r.throttles = map[string]statusThrottle{}
+	all := enqueueAll(r.Client, &v1alpha1.NodeConfigList{})
+	return ctrl.NewControllerManagedBy(mgr).
+		For(&v1alpha1.NodeConfig{}).
+		Watches(&corev1.Node{}, all, nodeChanged()).
+		Watches(&v1alpha1.NodeState{}, all).
+		WithOptions(controllerOptions(1)).
+		Complete(r)
 }

@@ -13,52 +13,49 @@ import (
 	"github.com/tlspu/keel/api/v1alpha1"
 )
 
-// skew is the accepted difference between the clocks of nodes and API server.
-const skew = 5 * time.Minute
+// maxClockSkew is the tolerated difference between a node's clock and the API server's.
+const maxClockSkew = 5 * time.Minute
 
-// A nodeState is what the counts need of a NodeState.
+// nodeState holds the fields of a NodeState that the summary needs.
 type nodeState struct {
-	version string
-	owner   types.UID                      // of its Node
-	results map[string]v1alpha1.NodeStatus // by the names of NodeConfigs
+	owner   types.UID                      // the Node's UID
+	results map[string]v1alpha1.NodeStatus // by NodeConfig name
 }
 
-// result returns the newer of the two results that a node may have reported about nc, in
-// status.nodes or in its NodeState. ok is false if there is none, or only one of an earlier
-// Node or NodeConfig of the same name.
-func result(nc *v1alpha1.NodeConfig, name string, n *node, of *nodeState) (newest v1alpha1.NodeStatus, ok bool) {
-	newest, ok = nc.Status.Nodes[name]
-	ok = ok && !outlived(newest, nc, n)
-	if of == nil || of.owner != n.uid {
-		return newest, ok
+// latestResult returns a node's newest result for nc, from status.nodes or from its NodeState.
+// It ignores results left by an earlier Node or NodeConfig with the same name.
+func latestResult(nc *v1alpha1.NodeConfig, name string, n *nodeInfo, state *nodeState) (latest v1alpha1.NodeStatus, ok bool) {
+	latest, ok = nc.Status.Nodes[name]
+	ok = ok && !predates(latest, nc, n)
+	if state == nil || state.owner != n.uid {
+		return latest, ok
 	}
-	if s, there := of.results[nc.Name]; there && !outlived(s, nc, n) && (!ok || newest.LastRunTime.Before(&s.LastRunTime)) {
+	if s, found := state.results[nc.Name]; found && !predates(s, nc, n) && (!ok || latest.LastRunTime.Before(&s.LastRunTime)) {
 		return s, true
 	}
-	return newest, ok
+	return latest, ok
 }
 
-// outlived reports whether a result is older than the Node or the NodeConfig.
-func outlived(s v1alpha1.NodeStatus, nc *v1alpha1.NodeConfig, n *node) bool {
-	last := s.LastRunTime.Add(skew)
+// predates reports whether a result is older than the Node or the NodeConfig.
+func predates(s v1alpha1.NodeStatus, nc *v1alpha1.NodeConfig, n *nodeInfo) bool {
+	last := s.LastRunTime.Add(maxClockSkew)
 	return last.Before(n.created) || last.Before(nc.CreationTimestamp.Time)
 }
 
-// gone returns the names in status.nodes whose Nodes do not exist any more.
-func gone(nc *v1alpha1.NodeConfig, nodes map[string]*node) (names []string) {
+// staleResults returns the keys of status.nodes whose Node was deleted or recreated.
+func staleResults(nc *v1alpha1.NodeConfig, nodes map[string]*nodeInfo) (names []string) {
 	for name, s := range nc.Status.Nodes {
-		if n := nodes[name]; n == nil || outlived(s, nc, n) {
+		if n := nodes[name]; n == nil || predates(s, nc, n) {
 			names = append(names, name)
 		}
 	}
 	return names
 }
 
-// summarize returns the status of a NodeConfig with new counts and conditions. It must know
-// all Nodes.
-func summarize(nc *v1alpha1.NodeConfig, nodes map[string]*node, states map[string]*nodeState, now time.Time) summary {
+// summarize computes the counts and conditions of a NodeConfig. nodes must hold all Nodes.
+func summarize(nc *v1alpha1.NodeConfig, nodes map[string]*nodeInfo, states map[string]*nodeState, now time.Time) summary {
 	s := summary{Counts: new(v1alpha1.NodeCounts), Conditions: slices.Clone(nc.Status.Conditions)}
-	selects := labels.Everything() // also if it is invalid: then every node reports the error
+	selects := labels.Everything() // an invalid selector is reported by every node
 	if selector, err := metav1.LabelSelectorAsSelector(nc.Spec.NodeSelector); err == nil && nc.Spec.NodeSelector != nil {
 		selects = selector
 	}
@@ -69,7 +66,7 @@ func summarize(nc *v1alpha1.NodeConfig, nodes map[string]*node, states map[strin
 			continue
 		}
 		s.Counts.Matched++
-		result, ok := result(nc, name, n, states[name])
+		result, ok := latestResult(nc, name, n, states[name])
 		switch {
 		case !ok || result.ObservedGeneration != nc.Generation:
 		case result.LastResult != v1alpha1.Success:
@@ -95,11 +92,10 @@ func summarize(nc *v1alpha1.NodeConfig, nodes map[string]*node, states map[strin
 	return s
 }
 
-// A summary is the controller's part of the status of a NodeConfig.
+// summary holds the status fields of a NodeConfig that the controller owns.
 type summary struct {
 	Counts     *v1alpha1.NodeCounts `json:"counts"`
 	Conditions []metav1.Condition   `json:"conditions"`
-	Gone       []string             `json:"gone,omitempty"` // results to remove
 }
 
 // conditions returns the conditions for the counts. failure and waiting name the first node

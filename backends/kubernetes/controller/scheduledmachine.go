@@ -4,121 +4,103 @@ import (
 	"cmp"
 	"encoding/json"
 	"fmt"
-	"time"
 
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/runtime"
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/runtime/schema"
-	"k8s.io/apimachinery/pkg/types"
+	"sigs.k8s.io/controller-runtime/pkg/client"
 
 	"github.com/tlspu/keel/api/kata"
 )
 
-// machineKind is the kind of 5-Spot's machines.
-const machineKind = "ScheduledMachine"
-
-// machineGroup is the version of ScheduledMachines that is read.
-func machineGroup() schema.GroupVersion {
-	return schema.GroupVersion{Group: "5spot.finos.org", Version: "v1beta1"}
+func machineGVK() schema.GroupVersionKind {
+	return schema.GroupVersionKind{Group: "5spot.finos.org", Version: "v1beta1", Kind: "ScheduledMachine"}
 }
 
-// A machineObject is a ScheduledMachine as received. Another version of 5-Spot may have
-// other fields, so that each object is decoded by itself.
-type machineObject struct {
-	metav1.TypeMeta   `json:",inline"`
-	metav1.ObjectMeta `json:"metadata"`
-
-	Spec   json.RawMessage `json:"spec"`
-	Status json.RawMessage `json:"status"`
+// machineScope returns the scope of the ScheduledMachines that belong to a workload cluster.
+func machineScope(cluster client.ObjectKey) ownerScope {
+	return ownerScope{Kind: machineGVK().Kind, Namespace: cluster.Namespace, Cluster: cluster.Name}
 }
 
-// DeepCopyObject shares the raw parts, which never change.
-func (o *machineObject) DeepCopyObject() runtime.Object {
-	c := *o
-	o.DeepCopyInto(&c.ObjectMeta)
-	return &c
-}
-
-// A machine is what is needed of a ScheduledMachine.
-type machine struct {
-	namespace, name string
-	uid             types.UID
-	created         time.Time
-
-	cluster string    // spec.clusterName
-	secret  secretKey // spec.kubeconfigSecretRef; empty: found by the name of the cluster
-	kata    bool      // it declares a reference, and is not deleted
-	ref     kata.Ref
-	active  bool      // status.phase
-	node    string    // status.nodeRef
-	nodeUID types.UID // empty: any
-	err     string    // why it is invalid
-}
-
-// A secretKey names a value in a Secret beside a ScheduledMachine.
-type secretKey struct{ Name, Key string }
-
-func newMachine(o metav1.Object) *machine {
-	m := &machine{namespace: o.GetNamespace(), name: o.GetName(), uid: o.GetUID(), created: o.GetCreationTimestamp().Time}
-	raw, ok := o.(*machineObject)
-	if !ok {
-		return m
-	}
-	var spec struct {
+// scheduledMachine holds the fields that Keel reads from a 5-Spot ScheduledMachine. Objects
+// are decoded one at a time, so one with an unexpected schema does not affect the others.
+type scheduledMachine struct {
+	Spec struct {
 		ClusterName         string
-		KubeconfigSecretRef secretKey
+		KubeconfigSecretRef secretKeyRef
 		Kata                *kata.Ref
 	}
-	var status struct {
+	Status struct {
 		Phase   string
-		NodeRef struct {
-			Name string
-			UID  types.UID
-		}
+		NodeRef corev1.ObjectReference
 	}
-	for field, into := range map[string]any{"spec": &spec, "status": &status} {
-		data := raw.Spec
-		if field == "status" {
-			data = raw.Status
-		}
-		if len(data) == 0 {
-			continue
-		}
-		if err := json.Unmarshal(data, into); err != nil {
-			m.err = fmt.Sprintf("%s: %v", field, err)
-		}
+
+	object *unstructured.Unstructured
+	claim  *claim // nil if the machine requests no delivery
+}
+
+// secretKeyRef selects a key of a Secret in the ScheduledMachine's namespace.
+type secretKeyRef struct{ Name, Key string }
+
+// newScheduledMachine decodes a ScheduledMachine. An invalid one gets a paused claim, so its
+// Node is left unchanged.
+func newScheduledMachine(obj *unstructured.Unstructured) *scheduledMachine {
+	m := &scheduledMachine{object: obj}
+	data, err := json.Marshal(obj.Object)
+	if err == nil {
+		err = json.Unmarshal(data, m)
 	}
-	m.cluster, m.secret = spec.ClusterName, spec.KubeconfigSecretRef
-	m.active, m.node, m.nodeUID = status.Phase == "Active", status.NodeRef.Name, status.NodeRef.UID
-	if spec.Kata != nil && o.GetDeletionTimestamp() == nil {
-		m.kata, m.ref = true, *spec.Kata
-		m.ref.Namespace = cmp.Or(m.ref.Namespace, kata.DefaultNamespace)
-		m.ref.Key = cmp.Or(m.ref.Key, kata.DefaultKey)
-		m.ref.RestartService = cmp.Or(m.ref.RestartService, kata.DefaultService)
-		if err := m.ref.Validate(); err != nil && m.err == "" {
-			m.err = "spec.kata." + err.Error()
-		}
+	if err == nil && (m.Spec.Kata == nil || obj.GetDeletionTimestamp() != nil) {
+		return m
 	}
-	m.kata = m.kata || m.err != "" // what cannot be read declares nothing else
+	m.claim = &claim{
+		owner:     ownerRef{machineScope(m.cluster()), obj.GetName()},
+		exclusive: true,
+		// In other phases 5-Spot is creating or removing the Node.
+		paused: m.Status.Phase != "Active" || m.Status.NodeRef.Name == "",
+	}
+	if err == nil {
+		m.claim.ref, err = m.kataRef()
+	}
+	if err != nil {
+		m.claim.paused, m.claim.source = true, sourceStatus{reason: reasonInvalidReference, message: err.Error()}
+	}
 	return m
 }
 
-// has reports whether a Node with the right name is that of the machine. It is not if it was
-// created again since.
-func (m *machine) has(n *node) bool { return m.nodeUID == "" || m.nodeUID == n.uid }
-
-func sameMachine(a, b *machine) bool { return *a == *b }
-
-// title is the value of OwnerAnnotation: "ScheduledMachine NAMESPACE/CLUSTER/NAME".
-func (m *machine) title() string { return titles(m.namespace, m.cluster) + m.name }
-
-// titles returns the beginning of the titles of all machines of a cluster.
-func titles(namespace, cluster string) string {
-	return machineKind + " " + namespace + "/" + cluster + "/"
+// kataRef returns spec.kata with defaults applied.
+func (m *scheduledMachine) kataRef() (kata.Ref, error) {
+	ref := *m.Spec.Kata
+	ref.Namespace = cmp.Or(ref.Namespace, kata.DefaultNamespace)
+	ref.Key = cmp.Or(ref.Key, kata.DefaultKey)
+	ref.RestartService = cmp.Or(ref.RestartService, kata.DefaultService)
+	if err := ref.Validate(); err != nil {
+		return ref, fmt.Errorf("spec.kata.%w", err)
+	}
+	return ref, nil
 }
 
-// owner returns the declaration. Only an active machine changes its Node: in other phases
-// 5-Spot creates or removes it.
-func (m *machine) owner() owner {
-	return owner{title: m.title(), ref: m.ref, idle: m.err != "" || !m.active || m.node == "", alone: true}
+func (m *scheduledMachine) cluster() client.ObjectKey {
+	return client.ObjectKey{Namespace: m.object.GetNamespace(), Name: m.Spec.ClusterName}
+}
+
+// hasNode reports whether n is the machine's Node, and not a later one with the same name.
+func (m *scheduledMachine) hasNode(n *nodeInfo) bool {
+	ref := &m.Status.NodeRef
+	return n != nil && ref.Name == n.name && (ref.UID == "" || ref.UID == n.uid)
+}
+
+// oldestMachineClaim returns the oldest claim on a Node, or nil. A machine that temporarily
+// has no nodeRef keeps the Node that it owns. All machines must have a claim.
+func oldestMachineClaim(machines []*scheduledMachine, n *nodeInfo) (previous *claim) {
+	owner := n.ownership().ownerRef
+	for _, m := range machines {
+		if m.hasNode(n) {
+			return m.claim
+		}
+		if m.Status.NodeRef.Name == "" && m.claim.owner == owner {
+			previous = m.claim
+		}
+	}
+	return previous
 }

@@ -14,11 +14,11 @@ import (
 )
 
 // machinePath is the path of ScheduledMachines in a namespace.
-func machinePath(space string) string {
-	return "/apis/5spot.finos.org/v1beta1/namespaces/" + space + "/scheduledmachines"
+func machinePath(namespace string) string {
+	return "/apis/5spot.finos.org/v1beta1/namespaces/" + namespace + "/scheduledmachines"
 }
 
-// machineCRD is a CRD with what 5-Spot's has in common with every version.
+// machineCRD is a schemaless version of 5-Spot's CRD.
 const machineCRD = `apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
 metadata: {name: scheduledmachines.5spot.finos.org}
@@ -35,10 +35,10 @@ spec:
 `
 
 // hasEvent reports whether an object in a namespace has an Event with a reason and a word.
-func (w world) hasEvent(space, name, reason, word string) bool {
-	w.t.Helper()
+func (e testEnv) hasEvent(namespace, name, reason, word string) bool {
+	e.t.Helper()
 	var list corev1.EventList
-	w.do(http.MethodGet, "/api/v1/namespaces/"+space+"/events", nil, &list)
+	e.do(http.MethodGet, "/api/v1/namespaces/"+namespace+"/events", nil, &list)
 	for _, e := range list.Items {
 		if e.InvolvedObject.Name == name && e.Reason == reason && strings.Contains(e.Message, word) {
 			return true
@@ -49,84 +49,84 @@ func (w world) hasEvent(space, name, reason, word string) bool {
 
 // TestScheduledMachines has a management cluster and a workload cluster.
 func TestScheduledMachines(t *testing.T) {
-	w := newWorld(t)
-	edge := world{t: t, Server: kubetest.Start(t, kubetest.Options{})}
-	space := w.Namespace(t, "machines-")
-	for _, cluster := range []world{w, edge} { // both have a Node of that name
-		cluster.node("worker-1", corev1.ConditionTrue, nil)
+	e := newTestEnv(t)
+	edge := testEnv{t: t, Server: kubetest.Start(t, kubetest.Options{})}
+	namespace := e.Namespace(t, "machines-")
+	for _, cluster := range []testEnv{e, edge} { // both have a Node of that name
+		cluster.createNode("worker-1", corev1.ConditionTrue, nil)
 	}
-	edge.node("worker-2", corev1.ConditionTrue, nil)
-	w.Kubectl(t, "", "-n", space, "create", "rolebinding", "keel-controlplane", "--clusterrole=keel-controlplane-machines", "--serviceaccount=keel-system:keel-controlplane")
-	w.start()
+	edge.createNode("worker-2", corev1.ConditionTrue, nil)
+	e.Kubectl(t, "", "-n", namespace, "create", "rolebinding", "keel-controlplane", "--clusterrole=keel-controlplane-machines", "--serviceaccount=keel-system:keel-controlplane")
+	e.startManager()
 
 	// 5-Spot is installed later, and the credentials come later still.
 	crds := t.TempDir()
 	if err := os.WriteFile(filepath.Join(crds, "crd.yaml"), []byte(machineCRD), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	w.InstallCRDs(t, crds)
+	e.InstallCRDs(t, crds)
 	machine := func(name, node, source string) {
 		t.Helper()
 		o := object{"apiVersion": "5spot.finos.org/v1beta1", "kind": "ScheduledMachine", "metadata": object{"name": name}, "spec": object{
 			"clusterName": "edge", "priority": "another type than today", "kata": object{"kind": "ConfigMap", "name": source, "namespace": "default"},
 		}}
-		w.do(http.MethodPost, machinePath(space), o, nil)
-		w.do(http.MethodPatch, machinePath(space)+"/"+name+"/status", object{"status": object{
+		e.do(http.MethodPost, machinePath(namespace), o, nil)
+		e.do(http.MethodPatch, machinePath(namespace)+"/"+name+"/status", object{"status": object{
 			"phase": "Active", "nodeRef": object{"apiVersion": "v1", "kind": "Node", "name": node},
 		}}, nil)
 	}
 	machine("first", "worker-1", "dropin")
 	event := func(name, reason, word string) {
 		t.Helper()
-		kubetest.Await(t, name+" has an Event "+reason+" "+word, func() bool { return w.hasEvent(space, name, reason, word) })
+		kubetest.Await(t, name+" has an Event "+reason+" "+word, func() bool { return e.hasEvent(namespace, name, reason, word) })
 	}
 	event("first", "ClusterUnreachable", "no kubeconfig for cluster edge")
 	kubeconfig, err := os.ReadFile(edge.Kubeconfig(t, edge.Admin()))
 	if err != nil {
 		t.Fatal(err)
 	}
-	w.do(http.MethodPost, "/api/v1/namespaces/"+space+"/secrets", object{
+	e.do(http.MethodPost, "/api/v1/namespaces/"+namespace+"/secrets", object{
 		"apiVersion": "v1", "kind": "Secret", "metadata": object{"name": "edge-kubeconfig"}, "stringData": object{"value": string(kubeconfig)},
 	}, nil)
-	event("first", reasonNoSource, "dropin")
+	event("first", reasonSourceNotFound, "dropin")
 	edge.do(http.MethodPost, "/api/v1/namespaces/default/configmaps", object{
 		"apiVersion": "v1", "kind": "ConfigMap", "metadata": object{"name": "dropin"}, "data": object{kata.DefaultKey: "a = 1"},
 	}, nil)
-	machineStamp := func(name string) stamp {
+	machineAssignment := func(name string) assignment {
 		ref := kata.Ref{Namespace: "default", Kind: "ConfigMap", Name: "dropin", Key: kata.DefaultKey, RestartService: kata.DefaultService}
-		return stamp{kata.Enabled, ref.String(), "ScheduledMachine " + space + "/edge/" + name}
+		return assignment{kata.Enabled, ref.String(), ownedByMachine(namespace, name)}
 	}
-	edge.await("worker-1", machineStamp("first"))
-	edge.agent("worker-1")
+	edge.awaitAssignment("worker-1", machineAssignment("first"))
+	edge.simulateAgent("worker-1")
 	event("first", reasonReady, "worker-1")
 
-	// A cluster that is away delays nobody else, and its Nodes get later what they missed.
+	// An unreachable cluster blocks nothing else, and catches up when it returns.
 	edge.API.Stop()
-	w.source("beside", kata.DefaultKey)
-	w.node("beside", corev1.ConditionTrue, map[string]string{"beside": "yes"})
-	w.do(http.MethodPatch, machinePath(space)+"/first", object{"spec": object{"kata": object{"restartService": "k0scontroller.service"}}}, nil)
-	event("first", "ClusterUnreachable", "read nodes")
-	w.create("beside", "beside", "beside")
-	w.await("beside", stamped("beside", "beside"))
+	e.createSource("beside", kata.DefaultKey)
+	e.createNode("beside", corev1.ConditionTrue, map[string]string{"beside": "yes"})
+	e.do(http.MethodPatch, machinePath(namespace)+"/first", object{"spec": object{"kata": object{"restartService": "k0scontroller.service"}}}, nil)
+	event("first", "ClusterUnreachable", "list nodes")
+	e.createKataConfig("beside", "beside", "beside")
+	e.awaitAssignment("beside", assigned("beside", "beside"))
 	if err := edge.API.Start(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	kubetest.Await(t, "the Node has the other service", func() bool { return strings.Contains(edge.get("worker-1").ref, "k0scontroller.service") })
-	w.do(http.MethodPatch, machinePath(space)+"/first", object{"spec": object{"kata": object{"restartService": nil}}}, nil)
+	kubetest.Await(t, "the Node has the other service", func() bool { return strings.Contains(edge.getNode("worker-1").ref, "k0scontroller.service") })
+	e.do(http.MethodPatch, machinePath(namespace)+"/first", object{"spec": object{"kata": object{"restartService": nil}}}, nil)
 
-	// Two machines of one Node: the older has it.
+	// The older of two machines owns their Node.
 	machine("second", "worker-1", "dropin")
-	event("second", reasonConflict, "it belongs to ScheduledMachine "+space+"/edge/first")
+	event("second", reasonConflict, "owned by ScheduledMachine "+namespace+"/edge/first")
 
-	// A machine that is deleted leaves its Node to the other. Then nobody is left.
-	w.do(http.MethodDelete, machinePath(space)+"/first", nil, nil)
-	edge.await("worker-1", machineStamp("second"))
-	w.do(http.MethodDelete, machinePath(space)+"/second", nil, nil)
-	edge.await("worker-1", stamp{kata.Enabled, "", machineStamp("second").owner + released})
-	edge.agent("worker-1")
-	edge.await("worker-1", stamp{})
+	// Deleting the owner hands the Node over. Deleting the last machine releases it.
+	e.do(http.MethodDelete, machinePath(namespace)+"/first", nil, nil)
+	edge.awaitAssignment("worker-1", machineAssignment("second"))
+	e.do(http.MethodDelete, machinePath(namespace)+"/second", nil, nil)
+	edge.awaitAssignment("worker-1", assignment{kata.Enabled, "", strings.Replace(machineAssignment("second").owner, "}", `,"released":true}`, 1)})
+	edge.simulateAgent("worker-1")
+	edge.awaitAssignment("worker-1", assignment{})
 
-	if got := w.get("worker-1").stamp(); got != (stamp{}) {
+	if got := e.getNode("worker-1").assignment(); got != (assignment{}) {
 		t.Errorf("the Node of the management cluster has %+v", got)
 	}
 }

@@ -2,107 +2,52 @@ package controller
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
-	"time"
 
 	corev1 "k8s.io/api/core/v1"
+	"sigs.k8s.io/controller-runtime/pkg/client"
 
 	"github.com/tlspu/keel/api/kata"
+	"github.com/tlspu/keel/backends/kubernetes/internal/katasource"
 	"github.com/tlspu/keel/backends/kubernetes/internal/kubeclient"
-	"github.com/tlspu/keel/core/drift"
 )
 
-// A source is what is known about the content for a reference. Of the content itself only
-// the hash is kept.
-type source struct {
-	reason  string    // Ready, or why there is no content; empty: unknown
-	message string    // for people, also if it is unknown
-	hash    string    // of the content
-	changed time.Time // when that was last something else
-	read    time.Time // the last answer
+// sourceStatus is the result of resolving a reference. The content itself is never kept.
+// The zero value means that the source has not been resolved yet.
+type sourceStatus struct {
+	reason, message string
+	hash            string // set if the content exists
 }
 
-// present reports whether there is a content, known whether the API server has answered.
-func (s *source) present() bool { return s.reason == reasonReady }
-func (s *source) known() bool   { return s.reason != "" }
+func (s sourceStatus) available() bool { return s.reason == reasonReady }
 
-// A sourceTarget reads a source. It has nothing to correct.
-type sourceTarget struct {
-	d   *delivery
-	ref kata.Ref // without a service
+// missing reports whether the API server has confirmed that there is no content.
+func (s sourceStatus) missing() bool {
+	return s.reason == reasonSourceNotFound || s.reason == reasonNamespaceMissing || s.reason == reasonKeyNotFound
 }
 
-func sourceID(r kata.Ref) string {
-	return fmt.Sprintf("%s %s/%s key %s", r.Kind, r.Namespace, r.Name, r.Key)
-}
+// Access to ConfigMaps and Secrets is granted per namespace, in deploy/kubernetes/kata.
+// +kubebuilder:rbac:groups="",resources=namespaces,verbs=get
 
-func (t sourceTarget) ID() string { return sourceID(t.ref) }
-
-// Observe reads the source. Without an answer the last one counts for a while.
-func (t sourceTarget) Observe(ctx context.Context) (declared, observed drift.State, err error) {
-	s, err := t.read(ctx)
-	before := t.d.sources[t.ref]
-	if before == nil {
-		return nil, nil, nil // nobody needs it any more
-	}
-	now := t.d.env.Now()
-	if err != nil {
-		if before.message != err.Error() && now.Sub(before.read) > t.d.times.agent {
-			t.d.learn(t.ref, &source{message: err.Error()})
-		}
-		return nil, nil, err
-	}
-	before.read, s.read = now, now
-	if s.reason != before.reason || s.hash != before.hash {
-		s.changed = now
-		t.d.learn(t.ref, s)
-	}
-	return nil, nil, nil
-}
-
-func (t sourceTarget) read(ctx context.Context) (*source, error) {
-	r := t.ref
-	resource := map[string]string{kata.ConfigMap: "configmaps", kata.Secret: "secrets"}[r.Kind]
-	core := t.d.client.Group(corev1.SchemeGroupVersion)
-	body, err := t.d.client.Do(ctx, core.Get().Namespace(r.Namespace).Resource(resource).Name(r.Name), "get", resource, r.Namespace+"/"+r.Name)
+// resolveSource reads and validates the content that ref points to.
+func resolveSource(ctx context.Context, apiReader client.Reader, ref kata.Ref) sourceStatus {
+	obj := katasource.NewObject(ref)
+	err := apiReader.Get(ctx, client.ObjectKeyFromObject(obj), obj)
 	if kubeclient.IsObjectNotFound(err) {
-		_, err := t.d.client.Do(ctx, core.Get().Resource("namespaces").Name(r.Namespace), "get", "namespaces", r.Namespace)
-		if kubeclient.IsObjectNotFound(err) {
-			return &source{reason: reasonNoNamespace, message: "there is no namespace " + r.Namespace}, nil
+		if kubeclient.IsObjectNotFound(apiReader.Get(ctx, client.ObjectKey{Name: ref.Namespace}, &corev1.Namespace{})) {
+			return sourceStatus{reason: reasonNamespaceMissing, message: "namespace " + ref.Namespace + " not found"}
 		}
-		return &source{reason: reasonNoSource, message: fmt.Sprintf("there is no %s %s in namespace %s", r.Kind, r.Name, r.Namespace)}, nil
+		return sourceStatus{reason: reasonSourceNotFound, message: fmt.Sprintf("%s %s/%s not found", ref.Kind, ref.Namespace, ref.Name)}
 	}
 	if err != nil {
-		return nil, err
+		return sourceStatus{reason: reasonSourceUnknown, message: fmt.Sprintf("get %s %s/%s: %v", ref.Kind, ref.Namespace, ref.Name, err)}
 	}
-	content, there, err := value(body, r)
-	if err != nil {
-		return nil, err
+	content := katasource.Content(obj, ref.Key)
+	if content == nil {
+		return sourceStatus{reason: reasonKeyNotFound, message: fmt.Sprintf("%s %s/%s has no key %s", ref.Kind, ref.Namespace, ref.Name, ref.Key)}
 	}
-	if !there {
-		return &source{reason: reasonNoKey, message: fmt.Sprintf("%s %s/%s has no key %s", r.Kind, r.Namespace, r.Name, r.Key)}, nil
+	if err := katasource.Validate(ref, content); err != nil {
+		return sourceStatus{reason: reasonInvalidContent, message: err.Error(), hash: kata.Hash(content)}
 	}
-	return &source{reason: reasonReady, hash: kata.Hash(content)}, nil
-}
-
-// value returns the content of a key in an object of the API server.
-func value(body []byte, r kata.Ref) (content []byte, there bool, err error) {
-	if r.Kind == kata.Secret {
-		var s corev1.Secret
-		if json.Unmarshal(body, &s) != nil { // the error may quote the content
-			return nil, false, fmt.Errorf("get secrets %s/%s: the answer is not a Secret", r.Namespace, r.Name)
-		}
-		content, there = s.Data[r.Key]
-		return content, there, nil
-	}
-	var c corev1.ConfigMap
-	if err := json.Unmarshal(body, &c); err != nil {
-		return nil, false, fmt.Errorf("get configmaps %s/%s: read the answer: %w", r.Namespace, r.Name, err)
-	}
-	if text, there := c.Data[r.Key]; there {
-		return []byte(text), true, nil
-	}
-	content, there = c.BinaryData[r.Key]
-	return content, there, nil
+	return sourceStatus{reason: reasonReady, hash: kata.Hash(content)}
 }

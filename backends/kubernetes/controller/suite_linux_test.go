@@ -1,12 +1,10 @@
 package controller
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"net/http"
 	"os"
 	"strings"
@@ -14,181 +12,210 @@ import (
 	"testing"
 	"time"
 
+	"github.com/go-logr/logr"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/meta"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	ctrl "sigs.k8s.io/controller-runtime"
 
 	"github.com/tlspu/keel/api/kata"
 	"github.com/tlspu/keel/api/v1alpha1"
-	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/test/kubetest"
 )
 
-func TestMain(m *testing.M) { kubetest.Main(m) }
+func TestMain(m *testing.M) {
+	ctrl.SetLogger(logr.Discard()) // each manager gets its own logger
+	kubetest.Main(m)
+}
 
 // object is a JSON object.
 type object = map[string]any
 
 const kataConfigPath = "/apis/keel.tlspu.io/v1alpha1/kataconfigs"
 
-// A world is an API server with Nodes, where the test plays the agents.
-type world struct {
+// testEnv is a real API server on which the test simulates the agents.
+type testEnv struct {
 	t *testing.T
 	*kubetest.Server
-	pods     int           // number of started instances
-	patience time.Duration // how long an agent may take; 0: long enough
+	agentTimeout time.Duration // defaults to an hour
+	// intercept, if set, handles the requests of managers that are started afterwards.
+	intercept func(req *http.Request, next http.RoundTripper) (*http.Response, error)
+	// renewDeadline defaults to a minute, so that a slow machine does not lose the Lease.
+	renewDeadline time.Duration
 }
 
-// manifests are those that the controller needs.
+type roundTripperFunc func(*http.Request) (*http.Response, error)
+
+func (f roundTripperFunc) RoundTrip(req *http.Request) (*http.Response, error) { return f(req) }
+
+var installOnce sync.Once
+
 const manifests = "../../../deploy/kubernetes/"
 
-func newWorld(t *testing.T) world {
+func newTestEnv(t *testing.T) testEnv {
 	t.Helper()
-	w := world{t: t, Server: kubetest.Shared(t)}
-	w.InstallCRDs(t, manifests+"crd")
-	for _, name := range []string{"namespace.yaml", "node-agent-policy.yaml", "kata/namespace.yaml", "kata/rbac.yaml", "controller/rbac.yaml", "controller/policy.yaml"} {
-		text, err := os.ReadFile(manifests + name)
-		if err != nil {
-			t.Fatal(err)
+	e := testEnv{t: t, Server: kubetest.Shared(t)}
+	installOnce.Do(func() {
+		e.InstallCRDs(t, manifests+"crd")
+		var all strings.Builder
+		for _, name := range []string{"namespace", "node-agent-policy", "kata/namespace", "kata/rbac", "controller/role", "controller/rbac", "controller/policy"} {
+			text, err := os.ReadFile(manifests + name + ".yaml")
+			if err != nil {
+				t.Fatal(err)
+			}
+			fmt.Fprintf(&all, "%s---\n", text)
 		}
-		w.Kubectl(t, string(text), "apply", "-f", "-")
-	}
-	return w
+		e.Kubectl(t, all.String(), "apply", "-f", "-")
+	})
+	return e
 }
 
-// start runs an instance of the controller, with its own permissions, until stop is called
-// or the test ends.
-func (w *world) start() (stop func()) {
-	w.t.Helper()
-	var log syncBuffer
-	w.pods++
-	host := fmt.Sprintf("%s-%d", strings.ToLower(strings.ReplaceAll(w.t.Name(), "_", "-")), w.pods)
-	w.node(host, corev1.ConditionFalse, nil)
-	token := w.NodeToken(w.t, "keel-system", leaseName, host)
-	kubetest.Await(w.t, "the permissions apply", func() bool {
-		missing := (*kubetest.StatusError)(nil)
-		err := w.Do(w.t.Context(), w.WithToken(token), http.MethodGet, sources+"/none", nil, nil)
-		return w.Do(w.t.Context(), w.WithToken(token), http.MethodGet, kataConfigPath, nil, nil) == nil && errors.As(err, &missing) && missing.Code == http.StatusNotFound
+// runningManager is one replica of the controller.
+type runningManager struct {
+	stop func()
+	// exited receives the result of Start. An error that the test does not consume fails it.
+	exited chan error
+}
+
+// startManager runs a replica with the shipped RBAC until it is stopped or the test ends.
+func (e testEnv) startManager() runningManager {
+	e.t.Helper()
+	config := e.WithToken(e.NodeToken(e.t, "keel-system", component, "control-plane"))
+	kubetest.Await(e.t, "RBAC is in effect", func() bool {
+		status, ok := errors.AsType[*kubetest.StatusError](e.Do(e.t.Context(), config, http.MethodGet, sources+"/none", nil, nil))
+		return ok && status.Code == http.StatusNotFound && e.Do(e.t.Context(), config, http.MethodGet, kataConfigPath, nil, nil) == nil
 	})
-	env := plugin.Env{Version: "test", Now: time.Now, Log: slog.New(slog.NewTextHandler(&log, nil))}
-	c, err := newController(env, settings{Kubeconfig: w.Kubeconfig(w.t, w.WithToken(token)), LeaseNamespace: "keel-system"})
+	if e.intercept != nil {
+		config.Wrap(func(next http.RoundTripper) http.RoundTripper {
+			return roundTripperFunc(func(req *http.Request) (*http.Response, error) { return e.intercept(req, next) })
+		})
+	}
+	var log kubetest.Log
+	options := managerOptions(settings{LeaseNamespace: "keel-system"})
+	options.Logger = logr.FromSlogHandler(log.Logger().Handler())
+	options.Controller.SkipNameValidation = new(true)
+	options.RetryPeriod, options.RenewDeadline = new(500*time.Millisecond), new(cmp.Or(e.renewDeadline, time.Minute))
+	options.LeaseDuration = new(*options.RenewDeadline + 2*time.Second)
+	mgr, err := newManager(config, options, Timing{Now: time.Now, PollInterval: time.Second, AgentTimeout: cmp.Or(e.agentTimeout, time.Hour)}, newKataNodesGauge())
 	if err != nil {
-		w.t.Fatal(err)
+		e.t.Fatal(err)
 	}
-	c.times = times{source: time.Second, status: time.Second, look: time.Second, agent: cmp.Or(w.patience, time.Hour)}
-	ctx, cancel := context.WithCancel(w.t.Context())
-	var running sync.WaitGroup
-	running.Go(func() {
-		if err := c.run(ctx); err != nil {
-			w.t.Errorf("the controller ended: %v", err)
-		}
-	})
-	stop = sync.OnceFunc(func() {
+	ctx, cancel := context.WithCancel(e.t.Context())
+	m := runningManager{exited: make(chan error, 1)}
+	go func() {
+		m.exited <- mgr.Start(ctx)
+		close(m.exited)
+	}()
+	m.stop = func() {
 		cancel()
-		running.Wait()
-		if w.t.Failed() {
-			w.t.Log(log.String())
+		if err := <-m.exited; err != nil {
+			e.t.Errorf("manager exited: %v", err)
 		}
-	})
-	w.t.Cleanup(stop)
-	return stop
+		if e.t.Failed() {
+			e.t.Log(log.Said())
+		}
+	}
+	e.t.Cleanup(m.stop)
+	return m
 }
 
-type syncBuffer struct {
-	mu sync.Mutex
-	b  bytes.Buffer
+const nodeConfigPath = "/apis/keel.tlspu.io/v1alpha1/nodeconfigs"
+
+// createNodeConfig creates a NodeConfig for the Nodes that have its name as a label.
+func (e testEnv) createNodeConfig(name string) {
+	e.t.Helper()
+	e.do(http.MethodPost, nodeConfigPath, object{
+		"apiVersion": "keel.tlspu.io/v1alpha1", "kind": "NodeConfig", "metadata": object{"name": name},
+		"spec": object{"type": "file", "nodeSelector": object{"matchLabels": object{name: "yes"}}},
+	}, nil)
+	e.deleteOnCleanup(nodeConfigPath + "/" + name)
 }
 
-func (b *syncBuffer) Write(p []byte) (int, error) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return b.b.Write(p)
-}
-
-func (b *syncBuffer) String() string {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return b.b.String()
+// resultPatch returns the status patch with which an agent reports success.
+func resultPatch(node, message string) object {
+	return object{"status": object{"nodes": object{node: v1alpha1.NodeStatus{
+		LastRunTime: metav1.Now(), LastResult: v1alpha1.Success, Reason: v1alpha1.ReasonApplied, Message: message, ObservedGeneration: 1,
+	}}}}
 }
 
 // do sends a request as administrator.
-func (w world) do(method, path string, body, into any) {
-	w.t.Helper()
-	if err := w.Do(w.t.Context(), w.Admin(), method, path, body, into); err != nil {
-		w.t.Fatalf("%s %s: %v", method, path, err)
+func (e testEnv) do(method, path string, body, into any) {
+	e.t.Helper()
+	if err := e.Do(e.t.Context(), e.Admin(), method, path, body, into); err != nil {
+		e.t.Fatalf("%s %s: %v", method, path, err)
 	}
 }
 
-// clean deletes an object at the end of the test, if it is still there.
-func (w world) clean(path string) {
-	w.t.Cleanup(func() {
-		ctx := context.WithoutCancel(w.t.Context())
-		kubetest.Await(w.t, path+" is gone", func() bool {
+// deleteOnCleanup deletes an object at the end of the test, if it is still there.
+func (e testEnv) deleteOnCleanup(path string) {
+	e.t.Cleanup(func() {
+		ctx := context.WithoutCancel(e.t.Context())
+		kubetest.Await(e.t, path+" is gone", func() bool {
 			missing := (*kubetest.StatusError)(nil)
-			_ = w.Do(ctx, w.Admin(), http.MethodPatch, path, object{"metadata": object{"finalizers": nil}}, nil)
-			return errors.As(w.Do(ctx, w.Admin(), http.MethodDelete, path, nil, nil), &missing) && missing.Code == http.StatusNotFound
+			_ = e.Do(ctx, e.Admin(), http.MethodPatch, path, object{"metadata": object{"finalizers": nil}}, nil)
+			return errors.As(e.Do(ctx, e.Admin(), http.MethodDelete, path, nil, nil), &missing) && missing.Code == http.StatusNotFound
 		})
 	})
 }
 
-// node creates a Node with labels, Ready or not.
-func (w world) node(name string, ready corev1.ConditionStatus, labels map[string]string) {
-	w.t.Helper()
-	w.Node(w.t, corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: name, Labels: labels}})
-	w.clean("/api/v1/nodes/" + name)
-	w.setReady(name, ready)
+// createNode creates a Node with labels, Ready or not.
+func (e testEnv) createNode(name string, ready corev1.ConditionStatus, labels map[string]string) {
+	e.t.Helper()
+	e.Node(e.t, corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: name, Labels: labels}})
+	e.deleteOnCleanup("/api/v1/nodes/" + name)
+	e.setReady(name, ready)
 }
 
-func (w world) setReady(name string, ready corev1.ConditionStatus) {
-	w.t.Helper()
-	w.do(http.MethodPatch, "/api/v1/nodes/"+name+"/status", object{"status": object{"conditions": []object{{"type": "Ready", "status": ready}}}}, nil)
+func (e testEnv) setReady(name string, ready corev1.ConditionStatus) {
+	e.t.Helper()
+	e.do(http.MethodPatch, "/api/v1/nodes/"+name+"/status", object{"status": object{"conditions": []object{{"type": "Ready", "status": ready}}}}, nil)
 }
 
-func (w world) get(name string) *node {
-	w.t.Helper()
-	o := new(nodeObject)
-	w.do(http.MethodGet, "/api/v1/nodes/"+name, nil, o)
-	return newNode(o, time.Time{})
+func (e testEnv) getNode(name string) *nodeInfo {
+	e.t.Helper()
+	o := new(corev1.Node)
+	e.do(http.MethodGet, "/api/v1/nodes/"+name, nil, o)
+	return newNodeInfo(o)
 }
 
-// await waits until a Node has a stamp.
-func (w world) await(name string, want stamp) {
-	w.t.Helper()
-	kubetest.Await(w.t, fmt.Sprintf("Node %s has %+v", name, want), func() bool { return w.get(name).stamp() == want })
+// awaitAssignment waits until a Node has the given assignment.
+func (e testEnv) awaitAssignment(name string, want assignment) {
+	e.t.Helper()
+	kubetest.Await(e.t, fmt.Sprintf("Node %s has %+v", name, want), func() bool { return e.getNode(name).assignment() == want })
 }
 
-// agent does what an agent does once: it applies what the Node refers to, or tears down.
-func (w world) agent(name string) {
-	w.t.Helper()
-	n := w.get(name)
+// simulateAgent performs one run of the kata agent: it applies what the Node refers to, or tears down.
+func (e testEnv) simulateAgent(name string) {
+	e.t.Helper()
+	n := e.getNode(name)
 	if n.ref == "" {
-		w.do(http.MethodPatch, "/api/v1/nodes/"+name, object{"metadata": object{
+		e.do(http.MethodPatch, "/api/v1/nodes/"+name, object{"metadata": object{
 			"labels": object{kata.Label: nil}, "annotations": object{kata.AppliedAnnotation: nil, kata.RestartedAnnotation: nil},
 		}}, nil)
 		return
 	}
 	ref, err := kata.ParseRef(n.ref)
 	if err != nil {
-		w.t.Fatal(err)
+		e.t.Fatal(err)
 	}
 	applied := kata.Absent
 	var source corev1.ConfigMap
-	if err := w.Do(w.t.Context(), w.Admin(), http.MethodGet, "/api/v1/namespaces/"+ref.Namespace+"/configmaps/"+ref.Name, nil, &source); err == nil {
+	if err := e.Do(e.t.Context(), e.Admin(), http.MethodGet, "/api/v1/namespaces/"+ref.Namespace+"/configmaps/"+ref.Name, nil, &source); err == nil {
 		applied = kata.Hash([]byte(source.Data[ref.Key]))
 	}
-	w.do(http.MethodPatch, "/api/v1/nodes/"+name, object{"metadata": object{"annotations": object{
+	e.do(http.MethodPatch, "/api/v1/nodes/"+name, object{"metadata": object{"annotations": object{
 		kata.AppliedAnnotation:   applied,
 		kata.RestartedAnnotation: kata.Restarted{Hash: applied, Unit: ref.RestartService, State: kata.Done}.String(),
 	}}}, nil)
 }
 
-// condition waits until a KataConfig has a condition with that reason and all words.
-func (w world) condition(name, reason string, words ...string) *v1alpha1.KataConfig {
-	w.t.Helper()
+// awaitCondition waits until a KataConfig has a condition with that reason and all words.
+func (e testEnv) awaitCondition(name, reason string, words ...string) *v1alpha1.KataConfig {
+	e.t.Helper()
 	var c *v1alpha1.KataConfig
-	kubetest.Await(w.t, "KataConfig "+name+" is "+reason+" "+strings.Join(words, " "), func() bool {
+	kubetest.Await(e.t, "KataConfig "+name+" is "+reason+" "+strings.Join(words, " "), func() bool {
 		c = new(v1alpha1.KataConfig)
-		w.do(http.MethodGet, kataConfigPath+"/"+name, nil, c)
+		e.do(http.MethodGet, kataConfigPath+"/"+name, nil, c)
 		is := meta.FindStatusCondition(c.Status.Conditions, v1alpha1.KataConfigReady)
 		if is == nil || is.Reason != reason || is.ObservedGeneration != c.Generation {
 			return false
@@ -203,38 +230,38 @@ func (w world) condition(name, reason string, words ...string) *v1alpha1.KataCon
 	return c
 }
 
-// create creates a KataConfig for the Nodes with that label.
-func (w world) create(name, label, source string) {
-	w.t.Helper()
-	w.do(http.MethodPost, kataConfigPath, object{
+// createKataConfig creates a KataConfig for the Nodes with that label.
+func (e testEnv) createKataConfig(name, label, source string) {
+	e.t.Helper()
+	e.do(http.MethodPost, kataConfigPath, object{
 		"apiVersion": "keel.tlspu.io/v1alpha1", "kind": "KataConfig", "metadata": object{"name": name},
 		"spec": object{"nodeSelector": object{"matchLabels": object{label: "yes"}}, "source": object{"kind": "ConfigMap", "name": source}},
 	}, nil)
-	w.clean(kataConfigPath + "/" + name)
+	e.deleteOnCleanup(kataConfigPath + "/" + name)
 }
 
-// source creates a ConfigMap with one key.
-func (w world) source(name, key string) {
-	w.t.Helper()
-	w.do(http.MethodPost, sources, object{
+// createSource creates a ConfigMap with one key.
+func (e testEnv) createSource(name, key string) {
+	e.t.Helper()
+	e.do(http.MethodPost, sources, object{
 		"apiVersion": "v1", "kind": "ConfigMap", "metadata": object{"name": name}, "data": object{key: "a = 1"},
 	}, nil)
-	w.clean(sources + "/" + name)
+	e.deleteOnCleanup(sources + "/" + name)
 }
 
 // sources is the path of ConfigMaps in the default namespace of sources.
 const sources = "/api/v1/namespaces/" + kata.DefaultNamespace + "/configmaps"
 
-// gone waits until a KataConfig does not exist any more.
-func (w world) gone(name string) {
-	w.t.Helper()
-	kubetest.Await(w.t, "KataConfig "+name+" is gone", func() bool {
-		return w.Do(w.t.Context(), w.Admin(), http.MethodGet, kataConfigPath+"/"+name, nil, nil) != nil
+// awaitDeleted waits until a KataConfig does not exist any more.
+func (e testEnv) awaitDeleted(name string) {
+	e.t.Helper()
+	kubetest.Await(e.t, "KataConfig "+name+" is gone", func() bool {
+		return e.Do(e.t.Context(), e.Admin(), http.MethodGet, kataConfigPath+"/"+name, nil, nil) != nil
 	})
 }
 
-// stamped is the stamp for a KataConfig with a source.
-func stamped(name, source string) stamp {
+// assigned is the assignment for a KataConfig with a source.
+func assigned(name, source string) assignment {
 	ref := kata.Ref{Namespace: kata.DefaultNamespace, Kind: "ConfigMap", Name: source, Key: kata.DefaultKey, RestartService: kata.DefaultService}
-	return stamp{kata.Enabled, ref.String(), "KataConfig " + name}
+	return assignment{kata.Enabled, ref.String(), ownedBy(name)}
 }

@@ -4,157 +4,107 @@ import (
 	"bytes"
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"log/slog"
-	"sync"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/client-go/rest"
+	"k8s.io/client-go/tools/clientcmd"
+	"sigs.k8s.io/controller-runtime/pkg/client"
 
 	"github.com/tlspu/keel/backends/kubernetes/internal/kubeclient"
 )
 
-// A remote is a workload cluster with its ScheduledMachines, and the connection to it.
-type remote struct {
-	machines           *machines
-	namespace, cluster string // of the machines, and the cluster's name
+// workloadRequestTimeout bounds how long an unreachable cluster occupies a worker.
+const workloadRequestTimeout = 10 * time.Second
 
-	mu      sync.Mutex
-	list    []*machine  // oldest first
-	version int         // of the list; 0: not set yet
-	secrets []secretKey // where the kubeconfig may be, the most likely first
-	emptied time.Time   // when the last machine was gone
-	ends    bool        // over was true
-	wake    func()      // wakes the loop of the connection
+// workloadCluster is the state kept between reconciles of one workload cluster.
+type workloadCluster struct {
+	key client.ObjectKey // the machines' namespace and spec.clusterName
+	// secrets outlives the machines, because the last one's Node still has to be released.
+	secrets     []secretKeyRef
+	lastClaimed time.Time
+	progress    progressTracker
+	lastEvents  map[types.UID]machineEvent
+
+	kubeconfig []byte
+	client     client.Client
 }
 
-// set replaces the machines. It returns false if run ends, because nobody needed it.
-func (r *remote) set(list []*machine) bool {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if r.ends {
-		return false
-	}
-	if len(list) > 0 {
-		r.secrets = r.find(list)
-	} else if len(r.list) > 0 {
-		r.emptied = r.machines.env.Now()
-	}
-	r.list, r.version = list, r.version+1
-	if r.wake != nil {
-		r.wake()
-	}
-	return true
-}
+type machineEvent struct{ action, reason string }
 
-// get returns the machines, and the version of that list.
-func (r *remote) get() (list []*machine, version int) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return r.list, r.version
-}
-
-// over reports whether the Nodes had enough time for their tear-down after the last machine.
-// Then it accepts no machines any more.
-func (r *remote) over() bool {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.ends = len(r.list) == 0 && r.machines.env.Now().Sub(r.emptied) > r.machines.times.agent
-	return r.ends
-}
-
-// run keeps a connection with the current credentials until ctx ends, or nobody needs it.
-func (r *remote) run(ctx context.Context) {
-	var known []byte
-	var client *kubeclient.Client
-	var trouble error
-	stop := func() {}
-	defer func() { stop() }()
-	log := r.machines.log.With("cluster", r.namespace+"/"+r.cluster)
-	for ; ctx.Err() == nil && !r.over(); kubeclient.Sleep(ctx, r.machines.times.source) {
-		kubeconfig, err := r.kubeconfig(ctx)
-		if err == nil && !bytes.Equal(kubeconfig, known) {
-			stop()
-			known = nil
-			if client, err = kubeclient.Parse(kubeconfig, r.machines.options(log)); err == nil {
-				known, stop = kubeconfig, r.connect(ctx, client, log)
-			}
-		}
-		if err == nil {
-			err = client.Err()
-		}
-		if ctx.Err() == nil && err != nil && kubeclient.ErrorClass(err) != kubeclient.ErrorClass(trouble) {
-			log.Error("workload cluster cannot be reached", "err", err)
-			r.report(err)
-		}
-		trouble = err
-	}
-}
-
-// connect starts to deliver in the cluster.
-func (r *remote) connect(ctx context.Context, client *kubeclient.Client, log *slog.Logger) (stop func()) {
-	s := r.machines.newSite(client, log)
-	s.parts = []part{newMachineDelivery(r, s)}
-	r.mu.Lock()
-	r.wake = s.wake
-	r.mu.Unlock()
-	running, stop := context.WithCancel(ctx)
-	r.machines.running.Go(func() { s.run(running) })
-	return stop
-}
-
-// report says at each machine why its Node cannot be reached.
-func (r *remote) report(err error) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	for _, m := range r.list {
-		if m.kata {
-			r.machines.event(m, "ClusterUnreachable", err.Error())
+// kubeconfigSecrets returns where to find a cluster's kubeconfig, in order of preference.
+func kubeconfigSecrets(cluster string, machines []*scheduledMachine) []secretKeyRef {
+	const defaultKey = "value"
+	for _, m := range machines {
+		if ref := m.Spec.KubeconfigSecretRef; ref.Name != "" {
+			return []secretKeyRef{{ref.Name, cmp.Or(ref.Key, defaultKey)}}
 		}
 	}
+	// 5-Spot documents the first name; Cluster API creates the second.
+	return []secretKeyRef{{"kubeconfig-" + cluster, defaultKey}, {cluster + "-kubeconfig", defaultKey}}
 }
 
-// find returns where the kubeconfig for the machines may be.
-func (r *remote) find(list []*machine) []secretKey {
-	const key = "value"
-	for _, m := range list {
-		if m.secret.Name != "" {
-			return []secretKey{{m.secret.Name, cmp.Or(m.secret.Key, key)}}
-		}
+// connect creates the client, or replaces it if the kubeconfig has changed.
+func (w *workloadCluster) connect(ctx context.Context, management client.Reader) error {
+	kubeconfig, err := w.readKubeconfig(ctx, management)
+	if err != nil || bytes.Equal(kubeconfig, w.kubeconfig) {
+		return err
 	}
-	// 5-Spot's documents have the first name. Cluster API creates the second.
-	return []secretKey{{"kubeconfig-" + r.cluster, key}, {r.cluster + "-kubeconfig", key}}
+	config, err := parseKubeconfig(kubeconfig)
+	if err != nil {
+		return err
+	}
+	config.UserAgent, config.Timeout = component, workloadRequestTimeout
+	config.QPS, config.Burst = clientQPS, clientBurst
+	c, err := client.New(config, client.Options{})
+	if err != nil {
+		return err
+	}
+	w.kubeconfig, w.client = kubeconfig, c
+	return nil
 }
 
-// kubeconfig reads the credentials for the cluster. There is no substitute for them: the
-// controller's own cluster may have Nodes of the same names.
-func (r *remote) kubeconfig(ctx context.Context) ([]byte, error) {
-	r.mu.Lock()
-	secrets := r.secrets
-	r.mu.Unlock()
+// readKubeconfig never falls back to the management cluster, which may have Nodes with the
+// same names.
+func (w *workloadCluster) readKubeconfig(ctx context.Context, management client.Reader) ([]byte, error) {
 	var errs []error
-	client := r.machines.client
-	for _, k := range secrets {
-		name := r.namespace + "/" + k.Name
-		body, err := client.Do(ctx, client.Group(corev1.SchemeGroupVersion).Get().Namespace(r.namespace).Resource("secrets").Name(k.Name), "get", "secrets", name)
-		if kubeclient.IsObjectNotFound(err) || apierrors.IsForbidden(err) { // it may be allowed to read only the other
+	for _, ref := range w.secrets {
+		var secret corev1.Secret
+		key := client.ObjectKey{Namespace: w.key.Namespace, Name: ref.Name}
+		switch err := management.Get(ctx, key, &secret); {
+		case kubeclient.IsObjectNotFound(err), apierrors.IsForbidden(err): // RBAC may allow only the other name
 			errs = append(errs, err)
-			continue
+		case err != nil:
+			return nil, fmt.Errorf("get Secret %s: %w", key, err)
+		case len(secret.Data[ref.Key]) == 0:
+			return nil, fmt.Errorf("kubeconfig Secret %s has no key %s", key, ref.Key)
+		default:
+			return secret.Data[ref.Key], nil
 		}
-		if err != nil {
-			return nil, err
-		}
-		var s corev1.Secret
-		if json.Unmarshal(body, &s) != nil { // the error may quote the content
-			return nil, fmt.Errorf("get secrets %s: the answer is not a Secret", name)
-		}
-		if len(s.Data[k.Key]) == 0 {
-			return nil, fmt.Errorf("get secrets %s: the Secret has no key %s with a kubeconfig", name, k.Key)
-		}
-		return s.Data[k.Key], nil
 	}
-	return nil, fmt.Errorf("no kubeconfig for cluster %s: %w", r.cluster, errors.Join(errs...))
+	return nil, fmt.Errorf("no kubeconfig for cluster %s: %w", w.key.Name, errors.Join(errs...))
+}
+
+// parseKubeconfig parses an untrusted kubeconfig. It rejects file references and credential
+// plugins, which would let the author read files or run commands in the controller's pod.
+func parseKubeconfig(data []byte) (*rest.Config, error) {
+	config, err := clientcmd.Load(data)
+	if err != nil {
+		return nil, errors.New("invalid kubeconfig: not a YAML document of kind Config") // err may quote a token
+	}
+	for name, c := range config.Clusters {
+		if c.CertificateAuthority != "" {
+			return nil, fmt.Errorf("invalid kubeconfig: cluster %s refers to a file: use certificate-authority-data", name)
+		}
+	}
+	for name, u := range config.AuthInfos {
+		if u.ClientCertificate != "" || u.ClientKey != "" || u.TokenFile != "" || u.Exec != nil || u.AuthProvider != nil {
+			return nil, fmt.Errorf("invalid kubeconfig: user %s refers to a file or a command: use token, or client-certificate-data and client-key-data", name)
+		}
+	}
+	return clientcmd.NewDefaultClientConfig(*config, &clientcmd.ConfigOverrides{}).ClientConfig()
 }

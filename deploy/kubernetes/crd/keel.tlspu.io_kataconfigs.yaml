@@ -41,8 +41,8 @@ spec:
     schema:
       openAPIV3Schema:
         description: |-
-          A KataConfig delivers the content of a ConfigMap or Secret to the selected nodes, as
-          configuration of containerd for Kata Containers.
+          KataConfig delivers the content of a ConfigMap or Secret to the selected nodes, as
+          a containerd drop-in for Kata Containers.
         properties:
           apiVersion:
             description: |-
@@ -62,12 +62,13 @@ spec:
           metadata:
             type: object
           spec:
-            description: Spec says what to deliver, and where.
+            description: Spec defines the content to deliver and the nodes to deliver
+              it to.
             properties:
               nodeSelector:
                 description: |-
-                  NodeSelector selects nodes by their labels. It must name a label: an empty selector
-                  is refused, because it would restart the service on every node. For every node write
+                  NodeSelector selects nodes by their labels. An empty selector
+                  is rejected, because it would restart the service on every node. For every node write
                   matchLabels: {kubernetes.io/os: linux}.
                 properties:
                   matchExpressions:
@@ -171,11 +172,13 @@ spec:
             - source
             type: object
           status:
-            description: Status is what the controller reports.
+            default:
+              observedGeneration: -1
+            description: Status is the observed state of the delivery.
             properties:
               conditions:
-                description: Conditions has KataConfigReady, which is true if every
-                  selected node has the content.
+                description: Conditions are Ready, Reconciling, Stalled, SourceReady
+                  and KataConfigReady.
                 items:
                   description: Condition contains details for one aspect of the current
                     state of this API Resource.
@@ -234,6 +237,10 @@ spec:
                 x-kubernetes-list-map-keys:
                 - type
                 x-kubernetes-list-type: map
+              contentHash:
+                description: ContentHash is the SHA-256 of the content that the status
+                  describes.
+                type: string
               counts:
                 description: Counts are the selected nodes by their state.
                 properties:
@@ -265,9 +272,8 @@ spec:
                 type: object
               observedGeneration:
                 description: ObservedGeneration is the generation that the status
-                  describes.
+                  describes, or -1 before the first reconcile.
                 format: int64
-                minimum: 0
                 type: integer
             type: object
         required:

@@ -4,19 +4,19 @@
 groups:
   - name: keel-controlplane
     rules:
-      - alert: KeelNoControllerLeads
-        expr: sum(keel_controlplane_leading) == 0 or absent(keel_controlplane_leading)
+      - alert: KeelControllerNoLeader
+        expr: sum(leader_election_master_status{name="keel-controlplane"}) == 0 or absent(leader_election_master_status{name="keel-controlplane"})
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: No instance of the controller leads; KataConfigs do not reach new nodes
+          summary: The Keel controller has no leader; statuses are stale and KataConfigs are not delivered
           runbook_url: https://github.com/tlspu/keel/blob/main/docs/concepts/controller.md#start
-      - alert: KeelControllerWritesFail
-        expr: sum by (resource) (increase(keel_controlplane_writes_total{result="failed"}[10m])) > 5
+      - alert: KeelControllerReconcileErrors
+        expr: sum by (controller) (increase(controller_runtime_reconcile_errors_total{job=~"(.*/)?keel-controlplane"}[10m])) > 5
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: The controller cannot write {{ $labels.resource }}
+          summary: Keel's {{ $labels.controller }} reconciler keeps failing
           runbook_url: https://github.com/tlspu/keel/blob/main/docs/concepts/controller.md#permissions
       - alert: KeelKataConfigFailing
         expr: max by (kataconfig) (keel_kataconfig_nodes{state="failed"}) > 0

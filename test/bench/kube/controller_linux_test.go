@@ -2,7 +2,9 @@ package kube
 
 import (
 	"fmt"
+	"net"
 	"net/http"
+	"net/url"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -12,6 +14,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/tlspu/keel/api/kata"
 	"github.com/tlspu/keel/test/kubetest"
 )
 
@@ -20,7 +23,7 @@ import (
 func BenchmarkController(b *testing.B) {
 	s := serve(b, kubetest.Options{})
 	s.Kubectl(b, "", "apply", "-f", filepath.Join(deployed, "kata/namespace.yaml"), "-f", filepath.Join(deployed, "kata/rbac.yaml"),
-		"-f", filepath.Join(deployed, "controller/rbac.yaml"), "-f", filepath.Join(deployed, "controller/policy.yaml"))
+		"-f", filepath.Join(deployed, "controller/role.yaml"), "-f", filepath.Join(deployed, "controller/rbac.yaml"), "-f", filepath.Join(deployed, "controller/policy.yaml"))
 	progress("creating %d Nodes", *kataNodes)
 	each(b, func(i int) error {
 		n := usualNode(nodeName(i))
@@ -31,7 +34,7 @@ func BenchmarkController(b *testing.B) {
 		return s.Do(b.Context(), s.Admin(), http.MethodPatch, "/api/v1/nodes/"+n.Name+"/status", object{"status": n.Status}, nil)
 	})
 	a := startController(b, s)
-	until(b, "the controller leads", soon, time.Minute, func() bool { return a.metric(b, "keel_controlplane_leading") == 1 })
+	until(b, "the controller leads", soon, time.Minute, func() bool { return a.metric(b, "leader_election_master_status") == 1 })
 	pause(b, 10*time.Second)
 	report := func(when string) {
 		anonymous, _ := a.memory(b)
@@ -53,8 +56,10 @@ func BenchmarkController(b *testing.B) {
 		"apiVersion": "keel.tlspu.io/v1alpha1", "kind": "KataConfig", "metadata": object{"name": "kata"},
 		"spec": object{"nodeSelector": object{"matchLabels": object{"role": "web"}}, "source": object{"kind": "ConfigMap", "name": "kata"}},
 	})
-	until(b, "all Nodes have the reference", soon, 10*time.Minute, func() bool {
-		return a.metric(b, `keel_controlplane_writes_total{resource="nodes",result="done"}`) >= float64(*kataNodes)
+	until(b, "all Nodes have the reference", time.Second, 10*time.Minute, func() bool {
+		var unlabelled corev1.NodeList
+		err := s.Do(b.Context(), s.Admin(), http.MethodGet, "/api/v1/nodes?limit=1&labelSelector="+url.QueryEscape("role=web,!"+kata.Label), nil, &unlabelled)
+		return err == nil && len(unlabelled.Items) == 0
 	})
 	report(fmt.Sprintf("after a reference for each, written in %.0f s", time.Since(began).Seconds()))
 	pause(b, 15*time.Second) // the last status
@@ -85,5 +90,15 @@ func startController(b *testing.B, s *kubetest.Server) *agent {
 	if err != nil {
 		b.Fatal(err)
 	}
-	return startBinary(b, dir, exec.Command(keel, "controlplane", "--backend=kubernetes", "--kubeconfig", access, "--metrics-addr", "127.0.0.1:0", "--health-addr", "0"))
+	ports, err := kubetest.FreePorts(1)
+	if err != nil {
+		b.Fatal(err)
+	}
+	addr := fmt.Sprint("127.0.0.1:", ports[0])
+	a := startBinary(b, dir, exec.Command(keel, "controlplane", "--backend=kubernetes", "--kubeconfig", access, "--metrics-addr", addr, "--health-addr", "0"))
+	kubetest.Await(b, "the metrics server listens", func() bool {
+		conn, err := net.Dial("tcp", addr)
+		return err == nil && conn.Close() == nil
+	})
+	return a
 }

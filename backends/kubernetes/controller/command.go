@@ -1,0 +1,73 @@
+package controller
+
+import (
+	"cmp"
+	"context"
+	"errors"
+
+	"github.com/go-logr/logr"
+	"k8s.io/klog/v2"
+	ctrl "sigs.k8s.io/controller-runtime"
+	"sigs.k8s.io/controller-runtime/pkg/metrics"
+
+	"github.com/tlspu/keel/backends/kubernetes/internal/kubeclient"
+	"github.com/tlspu/keel/core/daemon"
+	"github.com/tlspu/keel/core/plugin"
+	"github.com/tlspu/keel/core/report"
+)
+
+type settings struct {
+	Kubeconfig     string `flag:"kubeconfig" usage:"path to a kubeconfig; defaults to the in-cluster configuration"`
+	LeaseNamespace string `flag:"lease-namespace" usage:"namespace of the leader election Lease; defaults to the controller's namespace"`
+	MetricsAddr    string `flag:"metrics-addr" usage:"address to serve /metrics on; 0 disables it"`
+	HealthAddr     string `flag:"health-addr" usage:"address to serve /healthz and /readyz on; 0 disables it"`
+}
+
+// Command returns the controlplane subcommand of the kubernetes backend.
+func Command() plugin.Command {
+	return plugin.Command{
+		Name: "controlplane", DefaultBackend: "jail",
+		Summary: "run the cluster control plane",
+		Long: `Run the cluster control plane. It delivers Kata Containers configuration to the Nodes
+selected by KataConfigs and 5-Spot ScheduledMachines, and aggregates the per-node results
+of each NodeConfig into its status.
+
+Replicas use leader election. A replica that loses its Lease exits.`,
+		Example:  "  keel controlplane --backend kubernetes --kubeconfig admin.conf",
+		Settings: func() any { return &settings{MetricsAddr: ":8080", HealthAddr: ":8081"} },
+		Run:      func(ctx context.Context, env plugin.Env, s any) error { return run(ctx, env, *s.(*settings)) },
+	}
+}
+
+func (s settings) validate() error {
+	if s.LeaseNamespace == "" {
+		return errors.New("lease-namespace is required because the controller's own namespace is unknown")
+	}
+	return errors.Join(daemon.ValidateAddress("metrics-addr", s.MetricsAddr), daemon.ValidateAddress("health-addr", s.HealthAddr))
+}
+
+func run(ctx context.Context, env plugin.Env, s settings) error {
+	config, namespace, err := kubeclient.LoadConfig(s.Kubeconfig)
+	if err != nil {
+		return &report.ExitError{Code: report.ExitUnreadable, Err: err}
+	}
+	config.UserAgent = component + "/" + env.Version
+	config.QPS, config.Burst = clientQPS, clientBurst
+	s.LeaseNamespace = cmp.Or(s.LeaseNamespace, namespace)
+	if err := s.validate(); err != nil {
+		return report.Invalid(err)
+	}
+
+	log := logr.FromSlogHandler(env.Log.Handler())
+	ctrl.SetLogger(log)
+	klog.SetLogger(log)
+	gauge := newKataNodesGauge()
+	metrics.Registry.MustRegister(gauge, newBuildInfo(env.Version))
+
+	mgr, err := newManager(config, managerOptions(s), Timing{Now: env.Now, PollInterval: pollInterval, AgentTimeout: agentTimeout}, gauge)
+	if err != nil {
+		return err
+	}
+	env.Log.Info("starting manager", "health-addr", s.HealthAddr, "metrics-addr", s.MetricsAddr)
+	return mgr.Start(ctx)
+}

@@ -1,0 +1,58 @@
+package controller
+
+import (
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/meta"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/client-go/tools/events"
+
+	"github.com/tlspu/keel/api/v1alpha1"
+)
+
+// Reasons of conditions and Events.
+const (
+	reasonReady              = "Ready"
+	reasonNoNodes            = "NoNodes"
+	reasonPending            = "Pending"
+	reasonInvalidReference   = "InvalidReference"
+	reasonInvalidContent     = "InvalidContent"
+	reasonSourceNotFound     = "SourceNotFound"
+	reasonNamespaceMissing   = "TargetNamespaceMissing"
+	reasonKeyNotFound        = "KeyNotFound"
+	reasonSourceUnknown      = "SourceUnknown"
+	reasonConflict           = "Conflict"
+	reasonWriteFailed        = "WriteFailed"
+	reasonRestartFailed      = "RestartFailed"
+	reasonNodeDown           = "NodeDown"
+	reasonTearDownIncomplete = "TearDownIncomplete"
+	reasonClusterUnreachable = "ClusterUnreachable"
+)
+
+// setReadiness sets the Ready condition and its kstatus companions. An object that is not
+// ready is either Stalled or Reconciling; each of these is present only while it is true.
+func setReadiness(conditions *[]metav1.Condition, ready metav1.Condition, stalled bool) {
+	ready.Type = v1alpha1.ReadyCondition
+	meta.SetStatusCondition(conditions, ready)
+	for conditionType, applies := range map[string]bool{v1alpha1.StalledCondition: stalled, v1alpha1.ReconcilingCondition: !stalled} {
+		if !applies || ready.Status == metav1.ConditionTrue {
+			meta.RemoveStatusCondition(conditions, conditionType)
+			continue
+		}
+		c := ready
+		c.Type, c.Status = conditionType, metav1.ConditionTrue
+		meta.SetStatusCondition(conditions, c)
+	}
+}
+
+// recordEvent emits an Event whose type follows from the reason.
+func recordEvent(recorder events.EventRecorder, obj runtime.Object, action, reason, message string) {
+	const maxNoteBytes = 1024 // enforced by the API server
+	eventType := corev1.EventTypeWarning
+	if reason == reasonReady || reason == reasonNoNodes || reason == reasonPending {
+		eventType = corev1.EventTypeNormal
+	}
+	recorder.Eventf(obj, nil, eventType, reason, action, "%s", strings.ToValidUTF8(message[:min(len(message), maxNoteBytes)], ""))
+}

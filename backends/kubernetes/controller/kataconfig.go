@@ -1,0 +1,136 @@
+package controller
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+
+	"k8s.io/apimachinery/pkg/api/meta"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/labels"
+	"sigs.k8s.io/controller-runtime/pkg/client"
+	"sigs.k8s.io/controller-runtime/pkg/controller/controllerutil"
+
+	"github.com/tlspu/keel/api/kata"
+	"github.com/tlspu/keel/api/v1alpha1"
+)
+
+func kataScope() ownerScope { return ownerScope{Kind: v1alpha1.KataConfigKind} }
+
+// kataClaim is a KataConfig's claim on the Nodes that match its selector.
+type kataClaim struct {
+	claim
+	selector labels.Selector
+}
+
+// newKataClaim takes the state of the source from the KataConfig's status. The source counts
+// as unresolved while that status is outdated, or while no finalizer guarantees the teardown.
+func newKataClaim(kc *v1alpha1.KataConfig) *kataClaim {
+	c := &kataClaim{claim{owner: ownerRef{kataScope(), kc.Name}, ref: kc.Ref()}, labels.Nothing()}
+	if selector, err := metav1.LabelSelectorAsSelector(&kc.Spec.NodeSelector); err == nil {
+		c.selector = selector
+	}
+	source := meta.FindStatusCondition(kc.Status.Conditions, v1alpha1.SourceReadyCondition)
+	if source != nil && source.ObservedGeneration == kc.Generation && controllerutil.ContainsFinalizer(kc, kataFinalizer) {
+		c.source = sourceStatus{source.Reason, source.Message, kc.Status.ContentHash}
+		c.paused = source.Reason == reasonInvalidReference
+	}
+	return c
+}
+
+// kataClaims is sorted by age, oldest first.
+type kataClaims []*kataClaim
+
+// listKataClaims returns the claims of all KataConfigs that are not being deleted.
+func listKataClaims(ctx context.Context, c client.Reader) (kataClaims, error) {
+	var list v1alpha1.KataConfigList
+	if err := c.List(ctx, &list); err != nil {
+		return nil, fmt.Errorf("list KataConfigs: %w", err)
+	}
+	slices.SortFunc(list.Items, func(a, b v1alpha1.KataConfig) int { return compareAge(&a, &b) })
+	var claims kataClaims
+	for i := range list.Items {
+		if kc := &list.Items[i]; kc.DeletionTimestamp.IsZero() {
+			claims = append(claims, newKataClaim(kc))
+		}
+	}
+	return claims, nil
+}
+
+// compareAge orders objects by creation time, then by name.
+func compareAge(a, b client.Object) int {
+	return cmp.Or(a.GetCreationTimestamp().Compare(b.GetCreationTimestamp().Time), cmp.Compare(a.GetName(), b.GetName()))
+}
+
+// oldest returns the oldest claim that selects a Node, or nil.
+func (claims kataClaims) oldest(n *nodeInfo) *claim {
+	for _, c := range claims {
+		if c.selector.Matches(n.labels) {
+			return &c.claim
+		}
+	}
+	return nil
+}
+
+// kataSummary is the state of a KataConfig across its Nodes.
+type kataSummary struct {
+	counts          v1alpha1.NodeCounts
+	reason, message string
+}
+
+// summarizeDelivery counts the Nodes that c selects and reports the most severe state.
+func summarizeDelivery(c *kataClaim, all kataClaims, nodes map[string]*nodeInfo, timedOut func(*nodeInfo) bool) kataSummary {
+	var counts v1alpha1.NodeCounts
+	examples := map[string]string{} // the first Node for each reason
+	for _, name := range slices.Sorted(maps.Keys(nodes)) {
+		n := nodes[name]
+		if !c.selector.Matches(n.labels) {
+			continue
+		}
+		counts.Matched++
+		reason, message := deliveryState(n, &c.claim, cmp.Or(all.oldest(n), &c.claim), timedOut(n))
+		switch reason {
+		case reasonReady:
+			counts.Ready++
+		case reasonPending:
+			counts.Pending++
+		default:
+			counts.Failed++
+		}
+		if examples[reason] == "" {
+			examples[reason] = name + ": " + message
+		}
+	}
+	if !c.source.available() {
+		return kataSummary{counts, c.source.reason, c.source.message}
+	}
+	if counts.Matched == 0 {
+		return kataSummary{counts, reasonNoNodes, "spec.nodeSelector matches no node"}
+	}
+	for _, reason := range []string{reasonNodeDown, reasonConflict, reasonWriteFailed, reasonRestartFailed, reasonPending} {
+		if example := examples[reason]; example != "" {
+			return kataSummary{counts, reason, fmt.Sprintf("%d of %d nodes are ready; %s", counts.Ready, counts.Matched, example)}
+		}
+	}
+	return kataSummary{counts, reasonReady, fmt.Sprintf("all %d nodes have the content", counts.Matched)}
+}
+
+// awaitingTeardown returns the names of a KataConfig's Nodes that may still have its file.
+func awaitingTeardown(kc *v1alpha1.KataConfig, nodes map[string]*nodeInfo) (names []string) {
+	for name, n := range nodes {
+		if n.ownership().ownerRef == (ownerRef{kataScope(), kc.Name}) && (n.ref != "" || n.applied != "" || n.labels[kata.Label] != "") {
+			names = append(names, name)
+		}
+	}
+	return names
+}
+
+// describeNodes abbreviates a non-empty list of Nodes for a message.
+func describeNodes(names []string) string {
+	if len(names) == 1 {
+		return "node " + names[0]
+	}
+	return fmt.Sprintf("%d nodes, such as %s", len(names), slices.Min(names))
+}

@@ -1,0 +1,62 @@
+package controller
+
+import (
+	"context"
+
+	corev1 "k8s.io/api/core/v1"
+	ctrl "sigs.k8s.io/controller-runtime"
+	"sigs.k8s.io/controller-runtime/pkg/builder"
+	"sigs.k8s.io/controller-runtime/pkg/client"
+	"sigs.k8s.io/controller-runtime/pkg/event"
+	"sigs.k8s.io/controller-runtime/pkg/predicate"
+
+	"github.com/tlspu/keel/api/v1alpha1"
+)
+
+// NodeReconciler delivers KataConfigs to Nodes. It sets the label that schedules the kata
+// agent and the annotation that tells the agent what to write.
+type NodeReconciler struct {
+	client.Client
+	APIReader client.Reader
+}
+
+// An admission policy restricts these patches to the kata label and annotations.
+// +kubebuilder:rbac:groups="",resources=nodes,verbs=get;list;watch;patch
+
+// Reconcile assigns a Node to the oldest KataConfig that selects it, or releases the Node.
+func (r *NodeReconciler) Reconcile(ctx context.Context, req ctrl.Request) (ctrl.Result, error) {
+	var node corev1.Node
+	if err := r.Get(ctx, req.NamespacedName, &node); err != nil {
+		return ctrl.Result{}, client.IgnoreNotFound(err)
+	}
+	n := newNodeInfo(&node)
+	claims, err := listKataClaims(ctx, r.Client)
+	if err != nil {
+		return ctrl.Result{}, err
+	}
+	desired := desiredAssignment(n, claims.oldest(n), kataScope())
+
+	// Changing a reference restarts k0s, and the lock on the Node does not cover the
+	// KataConfigs. Confirm the decision without the cache.
+	if desired.ref != n.ref {
+		if claims, err = listKataClaims(ctx, r.APIReader); err != nil {
+			return ctrl.Result{}, err
+		}
+		desired = desiredAssignment(n, claims.oldest(n), kataScope())
+	}
+	return requeueOnConflict(patchAssignment(ctx, r.Client, n, desired))
+}
+
+// SetupWithManager registers the reconciler with the manager.
+func (r *NodeReconciler) SetupWithManager(mgr ctrl.Manager) error {
+	const workers = 4
+	claimChanged := predicate.Funcs{UpdateFunc: func(e event.UpdateEvent) bool {
+		before, after := e.ObjectOld.(*v1alpha1.KataConfig), e.ObjectNew.(*v1alpha1.KataConfig)
+		return before.UID != after.UID || before.Generation != after.Generation || newKataClaim(before).claim != newKataClaim(after).claim
+	}}
+	return ctrl.NewControllerManagedBy(mgr).
+		For(&corev1.Node{}, nodeChanged()).
+		Watches(&v1alpha1.KataConfig{}, enqueueAll(r.Client, &corev1.NodeList{}), builder.WithPredicates(claimChanged)).
+		WithOptions(controllerOptions(workers)).
+		Complete(r)
+}

@@ -1,0 +1,73 @@
+package controller
+
+import (
+	"maps"
+	"time"
+
+	"k8s.io/apimachinery/pkg/types"
+	"sigs.k8s.io/controller-runtime/pkg/client"
+)
+
+const (
+	pollInterval  = 30 * time.Second
+	retryInterval = 500 * time.Millisecond
+	agentTimeout  = 10 * time.Minute
+)
+
+// Timing holds the reconcilers' clock and deadlines.
+type Timing struct {
+	Now func() time.Time
+	// PollInterval is how often unwatched state is read: sources and workload clusters.
+	// Polling a source needs only the get permission.
+	PollInterval time.Duration
+	// AgentTimeout is how long a kata agent may take to write, restart or tear down.
+	AgentTimeout time.Duration
+}
+
+// statusThrottle limits how often an object's status is recomputed, so that a burst of
+// results from thousands of nodes does not cause a write for each.
+type statusThrottle struct {
+	uid        types.UID
+	generation int64
+	until      time.Time
+}
+
+// newStatusThrottle starts an interval that grows with the size of the cluster.
+func newStatusThrottle(obj client.Object, nodes int, now time.Time) statusThrottle {
+	const perNode, maxInterval = 50 * time.Millisecond, 10 * time.Second
+	return statusThrottle{obj.GetUID(), obj.GetGeneration(), now.Add(min(time.Duration(nodes)*perNode, maxInterval))}
+}
+
+// remaining returns the time left to wait. A new object or generation never waits.
+func (t statusThrottle) remaining(obj client.Object, now time.Time) time.Duration {
+	if t.uid != obj.GetUID() || t.generation != obj.GetGeneration() {
+		return 0
+	}
+	return max(t.until.Sub(now), 0)
+}
+
+// progressTracker records when each Node's delivery last advanced. It lives in memory, so a
+// new leader gives the agents the full timeout again.
+type progressTracker map[string]progress
+
+type progress struct {
+	annotations kataAnnotations
+	ready       bool
+	contentHash string
+	since       time.Time
+}
+
+// idleTime returns how long both the Node and the content it should have are unchanged.
+func (t progressTracker) idleTime(n *nodeInfo, contentHash string, now time.Time) time.Duration {
+	p, ok := t[n.name]
+	if !ok || p.annotations != n.kataAnnotations || p.ready != n.ready || p.contentHash != contentHash {
+		p = progress{n.kataAnnotations, n.ready, contentHash, now}
+		t[n.name] = p
+	}
+	return now.Sub(p.since)
+}
+
+// prune forgets deleted Nodes.
+func (t progressTracker) prune(nodes map[string]*nodeInfo) {
+	maps.DeleteFunc(t, func(name string, _ progress) bool { return nodes[name] == nil })
+}

@@ -1,0 +1,100 @@
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: keel-controlplane
+rules:
+- apiGroups:
+  - ""
+  resources:
+  - namespaces
+  verbs:
+  - get
+- apiGroups:
+  - ""
+  resources:
+  - nodes
+  verbs:
+  - get
+  - list
+  - patch
+  - watch
+- apiGroups:
+  - 5spot.finos.org
+  resources:
+  - scheduledmachines
+  verbs:
+  - list
+  - watch
+- apiGroups:
+  - keel.tlspu.io
+  resources:
+  - kataconfigs
+  verbs:
+  - list
+  - patch
+  - watch
+- apiGroups:
+  - keel.tlspu.io
+  resources:
+  - kataconfigs/status
+  verbs:
+  - patch
+- apiGroups:
+  - keel.tlspu.io
+  resources:
+  - nodeconfigs
+  - nodestates
+  verbs:
+  - list
+  - watch
+- apiGroups:
+  - keel.tlspu.io
+  resources:
+  - nodeconfigs/status
+  verbs:
+  - patch
+  - summarize
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: keel-controlplane
+  namespace: default
+rules:
+- apiGroups:
+  - events.k8s.io
+  resources:
+  - events
+  verbs:
+  - create
+  - patch
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: keel-controlplane
+  namespace: keel-system
+rules:
+- apiGroups:
+  - ""
+  resources:
+  - events
+  verbs:
+  - create
+  - patch
+- apiGroups:
+  - coordination.k8s.io
+  resources:
+  - leases
+  verbs:
+  - create
+- apiGroups:
+  - coordination.k8s.io
+  resourceNames:
+  - keel-controlplane
+  resources:
+  - leases
+  verbs:
+  - get
+  - update
