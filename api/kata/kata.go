@@ -1,7 +1,6 @@
-// Package kata has the contract between a controller and the agents that deliver a
-// configuration for Kata Containers: a label and annotations of a Node. They are those of
-// 5-Spot, so that either side works with 5-Spot's other side. It needs only the standard
-// library, and others may import it.
+// Package kata defines the Node label and annotations through which a controller and the
+// kata agents communicate. They are compatible with 5-Spot's controller and agent. The
+// package depends only on the standard library.
 package kata
 
 import (
@@ -13,45 +12,45 @@ import (
 )
 
 const (
-	// Label lets the agent run on a Node, with the value Enabled. The controller sets it,
-	// and the agent removes it after the tear-down.
+	// Label schedules the agent on a Node. The controller sets it, and the agent removes it
+	// after teardown.
 	Label = "5spot.finos.org/kata-config"
 	// Enabled is the value of Label.
 	Enabled = "enabled"
-	// RefAnnotation has the Ref of a Node. Only the controller writes it.
+	// RefAnnotation holds a Ref. Only the controller writes it.
 	RefAnnotation = "5spot.finos.org/kata-config-ref"
 	// OwnerAnnotation records, as JSON, which object the reference was written for. Only
 	// Keel's controller uses it.
 	OwnerAnnotation = "keel.tlspu.io/kata-config-owner"
-	// AppliedAnnotation has the Hash of the content that the agent last restarted the
+	// AppliedAnnotation holds the Hash of the content that the agent last restarted the
 	// service for, or Absent.
 	AppliedAnnotation = "5spot.finos.org/kata-config-applied"
-	// RestartedAnnotation has the Restarted of a Node. 5-Spot's agent does not write it.
+	// RestartedAnnotation holds a Restarted. 5-Spot's agent does not write it.
 	RestartedAnnotation = "5spot.finos.org/kata-config-restarted"
 	// Absent stands for the hash of a file that was removed.
 	Absent = "absent"
 
-	// DefaultNamespace is the namespace of a source that names none.
+	// DefaultNamespace is the default for Ref.Namespace.
 	DefaultNamespace = "5spot-system"
-	// DefaultKey is the key of a source that names none.
+	// DefaultKey is the default for Ref.Key.
 	DefaultKey = "kata-containers.toml"
-	// DefaultService is the unit to restart if none is named.
+	// DefaultService is the default for Ref.RestartService.
 	DefaultService = "k0sworker.service"
 
-	// ConfigMap is a valid kind of a source.
+	// ConfigMap is a value of Ref.Kind.
 	ConfigMap = "ConfigMap"
-	// Secret is the other valid kind of a source.
+	// Secret is a value of Ref.Kind.
 	Secret = "Secret"
 )
 
-// Hash returns the SHA-256 of a content as in AppliedAnnotation: 64 lower case digits.
+// Hash returns the hex-encoded SHA-256 of content.
 func Hash(content []byte) string {
 	sum := sha256.Sum256(content)
 	return hex.EncodeToString(sum[:])
 }
 
-// A Ref names the content for a Node, and the unit to restart after a change. All fields
-// are required. They are in the order of the annotation: 5-Spot sorts its keys.
+// Ref selects the content for a Node and the unit to restart after a change. All fields
+// are required. They are sorted to match 5-Spot's encoding.
 type Ref struct {
 	Key            string `json:"key"`
 	Kind           string `json:"kind"` // ConfigMap or Secret
@@ -60,9 +59,8 @@ type Ref struct {
 	RestartService string `json:"restartService"`
 }
 
-// ParseRef reads and validates the value of RefAnnotation. It accepts unknown fields, such
-// as the destPath of older controllers. Its errors wrap a *FieldError for each invalid
-// field, or say why the text is no JSON object.
+// ParseRef parses and validates RefAnnotation. It ignores unknown fields, such as
+// destPath from older controllers. The error wraps a *FieldError for each invalid field.
 func ParseRef(text string) (Ref, error) {
 	var r Ref
 	if err := parse(text, r.fields()); err != nil {
@@ -71,8 +69,8 @@ func ParseRef(text string) (Ref, error) {
 	return r, nil
 }
 
-// Validate joins the errors of Invalid. A valid Ref is safe in the path of a request, and its
-// unit as argument of systemctl after "--".
+// Validate joins the errors from Invalid. A valid Ref is safe to use in a request path
+// and as a systemctl argument after "--".
 func (r Ref) Validate() error { return join(r.Invalid()) }
 
 // Invalid returns an error for each invalid field.
@@ -91,14 +89,14 @@ func (r *Ref) fields() []field {
 	}
 }
 
-// The states of a Restarted.
+// Values of Restarted.State.
 const (
 	Pending = "pending" // the unit may run with its previous configuration
 	Done    = "done"
 )
 
-// Restarted is the agent's record of a restart. It is written before the restart, and so
-// survives the end of the agent.
+// Restarted records a restart. The agent writes it beforehand, because the restart may
+// kill the agent.
 type Restarted struct {
 	Hash   string `json:"hash"` // of the content to restart for, or Absent
 	Unit   string `json:"unit"`
@@ -106,8 +104,7 @@ type Restarted struct {
 	State  string `json:"state"`  // Pending or Done
 }
 
-// ParseRestarted reads and validates the value of RestartedAnnotation. Its errors are those
-// of ParseRef.
+// ParseRestarted parses and validates RestartedAnnotation.
 func ParseRestarted(text string) (Restarted, error) {
 	var r Restarted
 	fields := []field{
@@ -129,7 +126,7 @@ func (r Restarted) String() string { return compact(r) }
 func compact(v any) string {
 	var b strings.Builder
 	e := json.NewEncoder(&b)
-	e.SetEscapeHTML(false) // as 5-Spot
+	e.SetEscapeHTML(false) // matches 5-Spot
 	_ = e.Encode(v)
 	return strings.TrimSuffix(b.String(), "\n")
 }

@@ -40,8 +40,7 @@ func TestRef_asWrittenBy5Spot(t *testing.T) {
 	}
 }
 
-// TestParseRef_fieldByField reads back what String writes, with a value of its own in each
-// field.
+// Every field survives a round trip.
 func TestParseRef_fieldByField(t *testing.T) {
 	want := Ref{Namespace: "a", Kind: "Secret", Name: "b.c-d", Key: ".e_F", RestartService: "g@h-1.service"}
 	got, err := ParseRef(want.String())
@@ -66,8 +65,8 @@ func TestParseRef_refuses(t *testing.T) {
 		{"other case", replace("restartService", "restartservice"), "restartService: is missing"},
 		{"a number", replace(`"kata-dropin"`, "7"), "name: must be a string"},
 		{"a null", replace(`"ConfigMap"`, "null"), "kind: must be a string"},
-		{"a field twice", replace("{", `{"key":"other",`), `"key": is there twice`},
-		{"a field a thousand times", replace("{", "{"+strings.Repeat(`"x":0,`, 1000)), `"x": is there twice`},
+		{"a field twice", replace("{", `{"key":"other",`), `"key": is duplicated`},
+		{"a field a thousand times", replace("{", "{"+strings.Repeat(`"x":0,`, 1000)), `"x": is duplicated`},
 		{"a long annotation", replace("{", `{"x":"`+strings.Repeat("a", 256<<10)+`",`), "at most 16384 are read"},
 		{"a value that breaks a rule", replace("k0sworker", "-Mk0sworker"), `restartService: "-Mk0sworker.service" is not a service of systemd`},
 	} {
@@ -86,8 +85,8 @@ func TestParseRef_refuses(t *testing.T) {
 	}
 }
 
-// TestRef_Validate has the rules of 5-Spot's ADR 0012, its attacks, and values that its
-// patterns accept although nothing can have such a name.
+// Covers the rules and attacks in 5-Spot's ADR 0012, and invalid names that its patterns
+// accept.
 func TestRef_Validate(t *testing.T) {
 	for _, tt := range []struct {
 		field           string
@@ -121,11 +120,11 @@ func TestRef_Validate(t *testing.T) {
 			}
 			for _, value := range tt.refused {
 				err := with(value)
-				wrong, ok := errors.AsType[*FieldError](err)
-				if !ok || wrong.Field != tt.field {
+				errs, ok := errors.AsType[*FieldError](err)
+				if !ok || errs.Field != tt.field {
 					t.Errorf("%q: error %v, want a FieldError of %s", value, err, tt.field)
-				} else if len(wrong.Reason) > 256 || strings.Contains(wrong.Reason, "\n") {
-					t.Errorf("%q: the message is long or has line breaks: %s", value, wrong.Reason)
+				} else if len(errs.Reason) > 256 || strings.Contains(errs.Reason, "\n") {
+					t.Errorf("%q: the message is long or has line breaks: %s", value, errs.Reason)
 				}
 			}
 		})
@@ -150,7 +149,7 @@ func TestRestarted(t *testing.T) {
 		"state":  {Hash: Absent, Unit: want.Unit},
 	} {
 		_, err := ParseRestarted(r.String())
-		if wrong, ok := errors.AsType[*FieldError](err); !ok || wrong.Field != name || !strings.Contains(err.Error(), RestartedAnnotation) {
+		if errs, ok := errors.AsType[*FieldError](err); !ok || errs.Field != name || !strings.Contains(err.Error(), RestartedAnnotation) {
 			t.Errorf("%+v: error %v, want a FieldError of %s", r, err, name)
 		}
 	}

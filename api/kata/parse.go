@@ -8,7 +8,7 @@ import (
 	"strings"
 )
 
-// A FieldError is an invalid field of an annotation.
+// FieldError describes an invalid field in an annotation.
 type FieldError struct {
 	Field  string // as in the JSON, such as restartService
 	Reason string // with the value, quoted and shortened
@@ -16,38 +16,38 @@ type FieldError struct {
 
 func (e *FieldError) Error() string { return e.Field + ": " + e.Reason }
 
-// A field is a string in an annotation, with its rule. The CRD of KataConfig repeats the
-// rules of a Ref.
+// field is a string field and its validation rule. The KataConfig CRD repeats the rules
+// for Ref.
 type field struct {
 	name    string
 	value   *string
-	most    int // bytes
+	maxLen  int // bytes
 	pattern string
-	must    string
+	message string
 }
 
-// unit is a field with a service of systemd. A template without an instance, as in
-// a@.service, cannot be started.
+// unit returns the rule for a systemd service name. A bare template such as a@.service
+// cannot be started.
 func unit(name string, value *string) field {
 	return field{name, value, 255, `^[A-Za-z0-9._][A-Za-z0-9._-]*(@[A-Za-z0-9@._-]+)?\.service$`,
-		"is not a service of systemd, like k0sworker.service: use letters, digits and @ . _ -, and do not begin with -, at most 255 characters"}
+		"is not a systemd service name such as k0sworker.service: use letters, digits and @ . _ -, and do not begin with -, at most 255 characters"}
 }
 
 // invalid returns an error for each field that breaks its rule.
 func invalid(fields []field) []*FieldError {
-	var wrong []*FieldError
+	var errs []*FieldError
 	for _, f := range fields {
-		if len(*f.value) > f.most || !regexp.MustCompile(f.pattern).MatchString(*f.value) {
-			wrong = append(wrong, &FieldError{f.name, quote(*f.value) + " " + f.must})
+		if len(*f.value) > f.maxLen || !regexp.MustCompile(f.pattern).MatchString(*f.value) {
+			errs = append(errs, &FieldError{f.name, quote(*f.value) + " " + f.message})
 		}
 	}
-	return wrong
+	return errs
 }
 
 // join returns the errors as one, or nil.
-func join(wrong []*FieldError) error {
-	all := make([]error, len(wrong))
-	for i, w := range wrong {
+func join(errs []*FieldError) error {
+	all := make([]error, len(errs))
+	for i, w := range errs {
 		all[i] = w
 	}
 	return errors.Join(all...)
@@ -55,9 +55,9 @@ func join(wrong []*FieldError) error {
 
 // quote quotes a value for a message, and shortens a long one.
 func quote(s string) string {
-	const most = 64
-	if len(s) > most {
-		return fmt.Sprintf("%q…", s[:most])
+	const maxLen = 64
+	if len(s) > maxLen {
+		return fmt.Sprintf("%q…", s[:maxLen])
 	}
 	return fmt.Sprintf("%q", s)
 }
@@ -86,7 +86,7 @@ func parse(text string, fields []field) error {
 			return err
 		}
 		if _, repeated := given[name]; repeated {
-			return &FieldError{quote(fmt.Sprint(name)), "is there twice"}
+			return &FieldError{quote(fmt.Sprint(name)), "is duplicated"}
 		}
 		var value any
 		if err := d.Decode(&value); err != nil {
@@ -94,20 +94,20 @@ func parse(text string, fields []field) error {
 		}
 		given[name] = value
 	}
-	var wrong []*FieldError
+	var errs []*FieldError
 	for _, f := range fields {
-		value, there := given[f.name]
-		text, isText := value.(string)
+		value, found := given[f.name]
+		text, isString := value.(string)
 		switch {
-		case !there:
-			wrong = append(wrong, &FieldError{f.name, "is missing"})
-		case !isText:
-			wrong = append(wrong, &FieldError{f.name, "must be a string"})
+		case !found:
+			errs = append(errs, &FieldError{f.name, "is missing"})
+		case !isString:
+			errs = append(errs, &FieldError{f.name, "must be a string"})
 		}
 		*f.value = text
 	}
-	if len(wrong) == 0 {
-		wrong = invalid(fields)
+	if len(errs) == 0 {
+		errs = invalid(fields)
 	}
-	return join(wrong)
+	return join(errs)
 }

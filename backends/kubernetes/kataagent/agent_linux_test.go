@@ -22,55 +22,55 @@ import (
 	"github.com/tlspu/keel/test/kubetest"
 )
 
-// A site is a host and its Node on a real API server.
-type site struct {
+// apiFixture is a fake host whose Node is on a real API server.
+type apiFixture struct {
 	testing.TB
 	*kubetest.Server
-	world
+	fixture
 	node   string
 	ref    kata.Ref
 	access *rest.Config
 }
 
-func newSite(t *testing.T, kind string) *site {
+func newAPIFixture(t *testing.T, kind string) *apiFixture {
 	t.Helper()
 	s := kubetest.Shared(t)
 	node := strings.ToLower(strings.NewReplacer("/", "-", "_", "-").Replace(t.Name()))
-	x := &site{TB: t, Server: s, world: newWorld(t, t.TempDir()), node: node, access: s.Admin()}
+	x := &apiFixture{TB: t, Server: s, fixture: newFixture(t, t.TempDir()), node: node, access: s.Admin()}
 	x.ref = kata.Ref{Namespace: s.Namespace(t, "kata"), Kind: kind, Name: "kata", Key: "kata.toml", RestartService: service}
 	s.Node(t, corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: node}})
 	return x
 }
 
-func (x *site) do(method, path string, content any) {
+func (x *apiFixture) do(method, path string, content any) {
 	x.Helper()
 	if err := x.Do(x.Context(), x.Admin(), method, path, content, nil); err != nil {
 		x.Fatal(err)
 	}
 }
 
-func (x *site) path() string {
+func (x *apiFixture) path() string {
 	return "/api/v1/namespaces/" + x.ref.Namespace + "/" + resource(x.ref)
 }
 
 // annotate sets the reference like a controller; nil removes it.
-func (x *site) annotate(value any) {
+func (x *apiFixture) annotate(value any) {
 	x.Helper()
 	x.do(http.MethodPatch, "/api/v1/nodes/"+x.node, map[string]any{"metadata": map[string]any{
 		"labels": map[string]any{kata.Label: kata.Enabled}, "annotations": map[string]any{kata.RefAnnotation: value},
 	}})
 }
 
-func (x *site) keys() map[string]string {
+func (x *apiFixture) keys() map[string]string {
 	x.Helper()
 	var n corev1.Node
 	if err := x.Do(x.Context(), x.Admin(), http.MethodGet, "/api/v1/nodes/"+x.node, nil, &n); err != nil {
 		x.Fatal(err)
 	}
-	return nodeOf(n.ObjectMeta).keys
+	return newNode(n.ObjectMeta).keys
 }
 
-func (x *site) agent(s settings) *agent {
+func (x *apiFixture) agent(s settings) *agent {
 	x.Helper()
 	s.NodeName, s.HostRoot, s.Kubeconfig = x.node, filepath.Join(x.dir, "host"), x.Kubeconfig(x, x.access)
 	env := plugin.Env{UID: os.Getuid(), Now: time.Now, Version: "test", Out: x.Output(), Log: slog.New(slog.NewTextHandler(x.Output(), nil))}
@@ -82,12 +82,12 @@ func (x *site) agent(s settings) *agent {
 }
 
 // start runs an agent until the test ends or stop is called.
-func (x *site) start(s settings) (a *agent, stop func()) {
+func (x *apiFixture) start(s settings) (a *agent, stop func()) {
 	x.Helper()
 	a = x.agent(s)
 	ctx, cancel := context.WithCancel(x.Context())
 	ended := make(chan error, 1)
-	go func() { ended <- a.manage(ctx) }()
+	go func() { ended <- a.start(ctx) }()
 	stop = func() {
 		if cancel(); ended != nil {
 			if err := <-ended; err != nil {
@@ -100,21 +100,21 @@ func (x *site) start(s settings) (a *agent, stop func()) {
 	return a, stop
 }
 
-// await waits until the host has a content and the Node its record.
-func (x *site) await(content string) {
+// await waits until the content is on the host and recorded on the Node.
+func (x *apiFixture) await(content string) {
 	x.Helper()
 	kubetest.Await(x, fmt.Sprintf("the host has %q", content), func() bool {
-		text, _ := os.ReadFile(x.world.path())
+		text, _ := os.ReadFile(x.fixture.path())
 		rec, err := kata.ParseRestarted(x.keys()[kata.RestartedAnnotation])
 		return string(text) == content && err == nil && rec.Hash == kata.Hash([]byte(content)) && rec.State == kata.Done
 	})
 }
 
-// The whole way of a file on a real API server, with watches and without.
+// Delivery, update and teardown against a real API server.
 func TestAgent_delivers(t *testing.T) {
 	for _, kind := range []string{kata.ConfigMap, kata.Secret} {
 		t.Run(kind, func(t *testing.T) {
-			x := newSite(t, kind)
+			x := newAPIFixture(t, kind)
 			meta := map[string]any{"name": x.ref.Name}
 			field := map[string]string{kata.ConfigMap: "binaryData", kata.Secret: "data"}[kind]
 			x.do(http.MethodPost, x.path(), map[string]any{"metadata": meta, field: map[string][]byte{x.ref.Key: dropIn("A")}})
@@ -130,7 +130,7 @@ func TestAgent_delivers(t *testing.T) {
 			x.start(settings{Poll: 1})
 			x.annotate(nil)
 			kubetest.Await(t, "the Node is released", func() bool { return len(x.keys()) == 0 })
-			if _, err := os.Stat(x.world.path()); !os.IsNotExist(err) || x.restarts(t) != 1 {
+			if _, err := os.Stat(x.fixture.path()); !os.IsNotExist(err) || x.restarts(t) != 1 {
 				t.Errorf("the file: %v, want that it is gone, and one restart", err)
 			}
 		})
@@ -138,11 +138,11 @@ func TestAgent_delivers(t *testing.T) {
 }
 
 func TestAgent_oneshot(t *testing.T) {
-	x := newSite(t, kata.ConfigMap)
+	x := newAPIFixture(t, kata.ConfigMap)
 	x.annotate(x.ref.String())
 	run := func(s settings) error {
-		s.Oneshot = true
-		return x.agent(s).manage(t.Context())
+		s.Once = true
+		return x.agent(s).start(t.Context())
 	}
 	if err := run(settings{}); err != nil || x.restarts(t) != 0 {
 		t.Errorf("no source: %v", err)
@@ -155,7 +155,7 @@ func TestAgent_oneshot(t *testing.T) {
 	if err := run(settings{DryRun: true}); err != nil || len(x.keys()) != 2 || x.restarts(t) != 0 {
 		t.Errorf("a dry run: %v, Node %v", err, x.keys())
 	}
-	if _, err := os.Stat(x.world.path()); !os.IsNotExist(err) {
+	if _, err := os.Stat(x.fixture.path()); !os.IsNotExist(err) {
 		t.Errorf("a dry run wrote the file: %v", err)
 	}
 	if err := run(settings{}); err != nil || x.restarts(t) != 1 {
@@ -168,9 +168,9 @@ func TestAgent_oneshot(t *testing.T) {
 	})
 }
 
-// These agents watch no Node and look at the file every hour, so only an event wakes them.
+// These agents have no Node watch and an hourly interval, so only inotify can wake them.
 func TestAgent_changesByHand(t *testing.T) {
-	x := newSite(t, kata.ConfigMap)
+	x := newAPIFixture(t, kata.ConfigMap)
 	x.do(http.MethodPost, x.path(), map[string]any{"metadata": map[string]any{"name": x.ref.Name}, "data": map[string]string{x.ref.Key: string(dropIn("A"))}})
 	x.annotate(x.ref.String())
 	newAgent := func() *agent {
@@ -180,19 +180,19 @@ func TestAgent_changesByHand(t *testing.T) {
 		return a
 	}
 	restored := func() bool {
-		text, err := os.ReadFile(x.world.path())
+		text, err := os.ReadFile(x.fixture.path())
 		return err == nil && string(text) == string(dropIn("A"))
 	}
 
-	if err := x.agent(settings{Oneshot: true}).manage(t.Context()); err != nil || !restored() {
+	if err := x.agent(settings{Once: true}).start(t.Context()); err != nil || !restored() {
 		t.Fatalf("the first delivery: %v", err)
 	}
 	a := newAgent()
-	looked, ended := make(chan drift.Result, 10), make(chan error)
-	a.loop.Done = func(res drift.Result) { looked <- res }
+	results, ended := make(chan drift.Result, 10), make(chan error)
+	a.loop.Done = func(res drift.Result) { results <- res }
 	ctx, stop := context.WithCancel(t.Context())
 	go func() { ended <- a.loop.Run(ctx) }()
-	if res := <-looked; res.Err != nil || res.Changed {
+	if res := <-results; res.Err != nil || res.Changed {
 		t.Errorf("the first look: %+v", res)
 	}
 	x.write(t, "by hand")
@@ -203,7 +203,7 @@ func TestAgent_changesByHand(t *testing.T) {
 	}
 	a.watch.Close()
 
-	// Another program changes the file each time when the agent has restored it.
+	// Another program overwrites the file every time the agent restores it.
 	a = newAgent()
 	now := time.Now()
 	a.env.Now = func() time.Time { return now }
@@ -224,8 +224,8 @@ func TestAgent_changesByHand(t *testing.T) {
 		t.Errorf("the file was restored after %s, want %s", got, want)
 	}
 	x.write(t, string(dropIn("A")))
-	for range 2 { // nobody changes it for a while
-		now = now.Add(lookTime)
+	for range 2 { // a quiet period resets the backoff
+		now = now.Add(checkInterval)
 		a.loop.Schedule.Request(path, now)
 		a.loop.Pass(t.Context())
 	}

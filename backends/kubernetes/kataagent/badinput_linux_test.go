@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"github.com/tlspu/keel/api/kata"
+	"github.com/tlspu/keel/backends/kubernetes/internal/katasource"
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/test/contract"
 	"github.com/tlspu/keel/test/parts"
@@ -19,20 +20,20 @@ import (
 
 // Invalid references and contents change nothing: the last valid file stays.
 func TestTarget_badInput(t *testing.T) {
-	raw := func(text string) func(*testing.T, world) {
-		return func(t *testing.T, w world) {
+	raw := func(text string) func(*testing.T, fixture) {
+		return func(t *testing.T, w fixture) {
 			w.set(t, func(o *objects) { o.Version++; o.Keys[kata.RefAnnotation] = text })
 		}
 	}
-	with := func(old, by string) func(*testing.T, world) {
+	with := func(old, by string) func(*testing.T, fixture) {
 		return raw(strings.Replace(ref.String(), old, by, 1))
 	}
-	content := func(text string) func(*testing.T, world) {
-		return func(t *testing.T, w world) { w.deliver(t, ref, []byte(text)) }
+	content := func(text string) func(*testing.T, fixture) {
+		return func(t *testing.T, w fixture) { w.deliver(t, ref, []byte(text)) }
 	}
 	for _, tt := range []struct {
 		name   string
-		change func(*testing.T, world)
+		change func(*testing.T, fixture)
 		want   string
 	}{
 		{"an empty reference", raw(""), "is not JSON"},
@@ -40,7 +41,7 @@ func TestTarget_badInput(t *testing.T) {
 		{"key ..", with("kata.toml", ".."), "key: "},
 		{"an option as service", with(service, "--root=x.service"), "restartService: "},
 		{"an annotation of 256 KiB", with("{", `{"x":"`+strings.Repeat("a", 256<<10)+`",`), "at most 16384 are read"},
-		{"not TOML", content("a = 1\nsecret value"), "ConfigMap 5spot-system/kata, key kata.toml: is not valid TOML at line 2, column 8"},
+		{"not TOML", content("a = 1\nsecret value"), "ConfigMap 5spot-system/kata, key kata.toml: content is not valid TOML at line 2, column 8"},
 		{"a table twice", content("[a]\nb=1\n[a]\nc=1\n"), "is not valid TOML"},
 		{"binary", content("\x00\x01\xff"), "is not valid TOML"},
 		{"1 MiB", content("#" + strings.Repeat("a", 1<<20-1)), "has 1048576 bytes, want at most 262144"},
@@ -50,7 +51,7 @@ func TestTarget_badInput(t *testing.T) {
 		{"deep keys", content(strings.Repeat("a.", 100_000) + "a=1"), "has more than 10000 of the characters"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			w := newWorld(t, t.TempDir())
+			w := newFixture(t, t.TempDir())
 			source("A")(t, w)
 			w.run(t)
 			w.restarts(t)
@@ -73,10 +74,10 @@ func TestTarget_contents(t *testing.T) {
 	for name, text := range map[string]string{
 		"empty":   "",
 		"unicode": "a = \"ä\"\r\n# ü",
-		"large":   "a = \"" + strings.Repeat("x", maxContent-7) + "\"\n",
+		"large":   "a = \"" + strings.Repeat("x", katasource.MaxSize-7) + "\"\n",
 	} {
 		for _, kind := range []string{kata.ConfigMap, kata.Secret} {
-			w := newWorld(t, t.TempDir())
+			w := newFixture(t, t.TempDir())
 			from := ref
 			from.Kind = kind
 			w.deliver(t, from, []byte(text))
@@ -92,10 +93,10 @@ func TestTarget_contents(t *testing.T) {
 	}
 }
 
-// What is in the place of the file or of its directory is neither followed nor replaced.
+// Unexpected file types at the destination are neither followed nor replaced.
 func TestTarget_oddHosts(t *testing.T) {
-	victim := func(w world) string { return filepath.Join(w.dir, "victim") }
-	link := func(t *testing.T, w world, path string) {
+	victim := func(w fixture) string { return filepath.Join(w.dir, "victim") }
+	link := func(t *testing.T, w fixture, path string) {
 		t.Helper()
 		if err := os.RemoveAll(path); err != nil {
 			t.Fatal(err)
@@ -113,22 +114,22 @@ func TestTarget_oddHosts(t *testing.T) {
 	for _, tt := range []struct {
 		name  string
 		parts string
-		make  func(t *testing.T, w world)
+		make  func(t *testing.T, w fixture)
 		want  string
 	}{
-		{"the file is a directory", "", func(t *testing.T, w world) { must(t, os.Mkdir(w.path(), 0o755)) },
+		{"the file is a directory", "", func(t *testing.T, w fixture) { must(t, os.Mkdir(w.path(), 0o755)) },
 			"/etc/k0s/containerd.d/kata.toml is a directory, not a regular file: remove it"},
-		{"the file is a pipe", "", func(t *testing.T, w world) { must(t, syscall.Mkfifo(w.path(), 0o644)) },
+		{"the file is a pipe", "", func(t *testing.T, w fixture) { must(t, syscall.Mkfifo(w.path(), 0o644)) },
 			"/etc/k0s/containerd.d/kata.toml is a named pipe, not a regular file: remove it"},
-		{"the file is a symlink", "", func(t *testing.T, w world) { link(t, w, w.path()) },
-			"/etc/k0s/containerd.d/kata.toml is a symlink, which is not allowed here: remove it"},
-		{"its directory is a symlink", "", func(t *testing.T, w world) { link(t, w, filepath.Dir(w.path())) },
-			"/etc/k0s/containerd.d is a symlink, which is not allowed here: remove it"},
-		{"its directory is a file", "", func(t *testing.T, w world) {
+		{"the file is a symlink", "", func(t *testing.T, w fixture) { link(t, w, w.path()) },
+			"/etc/k0s/containerd.d/kata.toml must not be a symlink: remove it"},
+		{"its directory is a symlink", "", func(t *testing.T, w fixture) { link(t, w, filepath.Dir(w.path())) },
+			"/etc/k0s/containerd.d must not be a symlink: remove it"},
+		{"its directory is a file", "", func(t *testing.T, w fixture) {
 			must(t, os.Remove(filepath.Dir(w.path())))
 			must(t, os.WriteFile(filepath.Dir(w.path()), nil, 0o644))
 		}, "/containerd.d is a regular file, not a directory"},
-		{"the file is immutable", "root chattr", func(t *testing.T, w world) {
+		{"the file is immutable", "root chattr", func(t *testing.T, w fixture) {
 			w.write(t, "other")
 			if out, err := exec.CommandContext(t.Context(), "chattr", "+i", w.path()).CombinedOutput(); err != nil {
 				t.Fatalf("chattr: %v: %s", err, out)
@@ -137,14 +138,14 @@ func TestTarget_oddHosts(t *testing.T) {
 				must(t, exec.CommandContext(context.WithoutCancel(t.Context()), "chattr", "-i", w.path()).Run())
 			})
 		}, "immutable (chattr -i to change it)"},
-		{"read-only", "root", func(t *testing.T, w world) { mount(t, w, "ro") }, "read-only file system: remount it writable"},
-		{"its directory is a mount", "root", func(t *testing.T, w world) { mountAt(t, filepath.Dir(w.path()), "mode=755", "tmpfs") }, "is on another file system"},
-		{"the file is a mount", "root", func(t *testing.T, w world) {
+		{"read-only", "root", func(t *testing.T, w fixture) { mount(t, w, "ro") }, "read-only file system: remount it writable"},
+		{"its directory is a mount", "root", func(t *testing.T, w fixture) { mountAt(t, filepath.Dir(w.path()), "mode=755", "tmpfs") }, "is on another file system"},
+		{"the file is a mount", "root", func(t *testing.T, w fixture) {
 			w.write(t, "other")
 			must(t, os.WriteFile(victim(w)+".toml", nil, 0o644))
 			mountAt(t, w.path(), "bind", victim(w)+".toml")
 		}, "is a mount point: unmount"},
-		{"full", "root", func(t *testing.T, w world) {
+		{"full", "root", func(t *testing.T, w fixture) {
 			mount(t, w, "size=16k,mode=755")
 			must(t, os.Mkdir(filepath.Dir(w.path()), 0o755))
 			_ = os.WriteFile(filepath.Join(w.dir, "host/etc/k0s/fills"), make([]byte, 64<<10), 0o600) // fails when it is full
@@ -154,7 +155,7 @@ func TestTarget_oddHosts(t *testing.T) {
 			if tt.parts != "" {
 				parts.Need(t, strings.Fields(tt.parts)...)
 			}
-			w := newWorld(t, t.TempDir())
+			w := newFixture(t, t.TempDir())
 			must(t, os.Mkdir(victim(w), 0o755))
 			source("A")(t, w)
 			tt.make(t, w)
@@ -174,12 +175,12 @@ func TestTarget_oddHosts(t *testing.T) {
 }
 
 // mount mounts a file system at /etc/k0s of the host.
-func mount(t *testing.T, w world, options string) {
+func mount(t *testing.T, w fixture, options string) {
 	t.Helper()
 	mountAt(t, filepath.Join(w.dir, "host", directory), options, "tmpfs")
 }
 
-// mountAt mounts a tmpfs, or what else is named.
+// mountAt mounts a tmpfs or a bind mount.
 func mountAt(t *testing.T, at, options, what string) {
 	t.Helper()
 	args := []string{"-o", options, what, at}
@@ -209,14 +210,14 @@ func TestTarget_oddServices(t *testing.T) {
 		unit  contract.SystemdUnit
 		run   runs
 		want  string
-		fixed func(t *testing.T, w world)
+		fixed func(t *testing.T, w fixture)
 	}{
-		{"missing", contract.SystemdUnit{}, nil, "Unit other.service not found", func(t *testing.T, w world) { source("A")(t, w) }},
+		{"missing", contract.SystemdUnit{}, nil, "Unit other.service not found", func(t *testing.T, w fixture) { source("A")(t, w) }},
 		{"fails", contract.SystemdUnit{Type: "simple"}, nil, "it was restarted and failed (exit-code)", nil},
 		{"hangs", contract.SystemdUnit{Type: "simple"}, hangs, "deadline exceeded", nil},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			w := newWorld(t, t.TempDir())
+			w := newFixture(t, t.TempDir())
 			other := ref
 			other.RestartService = "other.service"
 			if tt.unit.Type != "" {
@@ -227,7 +228,7 @@ func TestTarget_oddServices(t *testing.T) {
 			}
 			w.deliver(t, other, dropIn("A"))
 			run := runner{w.systemd, tt.run}
-			res := ensure(t, w.target(t, &memory{world: w}, run))
+			res := ensure(t, w.target(t, &fakeAPI{fixture: w}, run))
 			if res.Err == nil || !strings.Contains(res.Err.Error(), tt.want) {
 				t.Errorf("error %v, want %s", res.Err, tt.want)
 			}
@@ -250,7 +251,7 @@ func TestTarget_oddServices(t *testing.T) {
 
 type runs func(ctx context.Context, next command.Runner, c command.Cmd) ([]byte, error)
 
-// A runner runs commands through a function, if there is one.
+// runner passes commands through an optional interceptor.
 type runner struct {
 	next command.Runner
 	runs runs

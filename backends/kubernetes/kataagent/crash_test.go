@@ -11,15 +11,14 @@ import (
 	"github.com/tlspu/keel/test/contract"
 )
 
-// A stepped agent calls a drift.Hook around each request and command that changes
-// something.
-type stepped struct {
-	server
+// hookedEnv calls a drift.Hook around each mutating request and command.
+type hookedEnv struct {
+	nodeAPI
 	next command.Runner
 	hook drift.Hook
 }
 
-func (s stepped) do(ctx context.Context, text string, f func() error) error {
+func (s hookedEnv) do(ctx context.Context, text string, f func() error) error {
 	step := drift.Step{Text: text}
 	if err := s.hook(ctx, 0, step, nil); err != nil {
 		return err
@@ -28,15 +27,15 @@ func (s stepped) do(ctx context.Context, text string, f func() error) error {
 	return errors.Join(err, s.hook(ctx, 0, step, &drift.Outcome{Err: err}))
 }
 
-func (s stepped) patch(ctx context.Context, n node, changes map[string]any) (now node, err error) {
+func (s hookedEnv) patch(ctx context.Context, n node, changes map[string]any) (now node, err error) {
 	err = s.do(ctx, "patch the Node", func() (err error) {
-		now, err = s.server.patch(ctx, n, changes)
+		now, err = s.nodeAPI.patch(ctx, n, changes)
 		return err
 	})
 	return now, err
 }
 
-func (s stepped) Run(ctx context.Context, c command.Cmd) (out []byte, err error) {
+func (s hookedEnv) Run(ctx context.Context, c command.Cmd) (out []byte, err error) {
 	if c.Query {
 		return s.next.Run(ctx, c)
 	}
@@ -56,14 +55,13 @@ func changesAfterA() []tick {
 	}
 }
 
-// TestTarget_killed kills the agent between every two actions. The service is restarted as
-// often as without a kill, also if the agent died of that restart.
+// Killing the agent between any two actions must not change the number of restarts.
 func TestTarget_killed(t *testing.T) {
 	for _, tt := range changesAfterA() {
 		t.Run(tt.what, func(t *testing.T) {
 			contract.Crash(t, contract.Crashes{
 				Setup: func(tb testing.TB, dir string) {
-					w := newWorld(tb, dir)
+					w := newFixture(tb, dir)
 					source("A")(t, w)
 					if res := w.run(tb); res.Err != nil || w.restarts(tb) != 1 {
 						tb.Fatalf("the first content: %v", res.Err)
@@ -71,17 +69,17 @@ func TestTarget_killed(t *testing.T) {
 					tt.change(t, w)
 				},
 				Run: func(ctx context.Context, dir string, hook drift.Hook) drift.Result {
-					w := openWorld(dir)
-					s := stepped{&memory{world: w}, w.systemd, hook}
+					w := openFixture(dir)
+					s := hookedEnv{&fakeAPI{fixture: w}, w.systemd, hook}
 					return drift.Ensure(ctx, w.target(t, s, s), drift.Options{Hook: func(ctx context.Context, i int, step drift.Step, o *drift.Outcome) error {
-						if strings.Contains(step.Text, directory) { // the others call it themselves
+						if strings.Contains(step.Text, directory) { // hookedEnv covers the other steps
 							return hook(ctx, i, step, o)
 						}
 						return nil
 					}})
 				},
 				Check: func(tb testing.TB, dir string) {
-					w := openWorld(dir)
+					w := openFixture(dir)
 					file, record := w.summary(tb)
 					if n := w.restarts(tb); n != 1 || file != tt.file || record != tt.record {
 						tb.Errorf("%d restarts, file %s, record %q, want 1, %s, %q", n, file, record, tt.file, tt.record)

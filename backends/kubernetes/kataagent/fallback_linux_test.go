@@ -20,18 +20,18 @@ import (
 	"github.com/tlspu/keel/test/kubetest"
 )
 
-// With the shipped permissions the agent may read the source and not watch it. It asks
-// once, and says nothing about the refusal.
+// The shipped RBAC allows get but not watch on the source. The agent tries once, then
+// polls.
 func TestAgent_mayNotWatchTheSource(t *testing.T) {
-	x := newSite(t, kata.ConfigMap)
-	space := x.ref.Namespace
-	x.ServiceAccount(t, space, "agent")
-	who := "--serviceaccount=" + space + ":agent"
-	x.Kubectl(t, "", "create", "clusterrole", space, "--verb=get,list,watch,patch", "--resource=nodes")
-	x.Kubectl(t, "", "create", "clusterrolebinding", space, "--clusterrole="+space, who)
-	x.Kubectl(t, "", "create", "role", "agent", "-n", space, "--verb=get", "--resource=configmaps")
-	x.Kubectl(t, "", "create", "rolebinding", "agent", "-n", space, "--role=agent", who)
-	x.access = x.WithToken(x.NodeToken(t, space, "agent", x.node))
+	x := newAPIFixture(t, kata.ConfigMap)
+	namespace := x.ref.Namespace
+	x.ServiceAccount(t, namespace, "agent")
+	who := "--serviceaccount=" + namespace + ":agent"
+	x.Kubectl(t, "", "create", "clusterrole", namespace, "--verb=get,list,watch,patch", "--resource=nodes")
+	x.Kubectl(t, "", "create", "clusterrolebinding", namespace, "--clusterrole="+namespace, who)
+	x.Kubectl(t, "", "create", "role", "agent", "-n", namespace, "--verb=get", "--resource=configmaps")
+	x.Kubectl(t, "", "create", "rolebinding", "agent", "-n", namespace, "--role=agent", who)
+	x.access = x.WithToken(x.NodeToken(t, namespace, "agent", x.node))
 	kubetest.Await(t, "the permissions work", func() bool {
 		return x.Do(t.Context(), x.access, http.MethodGet, "/api/v1/nodes/"+x.node, nil, nil) == nil
 	})
@@ -55,7 +55,7 @@ func TestAgent_mayNotWatchTheSource(t *testing.T) {
 
 // The probes, the log and the metrics of one agent after good and bad runs.
 func TestAgent_reports(t *testing.T) {
-	x := newSite(t, kata.ConfigMap)
+	x := newAPIFixture(t, kata.ConfigMap)
 	a := x.agent(settings{Poll: 30})
 	var log bytes.Buffer
 	a.log = slog.New(slog.NewTextHandler(&log, nil))
@@ -93,7 +93,7 @@ func TestAgent_reports(t *testing.T) {
 		pass(string(dropIn("A")))
 	}
 	if n := strings.Count(log.String(), reasonIgnored); n != 1 {
-		t.Errorf("said %d times that k0s ignores the file:\n%s", n, &log)
+		t.Errorf("reported %d times that k0s ignores the file:\n%s", n, &log)
 	}
 	got := values(t, a)
 	if got["last_sync_timestamp_seconds"] == 0 {
@@ -106,9 +106,9 @@ func TestAgent_reports(t *testing.T) {
 	}
 }
 
-// A dry run looks every 30 seconds, and logs what it would do only if that has changed.
+// A dry run logs its plan only when the plan changes.
 func TestAgent_dryRun(t *testing.T) {
-	w := newWorld(t, t.TempDir())
+	w := newFixture(t, t.TempDir())
 	tree, err := host.OpenDirectory(filepath.Join(w.dir, "host"), directory)
 	if err != nil {
 		t.Fatal(err)
@@ -136,7 +136,7 @@ func TestAgent_dryRun(t *testing.T) {
 	}
 }
 
-// values returns the metrics with the names of 5-Spot.
+// values returns the fivespot_kata_config_* metrics.
 func values(t *testing.T, a *agent) map[string]float64 {
 	t.Helper()
 	families, err := a.metrics.registry.Gather()
@@ -157,9 +157,9 @@ func TestSettings_check(t *testing.T) {
 		settings settings
 		want     string
 	}{
-		{settings{}, "node-name: is missing"},
-		{settings{NodeName: "a", MetricsPort: 70000}, "metrics-port: 70000 is not a port"},
-		{settings{NodeName: "a", Poll: -1}, "poll-interval-secs: want"},
+		{settings{}, "node-name is required"},
+		{settings{NodeName: "a", MetricsAddr: "70000"}, `metrics-addr ":70000"`},
+		{settings{NodeName: "a", Poll: -1}, "poll-interval-secs must be"},
 	} {
 		_, err := newAgent(plugin.Env{}, tt.settings, nil)
 		if err == nil || !strings.Contains(err.Error(), tt.want) {
@@ -170,15 +170,15 @@ func TestSettings_check(t *testing.T) {
 
 // An agent on a host without k0s creates nothing.
 func TestAgent_hostWithoutK0s(t *testing.T) {
-	x := newSite(t, kata.ConfigMap)
+	x := newAPIFixture(t, kata.ConfigMap)
 	k0s := filepath.Join(x.dir, "host", directory)
 	if err := os.RemoveAll(k0s); err != nil {
 		t.Fatal(err)
 	}
 	x.annotate(x.ref.String())
-	a := x.agent(settings{Oneshot: true})
-	if err := a.manage(context.WithoutCancel(t.Context())); err == nil || !strings.Contains(a.said, "does k0s run on this node?") {
-		t.Errorf("error %v, said %s", err, a.said)
+	a := x.agent(settings{Once: true})
+	if err := a.start(context.WithoutCancel(t.Context())); err == nil || !strings.Contains(a.lastErr, "does k0s run on this node?") {
+		t.Errorf("error %v, reported %s", err, a.lastErr)
 	}
 	if _, err := os.Lstat(k0s); !os.IsNotExist(err) {
 		t.Errorf("%s: %v", directory, err)
@@ -188,7 +188,7 @@ func TestAgent_hostWithoutK0s(t *testing.T) {
 // During an outage of the API server the agent changes nothing and is not ready. Afterwards
 // it continues.
 func TestAgent_outage(t *testing.T) {
-	x := newSite(t, kata.ConfigMap)
+	x := newAPIFixture(t, kata.ConfigMap)
 	x.do(http.MethodPost, x.path(), map[string]any{"metadata": map[string]any{"name": x.ref.Name}, "data": map[string]string{x.ref.Key: string(dropIn("A"))}})
 	x.annotate(x.ref.String())
 	a, _ := x.start(settings{Poll: 1})
@@ -196,7 +196,7 @@ func TestAgent_outage(t *testing.T) {
 	x.API.Stop()
 	x.write(t, "edited")
 	kubetest.Await(t, "the agent is not ready", func() bool { return a.health.Ready() != nil })
-	if text, err := os.ReadFile(x.world.path()); err != nil || string(text) != "edited" {
+	if text, err := os.ReadFile(x.fixture.path()); err != nil || string(text) != "edited" {
 		t.Errorf("during the outage the file has %q, %v", text, err)
 	}
 	if err := x.API.Start(t.Context()); err != nil {

@@ -3,69 +3,61 @@ package kataagent
 import (
 	"bytes"
 	"context"
-	"errors"
 	"fmt"
 	"io/fs"
 	"slices"
 	"strings"
 
-	"github.com/pelletier/go-toml/v2"
-
 	"github.com/tlspu/keel/api/kata"
+	"github.com/tlspu/keel/backends/kubernetes/internal/katasource"
 	"github.com/tlspu/keel/core/host"
 )
 
 const (
-	// directory is the only one of the host that the agent sees. containerd of k0s reads
-	// the files below it.
+	// directory is the only host directory that is mounted into the agent's pod.
 	directory = "/etc/k0s"
-	// name is the file in directory. Nothing can change it.
+	// name is the drop-in's path below directory. It is deliberately not configurable.
 	name = "containerd.d/kata.toml"
 	path = directory + "/" + name
-	// maxContent is the maximum size of the file in bytes.
-	maxContent = 256 << 10
-	// maxSigns is the maximum number of characters that nest or assign values. Parsers,
-	// also that of containerd, run out of stack or time with many more.
-	maxSigns = 10_000
 )
 
-// A file is the state of the file on the host.
-type file struct {
-	there bool
-	sum   string // kata.Hash of its content, or of nothing if it is too large
-	info  host.Info
+// fileState is the observed state of the drop-in.
+type fileState struct {
+	exists bool
+	sum    string // kata.Hash of the content; meaningless for an oversized file
+	info   host.Info
 }
 
-func readFile(tree *host.Tree) (file, error) {
+func readFile(tree *host.Tree) (fileState, error) {
 	if links := tree.Symlinks(name); len(links) > 0 {
-		return file{}, fmt.Errorf("%s%s is a symlink, which is not allowed here: remove it", directory, links[0])
+		return fileState{}, fmt.Errorf("%s%s must not be a symlink: remove it", directory, links[0])
 	}
-	info, content, err := tree.Load(name, false, maxContent)
+	info, content, err := tree.Load(name, false, katasource.MaxSize)
 	switch {
 	case host.IsMissing(err):
-		return file{}, nil
+		return fileState{}, nil
 	case err != nil:
-		return file{}, inDirectory(err)
+		return fileState{}, inDirectory(err)
 	case !info.Mode().IsRegular():
-		return file{}, fmt.Errorf("%s is %s, not a regular file: remove it", path, info.Kind())
+		return fileState{}, fmt.Errorf("%s is %s, not a regular file: remove it", path, info.Kind())
 	}
-	return file{there: true, sum: kata.Hash(content), info: info}, nil
+	return fileState{exists: true, sum: kata.Hash(content), info: info}, nil
 }
 
-// hash returns the observed value of contentLeaf.
-func (f file) hash() any {
+// hash returns the observed value of contentField.
+func (f fileState) hash() any {
 	switch {
-	case !f.there:
+	case !f.exists:
 		return nil
-	case f.info.Size() > maxContent:
-		return fmt.Sprintf("larger than %d bytes", maxContent)
+	case f.info.Size() > katasource.MaxSize:
+		return fmt.Sprintf("larger than %d bytes", katasource.MaxSize)
 	}
 	return f.sum
 }
 
-// mode returns the observed permissions. An ACL counts for a Secret.
-func (f file) mode(ref kata.Ref) any {
-	if !f.there {
+// mode returns the observed permissions. An ACL is drift only for content from a Secret.
+func (f fileState) mode(ref kata.Ref) any {
+	if !f.exists {
 		return nil
 	}
 	text := fmt.Sprintf("%04o", f.info.Mode().Perm())
@@ -78,14 +70,14 @@ func (f file) mode(ref kata.Ref) any {
 	return text
 }
 
-func (f file) owner() any {
-	if !f.there {
+func (f fileState) owner() any {
+	if !f.exists {
 		return nil
 	}
 	return fmt.Sprintf("%d:%d", f.info.UID, f.info.GID)
 }
 
-// perm returns the permissions of the file: only root reads what comes from a Secret.
+// perm returns the desired permissions. Content from a Secret is readable only by root.
 func perm(ref kata.Ref) fs.FileMode {
 	if ref.Kind == kata.Secret {
 		return 0o600
@@ -93,9 +85,9 @@ func perm(ref kata.Ref) fs.FileMode {
 	return 0o644
 }
 
-// writeFile replaces the file. k0s restarts containerd for each new name in its directory,
-// so the temporary file is above it.
-func writeFile(ctx context.Context, tree *host.Tree, w want, uid, gid int) (changed bool, err error) {
+// writeFile atomically replaces the drop-in. k0s restarts containerd whenever a file
+// appears in containerd.d, so the temporary file goes in the parent directory.
+func writeFile(ctx context.Context, tree *host.Tree, w desiredState, uid, gid int) (changed bool, err error) {
 	mode := perm(w.ref)
 	changed, err = tree.Put(ctx, name, bytes.NewReader(w.content), host.Attr{
 		Mode: &mode, UID: &uid, GID: &gid, Last: host.Refuse, NoLinks: true, Parents: 0o755, Temp: "/", Private: w.ref.Kind == kata.Secret,
@@ -103,7 +95,7 @@ func writeFile(ctx context.Context, tree *host.Tree, w want, uid, gid int) (chan
 	return changed, inDirectory(err)
 }
 
-// inDirectory adds the directory to an error of its Tree.
+// inDirectory prefixes an error from the Tree, whose paths are relative to directory.
 func inDirectory(err error) error {
 	if err == nil {
 		return nil
@@ -111,39 +103,10 @@ func inDirectory(err error) error {
 	return fmt.Errorf("%s: %w", directory, err)
 }
 
-// valid returns an error if containerd could not read a content. It never quotes the
-// content, which may be that of a Secret.
-func valid(content []byte) error {
-	switch {
-	case len(content) > maxContent:
-		return fmt.Errorf("has %d bytes, want at most %d", len(content), maxContent)
-	case signs(content) > maxSigns:
-		return fmt.Errorf("has more than %d of the characters [ { . = together", maxSigns)
-	}
-	err := toml.Unmarshal(content, new(map[string]any))
-	if at := (*toml.DecodeError)(nil); errors.As(err, &at) {
-		line, column := at.Position()
-		return fmt.Errorf("is not valid TOML at line %d, column %d", line, column)
-	}
-	if err != nil {
-		return errors.New("is not valid TOML: look for a key or table that is there twice")
-	}
-	return nil
-}
-
-func signs(content []byte) (n int) {
-	for _, c := range content {
-		if strings.IndexByte("[{.=", c) >= 0 {
-			n++
-		}
-	}
-	return n
-}
-
-// ignored reports whether k0s leaves containerd's configuration to the operator. Then it
-// does not import the file. k0s writes the line, and creates a missing file.
-func ignored(tree *host.Tree) (bool, error) {
-	text, err := tree.Read("containerd.toml", maxContent)
+// ignoredByK0s reports whether containerd.toml is user-managed, in which case k0s does
+// not import drop-ins.
+func ignoredByK0s(tree *host.Tree) (bool, error) {
+	text, err := tree.Read("containerd.toml", katasource.MaxSize)
 	if host.IsMissing(err) {
 		return false, nil
 	}

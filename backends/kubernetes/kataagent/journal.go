@@ -7,19 +7,19 @@ import (
 	"github.com/tlspu/keel/core/restart"
 )
 
-// A journal is the record of a restart in the annotations of the Node. Each Save is one
-// request: no reader sees a content as applied without its pending restart.
+// journal implements restart.Journal on Node annotations. Each Save is a single patch, so
+// readers never see content as applied without its pending restart.
 type journal struct {
 	target *target
 	unit   string
 }
 
-// Load returns the pending restart. If the Node does not have it yet, the record says that
-// the InvocationID must be read first.
+// Load returns the pending restart. If none is recorded yet, its phase tells the caller
+// to read the InvocationID first.
 func (j *journal) Load(context.Context) (restart.Record, bool, error) {
-	rec, _ := j.target.own.restarted()
+	rec, _ := j.target.node.restarted()
 	r := restart.Record{Phase: restart.Ensuring, Units: map[string]string{j.unit: ""}}
-	if rec.State == kata.Pending && rec.Before != "" && rec.Unit == j.unit && rec.Hash == j.target.want.hash() {
+	if rec.State == kata.Pending && rec.Before != "" && rec.Unit == j.unit && rec.Hash == j.target.desired.hash() {
 		r = restart.Record{Phase: restart.Restarting, Units: map[string]string{j.unit: rec.Before}}
 	}
 	return r, true, nil
@@ -27,28 +27,27 @@ func (j *journal) Load(context.Context) (restart.Record, bool, error) {
 
 // Save records the content as applied. The restart is pending as long as r has the unit.
 func (j *journal) Save(ctx context.Context, r restart.Record) error {
-	rec := kata.Restarted{Hash: j.target.want.hash(), Unit: j.unit, State: kata.Done}
+	rec := kata.Restarted{Hash: j.target.desired.hash(), Unit: j.unit, State: kata.Done}
 	if before, pending := r.Units[j.unit]; pending {
 		rec.Before, rec.State = before, kata.Pending
 	}
-	return j.target.set(ctx, map[string]any{kata.AppliedAnnotation: rec.Hash, kata.RestartedAnnotation: rec.String()})
+	return j.target.patchNode(ctx, map[string]any{kata.AppliedAnnotation: rec.Hash, kata.RestartedAnnotation: rec.String()})
 }
 
-// Clear records that the unit was restarted. Without a reference that is the end: it
-// removes the record.
+// Clear marks the restart as done. During teardown it also releases the Node.
 func (j *journal) Clear(ctx context.Context) error {
-	if j.target.own == nil { // after a Save with this error
+	if j.target.node == nil { // an earlier Save hit a conflict
 		return errConflict
 	}
-	rec, _ := j.target.own.restarted()
+	rec, _ := j.target.node.restarted()
 	pending := rec.State == kata.Pending
 	rec.State = kata.Done
 	var err error
 	switch {
-	case j.target.want.release:
+	case j.target.desired.release:
 		_, err = j.target.release(ctx)
 	case pending:
-		err = j.target.set(ctx, map[string]any{kata.RestartedAnnotation: rec.String()})
+		err = j.target.patchNode(ctx, map[string]any{kata.RestartedAnnotation: rec.String()})
 	}
 	if err == nil && pending {
 		j.target.metrics.restarts.Inc()

@@ -13,7 +13,7 @@ import (
 // A tick is one run of the agent after a change.
 type tick struct {
 	what   string
-	change func(t *testing.T, w world)
+	change func(t *testing.T, w fixture)
 
 	file     string // afterwards: the letter of its content, or - for none
 	record   string // afterwards: the annotations applied and restarted
@@ -21,31 +21,31 @@ type tick struct {
 	patches  int
 }
 
-func source(letter string) func(*testing.T, world) {
-	return func(t *testing.T, w world) { w.deliver(t, ref, dropIn(letter)) }
+func source(letter string) func(*testing.T, fixture) {
+	return func(t *testing.T, w fixture) { w.deliver(t, ref, dropIn(letter)) }
 }
 
-func noSource(t *testing.T, w world) { w.deliver(t, ref, nil) }
+func noSource(t *testing.T, w fixture) { w.deliver(t, ref, nil) }
 
-func noRef(t *testing.T, w world) { w.clear(t) }
+func noRef(t *testing.T, w fixture) { w.clear(t) }
 
-func hand(letter string) func(*testing.T, world) {
-	return func(t *testing.T, w world) { w.write(t, string(dropIn(letter))) }
+func manualEdit(letter string) func(*testing.T, fixture) {
+	return func(t *testing.T, w fixture) { w.write(t, string(dropIn(letter))) }
 }
 
-func handRemoved(t *testing.T, w world) {
+func manualRemoval(t *testing.T, w fixture) {
 	if err := os.Remove(w.path()); err != nil {
 		t.Fatal(err)
 	}
 }
 
-func both(f, g func(*testing.T, world)) func(*testing.T, world) {
-	return func(t *testing.T, w world) { f(t, w); g(t, w) }
+func both(f, g func(*testing.T, fixture)) func(*testing.T, fixture) {
+	return func(t *testing.T, w fixture) { f(t, w); g(t, w) }
 }
 
 // recorded sets the annotations as 5-Spot's agent writes them, or Keel's if more are given.
-func recorded(applied string, restarted ...string) func(*testing.T, world) {
-	return func(t *testing.T, w world) {
+func recorded(applied string, restarted ...string) func(*testing.T, fixture) {
+	return func(t *testing.T, w fixture) {
 		w.set(t, func(o *objects) {
 			o.Version++
 			o.Keys[kata.AppliedAnnotation] = applied
@@ -57,8 +57,8 @@ func recorded(applied string, restarted ...string) func(*testing.T, world) {
 }
 
 // begun sets the record of a first write.
-func begun(hash string) func(*testing.T, world) {
-	return func(t *testing.T, w world) {
+func begun(hash string) func(*testing.T, fixture) {
+	return func(t *testing.T, w fixture) {
 		w.set(t, func(o *objects) {
 			o.Version++
 			o.Keys[kata.RestartedAnnotation] = kata.Restarted{Hash: hash, Unit: service, State: kata.Pending}.String()
@@ -66,8 +66,8 @@ func begun(hash string) func(*testing.T, world) {
 	}
 }
 
-// TestTarget_restarts is the table of 5-Spot, with the sequences in which its agent loses
-// restarts or makes needless ones.
+// TestTarget_restarts covers 5-Spot's restart table, plus the sequences in which 5-Spot's
+// agent loses or repeats a restart.
 func TestTarget_restarts(t *testing.T) {
 	hashA := kata.Hash(dropIn("A"))
 	provision := tick{"first content", source("A"), "A", "A A:done", 1, 3}
@@ -78,9 +78,9 @@ func TestTarget_restarts(t *testing.T) {
 	}{
 		{"drift", []tick{
 			provision, inSync,
-			{"edited by hand", hand("B"), "A", "A A:done", 0, 0},
-			{"removed by hand", handRemoved, "A", "A A:done", 0, 0},
-			{"other mode", func(t *testing.T, w world) {
+			{"edited by hand", manualEdit("B"), "A", "A A:done", 0, 0},
+			{"removed by hand", manualRemoval, "A", "A A:done", 0, 0},
+			{"other mode", func(t *testing.T, w fixture) {
 				if err := os.Chmod(w.path(), 0o666); err != nil {
 					t.Fatal(err)
 				}
@@ -93,7 +93,7 @@ func TestTarget_restarts(t *testing.T) {
 		}},
 		{"the new content is there already", []tick{
 			provision,
-			{"B by hand, then as source", both(hand("B"), source("B")), "B", "B B:done", 1, 2},
+			{"B by hand, then as source", both(manualEdit("B"), source("B")), "B", "B B:done", 1, 2},
 		}},
 		{"the source vanishes, agent first", []tick{
 			provision,
@@ -117,36 +117,36 @@ func TestTarget_restarts(t *testing.T) {
 			{"no reference", noRef, "-", "no label", 0, 1},
 		}},
 		{"a file that nobody recorded", []tick{
-			{"no source", both(noSource, hand("B")), "-", "absent absent:done", 1, 3},
+			{"no source", both(noSource, manualEdit("B")), "-", "absent absent:done", 1, 3},
 		}},
 		{"a file of the operator", []tick{
-			{"only the label", both(noSource, both(noRef, hand("B"))), "B", "no label", 0, 1},
+			{"only the label", both(noSource, both(noRef, manualEdit("B"))), "B", "no label", 0, 1},
 		}},
 		{"killed after the first write", []tick{
-			{"no reference", both(source("A"), both(hand("A"), both(begun(hashA), noRef))), "-", "no label", 1, 3},
+			{"no reference", both(source("A"), both(manualEdit("A"), both(begun(hashA), noRef))), "-", "no label", 1, 3},
 		}},
 		{"after 5-Spot's agent", []tick{
-			{"in sync", both(source("A"), both(hand("A"), recorded(hashA))), "A", "A A:done", 0, 1},
+			{"in sync", both(source("A"), both(manualEdit("A"), recorded(hashA))), "A", "A A:done", 0, 1},
 			{"nothing changed", nil, "A", "A A:done", 0, 0},
 			{"no reference", noRef, "-", "no label", 1, 2},
 		}},
 		{"after 5-Spot's agent, killed before its record", []tick{
-			{"the file is written", both(source("A"), hand("A")), "A", "A A:done", 1, 2},
+			{"the file is written", both(source("A"), manualEdit("A")), "A", "A A:done", 1, 2},
 		}},
 		{"5-Spot's agent applied B in the meantime", []tick{
 			provision,
-			{"recorded", both(source("B"), both(hand("B"), recorded(kata.Hash(dropIn("B"))))), "B", "B B:done", 0, 1},
+			{"recorded", both(source("B"), both(manualEdit("B"), recorded(kata.Hash(dropIn("B"))))), "B", "B B:done", 0, 1},
 		}},
 		{"5-Spot's agent removed the file in the meantime", []tick{
 			provision,
-			{"recorded", both(noSource, both(handRemoved, recorded(kata.Absent))), "-", "absent A:done", 0, 0},
+			{"recorded", both(noSource, both(manualRemoval, recorded(kata.Absent))), "-", "absent A:done", 0, 0},
 			{"no reference", noRef, "-", "no label", 0, 1},
 		}},
 		{"5-Spot's agent applied it, and there is no reference", []tick{
-			{"removed", both(hand("A"), both(noSource, both(recorded(hashA), noRef))), "-", "no label", 0, 1},
+			{"removed", both(manualEdit("A"), both(noSource, both(recorded(hashA), noRef))), "-", "no label", 0, 1},
 		}},
 		{"a Node without label and annotations", []tick{
-			{"a file by hand", hand("B"), "B", "no label", 0, 0},
+			{"a file by hand", manualEdit("B"), "B", "no label", 0, 0},
 		}},
 		{"annotations that nobody understands", []tick{
 			provision,
@@ -155,7 +155,7 @@ func TestTarget_restarts(t *testing.T) {
 		}},
 		{"another service", []tick{
 			provision,
-			{"which is recorded", func(t *testing.T, w world) {
+			{"which is recorded", func(t *testing.T, w fixture) {
 				other := ref
 				other.RestartService = "k0scontroller.service"
 				w.deliver(t, other, dropIn("A"))
@@ -167,7 +167,7 @@ func TestTarget_restarts(t *testing.T) {
 	_, _ = fmt.Fprintln(out, "scenario\ttick\tfile\tannotations before\tafter\trestarts")
 	for _, s := range scenarios {
 		t.Run(s.name, func(t *testing.T) {
-			w := newWorld(t, t.TempDir())
+			w := newFixture(t, t.TempDir())
 			for _, k := range s.ticks {
 				if k.change != nil {
 					k.change(t, w)

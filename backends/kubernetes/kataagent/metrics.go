@@ -1,15 +1,13 @@
 package kataagent
 
 import (
-	"log/slog"
-	"net/http"
-
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promauto"
-	"github.com/prometheus/client_golang/prometheus/promhttp"
+
+	"github.com/tlspu/keel/core/daemon"
 )
 
-// metrics have the names of 5-Spot's, so that its alerts and dashboards work.
+// metrics use 5-Spot's names, so that its alerts and dashboards keep working.
 type metrics struct {
 	registry *prometheus.Registry
 
@@ -18,39 +16,29 @@ type metrics struct {
 }
 
 func newMetrics() *metrics {
-	registry := prometheus.NewRegistry()
+	registry := daemon.NewRegistry()
 	with := promauto.With(registry)
 	counter := func(name, help string) prometheus.Counter {
 		return with.NewCounter(prometheus.CounterOpts{Name: "fivespot_kata_config_" + name, Help: help})
 	}
-	registry.MustRegister(prometheus.NewProcessCollector(prometheus.ProcessCollectorOpts{})) //nolint:staticcheck // package collectors, which is to replace it, links database/sql
 	return &metrics{
 		registry:  registry,
-		writes:    counter("writes_total", "Writes of the file on the host: new content, and corrected drift."),
-		corrected: counter("drift_corrected_total", "Writes of content that was applied before: somebody had changed the file."),
-		deletes:   counter("deletes_total", "Removals of the file from the host."),
-		restarts:  counter("restarts_total", "Restarts of the service that were proven."),
-		errors:    counter("sync_errors_total", "Runs that failed."),
+		writes:    counter("writes_total", "Number of drop-in writes, including drift corrections."),
+		corrected: counter("drift_corrected_total", "Number of writes that reverted an out-of-band change."),
+		deletes:   counter("deletes_total", "Number of times the drop-in was deleted."),
+		restarts:  counter("restarts_total", "Number of verified service restarts."),
+		errors:    counter("sync_errors_total", "Number of failed reconciles."),
 		synced: with.NewGauge(prometheus.GaugeOpts{
-			Name: "fivespot_kata_config_last_sync_timestamp_seconds", Help: "When a whole run last succeeded; 0 before the first time.",
+			Name: "fivespot_kata_config_last_sync_timestamp_seconds", Help: "Unix time of the last successful reconcile, or 0.",
 		}),
 	}
 }
 
-// wrote counts a write. again says that the content was applied before.
-func (m *metrics) wrote(again bool) {
+// recordWrite counts a write, which is a drift correction if the content was already
+// applied.
+func (m *metrics) recordWrite(driftCorrection bool) {
 	m.writes.Inc()
-	if again {
+	if driftCorrection {
 		m.corrected.Inc()
 	}
-}
-
-// handler serves /metrics.
-func (m *metrics) handler(log *slog.Logger) http.Handler {
-	const scrapes = 4 // at the same time
-	mux := http.NewServeMux()
-	mux.Handle("GET /metrics", promhttp.HandlerFor(m.registry, promhttp.HandlerOpts{
-		ErrorLog: slog.NewLogLogger(log.Handler(), slog.LevelError), ErrorHandling: promhttp.ContinueOnError, MaxRequestsInFlight: scrapes,
-	}))
-	return mux
 }

@@ -1,23 +1,36 @@
-// Package kataagent is the agent that delivers one file with settings of containerd, for Kata
-// Containers, to a node of k0s. The Node names the source and has the record of what was
-// applied: see api/kata.
+// Package kataagent delivers a containerd drop-in for Kata Containers to a k0s node. Node
+// annotations select the source and record what was applied; see package api/kata.
 package kataagent
 
 import (
-	"fmt"
 	"slices"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/tlspu/keel/api/kata"
 )
 
-// A node is what the agent uses of its Node.
+// node holds the Node metadata that the agent uses.
 type node struct {
 	version string            // resourceVersion
-	keys    map[string]string // its label and annotations of package api/kata
+	keys    map[string]string // the kata label and annotations
 }
 
-// record returns the keys that the agent removes in the end: all but the reference.
-func (n node) record() []string {
+func newNode(m metav1.ObjectMeta) node {
+	n := node{version: m.ResourceVersion, keys: map[string]string{}}
+	if value, ok := m.Labels[kata.Label]; ok {
+		n.keys[kata.Label] = value
+	}
+	for _, key := range []string{kata.RefAnnotation, kata.AppliedAnnotation, kata.RestartedAnnotation} {
+		if value, ok := m.Annotations[key]; ok {
+			n.keys[key] = value
+		}
+	}
+	return n
+}
+
+// ownedKeys returns the keys that the agent removes during teardown.
+func (n node) ownedKeys() []string {
 	keys := []string{}
 	for key := range n.keys {
 		if key != kata.RefAnnotation {
@@ -28,10 +41,10 @@ func (n node) record() []string {
 	return keys
 }
 
-// restarted returns the record of the last restart. It is empty if 5-Spot's agent has
-// applied another content since: that agent does not write the record. unread says that
-// the record is invalid: it may stand for a pending restart.
-func (n node) restarted() (rec kata.Restarted, unread bool) {
+// restarted returns the record of the last restart. It is empty if 5-Spot's agent, which
+// does not maintain it, has applied other content since. A malformed record may hide a
+// pending restart.
+func (n node) restarted() (rec kata.Restarted, malformed bool) {
 	text, ok := n.keys[kata.RestartedAnnotation]
 	if !ok {
 		return kata.Restarted{}, false
@@ -46,17 +59,12 @@ func (n node) restarted() (rec kata.Restarted, unread bool) {
 	return rec, false
 }
 
-// unit returns the service in the record of the last restart, or "". Unlike restarted it
-// also knows a first write that is not applied yet.
+// unit returns the service in the restart record, even if that content is not applied
+// yet.
 func (n node) unit() string {
 	rec, err := kata.ParseRestarted(n.keys[kata.RestartedAnnotation])
 	if err != nil {
 		return ""
 	}
 	return rec.Unit
-}
-
-// title names a source in messages.
-func title(ref kata.Ref) string {
-	return fmt.Sprintf("%s %s/%s, key %s", ref.Kind, ref.Namespace, ref.Name, ref.Key)
 }

@@ -12,15 +12,15 @@ import (
 	"github.com/tlspu/keel/core/command"
 )
 
-// A disorder is a server and systemd where something else may happen before and after each
-// request and command of the agent.
-type disorder struct {
-	memory
+// faultInjector is an API server and systemd that inject random events around each of the
+// agent's requests and commands.
+type faultInjector struct {
+	fakeAPI
 	t      *testing.T
 	random *rand.Rand
-	left   int    // how much may still happen
-	killed bool   // the agent
-	runs   string // what the service was last started with
+	left   int // remaining events
+	killed bool
+	runs   string // the content that the service last started with
 	from   string // letter of the source, or - for none
 	ref    bool
 	log    []string
@@ -28,17 +28,17 @@ type disorder struct {
 
 var errKilled = errors.New("killed")
 
-func (d *disorder) say(format string, args ...any) {
+func (d *faultInjector) logf(format string, args ...any) {
 	d.log = append(d.log, fmt.Sprintf(format, args...))
 }
 
-func (d *disorder) file() string {
+func (d *faultInjector) file() string {
 	file, _ := d.summary(d.t)
 	return file
 }
 
-// declare makes the API server have the current source and reference.
-func (d *disorder) declare() {
+// declare publishes the current source and reference.
+func (d *faultInjector) declare() {
 	content := dropIn(d.from)
 	if d.from == "-" {
 		content = nil
@@ -46,19 +46,19 @@ func (d *disorder) declare() {
 	if d.deliver(d.t, ref, content); !d.ref {
 		d.clear(d.t)
 	}
-	d.say("source %s, reference %t", d.from, d.ref)
+	d.logf("source %s, reference %t", d.from, d.ref)
 }
 
-func (d *disorder) start(ctx context.Context, c command.Cmd) (out []byte, err error) {
+func (d *faultInjector) start(ctx context.Context, c command.Cmd) (out []byte, err error) {
 	if out, err = d.systemd.Run(ctx, c); err == nil && !c.Query {
 		d.runs = d.file()
-		d.say("%s starts with %s", service, d.runs)
+		d.logf("%s starts with %s", service, d.runs)
 	}
 	return out, err
 }
 
-// happen makes something happen, or nothing.
-func (d *disorder) happen(ctx context.Context) error {
+// inject may trigger one random event.
+func (d *faultInjector) inject(ctx context.Context) error {
 	if d.left > 0 && d.random.IntN(3) == 0 {
 		d.left--
 		switch n := d.random.IntN(9); n {
@@ -74,7 +74,7 @@ func (d *disorder) happen(ctx context.Context) error {
 			}
 		case 7:
 			d.killed = true
-		case 8: // as by the kubelet
+		case 8: // a kubelet heartbeat
 			d.set(d.t, func(o *objects) { o.Version++ })
 		}
 	}
@@ -84,60 +84,60 @@ func (d *disorder) happen(ctx context.Context) error {
 	return nil
 }
 
-func (d *disorder) around(ctx context.Context, f func() error) error {
-	if err := d.happen(ctx); err != nil {
+func (d *faultInjector) around(ctx context.Context, f func() error) error {
+	if err := d.inject(ctx); err != nil {
 		return err
 	}
 	err := f()
 	if d.left > 0 && d.random.IntN(8) == 0 {
 		d.left--
-		return errAway // only the answer is lost
+		return errUnavailable // only the response is lost
 	}
-	return errors.Join(err, d.happen(ctx))
+	return errors.Join(err, d.inject(ctx))
 }
 
-func (d *disorder) Run(ctx context.Context, c command.Cmd) (out []byte, err error) {
+func (d *faultInjector) Run(ctx context.Context, c command.Cmd) (out []byte, err error) {
 	err = d.around(ctx, func() (err error) { out, err = d.start(ctx, c); return err })
 	return out, err
 }
 
-func (d *disorder) node(ctx context.Context, fresh bool) (n node, err error) {
-	err = d.around(ctx, func() (err error) { n, err = d.memory.node(ctx, fresh); return err })
+func (d *faultInjector) node(ctx context.Context, fresh bool) (n node, err error) {
+	err = d.around(ctx, func() (err error) { n, err = d.fakeAPI.node(ctx, fresh); return err })
 	return n, err
 }
 
-func (d *disorder) source(ctx context.Context, ref kata.Ref, fresh bool) (content []byte, err error) {
-	err = d.around(ctx, func() (err error) { content, err = d.memory.source(ctx, ref, fresh); return err })
+func (d *faultInjector) source(ctx context.Context, ref kata.Ref, fresh bool) (content []byte, err error) {
+	err = d.around(ctx, func() (err error) { content, err = d.fakeAPI.source(ctx, ref, fresh); return err })
 	return content, err
 }
 
-func (d *disorder) patch(ctx context.Context, n node, changes map[string]any) (now node, err error) {
-	err = d.around(ctx, func() (err error) { now, err = d.memory.patch(ctx, n, changes); return err })
-	d.say("patch %v: %v", changes, err)
+func (d *faultInjector) patch(ctx context.Context, n node, changes map[string]any) (now node, err error) {
+	err = d.around(ctx, func() (err error) { now, err = d.fakeAPI.patch(ctx, n, changes); return err })
+	d.logf("patch %v: %v", changes, err)
 	return now, err
 }
 
-// In whatever order things happen, in the end the host has the declared file, the service was
-// started with it, and nothing more is done.
+// For any interleaving the agent converges: the service runs with the desired file, and
+// further runs are no-ops.
 func TestTarget_anyOrder(t *testing.T) {
 	for seed := range uint64(300) {
-		w := newWorld(t, t.TempDir())
-		d := &disorder{memory: memory{world: w}, t: t, random: rand.New(rand.NewPCG(seed, 0)), left: 6, runs: "-", from: "A", ref: true}
+		w := newFixture(t, t.TempDir())
+		d := &faultInjector{fakeAPI: fakeAPI{fixture: w}, t: t, random: rand.New(rand.NewPCG(seed, 0)), left: 6, runs: "-", from: "A", ref: true}
 		d.declare()
 		run := func() error {
 			d.killed = false
 			x := w.target(t, d, d)
-			defer x.tree.Close() //nolint:errcheck // many are open otherwise
+			defer x.tree.Close() //nolint:errcheck // avoids running out of descriptors
 			err := ensure(t, x).Err
-			d.say("run: %v", err)
+			d.logf("run: %v", err)
 			return err
 		}
 		for range 4 {
-			_ = run() // may fail while things happen
+			_ = run() // may fail while faults are injected
 		}
 		d.left = 0
 		for tries := 0; run() != nil && tries < 3; tries++ {
-			d.say("again")
+			d.logf("again")
 		}
 		want := d.from
 		if !d.ref {

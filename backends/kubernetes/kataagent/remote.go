@@ -1,13 +1,15 @@
 package kataagent
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"log/slog"
 	"maps"
+	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -15,235 +17,173 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/types"
-	"k8s.io/client-go/rest"
+	"sigs.k8s.io/controller-runtime/pkg/client"
 
 	"github.com/tlspu/keel/api/kata"
+	"github.com/tlspu/keel/backends/kubernetes/internal/katasource"
 	"github.com/tlspu/keel/backends/kubernetes/internal/kubeclient"
 )
 
-// A remote is the API server as one agent knows it. It watches the Node. It reads the
-// source when the Node changes and after each poll, or watches it where that is allowed.
-type remote struct {
-	client *kubeclient.Client
-	name   string // of the Node
-	poll   time.Duration
-	now    func() time.Time
-	woken  chan struct{} // has an element if something else must be delivered
+// cachedAPI implements nodeAPI. It watches the Node, and watches the source if RBAC allows
+// it or polls it otherwise.
+type cachedAPI struct {
+	client       *kubeclient.Client
+	nodeName     string
+	pollInterval time.Duration
+	now          func() time.Time
+	woken        chan struct{} // signalled when dirty is set
+	dirty        atomic.Bool   // the reference or the watched content has changed
 
-	mu     sync.Mutex
-	uid    types.UID // of the Node
-	own    *node     // last state of the watch; nil: unknown or deleted
-	other  bool      // since the last call of changed
-	failed error     // last error of the watch
-	read   *reading
+	mu           sync.Mutex
+	nodeUID      types.UID
+	cachedNode   *node // nil if not synced or deleted
+	watchErr     error
+	cachedSource *sourceCache
 }
 
-// A reading is the last known content of a source.
-type reading struct {
-	ref     kata.Ref
-	content []byte
-	at      time.Time // when it was read; zero: not yet
-	stop    func()    // ends its watch
-	watched bool      // the watch reports each change
+// sourceCache holds the last known content of a source.
+type sourceCache struct {
+	ref       kata.Ref
+	content   []byte
+	readAt    time.Time // zero if the content must be read again
+	watched   bool      // a watch keeps the content current
+	stopWatch func()
 }
 
-// connect returns the remote for a Node. It sends nothing.
-func connect(kubeconfig, name, version string, poll time.Duration, now func() time.Time, log *slog.Logger) (*remote, error) {
+// connect creates the client. It makes no requests.
+func connect(kubeconfig, nodeName, version string, pollInterval time.Duration, now func() time.Time, log *slog.Logger) (*cachedAPI, error) {
 	scheme := runtime.NewScheme()
-	metav1.AddToGroupVersion(scheme, corev1.SchemeGroupVersion)
-	scheme.AddKnownTypes(corev1.SchemeGroupVersion, &corev1.Node{}, &corev1.NodeList{}, &corev1.ConfigMap{}, &corev1.ConfigMapList{},
-		&corev1.Secret{}, &corev1.SecretList{}, &corev1.Event{})
-	client, err := kubeclient.Connect(kubeconfig, kubeclient.Options{Agent: "keel-kata-agent/" + version, Name: name, Scheme: scheme, Log: log})
+	if err := corev1.AddToScheme(scheme); err != nil {
+		return nil, err
+	}
+	c, err := kubeclient.Connect(kubeconfig, kubeclient.Options{Agent: component + "/" + version, Name: nodeName, Scheme: scheme, Log: log})
 	if err != nil {
 		return nil, err
 	}
-	return &remote{client: client, name: name, poll: poll, now: now, woken: make(chan struct{}, 1)}, nil
+	return &cachedAPI{client: c, nodeName: nodeName, pollInterval: pollInterval, now: now, woken: make(chan struct{}, 1)}, nil
 }
 
-// start watches the Node until ctx ends.
-func (r *remote) start(ctx context.Context) {
-	r.client.StartWatch(ctx, kubeclient.Watch{
-		Group: corev1.SchemeGroupVersion, Resource: "nodes", Name: r.name, Example: &corev1.Node{}, Primary: true,
-		Store: &kubeclient.ObjectStore[corev1.Node]{OnChange: func(n *corev1.Node, _ bool) { r.take(ctx, n) }},
+// watchNode keeps the cache current until ctx is cancelled.
+func (c *cachedAPI) watchNode(ctx context.Context) {
+	c.client.StartWatch(ctx, kubeclient.Watch{
+		Group: corev1.SchemeGroupVersion, Resource: "nodes", Name: c.nodeName, Example: &corev1.Node{}, Primary: true,
+		Store: &kubeclient.ObjectStore[corev1.Node]{OnChange: func(n *corev1.Node, _ bool) { c.onNode(ctx, n) }},
 		OnResult: func(err error) {
-			r.client.RecordResult("nodes "+r.name, err)
-			r.mu.Lock()
-			defer r.mu.Unlock()
-			r.failed = err
+			c.client.RecordResult("nodes "+c.nodeName, err)
+			c.mu.Lock()
+			defer c.mu.Unlock()
+			c.watchErr = err
 		},
 	})
 }
 
-// take stores the Node. It wakes the agent only for a new reference: the agent's own
-// records must not end the back-off of a restart.
-func (r *remote) take(ctx context.Context, n *corev1.Node) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	before := r.own
-	if r.own = nil; n != nil {
-		own := nodeOf(n.ObjectMeta)
-		r.own, r.uid = &own, n.UID
+// onNode caches the Node. Only a new reference wakes the agent, because its own annotations
+// must not cut short the backoff after a failed restart.
+func (c *cachedAPI) onNode(ctx context.Context, n *corev1.Node) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	var after *node
+	if n != nil {
+		after, c.nodeUID = new(newNode(n.ObjectMeta)), n.UID
 	}
-	if before != nil && r.own != nil && maps.Equal(before.keys, r.own.keys) {
-		return
-	}
-	if r.read != nil && !r.read.watched {
-		r.read.at = time.Time{}
-	}
-	if before == nil || r.own == nil || before.keys[kata.RefAnnotation] != r.own.keys[kata.RefAnnotation] {
-		r.follow(ctx)
-		r.wake()
+	before := c.cachedNode
+	c.cachedNode = after
+	switch {
+	case before == nil || after == nil || before.keys[kata.RefAnnotation] != after.keys[kata.RefAnnotation]:
+		c.watchSource(ctx)
+		c.wake()
+	case !maps.Equal(before.keys, after.keys) && c.cachedSource != nil && !c.cachedSource.watched:
+		c.cachedSource.readAt = time.Time{}
 	}
 }
 
-// changed reports whether something else must be delivered since the last call.
-func (r *remote) changed() bool {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	was := r.other
-	r.other = false
-	return was
-}
-
-func (r *remote) wake() {
-	r.other = true
+func (c *cachedAPI) wake() {
+	c.dirty.Store(true)
 	select {
-	case r.woken <- struct{}{}:
-	default: // there is an element already
+	case c.woken <- struct{}{}:
+	default:
 	}
 }
 
-// nodeOf returns what the agent uses of a Node.
-func nodeOf(m metav1.ObjectMeta) node {
-	n := node{version: m.ResourceVersion, keys: map[string]string{}}
-	if value, ok := m.Labels[kata.Label]; ok {
-		n.keys[kata.Label] = value
+// watchSource switches the cache to the source that the Node references. The shipped RBAC
+// allows only get, so a forbidden watch falls back to polling. The caller must hold c.mu.
+func (c *cachedAPI) watchSource(ctx context.Context) {
+	if c.cachedSource != nil {
+		c.cachedSource.stopWatch()
+		c.cachedSource = nil
 	}
-	for _, key := range []string{kata.RefAnnotation, kata.AppliedAnnotation, kata.RestartedAnnotation} {
-		if value, ok := m.Annotations[key]; ok {
-			n.keys[key] = value
-		}
-	}
-	return n
-}
-
-// follow watches the source that the Node names. Most agents may only read it: after the
-// first refusal it is polled.
-func (r *remote) follow(ctx context.Context) {
-	if r.read != nil {
-		r.read.stop()
-		r.read = nil
-	}
-	if r.own == nil {
+	if c.cachedNode == nil {
 		return
 	}
-	ref, err := kata.ParseRef(r.own.keys[kata.RefAnnotation])
+	ref, err := kata.ParseRef(c.cachedNode.keys[kata.RefAnnotation])
 	if err != nil {
 		return
 	}
-	read := &reading{ref: ref}
-	taken := func(content []byte) {
-		r.mu.Lock()
-		defer r.mu.Unlock()
-		read.content, read.at, read.watched = content, r.now(), true
-		r.wake()
+	cached := &sourceCache{ref: ref}
+	update := func(obj client.Object) {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		cached.content, cached.readAt, cached.watched = katasource.Content(obj, ref.Key), c.now(), true
+		c.wake()
 	}
-	f := kubeclient.Watch{Group: corev1.SchemeGroupVersion, Resource: resource(ref), Namespace: ref.Namespace, Name: ref.Name}
+	w := kubeclient.Watch{Group: corev1.SchemeGroupVersion, Resource: resource(ref), Namespace: ref.Namespace, Name: ref.Name, Example: katasource.NewObject(ref)}
 	if ref.Kind == kata.Secret {
-		f.Example = &corev1.Secret{}
-		f.Store = &kubeclient.ObjectStore[corev1.Secret]{OnChange: func(s *corev1.Secret, _ bool) { taken(fromSecret(s, ref.Key)) }}
+		w.Store = &kubeclient.ObjectStore[corev1.Secret]{OnChange: func(s *corev1.Secret, _ bool) { update(cmp.Or(s, &corev1.Secret{})) }}
 	} else {
-		f.Example = &corev1.ConfigMap{}
-		f.Store = &kubeclient.ObjectStore[corev1.ConfigMap]{OnChange: func(c *corev1.ConfigMap, _ bool) { taken(fromConfigMap(c, ref.Key)) }}
+		w.Store = &kubeclient.ObjectStore[corev1.ConfigMap]{OnChange: func(m *corev1.ConfigMap, _ bool) { update(cmp.Or(m, &corev1.ConfigMap{})) }}
 	}
-	f.OnResult = func(err error) {
-		r.mu.Lock()
-		defer r.mu.Unlock()
-		if forbidden := (*kubeclient.ForbiddenError)(nil); errors.As(err, &forbidden) {
-			read.stop()
+	w.OnResult = func(err error) {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		if apierrors.IsForbidden(err) {
+			cached.stopWatch()
 		}
 		if err != nil {
-			read.watched = false
+			cached.watched = false
 		}
 	}
-	r.read = read
-	read.stop = r.client.StartWatch(ctx, f)
+	c.cachedSource = cached
+	cached.stopWatch = c.client.StartWatch(ctx, w)
 }
 
-func resource(ref kata.Ref) string {
-	if ref.Kind == kata.Secret {
-		return "secrets"
-	}
-	return "configmaps"
-}
+func resource(ref kata.Ref) string { return strings.ToLower(ref.Kind) + "s" }
 
-// fromSecret returns the content of a key, or nil if there is none.
-func fromSecret(s *corev1.Secret, key string) []byte {
-	if s == nil {
-		return nil
+// node returns the watch's error during an outage instead of sending a request, so that
+// thousands of agents do not overload a recovering API server.
+func (c *cachedAPI) node(ctx context.Context, fresh bool) (node, error) {
+	c.mu.Lock()
+	cached, watchErr := c.cachedNode, c.watchErr
+	c.mu.Unlock()
+	switch {
+	case fresh, apierrors.IsForbidden(watchErr):
+	case watchErr != nil:
+		return node{}, watchErr
+	case cached != nil:
+		return *cached, nil
 	}
-	return present(s.Data, key)
-}
-
-func fromConfigMap(c *corev1.ConfigMap, key string) []byte {
-	if c == nil {
-		return nil
-	}
-	if text, ok := c.Data[key]; ok {
-		return append([]byte{}, text...)
-	}
-	return present(c.BinaryData, key)
-}
-
-// present returns the value of a key: not nil if the key exists.
-func present(values map[string][]byte, key string) []byte {
-	value, ok := values[key]
-	if ok && value == nil {
-		return []byte{}
-	}
-	return value
-}
-
-// node returns the state of the watch. It asks if that may be old, or if the agent may not
-// watch. During an outage it asks nothing: thousands of agents would.
-func (r *remote) node(ctx context.Context, fresh bool) (node, error) {
-	r.mu.Lock()
-	own, failed := r.own, r.failed
-	r.mu.Unlock()
-	switch forbidden := (*kubeclient.ForbiddenError)(nil); {
-	case fresh, errors.As(failed, &forbidden):
-	case failed != nil:
-		return node{}, failed
-	case own != nil:
-		return *own, nil
-	}
-	n, err := r.ask(ctx, r.client.Group(corev1.SchemeGroupVersion).Get(), "get")
-	if kubeclient.IsObjectNotFound(err) {
-		err = fmt.Errorf("the cluster has no Node %s: is node-name right? %w", r.name, err)
-	}
-	return n, err
-}
-
-// ask sends a request about the Node and returns its new state.
-func (r *remote) ask(ctx context.Context, request *rest.Request, verb string) (node, error) {
-	// Most of a Node is of no use here.
-	request.Resource("nodes").Name(r.name).SetHeader("Accept", "application/json;as=PartialObjectMetadata;g=meta.k8s.io;v=v1")
-	text, err := r.client.Do(ctx, request, verb, "nodes", r.name)
-	if err != nil {
+	obj := c.nodeMetadata()
+	if err := c.client.Get(ctx, client.ObjectKeyFromObject(obj), obj); kubeclient.IsObjectNotFound(err) {
+		return node{}, fmt.Errorf("%w: check --node-name", err)
+	} else if err != nil {
 		return node{}, err
 	}
-	var n metav1.PartialObjectMetadata
-	if err := json.Unmarshal(text, &n); err != nil {
-		return node{}, fmt.Errorf("%s nodes %s: %w", verb, r.name, err)
-	}
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.uid = n.UID
-	return nodeOf(n.ObjectMeta), nil
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.nodeUID = obj.UID
+	return newNode(obj.ObjectMeta), nil
 }
 
-// patch changes the Node, unless it has changed since n.
-func (r *remote) patch(ctx context.Context, n node, changes map[string]any) (node, error) {
+func (c *cachedAPI) nodeMetadata() *metav1.PartialObjectMetadata {
+	return &metav1.PartialObjectMetadata{TypeMeta: metav1.TypeMeta{APIVersion: "v1", Kind: "Node"}, ObjectMeta: metav1.ObjectMeta{Name: c.nodeName}}
+}
+
+func (c *cachedAPI) nodeReference() corev1.ObjectReference {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return corev1.ObjectReference{APIVersion: "v1", Kind: "Node", Name: c.nodeName, UID: c.nodeUID}
+}
+
+func (c *cachedAPI) patch(ctx context.Context, n node, changes map[string]any) (node, error) {
 	labels, annotations := map[string]any{}, map[string]any{}
 	for key, value := range changes {
 		if key == kata.Label {
@@ -256,48 +196,36 @@ func (r *remote) patch(ctx context.Context, n node, changes map[string]any) (nod
 	if err != nil {
 		return node{}, err
 	}
-	now, err := r.ask(ctx, r.client.Group(corev1.SchemeGroupVersion).Patch(types.MergePatchType).Body(body), "patch")
+	obj := c.nodeMetadata()
+	err = c.client.Patch(ctx, obj, client.RawPatch(types.MergePatchType, body))
 	if apierrors.IsConflict(err) {
-		return node{}, errConflict
+		err = errConflict
 	}
-	return now, err
+	return newNode(obj.ObjectMeta), err
 }
 
-// source returns the content that a Ref names. That there is none is an answer of the API
-// server; a refusal and an outage are errors.
-func (r *remote) source(ctx context.Context, ref kata.Ref, fresh bool) ([]byte, error) {
-	request := r.client.Group(corev1.SchemeGroupVersion).Get().Namespace(ref.Namespace).Resource(resource(ref)).Name(ref.Name)
-	r.mu.Lock()
-	if last := r.read; !fresh && last != nil && last.ref == ref {
-		if !last.at.IsZero() && (last.watched || r.now().Sub(last.at) < r.poll) {
-			defer r.mu.Unlock()
-			return last.content, nil
+// source returns nil only if the API server confirms that the object or key does not exist.
+func (c *cachedAPI) source(ctx context.Context, ref kata.Ref, fresh bool) ([]byte, error) {
+	var options metav1.GetOptions
+	c.mu.Lock()
+	if cached := c.cachedSource; !fresh && cached != nil && cached.ref == ref {
+		if !cached.readAt.IsZero() && (cached.watched || c.now().Sub(cached.readAt) < c.pollInterval) {
+			defer c.mu.Unlock()
+			return cached.content, nil
 		}
-		request.Param("resourceVersion", "0") // from the server's cache: before a change it is read again
+		options.ResourceVersion = "0" // polls may be stale; a fresh read precedes every change
 	}
-	r.mu.Unlock()
-	text, err := r.client.Do(ctx, request, "get", resource(ref), ref.Namespace+"/"+ref.Name)
-	var content []byte
-	switch {
-	case kubeclient.IsObjectNotFound(err):
-	case err != nil:
+	c.mu.Unlock()
+
+	obj := katasource.NewObject(ref)
+	if err := c.client.Get(ctx, client.ObjectKeyFromObject(obj), obj, &client.GetOptions{Raw: &options}); err != nil && !kubeclient.IsObjectNotFound(err) {
 		return nil, err
-	case ref.Kind == kata.Secret:
-		s := new(corev1.Secret)
-		err = json.Unmarshal(text, s)
-		content = fromSecret(s, ref.Key)
-	default:
-		c := new(corev1.ConfigMap)
-		err = json.Unmarshal(text, c)
-		content = fromConfigMap(c, ref.Key)
 	}
-	if err != nil && !kubeclient.IsObjectNotFound(err) {
-		return nil, fmt.Errorf("read %s: the answer of the API server is invalid", title(ref)) // err may quote a Secret
-	}
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if r.read != nil && r.read.ref == ref && !r.read.watched {
-		r.read.content, r.read.at = content, r.now()
+	content := katasource.Content(obj, ref.Key)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if cached := c.cachedSource; cached != nil && cached.ref == ref && !cached.watched {
+		cached.content, cached.readAt = content, c.now()
 	}
 	return content, nil
 }

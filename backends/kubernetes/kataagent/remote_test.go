@@ -25,8 +25,8 @@ import (
 	"github.com/tlspu/keel/test/kubetest"
 )
 
-// nowhere is the address of an API server that does not answer.
-const nowhere = "https://127.0.0.1:1"
+// unreachableURL refuses connections.
+const unreachableURL = "https://127.0.0.1:1"
 
 // kubeconfig returns the name of a kubeconfig for a server.
 func kubeconfig(t *testing.T, server, token string) string {
@@ -45,41 +45,41 @@ current-context: a
 	return name
 }
 
-// Only the answer of the API server that there is no source may remove the file. Everything
-// else is an error, which leaves it alone.
-func TestRemote_source(t *testing.T) {
+// Only a definite response from the API server counts as a missing source. Anything else
+// is an error.
+func TestCachedAPI_source(t *testing.T) {
 	refusal := func(code int, reason metav1.StatusReason) kubetest.Answer {
-		return kubetest.Refusal(code, reason, "said by the server", "")
+		return kubetest.Refusal(code, reason, "server message", "")
 	}
 	for _, tt := range []struct {
-		name    string
-		answer  kubetest.Answer
-		content string // "-" for none
-		want    string // part of the error
+		name     string
+		response kubetest.Answer
+		content  string // "-" for none
+		want     string // part of the error
 	}{
 		{"a source", kubetest.Answer{Code: 200, Body: `{"data": {"kata.toml": "YT0x"}}`}, "a=1", ""},
 		{"an empty one", kubetest.Answer{Code: 200, Body: `{"data": {"kata.toml": ""}}`}, "", ""},
 		{"no such key", kubetest.Answer{Code: 200, Body: `{"data": {"other": "YT0x"}}`}, "-", ""},
 		{"no such object", refusal(404, metav1.StatusReasonNotFound), "-", ""},
 		{"404 of a proxy", kubetest.Answer{Code: 404, Body: "404 page not found"}, "-", "get secrets 5spot-system/kata"},
-		{"no permission", refusal(403, metav1.StatusReasonForbidden), "-", "said by the server"},
-		{"an invalid token", refusal(401, metav1.StatusReasonUnauthorized), "-", "said by the server"},
-		{"too many requests", refusal(429, metav1.StatusReasonTooManyRequests), "-", "said by the server"},
-		{"an error of the server", refusal(500, metav1.StatusReasonInternalError), "-", "said by the server"},
-		{"a server that stops", refusal(503, metav1.StatusReasonServiceUnavailable), "-", "said by the server"},
-		{"a server that waits for etcd", refusal(504, metav1.StatusReasonTimeout), "-", "said by the server"},
-		{"no answer", kubetest.Answer{}, "-", "get secrets 5spot-system/kata"},
-		{"half an answer", kubetest.Answer{Code: 200, Body: `{"data": {"kata.toml": "c2VjcmV0`}, "-", "the answer of the API server is invalid"},
-		{"another type", kubetest.Answer{Code: 200, Body: `{"data": {"kata.toml": "secret!"}}`}, "-", "the answer of the API server is invalid"},
+		{"no permission", refusal(403, metav1.StatusReasonForbidden), "-", "server message"},
+		{"an invalid token", refusal(401, metav1.StatusReasonUnauthorized), "-", "server message"},
+		{"too many requests", refusal(429, metav1.StatusReasonTooManyRequests), "-", "server message"},
+		{"an error of the server", refusal(500, metav1.StatusReasonInternalError), "-", "server message"},
+		{"a server that stops", refusal(503, metav1.StatusReasonServiceUnavailable), "-", "server message"},
+		{"a server that waits for etcd", refusal(504, metav1.StatusReasonTimeout), "-", "server message"},
+		{"no response", kubetest.Answer{}, "-", "get secrets 5spot-system/kata"},
+		{"half a response", kubetest.Answer{Code: 200, Body: `{"data": {"kata.toml": "c2VjcmV0`}, "-", "get secrets 5spot-system/kata"},
+		{"another type", kubetest.Answer{Code: 200, Body: `{"data": {"kata.toml": "secret!"}}`}, "-", "get secrets 5spot-system/kata"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-				if tt.answer.Code == 0 {
+				if tt.response.Code == 0 {
 					panic(http.ErrAbortHandler) // closes the connection
 				}
 				w.Header().Set("Content-Type", "application/json")
-				w.WriteHeader(tt.answer.Code)
-				_, _ = w.Write([]byte(tt.answer.Body))
+				w.WriteHeader(tt.response.Code)
+				_, _ = w.Write([]byte(tt.response.Body))
 			}))
 			defer server.Close()
 			r, err := connect(kubeconfig(t, server.URL, "a"), "worker-1", "test", time.Minute, time.Now, slog.New(slog.DiscardHandler))
@@ -99,10 +99,9 @@ func TestRemote_source(t *testing.T) {
 	}
 }
 
-// A look at the file asks the API server nothing, as long as the source is watched or was
-// read recently: a request would fail.
-func TestRemote_looksWithoutRequests(t *testing.T) {
-	w := newWorld(t, t.TempDir())
+// Checking the file makes no requests while the cached source is fresh.
+func TestCachedAPI_checksWithoutRequests(t *testing.T) {
+	w := newFixture(t, t.TempDir())
 	source("A")(t, w)
 	if res := w.run(t); res.Err != nil {
 		t.Fatal(res.Err)
@@ -110,15 +109,15 @@ func TestRemote_looksWithoutRequests(t *testing.T) {
 	var own node
 	w.set(t, func(o *objects) { own = o.node() })
 	now := time.Now()
-	for name, read := range map[string]*reading{
-		"read":    {ref: ref, content: dropIn("A"), at: now.Add(-59 * time.Second)},
-		"watched": {ref: ref, content: dropIn("A"), at: now.Add(-time.Hour), watched: true},
+	for name, read := range map[string]*sourceCache{
+		"read":    {ref: ref, content: dropIn("A"), readAt: now.Add(-59 * time.Second)},
+		"watched": {ref: ref, content: dropIn("A"), readAt: now.Add(-time.Hour), watched: true},
 	} {
-		r, err := connect(kubeconfig(t, nowhere, ""), "worker-1", "test", time.Minute, func() time.Time { return now }, slog.New(slog.DiscardHandler))
+		r, err := connect(kubeconfig(t, unreachableURL, ""), "worker-1", "test", time.Minute, func() time.Time { return now }, slog.New(slog.DiscardHandler))
 		if err != nil {
 			t.Fatal(err)
 		}
-		r.own, r.read = &own, read
+		r.cachedNode, r.cachedSource = &own, read
 		for _, content := range []string{"A", "B"} {
 			w.write(t, string(dropIn(content)))
 			res := drift.Check(t.Context(), w.target(t, r, w.systemd))
@@ -129,12 +128,11 @@ func TestRemote_looksWithoutRequests(t *testing.T) {
 	}
 }
 
-// The shipped permissions do not allow to watch a source. The agent stops to try, and logs
-// nothing.
-func TestRemote_mayNotWatchTheSource(t *testing.T) {
-	var asked atomic.Int32
+// After a forbidden watch the agent stops retrying and logs nothing.
+func TestCachedAPI_mayNotWatchTheSource(t *testing.T) {
+	var requests atomic.Int32
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-		asked.Add(1)
+		requests.Add(1)
 		w.Header().Set("Content-Type", "application/json")
 		w.WriteHeader(http.StatusForbidden)
 		_, _ = w.Write([]byte(kubetest.Refusal(http.StatusForbidden, metav1.StatusReasonForbidden, "cannot watch resource", "").Body))
@@ -147,10 +145,10 @@ func TestRemote_mayNotWatchTheSource(t *testing.T) {
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	r.take(ctx, &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "worker-1", Annotations: map[string]string{kata.RefAnnotation: ref.String()}}})
+	r.onNode(ctx, &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "worker-1", Annotations: map[string]string{kata.RefAnnotation: ref.String()}}})
 	r.client.Wait()
-	if said := log.Said(); ctx.Err() != nil || asked.Load() == 0 || said != "" {
-		t.Errorf("%v, after %d requests, log %q", ctx.Err(), asked.Load(), said)
+	if output := log.Said(); ctx.Err() != nil || requests.Load() == 0 || output != "" {
+		t.Errorf("%v, after %d requests, log %q", ctx.Err(), requests.Load(), output)
 	}
 }
 
@@ -158,26 +156,26 @@ func TestAgent_refusesToStart(t *testing.T) {
 	claims := `{"kubernetes.io": {"node": {"name": "worker-1"}}}`
 	token := "e30." + base64.RawURLEncoding.EncodeToString([]byte(claims)) + ".e30"
 	for _, tt := range []struct {
-		name string
-		uid  int
-		node string
-		want int // exit code
-		says string
+		name    string
+		uid     int
+		node    string
+		want    int // exit code
+		wantErr string
 	}{
 		{"its own node", 0, "worker-1", 0, ""},
 		{"another node", 0, "worker-2", report.ExitInvalid, "the agent's token is bound to worker-1"},
 		{"another user than root", 1, "worker-1", report.ExitNeedsRoot, "run keel as root"},
 	} {
 		env := plugin.Env{UID: tt.uid, Now: time.Now, Log: slog.New(slog.DiscardHandler)}
-		_, err := newAgent(env, settings{NodeName: tt.node, Kubeconfig: kubeconfig(t, nowhere, token)}, nil)
+		_, err := newAgent(env, settings{NodeName: tt.node, Kubeconfig: kubeconfig(t, unreachableURL, token)}, nil)
 		exit, _ := errors.AsType[*report.ExitError](err)
-		if (err == nil) != (tt.want == 0) || err != nil && (exit == nil || exit.Code != tt.want || !strings.Contains(err.Error(), tt.says)) {
-			t.Errorf("%s: %v, want exit code %d, %s", tt.name, err, tt.want, tt.says)
+		if (err == nil) != (tt.want == 0) || err != nil && (exit == nil || exit.Code != tt.want || !strings.Contains(err.Error(), tt.wantErr)) {
+			t.Errorf("%s: %v, want exit code %d, %s", tt.name, err, tt.want, tt.wantErr)
 		}
 	}
 }
 
-// What is in the place of /etc/k0s is neither followed nor replaced.
+// Anything but a directory at /etc/k0s is neither followed nor replaced.
 func TestAgent_directoryOfK0s(t *testing.T) {
 	for name, put := range map[string]func(at, victim string) error{
 		"a symlink": func(at, victim string) error { return os.Symlink(victim, at) },

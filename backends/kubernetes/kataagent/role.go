@@ -4,67 +4,69 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strconv"
 
 	"github.com/tlspu/keel/core/command"
+	"github.com/tlspu/keel/core/daemon"
 	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/core/report"
 )
 
-// settings of the agent. The variables without prefix are those of 5-Spot's agent.
+// settings configures the agent. The aliases and environment variables match 5-Spot's agent.
 type settings struct {
-	NodeName    string `flag:"node-name" env:"NODE_NAME" usage:"name of this machine's Node"`
-	HostRoot    string `flag:"host-root" env:"HOST_ROOT" usage:"directory with etc/k0s of the host"`
-	Poll        int    `flag:"poll-interval-secs" env:"POLL_INTERVAL_SECS" usage:"seconds between two reads of the ConfigMap or Secret"`
-	MetricsPort int    `flag:"metrics-port" env:"METRICS_PORT" usage:"port for /metrics, 0: none"`
-	HealthAddr  string `flag:"health-addr" usage:"address for /healthz and /readyz, 0: none"`
-	Kubeconfig  string `flag:"kubeconfig" usage:"kubeconfig for the API server, read once; none: the pod's credentials"`
-	Oneshot     bool   `flag:"oneshot" env:"ONESHOT" usage:"make one run, print its result, and exit"`
-	DryRun      bool   `flag:"dry-run" usage:"write nothing, and log what would be done"`
+	NodeName    string `flag:"node-name" env:"NODE_NAME" usage:"name of the Node that the agent runs on"`
+	HostRoot    string `flag:"host-root" env:"HOST_ROOT" usage:"directory that contains the host's etc/k0s"`
+	Poll        int    `flag:"poll-interval-secs" env:"POLL_INTERVAL_SECS" usage:"seconds between reads of the ConfigMap or Secret"`
+	MetricsAddr string `flag:"metrics-addr" alias:"metrics-port" env:"METRICS_PORT" usage:"address or port to serve /metrics on; 0 disables it"`
+	HealthAddr  string `flag:"health-addr" usage:"address to serve /healthz and /readyz on; 0 disables it"`
+	Kubeconfig  string `flag:"kubeconfig" usage:"path to a kubeconfig; defaults to the in-cluster configuration"`
+	Once        bool   `flag:"once" alias:"oneshot" env:"ONESHOT" usage:"reconcile once, print the result and exit"`
+	DryRun      bool   `flag:"dry-run" usage:"log planned changes without making them"`
 }
 
-func (s settings) check() error {
-	const maxPort, maxPoll = 1<<16 - 1, 24 * 60 * 60
-	var err error
+func (s settings) validate() error {
+	const maxPoll = 24 * 60 * 60
 	switch {
 	case s.NodeName == "":
-		err = errors.New("node-name: is missing: give the name of this machine's Node; a pod has it from spec.nodeName")
-	case s.MetricsPort < 0 || s.MetricsPort > maxPort:
-		err = fmt.Errorf("metrics-port: %d is not a port: give a number up to %d, or 0 for none", s.MetricsPort, maxPort)
+		return report.Invalid(errors.New("node-name is required: in a pod, set NODE_NAME from spec.nodeName"))
 	case s.Poll < 0 || s.Poll > maxPoll:
-		err = fmt.Errorf("poll-interval-secs: want at most %d, not %d", maxPoll, s.Poll)
-	default:
-		return nil
+		return report.Invalid(fmt.Errorf("poll-interval-secs must be between 0 and %d, got %d", maxPoll, s.Poll))
 	}
-	return &report.ExitError{Code: report.ExitInvalid, Err: err}
+	return daemon.ValidateAddress("metrics-addr", s.metricsAddr())
 }
 
-// Command returns the subcommand kata-agent.
+// metricsAddr expands a bare port, as given to --metrics-port, into a listen address.
+func (s settings) metricsAddr() string {
+	if port, err := strconv.Atoi(s.MetricsAddr); err == nil && port != 0 {
+		return ":" + s.MetricsAddr
+	}
+	return s.MetricsAddr
+}
+
+// Command returns the kata-agent subcommand.
 func Command() plugin.Command {
 	return plugin.Command{
 		Name:    "kata-agent",
-		Summary: "deliver a configuration for Kata Containers to a node of k0s",
-		Long: `Deliver one key of a ConfigMap or Secret as /etc/k0s/containerd.d/kata.toml, and
-restart the service of k0s after a change. The Node's annotation
-5spot.finos.org/kata-config-ref names the object, the key and the service. A controller
-writes it: see keel controlplane.
+		Summary: "deliver Kata Containers configuration to a k0s node",
+		Long: `Write one key of a ConfigMap or Secret to /etc/k0s/containerd.d/kata.toml and restart
+k0s when the content changes. The Node annotation 5spot.finos.org/kata-config-ref, set by
+keel controlplane, selects the object, the key and the service.
 
-The agent restores a file that was changed by hand, without a restart. It records each
-restart on the Node first, so that it happens once, even if it ends the agent. Without
-the annotation the agent removes the file and the label that started it.
-
-With --oneshot it makes one run. The exit code has the result.`,
+Manual edits are reverted without a restart. Each restart is first recorded on the Node, so
+it happens exactly once even if it kills the agent. When the annotation is removed, the
+agent deletes the file and then the label that scheduled it.`,
 		Example: "  keel kata-agent --node-name worker-1\n" +
-			"  keel kata-agent --node-name worker-1 --host-root / --kubeconfig admin.conf --oneshot --dry-run",
+			"  keel kata-agent --node-name worker-1 --host-root / --kubeconfig admin.conf --once --dry-run",
 		LogFormat: "json",
 		Settings: func() any {
-			return &settings{HostRoot: "/host", Poll: 30, MetricsPort: 8080, HealthAddr: ":8081"}
+			return &settings{HostRoot: "/host", Poll: 30, MetricsAddr: ":8080", HealthAddr: ":8081"}
 		},
 		Run: func(ctx context.Context, env plugin.Env, s any) error {
 			a, err := newAgent(env, *s.(*settings), command.Host())
 			if err != nil {
 				return err
 			}
-			return a.manage(ctx)
+			return a.start(ctx)
 		},
 	}
 }

@@ -17,35 +17,35 @@ import (
 	"github.com/tlspu/keel/test/parts"
 )
 
-// The API server stops after each of the requests of a run, and comes back after the next
-// run. Nothing is restarted before it is recorded, and in the end there was one restart.
+// Whichever request an outage starts at, there is exactly one restart, and it is recorded
+// first.
 func TestTarget_apiServerStops(t *testing.T) {
 	for _, tt := range changesAfterA() {
 		t.Run(tt.what, func(t *testing.T) {
 			failed := 0
-			for answers := 1; failed == answers-1; answers++ {
-				w := newWorld(t, t.TempDir())
+			for responses := 1; failed == responses-1; responses++ {
+				w := newFixture(t, t.TempDir())
 				source("A")(t, w)
 				w.run(t)
 				w.restarts(t)
 				tt.change(t, w)
-				w.set(t, func(o *objects) { o.Stops = answers })
+				w.set(t, func(o *objects) { o.Stops = responses })
 				recorded := runner{w.systemd, func(ctx context.Context, next command.Runner, c command.Cmd) ([]byte, error) {
 					if _, record := w.summary(t); !c.Query && !strings.Contains(record, ":pending") {
-						t.Errorf("after %d answers: %s, and the record is %s", answers, c, record)
+						t.Errorf("after %d answers: %s, and the record is %s", responses, c, record)
 					}
 					return next.Run(ctx, c)
 				}}
-				if res := ensure(t, w.target(t, &memory{world: w}, recorded)); res.Err != nil {
+				if res := ensure(t, w.target(t, &fakeAPI{fixture: w}, recorded)); res.Err != nil {
 					failed++
 				}
-				ensure(t, w.target(t, &memory{world: w}, recorded))
-				w.set(t, func(o *objects) { o.Stops, o.Away = 0, "" })
-				if res := ensure(t, w.target(t, &memory{world: w}, recorded)); res.Err != nil {
-					t.Errorf("after %d answers, and an outage: %v", answers, res.Err)
+				ensure(t, w.target(t, &fakeAPI{fixture: w}, recorded))
+				w.set(t, func(o *objects) { o.Stops, o.Failing = 0, "" })
+				if res := ensure(t, w.target(t, &fakeAPI{fixture: w}, recorded)); res.Err != nil {
+					t.Errorf("after %d answers, and an outage: %v", responses, res.Err)
 				}
 				if file, record := w.summary(t); w.restarts(t) != 1 || file != tt.file || record != tt.record {
-					t.Errorf("after %d answers: file %s, record %s, want %s, %s, and one restart", answers, file, record, tt.file, tt.record)
+					t.Errorf("after %d answers: file %s, record %s, want %s, %s, and one restart", responses, file, record, tt.file, tt.record)
 				}
 			}
 			if failed < 3 { // the Node, and two records
@@ -55,10 +55,10 @@ func TestTarget_apiServerStops(t *testing.T) {
 	}
 }
 
-// k0s restarts containerd for each event in this directory. The rename of a finished file is
-// one.
+// k0s restarts containerd for every inotify event in the directory, so a write must cause
+// only one.
 func TestTarget_causesOneEvent(t *testing.T) {
-	w := newWorld(t, t.TempDir())
+	w := newFixture(t, t.TempDir())
 	fd, err := unix.InotifyInit1(unix.IN_CLOEXEC | unix.IN_NONBLOCK)
 	if err != nil {
 		t.Fatal(err)
@@ -90,7 +90,7 @@ func TestTarget_causesOneEvent(t *testing.T) {
 // A changed owner is corrected without a restart.
 func TestTarget_owner(t *testing.T) {
 	parts.Need(t, "root")
-	w := newWorld(t, t.TempDir())
+	w := newFixture(t, t.TempDir())
 	source("A")(t, w)
 	w.run(t)
 	w.restarts(t)
@@ -106,10 +106,10 @@ func TestTarget_owner(t *testing.T) {
 	}
 }
 
-// Agents of two DaemonSets on a node wait for each other, and the one that waits too long says
-// what to do. What a killed agent has left is removed.
+// Agents on one node exclude each other, and the lock holder removes stale temporary
+// files.
 func TestAgent_lock(t *testing.T) {
-	w := newWorld(t, t.TempDir())
+	w := newFixture(t, t.TempDir())
 	leftover := filepath.Join(w.dir, "host", directory, ".keel-0123456789abcdef.tmp")
 	if err := os.WriteFile(leftover, nil, 0o600); err != nil {
 		t.Fatal(err)
@@ -127,7 +127,7 @@ func TestAgent_lock(t *testing.T) {
 		}
 		began := time.Now()
 		_, err = newAgent().lock(t.Context())
-		if err == nil || !strings.Contains(err.Error(), "remove one of their DaemonSets") || time.Since(began) != lockTime {
+		if err == nil || !strings.Contains(err.Error(), "remove one of their DaemonSets") || time.Since(began) != lockTimeout {
 			t.Errorf("after %s: %v", time.Since(began), err)
 		}
 		unlock()

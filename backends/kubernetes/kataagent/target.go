@@ -8,84 +8,83 @@ import (
 	"sync"
 
 	"github.com/tlspu/keel/api/kata"
+	"github.com/tlspu/keel/backends/kubernetes/internal/katasource"
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/restart"
 )
 
-// A server is the API server as a target needs it.
-type server interface {
-	// node returns the agent's Node: what is known, or the answer to a new request if
-	// fresh is set.
+// nodeAPI is the subset of the Kubernetes API that a target uses.
+type nodeAPI interface {
+	// node returns the agent's Node. fresh bypasses the cache.
 	node(ctx context.Context, fresh bool) (node, error)
-	// source returns the content that a Ref names, or nil if there is none. fresh is that
-	// of node.
+	// source returns the referenced content, or nil if it does not exist. fresh bypasses
+	// the cache.
 	source(ctx context.Context, ref kata.Ref, fresh bool) ([]byte, error)
-	// patch changes keys of the Node in one request; nil removes a key. It returns
-	// errConflict if the Node is no longer n.
+	// patch sets labels and annotations in one request; a nil value removes a key. It
+	// returns errConflict if the Node has changed since n was read.
 	patch(ctx context.Context, n node, changes map[string]any) (node, error)
 }
 
-// errConflict is the error for a Node that has changed since it was read.
-var errConflict = errors.New("the Node was changed at the same time: the next try begins again")
+var errConflict = errors.New("the Node was modified concurrently; will retry")
 
-// A target is the file on the host and the record of its restarts on the Node, for one run.
+// target reconciles the drop-in and its restart record for one run.
 type target struct {
-	tree    *host.Tree // of directory
-	server  server
+	tree    *host.Tree // rooted at directory
+	server  nodeAPI
 	run     command.Runner
 	uid     int // owner of the file
 	gid     int
 	metrics *metrics
-	note    func(sentence string)
+	note    func(message string)
 
-	mu    sync.Mutex // Observe may run concurrently
-	fresh bool       // ask the API server
-	own   *node      // nil: not read yet
-	want  want
-	file  file
+	mu      sync.Mutex // Observe may run concurrently
+	fresh   bool       // bypass the cache
+	node    *node      // nil until read
+	desired desiredState
+	file    fileState
 }
 
 // ID returns the file's path.
 func (t *target) ID() string { return path }
 
-// Forget makes the next Observe ask the API server. The run then uses that answer and
-// those to its own changes: what a watch knows may be older.
+// Forget makes the next Observe read from the API server. From then on the run ignores
+// the watch, which may lag behind its own patches.
 func (t *target) Forget() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.fresh, t.own = true, nil
+	t.fresh, t.node = true, nil
 	t.tree.Forget()
 }
 
-// A want is what the Node asks for.
-type want struct {
+// desiredState is what the Node's reference specifies.
+type desiredState struct {
 	ref     kata.Ref
-	release bool   // there is no reference: remove the file and the record
-	content []byte // nil: no file
+	release bool   // no reference: remove the file, the annotations and the label
+	content []byte // nil if the file must not exist
 }
 
-// hash returns the value of the annotation that says that this is applied.
-func (w want) hash() string {
+// hash returns the value of kata.AppliedAnnotation for this state.
+func (w desiredState) hash() string {
 	if w.content == nil {
 		return kata.Absent
 	}
 	return kata.Hash(w.content)
 }
 
-// Leaves of the target.
+// Fields of the target's state.
 const (
-	contentLeaf = "content"
-	recordLeaf  = "record"
+	contentField = "content"
+	recordField  = "record"
 )
 
-// Observe compares the file with the source and reads which restart is pending. It fails
-// if anything of this is invalid or unknown: then nothing must change.
+// Observe compares the file with the source and checks for a pending restart. It fails on
+// invalid or unreadable input, so that nothing is changed.
 func (t *target) Observe(ctx context.Context) (declared, observed drift.State, err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.own == nil {
+	if t.node == nil {
 		if err := t.read(ctx); err != nil {
 			return nil, nil, err
 		}
@@ -93,34 +92,34 @@ func (t *target) Observe(ctx context.Context) (declared, observed drift.State, e
 	if t.file, err = readFile(t.tree); err != nil {
 		return nil, nil, err
 	}
-	leaf := func(name string, should, is any) {
-		declared = append(declared, drift.Field{Path: drift.Path{name}, Value: should})
-		observed = append(observed, drift.Field{Path: drift.Path{name}, Value: is})
+	field := func(name string, want, got any) {
+		declared = append(declared, drift.Field{Path: drift.Path{name}, Value: want})
+		observed = append(observed, drift.Field{Path: drift.Path{name}, Value: got})
 	}
 	switch {
-	case t.want.release && len(t.own.record()) == 0:
-		// Nobody asked for this agent, or it has done its last work.
-		leaf(contentLeaf, drift.Skip{Reason: "the Node has no label " + kata.Label}, t.file.hash())
+	case t.desired.release && len(t.node.ownedKeys()) == 0:
+		// The Node never opted in, or teardown is complete.
+		field(contentField, drift.Skip{Reason: "the Node has no label " + kata.Label}, t.file.hash())
 	case t.foreign():
-		leaf(contentLeaf, drift.Skip{Reason: foreign}, t.file.hash())
-	case t.want.content == nil:
-		leaf(contentLeaf, nil, t.file.hash())
+		field(contentField, drift.Skip{Reason: foreignReason}, t.file.hash())
+	case t.desired.content == nil:
+		field(contentField, nil, t.file.hash())
 	default:
-		leaf(contentLeaf, t.want.hash(), t.file.hash())
-		leaf("mode", fmt.Sprintf("%04o", perm(t.want.ref)), t.file.mode(t.want.ref))
-		leaf("owner", fmt.Sprintf("%d:%d", t.uid, t.gid), t.file.owner())
+		field(contentField, t.desired.hash(), t.file.hash())
+		field("mode", fmt.Sprintf("%04o", perm(t.desired.ref)), t.file.mode(t.desired.ref))
+		field("owner", fmt.Sprintf("%d:%d", t.uid, t.gid), t.file.owner())
 	}
 	var unit any
-	if due := t.due(); due != "" {
+	if due := t.unitToRestart(); due != "" {
 		unit = due
 	}
-	leaf(restart.Field, nil, unit)
+	field(restart.Field, nil, unit)
 	switch {
-	case t.want.release:
-		leaf(recordLeaf, []string{}, t.own.record())
-	case t.want.content != nil:
-		rec, _ := t.own.restarted()
-		leaf(recordLeaf, t.want.ref.RestartService, rec.Unit)
+	case t.desired.release:
+		field(recordField, []string{}, t.node.ownedKeys())
+	case t.desired.content != nil:
+		rec, _ := t.node.restarted()
+		field(recordField, t.desired.ref.RestartService, rec.Unit)
 	}
 	return declared, observed, nil
 }
@@ -132,56 +131,57 @@ func (t *target) read(ctx context.Context) error {
 		return err
 	}
 	text, ok := n.keys[kata.RefAnnotation]
-	w := want{release: !ok}
+	w := desiredState{release: !ok}
 	if ok {
 		if w.ref, err = kata.ParseRef(text); err != nil {
-			return fmt.Errorf("%w: %s stays as it is", err, path)
+			return fmt.Errorf("%w; leaving %s unchanged", err, path)
 		}
 		if w.content, err = t.server.source(ctx, w.ref, t.fresh); err != nil {
 			return err
 		}
-		if err := valid(w.content); err != nil {
-			return fmt.Errorf("%s: %w: %s stays as it is", title(w.ref), err, path)
+		if err := katasource.Validate(w.ref, w.content); err != nil {
+			return fmt.Errorf("%w; leaving %s unchanged", err, path)
 		}
 	}
-	t.own, t.want = &n, w
+	t.node, t.desired = &n, w
 	return nil
 }
 
-// due returns the unit with a pending restart, or "". A restart is required for each
-// content that the Node does not say was applied, and after the removal of one that was.
-func (t *target) due() string {
-	applied := t.own.keys[kata.AppliedAnnotation]
-	rec, unread := t.own.restarted()
-	pending := unread || rec.State == kata.Pending
+// unitToRestart returns the unit that needs a restart, or "". One is needed for content
+// that is not recorded as applied, and after applied content is removed.
+func (t *target) unitToRestart() string {
+	applied := t.node.keys[kata.AppliedAnnotation]
+	rec, malformed := t.node.restarted()
+	pending := malformed || rec.State == kata.Pending
 	switch {
-	case applied == "" && t.want.content == nil && !t.unrecorded():
+	case applied == "" && t.desired.content == nil && !t.unrecorded():
 		return ""
-	case applied == t.want.hash() && !pending:
+	case applied == t.desired.hash() && !pending:
 		return ""
 	}
 	return t.unit()
 }
 
-// unit returns the service that uses the file, or "" if nobody knows.
+// unit returns the service that uses the file, or "" if it is unknown.
 func (t *target) unit() string {
-	if t.want.release {
-		return t.own.unit()
+	if t.desired.release {
+		return t.node.unit()
 	}
-	return t.want.ref.RestartService
+	return t.desired.ref.RestartService
 }
 
-// unrecorded reports whether the host has a file that must be removed, and the Node does not
-// say that one was applied. A killed agent may have written it, or an operator.
+// unrecorded reports whether the file must be removed although it is not recorded as
+// applied. A killed agent or an operator may have written it.
 func (t *target) unrecorded() bool {
-	return t.want.content == nil && t.file.there && t.own.keys[kata.AppliedAnnotation] == "" && !t.foreign()
+	return t.desired.content == nil && t.file.exists && t.node.keys[kata.AppliedAnnotation] == "" && !t.foreign()
 }
 
-const foreign = "no agent has recorded that it wrote the file"
+const foreignReason = "no agent has recorded that it wrote the file"
 
-// foreign reports whether the file is an operator's: the Node never had a reference for it.
+// foreign reports whether the file belongs to an operator: the Node has no reference and
+// no record of a write.
 func (t *target) foreign() bool {
-	return t.want.release && t.file.there && t.own.keys[kata.AppliedAnnotation] == "" && t.own.unit() == ""
+	return t.desired.release && t.file.exists && t.node.keys[kata.AppliedAnnotation] == "" && t.node.unit() == ""
 }
 
 // Plan writes or removes the file, and then restarts the unit.
@@ -189,45 +189,45 @@ func (t *target) Plan(_ context.Context, r drift.Report) ([]drift.Step, error) {
 	var steps []drift.Step
 	add := func(text string, do func(context.Context) (bool, error), writes ...string) {
 		s := drift.Step{Field: "delivery", Text: text, Do: do}
-		for _, leaf := range writes {
-			s.Writes = append(s.Writes, drift.Path{leaf})
+		for _, field := range writes {
+			s.Writes = append(s.Writes, drift.Path{field})
 		}
 		steps = append(steps, s)
 	}
-	drifts := func(leaf string) bool {
-		f, ok := r.At(drift.Path{leaf})
+	drifts := func(field string) bool {
+		f, ok := r.At(drift.Path{field})
 		return ok && f.Verdict == drift.Drift
 	}
-	unit := t.due()
+	unit := t.unitToRestart()
 	if t.unrecorded() {
-		// Without this record a kill after the removal would lose the restart.
-		add("record the file that is there", t.record(t.file.sum, kata.Pending), recordLeaf)
+		// Otherwise a crash after the removal would lose the restart.
+		add("record the existing file", t.record(t.file.sum, kata.Pending), recordField)
 	}
 	switch {
-	case t.want.content == nil && drifts(contentLeaf):
-		add("remove "+path, t.remove, contentLeaf)
-	case drifts(contentLeaf), drifts("mode"), drifts("owner"):
-		if t.own.keys[kata.AppliedAnnotation] == "" && t.own.unit() == "" {
-			// Without this record nobody would remove the file if the reference goes now.
-			add("record that the agent writes the file", t.begin, recordLeaf)
+	case t.desired.content == nil && drifts(contentField):
+		add("remove "+path, t.remove, contentField)
+	case drifts(contentField), drifts("mode"), drifts("owner"):
+		if t.node.keys[kata.AppliedAnnotation] == "" && t.node.unit() == "" {
+			// Otherwise the file would be orphaned if the reference were removed now.
+			add("record the pending write", t.recordIntent, recordField)
 		}
-		add("write "+path, t.write, contentLeaf, "mode", "owner")
+		add("write "+path, t.write, contentField, "mode", "owner")
 	}
 	switch {
 	case unit != "":
-		add("restart "+unit, t.restart(unit), restart.Field, recordLeaf)
-	case t.want.release && drifts(recordLeaf):
-		add("remove label and annotations of the Node", t.release, recordLeaf)
-	case drifts(recordLeaf):
-		add("record that "+t.want.ref.RestartService+" uses the file", t.record(t.want.hash(), kata.Done), recordLeaf)
+		add("restart "+unit, t.restart(unit), restart.Field, recordField)
+	case t.desired.release && drifts(recordField):
+		add("remove the Node's kata label and annotations", t.release, recordField)
+	case drifts(recordField):
+		add("record that "+t.desired.ref.RestartService+" uses the file", t.record(t.desired.hash(), kata.Done), recordField)
 	}
 	return steps, nil
 }
 
 func (t *target) write(ctx context.Context) (changed bool, err error) {
-	changed, err = writeFile(ctx, t.tree, t.want, t.uid, t.gid)
+	changed, err = writeFile(ctx, t.tree, t.desired, t.uid, t.gid)
 	if changed {
-		t.metrics.wrote(t.own.keys[kata.AppliedAnnotation] == t.want.hash())
+		t.metrics.recordWrite(t.node.keys[kata.AppliedAnnotation] == t.desired.hash())
 	}
 	return changed, err
 }
@@ -240,27 +240,26 @@ func (t *target) remove(context.Context) (changed bool, err error) {
 	return changed, inDirectory(err)
 }
 
-// record returns the action that records a content without a restart: done if 5-Spot's
-// agent has applied it, pending if a killed agent or an operator may have written it.
+// record returns an action that records content as applied without restarting: as done
+// when adopting it from 5-Spot's agent, or as pending when its origin is unknown.
 func (t *target) record(hash, state string) func(context.Context) (bool, error) {
 	return func(ctx context.Context) (bool, error) {
 		rec := kata.Restarted{Hash: hash, Unit: t.unit(), State: state}
-		return true, t.set(ctx, map[string]any{kata.AppliedAnnotation: hash, kata.RestartedAnnotation: rec.String()})
+		return true, t.patchNode(ctx, map[string]any{kata.AppliedAnnotation: hash, kata.RestartedAnnotation: rec.String()})
 	}
 }
 
-// begin records the first write. Nothing is applied yet.
-func (t *target) begin(ctx context.Context) (bool, error) {
-	rec := kata.Restarted{Hash: t.want.hash(), Unit: t.unit(), State: kata.Pending}
-	return true, t.set(ctx, map[string]any{kata.RestartedAnnotation: rec.String()})
+// recordIntent records the first write before it happens.
+func (t *target) recordIntent(ctx context.Context) (bool, error) {
+	rec := kata.Restarted{Hash: t.desired.hash(), Unit: t.unit(), State: kata.Pending}
+	return true, t.patchNode(ctx, map[string]any{kata.RestartedAnnotation: rec.String()})
 }
 
-// restart returns the step that records that a unit must be restarted, restarts it, and
-// records the proof.
+// restart returns an action that records a pending restart, performs it and verifies it.
 func (t *target) restart(unit string) func(context.Context) (bool, error) {
 	return func(ctx context.Context) (bool, error) {
 		p := restart.Pending{
-			Journal: &journal{t, unit}, Run: t.run, Note: t.note, Plain: true, Final: t.want.release,
+			Journal: &journal{t, unit}, Run: t.run, Note: t.note, Plain: true, Final: t.desired.release,
 			RemoveHint:      "correct restartService in the KataConfig, or in the Node's annotation " + kata.RefAnnotation,
 			UnreachableHint: "run the agent in a privileged pod with hostPID, on a host with systemd",
 		}
@@ -269,28 +268,28 @@ func (t *target) restart(unit string) func(context.Context) (bool, error) {
 	}
 }
 
-// release lets the Node go. The DaemonSet then removes this agent.
+// release removes the agent's annotations and the label, which deschedules this pod.
 func (t *target) release(ctx context.Context) (bool, error) {
 	if t.foreign() {
-		t.note(path + " stays: " + foreign)
-	} else if applied := t.own.keys[kata.AppliedAnnotation]; applied != "" && applied != kata.Absent {
-		t.note("the file was removed, and no record says which service used it: restart that service")
+		t.note(path + " was kept: " + foreignReason)
+	} else if applied := t.node.keys[kata.AppliedAnnotation]; applied != "" && applied != kata.Absent {
+		t.note("the file was removed, but the service that used it is unknown: restart it manually")
 	}
 	changes := map[string]any{}
-	for _, key := range t.own.record() {
+	for _, key := range t.node.ownedKeys() {
 		changes[key] = nil
 	}
-	return true, t.set(ctx, changes)
+	return true, t.patchNode(ctx, changes)
 }
 
-// set changes keys of the Node in one request, unless somebody else has changed them since
-// they were read.
-func (t *target) set(ctx context.Context, changes map[string]any) error {
+// patchNode patches the Node, retrying conflicts unless the kata keys themselves have
+// changed.
+func (t *target) patchNode(ctx context.Context, changes map[string]any) error {
 	const tries = 10 // the kubelet changes the Node too
 	for range tries {
-		now, err := t.server.patch(ctx, *t.own, changes)
+		now, err := t.server.patch(ctx, *t.node, changes)
 		if err == nil {
-			t.own = &now
+			t.node = &now
 			return nil
 		}
 		if !errors.Is(err, errConflict) {
@@ -299,11 +298,11 @@ func (t *target) set(ctx context.Context, changes map[string]any) error {
 		if now, err = t.server.node(ctx, true); err != nil {
 			return err
 		}
-		if !maps.Equal(now.keys, t.own.keys) {
+		if !maps.Equal(now.keys, t.node.keys) {
 			break
 		}
-		t.own = &now
+		t.node = &now
 	}
-	t.own = nil // Observe reads it again
+	t.node = nil // Observe reads it again
 	return errConflict
 }

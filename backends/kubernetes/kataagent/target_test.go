@@ -16,7 +16,7 @@ import (
 )
 
 func TestTarget_contract(t *testing.T) {
-	w := newWorld(t, t.TempDir())
+	w := newFixture(t, t.TempDir())
 	source("A")(t, w)
 	ensured := w.run(t)
 	if ensured.Err != nil {
@@ -25,11 +25,11 @@ func TestTarget_contract(t *testing.T) {
 	w.write(t, "other")
 	contract.Target(t, contract.Targets{
 		New: func(t testing.TB, run command.Runner) []drift.Target {
-			return []drift.Target{w.target(t, &memory{world: w}, run)}
+			return []drift.Target{w.target(t, &fakeAPI{fixture: w}, run)}
 		},
 		Root: filepath.Join(w.dir, "host"),
 		Drifted: func(t testing.TB) (drift.Planner, func()) {
-			x := w.target(t, &memory{world: w}, w.systemd)
+			x := w.target(t, &fakeAPI{fixture: w}, w.systemd)
 			return x, func() { w.run(t) }
 		},
 		State: func() (record string) {
@@ -39,12 +39,12 @@ func TestTarget_contract(t *testing.T) {
 	})
 }
 
-// TestTarget_apiServerAway takes away one kind of request after the other. Nothing is
-// restarted before it is recorded, and once the server answers there was one restart.
+// Whichever kind of request fails, there is exactly one restart, and it is recorded
+// first.
 func TestTarget_apiServerAway(t *testing.T) {
 	for _, tt := range []struct {
 		name   string
-		change func(*testing.T, world)
+		change func(*testing.T, fixture)
 		away   string
 		file   string
 	}{
@@ -56,21 +56,21 @@ func TestTarget_apiServerAway(t *testing.T) {
 		{"patch, no reference", noRef, "patch", "-"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			w := newWorld(t, t.TempDir())
+			w := newFixture(t, t.TempDir())
 			source("A")(t, w)
 			w.run(t)
 			w.restarts(t)
 			tt.change(t, w)
-			w.set(t, func(o *objects) { o.Away = tt.away })
+			w.set(t, func(o *objects) { o.Failing = tt.away })
 			for range 2 {
-				if res := w.run(t); res.Err == nil || !strings.Contains(res.Err.Error(), errAway.Error()) {
-					t.Errorf("error %v, want %v", res.Err, errAway)
+				if res := w.run(t); res.Err == nil || !strings.Contains(res.Err.Error(), errUnavailable.Error()) {
+					t.Errorf("error %v, want %v", res.Err, errUnavailable)
 				}
 			}
 			if file, _ := w.summary(t); w.restarts(t) != 0 || file != tt.file {
 				t.Errorf("file %s, want %s, and no restart", file, tt.file)
 			}
-			w.set(t, func(o *objects) { o.Away = "" })
+			w.set(t, func(o *objects) { o.Failing = "" })
 			if res := w.run(t); res.Err != nil || w.restarts(t) != 1 {
 				t.Errorf("afterwards: %v, want one restart", res.Err)
 			}
@@ -78,11 +78,11 @@ func TestTarget_apiServerAway(t *testing.T) {
 	}
 }
 
-// oldWatch answers from a state before the last changes until it is asked again.
+// A stale watch must not trigger a restart.
 func TestTarget_actsOnNoOldNode(t *testing.T) {
-	w := newWorld(t, t.TempDir())
+	w := newFixture(t, t.TempDir())
 	source("A")(t, w)
-	old := &memory{world: w}
+	old := &fakeAPI{fixture: w}
 	before, err := old.node(t.Context(), true)
 	if err != nil {
 		t.Fatal(err)
@@ -95,13 +95,13 @@ func TestTarget_actsOnNoOldNode(t *testing.T) {
 	}
 }
 
-// Two agents on one node, as of two DaemonSets, restart the service once.
+// Concurrent agents on one node restart the service once.
 func TestTarget_twoAgents(t *testing.T) {
-	w := newWorld(t, t.TempDir())
+	w := newFixture(t, t.TempDir())
 	source("A")(t, w)
 	var agents sync.WaitGroup
 	for range 4 {
-		x := w.target(t, &memory{world: w}, w.systemd)
+		x := w.target(t, &fakeAPI{fixture: w}, w.systemd)
 		agents.Go(func() {
 			if res := ensure(t, x); res.Err != nil {
 				t.Error(res.Err)
@@ -114,9 +114,9 @@ func TestTarget_twoAgents(t *testing.T) {
 	}
 }
 
-// busyNode is changed by the kubelet before each patch, and once by somebody else.
+// busyNode simulates concurrent Node updates by the kubelet and by another writer.
 type busyNode struct {
-	*memory
+	*fakeAPI
 	rival func()
 }
 
@@ -130,17 +130,17 @@ func (b *busyNode) patch(ctx context.Context, n node, changes map[string]any) (n
 		b.rival()
 		b.rival = nil
 	}
-	return b.memory.patch(ctx, n, changes)
+	return b.fakeAPI.patch(ctx, n, changes)
 }
 
 func TestTarget_nodeThatOthersChange(t *testing.T) {
-	w := newWorld(t, t.TempDir())
+	w := newFixture(t, t.TempDir())
 	source("A")(t, w)
-	if res := ensure(t, w.target(t, &busyNode{memory: &memory{world: w}}, w.systemd)); res.Err != nil || w.restarts(t) != 1 {
+	if res := ensure(t, w.target(t, &busyNode{fakeAPI: &fakeAPI{fixture: w}}, w.systemd)); res.Err != nil || w.restarts(t) != 1 {
 		t.Errorf("changed by the kubelet: %v", res.Err)
 	}
 	source("B")(t, w)
-	rival := &busyNode{&memory{world: w}, func() { noRef(t, w) }}
+	rival := &busyNode{&fakeAPI{fixture: w}, func() { noRef(t, w) }}
 	if res := ensure(t, w.target(t, rival, w.systemd)); !errors.Is(res.Err, errConflict) || w.restarts(t) != 0 {
 		t.Errorf("the reference goes: %v, want that nothing is restarted", res.Err)
 	}
@@ -154,7 +154,7 @@ func TestTarget_nodeThatOthersChange(t *testing.T) {
 
 // A missing directory is created, and nothing is left beside it.
 func TestTarget_createsOneName(t *testing.T) {
-	w := newWorld(t, t.TempDir())
+	w := newFixture(t, t.TempDir())
 	if err := os.Remove(filepath.Dir(w.path())); err != nil {
 		t.Fatal(err)
 	}
@@ -172,21 +172,21 @@ func TestTarget_createsOneName(t *testing.T) {
 	}
 }
 
-// During an outage the agent neither asks nor acts: without a client, a request panics.
-func TestRemote_outage(t *testing.T) {
-	r := remote{own: &node{version: "1"}}
+// During an outage the agent sends no requests. The client is nil, so one would panic.
+func TestCachedAPI_outage(t *testing.T) {
+	r := cachedAPI{cachedNode: &node{version: "1"}}
 	if n, err := r.node(t.Context(), false); err != nil || n.version != "1" {
 		t.Errorf("the watch works: %v, %v", n, err)
 	}
-	r.failed = errAway
-	if _, err := r.node(t.Context(), false); !errors.Is(err, errAway) {
+	r.watchErr = errUnavailable
+	if _, err := r.node(t.Context(), false); !errors.Is(err, errUnavailable) {
 		t.Errorf("during an outage: %v", err)
 	}
 }
 
 // A tear-down does not wait for a service that does not exist.
 func TestTarget_releasesAfterMisspeltService(t *testing.T) {
-	w := newWorld(t, t.TempDir())
+	w := newFixture(t, t.TempDir())
 	misspelt := ref
 	misspelt.RestartService = "k0swoker.service"
 	w.deliver(t, misspelt, dropIn("A"))
@@ -200,13 +200,14 @@ func TestTarget_releasesAfterMisspeltService(t *testing.T) {
 	}
 }
 
-// The reference goes while the agent records that the stopped service needs no restart.
+// The reference is removed while the agent records that a stopped service needs no
+// restart.
 func TestTarget_stoppedServiceAndOtherReference(t *testing.T) {
-	w := newWorld(t, t.TempDir())
+	w := newFixture(t, t.TempDir())
 	hash := kata.Hash(dropIn("A"))
-	both(source("A"), both(hand("A"), recorded(hash, kata.Restarted{Hash: hash, Unit: service, State: kata.Pending}.String())))(t, w)
+	both(source("A"), both(manualEdit("A"), recorded(hash, kata.Restarted{Hash: hash, Unit: service, State: kata.Pending}.String())))(t, w)
 	w.systemd.Change(t, func(d *contract.SystemdState) { d.Units[service].Active = "inactive" })
-	rival := &busyNode{&memory{world: w}, func() { noRef(t, w) }}
+	rival := &busyNode{&fakeAPI{fixture: w}, func() { noRef(t, w) }}
 	if res := ensure(t, w.target(t, rival, w.systemd)); !errors.Is(res.Err, errConflict) || errors.As(res.Err, new(*drift.Panic)) {
 		t.Errorf("%v, want only %v", res.Err, errConflict)
 	}
@@ -218,7 +219,7 @@ func TestTarget_stoppedServiceAndOtherReference(t *testing.T) {
 	}
 }
 
-// The operator of this agent has neither services nor exec modes nor keel apply.
+// Errors must not suggest remedies that exist only for NodeConfigs.
 func TestTarget_advice(t *testing.T) {
 	for _, tt := range []struct {
 		name   string
@@ -229,7 +230,7 @@ func TestTarget_advice(t *testing.T) {
 		{"no systemd", func(d *contract.SystemdState) { d.Chroot = true }, "run the agent in a privileged pod with hostPID"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			w := newWorld(t, t.TempDir())
+			w := newFixture(t, t.TempDir())
 			source("A")(t, w)
 			w.systemd.Change(t, tt.change)
 			res := w.run(t)

@@ -26,28 +26,28 @@ const service = kata.DefaultService
 
 var ref = kata.Ref{Namespace: "5spot-system", Kind: kata.ConfigMap, Name: "kata", Key: "kata.toml", RestartService: service}
 
-// A world is a host, its systemd, and an API server with one Node. Its state is in files,
-// so that it survives processes that die.
-type world struct {
+// fixture is a fake host, systemd and API server. Its state is kept in files so that it
+// survives killed processes.
+type fixture struct {
 	dir     string
 	systemd contract.Systemd
 	mu      *sync.Mutex
 }
 
-// objects are what the API server has.
+// objects is the state of the fake API server.
 type objects struct {
 	Version int
 	Keys    map[string]string
-	Sources map[string][]byte // by title
-	Away    string            // requests that get no answer: patch, node, source, or all
-	Stops   int               // answers until the server is away; 0: it stays
+	Sources map[string][]byte // by sourceKey
+	Failing string            // the requests that fail: patch, node, source or all
+	Stops   int               // responses until an outage starts; 0 means never
 	Log     []string          // requests that changed something
 	Reads   int
 }
 
-func newWorld(t testing.TB, dir string) world {
+func newFixture(t testing.TB, dir string) fixture {
 	t.Helper()
-	w := openWorld(dir)
+	w := openFixture(dir)
 	if err := os.MkdirAll(filepath.Join(dir, "host/etc/k0s/containerd.d"), 0o755); err != nil {
 		t.Fatal(err)
 	}
@@ -55,13 +55,13 @@ func newWorld(t testing.TB, dir string) world {
 	return w
 }
 
-// openWorld returns an existing world.
-func openWorld(dir string) world {
-	return world{dir: dir, systemd: contract.Systemd{Dir: dir, Plain: true}, mu: new(sync.Mutex)}
+// openFixture returns an existing fixture.
+func openFixture(dir string) fixture {
+	return fixture{dir: dir, systemd: contract.Systemd{Dir: dir, Plain: true}, mu: new(sync.Mutex)}
 }
 
-// change changes what the API server has.
-func (w world) change(f func(o *objects)) error {
+// change updates the state of the fake API server.
+func (w fixture) change(f func(o *objects)) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	name := filepath.Join(w.dir, "objects.json")
@@ -83,7 +83,7 @@ func (w world) change(f func(o *objects)) error {
 	return err
 }
 
-func (w world) set(t testing.TB, f func(o *objects)) {
+func (w fixture) set(t testing.TB, f func(o *objects)) {
 	t.Helper()
 	if err := w.change(f); err != nil {
 		t.Fatal(err)
@@ -91,53 +91,53 @@ func (w world) set(t testing.TB, f func(o *objects)) {
 }
 
 // deliver makes a controller deliver a content; nil: the source does not exist.
-func (w world) deliver(t testing.TB, ref kata.Ref, content []byte) {
+func (w fixture) deliver(t testing.TB, ref kata.Ref, content []byte) {
 	t.Helper()
 	w.set(t, func(o *objects) {
 		o.Version++
 		o.Keys[kata.Label], o.Keys[kata.RefAnnotation] = kata.Enabled, ref.String()
-		if o.Sources[title(ref)] = content; content == nil {
-			delete(o.Sources, title(ref))
+		if o.Sources[sourceKey(ref)] = content; content == nil {
+			delete(o.Sources, sourceKey(ref))
 		}
 	})
 }
 
 // clear makes the controller remove the reference.
-func (w world) clear(t testing.TB) {
+func (w fixture) clear(t testing.TB) {
 	t.Helper()
 	w.set(t, func(o *objects) { o.Version++; delete(o.Keys, kata.RefAnnotation) })
 }
 
-func (w world) path() string { return filepath.Join(w.dir, "host", directory, name) }
+func (w fixture) path() string { return filepath.Join(w.dir, "host", directory, name) }
 
-func (w world) write(t testing.TB, content string) {
+func (w fixture) write(t testing.TB, content string) {
 	t.Helper()
 	if err := os.WriteFile(w.path(), []byte(content), 0o644); err != nil {
 		t.Fatal(err)
 	}
 }
 
-// A memory is what one agent knows of the API server.
-type memory struct {
-	world
-	known *node // by the watch; nil: nothing
+// fakeAPI is one agent's view of the fake API server.
+type fakeAPI struct {
+	fixture
+	known *node // the watch cache, if any
 }
 
-var errAway = errors.New("no answer")
+var errUnavailable = errors.New("no answer")
 
-func (m *memory) ask(kind string, f func(o *objects)) error {
+func (m *fakeAPI) request(kind string, f func(o *objects)) error {
 	away := false
 	err := m.change(func(o *objects) {
-		if away = o.Away == kind || o.Away == "all"; away {
+		if away = o.Failing == kind || o.Failing == "all"; away {
 			return
 		}
 		f(o)
 		if o.Stops--; o.Stops == 0 {
-			o.Away = "all"
+			o.Failing = "all"
 		}
 	})
 	if away {
-		err = errAway
+		err = errUnavailable
 	}
 	return err
 }
@@ -146,20 +146,20 @@ func (o *objects) node() node {
 	return node{version: fmt.Sprint(o.Version), keys: maps.Clone(o.Keys)}
 }
 
-func (m *memory) node(_ context.Context, fresh bool) (n node, err error) {
+func (m *fakeAPI) node(_ context.Context, fresh bool) (n node, err error) {
 	if !fresh && m.known != nil {
 		return *m.known, nil
 	}
-	return n, m.ask("node", func(o *objects) { o.Reads++; n = o.node() })
+	return n, m.request("node", func(o *objects) { o.Reads++; n = o.node() })
 }
 
-func (m *memory) source(_ context.Context, ref kata.Ref, _ bool) (content []byte, err error) {
-	return content, m.ask("source", func(o *objects) { o.Reads++; content = o.Sources[title(ref)] })
+func (m *fakeAPI) source(_ context.Context, ref kata.Ref, _ bool) (content []byte, err error) {
+	return content, m.request("source", func(o *objects) { o.Reads++; content = o.Sources[sourceKey(ref)] })
 }
 
-func (m *memory) patch(_ context.Context, n node, changes map[string]any) (now node, err error) {
+func (m *fakeAPI) patch(_ context.Context, n node, changes map[string]any) (now node, err error) {
 	conflict := false
-	err = m.ask("patch", func(o *objects) {
+	err = m.request("patch", func(o *objects) {
 		if conflict = n.version != fmt.Sprint(o.Version); conflict {
 			return
 		}
@@ -181,7 +181,7 @@ func (m *memory) patch(_ context.Context, n node, changes map[string]any) (now n
 }
 
 // target returns the target of a run by an agent with this server and systemd.
-func (w world) target(t testing.TB, s server, run command.Runner) *target {
+func (w fixture) target(t testing.TB, s nodeAPI, run command.Runner) *target {
 	t.Helper()
 	tree, err := host.OpenDirectory(filepath.Join(w.dir, "host"), directory)
 	if err != nil {
@@ -190,14 +190,14 @@ func (w world) target(t testing.TB, s server, run command.Runner) *target {
 	t.Cleanup(func() { _ = tree.Close() })
 	return &target{
 		tree: tree, server: s, run: run, uid: os.Getuid(), gid: os.Getgid(),
-		metrics: newMetrics(), note: func(sentence string) { t.Log("note: " + sentence) },
+		metrics: newMetrics(), note: func(message string) { t.Log("note: " + message) },
 	}
 }
 
 // run makes one run as the agent does.
-func (w world) run(t testing.TB) drift.Result {
+func (w fixture) run(t testing.TB) drift.Result {
 	t.Helper()
-	return ensure(t, w.target(t, &memory{world: w}, w.systemd))
+	return ensure(t, w.target(t, &fakeAPI{fixture: w}, w.systemd))
 }
 
 func ensure(t testing.TB, x *target) drift.Result {
@@ -223,7 +223,7 @@ func letter(text string) string {
 }
 
 // summary returns the file, and the annotations applied and restarted.
-func (w world) summary(t testing.TB) (file, record string) {
+func (w fixture) summary(t testing.TB) (file, record string) {
 	t.Helper()
 	content, err := os.ReadFile(w.path())
 	switch {
@@ -257,7 +257,7 @@ func (w world) summary(t testing.TB) (file, record string) {
 
 // restarts returns the number of restarts since the last call, and fails the test for
 // another command.
-func (w world) restarts(t testing.TB) (n int) {
+func (w fixture) restarts(t testing.TB) (n int) {
 	t.Helper()
 	for _, line := range w.systemd.Log(t) {
 		if !strings.HasPrefix(line, "restart ") {
@@ -267,3 +267,5 @@ func (w world) restarts(t testing.TB) (n int) {
 	}
 	return n
 }
+
+func sourceKey(ref kata.Ref) string { return filepath.Join(ref.Kind, ref.Namespace, ref.Name, ref.Key) }
