@@ -17,8 +17,7 @@ import (
 	"github.com/tlspu/keel/test/kubetest"
 )
 
-// k0s stands in for the service of k0s. It reads its configuration when it starts, and
-// logs each start.
+// k0s is a stand-in unit that records each start and the configuration it saw.
 const k0s = `[Unit]
 StartLimitIntervalSec=0
 [Service]
@@ -26,14 +25,14 @@ ExecStartPre=sh -c 'echo $$INVOCATION_ID >>/run/k0s.starts; cat /etc/k0s/contain
 ExecStart=sleep infinity
 `
 
-// endPods kills the agent's pod, as a containerd does that is restarted.
-const endPods = `sh -c 'for p in $$(pgrep -x keel); do kill -KILL $$p $$(pgrep -P $$p) || true; done'
+// killPods kills the agent's pod, as a containerd restart can.
+const killPods = `sh -c 'for p in $$(pgrep -x keel); do kill -KILL $$p $$(pgrep -P $$p) || true; done'
 `
 
-// kinds of k0s: when a restart ends the pods of the node.
-var kinds = []struct{ name, unit string }{
-	{"pods end at its stop", k0s + "ExecStopPost=" + endPods},
-	{"pods end at its start", k0s + "KillMode=process\nExecStartPre=" + endPods},
+// k0sVariants differ in when a restart kills the node's pods.
+var k0sVariants = []struct{ name, unit string }{
+	{"pods end at its stop", k0s + "ExecStopPost=" + killPods},
+	{"pods end at its start", k0s + "KillMode=process\nExecStartPre=" + killPods},
 	{"pods survive", k0s + "KillMode=process\n"},
 }
 
@@ -42,7 +41,7 @@ const (
 	kataFile = "/etc/k0s/containerd.d/kata.toml"
 )
 
-// A kataStep is a change, what it leads to, and the restarts of k0s that it requires.
+// kataStep is a change with its expected outcome and number of k0s restarts.
 type kataStep struct {
 	name      string
 	do        func()
@@ -51,16 +50,14 @@ type kataStep struct {
 	restarts  int
 }
 
-// A restart of k0s is required for each new content and for its removal, and for nothing
-// else: in both orders in which the source and the reference may vanish, however the
-// restart treats the agent, whenever that is killed, and under each controller. Use -v to
-// see the table.
+// k0s restarts exactly once for new content and once for its removal, regardless of
+// deletion order, agent crashes and controller. Use -v to see the table.
 func TestKata_restarts(t *testing.T) {
-	w := newKataWorld(t)
+	w := newKataFixture(t)
 	const one, two = "version = 2\n", "version = 3\n"
 	steps := []kataStep{
 		{"a first reference", func() { w.content(one); w.optIn() }, one, true, 1},
-		{"no change, after more runs", w.runs, one, true, 0},
+		{"no change, after more runs", w.awaitRuns, one, true, 0},
 		{"the file is edited by hand", func() { w.host.Exec(w, "sh", "-c", "echo broken >"+kataFile) }, one, true, 0},
 		{"the file is deleted by hand", func() { w.host.Exec(w, "rm", kataFile) }, one, true, 0},
 		{"new content", func() { w.content(two) }, two, true, 1},
@@ -71,19 +68,19 @@ func TestKata_restarts(t *testing.T) {
 		{"the controller clears the reference first", w.clear, "", false, 1},
 		{"then the source is deleted", w.remove, "", false, 0},
 	}
-	for _, kind := range kinds {
+	for _, kind := range k0sVariants {
 		w.run(kind.name, func() {
 			w.install(kind.unit)
-			w.count("annotations as 5-Spot writes them, "+kind.name, steps)
+			w.expectRestarts("annotations as 5-Spot writes them, "+kind.name, steps)
 		})
 	}
 	w.run("killed", w.killedAtAnyMoment)
 	w.run("between actions", w.betweenActions)
 	w.run("controller", func() {
 		var end func()
-		w.install(kinds[0].unit)
-		w.count("Keel's controller", []kataStep{
-			{"a KataConfig, and its controller starts", func() { w.content(one); w.declare(); end = w.controller() }, one, true, 1},
+		w.install(k0sVariants[0].unit)
+		w.expectRestarts("Keel's controller", []kataStep{
+			{"a KataConfig, and its controller starts", func() { w.content(one); w.createKataConfig(); end = w.controller() }, one, true, 1},
 			{"the file is edited by hand", func() { w.host.Exec(w, "sh", "-c", "echo broken >"+kataFile) }, one, true, 0},
 			{"new content", func() { w.content(two) }, two, true, 1},
 			{"the source is deleted, the agent sees it first", func() { end(); w.remove() }, "", true, 1},
@@ -92,21 +89,21 @@ func TestKata_restarts(t *testing.T) {
 			{"it is deleted, the controller sees it first", func() { end(); end = w.controllerFirst() }, "", false, 1},
 			{"the source is there again", func() { end(); w.content(one); end = w.controller() }, one, true, 1},
 			{"it is deleted, both see it at the same time", func() { end(); end = w.bothAtOnce() }, "", false, 1},
-			{"the KataConfig is deleted and created again", func() { w.withdraw(); w.gone(); w.content(one); w.declare() }, one, true, 1},
-			{"the KataConfig is deleted", w.withdraw, "", false, 1},
+			{"the KataConfig is deleted and created again", func() { w.deleteKataConfig(); w.awaitDeleted(); w.content(one); w.createKataConfig() }, one, true, 1},
+			{"the KataConfig is deleted", w.deleteKataConfig, "", false, 1},
 		})
-		w.gone()
+		w.awaitDeleted()
 	})
 }
 
-// count prints how often each step restarts k0s.
-func (w *kataWorld) count(with string, steps []kataStep) {
+// expectRestarts runs the steps, and checks and prints their restart counts.
+func (w *kataFixture) expectRestarts(with string, steps []kataStep) {
 	w.Helper()
 	table := fmt.Sprintf("| %-47s | restarts of k0s |", "")
 	before := w.restarts() // not read again, so that a late one counts too
 	for _, step := range steps {
 		step.do()
-		w.settles(step.file, step.delivered)
+		w.awaitConverged(step.file, step.delivered)
 		n := w.restarts() - before
 		before += n
 		if n != step.restarts {
@@ -124,21 +121,21 @@ func (w *kataWorld) count(with string, steps []kataStep) {
 }
 
 // However often the agent is killed, each new content restarts k0s exactly once.
-func (w *kataWorld) killedAtAnyMoment() {
+func (w *kataFixture) killedAtAnyMoment() {
 	w.Helper()
 	const changes = 12
 	random := rand.New(rand.NewPCG(seed(w.T), 0))
-	w.install(kinds[0].unit)
+	w.install(k0sVariants[0].unit)
 	w.content("first = 1\n")
 	w.optIn()
-	w.settles("first = 1\n", true)
+	w.awaitConverged("first = 1\n", true)
 	for i := range changes {
-		kind := kinds[i%len(kinds)]
+		kind := k0sVariants[i%len(k0sVariants)]
 		w.install(kind.unit)
 		before, text := w.restarts(), fmt.Sprintf("change = %d\n", i)
 		w.content(text)
 		w.kill(random)
-		w.settles(text, true)
+		w.awaitConverged(text, true)
 		if n := w.restarts() - before; n != 1 {
 			w.Errorf("change %d, %s: %d restarts, want 1", i, kind.name, n)
 		}
@@ -146,15 +143,15 @@ func (w *kataWorld) killedAtAnyMoment() {
 	w.say("%d changes with an agent that was killed at random moments: one restart each", changes)
 }
 
-// A kataWorld is a node of k0s with an agent that the test starts like a kubelet.
-type kataWorld struct {
+// kataFixture is a k0s node on which the test starts the agent in place of a kubelet.
+type kataFixture struct {
 	*agent
 	host webHost
 	gate *gate             // between the agent and the API server
 	last map[string]string // last result of keys
 }
 
-func newKataWorld(t *testing.T) *kataWorld {
+func newKataFixture(t *testing.T) *kataFixture {
 	t.Helper()
 	c := newCluster(t)
 	c.kubectl("", "apply", "-f", "../../deploy/kubernetes/kata/namespace.yaml")
@@ -171,7 +168,7 @@ func newKataWorld(t *testing.T) *kataWorld {
 	}
 	a := &agent{cluster: c, node: kataNode, host: h.Host, pod: c.podOf("5spot-system", "keel-kata-agent"), ports: []string{fmt.Sprint("--metrics-port=", port[0]), "--health-addr=127.0.0.2:0", "--poll-interval-secs=1"}, said: new(buffer)}
 	a.identify("5spot-system", "keel-kata-agent")
-	w := &kataWorld{agent: a, host: h, gate: newGate(a)}
+	w := &kataFixture{agent: a, host: h, gate: newGate(a)}
 	t.Cleanup(func() {
 		if t.Failed() {
 			t.Logf("the file holds %q, and the Node has %v", w.file(), w.last)
@@ -186,8 +183,8 @@ func newKataWorld(t *testing.T) *kataWorld {
 	return w
 }
 
-// run runs a subtest. The agent ends with it.
-func (w *kataWorld) run(name string, f func()) {
+// run runs a subtest and stops the agent afterwards.
+func (w *kataFixture) run(name string, f func()) {
 	parent := w.T
 	parent.Run(name, func(t *testing.T) {
 		w.T, w.host.t, w.process = t, t, nil
@@ -197,17 +194,16 @@ func (w *kataWorld) run(name string, f func()) {
 }
 
 // install replaces the service of k0s.
-func (w *kataWorld) install(unit string) {
+func (w *kataFixture) install(unit string) {
 	w.Helper()
 	w.host.Exec(w, "sh", "-ec", `printf %s "$1" >/etc/systemd/system/k0sworker.service; systemctl daemon-reload; systemctl restart k0sworker`, "sh", unit)
 }
 
 // restarts returns the number of starts of k0s.
-func (w *kataWorld) restarts() int { return len(w.host.starts("k0s")) }
+func (w *kataFixture) restarts() int { return len(w.host.starts("k0s")) }
 
-// kubelet starts an agent that has ended, as long as the Node has the label, and ends it
-// without the label.
-func (w *kataWorld) kubelet() {
+// kubelet keeps the agent running while the Node has the label, and kills it otherwise.
+func (w *kataFixture) kubelet() {
 	w.Helper()
 	runs := w.process != nil && !w.ended()
 	switch _, wanted := w.keys()[kata.Label]; {
@@ -219,7 +215,7 @@ func (w *kataWorld) kubelet() {
 }
 
 // keys returns the label and annotations of the Node that belong to the contract.
-func (w *kataWorld) keys() map[string]string {
+func (w *kataFixture) keys() map[string]string {
 	w.Helper()
 	var n corev1.Node
 	if err := w.Do(w.Context(), w.Admin(), http.MethodGet, "/api/v1/nodes/"+kataNode, nil, &n); err != nil {
@@ -237,8 +233,8 @@ func (w *kataWorld) keys() map[string]string {
 	return keys
 }
 
-// mark writes keys of the Node as 5-Spot's controller does.
-func (w *kataWorld) mark(labels, annotations object) {
+// patchNode writes keys of the Node as 5-Spot's controller does.
+func (w *kataFixture) patchNode(labels, annotations object) {
 	w.Helper()
 	body := object{"metadata": object{"labels": labels, "annotations": annotations}}
 	if err := w.Do(w.Context(), w.Admin(), http.MethodPatch, "/api/v1/nodes/"+kataNode, body, nil); err != nil {
@@ -247,18 +243,18 @@ func (w *kataWorld) mark(labels, annotations object) {
 }
 
 // optIn delivers the reference with the text of 5-Spot's controller.
-func (w *kataWorld) optIn() {
+func (w *kataFixture) optIn() {
 	w.Helper()
 	const recorded = `{"key":"kata-containers.toml","kind":"ConfigMap","name":"kata","namespace":"5spot-system","restartService":"k0sworker.service"}`
-	w.mark(object{kata.Label: kata.Enabled}, object{kata.RefAnnotation: recorded})
+	w.patchNode(object{kata.Label: kata.Enabled}, object{kata.RefAnnotation: recorded})
 }
 
-func (w *kataWorld) clear() { w.Helper(); w.mark(object{}, object{kata.RefAnnotation: nil}) }
+func (w *kataFixture) clear() { w.Helper(); w.patchNode(object{}, object{kata.RefAnnotation: nil}) }
 
 const kataSource = "/api/v1/namespaces/5spot-system/configmaps"
 
 // content writes the ConfigMap.
-func (w *kataWorld) content(text string) {
+func (w *kataFixture) content(text string) {
 	w.Helper()
 	body := object{"metadata": object{"name": "kata"}, "data": object{kata.DefaultKey: text}}
 	method, path := http.MethodPut, kataSource+"/kata"
@@ -270,13 +266,13 @@ func (w *kataWorld) content(text string) {
 	}
 }
 
-func (w *kataWorld) remove() {
+func (w *kataFixture) remove() {
 	// It may not exist.
 	_ = w.Do(context.WithoutCancel(w.Context()), w.Admin(), http.MethodDelete, kataSource+"/kata", nil, nil)
 }
 
-// runs waits until the agent has made two more runs.
-func (w *kataWorld) runs() {
+// awaitRuns waits until the agent has made two more runs.
+func (w *kataFixture) awaitRuns() {
 	w.Helper()
 	const synced = "fivespot_kata_config_last_sync_timestamp_seconds"
 	for range 2 {
@@ -286,7 +282,7 @@ func (w *kataWorld) runs() {
 }
 
 // kill starts and kills agents at random moments.
-func (w *kataWorld) kill(random *rand.Rand) {
+func (w *kataFixture) kill(random *rand.Rand) {
 	w.Helper()
 	for range 1 + random.IntN(3) {
 		w.kubelet()
@@ -300,8 +296,9 @@ func (w *kataWorld) kill(random *rand.Rand) {
 	}
 }
 
-// settles waits until the host has the content and the Node says so. "" means no file.
-func (w *kataWorld) settles(content string, delivered bool) {
+// awaitConverged waits until the content is on the host and recorded on the Node. ""
+// means no file.
+func (w *kataFixture) awaitConverged(content string, delivered bool) {
 	w.Helper()
 	kubetest.Await(w.T, fmt.Sprintf("the host has %q", content), func() bool {
 		w.kubelet()
@@ -319,7 +316,7 @@ func (w *kataWorld) settles(content string, delivered bool) {
 }
 
 // file returns the file on the host, "" without one.
-func (w *kataWorld) file() string {
+func (w *kataFixture) file() string {
 	text, _ := os.ReadFile(filepath.Join(w.host.Root(), kataFile))
 	return string(text)
 }

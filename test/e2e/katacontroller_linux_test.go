@@ -12,9 +12,9 @@ import (
 
 const kataConfig = "/apis/keel.tlspu.io/v1alpha1/kataconfigs/kata"
 
-// controller starts Keel's controller with the shipped permissions. end stops it, and it
-// ends with the test.
-func (w *kataWorld) controller() (end func()) {
+// controller runs Keel's controller with the shipped RBAC until it is stopped or the test
+// finishes.
+func (w *kataFixture) controller() (end func()) {
 	w.Helper()
 	const account = "keel-controlplane"
 	config := w.Kubeconfig(w, w.WithToken(w.NodeToken(w, system, account, kataNode)))
@@ -34,26 +34,26 @@ func (w *kataWorld) controller() (end func()) {
 		}
 	})
 	return func() {
-		_ = p.Signal(syscall.SIGTERM) // it gives its Lease back
+		_ = p.Signal(syscall.SIGTERM) // releases the Lease
 		_ = p.Wait()
 	}
 }
 
-// declare creates a KataConfig for the node.
-func (w *kataWorld) declare() {
+// createKataConfig creates a KataConfig for the node.
+func (w *kataFixture) createKataConfig() {
 	w.Helper()
 	w.kubectl("apiVersion: keel.tlspu.io/v1alpha1\nkind: KataConfig\nmetadata: {name: kata}\nspec:\n  nodeSelector: {matchLabels: {runtime: kata}}\n  source: {kind: ConfigMap, name: kata}\n",
 		"apply", "-f", "-")
 }
 
-// withdraw deletes the KataConfig.
-func (w *kataWorld) withdraw() {
+// deleteKataConfig deletes the KataConfig.
+func (w *kataFixture) deleteKataConfig() {
 	w.Helper()
 	w.kubectl("", "delete", "--wait=false", "kataconfig", "kata")
 }
 
-// gone waits until the deleted KataConfig is gone: after the agent has removed the file.
-func (w *kataWorld) gone() {
+// awaitDeleted waits until the deleted KataConfig is gone: after the agent has removed the file.
+func (w *kataFixture) awaitDeleted() {
 	w.Helper()
 	kubetest.Await(w.T, "the KataConfig is gone", func() bool {
 		w.kubelet()

@@ -21,17 +21,17 @@ import (
 	"github.com/tlspu/keel/test/kubetest"
 )
 
-// A gate is a proxy between the agent and the API server. It can stop the agent at a
-// moment of its PATCHes of the Node, which separate its actions on the host. PATCH n has two
-// moments: 2n-1 before the server gets it, and 2n before the agent gets the answer.
+// gate is a proxy that can pause the agent around its Node patches. Patch n has two
+// breakpoints: 2n-1 before the request is forwarded, and 2n before the response is
+// returned.
 type gate struct {
 	http.RoundTripper
 
 	mu      sync.Mutex
-	moments int           // since the last call of stop
-	at      int           // the moment to stop at; 0: none
-	stopped chan struct{} // closed at that moment
-	resume  chan error    // ends the stop; with an error, the request or its answer is lost
+	breakpoints int           // since the last call of stop
+	at      int           // the breakpoint to stop at; 0: none
+	stopped chan struct{} // closed at that breakpoint
+	resume  chan error    // resumes the agent; an error drops the request or response
 }
 
 // newGate connects the agent through a gate.
@@ -74,22 +74,22 @@ func (g *gate) RoundTrip(r *http.Request) (*http.Response, error) {
 	if err := g.pass(); err != nil {
 		return nil, err
 	}
-	// The agent may end when the server has removed the label, before it has answered.
-	answer, err := g.RoundTripper.RoundTrip(r.WithContext(context.WithoutCancel(r.Context())))
+	// Removing the label may kill the agent before the response arrives.
+	response, err := g.RoundTripper.RoundTrip(r.WithContext(context.WithoutCancel(r.Context())))
 	if err != nil {
 		return nil, err
 	}
 	if err := g.pass(); err != nil {
-		return nil, errors.Join(err, answer.Body.Close())
+		return nil, errors.Join(err, response.Body.Close())
 	}
-	return answer, nil
+	return response, nil
 }
 
-// pass waits if this is the moment to stop at.
+// pass waits if this is the breakpoint to stop at.
 func (g *gate) pass() error {
 	g.mu.Lock()
-	g.moments++
-	stops, stopped, resume := g.moments == g.at, g.stopped, g.resume
+	g.breakpoints++
+	stops, stopped, resume := g.breakpoints == g.at, g.stopped, g.resume
 	g.mu.Unlock()
 	if !stops {
 		return nil
@@ -98,27 +98,27 @@ func (g *gate) pass() error {
 	return <-resume
 }
 
-// moment returns the number of moments since the last call of stop.
-func (g *gate) moment() int {
+// breakpoint returns the number of breakpoints since the last call of stop.
+func (g *gate) breakpoint() int {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	return g.moments
+	return g.breakpoints
 }
 
-// stop sets the moment to stop at, counted from now. It ends the previous stop.
+// stop sets the next breakpoint, counted from now, and resumes a paused agent.
 func (g *gate) stop(at int) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	close(g.resume)
-	g.moments, g.at, g.stopped, g.resume = 0, at, make(chan struct{}), make(chan error, 1)
+	g.breakpoints, g.at, g.stopped, g.resume = 0, at, make(chan struct{}), make(chan error, 1)
 }
 
-// stops makes a change and waits until the agent stops at a moment of its work on it.
-func (w *kataWorld) stops(at int, change func()) {
+// pauseAt makes a change and waits until the agent reaches a breakpoint.
+func (w *kataFixture) pauseAt(at int, change func()) {
 	w.Helper()
 	w.gate.stop(at)
 	change()
-	kubetest.Await(w.T, fmt.Sprintf("the agent gets to moment %d of its PATCHes", at), func() bool {
+	kubetest.Await(w.T, fmt.Sprintf("the agent gets to breakpoint %d of its PATCHes", at), func() bool {
 		w.kubelet()
 		select {
 		case <-w.gate.stopped:
@@ -129,8 +129,8 @@ func (w *kataWorld) stops(at int, change func()) {
 	})
 }
 
-// moment names a moment of the gate.
-func moment(at int) string {
+// breakpoint describes a breakpoint.
+func breakpoint(at int) string {
 	return fmt.Sprintf("%s PATCH %d", []string{"after", "before"}[at%2], (at+1)/2)
 }
 
@@ -140,14 +140,13 @@ type killStep struct {
 	patches int // of the Node, without a kill; 0: do not kill the agent
 }
 
-// countKilled prints how often the steps restart k0s if an agent is killed once in each, at
-// every moment of the gate. The next agent completes the step. The first step has the most
-// PATCHes.
-func (w *kataWorld) countKilled(with string, list []killStep) {
+// countKilled repeats the steps, killing the agent at each breakpoint in turn. The first
+// step must have the most patches.
+func (w *kataFixture) countKilled(with string, list []killStep) {
 	w.Helper()
-	last := 0 // moment of the previous step; 0: unknown
+	last := 0 // breakpoint of the previous step; 0: unknown
 	check := func() {
-		if n := w.gate.moment(); last > 0 && n != last {
+		if n := w.gate.breakpoint(); last > 0 && n != last {
 			w.Errorf("the agent sent %d PATCHes after the last one that this test knows: add them to the step", (n-last+1)/2)
 		}
 		last = 0
@@ -158,10 +157,10 @@ func (w *kataWorld) countKilled(with string, list []killStep) {
 			step := s.kataStep
 			step.do = func() { check(); s.do() }
 			if at <= 2*s.patches {
-				step.name = "killed " + moment(at) + " of " + s.name
+				step.name = "killed " + breakpoint(at) + " of " + s.name
 				step.do = func() {
 					check()
-					w.stops(at, s.do)
+					w.pauseAt(at, s.do)
 					if err := w.process.KillAll(); err != nil {
 						w.Fatal(err)
 					}
@@ -174,15 +173,15 @@ func (w *kataWorld) countKilled(with string, list []killStep) {
 			steps = append(steps, step)
 		}
 	}
-	w.count(with+", an agent is killed between every two actions", steps)
+	w.expectRestarts(with+", an agent is killed between every two actions", steps)
 	check()
 }
 
 // betweenActions kills the agent, or removes the reference, between every two actions.
-func (w *kataWorld) betweenActions() {
+func (w *kataFixture) betweenActions() {
 	w.Helper()
 	const one, two = "version = 2\n", "version = 3\n"
-	w.install(kinds[2].unit) // a restart itself kills no agent
+	w.install(k0sVariants[2].unit) // a restart itself kills no agent
 	deliver := func() { w.content(one); w.optIn() }
 	w.countKilled("annotations as 5-Spot writes them", []killStep{
 		{kataStep{"a first reference", deliver, one, true, 1}, 3},
@@ -195,22 +194,22 @@ func (w *kataWorld) betweenActions() {
 	var races []kataStep
 	for at := 1; at <= 4; at++ {
 		races = append(races, kataStep{"a new reference", deliver, one, true, 1},
-			kataStep{"no source, no reference " + moment(at), func() { w.stops(at, w.remove); w.clear(); w.gate.resume <- nil }, "", false, 1})
+			kataStep{"no source, no reference " + breakpoint(at), func() { w.pauseAt(at, w.remove); w.clear(); w.gate.resume <- nil }, "", false, 1})
 	}
-	w.count("the source is deleted, and the reference while the agent works", races)
+	w.expectRestarts("the source is deleted, and the reference while the agent works", races)
 	end := w.controller()
 	w.countKilled("Keel's controller", []killStep{
-		{kataStep{"a KataConfig", func() { w.gone(); w.content(one); w.declare() }, one, true, 1}, 3},
+		{kataStep{"a KataConfig", func() { w.awaitDeleted(); w.content(one); w.createKataConfig() }, one, true, 1}, 3},
 		{kataStep{"new content", func() { w.content(two) }, two, true, 1}, 2},
-		{kataStep{"its deletion", w.withdraw, "", false, 1}, 2},
+		{kataStep{"its deletion", w.deleteKataConfig, "", false, 1}, 2},
 	})
-	w.gone()
+	w.awaitDeleted()
 	end()
 }
 
 // controllerFirst deletes the source. The controller removes the reference before an agent
 // sees that.
-func (w *kataWorld) controllerFirst() (end func()) {
+func (w *kataFixture) controllerFirst() (end func()) {
 	w.Helper()
 	if err := w.process.KillAll(); err != nil {
 		w.Fatal(err)
@@ -221,9 +220,9 @@ func (w *kataWorld) controllerFirst() (end func()) {
 
 // bothAtOnce deletes the source. The controller removes the reference after the agent has
 // removed the file, and before it has recorded that.
-func (w *kataWorld) bothAtOnce() (end func()) {
+func (w *kataFixture) bothAtOnce() (end func()) {
 	w.Helper()
-	w.stops(1, w.remove)
+	w.pauseAt(1, w.remove)
 	if text := w.file(); text != "" {
 		w.Errorf("the agent has not removed the file: %q", text)
 	}
@@ -234,7 +233,7 @@ func (w *kataWorld) bothAtOnce() (end func()) {
 
 // released starts the controller, which reads the source at once, and waits until it has
 // removed the reference.
-func (w *kataWorld) released() (end func()) {
+func (w *kataFixture) released() (end func()) {
 	w.Helper()
 	end = w.controller()
 	kubetest.Await(w.T, "the controller removes the reference", func() bool { return w.keys()[kata.RefAnnotation] == "" })

@@ -8,9 +8,8 @@ import (
 	"testing"
 )
 
-// RefuseWrites makes etcd refuse writes, as with an exhausted quota, or accept them
-// again. Reads and watches continue. The server then answers writes with 500 "database
-// space exceeded".
+// RefuseWrites raises or clears etcd's NOSPACE alarm. While it is raised, writes fail
+// with 500; reads and watches still work.
 func (s *Server) RefuseWrites(t testing.TB, refuse bool) {
 	t.Helper()
 	var members struct {
@@ -18,16 +17,16 @@ func (s *Server) RefuseWrites(t testing.TB, refuse bool) {
 			MemberID string `json:"member_id"`
 		}
 	}
-	s.askEtcd(t, "/v3/cluster/member/list", map[string]string{}, &members)
+	s.callEtcd(t, "/v3/cluster/member/list", map[string]string{}, &members)
 	action := "DEACTIVATE"
 	if refuse {
 		action = "ACTIVATE"
 	}
-	s.askEtcd(t, "/v3/maintenance/alarm", map[string]string{"action": action, "alarm": "NOSPACE", "memberID": members.Header.MemberID}, nil)
+	s.callEtcd(t, "/v3/maintenance/alarm", map[string]string{"action": action, "alarm": "NOSPACE", "memberID": members.Header.MemberID}, nil)
 }
 
-// askEtcd calls etcd's gRPC API through its JSON gateway.
-func (s *Server) askEtcd(t testing.TB, path string, body, into any) {
+// callEtcd calls etcd's gRPC API through its JSON gateway.
+func (s *Server) callEtcd(t testing.TB, path string, body, into any) {
 	t.Helper()
 	data, err := json.Marshal(body)
 	if err != nil {
@@ -44,11 +43,11 @@ func (s *Server) askEtcd(t testing.TB, path string, body, into any) {
 	defer func() { _ = resp.Body.Close() }()
 	err = nil
 	if resp.StatusCode != http.StatusOK {
-		err = fmt.Errorf("it answers %s", resp.Status)
+		err = fmt.Errorf("it returned %s", resp.Status)
 	} else if into != nil {
 		err = json.NewDecoder(resp.Body).Decode(into)
 	}
 	if err != nil {
-		t.Fatalf("ask etcd %s: %v", path, err)
+		t.Fatalf("call etcd %s: %v", path, err)
 	}
 }

@@ -8,12 +8,11 @@ import (
 	"time"
 )
 
-// AuditLog returns the file with one line of JSON for each answer. A line may appear
-// after the client has the answer: see Requests. The start and the end of a watch have
-// one line each.
+// AuditLog returns the path of the audit log. An entry may be written after the client
+// has received the response.
 func (s *Server) AuditLog() string { return s.path("audit.log") }
 
-// Request is a request that the server has answered.
+// Request is an entry in the audit log.
 type Request struct {
 	Verb        string // get, list, watch, create, update, patch, delete, deletecollection; for other paths the HTTP method
 	Path        string // with the query
@@ -26,7 +25,7 @@ type Request struct {
 	UserAgent   string
 	Code        int
 	At          time.Time     // arrival
-	Took        time.Duration // until the end of the answer; for a watch, until its start
+	Took        time.Duration // until the end of the response; for a watch, until its start
 }
 
 // Writes reports whether the request can change something.

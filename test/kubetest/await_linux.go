@@ -5,18 +5,18 @@ import (
 	"time"
 )
 
-// patience is long, because a busy machine may stall for a minute.
-const patience = 3 * time.Minute
+// awaitTimeout is long, because a busy machine may stall for a minute.
+const awaitTimeout = 3 * time.Minute
 
-// Await waits for a condition. After a timeout it ends the test with what.
+// Await polls until ok returns true, and fails the test after a timeout.
 func Await(t testing.TB, what string, ok func() bool) {
 	t.Helper()
 	tick := time.NewTicker(20 * time.Millisecond)
 	defer tick.Stop()
-	for deadline := time.After(patience); !ok(); {
+	for deadline := time.After(awaitTimeout); !ok(); {
 		select {
 		case <-deadline:
-			t.Fatalf("%s: did not happen", what)
+			t.Fatalf("timed out waiting until %s", what)
 		case <-tick.C:
 		}
 	}

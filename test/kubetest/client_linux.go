@@ -105,16 +105,16 @@ func (s *Server) InstallCRDs(t testing.TB, dir string) {
 	}
 }
 
-// StatusError is an answer with a code other than 2xx.
+// StatusError is a response with a code other than 2xx.
 type StatusError struct {
 	Code    int
-	Message string // of the Status in the answer, or the answer's text
+	Message string // of the Status in the response, or the response's text
 }
 
 func (e *StatusError) Error() string { return fmt.Sprintf("%d: %s", e.Code, e.Message) }
 
 // Do sends one request with the credentials of c. body, if not nil, is sent as JSON;
-// the answer is decoded into into, if not nil. For PATCH the body is a JSON merge
+// the response is decoded into into, if not nil. For PATCH the body is a JSON merge
 // patch. A code other than 2xx gives a *StatusError.
 func (s *Server) Do(ctx context.Context, c *rest.Config, method, path string, body, into any) error {
 	client, err := rest.HTTPClientFor(c)
@@ -140,19 +140,19 @@ func (s *Server) Do(ctx context.Context, c *rest.Config, method, path string, bo
 		return err
 	}
 	defer func() { _ = resp.Body.Close() }()
-	answer, err := io.ReadAll(resp.Body)
+	response, err := io.ReadAll(resp.Body)
 	if err != nil {
 		return fmt.Errorf("%s %s: %w", method, path, err)
 	}
 	if resp.StatusCode/100 != 2 {
-		status := metav1.Status{Message: string(answer)}
-		_ = json.Unmarshal(answer, &status)
+		status := metav1.Status{Message: string(response)}
+		_ = json.Unmarshal(response, &status)
 		return fmt.Errorf("%s %s: %w", method, path, &StatusError{resp.StatusCode, status.Message})
 	}
 	if into == nil {
 		return nil
 	}
-	return json.Unmarshal(answer, into)
+	return json.Unmarshal(response, into)
 }
 
 // create creates an object as administrator.

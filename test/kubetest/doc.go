@@ -1,4 +1,3 @@
-// Package kubetest starts a real kube-apiserver with etcd on loopback for tests. It
-// provides administrator credentials, tokens bound to a node, and an audit log. That is
-// for Linux only. A Fake answers anywhere, as the test says.
+// Package kubetest provides Kubernetes for tests. Server is a real kube-apiserver with
+// etcd and an audit log (Linux only). Fake is a scripted API server.
 package kubetest

@@ -15,7 +15,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
-// An Answer of a Fake. Code 0: no connection.
+// Answer is a scripted response. Code 0 simulates a refused connection.
 type Answer struct {
 	Code   int
 	Body   string
@@ -30,7 +30,7 @@ func Refusal(code int, reason metav1.StatusReason, message, details string) Answ
 	return Answer{Code: code, Body: fmt.Sprintf(`{"kind":"Status","apiVersion":"v1","status":"Failure","reason":%q,"message":%q,"details":%s,"code":%d}`, reason, message, details, code)}
 }
 
-// InOrder returns the answers one after another, then the last one forever.
+// InOrder returns the responses one after another, then the last one forever.
 func InOrder(all ...Answer) func(string) Answer {
 	return func(string) Answer {
 		a := all[0]
@@ -41,27 +41,27 @@ func InOrder(all ...Answer) func(string) Answer {
 	}
 }
 
-// A Fake is an API server below the HTTP client, so that tests can use synctest's clock.
-// It is the Transport of a rest.Config.
+// Fake is a scripted API server. It is the Transport of a rest.Config and uses no
+// sockets, so it works under synctest.
 type Fake struct {
-	// Ready makes it answer "/readyz" itself, without recording that.
+	// Ready serves /readyz without recording the request.
 	Ready bool
-	// Says answers a request, such as "PATCH /path body". Set it within Change, or within
-	// Says.
+	// Says handles a request such as "PATCH /path body". Set it only within Change or a
+	// handler.
 	Says func(request string) Answer
 
-	mu    sync.Mutex
-	got   []string
-	asks  []string
-	began time.Time
+	mu      sync.Mutex
+	got     []string
+	accepts []string
+	began   time.Time
 }
 
-// NewFake returns a Fake that answers with says.
-func NewFake(says func(request string) Answer) *Fake {
-	return &Fake{Says: says, began: time.Now()}
+// NewFake returns a Fake with the given handler.
+func NewFake(handler func(request string) Answer) *Fake {
+	return &Fake{Says: handler, began: time.Now()}
 }
 
-// RoundTrip answers a request.
+// RoundTrip implements http.RoundTripper.
 func (f *Fake) RoundTrip(r *http.Request) (*http.Response, error) {
 	var body []byte
 	if r.Body != nil {
@@ -72,7 +72,7 @@ func (f *Fake) RoundTrip(r *http.Request) (*http.Response, error) {
 		request := strings.TrimSpace(fmt.Sprintf("%s %s %s", r.Method, r.URL.RequestURI(), body))
 		f.Change(func() {
 			f.got = append(f.got, fmt.Sprintf("%v %s", time.Since(f.began), request))
-			f.asks = append(f.asks, r.Header.Get("Accept"))
+			f.accepts = append(f.accepts, r.Header.Get("Accept"))
 			a = f.Says(request)
 		})
 	}
@@ -92,10 +92,10 @@ func (f *Fake) RoundTrip(r *http.Request) (*http.Response, error) {
 	return &http.Response{StatusCode: a.Code, Header: header, Body: io.NopCloser(strings.NewReader(a.Body)), Request: r}, nil
 }
 
-// Say changes the answers.
-func (f *Fake) Say(says func(request string) Answer) { f.Change(func() { f.Says = says }) }
+// Say replaces the handler.
+func (f *Fake) Say(handler func(request string) Answer) { f.Change(func() { f.Says = handler }) }
 
-// Change changes what Says reads.
+// Change runs do under the lock that guards the handler.
 func (f *Fake) Change(do func()) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -112,11 +112,11 @@ func (f *Fake) Requests() []string {
 	return got
 }
 
-// Accepts returns the media types that all requests asked for.
+// Accepts returns the Accept header of every request.
 func (f *Fake) Accepts() []string {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return f.asks
+	return f.accepts
 }
 
 // Run runs a function until the test ends.

@@ -41,7 +41,7 @@ func text(ctx context.Context, client *http.Client, url string) (string, error) 
 		return "", fmt.Errorf("%s: %w", url, err)
 	}
 	if resp.StatusCode != http.StatusOK {
-		return "", fmt.Errorf("%s answers %s", url, resp.Status)
+		return "", fmt.Errorf("%s returned %s", url, resp.Status)
 	}
 	return string(data), nil
 }

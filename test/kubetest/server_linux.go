@@ -21,13 +21,13 @@ import (
 	"github.com/tlspu/keel/test/parts"
 )
 
-// startTimeout is long: a busy machine with two cores needs 30 s, an idle one 5 s.
+// startTimeout allows for a heavily loaded machine. Startup normally takes 5 s.
 const startTimeout = 2 * time.Minute
 
 //go:embed audit.yaml
 var auditPolicy []byte
 
-// Options of a Server. The zero value is right for most tests.
+// Options configures a Server. The zero value suits most tests.
 type Options struct {
 	EtcdArgs []string // additional arguments
 	APIArgs  []string
@@ -46,7 +46,7 @@ type Server struct {
 	ca   authority
 }
 
-// Start starts a server that ends with t. It takes about 5 s.
+// Start starts a dedicated server for the duration of t.
 func Start(t testing.TB, o Options) *Server {
 	t.Helper()
 	parts.Need(t, "etcd", "kube-apiserver", "kubectl")
@@ -222,15 +222,15 @@ func (d *Daemon) await(ctx context.Context) error {
 		}
 		select {
 		case <-d.process.Ended():
-			return fmt.Errorf("it ended: %w", d.process.Wait())
+			return fmt.Errorf("it exited: %w", d.process.Wait())
 		case <-ctx.Done():
-			return fmt.Errorf("it does not get ready: %w", err)
+			return fmt.Errorf("it did not become ready: %w", err)
 		case <-tick.C:
 		}
 	}
 }
 
-// get returns an error unless the answer is 200.
+// get returns an error unless the response is 200.
 func get(ctx context.Context, client *http.Client, url string) error {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
@@ -244,7 +244,7 @@ func get(ctx context.Context, client *http.Client, url string) error {
 	}
 	defer func() { _ = resp.Body.Close() }()
 	if resp.StatusCode != http.StatusOK {
-		return fmt.Errorf("%s answers %s", url, resp.Status)
+		return fmt.Errorf("%s returned %s", url, resp.Status)
 	}
 	return nil
 }

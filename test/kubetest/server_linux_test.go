@@ -111,7 +111,7 @@ func TestNodeToken_isBoundToItsNode(t *testing.T) {
 		t.Errorf("a forged token: %v", err)
 	}
 	var mine []Request
-	Await(t, "the audit log has the answer", func() bool {
+	Await(t, "the audit log has the response", func() bool {
 		mine = nil
 		for _, r := range s.Requests(t, from) {
 			if r.UserAgent == "keel-test" {
@@ -212,7 +212,7 @@ func TestRefuseWrites(t *testing.T) {
 func TestStart_saysWhyNot(t *testing.T) {
 	parts.Need(t, "etcd", "kube-apiserver")
 	_, err := start(t.Context(), t.TempDir(), Options{APIArgs: []string{"--no-such-flag"}})
-	if err == nil || !strings.Contains(err.Error(), "start kube-apiserver: it ended") || !strings.Contains(err.Error(), "no-such-flag") {
+	if err == nil || !strings.Contains(err.Error(), "start kube-apiserver: it exited") || !strings.Contains(err.Error(), "no-such-flag") {
 		t.Errorf("got %v, want the words of kube-apiserver", err)
 	}
 }

@@ -20,27 +20,24 @@ import (
 	"github.com/tlspu/keel/test/parts"
 )
 
-// bootTimeout is long: a busy machine with two cores boots a host in 15 s, an idle one
-// in 3 s.
+// bootTimeout allows for a heavily loaded machine. Booting normally takes 3 s.
 const bootTimeout = 2 * time.Minute
 
 //go:embed boot.sh
 var bootScript string
 
-// Options of a host. The zero value is a clean Debian named debian.
+// Options configures a Host. The zero value is a clean Debian named debian.
 type Options struct {
 	Name string // hostname
-	Root string // the part whose root it has, by default debian-root; see parts.Dir
+	Root string // root file system, see parts.Dir; defaults to debian-root
 	// Prepare, if set, changes the root before systemd starts.
 	Prepare func(root string) error
 }
 
 func (o Options) root() string { return cmp.Or(o.Root, "debian-root") }
 
-// Host is a Debian with systemd as PID 1, in its own mount, PID, UTS, IPC, network and
-// cgroup namespaces. Its root is an overlay over that of a part. It ends with
-// its test, also if the test's process is killed. Then only its files below TMPDIR are
-// left.
+// Host is a Debian system with systemd as PID 1, in its own namespaces and on an overlay
+// file system. It stops with its test, even if the test process is killed.
 type Host struct {
 	PID int // of its systemd, in the PID namespace of the test
 
@@ -48,7 +45,7 @@ type Host struct {
 	nsenter string // path of the program on this machine
 	base    string // lower directory of the overlay
 	disk    string // upper and work directories of the overlay
-	off     func() // kills it and waits for its end; nil if it is off
+	off     func() // nil while the host is powered off
 }
 
 // Boot starts a host and waits until it is up. It skips the test if that is not
@@ -61,7 +58,7 @@ func Boot(t testing.TB, o Options) *Host {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { h.Off() })
-	if err := h.on(t.Context()); err != nil {
+	if err := h.powerOn(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	return h
@@ -83,11 +80,10 @@ func newHost(o Options, disk string) (*Host, error) {
 // Reboot cuts the power and boots the host again from its disk.
 func (h *Host) Reboot(ctx context.Context) error {
 	h.Off()
-	return h.on(ctx)
+	return h.powerOn(ctx)
 }
 
-// Off kills everything on the host and waits for its end. The host stays off until
-// Reboot.
+// Off cuts the power: it kills every process on the host. Reboot turns it on again.
 func (h *Host) Off() {
 	if h.off != nil {
 		h.off()
@@ -99,24 +95,23 @@ func (h *Host) Off() {
 // it lead out of it, as in a pod.
 func (h *Host) Root() string { return fmt.Sprintf("/proc/%d/root", h.PID) }
 
-// Argv returns the command line that runs a command on the host, like in a login of an
-// administrator.
+// Argv returns the command line that runs argv on the host as root.
 func (h *Host) Argv(argv ...string) []string {
 	return append([]string{h.nsenter, "-t", strconv.Itoa(h.PID), "-a", "--"}, argv...)
 }
 
 // Runner returns a Runner that runs commands on the host like Argv.
-func (h *Host) Runner() command.Runner { return loggedIn{h} }
+func (h *Host) Runner() command.Runner { return hostRunner{h} }
 
-type loggedIn struct{ host *Host }
+type hostRunner struct{ host *Host }
 
 // Run runs a command on the host.
-func (l loggedIn) Run(ctx context.Context, c command.Cmd) ([]byte, error) {
-	asked := c
+func (l hostRunner) Run(ctx context.Context, c command.Cmd) ([]byte, error) {
+	original := c
 	c.Argv = l.host.Argv(c.Argv...)
 	out, err := command.Exec{}.Run(ctx, c)
 	if exit := new(command.ExitError); errors.As(err, &exit) {
-		exit.Cmd = asked
+		exit.Cmd = original
 	}
 	return out, err
 }
@@ -141,7 +136,7 @@ func (h *Host) Connect(t testing.TB, address string, other *Host, otherAddress s
 }
 
 // Exec runs a command on the host and returns its standard output without the final
-// newline. An error ends the test.
+// newline. An error fails the test.
 func (h *Host) Exec(t testing.TB, argv ...string) string {
 	t.Helper()
 	out, err := h.exec(t.Context(), argv...)
@@ -185,8 +180,8 @@ func (h *Host) overlay() string {
 	return "lowerdir=" + h.base + ",upperdir=" + filepath.Join(h.disk, "upper") + ",workdir=" + filepath.Join(h.disk, "work")
 }
 
-// on boots the host.
-func (h *Host) on(ctx context.Context) error {
+// powerOn boots the host.
+func (h *Host) powerOn(ctx context.Context) error {
 	cgroup, err := newCgroup()
 	if err != nil {
 		return err
@@ -205,7 +200,7 @@ func (h *Host) on(ctx context.Context) error {
 		return err
 	}
 	defer func() { _ = group.Close() }()
-	// When its PID 1 ends, everything in the PID namespace ends.
+	// Killing PID 1 kills everything in its PID namespace.
 	cmd.SysProcAttr = &syscall.SysProcAttr{
 		Cloneflags:  syscall.CLONE_NEWNS | syscall.CLONE_NEWPID | syscall.CLONE_NEWUTS | syscall.CLONE_NEWIPC | syscall.CLONE_NEWNET,
 		Setsid:      true,
@@ -227,24 +222,24 @@ func (h *Host) on(ctx context.Context) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, bootTimeout)
 	defer cancel()
-	if err := h.up(ctx, systemd.ended); err != nil {
-		said, _ := os.ReadFile(console.Name())
+	if err := h.awaitBoot(ctx, systemd.exited); err != nil {
+		output, _ := os.ReadFile(console.Name())
 		h.Off()
-		return fmt.Errorf("boot %s: %w\n%s", h.name, err, said)
+		return fmt.Errorf("boot %s: %w\n%s", h.name, err, output)
 	}
 	return nil
 }
 
-// up waits until systemd has finished booting.
-func (h *Host) up(ctx context.Context, ended <-chan struct{}) error {
+// awaitBoot waits until systemd has finished booting.
+func (h *Host) awaitBoot(ctx context.Context, exited <-chan struct{}) error {
 	tick := time.NewTicker(50 * time.Millisecond)
 	defer tick.Stop()
 	for state := "nothing"; ; {
 		select {
-		case <-ended:
-			return errors.New("it ended")
+		case <-exited:
+			return errors.New("it exited")
 		case <-ctx.Done():
-			return fmt.Errorf("systemctl is-system-running says %s: %w", state, ctx.Err())
+			return fmt.Errorf("systemctl is-system-running reports %s: %w", state, ctx.Err())
 		case <-tick.C:
 		}
 		out, err := h.exec(ctx, "systemctl", "is-system-running")
@@ -261,8 +256,7 @@ func (h *Host) up(ctx context.Context, ended <-chan struct{}) error {
 	}
 }
 
-// newCgroup creates a cgroup for one host, below that of this process. It removes
-// leftover cgroups of killed processes.
+// newCgroup creates a cgroup for one host, and removes those left by killed tests.
 func newCgroup() (string, error) {
 	mounts, err := os.ReadFile("/proc/self/mounts")
 	if err != nil {
@@ -292,8 +286,8 @@ func newCgroup() (string, error) {
 	return os.MkdirTemp(top, fmt.Sprintf("%s%d-", prefix, os.Getpid()))
 }
 
-// removeCgroup removes a cgroup and those below it. If a process in it is still ending,
-// it retries for a while and then leaves the cgroup to newCgroup.
+// removeCgroup removes a cgroup tree. It retries while processes are exiting, then leaves
+// the rest to newCgroup.
 func removeCgroup(dir string) {
 	deadline := time.After(5 * time.Second)
 	tick := time.NewTicker(10 * time.Millisecond)

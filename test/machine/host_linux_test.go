@@ -37,7 +37,7 @@ func TestBoot_isAMachineOfItsOwn(t *testing.T) {
 		t.Errorf("the other host is %s", got)
 	}
 
-	// A host's writes are its own, and visible below its root.
+	// A host's writes go to its own overlay.
 	h.Exec(t, "touch", "/etc/mine")
 	for path, want := range map[string]bool{h.Root(): true, other.Root(): false, parts.Dir("debian-root"): false} {
 		if _, err := os.Stat(filepath.Join(path, "etc/mine")); (err == nil) != want {
@@ -56,7 +56,7 @@ func TestBoot_failsWithTheReason(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Cleanup(h.Off)
-	if err := h.on(t.Context()); err == nil || !strings.Contains(err.Error(), "boot bad: units failed:\nbad.service") {
+	if err := h.powerOn(t.Context()); err == nil || !strings.Contains(err.Error(), "boot bad: units failed:\nbad.service") {
 		t.Errorf("got %v, want an error that names the unit", err)
 	}
 }
@@ -89,8 +89,7 @@ func TestReboot_keepsTheDisk(t *testing.T) {
 	}
 }
 
-// A killed test leaves nothing of a host behind. The next test removes what does not
-// end by itself.
+// A killed test leaves no processes behind, and the next test removes its cgroups.
 func TestHost_endsWithItsProcess(t *testing.T) {
 	if os.Getenv("KEEL_TEST_HOST_CHILD") != "" {
 		h := Boot(t, Options{})
@@ -109,9 +108,9 @@ func TestHost_endsWithItsProcess(t *testing.T) {
 	if err := child.Start(); err != nil {
 		t.Fatal(err)
 	}
-	pid, said := 0, ""
+	pid, output := 0, ""
 	for lines := bufio.NewScanner(out); pid == 0 && lines.Scan(); {
-		said += lines.Text() + "\n"
+		output += lines.Text() + "\n"
 		if rest, ok := strings.CutPrefix(lines.Text(), "host "); ok {
 			pid, _ = strconv.Atoi(rest)
 		}
@@ -119,7 +118,7 @@ func TestHost_endsWithItsProcess(t *testing.T) {
 	_ = child.Process.Kill()
 	_ = child.Wait()
 	if pid == 0 {
-		t.Fatalf("the child booted no host:\n%s", said)
+		t.Fatalf("the child booted no host:\n%s", output)
 	}
 	gone(t, fmt.Sprintf("/proc/%d", pid))
 	mounts, err := os.ReadFile("/proc/self/mounts")

@@ -14,9 +14,8 @@ import (
 	"github.com/tlspu/keel/test/parts"
 )
 
-// Pod describes a process that runs like a pod of a DaemonSet with hostPID. Its root is
-// the directory Image. It has the host's root at /host with HostToContainer
-// propagation, the host's processes, an empty /tmp, and the network of the test.
+// Pod emulates a hostPID pod, for tests that must control exactly when a process starts
+// and dies. The host's root is at /host, and the network is the test's.
 type Pod struct {
 	Image  string            // see the function Image
 	Mounts map[string]string // directories or files of the test, by their path in the pod
@@ -30,10 +29,9 @@ type Pod struct {
 	ReadOnly bool
 }
 
-// Start starts cmd in a pod on the host. The command's path is one in the pod; an empty
-// environment means that of the test. Use a writer for output: the pipe of StdoutPipe
-// closes when the process ends. The process and all others in its cgroup are killed at the
-// end of the test, and with the host.
+// Start runs cmd in a pod on the host until the test finishes. Its path is resolved in
+// the pod. Capture output with a writer, because StdoutPipe is closed when the process
+// exits.
 func (h *Host) Start(t testing.TB, pod Pod, cmd *exec.Cmd) *Process {
 	t.Helper()
 	if cmd.Dir == "" {

@@ -57,12 +57,12 @@ func TestStart_runsInAPod(t *testing.T) {
 
 	// Another pod has only one of the host's directories.
 	h.Exec(t, "mkdir", "-p", "/etc/k0s/containerd.d")
-	var said bytes.Buffer
+	var output bytes.Buffer
 	cmd := exec.Command("/bin/sh", "-ec", "find /host; echo new >/host/etc/k0s/a; cat /proc/1/comm")
-	cmd.Stdout, cmd.Stderr = &said, &said
+	cmd.Stdout, cmd.Stderr = &output, &output
 	err := h.Start(t, Pod{Image: parts.Debian(t), Only: []string{"/etc/k0s"}, ReadOnly: true}, cmd).Wait()
-	if want := "/host\n/host/etc\n/host/etc/k0s\n/host/etc/k0s/containerd.d\nsystemd\n"; err != nil || said.String() != want {
-		t.Errorf("got %q, %v, want %q", &said, err, want)
+	if want := "/host\n/host/etc\n/host/etc/k0s\n/host/etc/k0s/containerd.d\nsystemd\n"; err != nil || output.String() != want {
+		t.Errorf("got %q, %v, want %q", &output, err, want)
 	}
 	if got := h.Exec(t, "cat", "/etc/k0s/a"); got != "new" {
 		t.Errorf("the host has %q", got)
@@ -83,7 +83,7 @@ func TestStart_runsInAPod(t *testing.T) {
 		t.Helper()
 		got := make([]byte, len(want))
 		if n, err := out.Read(got); string(got[:n]) != want {
-			t.Errorf("the pod says %q, %v, want %q", got[:n], err, want)
+			t.Errorf("the pod reports %q, %v, want %q", got[:n], err, want)
 		}
 	}
 	say("ready\n")

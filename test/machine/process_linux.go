@@ -14,27 +14,27 @@ type Process struct {
 
 	cmd    *exec.Cmd
 	cgroup string // of a pod on a host
-	ended  chan struct{}
-	err    error // of Wait; valid after ended is closed
+	exited chan struct{}
+	err    error // set before exited is closed
 }
 
-// Wait waits until the process has ended and returns the error of exec.Cmd.Wait.
-// Further calls return the same.
+// Wait blocks until the process exits and returns the result of exec.Cmd.Wait. It may be
+// called repeatedly.
 func (p *Process) Wait() error {
-	<-p.ended
+	<-p.exited
 	return p.err
 }
 
-// Ended returns a channel that is closed when the process has ended.
-func (p *Process) Ended() <-chan struct{} { return p.ended }
+// Ended returns a channel that is closed when the process has exited.
+func (p *Process) Ended() <-chan struct{} { return p.exited }
 
-// Signal sends a signal. It returns an error if the process has ended.
+// Signal sends a signal. It returns an error if the process has exited.
 func (p *Process) Signal(sig os.Signal) error { return p.cmd.Process.Signal(sig) }
 
-// Kill kills the process and waits for its end.
+// Kill kills the process and waits for it to exit.
 func (p *Process) Kill() {
 	_ = p.cmd.Process.Kill()
-	<-p.ended
+	<-p.exited
 }
 
 // KillAll kills everything in the cgroup of a pod on a host, as a container runtime does,
@@ -42,13 +42,12 @@ func (p *Process) Kill() {
 func (p *Process) KillAll() error {
 	err := os.WriteFile(filepath.Join(p.cgroup, "cgroup.kill"), []byte("1"), 0)
 	if err == nil {
-		<-p.ended
+		<-p.exited
 	}
 	return err
 }
 
-// Start starts cmd on this machine. It is killed when this process ends, however that
-// happens.
+// Start starts cmd on this machine. It is killed when the test process exits.
 func Start(cmd *exec.Cmd) (*Process, error) {
 	if cmd.SysProcAttr == nil {
 		cmd.SysProcAttr = &syscall.SysProcAttr{}
@@ -61,7 +60,7 @@ func Start(cmd *exec.Cmd) (*Process, error) {
 // long as cmd, because the kernel sends Pdeathsig when the starting thread ends, not
 // the program.
 func start(cmd *exec.Cmd, enter func() error) (*Process, error) {
-	p := &Process{cmd: cmd, ended: make(chan struct{})}
+	p := &Process{cmd: cmd, exited: make(chan struct{})}
 	started := make(chan error)
 	go inThread(func() {
 		err := enter()
@@ -75,7 +74,7 @@ func start(cmd *exec.Cmd, enter func() error) (*Process, error) {
 		if err == nil {
 			p.err = cmd.Wait()
 		}
-		close(p.ended)
+		close(p.exited)
 	})
 	return p, <-started
 }

@@ -27,7 +27,7 @@ func TestCRD_isServed(t *testing.T) {
 	}
 }
 
-func TestCRD_takesGoodNodeConfigs(t *testing.T) {
+func TestCRD_acceptsValidNodeConfigs(t *testing.T) {
 	s := server(t)
 	for name, spec := range map[string]string{
 		"type alone": `{"type": "file"}`,
@@ -68,9 +68,9 @@ func parseFile(t *testing.T, doc any) error {
 	return docs[0].Err
 }
 
-// The server refuses what a file must not contain, as far as a CRD can check it. Only
-// the server refuses some values, because of the handler or the object's size.
-func TestCRD_refusesBadNodeConfigs(t *testing.T) {
+// The CRD rejects the same documents as the file parser, plus a few that the CLI rejects
+// only later.
+func TestCRD_rejectsInvalidNodeConfigs(t *testing.T) {
 	many := func(n int, item string) string {
 		var b strings.Builder
 		for i := range n {
@@ -141,7 +141,7 @@ func TestCRD_refusesBadNodeConfigs(t *testing.T) {
 			if strings.HasPrefix(tt.want, "unknown") {
 				code = http.StatusBadRequest
 			}
-			refused(t, err, code, tt.want)
+			expectRejected(t, err, code, tt.want)
 			if err := parseFile(t, doc); (err == nil) != tt.file {
 				t.Errorf("as a file: %v", err)
 			}
@@ -149,7 +149,7 @@ func TestCRD_refusesBadNodeConfigs(t *testing.T) {
 	}
 	for _, name := range []string{"", "Upper", "under_score", "-x", strings.Repeat("x", 254)} {
 		err := s.Do(t.Context(), s.Admin(), http.MethodPost, nodeConfigs+"?dryRun=All", document(name, object{"type": "file"}), nil)
-		refused(t, err, http.StatusUnprocessableEntity, "name")
+		expectRejected(t, err, http.StatusUnprocessableEntity, "name")
 	}
 }
 
@@ -170,7 +170,7 @@ func TestCRD_dropsNull(t *testing.T) {
 	}
 }
 
-func TestCRD_refusesBadStatus(t *testing.T) {
+func TestCRD_rejectsInvalidStatus(t *testing.T) {
 	with := func(key string, value any) object {
 		e := node("")
 		e[key] = value
@@ -201,7 +201,7 @@ func TestCRD_refusesBadStatus(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			err := s.Do(t.Context(), s.Admin(), http.MethodPatch, nodeConfigs+"/bad-status/status?dryRun=All", tt.patch, nil)
 			if tt.want != "" {
-				refused(t, err, http.StatusUnprocessableEntity, tt.want)
+				expectRejected(t, err, http.StatusUnprocessableEntity, tt.want)
 			} else if err != nil {
 				t.Error(err)
 			}
@@ -209,7 +209,7 @@ func TestCRD_refusesBadStatus(t *testing.T) {
 	}
 }
 
-// A patch of one's own key needs no resourceVersion and loses no other key.
+// Agents can patch their own keys concurrently without a resourceVersion.
 func TestStatus_writersDoNotLoseEachOthersKeys(t *testing.T) {
 	const writers, rounds = 8, 10
 	s := server(t)
@@ -230,7 +230,7 @@ func TestStatus_writersDoNotLoseEachOthersKeys(t *testing.T) {
 	got := statusOf(t, s, "many-writers").Nodes
 	for i := range writers {
 		if m := got[fmt.Sprintf("n%d", i)].Message; m != fmt.Sprint("round ", rounds-1) {
-			t.Errorf("n%d says %q", i, m)
+			t.Errorf("n%d reports %q", i, m)
 		}
 	}
 }
@@ -281,7 +281,7 @@ func TestStatus_observedGenerationNeverGoesBack(t *testing.T) {
 		{"status": object{"observedGeneration": nil}},
 		{"status": nil},
 	} {
-		refused(t, patch(bad), http.StatusUnprocessableEntity, "status.observedGeneration", "must not decrease; leave it out")
+		expectRejected(t, patch(bad), http.StatusUnprocessableEntity, "status.observedGeneration", "must not decrease; leave it out")
 	}
 	if got := statusOf(t, s, "generations"); *got.ObservedGeneration != 3 || got.Nodes["n1"].Message != "without one" {
 		t.Errorf("a refused patch left %+v", got)
@@ -292,7 +292,7 @@ func TestStatus_observedGenerationNeverGoesBack(t *testing.T) {
 	}
 }
 
-// The limit for the size of a status in docs/reference.
+// An oversized status is rejected as a whole.
 func TestStatus_tooLargeIsRefused(t *testing.T) {
 	s := server(t)
 	nodeConfig(t, s, "too-large")
@@ -303,8 +303,8 @@ func TestStatus_tooLargeIsRefused(t *testing.T) {
 		}
 		return s.Do(t.Context(), s.Admin(), http.MethodPatch, nodeConfigs+"/too-large/status", entries(all), nil)
 	}
-	refused(t, patch(3500), http.StatusInternalServerError, "etcdserver: request is too large")
-	refused(t, patch(7500), http.StatusRequestEntityTooLarge, "limit is 3145728")
+	expectRejected(t, patch(3500), http.StatusInternalServerError, "etcdserver: request is too large")
+	expectRejected(t, patch(7500), http.StatusRequestEntityTooLarge, "limit is 3145728")
 	if got := statusOf(t, s, "too-large").Nodes; len(got) != 0 {
 		t.Errorf("%d entries were kept", len(got))
 	}

@@ -29,7 +29,7 @@ func TestApply_twiceChangesNothing(t *testing.T) {
 }
 
 // The overlay in README.md sets the image and the form of the status.
-func TestOverlay_isThatOfThePage(t *testing.T) {
+func TestOverlay_fromReadme(t *testing.T) {
 	page, err := os.ReadFile("README.md")
 	if err != nil {
 		t.Fatal(err)
@@ -96,9 +96,9 @@ func template(t *testing.T, s *kubetest.Server, namespace, node string) *corev1.
 	return pod
 }
 
-// counted sets the status of the quota, as the controller manager does in a cluster. It
+// initQuota sets the status of the quota, as the controller manager does in a cluster. It
 // returns a function for the number of pods that the quota counts.
-func counted(t *testing.T, s *kubetest.Server) (used func() string) {
+func initQuota(t *testing.T, s *kubetest.Server) (used func() string) {
 	t.Helper()
 	const path = "/api/v1/namespaces/keel-system/resourcequotas/keel-node-agent"
 	var quota corev1.ResourceQuota
@@ -125,7 +125,7 @@ func TestDaemonSet_makesPods(t *testing.T) {
 	pod := template(t, s, "keel-system", "pods-1")
 	const pods = "/api/v1/namespaces/keel-system/pods"
 	var got corev1.Pod
-	quota := counted(t, s)
+	quota := initQuota(t, s)
 	kubetest.Await(t, "the quota is known", func() bool {
 		err := s.Do(t.Context(), s.Admin(), http.MethodPost, pods, pod, &got)
 		if err != nil && !strings.Contains(err.Error(), "status unknown for quota") {
@@ -207,11 +207,11 @@ func TestDaemonSet_needsItsNamespace(t *testing.T) {
 	s.Kubectl(t, "", "label", "namespace", ns, "pod-security.kubernetes.io/enforce=baseline")
 	s.ServiceAccount(t, ns, "keel-node-agent")
 	err := s.Do(t.Context(), s.Admin(), http.MethodPost, "/api/v1/namespaces/"+ns+"/pods?dryRun=All", template(t, s, ns, "baseline-1"), nil)
-	refused(t, err, http.StatusForbidden, `violates PodSecurity "baseline:latest"`, "host namespaces", "privileged", "hostPath")
+	expectRejected(t, err, http.StatusForbidden, `violates PodSecurity "baseline:latest"`, "host namespaces", "privileged", "hostPath")
 }
 
 // Another pod of the ServiceAccount has no token unless it requests one.
-func TestServiceAccount_givesNoTokenUnasked(t *testing.T) {
+func TestServiceAccount_noAutomount(t *testing.T) {
 	s := deploy(t)
 	other := template(t, s, "keel-system", "other-1")
 	other.Spec.AutomountServiceAccountToken = nil

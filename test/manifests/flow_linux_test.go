@@ -11,7 +11,7 @@ import (
 	"github.com/tlspu/keel/test/kubetest"
 )
 
-// Only results in NodeConfigs use their own queue.
+// Only agents' status patches go through the dedicated priority level.
 func TestFlow_queuesResultsInNodeConfigs(t *testing.T) {
 	s := deploy(t)
 	nodeConfig(t, s, "flow")

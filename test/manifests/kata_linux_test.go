@@ -67,11 +67,11 @@ func kataClient(t *testing.T, s *kubetest.Server, account, node string) *rest.Co
 func withLabels(l object) object      { return object{"metadata": object{"labels": l}} }
 func withAnnotations(a object) object { return object{"metadata": object{"annotations": a}} }
 
-func TestKata_rightsAreTheLeast(t *testing.T) {
+func TestKata_leastPrivilege(t *testing.T) {
 	s := deployKata(t)
-	c := kataClient(t, s, kataAgent, "kata-rights")
-	s.Kubectl(t, "", "create", "secret", "generic", "rights", "-n", spot, "--from-literal=a=b")
-	s.Kubectl(t, "", "create", "configmap", "rights", "-n", spot, "--from-literal=a=b")
+	c := kataClient(t, s, kataAgent, "kata-rbac")
+	s.Kubectl(t, "", "create", "secret", "generic", "rbac", "-n", spot, "--from-literal=a=b")
+	s.Kubectl(t, "", "create", "configmap", "rbac", "-n", spot, "--from-literal=a=b")
 	const core, data = "/api/v1", "/api/v1/namespaces/" + spot
 	own := "?fieldSelector=metadata.name%3D"
 	for _, tt := range []struct {
@@ -79,35 +79,35 @@ func TestKata_rightsAreTheLeast(t *testing.T) {
 		body         any
 		want         int
 	}{
-		{http.MethodGet, nodes + "kata-rights", nil, 0},
-		{http.MethodGet, core + "/nodes" + own + "kata-rights", nil, 0},
-		{http.MethodGet, core + "/nodes" + own + "kata-rights&watch=true&timeoutSeconds=1", nil, 0},
-		{http.MethodGet, core + "/nodes" + own + "kata-rights", nil, 0},
-		{http.MethodPatch, nodes + "kata-rights", withAnnotations(object{kata.AppliedAnnotation: kata.Absent}), 0},
-		{http.MethodGet, data + "/secrets/rights", nil, 0},
-		{http.MethodGet, data + "/configmaps/rights", nil, 0},
-		{http.MethodPost, core + "/namespaces/default/events", event("kata-rights"), 0},
-		{http.MethodPatch, core + "/namespaces/default/events/kata-rights", object{"count": 2}, 0},
+		{http.MethodGet, nodes + "kata-rbac", nil, 0},
+		{http.MethodGet, core + "/nodes" + own + "kata-rbac", nil, 0},
+		{http.MethodGet, core + "/nodes" + own + "kata-rbac&watch=true&timeoutSeconds=1", nil, 0},
+		{http.MethodGet, core + "/nodes" + own + "kata-rbac", nil, 0},
+		{http.MethodPatch, nodes + "kata-rbac", withAnnotations(object{kata.AppliedAnnotation: kata.Absent}), 0},
+		{http.MethodGet, data + "/secrets/rbac", nil, 0},
+		{http.MethodGet, data + "/configmaps/rbac", nil, 0},
+		{http.MethodPost, core + "/namespaces/default/events", event("kata-rbac"), 0},
+		{http.MethodPatch, core + "/namespaces/default/events/kata-rbac", object{"count": 2}, 0},
 
-		{http.MethodPatch, nodes + "kata-rights/status", object{}, 403},
-		{http.MethodPut, nodes + "kata-rights", object{}, 403},
-		{http.MethodDelete, nodes + "kata-rights", nil, 403},
+		{http.MethodPatch, nodes + "kata-rbac/status", object{}, 403},
+		{http.MethodPut, nodes + "kata-rbac", object{}, 403},
+		{http.MethodDelete, nodes + "kata-rbac", nil, 403},
 		{http.MethodPost, core + "/nodes", object{"metadata": object{"name": "made"}}, 403},
 		{http.MethodGet, data + "/secrets", nil, 403},
-		{http.MethodGet, data + "/secrets" + own + "rights", nil, 403},
-		{http.MethodGet, data + "/secrets" + own + "rights&watch=true&timeoutSeconds=1", nil, 403},
+		{http.MethodGet, data + "/secrets" + own + "rbac", nil, 403},
+		{http.MethodGet, data + "/secrets" + own + "rbac&watch=true&timeoutSeconds=1", nil, 403},
 		{http.MethodGet, data + "/secrets?watch=true&timeoutSeconds=1", nil, 403},
 		{http.MethodGet, data + "/configmaps", nil, 403},
 		{http.MethodGet, data + "/configmaps?watch=true&timeoutSeconds=1", nil, 403},
-		{http.MethodPatch, data + "/configmaps/rights", object{"data": object{"a": "c"}}, 403},
-		{http.MethodDelete, data + "/secrets/rights", nil, 403},
+		{http.MethodPatch, data + "/configmaps/rbac", object{"data": object{"a": "c"}}, 403},
+		{http.MethodDelete, data + "/secrets/rbac", nil, 403},
 		{http.MethodGet, core + "/secrets", nil, 403},
 		{http.MethodGet, core + "/namespaces/default/secrets/x", nil, 403},
 		{http.MethodGet, core + "/namespaces/kube-system/configmaps/x", nil, 403},
 		{http.MethodGet, core + "/namespaces/" + spot, nil, 403},
 		{http.MethodPost, data + "/pods", object{"metadata": object{"name": "made"}}, 403},
 		{http.MethodPost, data + "/serviceaccounts/" + kataAgent + "/token", object{}, 403},
-		{http.MethodPost, data + "/events", event("kata-rights"), 403},
+		{http.MethodPost, data + "/events", event("kata-rbac"), 403},
 		{http.MethodGet, core + "/namespaces/default/events", nil, 403},
 	} {
 		if err := s.Do(t.Context(), c, tt.method, tt.path, tt.body, nil); code(err) != tt.want {
@@ -133,7 +133,7 @@ func TestKata_nodePolicy(t *testing.T) {
 	applied := withAnnotations(object{kata.AppliedAnnotation: kata.Absent})
 	restarted := withAnnotations(object{kata.RestartedAnnotation: "{}"})
 	for _, tt := range []struct {
-		name, who, node string // of that account, or a new one
+		name, who, node string // node is named after the account that runs on it
 		body            object
 		want            string
 	}{
@@ -177,7 +177,7 @@ func TestKata_nodePolicy(t *testing.T) {
 			if tt.want == "" && err != nil {
 				t.Error(err)
 			} else if tt.want != "" {
-				refused(t, err, http.StatusForbidden, tt.want)
+				expectRejected(t, err, http.StatusForbidden, tt.want)
 			}
 		})
 	}
@@ -301,7 +301,7 @@ func TestKata_podPolicy(t *testing.T) {
 			if tt.want == "" && err != nil {
 				t.Error(err)
 			} else if tt.want != "" {
-				refused(t, err, http.StatusForbidden, "keel-kata-pod", tt.want)
+				expectRejected(t, err, http.StatusForbidden, "keel-kata-pod", tt.want)
 			}
 		})
 	}
@@ -332,7 +332,7 @@ func TestKata_ephemeralContainers(t *testing.T) {
 			if tt.want == "" && err != nil {
 				t.Error(err)
 			} else if tt.want != "" {
-				refused(t, err, http.StatusForbidden, tt.want)
+				expectRejected(t, err, http.StatusForbidden, tt.want)
 			}
 		})
 	}

@@ -16,11 +16,11 @@ import (
 const kataConfigs = "/apis/keel.tlspu.io/v1alpha1/kataconfigs"
 
 // createKataConfig sends a KataConfig to the server, and reads it like a file.
-func createKataConfig(t *testing.T, s *kubetest.Server, spec string) (ofServer, ofFile v1alpha1.KataConfig, refused, invalid error) {
+func createKataConfig(t *testing.T, s *kubetest.Server, spec string) (fromServer, fromFile v1alpha1.KataConfig, refused, invalid error) {
 	t.Helper()
 	doc := document("kata", parse(t, spec))
 	doc["kind"] = "KataConfig"
-	refused = s.Do(t.Context(), s.Admin(), http.MethodPost, kataConfigs+"?dryRun=All&fieldValidation=Strict", doc, &ofServer)
+	refused = s.Do(t.Context(), s.Admin(), http.MethodPost, kataConfigs+"?dryRun=All&fieldValidation=Strict", doc, &fromServer)
 	text, err := json.Marshal(doc)
 	if err != nil {
 		t.Fatal(err)
@@ -30,10 +30,10 @@ func createKataConfig(t *testing.T, s *kubetest.Server, spec string) (ofServer, 
 		t.Fatal(err)
 	}
 	read, invalid := v1alpha1.ReadKataConfig(v)
-	return ofServer, *read, refused, invalid
+	return fromServer, *read, refused, invalid
 }
 
-// The server and the parser for files accept the same, and set the same defaults.
+// The API server and the file parser agree on validation and defaults.
 func TestKataConfig_accepted(t *testing.T) {
 	const selector = `"nodeSelector": {"matchLabels": {"a": "b"}}`
 	s := server(t)
@@ -44,14 +44,14 @@ func TestKataConfig_accepted(t *testing.T) {
 			`{"key":".e_F","kind":"Secret","name":"c.d","namespace":"b","restartService":"g@h.service"}`},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			ofServer, ofFile, refused, invalid := createKataConfig(t, s, tt.spec)
+			fromServer, fromFile, refused, invalid := createKataConfig(t, s, tt.spec)
 			if refused != nil || invalid != nil {
 				t.Fatalf("server: %v\nfile: %v", refused, invalid)
 			}
-			if diff := cmp.Diff(ofServer.Spec, ofFile.Spec); diff != "" {
+			if diff := cmp.Diff(fromServer.Spec, fromFile.Spec); diff != "" {
 				t.Errorf("-server +file:\n%s", diff)
 			}
-			if got := ofServer.Ref().String(); got != tt.want {
+			if got := fromServer.Ref().String(); got != tt.want {
 				t.Errorf("annotation: %s\nwant        %s", got, tt.want)
 			}
 		})

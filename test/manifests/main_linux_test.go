@@ -102,8 +102,8 @@ func statusOf(t *testing.T, s *kubetest.Server, name string) status {
 	return nc.Status
 }
 
-// refused checks the code and the message of an error.
-func refused(t *testing.T, err error, code int, words ...string) {
+// expectRejected checks the code and the message of an error.
+func expectRejected(t *testing.T, err error, code int, words ...string) {
 	t.Helper()
 	var status *kubetest.StatusError
 	if !errors.As(err, &status) || status.Code != code {
@@ -112,7 +112,7 @@ func refused(t *testing.T, err error, code int, words ...string) {
 	}
 	for _, w := range words {
 		if !strings.Contains(status.Message, w) {
-			t.Errorf("the refusal does not say %q:\n%s", w, status.Message)
+			t.Errorf("the refusal does not contain %q:\n%s", w, status.Message)
 		}
 	}
 }

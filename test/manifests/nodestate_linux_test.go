@@ -63,7 +63,7 @@ func TestNodeState_isServed(t *testing.T) {
 	}
 }
 
-// The command in docs/reference that shows what fails, and where.
+// Runs the documented command that lists failures by node.
 func TestNodeState_showsWhatFails(t *testing.T) {
 	page, err := os.ReadFile("../../docs/reference/nodeconfig.md")
 	if err != nil {
@@ -94,7 +94,7 @@ func TestNodeState_showsWhatFails(t *testing.T) {
 	}
 }
 
-func TestNodeState_refusesBadStatus(t *testing.T) {
+func TestNodeState_rejectsInvalidStatus(t *testing.T) {
 	with := func(key string, value any) object {
 		e := node("")
 		e[key] = value
@@ -128,7 +128,7 @@ func TestNodeState_refusesBadStatus(t *testing.T) {
 			makeState(t, s, s.Admin(), owned(name, owner(name, nil)))
 			err := s.Do(t.Context(), s.Admin(), http.MethodPatch, nodeStates+"/"+name+"/status", tt.patch, nil)
 			if tt.want != "" {
-				refused(t, err, http.StatusUnprocessableEntity, tt.want)
+				expectRejected(t, err, http.StatusUnprocessableEntity, tt.want)
 			} else if err != nil {
 				t.Error(err)
 			}
@@ -224,7 +224,7 @@ func TestNodeStatePolicy_anAgentWritesNothingElse(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			refused(t, tt.write(tt.who), http.StatusForbidden, tt.want)
+			expectRejected(t, tt.write(tt.who), http.StatusForbidden, tt.want)
 		})
 	}
 	var all v1alpha1.NodeStateList
@@ -237,11 +237,11 @@ func TestNodeStatePolicy_anAgentWritesNothingElse(t *testing.T) {
 		}
 	}
 	makeState(t, s, c, nodeState("nothing-1"))
-	refused(t, patch("nothing-1", with("labels", object{"a": "b"}))(c), http.StatusForbidden, alone)
-	refused(t, patch("nothing-1", owned("nothing-1", owner("nothing-2", nil)))(c), http.StatusForbidden, anOwner)
+	expectRejected(t, patch("nothing-1", with("labels", object{"a": "b"}))(c), http.StatusForbidden, alone)
+	expectRejected(t, patch("nothing-1", owned("nothing-1", owner("nothing-2", nil)))(c), http.StatusForbidden, anOwner)
 }
 
-// The garbage collector deletes what a Node owned, and fixes the owners of others.
+// The policy must not block the garbage collector.
 func TestNodeStatePolicy_leavesTheGarbageCollectorAlone(t *testing.T) {
 	s := deploy(t)
 	mine := agent(t, s, "garbage-1")

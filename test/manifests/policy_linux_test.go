@@ -44,12 +44,12 @@ func deploy(t *testing.T) *kubetest.Server {
 func unbound(t *testing.T, s *kubetest.Server) *rest.Config {
 	t.Helper()
 	request := object{"apiVersion": "authentication.k8s.io/v1", "kind": "TokenRequest", "spec": object{}}
-	var answer struct{ Status struct{ Token string } }
+	var response struct{ Status struct{ Token string } }
 	path := "/api/v1/namespaces/keel-system/serviceaccounts/keel-node-agent/token"
-	if err := s.Do(t.Context(), s.Admin(), http.MethodPost, path, request, &answer); err != nil {
+	if err := s.Do(t.Context(), s.Admin(), http.MethodPost, path, request, &response); err != nil {
 		t.Fatal(err)
 	}
-	return s.WithToken(answer.Status.Token)
+	return s.WithToken(response.Status.Token)
 }
 
 // agent creates a node and returns the client of its agent.
@@ -104,7 +104,7 @@ func TestPolicy_anAgentWritesBesideAGenerationThatIsAhead(t *testing.T) {
 	if err := patchStatus(t, s, c, "ahead", entries(object{"ahead-1": node("mine")})); err != nil {
 		t.Error(err)
 	}
-	refused(t, patchStatus(t, s, c, "ahead", object{"status": object{"observedGeneration": 8}}), http.StatusForbidden, "status.observedGeneration: is newer")
+	expectRejected(t, patchStatus(t, s, c, "ahead", object{"status": object{"observedGeneration": 8}}), http.StatusForbidden, "status.observedGeneration: is newer")
 	if got := statusOf(t, s, "ahead"); got.Nodes["ahead-1"].Message != "mine" || *got.ObservedGeneration != 7 {
 		t.Errorf("got %+v", got)
 	}
@@ -139,14 +139,14 @@ func TestPolicy_anAgentWritesNothingElse(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			refused(t, patchStatus(t, s, tt.who, "else", tt.body), http.StatusForbidden, tt.want)
+			expectRejected(t, patchStatus(t, s, tt.who, "else", tt.body), http.StatusForbidden, tt.want)
 		})
 	}
 	t.Run("by an apply", func(t *testing.T) {
 		doc := document("else", nil)
 		delete(doc, "spec")
 		doc["status"] = object{"nodes": object{"else-1": node("applied")}}
-		refused(t, apply(t, s, c, nodeConfigs+"/else/status?fieldManager=x&force=true", doc), http.StatusForbidden, "by merge patch, not by server-side apply")
+		expectRejected(t, apply(t, s, c, nodeConfigs+"/else/status?fieldManager=x&force=true", doc), http.StatusForbidden, "by merge patch, not by server-side apply")
 	})
 	after := statusOf(t, s, "else")
 	if n := after.Nodes; len(n) != 2 || n["else-1"].Message != "mine" || n["else-2"].Message != "theirs" || after.ObservedGeneration != nil {
@@ -178,11 +178,11 @@ func apply(t *testing.T, s *kubetest.Server, c *rest.Config, path string, body a
 	if resp.StatusCode/100 == 2 {
 		return nil
 	}
-	var answer metav1.Status
-	if err := json.NewDecoder(resp.Body).Decode(&answer); err != nil {
+	var response metav1.Status
+	if err := json.NewDecoder(resp.Body).Decode(&response); err != nil {
 		t.Fatal(err)
 	}
-	return &kubetest.StatusError{Code: resp.StatusCode, Message: answer.Message}
+	return &kubetest.StatusError{Code: resp.StatusCode, Message: response.Message}
 }
 
 // Users who may edit NodeConfigs, and are thus root on every node, may fix a status.
@@ -203,7 +203,7 @@ func TestPolicy_leavesOthersAlone(t *testing.T) {
 
 // The rules of the CRD and the policy stay within the server's cost budget, with
 // entries of a usual length and with the maximum number of entries.
-func TestPolicy_paysForManyNodes(t *testing.T) {
+func TestPolicy_costBudget(t *testing.T) {
 	s := deploy(t)
 	for name, tt := range map[string]struct {
 		nodes  int
@@ -229,7 +229,7 @@ func TestPolicy_paysForManyNodes(t *testing.T) {
 				t.Fatal(err)
 			}
 			t.Logf("a patch of one entry of %d took %v", tt.nodes, time.Since(began))
-			refused(t, patchStatus(t, s, c, name, entries(object{theirs: node("forged")})), http.StatusForbidden, "may write the entry of no other node")
+			expectRejected(t, patchStatus(t, s, c, name, entries(object{theirs: node("forged")})), http.StatusForbidden, "may write the entry of no other node")
 			if got := statusOf(t, s, name).Nodes; len(got) != tt.nodes || got[mine].Message != "mine" || got[theirs].Message == "forged" {
 				t.Errorf("%d entries, %+v, %+v", len(got), got[mine], got[theirs])
 			}

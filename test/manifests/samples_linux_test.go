@@ -27,7 +27,7 @@ func samples(t *testing.T) (n int) {
 }
 
 // The server accepts the samples as kubectl sends them, with unknown fields as errors.
-func TestSamples_areTaken(t *testing.T) {
+func TestSamples_areAccepted(t *testing.T) {
 	s := deploy(t)
 	out := s.Kubectl(t, "", "apply", "--dry-run=server", "-f", "samples")
 	if n, all := strings.Count(out, " created (server dry run)\n"), samples(t); n != all || n != strings.Count(out, "\n") {

@@ -26,7 +26,7 @@ func controlplane(t *testing.T, s *kubetest.Server, node string) *rest.Config {
 	s.Kubectl(t, "", "apply", "-k", "controller")
 	s.Node(t, corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: node}})
 	c := s.WithToken(s.NodeToken(t, "keel-system", "keel-controlplane", node))
-	kubetest.Await(t, "the controller has its rights", func() bool {
+	kubetest.Await(t, "the controller has its permissions", func() bool {
 		return s.Do(t.Context(), c, http.MethodPatch, nodeConfigs+"/"+node+"/status?dryRun=All", summary(1), nil) == nil
 	})
 	return c
@@ -60,7 +60,7 @@ func TestPolicy_theControllerSummarizes(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			err := patchStatus(t, s, c, "sum", tt.body)
 			if tt.want != "" {
-				refused(t, err, http.StatusForbidden, tt.want)
+				expectRejected(t, err, http.StatusForbidden, tt.want)
 			} else if err != nil {
 				t.Error(err)
 			}
@@ -95,7 +95,7 @@ func TestPolicy_theControllerSummarizes(t *testing.T) {
 }
 
 // The policy stays within the server's cost budget with the maximum number of entries.
-func TestPolicy_theControllerPaysForManyNodes(t *testing.T) {
+func TestPolicy_controllerCostBudget(t *testing.T) {
 	s := deploy(t)
 	nodeConfig(t, s, "sum-many")
 	all := object{}

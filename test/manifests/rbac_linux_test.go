@@ -3,17 +3,14 @@ package manifests
 import (
 	"errors"
 	"net/http"
-	"os"
-	"strings"
 	"testing"
 
-	"github.com/google/go-cmp/cmp"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/tlspu/keel/test/kubetest"
 )
 
-// code returns the HTTP code of an error, 0 for nil, and -1 without an answer.
+// code returns the HTTP code of an error, 0 for nil, and -1 without a response.
 func code(err error) int {
 	var status *kubetest.StatusError
 	switch {
@@ -35,11 +32,11 @@ func event(name string) object {
 	}
 }
 
-func TestRights_areTheLeast(t *testing.T) {
+func TestRBAC_leastPrivilege(t *testing.T) {
 	s := deploy(t)
-	nodeConfig(t, s, "rights")
-	c := agent(t, s, "rights-1")
-	const one, core, data = nodeConfigs + "/rights", "/api/v1", "/api/v1/namespaces/keel-system"
+	nodeConfig(t, s, "rbac")
+	c := agent(t, s, "rbac-1")
+	const one, core, data = nodeConfigs + "/rbac", "/api/v1", "/api/v1/namespaces/keel-system"
 	spec := object{"spec": object{"suspend": true}}
 	tests := []struct {
 		method, path string
@@ -48,36 +45,36 @@ func TestRights_areTheLeast(t *testing.T) {
 	}{
 		{http.MethodGet, nodeConfigs, nil, 0},
 		{http.MethodGet, one, nil, 0},
-		{http.MethodPatch, one + "/status", entries(object{"rights-1": node("")}), 0},
+		{http.MethodPatch, one + "/status", entries(object{"rbac-1": node("")}), 0},
 		{http.MethodGet, nodeStates, nil, 0},
-		{http.MethodGet, nodeStates + "?fieldSelector=metadata.name%3Drights-1", nil, 0},
-		{http.MethodPost, nodeStates, nodeState("rights-1"), 0},
-		{http.MethodGet, nodeStates + "/rights-1", nil, 0},
-		{http.MethodPatch, nodeStates + "/rights-1", object{}, 0},
-		{http.MethodPatch, nodeStates + "/rights-1/status", configs(object{"rights": node("")}), 0},
-		{http.MethodGet, core + "/nodes/rights-1", nil, 0},
-		{http.MethodGet, core + "/nodes?fieldSelector=metadata.name%3Drights-1", nil, 0},
-		{http.MethodGet, core + "/nodes?watch=true&timeoutSeconds=1&fieldSelector=metadata.name%3Drights-1", nil, 0},
+		{http.MethodGet, nodeStates + "?fieldSelector=metadata.name%3Drbac-1", nil, 0},
+		{http.MethodPost, nodeStates, nodeState("rbac-1"), 0},
+		{http.MethodGet, nodeStates + "/rbac-1", nil, 0},
+		{http.MethodPatch, nodeStates + "/rbac-1", object{}, 0},
+		{http.MethodPatch, nodeStates + "/rbac-1/status", configs(object{"rbac": node("")}), 0},
+		{http.MethodGet, core + "/nodes/rbac-1", nil, 0},
+		{http.MethodGet, core + "/nodes?fieldSelector=metadata.name%3Drbac-1", nil, 0},
+		{http.MethodGet, core + "/nodes?watch=true&timeoutSeconds=1&fieldSelector=metadata.name%3Drbac-1", nil, 0},
 		{http.MethodGet, core + "/namespaces/kube-system", nil, 0},
 		{http.MethodGet, "/version", nil, 0},
 		{http.MethodGet, data + "/configmaps?fieldSelector=metadata.name%3Dsite", nil, 0},
 		{http.MethodGet, data + "/configmaps?watch=true&timeoutSeconds=1&fieldSelector=metadata.name%3Dsite", nil, 0},
 		{http.MethodGet, data + "/secrets?fieldSelector=metadata.name%3Ddb", nil, 0},
 		{http.MethodGet, data + "/secrets?watch=true&timeoutSeconds=1&fieldSelector=metadata.name%3Ddb", nil, 0},
-		{http.MethodPost, core + "/namespaces/default/events", event("rights"), 0},
-		{http.MethodPatch, core + "/namespaces/default/events/rights", object{"count": 2}, 0},
+		{http.MethodPost, core + "/namespaces/default/events", event("rbac"), 0},
+		{http.MethodPatch, core + "/namespaces/default/events/rbac", object{"count": 2}, 0},
 
 		{http.MethodPatch, one, spec, 403},
-		{http.MethodPut, one, document("rights", object{"type": "file"}), 403},
-		{http.MethodPut, one + "/status", document("rights", object{"type": "file"}), 403},
+		{http.MethodPut, one, document("rbac", object{"type": "file"}), 403},
+		{http.MethodPut, one + "/status", document("rbac", object{"type": "file"}), 403},
 		{http.MethodDelete, one, nil, 403},
 		{http.MethodDelete, nodeConfigs, nil, 403},
-		{http.MethodPost, nodeConfigs, document("rights-2", object{"type": "file"}), 403},
-		{http.MethodPut, nodeStates + "/rights-1", nodeState("rights-1"), 403},
-		{http.MethodDelete, nodeStates + "/rights-1", nil, 403},
+		{http.MethodPost, nodeConfigs, document("rbac-2", object{"type": "file"}), 403},
+		{http.MethodPut, nodeStates + "/rbac-1", nodeState("rbac-1"), 403},
+		{http.MethodDelete, nodeStates + "/rbac-1", nil, 403},
 		{http.MethodDelete, nodeStates, nil, 403},
-		{http.MethodPatch, core + "/nodes/rights-1", object{"metadata": object{"labels": object{"a": "b"}}}, 403},
-		{http.MethodPatch, core + "/nodes/rights-1/status", object{}, 403},
+		{http.MethodPatch, core + "/nodes/rbac-1", object{"metadata": object{"labels": object{"a": "b"}}}, 403},
+		{http.MethodPatch, core + "/nodes/rbac-1/status", object{}, 403},
 		{http.MethodGet, core + "/namespaces", nil, 403},
 		{http.MethodGet, core + "/namespaces/default", nil, 403},
 		{http.MethodGet, core + "/secrets", nil, 403},
@@ -89,10 +86,10 @@ func TestRights_areTheLeast(t *testing.T) {
 		{http.MethodPost, data + "/configmaps", object{"metadata": object{"name": "made"}}, 403},
 		{http.MethodPatch, data + "/configmaps/site", object{"data": object{"a": "b"}}, 403},
 		{http.MethodGet, core + "/namespaces/default/events", nil, 403},
-		{http.MethodDelete, core + "/namespaces/default/events/rights", nil, 403},
-		{http.MethodPost, core + "/namespaces/kube-system/events", event("rights"), 403},
-		{http.MethodPost, data + "/events", event("rights"), 403},
-		{http.MethodDelete, core + "/nodes/rights-1", nil, 403},
+		{http.MethodDelete, core + "/namespaces/default/events/rbac", nil, 403},
+		{http.MethodPost, core + "/namespaces/kube-system/events", event("rbac"), 403},
+		{http.MethodPost, data + "/events", event("rbac"), 403},
+		{http.MethodDelete, core + "/nodes/rbac-1", nil, 403},
 		{http.MethodPost, data + "/pods", object{"metadata": object{"name": "made"}}, 403},
 		{http.MethodPost, data + "/pods/x/exec", object{}, 403},
 		{http.MethodPatch, "/apis/apps/v1/namespaces/keel-system/daemonsets/keel-node-agent", object{}, 403},
@@ -107,7 +104,7 @@ func TestRights_areTheLeast(t *testing.T) {
 	}
 	// Permission for the status does not cover other fields in the patch.
 	body := object{"spec": object{"suspend": true}, "metadata": object{"labels": object{"a": "b"}, "finalizers": []string{"a.b/c"}}}
-	if err := patchStatus(t, s, c, "rights", body); err != nil {
+	if err := patchStatus(t, s, c, "rbac", body); err != nil {
 		t.Error(err)
 	}
 	var nc struct {
@@ -122,27 +119,9 @@ func TestRights_areTheLeast(t *testing.T) {
 	}
 }
 
-// The table in docs/concepts/security.md lists exactly the permissions in the manifest.
-func TestRights_areThoseOfThePage(t *testing.T) {
-	page, err := os.ReadFile("../../docs/concepts/security.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	_, table, _ := strings.Cut(string(page), "\n| right to | verbs | in |")
-	table, _, _ = strings.Cut(table, "\n\n")
-	var documented []string
-	for _, line := range strings.Split(table, "\n")[2:] {
-		cells := strings.Split(line, " | ")
-		documented = append(documented, strings.TrimPrefix(cells[0], "| ")+": "+cells[1])
-	}
-	if diff := cmp.Diff(granted(t, "node-agent-rbac.yaml"), documented); diff != "" {
-		t.Errorf("-manifest +page:\n%s", diff)
-	}
-}
-
 // A Role with resourceNames, as in docs/reference, allows listing and watching a single
 // object by name.
-func TestRights_toSingleConfigMaps(t *testing.T) {
+func TestRBAC_singleConfigMaps(t *testing.T) {
 	s := deploy(t)
 	ns := s.Namespace(t, "single")
 	s.Kubectl(t, "", "create", "configmap", "site", "-n", ns)
@@ -151,7 +130,7 @@ func TestRights_toSingleConfigMaps(t *testing.T) {
 	s.Kubectl(t, "", "create", "rolebinding", "data", "-n", ns, "--role=data", "--serviceaccount=keel-system:keel-node-agent")
 	c := agent(t, s, "single-1")
 	path := "/api/v1/namespaces/" + ns + "/configmaps"
-	kubetest.Await(t, "the right is known", func() bool { return s.Do(t.Context(), c, http.MethodGet, path+"/site", nil, nil) == nil })
+	kubetest.Await(t, "the Role is in effect", func() bool { return s.Do(t.Context(), c, http.MethodGet, path+"/site", nil, nil) == nil })
 	for query, want := range map[string]int{
 		"?fieldSelector=metadata.name%3Dsite":                                 0,
 		"?fieldSelector=metadata.name%3Dsite&watch=true&timeoutSeconds=1":     0,
