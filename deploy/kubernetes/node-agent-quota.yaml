@@ -1,5 +1,5 @@
 # Some clusters, such as GKE, accept pods of the class system-node-critical outside of
-# kube-system only where a ResourceQuota allows them. The number is no limit.
+# kube-system only where a ResourceQuota allows them. The value is effectively unlimited.
 apiVersion: v1
 kind: ResourceQuota
 metadata:

@@ -50,8 +50,8 @@ subjects:
     name: keel-node-agent
     namespace: keel-system
 ---
-# What templates read: every ConfigMap and Secret of this namespace. To allow single
-# ones, name them: the agent asks for each by its name.
+# Template data: every ConfigMap and Secret of this namespace. To allow single
+# ones, name them: the agent requests each by name.
 #   resourceNames: [site, registry-password]
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role

@@ -1,4 +1,4 @@
-# Two instances, of which one leads. docs/concepts/controller.md describes them.
+# Two replicas with leader election. See docs/concepts/controller.md.
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -30,7 +30,7 @@ spec:
                 labelSelector:
                   matchLabels:
                     app.kubernetes.io/name: keel-controlplane
-      # The leader gives its Lease to the other instance within seconds.
+      # The leader releases its Lease on shutdown.
       terminationGracePeriodSeconds: 30
       securityContext:
         runAsNonRoot: true

@@ -1,4 +1,4 @@
-# What the controller may change in Nodes and KataConfigs. RBAC cannot restrict it to single
+# Limits the controller's writes to Nodes and KataConfigs. RBAC cannot restrict it to single
 # labels. It applies to no other user. "Keys" are labels and annotations.
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy

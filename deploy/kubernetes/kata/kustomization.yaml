@@ -1,4 +1,4 @@
-# Delivers a configuration of containerd to the nodes of k0s that a controller selects.
+# Delivers a containerd drop-in to the k0s nodes that a controller selects.
 # Without such a node nothing runs. The namespace is not here, so that a removal leaves
 # it: 5-Spot and the delivered ConfigMaps and Secrets live there. If it does not exist,
 # apply namespace.yaml first.

@@ -3,7 +3,7 @@ kind: Namespace
 metadata:
   name: 5spot-system
   labels:
-    # For the agent, which is root on its node. pod-policy.yaml refuses other pods with
+    # For the agent, which is root on its node. pod-policy.yaml rejects other pods with
     # such permissions.
     pod-security.kubernetes.io/enforce: privileged
     pod-security.kubernetes.io/audit: privileged

@@ -1,4 +1,4 @@
-# What the agents on the nodes may change in Nodes: those of Keel and of 5-Spot. It
+# Limits what Keel's and 5-Spot's agents can change in Nodes. It
 # applies to no other user. In this policy "keys" are labels and annotations.
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy

@@ -1,6 +1,6 @@
-# Which pods of the namespace 5spot-system may have permissions on their node: the agents
-# of Keel and of 5-Spot, each in its own form. This replaces 5-Spot's policy
-# 5spot-agent-pod-security, which refuses the pods of keel-kata-agent.
+# Restricts host access in 5spot-system to Keel's and 5-Spot's agents, and each of them
+# to what it needs. This replaces 5-Spot's policy
+# 5spot-agent-pod-security, which rejects the pods of keel-kata-agent.
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata:
@@ -65,7 +65,7 @@ spec:
     # They could use the mounts and the processes of the host.
     - expression: "!variables.agent || variables.ephemeral.size() == 0"
       reason: Forbidden
-      message: 'ephemeralContainers: the pods of agents may have none'
+      message: 'ephemeralContainers: not allowed in agent pods'
 ---
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicyBinding

@@ -14,7 +14,7 @@ metadata:
 rules:
   - apiGroups: [""]
     resources: [nodes]
-    # After an outage the agent compares the version of a list with what it knows.
+    # The agent lists after an outage to detect a restored etcd.
     verbs: [get, list, watch, patch]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
@@ -30,7 +30,7 @@ subjects:
     name: keel-kata-agent
     namespace: 5spot-system
 ---
-# What the agent delivers: one key of a ConfigMap or Secret. The controller checks that it
+# The source: one key of a ConfigMap or Secret. The controller checks that it
 # exists. To deliver from another namespace, create this Role and its RoleBinding there.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role

@@ -1,5 +1,5 @@
 # Alerts for the metrics of the kata agents, as a rules file for Prometheus. For the
-# Prometheus operator, put this below spec in a PrometheusRule. docs/guides/kata.md
+# Prometheus operator, put this below spec in a PrometheusRule. docs/reference/kata.md
 # describes the metrics, and docs/guides/kata-troubleshooting.md what to do.
 groups:
   - name: keel-kata
@@ -9,7 +9,7 @@ groups:
         for: 10m
         labels: {severity: critical}
         annotations:
-          summary: The kata agent on {{ $labels.node }} does not answer; containerd may not start with its new configuration
+          summary: The kata agent on {{ $labels.node }} is not responding; containerd may not start with its new configuration
           runbook_url: https://github.com/tlspu/keel/blob/main/docs/guides/kata-troubleshooting.md#containerd-does-not-start
       - alert: KeelKataFailing
         expr: increase(fivespot_kata_config_sync_errors_total[5m]) > 0
@@ -29,22 +29,22 @@ groups:
         expr: increase(fivespot_kata_config_writes_total[1h]) > 6
         labels: {severity: warning}
         annotations:
-          summary: The kata configuration of {{ $labels.node }} changes again and again
-          runbook_url: https://github.com/tlspu/keel/blob/main/docs/guides/kata-troubleshooting.md#the-file-changes-again-and-again
+          summary: The kata configuration of {{ $labels.node }} keeps changing
+          runbook_url: https://github.com/tlspu/keel/blob/main/docs/guides/kata-troubleshooting.md#the-file-keeps-changing
       - alert: KeelKataDriftRepeatedly
         expr: increase(fivespot_kata_config_drift_corrected_total[1h]) > 3
         labels: {severity: warning}
         annotations:
-          summary: Something on {{ $labels.node }} changes the kata configuration by hand
-          runbook_url: https://github.com/tlspu/keel/blob/main/docs/guides/kata-troubleshooting.md#the-file-changes-again-and-again
+          summary: Something on {{ $labels.node }} keeps overwriting the kata configuration
+          runbook_url: https://github.com/tlspu/keel/blob/main/docs/guides/kata-troubleshooting.md#the-file-keeps-changing
       - alert: KeelKataRestartsRepeatedly
         expr: >-
           increase(fivespot_kata_config_restarts_total[1h]) > 6
           or changes(process_start_time_seconds{job=~"(.*/)?keel-kata-agent"}[1h]) > 6
         labels: {severity: warning}
         annotations:
-          summary: k0s or the kata agent restarts again and again on {{ $labels.node }}
-          runbook_url: https://github.com/tlspu/keel/blob/main/docs/guides/kata-troubleshooting.md#the-file-changes-again-and-again
+          summary: k0s or the kata agent keeps restarting on {{ $labels.node }}
+          runbook_url: https://github.com/tlspu/keel/blob/main/docs/guides/kata-troubleshooting.md#the-file-keeps-changing
       - alert: KeelKataFileDeleted
         expr: increase(fivespot_kata_config_deletes_total[15m]) > 0
         labels: {severity: info}
