@@ -73,7 +73,7 @@ func TestSummarize(t *testing.T) {
 			counts: v1alpha1.NodeCounts{Matched: 2, Failed: 1, Pending: 1}, ready: "False Failed 1 of 2 nodes failed, such as b: write /etc/motd: no namespace left on device", progressing: "Pending"},
 		{name: "a pending restart", entries: results{"a": resultAt(0, nil), "b": resultAt(0, func(s *v1alpha1.NodeStatus) { s.RestartPending = true })},
 			counts: v1alpha1.NodeCounts{Matched: 2, Ready: 1, Pending: 1}, ready: "False Pending 1 of 2 nodes have not applied generation 3, such as b", progressing: "Pending"},
-		{name: "a node that was just selected", entries: results{"a": resultAt(0, nil), "b": resultAt(0, func(s *v1alpha1.NodeStatus) { s.Message = "nodeSelector does not match this node" })},
+		{name: "a node that was just selected", entries: results{"a": resultAt(0, nil), "b": resultAt(0, func(s *v1alpha1.NodeStatus) { s.Reason = v1alpha1.ReasonNotSelected })},
 			counts: v1alpha1.NodeCounts{Matched: 2, Ready: 1, Pending: 1}, ready: "False Pending 1 of 2 nodes have not applied generation 3, such as b", progressing: "Pending"},
 		{name: "suspended", entries: results{"a": resultAt(0, nil), "b": resultAt(0, nil)}, edit: func(nc *v1alpha1.NodeConfig, _ nodes) { nc.Spec.Suspend = true },
 			counts: v1alpha1.NodeCounts{Matched: 2, Pending: 2}, ready: "False Suspended spec.suspend is true", progressing: "Suspended"},
