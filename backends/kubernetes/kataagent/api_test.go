@@ -163,7 +163,7 @@ func TestAgent_refusesToStart(t *testing.T) {
 		wantErr string
 	}{
 		{"its own node", 0, "worker-1", 0, ""},
-		{"another node", 0, "worker-2", report.ExitInvalid, "the agent's token is bound to worker-1"},
+		{"another node", 0, "worker-2", report.ExitInvalid, "is bound to worker-1"},
 		{"another user than root", 1, "worker-1", report.ExitNeedsRoot, "run keel as root"},
 	} {
 		env := plugin.Env{UID: tt.uid, Now: time.Now, Log: slog.New(slog.DiscardHandler)}
