@@ -20,6 +20,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/go-logr/logr"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apimachinery/pkg/runtime/serializer"
@@ -41,8 +42,6 @@ var ErrNotPod = errors.New("not running in a pod: set --kubeconfig")
 type Options struct {
 	// Agent is the User-Agent header.
 	Agent string
-	// Who is the program in messages for operators; empty: "agent".
-	Who string
 	// Name is the Node name. It staggers the readiness probes of different clients.
 	Name string
 	// Scheme contains the types that the client uses. Each group version needs
@@ -63,7 +62,6 @@ type Client struct {
 	// Namespace is the namespace of the pod or the kubeconfig context, if known.
 	Namespace string
 
-	who    string
 	log    *slog.Logger
 	api    client.Client
 	groups map[schema.GroupVersion]*rest.RESTClient // for reflectors and non-resource URLs
@@ -123,46 +121,10 @@ func inClusterConfig() (*rest.Config, string, error) {
 	return config, strings.TrimSpace(string(namespace)), nil
 }
 
-// Parse returns a Client for the content of a kubeconfig, as from a Secret. Whoever
-// writes that must not get at this program's files or run commands in it, so it may
-// refer to neither. It never uses the pod's credentials.
-func Parse(kubeconfig []byte, o Options) (*Client, error) {
-	config, err := clientcmd.Load(kubeconfig)
-	if err != nil {
-		return nil, errors.New("invalid kubeconfig: not a YAML document of kind Config") // err may quote a token
-	}
-	for name, c := range config.Clusters {
-		if c.CertificateAuthority != "" {
-			return nil, fmt.Errorf("invalid kubeconfig: cluster %s refers to a file: use certificate-authority-data", name)
-		}
-	}
-	for name, u := range config.AuthInfos {
-		if u.ClientCertificate != "" || u.ClientKey != "" || u.TokenFile != "" {
-			return nil, fmt.Errorf("invalid kubeconfig: user %s refers to a file: use token, or client-certificate-data and client-key-data", name)
-		}
-		if u.Exec != nil || u.AuthProvider != nil {
-			return nil, fmt.Errorf("invalid kubeconfig: user %s gets its credentials from a command: use token, or client-certificate-data and client-key-data", name)
-		}
-	}
-	return load(clientcmd.NewDefaultClientConfig(*config, &clientcmd.ConfigOverrides{}), o)
-}
-
-func load(from clientcmd.ClientConfig, o Options) (*Client, error) {
-	config, err := from.ClientConfig()
-	if err != nil {
-		return nil, err
-	}
-	namespace, _, err := from.Namespace()
-	if err != nil {
-		return nil, err
-	}
-	return New(config, namespace, o)
-}
-
 // New returns a Client for config, which it modifies.
 func New(config *rest.Config, namespace string, o Options) (*Client, error) {
 	c := &Client{
-		Server: config.Host, Namespace: namespace, who: cmp.Or(o.Who, "agent"), log: o.Log, bound: boundTo(config),
+		Server: config.Host, Namespace: namespace, log: o.Log, bound: boundTo(config),
 		groups: map[schema.GroupVersion]*rest.RESTClient{}, phase: phase(o.Name), now: clock.RealClock{}.Now,
 		epoch: make(chan struct{}), errs: map[string]error{},
 	}
@@ -182,6 +144,7 @@ func New(config *rest.Config, namespace string, o Options) (*Client, error) {
 		return nil, err
 	}
 	c.api, err = client.New(config, client.Options{
+		Log:    logr.FromSlogHandler(slog.DiscardHandler), // callers report errors
 		Scheme: o.Scheme, Mapper: staticMapper(), HTTPClient: &http.Client{Transport: noRetry{cmp.Or(httpClient.Transport, http.DefaultTransport)}},
 	})
 	if err != nil {
@@ -202,10 +165,6 @@ func New(config *rest.Config, namespace string, o Options) (*Client, error) {
 	}
 	return c, nil
 }
-
-// Group returns the client for the resources of an API group. Its version must be in the
-// scheme. Send requests with Do.
-func (c *Client) Group(gv schema.GroupVersion) rest.Interface { return c.groups[gv] }
 
 // CheckNode returns an error if the token is bound to a different Node, which would make
 // the agent apply another node's configuration to this host. Unbound and opaque tokens

@@ -8,7 +8,6 @@ import (
 	"net/http/httptest"
 	"os"
 	"path/filepath"
-	"strings"
 	"testing"
 
 	corev1 "k8s.io/api/core/v1"
@@ -98,41 +97,6 @@ current-context: c
 			tt.renew()
 			if err := ask(); (err == nil) != tt.again {
 				t.Errorf("with a new token: %v", err)
-			}
-		})
-	}
-}
-
-// A kubeconfig from a Secret gives its author neither files nor commands of this program,
-// and never the pod's own cluster.
-func TestParse(t *testing.T) {
-	t.Setenv("KUBERNETES_SERVICE_HOST", "10.0.0.1")
-	t.Setenv("KUBERNETES_SERVICE_PORT", "443")
-	const text = `apiVersion: v1
-kind: Config
-clusters: [{name: c, cluster: {server: "https://edge:6443", %s}}]
-users: [{name: u, user: {%s}}]
-contexts: [{name: c, context: {cluster: c, user: u, namespace: apps}}]
-current-context: c
-`
-	for _, tt := range []struct{ name, kubeconfig, want string }{
-		{"a token", fmt.Sprintf(text, "insecure-skip-tls-verify: true", "token: hunter2"), ""},
-		{"nothing", "", "invalid configuration: "},
-		{"another kind", "kind: Secret\napiVersion: v1\n", "invalid kubeconfig: not a YAML document of kind Config"},
-		{"no YAML", "token: *hunter2", "invalid kubeconfig: not a YAML document of kind Config"},
-		{"a CA in a file", fmt.Sprintf(text, "certificate-authority: /etc/passwd", "token: hunter2"), "cluster c refers to a file"},
-		{"a token in a file", fmt.Sprintf(text, "", "tokenFile: /var/run/secrets/token"), "user u refers to a file"},
-		{"a certificate in a file", fmt.Sprintf(text, "", "client-certificate: /a, client-key: /b"), "user u refers to a file"},
-		{"a command", fmt.Sprintf(text, "", "exec: {apiVersion: client.authentication.k8s.io/v1, command: sh, interactiveMode: Never}"), "user u gets its credentials from a command"},
-		{"a provider", fmt.Sprintf(text, "", "auth-provider: {name: oidc}"), "user u gets its credentials from a command"},
-	} {
-		t.Run(tt.name, func(t *testing.T) {
-			c, err := Parse([]byte(tt.kubeconfig), options("c", nil))
-			switch {
-			case tt.want == "" && (err != nil || c.Server != "https://edge:6443" || c.Namespace != "apps"):
-				t.Errorf("got %+v, %v", c, err)
-			case tt.want != "" && (err == nil || !strings.Contains(err.Error(), tt.want) || strings.Contains(err.Error(), "hunter2")):
-				t.Errorf("got %v, want %s", err, tt.want)
 			}
 		})
 	}

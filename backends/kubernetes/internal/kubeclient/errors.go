@@ -68,13 +68,13 @@ func (f watcher) explain(err error) error {
 	case apierrors.IsForbidden(err):
 		// The reflector alternates between list and watch; keep the message stable.
 		reason := strings.NewReplacer(" cannot list ", " cannot read ", " cannot watch ", " cannot read ").Replace(err.Error())
-		return &ForbiddenError{fmt.Sprintf("give the %s's ServiceAccount get, list and watch on %s: %s", f.client.who, f, reason), err}
+		return &ForbiddenError{fmt.Sprintf("give the agent's ServiceAccount get, list and watch on %s: %s", f, reason), err}
 	case apierrors.IsUnauthorized(err):
-		return fmt.Errorf("read %s: the API server does not accept the %s's token, which has expired or belongs to another cluster: %w", f, f.client.who, err)
+		return fmt.Errorf("read %s: the API server does not accept the agent's token, which has expired or belongs to another cluster: %w", f, err)
 	case apierrors.IsNotFound(err) && f.Namespace == "":
 		return fmt.Errorf("read %s: resource not found; install the CRDs of this Keel version: %w", f, err)
 	case errors.As(err, &unknown), errors.As(err, &wrong):
-		return fmt.Errorf("read %s: the API server's certificate is not signed by the %s's configured CA: %w", f, f.client.who, err)
+		return fmt.Errorf("read %s: the API server's certificate is not signed by the agent's configured CA: %w", f, err)
 	}
 	if status := apierrors.APIStatus(nil); errors.As(err, &status) && status.Status().Code == http.StatusInternalServerError {
 		return fmt.Errorf("read %s: API server error: %w", f, err)

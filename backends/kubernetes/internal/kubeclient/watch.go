@@ -40,9 +40,6 @@ type Watch struct {
 	OnResult func(error)
 	// Primary marks the one Watch whose new list completes a Relist.
 	Primary bool
-	// Newest makes the first list have the newest state, for those who act on what is not in
-	// it. The cache of one of several servers may be older.
-	Newest bool
 }
 
 // watcher is a running Watch.
@@ -126,9 +123,6 @@ func (f watcher) listWatch(round context.Context) *cache.ListWatch {
 	}
 	return &cache.ListWatch{
 		ListWithContextFunc: func(_ context.Context, options metav1.ListOptions) (list runtime.Object, err error) {
-			if f.Newest && options.ResourceVersion == "0" {
-				options.ResourceVersion = ""
-			}
 			err = f.retry(round, func() error {
 				list, err = request(&options).Do(round).Get()
 				return err

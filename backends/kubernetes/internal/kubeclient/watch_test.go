@@ -13,7 +13,6 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 
 	"github.com/tlspu/keel/api/v1alpha1"
@@ -22,7 +21,7 @@ import (
 
 // Alternating list and watch denials are logged once.
 func TestFeed_explainsARightThatIsMissingByTheSameText(t *testing.T) {
-	f := watcher{client: &Client{who: "agent"}, Watch: Watch{Resource: "secrets", Namespace: "default", Name: "db"}}
+	f := watcher{client: &Client{}, Watch: Watch{Resource: "secrets", Namespace: "default", Name: "db"}}
 	want := `give the agent's ServiceAccount get, list and watch on secrets default/db: secrets "db" is forbidden: User "keel" cannot read resource "secrets"`
 	for _, verb := range []string{"list", "watch"} {
 		err := f.explain(apierrors.NewForbidden(schema.GroupResource{Resource: "secrets"}, "db", fmt.Errorf(`User "keel" cannot %s resource "secrets"`, verb)))
@@ -34,7 +33,7 @@ func TestFeed_explainsARightThatIsMissingByTheSameText(t *testing.T) {
 
 // Every request to an unreachable API server gives the same text, so it is logged once.
 func TestFeed_explainsTheSameByTheSameText(t *testing.T) {
-	f := watcher{client: &Client{who: "agent"}, Watch: Watch{Resource: "secrets", Namespace: "default", Name: "db"}}
+	f := watcher{client: &Client{}, Watch: Watch{Resource: "secrets", Namespace: "default", Name: "db"}}
 	refused := errors.New("dial tcp 127.0.0.1:6443: connect: connection refused")
 	for err, want := range map[error]string{
 		&url.Error{Op: "Get", URL: "https://127.0.0.1:6443/x?timeoutSeconds=306", Err: refused}:                    "read secrets default/db: dial tcp 127.0.0.1:6443: connect: connection refused",
@@ -44,20 +43,6 @@ func TestFeed_explainsTheSameByTheSameText(t *testing.T) {
 	} {
 		if got := f.explain(err).Error(); !strings.Contains(got, want) || strings.Contains(got, "hunter2") {
 			t.Errorf("%v: %s, want %s", err, got, want)
-		}
-	}
-}
-
-// A server without streamed lists answers the first one from its cache, if that is not prevented.
-func TestFeed_listsTheNewestState(t *testing.T) {
-	for newest, want := range map[bool]string{false: "0", true: ""} {
-		api := kubetest.NewFake(kubetest.InOrder(kubetest.Refusal(403, "Forbidden", "no", "")))
-		f := watcher{client: clientOf(t, api, options("", nil)), Watch: Watch{Group: v1alpha1.GroupVersion, Resource: "nodestates", Newest: newest, OnResult: func(error) {}}}
-		_, _ = f.listWatch(t.Context()).ListWithContext(t.Context(), metav1.ListOptions{ResourceVersion: "0"})
-		request := api.Requests()[0]
-		at, err := url.Parse(request[strings.Index(request, "/"):])
-		if err != nil || at.Query().Get("resourceVersion") != want {
-			t.Errorf("newest %t: %s, %v, want resourceVersion %q", newest, request, err, want)
 		}
 	}
 }
