@@ -288,7 +288,7 @@ func (w *kataFixture) kill(random *rand.Rand) {
 		w.kubelet()
 		select {
 		case <-time.After(time.Duration(random.IntN(300)) * time.Millisecond):
-		case <-w.process.Ended():
+		case <-w.process.Exited():
 		}
 		if err := w.process.KillAll(); err != nil {
 			w.Fatal(err)

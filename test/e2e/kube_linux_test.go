@@ -274,7 +274,7 @@ func (a *agent) metric(series string) float64 {
 
 func (a *agent) ended() bool {
 	select {
-	case <-a.process.Ended():
+	case <-a.process.Exited():
 		return true
 	default:
 		return false
@@ -294,12 +294,12 @@ func (a *agent) end() error {
 func (a *agent) wait() error {
 	a.Helper()
 	select {
-	case <-a.process.Ended():
+	case <-a.process.Exited():
 		return a.process.Wait()
 	case <-time.After(endTime):
 	}
 	err := a.process.Signal(syscall.SIGQUIT) // makes it print its goroutines
-	<-a.process.Ended()
+	<-a.process.Exited()
 	return errors.Join(fmt.Errorf("timed out after %s", endTime), err)
 }
 

@@ -15,24 +15,24 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
-// Answer is a scripted response. Code 0 simulates a refused connection.
-type Answer struct {
+// Response is a scripted response. Code 0 simulates a refused connection.
+type Response struct {
 	Code   int
 	Body   string
 	Header http.Header
 }
 
-// Refusal returns an Answer with a Status. details is JSON, or empty.
-func Refusal(code int, reason metav1.StatusReason, message, details string) Answer {
+// ErrorResponse returns a Response with a Status. details is JSON, or empty.
+func ErrorResponse(code int, reason metav1.StatusReason, message, details string) Response {
 	if details == "" {
 		details = "{}"
 	}
-	return Answer{Code: code, Body: fmt.Sprintf(`{"kind":"Status","apiVersion":"v1","status":"Failure","reason":%q,"message":%q,"details":%s,"code":%d}`, reason, message, details, code)}
+	return Response{Code: code, Body: fmt.Sprintf(`{"kind":"Status","apiVersion":"v1","status":"Failure","reason":%q,"message":%q,"details":%s,"code":%d}`, reason, message, details, code)}
 }
 
 // InOrder returns the responses one after another, then the last one forever.
-func InOrder(all ...Answer) func(string) Answer {
-	return func(string) Answer {
+func InOrder(all ...Response) func(string) Response {
+	return func(string) Response {
 		a := all[0]
 		if len(all) > 1 {
 			all = all[1:]
@@ -46,9 +46,9 @@ func InOrder(all ...Answer) func(string) Answer {
 type Fake struct {
 	// Ready serves /readyz without recording the request.
 	Ready bool
-	// Says handles a request such as "PATCH /path body". Set it only within Change or a
+	// Handler handles a request such as "PATCH /path body". Set it only within Change or a
 	// handler.
-	Says func(request string) Answer
+	Handler func(request string) Response
 
 	mu      sync.Mutex
 	got     []string
@@ -57,8 +57,8 @@ type Fake struct {
 }
 
 // NewFake returns a Fake with the given handler.
-func NewFake(handler func(request string) Answer) *Fake {
-	return &Fake{Says: handler, began: time.Now()}
+func NewFake(handler func(request string) Response) *Fake {
+	return &Fake{Handler: handler, began: time.Now()}
 }
 
 // RoundTrip implements http.RoundTripper.
@@ -67,13 +67,13 @@ func (f *Fake) RoundTrip(r *http.Request) (*http.Response, error) {
 	if r.Body != nil {
 		body, _ = io.ReadAll(r.Body)
 	}
-	a := Answer{Code: http.StatusOK, Body: "ok"}
+	a := Response{Code: http.StatusOK, Body: "ok"}
 	if !f.Ready || r.URL.Path != "/readyz" {
 		request := strings.TrimSpace(fmt.Sprintf("%s %s %s", r.Method, r.URL.RequestURI(), body))
 		f.Change(func() {
 			f.got = append(f.got, fmt.Sprintf("%v %s", time.Since(f.began), request))
 			f.accepts = append(f.accepts, r.Header.Get("Accept"))
-			a = f.Says(request)
+			a = f.Handler(request)
 		})
 	}
 	if err := r.Context().Err(); err != nil {
@@ -92,8 +92,10 @@ func (f *Fake) RoundTrip(r *http.Request) (*http.Response, error) {
 	return &http.Response{StatusCode: a.Code, Header: header, Body: io.NopCloser(strings.NewReader(a.Body)), Request: r}, nil
 }
 
-// Say replaces the handler.
-func (f *Fake) Say(handler func(request string) Answer) { f.Change(func() { f.Says = handler }) }
+// SetHandler replaces the handler.
+func (f *Fake) SetHandler(handler func(request string) Response) {
+	f.Change(func() { f.Handler = handler })
+}
 
 // Change runs do under the lock that guards the handler.
 func (f *Fake) Change(do func()) {
@@ -143,8 +145,8 @@ func (l *Log) Write(p []byte) (int, error) {
 	return l.text.Write(p)
 }
 
-// Said returns the lines since the last call.
-func (l *Log) Said() string {
+// Drain returns the lines since the last call.
+func (l *Log) Drain() string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	defer l.text.Reset()

@@ -221,7 +221,7 @@ func (d *Daemon) await(ctx context.Context) error {
 			return nil
 		}
 		select {
-		case <-d.process.Ended():
+		case <-d.process.Exited():
 			return fmt.Errorf("it exited: %w", d.process.Wait())
 		case <-ctx.Done():
 			return fmt.Errorf("it did not become ready: %w", err)

@@ -25,8 +25,8 @@ func (p *Process) Wait() error {
 	return p.err
 }
 
-// Ended returns a channel that is closed when the process has exited.
-func (p *Process) Ended() <-chan struct{} { return p.exited }
+// Exited returns a channel that is closed when the process has exited.
+func (p *Process) Exited() <-chan struct{} { return p.exited }
 
 // Signal sends a signal. It returns an error if the process has exited.
 func (p *Process) Signal(sig os.Signal) error { return p.cmd.Process.Signal(sig) }

@@ -85,7 +85,7 @@ func TestManager_objectsDeletedDuringWatchOutage(t *testing.T) {
 			case <-req.Context().Done():
 			}
 			if query.Get("sendInitialEvents") != "true" { // the history is compacted, which forces a relist
-				return kubetest.NewFake(kubetest.InOrder(kubetest.Refusal(http.StatusGone, metav1.StatusReasonExpired, "too old", ""))).RoundTrip(req)
+				return kubetest.NewFake(kubetest.InOrder(kubetest.ErrorResponse(http.StatusGone, metav1.StatusReasonExpired, "too old", ""))).RoundTrip(req)
 			}
 		}
 		return next.RoundTrip(req)

@@ -112,7 +112,7 @@ func (e testEnv) startManager() runningManager {
 			e.t.Errorf("manager exited: %v", err)
 		}
 		if e.t.Failed() {
-			e.t.Log(log.Said())
+			e.t.Log(log.Drain())
 		}
 	}
 	e.t.Cleanup(m.stop)

@@ -48,29 +48,29 @@ current-context: a
 // Only a definite response from the API server counts as a missing source. Anything else
 // is an error.
 func TestCachedAPI_source(t *testing.T) {
-	refusal := func(code int, reason metav1.StatusReason) kubetest.Answer {
-		return kubetest.Refusal(code, reason, "server message", "")
+	refusal := func(code int, reason metav1.StatusReason) kubetest.Response {
+		return kubetest.ErrorResponse(code, reason, "server message", "")
 	}
 	for _, tt := range []struct {
 		name     string
-		response kubetest.Answer
+		response kubetest.Response
 		content  string // "-" for none
 		want     string // part of the error
 	}{
-		{"a source", kubetest.Answer{Code: 200, Body: `{"data": {"kata.toml": "YT0x"}}`}, "a=1", ""},
-		{"an empty one", kubetest.Answer{Code: 200, Body: `{"data": {"kata.toml": ""}}`}, "", ""},
-		{"no such key", kubetest.Answer{Code: 200, Body: `{"data": {"other": "YT0x"}}`}, "-", ""},
+		{"a source", kubetest.Response{Code: 200, Body: `{"data": {"kata.toml": "YT0x"}}`}, "a=1", ""},
+		{"an empty one", kubetest.Response{Code: 200, Body: `{"data": {"kata.toml": ""}}`}, "", ""},
+		{"no such key", kubetest.Response{Code: 200, Body: `{"data": {"other": "YT0x"}}`}, "-", ""},
 		{"no such object", refusal(404, metav1.StatusReasonNotFound), "-", ""},
-		{"404 of a proxy", kubetest.Answer{Code: 404, Body: "404 page not found"}, "-", "get secrets 5spot-system/kata"},
+		{"404 of a proxy", kubetest.Response{Code: 404, Body: "404 page not found"}, "-", "get secrets 5spot-system/kata"},
 		{"no permission", refusal(403, metav1.StatusReasonForbidden), "-", "server message"},
 		{"an invalid token", refusal(401, metav1.StatusReasonUnauthorized), "-", "server message"},
 		{"too many requests", refusal(429, metav1.StatusReasonTooManyRequests), "-", "server message"},
 		{"an error of the server", refusal(500, metav1.StatusReasonInternalError), "-", "server message"},
 		{"a server that stops", refusal(503, metav1.StatusReasonServiceUnavailable), "-", "server message"},
 		{"a server that waits for etcd", refusal(504, metav1.StatusReasonTimeout), "-", "server message"},
-		{"no response", kubetest.Answer{}, "-", "get secrets 5spot-system/kata"},
-		{"half a response", kubetest.Answer{Code: 200, Body: `{"data": {"kata.toml": "c2VjcmV0`}, "-", "get secrets 5spot-system/kata"},
-		{"another type", kubetest.Answer{Code: 200, Body: `{"data": {"kata.toml": "secret!"}}`}, "-", "get secrets 5spot-system/kata"},
+		{"no response", kubetest.Response{}, "-", "get secrets 5spot-system/kata"},
+		{"half a response", kubetest.Response{Code: 200, Body: `{"data": {"kata.toml": "c2VjcmV0`}, "-", "get secrets 5spot-system/kata"},
+		{"another type", kubetest.Response{Code: 200, Body: `{"data": {"kata.toml": "secret!"}}`}, "-", "get secrets 5spot-system/kata"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
@@ -135,7 +135,7 @@ func TestCachedAPI_mayNotWatchTheSource(t *testing.T) {
 		requests.Add(1)
 		w.Header().Set("Content-Type", "application/json")
 		w.WriteHeader(http.StatusForbidden)
-		_, _ = w.Write([]byte(kubetest.Refusal(http.StatusForbidden, metav1.StatusReasonForbidden, "cannot watch resource", "").Body))
+		_, _ = w.Write([]byte(kubetest.ErrorResponse(http.StatusForbidden, metav1.StatusReasonForbidden, "cannot watch resource", "").Body))
 	}))
 	defer server.Close()
 	log := new(kubetest.Log)
@@ -147,7 +147,7 @@ func TestCachedAPI_mayNotWatchTheSource(t *testing.T) {
 	defer cancel()
 	r.onNode(ctx, &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "worker-1", Annotations: map[string]string{kata.RefAnnotation: ref.String()}}})
 	r.client.Wait()
-	if output := log.Said(); ctx.Err() != nil || requests.Load() == 0 || output != "" {
+	if output := log.Drain(); ctx.Err() != nil || requests.Load() == 0 || output != "" {
 		t.Errorf("%v, after %d requests, log %q", ctx.Err(), requests.Load(), output)
 	}
 }

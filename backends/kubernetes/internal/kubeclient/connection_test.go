@@ -131,29 +131,29 @@ func TestFeed_asksAgain(t *testing.T) {
 	away := func(d time.Duration) bool { return d < 38*time.Second }
 	tests := []struct {
 		name    string
-		away    kubetest.Answer // the response to all requests during the outage
-		then    kubetest.Answer
+		away    kubetest.Response // the response to all requests during the outage
+		then    kubetest.Response
 		ready   bool // probes succeed all the time
 		wantErr bool
 		asked   int
 		most    time.Duration
 		least   time.Duration
 	}{
-		{"no answer", kubetest.Answer{}, kubetest.Answer{Code: 200, Body: empty}, false, false, 2, 38*time.Second + probeInterval, 0},
-		{"an answer that it is not ready", kubetest.Refusal(503, "ServiceUnavailable", "starts", ""), kubetest.Answer{Code: 200, Body: empty}, false, false, 3, 38*time.Second + probeInterval, 0},
-		{"a refusal", kubetest.Refusal(403, "Forbidden", "no", ""), kubetest.Answer{}, true, true, 1, 0, 0},
-		{"an answer that cannot be read", kubetest.Answer{Code: 200, Body: "{"}, kubetest.Answer{}, true, true, 1, 0, 0},
-		{"an error of a server that is ready", kubetest.Refusal(500, "InternalError", "etcd", ""), kubetest.Answer{}, true, true, 1, probeInterval, 0},
-		{"a server that is full", kubetest.Answer{Code: 429, Body: "busy", Header: http.Header{"Content-Type": {"text/plain"}, "Retry-After": {"7"}}}, kubetest.Answer{}, true, true, 1, 7*time.Second + probeInterval, 7 * time.Second},
+		{"no answer", kubetest.Response{}, kubetest.Response{Code: 200, Body: empty}, false, false, 2, 38*time.Second + probeInterval, 0},
+		{"an answer that it is not ready", kubetest.ErrorResponse(503, "ServiceUnavailable", "starts", ""), kubetest.Response{Code: 200, Body: empty}, false, false, 3, 38*time.Second + probeInterval, 0},
+		{"a refusal", kubetest.ErrorResponse(403, "Forbidden", "no", ""), kubetest.Response{}, true, true, 1, 0, 0},
+		{"an answer that cannot be read", kubetest.Response{Code: 200, Body: "{"}, kubetest.Response{}, true, true, 1, 0, 0},
+		{"an error of a server that is ready", kubetest.ErrorResponse(500, "InternalError", "etcd", ""), kubetest.Response{}, true, true, 1, probeInterval, 0},
+		{"a server that is full", kubetest.Response{Code: 429, Body: "busy", Header: http.Header{"Content-Type": {"text/plain"}, "Retry-After": {"7"}}}, kubetest.Response{}, true, true, 1, 7*time.Second + probeInterval, 7 * time.Second},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				began, asked := time.Now(), 0
-				api := kubetest.NewFake(func(request string) kubetest.Answer {
+				api := kubetest.NewFake(func(request string) kubetest.Response {
 					if strings.Contains(request, "/readyz") {
 						if tt.ready || !away(time.Since(began)) {
-							return kubetest.Answer{Code: 200, Body: "ok", Header: http.Header{"Content-Type": {"text/plain"}}}
+							return kubetest.Response{Code: 200, Body: "ok", Header: http.Header{"Content-Type": {"text/plain"}}}
 						}
 						return tt.away
 					}

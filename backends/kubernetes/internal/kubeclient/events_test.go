@@ -35,7 +35,7 @@ func (d *fixture) after(t time.Duration) []string {
 }
 
 // newEvents starts a recorder for node n1 against a fake server.
-func newEvents(t *testing.T, respond func(string) kubetest.Answer) (*EventRecorder, *fixture) {
+func newEvents(t *testing.T, respond func(string) kubetest.Response) (*EventRecorder, *fixture) {
 	d := &fixture{api: kubetest.NewFake(respond), writes: map[Outcome]int{}}
 	d.api.Ready = true
 	source := corev1.EventSource{Component: "keel-test", Host: "n1"}
@@ -62,9 +62,9 @@ func flush(t *testing.T, e *EventRecorder, within time.Duration) error {
 }
 
 // echo responds with the request body.
-func echo(request string) kubetest.Answer {
+func echo(request string) kubetest.Response {
 	_, body, _ := strings.Cut(request, "{")
-	return kubetest.Answer{Code: 201, Body: "{" + body}
+	return kubetest.Response{Code: 201, Body: "{" + body}
 }
 
 func TestEvents_sayWhatHappened(t *testing.T) {
@@ -98,9 +98,9 @@ func TestEvents_sayWhatHappened(t *testing.T) {
 		if len(got) != 1 || !strings.HasPrefix(got[0], "1s PATCH /api/v1/namespaces/default/events/"+event.Name+" {") || !strings.Contains(got[0], `"count":2`) {
 			t.Errorf("requests:\n%s", strings.Join(got, "\n"))
 		}
-		d.api.Say(func(request string) kubetest.Answer {
+		d.api.SetHandler(func(request string) kubetest.Response {
 			if strings.HasPrefix(request, "PATCH") {
-				return kubetest.Refusal(404, metav1.StatusReasonNotFound, "not found", "")
+				return kubetest.ErrorResponse(404, metav1.StatusReasonNotFound, "not found", "")
 			}
 			return echo(request)
 		})
@@ -113,7 +113,7 @@ func TestEvents_sayWhatHappened(t *testing.T) {
 		if got = d.after(time.Second); len(got) != 1 || !strings.Contains(got[0], " POST ") {
 			t.Errorf("requests:\n%s", strings.Join(got, "\n"))
 		}
-		if d.writes[Written] != 4 || d.writes[Failed] != 1 || d.log.Said() != "" {
+		if d.writes[Written] != 4 || d.writes[Failed] != 1 || d.log.Drain() != "" {
 			t.Errorf("metrics %v", d.writes)
 		}
 	})
@@ -140,20 +140,20 @@ func TestEvents_fail(t *testing.T) {
 	const probed = "0s 4s 8s 13s 23s 40s 1m14s 2m15s" // the server is ready, so each waits for a probe and its back-off
 	tests := []struct {
 		name   string
-		answer kubetest.Answer
+		answer kubetest.Response
 		want   string // when requests arrived
 	}{
-		{"no connection", kubetest.Answer{}, probed},
-		{"500", kubetest.Refusal(500, "", "etcdserver: mvcc: database space exceeded", ""), probed},
-		{"429 with a pause", kubetest.Refusal(429, metav1.StatusReasonTooManyRequests, "slow down", `{"retryAfterSeconds":90}`), "0s 1m30s"},
-		{"403", kubetest.Refusal(403, metav1.StatusReasonForbidden, `events is forbidden: User "x" cannot create resource "events" in API group "" in the namespace "default"`, ""), "0s 1s 3s 7s"},
-		{"a deleted namespace", kubetest.Refusal(404, metav1.StatusReasonNotFound, `namespaces "default" not found`, ""), "0s"},
-		{"422", kubetest.Refusal(422, metav1.StatusReasonInvalid, "is invalid", ""), "0s"},
+		{"no connection", kubetest.Response{}, probed},
+		{"500", kubetest.ErrorResponse(500, "", "etcdserver: mvcc: database space exceeded", ""), probed},
+		{"429 with a pause", kubetest.ErrorResponse(429, metav1.StatusReasonTooManyRequests, "slow down", `{"retryAfterSeconds":90}`), "0s 1m30s"},
+		{"403", kubetest.ErrorResponse(403, metav1.StatusReasonForbidden, `events is forbidden: User "x" cannot create resource "events" in API group "" in the namespace "default"`, ""), "0s 1s 3s 7s"},
+		{"a deleted namespace", kubetest.ErrorResponse(404, metav1.StatusReasonNotFound, `namespaces "default" not found`, ""), "0s"},
+		{"422", kubetest.ErrorResponse(422, metav1.StatusReasonInvalid, "is invalid", ""), "0s"},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				e, d := newEvents(t, func(string) kubetest.Answer { return tt.answer })
+				e, d := newEvents(t, func(string) kubetest.Response { return tt.answer })
 				e.Event(about("motd", "uid-a"), corev1.EventTypeNormal, "Changed", "configuration applied")
 				var times []string
 				for _, r := range d.after(150 * time.Second) {
@@ -162,19 +162,19 @@ func TestEvents_fail(t *testing.T) {
 				if got := strings.Join(times, " "); got != tt.want {
 					t.Errorf("requests at %s, want %s", got, tt.want)
 				}
-				got := d.log.Said()
+				got := d.log.Drain()
 				if strings.Count(got, "\n") != 1 || !strings.Contains(got, "create events default/") {
 					t.Errorf("log:\n%s", got)
 				}
 				if tt.name == "403" && !strings.Contains(got, "give the agent's ServiceAccount create on events, as deploy/kubernetes does") {
 					t.Errorf("log:\n%s", got)
 				}
-				d.api.Say(echo)
+				d.api.SetHandler(echo)
 				e.Event(about("sshd", "uid-b"), corev1.EventTypeNormal, "Changed", "configuration applied")
 				if err := flush(t, e, time.Minute); err != nil {
 					t.Error(err)
 				}
-				if got := d.log.Said(); strings.Count(got, "\n") != 1 || !strings.Contains(got, "Event delivery recovered") {
+				if got := d.log.Drain(); strings.Count(got, "\n") != 1 || !strings.Contains(got, "Event delivery recovered") {
 					t.Errorf("log:\n%s", got)
 				}
 			})
@@ -184,7 +184,7 @@ func TestEvents_fail(t *testing.T) {
 
 func TestEvents_areLimited(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		e, d := newEvents(t, func(string) kubetest.Answer { return kubetest.Answer{} })
+		e, d := newEvents(t, func(string) kubetest.Response { return kubetest.Response{} })
 		for i := range 2 * maxQueue {
 			e.Event(about(fmt.Sprint("c", i), "uid"), corev1.EventTypeNormal, "Changed", "configuration applied") // returns at once
 		}
@@ -194,7 +194,7 @@ func TestEvents_areLimited(t *testing.T) {
 		if err := flush(t, e, time.Second); err == nil || !strings.Contains(err.Error(), "Events not sent: create events default/") {
 			t.Error(err)
 		}
-		d.api.Say(echo)
+		d.api.SetHandler(echo)
 		d.after(time.Minute)
 		if err := e.Flush(t.Context()); err != nil || d.writes[Written]+d.writes[Withheld] != 2*maxQueue {
 			t.Errorf("%v, metrics %v", err, d.writes)

@@ -81,7 +81,7 @@ func TestLogChange_logsRepetitionsOnce(t *testing.T) {
 func TestFollow_forgetsTheErrorWhenStopped(t *testing.T) {
 	for _, stopped := range []bool{true, false} {
 		synctest.Test(t, func(t *testing.T) {
-			api := kubetest.NewFake(kubetest.InOrder(kubetest.Refusal(403, "Forbidden", "no", "")))
+			api := kubetest.NewFake(kubetest.InOrder(kubetest.ErrorResponse(403, "Forbidden", "no", "")))
 			c := clientOf(t, api, options("", nil))
 			ctx, end := context.WithCancel(t.Context())
 			defer end()

@@ -51,7 +51,7 @@ func TestEvents_onAServer(t *testing.T) {
 	flush := func() {
 		t.Helper()
 		if err := e.Flush(deadline(t, time.Minute)); err != nil {
-			t.Errorf("%v\n%s", err, log.Said())
+			t.Errorf("%v\n%s", err, log.Drain())
 		}
 	}
 	for range 3 {
@@ -79,7 +79,7 @@ func TestEvents_onAServer(t *testing.T) {
 	if got := eventsOf(t, s, uid); len(got) != 2 {
 		t.Errorf("Events %+v", got)
 	}
-	if text := log.Said(); text != "" {
+	if text := log.Drain(); text != "" {
 		t.Errorf("log:\n%s", text)
 	}
 
@@ -109,7 +109,7 @@ func TestEvents_withoutRights(t *testing.T) {
 	if err := e.Flush(deadline(t, time.Minute)); err != nil {
 		t.Error(err) // the Event is lost, and nothing waits for it
 	}
-	if text := log.Said(); strings.Count(text, "\n") != 1 || !strings.Contains(text, "give the agent's ServiceAccount create on events, as deploy/kubernetes does") {
+	if text := log.Drain(); strings.Count(text, "\n") != 1 || !strings.Contains(text, "give the agent's ServiceAccount create on events, as deploy/kubernetes does") {
 		t.Errorf("log:\n%s", text)
 	}
 }

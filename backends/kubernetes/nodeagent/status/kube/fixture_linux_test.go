@@ -173,7 +173,7 @@ func (a *agent) send(t *testing.T, name string, st v1alpha1.NodeStatus) {
 	t.Helper()
 	a.enqueue(t, name, st)
 	if err := a.Flush(deadline(t, time.Minute)); err != nil {
-		t.Fatalf("%v\n%s", err, a.log.Said())
+		t.Fatalf("%v\n%s", err, a.log.Drain())
 	}
 }
 

@@ -21,8 +21,8 @@ import (
 )
 
 // metadata returns the response to a patch of a NodeConfig.
-func metadata(uid types.UID, rv string) kubetest.Answer {
-	return kubetest.Answer{Code: 200, Body: fmt.Sprintf(`{"kind":"PartialObjectMetadata","apiVersion":"meta.k8s.io/v1","metadata":{"name":"x","uid":%q,"resourceVersion":%q}}`, uid, rv)}
+func metadata(uid types.UID, rv string) kubetest.Response {
+	return kubetest.Response{Code: 200, Body: fmt.Sprintf(`{"kind":"PartialObjectMetadata","apiVersion":"meta.k8s.io/v1","metadata":{"name":"x","uid":%q,"resourceVersion":%q}}`, uid, rv)}
 }
 
 // A fixture is a Store with everything it needs.
@@ -37,7 +37,7 @@ type fixture struct {
 
 // newFixture returns a Store of node n1 for a server that responds with says. It runs
 // until the test ends.
-func newFixture(t *testing.T, mode Mode, respond func(string) kubetest.Answer) *fixture {
+func newFixture(t *testing.T, mode Mode, respond func(string) kubetest.Response) *fixture {
 	d := &fixture{wrote: map[kubeclient.Outcome]int{}}
 	d.api = kubetest.NewFake(respond)
 	d.api.Ready = true

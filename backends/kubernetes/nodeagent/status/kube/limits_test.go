@@ -21,14 +21,14 @@ func TestReporter_tooLarge(t *testing.T) {
 	tests := []struct {
 		name     string
 		size     int
-		response kubetest.Answer
+		response kubetest.Response
 		requests int // of the first try, and as many each 10 minutes
 	}{
-		{"as the watch shows", maxSize - 50, kubetest.Answer{}, 0},
-		{"for the server", 1000, kubetest.Answer{Code: 413, Body: "Request entity too large", Header: http.Header{"Content-Type": {"text/plain"}}}, 1},
-		{"for etcd", 1000, kubetest.Refusal(500, "", "etcdserver: request is too large", ""), 1},
-		{"for etcd's client", 1000, kubetest.Refusal(500, "", "rpc error: trying to send message larger than max (3 vs. 2)", ""), 1},
-		{"too many nodes", 1000, kubetest.Refusal(422, metav1.StatusReasonInvalid, "is invalid", many), 1},
+		{"as the watch shows", maxSize - 50, kubetest.Response{}, 0},
+		{"for the server", 1000, kubetest.Response{Code: 413, Body: "Request entity too large", Header: http.Header{"Content-Type": {"text/plain"}}}, 1},
+		{"for etcd", 1000, kubetest.ErrorResponse(500, "", "etcdserver: request is too large", ""), 1},
+		{"for etcd's client", 1000, kubetest.ErrorResponse(500, "", "rpc error: trying to send message larger than max (3 vs. 2)", ""), 1},
+		{"too many nodes", 1000, kubetest.ErrorResponse(422, metav1.StatusReasonInvalid, "is invalid", many), 1},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
@@ -45,7 +45,7 @@ func TestReporter_tooLarge(t *testing.T) {
 				if diff := cmp.Diff([]string{"motd a Warning StatusTooLarge"}, d.events); diff != "" {
 					t.Errorf("Events (-want +got):\n%s", diff)
 				}
-				if got := d.log.Said(); strings.Count(got, "\n") != 1 || !strings.Contains(got, "--status=node") {
+				if got := d.log.Drain(); strings.Count(got, "\n") != 1 || !strings.Contains(got, "--status=node") {
 					t.Errorf("log:\n%s", got)
 				}
 				if s, ok := d.Current("motd"); !ok || s.Message != "m2" || d.wrote[kubeclient.Withheld] != 1 || d.Withheld() != 1 {
@@ -54,12 +54,12 @@ func TestReporter_tooLarge(t *testing.T) {
 				if err := d.Flush(t.Context()); err == nil || !strings.HasPrefix(err.Error(), "status not sent for motd: there is no room for it: ") {
 					t.Error(err)
 				}
-				d.api.Say(kubetest.InOrder(metadata("b", "8")))
+				d.api.SetHandler(kubetest.InOrder(metadata("b", "8")))
 				d.Enqueue("sshd", "b", statusOf("m", 0)) // others go on
 				if got := d.after(0); len(got) != 1 {
 					t.Errorf("requests:\n%s", strings.Join(got, "\n"))
 				}
-				d.api.Say(kubetest.InOrder(metadata("a", "8")))
+				d.api.SetHandler(kubetest.InOrder(metadata("a", "8")))
 				d.setMetadata("motd", kubesource.Metadata{UID: "a", Size: tt.size / 2})
 				if got := d.after(tooLargeRetryInterval); len(got) != 1 || !strings.Contains(got[0], `"m2"`) || d.Withheld() != 0 {
 					t.Errorf("requests:\n%s\n%d withheld", strings.Join(got, "\n"), d.Withheld())
@@ -71,7 +71,7 @@ func TestReporter_tooLarge(t *testing.T) {
 
 func TestReporter_flush(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		d := newFixture(t, ModeMap, kubetest.InOrder(kubetest.Answer{}))
+		d := newFixture(t, ModeMap, kubetest.InOrder(kubetest.Response{}))
 		if err := d.Flush(t.Context()); err != nil {
 			t.Errorf("nothing waits: %v", err)
 		}
@@ -89,7 +89,7 @@ func TestReporter_flush(t *testing.T) {
 		if took := time.Since(began); took != 2500*time.Millisecond {
 			t.Errorf("it took %v", took)
 		}
-		d.api.Say(kubetest.InOrder(metadata("a", "8")))
+		d.api.SetHandler(kubetest.InOrder(metadata("a", "8")))
 		if err := d.Flush(t.Context()); err != nil {
 			t.Error(err)
 		}
@@ -119,7 +119,7 @@ func TestReporter_tooLargeForNewEntries(t *testing.T) {
 
 func TestReporter_err(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		d := newFixture(t, ModeMap, kubetest.InOrder(kubetest.Refusal(403, metav1.StatusReasonForbidden, "is forbidden", ""), metadata("a", "8")))
+		d := newFixture(t, ModeMap, kubetest.InOrder(kubetest.ErrorResponse(403, metav1.StatusReasonForbidden, "is forbidden", ""), metadata("a", "8")))
 		d.setMetadata("motd", kubesource.Metadata{UID: "a"})
 		if err := d.Err(); err != nil {
 			t.Error(err)
@@ -137,20 +137,20 @@ func TestReporter_err(t *testing.T) {
 // Without waiting statuses there is no error: readiness would otherwise wait for a
 // write that never comes.
 func TestReporter_errOnlyWhileSomethingWaits(t *testing.T) {
-	forbidden := kubetest.Refusal(403, metav1.StatusReasonForbidden, "is forbidden", "")
-	deleted := kubetest.Refusal(404, metav1.StatusReasonNotFound, "not found", "")
+	forbidden := kubetest.ErrorResponse(403, metav1.StatusReasonForbidden, "is forbidden", "")
+	deleted := kubetest.ErrorResponse(404, metav1.StatusReasonNotFound, "not found", "")
 	tests := []struct {
 		name     string
-		response kubetest.Answer  // to the first requests for motd
-		later    kubetest.Answer  // to later ones
-		then     func(d *fixture) // after the first failure
+		response kubetest.Response // to the first requests for motd
+		later    kubetest.Response // to later ones
+		then     func(d *fixture)  // after the first failure
 	}{
 		{"deleted", forbidden, forbidden, func(d *fixture) { d.forget("motd") }},
-		{"deleted while the server is away", kubetest.Answer{}, kubetest.Answer{}, func(d *fixture) { d.forget("motd"); d.api.Say(kubetest.InOrder(metadata("a", "8"))) }},
+		{"deleted while the server is away", kubetest.Response{}, kubetest.Response{}, func(d *fixture) { d.forget("motd"); d.api.SetHandler(kubetest.InOrder(metadata("a", "8"))) }},
 		{"recreated", forbidden, forbidden, func(d *fixture) { d.setMetadata("motd", kubesource.Metadata{UID: "b"}) }},
-		{"answered 404", kubetest.Answer{}, deleted, func(*fixture) {}},
-		{"withheld", forbidden, kubetest.Answer{Code: 413, Body: "Request entity too large", Header: http.Header{"Content-Type": {"text/plain"}}}, func(*fixture) {}},
-		{"refused for itself", forbidden, kubetest.Refusal(422, metav1.StatusReasonInvalid, "is invalid", ""), func(*fixture) {}},
+		{"answered 404", kubetest.Response{}, deleted, func(*fixture) {}},
+		{"withheld", forbidden, kubetest.Response{Code: 413, Body: "Request entity too large", Header: http.Header{"Content-Type": {"text/plain"}}}, func(*fixture) {}},
+		{"refused for itself", forbidden, kubetest.ErrorResponse(422, metav1.StatusReasonInvalid, "is invalid", ""), func(*fixture) {}},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
@@ -174,7 +174,7 @@ func TestReporter_errOnlyWhileSomethingWaits(t *testing.T) {
 // The error stays while other statuses are waiting.
 func TestReporter_errOfWhatIsStillToBeSent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		d := newFixture(t, ModeMap, kubetest.InOrder(kubetest.Answer{}))
+		d := newFixture(t, ModeMap, kubetest.InOrder(kubetest.Response{}))
 		d.setMetadata("motd", kubesource.Metadata{UID: "a"})
 		d.setMetadata("sshd", kubesource.Metadata{UID: "b"})
 		d.Enqueue("motd", "a", statusOf("m", 0))

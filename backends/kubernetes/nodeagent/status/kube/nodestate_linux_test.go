@@ -84,7 +84,7 @@ func TestReporter_node(t *testing.T) {
 	}
 	a.wrote(t, s, began, "patch nodestates/status state-1.example 200", "patch nodestates state-1.example 200")
 	const deleted = "level=WARN msg=\"Node not found; using cached facts\" node=state-1.example\n"
-	if log := strings.ReplaceAll(a.log.Said(), deleted, ""); log != "" { // the watch may show only the new Node
+	if log := strings.ReplaceAll(a.log.Drain(), deleted, ""); log != "" { // the watch may show only the new Node
 		t.Errorf("log:\n%s", log)
 	}
 }

@@ -34,10 +34,10 @@ type stateServer struct {
 	object  *v1alpha1.NodeState
 	rv      int
 	made    int
-	respond func(request string) (kubetest.Answer, bool) // takes precedence over the stored object
+	respond func(request string) (kubetest.Response, bool) // takes precedence over the stored object
 }
 
-func (s *stateServer) response(request string) kubetest.Answer {
+func (s *stateServer) response(request string) kubetest.Response {
 	if s.respond != nil {
 		if a, ok := s.respond(request); ok {
 			return a
@@ -52,18 +52,18 @@ func (s *stateServer) response(request string) kubetest.Answer {
 		}
 	}
 	if err := json.Unmarshal([]byte(body), &patch); err != nil {
-		return kubetest.Answer{Code: 400, Body: err.Error()}
+		return kubetest.Response{Code: 400, Body: err.Error()}
 	}
 	s.rv++
 	switch {
 	case verb == "POST" && s.object != nil:
-		return kubetest.Refusal(409, metav1.StatusReasonAlreadyExists, "already exists", "")
+		return kubetest.ErrorResponse(409, metav1.StatusReasonAlreadyExists, "already exists", "")
 	case verb == "POST":
 		s.made++
 		s.object = &v1alpha1.NodeState{ObjectMeta: patch.Metadata}
 		s.object.UID = types.UID(fmt.Sprint("state-", s.made))
 	case s.object == nil:
-		return kubetest.Refusal(404, metav1.StatusReasonNotFound, `nodestates "n1" not found`, "")
+		return kubetest.ErrorResponse(404, metav1.StatusReasonNotFound, `nodestates "n1" not found`, "")
 	case !strings.HasSuffix(path, "/status"):
 		s.object.OwnerReferences = patch.Metadata.OwnerReferences
 	default:
@@ -83,9 +83,9 @@ func (s *stateServer) response(request string) kubetest.Answer {
 	s.object.ResourceVersion = fmt.Sprint(s.rv)
 	data, err := json.Marshal(s.object)
 	if err != nil {
-		return kubetest.Answer{Code: 500, Body: err.Error()}
+		return kubetest.Response{Code: 500, Body: err.Error()}
 	}
-	return kubetest.Answer{Code: 200, Body: string(data)}
+	return kubetest.Response{Code: 200, Body: string(data)}
 }
 
 // stored returns a NodeState with these entries, as written by an earlier agent.
@@ -146,7 +146,7 @@ func TestReporter_makesItsNodeState(t *testing.T) {
 		d.Enqueue("motd", "a", statusOf("m", 1))
 		d.Enqueue("sshd", "a", statusOf("s", 2))
 		d.wants(t)
-		if got := d.log.Said(); got != "" || d.Err() != nil { // the Node is being read, or the Cluster reports that it does not exist
+		if got := d.log.Drain(); got != "" || d.Err() != nil { // the Node is being read, or the Cluster reports that it does not exist
 			t.Errorf("%v, log:\n%s", d.Err(), got)
 		}
 		d.node("node-1")
@@ -224,7 +224,7 @@ func TestReporter_losesItsNodeState(t *testing.T) {
 					d.wants(t, patchedState(`"sshd":`+entryOf("s", 1)), creation, all)
 				default:
 					d.api.Change(func() {
-						s.respond = func(string) (kubetest.Answer, bool) {
+						s.respond = func(string) (kubetest.Response, bool) {
 							s.respond = nil
 							a := s.response(patchedState(`"sshd":` + entryOf("s", 1)))
 							s.object = nil
@@ -237,7 +237,7 @@ func TestReporter_losesItsNodeState(t *testing.T) {
 				}
 				d.has(t, "motd", "m")
 				d.has(t, "sshd", "s")
-				if len(s.object.Status.Configs) != 2 || d.log.Said() != "" {
+				if len(s.object.Status.Configs) != 2 || d.log.Drain() != "" {
 					t.Errorf("entries %v", s.object.Status.Configs)
 				}
 			})
@@ -270,7 +270,7 @@ func TestReporter_nodeIsReplaced(t *testing.T) {
 		issue := `"issue":` + entryOf("i", 1)
 		d.wants(t, patchedState(issue), strings.ReplaceAll(creation, "node-1", "node-3"),
 			patchedState(issue+`,"motd":`+entryOf("m", 1)+`,"sshd":`+entryOf("s", 1)))
-		if got := d.log.Said(); got != "" {
+		if got := d.log.Drain(); got != "" {
 			t.Errorf("log:\n%s", got)
 		}
 	})
@@ -281,16 +281,16 @@ func TestReporter_ownerIsNotTaken(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d, s := newStateDesk(t, nil)
 		d.api.Change(func() {
-			s.respond = func(string) (kubetest.Answer, bool) {
+			s.respond = func(string) (kubetest.Response, bool) {
 				data, err := json.Marshal(stored("node-0"))
-				return kubetest.Answer{Code: 200, Body: string(data)}, err == nil
+				return kubetest.Response{Code: 200, Body: string(data)}, err == nil
 			}
 		})
 		d.onNodeState(stored("node-0"), false)
 		if got := d.after(10 * time.Second); len(got) != 4 {
 			t.Errorf("requests:\n%s", strings.Join(got, "\n"))
 		}
-		if got := d.log.Said(); strings.Count(got, "\n") != 1 || !strings.Contains(got, "still owned by a deleted Node") {
+		if got := d.log.Drain(); strings.Count(got, "\n") != 1 || !strings.Contains(got, "still owned by a deleted Node") {
 			t.Errorf("log:\n%s", got)
 		}
 	})
@@ -317,8 +317,8 @@ func TestReporter_stateRefused(t *testing.T) {
 		d, s := newStateDesk(t, stored("node-1", "old", "motd"))
 		d.wants(t, patchedState(`"old":null`)) // before the server rejects anything
 		d.api.Change(func() {
-			s.respond = func(string) (kubetest.Answer, bool) {
-				return kubetest.Refusal(422, metav1.StatusReasonInvalid, "is invalid", ""), true
+			s.respond = func(string) (kubetest.Response, bool) {
+				return kubetest.ErrorResponse(422, metav1.StatusReasonInvalid, "is invalid", ""), true
 			}
 		})
 		d.Enqueue("motd", "a", statusOf("m", 1))
@@ -332,7 +332,7 @@ func TestReporter_stateRefused(t *testing.T) {
 		if err := d.Flush(t.Context()); err != nil || len(s.object.Status.Configs) != 1 {
 			t.Errorf("%v, %v", err, s.object.Status.Configs)
 		}
-		if got := d.log.Said(); strings.Count(got, "\n") != 2 {
+		if got := d.log.Drain(); strings.Count(got, "\n") != 2 {
 			t.Errorf("log:\n%s", got)
 		}
 	})
@@ -343,13 +343,13 @@ func TestReporter_stateMadeAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d, s := newStateDesk(t, stored("node-1", "motd"))
 		d.api.Change(func() {
-			s.respond = func(string) (kubetest.Answer, bool) {
+			s.respond = func(string) (kubetest.Response, bool) {
 				s.respond = nil
 				s.object, s.rv = stored("node-1"), 5
 				s.object.UID, s.object.ResourceVersion = "state-1", "5"
 				d.onNodeState(nil, true)
 				d.onNodeState(s.object.DeepCopy(), false)
-				return kubetest.Refusal(404, metav1.StatusReasonNotFound, "not found", ""), true
+				return kubetest.ErrorResponse(404, metav1.StatusReasonNotFound, "not found", ""), true
 			}
 		})
 		d.Enqueue("motd", "a", statusOf("m", 1))
@@ -375,7 +375,7 @@ func TestReporter_stateIsFull(t *testing.T) {
 		if err := d.Flush(t.Context()); err == nil || err.Error() != "status not sent for c1000, c1001: there is no room for it: the NodeState is full" {
 			t.Error(err)
 		}
-		if got := d.log.Said(); strings.Count(got, "\n") != 2 || len(d.events) != 0 || !strings.Contains(got, "status is withheld\" target=c1001") {
+		if got := d.log.Drain(); strings.Count(got, "\n") != 2 || len(d.events) != 0 || !strings.Contains(got, "status is withheld\" target=c1001") {
 			t.Errorf("log:\n%s\nEvents %v", got, d.events)
 		}
 		d.Enqueue("c0000", "a", statusOf("m2", 1))

@@ -129,7 +129,7 @@ func TestCluster_seesThatTheServerWentBack(t *testing.T) {
 					t.Error(err)
 				}
 				if t.Failed() {
-					t.Log(log.Said())
+					t.Log(log.Drain())
 				}
 			})
 		})

@@ -46,7 +46,7 @@ func TestReporter_map(t *testing.T) {
 	if got := configOf(t, s, "motd").Status; got.ObservedGeneration != 3 || got.Nodes["map-1.example"].ObservedGeneration != 2 {
 		t.Errorf("status %+v", got)
 	}
-	if log := first.log.Said() + second.log.Said(); log != "" {
+	if log := first.log.Drain() + second.log.Drain(); log != "" {
 		t.Errorf("log:\n%s", log)
 	}
 }
@@ -105,7 +105,7 @@ func TestReporter_madeAgain(t *testing.T) {
 	do(t, s, http.MethodDelete, nodeConfigs+"/recreated", nil)
 	last := config(t, s, "recreated")
 	a.Enqueue("recreated", again, statusOf("of generation 5", 5))
-	kubetest.Await(t, "it is refused", func() bool { return strings.Contains(a.log.Said(), "is newer than the NodeConfig") })
+	kubetest.Await(t, "it is refused", func() bool { return strings.Contains(a.log.Drain(), "is newer than the NodeConfig") })
 	kubetest.Await(t, "the watch shows the last one", func() bool { k, _ := a.watch.Metadata("recreated"); return k.UID == last })
 	a.thaw("recreated")
 	if err := a.Flush(deadline(t, time.Minute)); err != nil {
@@ -192,7 +192,7 @@ func TestReporter_outage(t *testing.T) {
 				if got := a.writes(t, s, ended); good() != want || len(got) > want+3 {
 					t.Errorf("wrote:\n%s", strings.Join(got, "\n"))
 				}
-				if log := a.log.Said(); strings.Count(log, "msg=\"failed to send statuses\"") > 3 || strings.Count(log, "msg=\"status updates recovered\"") != 1 {
+				if log := a.log.Drain(); strings.Count(log, "msg=\"failed to send statuses\"") > 3 || strings.Count(log, "msg=\"status updates recovered\"") != 1 {
 					t.Errorf("log:\n%s", log)
 				}
 			})
@@ -215,7 +215,7 @@ func TestReporter_withoutRights(t *testing.T) {
 		a, _ := agentOn(t, s, s.WithToken(s.NodeToken(t, space, "agent", "rights-1")), "rights-1", mode)
 		a.enqueue(t, "rights", statusOf("m", 1))
 		var log string
-		kubetest.Await(t, want, func() bool { log += a.log.Said(); return strings.Contains(log, want) })
+		kubetest.Await(t, want, func() bool { log += a.log.Drain(); return strings.Contains(log, want) })
 		if err := a.Flush(deadline(t, time.Millisecond)); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: %v", mode, err)
 		}

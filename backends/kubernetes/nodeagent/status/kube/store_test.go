@@ -30,28 +30,28 @@ func TestReporter_writesItsEntry(t *testing.T) {
 	tests := []struct {
 		name      string
 		known     kubesource.Metadata
-		responses []kubetest.Answer
+		responses []kubetest.Response
 		then      kubesource.Metadata // from the watch, after the first requests
 		want      []string
 		again     []string // after a minute
 	}{
-		{"of a new generation", kubesource.Metadata{UID: "a", Generation: 3, Observed: 2}, []kubetest.Answer{metadata("a", "8")}, kubesource.Metadata{},
+		{"of a new generation", kubesource.Metadata{UID: "a", Generation: 3, Observed: 2}, []kubetest.Response{metadata("a", "8")}, kubesource.Metadata{},
 			[]string{patched("0s", `,"observedGeneration":3`, "m", 3)}, nil},
-		{"of one that was observed", kubesource.Metadata{UID: "a", Generation: 3, Observed: 3}, []kubetest.Answer{metadata("a", "8")}, kubesource.Metadata{},
+		{"of one that was observed", kubesource.Metadata{UID: "a", Generation: 3, Observed: 3}, []kubetest.Response{metadata("a", "8")}, kubesource.Metadata{},
 			[]string{patched("0s", "", "m", 3)}, nil},
-		{"of one that is gone by a backup", kubesource.Metadata{UID: "a", Generation: 2, Observed: 2}, []kubetest.Answer{metadata("a", "8")}, kubesource.Metadata{},
+		{"of one that is gone by a backup", kubesource.Metadata{UID: "a", Generation: 2, Observed: 2}, []kubetest.Response{metadata("a", "8")}, kubesource.Metadata{},
 			[]string{patched("0s", "", "m", 3)}, nil},
 		{"of one that is older than another agent's", kubesource.Metadata{UID: "a", Generation: 3, Observed: 2},
-			[]kubetest.Answer{kubetest.Refusal(422, metav1.StatusReasonInvalid, "must not decrease", never), metadata("a", "8")}, kubesource.Metadata{},
+			[]kubetest.Response{kubetest.ErrorResponse(422, metav1.StatusReasonInvalid, "must not decrease", never), metadata("a", "8")}, kubesource.Metadata{},
 			[]string{patched("0s", `,"observedGeneration":3`, "m", 3), patched("0s", "", "m", 3)}, nil},
-		{"recreated, and the watch is late", kubesource.Metadata{UID: "a", Generation: 3}, []kubetest.Answer{kubetest.Refusal(403, metav1.StatusReasonForbidden, newer, "")}, kubesource.Metadata{UID: "b", Generation: 1},
+		{"recreated, and the watch is late", kubesource.Metadata{UID: "a", Generation: 3}, []kubetest.Response{kubetest.ErrorResponse(403, metav1.StatusReasonForbidden, newer, "")}, kubesource.Metadata{UID: "b", Generation: 1},
 			[]string{patched("0s", `,"observedGeneration":3`, "m", 3)}, nil},
 		{"restored, and the watch is late", kubesource.Metadata{UID: "a", Generation: 3},
-			[]kubetest.Answer{kubetest.Refusal(403, metav1.StatusReasonForbidden, newer, ""), metadata("a", "8")}, kubesource.Metadata{UID: "a", Generation: 2},
+			[]kubetest.Response{kubetest.ErrorResponse(403, metav1.StatusReasonForbidden, newer, ""), metadata("a", "8")}, kubesource.Metadata{UID: "a", Generation: 2},
 			[]string{patched("0s", `,"observedGeneration":3`, "m", 3)}, []string{patched("1s", "", "m", 3)}},
-		{"gone", kubesource.Metadata{UID: "a", Generation: 3, Observed: 3}, []kubetest.Answer{kubetest.Refusal(404, metav1.StatusReasonNotFound, "not found", "")}, kubesource.Metadata{},
+		{"gone", kubesource.Metadata{UID: "a", Generation: 3, Observed: 3}, []kubetest.Response{kubetest.ErrorResponse(404, metav1.StatusReasonNotFound, "not found", "")}, kubesource.Metadata{},
 			[]string{patched("0s", "", "m", 3)}, nil},
-		{"recreated", kubesource.Metadata{UID: "b", Generation: 3, Observed: 3}, []kubetest.Answer{metadata("b", "8")}, kubesource.Metadata{}, nil, nil},
+		{"recreated", kubesource.Metadata{UID: "b", Generation: 3, Observed: 3}, []kubetest.Response{metadata("b", "8")}, kubesource.Metadata{}, nil, nil},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
@@ -90,27 +90,27 @@ func TestReporter_retries(t *testing.T) {
 	const forbidden = `nodeconfigs.keel.tlspu.io "motd" is forbidden: User "x" cannot patch resource "nodeconfigs/status" in API group "keel.tlspu.io" at the cluster scope`
 	tests := []struct {
 		name     string
-		response kubetest.Answer
+		response kubetest.Response
 		want     string // when requests arrived
 		log      string // after the first failure; later ones log nothing
 	}{
-		{"no connection", kubetest.Answer{}, probed, "connection refused"},
-		{"500", kubetest.Refusal(500, "", "etcdserver: mvcc: database space exceeded", ""), probed, "database space exceeded"},
-		{"503 with a pause", kubetest.Answer{Code: 503, Body: "busy", Header: later}, "0s 7s 14s 21s 29s 45s 1m17s 2m17s", "currently unable to handle"},
-		{"429 with a pause, as a Status", kubetest.Refusal(429, metav1.StatusReasonTooManyRequests, "slow down", `{"retryAfterSeconds":90}`), "0s 1m30s", "slow down"},
-		{"401", kubetest.Refusal(401, metav1.StatusReasonUnauthorized, "Unauthorized", ""), "0s 1s 3s 7s 15s 31s 1m3s 2m3s", "Unauthorized"},
-		{"403", kubetest.Refusal(403, metav1.StatusReasonForbidden, forbidden, ""), "0s 1s 3s 7s 15s 31s 1m3s 2m3s",
+		{"no connection", kubetest.Response{}, probed, "connection refused"},
+		{"500", kubetest.ErrorResponse(500, "", "etcdserver: mvcc: database space exceeded", ""), probed, "database space exceeded"},
+		{"503 with a pause", kubetest.Response{Code: 503, Body: "busy", Header: later}, "0s 7s 14s 21s 29s 45s 1m17s 2m17s", "currently unable to handle"},
+		{"429 with a pause, as a Status", kubetest.ErrorResponse(429, metav1.StatusReasonTooManyRequests, "slow down", `{"retryAfterSeconds":90}`), "0s 1m30s", "slow down"},
+		{"401", kubetest.ErrorResponse(401, metav1.StatusReasonUnauthorized, "Unauthorized", ""), "0s 1s 3s 7s 15s 31s 1m3s 2m3s", "Unauthorized"},
+		{"403", kubetest.ErrorResponse(403, metav1.StatusReasonForbidden, forbidden, ""), "0s 1s 3s 7s 15s 31s 1m3s 2m3s",
 			"give the agent's ServiceAccount patch on nodeconfigs/status, as deploy/kubernetes does"},
-		{"404 of a resource", kubetest.Answer{Code: 404, Body: "404 page not found", Header: http.Header{"Content-Type": {"text/plain"}}}, "0s 1s 3s 7s 15s 31s 1m3s 2m3s", "could not find the requested resource"},
-		{"409", kubetest.Refusal(409, metav1.StatusReasonConflict, "has been modified", ""), "0s 1s 3s 7s 15s 31s 1m3s 2m3s", "has been modified"},
-		{"422", kubetest.Refusal(422, metav1.StatusReasonInvalid, "is invalid", ""), "0s 1s 3s 7s 15s 31s 1m3s 2m3s", "is invalid"},
-		{"no JSON", kubetest.Answer{Code: 200, Body: "{"}, "0s 1s 3s 7s 15s 31s 1m3s 2m3s", "JSON"},
+		{"404 of a resource", kubetest.Response{Code: 404, Body: "404 page not found", Header: http.Header{"Content-Type": {"text/plain"}}}, "0s 1s 3s 7s 15s 31s 1m3s 2m3s", "could not find the requested resource"},
+		{"409", kubetest.ErrorResponse(409, metav1.StatusReasonConflict, "has been modified", ""), "0s 1s 3s 7s 15s 31s 1m3s 2m3s", "has been modified"},
+		{"422", kubetest.ErrorResponse(422, metav1.StatusReasonInvalid, "is invalid", ""), "0s 1s 3s 7s 15s 31s 1m3s 2m3s", "is invalid"},
+		{"no JSON", kubetest.Response{Code: 200, Body: "{"}, "0s 1s 3s 7s 15s 31s 1m3s 2m3s", "JSON"},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				ok := false
-				d := newFixture(t, ModeMap, func(string) kubetest.Answer {
+				d := newFixture(t, ModeMap, func(string) kubetest.Response {
 					if ok {
 						return metadata("a", "8")
 					}
@@ -125,7 +125,7 @@ func TestReporter_retries(t *testing.T) {
 				if got := strings.Join(times, " "); got != tt.want {
 					t.Errorf("requests at %s, want %s", got, tt.want)
 				}
-				if got := d.log.Said(); strings.Count(got, "\n") != 1 || !strings.Contains(got, "level=ERROR") || !strings.Contains(got, tt.log) ||
+				if got := d.log.Drain(); strings.Count(got, "\n") != 1 || !strings.Contains(got, "level=ERROR") || !strings.Contains(got, tt.log) ||
 					!strings.Contains(got, "patch nodeconfigs/status motd") {
 					t.Errorf("log:\n%s", got)
 				}
@@ -137,7 +137,7 @@ func TestReporter_retries(t *testing.T) {
 				if err := d.Flush(t.Context()); err != nil {
 					t.Error(err)
 				}
-				if got := d.log.Said(); strings.Count(got, "\n") != 1 || !strings.Contains(got, " recovered") {
+				if got := d.log.Drain(); strings.Count(got, "\n") != 1 || !strings.Contains(got, " recovered") {
 					t.Errorf("log:\n%s", got)
 				}
 				if d.wrote[kubeclient.Written] == 0 || d.wrote[kubeclient.Failed] < 2 && tt.name != "no JSON" {
@@ -152,10 +152,10 @@ func TestReporter_latestWins(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		down := true
 		var d *fixture
-		d = newFixture(t, ModeMap, func(request string) kubetest.Answer {
+		d = newFixture(t, ModeMap, func(request string) kubetest.Response {
 			switch {
 			case down:
-				return kubetest.Answer{}
+				return kubetest.Response{}
 			case strings.Contains(request, `"third"`):
 				d.Enqueue("motd", "a", statusOf("fourth", 1)) // while the third is being sent
 			}
@@ -185,9 +185,9 @@ func TestReporter_latestWins(t *testing.T) {
 
 // One rejection does not delay the others. If all fail, one request is enough.
 func TestReporter_others(t *testing.T) {
-	for name, refused := range map[string]kubetest.Answer{
-		"invalid": kubetest.Refusal(422, metav1.StatusReasonInvalid, "is invalid", ""),
-		"stale":   kubetest.Refusal(403, metav1.StatusReasonForbidden, "status.observedGeneration: is newer than the NodeConfig", ""),
+	for name, refused := range map[string]kubetest.Response{
+		"invalid": kubetest.ErrorResponse(422, metav1.StatusReasonInvalid, "is invalid", ""),
+		"stale":   kubetest.ErrorResponse(403, metav1.StatusReasonForbidden, "status.observedGeneration: is newer than the NodeConfig", ""),
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) { others(t, refused) })
@@ -195,8 +195,8 @@ func TestReporter_others(t *testing.T) {
 	}
 }
 
-func others(t *testing.T, refused kubetest.Answer) {
-	d := newFixture(t, ModeMap, func(request string) kubetest.Answer {
+func others(t *testing.T, refused kubetest.Response) {
+	d := newFixture(t, ModeMap, func(request string) kubetest.Response {
 		if strings.Contains(request, "/c5/") {
 			return refused
 		}
@@ -220,7 +220,7 @@ func others(t *testing.T, refused kubetest.Answer) {
 	// Writes are forbidden, then allowed, twice. Each time the backoff starts again.
 	for range 2 {
 		d.api.Change(func() { // no response comes before all are reported
-			d.api.Says = kubetest.InOrder(kubetest.Refusal(403, metav1.StatusReasonForbidden, "no", ""))
+			d.api.Handler = kubetest.InOrder(kubetest.ErrorResponse(403, metav1.StatusReasonForbidden, "no", ""))
 			for i := range 10 {
 				d.Enqueue(fmt.Sprint("c", i), "a", statusOf("m2", 0))
 			}
@@ -236,7 +236,7 @@ func others(t *testing.T, refused kubetest.Answer) {
 		if len(seen) != len(got) {
 			t.Errorf("one is retried before the others: %v", seen)
 		}
-		d.api.Say(kubetest.InOrder(metadata("a", "8")))
+		d.api.SetHandler(kubetest.InOrder(metadata("a", "8")))
 		if got := d.after(time.Minute); len(got) != 10 {
 			t.Errorf("requests:\n%s", strings.Join(got, "\n"))
 		}
@@ -247,7 +247,7 @@ func others(t *testing.T, refused kubetest.Answer) {
 // one with the same name.
 func TestReporter_anotherOfThatName(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		d := newFixture(t, ModeMap, kubetest.InOrder(kubetest.Answer{}))
+		d := newFixture(t, ModeMap, kubetest.InOrder(kubetest.Response{}))
 		d.setMetadata("motd", kubesource.Metadata{UID: "a", ResourceVersion: "7"})
 		d.Enqueue("motd", "a", statusOf("of a", 1))
 		d.after(0)
@@ -256,12 +256,12 @@ func TestReporter_anotherOfThatName(t *testing.T) {
 			t.Errorf("before %v", s)
 		}
 		d.Enqueue("motd", "b", statusOf("of b", 1))
-		d.api.Say(func(string) kubetest.Answer {
+		d.api.SetHandler(func(string) kubetest.Response {
 			// While the old one's status is being sent.
 			d.setMetadata("motd", kubesource.Metadata{UID: "c", ResourceVersion: "9"})
 			d.Enqueue("motd", "c", statusOf("of c", 1))
-			d.api.Says = kubetest.InOrder(metadata("c", "10"))
-			return kubetest.Refusal(404, metav1.StatusReasonNotFound, "not found", "")
+			d.api.Handler = kubetest.InOrder(metadata("c", "10"))
+			return kubetest.ErrorResponse(404, metav1.StatusReasonNotFound, "not found", "")
 		})
 		if diff := cmp.Diff([]string{patched("4s", "", "of b", 1), patched("4s", "", "of c", 1)}, d.after(time.Minute)); diff != "" {
 			t.Errorf("requests (-want +got):\n%s", diff)
@@ -274,7 +274,7 @@ func TestReporter_anotherOfThatName(t *testing.T) {
 
 func TestReporter_before(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		d := newFixture(t, ModeMap, kubetest.InOrder(kubetest.Answer{}))
+		d := newFixture(t, ModeMap, kubetest.InOrder(kubetest.Response{}))
 		before := func(want string) {
 			t.Helper()
 			s, ok := d.Current("motd")
@@ -291,7 +291,7 @@ func TestReporter_before(t *testing.T) {
 		d.Enqueue("motd", "a", statusOf("waits", 1))
 		d.after(0)
 		before("waits")
-		d.api.Say(kubetest.InOrder(metadata("a", "10")))
+		d.api.SetHandler(kubetest.InOrder(metadata("a", "10")))
 		d.after(time.Minute)
 		before("waits")
 		d.setMetadata("motd", kubesource.Metadata{UID: "a", ResourceVersion: "9", Status: own("old")}) // the watch is late
@@ -305,7 +305,7 @@ func TestReporter_before(t *testing.T) {
 
 		// The NodeConfig was recreated while the watch is late, and has the old one's
 		// status.
-		d.api.Say(kubetest.InOrder(metadata("c", "20")))
+		d.api.SetHandler(kubetest.InOrder(metadata("c", "20")))
 		d.Enqueue("motd", "b", statusOf("of b", 1))
 		d.after(0)
 		d.setMetadata("motd", kubesource.Metadata{UID: "c", ResourceVersion: "20", Status: own("of b")})
