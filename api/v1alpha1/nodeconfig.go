@@ -228,6 +228,8 @@ const (
 	ReasonInvalid Reason = "Invalid"
 	// ReasonConflict means that an older NodeConfig manages the same resource.
 	ReasonConflict Reason = "Conflict"
+	// ReasonUnitFailed means that a systemd unit has failed or is crash-looping.
+	ReasonUnitFailed Reason = "UnitFailed"
 	// ReasonFailed means that the run failed and will be retried.
 	ReasonFailed Reason = "Failed"
 )

@@ -10,6 +10,8 @@ import (
 	"strings"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/tlspu/keel/core/systemd"
 )
 
@@ -169,6 +171,11 @@ func (t transient) output(ctx context.Context, mark string) string {
 // Systemd returns a systemd client that runs its commands with r.
 func Systemd(r Runner) systemd.Client {
 	return systemd.Client{
+		Monotonic: func() time.Duration {
+			var now unix.Timespec
+			_ = unix.ClockGettime(unix.CLOCK_MONOTONIC, &now) // cannot fail for this clock
+			return time.Duration(now.Nano())
+		},
 		Query: func(ctx context.Context, argv []string) ([]byte, error) {
 			return r.Run(ctx, Cmd{Argv: argv, Query: true})
 		},

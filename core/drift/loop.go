@@ -197,6 +197,10 @@ func (l *Loop) pass(ctx context.Context) {
 	}
 	for _, r := range deferred {
 		l.serve(ctx)
+		l.timed(ctx, r, r.reconciliation.RunDeferred)
+	}
+	for _, r := range deferred {
+		l.serve(ctx)
 		l.end(ctx, r)
 	}
 	l.Schedule.align(due)

@@ -68,6 +68,10 @@ type Step struct {
 	Do func(context.Context) (changed bool, err error)
 	// DryRun returns the reason why Do would fail. Only a dry run calls it. It changes nothing.
 	DryRun func(context.Context) error
+	// Verify, if set on a deferred step, confirms the effect of a successful Do. It runs
+	// after the deferred steps of all targets in a pass, so that their waits overlap. Its
+	// error becomes the step's error, and the step then counts as unchanged.
+	Verify func(context.Context) error
 	// Undo reverts Do, with its own deadline. If it is nil, the change stays when a
 	// later step of the field fails.
 	Undo func(context.Context) error

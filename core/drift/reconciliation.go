@@ -14,11 +14,12 @@ const maxRounds = 3
 // A Reconciliation is Ensure split in two. A pass calls Begin for all targets and then
 // Finish for all, so that deferred steps run after every change. See Step.Deferred.
 type Reconciliation struct {
-	target   Planner
-	options  Options
-	res      Result
-	outcomes []Outcome // of the last round
-	deferred []Step    // for Finish
+	target     Planner
+	options    Options
+	res        Result
+	outcomes   []Outcome // of the last round
+	deferred   []Step    // for RunDeferred
+	unverified []Outcome // of the deferred steps, for Finish
 }
 
 // Begin observes, plans, runs all steps but the deferred ones, and observes again. It makes
@@ -56,24 +57,57 @@ func Begin(ctx context.Context, t Planner, o Options) *Reconciliation {
 // HasDeferred reports whether Finish has steps to run.
 func (v *Reconciliation) HasDeferred() bool { return len(v.deferred) > 0 }
 
-// Finish runs the deferred steps under the lock, observes the result and returns the Result
-// of the whole run. It skips deferred steps whose field failed in Begin. Call it exactly
-// once, even without deferred steps.
-func (v *Reconciliation) Finish(ctx context.Context) Result {
+// RunDeferred runs the deferred steps, except those whose field failed in Begin. Further
+// calls do nothing.
+func (v *Reconciliation) RunDeferred(ctx context.Context) {
 	if !v.HasDeferred() {
+		return
+	}
+	v.locked(ctx, func() {
+		outcomes := resume(ctx, v.res.Last(), v.outcomes, v.deferred, v.options.Hook)
+		if slices.ContainsFunc(outcomes, needsVerify) {
+			v.unverified = outcomes
+		} else {
+			v.record(ctx, outcomes)
+		}
+	})
+	v.deferred = nil
+}
+
+// Finish runs and verifies the deferred steps, and returns the Result of the whole run. Call
+// it exactly once, even without deferred steps.
+func (v *Reconciliation) Finish(ctx context.Context) Result {
+	if v.RunDeferred(ctx); v.unverified == nil {
 		return v.res
 	}
+	ctx, cancel := withoutCancel(ctx) // Verify is part of a step that has started
+	defer cancel()
+	v.locked(ctx, func() {
+		for i, o := range v.unverified {
+			if needsVerify(o) {
+				o.Err = recoverPanic(func() error { return o.Step.Verify(ctx) })
+				o.Changed = o.Changed && o.Err == nil
+				v.unverified[i] = o
+			}
+		}
+		v.record(ctx, v.unverified)
+	})
+	return v.res
+}
+
+func needsVerify(o Outcome) bool { return o.Step.Verify != nil && !o.Skipped && !o.Failed() }
+
+// locked calls f under the lock. A cancelled run starts no step, so it needs no lock.
+func (v *Reconciliation) locked(ctx context.Context, f func()) {
 	if v.options.Lock != nil && ctx.Err() == nil {
 		unlock, err := v.lock(ctx)
 		if err != nil {
 			v.res.Err = err
-			return v.res
+			return
 		}
 		defer unlock()
 	}
-	deferred := resume(ctx, v.res.Last(), v.outcomes, v.deferred, v.options.Hook)
-	v.record(ctx, deferred)
-	return v.res
+	f()
 }
 
 // lock takes the lock and drops cached observations: another process may have changed

@@ -57,7 +57,7 @@ func TestLoop_lateSteps(t *testing.T) {
 			}
 		}
 		l.Pass(t.Context())
-		const want = "lock;change a;lock;change b;lock;change c;lock;late a;done a;lock;done b;lock;late c;done c"
+		const want = "lock;change a;lock;change b;lock;change c;lock;late a;lock;lock;late c;done a;done b;done c"
 		if got := strings.Join(log, ";"); got != want || locked != 0 {
 			t.Errorf("got %s\nwant %s", got, want)
 		}

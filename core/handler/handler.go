@@ -9,6 +9,7 @@ import (
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/core/systemd"
 )
 
 // A Handler manages one kind of setting on a machine. It keeps no state between calls.
@@ -40,6 +41,8 @@ type Request struct {
 	// Sensitive is set if parameters come from a Secret or are marked sensitive. Show
 	// their content nowhere and keep files private.
 	Sensitive bool
+	// Verifier checks that started systemd units stay up.
+	Verifier systemd.Verifier
 	// Unclaimed filters files down to those that no other target claims (see Describer). It
 	// returns an error if the claims are not fully known, in which case no file may be
 	// removed.

@@ -10,6 +10,7 @@ import (
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/core/systemd"
 )
 
 // A Host gives handlers access to one machine and caches what they observe.
@@ -46,6 +47,7 @@ type Spec struct {
 	Handler   Handler
 	Params    map[string]string
 	Sensitive bool
+	Verifier  systemd.Verifier
 	Unclaimed func(files []string) ([]string, error) // nil: other claims are unknown
 	Settled   func() error                           // nil: other claims do not change
 	Note      func(sentence string)                  // nil: notes are dropped
@@ -85,7 +87,7 @@ func (t *target) Forget() { t.host.ForgetQueries() }
 func (t *target) request() Request {
 	return Request{
 		ID: t.spec.ID, Params: t.spec.Params, Files: &t.host.tree.View, Query: t.host.Query(),
-		Sensitive: t.spec.Sensitive, Unclaimed: t.spec.Unclaimed,
+		Sensitive: t.spec.Sensitive, Unclaimed: t.spec.Unclaimed, Verifier: t.spec.Verifier,
 	}
 }
 

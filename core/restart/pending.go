@@ -3,8 +3,10 @@ package restart
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"maps"
+	"reflect"
 	"slices"
 	"strings"
 
@@ -35,6 +37,7 @@ type Pending struct {
 	Forget     func()          // drops cached observations of the machine
 	OnVerified func(units int) // receives the number of units whose restart or reload was verified
 	Note       func(sentence string)
+	Verifier   systemd.Verifier
 	// Plain restarts services with systemctl restart and systemctl show alone. systemd may
 	// then refuse a start because of the unit's start limit, which is an error.
 	Plain bool
@@ -148,6 +151,8 @@ func (p Pending) step(units Units, update func(context.Context, *Record) error) 
 	case len(units.Restart) == 0:
 		step.Writes = []drift.Path{{Field, ReloadUnits}}
 	}
+	var started *restarter
+	var saved Record
 	step.Do = func(ctx context.Context) (bool, error) {
 		rec, open, err := load(ctx, p.Journal)
 		if err != nil || !open {
@@ -161,12 +166,27 @@ func (p Pending) step(units Units, update func(context.Context, *Record) error) 
 			p.Note(notBooted)
 			return true, p.Journal.Clear(ctx)
 		}
-		verified, err := p.verify(ctx, rec)
-		if err != nil {
-			return false, err
+		if started, err = p.start(ctx, rec); err == nil {
+			saved, _, err = load(ctx, p.Journal)
 		}
-		p.OnVerified(verified)
-		return verified > 0 || none, nil
+		return err == nil && (started.count > 0 || none), err
+	}
+	step.Verify = func(ctx context.Context) error {
+		if started == nil {
+			return nil
+		}
+		defer p.Forget()
+		// The host lock was released after Do, so another process may have recorded a new change.
+		if now, open, err := load(ctx, p.Journal); err != nil {
+			return err
+		} else if open && !reflect.DeepEqual(now, saved) {
+			return errors.New("another keel process modified the restart journal; run again")
+		}
+		if err := started.finish(ctx); err != nil {
+			return err
+		}
+		p.OnVerified(started.count)
+		return nil
 	}
 	return step
 }
@@ -236,11 +256,12 @@ func (p Pending) refuse(report drift.Report, err error) drift.Step {
 	return step
 }
 
-// systemd returns a client for one call. Unit state changes on its own, so cached results
-// are dropped first.
+// systemd returns a client that bypasses cached results, because unit state changes on its own.
 func (p Pending) systemd() systemd.Client {
-	if cache, ok := p.Run.(*command.Cache); ok {
-		cache.Forget()
-	}
-	return command.Systemd(p.Run).WithTimeout(unitTimeout)
+	return command.Systemd(command.RunnerFunc(func(ctx context.Context, c command.Cmd) ([]byte, error) {
+		if cache, ok := p.Run.(*command.Cache); ok {
+			cache.Forget()
+		}
+		return p.Run.Run(ctx, c)
+	})).WithTimeout(unitTimeout)
 }

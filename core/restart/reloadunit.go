@@ -63,11 +63,12 @@ func (p *restarter) reloadUnit(ctx context.Context, name string) error {
 	if _, err := p.reload(ctx); err != nil {
 		return err
 	}
-	err = p.systemd().Do(ctx, "reload", name)
+	err = p.Verifier.Do(ctx, p.systemd(), "reload", name)
 	if why := refused(err); why != "" {
 		return p.withDropHint(errors.New(why + ", or remove it from reload"))
 	} else if err != nil {
 		return err
 	}
+	p.started = append(p.started, p.Verifier.Track(name, s))
 	return p.drop(ctx, name, nil)
 }

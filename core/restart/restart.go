@@ -9,6 +9,7 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/systemd"
 )
 
@@ -34,6 +35,8 @@ type Record struct {
 	Loaded string            `json:"loaded,omitempty"` // with Reload: when systemd last read its unit files, as printed after the change
 
 	ReloadUnits map[string]string `json:"reloadUnits,omitempty"`
+	// Dependents were active before the restart and must be active after it.
+	Dependents []string `json:"dependents,omitempty"`
 }
 
 // A Journal stores one Record durably: in a synced file, or in annotations of a Node
@@ -52,7 +55,9 @@ type Journal interface {
 // daemon-reload, if one is required, and handles each unit within 90 s:
 //
 //	InvocationID as recorded: restart the unit.
-//	InvocationID new, unit active or a successful oneshot: the restart is verified.
+//	InvocationID new, unit active for the stability window, or a successful oneshot:
+//	  the restart is verified.
+//	InvocationID new, unit crash-looping: return an error. systemd does the retrying.
 //	InvocationID new, unit failed: save the new id and return an error. The next
 //	  Verify restarts the unit again; the caller backs off.
 //
@@ -73,19 +78,21 @@ func (p Pending) Verify(ctx context.Context) error {
 	if err != nil || !ok {
 		return err
 	}
-	_, err = p.verify(ctx, rec)
-	return err
+	u, err := p.start(ctx, rec)
+	if err != nil {
+		return err
+	}
+	return u.finish(ctx)
 }
 
-// verify implements Verify for a loaded record. It returns how many units were restarted
-// or reloaded.
-func (p Pending) verify(ctx context.Context, rec Record) (verified int, err error) {
+// start restarts and reloads the units of a record. Call finish on the result to verify them.
+func (p Pending) start(ctx context.Context, rec Record) (u *restarter, err error) {
 	if rec.Phase == Ensuring {
 		if err := p.recordChange(ctx, &rec, rec.Names()); err != nil {
-			return 0, err
+			return nil, err
 		}
 	}
-	u := restarter{Pending: p, rec: &rec}
+	u = &restarter{Pending: p, rec: &rec}
 	var failed []error
 	for _, name := range rec.Names() {
 		verb, verify := "restart", u.unit
@@ -95,14 +102,14 @@ func (p Pending) verify(ctx context.Context, rec Record) (verified int, err erro
 		err, note := verify(ctx, name), skipReason("")
 		switch {
 		case err == nil:
-			verified++
+			u.count++
 			continue
 		case errors.As(err, &note):
 			p.Note(name + " " + string(note))
 			continue
 		}
 		failed = append(failed, fmt.Errorf("%s %s: %w", verb, name, err))
-		if isFatal(err) || ctx.Err() != nil {
+		if isFatal(err) || errors.As(err, new(*drift.Wait)) || ctx.Err() != nil {
 			break
 		}
 	}
@@ -110,12 +117,38 @@ func (p Pending) verify(ctx context.Context, rec Record) (verified int, err erro
 		_, err = u.reload(ctx)
 		failed = append(failed, err)
 	}
-	err = p.withRemedy(errors.Join(failed...))
-	if err == nil || !rec.Reload && len(rec.Units) == 0 {
-		err = errors.Join(err, p.Journal.Clear(ctx))
+	if err := p.withRemedy(errors.Join(failed...)); err != nil {
+		return nil, u.close(ctx, err)
 	}
-	return verified, err
+	return u, nil
 }
+
+// finish waits for the stability window, starts stopped dependents and clears the journal.
+func (p *restarter) finish(ctx context.Context) error {
+	err := p.Verifier.Await(ctx, p.systemd(), p.started...)
+	if failure, ok := errors.AsType[*systemd.UnitError](err); ok {
+		verb := "reload"
+		if _, pending := p.rec.Units[failure.Unit]; pending {
+			verb, err = "restart", p.recordFailure(ctx, failure)
+		}
+		err = fmt.Errorf("%s %s: %w", verb, failure.Unit, err)
+	}
+	if err == nil {
+		err = p.startDependents(ctx)
+	}
+	return p.close(ctx, err)
+}
+
+// close clears the journal unless something is left to retry after err.
+func (p *restarter) close(ctx context.Context, err error) error {
+	if err == nil || p.rec.empty() {
+		return errors.Join(err, p.Journal.Clear(ctx))
+	}
+	return err
+}
+
+// empty reports whether the record requires nothing.
+func (r Record) empty() bool { return !r.Reload && len(r.Units)+len(r.Dependents) == 0 }
 
 // load reads the record and checks it.
 func load(ctx context.Context, j Journal) (Record, bool, error) {
@@ -182,7 +215,7 @@ func (r Record) valid() error {
 	if r.Phase != Ensuring && r.Phase != Restarting {
 		return fmt.Errorf("phase %q: want %s or %s", r.Phase, Ensuring, Restarting)
 	}
-	for _, name := range slices.Sorted(maps.Keys(r.Units)) {
+	for _, name := range append(r.Names(), r.Dependents...) {
 		if err := systemd.ValidUnit(name); err != nil {
 			return err
 		}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -82,7 +83,7 @@ const skipped = "Type=simple\nResult=success\nActiveState=inactive\nConditionRes
 
 func show(name, answer string) recorded.Exchange {
 	return recorded.Exchange{Cmd: command.Cmd{Argv: []string{"systemctl", "show", "-p",
-		"LoadState,ActiveState,Type,Result,ConditionResult,ConditionTimestampMonotonic,InvocationID,StateChangeTimestampMonotonic,ReloadResult,Job", "--", name}}, Stdout: answer}
+		systemd.StateProperties, "--", name}}, Stdout: answer}
 }
 
 func fails(x recorded.Exchange, err error) recorded.Exchange {
@@ -120,13 +121,16 @@ type unlimited struct {
 
 func (u *unlimited) Run(ctx context.Context, c command.Cmd) ([]byte, error) {
 	unit := c.Argv[len(c.Argv)-1]
+	if c.Argv[0] == "journalctl" {
+		return nil, fs.ErrNotExist
+	}
 	switch c.Argv[1] {
 	case "reset-failed":
 		u.unit = unit
 		return nil, exit(1, "Failed to reset failed state of unit "+unit+": Unit "+unit+" not loaded.\n")
 	case "restart":
 		if u.unit != unit {
-			u.Errorf("%s may be at its start limit when the restart will be retried", unit)
+			u.Errorf("%s may be at its start limit when it is restarted", unit)
 		}
 		u.unit = ""
 	}
@@ -179,10 +183,10 @@ func TestVerify_givesUpAfter90Seconds(t *testing.T) {
 		j := &memory{rec: record(restart.Restarting, "a.service=old", "b.service=old"), open: true}
 		started := time.Now()
 		_, err := verify(t.Context(), t, machine, j)
-		if took := time.Since(started); took != 180*time.Second {
-			t.Errorf("took %s, want 90 s a unit", took)
+		if took := time.Since(started); took != 90*time.Second {
+			t.Errorf("took %s, want 90 s for all units", took)
 		}
-		for _, text := range []string{"restart a.service: it was restarted, is activating, and did not become active", "restart b.service"} {
+		for _, text := range []string{"a.service is activating and did not become active", "b.service is activating"} {
 			if !errors.Is(err, context.DeadlineExceeded) || !strings.Contains(err.Error(), text) {
 				t.Errorf("got %v, want %q", err, text)
 			}

@@ -53,7 +53,11 @@ func (t *target) Observe(ctx context.Context) (declared, observed drift.State, e
 		return nil, nil, err
 	}
 	none, units := t.pending.field(ctx)
-	return append(slices.Clip(declared), none), append(slices.Clip(observed), units), nil
+	var healthy, health drift.State
+	if units.Value == nil { // a pending restart verifies the units itself
+		healthy, health = t.pending.health(ctx, t.units)
+	}
+	return slices.Concat(declared, drift.State{none}, healthy), slices.Concat(observed, drift.State{units}, health), nil
 }
 
 // Texts returns the texts of the change.
@@ -77,6 +81,11 @@ func (t *target) Plan(ctx context.Context, r drift.Report) ([]drift.Step, error)
 	if err != nil {
 		return []drift.Step{t.pending.refuse(r, err)}, nil
 	}
+	checks := t.pending.healthSteps(r)
+	r = slices.DeleteFunc(slices.Clone(r), isHealthField)
+	if !open && r.InSync() {
+		return checks, nil
+	}
 	others := slices.DeleteFunc(slices.Clone(r), func(f drift.Finding) bool { return f.Path.String() == Field })
 	reload := t.reloads() || open && rec.reloads()
 	if len(t.units.all()) == 0 && (!reload || !booted(t.pending.View)) {
@@ -95,7 +104,7 @@ func (t *target) Plan(ctx context.Context, r drift.Report) ([]drift.Step, error)
 	if err != nil || !drift.Acts(steps) {
 		return steps, err
 	}
-	return t.withJournal(r, steps, rec, open), nil
+	return t.withJournal(r, steps, rec, open, checks), nil
 }
 
 // reloads reports whether systemd reads one of the files that the change writes.
@@ -126,7 +135,7 @@ func (t *target) drop() drift.Step {
 // resume returns the step for the restarts that an earlier run left pending.
 func (t *target) resume(rec Record) drift.Step {
 	t.syncUnits(&rec)
-	if len(rec.Units) == 0 && !rec.Reload {
+	if rec.empty() {
 		return t.drop()
 	}
 	return t.pending.step(rec.units(), t.syncRecord)
@@ -134,9 +143,9 @@ func (t *target) resume(rec Record) drift.Step {
 
 // withJournal puts the change's steps between those that write the journal. before is the
 // existing record, if open.
-func (t *target) withJournal(r drift.Report, steps []drift.Step, before Record, open bool) []drift.Step {
+func (t *target) withJournal(r drift.Report, steps []drift.Step, before Record, open bool, checks []drift.Step) []drift.Step {
 	all := t.units.all()
-	rec := Record{Phase: Ensuring, Units: map[string]string{}, Order: all, Reload: true}
+	rec := Record{Phase: Ensuring, Units: map[string]string{}, Order: all, Reload: true, Dependents: before.Dependents}
 	for _, unit := range all {
 		was, _ := before.name(unit)
 		rec.Units[unit] = before.Units[was] // a restart that began may have stopped it
@@ -184,6 +193,9 @@ func (t *target) withJournal(r drift.Report, steps []drift.Step, before Record, 
 			}
 			return false, restore(ctx) // the change had no effect
 		},
+	}
+	for _, check := range checks { // the recorded restart takes their place
+		settle.Writes = append(settle.Writes, check.Writes...)
 	}
 	verify := t.pending.step(t.units, t.syncRecord)
 	verify.Field = field

@@ -61,7 +61,8 @@ func newSite(t *testing.T) *site {
 // pending returns the restarts that changes of s require, with commands going to run.
 func (s *site) pending(run command.Runner) restart.Pending {
 	return restart.Pending{
-		Name: "one", Journal: s.journal, Run: run, View: &s.tree.View, Forget: func() {},
+		Query: run,
+		Name:  "one", Journal: s.journal, Run: run, View: &s.tree.View, Forget: func() {},
 		OnVerified: func(units int) { s.verified += units }, Note: func(sentence string) { s.notes = append(s.notes, sentence) },
 	}
 }

@@ -13,12 +13,8 @@ import (
 	"github.com/tlspu/keel/core/systemd"
 )
 
-const (
-	// unitTimeout is the time limit for one unit.
-	unitTimeout = 90 * time.Second
-	// pollInterval is how often a starting unit is polled.
-	pollInterval = 500 * time.Millisecond
-)
+// unitTimeout bounds the restart job of one unit.
+const unitTimeout = 90 * time.Second
 
 // fatalError is an error after which Verify tries no other unit.
 type fatalError struct{ error }
@@ -48,7 +44,9 @@ const inactiveAfterRestart = "is inactive after its restart: a start condition w
 // restarter completes the restarts of one record.
 type restarter struct {
 	Pending
-	rec *Record
+	rec     *Record
+	started []*systemd.Invocation // units in their stability window
+	count   int                   // restarted and reloaded units
 }
 
 // unit verifies the restart of one unit, and restarts it if that is still required.
@@ -57,14 +55,15 @@ func (p *restarter) unit(ctx context.Context, name string) error {
 	defer cancel()
 	s, err := p.systemd().State(ctx, name)
 	// A killed run may have queued the restart already. Wait for that job, so that the unit
-	// is not restarted twice.
-	for err == nil && s.HasJob && !s.StartedSince(p.rec.Units[name]) {
-		select {
-		case <-time.After(pollInterval):
-			s, err = p.systemd().State(ctx, name)
-		case <-ctx.Done():
-			return fmt.Errorf("a systemd job for the unit is still pending, see systemctl list-jobs: %w", ctx.Err())
+	// is not restarted twice. A start job of the old invocation is not ours, and may hang.
+	for err == nil && s.HasJob && !s.StartedSince(p.rec.Units[name]) && s.ActiveState != "activating" {
+		if err := p.Verifier.Pause(ctx); err != nil {
+			return fmt.Errorf("a systemd job for the unit is still pending, see systemctl list-jobs: %w", err)
 		}
+		s, err = p.systemd().State(ctx, name)
+	}
+	if p.rec.Reload && s.Restarts > 0 {
+		p.rec.Units[name] = s.InvocationID // an automatic restart may have used the old unit files
 	}
 	switch {
 	case err != nil:
@@ -74,9 +73,12 @@ func (p *restarter) unit(ctx context.Context, name string) error {
 	case s.Stopped() && !restartsInTwoSteps(name):
 		return p.drop(ctx, name, skipReason(notRunning(false)))
 	case !s.StartedSince(p.rec.Units[name]) || s.ActiveState == "inactive" && !s.Succeeded():
+		if err := p.recordDependents(ctx, s); err != nil {
+			return err
+		}
 		return p.restart(ctx, name)
 	}
-	return p.waitForStart(ctx, name, s, nil)
+	return p.track(ctx, name, s, nil)
 }
 
 // restartsInTwoSteps reports whether an interrupted restart can leave the unit stopped. That is true
@@ -111,7 +113,7 @@ func (p *restarter) restart(ctx context.Context, name string) error {
 		p.rec.Units[name] = s.InvocationID // so that the next Verify restarts both again
 		return cmp.Or(p.save(ctx), fmt.Errorf("it was restarted, and %s, which had to be stopped for that, did not start: %w", service, failed))
 	case s.StartedSince(old):
-		return p.waitForStart(ctx, name, s, failed)
+		return p.track(ctx, name, s, failed)
 	case failed != nil:
 		why := refused(failed)
 		switch {
@@ -141,7 +143,7 @@ func (p *restarter) requestRestart(ctx context.Context, name, service string) er
 		}
 	}
 	if service == "" {
-		return p.systemd().Do(ctx, "restart", name)
+		return p.Verifier.Do(ctx, p.systemd(), "restart", name)
 	}
 	_, err := p.Run.Run(ctx, command.Cmd{Argv: systemd.RestartSocketArgv(name, service), Timeout: unitTimeout, Finish: true, Unit: "keel-restart"})
 	return err
@@ -169,49 +171,29 @@ func (p *restarter) activated(ctx context.Context, name string) (service string,
 	return service, nil
 }
 
-// waitForStart waits until a restarted unit is active or has ended. failed is the error of
-// its restart, if any.
-func (p *restarter) waitForStart(ctx context.Context, name string, s systemd.State, failed error) error {
-	poll := time.NewTicker(pollInterval)
-	defer poll.Stop()
-	for {
-		switch {
-		case s.ActiveState == "active", s.Succeeded():
-			return nil
-		case s.ActiveState == "failed":
-			return p.recordFailure(ctx, name, s, failed)
-		case s.Skipped():
-			return p.drop(ctx, name, skipReason(inactiveAfterRestart))
-		case s.ActiveState == "inactive":
-			return p.drop(ctx, name, errors.New("the unit exited after its restart: see systemctl status, and "+p.removeHint()+" unless it should stay active; it is not restarted again"))
-		}
-		select {
-		case <-poll.C:
-		case <-ctx.Done():
-		}
-		next, err := p.systemd().State(ctx, name)
-		switch {
-		case ctx.Err() != nil:
-			return fmt.Errorf("it was restarted, is %s, and did not become active: %w", s.ActiveState, ctx.Err())
-		case err != nil:
-			return err
-		}
-		s = next
+// track starts the stability window of a restarted unit. jobErr is the error of its restart.
+func (p *restarter) track(ctx context.Context, name string, s systemd.State, jobErr error) error {
+	switch {
+	case s.Skipped() && !s.Succeeded():
+		return p.drop(ctx, name, skipReason(inactiveAfterRestart))
+	case s.ActiveState == "failed", s.ActiveState == "inactive" && !s.Succeeded() && !s.HasJob, jobErr != nil && p.Verifier.CrashLooping(s):
+		return p.recordFailure(ctx, p.Verifier.Diagnose(ctx, p.systemd(), name, s))
 	}
+	p.started = append(p.started, p.Verifier.Track(name, s))
+	return nil
 }
 
-// recordFailure saves the InvocationID of the failed start, so that the next Verify restarts
-// the unit.
-func (p *restarter) recordFailure(ctx context.Context, name string, s systemd.State, out error) error {
-	p.rec.Units[name] = s.InvocationID
-	if err := p.save(ctx); err != nil {
-		return err
+// recordFailure decides what the next run does with a unit that did not stay up. It restarts
+// a failed unit, but only observes one that systemd is restarting anyway.
+func (p *restarter) recordFailure(ctx context.Context, failure *systemd.UnitError) error {
+	switch s := failure.State; {
+	case s.ActiveState == "failed":
+		p.rec.Units[failure.Unit] = s.InvocationID
+		return cmp.Or[error](p.save(ctx), failure)
+	case s.ActiveState == "inactive" && !s.HasJob:
+		return p.drop(ctx, failure.Unit, errors.New("the unit exited after its restart: see systemctl status, and "+p.removeHint()+" unless it should stay active; it is not restarted again"))
 	}
-	err := fmt.Errorf("it was restarted and failed (%s): see journalctl -u %s: the restart will be retried", s.Result, name)
-	if out != nil {
-		err = fmt.Errorf("%w: %w", err, out)
-	}
-	return err
+	return failure
 }
 
 // refused returns the reason why systemd restarts or reloads a running unit only after an operator

@@ -94,10 +94,10 @@ func TestVerify(t *testing.T) {
 				show("b.service", running("old")), restarts("b.service"), show("b.service", running("new")),
 			},
 			saved:   []string{"restarting map[a.service:new b.service:old] reload=false"},
-			wantErr: []string{"restart a.service: it was restarted and failed (exit-code): see journalctl -u a.service", "the control process exited"},
+			wantErr: []string{"restart a.service: unit failed (exit-code): see journalctl -u a.service"},
 		},
 		{
-			name: "what failed is restarted by the next Prove",
+			name: "what failed is restarted by the next Verify",
 			rec:  record(restart.Restarting, "a.service=failed"),
 			script: []recorded.Exchange{
 				show("a.service", unit("simple", "failed", "exit-code", "failed")), restarts("a.service"), show("a.service", running("new")),
@@ -108,7 +108,7 @@ func TestVerify(t *testing.T) {
 			rec:     record(restart.Restarting, "a.service=old"),
 			script:  []recorded.Exchange{show("a.service", unit("simple", "failed", "signal", "new"))},
 			saved:   []string{"restarting map[a.service:new] reload=false"},
-			wantErr: []string{"it was restarted and failed (signal)"},
+			wantErr: []string{"unit failed (signal)"},
 		},
 		{
 			name:   "an ExecCondition that is not met",
@@ -178,7 +178,7 @@ func TestVerify(t *testing.T) {
 			rec:     record(restart.Restarting, "a.service="),
 			script:  []recorded.Exchange{show("a.service", unit("oneshot", "inactive", "success", "")), fails(restarts("a.service"), exit(1, jobFailed)), show("a.service", unit("oneshot", "failed", "exit-code", "new"))},
 			saved:   []string{"restarting map[a.service:new] reload=false"},
-			wantErr: []string{"it was restarted and failed (exit-code)"},
+			wantErr: []string{"unit failed (exit-code)"},
 		},
 		{
 			name:   "a condition that is not met",

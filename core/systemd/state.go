@@ -3,7 +3,9 @@ package systemd
 import (
 	"context"
 	"slices"
+	"strconv"
 	"strings"
+	"time"
 )
 
 // State is the runtime state of a unit. See org.freedesktop.systemd1(5) for the values.
@@ -19,7 +21,21 @@ type State struct {
 	ActiveSince     string
 	ConditionFailed bool // a condition prevented the last start
 	HasJob          bool // a start, stop or restart is queued or running
+
+	SubState   string
+	Restarts   int           // automatic restarts since the counter was last reset
+	Uptime     time.Duration // since the main process was started
+	Exit       string        // how the main process ended, such as "exit status 1", if that explains Result
+	Dependents []string      // units that systemd stops along with this one
 }
+
+// Active reports whether the unit is up, which includes reloading.
+func (s State) Active() bool {
+	return s.ActiveState == "active" || s.ActiveState == "reloading" || s.ActiveState == "refreshing"
+}
+
+// AutoRestarting reports whether the unit has exited and systemd is about to restart it.
+func (s State) AutoRestarting() bool { return strings.Contains(s.SubState, "auto-restart") }
 
 // StartedSince reports whether the unit has a different invocation than the given one.
 func (s State) StartedSince(invocationID string) bool {
@@ -49,10 +65,18 @@ func (s State) Down() bool {
 	return s.LoadState != "not-found" && slices.Contains([]string{"inactive", "failed", "deactivating"}, s.ActiveState)
 }
 
+// StateProperties lists the properties that ParseState reads.
+const StateProperties = "LoadState,ActiveState,SubState,Type,Result,ConditionResult,ConditionTimestampMonotonic,InvocationID," +
+	"StateChangeTimestampMonotonic,ReloadResult,Job,NRestarts,ExecMainStartTimestampMonotonic,ExecMainCode,ExecMainStatus,RequiredBy,BoundBy,ConsistsOf"
+
 // State returns the state of a unit.
 func (c Client) State(ctx context.Context, unit string) (State, error) {
-	const properties = "LoadState,ActiveState,Type,Result,ConditionResult,ConditionTimestampMonotonic,InvocationID,StateChangeTimestampMonotonic,ReloadResult,Job"
-	p, err := c.show(ctx, []string{"ActiveState", "InvocationID"}, properties, "--", unit)
+	p, err := c.show(ctx, []string{"ActiveState", "InvocationID"}, StateProperties, "--", unit)
+	return c.ParseState(p), err
+}
+
+// ParseState converts the properties of one unit, as returned by Show.
+func (c Client) ParseState(p map[string]string) State {
 	set := func(key string) bool { return p[key] != "" && p[key] != "0" }
 	s := State{
 		LoadState:       p["LoadState"],
@@ -63,11 +87,21 @@ func (c Client) State(ctx context.Context, unit string) (State, error) {
 		ReloadResult:    p["ReloadResult"],
 		ConditionFailed: set("ConditionTimestampMonotonic") && p["ConditionResult"] == "no",
 		HasJob:          set("Job"),
+		SubState:        p["SubState"],
+		Dependents:      slices.Sorted(strings.FieldsSeq(p["RequiredBy"] + " " + p["BoundBy"] + " " + p["ConsistsOf"])),
+	}
+	s.Restarts, _ = strconv.Atoi(p["NRestarts"]) // only services have it
+	if started, _ := strconv.ParseInt(p["ExecMainStartTimestampMonotonic"], 10, 64); started > 0 {
+		s.Uptime = c.Monotonic() - time.Duration(started)*time.Microsecond
+	}
+	if s.Result == "success" && set("ExecMainCode") || (s.Result == "exit-code" || s.Result == "signal") && set("ExecMainStatus") {
+		const cldExited = "1"
+		s.Exit = exitText(p["ExecMainCode"] == cldExited, p["ExecMainStatus"])
 	}
 	if s.ActiveState == "active" {
 		s.ActiveSince = p["StateChangeTimestampMonotonic"]
 	}
-	return s, err
+	return s
 }
 
 // ActiveState returns only the ActiveState property of a unit.

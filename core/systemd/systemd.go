@@ -20,6 +20,8 @@ type Client struct {
 	Query func(ctx context.Context, argv []string) ([]byte, error)
 	// Change runs a command that modifies the host.
 	Change func(ctx context.Context, argv []string, timeout time.Duration) error
+	// Monotonic reads CLOCK_MONOTONIC, the clock of systemd's timestamps.
+	Monotonic func() time.Duration
 	// Timeout limits each verb. Zero means the default of Change.
 	Timeout time.Duration
 }

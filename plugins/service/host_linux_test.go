@@ -96,6 +96,8 @@ func settings(t *testing.T, h *machine.Host) {
 		{unit: "indirect.service", settings: "enabled=true", wantErr: "it is indirect", is: "indirect inactive"},
 		{unit: "local.service", settings: "active=true masked=false", changed: true, is: "disabled active"},
 		{unit: "local.service", settings: "active=false masked=true", wantErr: "/etc/systemd/system/local.service is in the way", is: "disabled active"},
+		{unit: "ctrl-alt-del.target", settings: "masked=true", changed: true, is: "masked inactive"},
+		{before: "test $(systemctl show --value -p LoadState reboot.target) = loaded", unit: "ctrl-alt-del.target", settings: "masked=false", changed: true, is: "alias inactive"},
 		{unit: "vendor.service", settings: "masked=false", wantErr: "its package masks it", is: "masked inactive"},
 		{before: "systemctl enable /opt/linked.service", unit: "linked.service", settings: "enabled=false", wantErr: "which systemctl disable removes too", is: "enabled inactive"},
 		{unit: "failing.service", settings: "active=true", changed: true, wantErr: "Job for failing.service failed", is: "disabled failed"},

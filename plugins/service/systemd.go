@@ -30,6 +30,9 @@ const (
 	transient  = "/run/systemd/system"
 )
 
+// crashLooping is the value of active for a unit that systemd keeps restarting.
+const crashLooping = "crash-looping"
+
 // runtimeOnly is the value of a setting that is true only until the next boot.
 const runtimeOnly = "true until the next boot"
 
@@ -43,8 +46,8 @@ func (s *systemdManager) observe(ctx context.Context, l handler.Request, w desir
 		found[active], loaded = s.active(ctx, l, w, state)
 	}
 	switch {
-	case state == "alias":
-		return w.all(drift.Unknown{Kind: drift.Unsupported, Reason: "it is an alias of another unit: name that one, which systemctl status shows"})
+	case state == "alias" && !slices.Equal(w.order(), []string{masked}): // an alias can be masked on its own
+		return w.all(drift.Unknown{Kind: drift.Unsupported, Reason: "it is an alias of another unit: use the name that systemctl status shows, or declare only masked to mask the alias itself"})
 	case state == "" && w.wants(masked, true): // before its installation, or after its removal
 		missing := w.all(false)
 		maps.Copy(missing, found) // it may still run
@@ -183,7 +186,8 @@ func (s *systemdManager) active(ctx context.Context, l handler.Request, w desire
 	if !s.running {
 		return drift.Field{Value: drift.Skip{Reason: stopped}}, false
 	}
-	units, err := command.Systemd(l.Query).Show(ctx, "ActiveState", "*"+path.Ext(w.unit))
+	client := command.Systemd(l.Query)
+	units, err := client.Show(ctx, systemd.StateProperties, "*"+path.Ext(w.unit))
 	if err != nil {
 		return drift.Field{Value: drift.UnknownFrom(systemd.WithHint(err, systemd.ExecModeHint))}, false
 	}
@@ -197,6 +201,9 @@ func (s *systemdManager) active(ctx context.Context, l handler.Request, w desire
 	case "inactive", "":
 	default:
 		field.Value = state // starting or stopping
+	}
+	if l.Verifier.CrashLooping(client.ParseState(unit)) {
+		field.Value = crashLooping
 	}
 	if field.Value != false || !w.wants(active, true) || !loaded && file == "" {
 		return field, loaded
@@ -214,22 +221,19 @@ func (s *systemdManager) active(ctx context.Context, l handler.Request, w desire
 // unitTimeout is longer than systemd's default timeout for starting or stopping a unit.
 const unitTimeout = 2 * time.Minute
 
-// set runs the systemctl verb for one setting. It runs daemon-reload before a start,
-// unless an earlier verb did, so that the unit starts with its current files.
+// set runs the systemctl verb for one setting.
 func (s *systemdManager) set(ctx context.Context, c handler.Call, w desired, setting string, now fields) error {
 	verbs := map[string]map[bool]string{
 		enabled: {true: "enable", false: "disable"},
 		masked:  {true: "mask", false: "unmask"},
-		active:  {true: "start", false: "stop"},
+		active:  {false: "stop"},
 	}
 	to := w.settings[setting]
 	client := command.Systemd(c.Run).WithTimeout(unitTimeout)
 	var flags []string
 	switch {
-	case w.wants(active, true) && setting == active && !s.reloaded:
-		if err := client.DaemonReload(ctx); err != nil {
-			return err
-		}
+	case setting == active && to:
+		return s.start(ctx, c.Verifier, client, w.unit, now[active].Value == crashLooping)
 	case setting == active:
 	case !to && now[setting].Value == runtimeOnly:
 		flags = append(flags, "--runtime")
@@ -239,4 +243,26 @@ func (s *systemdManager) set(ctx context.Context, c handler.Call, w desired, set
 	err := client.Do(ctx, verbs[setting][to], w.unit, flags...)
 	s.reloaded = err == nil
 	return err
+}
+
+// start starts a unit with its current unit files and waits for the stability window. A
+// crash-looping unit is only reported, because systemd is already restarting it.
+func (s *systemdManager) start(ctx context.Context, v systemd.Verifier, client systemd.Client, unit string, looping bool) error {
+	if looping {
+		state, err := client.State(ctx, unit)
+		if err != nil {
+			return err
+		}
+		return v.Diagnose(ctx, client, unit, state)
+	}
+	if !s.reloaded {
+		if err := client.DaemonReload(ctx); err != nil {
+			return err
+		}
+	}
+	state, err := v.Start(ctx, client, unit)
+	if err != nil || state.ActiveState == "inactive" { // the engine reports a unit that was skipped
+		return err
+	}
+	return v.Await(ctx, client, v.Track(unit, state))
 }

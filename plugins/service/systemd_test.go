@@ -9,6 +9,7 @@ import (
 
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/drift"
+	"github.com/tlspu/keel/core/systemd"
 	"github.com/tlspu/keel/test/contract"
 	"github.com/tlspu/keel/test/recorded"
 )
@@ -20,7 +21,7 @@ func TestSystemd_recorded(t *testing.T) {
 	}
 	files := said("db.service disabled enabled\n", "list-unit-files", "--full", "--no-legend", "--", "basic.target", "*.service")
 	list := func(state string) recorded.Exchange {
-		return said("Id=-.slice\nActiveState=active\n\nId=db.service\nActiveState="+state+"\n", "show", "-p", "Id,ActiveState", "--", "-.slice", "*.service")
+		return said("Id=-.slice\nActiveState=active\n\nId=db.service\nActiveState="+state+"\n", "show", "-p", "Id,"+systemd.StateProperties, "--", "-.slice", "*.service")
 	}
 	one := said("Id=-.slice\n\nId=db.service\nType=notify\nRemainAfterExit=no\n", "show", "-p", "Id,Type,RemainAfterExit", "--", "-.slice", "db.service")
 	start := said("", "start", "--", "db.service")
@@ -38,7 +39,7 @@ func TestSystemd_recorded(t *testing.T) {
 		{name: "it is there in the end", script: append(down[:6:6], list("active"), files, list("active")), changed: true},
 		{name: "nothing comes of it", script: append(down[:6:6], list("inactive"), one, files, list("inactive"), one), wantErr: context.DeadlineExceeded.Error()},
 		{name: "systemctl in a chroot", wantErr: "use exec mode nsenter", script: []recorded.Exchange{
-			files, said("Running in chroot, ignoring command 'show'\n", "show", "-p", "Id,ActiveState", "--", "-.slice", "*.service"),
+			files, said("Running in chroot, ignoring command 'show'\n", "show", "-p", "Id,"+systemd.StateProperties, "--", "-.slice", "*.service"),
 		}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -77,7 +78,7 @@ func TestSystemd_stops(t *testing.T) {
 		return recorded.Exchange{Cmd: command.Cmd{Argv: append([]string{"systemctl"}, argv...)}, Stdout: stdout}
 	}
 	list := func(state string) recorded.Exchange {
-		return said("Id=-.slice\nActiveState=active\n\nId=ssh.service\nActiveState="+state+"\n", "show", "-p", "Id,ActiveState", "--", "-.slice", "*.service")
+		return said("Id=-.slice\nActiveState=active\n\nId=ssh.service\nActiveState="+state+"\n", "show", "-p", "Id,"+systemd.StateProperties, "--", "-.slice", "*.service")
 	}
 	hidden := said("ssh.service masked enabled\n", "list-unit-files", "--full", "--no-legend", "--", "basic.target", "*.service")
 	none := said("dpkg.service static -\n", "list-unit-files", "--full", "--no-legend", "--", "basic.target", "*.service")
@@ -121,7 +122,7 @@ func TestSystemd_saysWhereAFailureIsExplained(t *testing.T) {
 	write(t, root, packaged+"ssh.service", sleeps+install)
 	machine := &recorded.Runner{Script: []recorded.Exchange{
 		{Cmd: command.Cmd{Argv: []string{"systemctl", "list-unit-files", "--full", "--no-legend", "--", "basic.target", "*.service"}}, Stdout: "ssh.service enabled enabled\n"},
-		{Cmd: command.Cmd{Argv: []string{"systemctl", "show", "-p", "Id,ActiveState", "--", "-.slice", "*.service"}}, Stdout: "Id=-.slice\nActiveState=active\n\nId=ssh.service\nActiveState=failed\n"},
+		{Cmd: command.Cmd{Argv: []string{"systemctl", "show", "-p", "Id," + systemd.StateProperties, "--", "-.slice", "*.service"}}, Stdout: "Id=-.slice\nActiveState=active\n\nId=ssh.service\nActiveState=failed\n"},
 	}}
 	_, observed, err := New().Observe(t.Context(), contract.Call(t, root, machine, set("ssh", active, "false")).Request)
 	if err != nil || len(observed) != 1 || observed[0].Value != false || observed[0].Display != "failed, see journalctl -u ssh.service" {

@@ -151,7 +151,7 @@ func TestHost_restartsAreProven(t *testing.T) {
 	t.Run("a unit that fails", func(t *testing.T) {
 		open(restart.Ensuring, "bad.service", "")
 		err := prove(t, h.Runner(), journal)
-		if err == nil || !strings.Contains(err.Error(), "restart bad.service: it was restarted and failed (exit-code)") || closed() {
+		if err == nil || !strings.Contains(err.Error(), "restart bad.service: unit failed (exit") || closed() {
 			t.Errorf("got %v, and the journal closed: %t", err, closed())
 		}
 	})
@@ -238,7 +238,7 @@ func (k *keeper) write(name, spec string) {
 func (k *keeper) start(args ...string) (p *machine.Process, log *bytes.Buffer) {
 	k.Helper()
 	log = new(bytes.Buffer)
-	cmd := exec.Command("/usr/bin/keel", append([]string{"node-agent", "--source=dir", "--host-root=/host"}, args...)...)
+	cmd := exec.Command("/usr/bin/keel", append([]string{"node-agent", "--source=dir", "--host-root=/host", "--stability-window=100ms"}, args...)...)
 	cmd.Stdout, cmd.Stderr = log, log
 	return k.host.Start(k, k.pod, cmd), log
 }

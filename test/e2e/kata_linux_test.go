@@ -166,7 +166,7 @@ func newKataFixture(t *testing.T) *kataFixture {
 	if err != nil {
 		t.Fatal(err)
 	}
-	a := &agent{cluster: c, node: kataNode, host: h.Host, pod: c.podOf("5spot-system", "keel-kata-agent"), ports: []string{fmt.Sprint("--metrics-port=", port[0]), "--health-addr=127.0.0.2:0", "--poll-interval-secs=1"}, said: new(buffer)}
+	a := &agent{cluster: c, node: kataNode, host: h.Host, pod: c.podOf("5spot-system", "keel-kata-agent"), ports: []string{"--stability-window=100ms", fmt.Sprint("--metrics-port=", port[0]), "--health-addr=127.0.0.2:0", "--poll-interval-secs=1"}, said: new(buffer)}
 	a.identify("5spot-system", "keel-kata-agent")
 	w := &kataFixture{agent: a, host: h, gate: newGate(a)}
 	t.Cleanup(func() {

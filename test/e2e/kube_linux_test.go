@@ -168,7 +168,7 @@ type agent struct {
 // agent returns an agent for a node, with a token bound to it. Call start to start it.
 func (c *cluster) agent(node string, host *machine.Host, root string) *agent {
 	c.Helper()
-	a := &agent{cluster: c, node: node, host: host, root: root, pod: c.pod, ports: []string{"--metrics-addr=127.0.0.1:0", "--health-addr=127.0.0.2:0"}, said: new(buffer)}
+	a := &agent{cluster: c, node: node, host: host, root: root, pod: c.pod, ports: []string{"--stability-window=100ms", "--metrics-addr=127.0.0.1:0", "--health-addr=127.0.0.2:0"}, said: new(buffer)}
 	a.identify(system, account)
 	return a
 }

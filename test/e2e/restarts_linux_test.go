@@ -1,6 +1,7 @@
 package e2e
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -15,12 +16,14 @@ import (
 // logged is a service that adds its name to /run/starts at each start.
 const logged = "[Service]\nExecStartPre=sh -c 'echo %n >>/run/starts'\nExecStart=sleep infinity\n"
 
-// bootWithKeel starts a host with Keel at /opt/keel.
+// bootWithKeel starts a host with Keel at /opt/keel and a short stability window.
 func bootWithKeel(t *testing.T) *machine.Host {
 	t.Helper()
 	bin := keel(t)
 	return machine.Boot(t, machine.Options{Prepare: func(root string) error {
-		return os.CopyFS(filepath.Join(root, "opt"), os.DirFS(bin))
+		const settings = "apply: {stability-window: 100ms}\ndiff: {stability-window: 100ms}\n"
+		return errors.Join(os.CopyFS(filepath.Join(root, "opt"), os.DirFS(bin)), os.Mkdir(root+"/etc/keel", 0o755),
+			os.WriteFile(root+"/etc/keel/keel.yaml", []byte(settings), 0o644))
 	}})
 }
 
@@ -58,7 +61,7 @@ func TestApply_restarts(t *testing.T) {
 			says: "stopped.service is not running, so it is not restarted",
 		},
 		{
-			name:    "a failed unthe restart will be retried",
+			name:    "a failed unit is restarted",
 			units:   map[string]string{"failed.service": "[Service]\nExecStartPre=test -e /run/cured\n" + strings.TrimPrefix(logged, "[Service]\n")},
 			prepare: "! systemctl start failed.service; touch /run/cured", services: "failed.service",
 			starts: "failed.service", states: map[string]string{"failed.service": "active"},

@@ -22,6 +22,7 @@ import (
 	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/core/report"
 	"github.com/tlspu/keel/core/restart"
+	"github.com/tlspu/keel/core/systemd"
 )
 
 const (
@@ -187,7 +188,18 @@ func (a *agent) target() drift.Target {
 	if err := a.watch.Next(&tree.View, ".", filepath.Dir(name)); err != nil {
 		a.log.Debug("inotify unavailable; falling back to polling", "err", err)
 	}
-	return &target{tree: a.tree, server: a.api, run: a.run, uid: a.env.UID, gid: os.Getegid(), metrics: a.metrics, note: a.note}
+	return &target{
+		tree: a.tree, server: a.api, run: a.run, uid: a.env.UID, gid: os.Getegid(), metrics: a.metrics, note: a.note,
+		verifier: systemd.Verifier{Window: a.settings.StabilityWindow, Interrupt: a.yieldToCorrection},
+	}
+}
+
+// yieldToCorrection aborts the wait for the service once the desired state has changed.
+func (a *agent) yieldToCorrection() error {
+	if !a.api.dirty.Load() {
+		return nil
+	}
+	return &drift.Wait{Until: a.env.Now(), Reason: "the configuration has changed"}
 }
 
 // lock excludes other agents on this node.
@@ -247,6 +259,9 @@ func (a *agent) report(res drift.Result) {
 	switch {
 	case errors.Is(res.Err, context.Canceled):
 		log.Info("run cancelled; it resumes when the agent restarts")
+		return
+	case errors.As(res.Err, new(*drift.Wait)):
+		log.Info("run interrupted by a configuration change")
 		return
 	case res.Err != nil:
 		a.metrics.errors.Inc()

@@ -213,7 +213,7 @@ func TestTarget_oddServices(t *testing.T) {
 		fixed func(t *testing.T, w fixture)
 	}{
 		{"missing", contract.SystemdUnit{}, nil, "Unit other.service not found", func(t *testing.T, w fixture) { source("A")(t, w) }},
-		{"fails", contract.SystemdUnit{Type: "simple"}, nil, "it was restarted and failed (exit-code)", nil},
+		{"fails", contract.SystemdUnit{Type: "simple"}, nil, "unit failed (exit", nil},
 		{"hangs", contract.SystemdUnit{Type: "simple"}, hangs, "deadline exceeded", nil},
 	} {
 		t.Run(tt.name, func(t *testing.T) {

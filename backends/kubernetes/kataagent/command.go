@@ -5,11 +5,13 @@ import (
 	"errors"
 	"fmt"
 	"strconv"
+	"time"
 
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/daemon"
 	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/core/report"
+	"github.com/tlspu/keel/core/systemd"
 )
 
 // settings configures the agent. The aliases and environment variables match 5-Spot's agent.
@@ -22,6 +24,8 @@ type settings struct {
 	Kubeconfig  string `flag:"kubeconfig" usage:"path to a kubeconfig; defaults to the in-cluster configuration"`
 	Once        bool   `flag:"once" alias:"oneshot" env:"ONESHOT" usage:"reconcile once, print the result and exit"`
 	DryRun      bool   `flag:"dry-run" usage:"log planned changes without making them"`
+
+	StabilityWindow time.Duration `flag:"stability-window" usage:"how long the restarted service must stay active"`
 }
 
 func (s settings) validate() error {
@@ -59,7 +63,7 @@ agent deletes the file and then the label that scheduled it.`,
 			"  keel kata-agent --node-name worker-1 --host-root / --kubeconfig admin.conf --once --dry-run",
 		LogFormat: "json",
 		Settings: func() any {
-			return &settings{HostRoot: "/host", Poll: 30, MetricsAddr: ":8080", HealthAddr: ":8081"}
+			return &settings{HostRoot: "/host", Poll: 30, StabilityWindow: systemd.DefaultWindow, MetricsAddr: ":8080", HealthAddr: ":8081"}
 		},
 		Run: func(ctx context.Context, env plugin.Env, s any) error {
 			a, err := newAgent(env, *s.(*settings), command.Host())

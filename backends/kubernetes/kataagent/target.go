@@ -13,6 +13,7 @@ import (
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/restart"
+	"github.com/tlspu/keel/core/systemd"
 )
 
 // nodeAPI is the subset of the Kubernetes API that a target uses.
@@ -31,13 +32,14 @@ var errConflict = errors.New("the Node was modified concurrently; will retry")
 
 // target reconciles the drop-in and its restart record for one run.
 type target struct {
-	tree    *host.Tree // rooted at directory
-	server  nodeAPI
-	run     command.Runner
-	uid     int // owner of the file
-	gid     int
-	metrics *metrics
-	note    func(message string)
+	tree     *host.Tree // rooted at directory
+	server   nodeAPI
+	run      command.Runner
+	uid      int // owner of the file
+	gid      int
+	metrics  *metrics
+	verifier systemd.Verifier
+	note     func(message string)
 
 	mu      sync.Mutex // Observe may run concurrently
 	fresh   bool       // bypass the cache
@@ -114,6 +116,11 @@ func (t *target) Observe(ctx context.Context) (declared, observed drift.State, e
 		unit = due
 	}
 	field(restart.Field, nil, unit)
+	if unit == nil && drift.Compare(declared, observed).InSync() { // never blocks a repair
+		if err := t.checkUnit(ctx); err != nil {
+			return nil, nil, err
+		}
+	}
 	switch {
 	case t.desired.release:
 		field(recordField, []string{}, t.node.ownedKeys())
@@ -258,14 +265,31 @@ func (t *target) recordIntent(ctx context.Context) (bool, error) {
 // restart returns an action that records a pending restart, performs it and verifies it.
 func (t *target) restart(unit string) func(context.Context) (bool, error) {
 	return func(ctx context.Context) (bool, error) {
-		p := restart.Pending{
-			Journal: &journal{t, unit}, Run: t.run, Note: t.note, Plain: true, Final: t.desired.release,
-			RemoveHint:      "correct restartService in the KataConfig, or in the Node's annotation " + kata.RefAnnotation,
-			UnreachableHint: "run the agent in a privileged pod with hostPID, on a host with systemd",
-		}
-		err := p.Verify(ctx)
+		err := t.restarter(unit).Verify(ctx)
 		return err == nil, err
 	}
+}
+
+func (t *target) restarter(unit string) restart.Pending {
+	verifier := t.verifier
+	verifier.Sensitive = func(string) bool { return t.desired.release || t.desired.ref.Kind == kata.Secret }
+	return restart.Pending{
+		Journal: &journal{t, unit}, Run: t.run, Note: t.note, Plain: true, Final: t.desired.release, Verifier: verifier,
+		RemoveHint:      "correct restartService in the KataConfig, or in the Node's annotation " + kata.RefAnnotation,
+		UnreachableHint: "run the agent in a privileged pod with hostPID, on a host with systemd",
+	}
+}
+
+// checkUnit returns an error if the service is failed or crash-looping although the file is
+// delivered. It restarts nothing.
+func (t *target) checkUnit(ctx context.Context) error {
+	if t.desired.content == nil {
+		return nil
+	}
+	if err := t.restarter(t.unit()).CheckUnit(ctx, t.unit()); err != nil {
+		return fmt.Errorf("check %s: %w", t.unit(), err)
+	}
+	return nil
 }
 
 // release removes the agent's annotations and the label, which deschedules this pod.

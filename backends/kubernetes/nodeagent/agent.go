@@ -54,7 +54,10 @@ func newAgent(ctx context.Context, env plugin.Env, s settings) (*agent, error) {
 		return nil, err
 	}
 	env.LockTimeout = s.LockTimeout
-	a := &agent{settings: s, env: env, metrics: metrics.New(env.Version, env.Handlers.Names()), runner: newRunner(env, s.DryRun)}
+	a := &agent{settings: s, env: env, metrics: metrics.New(env.Version, env.Handlers.Names()), runner: newRunner(env, s)}
+	if !s.Once {
+		a.runner.interrupt = func() error { return a.yieldToCorrection(ctx) }
+	}
 	err := a.runner.checkPrivileges()
 	if err == nil {
 		a.backend, err = openBackend(ctx, env, s, a.metrics)
@@ -68,7 +71,7 @@ func newAgent(ctx context.Context, env plugin.Env, s settings) (*agent, error) {
 	a.catalog = newCatalog(env, a.backend.source, s.FactsInterval)
 	a.scheduler = &scheduler{
 		schedule: &a.loop.Schedule, log: env.Log, defaultInterval: s.DefaultInterval, spread: a.backend.spread,
-		states: map[string]*scheduleState{}, target: a.startRun,
+		states: map[string]*scheduleState{}, target: a.startRun, recheckAfter: a.runner.host.Verifier.RecoveryPeriod(),
 	}
 	a.reporter = newReporter(env, s, a.backend, a.metrics)
 	return a, nil
@@ -121,15 +124,30 @@ func (a *agent) prepare(ctx context.Context) *drift.Loop {
 	return l
 }
 
-// refresh passes the changes of the source on to the scheduler. Its cost is proportional
-// to the number of changes.
+// refresh runs before each pass and between runs.
 func (a *agent) refresh(ctx context.Context) error {
-	now := a.env.Now()
 	a.heartbeat()
 	if a.runner.checkRoot(ctx) {
 		a.catalog.hostChanged(a.runner.host)
-		a.scheduler.reset(now)
+		a.scheduler.reset(a.env.Now())
 	}
+	return a.sync(ctx)
+}
+
+// yieldToCorrection is polled while a run waits for a service. It defers the run once a
+// running or failing NodeConfig has been edited, so that a fix never queues behind the
+// problem that it fixes. The restart journal lets the deferred run resume.
+func (a *agent) yieldToCorrection(ctx context.Context) error {
+	if err := a.sync(ctx); err != nil || !a.scheduler.corrected {
+		return err
+	}
+	return &drift.Wait{Until: a.env.Now(), Reason: "interrupted by an edited NodeConfig"}
+}
+
+// sync passes the changes of the source on to the scheduler. Its cost is proportional to
+// the number of changes.
+func (a *agent) sync(ctx context.Context) error {
+	now := a.env.Now()
 	changed, deleted := a.catalog.sync(ctx, a.runner.host, a.runner.rootErr == nil)
 	if err := ctx.Err(); err != nil {
 		return err
@@ -169,12 +187,14 @@ func (a *agent) forget(id string) {
 
 func (a *agent) beginPass(ctx context.Context, due int) {
 	a.reporter.setQueueDepth(due)
+	a.scheduler.corrected = false
 	a.runner.beginPass(ctx)
 	a.adoptOrphans(ctx)
 }
 
 func (a *agent) startRun(id string) drift.Target {
 	a.heartbeat()
+	a.scheduler.running(id)
 	e := a.catalog.entries[id]
 	return a.runner.start(id, e, a.catalog.render(e))
 }

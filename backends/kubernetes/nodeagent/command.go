@@ -15,6 +15,7 @@ import (
 	"github.com/tlspu/keel/backends/kubernetes/nodeconfig"
 	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/core/report"
+	"github.com/tlspu/keel/core/systemd"
 )
 
 // Values of --source.
@@ -43,6 +44,7 @@ type settings struct {
 	ExecMode        string        `flag:"exec-mode" enum:"auto|direct|chroot|nsenter" usage:"how to run commands on the host"`
 	DefaultInterval time.Duration `flag:"default-interval" usage:"reconciliation interval for NodeConfigs without spec.interval"`
 	FactsInterval   time.Duration `flag:"facts-interval" usage:"how often to collect facts"`
+	StabilityWindow time.Duration `flag:"stability-window" usage:"how long a started service must stay active"`
 	LockTimeout     time.Duration `flag:"lock-timeout" usage:"how long to wait for the host lock"`
 	Once            bool          `flag:"once" usage:"reconcile every NodeConfig once, print a line for each, and exit"`
 	DryRun          bool          `flag:"dry-run" usage:"log planned changes without applying them"`
@@ -117,7 +119,7 @@ reconciles every NodeConfig once and reports the result in its exit code.`,
 		Settings: func() any {
 			return &settings{
 				Source: sourceKube, HostRoot: "/host", ExecMode: "auto", FactsInterval: 5 * time.Minute,
-				DefaultInterval: v1alpha1.DefaultInterval, LockTimeout: 5 * time.Minute,
+				DefaultInterval: v1alpha1.DefaultInterval, LockTimeout: 5 * time.Minute, StabilityWindow: systemd.DefaultWindow,
 			}
 		},
 		Run: func(ctx context.Context, env plugin.Env, s any) error {

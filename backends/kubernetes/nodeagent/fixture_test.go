@@ -35,6 +35,7 @@ func newDirFixture(t *testing.T) *dirFixture {
 	w := &dirFixture{Fixture: nodetest.NewFixture(t), clock: now}
 	dir := t.TempDir()
 	w.settings = *Command().Settings().(*settings)
+	w.settings.StabilityWindow = 0
 	w.settings.Source = sourceDir
 	w.settings.HostRoot = w.Env.Root
 	w.settings.ConfigDir, w.settings.StateDir = filepath.Join(dir, "configs"), filepath.Join(dir, "var/state")

@@ -68,6 +68,7 @@ func newKubeFixture(t *testing.T, s *kubetest.Server) *kubeFixture {
 		Status:     corev1.NodeStatus{NodeInfo: corev1.NodeSystemInfo{KubeletVersion: "v1.37.2"}},
 	})
 	w.settings = *Command().Settings().(*settings)
+	w.settings.StabilityWindow = 0
 	w.settings.HostRoot, w.settings.NodeName = w.Env.Root, w.node
 	w.settings.Kubeconfig = s.Kubeconfig(t, s.Admin())
 	w.settings.SourceNamespaces = []string{"default"}

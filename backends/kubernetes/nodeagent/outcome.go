@@ -15,6 +15,7 @@ import (
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/report"
 	"github.com/tlspu/keel/core/restart"
+	"github.com/tlspu/keel/core/systemd"
 )
 
 // maxCause limits the cause of a change, in bytes, to leave room in the status message.
@@ -63,6 +64,8 @@ func (o outcome) reason() v1alpha1.Reason {
 	switch {
 	case o.Err != nil && o.conflict != nil:
 		return v1alpha1.ReasonConflict
+	case errors.As(o.Err, new(*systemd.UnitError)):
+		return v1alpha1.ReasonUnitFailed
 	case isInvalid(o.Err):
 		return v1alpha1.ReasonInvalid
 	case o.Err != nil:
@@ -116,7 +119,7 @@ func (o outcome) cause(applied revision) string {
 	}
 	var fields []string
 	for _, f := range o.Before {
-		if f.Verdict == drift.Drift && !slices.Equal(f.Path, drift.Path{restart.Field}) {
+		if f.Verdict == drift.Drift && f.Path[0] != restart.Field && f.Path[0] != restart.HealthField {
 			fields = append(fields, f.Path.String())
 		}
 	}

@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/tlspu/keel/backends/kubernetes/nodeconfig"
 	"github.com/tlspu/keel/core/drift"
@@ -17,8 +18,10 @@ import (
 
 // runner owns the host. It turns entries into targets, and results into outcomes.
 type runner struct {
-	env    plugin.Env
-	dryRun bool
+	env       plugin.Env
+	dryRun    bool
+	window    time.Duration
+	interrupt func() error // see systemd.Verifier
 
 	host    *nodeconfig.Host
 	rootErr error               // set while the host root cannot be opened
@@ -26,8 +29,8 @@ type runner struct {
 	pending map[string]bool     // targets whose last run left a restart pending
 }
 
-func newRunner(env plugin.Env, dryRun bool) *runner {
-	r := &runner{env: env, dryRun: dryRun, active: map[string]*outcome{}, pending: map[string]bool{}}
+func newRunner(env plugin.Env, s settings) *runner {
+	r := &runner{env: env, dryRun: s.DryRun, window: s.StabilityWindow, active: map[string]*outcome{}, pending: map[string]bool{}}
 	r.env.Note = r.note
 	return r
 }
@@ -50,6 +53,7 @@ func (r *runner) openHost(ctx context.Context) error {
 	}
 	r.closeHost()
 	r.host = h
+	h.Verifier.Window, h.Verifier.Interrupt = r.window, r.interrupt
 	if err := h.Claims.Load(); err != nil {
 		r.env.Log.Error("failed to load claims; an invalid NodeConfig may lose its files to another", "err", err)
 	}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/tlspu/keel/backends/kubernetes/nodeconfig"
 	"github.com/tlspu/keel/core/drift"
+	"github.com/tlspu/keel/core/systemd"
 )
 
 // maxSpread is the longest window over which the nodes spread a cluster-wide change.
@@ -29,17 +30,20 @@ type scheduler struct {
 	schedule        *drift.Schedule
 	log             *slog.Logger
 	defaultInterval time.Duration
+	recheckAfter    time.Duration // delay of one extra run after a restart, to catch late crashes
 	spread          spreadFunc
 	target          func(id string) drift.Target // called when a run starts
 
-	states  map[string]*scheduleState // by target ID
-	started bool                      // the initial NodeConfigs have been scheduled
+	states    map[string]*scheduleState // by target ID
+	started   bool                      // the initial NodeConfigs have been scheduled
+	corrected bool                      // a running or failing NodeConfig was edited during this pass
 }
 
 type scheduleState struct {
-	scheduled trigger  // zero while the target is not in the schedule
-	lastRun   revision // what the last run applied
-	urgent    bool     // skip the spread: the first run after startup, or after a failure
+	scheduled  trigger  // zero while the target is not in the schedule
+	lastRun    revision // what the last run applied
+	urgent     bool     // skip the spread: after startup, during a run, or after a failure
+	unitFailed bool
 }
 
 // trigger holds everything whose change makes a NodeConfig due.
@@ -70,6 +74,7 @@ func (s *scheduler) update(name string, e entry, now time.Time) {
 		return
 	}
 	state.scheduled = t
+	s.corrected = s.corrected || state.urgent
 	var delay time.Duration
 	if !state.urgent && isClusterWide(state.lastRun, t.revision) {
 		delay = s.spread(name, t)
@@ -104,10 +109,25 @@ func (s *scheduler) reset(now time.Time) {
 	s.schedule.All(now)
 }
 
+// running records the start of a run.
+func (s *scheduler) running(id string) { s.states[id].urgent = true }
+
 // finished records the outcome of a run.
 func (s *scheduler) finished(o outcome) {
 	state := s.states[o.Target]
 	state.lastRun, state.urgent = o.revision(), o.Err != nil
+	state.unitFailed = errors.As(o.Err, new(*systemd.UnitError))
+	if o.restarts == 0 {
+		return
+	}
+	for id, other := range s.states {
+		if other.unitFailed && other != state {
+			s.schedule.Request(id, o.finished) // the restart may have repaired a shared unit
+		}
+	}
+	if o.config != nil && s.recheckAfter > 0 && state.scheduled.revision == state.lastRun {
+		s.schedule.Put(s.item(o.Target, nodeConfigRank, state.scheduled.interval), o.finished, s.recheckAfter)
+	}
 }
 
 // isClusterWide reports whether all nodes see a change at the same time. A change in

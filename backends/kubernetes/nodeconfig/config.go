@@ -48,10 +48,11 @@ type Config struct {
 	marked     bool     // sensitive by annotation
 	depends    bool     // Resolve is required
 	// Set by Resolve.
-	Excluded  bool
-	sensitive bool
-	Hidden    []string // values to redact
-	Secrets   drift.Secret
+	Excluded       bool
+	sensitive      bool
+	sensitiveUnits []string // units that may log sensitive values
+	Hidden         []string // values to redact
+	Secrets        drift.Secret
 	// Err is set if the document is invalid. Last is then the last valid version, if any.
 	Err       error
 	Last      *Config
@@ -326,7 +327,7 @@ func (c *Config) Subject() string {
 
 // Claimant returns what the claims registry needs to know about c.
 func (c *Config) Claimant() *claims.Claimant {
-	claimant := &claims.Claimant{Name: c.Name, Source: c.Source, Created: c.Created, Err: c.Err}
+	claimant := &claims.Claimant{Name: c.Name, Source: c.Source, Created: c.Created, Err: c.Err, SensitiveUnits: c.sensitiveUnits}
 	if !c.Excluded {
 		claimant.Digest, claimant.Claims, claimant.Partial = c.Digest, c.claims, c.partial
 	}

@@ -17,6 +17,7 @@ import (
 	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/core/report"
 	"github.com/tlspu/keel/core/restart"
+	"github.com/tlspu/keel/core/systemd"
 )
 
 // Host is an opened root file system to which NodeConfigs are applied.
@@ -25,6 +26,8 @@ type Host struct {
 	Tree *host.Tree
 	// Handlers is the view of the host that handlers share.
 	Handlers *handler.Host
+	// Verifier checks that restarted services stay up.
+	Verifier systemd.Verifier
 	// Claims holds the claims of all NodeConfigs on the host.
 	Claims *claims.Registry
 
@@ -42,7 +45,9 @@ func OpenHost(env plugin.Env) (*Host, error) {
 	if env.Note == nil {
 		env.Note = func(string, string) {}
 	}
-	return &Host{env: env, Tree: tree, Handlers: handler.NewHost(env.Root, tree, env.Run), Claims: claims.NewRegistry(&tree.View)}, nil
+	h := &Host{env: env, Tree: tree, Handlers: handler.NewHost(env.Root, tree, env.Run), Claims: claims.NewRegistry(&tree.View)}
+	h.Verifier.Sensitive = h.Claims.SensitiveUnit
+	return h, nil
 }
 
 // Target returns the target for a NodeConfig with content c. If c is invalid or in
@@ -70,7 +75,7 @@ func (m *Host) Target(id string, c *Config) drift.Planner {
 	}
 	hidden := redactor{values: c.Hidden}
 	inner := m.Claims.Guard(m.Handlers.Target(handler.Spec{
-		ID: id, Handler: h, Params: spec.Params, Sensitive: c.sensitive,
+		ID: id, Handler: h, Params: spec.Params, Sensitive: c.sensitive, Verifier: m.verifier(c.sensitive),
 		Unclaimed: func(files []string) ([]string, error) { return m.unclaimed(id, files) },
 		Settled:   func() error { return m.Claims.Settled(m.env.Now()) },
 		Note:      func(note string) { m.env.Note(id, hidden.text(note)) },
@@ -82,7 +87,7 @@ func (m *Host) Target(id string, c *Config) drift.Planner {
 	if settings(m.env).NoRestart {
 		units, files = restart.Units{}, nil
 	}
-	return m.pending(id, FileName(c.Name)).After(inner, units, files)
+	return m.pending(id, FileName(c.Name), c.sensitive).After(inner, units, files)
 }
 
 // An idle target does nothing and reports why.
@@ -126,17 +131,27 @@ const OrphanPrefix = "restart/"
 // NodeConfig. name is the journal's file name without Suffix.
 func (m *Host) OrphanTarget(name string) drift.Planner {
 	id := OrphanPrefix + name
-	return m.pending(id, name+Suffix).Leftover(id)
+	return m.pending(id, name+Suffix, true).Leftover(id) // its NodeConfig may have been sensitive
 }
 
 // pending returns the restarts recorded in a file of JournalDir, for the target with
 // that ID.
-func (m *Host) pending(id, file string) restart.Pending {
+func (m *Host) pending(id, file string, sensitive bool) restart.Pending {
 	return restart.Pending{
-		Name: strings.TrimSuffix(file, Suffix), Journal: m.Journal(file), Run: m.env.Run, Query: m.Handlers.Query(), View: &m.Tree.View, Root: m.env.Root, Forget: m.Handlers.ForgetQueries,
+		Verifier: m.verifier(sensitive),
+		Name:     strings.TrimSuffix(file, Suffix), Journal: m.Journal(file), Run: m.env.Run, Query: m.Handlers.Query(), View: &m.Tree.View, Root: m.env.Root, Forget: m.Handlers.ForgetQueries,
 		OnVerified: func(units int) { m.Restarted += units },
 		Note:       func(note string) { m.env.Note(id, note) },
 	}
+}
+
+// verifier returns the Verifier for a target. A sensitive one shows no unit's log.
+func (m *Host) verifier(sensitive bool) systemd.Verifier {
+	v := m.Verifier
+	if sensitive {
+		v.Sensitive = func(string) bool { return true }
+	}
+	return v
 }
 
 // AgentState is the default directory for status files.

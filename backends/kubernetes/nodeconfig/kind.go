@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"runtime"
+	"time"
 
 	"github.com/tlspu/keel/api/v1alpha1"
 	"github.com/tlspu/keel/backends/kubernetes/nodeconfig/claims"
@@ -11,6 +12,7 @@ import (
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/core/report"
+	"github.com/tlspu/keel/core/systemd"
 )
 
 // Kind returns the NodeConfig kind for the CLI.
@@ -18,7 +20,7 @@ func Kind() plugin.Kind {
 	return plugin.Kind{
 		Name: v1alpha1.Kind, Plural: "nodeconfigs", ManagedBy: "in a cluster: use kubectl",
 		Data:     []string{v1alpha1.ConfigMapKind, v1alpha1.SecretKind},
-		Settings: func() any { return &Settings{} },
+		Settings: func() any { return &Settings{StabilityWindow: systemd.DefaultWindow} },
 		Validate: validate, Targets: targets,
 	}
 }
@@ -28,6 +30,8 @@ type Settings struct {
 	Facts              string `flag:"facts" for:"apply|diff|validate" usage:"for NodeConfigs: file with additional facts"`
 	AllowUnknownParams bool   `flag:"allow-unknown-params" for:"apply|diff|validate" usage:"for NodeConfigs: accept an unknown parameter that resembles a known one"`
 	NoRestart          bool   `flag:"no-restart" for:"apply" usage:"for NodeConfigs: restart no services, and drop pending restarts; for building an image"`
+
+	StabilityWindow time.Duration `flag:"stability-window" for:"apply|diff" usage:"for NodeConfigs: how long a started service must stay active"`
 }
 
 // settings returns the settings in an environment. An agent has none.
@@ -143,7 +147,7 @@ func targets(ctx context.Context, env plugin.Env, docs []plugin.Doc) ([]drift.Ta
 	set := read(env, docs)
 	set.resolve(Inputs{Facts: f, Find: set.find}, env)
 	set.claim(m.Claims)
-	m.cli = true
+	m.cli, m.Verifier.Window = true, settings(env).StabilityWindow
 	var list []drift.Target
 	for i, c := range set.configs {
 		switch {

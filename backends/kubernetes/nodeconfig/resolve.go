@@ -77,6 +77,9 @@ func (c *Config) render(spec *v1alpha1.NodeConfigSpec, in Inputs, handlers *plug
 		c.Digest, c.Secrets = "sha256:"+hex.EncodeToString(sum[:]), read.sum
 	}
 	c.sensitive = c.marked || len(spec.Secrets) > 0
+	if c.sensitive {
+		defer func() { c.sensitiveUnits = slices.Concat(spec.Services, spec.Reload) }() // after rendering
+	}
 	if err != nil {
 		return err
 	}

@@ -22,6 +22,8 @@ type Claimant struct {
 	Claims  []string
 	Partial bool  // Claims may be incomplete
 	Err     error // set if the NodeConfig is invalid
+
+	SensitiveUnits []string // the services of a sensitive NodeConfig
 }
 
 // older reports whether c wins a conflict with d: by creation time, then by name.

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/core/systemd"
 )
 
 // Prefixes of file claims: the path itself, the file that it resolves to, and a shared
@@ -141,6 +142,19 @@ func (c *Registry) Conflict(id string) error {
 		return m.conflict
 	}
 	return nil
+}
+
+// SensitiveUnit reports whether a sensitive NodeConfig configures a unit. Its log must then
+// stay out of the errors of all NodeConfigs.
+func (c *Registry) SensitiveUnit(unit string) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, m := range c.members {
+		if slices.ContainsFunc(m.config.SensitiveUnits, func(u string) bool { return systemd.FullName(u) == systemd.FullName(unit) }) {
+			return true
+		}
+	}
+	return false
 }
 
 // Changed returns the IDs whose Conflict has changed since the last call.

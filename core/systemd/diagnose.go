@@ -1,0 +1,133 @@
+package systemd
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"regexp"
+	"slices"
+	"strings"
+	"unicode"
+)
+
+const (
+	// maxLogLines is the number of log lines in a UnitError.
+	maxLogLines = 3
+	// A long log line keeps this many bytes of its start and its end, where wrapped errors
+	// have their cause. Together they fit into a status message.
+	lineHead, lineTail = 40, 140
+)
+
+// UnitError describes a unit that failed, exited or is crash-looping.
+type UnitError struct {
+	Unit  string
+	State State
+	Cause string   // such as "exit status 1"
+	Log   []string // the last lines of the failed invocation, newest first
+}
+
+// Error omits the unit name, timestamps and counters, so the text is stable across retries.
+func (e *UnitError) Error() string {
+	text := "unit failed (" + e.Cause + "): "
+	if len(e.Log) == 0 {
+		return text + "see journalctl -u " + e.Unit
+	}
+	return text + strings.Join(e.Log, "; earlier: ")
+}
+
+// Diagnose explains the latest failure of a unit whose current state is s. The journal is
+// optional: without it, the error has only what systemd reports.
+func (v Verifier) Diagnose(ctx context.Context, c Client, unit string, s State) *UnitError {
+	e := &UnitError{Unit: unit, State: s, Cause: cmp.Or(s.Exit, s.Result)}
+	invocation := s.InvocationID
+	if !s.Down() && !s.AutoRestarting() {
+		e.Cause, invocation = "restarted by systemd", "" // s describes the next attempt
+	}
+	for range 2 { // journald may lag behind
+		entries, err := c.journal(ctx, unit)
+		if err != nil {
+			break
+		}
+		if e.addJournal(entries, invocation); len(e.Log) == 0 && invocation == "" {
+			e.addJournal(entries, s.InvocationID) // after an instant restart, journald may attribute the lines to the next attempt
+		}
+		if len(e.Log) > 0 || (Verifier{}).Pause(ctx) != nil {
+			break
+		}
+	}
+	if v.Sensitive != nil && v.Sensitive(unit) {
+		e.Log = nil
+	}
+	return e
+}
+
+// journalEntry is one record of journalctl --output=json; see systemd.journal-fields(7).
+type journalEntry struct {
+	Message    string `json:"MESSAGE"`
+	Invocation string `json:"_SYSTEMD_INVOCATION_ID"` // may be missing if the process exited quickly
+	// Set on systemd's own messages about the unit.
+	Unit       string `json:"UNIT"`
+	Subject    string `json:"INVOCATION_ID"`
+	ExitCode   string `json:"EXIT_CODE"`
+	ExitStatus string `json:"EXIT_STATUS"`
+}
+
+// journal returns the latest entries of a unit, newest first.
+func (c Client) journal(ctx context.Context, unit string) ([]journalEntry, error) {
+	out, err := c.Query(ctx, []string{"journalctl", "--unit=" + unit, "--lines=100", "--output=json", "--quiet"})
+	var entries []journalEntry
+	for line := range bytes.Lines(out) {
+		var entry journalEntry
+		if json.Unmarshal(line, &entry) == nil { // skips binary messages
+			entries = append(entries, entry)
+		}
+	}
+	slices.Reverse(entries)
+	return entries, err
+}
+
+// addJournal sets the exit status and log of an invocation. An empty invocation selects
+// the last one that exited.
+func (e *UnitError) addJournal(entries []journalEntry, invocation string) {
+	for _, entry := range entries {
+		if entry.ExitStatus != "" && (invocation == "" || invocation == entry.Subject) {
+			invocation, e.Cause = entry.Subject, exitText(entry.ExitCode == "exited", entry.ExitStatus)
+			break
+		}
+	}
+	reached := false
+	for _, entry := range entries {
+		id := cmp.Or(entry.Subject, entry.Invocation)
+		if invocation == "" && id != e.State.InvocationID {
+			invocation = id // systemd itself does not log to the journal
+		}
+		if len(e.Log) == maxLogLines || reached && id != "" && id != invocation {
+			return
+		}
+		reached = reached || id != "" && id == invocation
+		if line := logLine(entry.Message); entry.Unit == "" && (id == "" || id == invocation) && line != "" && !slices.Contains(e.Log, line) {
+			e.Log = append(e.Log, line)
+		}
+	}
+}
+
+func exitText(exited bool, status string) string {
+	if exited {
+		return "exit status " + status
+	}
+	return "killed by signal " + status
+}
+
+// timestamp matches a klog header, or a date and time in the formats of common loggers.
+var timestamp = regexp.MustCompile(`^[IWEF]\d{4} [\d:.]+ +\d+ \S+\] |(time=)?"?\d{4}[-/]\d\d[-/]\d\d[T ]\d\d:\d\d:\d\d[\d.,]*(Z|[-+]\d\d:?\d\d)?"? ?`)
+
+// logLine removes timestamps and control characters from a message, and shortens it.
+func logLine(message string) string {
+	words := strings.FieldsFunc(timestamp.ReplaceAllString(message, ""), func(r rune) bool { return r == ' ' || !unicode.IsPrint(r) })
+	line := strings.Join(words, " ")
+	if len(line) > lineHead+lineTail {
+		line = line[:lineHead] + "…" + line[len(line)-lineTail:]
+	}
+	return strings.ToValidUTF8(line, "")
+}

@@ -1,0 +1,173 @@
+package systemd
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+)
+
+const (
+	// DefaultWindow is the default stability window.
+	DefaultWindow = 5 * time.Second
+	// pollInterval is how often a Verifier checks units and calls Interrupt.
+	pollInterval = 250 * time.Millisecond
+	// startTimeout is how long a unit may take to become active. It is systemd's default.
+	startTimeout = 90 * time.Second
+)
+
+// Verifier decides whether units are up. A successful systemctl start proves little: for
+// Type=simple it only means that systemd has forked.
+type Verifier struct {
+	// Window is how long one invocation must stay active. If it is zero, a unit is
+	// verified as soon as it is active.
+	Window time.Duration
+	// Interrupt, if set, is polled on the caller's goroutine during every wait. An error
+	// aborts the wait and is returned to the caller.
+	Interrupt func() error
+	// Sensitive, if set, reports whether the log of a unit may contain secrets.
+	Sensitive func(unit string) bool
+}
+
+// RecoveryPeriod is how long a unit that has crashed repeatedly must stay up before it no
+// longer counts as crash-looping.
+func (v Verifier) RecoveryPeriod() time.Duration { return 6 * v.Window }
+
+// CrashLooping reports whether systemd keeps restarting a unit. Such a unit is often
+// active when sampled, so this also considers how recently it was restarted.
+func (v Verifier) CrashLooping(s State) bool {
+	switch {
+	case s.AutoRestarting():
+		return s.Result != "success"
+	case s.Restarts == 0 || s.Down():
+		return false
+	}
+	return s.ActiveState == "activating" || s.Uptime < v.Window || s.Restarts > 1 && s.Uptime < v.RecoveryPeriod()
+}
+
+// Invocation tracks a started unit through its stability window.
+type Invocation struct {
+	Unit string
+
+	state   State
+	elapsed <-chan time.Time // fires at the end of the window; nil until the unit is active
+	stable  bool
+}
+
+// Track starts the window of a unit whose current state is s. The windows of several
+// units run concurrently.
+func (v Verifier) Track(unit string, s State) *Invocation {
+	i := &Invocation{Unit: unit, state: s, stable: s.Succeeded() || s.Active() && v.Window == 0}
+	if s.Active() {
+		i.elapsed = time.After(v.Window)
+	}
+	return i
+}
+
+// Await blocks until all units have stayed active for the window. It returns a *UnitError
+// as soon as one fails, exits or is restarted automatically.
+func (v Verifier) Await(ctx context.Context, c Client, units ...*Invocation) error {
+	timeout := time.After(startTimeout + v.Window)
+	units = slices.DeleteFunc(slices.Clone(units), func(i *Invocation) bool { return i.stable })
+	for {
+		var waiting []string
+		for _, i := range units {
+			if err := v.poll(ctx, c, i); err != nil {
+				return err
+			}
+			if !i.stable {
+				waiting = append(waiting, i.Unit+" is "+i.state.ActiveState+" and did not become active")
+			}
+		}
+		if waiting == nil {
+			return nil
+		}
+		if fired(timeout) {
+			return fmt.Errorf("%s: %w", strings.Join(waiting, "; "), context.DeadlineExceeded)
+		}
+		if err := v.Pause(ctx); err != nil {
+			return err
+		}
+	}
+}
+
+func (v Verifier) poll(ctx context.Context, c Client, i *Invocation) error {
+	elapsed := fired(i.elapsed) // before the query, so that the state covers the whole window
+	s, err := c.State(ctx, i.Unit)
+	switch {
+	case err != nil:
+		return err
+	case s.Succeeded():
+		i.stable = true
+	case s.AutoRestarting(), s.Restarts > i.state.Restarts, !s.HasJob && (s.ActiveState == "failed" || s.ActiveState == "inactive"):
+		return v.Diagnose(ctx, c, i.Unit, s)
+	case !s.Active() || i.elapsed == nil || s.InvocationID != i.state.InvocationID:
+		// Still starting, or restarted on request, for example along with a unit that it
+		// requires. The window starts over.
+		*i = *v.Track(i.Unit, s)
+	case elapsed:
+		i.stable = true
+	}
+	return nil
+}
+
+func fired(timer <-chan time.Time) bool {
+	select {
+	case <-timer:
+		return true
+	default:
+		return false
+	}
+}
+
+// Pause waits for one poll interval. It fails if ctx is done or the wait is interrupted.
+func (v Verifier) Pause(ctx context.Context) error {
+	select {
+	case <-ctx.Done():
+		return ctx.Err()
+	case <-time.After(pollInterval):
+	}
+	if v.Interrupt == nil {
+		return nil
+	}
+	return v.Interrupt()
+}
+
+// Do is Client.Do, but Interrupt can abort the wait for the job. The job itself continues.
+func (v Verifier) Do(ctx context.Context, c Client, verb, unit string) error {
+	if v.Interrupt == nil {
+		return c.Do(ctx, verb, unit)
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	done := make(chan error, 1)
+	go func() { done <- c.Do(ctx, verb, unit) }()
+	for {
+		select {
+		case err := <-done:
+			return err
+		case <-time.After(time.Second):
+		}
+		if err := v.Interrupt(); err != nil {
+			cancel()
+			<-done
+			return err
+		}
+	}
+}
+
+// Start starts a unit and returns its state for Track. A failed start is a *UnitError.
+func (v Verifier) Start(ctx context.Context, c Client, unit string) (State, error) {
+	failed := v.Do(ctx, c, "start", unit)
+	if failed != nil && !errors.As(failed, new(exitError)) {
+		return State{}, failed
+	}
+	s, err := c.State(ctx, unit)
+	if err == nil && failed != nil && (s.ActiveState == "failed" || v.CrashLooping(s)) {
+		return s, v.Diagnose(ctx, c, unit, s)
+	}
+	return s, cmp.Or(failed, err)
+}

@@ -1,0 +1,223 @@
+package e2e
+
+import (
+	"encoding/json"
+	"fmt"
+	"os"
+	"os/exec"
+	"runtime"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/tlspu/keel/api/v1alpha1"
+	"github.com/tlspu/keel/core/report"
+	"github.com/tlspu/keel/test/kubetest"
+	"github.com/tlspu/keel/test/machine"
+)
+
+// Scripts for a scriptedUnit.
+const (
+	healthyScript = "systemd-notify --ready; exec sleep infinity"
+	crashScript   = "echo maxPods is not a number; exit 3"
+	crashError    = "unit failed (exit status 3): maxPods is not a number"
+	alwaysRestart = "Restart=always\nRestartSec=500ms\n"
+	notifies      = "Type=notify\n"
+)
+
+// scriptedUnit is a service on a booted host that runs its configuration file as a script.
+type scriptedUnit struct {
+	t    *testing.T
+	host *machine.Host
+	name string
+}
+
+// startScripted creates and starts a healthy unit with extra [Service] settings.
+func startScripted(t *testing.T, h *machine.Host, name, settings string) scriptedUnit {
+	u := scriptedUnit{t, h, name}
+	u.write("/etc/"+name+".sh", healthyScript)
+	u.write("/etc/systemd/system/"+name+".service",
+		"[Unit]\nStartLimitIntervalSec=0\n[Service]\nNotifyAccess=all\nExecStart=sh /etc/"+name+".sh\n"+settings)
+	h.Exec(t, "systemctl", "start", name)
+	return u
+}
+
+// write writes a file with an old mtime, so that the agent reads it without delay.
+func (u scriptedUnit) write(name, content string) {
+	u.t.Helper()
+	u.host.Exec(u.t, "sh", "-ec", `mkdir -p "${1%/*}"; printf %s "$2" >"$1~"; touch -d -1min "$1~"; mv "$1~" "$1"`, "sh", name, content)
+}
+
+func (u scriptedUnit) property(name string) string {
+	return u.host.Exec(u.t, "systemctl", "show", "--value", "-p", name, u.name)
+}
+
+// config returns a NodeConfig that installs script and restarts the unit.
+func (u scriptedUnit) config(script string) string {
+	return nodeConfigDoc(u.name, fmt.Sprintf("type: file, params: {path: /etc/%s.sh, content: %q}, services: [%[1]s]", u.name, script))
+}
+
+func nodeConfigDoc(name, spec string) string {
+	return "---\napiVersion: keel.tlspu.io/v1alpha1\nkind: NodeConfig\nmetadata: {name: " + name + "}\nspec: {" + spec + "}\n"
+}
+
+// keel runs a subcommand on documents and checks its exit code and output.
+func (u scriptedUnit) keel(args, documents string, wantCode int, want string) string {
+	u.t.Helper()
+	argv := u.host.Argv(strings.Fields("/opt/keel " + args + " -f -")...)
+	cmd := exec.CommandContext(u.t.Context(), argv[0], argv[1:]...)
+	cmd.Stdin = strings.NewReader(documents)
+	out, err := cmd.CombinedOutput()
+	if cmd.ProcessState.ExitCode() != wantCode || !strings.Contains(string(out), want) {
+		u.t.Fatalf("keel %s: %v; want exit %d and %q in:\n%s", args, err, wantCode, want, out)
+	}
+	return string(out)
+}
+
+// A failure ends the window at once, so these commands are fast unless Keel misses it.
+const (
+	applyFailing = "apply --stability-window=1m"
+	diffFailing  = "diff --stability-window=1m"
+)
+
+func TestApply_stabilityWindow(t *testing.T) {
+	h := bootWithKeel(t)
+	h.Exec(t, "systemctl", "log-target", "journal") // the default outside containers
+	for _, tt := range []struct{ name, settings, script, want string }{
+		{"simple", alwaysRestart, crashScript, crashError},
+		{"notify", alwaysRestart + notifies, crashScript, crashError},
+		{"norestart", "", "sleep 1; " + crashScript, crashError},
+		{"instant", "Restart=always\nRestartSec=0\n", "sleep 1; " + crashScript, crashError},
+		{"signal", alwaysRestart, "sleep 1; kill -9 $$", "unit failed (killed by signal 9)"},
+		{"clean", alwaysRestart, "echo version 1; sleep 1", "version 1"},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			u := startScripted(t, h, tt.name, tt.settings)
+			for range 2 {
+				u.keel(applyFailing, u.config(tt.script), report.ExitFailed, tt.want)
+			}
+			u.keel("diff", u.config(tt.script), report.ExitDrift, "restart")
+			u.keel("apply", u.config(healthyScript), 0, "changed")
+			u.keel("diff", u.config(healthyScript), 0, "")
+		})
+	}
+
+	t.Run("retries leave a crash loop to systemd", func(t *testing.T) {
+		u := startScripted(t, h, "storm", "Restart=always\nRestartSec=1h\n")
+		first := u.keel(applyFailing, u.config(crashScript), report.ExitFailed, crashError)
+		invocation := u.property("InvocationID")
+		if again := u.keel(applyFailing, u.config(crashScript), report.ExitFailed, crashError); again != first {
+			t.Errorf("the error changed from\n%s\nto\n%s", first, again)
+		}
+		if u.property("InvocationID") != invocation {
+			t.Error("the unit was restarted again")
+		}
+	})
+
+	for state, settings := range map[string]string{"failed": "", "crash-looping": "Restart=always\nRestartSec=1h\n"} {
+		t.Run("later runs report a unit that is "+state, func(t *testing.T) {
+			u := startScripted(t, h, state, settings)
+			other := nodeConfigDoc("other", "type: file, params: {path: /etc/absent, ensure: absent}, services: ["+state+"]")
+			u.keel("diff", other, 0, "")
+			u.write("/etc/"+state+".sh", crashScript)
+			h.Exec(t, "systemctl", "restart", state)
+			kubetest.Await(t, "the crash", func() bool { return u.property("Result") == "exit-code" })
+			invocation := u.property("InvocationID")
+			u.keel(diffFailing, other, report.ExitDrift, "observed "+state)
+			u.keel(applyFailing, other, report.ExitFailed, crashError)
+			if u.property("InvocationID") != invocation {
+				t.Error("the unit was restarted without a change")
+			}
+			u.keel("apply", other+u.config(healthyScript), 0, "changed")
+		})
+	}
+
+	t.Run("the service handler", func(t *testing.T) {
+		u := startScripted(t, h, "handled", "Restart=always\nRestartSec=0\n")
+		h.Exec(t, "systemctl", "stop", u.name)
+		u.write("/etc/handled.sh", "sleep 1; "+crashScript)
+		active := nodeConfigDoc("active", `type: service, params: {unit: handled, active: "true"}`)
+		for range 2 {
+			u.keel(applyFailing, active, report.ExitFailed, crashError)
+		}
+		u.keel(diffFailing, active, report.ExitDrift, "crash-looping")
+		u.keel("apply", strings.Replace(active, "true", "false", 1), 0, "changed")
+	})
+
+	t.Run("no NodeConfig shows the log of a sensitive one's unit", func(t *testing.T) {
+		u := startScripted(t, h, "secret", "")
+		docs := nodeConfigDoc("public", "type: file, params: {path: /etc/public, content: x}, services: [secret.service]") +
+			strings.Replace(u.config(crashScript), "{name: secret", `{annotations: {keel.tlspu.io/sensitive: "true"}, name: secret`, 1)
+		if out := u.keel(applyFailing, docs, report.ExitFailed, "exit status 3"); strings.Contains(out, "maxPods") {
+			t.Errorf("the log leaked:\n%s", out)
+		}
+	})
+
+	t.Run("dependents are started again", func(t *testing.T) {
+		u := startScripted(t, h, "base", notifies)
+		units := map[scriptedUnit]string{}
+		for _, d := range [][3]string{{"direct", "base", "active"}, {"indirect", "direct", "active"}, {"unwanted", "base", "inactive"}} {
+			units[startScripted(t, h, d[0], fmt.Sprintf("[Unit]\nRequires=%s.service\nAfter=%[1]s.service\n", d[1]))] = d[2]
+		}
+		h.Exec(t, "sh", "-ec", "systemctl add-wants multi-user.target unwanted; systemctl stop unwanted")
+		u.keel(applyFailing, u.config(crashScript), report.ExitFailed, crashError)
+		u.keel("apply", u.config(healthyScript), 0, "changed")
+		for dependent, want := range units {
+			if got := dependent.property("ActiveState"); got != want {
+				t.Errorf("%s is %s, want %s", dependent.name, got, want)
+			}
+		}
+		// The restart of base also restarts direct, inside its window. That is not a crash.
+		u.keel("apply", scriptedUnit{name: "direct"}.config(healthyScript+" #")+u.config(healthyScript+" #"), 0, "changed")
+	})
+
+	t.Run("all units share the window", func(t *testing.T) {
+		first, second := startScripted(t, h, "first", ""), startScripted(t, h, "second", "")
+		// first crashes once second has started, which therefore happens inside its window.
+		docs := first.config("until test -e /run/second; do sleep 0.1; done; "+crashScript) + second.config("touch /run/second; exit 4")
+		first.keel(applyFailing, docs, report.ExitFailed, crashError)
+	})
+}
+
+// The agent applies a correction while the bad version is still starting or being verified.
+func TestAgent_correctionInterruptsWait(t *testing.T) {
+	h := bootWithKeel(t)
+	u := startScripted(t, h, "app", alwaysRestart+notifies+"TimeoutStartSec=1h\n")
+	u.write("/etc/keel/nodeconfigs/app.yaml", u.config(healthyScript))
+	h.Exec(t, "systemd-run", "/opt/keel", "node-agent", "--source=dir", "--host-root=/", "--stability-window=30m")
+	for i, script := range []string{"exec sleep infinity", healthyScript, crashScript, healthyScript} {
+		marker, edited := fmt.Sprint("/run/version", i), time.Now()
+		u.write("/etc/keel/nodeconfigs/app.yaml", u.config("touch "+marker+"; "+script))
+		kubetest.Await(t, marker, func() bool { _, err := os.Stat(h.Root() + marker); return err == nil })
+		if took := time.Since(edited); took > 45*time.Second {
+			t.Errorf("edit %d took %s", i, took)
+		}
+		if script == crashScript {
+			kubetest.Await(t, "the failure in the status", func() bool {
+				var s v1alpha1.NodeStatus
+				data, _ := os.ReadFile(h.Root() + "/var/lib/keel/node-agent/app.json")
+				return json.Unmarshal(data, &s) == nil && s.Reason == v1alpha1.ReasonUnitFailed && strings.Contains(s.Message, crashError)
+			})
+		}
+	}
+}
+
+// Healthy restarts are never reported as failures, even when every core is busy.
+func TestSoakRestarts(t *testing.T) {
+	restarts := 2
+	if os.Getenv("KEEL_SOAK") != "" {
+		restarts = 100
+	}
+	h := bootWithKeel(t)
+	simple, notify := startScripted(t, h, "simple", alwaysRestart), startScripted(t, h, "notify", alwaysRestart+notifies)
+	for range runtime.NumCPU() {
+		h.Exec(t, "systemd-run", "sh", "-c", "while :; do :; done")
+	}
+	for i := range restarts {
+		script, before := fmt.Sprint(healthyScript, " #", i), simple.property("InvocationID")
+		simple.keel("apply --stability-window=500ms", simple.config(script)+notify.config(script), 0, "changed")
+		if simple.property("InvocationID") == before {
+			t.Fatalf("run %d did not restart the unit", i)
+		}
+	}
+}
