@@ -21,11 +21,14 @@ type Finding struct {
 	Verdict            Verdict
 	Declared, Observed any
 	// Explained is set if Declared is a description for display, which plans show too.
-	Explained    bool
-	Reason, Note string
+	Explained          bool
+	Reason, Note, Hint string
 	// Kind is the machine-readable cause of an unknown value, such as "permission".
 	Kind string
 }
+
+// blocked reports whether the field could not be read, so that writing it is unsafe.
+func (f Finding) blocked() bool { return f.Verdict == Unreadable && f.Kind != Unset }
 
 // Report lists the declared fields in declared order, then the undeclared ones in
 // observed order.
@@ -119,7 +122,7 @@ func compareField(field Field, seen map[string]Field) Finding {
 		f.Verdict = Same
 		return f
 	}
-	f.Verdict, f.Note = Drift, answer.Note
+	f.Verdict, f.Note, f.Hint = Drift, answer.Note, answer.Hint
 	return f
 }
 

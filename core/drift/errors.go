@@ -51,7 +51,7 @@ func (r Report) Refusal() error {
 	var errs []error
 	for _, f := range r {
 		switch {
-		case f.Verdict == Unreadable:
+		case f.blocked():
 			errs = append(errs, unknownError(f))
 		case f.Verdict == Drift && f.Note != "":
 			errs = append(errs, fmt.Errorf("%s: %s", f.Path, f.Note))
@@ -80,7 +80,7 @@ func remainingDrift(f Finding, outcomes []Outcome) error {
 		if !touches(o.Step, f.Path) {
 			continue
 		}
-		if o.Failed() || (o.Undone || o.Step.Do != nil && o.Skipped) && f.Verdict == Drift {
+		if o.Failed() || (o.Undone || o.Step.Do != nil && o.Skipped) && !f.blocked() {
 			return nil
 		}
 		by = &outcomes[i]

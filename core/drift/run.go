@@ -96,7 +96,7 @@ func refusal(report Report, s Step) (refused string, err error) {
 		if f.Note != "" {
 			return fmt.Sprintf("%s stays as it is: %s", f.Path, f.Note), nil
 		}
-		if f.Verdict == Unreadable && !s.AllowUnknown {
+		if f.blocked() && !s.AllowUnknown {
 			return fmt.Sprintf("%s is unknown: %s", f.Path, f.Reason), nil
 		}
 	}

@@ -49,7 +49,11 @@ type Field struct {
 	Display any
 	// Note, on an observed field, warns that fixing its drift could destroy data.
 	// Compare copies it to the Finding if the field drifted.
+	// No step may write such a field.
 	Note string
+	// Hint, on an observed field, helps to understand its drift. Unlike Note, it does
+	// not prevent a correction.
+	Hint string
 }
 
 // display returns the value for output.
@@ -68,6 +72,7 @@ type State []Field
 const (
 	Permission  = "permission"  // not allowed to read
 	Absent      = "absent"      // the source does not exist
+	Unset       = "unset"       // readable, but never configured; the only kind that a step may write
 	Malformed   = "malformed"   // the source exists and is invalid
 	Offline     = "offline"     // only observable on a running system
 	Timeout     = "timeout"     // no response in time

@@ -116,7 +116,7 @@ func legal(s drift.State) error {
 }
 
 func kinds() []string {
-	return []string{drift.Permission, drift.Absent, drift.Malformed, drift.Offline, drift.Timeout, drift.Unsupported, drift.Bug}
+	return []string{drift.Permission, drift.Absent, drift.Unset, drift.Malformed, drift.Offline, drift.Timeout, drift.Unsupported, drift.Bug}
 }
 
 func targetTwice(t *testing.T, ts []drift.Target) {

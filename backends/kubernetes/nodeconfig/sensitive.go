@@ -45,6 +45,7 @@ func (s sensitive) state(state drift.State, secret map[string]bool) drift.State 
 	shown := make(drift.State, len(state))
 	for i, field := range state {
 		field.Note = s.text(field.Note)
+		field.Hint = s.text(field.Hint)
 		if secret[field.Path.String()] {
 			field.Value, field.Display = s.value(field.Value), nil
 		}

@@ -35,6 +35,7 @@ type field struct {
 	Observed any           `json:"observed"`
 	Reason   string        `json:"reason"`
 	Note     string        `json:"note"`
+	Hint     string        `json:"hint,omitempty"`
 	Kind     string        `json:"kind,omitempty"` // why it is unknown: "permission"
 }
 
@@ -98,7 +99,7 @@ func (c *Comparison) Add(r drift.Result) {
 		return
 	}
 	for _, f := range r.Before {
-		c.fields = append(c.fields, field{fieldName(r.Target, f.Path), r.Target, f.Verdict, f.Declared, f.Observed, f.Reason, f.Note, f.Kind})
+		c.fields = append(c.fields, field{fieldName(r.Target, f.Path), r.Target, f.Verdict, f.Declared, f.Observed, f.Reason, f.Note, f.Hint, f.Kind})
 	}
 }
 
@@ -225,8 +226,10 @@ func (f field) detail() string {
 		about = declared
 	case drift.Drift:
 		about = fmt.Sprintf("declared %s, observed %s", declared, observed)
-		if f.Note != "" {
-			about += "; " + f.Note
+		for _, text := range []string{f.Note, f.Hint} {
+			if text != "" {
+				about += "; " + text
+			}
 		}
 	case drift.Unreadable:
 		about = fmt.Sprintf("declared %s; not inferred: %s", declared, f.Reason)
