@@ -19,9 +19,10 @@ type kind struct {
 	// normalize returns the value to compare. The default trims white space.
 	normalize func(string) string
 
-	// item is the element kind of a list. Order matters unless set is true.
-	item          *kind
-	nonEmpty, set bool
+	// item is the element kind of a list.
+	item     *kind
+	nonEmpty bool
+	set      bool // ignore the order of items
 	// records marks a list of mappings, whose rows are under "*". Items are identified by
 	// key; without a key the list is compared as one value.
 	records bool
@@ -31,10 +32,8 @@ type kind struct {
 	required string
 	// name validates the map keys that "*" matches.
 	name *kind
-	// defaultValue applies if the field is omitted. defaultIf optionally restricts it to
-	// mappings with the given key and value.
+	// defaultValue applies if the field is omitted.
 	defaultValue any
-	defaultIf    []string
 	// deprecatedName is the key's former name, if any.
 	deprecatedName string
 	// secretRef marks values that may reference a secret file.
@@ -57,10 +56,7 @@ func locale(s string) string {
 
 func required(k kind) kind { k.required = "is missing"; return k }
 
-func withDefault(value any, k kind, given ...string) kind {
-	k.defaultValue, k.defaultIf = value, given
-	return k
-}
+func withDefault(value any, k kind) kind { k.defaultValue = value; return k }
 
 func renamed(was string, k kind) kind { k.deprecatedName = was; return k }
 
@@ -153,7 +149,7 @@ func sshKey() kind {
 		quoted  = `"(?:[^"\\\r\n]|\\+[^\\\r\n])*"` // \" is a quote in it
 		option  = `(?:[a-z0-9-]+|(?:from|principals|permitopen|permitlisten|expiry-time|tunnel)=` + quoted + `)`
 		options = option + `(?:,` + option + `)*`
-		line    = `(?:(` + options + `)[ \t]+)??((?:ssh-|ecdsa-|sk-)[^\s]*)[ \t]+([^\s]+)(?:[ \t][^\r\n]*)?`
+		line    = `(?:(` + options + `)[ \t]+)??((?:ssh-|rsa-sha2-|ecdsa-|sk-|webauthn-)[^\s]*)[ \t]+([^\s]+)(?:[ \t][^\r\n]*)?`
 	)
 	k := matching(line, `must be one line such as ssh-ed25519 AAAA… name; it may begin with options such as from="…", but not with command= or environment=`)
 	parts := sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile("^" + line + "$") })

@@ -26,16 +26,15 @@ func specOf(t *testing.T, text string) *Spec {
 
 const key = "mJ0e0M1Yp5yqkq6l6sZbY3bD7xkQvU1Wk0o3g5y2n3M="
 
-func TestSpec_Leaves(t *testing.T) {
+func TestSpec_Entries(t *testing.T) {
 	for _, tt := range []struct{ name, text, want string }{
 		{"one line for a whole section", "secrets: {db_password: {file: /a}}, app: {email: a@b.c}, first_login_wizard: true, preseed: {}", `
 secrets <nil>
 app <nil>
 first_login_wizard true`},
-		{"static has SLAAC unless declared", `network: {interfaces: {a: {ipv6: {method: static, address: "fd00::1/64"}}, b: {ipv6: {method: static, address: "fd00::1/64", slaac: false}}, c: {ipv6: {method: auto}}}}`, `
+		{"slaac has no default", `network: {interfaces: {a: {ipv6: {method: static, address: "fd00::1/64"}}, b: {ipv6: {method: static, address: "fd00::1/64", slaac: false}}, c: {ipv6: {method: auto}}}}`, `
 network.interfaces.a.ipv6.method static
 network.interfaces.a.ipv6.address fd00::1/64
-network.interfaces.a.ipv6.slaac true
 network.interfaces.b.ipv6.method static
 network.interfaces.b.ipv6.address fd00::1/64
 network.interfaces.b.ipv6.slaac false

@@ -94,13 +94,61 @@ func (s *Spec) renameKey(v *document.Value, path document.Path, old, name string
 	s.Warnings = append(s.Warnings, warning)
 }
 
-// Get returns the value at a path, or nil.
+// Get returns the value at a path, or nil. A nil Spec declares nothing.
 func (s *Spec) Get(path ...string) *document.Value {
+	if s == nil {
+		return nil
+	}
 	v := s.root
 	for _, name := range path {
 		v = v.Get(name)
 	}
 	return v
+}
+
+// Has reports whether a value other than null or an empty mapping is declared at a path.
+func (s *Spec) Has(path ...string) bool {
+	v := s.Get(path...)
+	return !null(v) && (v.Kind != document.Mapping || len(v.Entries) > 0)
+}
+
+// Text returns the scalar at a path as written, or "".
+func (s *Spec) Text(path ...string) string {
+	if !s.Has(path...) {
+		return ""
+	}
+	return textOf(s.Get(path...))
+}
+
+// Bool reports whether the value at a path is true.
+func (s *Spec) Bool(path ...string) bool { return scalar(s.Get(path...)) == true }
+
+// Number returns the number at a path, or fallback.
+func (s *Spec) Number(fallback float64, path ...string) float64 {
+	if n, ok := number(s.Get(path...)); ok {
+		return n
+	}
+	return fallback
+}
+
+// Keys returns the keys of the mapping at a path, in document order.
+func (s *Spec) Keys(path ...string) (keys []string) {
+	if v := s.Get(path...); v != nil {
+		for _, e := range v.Entries {
+			keys = append(keys, e.Key.Text)
+		}
+	}
+	return keys
+}
+
+// Strings returns the items of the list at a path.
+func (s *Spec) Strings(path ...string) (items []string) {
+	if v := s.Get(path...); v != nil {
+		for _, item := range v.Items {
+			items = append(items, item.Text)
+		}
+	}
+	return items
 }
 
 // Entries returns the declared values of a valid document in its order, without "version".
@@ -146,7 +194,7 @@ func (n *node) defaults(path document.Path, v *document.Value) (first, last []En
 		switch k := n.children[name].kind; {
 		case k.defaultValue == nil:
 			list = &last
-		case null(v.Get(name)) && (k.defaultIf == nil || scalar(v.Get(k.defaultIf[0])) == k.defaultIf[1]):
+		case null(v.Get(name)):
 			*list = append(*list, Entry{Path: path.Key(name), Value: k.defaultValue})
 		}
 	}

@@ -49,7 +49,7 @@ func table() []row {
 		field("network.interfaces.*.ipv6.method", required(enum("static", "dhcp", "auto", "manual", "none"))),
 		field("network.interfaces.*.ipv6.address", interfaceIn("IPv6")),
 		field("network.interfaces.*.ipv6.gateway", addressIn("IPv6")),
-		field("network.interfaces.*.ipv6.slaac", withDefault(true, boolean(), "method", "static")),
+		field("network.interfaces.*.ipv6.slaac", boolean()),
 		field("network.interfaces.*.ipv4.method", required(enum("static", "dhcp", "manual", "none"))),
 		field("network.interfaces.*.ipv4.address", interfaceIn("IPv4")),
 		field("network.interfaces.*.ipv4.gateway", addressIn("IPv4")),

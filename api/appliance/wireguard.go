@@ -46,7 +46,7 @@ func (c *validator) wireguard() {
 		}
 		return
 	}
-	if slices.Contains(c.names("network", "interfaces"), c.device()) {
+	if slices.Contains(c.spec.Keys("network", "interfaces"), c.device()) {
 		c.conflict(at.Key("interface"), "%s is an interface in network.interfaces", c.device())
 	}
 	outside := c.uplinks()
@@ -93,7 +93,7 @@ func (c *validator) wireguard() {
 
 // device returns the name of the WireGuard interface.
 func (c *validator) device() string {
-	return cmp.Or(c.text("network", "overlay", "wireguard", "interface"), "wg0")
+	return cmp.Or(c.spec.Text("network", "overlay", "wireguard", "interface"), "wg0")
 }
 
 // checkOverlayPrefix checks that a network of the overlay is private, and apart from other networks.
@@ -116,11 +116,11 @@ func (c *validator) checkOverlayPrefix(path document.Path, v *document.Value, ou
 
 // uplinks returns the networks and gateways of the interfaces.
 func (c *validator) uplinks() (all networks) {
-	for _, name := range c.names("network", "interfaces") {
+	for _, name := range c.spec.Keys("network", "interfaces") {
 		for _, family := range []string{"ipv6", "ipv4"} {
 			for _, key := range []string{"address", "gateway"} {
 				path := document.Path{"network", "interfaces", name, family, key}
-				all.add(c.text(path...), path)
+				all.add(c.spec.Text(path...), path)
 			}
 		}
 	}
@@ -130,8 +130,8 @@ func (c *validator) uplinks() (all networks) {
 // vip checks the address that the two nodes of a pair share.
 func (c *validator) vip(at document.Path, peers []*document.Value) {
 	path := document.Path{"appliance", "vip"}
-	vip, err := netip.ParseAddr(c.text(path...))
-	own, bad := netip.ParsePrefix(c.text(at.Key("address")...))
+	vip, err := netip.ParseAddr(c.spec.Text(path...))
+	own, bad := netip.ParsePrefix(c.spec.Text(at.Key("address")...))
 	if err != nil || bad != nil {
 		return
 	}

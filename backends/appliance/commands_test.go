@@ -31,7 +31,7 @@ func fullHost(t *testing.T) (root, spec string, run appliancetest.Outputs) {
 	}
 	replace("etc/hosts", "blog.example.org ", "")
 	replace("etc/network/interfaces", "allow-hotplug eth1\niface eth1 inet6 auto", "auto eth1\niface eth1 inet6 dhcp")
-	replace("etc/wireguard/wg0.conf", "[Interface]", "[Interface]\nMTU = 1280")
+	files["sys/class/net/wg0"], files["usr/share/zoneinfo/Europe/Lisbon"] = "directory", "TZif"
 	files["etc/nsswitch.conf"], files["usr/sbin/mariadbd"] = "hosts: files\n", ""
 
 	_, network, _ = strings.Cut(network, "network:\n")
@@ -53,15 +53,16 @@ cloud: {api_key: skip}
 			t.Fatalf("the document has no section %s", section)
 		}
 	}
-	const recent = "\t1796083140\n" // a minute before today
 	return files.Write(t), spec, appliancetest.Outputs{
 		"hostname -f": "blog.example.org\n",
 		"ip -6 addr":  "3: eth1: <UP> mtu 1500\n    inet6 2001:db8::1/64 scope global dynamic mngtmpaddr\n",
-		"ip link":     "4: wg0: <UP> mtu 1280 qdisc noqueue\n",
-		"wg show":     "xTIBA5rboUvnH4htodjb6e697QjLERt1NAB4mZqp8Dg=" + recent + peerKey + recent,
+		"ip -o addr":  "2: eth0 inet6 2001:db8:1::10/64 scope global\n4: wg0 inet6 fd7a:11c2:90::1/64 scope global\n4: wg0 inet 10.8.0.1/24 scope global\n",
+		"route show":  "default via fe80::1 dev eth0 metric 1024\n",
+		"listen-port": "51820\n",
+		"allowed-ips": peerKey + "\tfd7a:11c2:90::2/128 10.8.0.2/32\nxTIBA5rboUvnH4htodjb6e697QjLERt1NAB4mZqp8Dg=\tfd7a:11c2:90::3/128\n",
 		"ss -lntH":    "LISTEN 0 80 [::1]:3306 [::]:*\n",
 
-		"REPLICA STATUS": "*** 1. row ***\n  Master_Host: 192.0.2.1\n  Master_Port: 3306\n", "REPLICA HOSTS": "",
+		"REPLICAS STATUS": "*** 1. row ***\n  Master_Host: 192.0.2.1\n  Master_Port: 3306\n", "REPLICA HOSTS": "",
 		"VARIABLES": "Variable_name\tValue\nport\t3306\nread_only\tON\nwsrep_on\tOFF\n", "mysql.user": "",
 	}
 }
@@ -83,8 +84,9 @@ func TestTargets_brokenCommands(t *testing.T) {
 	const role = "database.server.role"
 	depends := map[string]string{
 		"hostname -f": "instance.fqdn", "ip -6 addr": "network.interfaces.eth1.ipv6.method",
-		"ip link": "network.overlay.wireguard.mtu", "wg show": "network.overlay.wireguard.handshakes",
-		"ss -lntH": "database.server.listen", "REPLICA STATUS": role, "REPLICA HOSTS": role, "VARIABLES": role, "mysql.user": role,
+		"ip -o addr": "network.interfaces.eth0.ipv6.address", "route show": "network.interfaces.eth0.ipv6.gateway",
+		"listen-port": "network.overlay.wireguard.listen_port", "allowed-ips": peerKey + ".allowed_ips",
+		"ss -lntH": "database.server.listen", "REPLICAS STATUS": role, "REPLICA HOSTS": role, "VARIABLES": role, "mysql.user": role,
 	}
 	for what := range run {
 		for how, with := range appliancetest.Faults() {

@@ -3,6 +3,7 @@ package appliance
 import (
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 
 	apispec "github.com/tlspu/keel/api/appliance"
@@ -41,7 +42,7 @@ func TestCompare_oneEditOneDriftEverywhere(t *testing.T) {
 		}
 	}
 	for _, path := range declarable(t) {
-		if !edited[path] && path != "database.client.replicas" { // nothing on a host has these
+		if !edited[path] && path != "database.client.replicas" && !strings.HasPrefix(path, "database.server.") { // not observable offline
 			t.Errorf("no machine of the fixtures has %s", path)
 		}
 	}

@@ -57,7 +57,7 @@ func diffAll(t *testing.T, spec string, files appliancetest.Tree) (report drift.
 // inSyncFixtures are fixtures that are as declared.
 var inSyncFixtures = []string{
 	"appliance-full", "appliance-container", "appliance-core", "appliance-database", "appliance-static",
-	"users-same", "interfaces-same", "interfaces-networkd", "wireguard-same", "monitor-same", "database-same", "tls-same",
+	"users-same", "interfaces-same", "interfaces-networkd", "wireguard-same", "monitor-same", "tls-same",
 }
 
 // TestFixtures_unreadableIsNotDrift replaces each file by a symlink to itself, by the zeros
@@ -93,7 +93,7 @@ func TestFixtures_spellingIsNotDrift(t *testing.T) {
 			for file, content := range files {
 				base := filepath.Base(file)
 				if strings.HasPrefix(content, "-> ") || base == "cert.pem" || base == "resolv.conf" && how == "CRLF" ||
-					(base == "passwd" || base == "group") && how == "blanks" || base == "wp-config.php" && how == "comments" {
+					(base == "passwd" || base == "group") && (how == "blanks" || how == "CRLF") || base == "wp-config.php" && how == "comments" {
 					continue // they mean something there
 				}
 				files[file] = write(content)

@@ -99,7 +99,7 @@ func inspect(ctx context.Context, h observe.Host, secrets string) (i inspection,
 	}
 	i.secrets = secrets
 	last := len(found) - 1
-	i.readings = slices.DeleteFunc(slices.Concat(found[:last]...), func(r observe.Reading) bool { return r.Unlisted })
+	i.readings = slices.DeleteFunc(slices.Concat(found[:last]...), func(r observe.Reading) bool { return r.Unlisted || r.Status })
 	header := fmt.Sprintf("# The appliance at %s: %s.\n# Add the values that the keel inspect report lists as not inferred.\n", h.Root, drift.Text(found[last][0].Value))
 	for {
 		var fields []apispec.Entry

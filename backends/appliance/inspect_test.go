@@ -102,11 +102,11 @@ func TestInspect_golden(t *testing.T) {
 func TestInspect_keysWithOptions(t *testing.T) {
 	files := complete("blog")
 	files["etc/passwd"], files["etc/group"] = "a:x:1:1::/a:/bin/sh\nb:x:2:2::/b:/bin/sh\n", ""
-	files["a/.ssh/authorized_keys"] = "from=\"192.0.2.*, x\",no-pty ssh-ed25519 AAAA a@b\n"
-	files["b/.ssh/authorized_keys"] = `command="a \\\\" hunter2",from="x" ssh-ed25519 AAAA` + "\n" + `from="command=",a\,command="b, hunter2" ssh-ed25519 AAAA` + "\n" + `environment=A="b"hunter2 ssh-ed25519 AAAA` + "\n"
+	files["a/.ssh/authorized_keys"] = "from=\"192.0.2.*, x\",no-pty ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBB a@b\n"
+	files["b/.ssh/authorized_keys"] = `command="a \\\\" hunter2",from="x" ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBB` + "\n" + `from="command=",a\,command="b, hunter2" ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBB` + "\n" + `environment=A="b"hunter2 ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBB` + "\n"
 	root := files.Write(t)
 	code, document, summary := runInspect(t, inspectSettings{Root: root})
-	if code != 0 || !strings.Contains(document, `from="192.0.2.*, x",no-pty ssh-ed25519 AAAA a@b`) || strings.Contains(document+summary, "hunter2") ||
+	if code != 0 || !strings.Contains(document, `from="192.0.2.*, x",no-pty ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBB a@b`) || strings.Contains(document+summary, "hunter2") ||
 		!strings.Contains(summary, "users.b.authorized_keys: not inferred: not valid in a spec") {
 		t.Errorf("exit %d, %s\n%s", code, document, summary)
 	}
@@ -148,8 +148,8 @@ func TestInspect_noInterface(t *testing.T) {
 // comment. YAML reads it as the end of a line, unless it is escaped.
 func TestInspect_lineSeparator(t *testing.T) {
 	files := complete("blog")
-	files["etc/passwd"], files["root/.ssh/authorized_keys"] = "root:x:0:0::/root:/bin/sh\n", "ssh-ed25519 AAAA my\u2028desk\u2029x\n"
-	if code, document, summary := runInspect(t, inspectSettings{Root: files.Write(t)}); code != 0 || !strings.Contains(document, `"ssh-ed25519 AAAA my\Ldesk\Px"`) {
+	files["etc/passwd"], files["root/.ssh/authorized_keys"] = "root:x:0:0::/root:/bin/sh\n", "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBB my\u2028desk\u2029x\n"
+	if code, document, summary := runInspect(t, inspectSettings{Root: files.Write(t)}); code != 0 || !strings.Contains(document, `"ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBB my\Ldesk\Px"`) {
 		t.Errorf("exit %d, %s\n%s", code, document, summary)
 	}
 }

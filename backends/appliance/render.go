@@ -73,44 +73,29 @@ func firstBoot(spec *apispec.Spec, container bool) *bootSettings {
 	for i, name := range []string{"ROOT_PASS", "DB_PASS", "APP_PASS"} {
 		b.copy(name, "secrets", known[i])
 	}
-	for _, e := range b.entries("secrets") {
-		if !slices.Contains(known, e.Key.Text) {
-			b.copy("KEEL_SECRET_"+strings.ToUpper(e.Key.Text), "secrets", e.Key.Text)
+	for _, key := range b.spec.Keys("secrets") {
+		if !slices.Contains(known, key) {
+			b.copy("KEEL_SECRET_"+strings.ToUpper(key), "secrets", key)
 		}
 	}
 	b.copy("APP_EMAIL", "app", "email")
 	b.copy("APP_DOMAIN", "app", "domain")
-	for _, e := range b.entries("app", "options") {
-		b.copy("APP_"+strings.ToUpper(e.Key.Text), "app", "options", e.Key.Text)
+	for _, key := range b.spec.Keys("app", "options") {
+		b.copy("APP_"+strings.ToUpper(key), "app", "options", key)
 	}
 	b.copy("HUB_APIKEY", "hub", "api_key")
 	b.copy("SEC_ALERTS", "security", "alerts")
 	b.copy("SEC_UPDATES", "security", "updates_at_first_boot")
-	if b.text("first_login_wizard") == "true" {
+	if spec.Bool("first_login_wizard") {
 		b.set("AUTO_RUN", "TRUE")
 	}
-	if by := b.text("network", "managed_by"); by == "file" || by == "" && !container {
+	if by := b.spec.Text("network", "managed_by"); by == "file" || by == "" && !container {
 		b.network()
 	}
-	for _, e := range b.entries("preseed") {
-		b.copy(e.Key.Text, "preseed", e.Key.Text)
+	for _, key := range b.spec.Keys("preseed") {
+		b.copy(key, "preseed", key)
 	}
 	return b
-}
-
-func (b *bootSettings) entries(path ...string) []document.Entry {
-	if v := b.spec.Get(path...); v != nil {
-		return v.Entries
-	}
-	return nil
-}
-
-// text returns the text of a single value, or "".
-func (b *bootSettings) text(path ...string) string {
-	if v := b.spec.Get(path...); v != nil && v.Kind == document.Scalar && !v.IsNull() {
-		return v.Text
-	}
-	return ""
 }
 
 // copy sets a variable to a declared value.
@@ -143,9 +128,9 @@ func (b *bootSettings) set(variable, value string) {
 func (b *bootSettings) network() {
 	values := map[string]string{}
 	four, six := "", ""
-	for _, e := range b.entries("network", "interfaces") {
+	for _, key := range b.spec.Keys("network", "interfaces") {
 		at := func(keys ...string) string {
-			return b.text(append([]string{"network", "interfaces", e.Key.Text}, keys...)...)
+			return b.spec.Text(append([]string{"network", "interfaces", key}, keys...)...)
 		}
 		if method := at("ipv4", "method"); method != "" && method != "none" {
 			four = method
@@ -171,7 +156,7 @@ func (b *bootSettings) network() {
 				values["IP6_CONFIG"] = "dhcp" // inithooks uses dhcp for both
 			case "static":
 				values["IP6_ADDRESS"], values["IP6_GW"] = at("ipv6", "address"), at("ipv6", "gateway")
-				if at("ipv6", "slaac") == "false" {
+				if strings.EqualFold(at("ipv6", "slaac"), "false") {
 					values["IP6_SLAAC"] = "no"
 				}
 			}

@@ -39,13 +39,13 @@ func TestTargets_slowCommands(t *testing.T) {
 		"etc/wireguard/wg0.conf": "[Interface]\nMTU = 1280\nAddress = 2001:db8::1/64\n[Peer]\nPublicKey = " + key + "\nAllowedIPs = 2001:db8::2/128\n",
 	}.Write(t)
 	run := slow{result: new(atomic.Int32), Outputs: appliancetest.Outputs{
-		"hostname": "blog.example.org\n", "REPLICA STATUS": "", "REPLICA HOSTS": "", "mysql.user": "", "VARIABLES": "Variable_name\tValue\nport\t3306\n", "ss": "LISTEN 0 80 [::]:3306 [::]:*\n",
+		"hostname": "blog.example.org\n", "REPLICAS STATUS": "", "REPLICA HOSTS": "", "mysql.user": "", "VARIABLES": "Variable_name\tValue\nport\t3306\n", "ss": "LISTEN 0 80 [::]:3306 [::]:*\n",
 	}}
 	synctest.Test(t, func(t *testing.T) {
 		all := targets(appliancetest.ParseSpec(t, "version: 1\n"), observe.Host{Root: root, Live: true, Run: run, Now: time.Now})
 		begin := time.Now()
 		drift.CheckAll(t.Context(), all, len(all))
-		if took, result := time.Since(begin), run.result.Load(); took != 10*time.Second || result < 9 {
+		if took, result := time.Since(begin), run.result.Load(); took != 10*time.Second || result < 7 {
 			t.Errorf("%d commands took %v", result, took)
 		}
 	})

@@ -25,6 +25,7 @@ type target struct {
 // targets returns a target for each section that is declared or readable, in canonical
 // order.
 func targets(spec *apispec.Spec, h observe.Host) []drift.Target {
+	h.Spec = spec
 	declared := map[string]drift.State{}
 	for _, entry := range spec.Entries() {
 		section := entry.Path[0]
@@ -77,6 +78,13 @@ func (t *target) Observe(ctx context.Context) (declared, observed drift.State, e
 	declared = slices.Clone(t.declared)
 	for i, r := range sectionReaders {
 		for _, f := range found[i] {
+			if skip, ok := f.Value.(drift.Skip); ok { // the reader waives a default
+				for j := range declared {
+					if slices.Equal(declared[j].Path, f.Path) {
+						declared[j] = drift.Field{Path: f.Path, Value: skip}
+					}
+				}
+			}
 			if t.expects(f) {
 				declared = append(declared, normalize(t.spec.Field(f.Path), drift.Field{Path: f.Path, Value: f.Expected}))
 			}
@@ -91,6 +99,12 @@ func (t *target) declares(p drift.Path) bool {
 	return slices.ContainsFunc(t.declared, func(d drift.Field) bool { return p.Covers(d.Path) })
 }
 
+// matches reports whether a reading equals the declared value.
+func (t *target) matches(r observe.Reading) bool {
+	f, _ := drift.Compare(t.declared, drift.State{normalize(t.spec.Field(r.Path), r.Field)}).At(r.Path)
+	return f.Verdict == drift.Same
+}
+
 // expects reports whether a derived field applies, which it does if the spec declares one
 // of its siblings.
 func (t *target) expects(r observe.Reading) bool {
@@ -101,8 +115,11 @@ func (t *target) expects(r observe.Reading) bool {
 // not mention.
 func (t *target) observe(r observe.Reader, found []observe.Reading) (observed drift.State) {
 	for _, reading := range found {
-		if reading.Unlisted && !t.declares(reading.Path) && !t.expects(reading) {
+		if _, skip := reading.Value.(drift.Skip); skip || reading.Unlisted && !t.declares(reading.Path) && !t.expects(reading) {
 			continue
+		}
+		if reading.Running != nil && t.matches(reading) {
+			reading = *reading.Running
 		}
 		field, entry := t.spec.Field(reading.Path), reading.Field
 		if reading.Secret != "" {

@@ -33,6 +33,7 @@ func (a *app) command() *cobra.Command {
 	root.SetVersionTemplate("{{.Name}} {{.Version}}\n")
 	root.SetFlagErrorFunc(flagError)
 	root.PersistentFlags().String("config", "", "settings file (default $KEEL_CONFIG, else "+config.DefaultFile+")")
+	root.PersistentFlags().Bool("non-interactive", false, "accepted for compatibility; keel never prompts")
 	root.AddCommand(
 		a.applyCommand(),
 		a.diffCommand(),

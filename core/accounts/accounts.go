@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"iter"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -163,4 +164,45 @@ func Number(s string) (int, error) {
 		return 0, fmt.Errorf("exceeds the highest valid ID (%d)", uint64(maxID))
 	}
 	return int(n), nil
+}
+
+// Members returns the users that a group entry lists. Like libc, it skips white space
+// before a name but not after it.
+func Members(group []string) []string {
+	if len(group) < 4 {
+		return nil
+	}
+	names := strings.Split(group[3], ",")
+	for i, name := range names {
+		names[i] = strings.TrimLeft(name, " \t")
+	}
+	return names
+}
+
+var (
+	userLine  = regexp.MustCompile(`^[^\s\v:]+:[^:]*:[0-9]+:[0-9]+:[^:]*:[^:]*:[!-9;-~]*$`)
+	groupLine = regexp.MustCompile(`^[\w.$][\w.$@-]*:[^:]*:[0-9]+:[\t -9;-~]*$`)
+)
+
+// Irregular returns the user names that occur in malformed lines. libc versions differ in
+// how they read those lines, so Entries may be wrong about these users. A commented-out
+// group counts: initgroups(3) in glibc 2.36 still grants it.
+func (a List) Irregular() map[string]bool {
+	names := map[string]bool{}
+	for line := range strings.SplitSeq(a.text, "\n") {
+		fields := strings.Split(line, ":")
+		switch {
+		case a.source == Users() && (!userLine.MatchString(line) || !validIDs(fields[2:4])):
+			names[strings.TrimSpace(fields[0])] = true
+		case a.source == Groups() && len(fields) > 3 && (!groupLine.MatchString(line) || !validIDs(fields[2:3])):
+			for name := range strings.SplitSeq(strings.Join(fields[3:], ","), ",") {
+				names[strings.TrimSpace(name)] = true
+			}
+		}
+	}
+	return names
+}
+
+func validIDs(ids []string) bool {
+	return !slices.ContainsFunc(ids, func(id string) bool { _, err := Number(id); return err != nil })
 }

@@ -16,7 +16,7 @@ type Key struct {
 	Line    string // the whole line, trimmed
 }
 
-var keyKind = regexp.MustCompile(`^(ssh|ecdsa|sk-ssh|sk-ecdsa)-[A-Za-z0-9@.-]+$`)
+var keyKind = regexp.MustCompile(`^(ssh|rsa-sha2|ecdsa|sk-ssh|sk-ecdsa|webauthn-sk)-[A-Za-z0-9@.-]+$`)
 
 // ParseKey splits a line as sshd does: options may contain whitespace in quotes.
 func ParseKey(line string) (k Key, ok bool) {
@@ -38,7 +38,10 @@ func ParseKey(line string) (k Key, ok bool) {
 	if len(words) < 2 || !keyKind.MatchString(words[0]) {
 		return Key{Line: k.Line}, false
 	}
-	k.Kind, k.Blob = words[0], words[1]
+	k.Kind, k.Blob = strings.TrimPrefix(words[0], "webauthn-"), words[1]
+	if k.Kind == "rsa-sha2-256" || k.Kind == "rsa-sha2-512" {
+		k.Kind = "ssh-rsa" // sshd accepts signature algorithms as key types
+	}
 	return k, true
 }
 

@@ -40,13 +40,23 @@ import (
 //
 // A View is safe for concurrent use.
 type View struct {
-	root    *os.File
-	id      fileID
-	mount   uint64 // mount ID of the root; 0 if unavailable
-	owner   int    // of the root
-	group   int    // of the root
-	uid     int    // of Keel
-	sweeper *sweeper
+	root          *os.File
+	id            fileID
+	mount         uint64 // mount ID of the root; 0 if unavailable
+	owner         int    // of the root
+	group         int    // of the root
+	uid           int    // of Keel
+	sweeper       *sweeper
+	enterRootDirs bool // see EnteringRootDirs
+}
+
+// EnteringRootDirs returns a View that also reads root-owned directories inside a user's
+// directory, such as a root-owned ~/.ssh. The rules for symlinks still apply. Do not base a
+// write on the result. Closing v closes it.
+func (v *View) EnteringRootDirs() *View {
+	with := *v
+	with.enterRootDirs = true
+	return &with
 }
 
 // OpenView opens the machine at root. It follows symlinks in root itself.

@@ -262,7 +262,7 @@ func (w *walk) into(fd int, name string) error {
 // mayEnter is the ownership rule for directories: a user's directory must not lead to a
 // directory of another owner, because the user could have moved it there.
 func (w *walk) mayEnter(parent directory, child Info, name string) error {
-	if w.view.trusts(parent.uid) || parent.uid == child.UID || onProc(parent) {
+	if w.view.trusts(parent.uid) || parent.uid == child.UID || w.view.enterRootDirs && child.UID == 0 || onProc(parent) {
 		return nil
 	}
 	return fmt.Errorf("%s of user %d lies in a directory of user %d, who may have moved it there: refused; chown one of the two", w.join(name), child.UID, parent.uid)

@@ -62,7 +62,7 @@ func (w desired) observe(ctx context.Context, l handler.Request) (*observation, 
 		return nil, fmt.Errorf("read /etc/passwd: the line of user %s has %d fields instead of 7: correct it", w.name, len(o.entry))
 	}
 	for group := range groups.Entries() {
-		if len(group) > 3 && slices.Contains(strings.Split(group[3], ","), w.name) {
+		if slices.Contains(accounts.Members(group), w.name) {
 			o.member = append(o.member, group[0])
 		}
 	}

@@ -98,7 +98,7 @@ func FormatReadings(root string, all []observe.Reading) string {
 		} else {
 			fmt.Fprintf(&b, "%s %s", r.Path, drift.Text(drift.Canon(r.Value)))
 		}
-		for name, text := range map[string]string{" secret ": r.Secret, " note ": r.Note} {
+		for name, text := range map[string]string{" secret ": r.Secret, " note ": r.Note, " hint ": r.Hint} {
 			if text != "" {
 				b.WriteString(name + text)
 			}

@@ -54,8 +54,8 @@ func (p pair) only(binary string) {
 	done`)
 }
 
-// differs checks the first declared line of "keel diff" about a server that is not the same.
-func (p pair) differs(host int, server, want string) {
+// expectDiff checks the first declared line of "keel diff" about a server that is not the same.
+func (p pair) expectDiff(host int, server, want string) {
 	p.Helper()
 	got := p.hosts[host].Exec(p.T, "sh", "-c", "printf 'version: 1\ndatabase: {server: {"+server+"}}\n' >/spec.yaml; keel diff --spec /spec.yaml --only database.server || true")
 	other := slices.DeleteFunc(strings.Split(got, "\n"), func(line string) bool {
@@ -82,13 +82,13 @@ func (p pair) hangs(engine, binary, client string) (check func()) {
 		p.Helper()
 		becomes(p.T, host, unit+" ends", "tail -n 1 /"+unit, "13")
 		if got := host.Exec(p.T, "cat", "/"+unit); !strings.Contains(got, "\ndatabase.server.role: unknown (declared primary; ") || !strings.Contains(got, " timed out after 15s") {
-			p.Errorf("%s hangs, and keel says\n%s", engine, got)
+			p.Errorf("%s hangs, and keel prints\n%s", engine, got)
 		}
 	}
 }
 
-// describe checks that a host is the same as the document that inspect writes there.
-func (p pair) describe() {
+// checkRoundTrip checks that a host is the same as the document that inspect writes there.
+func (p pair) checkRoundTrip() {
 	p.Helper()
 	p.both("keel inspect >/inspected.yaml 2>/report || [ $? = 13 ]; grep -q '^database:' /inspected.yaml; keel diff --spec /inspected.yaml >/diff || { cat /report /diff >&2; exit 1; }")
 }
@@ -107,31 +107,32 @@ func TestDiff_databases(t *testing.T) {
 	p.only("mariadbd")
 	p.both(`printf "[mysqld]\nbind-address=192.0.2.$i\nserver-id=$i\nlog-bin=bin\nread-only=$((i - 1))\n" >/etc/mysql/mariadb.conf.d/99-test.cnf
 		systemctl start mariadb`)
-	p.differs(primary, "engine: mariadb, role: standalone, listen: [192.0.2.1]", "")
+	p.hosts[primary].Exec(t, "mariadb", "-e", "GRANT ALL ON *.* TO admin@'%' IDENTIFIED BY 'x'") // not a replica
+	p.expectDiff(primary, "engine: mariadb, role: standalone, listen: [192.0.2.1]", "")
 	p.hosts[primary].Exec(t, "mariadb", "-e", "CREATE USER rep@'192.0.2.%' IDENTIFIED BY 'x'; GRANT REPLICATION SLAVE ON *.* TO rep@'192.0.2.%'")
-	p.hosts[replica].Exec(t, "mariadb", "-e", "CHANGE MASTER TO master_host='192.0.2.1', master_user='rep', master_password='x', master_use_gtid=slave_pos; START SLAVE")
+	p.hosts[replica].Exec(t, "mariadb", "-e", "CHANGE MASTER 'named' TO master_host='192.0.2.1', master_user='rep', master_password='x', master_use_gtid=slave_pos; START SLAVE 'named'")
 	becomes(t, p.hosts[replica], "MariaDB replicates", "mariadb -e 'SELECT count(*) FROM mysql.user WHERE user = \"rep\"' -N", "1")
-	p.differs(primary, "engine: mariadb, role: primary, listen: [192.0.2.1], replication: {allowed_from: [192.0.2.0/24]}", "")
-	p.differs(replica, "engine: mariadb, role: replica, listen: [192.0.2.2], "+from, "")
-	p.describe()
+	p.expectDiff(primary, "engine: mariadb, role: primary, listen: [192.0.2.1], replication: {allowed_from: [192.0.2.0/24]}", "")
+	p.expectDiff(replica, "engine: mariadb, role: replica, listen: [192.0.2.2], "+from, "")
+	p.checkRoundTrip()
 	p.hosts[replica].Exec(t, "mariadb", "-e", "SET GLOBAL read_only = 0")
-	p.differs(replica, "engine: mariadb, role: replica, "+from, "read_only: drift (declared true, observed false; a row")
-	p.hosts[replica].Exec(t, "mariadb", "-e", "STOP SLAVE; RESET SLAVE ALL")
-	p.differs(replica, "engine: mariadb, role: replica, "+from, "role: drift (declared replica, observed primary; keel never changes it")
+	p.expectDiff(replica, "engine: mariadb, role: replica, "+from, "read_only: drift (declared true, observed false; the server is a replica")
+	p.hosts[replica].Exec(t, "mariadb", "-e", "STOP SLAVE 'named'; RESET SLAVE 'named' ALL")
+	p.expectDiff(replica, "engine: mariadb, role: replica, "+from, "role: drift (declared replica, observed primary; never correct this automatically")
 	hung := []func(){p.hangs("mariadb", "mariadbd", "mariadb")}
 	p.hosts[replica].Exec(t, "systemctl", "stop", "mariadb")
-	p.differs(replica, "engine: mariadb, role: primary", "role: unknown")
+	p.expectDiff(replica, "engine: mariadb, role: primary", "engine: unknown")
 
 	p.only("redis-server")
 	p.both(`printf "bind 192.0.2.$i 127.0.0.1\nport 638$i\nprotected-mode no\ndaemonize yes\n" >/etc/redis/redis.conf
 		[ $i = 1 ] || echo "replicaof 192.0.2.1 6381" >>/etc/redis/redis.conf
 		redis-server /etc/redis/redis.conf`)
 	becomes(t, p.hosts[replica], "Redis replicates", "redis-cli -p 6382 INFO replication | grep -c master_link_status:up", "1")
-	p.differs(primary, "engine: redis, role: primary, listen: [192.0.2.1, 127.0.0.1]", "")
-	p.differs(replica, "engine: redis, role: replica, replication: {primary: {host: 192.0.2.1, port: 6381}}", "")
-	p.describe()
+	p.expectDiff(primary, "engine: redis, role: primary, listen: [192.0.2.1, 127.0.0.1]", "")
+	p.expectDiff(replica, "engine: redis, role: replica, replication: {primary: {host: 192.0.2.1, port: 6381}}", "")
+	p.checkRoundTrip()
 	p.hosts[replica].Exec(t, "redis-cli", "-p", "6382", "REPLICAOF", "NO", "ONE")
-	p.differs(replica, "engine: redis, role: replica, "+from, "role: drift (declared replica, observed standalone; keel never changes it")
+	p.expectDiff(replica, "engine: redis, role: replica, "+from, "role: drift (declared replica, observed standalone)")
 	hung = append(hung, p.hangs("redis", "redis-server", "redis-cli"))
 
 	p.only("postgres")
@@ -144,11 +145,11 @@ func TestDiff_databases(t *testing.T) {
 		rm -r $data
 		runuser -u postgres -- pg_basebackup -h 192.0.2.1 -D $data -R -c fast
 		pg_ctlcluster $version main start`)
-	p.differs(primary, "engine: postgresql, role: primary, listen: [192.0.2.1], replication: {allowed_from: [192.0.2.0/24]}", "")
-	p.differs(replica, "engine: postgresql, role: replica, listen: [192.0.2.2], "+from, "")
-	p.describe()
+	p.expectDiff(primary, "engine: postgresql, role: primary, listen: [192.0.2.1], replication: {allowed_from: [192.0.2.0/24]}", "")
+	p.expectDiff(replica, "engine: postgresql, role: replica, listen: [192.0.2.2], "+from, "")
+	p.checkRoundTrip()
 	p.hosts[replica].Exec(t, "runuser", "-u", "postgres", "--", "psql", "-c", "SELECT pg_promote()")
-	p.differs(replica, "engine: postgresql, role: replica, "+from, "role: drift (declared replica, observed primary; keel never changes it")
+	p.expectDiff(replica, "engine: postgresql, role: replica, "+from, "role: drift (declared replica, observed primary; never correct this automatically")
 	for _, check := range append(hung, p.hangs("postgresql", "postgres", "psql")) {
 		check()
 	}

@@ -1,71 +1,75 @@
 package conf
 
-import "strings"
+import (
+	"regexp"
+	"strings"
+)
 
-// ParseAliases parses aliases(5) of Postfix, and returns the recipients of each name, in
-// lower case. If a name is there twice, the first one wins. Recipients are as written
-// but for quotes: an address, a local name, "|command", "/file" or ":include:/file".
-func ParseAliases(text string) map[string][]string {
-	all := map[string][]string{}
-	logical := ""
-	end := func() {
-		names := splitQuoted(logical, ':', 2)
-		if name := strings.ToLower(names[0]); len(names) == 2 && name != "" && all[name] == nil {
-			all[name] = splitQuoted(names[1], ',', -1)
-		}
-		logical = ""
-	}
-	for line := range strings.Lines(text) {
-		trimmed := strings.Trim(line, Whitespace)
-		if trimmed == "" || trimmed[0] == '#' {
-			continue
-		}
-		if !strings.ContainsRune(Whitespace, rune(line[0])) {
-			end()
-		}
-		logical += " " + trimmed
-	}
-	end()
-	return all
+// An Alias is one entry of aliases(5).
+type Alias struct {
+	// Recipients are addresses, local names, "|command", "/file" or ":include:/file".
+	Recipients []string
+	// First and Last are the entry's line numbers.
+	First, Last int
+	// Err is set if the recipients are not a plain list, so Postfix may read them differently.
+	Err error
 }
 
-// splitQuoted splits a string at a separator outside of quotes and comments in
-// parentheses, into at most n parts, and removes the quotes. Empty parts of a list are
-// left out.
-func splitQuoted(text string, at byte, n int) []string {
-	var parts []string
-	var part strings.Builder
-	quoted, comment := false, 0
-	end := func() {
-		if word := strings.Trim(part.String(), Whitespace); word != "" || n > 0 {
-			parts = append(parts, word)
-		}
-		part.Reset()
+var (
+	aliasName      = regexp.MustCompile(`^(?:([\w.+-]+)|"([^"\\]+)")[ \t]*:(.*)$`)
+	aliasRecipient = regexp.MustCompile(`^[ \t,]*(?:"([^"\\]+)"|((?::include:)?[\w+=%|/-]+(?:[.@][\w+=%/-]+)*))[ \t]*(?:\([^()\\]*\)[ \t]*)?(?:,|$)`)
+)
+
+// ParseAliases returns the entries of a Postfix aliases(5) file by lower-case name. The
+// first entry for a name wins. It fails on a name that it cannot parse.
+func ParseAliases(text string) (map[string]Alias, error) {
+	type entry struct {
+		text        string
+		first, last int
 	}
-	for i := 0; i < len(text); i++ {
-		c := text[i]
-		switch {
-		case c == '\\' && i+1 < len(text) && quoted:
-			i++
-			part.WriteByte(text[i])
-		case c == '"' && comment == 0:
-			quoted = !quoted
-		case quoted:
-			part.WriteByte(c)
-		case c == '(':
-			comment++
-		case c == ')' && comment > 0:
-			comment--
-		case comment > 0:
-		case c == at:
-			end()
-			if len(parts) == n-1 {
-				return append(parts, text[i+1:])
-			}
+	var entries []entry
+	for number, line := range rawLines(text) {
+		switch trimmed := strings.Trim(line, Whitespace); {
+		case trimmed == "" || trimmed[0] == '#':
+		case line[0] == trimmed[0]:
+			entries = append(entries, entry{line, number, number})
+		case len(entries) == 0:
+			return nil, syntaxError(number, "continuation line without an entry")
 		default:
-			part.WriteByte(c)
+			e := &entries[len(entries)-1]
+			e.text, e.last = e.text+line, number
 		}
 	}
-	end()
-	return parts
+	all := map[string]Alias{}
+	for _, e := range entries {
+		m := aliasName.FindStringSubmatch(e.text)
+		if m == nil {
+			if !strings.Contains(e.text, ":") {
+				continue
+			} // postalias skips it
+			return nil, syntaxError(e.first, "unsupported alias name")
+		}
+		name := strings.ToLower(m[1] + m[2])
+		if _, seen := all[name]; seen {
+			continue
+		}
+		a := Alias{First: e.first, Last: e.last, Recipients: splitRecipients(m[3])}
+		if a.Recipients == nil {
+			a.Err = syntaxError(e.first, "expected a comma-separated list of recipients")
+		}
+		all[name] = a
+	}
+	return all, nil
+}
+
+// splitRecipients returns nil unless it understands the whole list.
+func splitRecipients(list string) (recipients []string) {
+	for strings.Trim(list, " \t,") != "" {
+		m := aliasRecipient.FindStringSubmatch(list)
+		if m == nil {
+			return nil
+		}
+		recipients, list = append(recipients, m[1]+m[2]), list[len(m[0]):]
+	}
+	return recipients
 }

@@ -8,11 +8,11 @@ import (
 )
 
 func TestParseAliases(t *testing.T) {
-	got := ParseAliases(`# comment
+	aliases, err := ParseAliases(`# comment
 postmaster:    root
 Root: ops@example.org,
 	# comment inside
-	"second person"@example.org , admin
+	second@example.org , admin
 
   (a comment, too) , last@example.org
 "odd: name": "|/usr/bin/vacation root, x", /dev/null
@@ -22,11 +22,21 @@ root: never@example.org
 empty:
 no colon
 `)
+	if err != nil {
+		t.Fatal(err)
+	}
+	got := map[string][]string{}
+	for name, a := range aliases {
+		got[name] = a.Recipients
+		if (a.Err != nil) != (a.Recipients == nil) {
+			t.Errorf("%s: %+v", name, a)
+		}
+	}
 	want := map[string][]string{
 		"postmaster": {"root"},
-		"root":       {"ops@example.org", "second person@example.org", "admin", "last@example.org"},
+		"root":       {"ops@example.org", "second@example.org", "admin", "last@example.org"},
 		"odd: name":  {"|/usr/bin/vacation root, x", "/dev/null"},
-		"quoted":     {`a "b"`},
+		"quoted":     nil,
 		"list":       {":include:/etc/list"},
 		"empty":      nil,
 	}
@@ -39,8 +49,9 @@ func FuzzParseAliases(f *testing.F) {
 	f.Add("root: a@example.org, \"b c\" (d)\n x\n\\\n\"a:b\":c\n")
 	f.Fuzz(func(t *testing.T, text string) {
 		size := 0
-		for name, recipients := range ParseAliases(text) {
-			size += len(name) + len(strings.Join(recipients, ""))
+		aliases, _ := ParseAliases(text)
+		for name, a := range aliases {
+			size += len(name) + len(strings.Join(a.Recipients, ""))
 		}
 		if size > 4*len(text) { // a lower case letter may be longer
 			t.Errorf("%d bytes of %d", size, len(text))

@@ -64,3 +64,18 @@ func FirstWord(text string) string {
 	}
 	return ""
 }
+
+// A Directive is a line of a server's configuration file. Only those that Keel reads are
+// kept, so none is a password. Names are in lower case.
+type Directive struct {
+	Line int
+	Name string
+	Args []string
+}
+
+// Include directives, normalized across all formats.
+const (
+	Include         = "include"
+	IncludeIfExists = "include_if_exists"
+	IncludeDir      = "include_dir"
+)

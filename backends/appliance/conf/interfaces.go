@@ -3,9 +3,9 @@ package conf
 import (
 	"bytes"
 	"fmt"
+	"iter"
 	mathbits "math/bits"
 	"net/netip"
-	"path"
 	"slices"
 	"strings"
 )
@@ -15,46 +15,89 @@ type Stanza struct {
 	Words   []string   // "iface eth0 inet static"
 	Options [][]string // "address 192.0.2.1/24"
 	Source  string     // the file, for messages
+	// Err is set if ifupdown rejects the stanza, and with it the whole configuration.
+	Err error
 }
 
-// Stanzas parses one file of interfaces(5) like ifupdown: comments are whole lines, a
-// backslash joins two lines, leading white space are ignored, and a line that starts no
-// statement is an option of the previous one.
+// Stanzas parses one interfaces(5) file like ifupdown: only whole lines are comments, a
+// backslash continues a line, and indentation is ignored.
 func Stanzas(source, text string) []Stanza {
 	var found []Stanza
-	for _, line := range logicalLines(text) {
-		if startsStanza(line[0]) {
-			found = append(found, Stanza{Words: line, Source: source})
-		} else if n := len(found); n > 0 {
-			found[n-1].Options = append(found[n-1].Options, line)
+	for number, words := range logicalLines(text) {
+		if startsStanza(words[0]) || len(found) == 0 {
+			found = append(found, Stanza{Words: words, Source: source, Err: checkStatement(number, words)})
+			continue
+		}
+		s := &found[len(found)-1]
+		s.Options = append(s.Options, words)
+		switch {
+		case s.Err != nil:
+		case s.Words[0] == "mapping" && (words[0] == "script" || words[0] == "map"):
+		case !defines(*s):
+			s.Err = syntaxError(number, "misplaced option")
+		case len(words) == 1:
+			s.Err = syntaxError(number, "option without a value")
 		}
 	}
 	return found
 }
 
-// logicalLines returns the words of each logical line that is not blank.
-func logicalLines(text string) [][]string {
-	var all [][]string
-	logical := ""
-	end := func() {
-		if found := Words(logical); len(found) > 0 {
-			all = append(all, found)
-		}
-		logical = ""
+// checkStatement validates the first line of a stanza.
+func checkStatement(number int, words []string) error {
+	methods := map[string]string{
+		"inet":  "loopback static manual dhcp bootp tunnel ppp wvdial ipv4ll",
+		"inet6": "auto loopback static manual dhcp tunnel v4tunnel 6to4",
+		"ipx":   "static dynamic",
+		"can":   "static",
 	}
-	for line := range strings.Lines(text) {
-		line = strings.TrimRight(line, "\r\n")
-		if strings.HasPrefix(strings.Trim(line, Whitespace), "#") {
+	switch {
+	case !startsStanza(words[0]):
+		return syntaxError(number, "misplaced option")
+	case words[0] != "iface", len(words) == 4 && words[2] == "inherits":
+	case len(words) < 4:
+		return syntaxError(number, `expected "iface NAME FAMILY METHOD"`)
+	case !slices.Contains(Words(methods[words[2]]), words[3]):
+		return syntaxError(number, "unknown address family or method")
+	}
+	return nil
+}
+
+// CheckStanzas returns the first error that makes ifupdown reject the configuration.
+func CheckStanzas(stanzas []Stanza) error {
+	defined := map[string]bool{}
+	for _, s := range stanzas {
+		if s.Err != nil {
+			return fmt.Errorf("%s %w", s.Source, s.Err)
+		}
+		if !defines(s) {
 			continue
 		}
-		more, continued := strings.CutSuffix(line, `\`)
-		logical += more
-		if !continued {
-			end()
+		if i := slices.Index(s.Words, "inherits"); i > 1 && (i+1 == len(s.Words) || !defined[s.Words[i+1]]) {
+			return fmt.Errorf("%s: %s inherits from a stanza that does not exist", s.Source, s.Words[1])
+		}
+		defined[s.Words[1]] = true
+	}
+	return nil
+}
+
+// logicalLines yields the words of each non-blank logical line, with its last line number.
+func logicalLines(text string) iter.Seq2[int, []string] {
+	return func(yield func(int, []string) bool) {
+		logical := ""
+		for number, line := range rawLines(text + "\n\n") {
+			if logical == "" && strings.HasPrefix(strings.Trim(line, Whitespace), "#") {
+				continue
+			}
+			more, continued := strings.CutSuffix(line, `\`)
+			if logical += more; continued {
+				continue
+			}
+			if words := Words(logical); len(words) > 0 && !yield(number, words) {
+				return
+			}
+			logical = ""
 		}
 	}
-	end()
-	return all
 }
 
 func startsStanza(word string) bool {
@@ -83,6 +126,11 @@ type Interface struct {
 	Problem string
 }
 
+// Supported reports whether a spec can express the method.
+func (i Interface) Supported() bool {
+	return slices.Contains([]string{"static", "dhcp", "manual", "auto"}, i.Method)
+}
+
 // maxStanzas is the maximum number of stanzas, which bounds the time for a broken file.
 const maxStanzas = 4096
 
@@ -107,7 +155,9 @@ func Interfaces(stanzas []Stanza) []Interface {
 				}
 				i.read(options)
 			}
-			same := func(o Interface) bool { return o.Name == name && o.Family == i.Family }
+			same := func(o Interface) bool {
+				return o.Name == name && o.Family == i.Family && o.Supported() == i.Supported()
+			}
 			if at := slices.IndexFunc(found, same); at < 0 {
 				found = append(found, i)
 			} else if found[at] != i && found[at].Problem == "" {
@@ -161,13 +211,9 @@ func (i *Interface) read(options [][]string) {
 				i.problem("has two values of " + name)
 			}
 			values[name] = value
-		case "pre-up":
-			if i.Family == "inet6" && disablesAutoconf(o[1:], i.Name) {
-				i.NoSLAAC = true
-			}
 		}
 	}
-	i.NoSLAAC = i.NoSLAAC || i.Family == "inet6" && values["autoconf"] == "0"
+	i.NoSLAAC = i.Family == "inet6" && i.Method == "static" && values["autoconf"] != "1" // ifupdown defaults to 0
 	if g, ok := values["gateway"]; ok {
 		a, err := netip.ParseAddr(g)
 		if i.Gateway = a; err != nil || a.Is6() != (i.Family == "inet6") {
@@ -243,13 +289,4 @@ func maskBits(a netip.Addr, mask string) (bits int, ok bool) {
 	// A valid mask has only leading ones.
 	all, _ := netip.AddrFromSlice(bytes.Repeat([]byte{0xff}, a.BitLen()/8))
 	return ones, netip.PrefixFrom(all, ones).Masked().Addr() == m
-}
-
-// disablesAutoconf reports whether a command is sysctl with autoconf=0 for an interface.
-func disablesAutoconf(command []string, name string) bool {
-	if len(command) == 0 || path.Base(command[0]) != "sysctl" {
-		return false
-	}
-	last := strings.ReplaceAll(command[len(command)-1], "$IFACE", name)
-	return last == "net/ipv6/conf/"+name+"/autoconf=0" || last == "net.ipv6.conf."+strings.ReplaceAll(name, ".", "/")+".autoconf=0"
 }

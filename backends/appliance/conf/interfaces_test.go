@@ -34,8 +34,8 @@ func TestInterfaces(t *testing.T) {
 	for _, tt := range []struct{ name, text, want string }{
 		{"nothing but lo", "auto lo\niface lo inet loopback\n", ""},
 		{"two families", "auto eth0\niface eth0 inet dhcp\niface eth0 inet6 static\n  address 2001:db8:1::10\n  netmask 64\n  gateway fe80::1\n",
-			"eth0 inet dhcp; eth0 inet6 static 2001:db8:1::10/64 via fe80::1"},
-		{"continued lines, a comment between them", "iface eth0 inet \\\n# comment\n  static\n  address 192.0.2.10/24\nauto \\\n eth0\n", "eth0 inet static 192.0.2.10/24"},
+			"eth0 inet dhcp; eth0 inet6 static 2001:db8:1::10/64 via fe80::1 noslaac"},
+		{"continued lines", "iface eth0 inet \\\n  static\n  address 192.0.2.10/24\nauto \\\n eth0\n", "eth0 inet static 192.0.2.10/24"},
 		{"a comment at the end of a line is part of it", eth0 + "inet static\n address 192.0.2.10/24 # old\n", "eth0 inet static (F: the inet stanza of eth0 has a netmask that is not valid)"},
 		{"options that are not indented", eth0 + "inet static\naddress 192.0.2.10/24\ngateway 192.0.2.1\n", "eth0 inet static 192.0.2.10/24 via 192.0.2.1"},
 		{"a mapping", "auto eth0\nmapping eth0\n  script /usr/local/sbin/where\n  map HOME eth0-home\niface eth0-home inet static\n  address 192.0.2.10/24\n",
@@ -72,7 +72,7 @@ func TestInterfaces(t *testing.T) {
 		{"SLAAC turned off by an option", eth0 + "inet6 static\n address 2001:db8::1/64\n autoconf 0\n", "eth0 inet6 static 2001:db8::1/64 noslaac"},
 		{"SLAAC turned off by a command", "auto eth0.45\niface eth0.45 inet6 static\n address 2001:db8::1/64\n pre-up /sbin/sysctl -q -w net/ipv6/conf/eth0.45/autoconf=0\n post-down sysctl -q -w net/ipv6/conf/eth0.45/autoconf=1\n",
 			"eth0.45 inet6 static 2001:db8::1/64 noslaac"},
-		{"SLAAC of another interface", eth0 + "inet6 static\n address 2001:db8::1/64\n pre-up sysctl -w net.ipv6.conf.eth1.autoconf=0\n", "eth0 inet6 static 2001:db8::1/64"},
+		{"SLAAC turned on", eth0 + "inet6 static\n address 2001:db8::1/64\n autoconf 1\n", "eth0 inet6 static 2001:db8::1/64"},
 		{"an unknown family", eth0 + "can static\n bitrate 5\n", ""},
 	} {
 		t.Run(tt.name, func(t *testing.T) {

@@ -1,119 +1,150 @@
 package conf
 
 import (
+	"cmp"
 	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 )
 
-// A MonitService is a service entry of Monit with its tests. Commands and alerts are not
-// kept, since they may hold passwords.
+// A MonitService is a service entry with its tests. Actions are not kept, since they may
+// contain passwords.
 type MonitService struct {
-	Type   string // filesystem, system, network …
+	Type   string // filesystem, system or network
 	Name   string
 	Target string // path or interface
 	Tests  []MonitTest
 }
 
-// A MonitTest is an "if" of a service, such as "if space usage > 80% for 5 cycles".
+// A MonitTest is a condition such as "if space usage > 80% for 5 cycles".
 type MonitTest struct {
-	What    string // "space usage >", "failed link"
-	Limit   float64
-	Unit    string // "%", "b/s"
-	Cycles  int    // consecutive failures before the action
-	Minutes int    // of a comment "# for_minutes: 5" before the test, else 0
+	Resource string  // space, inode, memory, swap, cpu, loadavg, upload, download or link
+	Operator string  // normalized: >, >=, <, <=, = or !=
+	Limit    float64 // percent, load per core, or bytes per second
+	Cycles   int     // consecutive failures before the action
+	Minutes  int     // from a preceding "# for_minutes: 5" comment, else 0
 }
 
-// monitToken is a comment, a quoted string, an operator or a word of a control file.
-var monitToken = regexp.MustCompile(`#[^\n]*|"[^"]*"|'[^']*'|[<>=!]+|[^\s"'<>=!#]+`)
+// monitToken matches a comment, a quoted string, an operator, a word, or a stray character.
+var monitToken = regexp.MustCompile(`#[^\n]*|"[^"\n]*"|'[^'\n]*'|[<>=!]+|[^ \t\r\n"'<>=!#%]+|[^ \t\r\n]`)
 
-var monitNumber = regexp.MustCompile(`^([0-9]+(?:\.[0-9]+)?)(.*)$`)
-
-// ParseMonit parses a control file of monit(1). Settings are "daemon", with the seconds of
-// a cycle, and Include, in file order.
-func ParseMonit(text string) (services []MonitService, settings []Directive) {
-	p := monitParser{tokens: monitToken.FindAllString(text, -1)}
-	for minutes := 0; len(p.tokens) > 0; {
-		switch word := p.next(); word {
-		case "check":
-			services = append(services, MonitService{Type: p.next(), Name: p.text()})
-		case "path", "interface":
-			if n := len(services); n > 0 && services[n-1].Target == "" {
-				services[n-1].Target = p.text()
-			}
-		case "else": // "else if succeeded then …"
-			p.next()
-		case "if":
-			if n := len(services); n > 0 {
-				services[n-1].Tests = append(services[n-1].Tests, p.test(minutes))
-			}
-			minutes = 0
-		case "set":
-			if p.next() == "daemon" {
-				settings = append(settings, Directive{Name: "daemon", Args: []string{p.text()}})
-			}
-		case Include:
-			settings = append(settings, Directive{Name: Include, Args: []string{p.text()}})
-		default:
-			if rest, ok := strings.CutPrefix(word, forMinutes); ok {
-				minutes, _ = number(strings.Trim(rest, Whitespace), 1<<20)
-			}
+// ParseMonitSettings returns the "daemon" (poll interval) and Include directives of any
+// control file. It does not validate the file.
+func ParseMonitSettings(text string) (settings []Directive) {
+	tokens := slices.DeleteFunc(monitToken.FindAllString(text, -1), func(s string) bool { return s[0] == '#' })
+	for i := 0; i+1 < len(tokens); i++ {
+		name := strings.ToLower(tokens[i])
+		if name == Include || name == "daemon" && i > 0 && strings.EqualFold(tokens[i-1], "set") {
+			settings = append(settings, Directive{Name: name, Args: []string{strings.Trim(tokens[i+1], `"'`)}})
 		}
 	}
-	return services, settings
+	return settings
 }
 
-type monitParser struct{ tokens []string }
+// The statements that ParseMonitChecks accepts. They match tokens joined by spaces.
+const (
+	monitOperator = `(>=|<=|==|!=|[<>=]|gt|ge|lt|le|eq|ne|greater|less)(?: than)?`
+	monitAction   = `then (?:alert|exec "/[\w./-]+(?: [^"'\\]*)?"(?: repeat every [1-9][0-9]* cycles?)?) `
+)
 
-// forMinutes begins a comment that Keel reads; all others are skipped.
-const forMinutes = "# for_minutes:"
+var (
+	monitHTTPD = regexp.MustCompile(`(?i)^set httpd unixsocket /[\w./]+ uid root gid root permission 0600 allow localhost `)
+	monitCheck = regexp.MustCompile(`(?i)^check (?:(system) (\w+)|(filesystem) (\w+) (?:with )?path (/[\w.+~/-]*|"/[^"]*")|(network) (\w+) (?:with )?interface ([a-z][\w.-]*|"[\w.-]+")) `)
+	monitIf    = regexp.MustCompile(`(?i)^if (?:failed (link)|(space|inode|memory|swap|cpu) (?:usage )?` + monitOperator + ` ([0-9]+(?:\.[0-9]+)?) %|(loadavg) \(1min\) per core ` + monitOperator + ` ([0-9]+(?:\.[0-9]+)?)|(upload|download) ` + monitOperator + ` ([0-9]+) ([km]?)b/s) `)
+	monitThen  = regexp.MustCompile(`(?i)^(?:(?:for )?([0-9]+) cycles? )?` + monitAction + `(?:else if succeeded ` + monitAction + `)?`)
+)
 
-// next returns the next token in lower case, without comments and the words that Monit
-// ignores. At the end it returns "".
-func (p *monitParser) next() string {
-	for len(p.tokens) > 0 {
-		word := strings.ToLower(p.tokens[0])
-		p.tokens = p.tokens[1:]
-		if word[0] == '#' && !strings.HasPrefix(word, forMinutes) {
+// ParseMonitChecks parses the resource checks that Keel writes, in any equivalent layout.
+// Every other statement is an error, because it could change their meaning or make Monit
+// reject the file.
+func ParseMonitChecks(text string) (services []MonitService, err error) {
+	p := newMonitParser(text)
+	p.accept(monitHTTPD)
+	for p.offset < len(p.text) {
+		line := p.lines[p.offset]
+		if m := p.accept(monitCheck); m != nil {
+			s := MonitService{Type: strings.ToLower(m[0]), Name: m[1]}
+			if len(m) > 2 {
+				s.Target = strings.Trim(m[2], `"`)
+			}
+			if slices.ContainsFunc(services, func(o MonitService) bool { return strings.EqualFold(o.Name, s.Name) }) {
+				return nil, syntaxError(line, "duplicate service name")
+			}
+			services = append(services, s)
 			continue
 		}
-		if !slices.Contains([]string{"and", "with", "within", "has", "using", "use", "on", "only", "of"}, word) {
-			return word
+		test, ok := p.test()
+		last := len(services) - 1
+		if !ok || last < 0 || services[last].Type != test.serviceType() {
+			return nil, syntaxError(line, "invalid or unsupported statement")
 		}
+		services[last].Tests = append(services[last].Tests, test)
 	}
-	return ""
+	return services, nil
 }
 
-// text returns the next token as written, without quotes.
-func (p *monitParser) text() string {
-	rest := p.tokens
-	if p.next() == "" {
-		return ""
+func (t MonitTest) serviceType() string {
+	switch t.Resource {
+	case "space", "inode":
+		return "filesystem"
+	case "link", "upload", "download":
+		return "network"
 	}
-	return strings.Trim(rest[len(rest)-len(p.tokens)-1], `"'`)
+	return "system"
 }
 
-// test reads what is between "if" and "then".
-func (p *monitParser) test(minutes int) MonitTest {
-	t := MonitTest{Cycles: 1, Minutes: minutes}
-	var what []string
-	limited := false
-	for word := p.next(); word != "" && word != "then"; word = p.next() {
-		match := monitNumber.FindStringSubmatch(word)
-		switch {
-		case match != nil && len(p.tokens) > 0 && strings.HasPrefix(strings.ToLower(p.tokens[0]), "cycle"):
-			t.Cycles, _ = number(match[1], 64)
-			p.next()
-		case match != nil && !limited && len(what) > 0 && strings.ContainsAny(what[len(what)-1], "<>="):
-			t.Limit, _ = strconv.ParseFloat(match[1], 64)
-			t.Unit, limited = match[2], true
-		case limited && t.Unit == "" && word != "for":
-			t.Unit = word
-		case word != "for" && word[0] != '#':
-			what = append(what, word)
+type monitParser struct {
+	text           string // the tokens, each followed by a space
+	offset         int
+	lines, minutes map[int]int // line number and for_minutes comment by token offset
+}
+
+func newMonitParser(text string) *monitParser {
+	p := &monitParser{lines: map[int]int{}, minutes: map[int]int{}}
+	var b strings.Builder
+	for n, line := range rawLines(text) {
+		for _, token := range monitToken.FindAllString(line, -1) {
+			if value, ok := strings.CutPrefix(token, "# for_minutes:"); ok {
+				p.minutes[b.Len()], _ = number(strings.Trim(value, Whitespace), 1<<20)
+			} else if token[0] != '#' {
+				p.lines[b.Len()] = n
+				b.WriteString(token + " ")
+			}
 		}
 	}
-	t.What = strings.Join(what, " ")
-	return t
+	p.text = b.String()
+	return p
+}
+
+// accept consumes a statement and returns its non-empty groups, or nil if it does not match.
+func (p *monitParser) accept(statement *regexp.Regexp) []string {
+	m := statement.FindStringSubmatch(p.text[p.offset:])
+	if m == nil {
+		return nil
+	}
+	p.offset += len(m[0])
+	return slices.DeleteFunc(m[1:], func(s string) bool { return s == "" })
+}
+
+func (p *monitParser) test() (t MonitTest, ok bool) {
+	t = MonitTest{Cycles: 1, Minutes: p.minutes[p.offset]}
+	condition, action := p.accept(monitIf), p.accept(monitThen)
+	if condition == nil || action == nil {
+		return t, false
+	}
+	t.Resource = strings.ToLower(condition[0])
+	if len(condition) > 2 {
+		symbols := map[string]string{"gt": ">", "greater": ">", "ge": ">=", "lt": "<", "less": "<", "le": "<=", "eq": "=", "==": "=", "ne": "!="}
+		t.Operator = cmp.Or(symbols[strings.ToLower(condition[1])], condition[1])
+		t.Limit, _ = strconv.ParseFloat(condition[2], 64)
+	}
+	if len(condition) > 3 {
+		t.Limit *= map[string]float64{"k": 1 << 10, "m": 1 << 20}[strings.ToLower(condition[3])]
+	}
+	if len(action) == 0 {
+		return t, true
+	}
+	t.Cycles, ok = number(action[0], 64)
+	return t, ok && t.Cycles > 0
 }

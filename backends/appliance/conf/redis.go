@@ -1,12 +1,11 @@
 package conf
 
 import (
-	"slices"
 	"strconv"
 	"strings"
 )
 
-// ParseRedis parses a redis.conf. An error means that the server refuses to start.
+// ParseRedis returns the port and includes of a redis.conf. An error means that the server refuses to start.
 func ParseRedis(text string) ([]Directive, error) {
 	var found []Directive
 	for number, line := range trimmedLines(text) {
@@ -21,10 +20,7 @@ func ParseRedis(text string) ([]Directive, error) {
 			continue
 		}
 		name := strings.ToLower(args[0])
-		if name == "slaveof" {
-			name = "replicaof"
-		}
-		if slices.Contains([]string{Include, "bind", "port", "replicaof"}, name) {
+		if name == Include || name == "port" {
 			found = append(found, Directive{Line: number, Name: name, Args: args[1:]})
 		}
 	}

@@ -12,11 +12,7 @@ import (
 func list(all []Directive) string {
 	var parts []string
 	for _, d := range all {
-		name := d.Name
-		if d.Group != "" {
-			name = d.Group + "." + name
-		}
-		parts = append(parts, fmt.Sprintf("%s%q", name, d.Args))
+		parts = append(parts, fmt.Sprintf("%s%q", d.Name, d.Args))
 	}
 	return strings.Join(parts, " ")
 }
@@ -28,29 +24,14 @@ func TestServers(t *testing.T) {
 		text          string
 		want, wantErr string
 	}{
-		{"MariaDB, names and comments", ParseMariaDB, "# x\n; y\n[mysqld] \nbind-address = 192.0.2.1 # old\nBIND_ADDRESS=\"::1\"\r\nloose-bind-address='a#b'\nskip-networking\nread_only\npassword = " + secret + "\n",
-			`mysqld.bind_address["192.0.2.1"] mysqld.bind_address["::1"] mysqld.bind_address["a#b"] mysqld.skip_networking[]`, ""},
-		{"MariaDB, includes", ParseMariaDB, "!includedir /etc/mysql/conf.d/\n[server ]\n! include /etc/x.cnf\n!load " + secret + "\nbind-address = a\\sb\n",
-			`include_dir["/etc/mysql/conf.d/"] include_if_exists["/etc/x.cnf"] server.bind_address["a b"]`, ""},
-		{"MariaDB, no group", ParseMariaDB, "password=" + secret, "", "line 1: an option before the first [group]"},
-		{"MariaDB, a broken group", ParseMariaDB, "[mysqld\n", "", "line 1: a group without ]"},
 
 		{"Redis", ParseRedis, "# x\nBIND 127.0.0.1 -::1\nrequirepass " + secret + "\nslaveof \"192.0.2.1\" '6379'\ninclude \"/etc/re\\x64is/a b.conf\"\n  port 6380\r\n",
-			`bind["127.0.0.1" "-::1"] replicaof["192.0.2.1" "6379"] include["/etc/redis/a b.conf"] port["6380"]`, ""},
+			`include["/etc/redis/a b.conf"] port["6380"]`, ""},
 		{"Redis, a quote without an end", ParseRedis, "requirepass \"" + secret, "", "line 1: unbalanced quotes"},
 		{"Redis, text after a quote", ParseRedis, "\nmasterauth 'a'" + secret, "", "line 2: unbalanced quotes"},
 
 		{"sshd", ParseSSHD, "#AuthorizedKeysFile a\nAuthorizedKeysFile=\"%h/a\" b # c\nInclude a/*.conf b\nBanner " + secret + "\nMatch User x\n\tauthorizedkeysfile\t/k/%u\r\nnothing\n",
-			`authorizedkeysfile["%h/a" "b"] include_if_exists["a/*.conf"] include_if_exists["b"] authorizedkeysfile["/k/%u"]`, ""},
-
-		{"PostgreSQL", ParsePostgreSQL, "# x\nlisten_addresses = 'localhost, ::1' # y\nPort 5433\nlisten_addresses='*'\nshared_buffers = 128MB\nhba_file = '/etc/a''b\\'c'\ninclude_dir 'conf.d'\ninclude_if_exists='x.conf'\n",
-			`listen_addresses["localhost, ::1"] port["5433"] listen_addresses["*"] hba_file["/etc/a'b'c"] include_dir["conf.d"] include_if_exists["x.conf"]`, ""},
-		{"PostgreSQL, the primary", ParsePostgreSQL, "primary_conninfo = 'host=192.0.2.1 port=5433 password=''" + secret + " x'' user=rep'\n", `primary_conninfo["192.0.2.1" "5433"]`, ""},
-		{"PostgreSQL, a broken connection string", ParsePostgreSQL, "primary_conninfo = '" + secret[:8] + " x'", "", "line 1: not a connection string of libpq"},
-		{"PostgreSQL, an address without quotes", ParsePostgreSQL, "\nlisten_addresses = 192.0.2.1\n", "", "line 2: not a setting of postgresql.conf"},
-		{"PostgreSQL, a name with a dot without quotes", ParsePostgreSQL, "listen_addresses = db.example\n", "", "line 1: not a setting of postgresql.conf"},
-		{"PostgreSQL, a quote without an end", ParsePostgreSQL, "ssl_passphrase_command = '" + secret, "", "line 1: not a setting of postgresql.conf"},
-		{"PostgreSQL, no value", ParsePostgreSQL, secret, "", "line 1: not a setting of postgresql.conf"},
+			`authorizedkeysfile["%h/a" "b"] include_if_exists["a/*.conf"] include_if_exists["b"] match[] authorizedkeysfile["/k/%u"] unrecognized[]`, ""},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			got, err := tt.parse(tt.text)
@@ -86,11 +67,6 @@ func fuzzLines(f *testing.F, parse func(string) ([]Directive, error)) {
 	})
 }
 
-func FuzzParseMariaDB(f *testing.F) {
-	f.Add("[mysqld]\nbind-address=\"a\\\"#\" # x\n!includedir /x\n[a")
-	fuzzLines(f, ParseMariaDB)
-}
-
 func FuzzParseRedis(f *testing.F) {
 	f.Add("bind \"\\x41\\n\" 'a\\'b'\ninclude a\nport \"")
 	fuzzLines(f, ParseRedis)
@@ -99,11 +75,6 @@ func FuzzParseRedis(f *testing.F) {
 func FuzzParseSSHD(f *testing.F) {
 	f.Add("include a b # c\nMatch all\n AuthorizedKeysFile = \"a b\"")
 	fuzzLines(f, ParseSSHD)
-}
-
-func FuzzParsePostgreSQL(f *testing.F) {
-	f.Add("port = 1\nlisten_addresses 'a''b\\'' # x\nprimary_conninfo='host=''a b'' port=1'\ninclude 'x'\n")
-	fuzzLines(f, ParsePostgreSQL)
 }
 
 func TestParseConninfo(t *testing.T) {
@@ -223,57 +194,6 @@ func FuzzParseHBA(f *testing.F) {
 			if err != nil || r.Path == "" && (len(r.Databases) == 0 || len(r.Users) == 0 || r.Method == "" || r.Type != "local" && r.Address == "") {
 				t.Errorf("%+v, %v of %q", r, err, text)
 			}
-		}
-	})
-}
-
-func TestParseMonit(t *testing.T) {
-	services, settings := ParseMonit(`# written by keel
-SET DAEMON 60  # check services at 60 seconds intervals
-  with start delay 240
-set httpd port 2812 and allow admin:` + secret + `
-set mailserver mail.example.org username x password "` + secret + ` if check"
-check filesystem keel_disk_warn_root with path "/srv/my data"
-    # for_minutes: 5
-    if space usage > 80% for 5 cycles then exec "/usr/bin/curl ` + secret + `"
-        repeat every 60 cycles
-    else if succeeded then exec "x"
-    if inode usage>90 % then alert
-check system keel_load
-    if loadavg (1min) per core > 2.5 for 10 cycles then alert
-check network keel_network_eth0 with interface eth0
-    if failed link then alert
-    if upload > 50000000 B/s then alert
-    if download > 1 b/s for 3 times within 5 cycles then alert
-include /etc/monit/conf.d/*
-include "/etc/a b"
-`)
-	want := []MonitService{
-		{"filesystem", "keel_disk_warn_root", "/srv/my data", []MonitTest{
-			{"space usage >", 80, "%", 5, 5}, {"inode usage >", 90, "%", 1, 0},
-		}},
-		{"system", "keel_load", "", []MonitTest{{"loadavg (1min) per core >", 2.5, "", 10, 0}}},
-		{"network", "keel_network_eth0", "eth0", []MonitTest{
-			{"failed link", 0, "", 1, 0}, {"upload >", 50000000, "b/s", 1, 0}, {"download > 3 times", 1, "b/s", 5, 0},
-		}},
-	}
-	if diff := cmp.Diff(want, services); diff != "" {
-		t.Errorf("-want +got:\n%s", diff)
-	}
-	if got := list(settings); got != `daemon["60"] include["/etc/monit/conf.d/*"] include["/etc/a b"]` {
-		t.Errorf("settings %s", got)
-	}
-	withoutSecret(t, services, settings)
-}
-
-func FuzzParseMonit(f *testing.F) {
-	f.Add("set daemon 1\ncheck system x\n# for_minutes: 2\nif a > 1% for 2 cycles then b\ninclude 'c'")
-	f.Add("check with\nif > 1 cycles # path\n\"")
-	f.Fuzz(func(t *testing.T, text string) {
-		services, settings := ParseMonit(text)
-		lower := strings.ToLower(text)
-		if len(services) > strings.Count(lower, "check") || len(settings) > strings.Count(lower, "include")+strings.Count(lower, "daemon") {
-			t.Errorf("%+v and %+v of %q", services, settings, text)
 		}
 	})
 }

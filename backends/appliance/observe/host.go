@@ -12,11 +12,13 @@ import (
 	"time"
 	"unicode/utf8"
 
+	apispec "github.com/tlspu/keel/api/appliance"
 	"github.com/tlspu/keel/backends/appliance/conf"
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/plugin"
+	"github.com/tlspu/keel/core/report"
 )
 
 // HostsFile is the static table of host names.
@@ -35,6 +37,7 @@ const (
 // FS is the part of host.View that readers need.
 type FS interface {
 	Read(path string, max int64) ([]byte, error)
+	Load(path string, follow bool, max int64) (host.Info, []byte, error)
 	List(path string) ([]string, error)
 	Readlink(path string) (string, error)
 	Stat(path string) (host.Info, error)
@@ -80,6 +83,9 @@ type Host struct {
 	Files FS
 	Run   command.Runner
 	Now   func() time.Time
+	// Spec is the desired state, or nil during inspect. Readers use it only to choose among
+	// equally valid observations, such as which of two database servers to query.
+	Spec *apispec.Spec
 }
 
 // NewHost returns the host that env points to. Query results are cached.
@@ -230,4 +236,28 @@ func cause(err error) string {
 // UnexpectedOutput returns the Unknown for command output that cannot be parsed.
 func UnexpectedOutput(result Content) *drift.Unknown {
 	return &drift.Unknown{Kind: drift.Malformed, Reason: result.Source + " returned unexpected output"}
+}
+
+// Unknownf returns an Unknown with a formatted reason.
+func Unknownf(kind, format string, args ...any) *drift.Unknown {
+	return &drift.Unknown{Kind: kind, Reason: fmt.Sprintf(format, args...)}
+}
+
+// Failed reports whether the source exists but could not be read.
+func (a Content) Failed() bool { return !a.OK() && !a.Absent() }
+
+// Open returns a copy of h with Files set, and a function that releases them.
+func (h Host) Open() (opened Host, release func(), err error) {
+	view, err := host.OpenView(h.Root)
+	if err != nil {
+		return h, nil, &report.ExitError{Code: report.ExitUnreadable, Err: err}
+	}
+	h.Files = TextFS{view.EnteringRootDirs()}
+	return h, func() { _ = view.Close() }, nil
+}
+
+// Booted reports whether h is the live system and runs systemd.
+func (h Host) Booted() bool {
+	booted, _ := h.Exists("/run/systemd/system")
+	return h.Live && booted
 }

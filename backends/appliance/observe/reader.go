@@ -2,12 +2,9 @@ package observe
 
 import (
 	"context"
-	"errors"
 	"strings"
 
 	"github.com/tlspu/keel/core/drift"
-	"github.com/tlspu/keel/core/host"
-	"github.com/tlspu/keel/core/report"
 )
 
 // A Reader observes all fields under Path. A declared field that it does not return is
@@ -49,6 +46,11 @@ type Reading struct {
 	// Expected is the desired value of a derived field, such as read_only on a replica. It
 	// is compared if the spec declares a sibling field.
 	Expected any
+	// Status marks runtime information that diff lists but a spec cannot declare.
+	Status bool
+	// Running is the value in effect on a live host, if that can differ from the files.
+	// inspect writes Value; diff requires both to match.
+	Running *Reading
 }
 
 // Found returns the reading of a value from source.
@@ -61,15 +63,22 @@ func Unreadable(problem *drift.Unknown, path ...string) Reading {
 	return Reading{Field: drift.Field{Path: path, Value: *problem}}
 }
 
+// WithRunning returns r with the value that source reports for the running system.
+func (r Reading) WithRunning(value any, source string) Reading {
+	running := Found(value, source, r.Path...)
+	running.Hint = "running state according to " + source + "; the configuration files match the spec"
+	r.Running = &running
+	return r
+}
+
 // ReadAll runs the readers concurrently. It fails if the root cannot be opened or ctx is
 // cancelled.
 func (h Host) ReadAll(ctx context.Context, all []Reader) (found [][]Reading, err error) {
-	view, err := host.OpenView(h.Root)
+	h, release, err := h.Open()
 	if err != nil {
-		return nil, &report.ExitError{Code: report.ExitUnreadable, Err: err}
+		return nil, err
 	}
-	defer func() { err = errors.Join(err, view.Close()) }()
-	h.Files = TextFS{view}
+	defer release()
 	problem := h.checkRoot()
 	found = make([][]Reading, len(all))
 	drift.Parallel(len(all), len(all), func(i int) {

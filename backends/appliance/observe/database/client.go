@@ -4,9 +4,9 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"net"
 	"net/netip"
 	"regexp"
-	"strconv"
 	"strings"
 
 	"github.com/tlspu/keel/backends/appliance/observe"
@@ -41,6 +41,12 @@ func ReadClient(_ context.Context, h observe.Host) []observe.Reading {
 				return []observe.Reading{observe.Unreadable(file.Problem, base...)}
 			}
 			c, invalid := app.read(file.Text)
+			if c.host == "localhost" { // matches either loopback address
+				c.host = "127.0.0.1"
+				if h.Spec.Text("database", "client", "primary", "host") == "::1" {
+					c.host = "::1"
+				}
+			}
 			if _, err := netip.ParseAddr(c.host); invalid == "" && err != nil {
 				invalid = fmt.Sprintf("names the database host %q, but the spec requires an address", c.host)
 			}
@@ -56,9 +62,7 @@ func ReadClient(_ context.Context, h observe.Host) []observe.Reading {
 func (c client) readings(source string) []observe.Reading {
 	at := func(names ...string) []string { return append([]string{"database", "client"}, names...) }
 	all := []observe.Reading{observe.Found(c.engine, source, at("engine")...), observe.Found(c.host, source, at("primary", "host")...)}
-	if port, err := strconv.ParseInt(c.port, 10, 32); err == nil {
-		all = append(all, observe.Found(port, source, at("primary", "port")...))
-	}
+	all = append(all, portReading(c.port, c.engine, source, at("primary", "port")...))
 	if c.name != "" {
 		all = append(all, observe.Found(c.name, source, at("primary", "name")...))
 	}
@@ -98,9 +102,13 @@ func wordPress(text string) (c client, invalid string) {
 		return c, "does not define DB_HOST as a string literal"
 	}
 	c = client{engine: "mariadb", name: values["DB_NAME"], user: values["DB_USER"], host: values["DB_HOST"]}
-	if a, err := netip.ParseAddrPort(c.host); err == nil {
-		c.host, c.port = a.Addr().String(), strconv.Itoa(int(a.Port()))
+	if host, port, err := net.SplitHostPort(c.host); err == nil {
+		c.host = host
+		if !strings.HasPrefix(port, "/") { // not a socket path
+			c.port = port
+		}
 	}
+	c.host = strings.Trim(c.host, "[]")
 	return c, ""
 }
 

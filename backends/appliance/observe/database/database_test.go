@@ -11,53 +11,20 @@ import (
 	"github.com/tlspu/keel/test/appliancetest"
 )
 
-// Notes on the role of a database server.
-const (
-	writable = " note keel never changes it: a server that becomes a replica loses its data"
-	readOnly = " note keel never changes it: two servers that accept writes lose data"
-)
-
 func TestReadDatabaseServer(t *testing.T) {
 	const at = "database.server"
 	appliancetest.RunReaderCases(t, ReadServer, []appliancetest.ReaderCase{
 		{"none, only the client", appliancetest.Tree{"etc/mysql/my.cnf": ""}, ""},
-		{"MariaDB", appliancetest.Tree{
-			"usr/sbin/mariadbd": "", "etc/mysql/my.cnf": "-> mariadb.cnf", "etc/mysql/mariadb.cnf": "[client]\npassword=hunter2\n!includedir conf.d\n",
-			"etc/mysql/conf.d/50.cnf": "[mysqld]\nbind-address = 127.0.0.1\nskip-networking = Off\n", "etc/mysql/conf.d/99.cnf": "[mariadbd]\nbind_address = ::1,192.0.2.1\n", "etc/mysql/conf.d/x.old": "[mysqld]\nbind-address=*\n",
-		}, at + ".engine mariadb\n" + at + ".listen ::1, 192.0.2.1\n" + at + " ? mariadb is installed (ROOT/usr/sbin/mariadbd), but its role is unknown: mariadb --batch --execute SHOW REPLICA STATUS\\G not run: the root is not the live system\n"},
-		{"Redis, a replica", appliancetest.Tree{"usr/bin/redis-server": "", "etc/redis/redis.conf": "bind 127.0.0.1 -::1\nmasterauth hunter2\nreplicaof 192.0.2.1 6380\n"},
-			at + ".engine redis\n" + at + ".role replica" + readOnly + "\n" + at + ".listen 127.0.0.1, ::1\n" + at + ".replication.primary.host 192.0.2.1\n" + at + ".replication.primary.port 6380\n" +
-				at + ".replication.allowed_from ? only a primary has replicas, and the server's role is replica\n"},
-		{"Redis, a former replica", appliancetest.Tree{"usr/bin/redis-server": "", "etc/redis/redis.conf": "bind *\nreplicaof 192.0.2.1 6379\nreplicaof NO one\n"},
-			at + ".engine redis\n" + at + ".listen 0.0.0.0\n" + at + " ? redis is installed (ROOT/usr/bin/redis-server), but its role is unknown: ROOT/etc/redis/redis.conf names no primary, and only a running server knows whether it has replicas\n"},
-		{"Redis, no replica", appliancetest.Tree{"usr/bin/redis-server": "", "etc/redis/redis.conf": "bind * -::*\n"},
-			at + ".engine redis\n" + at + ".listen 0.0.0.0, ::\n" + at + " ? redis is installed (ROOT/usr/bin/redis-server), but its role is unknown: ROOT/etc/redis/redis.conf names no primary, and only a running server knows whether it has replicas\n"},
-		{"PostgreSQL, a primary", appliancetest.Tree{
-			"usr/lib/postgresql/15/bin/postgres": "", "etc/postgresql/15/main/postgresql.conf": "data_directory = '/srv/pg'\nlisten_addresses = '*'\n",
-			"etc/postgresql/15/main/pg_hba.conf": "local all all peer\nhost replication all 127.0.0.1/32 md5\nhost replication rep 192.0.2.0 255.255.255.0 scram-sha-256\nhost \"replication\" a 10.0.0.0/8 md5\n",
-			"srv/pg/postgresql.auto.conf":        "listen_addresses = '192.0.2.5'\n", "srv/pg/PG_VERSION": "15\n",
-		}, at + ".engine postgresql\n" + at + ".role primary" + writable + "\n" + at + ".listen 192.0.2.5\n" + at + ".replication.primary ? only a replica has a primary, and the server's role is primary\n" + at + ".replication.allowed_from 192.0.2.0/24\n"},
-		{"PostgreSQL, a replica", appliancetest.Tree{
-			"usr/lib/postgresql/15/bin/postgres": "", "etc/postgresql/15/main/postgresql.conf": "data_directory = '/srv/pg'\nprimary_conninfo = 'host=192.0.2.1 password=hunter2'\n", "srv/pg/standby.signal": "", "srv/pg/PG_VERSION": "15\n",
-		}, at + ".engine postgresql\n" + at + ".role replica" + readOnly + "\n" + at + ".listen ? ROOT/etc/postgresql/15/main/postgresql.conf lets it listen on localhost, whose addresses only the running system knows\n" +
-			at + ".replication.primary.host 192.0.2.1\n" + at + ".replication.allowed_from ? only a primary has replicas, and the server's role is replica\n"},
-		{"PostgreSQL, a broken file", appliancetest.Tree{
-			"usr/lib/postgresql/15/bin/postgres": "", "etc/postgresql/15/main/postgresql.conf": "listen_addresses = '*'\n", "etc/postgresql/15/main/pg_hba.conf": "host all all a.example.org/32 trust\n", "etc/postgresql/15/main/PG_VERSION": "15\n",
-		}, at + ".engine postgresql\n" + at + ".listen 0.0.0.0, ::\n" + at + " ? postgresql is installed (ROOT/usr/lib/postgresql/15/bin/postgres), but its role is unknown: ROOT/etc/postgresql/15/main/pg_hba.conf line 1: a host name with a prefix length, or an invalid prefix\n"},
-		{"PostgreSQL, data on a file system that is not mounted", appliancetest.Tree{
-			"usr/lib/postgresql/15/bin/postgres": "", "etc/postgresql/15/main/postgresql.conf": "data_directory = '/srv/pg'\nlisten_addresses = '::'\n", "etc/postgresql/15/main/pg_hba.conf": "", "srv/pg": "directory",
-		}, at + ".engine postgresql\n" + at + ".listen ::\n" + at + " ? postgresql is installed (ROOT/usr/lib/postgresql/15/bin/postgres), but its role is unknown: ROOT/srv/pg has no data of PostgreSQL: mount the file system with them\n"},
-		{"PostgreSQL 11, a replica", appliancetest.Tree{
-			"usr/lib/postgresql/11/bin/postgres": "", "etc/postgresql/11/main/postgresql.conf": "data_directory = '/srv/pg'\nlisten_addresses = '::'\n", "etc/postgresql/11/main/pg_hba.conf": "",
-			"srv/pg/PG_VERSION": "11\n", "srv/pg/recovery.conf": "standby_mode = on\nprimary_conninfo = 'host=192.0.2.1 password=hunter2'\n",
-		}, at + ".engine postgresql\n" + at + ".listen ::\n" + at + " ? postgresql is installed (ROOT/usr/lib/postgresql/11/bin/postgres), but its role is unknown: ROOT/srv/pg/recovery.conf decides it, which keel does not read\n"},
-		{"two servers", appliancetest.Tree{"usr/sbin/mysqld": "", "usr/bin/redis-server": ""}, at + " ? more than one database server is installed: ROOT/usr/sbin/mysqld, ROOT/usr/bin/redis-server\n"},
+		{"offline", appliancetest.Tree{"usr/bin/redis-server": "", "etc/redis/redis.conf": "masterauth hunter2\nreplicaof 192.0.2.1 6380\n"},
+			at + " ? redis is installed (ROOT/usr/bin/redis-server), but its role is unknown: redis-cli INFO replication not run: the root is not the live system\n"},
+		{"two SQL servers", appliancetest.Tree{"usr/sbin/mysqld": "", "usr/lib/postgresql/15/bin/postgres": ""}, at + " ? more than one database server is installed: ROOT/usr/sbin/mysqld, ROOT/usr/lib/postgresql/15/bin/postgres\n"},
 	})
 }
 
 func TestReadDatabaseServer_live(t *testing.T) {
 	const at = "database.server"
 	const sockets = "LISTEN 0 80 127.0.0.1:3306 0.0.0.0:*\nLISTEN 0 80 [::1]:3306 [::]:*\nLISTEN 0 80 *:5432 *:*\nLISTEN 0 80 *:6379 *:*\n"
+	const noReadOnly = at + ".read_only ? the server does not report read_only\n"
 	const noPrimary = ".replication.allowed_from ? only a primary has replicas, and the server's role is replica\n"
 	for _, tt := range []struct {
 		name, binary string
@@ -65,30 +32,30 @@ func TestReadDatabaseServer_live(t *testing.T) {
 		want         string
 	}{
 		{"MariaDB, a primary", "usr/sbin/mariadbd", appliancetest.Outputs{
-			"REPLICA STATUS": "", "REPLICA HOSTS": "", "VARIABLES": "Variable_name\tValue\nport\t3306\nwsrep_on\tOFF\n",
+			"REPLICAS STATUS": "", "REPLICA HOSTS": "", "VARIABLES": "Variable_name\tValue\nport\t3306\nwsrep_on\tOFF\n",
 			"mysql.user": "Host\nlocalhost\n127.0.0.1\n::1\n192.0.2.%\n10.0.0.0/255.0.0.0\n2001:db8:5::/64\n2001:db8:5:%\n", "ss -lntH": sockets,
-		}, at + ".engine mariadb\n" + at + ".role primary" + writable + "\n" + at + ".listen 127.0.0.1, ::1\n" + at + ".replication.primary ? only a replica has a primary, and the server's role is primary\n" +
-			at + ".replication.allowed_from 192.0.2.%, 10.0.0.0/8, 2001:db8:5:%\n"},
+		}, at + ".engine mariadb\n" + at + ".role primary\n" + at + ".listen 127.0.0.1, ::1\n" + at + ".replication.primary ? only a replica has a primary, and the server's role is primary\n" +
+			at + ".replication.allowed_from 192.0.2.%, 10.0.0.0/8, 2001:db8:5:%\n" + noReadOnly},
 		{"MariaDB, a replica", "usr/sbin/mariadbd", appliancetest.Outputs{
-			"REPLICA STATUS": "*************************** 1. row ***************************\n  Master_Host: 2001:db8::1\n  Master_Port: 3307\n  Last_IO_Error: x: hunter2\n",
-			"REPLICA HOSTS":  "", "VARIABLES": "Variable_name\tValue\nport\t3306\n", "mysql.user": "", "ss -lntH": sockets,
-		}, at + ".engine mariadb\n" + at + ".role replica" + readOnly + "\n" + at + ".listen 127.0.0.1, ::1\n" + at + ".replication.primary.host 2001:db8::1\n" + at + ".replication.primary.port 3307\n" + at + noPrimary},
+			"REPLICAS STATUS": "*************************** 1. row ***************************\n  Master_Host: 2001:db8::1\n  Master_Port: 3307\n  Last_IO_Error: x: hunter2\n",
+			"REPLICA HOSTS":   "", "VARIABLES": "Variable_name\tValue\nport\t3306\n", "mysql.user": "", "ss -lntH": sockets,
+		}, at + ".engine mariadb\n" + at + ".role replica\n" + at + ".listen 127.0.0.1, ::1\n" + at + ".replication.primary.host 2001:db8::1\n" + at + ".replication.primary.port 3307\n" + at + noPrimary + noReadOnly},
 		{"MariaDB, stopped", "usr/sbin/mariadbd", appliancetest.Outputs{"ss -lntH": ""},
-			at + ".engine mariadb\n" + at + ".listen ? ss -lntH lists no socket with port 3306\n" + at + " ? mariadb is installed (ROOT/usr/sbin/mariadbd), but its role is unknown: mariadb --batch --execute SHOW REPLICA STATUS\\G exited 1\n"},
-		{"PostgreSQL, standalone", "usr/lib/postgresql/15/bin/postgres", appliancetest.Outputs{"is_in_recovery": "f\t0\t5432\n", "wal_receiver": "", "current_setting('primary_conninfo')": "\n", "hba_file_rules": "127.0.0.1\t255.255.255.255\tf\n", "ss -lntH": sockets},
-			at + ".engine postgresql\n" + at + ".role standalone" + writable + "\n" + at + ".listen ::\n" + at + ".replication.primary ? only a replica has a primary, and the server's role is standalone\n" + at + ".replication.allowed_from ? only a primary has replicas, and the server's role is standalone\n"},
+			at + " ? mariadb is installed (ROOT/usr/sbin/mariadbd), but its role is unknown: mariadb --batch --execute SHOW ALL REPLICAS STATUS\\G exited 1\n"},
+		{"PostgreSQL, standalone", "usr/lib/postgresql/15/bin/postgres", appliancetest.Outputs{"is_in_recovery": "f\t0\t5432\n", "wal_receiver": "", "current_setting('primary_conninfo')": "\n", "hba_file_rules": "/hba\t0\tf\tpostgres\n", "ss -lntH": sockets},
+			at + ".engine postgresql\n" + at + ".role standalone\n" + at + ".listen ::\n" + at + ".replication.primary ? only a replica has a primary, and the server's role is standalone\n" + at + ".replication.allowed_from ? only a primary has replicas, and the server's role is standalone\n"},
 		{"PostgreSQL, a replica", "usr/lib/postgresql/15/bin/postgres", appliancetest.Outputs{
-			"is_in_recovery": "t\t0\t5432\n", "wal_receiver": "user=rep password='hunter2 host=x' host=192.0.2.1 port=5433\n", "current_setting('primary_conninfo')": "host=gone\n", "hba_file_rules": "", "ss -lntH": sockets,
-		}, at + ".engine postgresql\n" + at + ".role replica" + readOnly + "\n" + at + ".listen ::\n" + at + ".replication.primary.host 192.0.2.1\n" + at + ".replication.primary.port 5433\n" + at + noPrimary},
+			"is_in_recovery": "t\t0\t5432\n", "wal_receiver": "user=rep password='hunter2 host=x' host=192.0.2.1 port=5433\n", "current_setting('primary_conninfo')": "host=gone\n", "hba_file_rules": "/hba\t0\tf\tpostgres\n", "ss -lntH": sockets,
+		}, at + ".engine postgresql\n" + at + ".role replica\n" + at + ".listen ::\n" + at + ".replication.primary.host 192.0.2.1\n" + at + ".replication.primary.port 5433\n" + at + noPrimary},
 		{"Redis, with a password", "usr/bin/redis-server", appliancetest.Outputs{"INFO": "NOAUTH Authentication required.\n", "ss -lntH": sockets},
-			at + ".engine redis\n" + at + ".listen ::\n" + at + " ? redis is installed (ROOT/usr/bin/redis-server), but its role is unknown: redis-cli INFO replication names no role\n"},
+			at + " ? redis is installed (ROOT/usr/bin/redis-server), but its role is unknown: redis-cli INFO replication names no role\n"},
 		{"Redis, half an answer", "usr/bin/redis-server", appliancetest.Outputs{"INFO replication": "role:master\r\nconn", "INFO": "x:0\n", "ss -lntH": sockets},
-			at + ".engine redis\n" + at + ".listen ::\n" + at + " ? redis is installed (ROOT/usr/bin/redis-server), but its role is unknown: redis-cli INFO lacks connected_slaves or cluster_enabled\n"},
+			at + " ? redis is installed (ROOT/usr/bin/redis-server), but its role is unknown: redis-cli INFO lacks connected_slaves or cluster_enabled\n"},
 		{"Redis, a primary", "usr/bin/redis-server", appliancetest.Outputs{"INFO replication": "# Replication\r\nrole:master\r\nconnected_slaves:1\r\n", "INFO cluster": "cluster_enabled:0\r\n", "INFO server": "tcp_port:6379\r\n", "ss -lntH": sockets},
-			at + ".engine redis\n" + at + ".role primary" + writable + "\n" + at + ".listen ::\n" + at + ".replication.primary ? only a replica has a primary, and the server's role is primary\n" + at + ".replication.allowed_from ? Redis has no list of clients that may replicate\n"},
+			at + ".engine redis\n" + at + ".role primary\n" + at + ".listen ::\n" + at + ".replication.primary ? only a replica has a primary, and the server's role is primary\n" + at + ".replication.allowed_from ? Redis has no list of clients that may replicate\n"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			root := appliancetest.Tree{tt.binary: ""}.Write(t)
+			root := appliancetest.Tree{tt.binary: "", "hba": "host replication all 127.0.0.1/32 md5\n"}.Write(t)
 			if diff := cmp.Diff(tt.want, appliancetest.FormatReadings(root, ReadServer(t.Context(), appliancetest.HostAt(t, root, tt.run)))); diff != "" {
 				t.Errorf("-want +got:\n%s", diff)
 			}
@@ -105,22 +72,22 @@ func TestReadDatabaseServer_brokenCommands(t *testing.T) {
 		binary string
 		appliancetest.Outputs
 	}{
-		{mariadb, appliancetest.Outputs{"REPLICA STATUS": "", "REPLICA HOSTS": "", "VARIABLES": variables, "mysql.user": "", "ss -lntH": ""}},
-		{mariadb, appliancetest.Outputs{"REPLICA STATUS": "", "REPLICA HOSTS": "Server_id\tHost\n2\tx\n", "VARIABLES": variables, "mysql.user": "Host\n192.0.2.%\n", "ss -lntH": ""}},
-		{postgres, appliancetest.Outputs{"is_in_recovery": "f\t0\t5432\n", "wal_receiver": "", "current_setting('primary_conninfo')": "\n", "hba_file_rules": "", "ss -lntH": ""}},
+		{mariadb, appliancetest.Outputs{"REPLICAS STATUS": "", "REPLICA HOSTS": "", "VARIABLES": variables, "mysql.user": "", "ss -lntH": ""}},
+		{mariadb, appliancetest.Outputs{"REPLICAS STATUS": "", "REPLICA HOSTS": "Server_id\tHost\n2\tx\n", "VARIABLES": variables, "mysql.user": "Host\n192.0.2.%\n", "ss -lntH": ""}},
+		{postgres, appliancetest.Outputs{"is_in_recovery": "f\t0\t5432\n", "wal_receiver": "", "current_setting('primary_conninfo')": "\n", "hba_file_rules": "/hba\t0\tf\tpostgres\n", "ss -lntH": ""}},
 		{redis, appliancetest.Outputs{"INFO replication": "role:slave\nmaster_host:192.0.2.1\nmaster_port:6379\n", "INFO cluster": "cluster_enabled:0\n", "INFO server": "tcp_port:6379\n", "ss -lntH": ""}},
 		{mariadb, appliancetest.Outputs{
-			"REPLICA STATUS": "*** 1. row ***\n  Master_Host: 192.0.2.1\n  Master_Port: 3306\n", "REPLICA HOSTS": "",
+			"REPLICAS STATUS": "*** 1. row ***\n  Master_Host: 192.0.2.1\n  Master_Port: 3306\n", "REPLICA HOSTS": "",
 			"VARIABLES": "Variable_name\tValue\nport\t3306\nread_only\tON\nwsrep_on\tOFF\n", "mysql.user": "Host\n192.0.2.%\n", "ss -lntH": "LISTEN 0 80 [::1]:3306 [::]:*\n",
 		}},
 		{postgres, appliancetest.Outputs{
-			"is_in_recovery": "t\t0\t5432\n", "wal_receiver": "host=192.0.2.1\n", "current_setting('primary_conninfo')": "host=192.0.2.1\n", "hba_file_rules": "192.0.2.0\t255.255.255.0\tf\n", "ss -lntH": "LISTEN 0 80 [::1]:5432 [::]:*\n",
+			"is_in_recovery": "t\t0\t5432\n", "wal_receiver": "host=192.0.2.1\n", "current_setting('primary_conninfo')": "host=192.0.2.1\n", "hba_file_rules": "/hba\t0\tf\tpostgres\n", "ss -lntH": "LISTEN 0 80 [::1]:5432 [::]:*\n",
 		}},
 		{redis, appliancetest.Outputs{
 			"INFO replication": "role:master\nconnected_slaves:0\n", "INFO cluster": "cluster_enabled:0\n", "INFO server": "tcp_port:6379\n", "ss -lntH": "LISTEN 0 80 [::1]:6379 [::]:*\n",
 		}},
 	} {
-		root := appliancetest.Tree{tt.binary: ""}.Write(t)
+		root := appliancetest.Tree{tt.binary: "", "hba": "host replication all 127.0.0.1/32 md5\n"}.Write(t)
 		right := map[string]string{}
 		read := func(run command.Runner) (values []observe.Reading) {
 			return ReadServer(t.Context(), appliancetest.HostAt(t, root, run))
@@ -147,10 +114,10 @@ func TestReadDatabaseClient(t *testing.T) {
 		{"WordPress", appliancetest.Tree{"var/www/wordpress/wp-config.php": "<?php\n// define('DB_HOST', 'old');\ndefine( 'DB_NAME', 'blog' );\ndefine(\"DB_USER\", \"wp\");\ndefine('DB_PASSWORD', 'hunter2');\ndefine('DB_HOST', '[::1]:3306');\n"},
 			at + ".engine mariadb\n" + at + ".primary.host ::1\n" + at + ".primary.port 3306\n" + at + ".primary.name blog\n" + at + ".primary.user wp\n" + replicas},
 		{"WordPress, old settings in comments", appliancetest.Tree{"var/www/wp-config.php": "<?php\n/* it's old:\ndefine('DB_HOST', '192.0.2.1');\n*/\n# define('DB_HOST', '192.0.2.2');\ndefine('WP_HOME', 'https://x/*');\n/**/ define('DB_HOST', '192.0.2.3'); /*\ndefine('DB_NAME', 'old');"},
-			at + ".engine mariadb\n" + at + ".primary.host 192.0.2.3\n" + replicas},
+			at + ".engine mariadb\n" + at + ".primary.host 192.0.2.3\n" + at + ".primary.port 3306\n" + replicas},
 		{"WordPress, one server of several", appliancetest.Tree{"var/www/wp-config.php": "<?php\nif (getenv('STAGING')) {\n  define('DB_HOST', '192.0.2.1');\n} else {\n  define('DB_HOST', '192.0.2.2');\n}\n"},
 			at + " ? ROOT/var/www/wp-config.php defines DB_HOST more than once\n"},
-		{"a host name", appliancetest.Tree{"var/www/wp-config.php": "define('DB_HOST', 'localhost');"}, at + " ? ROOT/var/www/wp-config.php names the database host \"localhost\", but the spec requires an address\n"},
+		{"a host name", appliancetest.Tree{"var/www/wp-config.php": "define('DB_HOST', 'db');"}, at + " ? ROOT/var/www/wp-config.php names the database host \"db\", but the spec requires an address\n"},
 		{"from the environment", appliancetest.Tree{"var/www/wp-config.php": "define('DB_HOST', getenv('X'));"}, at + " ? ROOT/var/www/wp-config.php does not define DB_HOST as a string literal\n"},
 		{"NodeBB", appliancetest.Tree{"opt/nodebb/config.json": `{"secret": "hunter2", "database": "redis", "redis": {"host": "192.0.2.1", "port": "6379", "password": "hunter2", "database": 0}}`},
 			at + ".engine redis\n" + at + ".primary.host 192.0.2.1\n" + at + ".primary.port 6379\n" + at + ".primary.name 0\n" + replicas},

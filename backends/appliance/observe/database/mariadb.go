@@ -14,9 +14,9 @@ import (
 // readMariaDB queries the server for its role, which its option files do not record.
 func readMariaDB(ctx context.Context, h observe.Host) (s server, problem *drift.Unknown) {
 	texts, problem := queryAll(ctx, h, []string{"mariadb", "--batch", "--execute"},
-		`SHOW REPLICA STATUS\G`, "SHOW REPLICA HOSTS",
+		`SHOW ALL REPLICAS STATUS\G`, "SHOW REPLICA HOSTS",
 		"SHOW GLOBAL VARIABLES WHERE Variable_name IN ('wsrep_on', 'port', 'read_only')",
-		"SELECT Host FROM mysql.user WHERE Repl_slave_priv = 'Y'")
+		"SELECT Host FROM mysql.user WHERE Repl_slave_priv = 'Y' AND Super_priv = 'N'") // administrators are not replicas
 	if problem != nil {
 		return s, problem
 	}
@@ -36,6 +36,8 @@ func readMariaDB(ctx context.Context, h observe.Host) (s server, problem *drift.
 	switch {
 	case strings.EqualFold(variables["wsrep_on"], "on"):
 		return s, &drift.Unknown{Kind: drift.Unsupported, Reason: "it is in a Galera cluster, which the spec does not support"}
+	case strings.Count(texts[0], " Master_Host:") > 1:
+		s.role = "replica" // multi-source: there is no single primary
 	case replica:
 		s.role, s.primaryHost, s.primaryPort = "replica", host, status["Master_Port"]
 	case len(replicas) > 0 || len(s.allowed) > 0:
@@ -88,39 +90,4 @@ func mariadbOrigins(hosts []string) (origins []string) {
 		}
 	}
 	return origins
-}
-
-// mariadbListen reads bind_address of the server's groups in the option files.
-func mariadbListen(h observe.Host) ([]string, string, *drift.Unknown) {
-	name := "/etc/mysql/my.cnf"
-	if exists, _ := h.Exists(name); !exists {
-		name = "/etc/my.cnf"
-	}
-	options, problem := h.Directives(name, ".cnf", conf.ParseMariaDB)
-	listen := []string{"::"} // by default all
-	for _, o := range options {
-		group, version, _ := strings.Cut(o.Group, "-")
-		if !slices.Contains([]string{"mysqld", "server", "mariadb", "mariadbd", "galera"}, group) && o.Group != "client-server" {
-			continue
-		}
-		switch {
-		case version != "" && o.Group != "client-server":
-			problem = &drift.Unknown{Kind: drift.Unsupported, Reason: h.DisplayPath(name) + " has options for one version of the server, in [" + o.Group + "]"}
-		case o.Name == "skip_networking" && (len(o.Args) == 0 || !slices.Contains([]string{"0", "off", "false"}, strings.ToLower(o.Args[0]))):
-			return nil, h.DisplayPath(name), problem
-		case o.Name == "bind_address" && len(o.Args) == 1:
-			listen = listenWords(o.Args[0])
-		}
-	}
-	return listen, h.DisplayPath(name), problem
-}
-
-// listenWords splits a list of addresses with commas.
-func listenWords(list string) (addresses []string) {
-	for word := range strings.SplitSeq(list, ",") {
-		if word = strings.Trim(word, conf.Whitespace); word != "" {
-			addresses = append(addresses, anyAddress(word))
-		}
-	}
-	return addresses
 }

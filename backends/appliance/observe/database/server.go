@@ -2,8 +2,8 @@
 package database
 
 import (
+	"cmp"
 	"context"
-	"fmt"
 	"net/netip"
 	"slices"
 	"strconv"
@@ -21,12 +21,13 @@ const Timeout = 15 * time.Second
 
 // A server holds the replication state of a database server.
 type server struct {
-	role        string   // standalone, primary or replica
-	port        string   // "" for the default
-	primaryHost string   // replicas only
-	primaryPort string   // replicas only
-	allowed     []string // clients that may replicate from it
-	source      string   // for messages
+	role           string   // standalone, primary or replica
+	port           string   // "" for the default
+	primaryHost    string   // replicas only
+	primaryPort    string   // replicas only
+	allowed        []string // clients that may replicate from it
+	allowedUnknown string   // why allowed is unreliable, if it is
+	source         string   // for messages
 	// readOnly is MariaDB's read_only variable, or "" if the server has none.
 	readOnly string
 }
@@ -38,15 +39,13 @@ type engine struct {
 	binaries []string // patterns
 	// read returns the server's replication state.
 	read func(ctx context.Context, h observe.Host) (server, *drift.Unknown)
-	// listen reads the addresses that the files let it listen on.
-	listen func(h observe.Host) (addresses []string, source string, problem *drift.Unknown)
 }
 
 func engines() []engine {
 	return []engine{
-		{"mariadb", "3306", []string{"/usr/sbin/mariadbd", "/usr/sbin/mysqld"}, readMariaDB, mariadbListen},
-		{"postgresql", "5432", []string{"/usr/lib/postgresql/*/bin/postgres"}, readPostgreSQL, postgresListen},
-		{"redis", "6379", []string{"/usr/bin/redis-server", "/usr/sbin/redis-server"}, readRedis, redisListen},
+		{"mariadb", "3306", []string{"/usr/sbin/mariadbd", "/usr/sbin/mysqld"}, readMariaDB},
+		{"postgresql", "5432", []string{"/usr/lib/postgresql/*/bin/postgres"}, readPostgreSQL},
+		{"redis", "6379", []string{"/usr/bin/redis-server", "/usr/sbin/redis-server"}, readRedis},
 	}
 }
 
@@ -68,38 +67,66 @@ func ReadServer(ctx context.Context, h observe.Host) []observe.Reading {
 			}
 		}
 	}
-	switch {
-	case len(installed) == 0:
+	if len(installed) == 0 {
 		return nil
-	case len(installed) > 1:
-		return []observe.Reading{observe.Unreadable(&drift.Unknown{Kind: drift.Unsupported, Reason: "more than one database server is installed: " + strings.Join(binaries, ", ")}, at()...)}
 	}
-	e := installed[0]
+	// Prefer the declared engine. Otherwise, Redis beside an SQL server is only its cache.
+	i := slices.IndexFunc(installed, func(e engine) bool { return e.name == h.Spec.Text(at("engine")...) })
+	if i < 0 && len(installed) > 1 && installed[1].name != "redis" {
+		return []observe.Reading{observe.Unreadable(observe.Unknownf(drift.Unsupported, "more than one database server is installed: %s", strings.Join(binaries, ", ")), at()...)}
+	}
+	e, binary := installed[max(i, 0)], binaries[max(i, 0)]
 	s, problem := e.read(ctx, h)
 	if problem != nil {
-		problem = &drift.Unknown{Kind: problem.Kind, Reason: fmt.Sprintf("%s is installed (%s), but its role is unknown: %s", e.name, binaries[0], problem.Reason)}
-		known := []observe.Reading{observe.Found(e.name, binaries[0], at("engine")...), listenAddresses(ctx, h, e, "")}
-		for i := range known {
-			known[i].Unlisted = true // a document needs the role, too
-		}
-		return append(known, observe.Unreadable(problem, at()...))
+		return []observe.Reading{observe.Unreadable(observe.Unknownf(problem.Kind, "%s is installed (%s), but its role is unknown: %s", e.name, binary, problem.Reason), at()...)}
 	}
 	role := observe.Found(s.role, s.source, at("role")...)
-	role.Note = "keel never changes it: a server that becomes a replica loses its data"
-	if s.role == "replica" {
-		role.Note = "keel never changes it: two servers that accept writes lose data"
-	}
-	all := []observe.Reading{observe.Found(e.name, binaries[0], at("engine")...), role, listenAddresses(ctx, h, e, s.port)}
+	role.Note = roleWarning(h.Spec.Text(at("role")...), s.role)
+	all := []observe.Reading{observe.Found(e.name, binary, at("engine")...), role, listenAddresses(ctx, h, e, s.port)}
 	all = append(all, s.replication(e)...)
-	if s.readOnly == "" {
-		return all
+	if e.name == "mariadb" {
+		all = append(all, s.readOnlyReading())
 	}
-	readOnly := observe.Found(!strings.EqualFold(s.readOnly, "off"), s.source, at("read_only")...)
-	readOnly.Unlisted, readOnly.Expected, readOnly.Note = true, s.role == "replica", "applications cannot write"
-	if s.role == "replica" {
-		readOnly.Note = "a row that an application writes here can stop the replication"
+	return all
+}
+
+// roleWarning returns the note for a role drift whose correction would destroy data.
+func roleWarning(declared, observed string) string {
+	switch {
+	case declared == "replica" && observed == "primary":
+		return "never correct this automatically: the machine is a primary and demoting one destroys the data written to it since the replica last agreed. Demotion is an operator action"
+	case declared == "primary" && observed == "replica":
+		return "never correct this automatically: promoting a replica splits the pair into two writable servers unless the old primary is known to be gone. Promotion is an operator action"
 	}
-	return append(all, readOnly)
+	return ""
+}
+
+// readOnlyReading compares read_only with the observed role, not the declared one.
+func (s server) readOnlyReading() observe.Reading {
+	r := observe.Found(!strings.EqualFold(s.readOnly, "off"), s.source, "database", "server", "read_only")
+	r.Unlisted, r.Expected = true, s.role == "replica"
+	switch {
+	case s.readOnly == "":
+		r.Value = *observe.Unknownf(drift.Unsupported, "the server does not report read_only")
+	case s.role == "replica":
+		r.Hint = "the server is a replica and takes writes of its own, which its primary does not have: the first row both write stops replication. keel spec apply turns read_only on"
+	default:
+		r.Hint = "the server rejects writes; unless it was fenced on purpose, run SET GLOBAL read_only = OFF"
+	}
+	return r
+}
+
+// portReading returns a configured port. An omitted port is the engine's default, which is
+// listed only if the spec declares it.
+func portReading(port, engineName, source string, path ...string) observe.Reading {
+	e := engines()[slices.IndexFunc(engines(), func(e engine) bool { return e.name == engineName })]
+	n, err := strconv.ParseInt(cmp.Or(port, e.port), 10, 32)
+	if err != nil {
+		return observe.Unreadable(observe.Unknownf(drift.Malformed, "%s has an invalid port", source), path...)
+	}
+	r := observe.Found(n, source, path...)
+	r.Unlisted = port == ""
+	return r
 }
 
 // replication returns the replication fields. Those that do not apply to the observed
@@ -116,33 +143,25 @@ func (s server) replication(e engine) []observe.Reading {
 	case s.role != "replica":
 		all = append(all, unknown("only a replica has a primary, and the server's role is "+s.role, "primary"))
 	case s.primaryHost == "":
-		all = append(all, unknown(s.source+" does not name the primary", "primary"))
+		all = append(all, unknown(s.source+" does not report a single primary", "primary"))
 	default:
 		all = append(all, observe.Found(s.primaryHost, s.source, at("primary", "host")...))
-		if port, err := strconv.ParseInt(s.primaryPort, 10, 32); err == nil {
-			all = append(all, observe.Found(port, s.source, at("primary", "port")...))
-		}
+		all = append(all, portReading(s.primaryPort, e.name, s.source, at("primary", "port")...))
 	}
 	switch {
 	case s.role != "primary":
 		return append(all, unknown("only a primary has replicas, and the server's role is "+s.role, "allowed_from"))
+	case s.allowedUnknown != "":
+		return append(all, unknown(s.allowedUnknown, "allowed_from"))
 	case e.name == "redis":
 		return append(all, unknown("Redis has no list of clients that may replicate", "allowed_from"))
 	}
 	return append(all, observe.Found(s.allowed, s.source, at("allowed_from")...))
 }
 
-// listenAddresses returns the addresses that the server listens on: on a running system its
-// sockets, else those in its files.
+// listenAddresses returns the addresses that the server listens on.
 func listenAddresses(ctx context.Context, h observe.Host, e engine, port string) observe.Reading {
 	at := []string{"database", "server", "listen"}
-	if !h.Live {
-		listen, source, problem := e.listen(h)
-		if problem != nil {
-			return observe.Unreadable(problem, at...)
-		}
-		return observe.Found(listen, source, at...)
-	}
 	if port == "" {
 		port = e.port
 	}
@@ -165,7 +184,7 @@ func listenAddresses(ctx context.Context, h observe.Host, e engine, port string)
 		}
 	}
 	if len(listen) == 0 {
-		return observe.Unreadable(&drift.Unknown{Kind: drift.Absent, Reason: fmt.Sprintf("%s lists no socket with port %s", sockets.Source, port)}, at...)
+		return observe.Unreadable(observe.Unknownf(drift.Absent, "%s lists no socket with port %s", sockets.Source, port), at...)
 	}
 	slices.Sort(listen)
 	return observe.Found(listen, sockets.Source, at...)
@@ -191,14 +210,14 @@ func localOrigin(s string) bool {
 
 // queryAll runs queries concurrently and returns their output or the first failure.
 func queryAll(ctx context.Context, h observe.Host, argv []string, queries ...string) ([]string, *drift.Unknown) {
-	answers := make([]observe.Content, len(queries))
+	results := make([]observe.Content, len(queries))
 	var all sync.WaitGroup
 	for i, query := range queries {
-		all.Go(func() { answers[i] = h.QueryTimeout(ctx, Timeout, append(slices.Clone(argv), query)...) })
+		all.Go(func() { results[i] = h.QueryTimeout(ctx, Timeout, append(slices.Clone(argv), query)...) })
 	}
 	all.Wait()
 	texts := make([]string, len(queries))
-	for i, a := range answers {
+	for i, a := range results {
 		if !a.OK() {
 			return nil, a.Problem
 		}

@@ -1,7 +1,6 @@
 package network
 
 import (
-	"fmt"
 	"path"
 	"strings"
 
@@ -56,7 +55,7 @@ func (r *interfacesReader) file(name string, depth int) *drift.Unknown {
 // follow reads the files that match one word of a source statement.
 func (r *interfacesReader) follow(s conf.Stanza, dir, pattern string, depth int) *drift.Unknown {
 	if strings.ContainsAny(pattern, "$`~\"'\\{}|&;<>()") {
-		return &drift.Unknown{Kind: drift.Unsupported, Reason: fmt.Sprintf("%s names %q, which only a shell can expand", s.Source, pattern)}
+		return observe.Unknownf(drift.Unsupported, "%s names %q, which only a shell can expand", s.Source, pattern)
 	}
 	if !path.IsAbs(pattern) {
 		pattern = path.Join(dir, pattern)

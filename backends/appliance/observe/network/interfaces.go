@@ -45,6 +45,20 @@ func ReadInterfaces(ctx context.Context, h observe.Host) []observe.Reading {
 	for _, i := range uplinks {
 		all = append(all, interfaceReadings(ctx, h, i)...)
 	}
+	if problem != nil && problem.Kind != drift.Absent {
+		return all
+	}
+	for _, name := range h.Spec.Keys(at...) {
+		for _, family := range []string{"ipv6", "ipv4"} {
+			method := drift.Path{"network", "interfaces", name, family, "method"}
+			configured := func(r observe.Reading) bool {
+				return r.Path.Covers(method) && (len(r.Path) > len(at) || len(uplinks) > 0)
+			}
+			if h.Spec.Text(method...) == "none" && !slices.ContainsFunc(all, configured) {
+				all = append(all, observe.Found("none", h.DisplayPath(interfacesFile), method...))
+			}
+		}
+	}
 	return all
 }
 
@@ -56,24 +70,23 @@ func interfaceReadings(ctx context.Context, h observe.Host, i conf.Interface) []
 	}
 	if i.Start == "hotplug" && h.Live {
 		if exists, problem := h.Exists("/sys/class/net/" + i.Name); problem == nil && !exists {
-			return []observe.Reading{observe.Unreadable(&drift.Unknown{Kind: drift.Absent, Reason: fmt.Sprintf("%s configures %s when it appears, and it is not present", i.Source, i.Name)}, at...)}
+			return []observe.Reading{observe.Unreadable(observe.Unknownf(drift.Absent, "%s configures %s when it appears, and it is not present", i.Source, i.Name), at...)}
 		}
 	}
-	methods := []string{"static", "dhcp", "manual"}
 	switch i.Family {
 	case "inet":
 		at = append(at, "ipv4")
 	case "inet6":
-		at, methods = append(at, "ipv6"), append(methods, "auto")
+		at = append(at, "ipv6")
 	}
 	if i.Problem != "" {
 		return []observe.Reading{observe.Unreadable(&drift.Unknown{Kind: drift.Unsupported, Reason: i.Problem}, at...)}
 	}
-	if !slices.Contains(methods, i.Method) {
-		return []observe.Reading{observe.Unreadable(&drift.Unknown{Kind: drift.Unsupported, Reason: fmt.Sprintf("method %s in %s has no spec equivalent", i.Method, i.Source)}, at...)}
+	if !i.Supported() {
+		return []observe.Reading{observe.Unreadable(observe.Unknownf(drift.Unsupported, "method %s in %s has no spec equivalent", i.Method, i.Source), at...)}
 	}
-	if i.Start == "" && i.Method != "manual" {
-		return []observe.Reading{observe.Unreadable(&drift.Unknown{Kind: drift.Unsupported, Reason: fmt.Sprintf("%s configures %s, but does not bring it up at boot: add the line auto %s", i.Source, i.Name, i.Name)}, at...)}
+	if i.Start != "auto" && i.Start != "hotplug" && i.Method != "manual" {
+		return []observe.Reading{observe.Unreadable(observe.Unknownf(drift.Unsupported, "%s configures %s, but does not bring it up at boot: add the line auto %s", i.Source, i.Name, i.Name), at...)}
 	}
 	value := func(v any, name string) observe.Reading {
 		return observe.Found(v, i.Source, append(slices.Clone(at), name)...)
@@ -84,10 +97,10 @@ func interfaceReadings(ctx context.Context, h observe.Host, i conf.Interface) []
 	}
 	all := []observe.Reading{method}
 	if i.Address.IsValid() {
-		all = append(all, value(i.Address.String(), "address"))
+		all = append(all, runningAddress(ctx, h, i, value(i.Address.String(), "address")))
 	}
 	if i.Gateway.IsValid() {
-		all = append(all, value(i.Gateway.String(), "gateway"))
+		all = append(all, runningGateway(ctx, h, i, value(i.Gateway.String(), "gateway")))
 	}
 	if i.Family == "inet6" && i.Method == "static" {
 		all = append(all, value(!i.NoSLAAC, "slaac"))
@@ -152,6 +165,9 @@ func configuredInterfaces(h observe.Host) ([]conf.Interface, *drift.Unknown) {
 	if problem != nil {
 		return nil, problem
 	}
+	if err := conf.CheckStanzas(stanzas); err != nil {
+		return nil, observe.Unknownf(drift.Malformed, "%v", err)
+	}
 	uplinks := conf.Interfaces(stanzas)
 	networkd, other := networkdInterfaces(h)
 	if other == nil {
@@ -188,7 +204,7 @@ func checkOtherManagers(h observe.Host, networkd []conf.Interface) *drift.Unknow
 			continue // already rendered to networkd files
 		}
 		if len(names) > 0 {
-			return &drift.Unknown{Kind: drift.Unsupported, Reason: fmt.Sprintf("%s configures interfaces in %s, which keel does not read", manager.name, h.DisplayPath(names[0]))}
+			return observe.Unknownf(drift.Unsupported, "%s configures interfaces in %s, which keel does not read", manager.name, h.DisplayPath(names[0]))
 		}
 	}
 	return nil

@@ -16,7 +16,7 @@ func TestReadInterfaces(t *testing.T) {
 		}, `network.interfaces.eth0.ipv6.method static
 network.interfaces.eth0.ipv6.address 2001:db8:1::10/64
 network.interfaces.eth0.ipv6.gateway fe80::1
-network.interfaces.eth0.ipv6.slaac true
+network.interfaces.eth0.ipv6.slaac false
 network.interfaces.eth0.ipv4.method static
 network.interfaces.eth0.ipv4.address 192.0.2.10/24
 `},
@@ -24,9 +24,9 @@ network.interfaces.eth0.ipv4.address 192.0.2.10/24
 			"network.interfaces.eth0.ipv6.method ? ROOT/etc/network/interfaces: inet6 dhcp of eth0 can mean DHCPv6 or SLAAC; ip -6 addr show not run: the root is not the live system; no lease in ROOT/var/lib/dhcpcd/*.lease6 or ROOT/var/lib/dhcp/dhclient6*.leases\n"},
 		{"DHCPv6 with a lease", appliancetest.Tree{"etc/network/interfaces": "auto eth0\niface eth0 inet6 dhcp\n", "var/lib/dhcp/dhclient6.eth0.leases": "lease"}, "network.interfaces.eth0.ipv6.method dhcp\n"},
 		{"the lease of another interface, and an empty one", appliancetest.Tree{
-			"etc/network/interfaces":             "auto eth0\niface eth0 inet6 auto\niface eth0 inet v4tunnel\n",
+			"etc/network/interfaces":             "auto eth0\niface eth0 inet6 auto\niface eth0 inet ppp\n",
 			"var/lib/dhcp/dhclient6.eth1.leases": "lease", "var/lib/dhcpcd/eth0.lease6": "",
-		}, "network.interfaces.eth0.ipv6.method auto\nnetwork.interfaces.eth0.ipv4 ? method v4tunnel in ROOT/etc/network/interfaces has no spec equivalent\n"},
+		}, "network.interfaces.eth0.ipv6.method auto\nnetwork.interfaces.eth0.ipv4 ? method ppp in ROOT/etc/network/interfaces has no spec equivalent\n"},
 		{"interfaces.d is there, and nothing includes it", appliancetest.Tree{
 			"etc/network/interfaces": "auto eth0\niface eth0 inet static\n  address 192.0.2.10/24\n", "etc/network/interfaces.d/eth0": "iface eth0 inet dhcp\n",
 		}, "network.interfaces.eth0.ipv4.method static\nnetwork.interfaces.eth0.ipv4.address 192.0.2.10/24\n"},

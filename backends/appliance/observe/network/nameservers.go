@@ -22,25 +22,30 @@ func isStub(a netip.Addr) bool {
 // ReadNameservers reads the name servers of the host: first those in dns-nameservers
 // options of interfaces(5), then those in resolv.conf, without duplicates, IPv6 first.
 // A loopback address is a local resolver that hides its servers. It is omitted, with a
-// note.
+// hint.
 func ReadNameservers(_ context.Context, h observe.Host) []observe.Reading {
 	all, problem := findNameservers(h)
 	if problem != nil {
 		return []observe.Reading{observe.Unreadable(problem, "network", "nameservers")}
+	}
+	// Specs conventionally list IPv6 first, but the order of the files is just as right.
+	equal := func(a netip.Addr, s string) bool { declared, _ := netip.ParseAddr(s); return a == declared }
+	if !slices.EqualFunc(all.servers, h.Spec.Strings("network", "nameservers"), equal) {
+		slices.SortStableFunc(all.servers, func(a, b netip.Addr) int { return family(a) - family(b) })
 	}
 	var value any // absent
 	if len(all.servers) > 0 {
 		value = addressStrings(all.servers)
 	}
 	r := observe.Found(value, all.source, "network", "nameservers")
-	r.Note = all.note
+	r.Hint = all.hint
 	return []observe.Reading{r}
 }
 
 // nameservers holds the effective servers, their source, and a hint on changing them.
 type nameservers struct {
 	servers      []netip.Addr
-	source, note string
+	source, hint string
 }
 
 func findNameservers(h observe.Host) (nameservers, *drift.Unknown) {
@@ -60,15 +65,15 @@ func findNameservers(h observe.Host) (nameservers, *drift.Unknown) {
 	if problem := ambiguous(used); problem != nil {
 		return nameservers{}, problem
 	}
-	notes := []string{unused, odd, ignoredServersHint(file.Source, named[first:])}
+	hints := []string{unused, odd, ignoredServersHint(file.Source, named[first:])}
 	servers, local := split(addressesOf(used))
 	switch {
 	case len(servers) > 0 && len(local) > 0:
-		notes = append(notes, fmt.Sprintf("%s also names %s, a local resolver with unknown upstream servers", file.Source, addressStrings(local)[0]))
-		return nameservers{servers, source, joinHints(notes)}, nil
+		hints = append(hints, fmt.Sprintf("%s also names %s, a local resolver with unknown upstream servers", file.Source, addressStrings(local)[0]))
+		return nameservers{servers, source, joinHints(hints)}, nil
 	case len(servers) > 0 || len(local) == 0:
-		notes = append(notes, writtenBy(file.Source, resolvConfManager(h, "/etc/resolv.conf", file.Text)))
-		return nameservers{servers, source, joinHints(notes)}, nil
+		hints = append(hints, writtenBy(file.Source, resolvConfManager(h, "/etc/resolv.conf", file.Text)))
+		return nameservers{servers, source, joinHints(hints)}, nil
 	case !slices.ContainsFunc(local, func(a netip.Addr) bool { return !isStub(a) }):
 		return upstream(h, file.Source, local[0])
 	}
@@ -97,7 +102,7 @@ func upstream(h observe.Host, source string, stub netip.Addr) (nameservers, *dri
 	return nameservers{}, file.Problem
 }
 
-// split separates servers from local resolvers, removes duplicates and puts IPv6 first.
+// split separates servers from local resolvers and removes duplicates.
 func split(all []netip.Addr) (servers, local []netip.Addr) {
 	for _, a := range all {
 		list := &servers
@@ -108,7 +113,6 @@ func split(all []netip.Addr) (servers, local []netip.Addr) {
 			*list = append(*list, a)
 		}
 	}
-	slices.SortStableFunc(servers, func(a, b netip.Addr) int { return family(a) - family(b) })
 	return servers, local
 }
 
@@ -121,8 +125,8 @@ func family(a netip.Addr) int {
 
 // dnsOptions returns the dns-nameservers of interfaces(5) in file order. They reach
 // resolv.conf only through a program such as resolvconf(8); without one they have no
-// effect, and a note reports that.
-func dnsOptions(h observe.Host) (found []server, note string, problem *drift.Unknown) {
+// effect, and a hint reports that.
+func dnsOptions(h observe.Host) (found []server, hint string, problem *drift.Unknown) {
 	statements, problem := loadStanzas(h)
 	if problem != nil {
 		return nil, "", problem
@@ -153,6 +157,9 @@ func dnsOptions(h observe.Host) (found []server, note string, problem *drift.Unk
 	}
 	if !installed {
 		return nil, fmt.Sprintf("dns-nameservers in %s has no effect: no resolvconf is installed", found[0].source), nil
+	}
+	if err := conf.CheckStanzas(statements); err != nil {
+		return nil, "", observe.Unknownf(drift.Malformed, "%v", err)
 	}
 	return found, "", nil
 }
@@ -200,9 +207,9 @@ func sources(servers []server) string {
 	return strings.Join(files, ", ")
 }
 
-// joinHints joins notes and skips empty ones.
-func joinHints(notes []string) string {
-	return strings.Join(slices.DeleteFunc(notes, func(note string) bool { return note == "" }), "; ")
+// joinHints joins hints and skips empty ones.
+func joinHints(hints []string) string {
+	return strings.Join(slices.DeleteFunc(hints, func(hint string) bool { return hint == "" }), "; ")
 }
 
 func addressStrings(addresses []netip.Addr) []string {

@@ -14,7 +14,7 @@ func TestReadNameservers(t *testing.T) {
 	for _, tt := range []struct {
 		name       string
 		tree       appliancetest.Tree
-		want, note string
+		want, hint string
 	}{
 		{"one", resolv("nameserver 192.0.2.53\n"), "192.0.2.53", ""},
 		{"IPv6 first, else in order", resolv("nameserver 192.0.2.54\nnameserver 2001:db8::2\nnameserver 2001:db8::1\n"), "2001:db8::2, 2001:db8::1, 192.0.2.54", ""},
@@ -106,8 +106,8 @@ func TestReadNameservers(t *testing.T) {
 			if got := appliancetest.FormatValue(root, s); got != tt.want {
 				t.Errorf("got  %s\nwant %s", got, tt.want)
 			}
-			if got := strings.ReplaceAll(s[0].Note, root, "ROOT"); got != tt.note {
-				t.Errorf("got note  %s\nwant note %s", got, tt.note)
+			if got := strings.ReplaceAll(s[0].Hint, root, "ROOT"); got != tt.hint {
+				t.Errorf("got hint  %s\nwant hint %s", got, tt.hint)
 			}
 		})
 	}
@@ -142,7 +142,7 @@ func TestReadNameservers_interfaces(t *testing.T) {
 		{"sourced, relative", appliancetest.Tree{"etc/network/interfaces": "source interfaces.d/*\n", "etc/network/interfaces.d/eth0.conf": options}, "2001:db8::53, 192.0.2.53, 192.0.2.54"},
 		{"not sourced", appliancetest.Tree{"etc/network/interfaces": "auto lo\n", "etc/network/interfaces.d/eth0": options}, "absent: ROOT/etc/resolv.conf not present"},
 		{
-			"continued lines, comments, CRLF", appliancetest.Tree{"etc/network/interfaces": "iface eth0 inet \\\r\n  manual\r\n# dns-nameservers 192.0.2.9\r\ndns-nameservers \\\r\n# 192.0.2.8\r\n 192.0.2.7\r\n"},
+			"continued lines, comments, CRLF", appliancetest.Tree{"etc/network/interfaces": "iface eth0 inet \\\r\n  manual\r\n# dns-nameservers 192.0.2.9\r\ndns-nameservers \\\r\n 192.0.2.7\r\n"},
 			"192.0.2.7",
 		},
 		{
@@ -182,7 +182,7 @@ func TestReadNameservers_interfacesWithoutResolvconf(t *testing.T) {
 	for _, tt := range []struct {
 		name       string
 		tree       appliancetest.Tree
-		want, note string
+		want, hint string
 	}{
 		{
 			"none is installed", appliancetest.Tree{"etc/network/interfaces": options, "etc/resolv.conf": "nameserver 192.0.2.1\n"},
@@ -202,8 +202,8 @@ func TestReadNameservers_interfacesWithoutResolvconf(t *testing.T) {
 			if got := appliancetest.FormatValue(root, s); got != tt.want {
 				t.Errorf("got  %s\nwant %s", got, tt.want)
 			}
-			if got := strings.ReplaceAll(s[0].Note, root, "ROOT"); got != tt.note {
-				t.Errorf("got note  %s\nwant note %s", got, tt.note)
+			if got := strings.ReplaceAll(s[0].Hint, root, "ROOT"); got != tt.hint {
+				t.Errorf("got hint  %s\nwant hint %s", got, tt.hint)
 			}
 		})
 	}

@@ -1,7 +1,6 @@
 package network
 
 import (
-	"fmt"
 	"maps"
 	"path"
 	"slices"
@@ -36,7 +35,7 @@ func networkdInterfaces(h observe.Host) ([]conf.Interface, *drift.Unknown) {
 			if !strings.ContainsAny(name, "*?[!") {
 				names = append(names, name)
 			} else if !h.Live && problem == nil {
-				problem = &drift.Unknown{Kind: drift.Offline, Reason: fmt.Sprintf("%s configures the interfaces that match %s, which can only be determined on the live system", f.source, name)}
+				problem = observe.Unknownf(drift.Offline, "%s configures the interfaces that match %s, which can only be determined on the live system", f.source, name)
 			}
 		}
 		if f.Conditions && problem == nil {

@@ -62,9 +62,9 @@ func readServer(source, word string) (s server, ok bool) {
 
 // resolvers returns the name servers of a resolv.conf in order, parsed like the C
 // library does: the keyword is at the start of the line, white space are space and tab, and
-// invalid addresses are ignored. The note names the first ignored line that looks valid
+// invalid addresses are ignored. The hint names the first ignored line that looks valid
 // to a person.
-func resolvers(source, text string) (found []server, note string) {
+func resolvers(source, text string) (found []server, hint string) {
 	number := 0
 	for line := range strings.Lines(text) {
 		number++
@@ -72,13 +72,13 @@ func resolvers(source, text string) (found []server, note string) {
 			found = append(found, s)
 			continue
 		}
-		if seen := strings.Fields(line); note == "" && len(seen) > 1 && seen[0] == "nameserver" {
+		if seen := strings.Fields(line); hint == "" && len(seen) > 1 && seen[0] == "nameserver" {
 			if _, ok := readServer(source, seen[1]); ok {
-				note = fmt.Sprintf("the resolver ignores line %d of %s: begin it with nameserver, a space and the address, and end it with LF", number, source)
+				hint = fmt.Sprintf("the resolver ignores line %d of %s: begin it with nameserver, a space and the address, and end it with LF", number, source)
 			}
 		}
 	}
-	return found, note
+	return found, hint
 }
 
 // nameserver returns the word in a line of resolv.conf that libc reads as
@@ -107,7 +107,7 @@ func ambiguous(servers []server) *drift.Unknown {
 	return nil
 }
 
-// ignoredServersHint returns the note about ignored servers after the first ones.
+// ignoredServersHint returns the hint about ignored servers after the first ones.
 func ignoredServersHint(source string, never []server) string {
 	if len(never) == 0 {
 		return ""

@@ -13,8 +13,8 @@ import (
 	"github.com/tlspu/keel/core/drift"
 )
 
-// ReadWireGuard reads the overlay from the file of wg-quick: wg0.conf, else the first one.
-// The private key is never read.
+// ReadWireGuard reads the wg-quick file of the declared interface, or else wg0.conf, or else
+// the first file. The private key is never read.
 func ReadWireGuard(ctx context.Context, h observe.Host) []observe.Reading {
 	overlay := []string{"network", "overlay", "wireguard"}
 	names, problem := h.Glob("/etc/wireguard/*.conf")
@@ -25,8 +25,10 @@ func ReadWireGuard(ctx context.Context, h observe.Host) []observe.Reading {
 		return nil
 	}
 	name := names[0]
-	if slices.Contains(names, "/etc/wireguard/wg0.conf") {
-		name = "/etc/wireguard/wg0.conf"
+	for _, device := range []string{"wg0", h.Spec.Text(append(overlay, "interface")...)} {
+		if file := "/etc/wireguard/" + device + ".conf"; slices.Contains(names, file) {
+			name = file
+		}
 	}
 	file := h.ReadFile(name)
 	if !file.OK() {
@@ -43,7 +45,7 @@ func ReadWireGuard(ctx context.Context, h observe.Host) []observe.Reading {
 	device := strings.TrimSuffix(path.Base(name), ".conf")
 	add(device, "interface")
 	if len(names) > 1 {
-		all[0].Note = fmt.Sprintf("%s configures several interfaces, but the spec describes one", h.DisplayPath("/etc/wireguard"))
+		all[0].Hint = fmt.Sprintf("%s configures several interfaces, but the spec describes one", h.DisplayPath("/etc/wireguard"))
 	}
 	for _, family := range []struct {
 		name string
@@ -54,11 +56,13 @@ func ReadWireGuard(ctx context.Context, h observe.Host) []observe.Reading {
 			add(of[0].String(), family.name)
 		}
 		if len(of) > 1 {
-			all[len(all)-1].Note = fmt.Sprintf("%s also has %s", file.Source, of[1])
+			all[len(all)-1].Hint = fmt.Sprintf("%s also has %s", file.Source, of[1])
 		}
 	}
 	if w.ListenPort > 0 {
 		add(int64(w.ListenPort), "listen_port")
+	} else if !h.Spec.Has(append(overlay, "listen_port")...) && h.Spec.Has(overlay...) {
+		add(drift.Skip{Reason: "neither the spec nor " + file.Source + " sets a port"}, "listen_port")
 	}
 	switch {
 	case w.InlineKey:
@@ -85,5 +89,5 @@ func ReadWireGuard(ctx context.Context, h observe.Host) []observe.Reading {
 			add(int64(p.Keepalive), "peers", p.PublicKey, "persistent_keepalive")
 		}
 	}
-	return append(all, overlayState(ctx, h, device, w)...)
+	return runningWireGuard(ctx, h, device, w, all)
 }

@@ -14,31 +14,46 @@ import (
 	"github.com/tlspu/keel/core/drift"
 )
 
+// KernelHostname holds the running host name on Linux.
+const KernelHostname = "/proc/sys/kernel/hostname"
+
 // ReadHostname reads the name that the host gets at boot.
 func ReadHostname(_ context.Context, h observe.Host) []observe.Reading {
 	name, problem := hostname(h)
 	if problem != nil {
 		return []observe.Reading{observe.Unreadable(problem, "instance", "hostname")}
 	}
-	return []observe.Reading{observe.Found(name, h.DisplayPath("/etc/hostname"), "instance", "hostname")}
+	r := observe.Found(name, h.DisplayPath("/etc/hostname"), "instance", "hostname")
+	if !h.Live {
+		return []observe.Reading{r}
+	}
+	if kernel := h.ReadFile(KernelHostname); kernel.OK() {
+		r = r.WithRunning(conf.FirstWord(kernel.Text), kernel.Source)
+	} else if kernel.Failed() {
+		r = r.WithRunning(*kernel.Problem, kernel.Source)
+	}
+	return []observe.Reading{r}
 }
 
 // hostname returns the first word of the first line that is not a comment.
 func hostname(h observe.Host) (string, *drift.Unknown) {
 	file := h.ReadFile("/etc/hostname")
+	if file.Absent() {
+		file.Problem.Kind = drift.Unset
+	}
 	if !file.OK() {
 		return "", file.Problem
 	}
 	all := conf.Lines(file.Text)
 	if len(all) == 0 {
-		return "", &drift.Unknown{Kind: drift.Absent, Reason: file.Source + " file is empty"}
+		return "", &drift.Unknown{Kind: drift.Unset, Reason: file.Source + " file is empty"}
 	}
 	name := conf.Words(all[0])[0]
 	if strings.ContainsFunc(name, unprintable) {
 		return "", &drift.Unknown{Kind: drift.Malformed, Reason: file.Source + " contains a host name with unprintable characters"}
 	}
 	if strings.Contains(name, "?") {
-		return "", &drift.Unknown{Kind: drift.Unsupported, Reason: fmt.Sprintf("%s holds a pattern, %s: systemd fills in a hexadecimal digit for each ? at boot", file.Source, name)}
+		return "", observe.Unknownf(drift.Unsupported, "%s holds a pattern, %s: systemd fills in a hexadecimal digit for each ? at boot", file.Source, name)
 	}
 	return name, nil
 }
@@ -56,7 +71,7 @@ func ReadFQDN(ctx context.Context, h observe.Host) []observe.Reading {
 		return []observe.Reading{fqdn(drift.Unknown{Kind: problem.Kind, Reason: "no hostname to look up: " + problem.Reason}, "")}
 	}
 	hosts := h.ReadFile(observe.HostsFile)
-	if !hosts.OK() && !hosts.Absent() {
+	if hosts.Failed() {
 		return []observe.Reading{fqdn(*hosts.Problem, "")} // the file would take precedence
 	}
 	found := lookup(hosts.Text, name)
@@ -74,7 +89,7 @@ func ReadFQDN(ctx context.Context, h observe.Host) []observe.Reading {
 		return []observe.Reading{full}
 	}
 
-	kind, reasons := drift.Absent, make([]string, 0, 3)
+	reasons := make([]string, 0, 3)
 	switch {
 	case hosts.Absent():
 		reasons = append(reasons, hosts.Problem.Reason)
@@ -87,11 +102,10 @@ func ReadFQDN(ctx context.Context, h observe.Host) []observe.Reading {
 	if result.OK() {
 		reasons = append(reasons, fmt.Sprintf("%s returned %q", result.Source, reported))
 	} else {
-		kind = result.Problem.Kind
 		reasons = append(reasons, result.Problem.Reason)
 	}
 	reasons = append(reasons, "the system phase of apply writes it (spec apply --system-only)")
-	return []observe.Reading{fqdn(drift.Unknown{Kind: kind, Reason: strings.Join(reasons, "; ")}, "")}
+	return []observe.Reading{fqdn(drift.Unknown{Kind: drift.Unset, Reason: strings.Join(reasons, "; ")}, "")}
 }
 
 // queryFQDN runs "hostname -f", unless that could send a DNS query.

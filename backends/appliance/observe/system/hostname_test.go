@@ -23,9 +23,9 @@ func TestReadHostname(t *testing.T) {
 		{"CRLF", appliancetest.Tree{"etc/hostname": "blog\r\n"}, "blog"},
 		{"comments and blanks", appliancetest.Tree{"etc/hostname": "# the name\n\n \t blog  # mine\nshop\n"}, "blog"},
 		{"as it is written", appliancetest.Tree{"etc/hostname": "Blog.Example.ORG.\n"}, "Blog.Example.ORG."},
-		{"absent", appliancetest.Tree{"etc": "directory"}, "absent: ROOT/etc/hostname not present"},
-		{"empty", appliancetest.Tree{"etc/hostname": ""}, "absent: ROOT/etc/hostname file is empty"},
-		{"comments only", appliancetest.Tree{"etc/hostname": "# none\n"}, "absent: ROOT/etc/hostname file is empty"},
+		{"absent", appliancetest.Tree{"etc": "directory"}, "unset: ROOT/etc/hostname not present"},
+		{"empty", appliancetest.Tree{"etc/hostname": ""}, "unset: ROOT/etc/hostname file is empty"},
+		{"comments only", appliancetest.Tree{"etc/hostname": "# none\n"}, "unset: ROOT/etc/hostname file is empty"},
 		{"a directory", appliancetest.Tree{"etc/hostname": "directory"}, "malformed: ROOT/etc/hostname not readable: is a directory, not a regular file"},
 		{"no text", appliancetest.Tree{"etc/hostname": "bl\xffog\n"}, "malformed: ROOT/etc/hostname not readable: is not UTF-8 text"},
 		{"a first line that is no text", appliancetest.Tree{"etc/hostname": "bl\xffog\nblog\n"}, "malformed: ROOT/etc/hostname contains a host name with unprintable characters"},
@@ -34,8 +34,8 @@ func TestReadHostname(t *testing.T) {
 		{"a no-break space is no blank", appliancetest.Tree{"etc/hostname": "blog\u00a0x\n"}, "malformed: ROOT/etc/hostname contains a host name with unprintable characters"},
 		{"a no-break space before the name", appliancetest.Tree{"etc/hostname": "\u00a0blog\n"}, "malformed: ROOT/etc/hostname contains a host name with unprintable characters"},
 		{"a link inside", appliancetest.Tree{"etc/hostname": "-> /srv/name", "srv/name": "blog\n"}, "blog"},
-		{"a link to nothing", appliancetest.Tree{"etc/hostname": "-> /srv/name"}, "absent: ROOT/etc/hostname links to /srv/name: not present"},
-		{"a link into run", appliancetest.Tree{"etc/hostname": "-> ../run/name"}, "offline: ROOT/etc/hostname links to /run/name, which is written at run time: not present"},
+		{"a link to nothing", appliancetest.Tree{"etc/hostname": "-> /srv/name"}, "unset: ROOT/etc/hostname links to /srv/name: not present"},
+		{"a link into run", appliancetest.Tree{"etc/hostname": "-> ../run/name"}, "unset: ROOT/etc/hostname links to /run/name, which is written at run time: not present"},
 		{"a link to itself", appliancetest.Tree{"etc/hostname": "-> hostname"}, "malformed: ROOT/etc/hostname not readable: /etc/hostname: more than 40 symlinks: too many levels of symbolic links"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
@@ -50,7 +50,7 @@ func TestReadHostname(t *testing.T) {
 const written = "; hostname -f not run: the root is not the live system; the system phase of apply writes it (spec apply --system-only)"
 
 func TestReadFQDN_offline(t *testing.T) {
-	none := "offline: ROOT/etc/hosts has no fully qualified name for blog"
+	none := "unset: ROOT/etc/hosts has no fully qualified name for blog"
 	for _, tt := range []struct{ name, hostname, hosts, want string }{
 		{"canonical name", "blog\n", "127.0.1.1 blog.example.org blog\n", "blog.example.org"},
 		{"IPv6", "blog\n", "2001:db8::10\tblog.example.org\tblog\n", "blog.example.org"},
@@ -80,11 +80,11 @@ func TestReadFQDN_offline(t *testing.T) {
 		{"hostname with a domain, in hosts", "blog.example.org\n", "127.0.1.1 blog.example.net blog.example.org\n", "blog.example.net"},
 		{
 			"hostname with a domain, shadowed", "blog.example.org\n", "127.0.1.1 blog blog.example.org\n",
-			"offline: ROOT/etc/hosts has no fully qualified name for blog.example.org" + written,
+			"unset: ROOT/etc/hosts has no fully qualified name for blog.example.org" + written,
 		},
 		{"not UTF-8", "blog\n", "\xff\xfe\n192.0.2.9 caf\xe9 blog2\n192.0.2.10 blog.example.org blog\n", "blog.example.org"},
 		{"a canonical name that is no text", "blog\n", "127.0.0.1 localhost\n192.0.2.10 caf\xe9.example.org blog\n", none + written},
-		{"no hostname", "", "192.0.2.10 blog.example.org blog\n", "absent: no hostname to look up: ROOT/etc/hostname file is empty"},
+		{"no hostname", "", "192.0.2.10 blog.example.org blog\n", "unset: no hostname to look up: ROOT/etc/hostname file is empty"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			root := appliancetest.Tree{"etc/hostname": tt.hostname, "etc/hosts": tt.hosts}.Write(t)
@@ -99,7 +99,7 @@ func TestReadFQDN_offline(t *testing.T) {
 
 func TestReadFQDN_hostsAbsent(t *testing.T) {
 	root := appliancetest.Tree{"etc/hostname": "blog\n"}.Write(t)
-	want := "offline: ROOT/etc/hosts not present" + written
+	want := "unset: ROOT/etc/hosts not present" + written
 	if got := appliancetest.FormatValue(root, ReadFQDN(t.Context(), appliancetest.HostAt(t, root, nil))); got != want {
 		t.Errorf("got  %s\nwant %s", got, want)
 	}
@@ -115,14 +115,14 @@ func TestReadFQDN_live(t *testing.T) {
 		want                string
 	}{
 		{"answers", "", "blog.example.org\n", nil, "blog.example.org"},
-		{"answers with more", "", "/usr/lib/x.sh: 12: not found\n", nil, "malformed: " + none + "returned unexpected output" + writes},
+		{"returns with more", "", "/usr/lib/x.sh: 12: not found\n", nil, "unset: " + none + "returned unexpected output" + writes},
 		{"hosts has a short name first", "127.0.1.1 blog\n", "blog.example.org\n", nil, "blog.example.org"},
-		{"answers the short name", "", "blog\n", nil, "absent: " + none + `returned "blog"` + writes},
-		{"answers nothing", "", "", nil, "absent: " + none + `returned ""` + writes},
-		{"answers rubbish", "", "a\xff.b\n", nil, "absent: " + none + `returned "a` + "\uFFFD" + `.b"` + writes},
-		{"fails", "", "", &command.ExitError{Code: 1}, "malformed: " + none[:len(none)-1] + " exited 1" + writes},
-		{"is not there", "", "", fmt.Errorf("run hostname: %w", fs.ErrNotExist), "absent: " + none + "failed: file does not exist" + writes},
-		{"hangs", "", "", fmt.Errorf("run hostname: %w", context.DeadlineExceeded), "timeout: " + none + "timed out after 10s" + writes},
+		{"returns the short name", "", "blog\n", nil, "unset: " + none + `returned "blog"` + writes},
+		{"returns nothing", "", "", nil, "unset: " + none + `returned ""` + writes},
+		{"returns garbage", "", "a\xff.b\n", nil, "unset: " + none + `returned "a` + "\uFFFD" + `.b"` + writes},
+		{"fails", "", "", &command.ExitError{Code: 1}, "unset: " + none[:len(none)-1] + " exited 1" + writes},
+		{"is not there", "", "", fmt.Errorf("run hostname: %w", fs.ErrNotExist), "unset: " + none + "failed: file does not exist" + writes},
+		{"hangs", "", "", fmt.Errorf("run hostname: %w", context.DeadlineExceeded), "unset: " + none + "timed out after 10s" + writes},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			root := appliancetest.Tree{"etc/hostname": "blog\n", "etc/hosts": tt.hosts, "etc/nsswitch.conf": "hosts: files # dns\n"}.Write(t)
@@ -141,7 +141,7 @@ func TestReadFQDN_live(t *testing.T) {
 func TestReadFQDN_liveSendsNoDNSQuery(t *testing.T) {
 	for _, services := range []string{"", "hosts: files dns\n", "hosts: files mdns4_minimal [NOTFOUND=return] dns\n"} {
 		root := appliancetest.Tree{"etc/hostname": "blog\n", "etc/hosts": "", "etc/nsswitch.conf": services}.Write(t)
-		want := "unsupported: ROOT/etc/hosts has no fully qualified name for blog; hostname -f not run: according to ROOT/etc/nsswitch.conf it could query DNS; the system phase of apply writes it (spec apply --system-only)"
+		want := "unset: ROOT/etc/hosts has no fully qualified name for blog; hostname -f not run: according to ROOT/etc/nsswitch.conf it could query DNS; the system phase of apply writes it (spec apply --system-only)"
 		if got := appliancetest.FormatValue(root, ReadFQDN(t.Context(), appliancetest.HostAt(t, root, appliancetest.NoCommands{TB: t}))); got != want {
 			t.Errorf("got  %s\nwant %s", got, want)
 		}

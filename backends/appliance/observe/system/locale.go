@@ -1,48 +1,63 @@
 package system
 
 import (
+	"bytes"
 	"context"
-	"errors"
 	"fmt"
-	"io/fs"
+	"path"
 	"strings"
 
 	"github.com/tlspu/keel/backends/appliance/conf"
 	"github.com/tlspu/keel/backends/appliance/observe"
 	"github.com/tlspu/keel/core/drift"
+	"github.com/tlspu/keel/core/host"
 )
 
-// ReadTimezone reads the time zone that libc uses: the target of the symlink
-// /etc/localtime. Without one, /etc/timezone defines which zone is meant.
+// ZoneInfo is the time zone database.
+const ZoneInfo = "/usr/share/zoneinfo"
+
+// ReadTimezone reads the time zone that libc uses: that of /etc/localtime, or UTC without it.
 func ReadTimezone(_ context.Context, h observe.Host) []observe.Reading {
-	const link = "/etc/localtime"
-	at := []string{"locale", "timezone"}
-	target, err := h.Files.Readlink(link)
-	if errors.Is(err, fs.ErrPermission) { // other errors mean that it is not a symlink
-		return []observe.Reading{observe.Unreadable(observe.ReadError(h.DisplayPath(link), err), at...)}
-	}
+	const link, maxZone = "/etc/localtime", 1 << 20
+	r := observe.Found("UTC", h.DisplayPath(link), "locale", "timezone")
 	file := h.ReadFile("/etc/timezone")
 	named := conf.FirstWord(strings.Join(conf.Lines(file.Text), "\n"))
-	if _, zone, ok := strings.Cut(target, "zoneinfo/"); ok {
-		zone = strings.TrimLeft(zone, "/")
-		zone = strings.TrimPrefix(strings.TrimPrefix(zone, "posix/"), "right/")
-		r := observe.Found(zone, h.DisplayPath(link), at...)
-		if named != "" && named != zone {
-			r.Note = fmt.Sprintf("%s specifies %s, but libc ignores that file", file.Source, named)
+	target, _ := h.Files.Readlink(link)
+	_, zone, linked := strings.Cut(target, "zoneinfo/")
+	_, content, err := h.Files.Load(link, true, maxZone)
+	installed, _ := h.Exists(ZoneInfo)
+	switch {
+	case err != nil && !host.IsMissing(err):
+		r.Value = *observe.ReadError(r.Source, err)
+	case linked && (err == nil || !installed && !h.Live): // a copy of /etc has no zoneinfo
+		r.Value = strings.TrimPrefix(strings.TrimPrefix(strings.TrimLeft(zone, "/"), "posix/"), "right/")
+	case err != nil && !installed && !h.Live && target == "":
+		r = observe.Found(named, file.Source, r.Path...)
+		if file.Failed() {
+			r.Value = *file.Problem
+		} else if named == "" {
+			r.Value = *observe.Unknownf(drift.Unset, "neither %s nor %s specifies a zone", h.DisplayPath(link), file.Source)
 		}
+	case err != nil:
+		r.Unlisted, r.Hint = true, r.Source+" is missing or a dangling symlink, so libc uses UTC"
 		return []observe.Reading{r}
+	default:
+		r.Value = *observe.Unknownf(drift.Unsupported, "%s is not a symlink into %s, and there is no zone to compare its content with", r.Source, ZoneInfo)
+		for _, name := range []string{h.Spec.Text(r.Path...), named} {
+			_, want, _ := h.Files.Load(path.Join(ZoneInfo, name), true, maxZone)
+			if want == nil || content == nil {
+				continue
+			}
+			if bytes.Equal(content, want) {
+				r.Value, r.Remark = name, "a copy of that zone"
+				break
+			}
+			r.Value = "a copy of another zone"
+		}
 	}
-	if target != "" {
-		return []observe.Reading{observe.Unreadable(&drift.Unknown{Kind: drift.Unsupported, Reason: fmt.Sprintf("%s links to %s, which is not in the zoneinfo database", h.DisplayPath(link), target)}, at...)}
+	if zone, ok := r.Value.(string); ok && named != "" && named != zone {
+		r.Hint = fmt.Sprintf("%s specifies %s, but libc ignores that file", file.Source, named)
 	}
-	if !file.OK() {
-		return []observe.Reading{observe.Unreadable(&drift.Unknown{Kind: file.Problem.Kind, Reason: h.DisplayPath(link) + " is not a symlink; " + file.Problem.Reason}, at...)}
-	}
-	if named == "" {
-		return []observe.Reading{observe.Unreadable(&drift.Unknown{Kind: drift.Absent, Reason: h.DisplayPath(link) + " is not a symlink; " + file.Source + " file is empty"}, at...)}
-	}
-	r := observe.Found(named, file.Source, at...)
-	r.Remark = h.DisplayPath(link) + " is not a symlink"
 	return []observe.Reading{r}
 }
 

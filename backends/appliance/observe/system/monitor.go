@@ -3,28 +3,18 @@ package system
 import (
 	"context"
 	"fmt"
-	"math"
 	"slices"
-	"strconv"
 	"strings"
 
 	"github.com/tlspu/keel/backends/appliance/conf"
+	"github.com/tlspu/keel/backends/appliance/monit"
 	"github.com/tlspu/keel/backends/appliance/observe"
 	"github.com/tlspu/keel/core/drift"
 )
 
-const (
-	monitorFile = "/etc/monit/conf.d/keel.conf"
-	// monitorHeader marks Monit files as managed by Keel.
-	monitorHeader = "# written by keel"
-	monitRC       = "/etc/monit/monitrc"
-	// defaultCycle is the default time between two checks of Monit, in seconds.
-	defaultCycle = 120
-)
-
 // ReadMonitor reads the checks in Keel's file for Monit.
-func ReadMonitor(_ context.Context, h observe.Host) []observe.Reading {
-	file := h.ReadFile(monitorFile)
+func ReadMonitor(ctx context.Context, h observe.Host) []observe.Reading {
+	file := h.ReadFile(monit.ChecksFile)
 	if file.Absent() {
 		r := observe.Found(false, file.Source, "monitor", "enabled")
 		r.Remark = "no Monit checks are installed"
@@ -33,79 +23,91 @@ func ReadMonitor(_ context.Context, h observe.Host) []observe.Reading {
 	if !file.OK() {
 		return []observe.Reading{observe.Unreadable(file.Problem, "monitor")}
 	}
-	if !strings.HasPrefix(file.Text, monitorHeader) {
+	if !strings.HasPrefix(file.Text, monit.Header) {
 		return []observe.Reading{observe.Unreadable(&drift.Unknown{Kind: drift.Unsupported, Reason: file.Source + " was not written by keel"}, "monitor")}
 	}
-	cycle, included, problem := monitCycle(h, file.Text)
-	services, _ := conf.ParseMonit(file.Text)
-	c := checks{source: file.Source, cycle: cycle, problem: problem}
-	enabled := observe.Found(included, file.Source, "monitor", "enabled")
-	if !included {
-		enabled.Note = fmt.Sprintf("%s does not include %s", h.DisplayPath(monitRC), file.Source)
+	services, err := conf.ParseMonitChecks(file.Text)
+	if err != nil {
+		return []observe.Reading{observe.Unreadable(observe.Unknownf(drift.Malformed, "%s %v", file.Source, err), "monitor")}
 	}
-	c.all = append(c.all, enabled)
+	settings, problem := monit.ReadSettings(h)
+	enabled := observe.Found(true, file.Source, "monitor", "enabled")
+	switch {
+	case problem != nil:
+		enabled.Value = *problem
+	case !settings.Includes(monit.ChecksFile):
+		enabled.Value, enabled.Hint = false, fmt.Sprintf("%s does not include %s", h.DisplayPath(monit.ControlFile), file.Source)
+	case h.Booted():
+		running, err := monit.Running(ctx, h)
+		if err != nil {
+			enabled.Value = drift.UnknownFrom(err)
+		} else if !running {
+			enabled = enabled.WithRunning(false, "pidof monit")
+		} else if syntax := h.Query(ctx, "monit", "-t"); !syntax.OK() { // only now: its first run creates files
+			return []observe.Reading{observe.Unreadable(syntax.Problem, "monitor")}
+		}
+	}
+	c := checks{source: file.Source, settings: settings, problem: problem, all: []observe.Reading{enabled}}
 	for _, s := range services {
 		c.service(s)
 	}
 	return c.all
 }
 
-// monitCycle returns the time between two checks in seconds, and whether Monit reads a
-// file with that text. Without a readable monitrc it may read it.
-func monitCycle(h observe.Host, own string) (cycle int, included bool, problem *drift.Unknown) {
-	read := false
-	settings, problem := h.Directives(monitRC, "", func(text string) ([]conf.Directive, error) {
-		read, included = true, included || text == own
-		_, settings := conf.ParseMonit(text)
-		return settings, nil
-	})
-	cycle = defaultCycle
-	for _, s := range settings {
-		if n, err := strconv.Atoi(s.Args[0]); err == nil && n > 0 {
-			cycle = n
-		}
-	}
-	return cycle, included || !read || problem != nil, problem
-}
-
 // checks collects the readings below monitor.checks.
 type checks struct {
-	source  string
-	cycle   int
-	problem *drift.Unknown // set if the poll interval is unknown
-	all     []observe.Reading
+	source   string
+	settings monit.Settings
+	problem  *drift.Unknown // set if the poll interval is unknown
+	all      []observe.Reading
 }
 
 // service extracts the thresholds of one Monit service. All file systems share theirs.
 func (c *checks) service(s conf.MonitService) {
-	name, ok := strings.CutPrefix(s.Name, "keel_")
-	if !ok {
-		return
-	}
-	for _, t := range s.Tests {
-		switch {
-		case strings.HasPrefix(name, "disk_warn_"):
-			c.add(t.Limit, "disk", "warn")
-		case strings.HasPrefix(name, "disk_critical_"):
-			c.add(t.Limit, "disk", "critical")
-		case strings.HasPrefix(name, "inodes_critical_"):
-			c.add(t.Limit, "inodes", "critical")
-		case name == "memory", name == "swap", name == "cpu":
-			c.add(t.Limit, name, "warn")
-			c.minutes(t, name)
-		case name == "load":
-			c.add(t.Limit, "load_per_core", "warn")
-			c.minutes(t, "load_per_core")
-		case s.Type == "network" && t.What == "failed link":
-			c.add(true, "network", s.Target, "link")
-		case s.Type == "network" && (t.What == "upload >" || t.What == "download >"):
-			c.add(t.Limit*8/1e6, "network", s.Target, "max_mbit")
-			c.minutes(t, "network", s.Target)
+	switch name, ok := strings.CutPrefix(s.Name, "keel_"); {
+	case !ok:
+	case strings.HasPrefix(name, "disk_warn_"):
+		c.threshold(s, "space", 1, "disk", "warn")
+	case strings.HasPrefix(name, "disk_critical_"):
+		c.threshold(s, "space", 1, "disk", "critical")
+	case strings.HasPrefix(name, "inodes_critical_"):
+		c.threshold(s, "inode", 1, "inodes", "critical")
+	case name == "memory", name == "swap", name == "cpu":
+		c.threshold(s, name, 1, name, "warn")
+	case name == "load":
+		c.threshold(s, "loadavg", 1, "load_per_core", "warn")
+	case s.Type == "network":
+		link := slices.IndexFunc(s.Tests, func(t conf.MonitTest) bool { return t.Resource == "link" })
+		c.add(link >= 0, "network", s.Target, "link")
+		if slices.ContainsFunc(s.Tests, func(t conf.MonitTest) bool { return t.Resource != "link" }) {
+			c.threshold(s, "upload", 1e6/8, "network", s.Target, "max_mbit")
+			c.threshold(s, "download", 1e6/8, "network", s.Target, "max_mbit")
+		} else if link >= 0 {
+			c.minutes(s.Tests[link], "network", s.Target)
 		}
 	}
 }
 
-// add records a value. Conflicting values make the field unknown.
+// threshold records the upper limit for a resource, in multiples of unit. A missing or
+// different test is recorded as a description, which never equals a declared number.
+func (c *checks) threshold(s conf.MonitService, resource string, unit float64, path ...string) {
+	tests := slices.DeleteFunc(slices.Clone(s.Tests), func(t conf.MonitTest) bool { return t.Resource != resource })
+	if len(tests) == 0 {
+		c.add(fmt.Sprintf("no %s test in %s", resource, s.Name), path...)
+	}
+	for _, t := range tests {
+		if t.Operator == ">" {
+			c.add(t.Limit/unit, path...)
+		} else {
+			c.add(fmt.Sprintf("%s %s %v", resource, t.Operator, t.Limit/unit), path...)
+		}
+		if s.Type != "filesystem" {
+			c.minutes(t, path[:len(path)-1]...)
+		}
+	}
+}
+
+// add records a value. Conflicting values are listed together, which is drift.
 func (c *checks) add(value any, path ...string) {
 	r := observe.Found(value, c.source, append([]string{"monitor", "checks"}, path...)...)
 	at := slices.IndexFunc(c.all, func(o observe.Reading) bool { return slices.Equal(o.Path, r.Path) })
@@ -113,7 +115,7 @@ func (c *checks) add(value any, path ...string) {
 	case at < 0:
 		c.all = append(c.all, r)
 	case c.all[at].Value != value:
-		c.all[at] = observe.Unreadable(&drift.Unknown{Kind: drift.Unsupported, Reason: fmt.Sprintf("%s has more than one value of %s", c.source, r.Path)}, r.Path...)
+		c.all[at].Value = fmt.Sprintf("%v, %v", c.all[at].Value, value)
 	}
 }
 
@@ -125,8 +127,8 @@ func (c *checks) minutes(t conf.MonitTest, path ...string) {
 		c.add(*c.problem, path...)
 		return
 	}
-	minutes := float64(t.Cycles*c.cycle) / 60
-	if t.Minutes > 0 && int(math.Ceil(float64(t.Minutes*60)/float64(c.cycle))) == t.Cycles {
+	minutes := float64(t.Cycles*c.settings.Cycle) / 60
+	if t.Minutes > 0 && c.settings.Cycles(t.Minutes) == t.Cycles {
 		minutes = float64(t.Minutes)
 	}
 	c.add(minutes, path...)

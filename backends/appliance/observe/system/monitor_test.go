@@ -9,28 +9,28 @@ import (
 func TestReadMonitor(t *testing.T) {
 	const file = `# written by keel
 check filesystem keel_disk_warn_root with path /
-    if space usage > 75% then exec "keel notify hunter2"
+    if space usage > 75% then exec "/bin/keel notify hunter2"
 check filesystem keel_disk_warn_srv with path /srv
-    if space usage > 75% then exec "x"
+    if space usage > 75% then exec "/bin/x"
 check filesystem keel_disk_critical_root with path /
-    if space usage > 88% then exec "x"
+    if space usage > 88% then exec "/bin/x"
 check filesystem keel_disk_critical_srv with path /srv
-    if space usage > 90% then exec "x"
+    if space usage > 90% then exec "/bin/x"
 check system keel_memory
     # for_minutes: 5
-    if memory usage > 85% for 5 cycles then exec "x"
+    if memory usage > 85% for 5 cycles then exec "/bin/x"
 check system keel_load
     # for_minutes: 9
-    if loadavg (1min) per core > 2 for 10 cycles then exec "x"
+    if loadavg (1min) per core > 2 for 10 cycles then exec "/bin/x"
 check network keel_network_eth0 with interface eth0
-    if failed link then exec "x"
-    if upload > 50000000 B/s for 5 cycles then exec "x"
-    if download > 50000000 B/s for 5 cycles then exec "x"
+    if failed link then exec "/bin/x"
+    if upload > 50000000 B/s for 5 cycles then exec "/bin/x"
+    if download > 50000000 B/s for 5 cycles then exec "/bin/x"
 check system other
 `
 	const checks = `monitor.enabled true
 monitor.checks.disk.warn 75
-monitor.checks.disk.critical ? ROOT/etc/monit/conf.d/keel.conf has more than one value of monitor.checks.disk.critical
+monitor.checks.disk.critical 88, 90
 monitor.checks.memory.warn 85
 monitor.checks.memory.for_minutes 5
 monitor.checks.load_per_core.warn 2
@@ -46,9 +46,9 @@ monitor.checks.network.eth0.for_minutes 5
 		}, checks},
 		{"off", appliancetest.Tree{"etc/x": ""}, "monitor.enabled false\n"},
 		{"not included", appliancetest.Tree{"etc/monit/conf.d/keel.conf": "# written by keel\n", "etc/monit/monitrc": "# include /etc/monit/conf.d/*\n"},
-			"monitor.enabled false note ROOT/etc/monit/monitrc does not include ROOT/etc/monit/conf.d/keel.conf\n"},
+			"monitor.enabled false hint ROOT/etc/monit/monitrc does not include ROOT/etc/monit/conf.d/keel.conf\n"},
 		{"by hand", appliancetest.Tree{"etc/monit/conf.d/keel.conf": "check system x\n"}, "monitor ? ROOT/etc/monit/conf.d/keel.conf was not written by keel\n"},
 		{"an unreadable cycle", appliancetest.Tree{"etc/monit/conf.d/keel.conf": "# written by keel\ncheck system keel_cpu\nif cpu usage > 90% for 10 cycles then alert\n", "etc/monit/monitrc": "directory"},
-			"monitor.enabled true\nmonitor.checks.cpu.warn 90\nmonitor.checks.cpu.for_minutes ? ROOT/etc/monit/monitrc not readable: is a directory, not a regular file\n"},
+			"monitor.enabled ? ROOT/etc/monit/monitrc not readable: is a directory, not a regular file\nmonitor.checks.cpu.warn 90\nmonitor.checks.cpu.for_minutes ? ROOT/etc/monit/monitrc not readable: is a directory, not a regular file\n"},
 	})
 }

@@ -1,8 +1,8 @@
 package system
 
 import (
+	"cmp"
 	"context"
-	"fmt"
 	"path"
 	"slices"
 	"strings"
@@ -14,45 +14,78 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-// Configuration files of inithooks and cron-apt.
-const (
-	inithooksConf = "/etc/inithooks.conf"
-	cronAptConfig = "/etc/cron-apt/config"
-)
+const inithooksConf = "/etc/inithooks.conf"
 
-// ReadAlerts reads who gets the mail for root. "skip" means that it stays on the host.
-func ReadAlerts(_ context.Context, h observe.Host) []observe.Reading {
-	at := []string{"security", "alerts"}
-	file := h.ReadFile("/etc/aliases")
-	if !file.OK() {
-		if !file.Absent() {
-			return []observe.Reading{observe.Unreadable(file.Problem, at...)}
+// AliasesFile holds the mail aliases.
+const AliasesFile = "/etc/aliases"
+
+// ReadAlerts reads who receives root's mail. "skip" means that it is delivered locally.
+func ReadAlerts(ctx context.Context, h observe.Host) []observe.Reading {
+	file := h.ReadFile(AliasesFile)
+	r := observe.Found(nil, file.Source+", root alias", "security", "alerts")
+	aliases, err := conf.ParseAliases(file.Text)
+	elsewhere, _ := h.Exists("/etc/postfix/aliases", "/etc/mail/aliases")
+	switch {
+	case file.Failed(), file.Absent() && elsewhere:
+		r.Value = *file.Problem
+	case err != nil:
+		r.Value = *observe.Unknownf(drift.Malformed, "%s %v", file.Source, err)
+	default:
+		r.Value = rootRecipients(h, aliases)
+		if h.Live && StaleAliases(h) {
+			r = runningAlerts(ctx, h, r)
 		}
-		return []observe.Reading{alertsAtFirstBoot(h, file.Problem, at)}
 	}
-	addresses, local := recipients(conf.ParseAliases(file.Text), "root")
-	if len(addresses) > 0 {
-		r := observe.Found(addresses[0], file.Source+", root alias", at...)
-		if len(addresses) > 1 {
-			r.Note = fmt.Sprintf("root's mail also goes to %s", strings.Join(addresses[1:], ", "))
-		}
-		return []observe.Reading{r}
+	if r.Value == "skip" {
+		r.Source, r.Remark = file.Source, "root's mail is delivered locally"
+	}
+	return []observe.Reading{r}
+}
+
+// StaleAliases reports whether Postfix's alias database is older than its source.
+func StaleAliases(h observe.Host) bool {
+	source, errSource := h.Files.Stat(AliasesFile)
+	compiled, errCompiled := h.Files.Stat(AliasesFile + ".db")
+	postfix, _ := h.Exists("/usr/sbin/postalias")
+	return postfix && errSource == nil && errCompiled == nil && compiled.ModTime().Before(source.ModTime())
+}
+
+// runningAlerts adds the recipients in the alias database, which is what Postfix uses.
+func runningAlerts(ctx context.Context, h observe.Host, r observe.Reading) observe.Reading {
+	out := h.Query(ctx, "postalias", "-s", AliasesFile)
+	if !out.OK() {
+		return r.WithRunning(*out.Problem, out.Source)
+	}
+	aliases, err := conf.ParseAliases(strings.ReplaceAll(out.Text, "@:\t@\n", "")) // end marker
+	if err != nil {
+		return r.WithRunning(*observe.UnexpectedOutput(out), out.Source)
+	}
+	return r.WithRunning(rootRecipients(h, aliases), out.Source)
+}
+
+// rootRecipients returns the remote addresses for root's mail, "skip", or an Unknown.
+func rootRecipients(h observe.Host, aliases map[string]conf.Alias) any {
+	source := h.DisplayPath(AliasesFile)
+	addresses, local, err := recipients(aliases, "root")
+	if err != nil {
+		return *observe.Unknownf(drift.Malformed, "%s %v", source, err)
 	}
 	if problem := checkForwardFiles(h, local); problem != nil {
-		return []observe.Reading{observe.Unreadable(problem, at...)}
+		return *problem
 	}
 	for _, to := range local {
 		if strings.HasPrefix(to, "|") || strings.HasPrefix(to, ":include:") {
-			return []observe.Reading{observe.Unreadable(&drift.Unknown{Kind: drift.Unsupported, Reason: file.Source + " sends root's mail to a program or a list, which keel does not follow"}, at...)}
+			return *observe.Unknownf(drift.Unsupported, "%s sends root's mail to a program or a list, which keel does not follow", source)
 		}
 	}
-	r := observe.Found("skip", file.Source, at...)
-	r.Remark = "root's mail is delivered locally"
-	return []observe.Reading{r}
+	return cmp.Or(strings.Join(addresses, ", "), "skip")
 }
 
 // checkForwardFiles returns a problem if a user who gets mail may forward it with a .forward file.
 func checkForwardFiles(h observe.Host, names []string) *drift.Unknown {
+	if len(names) == 0 {
+		return nil
+	}
 	users, err := accounts.Users().Load(h.Files)
 	if host.IsMissing(err) {
 		return nil
@@ -76,35 +109,8 @@ func checkForwardFiles(h observe.Host, names []string) *drift.Unknown {
 	return nil
 }
 
-// alertsAtFirstBoot falls back to the inithooks and cron-apt settings if /etc/aliases is
-// missing.
-func alertsAtFirstBoot(h observe.Host, missing *drift.Unknown, at []string) observe.Reading {
-	first := h.ReadFile(inithooksConf)
-	if !first.OK() && !first.Absent() {
-		return observe.Unreadable(first.Problem, at...)
-	}
-	if alerts := conf.Assignments(first.Text, "SEC_ALERTS")["SEC_ALERTS"]; alerts != "" {
-		if strings.EqualFold(alerts, "skip") {
-			alerts = "skip"
-		}
-		r := observe.Found(alerts, first.Source, at...)
-		r.Remark = "first-boot setting; " + missing.Reason
-		return r
-	}
-	if config := h.ReadFile(cronAptConfig); conf.Assignments(config.Text, "MAILON")["MAILON"] == "never" {
-		r := observe.Found("skip", config.Source, at...)
-		r.Remark = "cron-apt sends no mail; " + missing.Reason
-		return r
-	}
-	reason := first.Source + " does not set SEC_ALERTS"
-	if !first.OK() {
-		reason = first.Problem.Reason
-	}
-	return observe.Unreadable(&drift.Unknown{Kind: missing.Kind, Reason: missing.Reason + "; " + reason}, at...)
-}
-
 // recipients expands an alias recursively into remote addresses and local recipients.
-func recipients(aliases map[string][]string, name string) (addresses, local []string) {
+func recipients(aliases map[string]conf.Alias, name string) (addresses, local []string, err error) {
 	seen, todo := map[string]bool{}, []string{name}
 	for len(todo) > 0 {
 		to := strings.TrimSuffix(todo[0], "@localhost")
@@ -112,8 +118,10 @@ func recipients(aliases map[string][]string, name string) (addresses, local []st
 		next, alias := aliases[strings.ToLower(to)]
 		switch {
 		case seen[strings.ToLower(to)]:
+		case next.Err != nil:
+			return nil, nil, next.Err
 		case alias:
-			todo = append(slices.Clone(next), todo...)
+			todo = append(slices.Clone(next.Recipients), todo...)
 		case strings.Contains(to, "@") && !strings.HasPrefix(to, "|") && !strings.HasPrefix(to, "/"):
 			addresses = append(addresses, to)
 		default:
@@ -121,7 +129,7 @@ func recipients(aliases map[string][]string, name string) (addresses, local []st
 		}
 		seen[strings.ToLower(to)] = true
 	}
-	return addresses, local
+	return addresses, local, nil
 }
 
 // ReadFirstBootUpdates reads whether the first boot installed security updates, using the
@@ -148,7 +156,7 @@ func ReadFirstBootUpdates(_ context.Context, h observe.Host) []observe.Reading {
 		{"/etc/apt/apt.conf.d/20auto-upgrades", proxy, forceIf(`Unattended-Upgrade "1"`)},
 	} {
 		file := h.ReadFile(trace.file)
-		if !file.OK() && !file.Absent() {
+		if file.Failed() {
 			return []observe.Reading{observe.Unreadable(file.Problem, at...)}
 		}
 		if value := strings.ToLower(trace.value(file.Text)); value == "skip" || value == "force" {

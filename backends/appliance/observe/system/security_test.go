@@ -9,7 +9,7 @@ import (
 func TestReadSecurity(t *testing.T) {
 	appliancetest.RunReaderCases(t, ReadAlerts, []appliancetest.ReaderCase{
 		{"an address", appliancetest.Tree{"etc/aliases": "postmaster: root\nroot: admin\nadmin: Ops@example.org,\n  x@example.org, ops@example.org\n"},
-			"security.alerts Ops@example.org note root's mail also goes to x@example.org\n"},
+			"security.alerts Ops@example.org, x@example.org\n"},
 		{"a loop", appliancetest.Tree{"etc/aliases": "root: admin\nadmin: root\n"}, "security.alerts skip\n"},
 		{"only here", appliancetest.Tree{"etc/aliases": "root: /var/mail/x@y\n", "etc/inithooks.conf": "SEC_ALERTS=a@example.org\n"}, "security.alerts skip\n"},
 		{"Latin-1 only in a comment", appliancetest.Tree{"etc/aliases": "# caf\xe9\n"}, "security.alerts skip\n"},
@@ -18,10 +18,8 @@ func TestReadSecurity(t *testing.T) {
 		{"forwarded by a user", appliancetest.Tree{"etc/aliases": "root: admin\n", "etc/passwd": "root:x:0:0::/root:/bin/sh\nadmin:x:1:1::/home/a:/bin/sh\n", "home/a/.forward": "ops@example.org\n"},
 			"security.alerts ? ROOT/home/a/.forward forwards root's mail, which keel does not follow\n"},
 		{"a program", appliancetest.Tree{"etc/aliases": "root: \"|/usr/bin/send --token hunter2 a@b\"\n"}, "security.alerts ? ROOT/etc/aliases sends root's mail to a program or a list, which keel does not follow\n"},
-		{"the answer of the first boot", appliancetest.Tree{"etc/inithooks.conf": "export ROOT_PASS=hunter2\nexport SEC_ALERTS=SKIP\n"}, "security.alerts skip\n"},
-		{"cron-apt", appliancetest.Tree{"etc/cron-apt/config": "MAILON=\"never\"\n"}, "security.alerts skip\n"},
-		{"nothing", appliancetest.Tree{"etc/x": ""}, "security.alerts ? ROOT/etc/aliases not present; ROOT/etc/inithooks.conf not present\n"},
-		{"the first boot is unreadable", appliancetest.Tree{"etc/inithooks.conf": "directory", "etc/cron-apt/config": "MAILON=never\n"}, "security.alerts ? ROOT/etc/inithooks.conf not readable: is a directory, not a regular file\n"},
+		{"first-boot settings do not deliver mail", appliancetest.Tree{"etc/inithooks.conf": "export ROOT_PASS=hunter2\nexport SEC_ALERTS=a@example.org\n"}, "security.alerts skip\n"},
+		{"nothing", appliancetest.Tree{"etc/x": ""}, "security.alerts skip\n"},
 		{"unreadable, whatever others say", appliancetest.Tree{"etc/aliases": "directory", "etc/cron-apt/config": "MAILON=never\n"}, "security.alerts ? ROOT/etc/aliases not readable: is a directory, not a regular file\n"},
 	})
 	appliancetest.RunReaderCases(t, ReadFirstBootUpdates, []appliancetest.ReaderCase{

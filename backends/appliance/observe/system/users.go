@@ -2,10 +2,9 @@ package system
 
 import (
 	"context"
-	"fmt"
 	"path"
-	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/tlspu/keel/backends/appliance/conf"
@@ -19,7 +18,7 @@ const maxUsers = 10000
 
 // ReadUsers reads the accounts of passwd(5). An account without SSH keys is compared with
 // a document that declares it, but not listed.
-func ReadUsers(_ context.Context, h observe.Host) []observe.Reading {
+func ReadUsers(ctx context.Context, h observe.Host) []observe.Reading {
 	users, err := accounts.Users().Load(h.Files)
 	source := h.DisplayPath("/etc/passwd")
 	if err != nil {
@@ -29,23 +28,31 @@ func ReadUsers(_ context.Context, h observe.Host) []observe.Reading {
 	if elsewhere := checkAccountSources(h, users); elsewhere != nil {
 		all = append(all, observe.Unreadable(elsewhere, "users"))
 	}
-	otherKeys := checkKeySources(h)
+	policy := readKeyPolicy(ctx, h)
 	groups, groupsErr := accounts.Groups().Load(h.Files)
 	lists, primary := memberships(groups)
-	seen := map[string]bool{}
+	seen, irregularMembers := users.Irregular(), groups.Irregular()
+	for _, name := range h.Spec.Keys("users") {
+		if seen[name] {
+			all = append(all, observe.Unreadable(observe.Unknownf(drift.Malformed, "%s has a malformed line for %s: run pwck", source, name), "users", name))
+		}
+	}
 	for entry := range users.Entries() {
 		name := entry[0]
-		if _, err := accounts.Number(entry[2]); err != nil || len(entry) < 7 || seen[name] {
+		if len(entry) < 7 || seen[strings.TrimSpace(name)] {
 			continue
 		}
 		if seen[name] = true; len(seen) > maxUsers {
-			return []observe.Reading{observe.Unreadable(&drift.Unknown{Kind: drift.Unsupported, Reason: fmt.Sprintf("%s has more than %d accounts", source, maxUsers)}, "users")}
+			return []observe.Reading{observe.Unreadable(observe.Unknownf(drift.Unsupported, "%s has more than %d accounts", source, maxUsers), "users")}
 		}
-		keys := authorizedKeys(h, name, entry[5])
-		if otherKeys != nil {
+		user := account{name: name, home: path.Join("/", entry[5]), privateGroup: primary[entry[3]] == name}
+		user.uid, _ = accounts.Number(entry[2]) // validated by Irregular
+		user.gid, _ = accounts.Number(entry[3])
+		keys := policy.authorizedKeys(h, user)
+		if policy.problem != nil {
 			// Without keys in its home directory, a user is only listed if it is root.
 			unlisted := keys.Value == nil && name != "root"
-			keys = observe.Unreadable(otherKeys, keys.Path...)
+			keys = observe.Unreadable(policy.problem, keys.Path...)
 			keys.Unlisted = unlisted
 		}
 		_, unknown := keys.Value.(drift.Unknown)
@@ -56,11 +63,13 @@ func ReadUsers(_ context.Context, h observe.Host) []observe.Reading {
 		member := observe.Found(nil, h.DisplayPath("/etc/group"), "users", name, "groups")
 		if groupsErr != nil {
 			member.Value = *observe.ReadError(h.DisplayPath("/etc/group"), groupsErr)
+		} else if irregularMembers[name] {
+			member.Value = *observe.Unknownf(drift.Malformed, "%s lists %s in a malformed or commented-out line: run grpck", member.Source, name)
 		} else if len(lists[name]) > 0 {
 			member.Value = lists[name]
 		}
 		if group := primary[entry[3]]; group != "" {
-			member.Note = "its primary group is " + group
+			member.Hint = "its primary group is " + group
 		}
 		shell.Unlisted = keys.Value == nil || unknown
 		member.Unlisted = shell.Unlisted
@@ -73,85 +82,22 @@ func ReadUsers(_ context.Context, h observe.Host) []observe.Reading {
 // group for each ID.
 func memberships(groups accounts.List) (of map[string][]string, name map[string]string) {
 	of, name = map[string][]string{}, map[string]string{}
-	seen := map[string]bool{}
 	for entry := range groups.Entries() {
-		if _, again := name[entry[2]]; !again {
-			name[entry[2]] = entry[0]
-		}
-		if len(entry) < 4 || seen[entry[0]] {
+		id, err := accounts.Number(entry[2])
+		if err != nil {
 			continue
 		}
-		seen[entry[0]] = true
-		for user := range strings.SplitSeq(entry[3], ",") {
-			if n := len(of[user]); n == 0 || of[user][n-1] != entry[0] {
-				of[user] = append(of[user], entry[0])
+		gid := strconv.Itoa(id)
+		if name[gid] == "" {
+			name[gid] = entry[0]
+		}
+		for _, user := range accounts.Members(entry) { // membership is by ID
+			if !slices.Contains(of[user], name[gid]) {
+				of[user] = append(of[user], name[gid])
 			}
 		}
 	}
 	return of, name
-}
-
-// authorizedKeys reads the SSH keys of a user, with their options.
-func authorizedKeys(h observe.Host, user, home string) observe.Reading {
-	var keys, sources []string
-	invalid := false
-	file := path.Join("/", home, ".ssh/authorized_keys")
-	for _, name := range []string{file, file + "2"} {
-		text := h.ReadFile(name)
-		if text.Absent() {
-			continue
-		}
-		if !text.OK() {
-			return observe.Unreadable(text.Problem, "users", user, "authorized_keys")
-		}
-		for _, line := range conf.Lines(text.Text) {
-			if key, ok := accounts.ParseKey(line); ok {
-				keys = append(keys, withoutCommand(key))
-			} else {
-				invalid = true
-			}
-		}
-		sources = append(sources, text.Source)
-	}
-	r := observe.Found(nil, strings.Join(sources, ", "), "users", user, "authorized_keys")
-	if len(keys) > 0 {
-		r.Value = keys
-	}
-	if invalid {
-		r.Note = r.Source + " has lines that are not keys"
-	}
-	return r
-}
-
-// checkKeySources returns a problem if sshd reads keys from other files than those in the home
-// directories, even if only for some users.
-func checkKeySources(h observe.Host) *drift.Unknown {
-	const config = "/etc/ssh/sshd_config"
-	settings, problem := h.Directives(config, "", conf.ParseSSHD)
-	for _, s := range settings {
-		for _, file := range s.Args {
-			if name := strings.TrimPrefix(file, "%h/"); name != ".ssh/authorized_keys" && name != ".ssh/authorized_keys2" {
-				return &drift.Unknown{Kind: drift.Unsupported, Reason: fmt.Sprintf(
-					"%s, or a file that it includes, sets AuthorizedKeysFile to %s, and keel reads only .ssh/authorized_keys", h.DisplayPath(config), file)}
-			}
-		}
-	}
-	return problem
-}
-
-// keyOption is one option of authorized_keys. As for sshd, only \" is special in quotes.
-var keyOption = regexp.MustCompile(`(?:"(?:[^"\\]|\\+[^\\])*"|\\+"|[^,"])+`)
-
-// withoutCommand returns the line of a key without commands and variables, which may hold
-// passwords.
-func withoutCommand(key accounts.Key) string {
-	return keyOption.ReplaceAllStringFunc(key.Options, func(option string) string {
-		name, _, _ := strings.Cut(option, "=")
-		if strings.EqualFold(name, "command") || strings.EqualFold(name, "environment") {
-			return name + `="(withheld)"`
-		}
-		return option
-	}) + strings.TrimPrefix(key.Line, key.Options)
 }
 
 // checkAccountSources returns why an account that passwd does not list may exist: the lines of
@@ -166,7 +112,7 @@ func checkAccountSources(h observe.Host, users accounts.List) *drift.Unknown {
 	}
 	for _, service := range services {
 		if !slices.Contains([]string{"files", "compat", "systemd", "altfiles", "usrfiles"}, service) && service[0] != '[' {
-			return &drift.Unknown{Kind: drift.Unsupported, Reason: fmt.Sprintf("%s also takes accounts from %s, which keel does not query", h.DisplayPath(nsswitch), service)}
+			return observe.Unknownf(drift.Unsupported, "%s also takes accounts from %s, which keel does not query", h.DisplayPath(nsswitch), service)
 		}
 	}
 	return nil
@@ -178,7 +124,7 @@ const nsswitch = "/etc/nsswitch.conf"
 // nsswitch.conf(5).
 func nameServices(h observe.Host, database string) (services []string, problem *drift.Unknown) {
 	file := h.ReadFile(nsswitch)
-	if !file.OK() && !file.Absent() {
+	if file.Failed() {
 		return nil, file.Problem
 	}
 	for _, line := range conf.Lines(file.Text) {

@@ -10,7 +10,7 @@ import (
 
 func TestReadUsers(t *testing.T) {
 	const passwd = "root:x:0:0:root:/root:/bin/bash\ndaemon:x:1:1::/usr/sbin:/usr/sbin/nologin\nmalformed:x:7\nodd:x:x:0::/:/bin/sh\nadmin:x:1000:1000::/home/admin:\n"
-	const key = "ssh-ed25519 AAAA a@b"
+	const key = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBB a@b"
 	var manyUsers strings.Builder
 	for i := range maxUsers + 1 {
 		fmt.Fprintf(&manyUsers, "u%d:x:%d:1::/:/bin/sh\n", i, i)
@@ -19,16 +19,16 @@ func TestReadUsers(t *testing.T) {
 		{"keys, shells and groups", appliancetest.Tree{
 			"etc/passwd": passwd, "etc/group": "root:x:0:\nsudo:x:27:admin,x\nshort:x\nadm:x:4:x,admin\nadmin:x:1000:\n",
 			"root/.ssh/authorized_keys": "# comment\n" + key + "\n", "home/admin/.ssh/authorized_keys": "from=\"192.0.2.*, x\",Command=\"a \\\"hunter2\\\" b\" " + key + "\nrubbish\n",
-			"home/admin/.ssh/authorized_keys2": "ssh-rsa BBBB\n",
-		}, `users.root.authorized_keys ssh-ed25519 AAAA a@b
+			"home/admin/.ssh/authorized_keys2": "ssh-rsa AAAAB3NzaC1yc2EAAAABAw==\n",
+		}, `users.root.authorized_keys ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBB a@b
 users.root.shell /bin/bash
-users.root.groups nothing note its primary group is root
+users.root.groups nothing hint its primary group is root
 users.daemon.authorized_keys nothing
 users.daemon.shell /usr/sbin/nologin
 users.daemon.groups nothing
-users.admin.authorized_keys from="192.0.2.*, x",Command="(withheld)" ssh-ed25519 AAAA a@b, ssh-rsa BBBB note ROOT/home/admin/.ssh/authorized_keys, ROOT/home/admin/.ssh/authorized_keys2 has lines that are not keys
+users.admin.authorized_keys from="192.0.2.*, x",Command="(withheld)" ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBB a@b, ssh-rsa AAAAB3NzaC1yc2EAAAABAw== hint ROOT/home/admin/.ssh/authorized_keys has lines that are not keys
 users.admin.shell /bin/sh
-users.admin.groups sudo, adm note its primary group is admin
+users.admin.groups sudo, adm hint its primary group is admin
 `},
 		{"too many accounts", appliancetest.Tree{"etc/passwd": manyUsers.String(), "etc/group": ""}, "users ? ROOT/etc/passwd has more than 10000 accounts\n"},
 		{"no passwd", appliancetest.Tree{"etc/group": ""}, "users ? ROOT/etc/passwd not present\n"},

@@ -43,7 +43,7 @@ func ReadACME(_ context.Context, h observe.Host) []observe.Reading {
 	var sources []string
 	for _, name := range []string{"/etc/dehydrated/confconsole.domains.txt", "/etc/dehydrated/domains.txt"} {
 		file := h.ReadFile(name)
-		if !file.OK() && !file.Absent() {
+		if file.Failed() {
 			return []observe.Reading{observe.Unreadable(file.Problem, "tls", "acme")}
 		}
 		sources = append(sources, file.Source)
@@ -70,7 +70,7 @@ func checkOtherClients(h observe.Host) *drift.Unknown {
 			return problem
 		}
 		if len(names) > 0 {
-			return &drift.Unknown{Kind: drift.Unsupported, Reason: fmt.Sprintf("%s requests certificates, see %s; keel reads only dehydrated", client.name, h.DisplayPath(names[0]))}
+			return observe.Unknownf(drift.Unsupported, "%s requests certificates, see %s; keel reads only dehydrated", client.name, h.DisplayPath(names[0]))
 		}
 	}
 	return nil
@@ -95,7 +95,7 @@ func challenge(h observe.Host) observe.Reading {
 	at := []string{"tls", "acme", "challenge"}
 	for _, name := range []string{"/etc/dehydrated/confconsole.config", "/etc/dehydrated/config"} {
 		file := h.ReadFile(name)
-		if !file.OK() && !file.Absent() {
+		if file.Failed() {
 			return observe.Unreadable(file.Problem, at...)
 		}
 		switch kind := conf.Assignments(file.Text, "CHALLENGETYPE")["CHALLENGETYPE"]; kind {
@@ -103,7 +103,7 @@ func challenge(h observe.Host) observe.Reading {
 		case "http-01", "dns-01":
 			return observe.Found(kind, file.Source, at...)
 		default:
-			return observe.Unreadable(&drift.Unknown{Kind: drift.Unsupported, Reason: fmt.Sprintf("%s sets the challenge %q, which the spec does not support", file.Source, kind)}, at...)
+			return observe.Unreadable(observe.Unknownf(drift.Unsupported, "%s sets the challenge %q, which the spec does not support", file.Source, kind), at...)
 		}
 	}
 	r := observe.Found("http-01", h.DisplayPath("/etc/dehydrated/config"), at...)
@@ -133,7 +133,7 @@ func certificate(h observe.Host, domains []string) observe.Reading {
 	case selfSigned(leaf):
 		r.Remark = "the certificate is self-signed"
 	case now.Before(leaf.NotBefore):
-		return observe.Unreadable(&drift.Unknown{Kind: drift.Unsupported, Reason: fmt.Sprintf("%s is valid from %s on: check the clock", file.Source, leaf.NotBefore.Format("2006-01-02"))}, r.Path...)
+		return observe.Unreadable(observe.Unknownf(drift.Unsupported, "%s is valid from %s on: check the clock", file.Source, leaf.NotBefore.Format("2006-01-02")), r.Path...)
 	case !now.Before(leaf.NotAfter):
 		r.Remark = "the certificate expired on " + leaf.NotAfter.Format("2006-01-02")
 	case len(uncovered) > 0:
@@ -142,7 +142,7 @@ func certificate(h observe.Host, domains []string) observe.Reading {
 		r.Value, r.Remark = true, fmt.Sprintf("issued by %s, valid until %s", leaf.Issuer, leaf.NotAfter.Format("2006-01-02"))
 	}
 	if r.Value == false {
-		r.Note = r.Remark
+		r.Hint = r.Remark
 	}
 	return r
 }

@@ -70,10 +70,10 @@ func TestReadACME(t *testing.T) {
 		{"issued by a CA", pemOf(leaf), "true"},
 		{"the CA first", "-----BEGIN PRIVATE KEY-----\naHVudGVyMg==\n-----END PRIVATE KEY-----\n" + pemOf(ca, leaf), "true"},
 		{"a CA with the name of its certificate", pemOf(namedAlike), "true"},
-		{"self-signed", pemOf(own), "false note the certificate is self-signed"},
-		{"expired", pemOf(expired), "false note the certificate expired on 2026-12-01"},
+		{"self-signed", pemOf(own), "false hint the certificate is self-signed"},
+		{"expired", pemOf(expired), "false hint the certificate expired on 2026-12-01"},
 		{"not yet valid", pemOf(future), "? ROOT/etc/ssl/private/cert.pem is valid from 2026-12-02 on: check the clock"},
-		{"for another name", pemOf(other), "false note the certificate does not cover blog.example.org, www.example.net"},
+		{"for another name", pemOf(other), "false hint the certificate does not cover blog.example.org, www.example.net"},
 		{"no certificate", "hunter2", "? ROOT/etc/ssl/private/cert.pem has no certificate"},
 		{"a broken certificate", "-----BEGIN CERTIFICATE-----\naHVudGVyMg==\n-----END CERTIFICATE-----\n", "? ROOT/etc/ssl/private/cert.pem has a certificate that is not valid"},
 	} {

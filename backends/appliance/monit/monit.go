@@ -1,0 +1,77 @@
+// Package monit reads Monit's settings and renders the Monit files that Keel manages.
+package monit
+
+import (
+	"context"
+	"errors"
+	"path"
+	"slices"
+	"strconv"
+
+	"github.com/tlspu/keel/backends/appliance/conf"
+	"github.com/tlspu/keel/backends/appliance/observe"
+	"github.com/tlspu/keel/core/command"
+	"github.com/tlspu/keel/core/drift"
+)
+
+// Files and names on the host.
+const (
+	// ChecksFile holds the resource checks of the monitor section.
+	ChecksFile = "/etc/monit/conf.d/keel.conf"
+	// Header starts every Monit file that Keel manages.
+	Header      = "# written by keel"
+	ControlFile = "/etc/monit/monitrc"
+	Unit        = "monit.service"
+)
+
+// defaultCycle is Debian's poll interval in seconds.
+const defaultCycle = 120
+
+// Settings are the parts of Monit's own configuration that affect Keel's files.
+type Settings struct {
+	Cycle      int // poll interval in seconds
+	includes   []string
+	configured bool
+}
+
+// ReadSettings reads the control file and its includes.
+func ReadSettings(h observe.Host) (Settings, *drift.Unknown) {
+	s := Settings{Cycle: defaultCycle}
+	daemon, problem := h.Directives(ControlFile, "", func(text string) ([]conf.Directive, error) {
+		s.configured = true
+		directives := conf.ParseMonitSettings(text)
+		for i, d := range directives {
+			if d.Name == conf.Include {
+				s.includes, directives[i].Name = append(s.includes, d.Args[0]), conf.IncludeIfExists
+			}
+		}
+		return directives, nil
+	})
+	for _, d := range daemon {
+		if n, err := strconv.Atoi(d.Args[0]); err == nil && n > 0 {
+			s.Cycle = n
+		}
+	}
+	return s, problem
+}
+
+// Includes reports whether Monit reads a file. Without a control file, Debian's is assumed.
+func (s Settings) Includes(file string) bool {
+	return !s.configured || slices.ContainsFunc(s.includes, func(pattern string) bool {
+		ok, _ := path.Match(path.Clean(pattern), file)
+		return ok
+	})
+}
+
+// Cycles converts a duration to poll cycles, rounding up.
+func (s Settings) Cycles(minutes int) int { return (minutes*60 + s.Cycle - 1) / s.Cycle }
+
+// Running reports whether the daemon runs on a booted host. It checks the process, because
+// systemd considers Debian's init script active even after Monit has exited.
+func Running(ctx context.Context, h observe.Host) (bool, error) {
+	_, err := h.Run.Run(ctx, command.Cmd{Argv: []string{"pidof", "-c", "monit"}, Query: true, Timeout: observe.DefaultTimeout})
+	if exit := new(command.ExitError); errors.As(err, &exit) && exit.Code == 1 {
+		return false, nil
+	}
+	return err == nil, err
+}
