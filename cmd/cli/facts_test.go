@@ -68,7 +68,7 @@ func TestFacts_andDataReachEveryCommand(t *testing.T) {
 		{"apply -f docs --facts --root --dry-run", 0, "would change motd\n  would ensure path:/etc/motd (content, mode, owner, group)\n"},
 		{"apply -f docs --facts --root", 0, "changed   motd\n"},
 		{"apply -f docs --facts --root", 0, "unchanged motd\n"},
-		{"apply -f docs/b.yaml --facts --root", 3, "error     motd: DIR/docs/b.yaml: spec.configMaps[0]: ConfigMap default/site not found; spec.secrets[0]: Secret default/key is not there\n"},
+		{"apply -f docs/b.yaml --facts --root", 3, "error     motd: DIR/docs/b.yaml: spec.configMaps[0]: ConfigMap default/site not found; spec.secrets[0]: Secret default/key not found\n"},
 		{"apply -f docs/a.yaml --root", 0, ""},
 	} {
 		var args []string

@@ -22,7 +22,7 @@ func TestFailure_hasAJSONDocument(t *testing.T) {
 	}{
 		{"apply to no root", []string{"apply", "-f", "-", "--root", "/none", "-o", "json"}, nil, 2, "root /none: no such file or directory: specify the host's root directory with --root; / is the local host"},
 		{"apply to this machine without uid 0", []string{"apply", "-f", "-", "--root", "/", "-o", "json"}, nil, 15,
-			"root / is this machine: changing it needs uid 0; run keel as root, or look with --dry-run"},
+			"root / is this machine: changing it requires root; run keel as root, or preview with --dry-run"},
 		{"diff of no root", []string{"diff", "-f", "-", "--root", "/none", "--format=json"}, nil, 2, "root /none: no such file or directory: specify the host's root directory with --root; / is the local host"},
 		{"no documents", []string{"validate", "-o", "json"}, nil, 1, "no documents specified: use -f FILE, -f DIR or -f -"},
 		{"an unknown flag", []string{"validate", "-o", "json", "--nope"}, nil, 1, "unknown flag: --nope (see keel validate --help)"},

@@ -54,9 +54,9 @@ func TestRestarts(t *testing.T) {
 		{name: "nothing there", args: "restarts drop sshd", code: 16, errs: `no restart of "sshd" is pending: keel restarts lists all of them`},
 		{
 			name: "slash", args: "restarts drop restart/sshd", records: map[string]string{"sshd.json": sshd}, code: 1,
-			errs: `name "restart/sshd": must not hold a slash`, left: []string{"sshd.json"},
+			errs: `name "restart/sshd": must not contain a slash`, left: []string{"sshd.json"},
 		},
-		{name: "no name", args: "restarts drop", code: 1, errs: "name the pending restarts to drop"},
+		{name: "no name", args: "restarts drop", code: 1, errs: "specify at least one name"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			b := newFixture(t)

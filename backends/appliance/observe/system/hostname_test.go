@@ -35,7 +35,7 @@ func TestReadHostname(t *testing.T) {
 		{"a no-break space before the name", appliancetest.Tree{"etc/hostname": "\u00a0blog\n"}, "malformed: ROOT/etc/hostname contains a host name with unprintable characters"},
 		{"a link inside", appliancetest.Tree{"etc/hostname": "-> /srv/name", "srv/name": "blog\n"}, "blog"},
 		{"a link to nothing", appliancetest.Tree{"etc/hostname": "-> /srv/name"}, "unset: ROOT/etc/hostname links to /srv/name: not present"},
-		{"a link into run", appliancetest.Tree{"etc/hostname": "-> ../run/name"}, "unset: ROOT/etc/hostname links to /run/name, which is written at run time: not present"},
+		{"a link into run", appliancetest.Tree{"etc/hostname": "-> ../run/name"}, "offline: ROOT/etc/hostname links to /run/name, which is written at run time: not present"},
 		{"a link to itself", appliancetest.Tree{"etc/hostname": "-> hostname"}, "malformed: ROOT/etc/hostname not readable: /etc/hostname: more than 40 symlinks: too many levels of symbolic links"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
