@@ -56,6 +56,7 @@ parts: $(TOOLS)/controller-gen ## as root on Debian: install and build what test
 	@test/parts/debian.sh '$(CACHE)'
 	@test/parts/root.sh '$(CACHE)' packages-root
 	@test/parts/root.sh '$(CACHE)' services-root
+	@test/parts/root.sh '$(CACHE)' guest-root
 	@test/parts/zfs.sh '$(CACHE)'
 	@test/parts/kube.sh '$(CACHE)'
 

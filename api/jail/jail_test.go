@@ -255,7 +255,7 @@ func TestParse_allAtOnce(t *testing.T) {
 	want := `line 6: spec.restartPolicy: is missing
 line 10: spec.network.bridge: "br0" must be keel and one to four digits, such as keel0
 line 13: spec.resources.cpu: "none" is not a decimal number of cores, such as 2 or 0.5
-line 15: spec.restartpolicy: unknown key, is restartPolicy meant? known are image, command, network, resources, restartPolicy, stopGracePeriod, volumes
+line 15: spec.restartpolicy: unknown key, is restartPolicy meant? valid keys are image, command, network, resources, restartPolicy, stopGracePeriod, volumes
 line 19: spec.volumes[0].size: "8T" is not a whole number with an optional K, M or G, such as 512M`
 	if err == nil || err.Error() != want {
 		t.Errorf("got\n%v\nwant\n%s", err, want)

@@ -61,7 +61,7 @@ func TestParse_refusesData(t *testing.T) {
 		{"no name", "apiVersion: v1\nkind: Secret\nmetadata: {}\n", "line 3: metadata.name: is missing"},
 		{"a bad namespace", "apiVersion: v1\nkind: Secret\nmetadata: {name: a, namespace: a.b}\n",
 			"line 3, column 32: metadata.namespace: is not a valid namespace: use lower case letters, digits and '-', at most 63 characters"},
-		{"an unknown key", cm + "dta: {}\n", "line 4: dta: unknown key, is data meant? known are apiVersion, kind, metadata, immutable, data, binaryData"},
+		{"an unknown key", cm + "dta: {}\n", "line 4: dta: unknown key, is data meant? valid keys are apiVersion, kind, metadata, immutable, data, binaryData"},
 		{"stringData of a ConfigMap", cm + "stringData: {}\n", "line 4: stringData: unknown key; valid keys are apiVersion, kind, metadata, immutable, data, binaryData"},
 		{"a number", cm + "data: {port: 8080}\n", `line 4, column 14: data.port: must be a string, write port: "8080"`},
 		{"a number in a Secret is not repeated", secret + "stringData: {pin: 8080}\n", `line 4, column 19: stringData.pin: must be a string, put it in double quotes`},

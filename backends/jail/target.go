@@ -77,7 +77,7 @@ func (s *sides) field(want, have any, path ...string) {
 	s.observed = append(s.observed, drift.Field{Path: path, Value: have})
 }
 
-// Observe responds from listings. If one failed, its fields are unknown.
+// Observe reads from listings. If one failed, its fields are unknown.
 func (t *target) Observe(ctx context.Context) (declared, observed drift.State, err error) {
 	l, err := t.host.list(ctx)
 	if err != nil {

@@ -18,7 +18,7 @@ func (f runFunc) Run(ctx context.Context, c command.Cmd) ([]byte, error) { retur
 
 func query(argv ...string) command.Cmd { return command.Cmd{Argv: argv, Query: true} }
 
-// counting responds each command with the number of commands before it.
+// counting responds to each command with the number of commands before it.
 type counting struct {
 	mu sync.Mutex
 	n  int

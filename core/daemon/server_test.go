@@ -17,7 +17,7 @@ const anyPort = "127.0.0.1:0"
 // patience is the time limit for waiting in tests.
 const patience = 20 * time.Second
 
-// metrics responds only /metrics.
+// metrics serves only /metrics.
 func metrics() http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /metrics", func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "up 1\n") })

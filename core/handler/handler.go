@@ -106,3 +106,9 @@ type Describer interface {
 type Texter interface {
 	Texts(ctx context.Context, l Request) drift.Texts
 }
+
+// RebootRequiredError is returned by Ensure when the boot configuration is in place but the
+// running system cannot be changed. The target stays drifted until the host reboots.
+type RebootRequiredError struct{ Reason string }
+
+func (e *RebootRequiredError) Error() string { return "reboot required: " + e.Reason }

@@ -49,7 +49,7 @@ func (lamp) Params() []Param { return []Param{{Name: "color"}, {Name: "watts"}} 
 
 func (lamp) Claims(map[string]string) []string { return []string{"lamp:desk", "file:/dev/lamp"} }
 
-// Run responds the query.
+// Run responds to the query.
 func (l lamp) Run(context.Context, command.Cmd) ([]byte, error) {
 	*l.queries++
 	return fmt.Append(nil, *l.on), nil

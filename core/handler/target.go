@@ -38,7 +38,7 @@ func (m *Host) Forget() {
 // lock: taking the lock drops what the Tree caches if another process had it.
 func (m *Host) ForgetQueries() { m.cache.Forget() }
 
-// Query returns a Runner for queries. It caches responds until something changes.
+// Query returns a Runner for queries. It caches results until something changes.
 func (m *Host) Query() command.Runner { return command.NewReadOnly(m.cache) }
 
 // A Spec is one setting of a machine.
@@ -140,18 +140,18 @@ func text(s Spec, r drift.Report) string {
 		}
 	}
 	verb := "remove"
-	var leaves []string
+	var fields []string
 	for _, f := range r {
 		if f.Verdict != drift.NotDeclared && f.Declared != nil {
 			verb = "ensure"
 		}
 		if f.Verdict == drift.Drift || f.Verdict == drift.Unreadable {
-			leaf := f.Path.String()
+			field := f.Path.String()
 			if f.Verdict == drift.Drift && f.Explained {
-				leaf = fmt.Sprintf("%s from %v to %v", leaf, f.Observed, f.Declared)
+				field = fmt.Sprintf("%s from %v to %v", field, f.Observed, f.Declared)
 			}
-			leaves = append(leaves, leaf)
+			fields = append(fields, field)
 		}
 	}
-	return verb + " " + what + " (" + strings.Join(leaves, ", ") + ")"
+	return verb + " " + what + " (" + strings.Join(fields, ", ") + ")"
 }

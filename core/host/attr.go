@@ -21,7 +21,7 @@ const (
 
 // Attr holds the attributes of a file besides its content.
 type Attr struct {
-	Mode     *fs.FileMode // without special bits; nil: see Fresh
+	Mode     *fs.FileMode // setgid and sticky only for directories; nil: see Fresh
 	Fresh    fs.FileMode  // mode of new or replaced content if Mode is nil; 0: keep the old one, or 0600 for a new file
 	UID, GID *int         // nil: keep
 	Last     Link
@@ -44,9 +44,11 @@ type Attr struct {
 }
 
 // valid rejects invalid modes.
-func (a Attr) valid() error {
+func (a Attr) valid(directory bool) error {
 	modes := []fs.FileMode{a.Fresh, a.Parents}
-	if a.Mode != nil {
+	if a.Mode != nil && directory {
+		modes = append(modes, *a.Mode&^(fs.ModeSetgid|fs.ModeSticky))
+	} else if a.Mode != nil {
 		modes = append(modes, *a.Mode)
 	}
 	for _, m := range modes {
@@ -98,8 +100,8 @@ func (v *View) resolveAttr(a Attr, old *file) resolvedAttr {
 // differs reports whether a file does not have these attributes yet.
 func (m resolvedAttr) differs(f *file) bool {
 	mode := f.info.mode & (fs.ModePerm | special)
-	if f.info.IsDir() {
-		mode &= fs.ModePerm // preserve set-id and sticky bits of directories
+	if f.info.IsDir() && m.mode != nil {
+		mode &= fs.ModePerm | *m.mode // like chmod(1), keep special bits that are not mentioned
 	}
 	return m.owner(f) || m.mode != nil && *m.mode != mode
 }

@@ -20,7 +20,7 @@ func (v *View) CanPut(path string, content []byte, a Attr) error {
 }
 
 func (v *View) canPut(path string, content []byte, a Attr) error {
-	if err := a.valid(); err != nil {
+	if err := a.valid(false); err != nil {
 		return err
 	}
 	possible := errors.New("the directory would be new and empty")
@@ -75,14 +75,14 @@ func (v *View) CanChattr(path string, a Attr) error {
 // match.
 func (v *View) fixable(path string, a Attr) (f *file, m resolvedAttr, err error) {
 	a = Attr{Mode: a.Mode, UID: a.UID, GID: a.GID, Last: a.Last, NoLinks: a.NoLinks, own: a.own, mounted: true}
-	if err := a.valid(); err != nil {
-		return nil, m, err
-	}
 	p, err := v.locate(path, a, nil)
 	if err != nil {
 		return nil, m, err
 	}
 	defer p.close()
+	if err := a.valid(p.there && p.info.IsDir()); err != nil {
+		return nil, m, err
+	}
 	if p.there && p.info.IsDir() {
 		f, err = p.openDirectory()
 	} else {

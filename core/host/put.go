@@ -45,7 +45,7 @@ func (t *Tree) Put(ctx context.Context, path string, r io.Reader, a Attr) (chang
 }
 
 func (t *Tree) put(ctx context.Context, path string, r io.Reader, a Attr) (bool, error) {
-	if err := a.valid(); err != nil {
+	if err := a.valid(false); err != nil {
 		return false, err
 	}
 	if err := ctx.Err(); err != nil {

@@ -129,7 +129,7 @@ func (t *Tree) Mkdir(path string, mode fs.FileMode) (changed bool, err error) {
 }
 
 func (t *Tree) mkdir(path string, mode fs.FileMode) (made bool, err error) {
-	if err := (Attr{Mode: &mode}).valid(); err != nil {
+	if err := (Attr{Mode: &mode}).valid(true); err != nil {
 		return false, err
 	}
 	var fresh newDirs

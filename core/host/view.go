@@ -24,7 +24,8 @@ import (
 // everyone else:
 //
 //   - A directory of a user does not lead to a directory of another owner: the user
-//     could have moved it there.
+//     could have moved it there. Below /etc, a system account's directory may contain
+//     directories that only root can write to.
 //   - A symlink of a user leads only to what that user owns. A symlink in a user's
 //     directory leads only to what the owner of the directory owns. What counts is the
 //     destination, not the directories on the way. If the destination is missing, the

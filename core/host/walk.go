@@ -265,6 +265,13 @@ func (w *walk) mayEnter(parent directory, child Info, name string) error {
 	if w.view.trusts(parent.uid) || parent.uid == child.UID || w.view.enterRootDirs && child.UID == 0 || onProc(parent) {
 		return nil
 	}
+	// Installers such as Kubespray give /etc/kubernetes to a system account and keep ssl/
+	// for root. rename(2) moves a directory to another parent only with write permission on
+	// that directory, so the account cannot have brought this one from elsewhere.
+	const firstLoginUID = 1000
+	if parent.uid < firstLoginUID && strings.HasPrefix(w.path(), "/etc/") && child.UID == 0 && child.mode&0o022 == 0 {
+		return nil
+	}
 	return fmt.Errorf("%s of user %d lies in a directory of user %d, who may have moved it there: refused; chown one of the two", w.join(name), child.UID, parent.uid)
 }
 

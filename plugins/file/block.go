@@ -32,6 +32,7 @@ func (Block) Params() []handler.Param {
 			Help: `The line before the block, with BEGIN in the place of {mark}, and after it, with END. It must be a comment in this file. Each block of a file needs its own.`},
 		{Name: "ensure", Kind: "enum:present|absent", Default: "present",
 			Help: `Whether the block exists. With absent its markers are removed too.`},
+		validateParam(),
 	}
 }
 
@@ -72,6 +73,7 @@ func readBlock(p *params) (filePart, error) {
 		b.lines = append(b.lines, l)
 	}
 	b.lines = append(b.lines, end)
+	p.validate(&w)
 	return filePart{desired: w, part: b, sensitive: p.Sensitive}, p.Err()
 }
 

@@ -61,7 +61,7 @@ func (Directory) Validate(values map[string]string) error {
 func readDirectory(p *params) (w desired, purge bool, err error) {
 	p.path(&w)
 	w.absent = p.Absent()
-	p.mode(&w)
+	p.mode(&w, fs.ModeSetgid|fs.ModeSticky)
 	w.owner, w.group, w.link = p.account("owner", accounts.Users()), p.account("group", accounts.Groups()), host.Follow
 	if purge = p.Flag("purge"); purge && w.absent {
 		p.Fail("purge", "cannot purge an absent directory: remove purge, or write ensure: present")
@@ -127,7 +127,7 @@ func (d Directory) Observe(ctx context.Context, c handler.Request) (declared, ob
 	}
 	attribute("type", kind, func() any { return info.Kind() })
 	if w.mode != nil && !w.absent {
-		attribute("mode", octal(*w.mode), func() any { return octal(info.Mode().Perm()) })
+		attribute("mode", octal(*w.mode), func() any { return octal(info.Mode() & (fs.ModePerm | *w.mode)) })
 	}
 	if w.owner.named() && !w.absent {
 		attribute("owner", w.owner.text, func() any { return w.owner.observed(c.Files, info.UID) })
@@ -194,7 +194,7 @@ func (w desired) directoryRefusal(files *host.View) error {
 	return files.CanChattr(w.path, a)
 }
 
-// A unmanagedFile is an unmanaged file, with its metadata from before the ownership query.
+// An unmanagedFile is an unmanaged file, with its metadata from before the ownership query.
 type unmanagedFile struct {
 	path string
 	host.Info

@@ -47,8 +47,7 @@ func (Handler) Params() []handler.Param {
 			Help: `Whether the file exists. With absent a symlink is removed itself, not what it leads to.`},
 		{Name: "link", Kind: "enum:follow|replace|refuse", Default: "follow",
 			Help: `What to do if path is a symlink: manage its target, replace it with a file, or fail.`},
-		{Name: "validate", Kind: "string",
-			Help: `A command that must accept new content before it replaces the file, as in "sshd -t -f %s". %s is the path of a copy. It runs on the host, without a shell.`},
+		validateParam(),
 	}
 }
 

@@ -34,6 +34,7 @@ func (Line) Params() []handler.Param {
 			Help: `A regular expression for the line after which a new one is added. If omitted, that is the last line.`},
 		{Name: "before", Kind: "string",
 			Help: `A regular expression for the line before which a new one is added.`},
+		validateParam(),
 	}
 }
 
@@ -69,6 +70,7 @@ func readLine(p *params) (filePart, error) {
 	if l.after != nil && l.before != nil {
 		p.Fail("before", "after is set too: set only one of them")
 	}
+	p.validate(&w)
 	return filePart{desired: w, part: l, sensitive: p.Sensitive}, p.Err()
 }
 

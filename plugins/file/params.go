@@ -3,7 +3,6 @@ package file
 import (
 	"encoding/base64"
 	"errors"
-	"fmt"
 	"io/fs"
 	"os"
 	"path"
@@ -65,11 +64,14 @@ func (p *params) read() desired {
 	p.path(&w)
 	w.absent = p.Absent()
 	p.content(&w)
-	p.mode(&w)
+	p.mode(&w, 0)
 	w.owner = p.account("owner", accounts.Users())
 	w.group = p.account("group", accounts.Groups())
 	p.link(&w)
 	p.validate(&w)
+	if ensure, _ := p.Get("ensure"); ensure == "absent" && w.validate != nil {
+		p.Fail("validate", "an absent file has no content to check: remove validate, or write ensure: present")
+	}
 	return w
 }
 
@@ -146,7 +148,8 @@ func (p *params) content(w *desired) {
 	}
 }
 
-func (p *params) mode(w *desired) {
+// mode reads the mode. Of the special bits, only those in allowed may be set.
+func (p *params) mode(w *desired, allowed fs.FileMode) {
 	v, ok := p.Get("mode")
 	if !ok {
 		return
@@ -156,10 +159,14 @@ func (p *params) mode(w *desired) {
 		p.Fail("mode", `%s is not a mode: write one to four octal digits, as in "0644"`, p.Show(v))
 		return
 	}
-	m := fs.FileMode(n)
-	if m > fs.ModePerm {
-		p.Fail("mode", `%s sets special bits (set-user-id, set-group-id, sticky), which Keel does not give: write %s`,
-			p.Show(v), p.Show(fmt.Sprintf("%04o", m.Perm())))
+	m := fs.FileMode(n).Perm()
+	for bit, flag := range map[uint64]fs.FileMode{0o4000: fs.ModeSetuid, 0o2000: fs.ModeSetgid, 0o1000: fs.ModeSticky} {
+		if n&bit != 0 {
+			m |= flag
+		}
+	}
+	if m&^(fs.ModePerm|allowed) != 0 {
+		p.Fail("mode", `%s sets special bits that are not supported: only a directory can be setgid or sticky`, p.Show(v))
 		return
 	}
 	w.mode = &m

@@ -55,7 +55,11 @@ func (read partHandler) Ensure(ctx context.Context, c handler.Call) (changed boo
 		return false, err
 	}
 	if !e.same {
-		changed, err = c.Tree.Put(ctx, p.path, bytes.NewReader(e.next), e.attr())
+		attr := e.attr()
+		if p.validate != nil {
+			attr.Check = func(ctx context.Context, path string) error { return p.check(ctx, c, path) }
+		}
+		changed, err = c.Tree.Put(ctx, p.path, bytes.NewReader(e.next), attr)
 	}
 	if err == nil {
 		err = c.Tree.Sweep(p.path, host.Follow)

@@ -13,15 +13,19 @@ import (
 // pathPlaceholder is the placeholder for the path of the copy in the validate command.
 const pathPlaceholder = "%s"
 
+// validateParam describes the parameter that file, line and block share.
+func validateParam() handler.Param {
+	return handler.Param{Name: "validate", Kind: "string",
+		Help: `A command that must accept new content before it replaces the file, as in "sshd -t -f %s". %s is the path of a copy. It runs on the host, without a shell.`}
+}
+
 func (p *params) validate(w *desired) {
 	v, ok := p.Get("validate")
 	if !ok {
 		return
 	}
 	words := strings.Fields(v)
-	switch ensure, _ := p.Get("ensure"); {
-	case ensure == "absent":
-		p.Fail("validate", "an absent file has no content to check: remove validate, or write ensure: present")
+	switch {
 	case strings.ContainsAny(v, "\"'`\\|&;<>$\x00"):
 		p.Fail("validate", "%s uses shell syntax, which is not supported: write a program and its arguments, separated by spaces", p.Show(v))
 	case len(words) == 0 || strings.Contains(words[0], pathPlaceholder) || !strings.Contains(v, pathPlaceholder):
@@ -44,7 +48,7 @@ func (w desired) check(ctx context.Context, c handler.Call, path string) error {
 	case err == nil || ctx.Err() != nil:
 		return errors.Join(ctx.Err())
 	case c.Sensitive && ended:
-		return fmt.Errorf("validate: the command exited with status %d, and its output is withheld: run it by hand", exit.Code)
+		return fmt.Errorf("validate: the command failed with exit status %d, and its output is withheld: run it by hand", exit.Code)
 	case c.Sensitive:
 		return errors.New("validate: the command did not complete, and its error is withheld: run it by hand")
 	case ended && strings.TrimSpace(exit.Stderr) == "":

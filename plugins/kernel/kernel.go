@@ -37,9 +37,9 @@ func running(files *host.View) (bool, error) {
 
 // A config is a configuration file that belongs to one NodeConfig.
 type config struct {
-	leaf, path string
-	text       string // without the last newline; empty: there is no file
-	sensitive  bool
+	field, path string
+	text        string // without the last newline; empty: there is no file
+	sensitive   bool
 }
 
 func (c config) content() string { return "# Managed by Keel.\n" + c.text + "\n" }
@@ -65,7 +65,7 @@ func displayValue(text string, sensitive bool) any {
 
 // observe returns the field of the file on both sides. value is the declared one.
 func (c config) observe(files *host.View, value string) (declared, observed drift.Field) {
-	path := drift.Path{c.leaf}
+	path := drift.Path{c.field}
 	declared = drift.Field{Path: path, Value: displayValue(value, c.sensitive)}
 	observed = drift.Field{Path: path}
 	content, err := files.Read(c.path, maxText)
@@ -109,8 +109,8 @@ const lastSysctl = "/etc/sysctl.conf"
 
 // eachConfigFile calls f with each file of directories such as /etc/sysctl.d, in the order in
 // which programs read them: by name. A name in an earlier directory hides that in a later one.
-// Files are skipped up to the name after.
-func eachConfigFile(files *host.View, program, after string, f func(name, text string)) error {
+// include selects files by their base name.
+func eachConfigFile(files *host.View, program string, include func(name string) bool, f func(name, text string)) error {
 	paths := map[string]string{}
 	for _, dir := range []string{"/etc", "/run", "/usr/local/lib", "/usr/lib", "/lib"} {
 		dir += "/" + program + ".d"
@@ -119,7 +119,7 @@ func eachConfigFile(files *host.View, program, after string, f func(name, text s
 			return err
 		}
 		for _, name := range names {
-			if _, hidden := paths[name]; !hidden && name > after && strings.HasSuffix(name, ".conf") {
+			if _, hidden := paths[name]; !hidden && include(name) && strings.HasSuffix(name, ".conf") {
 				paths[name] = path.Join(dir, name)
 			}
 		}

@@ -5,7 +5,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"path"
 	"regexp"
+	"slices"
 	"strings"
 
 	"github.com/tlspu/keel/core/command"
@@ -83,7 +85,7 @@ func readModule(p *handler.Values) (module, error) {
 
 // boot returns the file that loads the module at boot.
 func (m module) boot(sensitive bool) config {
-	c := config{leaf: "boot", path: "/etc/modules-load.d/keel-" + m.name + ".conf", text: m.name, sensitive: sensitive}
+	c := config{field: "boot", path: "/etc/modules-load.d/keel-" + m.name + ".conf", text: m.name, sensitive: sensitive}
 	if m.absent {
 		c.text = ""
 	}
@@ -92,7 +94,7 @@ func (m module) boot(sensitive bool) config {
 
 // options returns the file that modprobe reads before it loads the module.
 func (m module) options(sensitive bool) config {
-	c := config{leaf: "options", path: "/etc/modprobe.d/keel-" + m.name + ".conf", sensitive: sensitive}
+	c := config{field: "options", path: "/etc/modprobe.d/keel-" + m.name + ".conf", sensitive: sensitive}
 	switch {
 	case m.absent:
 		c.text = "install " + m.name + " /bin/false"
@@ -117,11 +119,15 @@ func (m module) observe(l handler.Request) (declared, observed drift.State, err 
 		return nil, nil, err
 	}
 	file, err := m.blacklist(l.Files)
+	override, overrideErr := m.override(l.Files)
+	err = cmp.Or(err, overrideErr)
 	for _, c := range []config{m.options(l.Sensitive), m.boot(l.Sensitive)} {
 		want, found := c.observe(l.Files, c.text)
 		if err != nil {
 			found.Value = drift.UnknownFrom(err)
-		} else if file != "" && c.leaf == "boot" {
+		} else if override != "" && c.field == "options" {
+			found.Value, found.Note = "overridden", override+" overrides this configuration: remove the module's line there"
+		} else if file != "" && c.field == "boot" {
 			found.Value, found.Note = "blacklisted", file+" blacklists it, so it is not loaded at boot: remove the line, or hide the file with an empty one of its name in /etc/modprobe.d"
 		}
 		declared, observed = append(declared, want), append(observed, found)
@@ -133,6 +139,13 @@ func (m module) observe(l handler.Request) (declared, observed drift.State, err 
 	}
 	found := m.loaded(l.Files)
 	found.Path = loaded.Path
+	if found.Value == true && !m.absent {
+		if stale, err := m.hasStaleParameters(l.Files); err != nil {
+			found.Value = drift.UnknownFrom(err)
+		} else if stale {
+			found.Value, found.Note = staleParameters, ""
+		}
+	}
 	return append(declared, loaded), append(observed, found), nil
 }
 
@@ -142,7 +155,7 @@ func (m module) blacklist(files *host.View) (file string, err error) {
 	if m.absent {
 		return "", nil
 	}
-	err = eachConfigFile(files, "modprobe", "", func(name, text string) {
+	err = eachConfigFile(files, "modprobe", func(string) bool { return true }, func(name, text string) {
 		for line := range strings.Lines(text) {
 			if f := strings.Fields(line); len(f) == 2 && f[0] == "blacklist" && normalizeName(f[1]) == m.name {
 				file = name
@@ -150,6 +163,79 @@ func (m module) blacklist(files *host.View) (file string, err error) {
 		}
 	})
 	return file, err
+}
+
+// override returns the modprobe.d file that defeats the declared configuration, or "". The
+// last value of an option wins, but the first install command does.
+func (m module) override(files *host.View) (file string, err error) {
+	if m.parameters == "" && !m.absent {
+		return "", nil
+	}
+	own, want := path.Base(m.options(false).path), parseParameters(m.parameters)
+	include := func(name string) bool { return m.absent && name < own || !m.absent && name > own }
+	err = eachConfigFile(files, "modprobe", include, func(name, text string) {
+		for line := range strings.Lines(strings.ReplaceAll(text, "\\\n", "")) {
+			f := strings.Fields(line)
+			if len(f) < 3 || !matchesModule(f[1], m.name) {
+				continue
+			}
+			if m.absent && f[0] == "install" && (len(f) > 3 || !slices.Contains([]string{"true", "false"}, path.Base(f[2]))) {
+				file = name
+			}
+			for key, value := range parseParameters(strings.Join(f[2:], " ")) {
+				if declared, ok := want[key]; ok && f[0] == "options" && value != declared {
+					file = name
+				}
+			}
+		}
+	})
+	return file, err
+}
+
+func matchesModule(pattern, name string) bool {
+	ok, _ := path.Match(normalizeName(pattern), name)
+	return ok
+}
+
+// parseParameters splits "a=1 b" into its values. A name without a value sets a boolean.
+func parseParameters(text string) map[string]string {
+	values := map[string]string{}
+	for word := range strings.FieldsSeq(text) {
+		key, value, _ := strings.Cut(word, "=")
+		values[normalizeName(key)] = normalizeBool(value)
+	}
+	return values
+}
+
+func normalizeBool(value string) string {
+	return cmp.Or(map[string]string{"": "1", "Y": "1", "y": "1", "N": "0", "n": "0"}[value], value)
+}
+
+// staleParameters is the observed value of "loaded" until the module is loaded again.
+const staleParameters = "with its previous parameters"
+
+// marker records, until the next boot, that the parameters changed after the module was
+// loaded. sysfs alone cannot tell, because modules hide some parameters and round others.
+func (m module) marker() string { return "/run/keel-kmod/" + m.name }
+
+func (m module) hasStaleParameters(files *host.View) (bool, error) {
+	if _, err := files.Lstat(m.marker()); host.IsMissing(err) {
+		return false, nil
+	} else if err != nil {
+		return false, err
+	}
+	return !m.parametersActive(files), nil
+}
+
+// parametersActive reports whether sysfs shows all declared parameters.
+func (m module) parametersActive(files *host.View) bool {
+	for key, want := range parseParameters(m.parameters) {
+		value, err := files.Read("/sys/module/"+m.name+"/parameters/"+key, maxText)
+		if err != nil || normalizeBool(strings.TrimSpace(string(value))) != want {
+			return false
+		}
+	}
+	return true
 }
 
 // loaded returns whether the running kernel has the module. One that is built in counts
@@ -168,6 +254,8 @@ func (m module) loaded(files *host.View) drift.Field {
 	switch within, err := m.builtIn(files); {
 	case err != nil:
 		return drift.Field{Value: drift.UnknownFrom(err)}
+	case within && !m.parametersActive(files):
+		return drift.Field{Value: "built in", Note: "modprobe.d does not apply to built-in modules: set " + m.name + ".PARAMETER on the kernel command line"}
 	case within:
 		return drift.Field{Value: true, Note: "it is built into the kernel, so it cannot be unloaded"}
 	case !modular:
@@ -208,12 +296,23 @@ func (Kmod) Ensure(ctx context.Context, c handler.Call) (changed bool, err error
 	report := drift.Compare(declared, observed)
 	loaded, _ := report.At(drift.Path{"loaded"})
 	options, _ := report.At(drift.Path{"options"})
-	act := loaded.Verdict == drift.Drift
-	if m.absent && act {
+	act := loaded.Verdict == drift.Drift && loaded.Observed != staleParameters
+	var reboot error
+	switch {
+	case m.absent && act:
 		// modprobe -r would also unload the modules that this one used.
-		if changed, err = m.probe(ctx, c, "rmmod"); err != nil {
-			return changed, err
+		changed, err = m.probe(ctx, c, "rmmod")
+		if exit, ok := errors.AsType[*command.ExitError](err); ok && (strings.Contains(exit.Stderr, "is in use") || strings.Contains(exit.Stderr, "resource busy")) {
+			err, reboot = nil, &handler.RebootRequiredError{Reason: "module " + m.name + " is in use"}
 		}
+	case act:
+		_, err = c.Tree.Remove(m.marker())
+	case loaded.Observed == staleParameters, loaded.Observed == true && options.Verdict == drift.Drift && !m.parametersActive(c.Files):
+		_, err = c.Tree.Put(ctx, m.marker(), strings.NewReader(""), host.Attr{Parents: 0o755})
+		reboot = &handler.RebootRequiredError{Reason: "module " + m.name + " is loaded " + staleParameters}
+	}
+	if err != nil {
+		return changed, err
 	}
 	wrote, err := m.options(c.Sensitive).write(ctx, c.Tree, nil)
 	if changed = changed || wrote; err != nil {
@@ -228,11 +327,9 @@ func (Kmod) Ensure(ctx context.Context, c handler.Call) (changed bool, err error
 		if changed = changed || did; err != nil {
 			return changed, err
 		}
-	} else if wrote && m.parameters != "" && loaded.Verdict == drift.Same {
-		c.Note("module " + m.name + " is loaded already: its new parameters apply when it is loaded again, such as after a reboot")
 	}
 	wrote, err = m.boot(c.Sensitive).write(ctx, c.Tree, nil)
-	return changed || wrote, err
+	return changed || wrote, cmp.Or(err, reboot)
 }
 
 // probe loads or unloads the module with a program, and checks the result.

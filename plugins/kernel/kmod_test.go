@@ -1,6 +1,7 @@
 package kernel
 
 import (
+	"errors"
 	"os"
 	"path/filepath"
 	"strings"
@@ -62,6 +63,10 @@ func TestKmod_refuses(t *testing.T) {
 	}{
 		{"a module that is not there", load("missing", "parameters", "a=1"), []string{modules, ""}, "Module missing not found"},
 		{"to unload what is built in", load("loop", "ensure", "absent"), []string{modules, "", "sys/module/loop/parameters/max_loop", "8"}, "it is built into the kernel"},
+		{"options that a later file overrides", load("dummy", "parameters", "num-dummies=2"), []string{modules, "", "usr/lib/modprobe.d/systemd.conf", "options dummy \\\n num_dummies=0\n"},
+			"/usr/lib/modprobe.d/systemd.conf overrides"},
+		{"a ban after another install command", load("dummy", "ensure", "absent"), []string{modules, "", "etc/modprobe.d/a.conf", "install dummy /sbin/modprobe -i dummy\n"}, "/etc/modprobe.d/a.conf overrides"},
+		{"parameters of a built-in module", load("loop", "parameters", "max_loop=9"), []string{modules, "", "sys/module/loop/parameters/max_loop", "8"}, "kernel command line"},
 		{"a kernel without modules", load("dummy"), nil, "this kernel has no modules"},
 		{"a blacklisted module", load("nf-conntrack"), []string{modules, "", "usr/lib/modprobe.d/deny.conf", "# blacklist dummy\n blacklist\tnf_conntrack\n"},
 			"/usr/lib/modprobe.d/deny.conf blacklists it, so it is not loaded at boot"},
@@ -95,15 +100,18 @@ func TestKmod_unloadsOneModule(t *testing.T) {
 	}
 }
 
-// New parameters of a loaded module are not said to apply.
-func TestKmod_notesParametersOfALoadedModule(t *testing.T) {
+func TestKmod_newParametersRequireAReboot(t *testing.T) {
+	const sysfs = "sys/module/dummy/parameters/numdummies"
 	root := t.TempDir()
-	files(modules, dummy, release, "6.1")(t, root)
-	var notes []string
-	target := contract.Machine(t, root, fake{root}).Target(handler.Spec{
-		ID: "dummy", Handler: Kmod{}, Params: load("dummy", "parameters", "numdummies=2"), Note: func(s string) { notes = append(notes, s) },
-	})
-	if res := drift.Ensure(t.Context(), target, drift.Options{}); !res.Changed || res.Err != nil || len(notes) != 1 || !strings.Contains(notes[0], "loaded again") {
-		t.Errorf("got %+v, notes %q", res, notes)
+	files(modules, dummy, release, "6.1", sysfs, "1\n")(t, root)
+	target := contract.Machine(t, root, fake{root}).Target(handler.Spec{ID: "dummy", Handler: Kmod{}, Params: load("dummy", "parameters", "numdummies=2")})
+	for _, changed := range []bool{true, false} {
+		if res := drift.Ensure(t.Context(), target, drift.Options{}); res.Changed != changed || !errors.As(res.Err, new(*handler.RebootRequiredError)) {
+			t.Errorf("got %v, %v, want %v and a required reboot", res.Changed, res.Err, changed)
+		}
+	}
+	write(t, root, sysfs, "2\n") // the operator reloaded it
+	if res := drift.Ensure(t.Context(), target, drift.Options{}); res.Changed || res.Err != nil {
+		t.Errorf("after a reload: %v, %v", res.Changed, res.Err)
 	}
 }

@@ -102,7 +102,11 @@ func readSysctl(p *handler.Values) (sysctl, error) {
 func normalizeValue(value string) string { return strings.Join(strings.Fields(value), " ") }
 
 func (s sysctl) config(sensitive bool) config {
-	return config{leaf: "boot", path: s.key.file(), text: s.key.String() + " = " + s.value, sensitive: sensitive}
+	text := s.key.String() + " = " + s.value
+	if text == "kernel.modules_disabled = 0" || text == "kernel.kexec_load_disabled = 0" {
+		text = "-" + text // 0 is the default, but writing it fails; "-" makes that harmless
+	}
+	return config{field: "boot", path: s.key.file(), text: text, sensitive: sensitive}
 }
 
 // Observe returns the fields "boot" and "live": the value in the files, and that of the
@@ -155,7 +159,7 @@ func (s sysctl) live(ctx context.Context, run command.Runner) (string, error) {
 
 // override returns the file that gives the key another value after this one, if any.
 func (s sysctl) override(files *host.View) (file, value string, err error) {
-	err = eachConfigFile(files, "sysctl", path.Base(s.key.file()), func(name, text string) {
+	err = eachConfigFile(files, "sysctl", func(name string) bool { return name > path.Base(s.key.file()) }, func(name, text string) {
 		if v, ok := s.find(text); ok {
 			file, value = name, v
 		}
@@ -195,6 +199,10 @@ func (Sysctl) Ensure(ctx context.Context, c handler.Call) (changed bool, err err
 	if f, _ := drift.Compare(declared, observed).At(drift.Path{"live"}); f.Verdict == drift.Drift {
 		loaded = false
 	}
+	if !loaded && s.lockedUntilReboot(ctx, c.Run) {
+		changed, err = s.config(c.Sensitive).write(ctx, c.Tree, nil)
+		return changed, cmp.Or(err, error(&handler.RebootRequiredError{Reason: "the running kernel has locked " + s.key.String()}))
+	}
 	load := func(ctx context.Context, path string) error {
 		loaded = true
 		moved, err := s.load(ctx, c, path)
@@ -212,6 +220,26 @@ func (Sysctl) Ensure(ctx context.Context, c handler.Call) (changed bool, err err
 	return changed, err
 }
 
+// lockedUntilReboot reports whether the setting is in a state that the kernel never leaves,
+// and the declared value is valid at boot. The kernel's error cannot tell, because it is the
+// same for an invalid value. See Documentation/admin-guide/sysctl/kernel.rst and LSM/Yama.rst.
+func (s sysctl) lockedUntilReboot(ctx context.Context, run command.Runner) bool {
+	oneWay := map[string]struct {
+		locked string
+		others []string
+	}{
+		"kernel.modules_disabled":          {"1", []string{"0"}},
+		"kernel.kexec_load_disabled":       {"1", []string{"0"}},
+		"kernel.unprivileged_bpf_disabled": {"1", []string{"0", "2"}},
+		"kernel.yama.ptrace_scope":         {"3", []string{"0", "1", "2"}},
+	}[s.key.String()]
+	if !slices.Contains(oneWay.others, s.value) {
+		return false
+	}
+	value, err := s.live(ctx, run)
+	return err == nil && value == oneWay.locked
+}
+
 // load sets the value from a file, so that it is in no argument, and checks it. After an
 // error the kernel has the old value again.
 func (s sysctl) load(ctx context.Context, c handler.Call, file string) (changed bool, err error) {
@@ -220,10 +248,11 @@ func (s sysctl) load(ctx context.Context, c handler.Call, file string) (changed 
 		return false, err
 	}
 	_, err = c.Run.Run(ctx, command.Cmd{Argv: []string{"sysctl", "-p", file}, Live: true})
-	now, unread := s.live(ctx, c.Run)
+	ctx = context.WithoutCancel(ctx) // the value may be set, so verify it or roll it back
+	now, readErr := s.live(ctx, c.Run)
 	switch {
-	case unread != nil:
-		return err == nil, cmp.Or(err, unread)
+	case readErr != nil:
+		return err == nil, cmp.Or(err, readErr)
 	case err != nil:
 	case now == s.value:
 		return now != before, nil
@@ -236,9 +265,9 @@ func (s sysctl) load(ctx context.Context, c handler.Call, file string) (changed 
 		return false, err
 	}
 	old := command.Cmd{Argv: []string{"sysctl", "-p", "-"}, Stdin: []byte(s.key.String() + " = " + before + "\n"), Live: true}
-	_, failed := c.Run.Run(context.WithoutCancel(ctx), old)
-	if now, unread = s.live(ctx, c.Run); now != before || unread != nil {
-		return true, fmt.Errorf("%w; the old value could not be restored: %w", err, cmp.Or(failed, unread, errors.New("the kernel has another one")))
+	_, failed := c.Run.Run(ctx, old)
+	if now, readErr = s.live(ctx, c.Run); now != before || readErr != nil {
+		return true, fmt.Errorf("%w; the old value could not be restored: %w", err, cmp.Or(failed, readErr, errors.New("the kernel reports a different value")))
 	}
 	return false, err
 }

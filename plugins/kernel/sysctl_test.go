@@ -1,6 +1,7 @@
 package kernel
 
 import (
+	"context"
 	"os"
 	"path/filepath"
 	"strings"
@@ -108,5 +109,25 @@ func TestSysctl_comparesWhatTheKernelPrints(t *testing.T) {
 		if err != nil || f.Verdict != drift.Unreadable || !strings.Contains(f.Reason, want) {
 			t.Errorf("%s: %+v, %v, want %q", key, f, err, want)
 		}
+	}
+}
+
+func TestSysctl_rollsBackAfterCancellation(t *testing.T) {
+	root := t.TempDir()
+	files(forward, "0\n", release, "6.1")(t, root)
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	run := command.RunnerFunc(func(ctx context.Context, c command.Cmd) ([]byte, error) {
+		if err := ctx.Err(); err != nil {
+			return nil, err
+		}
+		if c.Argv[1] == "-p" {
+			defer cancel()
+		}
+		return fake{root}.Run(ctx, c)
+	})
+	changed, err := Sysctl{}.Ensure(ctx, contract.Call(t, root, run, set("net.ipv4.ip_forward", "0x10")))
+	if live, _ := os.ReadFile(filepath.Join(root, forward)); changed || err == nil || string(live) != "0\n" {
+		t.Errorf("got %v, %v and the value %q, want an error and the old value", changed, err, live)
 	}
 }

@@ -45,6 +45,7 @@ func TestApt_onAHost(t *testing.T) {
 			{"a package that was half configured", aptHalfConfigured},
 			{"a database that cannot be read", aptBrokenDatabase},
 			{"a mirror that does not answer", aptMirror},
+			{"a stale index", aptStaleIndex},
 			{"preferences", aptPreferences},
 			{"a full disk", aptFullDisk},
 			{"removed while held", removedWhileHeld},
@@ -188,4 +189,16 @@ func aptDependency(h *installed) {
 	h.want(h.ensure("name=keel-user ensure=absent"), true, "")
 	h.sh("apt-get -y autoremove")
 	h.want(h.ensure("name=keel-tool"), false, "")
+}
+
+// The index lists version 1, and the mirror has only version 2.
+func aptStaleIndex(h *installed) {
+	h.sh("rm -f " + listsFile + "; publish keel-stale 1; apt-get -qq update; find /srv -name 'keel-stale*.deb' -delete; publish keel-stale 2")
+	if got := h.sh("apt-cache policy keel-stale"); !strings.Contains(got, "Candidate: 1-1") {
+		h.Fatalf("the index is not stale:\n%s", got)
+	}
+	h.want(h.ensure("name=keel-stale"), true, "")
+	if got := h.status("keel-stale"); got != "ii 2-1" {
+		h.Errorf("dpkg status %q", got)
+	}
 }

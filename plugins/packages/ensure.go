@@ -6,8 +6,10 @@ import (
 	"errors"
 	"fmt"
 	"reflect"
+	"regexp"
 	"slices"
 
+	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/handler"
 )
@@ -88,7 +90,15 @@ func (j *job) change(ctx context.Context) error {
 			return err
 		}
 	}
-	if err := j.do(ctx, action, version); err != nil {
+	err := j.do(ctx, action, version)
+	if downloadFailed(err) && !j.refreshed && !j.stateUnknown {
+		// Mirrors delete superseded versions, which a stale index still lists.
+		if refreshErr := j.refresh(ctx); refreshErr != nil {
+			return joinErrors(err, refreshErr)
+		}
+		return j.change(ctx)
+	}
+	if err != nil {
 		return err
 	}
 	if !j.found.met() {
@@ -98,6 +108,15 @@ func (j *job) change(ctx context.Context) error {
 		return broken
 	}
 	return nil
+}
+
+// downloadError matches how apt, dnf, zypper and apk report a package file that is missing
+// on the mirror. pacman cannot refresh without a full upgrade.
+var downloadError = regexp.MustCompile(`(?i)failed to fetch|unable to fetch|error downloading packages|failed to download packages|not found on medium|mentioned in index not found`)
+
+func downloadFailed(err error) bool {
+	exit, ok := errors.AsType[*command.ExitError](err)
+	return ok && downloadError.MatchString(exit.Stderr)
 }
 
 // repair completes an interrupted run of the package manager.

@@ -11,7 +11,7 @@ import (
 	"github.com/tlspu/keel/test/recorded"
 )
 
-// says responds every command with the same text, as an error if it fails.
+// says responds to every command with the same text, as an error if it fails.
 type says struct {
 	text  string
 	fails bool

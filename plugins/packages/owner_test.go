@@ -17,7 +17,7 @@ func (fake) Owned(context.Context, handler.Request, []string) ([]string, error) 
 	return nil, errors.New("fake packages have no files")
 }
 
-// responds is a Runner with a response for each program.
+// answers is a Runner with a response for each program.
 type answers map[string]func(argv []string) (string, error)
 
 func (a answers) Run(_ context.Context, c command.Cmd) ([]byte, error) {

@@ -59,7 +59,7 @@ func TestEnabledAs(t *testing.T) {
 	for state, want := range map[string]any{
 		"enabled": true, "enabled-runtime": runtimeOnly, "disabled": false, "linked": false, "linked-runtime": false,
 		"masked": false, "masked-runtime": false, "static": false, "indirect": false,
-		"generated": "made it", "transient": "made it", "bad": "calls it bad", "new": "calls it new",
+		"generated": "generated or transient", "transient": "generated or transient", "bad": "reports the state bad", "new": "reports the state new",
 	} {
 		got := enabledAs(state).Value
 		if unknown, ok := got.(drift.Unknown); ok {

@@ -23,7 +23,7 @@ type Targets struct {
 	// New returns the targets with a Runner that refuses all commands except queries.
 	// It is called several times, and its results must not share state.
 	New func(t testing.TB, run command.Runner) []drift.Target
-	// Run responds the targets' queries; nil if they run no commands.
+	// Run responds to the targets' queries; nil if they run no commands.
 	Run command.Runner
 	// Root is the directory of the observed machine; empty: none.
 	Root string

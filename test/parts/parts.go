@@ -63,7 +63,7 @@ func find(name string) error {
 		if _, err := os.Stat(name); err != nil {
 			return fmt.Errorf("run the tests where the kernel has FUSE, and a container has the device")
 		}
-	case "debian-root", "packages-root", "services-root", "zfs-fuse":
+	case "debian-root", "packages-root", "services-root", "guest-root", "zfs-fuse":
 		if _, err := os.Stat(filepath.Join(Dir(name), ".complete")); err != nil {
 			return fmt.Errorf("build it once with `make parts` as root")
 		}
@@ -111,23 +111,24 @@ func mounted(is func(point, kind string) bool) bool {
 
 // packages maps commands that tests need to their Debian packages.
 var packages = map[string]string{
-	"bindfs":     "bindfs",
-	"chattr":     "e2fsprogs",
-	"gcc":        "gcc",
-	"getcap":     "libcap2-bin",
-	"getfacl":    "acl",
-	"getfattr":   "attr",
-	"ip":         "iproute2",
-	"lsattr":     "e2fsprogs",
-	"mkfs.ext4":  "e2fsprogs",
-	"mount":      "util-linux",
-	"nsenter":    "util-linux",
-	"setcap":     "libcap2-bin",
-	"setfacl":    "acl",
-	"setfattr":   "attr",
-	"shellcheck": "shellcheck",
-	"strace":     "strace",
-	"unshare":    "util-linux",
+	"bindfs":             "bindfs",
+	"chattr":             "e2fsprogs",
+	"gcc":                "gcc",
+	"getcap":             "libcap2-bin",
+	"getfacl":            "acl",
+	"getfattr":           "attr",
+	"ip":                 "iproute2",
+	"lsattr":             "e2fsprogs",
+	"mkfs.ext4":          "e2fsprogs",
+	"mount":              "util-linux",
+	"nsenter":            "util-linux",
+	"qemu-system-x86_64": "qemu-system-x86",
+	"setcap":             "libcap2-bin",
+	"setfacl":            "acl",
+	"setfattr":           "attr",
+	"shellcheck":         "shellcheck",
+	"strace":             "strace",
+	"unshare":            "util-linux",
 }
 
 // cache returns $KEEL_CACHE, or .cache at the top of the checkout.

@@ -19,7 +19,7 @@ import (
 	"github.com/tlspu/keel/core/report"
 )
 
-// handler responds the requests of a test in order. The last answer is repeated.
+// handler responds to the requests of a test in order. The last answer is repeated.
 func handler(answers ...http.HandlerFunc) http.Handler {
 	var n atomic.Int64
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

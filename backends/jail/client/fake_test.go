@@ -268,7 +268,7 @@ func (f *fake) exec(w http.ResponseWriter, r *http.Request) {
 	_ = frames.Send(jailapi.Exited, []byte("3"))
 }
 
-// upgrade responds a request of ExecJail whose body was read.
+// upgrade responds to a request of ExecJail whose body was read.
 func upgrade(w http.ResponseWriter) (net.Conn, *jailapi.Frames) {
 	conn, buf, err := http.NewResponseController(w).Hijack()
 	if err != nil {

@@ -19,7 +19,7 @@ import (
 	"github.com/tlspu/keel/core/command"
 )
 
-// A fakeHost responds the driver's commands as FreeBSD does, with the messages that are
+// A fakeHost responds to the driver's commands as FreeBSD does, with the messages that are
 // known of it. The commands in its jails are real processes, in a real directory.
 type fakeHost struct {
 	root    string // its file system

@@ -64,7 +64,7 @@ func TestParse_refuses(t *testing.T) {
 		{"no Node", "kind: Node\nmetadata: []\n", "line 1: is not a valid Node: json: cannot unmarshal array into Go struct field Node.metadata of type v1.ObjectMeta"},
 		{"a Node and facts that differ", "kind: Node\nmetadata: {name: a}\n---\nnode: {name: b}\n", ".Node.Name: conflicts with the object in the same file"},
 		{"a list", "- a\n", "line 1: must be a mapping of keys to values"},
-		{"an unknown group", "nodes: {}\n", "line 1: nodes: unknown key, is node meant? known are node, os, kernel, cluster"},
+		{"an unknown group", "nodes: {}\n", "line 1: nodes: unknown key, is node meant? valid keys are node, os, kernel, cluster"},
 		{"an unknown fact", "os:\n  ID: a\n", "line 2: os.ID: unknown key; valid keys are id, idLike, versionID, versionCodename, name, prettyName"},
 		{"twice", "os: {id: a, id: b}\n", "line 1, column 13: os.id: is duplicated, first in line 1"},
 		{"a number", "os: {versionID: 13}\n", "line 1, column 17: os.versionID: must be a string, write versionID: \"13\""},

@@ -1,0 +1,48 @@
+package machine
+
+import (
+	"bytes"
+	"context"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"github.com/tlspu/keel/test/parts"
+)
+
+// RunGuest boots Debian with its own kernel in QEMU, without a network, and runs a shell
+// script there with -eux. It fails the test unless the script succeeds.
+//
+// The script runs in a copy of dir, which is also on its PATH. If it reboots the guest, it
+// runs again from the start, and finds the files that it wrote. Emulation is slow, so put
+// all checks of a package into one script.
+func RunGuest(t testing.TB, dir, script string) {
+	t.Helper()
+	parts.Need(t, "root", "guest-root", "mkfs.ext4", "qemu-system-x86_64")
+	if err := os.WriteFile(filepath.Join(dir, "run"), []byte(script), 0o644); err != nil {
+		t.Fatal(err)
+	}
+	root, work := parts.Dir("guest-root"), t.TempDir()
+	ctx, cancel := context.WithTimeout(t.Context(), 15*time.Minute)
+	defer cancel()
+	run := func(argv ...string) {
+		cmd := exec.CommandContext(ctx, argv[0], argv[1:]...)
+		cmd.Dir = work
+		if out, err := cmd.CombinedOutput(); err != nil {
+			t.Errorf("%s: %v\n%s", argv[0], err, out)
+		}
+	}
+	run("mkfs.ext4", "-q", "-d", root, "root.img", "2G")
+	run("mkfs.ext4", "-q", "-d", dir, "test.img", "1G")
+	run("qemu-system-x86_64", "-accel", "tcg", "-m", "1024", "-nodefaults", "-display", "none", "-nic", "none",
+		"-kernel", root+"/vmlinuz", "-initrd", root+"/boot/guest.initrd",
+		"-append", "root=/dev/vda rootfstype=ext4 rw console=ttyS0 quiet mitigations=off no_timer_check cryptomgr.notests",
+		"-drive", "file=root.img,format=raw,if=virtio,cache=unsafe", "-drive", "file=test.img,format=raw,if=virtio,cache=unsafe",
+		"-serial", "file:console", "-serial", "file:output")
+	if out, _ := os.ReadFile(work + "/output"); !bytes.Contains(out, []byte("\nexit status 0\r")) {
+		console, _ := os.ReadFile(work + "/console")
+		t.Errorf("the guest's script failed:\n%s\nconsole:\n%s", out, console)
+	}
+}
