@@ -2,7 +2,7 @@
 components:
     schemas:
         Applied:
-            description: Applied is the answer of PutJail.
+            description: Applied is the response of PutJail.
             properties:
                 address:
                     description: without the prefix length
@@ -77,17 +77,17 @@ components:
                 - retry_in_secs
             type: object
         Comparison:
-            description: 'A Comparison is the answer of DiffJail: both sides, and what PutJail would do.'
+            description: 'A Comparison is the response of DiffJail: both sides, and what PutJail would do.'
             properties:
                 conflict:
-                    description: Conflict is the error with which PutJail would answer 409, or empty.
+                    description: Conflict is the error with which PutJail would return 409, or empty.
                     type: string
                 declared:
                     items:
                         $ref: '#/components/schemas/Field'
                     type: array
                 failure:
-                    description: Failure is the error with which PutJail would answer 507, or that of the run as far as known, or empty.
+                    description: Failure is the error with which PutJail would return 507, or that of the run as far as known, or empty.
                     type: string
                 observed:
                     items:
@@ -103,7 +103,7 @@ components:
                 - steps
             type: object
         Error:
-            description: An Error is the body of an answer with status 400 or more. The text names the object, and says what is wrong and what to do.
+            description: An Error is the body of a response with status 400 or more. The text names the object, and describes what is wrong and what to do.
             properties:
                 error:
                     type: string
@@ -124,7 +124,7 @@ components:
                 - command
             type: object
         Exit:
-            description: An Exit is the end of a jail's command.
+            description: An Exit records how a jail's command exited.
             properties:
                 at:
                     format: date-time
@@ -136,6 +136,29 @@ components:
                         - "null"
             required:
                 - code
+            type: object
+        Field:
+            description: A Field is one value of a jail. Value is nil, a string, a bool, a whole number or a list of strings. At most one of Unknown and Skip is set.
+            properties:
+                kind:
+                    type: string
+                note:
+                    description: 'Note, on an observed field, explains why drift is not corrected: the field cannot change.'
+                    type: string
+                path:
+                    items:
+                        type: string
+                    type: array
+                skip:
+                    description: Skip is the reason why a declared value is not compared.
+                    type: string
+                unknown:
+                    description: Unknown is the reason why an observed value is unknown. Kind is its kind for programs, such as "timeout".
+                    type: string
+                value: {}
+            required:
+                - path
+                - value
             type: object
         JailStatus:
             description: A JailStatus is what the agent knew about a jail after its last run.
@@ -186,29 +209,6 @@ components:
                 - record
                 - restarts
                 - running
-            type: object
-        Field:
-            description: A Field is one value of a jail. Value is nil, a string, a bool, a whole number or a list of strings. At most one of Unknown and Skip is set.
-            properties:
-                kind:
-                    type: string
-                note:
-                    description: 'Note, on an observed leaf, says why drift is not corrected: the field cannot change.'
-                    type: string
-                path:
-                    items:
-                        type: string
-                    type: array
-                skip:
-                    description: Skip is the reason why a declared value is not compared.
-                    type: string
-                unknown:
-                    description: Unknown is the reason why an observed value is unknown. Kind is its kind for programs, such as "timeout".
-                    type: string
-                value: {}
-            required:
-                - path
-                - value
             type: object
         Limits:
             description: Limits are the declared limits of a jail.
@@ -334,7 +334,7 @@ paths:
             summary: GetJails lists []JailStatus, sorted by name
     /jails/{name}:
         delete:
-            description: 'DeleteJail deletes a jail and keeps its volumes. 200: it is gone. 202: the agent still works on it, and the answer is a JailStatus. It comes within Patience.'
+            description: 'DeleteJail deletes a jail and keeps its volumes. 200: it is gone. 202: the agent still works on it, and the response is a JailStatus. It comes within ResponseTimeout.'
             parameters:
                 - in: path
                   name: name
@@ -392,7 +392,7 @@ paths:
                     description: An error
             summary: GetJail returns a JailStatus
         put:
-            description: 'PutJail stores a document of kind Jail, and runs the jail once. The answer is Applied: 200 if the jail is as declared, 202 if it is stored and the agent still works on it (see LastError). It comes within Patience, also if the run takes longer. Nothing is stored after 400 (invalid), 409 (a field that cannot change, or the address of another jail), 503 (the agent is busy) and 507 (does not fit the host).'
+            description: 'PutJail stores a document of kind Jail, and runs the jail once. The response is Applied: 200 if the jail is as declared, 202 if it is stored and the agent still works on it (see LastError). It comes within ResponseTimeout, even if the run takes longer. Nothing is stored after 400 (invalid), 409 (a field that cannot change, or the address of another jail), 503 (the agent is busy) and 507 (does not fit the host).'
             parameters:
                 - in: path
                   name: name
@@ -439,7 +439,7 @@ paths:
             summary: PutJail stores a document of kind Jail, and runs the jail once
     /jails/{name}/diff:
         post:
-            description: DiffJail compares a document with the host and changes nothing. The answer is a Comparison. The jail need not exist. It comes within Patience.
+            description: DiffJail compares a document with the host and changes nothing. The response is a Comparison. The jail need not exist. It comes within ResponseTimeout.
             parameters:
                 - in: path
                   name: name
@@ -508,7 +508,7 @@ paths:
             summary: ExecJail runs a command in a running jail
     /jails/{name}/logs:
         get:
-            description: GetLogs returns the output of the jail's command as text/plain, the oldest first. With ?follow=true the answer goes on until the client closes the connection.
+            description: GetLogs returns the output of the jail's command as text/plain, the oldest first. With ?follow=true the response goes on until the client closes the connection.
             parameters:
                 - in: path
                   name: name
