@@ -345,7 +345,7 @@ func TestEnsure_symlinkOfAUser(t *testing.T) {
 // does not matter. It changes nothing.
 func TestEnsure_mode4750WithOwner(t *testing.T) {
 	root := rooted(t, entry{path: "f", content: "old"})
-	refused(t, root, map[string]string{"path": "/f", "content": "new", "mode": "4750", "owner": "1", "group": "1"}, `mode: "4750"`, `"0750"`)
+	refused(t, root, map[string]string{"path": "/f", "content": "new", "mode": "4750", "owner": "1", "group": "1"}, `mode: "4750"`, "only a directory")
 }
 
 // An unreadable file is unknown, neither same nor drift. If chown is not permitted, the

@@ -95,7 +95,7 @@ func TestValidate_refusalsSayWhatToWrite(t *testing.T) {
 		params map[string]string
 		want   []string // in the message, in this order
 	}{
-		{"mode with set-user-id", with("mode", "4750"), []string{`mode: "4750"`, "special bits", `"0750"`}},
+		{"mode with set-user-id", with("mode", "4750"), []string{`mode: "4750"`, "special bits", "only a directory"}},
 		{"mode that is symbolic", with("mode", "u=rw"), []string{`mode: "u=rw"`, "octal", `"0644"`}},
 		{"path not in its shortest form", with("path", "/etc//motd/"), []string{`path: "/etc//motd/"`, `"/etc/motd"`}},
 		{"Keel's own lock", with("path", "/run/keel/lock"), []string{`path: "/run/keel/lock"`, "is reserved for Keel's own files: choose another path"}},

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/test/contract"
@@ -19,9 +20,12 @@ func TestLine_contract(t *testing.T) {
 	port := map[string]string{"path": "/etc/sshd_config", "line": "Port 2222", "match": "^#?Port "}
 	sshd := setup(entry{path: "/etc/sshd_config", content: config})
 	contract.Handler(t, contract.Handlers{
-		New: func() handler.Handler { return NewLine() },
-		Doc: "../../docs/reference/handlers.md",
+		New:     func() handler.Handler { return NewLine() },
+		Machine: func(testing.TB, string) command.Runner { return accepts },
+		Doc:     "../../docs/reference/handlers.md",
+		May:     []string{"/run/keel"},
 		Good: []contract.Good{
+			{Name: "validated", Params: map[string]string{"path": "/etc/f", "line": "new", "validate": "true %s"}, Setup: setup(entry{path: "/etc/f", content: "old\n"})},
 			{Name: "a line that is replaced", Params: port, Setup: sshd},
 			{Name: "a line before another", Params: map[string]string{"path": "/etc/sshd_config", "line": "AllowUsers git", "before": "^Match "}, Setup: sshd},
 			{Name: "a line after another", Params: map[string]string{"path": "/etc/sshd_config", "line": "AllowUsers git", "after": "^PermitRootLogin "}, Setup: sshd},
@@ -52,9 +56,12 @@ func TestLine_contract(t *testing.T) {
 func TestBlock_contract(t *testing.T) {
 	hosts := setup(entry{path: "/etc/hosts", content: "127.0.0.1 localhost\n", mode: 0o640})
 	contract.Handler(t, contract.Handlers{
-		New: func() handler.Handler { return NewBlock() },
-		Doc: "../../docs/reference/handlers.md",
+		New:     func() handler.Handler { return NewBlock() },
+		Machine: func(testing.TB, string) command.Runner { return accepts },
+		Doc:     "../../docs/reference/handlers.md",
+		May:     []string{"/run/keel"},
 		Good: []contract.Good{
+			{Name: "validated", Params: map[string]string{"path": "/etc/f", "content": "new", "validate": "true %s"}, Setup: setup(entry{path: "/etc/f", content: "old\n"})},
 			{Name: "a new block", Params: map[string]string{"path": "/etc/hosts", "content": "10.0.0.1 db\n10.0.0.2 web\n"}, Setup: hosts},
 			{Name: "a block of its own marker", Params: map[string]string{"path": "/etc/hosts", "content": "10.0.0.1 db", "marker": "; {mark} db"},
 				Setup: setup(entry{path: "/etc/hosts", content: "; BEGIN db\nold\n; END db\n# BEGIN Keel\n# END Keel"})},
