@@ -101,7 +101,7 @@ func TestCompare_verdicts(t *testing.T) {
 		{
 			"values that are not UTF-8", "version: 1\nlocale: {timezone: Europe/Lisbon}\nsecurity: {alerts: a@example.org}\n",
 			appliancetest.Tree{"etc/hostname": "", "etc/resolv.conf": "", "etc/localtime": "-> /usr/share/zoneinfo/\xff", "etc/aliases": "# caf\xe9\nnews: root\nroot: \xe9@example.org\n"},
-			"security.alerts: unknown a@example.org/nothing because ROOT/etc/aliases line 3: expected a comma-separated list of recipients\n" +
+			"security.alerts: unknown a@example.org/nothing because ROOT/etc/aliases line 3: expected NAME: RECIPIENT, ...\n" +
 				"security.updates_at_first_boot: not declared nothing/skip\n" +
 				"locale.timezone: unknown Europe/Lisbon/nothing because ROOT/etc/localtime has a value that is not UTF-8 text\n",
 		},

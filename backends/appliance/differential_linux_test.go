@@ -15,6 +15,7 @@ import (
 // A format is a configuration file together with the program that really reads it.
 type format struct {
 	name, path, valid string
+	header            string // not mutated
 	spec              string // in sync with valid
 	// oracle is a script that prints what the real program makes of the declared fields.
 	oracle string
@@ -51,8 +52,8 @@ func formats(key, foreignKey string) []format {
 		valid: "Port 22\nPermitRootLogin no\n#PubkeyAuthentication no\nAuthorizedKeysFile .ssh/authorized_keys\nX11Forwarding yes\n",
 		extra: []string{"AuthorizedKeysFile /foreign.pub", "AuthorizedKeysFile .ssh/authorized_keys2", "AuthorizedKeysCommand /bin/cat /foreign.pub\nAuthorizedKeysCommandUser root", "StrictModes no", "Match User ops"},
 	}, {
-		name: "monit", path: "/etc/monit/conf.d/keel.conf",
-		valid:  "# written by keel\ncheck filesystem keel_disk_warn_root with path /\n  if space usage > 80% then alert\ncheck system keel_cpu\n  if cpu usage > 90% for 5 cycles then exec \"/bin/true\"\n    repeat every 30 cycles\n",
+		name: "monit", header: "# written by keel\n", path: "/etc/monit/conf.d/keel.conf",
+		valid:  "check filesystem keel_disk_warn_root with path /\n  if space usage > 80% then alert\ncheck system keel_cpu\n  if cpu usage > 90% for 5 cycles then exec \"/bin/true\"\n    repeat every 30 cycles\n",
 		spec:   "monitor: {enabled: true, checks: {disk: {warn: 80}, cpu: {warn: 90, for_minutes: 10}}, notify: {webhook: {url: {file: /u}}}}",
 		oracle: `monit -t >/dev/null && monit -vt | sed -n 's/ then .*//p; /Every/p' | grep -E 'usage|Every' | sort -u`,
 		extra:  []string{"if cpu usage < 90% then alert", "every 9 cycles", "if space usage gt 80% then alert", "set daemon 5", "# comment"},
@@ -132,7 +133,7 @@ func TestSoakDifferential(t *testing.T) {
 			h := offline
 			h.Live, h.Run = f.live, vm.Runner()
 			try := func(text string) (oracle, keel string) {
-				if err := os.WriteFile(vm.Root()+f.path, []byte(text), 0o644); err != nil {
+				if err := os.WriteFile(vm.Root()+f.path, []byte(f.header+text), 0o644); err != nil {
 					t.Fatal(err)
 				}
 				return vm.Exec(t, "sh", "-c", f.oracle+"; true"), mismatches(t, f.spec, h)

@@ -224,7 +224,7 @@ func TestApply_rootOfThisMachineNeedsUID0(t *testing.T) {
 			b.uid = 1000
 			file := b.write("notes.yaml", "kind: Note\nname: a\nwant: one\n")
 			code, out, errs := b.run("apply", "-f", file, "--root", root)
-			if code != 15 || out != "" || !strings.Contains(errs, "needs uid 0") {
+			if code != 15 || out != "" || !strings.Contains(errs, "requires root") {
 				t.Errorf("exit %d, want 15; out %q, err %q", code, out, errs)
 			}
 			if len(b.have) > 0 {

@@ -20,7 +20,7 @@ var keyKind = regexp.MustCompile(`^(ssh|rsa-sha2|ecdsa|sk-ssh|sk-ecdsa|webauthn-
 
 // ParseKey splits a line as sshd does: options may contain whitespace in quotes.
 func ParseKey(line string) (k Key, ok bool) {
-	k.Line = strings.TrimSpace(line)
+	k.Line = strings.TrimLeft(strings.TrimRight(line, " \t\r\n"), " \t")
 	rest := k.Line
 	if word, _, _ := strings.Cut(strings.ReplaceAll(rest, "\t", " "), " "); !keyKind.MatchString(word) {
 		end, quoted := 0, false
@@ -34,7 +34,7 @@ func ParseKey(line string) (k Key, ok bool) {
 		end = min(end, len(rest))
 		k.Options, rest = rest[:end], rest[end:]
 	}
-	words := strings.Fields(rest)
+	words := strings.FieldsFunc(rest, func(r rune) bool { return r == ' ' || r == '\t' })
 	if len(words) < 2 || !keyKind.MatchString(words[0]) {
 		return Key{Line: k.Line}, false
 	}
@@ -68,4 +68,22 @@ func (k Key) String() string {
 	}
 	sum := sha256.Sum256(blob)
 	return k.Kind + " SHA256:" + base64.RawStdEncoding.EncodeToString(sum[:])
+}
+
+// keyOption matches the first option of a list, if sshd accepts it.
+var keyOption = regexp.MustCompile(`(?i)^(?:restrict|cert-authority|(?:no-)?(?:(?:port|agent|x11)-forwarding|pty|user-rc|(?:touch|verify)-required)|` +
+	`(?:(command|from|principals)="|environment="\w+=)(?:[^"\\]|\\+[^\\])*"|expiry-time="[0-9]{8}(?:[0-9]{4}|[0-9]{6})?Z?"|` +
+	`(?:permitopen="[^"]+:|permitlisten="(?:[^"]+:)?)(?:\*|\w+)"|tunnel="(?:[0-9]+|any)")(?:,|$)`)
+
+// ValidOptions reports whether sshd accepts the options. Otherwise it ignores the key.
+func (k Key) ValidOptions() bool {
+	seen := map[string]bool{}
+	for rest := k.Options; rest != ""; {
+		m := keyOption.FindStringSubmatch(rest)
+		if m == nil || m[1] != "" && seen[strings.ToLower(m[1])] {
+			return false
+		}
+		seen[strings.ToLower(m[1])], rest = true, rest[len(m[0]):]
+	}
+	return true
 }

@@ -71,3 +71,29 @@ func TestHost(t *testing.T) {
 		})
 	}
 }
+
+// TestHost_sshd checks each result by logging in to the real sshd.
+func TestHost_sshd(t *testing.T) {
+	h := machine.Boot(t, machine.Options{Root: "services-root"})
+	m := contract.Machine(t, h.Root(), h.Runner())
+	key := h.Exec(t, "sh", "-ec", "ssh-keygen -q -N '' -t ed25519 -f /key; cat /key.pub")
+	for _, c := range []struct{ name, config, keys, wantErr, login string }{
+		{"forced command", "", `command="echo restricted" ` + key, "", "restricted"},
+		{"forced command removed", "", key, "", "shell"},
+		{"unquoted option", "", "from=127.0.0.1 " + key, "options that sshd rejects", "shell"},
+		{"repeated option", "", `from="*",from="*" ` + key, "options that sshd rejects", "shell"},
+		{"valid options", "", `restrict,from="127.0.0.1",permitopen="a:1",expiry-time="20991231" ` + key, "", "shell"},
+		{"file not read", "AuthorizedKeysFile /etc/keys/%u", key, "sshd does not read", "denied"},
+		{"setting for another user", "Match User git\nAuthorizedKeysFile /etc/keys/%u", key, "", "shell"},
+		{"revoked, but in a second file", "AuthorizedKeysFile .ssh/authorized_keys /key.pub", "", "also accepts the keys in /key.pub", "shell"},
+		{"revoked", "AuthorizedKeysCommand /bin/true\nAuthorizedKeysCommandUser nobody", "", "", "denied"},
+	} {
+		h.Exec(t, "sh", "-ec", `echo "$0" >/etc/ssh/sshd_config.d/test.conf; systemctl reset-failed; systemctl restart ssh`, c.config)
+		m.Forget()
+		err := drift.Ensure(t.Context(), m.Target(handler.Spec{ID: "u", Handler: Handler{}, Params: with("deploy", "authorizedKeys", c.keys)}), drift.Options{}).Err
+		login := h.Exec(t, "sh", "-c", "ssh -i /key -o BatchMode=yes -o StrictHostKeyChecking=no deploy@127.0.0.1 echo shell || echo denied")
+		if (err == nil) != (c.wantErr == "") || err != nil && !strings.Contains(err.Error(), c.wantErr) || login != c.login {
+			t.Errorf("%s: got %v and login %q, want %q and %q", c.name, err, login, c.wantErr, c.login)
+		}
+	}
+}

@@ -26,6 +26,8 @@ func parseKeys(text string) ([]accounts.Key, error) {
 		switch {
 		case !ok || !k.Complete():
 			return keys, fmt.Errorf("line %d is not a public key: copy the whole line from a file such as id_ed25519.pub", n)
+		case !k.ValidOptions():
+			return keys, fmt.Errorf(`line %d has options that sshd rejects: check their names and quote their values, as in from="192.0.2.1"`, n)
 		case slices.ContainsFunc(keys, func(o accounts.Key) bool { return o.Kind == k.Kind && o.Blob == k.Blob }):
 			return keys, fmt.Errorf("line %d repeats an earlier key: remove one of them", n)
 		}
@@ -54,7 +56,7 @@ func show(keys []accounts.Key, sensitive bool) any {
 
 // merge returns the text of an authorized_keys file with exactly the keys in want, and
 // names the keys that it had. A line stays as it is if it has a wanted key, with the
-// wanted options or where none are wanted. Comments stay too.
+// wanted options. Comments stay too.
 func merge(text string, want []accounts.Key) (next string, found []string) {
 	missing := slices.Clone(want)
 	var b strings.Builder
@@ -69,7 +71,7 @@ func merge(text string, want []accounts.Key) (next string, found []string) {
 		switch {
 		case i < 0:
 			found = append(found, k.String())
-		case missing[i].Options != "" && missing[i].Options != k.Options:
+		case missing[i].Options != k.Options:
 			found = append(found, k.String()+" with other options")
 		default:
 			found = append(found, k.String())
@@ -106,6 +108,7 @@ type keyFile struct {
 	next     string
 	second   string   // authorized_keys2, which sshd reads too, if it must go
 	found    []string // keys that they have
+	command  bool     // sshd also runs an AuthorizedKeysCommand
 	same     bool     // the keys are as declared
 	modes    string   // strict, or the first file that sshd rejects
 	refusal  string   // why Keel cannot change the file
@@ -124,6 +127,9 @@ func readKeys(files *host.View, entry []string, want []accounts.Key) (k keyFile)
 		return k
 	}
 	if k.gid, k.err = accounts.Number(entry[gidField]); k.err != nil {
+		return k
+	}
+	if k.command, k.err = checkSSHD(files, entry, k.uid); k.err != nil {
 		return k
 	}
 	text, err := files.Read(k.path, maxKeys)
@@ -176,6 +182,39 @@ func readKeys(files *host.View, entry []string, want []accounts.Key) (k keyFile)
 		k.refusal = err.Error()
 	}
 	return k
+}
+
+// commandWarning is reported instead of an error, because cloud images set the command by
+// default and revoking a key must still work there.
+const commandWarning = "sshd also accepts the keys from its AuthorizedKeysCommand, which Keel does not manage"
+
+// checkSSHD returns an error unless sshd reads the managed file and no other file with keys.
+func checkSSHD(files *host.View, entry []string, uid int) (hasCommand bool, err error) {
+	config, err := accounts.LoadSSHDConfig(files)
+	if err != nil {
+		return false, err
+	}
+	names, err := config.KeyFiles(entry[0], entry[homeField], uid)
+	if err != nil {
+		return false, err
+	}
+	managed := keysOf(entry[homeField])
+	if !slices.Contains(names, managed) {
+		return false, fmt.Errorf("sshd does not read %s: add it to AuthorizedKeysFile, or manage %q with the file handler", managed, names)
+	}
+	for _, name := range names {
+		if name == managed || name == managed+"2" {
+			continue
+		}
+		text, err := files.Read(name, maxKeys)
+		if err != nil && !host.IsMissing(err) {
+			return false, err
+		}
+		if _, keys := merge(string(text), nil); len(keys) > 0 {
+			return false, fmt.Errorf("sshd also accepts the keys in %s: empty that file, or remove it from AuthorizedKeysFile", name)
+		}
+	}
+	return config.HasKeysCommand(entry[0]), nil
 }
 
 func (k keyFile) putAttr() host.Attr {

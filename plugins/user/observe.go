@@ -218,5 +218,8 @@ func (o *observation) authorizedKeys(w desired, l handler.Request) {
 	default:
 		o.field("authorizedKeys", want, o.keys.found, o.keys.refusal)
 	}
+	if o.keys.command {
+		o.field("authorizedKeysCommand", drift.Skip{Reason: commandWarning}, nil, "")
+	}
 	o.field("strictModes", strict, o.keys.modes, o.keys.refusal)
 }

@@ -217,6 +217,9 @@ func (Handler) Ensure(ctx context.Context, c handler.Call) (changed bool, err er
 	if w.keys == nil {
 		return changed, nil
 	}
+	if now.keys.command {
+		c.Note(commandWarning)
+	}
 	wrote, err := now.keys.write(ctx, c.Tree)
 	return changed || wrote, err
 }

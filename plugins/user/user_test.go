@@ -120,7 +120,7 @@ func TestMerge(t *testing.T) {
 		{"a key that is not declared", a + "\n" + c + "\n", a, a + "\n"},
 		{"comments and blank lines stay", "# ours\n\n" + a + "\n", a, "# ours\n\n" + a + "\n"},
 		{"another comment on the key", strings.TrimSuffix(a, " a") + " laptop\n", a, strings.TrimSuffix(a, " a") + " laptop\n"},
-		{"options stay where none are declared", `from="10.0.0.0/8",command="echo \"a b\"" ` + a + "\n", a, `from="10.0.0.0/8",command="echo \"a b\"" ` + a + "\n"},
+		{"undeclared options are removed", `from="10.0.0.0/8",command="echo \"a b\"" ` + a + "\n", a, a + "\n"},
 		{"declared options are enforced", a + "\n" + b + "\n", "restrict " + a + "\n" + b, b + "\nrestrict " + a + "\n"},
 		{"a key twice", a + "\nrestrict " + a + "\n", a, a + "\n"},
 		{"no newline at the end", a, a + "\n" + b, a + "\n" + b + "\n"},

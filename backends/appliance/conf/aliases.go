@@ -16,13 +16,14 @@ type Alias struct {
 }
 
 var (
-	aliasName      = regexp.MustCompile(`^(?:([\w.+-]+)|"([^"\\]+)")[ \t]*:(.*)$`)
-	aliasRecipient = regexp.MustCompile(`^[ \t,]*(?:"([^"\\]+)"|((?::include:)?[\w+=%|/-]+(?:[.@][\w+=%/-]+)*))[ \t]*(?:\([^()\\]*\)[ \t]*)?(?:,|$)`)
+	aliasDecoration = regexp.MustCompile(`\([^)]*\)|["\\\s]`)
+	aliasName       = regexp.MustCompile(`^(?:([\w.+-]+)|"([^"\\]+)")[ \t]*:(.*)$`)
+	aliasRecipient  = regexp.MustCompile(`^[ \t,]*(?:"([^"\\]+)"|((?::include:)?[\w+=%|/-]+(?:[.@][\w+=%/-]+)*))[ \t]*(?:\([^()\\]*\)[ \t]*)?(?:,|$)`)
 )
 
 // ParseAliases returns the entries of a Postfix aliases(5) file by lower-case name. The
-// first entry for a name wins. It fails on a name that it cannot parse.
-func ParseAliases(text string) (map[string]Alias, error) {
+// first entry for a name wins.
+func ParseAliases(text string) map[string]Alias {
 	type entry struct {
 		text        string
 		first, last int
@@ -33,8 +34,7 @@ func ParseAliases(text string) (map[string]Alias, error) {
 		case trimmed == "" || trimmed[0] == '#':
 		case line[0] == trimmed[0]:
 			entries = append(entries, entry{line, number, number})
-		case len(entries) == 0:
-			return nil, syntaxError(number, "continuation line without an entry")
+		case len(entries) == 0: // postalias skips a leading continuation line
 		default:
 			e := &entries[len(entries)-1]
 			e.text, e.last = e.text+line, number
@@ -44,10 +44,9 @@ func ParseAliases(text string) (map[string]Alias, error) {
 	for _, e := range entries {
 		m := aliasName.FindStringSubmatch(e.text)
 		if m == nil {
-			if !strings.Contains(e.text, ":") {
-				continue
-			} // postalias skips it
-			return nil, syntaxError(e.first, "unsupported alias name")
+			// Postfix may still read it as a name, without quotes, escapes and comments.
+			before, _, _ := strings.Cut(aliasDecoration.ReplaceAllString(e.text, ""), ":")
+			m = []string{"", before, "", ""}
 		}
 		name := strings.ToLower(m[1] + m[2])
 		if _, seen := all[name]; seen {
@@ -55,11 +54,11 @@ func ParseAliases(text string) (map[string]Alias, error) {
 		}
 		a := Alias{First: e.first, Last: e.last, Recipients: splitRecipients(m[3])}
 		if a.Recipients == nil {
-			a.Err = syntaxError(e.first, "expected a comma-separated list of recipients")
+			a.Err = syntaxError(e.first, "expected NAME: RECIPIENT, ...")
 		}
 		all[name] = a
 	}
-	return all, nil
+	return all
 }
 
 // splitRecipients returns nil unless it understands the whole list.

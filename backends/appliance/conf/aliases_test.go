@@ -8,7 +8,7 @@ import (
 )
 
 func TestParseAliases(t *testing.T) {
-	aliases, err := ParseAliases(`# comment
+	aliases := ParseAliases(`# comment
 postmaster:    root
 Root: ops@example.org,
 	# comment inside
@@ -22,9 +22,6 @@ root: never@example.org
 empty:
 no colon
 `)
-	if err != nil {
-		t.Fatal(err)
-	}
 	got := map[string][]string{}
 	for name, a := range aliases {
 		got[name] = a.Recipients
@@ -38,6 +35,7 @@ no colon
 		"odd: name":  {"|/usr/bin/vacation root, x", "/dev/null"},
 		"quoted":     nil,
 		"list":       {":include:/etc/list"},
+		"nocolon":    nil,
 		"empty":      nil,
 	}
 	if diff := cmp.Diff(want, got); diff != "" {
@@ -49,7 +47,7 @@ func FuzzParseAliases(f *testing.F) {
 	f.Add("root: a@example.org, \"b c\" (d)\n x\n\\\n\"a:b\":c\n")
 	f.Fuzz(func(t *testing.T, text string) {
 		size := 0
-		aliases, _ := ParseAliases(text)
+		aliases := ParseAliases(text)
 		for name, a := range aliases {
 			size += len(name) + len(strings.Join(a.Recipients, ""))
 		}

@@ -29,9 +29,6 @@ func TestServers(t *testing.T) {
 			`include["/etc/redis/a b.conf"] port["6380"]`, ""},
 		{"Redis, a quote without an end", ParseRedis, "requirepass \"" + secret, "", "line 1: unbalanced quotes"},
 		{"Redis, text after a quote", ParseRedis, "\nmasterauth 'a'" + secret, "", "line 2: unbalanced quotes"},
-
-		{"sshd", ParseSSHD, "#AuthorizedKeysFile a\nAuthorizedKeysFile=\"%h/a\" b # c\nInclude a/*.conf b\nBanner " + secret + "\nMatch User x\n\tauthorizedkeysfile\t/k/%u\r\nnothing\n",
-			`authorizedkeysfile["%h/a" "b"] include_if_exists["a/*.conf"] include_if_exists["b"] match[] authorizedkeysfile["/k/%u"] unrecognized[]`, ""},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			got, err := tt.parse(tt.text)
@@ -70,11 +67,6 @@ func fuzzLines(f *testing.F, parse func(string) ([]Directive, error)) {
 func FuzzParseRedis(f *testing.F) {
 	f.Add("bind \"\\x41\\n\" 'a\\'b'\ninclude a\nport \"")
 	fuzzLines(f, ParseRedis)
-}
-
-func FuzzParseSSHD(f *testing.F) {
-	f.Add("include a b # c\nMatch all\n AuthorizedKeysFile = \"a b\"")
-	fuzzLines(f, ParseSSHD)
 }
 
 func TestParseConninfo(t *testing.T) {

@@ -23,15 +23,12 @@ const AliasesFile = "/etc/aliases"
 func ReadAlerts(ctx context.Context, h observe.Host) []observe.Reading {
 	file := h.ReadFile(AliasesFile)
 	r := observe.Found(nil, file.Source+", root alias", "security", "alerts")
-	aliases, err := conf.ParseAliases(file.Text)
 	elsewhere, _ := h.Exists("/etc/postfix/aliases", "/etc/mail/aliases")
 	switch {
 	case file.Failed(), file.Absent() && elsewhere:
 		r.Value = *file.Problem
-	case err != nil:
-		r.Value = *observe.Unknownf(drift.Malformed, "%s %v", file.Source, err)
 	default:
-		r.Value = rootRecipients(h, aliases)
+		r.Value = rootRecipients(h, conf.ParseAliases(file.Text))
 		if h.Live && StaleAliases(h) {
 			r = runningAlerts(ctx, h, r)
 		}
@@ -56,11 +53,7 @@ func runningAlerts(ctx context.Context, h observe.Host, r observe.Reading) obser
 	if !out.OK() {
 		return r.WithRunning(*out.Problem, out.Source)
 	}
-	aliases, err := conf.ParseAliases(strings.ReplaceAll(out.Text, "@:\t@\n", "")) // end marker
-	if err != nil {
-		return r.WithRunning(*observe.UnexpectedOutput(out), out.Source)
-	}
-	return r.WithRunning(rootRecipients(h, aliases), out.Source)
+	return r.WithRunning(rootRecipients(h, conf.ParseAliases(out.Text)), out.Source)
 }
 
 // rootRecipients returns the remote addresses for root's mail, "skip", or an Unknown.

@@ -49,12 +49,6 @@ func ReadUsers(ctx context.Context, h observe.Host) []observe.Reading {
 		user.uid, _ = accounts.Number(entry[2]) // validated by Irregular
 		user.gid, _ = accounts.Number(entry[3])
 		keys := policy.authorizedKeys(h, user)
-		if policy.problem != nil {
-			// Without keys in its home directory, a user is only listed if it is root.
-			unlisted := keys.Value == nil && name != "root"
-			keys = observe.Unreadable(policy.problem, keys.Path...)
-			keys.Unlisted = unlisted
-		}
 		_, unknown := keys.Value.(drift.Unknown)
 		shell := observe.Found(entry[6], source, "users", name, "shell")
 		if entry[6] == "" {

@@ -41,7 +41,7 @@ users.admin.groups sudo, adm hint its primary group is admin
 			"users.a.authorized_keys " + key + "\nusers.a.shell /bin/sh\nusers.a.groups nothing\n"},
 		{"sshd reads other files", appliancetest.Tree{"etc/passwd": "a:x:1:1::/a:/bin/sh\n", "etc/group": "", "a/.ssh/authorized_keys": key,
 			"etc/ssh/sshd_config": "Include sshd_config.d/*.conf\n", "etc/ssh/sshd_config.d/keys.conf": "Match User a\n  AuthorizedKeysFile /etc/ssh/keys/%u\n"},
-			"users.a.authorized_keys ? ROOT/etc/ssh/sshd_config, or a file that it includes, sets AuthorizedKeysFile to /etc/ssh/keys/%u, and keel reads only .ssh/authorized_keys\nusers.a.shell /bin/sh\nusers.a.groups nothing\n"},
+			"users.a.authorized_keys nothing\nusers.a.shell /bin/sh\nusers.a.groups nothing\n"},
 		{"unreadable keys", appliancetest.Tree{"etc/passwd": "a:x:1:1::/a:/bin/sh\n", "etc/group": "", "a/.ssh/authorized_keys": "directory"},
 			"users.a.authorized_keys ? ROOT/a/.ssh/authorized_keys not readable: is a directory, not a regular file\nusers.a.shell /bin/sh\nusers.a.groups nothing\n"},
 	})

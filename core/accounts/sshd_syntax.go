@@ -1,13 +1,11 @@
-package conf
+package accounts
 
 import (
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 )
-
-// Unrecognized names the directive that ParseSSHD returns for a line that sshd may reject.
-const Unrecognized = "unrecognized"
 
 // Keywords of OpenSSH 10 with Debian's patches, including deprecated ones.
 const (
@@ -37,46 +35,12 @@ var (
 	sshdWord = regexp.MustCompile(`(?:[^ \t"']|"[^"]*"|'[^']*')+`)
 )
 
-// ParseSSHD returns the directives of an sshd_config(5) that affect listening ports and
-// authorized keys. Commands and Match criteria are dropped because they may be sensitive.
-// It never fails: a line that it cannot validate adds an Unrecognized directive.
-func ParseSSHD(text string) ([]Directive, error) {
-	var found []Directive
-	for number, line := range rawLines(text) {
-		if line = strings.Trim(line, " \t\r"); line == "" || line[0] == '#' {
-			continue
-		}
-		add := func(name string, args ...string) {
-			found = append(found, Directive{Line: number, Name: name, Args: args})
-		}
-		name, args := splitSSHD(line)
-		if !validSSHD(name, args) {
-			add(Unrecognized)
-		}
-		switch name {
-		case "authorizedkeysfile", "pubkeyauthentication", "strictmodes", "port", "listenaddress":
-			add(name, args...)
-		case "match", "authorizedkeyscommand":
-			if !slices.Equal(args, []string{"none"}) {
-				add(name)
-			}
-		case Include:
-			if args == nil {
-				add(Include)
-			} // unparsable, which the caller reports
-			for _, pattern := range args {
-				add(IncludeIfExists, pattern)
-			}
-		}
-	}
-	return found, nil
-}
-
 // splitSSHD returns the keyword and arguments of a line. args is nil if they are unparsable.
 func splitSSHD(line string) (name string, args []string) {
 	match := sshdLine.FindStringSubmatch(line)
 	if match == nil {
-		return strings.ToLower(FirstWord(strings.NewReplacer(`"`, "", "=", " ").Replace(line))), nil
+		name, _, _ = strings.Cut(strings.NewReplacer(`"`, "", "=", " ", "\t", " ").Replace(line), " ")
+		return strings.ToLower(name), nil
 	}
 	for _, word := range sshdWord.FindAllString(match[2], -1) {
 		if n := len(word); n > 1 && word[0] == word[n-1] && strings.Contains(`"'`, word[:1]) {
@@ -93,12 +57,12 @@ func validSSHD(name string, args []string) bool {
 	case value == "":
 		return false
 	case name == "permitrootlogin":
-		return slices.Contains(Words("yes no prohibit-password without-password forced-commands-only"), value)
-	case slices.Contains(Words(sshdFlags), name):
+		return slices.Contains(strings.Fields("yes no prohibit-password without-password forced-commands-only"), value)
+	case slices.Contains(strings.Fields(sshdFlags), name):
 		return value == "yes" || value == "no"
-	case slices.Contains(Words(sshdNumbers), name):
-		n, ok := number(value, 65535)
-		return ok && (n > 0 || name != "port")
+	case slices.Contains(strings.Fields(sshdNumbers), name):
+		n, err := strconv.ParseUint(value, 10, 16)
+		return err == nil && (n > 0 || name != "port")
 	}
-	return slices.Contains(Words(sshdOthers), name)
+	return slices.Contains(strings.Fields(sshdOthers), name)
 }

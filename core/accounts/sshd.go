@@ -1,0 +1,188 @@
+package accounts
+
+import (
+	"cmp"
+	"fmt"
+	"path"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/tlspu/keel/core/host"
+)
+
+// SSHDConfigFile is the configuration of the SSH server.
+const SSHDConfigFile = "/etc/ssh/sshd_config"
+
+// SSHDConfig is a parsed sshd_config(5) with its includes. The zero value has sshd's defaults.
+type SSHDConfig struct {
+	// Unrecognized describes the first line that sshd may reject, or is nil.
+	Unrecognized error
+
+	settings []sshdSetting
+	files    int
+}
+
+type sshdSetting struct {
+	name  string
+	args  []string
+	match []string // criteria of the enclosing Match blocks
+}
+
+// DirFiles is Files with directory listings.
+type DirFiles interface {
+	Files
+	List(path string) ([]string, error)
+}
+
+// LoadSSHDConfig reads the configuration. A missing file is empty.
+func LoadSSHDConfig(files DirFiles) (c SSHDConfig, err error) {
+	err = c.load(files, SSHDConfigFile, nil)
+	return c, err
+}
+
+func (c *SSHDConfig) load(files DirFiles, file string, outer []string) error {
+	const maxSize, maxFiles = 1 << 20, 256
+	text, err := files.Read(file, maxSize)
+	switch c.files++; {
+	case host.IsMissing(err):
+		return nil
+	case err != nil:
+		return err
+	case c.files > maxFiles:
+		return fmt.Errorf("%s is part of an include loop", file)
+	}
+	match := outer
+	for i, line := range strings.Split(string(text), "\n") {
+		if line = strings.Trim(line, " \t\r"); line == "" || line[0] == '#' {
+			continue
+		}
+		name, args := splitSSHD(line)
+		if !validSSHD(name, args) && c.Unrecognized == nil {
+			c.Unrecognized = fmt.Errorf("%s has an unrecognized setting on line %d", file, i+1)
+		}
+		switch {
+		case args == nil && (name == "include" || name == "match"):
+			return fmt.Errorf("%s line %d: cannot parse the arguments", file, i+1)
+		case name == "match":
+			match = slices.Concat(outer, args)
+		case name == "include":
+			for _, pattern := range args {
+				if err := c.include(files, pattern, match); err != nil {
+					return err
+				}
+			}
+		default:
+			c.settings = append(c.settings, sshdSetting{name, args, match})
+		}
+	}
+	return nil
+}
+
+func (c *SSHDConfig) include(files DirFiles, pattern string, match []string) error {
+	if !path.IsAbs(pattern) {
+		pattern = "/etc/ssh/" + pattern
+	}
+	dir, base := path.Dir(pattern), path.Base(pattern)
+	if strings.ContainsAny(dir, "*?[") {
+		return fmt.Errorf("sshd includes %s: wildcards in directory names are not supported", pattern)
+	}
+	names, err := files.List(dir)
+	if err != nil && !host.IsMissing(err) {
+		return err
+	}
+	for _, name := range names {
+		if ok, _ := path.Match(strings.ReplaceAll(base, "[!", "[^"), name); ok && (name[0] != '.' || base[0] == '.') {
+			if err := c.load(files, path.Join(dir, name), match); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// Values returns the first argument of each occurrence of a keyword, or "" if it is unparsable.
+func (c SSHDConfig) Values(keyword string) (values []string) {
+	for _, s := range c.settings {
+		if strings.EqualFold(s.name, keyword) {
+			values = append(values, cmp.Or(s.args...))
+		}
+	}
+	return values
+}
+
+// applies evaluates the Match criteria for a user. Only "all" and "user" without negation
+// can be decided without a connection.
+func (s sshdSetting) applies(user string) (possibly, certainly bool) {
+	certainly = true
+	matches := func(pattern string) bool { ok, _ := path.Match(pattern, user); return ok }
+	for i := 0; i < len(s.match); i++ {
+		criterion := strings.ToLower(s.match[i])
+		if criterion == "all" {
+			continue
+		}
+		switch i++; {
+		case criterion != "user" || i == len(s.match) || strings.ContainsAny(s.match[i], "!["):
+			certainly = false
+		case !slices.ContainsFunc(strings.Split(s.match[i], ","), matches):
+			return false, false
+		}
+	}
+	return true, certainly
+}
+
+// effective returns the arguments of a keyword for a user. The first value wins, and Match
+// blocks take precedence over global settings.
+func (c SSHDConfig) effective(user, keyword string, fallback ...string) ([]string, error) {
+	var conditional, global [][]string
+	for _, s := range c.settings {
+		if !strings.EqualFold(s.name, keyword) {
+			continue
+		}
+		possibly, certainly := s.applies(user)
+		if s.match == nil {
+			global = append(global, s.args)
+		} else if certainly {
+			global = [][]string{s.args}
+			break
+		} else if possibly {
+			conditional = append(conditional, s.args)
+		}
+	}
+	value := append(global, fallback)[0]
+	if value == nil || slices.ContainsFunc(conditional, func(args []string) bool { return !slices.Equal(args, value) }) {
+		return nil, fmt.Errorf("keel cannot evaluate sshd's %s for %s: check it with sshd -T -C user=%[2]s", keyword, user)
+	}
+	return value, nil
+}
+
+// KeyFiles returns the absolute paths of the files in which sshd looks up a user's keys. It
+// fails if they cannot be determined, or if the user cannot log in with a key.
+func (c SSHDConfig) KeyFiles(user, home string, uid int) (files []string, err error) {
+	enabled, err := c.effective(user, "PubkeyAuthentication", "yes")
+	if err != nil {
+		return nil, err
+	}
+	if !strings.EqualFold(enabled[0], "yes") {
+		return nil, fmt.Errorf("sshd has PubkeyAuthentication disabled for %s", user)
+	}
+	patterns, err := c.effective(user, "AuthorizedKeysFile", ".ssh/authorized_keys", ".ssh/authorized_keys2")
+	tokens := strings.NewReplacer("%h", home, "%u", user, "%U", strconv.Itoa(uid))
+	for _, pattern := range patterns {
+		switch file := tokens.Replace(pattern); {
+		case strings.ContainsAny(file, `%~*?["'`) || strings.HasSuffix(file, "/"):
+			return nil, fmt.Errorf("keel cannot expand sshd's AuthorizedKeysFile %s", pattern)
+		case path.IsAbs(file):
+			files = append(files, path.Clean(file))
+		case file != "none":
+			files = append(files, path.Join(home, file))
+		}
+	}
+	return files, err
+}
+
+// HasKeysCommand reports whether an AuthorizedKeysCommand may supply more keys for a user.
+func (c SSHDConfig) HasKeysCommand(user string) bool {
+	argv, err := c.effective(user, "AuthorizedKeysCommand", "none")
+	return err != nil || argv[0] != "none"
+}
