@@ -181,9 +181,9 @@ func TestSystemd_runsFewCommands(t *testing.T) {
 		changes []string
 	}{
 		{"nothing to do", contract.SystemdUnit{Type: "simple"}, set("web", enabled, "false", active, "true", masked, "false"), 2, nil},
-		{"enable and start", contract.SystemdUnit{}, set("web", enabled, "true", active, "true"), 3 + 3 + 2,
+		{"enable and start", contract.SystemdUnit{}, set("web", enabled, "true", active, "true"), 3 + 3 + 1 + 2,
 			[]string{"systemctl enable -- web.service", "systemctl start -- web.service"}},
-		{"start", contract.SystemdUnit{}, set("web", active, "true"), 3 + 3 + 2,
+		{"start", contract.SystemdUnit{}, set("web", active, "true"), 3 + 3 + 1 + 2,
 			[]string{"systemctl daemon-reload", "systemctl start -- web.service"}},
 		{"stop, disable and mask", contract.SystemdUnit{Type: "simple"}, set("other", enabled, "false", active, "false", masked, "true"), 2 + 2 + 2,
 			[]string{"systemctl stop -- other.service", "systemctl disable --no-reload -- other.service", "systemctl mask -- other.service"}},

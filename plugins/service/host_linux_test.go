@@ -100,7 +100,7 @@ func settings(t *testing.T, h *machine.Host) {
 		{before: "test $(systemctl show --value -p LoadState reboot.target) = loaded", unit: "ctrl-alt-del.target", settings: "masked=false", changed: true, is: "alias inactive"},
 		{unit: "vendor.service", settings: "masked=false", wantErr: "its package masks it", is: "masked inactive"},
 		{before: "systemctl enable /opt/linked.service", unit: "linked.service", settings: "enabled=false", wantErr: "which systemctl disable removes too", is: "enabled inactive"},
-		{unit: "failing.service", settings: "active=true", changed: true, wantErr: "Job for failing.service failed", is: "disabled failed"},
+		{unit: "failing.service", settings: "active=true", changed: true, wantErr: "unit failed (exit status 1)", is: "disabled failed"},
 		{unit: "failing.service", settings: "active=false", is: "disabled failed"},
 		{unit: "once.service", settings: "active=true", wantErr: "a oneshot unit does not stay active: omit active", is: "disabled inactive"},
 		{unit: "nope.service", settings: "enabled=false active=false", wantErr: "systemd has no such unit", is: " inactive"},
