@@ -48,6 +48,7 @@ const (
 // +kubebuilder:printcolumn:name="Ready",type=integer,JSONPath=`.status.counts.ready`
 // +kubebuilder:printcolumn:name="Failed",type=integer,JSONPath=`.status.counts.failed`
 // +kubebuilder:printcolumn:name="Pending",type=integer,JSONPath=`.status.counts.pending`
+// +kubebuilder:printcolumn:name="Reboot-Required",type=integer,JSONPath=`.status.counts.rebootRequired`,priority=1
 // +kubebuilder:printcolumn:name="Interval",type=string,JSONPath=`.spec.interval`,priority=1
 // +kubebuilder:printcolumn:name="Suspend",type=boolean,JSONPath=`.spec.suspend`,priority=1
 // +kubebuilder:printcolumn:name="Age",type=date,JSONPath=`.metadata.creationTimestamp`
@@ -62,6 +63,7 @@ type NodeConfig struct {
 	Spec NodeConfigSpec `json:"spec"`
 	// Status is the observed state, written by the agents and the controller.
 	// +optional
+	// +kubebuilder:default={conditions: {{type: "Ready", status: "Unknown", reason: "Pending", message: "waiting for the controller", lastTransitionTime: "1970-01-01T00:00:00Z"}}}
 	Status NodeConfigStatus `json:"status,omitempty"`
 }
 
@@ -157,8 +159,8 @@ type DataRef struct {
 
 // NodeConfigStatus is the observed state of a NodeConfig.
 type NodeConfigStatus struct {
-	// ObservedGeneration is the newest generation an agent has seen. It never
-	// decreases.
+	// ObservedGeneration is the generation that Counts and Conditions describe. Without a
+	// controller, it is the newest generation that an agent has seen. It never decreases.
 	// +optional
 	// +kubebuilder:validation:Minimum=0
 	ObservedGeneration int64 `json:"observedGeneration,omitempty"`
@@ -169,7 +171,7 @@ type NodeConfigStatus struct {
 	// Counts summarizes the selected nodes. It is written by the controller.
 	// +optional
 	Counts *NodeCounts `json:"counts,omitempty"`
-	// Conditions are Ready and Progressing. The controller writes them.
+	// Conditions are Ready, Reconciling and Stalled, following the kstatus conventions.
 	// +optional
 	// +listType=map
 	// +listMapKey=type
@@ -181,24 +183,26 @@ const (
 	// ReadyCondition is true if every selected node has applied the generation that the
 	// condition has observed.
 	ReadyCondition = "Ready"
-	// ProgressingCondition is true while nodes have not reported on that generation.
-	ProgressingCondition = "Progressing"
 )
 
-// NodeCounts are the selected nodes by their state. Matched is the sum of the others.
+// NodeCounts counts the selected nodes. Matched is the sum of Ready, Failed and Pending.
 type NodeCounts struct {
 	// Matched is the number of selected nodes.
 	// +kubebuilder:validation:Minimum=0
 	Matched int32 `json:"matched"`
-	// Ready nodes have applied the current generation.
+	// Ready nodes have applied the current spec and data since they booted, and their Node is Ready.
 	// +kubebuilder:validation:Minimum=0
 	Ready int32 `json:"ready"`
 	// Failed nodes report an error.
 	// +kubebuilder:validation:Minimum=0
 	Failed int32 `json:"failed"`
-	// Pending nodes have not reported on the current generation.
+	// Pending nodes are neither ready nor failed.
 	// +kubebuilder:validation:Minimum=0
 	Pending int32 `json:"pending"`
+	// RebootRequired is the number of pending nodes that need a reboot to complete a change.
+	// +optional
+	// +kubebuilder:validation:Minimum=0
+	RebootRequired int32 `json:"rebootRequired"`
 }
 
 // A Result is the outcome of a run.
@@ -228,6 +232,10 @@ const (
 	ReasonInvalid Reason = "Invalid"
 	// ReasonConflict means that an older NodeConfig manages the same resource.
 	ReasonConflict Reason = "Conflict"
+	// ReasonOutdated means that referenced data has changed since this result, and is being applied.
+	ReasonOutdated Reason = "Outdated"
+	// ReasonRebootRequired means that a change is written but takes effect only after a reboot.
+	ReasonRebootRequired Reason = "RebootRequired"
 	// ReasonUnitFailed means that a systemd unit has failed or is crash-looping.
 	ReasonUnitFailed Reason = "UnitFailed"
 	// ReasonFailed means that the run failed and will be retried.
@@ -263,6 +271,10 @@ type NodeStatus struct {
 	// +optional
 	// +kubebuilder:validation:MaxLength=128
 	TriggerDigest string `json:"triggerDigest"`
+	// BootID is the Node's status.nodeInfo.bootID at the time of this result.
+	// +optional
+	// +kubebuilder:validation:MaxLength=64
+	BootID string `json:"bootID,omitempty"`
 }
 
 // NodeConfigList is a list of NodeConfigs.

@@ -58,6 +58,26 @@ func (e *ExitError) Error() string {
 	return text
 }
 
+// DiagnosedError replaces the text of a command's error with the cause that the caller found
+// in its output. Cause must stand on its own and be the same on every retry, because a status
+// shows nothing else.
+type DiagnosedError struct {
+	Cause string
+	Err   error
+}
+
+// Diagnosed returns a DiagnosedError that starts with the last lines of output.
+func Diagnosed(err error, output, summary string) error {
+	if lines := lastLines(output, maxErrorOutput); lines != "" {
+		summary = lines + " (" + summary + ")"
+	}
+	return &DiagnosedError{summary, err}
+}
+
+func (e *DiagnosedError) Error() string { return e.Cause }
+
+func (e *DiagnosedError) Unwrap() error { return e.Err }
+
 // maxErrorOutput is the maximum length of standard error in an error's text, in bytes.
 const maxErrorOutput = 512
 

@@ -100,6 +100,12 @@ type Describer interface {
 	Claims(params map[string]string) []string
 }
 
+// Lenient is a Describer whose unknown parameters cause a warning instead of an error. It
+// exists for compatibility, and new handlers should not implement it.
+type Lenient interface {
+	IgnoresUnknownParams()
+}
+
 // A Texter is a Handler that manages text: that of its first field. Texts returns it before and after Ensure, and
 // changes nothing. It is not called if the parameters are sensitive. Withhold text that
 // not every user of the machine may read.

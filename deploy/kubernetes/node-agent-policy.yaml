@@ -110,10 +110,14 @@ spec:
       reason: Forbidden
       message: 'status.nodes: the controller may remove entries; only the agent of a node writes one'
     - expression: >-
-        variables.status.all(f, f in ['nodes', 'counts', 'conditions'] || f in variables.oldStatus && variables.status[f] == variables.oldStatus[f])
-        && variables.oldStatus.all(f, f in ['nodes', 'counts', 'conditions'] || f in variables.status)
+        variables.status.all(f, f in ['nodes', 'counts', 'conditions', 'observedGeneration'] || f in variables.oldStatus && variables.status[f] == variables.oldStatus[f])
+        && variables.oldStatus.all(f, f in ['nodes', 'counts', 'conditions', 'observedGeneration'] || f in variables.status)
       reason: Forbidden
       message: 'status: the controller may write counts and conditions, and remove nodes'
+    - expression: >-
+        variables.status.?observedGeneration.orValue(0) in [object.metadata.generation, variables.oldStatus.?observedGeneration.orValue(0)]
+      reason: Forbidden
+      message: 'status.observedGeneration: must be the generation of the NodeConfig'
 ---
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicyBinding

@@ -152,3 +152,6 @@ func remove(tree *host.Tree, w desired) (changed bool, err error) {
 	}
 	return tree.Remove(w.path)
 }
+
+// IgnoresUnknownParams implements handler.Lenient.
+func (Handler) IgnoresUnknownParams() {}

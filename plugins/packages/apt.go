@@ -154,7 +154,7 @@ func (apt) Do(ctx context.Context, c handler.Call, change Change) error {
 		if found := aptFailed.FindSubmatch(out); found != nil && err == nil && change.Action == Refresh {
 			return fmt.Errorf("run apt-get update: cannot fetch %s", credentials.ReplaceAllString(string(found[1]), "://"))
 		}
-		return conflict(change, string(out), err)
+		return conflict(change, string(out), diagnoseScript(string(out), err))
 	}
 	install := []string{"apt-get", "-q", "-y", "--allow-downgrades", "--no-remove", "-o", "Acquire::Retries=0", "-o", "DPkg::Lock::Timeout=5",
 		"-o", "DPkg::Options::=--force-confdef", "-o", "DPkg::Options::=--force-confold", "install"}
@@ -202,4 +202,18 @@ func conflict(change Change, out string, err error) error {
 		others = append(others, strings.Fields(line)...)
 	}
 	return fmt.Errorf("%w: %w", conflictsWith(change.Name, others, "apt-get", "install", change.Name+"="+change.Version), err)
+}
+
+// scriptFailure matches dpkg's report of a failed maintainer script and the line before it.
+var scriptFailure = regexp.MustCompile(`(?m)^(?:(?:Setting up|Preparing to unpack|Removing) .*\n|(.*)\n)?dpkg: error processing .*\n (.* script subprocess [^\r\n]*)`)
+
+// diagnoseScript reduces the error of a failed maintainer script to its last output. The first
+// attempt fails in apt-get and later ones in dpkg, but both yield the same text.
+func diagnoseScript(stdout string, err error) error {
+	if exit, ok := errors.AsType[*command.ExitError](err); ok {
+		if m := scriptFailure.FindStringSubmatch(stdout + exit.Stderr); m != nil {
+			return command.Diagnosed(err, m[1], m[2])
+		}
+	}
+	return err
 }

@@ -113,13 +113,14 @@ func aptLock(h *installed) {
 }
 
 func aptHalfConfigured(h *installed) {
-	h.sh("after='[ ! -e /run/bad ]' publish keel-half 1; touch /run/bad")
-	h.want(h.ensure("name=keel-half"), true, "exit status 100")
+	h.sh("after='[ ! -e /run/bad ] || { echo no license >&2; exit 1; }' publish keel-half 1; touch /run/bad")
+	const cause = ": no license (installed keel-half package post-installation script subprocess returned error exit status 1)"
+	h.want(h.ensure("name=keel-half"), true, cause)
 	if got := h.status("keel-half"); got != "iF 1-1" {
 		h.Fatalf("dpkg says %q", got)
 	}
 	h.sh("publish keel-half 2; publish keel-lone 1 depends keel-tool; publish keel-lone 2 depends keel-tool; apt-get -q update")
-	h.want(h.ensure("name=keel-half"), false, "post-installation script")
+	h.want(h.ensure("name=keel-half"), false, cause)
 	if got := h.status("keel-half"); got != "iF 1-1" {
 		h.Errorf("dpkg says %q: nobody asked for another version", got)
 	}

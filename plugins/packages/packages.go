@@ -183,3 +183,6 @@ func (f packageState) declared() any {
 	}
 	return "any"
 }
+
+// IgnoresUnknownParams implements handler.Lenient.
+func (Handler) IgnoresUnknownParams() {}

@@ -98,3 +98,6 @@ func Doc(name, value string) string {
 	return "---\napiVersion: keel.tlspu.io/v1alpha1\nkind: NodeConfig\nmetadata: {name: " + name + "}\n" +
 		"spec: {type: setting, params: {path: /etc/" + name + ", value: " + value + "}}\n"
 }
+
+// IgnoresUnknownParams implements handler.Lenient.
+func (Setting) IgnoresUnknownParams() {}

@@ -28,6 +28,7 @@ type nodeInfo struct {
 	resourceVersion string
 	created         time.Time
 	labels          labels.Set // may be shared with the cache; read-only
+	bootID          string
 	ready           bool
 	kataAnnotations
 }
@@ -38,6 +39,7 @@ type kataAnnotations struct{ ref, owner, applied, restarted string }
 func newNodeInfo(n *corev1.Node) *nodeInfo {
 	return &nodeInfo{
 		name: n.Name, uid: n.UID, resourceVersion: n.ResourceVersion, created: n.CreationTimestamp.Time, labels: n.Labels,
+		bootID: n.Status.NodeInfo.BootID,
 		ready: slices.ContainsFunc(n.Status.Conditions, func(c corev1.NodeCondition) bool {
 			return c.Type == corev1.NodeReady && c.Status == corev1.ConditionTrue
 		}),

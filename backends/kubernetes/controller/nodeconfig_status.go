@@ -2,6 +2,7 @@ package controller
 
 import (
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
@@ -52,77 +53,120 @@ func staleResults(nc *v1alpha1.NodeConfig, nodes map[string]*nodeInfo) (names []
 	return names
 }
 
-// summarize computes the counts and conditions of a NodeConfig. nodes must hold all Nodes.
-func summarize(nc *v1alpha1.NodeConfig, nodes map[string]*nodeInfo, states map[string]*nodeState, now time.Time) summary {
-	s := summary{Counts: new(v1alpha1.NodeCounts), Conditions: slices.Clone(nc.Status.Conditions)}
-	selects := labels.Everything() // an invalid selector is reported by every node
-	if selector, err := metav1.LabelSelectorAsSelector(nc.Spec.NodeSelector); err == nil && nc.Spec.NodeSelector != nil {
-		selects = selector
-	}
-	var failed, waiting string // the first by name
-	var failure string
-	for name, n := range nodes {
-		if !selects.Matches(n.labels) {
-			continue
-		}
-		s.Counts.Matched++
-		result, ok := latestResult(nc, name, n, states[name])
-		switch {
-		case !ok || result.ObservedGeneration != nc.Generation:
-		case result.LastResult != v1alpha1.Success:
-			s.Counts.Failed++
-			if failed == "" || name < failed {
-				failed, failure = name, name+": "+result.Message
-			}
-			continue
-		case !nc.Spec.Suspend && !result.RestartPending && result.Reason != v1alpha1.ReasonNotSelected:
-			s.Counts.Ready++
-			continue
-		}
-		s.Counts.Pending++
-		if waiting == "" || name < waiting {
-			waiting = name
-		}
-	}
-	ready, progressing := s.conditions(nc, failure, waiting)
-	for _, c := range []metav1.Condition{ready, progressing} {
-		c.ObservedGeneration, c.LastTransitionTime = nc.Generation, metav1.Time{Time: now}
-		meta.SetStatusCondition(&s.Conditions, c)
-	}
-	return s
-}
-
 // summary holds the status fields of a NodeConfig that the controller owns.
 type summary struct {
-	Counts     *v1alpha1.NodeCounts `json:"counts"`
-	Conditions []metav1.Condition   `json:"conditions"`
+	ObservedGeneration int64                `json:"observedGeneration"`
+	Counts             *v1alpha1.NodeCounts `json:"counts"`
+	Conditions         []metav1.Condition   `json:"conditions"`
 }
 
-// conditions returns the conditions for the counts. failure and waiting name the first node
-// that failed, and the first one that is pending.
-func (s *summary) conditions(nc *v1alpha1.NodeConfig, failure, waiting string) (ready, progressing metav1.Condition) {
-	ready = metav1.Condition{Type: v1alpha1.ReadyCondition, Status: metav1.ConditionFalse}
-	progressing = metav1.Condition{Type: v1alpha1.ProgressingCondition, Status: metav1.ConditionFalse}
-	pending := fmt.Sprintf("%d of %d nodes have not applied generation %d, such as %s", s.Counts.Pending, s.Counts.Matched, nc.Generation, waiting)
+// nodeResult is a selected node with its latest result, which is zero if there is none.
+type nodeResult struct {
+	v1alpha1.NodeStatus
+	name string
+	node *nodeInfo
+}
+
+// selectedResults returns the nodes that nc selects, sorted by name.
+func selectedResults(nc *v1alpha1.NodeConfig, nodes map[string]*nodeInfo, states map[string]*nodeState) (selected []nodeResult) {
+	selector := labels.Everything() // an invalid selector is reported by every node
+	if s, err := metav1.LabelSelectorAsSelector(nc.Spec.NodeSelector); err == nil && nc.Spec.NodeSelector != nil {
+		selector = s
+	}
+	for _, name := range slices.Sorted(maps.Keys(nodes)) {
+		r := nodeResult{name: name, node: nodes[name]}
+		if !selector.Matches(r.node.labels) {
+			continue
+		}
+		if s, ok := latestResult(nc, name, r.node, states[name]); ok && s.ObservedGeneration == nc.Generation && s.Reason != v1alpha1.ReasonNotSelected {
+			r.NodeStatus = s
+		}
+		selected = append(selected, r)
+	}
+	return selected
+}
+
+// newestDigest returns the digest of the most recent success. The digest covers the
+// referenced ConfigMaps and Secrets and is the same on all nodes, so the controller can spot
+// outdated results without permission to read that data.
+func newestDigest(results []nodeResult) string {
+	var newest nodeResult
+	for _, r := range results {
+		if r.LastResult == v1alpha1.Success && newest.LastRunTime.Before(&r.LastRunTime) {
+			newest = r
+		}
+	}
+	return newest.TriggerDigest
+}
+
+// classify returns the reason for which a node is counted and, unless it is ready, an explanation.
+func (r nodeResult) classify(digest string) (reason v1alpha1.Reason, detail string) {
 	switch {
-	case s.Counts.Matched == 0:
+	case r.LastResult == "":
+		return reasonPending, "no result yet"
+	case r.node.bootID != "" && r.BootID != r.node.bootID:
+		return reasonPending, "no result since the node booted"
+	case r.Reason == v1alpha1.ReasonRebootRequired:
+		return r.Reason, r.Message
+	case r.LastResult != v1alpha1.Success:
+		return v1alpha1.ReasonFailed, r.Message
+	case r.Reason == v1alpha1.ReasonOutdated || r.TriggerDigest != digest:
+		return reasonPending, "referenced data has changed"
+	case r.RestartPending:
+		return reasonPending, "a restart is pending"
+	case !r.node.ready:
+		return reasonPending, "the Node is not Ready"
+	}
+	return v1alpha1.ReasonApplied, ""
+}
+
+// summarize computes the counts and conditions of a NodeConfig. nodes must hold all Nodes.
+func summarize(nc *v1alpha1.NodeConfig, nodes map[string]*nodeInfo, states map[string]*nodeState, now time.Time) summary {
+	results := selectedResults(nc, nodes, states)
+	digest, counts := newestDigest(results), new(v1alpha1.NodeCounts)
+	examples := map[v1alpha1.Reason]string{} // the first node for each reason
+	for _, r := range results {
+		reason, detail := r.classify(digest)
+		if examples[reason] == "" {
+			examples[reason] = r.name + ": " + detail
+		}
+		counts.Matched++
+		switch {
+		case reason == v1alpha1.ReasonFailed:
+			counts.Failed++
+		case reason == v1alpha1.ReasonApplied && !nc.Spec.Suspend:
+			counts.Ready++
+		case reason == v1alpha1.ReasonRebootRequired:
+			counts.RebootRequired++
+			counts.Pending++
+		default:
+			counts.Pending++
+		}
+	}
+	ready := metav1.Condition{Status: metav1.ConditionFalse, ObservedGeneration: nc.Generation, LastTransitionTime: metav1.Time{Time: now}}
+	blockedBy := func(reason v1alpha1.Reason, n int32, state string) {
+		ready.Reason, ready.Message = string(reason), fmt.Sprintf("%d of %d nodes %s, such as %s", n, counts.Matched, state, examples[reason])
+	}
+	switch {
+	case counts.Matched == 0:
 		ready.Status, ready.Reason, ready.Message = metav1.ConditionTrue, reasonNoNodes, "spec.nodeSelector matches no node"
-	case s.Counts.Failed > 0:
-		ready.Reason, ready.Message = "Failed", fmt.Sprintf("%d of %d nodes failed, such as %s", s.Counts.Failed, s.Counts.Matched, failure)
+	case counts.Failed > 0:
+		blockedBy(v1alpha1.ReasonFailed, counts.Failed, "failed")
 	case nc.Spec.Suspend:
-		ready.Reason, ready.Message = "Suspended", "spec.suspend is true"
-	case s.Counts.Pending > 0:
-		ready.Reason, ready.Message = reasonPending, pending
+		ready.Reason, ready.Message = string(v1alpha1.ReasonSuspended), "spec.suspend is true"
+	case counts.Pending > counts.RebootRequired:
+		blockedBy(reasonPending, counts.Pending, "are pending")
+	case counts.RebootRequired > 0:
+		blockedBy(v1alpha1.ReasonRebootRequired, counts.RebootRequired, "need a reboot")
 	default:
-		ready.Status, ready.Reason, ready.Message = metav1.ConditionTrue, "Applied", fmt.Sprintf("all %d nodes have applied generation %d", s.Counts.Matched, nc.Generation)
+		ready.Status, ready.Reason = metav1.ConditionTrue, string(v1alpha1.ReasonApplied)
+		ready.Message = fmt.Sprintf("all %d nodes have applied generation %d", counts.Matched, nc.Generation)
 	}
-	switch {
-	case nc.Spec.Suspend:
-		progressing.Reason = "Suspended"
-	case s.Counts.Pending > 0:
-		progressing.Status, progressing.Reason, progressing.Message = metav1.ConditionTrue, reasonPending, pending
-	default:
-		progressing.Reason = "Complete"
+	s := summary{max(nc.Generation, nc.Status.ObservedGeneration), counts, slices.Clone(nc.Status.Conditions)}
+	setReadiness(&s.Conditions, ready, counts.Failed > 0)
+	meta.RemoveStatusCondition(&s.Conditions, "Progressing") // written by earlier versions
+	if nc.Spec.Suspend {
+		meta.RemoveStatusCondition(&s.Conditions, v1alpha1.ReconcilingCondition)
 	}
-	return ready, progressing
+	return s
 }

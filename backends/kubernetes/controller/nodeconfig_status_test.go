@@ -28,7 +28,7 @@ func resultAt(after time.Duration, edit func(*v1alpha1.NodeStatus)) v1alpha1.Nod
 }
 
 func failed(s *v1alpha1.NodeStatus) {
-	s.LastResult, s.Message = v1alpha1.Error, "write /etc/motd: no namespace left on device"
+	s.LastResult, s.Message = v1alpha1.Error, "write /etc/motd: no space left on device"
 }
 
 func older(s *v1alpha1.NodeStatus) { s.ObservedGeneration = 2 }
@@ -43,7 +43,7 @@ func web(entries results) (*v1alpha1.NodeConfig, map[string]*nodeInfo) {
 	nc.Status.Nodes = entries
 	nodes := map[string]*nodeInfo{}
 	for name, role := range map[string]string{"a": "web", "b": "web", "c": "db"} {
-		nodes[name] = &nodeInfo{uid: types.UID(name), created: noon, labels: labels.Set{"role": role}}
+		nodes[name] = &nodeInfo{uid: types.UID(name), ready: true, created: noon, labels: labels.Set{"role": role}}
 	}
 	return nc, nodes
 }
@@ -52,54 +52,70 @@ func TestSummarize(t *testing.T) {
 	type nodes = map[string]*nodeInfo
 	type states = map[string]*nodeState
 	for _, tt := range []struct {
-		name        string
-		entries     results
-		edit        func(*v1alpha1.NodeConfig, nodes)
-		states      states
-		counts      v1alpha1.NodeCounts
-		ready       string // status, reason and message
-		progressing string // reason of Progressing
-		gone        string
+		name    string
+		entries results
+		edit    func(*v1alpha1.NodeConfig, nodes)
+		states  states
+		counts  v1alpha1.NodeCounts
+		ready   string // status, reason and message
+		gone    string
 	}{
 		{name: "applied", entries: results{"a": resultAt(0, nil), "b": resultAt(0, nil)},
-			counts: v1alpha1.NodeCounts{Matched: 2, Ready: 2}, ready: "True Applied all 2 nodes have applied generation 3", progressing: "Complete"},
+			counts: v1alpha1.NodeCounts{Matched: 2, Ready: 2}, ready: "True Applied all 2 nodes have applied generation 3"},
 		{name: "no result yet", entries: results{"a": resultAt(0, nil)},
-			counts: v1alpha1.NodeCounts{Matched: 2, Ready: 1, Pending: 1}, ready: "False Pending 1 of 2 nodes have not applied generation 3, such as b", progressing: "Pending"},
+			counts: v1alpha1.NodeCounts{Matched: 2, Ready: 1, Pending: 1}, ready: "False Pending 1 of 2 nodes are pending, such as b: no result yet"},
 		{name: "results of the previous generation", entries: results{"a": resultAt(0, older), "b": resultAt(0, func(s *v1alpha1.NodeStatus) { failed(s); older(s) })},
-			counts: v1alpha1.NodeCounts{Matched: 2, Pending: 2}, ready: "False Pending 2 of 2 nodes have not applied generation 3, such as a", progressing: "Pending"},
+			counts: v1alpha1.NodeCounts{Matched: 2, Pending: 2}, ready: "False Pending 2 of 2 nodes are pending, such as a: no result yet"},
 		{name: "a failure", entries: results{"a": resultAt(0, nil), "b": resultAt(0, failed)},
-			counts: v1alpha1.NodeCounts{Matched: 2, Ready: 1, Failed: 1}, ready: "False Failed 1 of 2 nodes failed, such as b: write /etc/motd: no namespace left on device", progressing: "Complete"},
+			counts: v1alpha1.NodeCounts{Matched: 2, Ready: 1, Failed: 1}, ready: "False Failed 1 of 2 nodes failed, such as b: write /etc/motd: no space left on device"},
 		{name: "a failure and no result", entries: results{"b": resultAt(0, failed)},
-			counts: v1alpha1.NodeCounts{Matched: 2, Failed: 1, Pending: 1}, ready: "False Failed 1 of 2 nodes failed, such as b: write /etc/motd: no namespace left on device", progressing: "Pending"},
+			counts: v1alpha1.NodeCounts{Matched: 2, Failed: 1, Pending: 1}, ready: "False Failed 1 of 2 nodes failed, such as b: write /etc/motd: no space left on device"},
 		{name: "a pending restart", entries: results{"a": resultAt(0, nil), "b": resultAt(0, func(s *v1alpha1.NodeStatus) { s.RestartPending = true })},
-			counts: v1alpha1.NodeCounts{Matched: 2, Ready: 1, Pending: 1}, ready: "False Pending 1 of 2 nodes have not applied generation 3, such as b", progressing: "Pending"},
+			counts: v1alpha1.NodeCounts{Matched: 2, Ready: 1, Pending: 1}, ready: "False Pending 1 of 2 nodes are pending, such as b: a restart is pending"},
 		{name: "a node that was just selected", entries: results{"a": resultAt(0, nil), "b": resultAt(0, func(s *v1alpha1.NodeStatus) { s.Reason = v1alpha1.ReasonNotSelected })},
-			counts: v1alpha1.NodeCounts{Matched: 2, Ready: 1, Pending: 1}, ready: "False Pending 1 of 2 nodes have not applied generation 3, such as b", progressing: "Pending"},
+			counts: v1alpha1.NodeCounts{Matched: 2, Ready: 1, Pending: 1}, ready: "False Pending 1 of 2 nodes are pending, such as b: no result yet"},
+		{name: "a reimaged node", entries: results{"a": resultAt(time.Second, nil), "b": resultAt(0, func(s *v1alpha1.NodeStatus) { s.BootID = "old" })},
+			edit:   func(_ *v1alpha1.NodeConfig, all nodes) { all["b"].bootID = "new" },
+			counts: v1alpha1.NodeCounts{Matched: 2, Ready: 1, Pending: 1}, ready: "False Pending 1 of 2 nodes are pending, such as b: no result since the node booted"},
+		{name: "a Node that is not Ready", entries: results{"a": resultAt(time.Second, nil), "b": resultAt(0, nil)},
+			edit:   func(_ *v1alpha1.NodeConfig, all nodes) { all["b"].ready = false },
+			counts: v1alpha1.NodeCounts{Matched: 2, Ready: 1, Pending: 1}, ready: "False Pending 1 of 2 nodes are pending, such as b: the Node is not Ready"},
+		{name: "a failure that made the Node unready", entries: results{"a": resultAt(time.Second, nil), "b": resultAt(0, failed)},
+			edit:   func(_ *v1alpha1.NodeConfig, all nodes) { all["b"].ready = false },
+			counts: v1alpha1.NodeCounts{Matched: 2, Ready: 1, Failed: 1}, ready: "False Failed 1 of 2 nodes failed, such as b: write /etc/motd: no space left on device"},
+		{name: "a node that has seen new data", entries: results{"a": resultAt(time.Second, nil), "b": resultAt(0, func(s *v1alpha1.NodeStatus) { s.Reason = v1alpha1.ReasonOutdated })},
+			counts: v1alpha1.NodeCounts{Matched: 2, Ready: 1, Pending: 1}, ready: "False Pending 1 of 2 nodes are pending, such as b: referenced data has changed"},
+		{name: "a node that has missed new data", entries: results{"a": resultAt(time.Second, nil), "b": resultAt(0, func(s *v1alpha1.NodeStatus) { s.TriggerDigest = "old" })},
+			counts: v1alpha1.NodeCounts{Matched: 2, Ready: 1, Pending: 1}, ready: "False Pending 1 of 2 nodes are pending, such as b: referenced data has changed"},
+		{name: "a reboot is required", entries: results{"a": resultAt(time.Second, nil), "b": resultAt(0, func(s *v1alpha1.NodeStatus) {
+			s.LastResult, s.Reason, s.Message = v1alpha1.Error, v1alpha1.ReasonRebootRequired, "in use"
+		})},
+			counts: v1alpha1.NodeCounts{Matched: 2, Ready: 1, Pending: 1, RebootRequired: 1}, ready: "False RebootRequired 1 of 2 nodes need a reboot, such as b: in use"},
 		{name: "suspended", entries: results{"a": resultAt(0, nil), "b": resultAt(0, nil)}, edit: func(nc *v1alpha1.NodeConfig, _ nodes) { nc.Spec.Suspend = true },
-			counts: v1alpha1.NodeCounts{Matched: 2, Pending: 2}, ready: "False Suspended spec.suspend is true", progressing: "Suspended"},
+			counts: v1alpha1.NodeCounts{Matched: 2, Pending: 2}, ready: "False Suspended spec.suspend is true"},
 		{name: "no selector", entries: results{"a": resultAt(0, nil), "b": resultAt(0, nil), "c": resultAt(0, nil)}, edit: func(nc *v1alpha1.NodeConfig, _ nodes) { nc.Spec.NodeSelector = nil },
-			counts: v1alpha1.NodeCounts{Matched: 3, Ready: 3}, ready: "True Applied all 3 nodes have applied generation 3", progressing: "Complete"},
+			counts: v1alpha1.NodeCounts{Matched: 3, Ready: 3}, ready: "True Applied all 3 nodes have applied generation 3"},
 		{name: "an invalid selector, which every node reports", entries: results{"a": resultAt(0, failed), "b": resultAt(0, failed), "c": resultAt(0, failed)},
 			edit:   func(nc *v1alpha1.NodeConfig, _ nodes) { nc.Spec.NodeSelector.MatchLabels["-"] = "-" },
-			counts: v1alpha1.NodeCounts{Matched: 3, Failed: 3}, ready: "False Failed 3 of 3 nodes failed, such as a: write /etc/motd: no namespace left on device", progressing: "Complete"},
+			counts: v1alpha1.NodeCounts{Matched: 3, Failed: 3}, ready: "False Failed 3 of 3 nodes failed, such as a: write /etc/motd: no space left on device"},
 		{name: "no node", edit: func(_ *v1alpha1.NodeConfig, all nodes) { delete(all, "a"); delete(all, "b") },
-			ready: "True NoNodes spec.nodeSelector matches no node", progressing: "Complete"},
+			ready: "True NoNodes spec.nodeSelector matches no node"},
 		{name: "nodes that are gone, and one that matched before", entries: results{"a": resultAt(0, nil), "b": resultAt(0, nil), "c": resultAt(0, nil), "d": resultAt(0, failed), "e": resultAt(0, nil)},
-			counts: v1alpha1.NodeCounts{Matched: 2, Ready: 2}, ready: "True Applied all 2 nodes have applied generation 3", progressing: "Complete", gone: "d e"},
+			counts: v1alpha1.NodeCounts{Matched: 2, Ready: 2}, ready: "True Applied all 2 nodes have applied generation 3", gone: "d e"},
 		{name: "the result of an earlier node of the same name", entries: results{"a": resultAt(0, nil), "b": resultAt(0, nil)},
 			edit:   func(_ *v1alpha1.NodeConfig, all nodes) { all["b"].created = noon.Add(time.Hour) },
-			counts: v1alpha1.NodeCounts{Matched: 2, Ready: 1, Pending: 1}, ready: "False Pending 1 of 2 nodes have not applied generation 3, such as b", progressing: "Pending", gone: "b"},
+			counts: v1alpha1.NodeCounts{Matched: 2, Ready: 1, Pending: 1}, ready: "False Pending 1 of 2 nodes are pending, such as b: no result yet", gone: "b"},
 		{name: "a node whose clock is late", entries: results{"a": resultAt(0, nil), "b": resultAt(-time.Minute, nil)},
-			counts: v1alpha1.NodeCounts{Matched: 2, Ready: 2}, ready: "True Applied all 2 nodes have applied generation 3", progressing: "Complete"},
+			counts: v1alpha1.NodeCounts{Matched: 2, Ready: 2}, ready: "True Applied all 2 nodes have applied generation 3"},
 		{name: "NodeStates", states: states{"a": {owner: "a", results: results{"motd": resultAt(0, nil)}}, "b": {owner: "b", results: results{"motd": resultAt(0, failed), "other": resultAt(time.Hour, nil)}}},
-			counts: v1alpha1.NodeCounts{Matched: 2, Ready: 1, Failed: 1}, ready: "False Failed 1 of 2 nodes failed, such as b: write /etc/motd: no namespace left on device", progressing: "Complete"},
+			counts: v1alpha1.NodeCounts{Matched: 2, Ready: 1, Failed: 1}, ready: "False Failed 1 of 2 nodes failed, such as b: write /etc/motd: no space left on device"},
 		{name: "the NodeState of an earlier Node of the same name", states: states{"a": {owner: "a", results: results{"motd": resultAt(0, nil)}}, "b": {owner: "earlier", results: results{"motd": resultAt(0, nil)}}},
-			counts: v1alpha1.NodeCounts{Matched: 2, Ready: 1, Pending: 1}, ready: "False Pending 1 of 2 nodes have not applied generation 3, such as b", progressing: "Pending"},
+			counts: v1alpha1.NodeCounts{Matched: 2, Ready: 1, Pending: 1}, ready: "False Pending 1 of 2 nodes are pending, such as b: no result yet"},
 		{name: "NodeStates with the result of an earlier NodeConfig of the same name", states: states{"a": {owner: "a", results: results{"motd": resultAt(0, nil)}}, "b": {owner: "b", results: results{"motd": resultAt(-time.Hour, nil)}}},
-			counts: v1alpha1.NodeCounts{Matched: 2, Ready: 1, Pending: 1}, ready: "False Pending 1 of 2 nodes have not applied generation 3, such as b", progressing: "Pending"},
+			counts: v1alpha1.NodeCounts{Matched: 2, Ready: 1, Pending: 1}, ready: "False Pending 1 of 2 nodes are pending, such as b: no result yet"},
 		{name: "the newer of two results", entries: results{"a": resultAt(time.Minute, nil), "b": resultAt(0, nil)},
 			states: states{"a": {owner: "a", results: results{"motd": resultAt(0, failed)}}, "b": {owner: "b", results: results{"motd": resultAt(time.Minute, failed)}}},
-			counts: v1alpha1.NodeCounts{Matched: 2, Ready: 1, Failed: 1}, ready: "False Failed 1 of 2 nodes failed, such as b: write /etc/motd: no namespace left on device", progressing: "Complete"},
+			counts: v1alpha1.NodeCounts{Matched: 2, Ready: 1, Failed: 1}, ready: "False Failed 1 of 2 nodes failed, such as b: write /etc/motd: no space left on device"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			nc, all := web(tt.entries)
@@ -113,8 +129,13 @@ func TestSummarize(t *testing.T) {
 			if got := s.Conditions[0]; strings.Join([]string{string(got.Status), got.Reason, got.Message}, " ") != tt.ready || got.Type != "Ready" || got.ObservedGeneration != 3 {
 				t.Errorf("%+v, want %s", got, tt.ready)
 			}
-			if got := s.Conditions[1]; got.Reason != tt.progressing || got.Type != "Progressing" || (got.Status == metav1.ConditionTrue) != (tt.progressing == "Pending") {
-				t.Errorf("%+v, want %s", got, tt.progressing)
+			var others string
+			for _, c := range s.Conditions[1:] {
+				others += c.Type + "=" + string(c.Status)
+			}
+			kstatus := map[string]string{"Failed": "Stalled=True", "Pending": "Reconciling=True", "RebootRequired": "Reconciling=True"}
+			if want := kstatus[s.Conditions[0].Reason]; others != want || s.ObservedGeneration != 3 {
+				t.Errorf("conditions %q for generation %d, want %q", others, s.ObservedGeneration, want)
 			}
 			names := staleResults(nc, all)
 			slices.Sort(names)

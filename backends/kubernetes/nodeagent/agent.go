@@ -65,13 +65,15 @@ func newAgent(ctx context.Context, env plugin.Env, s settings) (*agent, error) {
 	if err != nil {
 		return nil, err
 	}
+	a.runner.changes = &changeLog{store: a.backend.store, log: env.Log, marks: map[string]*changeMark{}}
 	if err := a.runner.openHost(ctx); err != nil {
 		return nil, errors.Join(err, a.close(ctx))
 	}
 	a.catalog = newCatalog(env, a.backend.source, s.FactsInterval)
 	a.scheduler = &scheduler{
 		schedule: &a.loop.Schedule, log: env.Log, defaultInterval: s.DefaultInterval, spread: a.backend.spread,
-		states: map[string]*scheduleState{}, target: a.startRun, recheckAfter: a.runner.host.Verifier.RecoveryPeriod(),
+		states: map[string]*scheduleState{}, delayed: map[string]time.Time{},
+		recheckAfter: a.runner.host.Verifier.RecoveryPeriod(),
 	}
 	a.reporter = newReporter(env, s, a.backend, a.metrics)
 	return a, nil
@@ -107,6 +109,7 @@ func (a *agent) close(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), shutdownTimeout)
 	defer cancel()
 	defer a.runner.closeHost()
+	defer a.runner.changes.release()
 	return a.backend.close(ctx)
 }
 
@@ -117,9 +120,10 @@ func (a *agent) heartbeat() { a.health.Heartbeat(a.env.Now(), runTimeout+shutdow
 func (a *agent) prepare(ctx context.Context) *drift.Loop {
 	l := &a.loop
 	l.Schedule.Backoff = drift.Backoff{Min: time.Second, Max: 5 * time.Minute}
-	l.Refresh, l.Begin, l.Final, l.Now = a.refresh, a.beginPass, isInvalid, a.env.Now
+	l.Refresh, l.Begin, l.Final, l.Now = a.refresh, a.beginPass, isFinal, a.env.Now
 	l.Poll, l.Wakeups, l.Deadline = pollInterval, a.backend.source.Notify(), runTimeout
-	l.Options = drift.Options{DryRun: a.settings.DryRun, Lock: a.runner.lock}
+	l.Options = drift.Options{DryRun: a.settings.DryRun, Lock: a.runner.lock, Hook: a.runner.beforeStep}
+	a.scheduler.target = func(id string) drift.Target { return a.startRun(ctx, id) }
 	l.Done = func(res drift.Result) { a.finishRun(ctx, res) }
 	return l
 }
@@ -131,6 +135,7 @@ func (a *agent) refresh(ctx context.Context) error {
 		a.catalog.hostChanged(a.runner.host)
 		a.scheduler.reset(a.env.Now())
 	}
+	a.runner.changes.release()
 	return a.sync(ctx)
 }
 
@@ -159,6 +164,7 @@ func (a *agent) sync(ctx context.Context) error {
 	for _, name := range changed {
 		a.scheduler.update(name, a.catalog.entries[name], now)
 	}
+	a.scheduler.shortenDelays(now)
 	if !a.scheduler.started || len(changed)+len(deleted) > 0 {
 		a.adoptOrphans(ctx)
 	}
@@ -192,10 +198,11 @@ func (a *agent) beginPass(ctx context.Context, due int) {
 	a.adoptOrphans(ctx)
 }
 
-func (a *agent) startRun(id string) drift.Target {
+func (a *agent) startRun(ctx context.Context, id string) drift.Target {
 	a.heartbeat()
 	a.scheduler.running(id)
 	e := a.catalog.entries[id]
+	a.reporter.starting(ctx, id, e)
 	return a.runner.start(id, e, a.catalog.render(e))
 }
 

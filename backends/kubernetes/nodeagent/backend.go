@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"sync"
+	"time"
 
 	"k8s.io/apimachinery/pkg/types"
 
@@ -102,7 +103,15 @@ func (b *backend) openKube(ctx context.Context, env plugin.Env, s settings, m *m
 		Client: client, Node: s.NodeName, Log: env.Log, Mode: kubestatus.Mode(s.Status), Cache: cache, Event: events.Event,
 		OnWrite: func(o kubeclient.Outcome) { m.CountWrite(metrics.Status, metrics.Outcome(o)) },
 	})
-	b.source, b.spread = kubesource.NewSource(cache, env.Handlers), spreadByNode(s.NodeName)
+	b.source, b.spread = kubesource.NewSource(cache, env.Handlers), spreadByNode(s.NodeName, func(name string) time.Duration {
+		if cache.NodeUnready() {
+			return 0 // the change may be the fix
+		}
+		if m, _ := cache.Metadata(name); m.Counts != nil {
+			return time.Duration(m.Counts.Matched) * spreadPerNode
+		}
+		return maxSpread
+	})
 	b.updateMetrics = func(c *catalog) { m.Reachable(c.sourceErr == nil && store.Err() == nil) }
 
 	ctx, stop := context.WithCancel(context.WithoutCancel(ctx)) // outlives a signal, for the final flush

@@ -207,12 +207,10 @@ func TestCluster_badInput(t *testing.T) {
 			"configMaps": []body{{"namespace": "default", "name": "bad", "as": "it", "watch": false}},
 		})
 		w.pass(t)
-		w.until(t, "what it reads", func() bool { v, _ := w.find("configmaps/bad"); return v != "" })
-		w.pass(t)
 		w.after(t, maxSpread)
 		w.until(t, "its status", func() bool { _, ok := w.status(t, "bad-newer"); return ok })
-		const want = "; ignored unknown fields: spec.configMaps[0].watch, spec.rollout"
-		if s, _ := w.status(t, "bad-newer"); w.content("newer") != "one" || s.LastResult != v1alpha1.Success || !strings.HasSuffix(s.Message, want) {
+		const want = "spec.configMaps[0].watch, spec.rollout: not supported by this agent; upgrade Keel, or remove the field"
+		if s, _ := w.status(t, "bad-newer"); w.content("newer") != "" || s.Reason != v1alpha1.ReasonInvalid || !strings.HasSuffix(s.Message, want) {
 			t.Errorf("content %q, status %+v, want %q", w.content("newer"), s, want)
 		}
 	})

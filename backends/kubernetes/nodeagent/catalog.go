@@ -29,6 +29,8 @@ type entry struct {
 	resolved *nodeconfig.Config
 	// conflict is set if an older NodeConfig claims the same resource.
 	conflict error
+	// bootID is the boot that results belong to, if the source knows it.
+	bootID string
 }
 
 // awaitingData reports whether a referenced ConfigMap or Secret has not synced yet.
@@ -113,10 +115,10 @@ func (c *catalog) sync(ctx context.Context, h *nodeconfig.Host, hostAvailable bo
 	if changes.Facts {
 		c.facts.invalidate()
 	}
-	hadFacts := c.facts.current != nil
+	previous := c.facts.current
 	if hostAvailable && c.facts.refresh(ctx, c.source, &h.Tree.View, c.env.Now()) {
 		for name, e := range c.entries {
-			if !hadFacts || e.resolved != nil && e.resolved.Depends() {
+			if previous == nil || previous.Node.BootID != c.facts.current.Node.BootID || e.resolved != nil && e.resolved.Depends() {
 				dirty[name] = true
 			}
 		}
@@ -137,7 +139,7 @@ func (c *catalog) sync(ctx context.Context, h *nodeconfig.Host, hostAvailable bo
 // entries whose conflict changed as a result to dirty.
 func (c *catalog) resolve(dirty map[string]bool, registry *claims.Registry) {
 	for name := range dirty {
-		e := entry{config: c.entries[name].config}
+		e := entry{config: c.entries[name].config, bootID: c.facts.current.Node.BootID}
 		var keys []string
 		if valid := e.config.Effective(); valid != nil {
 			if e.resolved = c.render(e); e.resolved != valid {

@@ -12,7 +12,9 @@ import (
 	"github.com/tlspu/keel/api/v1alpha1"
 	"github.com/tlspu/keel/backends/kubernetes/nodeagent/metrics"
 	"github.com/tlspu/keel/backends/kubernetes/nodeconfig"
+	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/drift"
+	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/core/report"
 	"github.com/tlspu/keel/core/restart"
 	"github.com/tlspu/keel/core/systemd"
@@ -28,6 +30,7 @@ type outcome struct {
 
 	finished       time.Time
 	converged      bool // the host matches the entry
+	resumed        bool // includes the change of an interrupted run
 	restartPending bool
 	restarts       int      // number of verified restarts
 	notes          []string // warnings for the operator
@@ -39,6 +42,13 @@ func isInvalid(err error) bool {
 	exit, ok := errors.AsType[*report.ExitError](err)
 	return ok && exit.Code == report.ExitInvalid
 }
+
+func needsReboot(err error) bool { return errors.As(err, new(*handler.RebootRequiredError)) }
+
+// isFinal reports whether a failed run should wait for its interval instead of retrying.
+func isFinal(err error) bool { return isInvalid(err) || needsReboot(err) }
+
+func (o outcome) unitFailed() bool { return errors.As(o.Err, new(*systemd.UnitError)) }
 
 // deferred reports whether the run was postponed, which is neither success nor failure.
 func (o outcome) deferred() bool { return errors.As(o.Err, new(*drift.Wait)) }
@@ -60,14 +70,29 @@ func (o outcome) errorText() string {
 	return nodeconfig.Truncate(text, nodeconfig.MaxLogMessage)
 }
 
+// errorMessage formats the error for statuses and Events, which have little room. It leaves
+// out the context that the log has if that would crowd out the cause.
+func (o outcome) errorMessage() string {
+	if e, ok := errors.AsType[*command.DiagnosedError](o.Err); ok && !isInvalid(o.Err) {
+		return e.Error()
+	}
+	text := o.errorText()
+	if e, ok := errors.AsType[*command.ExitError](o.Err); ok && len(text) > v1alpha1.MaxMessage && len(e.Cmd.Argv) > 0 {
+		return strings.Replace(text, e.Cmd.String(), e.Cmd.Argv[0], 1)
+	}
+	return text
+}
+
 func (o outcome) reason() v1alpha1.Reason {
 	switch {
 	case o.Err != nil && o.conflict != nil:
 		return v1alpha1.ReasonConflict
-	case errors.As(o.Err, new(*systemd.UnitError)):
+	case o.unitFailed():
 		return v1alpha1.ReasonUnitFailed
 	case isInvalid(o.Err):
 		return v1alpha1.ReasonInvalid
+	case needsReboot(o.Err):
+		return v1alpha1.ReasonRebootRequired
 	case o.Err != nil:
 		return v1alpha1.ReasonFailed
 	case o.excluded():
@@ -87,9 +112,10 @@ func (o outcome) status(cause string) v1alpha1.NodeStatus {
 		RestartPending:     o.restartPending,
 		ObservedGeneration: o.config.Generation,
 		TriggerDigest:      o.revision().digest,
+		BootID:             o.bootID,
 	}
 	if o.Err != nil {
-		s.LastResult, s.Message = v1alpha1.Error, report.OneLine(o.Err)
+		s.LastResult, s.Message = v1alpha1.Error, o.errorMessage()
 	} else {
 		s.Message = cmp.Or(o.resolved.Idle(), strings.Join(append([]string{o.summary(cause)}, o.notes...), "; "))
 	}
@@ -138,7 +164,7 @@ func (o outcome) summary(cause string) string {
 		{restart.ReloadUnits, "services reloaded"},
 		{restart.Field, "services restarted"},
 	} {
-		if o.performed(a.action) {
+		if o.performed(a.action) || a.action == "" && o.resumed {
 			done = append(done, a.text)
 		}
 	}

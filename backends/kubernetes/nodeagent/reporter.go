@@ -25,6 +25,7 @@ const (
 	eventConflict       = "Conflict"
 	eventRecovered      = "Recovered"
 	eventRestartPending = "RestartPending"
+	eventRebootRequired = "RebootRequired"
 )
 
 // eventFunc records an Event for a NodeConfig. Delivery is best effort.
@@ -59,9 +60,22 @@ func newReporter(env plugin.Env, s settings, b *backend, m *metrics.Metrics) *re
 	return r
 }
 
+// starting withdraws a success before new data is applied. Unlike an edit of the spec, new
+// data does not change the generation, so the old result would still count as current.
+func (r *reporter) starting(ctx context.Context, name string, e entry) {
+	if !e.managed() || len(e.resolved.DataKeys) == 0 {
+		return
+	}
+	s, ok := r.store.Current(name)
+	if ok && s.Reason == v1alpha1.ReasonApplied && s.ObservedGeneration == e.config.Generation && s.TriggerDigest != e.resolved.Digest {
+		s.Reason, s.Changed, s.Message = v1alpha1.ReasonOutdated, false, "applying changed data"
+		r.store.Save(ctx, name, e.config.UID, s)
+	}
+}
+
 func (r *reporter) report(ctx context.Context, o outcome) {
 	prev := r.history[o.Target]
-	next := history{applied: prev.applied, lastErr: o.errorText(), restartPending: o.restartPending}
+	next := history{applied: prev.applied, lastErr: o.errorMessage(), restartPending: o.restartPending}
 	if o.converged {
 		next.applied = o.revision()
 	}
@@ -113,10 +127,12 @@ func (r *reporter) logOutcome(o outcome, cause string, prev history) {
 	if cause != "" {
 		log = log.With("cause", cause)
 	}
-	switch err := o.errorText(); {
-	case o.deferred() && err != prev.lastErr:
+	switch err, isNew := o.errorText(), o.errorMessage() != prev.lastErr; {
+	case o.deferred() && isNew:
 		log.Info("run deferred", "err", err)
-	case o.Err != nil && err != prev.lastErr:
+	case needsReboot(o.Err) && isNew:
+		log.Warn("reboot required", "err", err)
+	case o.Err != nil && isNew:
 		log.Error("run failed", "err", err, "restart-pending", o.restartPending)
 	case r.dryRun && slices.ContainsFunc(o.Steps, func(s drift.Outcome) bool { return s.Step.Do != nil }):
 		log.Info("run would change the host")
@@ -140,10 +156,12 @@ func (r *reporter) recordEvents(o outcome, cause string, prev history) {
 	if o.Changed {
 		event(corev1.EventTypeNormal, eventChanged, o.summary(cause))
 	}
-	switch err := o.errorText(); {
+	switch err := o.errorMessage(); {
 	case err == prev.lastErr:
 	case o.Err == nil:
 		event(corev1.EventTypeNormal, eventRecovered, "recovered")
+	case needsReboot(o.Err):
+		event(corev1.EventTypeWarning, eventRebootRequired, err)
 	case o.conflict != nil:
 		event(corev1.EventTypeWarning, eventConflict, err)
 	default:
@@ -158,11 +176,13 @@ func (r *reporter) recordMetrics(o outcome) {
 	r.setQueueDepth(r.queueDepth - 1)
 	run := metrics.Run{
 		NodeConfig: o.Target, Handler: o.handler(), Result: metrics.Succeeded, Changed: o.Changed, Restarts: o.restarts,
-		Pending: o.restartPending, Excluded: o.excluded(), Took: o.Took, End: o.finished,
+		Pending: o.restartPending, Excluded: o.excluded(), Took: o.Took, End: o.finished, UnitFailed: o.unitFailed(),
 	}
 	switch {
 	case o.deferred():
 		run.Result = metrics.Waiting
+	case needsReboot(o.Err):
+		run.Result = metrics.RebootRequired
 	case o.Err != nil:
 		run.Result = metrics.Failed
 	}

@@ -24,6 +24,8 @@ type runner struct {
 	interrupt func() error // see systemd.Verifier
 
 	host    *nodeconfig.Host
+	changes *changeLog
+	current string              // the target that was started last
 	rootErr error               // set while the host root cannot be opened
 	active  map[string]*outcome // runs in progress; several may be waiting for their restarts
 	pending map[string]bool     // targets whose last run left a restart pending
@@ -56,6 +58,9 @@ func (r *runner) openHost(ctx context.Context) error {
 	h.Verifier.Window, h.Verifier.Interrupt = r.window, r.interrupt
 	if err := h.Claims.Load(); err != nil {
 		r.env.Log.Error("failed to load claims; an invalid NodeConfig may lose its files to another", "err", err)
+	}
+	if !r.dryRun {
+		r.changes.open(h.Tree)
 	}
 	r.saveClaims(ctx)
 	return nil
@@ -121,7 +126,7 @@ func (r *runner) note(id, note string) {
 // start returns the target for a run of e. The outcome describes e even if the NodeConfig
 // is edited during the run.
 func (r *runner) start(id string, e entry, rendered *nodeconfig.Config) drift.Target {
-	r.active[id] = &outcome{entry: e}
+	r.current, r.active[id] = id, &outcome{entry: e}
 	switch {
 	case r.rootErr != nil:
 		return drift.Refused(id, &report.ExitError{Code: report.ExitUnreadable, Err: fmt.Errorf("host root is unavailable: %w", r.rootErr)})
@@ -129,6 +134,15 @@ func (r *runner) start(id string, e entry, rendered *nodeconfig.Config) drift.Ta
 		return r.host.OrphanTarget(strings.TrimPrefix(id, nodeconfig.OrphanPrefix))
 	}
 	return r.host.Target(id, rendered)
+}
+
+// beforeStep is the drift.Hook that marks a change before it is made. Deferred steps need no
+// mark: they follow a change, and the restart journal resumes them.
+func (r *runner) beforeStep(ctx context.Context, _ int, step drift.Step, done *drift.Outcome) error {
+	if o := r.active[r.current]; done == nil && !step.Deferred && o != nil && o.config != nil {
+		r.changes.mark(ctx, r.current, o.revision(), r.env.Now())
+	}
+	return nil
 }
 
 // finish returns the outcome of a run, or false if its NodeConfig was deleted meanwhile.
@@ -145,6 +159,10 @@ func (r *runner) finish(ctx context.Context, res drift.Result) (outcome, bool) {
 	o.Result, o.finished, o.restartPending, o.conflict = res, r.env.Now(), r.pending[id], r.host.Claims.Conflict(id)
 	o.restarts, r.host.Restarted = r.host.Restarted, 0
 	o.converged = res.Err == nil && !r.dryRun && !o.excluded()
+	if o.config != nil {
+		o.resumed = r.changes.finish(*o)
+	}
+	o.Changed = o.Changed || o.resumed
 	if c := o.config; c != nil && c.Err != nil && c.Last != nil {
 		o.Err = errors.Join(report.Invalid(fmt.Errorf("%w; using the last valid version", c.SourceErr())), o.Err)
 	}
@@ -154,6 +172,7 @@ func (r *runner) finish(ctx context.Context, res drift.Result) (outcome, bool) {
 func (r *runner) forget(id string) {
 	delete(r.active, id)
 	delete(r.pending, id)
+	r.changes.remove(id)
 }
 
 // restartPending reports whether a restart is pending after a run. If the run did not

@@ -12,11 +12,13 @@ import (
 
 	"github.com/tlspu/keel/backends/kubernetes/nodeconfig"
 	"github.com/tlspu/keel/core/drift"
-	"github.com/tlspu/keel/core/systemd"
 )
 
 // maxSpread is the longest window over which the nodes spread a cluster-wide change.
 const maxSpread = time.Minute
+
+// spreadPerNode scales the window down for NodeConfigs that select few nodes.
+const spreadPerNode = 500 * time.Millisecond
 
 // Orphaned restarts run before NodeConfigs.
 const (
@@ -35,6 +37,7 @@ type scheduler struct {
 	target          func(id string) drift.Target // called when a run starts
 
 	states    map[string]*scheduleState // by target ID
+	delayed   map[string]time.Time      // when each spread change arrived
 	started   bool                      // the initial NodeConfigs have been scheduled
 	corrected bool                      // a running or failing NodeConfig was edited during this pass
 }
@@ -50,6 +53,7 @@ type scheduleState struct {
 type trigger struct {
 	revision
 	interval time.Duration
+	bootID   string
 	errs     string
 }
 
@@ -63,11 +67,12 @@ func (s *scheduler) update(name string, e entry, now time.Time) {
 	}
 	if e.awaitingData() {
 		s.schedule.Remove(name)
+		delete(s.delayed, name)
 		state.scheduled = trigger{}
 		return
 	}
 	t := trigger{
-		revision: e.revision(), interval: cmp.Or(e.config.Interval, s.defaultInterval),
+		revision: e.revision(), bootID: e.bootID, interval: cmp.Or(e.config.Interval, s.defaultInterval),
 		errs: nodeconfig.ErrorText(errors.Join(e.config.Err, cmp.Or(e.resolved, e.config).Err, e.conflict)),
 	}
 	if t == state.scheduled {
@@ -77,11 +82,22 @@ func (s *scheduler) update(name string, e entry, now time.Time) {
 	s.corrected = s.corrected || state.urgent
 	var delay time.Duration
 	if !state.urgent && isClusterWide(state.lastRun, t.revision) {
-		delay = s.spread(name, t)
+		delay, s.delayed[name] = s.spread(name, t), now
 	}
 	s.schedule.Put(s.item(name, nodeConfigRank, t.interval), now, delay)
 	if delay >= time.Second {
 		s.log.Info("run delayed to spread the change across nodes", "target", name, "in", delay.Round(time.Second))
+	}
+}
+
+// shortenDelays brings delayed runs forward if their window has shrunk. The number of nodes
+// that a new NodeConfig selects is known only once the controller has counted them.
+func (s *scheduler) shortenDelays(now time.Time) {
+	for name, arrived := range s.delayed {
+		if t := s.states[name].scheduled; !arrived.Add(s.spread(name, t)).After(now) {
+			s.schedule.Put(s.item(name, nodeConfigRank, t.interval), now, 0)
+			delete(s.delayed, name)
+		}
 	}
 }
 
@@ -98,6 +114,7 @@ func (s *scheduler) has(id string) bool { return s.states[id] != nil }
 
 func (s *scheduler) remove(id string) {
 	delete(s.states, id)
+	delete(s.delayed, id)
 	s.schedule.Remove(id)
 }
 
@@ -110,13 +127,16 @@ func (s *scheduler) reset(now time.Time) {
 }
 
 // running records the start of a run.
-func (s *scheduler) running(id string) { s.states[id].urgent = true }
+func (s *scheduler) running(id string) {
+	s.states[id].urgent = true
+	delete(s.delayed, id)
+}
 
 // finished records the outcome of a run.
 func (s *scheduler) finished(o outcome) {
 	state := s.states[o.Target]
 	state.lastRun, state.urgent = o.revision(), o.Err != nil
-	state.unitFailed = errors.As(o.Err, new(*systemd.UnitError))
+	state.unitFailed = o.unitFailed()
 	if o.restarts == 0 {
 		return
 	}
@@ -141,10 +161,10 @@ type spreadFunc func(name string, t trigger) time.Duration
 
 func noSpread(string, trigger) time.Duration { return 0 }
 
-// spreadByNode spreads the nodes over a tenth of the interval, up to maxSpread.
-func spreadByNode(node string) spreadFunc {
+// spreadByNode spreads the nodes over a tenth of the interval, up to maxSpread and limit.
+func spreadByNode(node string, limit func(name string) time.Duration) spreadFunc {
 	return func(name string, t trigger) time.Duration {
-		return jitter(min(t.interval/10, maxSpread), node, name, strconv.FormatInt(t.generation, 10), t.digest)
+		return jitter(min(t.interval/10, maxSpread, limit(name)), node, name, strconv.FormatInt(t.generation, 10), t.digest)
 	}
 }
 

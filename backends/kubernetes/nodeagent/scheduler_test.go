@@ -63,8 +63,9 @@ type scheduleFixture struct {
 func newScheduleFixture() *scheduleFixture {
 	f := &scheduleFixture{entry: testEntry()}
 	f.scheduler = &scheduler{
-		schedule: &f.loop.Schedule, log: slog.New(slog.DiscardHandler), defaultInterval: 10 * time.Minute, spread: spreadByNode("n"),
-		states: map[string]*scheduleState{}, started: true, target: func(id string) drift.Target { return drift.Refused(id, nil) },
+		schedule: &f.loop.Schedule, log: slog.New(slog.DiscardHandler), defaultInterval: 10 * time.Minute, spread: spreadByNode("n", func(string) time.Duration { return maxSpread }),
+		delayed: map[string]time.Time{},
+		states:  map[string]*scheduleState{}, started: true, target: func(id string) drift.Target { return drift.Refused(id, nil) },
 	}
 	return f
 }
@@ -246,5 +247,17 @@ func TestAgent_unclaimedNeedsACompleteSource(t *testing.T) {
 	w.later(t, 5*time.Second)
 	if got, want := free(), "[/etc/a /etc/x] some NodeConfigs of this host are unknown, so a file may belong to one of them: "+w.settings.ConfigDir+"/c.yaml: "; !strings.HasPrefix(got, want) {
 		t.Errorf("beside a file that cannot be read: got %s, want %s", got, want)
+	}
+}
+
+func TestSchedule_windowShrinks(t *testing.T) {
+	f := newScheduleFixture()
+	f.update("motd", f.entry, now)
+	for _, wantDelay := range []bool{true, false} {
+		f.shortenDelays(now)
+		if in, _ := f.due(now); (in > 0) != wantDelay {
+			t.Errorf("due in %s, want a delay: %t", in, wantDelay)
+		}
+		f.spread = noSpread
 	}
 }

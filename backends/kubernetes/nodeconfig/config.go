@@ -4,6 +4,7 @@
 package nodeconfig
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"encoding/hex"
 	"encoding/json"
@@ -81,8 +82,12 @@ func newConfig(source string, doc v1alpha1.Document, handlers *plugin.Registry[h
 		c.claims, c.partial = claims.Of(h, nc.Spec.Params) // even if invalid, so that no other NodeConfig takes over
 	}
 	unknown, known := unknownParams(nc.Spec, handlers)
-	for _, key := range unknown {
-		c.Ignored = append(c.Ignored, "spec.params."+key)
+	h, _ := handlers.Lookup(nc.Spec.Type) // validateSpec reports an unknown type
+	_, lenient := h.(handler.Lenient)
+	if lenient {
+		for _, key := range unknown {
+			c.Ignored = append(c.Ignored, "spec.params."+key)
+		}
 	}
 	c.depends, c.DataKeys = c.marked || depends(nc.Spec), dataKeys(nc.Spec)
 	if i := nc.Spec.Interval; i != nil && i.Duration >= v1alpha1.MinInterval {
@@ -90,7 +95,9 @@ func newConfig(source string, doc v1alpha1.Document, handlers *plugin.Registry[h
 	}
 	if c.Err == nil {
 		var problems document.Problems
-		if typo != "" {
+		if !lenient {
+			rejectUnknown(&problems, unknown, known)
+		} else if typo != "" {
 			checkTypos(&problems, nc.Spec, unknown, known, typo)
 		}
 		validateSpec(&problems, nc.Spec, handlers)
@@ -252,8 +259,14 @@ func checkTypos(problems *document.Problems, spec v1alpha1.NodeConfigSpec, unkno
 	}
 }
 
-// unknownParams returns the parameters that the handler does not know, and those that
-// it knows. The first are accepted, because a newer version may know them.
+// rejectUnknown adds an error for each unknown parameter.
+func rejectUnknown(problems *document.Problems, unknown, known []string) {
+	for _, key := range unknown {
+		problems.Add(document.Path{"spec", "params", key}, typo, cmp.Or(document.Typo(key, known), "one of "+strings.Join(known, ", ")))
+	}
+}
+
+// unknownParams returns the unknown parameters of a spec, and all that its handler supports.
 func unknownParams(spec v1alpha1.NodeConfigSpec, handlers *plugin.Registry[handler.Handler]) (unknown, known []string) {
 	h, err := handlers.Lookup(spec.Type)
 	if err != nil {
@@ -270,8 +283,7 @@ func unknownParams(spec v1alpha1.NodeConfigSpec, handlers *plugin.Registry[handl
 	return unknown, known
 }
 
-// Warn logs which parameters have no effect. They are accepted, because a newer version
-// may know them.
+// Warn logs the unknown parameters that a handler.Lenient ignores.
 func Warn(log *slog.Logger, source string, doc v1alpha1.Document, handlers *plugin.Registry[handler.Handler]) {
 	spec := doc.NodeConfig.Spec
 	unknown, known := unknownParams(spec, handlers)

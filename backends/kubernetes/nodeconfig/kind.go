@@ -28,7 +28,7 @@ func Kind() plugin.Kind {
 // Settings holds the NodeConfig-specific flags of apply, diff and validate.
 type Settings struct {
 	Facts              string `flag:"facts" for:"apply|diff|validate" usage:"for NodeConfigs: file with additional facts"`
-	AllowUnknownParams bool   `flag:"allow-unknown-params" for:"apply|diff|validate" usage:"for NodeConfigs: accept an unknown parameter that resembles a known one"`
+	AllowUnknownParams bool   `flag:"allow-unknown-params" for:"apply|diff|validate" usage:"for file and package NodeConfigs: accept an unknown parameter that resembles a known one"`
 	NoRestart          bool   `flag:"no-restart" for:"apply" usage:"for NodeConfigs: restart no services, and drop pending restarts; for building an image"`
 
 	StabilityWindow time.Duration `flag:"stability-window" for:"apply|diff" usage:"for NodeConfigs: how long a started service must stay active"`

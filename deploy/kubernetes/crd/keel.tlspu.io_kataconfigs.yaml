@@ -255,12 +255,19 @@ spec:
                     minimum: 0
                     type: integer
                   pending:
-                    description: Pending nodes have not reported on the current generation.
+                    description: Pending nodes are neither ready nor failed.
                     format: int32
                     minimum: 0
                     type: integer
                   ready:
-                    description: Ready nodes have applied the current generation.
+                    description: Ready nodes have applied the current spec and data
+                      since they booted, and their Node is Ready.
+                    format: int32
+                    minimum: 0
+                    type: integer
+                  rebootRequired:
+                    description: RebootRequired is the number of pending nodes that
+                      need a reboot to complete a change.
                     format: int32
                     minimum: 0
                     type: integer

@@ -34,6 +34,10 @@ spec:
     - jsonPath: .status.counts.pending
       name: Pending
       type: integer
+    - jsonPath: .status.counts.rebootRequired
+      name: Reboot-Required
+      priority: 1
+      type: integer
     - jsonPath: .spec.interval
       name: Interval
       priority: 1
@@ -255,12 +259,19 @@ spec:
               rule: '!has(self.reload) || !has(self.services) || !self.reload.exists(u,
                 u in self.services)'
           status:
+            default:
+              conditions:
+              - lastTransitionTime: "1970-01-01T00:00:00Z"
+                message: waiting for the controller
+                reason: Pending
+                status: Unknown
+                type: Ready
             description: Status is the observed state, written by the agents and the
               controller.
             properties:
               conditions:
-                description: Conditions are Ready and Progressing. The controller
-                  writes them.
+                description: Conditions are Ready, Reconciling and Stalled, following
+                  the kstatus conventions.
                 items:
                   description: Condition contains details for one aspect of the current
                     state of this API Resource.
@@ -335,12 +346,19 @@ spec:
                     minimum: 0
                     type: integer
                   pending:
-                    description: Pending nodes have not reported on the current generation.
+                    description: Pending nodes are neither ready nor failed.
                     format: int32
                     minimum: 0
                     type: integer
                   ready:
-                    description: Ready nodes have applied the current generation.
+                    description: Ready nodes have applied the current spec and data
+                      since they booted, and their Node is Ready.
+                    format: int32
+                    minimum: 0
+                    type: integer
+                  rebootRequired:
+                    description: RebootRequired is the number of pending nodes that
+                      need a reboot to complete a change.
                     format: int32
                     minimum: 0
                     type: integer
@@ -356,6 +374,11 @@ spec:
                     NodeStatus is the result on one node. The agent updates it only when a run changes the
                     node or has a different outcome.
                   properties:
+                    bootID:
+                      description: BootID is the Node's status.nodeInfo.bootID at
+                        the time of this result.
+                      maxLength: 64
+                      type: string
                     changed:
                       description: Changed is true if the run modified the node.
                       type: boolean
@@ -408,8 +431,8 @@ spec:
                 type: object
               observedGeneration:
                 description: |-
-                  ObservedGeneration is the newest generation an agent has seen. It never
-                  decreases.
+                  ObservedGeneration is the generation that Counts and Conditions describe. Without a
+                  controller, it is the newest generation that an agent has seen. It never decreases.
                 format: int64
                 minimum: 0
                 type: integer

@@ -52,6 +52,11 @@ spec:
                     NodeStatus is the result on one node. The agent updates it only when a run changes the
                     node or has a different outcome.
                   properties:
+                    bootID:
+                      description: BootID is the Node's status.nodeInfo.bootID at
+                        the time of this result.
+                      maxLength: 64
+                      type: string
                     changed:
                       description: Changed is true if the run modified the node.
                       type: boolean

@@ -47,7 +47,9 @@ func alerts(t *testing.T) (all []alert) {
 
 // The shipped alerts use exported metrics and link to existing runbook sections.
 func TestAlerts(t *testing.T) {
-	families, err := populated().registry.Gather()
+	m := populated()
+	m.ObserveRun(Run{NodeConfig: "a", Result: RebootRequired, UnitFailed: true})
+	families, err := m.registry.Gather()
 	if err != nil {
 		t.Fatal(err)
 	}

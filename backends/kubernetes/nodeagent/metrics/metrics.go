@@ -24,11 +24,12 @@ const NoHandler = "none"
 // Result is the result of a run.
 type Result uint8
 
-// Results of a run. A waiting run was deferred and counts as neither success nor failure.
+// Results of a run. Waiting (deferred) and RebootRequired count as neither success nor failure.
 const (
 	Succeeded Result = iota
 	Failed
 	Waiting
+	RebootRequired
 )
 
 // A Run is the outcome of one run of a NodeConfig.
@@ -40,6 +41,7 @@ type Run struct {
 	Restarts   int  // verified restarts
 	Pending    bool // restarts are pending after the run
 	Excluded   bool // the selector does not match, so the series are removed
+	UnitFailed bool // a systemd unit is failed or crash-looping
 	Took       time.Duration
 	End        time.Time
 }
@@ -71,6 +73,7 @@ type Metrics struct {
 
 	runs, failures, waits, changes, restarts *prometheus.CounterVec
 	duration                                 *prometheus.HistogramVec
+	unitFailed, rebootRequired               *prometheus.GaugeVec // present only while true
 	success, succeeded, pending              *prometheus.GaugeVec
 
 	facts, queue prometheus.Gauge
@@ -108,6 +111,8 @@ func New(version string, handlers []string) *Metrics {
 	m.succeeded = gauges("keel_nodeconfig_last_success_timestamp_seconds", "When a run last succeeded.", "nodeconfig")
 	m.pending = gauges("keel_nodeconfig_restart_pending", "1 while services must be restarted to pick up a change.", "nodeconfig")
 
+	m.unitFailed = gauges("keel_nodeconfig_unit_failed", "1 while a systemd unit is failed or crash-looping, otherwise absent.", "nodeconfig")
+	m.rebootRequired = gauges("keel_nodeconfig_reboot_required", "1 while a change needs a reboot, otherwise absent.", "nodeconfig")
 	m.facts = gauge("keel_facts_collected_timestamp_seconds", "When facts were last collected; 0 before the first time.")
 	m.queue = gauge("keel_queue_depth", "NodeConfigs that are due, excluding deferred ones.")
 	m.writes = counter("keel_api_writes_total", "Writes to the API server.", "kind", "result")
@@ -170,13 +175,28 @@ func (m *Metrics) ObserveRun(v Run) {
 		m.succeeded.WithLabelValues(name).Set(seconds(v.End))
 	case Failed:
 		m.success.WithLabelValues(name).Set(0)
+	case RebootRequired:
+		m.success.DeleteLabelValues(name)
+		m.succeeded.DeleteLabelValues(name)
+	case Waiting:
+		return
+	}
+	setFlag(m.unitFailed, name, v.UnitFailed)
+	setFlag(m.rebootRequired, name, v.Result == RebootRequired)
+}
+
+func setFlag(g *prometheus.GaugeVec, label string, set bool) {
+	if set {
+		g.WithLabelValues(label).Set(1)
+	} else {
+		g.DeleteLabelValues(label)
 	}
 }
 
 // Forget removes the series of a deleted NodeConfig.
 func (m *Metrics) Forget(nodeConfig string) {
 	name := valid(nodeConfig)
-	for _, g := range []*prometheus.GaugeVec{m.success, m.succeeded, m.pending} {
+	for _, g := range []*prometheus.GaugeVec{m.success, m.succeeded, m.pending, m.unitFailed, m.rebootRequired} {
 		g.DeleteLabelValues(name)
 	}
 }

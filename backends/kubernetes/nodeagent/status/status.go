@@ -15,6 +15,10 @@ import (
 type Store interface {
 	// Save stores s unless it is equivalent to the stored status; see NeedsUpdate.
 	Save(ctx context.Context, name string, uid types.UID, s v1alpha1.NodeStatus)
+	// Current returns the latest status, which may still be queued.
+	Current(name string) (s v1alpha1.NodeStatus, ok bool)
+	// Stored reports whether no write is queued for a NodeConfig.
+	Stored(name string) bool
 	// Prune removes the statuses of deleted NodeConfigs. keep lists the existing ones.
 	Prune(keep []string)
 	// Err returns the error that currently prevents writes, if any.
@@ -26,6 +30,12 @@ type Discard struct{}
 
 // Save does nothing.
 func (Discard) Save(context.Context, string, types.UID, v1alpha1.NodeStatus) {}
+
+// Current returns no status.
+func (Discard) Current(string) (s v1alpha1.NodeStatus, ok bool) { return s, false }
+
+// Stored returns true.
+func (Discard) Stored(string) bool { return true }
 
 // Prune does nothing.
 func (Discard) Prune([]string) {}

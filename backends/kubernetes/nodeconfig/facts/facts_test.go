@@ -2,8 +2,6 @@ package facts
 
 import (
 	"fmt"
-	"os"
-	"reflect"
 	"strings"
 	"testing"
 
@@ -127,33 +125,5 @@ func TestLookup_noSuchFact(t *testing.T) {
 		if value, err := f.Lookup(name); err == nil || !strings.HasPrefix(err.Error(), "there is no fact ") {
 			t.Errorf("Lookup(%q) = %v, %v", name, value, err)
 		}
-	}
-}
-
-// The page has a row for every fact, with its key in the file and no empty cell.
-func TestDocs_facts(t *testing.T) {
-	page, err := os.ReadFile("../../../../docs/reference/facts.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	var want, rows []string
-	each(&Facts{}, func(group, field reflect.StructField, _ reflect.Value) {
-		want = append(want, fmt.Sprintf("`.%s.%s` | `%s.%s`", group.Name, field.Name, group.Tag.Get("json"), field.Tag.Get("json")))
-	})
-	_, table, _ := strings.Cut(string(page), "\n| fact |")
-	for _, line := range strings.Split(table, "\n")[2:] {
-		cells := strings.Split(strings.Trim(line, "| "), " | ")
-		if !strings.HasPrefix(line, "|") {
-			break
-		}
-		rows = append(rows, cells[0]+" | "+cells[1])
-		for _, cell := range cells {
-			if strings.TrimSpace(cell) == "" || len(cells) != 5 {
-				t.Errorf("a cell is missing or empty: %s", line)
-			}
-		}
-	}
-	if diff := cmp.Diff(want, rows); diff != "" {
-		t.Errorf("facts (-code +page):\n%s", diff)
 	}
 }

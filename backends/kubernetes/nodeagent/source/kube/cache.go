@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"slices"
 	"sync"
 	"time"
 
@@ -154,6 +155,15 @@ func (c *Cache) NodeUID() types.UID {
 		return ""
 	}
 	return c.nodeObject.UID
+}
+
+// NodeUnready reports whether the Node's Ready condition is False or Unknown.
+func (c *Cache) NodeUnready() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.nodeObject != nil && slices.ContainsFunc(c.nodeObject.Status.Conditions, func(c corev1.NodeCondition) bool {
+		return c.Type == corev1.NodeReady && c.Status != corev1.ConditionTrue
+	})
 }
 
 // SetFacts adds the Node and cluster facts to f. It fails if they have not synced or the

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -25,9 +26,6 @@ type NodeConfig struct {
 	Name     string
 	Created  time.Time
 	Document v1alpha1.Document // validated like a document in a file
-	// Ignored names the fields that this version does not know, because the API server
-	// has a CRD of another version.
-	Ignored []string
 }
 
 // configStore is the reflector store for NodeConfigs. It drops each spec once it has been
@@ -163,41 +161,43 @@ func (s *configStore) put(o *object) (changes bool) {
 	mark, marked := o.Annotations[v1alpha1.SensitiveAnnotation]
 	r := record{content: sha256.Sum256(fmt.Appendf(nil, "%t %q %s", marked, mark, o.Spec)), Metadata: Metadata{
 		UID: o.UID, ResourceVersion: o.ResourceVersion, Generation: o.Generation,
-		Observed: o.Status.ObservedGeneration, Status: o.nodeStatus(s.node), Size: o.bytes,
+		Observed: o.Status.ObservedGeneration, Status: o.nodeStatus(s.node), Size: o.bytes, Counts: o.Status.Counts,
 	}}
 	before := s.known[o.Name]
 	s.known[o.Name] = &r
 	if before != nil && before.UID == r.UID && before.Generation == r.Generation && before.content == r.content {
 		return false
 	}
-	doc, ignored := o.document()
-	s.changes[o.Name] = NodeConfig{Metadata: r.Metadata, Name: o.Name, Created: o.CreationTimestamp.Time, Document: doc, Ignored: ignored}
+	s.changes[o.Name] = NodeConfig{Metadata: r.Metadata, Name: o.Name, Created: o.CreationTimestamp.Time, Document: o.document()}
 	delete(s.deleted, o.Name)
 	return true
 }
 
-// document validates an object by the rules for a file. Unknown fields are removed and
-// returned in ignored. In a file they would be an error, but here a newer version may
-// have written them.
-func (o *object) document() (doc v1alpha1.Document, ignored []string) {
+// document validates an object. An unknown field is an error: it comes from a newer CRD and
+// may restrict what the known fields do.
+func (o *object) document() (doc v1alpha1.Document) {
 	var spec v1alpha1.NodeConfigSpec
 	strict, err := kjson.UnmarshalStrict(o.Spec, &spec)
+	var unknown []string
 	for _, e := range strict {
-		if field := (kjson.FieldError)(nil); errors.As(e, &field) {
-			ignored = append(ignored, "spec."+field.FieldPath())
+		if field, ok := errors.AsType[kjson.FieldError](e); ok {
+			unknown = append(unknown, "spec."+field.FieldPath())
 		}
 	}
-	slices.Sort(ignored)
+	slices.Sort(unknown)
 	doc.NodeConfig = &v1alpha1.NodeConfig{ObjectMeta: metav1.ObjectMeta{
 		Name: o.Name, Generation: o.Generation, CreationTimestamp: o.CreationTimestamp, Annotations: o.Annotations,
 	}}
 	if err != nil {
 		doc.Err = fmt.Errorf("spec: %w", err)
-		return doc, ignored
+		return doc
 	}
 	doc.NodeConfig.Spec = spec
 	doc.Err = doc.NodeConfig.Validate().Err()
-	return doc, ignored
+	if len(unknown) > 0 {
+		doc.Err = fmt.Errorf("%s: not supported by this agent; upgrade Keel, or remove the field", strings.Join(unknown, ", "))
+	}
+	return doc
 }
 
 // trim removes managed fields and the statuses of other nodes. It is idempotent.
@@ -249,6 +249,7 @@ type Metadata struct {
 	Generation      int64
 	Observed        int64                // status.observedGeneration
 	Status          *v1alpha1.NodeStatus // this node's entry in status.nodes, if any
+	Counts          *v1alpha1.NodeCounts // nil until a controller has summarized the NodeConfig
 	Size            int                  // approximate size in bytes on the API server
 }
 
@@ -260,8 +261,9 @@ type object struct {
 
 	Spec   json.RawMessage `json:"spec"`
 	Status struct {
-		ObservedGeneration int64           `json:"observedGeneration"`
-		Nodes              json.RawMessage `json:"nodes"`
+		ObservedGeneration int64                `json:"observedGeneration"`
+		Nodes              json.RawMessage      `json:"nodes"`
+		Counts             *v1alpha1.NodeCounts `json:"counts"`
 	} `json:"status"`
 
 	bytes int // size before trimming

@@ -129,26 +129,22 @@ func TestConfigs_goneAndBack(t *testing.T) {
 func TestObject_document(t *testing.T) {
 	tests := []struct {
 		name, spec string
-		ignored    []string
 		wantErr    string // part of it; empty: none
 	}{
-		{"sound", motd, nil, ""},
+		{"sound", motd, ""},
 		{"of a newer version", `{"type":"file","params":{"path":"/x"},"later":{"a":1},"secrets":[{"namespace":"a","name":"b","as":"c","new":true}]}`,
-			[]string{"spec.later", "spec.secrets[0].new"}, ""},
-		{"against the rules", `{"type":"file","interval":"1s","services":["a b"]}`, nil, "spec.services[0]: "},
-		{"without a type", `{}`, nil, "spec.type: "},
-		{"of another shape", `{"type":["file"]}`, nil, "spec: "},
-		{"nothing", ``, nil, "spec: "},
-		{"any text", `{"type":"file","params":{"path":"/x","content":"a: b\n\u2028\u0000\ttab \ud83d\ude00 {{ .Node.Name }} # no comment"}}`, nil, ""},
+			"spec.later, spec.secrets[0].new: not supported by this agent; upgrade"},
+		{"against the rules", `{"type":"file","interval":"1s","services":["a b"]}`, "spec.services[0]: "},
+		{"without a type", `{}`, "spec.type: "},
+		{"of another shape", `{"type":["file"]}`, "spec: "},
+		{"nothing", ``, "spec: "},
+		{"any text", `{"type":"file","params":{"path":"/x","content":"a: b\n\u2028\u0000\ttab \ud83d\ude00 {{ .Node.Name }} # no comment"}}`, ""},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			created := metav1.NewTime(time.Unix(1000, 0))
 			o := newObject(t, "a", tt.spec, "", func(o *object) { o.CreationTimestamp = created; o.Generation = 7 })
-			doc, ignored := o.document()
-			if diff := cmp.Diff(tt.ignored, ignored); diff != "" {
-				t.Errorf("ignored (-want +got):\n%s", diff)
-			}
+			doc := o.document()
 			switch {
 			case tt.wantErr == "" && doc.Err != nil:
 				t.Errorf("refused: %v", doc.Err)

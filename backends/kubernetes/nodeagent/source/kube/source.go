@@ -49,10 +49,9 @@ func (s *Source) Changes(ctx context.Context) (source.Changes, error) {
 
 func (s *Source) config(nc NodeConfig) *nodeconfig.Config {
 	c := nodeconfig.New(nc.Name, nc.Document, s.handlers)
-	c.UID, c.Ignored = nc.UID, append(c.Ignored, nc.Ignored...)
-	nodeconfig.Warn(s.log, "API server", nc.Document, s.handlers) // may explain why c is invalid
-	if len(nc.Ignored) > 0 {
-		s.log.Warn("fields have no effect: this version does not know them", "target", nc.Name, "fields", nc.Ignored)
+	c.UID = nc.UID
+	if len(c.Ignored) > 0 {
+		nodeconfig.Warn(s.log, "API server", nc.Document, s.handlers) // may explain why c is invalid
 	}
 	c.Pack()
 	return c

@@ -132,6 +132,15 @@ func (w *Store) backUp(ctx context.Context, file string, why error) {
 	w.log.Error("replacing corrupt status file after backing it up", "file", w.path(file), "backup", w.path(file+corruptSuffix), "err", why)
 }
 
+// Current reads the status of a NodeConfig.
+func (w *Store) Current(name string) (v1alpha1.NodeStatus, bool) {
+	s, exists, err := w.load(nodeconfig.FileName(name))
+	return s, exists && err == nil
+}
+
+// Stored returns true, because Save is synchronous.
+func (w *Store) Stored(string) bool { return true }
+
 // Err returns nil: write errors are logged.
 func (w *Store) Err() error { return nil }
 

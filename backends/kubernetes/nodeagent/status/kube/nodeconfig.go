@@ -90,7 +90,9 @@ func (r *Store) patchEntry(ctx context.Context, name string, s v1alpha1.NodeStat
 	status := map[string]any{"nodes": map[string]v1alpha1.NodeStatus{r.opts.Node: s}}
 	// A generation beyond the cached one means that the NodeConfig was restored from a
 	// backup.
-	if g := s.ObservedGeneration; g > k.Observed && g <= k.Generation {
+	// If there is a controller, it advances the field together with the conditions: otherwise
+	// kstatus would read the old Ready condition as current.
+	if g := s.ObservedGeneration; k.Counts == nil && g > k.Observed && g <= k.Generation {
 		status["observedGeneration"] = g
 	}
 	body, err := json.Marshal(map[string]any{"status": status})

@@ -158,6 +158,13 @@ func (r *Store) Current(name string) (s v1alpha1.NodeStatus, ok bool) {
 	return s, false
 }
 
+// Stored reports whether the API server has accepted the latest status of a NodeConfig.
+func (r *Store) Stored(name string) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.updates[name] == nil || r.updates[name].sent
+}
+
 // checkEpoch invalidates the sent statuses after a relist.
 func (r *Store) checkEpoch() {
 	select {

@@ -37,6 +37,8 @@ func TestReporter_writesItsEntry(t *testing.T) {
 	}{
 		{"of a new generation", kubesource.Metadata{UID: "a", Generation: 3, Observed: 2}, []kubetest.Response{metadata("a", "8")}, kubesource.Metadata{},
 			[]string{patched("0s", `,"observedGeneration":3`, "m", 3)}, nil},
+		{"a controller owns observedGeneration", kubesource.Metadata{UID: "a", Generation: 3, Observed: 2, Counts: new(v1alpha1.NodeCounts)}, []kubetest.Response{metadata("a", "8")}, kubesource.Metadata{},
+			[]string{patched("0s", "", "m", 3)}, nil},
 		{"of one that was observed", kubesource.Metadata{UID: "a", Generation: 3, Observed: 3}, []kubetest.Response{metadata("a", "8")}, kubesource.Metadata{},
 			[]string{patched("0s", "", "m", 3)}, nil},
 		{"of one that is gone by a backup", kubesource.Metadata{UID: "a", Generation: 2, Observed: 2}, []kubetest.Response{metadata("a", "8")}, kubesource.Metadata{},

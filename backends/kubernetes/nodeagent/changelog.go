@@ -1,0 +1,128 @@
+package nodeagent
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"io/fs"
+	"log/slog"
+	"path"
+	"time"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/tlspu/keel/backends/kubernetes/nodeagent/status"
+	"github.com/tlspu/keel/backends/kubernetes/nodeconfig"
+	"github.com/tlspu/keel/core/host"
+)
+
+// unreportedDir holds one changeMark per NodeConfig, relative to the host root.
+const unreportedDir = "/var/lib/keel/unreported"
+
+// changeLog makes sure that a change is reported even if the agent is killed right after
+// making it, when the next run would find nothing to do. A mark is written before the change
+// and removed once the status is stored. Failing to write one never blocks a change.
+type changeLog struct {
+	tree  *host.Tree
+	store status.Store
+	log   *slog.Logger
+	marks map[string]*changeMark // by NodeConfig name
+}
+
+type changeMark struct {
+	Name   string      `json:"name"`
+	UID    types.UID   `json:"uid"`
+	Digest string      `json:"digest"`
+	Time   metav1.Time `json:"time"`
+
+	state markState
+}
+
+type markState int
+
+const (
+	markInherited markState = iota // left by an earlier agent
+	markRunning                    // the change is in progress
+	markDeferred                   // an earlier run changed the host and produced no status
+	markQueued                     // the status is on its way to the store
+)
+
+func markPath(name string) string { return path.Join(unreportedDir, nodeconfig.FileName(name)) }
+
+// open loads the marks on a host.
+func (l *changeLog) open(tree *host.Tree) {
+	const maxSize = 4 << 10
+	l.tree = tree.Own()
+	clear(l.marks)
+	files, err := tree.List(unreportedDir)
+	l.warn(err)
+	for _, file := range files {
+		m := new(changeMark)
+		data, err := tree.Read(path.Join(unreportedDir, file), maxSize)
+		if l.warn(err); json.Unmarshal(data, m) == nil && nodeconfig.FileName(m.Name) == file {
+			l.marks[m.Name] = m
+		}
+	}
+}
+
+// mark records that a NodeConfig is about to change the host.
+func (l *changeLog) mark(ctx context.Context, name string, r revision, now time.Time) {
+	if m := l.marks[name]; m != nil && (m.state == markRunning || m.state == markDeferred) {
+		return
+	}
+	m := &changeMark{Name: name, UID: r.uid, Digest: r.digest, Time: metav1.Time{Time: now}, state: markRunning}
+	if earlier := l.marks[name]; earlier != nil && earlier.state == markInherited && earlier.UID == r.uid && !l.reported(earlier) {
+		m.state = markDeferred
+	}
+	l.marks[name] = m
+	data, err := json.Marshal(m)
+	if err == nil {
+		_, err = l.tree.Put(ctx, markPath(name), bytes.NewReader(data), host.Attr{Mode: new(fs.FileMode(0o600)), Parents: 0o755})
+	}
+	l.warn(err)
+}
+
+// finish reports whether an outcome must also account for an earlier run's change.
+func (l *changeLog) finish(o outcome) (resumed bool) {
+	m := l.marks[o.Target]
+	switch {
+	case m == nil || m.state == markQueued:
+	case m.state == markRunning && !o.Changed, m.state == markInherited && (m.UID != o.config.UID || l.reported(m)):
+		l.remove(o.Target)
+	case o.deferred():
+		m.state = markDeferred
+	default:
+		resumed, m.state = m.state != markRunning, markQueued
+	}
+	return resumed
+}
+
+// reported reports whether an earlier agent stored the status but left the mark behind.
+func (l *changeLog) reported(m *changeMark) bool {
+	s, ok := l.store.Current(m.Name)
+	return ok && s.Changed && s.TriggerDigest == m.Digest && !s.LastRunTime.Before(&m.Time)
+}
+
+// release removes the marks whose status has been stored.
+func (l *changeLog) release() {
+	for name, m := range l.marks {
+		if m.state == markQueued && l.store.Stored(name) {
+			l.remove(name)
+		}
+	}
+}
+
+func (l *changeLog) remove(name string) {
+	if l.marks[name] != nil {
+		delete(l.marks, name)
+		_, err := l.tree.Remove(markPath(name))
+		l.warn(err)
+	}
+}
+
+func (l *changeLog) warn(err error) {
+	if err != nil && !host.IsMissing(err) {
+		l.log.Warn("failed to track unreported changes", "err", err)
+	}
+}
