@@ -40,6 +40,7 @@ func TestLimits_areMeasured(t *testing.T) {
 			for i := range n {
 				e := node(tt.message)
 				e["triggerDigest"] = "sha256:" + strings.Repeat("0", 64)
+				e["reason"], e["bootID"] = "Applied", strings.Repeat("0", 36)
 				all[tt.name(i)] = e
 			}
 			if err := s.Do(t.Context(), s.Admin(), http.MethodPatch, nodeConfigs+"/"+name+"/status", entries(all), nil); err != nil {
@@ -59,9 +60,9 @@ func TestLimits_areMeasured(t *testing.T) {
 		}
 		most, mostWithout := size(800)
 		least, leastWithout := size(300)
-		row := fmt.Sprintf("| `%s` | of %d bytes | %d | %d |", tt.example, len(tt.message), (most-least+250)/500, (mostWithout-leastWithout+250)/500)
+		row := fmt.Sprintf("| `%s` | %d bytes | %d | %d |", tt.example, len(tt.message), (most-least+250)/500, (mostWithout-leastWithout+250)/500)
 		if !strings.Contains(string(page), row) {
-			t.Errorf("docs/reference/limits.md does not say %s", row)
+			t.Errorf("docs/reference/limits.md lacks the row %s", row)
 		}
 	}
 }

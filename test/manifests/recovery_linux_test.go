@@ -27,7 +27,7 @@ func newOperator(t *testing.T, s *kubetest.Server, nodeConfig, node string) oper
 	t.Helper()
 	o := operator{s: s, names: strings.NewReplacer("NAME", nodeConfig, "NODE", node)}
 	for _, page := range []string{"troubleshooting.md", "monitoring.md"} {
-		text, err := os.ReadFile(filepath.Join("../../docs/reference", page))
+		text, err := os.ReadFile(filepath.Join("../../docs/guides", page))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -85,6 +85,10 @@ func TestRecovery_ofNodeConfigs(t *testing.T) {
 	if got := o.run(t, "jsonpath='{.status.nodes.NODE}'"); !strings.Contains(got, `"message":"one"`) {
 		t.Errorf("the status of a node: %s", got)
 	}
+	if got := o.run(t, "custom-columns"); !strings.Contains(got, "waiting for the controller") {
+		t.Errorf("conditions: %s", got)
+	}
+	o.run(t, "get nc -o go-template")
 	o.run(t, `"suspend":true`)
 	var nc struct{ Spec struct{ Suspend bool } }
 	if err := s.Do(t.Context(), s.Admin(), http.MethodGet, nodeConfigs+"/"+name, nil, &nc); err != nil || !nc.Spec.Suspend {
@@ -106,7 +110,7 @@ func TestRecovery_ofNodeConfigs(t *testing.T) {
 	}
 }
 
-func TestRecovery_looks(t *testing.T) {
+func TestRecovery_inspect(t *testing.T) {
 	s := deploy(t)
 	const name, node1 = "recovery-2", "state-1"
 	const states, events = "/apis/keel.tlspu.io/v1alpha1/nodestates", "/api/v1/namespaces/default/events"
