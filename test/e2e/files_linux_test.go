@@ -7,8 +7,8 @@ import (
 	"testing"
 )
 
-// An agent in a pod manages parts of a file and a directory of a booted host. It removes
-// what nobody manages, and nothing while it does not know whose it is.
+// An agent in a pod manages lines, blocks and a directory. It purges unmanaged files, but
+// none while ownership is unknown.
 func TestKeeper_directoriesAndParts(t *testing.T) {
 	k := newKeeper(t)
 	packaged := k.host.Exec(t, "ls", "/etc/apt/apt.conf.d")

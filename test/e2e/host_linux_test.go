@@ -55,7 +55,7 @@ func bootUnits(t *testing.T, name string, units map[string]string) *machine.Host
 	}})
 }
 
-// becomes waits until a shell script prints what is wanted on a host.
+// awaitOutput waits until a script on the host prints the expected text.
 func becomes(t *testing.T, h *machine.Host, what, script, want string) {
 	t.Helper()
 	kubetest.Await(t, what, func() bool { return h.Exec(t, "sh", "-c", script+" 2>/dev/null || true") == want })
@@ -157,9 +157,8 @@ func TestHost_restartsAreProven(t *testing.T) {
 	})
 }
 
-// systemd does not answer clients outside its PID namespace, at best with "Transport
-// endpoint is not connected", sometimes in the middle of a call. The restart stays
-// pending, and the error names the exec mode that works.
+// systemd rejects clients outside its PID namespace. The restart stays pending, and the
+// error names a working exec mode.
 func TestHost_chrootFromOutsideIsNoProof(t *testing.T) {
 	h := boot(t)
 	run, err := command.At(h.Root(), command.Chroot)
@@ -234,7 +233,7 @@ func (k *keeper) write(name, spec string) {
 	}
 }
 
-// start starts the agent; log has its output after it has ended.
+// start starts the agent. log is complete once it has exited.
 func (k *keeper) start(args ...string) (p *machine.Process, log *bytes.Buffer) {
 	k.Helper()
 	log = new(bytes.Buffer)

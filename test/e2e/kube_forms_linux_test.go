@@ -104,7 +104,7 @@ func TestKube_statusInANodeState(t *testing.T) {
 		t.Errorf("the NodeConfig has %+v", got)
 	}
 
-	// Somebody deletes it, like the garbage collector after its Node.
+	// Simulate garbage collection.
 	c.kubectl("", "delete", "nodestate", "state-1")
 	say("it is recreated", map[string]string{"state-a": "success 2 configuration applied"})
 	if err := a.end(); err != nil {
@@ -181,8 +181,7 @@ func TestKube_once(t *testing.T) {
 	}
 }
 
-// busy detects two agents that act at once: the service starts slowly, and a restart
-// waits for it.
+// busy starts slowly, so that concurrent restarts by two agents would overlap.
 const busy = "[Service]\nExecStartPre=sh -c 'mkdir /run/busy || echo overlap >>/run/overlaps; sleep 0.3; rmdir /run/busy || true'\n"
 
 // Two agents on one host, as with a DaemonSet installed twice, exclude each other.

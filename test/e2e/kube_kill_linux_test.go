@@ -19,7 +19,7 @@ const (
 	// lifeTime is the longest life of an agent before it is killed; most are shorter.
 	// It is busy from its start because of edits in the meantime.
 	lifeTime = 6 * time.Second
-	// killTime is when the kills end. A slower machine makes fewer.
+	// killDuration bounds the campaign. A slower machine gets fewer kills.
 	killTime = time.Minute
 )
 
@@ -74,8 +74,8 @@ func newLoad(t *testing.T, node string) *load {
 	return l
 }
 
-// choose chooses a few parts to edit, each of them equally often. With all at once, few
-// kills would come after the first changes of a pass.
+// choose picks a few workloads to edit, evenly. Editing all would put most kills early in
+// a pass.
 func (l *load) choose() {
 	const few = 4
 	if len(l.next) < few {
@@ -120,7 +120,7 @@ func (l *load) until(end time.Time) {
 	}
 }
 
-// A state is what a host has of a part.
+// state is the observed state of one workload.
 type state struct {
 	journal bool
 	is      string
@@ -141,8 +141,7 @@ func (l *load) states() map[string]state {
 	return states
 }
 
-// look finds incomplete changes after a kill. A status must not claim that they are
-// complete.
+// checkStatuses verifies that no status reports an incomplete change as a success.
 func (l *load) look() {
 	l.Helper()
 	for name, s := range l.states() {

@@ -216,7 +216,7 @@ func (a *agent) start(args ...string) {
 	}
 }
 
-// get sends a request to the agent; code is 0 without an answer.
+// get sends a request to the agent. code is 0 if there is no response.
 func (a *agent) get(settings, path string) (code int, text string) {
 	a.Helper()
 	addr := regexp.MustCompile(`settings[=":]+` + settings + `[", ]+addr[=":]+([^\s"]+)`).FindStringSubmatch(a.said.String())
@@ -241,7 +241,7 @@ func (a *agent) get(settings, path string) (code int, text string) {
 	return resp.StatusCode, strings.TrimSpace(string(body))
 }
 
-// ready returns the answer to the kubelet's readiness probe.
+// ready returns the result of the readiness probe.
 func (a *agent) ready() (code int, text string) { return a.get("health-addr", "/readyz") }
 
 // awaitReady waits until the agent is ready.
@@ -290,7 +290,7 @@ func (a *agent) end() error {
 	return a.wait()
 }
 
-// wait waits until the agent has ended.
+// wait blocks until the agent exits.
 func (a *agent) wait() error {
 	a.Helper()
 	select {

@@ -5,8 +5,8 @@ import (
 	"strings"
 )
 
-// A part of the mix is a NodeConfig that is edited repeatedly. After each change its
-// service is restarted or reloaded, and records what it finds on the host.
+// workload is a NodeConfig that is edited repeatedly. Its service records the host's
+// state at each restart or reload.
 type part struct {
 	handler string
 	params  func(version int) object
@@ -58,7 +58,7 @@ var mix = map[string]part{
 			return object{"path": "/etc/systemd/system/dropin.service.d/keel.conf", "content": fmt.Sprintf("[Service]\nEnvironment=VERSION=%d\n", n)}
 		},
 	},
-	// It must never remove what other parts have in it.
+	// It must never purge the files of other workloads.
 	"directory": {
 		handler: "directory", is: "stat -c %a /etc/managed", want: cycle("750", "700", "755"),
 		params: func(n int) object {

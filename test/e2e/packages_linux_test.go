@@ -65,8 +65,8 @@ mkfifo /run/inside /run/go; apt-get -q update; apt-get -q -y install keel-slow=1
 		}
 	})
 
-	// While the transaction of a killed agent continues, the package is not yet as it will
-	// be. If that is what a later edit declares, the status must not claim success.
+	// While a killed agent's transaction is still running, the installed version is about
+	// to change. An edit that declares that version must not be reported as a success.
 	t.Run("edited while a transaction continues", func(t *testing.T) {
 		const hook = "/etc/apt/apt.conf.d/99hook"
 		k.apt("echo 'DPkg::Pre-Invoke {\"echo >/run/inside; read go </run/go\"};' >" + hook)

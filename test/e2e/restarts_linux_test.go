@@ -36,8 +36,8 @@ func TestApply_restarts(t *testing.T) {
 		running  string
 		prepare  string // shell commands after the units were started
 		services string
-		configs  int // number of NodeConfigs that change and list the services; 0: one
-		runs     int // number of changes of each; 0: one
+		configs  int // NodeConfigs that list the services; defaults to 1
+		runs     int // changes to each; defaults to 1
 		starts   string
 		states   map[string]string // afterwards
 		says     string

@@ -8,8 +8,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Hold makes a file hang like one on a file server that does not respond: opening it waits
-// until the test ends, for at most 45 s. The channel has an element when somebody waits.
+// Hold simulates a hung file server: opening the file blocks until the test ends, for at
+// most 45 s. The channel signals a blocked open.
 func Hold(t testing.TB, path string) (waits <-chan os.Signal) {
 	t.Helper()
 	f, err := os.OpenFile(path, os.O_WRONLY, 0)
@@ -17,7 +17,7 @@ func Hold(t testing.TB, path string) (waits <-chan os.Signal) {
 		t.Fatal(err)
 	}
 	opened := make(chan os.Signal, 1)
-	signal.Notify(opened, unix.SIGIO) // what the holder of a lease gets
+	signal.Notify(opened, unix.SIGIO) // sent to the lease holder
 	t.Cleanup(func() {
 		signal.Stop(opened)
 		_ = f.Close() // nothing was written

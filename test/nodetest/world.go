@@ -36,7 +36,7 @@ func NewFixture(t testing.TB) *Fixture {
 	return w
 }
 
-// Edit writes /etc/one like a person.
+// Edit modifies /etc/one behind Keel's back.
 func (w *Fixture) Edit(t testing.TB, value string) {
 	t.Helper()
 	file := filepath.Join(w.Env.Root, "etc/one")

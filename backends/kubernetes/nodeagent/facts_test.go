@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// The host takes precedence over the file, and the log says so once.
+// Host facts override the file, and that is logged once.
 func TestAgent_factsOfTheMachineCountMore(t *testing.T) {
 	w := newDirFixture(t)
 	w.osRelease(t, "ID=debian\n")

@@ -17,8 +17,8 @@ import (
 	"github.com/tlspu/keel/test/kubetest"
 )
 
-// sentinel is a NodeConfig with invalid parameters. An edit of it runs at once, after all
-// others that are due.
+// sentinel is an invalid NodeConfig. When edited, it runs without delay and last in its
+// pass.
 const sentinel = "zz-lastly"
 
 // newDebugFixture returns a clusterWorld whose agent logs every run.
@@ -59,9 +59,8 @@ func (w *kubeFixture) pass(t *testing.T) {
 	w.until(t, "a pass", func() bool { return w.runs(sentinel) > before })
 }
 
-// after advances the agent's clock and waits for a pass. Late steps are reported after
-// the NodeConfig that turn waits for. So it waits for a second turn, which belongs to a
-// later pass.
+// after advances the agent's clock and waits for two passes, because deferred steps are
+// reported after the sentinel.
 func (w *kubeFixture) after(t *testing.T, d time.Duration) {
 	t.Helper()
 	w.ahead.Add(int64(d))
@@ -142,7 +141,7 @@ func (w *kubeFixture) last(name string) (last string) {
 	return last
 }
 
-// hand writes a file of the host like a person.
+// writeHostFile edits a file behind the agent's back.
 func (w *kubeFixture) hand(t *testing.T, name, content string) {
 	t.Helper()
 	path := filepath.Join(w.Env.Root, name)

@@ -11,8 +11,7 @@ import (
 	"github.com/tlspu/keel/test/nodetest"
 )
 
-// An agent ends although a file of its directory, or that of the facts, is on a server that
-// does not respond.
+// The agent shuts down even if reading a config or facts file hangs.
 func TestAgent_endsWhileAFileHangs(t *testing.T) {
 	for _, name := range []string{"a.yaml", "facts"} {
 		t.Run(name, func(t *testing.T) {
@@ -32,7 +31,7 @@ func TestAgent_endsWhileAFileHangs(t *testing.T) {
 			defer stop()
 			ended := make(chan error, 1)
 			go func() { ended <- Command().Run(ctx, w.Env, &w.settings) }()
-			late := time.After(30 * time.Second) // the kernel lets the file go 45 s after somebody waits
+			late := time.After(30 * time.Second) // the kernel breaks the lease after 45 s
 			select {
 			case <-waits:
 			case <-late:

@@ -113,7 +113,7 @@ func TestCluster_tenThousandNodeConfigs(t *testing.T) {
 	w.do(t, http.MethodPatch, "/api/v1/nodes/"+w.node, body{"metadata": body{"labels": body{"role": "db"}}})
 	took("the first runs of all, by a label", time.Minute, func() bool { return c.runs.Load()-before >= int64(number-mine) })
 	t.Logf("with all of them: %.1f MiB", float64(heap()-memory)/(1<<20))
-	// Sending ten thousand statuses takes minutes. The agent ends before that.
+	// Sending ten thousand statuses takes minutes, so the agent is stopped first.
 	if err := w.end(); err != nil && !strings.Contains(err.Error(), "not sent") {
 		t.Error(err)
 	}

@@ -10,8 +10,7 @@ import (
 	"github.com/tlspu/keel/test/kubetest"
 )
 
-// A single pass ends by itself, also if it watched ConfigMaps, and has reported its
-// results by then.
+// With --once the agent flushes its results and exits, even with open ConfigMap watches.
 func TestCluster_onceEnds(t *testing.T) {
 	w := newKubeFixture(t, kubetest.Shared(t))
 	name := w.node

@@ -260,8 +260,7 @@ func TestCluster_waitIsNoResult(t *testing.T) {
 	}
 }
 
-// Restarts that are required whatever a NodeConfig says now do not wait for data that
-// it references.
+// The restarts of a completed change do not wait for referenced data.
 func TestAgent_journalOfWhatIsNotRead(t *testing.T) {
 	w := &kubeFixture{Fixture: nodetest.NewFixture(t)}
 	w.Env.Log = nodetest.Log(t)

@@ -14,8 +14,7 @@ import (
 	"github.com/tlspu/keel/test/nodetest"
 )
 
-// purger returns a world with the handler directory, in which no package owns a file, and
-// with the named files in /etc/jobs.
+// purger returns a fixture with the directory handler and unowned files in /etc/jobs.
 func purger(t *testing.T, names ...string) *dirFixture {
 	w := newDirFixture(t)
 	w.Env.Handlers.Register("directory", filehandler.NewDirectory(
@@ -139,8 +138,8 @@ func TestAgent_ownerIsUnreadableAtTheStart(t *testing.T) {
 	}
 }
 
-// A single pass has all documents of a directory at once, but not those of an API server.
-// A NodeConfig that fails does not stop a purge if its claims are known.
+// With --once, a purge skips the quiet period for a directory but not for an API server.
+// A failing NodeConfig with known claims does not block it.
 func TestAgent_purgeInASinglePass(t *testing.T) {
 	for server, want := range map[bool]string{false: "c ", true: "c old "} {
 		w := purger(t, "c", "old")

@@ -73,8 +73,8 @@ func TestAgent_templates(t *testing.T) {
 		t.Error("the others do not go on")
 	}
 
-	// After new facts, what succeeded waits for its interval, and what failed runs at
-	// once.
+	// New facts trigger failed NodeConfigs immediately. Successful ones wait for their
+	// interval.
 	w.factsFile(t, "node: {name: n1, labels: {role: db, unit: b}}\n")
 	w.later(t, 5*time.Minute+pollInterval)
 	if w.content(t, "a") != "debian web" || w.content(t, "b") != "n1" {
@@ -174,8 +174,7 @@ func TestAgent_excludedOwnsNothing(t *testing.T) {
 	w.Restarts(t, "restart b.service")
 }
 
-// A filled template claims what it names, even if another template of the NodeConfig
-// fails.
+// A rendered path is claimed even if another template fails.
 func TestAgent_claimsOfTemplates(t *testing.T) {
 	w := newDirFixture(t)
 	w.factsFile(t, "node: {name: n1}\n")
@@ -443,7 +442,7 @@ func TestResolve_bytes(t *testing.T) {
 	}
 }
 
-// Facts are those of the host that is now at the root's path.
+// Facts are collected again when the root is replaced.
 func TestAgent_factsOfAnotherRoot(t *testing.T) {
 	w := newDirFixture(t)
 	w.osRelease(t, "ID=debian\n")

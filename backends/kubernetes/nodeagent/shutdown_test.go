@@ -23,8 +23,8 @@ func (j validatingHandler) Validate(map[string]string) error {
 	return nil
 }
 
-// A signal ends the agent while it reads, in the middle of a file and before the next
-// one. Nothing has changed by then, and nothing counts as deleted.
+// A signal interrupts reading, within a file and between files, without changing or
+// deleting anything.
 func TestAgent_signalEndsReading(t *testing.T) {
 	docs := func(names ...string) (text string) {
 		for _, name := range names {

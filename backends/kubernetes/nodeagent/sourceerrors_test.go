@@ -23,7 +23,7 @@ func TestAgent_invalidFileShowsInMetricsAfterARestart(t *testing.T) {
 	tests := []struct {
 		name  string
 		then  func(w *dirFixture) // the fix
-		shown string              // of a afterwards; empty: nothing
+		shown string              // the expected series afterwards, if any
 	}{
 		{"and is fixed", func(w *dirFixture) { w.write(t, "a.yaml", nodetest.Doc("a", "two")) }, `keel_nodeconfig_success{nodeconfig="a"} 1`},
 		{"and is removed", func(w *dirFixture) { w.remove(t, "a.yaml") }, ""},
@@ -61,7 +61,7 @@ func TestAgent_invalidFileShowsInMetricsAfterARestart(t *testing.T) {
 	}
 }
 
-// Errors of a directory are counted by what must be fixed.
+// The metric counts each broken file or document.
 func TestAgent_sourceErrors(t *testing.T) {
 	tests := []struct {
 		name, file string
@@ -84,8 +84,8 @@ func TestAgent_sourceErrors(t *testing.T) {
 	}
 }
 
-// The log says whether the last valid content of a ConfigMap is in use. After a restart
-// it is unknown.
+// The log states whether the last valid version of a ConfigMap is in use. A restart loses
+// it.
 func TestAgent_invalidConfigMapIsLoggedAsItIsUsed(t *testing.T) {
 	const (
 		valid = "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: a, namespace: b}\ndata: {k: v}\n"
@@ -183,7 +183,7 @@ func TestAgent_dataMayBeInAnUnreadFile(t *testing.T) {
 	}
 }
 
-// A file that is new when the agent starts may own what another NodeConfig claims too.
+// Startup waits for a recently written file, which may win a conflict.
 func TestAgent_startWaitsForNewFiles(t *testing.T) {
 	w := newDirFixture(t)
 	w.write(t, "a.yaml", nodetest.Doc("a", "one"))

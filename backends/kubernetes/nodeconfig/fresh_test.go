@@ -12,7 +12,7 @@ import (
 	"github.com/tlspu/keel/test/nodetest"
 )
 
-// asking is a handler that observes through a query, whose answer a Pass caches.
+// queryingHandler observes through a cached command.
 type asking struct{ nodetest.Setting }
 
 func (asking) Observe(ctx context.Context, l handler.Request) (declared, observed drift.State, err error) {
@@ -24,7 +24,7 @@ func (asking) Observe(ctx context.Context, l handler.Request) (declared, observe
 	return drift.State{{Path: path, Value: l.Params["value"]}}, drift.State{{Path: path, Value: string(out)}}, nil
 }
 
-// valued answers the query of asking.
+// valueRunner serves the query of queryingHandler.
 type valued struct {
 	command.Runner
 	value *string

@@ -74,8 +74,7 @@ func TestTarget_reloadInAChroot(t *testing.T) {
 	w.Restarts(t, "daemon-reload")
 }
 
-// TestTarget_unitFileOfAnImage: on a root where systemd does not run nothing is
-// pending, and a note says why.
+// On a root without a running systemd, the reload is skipped with a note.
 func TestTarget_unitFileOfAnImage(t *testing.T) {
 	w := newWorld(t)
 	w.Env.Run = bare{}

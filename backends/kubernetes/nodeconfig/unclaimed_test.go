@@ -53,7 +53,7 @@ func TestKind_purge(t *testing.T) {
 	}
 }
 
-// What cannot be found out is a rejection, not the response that there is no agent.
+// An unreadable claims file is an error, not proof that there is no agent.
 func TestMachine_others(t *testing.T) {
 	w := newWorld(t)
 	m, err := OpenHost(w.Env)

@@ -23,7 +23,7 @@ var (
 	withAnsible = flag.Bool("ansible", true, "run Ansible once, which takes minutes")
 )
 
-// declared is what all programs manage.
+// declared is the desired state for all programs.
 type declared struct {
 	Files    []file
 	Packages []string
@@ -32,19 +32,19 @@ type declared struct {
 
 type file struct{ Path, Content string }
 
-// A program manages what is declared.
+// program is one configuration management tool.
 type program struct {
 	name   string
 	argv   []string
-	file   string // its declarations, below /srv; none: those of another
+	file   string // its manifest below /srv, or empty to share another's
 	policy string // template of file
 	slow   bool   // only the run with the repairs is measured
 	runs   []cost
 }
 
-// cost is what one run took.
+// cost is the resource usage of one run.
 type cost struct {
-	took, cpu time.Duration // cpu is that of the whole host: systemd answers questions
+	took, cpu time.Duration // cpu covers the whole host, including systemd
 	memory    int64         // of the largest process, in bytes
 	processes int           // that the program started
 }
@@ -82,7 +82,7 @@ func BenchmarkPass(b *testing.B) {
 	table(d, all)
 }
 
-// install installs what is compared in the root of a new host.
+// install installs the programs into a new host's root.
 func install(root string) error {
 	out, err := exec.Command("sh", "-eu", "install.sh", root).CombinedOutput()
 	if err != nil {

@@ -1,6 +1,6 @@
 package host
 
-// programs returns Keel and what it is compared with. Each manages the same.
+// programs returns Keel and its competitors, with equivalent manifests.
 func programs() []*program {
 	all := []*program{{
 		name: "`keel apply`",

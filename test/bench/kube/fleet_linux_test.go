@@ -36,8 +36,8 @@ var (
 // compactions.
 const etcdQuota = "--quota-backend-bytes=8589934592"
 
-// BenchmarkFleet measures what it costs the API server when many agents write their
-// status after one edit, in each form. An agent is only its Store, without the run.
+// BenchmarkFleet measures the API server load when many agents report one edit, in each
+// status mode. Each simulated agent is just a Store.
 func BenchmarkFleet(b *testing.B) {
 	var found []cost
 	for _, form := range []kubestatus.Mode{kubestatus.ModeMap, kubestatus.ModeNode} {
@@ -155,7 +155,7 @@ type fleet struct {
 	name      string // of the NodeConfig
 	shared    *kubesource.Cache
 	reporters []*kubestatus.Store
-	stop      func() // ends everything; may be called again
+	stop      func() // idempotent
 }
 
 func newFleet(b *testing.B, s *kubetest.Server, form kubestatus.Mode, name string) *fleet {

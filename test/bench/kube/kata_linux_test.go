@@ -25,15 +25,14 @@ import (
 var kataNodes = flag.Int("nodes", 5000, "nodes with a kata agent")
 
 const (
-	kataPoll   = 30 * time.Second // between two looks of an agent at the source
+	kataPoll   = 30 * time.Second // between polls of the source
 	kataRest   = 30 * time.Second // how long requests at rest are counted
 	heartbeat  = 5 * time.Minute  // between two statuses of a kubelet
 	kataSource = "/api/v1/namespaces/5spot-system/configmaps/kata"
 )
 
-// BenchmarkKata compares what the kata agents of many nodes cost the API server: those of
-// Keel, which watch their Node, and those of 5-Spot, which ask for it. An agent is only its
-// requests.
+// BenchmarkKata compares the API server load of Keel's kata agents, which watch their
+// Node, with that of 5-Spot's, which poll it. Only the requests are simulated.
 func BenchmarkKata(b *testing.B) {
 	s := kubetest.Start(b, kubetest.Options{})
 	s.Kubectl(b, "", "apply", "-f", filepath.Join(deployed, "kata/namespace.yaml"))
@@ -116,7 +115,7 @@ func newKataFleet(b *testing.B, s *kubetest.Server, watch bool, version int) *ka
 	}
 	f := &kataFleet{server: s, client: &http.Client{Transport: &http.Transport{TLSClientConfig: tls, ForceAttemptHTTP2: true}}}
 	f.version.Store(int64(version))
-	if watch { // Keel's agents ask only for the metadata of their Node
+	if watch { // Keel requests only the Node's metadata
 		f.accept = "application/json;as=PartialObjectMetadata;g=meta.k8s.io;v=v1"
 	}
 	ctx, cancel := context.WithCancel(b.Context())
@@ -159,7 +158,7 @@ func newKataFleet(b *testing.B, s *kubetest.Server, watch bool, version int) *ka
 	return f
 }
 
-// check ends the benchmark after a failed request.
+// check aborts the benchmark after a failed request.
 func (f *kataFleet) check(b *testing.B) {
 	b.Helper()
 	if err := f.failure.Load(); err != nil {
@@ -167,8 +166,7 @@ func (f *kataFleet) check(b *testing.B) {
 	}
 }
 
-// agent looks at the source every 30 s, and again after a backoff if the server has no
-// time.
+// agent polls the source every 30 s, and backs off when throttled.
 func (f *kataFleet) agent(ctx context.Context, node string, watch bool) error {
 	known := fmt.Sprint(f.version.Load())
 	timer := time.NewTimer(rand.N(kataPoll))
@@ -196,7 +194,7 @@ func (f *kataFleet) agent(ctx context.Context, node string, watch bool) error {
 	}
 }
 
-// look reads the source, records a content other than known, and returns the content.
+// pollSource returns the source's content, and records it if it differs from known.
 func (f *kataFleet) look(ctx context.Context, node, known string, watch bool) (string, error) {
 	own := "/api/v1/nodes/" + node
 	get := func(path string, into io.Writer) error {
@@ -220,7 +218,7 @@ func (f *kataFleet) look(ctx context.Context, node, known string, watch bool) (s
 	}
 	hash := kata.Hash([]byte(source.Data.V))
 	records := []object{{kata.AppliedAnnotation: hash}}
-	if watch { // it asks again before it acts, and records the restart
+	if watch { // read again before acting, then record the restart
 		if err := errors.Join(get(own, io.Discard), get(kataSource, io.Discard)); err != nil {
 			return "", err
 		}
@@ -238,8 +236,8 @@ func (f *kataFleet) look(ctx context.Context, node, known string, watch bool) (s
 	return source.Data.V, nil
 }
 
-// send sends a request of the agent on a node, and counts it and its answer. begun, if not
-// nil, is called when the response begins.
+// send makes and counts a request as a node's agent. begun, if set, is called when the
+// response starts.
 func (f *kataFleet) send(ctx context.Context, node, method, path string, body any, into io.Writer, begun func()) error {
 	var data bytes.Buffer
 	if body != nil {
@@ -303,7 +301,7 @@ func (f *kataFleet) kubelets(ctx context.Context) error {
 	}
 }
 
-// measure adds a row with the cost of what happens during do.
+// measure adds a row with the cost of do.
 func (f *kataFleet) measure(b *testing.B, what string, do func()) {
 	b.Helper()
 	progress("%s", what)

@@ -23,8 +23,7 @@ type watcher struct {
 	again atomic.Int64 // restarted watches, for example because they were too slow
 }
 
-// watch starts as many watches as the flag says, each with its own connection, and
-// waits for their start. They end with b.
+// watch opens -watches connections for the duration of b.
 func watch(b *testing.B, s *kubetest.Server) *watcher {
 	b.Helper()
 	w := &watcher{}

@@ -268,7 +268,7 @@ func TestClaims_homes(t *testing.T) {
 	}
 }
 
-// claimer claims what its parameters say, separated by commas.
+// claimer takes its claims from a comma-separated parameter.
 type claimer struct{ handler.Describer }
 
 func (claimer) Claims(params map[string]string) []string { return strings.Split(params["claims"], ",") }
@@ -305,8 +305,7 @@ func TestClaims_againAfterAnEdit(t *testing.T) {
 	}
 }
 
-// Many claims on one thing, and on one thing each: the cost is proportional to their
-// number.
+// The cost must be linear, for both shared and distinct resources.
 func BenchmarkClaims(b *testing.B) {
 	for _, n := range []int{1000, 4000} {
 		for name, claim := range map[string]func(i int) string{

@@ -38,7 +38,7 @@ func root(t *testing.T, files map[string]string) *host.View {
 	return v
 }
 
-// got looks up facts. For a fact without a value it has the error.
+// lookupAll returns the value or the error of each fact.
 func got(f Facts, names ...string) map[string]any {
 	m := map[string]any{}
 	for _, name := range names {

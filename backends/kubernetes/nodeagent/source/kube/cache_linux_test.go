@@ -23,7 +23,7 @@ type body = map[string]any
 
 const nodeConfigs = "/apis/keel.tlspu.io/v1alpha1/nodeconfigs"
 
-// started returns a Cluster that follows the shared server, which has the CRDs.
+// started returns a running Cache.
 func started(t *testing.T, s *kubetest.Server, access *rest.Config, o Options) *Cache {
 	t.Helper()
 	var err error
@@ -144,8 +144,7 @@ func TestCluster_nodeConfigs(t *testing.T) {
 	}
 }
 
-// Only requested objects are watched, each by its own watch, which ends with the
-// request.
+// Each referenced object has its own watch, which stops when the reference is removed.
 func TestCluster_data(t *testing.T) {
 	s := server(t)
 	space, other := s.Namespace(t, "data"), s.Namespace(t, "other")

@@ -87,7 +87,7 @@ func TestConfigs_whatChanged(t *testing.T) {
 	}
 }
 
-// After a broken watch the whole list arrives. What is missing in it was deleted.
+// Objects that are missing from a relist count as deleted.
 func TestConfigs_replace(t *testing.T) {
 	s := newConfigStore("n1", func() {})
 	if err := s.Replace([]any{newObject(t, "a", motd, "", nil), newObject(t, "b", motd, "", nil)}, "10"); err != nil {
@@ -129,7 +129,7 @@ func TestConfigs_goneAndBack(t *testing.T) {
 func TestObject_document(t *testing.T) {
 	tests := []struct {
 		name, spec string
-		wantErr    string // part of it; empty: none
+		wantErr    string // substring, or empty for success
 	}{
 		{"sound", motd, ""},
 		{"of a newer version", `{"type":"file","params":{"path":"/x"},"later":{"a":1},"secrets":[{"namespace":"a","name":"b","as":"c","new":true}]}`,

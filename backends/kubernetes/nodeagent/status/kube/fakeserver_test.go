@@ -352,7 +352,7 @@ func fakeConfig(value string) body {
 	return body{"spec": body{"type": "file", "params": body{"path": "/etc/" + value, "content": value}}}
 }
 
-// join runs the Cluster of a node until the test ends.
+// join runs the Cache of a node until the test ends.
 func (s *fakeServer) join(t *testing.T, name string, log *kubetest.Log) *watcher {
 	t.Helper()
 	return startWatcher(t, fakeClient(t, s, name, log), name, log)

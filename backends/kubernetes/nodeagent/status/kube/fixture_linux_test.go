@@ -91,7 +91,7 @@ type agent struct {
 	log    kubetest.Log
 	access *rest.Config
 	name   string                         // of its client, in the audit log
-	stale  map[string]kubesource.Metadata // what the watch must show although it is outdated
+	stale  map[string]kubesource.Metadata // frozen metadata
 	mu     sync.Mutex
 	events []string
 }
@@ -128,7 +128,7 @@ func (a *agent) thaw(name string) {
 	delete(a.stale, name)
 }
 
-// agentOn starts the agent on an existing node. It ends with t or by stop.
+// agentOn runs an agent on an existing node until the test ends or stop is called.
 func agentOn(t *testing.T, s *kubetest.Server, access *rest.Config, node string, mode Mode) (a *agent, stop func()) {
 	t.Helper()
 	a = &agent{access: access, name: fmt.Sprintf("%s/%s/%d", t.Name(), node, time.Now().UnixNano()), stale: map[string]kubesource.Metadata{}}

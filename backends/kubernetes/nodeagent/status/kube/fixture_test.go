@@ -35,8 +35,7 @@ type fixture struct {
 	wrote  map[kubeclient.Outcome]int
 }
 
-// newFixture returns a Store of node n1 for a server that responds with says. It runs
-// until the test ends.
+// newFixture runs a Store for node n1 against a fake server.
 func newFixture(t *testing.T, mode Mode, respond func(string) kubetest.Response) *fixture {
 	d := &fixture{wrote: map[kubeclient.Outcome]int{}}
 	d.api = kubetest.NewFake(respond)
@@ -89,7 +88,7 @@ func entryOf(message string, generation int64) string {
 	return fmt.Sprintf(`{"lastRunTime":"2026-10-15T12:00:00Z","lastResult":"success","changed":false,"restartPending":false,"message":%q,"observedGeneration":%d,"triggerDigest":""}`, message, generation)
 }
 
-// deadline returns a context that ends after d.
+// deadline returns a context with a timeout.
 func deadline(t *testing.T, d time.Duration) context.Context {
 	ctx, stop := context.WithTimeout(t.Context(), d)
 	t.Cleanup(stop)

@@ -12,7 +12,7 @@ import (
 const (
 	// soon is the maximum delay of an edit and of a status after an outage.
 	soon = 5 * time.Second
-	// probeInterval is the interval of the probes that package cluster sends in an outage.
+	// probeInterval matches the constant in kubeclient.
 	probeInterval = 3 * time.Second
 )
 
@@ -57,8 +57,7 @@ func (f *fleet) late() (n int) {
 	return n
 }
 
-// busiest counts the requests that came since they were counted last, all and those of
-// the tenth of a second with the most.
+// busiest returns the number of requests since the last call, and their peak per 100 ms.
 func (s *fakeServer) busiest() (total, limit int) {
 	tenths := map[int64]int{}
 	for _, q := range s.requests() {

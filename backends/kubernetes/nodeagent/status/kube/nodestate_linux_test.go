@@ -41,13 +41,13 @@ func TestReporter_node(t *testing.T) {
 		}
 	}
 
-	// Somebody deletes it, like the garbage collector.
+	// Simulate garbage collection.
 	do(t, s, http.MethodDelete, path, nil)
 	kubetest.Await(t, "it is recreated with all entries", func() bool {
 		got = stateOf(t, s, "state-1.example")
 		return got != nil && len(got.Status.Configs) == 3
 	})
-	// Somebody removes an entry. The next run reports it again.
+	// A removed entry is restored by the next run.
 	do(t, s, http.MethodPatch, path+"/status", body{"status": body{"configs": body{"issue": nil}}})
 	kubetest.Await(t, "the watch shows it", func() bool { _, ok := a.Current("issue"); return !ok })
 

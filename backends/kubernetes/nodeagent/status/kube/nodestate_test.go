@@ -99,8 +99,7 @@ func stored(owner types.UID, configs ...string) *v1alpha1.NodeState {
 	return s
 }
 
-// newStateDesk returns a desk in the node form, whose watch has shown the server's
-// object.
+// newStateFixture returns a synced fixture in ModeNode.
 func newStateDesk(t *testing.T, object *v1alpha1.NodeState) (*fixture, *stateServer) {
 	s := &stateServer{object: object, rv: 1}
 	d := newFixture(t, ModeNode, s.response)
@@ -146,7 +145,7 @@ func TestReporter_makesItsNodeState(t *testing.T) {
 		d.Enqueue("motd", "a", statusOf("m", 1))
 		d.Enqueue("sshd", "a", statusOf("s", 2))
 		d.wants(t)
-		if got := d.log.Drain(); got != "" || d.Err() != nil { // the Node is being read, or the Cluster reports that it does not exist
+		if got := d.log.Drain(); got != "" || d.Err() != nil { // the Cache reports a missing Node
 			t.Errorf("%v, log:\n%s", d.Err(), got)
 		}
 		d.node("node-1")
@@ -187,7 +186,7 @@ func TestReporter_readsItsNodeState(t *testing.T) {
 		d.wants(t, patchedState(`"issue":null`))
 		d.wants(t)
 
-		// The watch shows a change by somebody else.
+		// The watch delivers another client's change.
 		changed := s.object.DeepCopy()
 		changed.ResourceVersion = "100"
 		delete(changed.Status.Configs, "sshd")
@@ -201,8 +200,8 @@ func TestReporter_readsItsNodeState(t *testing.T) {
 	})
 }
 
-// If somebody deletes the NodeState, the agent creates it again with all its statuses,
-// whether the watch reports the deletion or a request fails.
+// A deleted NodeState is recreated with all statuses, whether the watch or a 404 reveals
+// the deletion.
 func TestReporter_losesItsNodeState(t *testing.T) {
 	all := patchedState(`"motd":` + entryOf("m", 1) + `,"sshd":` + entryOf("s", 1))
 	for _, how := range []string{"the watch reports it", "a request fails", "the watch reports it during a request"} {
@@ -276,7 +275,7 @@ func TestReporter_nodeIsReplaced(t *testing.T) {
 	})
 }
 
-// A server that takes the owner away is not asked again and again.
+// If the server drops the owner reference, the Store backs off.
 func TestReporter_ownerIsNotTaken(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d, s := newStateDesk(t, nil)
@@ -296,7 +295,7 @@ func TestReporter_ownerIsNotTaken(t *testing.T) {
 	})
 }
 
-// It exists, but the watch is late.
+// It exists, but the watch lags.
 func TestReporter_stateExists(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d, s := newStateDesk(t, nil)
@@ -311,7 +310,7 @@ func TestReporter_stateExists(t *testing.T) {
 	})
 }
 
-// What the server rejects is retried with backoff.
+// Rejected writes are retried with backoff.
 func TestReporter_stateRefused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d, s := newStateDesk(t, stored("node-1", "old", "motd"))
@@ -338,7 +337,7 @@ func TestReporter_stateRefused(t *testing.T) {
 	})
 }
 
-// Somebody deletes and recreates it during a request.
+// It is deleted and recreated during a request.
 func TestReporter_stateMadeAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d, s := newStateDesk(t, stored("node-1", "motd"))

@@ -296,17 +296,16 @@ func TestReporter_before(t *testing.T) {
 		d.api.SetHandler(kubetest.InOrder(metadata("a", "10")))
 		d.after(time.Minute)
 		before("waits")
-		d.setMetadata("motd", kubesource.Metadata{UID: "a", ResourceVersion: "9", Status: own("old")}) // the watch is late
+		d.setMetadata("motd", kubesource.Metadata{UID: "a", ResourceVersion: "9", Status: own("old")}) // the watch lags
 		before("waits")
 		d.setMetadata("motd", kubesource.Metadata{UID: "a", ResourceVersion: "10", Status: own("waits")})
 		before("waits")
-		d.setMetadata("motd", kubesource.Metadata{UID: "a", ResourceVersion: "11"}) // somebody removed it
+		d.setMetadata("motd", kubesource.Metadata{UID: "a", ResourceVersion: "11"}) // removed by another client
 		before("")
 		d.setMetadata("motd", kubesource.Metadata{UID: "b", ResourceVersion: "12"})
 		before("")
 
-		// The NodeConfig was recreated while the watch is late, and has the old one's
-		// status.
+		// The NodeConfig was recreated while the watch lagged, and got the old one's status.
 		d.api.SetHandler(kubetest.InOrder(metadata("c", "20")))
 		d.Enqueue("motd", "b", statusOf("of b", 1))
 		d.after(0)
