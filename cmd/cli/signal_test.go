@@ -120,7 +120,7 @@ func TestMain_signalLetsTheStepFinish(t *testing.T) {
 	}
 }
 
-func TestMain_signalEndsReading(t *testing.T) {
+func TestMain_signalInterruptsReading(t *testing.T) {
 	for _, s := range shutdownSignals() {
 		t.Run(s.String(), func(t *testing.T) {
 			c := start(t, "stuck look", "diff", "-f", "-")

@@ -19,7 +19,7 @@ import (
 
 func main() {
 	runs := flag.Int("n", 11, "runs of each program, interleaved")
-	configs := flag.Int("configs", 10_000, "NodeConfig files that the agent keeps; 0: none are kept")
+	configs := flag.Int("configs", 10_000, "NodeConfig files for the agent benchmark; 0 skips it")
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
 	defer stop()

@@ -77,10 +77,10 @@ func (p pair) hangs(engine, binary, client string) (check func()) {
 	host, unit := p.hosts[primary], "diff-"+engine
 	host.Exec(p.T, "sh", "-ec", "kill -STOP $(pidof "+binary+")\nprintf 'version: 1\ndatabase: {server: {engine: "+engine+", role: primary}}\n' >/"+unit+`.yaml
 		systemd-run --quiet --unit=`+unit+" sh -c 'keel diff --spec /"+unit+".yaml --only database.server.role >/"+unit+"; echo $? >>/"+unit+"'")
-	becomes(p.T, host, client+" waits", "{ pidof "+client+" >/dev/null || test -s /"+unit+"; } && echo yes", "yes")
+	awaitOutput(p.T, host, client+" waits", "{ pidof "+client+" >/dev/null || test -s /"+unit+"; } && echo yes", "yes")
 	return func() {
 		p.Helper()
-		becomes(p.T, host, unit+" ends", "tail -n 1 /"+unit, "13")
+		awaitOutput(p.T, host, unit+" ends", "tail -n 1 /"+unit, "13")
 		if got := host.Exec(p.T, "cat", "/"+unit); !strings.Contains(got, "\ndatabase.server.role: unknown (declared primary; ") || !strings.Contains(got, " timed out after 15s") {
 			p.Errorf("%s hangs, and keel prints\n%s", engine, got)
 		}
@@ -111,7 +111,7 @@ func TestDiff_databases(t *testing.T) {
 	p.expectDiff(primary, "engine: mariadb, role: standalone, listen: [192.0.2.1]", "")
 	p.hosts[primary].Exec(t, "mariadb", "-e", "CREATE USER rep@'192.0.2.%' IDENTIFIED BY 'x'; GRANT REPLICATION SLAVE ON *.* TO rep@'192.0.2.%'")
 	p.hosts[replica].Exec(t, "mariadb", "-e", "CHANGE MASTER 'named' TO master_host='192.0.2.1', master_user='rep', master_password='x', master_use_gtid=slave_pos; START SLAVE 'named'")
-	becomes(t, p.hosts[replica], "MariaDB replicates", "mariadb -e 'SELECT count(*) FROM mysql.user WHERE user = \"rep\"' -N", "1")
+	awaitOutput(t, p.hosts[replica], "MariaDB replicates", "mariadb -e 'SELECT count(*) FROM mysql.user WHERE user = \"rep\"' -N", "1")
 	p.expectDiff(primary, "engine: mariadb, role: primary, listen: [192.0.2.1], replication: {allowed_from: [192.0.2.0/24]}", "")
 	p.expectDiff(replica, "engine: mariadb, role: replica, listen: [192.0.2.2], "+from, "")
 	p.checkRoundTrip()
@@ -127,7 +127,7 @@ func TestDiff_databases(t *testing.T) {
 	p.both(`printf "bind 192.0.2.$i 127.0.0.1\nport 638$i\nprotected-mode no\ndaemonize yes\n" >/etc/redis/redis.conf
 		[ $i = 1 ] || echo "replicaof 192.0.2.1 6381" >>/etc/redis/redis.conf
 		redis-server /etc/redis/redis.conf`)
-	becomes(t, p.hosts[replica], "Redis replicates", "redis-cli -p 6382 INFO replication | grep -c master_link_status:up", "1")
+	awaitOutput(t, p.hosts[replica], "Redis replicates", "redis-cli -p 6382 INFO replication | grep -c master_link_status:up", "1")
 	p.expectDiff(primary, "engine: redis, role: primary, listen: [192.0.2.1, 127.0.0.1]", "")
 	p.expectDiff(replica, "engine: redis, role: replica, replication: {primary: {host: 192.0.2.1, port: 6381}}", "")
 	p.checkRoundTrip()

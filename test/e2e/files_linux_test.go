@@ -9,8 +9,8 @@ import (
 
 // An agent in a pod manages lines, blocks and a directory. It purges unmanaged files, but
 // none while ownership is unknown.
-func TestKeeper_directoriesAndParts(t *testing.T) {
-	k := newKeeper(t)
+func TestDirAgent_directoriesAndParts(t *testing.T) {
+	k := newDirAgent(t)
 	packaged := k.host.Exec(t, "ls", "/etc/apt/apt.conf.d")
 	k.host.Exec(t, "sh", "-ec", `cd /etc/cron.d
 touch by-hand mounted; mkdir -p sub; ln -s /nowhere link; mount --bind /etc/hostname mounted

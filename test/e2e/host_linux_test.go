@@ -56,7 +56,7 @@ func bootUnits(t *testing.T, name string, units map[string]string) *machine.Host
 }
 
 // awaitOutput waits until a script on the host prints the expected text.
-func becomes(t *testing.T, h *machine.Host, what, script, want string) {
+func awaitOutput(t *testing.T, h *machine.Host, what, script, want string) {
 	t.Helper()
 	kubetest.Await(t, what, func() bool { return h.Exec(t, "sh", "-c", script+" 2>/dev/null || true") == want })
 }
@@ -75,8 +75,8 @@ func invocation(t *testing.T, h *machine.Host, unit string) string {
 	return h.Exec(t, "systemctl", "show", "--value", "-p", "InvocationID", "--", unit)
 }
 
-// prove completes the restarts of a journal.
-func prove(t *testing.T, run command.Runner, journal restart.Journal) error {
+// verify completes the restarts of a journal.
+func verify(t *testing.T, run command.Runner, journal restart.Journal) error {
 	return restart.Pending{Name: "test", Journal: journal, Run: run, Note: func(sentence string) { t.Log(sentence) }}.Verify(t.Context())
 }
 
@@ -105,7 +105,7 @@ func TestHost_restartsAreProven(t *testing.T) {
 	t.Run("a restart that is due", func(t *testing.T) {
 		before := invocation(t, h, "ok.service")
 		open(restart.Ensuring, "ok.service", "")
-		if err := prove(t, h.Runner(), journal); err != nil || !closed() {
+		if err := verify(t, h.Runner(), journal); err != nil || !closed() {
 			t.Errorf("got %v, and the journal closed: %t", err, closed())
 		}
 		if after := invocation(t, h, "ok.service"); after == before || len(after) != 32 {
@@ -116,7 +116,7 @@ func TestHost_restartsAreProven(t *testing.T) {
 		open(restart.Restarting, "ok.service", invocation(t, h, "ok.service"))
 		h.Exec(t, "systemctl", "restart", "ok.service")
 		before := invocation(t, h, "ok.service")
-		if err := prove(t, h.Runner(), journal); err != nil || !closed() {
+		if err := verify(t, h.Runner(), journal); err != nil || !closed() {
 			t.Errorf("got %v, and the journal closed: %t", err, closed())
 		}
 		if after := invocation(t, h, "ok.service"); after != before {
@@ -129,7 +129,7 @@ func TestHost_restartsAreProven(t *testing.T) {
 			t.Fatal(err)
 		}
 		before := invocation(t, h, "ok.service")
-		if err := prove(t, h.Runner(), journal); err != nil || !closed() {
+		if err := verify(t, h.Runner(), journal); err != nil || !closed() {
 			t.Errorf("got %v, and the journal closed: %t", err, closed())
 		}
 		if after := invocation(t, h, "ok.service"); after != before {
@@ -141,7 +141,7 @@ func TestHost_restartsAreProven(t *testing.T) {
 			"printf '[Unit]\\nStartLimitIntervalSec=1h\\nStartLimitBurst=2\\n' > /run/systemd/system/ok.service.d/limit.conf && "+
 			"systemctl daemon-reload && systemctl restart ok.service && systemctl restart ok.service")
 		open(restart.Restarting, "ok.service", invocation(t, h, "ok.service"))
-		if err := prove(t, h.Runner(), journal); err != nil || !closed() {
+		if err := verify(t, h.Runner(), journal); err != nil || !closed() {
 			t.Errorf("got %v, and the journal closed: %t", err, closed())
 		}
 		if state := h.Exec(t, "systemctl", "show", "--value", "-p", "ActiveState", "--", "ok.service"); state != "active" {
@@ -150,7 +150,7 @@ func TestHost_restartsAreProven(t *testing.T) {
 	})
 	t.Run("a unit that fails", func(t *testing.T) {
 		open(restart.Ensuring, "bad.service", "")
-		err := prove(t, h.Runner(), journal)
+		err := verify(t, h.Runner(), journal)
 		if err == nil || !strings.Contains(err.Error(), "restart bad.service: unit failed (exit") || closed() {
 			t.Errorf("got %v, and the journal closed: %t", err, closed())
 		}
@@ -174,7 +174,7 @@ func TestHost_chrootFromOutsideIsNoProof(t *testing.T) {
 		t.Fatal(err)
 	}
 	before := invocation(t, h, "ok.service")
-	err = prove(t, run, journal)
+	err = verify(t, run, journal)
 	restarted := invocation(t, h, "ok.service") != before
 	rec, open, loadErr := journal.Load(t.Context())
 	switch {
@@ -195,9 +195,9 @@ type status struct {
 	Message        string `json:"message"`
 }
 
-// keeper is keel node-agent in a pod of the released image, on a host, with NodeConfigs
+// dirAgent is keel node-agent in a pod of the released image, on a host, with NodeConfigs
 // in a directory.
-type keeper struct {
+type dirAgent struct {
 	*testing.T
 	host   *machine.Host
 	pod    machine.Pod
@@ -205,9 +205,9 @@ type keeper struct {
 	state  string
 }
 
-func newKeeper(t *testing.T) *keeper {
+func newDirAgent(t *testing.T) *dirAgent {
 	dependOnKeel(t)
-	k := &keeper{T: t, host: boot(t), config: t.TempDir(), state: t.TempDir()}
+	k := &dirAgent{T: t, host: boot(t), config: t.TempDir(), state: t.TempDir()}
 	k.pod = machine.Pod{
 		Image:  machine.KeelImage(t),
 		Mounts: map[string]string{"/etc/keel/nodeconfigs": k.config, "/var/lib/keel/node-agent": k.state},
@@ -217,7 +217,7 @@ func newKeeper(t *testing.T) *keeper {
 
 // write writes a NodeConfig atomically, with an older modification time so that the
 // agent reads it at once.
-func (k *keeper) write(name, spec string) {
+func (k *dirAgent) write(name, spec string) {
 	k.Helper()
 	file := filepath.Join(k.config, name+".yaml")
 	text := "apiVersion: keel.tlspu.io/v1alpha1\nkind: NodeConfig\nmetadata: {name: " + name + "}\nspec:\n" + spec
@@ -234,7 +234,7 @@ func (k *keeper) write(name, spec string) {
 }
 
 // start starts the agent. log is complete once it has exited.
-func (k *keeper) start(args ...string) (p *machine.Process, log *bytes.Buffer) {
+func (k *dirAgent) start(args ...string) (p *machine.Process, log *bytes.Buffer) {
 	k.Helper()
 	log = new(bytes.Buffer)
 	cmd := exec.Command("/usr/bin/keel", append([]string{"node-agent", "--source=dir", "--host-root=/host", "--stability-window=100ms"}, args...)...)
@@ -242,7 +242,7 @@ func (k *keeper) start(args ...string) (p *machine.Process, log *bytes.Buffer) {
 	return k.host.Start(k, k.pod, cmd), log
 }
 
-func (k *keeper) status(name string) (s status) {
+func (k *dirAgent) status(name string) (s status) {
 	k.Helper()
 	text, err := os.ReadFile(filepath.Join(k.state, name+".json"))
 	if err == nil {
@@ -257,8 +257,8 @@ func (k *keeper) status(name string) (s status) {
 
 // An agent in a pod manages a booted host: it writes a unit file, systemd reads it, and
 // the service is restarted once for each change.
-func TestKeeper_restartsARealService(t *testing.T) {
-	k := newKeeper(t)
+func TestDirAgent_restartsARealService(t *testing.T) {
+	k := newDirAgent(t)
 	const spec = `  type: file
   params: {path: /etc/systemd/system/ok.service.d/keel.conf, content: "[Service]\nEnvironment=VERSION=%s\n"}
   services: [ok.service]
@@ -307,8 +307,8 @@ func TestKeeper_restartsARealService(t *testing.T) {
 
 // After an agent was killed while systemd restarted the service, the next one proves
 // the restart.
-func TestKeeper_killedInARestart(t *testing.T) {
-	k := newKeeper(t)
+func TestDirAgent_killedInARestart(t *testing.T) {
+	k := newDirAgent(t)
 	k.host.Exec(t, "sh", "-ec", "mkdir -p /etc/systemd/system/ok.service.d; printf '[Service]\\nExecStartPre=sleep 1\\n' >/etc/systemd/system/ok.service.d/slow.conf; systemctl daemon-reload")
 	k.write("ok", "  type: file\n  params: {path: /etc/ok.conf, content: new}\n  services: [ok.service]\n")
 	before := invocation(t, k.host, "ok.service")
@@ -339,8 +339,8 @@ func TestKeeper_killedInARestart(t *testing.T) {
 
 // In a pod with hostPID the root at /host is the root of PID 1. So systemctl does not
 // detect a chroot, and restarts work.
-func TestKeeper_restartsThroughChrootInAPodWithHostPID(t *testing.T) {
-	k := newKeeper(t)
+func TestDirAgent_restartsThroughChrootInAPodWithHostPID(t *testing.T) {
+	k := newDirAgent(t)
 	k.write("ok", "  type: file\n  params: {path: /etc/ok.conf, content: new}\n  services: [ok.service]\n")
 	before := invocation(t, k.host, "ok.service")
 	agent, log := k.start("--once", "--exec-mode=chroot")

@@ -114,10 +114,10 @@ func (w *kataFixture) expectRestarts(with string, steps []kataStep) {
 		}
 		table += fmt.Sprintf("\n| %-47s | %-15d |", step.name, n)
 		if step.name == "new content" {
-			w.say("the Node has\n%s=%s\n%s=%s", kata.AppliedAnnotation, w.last[kata.AppliedAnnotation], kata.RestartedAnnotation, w.last[kata.RestartedAnnotation])
+			w.narrate("the Node has\n%s=%s\n%s=%s", kata.AppliedAnnotation, w.last[kata.AppliedAnnotation], kata.RestartedAnnotation, w.last[kata.RestartedAnnotation])
 		}
 	}
-	w.say("%s:\n%s", with, table)
+	w.narrate("%s:\n%s", with, table)
 }
 
 // However often the agent is killed, each new content restarts k0s exactly once.
@@ -140,7 +140,7 @@ func (w *kataFixture) killedAtAnyMoment() {
 			w.Errorf("change %d, %s: %d restarts, want 1", i, kind.name, n)
 		}
 	}
-	w.say("%d changes with an agent that was killed at random moments: one restart each", changes)
+	w.narrate("%d changes with an agent that was killed at random moments: one restart each", changes)
 }
 
 // kataFixture is a k0s node on which the test starts the agent in place of a kubelet.
@@ -166,7 +166,7 @@ func newKataFixture(t *testing.T) *kataFixture {
 	if err != nil {
 		t.Fatal(err)
 	}
-	a := &agent{cluster: c, node: kataNode, host: h.Host, pod: c.podOf("5spot-system", "keel-kata-agent"), ports: []string{"--stability-window=100ms", fmt.Sprint("--metrics-port=", port[0]), "--health-addr=127.0.0.2:0", "--poll-interval-secs=1"}, said: new(buffer)}
+	a := &agent{cluster: c, node: kataNode, host: h.Host, pod: c.podOf("5spot-system", "keel-kata-agent"), ports: []string{"--stability-window=100ms", fmt.Sprint("--metrics-port=", port[0]), "--health-addr=127.0.0.2:0", "--poll-interval-secs=1"}, output: new(buffer)}
 	a.identify("5spot-system", "keel-kata-agent")
 	w := &kataFixture{agent: a, host: h, gate: newGate(a)}
 	t.Cleanup(func() {

@@ -27,11 +27,11 @@ import (
 type gate struct {
 	http.RoundTripper
 
-	mu      sync.Mutex
+	mu          sync.Mutex
 	breakpoints int           // since the last call of stop
-	at      int           // the breakpoint to stop at; 0: none
-	stopped chan struct{} // closed at that breakpoint
-	resume  chan error    // resumes the agent; an error drops the request or response
+	at          int           // the breakpoint to stop at; 0: none
+	stopped     chan struct{} // closed at that breakpoint
+	resume      chan error    // resumes the agent; an error drops the request or response
 }
 
 // newGate connects the agent through a gate.

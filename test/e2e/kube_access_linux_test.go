@@ -27,13 +27,13 @@ func (a *agent) refused(what string, words ...string) {
 	a.Helper()
 	kubetest.Await(a.T, a.node+" says why it is not ready", func() bool {
 		code, text := a.ready()
-		return code == http.StatusServiceUnavailable && contains(text, words) && len(a.said.lines(append(words, "level=ERROR")...)) > 0 || a.ended()
+		return code == http.StatusServiceUnavailable && contains(text, words) && len(a.output.lines(append(words, "level=ERROR")...)) > 0 || a.ended()
 	})
-	lines := a.said.lines(append(words, what)...)
+	lines := a.output.lines(append(words, what)...)
 	_, text := a.ready()
-	a.say("%s: readyz: %s\n%s", a.node, text, strings.Join(a.said.lines("level=ERROR"), "\n"))
+	a.narrate("%s: readyz: %s\n%s", a.node, text, strings.Join(a.output.lines("level=ERROR"), "\n"))
 	if a.ended() || len(lines) != 1 {
-		a.Errorf("%s: ended: %t; it is said %d times of %s, want once\n%s", a.node, a.ended(), len(lines), what, a.said)
+		a.Errorf("%s: ended: %t; it is said %d times of %s, want once\n%s", a.node, a.ended(), len(lines), what, a.output)
 	}
 	if code, text := a.get("health-addr", "/healthz"); code != http.StatusOK {
 		a.Errorf("%s: healthz is %d %s: the kubelet would kill it", a.node, code, text)
@@ -88,7 +88,7 @@ func TestKube_badAccess(t *testing.T) {
 		{
 			node: "absent-1",
 			bad:  func(a *agent) { c.kubectl("", "delete", "node", a.node) },
-			what: "failed to collect facts", want: []string{"the cluster has no Node absent-1: is node-name right?"},
+			what: "failed to collect facts", want: []string{"no Node absent-1 in the cluster: check --node-name"},
 			fix: func(a *agent) { c.node(a.node, nil) },
 		},
 	}
@@ -115,14 +115,14 @@ func TestKube_badAccess(t *testing.T) {
 			a.awaitReady()
 			kubetest.Await(t, a.node+" is kept", func() bool { return a.on("etc/access") == a.node+"\n" && c.succeeded("access", a.node) })
 		}
-		if err := a.end(); err != nil {
-			t.Errorf("%s ended with %v\n%s", a.node, err, a.said)
+		if err := a.stop(); err != nil {
+			t.Errorf("%s ended with %v\n%s", a.node, err, a.output)
 		}
 	}
 }
 
 // Something is not installed, or was removed by an administrator.
-func TestKube_missingKindsAndRights(t *testing.T) {
+func TestKube_missingCRDsAndPermissions(t *testing.T) {
 	c := newCluster(t)
 	c.node("rights-1", nil)
 	install := func() {
@@ -149,18 +149,18 @@ func TestKube_missingKindsAndRights(t *testing.T) {
 	c.edit("rights", object{"params": object{"content": "two\n"}})
 	kubetest.Await(t, "the edit is made", func() bool { return a.on("etc/rights") == "two\n" })
 	kubetest.Await(t, "the log says what is missing", func() bool {
-		return len(a.said.lines("failed to send statuses", "give the agent's ServiceAccount patch on nodeconfigs/status")) == 1
+		return len(a.output.lines("failed to send statuses", "give the agent's ServiceAccount patch on nodeconfigs/status")) == 1
 	})
-	if err := a.end(); err != nil {
-		t.Errorf("the agent ended with %v\n%s", err, a.said)
+	if err := a.stop(); err != nil {
+		t.Errorf("the agent ended with %v\n%s", err, a.output)
 	}
 	a.start()
 	a.refused("what=nodeconfigs", "nodeconfigs.keel.tlspu.io is forbidden", "give the agent's ServiceAccount get, list and watch on nodeconfigs")
 	install()
 	a.awaitReady()
 	kubetest.Await(t, "its status is reported", func() bool { return c.succeeded("rights", "rights-1") })
-	if err := a.end(); err != nil {
-		t.Errorf("the agent ended with %v\n%s", err, a.said)
+	if err := a.stop(); err != nil {
+		t.Errorf("the agent ended with %v\n%s", err, a.output)
 	}
 }
 
@@ -192,8 +192,8 @@ func TestKube_outage(t *testing.T) {
 	h.Exec(t, "sh", "-c", "echo by hand >/etc/web.conf")
 	a.refused("what=nodeconfigs", "read nodeconfigs:")
 	kubetest.Await(t, "the service is restarted without an API server", func() bool { return len(h.starts("web")) > starts })
-	if err := other.end(); err != nil {
-		t.Errorf("an agent that was stopped in an outage ended with %v\n%s", err, other.said)
+	if err := other.stop(); err != nil {
+		t.Errorf("an agent that was stopped in an outage ended with %v\n%s", err, other.output)
 	}
 	if err := c.API.Start(t.Context()); err != nil {
 		t.Fatal(err)
@@ -206,15 +206,15 @@ func TestKube_outage(t *testing.T) {
 	if got := h.read("/run/web.running"); got != "version 1" || len(h.starts("web")) != starts+1 {
 		t.Errorf("the service runs with %q and was started %d times, want %d", got, len(h.starts("web")), starts+1)
 	}
-	if n := len(a.said.lines("API server reads recovered", "what=nodeconfigs")); n != 1 {
-		t.Errorf("it is said %d times that it can be read again\n%s", n, a.said)
+	if n := len(a.output.lines("API server reads recovered", "what=nodeconfigs")); n != 1 {
+		t.Errorf("it is said %d times that it can be read again\n%s", n, a.output)
 	}
-	c.say("%s", a.said)
-	if err := a.end(); err != nil {
+	c.narrate("%s", a.output)
+	if err := a.stop(); err != nil {
 		t.Errorf("the agent ended with %v", err)
 	}
 	// Neither an outage nor a starting server changes a result.
-	if bad := a.said.lines("run failed"); len(bad) > 0 {
+	if bad := a.output.lines("run failed"); len(bad) > 0 {
 		t.Errorf("the outage made errors of what was known:\n%s", strings.Join(bad, "\n"))
 	}
 }

@@ -78,7 +78,7 @@ func TestKube_statusInANodeState(t *testing.T) {
 	say := func(what string, want map[string]string) {
 		t.Helper()
 		kubetest.Await(t, what, func() bool { return cmp.Equal(want, results()) })
-		c.say("%s: %v", what, want)
+		c.narrate("%s: %v", what, want)
 	}
 	say("both are there", map[string]string{"state-a": "success 1 configuration applied", "state-b": "success 1 configuration applied"})
 	var node metav1.PartialObjectMetadata
@@ -93,7 +93,7 @@ func TestKube_statusInANodeState(t *testing.T) {
 	c.edit("state-a", object{"params": object{"content": "two\n"}})
 	c.controller()
 	c.kubectl("", "wait", "--for=condition=Ready", "--timeout=120s", "nodeconfig/state-a")
-	c.say("$ kubectl get nc state-a\n%s", c.kubectl("", "get", "nc", "state-a"))
+	c.narrate("$ kubectl get nc state-a\n%s", c.kubectl("", "get", "nc", "state-a"))
 	say("an edit", map[string]string{"state-a": "success 2 configuration applied", "state-b": "success 1 configuration applied"})
 	c.kubectl("", "delete", "nodeconfig", "state-b")
 	say("one is gone", map[string]string{"state-a": "success 2 configuration applied"})
@@ -107,10 +107,10 @@ func TestKube_statusInANodeState(t *testing.T) {
 	// Simulate garbage collection.
 	c.kubectl("", "delete", "nodestate", "state-1")
 	say("it is recreated", map[string]string{"state-a": "success 2 configuration applied"})
-	if err := a.end(); err != nil {
+	if err := a.stop(); err != nil {
 		t.Errorf("the agent ended with %v", err)
 	}
-	if bad := a.said.lines("level=ERROR"); len(bad) > 0 {
+	if bad := a.output.lines("level=ERROR"); len(bad) > 0 {
 		t.Errorf("the agent complains:\n%s", strings.Join(bad, "\n"))
 	}
 }
@@ -137,15 +137,15 @@ func TestKube_once(t *testing.T) {
 		t.Helper()
 		a.start(append(args, "--once", "--log-level=error")...)
 		code := exit(a.wait())
-		got := slices.Collect(strings.Lines(a.said.String()))
+		got := slices.Collect(strings.Lines(a.output.String()))
 		ok := code == want && len(got) >= len(lines)
 		for i, line := range lines {
 			ok = ok && strings.HasPrefix(got[i], line)
 		}
 		if !ok {
-			t.Errorf("keel node-agent --once %s: exit %d, want %d\n%s\nwant lines that begin\n%s", args, code, want, a.said, strings.Join(lines, "\n"))
+			t.Errorf("keel node-agent --once %s: exit %d, want %d\n%s\nwant lines that begin\n%s", args, code, want, a.output, strings.Join(lines, "\n"))
 		}
-		c.say("$ keel node-agent --once %s   # exit %d\n%s", strings.Join(args, " "), code, a.said)
+		c.narrate("$ keel node-agent --once %s   # exit %d\n%s", strings.Join(args, " "), code, a.output)
 	}
 
 	before := time.Now()
@@ -218,8 +218,8 @@ func TestKube_twoAgentsOnOneHost(t *testing.T) {
 	for i, a := range agents {
 		runs := a.metric(`keel_runs_total{handler="file"}`)
 		kubetest.Await(t, "they run again", func() bool { return a.metric(`keel_runs_total{handler="file"}`) >= runs+float64(len(services)) })
-		if err := a.end(); err != nil || len(a.said.lines("level=ERROR")) > 0 {
-			t.Errorf("agent %d ended with %v\n%s", i, err, a.said)
+		if err := a.stop(); err != nil || len(a.output.lines("level=ERROR")) > 0 {
+			t.Errorf("agent %d ended with %v\n%s", i, err, a.output)
 		}
 	}
 	if got := h.Exec(t, "sh", "-c", "cat /run/overlaps 2>/dev/null || true"); got != "" {
@@ -234,6 +234,6 @@ func TestKube_twoAgentsOnOneHost(t *testing.T) {
 		t.Errorf("journals are left: %s", left)
 	}
 	for i, a := range agents {
-		c.say("agent %d changed %d times", i, len(a.said.lines("run changed the host")))
+		c.narrate("agent %d changed %d times", i, len(a.output.lines("run changed the host")))
 	}
 }

@@ -20,7 +20,7 @@ const (
 	// It is busy from its start because of edits in the meantime.
 	lifeTime = 6 * time.Second
 	// killDuration bounds the campaign. A slower machine gets fewer kills.
-	killTime = time.Minute
+	killDuration = time.Minute
 )
 
 // seed returns the random seed, or the one to repeat.
@@ -142,7 +142,7 @@ func (l *load) states() map[string]state {
 }
 
 // checkStatuses verifies that no status reports an incomplete change as a success.
-func (l *load) look() {
+func (l *load) checkStatuses() {
 	l.Helper()
 	for name, s := range l.states() {
 		want := strings.TrimSpace(mix[name].want(l.version[name]))
@@ -171,7 +171,7 @@ func TestKube_killedAtAnyMoment(t *testing.T) {
 	a := l.agent("killed-1", h.Host, "")
 	open, began := 0, time.Now()
 	n := 0
-	for ; n < kills && time.Since(began) < killTime; n++ {
+	for ; n < kills && time.Since(began) < killDuration; n++ {
 		l.choose()
 		l.one()
 		a.start()
@@ -185,14 +185,14 @@ func TestKube_killedAtAnyMoment(t *testing.T) {
 		} else if err := a.process.KillAll(); err != nil {
 			t.Fatal(err)
 		}
-		for _, line := range a.said.lines("level=ERROR") {
-			l.say("%s", line)
+		for _, line := range a.output.lines("level=ERROR") {
+			l.narrate("%s", line)
 		}
-		if l.look(); len(l.pending) > 0 {
+		if l.checkStatuses(); len(l.pending) > 0 {
 			open++
 		}
 	}
-	l.say("%d kills; after %d of them restarts were pending, at the end of %d; %d edits", n, open, len(l.pending), l.edits)
+	l.narrate("%d kills; after %d of them restarts were pending, at the end of %d; %d edits", n, open, len(l.pending), l.edits)
 	if open == 0 {
 		t.Error("no kill came in the middle of anything")
 	}
@@ -220,7 +220,7 @@ func TestKube_killedAtAnyMoment(t *testing.T) {
 		if len(starts) > most {
 			t.Errorf("%s was started %d times, want %d at most", name, len(starts), most)
 		}
-		l.say("%s: version %d, %d starts", name, l.version[name], len(starts)-first[name])
+		l.narrate("%s: version %d, %d starts", name, l.version[name], len(starts)-first[name])
 	}
 	shared := fmt.Sprintf("first\nline %d\nsecond\n# BEGIN Keel\nblock %d\n# END Keel\nlast", l.version["line"], l.version["block"])
 	if got := h.read("/etc/shared.conf"); got != shared {
@@ -233,15 +233,15 @@ func TestKube_killedAtAnyMoment(t *testing.T) {
 		t.Errorf("temporary files are left: %s", left)
 	}
 	at := l.nodeConfig("file").ResourceVersion
-	if err := a.end(); err != nil {
+	if err := a.stop(); err != nil {
 		t.Errorf("the agent ended with %v", err)
 	}
 
 	// The next agent has nothing left to do.
 	starts := h.starts("file")
 	a.start("--once")
-	if err := a.wait(); err != nil || strings.Count(a.said.String(), "unchanged ") != len(l.names) {
-		t.Errorf("one more pass: %v\n%s", err, a.said)
+	if err := a.wait(); err != nil || strings.Count(a.output.String(), "unchanged ") != len(l.names) {
+		t.Errorf("one more pass: %v\n%s", err, a.output)
 	}
 	if rv := l.nodeConfig("file").ResourceVersion; rv != at || len(h.starts("file")) != len(starts) {
 		t.Errorf("one more pass wrote something: resourceVersion %s -> %s, %d -> %d starts", at, rv, len(starts), len(h.starts("file")))

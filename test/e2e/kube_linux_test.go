@@ -91,8 +91,8 @@ func (c *cluster) deploy() {
 	c.kubectl("", "delete", "nodeconfig", "policy-works")
 }
 
-// say prints a line for make run.
-func (c *cluster) say(format string, args ...any) {
+// narrate prints a line for make run.
+func (c *cluster) narrate(format string, args ...any) {
 	c.Helper()
 	c.Logf("%6.2fs  %s", time.Since(c.began).Seconds(), fmt.Sprintf(format, args...))
 }
@@ -162,13 +162,13 @@ type agent struct {
 	env     []string       // address of the API server
 
 	process *machine.Process
-	said    *buffer
+	output  *buffer
 }
 
 // agent returns an agent for a node, with a token bound to it. Call start to start it.
 func (c *cluster) agent(node string, host *machine.Host, root string) *agent {
 	c.Helper()
-	a := &agent{cluster: c, node: node, host: host, root: root, pod: c.pod, ports: []string{"--stability-window=100ms", "--metrics-addr=127.0.0.1:0", "--health-addr=127.0.0.2:0"}, said: new(buffer)}
+	a := &agent{cluster: c, node: node, host: host, root: root, pod: c.pod, ports: []string{"--stability-window=100ms", "--metrics-addr=127.0.0.1:0", "--health-addr=127.0.0.2:0"}, output: new(buffer)}
 	a.identify(system, account)
 	return a
 }
@@ -179,7 +179,7 @@ func (a *agent) identify(namespace, account string) {
 	a.account, a.env = a.InCluster(a, namespace, a.NodeToken(a, namespace, account, a.node))
 	a.Cleanup(func() {
 		if a.Failed() {
-			a.Logf("the last agent of %s said\n%s", a.node, a.said.tail())
+			a.Logf("the last agent of %s said\n%s", a.node, a.output.tail())
 		}
 	})
 }
@@ -198,8 +198,8 @@ func (a *agent) start(args ...string) {
 		}
 		cmd.Env = append(cmd.Env, e.Name+"="+e.Value)
 	}
-	a.said = new(buffer)
-	cmd.Stdout, cmd.Stderr = a.said, a.said
+	a.output = new(buffer)
+	cmd.Stdout, cmd.Stderr = a.output, a.output
 	pod := machine.Pod{
 		Image: a.image, Root: a.root, ReadOnly: *container.SecurityContext.ReadOnlyRootFilesystem,
 		Mounts: map[string]string{"/var/run/secrets/kubernetes.io/serviceaccount": a.account},
@@ -219,7 +219,7 @@ func (a *agent) start(args ...string) {
 // get sends a request to the agent. code is 0 if there is no response.
 func (a *agent) get(settings, path string) (code int, text string) {
 	a.Helper()
-	addr := regexp.MustCompile(`settings[=":]+` + settings + `[", ]+addr[=":]+([^\s"]+)`).FindStringSubmatch(a.said.String())
+	addr := regexp.MustCompile(`settings[=":]+` + settings + `[", ]+addr[=":]+([^\s"]+)`).FindStringSubmatch(a.output.String())
 	if addr == nil {
 		return 0, ""
 	}
@@ -281,8 +281,8 @@ func (a *agent) ended() bool {
 	}
 }
 
-// end stops the agent like the kubelet, and returns the error of its exit code.
-func (a *agent) end() error {
+// stop stops the agent like the kubelet, and returns the error of its exit code.
+func (a *agent) stop() error {
 	a.Helper()
 	if err := a.process.Signal(syscall.SIGTERM); err != nil {
 		return err

@@ -7,7 +7,7 @@ import (
 
 // workload is a NodeConfig that is edited repeatedly. Its service records the host's
 // state at each restart or reload.
-type part struct {
+type workload struct {
 	handler string
 	params  func(version int) object
 	is      string // shell command that prints what is on the host
@@ -45,7 +45,7 @@ func cycle[T any](values ...T) func(int) T {
 }
 
 // mix has a part for each handler. A parameter that is nil is removed.
-var mix = map[string]part{
+var mix = map[string]workload{
 	"file": {
 		handler: "file", is: "cat /etc/file.conf", want: padded("file"),
 		params: func(n int) object {

@@ -108,7 +108,7 @@ func TestKube_severalNodes(t *testing.T) {
 			}
 			return cmp.Equal(want, got) || t.Context().Err() != nil
 		})
-		c.say("%s: %v", what, got)
+		c.narrate("%s: %v", what, got)
 	}
 	const applied = "configuration applied"
 	say("each node keeps what is its own", map[string]map[string]string{
@@ -156,22 +156,22 @@ func TestKube_severalNodes(t *testing.T) {
 	if got := core1.on("etc/db.key"); got != "hunter2" {
 		t.Errorf("core-1, which is none of its nodes any more, has %q", got)
 	}
-	c.say("the ConfigMap and the Secret say something else, and so do the nodes")
+	c.narrate("the ConfigMap and the Secret say something else, and so do the nodes")
 
 	for _, a := range all {
-		if err := a.end(); err != nil {
+		if err := a.stop(); err != nil {
 			t.Errorf("the agent of %s ended with %v", a.node, err)
 		}
-		if bad := a.said.lines("level=ERROR"); len(bad) > 0 {
+		if bad := a.output.lines("level=ERROR"); len(bad) > 0 {
 			t.Errorf("the agent of %s complains:\n%s", a.node, strings.Join(bad, "\n"))
 		}
 	}
-	shown := c.kubectl("", "get", "nodeconfigs,events", "-o", "yaml") + edge.said.String() + core1.said.String() + core2.said.String()
+	shown := c.kubectl("", "get", "nodeconfigs,events", "-o", "yaml") + edge.output.String() + core1.output.String() + core2.output.String()
 	if strings.Contains(shown, "hunter2") || strings.Contains(shown, "aHVudGVyMg") {
 		t.Error("the Secret is shown in a log, a status or an Event")
 	}
 	for _, name := range []string{"motd", "key", "edge"} {
-		c.say("%s: %v", name, c.results(name))
+		c.narrate("%s: %v", name, c.results(name))
 	}
 }
 
@@ -186,7 +186,7 @@ func TestKube_anotherNodesName(t *testing.T) {
 	honest, forger := c.agent("own-2", nil, parts.Debian(t)), c.agent("own-1", nil, parts.Debian(t))
 	honest.start()
 	kubetest.Await(t, "own-2 has a result", func() bool { return c.succeeded("motd", "own-2") })
-	if err := honest.end(); err != nil {
+	if err := honest.stop(); err != nil {
 		t.Error(err)
 	}
 	c.edit("motd", object{"params": object{"path": "/etc/motd", "content": "edited\n"}})
@@ -195,10 +195,10 @@ func TestKube_anotherNodesName(t *testing.T) {
 	forger.node = "own-2" // the token is still that of own-1
 	forger.start()
 	const why = "node-name: own-2 does not match the agent's token, which is bound to own-1"
-	if err := forger.wait(); err == nil || len(forger.said.lines(why)) != 1 {
-		t.Errorf("it ended with %v and said\n%s", err, forger.said)
+	if err := forger.wait(); err == nil || len(forger.output.lines(why)) != 1 {
+		t.Errorf("it ended with %v and said\n%s", err, forger.output)
 	}
-	c.say("%s", forger.said)
+	c.narrate("%s", forger.output)
 	if got := forger.on("etc/motd"); got == "edited\n" {
 		t.Errorf("motd is %q: the NodeConfig of another node was applied", got)
 	}

@@ -72,7 +72,7 @@ func TestKube_fromApplyToTheRestartAndTheStatus(t *testing.T) {
 	a := c.agent("edge-1", h.Host, "")
 	a.start()
 	a.awaitReady()
-	c.say("edge-1 is a booted Debian with a service web, and the agent in a pod on it is ready")
+	c.narrate("edge-1 is a booted Debian with a service web, and the agent in a pod on it is ready")
 	starts := h.starts("web")
 
 	// applied waits for the result of an edit or of drift: exactly one restart.
@@ -103,7 +103,7 @@ func TestKube_fromApplyToTheRestartAndTheStatus(t *testing.T) {
 		if len(starts) != len(old)+1 || h.active("web") != starts[len(starts)-1] {
 			t.Errorf("InvocationIDs were %v and are %v, %q runs: want one more", old, starts, h.active("web"))
 		}
-		c.say("edge-1: /etc/web.conf holds %q; web.service was restarted once, InvocationID %s -> %s, and runs with it",
+		c.narrate("edge-1: /etc/web.conf holds %q; web.service was restarted once, InvocationID %s -> %s, and runs with it",
 			want, old[len(old)-1][:8], starts[len(starts)-1][:8])
 	}
 	manifest := filepath.Join(t.TempDir(), "web.yaml")
@@ -113,11 +113,11 @@ func TestKube_fromApplyToTheRestartAndTheStatus(t *testing.T) {
 		if err := os.WriteFile(manifest, []byte(text), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		c.say("$ kubectl apply -f web.yaml\n%s\n%s", text, c.kubectl("", "apply", "-f", manifest))
+		c.narrate("$ kubectl apply -f web.yaml\n%s\n%s", text, c.kubectl("", "apply", "-f", manifest))
 	}
 	show := func(args ...string) {
 		t.Helper()
-		c.say("$ kubectl %s\n%s", strings.Join(args, " "), c.kubectl("", args...))
+		c.narrate("$ kubectl %s\n%s", strings.Join(args, " "), c.kubectl("", args...))
 	}
 	events := []string{"get", "events", "--field-selector", "involvedObject.name=web", "-o", "custom-columns=TYPE:.type,REASON:.reason,COUNT:.count,FROM:.source.component,MESSAGE:.message"}
 
@@ -135,10 +135,10 @@ func TestKube_fromApplyToTheRestartAndTheStatus(t *testing.T) {
 	if rv, n := c.nodeConfig("web").ResourceVersion, a.metric(`keel_api_writes_total{kind="status",result="done"}`); rv != at || n != writes || len(h.starts("web")) != len(starts) {
 		t.Errorf("a run with nothing to do wrote: resourceVersion %s -> %s, %v -> %v writes, %d starts", at, rv, writes, n, len(h.starts("web")))
 	}
-	c.say("edge-1: it ran again after its interval; there was nothing to do, and nothing was written")
+	c.narrate("edge-1: it ran again after its interval; there was nothing to do, and nothing was written")
 
 	h.Exec(t, "sh", "-ec", "echo by hand >/etc/web.conf; chmod 600 /etc/web.conf")
-	c.say("edge-1 $ echo by hand >/etc/web.conf; chmod 600 /etc/web.conf")
+	c.narrate("edge-1 $ echo by hand >/etc/web.conf; chmod 600 /etc/web.conf")
 	applied("2")
 	kubetest.Await(t, "an Event names the drift", func() bool {
 		return strings.Contains(c.kubectl("", events...), "edge-1: configuration applied, services restarted; drifted: /etc/web.conf (content, mode)")
@@ -151,27 +151,27 @@ func TestKube_fromApplyToTheRestartAndTheStatus(t *testing.T) {
 	// Packages and services are settings like files.
 	apt(t, h.Host, "publish keel-tool 1; apt-get -q update")
 	h.Exec(t, "systemctl", "disable", "--now", "report.service")
-	c.say("edge-1 $ systemctl disable --now report.service")
+	c.narrate("edge-1 $ systemctl disable --now report.service")
 	for _, one := range []struct{ name, spec string }{
 		{"report", "  type: service\n  params: {unit: report, enabled: \"true\", active: \"true\"}\n  interval: 10s\n"},
 		{"tool", "  type: package\n  params: {name: keel-tool}\n  interval: 10s\n"},
 	} {
 		c.apply(one.name, one.spec)
-		c.say("$ kubectl apply -f %s.yaml\n%s", one.name, one.spec)
+		c.narrate("$ kubectl apply -f %s.yaml\n%s", one.name, one.spec)
 	}
 	kubetest.Await(t, "the package and the service", func() bool { return c.succeeded("tool", "edge-1") && c.succeeded("report", "edge-1") })
 	is := h.Exec(t, "sh", "-c", "dpkg-query -W keel-tool; systemctl is-enabled report; systemctl is-active report")
 	if is != "keel-tool\t1-1\nenabled\nactive" {
 		t.Errorf("the host has %q", is)
 	}
-	c.say("edge-1: the package keel-tool is installed; report.service is enabled and active")
+	c.narrate("edge-1: the package keel-tool is installed; report.service is enabled and active")
 
 	show("delete", "nodeconfig", "web")
-	kubetest.Await(t, "the agent knows", func() bool { return len(a.said.lines("NodeConfig is gone", "target=web")) == 1 })
+	kubetest.Await(t, "the agent knows", func() bool { return len(a.output.lines("NodeConfig is gone", "target=web")) == 1 })
 	if n := a.metric(`keel_nodeconfig_success{nodeconfig="web"}`); n != -1 {
 		t.Errorf("a NodeConfig that is gone has the metric %v", n)
 	}
-	if err := a.end(); err != nil {
+	if err := a.stop(); err != nil {
 		t.Errorf("the agent ended with %v", err)
 	}
 	if got := h.read("/etc/web.conf"); got != "version 2" || len(h.starts("web")) != len(starts) || h.active("web") != starts[len(starts)-1] {
@@ -180,8 +180,8 @@ func TestKube_fromApplyToTheRestartAndTheStatus(t *testing.T) {
 	if left := h.Exec(t, "ls", "-A", "/var/lib/keel/restart"); left != "" {
 		t.Errorf("journals are left: %s", left)
 	}
-	c.say("edge-1: the NodeConfig is deleted, the file and the service are unchanged; the agent was stopped. Its log:\n%s", a.said)
-	if bad := a.said.lines("level=ERROR"); len(bad) > 0 {
+	c.narrate("edge-1: the NodeConfig is deleted, the file and the service are unchanged; the agent was stopped. Its log:\n%s", a.output)
+	if bad := a.output.lines("level=ERROR"); len(bad) > 0 {
 		t.Errorf("the agent complains without a reason:\n%s", strings.Join(bad, "\n"))
 	}
 }

@@ -22,11 +22,11 @@ func apt(t testing.TB, h *machine.Host, script string) string {
 	return h.Exec(t, "sh", "-euc", string(publish)+script)
 }
 
-func (k *keeper) apt(script string) string { return apt(k, k.host, script) }
+func (k *dirAgent) apt(script string) string { return apt(k, k.host, script) }
 
 // An agent in a pod manages packages of a booted host while other programs do the same.
-func TestKeeper_packages(t *testing.T) {
-	k := newKeeper(t)
+func TestDirAgent_packages(t *testing.T) {
+	k := newDirAgent(t)
 	// dpkg runs the old postrm after it has unpacked the new files, while it still has the
 	// old ones.
 	k.apt(`mkdir -p /srv/scripts

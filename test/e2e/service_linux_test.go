@@ -9,8 +9,8 @@ import (
 
 // In one pass an agent in a pod writes a unit file, enables the unit and starts it. It
 // checks scripts, sets a value of the host's network, and creates a user.
-func TestKeeper_managesAHostInOnePass(t *testing.T) {
-	k := newKeeper(t)
+func TestDirAgent_managesAHostInOnePass(t *testing.T) {
+	k := newDirAgent(t)
 	k.write("a-file", `  type: file
   params: {path: /etc/systemd/system/new.service, content: "[Service]\nExecStart=sleep infinity\n[Install]\nWantedBy=multi-user.target\n"}
 `)
@@ -44,16 +44,16 @@ func TestKeeper_managesAHostInOnePass(t *testing.T) {
 	}
 	k.write("data", "  type: file\n  params: {path: /srv/data/file, content: managed}\n")
 	k.start("--default-interval=10s")
-	becomes(t, k.host, "the agent runs", "cat /srv/data/file", "managed")
+	awaitOutput(t, k.host, "the agent runs", "cat /srv/data/file", "managed")
 	k.host.Exec(t, "sh", "-ec", "systemctl disable --now new.service; mount -t tmpfs none /srv/data")
-	becomes(t, k.host, "the agent enables the unit and starts it again", "systemctl is-enabled new; systemctl is-active new", "enabled\nactive")
-	becomes(t, k.host, "the file is in what was mounted after the agent had started", "cat /srv/data/file", "managed")
+	awaitOutput(t, k.host, "the agent enables the unit and starts it again", "systemctl is-enabled new; systemctl is-active new", "enabled\nactive")
+	awaitOutput(t, k.host, "the file is in what was mounted after the agent had started", "cat /srv/data/file", "managed")
 }
 
 // Two NodeConfigs in one pass need one reload. If a unit cannot be reloaded, the error
 // comes before the file is written. A stopped unit stays stopped.
-func TestKeeper_reloadsARealService(t *testing.T) {
-	k := newKeeper(t)
+func TestDirAgent_reloadsARealService(t *testing.T) {
+	k := newDirAgent(t)
 	spec := "  type: file\n  params: {path: /etc/%s.conf, content: new}\n  reload: [%s]\n"
 	k.write("one", fmt.Sprintf(spec, "one", "reloads.service"))
 	k.write("two", fmt.Sprintf(spec, "two", "reloads.service, forgotten.service"))

@@ -57,14 +57,14 @@ rm "$1"; systemctl daemon-reload`, "sh", once, unit)
 	write("motd", "  type: file\n  params: {path: /etc/motd, content: managed}\n")
 	write("slow", "  type: package\n  params: {name: keel-slow}\n")
 	h.Exec(t, "systemctl", "enable", "--now", unit)
-	becomes(t, h, "a file is managed", "cat /etc/motd", "managed")
+	awaitOutput(t, h, "a file is managed", "cat /etc/motd", "managed")
 
 	apt(t, h, "read inside </run/inside")
 	h.Exec(t, "systemctl", "stop", "--no-block", unit)
-	becomes(t, h, "the agent is told to stop", "systemctl is-active "+unit+" | grep -qx active || echo yes", "yes")
+	awaitOutput(t, h, "the agent is told to stop", "systemctl is-active "+unit+" | grep -qx active || echo yes", "yes")
 	apt(t, h, "echo go >/run/go")
-	becomes(t, h, "the agent has stopped", "systemctl is-active "+unit, "inactive")
-	becomes(t, h, "the package is installed", "dpkg-query -W -f '${db:Status-Abbrev}' keel-slow", "ii ")
+	awaitOutput(t, h, "the agent has stopped", "systemctl is-active "+unit, "inactive")
+	awaitOutput(t, h, "the package is installed", "dpkg-query -W -f '${db:Status-Abbrev}' keel-slow", "ii ")
 
 	h.Exec(t, "systemctl", "start", unit)
 	write("cut", "  type: package\n  params: {name: keel-cut}\n")
@@ -73,6 +73,6 @@ rm "$1"; systemctl daemon-reload`, "sh", once, unit)
 	if err := h.Reboot(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	becomes(t, h, "the agent is back after a reboot", "cat /etc/motd", "managed")
-	becomes(t, h, "both packages are installed", "dpkg-query -W -f '${db:Status-Abbrev}' keel-slow keel-cut; dpkg --audit", "ii ii ")
+	awaitOutput(t, h, "the agent is back after a reboot", "cat /etc/motd", "managed")
+	awaitOutput(t, h, "both packages are installed", "dpkg-query -W -f '${db:Status-Abbrev}' keel-slow keel-cut; dpkg --audit", "ii ii ")
 }

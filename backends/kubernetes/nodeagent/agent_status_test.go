@@ -54,7 +54,7 @@ func TestAgent_statusIsWrittenOnlyWhenItChanged(t *testing.T) {
 	}
 }
 
-func TestAgent_statusOfWhatIsGone(t *testing.T) {
+func TestAgent_prunesStatuses(t *testing.T) {
 	w := newDirFixture(t)
 	w.write(t, "a.yaml", nodetest.Doc("a", "one"))
 	w.write(t, "b.yaml", nodetest.Doc("b", "one"))

@@ -249,7 +249,7 @@ func TestCluster_forbidden(t *testing.T) {
 	if err := w.agent.health.Ready(); err != nil || w.content("other") != "x" {
 		t.Errorf("the other one holds %q; ready: %v", w.content("other"), err)
 	}
-	w.may(t, "namespaces/default/roles", body{"apiGroups": []string{""}, "resources": []string{"configmaps"}, "resourceNames": []string{"forbidden"}, "verbs": readers()})
+	w.grant(t, "namespaces/default/roles", body{"apiGroups": []string{""}, "resources": []string{"configmaps"}, "resourceNames": []string{"forbidden"}, "verbs": readVerbs()})
 	w.until(t, "the file", func() bool { return w.content("forbidden") == "x" })
 	w.until(t, "success", func() bool { s, _ := w.status(t, "forbidden"); return s.LastResult == v1alpha1.Success })
 }
@@ -266,7 +266,7 @@ func TestCluster_nodeIsReplaced(t *testing.T) {
 		err := w.agent.health.Ready()
 		return err != nil && strings.Contains(err.Error(), "no Node "+w.node)
 	})
-	w.hand(t, "etc/role", "by hand")
+	w.writeHostFile(t, "etc/role", "by hand")
 	w.after(t, 10*time.Minute)
 	if got := w.content("role"); got != "web" {
 		t.Errorf("without its Node the machine is not kept: %q", got)

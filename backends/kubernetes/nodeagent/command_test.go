@@ -56,7 +56,7 @@ func TestRole_once(t *testing.T) {
 			w.write(t, "a.yaml", nodetest.Doc("a", "one"))
 		},
 			"changed   a\nchanged   b\n", 0},
-		{"nothing to do", func(w *dirFixture) { w.write(t, "a.yaml", nodetest.Doc("a", "one")); w.keep("a", "one") },
+		{"nothing to do", func(w *dirFixture) { w.write(t, "a.yaml", nodetest.Doc("a", "one")); w.seed("a", "one") },
 			"unchanged a\n", 0},
 		{"suspended", func(w *dirFixture) {
 			w.write(t, "a.yaml", strings.Replace(nodetest.Doc("a", "one"), "spec: {", "spec: {suspend: true, ", 1))
@@ -141,8 +141,8 @@ func TestRole_onceWithoutOutput(t *testing.T) {
 	}
 }
 
-// keep writes a value to the file of a NodeConfig.
-func (w *dirFixture) keep(name, value string) {
+// seed writes a value to the file of a NodeConfig.
+func (w *dirFixture) seed(name, value string) {
 	_ = os.MkdirAll(filepath.Join(w.Env.Root, "etc"), 0o755)
 	_ = os.WriteFile(filepath.Join(w.Env.Root, "etc", name), []byte(value), 0o644)
 }

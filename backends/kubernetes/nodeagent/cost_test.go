@@ -29,8 +29,8 @@ func (g *scripted) Changes(context.Context) (c source.Changes, err error) {
 	return c, nil
 }
 
-// give replaces the source of a new agent.
-func (w *dirFixture) give(t *testing.T) *scripted {
+// useScriptedSource replaces the source of a new agent.
+func (w *dirFixture) useScriptedSource(t *testing.T) *scripted {
 	t.Helper()
 	w.pass(t)
 	g := &scripted{Source: w.agent.catalog.source}
@@ -50,7 +50,7 @@ func TestAgent_costDependsOnWhatChanged(t *testing.T) {
 	cost := func(t *testing.T, others int, change func(w *dirFixture, i int) source.Changes) (allocations float64, runs int64) {
 		w := newDirFixture(t)
 		w.settings.DryRun = true
-		g := w.give(t)
+		g := w.useScriptedSource(t)
 		for i := range others {
 			g.fresh.Updated = append(g.fresh.Updated, w.declared(fmt.Sprint("other-", i), "x"))
 		}
@@ -99,16 +99,16 @@ func TestAgent_costDependsOnWhatChanged(t *testing.T) {
 	}
 }
 
-// A witness records how often the source was read when it observes.
-type witness struct {
+// A recordingHandler records how often the source was read when it observes.
+type recordingHandler struct {
 	nodetest.Setting
 	source *scripted
 	saw    map[string][]int
 }
 
-func (witness) Name() string { return "witness" }
+func (recordingHandler) Name() string { return "witness" }
 
-func (h witness) Observe(ctx context.Context, l handler.Request) (declared, observed drift.State, err error) {
+func (h recordingHandler) Observe(ctx context.Context, l handler.Request) (declared, observed drift.State, err error) {
 	path := l.Params["path"]
 	h.saw[path] = append(h.saw[path], h.source.reads)
 	return h.Setting.Observe(ctx, l)
@@ -118,8 +118,8 @@ func (h witness) Observe(ctx context.Context, l handler.Request) (declared, obse
 // are for the same content.
 func TestAgent_readsTheSourceBetweenRuns(t *testing.T) {
 	w := newDirFixture(t)
-	g := w.give(t)
-	h := witness{w.Handler, g, map[string][]int{}}
+	g := w.useScriptedSource(t)
+	h := recordingHandler{w.Handler, g, map[string][]int{}}
 	w.Env.Handlers.Register("witness", h)
 	*w.Handler.Hold = func() { w.clock = w.clock.Add(2 * pollInterval) } // the next read is overdue
 	for _, name := range []string{"a", "b", "c"} {

@@ -20,8 +20,8 @@ import (
 	"github.com/tlspu/keel/test/parts"
 )
 
-// newDebianWorld returns an agent for a real Debian, reached through chroot.
-func newDebianWorld(t *testing.T) *dirFixture {
+// newDebianFixture returns an agent for a real Debian, reached through chroot.
+func newDebianFixture(t *testing.T) *dirFixture {
 	parts.Need(t, "root", "debian-root")
 	w := newDirFixture(t)
 	w.Env.Root = parts.Debian(t)
@@ -39,7 +39,7 @@ func newDebianWorld(t *testing.T) *dirFixture {
 // In a chroot the real systemctl ignores commands and exits with 0. The change is made,
 // the restart stays pending, and the error names the exec mode that works.
 func TestDebian_chrootRestartsNothing(t *testing.T) {
-	w := newDebianWorld(t)
+	w := newDebianFixture(t)
 	w.write(t, "motd.yaml", `apiVersion: keel.tlspu.io/v1alpha1
 kind: NodeConfig
 metadata: {name: motd}
@@ -77,7 +77,7 @@ spec:
 // NodeConfigs in a directory manage a real Debian. Names of owners are looked up in its
 // own passwd, and the second pass changes nothing.
 func TestDebian_isManaged(t *testing.T) {
-	w := newDebianWorld(t)
+	w := newDebianFixture(t)
 	const head = "apiVersion: keel.tlspu.io/v1alpha1\nkind: NodeConfig\n"
 	w.write(t, "files.yaml", head+`metadata: {name: backup-key}
 spec:

@@ -25,7 +25,7 @@ func TestCluster_editedDuringAPass(t *testing.T) {
 	entered, leave := make(chan struct{}), make(chan struct{})
 	*w.Handler.Hold = func() { once.Do(func() { close(entered); <-leave }) }
 	for _, name := range []string{"during-a", "during-b", "during-c"} {
-		w.hand(t, "etc/"+name, "by hand")
+		w.writeHostFile(t, "etc/"+name, "by hand")
 	}
 	w.ahead.Add(int64(10 * time.Hour))
 	<-entered
@@ -35,8 +35,8 @@ func TestCluster_editedDuringAPass(t *testing.T) {
 		"params": body{"value": "{{ .ConfigMaps.it.text }}"}, "configMaps": []body{{"namespace": "default", "name": "during", "as": "it"}},
 	}})
 	w.until(t, "that both edits are known", func() bool {
-		b, _ := w.cluster().Metadata("during-b")
-		c, _ := w.cluster().Metadata("during-c")
+		b, _ := w.cache().Metadata("during-b")
+		c, _ := w.cache().Metadata("during-c")
 		return b.Generation == 2 && c.Generation == 2
 	})
 	close(leave)

@@ -7,7 +7,7 @@ import (
 )
 
 // Host facts override the file, and that is logged once.
-func TestAgent_factsOfTheMachineCountMore(t *testing.T) {
+func TestAgent_hostFactsTakePrecedence(t *testing.T) {
 	w := newDirFixture(t)
 	w.osRelease(t, "ID=debian\n")
 	w.factsFile(t, "os: {id: rocky, versionID: '13'}\n")

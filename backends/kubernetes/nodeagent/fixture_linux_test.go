@@ -42,11 +42,11 @@ func (w *kubeFixture) runs(name string) int {
 	return n
 }
 
-// shows reports whether /metrics has a line.
-func (w *kubeFixture) shows(t *testing.T, line string) bool {
-	answer := httptest.NewRecorder()
-	w.agent.metrics.Handler(w.Env.Log).ServeHTTP(answer, httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/metrics", nil))
-	return strings.Contains(answer.Body.String(), "\n"+line+"\n")
+// hasMetric reports whether /metrics has a line.
+func (w *kubeFixture) hasMetric(t *testing.T, line string) bool {
+	response := httptest.NewRecorder()
+	w.agent.metrics.Handler(w.Env.Log).ServeHTTP(response, httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/metrics", nil))
+	return strings.Contains(response.Body.String(), "\n"+line+"\n")
 }
 
 // pass waits until the agent has received the current NodeConfigs and has run what was
@@ -68,8 +68,8 @@ func (w *kubeFixture) after(t *testing.T, d time.Duration) {
 	w.pass(t)
 }
 
-// cluster returns the agent's view of the API server.
-func (w *kubeFixture) cluster() *kubesource.Cache {
+// cache returns the agent's view of the API server.
+func (w *kubeFixture) cache() *kubesource.Cache {
 	return w.agent.backend.source.(*kubesource.Source).Cache
 }
 
@@ -107,7 +107,7 @@ func (w *kubeFixture) find(path string) (version string, err error) {
 	if w.agent == nil {
 		return "", source.ErrNotSynced
 	}
-	data, err := w.cluster().Data(key)
+	data, err := w.cache().Data(key)
 	if err != nil || data == nil {
 		return "", err
 	}
@@ -126,9 +126,9 @@ func (w *kubeFixture) remove(t *testing.T, path string) {
 // patchNode changes the Node and waits until the agent has it.
 func (w *kubeFixture) patchNode(t *testing.T, subresource string, patch body) {
 	t.Helper()
-	before := w.cluster().FactsVersion()
+	before := w.cache().FactsVersion()
 	w.do(t, http.MethodPatch, "/api/v1/nodes/"+w.node+subresource, patch)
-	w.until(t, "the watch of the Node", func() bool { return w.cluster().FactsVersion() > before })
+	w.until(t, "the watch of the Node", func() bool { return w.cache().FactsVersion() > before })
 }
 
 // last returns the log line of a NodeConfig's last run.
@@ -142,7 +142,7 @@ func (w *kubeFixture) last(name string) (last string) {
 }
 
 // writeHostFile edits a file behind the agent's back.
-func (w *kubeFixture) hand(t *testing.T, name, content string) {
+func (w *kubeFixture) writeHostFile(t *testing.T, name, content string) {
 	t.Helper()
 	path := filepath.Join(w.Env.Root, name)
 	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
@@ -153,24 +153,24 @@ func (w *kubeFixture) hand(t *testing.T, name, content string) {
 	}
 }
 
-// readers lists the verbs that an agent needs for everything it reads.
-func readers() []string { return []string{"get", "list", "watch"} }
+// readVerbs lists the verbs that an agent needs for everything it reads.
+func readVerbs() []string { return []string{"get", "list", "watch"} }
 
 // account runs the agent with its own ServiceAccount, which has all permissions of an
 // agent except reading ConfigMaps and Secrets.
 func (w *kubeFixture) account(t *testing.T) {
 	t.Helper()
-	w.may(t, "clusterroles",
-		body{"apiGroups": []string{"keel.tlspu.io"}, "resources": []string{"nodeconfigs"}, "verbs": readers()},
+	w.grant(t, "clusterroles",
+		body{"apiGroups": []string{"keel.tlspu.io"}, "resources": []string{"nodeconfigs"}, "verbs": readVerbs()},
 		body{"apiGroups": []string{"keel.tlspu.io"}, "resources": []string{"nodeconfigs/status"}, "verbs": []string{"patch"}},
-		body{"apiGroups": []string{""}, "resources": []string{"nodes", "namespaces"}, "verbs": readers()},
+		body{"apiGroups": []string{""}, "resources": []string{"nodes", "namespaces"}, "verbs": readVerbs()},
 		body{"apiGroups": []string{""}, "resources": []string{"events"}, "verbs": []string{"create", "patch"}})
 	w.server.ServiceAccount(t, "default", w.node)
 	w.settings.Kubeconfig = w.server.Kubeconfig(t, w.server.WithToken(w.server.NodeToken(t, "default", w.node, w.node)))
 }
 
-// may grants permissions to the agent's ServiceAccount, in the cluster or a namespace.
-func (w *kubeFixture) may(t *testing.T, roles string, rules ...body) {
+// grant grants permissions to the agent's ServiceAccount, in the cluster or a namespace.
+func (w *kubeFixture) grant(t *testing.T, roles string, rules ...body) {
 	t.Helper()
 	const api = "/apis/rbac.authorization.k8s.io/v1/"
 	kind := "Role"

@@ -131,9 +131,9 @@ func (w *dirFixture) states(t *testing.T) (names []string) {
 // metrics returns the agent's metrics.
 func (w *dirFixture) metrics(t *testing.T) string {
 	t.Helper()
-	answer := httptest.NewRecorder()
-	w.agent.metrics.Handler(w.Env.Log).ServeHTTP(answer, httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/metrics", nil))
-	return answer.Body.String()
+	response := httptest.NewRecorder()
+	w.agent.metrics.Handler(w.Env.Log).ServeHTTP(response, httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/metrics", nil))
+	return response.Body.String()
 }
 
 // observations returns how often the handler has observed since the last call.

@@ -12,7 +12,7 @@ import (
 )
 
 // The agent shuts down even if reading a config or facts file hangs.
-func TestAgent_endsWhileAFileHangs(t *testing.T) {
+func TestAgent_exitsWhileAFileHangs(t *testing.T) {
 	for _, name := range []string{"a.yaml", "facts"} {
 		t.Run(name, func(t *testing.T) {
 			w := newDirFixture(t)
@@ -29,19 +29,19 @@ func TestAgent_endsWhileAFileHangs(t *testing.T) {
 			waits := nodetest.Hold(t, path)
 			ctx, stop := context.WithCancel(t.Context())
 			defer stop()
-			ended := make(chan error, 1)
-			go func() { ended <- Command().Run(ctx, w.Env, &w.settings) }()
+			exited := make(chan error, 1)
+			go func() { exited <- Command().Run(ctx, w.Env, &w.settings) }()
 			late := time.After(30 * time.Second) // the kernel breaks the lease after 45 s
 			select {
 			case <-waits:
 			case <-late:
 				t.Fatal("the agent does not read the file")
-			case err := <-ended:
+			case err := <-exited:
 				t.Fatalf("the agent has not waited for the file: %v", err)
 			}
 			stop()
 			select {
-			case err := <-ended:
+			case err := <-exited:
 				if err != nil && !errors.Is(err, context.Canceled) {
 					t.Error(err)
 				}

@@ -38,7 +38,7 @@ type kubeFixture struct {
 	ahead    atomic.Int64 // of the agent's clock, in nanoseconds
 	log      syncedBuffer
 	agent    *agent
-	end      func() error
+	stop     func() error
 }
 
 type syncedBuffer struct {
@@ -88,17 +88,17 @@ func (w *kubeFixture) start(t *testing.T) {
 		t.Fatal(err)
 	}
 	w.agent = a
-	ended := make(chan error, 1)
+	exited := make(chan error, 1)
 	go func() {
 		err := a.run(ctx)
-		ended <- errors.Join(err, a.close(ctx))
+		exited <- errors.Join(err, a.close(ctx))
 	}()
-	w.end = sync.OnceValue(func() error {
+	w.stop = sync.OnceValue(func() error {
 		stop()
-		return <-ended
+		return <-exited
 	})
 	t.Cleanup(func() {
-		if err := w.end(); err != nil {
+		if err := w.stop(); err != nil {
 			t.Error(err)
 		}
 		if t.Failed() {
@@ -209,7 +209,7 @@ func TestCluster_purge(t *testing.T) {
 	}
 }
 
-func TestCluster_readsWhatItNames(t *testing.T) {
+func TestCluster_watchesReferencedData(t *testing.T) {
 	w := newDebugFixture(t, kubetest.Shared(t))
 	name := w.node
 	w.apply(t, name, body{

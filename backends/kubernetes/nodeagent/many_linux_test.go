@@ -114,10 +114,10 @@ func TestCluster_tenThousandNodeConfigs(t *testing.T) {
 	took("the first runs of all, by a label", time.Minute, func() bool { return c.runs.Load()-before >= int64(number-mine) })
 	t.Logf("with all of them: %.1f MiB", float64(heap()-memory)/(1<<20))
 	// Sending ten thousand statuses takes minutes, so the agent is stopped first.
-	if err := w.end(); err != nil && !strings.Contains(err.Error(), "not sent") {
+	if err := w.stop(); err != nil && !strings.Contains(err.Error(), "not sent") {
 		t.Error(err)
 	}
-	w.end = func() error { return nil }
+	w.stop = func() error { return nil }
 }
 
 // fill creates many NodeConfigs at once, on a server for this test alone.
@@ -184,7 +184,7 @@ func TestCluster_deletionLeavesNothing(t *testing.T) {
 			t.Errorf("%s has a series", name(i))
 		}
 	}
-	if err := w.end(); err != nil {
+	if err := w.stop(); err != nil {
 		t.Error(err)
 	}
 	if n := len(w.agent.scheduler.states); n != 1 {

@@ -11,7 +11,7 @@ import (
 )
 
 // With --once the agent flushes its results and exits, even with open ConfigMap watches.
-func TestCluster_onceEnds(t *testing.T) {
+func TestCluster_onceExits(t *testing.T) {
 	w := newKubeFixture(t, kubetest.Shared(t))
 	name := w.node
 	w.do(t, http.MethodPost, "/api/v1/namespaces/default/configmaps", body{"metadata": body{"name": name}, "data": body{"host": "db-1"}})
@@ -20,10 +20,10 @@ func TestCluster_onceEnds(t *testing.T) {
 	w.settings.Once = true
 	var out strings.Builder
 	w.Env.Out = &out
-	ended := make(chan error, 1)
-	go func() { ended <- Command().Run(t.Context(), w.Env, &w.settings) }()
+	exited := make(chan error, 1)
+	go func() { exited <- Command().Run(t.Context(), w.Env, &w.settings) }()
 	select {
-	case err := <-ended:
+	case err := <-exited:
 		if err != nil {
 			t.Error(err)
 		}

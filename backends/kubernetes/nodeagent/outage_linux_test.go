@@ -44,7 +44,7 @@ func TestCluster_outage(t *testing.T) {
 	w.server.API.Stop()
 	w.until(t, "that it is away shows", func() bool { return w.agent.health.Ready() != nil })
 	for _, i := range []int{1, 4, 7} {
-		w.hand(t, "etc/"+name(i), "by hand")
+		w.writeHostFile(t, "etc/"+name(i), "by hand")
 	}
 	w.fails(t, "a.service", 1)
 	for range 3 {
@@ -125,11 +125,11 @@ func TestCluster_writesAreRefused(t *testing.T) {
 	w.pass(t)
 
 	w.server.RefuseWrites(t, true)
-	w.hand(t, "etc/refused", "by hand")
+	w.writeHostFile(t, "etc/refused", "by hand")
 	w.ahead.Add(int64(10 * time.Hour))
 	w.until(t, "the file", func() bool { return w.content("refused") == "x" })
 	w.until(t, "that statuses are refused shows", func() bool { return strings.Contains(w.log.String(), "cannot be sent") })
-	w.until(t, "that metric and probe say it", func() bool { return w.agent.health.Ready() != nil && w.shows(t, "keel_api_server_reachable 0") })
+	w.until(t, "that metric and probe say it", func() bool { return w.agent.health.Ready() != nil && w.hasMetric(t, "keel_api_server_reachable 0") })
 	before, _ := w.status(t, "refused")
 	w.server.RefuseWrites(t, false)
 	w.ahead.Add(int64(time.Minute)) // the longest backoff
@@ -138,7 +138,7 @@ func TestCluster_writesAreRefused(t *testing.T) {
 		s, _ := w.status(t, "refused")
 		return s.Changed && s.LastRunTime.After(before.LastRunTime.Time)
 	})
-	w.until(t, "that metric and probe say so", func() bool { return w.agent.health.Ready() == nil && w.shows(t, "keel_api_server_reachable 1") })
+	w.until(t, "that metric and probe say so", func() bool { return w.agent.health.Ready() == nil && w.hasMetric(t, "keel_api_server_reachable 1") })
 }
 
 // A status that cannot be sent makes the agent not ready until its NodeConfig is
@@ -153,14 +153,14 @@ func TestCluster_statusOfADeletedNodeConfig(t *testing.T) {
 	w.until(t, "ready", func() bool { return w.agent.health.Ready() == nil })
 
 	w.do(t, http.MethodPatch, "/apis/rbac.authorization.k8s.io/v1/clusterroles/"+w.node, body{"rules": []body{
-		{"apiGroups": []string{"keel.tlspu.io"}, "resources": []string{"nodeconfigs"}, "verbs": readers()},
-		{"apiGroups": []string{""}, "resources": []string{"nodes", "namespaces"}, "verbs": readers()},
+		{"apiGroups": []string{"keel.tlspu.io"}, "resources": []string{"nodeconfigs"}, "verbs": readVerbs()},
+		{"apiGroups": []string{""}, "resources": []string{"nodes", "namespaces"}, "verbs": readVerbs()},
 	}})
-	w.hand(t, "etc/unsent", "by hand")
+	w.writeHostFile(t, "etc/unsent", "by hand")
 	w.ahead.Add(int64(10 * time.Hour))
-	w.until(t, "not ready", func() bool { return w.agent.health.Ready() != nil && w.shows(t, "keel_api_server_reachable 0") })
+	w.until(t, "not ready", func() bool { return w.agent.health.Ready() != nil && w.hasMetric(t, "keel_api_server_reachable 0") })
 	w.do(t, http.MethodDelete, nodeConfigs+"/unsent", nil)
-	w.until(t, "ready", func() bool { return w.agent.health.Ready() == nil && w.shows(t, "keel_api_server_reachable 1") })
+	w.until(t, "ready", func() bool { return w.agent.health.Ready() == nil && w.hasMetric(t, "keel_api_server_reachable 1") })
 }
 
 // However the clock jumps, no NodeConfig waits longer than its interval, and none runs
@@ -192,7 +192,7 @@ func TestCluster_clockJumps(t *testing.T) {
 	}
 	// The clock is set back during a pass, and nothing wakes the agent.
 	*w.Handler.Hold = func() { w.ahead.Add(-int64(3 * time.Hour)) }
-	w.hand(t, "etc/jumps", "by hand")
+	w.writeHostFile(t, "etc/jumps", "by hand")
 	w.after(t, time.Hour)
 	if got := w.content("jumps"); got != "x" {
 		t.Fatalf("content %q", got)
@@ -208,7 +208,7 @@ func TestCluster_serverIsStartedAgain(t *testing.T) {
 	t.Parallel()
 	w := newDebugFixture(t, kubetest.Start(t, kubetest.Options{}))
 	w.account(t)
-	w.may(t, "namespaces/default/roles", body{"apiGroups": []string{""}, "resources": []string{"configmaps", "secrets"}, "verbs": readers()})
+	w.grant(t, "namespaces/default/roles", body{"apiGroups": []string{""}, "resources": []string{"configmaps", "secrets"}, "verbs": readVerbs()})
 	w.object(t, "configmaps/again", body{"data": body{"text": "x"}})
 	w.object(t, "secrets/again", body{"stringData": body{"text": "y"}})
 	w.apply(t, "again", body{
@@ -260,7 +260,7 @@ func TestCluster_agentIsStartedAgain(t *testing.T) {
 			w.start(t)
 			w.pass(t)
 			w.until(t, "the first statuses", func() bool { return reported(object) })
-			if err := w.end(); err != nil {
+			if err := w.stop(); err != nil {
 				t.Fatal(err)
 			}
 			begun = time.Now()
@@ -268,7 +268,7 @@ func TestCluster_agentIsStartedAgain(t *testing.T) {
 			w.start(t)
 			w.until(t, "the runs", func() bool { return w.runs("restarted-4") > runs })
 			w.pass(t)
-			if err := w.end(); err != nil { // everything has been sent
+			if err := w.stop(); err != nil { // everything has been sent
 				t.Fatal(err)
 			}
 			if reported("restarted-4") || form == "node" && w.rewritten(t) {
@@ -283,7 +283,7 @@ func TestCluster_agentIsStartedAgain(t *testing.T) {
 func (w *kubeFixture) rewritten(t *testing.T) bool {
 	t.Helper()
 	var state v1alpha1.NodeState
-	w.ask(t, "/apis/keel.tlspu.io/v1alpha1/nodestates/"+w.node, &state)
+	w.httpGet(t, "/apis/keel.tlspu.io/v1alpha1/nodestates/"+w.node, &state)
 	for name, s := range state.Status.Configs {
 		if name != sentinel && !s.Changed {
 			return true

@@ -48,8 +48,8 @@ func (w *kubeFixture) journaled(name string) bool {
 	return err == nil
 }
 
-// note writes a journal as a killed agent would leave it.
-func (w *kubeFixture) note(t *testing.T, name string, phase string, unit string) {
+// writeJournal writes a journal as a killed agent would leave it.
+func (w *kubeFixture) writeJournal(t *testing.T, name string, phase string, unit string) {
 	t.Helper()
 	m, err := nodeconfig.OpenHost(w.Env)
 	if err != nil {
@@ -68,9 +68,9 @@ func (w *kubeFixture) note(t *testing.T, name string, phase string, unit string)
 // metric returns the value of a series, given with its labels.
 func (w *kubeFixture) metric(t *testing.T, series string) string {
 	t.Helper()
-	answer := httptest.NewRecorder()
-	w.agent.metrics.Handler(w.Env.Log).ServeHTTP(answer, httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/metrics", nil))
-	m := regexp.MustCompile(`(?m)^` + regexp.QuoteMeta(series) + ` (\S+)$`).FindStringSubmatch(answer.Body.String())
+	response := httptest.NewRecorder()
+	w.agent.metrics.Handler(w.Env.Log).ServeHTTP(response, httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/metrics", nil))
+	m := regexp.MustCompile(`(?m)^` + regexp.QuoteMeta(series) + ` (\S+)$`).FindStringSubmatch(response.Body.String())
 	if m == nil {
 		return ""
 	}
@@ -81,15 +81,15 @@ func (w *kubeFixture) metric(t *testing.T, series string) string {
 func (w *kubeFixture) events(t *testing.T, name string) map[string]string {
 	t.Helper()
 	var list corev1.EventList
-	w.ask(t, "/api/v1/namespaces/default/events?fieldSelector=involvedObject.name="+name, &list)
-	said := map[string]string{}
+	w.httpGet(t, "/api/v1/namespaces/default/events?fieldSelector=involvedObject.name="+name, &list)
+	output := map[string]string{}
 	for _, e := range list.Items {
-		said[e.Type+" "+e.Reason] = e.Message
+		output[e.Type+" "+e.Reason] = e.Message
 	}
-	return said
+	return output
 }
 
-func (w *kubeFixture) ask(t *testing.T, path string, into any) {
+func (w *kubeFixture) httpGet(t *testing.T, path string, into any) {
 	t.Helper()
 	if err := w.server.Do(t.Context(), w.server.Admin(), http.MethodGet, path, nil, into); err != nil {
 		t.Fatal(err)
@@ -177,12 +177,12 @@ func TestCluster_deletedDuringAPass(t *testing.T) {
 	var once sync.Once
 	entered, leave := make(chan struct{}), make(chan struct{})
 	*w.Handler.Hold = func() { once.Do(func() { close(entered); <-leave }) }
-	w.hand(t, "etc/during-a", "by hand")
+	w.writeHostFile(t, "etc/during-a", "by hand")
 	w.ahead.Add(int64(10 * time.Hour))
 	<-entered
 	w.fails(t, "a.service", 0)
 	w.do(t, http.MethodDelete, nodeConfigs+"/during-b", nil)
-	w.until(t, "that it is gone is known", func() bool { _, exists := w.cluster().Metadata("during-b"); return !exists })
+	w.until(t, "that it is gone is known", func() bool { _, exists := w.cache().Metadata("during-b"); return !exists })
 	close(leave)
 	w.until(t, "the pending restart", func() bool { return !w.journaled("during-b") })
 	w.until(t, "its status is removed", func() bool { a, b := state(); return a && !b })
@@ -198,8 +198,8 @@ func TestCluster_startedWithoutAServer(t *testing.T) {
 	spec["services"] = []string{"b.service"}
 	w.apply(t, "making", spec)
 	w.server.API.Stop()
-	w.note(t, "made", restart.Restarting, "a.service")
-	w.note(t, "making", restart.Ensuring, "b.service")
+	w.writeJournal(t, "made", restart.Restarting, "a.service")
+	w.writeJournal(t, "making", restart.Ensuring, "b.service")
 	w.start(t)
 	w.until(t, "the restart of what was changed", func() bool { return !w.journaled("made") })
 	if err := w.agent.health.Ready(); err == nil {
@@ -231,7 +231,7 @@ func TestCluster_waitIsNoResult(t *testing.T) {
 	w.pass(t)
 	before, _ := w.status(t, "waits")
 	*w.Handler.Fail = &drift.Wait{Until: w.Env.Now().Add(11 * time.Hour), Reason: "dpkg is busy"}
-	w.hand(t, "etc/waits", "by hand")
+	w.writeHostFile(t, "etc/waits", "by hand")
 	runs := w.runs("waits")
 	w.ahead.Add(int64(10 * time.Hour))
 	w.until(t, "the Wait", func() bool { return w.runs("waits") > runs })
@@ -243,7 +243,7 @@ func TestCluster_waitIsNoResult(t *testing.T) {
 		t.Errorf("%s failures", got)
 	}
 	*w.Handler.Fail = nil
-	w.hand(t, "etc/waits", "by hand")
+	w.writeHostFile(t, "etc/waits", "by hand")
 	w.ahead.Add(int64(2 * time.Hour))
 	w.until(t, "the file", func() bool { return w.content("waits") == "x" })
 	w.until(t, "the next status", func() bool { s, _ := w.status(t, "waits"); return s.LastRunTime.After(before.LastRunTime.Time) })
@@ -261,12 +261,12 @@ func TestCluster_waitIsNoResult(t *testing.T) {
 }
 
 // The restarts of a completed change do not wait for referenced data.
-func TestAgent_journalOfWhatIsNotRead(t *testing.T) {
+func TestAgent_orphansBeforeSync(t *testing.T) {
 	w := &kubeFixture{Fixture: nodetest.NewFixture(t)}
 	w.Env.Log = nodetest.Log(t)
-	w.note(t, "made", restart.Restarting, "a.service")
-	w.note(t, "making", restart.Ensuring, "b.service")
-	w.note(t, "broken", restart.Restarting, "b.service")
+	w.writeJournal(t, "made", restart.Restarting, "a.service")
+	w.writeJournal(t, "making", restart.Ensuring, "b.service")
+	w.writeJournal(t, "broken", restart.Restarting, "b.service")
 	if err := os.WriteFile(w.Env.Root+nodeconfig.JournalDir+"/broken.json", []byte("{"), 0o600); err != nil {
 		t.Fatal(err)
 	}

@@ -245,7 +245,7 @@ func TestAgent_configMaps(t *testing.T) {
 	}
 }
 
-func TestAgent_onceSaysWhatIsWrongWithData(t *testing.T) {
+func TestAgent_onceReportsInvalidData(t *testing.T) {
 	w := newDirFixture(t)
 	w.settings.Once = true
 	w.write(t, "a.yaml", nodetest.Doc("a", "one"))
@@ -332,24 +332,24 @@ func TestAgent_secrets(t *testing.T) {
 // grep searches everything the agent wrote for the password, except the managed file.
 func (w *dirFixture) grep(t *testing.T) {
 	t.Helper()
-	said := map[string]string{"log": w.log.String(), "output": w.out.String()}
+	output := map[string]string{"log": w.log.String(), "output": w.out.String()}
 	err := filepath.Walk(filepath.Dir(w.settings.StateDir), func(path string, info os.FileInfo, err error) error {
 		if err != nil || info.IsDir() {
 			return err
 		}
 		data, err := os.ReadFile(path)
-		said[path] = string(data)
+		output[path] = string(data)
 		return err
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
-	for where, text := range said {
+	for where, text := range output {
 		if strings.Contains(text, "hunter2") {
 			t.Errorf("%s holds the password:\n%s", where, text)
 		}
 	}
-	if len(said) < 3 {
+	if len(output) < 3 {
 		t.Error("no status was written")
 	}
 }
@@ -360,18 +360,18 @@ func TestTargets_secretsAreWithheld(t *testing.T) {
 	w.Env.Handlers.Register("file", fileplugin.New())
 	w.osRelease(t, "ID=debian\n")
 	docs := []plugin.Doc{nodetest.Document("a.yaml", secretConfig), nodetest.Document("db.yaml", secretDoc(pass))}
-	var said []string
+	var output []string
 	for range 2 {
 		list, err := nodeconfig.Kind().Targets(t.Context(), w.Env, docs)
 		if err != nil || len(list) != 1 {
 			t.Fatalf("%d targets, %v", len(list), err)
 		}
 		declared, observed, err := list[0].Observe(t.Context())
-		said = append(said, fmt.Sprintf("%v %+v %#v %v", declared, observed, declared, err))
-		said = append(said, fmt.Sprintf("%+v", drift.Check(t.Context(), list[0])))
+		output = append(output, fmt.Sprintf("%v %+v %#v %v", declared, observed, declared, err))
+		output = append(output, fmt.Sprintf("%+v", drift.Check(t.Context(), list[0])))
 		for _, o := range []drift.Options{{DryRun: true}, {}} {
 			res := drift.Ensure(t.Context(), list[0].(drift.Planner), o)
-			said = append(said, fmt.Sprintf("%+v", res))
+			output = append(output, fmt.Sprintf("%+v", res))
 			if res.Err != nil {
 				t.Error(res.Err)
 			}
@@ -382,7 +382,7 @@ func TestTargets_secretsAreWithheld(t *testing.T) {
 			t.Error(err)
 		}
 	}
-	for _, text := range said {
+	for _, text := range output {
 		if strings.Contains(text, pass) {
 			t.Errorf("shows the password: %s", text)
 		}

@@ -114,7 +114,7 @@ func TestSchedule_interval(t *testing.T) {
 	}
 }
 
-func TestSchedule_whatIsNewForAllNodesIsSpread(t *testing.T) {
+func TestSchedule_spreadsClusterWideChanges(t *testing.T) {
 	for _, tt := range []struct {
 		name   string
 		before func(f *scheduleFixture)

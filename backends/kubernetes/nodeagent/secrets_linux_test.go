@@ -24,7 +24,7 @@ func TestCluster_secretsAreNowhereElse(t *testing.T) {
 			w.settings.DryRun = dry
 			w.Env.Handlers.Register("file", fileplugin.New())
 			for _, how := range []string{"fails", "panics", "does nothing", "cannot look", "does not know"} {
-				w.Env.Handlers.Register(strings.ReplaceAll("shows "+how, " ", "-"), talker{w.Handler, how})
+				w.Env.Handlers.Register(strings.ReplaceAll("shows "+how, " ", "-"), leakingHandler{w.Handler, how})
 			}
 			w.object(t, "secrets/hidden", body{"data": body{"key": base64.StdEncoding.EncodeToString([]byte(secret)), "mode": base64.StdEncoding.EncodeToString([]byte("hunter2"))}})
 			config := func(kind string, params body) body {
@@ -74,16 +74,16 @@ func TestCluster_secretsAreNowhereElse(t *testing.T) {
 				}
 				w.until(t, "an Event", func() bool { return w.events(t, "hidden-fails")["Warning Failed"] != "" })
 			}
-			said := map[string]string{"log": w.log.String(), "output": "", "ready": nodeconfig.ErrorText(w.agent.health.Ready())}
+			output := map[string]string{"log": w.log.String(), "output": "", "ready": nodeconfig.ErrorText(w.agent.health.Ready())}
 			for _, path := range []string{nodeConfigs, "/api/v1/events", "/apis/keel.tlspu.io/v1alpha1/nodestates"} {
 				var list json.RawMessage
-				w.ask(t, path, &list)
-				said[path] = string(list)
+				w.httpGet(t, path, &list)
+				output[path] = string(list)
 			}
-			answer := httptest.NewRecorder()
-			w.agent.metrics.Handler(w.Env.Log).ServeHTTP(answer, httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/metrics", nil))
-			said["metrics"] = answer.Body.String()
-			for where, text := range said {
+			response := httptest.NewRecorder()
+			w.agent.metrics.Handler(w.Env.Log).ServeHTTP(response, httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/metrics", nil))
+			output["metrics"] = response.Body.String()
+			for where, text := range output {
 				for _, form := range []string{"hunter2", "correct-horse", base64.StdEncoding.EncodeToString([]byte(secret)), base64.RawStdEncoding.EncodeToString([]byte("hunter2"))} {
 					if strings.Contains(text, form) {
 						t.Errorf("%s shows the Secret", where)

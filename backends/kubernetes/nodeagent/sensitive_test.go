@@ -18,12 +18,12 @@ import (
 	"github.com/tlspu/keel/test/nodetest"
 )
 
-type talker struct {
+type leakingHandler struct {
 	nodetest.Setting
 	how string
 }
 
-func (h talker) Ensure(ctx context.Context, c handler.Call) (bool, error) {
+func (h leakingHandler) Ensure(ctx context.Context, c handler.Call) (bool, error) {
 	params := c.Params
 	switch h.how {
 	case "fails":
@@ -38,7 +38,7 @@ func (h talker) Ensure(ctx context.Context, c handler.Call) (bool, error) {
 	return h.Setting.Ensure(ctx, c)
 }
 
-func (h talker) Observe(ctx context.Context, l handler.Request) (declared, observed drift.State, err error) {
+func (h leakingHandler) Observe(ctx context.Context, l handler.Request) (declared, observed drift.State, err error) {
 	params := l.Params
 	switch h.how {
 	case "cannot look":
@@ -64,7 +64,7 @@ func TestAgent_handlerThatShowsSecrets(t *testing.T) {
 			w := newDirFixture(t)
 			w.osRelease(t, "ID=debian\n")
 			w.Env.Handlers = plugin.NewRegistry[handler.Handler]("handler")
-			w.Env.Handlers.Register("file", talker{w.Handler, how})
+			w.Env.Handlers.Register("file", leakingHandler{w.Handler, how})
 			w.settings.DryRun = dry
 			if err := os.WriteFile(filepath.Join(w.Env.Root, "etc/a"), []byte("password=old-hunter2\n"), 0o600); err != nil {
 				t.Fatal(err)
@@ -78,13 +78,13 @@ func TestAgent_handlerThatShowsSecrets(t *testing.T) {
 			if got := w.content(t, "a"); how == "works" && !dry && got != "password="+pass+"\n" {
 				t.Errorf("content %q", got)
 			}
-			if said := w.agent.reporter.history["a"].lastErr; strings.Contains(said, "hunter2") || said == "" && how != "works" && !dry {
-				t.Errorf("%s: said %q", how, said)
+			if output := w.agent.reporter.history["a"].lastErr; strings.Contains(output, "hunter2") || output == "" && how != "works" && !dry {
+				t.Errorf("%s: said %q", how, output)
 			}
 			if !dry && how != "waits" {
 				w.grep(t)
-			} else if said := w.log.String() + w.out.String(); strings.Contains(said, "hunter2") {
-				t.Errorf("%s: the log shows it:\n%s", how, said)
+			} else if output := w.log.String() + w.out.String(); strings.Contains(output, "hunter2") {
+				t.Errorf("%s: the log shows it:\n%s", how, output)
 			}
 		}
 	}

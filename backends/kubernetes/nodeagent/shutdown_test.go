@@ -25,7 +25,7 @@ func (j validatingHandler) Validate(map[string]string) error {
 
 // A signal interrupts reading, within a file and between files, without changing or
 // deleting anything.
-func TestAgent_signalEndsReading(t *testing.T) {
+func TestAgent_signalInterruptsReading(t *testing.T) {
 	docs := func(names ...string) (text string) {
 		for _, name := range names {
 			text += strings.Replace(nodetest.Doc(name, "x"), "type: setting", "type: judge", 1)
@@ -65,13 +65,13 @@ func TestAgent_signalEndsReading(t *testing.T) {
 				tt.files[i] = strings.ReplaceAll(tt.files[i], "value: x", "value: other")
 			}
 			write()
-			looked := w.observations()
+			observed := w.observations()
 			validated, end = 0, 1
 			if err := w.agent.refresh(ctx); !errors.Is(err, context.Canceled) {
 				t.Errorf("refresh ended with %v", err)
 			}
 			w.loop.Pass(ctx)
-			if validated >= all/2 || w.observations() != 0 || looked == 0 {
+			if validated >= all/2 || w.observations() != 0 || observed == 0 {
 				t.Errorf("after the signal it judged %d of %d times and looked %d times", validated, all, w.observations())
 			}
 			if n := len(w.agent.scheduler.states); n != 4 {

@@ -16,7 +16,7 @@ import (
 )
 
 func TestConfig_partialClaims(t *testing.T) {
-	w := newWorld(t)
+	w := newFixture(t)
 	for params, want := range map[string]bool{
 		"pth: /etc/a, value: x": true, "path: etc/a, value: x": true, "path: /etc/a": false,
 		"path: /etc/a, value: x": false, "path: '/etc/{{ .Node.Name }}', value: x": true, "path: /etc/a, value: '{{ .Node.Name }}'": false,
@@ -30,7 +30,7 @@ func TestConfig_partialClaims(t *testing.T) {
 
 // A path that is longer than any valid one costs no time or memory.
 func TestClaims_overlongPaths(t *testing.T) {
-	w := newWorld(t)
+	w := newFixture(t)
 	w.Env.Handlers.Register("file", filehandler.New())
 	long := managedFile("long", "path: "+strings.Repeat("/a", 100_000)+", content: a")
 	if set := read(w.Env, []plugin.Doc{long}); len(set.configs[0].claims) > 0 || set.configs[0].Err == nil {
@@ -42,7 +42,7 @@ func TestClaims_overlongPaths(t *testing.T) {
 // through a symlink.
 func TestKind_directoryThatARunMakes(t *testing.T) {
 	for _, names := range [][2]string{{"a", "b"}, {"b", "a"}} { // a is the older one, in either order
-		w := newWorld(t)
+		w := newFixture(t)
 		w.Env.Handlers.Register("file", filehandler.New())
 		if err := os.Symlink("/opt/app", filepath.Join(w.Env.Root, "srv-link")); err != nil {
 			t.Fatal(err)
@@ -71,7 +71,7 @@ func TestKind_directoryThatARunMakes(t *testing.T) {
 
 // A run makes a symlink through which an unchanged file belongs to an older NodeConfig.
 func TestKind_symlinkThatARunMakes(t *testing.T) {
-	w := newWorld(t)
+	w := newFixture(t)
 	w.Env.Handlers.Register("file", filehandler.New())
 	w.Env.Handlers.Register("link", filehandler.Link{})
 	dir := filepath.Join(w.Env.Root, "srv")
@@ -126,7 +126,7 @@ func TestKind_oneFile(t *testing.T) {
 		{"a link and its file", []plugin.Doc{managedFile("a", "path: /etc/x, content: a"), managedFile("b", "path: /etc/l, link: replace, content: b")}, "", "", "a"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			w := newWorld(t)
+			w := newFixture(t)
 			w.Env.Handlers.Register("file", filehandler.New())
 			if err := os.Mkdir(filepath.Join(w.Env.Root, "etc"), 0o755); err != nil {
 				t.Fatal(err)

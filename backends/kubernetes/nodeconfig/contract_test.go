@@ -20,7 +20,7 @@ import (
 // TestTargets_contract runs the contract of the engine with every sort of target that
 // documents give.
 func TestTargets_contract(t *testing.T) {
-	w := newWorld(t)
+	w := newFixture(t)
 	w.Edit(t, "old")
 	journal := filepath.Join(w.Env.Root, JournalDir, "open.json")
 	if err := os.MkdirAll(filepath.Dir(journal), 0o700); err != nil {
@@ -53,7 +53,7 @@ func TestTargets_contract(t *testing.T) {
 }
 
 func TestTargets_badDocumentsLetOthersGoOn(t *testing.T) {
-	w := newWorld(t)
+	w := newFixture(t)
 	docs := []plugin.Doc{
 		nodetest.Document("a.yaml", nodetest.Doc("a", "one")),
 		nodetest.Document("b.yaml", "kind: NodeConfig\n"),
@@ -88,7 +88,7 @@ func TestTargets_badDocumentsLetOthersGoOn(t *testing.T) {
 // TestValidate_refusesTypos: a misspelt parameter must not leave the intended one at
 // its default.
 func TestValidate_refusesTypos(t *testing.T) {
-	w := newWorld(t)
+	w := newFixture(t)
 	typo := strings.Replace(nodetest.Doc("a", "one"), "value:", "vlaue:", 1)
 	docs := []plugin.Doc{
 		nodetest.Document("a.yaml", typo),
@@ -136,7 +136,7 @@ func TestCheckTypos_state(t *testing.T) {
 
 // TestValidate_repeatedKey checks the exit code in docs/reference/cli/exit-codes.md.
 func TestValidate_repeatedKey(t *testing.T) {
-	w := newWorld(t)
+	w := newFixture(t)
 	errs := validate(t.Context(), w.Env, []plugin.Doc{nodetest.Document("a.yaml", strings.Replace(nodetest.Doc("a", "one"), "value:", "value: x, value:", 1))})
 	var exit *report.ExitError
 	if !errors.As(errs[0], &exit) || exit.Code != report.ExitUnreadable {
@@ -144,8 +144,8 @@ func TestValidate_repeatedKey(t *testing.T) {
 	}
 }
 
-func TestValidate_judgesEachDocument(t *testing.T) {
-	w := newWorld(t)
+func TestValidate_checksEachDocument(t *testing.T) {
+	w := newFixture(t)
 	errs := validate(t.Context(), w.Env, []plugin.Doc{
 		nodetest.Document("a.yaml", nodetest.Doc("a", "one")),
 		nodetest.Document("b.yaml", strings.Replace(nodetest.Doc("b", "one"), "setting", "seting", 1)),

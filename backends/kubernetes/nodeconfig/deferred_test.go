@@ -21,7 +21,7 @@ import (
 )
 
 func TestTarget_inTheOrderListed(t *testing.T) {
-	w := newWorld(t)
+	w := newFixture(t)
 	if res := w.ensure(t, settingDoc+"  services: [b.service, a.service]\n"); res.Err != nil {
 		t.Fatal(res.Err)
 	}
@@ -30,7 +30,7 @@ func TestTarget_inTheOrderListed(t *testing.T) {
 
 // TestTarget_stoppedUnitIsNotStarted: but a failed one is restarted.
 func TestTarget_stoppedUnitIsNotStarted(t *testing.T) {
-	w := newWorld(t)
+	w := newFixture(t)
 	w.Systemd.Change(t, func(u *contract.SystemdState) {
 		u.Units["a.service"].Active = "inactive"
 		u.Units["b.service"].Active = "failed"
@@ -56,7 +56,7 @@ func (forgetful) Ensure(context.Context, handler.Call) (bool, error) { return tr
 
 // TestTarget_changeThatDoesNotLast restarts nothing and leaves no record.
 func TestTarget_changeThatDoesNotLast(t *testing.T) {
-	w := newWorld(t)
+	w := newFixture(t)
 	w.Env.Handlers = plugin.NewRegistry[handler.Handler]("handler")
 	w.Env.Handlers.Register("setting", forgetful{w.Handler})
 	for range 2 {
@@ -74,7 +74,7 @@ func TestTarget_changeThatDoesNotLast(t *testing.T) {
 // content, none afterwards, and an error that names the file system.
 func TestTarget_modeOnFUSE(t *testing.T) {
 	parts.Need(t, "root", "bindfs")
-	w := newWorld(t)
+	w := newFixture(t)
 	w.Env.Handlers = plugin.NewRegistry[handler.Handler]("handler")
 	w.Env.Handlers.Register("file", file.New())
 	boot := filepath.Join(w.Env.Root, "boot")
@@ -110,11 +110,11 @@ func (bare) Run(context.Context, command.Cmd) ([]byte, error) { return nil, fs.E
 // TestTarget_noSystemctl: the error names the pending record and how to drop it, also
 // in a dry run. Without its units, or without restarts, the NodeConfig succeeds.
 func TestTarget_noSystemctl(t *testing.T) {
-	for name, settle := range map[string]func(*world) string{
-		"without units":    func(*world) string { return settingDoc },
-		"without restarts": func(w *world) string { w.Env.Settings = &Settings{NoRestart: true}; return settingDoc + services },
+	for name, settle := range map[string]func(*fixture) string{
+		"without units":    func(*fixture) string { return settingDoc },
+		"without restarts": func(w *fixture) string { w.Env.Settings = &Settings{NoRestart: true}; return settingDoc + services },
 	} {
-		w := newWorld(t)
+		w := newFixture(t)
 		w.Env.Run = bare{}
 		for _, dry := range []bool{true, false} {
 			res := drift.Ensure(t.Context(), w.target(t, settingDoc+services), drift.Options{DryRun: dry})
@@ -136,7 +136,7 @@ func TestTarget_noSystemctl(t *testing.T) {
 // TestTarget_oneRestartForAPass: NodeConfigs of one pass that list the same unit share
 // one restart, verified for each. A failed change of one does not stop the others.
 func TestTarget_oneRestartForAPass(t *testing.T) {
-	w := newWorld(t)
+	w := newFixture(t)
 	var docs []plugin.Doc
 	for i := range 8 {
 		name := fmt.Sprintf("n%d", i)

@@ -13,9 +13,9 @@ import (
 )
 
 // queryingHandler observes through a cached command.
-type asking struct{ nodetest.Setting }
+type queryingHandler struct{ nodetest.Setting }
 
-func (asking) Observe(ctx context.Context, l handler.Request) (declared, observed drift.State, err error) {
+func (queryingHandler) Observe(ctx context.Context, l handler.Request) (declared, observed drift.State, err error) {
 	out, err := l.Query.Run(ctx, command.Cmd{Argv: []string{"value"}, Query: true})
 	if err != nil {
 		return nil, nil, err
@@ -25,12 +25,12 @@ func (asking) Observe(ctx context.Context, l handler.Request) (declared, observe
 }
 
 // valueRunner serves the query of queryingHandler.
-type valued struct {
+type valueRunner struct {
 	command.Runner
 	value *string
 }
 
-func (v valued) Run(ctx context.Context, c command.Cmd) ([]byte, error) {
+func (v valueRunner) Run(ctx context.Context, c command.Cmd) ([]byte, error) {
 	if c.Argv[0] == "value" {
 		return []byte(*v.value), nil
 	}
@@ -38,11 +38,11 @@ func (v valued) Run(ctx context.Context, c command.Cmd) ([]byte, error) {
 }
 
 func TestTarget_freshUnderTheLock(t *testing.T) {
-	w := newWorld(t)
+	w := newFixture(t)
 	value := "old"
 	w.Env.Handlers = plugin.NewRegistry[handler.Handler]("handler")
-	w.Env.Handlers.Register("setting", asking{w.Handler})
-	run := valued{w.Systemd, &value}
+	w.Env.Handlers.Register("setting", queryingHandler{w.Handler})
+	run := valueRunner{w.Systemd, &value}
 	fresh := func(t testing.TB, run command.Runner) drift.Planner {
 		env := w.Env
 		env.Run = run

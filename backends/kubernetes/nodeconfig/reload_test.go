@@ -20,8 +20,8 @@ import (
 var unitDoc = strings.Replace(settingDoc, "/etc/one", "/etc/systemd/system/a.service.d/10.conf", 1)
 
 // booted returns a newWorld on which systemd runs.
-func booted(t *testing.T) *world {
-	w := newWorld(t)
+func booted(t *testing.T) *fixture {
+	w := newFixture(t)
 	run(t, w.Env.Root)
 	return w
 }
@@ -76,7 +76,7 @@ func TestTarget_reloadInAChroot(t *testing.T) {
 
 // On a root without a running systemd, the reload is skipped with a note.
 func TestTarget_unitFileOfAnImage(t *testing.T) {
-	w := newWorld(t)
+	w := newFixture(t)
 	w.Env.Run = bare{}
 	var notes []string
 	w.Env.Note = func(target, note string) { notes = append(notes, target+": "+note) }

@@ -16,10 +16,10 @@ import (
 	"github.com/tlspu/keel/test/nodetest"
 )
 
-// world is a host with one NodeConfig.
-type world struct{ *nodetest.Fixture }
+// fixture is a host with one NodeConfig.
+type fixture struct{ *nodetest.Fixture }
 
-func newWorld(t testing.TB) *world { return &world{nodetest.NewFixture(t)} }
+func newFixture(t testing.TB) *fixture { return &fixture{nodetest.NewFixture(t)} }
 
 const settingDoc = `apiVersion: keel.tlspu.io/v1alpha1
 kind: NodeConfig
@@ -32,7 +32,7 @@ spec:
 const services = "  services: [a.service, b.service]\n"
 
 // target returns the target of a document as the command line does.
-func (w *world) target(t testing.TB, doc string) drift.Planner {
+func (w *fixture) target(t testing.TB, doc string) drift.Planner {
 	t.Helper()
 	ts, err := targets(t.Context(), w.Env, []plugin.Doc{nodetest.Document("one.yaml", doc)})
 	if err != nil {
@@ -41,13 +41,13 @@ func (w *world) target(t testing.TB, doc string) drift.Planner {
 	return ts[0].(drift.Planner)
 }
 
-func (w *world) ensure(t testing.TB, doc string) drift.Result {
+func (w *fixture) ensure(t testing.TB, doc string) drift.Result {
 	t.Helper()
 	return drift.Ensure(t.Context(), w.target(t, doc), drift.Options{})
 }
 
 // journal opens the journal of the NodeConfig.
-func (w *world) journal(t testing.TB) *restart.File {
+func (w *fixture) journal(t testing.TB) *restart.File {
 	t.Helper()
 	m, err := OpenHost(w.Env)
 	if err != nil {
@@ -57,7 +57,7 @@ func (w *world) journal(t testing.TB) *restart.File {
 	return restart.NewFile(m.Tree, JournalDir+"/one.json")
 }
 
-func (w *world) record(t testing.TB) (rec restart.Record, open bool) {
+func (w *fixture) record(t testing.TB) (rec restart.Record, open bool) {
 	t.Helper()
 	rec, open, err := w.journal(t).Load(t.Context())
 	if err != nil {
@@ -74,7 +74,7 @@ func texts(res drift.Result) (list []string) {
 }
 
 func TestTarget_changesAndRestartsOnce(t *testing.T) {
-	w := newWorld(t)
+	w := newFixture(t)
 	res := w.ensure(t, settingDoc+services)
 	if res.Err != nil || !res.Changed {
 		t.Fatalf("changed %v, error %v", res.Changed, res.Err)
@@ -98,7 +98,7 @@ func TestTarget_changesAndRestartsOnce(t *testing.T) {
 }
 
 func TestTarget_withoutServicesKeepsNoJournal(t *testing.T) {
-	w := newWorld(t)
+	w := newFixture(t)
 	res := w.ensure(t, settingDoc)
 	if res.Err != nil || !res.Changed {
 		t.Fatalf("changed %v, error %v", res.Changed, res.Err)
@@ -115,7 +115,7 @@ func TestTarget_withoutServicesKeepsNoJournal(t *testing.T) {
 // After a failed Ensure the restart stays pending. It follows the next successful
 // Ensure, even if that one changes nothing.
 func TestTarget_failedEnsureLeavesTheRestartPending(t *testing.T) {
-	w := newWorld(t)
+	w := newFixture(t)
 	*w.Handler.Fail = errors.New("disk on fire")
 	res := w.ensure(t, settingDoc+services)
 	if res.Err == nil || !strings.Contains(res.Err.Error(), "disk on fire") {
@@ -137,7 +137,7 @@ func TestTarget_failedEnsureLeavesTheRestartPending(t *testing.T) {
 }
 
 func TestTarget_failedRestartIsRetriedAlone(t *testing.T) {
-	w := newWorld(t)
+	w := newFixture(t)
 	w.Systemd.Change(t, func(u *contract.SystemdState) { u.Units["b.service"].Fails = 1 })
 	res := w.ensure(t, settingDoc+services)
 	if res.Err == nil || !strings.Contains(res.Err.Error(), "b.service") || strings.Contains(res.Err.Error(), "restart a.service:") {
@@ -157,7 +157,7 @@ func TestTarget_failedRestartIsRetriedAlone(t *testing.T) {
 // A new change while a restart is pending requires all restarts again, also of units
 // that were already restarted.
 func TestTarget_changeWhileARestartIsPending(t *testing.T) {
-	w := newWorld(t)
+	w := newFixture(t)
 	w.Systemd.Change(t, func(u *contract.SystemdState) { u.Units["b.service"].Fails = 1 })
 	w.ensure(t, settingDoc+services)
 	w.Systemd.Log(t)
@@ -170,7 +170,7 @@ func TestTarget_changeWhileARestartIsPending(t *testing.T) {
 
 // A unit that the NodeConfig no longer lists is not restarted.
 func TestTarget_editedWhileARestartIsPending(t *testing.T) {
-	w := newWorld(t)
+	w := newFixture(t)
 	w.Systemd.Change(t, func(u *contract.SystemdState) { u.Units["b.service"].Fails = 1 })
 	w.ensure(t, settingDoc+"  services: [b.service]\n")
 	w.Systemd.Log(t)
@@ -191,7 +191,7 @@ func TestTarget_servicesCorrectedWhileARestartIsPending(t *testing.T) {
 		{"what was left is removed", "a.service, typo.service", "a.service", ""},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			w := newWorld(t)
+			w := newFixture(t)
 			w.Systemd.Change(t, func(u *contract.SystemdState) {
 				if strings.Contains(tt.before, "b") {
 					u.Units["b.service"].Fails = 1
@@ -222,7 +222,7 @@ func TestTarget_servicesCorrectedWhileARestartIsPending(t *testing.T) {
 // A handler that cannot observe runs every time. Only a change leads to restarts, and
 // earlier proofs stay valid.
 func TestTarget_blindHandler(t *testing.T) {
-	w := newWorld(t)
+	w := newFixture(t)
 	doc := strings.Replace(settingDoc, "type: setting", "type: blind", 1) + services
 	w.Systemd.Change(t, func(u *contract.SystemdState) { u.Units["b.service"].Fails = 1 })
 	if res := w.ensure(t, doc); res.Err == nil {
@@ -247,7 +247,7 @@ func TestTarget_blindHandler(t *testing.T) {
 
 // A change that is not attempted leaves no record.
 func TestTarget_refusedStepLeavesNoMark(t *testing.T) {
-	w := newWorld(t)
+	w := newFixture(t)
 	if err := os.MkdirAll(filepath.Join(w.Env.Root, "etc/one"), 0o755); err != nil { // a directory in place of the file
 		t.Fatal(err)
 	}
@@ -264,7 +264,7 @@ func TestTarget_refusedStepLeavesNoMark(t *testing.T) {
 
 func TestTarget_brokenJournalRefuses(t *testing.T) {
 	for _, content := range []string{"", "{", `{"phase":"done"}`, `{"phase":"ensuring","units":{"-a":""}}`} {
-		w := newWorld(t)
+		w := newFixture(t)
 		file := filepath.Join(w.Env.Root, JournalDir, "one.json")
 		if err := os.MkdirAll(filepath.Dir(file), 0o700); err != nil {
 			t.Fatal(err)
@@ -288,7 +288,7 @@ func TestTarget_brokenJournalRefuses(t *testing.T) {
 // In a chroot systemctl ignores commands: the change is made, the restart stays
 // pending, and the error names the exec mode that works.
 func TestTarget_systemctlInAChroot(t *testing.T) {
-	w := newWorld(t)
+	w := newFixture(t)
 	w.Systemd.Change(t, func(u *contract.SystemdState) { u.Chroot = true })
 	for range 2 {
 		res := w.ensure(t, settingDoc+services)
@@ -310,7 +310,7 @@ func TestTarget_systemctlInAChroot(t *testing.T) {
 }
 
 func TestTarget_dryRunDoesNothing(t *testing.T) {
-	w := newWorld(t)
+	w := newFixture(t)
 	res := drift.Ensure(t.Context(), w.target(t, settingDoc+services), drift.Options{DryRun: true})
 	if res.Err != nil || len(res.Steps) != 4 {
 		t.Errorf("%d steps, error %v", len(res.Steps), res.Err)

@@ -25,7 +25,7 @@ func TestKind_purge(t *testing.T) {
 		{"no agent", "/var/lib/keel/restart/notes", "", ""},
 		{"an agent", claims.File, `[{"name":"b","claims":["path:/etc/jobs/agent"]}]`, "purge /etc/jobs of old: some NodeConfigs of this host are unknown, so a file may belong to one of them: an agent manages this host: "},
 	} {
-		w := newWorld(t)
+		w := newFixture(t)
 		w.Env.Handlers.Register("file", filehandler.New())
 		w.Env.Handlers.Register("directory", filehandler.NewDirectory(func(_ context.Context, _ handler.Request, files []string) ([]string, error) { return files, nil }))
 		dir, file := filepath.Join(w.Env.Root, "etc/jobs"), filepath.Join(w.Env.Root, tt.file)
@@ -54,8 +54,8 @@ func TestKind_purge(t *testing.T) {
 }
 
 // An unreadable claims file is an error, not proof that there is no agent.
-func TestMachine_others(t *testing.T) {
-	w := newWorld(t)
+func TestHost_checkSoleManager(t *testing.T) {
+	w := newFixture(t)
 	m, err := OpenHost(w.Env)
 	if err != nil {
 		t.Fatal(err)

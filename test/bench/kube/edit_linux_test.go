@@ -16,7 +16,7 @@ import (
 	"github.com/tlspu/keel/test/kubetest"
 )
 
-var edits = flag.Int("edits", 200, "edits whose way to the disk is timed, of each kind")
+var edits = flag.Int("edits", 200, "edits of each kind to time")
 
 // BenchmarkEdit measures the time from an edit to the file on disk. Nodes spread an
 // edit of a NodeConfig over a tenth of its interval. A new label of the Node that makes

@@ -26,8 +26,8 @@ import (
 )
 
 var (
-	agents  = flag.Int("agents", 2500, "agents that write what came of one NodeConfig")
-	watches = flag.Int("watches", 20, "watches of the NodeConfigs that are held meanwhile; agents hold one each")
+	agents  = flag.Int("agents", 2500, "agents that report on one NodeConfig")
+	watches = flag.Int("watches", 20, "concurrent NodeConfig watches; a real agent has one")
 	window  = flag.Duration("window", time.Minute, "time over which the agents spread their runs")
 	most    = flag.Duration("most", 5*time.Minute, "how long results may take after the last run")
 )

@@ -178,7 +178,7 @@ func (f *kataFleet) agent(ctx context.Context, node string, watch bool) error {
 			return nil
 		case <-timer.C:
 		}
-		now, err := f.look(ctx, node, known, watch)
+		now, err := f.pollSource(ctx, node, known, watch)
 		switch {
 		case errors.Is(err, errBusy):
 			timer.Reset(retry)
@@ -195,7 +195,7 @@ func (f *kataFleet) agent(ctx context.Context, node string, watch bool) error {
 }
 
 // pollSource returns the source's content, and records it if it differs from known.
-func (f *kataFleet) look(ctx context.Context, node, known string, watch bool) (string, error) {
+func (f *kataFleet) pollSource(ctx context.Context, node, known string, watch bool) (string, error) {
 	own := "/api/v1/nodes/" + node
 	get := func(path string, into io.Writer) error {
 		return f.send(ctx, node, http.MethodGet, path, nil, into, nil)

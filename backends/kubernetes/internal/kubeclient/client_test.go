@@ -85,17 +85,17 @@ current-context: c
 			if err != nil {
 				t.Fatal(err)
 			}
-			ask := func() error {
+			request := func() error {
 				_, err := client.ServerVersion(t.Context())
 				return err
 			}
 			for range 2 { // client-go trusts a token that it has just read
-				if err := ask(); !apierrors.IsUnauthorized(err) {
+				if err := request(); !apierrors.IsUnauthorized(err) {
 					t.Fatalf("got %v, want it refused", err)
 				}
 			}
 			tt.renew()
-			if err := ask(); (err == nil) != tt.again {
+			if err := request(); (err == nil) != tt.again {
 				t.Errorf("with a new token: %v", err)
 			}
 		})

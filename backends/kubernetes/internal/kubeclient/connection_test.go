@@ -26,7 +26,7 @@ func probingClient(t *testing.T, node string, probe func() error) *Client {
 }
 
 // All waiters resume soon after the server is back, and share one prober.
-func TestAwait_outages(t *testing.T) {
+func TestWaitReady_outages(t *testing.T) {
 	unready := apierrors.NewInternalError(errors.New("etcd failed"))
 	tests := []struct {
 		name    string
@@ -76,7 +76,7 @@ func TestAwait_outages(t *testing.T) {
 }
 
 // The probes of many nodes are spread evenly over the interval.
-func TestAwait_spreadsAFleet(t *testing.T) {
+func TestWaitReady_spreadsAFleet(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const nodes, parts = 1000, 10
 		began := time.Now()
@@ -99,7 +99,7 @@ func TestAwait_spreadsAFleet(t *testing.T) {
 }
 
 // Cancelling one waiter does not release the others.
-func TestAwait_waitsForThoseWhoStay(t *testing.T) {
+func TestWaitReady_waitsForThoseWhoStay(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		began := time.Now()
 		c := probingClient(t, "n1", func() error {
@@ -126,12 +126,12 @@ func TestAwait_waitsForThoseWhoStay(t *testing.T) {
 
 // A watch retries as soon as an unreachable server is back. After an error response, the
 // reflector backs off.
-func TestFeed_asksAgain(t *testing.T) {
+func TestWatch_retries(t *testing.T) {
 	const empty = `{"kind":"NodeConfigList","apiVersion":"keel.tlspu.io/v1alpha1","metadata":{"resourceVersion":"7"},"items":[]}`
-	away := func(d time.Duration) bool { return d < 38*time.Second }
+	down := func(d time.Duration) bool { return d < 38*time.Second }
 	tests := []struct {
 		name    string
-		away    kubetest.Response // the response to all requests during the outage
+		down    kubetest.Response // the response to all requests during the outage
 		then    kubetest.Response
 		ready   bool // probes succeed all the time
 		wantErr bool
@@ -152,14 +152,14 @@ func TestFeed_asksAgain(t *testing.T) {
 				began, asked := time.Now(), 0
 				api := kubetest.NewFake(func(request string) kubetest.Response {
 					if strings.Contains(request, "/readyz") {
-						if tt.ready || !away(time.Since(began)) {
+						if tt.ready || !down(time.Since(began)) {
 							return kubetest.Response{Code: 200, Body: "ok", Header: http.Header{"Content-Type": {"text/plain"}}}
 						}
-						return tt.away
+						return tt.down
 					}
 					asked++
-					if away(time.Since(began)) {
-						return tt.away
+					if down(time.Since(began)) {
+						return tt.down
 					}
 					return tt.then
 				})

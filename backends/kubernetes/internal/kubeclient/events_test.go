@@ -67,7 +67,7 @@ func echo(request string) kubetest.Response {
 	return kubetest.Response{Code: 201, Body: "{" + body}
 }
 
-func TestEvents_sayWhatHappened(t *testing.T) {
+func TestEvents_createAndCount(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		began := time.Now()
 		e, d := newEvents(t, echo)
@@ -139,9 +139,9 @@ func TestEvents_namespaces(t *testing.T) {
 func TestEvents_fail(t *testing.T) {
 	const probed = "0s 4s 8s 13s 23s 40s 1m14s 2m15s" // the server is ready, so each waits for a probe and its back-off
 	tests := []struct {
-		name   string
-		answer kubetest.Response
-		want   string // when requests arrived
+		name     string
+		response kubetest.Response
+		want     string // when requests arrived
 	}{
 		{"no connection", kubetest.Response{}, probed},
 		{"500", kubetest.ErrorResponse(500, "", "etcdserver: mvcc: database space exceeded", ""), probed},
@@ -153,7 +153,7 @@ func TestEvents_fail(t *testing.T) {
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				e, d := newEvents(t, func(string) kubetest.Response { return tt.answer })
+				e, d := newEvents(t, func(string) kubetest.Response { return tt.response })
 				e.Event(about("motd", "uid-a"), corev1.EventTypeNormal, "Changed", "configuration applied")
 				var times []string
 				for _, r := range d.after(150 * time.Second) {

@@ -21,10 +21,10 @@ func (m *hangingServer) RoundTrip(*http.Request) (*http.Response, error) {
 }
 
 // The first request without a response makes the agent unready.
-func TestFeed_hearsOfNoAnswer(t *testing.T) {
+func TestWatch_reportsTimeout(t *testing.T) {
 	for _, tt := range []struct {
-		name string
-		ask  func(ctx context.Context, f watcher) error
+		name    string
+		request func(ctx context.Context, f watcher) error
 	}{
 		{"list", func(ctx context.Context, f watcher) error {
 			_, err := f.listWatch(ctx).ListWithContextFunc(ctx, metav1.ListOptions{})
@@ -39,16 +39,16 @@ func TestFeed_hearsOfNoAnswer(t *testing.T) {
 			server := new(hangingServer)
 			ctx, stop := context.WithCancel(t.Context())
 			defer stop()
-			var heard []error
+			var results []error
 			f := watcher{client: clientOf(t, server, options("n1", nil)), Watch: Watch{Group: v1alpha1.GroupVersion, Resource: "nodeconfigs", OnResult: func(err error) {
-				heard = append(heard, err)
+				results = append(results, err)
 				stop() // it would retry otherwise
 			}}}
-			if tt.ask(ctx, f) == nil {
+			if tt.request(ctx, f) == nil {
 				t.Error("no error")
 			}
-			if len(heard) != 1 || heard[0] == nil || server.requests != 1 {
-				t.Errorf("heard %v after %d requests, want one error after one", errors.Join(heard...), server.requests)
+			if len(results) != 1 || results[0] == nil || server.requests != 1 {
+				t.Errorf("heard %v after %d requests, want one error after one", errors.Join(results...), server.requests)
 			}
 		})
 	}

@@ -20,7 +20,7 @@ import (
 )
 
 // Alternating list and watch denials are logged once.
-func TestFeed_explainsARightThatIsMissingByTheSameText(t *testing.T) {
+func TestWatch_stableForbiddenError(t *testing.T) {
 	f := watcher{client: &Client{}, Watch: Watch{Resource: "secrets", Namespace: "default", Name: "db"}}
 	want := `give the agent's ServiceAccount get, list and watch on secrets default/db: secrets "db" is forbidden: User "keel" cannot read resource "secrets"`
 	for _, verb := range []string{"list", "watch"} {
@@ -32,7 +32,7 @@ func TestFeed_explainsARightThatIsMissingByTheSameText(t *testing.T) {
 }
 
 // Every request to an unreachable API server gives the same text, so it is logged once.
-func TestFeed_explainsTheSameByTheSameText(t *testing.T) {
+func TestWatch_stableConnectionError(t *testing.T) {
 	f := watcher{client: &Client{}, Watch: Watch{Resource: "secrets", Namespace: "default", Name: "db"}}
 	refused := errors.New("dial tcp 127.0.0.1:6443: connect: connection refused")
 	for err, want := range map[error]string{
@@ -78,7 +78,7 @@ func TestLogChange_logsRepetitionsOnce(t *testing.T) {
 
 // A stopped watch drops its error. On shutdown the error is kept, to explain unsent
 // writes.
-func TestFollow_forgetsTheErrorWhenStopped(t *testing.T) {
+func TestStartWatch_forgetsTheErrorWhenStopped(t *testing.T) {
 	for _, stopped := range []bool{true, false} {
 		synctest.Test(t, func(t *testing.T) {
 			api := kubetest.NewFake(kubetest.InOrder(kubetest.ErrorResponse(403, "Forbidden", "no", "")))
@@ -103,7 +103,7 @@ func TestFollow_forgetsTheErrorWhenStopped(t *testing.T) {
 }
 
 // Relists are coalesced until the primary watch has its list.
-func TestRelist_waitsForTheLeadingFeed(t *testing.T) {
+func TestRelist_waitsForThePrimaryWatch(t *testing.T) {
 	for _, leading := range []bool{false, true} {
 		c := clientOf(t, nil, options("", nil))
 		c.hasPrimary = leading

@@ -22,7 +22,7 @@ func machine() map[string]string {
 	}
 }
 
-func TestAddMachine(t *testing.T) {
+func TestAddHostDefaults(t *testing.T) {
 	const unknown = " is not known: " + notGiven
 	for _, tt := range []struct {
 		name   string
@@ -68,7 +68,7 @@ func TestAddMachine(t *testing.T) {
 			for name := range tt.want {
 				names = append(names, name)
 			}
-			if diff := cmp.Diff(tt.want, got(f, names...)); diff != "" {
+			if diff := cmp.Diff(tt.want, lookupAll(f, names...)); diff != "" {
 				t.Errorf("facts (-want +got):\n%s", diff)
 			}
 		})

@@ -39,7 +39,7 @@ kernel:
 	for name := range want {
 		names = append(names, name)
 	}
-	if diff := cmp.Diff(want, got(f, names...)); diff != "" {
+	if diff := cmp.Diff(want, lookupAll(f, names...)); diff != "" {
 		t.Error(diff)
 	}
 }
@@ -114,7 +114,7 @@ func TestAdd(t *testing.T) {
 		"Node.Name": "a", "Node.ExternalIP": ".Node.ExternalIP: not set on this node", "Node.Hostname": ".Node.Hostname is not known: " + notGiven,
 		"OS.ID": "debian", "OS.VersionCodename": "trixie",
 	}
-	if diff := cmp.Diff(want, got(f, "Node.Name", "Node.ExternalIP", "Node.Hostname", "OS.ID", "OS.VersionCodename")); diff != "" {
+	if diff := cmp.Diff(want, lookupAll(f, "Node.Name", "Node.ExternalIP", "Node.Hostname", "OS.ID", "OS.VersionCodename")); diff != "" {
 		t.Error(diff)
 	}
 }

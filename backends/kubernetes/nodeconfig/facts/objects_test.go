@@ -73,7 +73,7 @@ func TestParse_objects(t *testing.T) {
 		"Cluster.Version": ".Cluster.Version is not known: " + notGiven,
 		"OS.ID":           ".OS.ID is not known: " + notGiven,
 	}
-	if diff := cmp.Diff(missing, got(f, "Node.ExternalIP", "Cluster.Version", "OS.ID")); diff != "" {
+	if diff := cmp.Diff(missing, lookupAll(f, "Node.ExternalIP", "Cluster.Version", "OS.ID")); diff != "" {
 		t.Error(diff)
 	}
 
@@ -83,7 +83,7 @@ func TestParse_objects(t *testing.T) {
 		t.Errorf("overruled %v", overridden)
 	}
 	missing["OS.ID"], missing["Node.Name"] = "debian", "web-1"
-	if diff := cmp.Diff(missing, got(machine, "Node.ExternalIP", "Cluster.Version", "OS.ID", "Node.Name")); diff != "" {
+	if diff := cmp.Diff(missing, lookupAll(machine, "Node.ExternalIP", "Cluster.Version", "OS.ID", "Node.Name")); diff != "" {
 		t.Error(diff)
 	}
 }
@@ -103,7 +103,7 @@ func TestSetNode_withoutStatus(t *testing.T) {
 		"Node.Conditions": ".Node.Conditions is not known: " + notReported,
 		"Node.Addresses":  ".Node.Addresses is not known: " + notReported,
 	}
-	if diff := cmp.Diff(want, got(f, "Node.Name", "Node.Labels", "Node.ProviderID", "Node.InternalIP", "Node.MachineID", "Node.Conditions", "Node.Addresses")); diff != "" {
+	if diff := cmp.Diff(want, lookupAll(f, "Node.Name", "Node.Labels", "Node.ProviderID", "Node.InternalIP", "Node.MachineID", "Node.Conditions", "Node.Addresses")); diff != "" {
 		t.Error(diff)
 	}
 	// A new Node with the same name has no facts of the old one.
@@ -119,7 +119,7 @@ func TestSetSystem_withoutAName(t *testing.T) {
 	ns.UID = "0a1b"
 	f.SetSystem(ns)
 	want := map[string]any{"Cluster.ID": "0a1b", "Cluster.Name": ".Cluster.Name: not set on this node"}
-	if diff := cmp.Diff(want, got(f, "Cluster.ID", "Cluster.Name")); diff != "" {
+	if diff := cmp.Diff(want, lookupAll(f, "Cluster.ID", "Cluster.Name")); diff != "" {
 		t.Error(diff)
 	}
 }

@@ -39,7 +39,7 @@ func root(t *testing.T, files map[string]string) *host.View {
 }
 
 // lookupAll returns the value or the error of each fact.
-func got(f Facts, names ...string) map[string]any {
+func lookupAll(f Facts, names ...string) map[string]any {
 	m := map[string]any{}
 	for _, name := range names {
 		value, err := f.Lookup(name)
@@ -72,7 +72,7 @@ func TestFromHost_findsTheRelease(t *testing.T) {
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			f := FromHost(root(t, tt.files))
-			if got := got(f, "OS.ID")["OS.ID"]; got != tt.want {
+			if got := lookupAll(f, "OS.ID")["OS.ID"]; got != tt.want {
 				t.Errorf("OS.ID = %v, want %v", got, tt.want)
 			}
 		})
@@ -93,7 +93,7 @@ func TestFromHost_kernel(t *testing.T) {
 			".Kernel.Release is not known: /proc/sys/kernel/osrelease: contains unprintable characters"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			if got := got(FromHost(root(t, tt.files)), "Kernel.Release")["Kernel.Release"]; got != tt.want {
+			if got := lookupAll(FromHost(root(t, tt.files)), "Kernel.Release")["Kernel.Release"]; got != tt.want {
 				t.Errorf("Kernel.Release = %v, want %v", got, tt.want)
 			}
 		})
@@ -132,7 +132,7 @@ func TestParseRelease(t *testing.T) {
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			f := FromHost(root(t, map[string]string{"etc/os-release": tt.line}))
-			if got := got(f, "OS.Name")["OS.Name"]; got != tt.want {
+			if got := lookupAll(f, "OS.Name")["OS.Name"]; got != tt.want {
 				t.Errorf("OS.Name = %q, want %q", got, tt.want)
 			}
 		})

@@ -7,7 +7,7 @@ import (
 )
 
 // A new kind of node in a later Go must be rejected, not run without hooks.
-func TestCompile_refusesWhatItDoesNotKnow(t *testing.T) {
+func TestCompile_rejectsUnknownNodes(t *testing.T) {
 	tree := parse.New(mainName)
 	if _, err := tree.Parse("{{ 1 }}", "", "", map[string]*parse.Tree{}); err != nil {
 		t.Fatal(err)

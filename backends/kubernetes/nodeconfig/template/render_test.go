@@ -286,7 +286,7 @@ func TestValue_sharesTheLimits(t *testing.T) {
 	}
 }
 
-func TestValue_saysWhatCameFromASecret(t *testing.T) {
+func TestValue_tracksSecrets(t *testing.T) {
 	for _, tt := range []struct {
 		template string
 		want     string

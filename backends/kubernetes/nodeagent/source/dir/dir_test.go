@@ -179,7 +179,7 @@ func TestDirectory_writeWithinATick(t *testing.T) {
 }
 
 // An unchanged file is not read again, however many there are.
-func TestDirectory_readsNothingThatLooksTheSame(t *testing.T) {
+func TestDirectory_skipsUnchangedFiles(t *testing.T) {
 	f := newTestDirectory(t)
 	f.write(t, "a.yaml", nodetest.Doc("a", "one"))
 	f.poll(t)
@@ -388,7 +388,7 @@ func TestDirectory_nameInTwoFiles(t *testing.T) {
 	f.want(t, map[string]string{"x": "one"})
 }
 
-func TestDirectory_thatIsGoneRemovesNothing(t *testing.T) {
+func TestDirectory_missingDirectoryRemovesNothing(t *testing.T) {
 	f := newTestDirectory(t)
 	f.write(t, "a.yaml", nodetest.Doc("a", "one"))
 	f.poll(t)

@@ -186,7 +186,7 @@ func (c *Cache) SetFacts(f *facts.Facts) error {
 }
 
 func (c *Cache) noNode() error {
-	return fmt.Errorf("the cluster has no Node %s: is node-name right?", c.node)
+	return fmt.Errorf("no Node %s in the cluster: check --node-name", c.node)
 }
 
 // pending returns source.ErrNotSynced together with the watch's current error.

@@ -65,7 +65,7 @@ func TestCluster_facts(t *testing.T) {
 	c := started(t, s, s.Admin(), Options{Node: "facts-1"})
 	kubetest.Await(t, "no such Node", func() bool {
 		err := c.SetFacts(new(facts.Facts))
-		return err != nil && strings.Contains(err.Error(), "no Node facts-1: is node-name right?")
+		return err != nil && strings.Contains(err.Error(), "no Node facts-1 in the cluster: check --node-name")
 	})
 	s.Node(t, node("facts-1"))
 	var f facts.Facts

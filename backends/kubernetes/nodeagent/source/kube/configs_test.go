@@ -108,7 +108,7 @@ func TestConfigs_replace(t *testing.T) {
 
 // A NodeConfig that is deleted and recreated between two calls counts as changed, not
 // as deleted.
-func TestConfigs_goneAndBack(t *testing.T) {
+func TestConfigs_recreated(t *testing.T) {
 	s := newConfigStore("n1", func() {})
 	for _, do := range []func(any) error{s.Add, s.Delete, s.Add} {
 		if err := do(newObject(t, "a", motd, "", nil)); err != nil {

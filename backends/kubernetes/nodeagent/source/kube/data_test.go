@@ -16,7 +16,7 @@ import (
 )
 
 // The known state of an object after a sequence of responses.
-func TestData_answers(t *testing.T) {
+func TestData_responses(t *testing.T) {
 	secrets := schema.GroupResource{Resource: "secrets"}
 	down := errors.New("connection refused")
 	problem := error(apierrors.NewInternalError(errors.New("etcd")))

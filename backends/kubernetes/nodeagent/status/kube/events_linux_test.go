@@ -98,7 +98,7 @@ func TestEvents_onAServer(t *testing.T) {
 	}
 }
 
-func TestEvents_withoutRights(t *testing.T) {
+func TestEvents_forbidden(t *testing.T) {
 	s := server(t)
 	space := s.Namespace(t, "events")
 	s.ServiceAccount(t, space, "agent")

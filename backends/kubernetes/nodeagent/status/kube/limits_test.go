@@ -16,7 +16,7 @@ import (
 	"github.com/tlspu/keel/test/kubetest"
 )
 
-func TestReporter_tooLarge(t *testing.T) {
+func TestStore_tooLarge(t *testing.T) {
 	const many = `{"causes":[{"reason":"FieldValueTooMany","message":"Too many: 5001","field":"status.nodes"}]}`
 	tests := []struct {
 		name     string
@@ -69,7 +69,7 @@ func TestReporter_tooLarge(t *testing.T) {
 	}
 }
 
-func TestReporter_flush(t *testing.T) {
+func TestStore_flush(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := newFixture(t, ModeMap, kubetest.InOrder(kubetest.Response{}))
 		if err := d.Flush(t.Context()); err != nil {
@@ -100,7 +100,7 @@ func TestReporter_flush(t *testing.T) {
 }
 
 // An existing entry may be replaced beyond the limit for new ones.
-func TestReporter_tooLargeForNewEntries(t *testing.T) {
+func TestStore_tooLargeForNewEntries(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := newFixture(t, ModeMap, kubetest.InOrder(metadata("a", "8"), metadata("a", "9")))
 		own := statusOf("before", 0)
@@ -117,7 +117,7 @@ func TestReporter_tooLargeForNewEntries(t *testing.T) {
 	})
 }
 
-func TestReporter_err(t *testing.T) {
+func TestStore_err(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := newFixture(t, ModeMap, kubetest.InOrder(kubetest.ErrorResponse(403, metav1.StatusReasonForbidden, "is forbidden", ""), metadata("a", "8")))
 		d.setMetadata("motd", kubesource.Metadata{UID: "a"})
@@ -136,7 +136,7 @@ func TestReporter_err(t *testing.T) {
 
 // Without waiting statuses there is no error: readiness would otherwise wait for a
 // write that never comes.
-func TestReporter_errOnlyWhileSomethingWaits(t *testing.T) {
+func TestStore_errOnlyWhileSomethingWaits(t *testing.T) {
 	forbidden := kubetest.ErrorResponse(403, metav1.StatusReasonForbidden, "is forbidden", "")
 	deleted := kubetest.ErrorResponse(404, metav1.StatusReasonNotFound, "not found", "")
 	tests := []struct {
@@ -172,7 +172,7 @@ func TestReporter_errOnlyWhileSomethingWaits(t *testing.T) {
 }
 
 // The error stays while other statuses are waiting.
-func TestReporter_errOfWhatIsStillToBeSent(t *testing.T) {
+func TestStore_errOnlyWhileQueued(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := newFixture(t, ModeMap, kubetest.InOrder(kubetest.Response{}))
 		d.setMetadata("motd", kubesource.Metadata{UID: "a"})
@@ -188,7 +188,7 @@ func TestReporter_errOfWhatIsStillToBeSent(t *testing.T) {
 }
 
 // Each withheld status counts once, however often the Store wakes up.
-func TestReporter_countsWithheldOnce(t *testing.T) {
+func TestStore_countsWithheldOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := newFixture(t, ModeMap, kubetest.InOrder(metadata("x", "8")))
 		d.setMetadata("fits", kubesource.Metadata{UID: "x"})

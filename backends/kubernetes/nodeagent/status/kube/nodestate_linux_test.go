@@ -9,7 +9,7 @@ import (
 	"github.com/tlspu/keel/test/kubetest"
 )
 
-func TestReporter_node(t *testing.T) {
+func TestStore_node(t *testing.T) {
 	s := server(t)
 	deploy(t, s)
 	for _, name := range []string{"motd", "sshd", "issue"} {
@@ -90,7 +90,7 @@ func TestReporter_node(t *testing.T) {
 }
 
 // Without anything to report it sends no requests.
-func TestReporter_idle(t *testing.T) {
+func TestStore_idle(t *testing.T) {
 	s := server(t)
 	deploy(t, s)
 	config(t, s, "rest")

@@ -100,7 +100,7 @@ func stored(owner types.UID, configs ...string) *v1alpha1.NodeState {
 }
 
 // newStateFixture returns a synced fixture in ModeNode.
-func newStateDesk(t *testing.T, object *v1alpha1.NodeState) (*fixture, *stateServer) {
+func newStateFixture(t *testing.T, object *v1alpha1.NodeState) (*fixture, *stateServer) {
 	s := &stateServer{object: object, rv: 1}
 	d := newFixture(t, ModeNode, s.response)
 	for _, name := range []string{"motd", "sshd", "issue"} {
@@ -137,9 +137,9 @@ func (d *fixture) has(t *testing.T, name, want string) {
 	}
 }
 
-func TestReporter_makesItsNodeState(t *testing.T) {
+func TestStore_makesItsNodeState(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		d, _ := newStateDesk(t, nil)
+		d, _ := newStateFixture(t, nil)
 		d.wants(t)
 		d.node("")
 		d.Enqueue("motd", "a", statusOf("m", 1))
@@ -163,7 +163,7 @@ func TestReporter_makesItsNodeState(t *testing.T) {
 	})
 }
 
-func TestReporter_readsItsNodeState(t *testing.T) {
+func TestStore_readsItsNodeState(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &stateServer{object: stored("node-1", "motd", "sshd", "gone"), rv: 1}
 		d := newFixture(t, ModeNode, s.response)
@@ -202,12 +202,12 @@ func TestReporter_readsItsNodeState(t *testing.T) {
 
 // A deleted NodeState is recreated with all statuses, whether the watch or a 404 reveals
 // the deletion.
-func TestReporter_losesItsNodeState(t *testing.T) {
+func TestStore_losesItsNodeState(t *testing.T) {
 	all := patchedState(`"motd":` + entryOf("m", 1) + `,"sshd":` + entryOf("s", 1))
 	for _, how := range []string{"the watch reports it", "a request fails", "the watch reports it during a request"} {
 		t.Run(how, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				d, s := newStateDesk(t, nil)
+				d, s := newStateFixture(t, nil)
 				d.Enqueue("motd", "a", statusOf("m", 1))
 				d.wants(t, creation, patchedState(`"motd":`+entryOf("m", 1)))
 				switch how {
@@ -245,9 +245,9 @@ func TestReporter_losesItsNodeState(t *testing.T) {
 }
 
 // Results for a replaced Node do not count for the new one.
-func TestReporter_nodeIsReplaced(t *testing.T) {
+func TestStore_nodeIsReplaced(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		d, s := newStateDesk(t, stored("node-0", "motd", "sshd", "issue"))
+		d, s := newStateFixture(t, stored("node-0", "motd", "sshd", "issue"))
 		d.has(t, "motd", "")
 		take := `PATCH` + states + `/n1 {"metadata":{"name":"n1","uid":"state-0",` + ownerNode1 + `}}`
 		d.wants(t, patchedState(`"issue":null,"motd":null,"sshd":null`), take)
@@ -276,9 +276,9 @@ func TestReporter_nodeIsReplaced(t *testing.T) {
 }
 
 // If the server drops the owner reference, the Store backs off.
-func TestReporter_ownerIsNotTaken(t *testing.T) {
+func TestStore_ownerIsNotTaken(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		d, s := newStateDesk(t, nil)
+		d, s := newStateFixture(t, nil)
 		d.api.Change(func() {
 			s.respond = func(string) (kubetest.Response, bool) {
 				data, err := json.Marshal(stored("node-0"))
@@ -296,9 +296,9 @@ func TestReporter_ownerIsNotTaken(t *testing.T) {
 }
 
 // It exists, but the watch lags.
-func TestReporter_stateExists(t *testing.T) {
+func TestStore_stateExists(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		d, s := newStateDesk(t, nil)
+		d, s := newStateFixture(t, nil)
 		d.api.Change(func() { s.object = stored("node-1", "sshd") })
 		d.Enqueue("motd", "a", statusOf("m", 1))
 		d.wants(t, creation)
@@ -311,9 +311,9 @@ func TestReporter_stateExists(t *testing.T) {
 }
 
 // Rejected writes are retried with backoff.
-func TestReporter_stateRefused(t *testing.T) {
+func TestStore_stateRefused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		d, s := newStateDesk(t, stored("node-1", "old", "motd"))
+		d, s := newStateFixture(t, stored("node-1", "old", "motd"))
 		d.wants(t, patchedState(`"old":null`)) // before the server rejects anything
 		d.api.Change(func() {
 			s.respond = func(string) (kubetest.Response, bool) {
@@ -338,9 +338,9 @@ func TestReporter_stateRefused(t *testing.T) {
 }
 
 // It is deleted and recreated during a request.
-func TestReporter_stateMadeAgain(t *testing.T) {
+func TestStore_stateMadeAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		d, s := newStateDesk(t, stored("node-1", "motd"))
+		d, s := newStateFixture(t, stored("node-1", "motd"))
 		d.api.Change(func() {
 			s.respond = func(string) (kubetest.Response, bool) {
 				s.respond = nil
@@ -358,7 +358,7 @@ func TestReporter_stateMadeAgain(t *testing.T) {
 	})
 }
 
-func TestReporter_stateIsFull(t *testing.T) {
+func TestStore_stateIsFull(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &stateServer{}
 		d := newFixture(t, ModeNode, s.response)

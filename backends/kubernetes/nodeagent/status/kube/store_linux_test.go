@@ -11,7 +11,7 @@ import (
 	"github.com/tlspu/keel/test/kubetest"
 )
 
-func TestReporter_map(t *testing.T) {
+func TestStore_map(t *testing.T) {
 	s := server(t)
 	deploy(t, s)
 	config(t, s, "motd")
@@ -53,7 +53,7 @@ func TestReporter_map(t *testing.T) {
 
 // A recreated NodeConfig does not get the status of the deleted one. If the watch is
 // too late for that, the status is soon replaced.
-func TestReporter_madeAgain(t *testing.T) {
+func TestStore_madeAgain(t *testing.T) {
 	s := server(t)
 	deploy(t, s)
 	old := config(t, s, "recreated")
@@ -118,7 +118,7 @@ func TestReporter_madeAgain(t *testing.T) {
 
 // During an outage, or while the server rejects writes, only the latest statuses are
 // kept. Each is sent once afterwards.
-func TestReporter_outage(t *testing.T) {
+func TestStore_outage(t *testing.T) {
 	s := server(t)
 	deploy(t, s)
 	names := []string{"outage-1", "outage-2", "outage-3", "outage-4", "outage-5"}
@@ -200,7 +200,7 @@ func TestReporter_outage(t *testing.T) {
 	}
 }
 
-func TestReporter_withoutRights(t *testing.T) {
+func TestStore_forbidden(t *testing.T) {
 	s := server(t)
 	config(t, s, "rights")
 	space := s.Namespace(t, "rights")
@@ -223,7 +223,7 @@ func TestReporter_withoutRights(t *testing.T) {
 }
 
 // A status that is too large for the server is withheld until the NodeConfig shrinks.
-func TestReporter_tooLargeForTheServer(t *testing.T) {
+func TestStore_tooLargeForTheServer(t *testing.T) {
 	s := server(t)
 	deploy(t, s)
 	config(t, s, "large")

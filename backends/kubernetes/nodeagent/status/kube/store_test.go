@@ -24,7 +24,7 @@ func patched(at, more, message string, generation int64) string {
 	return at + statusPath + `{"status":{"nodes":{"n1":` + entryOf(message, generation) + `}` + more + `}}`
 }
 
-func TestReporter_writesItsEntry(t *testing.T) {
+func TestStore_writesItsEntry(t *testing.T) {
 	const never = `{"causes":[{"reason":"FieldValueInvalid","message":"must not decrease","field":"status.observedGeneration"}]}`
 	const newer = "ValidatingAdmissionPolicy 'keel' denied request: status.observedGeneration: is newer than the NodeConfig"
 	tests := []struct {
@@ -87,7 +87,7 @@ func TestReporter_writesItsEntry(t *testing.T) {
 // for a probe and for the backoff.
 const probed = "0s 4s 8s 13s 23s 40s 1m14s 2m15s"
 
-func TestReporter_retries(t *testing.T) {
+func TestStore_retries(t *testing.T) {
 	later := http.Header{"Retry-After": {"7"}, "Content-Type": {"text/plain"}}
 	const forbidden = `nodeconfigs.keel.tlspu.io "motd" is forbidden: User "x" cannot patch resource "nodeconfigs/status" in API group "keel.tlspu.io" at the cluster scope`
 	tests := []struct {
@@ -150,7 +150,7 @@ func TestReporter_retries(t *testing.T) {
 	}
 }
 
-func TestReporter_latestWins(t *testing.T) {
+func TestStore_latestWins(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		down := true
 		var d *fixture
@@ -186,7 +186,7 @@ func TestReporter_latestWins(t *testing.T) {
 }
 
 // One rejection does not delay the others. If all fail, one request is enough.
-func TestReporter_others(t *testing.T) {
+func TestStore_others(t *testing.T) {
 	for name, refused := range map[string]kubetest.Response{
 		"invalid": kubetest.ErrorResponse(422, metav1.StatusReasonInvalid, "is invalid", ""),
 		"stale":   kubetest.ErrorResponse(403, metav1.StatusReasonForbidden, "status.observedGeneration: is newer than the NodeConfig", ""),
@@ -247,7 +247,7 @@ func others(t *testing.T, refused kubetest.Response) {
 
 // A waiting status belongs to the NodeConfig that it was reported for, not to a later
 // one with the same name.
-func TestReporter_anotherOfThatName(t *testing.T) {
+func TestStore_anotherOfThatName(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := newFixture(t, ModeMap, kubetest.InOrder(kubetest.Response{}))
 		d.setMetadata("motd", kubesource.Metadata{UID: "a", ResourceVersion: "7"})
@@ -274,7 +274,7 @@ func TestReporter_anotherOfThatName(t *testing.T) {
 	})
 }
 
-func TestReporter_before(t *testing.T) {
+func TestStore_before(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := newFixture(t, ModeMap, kubetest.InOrder(kubetest.Response{}))
 		before := func(want string) {
