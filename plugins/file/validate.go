@@ -1,9 +1,11 @@
 package file
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"path/filepath"
 	"strings"
 
 	"github.com/tlspu/keel/core/command"
@@ -51,8 +53,10 @@ func (w desired) check(ctx context.Context, c handler.Call, path string) error {
 		return fmt.Errorf("validate: the command failed with exit status %d, and its output is withheld: run it by hand", exit.Code)
 	case c.Sensitive:
 		return errors.New("validate: the command did not complete, and its error is withheld: run it by hand")
-	case ended && strings.TrimSpace(exit.Stderr) == "":
-		err = &command.ExitError{Cmd: exit.Cmd, Code: exit.Code, Stderr: string(out)}
+	case ended:
+		// The copy is in a different temporary directory on every attempt.
+		output := strings.ReplaceAll(cmp.Or(strings.TrimSpace(exit.Stderr), string(out)), filepath.Dir(path)+"/", "")
+		return command.Diagnosed(err, output, fmt.Sprintf("validate: %s failed with exit status %d", filepath.Base(argv[0]), exit.Code))
 	}
 	return fmt.Errorf("validate: %w", err)
 }

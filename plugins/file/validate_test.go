@@ -26,6 +26,7 @@ func TestEnsure_validate(t *testing.T) {
 	}{
 		{name: "says why on standard error", stderr: "line 1: bad option", want: "line 1: bad option"},
 		{name: "says why on standard output", out: "line 2: bad option", want: "line 2: bad option"},
+		{name: "the cause comes first, without the temporary path", stderr: "COPY: bad option", want: ": sudoers: bad option (validate: visudo failed with exit status 3)", not: "-c"},
 		{name: "a secret", stderr: "line 1: bad option hunter2", secret: true, want: "exit status 3", not: "hunter2"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -40,7 +41,7 @@ func TestEnsure_validate(t *testing.T) {
 				if got, err := os.ReadFile(filepath.Join(root, "etc/sudoers")); err != nil || string(got) != "old\n" {
 					t.Errorf("while it is checked the file holds %q, %v", got, err)
 				}
-				return []byte(c.out), &command.ExitError{Cmd: cmd, Code: 3, Stderr: c.stderr}
+				return []byte(c.out), &command.ExitError{Cmd: cmd, Code: 3, Stderr: strings.ReplaceAll(c.stderr, "COPY", copied)}
 			})
 			changed, err := New().Ensure(t.Context(), call)
 			if changed || err == nil || !strings.Contains(err.Error(), c.want) || c.not != "" && strings.Contains(err.Error(), c.not) {
