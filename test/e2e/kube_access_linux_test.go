@@ -76,7 +76,7 @@ func TestKube_badAccess(t *testing.T) {
 			bad: func(a *agent) { // with its pod
 				c.kubectl("", "delete", "pods", "-n", system, "--field-selector", "spec.nodeName="+a.node, "--grace-period=0", "--force")
 			},
-			what: "what=nodeconfigs", want: []string{"does not accept the agent's token", "it has expired"},
+			what: "what=nodeconfigs", want: []string{"does not accept the agent's token", "has expired"},
 			fix: func(a *agent) { a.write("token", c.NodeToken(c, system, account, a.node)) },
 		},
 		{

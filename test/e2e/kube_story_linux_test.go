@@ -167,7 +167,7 @@ func TestKube_fromApplyToTheRestartAndTheStatus(t *testing.T) {
 	c.narrate("edge-1: the package keel-tool is installed; report.service is enabled and active")
 
 	show("delete", "nodeconfig", "web")
-	kubetest.Await(t, "the agent knows", func() bool { return len(a.output.lines("NodeConfig is gone", "target=web")) == 1 })
+	kubetest.Await(t, "the agent knows", func() bool { return len(a.output.lines("NodeConfig deleted", "target=web")) == 1 })
 	if n := a.metric(`keel_nodeconfig_success{nodeconfig="web"}`); n != -1 {
 		t.Errorf("a NodeConfig that is gone has the metric %v", n)
 	}

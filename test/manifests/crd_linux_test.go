@@ -16,7 +16,7 @@ import (
 func TestCRD_isServed(t *testing.T) {
 	s := server(t)
 	nodeConfig(t, s, "served")
-	if got := s.Kubectl(t, "", "get", "nc", "served", "-o", "wide"); !strings.HasPrefix(strings.Join(strings.Fields(got), " "), "NAME TYPE MATCHED READY FAILED PENDING INTERVAL SUSPEND AGE served file ") {
+	if got := s.Kubectl(t, "", "get", "nc", "served", "-o", "wide"); !strings.HasPrefix(strings.Join(strings.Fields(got), " "), "NAME TYPE MATCHED READY FAILED PENDING REBOOT-REQUIRED INTERVAL SUSPEND AGE served file ") {
 		t.Errorf("kubectl get nc:\n%s", got)
 	}
 	if got := s.Kubectl(t, "", "get", "keel", "-o", "name"); !strings.Contains(got, "nodeconfig.keel.tlspu.io/served\n") {
@@ -281,7 +281,7 @@ func TestStatus_observedGenerationNeverGoesBack(t *testing.T) {
 		{"status": object{"observedGeneration": nil}},
 		{"status": nil},
 	} {
-		expectRejected(t, patch(bad), http.StatusUnprocessableEntity, "status.observedGeneration", "must not decrease; leave it out")
+		expectRejected(t, patch(bad), http.StatusUnprocessableEntity, "status.observedGeneration", "must not decrease; omit it")
 	}
 	if got := statusOf(t, s, "generations"); *got.ObservedGeneration != 3 || got.Nodes["n1"].Message != "without one" {
 		t.Errorf("a refused patch left %+v", got)

@@ -41,7 +41,7 @@ func TestPolicy_theControllerSummarizes(t *testing.T) {
 		t.Fatal(err)
 	}
 	c := controlplane(t, s, "sum")
-	const entry, field = "status.nodes: the controller may remove entries", "status: the controller may write counts and conditions"
+	const entry = "status.nodes: the controller may remove entries"
 	for _, tt := range []struct {
 		name string
 		body object
@@ -55,7 +55,8 @@ func TestPolicy_theControllerSummarizes(t *testing.T) {
 		{"a changed entry", entries(object{"left": object{"lastResult": "error"}}), entry},
 		{"an entry of its own node", entries(object{"sum": object{"message": "forged"}}), entry},
 		{"a removal beside a change", entries(object{"sum": nil, "left": object{"message": "forged"}}), entry},
-		{"a generation", object{"status": object{"observedGeneration": 1}}, field},
+		{"the current generation", object{"status": object{"observedGeneration": 1}}, ""},
+		{"a future generation", object{"status": object{"observedGeneration": 2}}, "must be the generation of the NodeConfig"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			err := patchStatus(t, s, c, "sum", tt.body)
@@ -66,7 +67,7 @@ func TestPolicy_theControllerSummarizes(t *testing.T) {
 			}
 		})
 	}
-	if got := statusOf(t, s, "sum"); len(got.Nodes) != 2 || got.Nodes["sum"].Message != "mine" || got.Nodes["left"].Message != "theirs" || got.ObservedGeneration != nil {
+	if got := statusOf(t, s, "sum"); len(got.Nodes) != 2 || got.Nodes["sum"].Message != "mine" || got.Nodes["left"].Message != "theirs" || got.ObservedGeneration == nil || *got.ObservedGeneration != 1 {
 		t.Errorf("got %+v", got)
 	}
 	for _, path := range []string{nodeConfigs, nodeStates, "/api/v1/nodes"} {

@@ -42,7 +42,7 @@ func TestCluster_outage(t *testing.T) {
 
 	stopped := time.Now()
 	w.server.API.Stop()
-	w.until(t, "that it is away shows", func() bool { return w.agent.health.Ready() != nil })
+	w.until(t, "the outage is detected", func() bool { return w.agent.health.Ready() != nil })
 	for _, i := range []int{1, 4, 7} {
 		w.writeHostFile(t, "etc/"+name(i), "by hand")
 	}
@@ -128,8 +128,8 @@ func TestCluster_writesAreRefused(t *testing.T) {
 	w.writeHostFile(t, "etc/refused", "by hand")
 	w.ahead.Add(int64(10 * time.Hour))
 	w.until(t, "the file", func() bool { return w.content("refused") == "x" })
-	w.until(t, "that statuses are refused shows", func() bool { return strings.Contains(w.log.String(), "cannot be sent") })
-	w.until(t, "that metric and probe say it", func() bool { return w.agent.health.Ready() != nil && w.hasMetric(t, "keel_api_server_reachable 0") })
+	w.until(t, "the rejection is logged", func() bool { return strings.Contains(w.log.String(), "failed to send statuses") })
+	w.until(t, "the metric and the probe fail", func() bool { return w.agent.health.Ready() != nil && w.hasMetric(t, "keel_api_server_reachable 0") })
 	before, _ := w.status(t, "refused")
 	w.server.RefuseWrites(t, false)
 	w.ahead.Add(int64(time.Minute)) // the longest backoff
@@ -138,7 +138,7 @@ func TestCluster_writesAreRefused(t *testing.T) {
 		s, _ := w.status(t, "refused")
 		return s.Changed && s.LastRunTime.After(before.LastRunTime.Time)
 	})
-	w.until(t, "that metric and probe say so", func() bool { return w.agent.health.Ready() == nil && w.hasMetric(t, "keel_api_server_reachable 1") })
+	w.until(t, "the metric and the probe recover", func() bool { return w.agent.health.Ready() == nil && w.hasMetric(t, "keel_api_server_reachable 1") })
 }
 
 // A status that cannot be sent makes the agent not ready until its NodeConfig is
@@ -220,7 +220,7 @@ func TestCluster_serverIsStartedAgain(t *testing.T) {
 	w.pass(t)
 	runs, stopped := w.runs("again"), time.Now()
 	w.server.API.Stop()
-	w.until(t, "that it is away shows", func() bool { return w.agent.health.Ready() != nil })
+	w.until(t, "the outage is detected", func() bool { return w.agent.health.Ready() != nil })
 	if err := w.server.API.Start(t.Context()); err != nil {
 		t.Fatal(err)
 	}

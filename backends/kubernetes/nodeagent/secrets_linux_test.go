@@ -23,7 +23,7 @@ func TestCluster_secretsAreNowhereElse(t *testing.T) {
 			w := newDebugFixture(t, kubetest.Shared(t))
 			w.settings.DryRun = dry
 			w.Env.Handlers.Register("file", fileplugin.New())
-			for _, how := range []string{"fails", "panics", "does nothing", "cannot look", "does not know"} {
+			for _, how := range []string{"fails", "panics", "does nothing", "fails to observe", "observes unknown"} {
 				w.Env.Handlers.Register(strings.ReplaceAll("shows "+how, " ", "-"), leakingHandler{w.Handler, how})
 			}
 			w.object(t, "secrets/hidden", body{"data": body{"key": base64.StdEncoding.EncodeToString([]byte(secret)), "mode": base64.StdEncoding.EncodeToString([]byte("hunter2"))}})

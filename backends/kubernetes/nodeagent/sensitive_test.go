@@ -41,11 +41,11 @@ func (h leakingHandler) Ensure(ctx context.Context, c handler.Call) (bool, error
 func (h leakingHandler) Observe(ctx context.Context, l handler.Request) (declared, observed drift.State, err error) {
 	params := l.Params
 	switch h.how {
-	case "cannot look":
+	case "fails to observe":
 		return nil, nil, errors.New("cannot compare " + params["value"])
 	case "panics as it looks":
 		regexp.MustCompile("(" + params["value"])
-	case "does not know":
+	case "observes unknown":
 		return drift.State{{Path: drift.Path{"value"}, Value: params["value"]}},
 			drift.State{{Path: drift.Path{"value"}, Value: drift.Unknown{Kind: drift.Offline, Reason: "is it " + params["value"] + "?"}, Note: params["value"]}}, nil
 	}
@@ -58,7 +58,7 @@ const markedConfig = "apiVersion: keel.tlspu.io/v1alpha1\nkind: NodeConfig\nmeta
 
 // No Secret is shown, even by a handler that shows all its parameters.
 func TestAgent_handlerThatShowsSecrets(t *testing.T) {
-	for _, how := range []string{"works", "fails", "waits", "panics", "does nothing", "cannot look", "panics as it looks", "does not know"} {
+	for _, how := range []string{"works", "fails", "waits", "panics", "does nothing", "fails to observe", "panics as it looks", "observes unknown"} {
 		for i := range 4 {
 			dry, marked := i%2 == 1, i > 1
 			w := newDirFixture(t)

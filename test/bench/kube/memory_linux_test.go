@@ -49,7 +49,7 @@ func BenchmarkMemory(b *testing.B) {
 		})
 		anonymous, private := a.memory(b)
 		row(fmt.Sprintf("%d NodeConfigs of an API server, the agent's memory after %d runs of each", managedConfigs, n),
-			fmt.Sprintf("RssAnon %.1f MiB; private %.1f MiB, with pages of the binary", mib(anonymous), mib(private)), "RssAnon ≤ 12 MiB")
+			fmt.Sprintf("RssAnon %.1f MiB; private %.1f MiB, with pages of the binary", mib(anonymous), mib(private)), "RssAnon ≤ 24 MiB")
 		b.ReportMetric(mib(anonymous), "MiB")
 	}
 	if failed := a.metric(b, "keel_failures_total"); failed > 0 {

@@ -122,7 +122,7 @@ func TestAdd(t *testing.T) {
 func TestLookup_noSuchFact(t *testing.T) {
 	f := Empty()
 	for _, name := range []string{"", "Node", "Node.", "Node.name", "Unread.Node", "Pod.Name", "Node.Name.x"} {
-		if value, err := f.Lookup(name); err == nil || !strings.HasPrefix(err.Error(), "there is no fact ") {
+		if value, err := f.Lookup(name); err == nil || !strings.HasPrefix(err.Error(), "unknown fact ") {
 			t.Errorf("Lookup(%q) = %v, %v", name, value, err)
 		}
 	}

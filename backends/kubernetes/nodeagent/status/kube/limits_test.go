@@ -51,7 +51,7 @@ func TestStore_tooLarge(t *testing.T) {
 				if s, ok := d.Current("motd"); !ok || s.Message != "m2" || d.wrote[kubeclient.Withheld] != 1 || d.Withheld() != 1 {
 					t.Errorf("before: %v, %v; metrics %v", s, ok, d.wrote)
 				}
-				if err := d.Flush(t.Context()); err == nil || !strings.HasPrefix(err.Error(), "status not sent for motd: there is no room for it: ") {
+				if err := d.Flush(t.Context()); err == nil || !strings.HasPrefix(err.Error(), "status not sent for motd: status too large: ") {
 					t.Error(err)
 				}
 				d.api.SetHandler(kubetest.InOrder(metadata("b", "8")))

@@ -371,7 +371,7 @@ func TestStore_stateIsFull(t *testing.T) {
 		if got := d.after(0); len(got) != 2 || len(s.object.Status.Configs) != maxEntries {
 			t.Errorf("%d requests, %d entries", len(got), len(s.object.Status.Configs))
 		}
-		if err := d.Flush(t.Context()); err == nil || err.Error() != "status not sent for c1000, c1001: there is no room for it: the NodeState is full" {
+		if err := d.Flush(t.Context()); err == nil || err.Error() != "status not sent for c1000, c1001: status too large: the NodeState is full" {
 			t.Error(err)
 		}
 		if got := d.log.Drain(); strings.Count(got, "\n") != 2 || len(d.events) != 0 || !strings.Contains(got, "status is withheld\" target=c1001") {
