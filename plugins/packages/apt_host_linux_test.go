@@ -45,12 +45,12 @@ func TestApt_onAHost(t *testing.T) {
 			{"a package that was half configured", aptHalfConfigured},
 			{"a database that cannot be read", aptBrokenDatabase},
 			{"a mirror that does not answer", aptMirror},
-			{"a stale index", aptStaleIndex},
 			{"preferences", aptPreferences},
 			{"a full disk", aptFullDisk},
 			{"removed while held", removedWhileHeld},
 			{"a dependency", aptDependency},
 			{"many packages", processesForManyPackages},
+			{"a stale index", aptStaleIndex},
 		} {
 			t.Run(tt.name, func(t *testing.T) { tt.test(&installed{T: t, root: "/host", run: run, packages: "apt"}) })
 		}
@@ -194,7 +194,11 @@ func aptDependency(h *installed) {
 
 // The index lists version 1, and the mirror has only version 2.
 func aptStaleIndex(h *installed) {
-	h.sh("rm -f " + listsFile + "; publish keel-stale 1; apt-get -qq update; find /srv -name 'keel-stale*.deb' -delete; publish keel-stale 2")
+	// With file:, apt would read the mirror's index in place.
+	h.sh("rm -f " + listsFile + `
+		publish keel-stale 1; sed -i s/file:/copy:/ /etc/apt/sources.list; rm -f /var/lib/apt/lists/_srv*; apt-get -qq update
+		rm /srv/repo/keel-stale_1.deb
+		publish keel-stale 2; sed -i s/file:/copy:/ /etc/apt/sources.list`)
 	if got := h.sh("apt-cache policy keel-stale"); !strings.Contains(got, "Candidate: 1-1") {
 		h.Fatalf("the index is not stale:\n%s", got)
 	}
