@@ -57,8 +57,9 @@ parts: $(TOOLS)/controller-gen ## as root on Debian: install and build what test
 	@test/parts/root.sh '$(CACHE)' packages-root
 	@test/parts/root.sh '$(CACHE)' services-root
 	@test/parts/root.sh '$(CACHE)' guest-root
+	@test/parts/root.sh '$(CACHE)' node-root
 	@test/parts/zfs.sh '$(CACHE)'
-	@test/parts/kube.sh '$(CACHE)'
+	@[ -n "$$KUBEBUILDER_ASSETS" ] || test/parts/kube.sh '$(CACHE)'
 
 lint: $(TOOLS)/golangci-lint ## run golangci-lint on both modules, for linux/amd64 and freebsd/arm64
 	for p in linux-amd64 freebsd-arm64; do \

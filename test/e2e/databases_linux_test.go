@@ -30,7 +30,9 @@ func newPair(t *testing.T) pair {
 			return os.WriteFile(filepath.Join(root, "usr/bin/keel"), program, 0o755)
 		}})
 	}
-	p.hosts[primary].Connect(t, "192.0.2.1/24", p.hosts[replica], "192.0.2.2/24")
+	sw := machine.NewSwitch(t, "192.0.2.254/24")
+	sw.Attach(t, p.hosts[primary], "192.0.2.1/24")
+	sw.Attach(t, p.hosts[replica], "192.0.2.2/24")
 	return p
 }
 

@@ -104,6 +104,21 @@ func Shared(t testing.TB) *Server {
 }
 
 func start(ctx context.Context, dir string, o Options) (*Server, error) {
+	s, err := newServer(dir, o)
+	if err != nil {
+		return nil, err
+	}
+	for _, d := range []*Daemon{s.Etcd, s.API} {
+		if err := d.Start(ctx); err != nil {
+			s.stop()
+			return nil, err
+		}
+	}
+	return s, nil
+}
+
+// newServer configures a server without starting it.
+func newServer(dir string, o Options) (*Server, error) {
 	s := &Server{dir: dir}
 	var err error
 	if s.ca, err = newAuthority(dir); err != nil {
@@ -137,7 +152,7 @@ func start(ctx context.Context, dir string, o Options) (*Server, error) {
 			"--service-account-issuer=https://kubernetes.default.svc",
 			"--service-account-key-file=" + s.path("ca.key"), "--service-account-signing-key-file=" + s.path("ca.key"),
 			"--service-cluster-ip-range=10.0.0.0/24", "--endpoint-reconciler-type=none",
-			"--authorization-mode=RBAC",
+			"--authorization-mode=Node,RBAC",
 			"--allow-privileged", // for a DaemonSet with hostPID
 			"--audit-policy-file=" + s.path("audit.yaml"), "--audit-log-path=" + s.AuditLog(), "--audit-log-maxsize=100000",
 		}, o.APIArgs...),
@@ -151,12 +166,6 @@ func start(ctx context.Context, dir string, o Options) (*Server, error) {
 			return get(ctx, client, s.URL+"/readyz")
 		},
 	}
-	for _, d := range []*Daemon{s.Etcd, s.API} {
-		if err := d.Start(ctx); err != nil {
-			s.stop()
-			return nil, err
-		}
-	}
 	return s, nil
 }
 
@@ -167,7 +176,7 @@ func (s *Server) stop() {
 
 func (s *Server) path(name string) string { return filepath.Join(s.dir, name) }
 
-// Daemon is one of a server's two processes.
+// Daemon is a control plane process.
 type Daemon struct {
 	argv  []string
 	log   string

@@ -1,6 +1,6 @@
 # PID 1 of a test host until it becomes systemd. It runs in new namespaces and sets up
 # the mounts of a container manager, see systemd's CONTAINER_INTERFACE. Package machine
-# sets OVERLAY, ROOT and NAME.
+# sets the upper-case variables.
 mount --make-rprivate /
 mount -t overlay -o "$OVERLAY" overlay "$ROOT"
 cd "$ROOT" || exit
@@ -11,7 +11,19 @@ mount --bind proc/sys/net proc/sys/net
 mount -o remount,bind,ro,nosuid,nodev,noexec proc/sys
 [ ! -e proc/sysrq-trigger ] || mount --bind /dev/null proc/sysrq-trigger
 mount -t sysfs -o ro,nosuid,nodev,noexec sysfs sys
-mount -t cgroup2 -o nosuid,nodev,noexec cgroup2 sys/fs/cgroup
+unified=sys/fs/cgroup
+if [ -n "$V1_CGROUPS" ]; then
+	mount -t tmpfs -o mode=755 tmpfs sys/fs/cgroup
+	while IFS=: read -r _ controllers _; do
+		[ -n "$controllers" ] || continue
+		mkdir "sys/fs/cgroup/${controllers#name=}"
+		mount -t cgroup -o "$controllers" cgroup "sys/fs/cgroup/${controllers#name=}"
+	done <proc/1/cgroup
+	unified=sys/fs/cgroup/unified
+	mkdir $unified
+	mount -o remount,bind,ro sys/fs/cgroup
+fi
+mount -t cgroup2 -o nosuid,nodev,noexec cgroup2 $unified
 mount -t tmpfs -o nosuid,nodev,mode=755 tmpfs run
 mount -t tmpfs -o nosuid,nodev,mode=1777 tmpfs tmp
 mount -t tmpfs -o nosuid,mode=755 tmpfs dev
@@ -27,6 +39,19 @@ ln -s /proc/self/fd dev/fd
 ln -s /proc/self/fd/0 dev/stdin
 ln -s /proc/self/fd/1 dev/stdout
 ln -s /proc/self/fd/2 dev/stderr
+if [ "$CONTAINERS" = true ]; then
+	# The kubelet insists on writing these machine-wide sysctls. Give it copies.
+	for key in vm/overcommit_memory vm/panic_on_oom kernel/panic kernel/panic_on_oops kernel/keys/root_maxkeys kernel/keys/root_maxbytes; do
+		cat proc/sys/$key >"$DISK/${key##*/}"
+		mount --bind "$DISK/${key##*/}" proc/sys/$key
+	done
+	ln -s null dev/kmsg
+	# An overlay cannot hold another overlay's upper directory.
+	for dir in containerd kubelet; do
+		mkdir -p "$DISK/$dir" var/lib/$dir
+		mount --bind "$DISK/$dir" var/lib/$dir
+	done
+fi
 echo "$NAME" >etc/hostname
 hostname "$NAME"
 mkdir -p run/host-old

@@ -30,6 +30,8 @@ var bootScript string
 type Options struct {
 	Name string // hostname
 	Root string // root file system, see parts.Dir; defaults to debian-root
+	// Containers lets the host run a container runtime and a kubelet.
+	Containers bool
 	// Prepare, if set, changes the root before systemd starts.
 	Prepare func(root string) error
 }
@@ -41,11 +43,13 @@ func (o Options) root() string { return cmp.Or(o.Root, "debian-root") }
 type Host struct {
 	PID int // of its systemd, in the PID namespace of the test
 
-	name    string
-	nsenter string // path of the program on this machine
-	base    string // lower directory of the overlay
-	disk    string // upper and work directories of the overlay
-	off     func() // nil while the host is powered off
+	containers bool
+	port       *port // nil unless attached to a Switch
+	name       string
+	nsenter    string // path of the program on this machine
+	base       string // lower directory of the overlay
+	disk       string // upper and work directories of the overlay
+	off        func() // nil while the host is powered off
 }
 
 // Boot starts a host and waits until it is up. It skips the test if that is not
@@ -66,7 +70,7 @@ func Boot(t testing.TB, o Options) *Host {
 
 // newHost returns a host that is off.
 func newHost(o Options, disk string) (*Host, error) {
-	h := &Host{name: o.Name, base: parts.Dir(o.root()), disk: disk}
+	h := &Host{name: o.Name, containers: o.Containers, base: parts.Dir(o.root()), disk: disk}
 	if h.name == "" {
 		h.name = "debian"
 	}
@@ -114,25 +118,6 @@ func (l hostRunner) Run(ctx context.Context, c command.Cmd) ([]byte, error) {
 		exit.Cmd = original
 	}
 	return out, err
-}
-
-// Connect gives this host and another one an interface eth0 each, with a cable between
-// them and an address with a prefix length.
-func (h *Host) Connect(t testing.TB, address string, other *Host, otherAddress string) {
-	t.Helper()
-	parts.Need(t, "ip")
-	// ip runs in this machine's PID namespace, where the other host has a PID.
-	in := func(host *Host, args ...string) {
-		args = append([]string{"-t", strconv.Itoa(host.PID), "-n", "--", "ip"}, args...)
-		if out, err := exec.CommandContext(t.Context(), h.nsenter, args...).CombinedOutput(); err != nil {
-			t.Fatalf("connect %s with %s: ip %v: %v: %s", h.name, other.name, args[5:], err, out)
-		}
-	}
-	in(h, "link", "add", "eth0", "type", "veth", "peer", "name", "eth0", "netns", strconv.Itoa(other.PID))
-	for host, address := range map[*Host]string{h: address, other: otherAddress} {
-		in(host, "addr", "add", address, "dev", "eth0")
-		in(host, "link", "set", "eth0", "up")
-	}
 }
 
 // Exec runs a command on the host and returns its standard output without the final
@@ -192,8 +177,18 @@ func (h *Host) powerOn(ctx context.Context) error {
 		return err
 	}
 	defer func() { _ = console.Close() }()
-	cmd := exec.Command("unshare", "--cgroup", "--", "sh", "-ec", bootScript, "boot.sh")
-	cmd.Env = []string{"PATH=" + os.Getenv("PATH"), "OVERLAY=" + h.overlay(), "ROOT=" + filepath.Join(h.disk, "root"), "NAME=" + h.name}
+	var v1Cgroups []string
+	if h.containers {
+		if v1Cgroups, err = newV1Cgroups(); err != nil {
+			return err
+		}
+	}
+	const enterCgroups = `for dir in $V1_CGROUPS; do echo 0 >"$dir/cgroup.procs"; done; exec unshare --cgroup -- "$@"`
+	cmd := exec.Command("sh", "-ec", enterCgroups, "sh", "sh", "-ec", bootScript, "boot.sh")
+	cmd.Env = []string{
+		"PATH=" + os.Getenv("PATH"), "OVERLAY=" + h.overlay(), "ROOT=" + filepath.Join(h.disk, "root"), "NAME=" + h.name,
+		"DISK=" + h.disk, "CONTAINERS=" + strconv.FormatBool(h.containers), "V1_CGROUPS=" + strings.Join(v1Cgroups, " "),
+	}
 	cmd.Stdout, cmd.Stderr = console, console
 	group, err := os.Open(cgroup)
 	if err != nil {
@@ -218,7 +213,14 @@ func (h *Host) powerOn(ctx context.Context) error {
 		// namespace.
 		_ = os.WriteFile(filepath.Join(cgroup, "cgroup.kill"), []byte("1"), 0)
 		systemd.Kill()
-		removeCgroup(cgroup)
+		for _, dir := range append(v1Cgroups, cgroup) {
+			removeCgroup(dir)
+		}
+	}
+	if h.port != nil {
+		if err := h.port.plug(ctx, h.PID); err != nil {
+			return fmt.Errorf("boot %s: %w", h.name, err)
+		}
 	}
 	ctx, cancel := context.WithTimeout(ctx, bootTimeout)
 	defer cancel()
@@ -252,64 +254,6 @@ func (h *Host) awaitBoot(ctx context.Context, exited <-chan struct{}) error {
 		}
 		if state == "" && err != nil {
 			state = err.Error()
-		}
-	}
-}
-
-// newCgroup creates a cgroup for one host, and removes those left by killed tests.
-func newCgroup() (string, error) {
-	mounts, err := os.ReadFile("/proc/self/mounts")
-	if err != nil {
-		return "", err
-	}
-	var top string
-	for line := range strings.Lines(string(mounts)) {
-		if f := strings.Fields(line); f[2] == "cgroup2" {
-			top = f[1]
-			break
-		}
-	}
-	if top == "" {
-		return "", errors.New("no cgroup2 is mounted: mount -t cgroup2 none /sys/fs/cgroup")
-	}
-	const prefix = "keel-test-"
-	old, err := filepath.Glob(filepath.Join(top, prefix+"*"))
-	if err != nil {
-		return "", err
-	}
-	for _, dir := range old {
-		pid, _, _ := strings.Cut(strings.TrimPrefix(filepath.Base(dir), prefix), "-")
-		if _, err := os.Stat("/proc/" + pid); os.IsNotExist(err) {
-			removeCgroup(dir)
-		}
-	}
-	return os.MkdirTemp(top, fmt.Sprintf("%s%d-", prefix, os.Getpid()))
-}
-
-// removeCgroup removes a cgroup tree. It retries while processes are exiting, then leaves
-// the rest to newCgroup.
-func removeCgroup(dir string) {
-	deadline := time.After(5 * time.Second)
-	tick := time.NewTicker(10 * time.Millisecond)
-	defer tick.Stop()
-	for {
-		var dirs []string
-		_ = filepath.WalkDir(dir, func(name string, d os.DirEntry, err error) error {
-			if err == nil && d.IsDir() {
-				dirs = append(dirs, name)
-			}
-			return nil
-		})
-		for i := len(dirs) - 1; i >= 0; i-- {
-			_ = os.Remove(dirs[i])
-		}
-		if len(dirs) == 0 {
-			return
-		}
-		select {
-		case <-deadline:
-			return
-		case <-tick.C:
 		}
 	}
 }

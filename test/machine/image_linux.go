@@ -14,20 +14,26 @@ import (
 	"github.com/tlspu/keel/test/parts"
 )
 
-// KeelImage returns the root of a pod as make image creates it from this checkout, with
-// Keel at /usr/bin/keel. It builds the archive once for each process.
+// KeelImage unpacks KeelArchive and returns its root, with Keel at /usr/bin/keel.
 func KeelImage(t testing.TB) string {
 	t.Helper()
 	parts.Need(t, "root")
-	archive, err := keelImage()
-	if err != nil {
-		t.Fatal(err)
-	}
+	archive := KeelArchive(t)
 	dir := t.TempDir()
 	if _, err := Unpack(bytes.NewReader(archive), runtime.GOARCH, dir); err != nil {
 		t.Fatal(err)
 	}
 	return dir
+}
+
+// KeelArchive returns the OCI archive that `make image` builds, once per process.
+func KeelArchive(t testing.TB) []byte {
+	t.Helper()
+	archive, err := keelImage()
+	if err != nil {
+		t.Fatal(err)
+	}
+	return archive
 }
 
 var keelImage = sync.OnceValues(func() ([]byte, error) {

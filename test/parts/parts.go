@@ -14,7 +14,7 @@ import (
 )
 
 // Need skips t, or fails it if CI=true, unless every named part exists. A name is
-// "root" (root), "debian-root", "packages-root", "services-root" and "zfs-fuse" (see Dir),
+// "root" (root), "debian-root", "packages-root", "node-root", "services-root" and "zfs-fuse" (see Dir),
 // "cgroup2" and "mounted root" (mounts of this process), "/dev/fuse", a command that Path
 // knows, or a command on PATH.
 func Need(t testing.TB, names ...string) {
@@ -41,15 +41,21 @@ func Missing(t testing.TB, name, how string) {
 
 // Dir returns the directory of a built part: "debian-root" is the root of a minimal
 // Debian with systemd, "packages-root" the same with other package managers, and
-// "services-root" with the services of an appliance, which are off. "zfs-fuse" has the
+// "services-root" with the services of an appliance, which are off. "node-root" has
+// containerd, runc and CNI plugins. "zfs-fuse" has the
 // programs of ZFS in sbin. All tests share them and must not write to them.
 func Dir(name string) string {
 	return filepath.Join(cache(), name)
 }
 
-// Path returns the file of a command that was built for tests: kube-apiserver, kubectl
-// or etcd, all of one Kubernetes release. Call Need first.
+// Path returns the path of etcd or a Kubernetes binary: from KUBEBUILDER_ASSETS if that
+// directory has it, and otherwise from the cache. Call Need first.
 func Path(name string) string {
+	if dir := os.Getenv("KUBEBUILDER_ASSETS"); dir != "" {
+		if path, err := exec.LookPath(filepath.Join(dir, name)); err == nil {
+			return path
+		}
+	}
 	return filepath.Join(cache(), kube(), name)
 }
 
@@ -63,13 +69,13 @@ func find(name string) error {
 		if _, err := os.Stat(name); err != nil {
 			return fmt.Errorf("run the tests where the kernel has FUSE, and a container has the device")
 		}
-	case "debian-root", "packages-root", "services-root", "guest-root", "zfs-fuse":
+	case "debian-root", "packages-root", "services-root", "guest-root", "node-root", "zfs-fuse":
 		if _, err := os.Stat(filepath.Join(Dir(name), ".complete")); err != nil {
 			return fmt.Errorf("build it once with `make parts` as root")
 		}
-	case "kube-apiserver", "kubectl", "etcd":
+	case "kube-apiserver", "kube-controller-manager", "kube-scheduler", "kubelet", "kubectl", "etcd":
 		if _, err := os.Stat(Path(name)); err != nil {
-			return fmt.Errorf("build it once with `make parts` as root")
+			return fmt.Errorf("add it to KUBEBUILDER_ASSETS, or unset that and build it once with `make parts` as root")
 		}
 	case "cgroup2":
 		if !mounted(func(_, kind string) bool { return kind == name }) {

@@ -71,3 +71,14 @@ func TestDir_isInTheCache(t *testing.T) {
 		t.Errorf("Dir = %s, want %s", got, want)
 	}
 }
+
+func TestPath_prefersKubebuilderAssets(t *testing.T) {
+	dir := t.TempDir()
+	t.Setenv("KUBEBUILDER_ASSETS", dir)
+	if err := os.WriteFile(filepath.Join(dir, "etcd"), nil, 0o755); err != nil {
+		t.Fatal(err)
+	}
+	if etcd, kubelet := Path("etcd"), Path("kubelet"); filepath.Dir(etcd) != dir || filepath.Dir(kubelet) == dir {
+		t.Errorf("got %s and %s, want only the first in %s", etcd, kubelet, dir)
+	}
+}
