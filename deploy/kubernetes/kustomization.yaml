@@ -13,6 +13,7 @@ resources:
   - node-agent-policy.yaml
   - node-agent-flow.yaml
   - node-agent.yaml
+  - controller
 # Set the image of your registry, here or in an overlay:
 #   - name: keel
 #     newName: registry.example.com/keel

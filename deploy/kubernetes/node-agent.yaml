@@ -26,9 +26,12 @@ spec:
       serviceAccountName: keel-node-agent
       automountServiceAccountToken: true
       enableServiceLinks: false
-      # Commands run in the namespaces of PID 1, so that systemd restarts services. The
-      # pod needs only this and /host, no hostNetwork.
+      # Commands run in the namespaces of PID 1, so that systemd restarts services.
       hostPID: true
+      # The agent must be able to receive the fix for a change that broke the pod network.
+      # To bypass kube-proxy as well, see docs/guides/api-server-address.md.
+      hostNetwork: true
+      dnsPolicy: Default
       nodeSelector:
         kubernetes.io/os: linux
       # These nodes have no operating system to manage: a pod would stay pending.
@@ -58,7 +61,8 @@ spec:
         - name: keel
           image: keel:latest
           imagePullPolicy: IfNotPresent
-          args: [node-agent]
+          # These are host ports, so avoid the popular defaults.
+          args: [node-agent, "--metrics-addr=:19480", "--health-addr=127.0.0.1:19481"]
           env:
             - name: KEEL_NODE_AGENT_NODE_NAME
               valueFrom:
@@ -72,11 +76,12 @@ spec:
                   fieldPath: metadata.namespace
           ports:
             - name: metrics
-              containerPort: 8080
+              containerPort: 19480
             - name: health
-              containerPort: 8081
+              containerPort: 19481
           livenessProbe:
             httpGet:
+              host: 127.0.0.1
               path: /healthz
               port: health
             periodSeconds: 20
@@ -84,6 +89,7 @@ spec:
             failureThreshold: 6
           readinessProbe:
             httpGet:
+              host: 127.0.0.1
               path: /readyz
               port: health
             periodSeconds: 10

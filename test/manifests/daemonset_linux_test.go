@@ -141,7 +141,7 @@ func TestDaemonSet_makesPods(t *testing.T) {
 	})
 	// Access of the pod to the host.
 	spec, keel := got.Spec, got.Spec.Containers[0]
-	if !spec.HostPID || spec.HostNetwork || spec.HostIPC || !*keel.SecurityContext.Privileged || !*keel.SecurityContext.ReadOnlyRootFilesystem {
+	if !spec.HostPID || !spec.HostNetwork || spec.HostIPC || !*keel.SecurityContext.Privileged || !*keel.SecurityContext.ReadOnlyRootFilesystem {
 		t.Errorf("the pod is not privileged, or more of the host than it needs: %+v, %+v", spec, keel.SecurityContext)
 	}
 	mounted := func(path string) *corev1.VolumeMount {

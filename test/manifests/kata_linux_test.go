@@ -244,7 +244,7 @@ func TestKata_podPolicy(t *testing.T) {
 		p.Spec = corev1.PodSpec{ServiceAccountName: "default", Containers: []corev1.Container{{Name: "x", Image: "x"}}}
 	}
 	reclaims := func(p *corev1.Pod) {
-		p.Spec.ServiceAccountName = reclaim
+		p.Spec.ServiceAccountName, p.Spec.HostNetwork = reclaim, false
 		p.Spec.Containers[0].SecurityContext = &corev1.SecurityContext{Capabilities: &corev1.Capabilities{Add: []corev1.Capability{"NET_ADMIN"}}}
 		p.Spec.Containers[0].VolumeMounts = nil
 		p.Spec.Volumes = []corev1.Volume{volume("/proc")}
@@ -257,11 +257,12 @@ func TestKata_podPolicy(t *testing.T) {
 		want   string
 	}{
 		{"our own", nil, ""},
-		{"5-Spot's", []func(*corev1.Pod){func(p *corev1.Pod) { p.Spec.ServiceAccountName = spotAgent }}, ""},
+		{"5-Spot's", []func(*corev1.Pod){func(p *corev1.Pod) { p.Spec.ServiceAccountName, p.Spec.HostNetwork = spotAgent, false }}, ""},
 		{"5-Spot's for reclaims", []func(*corev1.Pod){reclaims}, ""},
 		{"any other", []func(*corev1.Pod){plain}, ""},
 
-		{"hostNetwork", []func(*corev1.Pod){func(p *corev1.Pod) { p.Spec.HostNetwork = true; p.Spec.Containers[0].Ports = nil }}, "hostNetwork"},
+		{"5-Spot's with hostNetwork", []func(*corev1.Pod){func(p *corev1.Pod) { p.Spec.ServiceAccountName = spotAgent }}, "hostNetwork"},
+		{"other: hostNetwork", []func(*corev1.Pod){plain, func(p *corev1.Pod) { p.Spec.HostNetwork = true }}, "hostNetwork"},
 		{"hostIPC", []func(*corev1.Pod){func(p *corev1.Pod) { p.Spec.HostIPC = true }}, "hostIPC"},
 		{"the host's root", []func(*corev1.Pod){func(p *corev1.Pod) { p.Spec.Volumes[0].HostPath.Path = "/" }}, "hostPath"},
 		{"a directory beside it", []func(*corev1.Pod){func(p *corev1.Pod) { p.Spec.Volumes[0].HostPath.Path = "/etc/k0s.evil" }}, "hostPath"},
@@ -275,7 +276,7 @@ func TestKata_podPolicy(t *testing.T) {
 		{"a capability", []func(*corev1.Pod){func(p *corev1.Pod) {
 			p.Spec.Containers[0].SecurityContext.Capabilities = &corev1.Capabilities{Add: []corev1.Capability{"NET_ADMIN"}}
 		}}, "capabilities"},
-		{"our own of another account", []func(*corev1.Pod){func(p *corev1.Pod) { p.Spec.ServiceAccountName = "default" }}, "hostPID"},
+		{"our own of another account", []func(*corev1.Pod){func(p *corev1.Pod) { p.Spec.ServiceAccountName, p.Spec.HostNetwork = "default", false }}, "hostPID"},
 
 		{"reclaim: privileged", []func(*corev1.Pod){reclaims, func(p *corev1.Pod) {
 			p.Spec.Containers[0].SecurityContext = &corev1.SecurityContext{Privileged: &yes, ReadOnlyRootFilesystem: &yes}

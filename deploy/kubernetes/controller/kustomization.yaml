@@ -1,4 +1,4 @@
-# The controller. Apply the directory above first.
+# The controller. The default installation in the parent directory includes it.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources:

@@ -26,6 +26,10 @@ spec:
       enableServiceLinks: false
       # Commands run in the namespaces of PID 1, so that systemd restarts the service.
       hostPID: true
+      # The agent must be able to receive the fix for a change that broke the pod network.
+      # To bypass kube-proxy as well, see docs/guides/api-server-address.md.
+      hostNetwork: true
+      dnsPolicy: Default
       # A controller sets this label, and the agent removes it after its last change.
       nodeSelector:
         5spot.finos.org/kata-config: enabled
@@ -50,7 +54,8 @@ spec:
         - name: keel
           image: keel:latest
           imagePullPolicy: IfNotPresent
-          args: [kata-agent]
+          # These are host ports, so avoid the popular defaults.
+          args: [kata-agent, "--metrics-addr=:19482", "--health-addr=127.0.0.1:19483"]
           env:
             - name: NODE_NAME
               valueFrom:
@@ -58,11 +63,12 @@ spec:
                   fieldPath: spec.nodeName
           ports:
             - name: metrics
-              containerPort: 8080
+              containerPort: 19482
             - name: health
-              containerPort: 8081
+              containerPort: 19483
           livenessProbe:
             httpGet:
+              host: 127.0.0.1
               path: /healthz
               port: health
             periodSeconds: 20
@@ -70,6 +76,7 @@ spec:
             failureThreshold: 6
           readinessProbe:
             httpGet:
+              host: 127.0.0.1
               path: /readyz
               port: health
             periodSeconds: 10

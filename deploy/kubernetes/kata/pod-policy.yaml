@@ -34,9 +34,12 @@ spec:
       expression: >-
         (variables.spec.containers + variables.spec.?initContainers.orValue([]) + variables.ephemeral).map(c, c.?securityContext.orValue({}))
   validations:
-    - expression: "!variables.spec.?hostNetwork.orValue(false) && !variables.spec.?hostIPC.orValue(false)"
+    - expression: "!variables.spec.?hostIPC.orValue(false)"
       reason: Forbidden
-      message: 'hostNetwork, hostIPC: no pod in this namespace may use them'
+      message: 'hostIPC: not allowed in this namespace'
+    - expression: variables.spec.?serviceAccountName.orValue('') == 'keel-kata-agent' || !variables.spec.?hostNetwork.orValue(false)
+      reason: Forbidden
+      message: 'hostNetwork: only keel-kata-agent may use it'
     - expression: variables.agent || !variables.spec.?hostPID.orValue(false)
       reason: Forbidden
       message: 'hostPID: only the agents may use it'

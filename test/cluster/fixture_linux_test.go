@@ -1,0 +1,169 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"k8s.io/apimachinery/pkg/api/meta"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/tlspu/keel/test/kubetest"
+	"github.com/tlspu/keel/test/machine"
+	"github.com/tlspu/keel/test/parts"
+)
+
+const (
+	repoRoot   = "../.."
+	image      = "registry.example.com/keel"
+	quickStart = "tutorials/kubernetes.md"
+	keelAPI    = "/apis/keel.tlspu.io/v1alpha1/"
+)
+
+// fixture is a two-node cluster and an operator's working directory with a checkout in it.
+type fixture struct {
+	*kubetest.Cluster
+	dir, kubeconfig string
+}
+
+// install starts a cluster and installs Keel as the quick start describes. Importing the
+// image stands in for pushing it.
+func install(t *testing.T) *fixture {
+	t.Helper()
+	parts.Need(t, "root", "node-root", "kubelet")
+	trackInputs(t)
+	archive := machine.KeelArchive(t)
+	f := &fixture{Cluster: kubetest.StartCluster(t, 2), dir: t.TempDir()}
+	f.kubeconfig = f.Kubeconfig(t, f.Admin())
+	for _, n := range f.Nodes {
+		n.LoadImage(t, archive, image+":v1")
+	}
+	checkout, err := filepath.Abs(repoRoot)
+	if err == nil {
+		err = os.Symlink(checkout, filepath.Join(f.dir, "keel"))
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		if t.Failed() {
+			out, _ := f.shell(context.WithoutCancel(t.Context()), `set +e; kubectl get nodes,pods -A -o wide
+kubectl get keel -o jsonpath='{.items[*].status}'
+for ns in keel-system 5spot-system; do kubectl -n $ns logs -l app.kubernetes.io/name --prefix --tail=15; done`)
+			t.Log(out)
+		}
+	})
+	f.writeFile(t, "overlay/kustomization.yaml", codeBlocks(t, quickStart, "2. Install Keel", "yaml"))
+	f.follow(t, quickStart, "2. Install Keel")
+	return f
+}
+
+// trackInputs stats the files that only child processes read, so that changing one
+// invalidates the cached test result.
+func trackInputs(t *testing.T) {
+	t.Helper()
+	for _, dir := range []string{"api", "backends", "cmd", "core", "plugins", "deploy/kubernetes", "tools/image"} {
+		if err := filepath.Walk(filepath.Join(repoRoot, dir), func(_ string, _ fs.FileInfo, err error) error { return err }); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
+// codeBlocks joins the code blocks of one language in a section of a documentation page,
+// with placeholders filled in.
+func codeBlocks(t *testing.T, page, heading, language string) string {
+	t.Helper()
+	text, err := os.ReadFile(filepath.Join(repoRoot, "docs", page))
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, section, _ := strings.Cut(string(text), "# "+heading+"\n")
+	section, _, _ = strings.Cut(section, "\n## ")
+	var code strings.Builder
+	for _, match := range regexp.MustCompile("(?s)```"+language+"\n(.*?)```").FindAllStringSubmatch(section, -1) {
+		code.WriteString(match[1])
+	}
+	if code.Len() == 0 {
+		t.Fatalf("%s has no %s block under %q", page, language, heading)
+	}
+	return strings.NewReplacer("NODE", "node-1", "VERSION", "v1", "api.example.com", kubetest.ControlPlaneIP, "6443", "443").Replace(code.String())
+}
+
+// follow runs the commands in a section of a documentation page and returns their output.
+func (f *fixture) follow(t *testing.T, page, heading string) string {
+	t.Helper()
+	start := time.Now()
+	out := f.run(t, codeBlocks(t, page, heading, "sh"))
+	t.Logf("%s: %.1f s", heading, time.Since(start).Seconds())
+	return out
+}
+
+func (f *fixture) run(t *testing.T, script string) string {
+	t.Helper()
+	out, err := f.shell(t.Context(), script)
+	if err != nil {
+		t.Fatalf("%s\n%v\n%s", script, err, out)
+	}
+	return out
+}
+
+func (f *fixture) shell(ctx context.Context, script string) (string, error) {
+	// timeout(1) kills the whole process group.
+	cmd := exec.CommandContext(ctx, "timeout", "4m", "sh", "-euc", script)
+	cmd.Dir = f.dir
+	cmd.Env = []string{"PATH=" + filepath.Dir(parts.Path("kubectl")) + ":" + os.Getenv("PATH"), "KUBECONFIG=" + f.kubeconfig, "HOME=" + f.dir}
+	out, err := cmd.CombinedOutput()
+	return string(out), err
+}
+
+func (f *fixture) writeFile(t *testing.T, name, content string) {
+	t.Helper()
+	path := filepath.Join(f.dir, name)
+	if err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o755), os.WriteFile(path, []byte(content), 0o600)); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// awaitCondition waits until a condition of a Keel object, such as "nodeconfigs/motd", has
+// the given status for the current generation.
+func (f *fixture) awaitCondition(t *testing.T, path, conditionType string, status metav1.ConditionStatus) (c *metav1.Condition) {
+	t.Helper()
+	kubetest.Await(t, fmt.Sprintf("%s has %s=%s", path, conditionType, status), func() bool {
+		var obj struct {
+			Metadata metav1.ObjectMeta
+			Status   struct{ Conditions []metav1.Condition }
+		}
+		if err := f.Do(t.Context(), f.Admin(), http.MethodGet, keelAPI+path, nil, &obj); err != nil {
+			t.Fatal(err)
+		}
+		c = meta.FindStatusCondition(obj.Status.Conditions, conditionType)
+		return c != nil && c.Status == status && c.ObservedGeneration == obj.Metadata.Generation
+	})
+	return c
+}
+
+// hostFile returns the content of a file on a node, or "" if it does not exist.
+func hostFile(t *testing.T, n *kubetest.Node, path string) string {
+	t.Helper()
+	data, err := os.ReadFile(n.Root() + path)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		t.Fatal(err)
+	}
+	return string(data)
+}
+
+func expectMatch(t *testing.T, text, pattern string) {
+	t.Helper()
+	if !regexp.MustCompile(pattern).MatchString(text) {
+		t.Errorf("want a match for %q in:\n%s", pattern, text)
+	}
+}

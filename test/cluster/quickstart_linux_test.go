@@ -1,0 +1,127 @@
+package cluster
+
+import (
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/tlspu/keel/test/kubetest"
+	"github.com/tlspu/keel/test/machine"
+)
+
+const (
+	kataGuide = "guides/kata.md"
+	kataFile  = "/etc/k0s/containerd.d/kata.toml"
+)
+
+// TestQuickStart follows the quick start from installation to removal. The kata guide runs in
+// between, so a KataConfig exists when Keel is upgraded and uninstalled.
+func TestQuickStart(t *testing.T) {
+	t.Parallel()
+	f := install(t)
+	_ = t.Run("tutorial", f.testTutorial) && t.Run("kata", f.testKata) && t.Run("upgrade", f.testUpgrade) && t.Run("uninstall", f.testUninstall)
+}
+
+func (f *fixture) testTutorial(t *testing.T) {
+	start := time.Now()
+	expectMatch(t, f.follow(t, quickStart, "3. Apply a NodeConfig"), `motd +file +2 +2 +0 +0 `)
+	if elapsed := time.Since(start); elapsed > 20*time.Second {
+		t.Errorf("the first NodeConfig took %s on two nodes, want a few seconds", elapsed)
+	}
+	for _, n := range f.Nodes {
+		expectMatch(t, hostFile(t, n, "/etc/motd"), "^"+n.Name+" of cluster ")
+	}
+
+	n := f.Nodes[0]
+	modTime := func() string { return n.Exec(t, "stat", "-c", "%y", "/etc/motd") }
+	content, written := hostFile(t, n, "/etc/motd"), modTime()
+	f.follow(t, quickStart, "4. Break the file")
+	kubetest.Await(t, "the file is overwritten and repaired", func() bool { return modTime() != written && hostFile(t, n, "/etc/motd") == content })
+	expectMatch(t, f.follow(t, quickStart, "5. See it repaired"), `(?s)node-1 of cluster .*Changed`)
+
+	f.follow(t, quickStart, "6. Clean up")
+	for _, n := range f.Nodes {
+		expectMatch(t, hostFile(t, n, "/etc/motd"), "^$")
+	}
+}
+
+// emulateK0s moves the node's containerd into a k0sworker.service that merges drop-ins and
+// logs its starts. Their version lines are dropped to suit the installed containerd.
+const emulateK0s = `
+mkdir -p /etc/k0s/containerd.d
+echo '# k0s_managed=true' >/etc/k0s/containerd.toml
+cat >/usr/local/bin/k0s <<'END'
+echo start >>/run/k0s.starts
+{ cat /etc/containerd/config.toml; grep -hsv ^version /etc/k0s/containerd.d/*.toml; } >/run/k0s.toml
+exec containerd -c /run/k0s.toml
+END
+printf '%s\n' '[Service]' 'ExecStart=/bin/sh /usr/local/bin/k0s' Restart=always RestartSec=10 KillMode=process Delegate=yes >/etc/systemd/system/k0sworker.service
+systemctl stop containerd
+systemctl start k0sworker
+`
+
+func expectK0sRestarts(t *testing.T, n *kubetest.Node, want int) {
+	t.Helper()
+	if got := strings.Count(hostFile(t, n, "/run/k0s.starts"), "\n") - 1; got != want {
+		t.Errorf("k0s on %s was restarted %d times, want %d", n.Name, got, want)
+	}
+}
+
+// deliverKata follows the kata guide until node-1 runs with the drop-in.
+func (f *fixture) deliverKata(t *testing.T) {
+	t.Helper()
+	f.Nodes[0].Exec(t, "sh", "-ec", emulateK0s)
+	// A one-second poll interval saves the test 30 seconds for every change.
+	f.writeFile(t, "kata/kustomization.yaml", codeBlocks(t, kataGuide, "Install the agent", "yaml")+`patches:
+  - target: {kind: DaemonSet}
+    patch: '[{"op": "add", "path": "/spec/template/spec/containers/0/args/-", "value": "--poll-interval-secs=1"}]'
+`)
+	f.follow(t, kataGuide, "Install the agent")
+	f.writeFile(t, "kata-containers.toml", codeBlocks(t, kataGuide, "Deliver a drop-in", "toml"))
+	f.writeFile(t, "kata.yaml", codeBlocks(t, kataGuide, "Deliver a drop-in", "yaml"))
+	f.follow(t, kataGuide, "Deliver a drop-in")
+}
+
+// The guide's wait commands must not return before containerd runs with the new content.
+func (f *fixture) testKata(t *testing.T) {
+	selected, manual := f.Nodes[0], f.Nodes[1]
+	f.deliverKata(t)
+	expectMatch(t, hostFile(t, selected, "/run/k0s.toml"), "io.containerd.kata.v2")
+	expectK0sRestarts(t, selected, 1)
+
+	manual.Exec(t, "sh", "-ec", emulateK0s)
+	f.run(t, strings.ReplaceAll(codeBlocks(t, kataGuide, "Deliver without a KataConfig", "sh"), selected.Name, manual.Name))
+
+	f.follow(t, kataGuide, "Change the content")
+	expectMatch(t, hostFile(t, selected, "/run/k0s.toml"), "privileged_without_host_devices")
+	expectK0sRestarts(t, selected, 2)
+	kubetest.Await(t, "the manual delivery is torn down", func() bool { return hostFile(t, manual, kataFile) == "" })
+}
+
+func (f *fixture) testUpgrade(t *testing.T) {
+	for _, n := range f.Nodes {
+		n.LoadImage(t, machine.KeelArchive(t), image+":v2")
+	}
+	f.run(t, "sed -i 's/newTag: v1/newTag: v2/' overlay/kustomization.yaml")
+	f.follow(t, quickStart, "Upgrade")
+	if images := f.run(t, "kubectl -n keel-system get pods -o jsonpath='{.items[*].spec.containers[*].image}'"); strings.Count(images, ":v2") != 4 {
+		t.Errorf("want two new agents and two new controllers, got %s", images)
+	}
+	f.follow(t, quickStart, "3. Apply a NodeConfig")
+	expectK0sRestarts(t, f.Nodes[0], 2)
+}
+
+func (f *fixture) testUninstall(t *testing.T) {
+	f.follow(t, quickStart, "Uninstall")
+	expectK0sRestarts(t, f.Nodes[0], 3)
+	for _, n := range f.Nodes {
+		expectMatch(t, hostFile(t, n, kataFile), "^$")
+		expectMatch(t, hostFile(t, n, "/etc/motd"), "^"+n.Name)
+	}
+	remaining := f.run(t, `kubectl get -A -o name namespaces,crds,pods,roles,rolebindings,clusterroles,clusterrolebindings,validatingadmissionpolicies,flowschemas
+kubectl get nodes -o jsonpath='{.items[*].metadata.labels} {.items[*].metadata.annotations}'`)
+	if leftovers := regexp.MustCompile(`.*(keel|kata-config).*`).FindAllString(remaining, -1); leftovers != nil {
+		t.Errorf("left behind: %q", leftovers)
+	}
+}
