@@ -27,6 +27,8 @@ const (
 	AppliedAnnotation = "5spot.finos.org/kata-config-applied"
 	// RestartedAnnotation holds a Restarted. 5-Spot's agent does not write it.
 	RestartedAnnotation = "5spot.finos.org/kata-config-restarted"
+	// FailureAnnotation holds a Failure while the agent's runs fail. 5-Spot's agent does not write it.
+	FailureAnnotation = "5spot.finos.org/kata-config-failure"
 	// Absent stands for the hash of a file that was removed.
 	Absent = "absent"
 
@@ -108,7 +110,7 @@ type Restarted struct {
 func ParseRestarted(text string) (Restarted, error) {
 	var r Restarted
 	fields := []field{
-		{"hash", &r.Hash, 64, `^([0-9a-f]{64}|absent)$`, "must be a SHA-256 in lower case or absent"},
+		hashField(&r.Hash),
 		unit("unit", &r.Unit),
 		{"before", &r.Before, 32, `^([0-9a-f]{32})?$`, "must be an InvocationID or empty"},
 		{"state", &r.State, 7, `^(pending|done)$`, "must be pending or done"},
@@ -121,6 +123,45 @@ func ParseRestarted(text string) (Restarted, error) {
 
 // String returns the value of RestartedAnnotation.
 func (r Restarted) String() string { return compact(r) }
+
+// Values of Failure.Reason.
+const (
+	WriteFailed   = "WriteFailed"
+	RestartFailed = "RestartFailed"
+)
+
+// MaxFailureMessage is the maximum length of Failure.Message in bytes.
+const MaxFailureMessage = 768
+
+// Failure reports why the agent could not deliver a content to a unit.
+type Failure struct {
+	Hash    string `json:"hash"`
+	Unit    string `json:"unit"`
+	Reason  string `json:"reason"`
+	Message string `json:"message"`
+}
+
+// ParseFailure parses and validates FailureAnnotation.
+func ParseFailure(text string) (Failure, error) {
+	var f Failure
+	fields := []field{
+		hashField(&f.Hash),
+		unit("unit", &f.Unit),
+		{"reason", &f.Reason, len(RestartFailed), `^(WriteFailed|RestartFailed)$`, "must be WriteFailed or RestartFailed"},
+		{"message", &f.Message, MaxFailureMessage, ``, "is too long"},
+	}
+	if err := parse(text, fields); err != nil {
+		return Failure{}, fmt.Errorf("annotation %s: %w", FailureAnnotation, err)
+	}
+	return f, nil
+}
+
+// String returns the value of FailureAnnotation.
+func (f Failure) String() string { return compact(f) }
+
+func hashField(value *string) field {
+	return field{"hash", value, 64, `^([0-9a-f]{64}|absent)$`, "must be a SHA-256 in lower case or absent"}
+}
 
 // compact returns v as JSON on one line. v has only strings, which always encode.
 func compact(v any) string {

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"regexp"
 	"strings"
+	"sync"
 )
 
 // FieldError describes an invalid field in an annotation.
@@ -37,11 +38,22 @@ func unit(name string, value *string) field {
 func invalid(fields []field) []*FieldError {
 	var errs []*FieldError
 	for _, f := range fields {
-		if len(*f.value) > f.maxLen || !regexp.MustCompile(f.pattern).MatchString(*f.value) {
+		if len(*f.value) > f.maxLen || !compiled(f.pattern).MatchString(*f.value) {
 			errs = append(errs, &FieldError{f.name, quote(*f.value) + " " + f.message})
 		}
 	}
 	return errs
+}
+
+// patterns caches compiled rules, because the controller parses annotations for every Node.
+var patterns sync.Map //nolint:gochecknoglobals // a cache of constants
+
+func compiled(pattern string) *regexp.Regexp {
+	re, ok := patterns.Load(pattern)
+	if !ok {
+		re, _ = patterns.LoadOrStore(pattern, regexp.MustCompile(pattern))
+	}
+	return re.(*regexp.Regexp)
 }
 
 // join returns the errors as one, or nil.

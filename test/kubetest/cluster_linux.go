@@ -146,7 +146,7 @@ func (c *Cluster) AddNode(t testing.TB) *Node {
 	c.Nodes = append(c.Nodes, n)
 	t.Cleanup(func() {
 		if t.Failed() {
-			argv := n.Argv("journalctl", "--no-pager", "--lines=20")
+			argv := n.Argv("journalctl", "--no-pager", "--lines=10")
 			out, _ := exec.Command(argv[0], argv[1:]...).CombinedOutput()
 			t.Logf("journal of %s:\n%s", n.Name, out)
 		}

@@ -9,6 +9,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/client-go/tools/events"
 
+	"github.com/tlspu/keel/api/kata"
 	"github.com/tlspu/keel/api/v1alpha1"
 )
 
@@ -24,8 +25,8 @@ const (
 	reasonKeyNotFound        = "KeyNotFound"
 	reasonSourceUnknown      = "SourceUnknown"
 	reasonConflict           = "Conflict"
-	reasonWriteFailed        = "WriteFailed"
-	reasonRestartFailed      = "RestartFailed"
+	reasonWriteFailed        = kata.WriteFailed
+	reasonRestartFailed      = kata.RestartFailed
 	reasonNodeDown           = "NodeDown"
 	reasonTearDownIncomplete = "TearDownIncomplete"
 	reasonClusterUnreachable = "ClusterUnreachable"

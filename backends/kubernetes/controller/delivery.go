@@ -115,6 +115,9 @@ func deliveryState(n *nodeInfo, c, oldest *claim, timedOut bool) (reason, messag
 	if message := conflict(n, c); message != "" {
 		return reasonConflict, message
 	}
+	if f, err := kata.ParseFailure(n.failure); err == nil && f.Hash == c.source.hash && f.Unit == c.ref.RestartService {
+		return f.Reason, f.Message
+	}
 	switch {
 	case c.source.reason == reasonInvalidContent:
 		return reasonInvalidContent, c.source.message

@@ -120,6 +120,9 @@ func TestDesiredAssignment(t *testing.T) {
 func TestDeliveryState(t *testing.T) {
 	a, older := &claim{owner: ownerRef{kataScope(), "a"}, ref: testRef("a")}, &claim{owner: ownerRef{kataScope(), "b"}, ref: testRef("b")}
 	hash := kata.Hash(nil)
+	failure := func(hash string) string {
+		return kata.Failure{Hash: hash, Unit: "k0sworker.service", Reason: kata.RestartFailed, Message: "exit status 1"}.String()
+	}
 	restarted := func(state string) string {
 		return kata.Restarted{Hash: hash, Unit: "k0sworker.service", State: state}.String()
 	}
@@ -149,6 +152,8 @@ func TestDeliveryState(t *testing.T) {
 		{name: "not written", edit: func(n *nodeInfo) { n.applied = "" }, reason: reasonPending, message: "not written"},
 		{name: "not written for a long time", edit: func(n *nodeInfo) { n.applied = "" }, timedOut: true, reason: reasonWriteFailed, message: "Node's Events"},
 		{name: "malformed restart record", edit: func(n *nodeInfo) { n.restarted = "{" }, reason: reasonPending, message: kata.RestartedAnnotation},
+		{name: "failure on a Node that is down", edit: func(n *nodeInfo) { n.failure, n.ready = failure(hash), false }, reason: reasonRestartFailed, message: "exit status 1"},
+		{name: "failure of earlier content", edit: func(n *nodeInfo) { n.failure, n.applied = failure(kata.Absent), kata.Absent }, reason: reasonPending},
 		{name: "not restarted", edit: func(n *nodeInfo) { n.restarted = restarted(kata.Pending) }, reason: reasonPending, message: "restart of k0sworker.service"},
 		{name: "not restarted for a long time", edit: func(n *nodeInfo) { n.restarted = restarted(kata.Pending) }, timedOut: true, reason: reasonRestartFailed, message: "k0sworker.service"},
 	} {

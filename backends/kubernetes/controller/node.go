@@ -34,7 +34,7 @@ type nodeInfo struct {
 }
 
 // kataAnnotations are the raw values of the annotations defined in package kata.
-type kataAnnotations struct{ ref, owner, applied, restarted string }
+type kataAnnotations struct{ ref, owner, applied, restarted, failure string }
 
 func newNodeInfo(n *corev1.Node) *nodeInfo {
 	return &nodeInfo{
@@ -48,6 +48,7 @@ func newNodeInfo(n *corev1.Node) *nodeInfo {
 			owner:     n.Annotations[kata.OwnerAnnotation],
 			applied:   n.Annotations[kata.AppliedAnnotation],
 			restarted: n.Annotations[kata.RestartedAnnotation],
+			failure:   n.Annotations[kata.FailureAnnotation],
 		},
 	}
 }

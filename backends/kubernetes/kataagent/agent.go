@@ -63,6 +63,7 @@ type agent struct {
 	touched  atomic.Bool // set when inotify reports a possible change
 
 	tree    *host.Tree         // nil if the current run could not open it
+	current *target            // of the current run; nil if tree is
 	lastErr string             // error of the last run
 	plan    []string           // the plan of the last dry run
 	ignored bool               // whether k0s ignored the file in the last run
@@ -117,6 +118,15 @@ func (a *agent) start(ctx context.Context) (err error) {
 		a.watch.Close()
 		a.close()
 	}()
+	a.loop.Done = func(res drift.Result) {
+		a.report(res)
+		if a.current == nil || a.settings.DryRun {
+			return
+		}
+		if err := a.current.publishResult(ctx, res.Err); err != nil && !errors.Is(err, errConflict) {
+			a.log.Warn("failed to publish the result on the Node", "err", err)
+		}
+	}
 	if a.settings.Once {
 		return a.once(ctx)
 	}
@@ -181,17 +191,18 @@ func (a *agent) target() drift.Target {
 	a.close()
 	tree, err := host.OpenDirectory(a.settings.HostRoot, directory)
 	if err != nil {
-		a.tree = nil
+		a.tree, a.current = nil, nil
 		return drift.Refused(path, fmt.Errorf("%w: does k0s run on this node?", err))
 	}
 	a.tree = tree.WithNotes(a.note)
 	if err := a.watch.Next(&tree.View, ".", filepath.Dir(name)); err != nil {
 		a.log.Debug("inotify unavailable; falling back to polling", "err", err)
 	}
-	return &target{
+	a.current = &target{
 		tree: a.tree, server: a.api, run: a.run, uid: a.env.UID, gid: os.Getegid(), metrics: a.metrics, note: a.note,
 		verifier: systemd.Verifier{Window: a.settings.StabilityWindow, Interrupt: a.yieldToCorrection},
 	}
+	return a.current
 }
 
 // yieldToCorrection aborts the wait for the service once the desired state has changed.
