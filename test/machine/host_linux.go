@@ -209,6 +209,9 @@ func (h *Host) powerOn(ctx context.Context) error {
 	}
 	h.PID = systemd.PID
 	h.off = func() {
+		if h.port != nil { // first, or the kernel would close the host's connections gracefully
+			h.port.unplug(context.WithoutCancel(ctx))
+		}
 		// Killing the cgroup also ends processes that a runner started outside the PID
 		// namespace.
 		_ = os.WriteFile(filepath.Join(cgroup, "cgroup.kill"), []byte("1"), 0)

@@ -70,7 +70,6 @@ func (s *Switch) Attach(t testing.TB, h *Host, address string) {
 
 // plug creates the veth pair into the network namespace of pid.
 func (p *port) plug(ctx context.Context, pid int) error {
-	_ = runIP(ctx, p.sw.pid, "link del "+p.name()) // the previous boot's pair may linger
 	if err := runIP(ctx, p.sw.pid,
 		fmt.Sprintf("link add %s type veth peer name eth0 address %s netns %d", p.name(), macAddress(p.index), pid),
 		"link set "+p.name()+" master "+p.bridge+" up",
@@ -78,6 +77,10 @@ func (p *port) plug(ctx context.Context, pid int) error {
 		return err
 	}
 	return runIP(ctx, pid, "addr add "+p.address+" dev eth0", "link set eth0 up", "route add default via "+p.sw.gateway.String())
+}
+
+func (p *port) unplug(ctx context.Context) {
+	_ = runIP(ctx, p.sw.pid, "link del "+p.name()) // the switch may be gone already
 }
 
 // Cut partitions a host from the network. Its link stays up, but all packets are dropped.
