@@ -154,6 +154,7 @@ func (f *fixture) testBrokenKata(t *testing.T) {
 	}
 	apply("[grpc]\nuid = \"root\"\n")
 	f.expectCrashReport(t, "kataconfigs/kata", "failed to unmarshal TOML")
+	expectMatch(t, f.run(t, "kubectl get kataconfig kata"), `kata-containerd +1 +0 +1 +0 `)
 	apply(original)
 	f.awaitCondition(t, "kataconfigs/kata", v1alpha1.ReadyCondition, metav1.ConditionTrue)
 	f.expectRunsPods(t, n, "kata")

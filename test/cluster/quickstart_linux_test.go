@@ -90,6 +90,8 @@ func (f *fixture) testKata(t *testing.T) {
 	expectMatch(t, hostFile(t, selected, "/run/k0s.toml"), "io.containerd.kata.v2")
 	expectK0sRestarts(t, selected, 1)
 
+	expectMatch(t, f.follow(t, "guides/kata-troubleshooting.md", "The file is not delivered"), "KataConfigChanged")
+
 	manual.Exec(t, "sh", "-ec", emulateK0s)
 	f.run(t, strings.ReplaceAll(codeBlocks(t, kataGuide, "Deliver without a KataConfig", "sh"), selected.Name, manual.Name))
 

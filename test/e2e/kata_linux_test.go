@@ -156,7 +156,6 @@ func newKataFixture(t *testing.T) *kataFixture {
 	c := newCluster(t)
 	c.kubectl("", "apply", "-f", "../../deploy/kubernetes/kata/namespace.yaml")
 	c.kubectl("", "apply", "-k", "../../deploy/kubernetes/kata")
-	c.kubectl("", "apply", "-k", "../../deploy/kubernetes/controller")
 	h := webHost{bootUnits(t, kataNode, nil), t}
 	h.Exec(t, "mkdir", "-p", "/etc/k0s/containerd.d")
 	h.Exec(t, "sh", "-c", "echo '# k0s_managed=true' >/etc/k0s/containerd.toml")
