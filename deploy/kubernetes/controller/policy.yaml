@@ -12,10 +12,12 @@ spec:
         apiVersions: [v1]
         resources: [nodes]
         operations: [UPDATE]
+        scope: "*"
       - apiGroups: [keel.tlspu.io]
         apiVersions: ["*"]
         resources: [kataconfigs]
         operations: [UPDATE]
+        scope: "*"
   matchConditions:
     - name: controller
       expression: request.userInfo.username == 'system:serviceaccount:keel-system:keel-controlplane'

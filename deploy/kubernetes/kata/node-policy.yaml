@@ -12,6 +12,7 @@ spec:
         apiVersions: [v1]
         resources: [nodes]
         operations: [UPDATE]
+        scope: "*"
   matchConditions:
     - name: agent
       expression: >-

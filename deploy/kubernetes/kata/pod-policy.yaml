@@ -14,10 +14,12 @@ spec:
         apiVersions: [v1]
         resources: [pods]
         operations: [CREATE]
+        scope: "*"
       - apiGroups: [""]
         apiVersions: [v1]
         resources: [pods/ephemeralcontainers]
         operations: [UPDATE]
+        scope: "*"
   variables:
     - name: spec
       expression: dyn(object.spec)
