@@ -1,6 +1,7 @@
 package kataagent
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -265,8 +266,28 @@ func (t *target) recordIntent(ctx context.Context) (bool, error) {
 // restart returns an action that records a pending restart, performs it and verifies it.
 func (t *target) restart(unit string) func(context.Context) (bool, error) {
 	return func(ctx context.Context) (bool, error) {
-		err := t.restarter(unit).Verify(ctx)
+		p := t.restarter(unit)
+		p.Verifier.Interrupt = t.interruptOnEdit(ctx)
+		err := p.Verify(ctx)
 		return err == nil, err
+	}
+}
+
+// interruptOnEdit extends the verifier's Interrupt to a source that is polled instead of
+// watched. Reads are cached for the poll interval, and stop after an error.
+func (t *target) interruptOnEdit(ctx context.Context) func() error {
+	if t.verifier.Interrupt == nil {
+		return nil
+	}
+	polling := !t.desired.release
+	return func() error {
+		if polling {
+			content, err := t.server.source(ctx, t.desired.ref, false)
+			if polling = err == nil; polling && !bytes.Equal(content, t.desired.content) {
+				return &drift.Wait{Reason: "the configuration has changed"}
+			}
+		}
+		return t.verifier.Interrupt()
 	}
 }
 

@@ -1,0 +1,67 @@
+package kataagent
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/tlspu/keel/api/kata"
+	"github.com/tlspu/keel/core/command"
+	"github.com/tlspu/keel/core/drift"
+	"github.com/tlspu/keel/core/systemd"
+	"github.com/tlspu/keel/test/contract"
+)
+
+// A service that dies inside the window is a failed restart. Its log is shown unless the
+// content comes from a Secret.
+func TestTarget_crashInWindow(t *testing.T) {
+	for kind, wantLog := range map[string]bool{kata.ConfigMap: true, kata.Secret: false} {
+		w, source := newFixture(t, t.TempDir()), ref
+		source.Kind = kind
+		w.deliver(t, source, dropIn("A"))
+		x := w.target(t, &fakeAPI{fixture: w}, command.RunnerFunc(func(ctx context.Context, c command.Cmd) ([]byte, error) {
+			if c.Argv[0] == "journalctl" {
+				return []byte(`{"MESSAGE":"bad value"}`), nil
+			}
+			return w.systemd.Run(ctx, c)
+		}))
+		x.verifier = systemd.Verifier{Window: time.Minute, Interrupt: func() error { w.crash(t); return nil }}
+		err := ensure(t, x).Err
+		if _, record := w.summary(t); !errors.As(err, new(*systemd.UnitError)) || record != "A A:pending" || strings.Contains(err.Error(), "bad value") != wantLog {
+			t.Errorf("%s: error %v, record %s", kind, err, record)
+		}
+	}
+}
+
+func (w fixture) crash(t *testing.T) {
+	w.systemd.Change(t, func(s *contract.SystemdState) { s.Units[service].Active = "failed" })
+}
+
+func TestTarget_laterCrashIsReportedWithoutRestart(t *testing.T) {
+	w := newFixture(t, t.TempDir())
+	for _, content := range []string{"A", "B"} {
+		w.deliver(t, ref, dropIn(content))
+		if err := w.run(t).Err; err != nil || w.restarts(t) != 1 {
+			t.Fatalf("deliver %s: %v, want one restart", content, err)
+		}
+		w.crash(t)
+		if err := w.run(t).Err; !errors.As(err, new(*systemd.UnitError)) || w.restarts(t) != 0 {
+			t.Errorf("got %v, want a unit error and no restart", err)
+		}
+	}
+}
+
+func TestTarget_correctionInterruptsWindow(t *testing.T) {
+	w := newFixture(t, t.TempDir())
+	w.deliver(t, ref, dropIn("A"))
+	x := w.target(t, &fakeAPI{fixture: w}, w.systemd)
+	x.verifier = systemd.Verifier{Window: 20 * time.Second, Interrupt: func() error { w.deliver(t, ref, dropIn("B")); return nil }}
+	if err := ensure(t, x).Err; !errors.As(err, new(*drift.Wait)) {
+		t.Fatalf("got %v, want a deferred run", err)
+	}
+	if err := w.run(t).Err; err != nil || w.restarts(t) != 2 {
+		t.Errorf("got %v, want one restart per version", err)
+	}
+}
