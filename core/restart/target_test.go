@@ -295,3 +295,18 @@ func TestAfter_waitWithoutRestoring(t *testing.T) {
 		t.Errorf("error %v, want %v and no Wait", res.Err, full)
 	}
 }
+
+// The lock is released between a restart and its verification. A change that another process
+// records in between must not be cleared.
+func TestAfter_journalModifiedBeforeVerification(t *testing.T) {
+	s := newSite(t)
+	run := drift.Begin(t.Context(), s.pending(s.Systemd).After(change{&s.value, s.write}, restart.Units{Restart: []string{"a.service"}}, nil), drift.Options{})
+	run.RunDeferred(t.Context())
+	if err := s.journal.Save(t.Context(), record(restart.Ensuring, "b.service")); err != nil {
+		t.Fatal(err)
+	}
+	res := run.Finish(t.Context())
+	if _, open, _ := s.journal.Load(t.Context()); res.Err == nil || !open {
+		t.Errorf("error %v, restart pending: %t", res.Err, open)
+	}
+}

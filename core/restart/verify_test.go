@@ -81,6 +81,14 @@ func TestVerify(t *testing.T) {
 			saved:  []string{"restarting map[a.service:old] reload=false"},
 		},
 		{
+			name: "an automatic restart before the daemon-reload does not count",
+			rec:  reload,
+			script: []recorded.Exchange{
+				show("a.service", running("auto")+"NRestarts=3\n"), loadedAt("0"), do("daemon-reload"), loadedAt("7"), restarts("a.service"), show("a.service", running("new")),
+			},
+			saved: []string{"restarting map[a.service:auto] reload=false"},
+		},
+		{
 			name:    "a failed reload stops restarts",
 			rec:     restart.Record{Phase: restart.Restarting, Units: map[string]string{"a.service": "old", "b.service": "old"}, Reload: true},
 			script:  []recorded.Exchange{show("a.service", running("old")), loadedAt("0"), fails(do("daemon-reload"), exit(1, "Failed to reload daemon: No space left\n"))},

@@ -143,8 +143,8 @@ func (a *agent) refresh(ctx context.Context) error {
 // running or failing NodeConfig has been edited, so that a fix never queues behind the
 // problem that it fixes. The restart journal lets the deferred run resume.
 func (a *agent) yieldToCorrection(ctx context.Context) error {
-	if err := a.sync(ctx); err != nil || !a.scheduler.corrected {
-		return err
+	if shuttingDown := a.sync(ctx) != nil; shuttingDown || !a.scheduler.corrected {
+		return nil // a shutdown lets the step finish
 	}
 	return &drift.Wait{Until: a.env.Now(), Reason: "interrupted by an edited NodeConfig"}
 }

@@ -105,7 +105,7 @@ func TestAgent_brokenStatusIsSetAside(t *testing.T) {
 			t.Errorf("set aside: %q, %v; want %q", aside, err, content)
 		}
 		if !strings.Contains(w.log.String(), "a.json.broken") {
-			t.Errorf("it was not said:\n%s", &w.log)
+			t.Errorf("it was not logged:\n%s", &w.log)
 		}
 	}
 }
@@ -150,7 +150,7 @@ func TestAgent_statusThatCannotBeWritten(t *testing.T) {
 		t.Errorf("log:\n%s", got)
 	}
 	if w.content(t, "a") != "one" {
-		t.Error("the NodeConfig was not kept")
+		t.Error("the NodeConfig was not applied")
 	}
 }
 

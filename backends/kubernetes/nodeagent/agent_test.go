@@ -44,7 +44,7 @@ func TestAgent_runsWhatIsDue(t *testing.T) {
 		tt.do()
 		w.later(t, tt.wait)
 		if got := w.observations(); got != tt.want {
-			t.Errorf("%s: %d looks, want %d", tt.name, got, tt.want)
+			t.Errorf("%s: %d observations, want %d", tt.name, got, tt.want)
 		}
 	}
 	w.Edit(t, "ignored")
@@ -167,7 +167,7 @@ func TestAgent_invalidIsNotRetried(t *testing.T) {
 		t.Errorf("the error was logged %d times:\n%s", n, &w.log)
 	}
 	if w.content(t, "a") != "one" {
-		t.Error("the other NodeConfig was not kept")
+		t.Error("the other NodeConfig was not applied")
 	}
 }
 

@@ -17,6 +17,6 @@ func TestAgent_hostFactsTakePrecedence(t *testing.T) {
 		t.Errorf("content %q", got)
 	}
 	if n := strings.Count(w.log.String(), "the host reports a different value"); n != 1 {
-		t.Errorf("said %d times:\n%s", n, &w.log)
+		t.Errorf("logged %d times:\n%s", n, &w.log)
 	}
 }

@@ -103,7 +103,7 @@ func TestAgent_factsCannotBeCollected(t *testing.T) {
 		t.Errorf("content %q", got)
 	}
 	if n := strings.Count(w.log.String(), "failed to collect facts"); n != 1 {
-		t.Errorf("said %d times:\n%s", n, &w.log)
+		t.Errorf("logged %d times:\n%s", n, &w.log)
 	}
 	w.stop(t)
 	if _, err := newAgent(t.Context(), w.Env, w.settings); err == nil || !strings.Contains(err.Error(), "line 1, column 8: node.nam: unknown key") {
@@ -210,7 +210,7 @@ func TestAgent_configMaps(t *testing.T) {
 		t.Errorf("it appeared: %q, %q", w.content(t, "a"), w.content(t, "b"))
 	}
 	if n := w.observations(); n > 6 {
-		t.Errorf("%d looks: one that reads nothing ran too", n)
+		t.Errorf("%d observations: one that reads nothing ran too", n)
 	}
 	digest := w.status(t, "a").TriggerDigest
 	w.write(t, "data.yaml", strings.Replace(configMap, "VALUE", "two", 1))

@@ -39,12 +39,12 @@ func TestAgent_anotherRoot(t *testing.T) {
 		t.Errorf("journals of the new root: %v, %v", files, err)
 	}
 	if n := strings.Count(w.log.String(), "host root was replaced"); n != 1 {
-		t.Errorf("said %d times:\n%s", n, &w.log)
+		t.Errorf("logged %d times:\n%s", n, &w.log)
 	}
 	w.observations()
 	w.later(t, time.Minute)
 	if n := w.observations(); n != 0 {
-		t.Errorf("%d looks at a root that stayed", n)
+		t.Errorf("%d observations at a root that stayed", n)
 	}
 }
 
@@ -66,7 +66,7 @@ func TestAgent_noRoot(t *testing.T) {
 		t.Error("the root was made")
 	}
 	if n := strings.Count(w.log.String(), "failed to open host root"); n != 1 {
-		t.Errorf("said %d times:\n%s", n, &w.log)
+		t.Errorf("logged %d times:\n%s", n, &w.log)
 	}
 	if err := os.Rename(w.Env.Root+".old", w.Env.Root); err != nil {
 		t.Fatal(err)

@@ -46,6 +46,7 @@ type scheduleState struct {
 	scheduled  trigger  // zero while the target is not in the schedule
 	lastRun    revision // what the last run applied
 	urgent     bool     // skip the spread: after startup, during a run, or after a failure
+	hasRun     bool
 	unitFailed bool
 }
 
@@ -79,7 +80,7 @@ func (s *scheduler) update(name string, e entry, now time.Time) {
 		return
 	}
 	state.scheduled = t
-	s.corrected = s.corrected || state.urgent
+	s.corrected = s.corrected || state.urgent && state.hasRun
 	var delay time.Duration
 	if !state.urgent && isClusterWide(state.lastRun, t.revision) {
 		delay, s.delayed[name] = s.spread(name, t), now
@@ -128,7 +129,7 @@ func (s *scheduler) reset(now time.Time) {
 
 // running records the start of a run.
 func (s *scheduler) running(id string) {
-	s.states[id].urgent = true
+	s.states[id].urgent, s.states[id].hasRun = true, true
 	delete(s.delayed, id)
 }
 

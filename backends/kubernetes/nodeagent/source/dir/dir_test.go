@@ -130,7 +130,7 @@ func TestDirectory_readsWhatChanged(t *testing.T) {
 	}
 	f.want(t, map[string]string{"a": "one", "d": "one"})
 	if f.logs.Len() > 0 {
-		t.Errorf("said:\n%s", &f.logs)
+		t.Errorf("log:\n%s", &f.logs)
 	}
 }
 
@@ -244,7 +244,7 @@ func TestDirectory_waitsForAWriter(t *testing.T) {
 	f.poll(t)
 	f.want(t, map[string]string{"a": "one"})
 	if f.logs.Len() > 0 {
-		t.Errorf("said:\n%s", &f.logs)
+		t.Errorf("log:\n%s", &f.logs)
 	}
 }
 
@@ -276,7 +276,7 @@ func TestDirectory_waitsUntilAFileIsStill(t *testing.T) {
 			}
 			f.want(t, map[string]string{"a": "one"})
 			if f.logs.Len() > 0 {
-				t.Errorf("said:\n%s", &f.logs)
+				t.Errorf("log:\n%s", &f.logs)
 			}
 		})
 	}
@@ -362,7 +362,7 @@ func TestDirectory_badDocumentsFromTheStart(t *testing.T) {
 		t.Errorf("unread %v, invalid %v", unreadable, invalid)
 	}
 	if n := strings.Count(f.logs.String(), "level=ERROR"); n != 1 || !strings.Contains(f.logs.String(), "a.yaml document 3: line 12") {
-		t.Errorf("said:\n%s", &f.logs)
+		t.Errorf("log:\n%s", &f.logs)
 	}
 }
 
