@@ -35,7 +35,7 @@ ln -s /etc/cron.d /srv/jobs; printf '127.0.0.1 localhost' >/etc/hosts`)
 	}
 	names := func() string { return k.host.Exec(t, "sh", "-c", "cd /etc/cron.d; echo *") }
 	before := names()
-	run("purge /etc/cron.d of by-hand, link: what NodeConfig broken manages is not known", "changed   db", "changed   web", "changed   zone", "changed   job")
+	run("purge /etc/cron.d of by-hand, link: the resources of NodeConfig broken are unknown", "changed   db", "changed   web", "changed   zone", "changed   job")
 	if got := names(); got != strings.Replace(before, "link", "job link", 1) {
 		t.Errorf("of %s there is %s", before, got)
 	}

@@ -80,7 +80,7 @@ func verify(t *testing.T, run command.Runner, journal restart.Journal) error {
 	return restart.Pending{Name: "test", Journal: journal, Run: run, Note: func(sentence string) { t.Log(sentence) }}.Verify(t.Context())
 }
 
-func TestHost_restartsAreProven(t *testing.T) {
+func TestHost_restartsAreVerified(t *testing.T) {
 	h := boot(t)
 	tree, err := host.OpenTree(t.TempDir())
 	if err != nil {
@@ -136,7 +136,7 @@ func TestHost_restartsAreProven(t *testing.T) {
 			t.Error("it was restarted although the machine had started it again")
 		}
 	})
-	t.Run("a unit at its start limit (A2)", func(t *testing.T) {
+	t.Run("a unit at its start limit", func(t *testing.T) {
 		h.Exec(t, "sh", "-c", "mkdir -p /run/systemd/system/ok.service.d && "+
 			"printf '[Unit]\\nStartLimitIntervalSec=1h\\nStartLimitBurst=2\\n' > /run/systemd/system/ok.service.d/limit.conf && "+
 			"systemctl daemon-reload && systemctl restart ok.service && systemctl restart ok.service")
@@ -159,7 +159,7 @@ func TestHost_restartsAreProven(t *testing.T) {
 
 // systemd rejects clients outside its PID namespace. The restart stays pending, and the
 // error names a working exec mode.
-func TestHost_chrootFromOutsideIsNoProof(t *testing.T) {
+func TestHost_chrootFromOutsideStaysPending(t *testing.T) {
 	h := boot(t)
 	run, err := command.At(h.Root(), command.Chroot)
 	if err != nil {
@@ -288,7 +288,7 @@ func TestDirAgent_restartsARealService(t *testing.T) {
 		t.Error(err)
 	}
 	if err := agent.Wait(); err != nil {
-		t.Errorf("the agent ended with %v\n%s", err, log)
+		t.Errorf("the agent exited with %v\n%s", err, log)
 	}
 
 	// Another agent, as after an update of the DaemonSet, changes nothing.

@@ -30,7 +30,7 @@ func (w *kataFixture) controller() (end func()) {
 	t.Cleanup(func() {
 		p.Kill()
 		if t.Failed() {
-			t.Logf("the controller said\n%s", said.tail())
+			t.Logf("controller log:\n%s", said.tail())
 		}
 	})
 	return func() {

@@ -25,7 +25,7 @@ func (a *agent) write(name, text string) {
 // The log must do so once.
 func (a *agent) refused(what string, words ...string) {
 	a.Helper()
-	kubetest.Await(a.T, a.node+" says why it is not ready", func() bool {
+	kubetest.Await(a.T, a.node+" reports why it is not ready", func() bool {
 		code, text := a.ready()
 		return code == http.StatusServiceUnavailable && contains(text, words) && len(a.output.lines(append(words, "level=ERROR")...)) > 0 || a.ended()
 	})
@@ -33,7 +33,7 @@ func (a *agent) refused(what string, words ...string) {
 	_, text := a.ready()
 	a.narrate("%s: readyz: %s\n%s", a.node, text, strings.Join(a.output.lines("level=ERROR"), "\n"))
 	if a.ended() || len(lines) != 1 {
-		a.Errorf("%s: ended: %t; it is said %d times of %s, want once\n%s", a.node, a.ended(), len(lines), what, a.output)
+		a.Errorf("%s: exited: %t; %d log lines with %s, want once\n%s", a.node, a.ended(), len(lines), what, a.output)
 	}
 	if code, text := a.get("health-addr", "/healthz"); code != http.StatusOK {
 		a.Errorf("%s: healthz is %d %s: the kubelet would kill it", a.node, code, text)
@@ -68,7 +68,7 @@ func TestKube_badAccess(t *testing.T) {
 		{
 			node: "garbage-1",
 			bad:  func(a *agent) { a.write("token", "garbage") },
-			what: "what=nodeconfigs", want: []string{"does not accept the agent's token"},
+			what: "resource=nodeconfigs", want: []string{"does not accept the agent's token"},
 			fix: func(a *agent) { a.write("token", c.NodeToken(c, system, account, a.node)) },
 		},
 		{
@@ -76,13 +76,13 @@ func TestKube_badAccess(t *testing.T) {
 			bad: func(a *agent) { // with its pod
 				c.kubectl("", "delete", "pods", "-n", system, "--field-selector", "spec.nodeName="+a.node, "--grace-period=0", "--force")
 			},
-			what: "what=nodeconfigs", want: []string{"does not accept the agent's token", "has expired"},
+			what: "resource=nodeconfigs", want: []string{"does not accept the agent's token", "has expired"},
 			fix: func(a *agent) { a.write("token", c.NodeToken(c, system, account, a.node)) },
 		},
 		{
 			node: "foreign-1",
 			bad:  func(a *agent) { a.write("ca.crt", authority) },
-			what: "what=nodeconfigs", want: []string{"certificate is not signed by the agent's configured CA"},
+			what: "resource=nodeconfigs", want: []string{"certificate is not signed by the agent's configured CA"},
 			unready: true, // client-go reads it again every 5 minutes
 		},
 		{
@@ -138,29 +138,29 @@ func TestKube_missingCRDsAndPermissions(t *testing.T) {
 
 	c.kubectl("", "delete", "crd", "nodeconfigs.keel.tlspu.io")
 	a.start()
-	a.refused("what=nodeconfigs", "read nodeconfigs: resource not found; install the CRDs of this Keel version:")
+	a.refused("resource=nodeconfigs", "read nodeconfigs: resource not found; install the CRDs of this Keel version:")
 	install()
 	a.awaitReady()
 	c.apply("rights", fileSpec("/etc/rights", "one"))
-	kubetest.Await(t, "it is kept", func() bool { return c.succeeded("rights", "rights-1") })
+	kubetest.Await(t, "it is applied", func() bool { return c.succeeded("rights", "rights-1") })
 
 	// The agent keeps running, but cannot report its result.
 	c.kubectl("", "delete", "clusterrolebinding", "keel-node-agent")
 	c.edit("rights", object{"params": object{"content": "two\n"}})
 	kubetest.Await(t, "the edit is made", func() bool { return a.on("etc/rights") == "two\n" })
-	kubetest.Await(t, "the log says what is missing", func() bool {
+	kubetest.Await(t, "the missing permission is logged", func() bool {
 		return len(a.output.lines("failed to send statuses", "give the agent's ServiceAccount patch on nodeconfigs/status")) == 1
 	})
 	if err := a.stop(); err != nil {
-		t.Errorf("the agent ended with %v\n%s", err, a.output)
+		t.Errorf("the agent exited with %v\n%s", err, a.output)
 	}
 	a.start()
-	a.refused("what=nodeconfigs", "nodeconfigs.keel.tlspu.io is forbidden", "give the agent's ServiceAccount get, list and watch on nodeconfigs")
+	a.refused("resource=nodeconfigs", "nodeconfigs.keel.tlspu.io is forbidden", "give the agent's ServiceAccount get, list and watch on nodeconfigs")
 	install()
 	a.awaitReady()
 	kubetest.Await(t, "its status is reported", func() bool { return c.succeeded("rights", "rights-1") })
 	if err := a.stop(); err != nil {
-		t.Errorf("the agent ended with %v\n%s", err, a.output)
+		t.Errorf("the agent exited with %v\n%s", err, a.output)
 	}
 }
 
@@ -180,7 +180,7 @@ func TestKube_outage(t *testing.T) {
 		a.start()
 		a.awaitReady()
 	}
-	kubetest.Await(t, "it is kept", func() bool { return c.succeeded("outage", "outage-1") && c.succeeded("outage-data", "outage-1") })
+	kubetest.Await(t, "it is applied", func() bool { return c.succeeded("outage", "outage-1") && c.succeeded("outage-data", "outage-1") })
 	before, starts := c.nodeConfig("outage").Status.Nodes["outage-1"], len(h.starts("web"))
 
 	c.API.Stop()
@@ -190,7 +190,7 @@ func TestKube_outage(t *testing.T) {
 		}
 	}()
 	h.Exec(t, "sh", "-c", "echo by hand >/etc/web.conf")
-	a.refused("what=nodeconfigs", "read nodeconfigs:")
+	a.refused("resource=nodeconfigs", "read nodeconfigs:")
 	kubetest.Await(t, "the service is restarted without an API server", func() bool { return len(h.starts("web")) > starts })
 	if err := other.stop(); err != nil {
 		t.Errorf("an agent that was stopped in an outage ended with %v\n%s", err, other.output)
@@ -206,12 +206,12 @@ func TestKube_outage(t *testing.T) {
 	if got := h.read("/run/web.running"); got != "version 1" || len(h.starts("web")) != starts+1 {
 		t.Errorf("the service runs with %q and was started %d times, want %d", got, len(h.starts("web")), starts+1)
 	}
-	if n := len(a.output.lines("API server reads recovered", "what=nodeconfigs")); n != 1 {
-		t.Errorf("it is said %d times that it can be read again\n%s", n, a.output)
+	if n := len(a.output.lines("API server reads recovered", "resource=nodeconfigs")); n != 1 {
+		t.Errorf("the recovery was logged %d times\n%s", n, a.output)
 	}
 	c.narrate("%s", a.output)
 	if err := a.stop(); err != nil {
-		t.Errorf("the agent ended with %v", err)
+		t.Errorf("the agent exited with %v", err)
 	}
 	// Neither an outage nor a starting server changes a result.
 	if bad := a.output.lines("run failed"); len(bad) > 0 {

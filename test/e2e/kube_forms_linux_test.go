@@ -49,7 +49,7 @@ func (c *cluster) controller() {
 	c.Cleanup(func() {
 		_ = cmd.Wait() // killed: the test's context has ended
 		if c.Failed() {
-			c.Logf("the controller said\n%s", said.tail())
+			c.Logf("controller log:\n%s", said.tail())
 		}
 	})
 }
@@ -100,7 +100,7 @@ func TestKube_statusInANodeState(t *testing.T) {
 	if got := a.on("etc/a") + a.on("etc/b"); got != "two\none\n" {
 		t.Errorf("the files hold %q", got)
 	}
-	if got := c.nodeConfig("state-a").Status; len(got.Nodes) > 0 || got.ObservedGeneration != 0 {
+	if got := c.nodeConfig("state-a").Status; len(got.Nodes) > 0 || got.ObservedGeneration != 2 { // set by the controller
 		t.Errorf("the NodeConfig has %+v", got)
 	}
 
@@ -108,7 +108,7 @@ func TestKube_statusInANodeState(t *testing.T) {
 	c.kubectl("", "delete", "nodestate", "state-1")
 	say("it is recreated", map[string]string{"state-a": "success 2 configuration applied"})
 	if err := a.stop(); err != nil {
-		t.Errorf("the agent ended with %v", err)
+		t.Errorf("the agent exited with %v", err)
 	}
 	if bad := a.output.lines("level=ERROR"); len(bad) > 0 {
 		t.Errorf("the agent complains:\n%s", strings.Join(bad, "\n"))

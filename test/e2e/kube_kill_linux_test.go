@@ -234,7 +234,7 @@ func TestKube_killedAtAnyMoment(t *testing.T) {
 	}
 	at := l.nodeConfig("file").ResourceVersion
 	if err := a.stop(); err != nil {
-		t.Errorf("the agent ended with %v", err)
+		t.Errorf("the agent exited with %v", err)
 	}
 
 	// The next agent has nothing left to do.

@@ -180,7 +180,7 @@ func (a *agent) identify(namespace, account string) {
 	a.account, a.env = a.InCluster(a, namespace, a.NodeToken(a, namespace, account, a.node))
 	a.Cleanup(func() {
 		if a.Failed() {
-			a.Logf("the last agent of %s said\n%s", a.node, a.output.tail())
+			a.Logf("log of the last agent on %s:\n%s", a.node, a.output.tail())
 		}
 	})
 }

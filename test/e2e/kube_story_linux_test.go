@@ -172,7 +172,7 @@ func TestKube_fromApplyToTheRestartAndTheStatus(t *testing.T) {
 		t.Errorf("a NodeConfig that is gone has the metric %v", n)
 	}
 	if err := a.stop(); err != nil {
-		t.Errorf("the agent ended with %v", err)
+		t.Errorf("the agent exited with %v", err)
 	}
 	if got := h.read("/etc/web.conf"); got != "version 2" || len(h.starts("web")) != len(starts) || h.active("web") != starts[len(starts)-1] {
 		t.Errorf("it undid something: the file holds %q, the service was started %d times, want %d", got, len(h.starts("web")), len(starts))
