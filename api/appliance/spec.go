@@ -26,6 +26,9 @@ import (
 // Version is the only valid value of "version".
 const Version = 1
 
+// DefaultPath is where an appliance keeps its spec.
+const DefaultPath = "/etc/keel/instance.yaml"
+
 // A Spec is an instance document. It does not change after reading.
 type Spec struct {
 	// Warnings lists the deprecated keys in use.
@@ -221,4 +224,16 @@ func (n *node) records(to []Entry, path document.Path, v *document.Value) []Entr
 		to = append(to, Entry{Path: path, Value: items})
 	}
 	return to
+}
+
+// StaticAddress returns the first static address of a family, "ipv4" or "ipv6", without
+// its prefix length. It returns "" if there is none.
+func (s *Spec) StaticAddress(family string) string {
+	for _, name := range s.Keys("network", "interfaces") {
+		if at := (document.Path{"network", "interfaces", name, family}); s.Text(at.Key("method")...) == "static" {
+			address, _, _ := strings.Cut(s.Text(at.Key("address")...), "/")
+			return address
+		}
+	}
+	return ""
 }

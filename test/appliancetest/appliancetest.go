@@ -131,3 +131,24 @@ func RunReaderCases(t *testing.T, read func(context.Context, observe.Host) []obs
 		})
 	}
 }
+
+// Example returns a host with the example catalog installed, and the example spec. top is
+// the path to the root of the repository.
+func Example(tb testing.TB, top string) (files Tree, spec string) {
+	tb.Helper()
+	read := func(name string) string {
+		data, err := os.ReadFile(filepath.Join(top, "docs/examples/appliance", name))
+		if err != nil {
+			tb.Fatal(err)
+		}
+		return string(data)
+	}
+	files = Tree{"etc/hostname": "core\n", "etc/hosts": "127.0.0.1 localhost\n127.0.1.1 core\n"}
+	for _, name := range []string{"appliances/core", "appliances/web", "overlays/cache", "overlays/wireguard"} {
+		files["usr/share/keel/"+name+".yaml"] = read("catalog/" + name + ".yaml")
+	}
+	for _, unit := range []string{"ssh", "nginx", "redis-server"} {
+		files["usr/lib/systemd/system/"+unit+".service"] = ""
+	}
+	return files, read("instance.yaml")
+}

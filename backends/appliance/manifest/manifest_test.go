@@ -1,0 +1,73 @@
+package manifest
+
+import (
+	"errors"
+	"strings"
+	"testing"
+
+	"github.com/tlspu/keel/core/report"
+	"github.com/tlspu/keel/test/appliancetest"
+)
+
+func TestCatalog(t *testing.T) {
+	const core, web, cache, spec = "appliances/core", "appliances/web", "overlays/cache", "spec"
+	const service = "services: {db: {engine: [redis], required: true, placement: {simple: discovered, cloud_simple: embedded, cloud_advanced: embedded}}}\n"
+	// Each case replaces text in one file of the example. An empty old text prepends.
+	for _, tt := range []struct {
+		file, old, new string
+		code           int
+		want           string
+	}{
+		{web, "", "", 0, ""},
+		{web, "", service + "state: {replicate: [/srv/a], exclude: [/srv/a/tmp]}\nworkers: [{name: w, unit: w@.service, every: 5min, queue: db}]\nweb: {routes: [{path: /, to: php}, {path: /ws, to: {port: 1}}]}\n", 0, ""},
+		{web, "", "title: Again\n", 2, "title"},
+		{web, "", "[", 2, "not valid YAML"},
+		{web, "", "prcesses: []\n", 3, "prcesses: unknown key"},
+		{web, "version: 1", "version: 2", 3, "line 1: manifest_version: must be 1"},
+		{web, "name: web", "name: www", 3, "must equal the file name"},
+		{web, "base: core", "base: web", 3, "cycle web -> web"},
+		{web, "base: core", "base: ../../x", 3, "not a valid appliance name"},
+		{web, "base: core", "base: none", 3, "must be none for core"},
+		{web, "", "requires: [cache]\n", 3, "only valid in an overlay"},
+		{web, "simple: disabled", "simple: off", 3, "overlays.cache.simple"},
+		{web, "simple: disabled", "simple: ask", 3, "with a screen"},
+		{web, "  cache:", "  wireguard:", 3, "one of its bases"},
+		{web, "port: 443", "port: 22", 3, "port 22/tcp is declared by core and again by web"},
+		{web, "port: 443", "port: 70000", 3, "processes[0].listen[1].port: must be from"},
+		{web, "nginx.service", "apache2.service", 3, "apache2.service is not installed"},
+		{web, "process: nginx", "process: php", 3, "unknown process php"},
+		{web, "path: /,", `path: '/" then exec "x',`, 3, "checks[0].path"},
+		{web, "type: http", "type: tcp", 3, "require type http"},
+		{web, "default: light", "default: blue", 3, "must be one of light, dark"},
+		{web, ", default: light", "", 3, "app.options.theme: is required"},
+		{web, "", "hooks: {first_boot: [../../../../bin/sh]}\n", 3, "must be inside"},
+		{web, "", strings.Replace(service, "discovered", "embedded", 1), 3, "no enabled overlay provides"},
+		{web, "", "state: {replicate: [/etc/x]}\n", 3, "overlaps /etc"},
+		{web, "", "state: {replicate: [{path: /var/lib/redis/x}]}\n", 3, "belongs to overlay cache"},
+		{core, "", "web: {root: /srv}\n", 3, "cannot be a base"},
+		{cache, "", "requires: [cache]\n", 3, "cycle cache -> cache"},
+		{cache, "", "requires: [etcd]\n", 3, "etcd.yaml not present"},
+		{cache, "attempts: 2", "attempts: 11", 3, "restart.attempts"},
+		{cache, "backup: none", "backup: dump", 3, "dump requires"},
+		{spec, "  wireguard: disabled\n", "", 0, ""},
+		{spec, "  cache: disabled\n", "", 3, "was declared at the last apply"},
+		{spec, "wireguard:", "vpn:", 3, "has no such overlay"},
+		{spec, "", "secrets: {other: {generate: true}}\n", 3, "unknown secret"},
+		{spec, "", "app: {options: {color: red}}\n", 3, "unknown option"},
+	} {
+		files, text := appliancetest.Example(t, "../../..")
+		files["usr/share/keel/spec.yaml"], files[RecordFile] = text, "{appliance: web, overlays: [cache]}"
+		name := "usr/share/keel/" + tt.file + ".yaml"
+		files[name] = strings.Replace(files[name], tt.old, tt.new, 1)
+		h := appliancetest.HostAt(t, files.Write(t), nil)
+		h.Spec = appliancetest.ParseSpec(t, files["usr/share/keel/spec.yaml"])
+		chain, err := Catalog{h}.Chain("web")
+		if err == nil {
+			_, err = chain.Select(h)
+		}
+		exit := new(report.ExitError)
+		if errors.As(err, &exit) != (err != nil) || exit.Code != tt.code || !strings.Contains(report.OneLine(err), tt.want) {
+			t.Errorf("%s with %q: exit %d, %v; want %d, %q", tt.file, tt.new, exit.Code, err, tt.code, tt.want)
+		}
+	}
+}

@@ -1,0 +1,178 @@
+// Package manifest loads, validates and resolves the manifests that appliance and overlay
+// packages install. Monit checks and the firewall are derived from them.
+package manifest
+
+import (
+	"strings"
+
+	"github.com/tlspu/keel/api/document"
+)
+
+// The kinds of manifest.
+const (
+	Overlay   = "overlay"
+	Appliance = "appliance"
+)
+
+// The states of an overlay. Ask is valid only as a manifest's default.
+const (
+	Enabled  = "enabled"
+	Disabled = "disabled"
+	Ask      = "ask"
+)
+
+// How a port is exposed.
+const (
+	Loopback = "loopback"
+	Mesh     = "mesh" // on the WireGuard overlay
+	Public   = "public"
+)
+
+// Modes lists the installation modes.
+func Modes() []string { return []string{"simple", "cloud_simple", "cloud_advanced"} }
+
+// A Manifest describes what an appliance or an overlay runs.
+type Manifest struct {
+	Version   int       `yaml:"manifest_version"`
+	Kind      string    `yaml:"kind"`
+	Name      string    `yaml:"name"`
+	Title     string    `yaml:"title"`
+	Summary   string    `yaml:"summary"`
+	Processes []Process `yaml:"processes,omitempty"`
+	Checks    []Check   `yaml:"checks,omitempty"`
+	Secrets   []Secret  `yaml:"secrets,omitempty"`
+	Hooks     Hooks     `yaml:"hooks,omitempty"`
+
+	// Overlays only.
+	Requires []string `yaml:"requires,omitempty"`
+	Provides struct {
+		Engine string `yaml:"engine"`
+	} `yaml:"provides,omitempty"`
+	Data   []Data `yaml:"data,omitempty"`
+	Screen string `yaml:"screen,omitempty"`
+
+	// Appliances only.
+	Base     string                `yaml:"base,omitempty"`
+	Overlays map[string]OverlayRef `yaml:"overlays,omitempty"`
+	Options  []Option              `yaml:"options,omitempty"`
+	Application
+
+	// Source is the file's path for messages, and Text its content.
+	Source, Text string
+	value        *document.Value
+}
+
+// PerMode holds a value for each installation mode.
+type PerMode struct {
+	Simple        string `yaml:"simple"`
+	CloudSimple   string `yaml:"cloud_simple"`
+	CloudAdvanced string `yaml:"cloud_advanced"`
+}
+
+// In returns the value for a mode, or "" for an unknown mode.
+func (p PerMode) In(mode string) string {
+	return map[string]string{"simple": p.Simple, "cloud_simple": p.CloudSimple, "cloud_advanced": p.CloudAdvanced}[mode]
+}
+
+// An OverlayRef adds an overlay to an appliance, with its default state in each mode.
+type OverlayRef struct {
+	PerMode
+	Version string `yaml:"version,omitempty"`
+}
+
+// A Process is a systemd service that Monit watches.
+type Process struct {
+	Name    string          `yaml:"name"`
+	Unit    string          `yaml:"unit"`
+	Listen  []Listener      `yaml:"listen,omitempty"`
+	Restart *document.Value `yaml:"restart,omitempty"` // "never" or a RestartLimit
+	// Limit is Restart with defaults applied. It is nil for "never".
+	Limit *RestartLimit
+}
+
+// A RestartLimit bounds how often Monit restarts a process.
+type RestartLimit struct {
+	Attempts     int `yaml:"attempts"`
+	WithinCycles int `yaml:"within_cycles"`
+}
+
+// A Listener is a port that a process listens on.
+type Listener struct {
+	Port     int    `yaml:"port"`
+	Protocol string `yaml:"protocol"`
+	Expose   string `yaml:"expose"`
+	Address  string `yaml:"address,omitempty"`
+}
+
+// A Check is a health probe.
+type Check struct {
+	Name        string   `yaml:"name"`
+	Type        string   `yaml:"type"`
+	OnFailure   string   `yaml:"on_failure"`
+	Process     string   `yaml:"process,omitempty"`
+	EveryCycles *int     `yaml:"every_cycles,omitempty"`
+	Address     string   `yaml:"address,omitempty"`
+	Port        int      `yaml:"port,omitempty"`
+	Path        string   `yaml:"path,omitempty"`
+	Expect      int      `yaml:"expect,omitempty"`
+	TLS         bool     `yaml:"tls,omitempty"`
+	Protocol    string   `yaml:"protocol,omitempty"`
+	Command     []string `yaml:"command,omitempty"`
+}
+
+// A Secret is a name that a spec may use under secrets.
+type Secret struct {
+	Name        string `yaml:"name"`
+	Description string `yaml:"description"`
+	Generate    string `yaml:"generate"`
+	Shared      bool   `yaml:"shared,omitempty"`
+}
+
+// An Option is a name that a spec may use under app.options.
+type Option struct {
+	Name    string          `yaml:"name"`
+	Type    string          `yaml:"type"`
+	Default *document.Value `yaml:"default,omitempty"`
+	Pattern string          `yaml:"pattern,omitempty"`
+	Values  []string        `yaml:"values,omitempty"`
+}
+
+// Hooks lists the executables that a manifest ships.
+type Hooks struct {
+	FirstBoot []string `yaml:"first_boot,omitempty"`
+	State     *struct {
+		Path    string `yaml:"path"`
+		Timeout *int   `yaml:"timeout,omitempty"` // seconds
+	} `yaml:"state,omitempty"`
+	Migrate *struct {
+		Command []string `yaml:"command"`
+		Needs   []string `yaml:"needs,omitempty"`
+	} `yaml:"migrate,omitempty"`
+}
+
+// Data is a directory in which an overlay stores state.
+type Data struct {
+	Path        string `yaml:"path"`
+	Replication string `yaml:"replication"`
+	Backup      string `yaml:"backup"`
+}
+
+// Units returns the units of the manifest's processes.
+func (m *Manifest) Units() (units []string) {
+	for _, p := range m.Processes {
+		units = append(units, p.Unit)
+	}
+	return units
+}
+
+// HookDir returns the directory of an overlay's state hooks.
+func (m *Manifest) HookDir() string { return "/usr/lib/keel/overlays/" + m.Name }
+
+// has reports whether the file sets a dotted key.
+func (m *Manifest) has(key string) bool {
+	v := m.value
+	for name := range strings.SplitSeq(key, ".") {
+		v = v.Get(name)
+	}
+	return v != nil
+}
