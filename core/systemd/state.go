@@ -188,3 +188,18 @@ func parseProperties(text string) map[string]string {
 	}
 	return p
 }
+
+// Listeners returns the addresses of a socket unit that is active or starts at boot.
+func (c Client) Listeners(ctx context.Context, socket string) (addresses []string, err error) {
+	out, err := c.query(ctx, "show", "-p", "ActiveState,UnitFileState,Listen", "--", socket)
+	if p := parseProperties(out); err != nil || p["ActiveState"] != "active" && p["UnitFileState"] != "enabled" {
+		return nil, err
+	}
+	for line := range strings.Lines(out) {
+		if listen, ok := strings.CutPrefix(line, "Listen="); ok {
+			address, _, _ := strings.Cut(listen, " (")
+			addresses = append(addresses, address)
+		}
+	}
+	return addresses, nil
+}

@@ -18,6 +18,9 @@ import (
 const (
 	// ChecksFile holds the resource checks of the monitor section.
 	ChecksFile = "/etc/monit/conf.d/keel.conf"
+	// ManifestFile holds the checks derived from the manifests. Monit reads it through ManifestLink.
+	ManifestFile = "/etc/keel/monit/keel-manifest.conf"
+	ManifestLink = "/etc/monit/conf.d/keel-manifest.conf"
 	// Header starts every Monit file that Keel manages.
 	Header      = "# written by keel"
 	ControlFile = "/etc/monit/monitrc"
@@ -29,14 +32,20 @@ const defaultCycle = 120
 
 // Settings are the parts of Monit's own configuration that affect Keel's files.
 type Settings struct {
-	Cycle      int // poll interval in seconds
+	Cycle      int    // poll interval in seconds
+	Keel       string // path of the binary that alerts run
 	includes   []string
 	configured bool
 }
 
 // ReadSettings reads the control file and its includes.
 func ReadSettings(h observe.Host) (Settings, *drift.Unknown) {
-	s := Settings{Cycle: defaultCycle}
+	s := Settings{Cycle: defaultCycle, Keel: "/usr/bin/keel"}
+	if packaged, _ := h.Exists(s.Keel); !packaged {
+		if local, _ := h.Exists("/usr/local/bin/keel"); local {
+			s.Keel = "/usr/local/bin/keel"
+		}
+	}
 	daemon, problem := h.Directives(ControlFile, "", func(text string) ([]conf.Directive, error) {
 		s.configured = true
 		directives := conf.ParseMonitSettings(text)

@@ -261,3 +261,7 @@ func (h Host) Booted() bool {
 	booted, _ := h.Exists("/run/systemd/system")
 	return h.Live && booted
 }
+
+// PendingFile returns the marker that exists while apply has changed the files behind a
+// field but not yet reloaded the service that reads them. A reboot clears it.
+func PendingFile(field string) string { return "/run/keel/pending-" + field }

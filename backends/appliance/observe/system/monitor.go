@@ -45,6 +45,8 @@ func ReadMonitor(ctx context.Context, h observe.Host) []observe.Reading {
 			enabled = enabled.WithRunning(false, "pidof monit")
 		} else if syntax := h.Query(ctx, "monit", "-t"); !syntax.OK() { // only now: its first run creates files
 			return []observe.Reading{observe.Unreadable(syntax.Problem, "monitor")}
+		} else if pending, _ := h.Exists(observe.PendingFile("monitor")); pending {
+			enabled = enabled.WithRunning("true, but an interrupted apply did not reload Monit", observe.PendingFile("monitor"))
 		}
 	}
 	c := checks{source: file.Source, settings: settings, problem: problem, all: []observe.Reading{enabled}}

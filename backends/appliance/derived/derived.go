@@ -1,0 +1,168 @@
+// Package derived compares a host with what follows from its manifests: the state of the
+// overlays, the Monit file and the firewall.
+package derived
+
+import (
+	"context"
+	"strings"
+
+	"github.com/tlspu/keel/backends/appliance/firewall"
+	"github.com/tlspu/keel/backends/appliance/manifest"
+	"github.com/tlspu/keel/backends/appliance/monit"
+	"github.com/tlspu/keel/backends/appliance/observe"
+	"github.com/tlspu/keel/core/drift"
+	"github.com/tlspu/keel/core/report"
+)
+
+// Targets returns the targets that follow from the manifests, in report order. selection is
+// nil if the spec names no appliance.
+func Targets(h observe.Host, selection *manifest.Selection) (all []drift.Target) {
+	add := func(id string, compare func(observe.Host, *manifest.Selection) comparison) {
+		all = append(all, &target{id, h, selection, compare})
+	}
+	if selection != nil {
+		all = append(all, &overlays{h, selection})
+		add("derived.monit", monitFile)
+		add("derived.monit.included", monitIncluded)
+	}
+	if h.Spec.Has("firewall") {
+		add("derived.firewall", firewallFile)
+		add("derived.firewall.loaded", firewallLoaded)
+	}
+	if h.Spec.Bool("firewall", "enabled") {
+		add("derived.firewall.persistent", firewallPersistent)
+	}
+	return all
+}
+
+// Unresolved returns the target that stands in for all others if the manifests are unusable.
+func Unresolved(h observe.Host, cause error) drift.Target {
+	return &target{id: "overlays", host: h, compare: func(observe.Host, *manifest.Selection) comparison {
+		return comparison{declared: "those of appliance " + h.Spec.Text("appliance", "name"), observed: *observe.Unknownf(drift.Malformed, "%s", report.OneLine(cause))}
+	}}
+}
+
+// A comparison holds both sides of one field, and the texts behind them.
+type comparison struct {
+	declared, observed any
+	texts              drift.Texts
+}
+
+// A target compares the single field named by its ID.
+type target struct {
+	id        string
+	host      observe.Host
+	selection *manifest.Selection
+	compare   func(observe.Host, *manifest.Selection) comparison
+}
+
+func (t *target) ID() string { return t.id }
+
+func (t *target) read(ctx context.Context) (comparison, error) {
+	h, release, err := t.host.Open()
+	if err != nil {
+		return comparison{}, err
+	}
+	defer release()
+	return t.compare(h, t.selection), ctx.Err()
+}
+
+func (t *target) Observe(ctx context.Context) (declared, observed drift.State, err error) {
+	c, err := t.read(ctx)
+	path := strings.Split(t.id, ".")
+	return drift.State{{Path: path, Value: c.declared}}, drift.State{{Path: path, Value: c.observed}}, err
+}
+
+func (t *target) Texts(ctx context.Context) drift.Texts {
+	c, err := t.read(ctx)
+	if err != nil {
+		return drift.Texts{Withheld: err.Error()}
+	}
+	return c.texts
+}
+
+// compareFile compares a whole file. problem is set if want could not be rendered.
+func compareFile(h observe.Host, name, description, want string, problem *drift.Unknown) comparison {
+	file := h.ReadFile(name)
+	c := comparison{declared: description}
+	switch {
+	case problem != nil:
+		c.observed = *problem
+	case file.Failed():
+		c.observed = *file.Problem
+	case file.Text == want:
+		c.observed = description
+	case file.OK():
+		c.observed, c.texts = "a file that differs from it", drift.Texts{Name: name, Observed: []byte(file.Text), Declared: []byte(want)}
+	}
+	return c
+}
+
+// linksTo reports whether name is a symlink to target. It returns an Unknown if it cannot tell.
+func linksTo(h observe.Host, name, target string) any {
+	if _, problem := h.Exists(name); problem != nil {
+		return *problem
+	}
+	actual, _ := h.Files.Readlink(name)
+	return actual == target
+}
+
+func monitFile(h observe.Host, s *manifest.Selection) comparison {
+	settings, problem := monit.ReadSettings(h)
+	want, _ := settings.RenderManifest(h.Spec, s)
+	return compareFile(h, monit.ManifestFile, "the file apply renders from the manifests", want, problem)
+}
+
+func monitIncluded(h observe.Host, _ *manifest.Selection) comparison {
+	if !h.Spec.Has("monitor") {
+		return comparison{declared: drift.Skip{Reason: "the spec has no monitor section, so apply leaves the include as it is"}}
+	}
+	return comparison{declared: h.Spec.Bool("monitor", "enabled"), observed: linksTo(h, monit.ManifestLink, monit.ManifestFile)}
+}
+
+func firewallFile(h observe.Host, s *manifest.Selection) (c comparison) {
+	if h.Spec.Bool("firewall", "enabled") {
+		bridges, problem := firewall.GuestBridges(h)
+		want, _ := firewall.Render(h.Spec, s, bridges)
+		return compareFile(h, firewall.File, "the ruleset apply renders", want.Script(), problem)
+	}
+	if file := h.ReadFile(firewall.File); file.Failed() {
+		c.observed = *file.Problem
+	} else if strings.HasPrefix(file.Text, firewall.Header) {
+		c.observed = "keel's ruleset"
+	}
+	return c
+}
+
+// firewallLoaded computes the digest from the rules in the kernel. The digest in the table's
+// comment would survive an edit.
+func firewallLoaded(h observe.Host, s *manifest.Selection) (c comparison) {
+	if !h.Live {
+		return comparison{declared: drift.Skip{Reason: "the kernel's table is read only on the live system"}}
+	}
+	var want firewall.Ruleset
+	bridges, problem := firewall.GuestBridges(h)
+	if h.Spec.Bool("firewall", "enabled") {
+		want, _ = firewall.Render(h.Spec, s, bridges)
+		c.declared = want.Digest()
+	}
+	switch loaded, err := firewall.Loaded(); {
+	case problem != nil:
+		c.observed = *problem
+	case err != nil:
+		c.observed = *observe.ReadError("table inet keel", err)
+	case loaded != nil:
+		c.observed, c.texts = loaded.Digest(), drift.Texts{Name: "table inet keel", Observed: []byte(loaded.String()), Declared: []byte(want.String())}
+	}
+	return c
+}
+
+func firewallPersistent(h observe.Host, _ *manifest.Selection) comparison {
+	c := comparison{declared: true, observed: linksTo(h, firewall.UnitLink, firewall.UnitFile)}
+	if unit := h.ReadFile(firewall.UnitFile); h.ResolveLinks(firewall.UnitFile) != "/dev/null" && unit.Failed() {
+		c.observed = *unit.Problem
+	} else if unit.Text != firewall.Unit {
+		c.observed = false
+	}
+	return c
+}

@@ -1,0 +1,187 @@
+package derived
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	apispec "github.com/tlspu/keel/api/appliance"
+	"github.com/tlspu/keel/api/document"
+	"github.com/tlspu/keel/backends/appliance/firewall"
+	"github.com/tlspu/keel/backends/appliance/manifest"
+	"github.com/tlspu/keel/backends/appliance/observe"
+	"github.com/tlspu/keel/core/command"
+	"github.com/tlspu/keel/core/drift"
+	"github.com/tlspu/keel/core/report"
+	"github.com/tlspu/keel/core/systemd"
+)
+
+// A Unit is the observed state of a systemd unit.
+type Unit struct {
+	Name      string
+	FileState string // as printed by systemctl is-enabled
+	Active    string // as printed by systemctl is-active; empty unless the host is booted
+}
+
+// Fixed reports whether the unit can be neither enabled nor disabled.
+func (u Unit) Fixed() bool {
+	return slices.Contains([]string{"static", "generated", "indirect", "transient"}, u.FileState)
+}
+
+// In reports whether the unit is in the given overlay state. A unit that is still starting,
+// as in a restart loop, or that is enabled only until the next boot, is in neither state.
+func (u Unit) In(state string) bool {
+	if state == manifest.Enabled {
+		return (u.FileState == "enabled" || u.Fixed()) && slices.Contains([]string{"", "active", "reloading", "refreshing"}, u.Active)
+	}
+	return !strings.HasPrefix(u.FileState, "enabled") && slices.Contains([]string{"", "inactive", "failed"}, u.Active)
+}
+
+// ReadUnits queries systemd on a booted host, and reads the .wants links otherwise.
+func ReadUnits(ctx context.Context, h observe.Host, names []string) (units []Unit, err error) {
+	if len(names) > 0 && h.Booted() {
+		client := command.Systemd(h.Run)
+		states, err := client.Show(ctx, "UnitFileState,"+systemd.StateProperties, names...)
+		if err != nil {
+			return nil, err
+		}
+		for _, name := range names {
+			u := Unit{name, cmp.Or(states[name]["UnitFileState"], "not-found"), states[name]["ActiveState"]}
+			if u.Active == "" {
+				return nil, fmt.Errorf("systemd does not list %s: if it is an alias, use the unit's own name in the manifest", name)
+			}
+			if (systemd.Verifier{Window: systemd.DefaultWindow}).CrashLooping(client.ParseState(states[name])) {
+				u.Active = "crash-looping"
+			}
+			// systemd caches UnitFileState, so it misses links that were changed by hand.
+			if u.FileState == "enabled" || u.FileState == "disabled" {
+				if u.FileState, err = linkState(h, name); err != nil {
+					return nil, err
+				}
+			}
+			units = append(units, u)
+		}
+		return units, nil
+	}
+	for _, name := range names {
+		state, err := linkState(h, name)
+		if err != nil {
+			return nil, err
+		}
+		units = append(units, Unit{Name: name, FileState: state})
+	}
+	return units, nil
+}
+
+func linkState(h observe.Host, unit string) (string, error) {
+	const dir = "/etc/systemd/system/"
+	if target, _ := h.Files.Readlink(dir + unit); target == "/dev/null" {
+		return "masked", nil
+	}
+	for _, pattern := range []string{"*.wants/", "*.requires/"} {
+		links, problem := h.GlobExisting(dir + pattern + unit)
+		if problem != nil {
+			return "", errors.New(problem.Reason)
+		}
+		if len(links) > 0 {
+			return "enabled", nil
+		}
+	}
+	return "disabled", nil
+}
+
+// overlayState returns "enabled", "disabled", the state of each unit, or an Unknown.
+func overlayState(ctx context.Context, h observe.Host, overlay *manifest.Manifest) any {
+	units, err := ReadUnits(ctx, h, overlay.Units())
+	if err != nil {
+		return drift.UnknownFrom(err)
+	}
+	for _, state := range []string{manifest.Enabled, manifest.Disabled} {
+		if !slices.ContainsFunc(units, func(u Unit) bool { return !u.In(state) }) {
+			return state
+		}
+	}
+	var each []string
+	for _, u := range units {
+		each = append(each, strings.TrimSuffix(u.Name+" "+u.FileState+" and "+u.Active, " and "))
+	}
+	return strings.Join(each, ", ")
+}
+
+// overlays is the target for the overlays section.
+type overlays struct {
+	host      observe.Host
+	selection *manifest.Selection
+}
+
+func (*overlays) ID() string { return "overlays" }
+
+func (t *overlays) Observe(ctx context.Context) (declared, observed drift.State, err error) {
+	h, release, err := t.host.Open()
+	if err != nil {
+		return nil, nil, err
+	}
+	defer release()
+	for _, o := range t.selection.Overlays {
+		path, want := drift.Path{"overlays", o.Name}, t.selection.States[o.Name]
+		if len(o.Processes) == 0 {
+			declared = append(declared, drift.Field{Path: path, Value: drift.Skip{Value: want, Reason: "the overlay runs no unit, so systemd does not record its state"}})
+			continue
+		}
+		state := drift.Field{Path: path, Value: overlayState(ctx, h, o)}
+		if !h.Spec.Has(path...) {
+			state.Hint = "not declared: the manifest's default"
+		}
+		if h.Spec.Has(path...) || state.Value != want {
+			declared = append(declared, drift.Field{Path: path, Value: want})
+		}
+		observed = append(observed, state)
+	}
+	return declared, observed, ctx.Err()
+}
+
+// ReadName reads the name of the installed appliance.
+func ReadName(_ context.Context, h observe.Host) []observe.Reading {
+	switch name, err := (manifest.Catalog{Host: h}).Top(); {
+	case err != nil:
+		return []observe.Reading{observe.Unreadable(observe.Unknownf(drift.Malformed, "%s", report.OneLine(err)), "appliance", "name")}
+	case name != "":
+		return []observe.Reading{observe.Found(name, h.DisplayPath(manifest.Path(manifest.Appliance, name)), "appliance", "name")}
+	}
+	return nil
+}
+
+// ReadSelection reads the installation, overlays and firewall sections for inspect. Values
+// that leave no trace on the host are taken from its installed spec.
+func ReadSelection(ctx context.Context, h observe.Host) (all []observe.Reading) {
+	catalog := manifest.Catalog{Host: h}
+	name, _ := catalog.Top() // ReadName reports the error
+	chain, err := catalog.Chain(name)
+	if err != nil {
+		return nil
+	}
+	file := h.ReadFile(apispec.DefaultPath)
+	value, _ := document.ReadOne([]byte(file.Text))
+	installed, _ := apispec.Read(value) // nil declares nothing
+	carryOver := func(path ...string) {
+		if installed.Has(path...) {
+			all = append(all, observe.Found(installed.Text(path...), file.Source, path...))
+		}
+	}
+	carryOver("installation", "mode")
+	for _, o := range chain.Overlays {
+		if len(o.Processes) == 0 {
+			carryOver("overlays", o.Name)
+		} else {
+			all = append(all, observe.Found(overlayState(ctx, h, o), "systemd", "overlays", o.Name))
+		}
+	}
+	ruleset := h.ReadFile(firewall.File)
+	if ruleset.Failed() {
+		return append(all, observe.Unreadable(ruleset.Problem, "firewall"))
+	}
+	return append(all, observe.Found(strings.HasPrefix(ruleset.Text, firewall.Header), ruleset.Source, "firewall", "enabled"))
+}

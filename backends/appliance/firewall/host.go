@@ -1,0 +1,128 @@
+package firewall
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"path"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/tlspu/keel/backends/appliance/conf"
+	"github.com/tlspu/keel/backends/appliance/observe"
+	"github.com/tlspu/keel/core/accounts"
+	"github.com/tlspu/keel/core/command"
+	"github.com/tlspu/keel/core/drift"
+)
+
+var (
+	deviceName   = regexp.MustCompile(`^[\w.-]+$`)
+	trailingPort = regexp.MustCompile(`^(?:\[.*\]:|[^:]*:)?([0-9]+)$`)
+)
+
+// GuestBridges returns the bridges that connect only local containers and virtual machines:
+// those without a default route whose ports are all veth or tap devices.
+func GuestBridges(h observe.Host) (bridges []string, problem *drift.Unknown) {
+	const sysfs = "/sys/class/net/"
+	if !h.Live {
+		return nil, nil
+	}
+	dirs, problem := h.GlobExisting(sysfs + "*/bridge")
+	if len(dirs) == 0 {
+		return nil, problem
+	}
+	uplinks := map[string]bool{}
+	for _, table := range []struct {
+		file         string
+		device, mask int
+	}{{"/proc/net/route", 0, 7}, {"/proc/net/ipv6_route", 9, 1}} {
+		routes := h.ReadFile(table.file)
+		if routes.Failed() {
+			return nil, routes.Problem
+		}
+		for _, line := range conf.Lines(routes.Text) {
+			if f := conf.Words(line); len(f) > 9 && strings.Trim(f[table.mask], "0") == "" {
+				uplinks[f[table.device]] = true
+			}
+		}
+	}
+	external := func(port string) bool {
+		tap, _ := h.Exists(sysfs + port + "/tun_flags")
+		physical, _ := h.Exists(sysfs + port + "/device")
+		uevent := h.ReadFile(sysfs + port + "/uevent")
+		return !tap && (physical || !uevent.OK() || strings.Contains(uevent.Text, "DEVTYPE="))
+	}
+	for _, dir := range dirs {
+		name := path.Base(path.Dir(dir))
+		ports, problem := h.List(sysfs + name + "/brif")
+		if problem != nil {
+			return nil, problem
+		}
+		if deviceName.MatchString(name) && !uplinks[name] && !slices.ContainsFunc(ports, external) {
+			bridges = append(bridges, name)
+		}
+	}
+	return bridges, nil
+}
+
+// CheckSSH returns an error unless every port that sshd uses, now or after a restart, is open.
+func CheckSSH(ctx context.Context, h observe.Host, open []int) error {
+	addresses, err := sshAddresses(ctx, h)
+	if err != nil {
+		return fmt.Errorf("cannot determine the SSH port: %w", err)
+	}
+	for _, address := range addresses {
+		m := trailingPort.FindStringSubmatch(address)
+		if m == nil {
+			return fmt.Errorf("cannot determine the SSH port from %q", address)
+		}
+		loopback := strings.HasPrefix(address, "127.") || strings.HasPrefix(address, "[::1]")
+		if port, _ := strconv.Atoi(m[1]); !loopback && !slices.Contains(open, port) {
+			return fmt.Errorf("the ruleset would close SSH port %d: declare it with expose: public in a manifest, or move sshd to an open port", port)
+		}
+	}
+	return nil
+}
+
+// sshAddresses returns the configured and the active listeners, as PORT or ADDRESS:PORT.
+func sshAddresses(ctx context.Context, h observe.Host) ([]string, error) {
+	config, err := accounts.LoadSSHDConfig(h.Files)
+	if err != nil {
+		return nil, err
+	}
+	var addresses []string
+	ports, usesPort := config.Values("Port"), false
+	for _, address := range config.Values("ListenAddress") {
+		if _, _, err := net.SplitHostPort(address); err == nil || address == "" {
+			addresses = append(addresses, address)
+		} else {
+			usesPort = true
+		}
+	}
+	if ports == nil {
+		ports = []string{"22"}
+	}
+	if usesPort || addresses == nil {
+		addresses = append(addresses, ports...)
+	}
+	if !h.Live {
+		return addresses, nil
+	}
+	sockets := h.Query(ctx, "ss", "-lntpH")
+	if !sockets.OK() {
+		return nil, errors.New(sockets.Problem.Reason)
+	}
+	for _, line := range conf.Lines(sockets.Text) {
+		if f := conf.Words(line); len(f) > 5 && (strings.Contains(f[5], `"sshd"`) || strings.Contains(f[5], `"dropbear"`)) {
+			addresses = append(addresses, f[3])
+		}
+	}
+	if !h.Booted() {
+		return addresses, nil
+	}
+	activated, err := command.Systemd(h.Run).Listeners(ctx, "ssh.socket")
+	return append(addresses, activated...), err
+}
