@@ -21,6 +21,7 @@ func fullHost(t *testing.T) (root, spec string, run appliancetest.Outputs) {
 	files, spec := fixture(t, "appliance-full")
 	overlay, network := fixture(t, "wireguard-same")
 	monitored, monitor := fixture(t, "monitor-same")
+	files["usr/share/keel/appliances/core.yaml"] = "{manifest_version: 1, kind: appliance, name: core, title: a, summary: b, base: none}"
 	maps.Copy(files, overlay)
 	maps.Copy(files, monitored)
 	replace := func(name, old, now string) {

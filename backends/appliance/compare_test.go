@@ -160,7 +160,7 @@ hub: {api_key: {file: /etc/hunter2}}
 		"monitor.enabled: same true/true\n" +
 		"monitor.notify.email: not compared nothing/nothing because " + channels + "\n" +
 		"monitor.notify.ntfy.url: not compared nothing/nothing because " + channels + "\n" +
-		"appliance.name: not compared core/nothing because " + reasonUnsupported + "\n" +
+		"appliance.name: drift core/nothing\n" +
 		"installation: not compared nothing/nothing because chosen once, and recorded nowhere on the machine\n"
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Errorf("-want +got:\n%s", diff)

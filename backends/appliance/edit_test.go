@@ -30,7 +30,7 @@ func TestCompare_oneEditOneDriftEverywhere(t *testing.T) {
 		spec := appliancetest.ParseSpec(t, text)
 		for i, entry := range spec.Entries() {
 			field := spec.Field(entry.Path)
-			if field.Reason != "" || edited[field.Path] {
+			if field.Reason != "" || edited[field.Path] || field.Path == "firewall.enabled" { // reported as derived.firewall
 				continue
 			}
 			edited[field.Path] = true

@@ -2,6 +2,7 @@ package appliance
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -14,6 +15,7 @@ import (
 
 	apispec "github.com/tlspu/keel/api/appliance"
 	"github.com/tlspu/keel/api/document"
+	"github.com/tlspu/keel/backends/appliance/derived"
 	"github.com/tlspu/keel/backends/appliance/observe"
 	"github.com/tlspu/keel/backends/appliance/observe/system"
 	"github.com/tlspu/keel/core/drift"
@@ -32,8 +34,8 @@ type inspectSettings struct {
 // Host implements plugin.HostSettings.
 func (s *inspectSettings) Host() (root, execMode string) { return s.Root, "" }
 
-// InspectCommand returns the subcommand inspect.
-func InspectCommand() plugin.Command {
+// inspectCommand returns the subcommand inspect.
+func inspectCommand() plugin.Command {
 	return plugin.Command{
 		Name:    "inspect",
 		Summary: "generate an instance spec from an appliance",
@@ -124,6 +126,11 @@ func inspect(ctx context.Context, h observe.Host, secrets string) (i inspection,
 		}
 		problems := i.spec.Validate()
 		if len(problems) == 0 {
+			h.Spec = i.spec
+			if err := checkDerived(ctx, h); err != nil {
+				i.omit(err, "appliance", "installation", "overlays", "firewall")
+				continue
+			}
 			i.document = append([]byte(header), text...)
 			return i, nil
 		}
@@ -131,6 +138,26 @@ func inspect(ctx context.Context, h observe.Host, secrets string) (i inspection,
 			return i, fmt.Errorf("the document is invalid (a bug in Keel; please report it): %w", problems[0])
 		}
 	}
+}
+
+// checkDerived returns an error unless the host matches what follows from a generated spec.
+func checkDerived(ctx context.Context, h observe.Host) error {
+	selection, err := selectOverlays(h)
+	if err != nil {
+		return err
+	}
+	for _, t := range derived.Targets(h, selection) {
+		if r := drift.Check(ctx, t); r.Err != nil || !r.Before.InSync() {
+			return cmp.Or(r.Err, fmt.Errorf("%s does not match the manifests: declare appliance and overlays, then run keel spec apply --system-only", t.ID()))
+		}
+	}
+	return nil
+}
+
+// omit removes whole sections and reports the first one as not inferred.
+func (i *inspection) omit(cause error, sections ...string) {
+	i.readings = slices.DeleteFunc(i.readings, func(r observe.Reading) bool { return slices.Contains(sections, r.Path[0]) })
+	i.readings = append(i.readings, observe.Unreadable(observe.Unknownf(drift.Unsupported, "%s", report.OneLine(cause)), sections[0]))
 }
 
 // drop marks the readings behind a validation problem as not inferred, for example a host

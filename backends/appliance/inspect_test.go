@@ -26,7 +26,7 @@ func runInspect(t *testing.T, s inspectSettings) (code int, document, summary st
 	e := env(s.Root, appliancetest.NoCommands{TB: t})
 	e.Out, e.Err = &out, &errs
 	s.SecretsDir = "/etc/keel/secrets"
-	err := InspectCommand().Run(t.Context(), e, &s)
+	err := inspectCommand().Run(t.Context(), e, &s)
 	if exit := new(report.ExitError); errors.As(err, &exit) {
 		code = exit.Code
 		errs.WriteString("Error: " + err.Error() + "\n")

@@ -1,10 +1,8 @@
-// Package appliance compares an appliance with its description. Each section of an
-// instance document is a target. The observed side comes from the host's files and,
-// on a running system, from query commands. The package changes nothing and reads no
-// secrets.
+// Package appliance provides the commands and targets for instance specs.
 //
-// The table in api/appliance defines which fields exist and how they are compared; readers
-// lists what reads them on a host. A field that no reader covers is not compared.
+// The field table in api/appliance defines which fields exist and how they are compared.
+// Package observe reads them from a host, package derived compares what follows from the
+// manifests, and package converge corrects drift.
 package appliance
 
 import (
@@ -16,11 +14,32 @@ import (
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/core/report"
+	"github.com/tlspu/keel/core/systemd"
 )
 
-// Kind returns the kind of instance documents. Their targets can only be compared.
+// Kind returns the kind for instance specs. keel apply runs only the system phase.
 func Kind() plugin.Kind {
-	return plugin.Kind{Name: "Instance", Validate: validate, Targets: instanceTargets}
+	return plugin.Kind{
+		Name: "Instance", Validate: validate,
+		Settings: func() any { return &convergeSettings{StabilityWindow: systemd.DefaultWindow} },
+		Targets: func(_ context.Context, env plugin.Env, docs []plugin.Doc) ([]drift.Target, error) {
+			return instanceTargets(env, docs, func(spec *apispec.Spec) ([]drift.Target, error) { return diffTargets(spec, observe.NewHost(env)) }), nil
+		},
+		ApplyTargets: func(_ context.Context, env plugin.Env, docs []plugin.Doc) ([]drift.Target, error) {
+			return instanceTargets(env, docs, func(spec *apispec.Spec) (all []drift.Target, err error) {
+				planners, err := env.Settings.(*convergeSettings).targets(env, spec)
+				for _, p := range planners {
+					all = append(all, p)
+				}
+				return all, err
+			}), nil
+		},
+	}
+}
+
+// Commands returns the backend's commands.
+func Commands() []plugin.Command {
+	return append([]plugin.Command{inspectCommand(), validateCommand(), renderCommand(), applyCommand(), notifyCommand()}, manifestCommands()...)
 }
 
 // validate checks each document without access to a host or to the secret files.
@@ -46,10 +65,8 @@ func parse(env plugin.Env, doc plugin.Doc) (*apispec.Spec, error) {
 	return spec, report.Invalid(spec.Validate().Err())
 }
 
-// instanceTargets returns a target for each section of the document. A host has one
-// instance document, so a second one becomes an error.
-func instanceTargets(_ context.Context, env plugin.Env, docs []plugin.Doc) ([]drift.Target, error) {
-	h := observe.NewHost(env)
+// instanceTargets builds the targets of the first valid spec. Other documents become errors.
+func instanceTargets(env plugin.Env, docs []plugin.Doc, build func(*apispec.Spec) ([]drift.Target, error)) []drift.Target {
 	var all []drift.Target
 	first := ""
 	for _, doc := range docs {
@@ -57,12 +74,16 @@ func instanceTargets(_ context.Context, env plugin.Env, docs []plugin.Doc) ([]dr
 		if err == nil && first != "" {
 			err = report.Invalid(fmt.Errorf("only one instance spec is allowed, and %s was already given", first))
 		}
+		var built []drift.Target
+		if err == nil {
+			built, err = build(spec)
+		}
 		if err != nil {
 			all = append(all, drift.Refused(doc.Source, err))
 			continue
 		}
 		first = doc.Source
-		all = append(all, targets(spec, h)...)
+		all = append(all, built...)
 	}
-	return all, nil
+	return all
 }

@@ -1,6 +1,7 @@
 package appliance
 
 import (
+	"github.com/tlspu/keel/backends/appliance/derived"
 	"github.com/tlspu/keel/backends/appliance/observe"
 	"github.com/tlspu/keel/backends/appliance/observe/database"
 	"github.com/tlspu/keel/backends/appliance/observe/network"
@@ -27,6 +28,7 @@ func readers() []observe.Reader {
 		{Path: "database.server", Read: database.ReadServer},
 		{Path: "database.client", Read: database.ReadClient},
 		{Path: "monitor", Read: system.ReadMonitor},
+		{Path: "appliance.name", Read: derived.ReadName},
 	}
 }
 
@@ -37,5 +39,6 @@ func inspectOnlyReaders() []observe.Reader {
 		{Path: "secrets", Read: system.ReadSecrets},
 		{Path: "app", Read: system.ReadApp},
 		{Path: "monitor.notify", Read: system.ReadChannels},
+		{Path: "overlays", Read: derived.ReadSelection},
 	}
 }

@@ -2,8 +2,8 @@ package appliance
 
 import (
 	"context"
-	"errors"
 	"fmt"
+	"io"
 	"net"
 	"net/netip"
 	"regexp"
@@ -23,8 +23,8 @@ import (
 // masked replaces secret values in previews.
 const masked = "[masked]"
 
-// RenderCommand returns the subcommand spec render.
-func RenderCommand() plugin.Command {
+// renderCommand returns the subcommand spec render.
+func renderCommand() plugin.Command {
 	return plugin.Command{
 		Name:    "spec render",
 		Summary: "print the first-boot variables for an instance spec",
@@ -35,38 +35,44 @@ masked. Nothing is written.`,
 		Run: func(ctx context.Context, env plugin.Env, settings any) error {
 			s := settings.(*specSettings)
 			return s.withSpec(ctx, env, true, func(spec *apispec.Spec, files *host.View) error {
-				container, problem := observe.Host{Root: env.Root, Files: files}.Exists(network.ContainerMarker)
-				if problem != nil {
-					return &report.ExitError{Code: report.ExitUnreadable, Err: errors.New(problem.Reason)}
+				text, err := s.renderConf(env, spec, files, nil)
+				if err == nil {
+					_, err = io.WriteString(env.Out, text)
 				}
-				b := firstBoot(spec, container)
-				for _, note := range b.notes {
-					if _, err := fmt.Fprintf(env.Err, "Warning: %s: %s\n", document.Printable(s.Spec), note); err != nil {
-						return err
-					}
-				}
-				for _, line := range b.lines {
-					if _, err := fmt.Fprintln(env.Out, line); err != nil {
-						return err
-					}
-				}
-				return nil
+				return err
 			})
 		},
 	}
 }
 
-// bootSettings are the variables of inithooks.conf, which the first boot reads.
-type bootSettings struct {
-	spec  *apispec.Spec
-	lines []string
-	notes []string // warnings about values the file cannot hold
+// A resolver returns the value of a secret reference.
+type resolver func(reference *document.Value) (string, error)
+
+// renderConf returns the content of inithooks.conf. Without a resolver, secrets are masked.
+func (s *specSettings) renderConf(env plugin.Env, spec *apispec.Spec, files *host.View, resolve resolver) (string, error) {
+	container, problem := observe.Host{Root: env.Root, Files: files}.Exists(network.ContainerMarker)
+	if problem != nil {
+		return "", exitf(report.ExitUnreadable, "%s", problem.Reason)
+	}
+	b := firstBoot(spec, container, resolve)
+	for _, note := range b.notes {
+		warn(env, s.Spec, note)
+	}
+	return strings.Join(append(b.lines, ""), "\n"), b.err
 }
 
-// firstBoot returns the settings of the first boot with masked secrets. They have no
-// network if the host of a container manages it, as declared or by default in one.
-func firstBoot(spec *apispec.Spec, container bool) *bootSettings {
-	b := &bootSettings{spec: spec}
+// bootSettings are the variables of inithooks.conf, which the first boot reads.
+type bootSettings struct {
+	spec    *apispec.Spec
+	resolve resolver
+	err     error // from resolve
+	lines   []string
+	notes   []string // warnings about values the file cannot hold
+}
+
+// firstBoot builds the variables. It omits the network if the container host manages it.
+func firstBoot(spec *apispec.Spec, container bool, resolve resolver) *bootSettings {
+	b := &bootSettings{spec: spec, resolve: resolve}
 	b.copy("HOSTNAME", "instance", "hostname")
 	b.copy("FQDN", "instance", "fqdn")
 	known := []string{"root_password", "db_password", "app_password"}
@@ -105,12 +111,19 @@ func (b *bootSettings) copy(variable string, path ...string) {
 		return
 	}
 	value, _ := v.Scalar()
-	_, truth := value.(bool)
+	_, boolean := value.(bool)
 	text := v.Text
-	if truth || slices.Contains([]string{"skip", "force"}, strings.ToLower(text)) {
+	if boolean || slices.Contains([]string{"skip", "force"}, strings.ToLower(text)) {
 		text = strings.ToUpper(text)
 	}
-	if v.Kind != document.Scalar || system.MayBeSecret(variable, v.Text) && !slices.Contains([]string{"SKIP", "FORCE", "TRUE", "FALSE"}, text) {
+	if b.resolve != nil {
+		if v.Kind != document.Scalar {
+			var err error
+			if text, err = b.resolve(v); err != nil {
+				b.err = exitf(report.ExitSecret, "%s: %w", document.Path(path), err)
+			}
+		}
+	} else if v.Kind != document.Scalar || system.MayBeSecret(variable, v.Text) && !slices.Contains([]string{"SKIP", "FORCE", "TRUE", "FALSE"}, text) {
 		text = masked
 	}
 	b.set(variable, text)

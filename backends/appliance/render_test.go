@@ -81,7 +81,7 @@ IP6_CONFIG=dhcp`,
 		},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			b := firstBoot(appliancetest.ParseSpec(t, "version: 1\n"+tt.text), false)
+			b := firstBoot(appliancetest.ParseSpec(t, "version: 1\n"+tt.text), false, nil)
 			got := strings.ReplaceAll(strings.Join(b.lines, "\n"), "export ", "")
 			for _, note := range b.notes {
 				got += "\n! " + note
@@ -102,7 +102,7 @@ func TestRenderCommand(t *testing.T) {
 	var out, errs bytes.Buffer
 	e := env(root, appliancetest.NoCommands{TB: t})
 	e.Out, e.Err = &out, &errs
-	if err := RenderCommand().Run(t.Context(), e, &specSettings{Spec: file, Root: root}); err != nil || out.String() != "export HOSTNAME=blog\n" || errs.String() != "" {
+	if err := renderCommand().Run(t.Context(), e, &specSettings{Spec: file, Root: root}); err != nil || out.String() != "export HOSTNAME=blog\n" || errs.String() != "" {
 		t.Errorf("%v, %q, %q", err, out.String(), errs.String())
 	}
 }

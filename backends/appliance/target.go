@@ -7,8 +7,11 @@ import (
 	"unicode/utf8"
 
 	apispec "github.com/tlspu/keel/api/appliance"
+	"github.com/tlspu/keel/backends/appliance/derived"
+	"github.com/tlspu/keel/backends/appliance/manifest"
 	"github.com/tlspu/keel/backends/appliance/observe"
 	"github.com/tlspu/keel/core/drift"
+	"github.com/tlspu/keel/core/report"
 )
 
 // reasonUnsupported is the reason for not comparing a field without a reader.
@@ -22,6 +25,35 @@ type target struct {
 	host     observe.Host
 }
 
+// diffTargets returns all targets of keel diff. Unusable manifests make the overlays unknown;
+// a spec that contradicts valid manifests is an error.
+func diffTargets(spec *apispec.Spec, h observe.Host) ([]drift.Target, error) {
+	h.Spec = spec
+	selection, err := selectOverlays(h)
+	if err != nil && selection == nil {
+		return append(targets(spec, h), derived.Unresolved(h, err)), nil
+	}
+	return append(targets(spec, h), derived.Targets(h, selection)...), err
+}
+
+// selectOverlays resolves the appliance that h.Spec names and validates the spec against it.
+// The selection is nil if the spec names none or the manifests are unusable.
+func selectOverlays(h observe.Host) (*manifest.Selection, error) {
+	if !h.Spec.Has("appliance") {
+		return nil, nil
+	}
+	h, release, err := h.Open()
+	if err != nil {
+		return nil, err
+	}
+	defer release()
+	chain, err := manifest.Catalog{Host: h}.Chain(h.Spec.Text("appliance", "name"))
+	if err != nil {
+		return nil, report.Invalid(report.Named("appliance.name", err))
+	}
+	return chain.Select(h)
+}
+
 // targets returns a target for each section that is declared or readable, in canonical
 // order.
 func targets(spec *apispec.Spec, h observe.Host) []drift.Target {
@@ -33,6 +65,9 @@ func targets(spec *apispec.Spec, h observe.Host) []drift.Target {
 	}
 	var all []drift.Target
 	for _, section := range apispec.Sections() {
+		if section == "overlays" || section == "firewall" {
+			continue // see package derived
+		}
 		if len(declared[section]) > 0 || len(readersOf(section)) > 0 {
 			all = append(all, &target{section, spec, declared[section], h})
 		}

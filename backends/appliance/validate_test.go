@@ -72,7 +72,7 @@ func TestValidateCommand(t *testing.T) {
 			e := env(root, appliancetest.NoCommands{TB: t})
 			e.Out, e.Err, e.UID = &out, &errs, os.Geteuid()
 			code, exit := 0, new(report.ExitError)
-			if err := ValidateCommand().Run(t.Context(), e, &validateSettings{specSettings{Spec: file, Root: root}, tt.noFiles}); errors.As(err, &exit) {
+			if err := validateCommand().Run(t.Context(), e, &validateSettings{specSettings{Spec: file, Root: root}, tt.noFiles}); errors.As(err, &exit) {
 				code = exit.Code
 				errs.WriteString(err.Error())
 			} else if err != nil {

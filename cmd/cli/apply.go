@@ -128,6 +128,9 @@ func (v *applyRun) batch(ctx context.Context, b batch) {
 		v.submit(ctx, b)
 		return
 	}
+	if b.kind.ApplyTargets != nil {
+		b.kind.Targets = b.kind.ApplyTargets
+	}
 	targets, err := b.buildTargets(ctx, v.env)
 	if ctx.Err() != nil {
 		v.skip(b)

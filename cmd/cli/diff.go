@@ -10,6 +10,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	apispec "github.com/tlspu/keel/api/appliance"
 	apidoc "github.com/tlspu/keel/api/document"
 	"github.com/tlspu/keel/cmd/cli/internal/output"
 	"github.com/tlspu/keel/core/drift"
@@ -17,9 +18,6 @@ import (
 	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/core/report"
 )
-
-// defaultSpec is the path of the appliance's spec.
-const defaultSpec = "/etc/keel/instance.yaml"
 
 // minParallelism is the minimum number of targets observed concurrently. It exceeds the
 // CPU count because targets mostly wait for subprocesses.
@@ -43,7 +41,7 @@ type diffSettings struct {
 
 func (a *app) diffCommand() *cobra.Command {
 	kindSettings, structs := a.newKindSettings()
-	s := &diffSettings{hostSettings: localHost(), Spec: defaultSpec, Output: output.FormatText, kindSettings: kindSettings}
+	s := &diffSettings{hostSettings: localHost(), Spec: apispec.DefaultPath, Output: output.FormatText, kindSettings: kindSettings}
 	cmd := &cobra.Command{
 		Use:   "diff [-f FILE|DIR|-] [--spec FILE] [flags]",
 		Short: "Report drift between a host and its desired state",
@@ -94,7 +92,7 @@ func (a *app) diff(ctx context.Context, s *diffSettings) error {
 	}
 	if docs == nil {
 		a.eprintf("%s: not found, nothing to do", apidoc.Printable(s.Spec))
-		if s.Spec == defaultSpec {
+		if s.Spec == apispec.DefaultPath {
 			a.eprintf("Nothing was compared: -f, --spec and KEEL_SPEC are not set; --require makes this an error")
 		}
 		return nil

@@ -110,7 +110,7 @@ func (c goldenCase) run(line string) (code int, stdout, stderr string) {
 	a.set.Backends = plugin.NewRegistry[plugin.Backend]("backend")
 	a.set.Backends.Register("appliance", plugin.Backend{
 		Name: "appliance", Kinds: []plugin.Kind{appliance.Kind()},
-		Commands: []plugin.Command{appliance.InspectCommand(), appliance.RenderCommand(), appliance.ValidateCommand()},
+		Commands: appliance.Commands(),
 	})
 	code = a.run(c.b.ctx)
 	moved := func(s string) string { return strings.ReplaceAll(s, c.dir, "/case") }

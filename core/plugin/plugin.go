@@ -44,6 +44,8 @@ type Kind struct {
 	// An invalid document becomes a target whose Observe returns the error, so that the
 	// others still run. An error means that no target could be created.
 	Targets func(ctx context.Context, env Env, docs []Doc) ([]drift.Target, error)
+	// ApplyTargets, if set, replaces Targets in keel apply.
+	ApplyTargets func(ctx context.Context, env Env, docs []Doc) ([]drift.Target, error)
 	// Apply, if set, sends a valid document to an agent or server, and this machine is not
 	// changed. A dry run changes nothing and returns the steps. Targets is then only used
 	// to compare.

@@ -13,11 +13,13 @@ const (
 	ExitUsage      = 1  // invalid command line
 	ExitUnreadable = 2  // cannot read a document, a settings file or the root
 	ExitInvalid    = 3  // a document or a setting is invalid
+	ExitSecret     = 4  // a secret file could not be used
 	ExitOutput     = 5  // a result file could not be written
 	ExitIncomplete = 13 // a declared or required value is unknown
 	ExitDrift      = 14 // the machine differs from what is declared or required
 	ExitNeedsRoot  = 15 // changing this machine requires root
 	ExitFailed     = 16 // at least one action failed or was refused
+	ExitNotify     = 22 // no notification channel accepted the message
 
 	ExitNotFound    = 30 // an agent or server has no object with that name
 	ExitConflict    = 31 // an agent or server refuses what conflicts with an existing object

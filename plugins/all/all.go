@@ -28,9 +28,9 @@ func Set() plugin.Set {
 func backends() *plugin.Registry[plugin.Backend] {
 	r := plugin.NewRegistry[plugin.Backend]("backend")
 	r.Register("appliance", plugin.Backend{
-		Name: "appliance", Summary: "compare an appliance with its description",
+		Name: "appliance", Summary: "keep an appliance in sync with its instance spec",
 		Kinds:    []plugin.Kind{appliance.Kind()},
-		Commands: []plugin.Command{appliance.InspectCommand(), appliance.ValidateCommand(), appliance.RenderCommand()},
+		Commands: appliance.Commands(),
 	})
 	r.Register("jail", plugin.Backend{
 		Name: "jail", Summary: "manage the jails of a host",

@@ -99,13 +99,17 @@ func (c *Comparison) Add(r drift.Result) {
 		return
 	}
 	for _, f := range r.Before {
-		c.fields = append(c.fields, field{fieldName(r.Target, f.Path), r.Target, f.Verdict, f.Declared, f.Observed, f.Reason, f.Note, f.Hint, f.Kind})
+		section := r.Target
+		if len(f.Path) > 0 && f.Path.String() == section { // a target for a single field
+			section = f.Path[0]
+		}
+		c.fields = append(c.fields, field{fieldName(r.Target, f.Path), section, f.Verdict, f.Declared, f.Observed, f.Reason, f.Note, f.Hint, f.Kind})
 	}
 }
 
 // fieldName returns the path of a finding with the name of its target.
 func fieldName(target string, path drift.Path) string {
-	if len(path) > 0 && path[0] == target {
+	if len(path) > 0 && (path[0] == target || path.String() == target) {
 		return path.String()
 	}
 	return strings.TrimSuffix(target+"."+path.String(), ".")

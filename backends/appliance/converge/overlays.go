@@ -1,0 +1,134 @@
+package converge
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"path"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/tlspu/keel/backends/appliance/derived"
+	"github.com/tlspu/keel/backends/appliance/manifest"
+	"github.com/tlspu/keel/core/drift"
+)
+
+const (
+	hookRecords        = "/var/lib/keel/overlays/"
+	defaultHookTimeout = 2 * time.Minute
+)
+
+// hookName matches the files that run-parts(8) would run.
+var hookName = regexp.MustCompile(`^[\w-]+$`)
+
+// overlayTasks orders the overlays: first those to disable, dependants before their
+// requirements, then those to enable, in the opposite order.
+func overlayTasks(o *Options) (tasks []*task) {
+	byName, states := map[string]*task{}, o.Selection.States
+	for _, overlay := range o.Selection.Overlays {
+		t := &task{Options: o, id: "overlays." + overlay.Name, fields: []drift.Path{{"overlays", overlay.Name}}}
+		t.plan = func(ctx context.Context, p *plan) error { return planOverlay(ctx, p, overlay) }
+		byName[overlay.Name] = t
+		enable := states[overlay.Name] == manifest.Enabled
+		for _, name := range overlay.Requires {
+			if enable {
+				t.after = append(t.after, byName[name])
+			} else if states[name] == manifest.Disabled {
+				byName[name].after = append(byName[name].after, t)
+			}
+		}
+		if enable {
+			tasks = append(tasks, t)
+		} else {
+			tasks = slices.Insert(tasks, 0, t)
+		}
+	}
+	return tasks
+}
+
+func planOverlay(ctx context.Context, p *plan, overlay *manifest.Manifest) error {
+	state := p.Selection.States[overlay.Name]
+	enable := state == manifest.Enabled
+	units, err := derived.ReadUnits(ctx, p.host, overlay.Units())
+	if err != nil {
+		return err
+	}
+	if !enable {
+		slices.Reverse(units)
+		p.fail(planHooks(p, overlay, state))
+	}
+	for _, u := range units {
+		if u.In(state) {
+			continue
+		}
+		if enable && strings.HasPrefix(u.FileState, "masked") {
+			return fmt.Errorf("%s is masked, and apply never unmasks: run systemctl unmask %[1]s, or disable the overlay", u.Name)
+		}
+		values := params{"unit": u.Name}
+		if !u.Fixed() {
+			values["enabled"] = strconv.FormatBool(enable)
+		}
+		if p.host.Booted() {
+			values["active"] = strconv.FormatBool(enable)
+		}
+		p.ensure(ctx, strings.TrimSuffix(state, "d")+" "+u.Name, "service", values)
+	}
+	if enable {
+		return planHooks(p, overlay, state)
+	}
+	return nil
+}
+
+// planHooks runs the overlay's state hooks if the state or the hooks changed since their last
+// successful run. They never run on an offline root.
+func planHooks(p *plan, overlay *manifest.Manifest, state string) error {
+	if !p.host.Live {
+		return nil
+	}
+	hooks, problem := p.host.Glob(overlay.HookDir() + "/state.d/*")
+	if problem != nil {
+		return errors.New(problem.Reason)
+	}
+	hooks = slices.DeleteFunc(hooks, func(name string) bool {
+		info, err := p.host.Files.Stat(name)
+		return !hookName.MatchString(path.Base(name)) || err == nil && (info.IsDir() || info.Mode()&0o111 == 0)
+	})
+	timeout := defaultHookTimeout
+	if declared := overlay.Hooks.State; declared != nil {
+		hooks = slices.Insert(hooks, 0, declared.Path)
+		if declared.Timeout != nil {
+			timeout = time.Duration(*declared.Timeout) * time.Second
+		}
+	}
+	digest := sha256.New()
+	for _, hook := range hooks {
+		info, content, err := p.host.Files.Load(hook, true, 64<<20)
+		if err := cmp.Or(manifest.CheckHook(p.host, overlay.HookDir(), hook), err); err != nil {
+			return err
+		}
+		_, _ = fmt.Fprintf(digest, "%s %d\n%s", hook, info.Size(), content)
+	}
+	file, record := hookRecords+overlay.Name, fmt.Sprintf("%s\nsha256:%x\n", state, digest.Sum(nil))
+	last, _ := p.read(file)
+	if len(hooks) == 0 || last == record {
+		return nil
+	}
+	if last != "" { // so that the hooks run again if they fail halfway and the spec is reverted
+		p.changes = append(p.changes, action("clear "+file, func(ctx context.Context) error { return p.putState(ctx, file, "") }))
+	}
+	for _, hook := range hooks {
+		p.changes = append(p.changes, p.command("run the state hook", timeout, hook, state))
+	}
+	p.record(file, record)
+	return nil
+}
+
+func planRecord(_ context.Context, p *plan) error {
+	p.record(manifest.RecordFile, manifest.Record(p.spec))
+	return nil
+}

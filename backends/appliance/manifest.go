@@ -1,0 +1,216 @@
+package appliance
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+
+	apispec "github.com/tlspu/keel/api/appliance"
+	"github.com/tlspu/keel/api/document"
+	"github.com/tlspu/keel/backends/appliance/firewall"
+	"github.com/tlspu/keel/backends/appliance/manifest"
+	"github.com/tlspu/keel/backends/appliance/monit"
+	"github.com/tlspu/keel/backends/appliance/observe"
+	"github.com/tlspu/keel/core/localfile"
+	"github.com/tlspu/keel/core/plugin"
+	"github.com/tlspu/keel/core/report"
+)
+
+type manifestSettings struct {
+	Root     string `flag:"root" usage:"root directory of the host"`
+	Kind     string `flag:"kind" usage:"kind of manifest, if the name is ambiguous" enum:"overlay|appliance"`
+	Resolved bool   `flag:"resolved" for:"manifest-show" usage:"list what the appliance consists of, including its bases and overlays"`
+	Derived  bool   `flag:"derived" for:"manifest-show" usage:"print the Monit file and the firewall ruleset"`
+	Spec     string `flag:"spec" for:"manifest-show" env:"KEEL_SPEC" usage:"instance spec that selects the overlays for --derived"`
+	Mode     string `flag:"mode" for:"manifest-show" usage:"use this mode's default overlays for --derived instead of a spec" enum:"simple|cloud_simple|cloud_advanced"`
+}
+
+// Host implements plugin.HostSettings.
+func (s *manifestSettings) Host() (root, execMode string) { return s.Root, "" }
+
+// manifestCommands returns the manifest subcommands.
+func manifestCommands() []plugin.Command {
+	settings := func() any { return &manifestSettings{Root: "/", Spec: apispec.DefaultPath} }
+	withCatalog := func(run func(*manifestSettings, context.Context, plugin.Env, manifest.Catalog) error) func(context.Context, plugin.Env, any) error {
+		return func(ctx context.Context, env plugin.Env, settings any) error {
+			if len(env.Args) > 1 {
+				return exitf(report.ExitUsage, "specify at most one manifest")
+			}
+			h, release, err := observe.NewHost(env).Open()
+			if err != nil {
+				return err
+			}
+			defer release()
+			return run(settings.(*manifestSettings), ctx, env, manifest.Catalog{Host: h})
+		}
+	}
+	return []plugin.Command{{
+		Name: "manifest validate", Args: "[NAME|FILE]",
+		Summary: "validate appliance and overlay manifests",
+		Long: `Validate a manifest, its dependencies, and the units and hooks it refers to.
+Without an argument, all installed manifests are validated.`,
+		Example:  "  keel manifest validate\n  keel manifest validate ./cache.yaml",
+		Settings: settings, Run: withCatalog((*manifestSettings).validate),
+	}, {
+		Name: "manifest show", Args: "[NAME|FILE]",
+		Summary: "print a manifest or the files derived from it",
+		Long: `Print a manifest, its resolved contents, or the files derived from it.
+Without an argument, the installed appliance is shown.`,
+		Example:  "  keel manifest show web --resolved\n  keel manifest show web --derived --mode cloud_advanced",
+		Settings: settings, Run: withCatalog((*manifestSettings).show),
+	}}
+}
+
+// load returns the manifests that match a name or file, or all for an empty argument. It
+// returns the valid ones along with the errors of the others.
+func (s *manifestSettings) load(ctx context.Context, c manifest.Catalog, arg string) (found []*manifest.Manifest, errs []error) {
+	add := func(m *manifest.Manifest, err error) {
+		if err != nil {
+			errs = append(errs, err)
+		} else {
+			found = append(found, m)
+		}
+	}
+	if strings.Contains(arg, "/") || strings.HasSuffix(arg, ".yaml") {
+		data, err := localfile.ReadFile(ctx, arg)
+		if err != nil {
+			return nil, []error{exitf(report.ExitUnreadable, "%s: %w", arg, err)}
+		}
+		add(c.Parse(s.Kind, arg, string(data)))
+		return found, errs
+	}
+	for _, kind := range []string{manifest.Overlay, manifest.Appliance} {
+		names, err := c.Names(kind)
+		if err != nil {
+			return nil, []error{err}
+		}
+		for _, name := range names {
+			if cmp.Or(s.Kind, kind) == kind && cmp.Or(arg, name) == name {
+				add(c.Load(kind, name))
+			}
+		}
+	}
+	switch matches := len(found) + len(errs); {
+	case arg != "" && matches == 0:
+		return nil, []error{exitf(report.ExitUnreadable, "no manifest named %s is installed", arg)}
+	case arg != "" && matches > 1:
+		return nil, []error{exitf(report.ExitUsage, "%s is both an overlay and an appliance: specify --kind", arg)}
+	}
+	return found, errs
+}
+
+func (s *manifestSettings) validate(ctx context.Context, env plugin.Env, c manifest.Catalog) error {
+	found, errs := s.load(ctx, c, cmp.Or(env.Args...))
+	if len(found)+len(errs) == 0 {
+		_, _ = fmt.Fprintln(env.Err, "no manifests are installed, nothing to do")
+	}
+	for _, m := range found {
+		chain, err := c.Resolve(m)
+		if err != nil {
+			errs = append(errs, err)
+			continue
+		}
+		_, _ = fmt.Fprintf(env.Out, "%s: ok\n", document.Printable(m.Source))
+		if m.Kind == manifest.Appliance {
+			_, _ = fmt.Fprintf(env.Out, "%s: resolved along %s\n", m.Name, chain)
+		}
+	}
+	// The first error determines the exit code, and 2 takes precedence over 3.
+	slices.SortStableFunc(errs, func(a, b error) int { return exitCode(a) - exitCode(b) })
+	return errors.Join(errs...)
+}
+
+func (s *manifestSettings) show(ctx context.Context, env plugin.Env, c manifest.Catalog) (err error) {
+	name := cmp.Or(env.Args...)
+	if name == "" {
+		if name, err = c.Top(); name == "" {
+			return cmp.Or(err, exitf(report.ExitUnreadable, "no appliance manifest is installed"))
+		}
+		s.Kind = manifest.Appliance
+	}
+	found, errs := s.load(ctx, c, name)
+	switch {
+	case errs != nil:
+		return errors.Join(errs...)
+	case s.Resolved && s.Derived, s.Mode != "" && !s.Derived:
+		return exitf(report.ExitUsage, "use either --resolved, or --derived with an optional --mode")
+	case !s.Resolved && !s.Derived:
+		_, err := io.WriteString(env.Out, found[0].Text)
+		return err
+	case found[0].Kind != manifest.Appliance:
+		return exitf(report.ExitUsage, "--resolved and --derived require an appliance, but %s is an overlay", name)
+	}
+	chain, err := c.Resolve(found[0])
+	if err != nil {
+		return err
+	}
+	if s.Resolved {
+		return printChain(env.Out, chain)
+	}
+	return s.printDerived(ctx, env, c.Host, chain)
+}
+
+func (s *manifestSettings) printDerived(ctx context.Context, env plugin.Env, h observe.Host, chain *manifest.Chain) (err error) {
+	selection := chain.SelectDefaults(cmp.Or(s.Mode, "simple"))
+	if s.Mode == "" {
+		if h.Spec, err = readSpec(ctx, env, s.Spec); err != nil {
+			return err
+		}
+		if h.Spec == nil {
+			warn(env, s.Spec, "not found; using the default overlays of mode simple")
+		} else if selection, err = chain.Select(h); err != nil {
+			return inFile(s.Spec, err)
+		}
+	}
+	settings, monitProblem := monit.ReadSettings(h)
+	bridges, bridgeProblem := firewall.GuestBridges(h)
+	if problem := cmp.Or(monitProblem, bridgeProblem); problem != nil {
+		return exitf(report.ExitUnreadable, "%s", problem.Reason)
+	}
+	checks, omitted := settings.RenderManifest(h.Spec, selection)
+	ruleset, closed := firewall.Render(h.Spec, selection, bridges)
+	for _, text := range slices.Concat(selection.Warnings, omitted, closed) {
+		warn(env, chain.Top().Name, text)
+	}
+	_, err = fmt.Fprintf(env.Out, "==> %s <==\n%s\n==> %s <==\n%s", monit.ManifestFile, checks, firewall.File, ruleset.Script())
+	return err
+}
+
+// printChain lists everything in a chain with the manifest it comes from.
+func printChain(w io.Writer, chain *manifest.Chain) error {
+	rows := [][]string{{"TYPE", "NAME", "FROM", "DETAILS"}}
+	appliance := ""
+	for _, m := range chain.Members {
+		from := appliance + " (" + m.Name + ")"
+		add := func(kind, name, details string) { rows = append(rows, []string{kind, name, from, details}) }
+		if d := chain.Defaults[m.Name]; m.Kind == manifest.Overlay {
+			add("overlay", m.Name, fmt.Sprintf("simple: %s, cloud_simple: %s, cloud_advanced: %s", d.Simple, d.CloudSimple, d.CloudAdvanced))
+		} else {
+			appliance, from = m.Name, m.Name
+		}
+		for _, p := range m.Processes {
+			add("process", p.Name, p.Unit)
+			for _, l := range p.Listen {
+				add("port", fmt.Sprintf("%d/%s", l.Port, l.Protocol), strings.TrimSpace(l.Expose+" "+l.Address))
+			}
+		}
+		for _, c := range m.Checks {
+			add("check", c.Name, c.Type+", "+c.OnFailure+" on failure")
+		}
+		for _, s := range m.Secrets {
+			add("secret", s.Name, "generate: "+s.Generate)
+		}
+		for _, o := range m.Options {
+			add("option", o.Name, o.Type)
+		}
+		for _, hook := range m.Hooks.FirstBoot {
+			add("hook", hook, "first boot")
+		}
+	}
+	_, _ = fmt.Fprintf(w, "%s (%s), resolved along %s\n\n", document.Printable(chain.Top().Title), chain.Top().Name, chain)
+	return report.WriteTable(w, rows)
+}

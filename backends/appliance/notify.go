@@ -1,0 +1,121 @@
+package appliance
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"net/http"
+	"os"
+	"slices"
+
+	"github.com/tlspu/keel/api/document"
+	"github.com/tlspu/keel/backends/appliance/notify"
+	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/core/localfile"
+	"github.com/tlspu/keel/core/plugin"
+	"github.com/tlspu/keel/core/report"
+)
+
+type notifySettings struct {
+	Level     string `flag:"level" usage:"severity" enum:"warn|critical|recovery"`
+	Check     string `flag:"check" usage:"the check that changed state" enum:"disk|inodes|memory|swap|cpu|load|link|throughput|service|restarts"`
+	Path      string `flag:"path" usage:"mount point, for disk and inodes"`
+	Interface string `flag:"iface" usage:"network interface, for link and throughput"`
+	Direction string `flag:"direction" usage:"traffic direction, for throughput" enum:"upload|download"`
+	Name      string `flag:"name" usage:"process or probe, for service and restarts"`
+	Unit      string `flag:"unit" usage:"systemd unit, for service and restarts"`
+	Threshold string `flag:"threshold" usage:"the limit that was crossed"`
+	File      string `flag:"settings" usage:"file with the notification channels"`
+}
+
+// Host implements plugin.HostSettings.
+func (*notifySettings) Host() (root, execMode string) { return "/", "" }
+
+// notifyCommand returns the notify command.
+func notifyCommand() plugin.Command {
+	return plugin.Command{
+		Name:    "notify",
+		Summary: "send a monitoring alert to the configured channels",
+		Long: `Send an alert to the channels under monitor.notify in the applied instance spec.
+
+Monit runs this command; run it by hand to test the channels. A channel that
+fails is reported as a warning. The exit code is 22 if all of them fail.`,
+		Example:  "  keel notify --level warn --check disk --path / --threshold 80",
+		Settings: func() any { return &notifySettings{File: notify.SettingsFile} },
+		Run: func(ctx context.Context, env plugin.Env, settings any) error {
+			return settings.(*notifySettings).run(ctx, env)
+		},
+	}
+}
+
+func (s *notifySettings) run(ctx context.Context, env plugin.Env) error {
+	if s.Level == "" || s.Check == "" {
+		return exitf(report.ExitUsage, "--level and --check are required")
+	}
+	data, err := localfile.ReadFile(ctx, s.File)
+	if err != nil {
+		return exitf(report.ExitNotify, "%s: %w: enable monitor in the spec and run keel spec apply --system-only", s.File, err)
+	}
+	var to notify.Settings
+	if json.Unmarshal(data, &to) != nil {
+		return exitf(report.ExitNotify, "%s is not valid: run keel spec apply --system-only", s.File)
+	}
+	files, err := host.OpenView(env.Root)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = files.Close() }()
+	sender := notify.Sender{Run: env.Run, Transport: http.DefaultTransport, ReadSecret: func(file string) (string, error) { return readSecret(files, env.UID, file) }}
+	results := sender.Send(ctx, to, s.message(to))
+	err = exitf(report.ExitNotify, "no channel accepted the message")
+	for _, name := range slices.Sorted(maps.Keys(results)) {
+		if results[name] != nil {
+			warn(env, name, results[name].Error())
+			continue
+		}
+		err = nil
+		_, _ = fmt.Fprintf(env.Out, "%s: sent\n", name)
+	}
+	return err
+}
+
+func (s *notifySettings) message(to notify.Settings) notify.Message {
+	hostname, _ := os.Hostname()
+	m := notify.Message{Host: cmp.Or(to.Host, hostname), Level: s.Level, Check: s.Check}
+	above := func(unit string) string {
+		if s.Threshold == "" {
+			return "is above its limit"
+		}
+		return "is above " + s.Threshold + unit
+	}
+	wording := map[string]struct{ subject, state string }{
+		"disk":       {"disk usage on " + s.Path, above("%")},
+		"inodes":     {"inode usage on " + s.Path, above("%")},
+		"memory":     {"memory usage", above("%")},
+		"swap":       {"swap usage", above("%")},
+		"cpu":        {"CPU usage", above("%")},
+		"load":       {"load per core", above("")},
+		"link":       {"link " + s.Interface, "is down"},
+		"throughput": {s.Direction + " rate on " + s.Interface, above(" Mbit/s")},
+		"service":    {"service " + s.Name, "is failing"},
+		"restarts":   {"service " + s.Name, "reached its restart limit and is no longer monitored"},
+	}[s.Check]
+	if s.Level == "recovery" {
+		wording.state = "has recovered"
+	}
+	m.Title = document.Printable(fmt.Sprintf("[%s] %s: %s %s", s.Level, m.Host, wording.subject, wording.state))
+	m.Text = m.Title
+	if to.Address != "" {
+		m.Text += "\nAddress: " + to.Address
+	}
+	if s.Unit != "" {
+		m.Text += "\nLogs: journalctl -u " + s.Unit
+	}
+	// Monit's description can contain a probe's output, so sending it is opt-in.
+	if description := os.Getenv("MONIT_DESCRIPTION"); to.Details && description != "" {
+		m.Text += "\nMonit: " + document.Cut(description, 2000)
+	}
+	return m
+}

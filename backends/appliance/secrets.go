@@ -1,0 +1,99 @@
+package appliance
+
+import (
+	"cmp"
+	"crypto/ecdh"
+	"crypto/rand"
+	"encoding/base64"
+	"errors"
+	"fmt"
+	"io/fs"
+	"strings"
+	"unicode/utf8"
+
+	apispec "github.com/tlspu/keel/api/appliance"
+	"github.com/tlspu/keel/api/document"
+	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/core/localfile"
+	"github.com/tlspu/keel/core/report"
+)
+
+// checkSecrets validates all secret files that a spec references.
+func checkSecrets(spec *apispec.Spec, files *host.View, uid int) error {
+	return report.Invalid(spec.ValidateFiles(func(path document.Path, file string) error {
+		if path[len(path)-1] != "private_key" {
+			return checkSecret(files, uid, file)
+		}
+		if _, err := files.Lstat(file); errors.Is(err, fs.ErrNotExist) {
+			return nil // a WireGuard key may be generated later
+		}
+		return cmp.Or(checkSecret(files, uid, file), checkPeers(spec, files, file))
+	}).Err())
+}
+
+// readSecret returns the content of a well-protected file, without one trailing newline.
+func readSecret(files *host.View, uid int, file string) (string, error) {
+	if err := checkSecret(files, uid, file); err != nil {
+		return "", err
+	}
+	data, err := files.Read(file, 64<<10)
+	secret := strings.TrimSuffix(string(data), "\n")
+	if err == nil && (secret == "" || !utf8.ValidString(secret) || strings.ContainsRune(secret, 0)) {
+		return "", fmt.Errorf("%s: secret file must contain non-empty UTF-8 text", file)
+	}
+	return secret, err
+}
+
+// resolveSecret returns the value of a secret reference.
+func resolveSecret(files *host.View, uid int, reference *document.Value) (string, error) {
+	switch {
+	case reference.Get("file") != nil:
+		return readSecret(files, uid, reference.Get("file").Text)
+	case reference.Get("generate") != nil:
+		return rand.Text(), nil
+	}
+	return "", errors.New("must be a scalar or a secret reference")
+}
+
+// checkSecret verifies the type, mode and owner of a secret file without reading it.
+func checkSecret(files *host.View, uid int, file string) error {
+	info, err := files.Lstat(file)
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		return fmt.Errorf("%s: secret file not found", file)
+	case err != nil:
+		return fmt.Errorf("%s: %w", file, localfile.Cause(err))
+	case !info.Mode().IsRegular():
+		return fmt.Errorf("%s: secret file must be a regular file, not %s", file, info.Kind())
+	case info.Mode().Perm()&0o077 != 0 || info.ACL:
+		return fmt.Errorf("%s: secret file mode must be 0600 or stricter", file)
+	case info.UID != 0 && info.UID != uid:
+		return fmt.Errorf("%s: secret file must be owned by root", file)
+	}
+	return nil
+}
+
+// checkPeers rejects a WireGuard peer that has this host's own public key. An unreadable
+// private key is ignored.
+func checkPeers(spec *apispec.Spec, files *host.View, file string) error {
+	text, err := files.Read(file, 1<<10)
+	if err != nil {
+		return nil
+	}
+	secret, err := base64.StdEncoding.DecodeString(strings.TrimSpace(string(text)))
+	if err != nil {
+		return nil
+	}
+	private, err := ecdh.X25519().NewPrivateKey(secret)
+	peers := spec.Get("network", "overlay", "wireguard", "peers")
+	if err != nil || peers == nil {
+		return nil
+	}
+	own := base64.StdEncoding.EncodeToString(private.PublicKey().Bytes())
+	for i, peer := range peers.Items {
+		if peer.Get("public_key").Text == own {
+			return fmt.Errorf("%s: is the key of peers[%d]: remove this machine from its own peers", file, i)
+		}
+	}
+	return nil
+}

@@ -1,0 +1,107 @@
+package appliance
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+
+	apispec "github.com/tlspu/keel/api/appliance"
+	"github.com/tlspu/keel/api/document"
+	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/core/localfile"
+	"github.com/tlspu/keel/core/plugin"
+	"github.com/tlspu/keel/core/report"
+)
+
+// specSettings holds the flags shared by the spec subcommands.
+type specSettings struct {
+	Spec string `flag:"spec" env:"KEEL_SPEC" usage:"path to the instance spec"`
+	Root string `flag:"root" usage:"root directory of the host"`
+}
+
+func defaultSpecSettings() specSettings {
+	return specSettings{Spec: apispec.DefaultPath, Root: "/"}
+}
+
+// Host implements plugin.HostSettings.
+func (s *specSettings) Host() (root, execMode string) { return s.Root, "" }
+
+// withSpec loads and validates the spec, then calls do. A missing spec is reported on
+// standard error and is not an error.
+func (s *specSettings) withSpec(ctx context.Context, env plugin.Env, secrets bool, do func(*apispec.Spec, *host.View) error) error {
+	spec, err := readSpec(ctx, env, s.Spec)
+	if err != nil {
+		return err
+	}
+	if spec == nil {
+		_, err := fmt.Fprintf(env.Err, "%s: not found, nothing to do\n", document.Printable(s.Spec))
+		return err
+	}
+	files, err := host.OpenView(env.Root)
+	if err != nil {
+		return exitf(report.ExitUnreadable, "%w", err)
+	}
+	defer func() { _ = files.Close() }()
+	if secrets {
+		if err := checkSecrets(spec, files, env.UID); err != nil {
+			return inFile(s.Spec, err)
+		}
+	}
+	return do(spec, files)
+}
+
+// readSpec reads and validates a spec. It returns nil if the file does not exist.
+func readSpec(ctx context.Context, env plugin.Env, file string) (*apispec.Spec, error) {
+	value, err := readDocument(ctx, file)
+	if err != nil {
+		return nil, inFile(file, exitf(report.ExitUnreadable, "%w", err))
+	}
+	if value == nil {
+		return nil, nil
+	}
+	env.Note = func(source, text string) { warn(env, source, text) }
+	spec, err := parse(env, plugin.Doc{Source: file, Value: value})
+	if err != nil {
+		return nil, inFile(file, err)
+	}
+	return spec, nil
+}
+
+// readDocument reads the only document of a file. It returns nil if the file does not
+// exist; a symlink to nothing is an error.
+func readDocument(ctx context.Context, file string) (*document.Value, error) {
+	data, err := localfile.ReadFile(ctx, file)
+	if _, missing := os.Lstat(file); errors.Is(err, fs.ErrNotExist) && errors.Is(missing, fs.ErrNotExist) {
+		return nil, nil
+	}
+	if err != nil {
+		return nil, err
+	}
+	v, err := document.ReadOne(data)
+	if err == nil && v == nil {
+		err = errors.New("file is empty")
+	}
+	return v, err
+}
+
+func warn(env plugin.Env, subject, text string) {
+	_, _ = fmt.Fprintf(env.Err, "Warning: %s\n", document.Printable(subject+": "+text))
+}
+
+func exitf(code int, format string, args ...any) error {
+	return &report.ExitError{Code: code, Err: fmt.Errorf(format, args...)}
+}
+
+func exitCode(err error) int {
+	if exit := new(report.ExitError); errors.As(err, &exit) {
+		return exit.Code
+	}
+	return report.ExitFailed
+}
+
+// inFile prefixes each line of err with a file name and keeps its exit code.
+func inFile(file string, err error) error {
+	return exitf(exitCode(err), "%w", report.Named(document.Printable(file), err))
+}
