@@ -119,8 +119,12 @@ func TestDiff_databases(t *testing.T) {
 	p.checkRoundTrip()
 	p.hosts[replica].Exec(t, "mariadb", "-e", "SET GLOBAL read_only = 0")
 	p.expectDiff(replica, "engine: mariadb, role: replica, "+from, "read_only: drift (declared true, observed false; the server is a replica")
+	p.hosts[replica].Exec(t, "sh", "-ec", "sed -i /read-only/d /etc/mysql/mariadb.conf.d/99-test.cnf; keel spec apply --system-only --spec /spec.yaml; systemctl restart mariadb")
+	p.expectDiff(replica, "engine: mariadb, role: replica, "+from, "")
 	p.hosts[replica].Exec(t, "mariadb", "-e", "STOP SLAVE 'named'; RESET SLAVE 'named' ALL")
 	p.expectDiff(replica, "engine: mariadb, role: replica, "+from, "role: drift (declared replica, observed primary; never correct this automatically")
+	// Apply neither demotes the server nor makes it writable.
+	appliance{p.hosts[replica]}.expect(t, specApply+" --spec /spec.yaml || { mariadb -Ne 'SHOW ALL REPLICAS STATUS; SELECT @@read_only'; exit 1; }", 1, "role: not corrected", " unknown\n1\n")
 	hung := []func(){p.hangs("mariadb", "mariadbd", "mariadb")}
 	p.hosts[replica].Exec(t, "systemctl", "stop", "mariadb")
 	p.expectDiff(replica, "engine: mariadb, role: primary", "engine: unknown")

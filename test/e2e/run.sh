@@ -56,12 +56,23 @@ say "Pass 3 fixes it:"
 pass
 check 0 keel diff -f nodeconfigs/motd.yaml --root root
 
-say "An appliance is described by one document. keel inspect writes it, and keel diff finds an edit:"
-cp -R "$top/test/fixtures/diff/appliance-core/root" appliance
-check 0 keel inspect --root appliance --output core.yaml --report report.txt
-echo "\$ echo shop >appliance/etc/hostname"
-echo shop >appliance/etc/hostname
-check 14 keel diff --spec core.yaml --root appliance
+say "An appliance is described by one instance spec. A fresh image has no FQDN yet:"
+mkdir -p appliance/etc
+echo blog >appliance/etc/hostname
+echo '127.0.1.1 blog' >appliance/etc/hosts
+echo '{version: 1, instance: {hostname: blog, fqdn: blog.example.org}}' >blog.yaml
+export KEEL_SPEC=blog.yaml
+fqdn() { check "$1" keel diff --root appliance >diff.txt && sed "/: not declared/d; s,$(pwd -P)/,,; s,$PWD/,," diff.txt; }
+fqdn 13
+show keel spec apply --system-only --root appliance
+fqdn 0
+
+say "A manual edit is drift, and apply corrects it:"
+echo "\$ echo '127.0.1.1 shop.example.org blog' >appliance/etc/hosts"
+echo '127.0.1.1 shop.example.org blog' >appliance/etc/hosts
+fqdn 14
+show keel spec apply --system-only --root appliance
+fqdn 0
 
 say "Jails are declared too. An agent manages those of a host, here of a simulated one with one image:"
 export KEEL_SOCKET=run/agent.sock

@@ -29,7 +29,7 @@ func keel(t testing.TB) string {
 // tests use.
 func dependOnKeel(t testing.TB) {
 	t.Helper()
-	for _, dir := range []string{"api", "backends", "cmd", "core", "plugins", "docs/examples", "tools/image", "deploy/kubernetes", "test/fixtures/roots", "test/fixtures/diff/appliance-core"} {
+	for _, dir := range []string{"api", "backends", "cmd", "core", "plugins", "docs/examples", "tools/image", "deploy/kubernetes", "test/fixtures/roots"} {
 		dependOn(t, filepath.Join("../..", dir))
 	}
 }
