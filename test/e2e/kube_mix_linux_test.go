@@ -2,6 +2,7 @@ package e2e
 
 import (
 	"fmt"
+	"os"
 	"strings"
 )
 
@@ -124,10 +125,13 @@ var mix = map[string]workload{
 		want:   func(n int) string { return fmt.Sprintf("%d\n%d", 1+n%200, 1+n%200) },
 		params: func(n int) object { return object{"key": "net.ipv4.ip_default_ttl", "value": fmt.Sprint(1 + n%200)} },
 	},
-	// A part of every kernel: it counts as loaded.
+	// printk is built into every kernel, so a parameter can be declared only with its live value.
 	"kmod": {
-		handler: "kmod", is: "grep -ho '[0-9]*$' /etc/modprobe.d/keel-printk.conf", want: text("%d"),
-		params: func(n int) object { return object{"module": "printk", "parameters": fmt.Sprintf("time=%d", n)} },
+		handler: "kmod", is: "cat /etc/modprobe.d/keel-printk.conf | grep -c time=", want: func(n int) string { return fmt.Sprint(n % 2) },
+		params: func(n int) object {
+			live, _ := os.ReadFile("/sys/module/printk/parameters/time") // the run fails if it is missing
+			return object{"module": "printk", "parameters": []any{nil, "time=" + strings.TrimSpace(string(live))}[n%2]}
+		},
 	},
 }
 
