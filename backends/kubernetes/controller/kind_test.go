@@ -34,7 +34,7 @@ func TestKind(t *testing.T) {
 		{0, ""},
 		{report.ExitInvalid, "line 5: spec.nodeSelector: names no label"},
 		{report.ExitInvalid, "metadata.name: KataConfig kata is already defined in a.yaml"},
-		{report.ExitUnreadable, "kind: is there twice"},
+		{report.ExitUnreadable, "kind: is duplicated"},
 	}
 	check := func(i int, err error, text string) {
 		t.Helper()
