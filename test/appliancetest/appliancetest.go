@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/google/go-cmp/cmp"
+
 	apispec "github.com/tlspu/keel/api/appliance"
 
 	"github.com/tlspu/keel/api/document"
