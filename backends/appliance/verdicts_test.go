@@ -84,6 +84,7 @@ func TestVerdicts(t *testing.T) {
 		{"AuthorizedKeysCommand", opsKeys, tree{sshd: "AuthorizedKeysCommand /bin/keys\n"}, nil, "keys: unknown"},
 		{"AuthorizedKeysCommand none", opsKeys, tree{sshd: "AuthorizedKeysCommand none\n"}, nil, ""},
 		{"invalid sshd_config", opsKeys, tree{sshd: "UsePAM maybe\n"}, nil, "on line 1"},
+		{"global keyword in a Match block", opsKeys, tree{sshd: "Match User git\nPort 22\n"}, nil, "on line 2"},
 		{"new keyword that sshd accepts", opsKeys, tree{sshd: "Future yes\n", "run/sshd": "directory"}, outputs{"sshd -t": ""}, ""},
 		{"value that sshd rejects", opsKeys, tree{sshd: "Ciphers rot13\n", "run/sshd": "directory"}, outputs{}, "sshd -t exited 1"},
 		{"space in a member list", "users: {ops: {groups: []}}", tree{"etc/group": "sudo:x:27:root, ops\n"}, nil, "groups: drift (sudo)"},

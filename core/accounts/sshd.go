@@ -58,8 +58,9 @@ func (c *SSHDConfig) load(files DirFiles, file string, outer []string) error {
 			continue
 		}
 		name, args := splitSSHD(line)
-		if !validSSHD(name, args) && c.Unrecognized == nil {
-			c.Unrecognized = fmt.Errorf("%s has an unrecognized setting on line %d", file, i+1)
+		misplaced := match != nil && !strings.EqualFold(strings.Join(match, " "), "all") && slices.Contains(strings.Fields(sshdGlobal), name)
+		if (misplaced || !validSSHD(name, args)) && c.Unrecognized == nil {
+			c.Unrecognized = fmt.Errorf("%s has an unrecognized or misplaced setting on line %d", file, i+1)
 		}
 		switch {
 		case args == nil && (name == "include" || name == "match"):

@@ -28,6 +28,10 @@ protocol pubkeyacceptedalgorithms pubkeyacceptedkeytypes pubkeyauthoptions rdoma
 rhostsrsaauthentication rsaauthentication securitykeyprovider serverkeybits setenv sshdauthpath sshdsessionpath
 streamlocalbindmask streamlocalbindunlink subsystem syslogfacility trustedusercakeys unusedconnectiontimeout uselogin
 useprivilegeseparation versionaddendum xauthlocation`
+	// sshdGlobal lists the keywords that sshd rejects inside a Match block.
+	sshdGlobal = `addressfamily ciphers compression debianbanner fingerprinthash gssapicleanupcredentials hostcertificate hostkey
+hostkeyagent hostkeyalgorithms kexalgorithms listenaddress logingracetime macs maxstartups modulifile permituserenvironment
+pidfile port printlastlog printmotd strictmodes syslogfacility tcpkeepalive usedns usepam versionaddendum xauthlocation`
 )
 
 var (
