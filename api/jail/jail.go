@@ -2,12 +2,7 @@
 // It does not access a machine.
 package jail
 
-import (
-	"fmt"
-	"net/netip"
-
-	"github.com/tlspu/keel/api/document"
-)
+import "github.com/tlspu/keel/api/document"
 
 // Valid values of apiVersion and kind.
 const (
@@ -26,54 +21,68 @@ type Jail struct {
 	Spec       Spec     `json:"spec" yaml:"spec"`
 }
 
-// Metadata has the name of a document, which identifies it and never changes.
+// Metadata identifies a document. The name never changes.
 type Metadata struct {
-	Name string `json:"name" yaml:"name"`
+	Name   string            `json:"name" yaml:"name"`
+	Labels map[string]string `json:"labels,omitempty" yaml:"labels,omitempty"`
 }
 
-// Spec is the declared state of a jail.
+// Spec is the declared state of a jail. Fields that a Kubernetes container also has use
+// its names and meaning.
 type Spec struct {
-	Image         string        `json:"image" yaml:"image"`
-	Command       []string      `json:"command" yaml:"command"`
-	Network       Network       `json:"network" yaml:"network"`
-	Resources     Resources     `json:"resources" yaml:"resources"`
-	RestartPolicy RestartPolicy `json:"restartPolicy" yaml:"restartPolicy"`
-	// StopGracePeriod is the time for the command to end after SIGTERM.
-	StopGracePeriod Period   `json:"stopGracePeriod,omitempty" yaml:"stopGracePeriod,omitempty"`
-	Volumes         []Volume `json:"volumes,omitempty" yaml:"volumes,omitempty"`
+	Image           string            `json:"image" yaml:"image"`
+	Command         []string          `json:"command,omitempty" yaml:"command,omitempty"`
+	Args            []string          `json:"args,omitempty" yaml:"args,omitempty"`
+	Env             []EnvVar          `json:"env,omitempty" yaml:"env,omitempty"`
+	User            string            `json:"user,omitempty" yaml:"user,omitempty"`
+	WorkingDir      string            `json:"workingDir,omitempty" yaml:"workingDir,omitempty"`
+	Files           []File            `json:"files,omitempty" yaml:"files,omitempty"`
+	Network         Network           `json:"network,omitempty,omitzero" yaml:"network,omitempty"`
+	Ports           []Port            `json:"ports,omitempty" yaml:"ports,omitempty"`
+	DNSConfig       *DNSConfig        `json:"dnsConfig,omitempty" yaml:"dnsConfig,omitempty"`
+	Resources       Resources         `json:"resources" yaml:"resources"`
+	RestartPolicy   RestartPolicy     `json:"restartPolicy" yaml:"restartPolicy"`
+	StopGracePeriod Period            `json:"stopGracePeriod,omitempty" yaml:"stopGracePeriod,omitempty"`
+	Volumes         []Volume          `json:"volumes,omitempty" yaml:"volumes,omitempty"`
+	Parameters      map[string]string `json:"parameters,omitempty" yaml:"parameters,omitempty"`
+	ReadinessProbe  *Probe            `json:"readinessProbe,omitempty" yaml:"readinessProbe,omitempty"`
+	LivenessProbe   *Probe            `json:"livenessProbe,omitempty" yaml:"livenessProbe,omitempty"`
 
 	ReplicateTo document.Refused `json:"-" yaml:"replicateTo,omitempty" refuse:"this version does not replicate volumes; remove it"`
 	Generation  document.Refused `json:"-" yaml:"generation,omitempty" refuse:"only a control plane sets the generation; remove it"`
 }
 
-// Network is a jail's own network stack on a bridge of the host.
-type Network struct {
-	VNET    bool   `json:"vnet" yaml:"vnet"`
-	Bridge  string `json:"bridge" yaml:"bridge"`
-	Address string `json:"address" yaml:"address"`
-}
+// DefaultBridge is the bridge of a jail that does not name one.
+const DefaultBridge = "keel0"
 
-// Prefix returns the address with its prefix length. It does not fail for a valid
-// document.
-func (n Network) Prefix() (netip.Prefix, error) {
-	p, err := netip.ParsePrefix(n.Address)
-	if err != nil {
-		return netip.Prefix{}, fmt.Errorf("parse address %q: %w", n.Address, err)
-	}
-	return p, nil
+// Network is a jail's own network stack on a bridge of the host. The agent assigns an
+// address if there is none.
+type Network struct {
+	VNET    *bool  `json:"vnet,omitempty" yaml:"vnet,omitempty"`
+	Bridge  string `json:"bridge,omitempty" yaml:"bridge,omitempty"`
+	Address string `json:"address,omitempty" yaml:"address,omitempty"`
 }
 
 // Resources are the limits of the whole jail.
 type Resources struct {
-	CPU    CPU    `json:"cpu" yaml:"cpu"`
-	Memory Memory `json:"memory" yaml:"memory"`
+	CPU              CPU    `json:"cpu" yaml:"cpu"`
+	Memory           Memory `json:"memory" yaml:"memory"`
+	PIDs             int64  `json:"pids,omitempty" yaml:"pids,omitempty"`
+	EphemeralStorage Memory `json:"ephemeral-storage,omitempty" yaml:"ephemeral-storage,omitempty"`
 }
+
+// Limits of a jail that does not declare them, and the lowest memory limit.
+const (
+	DefaultPIDs                    = 4096
+	DefaultEphemeralStorage Memory = "16G"
+	minMemory                      = 8 << 20
+)
 
 // A RestartPolicy determines what happens when a jail's command exits.
 type RestartPolicy string
 
 // Always restarts it. OnFailure restarts it unless its exit status is known to be 0.
-// Never does not restart it; but a jail that no longer exists is created again.
+// Never does not restart it. A command that has finished stays finished after a reboot.
 const (
 	Always    RestartPolicy = "Always"
 	OnFailure RestartPolicy = "OnFailure"
@@ -81,16 +90,30 @@ const (
 )
 
 // A Volume is storage that outlives the jail. Its name is valid on the whole node: two
-// jails with the same volume name share it.
+// jails with the same volume name share it. With HostPath it is a directory of the host.
 type Volume struct {
 	Name      string `json:"name" yaml:"name"`
 	MountPath string `json:"mountPath" yaml:"mountPath"`
-	Size      Memory `json:"size" yaml:"size"`
+	Size      Memory `json:"size,omitempty" yaml:"size,omitempty"`
+	HostPath  string `json:"hostPath,omitempty" yaml:"hostPath,omitempty"`
+	ReadOnly  bool   `json:"readOnly,omitempty" yaml:"readOnly,omitempty"`
 }
 
 // Read decodes and validates a document of kind Jail. The error joins all problems in
 // line order; each is a document.Problem with path, line and value.
-func Read(v *document.Value) (*Jail, error) { return read[Jail](v) }
+func Read(v *document.Value) (*Jail, error) {
+	j, err := read[Jail](v)
+	if err != nil {
+		return nil, err
+	}
+	// Not part of Validate, so that records from before this rule stay readable.
+	if bytes, _ := j.Spec.Resources.Memory.Bytes(); bytes < minMemory {
+		var c validator
+		c.fail(BadMemory, document.Path{"spec", "resources", "memory"}, string(j.Spec.Resources.Memory), "must be at least 8M; a number without a unit means bytes")
+		return nil, v.Locate(nil, c.problems).Err()
+	}
+	return j, nil
+}
 
 func read[T any, P interface {
 	*T

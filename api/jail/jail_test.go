@@ -2,6 +2,7 @@ package jail
 
 import (
 	"errors"
+	"net/netip"
 	"strings"
 	"testing"
 	"time"
@@ -39,7 +40,7 @@ func want() *Jail {
 		Spec: Spec{
 			Image:         "base/15.0-postfix",
 			Command:       []string{"/usr/local/libexec/postfix/master", "-d"},
-			Network:       Network{VNET: true, Bridge: "keel0", Address: "10.0.131.20/24"},
+			Network:       Network{VNET: new(true), Bridge: "keel0", Address: "10.0.131.20/24"},
 			Resources:     Resources{CPU: "1.5", Memory: "768M"},
 			RestartPolicy: Always,
 			Volumes:       []Volume{{Name: "mail-relay-spool", MountPath: "/var/spool/postfix", Size: "8G"}},
@@ -82,7 +83,7 @@ func TestParse_accepts(t *testing.T) {
 	}{
 		{"cpu as a whole number", `cpu: "1.5"`, `cpu: 2`, func(j *Jail) { j.Spec.Resources.CPU = "2" }},
 		{"cpu as a fraction", `cpu: "1.5"`, `cpu: 0.5`, func(j *Jail) { j.Spec.Resources.CPU = "0.5" }},
-		{"memory as a number", `memory: "768M"`, `memory: 1048576`, func(j *Jail) { j.Spec.Resources.Memory = "1048576" }},
+		{"memory as a number", `memory: "768M"`, `memory: 16777216`, func(j *Jail) { j.Spec.Resources.Memory = "16777216" }},
 		{"size as a number", `size: 8G`, `size: 4096`, func(j *Jail) { j.Spec.Volumes[0].Size = "4096" }},
 		{"an alias", `bridge: keel0`, `bridge: &b keel0`, func(*Jail) {}},
 		{"no volumes", relay[strings.Index(relay, "  volumes"):], "", func(j *Jail) { j.Spec.Volumes = nil }},
@@ -152,7 +153,7 @@ func TestParse_refuses(t *testing.T) {
 		{"name underscore", "name: mail-relay\n", "name: a_b\n", BadName, `"a_b" may only contain`},
 		{"name dot", "name: mail-relay\n", "name: a.b\n", BadName, `"a.b" may only contain`},
 
-		{"image elsewhere", "base/15.0-postfix", "15.0-postfix", BadImage, `spec.image: "15.0-postfix" must begin with base/`},
+		{"image elsewhere", "base/15.0-postfix", "No Image", BadImage, `"No Image" must be an image reference`},
 		{"image climbing", "base/15.0-postfix", "base/../x", BadImage, `"base/../x" may only contain`},
 		{"image with an empty part", "base/15.0-postfix", "base//x", BadImage, `"base//x" may only contain`},
 		{"image that is only base", "base/15.0-postfix", "base/", BadImage, `"base/" may only contain`},
@@ -198,8 +199,8 @@ func TestParse_refuses(t *testing.T) {
 		{"memory zero", `"768M"`, `"0"`, BadMemory, `spec.resources.memory: "0" must be greater than 0`},
 		{"memory negative", `"768M"`, `"-1M"`, BadMemory, `"-1M" is not a whole number`},
 		{"memory fractional", `"768M"`, `1.5`, BadMemory, `"1.5" is not a whole number`},
-		{"memory in T", `"768M"`, `1T`, BadMemory, `"1T" is not a whole number`},
-		{"memory in Mi", `"768M"`, `512Mi`, BadMemory, `"512Mi" is not a whole number`},
+		{"memory in P", `"768M"`, `1P`, BadMemory, `"1P" is not a whole number`},
+		{"memory in MB", `"768M"`, `512MB`, BadMemory, `"512MB" is not a whole number`},
 		{"memory only a unit", `"768M"`, `M`, BadMemory, `"M" is not a whole number`},
 		{"memory empty", `"768M"`, `""`, BadMemory, "spec.resources.memory: is not a whole number"},
 		{"memory too large", `"768M"`, `9223372036854775808`, BadMemory, "is too large"},
@@ -250,13 +251,13 @@ func TestParse_refuses(t *testing.T) {
 }
 
 func TestParse_allAtOnce(t *testing.T) {
-	text := strings.NewReplacer("keel0", "br0", "1.5", "none", "restartPolicy", "restartpolicy", "8G", "8T").Replace(relay)
+	text := strings.NewReplacer("keel0", "br0", "1.5", "none", "restartPolicy", "restartpolicy", "8G", "8P").Replace(relay)
 	_, err := parse([]byte(text))
 	want := `line 6: spec.restartPolicy: is missing
 line 10: spec.network.bridge: "br0" must be keel and one to four digits, such as keel0
 line 13: spec.resources.cpu: "none" is not a decimal number of cores, such as 2 or 0.5
-line 15: spec.restartpolicy: unknown key, is restartPolicy meant? valid keys are image, command, network, resources, restartPolicy, stopGracePeriod, volumes
-line 19: spec.volumes[0].size: "8T" is not a whole number with an optional K, M or G, such as 512M`
+line 15: spec.restartpolicy: unknown key, is restartPolicy meant? valid keys are image, command, args, env, user, workingDir, files, network, ports, dnsConfig, resources, restartPolicy, stopGracePeriod, volumes, parameters, readinessProbe, livenessProbe
+line 19: spec.volumes[0].size: "8P" is not a whole number with an optional K, M, G or T, such as 512M`
 	if err == nil || err.Error() != want {
 		t.Errorf("got\n%v\nwant\n%s", err, want)
 	}
@@ -285,7 +286,7 @@ func TestPeriod(t *testing.T) {
 
 func TestGateway(t *testing.T) {
 	for address, want := range map[string]string{"10.0.60.5/24": "10.0.60.1/24", "10.0.135.9/21": "10.0.128.1/21", "192.0.2.6/30": "192.0.2.5/30"} {
-		p, err := Network{Address: address}.Prefix()
+		p, err := netip.ParsePrefix(address)
 		if got := Gateway(p).String(); got != want || err != nil {
 			t.Errorf("%s: got %s, %v, want %s", address, got, err, want)
 		}
@@ -300,12 +301,13 @@ func TestTransition(t *testing.T) {
 	}{
 		{"nothing", func(*Spec) {}, nil},
 		{"what may change", func(s *Spec) {
-			s.Command, s.Network.Bridge, s.Resources, s.RestartPolicy = []string{"/bin/x"}, "keel1", Resources{"3", "1G"}, Never
+			s.Command, s.Network.Bridge, s.Resources, s.RestartPolicy = []string{"/bin/x"}, "keel1", Resources{CPU: "3", Memory: "1G"}, Never
 		}, nil},
 		{"image", func(s *Spec) { s.Image = "base/y" }, []string{"spec.image"}},
 		{"address", func(s *Spec) { s.Network.Address = "10.0.131.21/24" }, []string{"spec.network.address"}},
-		{"size of a volume", func(s *Spec) { s.Volumes[0].Size = "9G" }, []string{"spec.volumes"}},
-		{"order of volumes", func(s *Spec) { s.Volumes = append([]Volume{{"b", "/b", "1G"}}, s.Volumes...) }, []string{"spec.volumes"}},
+		{"a larger volume", func(s *Spec) { s.Volumes[0].Size = "9G" }, nil},
+		{"a smaller volume", func(s *Spec) { s.Volumes[0].Size = "7G" }, []string{"spec.volumes"}},
+		{"order of volumes", func(s *Spec) { s.Volumes = append([]Volume{{Name: "b", MountPath: "/b", Size: "1G"}}, s.Volumes...) }, []string{"spec.volumes"}},
 		{"all, in order", func(s *Spec) { s.Volumes, s.Network.Address, s.Image = nil, "10.0.131.21/24", "base/y" },
 			[]string{"spec.image", "spec.network.address", "spec.volumes"}},
 	}
@@ -336,7 +338,7 @@ func TestTransition_saysOnceWhatToDo(t *testing.T) {
 	got := Transition(want(), next).Error()
 	if want := `spec.image: cannot change from "base/15.0-postfix" to "base/y"
 spec.network.address: cannot change from "10.0.131.20/24" to "10.0.131.21/24"
-delete the jail and apply it again (its volumes stay)`; got != want {
+use keel apply --recreate, which replaces the root file system and keeps the volumes`; got != want {
 		t.Errorf("got  %s\nwant %s", got, want)
 	}
 }

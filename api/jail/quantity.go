@@ -40,25 +40,21 @@ func (c CPU) Percent() (int64, error) {
 // Number allows a number in documents.
 func (CPU) Number() {}
 
-// Memory is a number of bytes with an optional suffix K, M or G, in powers of 1024 and
-// upper or lower case: "512M".
+// Memory is a number of bytes with an optional suffix K, M, G or T in either case,
+// always in powers of 1024: "512M". Kubernetes' "512Mi" means the same.
 type Memory string
 
 // Bytes returns the amount, at least 1.
 func (m Memory) Bytes() (int64, error) {
 	number, unit := string(m), int64(1)
-	if n := len(number) - 1; n >= 0 {
-		switch number[n] {
-		case 'k', 'K':
-			number, unit = number[:n], 1<<10
-		case 'm', 'M':
-			number, unit = number[:n], 1<<20
-		case 'g', 'G':
-			number, unit = number[:n], 1<<30
+	if short := strings.TrimSuffix(number, "i"); short != "" {
+		last := len(short) - 1
+		if i := strings.IndexByte("KMGTkmgt", short[last]); i >= 0 {
+			number, unit = short[:last], 1<<(10*(i%4+1))
 		}
 	}
 	if number == "" || !only(number, digits) {
-		return 0, fmt.Errorf("is not a whole number with an optional K, M or G, such as 512M")
+		return 0, fmt.Errorf("is not a whole number with an optional K, M, G or T, such as 512M")
 	}
 	n, err := strconv.ParseInt(number, 10, 64)
 	switch {

@@ -40,19 +40,35 @@ func object(t reflect.Type, values map[string]Schema) Schema {
 			continue
 		case f.Type.Kind() == reflect.Struct:
 			value = object(f.Type, values)
-		case f.Type == reflect.TypeFor[[]Volume]():
+		case values[t.Name()+"."+name] != nil:
+			value = values[t.Name()+"."+name]
+		case f.Type.Kind() == reflect.Pointer && f.Type.Elem().Kind() == reflect.Struct:
+			value = object(f.Type.Elem(), values)
+		case f.Type.Kind() == reflect.Slice && f.Type.Elem().Kind() == reflect.Struct:
 			value = Schema{"type": "array", "items": object(f.Type.Elem(), values)}
 		default:
 			value = maps.Clone(values[name])
 		}
 		if option == "" {
 			required = append(required, name)
+		} else if f.Type.Kind() == reflect.String {
+			value = Schema{"anyOf": []Schema{value, {"enum": []any{nil, ""}}}}
 		} else {
 			value = Schema{"anyOf": []Schema{value, {"type": "null"}}}
 		}
 		properties[name] = value
 	}
-	return Schema{"type": "object", "additionalProperties": false, "properties": properties, "required": required}
+	s := Schema{"type": "object", "additionalProperties": false, "properties": properties, "required": required}
+	has := func(key string, value Schema) Schema {
+		return Schema{"required": []string{key}, "properties": Schema{key: value}}
+	}
+	switch t {
+	case reflect.TypeFor[Spec](), reflect.TypeFor[Template]():
+		s["if"], s["then"] = has("image", matching(`base/.*`)), has("command", Schema{"type": "array", "minItems": 1})
+	case reflect.TypeFor[Volume]():
+		s["oneOf"] = []Schema{has("size", values["size"]), has("hostPath", values["hostPath"])}
+	}
+	return s
 }
 
 // values returns the schema of each key with a single value or a list of strings.
@@ -68,17 +84,37 @@ func values() map[string]Schema {
 	)
 	part := func(characters string) string { return strings.ReplaceAll(dotted, "%", characters) }
 	port, boolean := Schema{"type": "integer", "minimum": 1, "maximum": 65535}, Schema{"const": true}
-	size := Schema{"anyOf": []Schema{{"type": "integer", "minimum": 1, "maximum": math.MaxInt64}, matching(`[1-9][0-9]*[KMGkmg]?`)}}
+	size := Schema{"anyOf": []Schema{{"type": "integer", "minimum": 1, "maximum": math.MaxInt64}, matching(`[1-9][0-9]*([KMGTkmgt]i?)?`)}}
+	text, flag, absolute := Schema{"type": "string"}, Schema{"type": "boolean"}, matching(`/.*`)
+	list, count := Schema{"type": "array", "items": text}, Schema{"type": "integer", "minimum": 0, "maximum": maxProbeValue}
+	allowed := Schema{}
+	for key, pattern := range parameters() {
+		allowed[key] = matching(pattern)
+	}
 	return map[string]Schema{
 		"apiVersion": {"const": APIVersion},
 		"name":       matching(label),
 		"service":    matching(label),
-		"image":      matching(`base(/` + part("a-z0-9") + `)+`),
+		"image":      {"anyOf": []Schema{matching(`base(/` + part("A-Za-z0-9") + `)+`), {"allOf": []Schema{matching(referencePattern), {"not": matching(`base/.*`)}}}}},
+		"labels":     {"type": "object", "additionalProperties": text},
+		"parameters": {"type": "object", "additionalProperties": false, "properties": allowed},
+		"args":       list, "ExecAction.command": list, "nameservers": list, "searches": list,
+		"EnvVar.name": matching(envPattern),
+		"value":       text, "content": text, "hostIP": text,
+		"user": matching(userPattern), "owner": matching(userPattern),
+		"workingDir": absolute, "path": absolute, "hostPath": absolute,
+		"mode":      matching(`0*[0-7]{1,3}`),
+		"sensitive": flag, "readOnly": flag,
+		"containerPort": port, "hostPort": port,
+		"protocol":            {"enum": []string{"TCP", "UDP"}},
+		"pids":                {"type": "integer", "minimum": minPIDs, "maximum": maxPIDs},
+		"ephemeral-storage":   size,
+		"initialDelaySeconds": count, "periodSeconds": count, "timeoutSeconds": count, "failureThreshold": count,
 		"command": {
-			"type": "array", "minItems": 1, "items": matching(`[^\x00]*`), "prefixItems": []Schema{matching(`/[^\x00]*`)},
+			"type": "array", "items": matching(`[^\x00]*`), "prefixItems": []Schema{matching(`/[^\x00]*`)},
 		},
 		"vnet":            boolean,
-		"bridge":          matching(`keel[0-9]{1,4}`),
+		"bridge":          matching(`(keel[0-9]{1,4})?`),
 		"address":         matching(first + `(\.` + octet + `){3}/` + bits),
 		"cpu":             {"anyOf": []Schema{{"type": "number", "minimum": minCores, "maximum": maxCores}, matching(`[+]?(` + decimal + `(\.[0-9]*)?|\.[0-9]+)([eE][+-]?[0-9]+)?`)}},
 		"memory":          size,

@@ -65,7 +65,7 @@ func (s *Service) Validate() document.Problems {
 	t := &s.Spec.Template
 	at = at.Key("template")
 	c.workload(at, &Spec{
-		Image: t.Image, Command: t.Command, Network: Network{VNET: t.Network.VNET, Bridge: t.Network.Bridge}, Resources: t.Resources,
+		Image: t.Image, Command: t.Command, Network: Network{VNET: &t.Network.VNET, Bridge: t.Network.Bridge}, Resources: t.Resources,
 		RestartPolicy: t.RestartPolicy, StopGracePeriod: t.StopGracePeriod, Volumes: t.Volumes,
 	})
 	for i, v := range t.Volumes {

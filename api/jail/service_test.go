@@ -93,7 +93,7 @@ func TestReadOthers_refuse(t *testing.T) {
 		{service, ledger, "bridge: keel0", "bridge: keel0, address: 10.0.0.5/24", `spec.template.network.address: each replica gets an address of its node; remove it`},
 		{service, ledger, "vnet: true", "vnet: false", `spec.template.network.vnet: must be true`},
 		{service, ledger, "restartPolicy", "replicateTo: x\n    restartPolicy", `spec.template.replicateTo: unknown key`},
-		{service, ledger, "image: base/", "image: ", `spec.template.image: "15.0-pg17" must begin with base/`},
+		{service, ledger, "image: base/", "image: /", `spec.template.image: "/15.0-pg17" must be an image reference`},
 		{service, ledger, "size: 40G}", "size: 40G}\n      - {name: data, mountPath: /x, size: 1G}", `"data" is the name of spec.template.volumes[0] already`},
 		{service, ledger, "[/usr/local/bin/run-postgres]", "[]", `spec.template.command: is empty`},
 

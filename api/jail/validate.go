@@ -1,9 +1,11 @@
 package jail
 
 import (
+	"cmp"
 	"fmt"
 	"net/netip"
 	"path"
+	"slices"
 	"strings"
 
 	"github.com/tlspu/keel/api/document"
@@ -44,7 +46,11 @@ func (j *Jail) Validate() document.Problems {
 	if j.Metadata.Name == reserved {
 		c.fail(BadName, document.Path{"metadata", "name"}, reserved, "is reserved for the jail that serves Ingresses: choose another name")
 	}
-	c.check(BadAddress, document.Path{"spec", "network", "address"}, j.Spec.Network.Address, checkAddress(j.Spec.Network.Address))
+	if n := j.Spec.Network; n.Address != "" {
+		c.check(BadAddress, document.Path{"spec", "network", "address"}, n.Address, CheckAddress(n.Address))
+	} else if n.Bridge != "" && n.Bridge != DefaultBridge {
+		c.fail(BadAddress, document.Path{"spec", "network", "address"}, "", "is required on a bridge other than "+DefaultBridge)
+	}
 	c.workload(document.Path{"spec"}, &j.Spec)
 	return c.problems
 }
@@ -52,16 +58,27 @@ func (j *Jail) Validate() document.Problems {
 // workload checks everything in a spec but its address.
 func (c *validator) workload(at document.Path, s *Spec) {
 	c.check(BadImage, at.Key("image"), s.Image, CheckImage(s.Image))
-	c.command(at.Key("command"), s.Command)
+	if len(s.Command) > 0 || IsBaseImage(s.Image) {
+		c.command(at.Key("command"), s.Command)
+	}
+	c.arguments(at.Key("args"), s.Args)
+	c.process(at, s)
+	c.connectivity(at, s)
+	c.probe(at.Key("readinessProbe"), s.ReadinessProbe)
+	c.probe(at.Key("livenessProbe"), s.LivenessProbe)
 	network := at.Key("network")
-	if !s.Network.VNET {
+	if s.Network.VNET != nil && !*s.Network.VNET {
 		c.fail(BadNetwork, network.Key("vnet"), "", "must be true: jails that share the host's network are not supported")
 	}
-	c.check(BadNetwork, network.Key("bridge"), s.Network.Bridge, checkBridge(s.Network.Bridge))
+	c.check(BadNetwork, network.Key("bridge"), s.Network.Bridge, checkBridge(cmp.Or(s.Network.Bridge, DefaultBridge)))
 	_, err := s.Resources.CPU.Percent()
 	c.check(BadCPU, at.Key("resources").Key("cpu"), string(s.Resources.CPU), err)
 	_, err = s.Resources.Memory.Bytes()
 	c.check(BadMemory, at.Key("resources").Key("memory"), string(s.Resources.Memory), err)
+	_, err = cmp.Or(s.Resources.EphemeralStorage, DefaultEphemeralStorage).Bytes()
+	c.check(BadMemory, at.Key("resources").Key("ephemeral-storage"), string(s.Resources.EphemeralStorage), err)
+	pids := cmp.Or(s.Resources.PIDs, DefaultPIDs)
+	c.require(pids >= minPIDs && pids <= maxPIDs, at.Key("resources").Key("pids"), fmt.Sprint(pids), fmt.Sprintf("must be from %d to %d", minPIDs, maxPIDs))
 	switch s.RestartPolicy {
 	case Always, OnFailure, Never:
 	default:
@@ -71,6 +88,9 @@ func (c *validator) workload(at document.Path, s *Spec) {
 	c.check(BadPeriod, at.Key("stopGracePeriod"), string(s.StopGracePeriod), err)
 	c.volumes(at.Key("volumes"), s.Volumes)
 }
+
+// The container runtime needs a few threads to start, and Linux has at most 2^22 PIDs.
+const minPIDs, maxPIDs = 16, 1 << 22
 
 // maxName is the maximum length of a name.
 const maxName = 63
@@ -102,15 +122,22 @@ func only(s, set string) bool {
 	return strings.IndexFunc(s, func(r rune) bool { return !strings.ContainsRune(set, r) }) < 0
 }
 
+// IsBaseImage reports whether a name is a root file system on the host, rather than a
+// reference to an OCI image.
+func IsBaseImage(image string) bool { return strings.HasPrefix(image, "base/") }
+
 // CheckImage checks the name of an image. The error text continues "NAME …".
 func CheckImage(image string) error {
 	rest, ok := strings.CutPrefix(image, "base/")
 	if !ok {
-		return fmt.Errorf("must begin with base/, such as base/15.0-web")
+		if len(image) <= 512 && matches(referencePattern, image) {
+			return nil
+		}
+		return fmt.Errorf("must be an image reference such as docker.io/library/nginx:1.27, or begin with base/")
 	}
 	for segment := range strings.SplitSeq(rest, "/") {
-		if segment == "" || segment == "." || segment == ".." || !only(segment, lower+digits+"-.") {
-			return fmt.Errorf("may only contain lower case letters, digits, hyphens and dots between its slashes")
+		if segment == "" || segment == "." || segment == ".." || !only(segment, lower+strings.ToUpper(lower)+digits+"-.") {
+			return fmt.Errorf("may only contain letters, digits, hyphens and dots between its slashes")
 		}
 	}
 	return nil
@@ -128,6 +155,10 @@ func (c *validator) command(at document.Path, argv []string) {
 	if !strings.HasPrefix(argv[0], "/") {
 		c.fail(BadCommand, at.Item(0), argv[0], "must be an absolute path inside the jail")
 	}
+	c.arguments(at, argv)
+}
+
+func (c *validator) arguments(at document.Path, argv []string) {
 	size := 0
 	for i, arg := range argv {
 		size += len(arg) + 1
@@ -155,7 +186,8 @@ func Gateway(p netip.Prefix) netip.Prefix {
 	return netip.PrefixFrom(p.Masked().Addr().Next(), p.Bits())
 }
 
-func checkAddress(text string) error {
+// CheckAddress checks a jail's address with its prefix length. The error text continues "ADDRESS …".
+func CheckAddress(text string) error {
 	p, err := netip.ParsePrefix(text)
 	switch {
 	case err != nil:
@@ -201,8 +233,16 @@ func (c *validator) volumes(volumes document.Path, list []Volume) {
 				break
 			}
 		}
-		_, err := v.Size.Bytes()
-		c.check(BadMemory, at("size"), string(v.Size), err)
+		if v.HostPath == "" && v.Size == "" {
+			c.fail(document.Missing, at("size"), "", "is missing")
+		} else if v.HostPath == "" {
+			_, err := v.Size.Bytes()
+			c.check(BadMemory, at("size"), string(v.Size), err)
+		} else {
+			c.require(v.Size == "", at("size"), "", "does not apply to a hostPath: remove it")
+			c.require(CheckMountPath(v.HostPath) == nil, at("hostPath"), v.HostPath, "must be a clean absolute path of letters, digits and /-._, other than / and /dev")
+			c.require(!slices.ContainsFunc(list[:i], func(o Volume) bool { return o.HostPath == v.HostPath }), at("hostPath"), v.HostPath, "is mounted twice")
+		}
 		if err := CheckMountPath(v.MountPath); err != nil {
 			c.fail(BadMountPath, at("mountPath"), v.MountPath, err.Error())
 			continue

@@ -9,8 +9,6 @@ import (
 	"encoding/json"
 	"net/url"
 	"strings"
-
-	"gopkg.in/yaml.v3"
 )
 
 // Socket is the default path of the agent's socket. Its directory belongs to the agent.
@@ -24,6 +22,7 @@ const (
 	// works on it (see LastError). It comes within ResponseTimeout, even if the run takes longer.
 	// Nothing is stored after 400 (invalid), 409 (a field that cannot change, or the
 	// address of another jail), 503 (the agent is busy) and 507 (does not fit the host).
+	// With ?recreate=true, immutable fields may change and the image's tag is resolved again.
 	PutJail = "PUT /jails/{name}"
 	// GetJails lists []JailStatus, sorted by name.
 	GetJails = "GET /jails"
@@ -37,10 +36,27 @@ const (
 	DiffJail = "POST /jails/{name}/diff"
 	// GetLogs returns the output of the jail's command as text/plain, the oldest first.
 	// With ?follow=true the response goes on until the client closes the connection.
+	// With ?tail=N it starts with the last N lines.
 	GetLogs = "GET /jails/{name}/logs"
 	// ExecJail runs a command in a running jail. The body is an Exec. After status 101 the
 	// connection has Frames. 409: the jail is not running.
 	ExecJail = "POST /jails/{name}/exec"
+	// StopJail stops a jail until StartJail, even across reboots. It responds like PutJail.
+	StopJail = "POST /jails/{name}/stop"
+	// StartJail starts a stopped or finished jail. It responds like PutJail.
+	StartJail = "POST /jails/{name}/start"
+	// RestartJail stops a jail and starts it again. It responds like PutJail.
+	RestartJail = "POST /jails/{name}/restart"
+	// Shutdown begins to stop all jails gracefully. They start again with the next agent.
+	Shutdown = "POST /shutdown"
+	// GetImages lists []Image, sorted by name. It waits for the host.
+	GetImages = "GET /images"
+	// PullImage pulls an image. The response is a stream of Progress, one JSON value per line.
+	PullImage = "POST /images/{name}/pull"
+	// ImportImage imports the archive in the body, and responds with 200 when it is unpacked.
+	ImportImage = "PUT /images/{name}"
+	// DeleteImage removes an image by name or digest. 409: a jail uses it.
+	DeleteImage = "DELETE /images/{name}"
 	// GetVolumes lists []Volume, sorted by name. It waits for the host.
 	GetVolumes = "GET /volumes"
 	// GetVolume returns a Volume. It waits for the host.
@@ -74,7 +90,7 @@ func Accepted(accept string) string {
 // Marshal encodes v as YAML or JSON.
 func Marshal(v any, contentType string) ([]byte, error) {
 	if contentType != JSON {
-		return yaml.Marshal(v)
+		return marshalYAML(v)
 	}
 	text, err := json.MarshalIndent(v, "", "  ")
 	return append(text, '\n'), err

@@ -1,6 +1,7 @@
 package jailapi
 
 import (
+	"fmt"
 	"time"
 
 	"github.com/tlspu/keel/api/jail"
@@ -32,6 +33,19 @@ type JailStatus struct {
 	Running   bool       `json:"running" yaml:"running"`
 	PID       int        `json:"pid,omitempty" yaml:"pid,omitempty"` // of the command, on the host
 	StartedAt *time.Time `json:"startedAt,omitempty" yaml:"startedAt,omitempty"`
+	// Ready is true if the declared command passes its readiness probe or, without a probe,
+	// has stayed up for the agent's min-ready time.
+	Ready bool `json:"ready" yaml:"ready"`
+	// Progressing is true while the agent pulls an image or stops an outdated command.
+	Progressing bool `json:"progressing,omitempty" yaml:"progressing,omitempty"`
+	// Message explains why the jail is not ready, if that is not an error.
+	Message string `json:"message,omitempty" yaml:"message,omitempty"`
+	// ImageDigest identifies the OCI image. It is empty for a base image.
+	ImageDigest string `json:"imageDigest,omitempty" yaml:"imageDigest,omitempty"`
+	// PullFailed is true if LastError comes from pulling the image.
+	PullFailed bool `json:"pullFailed,omitempty" yaml:"pullFailed,omitempty"`
+	// OOMKills counts the processes of the last start that exceeded the memory limit, on Linux.
+	OOMKills int `json:"oomKills,omitempty" yaml:"oomKills,omitempty"`
 	// Restarts and LastExit are known since ObservedSince, when the agent started.
 	Restarts      int       `json:"restarts" yaml:"restarts"`
 	LastExit      *Exit     `json:"lastExit,omitempty" yaml:"lastExit,omitempty"`
@@ -49,12 +63,15 @@ type Record struct {
 	Spec         *jail.Jail `json:"spec,omitempty" yaml:"spec,omitempty"`
 	EpairOrdinal int        `json:"epair_ordinal" yaml:"epair_ordinal"`
 	Deleting     bool       `json:"deleting" yaml:"deleting"`
+	Stopped      bool       `json:"stopped,omitempty" yaml:"stopped,omitempty"` // by keel stop
 }
 
 // An Exit records how a jail's command exited.
 type Exit struct {
-	Code *int       `json:"code" yaml:"code"` // nil: unknown, and treated as a failure
-	At   *time.Time `json:"at,omitempty" yaml:"at,omitempty"`
+	Code   *int       `json:"code" yaml:"code"` // nil: unknown, and treated as a failure
+	At     *time.Time `json:"at,omitempty" yaml:"at,omitempty"`
+	Reason string     `json:"reason,omitempty" yaml:"reason,omitempty"` // OOMKilled, or empty
+	Output string     `json:"output,omitempty" yaml:"output,omitempty"` // the last lines; empty if the spec has sensitive values
 }
 
 // Backoff says when the agent acts again. Both are nil if it need not wait.
@@ -77,6 +94,8 @@ type Limits struct {
 	Memory jail.Memory `json:"memory,omitempty" yaml:"memory,omitempty"`
 	// NotEnforced is the reason why the host does not enforce them, or empty.
 	NotEnforced string `json:"notEnforced,omitempty" yaml:"notEnforced,omitempty"`
+	// QuotaNotEnforced is the same for the sizes of the root and the volumes.
+	QuotaNotEnforced string `json:"quotaNotEnforced,omitempty" yaml:"quotaNotEnforced,omitempty"`
 }
 
 // A Volume is storage on the host. It outlives jails.
@@ -125,4 +144,41 @@ type Field struct {
 	Skip string `json:"skip,omitempty" yaml:"skip,omitempty"`
 	// Note, on an observed field, explains why drift is not corrected: the field cannot change.
 	Note string `json:"note,omitempty" yaml:"note,omitempty"`
+}
+
+// OOMKilled is the Reason of an Exit after the jail exceeded its memory limit.
+const OOMKilled = "OOMKilled"
+
+func (e *Exit) String() string {
+	text := "command exited with status unknown"
+	if e.Code != nil {
+		text = fmt.Sprintf("command exited with status %d", *e.Code)
+	}
+	if e.Reason != "" {
+		text += " (" + e.Reason + ")"
+	}
+	if e.Output != "" {
+		text += ": " + e.Output
+	}
+	return text
+}
+
+// An Image is an unpacked image on the host.
+type Image struct {
+	Name   string   `json:"name" yaml:"name"`                         // empty if its tag has moved to another image
+	Digest string   `json:"digest,omitempty" yaml:"digest,omitempty"` // empty for a base image
+	Jails  []string `json:"jails" yaml:"jails"`                       // the jails that use it
+}
+
+// Progress is the state of an image pull. The last one has Done or Error set.
+type Progress struct {
+	Digest   string `json:"digest" yaml:"digest"`
+	Complete int64  `json:"complete" yaml:"complete"` // compressed bytes
+	Total    int64  `json:"total" yaml:"total"`
+	Done     bool   `json:"done,omitempty" yaml:"done,omitempty"`
+	Error    string `json:"error,omitempty" yaml:"error,omitempty"`
+}
+
+func (p Progress) String() string {
+	return fmt.Sprintf("%.1f of %.1f MiB", float64(p.Complete)/(1<<20), float64(p.Total)/(1<<20))
 }

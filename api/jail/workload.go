@@ -1,0 +1,250 @@
+package jail
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"net/netip"
+	"path"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/tlspu/keel/api/document"
+)
+
+// An EnvVar is an environment variable of the jail's command.
+type EnvVar struct {
+	Name      string `json:"name" yaml:"name"`
+	Value     string `json:"value" yaml:"value"`
+	Sensitive bool   `json:"sensitive,omitempty" yaml:"sensitive,omitempty"`
+}
+
+// A File is mounted read-only into the jail.
+type File struct {
+	Path      string `json:"path" yaml:"path"`
+	Content   string `json:"content" yaml:"content"`
+	Mode      string `json:"mode,omitempty" yaml:"mode,omitempty"`
+	Owner     string `json:"owner,omitempty" yaml:"owner,omitempty"`
+	Sensitive bool   `json:"sensitive,omitempty" yaml:"sensitive,omitempty"`
+}
+
+// Perm returns the mode. The default is 0644, or 0600 for a sensitive file.
+func (f File) Perm() (fs.FileMode, error) {
+	text := cmp.Or(f.Mode, "644")
+	if f.Mode == "" && f.Sensitive {
+		text = "600"
+	}
+	n, err := strconv.ParseUint(text, 8, 9)
+	if err != nil {
+		return 0, errors.New(`must be octal permission bits, such as "0640"`)
+	}
+	return fs.FileMode(n), nil
+}
+
+// A Port publishes a port of the jail on the host.
+type Port struct {
+	ContainerPort int    `json:"containerPort" yaml:"containerPort"`
+	HostPort      int    `json:"hostPort" yaml:"hostPort"`
+	HostIP        string `json:"hostIP,omitempty" yaml:"hostIP,omitempty"`
+	Protocol      string `json:"protocol,omitempty" yaml:"protocol,omitempty"`
+}
+
+// Network returns "tcp" or "udp".
+func (p Port) Network() string { return strings.ToLower(cmp.Or(p.Protocol, "TCP")) }
+
+// Conflicts reports whether both ports need the same port of the host.
+func (p Port) Conflicts(q Port) bool {
+	return p.HostPort == q.HostPort && p.Network() == q.Network() && (p.HostIP == q.HostIP || p.HostIP == "" || q.HostIP == "")
+}
+
+// String formats the port as [HOSTIP:]HOSTPORT:CONTAINERPORT/PROTOCOL.
+func (p Port) String() string {
+	return strings.TrimPrefix(fmt.Sprintf("%s:%d:%d/%s", p.HostIP, p.HostPort, p.ContainerPort, p.Network()), ":")
+}
+
+// DNSConfig replaces the host's resolver settings in the jail's resolv.conf.
+type DNSConfig struct {
+	Nameservers []string `json:"nameservers" yaml:"nameservers"`
+	Searches    []string `json:"searches,omitempty" yaml:"searches,omitempty"`
+}
+
+// A Probe is a periodic health check. Exactly one of TCPSocket, HTTPGet and Exec is set.
+type Probe struct {
+	TCPSocket           *TCPSocketAction `json:"tcpSocket,omitempty" yaml:"tcpSocket,omitempty"`
+	HTTPGet             *HTTPGetAction   `json:"httpGet,omitempty" yaml:"httpGet,omitempty"`
+	Exec                *ExecAction      `json:"exec,omitempty" yaml:"exec,omitempty"`
+	InitialDelaySeconds int              `json:"initialDelaySeconds,omitempty" yaml:"initialDelaySeconds,omitempty"`
+	PeriodSeconds       int              `json:"periodSeconds,omitempty" yaml:"periodSeconds,omitempty"`
+	TimeoutSeconds      int              `json:"timeoutSeconds,omitempty" yaml:"timeoutSeconds,omitempty"`
+	FailureThreshold    int              `json:"failureThreshold,omitempty" yaml:"failureThreshold,omitempty"`
+}
+
+// A TCPSocketAction succeeds if the port accepts a connection.
+type TCPSocketAction struct {
+	Port int `json:"port" yaml:"port"`
+}
+
+// An HTTPGetAction succeeds with a status from 200 to 399.
+type HTTPGetAction struct {
+	Path string `json:"path,omitempty" yaml:"path,omitempty"`
+	Port int    `json:"port" yaml:"port"`
+}
+
+// An ExecAction succeeds if the command exits with 0 in the jail.
+type ExecAction struct {
+	Command []string `json:"command" yaml:"command"`
+}
+
+// Withheld replaces sensitive values in everything that the agent returns.
+const Withheld = "(withheld)"
+
+// Sensitive reports whether the spec contains a sensitive value.
+func (s *Spec) Sensitive() bool {
+	return slices.ContainsFunc(s.Env, func(e EnvVar) bool { return e.Sensitive }) || slices.ContainsFunc(s.Files, func(f File) bool { return f.Sensitive })
+}
+
+// Redacted returns a shallow copy in which sensitive values are Withheld.
+func (j *Jail) Redacted() *Jail {
+	out := *j
+	out.Spec.Env, out.Spec.Files = slices.Clone(j.Spec.Env), slices.Clone(j.Spec.Files)
+	for i, e := range out.Spec.Env {
+		if e.Sensitive {
+			out.Spec.Env[i].Value = Withheld
+		}
+	}
+	for i, f := range out.Spec.Files {
+		if f.Sensitive {
+			out.Spec.Files[i].Content = Withheld
+		}
+	}
+	return &out
+}
+
+// Patterns that validation and the JSON Schema share.
+const (
+	userPattern   = `[A-Za-z0-9_][A-Za-z0-9_.-]*(:[A-Za-z0-9_][A-Za-z0-9_.-]*)?`
+	envPattern    = `[A-Za-z_][A-Za-z0-9_.-]*`
+	domainPattern = `[A-Za-z0-9_][A-Za-z0-9_.-]*`
+	// referencePattern follows the grammar of github.com/distribution/reference.
+	referencePattern = `([a-z0-9][a-z0-9.-]*(:[0-9]+)?/)?[a-z0-9]+([._-]+[a-z0-9]+)*(/[a-z0-9]+([._-]+[a-z0-9]+)*)*(:\w[\w.-]*)?(@sha256:[0-9a-f]{64})?`
+)
+
+// parameters is the allow-list of jail(8) parameters, with a pattern for their values.
+// System V IPC can only be private, and ruleset 0 would expose all devices.
+func parameters() map[string]string {
+	return map[string]string{
+		"sysvmsg": "new|disable", "sysvsem": "new|disable", "sysvshm": "new|disable",
+		"allow.mlock": "true|false", "allow.raw_sockets": "true|false", "devfs_ruleset": "[1-9][0-9]{0,3}",
+	}
+}
+
+func matches(pattern, text string) bool {
+	return regexp.MustCompile("^(" + pattern + ")$").MatchString(text)
+}
+
+// require records a problem unless ok.
+func (c *validator) require(ok bool, at document.Path, value, reason string) {
+	if !ok {
+		c.fail(document.Invalid, at, value, reason)
+	}
+}
+
+const (
+	badUser       = "must be a user and optionally a group, by name or ID, such as www or 80:80"
+	stillRedacted = "is the placeholder from keel get: replace it with the real value"
+	maxInline     = 192 << 10 // bytes in env and files together
+)
+
+// process validates what the command runs with.
+func (c *validator) process(at document.Path, s *Spec) {
+	c.require(s.User == "" || matches(userPattern, s.User), at.Key("user"), s.User, badUser)
+	c.require(s.WorkingDir == "" || path.IsAbs(s.WorkingDir) && !strings.ContainsRune(s.WorkingDir, 0), at.Key("workingDir"), s.WorkingDir, "must be an absolute path inside the jail")
+	size := 0
+	for i, e := range s.Env {
+		at := at.Key("env").Item(i).Key
+		size += len(e.Name) + len(e.Value)
+		c.require(matches(envPattern, e.Name), at("name"), "", "must be a variable name, such as PGDATA") // it may be NAME=secret
+		c.require(!slices.ContainsFunc(s.Env[:i], func(o EnvVar) bool { return o.Name == e.Name }), at("name"), "", "is declared twice")
+		c.require(!strings.ContainsRune(e.Value, 0), at("value"), "", "must not contain a NUL character")
+		c.require(!e.Sensitive || e.Value != Withheld, at("value"), "", stillRedacted)
+	}
+	for i, f := range s.Files {
+		at := at.Key("files").Item(i).Key
+		size += len(f.Path) + len(f.Content)
+		_, err := f.Perm()
+		c.check(document.Invalid, at("mode"), f.Mode, err)
+		c.check(BadMountPath, at("path"), f.Path, CheckMountPath(f.Path))
+		c.require(!slices.ContainsFunc(s.Files[:i], func(o File) bool { return within(o.Path, f.Path) || within(f.Path, o.Path) }), at("path"), f.Path, "overlaps an earlier file")
+		c.require(!slices.ContainsFunc(s.Volumes, func(v Volume) bool { return within(v.MountPath, f.Path) || within(f.Path, v.MountPath) }), at("path"), f.Path, "overlaps a volume: choose a path outside all volumes")
+		c.require(f.Owner == "" || matches(userPattern, f.Owner), at("owner"), f.Owner, badUser)
+		c.require(!f.Sensitive || f.Content != Withheld, at("content"), "", stillRedacted)
+	}
+	c.require(size <= maxInline, at, "", fmt.Sprintf("has more than %d KiB in env and files: move large files to a volume", maxInline>>10))
+	for _, key := range slices.Sorted(maps.Keys(s.Parameters)) {
+		pattern, known := parameters()[key]
+		at := at.Key("parameters").Key(key)
+		c.require(known, at, "", "is not allowed: use "+strings.Join(slices.Sorted(maps.Keys(parameters())), ", "))
+		c.require(!known || matches(pattern, s.Parameters[key]), at, s.Parameters[key], "must match "+pattern)
+	}
+}
+
+// connectivity validates published ports and DNS settings.
+func (c *validator) connectivity(at document.Path, s *Spec) {
+	for i, p := range s.Ports {
+		at := at.Key("ports").Item(i).Key
+		c.port(at("containerPort"), p.ContainerPort)
+		c.port(at("hostPort"), p.HostPort)
+		c.require(p.HostIP == "" || isUnicast(p.HostIP), at("hostIP"), p.HostIP, "must be an IPv4 address of the host other than loopback")
+		c.require(p.Protocol == "" || p.Protocol == "TCP" || p.Protocol == "UDP", at("protocol"), p.Protocol, "must be TCP or UDP")
+		c.require(!slices.ContainsFunc(s.Ports[:i], p.Conflicts), at("hostPort"), strconv.Itoa(p.HostPort), "is published twice")
+	}
+	if dns := s.DNSConfig; dns != nil {
+		at := at.Key("dnsConfig").Key
+		c.require(len(dns.Nameservers) > 0 && len(dns.Nameservers) <= 3, at("nameservers"), "", "must list one to three addresses")
+		for i, server := range dns.Nameservers {
+			addr, _ := netip.ParseAddr(server)
+			c.require(addr.Is4(), at("nameservers").Item(i), server, "must be an IPv4 address")
+		}
+		for i, domain := range dns.Searches {
+			c.require(matches(domainPattern, domain), at("searches").Item(i), domain, "must be a domain name")
+		}
+	}
+}
+
+func isUnicast(text string) bool {
+	addr, _ := netip.ParseAddr(text)
+	return addr.Is4() && unicast(addr)
+}
+
+const maxProbeValue = 86400
+
+func (c *validator) probe(at document.Path, p *Probe) {
+	if p == nil {
+		return
+	}
+	actions := 0
+	if p.TCPSocket != nil {
+		actions++
+		c.port(at.Key("tcpSocket").Key("port"), p.TCPSocket.Port)
+	}
+	if get := p.HTTPGet; get != nil {
+		actions++
+		c.port(at.Key("httpGet").Key("port"), get.Port)
+		c.require(matches(`(/\S*)?`, get.Path), at.Key("httpGet").Key("path"), get.Path, "must start with a slash and contain no spaces")
+	}
+	if p.Exec != nil {
+		actions++
+		c.require(len(p.Exec.Command) > 0 && p.Exec.Command[0] != "", at.Key("exec").Key("command"), "", "must name a program")
+		c.arguments(at.Key("exec").Key("command"), p.Exec.Command)
+	}
+	c.require(actions == 1, at, "", "must have exactly one of tcpSocket, httpGet and exec")
+	for key, n := range map[string]int{
+		"initialDelaySeconds": p.InitialDelaySeconds, "periodSeconds": p.PeriodSeconds, "timeoutSeconds": p.TimeoutSeconds, "failureThreshold": p.FailureThreshold,
+	} {
+		c.require(n >= 0 && n <= maxProbeValue, at.Key(key), strconv.Itoa(n), fmt.Sprintf("must be from 0 to %d", maxProbeValue))
+	}
+}
