@@ -57,6 +57,7 @@ parts: $(TOOLS)/controller-gen ## as root on Debian: install and build what test
 	@test/parts/root.sh '$(CACHE)' packages-root
 	@test/parts/root.sh '$(CACHE)' services-root
 	@test/parts/root.sh '$(CACHE)' guest-root
+	@test/parts/root.sh '$(CACHE)' jails-root
 	@test/parts/root.sh '$(CACHE)' node-root
 	@test/parts/zfs.sh '$(CACHE)'
 	@[ -n "$$KUBEBUILDER_ASSETS" ] || test/parts/kube.sh '$(CACHE)'
@@ -83,6 +84,7 @@ bench: build ## compare Keel with other programs, measure it with an API server,
 	$(GO) run ./test/bench
 	$(GO) test -run '^$$' -bench . -benchtime 1x -timeout 0 ./test/bench/host
 	$(GO) test -run '^$$' -bench . -benchtime 1x -timeout 0 ./test/bench/kube
+	$(GO) test -run '^$$' -bench . -benchtime 1x -timeout 0 ./test/jails
 
 dist: ## dist/keel-VERSION-OS-ARCH for linux and freebsd on amd64 and arm64, packages for freebsd, and SHA256SUMS
 	rm -rf dist

@@ -1,6 +1,7 @@
 package jail_test
 
 import (
+	"net/netip"
 	"os"
 	"path/filepath"
 	"slices"
@@ -58,9 +59,10 @@ func (b *bench) options() jail.Options {
 		b.wrap(&drv)
 	}
 	return jail.Options{
-		Driver: drv, Store: b.store(), Pool: pool, Node: b.node, Options: b.runOptions,
-		Now:  func() time.Time { return b.now },
-		Done: func(r drift.Result) { b.results[r.Target] = r },
+		Driver: drv, Store: b.store(), Pool: pool, Node: b.node, Subnet: netip.MustParsePrefix("10.77.0.0/29"), MinReady: 5 * time.Second, HostPaths: []string{b.dir + "/allowed"},
+		Options: b.runOptions,
+		Now:     func() time.Time { return b.now },
+		Done:    func(r drift.Result) { b.results[r.Target] = r },
 	}
 }
 
@@ -186,7 +188,7 @@ func spec(name string, edit func(*apijail.Spec)) *apijail.Jail {
 		Spec: apijail.Spec{
 			Image:         image,
 			Command:       []string{"/usr/local/sbin/" + name, "-f"},
-			Network:       apijail.Network{VNET: true, Bridge: "keel0", Address: "10.0.60.5/24"},
+			Network:       apijail.Network{VNET: new(true), Bridge: "keel0", Address: "10.0.60.5/24"},
 			Resources:     apijail.Resources{CPU: "1.5", Memory: "512M"},
 			RestartPolicy: apijail.Always,
 			Volumes:       []apijail.Volume{{Name: name + "-data", MountPath: "/var/db", Size: "8G"}},

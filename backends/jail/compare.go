@@ -1,55 +1,56 @@
 package jail
 
 import (
+	"cmp"
 	"context"
+	"crypto/sha256"
+	"encoding/json"
 	"errors"
 	"fmt"
-	"reflect"
+	"maps"
 	"slices"
 	"strings"
 
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/report"
 )
 
 // Compare compares a valid spec with the host, and returns what Apply would do. It changes
 // nothing and does not wait for running jails.
-func (m *Manager) Compare(ctx context.Context, j *apijail.Jail) (c jailapi.Comparison, err error) {
-	conflict := m.conflict(j)
-	m.mu.Lock()
-	there, known := m.snapshots[j.Metadata.Name]
-	m.mu.Unlock()
-	old := there.record.Spec
-	t := &target{
-		host: &hostCache{drv: m.options.Driver}, pool: m.options.Pool, node: m.options.Node, now: m.options.Now,
-		rec: Record{Spec: j, Provisioning: !known || there.record.Provisioning, Volumes: there.record.Volumes},
-	}
-	if old != nil {
-		t.rec.Ran = there.record.ran(j)
-	}
-	declared, observed, err := t.Observe(ctx)
+func (m *Manager) Compare(ctx context.Context, j *apijail.Jail, recreate bool) (c jailapi.Comparison, err error) {
+	img, err := m.resolve(ctx, j, recreate)
 	if err != nil {
 		return c, err
 	}
-	var full error
-	if !known {
-		full = m.checkSpace(ctx, t.host, j)
+	t := &target{Options: &m.options, host: &hostCache{drv: m.options.Driver}}
+	old := m.snapshot(j.Metadata.Name).record
+	var rejected error
+	if t.rec, rejected = m.admit(ctx, t.host, j, img, recreate); rejected != nil {
+		t.rec.Spec, t.rec.Image, t.rec.Deleting, t.rec.Next = j, img, false, nil
 	}
-	t.skipIfStopped(declared, observed)
-	s := sides{declared, observed}
-	s.document(j, old)
+	var s sides
+	s.declared, s.observed, err = t.Observe(ctx)
+	if exited(t.history.Running) && t.rec.staysStopped(exitOf(t.history.Exit)) { // not recorded yet
+		t.rec.Finished = &finishedRun{t.history.Exit}
+		s.declared, s.observed, err = t.Observe(ctx)
+	}
+	if err != nil {
+		return c, err
+	}
+	s.document(j, cmp.Or(old.Spec, &apijail.Jail{}))
 	switch {
-	case conflict != nil:
-		c.Conflict = report.OneLine(conflict)
-		s.immutable(conflict)
-	case full != nil:
-		c.Failure = report.OneLine(full)
+	case errors.Is(rejected, driver.ErrNoSpace), errors.Is(rejected, ErrInvalid):
+		c.Failure = report.OneLine(rejected)
+	case rejected != nil:
+		c.Conflict = report.OneLine(rejected)
+		s.immutable(rejected)
 	default:
 		res := drift.Ensure(ctx, t, drift.Options{DryRun: true})
 		c.Failure = report.OneLine(res.Err)
-		if !reflect.DeepEqual(old, j) {
+		if !sameJSON(old, t.rec) {
 			res.Steps = append([]drift.Outcome{{Step: storing(j), Skipped: true}}, res.Steps...)
 		}
 		c.Steps = slices.DeleteFunc(Steps(res, true), func(s jailapi.Step) bool { return s.Result == "noted" })
@@ -58,38 +59,66 @@ func (m *Manager) Compare(ctx context.Context, j *apijail.Jail) (c jailapi.Compa
 	return c, nil
 }
 
-// skipIfStopped skips the "running" field if the restart policy leaves the jail stopped.
-func (t *target) skipIfStopped(declared, observed drift.State) {
-	r := drift.Compare(declared, observed)
-	running, _ := r.At(drift.Path{"running"})
-	exit, ended := r.At(drift.Path{"exit"})
-	if running.Verdict != drift.Drift || !ended || !t.rec.staysStopped(exit.Observed) {
-		return
+// document adds the fields that only the record has.
+func (s *sides) document(j, old *apijail.Jail) {
+	want, have := recordedFields(j), recordedFields(old)
+	all := maps.Clone(want)
+	maps.Copy(all, have)
+	for _, key := range slices.Sorted(maps.Keys(all)) {
+		declared, observed := want[key], have[key]
+		switch {
+		case declared.value == nil && observed.value == nil:
+			continue
+		case !declared.sensitive && !observed.sensitive:
+		case declared == observed:
+			declared.value, observed.value = apijail.Withheld, apijail.Withheld
+		default:
+			declared.withhold(apijail.Withheld)
+			observed.withhold("another value " + apijail.Withheld)
+		}
+		s.field(declared.value, observed.value, strings.SplitN(key, " ", 2)...)
 	}
-	i := slices.IndexFunc(declared, func(l drift.Field) bool { return l.Path.String() == "running" })
-	declared[i].Value = drift.Skip{Value: true, Reason: fmt.Sprintf("its command has exited and restartPolicy is %s", t.rec.Spec.Spec.RestartPolicy)}
 }
 
-// document adds the fields that only the record has. old is nil if there is none.
-func (s *sides) document(j, old *apijail.Jail) {
-	if old == nil {
-		old = &apijail.Jail{}
+type recordedField struct {
+	value     any
+	sensitive bool
+}
+
+func (f *recordedField) withhold(text string) {
+	if f.value != nil {
+		f.value = text
 	}
-	text := func(s string) any {
-		if s == "" {
-			return nil
+}
+
+// recordedFields flattens the parts of a document that the host cannot report.
+func recordedFields(j *apijail.Jail) map[string]recordedField {
+	spec, fields := &j.Spec, map[string]recordedField{}
+	for key, text := range map[string]string{
+		"user": spec.User, "workingDir": spec.WorkingDir, "restartPolicy": string(spec.RestartPolicy), "stopGracePeriod": string(spec.StopGracePeriod),
+	} {
+		fields[key] = recordedField{value: known(text, nil)}
+	}
+	for key, list := range map[string][]string{"command": spec.Command, "args": spec.Args} {
+		if len(list) > 0 {
+			fields[key] = recordedField{value: list}
 		}
-		return s
 	}
-	if !slices.ContainsFunc(s.declared, func(l drift.Field) bool { return l.Path.String() == "command" }) {
-		var command any
-		if old.Spec.Command != nil {
-			command = old.Spec.Command
+	for key, value := range map[string]any{
+		"labels": j.Metadata.Labels, "parameters": spec.Parameters, "dnsConfig": spec.DNSConfig, "readinessProbe": spec.ReadinessProbe, "livenessProbe": spec.LivenessProbe,
+	} {
+		if text, _ := json.Marshal(value); string(text) != "null" && string(text) != "{}" {
+			fields[key] = recordedField{value: string(text)}
 		}
-		s.field(j.Spec.Command, command, "command")
 	}
-	s.field(string(j.Spec.RestartPolicy), text(string(old.Spec.RestartPolicy)), "restartPolicy")
-	s.field(text(string(j.Spec.StopGracePeriod)), text(string(old.Spec.StopGracePeriod)), "stopGracePeriod")
+	for _, e := range spec.Env {
+		fields["env "+e.Name] = recordedField{e.Value, e.Sensitive}
+	}
+	for _, f := range spec.Files {
+		mode, _ := f.Perm()
+		fields["files "+f.Path] = recordedField{strings.TrimSpace(fmt.Sprintf("sha256:%x %04o %s", sha256.Sum256([]byte(f.Content)), mode, f.Owner)), f.Sensitive}
+	}
+	return fields
 }
 
 // immutable adds a note to the fields that cannot change, from the error of Transition. Their
@@ -105,7 +134,7 @@ func (s *sides) immutable(err error) {
 			same := func(l drift.Field) bool { return slices.Equal(l.Path, path) }
 			s.declared, s.observed = slices.DeleteFunc(s.declared, same), slices.DeleteFunc(s.observed, same)
 			s.field(e.New, e.Old, path...)
-			s.observed[len(s.observed)-1].Note = "cannot change: delete the jail and apply it again (its volumes stay)"
+			s.observed[len(s.observed)-1].Note = "cannot change: " + apijail.RecreateHint
 		}
 	}
 }
@@ -130,6 +159,7 @@ func toFields(side drift.State) []jailapi.Field {
 
 // Steps returns the steps of a run, as keel apply prints them.
 func Steps(r drift.Result, dryRun bool) []jailapi.Step {
+	r.Steps = slices.DeleteFunc(slices.Clone(r.Steps), func(o drift.Outcome) bool { return errors.As(o.Err, new(*drift.Wait)) })
 	results := report.Results{DryRun: dryRun}
 	results.Add(r)
 	steps := make([]jailapi.Step, len(r.Steps))

@@ -14,7 +14,7 @@ import (
 // compared returns the texts of the steps, and the fields that differ.
 func (b *bench) compared(j *apijail.Jail) (steps, differ []string, c jailapi.Comparison) {
 	b.Helper()
-	c, err := b.manager.Compare(b.Context(), j)
+	c, err := b.manager.Compare(b.Context(), j, false)
 	b.do(err)
 	for _, s := range c.Steps {
 		steps = append(steps, s.Text)
@@ -44,16 +44,16 @@ func TestCompare(t *testing.T) {
 		steps, differ []string
 	}{
 		{"nothing", nil, nil, nil},
-		{"the command", func(s *apijail.Spec) { s.Command = []string{"/x"} }, []string{"store the document of web"}, []string{"command"}},
+		{"the command", func(s *apijail.Spec) { s.Command = []string{"/x"} }, []string{"store the document of web", "stop the command of keel-web"}, []string{"outdated", "command"}},
 		{"a limit", func(s *apijail.Spec) { s.Resources.CPU = "2" },
 			[]string{"store the document of web", "limit keel-web to 2 cpu and 512M of memory"}, []string{"resources.cpu"}},
 		{"the image", func(s *apijail.Spec) { s.Image = "base/x" }, nil, []string{"image"}},
 		{"the address", func(s *apijail.Spec) { s.Network.Address = "10.0.60.77/24" }, nil, []string{"network.address"}},
-		{"the order of volumes", func(s *apijail.Spec) { s.Volumes[0].Size = "8192M" }, nil, []string{"volumes"}},
+		{"a smaller volume", func(s *apijail.Spec) { s.Volumes[0].Size = "7G" }, nil, []string{"volumes.web-data.size", "volumes"}},
 	} {
 		steps, differ, _ := b.compared(spec("web", tt.edit))
 		b.equal(tt.name+": steps", steps, tt.steps)
-		b.equal(tt.name+": leaves that differ", differ, tt.differ)
+		b.equal(tt.name+": fields that differ", differ, tt.differ)
 	}
 
 	b.do(b.machine.AddImage(t.Context(), pool+"/keel/base/x"))

@@ -95,7 +95,7 @@ var (
 	whole = []string{
 		"bridge keel0 [10.0.60.1/24]",
 		"dataset tank/keel/base/15.0-web quota=0",
-		"dataset tank/keel/jails/web quota=0",
+		"dataset tank/keel/jails/web quota=17179869184",
 		"dataset tank/keel/volumes/web-data quota=8589934592",
 		"jail keel-web alive=true",
 		"limits keel-web cpu=150 memory=536870912",
@@ -103,7 +103,7 @@ var (
 		"mount /tank/keel/volumes/web-data on /tank/keel/jails/web/var/db",
 	}
 	emptied = []string{
-		"bridge keel0 [10.0.60.1/24]",
+		"bridge keel0 []",
 		"dataset tank/keel/base/15.0-web quota=0",
 		"dataset tank/keel/volumes/web-data quota=8589934592",
 	}

@@ -22,7 +22,7 @@ func TestDelete_order(t *testing.T) {
 	b.pass(0)
 	b.ok("web")
 	b.equal("steps", b.took("web"), []string{
-		"ask the command of keel-web to end",
+		"stop the command of keel-web",
 		"detach keel-web",
 		"destroy jail keel-web",
 		"unmount /var/db/inner from keel-web",

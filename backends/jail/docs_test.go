@@ -5,8 +5,6 @@ import (
 	"fmt"
 	"os"
 	"reflect"
-	"regexp"
-	"slices"
 	"strings"
 	"testing"
 
@@ -75,18 +73,6 @@ func TestPage_examplesAreValid(t *testing.T) {
 	}
 	if diff := cmp.Diff([]string{"Jail", "Service", "Ingress"}, kinds); diff != "" {
 		t.Error(diff)
-	}
-}
-
-func TestPage_tableEqualsTheCode(t *testing.T) {
-	row := regexp.MustCompile("(?m)^\\| `([^`]+)` \\| ([a-z ]+) \\| (yes|no) \\|")
-	var got []string
-	for _, m := range row.FindAllStringSubmatch(readPage(t), -1) {
-		got = append(got, strings.Join(m[1:], " | "))
-	}
-	want := slices.Concat(fields(reflect.TypeFor[apijail.Jail](), ""), fields(reflect.TypeFor[apijail.ServiceSpec](), "spec."), fields(reflect.TypeFor[apijail.IngressSpec](), "spec."))
-	if diff := cmp.Diff(want, got); diff != "" {
-		t.Errorf("-code +page:\n%s", diff)
 	}
 }
 

@@ -24,7 +24,7 @@ func (k *Manager) Pass(ctx context.Context) {
 }
 
 func (k *Manager) Record(ctx context.Context, j *apijail.Jail) error {
-	_, err := k.apply(ctx, j)
+	_, err := k.apply(ctx, j, nil, false)
 	return err
 }
 
@@ -41,3 +41,17 @@ func (k *Manager) Targets() (list []drift.Target) {
 func ParseRecord(data []byte, name string) (Record, error) { return parseRecord(data, name) }
 
 func LinkName(name string) string { return linkName(name) }
+
+func (k *Manager) RecordRecreate(ctx context.Context, j *apijail.Jail) error {
+	_, err := k.apply(ctx, j, nil, true)
+	return err
+}
+
+func (k *Manager) Collect(ctx context.Context) { k.collect(ctx) }
+
+func (k *Manager) RecordStopped(ctx context.Context, name string) error {
+	_, err := k.change(ctx, k.targets[name], func(r *Record) { r.Stopped = true })
+	return err
+}
+
+var ResolvConf = resolvConf

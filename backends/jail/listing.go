@@ -38,18 +38,18 @@ type hostCache struct {
 }
 
 // list returns the current listing. It returns an error only if ctx is done.
-func (k *hostCache) list(ctx context.Context) (*listing, error) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	if k.last != nil {
-		return k.last, nil
+func (c *hostCache) list(ctx context.Context) (*listing, error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.last != nil {
+		return c.last, nil
 	}
 	l := &listing{
-		jails:    query(ctx, k.drv.Jails.List),
-		limits:   query(ctx, k.drv.Jails.Limits),
-		datasets: query(ctx, k.drv.Datasets.List),
-		network:  query(ctx, k.drv.Network.List),
-		mounts:   query(ctx, func(ctx context.Context) (map[string]string, error) { return listMounts(ctx, k.drv) }),
+		jails:    query(ctx, c.drv.Jails.List),
+		limits:   query(ctx, c.drv.Jails.Limits),
+		datasets: query(ctx, c.drv.Datasets.List),
+		network:  query(ctx, c.drv.Network.List),
+		mounts:   query(ctx, func(ctx context.Context) (map[string]string, error) { return listMounts(ctx, c.drv) }),
 	}
 	l.addresses = make(map[netip.Addr]string, len(l.network.value.Links))
 	for _, link := range l.network.value.Links {
@@ -58,7 +58,7 @@ func (k *hostCache) list(ctx context.Context) (*listing, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, listTimeout(err, l.jails.err, l.limits.err, l.datasets.err, l.network.err, l.mounts.err)
 	}
-	k.last = l
+	c.last = l
 	return l, nil
 }
 
@@ -74,10 +74,10 @@ func listTimeout(err error, requested ...error) error {
 }
 
 // forget drops the cached listing.
-func (k *hostCache) forget() {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	k.last = nil
+func (c *hostCache) forget() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.last = nil
 }
 
 func query[T any](ctx context.Context, list func(context.Context) (T, error)) result[T] {

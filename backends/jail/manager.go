@@ -1,18 +1,19 @@
 package jail
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io/fs"
-	"maps"
+	"net/netip"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/image"
 	"github.com/tlspu/keel/core/drift"
 )
 
@@ -22,6 +23,18 @@ type Options struct {
 	Store  *Store
 	Pool   string // parent dataset of Keel's, such as "zroot"
 	Node   string // its name distinguishes this host from all others on its networks
+	Images *image.Store
+	// Subnet provides the addresses of jails that declare none.
+	Subnet netip.Prefix
+	// HostPaths are the directories below which jails may mount host directories.
+	HostPaths []string
+	// ResolvConfs are the host's resolver configurations, in order of preference.
+	ResolvConfs []string
+	// MinReady is how long a command without a readiness probe must run to be ready.
+	MinReady time.Duration
+	// LastLines, if set, returns the end of a jail's output, by its name on the host.
+	LastLines func(name string) string
+
 	// Options for every run of a jail.
 	Options drift.Options
 	// Begin, if set, is called at least every five seconds, but not during a run.
@@ -40,12 +53,14 @@ const Deadline = 5 * time.Minute
 // A Manager manages the jails that have a record: it creates them, restarts them with
 // backoff when they end, and deletes them.
 type Manager struct {
-	options Options
-	host    *hostCache
-	loop    drift.Loop
-	targets map[string]*target // by name; only for the loop's goroutine
-	readErr map[string]error   // read errors of records by name; only for the loop's goroutine
-	since   time.Time
+	options  Options
+	host     *hostCache
+	loop     drift.Loop
+	targets  map[string]*target // by name; only for the loop's goroutine
+	readErr  map[string]error   // read errors of records by name; only for the loop's goroutine
+	probes   prober
+	shutdown bool // only for the loop's goroutine
+	since    time.Time
 
 	mu        sync.Mutex
 	snapshots map[string]snapshot // by name
@@ -99,7 +114,7 @@ func (m *Manager) retryUnreadable(context.Context) error {
 // add starts to manage a jail that has a record.
 func (m *Manager) add(r Record) {
 	name := r.Spec.Metadata.Name
-	t := &target{host: m.host, store: m.options.Store, pool: m.options.Pool, node: m.options.Node, now: m.options.Now, rec: r}
+	t := &target{host: m.host, Options: &m.options, rec: r, shutdown: m.shutdown}
 	m.targets[name] = t
 	m.publish(name, t.status())
 	m.loop.Schedule.Put(drift.Item{
@@ -109,13 +124,32 @@ func (m *Manager) add(r Record) {
 
 // Run manages the jails until ctx is done and returns ctx.Err(). The jails keep running.
 // Call it once.
-func (m *Manager) Run(ctx context.Context) error { return m.loop.Run(ctx) }
+func (m *Manager) Run(ctx context.Context) error {
+	var background sync.WaitGroup
+	defer background.Wait()
+	m.probes.start = func(name string, w *watch) context.CancelFunc {
+		ctx, cancel := context.WithCancel(ctx)
+		background.Go(func() { m.watch(ctx, name, w) })
+		return cancel
+	}
+	background.Go(func() {
+		for sleep(ctx, interval) {
+			m.collect(ctx)
+		}
+	})
+	return m.loop.Run(ctx)
+}
 
 // done records the result of a run and removes a jail that was deleted.
 func (m *Manager) done(r drift.Result) {
 	name := nameOf(r.Target)
 	if t := m.targets[name]; t != nil {
-		t.ran(r)
+		r.Err = t.ran(r)
+		if t.unfinished {
+			m.loop.Wake(r.Target)
+		}
+		t.unfinished = false
+		m.probes.update(t)
 		if t.gone {
 			delete(m.targets, name)
 			m.loop.Schedule.Remove(r.Target)
@@ -123,6 +157,7 @@ func (m *Manager) done(r drift.Result) {
 		} else {
 			m.publish(name, t.status())
 		}
+		t.progress = ""
 	}
 	m.options.Done(r)
 }
@@ -131,10 +166,16 @@ func (m *Manager) done(r drift.Result) {
 // recorded; the Result has the result of the run, which later passes retry. If ctx is done
 // during the run, that goes on, and the Result only has the error of ctx. Do not change j
 // after the call. Run must be running.
-func (m *Manager) Apply(ctx context.Context, j *apijail.Jail) (drift.Result, error) {
+//
+// With recreate, a jail is replaced if an immutable field or its image's digest has changed.
+func (m *Manager) Apply(ctx context.Context, j *apijail.Jail, recreate bool) (drift.Result, error) {
+	img, err := m.resolve(ctx, j, recreate)
+	if err != nil {
+		return drift.Result{}, err
+	}
 	recorded := false
 	res, err := m.do(ctx, j.Metadata.Name, func(ctx context.Context) (err error) {
-		recorded, err = m.apply(ctx, j)
+		recorded, err = m.apply(ctx, j, img, recreate)
 		return err
 	})
 	if err == nil && recorded {
@@ -162,7 +203,7 @@ func (m *Manager) Delete(ctx context.Context, name string) (drift.Result, error)
 // name stays.
 func (m *Manager) Continue(ctx context.Context, name string) (drift.Result, error) {
 	return m.do(ctx, name, func(ctx context.Context) error {
-		if t := m.targets[name]; t == nil || !t.rec.Deleting {
+		if t := m.targets[name]; t == nil || !t.rec.Deleting || t.rec.Next != nil {
 			return fmt.Errorf("delete jail %s: %w", name, driver.ErrNotFound)
 		}
 		return m.delete(ctx, name)
@@ -209,100 +250,50 @@ func finished(ctx context.Context, f func(begun func())) bool {
 }
 
 // apply records the spec of a jail. It reports whether the record changed.
-func (m *Manager) apply(ctx context.Context, j *apijail.Jail) (changed bool, err error) {
+func (m *Manager) apply(ctx context.Context, j *apijail.Jail, img *image.Image, recreate bool) (changed bool, err error) {
 	if err := j.Validate().Err(); err != nil {
 		return false, err
 	}
-	if err := m.conflict(j); err != nil {
+	m.host.forget()
+	r, err := m.admit(ctx, m.host, j, img, recreate)
+	if err != nil {
 		return false, err
 	}
+	if img != nil {
+		m.options.Images.Retry(img)
+	}
 	t, known := m.targets[j.Metadata.Name]
-	if !known {
-		if err := m.checkSpace(ctx, m.host, j); err != nil {
-			return false, err
-		}
-		r := Record{Spec: j, EpairOrdinal: m.nextOrdinal(), Provisioning: true}
-		if err := m.options.Store.Save(ctx, &r); err != nil {
-			return false, err
-		}
-		m.add(r)
-		return true, nil
+	if known {
+		return m.change(ctx, t, func(old *Record) { *old = r })
 	}
-	changed, err = t.replace(ctx, j)
-	if err == nil {
-		m.publish(j.Metadata.Name, t.status())
+	r.EpairOrdinal = m.nextOrdinal()
+	if err := m.options.Store.Save(ctx, &r); err != nil {
+		return false, err
 	}
-	return changed, err
+	m.add(r)
+	return true, nil
 }
 
-// conflict returns the reason why a valid spec cannot be recorded, or nil. It is safe for concurrent
-// use.
-func (m *Manager) conflict(j *apijail.Jail) error {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	name := j.Metadata.Name
-	there, known := m.snapshots[name]
-	switch {
-	case there.readErr != nil:
-		return fmt.Errorf("apply jail %s: %w", name, there.readErr)
-	case known && there.record.Deleting:
-		return refuse(driver.ErrBusy, "apply jail %s: it is being deleted, apply it again when it is gone", name)
-	case known:
-		if err := apijail.Transition(there.record.Spec, j); err != nil {
-			return err
-		}
+// change edits a record on an operator's request. A real change skips the current backoff.
+func (m *Manager) change(ctx context.Context, t *target, edit func(*Record)) (changed bool, err error) {
+	next := t.rec
+	if edit(&next); sameJSON(t.rec, next) {
+		return false, nil
 	}
-	if err := m.checkOthers(j); err != nil {
-		return fmt.Errorf("apply jail %s: %w", name, err)
+	if err := t.record(ctx, edit); err != nil {
+		return false, err
 	}
-	return nil
+	t.skipBackoff()
+	m.publish(t.name(), t.status())
+	return true, nil
 }
 
-// checkOthers returns an error if the jail conflicts with another one. It is called with m.mu
-// held.
-func (m *Manager) checkOthers(j *apijail.Jail) error {
-	mine := linkOf(m.options.Node, j)
-	sizes := map[string]apijail.Memory{}
-	for _, v := range j.Spec.Volumes {
-		sizes[v.Name] = v.Size
+// lookup returns the target of a jail, or ErrNotFound.
+func (m *Manager) lookup(name string) (*target, error) {
+	if t := m.targets[name]; t != nil {
+		return t, nil
 	}
-	for _, name := range slices.Sorted(maps.Keys(m.snapshots)) {
-		other := m.snapshots[name].record
-		if name == j.Metadata.Name || other.Spec == nil {
-			continue
-		}
-		switch its := linkOf(m.options.Node, other.Spec); {
-		case its.Name == mine.Name:
-			return refuse(driver.ErrExists, "metadata.name: the interfaces of jails %s and %s would have the same name: choose another name", name, j.Metadata.Name)
-		case its.Address.Addr() == mine.Address.Addr():
-			return refuse(driver.ErrExists, "spec.network.address: %s is that of jail %s already: choose another address", mine.Address.Addr(), name)
-		case its.Gateway.Addr() == mine.Address.Addr():
-			return refuse(driver.ErrExists, "spec.network.address: %s is the gateway of jail %s: choose another address", mine.Address.Addr(), name)
-		case its.Address.Addr() == mine.Gateway.Addr():
-			return refuse(driver.ErrExists, "spec.network.address: its gateway %s is jail %s: choose another network", mine.Gateway.Addr(), name)
-		}
-		for _, v := range other.Spec.Spec.Volumes {
-			size, shared := sizes[v.Name]
-			mine, _ := size.Bytes() // both are valid
-			its, _ := v.Size.Bytes()
-			if shared && mine != its {
-				return refuse(driver.ErrExists, "spec.volumes: volume %s has size %s in jail %s, and cannot have %s here: declare the same size, or another volume", v.Name, v.Size, name, size)
-			}
-			if shared && (hasNestedVolume(j, v.Name) || hasNestedVolume(other.Spec, v.Name)) {
-				return refuse(driver.ErrExists, "spec.volumes: jail %s shares volume %s, so no other volume may be mounted in it: mount that elsewhere", name, v.Name)
-			}
-		}
-	}
-	return nil
-}
-
-// hasNestedVolume reports whether a jail mounts another volume in this one. If jails share it, one could
-// replace the mount point of the other by a symlink.
-func hasNestedVolume(j *apijail.Jail, volume string) bool {
-	i := slices.IndexFunc(j.Spec.Volumes, func(v apijail.Volume) bool { return v.Name == volume })
-	return i >= 0 && slices.ContainsFunc(j.Spec.Volumes, func(v apijail.Volume) bool {
-		return strings.HasPrefix(v.MountPath, j.Spec.Volumes[i].MountPath+"/")
-	})
+	return nil, cmp.Or(m.readErr[name], driver.ErrNotFound)
 }
 
 // nextOrdinal returns the highest ordinal in use plus one, at least 1.
@@ -315,15 +306,15 @@ func (m *Manager) nextOrdinal() int {
 }
 
 func (m *Manager) delete(ctx context.Context, name string) error {
-	t, known := m.targets[name]
-	if err := m.readErr[name]; err != nil {
+	t, err := m.lookup(name)
+	if err == nil && !t.rec.Deleting {
+		err = m.checkDestroy(ctx, t.rootDataset())
+	}
+	if err != nil {
 		return fmt.Errorf("delete jail %s: %w", name, err)
 	}
-	if !known {
-		return fmt.Errorf("delete jail %s: %w", name, driver.ErrNotFound)
-	}
-	if !t.rec.Deleting {
-		if err := t.record(ctx, func(r *Record) { r.Deleting = true }); err != nil {
+	if !t.rec.Deleting || t.rec.Next != nil {
+		if err := t.record(ctx, func(r *Record) { r.Deleting, r.Next = true, nil }); err != nil {
 			return err
 		}
 	}

@@ -34,7 +34,7 @@ func TestApply_refuses(t *testing.T) {
 		want string
 		is   error
 	}{
-		{"what is invalid", spec("web", func(s *apijail.Spec) { s.Image = "x" }), `spec.image: "x" must begin with base/`, nil},
+		{"what is invalid", spec("web", func(s *apijail.Spec) { s.Image = "X" }), `spec.image: "X" must be an image reference`, nil},
 		{"what cannot change", spec("web", func(s *apijail.Spec) { s.Image = "base/x" }), "spec.image: cannot change", nil},
 		{"an address twice", spec("db", at("10.0.60.5/16")), "spec.network.address: 10.0.60.5 is that of jail web already: choose another address", driver.ErrExists},
 		{"the gateway of another jail", spec("db", at("10.0.60.1/16")), "spec.network.address: 10.0.60.1 is the gateway of jail job-1d4ae010f045: choose another address", driver.ErrExists},
@@ -112,7 +112,7 @@ func TestManager_hangingHost(t *testing.T) {
 			}
 		}
 		patient(func(ctx context.Context) {
-			_, err := k.Compare(ctx, spec("web", nil))
+			_, err := k.Compare(ctx, spec("web", nil), false)
 			if err == nil || !strings.Contains(err.Error(), "the host did not list its jails in time: run the same command there") {
 				t.Errorf("compare: %v", err)
 			}
@@ -124,7 +124,7 @@ func TestManager_hangingHost(t *testing.T) {
 		})
 		<-time.After(time.Minute)
 		patient(func(ctx context.Context) {
-			if res, err := k.Apply(ctx, spec("web", nil)); err != nil || !errors.Is(res.Err, context.DeadlineExceeded) {
+			if res, err := k.Apply(ctx, spec("web", nil), false); err != nil || !errors.Is(res.Err, context.DeadlineExceeded) {
 				t.Errorf("apply: %+v, %v", res, err)
 			}
 		})
@@ -187,14 +187,14 @@ func TestManager_run(t *testing.T) {
 		ended := make(chan error)
 		go func() { ended <- k.Run(ctx) }()
 
-		res, err := k.Apply(ctx, spec("web", nil))
+		res, err := k.Apply(ctx, spec("web", nil), false)
 		if err != nil || res.Err != nil || m.Starts("keel-web") != 1 {
 			t.Errorf("apply: %+v, %v", res, err)
 		}
-		if res, err = k.Apply(ctx, spec("web", nil)); err != nil || res.Err != nil || res.Changed {
+		if res, err = k.Apply(ctx, spec("web", nil), false); err != nil || res.Err != nil || res.Changed {
 			t.Errorf("apply again: %+v, %v", res, err)
 		}
-		if _, err = k.Apply(ctx, spec("web", func(s *apijail.Spec) { s.Image = "base/x" })); err == nil {
+		if _, err = k.Apply(ctx, spec("web", func(s *apijail.Spec) { s.Image = "base/x" }), false); err == nil {
 			t.Error("an image was changed")
 		}
 		if err := m.MarkExited(t.Context(), "keel-web", 1); err != nil {
@@ -218,7 +218,7 @@ func TestManager_run(t *testing.T) {
 		if err := m.MarkExited(t.Context(), "keel-web", 1); err != nil {
 			t.Fatal(err)
 		}
-		if res, err = k.Apply(ctx, spec("web", func(s *apijail.Spec) { s.Command = []string{"/fixed"} })); err != nil || res.Err != nil || m.Starts("keel-web") != 4 {
+		if res, err = k.Apply(ctx, spec("web", func(s *apijail.Spec) { s.Command = []string{"/fixed"} }), false); err != nil || res.Err != nil || !k.Status()[0].Running {
 			t.Errorf("changed: %+v, %v", res, err)
 		}
 		if res, err = k.Delete(ctx, "web"); err != nil || res.Err != nil {
@@ -227,7 +227,7 @@ func TestManager_run(t *testing.T) {
 		if _, err = k.Delete(ctx, "web"); !errors.Is(err, driver.ErrNotFound) {
 			t.Errorf("delete again: %v", err)
 		}
-		if res, err = k.Apply(ctx, spec("web", nil)); err != nil || res.Err != nil {
+		if res, err = k.Apply(ctx, spec("web", nil), false); err != nil || res.Err != nil {
 			t.Errorf("applied again: %+v, %v", res, err)
 		}
 		cancel()
@@ -237,7 +237,7 @@ func TestManager_run(t *testing.T) {
 		if len(runs) == 0 {
 			t.Error("Done was not called")
 		}
-		if _, err := k.Apply(t.Context(), spec("web", nil)); err == nil {
+		if _, err := k.Apply(t.Context(), spec("web", nil), false); err == nil {
 			t.Error("applied without a loop")
 		}
 	})

@@ -1,8 +1,10 @@
 package jail
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"fmt"
+	"net/netip"
 
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/backends/jail/driver"
@@ -14,6 +16,14 @@ import (
 func imageDataset(pool, image string) string { return pool + "/keel/" + image }
 
 func rootDataset(pool, name string) string { return pool + "/keel/jails/" + name }
+
+// rootName returns the last component of a root dataset. Jail names contain no dots.
+func rootName(name string, instance int) string {
+	if instance == 0 {
+		return name
+	}
+	return fmt.Sprintf("%s.%d", name, instance)
+}
 
 func volumeDataset(pool, volume string) string { return pool + "/keel/volumes/" + volume }
 
@@ -32,18 +42,18 @@ func linkName(name string) string {
 func macOf(node, name string, end int) (m driver.MAC) {
 	sum := sha256.Sum256(fmt.Appendf(nil, "%s\x00%s\x00%d", node, name, end))
 	copy(m[:], sum[:])
-	m[0] = m[0]&^1 | 2 // one interface, and assigned by its administrator
+	m[0] = m[0]&^1 | 2 // unicast, locally administered
 	return m
 }
 
 // linkOf returns the declared link of a jail on a node.
-func linkOf(node string, j *apijail.Jail) driver.Link {
-	name := j.Metadata.Name
-	address, _ := j.Spec.Network.Prefix() // a record has a valid spec
+func linkOf(node string, r *Record) driver.Link {
+	name := r.Spec.Metadata.Name
+	address, _ := netip.ParsePrefix(r.address()) // records are valid
 	return driver.Link{
 		Name:    linkName(name),
 		Jail:    HostName(name),
-		Bridge:  j.Spec.Network.Bridge,
+		Bridge:  cmp.Or(r.Spec.Spec.Network.Bridge, apijail.DefaultBridge),
 		Address: address,
 		Gateway: apijail.Gateway(address),
 		MACs:    [2]driver.MAC{macOf(node, name, 0), macOf(node, name, 1)},
@@ -54,5 +64,6 @@ func linkOf(node string, j *apijail.Jail) driver.Link {
 func limitsOf(s *apijail.Spec) driver.Limits {
 	percent, _ := s.Resources.CPU.Percent() // valid, as above
 	bytes, _ := s.Resources.Memory.Bytes()
-	return driver.Limits{CPU: percent, Memory: bytes}
+	const page = 64 << 10 // kernels round to whole pages, which would look like drift
+	return driver.Limits{CPU: percent, Memory: max(page, bytes/page*page), PIDs: cmp.Or(s.Resources.PIDs, apijail.DefaultPIDs)}
 }

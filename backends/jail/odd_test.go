@@ -76,6 +76,6 @@ type linked struct {
 
 func (l linked) Place(root, _ string) (string, error) { return root + *l.to, nil }
 
-func (l linked) Mount(ctx context.Context, source, root, _ string) error {
-	return l.Mounts.Mount(ctx, source, root, *l.to)
+func (l linked) Mount(ctx context.Context, source, root, _ string, _ bool) error {
+	return l.Mounts.Mount(ctx, source, root, *l.to, false)
 }

@@ -23,46 +23,77 @@ type plan struct {
 }
 
 // Plan returns the steps for a report. While any field is unknown it changes nothing.
-func (t *target) Plan(_ context.Context, r drift.Report) ([]drift.Step, error) {
+func (t *target) Plan(ctx context.Context, r drift.Report) ([]drift.Step, error) {
 	if err := unknown(r); err != nil {
 		return nil, err
 	}
 	p := &plan{t: t, r: r, spec: &t.rec.Spec.Spec, host: HostName(t.name())}
-	exists := p.observed("root") != nil
-	switch {
-	case exists && p.observed("root") != t.rootPath():
-		p.refuse("manage "+p.host, fmt.Sprintf("%s is a jail that Keel did not create, its root is %v: remove it, or name this one otherwise", p.host, p.observed("root")))
-		return p.steps, nil
+	var err error
+	switch root, nextImage := p.observed("root"), p.observed("recreate"); {
+	case root != nil && root != t.rootPath():
+		p.refuse("manage "+p.host, fmt.Sprintf("%s is a jail that Keel did not create, its root is %v: remove it, or choose another name", p.host, root))
 	case t.rec.Deleting:
-		if steps, err := p.stop(); steps != nil || err != nil {
-			return steps, err
+		err = p.teardown(ctx)
+	case nextImage == imagePresent:
+		p.advance("", "recreate "+t.name(), func(ctx context.Context) error {
+			t.skipBackoff()
+			return t.record(ctx, func(r *Record) { r.Deleting = true })
+		})
+	default:
+		// The current jail stays managed while the image of its successor is pulled.
+		if err = p.converge(); nextImage == imageMissing && !drift.Acts(p.steps) {
+			p.steps, err = nil, nil
+			p.obtainImage(t.rec.Next)
 		}
-		return p.withBackoff("deletion continues", p.delete)
+	}
+	return p.steps, err
+}
+
+// teardown plans a deletion. It stops nothing unless the deletion can complete.
+func (p *plan) teardown(ctx context.Context) error {
+	if p.observed("running") == true && p.t.signalled.IsZero() {
+		if err := p.t.Driver.Datasets.CanDestroy(ctx, p.t.rootDataset()); err != nil {
+			return err
+		}
+	}
+	if done, err := p.stop(); !done {
+		return err
+	}
+	return p.withBackoff("deletion continues", p.delete)
+}
+
+// converge plans for a jail that is not being deleted.
+func (p *plan) converge() error {
+	t, exists, exit := p.t, p.observed("root") != nil, p.observed("exit")
+	switch {
+	case t.rec.Finished == nil && exit != nil && t.signalled.IsZero() && t.rec.staysStopped(exit):
+		p.finish()
+		return nil
+	case t.halted() && (p.drifts("root") || p.drifts("network")):
+		return p.halt()
+	case t.halted() || t.rec.Finished != nil:
+		return nil
 	case !exists && p.drifts("image") && p.drifts("dataset"):
-		image := imageDataset(t.pool, p.spec.Image)
-		p.refuse("create jail "+p.host, fmt.Sprintf("there is no image %s: %s", p.spec.Image, t.host.drv.NewImage(p.spec.Image, image)))
-		return p.steps, nil
+		p.obtainImage(&t.rec)
+		return nil
 	}
 	p.otherImage()
 	if p.refuseLostVolume() {
-		return p.steps, nil
+		return nil
 	}
-	if other := p.observed("network", "taken"); other != nil && p.drifts("network", "address") {
-		p.refuse(attachText(linkOf(t.node, t.rec.Spec)), fmt.Sprintf("%v has the address %s, and Keel does not manage that jail: remove one of the two", other, p.spec.Network.Address))
-		return p.steps, nil
-	}
-	switch {
+	switch conflict := p.observed("network", "conflict"); {
+	case conflict != nil && (p.drifts("network") || t.rec.Outdated):
+		p.refuse(attachText(t.link()), fmt.Sprint(conflict))
+	case t.rec.Outdated:
+		return p.halt()
 	case !exists:
 		return p.withBackoff("is created again", p.provision)
-	case !p.drifts("running"):
-		p.repair()
-	case t.rec.staysStopped(p.observed("exit")):
-		p.steps = append(p.steps, drift.Step{Text: "leave " + p.host + " as it is", Writes: []drift.Path{{}},
-			Note: fmt.Sprintf("its command has exited and restartPolicy is %s", p.spec.RestartPolicy)})
-	default:
+	case p.drifts("running"):
 		return p.withBackoff("is started again", p.restart)
+	default:
+		p.repair()
 	}
-	return p.steps, nil
+	return nil
 }
 
 // unknown returns an error if leaves are unknown, with one of them for each reason.
@@ -94,8 +125,8 @@ func (p *plan) otherImage() {
 func (p *plan) refuseLostVolume() bool {
 	for _, v := range p.spec.Volumes {
 		at := []string{"volumes", v.Name, "size"}
-		if f, _ := p.r.At(at); f.Observed == nil && p.t.rec.had(v.Name) {
-			p.refuse("create volume "+volumeDataset(p.t.pool, v.Name),
+		if p.observed(at...) == nil && v.HostPath == "" && p.t.rec.had(v.Name) {
+			p.refuse("create volume "+volumeDataset(p.t.Pool, v.Name),
 				p.t.name()+" had this volume, and it is gone: restore it, or import its pool. For an empty one, delete the jail and apply it again")
 			return true
 		}
@@ -103,14 +134,14 @@ func (p *plan) refuseLostVolume() bool {
 	return false
 }
 
-// withBackoff returns the steps, or a Wait during a backoff.
-func (p *plan) withBackoff(what string, steps func()) ([]drift.Step, error) {
+// withBackoff adds the steps, or returns a Wait during a backoff.
+func (p *plan) withBackoff(what string, steps func()) error {
 	p.t.mu.Lock()
 	pause, last := p.t.backoff, p.t.lastErr
 	p.t.mu.Unlock()
-	if backoff().Ready(pause, p.t.now()) {
+	if backoff().Ready(pause, p.t.Now()) {
 		steps()
-		return p.steps, nil
+		return nil
 	}
 	why := ""
 	if status := p.observed("exit"); last != nil {
@@ -118,7 +149,7 @@ func (p *plan) withBackoff(what string, steps func()) ([]drift.Step, error) {
 	} else if status != nil {
 		why = fmt.Sprintf(", command exited with status %v", status)
 	}
-	return nil, &drift.Wait{Until: pause.Until, Reason: p.t.name() + " " + what + " after a backoff" + why}
+	return &drift.Wait{Until: pause.Until, Reason: p.t.name() + " " + what + " after a backoff" + why}
 }
 
 // staysStopped reports whether the restart policy forbids a start after this exit status,
@@ -126,7 +157,7 @@ func (p *plan) withBackoff(what string, steps func()) ([]drift.Step, error) {
 // does a new command.
 func (r *Record) staysStopped(exit any) bool {
 	policy := r.Spec.Spec.RestartPolicy
-	return !r.Provisioning && r.Ran == nil && (policy == apijail.Never || policy == apijail.OnFailure && exit == int64(0))
+	return !r.Provisioning && !r.Outdated && (policy == apijail.Never || policy == apijail.OnFailure && exit == int64(0))
 }
 
 // observed returns the value of a field on the host.
@@ -148,6 +179,9 @@ func (p *plan) drifts(path ...string) bool {
 // writes returns the paths for a step.
 func writes(path ...string) []drift.Path { return []drift.Path{path} }
 
+// everything is the Writes of a step that affects all fields.
+func everything() []drift.Path { return []drift.Path{{}} }
+
 func (p *plan) refuse(text, reason string) {
 	p.steps = append(p.steps, drift.Step{Text: text, Writes: []drift.Path{{}}, Refuse: reason})
 }
@@ -159,6 +193,7 @@ type action func(context.Context) error
 func (p *plan) do(field, text string, writes []drift.Path, do, undo action) {
 	step := drift.Step{Field: field, Text: text, Writes: writes, Do: func(ctx context.Context) (bool, error) {
 		defer p.t.host.forget()
+		p.t.unfinished = false
 		err := do(ctx)
 		// After these errors nothing was created. After others something may exist.
 		made := !errors.Is(err, driver.ErrExists) && !errors.Is(err, driver.ErrNotFound)
@@ -180,7 +215,7 @@ func (p *plan) try(field, text string, writes []drift.Path, do, undo action) {
 		if !p.armed {
 			p.armed = true
 			p.t.mu.Lock()
-			p.t.backoff = backoff().Started(p.t.backoff, p.t.now())
+			p.t.backoff = backoff().Started(p.t.backoff, p.t.Now())
 			p.t.mu.Unlock()
 		}
 		return do(ctx)

@@ -215,7 +215,7 @@ func (c *chaos) happen() {
 	switch c.n(10) {
 	case 0, 1, 2:
 		j := spec(name, c.edit(name))
-		res, err := c.manager.Apply(c.Context(), j)
+		res, err := c.manager.Apply(c.Context(), j, false)
 		c.say("apply %s: %v, %v", name, err, res.Err)
 		c.declare(name, j, err)
 	case 3, 4:
@@ -329,7 +329,7 @@ func (c *chaos) contents(s jailapi.JailStatus) []string {
 	return []string{
 		fmt.Sprintf("jail keel-%s alive=true", s.Name),
 		fmt.Sprintf("limits keel-%s cpu=%d memory=536870912", s.Name, percent),
-		fmt.Sprintf("dataset tank/keel/jails/%s quota=0", s.Name),
+		fmt.Sprintf("dataset tank/keel/jails/%s quota=17179869184", s.Name),
 		fmt.Sprintf("mount /%s on /tank/keel/jails/%s/var/db", volume, s.Name),
 		fmt.Sprintf("link %s of keel-%s on %s address=%s", jail.LinkName(s.Name), s.Name, bridge, spec.Network.Address),
 	}

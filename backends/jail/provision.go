@@ -1,13 +1,16 @@
 package jail
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/rootfs"
 	"github.com/tlspu/keel/core/drift"
 )
 
@@ -18,21 +21,26 @@ const up = "jail"
 // system, as after a reboot of the host, is used and never removed. A failed step
 // undoes all others, but volumes stay.
 func (p *plan) provision() {
-	d, t := p.t.host.drv, p.t
-	dataset := rootDataset(t.pool, t.name())
+	d, t := p.t.Driver, p.t
+	dataset := t.rootDataset()
 	if !t.rec.Provisioning {
 		p.provisioning()
 	}
 	if p.drifts("dataset") {
-		image := imageDataset(t.pool, p.spec.Image)
-		p.try(up, fmt.Sprintf("clone %s to %s", image, dataset), []drift.Path{{"dataset"}, {"image"}},
-			func(ctx context.Context) error { return d.Datasets.Clone(ctx, image, dataset) },
+		image := imageDataset(t.Pool, t.rec.imageID())
+		quota, _ := cmp.Or(p.spec.Resources.EphemeralStorage, apijail.DefaultEphemeralStorage).Bytes()
+		p.try(up, fmt.Sprintf("clone %s to %s", image, dataset), []drift.Path{{"dataset"}, {"image"}, {"quota"}},
+			func(ctx context.Context) error { return d.Datasets.Clone(ctx, image, dataset, quota) },
 			func(ctx context.Context) error { return ignore(d.Datasets.Destroy(ctx, dataset), driver.ErrNotFound) })
 	}
 	p.volumes()
 	p.try(up, "create jail "+p.host, writes("root"),
 		func(ctx context.Context) error {
-			return d.Jails.Create(ctx, driver.Config{Name: p.host, Hostname: t.name(), Root: t.rootPath()})
+			c, err := t.config()
+			if err != nil {
+				return err
+			}
+			return d.Jails.Create(ctx, c)
 		},
 		func(ctx context.Context) error {
 			err := p.destroy(ctx)
@@ -42,30 +50,37 @@ func (p *plan) provision() {
 	p.bringUp(true)
 }
 
-// provisioning records that the declared command was not started yet. All volumes exist,
-// see lost.
+// provisioning records that the declared command has not been started yet.
 func (p *plan) provisioning() {
-	var volumes []string
-	for _, v := range p.spec.Volumes {
-		volumes = append(volumes, v.Name)
-	}
 	p.try(up, "record that "+p.t.name()+" is being created", nil, func(ctx context.Context) error {
-		return p.t.record(ctx, func(r *Record) { r.Provisioning, r.Volumes, r.Ran = true, volumes, nil })
+		return p.t.record(ctx, (*Record).beginProvisioning)
 	}, nil)
+}
+
+func (r *Record) beginProvisioning() { r.Volumes, r.Provisioning = r.existingVolumes(), true }
+
+// existingVolumes returns the volumes that must not be replaced by empty ones.
+func (r *Record) existingVolumes() (names []string) {
+	for _, v := range r.Spec.Spec.Volumes {
+		if v.HostPath == "" && r.had(v.Name) {
+			names = append(names, v.Name)
+		}
+	}
+	return names
 }
 
 // destroy kills all processes of the jail and removes it, if it exists.
 func (p *plan) destroy(ctx context.Context) error {
-	return ignore(p.t.host.drv.Jails.Destroy(ctx, p.host), driver.ErrNotFound)
+	return ignore(p.t.Driver.Jails.Destroy(ctx, p.host), driver.ErrNotFound)
 }
 
 // unmount removes the mounts of a volume in the jail. There is another one than usual if a
 // symlink in its path was changed.
 func (p *plan) unmount(ctx context.Context, v apijail.Volume) error {
-	mounts, err := listMounts(ctx, p.t.host.drv)
+	mounts, err := listMounts(ctx, p.t.Driver)
 	errs := []error{err}
 	for _, place := range p.t.places(mounts, v) {
-		errs = append(errs, ignore(p.t.host.drv.Mounts.Unmount(ctx, place), driver.ErrNotMounted))
+		errs = append(errs, ignore(p.t.Driver.Mounts.Unmount(ctx, place), driver.ErrNotMounted))
 	}
 	return errors.Join(errs...)
 }
@@ -79,23 +94,20 @@ func (p *plan) restart() {
 			return // the next round provisions it
 		}
 	}
-	if p.t.rec.Ran != nil {
-		p.provisioning()
-	}
 	p.volumes()
 	p.bringUp(false)
 }
 
 // bringUp adds what an existing jail lacks, and starts its command last.
 func (p *plan) bringUp(undo bool) {
-	d, t := p.t.host.drv, p.t
+	d, t := p.t.Driver, p.t
 	back := func(a action) action {
 		if undo {
 			return a
 		}
 		return nil
 	}
-	link := linkOf(t.node, t.rec.Spec)
+	link := t.link()
 	if bridge, other := p.otherLink(link); other {
 		p.try(up, fmt.Sprintf("detach %s from %v", p.host, bridge), nil,
 			func(ctx context.Context) error { return d.Network.Detach(ctx, link.Name) }, nil)
@@ -108,9 +120,11 @@ func (p *plan) bringUp(undo bool) {
 		p.try(up, p.limitText(), writes("resources"), p.limit,
 			back(func(ctx context.Context) error { return d.Jails.RemoveLimits(ctx, p.host) }))
 	}
-	started := false
-	p.try(up, fmt.Sprintf("start %s in %s", p.spec.Command[0], p.host), writes("running"), func(ctx context.Context) error {
-		err := d.Jails.Start(ctx, p.host, driver.Command{Argv: p.spec.Command})
+	p.publish(up)
+	started, cmd := false, t.rec.command()
+	p.try(up, fmt.Sprintf("start %s in %s", cmd.Argv[0], p.host), writes("running"), func(ctx context.Context) error {
+		t.signalled = time.Time{}
+		err := d.Jails.Start(ctx, p.host, cmd)
 		started = err == nil
 		if started && !undo {
 			t.mu.Lock()
@@ -140,11 +154,11 @@ func (p *plan) provisioned(started *bool) {
 // volume before the jail can write to it. Nothing is mounted while the jail exists: its
 // processes could replace the mount point by a symlink that leads out of it.
 func (p *plan) volumes() {
-	d, t := p.t.host.drv, p.t
+	d, t := p.t.Driver, p.t
 	for _, v := range p.spec.Volumes {
-		dataset := volumeDataset(t.pool, v.Name)
+		dataset := cmp.Or(v.HostPath, volumeDataset(t.Pool, v.Name))
 		if p.drifts("volumes", v.Name, "size") {
-			p.volumeSize(up, v.Name)
+			p.volumeSize(up, v)
 		}
 		if p.drifts("volumes", v.Name, "mounted") {
 			p.try(up, fmt.Sprintf("mount %s at %s of %s", dataset, v.MountPath, p.host), writes("volumes", v.Name, "mounted"),
@@ -158,7 +172,10 @@ func (p *plan) volumes() {
 					if err := p.unmount(ctx, v); err != nil {
 						return err
 					}
-					return d.Mounts.Mount(ctx, t.volumePath(v), t.rootPath(), v.MountPath)
+					if err := t.checkHostPath(v.HostPath); err != nil {
+						return err
+					}
+					return d.Mounts.Mount(ctx, t.volumePath(v), t.rootPath(), v.MountPath, v.ReadOnly)
 				},
 				func(ctx context.Context) error {
 					if p.stuck {
@@ -172,20 +189,40 @@ func (p *plan) volumes() {
 
 // volumeSize creates a volume, or sets the quota of an existing one. Neither is ever
 // undone.
-func (p *plan) volumeSize(field, volume string) {
-	d := p.t.host.drv
-	dataset := volumeDataset(p.t.pool, volume)
-	for _, f := range p.r {
-		if size, ok := f.Declared.(int64); ok && f.Path.String() == "volumes."+volume+".size" {
-			if f.Observed == nil {
-				p.try(field, "create volume "+dataset, []drift.Path{f.Path},
-					func(ctx context.Context) error { return d.Datasets.Create(ctx, dataset, size) }, nil)
-				return
-			}
-			p.do(field, fmt.Sprintf("set quota of %s to %d bytes", dataset, size), []drift.Path{f.Path},
-				func(ctx context.Context) error { return d.Datasets.SetQuota(ctx, dataset, size) }, nil)
-		}
+// A new volume starts as a copy of the image's directory at its mount path.
+func (p *plan) volumeSize(field string, v apijail.Volume) {
+	t, at := p.t, []string{"volumes", v.Name, "size"}
+	dataset := volumeDataset(t.Pool, v.Name)
+	if p.observed(at...) != nil {
+		p.setQuota(field, dataset, v.Size, at...)
+		return
 	}
+	p.try(field, "create volume "+dataset, writes(at...), func(ctx context.Context) error {
+		size, _ := v.Size.Bytes() // records are valid
+		return t.Driver.Datasets.Create(ctx, dataset, size, func(dir string) error {
+			return rootfs.CopyDirectory(t.Driver.Datasets.Path(imageDataset(t.Pool, t.rec.imageID())), v.MountPath, dir, t.rec.command().User)
+		})
+	}, nil)
+}
+
+func (p *plan) setQuota(field, dataset string, quota apijail.Memory, at ...string) {
+	size, _ := quota.Bytes() // records are valid
+	p.do(field, fmt.Sprintf("set quota of %s to %d bytes", dataset, size), writes(at...),
+		func(ctx context.Context) error { return p.t.Driver.Datasets.SetQuota(ctx, dataset, size) }, nil)
+}
+
+// publish forwards the declared host ports and repairs the firewall, if either has drifted.
+func (p *plan) publish(field string) {
+	if !p.drifts("ports") && !p.drifts("firewall") {
+		return
+	}
+	p.do(field, "update the firewall rules of "+p.host, []drift.Path{{"ports"}, {"firewall"}}, func(ctx context.Context) error {
+		if err := p.t.checkPorts(p.spec.Ports); err != nil {
+			// The firewall is still repaired, but must not divert the host's own traffic.
+			return errors.Join(err, p.t.Driver.Network.Publish(ctx, p.t.link(), nil))
+		}
+		return p.t.Driver.Network.Publish(ctx, p.t.link(), p.spec.Ports)
+	}, nil)
 }
 
 // otherLink reports whether the jail has a link that must be replaced, because it leads
@@ -201,10 +238,10 @@ func attachText(l driver.Link) string {
 
 func (p *plan) attach(l driver.Link) action {
 	return func(ctx context.Context) error {
-		if err := p.t.host.drv.Network.EnsureBridge(ctx, l.Bridge); err != nil {
+		if err := p.t.Driver.Network.EnsureBridge(ctx, l.Bridge); err != nil {
 			return err
 		}
-		return p.t.host.drv.Network.Attach(ctx, l)
+		return p.t.Driver.Network.Attach(ctx, l)
 	}
 }
 
@@ -213,7 +250,7 @@ func (p *plan) limitText() string {
 }
 
 func (p *plan) limit(ctx context.Context) error {
-	return p.t.host.drv.Jails.SetLimits(ctx, p.host, limitsOf(p.spec))
+	return p.t.Driver.Jails.SetLimits(ctx, p.host, limitsOf(p.spec))
 }
 
 // repair fixes what can be fixed while the jail runs.
@@ -225,10 +262,10 @@ func (p *plan) repair() {
 			p.steps = append(p.steps, drift.Step{Text: fmt.Sprintf("mount %s at %s", v.Name, v.MountPath), Writes: writes(at...),
 				Refuse: fmt.Sprintf("%s runs without it, and what it has written there since would be hidden: save that, then stop its command", p.host)})
 		case p.drifts(append(at, "size")...):
-			p.volumeSize("", v.Name)
+			p.volumeSize("", v)
 		}
 	}
-	link := linkOf(p.t.node, p.t.rec.Spec)
+	link := p.t.link()
 	switch bridge, other := p.otherLink(link); {
 	case !p.drifts("network"):
 	case other:
@@ -240,11 +277,11 @@ func (p *plan) repair() {
 	if p.drifts("resources") {
 		p.do("", p.limitText(), writes("resources"), p.limit, nil)
 	}
-	switch started := true; {
-	case p.drifts("provisioned"):
-		p.provisioned(&started)
-	case p.drifts("command"):
-		p.steps = append(p.steps, drift.Step{Text: "start " + p.spec.Command[0] + " in " + p.host, Writes: writes("command"),
-			Note: "the earlier command is still running, and the changed one starts when that ends"})
+	p.publish("")
+	if p.drifts("quota") {
+		p.setQuota("", p.t.rootDataset(), p.spec.Resources.EphemeralStorage, "quota")
+	}
+	if p.drifts("provisioned") {
+		p.provisioned(new(true))
 	}
 }

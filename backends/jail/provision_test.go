@@ -30,7 +30,7 @@ func TestProvision_order(t *testing.T) {
 	b.equal("host", b.machine.Contents(), []string{
 		"bridge keel0 [10.0.60.1/24]",
 		"dataset tank/keel/base/15.0-web quota=0",
-		"dataset tank/keel/jails/web quota=0",
+		"dataset tank/keel/jails/web quota=17179869184",
 		"dataset tank/keel/volumes/web-data quota=8589934592",
 		"jail keel-web alive=true",
 		"limits keel-web cpu=150 memory=536870912",
@@ -183,8 +183,8 @@ func TestProvision_doesNotMountOverAnother(t *testing.T) {
 	d := b.machine.Driver()
 	b.do(d.Jails.Destroy(t.Context(), "keel-web"))
 	b.do(d.Mounts.Unmount(t.Context(), "/tank/keel/jails/web/var/db"))
-	b.do(d.Datasets.Create(t.Context(), "tank/other", 1))
-	b.do(d.Mounts.Mount(t.Context(), "/tank/other", "/tank/keel/jails/web", "/var/db"))
+	b.do(d.Datasets.Create(t.Context(), "tank/other", 1, nil))
+	b.do(d.Mounts.Mount(t.Context(), "/tank/other", "/tank/keel/jails/web", "/var/db", false))
 	b.pass(5 * time.Second)
 	b.fails("web", "mount /tank/keel/jails/web/var/db: exists already")
 	b.running("web", false)
@@ -202,7 +202,7 @@ func TestProvision_afterRebootKeepsTheRoot(t *testing.T) {
 	b.pass(0)
 	b.fails("web", "broken")
 	b.equal("after the failure", b.contents(), []string{
-		"dataset tank/keel/jails/web quota=0", "dataset tank/keel/volumes/web-data quota=8589934592",
+		"dataset tank/keel/jails/web quota=17179869184", "dataset tank/keel/volumes/web-data quota=8589934592",
 	})
 	b.machine.Fail("start", "keel-web", nil)
 	b.pass(5 * time.Second)
@@ -224,7 +224,7 @@ func TestProvision_volumeIsGone(t *testing.T) {
 	b.pass(5 * time.Second)
 	b.fails("web", "web had this volume, and it is gone: restore it, or import its pool")
 	b.running("web", false)
-	b.do(b.machine.Driver().Datasets.Create(t.Context(), volume, 0))
+	b.do(b.machine.Driver().Datasets.Create(t.Context(), volume, 0, nil))
 	b.pass(5 * time.Second)
 	b.ok("web")
 	b.running("web", true)
@@ -380,7 +380,7 @@ func TestProvision_withoutLimits(t *testing.T) {
 func TestProvision_rootOfAnotherImage(t *testing.T) {
 	b := newBench(t)
 	b.do(b.machine.AddImage(t.Context(), "tank/keel/base/old"))
-	b.do(b.machine.Driver().Datasets.Clone(t.Context(), "tank/keel/base/old", "tank/keel/jails/web"))
+	b.do(b.machine.Driver().Datasets.Clone(t.Context(), "tank/keel/base/old", "tank/keel/jails/web", 0))
 	b.up("web", nil)
 	b.equal("note", b.result("web").Steps[0].Step.Note,
 		"its root file system is a clone of base/old: delete the jail and apply it again (its volumes stay)")

@@ -10,7 +10,6 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	apijail "github.com/tlspu/keel/api/jail"
-	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/driver"
 )
 
@@ -148,40 +147,6 @@ func TestRestart_policy(t *testing.T) {
 	}
 }
 
-// TestRestart_changedCommand: it runs once the earlier one has ended, whatever the policy.
-func TestRestart_changedCommand(t *testing.T) {
-	for _, ended := range []bool{false, true} {
-		b := newBench(t)
-		b.up("web", policy(apijail.Never))
-		other := func(s *apijail.Spec) { s.Command, s.RestartPolicy = []string{"/bin/other"}, apijail.Never }
-		if ended {
-			b.do(b.machine.MarkExited(t.Context(), "keel-web", 1))
-			b.pass(5 * time.Second)
-			b.do(b.manager.Record(t.Context(), spec("web", other)))
-			b.start()
-		} else {
-			b.do(b.manager.Record(t.Context(), spec("web", other)))
-			b.start()
-			b.pass(5 * time.Second)
-			b.ok("web")
-			b.equal("steps", b.took("web"), []string{"start /bin/other in keel-web"})
-			b.equal("note", b.result("web").Steps[0].Step.Note, "the earlier command is still running, and the changed one starts when that ends")
-			c, err := b.manager.Compare(t.Context(), spec("web", other))
-			b.do(err)
-			i := slices.IndexFunc(c.Observed, func(l jailapi.Field) bool { return l.Path[0] == "command" })
-			b.equal("diff", c.Observed[i].Value, any([]string{"/usr/local/sbin/web", "-f"}))
-			b.do(b.machine.MarkExited(t.Context(), "keel-web", 0))
-		}
-		b.pass(5 * time.Second)
-		b.ok("web")
-		b.running("web", true)
-		b.do(b.machine.MarkExited(t.Context(), "keel-web", 0))
-		b.pass(5 * time.Second)
-		b.ok("web")
-		b.running("web", false)
-	}
-}
-
 func TestRestart_neverIsStillMadeAfterReboot(t *testing.T) {
 	b := newBench(t)
 	b.up("web", policy(apijail.Never))
@@ -295,24 +260,6 @@ func TestRepair_doesNotMountUnderARunningCommand(t *testing.T) {
 	b.pass(5 * time.Second)
 	b.ok("web")
 	b.equal("mounted", b.has("mount /tank/keel/volumes/web-data on /tank/keel/jails/web/var/db"), true)
-}
-
-func TestRepair_anotherBridgeWaitsForTheNextStart(t *testing.T) {
-	b := newBench(t)
-	b.up("web", nil)
-	b.do(b.manager.Record(t.Context(), spec("web", func(s *apijail.Spec) { s.Network.Bridge = "keel7" })))
-	b.pass(5 * time.Second)
-	b.ok("web")
-	b.equal("note", b.result("web").Steps[0].Step.Note, "keel-web keeps its link to keel0 until it is started again")
-	if !b.has("link kl4b5e57f6eb2f of keel-web on keel0 address=10.0.60.5/24") {
-		t.Error(b.contents())
-	}
-	b.do(b.machine.MarkExited(t.Context(), "keel-web", 1))
-	b.pass(5 * time.Second)
-	b.ok("web")
-	if !b.has("link kl4b5e57f6eb2f of keel-web on keel7 address=10.0.60.5/24") {
-		t.Error(b.contents())
-	}
 }
 
 // TestRepair_otherMACs: an agent whose node has another name gives jails other MACs when

@@ -46,6 +46,7 @@ func TestSchemas_areFresh(t *testing.T) {
 
 // beyond lists the errors of the parser that a JSON Schema cannot find.
 var beyond = []string{
+	"must be at least 8M",
 	"is reserved for the jail that serves Ingresses",
 	"is the network's own address", "is the broadcast address", "is the gateway", "a prefix length that is too short",
 	"must be at least 0.01 cores", "must be at most 65536 cores", "is not a decimal number of cores", // in a string

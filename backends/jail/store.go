@@ -2,6 +2,7 @@ package jail
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -9,46 +10,74 @@ import (
 	"slices"
 	"strings"
 
-	"gopkg.in/yaml.v3"
-
 	"github.com/tlspu/keel/api/document"
 	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/backends/jail/image"
 	"github.com/tlspu/keel/core/host"
 )
 
 // A Record is the stored state of a jail. Fields with omitempty may be missing in a file. A
 // later version that gives a field another meaning adds the key version.
 type Record struct {
-	Spec *apijail.Jail `yaml:"spec"`
+	Spec *apijail.Jail `json:"spec" yaml:"spec"`
 	// EpairOrdinal is for earlier versions, which named the jail's link by it.
-	EpairOrdinal int `yaml:"epair_ordinal"`
+	EpairOrdinal int `json:"epair_ordinal" yaml:"epair_ordinal"`
 	// Provisioning is set while the jail is being created and, as far as known, was not
 	// started. Otherwise restartPolicy Never could leave it incomplete.
-	Provisioning bool `yaml:"provisioning,omitempty"`
+	Provisioning bool `json:"provisioning,omitempty" yaml:"provisioning,omitempty"`
 	// Volumes are those that the jail has had, while Provisioning is set. Otherwise it has
 	// had all.
-	Volumes []string `yaml:"volumes,omitempty"`
-	// Ran is the command that was started last, if the spec has changed it since.
-	Ran []string `yaml:"ran,omitempty"`
+	Volumes []string `json:"volumes,omitempty" yaml:"volumes,omitempty"`
+	// Ran is how earlier versions recorded Outdated.
+	Ran []string `json:"ran,omitempty" yaml:"ran,omitempty"`
+	// Address is the assigned address, if the spec has none.
+	Address string `json:"address,omitempty" yaml:"address,omitempty"`
+	// Image is what the spec's reference resolved to at apply. It is nil for a base image.
+	Image *image.Image `json:"image,omitempty" yaml:"image,omitempty"`
+	// Instance tells this jail's root from those of deleted jails with the same name.
+	Instance int `json:"instance,omitempty" yaml:"instance,omitempty"`
+	// Outdated is set until a command that must be restarted has been stopped.
+	Outdated bool `json:"outdated,omitempty" yaml:"outdated,omitempty"`
+	// Stopped is set by keel stop.
+	Stopped bool `json:"stopped,omitempty" yaml:"stopped,omitempty"`
+	// Finished is set once the restart policy leaves the command stopped.
+	Finished *finishedRun `json:"finished,omitempty" yaml:"finished,omitempty"`
+	// Next replaces this record after its image is present and this jail is deleted.
+	Next *Record `json:"next,omitempty" yaml:"next,omitempty"`
 	// Deleting is set before anything is deleted.
-	Deleting bool `yaml:"deleting,omitempty"`
+	Deleting bool `json:"deleting,omitempty" yaml:"deleting,omitempty"`
 }
+
+type finishedRun struct {
+	Code *int `json:"code,omitempty" yaml:"code,omitempty"` // nil if unknown
+}
+
+// withNext returns the record and its replacement, which both reserve addresses, ports,
+// volumes and images. It returns nothing for an unreadable record.
+func (r Record) withNext() []Record {
+	switch {
+	case r.Spec == nil:
+		return nil
+	case r.Next != nil:
+		return []Record{r, *r.Next}
+	}
+	return []Record{r}
+}
+
+// imageID returns the image's dataset, relative to Keel's parent dataset.
+func (r *Record) imageID() string {
+	if r.Image != nil {
+		return r.Image.ID()
+	}
+	return r.Spec.Spec.Image
+}
+
+func (r *Record) address() string { return cmp.Or(r.Spec.Spec.Network.Address, r.Address) }
 
 // had reports whether a volume of the jail existed once.
 func (r *Record) had(volume string) bool {
 	return !r.Provisioning || slices.Contains(r.Volumes, volume)
-}
-
-// ran returns the value of Ran for a new spec.
-func (r *Record) ran(next *apijail.Jail) []string {
-	last := r.Ran
-	if last == nil {
-		last = r.Spec.Spec.Command
-	}
-	if r.Provisioning || slices.Equal(last, next.Spec.Command) {
-		return nil
-	}
-	return last
 }
 
 // A Store stores records as files <name>.yaml, private and synced, in the top directory
@@ -61,7 +90,7 @@ func NewStore(files *host.Tree) *Store { return &Store{files} }
 const suffix = ".yaml"
 
 // maxRecordSize is the maximum size of a record in bytes.
-const maxRecordSize = 1 << 20
+const maxRecordSize = 8 << 20
 
 // Load returns all records by name, and for each that cannot be read the reason. Keel
 // deletes jails according to records, so nothing is known of a jail without a readable one.
@@ -122,7 +151,7 @@ func parseRecord(data []byte, name string) (r Record, err error) {
 		return r, fmt.Errorf("a newer version of Keel wrote it (version %s): start that one", document.Quote(version.Text))
 	}
 	if err == nil {
-		err = document.Decoder{}.Decode(v, &r).Err()
+		err = document.Decoder{Secret: bytes.Contains(data, []byte("sensitive"))}.Decode(v, &r).Err()
 	}
 	if err != nil {
 		return r, err
@@ -130,13 +159,23 @@ func parseRecord(data []byte, name string) (r Record, err error) {
 	if r.Spec.Metadata.Name != name {
 		return r, fmt.Errorf("holds the jail %q, which does not match the file name", r.Spec.Metadata.Name)
 	}
-	return r, v.Get("spec").Locate(nil, r.Spec.Validate()).Err()
+	r.Outdated, r.Ran = r.Outdated || r.Ran != nil, nil
+	for _, one := range r.withNext() {
+		if err := v.Get("spec").Locate(nil, one.Spec.Validate()).Err(); err != nil {
+			return r, err
+		}
+		if apijail.CheckAddress(one.address()) != nil || len(one.command().Argv) == 0 || (one.Image == nil) != apijail.IsBaseImage(one.Spec.Spec.Image) {
+			return r, errors.New("lacks the address, image or command that was resolved at apply")
+		}
+		v = v.Get("next")
+	}
+	return r, nil
 }
 
 // Save writes a record and syncs it to disk.
 func (s *Store) Save(ctx context.Context, r *Record) error {
 	name := r.Spec.Metadata.Name
-	data, err := yaml.Marshal(r)
+	data, err := jailapi.Marshal(r, jailapi.YAML)
 	if err != nil {
 		return fmt.Errorf("write record of %s: %w", name, err)
 	}
@@ -154,4 +193,36 @@ func (s *Store) Remove(name string) error {
 		return fmt.Errorf("remove record of %s: %w", name, err)
 	}
 	return nil
+}
+
+// retiredSuffix marks the root of a deleted jail that still has to be destroyed.
+const retiredSuffix = ".retired"
+
+func (s *Store) retire(ctx context.Context, root string) error {
+	_, err := s.files.Put(ctx, "/"+root+retiredSuffix, strings.NewReader(""), host.Attr{Private: true})
+	return err
+}
+
+func (s *Store) forgetRetired(root string) error {
+	_, err := s.files.Remove("/" + root + retiredSuffix)
+	return err
+}
+
+func (s *Store) retired() (roots []string, err error) {
+	files, err := s.files.List("/")
+	for _, file := range files {
+		if root, ok := strings.CutSuffix(file, retiredSuffix); ok && root != "" {
+			roots = append(roots, root)
+		}
+	}
+	return roots, err
+}
+
+// freeInstance returns the lowest instance of a jail whose root is not retired.
+func (s *Store) freeInstance(name string) (instance int, err error) {
+	retired, err := s.retired()
+	for slices.Contains(retired, rootName(name, instance)) {
+		instance++
+	}
+	return instance, err
 }

@@ -43,15 +43,9 @@ func below(all map[string]driver.Dataset, parent string) (names []string) {
 
 // users returns the jails that declare a volume, sorted. It is safe for concurrent use.
 func (m *Manager) users(volume string) []string {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	jails := []string{}
-	for _, name := range slices.Sorted(maps.Keys(m.snapshots)) {
-		if j := m.snapshots[name].record.Spec; j != nil && slices.ContainsFunc(j.Spec.Volumes, func(v apijail.Volume) bool { return v.Name == volume }) {
-			jails = append(jails, name)
-		}
-	}
-	return jails
+	return m.jailsWhere(func(r Record) bool {
+		return slices.ContainsFunc(r.Spec.Spec.Volumes, func(v apijail.Volume) bool { return v.Name == volume && v.HostPath == "" })
+	})
 }
 
 // sharing returns a note for each volume that another jail declares too: a copied document
@@ -60,7 +54,7 @@ func (m *Manager) sharing(j *apijail.Jail) []drift.Outcome {
 	var notes []drift.Outcome
 	for _, v := range j.Spec.Volumes {
 		others := slices.DeleteFunc(m.users(v.Name), func(name string) bool { return name == j.Metadata.Name })
-		if len(others) > 0 {
+		if len(others) > 0 && v.HostPath == "" {
 			notes = append(notes, drift.Outcome{Step: drift.Step{
 				Text: fmt.Sprintf("share volume %s with jail %s", v.Name, strings.Join(others, " and jail ")),
 				Note: "they write to the same files",
@@ -115,16 +109,13 @@ func noVolume(name string) error {
 
 // checkSpace returns an error if a jail's new volumes exceed the pool's free space. A client is
 // waiting, so query errors are left for the reconcile loop to report.
-func (m *Manager) checkSpace(ctx context.Context, host *hostCache, j *apijail.Jail) error {
-	ctx, cancel := context.WithTimeout(ctx, jailapi.ResponseTimeout/2)
-	defer cancel()
-	l, err := host.list(ctx)
-	if err != nil || l.datasets.err != nil {
+func (m *Manager) checkSpace(ctx context.Context, l *listing, j *apijail.Jail) error {
+	if l.datasets.err != nil {
 		return nil
 	}
 	var sizes []int64
 	for _, v := range j.Spec.Volumes {
-		if _, there := l.datasets.value[volumeDataset(m.options.Pool, v.Name)]; !there {
+		if _, there := l.datasets.value[volumeDataset(m.options.Pool, v.Name)]; !there && v.HostPath == "" {
 			size, _ := v.Size.Bytes() // valid, as a caller checked
 			sizes = append(sizes, size)
 		}

@@ -137,10 +137,10 @@ const helpWidth = 60
 
 func (a *app) explainCommand() *cobra.Command {
 	return a.listing(&cobra.Command{
-		Use:   "explain HANDLER",
-		Short: "Explain the parameters of a handler",
+		Use:   "explain HANDLER|KIND",
+		Short: "Explain the parameters of a handler or the fields of a kind",
 		Long: `Explain the parameters of a handler: the keys below spec.params in a NodeConfig
-with the handler's name as spec.type.`,
+with the handler's name as spec.type. Given a kind, explain the fields of its spec.`,
 		Example: "  keel explain file\n" +
 			"  keel explain file -o json",
 		Args: func(_ *cobra.Command, args []string) error {
@@ -156,6 +156,16 @@ with the handler's name as spec.type.`,
 			return a.set.Handlers.Names(), cobra.ShellCompDirectiveNoFileComp
 		},
 	}, func(args []string) (any, [][]string, error) {
+		for _, kind := range a.allKinds() {
+			if kind.Explain != nil && hasName(args[0])(kind) {
+				rows := kind.Explain()
+				var fields []map[string]string
+				for _, row := range rows[1:] {
+					fields = append(fields, map[string]string{"name": row[0], "default": row[1], "help": row[2]})
+				}
+				return fields, rows, nil
+			}
+		}
 		h, err := a.set.Handlers.Lookup(args[0])
 		if err != nil {
 			return nil, nil, &usageError{err}

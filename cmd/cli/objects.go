@@ -44,6 +44,7 @@ one in the usage line. Use -o yaml or -o json for the full objects.`,
 		DisableFlagsInUseLine: true,
 	}
 	cmd = a.withSettings(cmd, "get", func(cmd *cobra.Command, args []string) error {
+		args = splitRefs(args)
 		if err := a.rejectExternalKind("get", args); err != nil {
 			return err
 		}
@@ -99,6 +100,7 @@ and name of a document are used. Each object is reported as "deleted" or "error"
 	}
 	cmd = a.withSettings(cmd, "delete", func(cmd *cobra.Command, args []string) error {
 		ctx := cmd.Context()
+		args = splitRefs(args)
 		if err := a.rejectExternalKind("delete", args); err != nil {
 			return err
 		}
@@ -214,6 +216,22 @@ func (l objectKinds) parse(args []string) (kind plugin.Kind, name string, err er
 		return l[0], args[0], nil
 	}
 	return kind, "", &usageError{plugin.Unknown("kind", args[0], l.names())}
+}
+
+// splitRefs turns "KIND/A KIND/B" into "KIND A B". It leaves other arguments unchanged.
+func splitRefs(args []string) []string {
+	var split []string
+	for _, arg := range args {
+		kind, name, ok := strings.Cut(arg, "/")
+		if split == nil {
+			split = []string{kind}
+		}
+		if !ok || kind != split[0] {
+			return args
+		}
+		split = append(split, name)
+	}
+	return split
 }
 
 // declared returns the objects that documents declare.

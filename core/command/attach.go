@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+	"golang.org/x/term"
 )
 
 // Streams are the standard streams of an interactive command. Out and Err are required
@@ -25,6 +26,8 @@ type Streams struct {
 	// Terminal, if set, allocates a pseudo-terminal whose output goes to Out, and delivers
 	// resize events. A value that is already queued sets the initial size.
 	Terminal <-chan Size
+	// Raw starts the terminal in raw mode, for a command that relays it to another terminal.
+	Raw bool
 }
 
 // Size is the size of a terminal in characters.
@@ -51,7 +54,7 @@ func (e Exec) Attach(ctx context.Context, c Cmd, s Streams) (status int, err err
 	if s.Terminal == nil {
 		err = l.pipes(child)
 	} else {
-		err = l.terminal(child, s.Terminal)
+		err = l.terminal(child, s)
 	}
 	if err == nil {
 		err = e.start(child)
@@ -106,7 +109,7 @@ func (l *stdio) pipes(child *exec.Cmd) error {
 	return errors.Join(err1, err2, err3)
 }
 
-func (l *stdio) terminal(child *exec.Cmd, sizes <-chan Size) error {
+func (l *stdio) terminal(child *exec.Cmd, s Streams) error {
 	user, program, err := openTerminal()
 	if err != nil {
 		return fmt.Errorf("open a terminal: %w", err)
@@ -115,11 +118,14 @@ func (l *stdio) terminal(child *exec.Cmd, sizes <-chan Size) error {
 	child.Stdin, child.Stdout, child.Stderr = program, program, program
 	child.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Setctty: true}
 	select {
-	case size := <-sizes:
+	case size := <-s.Terminal:
 		resize(user, size)
 	default:
 	}
-	return nil
+	if s.Raw {
+		_, err = term.MakeRaw(int(program.Fd()))
+	}
+	return err
 }
 
 // copyOutputs copies stdout and stderr, and closes the returned channel when both are

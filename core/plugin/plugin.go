@@ -53,6 +53,9 @@ type Kind struct {
 	// Get returns the objects of an agent or server, or only the one with the name if it
 	// is not empty.
 	Get func(ctx context.Context, env Env, name string) (Listing, error)
+	// Explain, if set, describes the fields of a document as rows of name, default and
+	// description. The first row is the heading.
+	Explain func() [][]string
 	// Delete deletes an object of an agent or server.
 	Delete func(ctx context.Context, env Env, name string) error
 }

@@ -12,6 +12,9 @@ components:
                 changed:
                     description: the record or the host
                     type: boolean
+                imageDigest:
+                    description: ImageDigest identifies the OCI image. It is empty for a base image.
+                    type: string
                 lastError:
                     description: LastError is the error of the last run, in one line. It is empty after a success.
                     type: string
@@ -19,16 +22,31 @@ components:
                     $ref: '#/components/schemas/Exit'
                 limits:
                     $ref: '#/components/schemas/Limits'
+                message:
+                    description: Message explains why the jail is not ready, if that is not an error.
+                    type: string
                 name:
                     type: string
                 observedSince:
                     format: date-time
                     type: string
+                oomKills:
+                    description: OOMKills counts the processes of the last start that exceeded the memory limit, on Linux.
+                    type: integer
                 phase:
                     type: string
                 pid:
                     description: of the command, on the host
                     type: integer
+                progressing:
+                    description: Progressing is true while the agent pulls an image or stops an outdated command.
+                    type: boolean
+                pullFailed:
+                    description: PullFailed is true if LastError comes from pulling the image.
+                    type: boolean
+                ready:
+                    description: Ready is true if the declared command passes its readiness probe or, without a probe, has stayed up for the agent's min-ready time.
+                    type: boolean
                 record:
                     $ref: '#/components/schemas/Record'
                 restarts:
@@ -55,6 +73,7 @@ components:
                 - name
                 - observedSince
                 - phase
+                - ready
                 - record
                 - restarts
                 - running
@@ -134,6 +153,12 @@ components:
                     type:
                         - integer
                         - "null"
+                output:
+                    description: the last lines; empty if the spec has sensitive values
+                    type: string
+                reason:
+                    description: OOMKilled, or empty
+                    type: string
             required:
                 - code
             type: object
@@ -160,6 +185,24 @@ components:
                 - path
                 - value
             type: object
+        Image:
+            description: An Image is an unpacked image on the host.
+            properties:
+                digest:
+                    description: empty for a base image
+                    type: string
+                jails:
+                    description: the jails that use it
+                    items:
+                        type: string
+                    type: array
+                name:
+                    description: empty if its tag has moved to another image
+                    type: string
+            required:
+                - jails
+                - name
+            type: object
         JailStatus:
             description: A JailStatus is what the agent knew about a jail after its last run.
             properties:
@@ -168,6 +211,9 @@ components:
                     type: string
                 backoff:
                     $ref: '#/components/schemas/Backoff'
+                imageDigest:
+                    description: ImageDigest identifies the OCI image. It is empty for a base image.
+                    type: string
                 lastError:
                     description: LastError is the error of the last run, in one line. It is empty after a success.
                     type: string
@@ -175,16 +221,31 @@ components:
                     $ref: '#/components/schemas/Exit'
                 limits:
                     $ref: '#/components/schemas/Limits'
+                message:
+                    description: Message explains why the jail is not ready, if that is not an error.
+                    type: string
                 name:
                     type: string
                 observedSince:
                     format: date-time
                     type: string
+                oomKills:
+                    description: OOMKills counts the processes of the last start that exceeded the memory limit, on Linux.
+                    type: integer
                 phase:
                     type: string
                 pid:
                     description: of the command, on the host
                     type: integer
+                progressing:
+                    description: Progressing is true while the agent pulls an image or stops an outdated command.
+                    type: boolean
+                pullFailed:
+                    description: PullFailed is true if LastError comes from pulling the image.
+                    type: boolean
+                ready:
+                    description: Ready is true if the declared command passes its readiness probe or, without a probe, has stayed up for the agent's min-ready time.
+                    type: boolean
                 record:
                     $ref: '#/components/schemas/Record'
                 restarts:
@@ -206,6 +267,7 @@ components:
                 - name
                 - observedSince
                 - phase
+                - ready
                 - record
                 - restarts
                 - running
@@ -219,6 +281,9 @@ components:
                     type: string
                 notEnforced:
                     description: NotEnforced is the reason why the host does not enforce them, or empty.
+                    type: string
+                quotaNotEnforced:
+                    description: QuotaNotEnforced is the same for the sizes of the root and the volumes.
                     type: string
             required: []
             type: object
@@ -239,6 +304,25 @@ components:
                 - name
                 - size
             type: object
+        Progress:
+            description: Progress is the state of an image pull. The last one has Done or Error set.
+            properties:
+                complete:
+                    description: compressed bytes
+                    type: integer
+                digest:
+                    type: string
+                done:
+                    type: boolean
+                error:
+                    type: string
+                total:
+                    type: integer
+            required:
+                - complete
+                - digest
+                - total
+            type: object
         Record:
             description: A Record is what the agent has stored of a jail. Spec is nil if the record is unreadable.
             properties:
@@ -248,6 +332,9 @@ components:
                     type: integer
                 spec:
                     $ref: jail.schema.json
+                stopped:
+                    description: by keel stop
+                    type: boolean
             required:
                 - deleting
                 - epair_ordinal
@@ -305,6 +392,105 @@ info:
     version: "1"
 openapi: 3.1.0
 paths:
+    /images:
+        get:
+            description: GetImages lists []Image, sorted by name. It waits for the host.
+            responses:
+                "200":
+                    content:
+                        application/json:
+                            schema:
+                                items:
+                                    $ref: '#/components/schemas/Image'
+                                type: array
+                        application/yaml:
+                            schema:
+                                items:
+                                    $ref: '#/components/schemas/Image'
+                                type: array
+                    description: See the description of the endpoint
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: '#/components/schemas/Error'
+                        application/yaml:
+                            schema:
+                                $ref: '#/components/schemas/Error'
+                    description: An error
+            summary: GetImages lists []Image, sorted by name
+    /images/{name}:
+        delete:
+            description: 'DeleteImage removes an image by name or digest. 409: a jail uses it.'
+            parameters:
+                - in: path
+                  name: name
+                  required: true
+                  schema:
+                    type: string
+            responses:
+                "200":
+                    description: See the description of the endpoint
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: '#/components/schemas/Error'
+                        application/yaml:
+                            schema:
+                                $ref: '#/components/schemas/Error'
+                    description: An error
+            summary: DeleteImage removes an image by name or digest
+        put:
+            description: ImportImage imports the archive in the body, and responds with 200 when it is unpacked.
+            parameters:
+                - in: path
+                  name: name
+                  required: true
+                  schema:
+                    type: string
+            responses:
+                "200":
+                    description: See the description of the endpoint
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: '#/components/schemas/Error'
+                        application/yaml:
+                            schema:
+                                $ref: '#/components/schemas/Error'
+                    description: An error
+            summary: ImportImage imports the archive in the body, and responds with 200 when it is unpacked
+    /images/{name}/pull:
+        post:
+            description: PullImage pulls an image. The response is a stream of Progress, one JSON value per line.
+            parameters:
+                - in: path
+                  name: name
+                  required: true
+                  schema:
+                    type: string
+            responses:
+                "200":
+                    content:
+                        application/json:
+                            schema:
+                                $ref: '#/components/schemas/Progress'
+                        application/yaml:
+                            schema:
+                                $ref: '#/components/schemas/Progress'
+                    description: See the description of the endpoint
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: '#/components/schemas/Error'
+                        application/yaml:
+                            schema:
+                                $ref: '#/components/schemas/Error'
+                    description: An error
+            summary: PullImage pulls an image
     /jails:
         get:
             description: GetJails lists []JailStatus, sorted by name.
@@ -392,7 +578,7 @@ paths:
                     description: An error
             summary: GetJail returns a JailStatus
         put:
-            description: 'PutJail stores a document of kind Jail, and runs the jail once. The response is Applied: 200 if the jail is as declared, 202 if it is stored and the agent still works on it (see LastError). It comes within ResponseTimeout, even if the run takes longer. Nothing is stored after 400 (invalid), 409 (a field that cannot change, or the address of another jail), 503 (the agent is busy) and 507 (does not fit the host).'
+            description: 'PutJail stores a document of kind Jail, and runs the jail once. The response is Applied: 200 if the jail is as declared, 202 if it is stored and the agent still works on it (see LastError). It comes within ResponseTimeout, even if the run takes longer. Nothing is stored after 400 (invalid), 409 (a field that cannot change, or the address of another jail), 503 (the agent is busy) and 507 (does not fit the host). With ?recreate=true, immutable fields may change and the image''s tag is resolved again.'
             parameters:
                 - in: path
                   name: name
@@ -508,7 +694,7 @@ paths:
             summary: ExecJail runs a command in a running jail
     /jails/{name}/logs:
         get:
-            description: GetLogs returns the output of the jail's command as text/plain, the oldest first. With ?follow=true the response goes on until the client closes the connection.
+            description: GetLogs returns the output of the jail's command as text/plain, the oldest first. With ?follow=true the response goes on until the client closes the connection. With ?tail=N it starts with the last N lines.
             parameters:
                 - in: path
                   name: name
@@ -532,6 +718,136 @@ paths:
                                 $ref: '#/components/schemas/Error'
                     description: An error
             summary: GetLogs returns the output of the jail's command as text/plain, the oldest first
+    /jails/{name}/restart:
+        post:
+            description: RestartJail stops a jail and starts it again. It responds like PutJail.
+            parameters:
+                - in: path
+                  name: name
+                  required: true
+                  schema:
+                    type: string
+            responses:
+                "200":
+                    content:
+                        application/json:
+                            schema:
+                                $ref: '#/components/schemas/Applied'
+                        application/yaml:
+                            schema:
+                                $ref: '#/components/schemas/Applied'
+                    description: See the description of the endpoint
+                "202":
+                    content:
+                        application/json:
+                            schema:
+                                $ref: '#/components/schemas/Applied'
+                        application/yaml:
+                            schema:
+                                $ref: '#/components/schemas/Applied'
+                    description: See the description of the endpoint
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: '#/components/schemas/Error'
+                        application/yaml:
+                            schema:
+                                $ref: '#/components/schemas/Error'
+                    description: An error
+            summary: RestartJail stops a jail and starts it again
+    /jails/{name}/start:
+        post:
+            description: StartJail starts a stopped or finished jail. It responds like PutJail.
+            parameters:
+                - in: path
+                  name: name
+                  required: true
+                  schema:
+                    type: string
+            responses:
+                "200":
+                    content:
+                        application/json:
+                            schema:
+                                $ref: '#/components/schemas/Applied'
+                        application/yaml:
+                            schema:
+                                $ref: '#/components/schemas/Applied'
+                    description: See the description of the endpoint
+                "202":
+                    content:
+                        application/json:
+                            schema:
+                                $ref: '#/components/schemas/Applied'
+                        application/yaml:
+                            schema:
+                                $ref: '#/components/schemas/Applied'
+                    description: See the description of the endpoint
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: '#/components/schemas/Error'
+                        application/yaml:
+                            schema:
+                                $ref: '#/components/schemas/Error'
+                    description: An error
+            summary: StartJail starts a stopped or finished jail
+    /jails/{name}/stop:
+        post:
+            description: StopJail stops a jail until StartJail, even across reboots. It responds like PutJail.
+            parameters:
+                - in: path
+                  name: name
+                  required: true
+                  schema:
+                    type: string
+            responses:
+                "200":
+                    content:
+                        application/json:
+                            schema:
+                                $ref: '#/components/schemas/Applied'
+                        application/yaml:
+                            schema:
+                                $ref: '#/components/schemas/Applied'
+                    description: See the description of the endpoint
+                "202":
+                    content:
+                        application/json:
+                            schema:
+                                $ref: '#/components/schemas/Applied'
+                        application/yaml:
+                            schema:
+                                $ref: '#/components/schemas/Applied'
+                    description: See the description of the endpoint
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: '#/components/schemas/Error'
+                        application/yaml:
+                            schema:
+                                $ref: '#/components/schemas/Error'
+                    description: An error
+            summary: StopJail stops a jail until StartJail, even across reboots
+    /shutdown:
+        post:
+            description: Shutdown begins to stop all jails gracefully. They start again with the next agent.
+            responses:
+                "200":
+                    description: See the description of the endpoint
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: '#/components/schemas/Error'
+                        application/yaml:
+                            schema:
+                                $ref: '#/components/schemas/Error'
+                    description: An error
+            summary: Shutdown begins to stop all jails gracefully
     /volumes:
         get:
             description: GetVolumes lists []Volume, sorted by name. It waits for the host.

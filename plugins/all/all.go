@@ -6,7 +6,6 @@ import (
 	"github.com/tlspu/keel/backends/appliance"
 	"github.com/tlspu/keel/backends/jail/agent"
 	"github.com/tlspu/keel/backends/jail/client"
-	"github.com/tlspu/keel/backends/jail/driver/freebsd"
 	"github.com/tlspu/keel/backends/kubernetes/controller"
 	"github.com/tlspu/keel/backends/kubernetes/kataagent"
 	"github.com/tlspu/keel/backends/kubernetes/nodeagent"
@@ -35,7 +34,7 @@ func backends() *plugin.Registry[plugin.Backend] {
 	r.Register("jail", plugin.Backend{
 		Name: "jail", Summary: "manage the jails of a host",
 		Kinds:    client.Kinds(),
-		Commands: append(append(agent.Commands(), freebsd.PreflightCommand()), client.Commands()...),
+		Commands: append(agent.Commands(), client.Commands()...),
 	})
 	r.Register("kubernetes", plugin.Backend{
 		Name: "kubernetes", Summary: "manage the hosts below the nodes of a cluster",

@@ -3,6 +3,7 @@ package contract
 import (
 	"errors"
 	"io"
+	"os"
 	"strings"
 	"testing"
 
@@ -80,7 +81,11 @@ func JailDriver(t *testing.T, h JailHost) {
 		{"network: a link to another bridge is ErrExists", (*jailBench).otherBridge},
 		{"network: a link that is not Keel's is ErrExists", (*jailBench).foreignLink},
 		{"network: detached while running, and again", (*jailBench).detached},
-		{"network: a link outlives its jail and can be used again", (*jailBench).orphan},
+		{"network: unused gateways are pruned", (*jailBench).pruned},
+		{"network: ports are published, replaced and pruned", (*jailBench).published},
+		{"dataset: a root has a quota", (*jailBench).rootQuota},
+		{"dataset: appears only with its complete content", (*jailBench).filled},
+		{"network: a link can be used again after its jail was destroyed", (*jailBench).orphan},
 	}
 	if h.Unlimited != nil {
 		scenarios = append(scenarios, scenario{"jail: a host without limits says so", (*jailBench).unlimited})
@@ -121,7 +126,7 @@ func (b *jailBench) path(name string) string { return b.d.Datasets.Path(b.datase
 // jail creates a jail with its own root.
 func (b *jailBench) jail(name string) {
 	b.Helper()
-	b.do(b.d.Datasets.Clone(b.Context(), b.h.Image, b.dataset(name)))
+	b.do(b.d.Datasets.Clone(b.Context(), b.h.Image, b.dataset(name), 0))
 	b.do(b.d.Jails.Create(b.Context(), driver.Config{Name: name, Hostname: name, Root: b.path(name)}))
 }
 
@@ -196,7 +201,7 @@ func (b *jailBench) createdJail() {
 
 func (b *jailBench) secondJail() {
 	b.jail("ka")
-	b.do(b.d.Datasets.Clone(b.Context(), b.h.Image, b.dataset("kb")))
+	b.do(b.d.Datasets.Clone(b.Context(), b.h.Image, b.dataset("kb"), 0))
 	b.is(b.d.Jails.Create(b.Context(), driver.Config{Name: "ka", Hostname: "ka", Root: b.path("kb")}), driver.ErrExists)
 	b.equal("jail", b.jails()["ka"].Root, b.path("ka"))
 }
@@ -214,10 +219,10 @@ func (b *jailBench) limits() {
 		b.Errorf("a new jail has limits: %v", l)
 	}
 	b.do(j.SetLimits(ctx, "ka", driver.Limits{CPU: 200, Memory: 1 << 30}))
-	b.do(j.SetLimits(ctx, "ka", driver.Limits{CPU: 50, Memory: 1 << 28}))
+	b.do(j.SetLimits(ctx, "ka", driver.Limits{CPU: 50, Memory: 1 << 28, PIDs: 64}))
 	b.do(j.Destroy(ctx, "ka"))
 	l, _ := in()
-	b.equal("limits", l, driver.Limits{CPU: 50, Memory: 1 << 28})
+	b.equal("limits", l, driver.Limits{CPU: 50, Memory: 1 << 28, PIDs: 64})
 	b.do(j.RemoveLimits(ctx, "ka"))
 	b.do(j.RemoveLimits(ctx, "ka"))
 	if l, ok := in(); ok {
@@ -229,7 +234,7 @@ func (b *jailBench) absentDataset() {
 	ctx, d := b.Context(), b.d.Datasets
 	b.is(d.Destroy(ctx, b.dataset("ka")), driver.ErrNotFound)
 	b.is(d.SetQuota(ctx, b.dataset("ka"), 1<<20), driver.ErrNotFound)
-	b.is(d.Clone(ctx, b.h.Image+"-none", b.dataset("ka")), driver.ErrNotFound)
+	b.is(d.Clone(ctx, b.h.Image+"-none", b.dataset("ka"), 0), driver.ErrNotFound)
 	if _, ok := b.datasets()[b.dataset("ka")]; ok {
 		b.Error("a clone of nothing is listed")
 	}
@@ -237,9 +242,9 @@ func (b *jailBench) absentDataset() {
 
 func (b *jailBench) clones() {
 	ctx, d := b.Context(), b.d.Datasets
-	b.do(d.Clone(ctx, b.h.Image, b.dataset("ka")))
-	b.do(d.Clone(ctx, b.h.Image, b.dataset("kb")))
-	b.is(d.Clone(ctx, b.h.Image, b.dataset("ka")), driver.ErrExists)
+	b.do(d.Clone(ctx, b.h.Image, b.dataset("ka"), 0))
+	b.do(d.Clone(ctx, b.h.Image, b.dataset("kb"), 0))
+	b.is(d.Clone(ctx, b.h.Image, b.dataset("ka"), 0), driver.ErrExists)
 	for _, name := range []string{b.h.Image, b.dataset("ka"), b.dataset("kb")} {
 		if _, ok := b.datasets()[name]; !ok {
 			b.Errorf("%s is not listed", name)
@@ -256,19 +261,44 @@ func (b *jailBench) volume() {
 		b.Helper()
 		b.equal("quota", b.datasets()[b.dataset("v")].Quota, want)
 	}
-	b.do(d.Create(ctx, b.dataset("v"), 64<<20))
+	b.do(d.Create(ctx, b.dataset("v"), 64<<20, nil))
 	quota(64 << 20)
-	b.do(d.Create(ctx, b.dataset("v"), 128<<20))
+	b.do(d.Create(ctx, b.dataset("v"), 128<<20, nil))
 	quota(64 << 20)
 	b.do(d.SetQuota(ctx, b.dataset("v"), 128<<20))
 	quota(128 << 20)
+}
+
+func (b *jailBench) rootQuota() {
+	b.do(b.d.Datasets.CanDestroy(b.Context(), b.dataset("ka")))
+	b.do(b.d.Datasets.Clone(b.Context(), b.h.Image, b.dataset("ka"), 1<<30))
+	b.equal("quota", b.datasets()[b.dataset("ka")].Quota, int64(1<<30))
+	b.do(b.d.Datasets.CanDestroy(b.Context(), b.dataset("ka")))
+}
+
+func (b *jailBench) filled() {
+	if b.d.OS == "" {
+		return // a simulation has no files
+	}
+	listed := func() bool { _, ok := b.datasets()[b.dataset("v")]; return ok }
+	for _, result := range []error{io.ErrUnexpectedEOF, nil} {
+		b.is(b.d.Datasets.Create(b.Context(), b.dataset("v"), 64<<20, func(dir string) error {
+			b.equal("listed while it is filled", listed(), false)
+			b.do(os.Mkdir(dir+"/data", 0o755))
+			return result
+		}), result)
+		b.equal("listed", listed(), result == nil)
+	}
+	b.do(b.d.Datasets.Create(b.Context(), b.dataset("v"), 64<<20, func(string) error { return errors.New("filled twice") }))
 }
 
 func (b *jailBench) destroyAtOnce() {
 	b.jail("ka")
 	b.start("ka")
 	b.do(b.d.Jails.Destroy(b.Context(), "ka"))
-	b.do(b.d.Datasets.Destroy(b.Context(), b.dataset("ka")))
+	if err := b.d.Datasets.Destroy(b.Context(), b.dataset("ka")); !errors.Is(err, driver.ErrDying) {
+		b.do(err)
+	}
 }
 
 func (b *jailBench) busyByJail() {
@@ -282,9 +312,9 @@ func (b *jailBench) busyByJail() {
 // mount creates a root and a volume and mounts it on /data.
 func (b *jailBench) mount() (source, target string) {
 	b.Helper()
-	b.do(b.d.Datasets.Clone(b.Context(), b.h.Image, b.dataset("ka")))
-	b.do(b.d.Datasets.Create(b.Context(), b.dataset("v"), 64<<20))
-	b.do(b.d.Mounts.Mount(b.Context(), b.path("v"), b.path("ka"), "/data/deep"))
+	b.do(b.d.Datasets.Clone(b.Context(), b.h.Image, b.dataset("ka"), 0))
+	b.do(b.d.Datasets.Create(b.Context(), b.dataset("v"), 64<<20, nil))
+	b.do(b.d.Mounts.Mount(b.Context(), b.path("v"), b.path("ka"), "/data/deep", false))
 	return b.path("v"), b.path("ka") + "/data/deep"
 }
 
@@ -304,31 +334,31 @@ func (b *jailBench) mounted() {
 
 func (b *jailBench) mountedTwice() {
 	source, target := b.mount()
-	b.do(b.d.Datasets.Create(b.Context(), b.dataset("w"), 64<<20))
-	b.do(b.d.Mounts.Mount(b.Context(), b.path("w"), b.path("ka"), "/data/deep/er"))
-	b.do(b.d.Mounts.Mount(b.Context(), source, b.path("ka"), "/data/deep"))
+	b.do(b.d.Datasets.Create(b.Context(), b.dataset("w"), 64<<20, nil))
+	b.do(b.d.Mounts.Mount(b.Context(), b.path("w"), b.path("ka"), "/data/deep/er", false))
+	b.do(b.d.Mounts.Mount(b.Context(), source, b.path("ka"), "/data/deep", false))
 	b.equal("mounts", b.mountsOn(target), []string{source})
 }
 
 func (b *jailBench) mountedOver() {
 	source, target := b.mount()
-	b.do(b.d.Datasets.Create(b.Context(), b.dataset("w"), 64<<20))
-	b.is(b.d.Mounts.Mount(b.Context(), b.path("w"), b.path("ka"), "/data/deep"), driver.ErrExists)
+	b.do(b.d.Datasets.Create(b.Context(), b.dataset("w"), 64<<20, nil))
+	b.is(b.d.Mounts.Mount(b.Context(), b.path("w"), b.path("ka"), "/data/deep", false), driver.ErrExists)
 	b.equal("mounts", b.mountsOn(target), []string{source})
 }
 
 func (b *jailBench) mountedInJail() {
 	source, target := b.mount()
 	b.do(b.d.Jails.Create(b.Context(), driver.Config{Name: "ka", Hostname: "ka", Root: b.path("ka")}))
-	b.do(b.d.Mounts.Mount(b.Context(), source, b.path("ka"), "/data/deep"))
-	b.is(b.d.Mounts.Mount(b.Context(), source, b.path("ka"), "/other"), driver.ErrBusy)
+	b.do(b.d.Mounts.Mount(b.Context(), source, b.path("ka"), "/data/deep", false))
+	b.is(b.d.Mounts.Mount(b.Context(), source, b.path("ka"), "/other", false), driver.ErrBusy)
 	b.equal("mounts", append(b.mountsOn(target), b.mountsOn(b.path("ka")+"/other")...), []string{source})
 }
 
 func (b *jailBench) mountedNothing() {
-	b.do(b.d.Datasets.Clone(b.Context(), b.h.Image, b.dataset("ka")))
-	b.is(b.d.Mounts.Mount(b.Context(), b.path("v"), b.path("ka"), "/data"), driver.ErrNotFound)
-	b.is(b.d.Mounts.Mount(b.Context(), b.path("ka"), b.path("kb"), "/data"), driver.ErrNotFound)
+	b.do(b.d.Datasets.Clone(b.Context(), b.h.Image, b.dataset("ka"), 0))
+	b.is(b.d.Mounts.Mount(b.Context(), b.path("v"), b.path("ka"), "/data", false), driver.ErrNotFound)
+	b.is(b.d.Mounts.Mount(b.Context(), b.path("ka"), b.path("kb"), "/data", false), driver.ErrNotFound)
 	b.equal("mounts", b.mountsOn(b.path("ka")+"/data"), []string(nil))
 }
 

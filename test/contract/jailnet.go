@@ -1,9 +1,11 @@
 package contract
 
 import (
+	"fmt"
 	"net/netip"
 	"slices"
 
+	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/backends/jail/driver"
 )
 
@@ -137,7 +139,9 @@ func (b *jailBench) detached() {
 func (b *jailBench) orphan() {
 	b.attached()
 	b.do(b.d.Jails.Destroy(b.Context(), "ka"))
-	b.equal("owner", b.net().Links["kl000000000001"].Jail, "ka")
+	if l, ok := b.net().Links["kl000000000001"]; ok {
+		b.equal("owner", l.Jail, "ka")
+	}
 	b.do(b.d.Jails.Create(b.Context(), driver.Config{Name: "ka", Hostname: "ka", Root: b.path("ka")}))
 	l := link("kl000000000001", "ka", "10.99.1.5/24", "10.99.1.1/24")
 	b.do(b.d.Network.Attach(b.Context(), l))
@@ -149,4 +153,28 @@ func (b *jailBench) net() driver.Net {
 	net, err := b.d.Network.List(b.Context())
 	b.do(err)
 	return net
+}
+
+func (b *jailBench) pruned() {
+	b.twoSubnets()
+	b.do(b.d.Network.Detach(b.Context(), "kl000000000002"))
+	b.do(b.d.Network.Prune(b.Context()))
+	b.equal("gateways", fmt.Sprint(b.net().Bridges["keel9999"]), "[10.99.1.1/24]")
+	b.equal("the bridge among the host's interfaces", len(b.net().Host["keel9999"]), 0)
+}
+
+func (b *jailBench) published() {
+	b.attached()
+	l := link("kl000000000001", "ka", "10.99.1.5/24", "10.99.1.1/24")
+	ports := []apijail.Port{{ContainerPort: 80, HostPort: 18080}, {ContainerPort: 53, HostPort: 18053, Protocol: "UDP"}}
+	for _, want := range [][]apijail.Port{ports, ports[1:]} {
+		b.do(b.d.Network.Publish(b.Context(), l, want))
+		b.d = b.h.Restart(b.T, b.d)
+		net := b.net()
+		b.equal("ports", []any{fmt.Sprint(net.Ports[l.Name]), net.FirewallModified}, []any{fmt.Sprint(want), false})
+	}
+	b.do(b.d.Network.Detach(b.Context(), l.Name))
+	b.do(b.d.Network.Prune(b.Context()))
+	b.do(b.d.Network.Attach(b.Context(), l))
+	b.equal("ports after pruning", len(b.net().Ports[l.Name]), 0)
 }

@@ -226,12 +226,12 @@ func (b *apiBench) failing() {
 
 func (b *apiBench) immutable() {
 	b.applied()
-	b.fails(b.apply(false, "8G", "9G").Err, report.ExitConflict, "spec.volumes")
-	b.fails(b.apply(true, "8G", "9G").Err, report.ExitConflict, "spec.volumes")
+	b.fails(b.apply(false, "8G", "7G").Err, report.ExitConflict, "spec.volumes")
+	b.fails(b.apply(true, "8G", "7G").Err, report.ExitConflict, "spec.volumes")
 	warned := func(f drift.Finding) bool {
 		return f.Verdict == drift.Drift && strings.Contains(f.Note, "cannot change")
 	}
-	if r := b.compare("8G", "9G"); !slices.ContainsFunc(r.Before, warned) {
+	if r := b.compare("8G", "7G"); !slices.ContainsFunc(r.Before, warned) {
 		b.Errorf("no drift has a note: %+v", r.Before)
 	}
 }

@@ -10,19 +10,15 @@ import (
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
+
+	"github.com/tlspu/keel/test/parts"
 )
 
 // keel builds the binary and returns its directory.
 func keel(t testing.TB) string {
 	t.Helper()
 	dependOnKeel(t)
-	dir := t.TempDir()
-	cmd := exec.Command("go", "build", "-o", filepath.Join(dir, "keel"), "github.com/tlspu/keel/cmd/keel")
-	cmd.Env = append(os.Environ(), "CGO_ENABLED=0")
-	if out, err := cmd.CombinedOutput(); err != nil {
-		t.Fatalf("go build: %v\n%s", err, out)
-	}
-	return dir
+	return parts.Keel(t)
 }
 
 // dependOnKeel reads the sources of the binary and its image, and the files that these

@@ -47,9 +47,9 @@ if [ "$CONTAINERS" = true ]; then
 	done
 	ln -s null dev/kmsg
 	# An overlay cannot hold another overlay's upper directory.
-	for dir in containerd kubelet; do
-		mkdir -p "$DISK/$dir" var/lib/$dir
-		mount --bind "$DISK/$dir" var/lib/$dir
+	for dir in lib/containerd lib/kubelet db/keel; do
+		mkdir -p "$DISK/$dir" var/$dir
+		mount --bind "$DISK/$dir" var/$dir
 	done
 fi
 echo "$NAME" >etc/hostname

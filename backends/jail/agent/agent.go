@@ -8,15 +8,21 @@ import (
 	"io/fs"
 	"log/slog"
 	"net"
+	"net/netip"
 	"os"
 	"path/filepath"
+	"runtime"
+	"slices"
 	"strings"
 	"sync"
 	"time"
 
+	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail"
 	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/driver/linux"
+	"github.com/tlspu/keel/backends/jail/image"
 	"github.com/tlspu/keel/backends/jail/supervisor"
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/daemon"
@@ -33,6 +39,7 @@ type agent struct {
 	drv     driver.Driver
 	manager *jail.Manager
 	runs    *supervisor.Supervisor
+	images  *image.Store
 	health  daemon.Health
 	metrics *metrics
 	server  *daemon.Server
@@ -76,9 +83,28 @@ func (a *agent) release() {
 
 // openHost opens the state directory, the driver and the records.
 func (a *agent) openHost(ctx context.Context, s settings) error {
+	s.Driver = cmp.Or(s.Driver, runtime.GOOS)
+	subnet, err := netip.ParsePrefix(s.Subnet)
+	if err != nil || !subnet.Addr().Is4() || apijail.CheckAddress(netip.PrefixFrom(apijail.Gateway(subnet).Addr().Next(), subnet.Bits()).String()) != nil {
+		return report.Invalid(fmt.Errorf("subnet %q: must be an IPv4 subnet with room for jails, such as 10.77.0.0/22", s.Subnet))
+	}
+	if i := slices.IndexFunc(s.HostPaths, func(dir string) bool { return !filepath.IsAbs(dir) }); i >= 0 {
+		return report.Invalid(fmt.Errorf("allow-host-path %q: must be an absolute path", s.HostPaths[i]))
+	}
 	open, err := drivers().Lookup(s.Driver)
 	if err != nil {
 		return &report.ExitError{Code: report.ExitInvalid, Err: err}
+	}
+	if s.Driver != "memory" && a.env.UID != 0 {
+		return &report.ExitError{Code: report.ExitNeedsRoot, Err: errors.New("managing jails requires root: run keel as root, or simulate a host with --driver memory")}
+	}
+	if s.Driver == "linux" {
+		// Bridges, cgroups and the firewall belong to the host, whatever the state directory.
+		_, tree, unlock, err := openState(ctx, linux.RunDir)
+		if err != nil {
+			return fmt.Errorf("only one agent per host can use the linux driver: %w", err)
+		}
+		a.close, s.Pool = append(a.close, unlock, func() { _ = tree.Close() }), linux.Pool
 	}
 	dir, state, unlock, err := openState(ctx, s.StateDir)
 	if errors.Is(err, fs.ErrPermission) {
@@ -98,18 +124,41 @@ func (a *agent) openHost(ctx context.Context, s settings) error {
 			return fmt.Errorf("find the UUID of this host: %w: name it with --node-id", err)
 		}
 	}
-	a.drv, err = open(driverOptions{Run: command.Exec{}, Root: "/", Pool: s.Pool, Runs: a.runs, State: state, UID: a.env.UID, Now: a.env.Now})
+	a.drv, err = open(driverOptions{Run: command.Exec{}, Root: "/", Pool: s.Pool, Runs: a.runs, State: state, Dir: dir, Now: a.env.Now})
 	if err != nil {
 		return err
 	}
 	if _, err := a.drv.Jails.List(ctx); errors.Is(err, fs.ErrNotExist) { // after other errors the agent retries
 		return fmt.Errorf("driver %s does not work on this system: %w: simulate a host with --driver memory", s.Driver, err)
 	}
+	if err := a.openImages(s, dir); err != nil {
+		return err
+	}
 	a.manager, err = jail.NewManager(ctx, jail.Options{
 		Driver: a.drv, Store: jail.NewStore(state), Pool: s.Pool, Node: node, Now: a.env.Now, Done: a.report,
-		Begin: a.begin, Options: drift.Options{Hook: s.hook},
+		Images: a.images, Subnet: subnet, HostPaths: s.HostPaths, MinReady: s.MinReady, LastLines: a.runs.LastLines,
+		ResolvConfs: []string{"/etc/resolv.conf", "/run/systemd/resolve/resolv.conf"},
+		Begin:       a.begin, Options: drift.Options{Hook: s.hook},
 	})
 	a.metrics = newMetrics(a.manager)
+	return err
+}
+
+func (a *agent) openImages(s settings, dir string) error {
+	size, err := apijail.Memory(s.MaxImageSize).Bytes()
+	if err != nil {
+		return report.Invalid(fmt.Errorf("max-image-size %q %w", s.MaxImageSize, err))
+	}
+	if s.RegistryTimeout <= 0 {
+		return report.Invalid(errors.New("registry-timeout must be greater than 0"))
+	}
+	a.images, err = image.Open(image.Options{
+		Driver: a.drv, Parent: s.Pool + "/keel", Dir: dir + "/images",
+		CAFile: s.RegistryCA, Insecure: s.InsecureRegistries, MaxSize: size, Timeout: s.RegistryTimeout,
+	})
+	if err == nil {
+		a.close = append(a.close, func() { _ = a.images.Close() })
+	}
 	return err
 }
 
@@ -185,7 +234,7 @@ func (a *agent) run(ctx context.Context) error {
 	defer a.release()
 	running, stop := context.WithCancel(ctx)
 	defer stop()
-	api := &api{log: a.log, manager: a.manager, drv: a.drv, runs: a.runs, now: a.env.Now, timeout: jailapi.ResponseTimeout - 2*time.Second}
+	api := &api{log: a.log, manager: a.manager, drv: a.drv, runs: a.runs, images: a.images, now: a.env.Now, timeout: jailapi.ResponseTimeout - 2*time.Second}
 	a.server.Add("socket", a.socket, api.local(running))
 	var others sync.WaitGroup
 	others.Go(func() { a.trim(running) })

@@ -47,6 +47,7 @@ func newSite(t testing.TB) *site {
 // siteIn returns the host in a directory.
 func siteIn(t testing.TB, dir string) *site {
 	return &site{TB: t, log: io.Discard, settings: settings{
+		Subnet: "10.77.0.0/22", MaxImageSize: "1G", RegistryTimeout: time.Minute,
 		stateSettings: stateSettings{StateDir: filepath.Join(dir, "state"), Pool: "tank"}, Driver: "memory", Socket: filepath.Join(dir, "run", "agent.sock"),
 		NodeID: "test", MetricsAddr: "0", HealthAddr: "0",
 	}}
@@ -125,7 +126,7 @@ func TestOpen_refuses(t *testing.T) {
 		{func(c *settings) { c.Socket = "/" + strings.Repeat("x", maxSocket) }, "name a path of at most 103 characters"},
 		{func(c *settings) { c.StateDir = dir + "/run/file" }, "is a regular file"},
 		{func(c *settings) { c.StateDir = "" }, "state-dir: name a directory"},
-		{func(c *settings) { c.Driver = "docker" }, `unknown jail driver "docker": use freebsd or memory`},
+		{func(c *settings) { c.Driver = "docker" }, `unknown jail driver "docker": use freebsd, linux or memory`},
 		{func(c *settings) { c.MetricsAddr = "x" }, `metrics-addr "x": invalid address`},
 	} {
 		s.fails(func(c *settings) {

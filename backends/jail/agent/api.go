@@ -16,6 +16,7 @@ import (
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail"
 	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/image"
 	"github.com/tlspu/keel/backends/jail/supervisor"
 	"github.com/tlspu/keel/core/drift"
 )
@@ -26,21 +27,29 @@ type api struct {
 	manager  *jail.Manager
 	drv      driver.Driver
 	runs     *supervisor.Supervisor
+	images   *image.Store
 	now      func() time.Time
 	timeout  time.Duration // for handling one request
 	commands sync.RWMutex  // read-locked by each exec, write-locked at shutdown
 }
 
+type request struct {
+	name     string
+	body     []byte
+	recreate bool
+}
+
 // An endpoint handles a request for the named object. statusOf maps its error to an HTTP
 // status.
-type endpoint func(ctx context.Context, name string, body []byte) (status int, answer any, err error)
+type endpoint func(ctx context.Context, r request) (status int, answer any, err error)
 
 // shared returns the endpoints that a control plane may use, too.
 func (a *api) shared() *http.ServeMux {
 	mux := http.NewServeMux()
 	for pattern, e := range map[string]endpoint{
 		jailapi.PutJail: a.put, jailapi.GetJails: a.list, jailapi.GetJail: a.get, jailapi.DeleteJail: a.remove, jailapi.DiffJail: a.diff,
-		jailapi.GetVolumes: a.volumes, jailapi.GetVolume: a.volume,
+		jailapi.GetVolumes: a.volumes, jailapi.GetVolume: a.volume, jailapi.GetImages: a.listImages,
+		jailapi.StopJail: a.control(a.manager.Stop), jailapi.StartJail: a.control(a.manager.Start), jailapi.RestartJail: a.control(a.manager.Restart),
 	} {
 		mux.HandleFunc(pattern, a.handle(e))
 	}
@@ -66,6 +75,10 @@ func (a *api) local(ctx context.Context) http.Handler {
 	mux := http.NewServeMux()
 	mux.Handle("/", a.shared())
 	mux.HandleFunc(jailapi.DeleteVolume, a.handle(a.removeVolume))
+	mux.HandleFunc(jailapi.Shutdown, a.handle(a.shutdown))
+	mux.HandleFunc(jailapi.DeleteImage, a.handle(a.removeImage))
+	mux.HandleFunc(jailapi.PullImage, a.pullImage)
+	mux.HandleFunc(jailapi.ImportImage, a.importImage)
 	mux.HandleFunc(jailapi.GetLogs, func(w http.ResponseWriter, r *http.Request) { a.logs(ctx, w, r) })
 	mux.HandleFunc(jailapi.ExecJail, func(w http.ResponseWriter, r *http.Request) { a.exec(ctx, w, r) })
 	return mux
@@ -81,7 +94,7 @@ func (a *api) handle(e endpoint) http.HandlerFunc {
 		}
 		ctx, cancel := context.WithTimeout(r.Context(), a.timeout)
 		defer cancel()
-		status, answer, err := e(ctx, r.PathValue("name"), body)
+		status, answer, err := e(ctx, request{r.PathValue("name"), body, r.URL.Query().Get("recreate") == "true"})
 		if err != nil {
 			a.sendError(w, r, err)
 			return
@@ -121,6 +134,10 @@ func statusOf(err error) int {
 	switch {
 	case errors.As(err, &with):
 		return with.status
+	case errors.Is(err, jail.ErrInvalid):
+		return http.StatusBadRequest
+	case errors.As(err, new(*image.PullError)):
+		return http.StatusBadGateway
 	case errors.Is(err, driver.ErrNotFound):
 		return http.StatusNotFound
 	case errors.Is(err, driver.ErrNoSpace):
@@ -165,17 +182,37 @@ func readJail(name string, body []byte) (*apijail.Jail, error) {
 	return j, nil
 }
 
-func (a *api) put(ctx context.Context, name string, body []byte) (int, any, error) {
-	j, err := readJail(name, body)
+func (a *api) put(ctx context.Context, r request) (int, any, error) {
+	j, err := readJail(r.name, r.body)
 	if err != nil {
 		return 0, nil, err
 	}
-	res, err := a.manager.Apply(ctx, j)
+	res, err := a.manager.Apply(ctx, j, r.recreate)
+	return a.applied(ctx, r.name, res, err)
+}
+
+// control returns the endpoint for stopping, starting or restarting a jail.
+func (a *api) control(do func(context.Context, string) (drift.Result, error)) endpoint {
+	return func(ctx context.Context, r request) (int, any, error) {
+		if _, err := a.known(r.name); err != nil {
+			return 0, nil, err
+		}
+		res, err := do(ctx, r.name)
+		return a.applied(ctx, r.name, res, err)
+	}
+}
+
+func (a *api) shutdown(ctx context.Context, _ request) (int, any, error) {
+	return http.StatusOK, struct{}{}, unlessBusy(ctx, a.manager.Shutdown(ctx))
+}
+
+// applied returns the response to a change of a jail.
+func (a *api) applied(ctx context.Context, name string, res drift.Result, err error) (int, any, error) {
 	if err != nil {
 		return 0, nil, unlessBusy(ctx, err)
 	}
 	applied := jailapi.Applied{Changed: res.Changed, Steps: jail.Steps(res, false)}
-	if now := a.find(j.Metadata.Name); now != nil {
+	if now := a.find(name); now != nil {
 		applied.JailStatus = *now
 	}
 	if res.Err != nil {
@@ -190,7 +227,7 @@ func unlessBusy(ctx context.Context, err error) error {
 	why := ""
 	switch {
 	case errors.Is(err, drift.ErrStopped):
-		why = "ending"
+		why = "shutting down"
 	case errors.Is(err, context.DeadlineExceeded) && ctx.Err() != nil:
 		why = "busy with other jails"
 	default:
@@ -199,7 +236,7 @@ func unlessBusy(ctx context.Context, err error) error {
 	return &statusError{http.StatusServiceUnavailable, "the jail agent is " + why + ", and has changed nothing: try again"}
 }
 
-func (a *api) list(context.Context, string, []byte) (int, any, error) {
+func (a *api) list(context.Context, request) (int, any, error) {
 	return http.StatusOK, a.manager.Status(), nil
 }
 
@@ -224,26 +261,26 @@ func noJail(name string) error {
 	return &statusError{http.StatusNotFound, "there is no jail " + document.Quote(name) + ": keel get jails lists them"}
 }
 
-func (a *api) get(_ context.Context, name string, _ []byte) (int, any, error) {
-	now, err := a.known(name)
+func (a *api) get(_ context.Context, r request) (int, any, error) {
+	now, err := a.known(r.name)
 	return http.StatusOK, now, err
 }
 
 // remove waits until the command has exited and the jail is gone, or ctx is done.
-func (a *api) remove(ctx context.Context, name string, _ []byte) (int, any, error) {
-	res, err := a.manager.Delete(ctx, name)
+func (a *api) remove(ctx context.Context, r request) (int, any, error) {
+	res, err := a.manager.Delete(ctx, r.name)
 	if errors.Is(err, driver.ErrNotFound) {
-		return 0, nil, noJail(name)
+		return 0, nil, noJail(r.name)
 	}
 	if err != nil {
 		return 0, nil, unlessBusy(ctx, err)
 	}
 	for wait := (*drift.Wait)(nil); errors.As(res.Err, &wait) && sleep(ctx, wait.Until.Sub(a.now())); {
-		if res, err = a.manager.Continue(ctx, name); err != nil {
+		if res, err = a.manager.Continue(ctx, r.name); err != nil {
 			res.Err = err // its status reports whether it is gone
 		}
 	}
-	if now := a.find(name); res.Err != nil && now != nil && now.Record.Deleting {
+	if now := a.find(r.name); res.Err != nil && now != nil && now.Record.Deleting {
 		return http.StatusAccepted, now, nil
 	}
 	return http.StatusOK, struct{}{}, nil
@@ -261,32 +298,32 @@ func sleep(ctx context.Context, d time.Duration) bool {
 	}
 }
 
-func (a *api) diff(ctx context.Context, name string, body []byte) (int, any, error) {
-	j, err := readJail(name, body)
+func (a *api) diff(ctx context.Context, r request) (int, any, error) {
+	j, err := readJail(r.name, r.body)
 	if err != nil {
 		return 0, nil, err
 	}
-	c, err := a.manager.Compare(ctx, j)
+	c, err := a.manager.Compare(ctx, j, r.recreate)
 	return http.StatusOK, c, err
 }
 
-func (a *api) volumes(ctx context.Context, _ string, _ []byte) (int, any, error) {
+func (a *api) volumes(ctx context.Context, _ request) (int, any, error) {
 	all, err := a.manager.Volumes(ctx)
 	return http.StatusOK, all, err
 }
 
-func (a *api) volume(ctx context.Context, name string, _ []byte) (int, any, error) {
+func (a *api) volume(ctx context.Context, r request) (int, any, error) {
 	all, err := a.manager.Volumes(ctx)
 	if err != nil {
 		return 0, nil, err
 	}
-	i := slices.IndexFunc(all, func(v jailapi.Volume) bool { return v.Name == name })
+	i := slices.IndexFunc(all, func(v jailapi.Volume) bool { return v.Name == r.name })
 	if i < 0 {
-		return 0, nil, &statusError{http.StatusNotFound, "there is no volume " + document.Quote(name) + ": keel get volumes lists them"}
+		return 0, nil, &statusError{http.StatusNotFound, "there is no volume " + document.Quote(r.name) + ": keel get volumes lists them"}
 	}
 	return http.StatusOK, all[i], nil
 }
 
-func (a *api) removeVolume(ctx context.Context, name string, _ []byte) (int, any, error) {
-	return http.StatusOK, struct{}{}, unlessBusy(ctx, a.manager.DeleteVolume(ctx, name))
+func (a *api) removeVolume(ctx context.Context, r request) (int, any, error) {
+	return http.StatusOK, struct{}{}, unlessBusy(ctx, a.manager.DeleteVolume(ctx, r.name))
 }

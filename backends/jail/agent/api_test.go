@@ -34,7 +34,7 @@ spec:
   image: base/x
   command: [/bin/sleep, 1d]
   network: {vnet: true, bridge: keel0, address: 10.0.60.%d/24}
-  resources: {cpu: 1, memory: 1M}
+  resources: {cpu: 1, memory: 64M}
   restartPolicy: Always
   volumes: [{name: %s-data, mountPath: /data, size: 1G}]
 `, name, last, name)
@@ -125,7 +125,7 @@ func TestAPI_badInput(t *testing.T) {
 	}{
 		{jailapi.PutJail, "web", "spec: [", 400, "line 1"},
 		{jailapi.PutJail, "web", "", 400, "the document is empty"},
-		{jailapi.PutJail, "web", strings.Replace(doc("web", 5), "1M", "1X", 1), 400, "spec.resources.memory"},
+		{jailapi.PutJail, "web", strings.Replace(doc("web", 5), "64M", "1X", 1), 400, "spec.resources.memory"},
 		{jailapi.PutJail, "web", strings.Replace(doc("web", 5), "image:", "imgae:", 1), 400, "imgae"},
 		{jailapi.PutJail, "db", doc("web", 5), 400, "metadata.name: is web, but the request is for jail \"db\""},
 		{jailapi.PutJail, "web", strings.Repeat("#", maxBody+1), 413, "the document is larger than 256 KiB"},
@@ -181,7 +181,7 @@ func TestAPI_json(t *testing.T) {
 	b := newBench(t, true)
 	req, err := http.NewRequestWithContext(t.Context(), http.MethodPut, b.url+"/jails/web", strings.NewReader(`{"apiVersion": "keel/v1", "kind": "Jail", "metadata": {"name": "web"},
 		"spec": {"image": "base/x", "command": ["/bin/x"], "network": {"vnet": true, "bridge": "keel0", "address": "10.0.0.5/24"},
-		"resources": {"cpu": 0.5, "memory": "1M"}, "restartPolicy": "Never"}}`))
+		"resources": {"cpu": 0.5, "memory": "64M"}, "restartPolicy": "Never"}}`))
 	b.must(err)
 	req.Header.Set("Accept", jailapi.JSON)
 	res, err := http.DefaultClient.Do(req)

@@ -4,27 +4,44 @@ package agent
 
 import (
 	"context"
+	"errors"
+	"runtime"
+	"time"
 
 	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/driver/freebsd"
+	"github.com/tlspu/keel/backends/jail/driver/linux"
+	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/plugin"
+	"github.com/tlspu/keel/core/report"
 )
 
 // stateSettings holds the settings that locate the agent's state.
 type stateSettings struct {
-	StateDir string `flag:"state-dir" usage:"directory of the agent: records, output of jails"`
-	Pool     string `flag:"pool" usage:"ZFS pool, or dataset, with the dataset keel"`
+	StateDir string `flag:"state-dir" usage:"directory for records and logs, and on Linux for images, roots and volumes"`
+	Pool     string `flag:"pool" usage:"on FreeBSD: ZFS pool or dataset that contains the dataset keel"`
 }
 
 func defaultState() stateSettings { return stateSettings{StateDir: "/var/db/keel", Pool: "zroot"} }
 
 type settings struct {
 	stateSettings
-	Driver      string `flag:"driver" usage:"freebsd, or memory for a simulation"`
+	Driver      string `flag:"driver" usage:"freebsd, linux, or memory for a simulation; default: this system's"`
 	Socket      string `flag:"socket" env:"KEEL_SOCKET" usage:"Unix socket for keel apply and other commands"`
 	NodeID      string `flag:"node-id" usage:"name of this host, unique on its networks; none: its UUID"`
 	MetricsAddr string `flag:"metrics-addr" usage:"address for /metrics, 0: none"`
 	HealthAddr  string `flag:"health-addr" usage:"address for /healthz and /readyz, 0: none"`
+
+	Subnet    string        `flag:"subnet" usage:"IPv4 subnet for jails that declare no address"`
+	HostPaths []string      `flag:"allow-host-path" usage:"directory below which jails may mount host directories"`
+	MinReady  time.Duration `flag:"min-ready" usage:"how long a command without a readiness probe must run to be ready"`
+
+	RegistryCA         string        `flag:"registry-ca" usage:"PEM file with additional CA certificates for registries"`
+	InsecureRegistries []string      `flag:"insecure-registry" usage:"HOST:PORT of a registry that may use plain HTTP"`
+	RegistryTimeout    time.Duration `flag:"registry-timeout" usage:"abort a pull that receives nothing for this long"`
+	MaxImageSize       string        `flag:"max-image-size" usage:"maximum size of an unpacked image"`
 
 	hook drift.Hook // for tests
 }
@@ -41,7 +58,7 @@ memory driver simulates a host and needs no privileges.`,
 		Example: "  keel jail-agent --pool tank\n" +
 			"  keel jail-agent --driver memory --state-dir state --socket run/agent.sock",
 		Settings: func() any {
-			return &settings{stateSettings: defaultState(), Driver: "freebsd", Socket: jailapi.Socket, MetricsAddr: "127.0.0.1:7623", HealthAddr: "127.0.0.1:7623"}
+			return new(defaultSettings())
 		},
 		Run: func(ctx context.Context, env plugin.Env, s any) error {
 			a, err := open(ctx, env, *s.(*settings))
@@ -50,5 +67,53 @@ memory driver simulates a host and needs no privileges.`,
 			}
 			return a.run(ctx)
 		},
-	}, memoryCommand()}
+	}, preflightCommand(), memoryCommand(), enterCommand()}
+}
+
+func enterCommand() plugin.Command {
+	return plugin.Command{
+		Name: "jail-agent enter", Args: "FILE", Summary: "start a process in a FreeBSD jail (internal)",
+		Long:    "The agent runs this to start a process in a FreeBSD jail. Use keel exec instead.",
+		Example: "  keel jail-agent enter /var/db/keel/freebsd/jails/keel-web/command.json",
+		Run: func(ctx context.Context, env plugin.Env, _ any) error {
+			if len(env.Args) != 1 {
+				return report.Invalid(errors.New("specify one file"))
+			}
+			return &report.ExitError{Code: 127, Err: freebsd.Enter(ctx, env.Args[0])}
+		},
+	}
+}
+
+func defaultSettings() settings {
+	return settings{
+		stateSettings: defaultState(), Subnet: "10.77.0.0/22", MinReady: 5 * time.Second, MaxImageSize: "16G", RegistryTimeout: time.Minute,
+		Socket: jailapi.Socket, MetricsAddr: "127.0.0.1:7623", HealthAddr: "127.0.0.1:7623",
+	}
+}
+
+type preflightSettings struct {
+	stateSettings
+	Output string `flag:"output" short:"o" enum:"text|json" usage:"output format"`
+}
+
+func preflightCommand() plugin.Command {
+	return plugin.Command{
+		Name:    "jail-agent preflight",
+		Summary: "check whether this host can run jails",
+		Long: `Check whether this host can run jails, and print a remedy for each missing
+package or setting.
+
+This changes nothing, but some checks require root. The exit code is 14 if
+something is missing, and 13 if a result is unknown.`,
+		Example:  "  keel jail-agent preflight\n  keel jail-agent preflight --pool tank -o json",
+		Settings: func() any { return &preflightSettings{defaultState(), "text"} },
+		Run: func(ctx context.Context, env plugin.Env, settings any) error {
+			s := settings.(*preflightSettings)
+			checks := linux.Prerequisites(s.StateDir)
+			if runtime.GOOS == "freebsd" {
+				checks = freebsd.Prerequisites(freebsd.Options{Run: command.Exec{}, Root: "/", Pool: s.Pool})
+			}
+			return driver.Preflight(ctx, env.Out, s.Output == "json", checks)
+		},
+	}
 }

@@ -17,8 +17,8 @@ import (
 	"github.com/tlspu/keel/test/contract"
 )
 
-// request starts an agent that is killed by hook, sends it one request, and stops it.
-func request(t *testing.T, dir, pattern, body string, hook drift.Hook) (res drift.Result) {
+// requestOnce starts an agent that is killed by hook, sends it one request, and stops it.
+func requestOnce(t *testing.T, dir, pattern, body string, hook drift.Hook) (res drift.Result) {
 	t.Helper()
 	s := siteIn(t, dir)
 	s.settings.hook = hook
@@ -51,7 +51,7 @@ func TestCrash_put(t *testing.T) {
 	contract.Crash(t, contract.Crashes{
 		Setup: emptySite,
 		Run: func(_ context.Context, dir string, hook drift.Hook) drift.Result {
-			return request(t, dir, "PUT /jails/web", doc("web", 5), hook)
+			return requestOnce(t, dir, "PUT /jails/web", doc("web", 5), hook)
 		},
 		Check: func(t testing.TB, dir string) { starts(t, dir, 1) },
 		Steps: true,
@@ -63,12 +63,12 @@ func TestCrash_delete(t *testing.T) {
 	contract.Crash(t, contract.Crashes{
 		Setup: func(tb testing.TB, dir string) {
 			emptySite(tb, dir)
-			if r := request(t, dir, "PUT /jails/web", doc("web", 5), nil); r.Err != nil {
+			if r := requestOnce(t, dir, "PUT /jails/web", doc("web", 5), nil); r.Err != nil {
 				tb.Fatal(r.Err)
 			}
 		},
 		Run: func(_ context.Context, dir string, hook drift.Hook) drift.Result {
-			return request(t, dir, "DELETE /jails/web", "", hook)
+			return requestOnce(t, dir, "DELETE /jails/web", "", hook)
 		},
 		Check: func(t testing.TB, dir string) {
 			left, err := filepath.Glob(dir + "/state/*.yaml")

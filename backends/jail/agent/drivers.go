@@ -1,16 +1,17 @@
 package agent
 
 import (
-	"errors"
+	"os"
+	"path/filepath"
 	"time"
 
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/backends/jail/driver/freebsd"
+	"github.com/tlspu/keel/backends/jail/driver/linux"
 	"github.com/tlspu/keel/backends/jail/driver/memory"
 	"github.com/tlspu/keel/backends/jail/supervisor"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/plugin"
-	"github.com/tlspu/keel/core/report"
 )
 
 // A driverOptions is what a driver gets from its agent.
@@ -20,7 +21,7 @@ type driverOptions struct {
 	Pool  string                 // parent dataset of Keel's, such as "zroot"
 	Runs  *supervisor.Supervisor // the commands of jails
 	State *host.Tree             // the directory of the agent
-	UID   int                    // effective user of the agent
+	Dir   string                 // the path of State
 	Now   func() time.Time
 }
 
@@ -31,10 +32,17 @@ type driverFactory func(driverOptions) (driver.Driver, error)
 func drivers() *plugin.Registry[driverFactory] {
 	r := plugin.NewRegistry[driverFactory]("jail driver")
 	r.Register("freebsd", func(h driverOptions) (driver.Driver, error) {
-		if h.UID != 0 {
-			return driver.Driver{}, &report.ExitError{Code: report.ExitNeedsRoot, Err: errors.New("managing jails requires root: run keel as root, or simulate a host with --driver memory")}
+		self, err := os.Executable()
+		if err != nil {
+			return driver.Driver{}, err
 		}
-		return freebsd.New(freebsd.Options{Run: h.Run, Root: h.Root, Pool: h.Pool, Runs: h.Runs}), nil
+		dir, err := filepath.EvalSymlinks(h.Dir)
+		return freebsd.New(freebsd.Options{
+			Run: h.Run, Root: h.Root, Pool: h.Pool, Runs: h.Runs, Dir: dir + "/freebsd", Enter: []string{self, "jail-agent", "enter"},
+		}), err
+	})
+	r.Register("linux", func(h driverOptions) (driver.Driver, error) {
+		return linux.New(linux.Options{DataDir: h.Dir + "/data", RunDir: linux.RunDir, Runs: h.Runs})
 	})
 	r.Register("memory", func(h driverOptions) (driver.Driver, error) {
 		m, err := memory.Open(memory.Disk{Files: h.State, Pool: h.Pool, Runs: h.Runs}, h.Now)

@@ -2,6 +2,7 @@ package agent
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -14,7 +15,6 @@ import (
 
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail"
-	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/core/command"
 )
 
@@ -22,6 +22,10 @@ import (
 func (a *api) logs(ctx context.Context, w http.ResponseWriter, r *http.Request) {
 	name := r.PathValue("name")
 	_, err := a.known(name)
+	tail, badTail := strconv.Atoi(cmp.Or(r.URL.Query().Get("tail"), "-1"))
+	if badTail != nil {
+		err = &statusError{http.StatusBadRequest, "tail must be a number of lines"}
+	}
 	if err == nil {
 		_, err = read(w, r)
 	}
@@ -39,7 +43,7 @@ func (a *api) logs(ctx context.Context, w http.ResponseWriter, r *http.Request) 
 	defer cancel()
 	defer context.AfterFunc(ctx, cancel)()
 	if err == nil {
-		err = a.runs.CopyOutput(asked, jail.HostName(name), out, r.URL.Query().Get("follow") == "true")
+		err = a.runs.CopyOutput(asked, jail.HostName(name), out, tail, r.URL.Query().Get("follow") == "true")
 	}
 	if err != nil && r.Context().Err() == nil {
 		a.log.Warn("cannot send the output of a jail", "target", name, "err", err)
@@ -80,7 +84,7 @@ func (a *api) exec(ctx context.Context, w http.ResponseWriter, r *http.Request) 
 		return
 	}
 	frames := jailapi.NewFrames(buf, conn)
-	status, err := a.attach(ctx, frames, jail.HostName(r.PathValue("name")), request)
+	status, err := a.attach(ctx, frames, r.PathValue("name"), request)
 	if err != nil {
 		_ = frames.Send(jailapi.Failed, []byte(err.Error()))
 		return
@@ -119,7 +123,7 @@ func (a *api) attach(ctx context.Context, frames *jailapi.Frames, name string, r
 	in, typed := io.Pipe()
 	streams := command.Streams{In: in, Out: frames.Writer(jailapi.Stdout), Err: frames.Writer(jailapi.Stderr)}
 	sizes := make(chan command.Size, 1)
-	cmd := driver.Command{Argv: request.Command}
+	cmd := a.manager.Command(name, request.Command)
 	if t := request.Terminal; t != nil {
 		streams.Terminal, cmd.Terminal = sizes, t.Type
 		sizes <- command.Size{Rows: uint16(t.Rows), Columns: uint16(t.Columns)}
@@ -133,7 +137,7 @@ func (a *api) attach(ctx context.Context, frames *jailapi.Frames, name string, r
 		defer cancel()
 		keepAlive(ctx, frames)
 	}()
-	return a.drv.Jails.Exec(ctx, name, cmd, streams)
+	return a.drv.Jails.Exec(ctx, jail.HostName(name), cmd, streams)
 }
 
 // receive passes on what the client sends, until it closes the connection.

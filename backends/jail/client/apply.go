@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -36,35 +37,58 @@ func apply(ctx context.Context, env plugin.Env, doc plugin.Doc, dryRun bool) dri
 		r.Steps = outcomes(c.Steps)
 		return r
 	}
+	return s.change(ctx, env, jailapi.PutJail, name, j)
+}
+
+// change sends a request that changes a jail. It waits while the agent is carrying it out, and
+// with --wait until the jail is ready.
+func (s *Settings) change(ctx context.Context, env plugin.Env, pattern, name string, body any) drift.Result {
 	ctx, cancel := context.WithTimeout(ctx, s.Timeout)
 	defer cancel()
-	got, err := s.call(ctx, jailapi.PutJail, name, j)
+	got, err := s.call(ctx, pattern, name, body)
 	var applied jailapi.Applied
 	if err == nil {
 		err = got.decode(&applied)
 	}
-	r.Changed, r.Steps, r.Err = applied.Changed, outcomes(applied.Steps), err
-	switch {
-	case err != nil:
-	case got.status != http.StatusAccepted:
-		if s.Wait {
-			_, r.Err = started(&applied.JailStatus, nil)
+	r := drift.Result{Target: id(name), Changed: applied.Changed, Steps: outcomes(applied.Steps), Err: err}
+	if err != nil {
+		return r
+	}
+	check := func(now *jailapi.JailStatus, err error) (bool, error) {
+		if err != nil {
+			return true, err
 		}
-	case s.Wait:
-		r.Err = s.await(ctx, env, &applied.JailStatus, started)
-	default:
-		r.Err = fmt.Errorf("is stored, but does not run: %s: the agent continues; wait with --wait, or see keel get jails %s", state(&applied.JailStatus), name)
+		return s.settled(&applied.JailStatus, now)
+	}
+	done := false
+	if done, r.Err = check(&applied.JailStatus, nil); !done {
+		r.Err = s.await(ctx, env, &applied.JailStatus, check)
 	}
 	return r
 }
 
-// started reports whether the agent has nothing left to do for a jail. A command that
-// failed and is not started again is an error.
-func started(now *jailapi.JailStatus, err error) (bool, error) {
-	if err == nil && now.Phase == jailapi.Stopped && now.LastExit != nil && (now.LastExit.Code == nil || *now.LastExit.Code != 0) {
-		err = fmt.Errorf("%s: see keel logs %s", cause(now), now.Name)
+// settled reports whether there is no reason to wait any longer, and the error if the jail is
+// not as requested. first is the status in the response to the request.
+func (s *Settings) settled(first, now *jailapi.JailStatus) (bool, error) {
+	exit, stopped := now.LastExit, now.Phase == jailapi.Stopped && now.LastError == ""
+	switch {
+	case now.Progressing:
+		return false, nil
+	case now.PullFailed:
+		return true, errors.New(now.LastError)
+	case stopped && now.Record.Stopped && first.Record.Stopped, stopped && exit != nil && exit.Code != nil && *exit.Code == 0 && now.Message == "":
+		return true, nil
+	case stopped, exit != nil && now.LastError == "" && (now.Phase == jailapi.BackOff || !now.Ready && now.Restarts > first.Restarts):
+		if exit == nil || stopped && now.Message != "" {
+			return true, errors.New(state(now))
+		}
+		return true, fmt.Errorf("%s (see keel logs %s)", exit, now.Name)
+	case now.Phase == jailapi.Running && now.LastError == "" && (now.Ready || !s.Wait):
+		return true, nil
+	case s.Wait:
+		return false, nil
 	}
-	return now.Phase == jailapi.Stopped || now.Phase == jailapi.Running && now.LastError == "", err
+	return true, fmt.Errorf("%s; the spec is stored and the agent keeps trying (see keel get jails %s)", cmp.Or(cause(now), string(now.Phase)), now.Name)
 }
 
 // remove deletes a jail.
@@ -93,7 +117,7 @@ func remove(ctx context.Context, env plugin.Env, name string) error {
 }
 
 // pollInterval is how often --wait polls the status.
-const pollInterval = 500 * time.Millisecond
+const pollInterval = 200 * time.Millisecond
 
 // await polls a jail's status until done returns true or an error. It prints each new
 // state to standard error, and keeps polling while the agent restarts.
@@ -117,7 +141,7 @@ func (s *Settings) await(ctx context.Context, env plugin.Env, now *jailapi.JailS
 		}
 		switch {
 		case errors.Is(ctx.Err(), context.Canceled):
-			return fmt.Errorf("interrupted while it waits: %s: the agent continues", last)
+			return fmt.Errorf("interrupted while waiting: %s: the agent continues", last)
 		case ctx.Err() != nil:
 			return fmt.Errorf("not done after %s: %s: the agent continues; see keel get jails %s", s.Timeout, last, name)
 		case exitCode(err) == report.ExitUnreachable:

@@ -25,9 +25,10 @@ import (
 
 // Settings choose the agent. All kinds and subcommands of this package have them.
 type Settings struct {
-	Socket  string        `flag:"socket" env:"KEEL_SOCKET" for:"apply|diff|get|delete|logs|exec|delete-volume" usage:"for jails: socket of the jail agent"`
-	Wait    bool          `flag:"wait" for:"apply|delete" usage:"for jails: wait until the agent is done, and show what it waits for"`
-	Timeout time.Duration `flag:"timeout" for:"apply|delete" usage:"for jails: timeout for each jail"`
+	Socket   string        `flag:"socket" env:"KEEL_SOCKET" for:"apply|diff|get|delete|logs|exec|delete-volume|stop|start|restart|image pull|image import|image list|image rm|jail-agent shutdown" usage:"for jails: socket of the jail agent"`
+	Wait     bool          `flag:"wait" for:"apply|delete|start|restart" usage:"for jails: wait until the jail is ready or deleted"`
+	Recreate bool          `flag:"recreate" for:"apply" usage:"for jails: allow a new image, address or volume list; replaces the root, keeps volume data"`
+	Timeout  time.Duration `flag:"timeout" for:"apply|delete|stop|start|restart|jail-agent shutdown" usage:"for jails: timeout for each jail"`
 }
 
 func settings() Settings { return Settings{Socket: jailapi.Socket, Timeout: 5 * time.Minute} }
@@ -60,7 +61,11 @@ type response struct {
 func (s *Settings) call(ctx context.Context, pattern, name string, body any) (response, error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	res, err := s.send(ctx, pattern, name, "", body)
+	query := ""
+	if s.Recreate {
+		query = "?recreate=true"
+	}
+	res, err := s.send(ctx, pattern, name, query, body)
 	if err != nil {
 		return response{}, err
 	}
@@ -83,18 +88,19 @@ func (a response) decode(into any) error {
 // send sends a request. The caller reads and closes the response body. A status of 300 or
 // more becomes an error with the matching exit code.
 func (s *Settings) send(ctx context.Context, pattern, name, query string, body any, headers ...string) (*http.Response, error) {
-	var text []byte
-	if body != nil {
-		var err error
-		if text, err = jailapi.Marshal(body, jailapi.YAML); err != nil {
+	content, upload := body.(io.Reader)
+	if body != nil && !upload {
+		text, err := jailapi.Marshal(body, jailapi.YAML)
+		if err != nil {
 			return nil, err
 		}
+		content = bytes.NewReader(text)
 	}
 	if strings.Contains(pattern, "{name}") && (name == "" || name == "." || name == "..") { // another path in a URL
 		return nil, &report.ExitError{Code: report.ExitNotFound, Err: fmt.Errorf("no object is named %q: keel get lists the names", name)}
 	}
 	method, path := jailapi.Endpoint(pattern, name)
-	req, err := http.NewRequestWithContext(ctx, method, "http://keel"+path+query, bytes.NewReader(text))
+	req, err := http.NewRequestWithContext(ctx, method, "http://keel"+path+query, content)
 	if err != nil {
 		return nil, err
 	}
@@ -109,6 +115,10 @@ func (s *Settings) send(ctx context.Context, pattern, name, query string, body a
 		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
 			return (&net.Dialer{Timeout: dialTimeout}).DialContext(ctx, "unix", s.Socket)
 		},
+	}
+	if upload {
+		req.Header.Set("Content-Type", "application/octet-stream")
+		transport.ResponseHeaderTimeout = 0 // unpacking takes as long as it takes
 	}
 	res, err := transport.RoundTrip(req)
 	if err != nil {

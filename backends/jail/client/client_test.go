@@ -32,7 +32,7 @@ func says(status int, body any) http.HandlerFunc {
 }
 
 func phase(p jailapi.Phase, lastError string) jailapi.JailStatus {
-	return jailapi.JailStatus{Name: "web", Phase: p, Running: p == jailapi.Running, LastError: lastError}
+	return jailapi.JailStatus{Name: "web", Phase: p, Running: p == jailapi.Running, Ready: p == jailapi.Running, LastError: lastError}
 }
 
 // cut closes the connection in the middle of a response.
@@ -69,17 +69,17 @@ func TestApplyAndDelete_ofAnAgentWithTrouble(t *testing.T) {
 		wantOut string // what it waits for
 	}{
 		{name: "stored, and it does not run", answers: []http.HandlerFunc{starting}, want: 16,
-			wantErr: "is stored, but does not run: BackOff: no space: the agent continues; wait with --wait, or see keel get jails web"},
+			wantErr: "no space; the spec is stored and the agent keeps trying (see keel get jails web)"},
 		{name: "stored, and its command failed", answers: []http.HandlerFunc{says(http.StatusAccepted, jailapi.Applied{JailStatus: jailapi.JailStatus{Name: "web", Phase: jailapi.BackOff, LastExit: &jailapi.Exit{}}})},
-			want: 16, wantErr: "is stored, but does not run: BackOff: command exited with status unknown: the agent continues; wait with --wait, or see keel get jails web"},
+			want: 16, wantErr: "command exited with status unknown (see keel logs web)"},
 		{name: "waits until it runs", answers: []http.HandlerFunc{starting, says(http.StatusOK, phase(jailapi.BackOff, "no space")), says(http.StatusOK, phase(jailapi.Running, ""))},
 			wait: true, wantOut: "Waiting: jail/web: BackOff: no space\n"},
 		{name: "waits until its limits are right", answers: []http.HandlerFunc{starting, says(http.StatusOK, phase(jailapi.Running, "no limits")), says(http.StatusOK, phase(jailapi.Running, ""))},
 			wait: true, wantOut: "Waiting: jail/web: BackOff: no space\nWaiting: jail/web: Running: no limits\n"},
 		{name: "waits for a command that fails", answers: []http.HandlerFunc{starting, says(http.StatusOK, jailapi.JailStatus{Name: "web", Phase: jailapi.Stopped, LastExit: &jailapi.Exit{}})},
-			wait: true, want: 16, wantErr: "command exited with status unknown: see keel logs web", wantOut: "Waiting: jail/web: BackOff: no space\n"},
+			wait: true, want: 16, wantErr: "command exited with status unknown (see keel logs web)", wantOut: "Waiting: jail/web: BackOff: no space\n"},
 		{name: "waits for a command that has failed before", answers: []http.HandlerFunc{says(http.StatusOK, jailapi.Applied{JailStatus: jailapi.JailStatus{Name: "web", Phase: jailapi.Stopped, LastExit: &jailapi.Exit{}}})},
-			wait: true, want: 16, wantErr: "command exited with status unknown: see keel logs web"},
+			wait: true, want: 16, wantErr: "command exited with status unknown (see keel logs web)"},
 		{name: "waits while the agent is restarted", answers: []http.HandlerFunc{starting, cut, says(http.StatusServiceUnavailable, "starting"), says(http.StatusOK, phase(jailapi.Running, ""))},
 			wait: true, wantOut: "Waiting: jail/web: BackOff: no space\nWaiting: jail/web: jail agent at SOCKET: the connection broke: unexpected EOF: see its log, and try again\nWaiting: jail/web: starting\n"},
 		{name: "waits as long as it may", answers: []http.HandlerFunc{starting}, wait: true, timeout: 100 * time.Millisecond, want: 16,
@@ -178,7 +178,7 @@ func TestApply_interrupted(t *testing.T) {
 		interrupt()
 	}))
 	r := kind.Apply(ctx, plugin.Env{Settings: s, Err: &bytes.Buffer{}}, jail(t), false)
-	if r.Err == nil || !strings.HasPrefix(r.Err.Error(), "interrupted while it waits: ") || !strings.HasSuffix(r.Err.Error(), ": the agent continues") {
+	if r.Err == nil || !strings.HasPrefix(r.Err.Error(), "interrupted while waiting: ") || !strings.HasSuffix(r.Err.Error(), ": the agent continues") {
 		t.Errorf("%v", r.Err)
 	}
 }
@@ -198,11 +198,11 @@ func TestGet_columns(t *testing.T) {
 		t.Fatal(err)
 	}
 	for i, want := range []string{
-		"NAME|PHASE|RESTARTS|ADDRESS|PID|LAST EXIT|IMAGE|CPU|MEMORY|VOLUMES|MESSAGE",
-		"web|BackOff (4s)|0|||2|||||ended with 2",
-		"web|Unknown|0|||unknown|||||record web.yaml: is empty",
-		"job|Stopped|0|||0|||||command exited with status 0",
-		"db|Running|0|||2|||||",
+		"NAME|PHASE|READY|RESTARTS|ADDRESS|PORTS|PID|LAST EXIT|IMAGE|CPU|MEMORY|VOLUMES|MESSAGE",
+		"web|BackOff (4s)|false|0||||2|||||ended with 2",
+		"web|Unknown|false|0||||unknown|||||record web.yaml: is empty",
+		"job|Stopped|false|0||||0|||||command exited with status 0",
+		"db|Running|false|0||||2|||||",
 	} {
 		if got := strings.Join(found.Rows[i], "|"); got != want {
 			t.Errorf("got  %s\nwant %s", got, want)

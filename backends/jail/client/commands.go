@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/core/drift"
@@ -15,12 +16,13 @@ import (
 // Commands returns the subcommands for one jail or volume. They talk to the socket of an
 // agent only.
 func Commands() []plugin.Command {
-	return []plugin.Command{logsCommand(), execCommand(), deleteVolumeCommand()}
+	return slices.Concat([]plugin.Command{logsCommand(), execCommand(), deleteVolumeCommand()}, lifecycleCommands(), imageCommands())
 }
 
 type logsSettings struct {
 	Settings
 	Follow bool `flag:"follow" short:"f" usage:"stream new output until interrupted"`
+	Tail   int  `flag:"tail" usage:"number of recent lines to print, or -1 for all"`
 }
 
 func logsCommand() plugin.Command {
@@ -28,7 +30,7 @@ func logsCommand() plugin.Command {
 		Name: "logs", Args: "NAME", Summary: "print the output of a jail's command",
 		Example: "  keel logs web\n  keel logs -f web",
 		Settings: func() any {
-			return &logsSettings{Settings: settings()}
+			return &logsSettings{Settings: settings(), Tail: -1}
 		},
 		Complete: func(ctx context.Context, _ plugin.Env, s any) []string {
 			return names(ctx, getJails, &s.(*logsSettings).Settings)
@@ -38,10 +40,7 @@ func logsCommand() plugin.Command {
 			if len(env.Args) != 1 {
 				return usage("name one jail, as keel get jails lists them")
 			}
-			query := ""
-			if s.Follow {
-				query = "?follow=true"
-			}
+			query := fmt.Sprintf("?follow=%t&tail=%d", s.Follow, s.Tail)
 			err := s.copy(ctx, env.Out, env.Args[0], query)
 			if s.Follow && ctx.Err() != nil {
 				return nil // it ends no other way

@@ -7,6 +7,7 @@ import (
 	"maps"
 	"net"
 	"net/http"
+	"net/netip"
 	"os"
 	"path/filepath"
 	"slices"
@@ -85,8 +86,8 @@ func noJail(name string) string { return "no jail is called " + name }
 
 func (f *fake) status(name string) (s jailapi.JailStatus) {
 	j := f.jails[name]
-	p, _ := j.Spec.Network.Prefix()
-	s = jailapi.JailStatus{Name: name, Record: jailapi.Record{Spec: j}, Phase: jailapi.Running, Running: true, PID: 1, Address: p.Addr().String(),
+	p, _ := netip.ParsePrefix(j.Spec.Network.Address)
+	s = jailapi.JailStatus{Name: name, Record: jailapi.Record{Spec: j}, Phase: jailapi.Running, Running: true, Ready: true, PID: 1, Address: p.Addr().String(),
 		Limits: jailapi.Limits{CPU: j.Spec.Resources.CPU, Memory: j.Spec.Resources.Memory}}
 	for _, v := range j.Spec.Volumes {
 		s.Volumes = append(s.Volumes, jailapi.MountedState{Name: v.Name})

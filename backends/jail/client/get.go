@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"strconv"
@@ -13,12 +14,13 @@ import (
 // getJails lists jails with their status.
 func getJails(ctx context.Context, env plugin.Env, name string) (plugin.Listing, error) {
 	jails, l, err := list[jailapi.JailStatus](ctx, settingsOf(env), jailapi.GetJails, jailapi.GetJail, name)
-	l.Wide = []string{"PID", "LAST EXIT", "IMAGE", "CPU", "MEMORY", "VOLUMES"}
-	l.Rows = [][]string{{"NAME", "PHASE", "RESTARTS", "ADDRESS", "PID", "LAST EXIT", "IMAGE", "CPU", "MEMORY", "VOLUMES", "MESSAGE"}}
+	l.Wide = []string{"PORTS", "PID", "LAST EXIT", "IMAGE", "CPU", "MEMORY", "VOLUMES"}
+	l.Rows = [][]string{{"NAME", "PHASE", "READY", "RESTARTS", "ADDRESS", "PORTS", "PID", "LAST EXIT", "IMAGE", "CPU", "MEMORY", "VOLUMES", "MESSAGE"}}
 	for _, j := range jails {
-		image := ""
+		image, ports := "", ""
 		if j.Record.Spec != nil {
 			image = j.Record.Spec.Spec.Image
+			ports = strings.ReplaceAll(strings.Trim(fmt.Sprint(j.Record.Spec.Spec.Ports), "[]"), " ", ",")
 		}
 		volumes := make([]string, len(j.Volumes))
 		for i, v := range j.Volumes {
@@ -29,7 +31,7 @@ func getJails(ctx context.Context, env plugin.Env, name string) (plugin.Listing,
 			message = j.Limits.NotEnforced
 		}
 		l.Rows = append(l.Rows, []string{
-			j.Name, phase(&j), strconv.Itoa(j.Restarts), j.Address, number(j.PID), lastExit(j.LastExit), image,
+			j.Name, phase(&j), strconv.FormatBool(j.Ready), strconv.Itoa(j.Restarts), j.Address, ports, number(j.PID), lastExit(j.LastExit), image,
 			string(j.Limits.CPU), string(j.Limits.Memory), strings.Join(volumes, ","), message,
 		})
 	}
@@ -46,10 +48,10 @@ func phase(j *jailapi.JailStatus) string {
 
 // cause reports why a jail is in its phase: its last error, or how its command exited.
 func cause(j *jailapi.JailStatus) string {
-	if j.LastError == "" && j.LastExit != nil && (j.Phase == jailapi.BackOff || j.Phase == jailapi.Stopped) {
-		return "command exited with status " + lastExit(j.LastExit)
+	if j.LastError == "" && j.Message == "" && j.LastExit != nil && (j.Phase == jailapi.BackOff || j.Phase == jailapi.Stopped) {
+		return j.LastExit.String()
 	}
-	return j.LastError
+	return cmp.Or(j.LastError, j.Message)
 }
 
 func lastExit(e *jailapi.Exit) string {
@@ -58,6 +60,9 @@ func lastExit(e *jailapi.Exit) string {
 		return ""
 	case e.Code == nil:
 		return "unknown"
+	}
+	if e.Reason == jailapi.OOMKilled {
+		return e.Reason
 	}
 	return strconv.Itoa(*e.Code)
 }
@@ -85,10 +90,10 @@ func size(bytes int64) string {
 		return ""
 	}
 	unit := 0
-	for ; unit < 3 && bytes%1024 == 0; unit++ {
+	for ; unit < 4 && bytes%1024 == 0; unit++ {
 		bytes /= 1024
 	}
-	return strconv.FormatInt(bytes, 10) + []string{"", "K", "M", "G"}[unit]
+	return strconv.FormatInt(bytes, 10) + []string{"", "K", "M", "G", "T"}[unit]
 }
 
 // list requests all objects, or for the named one. The Listing has no table yet.

@@ -18,9 +18,10 @@ func Kinds() []plugin.Kind {
 	return []plugin.Kind{
 		{
 			Name: apijail.Kind, Plural: "jails", Settings: kindSettings,
-			Validate: validate[apijail.Jail](apijail.Read), Targets: targets, Apply: apply, Get: getJails, Delete: remove,
+			Validate: validate[apijail.Jail](apijail.Read), Targets: targets, Apply: apply, Get: getJails, Delete: remove, Explain: apijail.Explain,
 		},
 		{Name: "Volume", Plural: "volumes", Settings: kindSettings, Get: getVolumes},
+		{Name: "Image", Plural: "images", Settings: kindSettings, Get: getImages},
 		unsupported(apijail.ServiceKind, apijail.ReadService,
 			"a Service needs a control plane, which this version of keel does not have: apply each of its jails as a Jail"),
 		unsupported(apijail.IngressKind, apijail.ReadIngress,

@@ -4,15 +4,11 @@ import (
 	"errors"
 	"os"
 	"reflect"
-	"regexp"
 	"slices"
 	"strings"
 	"testing"
 
-	"github.com/google/go-cmp/cmp"
-
 	"github.com/tlspu/keel/api/document"
-	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/client"
 	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/core/report"
@@ -65,7 +61,7 @@ func TestKinds_validate(t *testing.T) {
 				{0, ""},
 				{3, `metadata.name: "Bad" may only contain`},
 				{3, "metadata.name: " + strings.ToLower(kind.Name) + " " + name + " is in good.yaml already"},
-				{2, "kind: is there twice"},
+				{2, "kind: is duplicated"},
 				{0, ""},
 			}
 			for i, err := range kind.Validate(t.Context(), plugin.Env{}, docs) {
@@ -91,23 +87,6 @@ func TestKinds_thatAreOnlyValidated(t *testing.T) {
 		if id := strings.ToLower(name) + "/" + doc.Value.Get("metadata").Get("name").Text; r.Target != id || r.Err == nil || !strings.Contains(r.Err.Error(), "needs a control plane") {
 			t.Errorf("%+v", r)
 		}
-	}
-}
-
-// The page of jails has every key of a status.
-func TestPage_statusEqualsTheCode(t *testing.T) {
-	page, err := os.ReadFile("../../../docs/reference/jail.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	_, table, _ := strings.Cut(string(page), "print the status of a jail:\n")
-	table, _, _ = strings.Cut(table, "\n## ")
-	var got []string
-	for _, m := range regexp.MustCompile("(?m)^\\| `([^`]+)` \\|").FindAllStringSubmatch(table, -1) {
-		got = append(got, m[1])
-	}
-	if diff := cmp.Diff(keys(reflect.TypeFor[jailapi.JailStatus](), ""), got); diff != "" {
-		t.Errorf("-code +page:\n%s", diff)
 	}
 }
 

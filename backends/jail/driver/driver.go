@@ -4,10 +4,13 @@ package driver
 import (
 	"context"
 	"errors"
+	"io/fs"
 	"net"
 	"net/netip"
+	"slices"
 	"time"
 
+	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/core/command"
 )
 
@@ -19,6 +22,9 @@ var (
 	ErrBusy       = errors.New("busy")
 	ErrNotMounted = errors.New("not mounted")
 	ErrNoSpace    = errors.New("not enough space")
+	// ErrDying means that a removed jail still holds its root, which the kernel will release
+	// by itself. On FreeBSD that takes over a minute if the jail had a TCP connection.
+	ErrDying = errors.New("held by a dying jail")
 	// ErrUnsupported: this host cannot do it, and no retry can. The text reports why, and
 	// what an operator can do.
 	ErrUnsupported = errors.New("not supported by this host")
@@ -28,6 +34,12 @@ var (
 // be repeated, and may be interrupted by a crash: a listing shows what was done. A
 // listing is complete or an error.
 type Driver struct {
+	// OS is the operating system that images must be built for. It is empty for a
+	// simulation, which has no files and no real network.
+	OS string
+	// QuotaNotEnforced explains why dataset quotas are recorded but not enforced, if so.
+	QuotaNotEnforced string
+
 	Jails    Jails
 	Datasets Datasets
 	Mounts   Mounts
@@ -51,14 +63,14 @@ type Jails interface {
 	// survives the caller, and its exit status and output do too. No error means only
 	// that it was started. ErrNotFound: no such jail.
 	Start(ctx context.Context, name string, c Command) error
-	// Stop sends SIGTERM to the command from Start and returns at once. If it has exited
+	// Stop sends the stop signal to the command from Start and returns at once. If it has exited
 	// already, that is not an error. ErrNotFound: no such jail.
 	Stop(ctx context.Context, name string) error
 	// Exec runs another command in the jail until it ends, and returns its exit status.
 	// When ctx is done, the command is killed. ErrNotFound: no such jail.
 	Exec(ctx context.Context, name string, c Command, s command.Streams) (status int, err error)
 	// Destroy kills all processes and removes the jail. After that nothing of the jail
-	// uses its root; limits, links, exit status and output stay. ErrNotFound: no such
+	// uses its root; limits, exit status and output stay, and its link may. ErrNotFound: no such
 	// jail.
 	Destroy(ctx context.Context, name string) error
 	// Forget removes exit status and output of a jail that was destroyed. Missing ones
@@ -73,13 +85,31 @@ type Jails interface {
 }
 
 // A Config describes a jail to create.
-type Config struct{ Name, Hostname, Root string }
+type Config struct {
+	Name, Hostname, Root string
+	// Files are visible read-only until the jail is destroyed.
+	Files []File
+	// Parameters are jail(8) parameters from the allow-list of package api/jail.
+	Parameters map[string]string
+}
+
+// A File is provided by the agent. Its content may be secret.
+type File struct {
+	Path, Content string
+	Mode          fs.FileMode
+	Owner         string // like Command.User
+}
 
 // A Command runs in a jail. It gets a small environment, nothing of the agent's.
 type Command struct {
-	Argv     []string
-	User     string // of the jail; empty: root
-	Terminal string // for Exec: the type of its terminal, such as "xterm"; empty: unknown
+	Argv []string // Argv[0] is looked up in the PATH of Env
+	// Env holds KEY=VALUE pairs. They may be secret or come from a hostile image, so they must
+	// reach neither the arguments nor the environment of a program outside the jail.
+	Env        []string
+	User       string // USER[:GROUP] of the jail, by name or ID; empty: root
+	Dir        string // empty: /
+	StopSignal string // for Start: such as "SIGINT"; empty: SIGTERM
+	Terminal   string // for Exec: the type of its terminal, such as "xterm"; empty: unknown
 }
 
 // Running is the state of a jail on its host.
@@ -93,12 +123,18 @@ type Running struct {
 	// signal. Nil means unknown: it is still running, was never started, or the process
 	// that waited for it was killed.
 	Exit *int
+	// OOMKills counts the processes since Start that were killed for exceeding the memory
+	// limit, where the system reports that.
+	OOMKills int
+	// Unknown, if set, is why the state of this jail's command could not be read.
+	Unknown string
 }
 
 // Limits of a whole jail; 0 means none.
 type Limits struct {
 	CPU    int64 // percent of one core
 	Memory int64 // bytes
+	PIDs   int64
 }
 
 // Datasets manages root file systems and volumes.
@@ -111,15 +147,19 @@ type Datasets interface {
 	Path(name string) string
 	// Clone creates target from an image. ErrNotFound: no such image. ErrExists: target
 	// exists.
-	Clone(ctx context.Context, image, target string) error
-	// Create creates an empty dataset. An existing one stays unchanged, including its
-	// quota.
-	Create(ctx context.Context, name string, quota int64) error
+	Clone(ctx context.Context, image, target string, quota int64) error
+	// Create creates a dataset. An existing one stays unchanged, including its quota. If fill
+	// is not nil, it writes the initial content to a private directory. The dataset appears only
+	// after that has succeeded and reached the disk.
+	Create(ctx context.Context, name string, quota int64, fill func(dir string) error) error
+	// CanDestroy returns ErrBusy if Destroy would fail even after the dataset's jail and mounts
+	// are gone, for example because of a held snapshot. A missing dataset is not an error.
+	CanDestroy(ctx context.Context, name string) error
 	// SetQuota limits the size of a dataset in bytes. ErrNotFound: no such dataset.
 	SetQuota(ctx context.Context, name string, quota int64) error
 	// Destroy removes a dataset and its content. ErrNotFound: no such dataset. ErrBusy:
 	// a jail, a mount or a process still uses it after a limited wait; nothing was
-	// removed.
+	// removed. ErrDying: try again later.
 	Destroy(ctx context.Context, name string) error
 }
 
@@ -143,7 +183,9 @@ type Mounts interface {
 	// else is mounted there. ErrNotFound: source or root does not exist. ErrBusy: a jail
 	// has this root, and its processes could replace the mount point by a symlink that
 	// leads out.
-	Mount(ctx context.Context, source, root, path string) error
+	//
+	// source is the Path of a dataset, or a host directory whose path has no symlinks.
+	Mount(ctx context.Context, source, root, path string, readOnly bool) error
 	// Unmount removes the mount at target. ErrNotMounted: there is none. ErrBusy: it is
 	// in use.
 	Unmount(ctx context.Context, target string) error
@@ -167,12 +209,23 @@ type Network interface {
 	// Detach removes a link from the jail and the host, also after the jail is gone. A
 	// missing link is not an error.
 	Detach(ctx context.Context, link string) error
+	// Publish replaces the host ports that are forwarded to an attached link, and repairs
+	// Keel's other firewall rules.
+	Publish(ctx context.Context, l Link, ports []apijail.Port) error
+	// Prune removes the gateway addresses and published ports that no link uses.
+	Prune(ctx context.Context) error
 }
 
 // Net is the state of Keel's network on a host.
 type Net struct {
 	Bridges map[string][]netip.Prefix // addresses of each, unordered
 	Links   map[string]Link
+	// Host has the IPv4 addresses of all other interfaces.
+	Host map[string][]netip.Prefix
+	// Ports has the published ports that are in effect, by link.
+	Ports map[string][]apijail.Port
+	// FirewallModified is true if Keel's rules are not as the driver left them.
+	FirewallModified bool
 }
 
 // Link connects a jail to a bridge by two interfaces, one on the host and one in the
@@ -192,3 +245,15 @@ type Link struct {
 type MAC [6]byte
 
 func (m MAC) String() string { return net.HardwareAddr(m[:]).String() }
+
+// UnusedGateways returns the gateway addresses of a bridge that none of its links needs.
+// Other addresses, which an operator may have added, are not included.
+func (n Net) UnusedGateways(bridge string) []netip.Prefix {
+	used := map[netip.Prefix]bool{}
+	for _, l := range n.Links {
+		if l.Bridge == bridge && l.Address.IsValid() {
+			used[apijail.Gateway(l.Address)] = true
+		}
+	}
+	return slices.DeleteFunc(slices.Clone(n.Bridges[bridge]), func(p netip.Prefix) bool { return used[p] || p != apijail.Gateway(p) })
+}

@@ -1,10 +1,13 @@
 package supervisor
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
 	"io"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/tlspu/keel/core/host"
@@ -48,14 +51,22 @@ func (r *Supervisor) Trim(ctx context.Context) error {
 
 // CopyOutput writes the output of a jail to w, the oldest first. With follow it goes on with
 // new output until ctx is done, which is no error. Output that Trim cuts meanwhile may be missing.
-func (r *Supervisor) CopyOutput(ctx context.Context, name string, w io.Writer, follow bool) error {
+// It starts with the last tail lines, or with all output if tail is negative.
+func (r *Supervisor) CopyOutput(ctx context.Context, name string, w io.Writer, tail int, follow bool) error {
 	file := "/" + name + "/output"
-	if _, err := r.copy(ctx, w, file+".1", 0); err != nil {
+	start, missing, err := r.seekLines(file, tail)
+	if err == nil && missing != 0 {
+		var older int64
+		if older, _, err = r.seekLines(file+".1", missing); err == nil {
+			_, err = r.copy(ctx, w, file+".1", older)
+		}
+	}
+	if err != nil {
 		return err
 	}
 	poll := time.NewTicker(250 * time.Millisecond)
 	defer poll.Stop()
-	for offset := int64(0); ; {
+	for offset := start; ; {
 		next, err := r.copy(ctx, w, file, offset)
 		if err != nil || !follow {
 			return err
@@ -85,4 +96,42 @@ func (r *Supervisor) copy(ctx context.Context, w io.Writer, file string, offset 
 		offset = next
 	}
 	return offset, nil
+}
+
+// seekLines returns the offset of the last n lines of a file, and how many of them the file
+// is too short to have. A negative n selects the whole file.
+func (r *Supervisor) seekLines(file string, n int) (offset int64, missing int, err error) {
+	info, err := r.files.Lstat(file)
+	switch {
+	case n < 0 || host.IsMissing(err) || err == nil && info.Size() == 0:
+		return 0, n, nil
+	case err != nil || n == 0:
+		return info.Size(), 0, err
+	}
+	for end := info.Size() - 1; end > 0; end = offset {
+		offset = max(0, end-64<<10)
+		data, _, err := r.files.Tail(file, offset, end-offset)
+		if err != nil {
+			return 0, 0, err
+		}
+		for i := bytes.LastIndexByte(data, '\n'); i >= 0; i = bytes.LastIndexByte(data[:i], '\n') {
+			if n--; n == 0 {
+				return offset + int64(i) + 1, 0, nil
+			}
+		}
+	}
+	return 0, n - 1, nil
+}
+
+// LastLines returns the end of a jail's output on one short line, or "" if it is unreadable.
+func (r *Supervisor) LastLines(name string) string {
+	const maxLines, maxBytes = 3, 400
+	file := "/" + name + "/output"
+	info, err := r.files.Lstat(file)
+	if err != nil {
+		return ""
+	}
+	data, _, _ := r.files.Tail(file, max(0, info.Size()-maxBytes), maxBytes)
+	lines := strings.FieldsFunc(strings.ToValidUTF8(string(data), ""), func(c rune) bool { return c == '\n' || c == '\r' })
+	return strings.Join(slices.Compact(lines[max(0, len(lines)-maxLines):]), "; ")
 }

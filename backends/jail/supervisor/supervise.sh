@@ -5,11 +5,12 @@
 # Usage: supervise.sh DIRECTORY START COMMAND [ARGUMENT...]
 #
 # START is a directory in DIRECTORY. If it is gone, a later start has replaced this one.
-# The records are the symlinks pid and exit in DIRECTORY: the text of a symlink appears at
+# The records are the symlinks parent, pid and exit in DIRECTORY: the text of a symlink appears at
 # once and needs no space. Output is appended to the file output beside DIRECTORY.
 
 cd "$1" && [ -d "$2" ] || exit
 shift 2
+ln -s $$ parent
 output=../output
 (: >>$output) 2>/dev/null || output=/dev/null
 exec </dev/null >>$output 2>&1

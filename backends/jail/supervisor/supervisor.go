@@ -47,6 +47,8 @@ type Run struct {
 	PID     int       // 0: unknown. The process may have ended without an exit status
 	Started time.Time // zero: unknown
 	Exit    *int      // 128 plus the signal's number after a signal; nil: running, or unknown
+	Parent  int       // the supervising shell, which exits after it has recorded Exit
+	Err     error     // set if the record is unreadable
 }
 
 // List returns the last command of each jail that had one.
@@ -57,18 +59,16 @@ func (r *Supervisor) List() (map[string]Run, error) {
 	}
 	runs := make(map[string]Run, len(names))
 	for _, name := range names {
-		run, err := r.last(name)
-		if err != nil {
-			return nil, err
-		}
-		if !run.Started.IsZero() {
+		run, err := r.Last(name)
+		if run.Err = err; err != nil || !run.Started.IsZero() {
 			runs[name] = run
 		}
 	}
 	return runs, nil
 }
 
-func (r *Supervisor) last(name string) (run Run, err error) {
+// Last returns the last command of a jail, or the zero Run.
+func (r *Supervisor) Last(name string) (run Run, err error) {
 	exit, there, err := r.number(name, "exit")
 	if err != nil {
 		return run, err
@@ -87,7 +87,8 @@ func (r *Supervisor) last(name string) (run Run, err error) {
 		return run, err
 	}
 	run.Started = info.ModTime()
-	return run, nil
+	run.Parent, _, err = r.number(name, "parent")
+	return run, err
 }
 
 func pathOf(name, file string) string { return "/" + name + "/last/" + file }
@@ -131,7 +132,7 @@ func (r *Supervisor) Start(ctx context.Context, name string, argv []string, deta
 	poll := time.NewTicker(5 * time.Millisecond)
 	defer poll.Stop()
 	for {
-		switch run, err := r.last(name); {
+		switch run, err := r.Last(name); {
 		case err != nil:
 			return err
 		case run.PID != 0:

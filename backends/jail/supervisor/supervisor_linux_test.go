@@ -109,7 +109,7 @@ func (s site) ended(name string) int {
 func (s site) output(name string) string {
 	s.Helper()
 	var b bytes.Buffer
-	s.must(s.CopyOutput(s.Context(), name, &b, false))
+	s.must(s.CopyOutput(s.Context(), name, &b, -1, false))
 	return b.String()
 }
 
@@ -314,7 +314,7 @@ func TestRuns_output(t *testing.T) {
 	defer cancel()
 	in, out := io.Pipe()
 	ended := make(chan error)
-	go func() { ended <- s.CopyOutput(ctx, "a", out, true) }()
+	go func() { ended <- s.CopyOutput(ctx, "a", out, -1, true) }()
 	seen := make([]byte, 8<<20)
 	_, err := io.ReadFull(in, seen)
 	s.must(err)

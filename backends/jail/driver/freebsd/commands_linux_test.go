@@ -2,6 +2,7 @@ package freebsd
 
 import (
 	"context"
+	"errors"
 	"flag"
 	"os"
 	"slices"
@@ -10,6 +11,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/core/command"
 )
@@ -29,13 +31,14 @@ func (l *listed) Run(ctx context.Context, c command.Cmd) ([]byte, error) {
 		switch before := argv[max(i-1, 0)]; {
 		case strings.Contains(word, "\n"):
 			argv[i] = "SCRIPT"
-		case before == "-TERM" || before == "-j":
+		case before == "-TERM" || before == "-KILL" && word != "-j" || before == "-j" && argv[0] == pkillPath:
 			argv[i] = "N"
 		case strings.HasSuffix(before, "/last"):
 			argv[i] = "START"
 		}
 	}
 	line := strings.ReplaceAll(command.Cmd{Argv: argv}.String(), l.own+"/runs", "/var/db/keel/run")
+	line = strings.NewReplacer(strings.Join(l.options().Enter, " "), "keel jail-agent enter", l.own, "/var/db/keel/freebsd").Replace(line)
 	if !l.known[line] {
 		l.known[line] = true
 		l.lines = append(l.lines, line)
@@ -74,15 +77,20 @@ func TestDriver_commands(t *testing.T) {
 	}
 	section("a new jail", err)
 	section("start again, and stop", up(t.Context(), d, sleep))
-	err = d.Jails.Start(t.Context(), "keel-web", driver.Command{Argv: []string{"/bin/sleep", "1000"}, User: "www"})
+	err = d.Jails.Start(t.Context(), "keel-web", driver.Command{Argv: []string{"/bin/sleep", "1000"}, User: "80"})
 	if err == nil {
 		err = d.Jails.Stop(t.Context(), "keel-web")
 	}
 	if err == nil {
 		err = d.Datasets.SetQuota(t.Context(), webVolume, 2<<30)
 	}
+	section("a volume with content, and a published port", err)
+	err = errors.Join(
+		d.Datasets.Create(t.Context(), webVolume+"2", 1<<30, func(string) error { return nil }),
+		d.Network.Publish(t.Context(), driver.Link{Name: "kl1"}, []apijail.Port{{ContainerPort: 80, HostPort: 80}}),
+		d.Datasets.CanDestroy(t.Context(), webVolume))
 	section("delete", err)
-	if err := down(t.Context(), d, nil); err != nil {
+	if err := errors.Join(down(t.Context(), d, nil), d.Network.Prune(t.Context())); err != nil {
 		t.Fatal(err)
 	}
 	const file = "testdata/commands.txt"

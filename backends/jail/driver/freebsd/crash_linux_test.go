@@ -49,9 +49,9 @@ func up(ctx context.Context, d driver.Driver, sleep []string) error {
 		Address: netip.MustParsePrefix("10.0.60.5/24"), Gateway: netip.MustParsePrefix("10.0.60.1/24"),
 	}
 	for _, step := range []func() error{
-		func() error { return d.Datasets.Clone(ctx, "zroot/keel/base/x", webRoot) },
-		func() error { return d.Datasets.Create(ctx, webVolume, 1<<30) },
-		func() error { return d.Mounts.Mount(ctx, "/"+webVolume, "/"+webRoot, "/var/db") },
+		func() error { return d.Datasets.Clone(ctx, "zroot/keel/base/x", webRoot, 0) },
+		func() error { return d.Datasets.Create(ctx, webVolume, 1<<30, nil) },
+		func() error { return d.Mounts.Mount(ctx, "/"+webVolume, "/"+webRoot, "/var/db", false) },
 		func() error {
 			return d.Jails.Create(ctx, driver.Config{Name: "keel-web", Hostname: "web", Root: "/" + webRoot})
 		},

@@ -4,7 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"path"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -86,14 +88,14 @@ func parseDatasets(out string) (map[string]driver.Dataset, error) {
 
 // Clone takes a new snapshot of the image, so that a jail gets its current content. The
 // snapshot is named after the jail and removed with it.
-func (d datasets) Clone(ctx context.Context, image, target string) error {
-	if err := d.clone(ctx, image+"@keel-"+path.Base(target), target); err != nil {
+func (d datasets) Clone(ctx context.Context, image, target string, quota int64) error {
+	if err := d.clone(ctx, image+"@keel-"+path.Base(target), target, quota); err != nil {
 		return fmt.Errorf("clone %s to %s: %w", image, target, err)
 	}
 	return nil
 }
 
-func (d datasets) clone(ctx context.Context, snapshot, target string) error {
+func (d datasets) clone(ctx context.Context, snapshot, target string, quota int64) error {
 	_, err := d.do(ctx, zfsPath, "snapshot", snapshot)
 	if failed(err, datasetExists) { // an earlier call was interrupted
 		if _, err = d.do(ctx, zfsPath, "destroy", "-d", snapshot); err == nil {
@@ -103,9 +105,9 @@ func (d datasets) clone(ctx context.Context, snapshot, target string) error {
 	if err != nil {
 		return classify(classify(err, driver.ErrNotFound, noDataset), driver.ErrExists, datasetExists) // with the clone that uses it
 	}
-	_, err = d.do(ctx, zfsPath, "create", "-p", path.Dir(target))
+	err = d.createParent(ctx, target)
 	if err == nil {
-		_, err = d.do(ctx, zfsPath, "clone", snapshot, target)
+		_, err = d.do(ctx, zfsPath, "clone", "-o", quotaOf(quota), snapshot, target)
 	}
 	if _, late := d.do(ctx, zfsPath, "destroy", "-d", snapshot); err == nil { // once it has no clone
 		err = late
@@ -121,11 +123,108 @@ func quotaOf(bytes int64) string {
 	return fmt.Sprintf("quota=%d", bytes)
 }
 
-func (d datasets) Create(ctx context.Context, name string, quota int64) error {
-	if _, err := d.do(ctx, zfsPath, "create", "-p", "-o", quotaOf(quota), name); err != nil {
+// createParent creates the parent of a dataset.
+func (d datasets) createParent(ctx context.Context, name string) error {
+	if _, err := d.do(ctx, zfsPath, "create", "-p", path.Dir(name)); err != nil {
+		return err
+	}
+	return d.hideParent(d.Path(name))
+}
+
+// hideParent keeps the host's users out of a root or volume, where the jail's root user could
+// leave a setuid program for them.
+func (m *system) hideParent(dir string) error {
+	return os.Chmod(path.Join(m.Root, path.Dir(dir)), 0o700)
+}
+
+func (d datasets) Create(ctx context.Context, name string, quota int64, fill func(string) error) error {
+	_, err := d.query(ctx, zfsPath, "get", "-Hp", "-o", "value", "type", name)
+	if failed(err, noDataset) {
+		err = d.create(ctx, name, quota, fill)
+	}
+	if err != nil {
 		return fmt.Errorf("create dataset %s: %w", name, err)
 	}
 	return nil
+}
+
+func (d datasets) create(ctx context.Context, name string, quota int64, fill func(string) error) error {
+	if err := d.createParent(ctx, name); err != nil {
+		return err
+	}
+	if fill == nil {
+		_, err := d.do(ctx, zfsPath, "create", "-o", quotaOf(quota), name)
+		return err
+	}
+	staged, err := d.stage(ctx, quota)
+	if err != nil {
+		return err
+	}
+	// ZFS commits in order, so the new name never reaches the disk before the content.
+	if err = fill(path.Join(d.Root, d.Path(staged))); err == nil {
+		_, err = d.do(ctx, zfsPath, "rename", staged, name)
+	}
+	if err != nil {
+		_, _ = d.do(context.WithoutCancel(ctx), zfsPath, "destroy", "-r", staged) // or else the next agent does
+	}
+	return unless(err, datasetExists)
+}
+
+// stage creates a temporary dataset. The first call removes those of a killed agent.
+func (d datasets) stage(ctx context.Context, quota int64) (string, error) {
+	d.stagingMu.Lock()
+	defer d.stagingMu.Unlock()
+	area := d.Pool + "/keel/staging"
+	if d.staged == 0 {
+		_, _ = d.do(ctx, zfsPath, "destroy", "-r", area) // usually absent; a backup's hold must not block us
+	}
+	d.staged++
+	name := fmt.Sprintf("%s/%d", area, d.staged)
+	err := d.createParent(ctx, name)
+	if err == nil {
+		_, err = d.do(ctx, zfsPath, "create", "-o", quotaOf(quota), name)
+	}
+	return name, err
+}
+
+func (d datasets) CanDestroy(ctx context.Context, name string) error {
+	out, err := d.query(ctx, zfsPath, "get", "-Hp", "-r", "-o", "name,value", "userrefs", name)
+	if err != nil {
+		return unless(err, noDataset)
+	}
+	for line := range strings.Lines(out) {
+		switch other, holds, _ := strings.Cut(strings.TrimSpace(line), "\t"); {
+		case strings.HasPrefix(other, name+"/"):
+			return fmt.Errorf("%s is %w: it contains the dataset %s; rename or destroy that", name, driver.ErrBusy, other)
+		case other != name && holds != "0":
+			return fmt.Errorf("%s is %w: snapshot %s is held; see zfs holds and zfs release", name, driver.ErrBusy, other)
+		}
+	}
+	if !strings.Contains(out, "@") {
+		return nil
+	}
+	pool, _, _ := strings.Cut(name, "/")
+	out, err = d.query(ctx, zfsPath, "get", "-Hp", "-r", "-t", "filesystem", "-o", "name,value", "origin", pool)
+	for line := range strings.Lines(out) {
+		if clone, _, ok := strings.Cut(line, "\t"+name+"@"); ok {
+			return fmt.Errorf("%s is %w: %s is a clone of one of its snapshots; promote or destroy that", name, driver.ErrBusy, clone)
+		}
+	}
+	return err
+}
+
+// destroy also removes the snapshots that a recursive backup has left on a root or a pulled
+// image. Those of volumes and base images may be the only copy of something, so they stay.
+func (d datasets) destroy(ctx context.Context, name string) error {
+	_, err := d.do(ctx, zfsPath, "destroy", name)
+	if !failed(err, "has children") || strings.HasPrefix(name, d.Pool+"/keel/volumes/") || strings.HasPrefix(name, d.Pool+"/keel/base/") {
+		return err
+	}
+	if err := d.CanDestroy(ctx, name); err != nil {
+		return err
+	}
+	_, err = d.do(ctx, zfsPath, "destroy", "-r", name)
+	return err
 }
 
 func (d datasets) SetQuota(ctx context.Context, name string, quota int64) error {
@@ -146,13 +245,13 @@ func (m *system) mountDataset(ctx context.Context, path string) error {
 func (d datasets) Destroy(ctx context.Context, name string) error {
 	var last error
 	err := d.waitFor(ctx, "it is still in use", func() (bool, error) {
-		_, last = d.do(ctx, zfsPath, "destroy", name)
+		last = d.destroy(ctx, name)
 		if failed(last, isBusy) {
-			return false, d.leftDev(ctx, d.Path(name))
+			return false, d.release(ctx, d.Path(name))
 		}
 		return true, classify(last, driver.ErrNotFound, noDataset)
 	})
-	if errors.Is(err, driver.ErrBusy) {
+	if errors.Is(err, driver.ErrBusy) && failed(last, isBusy) {
 		err = fmt.Errorf("%w: %w", err, last)
 	}
 	if err != nil {
@@ -161,16 +260,24 @@ func (d datasets) Destroy(ctx context.Context, name string) error {
 	return nil
 }
 
-// leftDev unmounts the /dev of a jail that was removed just before a crash.
-func (d datasets) leftDev(ctx context.Context, root string) error {
-	there, err := d.listJails(ctx)
+// release unmounts what a jail that was removed just before a crash has left in a root. It
+// returns ErrDying if the kernel still holds that jail.
+func (d datasets) release(ctx context.Context, root string) error {
+	out, err := d.query(ctx, jlsPath, "--libxo", "json", "-v", "-d")
 	if err != nil {
 		return err
 	}
-	for _, c := range there {
+	active, dying, err := parseJails(out)
+	if err != nil {
+		return err
+	}
+	for _, c := range active {
 		if c.root == root {
 			return nil
 		}
 	}
-	return d.unmountDev(ctx, root)
+	if slices.Contains(dying, root) {
+		return driver.ErrDying
+	}
+	return d.unmountRuntime(ctx, root)
 }

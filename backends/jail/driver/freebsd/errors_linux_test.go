@@ -24,6 +24,8 @@ func (f failing) Run(_ context.Context, c command.Cmd) ([]byte, error) {
 		return []byte(`{"jail-information": {"jail": [{"jid":3,"path":"/zroot/ka","name":"ka"}]}}`), nil
 	case c.Argv[0] == mountPath:
 		return []byte("/v /p/d nullfs rw 0 0\n"), nil
+	case c.Argv[0] == zfsPath && c.Query:
+		return nil, nil
 	case c.Query:
 		return []byte(bridge), nil
 	}
@@ -35,7 +37,7 @@ func TestMessages(t *testing.T) {
 	other := errors.New("an error that no caller checks for")
 	destroy := func(ctx context.Context, d driver.Driver) error { return d.Datasets.Destroy(ctx, "zroot/ka") }
 	clone := func(ctx context.Context, d driver.Driver) error {
-		return d.Datasets.Clone(ctx, "zroot/x", "zroot/ka")
+		return d.Datasets.Clone(ctx, "zroot/x", "zroot/ka", 0)
 	}
 	unmount := func(ctx context.Context, d driver.Driver) error { return d.Mounts.Unmount(ctx, "/p/d") }
 	remove := func(ctx context.Context, d driver.Driver) error { return d.Jails.Destroy(ctx, "ka") }
@@ -129,8 +131,8 @@ func TestMount_symlinksOfAnImage(t *testing.T) {
 			h := newFakeHost(t)
 			d := New(h.options())
 			for _, err := range []error{
-				d.Datasets.Clone(t.Context(), "zroot/keel/base/x", root[1:]),
-				d.Datasets.Create(t.Context(), volume[1:], 0),
+				d.Datasets.Clone(t.Context(), "zroot/keel/base/x", root[1:], 0),
+				d.Datasets.Create(t.Context(), volume[1:], 0, nil),
 				os.MkdirAll(h.root+root+"/usr/home", 0o755),
 				os.MkdirAll(h.root+root+"/var/own", 0o755),
 				os.MkdirAll(h.root+root+"/var/shared", 0o755),
@@ -146,13 +148,13 @@ func TestMount_symlinksOfAnImage(t *testing.T) {
 				{"/zroot/keel/volumes/shared", root + "/var/shared", "nullfs"},
 				{"/zroot/keel/volumes/shared", "/zroot/keel/jails/other/data", "nullfs"},
 			}
-			err := d.Mounts.Mount(t.Context(), volume, root, tt.path)
+			err := d.Mounts.Mount(t.Context(), volume, root, tt.path, false)
 			made, place := h.mounts[3:], strings.TrimPrefix(tt.want, root)
 			if !strings.HasPrefix(place, "/") || strings.Contains(place, " ") {
 				if err == nil || !strings.Contains(err.Error(), tt.want) || len(made) > 0 {
 					t.Errorf("made %v, got %v, want %s", made, err, tt.want)
 				}
-			} else if err != nil || len(made) != 1 || made[0] != [3]string{volume, root + place, "nullfs"} {
+			} else if err != nil || len(made) != 1 || made[0] != [3]string{volume, root + place, "nullfs\trw"} {
 				t.Errorf("made %v, %v", made, err)
 			} else if is, err := d.Mounts.Place(root, tt.path); err != nil || is != root+place {
 				t.Errorf("it is at %s, %v", is, err)
@@ -173,7 +175,7 @@ func TestDriver_symlinksOnTheHost(t *testing.T) {
 	d := New(h.options())
 	ctx, root := t.Context(), "/zroot/keel/jails/web"
 	for _, err := range []error{
-		d.Datasets.Clone(ctx, "zroot/keel/base/x", root[1:]),
+		d.Datasets.Clone(ctx, "zroot/keel/base/x", root[1:], 0),
 		os.Symlink("/etc", h.root+root+"/data"),
 		os.Symlink("/etc", h.root+root+"/dev"),
 	} {

@@ -15,6 +15,8 @@ import (
 	"testing"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/tlspu/keel/backends/jail/supervisor"
 	"github.com/tlspu/keel/core/command"
 )
@@ -34,6 +36,10 @@ type fakeHost struct {
 	datasets map[string]*fakeDataset
 	mounts   [][3]string // source, target, type
 	ifaces   []*fakeIface
+	devfs    map[string]string // rules by ruleset
+	pf       map[string]string // output by arguments; nil: pf.ko is not loaded
+	linger   bool              // removed jails stay dying
+	dying    []string          // their roots
 }
 
 type fakeDataset struct {
@@ -51,27 +57,36 @@ type fakeIface struct {
 	routed                         bool // the jail has a default route
 }
 
-// jexec enters a fake jail: it records the process in the file of the jail.
-const jexec = `#!/bin/sh
-dir=$(dirname "$0")
-[ "$1" != -U ] || shift 2
-id=$(cat "$dir/name/$1" 2>/dev/null) || { echo "jexec: jail \"$1\" not found" >&2; exit 1; }
-echo $$ >>"$dir/id/$id"
-shift
-exec "$@"
-`
+// fakeAttach records this process as a member of a fake jail. While the FIFO "slow" exists, it
+// waits before that.
+func fakeAttach(own string, p processSpec) error {
+	_, _ = os.ReadFile(own + "/slow")
+	members, err := os.OpenFile(fmt.Sprintf("%s/id/%d", own, p.JailID), os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o644)
+	if err == nil {
+		_, err = fmt.Fprintln(members, os.Getpid())
+	}
+	return err
+}
+
+func TestMain(m *testing.M) {
+	if len(os.Args) == 4 && os.Args[1] == "enter" {
+		ctx := context.Background() //nolint:forbidigo // this is a main function
+		fmt.Println(enter(ctx, os.Args[3], func(p processSpec) error { return fakeAttach(os.Args[2], p) }))
+		os.Exit(127)
+	}
+	m.Run()
+}
 
 func newFakeHost(t testing.TB) *fakeHost {
 	t.Helper()
 	h := &fakeHost{root: t.TempDir(), own: t.TempDir(), jails: map[string]jailInfo{}, datasets: map[string]*fakeDataset{}}
-	for _, dir := range []string{h.own + "/name", h.own + "/id", h.own + "/runs"} {
+	for _, dir := range []string{h.own + "/id", h.own + "/runs"} {
 		if err := os.MkdirAll(dir, 0o755); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if err := os.WriteFile(h.own+"/jexec", []byte(jexec), 0o755); err != nil {
-		t.Fatal(err)
-	}
+	h.devfs = map[string]string{"1": "100 hide\n", "4": "100 include 1\n200 include 2\n"}
+	h.pf = map[string]string{"-s info": "Status: Enabled", "-s nat": `rdr-anchor "keel-ingress" all`}
 	var err error
 	if h.runs, err = supervisor.Open(h.own + "/runs"); err != nil {
 		t.Fatal(err)
@@ -135,6 +150,9 @@ func (h *fakeHost) Run(ctx context.Context, c command.Cmd) ([]byte, error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	a := h.answer(c.Argv)
+	if c.Argv[0] == pfctlPath && slices.Contains(c.Argv, "-f") && h.pf != nil {
+		h.pf["-a keel-ingress -s nat"] = string(c.Stdin)
+	}
 	if a.code != 0 {
 		return []byte(a.out), &command.ExitError{Cmd: c, Code: a.code, Stderr: a.err}
 	}
@@ -148,18 +166,33 @@ func (h *fakeHost) answer(argv []string) answer {
 		return h.zfs(args...)
 	case mountPath, umountPath:
 		return h.mount(argv...)
-	case ifconfigPath:
+	case devfsPath:
+		return answer{out: h.devfs[args[2]]}
+	case pfctlPath:
+		if h.pf == nil {
+			return fails("pfctl: Failed to open netlink: Bad file descriptor")
+		}
+		return answer{out: h.pf[strings.Join(args, " ")]}
+	case ifconfigPath, routePath:
+		if args[0] == "-j" {
+			return h.inJail(append([]string{args[1], argv[0]}, args[2:]...)...)
+		}
 		return h.ifconfig("", args...)
 	case jlsPath:
-		return h.jls()
+		return h.jls(slices.Contains(args, "-d"))
 	case jailPath:
 		return h.jail(args...)
-	case jexecPath:
-		return h.inJail(args...)
 	case psPath:
 		out := "    1  0 ILs\n"
-		for pid, p := range h.processes() {
-			out += fmt.Sprintf("%5d %2d %s\n", pid, p.jail, map[bool]string{true: "Z", false: "SJ"}[p.zombie])
+		all := h.processes()
+		runs, _ := h.runs.List()
+		for _, r := range runs {
+			if _, jailed := all[r.PID]; !jailed && r.Exit == nil && r.PID > 0 && syscall.Kill(r.PID, 0) == nil {
+				all[r.PID] = process{parent: r.Parent}
+			}
+		}
+		for pid, p := range all {
+			out += fmt.Sprintf("%5d %2d %s %d\n", pid, p.jail, map[bool]string{true: "Z", false: "SJ"}[p.zombie], p.parent)
 		}
 		return answer{out: out}
 	case pkillPath:
@@ -173,7 +206,7 @@ func (h *fakeHost) answer(argv []string) answer {
 		return answer{code: found}
 	case killPath:
 		pid, err := strconv.Atoi(args[1])
-		if err != nil || syscall.Kill(pid, syscall.SIGTERM) != nil {
+		if err != nil || syscall.Kill(pid, unix.SignalNum("SIG"+args[0][1:])) != nil {
 			return fails("kill: %s: No such process", args[1])
 		}
 		return answer{}
@@ -185,14 +218,8 @@ func (h *fakeHost) answer(argv []string) answer {
 	return answer{err: "there is no such program: " + argv[0], code: 127}
 }
 
-// daemon runs the supervisor of a command, with the fake's paths.
+// daemon runs the supervisor of a command.
 func (h *fakeHost) daemon(argv []string) answer {
-	argv = slices.Clone(argv)
-	for i, word := range argv {
-		if word == jexecPath {
-			argv[i] = h.own + "/jexec"
-		}
-	}
 	child := exec.Command(argv[0], argv[1:]...)
 	child.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	if err := child.Start(); err != nil {
@@ -202,9 +229,7 @@ func (h *fakeHost) daemon(argv []string) answer {
 	return answer{}
 }
 
-// Attach runs jexec for someone who uses it.
 func (h *fakeHost) Attach(ctx context.Context, c command.Cmd, s command.Streams) (int, error) {
-	c.Argv = append([]string{h.own + "/jexec"}, c.Argv[1:]...)
 	return command.Exec{}.Attach(ctx, c, s)
 }
 
@@ -228,8 +253,13 @@ func (h *fakeHost) processes() map[int]process {
 	return all
 }
 
-func (h *fakeHost) jls() answer {
+func (h *fakeHost) jls(dying bool) answer {
 	var list []string
+	for _, root := range h.dying {
+		if dying {
+			list = append(list, `{"jid":99,"name":"99","state":"DYING","path":"`+root+`"}`)
+		}
+	}
 	for name, c := range h.jails {
 		list = append(list, fmt.Sprintf(`{"jid":%d,"hostname":"%s","path":"%s","name":"%s","state":"ACTIVE","cpusetid":2, "ipv4_addrs": [], "ipv6_addrs": []}`, c.id, name, c.root, name))
 	}
@@ -248,12 +278,16 @@ func (h *fakeHost) jail(args ...string) answer {
 			}
 		}
 		for _, i := range h.ifaces {
-			if i.vnet == args[1] {
+			if i.vnet == args[1] && h.linger {
+				i.vnet = "dying"
+			} else if i.vnet == args[1] {
 				i.vnet, i.inet, i.routed = "", nil, false
 			}
 		}
 		delete(h.jails, args[1])
-		_ = os.Remove(h.own + "/name/" + args[1])
+		if h.linger {
+			h.dying = append(h.dying, c.root)
+		}
 		return answer{}
 	}
 	set := map[string]string{}
@@ -271,15 +305,14 @@ func (h *fakeHost) jail(args ...string) answer {
 	h.nextJail++
 	h.jails[name] = jailInfo{h.nextJail, root}
 	h.mounts = append(h.mounts, [3]string{"devfs", root + "/dev", "devfs"})
-	_ = os.WriteFile(h.own+"/name/"+name, []byte(strconv.Itoa(h.nextJail)), 0o644)
 	return answer{}
 }
 
-// inJail runs the programs that the driver needs in an image.
+// inJail runs ifconfig -j and route -j.
 func (h *fakeHost) inJail(args ...string) answer {
 	name, argv := args[0], args[1:]
 	if _, ok := h.jails[name]; !ok {
-		return fails("jexec: jail \"%s\" not found", name)
+		return fails("ifconfig: jail \"%s\" not found", name)
 	}
 	if argv[0] == ifconfigPath {
 		return h.ifconfig(name, argv[1:]...)

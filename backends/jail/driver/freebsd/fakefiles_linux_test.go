@@ -20,6 +20,9 @@ func (h *fakeHost) zfs(args ...string) answer {
 		if slices.Contains(args, "available") {
 			return answer{out: "1073741824\n"}
 		}
+		if slices.Contains(args, "userrefs") && d != nil {
+			return answer{out: last + "\t-\n"}
+		}
 		return h.zfsGet(last)
 	case "snapshot":
 		of, _, _ := strings.Cut(last, "@")
@@ -40,14 +43,19 @@ func (h *fakeHost) zfs(args ...string) answer {
 				}
 			}
 		}
+	case "rename":
+		h.datasets[last] = h.datasets[args[1]]
+		delete(h.datasets, args[1])
+		_ = os.Rename(h.root+"/"+args[1], h.root+"/"+last)
 	case "clone":
+		args = args[2:] // the quota, the snapshot and the target
 		switch {
 		case h.datasets[args[1]] == nil:
 			return fails("cannot open '%s': dataset does not exist", args[1])
 		case d != nil:
 			return fails("cannot create '%s': dataset already exists", last)
 		}
-		h.datasets[last] = &fakeDataset{origin: args[1]}
+		h.datasets[last] = &fakeDataset{origin: args[1], quota: strings.TrimPrefix(args[0], "quota=")}
 		image, _, _ := strings.Cut(args[1], "@")
 		if err := os.CopyFS(h.root+"/"+last, os.DirFS(h.root+"/"+image)); err != nil {
 			return fails("%v", err)
@@ -66,6 +74,9 @@ func (h *fakeHost) zfs(args ...string) answer {
 		}
 		d.unmounted = false
 	case "destroy":
+		if args[1] == "-r" {
+			maps.DeleteFunc(h.datasets, func(name string, _ *fakeDataset) bool { return strings.HasPrefix(name, last+"/") })
+		}
 		return h.zfsDestroy(last, args[1] == "-d")
 	}
 	return answer{}
@@ -134,7 +145,7 @@ func (h *fakeHost) uses(dir string) bool {
 			return true
 		}
 	}
-	return slices.ContainsFunc(h.mounts, func(m [3]string) bool { return m[0] == dir || strings.HasPrefix(m[1], dir+"/") })
+	return slices.Contains(h.dying, dir) || slices.ContainsFunc(h.mounts, func(m [3]string) bool { return m[0] == dir || strings.HasPrefix(m[1], dir+"/") })
 }
 
 func (h *fakeHost) mount(argv ...string) answer {
@@ -158,11 +169,11 @@ func (h *fakeHost) mount(argv ...string) answer {
 		}
 		return answer{out: out}
 	}
-	for _, dir := range argv[3:] {
-		if _, err := os.Stat(h.root + dir); err != nil {
+	for _, dir := range argv[5:] {
+		if _, err := os.Stat(h.root + dir); err != nil && !strings.HasPrefix(dir, h.own) {
 			return fails("mount_nullfs: %s: No such file or directory", dir)
 		}
 	}
-	h.mounts = append(h.mounts, [3]string{argv[3], last, "nullfs"})
+	h.mounts = append(h.mounts, [3]string{argv[5], last, "nullfs\t" + argv[4]})
 	return answer{}
 }

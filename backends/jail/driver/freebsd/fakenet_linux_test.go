@@ -61,6 +61,10 @@ func (h *fakeHost) ifconfig(vnet string, args ...string) answer {
 			}
 			i.members = append(i.members, value)
 		case "inet":
+			if slices.Contains(args, "-alias") {
+				i.inet = slices.DeleteFunc(i.inet, func(p string) bool { return strings.HasPrefix(p, value+"/") })
+				return answer{}
+			}
 			if _, err := netip.ParsePrefix(value); err != nil {
 				return fails("ifconfig: ERROR: setting interface address without mask is no longer supported.")
 			}

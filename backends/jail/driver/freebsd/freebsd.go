@@ -1,5 +1,5 @@
-// Package freebsd is the driver for jails of FreeBSD. It only runs commands of the base
-// system, so it compiles everywhere.
+// Package freebsd is the driver for jails of FreeBSD. Apart from jail_attach(2), it uses
+// only programs of the base system, so it compiles and is tested on Linux too.
 package freebsd
 
 import (
@@ -25,6 +25,10 @@ type Options struct {
 	Root string                 // of the host's file system: "/"
 	Pool string                 // "zroot"
 	Runs *supervisor.Supervisor // on the host
+	// Dir is a private directory for the driver's state. The path is absolute and has no symlinks.
+	Dir string
+	// Enter is the command line of a program that calls Enter with one more argument.
+	Enter []string
 
 	waitTimeout time.Duration // how long to wait for killed processes and busy datasets
 }
@@ -39,7 +43,7 @@ type Runner interface {
 func New(o Options) driver.Driver {
 	o.waitTimeout = cmp.Or(o.waitTimeout, 5*time.Second)
 	h := &system{Options: o}
-	return driver.Driver{Jails: jails{h}, Datasets: datasets{h}, Mounts: mounts{h}, Network: network{h}, NewImage: newImage}
+	return driver.Driver{OS: "freebsd", Jails: jails{h}, Datasets: datasets{h}, Mounts: mounts{h}, Network: network{h}, NewImage: newImage}
 }
 
 // system holds the state that all parts of the driver share.
@@ -47,6 +51,9 @@ type system struct {
 	Options
 	unlimited atomic.Pointer[string] // why it has no limits, once that is known
 	lost      sync.Map               // by jail: the process whose exit status nobody recorded
+
+	stagingMu sync.Mutex
+	staged    int // datasets that this process has created in the staging area
 }
 
 // Programs of the base system.
@@ -54,7 +61,8 @@ const (
 	daemonPath   = "/usr/sbin/daemon"
 	ifconfigPath = "/sbin/ifconfig"
 	jailPath     = "/usr/sbin/jail"
-	jexecPath    = "/usr/sbin/jexec"
+	devfsPath    = "/sbin/devfs"
+	pfctlPath    = "/sbin/pfctl"
 	jlsPath      = "/usr/sbin/jls"
 	killPath     = "/bin/kill"
 	mountPath    = "/sbin/mount"

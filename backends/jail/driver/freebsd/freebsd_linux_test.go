@@ -19,7 +19,8 @@ import (
 )
 
 func (h *fakeHost) options() Options {
-	return Options{Run: h, Root: h.root, Pool: "zroot", Runs: h.runs, waitTimeout: time.Second}
+	self, _ := os.Executable()
+	return Options{Dir: h.own, Enter: []string{self, "enter", h.own}, Run: h, Root: h.root, Pool: "zroot", Runs: h.runs, waitTimeout: time.Second}
 }
 
 // wait is a command that runs until it gets a signal. SIGUSR1 ends it with status 3.
@@ -45,7 +46,7 @@ func catches(t *testing.T, pid int, s syscall.Signal) bool {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return caught>>(s-1)&1 == 1
+	return caught>>(s-1)&1 == 1 && bytes.HasPrefix(status, []byte("Name:\tsh\n"))
 }
 
 // TestDriver_keepsTheContract runs the contract on a host that responds by transcripts.
@@ -89,7 +90,7 @@ func TestDriver_keepsTheContract(t *testing.T) {
 func TestExec_typeOfTheTerminal(t *testing.T) {
 	d := New(newFakeHost(t).options())
 	const root = "zroot/keel/jails/ka"
-	err := d.Datasets.Clone(t.Context(), "zroot/keel/base/x", root)
+	err := d.Datasets.Clone(t.Context(), "zroot/keel/base/x", root, 0)
 	if err == nil {
 		err = d.Jails.Create(t.Context(), driver.Config{Name: "ka", Root: d.Datasets.Path(root)})
 	}

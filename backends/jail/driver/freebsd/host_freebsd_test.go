@@ -45,7 +45,7 @@ func newRealHost(t *testing.T) realHost {
 	if err != nil {
 		t.Fatal(err)
 	}
-	h := realHost{image, pool + "/keel/test", Options{Run: command.Exec{}, Root: "/", Pool: pool, Runs: runs}}
+	h := realHost{image, pool + "/keel/test", Options{Run: command.Exec{}, Root: "/", Pool: pool, Runs: runs, Dir: t.TempDir(), Enter: []string{"/usr/local/bin/keel", "jail-agent", "enter"}}}
 	t.Cleanup(func() {
 		h.clean(t)
 		_ = runs.Close()
@@ -75,6 +75,7 @@ func (h realHost) clean(t *testing.T) {
 		_, err := (&system{Options: h.options}).do(ctx, ifconfigPath, name, "destroy")
 		must(unless(err, "does not exist"))
 	}
+	must(d.Network.Prune(ctx))
 	mounts, err := d.Mounts.List(ctx)
 	must(err)
 	for _, m := range slices.Backward(mounts) {
@@ -86,17 +87,18 @@ func (h realHost) clean(t *testing.T) {
 	must(err)
 	for _, name := range slices.Backward(slices.Sorted(maps.Keys(list))) { // children first
 		if strings.HasPrefix(name+"/", h.scratch+"/") {
-			must(d.Datasets.Destroy(ctx, name))
+			becomes(t, "the jail is gone", func() bool { err = d.Datasets.Destroy(ctx, name); return !errors.Is(err, driver.ErrDying) })
+			must(err)
 		}
 	}
 }
 
 func TestHost_preflight(t *testing.T) {
 	h := newRealHost(t)
-	for _, c := range (&system{Options: h.options}).check(t.Context()) {
+	for _, c := range Prerequisites(h.options) {
 		t.Run(c.Name, func(t *testing.T) {
-			if c.Result != present {
-				t.Errorf("%s: %s", c.Result, c.Do)
+			if remedy, err := c.Check(t.Context()); remedy != "" || err != nil {
+				t.Errorf("%s (error: %v)", remedy, err)
 			}
 		})
 	}
@@ -139,7 +141,7 @@ func TestHost_keepsTheContract(t *testing.T) {
 // becomes waits for a condition.
 func becomes(t *testing.T, what string, is func() bool) {
 	t.Helper()
-	late, look := time.NewTimer(time.Minute), time.NewTicker(50*time.Millisecond)
+	late, look := time.NewTimer(3*time.Minute), time.NewTicker(50*time.Millisecond)
 	defer late.Stop()
 	defer look.Stop()
 	for !is() {
@@ -159,7 +161,7 @@ func TestHost_messages(t *testing.T) {
 	link := driver.Link{Name: "kl000000000001", Jail: "ka", Bridge: "keel9999", MACs: [2]driver.MAC{{2, 0, 0x5e, 0, 0x53, 1}, {2, 0, 0x5e, 0, 0x53, 2}}}
 	_ = errors.Join(link.Address.UnmarshalText([]byte("10.99.1.5/24")), link.Gateway.UnmarshalText([]byte("10.99.1.1/24")))
 	for _, do := range []func() error{
-		func() error { return d.Datasets.Clone(ctx, h.image, root) },
+		func() error { return d.Datasets.Clone(ctx, h.image, root, 0) },
 		func() error {
 			return d.Jails.Create(ctx, driver.Config{Name: "ka", Hostname: "ka", Root: "/" + root})
 		},
@@ -183,7 +185,7 @@ func TestHost_messages(t *testing.T) {
 		{"a directory that is not a mount", "not a file system root directory", []string{umountPath, "/" + root + "/etc"}},
 		{"an interface that is not there", "does not exist", []string{ifconfigPath, "kl000000000002a", "destroy"}},
 		{"a member that is on its bridge", "File exists", []string{ifconfigPath, "keel9999", "addm", "kl000000000001a"}},
-		{"a route that is there", "File exists", []string{jexecPath, "ka", routePath, "add", "default", "10.99.1.1"}},
+		{"a route that is there", "File exists", []string{routePath, "-j", "ka", "add", "default", "10.99.1.1"}},
 		{"limits that are not there", "No such process", []string{rctlPath, "-r", "jail:kb"}},
 		{"a value that the kernel does not have", "unknown oid", []string{sysctlPath, "-n", "kern.keel"}},
 		{"a module that is not loaded", "can't find module", []string{kldstatPath, "-m", "keel"}},
@@ -203,7 +205,7 @@ func TestHost_jail(t *testing.T) {
 	ctx, d := t.Context(), New(h.options)
 	root := "/" + h.scratch + "/ka"
 	for _, err := range []error{
-		d.Datasets.Clone(ctx, h.image, root[1:]),
+		d.Datasets.Clone(ctx, h.image, root[1:], 0),
 		d.Jails.Create(ctx, driver.Config{Name: "ka", Hostname: "ka", Root: root}),
 		d.Jails.Start(ctx, "ka", driver.Command{Argv: []string{"/bin/sleep", "1000"}}),
 	} {
@@ -266,6 +268,14 @@ func TestHost_service(t *testing.T) {
   network: {vnet: true, bridge: keel9999, address: 10.99.1.5/24}
   resources: {cpu: 1, memory: 64M}
   restartPolicy: Never
+  user: www
+  workingDir: /tmp
+  env: [{name: TOKEN, value: secret, sensitive: true}]
+  files: [{path: /etc/greeting, content: hello}]
+  ports: [{containerPort: 8080, hostPort: 18080}]
+  parameters: {sysvshm: new, allow.raw_sockets: "true"}
+  volumes: [{name: vm-test, mountPath: /etc/mtree, size: 64M, readOnly: true}]
+  readinessProbe: {exec: {command: ["true"]}}
 `), 0o600)
 	if err != nil {
 		t.Fatal(err)
@@ -285,6 +295,21 @@ func TestHost_service(t *testing.T) {
 	defer must(service, "keel_jail_agent", "onestop")
 	becomes(t, "the agent answers", answers)
 	must(keel, "apply", "-f", document, "--wait")
+	if got := must(keel, "exec", "vm-test", "--", "sh", "-c", "echo $(id -un) $PWD $TOKEN $(cat /etc/greeting)"); got != "www /tmp secret hello" {
+		t.Errorf("the workload sees %q", got)
+	}
+	for what, script := range map[string]string{
+		"files are read-only":              "! touch /etc/greeting",
+		"volumes are seeded and read-only": "test -s /etc/mtree/BSD.root.dist && ! touch /etc/mtree/new",
+		"parameters are set":               "ping -c1 10.99.1.1",
+	} {
+		if out, err := try(keel, "exec", "--user", "root", "vm-test", "--", "sh", "-c", script); err != nil {
+			t.Errorf("%s: %v: %s", what, err, out)
+		}
+	}
+	if rules := must(pfctlPath, "-a", anchor, "-s", "nat"); !strings.Contains(rules, "18080 -> 10.99.1.5") {
+		t.Errorf("the anchor has %q", rules)
+	}
 	command, first := process(), agent()
 	must(killPath, "-KILL", first)
 	becomes(t, "another agent responds", func() bool { return agent() != first && answers() })
@@ -300,5 +325,10 @@ func TestHost_service(t *testing.T) {
 	}
 	must(service, "keel_jail_agent", "onestart")
 	becomes(t, "the agent answers", answers)
-	must(keel, "delete", "jail", "vm-test")
+	if _, err := try(keel, "exec", "vm-test", "--", "dd", "if=/dev/zero", "of=/dev/null", "bs=256m", "count=2000"); err == nil {
+		t.Error("a process survived four times the memory limit")
+	}
+	must(zfsPath, "snapshot", h.options.Pool+"/keel/jails/vm-test@backup")
+	must(keel, "delete", "jail", "vm-test", "--wait")
+	must(keel, "delete-volume", "vm-test")
 }

@@ -1,9 +1,13 @@
 package freebsd
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
+	"maps"
+	"os"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -26,12 +30,13 @@ func (m *system) listJails(ctx context.Context) (map[string]jailInfo, error) {
 	if err != nil {
 		return nil, fmt.Errorf("list jails: %w", err)
 	}
-	return parseJails(out)
+	active, _, err := parseJails(out)
+	return active, err
 }
 
-// parseJails parses the JSON of jls. The ID of a jail is a number or a string. A jail that
-// is being removed is skipped: a new one may have its name.
-func parseJails(out string) (map[string]jailInfo, error) {
+// parseJails parses the JSON of jls. The ID of a jail is a number or a string. Of dying jails
+// only the roots are returned, because a new jail may have the same name.
+func parseJails(out string) (active map[string]jailInfo, dying []string, err error) {
 	var list struct {
 		Information *struct {
 			Jail []struct {
@@ -41,25 +46,27 @@ func parseJails(out string) (map[string]jailInfo, error) {
 		} `json:"jail-information"`
 	}
 	if strings.TrimSpace(out) == "" {
-		return map[string]jailInfo{}, nil // no jails
+		return map[string]jailInfo{}, nil, nil // no jails
 	}
 	if err := json.Unmarshal([]byte(out), &list); err != nil {
-		return nil, fmt.Errorf("list jails: read the JSON of jls: %w", err)
+		return nil, nil, fmt.Errorf("list jails: read the JSON of jls: %w", err)
 	}
 	if list.Information == nil {
-		return nil, fmt.Errorf("list jails: the JSON of jls has no jail-information")
+		return nil, nil, fmt.Errorf("list jails: the JSON of jls has no jail-information")
 	}
-	cells := map[string]jailInfo{}
+	active = map[string]jailInfo{}
 	for _, c := range list.Information.Jail {
 		id, err := strconv.Atoi(c.JID.String())
 		if err != nil || id < 1 || c.Name == "" { // pkill takes 0 for all jails
-			return nil, fmt.Errorf("list jails: jls prints a jail with the ID %q and the name %q", c.JID, c.Name)
+			return nil, nil, fmt.Errorf("list jails: jls prints a jail with the ID %q and the name %q", c.JID, c.Name)
 		}
 		if c.State != "DYING" {
-			cells[c.Name] = jailInfo{id, c.Path}
+			active[c.Name] = jailInfo{id, c.Path}
+		} else {
+			dying = append(dying, c.Path)
 		}
 	}
-	return cells, nil
+	return active, dying, nil
 }
 
 // find returns a jail, or ErrNotFound.
@@ -79,10 +86,11 @@ func (j jails) find(ctx context.Context, name string) (jailInfo, error) {
 type process struct {
 	jail   int // 0: the host
 	zombie bool
+	parent int
 }
 
 func (j jails) processes(ctx context.Context) (map[int]process, error) {
-	out, err := j.query(ctx, psPath, "-ax", "-o", "pid=", "-o", "jid=", "-o", "state=")
+	out, err := j.query(ctx, psPath, "-ax", "-o", "pid=", "-o", "jid=", "-o", "state=", "-o", "ppid=")
 	if err != nil {
 		return nil, fmt.Errorf("list processes: %w", err)
 	}
@@ -107,7 +115,8 @@ func parseProcesses(out string) (map[int]process, error) {
 		if err != nil {
 			return nil, fmt.Errorf("list processes: ps prints %q: %w", line, err)
 		}
-		all[pid] = process{jail: id, zombie: f[2][0] == 'Z'}
+		parent, _ := strconv.Atoi(f[len(f)-1])
+		all[pid] = process{jail: id, zombie: f[2][0] == 'Z', parent: parent}
 	}
 	return all, nil
 }
@@ -156,14 +165,21 @@ func (j jails) running(ctx context.Context, there map[string]jailInfo, last bool
 		r, p := runs[name], processes[runs[name].PID]
 		running := driver.Running{Root: c.root, Started: r.Started, Exit: r.Exit}
 		switch {
+		case r.Err != nil:
+			running.Unknown = r.Err.Error()
 		case r.Exit != nil || r.PID == 0:
 		case p.jail == c.id && !p.zombie:
 			running.Alive, running.PID = true, r.PID
-		case last:
-			j.lost.Store(name, r.PID)
 		default:
+			if last {
+				j.lost.Store(name, r.PID)
+			}
 			lost, _ := j.lost.Load(name)
 			changing = changing || lost != r.PID
+			// A command that is slow to enter its jail must not be started a second time.
+			if r.Parent != 0 && p.parent == r.Parent && !p.zombie {
+				running.Alive, running.PID = true, r.PID
+			}
 		}
 		list[name] = running
 	}
@@ -185,10 +201,58 @@ func (j jails) create(ctx context.Context, c driver.Config) error {
 	if _, ok := there[c.Name]; ok {
 		return driver.ErrExists
 	}
+	parameters := map[string]string{"devfs_ruleset": devfsRuleset}
+	maps.Copy(parameters, c.Parameters)
+	if err := j.checkDevfs(ctx, parameters["devfs_ruleset"]); err != nil {
+		return err
+	}
+	if err := j.prepareRoot(ctx, c); err != nil {
+		return err
+	}
+	// A dying predecessor keeps its end of the link, which would look like our own.
+	if err := (network(j)).detachJail(ctx, c.Name); err != nil {
+		return err
+	}
+	if err := j.Runs.Clear(c.Name); err != nil {
+		return err
+	}
+	argv := []string{jailPath, "-c", "name=" + c.Name, "host.hostname=" + c.Hostname, "path=" + c.Root, "vnet", "mount.devfs", "persist"}
+	for _, name := range slices.Sorted(maps.Keys(parameters)) {
+		argv = append(argv, name+"="+parameters[name])
+	}
+	_, err = j.do(ctx, argv...)
+	return classify(err, driver.ErrExists, "already exists")
+}
+
+// checkDevfs rejects a ruleset that hides no devices. The kernel treats a ruleset that was never
+// loaded as empty, and gives the jail all disks of the host.
+func (j jails) checkDevfs(ctx context.Context, ruleset string) error {
+	for seen, todo := map[string]bool{}, []string{ruleset}; len(todo) > 0; todo = todo[1:] {
+		out, err := j.query(ctx, devfsPath, "rule", "-s", todo[0], "show")
+		if err != nil {
+			return err
+		}
+		for line := range strings.Lines(out) {
+			switch f := strings.Fields(line); {
+			case len(f) == 2 && f[1] == "hide":
+				return nil
+			case len(f) == 3 && f[1] == "include" && !seen[f[2]]:
+				seen[f[2]], todo = true, append(todo, f[2])
+			}
+		}
+	}
+	return fmt.Errorf("devfs ruleset %s is empty or does not hide the host's devices: run sysrc devfs_load_rulesets=YES && service devfs restart", ruleset)
+}
+
+// prepareRoot mounts the root and the jail's files, and creates the mount point for /dev.
+func (j jails) prepareRoot(ctx context.Context, c driver.Config) error {
 	if err := j.mountDataset(ctx, c.Root); err != nil {
 		return err
 	}
-	err = j.inRoot(c.Root, func(tree *host.Tree) error {
+	if err := cmp.Or(j.hideParent(c.Root), j.unmountRuntime(ctx, c.Root)); err != nil {
+		return err
+	}
+	err := j.inRoot(c.Root, func(tree *host.Tree) error {
 		if links := tree.Symlinks("/dev"); len(links) > 0 { // jail(8) would follow it on the host
 			return fmt.Errorf("%s%s is a symlink of the image: replace it by a directory", c.Root, links[0])
 		}
@@ -198,11 +262,12 @@ func (j jails) create(ctx context.Context, c driver.Config) error {
 	if err != nil {
 		return err
 	}
-	if err := j.Runs.Clear(c.Name); err != nil {
-		return err
+	for i, f := range c.Files {
+		if err := mounts(j).mountFile(ctx, fmt.Sprintf("%s/file-%d", j.jailDir(c.Name), i), c.Root, f); err != nil {
+			return fmt.Errorf("file %s: %w", f.Path, err)
+		}
 	}
-	_, err = j.do(ctx, jailPath, "-c", "name="+c.Name, "host.hostname="+c.Hostname, "path="+c.Root, "vnet", "mount.devfs", "devfs_ruleset="+devfsRuleset, "persist")
-	return classify(err, driver.ErrExists, "already exists")
+	return nil
 }
 
 // Destroy waits until the killed processes are gone, which use the root until then.
@@ -226,7 +291,10 @@ func (j jails) destroy(ctx context.Context, name string) error {
 	if err != nil {
 		return err
 	}
-	return j.unmountDev(ctx, c.root)
+	if err := j.unmountRuntime(ctx, c.root); err != nil {
+		return err
+	}
+	return os.RemoveAll(j.jailDir(name))
 }
 
 // empty reports whether a jail has no processes. A zombie counts: it still uses the root.

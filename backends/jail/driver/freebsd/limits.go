@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -11,11 +13,11 @@ import (
 	"github.com/tlspu/keel/core/command"
 )
 
-// Resources of rctl(8) that Keel limits.
-const (
-	cpuResource    = "pcpu"
-	memoryResource = "memoryuse" // not vmemoryuse: many programs reserve far more than they use
-)
+// rules maps the resource and action of an rctl(8) rule to its amount. memoryuse:deny is accepted
+// but not enforced, and vmemoryuse would break programs that reserve more than they use.
+func rules(l *driver.Limits) map[string]*int64 {
+	return map[string]*int64{"pcpu:deny": &l.CPU, "memoryuse:sigkill": &l.Memory, "maxproc:deny": &l.PIDs}
+}
 
 // rctl runs rctl(8). A kernel decides at boot whether it has limits, so one that has none
 // is not asked again.
@@ -45,22 +47,19 @@ func (j jails) Limits(ctx context.Context) (map[string]driver.Limits, error) {
 func parseLimits(out string) (map[string]driver.Limits, error) {
 	list := map[string]driver.Limits{}
 	for line := range strings.Lines(out) {
-		f := strings.Split(strings.TrimSpace(line), ":")
-		if len(f) != 4 || f[0] != "jail" || f[2] != cpuResource && f[2] != memoryResource {
+		f := strings.SplitN(strings.TrimSpace(line), ":", 3)
+		if len(f) != 3 || f[0] != "jail" {
 			continue
 		}
-		amount, ok := strings.CutPrefix(strings.TrimSuffix(f[3], "/jail"), "deny=")
-		if !ok {
+		rule, amount, _ := strings.Cut(strings.TrimSuffix(f[2], "/jail"), "=")
+		l := list[f[1]]
+		limit := rules(&l)[rule]
+		if limit == nil {
 			continue
 		}
 		n, err := strconv.ParseInt(amount, 10, 64)
 		if err != nil {
 			return nil, fmt.Errorf("list limits: rctl prints %q: %w", line, err)
-		}
-		l := list[f[1]]
-		limit := &l.CPU
-		if f[2] == memoryResource {
-			limit = &l.Memory
 		}
 		if *limit == 0 || n < *limit {
 			*limit = n
@@ -81,15 +80,12 @@ func (j jails) setLimits(ctx context.Context, name string, l driver.Limits) erro
 	if _, err := j.find(ctx, name); err != nil {
 		return err
 	}
-	remove, add := []string{"-r"}, []string{"-a"}
-	for _, rule := range []struct {
-		resource string
-		amount   int64
-	}{{cpuResource, l.CPU}, {memoryResource, l.Memory}} {
-		deny := fmt.Sprintf("jail:%s:%s:deny", name, rule.resource)
-		remove = append(remove, deny)
-		if rule.amount > 0 {
-			add = append(add, fmt.Sprintf("%s=%d", deny, rule.amount))
+	subject, amounts := "jail:"+name+":", rules(&l)
+	remove, add := []string{"-r", subject + "memoryuse:deny"}, []string{"-a"} // older versions set that rule
+	for _, rule := range slices.Sorted(maps.Keys(amounts)) {
+		remove = append(remove, subject+rule)
+		if amount := *amounts[rule]; amount > 0 {
+			add = append(add, fmt.Sprintf("%s%s=%d", subject, rule, amount))
 		}
 	}
 	if _, err := j.rctl(ctx, j.do, remove...); err != nil && !noRules(err) {

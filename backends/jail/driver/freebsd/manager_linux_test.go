@@ -32,9 +32,17 @@ func (c *counted) Run(ctx context.Context, cmd command.Cmd) ([]byte, error) {
 	return c.fakeHost.Run(ctx, cmd)
 }
 
+// unseeded creates empty volumes, because the Manager cannot read the fake host's images.
+type unseeded struct{ driver.Datasets }
+
+func (u unseeded) Create(ctx context.Context, name string, quota int64, _ func(string) error) error {
+	return u.Datasets.Create(ctx, name, quota, nil)
+}
+
 // keep runs an agent's Manager until stop is called.
 func keep(t *testing.T, d driver.Driver, store *host.Tree) (k *jail.Manager, stop func()) {
 	t.Helper()
+	d.Datasets = unseeded{d.Datasets}
 	k, err := jail.NewManager(t.Context(), jail.Options{
 		Driver: d, Store: jail.NewStore(store), Pool: "zroot", Node: "a", Now: time.Now, Done: func(drift.Result) {},
 	})
@@ -47,7 +55,7 @@ func keep(t *testing.T, d driver.Driver, store *host.Tree) (k *jail.Manager, sto
 	return k, func() {
 		cancel()
 		if err := <-ended; !errors.Is(err, context.Canceled) {
-			t.Errorf("the Keeper ended: %v", err)
+			t.Errorf("the Manager stopped: %v", err)
 		}
 	}
 }
@@ -71,7 +79,7 @@ func TestManager_lifeOfAJail(t *testing.T) {
 	}
 	web := &apijail.Jail{APIVersion: apijail.APIVersion, Kind: apijail.Kind, Metadata: apijail.Metadata{Name: "web"}, Spec: apijail.Spec{
 		Image: "base/x", Command: []string{"/bin/sleep", "1000"}, RestartPolicy: apijail.Always,
-		Network:   apijail.Network{VNET: true, Bridge: "keel0", Address: "10.0.60.5/24"},
+		Network:   apijail.Network{VNET: new(true), Bridge: "keel0", Address: "10.0.60.5/24"},
 		Resources: apijail.Resources{CPU: "2", Memory: "1G"},
 		Volumes: []apijail.Volume{
 			{Name: "web-data", MountPath: "/var/db", Size: "512M"},
@@ -103,7 +111,7 @@ func TestManager_lifeOfAJail(t *testing.T) {
 	k, stop := keep(t, d, store)
 	apply := func() drift.Result {
 		t.Helper()
-		res, err := k.Apply(t.Context(), web)
+		res, err := k.Apply(t.Context(), web, false)
 		if err = errors.Join(err, res.Err); err != nil {
 			t.Fatal(err)
 		}

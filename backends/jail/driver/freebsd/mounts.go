@@ -1,8 +1,8 @@
 package freebsd
 
 import (
+	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"strconv"
@@ -69,32 +69,53 @@ func (m mounts) Place(root, path string) (string, error) {
 	return root + place, err
 }
 
-func (m mounts) Mount(ctx context.Context, source, root, path string) error {
-	if err := m.mount(ctx, source, root, path); err != nil {
+func (m mounts) Mount(ctx context.Context, source, root, path string, readOnly bool) error {
+	if err := m.mount(ctx, source, root, path, readOnly); err != nil {
 		return fmt.Errorf("mount %s at %s%s: %w", source, root, path, err)
 	}
 	return nil
 }
 
-func (m mounts) mount(ctx context.Context, source, root, path string) error {
-	cells, err := m.listJails(ctx)
+func (m mounts) mount(ctx context.Context, source, root, path string, readOnly bool) error {
+	active, err := m.listJails(ctx)
 	if err != nil {
 		return err
 	}
 	var busy error // found out before the path is followed
-	for name, c := range cells {
+	for name, c := range active {
 		if c.root == root {
 			busy = fmt.Errorf("jail %s could change the path: %w", name, driver.ErrBusy)
 		}
 	}
-	for _, path := range []string{source, root} {
-		if err := m.mountDataset(ctx, path); err != nil {
-			return err
-		}
+	if err := cmp.Or(m.prepareSource(ctx, source), m.mountDataset(ctx, root)); err != nil {
+		return err
 	}
 	if err := m.inRoot(root, func(tree *host.Tree) error { _, err := tree.Mkdir(path, 0o755); return err }); err != nil {
 		return err
 	}
+	return m.nullfs(ctx, source, root, path, readOnly, busy)
+}
+
+// prepareSource mounts a volume, or checks that a host directory has not been replaced by a symlink.
+func (m mounts) prepareSource(ctx context.Context, source string) error {
+	if strings.HasPrefix(source, "/"+m.Pool+"/keel/") {
+		return cmp.Or(m.mountDataset(ctx, source), m.hideParent(source))
+	}
+	return m.inRoot("/", func(tree *host.Tree) error {
+		if links := tree.Symlinks(source); len(links) > 0 {
+			return fmt.Errorf("%s is a symlink", links[0])
+		}
+		_, err := tree.Stat(source)
+		if host.IsMissing(err) {
+			return driver.ErrNotFound
+		}
+		return err
+	})
+}
+
+// nullfs mounts source on an existing mount point. If busy is set, it is returned instead
+// of making a new mount.
+func (m mounts) nullfs(ctx context.Context, source, root, path string, readOnly bool, busy error) error {
 	target, err := m.Place(root, path)
 	if err != nil {
 		return err
@@ -106,45 +127,18 @@ func (m mounts) mount(ctx context.Context, source, root, path string) error {
 	if err != nil {
 		return err
 	}
-	if there, err := fits(list, source, root, target); there || err != nil {
+	if there, err := driver.CheckMount(list, source, root, target); there || err != nil {
 		return err
 	}
 	if busy != nil {
 		return busy
 	}
-	_, err = m.do(ctx, mountPath, "-t", "nullfs", source, target)
+	option := "rw"
+	if readOnly {
+		option = "ro"
+	}
+	_, err = m.do(ctx, mountPath, "-t", "nullfs", "-o", option, source, target)
 	return err
-}
-
-// fits reports whether source is mounted at target, or why it cannot be. The processes of
-// other jails could change a path in a volume that they share.
-func fits(list []driver.Mounted, source, root, target string) (there bool, err error) {
-	top := ""
-	for _, one := range list {
-		if one.Target == target {
-			top = one.Source
-		}
-	}
-	switch top {
-	case source:
-		return true, nil
-	case "":
-	default:
-		return false, fmt.Errorf("%s is mounted there: %w", top, driver.ErrExists)
-	}
-	for _, one := range list {
-		switch {
-		case strings.HasPrefix(one.Target, target+"/"):
-			return false, fmt.Errorf("%s is mounted in it, at %s: %w", one.Source, one.Target, driver.ErrExists)
-		case strings.HasPrefix(target, one.Target+"/") && strings.HasPrefix(one.Target, root+"/"):
-			for _, other := range list {
-				if other.Source == one.Source && other.Target != one.Target {
-					return false, fmt.Errorf("it lies in a shared volume, and %s is mounted at %s too: mount it elsewhere", other.Source, other.Target)
-				}
-			}
-		}
-	}
-	return false, nil
 }
 
 // Unmount only unmounts what is listed: umount(8) follows symlinks, and those of an image may
@@ -162,13 +156,4 @@ func (m mounts) Unmount(ctx context.Context, target string) error {
 		return fmt.Errorf("unmount %s: %w", target, err)
 	}
 	return nil
-}
-
-// unmountDev unmounts the /dev of a removed jail, which jail(8) leaves mounted.
-func (m *system) unmountDev(ctx context.Context, root string) error {
-	err := mounts{m}.Unmount(ctx, root+"/dev")
-	if errors.Is(err, driver.ErrNotMounted) {
-		return nil
-	}
-	return err
 }

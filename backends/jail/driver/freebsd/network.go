@@ -1,8 +1,10 @@
 package freebsd
 
 import (
+	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"net/netip"
 	"strings"
 
@@ -100,12 +102,14 @@ func (n network) List(ctx context.Context) (driver.Net, error) {
 	if err != nil {
 		return driver.Net{}, err
 	}
-	net := driver.Net{Bridges: map[string][]netip.Prefix{}, Links: map[string]driver.Link{}}
+	net := driver.Net{Bridges: map[string][]netip.Prefix{}, Host: map[string][]netip.Prefix{}, Links: map[string]driver.Link{}}
 	for name, i := range h.all {
+		addresses := net.Host
 		if i.bridge && strings.HasPrefix(name, owner) {
-			if net.Bridges[name], err = i.prefixes(); err != nil {
-				return driver.Net{}, err
-			}
+			addresses = net.Bridges
+		}
+		if addresses[name], err = i.prefixes(); err != nil {
+			return driver.Net{}, err
 		}
 		m := h.marks[name]
 		if m.jail == "" {
@@ -117,7 +121,39 @@ func (n network) List(ctx context.Context) (driver.Net, error) {
 		}
 		net.Links[m.name] = l
 	}
-	return net, nil
+	err = n.listPorts(ctx, &net)
+	return net, err
+}
+
+func (n network) Prune(ctx context.Context) error {
+	net, err := n.List(ctx)
+	if err != nil {
+		return err
+	}
+	for bridge := range net.Bridges {
+		for _, gateway := range net.UnusedGateways(bridge) {
+			if err := n.set(ctx, bridge, "inet", gateway.Addr().String(), "-alias"); err != nil {
+				return fmt.Errorf("remove gateway %s from %s: %w", gateway, bridge, err)
+			}
+		}
+	}
+	return n.updateAnchor(ctx, func(links map[string]redirect) {
+		maps.DeleteFunc(links, func(name string, _ redirect) bool { return net.Links[name].Name == "" })
+	})
+}
+
+// detachJail removes all links of a jail.
+func (n network) detachJail(ctx context.Context, jail string) error {
+	h, err := n.interfaces(ctx)
+	if err != nil {
+		return err
+	}
+	for _, m := range h.marks {
+		if m.jail == jail {
+			err = cmp.Or(err, n.Detach(ctx, m.name))
+		}
+	}
+	return err
 }
 
 func (n network) EnsureBridge(ctx context.Context, name string) error {
@@ -265,9 +301,9 @@ func (n network) connect(ctx context.Context, l driver.Link, m mark, member, out
 		steps = append(steps, []string{ifconfigPath, inner, "vnet", l.Jail})
 	}
 	steps = append(steps,
-		[]string{jexecPath, l.Jail, ifconfigPath, "lo0", "inet", "127.0.0.1/8", "up"},
-		[]string{jexecPath, l.Jail, ifconfigPath, inner, "inet", l.Address.String(), "up"},
-		[]string{jexecPath, l.Jail, routePath, "add", "default", l.Gateway.Addr().String()},
+		[]string{ifconfigPath, "-j", l.Jail, "lo0", "inet", "127.0.0.1/8", "up"},
+		[]string{ifconfigPath, "-j", l.Jail, inner, "inet", l.Address.String(), "up"},
+		[]string{routePath, "-j", l.Jail, "add", "default", l.Gateway.Addr().String()},
 		[]string{ifconfigPath, outer, "description", m.String()})
 	for _, argv := range steps {
 		if _, err := n.do(ctx, argv...); unless(err, "File exists") != nil {

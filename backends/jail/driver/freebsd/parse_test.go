@@ -36,7 +36,11 @@ func parses[T any](t *testing.T, parse func(string) (T, error), shapes []shape[T
 }
 
 func TestParseJails(t *testing.T) {
-	parses(t, parseJails, []shape[map[string]jailInfo]{
+	active := func(out string) (map[string]jailInfo, error) {
+		jails, _, err := parseJails(out)
+		return jails, err
+	}
+	parses(t, active, []shape[map[string]jailInfo]{
 		{name: "version 2", out: `{"__version": "2", "jail-information": {"jail": [{"jid":2,"hostname":"web01","path":"/usr/local/jails/web01/root","name":"web01","state":"ACTIVE","cpusetid":5, "ipv4_addrs": ["192.0.2.98"], "ipv6_addrs": []}, {"jid":105,"hostname":"","path":"/zroot/jails/83","name":"83","state":"ACTIVE","cpusetid":7, "ipv4_addrs": ["192.0.2.112","192.0.2.113"], "ipv6_addrs": ["2001:db8:20::532"]}]}
 }
 `, want: map[string]jailInfo{"web01": {2, "/usr/local/jails/web01/root"}, "83": {105, "/zroot/jails/83"}}},
@@ -96,11 +100,11 @@ func TestParseMounts(t *testing.T) {
 
 func TestParseLimits(t *testing.T) {
 	parses(t, parseLimits, []shape[map[string]driver.Limits]{
-		{name: "both, and those of others", out: "jail:keel-web:pcpu:deny=200\njail:keel-web:memoryuse:deny=1073741824\nuser:www:maxproc:deny=10\njail:keel-web:memoryuse:log=5\njail:keel-web:maxproc:deny=9\n",
-			want: map[string]driver.Limits{"keel-web": {CPU: 200, Memory: 1 << 30}}},
+		{name: "both, and those of others", out: "jail:keel-web:pcpu:deny=200\njail:keel-web:memoryuse:sigkill=1073741824\nuser:www:maxproc:deny=10\njail:keel-web:memoryuse:log=5\njail:keel-web:maxproc:deny=9\n",
+			want: map[string]driver.Limits{"keel-web": {CPU: 200, Memory: 1 << 30, PIDs: 9}}},
 		{name: "the lowest of several counts", out: "jail:a:pcpu:deny=200\njail:a:pcpu:deny=50\njail:a:pcpu:deny=100/jail\n", want: map[string]driver.Limits{"a": {CPU: 50}}},
 		{name: "none", out: "", want: map[string]driver.Limits{}},
-		{name: "rounded", out: "jail:a:memoryuse:deny=78M\n", wantErr: "rctl prints"},
+		{name: "rounded", out: "jail:a:memoryuse:sigkill=78M\n", wantErr: "rctl prints"},
 	})
 }
 
@@ -181,7 +185,7 @@ func FuzzParsers(f *testing.F) {
 		f.Add(out)
 	}
 	f.Fuzz(func(t *testing.T, out string) {
-		cells, _ := parseJails(out)
+		cells, _, _ := parseJails(out)
 		datasets, _ := parseDatasets(out)
 		interfaces, _ := parseInterfaces(out)
 		if _, ok := cells[""]; ok {

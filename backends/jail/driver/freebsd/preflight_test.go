@@ -9,7 +9,6 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
-	"runtime"
 	"slices"
 	"strings"
 	"testing"
@@ -17,8 +16,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"github.com/google/go-cmp/cmp/cmpopts"
 
+	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/core/command"
-	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/core/report"
 )
 
@@ -44,21 +43,20 @@ func (t transcript) Attach(context.Context, command.Cmd, command.Streams) (int, 
 // ready is a host that has everything.
 func ready() transcript {
 	return transcript{
-		"/sbin/sysctl -n kern.osreldate":                                                        "1501000\n",
-		"/sbin/sysctl -n kern.features.vimage":                                                  "1\n",
-		"/sbin/sysctl -n kern.features.rctl":                                                    "1\n",
-		"/sbin/sysctl -n kern.racct.enable":                                                     "1\n",
-		"/sbin/sysctl -n net.inet.ip.forwarding":                                                "1\n",
-		"/usr/sbin/sysrc -n gateway_enable":                                                     "YES\n",
-		"/sbin/kldstat -m if_bridge":                                                            "Id  Refs Name\n483    1 if_bridge\n",
-		"/sbin/kldstat -m if_epair":                                                             "Id  Refs Name\n484    1 if_epair\n",
-		"/sbin/devfs rule -s 4 show":                                                            "100 include 1\n200 include 2\n300 include 3\n400 path fuse unhide\n500 path zfs unhide\n",
-		"/sbin/zfs get -Hp -o value type tank":                                                  "filesystem\n",
-		"/sbin/zfs get -Hp -o value mountpoint,mounted tank/keel":                               "/tank/keel\nyes\n",
-		"/sbin/zfs get -Hp -r -t filesystem -o name,property,value type,quota,origin tank/keel": "tank/keel\ttype\tfilesystem\ntank/keel/base/15.0\ttype\tfilesystem\n",
-		"/sbin/pfctl -s info":                                                                   "Status: Enabled for 0 days 00:26:05           Debug: Urgent\n\nState Table                          Total             Rate\n",
-		"/sbin/pfctl -s nat":                                                                    "nat on vtnet0 inet from 10.0.0.0/16 to any -> (vtnet0) round-robin\nrdr-anchor \"keel-ingress\" all\n",
-		"/sbin/pfctl -s rules":                                                                  "block drop in log all\nanchor \"keel-ingress\" all\npass quick on keel0 all flags S/SA keep state\n",
+		"/sbin/sysctl -n kern.osreldate":                          "1501000\n",
+		"/sbin/sysctl -n kern.features.vimage":                    "1\n",
+		"/sbin/sysctl -n kern.features.rctl":                      "1\n",
+		"/sbin/sysctl -n kern.racct.enable":                       "1\n",
+		"/sbin/sysctl -n net.inet.ip.forwarding":                  "1\n",
+		"/usr/sbin/sysrc -n gateway_enable":                       "YES\n",
+		"/sbin/kldstat -m if_bridge":                              "Id  Refs Name\n483    1 if_bridge\n",
+		"/sbin/kldstat -m if_epair":                               "Id  Refs Name\n484    1 if_epair\n",
+		"/sbin/devfs rule -s 4 show":                              "100 include 1\n200 include 2\n300 include 3\n400 path fuse unhide\n500 path zfs unhide\n",
+		"/sbin/zfs get -Hp -o value type tank":                    "filesystem\n",
+		"/sbin/zfs get -Hp -o value mountpoint,mounted tank/keel": "/tank/keel\nyes\n",
+		"/sbin/pfctl -s info":                                     "Status: Enabled for 0 days 00:26:05           Debug: Urgent\n\nState Table                          Total             Rate\n",
+		"/sbin/pfctl -s nat":                                      "nat on vtnet0 inet from 10.0.0.0/16 to any -> (vtnet0) round-robin\nrdr-anchor \"keel-ingress\" all\n",
+		"/sbin/pfctl -s rules":                                    "block drop in log all\nanchor \"keel-ingress\" all\npass quick on keel0 all flags S/SA keep state\n",
 	}
 }
 
@@ -84,7 +82,7 @@ func hostWith(t *testing.T, without ...string) string {
 func TestPreflight(t *testing.T) {
 	const (
 		notPermitted = "!devfs rule: ioctl DEVFSIO_RGETNEXT: Operation not permitted"
-		noPF         = "add the lines of /usr/local/share/examples/keel/pf.conf to /etc/pf.conf, and run sysrc pf_enable=YES && service pf start"
+		noPF         = "run kldload -n pf, add the lines of /usr/local/share/examples/keel/pf.conf to /etc/pf.conf, and run sysrc pf_enable=YES && service pf start"
 	)
 	tests := []struct {
 		name    string
@@ -94,8 +92,11 @@ func TestPreflight(t *testing.T) {
 		code    int
 	}{
 		{name: "ready"},
-		{name: "an older release", answers: transcript{"/sbin/sysctl -n kern.osreldate": "1403000\n"}, code: 14,
-			want: []checkResult{{"FreeBSD 15", missing, "install FreeBSD 15: this is FreeBSD 14, and Keel may misread its commands"}}},
+		{name: "FreeBSD 14", answers: transcript{"/sbin/sysctl -n kern.osreldate": "1403000"}},
+		{name: "FreeBSD 15 without pf.ko", code: 14, answers: transcript{"/sbin/pfctl -s info": "!pfctl: Failed to open netlink: Bad file descriptor"},
+			want: []checkResult{{"firewall", missing, noPF}}},
+		{name: "an older release", answers: transcript{"/sbin/sysctl -n kern.osreldate": "1305000\n"}, code: 14,
+			want: []checkResult{{"FreeBSD release", missing, "install FreeBSD 14 or 15: this is FreeBSD 13, and Keel may misread its commands"}}},
 		{name: "no program for limits", without: []string{"/usr/bin/rctl", "/usr/sbin/jls"}, code: 14,
 			want: []checkResult{{"programs", missing, "run pkg install FreeBSD-set-base, which has /usr/sbin/jls, /usr/bin/rctl"}}},
 		{name: "a small kernel", code: 14, answers: transcript{
@@ -113,17 +114,15 @@ func TestPreflight(t *testing.T) {
 			"/sbin/kldstat -m if_epair":                               "!kldstat: can't find module if_epair: No such file or directory",
 			"/sbin/devfs rule -s 4 show":                              "",
 			"/sbin/zfs get -Hp -o value mountpoint,mounted tank/keel": "!cannot open 'tank/keel': dataset does not exist",
-			"/sbin/zfs get -Hp -r -t filesystem -o name,property,value type,quota,origin tank/keel": "!cannot open 'tank/keel': dataset does not exist",
-			"/sbin/sysctl -n net.inet.ip.forwarding":                                                "0\n",
-			"/usr/sbin/sysrc -n gateway_enable":                                                     "NO\n",
-			"/sbin/pfctl -s info":                                                                   "!pfctl: /dev/pf: No such file or directory",
+			"/sbin/sysctl -n net.inet.ip.forwarding":                  "0\n",
+			"/usr/sbin/sysrc -n gateway_enable":                       "NO\n",
+			"/sbin/pfctl -s info":                                     "!pfctl: /dev/pf: No such file or directory",
 		}, want: []checkResult{
 			{"module if_bridge", missing, `add if_bridge_load="YES" to /boot/loader.conf, and run kldload if_bridge`},
 			{"module if_epair", missing, `add if_epair_load="YES" to /boot/loader.conf, and run kldload if_epair`},
 			{"resource limits enabled", missing, "add kern.racct.enable=1 to /boot/loader.conf, and restart the host"},
 			{"device rules for jails", missing, "run sysrc devfs_load_rulesets=YES && service devfs restart"},
 			{"dataset", missing, "run zfs create -o mountpoint=/tank/keel tank/keel"},
-			{"image", missing, "run zfs create -p tank/keel/base/15.0, and unpack base.txz of FreeBSD into /tank/keel/base/15.0"},
 			{"forwarding", missing, "run sysrc gateway_enable=YES && sysctl net.inet.ip.forwarding=1"},
 			{"firewall", missing, noPF},
 		}},
@@ -152,7 +151,7 @@ func TestPreflight(t *testing.T) {
 			"/sbin/sysctl -n kern.racct.enable":    "0\n",
 		}, want: []checkResult{
 			{"resource limits enabled", missing, "add kern.racct.enable=1 to /boot/loader.conf, and restart the host"},
-			{"pool", unknown, "find out why this fails: run /sbin/zfs get -Hp -o value type tank: exit status 1: cannot open 'tank': pool I/O is currently suspended"},
+			{"pool", unknown, "run /sbin/zfs get -Hp -o value type tank: exit status 1: cannot open 'tank': pool I/O is currently suspended"},
 		}},
 	}
 	for _, tt := range tests {
@@ -160,14 +159,13 @@ func TestPreflight(t *testing.T) {
 			answers := ready()
 			maps.Copy(answers, tt.answers)
 			var out bytes.Buffer
-			err := preflight(t.Context(), plugin.Env{Out: &out}, preflightSettings{Output: "json"},
-				Options{Run: answers, Root: hostWith(t, tt.without...), Pool: "tank"})
+			err := driver.Preflight(t.Context(), &out, true, Prerequisites(Options{Run: answers, Root: hostWith(t, tt.without...), Pool: "tank"}))
 			exit := new(report.ExitError)
 			if errors.As(err, &exit); exit.Code != tt.code {
 				t.Errorf("got %v, want the exit code %d", err, tt.code)
 			}
 			var all struct{ Prerequisites []checkResult }
-			if err := json.Unmarshal(out.Bytes(), &all); err != nil || len(all.Prerequisites) != 13 {
+			if err := json.Unmarshal(out.Bytes(), &all); err != nil || len(all.Prerequisites) != 12 {
 				t.Fatalf("%v, %d prerequisites in\n%s", err, len(all.Prerequisites), &out)
 			}
 			got := slices.DeleteFunc(all.Prerequisites, func(c checkResult) bool { return c.Result == present && c.Do == "" })
@@ -182,7 +180,7 @@ func TestPreflight_asText(t *testing.T) {
 	answers := ready()
 	answers["/sbin/sysctl -n kern.racct.enable"] = "0\n"
 	var out strings.Builder
-	err := preflight(t.Context(), plugin.Env{Out: &out}, preflightSettings{Output: "text"}, Options{Run: answers, Root: hostWith(t), Pool: "tank"})
+	err := driver.Preflight(t.Context(), &out, false, Prerequisites(Options{Run: answers, Root: hostWith(t), Pool: "tank"}))
 	want := `ok      resource limits in the kernel
 missing resource limits enabled: add kern.racct.enable=1 to /boot/loader.conf, and restart the host
 ok      device rules for jails
@@ -209,12 +207,6 @@ func TestPreflight_exampleOfPF(t *testing.T) {
 	}
 }
 
-// TestPreflightRole_onLinux: the results of another system mean nothing.
-func TestPreflightRole_onLinux(t *testing.T) {
-	role := PreflightCommand()
-	var out strings.Builder
-	err := role.Run(t.Context(), plugin.Env{Out: &out}, role.Settings())
-	if want := "run keel jail-agent preflight on the FreeBSD host that will have jails"; runtime.GOOS != "freebsd" && (err == nil || !strings.Contains(err.Error(), want) || out.Len() > 0) {
-		t.Errorf("got %v and %q, want the error %q", err, &out, want)
-	}
-}
+type checkResult struct{ Name, Result, Do string }
+
+const present, missing, unknown = driver.CheckOK, driver.CheckMissing, driver.CheckUnknown

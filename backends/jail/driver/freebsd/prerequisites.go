@@ -7,46 +7,36 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/core/host"
 )
 
 // Programs of the base system that only preflight runs.
 const (
-	devfsPath   = "/sbin/devfs"
 	kldstatPath = "/sbin/kldstat"
-	pfctlPath   = "/sbin/pfctl"
 	sysctlPath  = "/sbin/sysctl"
 	sysrcPath   = "/usr/sbin/sysrc"
 )
 
-// release is the release of FreeBSD whose commands the driver follows.
-const release = 15
+// The supported releases. ifconfig and route have -j since 14.0.
+const oldestRelease, newestRelease = 14, 15
 
-// A prerequisite is something that a host needs before it can have jails.
-type prerequisite struct {
-	name  string
-	check checkFunc
-}
-
-// A checkFunc returns the remedy, or "" if the prerequisite is met. An error means that
-// the result is unknown.
-type checkFunc func(context.Context) (do string, err error)
-
-func (m *system) prerequisites() []prerequisite {
-	return []prerequisite{
-		{"FreeBSD " + strconv.Itoa(release), m.release},
-		{"programs", m.programs},
-		{"network stacks for jails", m.isSet("kern.features.vimage", "boot the kernel GENERIC, or build one with options VIMAGE")},
-		{"module if_bridge", m.module("if_bridge")},
-		{"module if_epair", m.module("if_epair")},
-		{"resource limits in the kernel", m.isSet("kern.features.rctl", "boot the kernel GENERIC, or build one with options RACCT and RCTL")},
-		{"resource limits enabled", m.isSet("kern.racct.enable", "add kern.racct.enable=1 to /boot/loader.conf, and restart the host")},
-		{"device rules for jails", m.deviceRules},
-		{"pool", m.pool},
-		{"dataset", m.dataset},
-		{"image", m.image},
-		{"forwarding", m.forwarding},
-		{"firewall", m.firewall},
+// Prerequisites returns the checks for a host, in the order in which an operator sets it up.
+func Prerequisites(o Options) []driver.Prerequisite {
+	m := &system{Options: o}
+	return []driver.Prerequisite{
+		{Name: "FreeBSD release", Check: m.release},
+		{Name: "programs", Check: m.programs},
+		{Name: "network stacks for jails", Check: m.isSet("kern.features.vimage", "boot the kernel GENERIC, or build one with options VIMAGE")},
+		{Name: "module if_bridge", Check: m.module("if_bridge")},
+		{Name: "module if_epair", Check: m.module("if_epair")},
+		{Name: "resource limits in the kernel", Check: m.isSet("kern.features.rctl", "boot the kernel GENERIC, or build one with options RACCT and RCTL")},
+		{Name: "resource limits enabled", Check: m.isSet("kern.racct.enable", "add kern.racct.enable=1 to /boot/loader.conf, and restart the host")},
+		{Name: "device rules for jails", Check: m.deviceRules},
+		{Name: "pool", Check: m.pool},
+		{Name: "dataset", Check: m.dataset},
+		{Name: "forwarding", Check: m.forwarding},
+		{Name: "firewall", Check: m.firewall},
 	}
 }
 
@@ -56,7 +46,7 @@ func (m *system) sysctl(ctx context.Context, name string) (string, error) {
 	return strings.TrimSpace(out), unless(err, "unknown oid")
 }
 
-func (m *system) isSet(name, do string) checkFunc {
+func (m *system) isSet(name, do string) driver.Check {
 	return func(ctx context.Context) (string, error) {
 		value, err := m.sysctl(ctx, name)
 		if err != nil || value == "1" {
@@ -75,8 +65,8 @@ func (m *system) release(ctx context.Context) (string, error) {
 	if err != nil {
 		return "", fmt.Errorf("kern.osreldate: %w", err)
 	}
-	if is := date / 100_000; is != release {
-		return fmt.Sprintf("install FreeBSD %d: this is FreeBSD %d, and Keel may misread its commands", release, is), nil
+	if is := date / 100_000; is < oldestRelease || is > newestRelease {
+		return fmt.Sprintf("install FreeBSD %d or %d: this is FreeBSD %d, and Keel may misread its commands", oldestRelease, newestRelease, is), nil
 	}
 	return "", nil
 }
@@ -91,7 +81,7 @@ func (m *system) programs(context.Context) (string, error) {
 	defer view.Close() //nolint:errcheck // nothing was written
 	var absent []string
 	for _, path := range []string{
-		daemonPath, ifconfigPath, jailPath, jexecPath, jlsPath, killPath, mountPath, pkillPath, psPath, rctlPath, routePath, umountPath, zfsPath,
+		daemonPath, ifconfigPath, jailPath, jlsPath, killPath, mountPath, pkillPath, psPath, rctlPath, routePath, umountPath, zfsPath,
 	} {
 		if _, err := view.Stat(path); host.IsMissing(err) {
 			absent = append(absent, path)
@@ -105,7 +95,7 @@ func (m *system) programs(context.Context) (string, error) {
 	return "run pkg install FreeBSD-set-base, which has " + strings.Join(absent, ", "), nil
 }
 
-func (m *system) module(name string) checkFunc {
+func (m *system) module(name string) driver.Check {
 	return func(ctx context.Context) (string, error) {
 		_, err := m.query(ctx, kldstatPath, "-m", name)
 		if failed(err, "can't find module") {
@@ -156,23 +146,7 @@ func (m *system) dataset(ctx context.Context) (string, error) {
 // createTop returns the command that creates the parent of all datasets of Keel.
 func createTop(name string) string { return fmt.Sprintf("zfs create -o mountpoint=/%s %[1]s", name) }
 
-func (m *system) image(ctx context.Context) (string, error) {
-	list, err := datasets{m}.List(ctx)
-	if err != nil && !failed(err, noDataset) {
-		return "", err
-	}
-	parent := m.Pool + "/keel/base/"
-	for name := range list {
-		if strings.HasPrefix(name, parent) {
-			return "", nil
-		}
-	}
-	return newImage("", fmt.Sprintf("%s%d.0", parent, release)), nil
-}
-
-func newImage(_, dataset string) string {
-	return fmt.Sprintf("run zfs create -p %s, and unpack base.txz of FreeBSD into /%[1]s", dataset)
-}
+func newImage(image, _ string) string { return "run keel image import " + image + " base.txz" }
 
 // forwarding checks it for now and for the next boot.
 func (m *system) forwarding(ctx context.Context) (string, error) {
@@ -190,11 +164,11 @@ func (m *system) forwarding(ctx context.Context) (string, error) {
 // firewall checks that pf is on, and has the lines of deploy/freebsd/pf.conf.
 func (m *system) firewall(ctx context.Context) (string, error) {
 	info, err := m.query(ctx, pfctlPath, "-s", "info")
-	if err != nil && !failed(err, "/dev/pf: No such file or directory") {
+	if unlessNoPF(err) != nil {
 		return "", err
 	}
 	if !strings.Contains(info, "Status: Enabled") {
-		return "add the lines of /usr/local/share/examples/keel/pf.conf to /etc/pf.conf, and run sysrc pf_enable=YES && service pf start", nil
+		return "run kldload -n pf, add the lines of /usr/local/share/examples/keel/pf.conf to /etc/pf.conf, and run sysrc pf_enable=YES && service pf start", nil
 	}
 	var absent []string
 	for _, rule := range []struct{ list, shown, line string }{

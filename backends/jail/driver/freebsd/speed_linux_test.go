@@ -56,10 +56,10 @@ func BenchmarkKeeper_apply(b *testing.B) {
 		began := time.Now()
 		res, err := k.Apply(ctx, &apijail.Jail{APIVersion: apijail.APIVersion, Kind: apijail.Kind, Metadata: apijail.Metadata{Name: name}, Spec: apijail.Spec{
 			Image: "base/x", Command: []string{"/bin/sleep", "1000"}, RestartPolicy: apijail.Always,
-			Network:   apijail.Network{VNET: true, Bridge: "keel0", Address: fmt.Sprintf("10.0.60.%d/24", n+2)},
+			Network:   apijail.Network{VNET: new(true), Bridge: "keel0", Address: fmt.Sprintf("10.0.60.%d/24", n+2)},
 			Resources: apijail.Resources{CPU: "2", Memory: "1G"},
 			Volumes:   []apijail.Volume{{Name: name + "-data", MountPath: "/var/db", Size: "1M"}},
-		}})
+		}}, false)
 		if err != nil || res.Err != nil {
 			b.Fatal(err, res.Err)
 		}

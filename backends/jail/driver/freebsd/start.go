@@ -1,12 +1,21 @@
 package freebsd
 
 import (
+	"cmp"
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
+	"os"
+	"path"
+	"slices"
 	"strconv"
+	"strings"
+
+	"golang.org/x/sys/unix"
 
 	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/rootfs"
 	"github.com/tlspu/keel/core/command"
 )
 
@@ -20,25 +29,26 @@ func (j jails) Start(ctx context.Context, name string, c driver.Command) error {
 func (j jails) start(ctx context.Context, name string, c driver.Command) error {
 	there, err := j.find(ctx, name)
 	if err == nil {
-		_, err = j.List(ctx) // waits for a command that is on its way into the jail
+		err = j.signal(ctx, name, "KILL") // pkill misses a command that has not entered the jail yet
 	}
 	if err != nil {
 		return err
 	}
 	err = j.waitFor(ctx, "its earlier processes have not exited", func() (bool, error) {
-		if ended, err := j.empty(ctx, there); ended || err != nil {
-			return ended, err
-		}
 		_, err := j.do(ctx, pkillPath, "-KILL", "-j", strconv.Itoa(there.id))
-		if exit := new(command.ExitError); errors.As(err, &exit) && exit.Code == 1 {
-			return false, nil // none is left
+		if exit := new(command.ExitError); err != nil && (!errors.As(err, &exit) || exit.Code != 1) { // 1: no match
+			return false, err
 		}
-		return false, err
+		return j.empty(ctx, there)
 	})
 	if err != nil {
 		return err
 	}
-	err = j.Runs.Start(ctx, name, inJail(name, c), func(ctx context.Context, argv []string) error {
+	argv, err := j.prepare(ctx, j.jailDir(name)+commandFile, there, c)
+	if err != nil {
+		return err
+	}
+	err = j.Runs.Start(ctx, name, argv, func(ctx context.Context, argv []string) error {
 		_, err := j.do(ctx, append([]string{daemonPath, "-f"}, argv...)...)
 		return err
 	})
@@ -48,22 +58,32 @@ func (j jails) start(ctx context.Context, name string, c driver.Command) error {
 	return err
 }
 
-// inJail returns the command line that runs a command in a jail.
-func inJail(name string, c driver.Command) []string {
-	argv := []string{jexecPath}
-	if c.User != "" {
-		argv = append(argv, "-U", c.User)
+// commandFile has the processSpec of the last Start, in the jail's directory.
+const commandFile = "/command.json"
+
+// prepare writes a processSpec and returns the command line that runs it.
+func (j jails) prepare(ctx context.Context, file string, in jailInfo, c driver.Command) ([]string, error) {
+	u, err := rootfs.LookupUser(path.Join(j.Root, in.root), c.User)
+	if err != nil {
+		return nil, err
 	}
-	return append(append(argv, name), c.Argv...)
+	p := processSpec{
+		JailID: in.id, Argv: c.Argv, Env: rootfs.Environment(c, u), Dir: cmp.Or(c.Dir, "/"),
+		UID: u.Uid, GID: u.Gid, Groups: u.Sgids, StopSignal: c.StopSignal,
+	}
+	return append(slices.Clone(j.Enter), file), writeJSON(ctx, file, p)
 }
 
 func (j jails) Exec(ctx context.Context, name string, c driver.Command, s command.Streams) (status int, err error) {
-	cmd := command.Cmd{Argv: inJail(name, c)}
-	if c.Terminal != "" {
-		cmd.Env = []string{"TERM=" + c.Terminal}
+	var argv []string
+	in, err := j.find(ctx, name)
+	if err == nil {
+		file := j.jailDir(name) + "/exec-" + rand.Text()
+		defer os.Remove(file) //nolint:errcheck // it is also removed with the jail
+		argv, err = j.prepare(ctx, file, in, c)
 	}
-	if _, err = j.find(ctx, name); err == nil {
-		status, err = j.Run.Attach(ctx, cmd, s)
+	if err == nil {
+		status, err = j.Run.Attach(ctx, command.Cmd{Argv: argv}, s)
 	}
 	if err != nil {
 		return 0, fmt.Errorf("run %s in jail %s: %w", c.Argv[0], name, err)
@@ -72,23 +92,31 @@ func (j jails) Exec(ctx context.Context, name string, c driver.Command, s comman
 }
 
 func (j jails) Stop(ctx context.Context, name string) error {
-	list, err := j.List(ctx)
-	r, ok := list[name]
-	switch {
-	case err == nil && !ok:
-		err = driver.ErrNotFound
-	case r.Alive:
-		_, err = j.do(ctx, killPath, "-TERM", strconv.Itoa(r.PID))
-		err = unless(err, "No such process")
+	p, _ := readProcessSpec(j.jailDir(name) + commandFile) // missing for a command from an older Keel
+	signal := strings.TrimPrefix(strings.ToUpper(p.StopSignal), "SIG")
+	if n, _ := strconv.Atoi(signal); n <= 0 && unix.SignalNum("SIG"+signal) == 0 {
+		signal = "TERM"
 	}
-	if err != nil {
+	if err := j.signal(ctx, name, signal); err != nil {
 		return fmt.Errorf("stop the command in jail %s: %w", name, err)
 	}
 	return nil
 }
 
+// signal sends a signal to the jail's command, if that is running.
+func (j jails) signal(ctx context.Context, name, signal string) error {
+	list, err := j.List(ctx)
+	switch r, ok := list[name]; {
+	case err == nil && !ok:
+		return driver.ErrNotFound
+	case r.Alive:
+		_, err = j.do(ctx, killPath, "-"+signal, strconv.Itoa(r.PID))
+	}
+	return unless(err, "No such process")
+}
+
 func (j jails) Forget(_ context.Context, name string) error {
-	if err := j.Runs.Forget(name); err != nil {
+	if err := cmp.Or(j.Runs.Forget(name), os.RemoveAll(j.jailDir(name))); err != nil {
 		return fmt.Errorf("forget jail %s: %w", name, err)
 	}
 	return nil

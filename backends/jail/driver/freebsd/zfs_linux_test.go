@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"os"
 	"os/exec"
 	"slices"
 	"strconv"
@@ -127,7 +128,7 @@ func TestDatasets_onARealPool(t *testing.T) {
 	}
 
 	m := d.(datasets)
-	asks := func(what string, ask checkFunc, want string) {
+	asks := func(what string, ask driver.Check, want string) {
 		t.Helper()
 		if do, err := ask(t.Context()); do != want || err != nil {
 			t.Errorf("preflight %s: got %q, %v, want %q", what, do, err, want)
@@ -141,23 +142,21 @@ func TestDatasets_onARealPool(t *testing.T) {
 	asks("without the dataset", m.dataset, "run "+create)
 	run("sh", "-ec", `"$0"`+strings.TrimPrefix(create, "zfs"), parts.Dir("zfs-fuse")+zfsPath)
 	asks("of the dataset", m.dataset, "")
-	asks("without an image", m.image, "run zfs create -p tank/keel/base/15.0, and unpack base.txz of FreeBSD into /tank/keel/base/15.0")
-	is("clone of nothing", d.Clone(t.Context(), image, web), driver.ErrNotFound)
-	is("create", d.Create(t.Context(), image, 0), nil)
-	asks("of the image", m.image, "")
+	is("clone of nothing", d.Clone(t.Context(), image, web, 0), driver.ErrNotFound)
+	is("create", d.Create(t.Context(), image, 0, nil), nil)
 	run("touch", "/"+image+"/old")
-	is("clone", d.Clone(t.Context(), image, web), nil)
-	is("clone again", d.Clone(t.Context(), image, web), driver.ErrExists)
+	is("clone", d.Clone(t.Context(), image, web, 0), nil)
+	is("clone again", d.Clone(t.Context(), image, web, 0), driver.ErrExists)
 	run("touch", "/"+image+"/new")
-	is("a second clone", d.Clone(t.Context(), image, web+"2"), nil)
+	is("a second clone", d.Clone(t.Context(), image, web+"2", 0), nil)
 	if got := strings.Fields(run("ls", "/"+web, "/"+web+"2")); !slices.Equal(got, []string{"/" + web + ":", "old", "/" + web + "2:", "new", "old"}) {
 		t.Errorf("the clones hold %q", got)
 	}
 	if free, err := d.Free(t.Context()); err != nil || free <= 0 || free >= 128<<20 {
 		t.Errorf("%d bytes are free, %v", free, err)
 	}
-	is("volume", d.Create(t.Context(), data, 64<<20), nil)
-	is("volume again", d.Create(t.Context(), data, 32<<20), nil)
+	is("volume", d.Create(t.Context(), data, 64<<20, nil), nil)
+	is("volume again", d.Create(t.Context(), data, 32<<20, nil), nil)
 	has(map[string]driver.Dataset{image: {}, web: {Origin: image}, web + "2": {Origin: image}, data: {Quota: 64 << 20}})
 	is("quota", d.SetQuota(t.Context(), data, 32<<20), nil)
 	is("quota of nothing", d.SetQuota(t.Context(), data+"2", 32<<20), driver.ErrNotFound)
@@ -189,6 +188,31 @@ func TestDatasets_onARealPool(t *testing.T) {
 	run("mountpoint", "/"+data)
 	is("mount of nothing", m.mountDataset(t.Context(), "/"+data+"2"), driver.ErrNotFound)
 	has(map[string]driver.Dataset{image: {}, web + "2": {Origin: image}, data: {Quota: 32 << 20}})
+
+	// A recursive backup must not block a deletion, and a deletion must not take more than its own snapshots.
+	zfs := func(args string) { run(append([]string{parts.Dir("zfs-fuse") + zfsPath}, strings.Fields(args)...)...) }
+	zfs("snapshot -r tank/keel/jails@backup")
+	for _, obstacle := range [][2]string{
+		{"hold keep " + web + "2@backup", "release keep " + web + "2@backup"},
+		{"clone -o mountpoint=none " + web + "2@backup tank/restored", "destroy tank/restored"},
+		{"create -o mountpoint=none " + web + "2/child", "destroy " + web + "2/child"},
+	} {
+		zfs(obstacle[0])
+		is("check after "+obstacle[0], d.CanDestroy(t.Context(), web+"2"), driver.ErrBusy)
+		is("destroy after "+obstacle[0], d.Destroy(t.Context(), web+"2"), driver.ErrBusy)
+		zfs(obstacle[1])
+	}
+	is("check with a snapshot", d.CanDestroy(t.Context(), web+"2"), nil)
+	zfs("snapshot " + data + "@backup")
+	if err := d.Destroy(t.Context(), data); err == nil {
+		t.Error("the backup of a volume was destroyed")
+	}
+
+	zfs("create -p tank/keel/staging/1") // left by a killed agent
+	is("fill", d.Create(t.Context(), data+"2", 32<<20, func(dir string) error { return os.Mkdir(dir+"/seed", 0o700) }), nil)
+	if modes := run("stat", "-c", "%a", "/"+data+"2/seed", "/tank/keel/jails", "/tank/keel/volumes"); modes != "700\n700\n700\n" {
+		t.Errorf("modes: %q", modes)
+	}
 	is("destroy the last clone", d.Destroy(t.Context(), web+"2"), nil)
 	is("destroy the image, which has no snapshot any more", d.Destroy(t.Context(), image), nil)
 }

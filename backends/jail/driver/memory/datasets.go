@@ -28,7 +28,7 @@ func (d datasets) Free(ctx context.Context) (free int64, err error) {
 
 func (datasets) Path(name string) string { return "/" + name }
 
-func (d datasets) Clone(ctx context.Context, image, target string) error {
+func (d datasets) Clone(ctx context.Context, image, target string, quota int64) error {
 	return d.m.change(ctx, "clone", target, func(s *state) error {
 		if _, ok := s.Datasets[image]; !ok {
 			return driver.ErrNotFound
@@ -36,12 +36,17 @@ func (d datasets) Clone(ctx context.Context, image, target string) error {
 		if _, ok := s.Datasets[target]; ok {
 			return driver.ErrExists
 		}
-		s.add(target, 0, image)
+		s.add(target, quota, image)
 		return nil
 	})
 }
 
-func (d datasets) Create(ctx context.Context, name string, quota int64) error {
+func (d datasets) CanDestroy(ctx context.Context, name string) error {
+	return d.m.do(ctx, "check dataset", name, func(*state) error { return nil })
+}
+
+// Create does not call fill, because simulated datasets have no files.
+func (d datasets) Create(ctx context.Context, name string, quota int64, _ func(string) error) error {
 	return d.m.change(ctx, "create dataset", name, func(s *state) error {
 		if _, ok := s.Datasets[name]; !ok {
 			s.add(name, quota, "")
@@ -67,6 +72,8 @@ func (d datasets) Destroy(ctx context.Context, name string) error {
 		switch {
 		case !ok:
 			return driver.ErrNotFound
+		case d.m.now().Before(set.DyingUntil):
+			return driver.ErrDying
 		case set.Busy || s.used("/"+name):
 			return driver.ErrBusy
 		}

@@ -96,6 +96,9 @@ func (d *Disk) Image(name string) error {
 	if err := apijail.CheckImage(name); err != nil {
 		return fmt.Errorf("image %q %w", name, err)
 	}
+	if !apijail.IsBaseImage(name) {
+		return fmt.Errorf("image %q must begin with base/, such as base/15.0-web", name)
+	}
 	return d.Files.Append(eventsFile, []byte("image "+name+"\n"))
 }
 

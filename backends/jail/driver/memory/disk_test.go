@@ -43,9 +43,9 @@ func TestOpen_findsWhatWasThere(t *testing.T) {
 	must(t, err)
 	d := m.Driver()
 	must(t, m.AddImage(t.Context(), "tank/base"))
-	must(t, d.Datasets.Clone(t.Context(), "tank/base", "tank/web"))
-	must(t, d.Datasets.Create(t.Context(), "tank/v", 5))
-	must(t, d.Mounts.Mount(t.Context(), "/tank/v", "/tank/web", "/v"))
+	must(t, d.Datasets.Clone(t.Context(), "tank/base", "tank/web", 0))
+	must(t, d.Datasets.Create(t.Context(), "tank/v", 5, nil))
+	must(t, d.Mounts.Mount(t.Context(), "/tank/v", "/tank/web", "/v", false))
 	must(t, d.Jails.Create(t.Context(), driver.Config{Name: "web", Root: "/tank/web"}))
 	must(t, d.Jails.Start(t.Context(), "web", driver.Command{}))
 	must(t, m.MarkExited(t.Context(), "web", 3))
@@ -94,7 +94,7 @@ func TestDisk_events(t *testing.T) {
 	}
 	m := open()
 	d := m.Driver()
-	must(t, d.Datasets.Clone(t.Context(), "tank/keel/base/x", "tank/web"))
+	must(t, d.Datasets.Clone(t.Context(), "tank/keel/base/x", "tank/web", 0))
 	must(t, d.Jails.Create(t.Context(), driver.Config{Name: "keel-web", Root: "/tank/web"}))
 	if err := disk.Crash("db"); !errors.Is(err, driver.ErrNotFound) || !strings.HasSuffix(err.Error(), "has the jails [web]") {
 		t.Errorf("got %v", err)
@@ -124,7 +124,7 @@ func TestDisk_events(t *testing.T) {
 	now = now.Add(time.Millisecond)
 	ended(3)
 	var out bytes.Buffer
-	must(t, disk.Runs.CopyOutput(t.Context(), "keel-web", &out, false))
+	must(t, disk.Runs.CopyOutput(t.Context(), "keel-web", &out, -1, false))
 	const want = `memory driver: /sbin/web was started, as a simulation
 memory driver: it crashed with status 1
 memory driver: /exit 3 after 5s was started, as a simulation

@@ -48,6 +48,9 @@ func (j jails) Destroy(ctx context.Context, name string) error {
 		if _, ok := s.Jails[name]; !ok {
 			return driver.ErrNotFound
 		}
+		if root, ok := s.at(s.Jails[name].Root); ok && s.Dying > 0 {
+			root.DyingUntil = j.m.now().Add(s.Dying)
+		}
 		delete(s.Jails, name)
 		for key, l := range s.Links {
 			if l.Jail == name {

@@ -11,6 +11,7 @@ import (
 	"sync"
 	"time"
 
+	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/backends/jail/driver"
 )
 
@@ -37,14 +38,18 @@ type state struct {
 	Mounts    []driver.Mounted
 	Bridges   map[string][]netip.Prefix
 	Links     map[string]driver.Link
-	Foreign   []string // links that are not Keel's
+	Ports     map[string][]apijail.Port
+	Host      map[string][]netip.Prefix
+	Dying     time.Duration // see SetDyingTime
+	Foreign   []string      // links that are not Keel's
 }
 
 type dataset struct {
-	Serial int
-	Quota  int64
-	Origin string
-	Busy   bool
+	Serial     int
+	Quota      int64
+	Origin     string
+	DyingUntil time.Time
+	Busy       bool
 }
 
 // New returns an empty machine. Commands that end by the clock read it from now.
@@ -55,6 +60,8 @@ func New(now func() time.Time) *Host {
 		Limits:   map[string]driver.Limits{},
 		Datasets: map[string]*dataset{},
 		Bridges:  map[string][]netip.Prefix{},
+		Ports:    map[string][]apijail.Port{},
+		Host:     map[string][]netip.Prefix{},
 		Links:    map[string]driver.Link{},
 	}}
 }
@@ -171,6 +178,16 @@ func (m *Host) WithoutLimits(ctx context.Context, why string) error {
 	})
 }
 
+// SetDyingTime sets how long a destroyed jail holds its root, as on FreeBSD.
+func (m *Host) SetDyingTime(ctx context.Context, d time.Duration) error {
+	return m.change(ctx, "set", "dying time", func(s *state) error { s.Dying = d; return nil })
+}
+
+// AddInterface adds an interface of the host itself.
+func (m *Host) AddInterface(ctx context.Context, name string, address netip.Prefix) error {
+	return m.change(ctx, "add interface", name, func(s *state) error { s.Host[name] = []netip.Prefix{address}; return nil })
+}
+
 // SetSpace sets the free space in bytes.
 func (m *Host) SetSpace(ctx context.Context, free int64) error {
 	return m.change(ctx, "set", "space", func(s *state) error { s.Space = free; return nil })
@@ -194,6 +211,7 @@ func (m *Host) Reboot(ctx context.Context) error {
 		clear(s.Limits)
 		clear(s.Bridges)
 		clear(s.Links)
+		clear(s.Ports)
 		s.Mounts, s.Foreign = nil, nil
 		for _, d := range s.Datasets {
 			d.Busy = false
@@ -247,6 +265,9 @@ func (m *Host) Contents() []string {
 	}
 	for _, name := range slices.Sorted(maps.Keys(m.state.Bridges)) {
 		add("bridge %s %v", name, m.state.Bridges[name])
+	}
+	for link, ports := range m.state.Ports {
+		add("ports %v of %s", ports, link)
 	}
 	slices.Sort(lines)
 	return lines

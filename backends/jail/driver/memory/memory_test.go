@@ -51,11 +51,11 @@ func TestMachine_injected(t *testing.T) {
 	}
 	d, boom := m.Driver(), errors.New("boom")
 	m.Fail("clone", "web", boom)
-	if err := d.Datasets.Clone(t.Context(), "base", "web"); !errors.Is(err, boom) || err.Error() != "clone web: boom" {
+	if err := d.Datasets.Clone(t.Context(), "base", "web", 0); !errors.Is(err, boom) || err.Error() != "clone web: boom" {
 		t.Errorf("got %v", err)
 	}
 	m.Fail("clone", "web", nil)
-	if err := d.Datasets.Clone(t.Context(), "base", "web"); err != nil {
+	if err := d.Datasets.Clone(t.Context(), "base", "web", 0); err != nil {
 		t.Error(err)
 	}
 	for _, op := range []string{"list jails", "list limits", "list datasets", "list mounts", "list network"} {

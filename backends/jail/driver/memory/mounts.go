@@ -2,6 +2,7 @@ package memory
 
 import (
 	"context"
+	"os"
 	"slices"
 	"strings"
 
@@ -18,7 +19,7 @@ func (n mounts) List(ctx context.Context) (list []driver.Mounted, err error) {
 // Place knows no symlinks: the file systems are empty.
 func (n mounts) Place(root, path string) (string, error) { return root + path, nil }
 
-func (n mounts) Mount(ctx context.Context, source, root, path string) error {
+func (n mounts) Mount(ctx context.Context, source, root, path string, _ bool) error {
 	target := root + path
 	return n.m.change(ctx, "mount", target, func(s *state) error {
 		for _, there := range s.Mounts {
@@ -31,7 +32,7 @@ func (n mounts) Mount(ctx context.Context, source, root, path string) error {
 			}
 		}
 		for _, dir := range []string{source, root} {
-			if _, ok := s.at(dir); !ok {
+			if _, ok := s.at(dir); !ok && !isHostDirectory(dir) {
 				return driver.ErrNotFound
 			}
 		}
@@ -62,4 +63,9 @@ func (n mounts) Unmount(ctx context.Context, target string) error {
 // mountedBelow reports whether something is mounted inside path.
 func (s *state) mountedBelow(path string) bool {
 	return slices.ContainsFunc(s.Mounts, func(m driver.Mounted) bool { return strings.HasPrefix(m.Target, path+"/") })
+}
+
+func isHostDirectory(path string) bool {
+	info, err := os.Stat(path)
+	return err == nil && info.IsDir()
 }

@@ -6,6 +6,7 @@ import (
 	"net/netip"
 	"slices"
 
+	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/backends/jail/driver"
 )
 
@@ -13,7 +14,7 @@ type network struct{ m *Host }
 
 func (n network) List(ctx context.Context) (net driver.Net, err error) {
 	err = n.m.read(ctx, "list network", func(s *state) error {
-		net = driver.Net{Bridges: map[string][]netip.Prefix{}, Links: maps.Clone(s.Links)}
+		net = driver.Net{Bridges: map[string][]netip.Prefix{}, Links: maps.Clone(s.Links), Host: maps.Clone(s.Host), Ports: maps.Clone(s.Ports)}
 		for name, addresses := range s.Bridges {
 			net.Bridges[name] = slices.Clone(addresses)
 		}
@@ -58,6 +59,26 @@ func (n network) Attach(ctx context.Context, l driver.Link) error {
 func (n network) Detach(ctx context.Context, link string) error {
 	return n.m.change(ctx, "detach", link, func(s *state) error {
 		delete(s.Links, link)
+		return nil
+	})
+}
+
+func (n network) Publish(ctx context.Context, l driver.Link, ports []apijail.Port) error {
+	return n.m.change(ctx, "publish", l.Name, func(s *state) error {
+		if s.Ports[l.Name] = ports; len(ports) == 0 {
+			delete(s.Ports, l.Name)
+		}
+		return nil
+	})
+}
+
+func (n network) Prune(ctx context.Context) error {
+	return n.m.change(ctx, "prune", "network", func(s *state) error {
+		for bridge, addresses := range s.Bridges {
+			unused := driver.Net{Bridges: s.Bridges, Links: s.Links}.UnusedGateways(bridge)
+			s.Bridges[bridge] = slices.DeleteFunc(addresses, func(p netip.Prefix) bool { return slices.Contains(unused, p) })
+		}
+		maps.DeleteFunc(s.Ports, func(link string, _ []apijail.Port) bool { return s.Links[link].Name == "" })
 		return nil
 	})
 }

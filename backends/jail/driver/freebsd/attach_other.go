@@ -1,0 +1,7 @@
+//go:build !freebsd
+
+package freebsd
+
+import "github.com/tlspu/keel/backends/jail/driver"
+
+func attach(processSpec) error { return driver.ErrUnsupported }

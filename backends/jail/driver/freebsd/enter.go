@@ -1,0 +1,63 @@
+package freebsd
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"os"
+	"os/exec"
+	"os/signal"
+	"strings"
+	"syscall"
+)
+
+// A processSpec describes a process for Enter. It is passed as a private file, because the
+// environment may be secret. jexec(8) is not an option: it would have to run on the host
+// with the image's environment, including LD_PRELOAD, and it rejects numeric users.
+type processSpec struct {
+	JailID     int
+	Argv, Env  []string
+	Dir        string
+	UID, GID   int
+	Groups     []int
+	StopSignal string
+}
+
+func readProcessSpec(file string) (p processSpec, err error) {
+	data, err := os.ReadFile(file)
+	if err == nil && (json.Unmarshal(data, &p) != nil || len(p.Argv) == 0) {
+		err = fmt.Errorf("%s does not describe a process", file)
+	}
+	return p, err
+}
+
+// Enter replaces the current process with the jailed process that the driver has described
+// in a file. It returns only on failure.
+func Enter(ctx context.Context, file string) error { return enter(ctx, file, attach) }
+
+func enter(ctx context.Context, file string, attach func(processSpec) error) error {
+	p, err := readProcessSpec(file)
+	if err != nil {
+		return err
+	}
+	signal.Reset()
+	if err := ctx.Err(); err != nil {
+		return err
+	}
+	if err := attach(p); err != nil {
+		return fmt.Errorf("enter jail %d: %w", p.JailID, err)
+	}
+	if err := os.Chdir(p.Dir); err != nil {
+		return err
+	}
+	for _, pair := range p.Env {
+		if path, ok := strings.CutPrefix(pair, "PATH="); ok {
+			_ = os.Setenv("PATH", path) // an invalid value makes Exec fail
+		}
+	}
+	program, err := exec.LookPath(p.Argv[0])
+	if err != nil {
+		return err
+	}
+	return fmt.Errorf("run %s: %w", program, syscall.Exec(program, p.Argv, p.Env))
+}

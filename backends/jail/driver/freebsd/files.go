@@ -1,0 +1,92 @@
+package freebsd
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"path"
+	"slices"
+	"strings"
+
+	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/rootfs"
+	"github.com/tlspu/keel/core/host"
+)
+
+// jailDir returns the private directory for a jail's files and process specs.
+func (m *system) jailDir(name string) string { return m.Dir + "/jails/" + name }
+
+// writeJSON atomically writes a private file.
+func writeJSON(ctx context.Context, file string, value any) error {
+	data, err := json.Marshal(value)
+	if err != nil {
+		return err
+	}
+	return writeFile(ctx, file, string(data))
+}
+
+func writeFile(ctx context.Context, file, content string) error {
+	if err := os.MkdirAll(path.Dir(file), 0o700); err != nil {
+		return err
+	}
+	tree, err := host.OpenTree(path.Dir(file))
+	if err != nil {
+		return err
+	}
+	defer tree.Close() //nolint:errcheck // Put has synced
+	mode := os.FileMode(0o600)
+	_, err = tree.Put(ctx, "/"+path.Base(file), strings.NewReader(content), host.Attr{Mode: &mode})
+	return err
+}
+
+// mountFile stores f at source and mounts it in a root that has no jail. nullfs(4) can mount
+// single files since FreeBSD 13.2. The content stays out of the root and its backups.
+func (m mounts) mountFile(ctx context.Context, source, root string, f driver.File) error {
+	owner, err := rootfs.LookupUser(path.Join(m.Root, root), f.Owner)
+	if err == nil {
+		err = writeFile(ctx, source, f.Content)
+	}
+	if err == nil && f.Owner != "" {
+		err = os.Chown(source, owner.Uid, owner.Gid)
+	}
+	if err == nil {
+		err = os.Chmod(source, f.Mode)
+	}
+	if err != nil {
+		return err
+	}
+	err = m.inRoot(root, func(tree *host.Tree) error {
+		if _, err := tree.Mkdir(path.Dir(f.Path), 0o755); err != nil {
+			return err
+		}
+		info, err := tree.Stat(f.Path)
+		switch {
+		case host.IsMissing(err):
+			if _, err = tree.Remove(f.Path); err == nil { // a dangling symlink
+				_, err = tree.Put(ctx, f.Path, strings.NewReader(""), host.Attr{})
+			}
+		case err == nil && !info.Mode().IsRegular():
+			err = fmt.Errorf("is not a regular file in the image")
+		}
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	return m.nullfs(ctx, source, root, f.Path, true, nil)
+}
+
+// unmountRuntime unmounts /dev and the files of a removed jail, which jail(8) leaves mounted.
+func (m *system) unmountRuntime(ctx context.Context, root string) error {
+	list, err := mounts{m}.List(ctx)
+	for _, one := range slices.Backward(list) {
+		if one.Target == root+"/dev" || strings.HasPrefix(one.Source, m.jailDir("")) && strings.HasPrefix(one.Target, root+"/") {
+			if err := (mounts{m}).Unmount(ctx, one.Target); err != nil && !errors.Is(err, driver.ErrNotMounted) {
+				return err
+			}
+		}
+	}
+	return err
+}

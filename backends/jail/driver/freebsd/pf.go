@@ -1,0 +1,142 @@
+package freebsd
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"net/netip"
+	"os"
+	"slices"
+	"strings"
+
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/core/command"
+	"github.com/tlspu/keel/core/host"
+)
+
+// anchor is the pf anchor that Keel owns. The operator references it in /etc/pf.conf.
+const anchor = "keel-ingress"
+
+// redirects is the stored source of the anchor's rules.
+type redirects struct {
+	Links map[string]redirect
+	// Loaded is what pfctl printed after the rules were loaded. Comparing with it avoids parsing
+	// that output, which differs between releases. It is empty while a change is in progress.
+	Loaded string
+}
+
+type redirect struct {
+	Address netip.Addr
+	Ports   []apijail.Port
+}
+
+// rules returns the anchor in the syntax of pf.conf(5).
+func (r redirects) rules() (text []byte) {
+	for _, link := range slices.Sorted(maps.Keys(r.Links)) {
+		for _, p := range r.Links[link].Ports {
+			text = fmt.Appendf(text, "rdr pass inet proto %s from any to %s port %d -> %s port %d\n",
+				p.Network(), cmp.Or(p.HostIP, "(self)"), p.HostPort, r.Links[link].Address, p.ContainerPort)
+		}
+	}
+	return text
+}
+
+func (n network) redirectsFile() string { return n.Dir + "/ports.json" }
+
+// readRedirects reports false if Keel has nothing in the anchor. pf is then not needed.
+func (n network) readRedirects() (r redirects, exists bool, err error) {
+	r.Links = map[string]redirect{}
+	data, err := os.ReadFile(n.redirectsFile())
+	if host.IsMissing(err) {
+		return r, false, nil
+	}
+	if err == nil && (json.Unmarshal(data, &r) != nil || r.Links == nil) {
+		r = redirects{Links: map[string]redirect{}} // every jail publishes its ports again
+	}
+	return r, true, err
+}
+
+// unlessNoPF ignores the errors of pfctl 14 and 15 for a kernel without pf.ko.
+func unlessNoPF(err error) error {
+	return unless(err, "/dev/pf: No such file or directory", "Failed to open netlink")
+}
+
+// anchorRules returns the anchor as pfctl prints it.
+func (n network) anchorRules(ctx context.Context) (string, error) {
+	out, err := n.query(ctx, pfctlPath, "-a", anchor, "-s", "nat")
+	// These are the errors for an anchor that nothing references or has loaded.
+	return out, unless(unlessNoPF(err), "DIOCGETRULES: Invalid argument", "DIOCGETRULES: No such file", "Anchor does not exist")
+}
+
+// anchorActive reports whether pf is enabled and evaluates the anchor.
+func (n network) anchorActive(ctx context.Context) (bool, error) {
+	info, err := n.query(ctx, pfctlPath, "-s", "info")
+	if err != nil || !strings.Contains(info, "Status: Enabled") {
+		return false, unlessNoPF(err)
+	}
+	main, err := n.query(ctx, pfctlPath, "-s", "nat")
+	return strings.Contains(main, `rdr-anchor "`+anchor+`"`), err
+}
+
+// listPorts adds the published ports to a listing, if they are in effect.
+func (n network) listPorts(ctx context.Context, net *driver.Net) error {
+	r, exists, err := n.readRedirects()
+	if !exists || err != nil {
+		return err
+	}
+	loaded, err := n.anchorRules(ctx)
+	if loaded == "" || err != nil {
+		return err
+	}
+	net.FirewallModified = loaded != r.Loaded
+	if active, err := n.anchorActive(ctx); !active || net.FirewallModified {
+		return err
+	}
+	net.Ports = map[string][]apijail.Port{}
+	for link, to := range r.Links {
+		if net.Links[link].Address.Addr() == to.Address {
+			net.Ports[link] = to.Ports
+		}
+	}
+	return nil
+}
+
+func (n network) Publish(ctx context.Context, l driver.Link, ports []apijail.Port) error {
+	if len(ports) > 0 {
+		if active, err := n.anchorActive(ctx); !active {
+			return cmp.Or(err, fmt.Errorf("pf is disabled or lacks rdr-anchor %q, so the ports of %s cannot be published: run keel jail-agent preflight", anchor, l.Jail))
+		}
+	}
+	return n.updateAnchor(ctx, func(links map[string]redirect) {
+		if delete(links, l.Name); len(ports) > 0 {
+			links[l.Name] = redirect{l.Address.Addr(), ports}
+		}
+	})
+}
+
+// updateAnchor stores the changed redirects first, so that an interrupted load shows as drift.
+func (n network) updateAnchor(ctx context.Context, change func(map[string]redirect)) error {
+	r, exists, err := n.readRedirects()
+	if change(r.Links); err != nil || !exists && len(r.Links) == 0 {
+		return err
+	}
+	r.Loaded = ""
+	if err := writeJSON(ctx, n.redirectsFile(), r); err != nil {
+		return err
+	}
+	// pfctl replaces the anchor in one transaction.
+	_, err = n.Run.Run(ctx, command.Cmd{Argv: []string{pfctlPath, "-a", anchor, "-f", "-"}, Stdin: r.rules(), Timeout: timeout})
+	if unlessNoPF(err) != nil {
+		return fmt.Errorf("load pf anchor %s: %w", anchor, err)
+	}
+	if len(r.Links) == 0 {
+		return os.Remove(n.redirectsFile())
+	}
+	if r.Loaded, err = n.anchorRules(ctx); err != nil {
+		return err
+	}
+	return writeJSON(ctx, n.redirectsFile(), r)
+}

@@ -1,0 +1,179 @@
+package freebsd
+
+import (
+	"bytes"
+	"errors"
+	"net/netip"
+	"os"
+	"strings"
+	"testing"
+
+	"golang.org/x/sys/unix"
+
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/core/command"
+)
+
+// A fixture is a fake host with the root of one jail.
+type fixture struct {
+	*testing.T
+	driver.Driver
+	host   *fakeHost
+	config driver.Config
+	link   driver.Link
+}
+
+func newFixture(t *testing.T) *fixture {
+	h := newFakeHost(t)
+	f := &fixture{t, New(h.options()), h, driver.Config{Name: "ka", Root: "/zroot/keel/jails/ka"}, driver.Link{
+		Name: "kl1", Jail: "ka", Bridge: "keel0", Address: netip.MustParsePrefix("10.0.0.2/24"), Gateway: netip.MustParsePrefix("10.0.0.1/24"),
+	}}
+	f.must(f.Datasets.Clone(t.Context(), "zroot/keel/base/x", f.config.Root[1:], 0))
+	return f
+}
+
+func (f *fixture) must(errs ...error) {
+	f.Helper()
+	if err := errors.Join(errs...); err != nil {
+		f.Fatal(err)
+	}
+}
+
+func (f *fixture) create() {
+	f.Helper()
+	f.must(f.Jails.Create(f.Context(), f.config), f.Network.EnsureBridge(f.Context(), "keel0"), f.Network.Attach(f.Context(), f.link))
+}
+
+func (f *fixture) net() driver.Net {
+	net, err := f.Network.List(f.Context())
+	f.must(err)
+	return net
+}
+
+func TestCreate_requiresHiddenDevices(t *testing.T) {
+	for name, change := range map[string]func(*fixture){
+		"no rules":          func(f *fixture) { f.host.devfs = nil },
+		"an empty include":  func(f *fixture) { f.host.devfs["1"] = "" },
+		"an include cycle":  func(f *fixture) { f.host.devfs["1"] = "100 include 4\n" },
+		"a mistyped number": func(f *fixture) { f.config.Parameters = map[string]string{"devfs_ruleset": "44"} },
+	} {
+		f := newFixture(t)
+		change(f)
+		if err := f.Jails.Create(t.Context(), f.config); err == nil || len(f.host.jails) > 0 {
+			t.Errorf("with %s: got %v and jails %v", name, err, f.host.jails)
+		}
+	}
+}
+
+func TestCreate_mountsFilesInsideTheRoot(t *testing.T) {
+	f := newFixture(t)
+	root := f.host.root + f.config.Root
+	f.must(os.Mkdir(root+"/etc", 0o755), os.WriteFile(root+"/etc/shells", nil, 0o644), os.Symlink("/etc/shells", root+"/link"), os.Symlink("/no/where", root+"/dangling"))
+	f.config.Files = []driver.File{{Path: "/link", Content: "secret", Mode: 0o400}, {Path: "/dangling"}, {Path: "/new/file"}}
+	f.create()
+	for i, want := range []string{"/etc/shells", "/dangling", "/new/file"} {
+		if m := f.host.mounts[i]; m[1] != f.config.Root+want || m[2] != "nullfs\tro" {
+			t.Errorf("got mount %q, want a read-only one at %s", m, want)
+		}
+	}
+	source := f.host.mounts[0][0]
+	if data, _ := os.ReadFile(source); string(data) != "secret" {
+		t.Errorf("content: %q", data)
+	}
+	f.must(f.Jails.Destroy(t.Context(), "ka"))
+	if _, err := os.Stat(source); err == nil || len(f.host.mounts) > 0 {
+		t.Errorf("after Destroy: %v, mounts %v", err, f.host.mounts)
+	}
+}
+
+func TestMount_hostDirectory(t *testing.T) {
+	f := newFixture(t)
+	f.must(os.Mkdir(f.host.root+"/srv", 0o755), os.Symlink("zroot", f.host.root+"/swapped"), f.Mounts.Mount(t.Context(), "/srv", f.config.Root, "/a", true))
+	if err := f.Mounts.Mount(t.Context(), "/swapped", f.config.Root, "/b", true); err == nil || f.host.mounts[0][2] != "nullfs\tro" {
+		t.Errorf("got %v and mounts %q", err, f.host.mounts)
+	}
+}
+
+func TestExec_environmentAndDirectory(t *testing.T) {
+	f := newFixture(t)
+	f.create()
+	var out bytes.Buffer
+	c := driver.Command{Argv: []string{"sh", "-c", "echo $TOKEN $PWD"}, Env: []string{"TOKEN=secret"}, Dir: "/usr"}
+	if _, err := f.Jails.Exec(t.Context(), "ka", c, command.Streams{Out: &out, Err: os.Stderr}); err != nil || out.String() != "secret /usr\n" {
+		t.Errorf("got %q, %v", &out, err)
+	}
+}
+
+func TestStart_slowCommandNeverRunsTwice(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t)
+	f.create()
+	c := driver.Command{Argv: wait(t)}
+	f.must(unix.Mkfifo(f.host.own+"/slow", 0o600), f.Jails.Start(t.Context(), "ka", c))
+	list, err := f.Jails.List(t.Context())
+	if !list["ka"].Alive {
+		t.Fatalf("got %+v, %v", list, err)
+	}
+	f.must(os.Remove(f.host.own+"/slow"), f.Jails.Start(t.Context(), "ka", c))
+	if unix.Kill(list["ka"].PID, unix.SIGKILL) == nil {
+		t.Error("the first command survived the second start")
+	}
+}
+
+func TestDestroy_dyingJail(t *testing.T) {
+	f := newFixture(t)
+	f.host.linger = true
+	for range 2 { // the second jail cannot use the link that the first still holds
+		f.create()
+		f.must(f.Jails.Destroy(t.Context(), "ka"))
+	}
+	if err := f.Datasets.Destroy(t.Context(), f.config.Root[1:]); !errors.Is(err, driver.ErrDying) {
+		t.Errorf("got %v, want ErrDying", err)
+	}
+	f.host.dying = nil
+	f.must(f.Datasets.Destroy(t.Context(), f.config.Root[1:]))
+}
+
+func TestLimits_replaceTheUnenforcedMemoryRule(t *testing.T) {
+	f := newFixture(t)
+	f.create()
+	f.host.rules = []string{"jail:ka:memoryuse:deny=9"}
+	before, err := f.Jails.Limits(t.Context())
+	f.must(err, f.Jails.SetLimits(t.Context(), "ka", driver.Limits{Memory: 9}))
+	if rules := strings.Join(f.host.rules, " "); len(before) > 0 || rules != "jail:ka:memoryuse:sigkill=9" {
+		t.Errorf("before: %v; after: %s", before, rules)
+	}
+}
+
+func TestPublish_reportsOnlyPortsInEffect(t *testing.T) {
+	const shown = "-a keel-ingress -s nat"
+	ports := []apijail.Port{{ContainerPort: 80, HostPort: 8080}, {ContainerPort: 53, HostPort: 53, Protocol: "UDP", HostIP: "192.0.2.1"}}
+	for name, tt := range map[string]struct {
+		change     func(*fakeHost)
+		repairable bool
+	}{
+		"flushed":      {func(h *fakeHost) { h.pf[shown] = "" }, true},
+		"edited":       {func(h *fakeHost) { h.pf[shown] += "no rdr all\n" }, true},
+		"disabled":     {func(h *fakeHost) { h.pf["-s info"] = "Status: Disabled" }, false},
+		"unreferenced": {func(h *fakeHost) { h.pf["-s nat"] = "" }, false},
+		"unloaded":     {func(h *fakeHost) { h.pf = nil }, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			f := newFixture(t)
+			f.create()
+			f.must(f.Network.Publish(t.Context(), f.link, ports))
+			if got := f.host.pf[shown]; got != "rdr pass inet proto tcp from any to (self) port 8080 -> 10.0.0.2 port 80\n"+
+				"rdr pass inet proto udp from any to 192.0.2.1 port 53 -> 10.0.0.2 port 53\n" {
+				t.Errorf("rules:\n%s", got)
+			}
+			if tt.change(f.host); len(f.net().Ports) > 0 {
+				t.Error("the ports still count as published")
+			}
+			if err := f.Network.Publish(t.Context(), f.link, ports); (err == nil) != tt.repairable || (len(f.net().Ports) > 0) != tt.repairable {
+				t.Errorf("got %v and ports %v", err, f.net().Ports)
+			}
+			f.must(f.Network.Detach(t.Context(), "kl1"), f.Network.Prune(t.Context()))
+		})
+	}
+}

@@ -1,0 +1,193 @@
+package linux
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/core/host"
+)
+
+const (
+	cgroupMount = "/sys/fs/cgroup"
+	// cgroupParent has one child per jail with its limits. runc creates the containers' cgroups
+	// below those, so that exec sessions count against the same limits.
+	cgroupParent = "/keel-jails"
+	cpuPeriod    = 100_000 // microseconds; the kernel's default
+)
+
+// cgroups accesses the cpu, memory and pids controllers of cgroup v1 or v2.
+type cgroups struct {
+	v2      bool
+	missing string // the remedy if a controller is unavailable
+}
+
+func controllers() []string { return []string{"cpu", "memory", "pids"} }
+
+func detectCgroups() cgroups {
+	c := cgroups{v2: hasType(cgroupMount, unix.CGROUP2_SUPER_MAGIC)}
+	available, _ := os.ReadFile(cgroupMount + "/cgroup.controllers")
+	for _, name := range controllers() {
+		if !slices.Contains(strings.Fields(string(available)), name) && !hasType(cgroupMount+"/"+name, unix.CGROUP_SUPER_MAGIC) {
+			c.missing = "enable the " + name + " cgroup controller"
+		}
+	}
+	return c
+}
+
+func (c cgroups) check() error {
+	if c.missing != "" {
+		return fmt.Errorf("limits are %w: %s", driver.ErrUnsupported, c.missing)
+	}
+	return nil
+}
+
+func (c cgroups) dir(controller, group string) string {
+	if c.v2 {
+		controller = ""
+	}
+	return filepath.Join(cgroupMount, controller, cgroupParent, group)
+}
+
+// file returns the path of a control file, whose name starts with that of its controller.
+func (c cgroups) file(group, v1, v2 string) string {
+	controller, _, _ := strings.Cut(v1, ".")
+	if c.v2 {
+		return c.dir(controller, group) + "/" + v2
+	}
+	return c.dir(controller, group) + "/" + v1
+}
+
+// readFields returns the words of a control file, or none if its cgroup is gone.
+func readFields(path string) ([]string, error) {
+	data, err := os.ReadFile(path)
+	if host.IsMissing(err) || errors.Is(err, unix.ENODEV) {
+		return nil, nil
+	}
+	return strings.Fields(string(data)), err
+}
+
+// processes returns the PIDs in one cgroup.
+func (c cgroups) processes(group string) ([]string, error) {
+	return readFields(c.dir("pids", group) + "/cgroup.procs")
+}
+
+func (c cgroups) oomKills(group string) (n int) {
+	words, _ := readFields(c.file(group, "memory.oom_control", "memory.events"))
+	if i := slices.Index(words, "oom_kill"); i >= 0 && i+1 < len(words) {
+		n, _ = strconv.Atoi(words[i+1])
+	}
+	return n
+}
+
+// A limitFile maps one of driver.Limits to its control file.
+type limitFile struct {
+	path  string
+	value *int64
+	scale int64
+}
+
+func (c cgroups) limitFiles(group string, l *driver.Limits) []limitFile {
+	return []limitFile{
+		{c.file(group, "cpu.cfs_quota_us", "cpu.max"), &l.CPU, cpuPeriod / 100},
+		{c.file(group, "memory.limit_in_bytes", "memory.max"), &l.Memory, 1},
+		{c.file(group, "pids.max", "pids.max"), &l.PIDs, 1},
+	}
+}
+
+func (j jails) Limits(context.Context) (map[string]driver.Limits, error) {
+	if err := j.cgroups.check(); err != nil {
+		return nil, err
+	}
+	entries, err := os.ReadDir(j.cgroups.dir("pids", ""))
+	if err != nil && !host.IsMissing(err) {
+		return nil, err
+	}
+	list := map[string]driver.Limits{}
+	for _, e := range entries {
+		var l driver.Limits
+		for _, f := range j.cgroups.limitFiles(e.Name(), &l) {
+			words, err := readFields(f.path)
+			if err != nil {
+				return nil, err
+			}
+			// No limit reads as "max", -1, or nearly the largest integer.
+			if n, _ := strconv.ParseInt(append(words, "")[0], 10, 64); n > 0 && n < 1<<62 {
+				*f.value = n / f.scale
+			}
+		}
+		if l != (driver.Limits{}) {
+			list[e.Name()] = l
+		}
+	}
+	return list, nil
+}
+
+func (j jails) SetLimits(_ context.Context, name string, l driver.Limits) (err error) {
+	defer wrap(&err, "set limits of jail", name)
+	c := j.cgroups
+	if _, err := j.load(name); err != nil || c.missing != "" {
+		return cmp.Or(err, c.check())
+	}
+	for _, controller := range controllers() {
+		if err := os.MkdirAll(c.dir(controller, name), 0o755); err != nil {
+			return err
+		}
+	}
+	if c.v2 {
+		for _, dir := range []string{cgroupMount, cgroupMount + cgroupParent} {
+			if err := os.WriteFile(dir+"/cgroup.subtree_control", []byte("+cpu +memory +pids"), 0); err != nil {
+				return err
+			}
+		}
+	}
+	// Swapping would let a jail exceed its memory limit. A kernel without swap has no such file.
+	_ = os.WriteFile(c.file(name, "memory.swappiness", "memory.swap.max"), []byte("0"), 0)
+	for _, f := range c.limitFiles(name, &l) {
+		text := strconv.FormatInt(cmp.Or(*f.value*f.scale, -1), 10)
+		if text == "-1" && strings.HasSuffix(f.path, ".max") {
+			text = "max"
+		}
+		if err := os.WriteFile(f.path, []byte(text), 0); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// RemoveLimits removes the jail's cgroups, including those that runc made in other v1 hierarchies.
+func (j jails) RemoveLimits(ctx context.Context, name string) error {
+	if _, err := j.load(name); err == nil && j.cgroups.missing == "" {
+		if err := j.SetLimits(ctx, name, driver.Limits{}); err != nil || j.state(name).Alive {
+			return err
+		}
+	}
+	dirs, err := filepath.Glob(j.cgroups.dir("*", name))
+	for _, dir := range dirs {
+		err = errors.Join(err, removeCgroup(dir))
+		_ = unix.Rmdir(filepath.Dir(dir)) // succeeds after the last jail
+	}
+	return err
+}
+
+func removeCgroup(dir string) error {
+	entries, _ := os.ReadDir(dir)
+	for _, e := range entries {
+		if e.IsDir() {
+			_ = removeCgroup(dir + "/" + e.Name()) // the parent's removal reports a failure
+		}
+	}
+	if err := os.Remove(dir); !host.IsMissing(err) {
+		return err
+	}
+	return nil
+}

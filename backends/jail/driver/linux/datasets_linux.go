@@ -1,0 +1,194 @@
+package linux
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"github.com/moby/sys/mountinfo"
+	"golang.org/x/sys/unix"
+
+	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/core/host"
+)
+
+// A dataset is a directory with its properties in meta.json and its content in fs. For a clone,
+// fs is an overlay of upper on the image's fs. Datasets are created and destroyed in tmpDir, so
+// that they appear and disappear by one rename.
+type datasets struct{ *system }
+
+const tmpDir, metaFile, contentDir = "/.tmp", "/meta.json", "/fs"
+
+const namePrefix = Pool + "/keel/"
+
+func (d datasets) dir(name string) string {
+	return d.DataDir + "/" + strings.ReplaceAll(strings.TrimPrefix(name, namePrefix), "/", "+")
+}
+
+func (d datasets) Path(name string) string { return d.dir(name) + contentDir }
+
+func (d datasets) List(context.Context) (_ map[string]driver.Dataset, err error) {
+	defer wrap(&err, "list", "datasets")
+	entries, err := os.ReadDir(d.DataDir)
+	list := map[string]driver.Dataset{}
+	for _, e := range entries {
+		if !strings.Contains(e.Name(), "+") {
+			continue
+		}
+		// Damaged properties show as a quota to repair. The data is there regardless.
+		var set driver.Dataset
+		_ = readJSON(d.DataDir+"/"+e.Name()+metaFile, &set)
+		list[namePrefix+strings.ReplaceAll(e.Name(), "+", "/")] = set
+	}
+	return list, err
+}
+
+func (d datasets) exists(name string) error {
+	_, err := os.Lstat(d.dir(name))
+	if host.IsMissing(err) {
+		return driver.ErrNotFound
+	}
+	return err
+}
+
+func (d datasets) Free(context.Context) (int64, error) {
+	var st unix.Statfs_t
+	err := unix.Statfs(d.DataDir, &st)
+	return int64(st.Bavail) * st.Bsize, err
+}
+
+// create builds a dataset and then publishes it. It returns ErrExists if the name is taken.
+func (d datasets) create(ctx context.Context, name string, set driver.Dataset, build func(dir string) error) error {
+	if err := d.exists(name); !errors.Is(err, driver.ErrNotFound) {
+		return cmp.Or(err, driver.ErrExists)
+	}
+	tmp, err := os.MkdirTemp(d.DataDir+tmpDir, "")
+	if err != nil {
+		return err
+	}
+	defer os.RemoveAll(tmp) //nolint:errcheck // New removes what is left
+	if err := makePublicDir(tmp + contentDir); err != nil {
+		return err
+	}
+	if err := build(tmp); err != nil {
+		return err
+	}
+	if err := writeJSON(ctx, tmp+metaFile, set); err != nil {
+		return err
+	}
+	if err := os.Rename(tmp, d.dir(name)); err != nil {
+		return err
+	}
+	return syncPath(d.DataDir, unix.Fsync)
+}
+
+// makePublicDir creates a directory with mode 0755, whatever the umask.
+func makePublicDir(path string) error { return cmp.Or(os.Mkdir(path, 0o755), os.Chmod(path, 0o755)) }
+
+func syncPath(path string, sync func(fd int) error) error {
+	f, err := os.Open(path)
+	if err != nil {
+		return err
+	}
+	return errors.Join(sync(int(f.Fd())), f.Close())
+}
+
+func (d datasets) Create(ctx context.Context, name string, quota int64, fill func(string) error) error {
+	if err := d.exists(name); !errors.Is(err, driver.ErrNotFound) {
+		return err
+	}
+	return d.create(ctx, name, driver.Dataset{Quota: quota}, func(dir string) error {
+		if fill == nil {
+			return nil
+		}
+		if err := fill(dir + contentDir); err != nil {
+			return err
+		}
+		return syncPath(dir, unix.Syncfs)
+	})
+}
+
+func (d datasets) Clone(ctx context.Context, image, target string, quota int64) (err error) {
+	defer wrap(&err, "clone", image+" to "+target)
+	if err := d.exists(image); err != nil {
+		return err
+	}
+	return d.create(ctx, target, driver.Dataset{Quota: quota, Origin: image}, func(dir string) error {
+		return errors.Join(makePublicDir(dir+"/upper"), os.Mkdir(dir+"/work", 0o700))
+	})
+}
+
+// mountRoot mounts the overlay of a clone, given by its Path, unless it is mounted.
+func (s *system) mountRoot(root string) error {
+	dir := filepath.Dir(root)
+	var set driver.Dataset
+	if err := readJSON(dir+metaFile, &set); err != nil {
+		return err
+	}
+	if mounted, err := mountinfo.Mounted(root); mounted || err != nil {
+		return err
+	}
+	options := fmt.Sprintf("lowerdir=%s,upperdir=%s/upper,workdir=%[2]s/work", datasets{s}.Path(set.Origin), dir)
+	if err := unix.Mount("overlay", root, "overlay", unix.MS_NODEV, options); err != nil {
+		return fmt.Errorf("mount the overlay of %s: %w: see keel jail-agent preflight and dmesg", set.Origin, err)
+	}
+	return nil
+}
+
+func (d datasets) SetQuota(ctx context.Context, name string, quota int64) (err error) {
+	defer wrap(&err, "set quota of", name)
+	var set driver.Dataset
+	if err := readJSON(d.dir(name)+metaFile, &set); err != nil {
+		return err
+	}
+	set.Quota = quota
+	return writeJSON(ctx, d.dir(name)+metaFile, set)
+}
+
+func (d datasets) CanDestroy(ctx context.Context, name string) error {
+	all, err := d.List(ctx)
+	for clone, set := range all {
+		if set.Origin == name {
+			return fmt.Errorf("%s is a clone of it: %w", clone, driver.ErrBusy)
+		}
+	}
+	return err
+}
+
+func (d datasets) Destroy(ctx context.Context, name string) (err error) {
+	defer wrap(&err, "destroy dataset", name)
+	if err := cmp.Or(d.exists(name), d.CanDestroy(ctx, name), d.checkUnused(ctx, name)); err != nil {
+		return err
+	}
+	if err := unmount(d.Path(name)); err != nil && !errors.Is(err, driver.ErrNotMounted) {
+		return err
+	}
+	trash := d.DataDir + tmpDir + "/" + rand.Text()
+	if err := os.Rename(d.dir(name), trash); err != nil {
+		return err
+	}
+	return os.RemoveAll(trash)
+}
+
+// checkUnused keeps Destroy from deleting the files of a jail, or through a mount point.
+func (d datasets) checkUnused(ctx context.Context, name string) error {
+	path := d.Path(name)
+	mounted, err := mounts(d).List(ctx)
+	if err != nil {
+		return err
+	}
+	own := 0
+	for _, m := range mounted {
+		if m.Target == path && m.Source == "overlay" && own == 0 {
+			own++
+		} else if m.Source == path || strings.HasPrefix(m.Target+"/", d.dir(name)+"/") {
+			return fmt.Errorf("%s is mounted at %s: %w", m.Source, m.Target, driver.ErrBusy)
+		}
+	}
+	return jails(d).checkRootUnused(path)
+}

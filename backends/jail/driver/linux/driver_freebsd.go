@@ -1,0 +1,18 @@
+package linux
+
+import (
+	"context"
+	"errors"
+
+	"github.com/tlspu/keel/backends/jail/driver"
+)
+
+var errNotLinux = errors.New("the linux driver needs Linux: use --driver freebsd")
+
+// New fails on FreeBSD.
+func New(Options) (driver.Driver, error) { return driver.Driver{}, errNotLinux }
+
+// Prerequisites reports that this is not Linux.
+func Prerequisites(string) []driver.Prerequisite {
+	return []driver.Prerequisite{{Name: "Linux", Check: func(context.Context) (string, error) { return errNotLinux.Error(), nil }}}
+}

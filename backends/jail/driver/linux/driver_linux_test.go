@@ -1,0 +1,150 @@
+package linux_test
+
+import (
+	"context"
+	"errors"
+	"io"
+	"os"
+	"os/exec"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/driver/linux"
+	"github.com/tlspu/keel/backends/jail/supervisor"
+	"github.com/tlspu/keel/core/command"
+	"github.com/tlspu/keel/test/contract"
+	"github.com/tlspu/keel/test/machine"
+)
+
+const dataDir = "/var/db/keel/data"
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func shell(t *testing.T, script string) string {
+	t.Helper()
+	out, err := exec.Command("sh", "-ec", script).CombinedOutput()
+	if err != nil {
+		t.Fatalf("%s: %v\n%s", script, err, out)
+	}
+	return strings.TrimSpace(string(out))
+}
+
+func open(t *testing.T) driver.Driver {
+	must(t, os.MkdirAll("/var/db/keel/run", 0o700))
+	runs, err := supervisor.Open("/var/db/keel/run")
+	must(t, err)
+	d, err := linux.New(linux.Options{DataDir: dataDir, RunDir: linux.RunDir, Runs: runs})
+	must(t, err)
+	return d
+}
+
+// openClean returns a driver. Afterwards it removes everything through the driver, and asks the
+// kernel whether anything is left.
+func openClean(t *testing.T) driver.Driver {
+	d, ctx := open(t), context.WithoutCancel(t.Context())
+	t.Cleanup(func() {
+		for _, name := range []string{"ka", "kb", "ka-b"} {
+			if err := d.Jails.Destroy(ctx, name); !errors.Is(err, driver.ErrNotFound) {
+				must(t, err)
+			}
+			must(t, d.Jails.Forget(ctx, name))
+		}
+		mounts, err := d.Mounts.List(ctx)
+		must(t, errors.Join(err, d.Network.Prune(ctx)))
+		for _, m := range slices.Backward(mounts) {
+			if m.Source != "overlay" {
+				must(t, d.Mounts.Unmount(ctx, m.Target))
+			}
+		}
+		datasets, err := d.Datasets.List(ctx)
+		must(t, err)
+		for name := range datasets {
+			if strings.Contains(name, "/test/") {
+				must(t, d.Datasets.Destroy(ctx, name))
+			}
+		}
+		if left := shell(t, machine.JailLeaks); left != "" {
+			t.Errorf("leaked:\n%s", left)
+		}
+		shell(t, "for link in $(ls /sys/class/net | grep ^k); do ip link del $link; done")
+	})
+	return d
+}
+
+func TestDriver(t *testing.T) {
+	machine.OnHost(t, machine.Options{Root: "jails-root", Containers: true}, func(t *testing.T) {
+		const image = "local/keel/base/busybox"
+		sleep := []string{"/bin/sh", "-c", "until rm /exit 2>/dev/null; do sleep 0.05; done; exit 3"}
+		must(t, open(t).Datasets.Create(t.Context(), image, 0, func(dir string) error {
+			return exec.Command("tar", "-xf", "/images/busybox.tar.gz", "-C", dir).Run()
+		}))
+		contract.JailDriver(t, contract.JailHost{
+			Driver: openClean, Image: image, Pool: "local/keel/test", Sleep: sleep,
+			Talk:    []string{"/bin/sh", "-c", "cat; id -un >&2; exit 3"},
+			Restart: func(t *testing.T, _ driver.Driver) driver.Driver { return open(t) },
+			Exit: func(t *testing.T, d driver.Driver, name string) {
+				must(t, os.WriteFile(d.Datasets.Path("local/keel/test/"+name)+"/exit", nil, 0o644))
+			},
+			Foreign: func(t *testing.T, _ driver.Driver, name string) { shell(t, "ip link add "+name+"a type bridge") },
+		})
+		start := func(t *testing.T, d driver.Driver, name string) {
+			must(t, d.Datasets.Clone(t.Context(), image, "local/keel/test/"+name, 0))
+			must(t, d.Jails.Create(t.Context(), driver.Config{Name: name, Hostname: name, Root: d.Datasets.Path("local/keel/test/" + name)}))
+			must(t, d.Jails.Start(t.Context(), name, driver.Command{Argv: []string{"sleep", "1234"}}))
+		}
+		t.Run("a killed runc does not lead to two commands", func(t *testing.T) {
+			d := openClean(t)
+			start(t, d, "ka")
+			shell(t, "pkill -KILL -x runc; until test -h /var/db/keel/run/ka/last/exit; do :; done")
+			if list, err := d.Jails.List(t.Context()); err != nil || !list["ka"].Alive {
+				t.Errorf("got %+v, %v, want it alive", list, err)
+			}
+			must(t, d.Jails.Start(t.Context(), "ka", driver.Command{Argv: sleep}))
+			shell(t, "! pgrep -fx 'sleep 1234'")
+		})
+		t.Run("a cancelled exec leaves no process", func(t *testing.T) {
+			d := openClean(t)
+			start(t, d, "ka")
+			ctx, cancel := context.WithCancel(t.Context())
+			r, w := io.Pipe()
+			go func() { _, _ = r.Read(make([]byte, 8)); cancel() }()
+			_, err := d.Jails.Exec(ctx, "ka", driver.Command{Argv: []string{"sh", "-c", "echo; sleep 4321; true"}}, command.Streams{Out: w, Err: io.Discard})
+			if !errors.Is(err, context.Canceled) {
+				t.Errorf("got %v", err)
+			}
+			shell(t, "! pgrep -f 'sleep [4]321'")
+		})
+		t.Run("an unreadable run directory affects one jail", func(t *testing.T) {
+			d := openClean(t)
+			start(t, d, "ka")
+			start(t, d, "kb")
+			must(t, os.Symlink("damaged", "/var/db/keel/run/ka/last/exit"))
+			if list, err := d.Jails.List(t.Context()); err != nil || list["ka"].Unknown == "" || !list["kb"].Alive {
+				t.Errorf("got %+v, %v", list, err)
+			}
+			must(t, os.Remove("/var/db/keel/run/ka/last/exit"))
+			if err := d.Datasets.Destroy(t.Context(), image); !errors.Is(err, driver.ErrBusy) {
+				t.Errorf("destroying the image of a jail: %v", err)
+			}
+		})
+		t.Run("symlinks lead no mount out of the jail", func(t *testing.T) {
+			d := openClean(t)
+			start(t, d, "ka")
+			must(t, d.Jails.Destroy(t.Context(), "ka"))
+			root := d.Datasets.Path("local/keel/test/ka")
+			shell(t, "ln -s ../../../../../../../mnt "+root+"/out; ln -s /etc /srv/link")
+			must(t, d.Mounts.Mount(t.Context(), "/srv", root, "/out", true))
+			shell(t, "mountpoint "+root+"/mnt && ! mountpoint /mnt && ! touch "+root+"/mnt/x")
+			if err := d.Mounts.Mount(t.Context(), "/srv/link", root, "/etc2", false); err == nil {
+				t.Error("a symlink was accepted as source")
+			}
+		})
+	})
+}

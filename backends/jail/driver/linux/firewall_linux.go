@@ -1,0 +1,223 @@
+package linux
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/hex"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"net"
+	"net/netip"
+	"os"
+	"slices"
+
+	"github.com/google/nftables"
+	"github.com/google/nftables/binaryutil"
+	"github.com/google/nftables/expr"
+	nfnetlink "github.com/mdlayher/netlink"
+	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
+
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/backends/jail/driver"
+)
+
+// A firewall is the input for "table ip keel-jails", which is always replaced as a whole.
+type firewall struct {
+	Bridges []string
+	Targets map[string]portTarget // by link
+	// Digest is that of the table as read back after the last change.
+	Digest string
+}
+
+type portTarget struct {
+	Address netip.Prefix
+	Ports   []apijail.Port
+}
+
+const firewallFile, forwardingFile = "/firewall.json", "/proc/sys/net/ipv4/ip_forward"
+
+func table() *nftables.Table {
+	return &nftables.Table{Family: nftables.TableFamilyIPv4, Name: "keel-jails"}
+}
+
+// connect opens a socket whose buffers hold a transaction with thousands of rules.
+func connect() (*nftables.Conn, error) {
+	const size = 32 << 20
+	return nftables.New(nftables.AsLasting(), nftables.WithSockOptions(func(c *nfnetlink.Conn) error {
+		return errors.Join(c.SetReadBuffer(size), c.SetWriteBuffer(size))
+	}))
+}
+
+// tableDigest hashes the chains and rules that the kernel has.
+func tableDigest() (string, error) {
+	conn, err := connect()
+	if err != nil {
+		return "", err
+	}
+	defer conn.CloseLasting() //nolint:errcheck // read-only
+	chains, err := conn.ListChainsOfTableFamily(table().Family)
+	sum := sha256.New()
+	for _, chain := range chains {
+		if chain.Table.Name != table().Name {
+			continue
+		}
+		rules, err := conn.GetRules(chain.Table, chain)
+		if err := errors.Join(err, json.NewEncoder(sum).Encode([]any{chain, rules})); err != nil {
+			return "", err
+		}
+	}
+	return hex.EncodeToString(sum.Sum(nil)), err
+}
+
+// readFirewall returns the saved input, and whether the kernel still has its rules and forwards.
+func (n network) readFirewall() (f firewall, intact bool, err error) {
+	f.Targets = map[string]portTarget{}
+	if err := readJSON(n.RunDir+firewallFile, &f); errors.Is(err, driver.ErrNotFound) {
+		return f, false, nil
+	} else if err != nil {
+		return f, false, err
+	}
+	digest, err := tableDigest()
+	forwarding, readErr := os.ReadFile(forwardingFile)
+	return f, digest == f.Digest && string(forwarding) == "1\n", errors.Join(err, readErr)
+}
+
+func (n network) updateFirewall(ctx context.Context, change func(*firewall)) (err error) {
+	defer wrap(&err, "update nftables table", table().Name)
+	f, intact, err := n.readFirewall()
+	if err != nil {
+		return err
+	}
+	before, old := fmt.Sprint(f), maps.Clone(f.Targets)
+	if change(&f); intact && fmt.Sprint(f) == before {
+		return nil
+	}
+	if err := f.load(); err != nil {
+		return err
+	}
+	for _, targets := range [][2]map[string]portTarget{{old, f.Targets}, {f.Targets, old}} {
+		for link, target := range targets[0] {
+			if !intact || fmt.Sprint(target) != fmt.Sprint(targets[1][link]) {
+				forgetUDPFlows(target.Ports)
+			}
+		}
+	}
+	if err := os.WriteFile(forwardingFile, []byte("1"), 0); err != nil {
+		return err
+	}
+	if f.Digest, err = tableDigest(); err != nil {
+		return err
+	}
+	return writeJSON(ctx, n.RunDir+firewallFile, f)
+}
+
+// forgetUDPFlows makes a client that keeps sending use the new rules. It is best effort, because
+// the kernel may lack the conntrack netlink interface.
+func forgetUDPFlows(ports []apijail.Port) {
+	for _, p := range ports {
+		var filter netlink.ConntrackFilter
+		if p.Network() == "udp" && errors.Join(filter.AddProtocol(unix.IPPROTO_UDP), filter.AddPort(netlink.ConntrackOrigDstPort, uint16(p.HostPort))) == nil {
+			_, _ = netlink.ConntrackDeleteFilters(netlink.ConntrackTable, unix.AF_INET, &filter)
+		}
+	}
+}
+
+// load replaces the table in one transaction. Jails reach the outside and their own bridge.
+// Everything else reaches them only through published ports.
+func (f firewall) load() error {
+	conn, err := connect()
+	if err != nil {
+		return err
+	}
+	defer conn.CloseLasting() //nolint:errcheck // Flush reports errors
+	t := table()
+	conn.DelTable(conn.AddTable(t))
+	conn.AddTable(t)
+	chain := func(name string, kind nftables.ChainType, hook *nftables.ChainHook, priority *nftables.ChainPriority) func(...[]expr.Any) {
+		c := conn.AddChain(&nftables.Chain{Table: t, Name: name, Type: kind, Hooknum: hook, Priority: priority})
+		return func(parts ...[]expr.Any) {
+			conn.AddRule(&nftables.Rule{Table: t, Chain: c, Exprs: slices.Concat(parts...)})
+		}
+	}
+	const dstNAT = 1 << 5 // IPS_DST_NAT
+	fromJail, toJail := matchMeta(expr.MetaKeyIIFNAME, []byte(bridgePrefix)), matchMeta(expr.MetaKeyOIFNAME, []byte(bridgePrefix))
+	accept, published := verdict(expr.VerdictAccept, ""), matchConntrack(expr.CtKeySTATUS, dstNAT)
+
+	forward := chain("forward", nftables.ChainTypeFilter, nftables.ChainHookForward, nftables.ChainPriorityFilter)
+	forward(matchConntrack(expr.CtKeySTATE, expr.CtStateBitESTABLISHED|expr.CtStateBitRELATED), accept)
+	forward(published, accept)
+	for _, bridge := range f.Bridges {
+		name := make([]byte, unix.IFNAMSIZ)
+		copy(name, bridge)
+		forward(matchMeta(expr.MetaKeyIIFNAME, name), matchMeta(expr.MetaKeyOIFNAME, name), accept)
+	}
+	forward(toJail, verdict(expr.VerdictDrop, ""))
+	// A neighbour that uses a published port is masqueraded too, so that the reply passes the host.
+	postrouting := chain("postrouting", nftables.ChainTypeNAT, nftables.ChainHookPostrouting, nftables.ChainPriorityNATSource)
+	masquerade := []expr.Any{&expr.Masq{}}
+	for _, link := range slices.Sorted(maps.Keys(f.Targets)) {
+		target := f.Targets[link].Address
+		postrouting(published, matchSource(target), matchDestination(target.Addr().AsSlice()), masquerade)
+	}
+	postrouting(toJail, accept)
+	postrouting(fromJail, masquerade)
+
+	ports := chain("ports", "", nil, nil)
+	ports(matchDestination([]byte{127}), verdict(expr.VerdictReturn, "")) // loopback cannot be routed
+	for _, link := range slices.Sorted(maps.Keys(f.Targets)) {
+		for _, p := range f.Targets[link].Ports {
+			ports(forwardPort(p, f.Targets[link].Address.Addr()))
+		}
+	}
+	toHost := matchFrom(&expr.Fib{Register: 1, FlagDADDR: true, ResultADDRTYPE: true}, binaryutil.NativeEndian.PutUint32(unix.RTN_LOCAL))
+	chain("prerouting", nftables.ChainTypeNAT, nftables.ChainHookPrerouting, nftables.ChainPriorityNATDest)(toHost, verdict(expr.VerdictJump, "ports"))
+	chain("output", nftables.ChainTypeNAT, nftables.ChainHookOutput, nftables.ChainPriorityNATDest)(toHost, verdict(expr.VerdictJump, "ports"))
+	return conn.Flush()
+}
+
+func forwardPort(p apijail.Port, to netip.Addr) []expr.Any {
+	protocol := map[string]byte{"tcp": unix.IPPROTO_TCP, "udp": unix.IPPROTO_UDP}[p.Network()]
+	rule := slices.Concat(matchMeta(expr.MetaKeyL4PROTO, []byte{protocol}),
+		matchFrom(&expr.Payload{DestRegister: 1, Base: expr.PayloadBaseTransportHeader, Offset: 2, Len: 2}, binaryutil.BigEndian.PutUint16(uint16(p.HostPort))))
+	if ip, err := netip.ParseAddr(p.HostIP); err == nil {
+		rule = append(rule, matchDestination(ip.AsSlice())...)
+	}
+	return append(rule,
+		&expr.Immediate{Register: 1, Data: to.AsSlice()},
+		&expr.Immediate{Register: 2, Data: binaryutil.BigEndian.PutUint16(uint16(p.ContainerPort))},
+		&expr.NAT{Type: expr.NATTypeDestNAT, Family: unix.NFPROTO_IPV4, RegAddrMin: 1, RegProtoMin: 2})
+}
+
+// matchFrom compares the start of what load puts into register 1.
+func matchFrom(load expr.Any, prefix []byte) []expr.Any {
+	return []expr.Any{load, &expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: prefix}}
+}
+
+func matchMeta(key expr.MetaKey, prefix []byte) []expr.Any {
+	return matchFrom(&expr.Meta{Key: key, Register: 1}, prefix)
+}
+
+func matchDestination(prefix []byte) []expr.Any {
+	return matchFrom(&expr.Payload{DestRegister: 1, Base: expr.PayloadBaseNetworkHeader, Offset: 16, Len: uint32(len(prefix))}, prefix)
+}
+
+func matchSource(subnet netip.Prefix) []expr.Any {
+	return append([]expr.Any{&expr.Payload{DestRegister: 1, Base: expr.PayloadBaseNetworkHeader, Offset: 12, Len: 4}},
+		matchFrom(&expr.Bitwise{SourceRegister: 1, DestRegister: 1, Len: 4, Mask: net.CIDRMask(subnet.Bits(), 32), Xor: make([]byte, 4)}, subnet.Masked().Addr().AsSlice())...)
+}
+
+func matchConntrack(key expr.CtKey, bits uint32) []expr.Any {
+	zero := make([]byte, 4)
+	return []expr.Any{
+		&expr.Ct{Register: 1, Key: key},
+		&expr.Bitwise{SourceRegister: 1, DestRegister: 1, Len: 4, Mask: binaryutil.NativeEndian.PutUint32(bits), Xor: zero},
+		&expr.Cmp{Op: expr.CmpOpNeq, Register: 1, Data: zero},
+	}
+}
+
+func verdict(kind expr.VerdictKind, chain string) []expr.Any {
+	return []expr.Any{&expr.Verdict{Kind: kind, Chain: chain}}
+}

@@ -1,0 +1,327 @@
+package linux
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"runtime"
+	"slices"
+	"strconv"
+	"strings"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/rootfs"
+	"github.com/tlspu/keel/core/command"
+	"github.com/tlspu/keel/core/host"
+)
+
+type jails struct{ *system }
+
+// A bundle describes a jail. Its file is written last and removed first, so it marks a complete jail.
+type bundle struct {
+	Hostname, Root string
+	Files          []string    // paths in the jail
+	StopSignal     unix.Signal // of the last start
+}
+
+const (
+	bundleFile = "/jail.json"
+	// mainContainer is the runc container of the jail's own command.
+	mainContainer = "main"
+)
+
+func (j jails) dir(name string) string { return j.RunDir + "/jails/" + name }
+
+func (j jails) netns(name string) string { return j.dir(name) + "/netns" }
+
+func (j jails) file(name string, i int) string { return j.dir(name) + "/file" + strconv.Itoa(i) }
+
+func (j jails) load(name string) (b bundle, err error) {
+	err = readJSON(j.dir(name)+bundleFile, &b)
+	return b, err
+}
+
+// runc returns a runc command line. Each jail has its own state directory.
+func (j jails) runc(name string, args ...string) []string {
+	return append([]string{"runc", "--root", j.dir(name) + "/runc"}, args...)
+}
+
+func (j jails) List(context.Context) (map[string]driver.Running, error) {
+	entries, err := os.ReadDir(j.dir(""))
+	list := make(map[string]driver.Running, len(entries))
+	for _, e := range entries {
+		switch b, err := j.load(e.Name()); {
+		case errors.Is(err, driver.ErrNotFound):
+		case err != nil:
+			list[e.Name()] = driver.Running{Unknown: err.Error()}
+		default:
+			state := j.state(e.Name())
+			state.Root = b.Root
+			list[e.Name()] = state
+		}
+	}
+	return list, err
+}
+
+// state reads the state of a jail's command without starting a process. The command is alive
+// while its cgroup has processes, even if runc was killed, and while the supervisor has not
+// recorded an exit, so that a slow start is never repeated.
+func (j jails) state(name string) driver.Running {
+	run, runErr := j.Runs.Last(name)
+	pids, err := j.cgroups.processes(name + "/" + mainContainer)
+	alive := len(pids) > 0 || run.Exit == nil && supervises(run.Parent, name)
+	if !alive && run.Exit == nil {
+		run, runErr = j.Runs.Last(name) // the supervisor may have finished just now
+	}
+	if err := errors.Join(runErr, err); err != nil {
+		return driver.Running{Unknown: err.Error()}
+	}
+	state := driver.Running{Alive: alive, Started: run.Started, Exit: run.Exit, OOMKills: j.cgroups.oomKills(name + "/" + mainContainer)}
+	if alive {
+		state.PID, state.Exit = cmp.Or(readPID(j.dir(name)), run.PID), nil
+	}
+	return state
+}
+
+// supervises checks the command line too, because the PID may have been reused.
+func supervises(pid int, name string) bool {
+	cmdline, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", pid))
+	return bytes.Contains(cmdline, []byte("/"+name+"/last\x00"))
+}
+
+// readPID returns the PID that runc wrote to a directory, or 0.
+func readPID(dir string) int {
+	text, _ := os.ReadFile(dir + "/pid")
+	pid, _ := strconv.Atoi(string(text))
+	return pid
+}
+
+func (j jails) checkRootUnused(root string) error {
+	entries, err := os.ReadDir(j.dir(""))
+	for _, e := range entries {
+		if b, _ := j.load(e.Name()); b.Root == root {
+			return fmt.Errorf("jail %s has this root: %w", e.Name(), driver.ErrBusy)
+		}
+	}
+	return err
+}
+
+func (j jails) Create(ctx context.Context, c driver.Config) (err error) {
+	defer wrap(&err, "create jail", c.Name)
+	if _, err := j.load(c.Name); !errors.Is(err, driver.ErrNotFound) {
+		return cmp.Or(err, driver.ErrExists)
+	}
+	if err := j.mountRoot(c.Root); err != nil {
+		return err
+	}
+	if err := errors.Join(j.removeDir(c.Name), os.Mkdir(j.dir(c.Name), 0o700), j.Runs.Clear(c.Name)); err != nil {
+		return err
+	}
+	b := bundle{Hostname: c.Hostname, Root: c.Root}
+	for i, f := range c.Files {
+		owner, err := rootfs.LookupUser(c.Root, f.Owner)
+		if file := j.file(c.Name, i); err == nil {
+			err = cmp.Or(os.WriteFile(file, []byte(f.Content), 0o600), os.Chown(file, owner.Uid, owner.Gid), os.Chmod(file, f.Mode))
+		}
+		if err != nil {
+			return fmt.Errorf("file %s: %w", f.Path, err)
+		}
+		b.Files = append(b.Files, f.Path)
+	}
+	if err := createNetns(j.netns(c.Name)); err != nil {
+		return fmt.Errorf("create network namespace: %w", err)
+	}
+	return writeJSON(ctx, j.dir(c.Name)+bundleFile, b)
+}
+
+// createNetns creates a network namespace and pins it at path.
+func createNetns(path string) error {
+	if err := os.WriteFile(path, nil, 0o600); err != nil {
+		return err
+	}
+	const current = "/proc/thread-self/ns/net"
+	done := make(chan error)
+	go func() {
+		runtime.LockOSThread()
+		original, err := os.Open(current)
+		if err != nil {
+			done <- err
+			return
+		}
+		defer original.Close() //nolint:errcheck // read-only
+		if err = unix.Unshare(unix.CLONE_NEWNET); err == nil {
+			err = unix.Mount(current, path, "", unix.MS_BIND, "")
+		}
+		// A thread that cannot return stays locked, and exits with this goroutine.
+		if unix.Setns(int(original.Fd()), unix.CLONE_NEWNET) == nil {
+			runtime.UnlockOSThread()
+		}
+		done <- err
+	}()
+	return <-done
+}
+
+func (j jails) removeDir(name string) error {
+	if err := os.RemoveAll(j.dir(name) + bundleFile); err != nil {
+		return err
+	}
+	_ = unix.Unmount(j.netns(name), unix.MNT_DETACH) // RemoveAll fails if it is still mounted
+	return os.RemoveAll(j.dir(name))
+}
+
+// kill removes all containers of a jail, and waits until its command is gone. It repeats that,
+// because a slow runc may create its container in the meantime.
+func (j jails) kill(ctx context.Context, name string) error {
+	return waitFor(ctx, "the processes to exit", func() (bool, error) {
+		containers, err := os.ReadDir(j.dir(name) + "/runc")
+		if err != nil && !host.IsMissing(err) {
+			return false, err
+		}
+		_ = j.signal(name, mainContainer, readPID(j.dir(name)), unix.SIGKILL) // in case runc lost its state
+		for _, c := range containers {
+			if _, err := j.run.Run(ctx, command.Cmd{Argv: j.runc(name, "delete", "--force", c.Name())}); err != nil {
+				return false, err
+			}
+		}
+		return !j.state(name).Alive, nil
+	})
+}
+
+// signal signals a process, or the process group -pid, if it belongs to the container.
+func (j jails) signal(name, container string, pid int, signal unix.Signal) error {
+	pids, err := j.cgroups.processes(name + "/" + container)
+	if pid == 0 || !slices.Contains(pids, strconv.Itoa(max(pid, -pid))) {
+		return err
+	}
+	if err := unix.Kill(pid, signal); !errors.Is(err, unix.ESRCH) {
+		return err
+	}
+	return nil
+}
+
+// writeConfig writes the config.json of a container to dir.
+func (j jails) writeConfig(ctx context.Context, name, container, dir string, b bundle, c driver.Command, terminal bool) error {
+	p, err := process(b.Root, c, terminal)
+	if err != nil {
+		return err
+	}
+	spec, err := j.runtimeSpec(name, container, b, p)
+	if err != nil {
+		return err
+	}
+	return writeJSON(ctx, dir+"/config.json", spec)
+}
+
+func (j jails) Start(ctx context.Context, name string, c driver.Command) error {
+	b, err := j.load(name)
+	if err != nil {
+		return err
+	}
+	if _, err := findProgram("runc", "runc"); err != nil {
+		return err
+	}
+	if err := j.kill(ctx, name); err != nil {
+		return err
+	}
+	number, _ := strconv.Atoi(c.StopSignal)
+	b.StopSignal = cmp.Or(unix.Signal(number), unix.SignalNum("SIG"+strings.TrimPrefix(c.StopSignal, "SIG")), unix.SIGTERM)
+	dir := j.dir(name)
+	if err := errors.Join(os.RemoveAll(dir+"/pid"), writeJSON(ctx, dir+bundleFile, b), j.writeConfig(ctx, name, mainContainer, dir, b, c, false)); err != nil {
+		return err
+	}
+	// --keep preserves the cgroup, and with it the count of OOM kills.
+	argv := j.runc(name, "run", "--keep", "--pid-file", dir+"/pid", "--bundle", dir, mainContainer)
+	err = j.Runs.Start(ctx, name, argv, func(ctx context.Context, argv []string) error {
+		_, err := j.run.Run(ctx, command.Cmd{Argv: append([]string{"setsid", "-f"}, argv...)})
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	// Until catatonit has forked the workload, a stop signal would be lost.
+	return waitFor(ctx, "runc to start the command", func() (bool, error) {
+		started := readPID(dir) != 0
+		pids, err := j.cgroups.processes(name + "/" + mainContainer)
+		return started && len(pids) > 1 || len(pids) == 0 && !j.state(name).Alive, err
+	})
+}
+
+func (j jails) Stop(_ context.Context, name string) error {
+	b, err := j.load(name)
+	if err != nil {
+		return err
+	}
+	return j.signal(name, mainContainer, readPID(j.dir(name)), b.StopSignal)
+}
+
+func (j jails) Exec(ctx context.Context, name string, c driver.Command, s command.Streams) (status int, err error) {
+	defer wrap(&err, "run", c.Argv[0]+" in jail "+name)
+	b, err := j.load(name)
+	if err != nil {
+		return 0, err
+	}
+	dir, err := os.MkdirTemp(j.dir(name), "exec")
+	if err != nil {
+		return 0, err
+	}
+	defer os.RemoveAll(dir) //nolint:errcheck // Destroy removes what is left
+	s.Raw = true            // runc allocates the terminal that the command sees
+	if !j.state(name).Alive {
+		return j.runAlone(ctx, name, dir, b, c, s)
+	}
+	p, err := process(b.Root, c, s.Terminal != nil)
+	if err == nil {
+		err = writeJSON(ctx, dir+"/process.json", p)
+	}
+	if err != nil {
+		return 0, err
+	}
+	// Killing runc would leave the process running, so kill the process and let runc reap it.
+	running, stop := context.WithCancel(context.WithoutCancel(ctx))
+	defer stop()
+	defer context.AfterFunc(ctx, func() {
+		defer stop()
+		_ = waitFor(running, "runc to exit", func() (bool, error) { return false, j.signal(name, mainContainer, -readPID(dir), unix.SIGKILL) })
+	})()
+	argv := j.runc(name, "exec", "--pid-file", dir+"/pid", "--process", dir+"/process.json", mainContainer)
+	status, err = j.run.Attach(running, command.Cmd{Argv: argv}, s)
+	return status, cmp.Or(ctx.Err(), err)
+}
+
+// runAlone runs a command in its own container, for a jail whose command is not running.
+func (j jails) runAlone(ctx context.Context, name, dir string, b bundle, c driver.Command, s command.Streams) (int, error) {
+	container := filepath.Base(dir)
+	if err := j.writeConfig(ctx, name, container, dir, b, c, s.Terminal != nil); err != nil {
+		return 0, err
+	}
+	status, err := j.run.Attach(ctx, command.Cmd{Argv: j.runc(name, "run", "--bundle", dir, container)}, s)
+	if err != nil {
+		_, _ = j.run.Run(context.WithoutCancel(ctx), command.Cmd{Argv: j.runc(name, "delete", "--force", container)}) // Destroy tries again
+	}
+	return status, err
+}
+
+func (j jails) Destroy(ctx context.Context, name string) (err error) {
+	defer wrap(&err, "destroy jail", name)
+	if _, err := j.load(name); err != nil {
+		return err
+	}
+	if err := j.kill(ctx, name); err != nil {
+		return err
+	}
+	// The kernel would remove the veth pair with the namespace, but only some time later.
+	if err := detachJail(name); err != nil {
+		return err
+	}
+	return j.removeDir(name)
+}
+
+func (j jails) Forget(ctx context.Context, name string) error {
+	return errors.Join(j.removeDir(name), j.RemoveLimits(ctx, name), j.Runs.Forget(name))
+}

@@ -1,0 +1,270 @@
+package linux
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"maps"
+	"net"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"github.com/vishvananda/netlink"
+	"github.com/vishvananda/netns"
+	"golang.org/x/sys/unix"
+
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/backends/jail/driver"
+)
+
+// A link is a veth pair: NAMEa on the host, and eth0 in the jail. The host's end is created in
+// linkGroup, which marks it as Keel's. Its alias is set last, and has what the host cannot see:
+//
+//	JAIL MAC ADDRESS
+//
+// Jails lack CAP_NET_ADMIN, so they cannot change their end.
+type network struct{ *system }
+
+const (
+	linkGroup    = 0x6b65656c // "keel"
+	bridgePrefix = "keel"
+)
+
+// dump repeats a netlink listing that a concurrent change interrupted.
+func dump[T any](list func() ([]T, error)) (all []T, err error) {
+	for range 10 {
+		if all, err = list(); !errors.Is(err, netlink.ErrDumpInterrupted) {
+			break
+		}
+	}
+	return all, err
+}
+
+// findLink returns nil for a missing interface.
+func findLink(name string) (netlink.Link, error) {
+	link, err := netlink.LinkByName(name)
+	if errors.As(err, new(netlink.LinkNotFoundError)) {
+		return nil, nil
+	}
+	return link, err
+}
+
+// describe returns the link of an interface, without its bridge. Jail is empty unless the
+// interface is a complete link of Keel.
+func describe(a *netlink.LinkAttrs) (l driver.Link) {
+	if f := strings.Fields(a.Alias); a.Group == linkGroup && len(f) == 3 {
+		inner, _ := net.ParseMAC(f[1])
+		l.Name, l.Jail = strings.TrimSuffix(a.Name, "a"), f[0]
+		l.Address, _ = netip.ParsePrefix(f[2])
+		copy(l.MACs[0][:], a.HardwareAddr)
+		copy(l.MACs[1][:], inner)
+	}
+	return l
+}
+
+func toAddr(p netip.Prefix) *netlink.Addr {
+	return &netlink.Addr{IPNet: &net.IPNet{IP: p.Addr().AsSlice(), Mask: net.CIDRMask(p.Bits(), 32)}}
+}
+
+func interfaces() (driver.Net, error) {
+	out := driver.Net{Bridges: map[string][]netip.Prefix{}, Host: map[string][]netip.Prefix{}, Links: map[string]driver.Link{}}
+	links, err := dump(netlink.LinkList)
+	if err != nil {
+		return out, err
+	}
+	addresses, err := dump(func() ([]netlink.Addr, error) { return netlink.AddrList(nil, netlink.FAMILY_V4) })
+	prefixes, up := map[int][]netip.Prefix{}, map[int]string{}
+	for _, a := range addresses {
+		p, _ := netip.ParsePrefix(a.IPNet.String())
+		prefixes[a.LinkIndex] = append(prefixes[a.LinkIndex], p)
+	}
+	for _, link := range links {
+		if a := link.Attrs(); a.Flags&net.FlagUp != 0 {
+			up[a.Index] = a.Name
+		}
+	}
+	for _, link := range links {
+		a := link.Attrs()
+		switch l := describe(a); {
+		case l.Jail != "":
+			if up[a.Index] != "" { // an interface that is down connects nothing
+				l.Bridge = up[a.MasterIndex]
+			}
+			out.Links[l.Name] = l
+		case link.Type() == "bridge" && strings.HasPrefix(a.Name, bridgePrefix):
+			out.Bridges[a.Name] = prefixes[a.Index]
+		default:
+			out.Host[a.Name] = prefixes[a.Index]
+		}
+	}
+	return out, err
+}
+
+func (n network) List(context.Context) (out driver.Net, err error) {
+	defer wrap(&err, "list", "network")
+	if out, err = interfaces(); err != nil {
+		return out, err
+	}
+	state, intact, err := n.readFirewall()
+	out.Ports, out.FirewallModified = map[string][]apijail.Port{}, !intact && len(out.Links) > 0
+	for link, target := range state.Targets {
+		if intact && out.Links[link].Address == target.Address {
+			out.Ports[link] = target.Ports
+		}
+	}
+	return out, err
+}
+
+func (n network) EnsureBridge(ctx context.Context, name string) (err error) {
+	defer wrap(&err, "ensure bridge", name)
+	bridge, err := findLink(name)
+	if bridge == nil && err == nil {
+		// Without a fixed MAC, the gateway's would change as jails come and go.
+		attrs, sum := netlink.NewLinkAttrs(), sha256.Sum256([]byte(name))
+		attrs.Name, attrs.HardwareAddr = name, append([]byte{2}, sum[:5]...)
+		bridge = &netlink.Bridge{LinkAttrs: attrs}
+		err = netlink.LinkAdd(bridge)
+	}
+	if err != nil {
+		return err
+	}
+	if bridge.Type() != "bridge" {
+		return fmt.Errorf("an interface that is not a bridge has this name: %w", driver.ErrExists)
+	}
+	err = n.updateFirewall(ctx, func(f *firewall) {
+		if !slices.Contains(f.Bridges, name) {
+			f.Bridges = append(f.Bridges, name)
+		}
+	})
+	if err != nil {
+		return err
+	}
+	return netlink.LinkSetUp(bridge)
+}
+
+func (n network) Attach(_ context.Context, l driver.Link) (err error) {
+	defer wrap(&err, "attach", l.Jail+" to "+l.Bridge)
+	bridge, err := findLink(l.Bridge)
+	if bridge == nil {
+		return cmp.Or(err, driver.ErrNotFound)
+	}
+	if _, err := jails(n).load(l.Jail); err != nil {
+		return err
+	}
+	outer, err := findLink(l.Name + "a")
+	if err != nil {
+		return err
+	}
+	if outer != nil {
+		a := outer.Attrs()
+		switch have := describe(a); {
+		case a.Group != linkGroup:
+			return fmt.Errorf("interface %s is not Keel's: %w", a.Name, driver.ErrExists)
+		case have.Jail != "" && have.Jail != l.Jail, a.MasterIndex != 0 && a.MasterIndex != bridge.Attrs().Index:
+			return fmt.Errorf("interface %s belongs to another jail or bridge: %w", a.Name, driver.ErrExists)
+		case have.Address != l.Address: // an earlier call was interrupted
+			outer, err = nil, netlink.LinkDel(outer)
+		}
+	}
+	if outer == nil && err == nil {
+		outer, err = n.createPair(l)
+	}
+	if err != nil {
+		return err
+	}
+	if err := netlink.AddrReplace(bridge, toAddr(l.Gateway)); err != nil {
+		return err
+	}
+	// Hairpin mode lets a jail reach its own published port.
+	if err := cmp.Or(netlink.LinkSetMaster(outer, bridge), netlink.LinkSetHairpin(outer, true)); err != nil {
+		return err
+	}
+	// The address may have belonged to another jail a moment ago.
+	_ = netlink.NeighDel(&netlink.Neigh{LinkIndex: bridge.Attrs().Index, IP: l.Address.Addr().AsSlice()})
+	return netlink.LinkSetUp(outer)
+}
+
+// createPair creates a veth pair and configures the jail's end.
+func (n network) createPair(l driver.Link) (netlink.Link, error) {
+	ns, err := netns.GetFromPath(jails(n).netns(l.Jail))
+	if err != nil {
+		return nil, err
+	}
+	defer ns.Close() //nolint:errcheck // read-only
+	attrs := netlink.NewLinkAttrs()
+	attrs.Name, attrs.HardwareAddr, attrs.Group = l.Name+"a", l.MACs[0][:], linkGroup
+	attrs.NumTxQueues, attrs.NumRxQueues = 1, 1
+	outer := netlink.NewVeth(attrs)
+	outer.PeerName, outer.PeerHardwareAddr, outer.PeerNamespace = "eth0", l.MACs[1][:], netlink.NsFd(ns)
+	if err := netlink.LinkAdd(outer); err != nil {
+		return nil, err
+	}
+	inside, err := netlink.NewHandleAt(ns, unix.NETLINK_ROUTE)
+	if err != nil {
+		return nil, err
+	}
+	defer inside.Close()
+	eth0, err := inside.LinkByName("eth0")
+	if err != nil {
+		return nil, err
+	}
+	if err := cmp.Or(
+		inside.LinkSetUp(&netlink.Device{LinkAttrs: netlink.LinkAttrs{Name: "lo"}}),
+		inside.AddrAdd(eth0, toAddr(l.Address)),
+		inside.LinkSetUp(eth0),
+		inside.RouteAdd(&netlink.Route{LinkIndex: eth0.Attrs().Index, Gw: l.Gateway.Addr().AsSlice()}),
+	); err != nil {
+		return nil, err
+	}
+	return outer, netlink.LinkSetAlias(outer, fmt.Sprint(l.Jail, " ", l.MACs[1], " ", l.Address))
+}
+
+func (network) Detach(_ context.Context, name string) error { return detach(name) }
+
+func detach(name string) (err error) {
+	defer wrap(&err, "detach", name)
+	link, err := findLink(name + "a")
+	if link == nil || link.Attrs().Group != linkGroup {
+		return err
+	}
+	return netlink.LinkDel(link)
+}
+
+func detachJail(name string) error {
+	all, err := interfaces()
+	for _, l := range all.Links {
+		if l.Jail == name {
+			err = errors.Join(err, detach(l.Name))
+		}
+	}
+	return err
+}
+
+func (n network) Publish(ctx context.Context, l driver.Link, ports []apijail.Port) error {
+	return n.updateFirewall(ctx, func(f *firewall) {
+		if f.Targets[l.Name] = (portTarget{l.Address, ports}); len(ports) == 0 {
+			delete(f.Targets, l.Name)
+		}
+	})
+}
+
+func (n network) Prune(ctx context.Context) (err error) {
+	defer wrap(&err, "prune", "network")
+	all, err := interfaces()
+	if err != nil || len(all.Bridges) == 0 {
+		return err
+	}
+	for name := range all.Bridges {
+		for _, gateway := range all.UnusedGateways(name) {
+			if err := netlink.AddrDel(&netlink.Bridge{LinkAttrs: netlink.LinkAttrs{Name: name}}, toAddr(gateway)); err != nil {
+				return err
+			}
+		}
+	}
+	return n.updateFirewall(ctx, func(f *firewall) {
+		maps.DeleteFunc(f.Targets, func(link string, _ portTarget) bool { return all.Links[link].Name == "" })
+	})
+}

@@ -1,0 +1,37 @@
+package driver
+
+import (
+	"fmt"
+	"strings"
+)
+
+// CheckMount reports whether source is mounted at target, or why it cannot be. The processes of
+// other jails could change a path in a volume that they share.
+func CheckMount(list []Mounted, source, root, target string) (there bool, err error) {
+	top := ""
+	for _, one := range list {
+		if one.Target == target {
+			top = one.Source
+		}
+	}
+	switch top {
+	case source:
+		return true, nil
+	case "":
+	default:
+		return false, fmt.Errorf("%s is mounted there: %w", top, ErrExists)
+	}
+	for _, one := range list {
+		switch {
+		case strings.HasPrefix(one.Target, target+"/"):
+			return false, fmt.Errorf("%s is mounted in it, at %s: %w", one.Source, one.Target, ErrExists)
+		case strings.HasPrefix(target, one.Target+"/") && strings.HasPrefix(one.Target, root+"/"):
+			for _, other := range list {
+				if other.Source == one.Source && other.Target != one.Target {
+					return false, fmt.Errorf("it lies in a shared volume, and %s is mounted at %s too: mount it elsewhere", other.Source, other.Target)
+				}
+			}
+		}
+	}
+	return false, nil
+}

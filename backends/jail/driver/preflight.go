@@ -1,0 +1,68 @@
+package driver
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"regexp"
+	"strings"
+
+	"github.com/tlspu/keel/core/report"
+)
+
+// A Prerequisite is something that a host needs before it can run jails.
+type Prerequisite struct {
+	Name  string
+	Check Check
+}
+
+// A Check returns the remedy, or "" if the prerequisite is met. It changes nothing. An error
+// means that the result is unknown.
+type Check func(context.Context) (remedy string, err error)
+
+// Results of a Check.
+const (
+	CheckOK      = "ok"
+	CheckMissing = "missing"
+	CheckUnknown = "unknown"
+)
+
+// A CheckResult is one line of a preflight report.
+type CheckResult struct {
+	Name   string `json:"name"`
+	Result string `json:"result"`
+	Do     string `json:"do"` // the remedy, or empty
+}
+
+var denied = regexp.MustCompile(`(?i)operation not permitted|permission denied`)
+
+// Preflight runs all checks and prints their results. It returns exit code 14 if something is
+// missing, or else 13 if something is unknown.
+func Preflight(ctx context.Context, out io.Writer, asJSON bool, all []Prerequisite) error {
+	var results []CheckResult
+	code := 0
+	for _, p := range all {
+		r := CheckResult{Name: p.Name, Result: CheckOK}
+		switch remedy, err := p.Check(ctx); {
+		case err != nil:
+			r.Result, r.Do, code = CheckUnknown, report.OneLine(err), max(code, report.ExitIncomplete)
+			if denied.MatchString(r.Do) {
+				r.Do = "run keel as root: " + r.Do
+			}
+		case remedy != "":
+			r.Result, r.Do, code = CheckMissing, remedy, report.ExitDrift
+		}
+		if results = append(results, r); !asJSON {
+			_, _ = fmt.Fprintln(out, strings.TrimSuffix(fmt.Sprintf("%-7s %s: %s", r.Result, r.Name, r.Do), ": ")) // Env.Out records the error
+		}
+	}
+	if asJSON {
+		if err := report.WriteJSON(out, map[string]any{"prerequisites": results}); err != nil {
+			return err
+		}
+	}
+	if code != 0 {
+		return &report.ExitError{Code: code}
+	}
+	return nil
+}

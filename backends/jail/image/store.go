@@ -1,0 +1,232 @@
+// Package image pulls, imports and removes the images of a jail host.
+//
+// Each image is unpacked into one dataset, which the driver creates atomically, so an image
+// is either complete or absent after a crash.
+package image
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"net/http"
+	"os"
+	"runtime"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/google/go-containerregistry/pkg/name"
+	v1 "github.com/google/go-containerregistry/pkg/v1"
+
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/core/host"
+)
+
+// An Image is an OCI image for this host's platform, with the defaults of its configuration.
+type Image struct {
+	Digest     string   `json:"digest" yaml:"digest"`
+	Repository string   `json:"repository,omitempty" yaml:"repository,omitempty"` // empty for an imported image
+	Entrypoint []string `json:"entrypoint,omitempty" yaml:"entrypoint,omitempty"`
+	Cmd        []string `json:"cmd,omitempty" yaml:"cmd,omitempty"`
+	Env        []string `json:"env,omitempty" yaml:"env,omitempty"`
+	User       string   `json:"user,omitempty" yaml:"user,omitempty"`
+	WorkingDir string   `json:"workingDir,omitempty" yaml:"workingDir,omitempty"`
+	StopSignal string   `json:"stopSignal,omitempty" yaml:"stopSignal,omitempty"`
+}
+
+// ID returns the name of the image's dataset, relative to Keel's parent dataset. The ID of
+// a base image is its name.
+func (i *Image) ID() string { return "oci/" + strings.TrimPrefix(i.Digest, "sha256:") }
+
+// Options configure a Store.
+type Options struct {
+	Driver   driver.Driver
+	Parent   string        // Keel's parent dataset, such as "zroot/keel"
+	Dir      string        // a private directory for the name index and temporary files
+	CAFile   string        // PEM certificates to trust in addition to the system's
+	Insecure []string      // registries that may use plain HTTP, besides loopback
+	MaxSize  int64         // of an unpacked image, in bytes
+	Timeout  time.Duration // for a registry that sends nothing
+}
+
+// A Store manages the images of one host. It is safe for concurrent use.
+type Store struct {
+	o         Options
+	files     *host.Tree
+	transport http.RoundTripper
+	slots     chan struct{} // limits concurrent pulls
+	running   sync.WaitGroup
+
+	mu    sync.Mutex
+	names map[string]*Image // by canonical reference
+	pulls map[string]*pull  // by digest; active or recently failed
+}
+
+const indexFile = "/index.json"
+
+// Open loads the name index and removes the temporary files of interrupted imports.
+func Open(o Options) (*Store, error) {
+	transport, err := newTransport(o)
+	if err != nil {
+		return nil, err
+	}
+	if err := errors.Join(os.RemoveAll(o.Dir+"/tmp"), os.MkdirAll(o.Dir+"/tmp", 0o700)); err != nil {
+		return nil, err
+	}
+	s := &Store{o: o, transport: transport, slots: make(chan struct{}, 2), names: map[string]*Image{}, pulls: map[string]*pull{}}
+	data, err := os.ReadFile(o.Dir + indexFile)
+	if err == nil {
+		err = json.Unmarshal(data, &s.names)
+	}
+	if err != nil && !host.IsMissing(err) {
+		return nil, fmt.Errorf("read %s: %w: remove the file to forget the image names; jails are not affected", o.Dir+indexFile, err)
+	}
+	s.files, err = host.OpenTree(o.Dir)
+	return s, err
+}
+
+// Close cancels all pulls and waits for them.
+func (s *Store) Close() error {
+	s.mu.Lock()
+	for _, p := range s.pulls {
+		p.cancel(context.Canceled)
+	}
+	s.mu.Unlock()
+	s.running.Wait()
+	return s.files.Close()
+}
+
+func (s *Store) dataset(id string) string { return s.o.Parent + "/" + id }
+
+func (s *Store) exists(ctx context.Context, id string) (bool, error) {
+	all, err := s.o.Driver.Datasets.List(ctx)
+	_, ok := all[s.dataset(id)]
+	return ok, err
+}
+
+// canonical adds the default registry and tag to a reference.
+func canonical(ref string) string {
+	parsed, err := name.ParseReference(ref)
+	if err != nil || apijail.IsBaseImage(ref) {
+		return ref
+	}
+	return parsed.Name()
+}
+
+// updateIndex changes the name index, on disk first.
+func (s *Store) updateIndex(ctx context.Context, change func(map[string]*Image)) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	next := map[string]*Image{}
+	maps.Copy(next, s.names)
+	change(next)
+	data, err := json.Marshal(next)
+	if err == nil {
+		_, err = s.files.Put(ctx, indexFile, bytes.NewReader(data), host.Attr{Private: true})
+	}
+	if err == nil {
+		s.names = next
+	}
+	return err
+}
+
+func (s *Store) tag(ctx context.Context, ref string, img *Image) error {
+	return s.updateIndex(ctx, func(names map[string]*Image) { names[canonical(ref)] = img })
+}
+
+func (s *Store) platform() v1.Platform {
+	return v1.Platform{OS: cmp.Or(s.o.Driver.OS, runtime.GOOS), Architecture: runtime.GOARCH}
+}
+
+// maxConfig limits an image's configuration, which is read into memory. maxDefaults limits
+// the part that each jail's record stores.
+const maxConfig, maxDefaults = 4 << 20, 64 << 10
+
+// describe reads an image's configuration and checks its platform.
+func (s *Store) describe(img v1.Image) (*Image, error) {
+	manifest, err := img.Manifest()
+	if err != nil {
+		return nil, err
+	}
+	if size := manifest.Config.Size; size < 0 || size > maxConfig {
+		return nil, fmt.Errorf("the image configuration has an implausible size of %d bytes", size)
+	}
+	file, err := img.ConfigFile()
+	if err != nil {
+		return nil, err
+	}
+	if want := s.platform(); file.OS != want.OS || file.Architecture != want.Architecture {
+		return nil, fmt.Errorf("the image is for %s/%s, but this host runs %s: use an image for that platform", file.OS, file.Architecture, want)
+	}
+	digest, err := img.Digest()
+	c := file.Config
+	out := &Image{Digest: digest.String(), Entrypoint: c.Entrypoint, Cmd: c.Cmd, Env: c.Env, User: c.User, WorkingDir: c.WorkingDir, StopSignal: c.StopSignal}
+	if len(fmt.Sprintf("%q", *out)) > maxDefaults {
+		return nil, fmt.Errorf("the image's command and environment exceed %d KiB", maxDefaults>>10)
+	}
+	return out, err
+}
+
+// An Entry is one name of an unpacked image. Name is empty if no tag points to it.
+type Entry struct{ ID, Name, Digest string }
+
+// List returns the unpacked images, sorted by name.
+func (s *Store) List(ctx context.Context) ([]Entry, error) {
+	all, err := s.o.Driver.Datasets.List(ctx)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	var list []Entry
+	for dataset := range all {
+		id := strings.TrimPrefix(dataset, s.dataset(""))
+		if apijail.IsBaseImage(id) {
+			list = append(list, Entry{ID: id, Name: id})
+		}
+		hex, ok := strings.CutPrefix(id, "oci/")
+		if !ok {
+			continue
+		}
+		before := len(list)
+		for ref, img := range s.names {
+			if img.ID() == id {
+				list = append(list, Entry{id, ref, img.Digest})
+			}
+		}
+		if len(list) == before {
+			list = append(list, Entry{ID: id, Digest: "sha256:" + hex})
+		}
+	}
+	slices.SortFunc(list, func(a, b Entry) int { return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.ID, b.ID)) })
+	return list, err
+}
+
+// Remove removes a name, and the image too unless it has another. Given a digest, it removes
+// the image with all its names. It fails with the error of check, which receives the image's ID.
+func (s *Store) Remove(ctx context.Context, ref string, check func(id string) error) error {
+	list, err := s.List(ctx)
+	if err != nil {
+		return err
+	}
+	selected := func(e Entry) bool { return e.Name == canonical(ref) || e.Digest == ref }
+	i := slices.IndexFunc(list, selected)
+	if i < 0 {
+		return fmt.Errorf("image %s %w: see keel image list", ref, driver.ErrNotFound)
+	}
+	id := list[i].ID
+	if err := check(id); err != nil {
+		return err
+	}
+	if !slices.ContainsFunc(list, func(e Entry) bool { return e.ID == id && !selected(e) }) {
+		if err := s.o.Driver.Datasets.Destroy(ctx, s.dataset(id)); err != nil {
+			return err
+		}
+	}
+	return s.updateIndex(ctx, func(names map[string]*Image) {
+		maps.DeleteFunc(names, func(ref string, img *Image) bool { return selected(Entry{Name: ref, Digest: img.Digest}) })
+	})
+}

@@ -1,0 +1,91 @@
+// Package rootfs reads from the root file system of a jail, which is not trusted.
+package rootfs
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"maps"
+	"os"
+	"slices"
+	"strings"
+
+	securejoin "github.com/cyphar/filepath-securejoin"
+	"github.com/moby/go-archive"
+	"github.com/moby/sys/user"
+
+	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/core/host"
+)
+
+const maxAccountFile = 4 << 20
+
+// LookupUser resolves USER[:GROUP] with the account files of a root, as container runtimes
+// do. Numeric IDs need no entry, and an empty name means root.
+func LookupUser(root, name string) (*user.ExecUser, error) {
+	view, err := host.OpenView(root)
+	if err != nil {
+		return nil, err
+	}
+	defer view.Close() //nolint:errcheck // read-only
+	var files [2]io.Reader
+	for i, path := range []string{"/etc/passwd", "/etc/group"} {
+		data, err := view.Read(path, maxAccountFile)
+		if err != nil && !host.IsMissing(err) {
+			return nil, err
+		}
+		files[i] = bytes.NewReader(data)
+	}
+	u, err := user.GetExecUser(name, &user.ExecUser{Home: "/"}, files[0], files[1])
+	if err != nil {
+		return nil, fmt.Errorf("%w: use an account of the image, or a numeric ID", err)
+	}
+	return u, nil
+}
+
+// Environment returns the complete environment of a command. Later values override earlier ones.
+func Environment(c driver.Command, u *user.ExecUser) []string {
+	all := append([]string{"PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin", "HOME=" + u.Home}, c.Env...)
+	if c.Terminal != "" {
+		all = append(all, "TERM="+c.Terminal)
+	}
+	byName := map[string]string{}
+	for _, pair := range all {
+		if name, _, ok := strings.Cut(pair, "="); ok {
+			byName[name] = pair
+		}
+	}
+	return slices.Sorted(maps.Values(byName))
+}
+
+// CopyDirectory copies the owner, mode and content of a directory of a root to the directory
+// to. If the root has no such directory, to is given to owner instead. No process may be
+// running in the root.
+func CopyDirectory(root, path, to, owner string) error {
+	view, err := host.OpenView(root)
+	if err != nil {
+		return err
+	}
+	defer view.Close() //nolint:errcheck // read-only
+	from, err := securejoin.SecureJoin(root, path)
+	if err != nil {
+		return err
+	}
+	info, err := view.Stat(strings.TrimPrefix(from, root) + "/")
+	if errors.Is(err, fs.ErrNotExist) {
+		u, err := LookupUser(root, owner)
+		if err != nil {
+			return err
+		}
+		return os.Chown(to, u.Uid, u.Gid)
+	}
+	if err != nil {
+		return err
+	}
+	if err := archive.NewDefaultArchiver().TarUntar(from, to); err != nil {
+		return fmt.Errorf("copy %s from the image: %w", path, err)
+	}
+	return errors.Join(os.Chown(to, info.UID, info.GID), os.Chmod(to, info.Mode()))
+}

@@ -1,0 +1,122 @@
+package jail
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"net/netip"
+	"os"
+	"slices"
+	"strings"
+
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/image"
+	"github.com/tlspu/keel/core/host"
+)
+
+// command combines the spec with the image's defaults, by the rules of a Kubernetes container.
+func (r *Record) command() driver.Command {
+	spec, img := &r.Spec.Spec, cmp.Or(r.Image, &image.Image{})
+	c := driver.Command{User: cmp.Or(spec.User, img.User), Dir: cmp.Or(spec.WorkingDir, img.WorkingDir), Env: slices.Clone(img.Env), StopSignal: img.StopSignal}
+	switch {
+	case len(spec.Command) > 0:
+		c.Argv = slices.Concat(spec.Command, spec.Args)
+	case len(spec.Args) > 0:
+		c.Argv = slices.Concat(img.Entrypoint, spec.Args)
+	default:
+		c.Argv = slices.Concat(img.Entrypoint, img.Cmd)
+	}
+	for _, e := range spec.Env {
+		c.Env = append(c.Env, e.Name+"="+e.Value)
+	}
+	return c
+}
+
+// sameJSON compares two values, treating empty and omitted fields alike.
+func sameJSON(a, b any) bool {
+	x, errA := json.Marshal(a)
+	y, errB := json.Marshal(b)
+	return errA == nil && errB == nil && bytes.Equal(x, y)
+}
+
+// needsRestart reports whether two specs differ in something that only applies at a start.
+func needsRestart(a, b *apijail.Spec) bool {
+	atStart := func(s *apijail.Spec) apijail.Spec {
+		return apijail.Spec{
+			Command: s.Command, Args: s.Args, Env: s.Env, User: s.User, WorkingDir: s.WorkingDir, Files: s.Files,
+			DNSConfig: s.DNSConfig, Parameters: s.Parameters, Network: apijail.Network{Bridge: cmp.Or(s.Network.Bridge, apijail.DefaultBridge)},
+		}
+	}
+	return !sameJSON(atStart(a), atStart(b))
+}
+
+// config returns what the driver needs to create the jail.
+func (t *target) config() (driver.Config, error) {
+	spec := &t.rec.Spec.Spec
+	c := driver.Config{Name: HostName(t.name()), Hostname: t.name(), Root: t.rootPath(), Parameters: spec.Parameters}
+	for _, f := range spec.Files {
+		mode, _ := f.Perm() // records are valid
+		if f.Sensitive {
+			f.Owner = cmp.Or(f.Owner, t.rec.command().User)
+		}
+		c.Files = append(c.Files, driver.File{Path: f.Path, Content: f.Content, Mode: mode, Owner: f.Owner})
+	}
+	addDefault := func(path, content string) {
+		declared := slices.ContainsFunc(c.Files, func(f driver.File) bool { return f.Path == path })
+		if content != "" && !declared && !slices.ContainsFunc(spec.Volumes, func(v apijail.Volume) bool { return v.MountPath == "/etc" }) {
+			c.Files = append(c.Files, driver.File{Path: path, Content: content, Mode: 0o644})
+		}
+	}
+	if t.rec.Image != nil { // OCI images expect the runtime to provide it
+		addDefault("/etc/hosts", fmt.Sprintf("127.0.0.1 localhost\n::1 localhost\n%s %s\n", t.link().Address.Addr(), t.name()))
+	}
+	content, err := resolvConf(spec.DNSConfig, t.ResolvConfs)
+	addDefault("/etc/resolv.conf", content)
+	return c, err
+}
+
+// resolvConf returns the declared resolver configuration, or else that of the first host file
+// with a name server that a jail can reach. It returns "" if there is none.
+func resolvConf(dns *apijail.DNSConfig, hostFiles []string) (string, error) {
+	if dns != nil {
+		text := "nameserver " + strings.Join(dns.Nameservers, "\nnameserver ") + "\n"
+		if len(dns.Searches) > 0 {
+			text += "search " + strings.Join(dns.Searches, " ") + "\n"
+		}
+		return text, nil
+	}
+	for _, file := range hostFiles {
+		data, err := os.ReadFile(file)
+		if err != nil && !host.IsMissing(err) {
+			return "", err
+		}
+		var servers, options string
+		for line := range strings.Lines(string(data)) {
+			switch f := strings.Fields(line); {
+			case len(f) < 2:
+			case f[0] == "nameserver":
+				if addr, _ := netip.ParseAddr(f[1]); addr.Is4() && !addr.IsLoopback() {
+					servers += "nameserver " + f[1] + "\n"
+				}
+			case f[0] == "search", f[0] == "domain", f[0] == "options":
+				options += strings.Join(f, " ") + "\n"
+			}
+		}
+		if servers != "" {
+			return servers + options, nil
+		}
+	}
+	return "", nil
+}
+
+// Command returns the user, environment and directory of a jail's command, for running
+// another program like it. It is safe for concurrent use.
+func (m *Manager) Command(name string, argv []string) (c driver.Command) {
+	if r := m.snapshot(name).record; r.Spec != nil {
+		c = r.command()
+	}
+	c.Argv = argv
+	return c
+}
