@@ -43,6 +43,11 @@ changed   jail/web
 $ service keel_jail_agent restart
 Stopping keel_jail_agent.
 Starting keel_jail_agent.
+# the host shuts down
+Stopping the jails of keel_jail_agent.
+Stopping keel_jail_agent.
+$ service keel_jail_agent start
+Starting keel_jail_agent.
 $ service keel_jail_agent stop
 Stopping keel_jail_agent.
 $ service keel_jail_agent stop

@@ -54,6 +54,7 @@ cat >/etc/rc.conf <<END
 keel_jail_agent_enable=YES
 keel_jail_agent_driver=memory
 keel_jail_agent_pool=tank
+keel_jail_agent_min_ready=1s
 keel_jail_agent_metrics_addr=0
 keel_jail_agent_health_addr=0
 keel_controlplane_kubeconfig=/nowhere
@@ -92,6 +93,12 @@ show service keel_jail_agent restart
 wait_until keel get web
 [ "$(cat /run/keel_jail_agent.pid)" != "$daemon" ]
 same "$jail" "$(started)"
+
+say "the host shuts down"
+rc_shutdown=reboot sh "$services/keel_jail_agent" stop
+show service keel_jail_agent start
+wait_until keel apply -f /run/web.yaml --wait
+[ "$jail" != "$(started)" ]
 
 show service keel_jail_agent stop
 same "" "$(agents)$(cat /run/keel_jail_agent.pid 2>/dev/null)"
