@@ -1,0 +1,178 @@
+package jails
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"runtime"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/google/go-containerregistry/pkg/authn"
+	"github.com/google/go-containerregistry/pkg/name"
+	v1 "github.com/google/go-containerregistry/pkg/v1"
+	"github.com/google/go-containerregistry/pkg/v1/empty"
+	"github.com/google/go-containerregistry/pkg/v1/mutate"
+	"github.com/google/go-containerregistry/pkg/v1/remote"
+	"github.com/google/go-containerregistry/pkg/v1/tarball"
+	"golang.org/x/crypto/bcrypt"
+
+	_ "github.com/tlspu/keel/backends/jail/agent" // so that a change invalidates cached results
+	_ "github.com/tlspu/keel/backends/jail/client"
+	"github.com/tlspu/keel/test/machine"
+	"github.com/tlspu/keel/test/parts"
+)
+
+const registry = "192.0.2.2:5000"
+
+// A host runs shell scripts for a test.
+type host struct {
+	testing.TB
+	*machine.Host
+}
+
+func (h host) try(script string) (string, error) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(h.Context()), 3*time.Minute)
+	defer cancel()
+	argv := h.Argv("sh", "-ec", "cd /root; "+script)
+	cmd := exec.CommandContext(ctx, argv[0], argv[1:]...)
+	cmd.WaitDelay = time.Second
+	out, err := cmd.CombinedOutput()
+	return strings.TrimSpace(string(out)), err
+}
+
+func (h host) sh(script string) string {
+	h.Helper()
+	out, err := h.try(script)
+	if err != nil {
+		h.Fatalf("%s: %v\n%s", script, err, out)
+	}
+	return out
+}
+
+// prints requires a script to succeed with output that matches a regular expression.
+func (h host) prints(script, want string) {
+	h.Helper()
+	if out := h.sh(script); !regexp.MustCompile(want).MatchString(out) {
+		h.Errorf("%s printed\n%s\nwant %s", script, out, want)
+	}
+}
+
+func (h host) fails(script, want string) {
+	h.Helper()
+	if out, err := h.try(script); err == nil || !regexp.MustCompile(want).MatchString(out) {
+		h.Errorf("%s: %v\n%s\nwant a failure with %s", script, err, out, want)
+	}
+}
+
+func (h host) eventually(script string) {
+	h.Helper()
+	for deadline := time.Now().Add(time.Minute); time.Now().Before(deadline); <-time.After(200 * time.Millisecond) {
+		if _, err := h.try(script); err == nil {
+			return
+		}
+	}
+	h.sh(script)
+}
+
+func (h host) must(err error) {
+	h.Helper()
+	if err != nil {
+		h.Fatal(err)
+	}
+}
+
+func (h host) write(path, content string) {
+	h.must(errors.Join(os.MkdirAll(filepath.Dir(h.Root()+path), 0o755), os.WriteFile(h.Root()+path, []byte(content), 0o644)))
+}
+
+// read returns a file of the repository, with the test's registry in place of Docker Hub.
+func (h host) read(path string) string {
+	data, err := os.ReadFile("../../" + path)
+	h.must(err)
+	return strings.ReplaceAll(string(data), "docker.io", registry)
+}
+
+// tutorial runs the commands in one section of the tutorial.
+func (h host) tutorial(heading string) string {
+	h.Helper()
+	block := regexp.MustCompile("(?s)## " + heading + "\n.*?```sh\n(.*?)```").FindStringSubmatch(h.read("docs/tutorials/jails.md"))
+	if block == nil {
+		h.Fatalf("the tutorial has no commands under %q", heading)
+	}
+	return h.sh(block[1])
+}
+
+// declare writes NAME.yaml for a BusyBox jail that runs a script, and returns the apply command.
+func (h host) declare(name, script string, fields ...string) string {
+	spec := strings.Join(append(fields, fmt.Sprintf("command: [/bin/sh, -c, %q]", script)), ", ")
+	for key, value := range map[string]string{"image": "base/busybox", "resources": "{cpu: 1, memory: 64M, pids: 64}", "restartPolicy": "Always"} {
+		if !strings.Contains(spec, key+":") {
+			spec += ", " + key + ": " + value
+		}
+	}
+	h.write("/root/"+name+".yaml", "{apiVersion: keel/v1, kind: Jail, metadata: {name: "+name+"}, spec: {"+spec+"}}")
+	return "keel apply -f " + name + ".yaml"
+}
+
+// boot returns a host with a checkout in /root.
+func boot(t testing.TB) host {
+	h := host{t, machine.Boot(t, machine.Options{Root: "jails-root", Containers: true})}
+	binary, err := os.ReadFile(parts.Keel(t) + "/keel")
+	h.must(err)
+	h.write("/root/bin/keel", string(binary))
+	for _, path := range []string{"deploy/systemd/keel-jail-agent.service", "docs/examples/jails/nginx.yaml", "docs/examples/jails/postgres.yaml"} {
+		h.write("/root/"+path, h.read(path))
+	}
+	t.Cleanup(func() {
+		if t.Failed() {
+			out, _ := h.try("journalctl -o cat -n 40 -u keel-jail-agent; keel get -o wide; tail /var/db/keel/run/*/output")
+			t.Log(out)
+		}
+	})
+	return h
+}
+
+// startRegistry boots a second host with Debian's docker-registry, behind a private CA and a
+// password, and gives node access to it.
+func startRegistry(node host, network *machine.Switch) host {
+	h := host{node.TB, machine.Boot(node.TB, machine.Options{Root: "jails-root"})}
+	network.Attach(h.TB, h.Host, "192.0.2.2/24")
+	hash, err := bcrypt.GenerateFromPassword([]byte("secret"), bcrypt.MinCost)
+	h.must(err)
+	h.write("/root/users", "ops:"+string(hash)+"\n")
+	h.write("/root/registry.yml", `{version: 0.1, storage: {filesystem: {rootdirectory: /srv}}, auth: {htpasswd: {realm: test, path: /root/users}},
+  http: {addr: ":5000", tls: {certificate: /root/cert, key: /root/key}}}`)
+	h.sh(`openssl req -x509 -newkey ed25519 -nodes -keyout key -out cert -subj /CN=registry -addext subjectAltName=IP:192.0.2.2
+		systemd-run -u registry docker-registry serve /root/registry.yml`)
+	h.eventually("curl --cacert cert https://" + registry)
+	node.write("/etc/keel/ca.pem", h.sh("cat cert"))
+	node.write("/root/.docker/config.json", `{"auths": {"`+registry+`": {"username": "ops", "password": "secret"}}}`)
+
+	postgres := v1.Config{Entrypoint: []string{"docker-entrypoint.sh"}, Cmd: []string{"postgres"}, Env: []string{"PGDATA=/var/lib/postgresql/data"}, StopSignal: "SIGINT"}
+	for tag, config := range map[string]v1.Config{
+		"nginx:1.27":    {Cmd: []string{"nginx", "-g", "daemon off;"}, StopSignal: "SIGQUIT"},
+		"postgres:15.7": postgres, "postgres:15.8": postgres,
+		"busybox:1": {User: "nobody", WorkingDir: "/tmp"},
+	} {
+		config.Env = append(config.Env, "TAG="+tag)
+		layer, err := tarball.LayerFromFile(parts.Dir("jails-root") + "/images/" + strings.Split(tag, ":")[0] + ".tar.gz")
+		h.must(err)
+		img, err := mutate.ConfigFile(empty.Image, &v1.ConfigFile{OS: "linux", Architecture: runtime.GOARCH, Config: config})
+		h.must(err)
+		img, err = mutate.AppendLayers(img, layer)
+		h.must(err)
+		ref, err := name.ParseReference(registry + "/library/" + tag)
+		h.must(err)
+		h.must(remote.Write(ref, img, remote.WithAuth(&authn.Basic{Username: "ops", Password: "secret"}),
+			remote.WithTransport(&http.Transport{DialContext: network.DialContext, TLSClientConfig: &tls.Config{InsecureSkipVerify: true}})))
+	}
+	return h
+}
