@@ -85,7 +85,8 @@ func TestHandlers_runTheContract(t *testing.T) {
 var exceptions = map[string]string{
 	"core/drift/secret.go":   "gochecknoglobals", // the one digest key of a process
 	"cmd/cli/version.go":     "gochecknoglobals", // set by the linker
-	"api/document/decode.go": "gochecknoglobals", // a cache of what types say
+	"api/document/decode.go": "gochecknoglobals", // a cache of struct fields
+	"api/kata/parse.go":      "gochecknoglobals", // a cache of compiled patterns
 }
 
 func TestSource_hasNoInitAndNoState(t *testing.T) {
@@ -115,7 +116,7 @@ func TestSource_hasNoInitAndNoState(t *testing.T) {
 
 // diff cannot change a machine: the appliance, outside converge, uses nothing of
 // core/host that writes.
-func TestAppliance_onlyLooks(t *testing.T) {
+func TestAppliance_observersAreReadOnly(t *testing.T) {
 	goFiles(t, func(name, src string) {
 		if !under(name, "backends/appliance") || under(name, "backends/appliance/converge") || strings.HasSuffix(name, "_test.go") {
 			return

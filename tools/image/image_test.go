@@ -157,7 +157,7 @@ func TestRun_namesTheImage(t *testing.T) {
 		files[name] = string(data)
 	}
 	for _, want := range []string{`"io.containerd.image.name":"registry.example:5000/fleet/keel:v1.2.3"`, `"org.opencontainers.image.ref.name":"v1.2.3"`} {
-		if !strings.Contains(files["index.json"], want) {
+		if !strings.Contains(strings.ReplaceAll(files["index.json"], " ", ""), want) {
 			t.Errorf("index.json has no %s: %s", want, files["index.json"])
 		}
 	}

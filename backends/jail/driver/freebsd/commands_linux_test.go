@@ -33,6 +33,8 @@ func (l *listed) Run(ctx context.Context, c command.Cmd) ([]byte, error) {
 			argv[i] = "SCRIPT"
 		case before == "-TERM" || before == "-KILL" && word != "-j" || before == "-j" && argv[0] == pkillPath:
 			argv[i] = "N"
+		case strings.Contains(word, "/staging/"):
+			argv[i] = "STAGED"
 		case strings.HasSuffix(before, "/last"):
 			argv[i] = "START"
 		}

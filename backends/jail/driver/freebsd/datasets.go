@@ -2,6 +2,7 @@ package freebsd
 
 import (
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"os"
@@ -162,7 +163,13 @@ func (d datasets) create(ctx context.Context, name string, quota int64, fill fun
 	}
 	// ZFS commits in order, so the new name never reaches the disk before the content.
 	if err = fill(path.Join(d.Root, d.Path(staged))); err == nil {
-		_, err = d.do(ctx, zfsPath, "rename", staged, name)
+		err = d.waitFor(ctx, staged+" is still in use", func() (bool, error) {
+			_, err := d.do(ctx, zfsPath, "rename", staged, name)
+			return err == nil, unless(err, isBusy)
+		})
+	}
+	if err == nil {
+		err = d.mountDataset(ctx, d.Path(name)) // a failed attempt may have unmounted it
 	}
 	if err != nil {
 		_, _ = d.do(context.WithoutCancel(ctx), zfsPath, "destroy", "-r", staged) // or else the next agent does
@@ -172,14 +179,11 @@ func (d datasets) create(ctx context.Context, name string, quota int64, fill fun
 
 // stage creates a temporary dataset. The first call removes those of a killed agent.
 func (d datasets) stage(ctx context.Context, quota int64) (string, error) {
-	d.stagingMu.Lock()
-	defer d.stagingMu.Unlock()
 	area := d.Pool + "/keel/staging"
-	if d.staged == 0 {
+	d.cleanStaging.Do(func() {
 		_, _ = d.do(ctx, zfsPath, "destroy", "-r", area) // usually absent; a backup's hold must not block us
-	}
-	d.staged++
-	name := fmt.Sprintf("%s/%d", area, d.staged)
+	})
+	name := area + "/" + rand.Text()
 	err := d.createParent(ctx, name)
 	if err == nil {
 		_, err = d.do(ctx, zfsPath, "create", "-o", quotaOf(quota), name)

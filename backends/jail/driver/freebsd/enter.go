@@ -5,10 +5,9 @@ import (
 	"encoding/json"
 	"fmt"
 	"os"
-	"os/exec"
 	"os/signal"
-	"strings"
-	"syscall"
+
+	"github.com/tlspu/keel/core/command"
 )
 
 // A processSpec describes a process for Enter. It is passed as a private file, because the
@@ -50,14 +49,5 @@ func enter(ctx context.Context, file string, attach func(processSpec) error) err
 	if err := os.Chdir(p.Dir); err != nil {
 		return err
 	}
-	for _, pair := range p.Env {
-		if path, ok := strings.CutPrefix(pair, "PATH="); ok {
-			_ = os.Setenv("PATH", path) // an invalid value makes Exec fail
-		}
-	}
-	program, err := exec.LookPath(p.Argv[0])
-	if err != nil {
-		return err
-	}
-	return fmt.Errorf("run %s: %w", program, syscall.Exec(program, p.Argv, p.Env))
+	return command.Replace(p.Argv, p.Env)
 }

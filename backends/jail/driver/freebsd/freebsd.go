@@ -52,8 +52,7 @@ type system struct {
 	unlimited atomic.Pointer[string] // why it has no limits, once that is known
 	lost      sync.Map               // by jail: the process whose exit status nobody recorded
 
-	stagingMu sync.Mutex
-	staged    int // datasets that this process has created in the staging area
+	cleanStaging sync.Once
 }
 
 // Programs of the base system.

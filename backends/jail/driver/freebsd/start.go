@@ -12,7 +12,7 @@ import (
 	"strconv"
 	"strings"
 
-	"golang.org/x/sys/unix"
+	"regexp"
 
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/backends/jail/rootfs"
@@ -91,10 +91,13 @@ func (j jails) Exec(ctx context.Context, name string, c driver.Command, s comman
 	return status, nil
 }
 
+// stopSignal matches the signals that an image may choose.
+var stopSignal = regexp.MustCompile(`^(HUP|INT|QUIT|ABRT|KILL|USR1|USR2|WINCH|[1-9])$`)
+
 func (j jails) Stop(ctx context.Context, name string) error {
 	p, _ := readProcessSpec(j.jailDir(name) + commandFile) // missing for a command from an older Keel
 	signal := strings.TrimPrefix(strings.ToUpper(p.StopSignal), "SIG")
-	if n, _ := strconv.Atoi(signal); n <= 0 && unix.SignalNum("SIG"+signal) == 0 {
+	if !stopSignal.MatchString(signal) {
 		signal = "TERM"
 	}
 	if err := j.signal(ctx, name, signal); err != nil {

@@ -208,8 +208,10 @@ func TestDatasets_onARealPool(t *testing.T) {
 		t.Error("the backup of a volume was destroyed")
 	}
 
-	zfs("create -p tank/keel/staging/1") // left by a killed agent
+	zfs("create -o mountpoint=none tank/keel/staging")
+	zfs("create tank/keel/staging/killed")
 	is("fill", d.Create(t.Context(), data+"2", 32<<20, func(dir string) error { return os.Mkdir(dir+"/seed", 0o700) }), nil)
+	is("leftover of a killed agent", d.Destroy(t.Context(), "tank/keel/staging/killed"), driver.ErrNotFound)
 	if modes := run("stat", "-c", "%a", "/"+data+"2/seed", "/tank/keel/jails", "/tank/keel/volumes"); modes != "700\n700\n700\n" {
 		t.Errorf("modes: %q", modes)
 	}
