@@ -100,7 +100,7 @@ const maxName = 63
 func CheckName(name string) error {
 	switch {
 	case name == "":
-		return fmt.Errorf("is empty: give a name of lower case letters, digits and hyphens")
+		return fmt.Errorf("is empty: specify a name of lower case letters, digits and hyphens")
 	case len(name) > maxName:
 		return fmt.Errorf("is longer than %d characters", maxName)
 	case !only(name, lower+digits+"-"):

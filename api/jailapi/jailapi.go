@@ -35,7 +35,7 @@ const (
 	// Comparison. The jail need not exist. It comes within ResponseTimeout.
 	DiffJail = "POST /jails/{name}/diff"
 	// GetLogs returns the output of the jail's command as text/plain, the oldest first.
-	// With ?follow=true the response goes on until the client closes the connection.
+	// With ?follow=true the response continues until the client closes the connection.
 	// With ?tail=N it starts with the last N lines.
 	GetLogs = "GET /jails/{name}/logs"
 	// ExecJail runs a command in a running jail. The body is an Exec. After status 101 the

@@ -74,7 +74,7 @@ type Exit struct {
 	Output string     `json:"output,omitempty" yaml:"output,omitempty"` // the last lines; empty if the spec has sensitive values
 }
 
-// Backoff says when the agent acts again. Both are nil if it need not wait.
+// Backoff reports when the agent acts again. Both are nil if it need not wait.
 type Backoff struct {
 	RetryIn *int `json:"retry_in_secs" yaml:"retry_in_secs"`
 	Delay   *int `json:"current_delay_secs" yaml:"current_delay_secs"` // the next delay, after another failure

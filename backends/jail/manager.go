@@ -164,7 +164,7 @@ func (m *Manager) done(r drift.Result) {
 
 // Apply records the spec of a jail and runs it at once. The error reports why it was not
 // recorded; the Result has the result of the run, which later passes retry. If ctx is done
-// during the run, that goes on, and the Result only has the error of ctx. Do not change j
+// during the run, that continues, and the Result only has the error of ctx. Do not change j
 // after the call. Run must be running.
 //
 // With recreate, a jail is replaced if an immutable field or its image's digest has changed.

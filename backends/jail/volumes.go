@@ -66,7 +66,7 @@ func (m *Manager) sharing(j *apijail.Jail) []drift.Outcome {
 
 // DeleteVolume destroys a volume with its data. ErrNotFound: there is none. ErrBusy: a jail
 // declares it, or may declare it. If ctx is done before, it does nothing; if ctx is done
-// afterwards, the deletion goes on, and the error reports it. Run must be running.
+// afterwards, the deletion continues, and the error reports it. Run must be running.
 func (m *Manager) DeleteVolume(ctx context.Context, name string) error {
 	if err := apijail.CheckName(name); err != nil {
 		return noVolume(name)

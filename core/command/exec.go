@@ -261,13 +261,13 @@ func killWhenDone(ctx context.Context, group int, grace time.Duration, ended <-c
 func waitGone(group int, limit time.Duration) {
 	late := time.NewTimer(limit)
 	defer late.Stop()
-	look := time.NewTicker(50 * time.Millisecond)
-	defer look.Stop()
+	poll := time.NewTicker(50 * time.Millisecond)
+	defer poll.Stop()
 	for syscall.Kill(-group, 0) == nil {
 		select {
 		case <-late.C:
 			return
-		case <-look.C:
+		case <-poll.C:
 		}
 	}
 }

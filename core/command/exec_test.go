@@ -276,9 +276,9 @@ func awaitGone(t *testing.T, pid string) {
 
 func await(t *testing.T, what string, ok func() bool) {
 	t.Helper()
-	look := time.NewTicker(10 * time.Millisecond)
-	defer look.Stop()
-	for late := time.Now().Add(soon); !ok(); <-look.C {
+	poll := time.NewTicker(10 * time.Millisecond)
+	defer poll.Stop()
+	for late := time.Now().Add(soon); !ok(); <-poll.C {
 		if time.Now().After(late) {
 			t.Errorf("waited %s for %s", soon, what)
 			return

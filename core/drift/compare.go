@@ -92,13 +92,13 @@ func Compare(declared, observed State) Report {
 // compareField returns the verdict on one declared field.
 func compareField(field Field, seen map[string]Field) Finding {
 	f := Finding{Path: field.Path, Declared: field.display(), Explained: field.Display != nil}
-	answer, ok := seen[field.Path.key()]
+	actual, ok := seen[field.Path.key()]
 	value := Canon(field.Value)
 	switch declared := value.(type) {
 	case Skip:
 		f.Verdict, f.Reason, f.Declared = NotCompared, declared.Reason, Canon(declared.Value)
-		if _, unknown := answer.Value.(Unknown); !unknown {
-			f.Observed = answer.display()
+		if _, unknown := actual.Value.(Unknown); !unknown {
+			f.Observed = actual.display()
 		}
 		if declared.Withhold {
 			f.Declared, f.Observed = nil, nil
@@ -109,20 +109,20 @@ func compareField(field Field, seen map[string]Field) Finding {
 		return f.unknown(declared)
 	}
 	if !ok {
-		answer.Value = inheritedUnknown(field.Path, seen)
+		actual.Value = inheritedUnknown(field.Path, seen)
 	}
-	switch observed := answer.Value.(type) {
+	switch observed := actual.Value.(type) {
 	case Unknown:
 		return f.unknown(observed)
 	case Skip:
 		return f.unknown(Unknown{Bug, "the reader skipped it: " + observed.Reason})
 	}
-	f.Observed = answer.display()
-	if equal(value, answer.Value) {
+	f.Observed = actual.display()
+	if equal(value, actual.Value) {
 		f.Verdict = Same
 		return f
 	}
-	f.Verdict, f.Note, f.Hint = Drift, answer.Note, answer.Hint
+	f.Verdict, f.Note, f.Hint = Drift, actual.Note, actual.Hint
 	return f
 }
 

@@ -43,7 +43,7 @@ type Item struct {
 //
 // If the clock goes back, no target waits longer. If it jumps ahead, each target is due
 // once. Times with a monotonic reading, as from time.Now, do not jump. Put, Remove and
-// Ask cost O(log n). The zero value is an empty schedule. It is not safe for concurrent
+// Request cost O(log n). The zero value is an empty schedule. It is not safe for concurrent
 // use.
 type Schedule struct {
 	Backoff Backoff // after failures; Reset is not used; zero: the target's interval

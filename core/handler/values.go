@@ -88,9 +88,9 @@ func (v *Values) Err() error { return errors.Join(v.errs...) }
 // Listed returns the first ten words for a message, and the number of the others.
 func Listed(words []string) string {
 	const most = 10
-	said := strings.Join(words[:min(len(words), most)], ", ")
+	text := strings.Join(words[:min(len(words), most)], ", ")
 	if more := len(words) - most; more > 0 {
-		said += fmt.Sprintf(" and %d more", more)
+		text += fmt.Sprintf(" and %d more", more)
 	}
-	return said
+	return text
 }

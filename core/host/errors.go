@@ -25,10 +25,10 @@ func IsBusy(err error) bool {
 // It returns nil for nil.
 func pathError(verb, path string, err error) error {
 	var advice string
-	switch said := (*hintedError)(nil); {
+	switch hinted := (*hintedError)(nil); {
 	case err == nil:
 		return nil
-	case errors.As(err, &said):
+	case errors.As(err, &hinted):
 	case IsNoSpace(err):
 		advice = "free some space, then run again"
 	case IsReadOnly(err):

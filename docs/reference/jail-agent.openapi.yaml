@@ -80,7 +80,7 @@ components:
                 - steps
             type: object
         Backoff:
-            description: Backoff says when the agent acts again. Both are nil if it need not wait.
+            description: Backoff reports when the agent acts again. Both are nil if it need not wait.
             properties:
                 current_delay_secs:
                     description: the next delay, after another failure
@@ -694,7 +694,7 @@ paths:
             summary: ExecJail runs a command in a running jail
     /jails/{name}/logs:
         get:
-            description: GetLogs returns the output of the jail's command as text/plain, the oldest first. With ?follow=true the response goes on until the client closes the connection. With ?tail=N it starts with the last N lines.
+            description: GetLogs returns the output of the jail's command as text/plain, the oldest first. With ?follow=true the response continues until the client closes the connection. With ?tail=N it starts with the last N lines.
             parameters:
                 - in: path
                   name: name

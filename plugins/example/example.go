@@ -64,8 +64,8 @@ func (Handler) Observe(_ context.Context, l handler.Request) (declared, observed
 	default:
 		found = drift.UnknownFrom(err)
 	}
-	leaf := drift.Path{"target"}
-	return drift.State{{Path: leaf, Value: l.Params["target"]}}, drift.State{{Path: leaf, Value: found}}, nil
+	field := drift.Path{"target"}
+	return drift.State{{Path: field, Value: l.Params["target"]}}, drift.State{{Path: field, Value: found}}, nil
 }
 
 // Ensure creates or replaces the symlink if it differs, and reports whether it did.

@@ -175,7 +175,7 @@ func askOwners(ctx context.Context, l handler.Request, argv ...string) (string, 
 		if other == "" {
 			return out, nil
 		}
-		err = fmt.Errorf("ask %s which package owns a file: %s", argv[0], other)
+		err = fmt.Errorf("query %s for the package that owns a file: %s", argv[0], other)
 	}
 	return out, err
 }

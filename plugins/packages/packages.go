@@ -124,19 +124,19 @@ func (h Handler) Observe(ctx context.Context, l handler.Request) (declared, obse
 	if err != nil {
 		return nil, nil, err
 	}
-	leaf := func(name string, want, is any) {
+	field := func(name string, want, is any) {
 		declared = append(declared, drift.Field{Path: drift.Path{name}, Value: want})
 		observed = append(observed, drift.Field{Path: drift.Path{name}, Value: is})
 	}
-	leaf("version", f.declared(), f.observed())
+	field("version", f.declared(), f.observed())
 	if f.Present && !f.met() && !f.want.absent {
-		declared[0].Display = f.declared() // so that a plan says from what to what
+		declared[0].Display = f.declared() // so that the plan shows both versions
 	}
 	if f.want.hold != nil {
-		leaf("hold", *f.want.hold, f.Present && f.Held)
+		field("hold", *f.want.hold, f.Present && f.Held)
 	}
 	if f.want.latest {
-		leaf("lists", "fresh", map[bool]string{false: "fresh", true: "stale"}[f.stale])
+		field("lists", "fresh", map[bool]string{false: "fresh", true: "stale"}[f.stale])
 	}
 	return declared, observed, nil
 }

@@ -75,7 +75,7 @@ func Handler(t *testing.T, c Handlers) {
 	for _, g := range c.Good {
 		t.Run(g.Name, func(t *testing.T) {
 			parts.Need(t, g.Needs...)
-			t.Run("Validate accepts it, and what it need not judge", func(t *testing.T) { s.valid(t, g) })
+			t.Run("Validate accepts it", func(t *testing.T) { s.valid(t, g) })
 			t.Run("Ensure twice is true then false", func(t *testing.T) { s.twice(t, g) })
 			t.Run("Observe after Ensure is the same", func(t *testing.T) { s.same(t, g) })
 			t.Run("Claims cover what changes, and nothing outside root does", func(t *testing.T) { s.claims(t, g) })
@@ -83,7 +83,7 @@ func Handler(t *testing.T, c Handlers) {
 			t.Run("after Ensure", func(t *testing.T) { s.target(t, g, true) })
 			t.Run("a cancelled context returns soon and changes nothing", func(t *testing.T) { s.cancelled(t, g) })
 			t.Run("a failing Runner is an error and changed is the truth", func(t *testing.T) { s.failing(t, g) })
-			t.Run("a failing Runner is never an answer", func(t *testing.T) { s.unasked(t, g) })
+			t.Run("a failing Runner is never taken for a result", func(t *testing.T) { s.unasked(t, g) })
 			t.Run("a sensitive call shows no text", func(t *testing.T) { s.secret(t, g) })
 		})
 	}

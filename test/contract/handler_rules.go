@@ -197,7 +197,7 @@ func (s *handlers) same(t *testing.T, g Good) {
 	}
 	if !allSame(ctx, t, m) {
 		declared, observed, _ := m.observe(ctx, t)
-		t.Errorf("after Ensure not all is the same:\ndeclared %v\nobserved %v", declared, observed)
+		t.Errorf("drift remains after Ensure:\ndeclared %v\nobserved %v", declared, observed)
 	}
 }
 
@@ -372,21 +372,21 @@ func (s *handlers) secret(t *testing.T, g Good) {
 	m := s.prepare(t, g)
 	m.sensitive = true
 	ctx := t.Context()
-	var said []string
+	var outputs []string
 	for range 2 {
 		declared, observed, err := m.observe(ctx, t)
-		said = append(said, fmt.Sprintf("%v %+v %#v %v", declared, observed, observed, err))
+		outputs = append(outputs, fmt.Sprintf("%v %+v %#v %v", declared, observed, observed, err))
 		target := Machine(t, m.root, m.run).Target(handler.Spec{ID: "sample", Handler: m.handler, Params: m.params, Sensitive: true})
-		said = append(said, fmt.Sprintf("%+v", drift.Ensure(ctx, target, drift.Options{DryRun: true})))
+		outputs = append(outputs, fmt.Sprintf("%+v", drift.Ensure(ctx, target, drift.Options{DryRun: true})))
 		_, err = m.ensure(ctx, t)
-		said = append(said, fmt.Sprint(err))
+		outputs = append(outputs, fmt.Sprint(err))
 	}
 	for _, p := range m.handler.Params() {
 		text := strings.TrimSpace(m.params[p.Name])
 		if p.Kind != "text" || len(text) < 4 {
 			continue
 		}
-		for _, s := range said {
+		for _, s := range outputs {
 			if strings.Contains(s, text) {
 				t.Errorf("the value of %s shows in: %s", p.Name, s)
 			}

@@ -222,7 +222,7 @@ func brokenHandlers() map[string]struct {
 				c.Params = map[string]string{"name": c.Params["name"], "settings": "something else"}
 				return h.install(ctx, c)
 			}
-		}, "after Ensure not all is the same"},
+		}, "drift remains after Ensure"},
 		"changes what it was given": {func(h *tool) {
 			h.ensure = func(h *tool, ctx context.Context, c handler.Call) (bool, error) {
 				c.Params["seen"] = "yes"

@@ -27,14 +27,14 @@ func (b *jailBench) start(name string) (pid int) {
 // that is unknown.
 func (b *jailBench) ended(name string) int {
 	b.Helper()
-	late, look := time.NewTimer(time.Minute), time.NewTicker(20*time.Millisecond)
+	late, poll := time.NewTimer(time.Minute), time.NewTicker(20*time.Millisecond)
 	defer late.Stop()
-	defer look.Stop()
+	defer poll.Stop()
 	for b.jails()[name].Alive {
 		select {
 		case <-late.C:
 			b.Fatalf("the command in %s does not end", name)
-		case <-look.C:
+		case <-poll.C:
 		}
 	}
 	j := b.jails()[name]
@@ -120,22 +120,22 @@ func (b *jailBench) restarted() {
 
 func (b *jailBench) exec() {
 	b.jail("ka")
-	var out, said bytes.Buffer
+	var out, stderr bytes.Buffer
 	status, err := b.d.Jails.Exec(b.Context(), "ka", driver.Command{Argv: b.h.Talk},
-		command.Streams{In: strings.NewReader("a\nb"), Out: &out, Err: &said})
+		command.Streams{In: strings.NewReader("a\nb"), Out: &out, Err: &stderr})
 	b.do(err)
-	b.equal("exit status, output and error output", []any{status, out.String(), said.String()}, []any{3, "a\nb", "root\n"})
+	b.equal("exit status, output and error output", []any{status, out.String(), stderr.String()}, []any{3, "a\nb", "root\n"})
 	b.equal("a jail in which nothing was started", b.jails()["ka"], driver.Running{Root: b.path("ka")})
 }
 
 func (b *jailBench) execInTerminal() {
 	b.jail("ka")
-	var out, said bytes.Buffer
+	var out, stderr bytes.Buffer
 	status, err := b.d.Jails.Exec(b.Context(), "ka", driver.Command{Argv: b.h.Talk},
-		command.Streams{In: strings.NewReader("a\n\x04"), Out: &out, Err: &said, Terminal: make(chan command.Size)})
+		command.Streams{In: strings.NewReader("a\n\x04"), Out: &out, Err: &stderr, Terminal: make(chan command.Size)})
 	b.do(err)
-	if status != 3 || !strings.Contains(out.String(), "root") || said.Len() > 0 {
-		b.Errorf("status %d, output %q, error output %q", status, &out, &said)
+	if status != 3 || !strings.Contains(out.String(), "root") || stderr.Len() > 0 {
+		b.Errorf("status %d, output %q, error output %q", status, &out, &stderr)
 	}
 }
 

@@ -25,7 +25,7 @@ func Systemctl(t *testing.T, run command.Runner, u SystemctlUnits) {
 	t.Run("a restart gives a running unit another id", func(t *testing.T) {
 		before := m.show(u.Running)
 		if again := m.show(u.Running); again["InvocationID"] != before["InvocationID"] || before["InvocationID"] == "" {
-			t.Errorf("two looks: ids %q and %q, want one id", before["InvocationID"], again["InvocationID"])
+			t.Errorf("two queries: ids %q and %q, want one id", before["InvocationID"], again["InvocationID"])
 		}
 		m.restart(u.Running, 0, "")
 		want(t, m.show(u.Running), "LoadState=loaded", "ActiveState=active", "Type=simple", "InvocationID!="+before["InvocationID"], "InvocationID!=")
@@ -55,7 +55,7 @@ func Systemctl(t *testing.T, run command.Runner, u SystemctlUnits) {
 		want(t, m.show(u.Running), "CanReload=no")
 		m.act(3, "Failed to reload "+u.Running+": Job type reload is not applicable for unit "+u.Running+".", "reload", "--", u.Running)
 	})
-	t.Run("a masked unit goes on running, and is neither restarted nor reloaded", func(t *testing.T) {
+	t.Run("a masked unit keeps running, and is neither restarted nor reloaded", func(t *testing.T) {
 		before := m.show(u.Reloads)
 		m.act(0, "", "mask", "--", u.Reloads)
 		for _, verb := range []string{"restart", "reload", "start"} {
@@ -122,12 +122,12 @@ func (m *systemctl) properties(args ...string) map[string]string {
 	if err != nil {
 		m.Error(err)
 	}
-	said := map[string]string{}
+	props := map[string]string{}
 	for line := range strings.Lines(string(out)) {
 		key, value, _ := strings.Cut(strings.TrimSuffix(line, "\n"), "=")
-		said[key] = value
+		props[key] = value
 	}
-	return said
+	return props
 }
 
 func (m *systemctl) restart(unit string, code int, stderr string) {
@@ -150,12 +150,12 @@ func (m *systemctl) act(code int, stderr string, args ...string) {
 }
 
 // want checks properties given as KEY=VALUE and KEY!=VALUE.
-func want(t *testing.T, said map[string]string, properties ...string) {
+func want(t *testing.T, props map[string]string, properties ...string) {
 	t.Helper()
 	for _, p := range properties {
 		key, value, _ := strings.Cut(p, "=")
 		key, not := strings.CutSuffix(key, "!")
-		if got, ok := said[key]; !ok || (got == value) == not {
+		if got, ok := props[key]; !ok || (got == value) == not {
 			t.Errorf("got %s=%q (there: %t), want %s", key, got, ok, p)
 		}
 	}

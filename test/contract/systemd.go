@@ -153,27 +153,27 @@ func (d *SystemdState) match(patterns []string) []string {
 }
 
 func (d *SystemdState) show(name string, properties []string) string {
-	said := map[string]string{"Type": "", "Result": "success", "Id": name, "LoadState": "not-found", "ActiveState": "inactive", "ConditionResult": "no", "ConditionTimestampMonotonic": "0", "InvocationID": "", "RemainAfterExit": "no",
+	props := map[string]string{"Type": "", "Result": "success", "Id": name, "LoadState": "not-found", "ActiveState": "inactive", "ConditionResult": "no", "ConditionTimestampMonotonic": "0", "InvocationID": "", "RemainAfterExit": "no",
 		"CanReload": "no", "StateChangeTimestampMonotonic": "0", "ReloadResult": "success"}
 	if name == "-.slice" {
-		said["LoadState"], said["ActiveState"] = "loaded", "active"
+		props["LoadState"], props["ActiveState"] = "loaded", "active"
 	}
 	if u := d.unit(name); u != nil {
-		said["Type"], said["Result"], said["LoadState"], said["ActiveState"], said["InvocationID"] = u.Type, u.Result, "loaded", u.Active, u.ID
+		props["Type"], props["Result"], props["LoadState"], props["ActiveState"], props["InvocationID"] = u.Type, u.Result, "loaded", u.Active, u.ID
 		if u.Reloads {
-			said["CanReload"] = "yes"
+			props["CanReload"] = "yes"
 		}
 		if u.Masked {
-			said["Type"], said["LoadState"], said["CanReload"] = "", "masked", "no"
+			props["Type"], props["LoadState"], props["CanReload"] = "", "masked", "no"
 		}
 		if u.ID != "" {
-			said["StateChangeTimestampMonotonic"] = fmt.Sprint(2000 + u.Changes)
-			said["ConditionResult"], said["ConditionTimestampMonotonic"] = "yes", fmt.Sprint(1000+d.Starts)
+			props["StateChangeTimestampMonotonic"] = fmt.Sprint(2000 + u.Changes)
+			props["ConditionResult"], props["ConditionTimestampMonotonic"] = "yes", fmt.Sprint(1000+d.Starts)
 		}
 	}
 	var b strings.Builder
 	for _, p := range properties {
-		if value, ok := said[p]; ok {
+		if value, ok := props[p]; ok {
 			fmt.Fprintf(&b, "%s=%s\n", p, value)
 		}
 	}

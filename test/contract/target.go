@@ -51,7 +51,7 @@ func Target(t *testing.T, c Targets) {
 	t.Run("Observe is safe beside others", func(t *testing.T) { targetBeside(t, c.New(t, run)) })
 	t.Run("Observe changes nothing", func(t *testing.T) { targetReadOnly(t, c, run) })
 	t.Run("Observe returns soon when cancelled", func(t *testing.T) { targetCancelled(t, c.New(t, run)) })
-	t.Run("a leaf that is not observed is unknown", func(t *testing.T) { targetSilence(t, c.New(t, run)) })
+	t.Run("a field that is not observed is unknown", func(t *testing.T) { targetSilence(t, c.New(t, run)) })
 	if c.Drifted != nil {
 		t.Run("Ensure acts on what it sees under the lock", func(t *testing.T) { targetFresh(t, c) })
 	}
@@ -95,7 +95,7 @@ func legal(s drift.State) error {
 	var errs []error
 	for i, l := range s {
 		if len(l.Path) == 0 || slices.Contains(l.Path, "") {
-			errs = append(errs, fmt.Errorf("leaf %d has no path, or an empty segment in it: %q", i, l.Path))
+			errs = append(errs, fmt.Errorf("field %d has no path, or an empty segment in it: %q", i, l.Path))
 		}
 		switch v := l.Value.(type) {
 		case drift.Unknown:

@@ -108,14 +108,14 @@ func (h *jailHost) ends(code int, args ...string) string {
 
 func (h *jailHost) until(what string, f func() bool) {
 	h.Helper()
-	late, look := time.NewTimer(time.Minute), time.NewTicker(5*time.Millisecond)
+	late, poll := time.NewTimer(time.Minute), time.NewTicker(5*time.Millisecond)
 	defer late.Stop()
-	defer look.Stop()
+	defer poll.Stop()
 	for !f() {
 		select {
 		case <-late.C:
 			h.Fatalf("after a minute: not %s", what)
-		case <-look.C:
+		case <-poll.C:
 		}
 	}
 }

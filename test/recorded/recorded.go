@@ -62,9 +62,9 @@ func (r *Runner) Run(ctx context.Context, c command.Cmd) ([]byte, error) {
 		}
 	}
 	if exit := new(command.ExitError); errors.As(x.Err, &exit) {
-		answer := *exit
-		answer.Cmd = c
-		return []byte(x.Stdout), &answer
+		result := *exit
+		result.Cmd = c
+		return []byte(x.Stdout), &result
 	}
 	if x.Err != nil {
 		return nil, x.Err

@@ -108,7 +108,7 @@ func (a *agent) openHost(ctx context.Context, s settings) error {
 	}
 	dir, state, unlock, err := openState(ctx, s.StateDir)
 	if errors.Is(err, fs.ErrPermission) {
-		err = &report.ExitError{Code: report.ExitNeedsRoot, Err: fmt.Errorf("%w: run keel as root, or name a directory of yours", err)}
+		err = &report.ExitError{Code: report.ExitNeedsRoot, Err: fmt.Errorf("%w: run keel as root, or specify a directory that you own", err)}
 	}
 	if err != nil {
 		return fmt.Errorf("state-dir: %w", err)

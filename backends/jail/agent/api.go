@@ -41,7 +41,7 @@ type request struct {
 
 // An endpoint handles a request for the named object. statusOf maps its error to an HTTP
 // status.
-type endpoint func(ctx context.Context, r request) (status int, answer any, err error)
+type endpoint func(ctx context.Context, r request) (status int, response any, err error)
 
 // shared returns the endpoints that a control plane may use, too.
 func (a *api) shared() *http.ServeMux {
@@ -94,12 +94,12 @@ func (a *api) handle(e endpoint) http.HandlerFunc {
 		}
 		ctx, cancel := context.WithTimeout(r.Context(), a.timeout)
 		defer cancel()
-		status, answer, err := e(ctx, request{r.PathValue("name"), body, r.URL.Query().Get("recreate") == "true"})
+		status, response, err := e(ctx, request{r.PathValue("name"), body, r.URL.Query().Get("recreate") == "true"})
 		if err != nil {
 			a.sendError(w, r, err)
 			return
 		}
-		a.send(w, r, status, answer)
+		a.send(w, r, status, response)
 	}
 }
 

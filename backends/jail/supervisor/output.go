@@ -49,7 +49,7 @@ func (r *Supervisor) Trim(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
-// CopyOutput writes the output of a jail to w, the oldest first. With follow it goes on with
+// CopyOutput writes the output of a jail to w, the oldest first. With follow it continues with
 // new output until ctx is done, which is no error. Output that Trim cuts meanwhile may be missing.
 // It starts with the last tail lines, or with all output if tail is negative.
 func (r *Supervisor) CopyOutput(ctx context.Context, name string, w io.Writer, tail int, follow bool) error {

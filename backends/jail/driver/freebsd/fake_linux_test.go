@@ -104,9 +104,9 @@ func newFakeHost(t testing.TB) *fakeHost {
 
 // killAll ends the commands, and waits until their parents have recorded that.
 func (h *fakeHost) killAll(t testing.TB) {
-	late, look := time.NewTimer(time.Minute), time.NewTicker(5*time.Millisecond)
+	late, poll := time.NewTimer(time.Minute), time.NewTicker(5*time.Millisecond)
 	defer late.Stop()
-	defer look.Stop()
+	defer poll.Stop()
 	for {
 		runs, err := h.runs.List()
 		if err != nil {
@@ -123,7 +123,7 @@ func (h *fakeHost) killAll(t testing.TB) {
 			return
 		}
 		select {
-		case <-look.C:
+		case <-poll.C:
 		case <-late.C:
 			t.Fatalf("commands do not end: %+v", runs)
 		}

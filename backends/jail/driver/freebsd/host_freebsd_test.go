@@ -141,14 +141,14 @@ func TestHost_keepsTheContract(t *testing.T) {
 // becomes waits for a condition.
 func becomes(t *testing.T, what string, is func() bool) {
 	t.Helper()
-	late, look := time.NewTimer(3*time.Minute), time.NewTicker(50*time.Millisecond)
+	late, poll := time.NewTimer(3*time.Minute), time.NewTicker(50*time.Millisecond)
 	defer late.Stop()
-	defer look.Stop()
+	defer poll.Stop()
 	for !is() {
 		select {
 		case <-late.C:
 			t.Fatalf("this never happened: %s", what)
-		case <-look.C:
+		case <-poll.C:
 		}
 	}
 }

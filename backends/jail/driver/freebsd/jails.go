@@ -131,9 +131,9 @@ func (j jails) List(ctx context.Context) (map[string]driver.Running, error) {
 	if err != nil {
 		return nil, err
 	}
-	late, look := time.NewTimer(exitRecordTimeout), time.NewTicker(exitRecordTimeout/500)
+	late, poll := time.NewTimer(exitRecordTimeout), time.NewTicker(exitRecordTimeout/500)
 	defer late.Stop()
-	defer look.Stop()
+	defer poll.Stop()
 	for last := false; ; {
 		list, changing, err := j.running(ctx, there, last)
 		if err != nil || !changing {
@@ -144,7 +144,7 @@ func (j jails) List(ctx context.Context) (map[string]driver.Running, error) {
 			return nil, fmt.Errorf("list jails: %w", ctx.Err())
 		case <-late.C:
 			last = true
-		case <-look.C:
+		case <-poll.C:
 		}
 	}
 }

@@ -89,9 +89,9 @@ func TestManager_lifeOfAJail(t *testing.T) {
 	// until waits for another process in the jail, or for none.
 	until := func(what string, is func(driver.Running, bool) bool) driver.Running {
 		t.Helper()
-		late, look := time.NewTimer(time.Minute), time.NewTicker(20*time.Millisecond)
+		late, poll := time.NewTimer(time.Minute), time.NewTicker(20*time.Millisecond)
 		defer late.Stop()
-		defer look.Stop()
+		defer poll.Stop()
 		for {
 			list, err := d.Jails.List(t.Context())
 			if err != nil {
@@ -101,7 +101,7 @@ func TestManager_lifeOfAJail(t *testing.T) {
 				return j
 			}
 			select {
-			case <-look.C:
+			case <-poll.C:
 			case <-late.C:
 				t.Fatalf("after a minute the jail is not %s: %+v", what, list)
 			}

@@ -75,16 +75,16 @@ func newPool(t *testing.T) zfsHost {
 		<-ended
 	})
 	z := zfsHost{pid: strconv.Itoa(cmd.Process.Pid)}
-	late, look := time.NewTimer(time.Minute), time.NewTicker(20*time.Millisecond)
+	late, poll := time.NewTimer(time.Minute), time.NewTicker(20*time.Millisecond)
 	defer late.Stop()
-	defer look.Stop()
+	defer poll.Stop()
 	for {
 		_, err := z.Exec.Run(t.Context(), command.Cmd{Argv: z.enter(programs+"zpool", "create", "-m", "/tank", "tank", "/run/disk")})
 		if err == nil {
 			return z
 		}
 		select {
-		case <-look.C:
+		case <-poll.C:
 		case <-ended:
 			t.Fatalf("zfs-fuse ended: %s", &said)
 		case <-late.C:

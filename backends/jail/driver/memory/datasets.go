@@ -22,7 +22,7 @@ func (d datasets) List(ctx context.Context) (list map[string]driver.Dataset, err
 }
 
 func (d datasets) Free(ctx context.Context) (free int64, err error) {
-	err = d.m.read(ctx, "ask for space", func(s *state) error { free = s.Space; return nil })
+	err = d.m.read(ctx, "get free space", func(s *state) error { free = s.Space; return nil })
 	return free, err
 }
 
