@@ -143,6 +143,9 @@ func (d datasets) Create(ctx context.Context, name string, quota int64, fill fun
 	if failed(err, noDataset) {
 		err = d.create(ctx, name, quota, fill)
 	}
+	if err == nil {
+		err = d.mountDataset(ctx, d.Path(name)) // an interrupted rename leaves it unmounted
+	}
 	if err != nil {
 		return fmt.Errorf("create dataset %s: %w", name, err)
 	}
@@ -167,9 +170,6 @@ func (d datasets) create(ctx context.Context, name string, quota int64, fill fun
 			_, err := d.do(ctx, zfsPath, "rename", staged, name)
 			return err == nil, unless(err, isBusy)
 		})
-	}
-	if err == nil {
-		err = d.mountDataset(ctx, d.Path(name)) // a failed attempt may have unmounted it
 	}
 	if err != nil {
 		_, _ = d.do(context.WithoutCancel(ctx), zfsPath, "destroy", "-r", staged) // or else the next agent does

@@ -36,6 +36,9 @@ func (z zfsHost) Run(ctx context.Context, c command.Cmd) ([]byte, error) {
 	case jlsPath:
 		return nil, nil
 	case zfsPath:
+		if c.Argv[1] == "rename" { // zfs-fuse does not wait for its own unmount
+			_, _ = z.Run(ctx, command.Cmd{Argv: []string{zfsPath, "unmount", c.Argv[2]}})
+		}
 		if i := slices.Index(c.Argv, "-t"); i > 0 { // zfs-fuse is too old for it, and lists snapshots too
 			c.Argv = slices.Delete(slices.Clone(c.Argv), i, i+2)
 		}
