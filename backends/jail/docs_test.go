@@ -2,9 +2,7 @@ package jail_test
 
 import (
 	"encoding/json"
-	"fmt"
 	"os"
-	"reflect"
 	"strings"
 	"testing"
 
@@ -74,43 +72,4 @@ func TestPage_examplesAreValid(t *testing.T) {
 	if diff := cmp.Diff([]string{"Jail", "Service", "Ingress"}, kinds); diff != "" {
 		t.Error(diff)
 	}
-}
-
-// fields lists the rows for a type.
-func fields(t reflect.Type, path string) []string {
-	var rows []string
-	for i := range t.NumField() {
-		f := t.Field(i)
-		name, option, _ := strings.Cut(f.Tag.Get("yaml"), ",")
-		at, required := path+name, "yes"
-		if option == "omitempty" {
-			required = "no"
-		}
-		switch kind := f.Type.Kind(); {
-		case f.Type == reflect.TypeFor[apidoc.Refused]():
-			continue
-		case f.Type == reflect.TypeFor[apijail.Template]():
-			rows = append(rows, fmt.Sprintf("%s | mapping | %s", at, required))
-		case f.Type == reflect.TypeFor[apijail.Period]():
-			rows = append(rows, fmt.Sprintf("%s | duration | %s", at, required))
-		case kind == reflect.Int:
-			rows = append(rows, fmt.Sprintf("%s | number | %s", at, required))
-		case kind == reflect.Struct:
-			rows = append(rows, fields(f.Type, at+".")...)
-			continue
-		case kind == reflect.Slice && f.Type.Elem().Kind() == reflect.Struct:
-			rows = append(rows, fmt.Sprintf("%s | list | %s", at, required))
-			rows = append(rows, fields(f.Type.Elem(), at+"[].")...)
-			continue
-		case kind == reflect.Slice:
-			rows = append(rows, fmt.Sprintf("%s | list of strings | %s", at, required))
-		case kind == reflect.Bool:
-			rows = append(rows, fmt.Sprintf("%s | bool | %s", at, required))
-		case f.Type == reflect.TypeFor[apijail.CPU]() || f.Type == reflect.TypeFor[apijail.Memory]():
-			rows = append(rows, fmt.Sprintf("%s | quantity | %s", at, required))
-		default:
-			rows = append(rows, fmt.Sprintf("%s | string | %s", at, required))
-		}
-	}
-	return rows
 }

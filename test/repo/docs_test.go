@@ -7,18 +7,6 @@ import (
 	"testing"
 )
 
-// section returns the text below a heading, up to the next one of its level.
-func section(t *testing.T, file, heading string) string {
-	t.Helper()
-	_, rest, ok := strings.Cut(read(t, file), "\n"+heading+"\n")
-	if !ok {
-		t.Fatalf("%s has no %q", file, heading)
-	}
-	level, _, _ := strings.Cut(heading, " ")
-	text, _, _ := strings.Cut(rest, "\n"+level+" ")
-	return text
-}
-
 // No file names a mirror or registry of a certain machine, or the path of a checkout.
 func TestFiles_nameNoMachine(t *testing.T) {
 	checkout, err := filepath.Abs(top)

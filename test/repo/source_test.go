@@ -11,9 +11,6 @@ import (
 	"testing"
 )
 
-// maxLines is the maximum length of a file; aim for 400.
-const maxLines = 450
-
 // goFiles calls f for every Go file that is not generated.
 func goFiles(t *testing.T, f func(path string, src string)) {
 	t.Helper()

@@ -3,7 +3,6 @@ package client_test
 import (
 	"errors"
 	"os"
-	"reflect"
 	"slices"
 	"strings"
 	"testing"
@@ -88,26 +87,4 @@ func TestKinds_thatAreOnlyValidated(t *testing.T) {
 			t.Errorf("%+v", r)
 		}
 	}
-}
-
-// keys lists the keys of a type of package wire, with those below them.
-func keys(t reflect.Type, path string) (list []string) {
-	for i := range t.NumField() {
-		f := t.Field(i)
-		name, _, _ := strings.Cut(f.Tag.Get("yaml"), ",")
-		name = path + name
-		of := f.Type
-		if of.Kind() == reflect.Slice {
-			name += "[]"
-		}
-		for of.Kind() == reflect.Pointer || of.Kind() == reflect.Slice {
-			of = of.Elem()
-		}
-		if of.Kind() == reflect.Struct && of.PkgPath() == t.PkgPath() {
-			list = append(list, keys(of, name+".")...)
-			continue
-		}
-		list = append(list, name)
-	}
-	return list
 }
