@@ -26,6 +26,7 @@ const (
 
 // bench is a host with an agent. The test drives its passes and its clock.
 type bench struct {
+	output string // of every jail
 	*testing.T
 	machine    *memory.Host
 	dir        string // of the records
@@ -60,9 +61,10 @@ func (b *bench) options() jail.Options {
 	}
 	return jail.Options{
 		Driver: drv, Store: b.store(), Pool: pool, Node: b.node, Subnet: netip.MustParsePrefix("10.77.0.0/29"), MinReady: 5 * time.Second, HostPaths: []string{b.dir + "/allowed"},
-		Options: b.runOptions,
-		Now:     func() time.Time { return b.now },
-		Done:    func(r drift.Result) { b.results[r.Target] = r },
+		Options:   b.runOptions,
+		LastLines: func(string) string { return b.output },
+		Now:       func() time.Time { return b.now },
+		Done:      func(r drift.Result) { b.results[r.Target] = r },
 	}
 }
 

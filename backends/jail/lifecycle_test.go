@@ -275,3 +275,16 @@ func TestResolvConf_skipsUnreachableServers(t *testing.T) {
 	b.do(err)
 	b.equal("content", got, "nameserver 192.0.2.53\nsearch example.org\n")
 }
+
+func TestStatus_omitsTheOutputOfSensitiveJails(t *testing.T) {
+	for _, sensitive := range []bool{false, true} {
+		b := newBench(t)
+		b.output = "wrong password hunter2"
+		b.up("web", func(s *apijail.Spec) { s.Env = []apijail.EnvVar{{Name: "A", Value: "hunter2", Sensitive: sensitive}} })
+		b.do(b.machine.MarkExited(t.Context(), "keel-web", 1))
+		b.settle()
+		text, err := json.Marshal(b.first())
+		b.do(err)
+		b.equal("output in the status", strings.Contains(string(text), b.output), !sensitive)
+	}
+}

@@ -238,6 +238,7 @@ func TestImport(t *testing.T) {
 	}{
 		{"localhost/app:1", pack(), "does not match its digest"},
 		{"localhost/app:1", root, "not an OCI image"},
+		{"localhost/app:1", archive(link(tar.TypeSymlink, "index.json", dir+"/index.json"), link(tar.TypeSymlink, "blobs", dir+"/blobs")), "not an OCI image"},
 		{"localhost/app:1", oci, "<nil>"},
 		{"base/app", oci, "is an OCI image"},
 		{"base/app", nil, "is empty"},
