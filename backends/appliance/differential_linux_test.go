@@ -50,7 +50,7 @@ func formats(key, foreignKey string) []format {
 	}, {
 		name: "sshd config", path: "/etc/ssh/sshd_config", spec: keys, oracle: login,
 		valid: "Port 22\nPermitRootLogin no\n#PubkeyAuthentication no\nAuthorizedKeysFile .ssh/authorized_keys\nX11Forwarding yes\n",
-		extra: []string{"AuthorizedKeysFile /foreign.pub", "AuthorizedKeysFile .ssh/authorized_keys2", "AuthorizedKeysCommand /bin/cat /foreign.pub\nAuthorizedKeysCommandUser root", "StrictModes no", "Match User ops"},
+		extra: []string{"AuthorizedKeysFile /foreign.pub", "AuthorizedKeysFile .ssh/authorized_keys2", "AuthorizedKeysCommand /bin/cat /foreign.pub\nAuthorizedKeysCommandUser root", "StrictModes no", "AllowUsers root", "AllowGroups o*", "DenyUsers o?s", "DenyGroups ops", "Match User ops"},
 	}, {
 		name: "monit", header: "# written by keel\n", path: "/etc/monit/conf.d/keel.conf",
 		valid:  "check filesystem keel_disk_warn_root with path /\n  if space usage > 80% then alert\ncheck system keel_cpu\n  if cpu usage > 90% for 5 cycles then exec \"/bin/true\"\n    repeat every 30 cycles\n",

@@ -44,6 +44,7 @@ func readKeyPolicy(ctx context.Context, h observe.Host) keyPolicy {
 type account struct {
 	name, home   string
 	uid, gid     int
+	groups       []string
 	privateGroup bool // Debian's sshd allows such a group to write
 }
 
@@ -82,6 +83,11 @@ func (p keyPolicy) authorizedKeys(h observe.Host, user account) observe.Reading 
 		r.Value = keys
 	}
 	r.Unlisted = keys == nil && user.name != "root"
+	// An unknown field blocks writes, which must not prevent revoking a denied user's keys.
+	revoked := h.Spec.Get(r.Path...) != nil && len(h.Spec.Strings(r.Path...)) == 0
+	if err == nil && keys != nil && !revoked {
+		err = p.config.CheckLogin(user.name, user.uid, user.groups)
+	}
 	switch {
 	case p.problem != nil:
 		r.Value = *p.problem

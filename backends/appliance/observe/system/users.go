@@ -48,6 +48,7 @@ func ReadUsers(ctx context.Context, h observe.Host) []observe.Reading {
 		user := account{name: name, home: path.Join("/", entry[5]), privateGroup: primary[entry[3]] == name}
 		user.uid, _ = accounts.Number(entry[2]) // validated by Irregular
 		user.gid, _ = accounts.Number(entry[3])
+		user.groups = append(slices.Clone(lists[name]), primary[entry[3]])
 		keys := policy.authorizedKeys(h, user)
 		_, unknown := keys.Value.(drift.Unknown)
 		shell := observe.Found(entry[6], source, "users", name, "shell")

@@ -1,0 +1,78 @@
+package accounts
+
+import (
+	"fmt"
+	"path"
+	"slices"
+	"strings"
+)
+
+// CheckLogin returns an error if sshd's login policy may reject a user who has a valid key.
+// The groups include the primary one. An AllowUsers entry for some source hosts is sufficient.
+func (c SSHDConfig) CheckLogin(user string, uid int, groups []string) error {
+	listsUser := func(patterns []string) bool {
+		return slices.ContainsFunc(patterns, func(pattern string) bool {
+			if at := strings.LastIndexByte(pattern, '@'); at >= 0 {
+				pattern = pattern[:at]
+			}
+			return matchesAny(pattern, user)
+		})
+	}
+	listsGroup := func(patterns []string) bool {
+		return slices.ContainsFunc(patterns, func(pattern string) bool { return matchesAny(pattern, groups...) })
+	}
+	for _, rule := range []struct {
+		keyword    string
+		cumulative bool
+		rejects    func(args []string) bool
+	}{
+		{"DenyUsers", true, listsUser},
+		{"AllowUsers", true, func(args []string) bool { return !listsUser(args) }},
+		{"DenyGroups", true, listsGroup},
+		{"AllowGroups", true, func(args []string) bool { return !listsGroup(args) }},
+		{"PermitRootLogin", false, func(args []string) bool { return uid == 0 && strings.EqualFold(args[0], "no") }},
+		{"AuthenticationMethods", false, func(args []string) bool { return args[0] != "any" && !matchesAny("*publickey*", args...) }},
+	} {
+		for _, args := range c.candidates(user, rule.keyword, rule.cumulative) {
+			if len(args) == 0 || rule.rejects(args) {
+				return fmt.Errorf("sshd's %s may prevent %s from logging in with a key: check it with sshd -T -C user=%[2]s", rule.keyword, user)
+			}
+		}
+	}
+	return nil
+}
+
+// candidates returns the values that a keyword can have for a user, depending on the
+// connection. Values in Match blocks replace the global ones. An unparsable value is nil.
+func (c SSHDConfig) candidates(user, keyword string, cumulative bool) (values [][]string) {
+	var global, matched []string
+	add := func(list *[]string, args []string) {
+		if cumulative || *list == nil {
+			*list = append(*list, args...)
+		}
+	}
+	for _, s := range c.settings {
+		switch possibly, certainly := s.applies(user); {
+		case !possibly || !strings.EqualFold(s.name, keyword):
+		case !certainly || s.args == nil:
+			values = append(values, s.args)
+		case s.match == nil:
+			add(&global, s.args)
+		default:
+			add(&matched, s.args)
+		}
+	}
+	switch {
+	case matched != nil:
+		return append(values, matched)
+	case global != nil:
+		return append(values, global)
+	}
+	return values
+}
+
+// matchesAny reports whether a name matches an sshd pattern, in which only * and ? are special.
+func matchesAny(pattern string, names ...string) bool {
+	pattern = strings.NewReplacer(`\`, `\\`, `[`, `\[`).Replace(pattern)
+	return slices.ContainsFunc(names, func(name string) bool { ok, _ := path.Match(pattern, name); return ok })
+}
