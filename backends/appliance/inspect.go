@@ -126,6 +126,11 @@ func inspect(ctx context.Context, h observe.Host, secrets string) (i inspection,
 		}
 		problems := i.spec.Validate()
 		if len(problems) == 0 {
+			// Without the switch, a monitor section would declare that monitoring is off.
+			if i.spec.Has("monitor") && !i.spec.Has("monitor", "enabled") &&
+				i.drop(document.Problem{Path: document.Path{"monitor"}, Reason: "monitor.enabled is not inferred"}) {
+				continue
+			}
 			h.Spec = i.spec
 			if err := checkDerived(ctx, h); err != nil {
 				i.omit(err, "appliance", "installation", "overlays", "firewall")
