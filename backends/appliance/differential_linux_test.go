@@ -53,7 +53,7 @@ func formats(key, foreignKey string) []format {
 		extra: []string{"AuthorizedKeysFile /foreign.pub", "AuthorizedKeysFile .ssh/authorized_keys2", "AuthorizedKeysCommand /bin/cat /foreign.pub\nAuthorizedKeysCommandUser root", "StrictModes no", "AllowUsers root", "AllowGroups o*", "DenyUsers o?s", "DenyGroups ops", "Match User ops"},
 	}, {
 		name: "monit", header: "# written by keel\n", path: "/etc/monit/conf.d/keel.conf",
-		valid:  "check filesystem keel_disk_warn_root with path /\n  if space usage > 80% then alert\ncheck system keel_cpu\n  if cpu usage > 90% for 5 cycles then exec \"/bin/true\"\n    repeat every 30 cycles\n",
+		valid:  "check filesystem keel_disk_warn_root with path /\n  if space usage > 80%" + monitAlert("disk --path /") + "check system keel_cpu\n  if cpu usage > 90% for 5 cycles" + monitAlert("cpu"),
 		spec:   "monitor: {enabled: true, checks: {disk: {warn: 80}, cpu: {warn: 90, for_minutes: 10}}, notify: {webhook: {url: {file: /u}}}}",
 		oracle: `monit -t >/dev/null && monit -vt | sed -n 's/ then .*//p; /Every/p' | grep -E 'usage|Every' | sort -u`,
 		extra:  []string{"if cpu usage < 90% then alert", "every 9 cycles", "if space usage gt 80% then alert", "set daemon 5", "# comment"},

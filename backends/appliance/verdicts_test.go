@@ -120,7 +120,7 @@ func TestVerdicts(t *testing.T) {
 		{"peer removed at run time", wgSpec, wgUp, wgShow(""), "allowed_ips: drift"},
 		{"peer added at run time", wgSpec, wgUp, wgShow(peer + "X" + peer[1:]), "unconfigured_peers: drift (X"},
 		{"inverted Monit test", cpuSpec, tree{checks: cpu + "< 90% then alert\n"}, nil, "warn: drift (cpu < 90)"},
-		{"Monit operator as a word", cpuSpec, tree{checks: cpu + "gt 90% then alert\n"}, nil, ""},
+		{"Monit operator as a word", cpuSpec, tree{checks: cpu + "gt 90%" + monitAlert("cpu")}, nil, ""},
 		{"copy of the zone", "locale: {timezone: Asia/Tokyo}", zone("TZif\x001"), nil, ""},
 		{"copy of another zone", "locale: {timezone: Asia/Tokyo}", zone("TZif\x002"), nil, "timezone: drift"},
 		{"link to a missing zone", "locale: {timezone: Asia/Seoul}", zone("-> /usr/share/zoneinfo/Asia/Seoul"), nil, "drift (UTC)"},

@@ -95,6 +95,7 @@ func (a appliance) manualEdits(t *testing.T) {
 		{"echo LANG=C >>/etc/default/locale", "locale.lang: drift"},
 		{"sed -i 's/^root:.*/&, x@example.net/' /etc/aliases; newaliases", "security.alerts: drift"},
 		{"sed -i 's/> 99%/< 99%/' /etc/monit/conf.d/keel.conf", "monitor.checks.cpu.warn: drift"},
+		{"sed -i 's/keel notify/true/' /etc/monit/conf.d/keel.conf", "unexpected alert command"},
 		{"systemctl stop monit", "monitor.enabled: drift"},
 		{"echo broken >>/etc/keel/monit/keel-manifest.conf", "\n  -broken\n"},
 		{"rm /etc/monit/conf.d/keel-manifest.conf", "derived.monit.included: drift"},

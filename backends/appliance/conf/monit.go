@@ -8,8 +8,7 @@ import (
 	"strings"
 )
 
-// A MonitService is a service entry with its tests. Actions are not kept, since they may
-// contain passwords.
+// A MonitService is a service entry with its tests.
 type MonitService struct {
 	Type   string // filesystem, system or network
 	Name   string
@@ -24,6 +23,9 @@ type MonitTest struct {
 	Limit    float64 // percent, load per core, or bytes per second
 	Cycles   int     // consecutive failures before the action
 	Minutes  int     // from a preceding "# for_minutes: 5" comment, else 0
+
+	// The commands that the test runs, if any. They may contain passwords: never print them.
+	OnFailure, OnRecovery string
 }
 
 // monitToken matches a comment, a quoted string, an operator, a word, or a stray character.
@@ -45,14 +47,16 @@ func ParseMonitSettings(text string) (settings []Directive) {
 // The statements that ParseMonitChecks accepts. They match tokens joined by spaces.
 const (
 	monitOperator = `(>=|<=|==|!=|[<>=]|gt|ge|lt|le|eq|ne|greater|less)(?: than)?`
-	monitAction   = `then (?:alert|exec "/[\w./-]+(?: [^"'\\]*)?"(?: repeat every [1-9][0-9]* cycles?)?) `
+	monitAction   = `then (?:alert|exec "(/[\w./-]+(?: [^"'\\]*)?)"(?: repeat every [1-9][0-9]* cycles?)?) `
 )
 
 var (
 	monitHTTPD = regexp.MustCompile(`(?i)^set httpd unixsocket /[\w./]+ uid root gid root permission 0600 allow localhost `)
 	monitCheck = regexp.MustCompile(`(?i)^check (?:(system) (\w+)|(filesystem) (\w+) (?:with )?path (/[\w.+~/-]*|"/[^"]*")|(network) (\w+) (?:with )?interface ([a-z][\w.-]*|"[\w.-]+")) `)
 	monitIf    = regexp.MustCompile(`(?i)^if (?:failed (link)|(space|inode|memory|swap|cpu) (?:usage )?` + monitOperator + ` ([0-9]+(?:\.[0-9]+)?) %|(loadavg) \(1min\) per core ` + monitOperator + ` ([0-9]+(?:\.[0-9]+)?)|(upload|download) ` + monitOperator + ` ([0-9]+) ([km]?)b/s) `)
-	monitThen  = regexp.MustCompile(`(?i)^(?:(?:for )?([0-9]+) cycles? )?` + monitAction + `(?:else if succeeded ` + monitAction + `)?`)
+	monitThen  = regexp.MustCompile(`(?i)^` + monitAction)
+	monitFor   = regexp.MustCompile(`(?i)^(?:for )?([0-9]+) cycles? `)
+	monitElse  = regexp.MustCompile(`(?i)^else if succeeded ` + monitAction)
 )
 
 // ParseMonitChecks parses the resource checks that Keel writes, in any equivalent layout.
@@ -129,10 +133,11 @@ func (p *monitParser) accept(statement *regexp.Regexp) []string {
 
 func (p *monitParser) test() (t MonitTest, ok bool) {
 	t = MonitTest{Cycles: 1, Minutes: p.minutes[p.offset]}
-	condition, action := p.accept(monitIf), p.accept(monitThen)
+	condition, cycles, action := p.accept(monitIf), p.accept(monitFor), p.accept(monitThen)
 	if condition == nil || action == nil {
 		return t, false
 	}
+	t.OnFailure, t.OnRecovery = cmp.Or(action...), cmp.Or(p.accept(monitElse)...)
 	t.Resource = strings.ToLower(condition[0])
 	if len(condition) > 2 {
 		symbols := map[string]string{"gt": ">", "greater": ">", "ge": ">=", "lt": "<", "less": "<", "le": "<=", "eq": "=", "==": "=", "ne": "!="}
@@ -142,9 +147,9 @@ func (p *monitParser) test() (t MonitTest, ok bool) {
 	if len(condition) > 3 {
 		t.Limit *= map[string]float64{"k": 1 << 10, "m": 1 << 20}[strings.ToLower(condition[3])]
 	}
-	if len(action) == 0 {
+	if cycles == nil {
 		return t, true
 	}
-	t.Cycles, ok = number(action[0], 64)
+	t.Cycles, ok = number(cycles[0], 64)
 	return t, ok && t.Cycles > 0
 }

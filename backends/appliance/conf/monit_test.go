@@ -30,9 +30,9 @@ check network keel_network_eth0 with interface eth0
 func TestParseMonitChecks(t *testing.T) {
 	got, err := ParseMonitChecks(monitChecks)
 	want := []MonitService{
-		{"filesystem", "keel_disk_warn_root", "/srv/my data", []MonitTest{{"space", ">", 80, 5, 5}, {"inode", "<", 90, 1, 0}}},
-		{"system", "keel_load", "", []MonitTest{{"loadavg", ">", 2.5, 10, 0}}},
-		{"network", "keel_network_eth0", "eth0", []MonitTest{{"link", "", 0, 1, 0}, {"upload", ">", 2048, 1, 0}}},
+		{"filesystem", "keel_disk_warn_root", "/srv/my data", []MonitTest{{"space", ">", 80, 5, 5, "/usr/bin/curl " + secret, "/bin/true"}, {"inode", "<", 90, 1, 0, "", ""}}},
+		{"system", "keel_load", "", []MonitTest{{"loadavg", ">", 2.5, 10, 0, "", ""}}},
+		{"network", "keel_network_eth0", "eth0", []MonitTest{{"link", "", 0, 1, 0, "", ""}, {"upload", ">", 2048, 1, 0, "", ""}}},
 	}
 	if diff := cmp.Diff(want, got); diff != "" || err != nil {
 		t.Errorf("%v, -want +got:\n%s", err, diff)

@@ -33,9 +33,9 @@ func (w *writer) line(format string, args ...any) { _, _ = fmt.Fprintf(w, format
 
 // alert writes a test that notifies on failure, hourly while it lasts, and on recovery.
 func (w *writer) alert(test, level, args string) {
-	w.line(`    if %s then exec "%s notify --level %s --check %s"`, test, w.Keel, level, args)
+	w.line(`    if %s then exec "%s"`, test, w.notifyCommand(level, args))
 	w.line("        repeat every %d cycles", max(1, (3600+w.Cycle/2)/w.Cycle))
-	w.line(`    else if succeeded then exec "%s notify --level recovery --check %s"`, w.Keel, args)
+	w.line(`    else if succeeded then exec "%s"`, w.notifyCommand("recovery", args))
 }
 
 // sustained is alert for a test that must fail for some minutes.

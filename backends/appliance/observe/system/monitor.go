@@ -32,11 +32,16 @@ func ReadMonitor(ctx context.Context, h observe.Host) []observe.Reading {
 	}
 	settings, problem := monit.ReadSettings(h)
 	enabled := observe.Found(true, file.Source, "monitor", "enabled")
+	edited := slices.IndexFunc(services, func(s conf.MonitService) bool {
+		return slices.ContainsFunc(s.Tests, func(t conf.MonitTest) bool { return !settings.Notifies(s, t) })
+	})
 	switch {
 	case problem != nil:
 		enabled.Value = *problem
 	case !settings.Includes(monit.ChecksFile):
 		enabled.Value, enabled.Hint = false, fmt.Sprintf("%s does not include %s", h.DisplayPath(monit.ControlFile), file.Source)
+	case edited >= 0:
+		enabled.Value = "true, but " + services[edited].Name + " has an unexpected alert command"
 	case h.Booted():
 		running, err := monit.Running(ctx, h)
 		if err != nil {

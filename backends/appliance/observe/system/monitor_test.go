@@ -28,7 +28,7 @@ check network keel_network_eth0 with interface eth0
     if download > 50000000 B/s for 5 cycles then exec "/bin/x"
 check system other
 `
-	const checks = `monitor.enabled true
+	const checks = `monitor.enabled true, but keel_disk_warn_root has an unexpected alert command
 monitor.checks.disk.warn 75
 monitor.checks.disk.critical 88, 90
 monitor.checks.memory.warn 85
