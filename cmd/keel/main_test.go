@@ -15,7 +15,7 @@ func build(t *testing.T, dir string, args ...string) string {
 	program := filepath.Join(t.TempDir(), "keel")
 	cmd := exec.CommandContext(t.Context(), "go", append([]string{"build", "-buildvcs=false", "-o", program}, args...)...)
 	cmd.Dir = dir
-	cmd.Env = append(os.Environ(), "CGO_ENABLED=0", "GOWORK=off", "GOFLAGS=", "GOPROXY=off")
+	cmd.Env = append(os.Environ(), "CGO_ENABLED=0", "GOWORK=off", "GOPROXY=off")
 	if out, err := cmd.CombinedOutput(); err != nil {
 		t.Fatalf("go build in %s: %v\n%s", dir, err, out)
 	}
@@ -112,7 +112,7 @@ func TestKeel_privateBuild(t *testing.T) {
 	keel := filepath.Join(private, "keel")
 	cmd := exec.CommandContext(t.Context(), "sh", "-ec", commands(t))
 	cmd.Dir = private
-	cmd.Env = append(os.Environ(), "GOWORK=off", "GOFLAGS=-buildvcs=false", "GOPROXY=off")
+	cmd.Env = append(os.Environ(), "GOWORK=off", "GOFLAGS=-buildvcs=false "+os.Getenv("GOFLAGS"), "GOPROXY=off")
 	if out, err := cmd.CombinedOutput(); err != nil {
 		t.Fatalf("%s: %v\n%s", commands(t), err, out)
 	}
