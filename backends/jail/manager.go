@@ -76,6 +76,7 @@ func NewManager(ctx context.Context, o Options) (*Manager, error) {
 	m := &Manager{options: o, host: &hostCache{drv: o.Driver}, targets: make(map[string]*target, len(records)),
 		readErr: readErr, since: o.Now(), snapshots: make(map[string]snapshot, len(records))}
 	m.loop.Begin = func(context.Context, int) { m.host.forget() } // list the host once in a pass
+	m.loop.Schedule.Coalesce = true
 	m.loop.Deadline, m.loop.Options, m.loop.Done, m.loop.Now = Deadline, o.Options, m.done, o.Now
 	m.loop.Refresh, m.loop.Poll = m.retryUnreadable, interval
 	for _, r := range records {

@@ -47,10 +47,14 @@ type Item struct {
 // use.
 type Schedule struct {
 	Backoff Backoff // after failures; Reset is not used; zero: the target's interval
+	// Coalesce shortens a target's interval so that it joins the next regular pass. Set it
+	// if the cost of a pass is mostly an observation that its targets share.
+	Coalesce bool
 
 	entries map[string]*entry
 	queue   queue
 	last    time.Time // latest time passed in
+	batch   time.Time // the next regular pass, for Coalesce
 }
 
 // An entry is the state of one target.
@@ -222,6 +226,10 @@ func (s *Schedule) complete(e *entry, err error, final func(error) bool, now tim
 	case err != nil && s.Backoff.Max > 0 && (final == nil || !final(err)):
 		retry = s.Backoff.Started(e.retry, now)
 		trigger, due = Retry, retry.Until
+	case s.Coalesce && s.batch.After(now) && s.batch.Before(due):
+		due = s.batch
+	default:
+		s.batch = due
 	}
 	if e.index < 0 {
 		e.waited, e.retry = waited, retry
