@@ -27,7 +27,7 @@ show() {
 	echo "\$ $*"
 	status=0
 	"$@" >/run/output 2>&1 || status=$?
-	sed -E 's/pid([ =])[0-9]+/pid\1N/' /run/output
+	sed -E '/^Waiting: /d; s/pid([ =])[0-9]+/pid\1N/' /run/output
 	[ $status = 0 ] || echo "exit $status"
 }
 service() { # as service(8) does
