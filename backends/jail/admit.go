@@ -84,6 +84,9 @@ func (m *Manager) update(ctx context.Context, l *listing, r, next Record, recrea
 	immutable := apijail.Transition(r.Spec, next.Spec)
 	if immutable == nil && r.imageID() == next.imageID() && !r.Deleting {
 		r.Outdated = r.Outdated || needsRestart(&r.Spec.Spec, &next.Spec.Spec)
+		if !sameJSON(r.Spec.Spec, next.Spec.Spec) {
+			r.Failed = ""
+		}
 		r.Spec, r.Next = next.Spec, nil
 		if r.Finished != nil && !r.staysStopped(exitOf(r.Finished.Code)) {
 			r.Finished = nil

@@ -17,7 +17,7 @@ func (m *Manager) Stop(ctx context.Context, name string) (drift.Result, error) {
 // Start starts a jail that was stopped or has finished.
 func (m *Manager) Start(ctx context.Context, name string) (drift.Result, error) {
 	return m.control(ctx, name, func(r *Record) {
-		if r.Stopped || r.Finished != nil {
+		if r.Stopped || r.Failed != "" || r.Finished != nil {
 			r.restart()
 		}
 	})
@@ -28,7 +28,7 @@ func (m *Manager) Restart(ctx context.Context, name string) (drift.Result, error
 	return m.control(ctx, name, (*Record).restart)
 }
 
-func (r *Record) restart() { r.Stopped, r.Finished, r.Outdated = false, nil, true }
+func (r *Record) restart() { r.Stopped, r.Failed, r.Finished, r.Outdated = false, "", nil, true }
 
 func (m *Manager) control(ctx context.Context, name string, edit func(*Record)) (drift.Result, error) {
 	changed := false

@@ -123,8 +123,12 @@ func (m *Manager) failLiveness(watching context.Context, name string, cause erro
 			return err // the result is for an earlier command
 		}
 		t := m.targets[name]
-		t.unhealthy = "liveness probe failed: " + cause.Error()
-		return t.record(ctx, func(r *Record) { r.Outdated, r.Stopped = true, r.Spec.Spec.RestartPolicy == apijail.Never })
+		reason := "liveness probe failed: " + cause.Error()
+		if t.rec.Spec.Spec.RestartPolicy == apijail.Never {
+			return t.record(ctx, func(r *Record) { r.Outdated, r.Failed = true, document.Printable(reason) })
+		}
+		t.unhealthy = reason
+		return t.record(ctx, func(r *Record) { r.Outdated = true })
 	})
 }
 

@@ -203,7 +203,9 @@ func (t *target) activity() (message string, progressing bool) {
 	case t.shutdown:
 		return "the host is shutting down", false
 	case t.rec.Stopped:
-		return cmp.Or(t.unhealthy, "stopped until keel start"), false
+		return "stopped until keel start", false
+	case t.rec.Failed != "":
+		return t.rec.Failed, false
 	case t.rec.Outdated:
 		return "restarting", true
 	case t.phase() == jailapi.Pending:

@@ -41,6 +41,8 @@ type Record struct {
 	Outdated bool `json:"outdated,omitempty" yaml:"outdated,omitempty"`
 	// Stopped is set by keel stop.
 	Stopped bool `json:"stopped,omitempty" yaml:"stopped,omitempty"`
+	// Failed is the liveness failure that stopped the jail under restartPolicy Never.
+	Failed string `json:"failed,omitempty" yaml:"failed,omitempty"`
 	// Finished is set once the restart policy leaves the command stopped.
 	Finished *finishedRun `json:"finished,omitempty" yaml:"finished,omitempty"`
 	// Next replaces this record after its image is present and this jail is deleted.

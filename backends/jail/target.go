@@ -70,7 +70,7 @@ func (t *target) ID() string { return targetID(t.name()) }
 func (t *target) Forget() { t.host.forget() }
 
 // halted reports whether the jail must not run.
-func (t *target) halted() bool { return t.rec.Stopped || t.shutdown }
+func (t *target) halted() bool { return t.rec.Stopped || t.rec.Failed != "" || t.shutdown }
 
 func (t *target) link() driver.Link { return linkOf(t.Node, &t.rec) }
 
