@@ -19,4 +19,14 @@ func TestFaults(t *testing.T) {
 		node.fails("systemctl restart keel-jail-agent; "+apply, "liveness probe failed")
 		node.prints(node.declare("sick", "sleep 1d", "restartPolicy: Never")+"; keel get jail/sick", "Running")
 	})
+	run("a superseded request fails", func(node host) {
+		const deaf, grace = "trap '' TERM; touch /dev/shm/up; sleep 1d", "stopGracePeriod: 2m"
+		const waiting = " >log 2>&1 & until grep -qs Waiting log; do sleep 0.1; done; "
+		const result = "; if wait $!; then echo succeeded; fi; cat log; rm log"
+		node.sh(node.declare("race", deaf, "readinessProbe: {tcpSocket: {port: 1}}") + "; cp race.yaml unready.yaml")
+		ready := node.declare("race", deaf, grace, "readinessProbe: {exec: {command: [test, -e, /dev/shm/up]}, timeoutSeconds: 9}")
+		node.prints("keel apply -f unready.yaml --wait"+waiting+ready+result, "another request has replaced the spec")
+		node.prints("keel stop race"+waiting+"(keel start race >/dev/null 2>&1 &); until keel get jail/race | grep -q restarting; do sleep 0.1; done; "+
+			node.declare("race", deaf, "stopGracePeriod: 1s")+result, "another request has started")
+	})
 }

@@ -62,7 +62,13 @@ func (s *Settings) change(ctx context.Context, env plugin.Env, pattern, name str
 	}
 	done := false
 	if done, r.Err = check(&applied.JailStatus, nil); !done {
-		r.Err = s.await(ctx, env, &applied.JailStatus, check)
+		r.Err = s.await(ctx, env, &applied.JailStatus, func(now *jailapi.JailStatus, err error) (bool, error) {
+			done, err := check(now, err)
+			if done && err == nil {
+				err = superseded(pattern, body, now)
+			}
+			return done, err
+		})
 	}
 	return r
 }
