@@ -81,6 +81,8 @@ func (m *Manager) admit(ctx context.Context, cache *hostCache, j *apijail.Jail, 
 
 // update changes the record of an existing jail in place, or schedules next to replace it.
 func (m *Manager) update(ctx context.Context, l *listing, r, next Record, recreate bool) (Record, error) {
+	r.HadSecrets = r.HadSecrets || r.Spec.Spec.Sensitive() && !next.Spec.Spec.Sensitive()
+	next.HadSecrets = r.HadSecrets
 	immutable := apijail.Transition(r.Spec, next.Spec)
 	if immutable == nil && r.imageID() == next.imageID() && !r.Deleting {
 		r.Outdated = r.Outdated || needsRestart(&r.Spec.Spec, &next.Spec.Spec)

@@ -45,6 +45,8 @@ type Record struct {
 	Failed string `json:"failed,omitempty" yaml:"failed,omitempty"`
 	// Finished is set once the restart policy leaves the command stopped.
 	Finished *finishedRun `json:"finished,omitempty" yaml:"finished,omitempty"`
+	// HadSecrets is set if an earlier spec had sensitive values, which the output may still contain.
+	HadSecrets bool `json:"had_secrets,omitempty" yaml:"had_secrets,omitempty"`
 	// Next replaces this record after its image is present and this jail is deleted.
 	Next *Record `json:"next,omitempty" yaml:"next,omitempty"`
 	// Deleting is set before anything is deleted.

@@ -363,7 +363,7 @@ func (t *target) observeRunning(s *sides, l *listing) {
 
 // lastLines returns the end of the output, unless the command may have printed a secret.
 func (t *target) lastLines() string {
-	if t.LastLines == nil || t.rec.Spec.Spec.Sensitive() {
+	if t.LastLines == nil || t.rec.HadSecrets || t.rec.Spec.Spec.Sensitive() {
 		return ""
 	}
 	return t.LastLines(HostName(t.name()))

@@ -29,4 +29,10 @@ func TestFaults(t *testing.T) {
 		node.prints("keel stop race"+waiting+"(keel start race >/dev/null 2>&1 &); until keel get jail/race | grep -q restarting; do sleep 0.1; done; "+
 			node.declare("race", deaf, "stopGracePeriod: 1s")+result, "another request has started")
 	})
+	run("a removed secret stays out of the status", func(node host) {
+		node.fails(node.declare("leak", "echo $P; exit 1", "env: [{name: P, value: hunter2, sensitive: true}]")+" --wait", `status 1 \(see`)
+		node.fails(node.declare("leak", "exit 2")+" --wait", `status 2 \(see`)
+		node.fails(node.declare("leak", "exit 3", "network: {address: 10.77.0.99/22}")+" --wait --recreate", `status 3 \(see`)
+		node.sh("keel delete jail/leak --wait")
+	})
 }
