@@ -35,4 +35,8 @@ func TestFaults(t *testing.T) {
 		node.fails(node.declare("leak", "exit 3", "network: {address: 10.77.0.99/22}")+" --wait --recreate", `status 3 \(see`)
 		node.sh("keel delete jail/leak --wait")
 	})
+	run("a volume that the runtime would hide is rejected", func(node host) {
+		node.fails(node.declare("hidden", "sleep 1d", "volumes: [{name: hidden, mountPath: /sys/data, size: 1M}]"), "/sys would hide")
+		node.sh("keel delete jail/hidden --wait")
+	})
 }

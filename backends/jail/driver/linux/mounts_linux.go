@@ -65,6 +65,11 @@ func (m mounts) Mount(ctx context.Context, source, root, path string, readOnly b
 	if err := apijail.CheckMountPath(inside); err != nil {
 		return fmt.Errorf("leads to %s, which %w", inside, err)
 	}
+	for _, dir := range []string{"/proc", "/sys"} {
+		if strings.HasPrefix(inside+"/", dir+"/") {
+			return fmt.Errorf("the jail's %s would hide the volume: choose another mountPath", dir)
+		}
+	}
 	list, err := m.List(ctx)
 	if err != nil {
 		return err
