@@ -39,4 +39,9 @@ func TestFaults(t *testing.T) {
 		node.fails(node.declare("hidden", "sleep 1d", "volumes: [{name: hidden, mountPath: /sys/data, size: 1M}]"), "/sys would hide")
 		node.sh("keel delete jail/hidden --wait")
 	})
+	run("a removed file disappears, unless the image has it", func(node host) {
+		node.sh("touch /var/db/keel/data/base+busybox/fs/empty")
+		node.sh(node.declare("files", "sleep 1d", "files: [{path: /etc/nologin, content: x}, {path: /empty, content: x}]"))
+		node.sh(node.declare("files", "sleep 1d") + "; keel exec files -- test ! -e /etc/nologin -a -e /empty")
+	})
 }

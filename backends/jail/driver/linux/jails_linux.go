@@ -309,11 +309,15 @@ func (j jails) runAlone(ctx context.Context, name, dir string, b bundle, c drive
 
 func (j jails) Destroy(ctx context.Context, name string) (err error) {
 	defer wrap(&err, "destroy jail", name)
-	if _, err := j.load(name); err != nil {
+	b, err := j.load(name)
+	if err != nil {
 		return err
 	}
 	if err := j.kill(ctx, name); err != nil {
 		return err
+	}
+	for _, file := range b.Files {
+		_ = j.removeFileMountPoint(b.Root, file) // a damaged root must not prevent the stop
 	}
 	// The kernel would remove the veth pair with the namespace, but only some time later.
 	if err := detachJail(name); err != nil {

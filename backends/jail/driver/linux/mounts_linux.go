@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 
@@ -95,6 +96,34 @@ func makeMountPoint(root, path string) error {
 		return err
 	}
 	return errors.Join(dir.MkdirAll("."+path, 0o755), dir.Close())
+}
+
+// removeFileMountPoint removes the empty file that runc creates where the image has none. It would
+// otherwise remain after the file is removed from the spec.
+func (s *system) removeFileMountPoint(root, path string) error {
+	target, err := securejoin.SecureJoin(root, path)
+	if err != nil {
+		return err
+	}
+	var set driver.Dataset
+	dataset, inside := filepath.Dir(root), strings.TrimPrefix(target, root)
+	if err := readJSON(dataset+metaFile, &set); err != nil {
+		return err
+	}
+	if _, err := os.Lstat(datasets{s}.Path(set.Origin) + inside); !errors.Is(err, os.ErrNotExist) {
+		return err
+	}
+	// A file in a volume is not in the overlay's upper directory.
+	for _, file := range []string{target, dataset + "/upper" + inside} {
+		if info, err := os.Lstat(file); err != nil || !info.Mode().IsRegular() || info.Size() > 0 {
+			return err
+		}
+	}
+	dir, err := os.OpenRoot(root)
+	if err != nil {
+		return err
+	}
+	return errors.Join(dir.Remove("."+inside), dir.Close())
 }
 
 // openDir fails on any symlink, which a jail that shares a host directory could have planted.
