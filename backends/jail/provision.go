@@ -123,6 +123,9 @@ func (p *plan) bringUp(undo bool) {
 	p.publish(up)
 	started, cmd := false, t.rec.command()
 	p.try(up, fmt.Sprintf("start %s in %s", cmd.Argv[0], p.host), writes("running"), func(ctx context.Context) error {
+		if d.QuotaNotEnforced != "" {
+			_ = t.Store.reserve(ctx) // the next start tries again
+		}
 		t.signalled = time.Time{}
 		err := d.Jails.Start(ctx, p.host, cmd)
 		started = err == nil

@@ -4,8 +4,10 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"slices"
 	"strings"
@@ -184,11 +186,30 @@ func (s *Store) Save(ctx context.Context, r *Record) error {
 		return fmt.Errorf("write record of %s: %w", name, err)
 	}
 	mode := fs.FileMode(0o600)
-	_, err = s.files.Put(ctx, "/"+name+suffix, bytes.NewReader(data), host.Attr{Mode: &mode, Private: true})
+	write := func() error {
+		_, err := s.files.Put(ctx, "/"+name+suffix, bytes.NewReader(data), host.Attr{Mode: &mode, Private: true})
+		return err
+	}
+	if err = write(); host.IsNoSpace(err) && (r.Stopped || r.Deleting) {
+		_, _ = s.files.Remove(reserveFile) // if this fails, so does the write
+		err = write()
+	}
 	if err != nil {
 		return fmt.Errorf("write record of %s: %w", name, err)
 	}
 	return nil
+}
+
+const reserveFile, reserveSize = "/.reserve", 2 << 20
+
+// reserve sets space aside, so that a jail that has filled the disk can still be stopped or
+// deleted. The content is random, because the file system may compress it.
+func (s *Store) reserve(ctx context.Context) error {
+	_, err := s.files.Lstat(reserveFile)
+	if host.IsMissing(err) {
+		_, err = s.files.Put(ctx, reserveFile, io.LimitReader(rand.Reader, reserveSize), host.Attr{Private: true})
+	}
+	return err
 }
 
 // Remove deletes the record of a jail. A missing record is not an error.

@@ -44,4 +44,11 @@ func TestFaults(t *testing.T) {
 		node.sh(node.declare("files", "sleep 1d", "files: [{path: /etc/nologin, content: x}, {path: /empty, content: x}]"))
 		node.sh(node.declare("files", "sleep 1d") + "; keel exec files -- test ! -e /etc/nologin -a -e /empty")
 	})
+	run("a jail that fills the disk can be stopped and deleted", func(node host) {
+		for _, stop := range []string{"keel stop full; ", ""} {
+			node.sh(node.declare("full", "sleep 1d", "resources: {cpu: 1, memory: 1G}"))
+			node.fails("keel exec full -- dd if=/dev/zero of=/fill bs=1M", "No space left")
+			node.sh(stop + "keel delete jail/full --wait")
+		}
+	})
 }
