@@ -4,7 +4,11 @@ import (
 	"crypto/sha256"
 	"encoding/base64"
 	"encoding/binary"
+	"math"
+	"net/netip"
 	"regexp"
+	"slices"
+	"strconv"
 	"strings"
 )
 
@@ -83,7 +87,42 @@ func (k Key) ValidOptions() bool {
 		if m == nil || m[1] != "" && seen[strings.ToLower(m[1])] {
 			return false
 		}
-		seen[strings.ToLower(m[1])], rest = true, rest[len(m[0]):]
+		name, value, _ := strings.Cut(strings.ToLower(strings.TrimSuffix(m[0], ",")), "=")
+		if !validOptionValue(name, strings.Trim(value, `"`)) {
+			return false
+		}
+		seen[name], rest = true, rest[len(m[0]):]
+	}
+	return !seen["principals"] || seen["cert-authority"]
+}
+
+// expiryTime has the ranges of strptime(3), which accepts February 31.
+var expiryTime = regexp.MustCompile(`^\d{4}(0[1-9]|1[0-2])(0[1-9]|[12]\d|3[01])(([01]\d|2[0-3])[0-5]\d([0-5]\d|6[01])?)?z?$`)
+
+// validOptionValue checks the value of a well-formed option. Both are in lower case.
+func validOptionValue(name, value string) bool {
+	switch name {
+	case "from":
+		return !slices.ContainsFunc(strings.Split(value, ","), invalidSource)
+	case "expiry-time":
+		return expiryTime.MatchString(value)
+	case "permitopen", "permitlisten":
+		port, err := strconv.Atoi(value[strings.LastIndex(value, ":")+1:])
+		return err != nil || port > 0 && port <= math.MaxUint16 // not a number: "*" or a service name
 	}
 	return true
+}
+
+// invalidSource reports whether an entry makes sshd reject the whole from list: it is empty,
+// or a network whose prefix length does not fit its address.
+func invalidSource(entry string) bool {
+	entry = strings.TrimPrefix(entry, "!")
+	address, length, _ := strings.Cut(entry, "/")
+	ip, ipErr := netip.ParseAddr(address)
+	bits, bitsErr := strconv.ParseUint(length, 10, 8)
+	if ipErr != nil || bitsErr != nil || bits > 128 {
+		return entry == "" // anything else is a pattern
+	}
+	network, err := ip.Prefix(int(bits))
+	return err != nil || network.Addr() != ip.WithZone("")
 }

@@ -27,7 +27,7 @@ func parseKeys(text string) ([]accounts.Key, error) {
 		case !ok || !k.Complete():
 			return keys, fmt.Errorf("line %d is not a public key: copy the whole line from a file such as id_ed25519.pub", n)
 		case !k.ValidOptions():
-			return keys, fmt.Errorf(`line %d has options that sshd rejects: check their names and quote their values, as in from="192.0.2.1"`, n)
+			return keys, fmt.Errorf(`line %d has options that sshd rejects: check their names and values; values need quotes and networks must have no host bits, as in from="192.0.2.0/24"`, n)
 		case slices.ContainsFunc(keys, func(o accounts.Key) bool { return o.Kind == k.Kind && o.Blob == k.Blob }):
 			return keys, fmt.Errorf("line %d repeats an earlier key: remove one of them", n)
 		}
