@@ -41,13 +41,17 @@ func (p *restarter) recordDependents(ctx context.Context, s systemd.State) error
 	return p.save(ctx)
 }
 
-// startDependents starts and verifies the recorded dependents that are down.
+// startDependents starts and verifies the recorded dependents that are down. It also
+// verifies those that are active but have crashed recently.
 func (p *restarter) startDependents(ctx context.Context) error {
 	var started []*systemd.Invocation
 	for _, name := range p.rec.Dependents {
 		s, err := p.systemd().State(ctx, name)
 		if err != nil {
 			return err
+		}
+		if s.Active() && p.Verifier.CrashLooping(s) {
+			started = append(started, p.Verifier.Track(name, s))
 		}
 		if s.LoadState != "loaded" || s.Active() || s.Skipped() {
 			continue
