@@ -105,6 +105,7 @@ func (l leftover) Plan(ctx context.Context, r drift.Report) ([]drift.Step, error
 // dropUnknownUnits drops units that systemd does not know. An orphaned record cannot be edited, so
 // the restart of a misspelt unit would otherwise stay pending forever.
 func (l leftover) dropUnknownUnits(ctx context.Context, rec *Record) error {
+	rec.Down = nil // likewise for a unit that always exits
 	for _, name := range rec.Names() {
 		s, err := l.pending.systemd().State(ctx, name)
 		if err != nil {

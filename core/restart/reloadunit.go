@@ -66,6 +66,8 @@ func (p *restarter) reloadUnit(ctx context.Context, name string) error {
 	err = p.Verifier.Do(ctx, p.systemd(), "reload", name)
 	if why := refused(err); why != "" {
 		return p.withDropHint(errors.New(why + ", or remove it from reload"))
+	} else if errors.As(err, new(*command.ExitError)) {
+		return errors.Join(err, p.checkDown(ctx, name))
 	} else if err != nil {
 		return err
 	}

@@ -46,6 +46,7 @@ func TestVerify_reloadsAUnit(t *testing.T) {
 		{name: "it stopped since", mark: "5", script: []recorded.Exchange{show("a.service", stopped)}, note: "a.service is not running, so it is not reloaded"},
 		{name: "the reload fails", mark: "5", pending: true, wantErr: "reload a.service: run", script: []recorded.Exchange{
 			since("5", "success"), fails(reload, exit(1, "Job for a.service failed.\nSee \"systemctl status a.service\" and \"journalctl -xeu a.service\" for details.\n")),
+			since("7", "exit-code"),
 		}},
 		{name: "it is masked", mark: "5", pending: true, wantErr: "reload a.service: it is masked and runs with its previous configuration: unmask or stop it, or remove it from reload", script: []recorded.Exchange{
 			since("5", "success"), fails(reload, exit(1, "Failed to reload a.service: Unit a.service is masked.\n")),
@@ -55,6 +56,7 @@ func TestVerify_reloadsAUnit(t *testing.T) {
 		}},
 		{name: "there is none of that name", mark: "5", pending: true, wantErr: "Unit a.service not found", script: []recorded.Exchange{
 			show("a.service", "LoadState=not-found\n"+notLoaded), fails(reload, exit(5, "Failed to reload a.service: Unit a.service not found.\n")),
+			show("a.service", "LoadState=not-found\n"+notLoaded),
 		}},
 	} {
 		t.Run(tt.name, func(t *testing.T) {

@@ -37,6 +37,9 @@ type Record struct {
 	ReloadUnits map[string]string `json:"reloadUnits,omitempty"`
 	// Dependents were active before the restart and must be active after it.
 	Dependents []string `json:"dependents,omitempty"`
+	// Down lists the units that Keel's own restart or reload took down. Unlike a unit that
+	// an operator stopped, they stay pending and are started by the next attempt.
+	Down []string `json:"down,omitempty"`
 }
 
 // A Journal stores one Record durably: in a synced file, or in annotations of a Node
@@ -71,7 +74,7 @@ type Journal interface {
 // After an error with one unit Verify continues with the others; after a failed
 // daemon-reload it stops. A unit stays in the record as long as it may run with its
 // previous configuration, even if systemd refuses to restart it, as for a masked one. A
-// unit that exits at once is reported once and dropped. If systemctl is missing, or
+// unit that exits at once stays in the record too. If systemctl is missing, or
 // responds as in a chroot, Verify returns an error. Without a record it does nothing.
 func (p Pending) Verify(ctx context.Context) error {
 	rec, ok, err := load(ctx, p.Journal)
@@ -126,15 +129,21 @@ func (p Pending) start(ctx context.Context, rec Record) (u *restarter, err error
 // finish waits for the stability window, starts stopped dependents and clears the journal.
 func (p *restarter) finish(ctx context.Context) error {
 	err := p.Verifier.Await(ctx, p.systemd(), p.started...)
-	if failure, ok := errors.AsType[*systemd.UnitError](err); ok {
+	if err == nil {
+		return p.close(ctx, p.startDependents(ctx))
+	}
+	failure, failed := errors.AsType[*systemd.UnitError](err)
+	if failed {
 		verb := "reload"
 		if _, pending := p.rec.Units[failure.Unit]; pending {
-			verb, err = "restart", p.recordFailure(ctx, failure)
+			verb = "restart"
 		}
-		err = fmt.Errorf("%s %s: %w", verb, failure.Unit, err)
-	}
-	if err == nil {
-		err = p.startDependents(ctx)
+		err = fmt.Errorf("%s %s: %w", verb, failure.Unit, p.recordFailure(ctx, failure))
+		for _, other := range p.started {
+			if other.Unit != failure.Unit {
+				err = errors.Join(err, p.checkDown(ctx, other.Unit))
+			}
+		}
 	}
 	return p.close(ctx, err)
 }
@@ -205,7 +214,7 @@ func (r Record) units() (u Units) {
 // reloadsUnit reports whether a unit must be reloaded instead of restarted.
 func (r Record) reloadsUnit(name string) bool {
 	_, reload := r.ReloadUnits[name]
-	return reload
+	return reload && !r.IsDown(name)
 }
 
 // reloads reports whether the record requires a daemon-reload and no restart.
@@ -243,8 +252,11 @@ func (p Pending) recordChange(ctx context.Context, rec *Record, names []string) 
 		if err != nil {
 			return p.withRemedy(fmt.Errorf("restart %s: %w", name, err))
 		}
+		if !s.Down() {
+			rec.setDown(name, false)
+		}
 		reload := rec.reloadsUnit(name)
-		if reload && s.Down() || !reload && s.Stopped() && (rec.Units[name] == "" || !restartsInTwoSteps(name)) {
+		if reload && s.Down() || !reload && s.Stopped() && !rec.IsDown(name) && (rec.Units[name] == "" || !restartsInTwoSteps(name)) {
 			stopped = append(stopped, name+" "+notRunning(reload))
 			delete(rec.Units, name)
 			continue

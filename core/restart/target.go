@@ -149,6 +149,7 @@ func (t *target) withJournal(r drift.Report, steps []drift.Step, before Record, 
 	for _, unit := range all {
 		was, _ := before.name(unit)
 		rec.Units[unit] = before.Units[was] // a restart that began may have stopped it
+		rec.setDown(unit, before.IsDown(unit))
 	}
 	t.setReloads(&rec)
 	needed := strings.Join(all, ", ") + " may need a restart"

@@ -70,13 +70,17 @@ func (p *restarter) unit(ctx context.Context, name string) error {
 		return err
 	case p.Final && s.LoadState == "not-found":
 		return p.drop(ctx, name, skipReason("does not exist, so it is not restarted"))
-	case s.Stopped() && !restartsInTwoSteps(name):
+	case s.Stopped() && !restartsInTwoSteps(name) && !p.rec.IsDown(name):
 		return p.drop(ctx, name, skipReason(notRunning(false)))
 	case !s.StartedSince(p.rec.Units[name]) || s.ActiveState == "inactive" && !s.Succeeded():
 		if err := p.recordDependents(ctx, s); err != nil {
 			return err
 		}
 		return p.restart(ctx, name)
+	case s.Active(): // it may have recovered
+		if err := p.recordDown(ctx, name, s); err != nil {
+			return err
+		}
 	}
 	return p.track(ctx, name, s, nil)
 }
@@ -90,7 +94,7 @@ func restartsInTwoSteps(name string) bool { return strings.HasSuffix(name, ".soc
 func (p *restarter) restart(ctx context.Context, name string) error {
 	if reloaded, err := p.reload(ctx); err != nil {
 		return err
-	} else if reloaded && p.rec.Units[name] == "" {
+	} else if reloaded && p.rec.Units[name] == "" && !p.rec.IsDown(name) {
 		// The change may have created the unit. Keel does not start it.
 		if s, err := p.systemd().State(ctx, name); err != nil || s.Stopped() {
 			return cmp.Or(err, p.drop(ctx, name, skipReason(notRunning(false))))
@@ -112,6 +116,8 @@ func (p *restarter) restart(ctx context.Context, name string) error {
 	case s.StartedSince(old) && failed != nil && s.ActiveState == "active" && service != "":
 		p.rec.Units[name] = s.InvocationID // so that the next Verify restarts both again
 		return cmp.Or(p.save(ctx), fmt.Errorf("it was restarted, and %s, which had to be stopped for that, did not start: %w", service, failed))
+	case failed != nil && s.Stopped() && refused(failed) == "": // for example, a dependency failed
+		return cmp.Or(p.recordDown(ctx, name, s), failed)
 	case s.StartedSince(old):
 		return p.track(ctx, name, s, failed)
 	case failed != nil:
@@ -128,7 +134,9 @@ func (p *restarter) restart(ctx context.Context, name string) error {
 	case s.InvocationID == "" && s.Succeeded():
 		// No InvocationID will verify it to the next Verify, so drop it now.
 		return p.drop(ctx, name, nil)
-	case s.InvocationID == "" && s.ActiveState == "inactive", s.Skipped():
+	case s.InvocationID == "" && s.ActiveState == "inactive" && !s.Skipped():
+		return p.unloaded(ctx, name, s)
+	case s.Skipped():
 		return p.drop(ctx, name, skipReason(inactiveAfterRestart))
 	}
 	return fmt.Errorf("systemctl reported success, but the unit, %s, still has InvocationID %q: it was not restarted", s.ActiveState, old)
@@ -184,16 +192,17 @@ func (p *restarter) track(ctx context.Context, name string, s systemd.State, job
 }
 
 // recordFailure decides what the next run does with a unit that did not stay up. It restarts
-// a failed unit, but only observes one that systemd is restarting anyway.
+// a unit that is down, but only observes one that systemd is restarting anyway.
 func (p *restarter) recordFailure(ctx context.Context, failure *systemd.UnitError) error {
-	switch s := failure.State; {
-	case s.ActiveState == "failed":
-		p.rec.Units[failure.Unit] = s.InvocationID
-		return cmp.Or[error](p.save(ctx), failure)
-	case s.ActiveState == "inactive" && !s.HasJob:
-		return p.drop(ctx, failure.Unit, errors.New("the unit exited after its restart: see systemctl status, and "+p.removeHint()+" unless it should stay active; it is not restarted again"))
+	s := failure.State
+	if s.ActiveState != "inactive" || s.HasJob {
+		return cmp.Or[error](p.recordDown(ctx, failure.Unit, s), failure)
 	}
-	return failure
+	failure.Cause = "exited and is inactive"
+	if p.Final {
+		return p.drop(ctx, failure.Unit, failure)
+	}
+	return cmp.Or(p.recordDown(ctx, failure.Unit, s), fmt.Errorf("%w; if it is meant to exit, %s", failure, p.removeHint()))
 }
 
 // refused returns the reason why systemd restarts or reloads a running unit only after an operator
@@ -217,6 +226,7 @@ func refused(failed error) string {
 func (p *restarter) drop(ctx context.Context, name string, err error) error {
 	delete(p.rec.Units, name)
 	delete(p.rec.ReloadUnits, name)
+	p.rec.setDown(name, false)
 	return cmp.Or(p.save(ctx), err)
 }
 

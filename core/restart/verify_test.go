@@ -18,6 +18,8 @@ func TestVerify(t *testing.T) {
 	overdue := fmt.Errorf("run systemctl: timed out after 1m30s: %w", context.DeadlineExceeded)
 	reload := record(restart.Restarting, "a.service=old")
 	reload.Reload = true
+	conditional := show("a.service", "[Unit]\nConditionPathExists=/etc/a\n")
+	conditional.Cmd.Argv = []string{"systemctl", "cat", "--", "a.service"}
 	tests := []struct {
 		name    string
 		rec     restart.Record
@@ -198,7 +200,7 @@ func TestVerify(t *testing.T) {
 		{
 			name:   "a condition that is not met, of a unit that is forgotten",
 			rec:    record(restart.Restarting, "a.service=old"),
-			script: []recorded.Exchange{show("a.service", running("old")), restarts("a.service"), show("a.service", unit("simple", "inactive", "success", ""))},
+			script: []recorded.Exchange{show("a.service", running("old")), restarts("a.service"), show("a.service", unit("simple", "inactive", "success", "")), conditional},
 			saved:  []string{"restarting map[] reload=false"},
 			notes:  []string{"a.service is inactive after its restart: a start condition was not met, or it exited; see journalctl"},
 		},
@@ -206,8 +208,8 @@ func TestVerify(t *testing.T) {
 			name:    "a service that ends at once",
 			rec:     record(restart.Restarting, "a.service=old"),
 			script:  []recorded.Exchange{show("a.service", running("old")), restarts("a.service"), show("a.service", unit("simple", "inactive", "success", "new"))},
-			saved:   []string{"restarting map[] reload=false"},
-			wantErr: []string{"the unit exited after its restart"},
+			saved:   []string{"restarting map[a.service:new] reload=false"},
+			wantErr: []string{"exited and is inactive"},
 		},
 		{
 			name:   "one that stopped since",

@@ -2,6 +2,7 @@ package systemd
 
 import (
 	"context"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -109,6 +110,15 @@ func (c Client) ActiveState(ctx context.Context, unit string) (string, error) {
 	p, err := c.show(ctx, []string{"ActiveState"}, "ActiveState", "--", unit)
 	return p["ActiveState"], err
 }
+
+// HasConditions reports whether a unit's files have a start condition. It reads the files
+// because systemctl show cannot print conditions.
+func (c Client) HasConditions(ctx context.Context, unit string) (bool, error) {
+	out, err := c.query(ctx, "cat", "--", unit)
+	return conditionSetting.MatchString(out), err
+}
+
+var conditionSetting = regexp.MustCompile(`(?m)^\s*(ExecCondition|Condition\w+)\s*=`)
 
 // SocketService returns the service that a socket activates, or "" if the socket starts
 // an instance per connection.

@@ -179,6 +179,53 @@ func TestApply_stabilityWindow(t *testing.T) {
 	})
 }
 
+// A unit that Keel took down must not be mistaken for one that an operator stopped.
+func TestApply_unitLeftDown(t *testing.T) {
+	h := bootWithKeel(t)
+	scriptedUnit{t: t, host: h}.write("/etc/systemd/system/check.service", "[Service]\nType=oneshot\nExecStart=sh -n /etc/dependency.sh\n")
+	for _, tt := range []struct{ name, settings, script, list string }{
+		{"exits", "", "sleep 0.5", "services"},
+		{"exits-at-once", "", "true", "services"},
+		{"crashes", "", crashScript, "services"},
+		{"dependency", "[Unit]\nRequires=check.service\nAfter=check.service\n", "if", "services"},
+		{"reload-exits", "ExecReload=sh -c 'kill $MAINPID'\n", "true", "reload"},
+		{"reload-crashes", "ExecReload=sh -c 'kill -9 $MAINPID'\n", crashScript, "reload"},
+		{"reload-fails", "ExecReload=sh -c 'kill $MAINPID; sleep 0.5; false'\n", "true", "reload"},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			u := startScripted(t, h, tt.name, tt.settings)
+			config := func(script string) string { return strings.Replace(u.config(script), "services", tt.list, 1) }
+			for range 2 {
+				u.keel(applyFailing, config(tt.script), report.ExitFailed, tt.name)
+				h.Exec(t, "systemctl", "reset-failed")
+			}
+			u.keel("diff", config(tt.script), report.ExitDrift, "restart")
+			u.keel("apply", config(healthyScript), 0, "changed")
+			if got := u.property("ActiveState"); got != "active" {
+				t.Errorf("the unit is %s after the correction", got)
+			}
+		})
+	}
+
+	t.Run("an operator can stop a crash loop", func(t *testing.T) {
+		u := startScripted(t, h, "stopped", "Restart=on-failure\nRestartSec=1h\n")
+		u.keel(applyFailing, u.config("true"), report.ExitFailed, "inactive")
+		u.keel(applyFailing, u.config(crashScript), report.ExitFailed, "exit status 3")
+		h.Exec(t, "sh", "-ec", "systemctl stop stopped; systemctl reset-failed")
+		u.keel("apply", u.config(healthyScript), 0, "is not running")
+	})
+}
+
+// A unit that is restarted as part of a listed one looks active whenever it is sampled.
+func TestApply_crashLoopingDependent(t *testing.T) {
+	h := bootWithKeel(t)
+	startScripted(t, h, "group", "")
+	u := startScripted(t, h, "member", "Restart=always\nRestartSec=0\n[Unit]\nPartOf=group.service\n")
+	config := func(script string) string { return strings.Replace(u.config(script), "[member]", "[group]", 1) }
+	u.keel("apply --stability-window=4s", config("sleep 0.7; "+crashScript), report.ExitFailed, "member.service: unit failed")
+	u.keel("apply", config(healthyScript), 0, "changed")
+}
+
 // The agent applies a correction while the bad version is still starting or being verified.
 func TestAgent_correctionInterruptsWait(t *testing.T) {
 	h := bootWithKeel(t)

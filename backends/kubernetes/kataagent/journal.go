@@ -5,7 +5,12 @@ import (
 
 	"github.com/tlspu/keel/api/kata"
 	"github.com/tlspu/keel/core/restart"
+	"github.com/tlspu/keel/core/systemd"
 )
+
+// leftDown replaces the InvocationID of a unit that the agent's restart left inactive.
+// systemd never assigns the null ID.
+const leftDown = "00000000000000000000000000000000"
 
 // journal implements restart.Journal on Node annotations. Each Save is a single patch, so
 // readers never see content as applied without its pending restart.
@@ -22,6 +27,9 @@ func (j *journal) Load(context.Context) (restart.Record, bool, error) {
 	if rec.State == kata.Pending && rec.Before != "" && rec.Unit == j.unit && rec.Hash == j.target.desired.hash() {
 		r = restart.Record{Phase: restart.Restarting, Units: map[string]string{j.unit: rec.Before}}
 	}
+	if rec.State == kata.Pending && rec.Before == leftDown && rec.Unit == j.unit {
+		r.Down = []string{systemd.FullName(j.unit)}
+	}
 	return r, true, nil
 }
 
@@ -30,6 +38,9 @@ func (j *journal) Save(ctx context.Context, r restart.Record) error {
 	rec := kata.Restarted{Hash: j.target.desired.hash(), Unit: j.unit, State: kata.Done}
 	if before, pending := r.Units[j.unit]; pending {
 		rec.Before, rec.State = before, kata.Pending
+		if r.IsDown(j.unit) {
+			rec.Before = leftDown
+		}
 	}
 	return j.target.patchNode(ctx, map[string]any{kata.AppliedAnnotation: rec.Hash, kata.RestartedAnnotation: rec.String()})
 }

@@ -35,6 +35,26 @@ func TestTarget_crashInWindow(t *testing.T) {
 	}
 }
 
+// A service that exits successfully inside the window stays an error until it is corrected.
+func TestTarget_exitInWindow(t *testing.T) {
+	w := newFixture(t, t.TempDir())
+	w.deliver(t, ref, dropIn("A"))
+	for run := range 2 {
+		x := w.target(t, &fakeAPI{fixture: w}, w.systemd)
+		x.verifier = systemd.Verifier{Window: time.Minute, Interrupt: func() error {
+			w.systemd.Change(t, func(s *contract.SystemdState) { s.Units[service].Active = "inactive" })
+			return nil
+		}}
+		if err := ensure(t, x).Err; err == nil || w.restarts(t) != 1 {
+			t.Fatalf("run %d: got %v, want an error and one restart", run, err)
+		}
+	}
+	w.deliver(t, ref, dropIn("B"))
+	if err := w.run(t).Err; err != nil || w.restarts(t) != 1 {
+		t.Errorf("got %v, want the correction to start the service", err)
+	}
+}
+
 func (w fixture) crash(t *testing.T) {
 	w.systemd.Change(t, func(s *contract.SystemdState) { s.Units[service].Active = "failed" })
 }
