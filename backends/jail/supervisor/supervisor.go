@@ -154,10 +154,10 @@ func (r *Supervisor) Clear(name string) error { return r.remove("/" + name + "/l
 // Forget removes everything of a jail whose command has exited.
 func (r *Supervisor) Forget(name string) error { return r.remove("/" + name) }
 
-// remove removes a directory with its content. The parent of a killed command may still
-// record its end, so it tries twice.
+// remove removes a directory with its content. A supervisor may still add its three
+// records, each of which can make one attempt fail.
 func (r *Supervisor) remove(dir string) (err error) {
-	for range 2 {
+	for range 4 {
 		if err = r.empty(dir); host.IsMissing(err) {
 			return nil
 		}
