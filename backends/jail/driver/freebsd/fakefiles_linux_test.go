@@ -165,7 +165,7 @@ func (h *fakeHost) mount(argv ...string) answer {
 	case last == "-p":
 		out := "zroot/ROOT/default\t/\t\t\tzfs\trw,noatime,nfsv4acls \t0 0\ndevfs\t\t\t/dev\t\t\tdevfs\trw\t\t0 0\n"
 		for _, m := range h.mounts {
-			out += fmt.Sprintf("%s\t%s\t%s\trw\t\t0 0\n", m[0], m[1], m[2])
+			out += fmt.Sprintf("%s\t%s\t%s\trw\t\t0 0\n", m[0], m[1], strings.Fields(m[2])[0])
 		}
 		return answer{out: out}
 	}

@@ -41,6 +41,9 @@ func writeFile(ctx context.Context, file, content string) error {
 	return err
 }
 
+// placeholder is the content of a mount point that Keel has created and may remove.
+const placeholder = "Keel mounts a file here.\n"
+
 // mountFile stores f at source and mounts it in a root that has no jail. nullfs(4) can mount
 // single files since FreeBSD 13.2. The content stays out of the root and its backups.
 func (m mounts) mountFile(ctx context.Context, source, root string, f driver.File) error {
@@ -65,7 +68,7 @@ func (m mounts) mountFile(ctx context.Context, source, root string, f driver.Fil
 		switch {
 		case host.IsMissing(err):
 			if _, err = tree.Remove(f.Path); err == nil { // a dangling symlink
-				_, err = tree.Put(ctx, f.Path, strings.NewReader(""), host.Attr{})
+				_, err = tree.Put(ctx, f.Path, strings.NewReader(placeholder), host.Attr{})
 			}
 		case err == nil && !info.Mode().IsRegular():
 			err = fmt.Errorf("is not a regular file in the image")
@@ -86,7 +89,19 @@ func (m *system) unmountRuntime(ctx context.Context, root string) error {
 			if err := (mounts{m}).Unmount(ctx, one.Target); err != nil && !errors.Is(err, driver.ErrNotMounted) {
 				return err
 			}
+			m.removePlaceholder(root, strings.TrimPrefix(one.Target, root))
 		}
 	}
 	return err
+}
+
+// removePlaceholder is best effort, because a damaged root must not prevent a stop.
+func (m *system) removePlaceholder(root, file string) {
+	_ = m.inRoot(root, func(tree *host.Tree) error {
+		_, content, err := tree.Load(file, false, int64(len(placeholder)))
+		if string(content) == placeholder {
+			_, err = tree.Remove(file)
+		}
+		return err
+	})
 }

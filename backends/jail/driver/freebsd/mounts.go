@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -23,19 +24,21 @@ func (m mounts) List(ctx context.Context) ([]driver.Mounted, error) {
 	return parseMounts(out)
 }
 
-// parseMounts parses lines as of fstab(5). Their fields are separated by any number of
-// tabs and spaces; a space in a path is \040.
+// mountLine matches a line of fstab(5). mount -p does not escape spaces, so the target starts at
+// the first absolute path after the source and ends before the last four fields.
+var mountLine = regexp.MustCompile(`^(\S.*?)\s+(/.*?)\s+\S+\s+\S+\s+\d+\s+\d+\s*$`)
+
 func parseMounts(out string) ([]driver.Mounted, error) {
 	var list []driver.Mounted
 	for line := range strings.Lines(out) {
-		f := strings.Fields(line)
-		if len(f) == 0 {
+		if strings.TrimSpace(line) == "" {
 			continue
 		}
-		if len(f) < 4 {
+		f := mountLine.FindStringSubmatch(line)
+		if f == nil {
 			return nil, fmt.Errorf("list mounts: mount -p prints %q", line)
 		}
-		list = append(list, driver.Mounted{Source: unescape(f[0]), Target: unescape(f[1])})
+		list = append(list, driver.Mounted{Source: unescape(f[1]), Target: unescape(f[2])})
 	}
 	return list, nil
 }

@@ -93,6 +93,7 @@ func TestParseMounts(t *testing.T) {
 		{name: "a space after a long path", out: "/zroot/keel/volumes/data-of-web /zroot/keel/jails/web-0/data nullfs\trw\t\t0 0\n",
 			want: []driver.Mounted{{Source: "/zroot/keel/volumes/data-of-web", Target: "/zroot/keel/jails/web-0/data"}}},
 		{name: "escaped spaces", out: `/a\040b /c\011d\ nullfs rw 0 0`, want: []driver.Mounted{{Source: "/a b", Target: "/c\td\\"}}},
+		{name: "unescaped spaces", out: "/a b\t/c  d nullfs\trw\t0 0\nmap -hosts\t/net\tautofs\trw\t0 0\n", want: []driver.Mounted{{Source: "/a b", Target: "/c  d"}, {Source: "map -hosts", Target: "/net"}}},
 		{name: "two on one target", out: "/a /t nullfs rw 0 0\n/b /t nullfs rw 0 0\n", want: []driver.Mounted{{Source: "/a", Target: "/t"}, {Source: "/b", Target: "/t"}}},
 		{name: "cut", out: "/a /t\n", wantErr: `mount -p prints "/a /t\n"`},
 	})

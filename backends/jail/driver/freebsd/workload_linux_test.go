@@ -82,6 +82,11 @@ func TestCreate_mountsFilesInsideTheRoot(t *testing.T) {
 		t.Errorf("content: %q", data)
 	}
 	f.must(f.Jails.Destroy(t.Context(), "ka"))
+	for path, want := range map[string]bool{"/etc/shells": true, "/new/file": false} {
+		if _, err := os.Stat(root + path); (err == nil) != want {
+			t.Errorf("%s after Destroy: %v", path, err)
+		}
+	}
 	if _, err := os.Stat(source); err == nil || len(f.host.mounts) > 0 {
 		t.Errorf("after Destroy: %v, mounts %v", err, f.host.mounts)
 	}
