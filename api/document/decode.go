@@ -196,6 +196,11 @@ func (r *reader) fields(v *Value, to reflect.Value, path Path) {
 				return
 			}
 		}
+		// In flow style, the rest of an unquoted secret after a comma is parsed as a key.
+		if value.IsNull() && slices.ContainsFunc(fields, func(f field) bool { return f.name == "sensitive" }) {
+			r.fail(k, Unknown, path, "has an unknown key without a value: quote values that contain a comma")
+			return
+		}
 		r.fail(k, Unknown, path.Key(k.Text), "unknown key"+r.known(k.Text, fields))
 	})
 	for _, f := range fields {

@@ -18,6 +18,7 @@ import (
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/backends/jail/image"
+	"github.com/tlspu/keel/backends/jail/rootfs"
 )
 
 // ErrInvalid is wrapped by errors for a spec that is well-formed but cannot run on this host.
@@ -85,6 +86,9 @@ func (m *Manager) update(ctx context.Context, l *listing, r, next Record, recrea
 	next.HadSecrets = r.HadSecrets
 	immutable := apijail.Transition(r.Spec, next.Spec)
 	if immutable == nil && r.imageID() == next.imageID() && !r.Deleting {
+		if err := m.checkUsers(&r, &next); err != nil {
+			return r, err
+		}
 		r.Outdated = r.Outdated || needsRestart(&r.Spec.Spec, &next.Spec.Spec)
 		if !sameJSON(r.Spec.Spec, next.Spec.Spec) {
 			r.Failed = ""
@@ -103,6 +107,24 @@ func (m *Manager) update(ctx context.Context, l *listing, r, next Record, recrea
 	}
 	r.Next = &next
 	return r, m.checkDestroy(ctx, root)
+}
+
+// checkUsers rejects accounts that an existing root lacks, before the workload is stopped for them.
+func (m *Manager) checkUsers(current, next *Record) error {
+	root := m.options.Driver.Datasets.Path(rootDataset(m.options.Pool, rootName(current.Spec.Metadata.Name, current.Instance)))
+	if _, err := rootfs.LookupUser(root, "root"); err != nil || m.options.Driver.OS == "" {
+		return nil //nolint:nilerr // there are no accounts to check yet; the start reports an unknown one
+	}
+	users := []string{next.Spec.Spec.User}
+	for _, f := range next.Spec.Spec.Files {
+		users = append(users, f.Owner)
+	}
+	for _, user := range users {
+		if _, err := rootfs.LookupUser(root, user); err != nil {
+			return refuse(ErrInvalid, "%v", err)
+		}
+	}
+	return nil
 }
 
 // checkDestroy fails if a root is known to be indestructible. If the query fails, the loop

@@ -35,6 +35,19 @@ func TestFaults(t *testing.T) {
 		node.fails(node.declare("leak", "exit 3", "network: {address: 10.77.0.99/22}")+" --wait --recreate", `status 3 \(see`)
 		node.sh("keel delete jail/leak --wait")
 	})
+	run("a mistyped user is rejected before the workload stops", func(node host) {
+		node.sh(node.declare("typo", "sleep 1d"))
+		node.fails(node.declare("typo", "sleep 1d", "user: nobdy"), "nobdy")
+		node.fails(node.declare("typo", "sleep 1d", "files: [{path: /f, content: x, owner: nobdy}]"), "nobdy")
+		node.prints("keel get jail/typo", "Running")
+	})
+	run("a stopped jail is never ready", func(node host) {
+		node.sh(node.declare("parked", "sleep 1d") + "; keel stop parked")
+		node.fails(node.declare("parked", "sleep 2d")+" --wait", "keel start parked")
+	})
+	run("an unquoted secret stays out of the error", func(node host) {
+		node.fails(node.declare("comma", "sleep 1d", "env: [{name: P, value: a,hunter2, sensitive: true}]"), `env\[0\]: has an unknown key`)
+	})
 	run("a volume that the runtime would hide is rejected", func(node host) {
 		node.fails(node.declare("hidden", "sleep 1d", "volumes: [{name: hidden, mountPath: /sys/data, size: 1M}]"), "/sys would hide")
 		node.sh("keel delete jail/hidden --wait")

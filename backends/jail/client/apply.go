@@ -82,6 +82,8 @@ func (s *Settings) settled(first, now *jailapi.JailStatus) (bool, error) {
 		return false, nil
 	case now.PullFailed:
 		return true, errors.New(now.LastError)
+	case stopped && now.Record.Stopped && first.Record.Stopped && s.Wait:
+		return true, fmt.Errorf("the jail was stopped and cannot become ready; the spec is stored: run keel start %s", now.Name)
 	case stopped && now.Record.Stopped && first.Record.Stopped, stopped && exit != nil && exit.Code != nil && *exit.Code == 0 && now.Message == "":
 		return true, nil
 	case stopped, exit != nil && now.LastError == "" && (now.Phase == jailapi.BackOff || !now.Ready && now.Restarts > first.Restarts):
