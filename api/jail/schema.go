@@ -122,6 +122,7 @@ func values() map[string]Schema {
 		"restartPolicy":   {"enum": []RestartPolicy{Always, OnFailure, Never}},
 		"stopGracePeriod": {"anyOf": []Schema{{"const": 0}, matching(`0|([0-9]+(ms|s|m|h))*`)}},
 		"mountPath":       {"allOf": []Schema{matching(`(/` + part("A-Za-z0-9_") + `)+`), {"not": matching(`/dev(/.*)?`)}}},
+		"updateStrategy":  {"const": RollingUpdate},
 		"replicas":        {"type": "integer", "minimum": 0, "maximum": maxReplicas},
 		"port":            port,
 		"host":            matching(host + `(\.` + host + `)+`),

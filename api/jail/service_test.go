@@ -39,7 +39,7 @@ func TestReadService(t *testing.T) {
 		APIVersion: "keel/v1", Kind: "Service", Metadata: Metadata{Name: "ledger"},
 		Spec: ServiceSpec{Replicas: 2, Port: 5432, Template: Template{
 			Image: "base/15.0-pg17", Command: []string{"/usr/local/bin/run-postgres"},
-			Network: TemplateNetwork{VNET: true, Bridge: "keel0"}, Resources: Resources{CPU: "2", Memory: "2G"}, RestartPolicy: Always,
+			Network: TemplateNetwork{VNET: new(true), Bridge: "keel0"}, Resources: Resources{CPU: "2", Memory: "2G"}, RestartPolicy: Always,
 			Volumes: []Volume{{Name: "data", MountPath: "/var/db/postgres", Size: "40G"}},
 		}},
 	}

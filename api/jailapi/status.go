@@ -29,6 +29,8 @@ type JailStatus struct {
 	Name   string `json:"name" yaml:"name"`
 	Record Record `json:"record" yaml:"record"`
 	Phase  Phase  `json:"phase" yaml:"phase"`
+	// Node is only set by a control plane.
+	Node string `json:"node,omitempty" yaml:"node,omitempty"`
 	// Running is also false if it is unknown: see Phase.
 	Running   bool       `json:"running" yaml:"running"`
 	PID       int        `json:"pid,omitempty" yaml:"pid,omitempty"` // of the command, on the host
@@ -103,6 +105,8 @@ type Volume struct {
 	Name  string   `json:"name" yaml:"name"`
 	Size  int64    `json:"size" yaml:"size"`   // the quota in bytes; 0: none
 	Jails []string `json:"jails" yaml:"jails"` // that declare it
+	// Node is only set by a control plane.
+	Node string `json:"node,omitempty" yaml:"node,omitempty"`
 }
 
 // Applied is the response of PutJail.

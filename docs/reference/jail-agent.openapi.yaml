@@ -27,6 +27,9 @@ components:
                     type: string
                 name:
                     type: string
+                node:
+                    description: Node is only set by a control plane.
+                    type: string
                 observedSince:
                     format: date-time
                     type: string
@@ -226,6 +229,9 @@ components:
                     type: string
                 name:
                     type: string
+                node:
+                    description: Node is only set by a control plane.
+                    type: string
                 observedSince:
                     format: date-time
                     type: string
@@ -377,6 +383,9 @@ components:
                         type: string
                     type: array
                 name:
+                    type: string
+                node:
+                    description: Node is only set by a control plane.
                     type: string
                 size:
                     description: 'the quota in bytes; 0: none'

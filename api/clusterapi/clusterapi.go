@@ -1,0 +1,216 @@
+// Package clusterapi defines the HTTP API of the jail control plane. The control plane also
+// serves the jail and volume endpoints of package jailapi for the whole cluster, and below
+// /nodes/{node} for one node.
+package clusterapi
+
+import (
+	"net/netip"
+	"time"
+
+	"github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/api/jailapi"
+)
+
+// The endpoints, as patterns of [net/http.ServeMux].
+const (
+	Join          = "POST /join"
+	Renew         = "POST /renew"
+	PostHeartbeat = "POST /nodes/{name}/heartbeat"
+	GetNodes      = "GET /nodes"
+	GetNode       = "GET /nodes/{name}"
+	DeleteNode    = "DELETE /nodes/{name}"
+	Cordon        = "POST /nodes/{name}/cordon"
+	Uncordon      = "POST /nodes/{name}/uncordon"
+	Drain         = "POST /nodes/{name}/drain"
+	Accept        = "POST /nodes/{name}/accept"
+	GetServices   = "GET /services"
+	GetService    = "GET /services/{name}"
+	PutService    = "PUT /services/{name}"
+	DiffService   = "POST /services/{name}/diff"
+	DeleteService = "DELETE /services/{name}"
+	CreateToken   = "POST /tokens"
+	GetIdentities = "GET /identities"
+	GetIdentity   = "GET /identities/{name}"
+	Revoke        = "POST /identities/{name}/revoke"
+	GetSnapshot   = "GET /snapshot"
+	// ResolveImage is served by nodes, which have the registry credentials.
+	ResolveImage = "POST /images/{name}/resolve"
+)
+
+// Roles of certificates.
+const (
+	RoleControlPlane = "controlplane"
+	RoleNode         = "node"
+	RoleOperator     = "operator"
+	RoleViewer       = "viewer"
+)
+
+// ServerName is the name in the certificate of every control plane.
+const ServerName = "api"
+
+// Labels that mark a jail as owned by a cluster.
+const (
+	ClusterLabel    = "keel.tlspu.io/cluster"
+	GenerationLabel = "keel.tlspu.io/generation"
+)
+
+// Domain is the DNS zone of services.
+const Domain = "svc.keel"
+
+// DNSAddress returns the address at which every node serves DNS to its jails.
+func DNSAddress(services netip.Prefix) netip.Addr { return services.Addr().Next() }
+
+// A TokenRequest requests a single-use join token.
+type TokenRequest struct {
+	Role string        `json:"role"`
+	TTL  time.Duration `json:"ttl"`
+}
+
+// A JoinRequest exchanges a token for a certificate. Only nodes set Address.
+type JoinRequest struct {
+	Secret    string         `json:"secret"`
+	Name      string         `json:"name"`
+	PublicKey []byte         `json:"publicKey"`
+	Address   netip.AddrPort `json:"address"`
+	Subnet    netip.Prefix   `json:"subnet"` // of a node that joins again
+}
+
+// A Grant is the response to Join and Renew.
+type Grant struct {
+	Certificate []byte       `json:"certificate"`
+	Subnet      netip.Prefix `json:"subnet"`
+}
+
+// An Identity is a node or user. Certificates are only accepted for its key.
+type Identity struct {
+	Name    string `json:"name"`
+	Role    string `json:"role"`
+	Key     string `json:"key"` // fingerprint
+	Revoked bool   `json:"revoked"`
+}
+
+// A Position identifies a point in the history of the store. A term lasts from a control
+// plane's start or election until it stops leading.
+type Position struct {
+	Term     string `json:"term"`
+	Revision uint64 `json:"revision"`
+}
+
+// A Heartbeat tells the control plane that a node is alive, and what it has received.
+type Heartbeat struct {
+	Address     netip.AddrPort `json:"address"`
+	Assignments Position       `json:"assignments"`
+	Network     Position       `json:"network"`
+	ReportHash  string         `json:"reportHash"`
+	Report      *Report        `json:"report,omitempty"` // nil if unchanged
+}
+
+// Resources are an amount of CPU, in percent of a core, and of memory, in bytes.
+type Resources struct {
+	CPU    int64 `json:"cpu"`
+	Memory int64 `json:"memory"`
+}
+
+// A Report is the observed state of a node.
+type Report struct {
+	Synced   Position             `json:"synced"` // the assignments that the node last acted on
+	Platform string               `json:"platform"`
+	Capacity Resources            `json:"capacity"`
+	Images   []string             `json:"images"` // names and digests
+	Volumes  []jailapi.Volume     `json:"volumes"`
+	Jails    map[string]JailState `json:"jails"`
+	Errors   map[string]string    `json:"errors"` // rejected assignments, by jail
+	Problem  string               `json:"problem"`
+}
+
+// JailState describes one jail in a Report. Generation is 0 if the cluster does not own it.
+type JailState struct {
+	Generation uint64             `json:"generation"`
+	Ports      []jail.Port        `json:"ports,omitempty"`
+	Status     jailapi.JailStatus `json:"status"`
+}
+
+// An Update is the response to a Heartbeat. Sections that the node already has are nil.
+type Update struct {
+	Interval    time.Duration `json:"interval"`
+	NeedReport  bool          `json:"needReport,omitempty"`
+	Assignments *Assignments  `json:"assignments,omitempty"`
+	Network     *Network      `json:"network,omitempty"`
+}
+
+// Assignments is the complete list of cluster jails that a node must have.
+type Assignments struct {
+	Position Position              `json:"position"`
+	Jails    map[string]Assignment `json:"jails"`
+}
+
+// An Assignment is one version of a jail.
+type Assignment struct {
+	Generation uint64    `json:"generation"`
+	Recreate   bool      `json:"recreate"`
+	Jail       jail.Jail `json:"jail"`
+}
+
+// Network has the routes and services that every node provides.
+type Network struct {
+	Position    Position                    `json:"position"`
+	ClusterCIDR netip.Prefix                `json:"clusterCIDR"`
+	ServiceCIDR netip.Prefix                `json:"serviceCIDR"`
+	Routes      map[netip.Prefix]netip.Addr `json:"routes"`
+	Services    map[string]Endpoints        `json:"services"`
+}
+
+// Endpoints are the virtual address of a service and its ready replicas.
+type Endpoints struct {
+	VIP      netip.AddrPort   `json:"vip"`
+	Replicas []netip.AddrPort `json:"replicas"`
+}
+
+// An Image is a resolved image reference.
+type Image struct {
+	Ref      string `json:"ref"`                // with a digest if it comes from a registry
+	Platform string `json:"platform,omitempty"` // empty: any
+	Local    string `json:"local,omitempty"`    // if set, nodes cannot pull it and must list this
+}
+
+// States of a node.
+const (
+	Alive   = "Alive"
+	Dead    = "Dead"
+	Unknown = "Unknown" // the control plane is waiting for its first heartbeat
+	Held    = "Held"    // it has seen a newer store than the current one
+)
+
+// A Node is the status of a host.
+type Node struct {
+	Name      string    `json:"name"`
+	Status    string    `json:"status"`
+	Cordoned  bool      `json:"cordoned"`
+	Address   string    `json:"address"`
+	Subnet    string    `json:"subnet"`
+	Platform  string    `json:"platform"`
+	Capacity  Resources `json:"capacity"`
+	Committed Resources `json:"committed"`
+	Jails     []string  `json:"jails"`
+	Images    []string  `json:"images"`
+	Leaving   []string  `json:"leaving"`   // jails that have yet to be moved away or removed
+	Unmanaged []string  `json:"unmanaged"` // jails that the cluster does not own
+	Message   string    `json:"message"`
+}
+
+// A Service is the status of a service.
+type Service struct {
+	Name      string   `json:"name"`
+	Address   string   `json:"address"`
+	Replicas  int      `json:"replicas"`
+	Updated   int      `json:"updated"`
+	Endpoints []string `json:"endpoints"`
+	// Converged is true if exactly the declared replicas are ready, and nodes route to them.
+	Converged bool   `json:"converged"`
+	Message   string `json:"message"`
+}
+
+// A Change is the response to a write.
+type Change struct {
+	Changed bool `json:"changed"`
+}
