@@ -4,6 +4,7 @@ package daemon
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -58,6 +59,12 @@ func New(log *slog.Logger) *Server { return &Server{log: log, limits: defaults()
 // errors. Connections are not limited, so only trusted clients may be able to reach it.
 func (s *Server) Add(setting string, l net.Listener, h http.Handler) {
 	s.endpoints = append(s.endpoints, endpoint{setting, l, h, false})
+}
+
+// AddTLS is like Add for a listener that untrusted clients can reach. Beyond maxConns
+// connections, the oldest is closed.
+func (s *Server) AddTLS(setting string, l net.Listener, config *tls.Config, maxConns int, h http.Handler) {
+	s.Add(setting, tls.NewListener(&limitListener{Listener: l, maxConns: maxConns}, config), h)
 }
 
 // ValidateAddress checks the syntax of a listen address. "0" and "" disable a listener.

@@ -1,0 +1,147 @@
+// Package pki issues and verifies the certificates of a cluster. Each has one name and one role.
+package pki
+
+import (
+	"context"
+	"crypto/ed25519"
+	"crypto/rand"
+	"crypto/sha256"
+	"crypto/tls"
+	"crypto/x509"
+	"crypto/x509/pkix"
+	"fmt"
+	"net"
+	"time"
+)
+
+// Credentials are an Ed25519 key, its certificate and the issuer's certificate, both in DER.
+// For a certificate authority the two certificates are the same.
+type Credentials struct {
+	CA          []byte             `json:"ca"`
+	Certificate []byte             `json:"certificate"`
+	Key         ed25519.PrivateKey `json:"key"`
+}
+
+// Lifetime is the validity of an issued certificate. It is due for renewal after a third.
+const Lifetime = 90 * 24 * time.Hour
+
+const clockSkew = 24 * time.Hour
+
+// NewKey generates a private key.
+func NewKey() ed25519.PrivateKey {
+	_, key, _ := ed25519.GenerateKey(nil) // the system's generator does not fail
+	return key
+}
+
+// NewCA creates a certificate authority.
+func NewCA(now time.Time) (Credentials, error) {
+	key := NewKey()
+	template := &x509.Certificate{
+		Subject: pkix.Name{CommonName: "Keel cluster CA"}, NotBefore: now.Add(-clockSkew), NotAfter: now.AddDate(30, 0, 0),
+		IsCA: true, BasicConstraintsValid: true, MaxPathLenZero: true, KeyUsage: x509.KeyUsageCertSign,
+	}
+	der, err := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
+	return Credentials{der, der, key}, err
+}
+
+// Sign issues a certificate for a public key. c must be a certificate authority.
+func (c Credentials) Sign(key ed25519.PublicKey, role, name string, now time.Time) ([]byte, error) {
+	ca, err := x509.ParseCertificate(c.CA)
+	if err != nil {
+		return nil, err
+	}
+	return x509.CreateCertificate(rand.Reader, &x509.Certificate{
+		Subject: pkix.Name{CommonName: name, Organization: []string{role}}, DNSNames: []string{hostname(role, name)},
+		NotBefore: now.Add(-clockSkew), NotAfter: now.Add(Lifetime), KeyUsage: x509.KeyUsageDigitalSignature,
+		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth, x509.ExtKeyUsageServerAuth},
+	}, ca, key, c.Key)
+}
+
+// Issue is like Sign with a new key.
+func (c Credentials) Issue(role, name string, now time.Time) (issued Credentials, err error) {
+	issued = Credentials{CA: c.CA, Key: NewKey()}
+	issued.Certificate, err = c.Sign(issued.PublicKey(), role, name, now)
+	return issued, err
+}
+
+// hostname lets TLS verify a server's identity regardless of its address.
+func hostname(role, name string) string { return name + "." + role + ".keel" }
+
+// PublicKey returns the public half of the key.
+func (c Credentials) PublicKey() ed25519.PublicKey { return c.Key.Public().(ed25519.PublicKey) }
+
+// Due reports whether the certificate should be renewed.
+func (c Credentials) Due(now time.Time) bool {
+	cert, err := x509.ParseCertificate(c.Certificate)
+	return err != nil || now.Before(cert.NotBefore) || cert.NotAfter.Sub(now) < Lifetime*2/3
+}
+
+// Fingerprint returns the SHA-256 of a key, certificate or secret.
+func Fingerprint(data []byte) string { return fmt.Sprintf("%x", sha256.Sum256(data)) }
+
+func pool(der []byte) *x509.CertPool {
+	roots := x509.NewCertPool()
+	if ca, err := x509.ParseCertificate(der); err == nil { // an empty pool trusts nobody
+		roots.AddCert(ca)
+	}
+	return roots
+}
+
+// ClientTLS returns a configuration that accepts only the given server.
+func (c Credentials) ClientTLS(role, name string) *tls.Config {
+	config := &tls.Config{MinVersion: tls.VersionTLS13, RootCAs: pool(c.CA), ServerName: hostname(role, name)}
+	if c.Certificate != nil {
+		config.Certificates = c.chain()
+	}
+	return config
+}
+
+func (c Credentials) chain() []tls.Certificate {
+	return []tls.Certificate{{Certificate: [][]byte{c.Certificate, c.CA}, PrivateKey: c.Key}}
+}
+
+// ServerTLS returns a configuration that follows renewals. It admits clients without a
+// certificate, so handlers must call [PeerOf].
+func ServerTLS(current func() Credentials) *tls.Config {
+	return &tls.Config{GetConfigForClient: func(*tls.ClientHelloInfo) (*tls.Config, error) {
+		c := current()
+		return &tls.Config{MinVersion: tls.VersionTLS13, Certificates: c.chain(), ClientCAs: pool(c.CA), ClientAuth: tls.VerifyClientCertIfGiven}, nil
+	}}
+}
+
+// FetchCA downloads a server's CA certificate and checks it against a fingerprint. It sends no
+// data, and does not authenticate the server.
+func FetchCA(ctx context.Context, address, fingerprint string) ([]byte, error) {
+	dialer := tls.Dialer{NetDialer: &net.Dialer{Timeout: 5 * time.Second}, Config: &tls.Config{InsecureSkipVerify: true}}
+	conn, err := dialer.DialContext(ctx, "tcp", address)
+	if err != nil {
+		return nil, err
+	}
+	defer conn.Close() //nolint:errcheck // nothing was written
+	for _, cert := range conn.(*tls.Conn).ConnectionState().PeerCertificates {
+		if Fingerprint(cert.Raw) == fingerprint {
+			return cert.Raw, nil
+		}
+	}
+	return nil, fmt.Errorf("the CA of %s does not match the token: check the address", address)
+}
+
+// A Peer is an authenticated client.
+type Peer struct {
+	Role, Name string
+	Key        ed25519.PublicKey
+}
+
+// PeerOf returns the client of a connection. It is the zero value if the client has no verified
+// certificate, or if that has expired since the handshake.
+func PeerOf(state *tls.ConnectionState, now time.Time) Peer {
+	if state == nil || len(state.VerifiedChains) == 0 {
+		return Peer{}
+	}
+	cert := state.VerifiedChains[0][0]
+	key, ok := cert.PublicKey.(ed25519.PublicKey)
+	if !ok || len(cert.Subject.Organization) != 1 || now.After(cert.NotAfter) {
+		return Peer{}
+	}
+	return Peer{cert.Subject.Organization[0], cert.Subject.CommonName, key}
+}
