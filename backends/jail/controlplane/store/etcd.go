@@ -1,0 +1,128 @@
+package store
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.etcd.io/etcd/client/v3/concurrency"
+	"go.uber.org/zap"
+)
+
+type etcdStore struct {
+	client         *clientv3.Client
+	data, election string // key prefixes
+}
+
+const (
+	leaseSeconds = 5
+	etcdTimeout  = 5 * time.Second
+	// These keep a transaction within etcd's default limits.
+	maxOperations, maxBytes = 127, 1 << 20
+)
+
+// OpenEtcd returns a store below a key prefix of an etcd cluster. It connects lazily.
+func OpenEtcd(endpoints []string, prefix string, config *tls.Config) (Store, error) {
+	client, err := clientv3.New(clientv3.Config{
+		Endpoints: endpoints, TLS: config, Logger: zap.NewNop(), DialKeepAliveTime: 10 * time.Second, DialKeepAliveTimeout: etcdTimeout,
+	})
+	return etcdStore{client, prefix + "/data/", prefix + "/leader"}, err
+}
+
+func (s etcdStore) Close() error { return s.client.Close() }
+
+func unavailable(err error) error {
+	return fmt.Errorf("etcd is unreachable or has no quorum: %w", err)
+}
+
+func (s etcdStore) Init(ctx context.Context, key string, value []byte) ([]byte, error) {
+	ctx, cancel := context.WithTimeout(ctx, etcdTimeout)
+	defer cancel()
+	res, err := s.client.Txn(ctx).If(clientv3.Compare(clientv3.CreateRevision(s.data+key), "=", 0)).
+		Then(clientv3.OpPut(s.data+key, string(seal(key, value)))).Else(clientv3.OpGet(s.data + key)).Commit()
+	if err != nil {
+		return nil, unavailable(err)
+	}
+	if res.Succeeded {
+		return value, nil
+	}
+	return unseal(key, res.Responses[0].GetResponseRange().Kvs[0].Value)
+}
+
+func (s etcdStore) Lead(ctx context.Context, f func(context.Context, map[string][]byte, Commit) error) error {
+	granting, stop := context.WithTimeout(ctx, etcdTimeout)
+	defer stop()
+	lease, err := s.client.Grant(granting, leaseSeconds)
+	if err != nil {
+		return unavailable(err)
+	}
+	session, err := concurrency.NewSession(s.client, concurrency.WithLease(lease.ID), concurrency.WithTTL(leaseSeconds))
+	if err != nil {
+		return unavailable(err)
+	}
+	defer session.Close() //nolint:errcheck // the lease expires anyway
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	go func() {
+		<-session.Done()
+		cancel(unavailable(errors.New("the election lease expired")))
+	}()
+	election, elected := concurrency.NewElection(session, s.election), make(chan error, 1)
+	// A cancelled campaign blocks until etcd is reachable or the client is closed.
+	go func() { elected <- election.Campaign(ctx, "") }()
+	select {
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	case err := <-elected:
+		if err != nil {
+			return unavailable(err)
+		}
+	}
+	res, err := s.client.Get(ctx, s.data, clientv3.WithPrefix())
+	if err != nil {
+		return unavailable(err)
+	}
+	records := map[string][]byte{}
+	for _, kv := range res.Kvs {
+		key := strings.TrimPrefix(string(kv.Key), s.data)
+		if records[key], err = unseal(key, kv.Value); err != nil {
+			return err
+		}
+	}
+	return f(ctx, records, func(ctx context.Context, writes []Write) (err error) {
+		for len(writes) > 0 && err == nil {
+			writes, err = s.commitSome(ctx, election, writes)
+		}
+		return err
+	})
+}
+
+// commitSome commits as many writes as fit one transaction, and returns the others.
+func (s etcdStore) commitSome(ctx context.Context, election *concurrency.Election, writes []Write) ([]Write, error) {
+	var ops []clientv3.Op
+	size, seen := 0, map[string]bool{}
+	for i, w := range writes {
+		if size += len(w.Value); i == maxOperations || seen[w.Key] || i > 0 && size > maxBytes {
+			break
+		}
+		if seen[w.Key] = true; w.Value == nil {
+			ops = append(ops, clientv3.OpDelete(s.data+w.Key))
+		} else {
+			ops = append(ops, clientv3.OpPut(s.data+w.Key, string(seal(w.Key, w.Value))))
+		}
+	}
+	ctx, cancel := context.WithTimeout(ctx, etcdTimeout)
+	defer cancel()
+	res, err := s.client.Txn(ctx).If(clientv3.Compare(clientv3.CreateRevision(election.Key()), "=", election.Rev())).Then(ops...).Commit()
+	if err != nil {
+		return nil, fmt.Errorf("write to etcd, which may lack a quorum: %w", err)
+	}
+	if !res.Succeeded {
+		return nil, errors.New("this control plane is no longer the leader")
+	}
+	return writes[len(ops):], nil
+}

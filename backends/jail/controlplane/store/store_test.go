@@ -1,0 +1,109 @@
+package store
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"net"
+	"os"
+	"os/exec"
+	"reflect"
+	"strconv"
+	"testing"
+	"time"
+
+	"github.com/tlspu/keel/test/parts"
+)
+
+func must[T any](value T, err error) T {
+	if err != nil {
+		panic(err)
+	}
+	return value
+}
+
+func startEtcd(t *testing.T) string {
+	parts.Need(t, "etcd")
+	l := must(net.Listen("tcp", "127.0.0.1:0"))
+	endpoint := "http://" + l.Addr().String()
+	cmd := exec.CommandContext(t.Context(), parts.Path("etcd"), "--data-dir", t.TempDir(),
+		"--listen-client-urls", endpoint, "--advertise-client-urls", endpoint, "--listen-peer-urls", "http://127.0.0.1:0")
+	if err := errors.Join(l.Close(), cmd.Start()); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = cmd.Wait() })
+	s := must(OpenEtcd([]string{endpoint}, "/probe", nil))
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	must(s.(etcdStore).client.Get(ctx, "ready"))
+	_ = s.Close()
+	return endpoint
+}
+
+func TestContract(t *testing.T) {
+	t.Run("bolt", func(t *testing.T) {
+		path := t.TempDir() + "/db"
+		contract(t, func() Store { return must(OpenBolt(path)) })
+	})
+	t.Run("etcd", func(t *testing.T) {
+		endpoint := startEtcd(t)
+		contract(t, func() Store { return must(OpenEtcd([]string{endpoint}, "/keel", nil)) })
+	})
+}
+
+func contract(t *testing.T, open func() Store) {
+	s, want := open(), map[string][]byte{"init": []byte("first"), "twice": []byte("2")}
+	for _, value := range []string{"first", "second"} {
+		if got := must(s.Init(t.Context(), "init", []byte(value))); string(got) != "first" {
+			t.Errorf("Init(%s) = %s", value, got)
+		}
+	}
+	writes := []Write{{"twice", []byte("1")}, {"twice", []byte("2")}, {"gone", []byte("x")}, {"gone", nil}}
+	for i := range 400 { // exceeds etcd's limits on both operations and bytes
+		w := Write{strconv.Itoa(i), make([]byte, 1+i/200*20000)}
+		writes, want[w.Key] = append(writes, w), w.Value
+	}
+	var stale Commit
+	if err := s.Lead(t.Context(), func(ctx context.Context, _ map[string][]byte, commit Commit) error {
+		stale = commit
+		return commit(ctx, writes)
+	}); err != nil {
+		t.Fatal(err)
+	}
+	if stale(t.Context(), []Write{{"late", []byte("x")}}) == nil {
+		t.Error("a former leader could write")
+	}
+	_ = s.Close()
+	s = open()
+	err := s.Lead(t.Context(), func(_ context.Context, got map[string][]byte, _ Commit) error {
+		if !reflect.DeepEqual(got, want) {
+			t.Errorf("the %d records differ from the %d that were written", len(got), len(want))
+		}
+		return nil
+	})
+	if err := errors.Join(err, s.Close()); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func TestBolt_detectsCorruption(t *testing.T) {
+	for name, damage := range map[string]func([]byte) []byte{
+		"value":     func(b []byte) []byte { return bytes.ReplaceAll(b, []byte("node-1"), []byte("node-2")) },
+		"header":    func(b []byte) []byte { return make([]byte, len(b)) },
+		"truncated": func(b []byte) []byte { return b[:2*os.Getpagesize()] },
+	} {
+		path := t.TempDir() + "/db"
+		s := must(OpenBolt(path))
+		must(s.Init(t.Context(), "volume", []byte("node-1")))
+		if err := errors.Join(s.Close(), os.WriteFile(path, damage(must(os.ReadFile(path))), 0o600)); err != nil {
+			t.Fatal(err)
+		}
+		s, err := OpenBolt(path)
+		if err == nil {
+			err = errors.Join(s.Lead(t.Context(), func(context.Context, map[string][]byte, Commit) error { return nil }), s.Close())
+		}
+		if !errors.Is(err, ErrCorrupt) {
+			t.Errorf("%s: got %v", name, err)
+		}
+	}
+}
