@@ -1,0 +1,234 @@
+// Package scheduler is the control plane's state machine. It is deterministic and does no I/O.
+//
+// Methods change the state in memory and queue writes. The caller serialises calls, commits
+// [Cluster.TakeWrites] before it reveals any result, and discards the Cluster if that fails.
+// Writes are ordered so that every prefix is a valid state.
+package scheduler
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/binary"
+	"encoding/json"
+	"fmt"
+	"hash/fnv"
+	"maps"
+	"net/http"
+	"net/netip"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/tlspu/keel/api/clusterapi"
+	"github.com/tlspu/keel/backends/jail/controlplane/store"
+)
+
+// Config holds the settings of a cluster.
+type Config struct {
+	ClusterCIDR, ServiceCIDR       netip.Prefix
+	HeartbeatInterval, NodeTimeout time.Duration
+}
+
+// A Cluster is the state of one term.
+type Cluster struct {
+	config     Config
+	meta       meta
+	position   clusterapi.Position
+	nodes      map[string]*node
+	jails      map[string]*placement
+	services   map[string]*service
+	volumes    map[string]string // node by volume
+	identities map[string]clusterapi.Identity
+	tokens     map[string]token // by fingerprint
+	writes     []store.Write
+
+	now        time.Duration // advanced by Tick, so clock jumps have no effect
+	graceUntil time.Duration
+	dirty      bool // the next Tick has work
+	network    *clusterapi.Network
+}
+
+type meta struct {
+	Version                  int
+	ClusterCIDR, ServiceCIDR netip.Prefix
+	History                  []clusterapi.Position // the ends of earlier terms
+}
+
+const storeVersion, maxHistory = 1, 1000
+
+// An Error is a rejected request with its HTTP status.
+type Error struct {
+	Status int
+	Text   string
+}
+
+func (e *Error) Error() string { return e.Text }
+
+// Errorf returns an [Error].
+func Errorf(status int, format string, args ...any) error {
+	return &Error{status, fmt.Sprintf(format, args...)}
+}
+
+func notFound(kind, name string) error {
+	return Errorf(http.StatusNotFound, "the cluster has no %s %q", kind, name)
+}
+
+func conflict(format string, args ...any) error { return Errorf(http.StatusConflict, format, args...) }
+
+// Load begins a term, whose name must be unique, from stored records.
+func Load(config Config, term string, records map[string][]byte) (*Cluster, error) {
+	c := &Cluster{config: config, graceUntil: config.NodeTimeout, dirty: true}
+	var metas map[string]meta
+	var positions map[string]clusterapi.Position
+	if err := cmp.Or(
+		load(records, "meta/", &metas), load(records, "position/", &positions), load(records, "node/", &c.nodes), load(records, "jail/", &c.jails),
+		load(records, "service/", &c.services), load(records, "volume/", &c.volumes), load(records, "identity/", &c.identities), load(records, "token/", &c.tokens),
+	); err != nil {
+		return nil, err
+	}
+	if c.meta = metas[""]; len(metas) == 0 {
+		c.meta = meta{Version: storeVersion, ClusterCIDR: config.ClusterCIDR, ServiceCIDR: config.ServiceCIDR}
+	}
+	if c.meta.Version != storeVersion {
+		return nil, fmt.Errorf("the store has format %d: upgrade keel", c.meta.Version)
+	}
+	if c.meta.ClusterCIDR != config.ClusterCIDR || c.meta.ServiceCIDR != config.ServiceCIDR {
+		return nil, fmt.Errorf("the address ranges cannot change: use --cluster-cidr %s --service-cidr %s", c.meta.ClusterCIDR, c.meta.ServiceCIDR)
+	}
+	for _, n := range c.nodes {
+		n.reset()
+	}
+	for _, s := range c.services {
+		s.replicas, s.perNode = map[int]*placement{}, map[string]int{}
+	}
+	for name, p := range c.jails {
+		if p.Node != "" && c.nodes[p.Node] == nil || p.Service != "" && c.services[p.Service] == nil {
+			return nil, fmt.Errorf("jail %s lacks its node or service: %w", name, store.ErrCorrupt)
+		}
+		c.index(p)
+	}
+	last := positions[""]
+	c.meta.History = append(c.meta.History[max(0, len(c.meta.History)-maxHistory):], last)
+	c.position = clusterapi.Position{Term: term, Revision: last.Revision}
+	c.write("meta/", c.meta)
+	return c, nil
+}
+
+func load[T any](records map[string][]byte, prefix string, into *map[string]T) error {
+	*into = map[string]T{}
+	for key, data := range records {
+		if name, ok := strings.CutPrefix(key, prefix); ok {
+			var value T
+			if err := json.Unmarshal(data, &value); err != nil {
+				return fmt.Errorf("record %s: %w: %w", key, err, store.ErrCorrupt)
+			}
+			(*into)[name] = value
+		}
+	}
+	return nil
+}
+
+func encode(v any) []byte {
+	data, _ := json.Marshal(v) // records consist of plain data
+	return data
+}
+
+func same(a, b any) bool { return bytes.Equal(encode(a), encode(b)) }
+
+func sorted[K cmp.Ordered, V any](m map[K]V) []K { return slices.Sorted(maps.Keys(m)) }
+
+// write queues a record, or its deletion if value is nil.
+func (c *Cluster) write(key string, value any) {
+	w := store.Write{Key: key}
+	if value != nil {
+		w.Value = encode(value)
+	}
+	c.position.Revision++
+	c.writes, c.dirty = append(c.writes, w), true
+}
+
+// Revision counts all writes, including queued ones.
+func (c *Cluster) Revision() uint64 { return c.position.Revision }
+
+// TakeWrites empties the queue.
+func (c *Cluster) TakeWrites() []store.Write {
+	writes := c.writes
+	if c.writes = nil; len(writes) == 0 {
+		return nil
+	}
+	// The position precedes the records, so that no generation is used twice. It follows the
+	// history, which preserves its previous value.
+	at := 0
+	if writes[0].Key == "meta/" {
+		at = 1
+	}
+	return slices.Insert(writes, at, store.Write{Key: "position/", Value: encode(c.position)})
+}
+
+// knows reports whether a position is in this store's history. It is not if the store was
+// restored from an older copy, or if another control plane has taken over.
+func (c *Cluster) knows(p clusterapi.Position) bool {
+	within := func(end clusterapi.Position) bool { return p.Term == end.Term && p.Revision <= end.Revision }
+	return p == clusterapi.Position{} || within(c.position) || slices.ContainsFunc(c.meta.History, within)
+}
+
+// Tick advances time, detects dead nodes and reconciles.
+func (c *Cluster) Tick(elapsed time.Duration) {
+	c.now += elapsed
+	alive, missing := 0, 0
+	for _, n := range c.nodes {
+		if n.status != clusterapi.Dead && c.now-n.lastSeen >= c.config.NodeTimeout {
+			n.status, c.dirty = clusterapi.Dead, true
+		}
+		switch n.status {
+		case clusterapi.Alive:
+			alive++
+		case clusterapi.Dead, clusterapi.Unknown:
+			missing++
+		}
+	}
+	switch {
+	case missing == 0:
+		c.graceUntil = 0
+	case alive == 0: // the control plane may be isolated: the first node back must not get everything
+		c.graceUntil = c.now + c.config.NodeTimeout
+	}
+	if !c.dirty || c.waiting() {
+		return
+	}
+	c.dirty = false
+	var standalone []string
+	for name, p := range c.jails {
+		if p.Service == "" {
+			standalone = append(standalone, name)
+		}
+	}
+	slices.Sort(standalone)
+	for _, name := range standalone {
+		c.reconcileJail(c.jails[name])
+	}
+	for _, name := range sorted(c.services) {
+		c.reconcileService(c.services[name])
+	}
+	c.publishNetwork()
+}
+
+// waiting reports whether scheduling is suspended until nodes have had time to report.
+func (c *Cluster) waiting() bool { return c.now < c.graceUntil }
+
+// probe hashes a name to a block of the pool, and returns the first free block from there.
+func probe(pool netip.Prefix, bits int, name string, free func(netip.Addr) bool) (netip.Addr, bool) {
+	hash := fnv.New32a()
+	_, _ = hash.Write([]byte(name))
+	blocks, base := uint32(1)<<(bits-pool.Bits()), binary.BigEndian.Uint32(pool.Addr().AsSlice())
+	for i := range blocks {
+		addr, _ := netip.AddrFromSlice(binary.BigEndian.AppendUint32(nil, base+((hash.Sum32()+i)%blocks)<<(32-bits)))
+		if free(addr) {
+			return addr, true
+		}
+	}
+	return netip.Addr{}, false
+}
+
+// Fence queues a write without effect, so that a deposed leader cannot report "unchanged".
+func (c *Cluster) Fence() { c.write("fence", nil) }

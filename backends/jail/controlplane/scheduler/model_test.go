@@ -1,0 +1,214 @@
+package scheduler
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"net/netip"
+	"os"
+	"strconv"
+	"testing"
+	"time"
+
+	"github.com/tlspu/keel/api/clusterapi"
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/backends/jail/controlplane/store"
+)
+
+func must[T any](value T, err error) T {
+	if err != nil {
+		panic(err)
+	}
+	return value
+}
+
+// A simulation connects a Cluster to an in-memory store and to models of nodes.
+type simulation struct {
+	*Cluster
+	disk  map[string][]byte
+	hosts []*simulatedHost
+	terms int
+}
+
+type simulatedHost struct {
+	name      string
+	subnet    netip.Prefix
+	cut       bool
+	heartbeat clusterapi.Heartbeat
+	received  clusterapi.Assignments
+	report    clusterapi.Report
+}
+
+func simulate(hosts int) *simulation {
+	s := &simulation{disk: map[string][]byte{}}
+	s.restart()
+	for i := range hosts {
+		s.hosts = append(s.hosts, must(s.join(fmt.Sprint("node-", i+1))))
+	}
+	s.run(2)
+	return s
+}
+
+func (s *simulation) join(name string) (h *simulatedHost, err error) {
+	h = &simulatedHost{name: name, report: clusterapi.Report{Platform: "linux/amd64", Capacity: clusterapi.Resources{CPU: 1600, Memory: 16 << 30}}}
+	h.heartbeat.Address = netip.MustParseAddrPort("192.0.2.1:7621")
+	must(0, s.AddToken(name, clusterapi.TokenRequest{Role: clusterapi.RoleNode, TTL: time.Hour}, time.Time{}))
+	_, h.subnet, err = s.Join(clusterapi.JoinRequest{Secret: name, Name: name, PublicKey: make([]byte, 32), Address: h.heartbeat.Address}, time.Time{})
+	return h, err
+}
+
+func (s *simulation) restart() {
+	s.terms++
+	config := Config{netip.MustParsePrefix("10.0.0.0/16"), netip.MustParsePrefix("10.0.250.0/24"), time.Second, 4 * time.Second}
+	s.Cluster = must(Load(config, strconv.Itoa(s.terms), s.disk))
+}
+
+func (s *simulation) commit(writes []store.Write) {
+	for _, w := range writes {
+		if s.disk[w.Key] = w.Value; w.Value == nil {
+			delete(s.disk, w.Key)
+		}
+	}
+}
+
+func (s *simulation) beat(h *simulatedHost, loseReply bool) {
+	if h.cut {
+		return
+	}
+	h.heartbeat.Report = &h.report
+	u, err := s.Heartbeat(h.name, h.heartbeat)
+	if s.commit(s.TakeWrites()); err != nil || loseReply {
+		return
+	}
+	if u.Assignments != nil {
+		h.received, h.heartbeat.Assignments = *u.Assignments, u.Assignments.Position
+	}
+	if u.Network != nil {
+		h.heartbeat.Network = u.Network.Position
+	}
+}
+
+// sync acts on the last reply, however late.
+func (h *simulatedHost) sync() {
+	h.report.Synced, h.report.Jails = h.received.Position, map[string]clusterapi.JailState{}
+	for name, a := range h.received.Jails {
+		h.report.Jails[name] = clusterapi.JailState{Generation: a.Generation, Status: jailapi.JailStatus{
+			Phase: jailapi.Running, Ready: a.Jail.Spec.Image != "bad", Address: h.subnet.Addr().Next().String(),
+		}}
+	}
+}
+
+func (s *simulation) run(seconds int) {
+	for range seconds {
+		s.Tick(time.Second)
+		for _, h := range s.hosts {
+			s.beat(h, false)
+			h.sync()
+		}
+	}
+}
+
+// running returns the hosts of each jail.
+func (s *simulation) running() map[string]string {
+	all := map[string]string{}
+	for _, h := range s.hosts {
+		for name := range h.report.Jails {
+			all[name] += h.name
+		}
+	}
+	return all
+}
+
+// serviceDoc returns a service, which is stateful if its name is db.
+func serviceDoc(name string, replicas int, image string) (*apijail.Service, clusterapi.Image) {
+	template := apijail.Template{Image: image, Resources: apijail.Resources{CPU: "1", Memory: "1G"}, RestartPolicy: apijail.Always}
+	if name == "db" {
+		template.Volumes = []apijail.Volume{{Name: "data", MountPath: "/data", Size: "1G"}}
+	}
+	spec := apijail.ServiceSpec{Replicas: replicas, Port: 80, Template: template, UpdateStrategy: apijail.RollingUpdate}
+	return &apijail.Service{Metadata: apijail.Metadata{Name: name}, Spec: spec}, clusterapi.Image{Ref: image}
+}
+
+func TestSoakModel(t *testing.T) {
+	histories := uint64(1000)
+	if os.Getenv("KEEL_SOAK") != "" {
+		histories = 100000
+	}
+	for seed := range histories {
+		if err := history(rand.New(rand.NewPCG(seed, 0))); err != nil {
+			t.Fatalf("seed %d: %v", seed, err)
+		}
+	}
+}
+
+func history(random *rand.Rand) error {
+	s, acknowledged, fixed := simulate(3), map[string]*apijail.Service{}, map[string]string{}
+	var violation error
+	constant := func(key, value string) {
+		if fixed[key] = cmp.Or(fixed[key], value); fixed[key] != value {
+			violation = fmt.Errorf("%s changed from %s to %s", key, fixed[key], value)
+		}
+	}
+	check := func() {
+		for name, hosts := range s.running() {
+			if owner(name) == "db" {
+				constant(name, hosts)
+			}
+		}
+		for name := range acknowledged {
+			constant(name, s.services[name].VIP.String())
+		}
+	}
+	for range 80 {
+		h, name := s.hosts[random.IntN(3)], []string{"web", "db"}[random.IntN(2)]
+		switch random.IntN(12) {
+		case 0, 1:
+			doc, image := serviceDoc(name, random.IntN(4), fmt.Sprint("v", random.IntN(2)))
+			if _, err := s.ApplyService(doc, image); err == nil {
+				acknowledged[name] = doc
+			}
+			s.commit(s.TakeWrites())
+		case 2: // killed in the middle of a commit
+			s.Tick(time.Second)
+			writes := s.TakeWrites()
+			s.commit(writes[:random.IntN(len(writes)+1)])
+			s.restart()
+		case 3:
+			h.cut = !h.cut
+		case 4:
+			must([]func(string) (bool, error){s.Drain, s.Uncordon, s.Uncordon}[random.IntN(3)](h.name))
+		case 5:
+			_, _ = s.DeleteService(name)
+			s.commit(s.TakeWrites())
+			delete(acknowledged, name)
+		case 6, 7:
+			s.beat(h, random.IntN(2) == 0)
+		case 8:
+			s.Tick(time.Second)
+		default:
+			s.run(1 + random.IntN(3))
+		}
+		check()
+	}
+	for _, h := range s.hosts {
+		h.cut = false
+		must(s.Uncordon(h.name))
+	}
+	s.run(40)
+	check()
+	want := map[string]string{}
+	for name, doc := range acknowledged {
+		if status := must(s.Service(name)); !status.Converged || !same(s.services[name].Document, doc) {
+			return fmt.Errorf("an acknowledged write is not in effect: %+v", status)
+		}
+		for i := range doc.Spec.Replicas {
+			want[fmt.Sprint(name, "-", i)] = s.services[name].replicas[i].Node
+		}
+	}
+	if !maps.Equal(s.running(), want) {
+		return fmt.Errorf("running %v, want %v", s.running(), want)
+	}
+	return violation
+}

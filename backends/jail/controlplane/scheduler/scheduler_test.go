@@ -1,0 +1,186 @@
+package scheduler
+
+import (
+	"bytes"
+	"fmt"
+	"maps"
+	"net/netip"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/tlspu/keel/api/clusterapi"
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/api/jailapi"
+)
+
+func contains(t *testing.T, got any, want string) {
+	t.Helper()
+	if !strings.Contains(fmt.Sprint(got), want) {
+		t.Errorf("got %v, want %s", got, want)
+	}
+}
+
+func second[T any](_ T, err error) error { return err }
+
+func TestAddresses(t *testing.T) {
+	s := simulate(255) // all subnets but that of the services
+	for i, want := range []string{"10.0.131.0/24", "10.0.22.0/24", "10.0.169.0/24", "10.0.60.0/24", "10.0.207.0/24"} {
+		contains(t, s.hosts[i].subnet, want)
+	}
+	contains(t, second(s.join("another")), "no free subnet")
+	for name, want := range map[string]string{"web": ".145:", "db": ".195:", "hugo-site": ".112:"} {
+		must(s.ApplyService(serviceDoc(name, 0, "v1")))
+		contains(t, must(s.Service(name)).Address, want)
+	}
+	for i := range 250 {
+		must(s.ApplyService(serviceDoc(fmt.Sprint("s", i), 0, "v1")))
+	}
+	contains(t, second(s.ApplyService(serviceDoc("another", 0, "v1"))), "no free address")
+}
+
+func TestPlacement_explainsPending(t *testing.T) {
+	ports := []apijail.Port{{HostPort: 80}}
+	for want, edit := range map[string]func(*apijail.Jail, *clusterapi.Image){
+		"insufficient cpu":    func(j *apijail.Jail, _ *clusterapi.Image) { j.Spec.Resources.CPU = "16" },
+		"insufficient memory": func(j *apijail.Jail, _ *clusterapi.Image) { j.Spec.Resources.Memory = "17G" },
+		"host port in use":    func(j *apijail.Jail, _ *clusterapi.Image) { j.Spec.Ports = ports },
+		"address outside":     func(j *apijail.Jail, _ *clusterapi.Image) { j.Spec.Network.Address = "10.0.1.5/24" },
+		"an unmanaged jail":   func(j *apijail.Jail, _ *clusterapi.Image) { j.Metadata.Name = "local" },
+		"wrong platform":      func(_ *apijail.Jail, i *clusterapi.Image) { i.Platform = "freebsd/amd64" },
+		"image not imported":  func(_ *apijail.Jail, i *clusterapi.Image) { i.Local = "base/x" },
+	} {
+		s := simulate(1)
+		s.hosts[0].report.Jails["local"] = clusterapi.JailState{Ports: ports, Status: jailapi.JailStatus{Limits: jailapi.Limits{CPU: "1"}}}
+		s.beat(s.hosts[0], false)
+		doc, image := serviceDoc("app", 1, "v1")
+		j := doc.Replica(0)
+		edit(&j, &image)
+		must(s.ApplyJail(&j, image, "", false))
+		contains(t, must(s.Jail(j.Metadata.Name)).Message, "no node fits: "+want)
+	}
+}
+
+func TestRollingUpdate(t *testing.T) {
+	s := simulate(3)
+	must(s.ApplyService(serviceDoc("web", 3, "v1")))
+	s.run(5)
+	immutable, image := serviceDoc("web", 3, "v2")
+	immutable.Spec.UpdateStrategy = ""
+	contains(t, second(s.ApplyService(immutable, image)), "cannot change")
+	for _, version := range []string{"bad", "v2"} {
+		must(s.ApplyService(serviceDoc("web", 3, version)))
+		for range 40 {
+			if s.run(1); len(s.network.Services["web"].Replicas) < 3 {
+				t.Fatalf("%s: capacity dropped: %+v", version, s.Services())
+			}
+		}
+		if status := must(s.Service("web")); status.Converged != (version == "v2") {
+			t.Errorf("%s: %+v", version, status)
+		}
+	}
+}
+
+func TestOutage_movesNothing(t *testing.T) {
+	for _, restart := range []bool{true, false} {
+		s := simulate(3)
+		must(s.ApplyService(serviceDoc("web", 3, "v1")))
+		if s.run(5); restart {
+			s.restart()
+		}
+		for _, h := range s.hosts {
+			h.cut = true
+		}
+		s.run(30)
+		revision := s.Revision()
+		for _, h := range s.hosts {
+			h.cut = false
+			s.run(1)
+		}
+		if s.run(10); s.Revision() != revision {
+			t.Errorf("restart %t: heartbeats led to writes", restart)
+		}
+		contains(t, s.running(), "web-0:node-1 web-1:node-2 web-2:node-3")
+	}
+}
+
+func TestOlderStore_deletesNothingUntilAccepted(t *testing.T) {
+	s := simulate(2)
+	backup := maps.Clone(s.disk)
+	must(s.ApplyService(serviceDoc("db", 1, "v1")))
+	must(s.ApplyService(serviceDoc("web", 1, "v1")))
+	s.run(5)
+	s.disk = backup
+	s.restart()
+	s.run(10)
+	must(s.ApplyService(serviceDoc("web", 1, "v1")))
+	s.run(10)
+	contains(t, s.running(), "map[db-0:node-1 web-0:node-2]")
+	must(s.Accept("node-1"))
+	must(s.Accept("node-2"))
+	s.run(5)
+	contains(t, s.running(), "map[web-0:node-2]")
+}
+
+func TestDrain_leavesVolumes(t *testing.T) {
+	s := simulate(2)
+	must(s.ApplyService(serviceDoc("db", 1, "v1")))
+	must(s.ApplyService(serviceDoc("web", 2, "v1")))
+	s.run(5)
+	must(s.Drain("node-1"))
+	s.run(20)
+	contains(t, s.running(), "map[db-0:node-1 web-0:node-2 web-1:node-2]")
+	contains(t, second(s.RemoveNode("node-1")), "is Alive")
+	s.hosts = s.hosts[1:]
+	s.run(5)
+	must(s.RemoveNode("node-1"))
+	s.run(5)
+	contains(t, s.running(), "db-0:node-2")
+}
+
+func TestDeleteJail_waitsForItsNode(t *testing.T) {
+	s := simulate(2)
+	doc, image := serviceDoc("app", 1, "v1")
+	must(s.ApplyJail(new(doc.Replica(0)), image, "node-2", false))
+	contains(t, second(s.ApplyService(doc, image)), "has the name of a replica")
+	s.run(1) // the node starts it, but has not reported that
+	s.hosts[1].cut = true
+	must(0, s.DeleteJail("app-0", ""))
+	s.run(10)
+	contains(t, must(s.Jail("app-0")).Phase, "Deleting")
+	s.hosts[1].cut = false
+	s.run(3)
+	contains(t, second(s.Jail("app-0")), "has no jail")
+}
+
+func TestJoin(t *testing.T) {
+	s, now := simulate(1), time.Now()
+	must(0, s.AddToken("hunter2", clusterapi.TokenRequest{Role: clusterapi.RoleNode, TTL: time.Hour}, now))
+	address := netip.MustParseAddrPort("192.0.2.9:1")
+	for _, tt := range []struct {
+		secret, name string
+		after        time.Duration
+		want         string
+	}{
+		{"guess", "a", 0, "invalid"}, {"hunter2", "a", time.Hour, "expired"}, {"hunter2", "node-1", 0, "belongs to another node"},
+		{"hunter2", "a", 0, "<nil>"}, {"hunter2", "a", 0, "<nil>"}, {"hunter2", "b", 0, "used"},
+	} {
+		_, _, err := s.Join(clusterapi.JoinRequest{Secret: tt.secret, Name: tt.name, PublicKey: bytes.Repeat([]byte{1}, 32), Address: address}, now.Add(tt.after))
+		contains(t, err, tt.want)
+	}
+	if strings.Contains(fmt.Sprintf("%s", s.TakeWrites()), "hunter2") {
+		t.Error("the secret was stored")
+	}
+	contains(t, second(s.Heartbeat("node-1", clusterapi.Heartbeat{Address: address})), "already active")
+}
+
+func TestDrain_withRoomForOneReplica(t *testing.T) {
+	s := simulate(3)
+	doc, image := serviceDoc("web", 2, "v1")
+	doc.Spec.Template.Ports = []apijail.Port{{HostPort: 80}}
+	must(s.ApplyService(doc, image))
+	s.run(5)
+	must(s.Drain("node-1"))
+	s.run(30)
+	contains(t, s.running(), "map[web-0:node-3 web-1:node-2]")
+}
