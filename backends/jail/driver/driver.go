@@ -44,6 +44,9 @@ type Driver struct {
 	Datasets Datasets
 	Mounts   Mounts
 	Network  Network
+	// ConfigureCluster sets the routes to other nodes, and the virtual IPs of the default bridge,
+	// which has the given addresses. It is nil for a simulation.
+	ConfigureCluster func(ctx context.Context, c Cluster, addresses []netip.Prefix) error
 	// NewImage describes how an operator makes an image, such as base/15.0-web. dataset is its
 	// dataset.
 	NewImage func(image, dataset string) string

@@ -43,7 +43,7 @@ type Runner interface {
 func New(o Options) driver.Driver {
 	o.waitTimeout = cmp.Or(o.waitTimeout, 5*time.Second)
 	h := &system{Options: o}
-	return driver.Driver{OS: "freebsd", Jails: jails{h}, Datasets: datasets{h}, Mounts: mounts{h}, Network: network{h}, NewImage: newImage}
+	return driver.Driver{OS: "freebsd", Jails: jails{h}, Datasets: datasets{h}, Mounts: mounts{h}, Network: network{h}, ConfigureCluster: network{h}.configureCluster, NewImage: newImage}
 }
 
 // system holds the state that all parts of the driver share.

@@ -43,7 +43,7 @@ func New(o Options) (driver.Driver, error) {
 	s := &system{Options: o, cgroups: detectCgroups()}
 	return driver.Driver{
 		OS: "linux", QuotaNotEnforced: "the linux driver does not enforce disk quotas",
-		Jails: jails{s}, Datasets: datasets{s}, Mounts: mounts{s}, Network: network{s},
+		Jails: jails{s}, Datasets: datasets{s}, Mounts: mounts{s}, Network: network{s}, ConfigureCluster: network{s}.configureCluster,
 		NewImage: func(image, _ string) string {
 			return "run keel image import " + image + " FILE with a tarball of its root file system"
 		},

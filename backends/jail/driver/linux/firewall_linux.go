@@ -28,6 +28,8 @@ import (
 type firewall struct {
 	Bridges []string
 	Targets map[string]portTarget // by link
+	// Cluster and Services are the address ranges of the cluster, if the host is in one.
+	Cluster, Services netip.Prefix
 	// Digest is that of the table as read back after the last change.
 	Digest string
 }
@@ -154,6 +156,13 @@ func (f firewall) load() error {
 		copy(name, bridge)
 		forward(matchMeta(expr.MetaKeyIIFNAME, name), matchMeta(expr.MetaKeyOIFNAME, name), accept)
 	}
+	if f.Cluster.IsValid() {
+		forward(matchSource(f.Cluster), matchSubnet(destinationOffset, f.Cluster), accept)
+		input := chain("input", nftables.ChainTypeFilter, nftables.ChainHookInput, nftables.ChainPriorityFilter)
+		input(matchMeta(expr.MetaKeyIIFNAME, []byte(apijail.DefaultBridge+"\x00")), accept)
+		input(matchMeta(expr.MetaKeyIIFNAME, []byte("lo\x00")), accept)
+		input(matchSubnet(destinationOffset, f.Services), verdict(expr.VerdictDrop, ""))
+	}
 	forward(toJail, verdict(expr.VerdictDrop, ""))
 	// A neighbour that uses a published port is masqueraded too, so that the reply passes the host.
 	postrouting := chain("postrouting", nftables.ChainTypeNAT, nftables.ChainHookPostrouting, nftables.ChainPriorityNATSource)
@@ -163,10 +172,16 @@ func (f firewall) load() error {
 		postrouting(published, matchSource(target), matchDestination(target.Addr().AsSlice()), masquerade)
 	}
 	postrouting(toJail, accept)
+	if f.Cluster.IsValid() {
+		postrouting(matchSubnet(destinationOffset, f.Cluster), accept)
+	}
 	postrouting(fromJail, masquerade)
 
 	ports := chain("ports", "", nil, nil)
 	ports(matchDestination([]byte{127}), verdict(expr.VerdictReturn, "")) // loopback cannot be routed
+	if f.Services.IsValid() {
+		ports(matchSubnet(destinationOffset, f.Services), verdict(expr.VerdictReturn, ""))
+	}
 	for _, link := range slices.Sorted(maps.Keys(f.Targets)) {
 		for _, p := range f.Targets[link].Ports {
 			ports(forwardPort(p, f.Targets[link].Address.Addr()))
@@ -201,11 +216,16 @@ func matchMeta(key expr.MetaKey, prefix []byte) []expr.Any {
 }
 
 func matchDestination(prefix []byte) []expr.Any {
-	return matchFrom(&expr.Payload{DestRegister: 1, Base: expr.PayloadBaseNetworkHeader, Offset: 16, Len: uint32(len(prefix))}, prefix)
+	return matchFrom(&expr.Payload{DestRegister: 1, Base: expr.PayloadBaseNetworkHeader, Offset: destinationOffset, Len: uint32(len(prefix))}, prefix)
 }
 
-func matchSource(subnet netip.Prefix) []expr.Any {
-	return append([]expr.Any{&expr.Payload{DestRegister: 1, Base: expr.PayloadBaseNetworkHeader, Offset: 12, Len: 4}},
+// Offsets of the addresses in an IPv4 header.
+const sourceOffset, destinationOffset = 12, 16
+
+func matchSource(subnet netip.Prefix) []expr.Any { return matchSubnet(sourceOffset, subnet) }
+
+func matchSubnet(offset uint32, subnet netip.Prefix) []expr.Any {
+	return append([]expr.Any{&expr.Payload{DestRegister: 1, Base: expr.PayloadBaseNetworkHeader, Offset: offset, Len: 4}},
 		matchFrom(&expr.Bitwise{SourceRegister: 1, DestRegister: 1, Len: 4, Mask: net.CIDRMask(subnet.Bits(), 32), Xor: make([]byte, 4)}, subnet.Masked().Addr().AsSlice())...)
 }
 

@@ -1,0 +1,36 @@
+package jail
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/backends/jail/driver"
+)
+
+// ConfigureCluster sets up routes and virtual IPs. It runs on the loop, which owns the firewall.
+func (m *Manager) ConfigureCluster(ctx context.Context, c driver.Cluster) (err error) {
+	called := m.loop.Call(ctx, func(ctx context.Context) {
+		defer m.host.forget()
+		err = configureCluster(ctx, m.options.Driver, c)
+	})
+	return cmp.Or(called, err)
+}
+
+func configureCluster(ctx context.Context, d driver.Driver, c driver.Cluster) error {
+	current, err := d.Network.List(ctx)
+	if err != nil {
+		return err
+	}
+	for name, addresses := range current.Host {
+		if slices.ContainsFunc(addresses, c.Jails.Overlaps) || slices.ContainsFunc(addresses, c.Services.Overlaps) {
+			return fmt.Errorf("the network of interface %s overlaps cluster-cidr %s or service-cidr %s", name, c.Jails, c.Services)
+		}
+	}
+	if err := d.Network.EnsureBridge(ctx, apijail.DefaultBridge); err != nil {
+		return err
+	}
+	return d.ConfigureCluster(ctx, c, current.Bridges[apijail.DefaultBridge])
+}

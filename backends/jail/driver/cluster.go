@@ -1,0 +1,29 @@
+package driver
+
+import (
+	"net/netip"
+	"slices"
+)
+
+// Cluster is the network that a host needs as a node of a cluster.
+type Cluster struct {
+	Jails, Services netip.Prefix                // the ranges of the whole cluster
+	Subnet          netip.Prefix                // this node's part of Jails
+	Routes          map[netip.Prefix]netip.Addr // to the other nodes
+	VIPs            []netip.Addr
+}
+
+// AliasChanges compares the virtual IPs with the addresses of the bridge.
+func (c Cluster) AliasChanges(bridge []netip.Prefix) (add, remove []netip.Prefix) {
+	for _, vip := range c.VIPs {
+		if alias := netip.PrefixFrom(vip, 32); !slices.Contains(bridge, alias) {
+			add = append(add, alias)
+		}
+	}
+	for _, alias := range bridge {
+		if alias.IsSingleIP() && c.Services.Contains(alias.Addr()) && !slices.Contains(c.VIPs, alias.Addr()) {
+			remove = append(remove, alias)
+		}
+	}
+	return add, remove
+}

@@ -1,0 +1,54 @@
+package freebsd
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"net/netip"
+	"slices"
+	"strings"
+
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/backends/jail/driver"
+)
+
+const netstatPath = "/usr/bin/netstat"
+
+// configureCluster marks its routes with the flag PROTO1, so that no others are removed.
+func (n network) configureCluster(ctx context.Context, c driver.Cluster, addresses []netip.Prefix) error {
+	table, err := n.query(ctx, netstatPath, "-rnW", "-f", "inet")
+	if err != nil {
+		return err
+	}
+	for _, argv := range clusterCommands(c, addresses, table) {
+		_, failed := n.do(ctx, argv...)
+		err = cmp.Or(err, failed)
+	}
+	return err
+}
+
+func clusterCommands(c driver.Cluster, addresses []netip.Prefix, table string) (commands [][]string) {
+	add, remove := c.AliasChanges(addresses)
+	for _, alias := range remove {
+		commands = append(commands, []string{ifconfigPath, apijail.DefaultBridge, "inet", alias.Addr().String(), "-alias"})
+	}
+	for _, alias := range add {
+		commands = append(commands, []string{ifconfigPath, apijail.DefaultBridge, "inet", alias.String(), "alias"})
+	}
+	missing := maps.Clone(c.Routes)
+	for line := range strings.Lines(table) {
+		f := strings.Fields(line) // destination, gateway, flags
+		if len(f) < 3 {
+			continue
+		}
+		if subnet, _ := netip.ParsePrefix(f[0]); missing[subnet].String() == f[1] {
+			delete(missing, subnet)
+		} else if c.Jails.Contains(subnet.Addr()) && strings.Contains(f[2], "1") {
+			commands = append(commands, []string{routePath, "-n", "delete", "-net", f[0], f[1]})
+		}
+	}
+	for _, subnet := range slices.SortedFunc(maps.Keys(missing), netip.Prefix.Compare) {
+		commands = append(commands, []string{routePath, "-n", "add", "-proto1", "-net", subnet.String(), missing[subnet].String()})
+	}
+	return commands
+}

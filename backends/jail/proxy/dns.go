@@ -1,0 +1,150 @@
+package proxy
+
+import (
+	"cmp"
+	"context"
+	"encoding/binary"
+	"errors"
+	"io"
+	"net"
+	"net/netip"
+	"os"
+	"strings"
+	"time"
+
+	"golang.org/x/net/dns/dnsmessage"
+
+	"github.com/tlspu/keel/api/clusterapi"
+)
+
+const (
+	dnsTimeout = 2 * time.Second
+	dnsTTL     = 5
+	maxQueries = 256
+	maxPacket  = 4096
+)
+
+// ServeDNS starts resolving service names over UDP and TCP, until ctx is done. Other queries go
+// to the upstream servers.
+func (p *Proxy) ServeDNS(ctx context.Context, address netip.AddrPort, upstream func() []string) error {
+	udp, err := net.ListenUDP("udp4", net.UDPAddrFromAddrPort(address))
+	if err != nil {
+		return err
+	}
+	tcp, err := net.ListenTCP("tcp4", net.TCPAddrFromAddrPort(address))
+	if err != nil {
+		return errors.Join(err, udp.Close())
+	}
+	context.AfterFunc(ctx, func() { _, _ = udp.Close(), tcp.Close() })
+	go accept(tcp, maxQueries, func(conn *net.TCPConn, _ int) {
+		for conn.SetDeadline(deadline(ctx, 5*dnsTimeout)) == nil {
+			query, err := readMessage(conn)
+			if err != nil || writeMessage(conn, p.resolve(ctx, "tcp", query, upstream)) != nil {
+				return
+			}
+		}
+	})
+	go func() {
+		slots := make(chan struct{}, maxQueries)
+		for ctx.Err() == nil {
+			query := make([]byte, maxPacket)
+			n, client, err := udp.ReadFrom(query)
+			if err != nil {
+				continue
+			}
+			slots <- struct{}{}
+			go func() {
+				if response := p.resolve(ctx, "udp", query[:n], upstream); response != nil {
+					_, _ = udp.WriteTo(response, client) // the client retries
+				}
+				<-slots
+			}()
+		}
+	}()
+	return nil
+}
+
+// deadline returns the end of a timeout, or that of ctx if it is earlier.
+func deadline(ctx context.Context, timeout time.Duration) time.Time {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	at, _ := ctx.Deadline()
+	return at
+}
+
+// resolve returns the response to a query, or nil if it is malformed.
+func (p *Proxy) resolve(ctx context.Context, network string, query []byte, upstream func() []string) []byte {
+	var m dnsmessage.Message
+	if m.Unpack(query) != nil || m.Response || len(m.Questions) != 1 {
+		return nil
+	}
+	q := m.Questions[0]
+	name, local := strings.CutSuffix(strings.ToLower(q.Name.String()), "."+clusterapi.Domain+".")
+	m = dnsmessage.Message{Questions: m.Questions, Header: dnsmessage.Header{
+		ID: m.ID, Response: true, Authoritative: local, RecursionDesired: m.RecursionDesired, RecursionAvailable: true,
+	}}
+	p.mu.RLock()
+	service, exists := p.services[name]
+	p.mu.RUnlock()
+	switch {
+	case !local:
+		for _, server := range upstream() {
+			if response, err := exchange(ctx, network, server, query); err == nil {
+				return response
+			}
+		}
+		m.RCode = dnsmessage.RCodeServerFailure
+	case !exists:
+		m.RCode = dnsmessage.RCodeNameError
+	case q.Type == dnsmessage.TypeA:
+		m.Answers = []dnsmessage.Resource{{
+			Header: dnsmessage.ResourceHeader{Name: q.Name, Class: dnsmessage.ClassINET, TTL: dnsTTL}, Body: &dnsmessage.AResource{A: service.VIP.Addr().As4()},
+		}}
+	}
+	response, _ := m.Pack()
+	return response
+}
+
+func exchange(ctx context.Context, network, server string, query []byte) ([]byte, error) {
+	conn, err := net.DialTimeout(network, server, dnsTimeout)
+	if err != nil {
+		return nil, err
+	}
+	defer conn.Close() //nolint:errcheck // the response was read
+	if err := cmp.Or(conn.SetDeadline(deadline(ctx, dnsTimeout)), writeMessage(conn, query)); err != nil {
+		return nil, err
+	}
+	return readMessage(conn)
+}
+
+func writeMessage(conn net.Conn, message []byte) error {
+	if _, stream := conn.(*net.TCPConn); stream {
+		message = append(binary.BigEndian.AppendUint16(nil, uint16(len(message))), message...)
+	}
+	_, err := conn.Write(message)
+	return err
+}
+
+func readMessage(conn net.Conn) ([]byte, error) {
+	size, least := uint16(maxPacket), 1
+	if _, stream := conn.(*net.TCPConn); stream {
+		if err := binary.Read(conn, binary.BigEndian, &size); err != nil {
+			return nil, err
+		}
+		least = int(size)
+	}
+	message := make([]byte, size)
+	n, err := io.ReadAtLeast(conn, message, least)
+	return message[:n], err
+}
+
+// HostResolvers returns the name servers in the host's resolv.conf.
+func HostResolvers() (servers []string) {
+	data, _ := os.ReadFile("/etc/resolv.conf") // without servers, queries get SERVFAIL
+	for line := range strings.Lines(string(data)) {
+		if f := strings.Fields(line); len(f) > 1 && f[0] == "nameserver" {
+			servers = append(servers, net.JoinHostPort(f[1], "53"))
+		}
+	}
+	return servers
+}

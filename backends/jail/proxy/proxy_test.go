@@ -1,0 +1,84 @@
+package proxy
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/netip"
+	"runtime"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/tlspu/keel/api/clusterapi"
+)
+
+func must[T any](value T, err error) T {
+	if err != nil {
+		panic(err)
+	}
+	return value
+}
+
+// unused returns a free port on an address that other tests do not use.
+func unused() netip.AddrPort {
+	l := must(net.Listen("tcp4", map[bool]string{true: "127.0.76.20:0", false: "127.0.0.1:0"}[runtime.GOOS == "linux"]))
+	return must(netip.MustParseAddrPort(l.Addr().String()), l.Close())
+}
+
+// replica responds only after the client's half-close.
+func replica(t *testing.T, name string) netip.AddrPort {
+	l := must(net.Listen("tcp4", "127.0.0.1:0"))
+	t.Cleanup(func() { _ = l.Close() })
+	go accept(l.(*net.TCPListener), 1, func(conn *net.TCPConn, _ int) {
+		_, _ = io.Copy(io.Discard, conn)
+		_, _ = io.WriteString(conn, name)
+	})
+	return netip.MustParseAddrPort(l.Addr().String())
+}
+
+func TestRelay(t *testing.T) {
+	var p Proxy
+	vip, a, b, down := unused(), replica(t, "a"), replica(t, "b"), netip.MustParseAddrPort("127.0.0.1:1")
+	for want, replicas := range map[string][]netip.AddrPort{"abab": {a, b}, "bbbb": {down, b}, "": nil} {
+		errs := p.Update(map[string]clusterapi.Endpoints{"web": {VIP: vip, Replicas: replicas}, "taken": {VIP: a}})
+		if errs["web"] != nil || errs["taken"] == nil {
+			t.Fatal(errs)
+		}
+		got := ""
+		for range 4 {
+			conn := must(net.DialTCP("tcp4", nil, net.TCPAddrFromAddrPort(vip)))
+			must(0, errors.Join(conn.SetDeadline(time.Now().Add(10*time.Second)), conn.CloseWrite()))
+			got += string(must(io.ReadAll(conn)))
+			_ = conn.Close()
+		}
+		if got != want {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	}
+	p.Update(nil)
+	if _, err := net.Dial("tcp4", vip.String()); err == nil {
+		t.Error("a deleted service accepts connections")
+	}
+}
+
+func TestDNS(t *testing.T) {
+	p := Proxy{services: map[string]clusterapi.Endpoints{"web": {VIP: netip.MustParseAddrPort("10.79.0.9:80")}}}
+	var forwarded atomic.Int32
+	upstream := unused()
+	must(0, new(Proxy).ServeDNS(t.Context(), upstream, func() []string { forwarded.Add(1); return nil }))
+	address := unused()
+	must(0, p.ServeDNS(t.Context(), address, func() []string { return []string{upstream.String()} }))
+	for _, network := range []string{"udp", "tcp"} {
+		resolver := net.Resolver{PreferGo: true, Dial: func(context.Context, string, string) (net.Conn, error) { return net.Dial(network, address.String()) }}
+		for name, want := range map[string]string{"Web.svc.keel.": "[10.79.0.9]", "db.svc.keel.": "no such host", "example.org.": "server misbehaving"} {
+			got := fmt.Sprint(resolver.LookupHost(t.Context(), name))
+			if n := forwarded.Swap(0); !strings.Contains(got, want) || (n > 0) != (name == "example.org.") {
+				t.Errorf("%s over %s: got %s after %d upstream queries, want %s", name, network, got, n, want)
+			}
+		}
+	}
+}
