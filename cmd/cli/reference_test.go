@@ -28,6 +28,8 @@ func TestReference_isFresh(t *testing.T) {
 	for _, cmd := range pages(root) {
 		want[pageName(cmd)] = page(cmd)
 	}
+	kubernetes := (&app{set: all.Set(), args: []string{"--backend=kubernetes"}, out: output.NewStream(io.Discard), err: io.Discard}).command()
+	want["controlplane-kubernetes.md"] = page(child(kubernetes, "controlplane", ""))
 	got := map[string]string{}
 	files, err := filepath.Glob(filepath.Join(dir, "*.md"))
 	if err != nil {

@@ -3,9 +3,12 @@
 package all
 
 import (
+	"slices"
+
 	"github.com/tlspu/keel/backends/appliance"
 	"github.com/tlspu/keel/backends/jail/agent"
 	"github.com/tlspu/keel/backends/jail/client"
+	"github.com/tlspu/keel/backends/jail/controlplane"
 	"github.com/tlspu/keel/backends/kubernetes/controller"
 	"github.com/tlspu/keel/backends/kubernetes/kataagent"
 	"github.com/tlspu/keel/backends/kubernetes/nodeagent"
@@ -34,7 +37,7 @@ func backends() *plugin.Registry[plugin.Backend] {
 	r.Register("jail", plugin.Backend{
 		Name: "jail", Summary: "manage the jails of a host",
 		Kinds:    client.Kinds(),
-		Commands: append(agent.Commands(), client.Commands()...),
+		Commands: slices.Concat(agent.Commands(), client.Commands(), controlplane.Commands()),
 	})
 	r.Register("kubernetes", plugin.Backend{
 		Name: "kubernetes", Summary: "manage the hosts below the nodes of a cluster",

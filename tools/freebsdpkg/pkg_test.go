@@ -13,6 +13,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -149,13 +150,16 @@ func TestServices_haveAllSettings(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+		kubernetes, _ := os.ReadFile("../../docs/reference/cli/" + page + "-kubernetes.md") // if that backend has the command
+		words := strings.Split(string(text)+string(kubernetes), "`")
+		slices.Sort(words)
 		script, err := os.ReadFile("../../deploy/freebsd/rc.d/" + service)
 		if err != nil {
 			t.Fatal(err)
 		}
 		prefix := strings.ToUpper(service) + "_"
 		found := 0
-		for _, word := range strings.Split(string(text), "`") {
+		for _, word := range slices.Compact(words) {
 			name, ok := strings.CutPrefix(word, prefix)
 			if !ok {
 				continue

@@ -23,11 +23,13 @@ import (
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/backends/jail/driver/linux"
 	"github.com/tlspu/keel/backends/jail/image"
+	"github.com/tlspu/keel/backends/jail/member"
 	"github.com/tlspu/keel/backends/jail/supervisor"
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/daemon"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/core/pki"
 	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/core/report"
 )
@@ -45,6 +47,9 @@ type agent struct {
 	server  *daemon.Server
 	socket  net.Listener
 	close   []func() // in reverse order
+
+	member       *member.Member // nil on a standalone host
+	nodeListener net.Listener
 
 	lastErr map[string]string // last error or wait by target; only for the loop's goroutine
 }
@@ -134,12 +139,23 @@ func (a *agent) openHost(ctx context.Context, s settings) error {
 	if err := a.openImages(s, dir); err != nil {
 		return err
 	}
+	membership, err := a.join(ctx, s.clusterSettings, dir, node)
+	if err != nil {
+		return err
+	}
+	if membership != nil {
+		subnet = membership.Subnet
+	}
 	a.manager, err = jail.NewManager(ctx, jail.Options{
 		Driver: a.drv, Store: jail.NewStore(state), Pool: s.Pool, Node: node, Now: a.env.Now, Done: a.report,
 		Images: a.images, Subnet: subnet, HostPaths: s.HostPaths, MinReady: s.MinReady, LastLines: a.runs.LastLines,
 		ResolvConfs: []string{"/etc/resolv.conf", "/run/systemd/resolve/resolv.conf"},
 		Begin:       a.begin, Options: drift.Options{Hook: s.hook},
 	})
+	if err == nil && membership != nil {
+		membership.Manager = a.manager
+		a.member, err = member.New(*membership)
+	}
 	a.metrics = newMetrics(a.manager)
 	return err
 }
@@ -234,9 +250,13 @@ func (a *agent) run(ctx context.Context) error {
 	defer a.release()
 	running, stop := context.WithCancel(ctx)
 	defer stop()
-	api := &api{log: a.log, manager: a.manager, drv: a.drv, runs: a.runs, images: a.images, now: a.env.Now, timeout: jailapi.ResponseTimeout - 2*time.Second}
+	api := &api{log: a.log, member: a.member, manager: a.manager, drv: a.drv, runs: a.runs, images: a.images, now: a.env.Now, timeout: jailapi.ResponseTimeout - 2*time.Second}
 	a.server.Add("socket", a.socket, api.local(running))
 	var others sync.WaitGroup
+	if a.member != nil {
+		a.server.AddTLS("advertise-addr", a.nodeListener, pki.ServerTLS(a.member.Client.Credentials), nodeConnections, api.remote(running))
+		others.Go(func() { a.member.Run(running) })
+	}
 	others.Go(func() { a.trim(running) })
 	err := a.server.Run(running, func(ctx context.Context) error {
 		defer stop()

@@ -11,12 +11,14 @@ import (
 	"sync"
 	"time"
 
+	"github.com/tlspu/keel/api/clusterapi"
 	"github.com/tlspu/keel/api/document"
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail"
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/backends/jail/image"
+	"github.com/tlspu/keel/backends/jail/member"
 	"github.com/tlspu/keel/backends/jail/supervisor"
 	"github.com/tlspu/keel/core/drift"
 )
@@ -25,6 +27,7 @@ import (
 type api struct {
 	log      *slog.Logger
 	manager  *jail.Manager
+	member   *member.Member // nil on a standalone host
 	drv      driver.Driver
 	runs     *supervisor.Supervisor
 	images   *image.Store
@@ -43,7 +46,7 @@ type request struct {
 // status.
 type endpoint func(ctx context.Context, r request) (status int, response any, err error)
 
-// shared returns the endpoints that a control plane may use, too.
+// shared returns the endpoints that neither stream nor destroy data.
 func (a *api) shared() *http.ServeMux {
 	mux := http.NewServeMux()
 	for pattern, e := range map[string]endpoint{
@@ -70,7 +73,7 @@ func (a *api) always(status int, why string) http.HandlerFunc {
 }
 
 // local returns all endpoints. Those that run commands, print output or destroy data are
-// only for the agent's own socket. They end with ctx.
+// added here. They end with ctx.
 func (a *api) local(ctx context.Context) http.Handler {
 	mux := http.NewServeMux()
 	mux.Handle("/", a.shared())
@@ -173,6 +176,9 @@ func readJail(name string, body []byte) (*apijail.Jail, error) {
 	if err == nil {
 		j, err = apijail.Read(v)
 	}
+	if err == nil && j.Metadata.Labels[clusterapi.ClusterLabel] != "" {
+		err = errors.New("metadata.labels: only a control plane sets " + clusterapi.ClusterLabel)
+	}
 	if err == nil && j.Metadata.Name != name {
 		err = fmt.Errorf("metadata.name: is %s, but the request is for jail %s", j.Metadata.Name, document.Quote(name))
 	}
@@ -268,6 +274,9 @@ func (a *api) get(_ context.Context, r request) (int, any, error) {
 
 // remove waits until the command has exited and the jail is gone, or ctx is done.
 func (a *api) remove(ctx context.Context, r request) (int, any, error) {
+	if now := a.find(r.name); now != nil && a.member != nil && a.member.Owns(*now) {
+		return 0, nil, &statusError{http.StatusConflict, "jail " + r.name + " belongs to the cluster: delete it with --context"}
+	}
 	res, err := a.manager.Delete(ctx, r.name)
 	if errors.Is(err, driver.ErrNotFound) {
 		return 0, nil, noJail(r.name)

@@ -28,6 +28,7 @@ func defaultState() stateSettings { return stateSettings{StateDir: "/var/db/keel
 
 type settings struct {
 	stateSettings
+	clusterSettings
 	Driver      string `flag:"driver" usage:"freebsd, linux, or memory for a simulation; default: this system's"`
 	Socket      string `flag:"socket" env:"KEEL_SOCKET" usage:"Unix socket for keel apply and other commands"`
 	NodeID      string `flag:"node-id" usage:"name of this host, unique on its networks; none: its UUID"`

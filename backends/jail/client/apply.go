@@ -112,7 +112,7 @@ func remove(ctx context.Context, env plugin.Env, name string) error {
 	if err := got.decode(&now); err != nil {
 		return err
 	}
-	if s.Wait {
+	if s.Wait || s.Context != "" {
 		return s.await(ctx, env, &now, func(now *jailapi.JailStatus, err error) (bool, error) {
 			if exitCode(err) == report.ExitNotFound {
 				return true, nil
@@ -132,6 +132,8 @@ const pollInterval = 200 * time.Millisecond
 func (s *Settings) await(ctx context.Context, env plugin.Env, now *jailapi.JailStatus, done func(*jailapi.JailStatus, error) (bool, error)) error {
 	tick := time.NewTicker(pollInterval)
 	defer tick.Stop()
+	poller := *s
+	poller.Node = "" // the node itself may still report the previous generation
 	name, last := now.Name, ""
 	for text := state(now); ; {
 		if text != last {
@@ -143,7 +145,7 @@ func (s *Settings) await(ctx context.Context, env plugin.Env, now *jailapi.JailS
 		case <-ctx.Done():
 		}
 		next := &jailapi.JailStatus{}
-		got, err := s.call(ctx, jailapi.GetJail, name, nil)
+		got, err := poller.call(ctx, jailapi.GetJail, name, nil)
 		if err == nil {
 			err = got.decode(next)
 		}

@@ -5,6 +5,7 @@ package client
 import (
 	"bytes"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -25,13 +26,19 @@ import (
 
 // Settings choose the agent. All kinds and subcommands of this package have them.
 type Settings struct {
-	Socket   string        `flag:"socket" env:"KEEL_SOCKET" for:"apply|diff|get|delete|logs|exec|delete-volume|stop|start|restart|image pull|image import|image list|image rm|jail-agent shutdown" usage:"for jails: socket of the jail agent"`
+	Socket   string        `flag:"socket" env:"KEEL_SOCKET" for:"apply|diff|get|delete|logs|exec|delete-volume|stop|start|restart|image-pull|image-import|image-list|image-rm|jail-agent-shutdown" usage:"for jails: socket of the jail agent"`
 	Wait     bool          `flag:"wait" for:"apply|delete|start|restart" usage:"for jails: wait until the jail is ready or deleted"`
 	Recreate bool          `flag:"recreate" for:"apply" usage:"for jails: allow a new image, address or volume list; replaces the root, keeps volume data"`
-	Timeout  time.Duration `flag:"timeout" for:"apply|delete|stop|start|restart|jail-agent shutdown" usage:"for jails: timeout for each jail"`
+	Timeout  time.Duration `flag:"timeout" for:"apply|delete|drain|stop|start|restart|jail-agent-shutdown" usage:"for jails: timeout for each jail"`
+	Context  string        `flag:"context" env:"KEEL_CONTEXT" for:"apply|diff|get|delete|logs|delete-volume|cordon|uncordon|drain|cluster-accept|cluster-revoke|cluster-remove-node|cluster-token|cluster-login|snapshot-save" usage:"for jails: credentials file of a cluster"`
+	Node     string        `flag:"node" for:"apply|diff|get|delete|logs|delete-volume" usage:"for jails: one node of the cluster"`
+
+	cluster *connection
 }
 
-func settings() Settings { return Settings{Socket: jailapi.Socket, Timeout: 5 * time.Minute} }
+func settings() Settings {
+	return Settings{Socket: jailapi.Socket, Timeout: 5 * time.Minute, cluster: new(connection)}
+}
 
 func kindSettings() any {
 	s := settings()
@@ -54,6 +61,7 @@ const (
 type response struct {
 	status int
 	body   []byte
+	json   bool
 }
 
 // call sends a request and reads the result, which must be small. A body is encoded as
@@ -74,12 +82,16 @@ func (s *Settings) call(ctx context.Context, pattern, name string, body any) (re
 	if err != nil {
 		return response{}, s.unreachable(ctx, err)
 	}
-	return response{res.StatusCode, text}, nil
+	return response{res.StatusCode, text, s.Context != ""}, nil
 }
 
 // decode decodes the body. Unknown keys are ignored: the agent may be newer.
 func (a response) decode(into any) error {
-	if err := yaml.Unmarshal(a.body, into); err != nil {
+	unmarshal := yaml.Unmarshal
+	if a.json {
+		unmarshal = json.Unmarshal
+	}
+	if err := unmarshal(a.body, into); err != nil {
 		return fmt.Errorf("decode the jail agent's response: %w: run the same version of keel as the agent", err)
 	}
 	return nil
@@ -100,6 +112,9 @@ func (s *Settings) send(ctx context.Context, pattern, name, query string, body a
 		return nil, &report.ExitError{Code: report.ExitNotFound, Err: fmt.Errorf("no object is named %q: keel get lists the names", name)}
 	}
 	method, path := jailapi.Endpoint(pattern, name)
+	if s.Context != "" || s.Node != "" || !nodeResource(path) {
+		return s.sendToCluster(ctx, method, path+query, body)
+	}
 	req, err := http.NewRequestWithContext(ctx, method, "http://keel"+path+query, content)
 	if err != nil {
 		return nil, err
@@ -161,6 +176,9 @@ func (s *Settings) unreachable(ctx context.Context, err error) error {
 		return ctx.Err()
 	}
 	at := "jail agent at " + document.Printable(s.Socket) + ": "
+	if s.Context != "" {
+		at = "control plane: "
+	}
 	var text string
 	var timeout net.Error
 	switch {

@@ -13,10 +13,9 @@ import (
 	"github.com/tlspu/keel/core/report"
 )
 
-// Commands returns the subcommands for one jail or volume. They talk to the socket of an
-// agent only.
+// Commands returns the subcommands for jails, volumes, images and clusters.
 func Commands() []plugin.Command {
-	return slices.Concat([]plugin.Command{logsCommand(), execCommand(), deleteVolumeCommand()}, lifecycleCommands(), imageCommands())
+	return slices.Concat([]plugin.Command{logsCommand(), execCommand(), deleteVolumeCommand()}, lifecycleCommands(), imageCommands(), adminCommands())
 }
 
 type logsSettings struct {

@@ -35,6 +35,7 @@ func getJails(ctx context.Context, env plugin.Env, name string) (plugin.Listing,
 			string(j.Limits.CPU), string(j.Limits.Memory), strings.Join(volumes, ","), message,
 		})
 	}
+	settingsOf(env).addNodeColumn(l, func(i int) string { return jails[i].Node })
 	return l, err
 }
 
@@ -81,6 +82,7 @@ func getVolumes(ctx context.Context, env plugin.Env, name string) (plugin.Listin
 	for _, v := range volumes {
 		l.Rows = append(l.Rows, []string{v.Name, size(v.Size), strings.Join(v.Jails, ",")})
 	}
+	settingsOf(env).addNodeColumn(l, func(i int) string { return volumes[i].Node })
 	return l, err
 }
 

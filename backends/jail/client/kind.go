@@ -22,10 +22,14 @@ func Kinds() []plugin.Kind {
 		},
 		{Name: "Volume", Plural: "volumes", Settings: kindSettings, Get: getVolumes},
 		{Name: "Image", Plural: "images", Settings: kindSettings, Get: getImages},
-		unsupported(apijail.ServiceKind, apijail.ReadService,
-			"a Service needs a control plane, which this version of keel does not have: apply each of its jails as a Jail"),
+		{
+			Name: apijail.ServiceKind, Plural: "services", Settings: kindSettings,
+			Validate: validate(apijail.ReadService), Targets: serviceTargets, Apply: applyService, Get: getServices, Delete: removeService,
+		},
+		{Name: "Node", Plural: "nodes", Settings: kindSettings, Get: getNodes},
+		{Name: "Identity", Plural: "identities", Settings: kindSettings, Get: getIdentities},
 		unsupported(apijail.IngressKind, apijail.ReadIngress,
-			"an Ingress needs a control plane and a web server for it, which this version of keel does not have: run a web server in a Jail"),
+			"an Ingress needs a control plane with a web server, which this version of keel does not have: run a web server in a Jail"),
 	}
 }
 

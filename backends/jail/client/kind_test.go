@@ -82,7 +82,11 @@ func TestKinds_thatAreOnlyValidated(t *testing.T) {
 		kinds := client.Kinds()
 		kind := kinds[slices.IndexFunc(kinds, func(k plugin.Kind) bool { return k.Name == name })]
 		doc := read(t, "a.yaml", examples(t)[name])
-		r := kind.Apply(t.Context(), plugin.Env{}, doc, false)
+		var env plugin.Env
+		if kind.Settings != nil {
+			env.Settings = kind.Settings()
+		}
+		r := kind.Apply(t.Context(), env, doc, false)
 		if id := strings.ToLower(name) + "/" + doc.Value.Get("metadata").Get("name").Text; r.Target != id || r.Err == nil || !strings.Contains(r.Err.Error(), "needs a control plane") {
 			t.Errorf("%+v", r)
 		}

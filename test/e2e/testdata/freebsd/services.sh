@@ -57,6 +57,7 @@ keel_jail_agent_pool=tank
 keel_jail_agent_min_ready=1s
 keel_jail_agent_metrics_addr=0
 keel_jail_agent_health_addr=0
+keel_controlplane_backend=kubernetes
 keel_controlplane_kubeconfig=/nowhere
 END
 show service keel_jail_agent status

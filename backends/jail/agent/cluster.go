@@ -1,0 +1,138 @@
+package agent
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"net"
+	"net/http"
+	"net/netip"
+	"runtime"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/tlspu/keel/api/clusterapi"
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/backends/jail/clusterclient"
+	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/member"
+	"github.com/tlspu/keel/core/pki"
+	"github.com/tlspu/keel/core/report"
+)
+
+type clusterSettings struct {
+	Join           []string `flag:"join" usage:"HOST:PORT of each control plane of a cluster; remembered after joining"`
+	Token          string   `flag:"token" usage:"single-use token for joining a cluster"`
+	Advertise      string   `flag:"advertise-addr" usage:"IP:PORT of this node in a cluster; default: the IP facing the control plane, port 7621"`
+	CapacityCPU    string   `flag:"capacity-cpu" usage:"cores that a cluster may allocate; default: all"`
+	CapacityMemory string   `flag:"capacity-memory" usage:"memory that a cluster may allocate; default: all"`
+}
+
+const (
+	nodePort         = 7621
+	nodeConnections  = 256
+	heartbeatTimeout = 3 * time.Second
+)
+
+func (s clusterSettings) capacity() (r clusterapi.Resources, err error) {
+	if r.CPU, err = apijail.CPU(cmp.Or(s.CapacityCPU, strconv.Itoa(runtime.NumCPU()))).Percent(); err != nil {
+		return r, report.Invalid(fmt.Errorf("capacity-cpu %q %w", s.CapacityCPU, err))
+	}
+	if s.CapacityMemory == "" {
+		r.Memory, err = physicalMemory()
+	} else if r.Memory, err = apijail.Memory(s.CapacityMemory).Bytes(); err != nil {
+		err = report.Invalid(fmt.Errorf("capacity-memory %q %w", s.CapacityMemory, err))
+	}
+	return r, err
+}
+
+// address returns the node's address. The default is the source address of a route to a server.
+func (s clusterSettings) address(servers []string) (address netip.AddrPort, err error) {
+	if s.Advertise != "" {
+		return netip.ParseAddrPort(s.Advertise)
+	}
+	for server := range strings.SplitSeq(strings.Join(servers, ","), ",") {
+		var conn net.Conn
+		if conn, err = net.DialTimeout("udp4", server, heartbeatTimeout); err == nil {
+			return netip.AddrPortFrom(conn.LocalAddr().(*net.UDPAddr).AddrPort().Addr().Unmap(), nodePort), conn.Close()
+		}
+	}
+	return address, err
+}
+
+// join joins a cluster, or loads the credentials of an earlier start. It returns nil for a
+// standalone host.
+func (a *agent) join(ctx context.Context, s clusterSettings, dir, name string) (*member.Options, error) {
+	path := dir + "/cluster-credentials.json"
+	saved, err := clusterclient.Load(path)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return nil, err
+	}
+	if saved.Certificate == nil && len(s.Join) == 0 && s.Token == "" {
+		return nil, nil
+	}
+	if len(s.Join) == 0 {
+		s.Join = saved.Servers
+	}
+	o := &member.Options{StateFile: dir + "/cluster-state.json", Platform: platform(a.drv), Simulated: a.drv.ConfigureCluster == nil, Log: a.log, Now: a.env.Now}
+	if o.Capacity, err = s.capacity(); err != nil {
+		return nil, err
+	}
+	if o.Address, err = s.address(s.Join); err != nil && s.Advertise == "" && saved.Address.IsValid() {
+		o.Address = saved.Address // a DNS or routing outage must not keep the agent from starting
+	} else if err != nil {
+		return nil, report.Invalid(fmt.Errorf("determine this node's address: %w: check --join and --advertise-addr", err))
+	}
+	if a.nodeListener, err = net.Listen("tcp4", o.Address.String()); err != nil {
+		return nil, fmt.Errorf("advertise-addr: %w", err)
+	}
+	a.close = append(a.close, func() { _ = a.nodeListener.Close() })
+	o.Address = netip.AddrPortFrom(o.Address.Addr(), uint16(a.nodeListener.Addr().(*net.TCPAddr).Port))
+	if s.Token != "" || saved.Certificate == nil {
+		if saved, err = clusterclient.Join(ctx, path, s.Join, s.Token, name, o.Address); err != nil {
+			return nil, fmt.Errorf("join the cluster: %w", err)
+		}
+	}
+	if saved.Name != name {
+		return nil, report.Invalid(fmt.Errorf("%s belongs to node %s, not %s: set --node-id, or remove the file if it was copied", path, saved.Name, name))
+	}
+	saved.Servers = s.Join
+	o.Name, o.Subnet, o.Client = name, saved.Subnet, clusterclient.New(saved, path, heartbeatTimeout)
+	return o, nil
+}
+
+func platform(d driver.Driver) string { return cmp.Or(d.OS, "memory") + "/" + runtime.GOARCH }
+
+// remote returns the endpoints for the control plane. Jails only change through heartbeats.
+func (a *api) remote(ctx context.Context) http.Handler {
+	mux, local := http.NewServeMux(), a.local(ctx)
+	for _, pattern := range []string{jailapi.GetJails, jailapi.GetJail, jailapi.GetLogs, jailapi.GetImages, jailapi.GetVolumes, jailapi.GetVolume, jailapi.DeleteVolume} {
+		mux.Handle(pattern, local)
+	}
+	mux.Handle(clusterapi.ResolveImage, a.handle(a.resolveImage))
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if pki.PeerOf(r.TLS, a.now()).Role != clusterapi.RoleControlPlane {
+			a.sendError(w, r, &statusError{http.StatusForbidden, "only the control plane may use a node's API"})
+			return
+		}
+		mux.ServeHTTP(w, r)
+	})
+}
+
+func (a *api) resolveImage(ctx context.Context, r request) (int, any, error) {
+	img, err := a.images.Resolve(ctx, r.name, true)
+	if err != nil {
+		return 0, nil, err
+	}
+	resolved := clusterapi.Image{Ref: r.name, Platform: platform(a.drv)}
+	if img.Repository == "" {
+		resolved.Local = img.Digest
+	} else if !strings.Contains(r.name, "@") {
+		resolved.Ref += "@" + img.Digest
+	}
+	return http.StatusOK, resolved, nil
+}

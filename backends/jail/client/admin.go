@@ -1,0 +1,110 @@
+package client
+
+import (
+	"context"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/tlspu/keel/api/clusterapi"
+	"github.com/tlspu/keel/backends/jail/clusterclient"
+	"github.com/tlspu/keel/core/drift"
+	"github.com/tlspu/keel/core/localfile"
+	"github.com/tlspu/keel/core/plugin"
+)
+
+type adminSettings struct {
+	Settings
+	Role  string        `flag:"role" for:"cluster-token" enum:"node|operator|viewer" usage:"role that the token grants"`
+	TTL   time.Duration `flag:"ttl" for:"cluster-token" usage:"how long the token is valid"`
+	Join  []string      `flag:"join" for:"cluster-login" usage:"HOST:PORT of each control plane"`
+	Token string        `flag:"token" for:"cluster-login" usage:"token from keel cluster token"`
+	Yes   bool          `flag:"yes" for:"cluster-remove-node" usage:"confirm that the node's jails and volumes are given up"`
+}
+
+type adminFunc func(context.Context, plugin.Env, *adminSettings) error
+
+func adminCommands() []plugin.Command {
+	command := func(name, args, summary, example string, run adminFunc) plugin.Command {
+		return plugin.Command{
+			Name: name, Args: args, Summary: summary, Example: "  keel " + name + " " + example,
+			Settings: func() any { return &adminSettings{Settings: settings(), Role: clusterapi.RoleNode, TTL: time.Hour} },
+			Run:      func(ctx context.Context, env plugin.Env, s any) error { return run(ctx, env, s.(*adminSettings)) },
+		}
+	}
+	return []plugin.Command{
+		command("cordon", "NODE...", "keep new jails off cluster nodes", "node-1", changeEach("node", clusterapi.Cordon)),
+		command("uncordon", "NODE...", "allow new jails on cluster nodes again", "node-1", changeEach("node", clusterapi.Uncordon)),
+		command("drain", "NODE...", "cordon nodes and move their stateless jails", "node-1", changeEach("node", clusterapi.Drain)),
+		command("cluster accept", "NODE...", "let held nodes converge to a restored store", "node-1", changeEach("node", clusterapi.Accept)),
+		command("cluster revoke", "NAME...", "revoke the certificates of users or nodes", "alice", changeEach("identity", clusterapi.Revoke)),
+		command("cluster remove-node", "NODE...", "forget dead nodes with their jails and volumes", "node-1 --yes", removeNodes),
+		command("cluster token", "", "print a single-use token for a node or user", "--role viewer", createToken),
+		command("cluster login", "NAME", "exchange a token for a context file", "alice --join cp:7620 --token TOKEN --context alice.json", login),
+		command("snapshot save", "FILE", "save the state of a cluster, including its secrets", "cluster.snapshot", saveSnapshot),
+	}
+}
+
+func changeEach(noun, pattern string) adminFunc {
+	run := forEach(noun, pattern == clusterapi.DeleteNode, func(ctx context.Context, env plugin.Env, s *Settings, name string) drift.Result {
+		change, err := fetch[clusterapi.Change](ctx, s, pattern, name, nil)
+		if err == nil && pattern == clusterapi.Drain {
+			err = s.awaitDrain(ctx, env, name)
+		}
+		return drift.Result{Target: noun + "/" + name, Changed: change.Changed, Err: err}
+	})
+	return func(ctx context.Context, env plugin.Env, s *adminSettings) error { return run(ctx, env, &s.Settings) }
+}
+
+func (s *Settings) awaitDrain(ctx context.Context, env plugin.Env, name string) error {
+	return s.poll(ctx, env, "node/"+name, func(ctx context.Context) (string, bool, error) {
+		n, err := fetch[clusterapi.Node](ctx, s, clusterapi.GetNode, name, nil)
+		done := n.Status == clusterapi.Alive && len(n.Leaving) == 0
+		if left := slices.Concat(n.Jails, n.Unmanaged); done && len(left) > 0 {
+			err = fmt.Errorf("the node is cordoned, but these jails cannot move: %s", strings.Join(left, ", "))
+		} else if n.Status == clusterapi.Dead || n.Status == clusterapi.Held {
+			err = fmt.Errorf("the node is %s: the drain continues when it is Alive", n.Status)
+		}
+		return strings.TrimSuffix("moving "+strings.Join(n.Leaving, ", ")+"; "+n.Message, "; "), done, err
+	})
+}
+
+func removeNodes(ctx context.Context, env plugin.Env, s *adminSettings) error {
+	if !s.Yes {
+		return usage("the node's stateful replicas would start elsewhere with empty volumes: confirm with --yes")
+	}
+	return changeEach("node", clusterapi.DeleteNode)(ctx, env, s)
+}
+
+func createToken(ctx context.Context, env plugin.Env, s *adminSettings) error {
+	token, err := fetch[string](ctx, &s.Settings, clusterapi.CreateToken, "", clusterapi.TokenRequest{Role: s.Role, TTL: s.TTL})
+	if err == nil {
+		_, _ = fmt.Fprintln(env.Out, token)
+	}
+	return err
+}
+
+func login(ctx context.Context, env plugin.Env, s *adminSettings) error {
+	if len(env.Args) != 1 || s.Context == "" {
+		return usage("specify one user name, and the file to create with --context")
+	}
+	_, err := clusterclient.Join(ctx, s.Context, s.Join, s.Token, env.Args[0], netip.AddrPort{})
+	return err
+}
+
+func saveSnapshot(ctx context.Context, env plugin.Env, s *adminSettings) error {
+	if len(env.Args) != 1 {
+		return usage("specify one file")
+	}
+	client, err := s.connect(ctx)
+	if err != nil {
+		return err
+	}
+	var snapshot []byte
+	if err := client.Call(ctx, clusterapi.GetSnapshot, "", nil, &snapshot); err != nil {
+		return err
+	}
+	return localfile.WriteFile(ctx, env.Args[0], snapshot)
+}

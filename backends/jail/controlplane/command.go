@@ -1,0 +1,136 @@
+// Package controlplane implements keel controlplane --backend jail: it serves the cluster API,
+// and runs the scheduler while it leads the store.
+package controlplane
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"net/url"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"go.etcd.io/etcd/client/pkg/v3/transport"
+
+	"github.com/tlspu/keel/backends/jail/controlplane/scheduler"
+	"github.com/tlspu/keel/backends/jail/controlplane/store"
+	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/core/plugin"
+	"github.com/tlspu/keel/core/report"
+)
+
+type storeSettings struct {
+	StateDir      string   `flag:"state-dir" usage:"directory for the embedded store and the operator context"`
+	Store         string   `flag:"store" enum:"bolt|etcd" usage:"where to keep the cluster's state"`
+	EtcdEndpoints []string `flag:"etcd-endpoints" usage:"client URLs of the etcd members"`
+	EtcdPrefix    string   `flag:"etcd-prefix" usage:"key prefix in etcd"`
+	EtcdCA        string   `flag:"etcd-ca" usage:"PEM file with the CA certificate of etcd"`
+	EtcdCert      string   `flag:"etcd-cert" usage:"PEM file with the client certificate for etcd"`
+	EtcdKey       string   `flag:"etcd-key" usage:"PEM file with the client key for etcd"`
+}
+
+type settings struct {
+	storeSettings
+	Addr              string        `flag:"addr" usage:"address of the cluster API"`
+	Advertise         []string      `flag:"advertise-addr" usage:"HOST:PORT of every control plane, for clients; default: this one"`
+	ClusterCIDR       string        `flag:"cluster-cidr" usage:"IPv4 range from which each node gets a /24"`
+	ServiceCIDR       string        `flag:"service-cidr" usage:"IPv4 range for the virtual IPs of services"`
+	HeartbeatInterval time.Duration `flag:"heartbeat-interval" usage:"time between the heartbeats of a node"`
+	NodeTimeout       time.Duration `flag:"node-timeout" usage:"time without a heartbeat after which a node is dead"`
+	MaxConnections    int           `flag:"max-connections" usage:"connection limit of the cluster API; each node needs one"`
+	MetricsAddr       string        `flag:"metrics-addr" usage:"address for /metrics, 0: none"`
+	HealthAddr        string        `flag:"health-addr" usage:"address for /healthz and /readyz, 0: none"`
+}
+
+func defaultSettings() settings {
+	return settings{
+		storeSettings: storeSettings{StateDir: "/var/db/keel-controlplane", Store: "bolt", EtcdPrefix: "/keel"},
+		Addr:          ":7620", ClusterCIDR: "10.78.0.0/16", ServiceCIDR: "10.79.0.0/16", HeartbeatInterval: 2 * time.Second, NodeTimeout: 15 * time.Second,
+		MaxConnections: 16384, MetricsAddr: "127.0.0.1:7624", HealthAddr: "127.0.0.1:7624",
+	}
+}
+
+// Commands returns the subcommands that open the store.
+func Commands() []plugin.Command {
+	return []plugin.Command{{
+		Name: "controlplane", Summary: "run the cluster control plane",
+		Long: `Schedule jails and services across hosts.
+
+The first start creates a certificate authority and an operator context, and
+prints the command with which a host joins. For the Kubernetes controller, see
+keel controlplane --backend kubernetes --help.`,
+		Example:  "  keel controlplane --advertise-addr 192.0.2.10:7620",
+		Settings: func() any { return new(defaultSettings()) },
+		Run:      func(ctx context.Context, env plugin.Env, s any) error { return run(ctx, env, *s.(*settings)) },
+	}, {
+		Name: "snapshot restore", Args: "FILE", Summary: "restore a cluster snapshot into an empty store",
+		Example:  "  keel snapshot restore cluster.snapshot --state-dir /var/db/keel-restored",
+		Settings: func() any { return new(defaultSettings().storeSettings) },
+		Run:      func(ctx context.Context, env plugin.Env, s any) error { return restore(ctx, env, *s.(*storeSettings)) },
+	}}
+}
+
+func (s settings) config() (scheduler.Config, error) {
+	c := scheduler.Config{HeartbeatInterval: s.HeartbeatInterval, NodeTimeout: s.NodeTimeout}
+	c.ClusterCIDR, _ = netip.ParsePrefix(s.ClusterCIDR)
+	c.ServiceCIDR, _ = netip.ParsePrefix(s.ServiceCIDR)
+	valid := func(p netip.Prefix, maxBits int) bool {
+		return p.Addr().Is4() && p.Addr().IsGlobalUnicast() && p == p.Masked() && p.Bits() >= 8 && p.Bits() <= maxBits
+	}
+	switch {
+	case !valid(c.ClusterCIDR, 24):
+		return c, fmt.Errorf("cluster-cidr %q must be an IPv4 network from /8 to /24", s.ClusterCIDR)
+	case !valid(c.ServiceCIDR, 30):
+		return c, fmt.Errorf("service-cidr %q must be an IPv4 network from /8 to /30", s.ServiceCIDR)
+	case s.HeartbeatInterval < 10*time.Millisecond || s.NodeTimeout < 3*s.HeartbeatInterval:
+		return c, errors.New("heartbeat-interval must be at least 10ms, and node-timeout at least three times that")
+	case s.MaxConnections <= 0:
+		return c, errors.New("max-connections must be greater than 0")
+	}
+	return c, nil
+}
+
+func (s storeSettings) open() (store.Store, error) {
+	if (s.Store == "etcd") != (len(s.EtcdEndpoints) > 0) {
+		return nil, report.Invalid(errors.New("--store etcd and --etcd-endpoints must be used together"))
+	}
+	if err := makeDir(s.StateDir); err != nil {
+		return nil, fmt.Errorf("state-dir: %w", err)
+	}
+	if s.Store == "bolt" {
+		return store.OpenBolt(filepath.Join(s.StateDir, "cluster.db"))
+	}
+	var config *tls.Config
+	for _, endpoint := range s.EtcdEndpoints {
+		u, err := url.Parse(endpoint)
+		if err != nil || u.Scheme != "https" && (config != nil || !net.ParseIP(u.Hostname()).IsLoopback()) {
+			return nil, report.Invalid(fmt.Errorf("etcd endpoint %q must use https, because the store holds the CA's key", endpoint))
+		}
+		if u.Scheme == "https" {
+			if config, err = (transport.TLSInfo{TrustedCAFile: s.EtcdCA, CertFile: s.EtcdCert, KeyFile: s.EtcdKey}).ClientConfig(); err != nil {
+				return nil, fmt.Errorf("load the etcd certificates: %w", err)
+			}
+		}
+	}
+	if config != nil && !strings.HasPrefix(s.EtcdEndpoints[0], "https:") { // the client follows the first scheme
+		return nil, report.Invalid(errors.New("etcd-endpoints must not mix http and https"))
+	}
+	return store.OpenEtcd(s.EtcdEndpoints, s.EtcdPrefix, config)
+}
+
+func makeDir(path string) error {
+	path, err := filepath.Abs(path)
+	if err != nil {
+		return err
+	}
+	root, err := host.OpenTree("/")
+	if err != nil {
+		return err
+	}
+	_, err = root.Own().Mkdir(path, 0o700)
+	return errors.Join(err, root.Close())
+}

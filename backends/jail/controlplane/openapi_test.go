@@ -1,0 +1,116 @@
+package controlplane
+
+import (
+	"bytes"
+	"flag"
+	"fmt"
+	"os"
+	"reflect"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/tlspu/keel/api/clusterapi"
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/api/jailapi"
+)
+
+var update = flag.Bool("update", false, "write the description of the cluster API")
+
+// bodies has the request and the response of each endpoint.
+var bodies = map[string][2]any{
+	clusterapi.Join: {clusterapi.JoinRequest{}, clusterapi.Grant{}}, clusterapi.Renew: {nil, clusterapi.Grant{}},
+	clusterapi.PostHeartbeat: {clusterapi.Heartbeat{}, clusterapi.Update{}},
+	clusterapi.GetNodes:      {nil, []clusterapi.Node{}}, clusterapi.GetNode: {nil, clusterapi.Node{}},
+	clusterapi.Cordon: {nil, clusterapi.Change{}}, clusterapi.Uncordon: {nil, clusterapi.Change{}}, clusterapi.Drain: {nil, clusterapi.Change{}},
+	clusterapi.Accept: {nil, clusterapi.Change{}}, clusterapi.DeleteNode: {nil, clusterapi.Change{}}, clusterapi.Revoke: {nil, clusterapi.Change{}},
+	clusterapi.GetServices: {nil, []clusterapi.Service{}}, clusterapi.GetService: {nil, clusterapi.Service{}}, clusterapi.DeleteService: {nil, clusterapi.Change{}},
+	clusterapi.PutService: {apijail.Service{}, clusterapi.Change{}}, clusterapi.DiffService: {apijail.Service{}, jailapi.Comparison{}},
+	clusterapi.GetIdentities: {nil, []clusterapi.Identity{}}, clusterapi.GetIdentity: {nil, clusterapi.Identity{}},
+	clusterapi.CreateToken: {clusterapi.TokenRequest{}, ""}, clusterapi.GetSnapshot: {nil, []byte{}},
+	jailapi.GetJails: {nil, []jailapi.JailStatus{}}, jailapi.GetJail: {nil, jailapi.JailStatus{}}, jailapi.DeleteJail: {}, jailapi.GetLogs: {},
+	jailapi.PutJail: {apijail.Jail{}, jailapi.Applied{}}, jailapi.DiffJail: {apijail.Jail{}, jailapi.Comparison{}},
+	jailapi.GetVolumes: {nil, []jailapi.Volume{}}, jailapi.GetVolume: {nil, jailapi.Volume{}}, jailapi.DeleteVolume: {}, jailapi.GetImages: {nil, []jailapi.Image{}},
+}
+
+type object = map[string]any
+
+// schema describes a type, and adds its structs to components.
+func schema(t reflect.Type, components object) object {
+	switch kind := t.Kind(); {
+	case kind == reflect.String, t.PkgPath() == "net/netip":
+		return object{"type": "string"}
+	case t == reflect.TypeFor[[]byte]():
+		return object{"type": "string", "contentEncoding": "base64"}
+	case t == reflect.TypeFor[time.Duration]():
+		return object{"type": "integer", "description": "nanoseconds"}
+	case t == reflect.TypeFor[apijail.Jail](), t == reflect.TypeFor[apijail.Service]():
+		return object{"$ref": strings.ToLower(t.Name()) + ".schema.json"}
+	case strings.HasSuffix(t.PkgPath(), "/jailapi"):
+		return object{"$ref": "jail-agent.openapi.yaml#/components/schemas/" + t.Name()}
+	case kind == reflect.Pointer:
+		return schema(t.Elem(), components)
+	case kind == reflect.Slice:
+		return object{"type": []string{"array", "null"}, "items": schema(t.Elem(), components)}
+	case kind == reflect.Map:
+		return object{"type": []string{"object", "null"}, "additionalProperties": schema(t.Elem(), components)}
+	case kind == reflect.Bool:
+		return object{"type": "boolean"}
+	case kind != reflect.Struct:
+		return object{"type": "integer"}
+	}
+	properties := object{}
+	for _, f := range reflect.VisibleFields(t) {
+		key, _, _ := strings.Cut(f.Tag.Get("json"), ",")
+		properties[key] = schema(f.Type, components)
+	}
+	components[t.Name()] = object{"type": "object", "properties": properties}
+	return object{"$ref": "#/components/schemas/" + t.Name()}
+}
+
+func TestOpenAPI(t *testing.T) {
+	paths, components := map[string]object{}, object{}
+	body := func(description string, value any) object {
+		if value == nil {
+			return object{"description": description}
+		}
+		return object{"description": description, "content": object{jailapi.JSON: object{"schema": schema(reflect.TypeOf(value), components)}}}
+	}
+	roles := map[access][]string{operators: {"operator"}, readers: {"operator", "viewer"}, ownNode: {"node"}, members: {"operator", "viewer", "node"}}
+	routes := new(server).routes()
+	delete(routes, "/")
+	for pattern, route := range routes {
+		types, ok := bodies[strings.Replace(pattern, "/nodes/{node}", "", 1)]
+		if !ok {
+			t.Errorf("bodies lacks %s", pattern)
+		}
+		var security, parameters []object
+		for _, role := range roles[route.access] {
+			security = append(security, object{"certificate": []string{role}})
+		}
+		for _, name := range regexp.MustCompile(`{(\w+)}`).FindAllStringSubmatch(pattern, -1) {
+			parameters = append(parameters, object{"name": name[1], "in": "path", "required": true, "schema": object{"type": "string"}})
+		}
+		operation := object{"security": security, "responses": object{"2XX": body("Success", types[1]), "default": body("An error", jailapi.Error{})}}
+		if types[0] != nil {
+			operation["requestBody"] = body("The request", types[0])
+		}
+		method, path, _ := strings.Cut(pattern, " ")
+		if paths[path] == nil {
+			paths[path] = object{"parameters": parameters}
+		}
+		paths[path][strings.ToLower(method)] = operation
+	}
+	const file, command = "../../../docs/reference/jail-cluster.openapi.yaml", "go test ./backends/jail/controlplane -run OpenAPI -update"
+	want := fmt.Appendf(nil, "# Made by %s; do not edit.\n%s", command, must(jailapi.Marshal(object{
+		"openapi": "3.1.0", "info": object{"title": "The cluster API of Keel", "version": "1"}, "paths": paths,
+		"components": object{"schemas": components, "securitySchemes": object{"certificate": object{"type": "mutualTLS"}}},
+	}, jailapi.YAML)))
+	if *update {
+		must(0, os.WriteFile(file, want, 0o644))
+	}
+	if !bytes.Equal(must(os.ReadFile(file)), want) {
+		t.Errorf("%s is outdated: run %s", file, command)
+	}
+}

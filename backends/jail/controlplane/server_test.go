@@ -1,0 +1,225 @@
+package controlplane
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"net/http"
+	"net/netip"
+	"regexp"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/tlspu/keel/api/clusterapi"
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/backends/jail/clusterclient"
+	"github.com/tlspu/keel/backends/jail/controlplane/scheduler"
+	"github.com/tlspu/keel/backends/jail/controlplane/store"
+	"github.com/tlspu/keel/core/pki"
+	"github.com/tlspu/keel/core/plugin"
+)
+
+func must[T any](value T, err error) T {
+	if err != nil {
+		panic(err)
+	}
+	return value
+}
+
+type fixture struct {
+	*server
+	store.Store
+	testing.TB
+	operator *clusterclient.Client
+	full     atomic.Bool  // commits fail
+	skew     atomic.Int64 // of the server's clock
+}
+
+func (f *fixture) Lead(ctx context.Context, lead func(context.Context, map[string][]byte, store.Commit) error) error {
+	return f.Store.Lead(ctx, func(ctx context.Context, records map[string][]byte, commit store.Commit) error {
+		return lead(ctx, records, func(ctx context.Context, writes []store.Write) error {
+			if f.full.Load() {
+				return errors.New("no space left on device")
+			}
+			return commit(ctx, writes)
+		})
+	})
+}
+
+func start(t testing.TB) *fixture {
+	set := defaultSettings()
+	set.StateDir, set.Addr, set.MetricsAddr, set.HealthAddr, set.ClusterCIDR, set.NodeTimeout = t.TempDir(), "127.0.0.1:0", "0", "0", "10.0.0.0/8", time.Hour
+	f := &fixture{TB: t, Store: must(set.open())}
+	now := func() time.Time { return time.Now().Add(time.Duration(f.skew.Load())) }
+	f.server = &server{env: plugin.Env{Out: io.Discard, Log: slog.New(slog.DiscardHandler), Now: now}, settings: set, config: must(set.config())}
+	done := make(chan error, 1)
+	go func() { done <- f.serve(t.Context(), f) }()
+	t.Cleanup(func() { must(0, errors.Join(<-done, f.Close())) })
+	f.eventually(f.health.Ready)
+	f.operator = f.client(must(clusterclient.Load(set.StateDir + "/operator.json")).Credentials)
+	return f
+}
+
+func (f *fixture) eventually(check func() error) {
+	f.Helper()
+	for deadline := time.Now().Add(time.Minute); check() != nil; <-time.After(10 * time.Millisecond) {
+		if time.Now().After(deadline) {
+			f.Fatal(check())
+		}
+	}
+}
+
+func (f *fixture) client(c pki.Credentials) *clusterclient.Client {
+	client := clusterclient.New(clusterclient.Context{Servers: f.settings.Advertise, Credentials: c}, f.settings.StateDir+"/renewed", time.Minute)
+	f.Cleanup(client.Close)
+	return client
+}
+
+var nodeAddress = netip.MustParseAddrPort("127.0.0.1:1")
+
+func (f *fixture) enrol(role, name string) pki.Credentials {
+	token := must(f.newToken(f.term.Load(), clusterapi.TokenRequest{Role: role, TTL: time.Hour}))
+	address := map[string]netip.AddrPort{clusterapi.RoleNode: nodeAddress}[role]
+	return must(clusterclient.Join(f.Context(), f.settings.StateDir+"/"+name, f.settings.Advertise, token, name, address)).Credentials
+}
+
+func TestRoutes_enforceRoles(t *testing.T) {
+	f := start(t)
+	operator, revoked := f.enrol("operator", "alice"), f.enrol("operator", "mallory")
+	must(0, f.operator.Call(t.Context(), clusterapi.Revoke, "mallory", nil, new(any)))
+	expired, foreign := operator, operator
+	expired.Certificate = must(f.ca.Sign(operator.PublicKey(), "operator", "alice", time.Now().Add(-2*pki.Lifetime)))
+	foreign.Certificate = must(must(pki.NewCA(time.Now())).Sign(operator.PublicKey(), "operator", "alice", time.Now()))
+	const common = `POST /join|POST /renew|/`
+	for _, tt := range []struct {
+		name        string
+		credentials pki.Credentials
+		allowed     string
+	}{
+		{"missing", pki.Credentials{CA: operator.CA}, `POST /join`},
+		{"revoked", revoked, `POST /join`},
+		{"another key", must(f.ca.Issue("operator", "alice", time.Now())), `POST /join`},
+		{"expired", expired, ``},
+		{"foreign", foreign, ``},
+		{"the node", f.enrol("node", "x"), common + `|.*/heartbeat`},
+		{"another node", f.enrol("node", "y"), common},
+		{"viewer", f.enrol("viewer", "bob"), common + `|GET (/nodes/{node})?/(nodes|services|jails|volumes|images)(/{name})?`},
+		{"operator", operator, common + `|(GET|PUT|DELETE) .*|POST .*(diff|cordon|drain|accept|revoke|tokens)`},
+	} {
+		client := f.client(tt.credentials)
+		for pattern := range f.routes() {
+			method, path := jailapi.Endpoint(strings.ReplaceAll(pattern, "{node}", "x"), "x")
+			if pattern == "/" {
+				method, path = "GET", "/unknown"
+			}
+			res, err := client.Do(t.Context(), method, path, nil)
+			got := err == nil && res.StatusCode != http.StatusUnauthorized && res.StatusCode != http.StatusForbidden
+			if err == nil {
+				err = clusterclient.ReadError(res)
+			}
+			if got != regexp.MustCompile("^("+tt.allowed+")$").MatchString(pattern) {
+				t.Errorf("%s: %s: allowed = %t (%v)", tt.name, pattern, got, err)
+			}
+		}
+	}
+}
+
+func TestCertificates(t *testing.T) {
+	f := start(t)
+	if _, err := clusterclient.Join(t.Context(), t.TempDir()+"/c", f.settings.Advertise, "0000.secret", "a", nodeAddress); !strings.Contains(fmt.Sprint(err), "does not match the token") {
+		t.Errorf("joining with another CA's token: %v", err)
+	}
+	old := f.enrol("node", "x")
+	old.Certificate = must(f.ca.Sign(old.PublicKey(), "node", "x", time.Now().Add(-pki.Lifetime/2)))
+	node := f.client(old)
+	must(0, node.Renew(t.Context(), time.Now()))
+	if must(clusterclient.Load(f.settings.StateDir + "/renewed")).Due(time.Now()) {
+		t.Error("the certificate was not renewed")
+	}
+	beat := func() error {
+		return node.Call(t.Context(), clusterapi.PostHeartbeat, "x", clusterapi.Heartbeat{Address: nodeAddress}, new(any))
+	}
+	must(0, beat())
+	if f.skew.Store(int64(2 * pki.Lifetime)); !strings.Contains(fmt.Sprint(beat()), "expired") {
+		t.Error("an open connection outlived its certificate")
+	}
+	f.skew.Store(0)
+	must(0, beat())
+}
+
+func jailDoc(name, password string) apijail.Jail {
+	return apijail.Jail{APIVersion: apijail.APIVersion, Kind: apijail.Kind, Metadata: apijail.Metadata{Name: name}, Spec: apijail.Spec{
+		Image: "base/app", Command: []string{"/app"}, Resources: apijail.Resources{CPU: "1", Memory: "1G"}, RestartPolicy: apijail.Always,
+		Env: []apijail.EnvVar{{Name: "PASSWORD", Value: password, Sensitive: true}},
+	}}
+}
+
+func TestFullDisk_keepsExactlyTheAcknowledgedWrites(t *testing.T) {
+	f := start(t)
+	put := func(name string) error {
+		return f.operator.Call(t.Context(), jailapi.PutJail, name, jailDoc(name, ""), new(any))
+	}
+	var writers sync.WaitGroup
+	for i := range 20 {
+		writers.Go(func() { must(0, put(fmt.Sprint("app", i))) })
+	}
+	writers.Wait()
+	f.full.Store(true)
+	if err := put("lost"); !strings.Contains(fmt.Sprint(err), "no space left") {
+		t.Errorf("got %v", err)
+	}
+	f.full.Store(false)
+	var jails []jailapi.JailStatus
+	f.eventually(func() error { return f.operator.Call(t.Context(), jailapi.GetJails, "", nil, &jails) })
+	if len(jails) != 20 {
+		t.Errorf("got %d jails", len(jails))
+	}
+}
+
+func TestSensitiveValues_areWithheld(t *testing.T) {
+	f := start(t)
+	for i, pattern := range []string{jailapi.PutJail, jailapi.GetJail, jailapi.GetJails, jailapi.DiffJail} {
+		var body json.RawMessage
+		must(0, f.operator.Call(t.Context(), pattern, "app", jailDoc("app", fmt.Sprint("hunter", i)), &body))
+		if text := string(body); strings.Contains(text, "hunter") || strings.Contains(text, "different") != (pattern == jailapi.DiffJail) {
+			t.Errorf("%s: %s", pattern, text)
+		}
+	}
+}
+
+// BenchmarkPlacement places 100,000 replicas durably. Its nodes bypass HTTP and stay silent.
+func BenchmarkPlacement(b *testing.B) {
+	for _, nodes := range []int{1000, 10000} {
+		b.Run(fmt.Sprint(nodes, "nodes"), func(b *testing.B) {
+			t, now := start(b).term.Load(), time.Now()
+			must(0, t.flush(t.peek(func(c *scheduler.Cluster) {
+				for i := range nodes {
+					name := fmt.Sprint("node-", i)
+					now = now.Add(time.Minute)
+					must(0, c.AddToken(name, clusterapi.TokenRequest{Role: "node", TTL: time.Second}, now))
+					_, _, err := c.Join(clusterapi.JoinRequest{Secret: name, Name: name, PublicKey: make([]byte, 32), Address: nodeAddress}, now)
+					must(0, err)
+					must(c.Heartbeat(name, clusterapi.Heartbeat{Address: nodeAddress, Report: &clusterapi.Report{Capacity: clusterapi.Resources{CPU: 12800, Memory: 1 << 40}}}))
+				}
+			})))
+			b.ResetTimer()
+			must(0, t.flush(t.peek(func(c *scheduler.Cluster) {
+				for i := range 1000 {
+					spec := apijail.ServiceSpec{Replicas: 100, Port: 80, Template: apijail.Template{Resources: jailDoc("", "").Spec.Resources}}
+					must(c.ApplyService(&apijail.Service{Metadata: apijail.Metadata{Name: fmt.Sprint("s", i)}, Spec: spec}, clusterapi.Image{}))
+				}
+				if c.Tick(time.Second); must(c.Jail("s999-99")).Node == "" {
+					b.Error("the last replica is pending")
+				}
+			})))
+			b.ReportMetric(100000/b.Elapsed().Seconds(), "placements/s")
+		})
+	}
+}

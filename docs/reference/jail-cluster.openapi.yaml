@@ -1,0 +1,1212 @@
+# Made by go test ./backends/jail/controlplane -run OpenAPI -update; do not edit.
+components:
+    schemas:
+        Assignment:
+            properties:
+                generation:
+                    type: integer
+                jail:
+                    $ref: jail.schema.json
+                recreate:
+                    type: boolean
+            type: object
+        Assignments:
+            properties:
+                jails:
+                    additionalProperties:
+                        $ref: '#/components/schemas/Assignment'
+                    type:
+                        - object
+                        - "null"
+                position:
+                    $ref: '#/components/schemas/Position'
+            type: object
+        Change:
+            properties:
+                changed:
+                    type: boolean
+            type: object
+        Endpoints:
+            properties:
+                replicas:
+                    items:
+                        type: string
+                    type:
+                        - array
+                        - "null"
+                vip:
+                    type: string
+            type: object
+        Grant:
+            properties:
+                certificate:
+                    contentEncoding: base64
+                    type: string
+                subnet:
+                    type: string
+            type: object
+        Heartbeat:
+            properties:
+                address:
+                    type: string
+                assignments:
+                    $ref: '#/components/schemas/Position'
+                network:
+                    $ref: '#/components/schemas/Position'
+                report:
+                    $ref: '#/components/schemas/Report'
+                reportHash:
+                    type: string
+            type: object
+        Identity:
+            properties:
+                key:
+                    type: string
+                name:
+                    type: string
+                revoked:
+                    type: boolean
+                role:
+                    type: string
+            type: object
+        JailState:
+            properties:
+                generation:
+                    type: integer
+                ports:
+                    items:
+                        $ref: '#/components/schemas/Port'
+                    type:
+                        - array
+                        - "null"
+                status:
+                    $ref: jail-agent.openapi.yaml#/components/schemas/JailStatus
+            type: object
+        JoinRequest:
+            properties:
+                address:
+                    type: string
+                name:
+                    type: string
+                publicKey:
+                    contentEncoding: base64
+                    type: string
+                secret:
+                    type: string
+                subnet:
+                    type: string
+            type: object
+        Network:
+            properties:
+                clusterCIDR:
+                    type: string
+                position:
+                    $ref: '#/components/schemas/Position'
+                routes:
+                    additionalProperties:
+                        type: string
+                    type:
+                        - object
+                        - "null"
+                serviceCIDR:
+                    type: string
+                services:
+                    additionalProperties:
+                        $ref: '#/components/schemas/Endpoints'
+                    type:
+                        - object
+                        - "null"
+            type: object
+        Node:
+            properties:
+                address:
+                    type: string
+                capacity:
+                    $ref: '#/components/schemas/Resources'
+                committed:
+                    $ref: '#/components/schemas/Resources'
+                cordoned:
+                    type: boolean
+                images:
+                    items:
+                        type: string
+                    type:
+                        - array
+                        - "null"
+                jails:
+                    items:
+                        type: string
+                    type:
+                        - array
+                        - "null"
+                leaving:
+                    items:
+                        type: string
+                    type:
+                        - array
+                        - "null"
+                message:
+                    type: string
+                name:
+                    type: string
+                platform:
+                    type: string
+                status:
+                    type: string
+                subnet:
+                    type: string
+                unmanaged:
+                    items:
+                        type: string
+                    type:
+                        - array
+                        - "null"
+            type: object
+        Port:
+            properties:
+                containerPort:
+                    type: integer
+                hostIP:
+                    type: string
+                hostPort:
+                    type: integer
+                protocol:
+                    type: string
+            type: object
+        Position:
+            properties:
+                revision:
+                    type: integer
+                term:
+                    type: string
+            type: object
+        Report:
+            properties:
+                capacity:
+                    $ref: '#/components/schemas/Resources'
+                errors:
+                    additionalProperties:
+                        type: string
+                    type:
+                        - object
+                        - "null"
+                images:
+                    items:
+                        type: string
+                    type:
+                        - array
+                        - "null"
+                jails:
+                    additionalProperties:
+                        $ref: '#/components/schemas/JailState'
+                    type:
+                        - object
+                        - "null"
+                platform:
+                    type: string
+                problem:
+                    type: string
+                synced:
+                    $ref: '#/components/schemas/Position'
+                volumes:
+                    items:
+                        $ref: jail-agent.openapi.yaml#/components/schemas/Volume
+                    type:
+                        - array
+                        - "null"
+            type: object
+        Resources:
+            properties:
+                cpu:
+                    type: integer
+                memory:
+                    type: integer
+            type: object
+        Service:
+            properties:
+                address:
+                    type: string
+                converged:
+                    type: boolean
+                endpoints:
+                    items:
+                        type: string
+                    type:
+                        - array
+                        - "null"
+                message:
+                    type: string
+                name:
+                    type: string
+                replicas:
+                    type: integer
+                updated:
+                    type: integer
+            type: object
+        TokenRequest:
+            properties:
+                role:
+                    type: string
+                ttl:
+                    description: nanoseconds
+                    type: integer
+            type: object
+        Update:
+            properties:
+                assignments:
+                    $ref: '#/components/schemas/Assignments'
+                interval:
+                    description: nanoseconds
+                    type: integer
+                needReport:
+                    type: boolean
+                network:
+                    $ref: '#/components/schemas/Network'
+            type: object
+    securitySchemes:
+        certificate:
+            type: mutualTLS
+info:
+    title: The cluster API of Keel
+    version: "1"
+openapi: 3.1.0
+paths:
+    /identities:
+        get:
+            responses:
+                2XX:
+                    content:
+                        application/json:
+                            schema:
+                                items:
+                                    $ref: '#/components/schemas/Identity'
+                                type:
+                                    - array
+                                    - "null"
+                    description: Success
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: jail-agent.openapi.yaml#/components/schemas/Error
+                    description: An error
+            security:
+                - certificate:
+                    - operator
+        parameters: []
+    /identities/{name}:
+        get:
+            responses:
+                2XX:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: '#/components/schemas/Identity'
+                    description: Success
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: jail-agent.openapi.yaml#/components/schemas/Error
+                    description: An error
+            security:
+                - certificate:
+                    - operator
+        parameters:
+            - in: path
+              name: name
+              required: true
+              schema:
+                type: string
+    /identities/{name}/revoke:
+        parameters:
+            - in: path
+              name: name
+              required: true
+              schema:
+                type: string
+        post:
+            responses:
+                2XX:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: '#/components/schemas/Change'
+                    description: Success
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: jail-agent.openapi.yaml#/components/schemas/Error
+                    description: An error
+            security:
+                - certificate:
+                    - operator
+    /jails:
+        get:
+            responses:
+                2XX:
+                    content:
+                        application/json:
+                            schema:
+                                items:
+                                    $ref: jail-agent.openapi.yaml#/components/schemas/JailStatus
+                                type:
+                                    - array
+                                    - "null"
+                    description: Success
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: jail-agent.openapi.yaml#/components/schemas/Error
+                    description: An error
+            security:
+                - certificate:
+                    - operator
+                - certificate:
+                    - viewer
+        parameters: []
+    /jails/{name}:
+        delete:
+            responses:
+                2XX:
+                    description: Success
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: jail-agent.openapi.yaml#/components/schemas/Error
+                    description: An error
+            security:
+                - certificate:
+                    - operator
+        get:
+            responses:
+                2XX:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: jail-agent.openapi.yaml#/components/schemas/JailStatus
+                    description: Success
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: jail-agent.openapi.yaml#/components/schemas/Error
+                    description: An error
+            security:
+                - certificate:
+                    - operator
+                - certificate:
+                    - viewer
+        parameters:
+            - in: path
+              name: name
+              required: true
+              schema:
+                type: string
+        put:
+            requestBody:
+                content:
+                    application/json:
+                        schema:
+                            $ref: jail.schema.json
+                description: The request
+            responses:
+                2XX:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: jail-agent.openapi.yaml#/components/schemas/Applied
+                    description: Success
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: jail-agent.openapi.yaml#/components/schemas/Error
+                    description: An error
+            security:
+                - certificate:
+                    - operator
+    /jails/{name}/diff:
+        parameters:
+            - in: path
+              name: name
+              required: true
+              schema:
+                type: string
+        post:
+            requestBody:
+                content:
+                    application/json:
+                        schema:
+                            $ref: jail.schema.json
+                description: The request
+            responses:
+                2XX:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: jail-agent.openapi.yaml#/components/schemas/Comparison
+                    description: Success
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: jail-agent.openapi.yaml#/components/schemas/Error
+                    description: An error
+            security:
+                - certificate:
+                    - operator
+    /jails/{name}/logs:
+        get:
+            responses:
+                2XX:
+                    description: Success
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: jail-agent.openapi.yaml#/components/schemas/Error
+                    description: An error
+            security:
+                - certificate:
+                    - operator
+        parameters:
+            - in: path
+              name: name
+              required: true
+              schema:
+                type: string
+    /join:
+        parameters: []
+        post:
+            requestBody:
+                content:
+                    application/json:
+                        schema:
+                            $ref: '#/components/schemas/JoinRequest'
+                description: The request
+            responses:
+                2XX:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: '#/components/schemas/Grant'
+                    description: Success
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: jail-agent.openapi.yaml#/components/schemas/Error
+                    description: An error
+            security: []
+    /nodes:
+        get:
+            responses:
+                2XX:
+                    content:
+                        application/json:
+                            schema:
+                                items:
+                                    $ref: '#/components/schemas/Node'
+                                type:
+                                    - array
+                                    - "null"
+                    description: Success
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: jail-agent.openapi.yaml#/components/schemas/Error
+                    description: An error
+            security:
+                - certificate:
+                    - operator
+                - certificate:
+                    - viewer
+        parameters: []
+    /nodes/{name}:
+        delete:
+            responses:
+                2XX:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: '#/components/schemas/Change'
+                    description: Success
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: jail-agent.openapi.yaml#/components/schemas/Error
+                    description: An error
+            security:
+                - certificate:
+                    - operator
+        get:
+            responses:
+                2XX:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: '#/components/schemas/Node'
+                    description: Success
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: jail-agent.openapi.yaml#/components/schemas/Error
+                    description: An error
+            security:
+                - certificate:
+                    - operator
+                - certificate:
+                    - viewer
+        parameters:
+            - in: path
+              name: name
+              required: true
+              schema:
+                type: string
+    /nodes/{name}/accept:
+        parameters:
+            - in: path
+              name: name
+              required: true
+              schema:
+                type: string
+        post:
+            responses:
+                2XX:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: '#/components/schemas/Change'
+                    description: Success
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: jail-agent.openapi.yaml#/components/schemas/Error
+                    description: An error
+            security:
+                - certificate:
+                    - operator
+    /nodes/{name}/cordon:
+        parameters:
+            - in: path
+              name: name
+              required: true
+              schema:
+                type: string
+        post:
+            responses:
+                2XX:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: '#/components/schemas/Change'
+                    description: Success
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: jail-agent.openapi.yaml#/components/schemas/Error
+                    description: An error
+            security:
+                - certificate:
+                    - operator
+    /nodes/{name}/drain:
+        parameters:
+            - in: path
+              name: name
+              required: true
+              schema:
+                type: string
+        post:
+            responses:
+                2XX:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: '#/components/schemas/Change'
+                    description: Success
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: jail-agent.openapi.yaml#/components/schemas/Error
+                    description: An error
+            security:
+                - certificate:
+                    - operator
+    /nodes/{name}/heartbeat:
+        parameters:
+            - in: path
+              name: name
+              required: true
+              schema:
+                type: string
+        post:
+            requestBody:
+                content:
+                    application/json:
+                        schema:
+                            $ref: '#/components/schemas/Heartbeat'
+                description: The request
+            responses:
+                2XX:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: '#/components/schemas/Update'
+                    description: Success
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: jail-agent.openapi.yaml#/components/schemas/Error
+                    description: An error
+            security:
+                - certificate:
+                    - node
+    /nodes/{name}/uncordon:
+        parameters:
+            - in: path
+              name: name
+              required: true
+              schema:
+                type: string
+        post:
+            responses:
+                2XX:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: '#/components/schemas/Change'
+                    description: Success
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: jail-agent.openapi.yaml#/components/schemas/Error
+                    description: An error
+            security:
+                - certificate:
+                    - operator
+    /nodes/{node}/images:
+        get:
+            responses:
+                2XX:
+                    content:
+                        application/json:
+                            schema:
+                                items:
+                                    $ref: jail-agent.openapi.yaml#/components/schemas/Image
+                                type:
+                                    - array
+                                    - "null"
+                    description: Success
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: jail-agent.openapi.yaml#/components/schemas/Error
+                    description: An error
+            security:
+                - certificate:
+                    - operator
+                - certificate:
+                    - viewer
+        parameters:
+            - in: path
+              name: node
+              required: true
+              schema:
+                type: string
+    /nodes/{node}/jails:
+        get:
+            responses:
+                2XX:
+                    content:
+                        application/json:
+                            schema:
+                                items:
+                                    $ref: jail-agent.openapi.yaml#/components/schemas/JailStatus
+                                type:
+                                    - array
+                                    - "null"
+                    description: Success
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: jail-agent.openapi.yaml#/components/schemas/Error
+                    description: An error
+            security:
+                - certificate:
+                    - operator
+                - certificate:
+                    - viewer
+        parameters:
+            - in: path
+              name: node
+              required: true
+              schema:
+                type: string
+    /nodes/{node}/jails/{name}:
+        delete:
+            responses:
+                2XX:
+                    description: Success
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: jail-agent.openapi.yaml#/components/schemas/Error
+                    description: An error
+            security:
+                - certificate:
+                    - operator
+        get:
+            responses:
+                2XX:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: jail-agent.openapi.yaml#/components/schemas/JailStatus
+                    description: Success
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: jail-agent.openapi.yaml#/components/schemas/Error
+                    description: An error
+            security:
+                - certificate:
+                    - operator
+                - certificate:
+                    - viewer
+        parameters:
+            - in: path
+              name: node
+              required: true
+              schema:
+                type: string
+            - in: path
+              name: name
+              required: true
+              schema:
+                type: string
+        put:
+            requestBody:
+                content:
+                    application/json:
+                        schema:
+                            $ref: jail.schema.json
+                description: The request
+            responses:
+                2XX:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: jail-agent.openapi.yaml#/components/schemas/Applied
+                    description: Success
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: jail-agent.openapi.yaml#/components/schemas/Error
+                    description: An error
+            security:
+                - certificate:
+                    - operator
+    /nodes/{node}/jails/{name}/diff:
+        parameters:
+            - in: path
+              name: node
+              required: true
+              schema:
+                type: string
+            - in: path
+              name: name
+              required: true
+              schema:
+                type: string
+        post:
+            requestBody:
+                content:
+                    application/json:
+                        schema:
+                            $ref: jail.schema.json
+                description: The request
+            responses:
+                2XX:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: jail-agent.openapi.yaml#/components/schemas/Comparison
+                    description: Success
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: jail-agent.openapi.yaml#/components/schemas/Error
+                    description: An error
+            security:
+                - certificate:
+                    - operator
+    /nodes/{node}/jails/{name}/logs:
+        get:
+            responses:
+                2XX:
+                    description: Success
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: jail-agent.openapi.yaml#/components/schemas/Error
+                    description: An error
+            security:
+                - certificate:
+                    - operator
+        parameters:
+            - in: path
+              name: node
+              required: true
+              schema:
+                type: string
+            - in: path
+              name: name
+              required: true
+              schema:
+                type: string
+    /nodes/{node}/volumes:
+        get:
+            responses:
+                2XX:
+                    content:
+                        application/json:
+                            schema:
+                                items:
+                                    $ref: jail-agent.openapi.yaml#/components/schemas/Volume
+                                type:
+                                    - array
+                                    - "null"
+                    description: Success
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: jail-agent.openapi.yaml#/components/schemas/Error
+                    description: An error
+            security:
+                - certificate:
+                    - operator
+                - certificate:
+                    - viewer
+        parameters:
+            - in: path
+              name: node
+              required: true
+              schema:
+                type: string
+    /nodes/{node}/volumes/{name}:
+        delete:
+            responses:
+                2XX:
+                    description: Success
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: jail-agent.openapi.yaml#/components/schemas/Error
+                    description: An error
+            security:
+                - certificate:
+                    - operator
+        get:
+            responses:
+                2XX:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: jail-agent.openapi.yaml#/components/schemas/Volume
+                    description: Success
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: jail-agent.openapi.yaml#/components/schemas/Error
+                    description: An error
+            security:
+                - certificate:
+                    - operator
+                - certificate:
+                    - viewer
+        parameters:
+            - in: path
+              name: node
+              required: true
+              schema:
+                type: string
+            - in: path
+              name: name
+              required: true
+              schema:
+                type: string
+    /renew:
+        parameters: []
+        post:
+            responses:
+                2XX:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: '#/components/schemas/Grant'
+                    description: Success
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: jail-agent.openapi.yaml#/components/schemas/Error
+                    description: An error
+            security:
+                - certificate:
+                    - operator
+                - certificate:
+                    - viewer
+                - certificate:
+                    - node
+    /services:
+        get:
+            responses:
+                2XX:
+                    content:
+                        application/json:
+                            schema:
+                                items:
+                                    $ref: '#/components/schemas/Service'
+                                type:
+                                    - array
+                                    - "null"
+                    description: Success
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: jail-agent.openapi.yaml#/components/schemas/Error
+                    description: An error
+            security:
+                - certificate:
+                    - operator
+                - certificate:
+                    - viewer
+        parameters: []
+    /services/{name}:
+        delete:
+            responses:
+                2XX:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: '#/components/schemas/Change'
+                    description: Success
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: jail-agent.openapi.yaml#/components/schemas/Error
+                    description: An error
+            security:
+                - certificate:
+                    - operator
+        get:
+            responses:
+                2XX:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: '#/components/schemas/Service'
+                    description: Success
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: jail-agent.openapi.yaml#/components/schemas/Error
+                    description: An error
+            security:
+                - certificate:
+                    - operator
+                - certificate:
+                    - viewer
+        parameters:
+            - in: path
+              name: name
+              required: true
+              schema:
+                type: string
+        put:
+            requestBody:
+                content:
+                    application/json:
+                        schema:
+                            $ref: service.schema.json
+                description: The request
+            responses:
+                2XX:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: '#/components/schemas/Change'
+                    description: Success
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: jail-agent.openapi.yaml#/components/schemas/Error
+                    description: An error
+            security:
+                - certificate:
+                    - operator
+    /services/{name}/diff:
+        parameters:
+            - in: path
+              name: name
+              required: true
+              schema:
+                type: string
+        post:
+            requestBody:
+                content:
+                    application/json:
+                        schema:
+                            $ref: service.schema.json
+                description: The request
+            responses:
+                2XX:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: jail-agent.openapi.yaml#/components/schemas/Comparison
+                    description: Success
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: jail-agent.openapi.yaml#/components/schemas/Error
+                    description: An error
+            security:
+                - certificate:
+                    - operator
+    /snapshot:
+        get:
+            responses:
+                2XX:
+                    content:
+                        application/json:
+                            schema:
+                                contentEncoding: base64
+                                type: string
+                    description: Success
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: jail-agent.openapi.yaml#/components/schemas/Error
+                    description: An error
+            security:
+                - certificate:
+                    - operator
+        parameters: []
+    /tokens:
+        parameters: []
+        post:
+            requestBody:
+                content:
+                    application/json:
+                        schema:
+                            $ref: '#/components/schemas/TokenRequest'
+                description: The request
+            responses:
+                2XX:
+                    content:
+                        application/json:
+                            schema:
+                                type: string
+                    description: Success
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: jail-agent.openapi.yaml#/components/schemas/Error
+                    description: An error
+            security:
+                - certificate:
+                    - operator
+    /volumes:
+        get:
+            responses:
+                2XX:
+                    content:
+                        application/json:
+                            schema:
+                                items:
+                                    $ref: jail-agent.openapi.yaml#/components/schemas/Volume
+                                type:
+                                    - array
+                                    - "null"
+                    description: Success
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: jail-agent.openapi.yaml#/components/schemas/Error
+                    description: An error
+            security:
+                - certificate:
+                    - operator
+                - certificate:
+                    - viewer
+        parameters: []
+    /volumes/{name}:
+        delete:
+            responses:
+                2XX:
+                    description: Success
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: jail-agent.openapi.yaml#/components/schemas/Error
+                    description: An error
+            security:
+                - certificate:
+                    - operator
+        get:
+            responses:
+                2XX:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: jail-agent.openapi.yaml#/components/schemas/Volume
+                    description: Success
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: jail-agent.openapi.yaml#/components/schemas/Error
+                    description: An error
+            security:
+                - certificate:
+                    - operator
+                - certificate:
+                    - viewer
+        parameters:
+            - in: path
+              name: name
+              required: true
+              schema:
+                type: string
