@@ -9,7 +9,7 @@ PATH=${KEEL_BIN:-$top/bin}:$PATH
 
 scratch=$(mktemp -d)
 agent=
-trap '[ -z "$agent" ] || { kill "$agent"; wait "$agent"; } 2>/dev/null; rm -rf "$scratch"' EXIT
+trap '[ -z "$agent" ] || { kill $agent || :; wait; } 2>/dev/null; rm -rf "$scratch"' EXIT
 cd "$scratch"
 cp -R "$top/test/fixtures/roots/debian" root
 cp -R "$top/docs/examples/nodeconfigs" nodeconfigs
@@ -19,7 +19,8 @@ chmod -R u=rwX,go=rX .
 # Ignore this machine's settings. The log repeats the output, so show only warnings.
 cat >keel.yaml <<'EOF'
 node-agent: {log-level: warn}
-jail-agent: {log-level: warn, node-id: demo, metrics-addr: "0", health-addr: "0"}
+jail-agent: {log-level: warn, node-id: demo, min-ready: 0s, metrics-addr: "0", health-addr: "0"}
+controlplane: {log-level: error, metrics-addr: "0", health-addr: "0"}
 EOF
 export KEEL_CONFIG="$scratch/keel.yaml"
 
@@ -95,3 +96,44 @@ show keel logs web
 say "A deleted jail leaves its volumes:"
 show keel delete jails web
 show keel get volumes
+
+say "A control plane schedules services across hosts. Three simulated ones join it:"
+export KEEL_CONTEXT=cluster/operator.json
+await() {
+	for _ in $(seq 300); do
+		eval "$1" >/dev/null 2>&1 && return
+		sleep 0.2
+	done
+	echo "timed out: $1" >&2
+	exit 1
+}
+keel controlplane --state-dir cluster --addr 127.0.0.1:0 --heartbeat-interval 200ms --node-timeout 4s >join.txt &
+agent="$agent $!"
+await 'grep token join.txt'
+for node in node-1 node-2 node-3; do
+	keel jail-agent --driver memory --state-dir $node --socket $node/socket/agent --node-id $node --log-level error \
+		--advertise-addr 127.0.0.1:0 --join "$(awk '/--join/ {print $4}' join.txt)" --token "$(keel cluster token)" &
+	agent="$agent $!"
+	await "test -S $node/socket/agent"
+	keel jail-agent memory image base/15.0-web --state-dir $node
+done
+for node in node-1 node-2 node-3; do
+	await "keel get nodes $node -o yaml | grep base/15.0-web"
+done
+cat >service.yaml <<'EOF'
+apiVersion: keel/v1
+kind: Service
+metadata: {name: web}
+spec:
+  replicas: 3
+  port: 80
+  template: {image: base/15.0-web, command: [/usr/local/sbin/nginx], resources: {cpu: 0.25, memory: 64M}, restartPolicy: Always}
+EOF
+show keel apply -f service.yaml --wait 2>/dev/null
+show keel get jails
+
+say "node-3 fails, and its replica moves:"
+kill $!
+await 'keel get jails web-2 | grep "node-[12].*true"'
+show keel get nodes
+show keel get jails

@@ -1,0 +1,75 @@
+#!/bin/sh
+# Administers a simulated cluster in the current directory. Its caller ends the daemons.
+set -eux
+echo '{jail-agent: {metrics-addr: "0", health-addr: "0"}, controlplane: {metrics-addr: "0", health-addr: "0"}}' >keel.yaml
+export KEEL_CONFIG="$PWD/keel.yaml" KEEL_CONTEXT=cp/operator.json
+await() { until eval "$1" >/dev/null 2>&1; do sleep 0.2; done 2>/dev/null; }
+fails() { # fails TEXT COMMAND...
+	text=$1
+	shift
+	if "$@" >out 2>&1; then exit 1; fi
+	cat out
+	grep -q "$text" out
+}
+on_a() { env -u KEEL_CONTEXT keel "$@" --socket a/socket/agent; }
+spec='image: base/app, command: [/app], resources: {cpu: 0.1, memory: 8M}, restartPolicy: Always'
+jail() { echo "{apiVersion: keel/v1, kind: Jail, metadata: {name: $1}, spec: {$spec, ${2:-}}}" >"$1.yaml"; }
+jail db 'volumes: [{name: data, mountPath: /data, size: 1M}]'
+jail local
+jail late
+echo "{apiVersion: keel/v1, kind: Service, metadata: {name: web}, spec: {replicas: 2, port: 80, template: {$spec}}}" >web.yaml
+
+keel controlplane --state-dir cp --addr 127.0.76.21:0 --heartbeat-interval 100ms >join.txt &
+controlplane=$!
+await 'grep token join.txt'
+server=$(awk '/--join/ {print $4}' join.txt) token=$(awk '/--join/ {print $6}' join.txt)
+for node in a b; do
+	keel jail-agent --driver memory --state-dir $node --socket $node/socket/agent --node-id $node --min-ready 0s \
+		--advertise-addr 127.0.0.1:0 --join "$server" --token "$token" &
+	await "test -S $node/socket/agent"
+	keel jail-agent memory image base/app --state-dir $node
+	token=$(keel cluster token)
+done
+
+fails drift keel diff -f web.yaml
+keel apply -f web.yaml --dry-run | grep would
+keel apply -f db.yaml --node a --wait
+keel apply -f web.yaml --wait
+keel diff -f web.yaml -f db.yaml
+keel apply -f db.yaml | grep unchanged
+keel logs db | grep started
+on_a apply -f local.yaml
+fails 'another owner' on_a apply -f db.yaml
+fails 'belongs to the cluster' on_a delete jail/db
+fails 'in use' keel delete-volume data --yes
+await 'keel get nodes -o wide | grep local'
+fails 'cannot move: db, local' keel drain a
+keel delete jail/db
+fails 'its volume is on a' keel apply -f db.yaml
+keel delete-volume data --yes
+keel apply -f db.yaml --wait
+keel get volumes | grep 'data  *b'
+keel uncordon a
+keel delete service/web
+
+keel cluster login bob --context bob.json --join "$server" --token "$(keel cluster token --role viewer)"
+keel get jails --node a --context bob.json | grep local
+fails 'may not' keel delete jail/db --context bob.json
+keel cluster revoke bob
+fails revoked keel get nodes --context bob.json
+
+keel snapshot save snapshot
+keel apply -f late.yaml --node a --wait
+kill $controlplane
+wait $controlplane
+fails 'not empty' keel snapshot restore snapshot --state-dir cp
+head -c -4 snapshot >partial
+fails 'unexpected EOF' keel snapshot restore partial --state-dir restored
+keel snapshot restore snapshot --state-dir restored
+keel controlplane --state-dir restored --addr "$server" --heartbeat-interval 100ms &
+await 'keel get nodes a | grep Held'
+on_a get jail/late
+keel cluster accept a
+await '! on_a get jail/late'
+on_a get jail/local
+keel apply -f db.yaml --wait | grep unchanged

@@ -1,0 +1,169 @@
+package jails
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	_ "github.com/tlspu/keel/backends/jail/controlplane" // so that a change invalidates cached results
+	"github.com/tlspu/keel/test/machine"
+	"github.com/tlspu/keel/test/parts"
+)
+
+// A cluster is three booted nodes. Its own host has the registry and the operator's context.
+type cluster struct {
+	host
+	nodes   []host
+	network *machine.Switch
+}
+
+const (
+	clusterGuide, haGuide = "docs/guides/jail-cluster.md", "docs/guides/jail-cluster-ha.md"
+	operatorContext       = "/var/db/keel-controlplane/operator.json"
+	asOperator            = "export KEEL_CONTEXT=" + operatorContext + "\n"
+	// reachAll checks that the service's name leads to all three replicas.
+	reachAll = `test "$(keel exec client -- sh -c 'for i in 1 2 3; do timeout 3 wget -qO- http://web; done' | cut -d' ' -f2 | sort | xargs)" = "web-0 web-1 web-2"`
+)
+
+// commands returns the commands in one section of a page.
+func (h host) commands(page, heading string) string {
+	return regexp.MustCompile("(?s)## " + heading + "\n.*?```sh\n(.*?)```").FindStringSubmatch(h.read(page))[1]
+}
+
+func (h host) install(path string) {
+	data, err := os.ReadFile(path)
+	h.must(err)
+	h.must(os.WriteFile(h.Root()+"/usr/local/bin/"+filepath.Base(path), data, 0o755))
+}
+
+func bootCluster(t *testing.T) cluster {
+	c := cluster{network: machine.NewSwitch(t, "192.0.2.254/24")}
+	for i := range 3 {
+		c.nodes = append(c.nodes, boot(t))
+		c.network.Attach(t, c.nodes[i].Host, fmt.Sprintf("192.0.2.1%d/24", i+1))
+	}
+	c.host = startRegistry(c.nodes[0], c.network)
+	for _, h := range append(c.nodes, c.host) {
+		h.install(parts.Keel(t) + "/keel")
+		for _, path := range []string{"/etc/keel/ca.pem", "/root/.docker/config.json"} {
+			h.write(path, c.nodes[0].sh("cat "+path))
+		}
+		for _, path := range []string{"deploy/systemd/keel-controlplane.service", "docs/examples/cluster/web.yaml"} {
+			h.write("/root/"+path, h.read(path))
+		}
+		t.Cleanup(func() {
+			if t.Failed() {
+				t.Log(h.try(asOperator + "journalctl -o cat -n 15 -u keel-controlplane; ip route; keel get nodes; keel get jails"))
+			}
+		})
+	}
+	return c
+}
+
+// deploy joins the nodes, and runs web, a client on node-1, and a stateful replica on node-3.
+func (c cluster) deploy(servers string) {
+	c.eventually(asOperator + "keel get nodes")
+	for i, n := range c.nodes {
+		n.sh(fmt.Sprintf(`echo 'jail-agent: {node-id: node-%d, join: ["%s"], token: %s, registry-ca: /etc/keel/ca.pem, min-ready: 0s, capacity-cpu: "4"}' >>/etc/keel/keel.yaml
+			cp deploy/systemd/keel-jail-agent.service /etc/systemd/system; systemctl start keel-jail-agent`, i+1, servers, c.sh(asOperator+"keel cluster token")))
+	}
+	c.eventually(asOperator + "test $(keel get nodes | grep -c Alive) = 3")
+	c.sh(asOperator + c.commands(clusterGuide, "Run a service"))
+	image := `image: "` + registry + `/library/busybox:1"`
+	c.write("/root/db.yaml", `{apiVersion: keel/v1, kind: Service, metadata: {name: db}, spec: {replicas: 1, port: 8080, template: {`+image+`,
+		command: [/bin/httpd, -f, -p, "8080", -h, /data], volumes: [{name: data, mountPath: /data, size: 1M}], resources: {cpu: 0.25, memory: 64M}, restartPolicy: Always}}}`)
+	c.sh(asOperator + c.declare("client", "sleep 1d", image) + " --node node-1 --wait; keel cordon node-1 node-2; keel apply -f db.yaml --wait; keel uncordon node-1 node-2")
+	c.nodes[2].sh("keel exec db-0 -- sh -c 'echo precious >/data/row'")
+	c.nodes[0].sh(reachAll)
+}
+
+func (c cluster) loseNode(within time.Duration) {
+	start := time.Now()
+	c.network.Cut(c.TB, c.nodes[2].Host)
+	c.eventually(asOperator + "keel get nodes node-3 | grep Dead")
+	c.nodes[0].eventually(reachAll)
+	if c.Log("the replica served elsewhere after", time.Since(start)); time.Since(start) > within {
+		c.Errorf("want at most %s", within)
+	}
+	c.prints(asOperator+"keel get jails db-0", "node-3 +Unknown")
+	c.network.Heal(c.TB, c.nodes[2].Host)
+	c.nodes[0].eventually("keel exec client -- timeout 3 wget -qO- http://db:8080/row | grep precious")
+	c.nodes[2].eventually("keel get jails >list; ! grep web- list")
+}
+
+// underLoad fails if any request to the service fails while f runs.
+func (c cluster) underLoad(f func()) {
+	client := c.nodes[0]
+	client.sh(`systemd-run -u load keel exec client -- sh -c 'until test -e stop; do timeout 9 wget -qO- http://web || echo failed; usleep 30000; done >requests 2>&1; rm stop'`)
+	client.eventually("keel exec client -- test -s requests")
+	f()
+	client.prints("keel exec client -- sh -c 'touch stop; while test -e stop; do usleep 30000; done; cut -c1-9 requests | sort -u'", "^version-1\nversion-2$")
+}
+
+func TestCluster(t *testing.T) {
+	t.Parallel()
+	c := bootCluster(t)
+	c.write("/etc/keel/keel.yaml", `controlplane: {advertise-addr: ["192.0.2.2:7620"], heartbeat-interval: 1s}`)
+	c.sh(c.commands(clusterGuide, "Start the control plane"))
+	c.deploy("192.0.2.2:7620")
+	first := c.nodes[0]
+
+	address := func(h host, jail string) string { return h.sh("keel get jails | awk '/^" + jail + "/{print $5}'") }
+	first.prints("keel exec client -- wget -qO- http://"+address(c.nodes[1], "web-"), " "+address(first, "client")+"$") // no NAT
+	first.prints("keel get jails -o wide", "nginx:1.27@sha256:")
+	c.fails("ip route add 10.79.0.0/16 via 192.0.2.11; "+asOperator+"curl -m 1 $(keel get services | awk '/^web/{print $4}')", "imed out|Timeout")
+
+	c.underLoad(func() { c.sh(asOperator + c.commands(clusterGuide, "Update it")) })
+	c.loseNode(25 * time.Second)
+
+	c.sh("systemctl stop keel-controlplane")
+	first.sh("systemctl restart keel-jail-agent")
+	first.eventually(reachAll)
+}
+
+func TestCluster_highAvailability(t *testing.T) {
+	t.Parallel()
+	parts.Need(t, "etcd")
+	c := bootCluster(t)
+	c.sh(c.commands(haGuide, "Create a certificate"))
+	for i, n := range c.nodes {
+		n.install(parts.Path("etcd"))
+		for _, path := range []string{"/etc/keel/etcd.key", "/etc/keel/etcd.crt"} {
+			n.write(path, c.sh("cat "+path))
+		}
+		n.sh(fmt.Sprintf("N=%d\n", i+1) + n.commands(haGuide, "Start etcd") + n.commands(haGuide, "Configure the control planes") +
+			"echo '  heartbeat-interval: 1s' >>/etc/keel/keel.yaml\n" + n.commands(clusterGuide, "Start the control plane"))
+	}
+	leader := func() host {
+		for deadline := time.Now().Add(time.Minute); time.Now().Before(deadline); <-time.After(200 * time.Millisecond) {
+			for _, n := range c.nodes {
+				if _, err := n.try("curl -f -m 1 127.0.0.1:7624/readyz"); err == nil {
+					return n
+				}
+			}
+		}
+		t.Fatal("no control plane leads")
+		return host{}
+	}
+	c.write(operatorContext, leader().sh("cat "+operatorContext))
+	c.deploy("192.0.2.11:7620,192.0.2.12:7620,192.0.2.13:7620")
+	c.underLoad(func() {
+		c.sh(asOperator + strings.ReplaceAll(c.commands(clusterGuide, "Update it"), "--wait", ""))
+		leader().sh("systemctl kill --kill-whom main -s KILL keel-controlplane")
+		paused := leader()
+		paused.sh("systemctl kill --kill-whom main -s STOP keel-controlplane")
+		leader()
+		paused.sh("systemctl kill --kill-whom main -s CONT keel-controlplane")
+		c.nodes[2].sh("systemctl stop etcd")
+		c.eventually(asOperator + "keel apply -f docs/examples/cluster/web.yaml --wait")
+	})
+	c.loseNode(45 * time.Second) // node-3 may have the leader, whose successor first waits for heartbeats
+
+	c.nodes[1].sh("systemctl kill --kill-whom main -s KILL etcd")
+	c.fails(asOperator+"keel cordon node-1", "quorum")
+	c.nodes[0].sh(reachAll)
+}
