@@ -29,6 +29,9 @@ const (
 	RestartedAnnotation = "5spot.finos.org/kata-config-restarted"
 	// FailureAnnotation holds a Failure while the agent's runs fail. 5-Spot's agent does not write it.
 	FailureAnnotation = "5spot.finos.org/kata-config-failure"
+	// BootAnnotation holds the Node's boot ID at the agent's last successful check. 5-Spot's
+	// agent does not write it.
+	BootAnnotation = "5spot.finos.org/kata-config-boot"
 	// Absent stands for the hash of a file that was removed.
 	Absent = "absent"
 

@@ -142,6 +142,8 @@ func deliveryState(n *nodeInfo, c, oldest *claim, timedOut bool) (reason, messag
 		return reasonRestartFailed, "timed out waiting for " + r.Unit + " to restart: see the Node's Events"
 	case r.State == kata.Pending:
 		return reasonPending, "the restart of " + r.Unit + " is pending"
+	case n.boot != "" && n.boot != n.bootID:
+		return reasonPending, "the agent has not checked the file since the Node booted"
 	}
 	return reasonReady, ""
 }

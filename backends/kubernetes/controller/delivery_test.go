@@ -136,6 +136,8 @@ func TestDeliveryState(t *testing.T) {
 	}{
 		{name: "done", reason: reasonReady},
 		{name: "done by 5-Spot's agent", edit: func(n *nodeInfo) { n.restarted = "" }, reason: reasonReady},
+		{name: "checked in this boot", edit: func(n *nodeInfo) { n.boot, n.bootID = "a", "a" }, reason: reasonReady},
+		{name: "reimaged without an agent", edit: func(n *nodeInfo) { n.boot, n.bootID = "a", "b" }, reason: reasonPending, message: "since the Node booted"},
 		{name: "an older owner", first: older, reason: reasonConflict, message: "KataConfig b, which is older"},
 		{name: "owned by another controller", edit: func(n *nodeInfo) { n.owner = ownedByMachine("x", "y") }, reason: reasonConflict, message: "ScheduledMachine x/edge/y"},
 		{name: "removed by another program", edit: func(n *nodeInfo) { n.ref, n.owner = "", restoredBy("a", n.ref) }, reason: reasonConflict, message: "as 5-Spot does"},

@@ -34,7 +34,7 @@ type nodeInfo struct {
 }
 
 // kataAnnotations are the raw values of the annotations defined in package kata.
-type kataAnnotations struct{ ref, owner, applied, restarted, failure string }
+type kataAnnotations struct{ ref, owner, applied, restarted, failure, boot string }
 
 func newNodeInfo(n *corev1.Node) *nodeInfo {
 	return &nodeInfo{
@@ -49,6 +49,7 @@ func newNodeInfo(n *corev1.Node) *nodeInfo {
 			applied:   n.Annotations[kata.AppliedAnnotation],
 			restarted: n.Annotations[kata.RestartedAnnotation],
 			failure:   n.Annotations[kata.FailureAnnotation],
+			boot:      n.Annotations[kata.BootAnnotation],
 		},
 	}
 }

@@ -201,6 +201,7 @@ func (a *agent) target() drift.Target {
 	a.current = &target{
 		tree: a.tree, server: a.api, run: a.run, uid: a.env.UID, gid: os.Getegid(), metrics: a.metrics, note: a.note,
 		verifier: systemd.Verifier{Window: a.settings.StabilityWindow, Interrupt: a.yieldToCorrection},
+		bootID:   a.api.bootID(),
 	}
 	return a.current
 }

@@ -36,6 +36,7 @@ type cachedAPI struct {
 
 	mu           sync.Mutex
 	nodeUID      types.UID
+	nodeBootID   string
 	cachedNode   *node // nil if not synced or deleted
 	watchErr     error
 	cachedSource *sourceCache
@@ -77,7 +78,7 @@ func (c *cachedAPI) watchNode(ctx context.Context) {
 	})
 }
 
-// onNode caches the Node. Only a new reference wakes the agent, because its own annotations
+// onNode caches the Node. Only a new reference or boot wakes the agent, because its own annotations
 // must not cut short the backoff after a failed restart.
 func (c *cachedAPI) onNode(ctx context.Context, n *corev1.Node) {
 	c.mu.Lock()
@@ -85,6 +86,10 @@ func (c *cachedAPI) onNode(ctx context.Context, n *corev1.Node) {
 	var after *node
 	if n != nil {
 		after, c.nodeUID = new(newNode(n.ObjectMeta)), n.UID
+		if id := n.Status.NodeInfo.BootID; id != c.nodeBootID {
+			c.nodeBootID = id
+			c.wake()
+		}
 	}
 	before := c.cachedNode
 	c.cachedNode = after
@@ -144,6 +149,13 @@ func (c *cachedAPI) watchSource(ctx context.Context) {
 	}
 	c.cachedSource = cached
 	cached.stopWatch = c.client.StartWatch(ctx, w)
+}
+
+// bootID returns the boot ID that the kubelet reports, or "" if the watch has not seen one.
+func (c *cachedAPI) bootID() string {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.nodeBootID
 }
 
 func resource(ref kata.Ref) string { return strings.ToLower(ref.Kind) + "s" }

@@ -38,6 +38,7 @@ type target struct {
 	run      command.Runner
 	uid      int // owner of the file
 	gid      int
+	bootID   string // empty if unknown
 	metrics  *metrics
 	verifier systemd.Verifier
 	note     func(message string)
@@ -80,6 +81,7 @@ func (w desiredState) hash() string {
 const (
 	contentField = "content"
 	recordField  = "record"
+	bootField    = "boot"
 )
 
 // Observe compares the file with the source and checks for a pending restart. It fails on
@@ -128,6 +130,9 @@ func (t *target) Observe(ctx context.Context) (declared, observed drift.State, e
 	case t.desired.content != nil:
 		rec, _ := t.node.restarted()
 		field(recordField, t.desired.ref.RestartService, rec.Unit)
+		if t.bootID != "" {
+			field(bootField, t.bootID, t.node.keys[kata.BootAnnotation])
+		}
 	}
 	return declared, observed, nil
 }
@@ -228,6 +233,11 @@ func (t *target) Plan(_ context.Context, r drift.Report) ([]drift.Step, error) {
 		add("remove the Node's kata label and annotations", t.release, recordField)
 	case drifts(recordField):
 		add("record that "+t.desired.ref.RestartService+" uses the file", t.record(t.desired.hash(), kata.Done), recordField)
+	}
+	if drifts(bootField) {
+		add("record the boot ID", func(ctx context.Context) (bool, error) {
+			return true, t.patchNode(ctx, map[string]any{kata.BootAnnotation: t.bootID})
+		}, bootField)
 	}
 	return steps, nil
 }

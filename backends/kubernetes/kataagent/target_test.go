@@ -78,6 +78,18 @@ func TestTarget_apiServerAway(t *testing.T) {
 	}
 }
 
+func TestTarget_recordsEachBootWithoutRestarting(t *testing.T) {
+	w := newFixture(t, t.TempDir())
+	source("A")(t, w)
+	for i, boot := range []string{"first", "second"} {
+		x := w.target(t, &fakeAPI{fixture: w}, w.systemd)
+		x.bootID = boot
+		if res := ensure(t, x); res.Err != nil || w.restarts(t) != 1-i || x.node.keys[kata.BootAnnotation] != boot {
+			t.Errorf("%s boot: %v, Node %v", boot, res.Err, x.node)
+		}
+	}
+}
+
 // A stale watch must not trigger a restart.
 func TestTarget_actsOnNoOldNode(t *testing.T) {
 	w := newFixture(t, t.TempDir())
