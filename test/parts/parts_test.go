@@ -28,10 +28,11 @@ func TestPackages_areInstalledByMakeParts(t *testing.T) {
 
 func TestFind_saysHowToGet(t *testing.T) {
 	t.Setenv("KEEL_CACHE", t.TempDir())
+	t.Setenv("KUBEBUILDER_ASSETS", "")
 	t.Setenv("PATH", t.TempDir())
 	tests := []struct{ name, want string }{
 		{"debian-root", "build it once with `make parts` as root"},
-		{"kube-apiserver", "build it once with `make parts` as root"},
+		{"kube-apiserver", "add it to KUBEBUILDER_ASSETS, or unset that and build it once with `make parts` as root"},
 		{"setfacl", "install it: apt-get install acl"},
 		{"frobnicate", "install it: frobnicate is not on PATH"},
 	}
@@ -47,6 +48,7 @@ func TestFind_saysHowToGet(t *testing.T) {
 // kube.sh does nothing if the directory that package parts looks in exists.
 func TestPath_isWhereKubeShPutsIt(t *testing.T) {
 	t.Setenv("KEEL_CACHE", t.TempDir())
+	t.Setenv("KUBEBUILDER_ASSETS", "")
 	if err := os.Mkdir(filepath.Dir(Path("kubectl")), 0o755); err != nil {
 		t.Fatal(err)
 	}
