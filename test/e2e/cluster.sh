@@ -8,10 +8,10 @@ set -eu
 cd "$(dirname "$0")"
 set -- "$1"/kube-*
 if [ "$(id -u)" != 0 ] || [ ! -e "$1/kube-apiserver" ]; then
-	printf '\n# The same on a node of a cluster, with a real API server and a booted host: as root on Debian, make parts run\n'
+	printf '\n# To also see a node managed through a real API server, run make parts run as root on Debian.\n'
 	exit 0
 fi
-printf '\n# The same on a node of a cluster, with a real API server and a booted host:\n'
+printf '\n# Now the agent manages a booted host through a real API server:\n'
 out=$(mktemp)
 trap 'rm -f "$out"' EXIT
 node=TestKube_fromApplyToTheRestartAndTheStatus

@@ -39,7 +39,7 @@ func TestFaults(t *testing.T) {
 		node.sh(node.declare("typo", "sleep 1d"))
 		node.fails(node.declare("typo", "sleep 1d", "user: nobdy"), "nobdy")
 		node.fails(node.declare("typo", "sleep 1d", "files: [{path: /f, content: x, owner: nobdy}]"), "nobdy")
-		node.prints("keel get jail/typo", "Running")
+		node.prints("keel logs jail/typo; keel exec jail/typo -- true; keel get jail/typo", "Running")
 	})
 	run("a stopped jail is never ready", func(node host) {
 		node.sh(node.declare("parked", "sleep 1d") + "; keel stop parked")

@@ -31,7 +31,7 @@ type settings struct {
 	clusterSettings
 	Driver      string `flag:"driver" usage:"freebsd, linux, or memory for a simulation; default: this system's"`
 	Socket      string `flag:"socket" env:"KEEL_SOCKET" usage:"Unix socket for keel apply and other commands"`
-	NodeID      string `flag:"node-id" usage:"name of this host, unique on its networks; none: its UUID"`
+	NodeID      string `flag:"node-id" usage:"name of this host, unique on its networks; default: its UUID"`
 	MetricsAddr string `flag:"metrics-addr" usage:"address for /metrics, 0: none"`
 	HealthAddr  string `flag:"health-addr" usage:"address for /healthz and /readyz, 0: none"`
 

@@ -185,7 +185,7 @@ func (s *Settings) unreachable(ctx context.Context, err error) error {
 	case errors.Is(err, fs.ErrPermission):
 		text = at + "permission denied: run keel as root, or as the user of the agent"
 	case errors.Is(err, fs.ErrNotExist), strings.Contains(err.Error(), "connection refused"):
-		text = at + "is not running: start it with keel jail-agent, or name its socket with --socket"
+		text = at + "not running: start it with keel jail-agent, or specify its socket with --socket"
 	case errors.Is(err, context.DeadlineExceeded), errors.As(err, &timeout) && timeout.Timeout():
 		text = at + "request timed out: see its log, and try again"
 	default:

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"strings"
 
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/core/drift"
@@ -40,7 +41,7 @@ func logsCommand() plugin.Command {
 				return usage("name one jail, as keel get jails lists them")
 			}
 			query := fmt.Sprintf("?follow=%t&tail=%d", s.Follow, s.Tail)
-			err := s.copy(ctx, env.Out, env.Args[0], query)
+			err := s.copy(ctx, env.Out, strings.TrimPrefix(env.Args[0], id("")), query)
 			if s.Follow && ctx.Err() != nil {
 				return nil // it ends no other way
 			}

@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"os"
 	"strconv"
+	"strings"
 	"time"
 
 	"golang.org/x/term"
@@ -42,7 +43,7 @@ In a script that reads its own input, add </dev/null.`,
 			if len(env.Args) < 2 {
 				return usage("name the jail and the command: keel exec NAME -- COMMAND")
 			}
-			return s.run(ctx, env, env.Args[0], env.Args[1:])
+			return s.run(ctx, env, strings.TrimPrefix(env.Args[0], id("")), env.Args[1:])
 		},
 	}
 }
