@@ -130,6 +130,12 @@ func applyService(ctx context.Context, env plugin.Env, doc plugin.Doc, dryRun bo
 	if r.Changed, r.Err = change.Changed, err; err == nil && s.Wait {
 		r.Err = s.poll(ctx, env, r.Target, func(ctx context.Context) (string, bool, error) {
 			now, err := fetch[clusterapi.Service](ctx, s, clusterapi.GetService, name, nil)
+			if err == nil && now.Converged { // possibly to another document, as after a rollback
+				var c jailapi.Comparison
+				if c, err = fetch[jailapi.Comparison](ctx, s, clusterapi.DiffService, name, service); len(c.Steps) > 0 {
+					err = errReplaced
+				}
+			}
 			state := fmt.Sprintf("%d/%d ready, %d updated; %s", len(now.Endpoints), now.Replicas, now.Updated, now.Message)
 			return strings.TrimSuffix(state, "; "), now.Converged, err
 		})

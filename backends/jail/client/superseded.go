@@ -10,6 +10,8 @@ import (
 	"github.com/tlspu/keel/api/jailapi"
 )
 
+var errReplaced = errors.New("another request has replaced the spec: compare with keel diff")
+
 // superseded returns an error if a jail has settled in a state that a later request asked for.
 // It cannot detect a change of only sensitive values, which the status withholds.
 func superseded(pattern string, body any, now *jailapi.JailStatus) error {
@@ -25,5 +27,5 @@ func superseded(pattern string, body any, now *jailapi.JailStatus) error {
 	if err := errors.Join(wantErr, haveErr); err != nil || bytes.Equal(want, have) {
 		return err
 	}
-	return errors.New("another request has replaced the spec: compare with keel diff")
+	return errReplaced
 }

@@ -1,0 +1,59 @@
+package client_test
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/tlspu/keel/api/clusterapi"
+	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/backends/jail/client"
+	"github.com/tlspu/keel/backends/jail/clusterclient"
+	"github.com/tlspu/keel/core/pki"
+	"github.com/tlspu/keel/core/plugin"
+)
+
+// fakeControlPlane serves a fixed response for each route, and returns the path of its context.
+func fakeControlPlane(t *testing.T, responses map[string]any) string {
+	t.Helper()
+	mux := http.NewServeMux()
+	for pattern, body := range responses {
+		mux.HandleFunc(pattern, func(w http.ResponseWriter, _ *http.Request) { _ = json.NewEncoder(w).Encode(body) })
+	}
+	ca, caErr := pki.NewCA(time.Now())
+	credentials, err := ca.Issue(clusterapi.RoleControlPlane, clusterapi.ServerName, time.Now())
+	server := httptest.NewUnstartedServer(mux)
+	server.TLS = pki.ServerTLS(func() pki.Credentials { return credentials })
+	server.StartTLS()
+	t.Cleanup(server.Close)
+	path := t.TempDir() + "/context.json"
+	saved := clusterclient.Context{Servers: []string{server.Listener.Addr().String()}, Credentials: credentials}
+	if err := errors.Join(caErr, err, saved.Save(t.Context(), path)); err != nil {
+		t.Fatal(err)
+	}
+	return path
+}
+
+func TestApplyService_failsIfAnotherDocumentConverged(t *testing.T) {
+	kinds := client.Kinds()
+	kind := kinds[slices.IndexFunc(kinds, func(k plugin.Kind) bool { return k.Name == "Service" })]
+	for want, steps := range map[string][]jailapi.Step{"<nil>": nil, "has replaced the spec": {{Text: "store the document"}}} {
+		s := kind.Settings().(*client.Settings)
+		s.Wait, s.Context = true, fakeControlPlane(t, map[string]any{
+			clusterapi.PutService:  clusterapi.Change{Changed: true},
+			clusterapi.GetService:  clusterapi.Service{Converged: true},
+			clusterapi.DiffService: jailapi.Comparison{Steps: steps},
+		})
+		r := kind.Apply(t.Context(), plugin.Env{Settings: s, Err: io.Discard}, read(t, "a.yaml", examples(t)["Service"]), false)
+		if !strings.Contains(fmt.Sprint(r.Err), want) {
+			t.Errorf("got %v, want %s", r.Err, want)
+		}
+	}
+}
