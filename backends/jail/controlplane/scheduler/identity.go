@@ -43,7 +43,7 @@ func (c *Cluster) Join(r clusterapi.JoinRequest, now time.Time) (role string, su
 	old, exists := c.identities[r.Name]
 	n, isNode := c.nodes[r.Name], t.Role == clusterapi.RoleNode
 	switch {
-	case !now.Before(t.Expires), t.UsedBy.Name != "" && t.UsedBy != id:
+	case !now.Before(t.Expires), t.UsedBy.Name != "" && (t.UsedBy != id || exists && old.Key != id.Key):
 		err = Errorf(http.StatusUnauthorized, "the token is invalid, expired or used: create one with keel cluster token")
 	case apijail.CheckName(r.Name) != nil:
 		err = Errorf(http.StatusBadRequest, "name %q %v", r.Name, apijail.CheckName(r.Name))

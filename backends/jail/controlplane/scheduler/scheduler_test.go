@@ -184,3 +184,18 @@ func TestDrain_withRoomForOneReplica(t *testing.T) {
 	s.run(30)
 	contains(t, s.running(), "map[web-0:node-3 web-1:node-2]")
 }
+
+func TestJoin_usedTokenCannotRestoreRevokedKey(t *testing.T) {
+	s, now := simulate(0), time.Now()
+	join := func(secret string) error {
+		_, _, err := s.Join(clusterapi.JoinRequest{Secret: secret, Name: "alice", PublicKey: bytes.Repeat([]byte(secret), 32)}, now)
+		return err
+	}
+	for _, secret := range []string{"a", "b"} {
+		must(0, s.AddToken(secret, clusterapi.TokenRequest{Role: clusterapi.RoleOperator, TTL: time.Hour}, now))
+		must(0, join(secret))
+		must(s.Revoke("alice"))
+	}
+	contains(t, join("b"), "is revoked")
+	contains(t, join("a"), "used")
+}
