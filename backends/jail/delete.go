@@ -104,16 +104,23 @@ func (p *plan) destroyRoot(ctx context.Context) error {
 }
 
 // collect destroys retired roots. It runs beside the loop, so a busy one delays no jail.
-func (m *Manager) collect(ctx context.Context) {
-	roots, _ := m.options.Store.retired() // the loop reports an unreadable state directory
+// onLoop is drift.Loop.Call.
+func (m *Manager) collect(ctx context.Context, onLoop func(context.Context, func(context.Context)) error) {
+	var roots []string
+	// Only the loop uses the store. It also reports an unreadable state directory.
+	if onLoop(ctx, func(context.Context) { roots, _ = m.options.Store.retired() }) != nil {
+		return
+	}
 	for _, root := range roots {
 		err := ignore(m.options.Driver.Datasets.Destroy(ctx, rootDataset(m.options.Pool, root)), driver.ErrNotFound)
-		if err == nil {
-			err = m.options.Store.forgetRetired(root)
-		}
-		if ignore(err, driver.ErrDying) != nil {
-			_ = m.loop.Call(ctx, func(context.Context) { m.options.Done(drift.Result{Target: "root/" + root, Err: err}) })
-		}
+		_ = onLoop(ctx, func(context.Context) {
+			if err == nil {
+				err = m.options.Store.forgetRetired(root)
+			}
+			if ignore(err, driver.ErrDying) != nil {
+				m.options.Done(drift.Result{Target: "root/" + root, Err: err})
+			}
+		})
 	}
 }
 

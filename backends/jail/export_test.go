@@ -47,7 +47,9 @@ func (k *Manager) RecordRecreate(ctx context.Context, j *apijail.Jail) error {
 	return err
 }
 
-func (k *Manager) Collect(ctx context.Context) { k.collect(ctx) }
+func (k *Manager) Collect(ctx context.Context) {
+	k.collect(ctx, func(ctx context.Context, f func(context.Context)) error { f(ctx); return nil })
+}
 
 func (k *Manager) RecordStopped(ctx context.Context, name string) error {
 	_, err := k.change(ctx, k.targets[name], func(r *Record) { r.Stopped = true })

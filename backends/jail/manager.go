@@ -135,7 +135,7 @@ func (m *Manager) Run(ctx context.Context) error {
 	}
 	background.Go(func() {
 		for sleep(ctx, interval) {
-			m.collect(ctx)
+			m.collect(ctx, m.loop.Call)
 		}
 	})
 	return m.loop.Run(ctx)
