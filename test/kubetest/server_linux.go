@@ -15,6 +15,7 @@ import (
 	"testing"
 	"time"
 
+	utilruntime "k8s.io/apimachinery/pkg/util/runtime"
 	"k8s.io/client-go/rest"
 
 	"github.com/tlspu/keel/test/machine"
@@ -70,6 +71,9 @@ var shared struct {
 
 // Main runs a package's tests from TestMain, and stops the server that Shared started.
 func Main(m *testing.M) {
+	// The default handlers rate-limit errors against the real clock, which makes the first
+	// error in a synctest bubble sleep for decades.
+	utilruntime.ErrorHandlers = nil
 	shared.allowed = true
 	m.Run()
 	if shared.server != nil {
