@@ -29,6 +29,9 @@ const (
 	DiffService   = "POST /services/{name}/diff"
 	DeleteService = "DELETE /services/{name}"
 	CreateToken   = "POST /tokens"
+	GetTokens     = "GET /tokens"
+	GetToken      = "GET /tokens/{name}"
+	DeleteToken   = "DELETE /tokens/{name}"
 	GetIdentities = "GET /identities"
 	GetIdentity   = "GET /identities/{name}"
 	Revoke        = "POST /identities/{name}/revoke"
@@ -66,6 +69,15 @@ type TokenRequest struct {
 	TTL  time.Duration `json:"ttl"`
 }
 
+// A Token is the status of a join token. Its ID is the start of the SHA-256 of its secret.
+type Token struct {
+	ID        string    `json:"id"`
+	Role      string    `json:"role"`
+	Expires   time.Time `json:"expires"`
+	CreatedBy string    `json:"createdBy"`
+	UsedBy    string    `json:"usedBy"`
+}
+
 // A JoinRequest exchanges a token for a certificate. Only nodes set Address.
 type JoinRequest struct {
 	Secret    string         `json:"secret"`
@@ -101,6 +113,8 @@ type Heartbeat struct {
 	Address     netip.AddrPort `json:"address"`
 	Assignments Position       `json:"assignments"`
 	Network     Position       `json:"network"`
+	NetworkHash string         `json:"networkHash"`
+	ReportBase  string         `json:"reportBase,omitempty"` // the hash of the report that a delta applies to
 	ReportHash  string         `json:"reportHash"`
 	Report      *Report        `json:"report,omitempty"` // nil if unchanged
 }
@@ -113,6 +127,7 @@ type Resources struct {
 
 // A Report is the observed state of a node.
 type Report struct {
+	Delta    *Delta               `json:"delta,omitempty"`
 	Synced   Position             `json:"synced"` // the assignments that the node last acted on
 	Platform string               `json:"platform"`
 	Capacity Resources            `json:"capacity"`
@@ -138,13 +153,14 @@ type Update struct {
 	Network     *Network      `json:"network,omitempty"`
 }
 
-// Assignments is the complete list of cluster jails that a node must have.
+// Assignments lists the cluster jails that a node must have.
 type Assignments struct {
+	Delta    *Delta                `json:"delta,omitempty"`
 	Position Position              `json:"position"`
 	Jails    map[string]Assignment `json:"jails"`
 }
 
-// An Assignment is one version of a jail.
+// An Assignment is one version of a jail. Generations are unique, but not ordered.
 type Assignment struct {
 	Generation uint64    `json:"generation"`
 	Recreate   bool      `json:"recreate"`
@@ -153,6 +169,8 @@ type Assignment struct {
 
 // Network has the routes and services that every node provides.
 type Network struct {
+	Delta       *Delta                      `json:"delta,omitempty"`
+	Hash        string                      `json:"hash"` // of the complete Routes and Services
 	Position    Position                    `json:"position"`
 	ClusterCIDR netip.Prefix                `json:"clusterCIDR"`
 	ServiceCIDR netip.Prefix                `json:"serviceCIDR"`

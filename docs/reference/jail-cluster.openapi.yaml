@@ -12,6 +12,8 @@ components:
             type: object
         Assignments:
             properties:
+                delta:
+                    $ref: '#/components/schemas/Delta'
                 jails:
                     additionalProperties:
                         $ref: '#/components/schemas/Assignment'
@@ -25,6 +27,21 @@ components:
             properties:
                 changed:
                     type: boolean
+            type: object
+        Delta:
+            properties:
+                removed:
+                    items:
+                        type: string
+                    type:
+                        - array
+                        - "null"
+                removedRoutes:
+                    items:
+                        type: string
+                    type:
+                        - array
+                        - "null"
             type: object
         Endpoints:
             properties:
@@ -53,8 +70,12 @@ components:
                     $ref: '#/components/schemas/Position'
                 network:
                     $ref: '#/components/schemas/Position'
+                networkHash:
+                    type: string
                 report:
                     $ref: '#/components/schemas/Report'
+                reportBase:
+                    type: string
                 reportHash:
                     type: string
             type: object
@@ -99,6 +120,10 @@ components:
         Network:
             properties:
                 clusterCIDR:
+                    type: string
+                delta:
+                    $ref: '#/components/schemas/Delta'
+                hash:
                     type: string
                 position:
                     $ref: '#/components/schemas/Position'
@@ -184,6 +209,8 @@ components:
             properties:
                 capacity:
                     $ref: '#/components/schemas/Resources'
+                delta:
+                    $ref: '#/components/schemas/Delta'
                 errors:
                     additionalProperties:
                         type: string
@@ -242,6 +269,20 @@ components:
                     type: integer
                 updated:
                     type: integer
+            type: object
+        Token:
+            properties:
+                createdBy:
+                    type: string
+                expires:
+                    format: date-time
+                    type: string
+                id:
+                    type: string
+                role:
+                    type: string
+                usedBy:
+                    type: string
             type: object
         TokenRequest:
             properties:
@@ -1122,6 +1163,27 @@ paths:
                     - operator
         parameters: []
     /tokens:
+        get:
+            responses:
+                2XX:
+                    content:
+                        application/json:
+                            schema:
+                                items:
+                                    $ref: '#/components/schemas/Token'
+                                type:
+                                    - array
+                                    - "null"
+                    description: Success
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: jail-agent.openapi.yaml#/components/schemas/Error
+                    description: An error
+            security:
+                - certificate:
+                    - operator
         parameters: []
         post:
             requestBody:
@@ -1146,6 +1208,47 @@ paths:
             security:
                 - certificate:
                     - operator
+    /tokens/{name}:
+        delete:
+            responses:
+                2XX:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: '#/components/schemas/Change'
+                    description: Success
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: jail-agent.openapi.yaml#/components/schemas/Error
+                    description: An error
+            security:
+                - certificate:
+                    - operator
+        get:
+            responses:
+                2XX:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: '#/components/schemas/Token'
+                    description: Success
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: jail-agent.openapi.yaml#/components/schemas/Error
+                    description: An error
+            security:
+                - certificate:
+                    - operator
+        parameters:
+            - in: path
+              name: name
+              required: true
+              schema:
+                type: string
     /volumes:
         get:
             responses:

@@ -82,6 +82,9 @@ func (s *server) routes() map[string]route {
 		clusterapi.PutService:    {operators, s.putService},
 		clusterapi.DiffService:   {operators, diffService},
 		clusterapi.CreateToken:   {operators, s.createToken},
+		clusterapi.GetTokens:     {operators, list((*cluster).Tokens)},
+		clusterapi.GetToken:      {operators, get((*cluster).Token)},
+		clusterapi.DeleteToken:   {operators, change((*cluster).DeleteToken)},
 		clusterapi.GetSnapshot:   {operators, func(r *request) (any, error) { return r.snapshot() }},
 	}
 	// Logs may contain secrets, and a diff confirms guessed ones, so viewers get neither.
@@ -127,7 +130,7 @@ func (s *server) authorize(r *request, a access) (err error) {
 	if a == anyone {
 		return nil
 	}
-	if r.peek(func(c *scheduler.Cluster) { err = c.Authenticate(r.peer) }); err == nil && !a.allows(r) {
+	if err = r.cluster.Authenticate(r.peer); err == nil && !a.allows(r) {
 		return scheduler.Errorf(http.StatusForbidden, "%s %s may not use %s", r.peer.Role, r.peer.Name, r.Pattern)
 	}
 	return err
@@ -206,20 +209,23 @@ func (s *server) createToken(r *request) (any, error) {
 	if err := r.decode(&token, maxDocument); err != nil {
 		return nil, err
 	}
-	return s.newToken(r.term, token)
+	return s.newToken(r.term, r.peer.Name, token)
 }
 
-// heartbeat only waits for the store if the response has something new.
+// heartbeat waits for neither the scheduler nor the store.
 func heartbeat(r *request) (any, error) {
 	var h clusterapi.Heartbeat
 	err := r.decode(&h, maxReport)
 	if err != nil {
 		return nil, err
 	}
-	var u clusterapi.Update
-	revision := r.peek(func(c *scheduler.Cluster) { u, err = c.Heartbeat(r.name, h) })
-	if u.Assignments != nil || u.Network != nil {
-		err = r.flush(revision)
+	response, err := r.cluster.Heartbeat(r.name, h)
+	if err != nil {
+		return nil, err
 	}
-	return u, err
+	r.w.Header().Set("Content-Type", jailapi.JSON)
+	for _, part := range response.JSON() {
+		_, _ = r.w.Write(part) // the node repeats its request
+	}
+	return nil, nil
 }

@@ -30,9 +30,8 @@ func (s *server) callNode(r *request, name, pattern, object string) (*http.Respo
 		return nil, scheduler.Errorf(http.StatusBadGateway, "node %s is Dead: see keel get nodes", name)
 	}
 	config := s.credentials().ClientTLS(clusterapi.RoleNode, name)
-	config.VerifyConnection = func(state tls.ConnectionState) (err error) {
-		r.peek(func(c *scheduler.Cluster) { err = c.Authenticate(pki.PeerOf(&state, s.env.Now())) })
-		return err
+	config.VerifyConnection = func(state tls.ConnectionState) error {
+		return r.cluster.Authenticate(pki.PeerOf(&state, s.env.Now()))
 	}
 	method, path := jailapi.Endpoint(pattern, object)
 	req, err := http.NewRequestWithContext(r.Context(), method, "https://"+node.Address+path+"?"+r.URL.RawQuery, nil)

@@ -28,6 +28,7 @@ var bodies = map[string][2]any{
 	clusterapi.GetServices: {nil, []clusterapi.Service{}}, clusterapi.GetService: {nil, clusterapi.Service{}}, clusterapi.DeleteService: {nil, clusterapi.Change{}},
 	clusterapi.PutService: {apijail.Service{}, clusterapi.Change{}}, clusterapi.DiffService: {apijail.Service{}, jailapi.Comparison{}},
 	clusterapi.GetIdentities: {nil, []clusterapi.Identity{}}, clusterapi.GetIdentity: {nil, clusterapi.Identity{}},
+	clusterapi.GetTokens: {nil, []clusterapi.Token{}}, clusterapi.GetToken: {nil, clusterapi.Token{}}, clusterapi.DeleteToken: {nil, clusterapi.Change{}},
 	clusterapi.CreateToken: {clusterapi.TokenRequest{}, ""}, clusterapi.GetSnapshot: {nil, []byte{}},
 	jailapi.GetJails: {nil, []jailapi.JailStatus{}}, jailapi.GetJail: {nil, jailapi.JailStatus{}}, jailapi.DeleteJail: {}, jailapi.GetLogs: {},
 	jailapi.PutJail: {apijail.Jail{}, jailapi.Applied{}}, jailapi.DiffJail: {apijail.Jail{}, jailapi.Comparison{}},
@@ -43,6 +44,8 @@ func schema(t reflect.Type, components object) object {
 		return object{"type": "string"}
 	case t == reflect.TypeFor[[]byte]():
 		return object{"type": "string", "contentEncoding": "base64"}
+	case t == reflect.TypeFor[time.Time]():
+		return object{"type": "string", "format": "date-time"}
 	case t == reflect.TypeFor[time.Duration]():
 		return object{"type": "integer", "description": "nanoseconds"}
 	case t == reflect.TypeFor[apijail.Jail](), t == reflect.TypeFor[apijail.Service]():

@@ -133,7 +133,7 @@ func (s *server) lead(ctx context.Context, records map[string][]byte, commit sto
 	if err != nil {
 		return report.Invalid(err)
 	}
-	t := &term{cluster: cluster, commit: commit, records: records}
+	t := &term{cluster: cluster, commit: commit, records: records, wake: make(chan struct{}, 1)}
 	t.ctx, t.cancel = context.WithCancelCause(ctx)
 	defer t.cancel(nil)
 	if err := t.flush(cluster.Revision()); err != nil {
@@ -156,7 +156,10 @@ func (s *server) lead(ctx context.Context, records map[string][]byte, commit sto
 		case <-t.ctx.Done():
 			return context.Cause(t.ctx)
 		case <-ticker.C:
-			_ = t.flush(t.peek(func(c *scheduler.Cluster) { c.Tick(interval) })) // a failure cancels t.ctx
+			t.reconcile(interval)
+		case <-t.wake:
+			t.reconcile(0)
+			<-time.After(interval / 20) // a burst of requests shares the next pass
 		}
 	}
 }
@@ -185,16 +188,16 @@ func (s *server) bootstrap(t *term) error {
 	if !empty {
 		return nil
 	}
-	token, err := s.newToken(t, clusterapi.TokenRequest{Role: clusterapi.RoleNode, TTL: time.Hour})
+	token, err := s.newToken(t, name, clusterapi.TokenRequest{Role: clusterapi.RoleNode, TTL: time.Hour})
 	if err == nil {
 		_, _ = fmt.Fprintf(s.env.Out, "To add one host within an hour:\n  keel jail-agent --join %s --token %s\n", strings.Join(s.settings.Advertise, ","), token)
 	}
 	return err
 }
 
-func (s *server) newToken(t *term, r clusterapi.TokenRequest) (string, error) {
+func (s *server) newToken(t *term, creator string, r clusterapi.TokenRequest) (string, error) {
 	secret := rand.Text()
-	return pki.Fingerprint(s.ca.CA) + "." + secret, t.do(func(c *scheduler.Cluster) error { return c.AddToken(secret, r, s.env.Now()) })
+	return pki.Fingerprint(s.ca.CA) + "." + secret, t.do(func(c *scheduler.Cluster) error { return c.AddToken(secret, creator, r, s.env.Now()) })
 }
 
 func (s *server) registry() *prometheus.Registry {

@@ -85,7 +85,7 @@ func (f *fixture) client(c pki.Credentials) *clusterclient.Client {
 var nodeAddress = netip.MustParseAddrPort("127.0.0.1:1")
 
 func (f *fixture) enrol(role, name string) pki.Credentials {
-	token := must(f.newToken(f.term.Load(), clusterapi.TokenRequest{Role: role, TTL: time.Hour}))
+	token := must(f.newToken(f.term.Load(), "", clusterapi.TokenRequest{Role: role, TTL: time.Hour}))
 	address := map[string]netip.AddrPort{clusterapi.RoleNode: nodeAddress}[role]
 	return must(clusterclient.Join(f.Context(), f.settings.StateDir+"/"+name, f.settings.Advertise, token, name, address)).Credentials
 }
@@ -203,7 +203,7 @@ func BenchmarkPlacement(b *testing.B) {
 				for i := range nodes {
 					name := fmt.Sprint("node-", i)
 					now = now.Add(time.Minute)
-					must(0, c.AddToken(name, clusterapi.TokenRequest{Role: "node", TTL: time.Second}, now))
+					must(0, c.AddToken(name, "", clusterapi.TokenRequest{Role: "node", TTL: time.Second}, now))
 					_, _, err := c.Join(clusterapi.JoinRequest{Secret: name, Name: name, PublicKey: make([]byte, 32), Address: nodeAddress}, now)
 					must(0, err)
 					must(c.Heartbeat(name, clusterapi.Heartbeat{Address: nodeAddress, Report: &clusterapi.Report{Capacity: clusterapi.Resources{CPU: 12800, Memory: 1 << 40}}}))

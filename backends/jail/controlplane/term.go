@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/tlspu/keel/backends/jail/controlplane/scheduler"
 	"github.com/tlspu/keel/backends/jail/controlplane/store"
@@ -19,6 +20,7 @@ type term struct {
 
 	mu      sync.Mutex
 	cluster *scheduler.Cluster
+	wake    chan struct{} // asks for a pass before the next tick
 
 	commitMu sync.Mutex // acquired before mu
 	commit   store.Commit
@@ -37,7 +39,25 @@ func (t *term) peek(f func(*scheduler.Cluster)) uint64 {
 // do calls f and waits until everything that it saw or changed is durable.
 func (t *term) do(f func(*scheduler.Cluster) error) (err error) {
 	revision := t.peek(func(c *scheduler.Cluster) { err = f(c) })
+	if revision > t.durable.Load() {
+		select {
+		case t.wake <- struct{}{}:
+		default:
+		}
+	}
 	return cmp.Or(t.flush(revision), err)
+}
+
+// reconcile runs one scheduling pass, and publishes the result to nodes once it is durable.
+func (t *term) reconcile(elapsed time.Duration) {
+	var publish func()
+	revision := t.peek(func(c *scheduler.Cluster) {
+		c.Tick(elapsed)
+		publish = c.Stage()
+	})
+	if t.flush(revision) == nil { // a failure cancels t.ctx
+		publish()
+	}
 }
 
 func (t *term) flush(revision uint64) error {

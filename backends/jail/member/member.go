@@ -127,20 +127,23 @@ func (m *Member) current() state {
 func (m *Member) sendHeartbeats(ctx context.Context) {
 	interval, acknowledged, lastErr := time.Second, "", ""
 	var saveErr error
+	var base *clusterapi.Report // the report whose hash was acknowledged
 	for wait(ctx, interval, m.wakeHeartbeat) {
-		state := m.current()
-		h := clusterapi.Heartbeat{Address: m.Address, Network: state.Network.Position, Report: m.report(saveErr)}
+		state, observed := m.current(), m.report(saveErr)
+		h := clusterapi.Heartbeat{Address: m.Address, Network: state.Network.Position, NetworkHash: state.Network.Hash, Report: observed}
 		if state.Assignments != nil {
 			h.Assignments = state.Assignments.Position
 		}
 		data, _ := json.Marshal(h.Report) // plain data
 		if h.ReportHash = pki.Fingerprint(data); h.ReportHash == acknowledged {
 			h.Report = nil
+		} else if acknowledged != "" {
+			h.Report, h.ReportBase = observed.Since(base), acknowledged
 		}
 		var u clusterapi.Update
 		err := m.Client.Call(ctx, clusterapi.PostHeartbeat, m.Name, h, &u)
 		if err == nil {
-			if interval, acknowledged = u.Interval, h.ReportHash; u.NeedReport {
+			if interval, acknowledged, base = u.Interval, h.ReportHash, observed; u.NeedReport {
 				acknowledged = ""
 				wake(m.wakeHeartbeat)
 			}
@@ -163,17 +166,22 @@ func (m *Member) receive(ctx context.Context, next state, u clusterapi.Update) e
 	if u.Assignments == nil && u.Network == nil {
 		return nil
 	}
-	next.Assignments, next.Network = cmp.Or(u.Assignments, next.Assignments), *cmp.Or(u.Network, &next.Network)
+	if u.Assignments != nil {
+		next.Assignments = u.Assignments.Merge(next.Assignments)
+	}
+	if u.Network != nil {
+		next.Network = *u.Network.Merge(&next.Network)
+	}
 	data, _ := json.Marshal(next) // plain data
 	err := localfile.WriteFile(ctx, m.StateFile, data)
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if u.Assignments != nil && err == nil {
-		m.state.Assignments = u.Assignments
+		m.state.Assignments = next.Assignments
 		wake(m.wakeJails)
 	}
 	if m.state.Network = next.Network; u.Network != nil && !m.Simulated {
-		m.serviceErrs = m.proxy.Update(u.Network.Services)
+		m.serviceErrs = m.proxy.Update(next.Network.Services)
 		wake(m.wakeNetwork)
 	}
 	return err

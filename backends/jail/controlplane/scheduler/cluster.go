@@ -3,6 +3,9 @@
 // Methods change the state in memory and queue writes. The caller serialises calls, commits
 // [Cluster.TakeWrites] before it reveals any result, and discards the Cluster if that fails.
 // Writes are ordered so that every prefix is a valid state.
+//
+// Only [Cluster.Heartbeat] and [Cluster.Authenticate] need no serialisation, so nodes never wait
+// for scheduling or for the store.
 package scheduler
 
 import (
@@ -17,6 +20,8 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/tlspu/keel/api/clusterapi"
@@ -46,6 +51,17 @@ type Cluster struct {
 	graceUntil time.Duration
 	dirty      bool // the next Tick has work
 	network    *clusterapi.Network
+	feed       *networkFeed
+
+	// Indexes.
+	ranking         ranking
+	held            []*node
+	subnets         map[netip.Prefix]bool
+	standalone      map[string]*placement
+	reportedVolumes map[string][]string // nodes by volume
+
+	membersMu sync.RWMutex // for changes to the maps nodes and identities, and unserialised reads
+	view      atomic.Pointer[view]
 }
 
 type meta struct {
@@ -77,7 +93,10 @@ func conflict(format string, args ...any) error { return Errorf(http.StatusConfl
 
 // Load begins a term, whose name must be unique, from stored records.
 func Load(config Config, term string, records map[string][]byte) (*Cluster, error) {
-	c := &Cluster{config: config, graceUntil: config.NodeTimeout, dirty: true}
+	c := &Cluster{
+		config: config, graceUntil: config.NodeTimeout, dirty: true,
+		subnets: map[netip.Prefix]bool{}, standalone: map[string]*placement{}, reportedVolumes: map[string][]string{},
+	}
 	var metas map[string]meta
 	var positions map[string]clusterapi.Position
 	if err := cmp.Or(
@@ -96,7 +115,7 @@ func Load(config Config, term string, records map[string][]byte) (*Cluster, erro
 		return nil, fmt.Errorf("the address ranges cannot change: use --cluster-cidr %s --service-cidr %s", c.meta.ClusterCIDR, c.meta.ServiceCIDR)
 	}
 	for _, n := range c.nodes {
-		n.reset()
+		c.addNode(n)
 	}
 	for _, s := range c.services {
 		s.replicas, s.perNode = map[int]*placement{}, map[string]int{}
@@ -111,6 +130,7 @@ func Load(config Config, term string, records map[string][]byte) (*Cluster, erro
 	c.meta.History = append(c.meta.History[max(0, len(c.meta.History)-maxHistory):], last)
 	c.position = clusterapi.Position{Term: term, Revision: last.Revision}
 	c.write("meta/", c.meta)
+	c.view.Store(&view{position: c.position})
 	return c, nil
 }
 
@@ -156,7 +176,7 @@ func (c *Cluster) TakeWrites() []store.Write {
 	if c.writes = nil; len(writes) == 0 {
 		return nil
 	}
-	// The position precedes the records, so that no generation is used twice. It follows the
+	// The position precedes the records, so that no revision is used twice. It follows the
 	// history, which preserves its previous value.
 	at := 0
 	if writes[0].Key == "meta/" {
@@ -167,23 +187,42 @@ func (c *Cluster) TakeWrites() []store.Write {
 
 // knows reports whether a position is in this store's history. It is not if the store was
 // restored from an older copy, or if another control plane has taken over.
-func (c *Cluster) knows(p clusterapi.Position) bool {
+func (c *Cluster) knows(current, p clusterapi.Position) bool {
 	within := func(end clusterapi.Position) bool { return p.Term == end.Term && p.Revision <= end.Revision }
-	return p == clusterapi.Position{} || within(c.position) || slices.ContainsFunc(c.meta.History, within)
+	return p == clusterapi.Position{} || within(current) || slices.ContainsFunc(c.meta.History, within)
 }
 
-// Tick advances time, detects dead nodes and reconciles.
+// Tick advances time, reads heartbeats, detects dead nodes and reconciles.
 func (c *Cluster) Tick(elapsed time.Duration) {
 	c.now += elapsed
-	alive, missing := 0, 0
-	for _, n := range c.nodes {
-		if n.status != clusterapi.Dead && c.now-n.lastSeen >= c.config.NodeTimeout {
-			n.status, c.dirty = clusterapi.Dead, true
+	c.observeNodes()
+	if !c.dirty || c.waiting() {
+		return
+	}
+	c.dirty = false
+	c.reconcileJails()
+	for _, name := range sorted(c.services) {
+		if s := c.services[name]; !s.settled {
+			c.reconcileService(s)
 		}
+	}
+	c.publishNetwork()
+}
+
+// observeNodes collects heartbeats and adjusts the grace period.
+func (c *Cluster) observeNodes() {
+	alive, missing, arrived := 0, 0, false
+	c.held = nil
+	for _, n := range slices.Clone(c.ranking) { // a report can change the order
+		silent := n.last.Report == nil
+		c.collect(n)
+		arrived = arrived || silent && n.last.Report != nil
 		switch n.status {
 		case clusterapi.Alive:
 			alive++
-		case clusterapi.Dead, clusterapi.Unknown:
+		case clusterapi.Held:
+			c.held = append(c.held, n)
+		default:
 			missing++
 		}
 	}
@@ -192,25 +231,12 @@ func (c *Cluster) Tick(elapsed time.Duration) {
 		c.graceUntil = 0
 	case alive == 0: // the control plane may be isolated: the first node back must not get everything
 		c.graceUntil = c.now + c.config.NodeTimeout
+	case !arrived || !c.waiting():
+	case alive > missing: // it is reachable, and the election has already used part of the timeout
+		c.graceUntil = c.now + c.config.NodeTimeout*3/5
+	default:
+		c.graceUntil = c.now + c.config.NodeTimeout
 	}
-	if !c.dirty || c.waiting() {
-		return
-	}
-	c.dirty = false
-	var standalone []string
-	for name, p := range c.jails {
-		if p.Service == "" {
-			standalone = append(standalone, name)
-		}
-	}
-	slices.Sort(standalone)
-	for _, name := range standalone {
-		c.reconcileJail(c.jails[name])
-	}
-	for _, name := range sorted(c.services) {
-		c.reconcileService(c.services[name])
-	}
-	c.publishNetwork()
 }
 
 // waiting reports whether scheduling is suspended until nodes have had time to report.

@@ -7,6 +7,7 @@ import (
 	"math/rand/v2"
 	"net/netip"
 	"os"
+	"reflect"
 	"strconv"
 	"testing"
 	"time"
@@ -33,12 +34,16 @@ type simulation struct {
 }
 
 type simulatedHost struct {
-	name      string
-	subnet    netip.Prefix
-	cut       bool
-	heartbeat clusterapi.Heartbeat
-	received  clusterapi.Assignments
-	report    clusterapi.Report
+	name         string
+	subnet       netip.Prefix
+	cut          bool
+	heartbeat    clusterapi.Heartbeat
+	received     clusterapi.Assignments
+	report       clusterapi.Report
+	acknowledged *clusterapi.Report
+	network      clusterapi.Network
+	delayed      *clusterapi.Heartbeat // a request that timed out, and may still arrive
+	beats        int
 }
 
 func simulate(hosts int) *simulation {
@@ -54,7 +59,7 @@ func simulate(hosts int) *simulation {
 func (s *simulation) join(name string) (h *simulatedHost, err error) {
 	h = &simulatedHost{name: name, report: clusterapi.Report{Platform: "linux/amd64", Capacity: clusterapi.Resources{CPU: 1600, Memory: 16 << 30}}}
 	h.heartbeat.Address = netip.MustParseAddrPort("192.0.2.1:7621")
-	must(0, s.AddToken(name, clusterapi.TokenRequest{Role: clusterapi.RoleNode, TTL: time.Hour}, time.Time{}))
+	must(0, s.AddToken(name, "", clusterapi.TokenRequest{Role: clusterapi.RoleNode, TTL: time.Hour}, time.Time{}))
 	_, h.subnet, err = s.Join(clusterapi.JoinRequest{Secret: name, Name: name, PublicKey: make([]byte, 32), Address: h.heartbeat.Address}, time.Time{})
 	return h, err
 }
@@ -77,17 +82,35 @@ func (s *simulation) beat(h *simulatedHost, loseReply bool) {
 	if h.cut {
 		return
 	}
-	h.heartbeat.Report = &h.report
-	u, err := s.Heartbeat(h.name, h.heartbeat)
-	if s.commit(s.TakeWrites()); err != nil || loseReply {
+	h.beats++
+	request, report := h.heartbeat, new(h.report)
+	if reflect.DeepEqual(report, h.acknowledged) {
+		request.ReportHash = request.ReportBase
+	} else if request.ReportHash, request.Report = strconv.Itoa(h.beats), report; h.acknowledged != nil {
+		request.Report = report.Since(h.acknowledged)
+	}
+	u, err := s.Heartbeat(h.name, request)
+	if err != nil || loseReply {
+		h.acknowledged, h.delayed = nil, &request
 		return
 	}
+	if h.acknowledged, h.heartbeat.ReportBase = report, request.ReportHash; u.NeedReport {
+		h.acknowledged = nil
+		s.beat(h, false)
+	}
 	if u.Assignments != nil {
-		h.received, h.heartbeat.Assignments = *u.Assignments, u.Assignments.Position
+		h.received, h.heartbeat.Assignments = *u.Assignments.Merge(&h.received), u.Assignments.Position
 	}
 	if u.Network != nil {
-		h.heartbeat.Network = u.Network.Position
+		h.network, h.heartbeat.Network, h.heartbeat.NetworkHash = *u.Network.Merge(&h.network), u.Network.Position, u.Network.Hash
 	}
+}
+
+func (s *simulation) reconcile() {
+	s.Tick(time.Second)
+	publish := s.Stage()
+	s.commit(s.TakeWrites())
+	publish()
 }
 
 // sync acts on the last reply, however late.
@@ -102,7 +125,7 @@ func (h *simulatedHost) sync() {
 
 func (s *simulation) run(seconds int) {
 	for range seconds {
-		s.Tick(time.Second)
+		s.reconcile()
 		for _, h := range s.hosts {
 			s.beat(h, false)
 			h.sync()
@@ -163,7 +186,7 @@ func history(random *rand.Rand) error {
 	}
 	for range 80 {
 		h, name := s.hosts[random.IntN(3)], []string{"web", "db"}[random.IntN(2)]
-		switch random.IntN(12) {
+		switch random.IntN(13) {
 		case 0, 1:
 			doc, image := serviceDoc(name, random.IntN(4), fmt.Sprint("v", random.IntN(2)))
 			if _, err := s.ApplyService(doc, image); err == nil {
@@ -187,6 +210,10 @@ func history(random *rand.Rand) error {
 			s.beat(h, random.IntN(2) == 0)
 		case 8:
 			s.Tick(time.Second)
+		case 9:
+			if h.delayed != nil {
+				_, _ = s.Heartbeat(h.name, *h.delayed)
+			}
 		default:
 			s.run(1 + random.IntN(3))
 		}
@@ -198,6 +225,11 @@ func history(random *rand.Rand) error {
 	}
 	s.run(40)
 	check()
+	for _, h := range s.hosts {
+		if !same(h.network, s.network) || !same(h.report, s.nodes[h.name].report) {
+			return fmt.Errorf("the deltas of %s do not add up", h.name)
+		}
+	}
 	want := map[string]string{}
 	for name, doc := range acknowledged {
 		if status := must(s.Service(name)); !status.Converged || !same(s.services[name].Document, doc) {

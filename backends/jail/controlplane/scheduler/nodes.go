@@ -2,9 +2,11 @@ package scheduler
 
 import (
 	"cmp"
+	"maps"
 	"net/http"
 	"net/netip"
 	"reflect"
+	"slices"
 	"time"
 
 	"github.com/tlspu/keel/api/clusterapi"
@@ -25,30 +27,37 @@ type node struct {
 	report            clusterapi.Report
 	jails             map[string]*placement
 	placed, unmanaged clusterapi.Resources
-	changed           uint64 // the revision at which its assignments last changed
+	changed           uint64  // the revision at which its assignments last changed
+	staged            uint64  // the revision of its published assignments
+	headroom          float64 // see ranking
+	mailbox           *mailbox
 }
 
 const subnetBits, maxJailsPerNode = 24, 253
 
-func (n *node) reset() { n.status, n.jails = clusterapi.Unknown, map[string]*placement{} }
+func (c *Cluster) addNode(n *node) {
+	n.status, n.lastSeen, n.jails = clusterapi.Unknown, c.now, map[string]*placement{}
+	n.mailbox = &mailbox{address: n.Address, accepted: n.Accepted}
+	c.subnets[n.Subnet] = true
+	c.ranking.update(n)
+	c.membersMu.Lock()
+	defer c.membersMu.Unlock()
+	c.nodes[n.Name] = n
+}
 
 func (c *Cluster) newNode(r clusterapi.JoinRequest) (*node, error) {
 	if err := c.checkAddress(r.Address); err != nil {
 		return nil, err
 	}
-	used := map[netip.Addr]bool{}
-	for _, n := range c.nodes {
-		used[n.Subnet.Addr()] = true
-	}
 	addr, ok := probe(c.config.ClusterCIDR, subnetBits, r.Name, func(a netip.Addr) bool {
 		subnet := netip.PrefixFrom(a, subnetBits)
-		return !used[a] && !subnet.Overlaps(c.config.ServiceCIDR) && (!r.Subnet.IsValid() || subnet == r.Subnet)
+		return !c.subnets[subnet] && !subnet.Overlaps(c.config.ServiceCIDR) && (!r.Subnet.IsValid() || subnet == r.Subnet)
 	})
 	if !ok {
 		return nil, Errorf(http.StatusInsufficientStorage, "cluster-cidr %s has no free subnet for node %s: remove an unused node", c.config.ClusterCIDR, r.Name)
 	}
-	n := &node{Name: r.Name, Address: r.Address, Subnet: netip.PrefixFrom(addr, subnetBits), lastSeen: c.now}
-	n.reset()
+	n := &node{Name: r.Name, Address: r.Address, Subnet: netip.PrefixFrom(addr, subnetBits)}
+	c.addNode(n)
 	return n, nil
 }
 
@@ -59,54 +68,34 @@ func (c *Cluster) checkAddress(address netip.AddrPort) error {
 	return nil
 }
 
-// Heartbeat records a node's state and returns what it lacks. It queues a write only if the
-// node's address has changed.
-func (c *Cluster) Heartbeat(name string, h clusterapi.Heartbeat) (clusterapi.Update, error) {
-	n, u := c.nodes[name], clusterapi.Update{Interval: c.config.HeartbeatInterval}
-	if n == nil {
-		return u, notFound("node", name)
-	}
-	if h.Address != n.Address {
-		if n.status != clusterapi.Dead {
-			return u, conflict("node %s is already active at %s: each host needs its own --node-id and state directory", name, n.Address)
-		}
-		if err := c.checkAddress(h.Address); err != nil {
-			return u, err
-		}
-		n.Address = h.Address
-		c.write("node/"+name, n)
-	}
-	if u.NeedReport = h.Report == nil && (h.ReportHash != n.last.ReportHash || h.ReportHash == ""); u.NeedReport {
-		return u, nil
-	}
-	if h.Report != nil {
-		n.report, n.unmanaged, c.dirty = *h.Report, clusterapi.Resources{}, true
-		for _, j := range n.report.Jails {
-			if j.Generation == 0 {
-				n.unmanaged = add(n.unmanaged, quantities(j.Status.Limits.CPU, j.Status.Limits.Memory), 1)
-			}
+func (c *Cluster) setReport(n *node, r *clusterapi.Report) {
+	for _, v := range n.report.Volumes {
+		others := slices.DeleteFunc(c.reportedVolumes[v.Name], func(name string) bool { return name == n.Name })
+		if c.reportedVolumes[v.Name] = others; len(others) == 0 {
+			delete(c.reportedVolumes, v.Name)
 		}
 	}
-	status := clusterapi.Alive
-	if !c.knows(h.Assignments) && h.Assignments != n.Accepted {
-		status = clusterapi.Held
+	for _, v := range r.Volumes {
+		c.reportedVolumes[v.Name] = append(c.reportedVolumes[v.Name], n.Name)
 	}
-	c.dirty = c.dirty || status != n.status
-	if n.status, n.last, n.lastSeen = status, h, c.now; status == clusterapi.Held {
-		return u, Errorf(http.StatusServiceUnavailable, "%s", heldMessage(name))
-	}
-	if !c.reached(h.Assignments, n.changed) {
-		u.Assignments = &clusterapi.Assignments{Position: c.position, Jails: map[string]clusterapi.Assignment{}}
-		for name, p := range n.jails {
-			if !p.Deleting {
-				u.Assignments.Jails[name] = c.assignment(p)
-			}
+	n.report, n.unmanaged = *r, clusterapi.Resources{}
+	for _, j := range r.Jails {
+		if j.Generation == 0 {
+			n.unmanaged = add(n.unmanaged, quantities(j.Status.Limits.CPU, j.Status.Limits.Memory), 1)
 		}
 	}
-	if c.network != nil && h.Network != c.network.Position && !c.waiting() {
-		u.Network = c.network
+	c.ranking.update(n)
+	c.nodeChanged(n)
+}
+
+// nodeChanged makes the next Tick reconcile the services that have a replica on the node.
+func (c *Cluster) nodeChanged(n *node) {
+	c.dirty = true
+	for _, p := range n.jails {
+		if s := c.services[p.Service]; s != nil {
+			s.settled = false
+		}
 	}
-	return u, nil
 }
 
 func heldMessage(name string) string {
@@ -137,6 +126,8 @@ func (c *Cluster) editNode(name string, edit func(*node)) (changed bool, err err
 		return false, nil
 	}
 	c.write("node/"+name, n)
+	n.changed = c.Revision()
+	c.nodeChanged(n)
 	return true, nil
 }
 
@@ -185,7 +176,12 @@ func (c *Cluster) RemoveNode(name string) (changed bool, err error) {
 	for _, volume := range sorted(c.volumes) {
 		c.ForgetVolume(volume, name)
 	}
+	c.setReport(n, &clusterapi.Report{})
+	c.ranking.remove(n)
+	delete(c.subnets, n.Subnet)
+	c.membersMu.Lock()
 	delete(c.nodes, name)
+	c.membersMu.Unlock()
 	c.write("node/"+name, nil)
 	return true, nil
 }
@@ -194,26 +190,42 @@ func (c *Cluster) RemoveNode(name string) (changed bool, err error) {
 func (c *Cluster) publishNetwork() {
 	next := &clusterapi.Network{
 		Position: clusterapi.Position{Term: c.position.Term, Revision: c.networkRevision()}, ClusterCIDR: c.config.ClusterCIDR, ServiceCIDR: c.config.ServiceCIDR,
-		Routes: map[netip.Prefix]netip.Addr{}, Services: map[string]clusterapi.Endpoints{},
-	}
-	for _, n := range c.nodes {
-		if n.status != clusterapi.Dead {
-			next.Routes[n.Subnet] = n.Address.Addr()
-		}
+		Routes: c.routes(), Services: make(map[string]clusterapi.Endpoints, len(c.services)),
 	}
 	for name, s := range c.services {
-		next.Services[name] = c.endpoints(s)
-		if !reflect.DeepEqual(s.published, next.Services[name]) {
-			s.published, s.publishedAt = next.Services[name], next.Position.Revision+1
+		if !s.settled {
+			if e := c.endpoints(s); !e.Equal(s.published) {
+				s.published, s.publishedAt = e, next.Position.Revision+1
+			}
+			s.settled = c.settled(s)
 		}
+		next.Services[name] = s.published
+	}
+	if c.network != nil {
+		next.Hash = c.network.Hash
 	}
 	if !reflect.DeepEqual(next, c.network) {
 		next.Position.Revision++
-		c.network = next
+		next.Hash = hashNetwork(next)
+		c.network, c.feed = next, c.feed.next(next)
 	}
 	for _, s := range c.services { // a service that was recreated between two ticks may be unchanged
 		s.publishedAt = min(s.publishedAt, next.Position.Revision)
 	}
+}
+
+// routes returns the published map if it is still right, so that versions share it.
+func (c *Cluster) routes() map[netip.Prefix]netip.Addr {
+	routes := make(map[netip.Prefix]netip.Addr, len(c.nodes))
+	for _, n := range c.ranking {
+		if n.status != clusterapi.Dead {
+			routes[n.Subnet] = n.Address.Addr()
+		}
+	}
+	if c.network != nil && maps.Equal(routes, c.network.Routes) {
+		return c.network.Routes
+	}
+	return routes
 }
 
 func (c *Cluster) networkRevision() uint64 {
@@ -230,5 +242,5 @@ func (c *Cluster) propagated(s *service) bool {
 			return false
 		}
 	}
-	return reflect.DeepEqual(s.published, c.endpoints(s))
+	return s.published.Equal(c.endpoints(s))
 }

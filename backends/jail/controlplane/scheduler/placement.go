@@ -2,7 +2,10 @@ package scheduler
 
 import (
 	"cmp"
+	"crypto/sha256"
+	"encoding/binary"
 	"fmt"
+	"math"
 	"net/http"
 	"net/netip"
 	"slices"
@@ -29,6 +32,7 @@ type placement struct {
 	Index    int
 	Template uint64 // the version of the service's template
 
+	revision  uint64        // of this generation; 0 if it is from an earlier term
 	reason    string        // why it cannot be placed or moved
 	withdrawn time.Duration // when it stopped getting new connections; 0 if it gets them
 }
@@ -59,22 +63,29 @@ func (c *Cluster) index(p *placement) {
 	c.jails[p.name()] = p
 	if n := c.nodes[p.Node]; n != nil {
 		n.jails[p.name()], n.placed, n.changed = p, add(n.placed, p.resources(), 1), c.Revision()
+		c.ranking.update(n)
 	}
 	if s := c.services[p.Service]; s != nil {
 		s.replicas[p.Index] = p
 		s.perNode[p.Node]++
+		s.settled = false
+	} else {
+		c.standalone[p.name()] = p
 	}
 }
 
 func (c *Cluster) unindex(p *placement) {
 	delete(c.jails, p.name())
+	delete(c.standalone, p.name())
 	if n := c.nodes[p.Node]; n != nil {
 		delete(n.jails, p.name())
 		n.placed, n.changed = add(n.placed, p.resources(), -1), c.Revision()
+		c.ranking.update(n)
 	}
 	if s := c.services[p.Service]; s != nil {
 		delete(s.replicas, p.Index)
 		s.perNode[p.Node]--
+		s.settled = false
 	}
 }
 
@@ -86,12 +97,19 @@ func (c *Cluster) save(p placement) {
 			c.write("volume/"+v.Name, p.Node)
 		}
 	}
-	p.Generation, p.withdrawn = c.Revision()+1, 0
+	p.Generation, p.revision, p.withdrawn = c.newGeneration(), c.Revision()+1, 0
 	c.write("jail/"+p.name(), p)
 	if old := c.jails[p.name()]; old != nil {
 		c.unindex(old)
 	}
 	c.index(&p)
+}
+
+// newGeneration includes the term, because revisions repeat after a restore. The result is not 0,
+// and is exact as a JSON number.
+func (c *Cluster) newGeneration() uint64 {
+	sum := sha256.Sum256([]byte(c.position.Term))
+	return binary.BigEndian.Uint64(sum[:])>>12 + c.Revision() + 1
 }
 
 func (c *Cluster) forget(p *placement) {
@@ -102,15 +120,16 @@ func (c *Cluster) forget(p *placement) {
 // pick returns the best node for a jail, or the reason why none fits. It prefers nodes with
 // fewer replicas of the same service, then more headroom, then the lower name.
 func (c *Cluster) pick(p *placement) (name, reason string) {
-	siblings, rejected := map[string]int{}, map[string]int{}
-	if s := c.services[p.Service]; s != nil {
-		siblings = s.perNode
+	s := cmp.Or(c.services[p.Service], &service{})
+	interchangeable := p.Node == "" && len(p.Jail.Spec.Volumes) == 0
+	if interchangeable && s.noFit != "" {
+		return "", s.noFit
 	}
-	need, homes, best := p.resources(), c.homes(p), 0.0
-	for _, n := range c.nodes {
-		why := ""
+	need, homes, rejected, fewest := p.resources(), c.homes(p), map[string]int{}, math.MaxInt
+	for _, n := range c.ranking {
+		why, siblings := "", s.perNode[n.Name]
 		switch {
-		case p.Requested != "" && p.Requested != n.Name:
+		case siblings >= fewest, p.Requested != "" && p.Requested != n.Name:
 			continue
 		case n.status != clusterapi.Alive:
 			why = n.status
@@ -123,10 +142,8 @@ func (c *Cluster) pick(p *placement) (name, reason string) {
 			rejected[why]++
 			continue
 		}
-		free, total := n.free(), n.report.Capacity
-		score := min(float64(free.CPU)/float64(total.CPU), float64(free.Memory)/float64(total.Memory))
-		if name == "" || cmp.Or(cmp.Compare(siblings[n.Name], siblings[name]), cmp.Compare(best, score), cmp.Compare(n.Name, name)) < 0 {
-			name, best = n.Name, score
+		if name, fewest = n.Name, siblings; fewest == 0 {
+			break
 		}
 	}
 	if name != "" {
@@ -136,8 +153,14 @@ func (c *Cluster) pick(p *placement) (name, reason string) {
 	for _, why := range sorted(rejected) {
 		reasons = append(reasons, fmt.Sprintf("%s (%d)", why, rejected[why]))
 	}
-	return "", "no node fits: " + cmp.Or(strings.Join(reasons, ", "), "none has joined")
+	reason = "no node fits: " + cmp.Or(strings.Join(reasons, ", "), "none has joined")
+	if interchangeable && rejected[nameTaken] == 0 {
+		s.noFit = reason
+	}
+	return "", reason
 }
+
+const nameTaken = "an unmanaged jail has this name"
 
 func (n *node) free() clusterapi.Resources {
 	return add(n.report.Capacity, add(n.placed, n.unmanaged, 1), -1)
@@ -154,17 +177,11 @@ func (c *Cluster) homes(p *placement) (homes [][]string) {
 }
 
 // VolumeNodes returns the recorded node of a volume, or else the nodes that report one.
-func (c *Cluster) VolumeNodes(name string) (nodes []string) {
+func (c *Cluster) VolumeNodes(name string) []string {
 	if node := c.volumes[name]; node != "" {
 		return []string{node}
 	}
-	for _, n := range c.nodes {
-		if slices.ContainsFunc(n.report.Volumes, func(v jailapi.Volume) bool { return v.Name == name }) {
-			nodes = append(nodes, n.Name)
-		}
-	}
-	slices.Sort(nodes)
-	return nodes
+	return slices.Sorted(slices.Values(c.reportedVolumes[name]))
 }
 
 // CheckVolumeUnused fails if a jail that is assigned to the node declares the volume.
@@ -207,7 +224,7 @@ func (n *node) misfit(p *placement, need clusterapi.Resources, homes [][]string)
 	}
 	switch existing, exists := n.report.Jails[p.name()]; {
 	case exists && existing.Generation == 0:
-		return "an unmanaged jail has this name"
+		return nameTaken
 	case p.Image.Platform != "" && p.Image.Platform != n.report.Platform, len(spec.Parameters) > 0 && strings.HasPrefix(n.report.Platform, "linux/"):
 		return "wrong platform"
 	case p.Image.Local != "" && !slices.Contains(n.report.Images, p.Image.Local):
@@ -258,7 +275,7 @@ func (c *Cluster) remove(p *placement) {
 		next.Deleting = true
 		c.save(next)
 	case n.report.Jails[p.name()].Status.Phase == jailapi.Unknown: // its record may be unreadable
-	case c.reached(n.report.Synced, p.Generation) && n.report.Jails[p.name()].Generation == 0:
+	case c.reached(n.report.Synced, p.revision) && n.report.Jails[p.name()].Generation == 0:
 		c.forget(p)
 	}
 }
@@ -268,11 +285,20 @@ func (c *Cluster) evicting(p *placement) bool {
 	return n != nil && n.Draining && n.status == clusterapi.Alive && p.movable()
 }
 
-func (c *Cluster) reconcileJail(p *placement) {
-	if p.Deleting {
-		c.remove(p)
-	} else if p.Node == "" || c.evicting(p) {
-		c.place(p)
+func (c *Cluster) reconcileJails() {
+	var names []string
+	for name, p := range c.standalone {
+		if p.Deleting || p.Node == "" || c.evicting(p) {
+			names = append(names, name)
+		}
+	}
+	slices.Sort(names)
+	for _, name := range names {
+		if p := c.jails[name]; p.Deleting {
+			c.remove(p)
+		} else {
+			c.place(p)
+		}
 	}
 }
 
@@ -342,8 +368,8 @@ func (c *Cluster) ApplyJail(j *apijail.Jail, image clusterapi.Image, node string
 
 // heldOn returns the held node that already runs a jail which a restored store lacks.
 func (c *Cluster) heldOn(p *placement) (name string) {
-	for _, n := range c.nodes {
-		if n.status == clusterapi.Held && n.report.Jails[p.name()].Generation != 0 && cmp.Or(p.Requested, n.Name) == n.Name {
+	for _, n := range c.held {
+		if n.report.Jails[p.name()].Generation != 0 && cmp.Or(p.Requested, n.Name) == n.Name {
 			name = max(name, n.Name)
 		}
 	}

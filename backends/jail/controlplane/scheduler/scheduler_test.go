@@ -51,8 +51,9 @@ func TestPlacement_explainsPending(t *testing.T) {
 		"image not imported":  func(_ *apijail.Jail, i *clusterapi.Image) { i.Local = "base/x" },
 	} {
 		s := simulate(1)
-		s.hosts[0].report.Jails["local"] = clusterapi.JailState{Ports: ports, Status: jailapi.JailStatus{Limits: jailapi.Limits{CPU: "1"}}}
+		s.hosts[0].report.Jails = map[string]clusterapi.JailState{"local": {Ports: ports, Status: jailapi.JailStatus{Limits: jailapi.Limits{CPU: "1"}}}}
 		s.beat(s.hosts[0], false)
+		s.Tick(0)
 		doc, image := serviceDoc("app", 1, "v1")
 		j := doc.Replica(0)
 		edit(&j, &image)
@@ -155,7 +156,7 @@ func TestDeleteJail_waitsForItsNode(t *testing.T) {
 
 func TestJoin(t *testing.T) {
 	s, now := simulate(1), time.Now()
-	must(0, s.AddToken("hunter2", clusterapi.TokenRequest{Role: clusterapi.RoleNode, TTL: time.Hour}, now))
+	must(0, s.AddToken("hunter2", "", clusterapi.TokenRequest{Role: clusterapi.RoleNode, TTL: time.Hour}, now))
 	address := netip.MustParseAddrPort("192.0.2.9:1")
 	for _, tt := range []struct {
 		secret, name string
@@ -192,7 +193,7 @@ func TestJoin_usedTokenCannotRestoreRevokedKey(t *testing.T) {
 		return err
 	}
 	for _, secret := range []string{"a", "b"} {
-		must(0, s.AddToken(secret, clusterapi.TokenRequest{Role: clusterapi.RoleOperator, TTL: time.Hour}, now))
+		must(0, s.AddToken(secret, "", clusterapi.TokenRequest{Role: clusterapi.RoleOperator, TTL: time.Hour}, now))
 		must(0, join(secret))
 		must(s.Revoke("alice"))
 	}

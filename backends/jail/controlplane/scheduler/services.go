@@ -23,6 +23,8 @@ type service struct {
 	perNode     map[string]int // number of replicas
 	published   clusterapi.Endpoints
 	publishedAt uint64 // the network revision that introduced published
+	settled     bool   // Tick skips it until it, a replica or a replica's node changes
+	noFit       string // why no further replica fits in this Tick
 }
 
 func (s *service) replica(index int) placement {
@@ -34,7 +36,7 @@ func (c *Cluster) CheckService(doc *apijail.Service) error {
 	name, spec := doc.Metadata.Name, &doc.Spec
 	switch old := c.services[name]; {
 	case old == nil:
-		for jail := range c.jails {
+		for jail := range c.standalone {
 			if strings.HasPrefix(jail, name) && owner(jail) == name {
 				return Errorf(http.StatusBadRequest, "jail %s has the name of a replica: delete it, or rename the service", jail)
 			}
@@ -73,7 +75,7 @@ func (c *Cluster) ApplyService(doc *apijail.Service, image clusterapi.Image) (ch
 	case !same(s.Document.Spec.Template, doc.Spec.Template):
 		s.Template, s.Image = s.Template+1, image
 	}
-	s.Document, c.services[name] = *doc, s
+	s.Document, s.settled, c.services[name] = *doc, false, s
 	c.write("service/"+name, s)
 	return true, nil
 }
@@ -84,7 +86,7 @@ func (c *Cluster) DeleteService(name string) (changed bool, err error) {
 	if s == nil {
 		return false, notFound("service", name)
 	}
-	s.Deleting, s.Document.Spec.Replicas = true, 0
+	s.Deleting, s.Document.Spec.Replicas, s.settled = true, 0, false
 	c.write("service/"+name, s)
 	return true, nil
 }
@@ -142,7 +144,19 @@ func (c *Cluster) wanted(s *service) int {
 	return want
 }
 
+// settled reports whether exactly the declared replicas are up to date and get traffic.
+func (c *Cluster) settled(s *service) bool {
+	want := s.Document.Spec.Replicas
+	for index, p := range s.replicas {
+		if index >= want || c.outdated(s, p) {
+			return false
+		}
+	}
+	return len(s.published.Replicas) == want
+}
+
 func (c *Cluster) reconcileService(s *service) {
+	s.noFit = ""
 	want := c.wanted(s)
 	for _, index := range sorted(s.replicas) {
 		if p := s.replicas[index]; p.Deleting || index >= want && c.withdraw(s, p) {

@@ -98,7 +98,7 @@ func (c *Cluster) Jail(name string) (s jailapi.JailStatus, err error) {
 		s = n.report.Jails[name].Status
 	default:
 		last := n.report.Jails[name].Status
-		if c.reached(n.report.Synced, p.Generation) {
+		if c.reached(n.report.Synced, p.revision) {
 			s.LastError = cmp.Or(n.report.Errors[name], last.LastError)
 		}
 		s.Message, s.Progressing, s.Restarts = "waiting for node "+n.Name, s.LastError == "", last.Restarts

@@ -1,0 +1,94 @@
+package clusterapi
+
+import (
+	"maps"
+	"net/netip"
+	"reflect"
+	"slices"
+)
+
+// A Delta marks a [Report], [Assignments] or [Network] whose Jails, Routes and Services only have
+// the entries that changed since the receiver's version. All other fields are complete.
+type Delta struct {
+	Removed       []string       `json:"removed,omitempty"` // jails or services
+	RemovedRoutes []netip.Prefix `json:"removedRoutes,omitempty"`
+}
+
+// Since returns the delta from base to r.
+func (r Report) Since(base *Report) *Report {
+	r.Delta = new(Delta)
+	r.Jails, r.Delta.Removed = diff(base.Jails, r.Jails, deepEqual)
+	return &r
+}
+
+// Merge returns the complete report. It does not modify base, and ignores it unless r is a delta.
+func (r Report) Merge(base *Report) *Report {
+	if r.Delta != nil {
+		r.Jails, r.Delta = merge(base.Jails, r.Jails, r.Delta.Removed), nil
+	}
+	return &r
+}
+
+// Since returns the delta from base to a.
+func (a Assignments) Since(base *Assignments) *Assignments {
+	a.Delta = new(Delta)
+	a.Jails, a.Delta.Removed = diff(base.Jails, a.Jails, deepEqual)
+	return &a
+}
+
+// Merge is like [Report.Merge].
+func (a Assignments) Merge(base *Assignments) *Assignments {
+	if a.Delta != nil {
+		a.Jails, a.Delta = merge(base.Jails, a.Jails, a.Delta.Removed), nil
+	}
+	return &a
+}
+
+// Since returns the delta from base to n.
+func (n Network) Since(base *Network) *Network {
+	n.Delta = new(Delta)
+	n.Routes, n.Delta.RemovedRoutes = diff(base.Routes, n.Routes, func(a, b netip.Addr) bool { return a == b })
+	n.Services, n.Delta.Removed = diff(base.Services, n.Services, Endpoints.Equal)
+	return &n
+}
+
+// Merge is like [Report.Merge].
+func (n Network) Merge(base *Network) *Network {
+	if n.Delta != nil {
+		n.Routes = merge(base.Routes, n.Routes, n.Delta.RemovedRoutes)
+		n.Services, n.Delta = merge(base.Services, n.Services, n.Delta.Removed), nil
+	}
+	return &n
+}
+
+// Equal reports whether both have the same addresses in the same order.
+func (e Endpoints) Equal(other Endpoints) bool {
+	return e.VIP == other.VIP && slices.Equal(e.Replicas, other.Replicas)
+}
+
+func deepEqual[V any](a, b V) bool { return reflect.DeepEqual(a, b) }
+
+func diff[K comparable, V any](from, to map[K]V, equal func(a, b V) bool) (changed map[K]V, removed []K) {
+	changed = map[K]V{}
+	for key, value := range to {
+		if old, ok := from[key]; !ok || !equal(old, value) {
+			changed[key] = value
+		}
+	}
+	for key := range from {
+		if _, ok := to[key]; !ok {
+			removed = append(removed, key)
+		}
+	}
+	return changed, removed
+}
+
+func merge[K comparable, V any](base, changed map[K]V, removed []K) map[K]V {
+	merged := make(map[K]V, len(base))
+	maps.Copy(merged, base)
+	maps.Copy(merged, changed)
+	for _, key := range removed {
+		delete(merged, key)
+	}
+	return merged
+}
