@@ -21,7 +21,9 @@ const (
 	MaxInterval = 8760 * time.Hour
 	// MaxServices limits the length of spec.services and spec.reload.
 	MaxServices = 64
-	// MaxParams is the maximum number of parameters in a NodeConfig.
+	// MaxResources limits the length of spec.resources.
+	MaxResources = 128
+	// MaxParams is the maximum number of parameters of a resource.
 	MaxParams = 256
 	// DefaultInterval applies if neither the NodeConfig nor the agent sets one.
 	DefaultInterval = 10 * time.Minute
@@ -38,7 +40,7 @@ const (
 	MaxRefs = 64
 )
 
-// NodeConfig declares one operating system setting, which the agent on every selected
+// NodeConfig declares operating system settings, which the agent on every selected
 // node enforces.
 // +kubebuilder:object:root=true
 // +kubebuilder:subresource:status
@@ -69,13 +71,23 @@ type NodeConfig struct {
 
 // NodeConfigSpec is the desired state of a NodeConfig.
 // +kubebuilder:validation:XValidation:rule="!has(self.reload) || !has(self.services) || !self.reload.exists(u, u in self.services)",message="must not overlap with services",fieldPath=".reload"
+// +kubebuilder:validation:XValidation:rule="has(self.type) != has(self.resources)",message="set either type or resources",fieldPath=".type"
+// +kubebuilder:validation:XValidation:rule="!has(self.params) || !has(self.resources)",message="belongs in a resource",fieldPath=".params"
 type NodeConfigSpec struct {
-	// Type names the handler that manages this setting; `keel handlers` lists them.
-	// +required
+	// Resources are applied in order, up to the first failure. Services are restarted once,
+	// after all resources have succeeded.
+	// +optional
+	// +listType=atomic
+	// +kubebuilder:validation:MinItems=1
+	// +kubebuilder:validation:MaxItems=128
+	Resources []Resource `json:"resources,omitempty"`
+	// Type and Params are the short form for a single resource. Type names its handler;
+	// `keel handlers` lists them.
+	// +optional
 	// +kubebuilder:validation:MinLength=1
 	// +kubebuilder:validation:MaxLength=63
 	// +kubebuilder:validation:Pattern=`^[a-z0-9]([-a-z0-9]*[a-z0-9])?$`
-	Type string `json:"type"`
+	Type string `json:"type,omitempty"`
 	// Params are the handler's parameters. Every value is a string. A value that
 	// contains "{{" is a template.
 	// +optional

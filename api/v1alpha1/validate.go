@@ -15,10 +15,7 @@ func (nc *NodeConfig) Validate() document.Problems {
 		ps.Add(document.Path{"metadata", "annotations", SensitiveAnnotation}, `must be "true"; remove it if the NodeConfig is not sensitive`)
 	}
 	spec, at := &nc.Spec, document.Path{"spec"}
-	if spec.Type == "" {
-		ps.Add(at.Key("type"), "must name a handler")
-	}
-	atMost(&ps, at.Key("params"), len(spec.Params), MaxParams)
+	checkResources(&ps, spec)
 	seen := map[string]bool{}
 	for field, units := range spec.Units() {
 		if atMost(&ps, at.Key(field), len(*units), MaxServices) {

@@ -17,12 +17,14 @@ const never = 1000 * time.Hour
 // A batchRun reconciles the targets of one kind of document.
 type batchRun struct {
 	*applyRun
-	kind    string
-	loop    drift.Loop
-	ids     []string        // target IDs in input order
-	pending map[string]bool // targets without a result
-	all     map[string]drift.Target
-	waits   map[string]string // what each target waits for
+	kind      string
+	loop      drift.Loop
+	ids       []string        // target IDs in input order
+	pending   map[string]bool // targets without a result
+	all       map[string]drift.Target
+	waits     map[string]string // what each target waits for
+	succeeded []drift.Target
+	changed   bool
 }
 
 // targets reconciles targets in one pass. A target that returns drift.Wait is retried
@@ -51,6 +53,7 @@ func (v *applyRun) targets(ctx context.Context, targets []drift.Target, kind str
 		case <-ctx.Done():
 		}
 	}
+	b.recheck(ctx)
 	for _, id := range b.ids {
 		if b.pending[id] {
 			v.notStarted(id, b.waits[id])
@@ -113,6 +116,28 @@ func (b *batchRun) done(ctx context.Context, r drift.Result) {
 	b.loop.Schedule.Remove(r.Target)
 	delete(b.pending, r.Target)
 	b.results.AddText(r, text)
+	b.changed = b.changed || r.Changed
+	if r.Err == nil && r.Last().InSync() {
+		b.succeeded = append(b.succeeded, t)
+	}
+}
+
+// recheck withdraws the success of targets that another one has undone, as when installing
+// a package upgrades a pinned one.
+func (b *batchRun) recheck(ctx context.Context) {
+	if !b.changed || len(b.ids) == 1 || ctx.Err() != nil {
+		return
+	}
+	for _, t := range b.succeeded {
+		drift.Forget(t)
+	}
+	for _, r := range checkAll(ctx, b.succeeded) {
+		if i := slices.IndexFunc(r.Before, func(f drift.Finding) bool { return f.Verdict == drift.Drift }); i >= 0 {
+			f := r.Before[i]
+			b.results.Revoke(r.Target, fmt.Errorf("%s was undone by a later document or another program: declared %s, observed %s",
+				f.Path, drift.Text(f.Declared), drift.Text(f.Observed)))
+		}
+	}
 }
 
 // wait prints what a target waits for, once for each reason.

@@ -100,8 +100,14 @@ func observe(ctx context.Context, t Target) (r Report, err error) {
 // dryRun returns the outcomes of a dry run, including the steps that would be
 // refused or would fail.
 func dryRun(ctx context.Context, r Report, steps []Step) []Outcome {
-	outcomes := make([]Outcome, len(steps))
-	for i, s := range steps {
+	outcomes := make([]Outcome, 0, len(steps))
+	for _, s := range steps {
+		if s.Recheck {
+			continue
+		}
+		if s.Detail != "" {
+			s.Text += ": " + s.Detail
+		}
 		o := Outcome{Step: s, Skipped: true}
 		o.Refused, o.Err = refusal(r, s)
 		if !o.Failed() && s.DryRun != nil {
@@ -109,7 +115,7 @@ func dryRun(ctx context.Context, r Report, steps []Step) []Outcome {
 				o.Refused = err.Error()
 			}
 		}
-		outcomes[i] = o
+		outcomes = append(outcomes, o)
 	}
 	return outcomes
 }

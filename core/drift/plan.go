@@ -55,6 +55,10 @@ type Step struct {
 	Field  string // a failed step skips the rest of its field and undoes what the field changed; empty: no field
 	Text   string // such as "write /etc/hosts (mode 0644)"; never a secret
 	Writes []Path
+	// Detail is appended to Text in a dry run.
+	Detail string
+	// Recheck marks a step that acts only if earlier steps had side effects. A dry run omits it.
+	Recheck bool
 	// AllowUnknown reports that Do observes the field itself before it writes, so Run allows it
 	// for an unknown field. A field with a note is still refused.
 	AllowUnknown bool

@@ -72,7 +72,7 @@ type State []Field
 const (
 	Permission  = "permission"  // not allowed to read
 	Absent      = "absent"      // the source does not exist
-	Unset       = "unset"       // readable, but never configured; the only kind that a step may write
+	Unset       = "unset"       // not configured yet; the only kind that a step may write
 	Malformed   = "malformed"   // the source exists and is invalid
 	Offline     = "offline"     // only observable on a running system
 	Timeout     = "timeout"     // no response in time

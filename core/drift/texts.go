@@ -8,6 +8,9 @@ type Texts struct {
 	Name               string
 	Observed, Declared []byte
 	Withheld           string
+	// Parts replaces the other fields in a target with several resources. Its keys are the
+	// first segments of their fields' paths.
+	Parts map[string]Texts
 }
 
 // A Texter is a Target that manages text: that of its first field. Only the command line

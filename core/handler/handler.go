@@ -41,6 +41,9 @@ type Request struct {
 	// Sensitive is set if parameters come from a Secret or are marked sensitive. Show
 	// their content nowhere and keep files private.
 	Sensitive bool
+	// Triggered is set if a resource that a Follower watches has changed since the
+	// Follower's last success, or is about to.
+	Triggered bool
 	// Verifier checks that started systemd units stay up.
 	Verifier systemd.Verifier
 	// Unclaimed filters files down to those that no other target claims (see Describer). It
@@ -98,6 +101,13 @@ type Param struct {
 type Describer interface {
 	Params() []Param
 	Claims(params map[string]string) []string
+}
+
+// A Follower is a Handler that acts when earlier resources of its NodeConfig change. See
+// Request.Triggered.
+type Follower interface {
+	// Watches returns the names of those resources.
+	Watches(params map[string]string) []string
 }
 
 // Lenient is a Describer whose unknown parameters cause a warning instead of an error. It

@@ -44,8 +44,8 @@ func (a adapted) Ensure(ctx context.Context, c Call) (changed bool, err error) {
 
 func (adapted) plain() {}
 
-// isPlain reports whether a handler cannot observe.
-func isPlain(h Handler) bool {
+// IsPlain reports whether a handler cannot observe.
+func IsPlain(h Handler) bool {
 	_, is := h.(interface{ plain() })
 	return is
 }

@@ -47,6 +47,7 @@ type Spec struct {
 	Handler   Handler
 	Params    map[string]string
 	Sensitive bool
+	Triggered bool
 	Verifier  systemd.Verifier
 	Unclaimed func(files []string) ([]string, error) // nil: other claims are unknown
 	Settled   func() error                           // nil: other claims do not change
@@ -87,7 +88,7 @@ func (t *target) Forget() { t.host.ForgetQueries() }
 func (t *target) request() Request {
 	return Request{
 		ID: t.spec.ID, Params: t.spec.Params, Files: &t.host.tree.View, Query: t.host.Query(),
-		Sensitive: t.spec.Sensitive, Unclaimed: t.spec.Unclaimed, Verifier: t.spec.Verifier,
+		Sensitive: t.spec.Sensitive, Triggered: t.spec.Triggered, Unclaimed: t.spec.Unclaimed, Verifier: t.spec.Verifier,
 	}
 }
 
@@ -112,7 +113,7 @@ func (t *target) Texts(ctx context.Context) drift.Texts {
 }
 
 func (t *target) Plan(_ context.Context, r drift.Report) ([]drift.Step, error) {
-	step := drift.Step{Text: text(t.spec, r), AllowUnknown: isPlain(t.spec.Handler)}
+	step := drift.Step{Text: text(t.spec, r), AllowUnknown: IsPlain(t.spec.Handler)}
 	for _, f := range r {
 		if f.Verdict != drift.NotDeclared {
 			step.Writes = append(step.Writes, f.Path)
@@ -124,6 +125,7 @@ func (t *target) Plan(_ context.Context, r drift.Report) ([]drift.Step, error) {
 			Request: t.request(), Tree: t.host.tree.WithNotes(t.spec.Note).WithLabels(t.labels(ctx)), Run: t.host.run,
 			Settled: t.spec.Settled, Note: t.spec.Note, root: t.host.root,
 		})
+		t.spec.Triggered = t.spec.Triggered && err != nil
 		t.ensured = err == nil && step.AllowUnknown
 		return changed, err
 	}

@@ -3,8 +3,13 @@ package handler
 import (
 	"errors"
 	"fmt"
+	"path"
 	"strconv"
 	"strings"
+	"time"
+	"unicode"
+
+	"github.com/tlspu/keel/core/host"
 )
 
 // Values reads the parameters of a call and collects their errors.
@@ -63,6 +68,41 @@ func (v *Values) Flag(key string) bool {
 		v.Fail(key, `%s is not known: write "true" or "false"`, v.Show(value))
 	}
 	return value == "true"
+}
+
+// List splits a parameter of kind list at commas and white space. A template stays in one
+// piece.
+func List(value string) []string {
+	if strings.Contains(value, "{{") {
+		return []string{value}
+	}
+	return strings.FieldsFunc(value, func(r rune) bool { return r == ',' || unicode.IsSpace(r) })
+}
+
+// Path reads a clean absolute path below the root directory. It is "" if it is not set.
+func (v *Values) Path(key string) string {
+	value, ok := v.Get(key)
+	switch {
+	case !ok:
+	case !path.IsAbs(value) || path.Clean(value) != value || value == "/" || strings.ContainsFunc(value, unicode.IsControl):
+		v.Fail(key, `%s is not a clean absolute path, such as "/opt/data"`, v.Show(value))
+	case host.OwnPath(value):
+		v.Fail(key, "%s is reserved for Keel's own files: choose another path", v.Show(value))
+	}
+	return value
+}
+
+// Duration reads a positive duration up to limit, or returns fallback if it is not set.
+func (v *Values) Duration(key string, fallback, limit time.Duration) time.Duration {
+	value, ok := v.Get(key)
+	if !ok {
+		return fallback
+	}
+	d, err := time.ParseDuration(value)
+	if err != nil || d <= 0 || d > limit {
+		v.Fail(key, `%s is not a positive duration of at most %s, such as "90s"`, v.Show(value), limit)
+	}
+	return d
 }
 
 // Show formats a value for an error, and shortens a long one.

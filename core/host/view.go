@@ -130,6 +130,21 @@ func (v *View) read(path string, max int64) ([]byte, error) {
 	return data, err
 }
 
+// Open opens a regular file for reading, for content that is too large for Read. The caller
+// closes it.
+func (v *View) Open(path string) (*os.File, error) {
+	p, err := v.walk(path, walkOptions{follow: true})
+	if err != nil {
+		return nil, fmt.Errorf("open %s: %w", path, err)
+	}
+	defer p.close()
+	f, err := p.open()
+	if err != nil {
+		return nil, fmt.Errorf("open %s: %w", path, err)
+	}
+	return os.NewFile(uintptr(f.fd), path), nil
+}
+
 // Stat describes the file at path. It follows symlinks.
 func (v *View) Stat(path string) (Info, error) { return v.stat(path, true) }
 

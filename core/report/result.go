@@ -70,6 +70,19 @@ func (r *Results) AddText(res drift.Result, text string) {
 	r.add(result)
 }
 
+// Revoke turns the last result of a target into an error, and prints its new line.
+func (r *Results) Revoke(target string, err error) {
+	failed := r.result(drift.Result{Target: target, Err: err})
+	for i, old := range slices.Backward(r.List) {
+		if old.Target == target {
+			failed.Changed, failed.Steps = old.Changed, old.Steps
+			r.List = slices.Delete(r.List, i, i+1)
+			break
+		}
+	}
+	r.add(failed)
+}
+
 // NotStarted records a target that did not run because the program was asked to stop, and
 // prints its line.
 func (r *Results) NotStarted(target string) {

@@ -47,6 +47,10 @@ type Pending struct {
 	// Final marks the final run for a deleted object. Units that do not exist are dropped,
 	// because their names can no longer be corrected.
 	Final bool
+
+	// ordered repeats a restart that another record made ahead of this record's order. It
+	// is not set for retries, which must leave healthy units alone.
+	ordered bool
 }
 
 // Units are the systemd units that a change requires to restart and to reload, in order.

@@ -81,6 +81,9 @@ func unitFile(machine *host.View, name string) bool {
 // isUnitFile reports whether name is in a directory of units, drop-ins, generators or
 // systemd's own configuration.
 func isUnitFile(name string) bool {
+	if name == "/etc/fstab" { // the source of mount and swap units
+		return true
+	}
 	for _, directory := range []string{"/etc", "/run", "/usr/local/lib", "/usr/lib", "/lib"} {
 		if rest, below := strings.CutPrefix(name, directory+"/systemd/"); below {
 			first, _, _ := strings.Cut(rest, "/")

@@ -198,7 +198,9 @@ func (t *target) withJournal(r drift.Report, steps []drift.Step, before Record, 
 	for _, check := range checks { // the recorded restart takes their place
 		settle.Writes = append(settle.Writes, check.Writes...)
 	}
-	verify := t.pending.step(t.units, t.syncRecord)
+	first := t.pending
+	first.ordered = true
+	verify := first.step(t.units, t.syncRecord)
 	verify.Field = field
 	if do := verify.Do; save.AllowUnknown {
 		verify.Do = func(ctx context.Context) (bool, error) {

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"slices"
 	"strings"
 	"time"
 
@@ -46,7 +47,10 @@ type restarter struct {
 	Pending
 	rec     *Record
 	started []*systemd.Invocation // units in their stability window
-	count   int                   // restarted and reloaded units
+	// The unit before the current one, and when it started.
+	previous   string
+	previousAt time.Duration
+	count      int // restarted and reloaded units
 }
 
 // unit verifies the restart of one unit, and restarts it if that is still required.
@@ -64,6 +68,9 @@ func (p *restarter) unit(ctx context.Context, name string) error {
 	}
 	if p.rec.Reload && s.Restarts > 0 {
 		p.rec.Units[name] = s.InvocationID // an automatic restart may have used the old unit files
+	}
+	if p.outOfOrder(s) {
+		p.rec.Units[name] = s.InvocationID
 	}
 	switch {
 	case err != nil:
@@ -83,6 +90,12 @@ func (p *restarter) unit(ctx context.Context, name string) error {
 		}
 	}
 	return p.track(ctx, name, s, nil)
+}
+
+// outOfOrder reports whether a unit was last started before its predecessor in the record.
+// That is unavoidable if systemd restarts the predecessor along with it.
+func (p *restarter) outOfOrder(s systemd.State) bool {
+	return p.ordered && s.Active() && 0 < s.StartedAt && s.StartedAt < p.previousAt && !slices.Contains(s.Dependents, systemd.FullName(p.previous))
 }
 
 // restartsInTwoSteps reports whether an interrupted restart can leave the unit stopped. That is true
@@ -188,6 +201,7 @@ func (p *restarter) track(ctx context.Context, name string, s systemd.State, job
 		return p.recordFailure(ctx, p.Verifier.Diagnose(ctx, p.systemd(), name, s))
 	}
 	p.started = append(p.started, p.Verifier.Track(name, s))
+	p.previous, p.previousAt = name, max(p.previousAt, s.StartedAt)
 	return nil
 }
 

@@ -25,6 +25,7 @@ type State struct {
 
 	SubState   string
 	Restarts   int           // automatic restarts since the counter was last reset
+	StartedAt  time.Duration // monotonic start time of the main process; 0 without one
 	Uptime     time.Duration // since the main process was started
 	Exit       string        // how the main process ended, such as "exit status 1", if that explains Result
 	Dependents []string      // units that systemd stops along with this one
@@ -93,7 +94,8 @@ func (c Client) ParseState(p map[string]string) State {
 	}
 	s.Restarts, _ = strconv.Atoi(p["NRestarts"]) // only services have it
 	if started, _ := strconv.ParseInt(p["ExecMainStartTimestampMonotonic"], 10, 64); started > 0 {
-		s.Uptime = c.Monotonic() - time.Duration(started)*time.Microsecond
+		s.StartedAt = time.Duration(started) * time.Microsecond
+		s.Uptime = c.Monotonic() - s.StartedAt
 	}
 	if s.Result == "success" && set("ExecMainCode") || (s.Result == "exit-code" || s.Result == "signal") && set("ExecMainStatus") {
 		const cldExited = "1"

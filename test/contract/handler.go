@@ -33,6 +33,8 @@ type Handlers struct {
 	// May lists directories that Ensure may change in addition to its claims, such as a
 	// package manager's database.
 	May []string
+	// NoClaims allows cases without claims, for a handler that cannot know what it changes.
+	NoClaims bool
 }
 
 // Good is a set of parameters with a suitable machine.

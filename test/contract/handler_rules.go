@@ -218,7 +218,7 @@ func allSame(ctx context.Context, t testing.TB, m machine) bool {
 func (s *handlers) claims(t *testing.T, g Good) {
 	m := s.prepare(t, g)
 	claims := m.handler.Claims(m.params)
-	if len(claims) == 0 {
+	if len(claims) == 0 && !s.NoClaims {
 		t.Error("it claims nothing")
 	}
 	if again := m.handler.Claims(m.params); !slices.Equal(again, claims) {

@@ -94,7 +94,7 @@ func stripUnusedFields(obj any) (any, error) {
 	case *corev1.Node:
 		o.Status = corev1.NodeStatus{Conditions: o.Status.Conditions, NodeInfo: o.Status.NodeInfo}
 	case *v1alpha1.NodeConfig:
-		o.Annotations, o.Spec.Params = nil, nil
+		o.Annotations, o.Spec.Params, o.Spec.Resources = nil, nil, nil
 	}
 	return cache.TransformStripManagedFields()(obj)
 }

@@ -54,7 +54,7 @@ func newAgent(ctx context.Context, env plugin.Env, s settings) (*agent, error) {
 		return nil, err
 	}
 	env.LockTimeout = s.LockTimeout
-	a := &agent{settings: s, env: env, metrics: metrics.New(env.Version, env.Handlers.Names()), runner: newRunner(env, s)}
+	a := &agent{settings: s, env: env, metrics: metrics.New(env.Version, append(env.Handlers.Names(), nodeconfig.MultipleHandlers)), runner: newRunner(env, s)}
 	if !s.Once {
 		a.runner.interrupt = func() error { return a.yieldToCorrection(ctx) }
 	}

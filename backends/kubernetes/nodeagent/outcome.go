@@ -74,6 +74,9 @@ func (o outcome) errorText() string {
 // out the context that the log has if that would crowd out the cause.
 func (o outcome) errorMessage() string {
 	if e, ok := errors.AsType[*command.DiagnosedError](o.Err); ok && !isInvalid(o.Err) {
+		if r, ok := errors.AsType[*nodeconfig.ResourceError](o.Err); ok {
+			return r.Name + ": " + e.Error()
+		}
 		return e.Error()
 	}
 	text := o.errorText()

@@ -48,6 +48,8 @@ type scheduleState struct {
 	urgent     bool     // skip the spread: after startup, during a run, or after a failure
 	hasRun     bool
 	unitFailed bool
+	packages   bool // the last run found its packages as declared
+	recheck    bool // the next run only follows another NodeConfig's package change
 }
 
 // trigger holds everything whose change makes a NodeConfig due.
@@ -138,6 +140,7 @@ func (s *scheduler) finished(o outcome) {
 	state := s.states[o.Target]
 	state.lastRun, state.urgent = o.revision(), o.Err != nil
 	state.unitFailed = o.unitFailed()
+	s.recheckPackages(o, state)
 	if o.restarts == 0 {
 		return
 	}
@@ -149,6 +152,20 @@ func (s *scheduler) finished(o outcome) {
 	if o.config != nil && s.recheckAfter > 0 && state.scheduled.revision == state.lastRun {
 		s.schedule.Put(s.item(o.Target, nodeConfigRank, state.scheduled.interval), o.finished, s.recheckAfter)
 	}
+}
+
+// recheckPackages runs the other NodeConfigs with packages after one has changed, because a
+// dependency may have moved their versions. Such a run causes no further ones.
+func (s *scheduler) recheckPackages(o outcome, state *scheduleState) {
+	packages := o.resolved != nil && o.resolved.ManagesPackages()
+	if packages && o.Changed && !state.recheck {
+		for id, other := range s.states {
+			if other.packages && other != state {
+				other.recheck = s.schedule.Request(id, o.finished)
+			}
+		}
+	}
+	state.packages, state.recheck = packages && o.Err == nil, false
 }
 
 // isClusterWide reports whether all nodes see a change at the same time. A change in

@@ -33,7 +33,7 @@ import (
 type Config struct {
 	Source     string // where the document came from, for messages
 	Name       string // empty if the document has no valid name
-	Handler    string // spec.type
+	Handler    string // spec.type, or MultipleHandlers
 	UID        types.UID
 	Created    time.Time
 	Generation int64
@@ -49,16 +49,20 @@ type Config struct {
 	marked     bool     // sensitive by annotation
 	depends    bool     // Resolve is required
 	// Set by Resolve.
-	Excluded       bool
-	sensitive      bool
-	sensitiveUnits []string // units that may log sensitive values
-	Hidden         []string // values to redact
-	Secrets        drift.Secret
+	Excluded        bool
+	sensitive       bool
+	secretResources map[string]bool // by name: the resources with sensitive parameters
+	sensitiveUnits  []string        // units that may log sensitive values
+	Hidden          []string        // values to redact
+	Secrets         drift.Secret
 	// Err is set if the document is invalid. Last is then the last valid version, if any.
 	Err       error
 	Last      *Config
 	duplicate bool // another document has the same name
 }
+
+// MultipleHandlers is the Handler of a Config with spec.resources.
+const MultipleHandlers = "resources"
 
 // New validates a document. If it is invalid, the result's Err is set.
 func New(source string, doc v1alpha1.Document, handlers *plugin.Registry[handler.Handler]) *Config {
@@ -77,12 +81,15 @@ func newConfig(source string, doc v1alpha1.Document, handlers *plugin.Registry[h
 		Spec: nc.Spec, Suspend: nc.Spec.Suspend, Err: doc.Err,
 	}
 	_, c.marked = nc.Annotations[v1alpha1.SensitiveAnnotation]
-	c.partial = true
-	if h, err := handlers.Lookup(nc.Spec.Type); err == nil && nc.Name != "" {
-		c.claims, c.partial = claims.Of(h, nc.Spec.Params) // even if invalid, so that no other NodeConfig takes over
+	if len(nc.Spec.Resources) > 0 {
+		c.Handler = MultipleHandlers
 	}
-	unknown, known := unknownParams(nc.Spec, handlers)
+	c.partial = true
+	if nc.Name != "" {
+		c.setClaims(nc.Spec, handlers) // even if invalid, so that no other NodeConfig takes over
+	}
 	h, _ := handlers.Lookup(nc.Spec.Type) // validateSpec reports an unknown type
+	unknown, known := unknownParams(h, nc.Spec.Params)
 	_, lenient := h.(handler.Lenient)
 	if lenient {
 		for _, key := range unknown {
@@ -95,9 +102,7 @@ func newConfig(source string, doc v1alpha1.Document, handlers *plugin.Registry[h
 	}
 	if c.Err == nil {
 		var problems document.Problems
-		if !lenient {
-			rejectUnknown(&problems, unknown, known)
-		} else if typo != "" {
+		if lenient && typo != "" {
 			checkTypos(&problems, nc.Spec, unknown, known, typo)
 		}
 		validateSpec(&problems, nc.Spec, handlers)
@@ -129,8 +134,11 @@ func (c *Config) Pack() {
 // depends reports whether a spec may differ between nodes.
 func depends(spec v1alpha1.NodeConfigSpec) bool {
 	templates := slices.ContainsFunc(slices.Concat(spec.Services, spec.Reload), v1alpha1.IsTemplate)
-	for _, value := range spec.Params {
-		templates = templates || v1alpha1.IsTemplate(value)
+	for _, r := range spec.AllResources() {
+		templates = templates || v1alpha1.IsTemplate(r.When)
+		for _, value := range r.Params {
+			templates = templates || v1alpha1.IsTemplate(value)
+		}
 	}
 	return templates || spec.NodeSelector != nil || len(spec.ConfigMaps)+len(spec.Secrets) > 0
 }
@@ -148,16 +156,23 @@ func dataKeys(spec v1alpha1.NodeConfigSpec) (keys []string) {
 
 // validateSpec runs the checks that require the handler.
 func validateSpec(problems *document.Problems, spec v1alpha1.NodeConfigSpec, handlers *plugin.Registry[handler.Handler]) {
-	h, err := handlers.Lookup(spec.Type)
-	if err != nil {
-		problems.Check(document.Path{"spec", "type"}, err)
-		return
-	}
-	checkParams(problems, h.Validate(spec.Params))
 	listed := template.Data{ConfigMaps: names(spec.ConfigMaps), Secrets: names(spec.Secrets)}
-	for _, key := range slices.Sorted(maps.Keys(spec.Params)) {
-		problems.Check(document.Path{"spec", "params", key}, template.Check(spec.Params[key], listed))
+	for at, r := range spec.AllResources() {
+		h, err := handlers.Lookup(r.Type)
+		if err != nil {
+			problems.Check(at.Key("type"), err)
+			continue
+		}
+		if _, lenient := h.(handler.Lenient); !lenient || len(spec.Resources) > 0 {
+			rejectUnknown(problems, at, h, r.Params)
+		}
+		checkParams(problems, at, h.Validate(r.Params))
+		problems.Check(at.Key("when"), template.Check(r.When, listed))
+		for _, key := range slices.Sorted(maps.Keys(r.Params)) {
+			problems.Check(at.Key("params").Key(key), template.Check(r.Params[key], listed))
+		}
 	}
+	checkRelations(problems, spec, handlers)
 	for field, units := range spec.Units() {
 		for i, unit := range *units {
 			if v1alpha1.IsTemplate(unit) {
@@ -169,11 +184,11 @@ func validateSpec(problems *document.Problems, spec v1alpha1.NodeConfigSpec, han
 
 // checkParams adds the errors of a handler, each at its parameter if it is a
 // handler.ParamError.
-func checkParams(problems *document.Problems, err error) {
-	path, param := document.Path{"spec", "params"}, new(handler.ParamError)
+func checkParams(problems *document.Problems, at document.Path, err error) {
+	path, param := at.Key("params"), new(handler.ParamError)
 	if several, ok := err.(interface{ Unwrap() []error }); ok {
 		for _, err := range several.Unwrap() {
-			checkParams(problems, err)
+			checkParams(problems, at, err)
 		}
 		return
 	}
@@ -260,18 +275,15 @@ func checkTypos(problems *document.Problems, spec v1alpha1.NodeConfigSpec, unkno
 }
 
 // rejectUnknown adds an error for each unknown parameter.
-func rejectUnknown(problems *document.Problems, unknown, known []string) {
+func rejectUnknown(problems *document.Problems, at document.Path, h handler.Handler, params map[string]string) {
+	unknown, known := unknownParams(h, params)
 	for _, key := range unknown {
-		problems.Add(document.Path{"spec", "params", key}, typo, cmp.Or(document.Typo(key, known), "one of "+strings.Join(known, ", ")))
+		problems.Add(at.Key("params").Key(key), typo, cmp.Or(document.Typo(key, known), "one of "+strings.Join(known, ", ")))
 	}
 }
 
 // unknownParams returns the unknown parameters of a spec, and all that its handler supports.
-func unknownParams(spec v1alpha1.NodeConfigSpec, handlers *plugin.Registry[handler.Handler]) (unknown, known []string) {
-	h, err := handlers.Lookup(spec.Type)
-	if err != nil {
-		return nil, nil
-	}
+func unknownParams(h handler.Handler, params map[string]string) (unknown, known []string) {
 	d, ok := h.(handler.Describer)
 	if !ok {
 		return nil, nil
@@ -279,14 +291,15 @@ func unknownParams(spec v1alpha1.NodeConfigSpec, handlers *plugin.Registry[handl
 	for _, p := range d.Params() {
 		known = append(known, p.Name)
 	}
-	unknown = slices.DeleteFunc(slices.Sorted(maps.Keys(spec.Params)), func(key string) bool { return slices.Contains(known, key) })
+	unknown = slices.DeleteFunc(slices.Sorted(maps.Keys(params)), func(key string) bool { return slices.Contains(known, key) })
 	return unknown, known
 }
 
 // Warn logs the unknown parameters that a handler.Lenient ignores.
 func Warn(log *slog.Logger, source string, doc v1alpha1.Document, handlers *plugin.Registry[handler.Handler]) {
 	spec := doc.NodeConfig.Spec
-	unknown, known := unknownParams(spec, handlers)
+	h, _ := handlers.Lookup(spec.Type)
+	unknown, known := unknownParams(h, spec.Params)
 	for _, key := range unknown {
 		args := []any{"target", doc.NodeConfig.Name, "handler", spec.Type, "param", key, "source", source}
 		if near := document.Nearest(key, known); near != "" {
@@ -326,9 +339,9 @@ func (c *Config) duplicateOf(other string) *Config {
 }
 
 // Subject returns what the NodeConfig manages, for messages: a path, or a claim such as
-// package:NAME. It is empty if that is unknown.
+// package:NAME. It is empty if that is unknown, or if there are several resources.
 func (c *Config) Subject() string {
-	if len(c.claims) == 0 {
+	if len(c.claims) == 0 || c.Handler == MultipleHandlers {
 		return ""
 	}
 	if file, is := claims.CutFile(c.claims[0]); is {

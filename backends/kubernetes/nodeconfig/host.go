@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/tlspu/keel/api/v1alpha1"
 	"github.com/tlspu/keel/backends/kubernetes/nodeconfig/claims"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/handler"
@@ -69,25 +70,50 @@ func (m *Host) Target(id string, c *Config) drift.Planner {
 	if err != nil {
 		return drift.Refused(id, err)
 	}
-	h, err := m.env.Handlers.Lookup(spec.Type)
+	change, files, err := m.change(id, c, spec)
 	if err != nil {
-		return drift.Refused(id, fmt.Errorf("spec.type: %w", err))
+		return drift.Refused(id, err)
 	}
-	hidden := redactor{values: c.Hidden}
-	inner := m.Claims.Guard(m.Handlers.Target(handler.Spec{
-		ID: id, Handler: h, Params: spec.Params, Sensitive: c.sensitive, Verifier: m.verifier(c.sensitive),
-		Unclaimed: func(files []string) ([]string, error) { return m.unclaimed(id, files) },
-		Settled:   func() error { return m.Claims.Settled(m.env.Now()) },
-		Note:      func(note string) { m.env.Note(id, hidden.text(note)) },
-	}), id, c.Claimant())
-	if c.sensitive {
-		inner = sensitive{inner, hidden}
-	}
-	units, files := restart.Units{Restart: spec.Services, Reload: spec.Reload}, claims.Files(h, spec.Params)
+	inner := m.Claims.Guard(change, id, c.Claimant())
+	units := restart.Units{Restart: spec.Services, Reload: spec.Reload}
 	if settings(m.env).NoRestart {
 		units, files = restart.Units{}, nil
 	}
 	return m.pending(id, FileName(c.Name), c.sensitive).After(inner, units, files)
+}
+
+// change returns the target that applies the resources of a rendered spec, and the files
+// that it writes.
+func (m *Host) change(id string, c *Config, spec v1alpha1.NodeConfigSpec) (_ drift.Planner, files []string, _ error) {
+	hidden := redactor{values: c.Hidden}
+	s := &sequence{id: id, triggers: newTriggers(m.Tree, c.Name), note: func(note string) { m.env.Note(id, hidden.text(note)) }}
+	for at, r := range spec.AllResources() {
+		h, err := m.env.Handlers.Lookup(r.Type)
+		if err != nil {
+			return nil, nil, fmt.Errorf("%s.type: %w", at, err)
+		}
+		if skipped(r) {
+			s.resources = append(s.resources, &resource{name: r.Name, target: func(bool) drift.Planner { return idle{id, "when is false"} }})
+			continue
+		}
+		target := func(triggered bool) drift.Planner {
+			t := m.Handlers.Target(handler.Spec{
+				ID: id, Handler: h, Params: r.Params, Sensitive: c.secretResources[r.Name], Triggered: triggered,
+				Verifier: m.verifier(c.sensitive), Unclaimed: m.unclaimed, Note: s.note,
+				Settled: func() error { return m.Claims.Settled(m.env.Now()) },
+			})
+			if c.sensitive {
+				return sensitive{t, hidden}
+			}
+			return t
+		}
+		s.resources = append(s.resources, &resource{name: r.Name, target: target, watches: watches(h, r.Params), plain: handler.IsPlain(h)})
+		files = append(files, claims.Files(h, r.Params)...)
+	}
+	if len(spec.Resources) == 0 { // the short form has nothing to order or to name
+		return s.resources[0].target(false), files, nil
+	}
+	return s, files, nil
 }
 
 // An idle target does nothing and reports why.
@@ -159,15 +185,15 @@ const AgentState = "/var/lib/keel/node-agent"
 
 // unclaimed wraps claims.Registry.Unclaimed. The CLI also excludes the files that an
 // agent has claimed, so that its error lists only removable files.
-func (m *Host) unclaimed(id string, files []string) (free []string, unknown error) {
+func (m *Host) unclaimed(files []string) (free []string, unknown error) {
 	if !m.cli {
-		return m.Claims.Unclaimed(id, files)
+		return m.Claims.Unclaimed(files)
 	}
 	m.Claims.Complete(m.checkSoleManager(), time.Time{})
-	free, unknown = m.Claims.Unclaimed(id, files)
+	free, unknown = m.Claims.Unclaimed(files)
 	agent := claims.NewRegistry(&m.Tree.View)
 	if unknown != nil && agent.Load() == nil {
-		free, _ = agent.Unclaimed(id, free) // already failing
+		free, _ = agent.Unclaimed(free) // already failing
 	}
 	return free, unknown
 }

@@ -14,7 +14,6 @@ import (
 
 	"github.com/tlspu/keel/api/document"
 	"github.com/tlspu/keel/api/v1alpha1"
-	"github.com/tlspu/keel/backends/kubernetes/nodeconfig/claims"
 	"github.com/tlspu/keel/backends/kubernetes/nodeconfig/facts"
 	"github.com/tlspu/keel/backends/kubernetes/nodeconfig/template"
 	"github.com/tlspu/keel/core/handler"
@@ -83,24 +82,44 @@ func (c *Config) render(spec *v1alpha1.NodeConfigSpec, in Inputs, handlers *plug
 	if err != nil {
 		return err
 	}
-	h, err := handlers.Lookup(spec.Type)
-	if err != nil {
-		return fmt.Errorf("spec.type: %w", err)
+	run := template.New(template.Data{Facts: in.Facts, ConfigMaps: read.configMaps, Secrets: read.secrets})
+	c.Hidden, c.secretResources = nil, map[string]bool{}
+	for _, s := range read.secrets {
+		c.Hidden = slices.AppendSeq(c.Hidden, maps.Values(s.Values))
 	}
-	f := renderer{spec: spec, raw: spec.Params, secret: map[string]bool{}}
-	f.render(template.New(template.Data{Facts: in.Facts, ConfigMaps: read.configMaps, Secrets: read.secrets}))
-	c.Hidden = f.hidden(read.secrets)
-	if c.marked {
-		c.Hidden = append(c.Hidden, textParams(h, spec.Params)...)
+	var rendered, public []v1alpha1.Resource
+	var errs []error
+	for at, r := range spec.AllResources() {
+		h, err := handlers.Lookup(r.Type)
+		if err != nil {
+			return fmt.Errorf("%s.type: %w", at, err)
+		}
+		f := renderer{Resource: r, at: at, raw: r.Params, secret: map[string]bool{}}
+		if f.condition(run) {
+			f.render(run)
+			f.validate(h)
+		}
+		hidden := f.hidden()
+		c.secretResources[r.Name] = c.marked || len(hidden) > 0 || c.sensitive && len(spec.Resources) == 0
+		if c.Hidden = append(c.Hidden, hidden...); c.marked {
+			c.Hidden = append(c.Hidden, textParams(h, f.Params)...)
+		}
+		rendered, public, errs = append(rendered, f.Resource), append(public, f.public()), append(errs, f.errs...)
 	}
-	c.claims, c.partial = f.validate(h)
+	shown := withResources(*spec, public)
+	c.setClaims(shown, handlers)
+	var problems document.Problems
+	checkRelations(&problems, shown, handlers)
+	*spec = withResources(*spec, rendered)
+	errs = append(errs, problems.Err(), renderUnits(spec, run))
 	c.Spec, c.packed = *spec, nil
-	return errors.Join(f.errs...)
+	return errors.Join(errs...)
 }
 
-// renderer holds a spec while its templates are rendered.
+// renderer holds a resource while its templates are rendered.
 type renderer struct {
-	spec   *v1alpha1.NodeConfigSpec
+	v1alpha1.Resource
+	at     document.Path
 	raw    map[string]string // parameters before rendering
 	secret map[string]bool   // parameters that came from a Secret
 	errs   []error
@@ -112,18 +131,42 @@ func (f *renderer) fail(err error) {
 	}
 }
 
+// condition evaluates When, and reports whether the resource applies to this node.
+func (f *renderer) condition(run *template.Run) bool {
+	if f.When == "" {
+		return true
+	}
+	value, secret, err := run.Value(f.When)
+	switch value = strings.TrimSpace(value); {
+	case err != nil:
+	case secret:
+		err = errors.New("must not depend on a Secret: the result appears in messages")
+	case value != "true" && value != "false":
+		err = fmt.Errorf("must yield true or false, not %s", document.Quote(value))
+	default:
+		f.When = value
+		return value == "true"
+	}
+	f.fail(fmt.Errorf("%s.when: %w", f.at, err))
+	return false
+}
+
 func (f *renderer) render(run *template.Run) {
 	params := maps.Clone(f.raw)
 	for _, key := range slices.Sorted(maps.Keys(f.raw)) {
 		value, secret, err := run.Value(f.raw[key])
 		if f.secret[key] = secret; err != nil {
-			f.fail(fmt.Errorf("spec.params.%s: %w", key, err))
+			f.fail(fmt.Errorf("%s.params.%s: %w", f.at, key, err))
 			continue
 		}
 		params[key] = value
 	}
-	f.spec.Params = params
-	for field, units := range f.spec.Units() {
+	f.Params = params
+}
+
+func renderUnits(spec *v1alpha1.NodeConfigSpec, run *template.Run) error {
+	var errs []error
+	for field, units := range spec.Units() {
 		filled := slices.Clone(*units)
 		for i, unit := range filled {
 			value, secret, err := run.Value(unit)
@@ -135,22 +178,31 @@ func (f *renderer) render(run *template.Run) {
 				filled[i], err = value, v1alpha1.CheckUnit(value)
 			}
 			if err != nil {
-				f.fail(fmt.Errorf("spec.%s[%d]: %w", field, i, err))
+				errs = append(errs, fmt.Errorf("spec.%s[%d]: %w", field, i, err))
 			}
 		}
 		*units = filled
 	}
+	return errors.Join(errs...)
 }
 
-// hidden returns the values to redact: all Secret data and the parameters derived from
-// it.
-func (f *renderer) hidden(secrets []template.Object) (list []string) {
-	for _, s := range secrets {
-		list = slices.AppendSeq(list, maps.Values(s.Values))
-	}
+// public returns the resource with templates in place of the values derived from Secrets.
+func (f *renderer) public() v1alpha1.Resource {
+	r := f.Resource
+	r.Params = maps.Clone(r.Params)
 	for key, secret := range f.secret {
 		if secret {
-			list = append(list, f.spec.Params[key])
+			r.Params[key] = f.raw[key]
+		}
+	}
+	return r
+}
+
+// hidden returns the parameters that are derived from Secrets.
+func (f *renderer) hidden() (list []string) {
+	for key, secret := range f.secret {
+		if secret {
+			list = append(list, f.Params[key])
 		}
 	}
 	return list
@@ -171,9 +223,9 @@ func textParams(h handler.Handler, params map[string]string) (list []string) {
 	return list
 }
 
-// validate checks the rendered parameters and returns their claims. Secret data is
+// validate checks the rendered parameters. Secret data is
 // allowed only in text parameters, which handlers never print.
-func (f *renderer) validate(h handler.Handler) (owned []string, partial bool) {
+func (f *renderer) validate(h handler.Handler) {
 	d, described := h.(handler.Describer)
 	var known []handler.Param
 	if described {
@@ -181,34 +233,31 @@ func (f *renderer) validate(h handler.Handler) (owned []string, partial bool) {
 	}
 	for _, p := range known {
 		if f.secret[p.Name] && p.Kind != "text" {
-			f.fail(fmt.Errorf("spec.params.%s: must not come from a Secret: it is shown in plans and messages", p.Name))
+			f.fail(fmt.Errorf("%s.params.%s: must not come from a Secret: it is shown in plans and messages", f.at, p.Name))
 		}
 	}
-	shown := maps.Clone(f.spec.Params)
+	shown := f.public().Params
 	var hidden []string
 	for key, secret := range f.secret {
 		if secret {
 			hidden = append(hidden, key)
-			shown[key] = f.raw[key] // a template, which is not checked
 		}
 	}
 	if described {
-		if !slices.Equal(d.Claims(shown), d.Claims(f.spec.Params)) {
-			f.fail(errors.New("spec.params: the name of the managed resource must not come from a Secret: it is shown in plans and messages"))
+		if !slices.Equal(d.Claims(shown), d.Claims(f.Params)) {
+			f.fail(fmt.Errorf("%s.params: the name of the managed resource must not come from a Secret: it is shown in plans and messages", f.at))
 		}
 	}
-	owned, partial = claims.Of(h, shown)
 	if len(f.errs) > 0 {
-		return owned, partial
+		return
 	}
 	var problems document.Problems
-	if checkParams(&problems, h.Validate(shown)); problems != nil {
+	if checkParams(&problems, f.at, h.Validate(shown)); problems != nil {
 		f.fail(problems.Err())
-	} else if h.Validate(f.spec.Params) != nil {
+	} else if h.Validate(f.Params) != nil {
 		slices.Sort(hidden)
-		f.fail(fmt.Errorf("spec.params: a value that came from a Secret is not valid; it is not shown: check %s", strings.Join(hidden, ", ")))
+		f.fail(fmt.Errorf("%s.params: a value that came from a Secret is not valid; it is not shown: check %s", f.at, strings.Join(hidden, ", ")))
 	}
-	return owned, partial
 }
 
 // Depends reports whether other facts or data may change c.

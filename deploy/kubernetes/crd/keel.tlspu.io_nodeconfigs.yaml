@@ -53,7 +53,7 @@ spec:
     schema:
       openAPIV3Schema:
         description: |-
-          NodeConfig declares one operating system setting, which the agent on every selected
+          NodeConfig declares operating system settings, which the agent on every selected
           node enforces.
         properties:
           apiVersion:
@@ -194,6 +194,47 @@ spec:
                 maxItems: 64
                 type: array
                 x-kubernetes-list-type: set
+              resources:
+                description: |-
+                  Resources are applied in order, up to the first failure. Services are restarted once,
+                  after all resources have succeeded.
+                items:
+                  description: A Resource is one entry of spec.resources, such as
+                    a file, a package or a service.
+                  properties:
+                    name:
+                      description: |-
+                        Name identifies the resource in statuses, Events and diffs. It must be unique within
+                        the NodeConfig. Defaults to the type and the index, as in file[2].
+                      maxLength: 63
+                      pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                      type: string
+                    params:
+                      additionalProperties:
+                        type: string
+                      description: |-
+                        Params are the handler's parameters. Every value is a string. A value that
+                        contains "{{" is a template.
+                      maxProperties: 256
+                      type: object
+                    type:
+                      description: Type names the handler; `keel handlers` lists them.
+                      maxLength: 63
+                      pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                      type: string
+                    when:
+                      description: |-
+                        When is a template that yields "true" or "false". The resource is skipped on nodes
+                        where it is false. Defaults to true.
+                      pattern: ^(true|false|[\s\S]*\{\{[\s\S]*)$
+                      type: string
+                  required:
+                  - type
+                  type: object
+                maxItems: 128
+                minItems: 1
+                type: array
+                x-kubernetes-list-type: atomic
               secrets:
                 description: Secrets are available in templates as .Secrets.<as>.<key>.
                 items:
@@ -244,20 +285,25 @@ spec:
                 description: Suspend pauses reconciliation on all nodes.
                 type: boolean
               type:
-                description: Type names the handler that manages this setting; `keel
-                  handlers` lists them.
+                description: |-
+                  Type and Params are the short form for a single resource. Type names its handler;
+                  `keel handlers` lists them.
                 maxLength: 63
                 minLength: 1
                 pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                 type: string
-            required:
-            - type
             type: object
             x-kubernetes-validations:
             - fieldPath: .reload
               message: must not overlap with services
               rule: '!has(self.reload) || !has(self.services) || !self.reload.exists(u,
                 u in self.services)'
+            - fieldPath: .type
+              message: set either type or resources
+              rule: has(self.type) != has(self.resources)
+            - fieldPath: .params
+              message: belongs in a resource
+              rule: '!has(self.params) || !has(self.resources)'
           status:
             default:
               conditions:

@@ -94,3 +94,39 @@ func Files(h handler.Handler, params map[string]string) (files []string) {
 	}
 	return files
 }
+
+// Join combines the claims of several resources. Claims within a file come last, so that
+// they do not capture those of the next resource.
+func Join(lists [][]string) []string {
+	var whole, parts []string
+	for _, list := range lists {
+		i := slices.IndexFunc(list, func(claim string) bool { return strings.HasPrefix(claim, partClaim) })
+		if i < 0 {
+			i = len(list)
+		}
+		whole, parts = append(whole, list[:i]...), append(parts, list[i:]...)
+	}
+	return append(whole, parts...)
+}
+
+// Overlap returns the first claim that conflicts between two of the lists, with their
+// indexes, or "". It compares paths literally.
+func Overlap(lists [][]string) (text string, first, second int) {
+	if len(lists) < 2 {
+		return "", 0, 0
+	}
+	type holder struct {
+		list   int
+		shares bool
+	}
+	t, held := resolver{directories: map[string]resource{}}, map[resource]holder{}
+	for i, list := range lists {
+		for _, on := range t.of(list) {
+			if by, ok := held[on.resource]; ok && by.list != i && (!by.shares || !on.shares) {
+				return on.text, by.list, i
+			}
+			held[on.resource] = holder{i, on.shares}
+		}
+	}
+	return "", 0, 0
+}

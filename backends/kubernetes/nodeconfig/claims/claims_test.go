@@ -212,13 +212,13 @@ func TestClaims_unclaimed(t *testing.T) {
 			claims.Set("b", claiming("b", 0, "path:/link/b", "package:b"))
 			claims.Set("l", claiming("l", 0, "path:/srv/l", "file:/link/l"))
 			claims.Set("p", claiming("p", 0, "part:/link/p", "line:x"))
-		}, []string{"/etc/a", "/etc/c"}, "some NodeConfigs of this host are unknown"},
-		{"all are known", func() { claims.Complete(nil, time.Time{}) }, []string{"/etc/a", "/etc/c"}, ""},
-		{"one is vague", func() { claims.Set("c", partial) }, []string{"/etc/a"}, "the resources of NodeConfig c are unknown"},
-		{"it is gone", func() { claims.Remove("c") }, []string{"/etc/a", "/etc/c"}, ""},
+		}, []string{"/etc/c"}, "some NodeConfigs of this host are unknown"},
+		{"all are known", func() { claims.Complete(nil, time.Time{}) }, []string{"/etc/c"}, ""},
+		{"one is vague", func() { claims.Set("c", partial) }, nil, "the resources of NodeConfig c are unknown"},
+		{"it is gone", func() { claims.Remove("c") }, []string{"/etc/c"}, ""},
 	} {
 		step.do()
-		got, err := claims.Unclaimed("a", []string{"/etc/a", "/etc/b", "/etc/c", "/etc/x", "/etc/p"})
+		got, err := claims.Unclaimed([]string{"/etc/a", "/etc/b", "/etc/c", "/etc/x", "/etc/p"})
 		if diff := cmp.Diff(step.want, got); diff != "" || !strings.HasPrefix(fmt.Sprint(err), step.wantErr) || (err == nil) != (step.wantErr == "") {
 			t.Errorf("%s: error %v, want %q (-want +got):\n%s", step.name, err, step.wantErr, diff)
 		}
@@ -253,7 +253,7 @@ func TestClaims_homes(t *testing.T) {
 			t.Errorf("%s: another NodeConfig can manage %s", user, keys)
 		}
 		claims.Remove("f")
-		if free, err := claims.Unclaimed("p", []string{keys}); len(free) > 0 || err != nil {
+		if free, err := claims.Unclaimed([]string{keys}); len(free) > 0 || err != nil {
 			t.Errorf("%s: unclaimed %q, %v", user, free, err)
 		}
 	}
@@ -263,7 +263,7 @@ func TestClaims_homes(t *testing.T) {
 	}
 	claims := NewRegistry(view)
 	claims.Complete(nil, time.Time{})
-	if free, err := claims.Unclaimed("p", []string{"/srv/x"}); err == nil {
+	if free, err := claims.Unclaimed([]string{"/srv/x"}); err == nil {
 		t.Errorf("without the list of users: unclaimed %q", free)
 	}
 }
@@ -341,7 +341,7 @@ func TestClaims_unclaimedWithoutCase(t *testing.T) {
 	claims := NewRegistry(view)
 	claims.Set("a", claiming("a", 0, "path:/Job", "path:/Other", "path:/third"))
 	claims.Complete(nil, time.Time{})
-	free, err := claims.Unclaimed("p", []string{"/job", "/other", "/THIRD"})
+	free, err := claims.Unclaimed([]string{"/job", "/other", "/THIRD"})
 	if diff := cmp.Diff([]string{"/other", "/THIRD"}, free); diff != "" || err != nil {
 		t.Errorf("%v (-want +got):\n%s", err, diff)
 	}
@@ -352,7 +352,7 @@ func TestClaims_unclaimedSymlinks(t *testing.T) {
 	claims := NewRegistry(linked(t)) // /link leads to /etc, /etc/dead to /srv/new
 	claims.Set("a", claiming("a", 0, "path:/link/dead/x"))
 	claims.Complete(nil, time.Time{})
-	free, err := claims.Unclaimed("p", []string{"/link", "/etc/dead", "/etc/l", "/etc/round"})
+	free, err := claims.Unclaimed([]string{"/link", "/etc/dead", "/etc/l", "/etc/round"})
 	if diff := cmp.Diff([]string{"/etc/l", "/etc/round"}, free); diff != "" || err != nil {
 		t.Errorf("%v (-want +got):\n%s", err, diff)
 	}

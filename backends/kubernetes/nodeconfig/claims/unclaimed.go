@@ -43,9 +43,9 @@ func (c *Registry) Settled(now time.Time) error {
 	return nil
 }
 
-// Unclaimed returns the files that no other NodeConfig claims. It also returns an error
+// Unclaimed returns the files that no NodeConfig claims. It also returns an error
 // if that is uncertain, because NodeConfigs or claims are missing.
-func (c *Registry) Unclaimed(id string, files []string) (free []string, unknown error) {
+func (c *Registry) Unclaimed(files []string) (free []string, unknown error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.missing != nil {
@@ -56,9 +56,6 @@ func (c *Registry) Unclaimed(id string, files []string) (free []string, unknown 
 	t := resolver{view: c.view, directories: map[string]resource{}} // symlinks may have changed since Set
 	taken, spelled := map[resource]bool{}, map[resource]string{}
 	for _, other := range slices.Sorted(maps.Keys(c.members)) {
-		if other == id {
-			continue
-		}
 		config := c.members[other].config
 		if config.Partial && unknown == nil {
 			unknown = fmt.Errorf("the resources of NodeConfig %s are unknown, so a file may belong to it: correct it first", cmp.Or(config.Name, config.Source))
@@ -75,7 +72,7 @@ func (c *Registry) Unclaimed(id string, files []string) (free []string, unknown 
 		}
 	}
 	if slices.ContainsFunc(free, c.isSymlink) {
-		used := c.used(id, t)
+		used := c.used(t)
 		free = slices.DeleteFunc(free, func(file string) bool { return used[t.path(file)] })
 	}
 	return free, unknown
@@ -87,12 +84,12 @@ func (c *Registry) isSymlink(file string) bool {
 	return err != nil || info.Mode().Type() == fs.ModeSymlink
 }
 
-// used returns the symlinks on the paths that other NodeConfigs claim.
-func (c *Registry) used(id string, t resolver) map[resource]bool {
+// used returns the symlinks on the paths that NodeConfigs claim.
+func (c *Registry) used(t resolver) map[resource]bool {
 	used := map[resource]bool{}
-	for other, m := range c.members {
+	for _, m := range c.members {
 		for _, claim := range m.config.Claims {
-			if file, ok := t.cut(claim); ok && other != id {
+			if file, ok := t.cut(claim); ok {
 				for _, link := range c.view.Symlinks(file) {
 					used[t.path(link)] = true
 				}

@@ -25,13 +25,30 @@ type TextSettings struct {
 	Verbose bool `flag:"verbose" usage:"show complete text diffs instead of the first 40 lines"`
 }
 
-// TextDiff returns a unified diff for a target whose first field drifted, or the reason
+// TextDiff returns a unified diff for each resource whose first field drifted, or the reason
 // why the diff is withheld. It returns "" for other targets.
 func (s TextSettings) TextDiff(ctx context.Context, t drift.Target, r drift.Result) string {
-	if len(r.Before) == 0 || r.Before[0].Verdict != drift.Drift {
+	if r.Before.Count(drift.Drift) == 0 {
 		return ""
 	}
 	texts := drift.TextsOf(ctx, t)
+	if texts.Parts == nil && r.Before[0].Verdict == drift.Drift {
+		return s.format(texts)
+	}
+	var all strings.Builder
+	for _, f := range r.Before {
+		if len(f.Path) == 0 {
+			continue
+		}
+		if part, ok := texts.Parts[f.Path[0]]; ok && f.Verdict == drift.Drift {
+			all.WriteString(s.format(part))
+		}
+		delete(texts.Parts, f.Path[0])
+	}
+	return all.String()
+}
+
+func (s TextSettings) format(texts drift.Texts) string {
 	if texts.Withheld == "" {
 		texts.Withheld = incomparable(texts.Observed, texts.Declared)
 	}

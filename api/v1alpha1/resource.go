@@ -1,0 +1,82 @@
+package v1alpha1
+
+import (
+	"cmp"
+	"fmt"
+	"iter"
+
+	"k8s.io/apimachinery/pkg/util/validation"
+
+	"github.com/tlspu/keel/api/document"
+)
+
+// A Resource is one entry of spec.resources, such as a file, a package or a service.
+type Resource struct {
+	// Name identifies the resource in statuses, Events and diffs. It must be unique within
+	// the NodeConfig. Defaults to the type and the index, as in file[2].
+	// +optional
+	// +kubebuilder:validation:MaxLength=63
+	// +kubebuilder:validation:Pattern=`^[a-z0-9]([-a-z0-9]*[a-z0-9])?$`
+	Name string `json:"name,omitempty"`
+	// Type names the handler; `keel handlers` lists them.
+	// +required
+	// +kubebuilder:validation:MaxLength=63
+	// +kubebuilder:validation:Pattern=`^[a-z0-9]([-a-z0-9]*[a-z0-9])?$`
+	Type string `json:"type"`
+	// Params are the handler's parameters. Every value is a string. A value that
+	// contains "{{" is a template.
+	// +optional
+	// +kubebuilder:validation:MaxProperties=256
+	Params map[string]string `json:"params,omitempty"`
+	// When is a template that yields "true" or "false". The resource is skipped on nodes
+	// where it is false. Defaults to true.
+	// +optional
+	// +kubebuilder:validation:Pattern=`^(true|false|[\s\S]*\{\{[\s\S]*)$`
+	When string `json:"when,omitempty"`
+}
+
+// AllResources yields each resource with its position in the document, and with its default
+// name if it has none. The short form is one resource without a name.
+func (s *NodeConfigSpec) AllResources() iter.Seq2[document.Path, Resource] {
+	return func(yield func(document.Path, Resource) bool) {
+		if len(s.Resources) == 0 {
+			yield(document.Path{"spec"}, Resource{Type: s.Type, Params: s.Params})
+		}
+		for i, r := range s.Resources {
+			r.Name = cmp.Or(r.Name, fmt.Sprintf("%s[%d]", r.Type, i))
+			if !yield(document.Path{"spec", "resources"}.Item(i), r) {
+				return
+			}
+		}
+	}
+}
+
+func checkResources(ps *document.Problems, spec *NodeConfigSpec) {
+	list := document.Path{"spec", "resources"}
+	if spec.Resources != nil && (spec.Type != "" || spec.Params != nil) {
+		ps.Add(list, "cannot be combined with spec.type and spec.params: move those into the list")
+	}
+	if !atMost(ps, list, len(spec.Resources), MaxResources) {
+		return
+	}
+	for at, r := range spec.AllResources() {
+		if r.Type == "" {
+			ps.Add(at.Key("type"), "must name a handler")
+		}
+		atMost(ps, at.Key("params"), len(r.Params), MaxParams)
+		if r.When != "" && r.When != "true" && r.When != "false" && !IsTemplate(r.When) {
+			ps.Add(at.Key("when"), `must be a template that yields true or false, as in '{{ eq .OS.ID "debian" }}'`)
+		}
+	}
+	seen := map[string]bool{}
+	for i, r := range spec.Resources {
+		switch at := list.Item(i).Key("name"); {
+		case r.Name == "":
+		case len(validation.IsDNS1123Label(r.Name)) > 0:
+			ps.Add(at, "%s is not a valid name: use lower case letters, digits and '-', at most 63 characters", document.Quote(r.Name))
+		case seen[r.Name]:
+			ps.Add(at, "%s is used twice", document.Quote(r.Name))
+		}
+		seen[r.Name] = true
+	}
+}

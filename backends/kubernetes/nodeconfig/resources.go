@@ -1,0 +1,91 @@
+package nodeconfig
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/tlspu/keel/api/document"
+	"github.com/tlspu/keel/api/v1alpha1"
+	"github.com/tlspu/keel/backends/kubernetes/nodeconfig/claims"
+	"github.com/tlspu/keel/core/handler"
+	"github.com/tlspu/keel/core/plugin"
+	"github.com/tlspu/keel/core/restart"
+)
+
+// skipped reports whether the condition of a rendered resource is false.
+func skipped(r v1alpha1.Resource) bool { return r.When == "false" }
+
+// withResources returns spec with the conditions and parameters of list, which has one
+// entry for each of its resources.
+func withResources(spec v1alpha1.NodeConfigSpec, list []v1alpha1.Resource) v1alpha1.NodeConfigSpec {
+	if len(spec.Resources) == 0 {
+		spec.Params = list[0].Params
+		return spec
+	}
+	for i, r := range spec.Resources {
+		list[i].Name = r.Name // without the default
+	}
+	spec.Resources = list
+	return spec
+}
+
+// resourceClaims returns the claims of each resource. partial is true if some are unknown.
+func resourceClaims(spec v1alpha1.NodeConfigSpec, handlers *plugin.Registry[handler.Handler]) (lists [][]string, partial bool) {
+	for _, r := range spec.AllResources() {
+		var list []string
+		unknown := !skipped(r)
+		if h, err := handlers.Lookup(r.Type); err == nil && !skipped(r) && !v1alpha1.IsTemplate(r.When) {
+			list, unknown = claims.Of(h, r.Params)
+		}
+		lists, partial = append(lists, list), partial || unknown
+	}
+	return lists, partial
+}
+
+func (c *Config) setClaims(spec v1alpha1.NodeConfigSpec, handlers *plugin.Registry[handler.Handler]) {
+	lists, partial := resourceClaims(spec, handlers)
+	c.claims, c.partial = claims.Join(lists), partial
+}
+
+// checkRelations rejects resources that contradict each other or watch a resource that does
+// not precede them.
+func checkRelations(problems *document.Problems, spec v1alpha1.NodeConfigSpec, handlers *plugin.Registry[handler.Handler]) {
+	var names []string
+	earlier := map[string]bool{}
+	for at, r := range spec.AllResources() {
+		if r.Name == restart.Field || r.Name == restart.HealthField {
+			problems.Add(at.Key("name"), "%q is reserved for the state of spec.services: choose another name", r.Name)
+		}
+		named := r.Name != "" && spec.Resources[len(names)].Name != ""
+		h, _ := handlers.Lookup(r.Type)
+		watched := watches(h, r.Params)
+		if len(watched) > 0 && r.Name != "" && !named {
+			problems.Add(at.Key("name"), "is required for a resource that runs on changes: a pending run is recorded under it")
+		}
+		for _, name := range watched {
+			if !earlier[name] && !v1alpha1.IsTemplate(name) {
+				problems.Add(at.Key("params"), "%s is not the name of an earlier entry of spec.resources", document.Quote(name))
+			}
+		}
+		names, earlier[r.Name] = append(names, r.Name), named
+	}
+	if len(names) == 1 {
+		return
+	}
+	lists, _ := resourceClaims(spec, handlers)
+	if claim, first, second := claims.Overlap(lists); claim != "" {
+		problems.Add(document.Path{"spec", "resources"}.Item(second), "%s and %s both manage %s: merge them, or select one with when", names[first], names[second], claim)
+	}
+}
+
+func watches(h handler.Handler, params map[string]string) []string {
+	if f, ok := h.(handler.Follower); ok {
+		return f.Watches(params)
+	}
+	return nil
+}
+
+// ManagesPackages reports whether one of the resources is a package.
+func (c *Config) ManagesPackages() bool {
+	return slices.ContainsFunc(c.claims, func(claim string) bool { return strings.HasPrefix(claim, "package:") })
+}

@@ -1,0 +1,239 @@
+package nodeconfig
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync/atomic"
+
+	"github.com/tlspu/keel/core/drift"
+	"github.com/tlspu/keel/core/handler"
+)
+
+// A ResourceError attributes an error to an entry of spec.resources. It does not change the
+// error's text.
+type ResourceError struct {
+	Name string
+	Err  error
+}
+
+func (e *ResourceError) Error() string { return e.Err.Error() }
+
+func (e *ResourceError) Unwrap() error { return e.Err }
+
+// A sequence is the target for spec.resources. Its fields are those of its resources, each
+// below the resource's name.
+//
+// A resource can change what later ones observe: a package creates a user, a directory or a
+// unit. So each step observes its resource again before it acts, and a last step checks that
+// no resource has undone an earlier one.
+type sequence struct {
+	id        string
+	resources []*resource
+	triggers  triggers
+	note      func(string)
+}
+
+type resource struct {
+	name    string
+	target  func(triggered bool) drift.Planner
+	watches []string
+	// A plain handler cannot observe, so its success stands in for the next observation.
+	plain     bool
+	succeeded atomic.Bool
+}
+
+func (s *sequence) ID() string { return s.id }
+
+func (s *sequence) Observe(ctx context.Context) (declared, observed drift.State, err error) {
+	pending, err := s.triggers.load()
+	if err != nil {
+		return nil, nil, err
+	}
+	drifted := false
+	for _, r := range s.resources {
+		want, got, err := r.target(slices.Contains(pending, r.name)).Observe(ctx)
+		switch {
+		case err != nil && !drifted:
+			return nil, nil, fmt.Errorf("%s: %w", r.name, &ResourceError{r.name, err})
+		case err != nil:
+			want, got = drift.State{{Value: "applied"}}, drift.State{{Value: drift.UnknownFrom(err)}}
+		case r.succeeded.Swap(false):
+			got = want
+		}
+		declared = append(declared, handler.Below(r.name, want)...)
+		for _, f := range handler.Below(r.name, got) {
+			if drifted {
+				f = provisional(f)
+			}
+			observed = append(observed, f)
+		}
+		if !drift.Compare(want, got).InSync() {
+			drifted, pending = true, append(pending, s.followers(r)...)
+		}
+	}
+	return declared, observed, nil
+}
+
+// provisional keeps an obstacle from blocking the plan, because an earlier resource may
+// remove it. If it does not, the resource's own step fails.
+func provisional(f drift.Field) drift.Field {
+	f.Hint, f.Note = cmp.Or(f.Note, f.Hint), ""
+	if u, ok := f.Value.(drift.Unknown); ok && u.Kind != drift.Bug {
+		f.Value = drift.Unknown{Kind: drift.Unset, Reason: u.Reason}
+	}
+	return f
+}
+
+// followers returns the names of the resources that watch r.
+func (s *sequence) followers(r *resource) (names []string) {
+	for _, other := range s.resources {
+		if slices.Contains(other.watches, r.name) {
+			names = append(names, other.name)
+		}
+	}
+	return names
+}
+
+func (s *sequence) Texts(ctx context.Context) drift.Texts {
+	parts := map[string]drift.Texts{}
+	for _, r := range s.resources {
+		parts[r.name] = drift.TextsOf(ctx, r.target(false))
+	}
+	return drift.Texts{Parts: parts}
+}
+
+// findings returns the resource's part of a report, with its own paths.
+func (r *resource) findings(report drift.Report) (own drift.Report) {
+	for _, f := range report {
+		if f.Path[0] == r.name {
+			f.Path = f.Path[1:]
+			own = append(own, f)
+		}
+	}
+	return own
+}
+
+func (s *sequence) Plan(ctx context.Context, report drift.Report) ([]drift.Step, error) {
+	run := &sequenceRun{sequence: s, awaitingReboot: map[string]bool{}}
+	var steps []drift.Step
+	var all []drift.Path
+	plain := false
+	for _, r := range s.resources {
+		all, plain = append(all, drift.Path{r.name}), plain || r.plain
+		own := r.findings(report)
+		if own.InSync() && len(steps) == 0 {
+			continue
+		}
+		planned, err := r.target(false).Plan(ctx, own)
+		if err != nil {
+			return nil, fmt.Errorf("%s: %w", r.name, err)
+		}
+		if len(planned) == 0 {
+			continue // when is false
+		}
+		steps = append(steps, drift.Step{
+			Text: "apply " + r.name, Detail: planned[0].Text, Writes: []drift.Path{{r.name}}, Recheck: own.InSync(),
+			Do:     func(ctx context.Context) (bool, error) { return run.apply(ctx, r) },
+			DryRun: func(ctx context.Context) error { s.warnProvisional(ctx, r); return nil },
+		})
+	}
+	steps = append(steps,
+		drift.Step{Text: "verify resources", Writes: all, Recheck: true, Do: run.verify},
+		// A required reboot is reported last, so that it holds back neither resources nor restarts.
+		drift.Step{
+			Text: "apply resources", Writes: all, Recheck: true, Deferred: true,
+			Do:     run.restate,
+			Verify: func(context.Context) error { return run.reboot },
+		})
+	for i := range steps {
+		steps[i].Field, steps[i].AllowUnknown = "resources", plain
+	}
+	return steps, nil
+}
+
+// warnProvisional reports, for a dry run, what earlier resources have to provide.
+func (s *sequence) warnProvisional(ctx context.Context, r *resource) {
+	res := drift.Check(ctx, r.target(false))
+	if err := cmp.Or(res.Before.Refusal(), res.Err); err != nil && !r.plain {
+		s.note(fmt.Sprintf("%s will fail unless an earlier resource resolves this: %v", r.name, err))
+	}
+}
+
+// sequenceRun is the state that the steps of one plan share.
+type sequenceRun struct {
+	*sequence
+	awaitingReboot map[string]bool
+	reboot         error // of the first such resource
+}
+
+func (s *sequenceRun) apply(ctx context.Context, r *resource) (bool, error) {
+	changed, err := s.ensure(ctx, r)
+	if reboot, ok := errors.AsType[*handler.RebootRequiredError](err); ok {
+		s.awaitingReboot[r.name], s.reboot = true, cmp.Or(s.reboot, fmt.Errorf("%s: %w", r.name, reboot))
+	} else if err != nil {
+		return changed, &ResourceError{r.name, err}
+	}
+	r.succeeded.Store(r.plain)
+	return changed, nil
+}
+
+// ensure reconciles one resource, and updates the triggers before and after it.
+func (s *sequence) ensure(ctx context.Context, r *resource) (changed bool, err error) {
+	pending, err := s.triggers.load()
+	if err != nil {
+		return false, err
+	}
+	triggered, followers := slices.Contains(pending, r.name), s.followers(r)
+	extended := slices.Compact(slices.Sorted(slices.Values(slices.Concat(pending, followers))))
+	dirty := triggered
+	res := drift.Ensure(ctx, r.target(triggered), drift.Options{
+		Hook: func(ctx context.Context, _ int, _ drift.Step, done *drift.Outcome) error {
+			if done != nil || len(followers) == 0 {
+				return nil
+			}
+			dirty = true
+			return s.triggers.save(ctx, extended)
+		},
+	})
+	if !dirty {
+		return res.Changed, res.Err
+	}
+	if res.Changed {
+		pending = extended
+	}
+	if res.Err == nil {
+		pending = slices.DeleteFunc(pending, func(name string) bool { return name == r.name })
+	}
+	return res.Changed, errors.Join(res.Err, s.triggers.save(ctx, pending))
+}
+
+// restate repeats the success of plain handlers for the observation after the deferred steps.
+func (s *sequenceRun) restate(context.Context) (changed bool, err error) {
+	for _, r := range s.resources {
+		r.succeeded.Store(r.plain)
+	}
+	return false, nil
+}
+
+// verify fails if a resource that has succeeded no longer holds.
+func (s *sequenceRun) verify(ctx context.Context) (changed bool, err error) {
+	for _, r := range s.resources {
+		if r.plain || s.awaitingReboot[r.name] {
+			continue
+		}
+		res := drift.Check(ctx, r.target(false))
+		if res.Err != nil {
+			return false, fmt.Errorf("%s: %w", r.name, &ResourceError{r.name, res.Err})
+		}
+		for _, f := range res.Before {
+			if f.Verdict == drift.Drift {
+				return false, fmt.Errorf("%s was undone by a later resource or another program: %s: declared %s, observed %s",
+					r.name, f.Path, drift.Text(f.Declared), drift.Text(f.Observed))
+			}
+		}
+	}
+	return false, nil
+}

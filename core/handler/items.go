@@ -1,0 +1,37 @@
+package handler
+
+import (
+	"cmp"
+	"errors"
+
+	"github.com/tlspu/keel/core/drift"
+)
+
+// Below returns state with name prepended to its paths, for a handler that manages a list of
+// items. An empty name changes nothing.
+func Below(name string, state drift.State) drift.State {
+	if name == "" {
+		return state
+	}
+	below := make(drift.State, len(state))
+	for i, f := range state {
+		f.Path = append(drift.Path{name}, f.Path...)
+		below[i] = f
+	}
+	return below
+}
+
+// EnsureEach calls ensure for each item, up to the first error. A *RebootRequiredError does not
+// stop it, and is returned last.
+func EnsureEach[T any](items []T, ensure func(T) (bool, error)) (changed bool, err error) {
+	var reboot error
+	for _, item := range items {
+		did, err := ensure(item)
+		if changed = changed || did; errors.As(err, new(*RebootRequiredError)) {
+			reboot = cmp.Or(reboot, err)
+		} else if err != nil {
+			return changed, err
+		}
+	}
+	return changed, reboot
+}
