@@ -178,7 +178,7 @@ type Network struct {
 	Services    map[string]Endpoints        `json:"services"`
 }
 
-// Endpoints are the virtual address of a service and its ready replicas.
+// Endpoints are the virtual address of a service and its ready replicas, in ascending order.
 type Endpoints struct {
 	VIP      netip.AddrPort   `json:"vip"`
 	Replicas []netip.AddrPort `json:"replicas"`

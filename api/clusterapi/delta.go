@@ -12,6 +12,8 @@ import (
 type Delta struct {
 	Removed       []string       `json:"removed,omitempty"` // jails or services
 	RemovedRoutes []netip.Prefix `json:"removedRoutes,omitempty"`
+	// RemovedReplicas is keyed by service. The Replicas of a changed service are only the new ones.
+	RemovedReplicas map[string][]netip.AddrPort `json:"removedReplicas,omitempty"`
 }
 
 // Since returns the delta from base to r.
@@ -46,9 +48,14 @@ func (a Assignments) Merge(base *Assignments) *Assignments {
 
 // Since returns the delta from base to n.
 func (n Network) Since(base *Network) *Network {
-	n.Delta = new(Delta)
+	n.Delta = &Delta{RemovedReplicas: map[string][]netip.AddrPort{}}
 	n.Routes, n.Delta.RemovedRoutes = diff(base.Routes, n.Routes, func(a, b netip.Addr) bool { return a == b })
 	n.Services, n.Delta.Removed = diff(base.Services, n.Services, Endpoints.Equal)
+	for name, e := range n.Services {
+		old := base.Services[name].Replicas
+		e.Replicas, n.Delta.RemovedReplicas[name] = subtract(e.Replicas, old), subtract(old, e.Replicas)
+		n.Services[name] = e
+	}
 	return &n
 }
 
@@ -56,7 +63,13 @@ func (n Network) Since(base *Network) *Network {
 func (n Network) Merge(base *Network) *Network {
 	if n.Delta != nil {
 		n.Routes = merge(base.Routes, n.Routes, n.Delta.RemovedRoutes)
-		n.Services, n.Delta = merge(base.Services, n.Services, n.Delta.Removed), nil
+		services := merge(base.Services, nil, n.Delta.Removed)
+		for name, e := range n.Services {
+			e.Replicas = append(subtract(services[name].Replicas, n.Delta.RemovedReplicas[name]), e.Replicas...)
+			slices.SortFunc(e.Replicas, netip.AddrPort.Compare)
+			services[name] = e
+		}
+		n.Services, n.Delta = services, nil
 	}
 	return &n
 }
@@ -64,6 +77,18 @@ func (n Network) Merge(base *Network) *Network {
 // Equal reports whether both have the same addresses in the same order.
 func (e Endpoints) Equal(other Endpoints) bool {
 	return e.VIP == other.VIP && slices.Equal(e.Replicas, other.Replicas)
+}
+
+// subtract removes one element of a for each equal one in b. Both are sorted.
+func subtract(a, b []netip.AddrPort) (rest []netip.AddrPort) {
+	for _, address := range a {
+		if i, found := slices.BinarySearchFunc(b, address, netip.AddrPort.Compare); found {
+			b = b[i+1:]
+		} else {
+			rest = append(rest, address)
+		}
+	}
+	return rest
 }
 
 func deepEqual[V any](a, b V) bool { return reflect.DeepEqual(a, b) }

@@ -63,7 +63,11 @@ func object(t reflect.Type, values map[string]Schema) Schema {
 		return Schema{"required": []string{key}, "properties": Schema{key: value}}
 	}
 	switch t {
-	case reflect.TypeFor[Spec](), reflect.TypeFor[Template]():
+	case reflect.TypeFor[ServiceSpec]():
+		template := properties["template"].(Schema)["properties"].(Schema)
+		network := template["network"].(Schema)["anyOf"].([]Schema)[0]
+		delete(network["properties"].(Schema), "address")
+	case reflect.TypeFor[Spec]():
 		s["if"], s["then"] = has("image", matching(`base/.*`)), has("command", Schema{"type": "array", "minItems": 1})
 	case reflect.TypeFor[Volume]():
 		s["oneOf"] = []Schema{has("size", values["size"]), has("hostPath", values["hostPath"])}

@@ -28,33 +28,8 @@ type ServiceSpec struct {
 // RollingUpdate replaces replicas one at a time when the template changes.
 const RollingUpdate = "RollingUpdate"
 
-// A Template is the spec of each replica, without its address.
-type Template struct {
-	Image           string            `json:"image" yaml:"image"`
-	Command         []string          `json:"command,omitempty" yaml:"command,omitempty"`
-	Args            []string          `json:"args,omitempty" yaml:"args,omitempty"`
-	Env             []EnvVar          `json:"env,omitempty" yaml:"env,omitempty"`
-	User            string            `json:"user,omitempty" yaml:"user,omitempty"`
-	WorkingDir      string            `json:"workingDir,omitempty" yaml:"workingDir,omitempty"`
-	Files           []File            `json:"files,omitempty" yaml:"files,omitempty"`
-	Network         TemplateNetwork   `json:"network,omitempty,omitzero" yaml:"network,omitempty"`
-	Ports           []Port            `json:"ports,omitempty" yaml:"ports,omitempty"`
-	DNSConfig       *DNSConfig        `json:"dnsConfig,omitempty" yaml:"dnsConfig,omitempty"`
-	Resources       Resources         `json:"resources" yaml:"resources"`
-	RestartPolicy   RestartPolicy     `json:"restartPolicy" yaml:"restartPolicy"`
-	StopGracePeriod Period            `json:"stopGracePeriod,omitempty" yaml:"stopGracePeriod,omitempty"`
-	Volumes         []Volume          `json:"volumes,omitempty" yaml:"volumes,omitempty"`
-	Parameters      map[string]string `json:"parameters,omitempty" yaml:"parameters,omitempty"`
-	ReadinessProbe  *Probe            `json:"readinessProbe,omitempty" yaml:"readinessProbe,omitempty"`
-	LivenessProbe   *Probe            `json:"livenessProbe,omitempty" yaml:"livenessProbe,omitempty"`
-}
-
-// TemplateNetwork is the network of each replica.
-type TemplateNetwork struct {
-	VNET    *bool            `json:"vnet,omitempty" yaml:"vnet,omitempty"`
-	Bridge  string           `json:"bridge,omitempty" yaml:"bridge,omitempty"`
-	Address document.Refused `json:"-" yaml:"address,omitempty" refuse:"each replica gets an address of its node; remove it"`
-}
+// A Template is the spec of each replica. It must not have an address.
+type Template = Spec
 
 // ReadService decodes and validates a document of kind Service, as Read does.
 func ReadService(v *document.Value) (*Service, error) { return read[Service](v) }
@@ -82,7 +57,10 @@ func (s *Service) Validate() document.Problems {
 	c.require(strategy == "" || strategy == RollingUpdate, at.Key("updateStrategy"), strategy, "must be RollingUpdate, or omitted")
 	t := &s.Spec.Template
 	at = at.Key("template")
-	c.workload(at, new(t.spec()))
+	if t.Network.Address != "" {
+		c.fail(BadAddress, at.Key("network").Key("address"), "", "each replica gets an address of its node; remove it")
+	}
+	c.workload(at, t)
 	for i, v := range t.Volumes {
 		if full := len(name) + replicaName + len("-") + len(v.Name); fits && len(v.Name) <= maxName && full > maxName {
 			c.fail(BadName, at.Key("volumes").Item(i).Key("name"), v.Name,
@@ -98,18 +76,10 @@ func (c *validator) port(at document.Path, port int) {
 	}
 }
 
-func (t *Template) spec() Spec {
-	return Spec{
-		Image: t.Image, Command: t.Command, Args: t.Args, Env: t.Env, User: t.User, WorkingDir: t.WorkingDir, Files: t.Files,
-		Network: Network{VNET: t.Network.VNET, Bridge: t.Network.Bridge}, Ports: t.Ports, DNSConfig: t.DNSConfig, Resources: t.Resources,
-		RestartPolicy: t.RestartPolicy, StopGracePeriod: t.StopGracePeriod, Volumes: slices.Clone(t.Volumes), Parameters: t.Parameters,
-		ReadinessProbe: t.ReadinessProbe, LivenessProbe: t.LivenessProbe,
-	}
-}
-
 // Replica returns the jail with the given index. It has its own volumes.
 func (s *Service) Replica(index int) Jail {
-	name, spec := fmt.Sprintf("%s-%d", s.Metadata.Name, index), s.Spec.Template.spec()
+	name, spec := fmt.Sprintf("%s-%d", s.Metadata.Name, index), s.Spec.Template
+	spec.Volumes = slices.Clone(spec.Volumes)
 	for i, v := range spec.Volumes {
 		spec.Volumes[i].Name = name + "-" + v.Name
 	}

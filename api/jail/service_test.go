@@ -39,7 +39,7 @@ func TestReadService(t *testing.T) {
 		APIVersion: "keel/v1", Kind: "Service", Metadata: Metadata{Name: "ledger"},
 		Spec: ServiceSpec{Replicas: 2, Port: 5432, Template: Template{
 			Image: "base/15.0-pg17", Command: []string{"/usr/local/bin/run-postgres"},
-			Network: TemplateNetwork{VNET: new(true), Bridge: "keel0"}, Resources: Resources{CPU: "2", Memory: "2G"}, RestartPolicy: Always,
+			Network: Network{VNET: new(true), Bridge: "keel0"}, Resources: Resources{CPU: "2", Memory: "2G"}, RestartPolicy: Always,
 			Volumes: []Volume{{Name: "data", MountPath: "/var/db/postgres", Size: "40G"}},
 		}},
 	}
@@ -92,7 +92,7 @@ func TestReadOthers_refuse(t *testing.T) {
 		{service, ledger, "port: 5432", `port: "5432"`, `spec.port: must be a whole number`},
 		{service, ledger, "bridge: keel0", "bridge: keel0, address: 10.0.0.5/24", `spec.template.network.address: each replica gets an address of its node; remove it`},
 		{service, ledger, "vnet: true", "vnet: false", `spec.template.network.vnet: must be true`},
-		{service, ledger, "restartPolicy", "replicateTo: x\n    restartPolicy", `spec.template.replicateTo: unknown key`},
+		{service, ledger, "restartPolicy", "replicateTo: x\n    restartPolicy", `spec.template.replicateTo: this version does not replicate`},
 		{service, ledger, "image: base/", "image: /", `spec.template.image: "/15.0-pg17" must be an image reference`},
 		{service, ledger, "size: 40G}", "size: 40G}\n      - {name: data, mountPath: /x, size: 1G}", `"data" is the name of spec.template.volumes[0] already`},
 		{service, ledger, "[/usr/local/bin/run-postgres]", "[]", `spec.template.command: is empty`},

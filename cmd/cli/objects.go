@@ -94,7 +94,8 @@ func (a *app) deleteCommand(kinds objectKinds) *cobra.Command {
 
 		SuggestFor: []string{"destroy", "remove", "rm"},
 		Long: `Delete objects by name, or those declared in the given documents. Only the kind
-and name of a document are used. Each object is reported as "deleted" or "error".`,
+and name of a document are used. Each object is reported as "deleted" or "error".
+A single name needs no kind if only one object has it.`,
 		Args:                  cobra.ArbitraryArgs,
 		DisableFlagsInUseLine: true,
 	}
@@ -114,6 +115,12 @@ and name of a document are used. Each object is reported as "deleted" or "error"
 				return err
 			}
 			objects = kinds.declared(docs)
+		case len(args) == 1 && args[0] != "" && !slices.ContainsFunc(a.allKinds(), hasName(args[0])):
+			found, err := a.findObject(ctx, kinds, args[0], of)
+			if err != nil {
+				return err
+			}
+			objects = []object{found}
 		case len(args) < 2:
 			return usagef("specify a kind and a name, or documents with -f")
 		default:
@@ -143,6 +150,32 @@ type object struct {
 }
 
 func (o object) id() string { return strings.ToLower(o.kind.Name) + "/" + o.name }
+
+// findObject returns the only object with a name. A failed query is an error, because it could
+// hide a second one.
+func (a *app) findObject(ctx context.Context, kinds objectKinds, name string, settings map[string]any) (object, error) {
+	env := a.env(a.log())
+	var found []object
+	for _, kind := range kinds {
+		env.Settings = settings[kind.Name]
+		_, err := kind.Get(ctx, env, name)
+		var exit *report.ExitError
+		switch {
+		case err == nil:
+			found = append(found, object{kind: kind, name: name})
+		case errors.As(err, &exit) && (exit.Code == report.ExitNotFound || exit.Code == report.ExitUsage): // the flags may exclude a kind
+		default:
+			return object{}, err
+		}
+	}
+	switch len(found) {
+	case 0:
+		return object{kind: kinds[0], name: name}, nil // whose Delete reports that
+	case 1:
+		return found[0], nil
+	}
+	return object{}, usagef("%q is ambiguous: specify %s or %s", name, found[0].id(), found[1].id())
+}
 
 // delete deletes objects, one after another.
 func (a *app) delete(ctx context.Context, objects []object, settings map[string]any) error {

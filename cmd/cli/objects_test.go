@@ -59,7 +59,8 @@ func TestDelete(t *testing.T) {
 			wantOut: "error     DIR/docs.yaml document 1: kind Note does not support delete; supported kinds: orders\n" +
 				"error     DIR/docs.yaml document 2: metadata.name: is missing\n" +
 				"error     DIR/docs.yaml document 3: line 5: kind is missing (Note, Order); an instance spec has no kind and starts with version: 1 (a number)\n"},
-		{name: "a name without a kind", args: []string{"a"}, want: 1, after: "a b",
+		{name: "a name without a kind", args: []string{"a"}, wantOut: "deleted   order/a\n", after: "b"},
+		{name: "a kind without a name", args: []string{"orders"}, want: 1, after: "a b",
 			wantErr: "Usage: keel delete (-f FILE|DIR|- | orders NAME...) [flags]\nError: specify a kind and a name, or documents with -f\n"},
 		{name: "both", args: []string{"orders", "a"}, docs: "kind: Order\n", want: 1, after: "a b",
 			wantErr: "Usage: keel delete (-f FILE|DIR|- | orders NAME...) [flags]\nError: -f and object names are mutually exclusive\n"},

@@ -10,7 +10,6 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
-	"slices"
 	"strconv"
 	"sync"
 	"time"
@@ -61,10 +60,19 @@ func (s *Server) Add(setting string, l net.Listener, h http.Handler) {
 	s.endpoints = append(s.endpoints, endpoint{setting, l, h, false})
 }
 
-// AddTLS is like Add for a listener that untrusted clients can reach. Beyond maxConns
-// connections, the oldest is closed.
-func (s *Server) AddTLS(setting string, l net.Listener, config *tls.Config, maxConns int, h http.Handler) {
-	s.Add(setting, tls.NewListener(&limitListener{Listener: l, maxConns: maxConns}, config), h)
+// AddTLS is like Add for a listener that untrusted clients can reach. Its connections are limited.
+func (s *Server) AddTLS(setting string, l net.Listener, config *tls.Config, h http.Handler) {
+	s.Add(setting, tls.NewListener(&limitListener{Listener: l, maxConns: s.limits.conns}, config), h)
+}
+
+// SetMaxConnections applies the setting max-connections to each address of Listen and AddTLS.
+// Call it before AddTLS and Serve. The default is 64.
+func (s *Server) SetMaxConnections(n int) error {
+	if n <= 0 {
+		return report.Invalid(errors.New("max-connections must be greater than 0"))
+	}
+	s.limits.conns = n
+	return nil
 }
 
 // ValidateAddress checks the syntax of a listen address. "0" and "" disable a listener.
@@ -180,49 +188,9 @@ func (s *Server) Run(ctx context.Context, work func(context.Context) error) erro
 func (s *Server) server(h http.Handler) *http.Server {
 	return &http.Server{
 		Handler:           h,
+		ConnContext:       withConn,
 		ReadHeaderTimeout: s.limits.header, ReadTimeout: s.limits.read, WriteTimeout: s.limits.write, IdleTimeout: s.limits.idle,
 		MaxHeaderBytes: s.limits.headers,
 		ErrorLog:       slog.NewLogLogger(s.log.Handler(), slog.LevelWarn),
 	}
-}
-
-// A limitListener listener has a maximum number of connections: one more closes the oldest.
-// Otherwise a client with many idle connections could block the kubelet's probes and
-// get the process killed.
-type limitListener struct {
-	net.Listener
-	maxConns int
-
-	mu   sync.Mutex
-	open []*limitConn // oldest first
-}
-
-func (l *limitListener) Accept() (net.Conn, error) {
-	c, err := l.Listener.Accept()
-	if err != nil {
-		return nil, err
-	}
-	p := &limitConn{Conn: c, listener: l}
-	l.mu.Lock()
-	l.open = append(l.open, p)
-	oldest := l.open[0]
-	full := len(l.open) > l.maxConns
-	l.mu.Unlock()
-	if full {
-		_ = oldest.Close() // its client sees it
-	}
-	return p, nil
-}
-
-// A limitConn is a counted connection.
-type limitConn struct {
-	net.Conn
-	listener *limitListener
-}
-
-func (p *limitConn) Close() error {
-	p.listener.mu.Lock()
-	p.listener.open = slices.DeleteFunc(p.listener.open, func(other *limitConn) bool { return other == p })
-	p.listener.mu.Unlock()
-	return p.Conn.Close()
 }

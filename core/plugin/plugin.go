@@ -56,7 +56,7 @@ type Kind struct {
 	// Explain, if set, describes the fields of a document as rows of name, default and
 	// description. The first row is the heading.
 	Explain func() [][]string
-	// Delete deletes an object of an agent or server.
+	// Delete deletes an object of an agent or server. It requires Get.
 	Delete func(ctx context.Context, env Env, name string) error
 }
 

@@ -36,6 +36,16 @@ components:
                     type:
                         - array
                         - "null"
+                removedReplicas:
+                    additionalProperties:
+                        items:
+                            type: string
+                        type:
+                            - array
+                            - "null"
+                    type:
+                        - object
+                        - "null"
                 removedRoutes:
                     items:
                         type: string

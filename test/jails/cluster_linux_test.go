@@ -117,11 +117,24 @@ func TestCluster(t *testing.T) {
 	first.prints("keel get jails -o wide", "nginx:1.27@sha256:")
 	c.fails("ip route add 10.79.0.0/16 via 192.0.2.11; "+asOperator+"curl -m 1 $(keel get services | awk '/^web/{print $4}')", "imed out|Timeout")
 
+	// An outsider claims a subnet that no node has, and is the default gateway of the nodes.
+	c.nodes[2].sh("ip route replace default via 192.0.2.2")
+	db := address(c.nodes[2], "db-0")
+	c.fails("ip address add 10.78.0.9/32 dev lo; ip route add "+db+" via 192.0.2.13; curl -m 1 --interface 10.78.0.9 "+db+":8080/row", "imed out|Timeout")
+	c.nodes[2].prints("keel exec db-0 -- grep -c 09004E0A /proc/net/tcp /proc/net/tcp6 | grep -v :0 || echo none", "^none$") // no half-open connection
+
 	c.underLoad(func() { c.sh(asOperator + c.commands(clusterGuide, "Update it")) })
 	c.loseNode(25 * time.Second)
 
 	c.sh("systemctl stop keel-controlplane")
-	first.sh("systemctl restart keel-jail-agent")
+	// Without the agent, an open connection continues, and new ones resolve and connect.
+	first.sh(`pid=$(keel get jails client -o yaml | awk '/^pid/{print $2}')
+		jailed() { nsenter -t $pid -n -m -r -w "$@"; }
+		{ echo 'GET / HTTP/1.0'; until ss -Htn state established src 10.79.0.0/16 | grep -q .; do sleep 0.1; done
+			systemctl stop keel-jail-agent; echo; } | jailed /bin/nc web 80 | grep version-2
+		jailed /bin/wget -qO- http://web
+		systemctl start keel-jail-agent
+		kill -9 $(readlink /var/db/keel/proxy/process/last/pid)`)
 	first.eventually(reachAll)
 }
 

@@ -75,6 +75,9 @@ func (a *agent) listen(ctx context.Context, s settings) (err error) {
 		return err
 	}
 	a.close = append(a.close, a.server.Close)
+	if err := a.server.SetMaxConnections(s.MaxConnections); err != nil {
+		return err
+	}
 	a.socket, err = listen(ctx, s.Socket, a.log)
 	return err
 }
@@ -254,7 +257,7 @@ func (a *agent) run(ctx context.Context) error {
 	a.server.Add("socket", a.socket, api.local(running))
 	var others sync.WaitGroup
 	if a.member != nil {
-		a.server.AddTLS("advertise-addr", a.nodeListener, pki.ServerTLS(a.member.Client.Credentials), nodeConnections, api.remote(running))
+		a.server.AddTLS("advertise-addr", a.nodeListener, pki.ServerTLS(a.member.Client.Credentials), api.remote(running))
 		others.Go(func() { a.member.Run(running) })
 	}
 	others.Go(func() { a.trim(running) })

@@ -49,7 +49,7 @@ func siteIn(t testing.TB, dir string) *site {
 	return &site{TB: t, log: io.Discard, settings: settings{
 		Subnet: "10.77.0.0/22", MaxImageSize: "1G", RegistryTimeout: time.Minute,
 		stateSettings: stateSettings{StateDir: filepath.Join(dir, "state"), Pool: "tank"}, Driver: "memory", Socket: filepath.Join(dir, "run", "agent.sock"),
-		NodeID: "test", MetricsAddr: "0", HealthAddr: "0",
+		NodeID: "test", MaxConnections: 64, MetricsAddr: "0", HealthAddr: "0",
 	}}
 }
 

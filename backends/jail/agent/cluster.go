@@ -20,6 +20,8 @@ import (
 	"github.com/tlspu/keel/backends/jail/clusterclient"
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/backends/jail/member"
+	"github.com/tlspu/keel/backends/jail/proxy"
+	"github.com/tlspu/keel/core/daemon"
 	"github.com/tlspu/keel/core/pki"
 	"github.com/tlspu/keel/core/report"
 )
@@ -34,7 +36,6 @@ type clusterSettings struct {
 
 const (
 	nodePort         = 7621
-	nodeConnections  = 256
 	heartbeatTimeout = 3 * time.Second
 )
 
@@ -73,12 +74,13 @@ func (a *agent) join(ctx context.Context, s clusterSettings, dir, name string) (
 		return nil, err
 	}
 	if saved.Certificate == nil && len(s.Join) == 0 && s.Token == "" {
+		proxy.Process{Socket: dir + proxySocket}.Stop(ctx) // in case the host has left a cluster
 		return nil, nil
 	}
 	if len(s.Join) == 0 {
 		s.Join = saved.Servers
 	}
-	o := &member.Options{StateFile: dir + "/cluster-state.json", Platform: platform(a.drv), Simulated: a.drv.ConfigureCluster == nil, Log: a.log, Now: a.env.Now}
+	o := &member.Options{StateFile: dir + "/cluster-state.json", Platform: platform(a.drv), Log: a.log, Now: a.env.Now}
 	if o.Capacity, err = s.capacity(); err != nil {
 		return nil, err
 	}
@@ -102,7 +104,8 @@ func (a *agent) join(ctx context.Context, s clusterSettings, dir, name string) (
 	}
 	saved.Servers = s.Join
 	o.Name, o.Subnet, o.Client = name, saved.Subnet, clusterclient.New(saved, path, heartbeatTimeout)
-	return o, nil
+	o.Proxy, err = a.openProxy(ctx, dir)
+	return o, err
 }
 
 func platform(d driver.Driver) string { return cmp.Or(d.OS, "memory") + "/" + runtime.GOARCH }
@@ -119,6 +122,7 @@ func (a *api) remote(ctx context.Context) http.Handler {
 			a.sendError(w, r, &statusError{http.StatusForbidden, "only the control plane may use a node's API"})
 			return
 		}
+		daemon.MarkAuthenticated(r)
 		mux.ServeHTTP(w, r)
 	})
 }

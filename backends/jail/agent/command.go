@@ -35,6 +35,8 @@ type settings struct {
 	MetricsAddr string `flag:"metrics-addr" usage:"address for /metrics, 0: none"`
 	HealthAddr  string `flag:"health-addr" usage:"address for /healthz and /readyz, 0: none"`
 
+	MaxConnections int `flag:"max-connections" usage:"connection limit of each TCP address"`
+
 	Subnet    string        `flag:"subnet" usage:"IPv4 subnet for jails that declare no address"`
 	HostPaths []string      `flag:"allow-host-path" usage:"directory below which jails may mount host directories"`
 	MinReady  time.Duration `flag:"min-ready" usage:"how long a command without a readiness probe must run to be ready"`
@@ -68,7 +70,7 @@ memory driver simulates a host and needs no privileges.`,
 			}
 			return a.run(ctx)
 		},
-	}, preflightCommand(), memoryCommand(), enterCommand()}
+	}, preflightCommand(), memoryCommand(), enterCommand(), proxyCommand()}
 }
 
 func enterCommand() plugin.Command {
@@ -88,7 +90,7 @@ func enterCommand() plugin.Command {
 func defaultSettings() settings {
 	return settings{
 		stateSettings: defaultState(), Subnet: "10.77.0.0/22", MinReady: 5 * time.Second, MaxImageSize: "16G", RegistryTimeout: time.Minute,
-		Socket: jailapi.Socket, MetricsAddr: "127.0.0.1:7623", HealthAddr: "127.0.0.1:7623",
+		Socket: jailapi.Socket, MaxConnections: 256, MetricsAddr: "127.0.0.1:7623", HealthAddr: "127.0.0.1:7623",
 	}
 }
 

@@ -86,6 +86,23 @@ func createToken(ctx context.Context, env plugin.Env, s *adminSettings) error {
 	return err
 }
 
+func getTokens(ctx context.Context, env plugin.Env, id string) (plugin.Listing, error) {
+	all, l, err := list[clusterapi.Token](ctx, settingsOf(env), clusterapi.GetTokens, clusterapi.GetToken, id)
+	l.Rows = [][]string{{"ID", "ROLE", "EXPIRES", "CREATED-BY", "USED-BY"}}
+	for _, t := range all {
+		l.Rows = append(l.Rows, []string{t.ID, t.Role, t.Expires.Format(time.RFC3339), t.CreatedBy, t.UsedBy})
+	}
+	return l, err
+}
+
+func removeToken(ctx context.Context, env plugin.Env, id string) error {
+	if strings.Contains(id, ".") { // the request path is logged
+		return usage("specify the ID from keel get tokens, not the token itself")
+	}
+	_, err := settingsOf(env).call(ctx, clusterapi.DeleteToken, id, nil)
+	return err
+}
+
 func login(ctx context.Context, env plugin.Env, s *adminSettings) error {
 	if len(env.Args) != 1 || s.Context == "" {
 		return usage("specify one user name, and the file to create with --context")

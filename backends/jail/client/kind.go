@@ -28,6 +28,7 @@ func Kinds() []plugin.Kind {
 		},
 		{Name: "Node", Plural: "nodes", Settings: kindSettings, Get: getNodes},
 		{Name: "Identity", Plural: "identities", Settings: kindSettings, Get: getIdentities},
+		{Name: "Token", Plural: "tokens", Settings: kindSettings, Get: getTokens, Delete: removeToken},
 		unsupported(apijail.IngressKind, apijail.ReadIngress,
 			"an Ingress needs a control plane with a web server, which this version of keel does not have: run a web server in a Jail"),
 	}

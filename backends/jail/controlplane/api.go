@@ -11,6 +11,7 @@ import (
 	"github.com/tlspu/keel/api/clusterapi"
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/controlplane/scheduler"
+	"github.com/tlspu/keel/core/daemon"
 	"github.com/tlspu/keel/core/pki"
 )
 
@@ -123,17 +124,23 @@ func (s *server) handler() http.Handler {
 	return mux
 }
 
-func (s *server) authorize(r *request, a access) (err error) {
+func (s *server) authorize(r *request, a access) error {
 	if r.term == nil || r.ctx.Err() != nil {
 		return scheduler.Errorf(http.StatusServiceUnavailable, "%v", cmp.Or(s.health.Ready(), errors.New("lost access to the store, which may lack a quorum or disk space")))
 	}
 	if a == anyone {
 		return nil
 	}
-	if err = r.cluster.Authenticate(r.peer); err == nil && !a.allows(r) {
+	if err := r.cluster.Authenticate(r.peer); err != nil {
+		return err
+	}
+	if !a.allows(r) {
 		return scheduler.Errorf(http.StatusForbidden, "%s %s may not use %s", r.peer.Role, r.peer.Name, r.Pattern)
 	}
-	return err
+	if r.peer.Role != clusterapi.RoleViewer { // who must not be able to displace nodes
+		daemon.MarkAuthenticated(r.Request)
+	}
+	return nil
 }
 
 func (r *request) respond(body any, err error) {

@@ -41,7 +41,7 @@ type settings struct {
 	ServiceCIDR       string        `flag:"service-cidr" usage:"IPv4 range for the virtual IPs of services"`
 	HeartbeatInterval time.Duration `flag:"heartbeat-interval" usage:"time between the heartbeats of a node"`
 	NodeTimeout       time.Duration `flag:"node-timeout" usage:"time without a heartbeat after which a node is dead"`
-	MaxConnections    int           `flag:"max-connections" usage:"connection limit of the cluster API; each node needs one"`
+	MaxConnections    int           `flag:"max-connections" usage:"connection limit of each address; each node needs one"`
 	MetricsAddr       string        `flag:"metrics-addr" usage:"address for /metrics, 0: none"`
 	HealthAddr        string        `flag:"health-addr" usage:"address for /healthz and /readyz, 0: none"`
 }
@@ -88,8 +88,6 @@ func (s settings) config() (scheduler.Config, error) {
 		return c, fmt.Errorf("service-cidr %q must be an IPv4 network from /8 to /30", s.ServiceCIDR)
 	case s.HeartbeatInterval < 10*time.Millisecond || s.NodeTimeout < 3*s.HeartbeatInterval:
 		return c, errors.New("heartbeat-interval must be at least 10ms, and node-timeout at least three times that")
-	case s.MaxConnections <= 0:
-		return c, errors.New("max-connections must be greater than 0")
 	}
 	return c, nil
 }

@@ -9,6 +9,7 @@ import (
 	"io/fs"
 	"math"
 	"net"
+	"net/http"
 	"os"
 	"path/filepath"
 	"strings"
@@ -37,6 +38,7 @@ type server struct {
 	serving  atomic.Pointer[pki.Credentials]
 	term     atomic.Pointer[term] // nil unless leading
 	health   daemon.Health
+	metrics  http.Handler
 	requests *prometheus.HistogramVec
 }
 
@@ -58,8 +60,13 @@ func (s *server) serve(ctx context.Context, db store.Store) error {
 		return err
 	}
 	set, log := &s.settings, s.env.Log
-	web, err := daemon.Monitor(ctx, set.MetricsAddr, set.HealthAddr, daemon.MetricsHandler(s.registry(), log), s.health.Handler(s.env.Now), log)
+	s.metrics = daemon.MetricsHandler(s.registry(), log)
+	web, err := daemon.Monitor(ctx, set.MetricsAddr, set.HealthAddr, s.metrics, s.health.Handler(s.env.Now), log)
 	if err != nil {
+		return err
+	}
+	if err := web.SetMaxConnections(set.MaxConnections); err != nil {
+		web.Close()
 		return err
 	}
 	listener, err := net.Listen("tcp", set.Addr)
@@ -74,7 +81,7 @@ func (s *server) serve(ctx context.Context, db store.Store) error {
 		}
 		set.Advertise = []string{net.JoinHostPort(name, port)}
 	}
-	web.AddTLS("addr", listener, pki.ServerTLS(s.credentials), set.MaxConnections, s.handler())
+	web.AddTLS("addr", listener, pki.ServerTLS(s.credentials), s.handler())
 	s.health.SetReady(false, errors.New("not the leader"))
 	return web.Run(ctx, func(ctx context.Context) error { return s.campaign(ctx, db) })
 }

@@ -20,7 +20,6 @@ import (
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/clusterclient"
-	"github.com/tlspu/keel/backends/jail/controlplane/scheduler"
 	"github.com/tlspu/keel/backends/jail/controlplane/store"
 	"github.com/tlspu/keel/core/pki"
 	"github.com/tlspu/keel/core/plugin"
@@ -53,9 +52,13 @@ func (f *fixture) Lead(ctx context.Context, lead func(context.Context, map[strin
 	})
 }
 
-func start(t testing.TB) *fixture {
+func start(t testing.TB, edits ...func(*settings)) *fixture {
 	set := defaultSettings()
 	set.StateDir, set.Addr, set.MetricsAddr, set.HealthAddr, set.ClusterCIDR, set.NodeTimeout = t.TempDir(), "127.0.0.1:0", "0", "0", "10.0.0.0/8", time.Hour
+	set.HeartbeatInterval = 40 * time.Millisecond
+	for _, edit := range edits {
+		edit(&set)
+	}
 	f := &fixture{TB: t, Store: must(set.open())}
 	now := func() time.Time { return time.Now().Add(time.Duration(f.skew.Load())) }
 	f.server = &server{env: plugin.Env{Out: io.Discard, Log: slog.New(slog.DiscardHandler), Now: now}, settings: set, config: must(set.config())}
@@ -191,35 +194,5 @@ func TestSensitiveValues_areWithheld(t *testing.T) {
 		if text := string(body); strings.Contains(text, "hunter") || strings.Contains(text, "different") != (pattern == jailapi.DiffJail) {
 			t.Errorf("%s: %s", pattern, text)
 		}
-	}
-}
-
-// BenchmarkPlacement places 100,000 replicas durably. Its nodes bypass HTTP and stay silent.
-func BenchmarkPlacement(b *testing.B) {
-	for _, nodes := range []int{1000, 10000} {
-		b.Run(fmt.Sprint(nodes, "nodes"), func(b *testing.B) {
-			t, now := start(b).term.Load(), time.Now()
-			must(0, t.flush(t.peek(func(c *scheduler.Cluster) {
-				for i := range nodes {
-					name := fmt.Sprint("node-", i)
-					now = now.Add(time.Minute)
-					must(0, c.AddToken(name, "", clusterapi.TokenRequest{Role: "node", TTL: time.Second}, now))
-					_, _, err := c.Join(clusterapi.JoinRequest{Secret: name, Name: name, PublicKey: make([]byte, 32), Address: nodeAddress}, now)
-					must(0, err)
-					must(c.Heartbeat(name, clusterapi.Heartbeat{Address: nodeAddress, Report: &clusterapi.Report{Capacity: clusterapi.Resources{CPU: 12800, Memory: 1 << 40}}}))
-				}
-			})))
-			b.ResetTimer()
-			must(0, t.flush(t.peek(func(c *scheduler.Cluster) {
-				for i := range 1000 {
-					spec := apijail.ServiceSpec{Replicas: 100, Port: 80, Template: apijail.Template{Resources: jailDoc("", "").Spec.Resources}}
-					must(c.ApplyService(&apijail.Service{Metadata: apijail.Metadata{Name: fmt.Sprint("s", i)}, Spec: spec}, clusterapi.Image{}))
-				}
-				if c.Tick(time.Second); must(c.Jail("s999-99")).Node == "" {
-					b.Error("the last replica is pending")
-				}
-			})))
-			b.ReportMetric(100000/b.Elapsed().Seconds(), "placements/s")
-		})
 	}
 }

@@ -1,6 +1,7 @@
 package driver
 
 import (
+	"net"
 	"net/netip"
 	"slices"
 )
@@ -26,4 +27,12 @@ func (c Cluster) AliasChanges(bridge []netip.Prefix) (add, remove []netip.Prefix
 		}
 	}
 	return add, remove
+}
+
+// Sockets connect the service proxy to a simulated network.
+type Sockets interface {
+	// Listen fails unless the host has the address.
+	Listen(netip.AddrPort) (*net.TCPListener, error)
+	// Dial fails unless the host has a route to the address.
+	Dial(netip.AddrPort) (*net.TCPConn, error)
 }

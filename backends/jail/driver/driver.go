@@ -45,8 +45,10 @@ type Driver struct {
 	Mounts   Mounts
 	Network  Network
 	// ConfigureCluster sets the routes to other nodes, and the virtual IPs of the default bridge,
-	// which has the given addresses. It is nil for a simulation.
+	// which has the given addresses.
 	ConfigureCluster func(ctx context.Context, c Cluster, addresses []netip.Prefix) error
+	// Sockets is only set for a simulation.
+	Sockets Sockets
 	// NewImage describes how an operator makes an image, such as base/15.0-web. dataset is its
 	// dataset.
 	NewImage func(image, dataset string) string

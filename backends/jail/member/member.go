@@ -1,5 +1,5 @@
 // Package member is a jail agent's side of a cluster. It sends heartbeats, and converges the
-// host's jails and network to the responses. Each of the three has its own goroutine, so that a
+// host's jails, network and service proxy to the responses. Each has its own goroutine, so that a
 // slow host never delays a heartbeat.
 package member
 
@@ -38,24 +38,30 @@ type Options struct {
 	Capacity clusterapi.Resources
 	// StateFile keeps the last update, so that services work after a restart without a control plane.
 	StateFile string
-	// Simulated is true if the driver has no real network.
-	Simulated bool
+	Proxy     Proxy
 	Manager   *jail.Manager
 	Log       *slog.Logger
 	Now       func() time.Time
+}
+
+// A Proxy serves virtual IPs and DNS: a [proxy.Process], or in a simulation a [proxy.Proxy].
+type Proxy interface {
+	Update(context.Context, proxy.Config) (proxy.Problems, error)
 }
 
 // A Member keeps one host in sync with the control plane.
 type Member struct {
 	Options
 	cluster                               string // the fingerprint of the CA
-	proxy                                 proxy.Proxy
+	wakeProxy                             chan struct{}
 	wakeHeartbeat, wakeJails, wakeNetwork chan struct{}
 
 	mu                       sync.Mutex
 	state                    state
-	inventory                *clusterapi.Report // from the last pass over the jails
-	serviceErrs              map[string]error
+	inventory                *clusterapi.Report  // from the last pass over the jails
+	served                   clusterapi.Position // of the network that the proxy uses
+	serviceProblems          proxy.Problems
+	proxyErr                 error
 	inventoryErr, networkErr error
 }
 
@@ -71,7 +77,7 @@ const syncInterval = 5 * time.Second
 // New reads the state file.
 func New(o Options) (*Member, error) {
 	m := &Member{
-		Options: o, cluster: pki.Fingerprint(o.Client.Credentials().CA),
+		Options: o, cluster: pki.Fingerprint(o.Client.Credentials().CA), wakeProxy: make(chan struct{}, 1),
 		wakeHeartbeat: make(chan struct{}, 1), wakeJails: make(chan struct{}, 1), wakeNetwork: make(chan struct{}, 1),
 	}
 	data, err := os.ReadFile(o.StateFile)
@@ -91,12 +97,10 @@ func New(o Options) (*Member, error) {
 func (m *Member) Run(ctx context.Context) {
 	var workers sync.WaitGroup
 	workers.Go(func() { m.syncJails(ctx) })
-	if !m.Simulated {
-		workers.Go(func() { m.syncNetwork(ctx) })
-	}
+	workers.Go(func() { m.syncNetwork(ctx) })
+	workers.Go(func() { m.syncProxy(ctx) })
 	m.sendHeartbeats(ctx)
 	workers.Wait()
-	m.proxy.Update(nil)
 	m.Client.Close()
 }
 
@@ -123,14 +127,21 @@ func (m *Member) current() state {
 	return m.state
 }
 
+func (m *Member) servedNetwork() clusterapi.Position {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.served
+}
+
 // sendHeartbeats has one request in flight at a time, so updates cannot arrive out of order.
 func (m *Member) sendHeartbeats(ctx context.Context) {
 	interval, acknowledged, lastErr := time.Second, "", ""
 	var saveErr error
 	var base *clusterapi.Report // the report whose hash was acknowledged
 	for wait(ctx, interval, m.wakeHeartbeat) {
+		served := m.servedNetwork() // before the report, which must have its problems
 		state, observed := m.current(), m.report(saveErr)
-		h := clusterapi.Heartbeat{Address: m.Address, Network: state.Network.Position, NetworkHash: state.Network.Hash, Report: observed}
+		h := clusterapi.Heartbeat{Address: m.Address, Network: served, NetworkHash: state.Network.Hash, Report: observed}
 		if state.Assignments != nil {
 			h.Assignments = state.Assignments.Position
 		}
@@ -180,8 +191,8 @@ func (m *Member) receive(ctx context.Context, next state, u clusterapi.Update) e
 		m.state.Assignments = next.Assignments
 		wake(m.wakeJails)
 	}
-	if m.state.Network = next.Network; u.Network != nil && !m.Simulated {
-		m.serviceErrs = m.proxy.Update(next.Network.Services)
+	if m.state.Network = next.Network; u.Network != nil {
+		wake(m.wakeProxy)
 		wake(m.wakeNetwork)
 	}
 	return err
@@ -196,12 +207,12 @@ func (m *Member) report(saveErr error) *clusterapi.Report {
 		r = *m.inventory
 	}
 	rejected := r.Errors
-	r.Platform, r.Problem = m.Platform, report.OneLine(errors.Join(saveErr, m.inventoryErr, m.networkErr))
+	r.Platform, r.Problem = m.Platform, report.OneLine(errors.Join(saveErr, m.inventoryErr, m.networkErr, m.proxyErr))
 	r.Jails, r.Errors = map[string]clusterapi.JailState{}, map[string]string{}
 	maps.Copy(r.Errors, rejected)
 	for name := range m.state.Network.Services {
-		if err := cmp.Or(m.networkErr, m.serviceErrs[name]); err != nil {
-			r.Errors["service/"+name] = report.OneLine(err)
+		if problem := cmp.Or(report.OneLine(cmp.Or(m.networkErr, m.proxyErr)), m.serviceProblems[name]); problem != "" {
+			r.Errors["service/"+name] = problem
 		}
 	}
 	for _, s := range m.Manager.Status() {

@@ -6,8 +6,10 @@ import (
 	"maps"
 	"net/netip"
 	"reflect"
+	"runtime"
 	"slices"
 	"strconv"
+	"time"
 
 	"github.com/tlspu/keel/api/clusterapi"
 	apijail "github.com/tlspu/keel/api/jail"
@@ -73,7 +75,6 @@ func (m *Member) converge(ctx context.Context, assigned, applied map[string]clus
 }
 
 func (m *Member) syncNetwork(ctx context.Context) {
-	servingDNS := false
 	for ok := true; ok; ok = wait(ctx, syncInterval, m.wakeNetwork) {
 		network := m.current().Network
 		if !network.ClusterCIDR.IsValid() {
@@ -86,16 +87,35 @@ func (m *Member) syncNetwork(ctx context.Context) {
 			want.VIPs = append(want.VIPs, s.VIP.Addr())
 		}
 		err := m.Manager.ConfigureCluster(ctx, want)
+		wake(m.wakeProxy) // it can now bind new virtual IPs
 		m.mu.Lock()
-		m.serviceErrs = m.proxy.Update(m.state.Network.Services)
-		if !servingDNS {
-			dnsErr := m.proxy.ServeDNS(ctx, netip.AddrPortFrom(dns, 53), proxy.HostResolvers)
-			servingDNS, err = dnsErr == nil, cmp.Or(err, dnsErr)
-		}
 		if err != nil && ctx.Err() == nil && report.OneLine(err) != report.OneLine(m.networkErr) {
 			m.Log.Error("cannot configure the cluster network", "err", err)
 		}
 		m.networkErr = err
+		m.mu.Unlock()
+	}
+}
+
+// syncProxy passes on new endpoints without waiting for the host, and restarts a proxy that has died.
+func (m *Member) syncProxy(ctx context.Context) {
+	for wait(ctx, time.Second, m.wakeProxy) {
+		network := m.current().Network
+		if !network.ServiceCIDR.IsValid() {
+			continue
+		}
+		config := proxy.Config{Services: network.Services, DNS: netip.AddrPortFrom(clusterapi.DNSAddress(network.ServiceCIDR), 53)}
+		if runtime.GOOS == "freebsd" { // its routes cannot choose the source address that Linux nodes require
+			config.Gateway = apijail.Gateway(m.Subnet)
+		}
+		problems, err := m.Proxy.Update(ctx, config)
+		m.mu.Lock()
+		if err == nil {
+			m.served = network.Position
+		} else if ctx.Err() == nil && report.OneLine(err) != report.OneLine(m.proxyErr) {
+			m.Log.Error("cannot serve virtual IPs", "err", err)
+		}
+		m.serviceProblems, m.proxyErr = problems, err
 		m.mu.Unlock()
 	}
 }

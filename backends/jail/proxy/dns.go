@@ -24,22 +24,32 @@ const (
 	maxPacket  = 4096
 )
 
-// ServeDNS starts resolving service names over UDP and TCP, until ctx is done. Other queries go
-// to the upstream servers.
-func (p *Proxy) ServeDNS(ctx context.Context, address netip.AddrPort, upstream func() []string) error {
-	udp, err := net.ListenUDP("udp4", net.UDPAddrFromAddrPort(address))
-	if err != nil {
-		return err
+func (p *Proxy) updateDNS(ctx context.Context, address netip.AddrPort) (err error) {
+	if p.stopDNS != nil && address != p.config.DNS {
+		p.stopDNS()
+		p.stopDNS = nil
 	}
-	tcp, err := net.ListenTCP("tcp4", net.TCPAddrFromAddrPort(address))
-	if err != nil {
-		return errors.Join(err, udp.Close())
+	if p.stopDNS == nil && address.IsValid() {
+		p.stopDNS, err = p.serveDNS(context.WithoutCancel(ctx), address, hostResolvers)
 	}
-	context.AfterFunc(ctx, func() { _, _ = udp.Close(), tcp.Close() })
+	return err
+}
+
+// serveDNS starts resolving service names over UDP and TCP. Other queries go to the upstream servers.
+func (p *Proxy) serveDNS(ctx context.Context, address netip.AddrPort, upstream func() []string) (stop func(), err error) {
+	tcp, err := p.listen(address)
+	if err != nil {
+		return nil, err
+	}
+	udp, err := net.ListenPacket("udp4", tcp.Addr().String())
+	if err != nil {
+		return nil, errors.Join(err, tcp.Close())
+	}
+	ctx, cancel := context.WithCancel(ctx)
 	go accept(tcp, maxQueries, func(conn *net.TCPConn, _ int) {
-		for conn.SetDeadline(deadline(ctx, 5*dnsTimeout)) == nil {
+		for ctx.Err() == nil && conn.SetDeadline(deadline(ctx, 5*dnsTimeout)) == nil {
 			query, err := readMessage(conn)
-			if err != nil || writeMessage(conn, p.resolve(ctx, "tcp", query, upstream)) != nil {
+			if err != nil || ctx.Err() != nil || writeMessage(conn, p.resolve(ctx, "tcp", query, upstream)) != nil {
 				return
 			}
 		}
@@ -61,7 +71,10 @@ func (p *Proxy) ServeDNS(ctx context.Context, address netip.AddrPort, upstream f
 			}()
 		}
 	}()
-	return nil
+	return func() {
+		cancel()
+		_, _ = udp.Close(), tcp.Close()
+	}, nil
 }
 
 // deadline returns the end of a timeout, or that of ctx if it is earlier.
@@ -84,7 +97,7 @@ func (p *Proxy) resolve(ctx context.Context, network string, query []byte, upstr
 		ID: m.ID, Response: true, Authoritative: local, RecursionDesired: m.RecursionDesired, RecursionAvailable: true,
 	}}
 	p.mu.RLock()
-	service, exists := p.services[name]
+	service, exists := p.config.Services[name]
 	p.mu.RUnlock()
 	switch {
 	case !local:
@@ -138,8 +151,8 @@ func readMessage(conn net.Conn) ([]byte, error) {
 	return message[:n], err
 }
 
-// HostResolvers returns the name servers in the host's resolv.conf.
-func HostResolvers() (servers []string) {
+// hostResolvers returns the name servers in the host's resolv.conf.
+func hostResolvers() (servers []string) {
 	data, _ := os.ReadFile("/etc/resolv.conf") // without servers, queries get SERVFAIL
 	for line := range strings.Lines(string(data)) {
 		if f := strings.Fields(line); len(f) > 1 && f[0] == "nameserver" {

@@ -2,6 +2,7 @@
 package proxy
 
 import (
+	"context"
 	"errors"
 	"io"
 	"net"
@@ -11,47 +12,73 @@ import (
 	"time"
 
 	"github.com/tlspu/keel/api/clusterapi"
+	"github.com/tlspu/keel/backends/jail/driver"
 )
 
 // A Proxy relays TCP connections from virtual IPs to replicas. The zero value is ready for
 // concurrent use.
 type Proxy struct {
+	// Sockets replaces the host's network if it is set.
+	Sockets driver.Sockets
+
 	mu        sync.RWMutex
-	services  map[string]clusterapi.Endpoints
+	config    Config
 	listeners map[netip.AddrPort]*listener
+	stopDNS   func()
+	relays    sync.WaitGroup
 }
+
+// Config is everything that a Proxy serves.
+type Config struct {
+	Services map[string]clusterapi.Endpoints
+	DNS      netip.AddrPort // optional
+	// Gateway is optional. Clients in its subnet are relayed from its address.
+	Gateway netip.Prefix
+}
+
+// Problems holds the reasons why services are not served, by name.
+type Problems map[string]string
 
 type listener struct {
 	*net.TCPListener
-	replicas atomic.Pointer[[]netip.AddrPort]
+	sockets driver.Sockets
+	target  atomic.Pointer[target]
+}
+
+type target struct {
+	replicas []netip.AddrPort
+	gateway  netip.Prefix
 }
 
 const (
 	connectTimeout = time.Second
 	retryInterval  = 50 * time.Millisecond
-	// maxConnections per service keeps a jail from using up the agent's file descriptors.
+	// maxConnections per service keeps a jail from using up all file descriptors.
 	maxConnections = 8192
 )
 
-// Update replaces the services, and returns the errors of those that it cannot serve.
-// Established connections continue. Update(nil) closes all listeners.
-func (p *Proxy) Update(services map[string]clusterapi.Endpoints) map[string]error {
+// Update replaces the configuration. Established connections continue. It never returns an error.
+func (p *Proxy) Update(ctx context.Context, config Config) (Problems, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	next, errs := map[netip.AddrPort]*listener{}, map[string]error{}
-	for name, s := range services {
+	dnsErr := p.updateDNS(ctx, config.DNS)
+	next, problems := map[netip.AddrPort]*listener{}, Problems{}
+	for name, s := range config.Services {
+		if dnsErr != nil {
+			problems[name] = dnsErr.Error()
+		}
 		l, running := p.listeners[s.VIP]
 		if !running {
-			socket, err := net.ListenTCP("tcp4", net.TCPAddrFromAddrPort(s.VIP))
+			socket, err := p.listen(s.VIP)
 			if err != nil {
-				errs[name] = err
+				problems[name] = err.Error()
 				continue
 			}
-			l = &listener{TCPListener: socket}
+			l = &listener{TCPListener: socket, sockets: p.Sockets}
 		}
-		l.replicas.Store(&s.Replicas)
+		l.target.Store(&target{s.Replicas, config.Gateway})
 		if next[s.VIP] = l; !running {
-			go accept(l.TCPListener, maxConnections, l.relay)
+			p.relays.Go(func() { accept(l.TCPListener, maxConnections, l.relay) })
 		}
 	}
 	for vip, l := range p.listeners {
@@ -59,13 +86,32 @@ func (p *Proxy) Update(services map[string]clusterapi.Endpoints) map[string]erro
 			_ = l.Close()
 		}
 	}
-	p.services, p.listeners = services, next
-	return errs
+	p.config, p.listeners = config, next
+	return problems, nil
+}
+
+// Release closes all listeners, and returns what they served. Established connections continue.
+func (p *Proxy) Release(ctx context.Context) Config {
+	p.mu.RLock()
+	config := p.config
+	p.mu.RUnlock()
+	_, _ = p.Update(ctx, Config{})
+	return config
+}
+
+func (p *Proxy) listen(address netip.AddrPort) (*net.TCPListener, error) {
+	if p.Sockets != nil {
+		return p.Sockets.Listen(address)
+	}
+	return net.ListenTCP("tcp4", net.TCPAddrFromAddrPort(address))
 }
 
 // accept handles numbered connections, at most limit at a time, until the listener is closed.
+// It returns when the last one is done.
 func accept(l *net.TCPListener, limit int, handle func(*net.TCPConn, int)) {
 	slots := make(chan struct{}, limit)
+	var handlers sync.WaitGroup
+	defer handlers.Wait()
 	for turn := 0; ; turn++ {
 		conn, err := l.AcceptTCP()
 		if errors.Is(err, net.ErrClosed) {
@@ -75,19 +121,23 @@ func accept(l *net.TCPListener, limit int, handle func(*net.TCPConn, int)) {
 			continue
 		}
 		slots <- struct{}{}
-		go func() {
+		handlers.Go(func() {
 			handle(conn, turn)
 			_ = conn.Close()
 			<-slots
-		}()
+		})
 	}
 }
 
 // relay connects a client to the replica whose turn it is, or else to the following one.
 func (l *listener) relay(client *net.TCPConn, turn int) {
-	replicas := *l.replicas.Load()
+	t := l.target.Load()
+	replicas, source := t.replicas, netip.AddrPort{}
+	if t.gateway.Contains(client.RemoteAddr().(*net.TCPAddr).AddrPort().Addr().Unmap()) {
+		source = netip.AddrPortFrom(t.gateway.Addr(), 0)
+	}
 	for attempt := range min(2, len(replicas)) {
-		conn, err := net.DialTimeout("tcp4", replicas[(turn+attempt)%len(replicas)].String(), connectTimeout)
+		conn, err := l.dial(source, replicas[(turn+attempt)%len(replicas)])
 		if err != nil {
 			continue
 		}
@@ -98,6 +148,17 @@ func (l *listener) relay(client *net.TCPConn, turn int) {
 		_ = conn.Close()
 		return
 	}
+}
+
+func (l *listener) dial(source, replica netip.AddrPort) (net.Conn, error) {
+	if l.sockets != nil {
+		return l.sockets.Dial(replica)
+	}
+	dialer := net.Dialer{Timeout: connectTimeout}
+	if source.IsValid() {
+		dialer.LocalAddr = net.TCPAddrFromAddrPort(source)
+	}
+	return dialer.Dial("tcp4", replica.String())
 }
 
 // pipe passes on a half-close as such, and a failure as a reset.

@@ -8,6 +8,7 @@ import (
 	"net"
 	"net/netip"
 	"runtime"
+	"strconv"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -33,7 +34,7 @@ func unused() netip.AddrPort {
 func replica(t *testing.T, name string) netip.AddrPort {
 	l := must(net.Listen("tcp4", "127.0.0.1:0"))
 	t.Cleanup(func() { _ = l.Close() })
-	go accept(l.(*net.TCPListener), 1, func(conn *net.TCPConn, _ int) {
+	go accept(l.(*net.TCPListener), 8, func(conn *net.TCPConn, _ int) {
 		_, _ = io.Copy(io.Discard, conn)
 		_, _ = io.WriteString(conn, name)
 	})
@@ -44,8 +45,8 @@ func TestRelay(t *testing.T) {
 	var p Proxy
 	vip, a, b, down := unused(), replica(t, "a"), replica(t, "b"), netip.MustParseAddrPort("127.0.0.1:1")
 	for want, replicas := range map[string][]netip.AddrPort{"abab": {a, b}, "bbbb": {down, b}, "": nil} {
-		errs := p.Update(map[string]clusterapi.Endpoints{"web": {VIP: vip, Replicas: replicas}, "taken": {VIP: a}})
-		if errs["web"] != nil || errs["taken"] == nil {
+		errs := must(p.Update(t.Context(), Config{Services: map[string]clusterapi.Endpoints{"web": {VIP: vip, Replicas: replicas}, "taken": {VIP: a}}}))
+		if errs["web"] != "" || errs["taken"] == "" {
 			t.Fatal(errs)
 		}
 		got := ""
@@ -59,19 +60,19 @@ func TestRelay(t *testing.T) {
 			t.Errorf("got %q, want %q", got, want)
 		}
 	}
-	p.Update(nil)
+	p.Release(t.Context())
 	if _, err := net.Dial("tcp4", vip.String()); err == nil {
 		t.Error("a deleted service accepts connections")
 	}
 }
 
 func TestDNS(t *testing.T) {
-	p := Proxy{services: map[string]clusterapi.Endpoints{"web": {VIP: netip.MustParseAddrPort("10.79.0.9:80")}}}
+	p := Proxy{config: Config{Services: map[string]clusterapi.Endpoints{"web": {VIP: netip.MustParseAddrPort("10.79.0.9:80")}}}}
 	var forwarded atomic.Int32
 	upstream := unused()
-	must(0, new(Proxy).ServeDNS(t.Context(), upstream, func() []string { forwarded.Add(1); return nil }))
+	defer must(new(Proxy).serveDNS(t.Context(), upstream, func() []string { forwarded.Add(1); return nil }))()
 	address := unused()
-	must(0, p.ServeDNS(t.Context(), address, func() []string { return []string{upstream.String()} }))
+	defer must(p.serveDNS(t.Context(), address, func() []string { return []string{upstream.String()} }))()
 	for _, network := range []string{"udp", "tcp"} {
 		resolver := net.Resolver{PreferGo: true, Dial: func(context.Context, string, string) (net.Conn, error) { return net.Dial(network, address.String()) }}
 		for name, want := range map[string]string{"Web.svc.keel.": "[10.79.0.9]", "db.svc.keel.": "no such host", "example.org.": "server misbehaving"} {
@@ -81,4 +82,47 @@ func TestDNS(t *testing.T) {
 			}
 		}
 	}
+}
+
+func web(vip netip.AddrPort, replicas ...netip.AddrPort) Config {
+	return Config{Services: map[string]clusterapi.Endpoints{"web": {VIP: vip, Replicas: replicas}}}
+}
+
+func connect(t *testing.T, vip netip.AddrPort) *net.TCPConn {
+	conn := must(net.DialTCP("tcp4", nil, net.TCPAddrFromAddrPort(vip)))
+	t.Cleanup(func() { _ = conn.Close() })
+	return must(conn, conn.SetDeadline(time.Now().Add(time.Minute)))
+}
+
+func TestProcess_keepsConnectionsAcrossAnUpgrade(t *testing.T) {
+	vip, exited, starts := unused(), make(chan error, 3), 0
+	p := Process{Socket: t.TempDir() + "/s", Output: func() string { return "" }}
+	p.Start = func(ctx context.Context) error {
+		starts++
+		go func(p Process) {
+			exited <- Run(ctx, p.Socket, p.Version, func() (net.Listener, error) { return net.Listen("unix", p.Socket) })
+		}(p)
+		return nil
+	}
+	finish := func(conn *net.TCPConn) string { return string(must(io.ReadAll(must(conn, conn.CloseWrite())))) }
+	var open []*net.TCPConn
+	for i, version := range []string{"v1", "v1", "v2"} {
+		p.Version = version
+		if problems := must(p.Update(t.Context(), web(vip, replica(t, strconv.Itoa(i))))); len(problems) > 0 {
+			t.Fatal(problems)
+		}
+		open = append(open, connect(t, vip))
+		if got := finish(connect(t, vip)); got != strconv.Itoa(i) {
+			t.Errorf("configuration %d: reached %q", i, got)
+		}
+	}
+	if p.Stop(t.Context()); starts != 2 || len(exited) > 0 {
+		t.Fatalf("%d processes started and %d exited, want 2 and 0", starts, len(exited))
+	}
+	for i, conn := range open {
+		if finish(conn) == "" {
+			t.Errorf("connection %d was dropped", i)
+		}
+	}
+	must(0, errors.Join(<-exited, <-exited))
 }

@@ -11,7 +11,7 @@ fails() { # fails TEXT COMMAND...
 	cat out
 	grep -q "$text" out
 }
-on_a() { env -u KEEL_CONTEXT keel "$@" --socket a/socket/agent; }
+on_a() { env -u KEEL_CONTEXT KEEL_SOCKET=a/socket/agent keel "$@"; }
 spec='image: base/app, command: [/app], resources: {cpu: 0.1, memory: 8M}, restartPolicy: Always'
 jail() { echo "{apiVersion: keel/v1, kind: Jail, metadata: {name: $1}, spec: {$spec, ${2:-}}}" >"$1.yaml"; }
 jail db 'volumes: [{name: data, mountPath: /data, size: 1M}]'
@@ -38,6 +38,8 @@ keel apply -f web.yaml --wait
 keel diff -f web.yaml -f db.yaml
 keel apply -f db.yaml | grep unchanged
 keel logs db | grep started
+test "$(for _ in 1 2; do on_a exec db -- /connect web:80 </dev/null; done | sort -u | grep -c '^10.78')" = 2
+fails 'no such host' on_a exec db -- /connect other:80 </dev/null
 on_a apply -f local.yaml
 fails 'another owner' on_a apply -f db.yaml
 fails 'belongs to the cluster' on_a delete jail/db
@@ -50,7 +52,15 @@ keel delete-volume data --yes
 keel apply -f db.yaml --wait
 keel get volumes | grep 'data  *b'
 keel uncordon a
-keel delete service/web
+jail web
+keel apply -f web.yaml --wait
+fails ambiguous keel delete web
+keel delete jail/web
+keel delete web | grep service/web
+
+token=$(keel cluster token --role operator)
+keel delete token "$(keel get tokens | awk '/operator/ {print $1}')"
+fails invalid keel cluster login eve --context eve.json --join "$server" --token "$token"
 
 keel cluster login bob --context bob.json --join "$server" --token "$(keel cluster token --role viewer)"
 keel get jails --node a --context bob.json | grep local
@@ -71,5 +81,5 @@ await 'keel get nodes a | grep Held'
 on_a get jail/late
 keel cluster accept a
 await '! on_a get jail/late'
-on_a get jail/local
+on_a delete local
 keel apply -f db.yaml --wait | grep unchanged

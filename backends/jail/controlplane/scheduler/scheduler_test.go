@@ -200,3 +200,17 @@ func TestJoin_usedTokenCannotRestoreRevokedKey(t *testing.T) {
 	contains(t, join("b"), "is revoked")
 	contains(t, join("a"), "used")
 }
+
+func TestRevoke_includesTheTokensOfAnOperator(t *testing.T) {
+	s, request := simulate(0), clusterapi.TokenRequest{Role: clusterapi.RoleOperator, TTL: time.Hour}
+	for _, name := range []string{"alice", "mallory"} {
+		s.SetIdentity(clusterapi.Identity{Name: name})
+		must(0, s.AddToken(name, name, request, time.Now()))
+	}
+	must(s.Revoke("mallory"))
+	contains(t, s.AddToken("late", "mallory", request, time.Now()), "is revoked")
+	s.reconcile()
+	if s.restart(); len(s.Tokens()) != 1 || s.Tokens()[0].CreatedBy != "alice" {
+		t.Errorf("got %v", s.Tokens())
+	}
+}

@@ -4,13 +4,10 @@ import (
 	"bytes"
 	"context"
 	"errors"
-	"net"
 	"os"
-	"os/exec"
 	"reflect"
 	"strconv"
 	"testing"
-	"time"
 
 	"github.com/tlspu/keel/test/parts"
 )
@@ -22,31 +19,13 @@ func must[T any](value T, err error) T {
 	return value
 }
 
-func startEtcd(t *testing.T) string {
-	parts.Need(t, "etcd")
-	l := must(net.Listen("tcp", "127.0.0.1:0"))
-	endpoint := "http://" + l.Addr().String()
-	cmd := exec.CommandContext(t.Context(), parts.Path("etcd"), "--data-dir", t.TempDir(),
-		"--listen-client-urls", endpoint, "--advertise-client-urls", endpoint, "--listen-peer-urls", "http://127.0.0.1:0")
-	if err := errors.Join(l.Close(), cmd.Start()); err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { _ = cmd.Wait() })
-	s := must(OpenEtcd([]string{endpoint}, "/probe", nil))
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-	defer cancel()
-	must(s.(etcdStore).client.Get(ctx, "ready"))
-	_ = s.Close()
-	return endpoint
-}
-
 func TestContract(t *testing.T) {
 	t.Run("bolt", func(t *testing.T) {
 		path := t.TempDir() + "/db"
 		contract(t, func() Store { return must(OpenBolt(path)) })
 	})
 	t.Run("etcd", func(t *testing.T) {
-		endpoint := startEtcd(t)
+		endpoint := parts.StartEtcd(t)
 		contract(t, func() Store { return must(OpenEtcd([]string{endpoint}, "/keel", nil)) })
 	})
 }

@@ -23,8 +23,12 @@ default       192.0.2.254  UGS    1      1500  em0
 10.78.4.0/24  192.0.2.4    UGS    5      1500  em0
 `))
 	want := "[[/sbin/ifconfig keel0 inet 10.79.0.9 -alias] [/sbin/ifconfig keel0 inet 10.79.0.1/32 alias] " +
-		"[/sbin/route -n delete -net 10.78.3.0/24 192.0.2.33] [/sbin/route -n add -proto1 -net 10.78.3.0/24 192.0.2.3]]"
+		"[/sbin/route -n delete -net 10.78.3.0/24 192.0.2.33] [/sbin/route -n add -proto1 -net 10.78.3.0/24 192.0.2.3]] <nil>"
 	if got != want {
 		t.Errorf("got  %s\nwant %s", got, want)
+	}
+	c.VIPs = nil
+	if commands, err := clusterCommands(c, nil, "10.78.2.0/24 192.0.2.9 UGS\n10.78.3.0/24 192.0.2.3 UGS1"); err == nil || len(commands) > 0 {
+		t.Errorf("with a foreign route: got %v, %v", commands, err)
 	}
 }

@@ -5,10 +5,12 @@ import (
 	"context"
 	"fmt"
 	"maps"
+	"math"
 	"net/netip"
 	"slices"
 
 	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
 
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/backends/jail/driver"
@@ -39,6 +41,11 @@ func (n network) configureCluster(ctx context.Context, c driver.Cluster, address
 	if err != nil {
 		return fmt.Errorf("set virtual IPs: %w", err)
 	}
+	// Subnets without a live node must not follow the default route, in either direction.
+	fallback := &netlink.Route{Dst: toAddr(c.Jails).IPNet, Type: unix.RTN_UNREACHABLE, Priority: math.MaxInt32, Protocol: routeProtocol}
+	if err := netlink.RouteReplace(fallback); err != nil {
+		return fmt.Errorf("add route to %s: %w", c.Jails, err)
+	}
 	routes, err := dump(func() ([]netlink.Route, error) {
 		return netlink.RouteListFiltered(netlink.FAMILY_V4, &netlink.Route{Protocol: routeProtocol}, netlink.RT_FILTER_PROTOCOL)
 	})
@@ -49,7 +56,7 @@ func (n network) configureCluster(ctx context.Context, c driver.Cluster, address
 	for _, r := range routes {
 		if subnet, _ := netip.ParsePrefix(r.Dst.String()); missing[subnet].String() == r.Gw.String() {
 			delete(missing, subnet)
-		} else if c.Jails.Contains(subnet.Addr()) {
+		} else if c.Jails.Contains(subnet.Addr()) && r.Type != fallback.Type {
 			err = cmp.Or(err, netlink.RouteDel(&r))
 		}
 	}

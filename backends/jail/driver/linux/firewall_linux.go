@@ -157,7 +157,9 @@ func (f firewall) load() error {
 		forward(matchMeta(expr.MetaKeyIIFNAME, name), matchMeta(expr.MetaKeyOIFNAME, name), accept)
 	}
 	if f.Cluster.IsValid() {
-		forward(matchSource(f.Cluster), matchSubnet(destinationOffset, f.Cluster), accept)
+		// The source must be routed through the interface that the packet came from.
+		reversePath := matchFrom(&expr.Fib{Register: 1, FlagSADDR: true, FlagIIF: true, ResultOIF: true, FlagPRESENT: true}, []byte{1})
+		forward(matchSource(f.Cluster), matchSubnet(destinationOffset, f.Cluster), reversePath, accept)
 		input := chain("input", nftables.ChainTypeFilter, nftables.ChainHookInput, nftables.ChainPriorityFilter)
 		input(matchMeta(expr.MetaKeyIIFNAME, []byte(apijail.DefaultBridge+"\x00")), accept)
 		input(matchMeta(expr.MetaKeyIIFNAME, []byte("lo\x00")), accept)

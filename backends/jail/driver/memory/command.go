@@ -76,7 +76,8 @@ func (j jails) Stop(ctx context.Context, name string) error {
 const terminated = 128 + 15
 
 // Exec copies the input to the output, writes the name of the user to the error output,
-// and ends as c says: at once with status 0, unless it is the command /exit.
+// and ends as c says: at once with status 0, unless it is the command /exit. The command
+// "/connect SERVICE:PORT" instead prints the address of the replica that it reaches.
 func (j jails) Exec(ctx context.Context, name string, c driver.Command, s command.Streams) (status int, err error) {
 	err = j.m.read(ctx, "exec", func(state *state) error {
 		if _, ok := state.Jails[name]; !ok {
@@ -89,6 +90,13 @@ func (j jails) Exec(ctx context.Context, name string, c driver.Command, s comman
 	}
 	if s.Terminal != nil {
 		s.Err = s.Out
+	}
+	if len(c.Argv) == 2 && c.Argv[0] == "/connect" {
+		if failed := (network(j)).connect(ctx, c.Argv[1], s.Out); failed != nil {
+			_, err = fmt.Fprintln(s.Err, failed)
+			return 1, err
+		}
+		return 0, nil
 	}
 	if s.In != nil {
 		if _, err := io.Copy(s.Out, s.In); err != nil {

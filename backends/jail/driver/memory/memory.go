@@ -24,6 +24,8 @@ type Host struct {
 	state  state
 	faults func(op, object string) Fault
 	failed map[[2]string]error // see Fail
+
+	listeners sync.Map // loopback address by simulated address
 }
 
 // state is the content of a snapshot.
@@ -40,8 +42,9 @@ type state struct {
 	Links     map[string]driver.Link
 	Ports     map[string][]apijail.Port
 	Host      map[string][]netip.Prefix
-	Dying     time.Duration // see SetDyingTime
-	Foreign   []string      // links that are not Keel's
+	Cluster   driver.Cluster `json:",omitzero"`
+	Dying     time.Duration  // see SetDyingTime
+	Foreign   []string       // links that are not Keel's
 }
 
 type dataset struct {
@@ -68,9 +71,12 @@ func New(now func() time.Time) *Host {
 
 // Driver returns the facilities of the machine.
 func (m *Host) Driver() driver.Driver {
-	return driver.Driver{Jails: jails{m}, Datasets: datasets{m}, Mounts: mounts{m}, Network: network{m}, NewImage: func(image, _ string) string {
-		return "run keel jail-agent memory image " + image + ", with the --state-dir of the agent"
-	}}
+	return driver.Driver{
+		Jails: jails{m}, Datasets: datasets{m}, Mounts: mounts{m}, Network: network{m}, Sockets: network{m}, ConfigureCluster: network{m}.configureCluster,
+		NewImage: func(image, _ string) string {
+			return "run keel jail-agent memory image " + image + ", with the --state-dir of the agent"
+		},
+	}
 }
 
 // read runs f for an operation that changes nothing.
@@ -212,7 +218,7 @@ func (m *Host) Reboot(ctx context.Context) error {
 		clear(s.Bridges)
 		clear(s.Links)
 		clear(s.Ports)
-		s.Mounts, s.Foreign = nil, nil
+		s.Mounts, s.Foreign, s.Cluster = nil, nil, driver.Cluster{}
 		for _, d := range s.Datasets {
 			d.Busy = false
 		}

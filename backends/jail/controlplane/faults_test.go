@@ -1,0 +1,146 @@
+package controlplane
+
+import (
+	"bufio"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/tlspu/keel/api/clusterapi"
+	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/backends/jail/controlplane/scheduler"
+	"github.com/tlspu/keel/core/plugin"
+	"github.com/tlspu/keel/test/parts"
+)
+
+func (f *fixture) put(name string) error {
+	return f.operator.Call(f.Context(), jailapi.PutJail, name, jailDoc(name, ""), new(any))
+}
+
+func (f *fixture) jails() (all []jailapi.JailStatus) {
+	f.eventually(func() error { return f.operator.Call(f.Context(), jailapi.GetJails, "", nil, &all) })
+	return all
+}
+
+// addNode returns the heartbeat of a live node x, which responds with its number of jails.
+func (f *fixture) addNode() (beat func() int) {
+	client := f.client(f.enrol("node", "x"))
+	beat = func() int {
+		u := clusterapi.Update{Assignments: new(clusterapi.Assignments)}
+		r := &clusterapi.Report{Images: []string{"base/app"}, Capacity: clusterapi.Resources{CPU: 1600, Memory: 16 << 30}}
+		must(0, client.Call(f.Context(), clusterapi.PostHeartbeat, "x", clusterapi.Heartbeat{Address: nodeAddress, Report: r}, &u))
+		return len(u.Assignments.Jails)
+	}
+	beat()
+	f.eventually(func() error { return f.metric(`keel_cluster_nodes{status="Alive"} 1`) })
+	return beat
+}
+
+func (f *fixture) metric(line string) error {
+	w := httptest.NewRecorder()
+	f.metrics.ServeHTTP(w, httptest.NewRequest(http.MethodGet, "/metrics", nil))
+	if !strings.Contains(w.Body.String(), line+"\n") {
+		return fmt.Errorf("the metrics lack %s", line)
+	}
+	return nil
+}
+
+func TestMetrics(t *testing.T) {
+	f := start(t)
+	must(0, f.put("app"))
+	for _, line := range []string{
+		`keel_cluster_leader 1`, `keel_cluster_jails{ready="false"} 1`, `keel_cluster_request_duration_seconds_count{code="202",route="PUT /jails/{name}"} 1`,
+	} {
+		f.eventually(func() error { return f.metric(line) })
+	}
+	f.full.Store(true)
+	_ = f.put("lost")
+	f.eventually(func() error { return f.metric("keel_cluster_leader 0") })
+}
+
+func TestHeartbeat_waitsForNothingAndRevealsOnlyDurableState(t *testing.T) {
+	f := start(t)
+	beat, term := f.addNode(), f.term.Load()
+	term.commitMu.Lock()
+	term.peek(func(c *scheduler.Cluster) {
+		must(c.ApplyJail(new(jailDoc("app", "")), clusterapi.Image{}, "x", false))
+		beat()
+	})
+	for began := time.Now(); time.Since(began) < 5*f.config.HeartbeatInterval && !t.Failed(); {
+		if beat() != 0 {
+			t.Error("the node got a placement before it was committed")
+		}
+	}
+	term.commitMu.Unlock()
+	f.eventually(func() error {
+		if beat() == 0 {
+			return errors.New("the placement was not delivered")
+		}
+		return nil
+	})
+}
+
+func TestClockJump_leavesNodesAlive(t *testing.T) {
+	f := start(t)
+	beat := f.addNode()
+	for i, jump := range []time.Duration{20 * 24 * time.Hour, -20 * 24 * time.Hour} {
+		f.skew.Store(int64(jump))
+		f.term.Load().peek(func(c *scheduler.Cluster) { c.Tick(0) })
+		must(0, f.put(fmt.Sprint("app", i)))
+		if j := f.jails()[i]; j.Node != "x" {
+			t.Errorf("after a jump of %s: %s", jump, j.Message)
+		}
+		beat()
+	}
+}
+
+func TestConnectionFlood_keepsNodesConnected(t *testing.T) {
+	f := start(t, func(s *settings) { s.MaxConnections = 8 })
+	address := f.settings.Advertise[0]
+	node := must(tls.Dial("tcp", address, f.enrol("node", "x").ClientTLS(clusterapi.RoleControlPlane, clusterapi.ServerName)))
+	renew := func() {
+		must(io.WriteString(node, "POST /renew HTTP/1.1\r\nHost: api\r\n\r\n"))
+		must(0, must(http.ReadResponse(bufio.NewReader(node), nil)).Body.Close())
+	}
+	renew()
+	var flood []net.Conn
+	for range 40 {
+		flood = append(flood, must(net.Dial("tcp", address)))
+	}
+	must(0, flood[20].SetDeadline(time.Now().Add(4*time.Second))) // before the handshake times out
+	must(io.ReadAll(flood[20]))
+	renew()
+	must(0, f.put("app"))
+	for _, conn := range append(flood, node) {
+		_ = conn.Close()
+	}
+}
+
+func TestSnapshot_movesBetweenStores(t *testing.T) {
+	etcd := storeSettings{StateDir: t.TempDir(), Store: "etcd", EtcdPrefix: "/keel", EtcdEndpoints: []string{parts.StartEtcd(t)}}
+	f := start(t)
+	user, path := f.enrol("operator", "alice"), t.TempDir()+"/snapshot"
+	for i := range 130 { // more than one etcd transaction
+		must(0, f.put(fmt.Sprint("app", i)))
+	}
+	for _, to := range []storeSettings{etcd, {StateDir: t.TempDir(), Store: "bolt"}} {
+		must(0, os.WriteFile(path, must(f.term.Load().snapshot()), 0o600))
+		env := plugin.Env{Args: []string{path}, Out: io.Discard}
+		must(0, restore(t.Context(), env, to))
+		if err := restore(t.Context(), env, to); !strings.Contains(fmt.Sprint(err), "not empty") {
+			t.Errorf("restoring twice into %s: %v", to.Store, err)
+		}
+		f = start(t, func(s *settings) { s.storeSettings = to })
+		if f.operator = f.client(user); len(f.jails()) != 130 {
+			t.Errorf("%s has %d jails", to.Store, len(f.jails()))
+		}
+	}
+}

@@ -1,0 +1,81 @@
+package daemon
+
+import (
+	"container/list"
+	"context"
+	"crypto/tls"
+	"net"
+	"net/http"
+	"sync"
+)
+
+// A limitListener has a maximum number of connections: one more closes the oldest that is not
+// authenticated. Otherwise a client with many idle connections could lock out probes and nodes.
+// A quarter of the limit is reserved for new connections, so that they have time to authenticate.
+type limitListener struct {
+	net.Listener
+	maxConns int
+
+	mu                       sync.Mutex
+	anonymous, authenticated list.List // of *limitConn, oldest first
+}
+
+func (l *limitListener) Accept() (net.Conn, error) {
+	conn, err := l.Listener.Accept()
+	if err != nil {
+		return nil, err
+	}
+	c := &limitConn{Conn: conn, listener: l, queue: &l.anonymous}
+	var oldest *limitConn
+	l.mu.Lock()
+	if c.element = l.anonymous.PushBack(c); l.anonymous.Len()+l.authenticated.Len() > l.maxConns {
+		oldest = l.anonymous.Front().Value.(*limitConn)
+	}
+	l.mu.Unlock()
+	if oldest != nil {
+		_ = oldest.Close() // its client sees it
+	}
+	return c, nil
+}
+
+// A limitConn is a counted connection.
+type limitConn struct {
+	net.Conn
+	listener *limitListener
+	queue    *list.List // nil once closed
+	element  *list.Element
+}
+
+func (c *limitConn) Close() error {
+	c.listener.mu.Lock()
+	if c.queue != nil {
+		c.queue.Remove(c.element)
+		c.queue = nil
+	}
+	c.listener.mu.Unlock()
+	return c.Conn.Close()
+}
+
+type connKey struct{}
+
+func withConn(ctx context.Context, conn net.Conn) context.Context {
+	if secure, ok := conn.(*tls.Conn); ok {
+		conn = secure.NetConn()
+	}
+	return context.WithValue(ctx, connKey{}, conn)
+}
+
+// MarkAuthenticated protects the connection of a request from being closed for a new one.
+func MarkAuthenticated(r *http.Request) {
+	c, ok := r.Context().Value(connKey{}).(*limitConn)
+	if !ok {
+		return
+	}
+	l := c.listener
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if c.queue == &l.anonymous && l.authenticated.Len() < l.maxConns*3/4 {
+		l.anonymous.Remove(c.element)
+		c.queue, c.element = &l.authenticated, l.authenticated.PushBack(c)
+	}
+}
