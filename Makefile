@@ -84,7 +84,8 @@ bench: build ## compare Keel with other programs, measure it with an API server,
 	$(GO) run ./test/bench
 	$(GO) test -run '^$$' -bench . -benchtime 1x -timeout 0 ./test/bench/host
 	$(GO) test -run '^$$' -bench . -benchtime 1x -timeout 0 ./test/bench/kube
-	$(GO) test -run '^$$' -bench . -benchtime 1x -timeout 0 ./test/jails ./backends/jail/controlplane
+	$(GO) test -run '^$$' -bench . -benchtime 1x -timeout 0 ./test/jails
+	$(GO) test -run '^$$' -bench . -benchtime 1x -timeout 0 ./test/bench/cluster
 
 dist: ## dist/keel-VERSION-OS-ARCH for linux and freebsd on amd64 and arm64, packages for freebsd, and SHA256SUMS
 	rm -rf dist

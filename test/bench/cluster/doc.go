@@ -1,0 +1,2 @@
+// Package cluster measures the jail control plane and the service proxy, beside Nomad and HAProxy.
+package cluster

@@ -1,0 +1,236 @@
+package cluster
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/netip"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/tlspu/keel/api/clusterapi"
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/backends/jail/clusterclient"
+	"github.com/tlspu/keel/core/pki"
+	"github.com/tlspu/keel/test/parts"
+)
+
+// A fleet is a real control plane with simulated nodes. Each has its own certificate and connection.
+type fleet struct {
+	process
+	b        *testing.B
+	operator *clusterclient.Client
+	nodes    []*node
+	running  atomic.Int64 // jails
+
+	// Until measuring starts, nodes share the network that any of them has received. Sending each
+	// the whole table would only make the set-up slow.
+	measuring   atomic.Bool
+	networkHash atomic.Value
+
+	mu        sync.Mutex
+	latencies []float64 // milliseconds
+}
+
+type node struct {
+	name      string
+	subnet    netip.Prefix
+	client    *clusterclient.Client
+	flap      atomic.Bool // one jail changes its readiness
+	heartbeat clusterapi.Heartbeat
+	report    clusterapi.Report
+	reports   int
+}
+
+const heartbeatInterval = 2 * time.Second
+
+// inParallel calls f with 0 to n-1.
+func inParallel(n int, f func(int)) {
+	const workers = 32
+	var all sync.WaitGroup
+	for worker := range workers {
+		all.Go(func() {
+			for i := worker; i < n; i += workers {
+				f(i)
+			}
+		})
+	}
+	all.Wait()
+}
+
+func startFleet(b *testing.B, size int) *fleet {
+	dir, ctx := b.TempDir(), b.Context()
+	f := &fleet{b: b, nodes: make([]*node, size)}
+	f.networkHash.Store("")
+	f.process = start(b, parts.Keel(b)+"/keel", "controlplane", "--backend=jail", "--state-dir", dir, "--addr=127.0.0.1:0",
+		"--metrics-addr=0", "--health-addr=0", "--cluster-cidr=10.0.0.0/8", "--node-timeout=10m", "--log-level=warn")
+	var saved clusterclient.Context
+	await(b, "the control plane", 10*time.Millisecond, func() bool {
+		saved, _ = clusterclient.Load(dir + "/operator.json")
+		return saved.Name != ""
+	})
+	f.operator = clusterclient.New(saved, "", time.Minute)
+	inParallel(size, func(i int) {
+		n, own := &node{name: fmt.Sprint("node-", i)}, saved
+		own.Key, n.heartbeat.Address = pki.NewKey(), netip.MustParseAddrPort(fmt.Sprintf("172.16.%d.%d:7621", i/256, i%256))
+		var token string
+		var grant clusterapi.Grant
+		must(0, f.operator.Call(ctx, clusterapi.CreateToken, "", clusterapi.TokenRequest{Role: clusterapi.RoleNode, TTL: time.Hour}, &token))
+		_, secret, _ := strings.Cut(token, ".")
+		must(0, f.operator.Call(ctx, clusterapi.Join, "", clusterapi.JoinRequest{Secret: secret, Name: n.name, PublicKey: own.PublicKey(), Address: n.heartbeat.Address}, &grant))
+		own.Certificate, n.subnet = grant.Certificate, grant.Subnet
+		n.client, f.nodes[i] = clusterclient.New(own, "", time.Minute), n
+		n.report = clusterapi.Report{Images: []string{"base/app"}, Capacity: clusterapi.Resources{CPU: 12800, Memory: 1 << 40}, Jails: map[string]clusterapi.JailState{}}
+	})
+	var beating sync.WaitGroup
+	b.Cleanup(beating.Wait)
+	epoch := time.Now()
+	inParallel(size, func(i int) {
+		n, phase := f.nodes[i], epoch.Add(-heartbeatInterval*time.Duration(i)/time.Duration(size))
+		n.queue(n.report)
+		must(0, f.beat(n))
+		beating.Go(func() {
+			defer n.client.Close()
+			for ctx.Err() == nil {
+				<-time.After(heartbeatInterval - time.Since(phase)%heartbeatInterval)
+				if err := f.beat(n); err != nil && ctx.Err() == nil && f.measuring.Load() {
+					b.Error(err)
+				}
+			}
+		})
+	})
+	return f
+}
+
+// queue sends a report with the next heartbeat.
+func (n *node) queue(r clusterapi.Report) {
+	n.reports++
+	n.heartbeat.Report, n.heartbeat.ReportBase, n.heartbeat.ReportHash = &r, n.heartbeat.ReportHash, fmt.Sprintf("%064d", n.reports)
+}
+
+func (f *fleet) beat(n *node) error {
+	measuring := f.measuring.Load()
+	if !measuring {
+		n.heartbeat.NetworkHash = f.networkHash.Load().(string)
+	}
+	began := time.Now()
+	res, err := n.client.Do(f.b.Context(), http.MethodPost, "/nodes/"+n.name+"/heartbeat", n.heartbeat)
+	if err != nil {
+		return err
+	}
+	if res.StatusCode != http.StatusOK {
+		return clusterclient.ReadError(res)
+	}
+	data, err := io.ReadAll(res.Body)
+	if err := errors.Join(err, res.Body.Close()); err != nil {
+		return err
+	}
+	if measuring {
+		f.mu.Lock()
+		f.latencies = append(f.latencies, time.Since(began).Seconds()*1000)
+		f.mu.Unlock()
+	}
+	// The nodes share the machine with the control plane, so they only decode the network's version.
+	if head, network, ok := bytes.Cut(data, []byte(`,"network":`)); ok {
+		version := network[bytes.Index(network, []byte(`"hash":`)):bytes.Index(network, []byte(`,"clusterCIDR"`))]
+		data = fmt.Appendf(nil, `%s,"network":{%s}}`, head, version)
+	}
+	var u clusterapi.Update
+	must(0, json.Unmarshal(data, &u))
+	if u.Network != nil {
+		n.heartbeat.Network, n.heartbeat.NetworkHash = u.Network.Position, u.Network.Hash
+		f.networkHash.Store(u.Network.Hash)
+	}
+	before := len(n.report.Jails)
+	n.act(u)
+	f.running.Add(int64(len(n.report.Jails) - before))
+	return nil
+}
+
+// act starts the assigned jails at once, and reports what has changed.
+func (n *node) act(u clusterapi.Update) {
+	changed := map[string]clusterapi.JailState{}
+	if a := u.Assignments; a != nil {
+		n.heartbeat.Assignments, n.report.Synced = a.Position, a.Position
+		for name, assigned := range a.Jails {
+			address := n.subnet.Addr().As4()
+			address[3] = byte(2 + len(n.report.Jails))
+			changed[name] = clusterapi.JailState{Generation: assigned.Generation, Status: jailapi.JailStatus{
+				Name: name, Phase: jailapi.Running, Running: true, Ready: true, StartedAt: new(time.Now()), Address: netip.AddrFrom4(address).String(),
+			}}
+			n.report.Jails[name] = changed[name]
+		}
+	}
+	for name, j := range n.report.Jails {
+		if !n.flap.Swap(false) {
+			break
+		}
+		j.Status.Ready = !j.Status.Ready
+		n.report.Jails[name], changed[name] = j, j
+	}
+	if n.heartbeat.Report = nil; u.NeedReport {
+		n.queue(n.report)
+	} else if len(changed) > 0 {
+		delta := n.report
+		delta.Jails, delta.Delta = changed, new(clusterapi.Delta)
+		n.queue(delta)
+	}
+}
+
+// apply stores a service with 100 replicas.
+func (f *fleet) apply(name string) {
+	must(0, f.operator.Call(f.b.Context(), clusterapi.PutService, name, apijail.Service{
+		APIVersion: apijail.APIVersion, Kind: apijail.ServiceKind, Metadata: apijail.Metadata{Name: name},
+		Spec: apijail.ServiceSpec{Replicas: 100, Port: 80, Template: apijail.Template{
+			Image: "base/app", Command: []string{"/app"}, Resources: apijail.Resources{CPU: "0.5", Memory: "64M"}, RestartPolicy: apijail.Always,
+		}},
+	}, new(any)))
+}
+
+// awaitPlaced waits for the last replica. The API only reveals durable state.
+func (f *fleet) awaitPlaced(name string) {
+	await(f.b, name, time.Millisecond, func() bool {
+		var s jailapi.JailStatus
+		return f.operator.Call(f.b.Context(), jailapi.GetJail, name+"-99", nil, &s) == nil && s.Node != ""
+	})
+}
+
+// BenchmarkScale places 100,000 replicas, and then measures 10 s in which 100 change their readiness.
+func BenchmarkScale(b *testing.B) {
+	const services, jails = 1000, 100000
+	for _, size := range []int{1000, 10000} {
+		b.Run(fmt.Sprint(size, "nodes"), func(b *testing.B) {
+			f := startFleet(b, size)
+			began, cpu := time.Now(), f.cpu()
+			inParallel(services, func(i int) { f.apply(fmt.Sprint("s", i)) })
+			inParallel(services, func(i int) { f.awaitPlaced(fmt.Sprint("s", i)) })
+			b.ReportMetric(jails/time.Since(began).Seconds(), "placements/s")
+			b.ReportMetric(jails/(f.cpu()-cpu), "placements/CPU-s")
+			await(b, "all replicas", time.Second, func() bool {
+				var all []clusterapi.Service
+				return f.running.Load() == jails && f.operator.Call(b.Context(), clusterapi.GetServices, "", nil, &all) == nil &&
+					!slices.ContainsFunc(all, func(s clusterapi.Service) bool { return !s.Converged })
+			})
+			f.measuring.Store(true)
+			began, cpu = time.Now(), f.cpu()
+			for i := range 100 {
+				f.nodes[i*7919%size].flap.Store(true)
+				<-time.After(time.Until(began.Add(time.Duration(i+1) * 100 * time.Millisecond)))
+			}
+			f.mu.Lock()
+			defer f.mu.Unlock()
+			b.ReportMetric((f.cpu()-cpu)/time.Since(began).Seconds(), "cores")
+			b.ReportMetric(float64(len(f.latencies))/time.Since(began).Seconds(), "heartbeats/s")
+			b.ReportMetric(quantile(f.latencies, 0.99), "p99-ms")
+			b.ReportMetric(f.peakMiB(), "peak-MiB")
+		})
+	}
+}
