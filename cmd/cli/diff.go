@@ -45,7 +45,8 @@ func (a *app) diffCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "diff [-f FILE|DIR|-] [--spec FILE] [flags]",
 		Short: "Report drift between a host and its desired state",
-		Long: `Report drift between a host and its desired state. Nothing is modified.
+		Long: `Report drift between a host and its desired state. Nothing is modified,
+but the "unless" scripts of command resources are run.
 
 Each field is "same", "drift", "unknown" (it could not be read), "not compared"
 or "not declared". Text files that drifted are shown as a unified diff.

@@ -15,10 +15,13 @@ import (
 	"github.com/tlspu/keel/backends/kubernetes/nodeconfig"
 	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/core/plugin"
+	"github.com/tlspu/keel/plugins/download"
 	"github.com/tlspu/keel/plugins/file"
 	"github.com/tlspu/keel/plugins/kernel"
+	"github.com/tlspu/keel/plugins/mount"
 	"github.com/tlspu/keel/plugins/packages"
 	"github.com/tlspu/keel/plugins/service"
+	"github.com/tlspu/keel/plugins/shell"
 	"github.com/tlspu/keel/plugins/user"
 )
 
@@ -53,7 +56,8 @@ func handlers() *plugin.Registry[handler.Handler] {
 	for _, h := range []handler.Handler{
 		file.New(), file.NewLine(), file.NewBlock(), file.Link{}, file.NewDirectory(pkgs.Unowned),
 		kernel.Kmod{}, kernel.Sysctl{},
-		pkgs, service.New(), user.Handler{},
+		pkgs, service.New(), user.Handler{}, user.Group{},
+		shell.New(), download.New(), mount.Handler{}, mount.Swap{},
 	} {
 		r.Register(h.Name(), h)
 	}

@@ -23,17 +23,16 @@ func (Block) Name() string { return "block" }
 
 // Params lists the parameters.
 func (Block) Params() []handler.Param {
-	return []handler.Param{
+	return append([]handler.Param{
 		{Name: "path", Kind: "path", Required: true,
-			Help: `The file, which must exist. A symlink is followed.`},
+			Help: `The file, which must exist unless create is set. A symlink is followed.`},
 		{Name: "content", Kind: "text",
 			Help: `The lines between the markers. A last newline makes no difference. Required, unless the block is absent.`},
 		{Name: "marker", Kind: "string", Default: defaultMarker,
 			Help: `The line before the block, with BEGIN in the place of {mark}, and after it, with END. It must be a comment in this file. Each block of a file needs its own.`},
 		{Name: "ensure", Kind: "enum:present|absent", Default: "present",
 			Help: `Whether the block exists. With absent its markers are removed too.`},
-		validateParam(),
-	}
+	}, partParams()...)
 }
 
 // Claims returns a part of the file: the block with this marker.
@@ -43,8 +42,9 @@ func (Block) Claims(params map[string]string) []string {
 
 // block is the declared block: its lines with both markers.
 type block struct {
-	lines  []string
-	absent bool
+	lines    []string
+	absent   bool
+	position position
 }
 
 func readBlock(p *params) (filePart, error) {
@@ -62,7 +62,7 @@ func readBlock(p *params) (filePart, error) {
 			p.Fail("marker", `%s has no {mark}, which becomes BEGIN and END: write a comment such as "# {mark} proxy"`, p.Show(v))
 		}
 	}
-	b := block{absent: w.absent, lines: []string{strings.ReplaceAll(marker, "{mark}", "BEGIN")}}
+	b := block{absent: w.absent, position: p.position(), lines: []string{strings.ReplaceAll(marker, "{mark}", "BEGIN")}}
 	end := strings.ReplaceAll(marker, "{mark}", "END")
 	for l := range strings.Lines(content) {
 		l = strings.TrimSuffix(l, "\n")
@@ -74,7 +74,7 @@ func readBlock(p *params) (filePart, error) {
 	}
 	b.lines = append(b.lines, end)
 	p.validate(&w)
-	return filePart{desired: w, part: b, sensitive: p.Sensitive}, p.Err()
+	return filePart{desired: w, part: b, sensitive: p.Sensitive, create: p.Flag("create")}, p.Err()
 }
 
 func (b block) declared() (name, value string) {
@@ -88,7 +88,7 @@ func (b block) edit(t text) (edited text, at []int, err error) {
 	case len(at) == 0 && b.absent:
 		return t, nil, nil
 	case len(at) == 0:
-		return t.insert(len(t), b.lines...), nil, nil
+		return t.insert(b.position.index(t), b.lines...), nil, nil
 	case len(at) != 2 || t[at[0]].text != begin || t[at[1]].text != end:
 		return nil, at, fmt.Errorf("the markers in %s must be one BEGIN and one END after it: correct them by hand", lineNumbers(at))
 	case b.absent:

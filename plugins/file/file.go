@@ -34,7 +34,7 @@ func (Handler) Params() []handler.Param {
 		{Name: "path", Kind: "path", Required: true,
 			Help: `A clean absolute path, shorter than 4096 bytes.`},
 		{Name: "content", Kind: "text",
-			Help: `The file's exact content: no newline is added or removed, and "" makes an empty file. A present file needs either content or contentBase64, an absent one takes neither.`},
+			Help: `The file's exact content: no newline is added or removed, and "" makes an empty file. Without content and contentBase64, only the mode, owner and group of an existing file are managed.`},
 		{Name: "contentBase64", Kind: "text",
 			Help: `The content in base64 (standard alphabet, with padding), for bytes that YAML cannot hold.`},
 		{Name: "mode", Kind: "mode",
@@ -52,8 +52,11 @@ func (Handler) Params() []handler.Param {
 }
 
 // Claims returns the path. If symlinks are followed, it also returns the file that the
-// path leads to.
+// path leads to. A file without content can be shared with lines and blocks.
 func (Handler) Claims(params map[string]string) []string {
+	if attributesOnly(params) {
+		return []string{"part:" + params["path"], "attributes:" + params["path"]}
+	}
 	claims := []string{"path:" + params["path"]}
 	if link := params["link"]; params["ensure"] != "absent" && link != "replace" && link != "refuse" { // even if it is unknown
 		claims = append(claims, "file:"+params["path"])
@@ -78,6 +81,9 @@ func (Handler) Ensure(ctx context.Context, c handler.Call) (changed bool, err er
 	}
 	if err != nil {
 		return false, err
+	}
+	if w.keepContent {
+		return w.ensureAttributes(c)
 	}
 	if w.absent {
 		changed, err = remove(c.Tree, w)

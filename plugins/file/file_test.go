@@ -165,6 +165,7 @@ func TestHandler_contract(t *testing.T) {
 		Doc:     "../../docs/reference/handlers.md",
 		May:     []string{"/run/keel"}, // where the copy for validate is
 		Good: []contract.Good{
+			{Name: "only a mode", Params: map[string]string{"path": "/etc/f", "mode": "0600"}, Setup: contract.Files("etc/f", "kept")},
 			{Name: "a new file in a new directory", Params: with("path", "/etc/deep/down/motd")},
 			{Name: "other content", Params: with(), Setup: setup(entry{path: "etc/motd", content: "old\n"})},
 			{Name: "another mode", Params: with("mode", "0600"), Setup: setup(entry{path: "etc/motd", content: "hello\n"})},

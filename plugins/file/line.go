@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"regexp"
+	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/tlspu/keel/core/handler"
@@ -21,21 +23,20 @@ func (Line) Name() string { return "line" }
 
 // Params lists the parameters.
 func (Line) Params() []handler.Param {
-	return []handler.Param{
+	return append([]handler.Param{
 		{Name: "path", Kind: "path", Required: true,
-			Help: `The file, which must exist. A symlink is followed.`},
+			Help: `The file, which must exist unless create is set. A symlink is followed.`},
 		{Name: "line", Kind: "text",
-			Help: `The whole line, without a newline. Required, unless the line is absent and match finds it.`},
+			Help: `The whole line, without a newline. Required, unless match is set together with replace or ensure: absent.`},
 		{Name: "match", Kind: "string",
 			Help: `A regular expression for the line to replace or remove. It must match line too. If omitted, only an equal line counts.`},
 		{Name: "ensure", Kind: "enum:present|absent", Default: "present",
 			Help: `Whether the line exists.`},
-		{Name: "after", Kind: "string",
-			Help: `A regular expression for the line after which a new one is added. If omitted, that is the last line.`},
-		{Name: "before", Kind: "string",
-			Help: `A regular expression for the line before which a new one is added.`},
-		validateParam(),
-	}
+		{Name: "replace", Kind: "text",
+			Help: `Instead of line: the replacement for the text that match finds, in which ${1} is the first group. No line is added.`},
+		{Name: "all", Kind: "bool",
+			Help: `Whether several lines may match, and are all changed. Defaults to true with replace and ensure: absent, and otherwise to false.`},
+	}, partParams()...)
 }
 
 // Claims returns a part of the file: the lines that match.
@@ -45,9 +46,12 @@ func (Line) Claims(params map[string]string) []string {
 
 // line is the declared line.
 type line struct {
-	text                 string
-	match, after, before *regexp.Regexp // nil: not declared
-	absent               bool
+	text     string
+	match    *regexp.Regexp // nil: not declared
+	position position
+	replace  bool // text replaces only what matches
+	all      bool
+	absent   bool
 }
 
 func readLine(p *params) (filePart, error) {
@@ -56,10 +60,14 @@ func readLine(p *params) (filePart, error) {
 	w.absent = p.Absent()
 	l.absent = w.absent
 	l.text = p.text("line")
-	l.match, l.after, l.before = p.pattern("match"), p.pattern("after"), p.pattern("before")
+	l.match, l.position = p.pattern("match"), p.position()
+	_, l.replace = p.Params["replace"]
+	l.all = p.Flag("all") || p.Params["all"] == "" && (l.absent || l.replace)
 	_, text := p.Params["line"]
 	_, match := p.Params["match"]
 	switch value, known := p.Get("line"); {
+	case l.replace:
+		l.text = p.replacement(l)
 	case !text && (!match || p.present()):
 		p.Fail("line", `is missing: write the whole line, as in line: "Port 22"`)
 	case known && value == "":
@@ -67,11 +75,31 @@ func readLine(p *params) (filePart, error) {
 	case known && l.match != nil && !l.match.MatchString(value):
 		p.Fail("match", "does not match line, so that the next run would add it again: extend the expression")
 	}
-	if l.after != nil && l.before != nil {
-		p.Fail("before", "after is set too: set only one of them")
-	}
 	p.validate(&w)
-	return filePart{desired: w, part: l, sensitive: p.Sensitive}, p.Err()
+	return filePart{desired: w, part: l, sensitive: p.Sensitive, create: p.Flag("create")}, p.Err()
+}
+
+// groupReference matches $$, $1 and ${name} in a replacement.
+var groupReference = regexp.MustCompile(`\$(?:\$|\{?(\w+))`)
+
+func (p *params) replacement(l line) string {
+	if p.Params["match"] == "" || l.absent || p.Params["line"]+p.Params["after"]+p.Params["before"]+p.Params["create"] != "" {
+		p.Fail("replace", "requires match, and cannot be combined with line, after, before, create or ensure: absent")
+	}
+	text := p.text("replace")
+	if l.match == nil {
+		return text
+	}
+	// Go expands an unknown group to nothing, and copies the \1 of other tools.
+	valid := !strings.Contains(text, `\1`)
+	for _, ref := range groupReference.FindAllStringSubmatch(text, -1) {
+		n, err := strconv.Atoi(ref[1])
+		valid = valid && (ref[1] == "" || err == nil && n <= l.match.NumSubexp() || l.match.SubexpIndex(ref[1]) >= 0)
+	}
+	if !valid {
+		p.Fail("replace", "has an invalid group reference: write ${1} for the first group of match, and $$ for a dollar sign")
+	}
+	return text
 }
 
 // text returns a parameter that becomes a part of a text file.
@@ -108,42 +136,30 @@ func (l line) declared() (name, value string) { return "line", l.text }
 func (l line) edit(t text) (edited text, at []int, err error) {
 	if l.match == nil {
 		at = t.find(func(line string) bool { return line == l.text })
-	} else if at = t.find(l.match.MatchString); len(at) > 1 {
-		return nil, at, fmt.Errorf("%s match, and only one may: make match more exact, or remove the others by hand", lineNumbers(at))
+	} else if at = t.find(l.match.MatchString); len(at) > 1 && !l.all {
+		return nil, at, fmt.Errorf("%s match, and only one may: make match more exact, or set all to true", lineNumbers(at))
 	}
 	switch {
 	case l.absent:
 		for i := len(at) - 1; i >= 0; i-- {
 			t = t.cut(at[i], at[i]+1)
 		}
-	case len(at) == 0:
-		i, err := l.insertIndex(t)
-		if err != nil {
-			return nil, nil, err
+	case len(at) == 0 && !l.replace:
+		t = t.insert(l.position.index(t), l.text)
+	default:
+		t = slices.Clone(t)
+		for _, i := range at {
+			if t[i].text = l.rewrite(t[i].text); l.rewrite(t[i].text) != t[i].text {
+				return nil, at, fmt.Errorf("replace would change line %d again on every run: make match exclude the result", i+1)
+			}
 		}
-		t = t.insert(i, l.text)
-	case t[at[0]].text != l.text:
-		t = append(text{}, t...)
-		t[at[0]].text = l.text
 	}
 	return t, at, nil
 }
 
-// insertIndex returns the index at which to insert a new line.
-func (l line) insertIndex(t text) (int, error) {
-	key, near, offset := "after", l.after, 1
-	if l.before != nil {
-		key, near, offset = "before", l.before, 0
+func (l line) rewrite(old string) string {
+	if l.replace {
+		return l.match.ReplaceAllString(old, l.text)
 	}
-	if near == nil {
-		return len(t), nil
-	}
-	switch at := t.find(near.MatchString); len(at) {
-	case 0:
-		return 0, fmt.Errorf("no line matches %s, so the new line cannot be positioned: correct the expression", key)
-	case 1:
-		return at[0] + offset, nil
-	default:
-		return 0, fmt.Errorf("%s match %s, and only one may: make the expression more exact", lineNumbers(at), key)
-	}
+	return l.text
 }

@@ -30,6 +30,10 @@ func (Handler) Observe(ctx context.Context, c handler.Request) (declared, observ
 		return nil, nil, err
 	}
 	l := observation{files: c.Files, want: w, sensitive: c.Sensitive}
+	if w.keepContent {
+		l.attributes()
+		return l.declared, l.observed, nil
+	}
 	if w.absent {
 		l.absent()
 	} else {

@@ -27,6 +27,7 @@ type desired struct {
 	mode         *fs.FileMode // nil: not declared
 	owner, group account
 	absent       bool
+	keepContent  bool // only mode, owner and group are declared
 	link         host.Link
 	validate     []string // arguments; nil: none
 }
@@ -37,7 +38,7 @@ type desired struct {
 func parse(l handler.Request) (desired, error) {
 	p := &params{l.Values()}
 	w := p.read()
-	if l.Sensitive {
+	if l.Sensitive && !w.keepContent {
 		w.private()
 	}
 	return w, p.Err()
@@ -125,7 +126,14 @@ func (p *params) content(w *desired) {
 	} else if !set {
 		ensure = "present"
 	}
+	w.keepContent = attributesOnly(p.Params)
 	switch {
+	case w.keepContent:
+		for _, key := range []string{"validate", "src", "source"} { // signs of forgotten content
+			if _, set := p.Params[key]; set {
+				p.Fail("content", "is missing, although %s is set", key)
+			}
+		}
 	case text && coded:
 		p.Fail("contentBase64", "content is set too: set only one of them")
 	case ensure == "absent" && text:

@@ -55,7 +55,7 @@ func (read partHandler) Ensure(ctx context.Context, c handler.Call) (changed boo
 		return false, err
 	}
 	if !e.same {
-		attr := e.attr()
+		attr := p.writeAttr(e)
 		if p.validate != nil {
 			attr.Check = func(ctx context.Context, path string) error { return p.check(ctx, c, path) }
 		}
@@ -72,12 +72,13 @@ type filePart struct {
 	desired
 	part
 	sensitive bool
+	create    bool
 }
 
 // An editResult holds a file's content before and after an edit.
 type editResult struct {
 	info    host.Info
-	content []byte
+	content []byte // nil if the file is created
 	next    []byte
 	same    bool
 	at      []int
@@ -91,8 +92,9 @@ func (p filePart) load(files *host.View) (*editResult, error) {
 	switch {
 	case host.IsMissing(err) && p.absent:
 		return &editResult{same: true}, nil
+	case host.IsMissing(err) && p.create:
 	case host.IsMissing(err):
-		return &editResult{}, fmt.Errorf("change %s: it does not exist: create it first, or manage the whole file", p.path)
+		return &editResult{}, fmt.Errorf("change %s: it does not exist: set create to true, or manage the whole file", p.path)
 	case err != nil:
 		return nil, err
 	case !info.Mode().IsRegular():
@@ -115,8 +117,13 @@ func (p filePart) load(files *host.View) (*editResult, error) {
 	return e, nil
 }
 
-// attr preserves owner, mode and labels, and a change that someone else makes meanwhile.
-func (e *editResult) attr() host.Attr { return host.Attr{Last: host.Follow, Base: e.content} }
+// writeAttr preserves owner, mode and labels, and a change that someone else makes meanwhile.
+func (p filePart) writeAttr(e *editResult) host.Attr {
+	if e.content == nil {
+		return host.Attr{Last: host.Follow, Fresh: defaultMode, Parents: parentMode, Private: p.sensitive}
+	}
+	return host.Attr{Last: host.Follow, Base: e.content}
+}
 
 func (p filePart) observe(files *host.View) (declared, observed drift.State) {
 	name, text := p.declared()
@@ -136,7 +143,7 @@ func (p filePart) observe(files *host.View) (declared, observed drift.State) {
 	}
 	if l.field(name, value, value); !e.same {
 		if err == nil {
-			err = files.CanPut(p.path, e.next, e.attr())
+			err = files.CanPut(p.path, e.next, p.writeAttr(e))
 		}
 		field := &l.observed[0]
 		if field.Value = nil; len(e.at) > 0 {

@@ -17,6 +17,9 @@ func (Handler) Texts(_ context.Context, l handler.Request) drift.Texts {
 	if err != nil {
 		return drift.Texts{Withheld: err.Error()}
 	}
+	if w.keepContent {
+		return drift.Texts{}
+	}
 	info, content, err := l.Files.Load(w.path, w.last() == host.Follow, maxText)
 	shown := drift.Texts{Name: w.path}
 	if !w.absent {
@@ -43,6 +46,8 @@ func (read partHandler) Texts(_ context.Context, l handler.Request) drift.Texts 
 		return drift.Texts{Withheld: err.Error()}
 	case e.same:
 		return drift.Texts{}
+	case e.content == nil:
+		return drift.Texts{Name: p.path, Declared: e.next}
 	}
 	return texts(l.Files, p.path, e.info, e.content, e.next, nil)
 }

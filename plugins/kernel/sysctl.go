@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"iter"
 	"path"
 	"regexp"
 	"slices"
@@ -13,10 +14,9 @@ import (
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/handler"
-	"github.com/tlspu/keel/core/host"
 )
 
-// Sysctl manages one kernel setting.
+// Sysctl manages kernel settings.
 type Sysctl struct{}
 
 // Name returns "sysctl".
@@ -25,25 +25,49 @@ func (Sysctl) Name() string { return "sysctl" }
 // Params lists the parameters.
 func (Sysctl) Params() []handler.Param {
 	return []handler.Param{
-		{Name: "key", Kind: "string", Required: true,
+		{Name: "key", Kind: "string",
 			Help: `The setting, as in "net.ipv4.ip_forward". With a dot in a name write slashes, as in "net/ipv4/conf/eth0.100/forwarding".`},
-		{Name: "value", Kind: "string", Required: true,
+		{Name: "value", Kind: "string",
 			Help: `The value as the kernel prints it. Several numbers have spaces between them.`},
+		{Name: "values", Kind: "string",
+			Help: `Instead of key and value: one "key = value" per line, as in sysctl.conf.`},
+		{Name: "ignoreMissing", Kind: "bool", Default: "false",
+			Help: `Whether to skip a key that the running kernel does not have.`},
 	}
 }
 
-// Claims returns the setting and its file.
-func (Sysctl) Claims(params map[string]string) []string {
-	key, err := parseKey(params["key"])
-	if err != nil {
-		return []string{"sysctl:" + params["key"]}
+// Claims returns each setting and its file.
+func (Sysctl) Claims(params map[string]string) (claims []string) {
+	for name := range assignments(params) {
+		if key, err := parseKey(name); err != nil {
+			claims = append(claims, "sysctl:"+name)
+		} else {
+			claims = append(claims, "sysctl:"+key.String(), "path:"+key.file())
+		}
 	}
-	return []string{"sysctl:" + key.String(), "path:" + key.file()}
+	return claims
+}
+
+// assignments yields the declared keys and values, without validating them.
+func assignments(params map[string]string) iter.Seq2[string, string] {
+	return func(yield func(key, value string) bool) {
+		if values, ok := params["values"]; !ok || strings.Contains(values, "{{") {
+			yield(cmp.Or(values, params["key"]), params["value"])
+			return
+		}
+		for line := range strings.Lines(params["values"]) {
+			line = strings.TrimSpace(line)
+			key, value, _ := strings.Cut(line, "=")
+			if line != "" && line[0] != '#' && line[0] != ';' && !yield(strings.TrimSpace(key), value) {
+				return
+			}
+		}
+	}
 }
 
 // Validate names every missing or invalid parameter.
 func (Sysctl) Validate(values map[string]string) error {
-	_, err := readSysctl(&handler.Values{Params: values, Raw: true})
+	_, err := readSysctls(&handler.Values{Params: values, Raw: true})
 	return err
 }
 
@@ -56,13 +80,23 @@ var keyName = regexp.MustCompile(`^[A-Za-z0-9_][A-Za-z0-9_.:@-]*$`)
 // the other character is then part of a name.
 func parseKey(text string) (key, error) {
 	if i := strings.IndexAny(text, "./"); i >= 0 && text[i] == '.' {
-		text = strings.NewReplacer(".", "/", "/", ".").Replace(text)
+		text = strings.Map(swapSeparators, text)
 	}
 	k := key(strings.Split(text, "/"))
 	if len(k) < 2 || slices.ContainsFunc(k, func(name string) bool { return !keyName.MatchString(name) }) {
 		return nil, errors.New(`is not the name of a kernel setting: write one, as in "net.ipv4.ip_forward"`)
 	}
 	return k, nil
+}
+
+func swapSeparators(r rune) rune {
+	switch r {
+	case '.':
+		return '/'
+	case '/':
+		return '.'
+	}
+	return r
 }
 
 // String returns the key with dots, or with slashes if a name has a dot.
@@ -78,8 +112,39 @@ func (k key) String() string {
 func (k key) file() string { return "/etc/sysctl.d/99-keel-" + strings.Join(k, ".") + ".conf" }
 
 type sysctl struct {
-	key   key
-	value string // with single spaces
+	key           key
+	value         string // with single spaces
+	label         string // the parent of its fields, if it comes from values
+	ignoreMissing bool
+}
+
+func readSysctls(p *handler.Values) (list []sysctl, err error) {
+	ignoreMissing := p.Flag("ignoreMissing")
+	if _, ok := p.Params["values"]; !ok {
+		s, err := readSysctl(p)
+		s.ignoreMissing = ignoreMissing
+		return []sysctl{s}, err
+	}
+	if p.Params["key"]+p.Params["value"] != "" {
+		p.Fail("values", "cannot be combined with key and value")
+	}
+	if _, ok := p.Get("values"); !ok {
+		return nil, p.Err()
+	}
+	for key, value := range assignments(p.Params) {
+		s, err := readSysctl(&handler.Values{Params: map[string]string{"key": key, "value": value}, Sensitive: p.Sensitive})
+		s.label, s.ignoreMissing = s.key.String(), ignoreMissing
+		if err != nil {
+			p.Fail("values", `the line with %s is not of the form "net.ipv4.ip_forward = 1"`, p.Show(key))
+		} else if slices.ContainsFunc(list, func(other sysctl) bool { return other.label == s.label }) {
+			p.Fail("values", "%s is listed twice", s.label)
+		}
+		list = append(list, s)
+	}
+	if len(list) == 0 {
+		p.Fail("values", "has no setting")
+	}
+	return list, p.Err()
 }
 
 func readSysctl(p *handler.Values) (sysctl, error) {
@@ -110,41 +175,90 @@ func (s sysctl) config(sensitive bool) config {
 }
 
 // Observe returns the fields "boot" and "live": the value in the files, and that of the
-// running kernel.
+// running kernel. With values they are below each key.
 func (Sysctl) Observe(ctx context.Context, l handler.Request) (declared, observed drift.State, err error) {
-	s, err := readSysctl(l.Values())
+	list, err := readSysctls(l.Values())
 	if err := cmp.Or(err, ctx.Err()); err != nil {
 		return nil, nil, err
 	}
-	return s.observe(ctx, l)
-}
-
-func (s sysctl) observe(ctx context.Context, l handler.Request) (declared, observed drift.State, err error) {
-	runs, err := running(l.Files)
+	snap, err := takeSnapshot(ctx, l, list)
 	if err != nil {
 		return nil, nil, err
 	}
+	for _, s := range list {
+		want, got := s.observe(ctx, l, snap)
+		declared, observed = append(declared, handler.Below(s.label, want)...), append(observed, handler.Below(s.label, got)...)
+	}
+	return declared, observed, nil
+}
+
+// A snapshot holds what the settings of one resource need to read only once.
+type snapshot struct {
+	running  bool
+	live     map[string]string // may lack keys
+	files    []configFile      // in the order in which they are read at boot
+	filesErr error
+}
+
+type configFile struct{ name, text string }
+
+func takeSnapshot(ctx context.Context, l handler.Request, list []sysctl) (snap snapshot, err error) {
+	if snap.running, err = running(l.Files); err != nil {
+		return snap, err
+	}
+	first, argv := list[0].key.file(), []string{"sysctl", "-e"}
+	for _, s := range list {
+		first, argv = min(first, s.key.file()), append(argv, s.key.String())
+	}
+	snap.filesErr = eachConfigFile(l.Files, "sysctl", func(name string) bool { return name > path.Base(first) }, func(name, text string) {
+		snap.files = append(snap.files, configFile{name, text})
+	})
+	if !snap.running || len(list) == 1 {
+		return snap, nil
+	}
+	// A key that this query fails to read is queried on its own, for a precise error.
+	out, _ := l.Query.Run(ctx, command.Cmd{Argv: argv, Query: true, Live: true})
+	snap.live = map[string]string{}
+	for line := range strings.Lines(string(out)) {
+		if key, value, ok := strings.Cut(line, " = "); ok {
+			snap.live[key] = normalizeValue(snap.live[key] + " " + value)
+		}
+	}
+	return snap, nil
+}
+
+func (s sysctl) observe(ctx context.Context, l handler.Request, snap snapshot) (declared, observed drift.State) {
 	boot, found := s.config(l.Sensitive).observe(l.Files, s.value)
-	if file, value, err := s.override(l.Files); err != nil {
-		found = drift.Field{Path: boot.Path, Value: drift.UnknownFrom(err)}
+	if file, value := s.override(snap.files); snap.filesErr != nil {
+		found = drift.Field{Path: boot.Path, Value: drift.UnknownFrom(snap.filesErr)}
 	} else if file != "" {
 		found.Value = displayValue("overridden with "+value, l.Sensitive)
 		found.Note = file + " is read later and sets another value: remove the line there"
 	}
 	live := drift.Field{Path: drift.Path{"live"}, Value: boot.Value}
-	if !runs {
+	if !snap.running {
 		live.Value = drift.Skip{Reason: stopped, Value: boot.Value}
-		return drift.State{boot, live}, drift.State{found}, nil
+		return drift.State{boot, live}, drift.State{found}
 	}
 	now := drift.Field{Path: live.Path}
-	if info, err := l.Files.Stat("/proc/sys/" + strings.Join(s.key, "/")); err == nil && info.IsDir() {
+	if value := snap.live[s.key.String()]; value != "" {
+		now.Value = displayValue(value, l.Sensitive)
+	} else if info, err := l.Files.Stat("/proc/sys/" + strings.Join(s.key, "/")); err == nil && info.IsDir() {
 		now.Value = drift.UnknownFrom(fmt.Errorf("%s is a group of settings: name one of them", s.key))
-	} else if value, err := s.live(ctx, l.Query); err != nil {
+	} else if value, err := s.live(ctx, l.Query); s.ignoreMissing && isUnknownKey(err) {
+		return drift.State{{Path: live.Path, Value: drift.Skip{Reason: "the kernel has no such key", Value: boot.Value}}}, nil
+	} else if err != nil {
 		now.Value = drift.UnknownFrom(err)
 	} else {
 		now.Value = cmp.Or(displayValue(value, l.Sensitive), any("(empty)"))
 	}
-	return drift.State{boot, live}, drift.State{found, now}, nil
+	return drift.State{boot, live}, drift.State{found, now}
+}
+
+// isUnknownKey recognises the messages of procps and BusyBox.
+func isUnknownKey(err error) bool {
+	exit, ok := errors.AsType[*command.ExitError](err)
+	return ok && (strings.Contains(exit.Stderr, "cannot stat /proc/sys/") && strings.Contains(exit.Stderr, "No such file") || strings.Contains(exit.Stderr, "is an unknown key"))
 }
 
 // live returns the value of the running kernel. Only a command in the host's namespaces
@@ -158,24 +272,31 @@ func (s sysctl) live(ctx context.Context, run command.Runner) (string, error) {
 }
 
 // override returns the file that gives the key another value after this one, if any.
-func (s sysctl) override(files *host.View) (file, value string, err error) {
-	err = eachConfigFile(files, "sysctl", func(name string) bool { return name > path.Base(s.key.file()) }, func(name, text string) {
-		if v, ok := s.find(text); ok {
-			file, value = name, v
+func (s sysctl) override(files []configFile) (file, value string) {
+	own := path.Base(s.key.file())
+	for _, f := range files {
+		if f.name != lastSysctl && path.Base(f.name) <= own {
+			continue
 		}
-	})
-	if value == s.value {
-		return "", "", err
+		if v, ok := s.find(f.text); ok {
+			file, value = f.name, v
+		}
 	}
-	return file, value, err
+	if value == s.value {
+		return "", ""
+	}
+	return file, value
 }
 
 // find returns the last value that a file gives the key.
 func (s sysctl) find(text string) (value string, ok bool) {
 	for line := range strings.Lines(text) {
 		name, v, set := strings.Cut(strings.TrimSpace(line), "=")
+		if !set || strings.HasPrefix(name, "#") {
+			continue
+		}
 		k, err := parseKey(strings.TrimSpace(strings.TrimPrefix(name, "-")))
-		if set && err == nil && slices.Equal(k, s.key) {
+		if err == nil && slices.Equal(k, s.key) {
 			value, ok = normalizeValue(v), true
 		}
 	}
@@ -185,18 +306,25 @@ func (s sysctl) find(text string) (value string, ok bool) {
 // Ensure sets the value in the running kernel and then writes the file. A value that
 // the kernel refuses changes nothing.
 func (Sysctl) Ensure(ctx context.Context, c handler.Call) (changed bool, err error) {
-	s, err := readSysctl(c.Values())
+	list, err := readSysctls(c.Values())
 	if err := cmp.Or(err, ctx.Err()); err != nil {
 		return false, err
 	}
-	l := c.Request
-	l.Query = c.Run // without a cache
-	declared, observed, err := s.observe(ctx, l)
-	if err := cmp.Or(err, drift.Compare(declared, observed).Refusal()); err != nil {
+	return handler.EnsureEach(list, func(s sysctl) (bool, error) { return s.ensure(ctx, c) })
+}
+
+func (s sysctl) ensure(ctx context.Context, c handler.Call) (changed bool, err error) {
+	c.Query = c.Run // without a cache
+	snap, err := takeSnapshot(ctx, c.Request, []sysctl{s})
+	if err != nil {
+		return false, err
+	}
+	report := drift.Compare(s.observe(ctx, c.Request, snap))
+	if err := report.Refusal(); err != nil || report.InSync() {
 		return false, err
 	}
 	loaded := true
-	if f, _ := drift.Compare(declared, observed).At(drift.Path{"live"}); f.Verdict == drift.Drift {
+	if f, _ := report.At(drift.Path{"live"}); f.Verdict == drift.Drift {
 		loaded = false
 	}
 	if !loaded && s.lockedUntilReboot(ctx, c.Run) {

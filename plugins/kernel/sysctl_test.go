@@ -22,13 +22,15 @@ const (
 )
 
 func TestSysctl_contract(t *testing.T) {
-	contract.Handler(t, contract.Handlers{
+	c := contract.Handlers{
 		New:     func() handler.Handler { return Sysctl{} },
 		Machine: func(_ testing.TB, root string) command.Runner { return fake{root} },
 		Doc:     "../../docs/reference/handlers.md",
 		May:     []string{"/proc/sys", "/run/keel"},
 		Good: []contract.Good{
 			{Name: "on a running root", Params: set("net.ipv4.ip_forward", "1"), Setup: files(forward, "0\n", release, "6.1")},
+			{Name: "several keys", Setup: files(forward, "0\n", rmem, "1\t2\t3\n", release, "6.1"),
+				Params: map[string]string{"values": "# comment\nnet.ipv4.ip_forward=1\nnet.none = 1\nnet.ipv4.tcp_rmem = 4 5 6", "ignoreMissing": "true"}},
 			{Name: "only the file", Params: set("net/ipv4/ip_forward", "1"), Setup: files(forward, "1\n", release, "6.1")},
 			{Name: "only live", Params: set("net.ipv4.ip_forward", "1"),
 				Setup: files(forward, "0\n", release, "6.1", "etc/sysctl.d/99-keel-net.ipv4.ip_forward.conf", "# Managed by Keel.\nnet.ipv4.ip_forward = 1\n")},
@@ -45,8 +47,12 @@ func TestSysctl_contract(t *testing.T) {
 			{Name: "an absolute path", Key: "key", Params: set("/proc/sys/vm/swappiness", "1")},
 			{Name: "a pattern", Key: "key", Params: set("net.ipv4.conf.*.rp_filter", "1")},
 			{Name: "an assignment", Key: "key", Params: set("vm.swappiness=1", "1")},
+			{Name: "a line without a value", Key: "values", Params: map[string]string{"values": "vm.swappiness"}},
+			{Name: "a key twice", Key: "values", Params: map[string]string{"values": "vm.swappiness=1\nvm/swappiness=2"}},
 		},
-	})
+	}
+	contract.Handler(t, c)
+	t.Run("crash", func(t *testing.T) { contract.HandlerCrash(t, c) })
 }
 
 func TestSysctl_refuses(t *testing.T) {

@@ -1,6 +1,7 @@
 package packages
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -133,31 +134,38 @@ func (a apk) change(ctx context.Context, c handler.Call, change Change) error {
 	apk := func(args ...string) error { return do(ctx, c, append([]string{"apk"}, args...)...) }
 	switch change.Action {
 	case Install:
-		offer, err := a.Offer(ctx, c.Request, change.Name)
-		if err != nil {
-			return err
+		pin := false
+		for _, item := range change.Items {
+			offer, err := a.Offer(ctx, c.Request, item.Name)
+			if err != nil {
+				return err
+			}
+			pin = pin || item.Version != cmp.Or(item.Current.Version, offer.Candidate)
 		}
-		if was := change.Current.Version; was == change.Version || was == "" && offer.Candidate == change.Version {
-			return apk("add", change.Name)
+		if pin {
+			// A kill at this point leaves the version pinned, which would look like a hold.
+			if err := apk(change.specs("=", "add")...); err != nil {
+				return err
+			}
 		}
-		// A kill at this point leaves the version pinned, which would look like a hold.
-		if err := apk("add", change.Name+"="+change.Version); err != nil {
-			return err
-		}
-		return apk("add", change.Name) // keeps the version but removes the pin
+		return apk(change.names("add")...) // keeps the version but removes the pin
 	case Remove:
-		out, err := query(ctx, c.Request, "apk", "del", "--simulate", change.Name)
+		out, err := query(ctx, c.Request, change.names("apk", "del", "--simulate")...)
 		if _, needed, found := strings.Cut(out, "not removed due to:"); found {
-			return fmt.Errorf("package %s is needed by others: %s", change.Name, strings.Join(strings.Fields(needed), " "))
+			return fmt.Errorf("package %s is needed by others: %s", handler.Listed(change.names()), strings.Join(strings.Fields(needed), " "))
 		}
 		if err != nil {
 			return err
 		}
-		return apk("del", change.Name)
+		return apk(change.names("del")...)
 	case Hold:
-		return apk("add", change.Name+"="+change.Current.Version)
+		args := []string{"add"}
+		for _, item := range change.Items {
+			args = append(args, item.Name+"="+item.Current.Version)
+		}
+		return apk(args...)
 	case Unhold:
-		return apk("add", change.Name)
+		return apk(change.names("add")...)
 	}
 	return nil // apk leaves nothing to repair
 }

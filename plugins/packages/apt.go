@@ -168,21 +168,23 @@ func (apt) Do(ctx context.Context, c handler.Call, change Change) error {
 		}
 		return err
 	case Install:
-		if change.Current.Broken == dependency && change.Current.Version == change.Version {
-			return do("apt-mark", "manual", "--", change.Name)
+		if !slices.ContainsFunc(change.Items, func(i Item) bool { return i.Current.Broken != dependency || i.Current.Version != i.Version }) {
+			return do(change.names("apt-mark", "manual", "--")...)
 		}
-		if change.Current.Broken == halfInstalled {
+		if change.reinstalls() {
 			install = append(install, "--reinstall")
+		} else {
+			change.Items = slices.Concat(change.Items, change.Keep)
 		}
-		return do(append(install, "--", change.Name+"="+change.Version)...)
+		return do(change.specs("=", append(install, "--")...)...)
 	case Remove:
 		// A failed removal leaves a mark in dpkg's database, so try it without one first.
-		if _, err := query(ctx, c.Request, "dpkg", "--no-act", "--remove", "--", change.Name); err != nil {
+		if _, err := query(ctx, c.Request, change.names("dpkg", "--no-act", "--remove", "--")...); err != nil {
 			return err
 		}
-		return do("dpkg", "--remove", "--", change.Name)
+		return do(change.names("dpkg", "--remove", "--")...)
 	}
-	return do("apt-mark", string(change.Action), "--", change.Name)
+	return do(change.names("apt-mark", string(change.Action), "--")...)
 }
 
 // conflict adds the names of the packages that an installation would remove to its error.
@@ -201,7 +203,7 @@ func conflict(change Change, out string, err error) error {
 		}
 		others = append(others, strings.Fields(line)...)
 	}
-	return fmt.Errorf("%w: %w", conflictsWith(change.Name, others, "apt-get", "install", change.Name+"="+change.Version), err)
+	return fmt.Errorf("%w: %w", conflictsWith(change, others, change.specs("=", "apt-get", "install")...), err)
 }
 
 // scriptFailure matches dpkg's report of a failed maintainer script and the line before it.

@@ -12,20 +12,25 @@ import (
 // do not track this themselves.
 const attempts = "/var/cache/keel/packages/"
 
-// attempt changes one package. It keeps a marker until an installation succeeds, so that
+// attempt makes a change. It keeps a marker until an installation succeeds, so that
 // a kill is detected.
 func attempt(ctx context.Context, c handler.Call, change Change, do func(context.Context, handler.Call, Change) error) error {
-	file := attempts + change.Name
 	if change.Action == Install {
-		if _, err := c.Tree.Put(ctx, file, strings.NewReader(change.Version), host.Attr{Fresh: 0o600, Parents: 0o755}); err != nil {
-			return err
+		for _, item := range change.Items {
+			if _, err := c.Tree.Put(ctx, attempts+item.Name, strings.NewReader(item.Version), host.Attr{Fresh: 0o600, Parents: 0o755}); err != nil {
+				return err
+			}
 		}
 	}
 	if err := do(ctx, c, change); err != nil {
 		return err
 	}
-	_, err := c.Tree.Remove(file)
-	return err
+	for _, item := range change.Items {
+		if _, err := c.Tree.Remove(attempts + item.Name); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // unfinishedVersion returns the version of a package whose installation did not succeed yet, or "".

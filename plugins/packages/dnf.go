@@ -132,33 +132,50 @@ func (d dnf) Do(ctx context.Context, c handler.Call, change Change) error {
 		}
 		return dnf("--setopt=*.skip_if_unavailable=False", "makecache", "--refresh")
 	case Install:
-		verb, err := "install", error(nil)
-		if change.Current.Broken == halfInstalled && change.Current.Version == change.Version {
-			verb = "reinstall"
-		} else if program == "yum" && change.Current.Version != "" {
-			verb, err = d.direction(ctx, c.Request, change)
-		}
-		if err != nil {
-			return err
-		}
-		spec := change.Name + "-" + change.Version
-		plan, err := d.query(ctx, c.Request, "--assumeno", verb, "--", spec)
-		if err != nil && (!exited(err, 1) || !strings.Contains(plan, "Transaction Summary")) {
-			return err
-		}
-		if others := dnfReplaces(plan); len(others) > 0 {
-			return conflictsWith(change.Name, others, program, verb, spec)
-		}
-		return dnf(verb, "--", spec)
+		return d.install(ctx, c.Request, change, dnf)
 	case Remove:
-		return rpmRemove(ctx, c, change.Name)
+		return rpmRemove(ctx, c, change)
 	case Hold, Unhold:
 		if program == "yum" {
 			return errors.New("hold: Keel holds packages with dnf, and this machine has only yum: leave hold out")
 		}
-		return dnf("versionlock", map[Action]string{Hold: "add", Unhold: "delete"}[change.Action], change.Name)
+		return dnf(change.names("versionlock", map[Action]string{Hold: "add", Unhold: "delete"}[change.Action])...)
 	}
 	return nil // rpm leaves nothing to repair
+}
+
+// install needs more than one transaction only to repair packages, and for yum to move them in
+// both directions.
+func (d dnf) install(ctx context.Context, l handler.Request, change Change, run func(...string) error) error {
+	program, byVerb := d.program(l.Files), map[string][]Item{}
+	for _, item := range change.Items {
+		verb, err := "install", error(nil)
+		if item.Current.Broken == halfInstalled && item.Current.Version == item.Version {
+			verb = "reinstall"
+		} else if program == "yum" && item.Current.Version != "" {
+			verb, err = d.direction(ctx, l, item)
+		}
+		if err != nil {
+			return err
+		}
+		byVerb[verb] = append(byVerb[verb], item)
+	}
+	for _, verb := range []string{"reinstall", "downgrade", "install"} {
+		if change.Items = byVerb[verb]; change.Items == nil {
+			continue
+		}
+		plan, err := d.query(ctx, l, change.specs("-", "--assumeno", verb, "--")...)
+		if err != nil && (!exited(err, 1) || !strings.Contains(plan, "Transaction Summary")) {
+			return err
+		}
+		if others := dnfReplaces(plan); len(others) > 0 {
+			return conflictsWith(change, others, change.specs("-", program, verb)...)
+		}
+		if err := run(change.specs("-", verb, "--")...); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // dnfReplaces returns the packages that an installation would remove, because others have
@@ -185,14 +202,14 @@ func dnfReplaces(plan string) (others []string) {
 }
 
 // direction returns the verb with which yum changes a version: its install ignores older ones.
-func (d dnf) direction(ctx context.Context, l handler.Request, change Change) (verb string, err error) {
-	rows, err := d.list(ctx, l, "--showduplicates", change.Name)
+func (d dnf) direction(ctx context.Context, l handler.Request, item Item) (verb string, err error) {
+	rows, err := d.list(ctx, l, "--showduplicates", item.Name)
 	older := false
 	for _, row := range rows {
 		switch {
-		case row[1] == change.Version:
+		case row[1] == item.Version:
 			older = true
-		case row[1] == change.Current.Version && older:
+		case row[1] == item.Current.Version && older:
 			return "downgrade", err
 		}
 	}

@@ -14,7 +14,7 @@ import (
 	"github.com/tlspu/keel/core/handler"
 )
 
-// Ensure installs, changes or removes the package. It inspects the result of each action.
+// Ensure installs, changes or removes the packages. It inspects the result of each action.
 // Refreshing the lists is not a change.
 func (h Handler) Ensure(ctx context.Context, c handler.Call) (changed bool, err error) {
 	j := &job{call: c}
@@ -25,72 +25,109 @@ func (h Handler) Ensure(ctx context.Context, c handler.Call) (changed bool, err 
 	if err := j.observe(ctx); err != nil {
 		return false, err
 	}
-	before := j.found.State
+	before := j.found
 	err = j.run(ctx)
-	return j.stateUnknown || !reflect.DeepEqual(before, j.found.State), err
+	return j.stateUnknown || !slices.EqualFunc(before, j.found, func(a, b packageState) bool { return reflect.DeepEqual(a.State, b.State) }), err
 }
 
 // job is one Ensure.
 type job struct {
 	client
 	call         handler.Call
-	found        packageState
-	stateUnknown bool // the state after the last action is unknown
+	found        []packageState // never empty
+	stateUnknown bool           // the state after the last action is unknown
 	refreshed    bool
+	marked       bool // a second change has marked packages as manually installed
 }
 
 func (j *job) run(ctx context.Context) error {
-	if j.found.stale {
+	if j.found[0].stale {
 		if err := j.refresh(ctx); err != nil {
 			return err
 		}
 	}
-	var err error
-	held := j.found.Held
-	if !j.found.met() {
-		err = j.change(ctx)
-	}
-	// A package that was released for the change is held again, also after an error.
+	held := j.selection(Hold, func(f packageState) bool { return f.Held }).names()
+	err := j.change(ctx)
 	hold := j.want.hold
-	if hold == nil || !j.found.Present || j.found.Held == *hold || err != nil && !held {
+	if hold == nil {
 		return err
 	}
+	// A package that was released for the change is held again, also after an error.
 	action := map[bool]Action{true: Hold, false: Unhold}[*hold]
-	err = joinErrors(err, j.do(ctx, action, ""))
-	if err == nil && j.found.Held != *hold {
-		err = fmt.Errorf("%s package %s: the package manager reports no error, but it has no effect", action, j.want.name)
+	wrong := func(f packageState) bool {
+		return f.Present && f.Held != *hold && (err == nil || slices.Contains(held, f.pin.name))
+	}
+	if change := j.selection(action, wrong); change.Items != nil {
+		err = joinErrors(err, j.do(ctx, change))
+	}
+	if left := j.selection(action, wrong).names(); err == nil && left != nil {
+		err = fmt.Errorf("%s package %s: the package manager reports no error, but it has no effect", action, handler.Listed(left))
 	}
 	return err
 }
 
-// change makes the package as wanted, apart from hold.
+// selection returns an action for the packages that match.
+func (j *job) selection(a Action, match func(packageState) bool) Change {
+	change := Change{Action: a}
+	for _, f := range j.found {
+		if match(f) {
+			change.Items = append(change.Items, Item{Name: f.pin.name, Current: f.Package})
+		}
+	}
+	return change
+}
+
+func unmet(f packageState) bool { return !f.met() }
+
+// transaction returns the change that makes all packages as wanted.
+func (j *job) transaction(ctx context.Context) (Change, error) {
+	if j.want.absent {
+		return j.selection(Remove, unmet), nil
+	}
+	change, refreshed := Change{Action: Install}, j.refreshed
+	for _, f := range j.found {
+		version, err := j.choose(ctx, f)
+		switch item := (Item{f.pin.name, version, f.Package}); {
+		case err != nil:
+			return change, err
+		case j.refreshed != refreshed && change.Items != nil:
+			return j.transaction(ctx) // the earlier versions came from the old index
+		case !f.met():
+			change.Items, refreshed = append(change.Items, item), j.refreshed
+		case f.pin.version != "":
+			change.Keep = append(change.Keep, item)
+		}
+	}
+	return change, nil
+}
+
+// change makes the packages as wanted, apart from hold.
 func (j *job) change(ctx context.Context) error {
-	name := j.want.name
-	if j.found.Held && j.want.hold == nil {
-		return fmt.Errorf("package %s is held at %s: set the parameter hold, so that Keel may change the package and knows whether to hold it afterwards", name, cmp.Or(j.found.Version, "a version that is not installed"))
+	if !slices.ContainsFunc(j.found, unmet) {
+		return nil
+	}
+	blocked := func(f packageState) bool { return f.Held && !f.met() }
+	if i := slices.IndexFunc(j.found, blocked); i >= 0 && j.want.hold == nil {
+		return fmt.Errorf("package %s is held at %s: set the parameter hold, so that Keel may change the package and knows whether to hold it afterwards", j.found[i].pin.name, cmp.Or(j.found[i].Version, "a version that is not installed"))
 	}
 	// If the repair fails, the change may still succeed.
 	broken := j.repair(ctx)
 	if wait := (*drift.Wait)(nil); j.stateUnknown || errors.As(broken, &wait) {
 		return broken
 	}
-	if j.found.met() {
+	if !slices.ContainsFunc(j.found, unmet) {
 		return broken
 	}
-	action, version := Remove, ""
-	if !j.want.absent {
-		var err error
-		if version, err = j.choose(ctx); err != nil {
-			return err
-		}
-		action = Install
+	change, err := j.transaction(ctx)
+	if err != nil {
+		return err
 	}
-	if j.found.Held {
-		if err := j.do(ctx, Unhold, ""); err != nil {
+	if release := j.selection(Unhold, blocked); release.Items != nil {
+		if err := j.do(ctx, release); err != nil {
 			return err
 		}
 	}
-	err := j.do(ctx, action, version)
+	err = j.do(ctx, change)
 	if downloadFailed(err) && !j.refreshed && !j.stateUnknown {
 		// Mirrors delete superseded versions, which a stale index still lists.
 		if refreshErr := j.refresh(ctx); refreshErr != nil {
@@ -101,10 +138,16 @@ func (j *job) change(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if !j.found.met() {
-		return fmt.Errorf("%s package %s: the package manager reports no error, but the version is %s, not %s", action, name, drift.Text(j.found.observed()), drift.Text(j.found.declared()))
+	// apt keeps a package automatic when it only changes its version.
+	if slices.ContainsFunc(j.found, func(f packageState) bool { return f.Broken == dependency }) && !j.want.absent && !j.marked {
+		j.marked = true
+		return j.change(ctx)
 	}
-	if j.found.Interrupted != "" {
+	if i := slices.IndexFunc(j.found, unmet); i >= 0 {
+		f := j.found[i]
+		return fmt.Errorf("%s package %s: the package manager reports no error, but the version is %s, not %s", change.Action, f.pin.name, drift.Text(f.observed()), drift.Text(f.declared()))
+	}
+	if j.found[0].Interrupted != "" {
 		return broken
 	}
 	return nil
@@ -121,11 +164,11 @@ func downloadFailed(err error) bool {
 
 // repair completes an interrupted run of the package manager.
 func (j *job) repair(ctx context.Context) error {
-	what := j.found.Interrupted
+	what := j.found[0].Interrupted
 	if what == "" {
 		return nil
 	}
-	err := j.do(ctx, Repair, "")
+	err := j.do(ctx, Change{Action: Repair})
 	if err == nil {
 		j.call.Note("completed an interrupted run of the package manager first: " + what)
 	}
@@ -134,28 +177,28 @@ func (j *job) repair(ctx context.Context) error {
 
 // choose returns the version to install: the present one if only its installation is not
 // complete. It refreshes the lists once if they lack it.
-func (j *job) choose(ctx context.Context) (string, error) {
-	present := j.found.Present && j.found.newer == "" && j.want.accepts(j.found.Version)
-	if present && j.found.Broken != halfInstalled {
-		return j.found.Version, nil
+func (j *job) choose(ctx context.Context, f packageState) (string, error) {
+	present := f.Present && f.newer == "" && f.pin.accepts(f.Version)
+	if present && f.Broken != halfInstalled {
+		return f.Version, nil
 	}
 	var refresh error
 	for {
-		offer, err := j.offer(ctx)
+		offer, err := j.offer(ctx, f.pin.name)
 		if err != nil {
 			return "", err
 		}
-		if present && slices.Contains(offer.Versions, j.found.Version) {
-			return j.found.Version, nil
+		if present && slices.Contains(offer.Versions, f.Version) {
+			return f.Version, nil
 		}
-		if offer.Candidate != "" && j.want.accepts(offer.Candidate) {
+		if offer.Candidate != "" && f.pin.accepts(offer.Candidate) {
 			return offer.Candidate, nil
 		}
-		if i := slices.IndexFunc(offer.Versions, j.want.accepts); i >= 0 && j.want.version != "" {
+		if i := slices.IndexFunc(offer.Versions, f.pin.accepts); i >= 0 && f.pin.version != "" {
 			return offer.Versions[i], nil
 		}
 		if j.refreshed || refresh != nil {
-			return "", joinErrors(j.missing(offer), refresh)
+			return "", joinErrors(f.pin.missing(offer), refresh)
 		}
 		refresh = j.refresh(ctx)
 		if wait := (*drift.Wait)(nil); errors.As(refresh, &wait) {
@@ -164,20 +207,20 @@ func (j *job) choose(ctx context.Context) (string, error) {
 	}
 }
 
-func (j *job) offer(ctx context.Context) (Offer, error) {
+func (j *job) offer(ctx context.Context, name string) (Offer, error) {
 	l := j.call.Request
 	l.Query = retryingRunner{client: j.client, files: l.Files, next: l.Query}
-	return j.Offer(ctx, l, j.want.name)
+	return j.Offer(ctx, l, name)
 }
 
 // missing returns the error for a package or version that the lists lack.
-func (j *job) missing(o Offer) error {
-	name := j.want.name
+func (w pin) missing(o Offer) error {
+	name := w.name
 	switch {
-	case len(o.Versions) > 0 && j.want.version == "":
+	case len(o.Versions) > 0 && w.version == "":
 		return fmt.Errorf("name: the preferences of this machine allow no version of package %s: change them, or set the parameter version to one of %s", name, handler.Listed(o.Versions))
 	case len(o.Versions) > 0:
-		return fmt.Errorf("version: the package index has no version %s of package %s: use one of %s", j.want.version, name, handler.Listed(o.Versions))
+		return fmt.Errorf("version: the package index has no version %s of package %s: use one of %s", w.version, name, handler.Listed(o.Versions))
 	case len(o.Providers) > 0:
 		return fmt.Errorf("name: %s is a virtual package: use one of %s", name, handler.Listed(o.Providers))
 	}
@@ -185,15 +228,15 @@ func (j *job) missing(o Offer) error {
 }
 
 // do runs one action and inspects the result.
-func (j *job) do(ctx context.Context, a Action, version string) error {
-	return joinErrors(j.act(ctx, a, version), j.observe(ctx))
+func (j *job) do(ctx context.Context, change Change) error {
+	return joinErrors(j.act(ctx, change), j.observe(ctx))
 }
 
-func (j *job) act(ctx context.Context, a Action, version string) error {
+func (j *job) act(ctx context.Context, change Change) error {
 	c := j.call
-	c.Run = retryingRunner{client: j.client, files: c.Files, next: c.Run, action: a}
+	c.Run = retryingRunner{client: j.client, files: c.Files, next: c.Run, action: change.Action}
 	c.Query = c.Run
-	return j.Do(ctx, c, Change{Action: a, Name: j.want.name, Version: version, Current: j.found.Package})
+	return j.Do(ctx, c, change)
 }
 
 func (j *job) observe(ctx context.Context) error {

@@ -275,7 +275,7 @@ func TestWant_accepts(t *testing.T) {
 		{"2.3+b", "2.3+b", true},
 		{"2.3", "2x3", false},
 	} {
-		if got := (desired{version: tt.want}).accepts(tt.version); got != tt.ok {
+		if got := (pin{version: tt.want}).accepts(tt.version); got != tt.ok {
 			t.Errorf("%q accepts %q: %t", tt.want, tt.version, got)
 		}
 	}

@@ -49,7 +49,15 @@ func (fake) Offer(ctx context.Context, l handler.Request, name string) (o Offer,
 }
 
 func (fake) Do(ctx context.Context, c handler.Call, change Change) error {
-	return do(ctx, c, "fake", string(change.Action), change.Name, change.Version)
+	if change.Items == nil {
+		change.Items = []Item{{}}
+	}
+	for _, item := range change.Items {
+		if err := do(ctx, c, "fake", string(change.Action), item.Name, item.Version); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // fakeMachine stores its packages in a file below its root.

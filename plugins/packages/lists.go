@@ -58,7 +58,7 @@ func (j *job) refresh(ctx context.Context) error {
 	}
 	start := j.now()
 	pause, failure = 0, ""
-	if err = j.act(ctx, Refresh, ""); err != nil {
+	if err = j.act(ctx, Change{Action: Refresh}); err != nil {
 		err = fmt.Errorf("refresh the package index: %w", err)
 		if wait := (*drift.Wait)(nil); ctx.Err() != nil || errors.As(err, &wait) {
 			return err

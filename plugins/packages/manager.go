@@ -84,12 +84,39 @@ type Offer struct {
 	Providers []string // packages that a virtual name or a group stands for
 }
 
-// A Change is what a package manager must do.
+// A Change is what a package manager must do, in one transaction.
 type Change struct {
 	Action
-	Name    string  // of the package, for all but Refresh and Repair
+	Items []Item // empty for Refresh and Repair
+	Keep  []Item // for Install: pinned packages that are already in place
+}
+
+// An Item is one package of a Change.
+type Item struct {
+	Name    string
 	Version string  // for Install
 	Current Package // what is there
+}
+
+// names appends the names of the packages to argv.
+func (c Change) names(argv ...string) []string {
+	for _, item := range c.Items {
+		argv = append(argv, item.Name)
+	}
+	return argv
+}
+
+// specs appends the packages to argv, each as name, separator and version.
+func (c Change) specs(separator string, argv ...string) []string {
+	for _, item := range c.Items {
+		argv = append(argv, item.Name+separator+item.Version)
+	}
+	return argv
+}
+
+// reinstalls reports whether one of the packages must be unpacked again.
+func (c Change) reinstalls() bool {
+	return slices.ContainsFunc(c.Items, func(i Item) bool { return i.Current.Broken == halfInstalled })
 }
 
 // Action is the kind of a Change.
@@ -159,9 +186,9 @@ func do(ctx context.Context, c handler.Call, argv ...string) error {
 
 // conflictsWith returns the error for an installation that would remove other packages. A
 // package that others need cannot be removed first, but replaced by hand with a command.
-func conflictsWith(name string, others []string, command ...string) error {
-	return fmt.Errorf("package %s conflicts with %s, and Keel does not remove undeclared packages: declare that ensure: absent, or replace it by hand with: %s",
-		name, handler.Listed(others), strings.Join(command, " "))
+func conflictsWith(change Change, others []string, command ...string) error {
+	return fmt.Errorf("package %s conflicts with %s, and Keel does not remove undeclared packages: declare that ensure: absent, or replace it by hand with: %s (to change their versions together instead, list them all in names)",
+		handler.Listed(change.names()), handler.Listed(others), strings.Join(command, " "))
 }
 
 // exited reports whether a command ran and ended with one of the codes.

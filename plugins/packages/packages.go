@@ -3,10 +3,12 @@
 package packages
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/tlspu/keel/core/command"
@@ -15,7 +17,7 @@ import (
 	"github.com/tlspu/keel/core/plugin"
 )
 
-// Handler manages one package. It keeps no state between calls.
+// Handler manages one or several packages. It keeps no state between calls.
 type Handler struct {
 	managers *plugin.Registry[Manager]
 	now      func() time.Time
@@ -32,8 +34,10 @@ func (Handler) Name() string { return "package" }
 // Params describes what the handler takes.
 func (Handler) Params() []handler.Param {
 	return []handler.Param{
-		{Name: "name", Kind: "string", Required: true,
+		{Name: "name", Kind: "string",
 			Help: `The package name. Groups, virtual packages and files are not supported.`},
+		{Name: "names", Kind: "list",
+			Help: `Instead of name: packages to change in one transaction, as in "kubelet kubeadm cri-tools=1.33.*". version applies to those without their own.`},
 		{Name: "version", Kind: "string",
 			Help: `The version as the package manager writes it, with its release. "*" stands for any text, as in "5.2.*". A newer one is downgraded. If omitted, any version will do.`},
 		{Name: "ensure", Kind: "enum:present|absent|latest", Default: "present",
@@ -47,9 +51,17 @@ func (Handler) Params() []handler.Param {
 	}
 }
 
-// Claims is the package.
-func (Handler) Claims(params map[string]string) []string {
-	return []string{"package:" + params["name"]}
+// Claims returns each package.
+func (Handler) Claims(params map[string]string) (claims []string) {
+	names := params["names"]
+	if names == "" || strings.Contains(names, "{{") {
+		return []string{"package:" + cmp.Or(names, params["name"])}
+	}
+	for _, word := range handler.List(names) {
+		name, _, _ := strings.Cut(word, "=")
+		claims = append(claims, "package:"+name)
+	}
+	return claims
 }
 
 // Validate reports all missing or invalid parameters.
@@ -84,21 +96,34 @@ func (h Handler) client(ctx context.Context, l handler.Request) (c client, err e
 	return c, err
 }
 
-// observe queries the package. With ensure: latest, a stale index makes it unknown.
-func (c client) observe(ctx context.Context, l handler.Request) (f packageState, err error) {
+// observe queries the packages. With ensure: latest, a stale index makes it unknown.
+func (c client) observe(ctx context.Context, l handler.Request) (found []packageState, err error) {
 	p := retryingRunner{client: c, files: l.Files, next: l.Query}
 	if err = l.CheckIdle(ctx, unit); errors.As(err, new(*command.RunningError)) {
 		err = p.wait(p.busy(err, nil), unitPause)
 	}
 	if err != nil {
+		return nil, err
+	}
+	if l.Query = p; len(c.want.packages) > 1 {
+		l.Query = command.NewCache(p) // one listing serves all
+	}
+	for _, pkg := range c.want.packages {
+		f, err := c.observeOne(ctx, l, pkg)
+		if err != nil {
+			return nil, err
+		}
+		found = append(found, f)
+	}
+	return found, nil
+}
+
+func (c client) observeOne(ctx context.Context, l handler.Request, pkg pin) (f packageState, err error) {
+	f.want, f.pin = c.want, pkg
+	if f.State, err = c.Installed(ctx, l, f.pin.name); err != nil {
 		return f, err
 	}
-	l.Query = p
-	f.want = c.want
-	if f.State, err = c.Installed(ctx, l, f.want.name); err != nil {
-		return f, err
-	}
-	if i := slices.IndexFunc(f.Also, f.want.accepts); i >= 0 && !f.want.accepts(f.Version) {
+	if i := slices.IndexFunc(f.Also, f.pin.accepts); i >= 0 && !f.pin.accepts(f.Version) {
 		f.Version = f.Also[i]
 	}
 	if !f.want.latest {
@@ -108,22 +133,33 @@ func (c client) observe(ctx context.Context, l handler.Request) (f packageState,
 		return f, err
 	}
 	newer, err := c.Newer(ctx, l)
-	f.newer = newer[f.want.name]
+	f.newer = newer[f.pin.name]
 	return f, err
 }
 
 // Observe returns the field "version", which is nil if the package is not installed, and
 // "hold" if it is declared. With latest, "lists" reports whether they are too old to know
-// the latest version.
+// the latest version. With names, the fields are below each package.
 func (h Handler) Observe(ctx context.Context, l handler.Request) (declared, observed drift.State, err error) {
 	c, err := h.client(ctx, l)
 	if err != nil {
 		return nil, nil, err
 	}
-	f, err := c.observe(ctx, l)
+	found, err := c.observe(ctx, l)
 	if err != nil {
 		return nil, nil, err
 	}
+	for _, f := range found {
+		want, got := f.states()
+		if _, several := l.Params["names"]; several {
+			want, got = handler.Below(f.pin.name, want), handler.Below(f.pin.name, got)
+		}
+		declared, observed = append(declared, want...), append(observed, got...)
+	}
+	return declared, observed, nil
+}
+
+func (f packageState) states() (declared, observed drift.State) {
 	field := func(name string, want, is any) {
 		declared = append(declared, drift.Field{Path: drift.Path{name}, Value: want})
 		observed = append(observed, drift.Field{Path: drift.Path{name}, Value: is})
@@ -138,13 +174,14 @@ func (h Handler) Observe(ctx context.Context, l handler.Request) (declared, obse
 	if f.want.latest {
 		field("lists", "fresh", map[bool]string{false: "fresh", true: "stale"}[f.stale])
 	}
-	return declared, observed, nil
+	return declared, observed
 }
 
 // packageState is the state of a package, and what is wanted of it.
 type packageState struct {
 	State
 	want  desired
+	pin   pin
 	newer string // with latest: a newer version in the lists
 	stale bool   // with latest: the lists are too old to know
 }
@@ -154,7 +191,7 @@ func (f packageState) met() bool {
 	if f.want.absent || !f.Present {
 		return f.want.absent && !f.Present
 	}
-	return f.Broken == "" && f.newer == "" && f.want.accepts(f.Version)
+	return f.Broken == "" && f.newer == "" && f.pin.accepts(f.Version)
 }
 
 func (f packageState) observed() any {
@@ -172,8 +209,8 @@ func (f packageState) declared() any {
 		return f.observed()
 	case f.want.absent:
 		return nil
-	case f.want.version != "":
-		return f.want.version
+	case f.pin.version != "":
+		return f.pin.version
 	case f.newer != "":
 		return f.newer
 	case f.Present:

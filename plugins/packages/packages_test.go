@@ -66,12 +66,15 @@ func TestHandler_contract(t *testing.T) {
 		Good: []contract.Good{
 			{Name: "install", Params: params{"name": "keel-tool", "manager": "fake", "lockTimeout": "1m"}, Setup: machine("")},
 			{Name: "another version, which is to be held", Params: params{"name": "keel-tool", "version": "1-1", "hold": "true"}, Setup: machine("keel-tool 2-1 held\n")},
+			{Name: "several", Params: params{"names": "keel-tool=1-1 keel-user", "hold": "true"}, Setup: machine("keel-tool 2-1 held\n")},
 			{Name: "the latest", Params: params{"name": "keel-tool", "ensure": "latest"}, Setup: machine("keel-tool 1-1\n")},
 			{Name: "remove after an interrupted run", Params: params{"name": "keel-tool", "ensure": "absent"}, Setup: machine("keel-tool 1-1\ninterrupted yes\n")},
 			{Name: "it is there", Params: params{"name": "keel-tool", "ensure": "present"}, Setup: machine("keel-tool 1-1 held\n"), Met: true},
 			{Name: "it is not there", Params: params{"name": "keel-tool", "ensure": "absent"}, Setup: machine("keel-user 1-1\n"), Met: true},
 		},
 		Bad: []contract.Bad{
+			{Name: "an option among names", Key: "names", Params: params{"names": "a -x"}},
+			{Name: "a name twice", Key: "names", Params: params{"names": "a=1 a=2"}},
 			bad("no name", "name", params{"name": ""}),
 			bad("an option for a name", "name", params{"name": "-x"}),
 			bad("a path for a name", "name", params{"name": "../x"}),

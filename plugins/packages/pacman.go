@@ -154,9 +154,14 @@ func (p pacman) Do(ctx context.Context, c handler.Call, change Change) error {
 	case Install:
 		return attempt(ctx, c, change, p.install) // it counts as installed even if unpacking failed
 	case Remove:
-		return p.run(ctx, c, "-R", "--noconfirm", "--", change.Name)
+		return p.run(ctx, c, change.names("-R", "--noconfirm", "--")...)
 	}
-	return p.ignore(ctx, c, change.Name, change.Action == Hold)
+	for _, item := range change.Items {
+		if err := p.ignore(ctx, c, item.Name, change.Action == Hold); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // run runs pacman. It prints the reason of an error in the last line of standard output.
@@ -182,23 +187,40 @@ func (p pacman) repair(ctx context.Context, c handler.Call) error {
 	if err != nil || !s.Present {
 		return err
 	}
-	return p.install(ctx, c, Change{Name: name, Version: s.Version})
+	return p.install(ctx, c, Change{Items: []Item{{Name: name, Version: s.Version}}})
 }
 
-// install installs a version from the cache, or from the lists. It refuses the latter while
-// other packages need an upgrade, because pacman does not support partial upgrades.
+// install installs older versions from the cache, and then current ones from the lists. pacman
+// cannot do both in one transaction.
 func (p pacman) install(ctx context.Context, c handler.Call, change Change) error {
-	candidate, err := p.candidate(ctx, c.Request, change.Name)
-	if err != nil {
-		return err
-	}
-	if change.Version != candidate {
-		versions, files, err := p.cached(ctx, c.Request, change.Name)
-		if i := slices.Index(versions, change.Version); i >= 0 {
-			return p.run(ctx, c, "-U", "--noconfirm", "--", files[i])
+	var older, current []string
+	for _, item := range change.Items {
+		candidate, err := p.candidate(ctx, c.Request, item.Name)
+		if err != nil {
+			return err
 		}
-		return joinErrors(fmt.Errorf("version %s of package %s is not in the cache of pacman", change.Version, change.Name), err)
+		if item.Version == candidate {
+			current = append(current, item.Name)
+			continue
+		}
+		versions, files, err := p.cached(ctx, c.Request, item.Name)
+		i := slices.Index(versions, item.Version)
+		if i < 0 {
+			return joinErrors(fmt.Errorf("version %s of package %s is not in the cache of pacman", item.Version, item.Name), err)
+		}
+		older = append(older, files[i])
 	}
+	if older != nil {
+		if err := p.run(ctx, c, append([]string{"-U", "--noconfirm", "--"}, older...)...); err != nil || current == nil {
+			return err
+		}
+	}
+	return p.sync(ctx, c, current, change.names())
+}
+
+// sync installs packages from the lists. It refuses while undeclared packages need an upgrade,
+// because pacman does not support partial upgrades.
+func (p pacman) sync(ctx context.Context, c handler.Call, names, declared []string) error {
 	waiting, err := query(ctx, c.Request, "pacman", "-Qu")
 	if err != nil && !exited(err, 1) { // which reports that there are none
 		return err
@@ -207,7 +229,7 @@ func (p pacman) install(ctx context.Context, c handler.Call, change Change) erro
 		waiting = "" // another pacman may be at it; this one will not start beside it
 	}
 	for line := range strings.Lines(waiting) {
-		if name, _, _ := strings.Cut(line, " "); name != change.Name && !strings.HasSuffix(line, " [ignored]\n") {
+		if name, _, _ := strings.Cut(line, " "); !slices.Contains(declared, name) && !strings.HasSuffix(line, " [ignored]\n") {
 			return fmt.Errorf("package %s waits for an upgrade, and others with it: %w", name, errPartialUpgrade)
 		}
 	}
@@ -215,7 +237,6 @@ func (p pacman) install(ctx context.Context, c handler.Call, change Change) erro
 	if err != nil {
 		return err
 	}
-	names := []string{change.Name}
 	for _, name := range failed {
 		switch candidate, err := p.candidate(ctx, c.Request, name); {
 		case err != nil:

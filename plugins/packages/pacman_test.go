@@ -60,7 +60,7 @@ func TestPacman_installsAgainWhatTheListsHave(t *testing.T) {
 	}}
 	c, notes := contract.Call(t, root, machine, nil), ""
 	c.Note = func(sentence string) { notes += sentence }
-	if err := (pacman{}).install(t.Context(), c, Change{Name: "a", Version: "1-1"}); err != nil {
+	if err := (pacman{}).install(t.Context(), c, Change{Items: []Item{{Name: "a", Version: "1-1"}}}); err != nil {
 		t.Error(err)
 	}
 	if err := machine.Left(); err != nil || !strings.Contains(notes, "package gone, and no repository has it") {

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"path"
 	"regexp"
+	"slices"
 	"strings"
 	"time"
 
@@ -21,10 +22,15 @@ var (
 	versionForm = regexp.MustCompile(`^[A-Za-z0-9*][A-Za-z0-9+._~^:*-]*$`)
 )
 
-// desired is the declared state of a package.
+// A pin is a package and its acceptable versions.
+type pin struct {
+	name    string
+	version string // may hold "*"; empty: any
+}
+
+// desired is the declared state of the packages.
 type desired struct {
-	name           string
-	version        string // may hold "*"; empty: any
+	packages       []pin
 	absent, latest bool
 	hold           *bool // nil: not named
 	manager        string
@@ -33,20 +39,14 @@ type desired struct {
 
 // read names every missing or invalid parameter.
 func (h Handler) read(v *handler.Values) (w desired, err error) {
-	if name, ok := v.Required("name", "curl"); ok {
-		if w.name = name; len(name) > maxText || !nameForm.MatchString(name) {
-			v.Fail("name", "%s is not the name of a package: write one name of letters, digits and + . _ -, and the packages of a group one by one", v.Show(name))
-		}
-	}
+	w.packages = readPins(v)
 	ensure, ok := v.Get("ensure")
 	w.absent, w.latest = ensure == "absent", ensure == "latest"
 	if ok && !w.absent && !w.latest && ensure != "present" {
 		v.Fail("ensure", `%s is not known: write "present", "absent" or "latest"`, v.Show(ensure))
 	}
-	if version, ok := v.Get("version"); ok {
-		if w.version = version; len(version) > maxText || !versionForm.MatchString(version) {
-			v.Fail("version", "%s is not a version: write it as the package manager does, or leave version out", v.Show(version))
-		}
+	if names, _ := v.Get("names"); strings.Contains(names, "=") && (w.absent || w.latest) {
+		v.Fail("names", "a version requires ensure: present")
 	}
 	if _, set := v.Params["version"]; set && (w.absent || w.latest) {
 		v.Fail("version", "requires ensure: present: remove version, or write ensure: present")
@@ -72,14 +72,44 @@ func (h Handler) read(v *handler.Values) (w desired, err error) {
 	return w, v.Err()
 }
 
+// readPins reads name or names, and version.
+func readPins(v *handler.Values) (pins []pin) {
+	validName := func(s string) bool { return len(s) <= maxText && nameForm.MatchString(s) }
+	validVersion := func(s string) bool { return len(s) <= maxText && versionForm.MatchString(s) }
+	if _, several := v.Params["names"]; several {
+		if v.Params["name"] != "" || len(handler.List(v.Params["names"])) == 0 {
+			v.Fail("names", "must list at least one package, and cannot be combined with name")
+		}
+	} else if name, ok := v.Required("name", "curl"); ok {
+		if pins = []pin{{name, v.Params["version"]}}; !validName(name) {
+			v.Fail("name", "%s is not the name of a package: write one name of letters, digits and + . _ -, or list several in names", v.Show(name))
+		}
+	}
+	version, ok := v.Get("version")
+	if ok && !validVersion(version) {
+		v.Fail("version", "%s is not a version: write it as the package manager does, or leave version out", v.Show(version))
+	}
+	names, _ := v.Get("names")
+	for _, word := range handler.List(names) {
+		name, own, pinned := strings.Cut(word, "=")
+		if !validName(name) || pinned && !validVersion(own) {
+			v.Fail("names", "%s is not of the form NAME or NAME=VERSION", v.Show(word))
+		} else if slices.ContainsFunc(pins, func(p pin) bool { return p.name == name }) {
+			v.Fail("names", "%s is listed twice", v.Show(name))
+		}
+		pins = append(pins, pin{name, cmp.Or(own, version)})
+	}
+	return pins
+}
+
 // accepts reports whether a version is as requested. An epoch that is left out matches
 // any, since not all that print versions print it.
-func (w desired) accepts(version string) bool {
+func (w pin) accepts(version string) bool {
 	_, bare, epoch := strings.Cut(version, ":")
 	return w.matches(version) || epoch && !strings.Contains(w.version, ":") && w.matches(bare)
 }
 
-func (w desired) matches(version string) bool {
+func (w pin) matches(version string) bool {
 	ok, err := path.Match(cmp.Or(w.version, "*"), version)
 	return ok && err == nil
 }

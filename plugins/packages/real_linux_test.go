@@ -132,7 +132,23 @@ func TestManagers_contractInARoot(t *testing.T) {
 					t.Error(err)
 				}
 			}
+			severalPackages(t, root, run)
 		})
+	}
+}
+
+// severalPackages installs, holds and removes two packages together. Removing them one at a time
+// would fail, because the second needs the first.
+func severalPackages(t *testing.T, root string, run command.Runner) {
+	t.Helper()
+	for _, p := range []map[string]string{
+		{"names": "keel-tool=2* keel-user", "hold": "true"},
+		{"names": "keel-tool keel-user", "hold": "false", "ensure": "absent"},
+	} {
+		target := contract.Machine(t, root, run).Target(handler.Spec{Handler: with(managers()), Params: p})
+		if r := drift.Ensure(t.Context(), target, drift.Options{}); r.Err != nil || !r.Changed {
+			t.Errorf("%v: changed %t, error %v", p, r.Changed, r.Err)
+		}
 	}
 }
 

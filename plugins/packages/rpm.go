@@ -74,10 +74,10 @@ func corruptDatabase(manager string) error {
 	return fmt.Errorf("the database of %s does not even list %s: restore it from a backup", manager, manager)
 }
 
-// rpmRemove removes a package with rpm: dnf and zypper would also remove the packages that
-// depend on it.
-func rpmRemove(ctx context.Context, c handler.Call, name string) error {
-	return do(ctx, c, "rpm", "-e", "--allmatches", "--", name)
+// rpmRemove removes packages with rpm: dnf and zypper would also remove the packages that
+// depend on them.
+func rpmRemove(ctx context.Context, c handler.Call, change Change) error {
+	return do(ctx, c, change.names("rpm", "-e", "--allmatches", "--")...)
 }
 
 // unique appends the names that are not in the list yet.

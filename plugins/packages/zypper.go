@@ -108,27 +108,27 @@ func (zypper) Do(ctx context.Context, c handler.Call, change Change) error {
 		return zypper("refresh")
 	case Install:
 		argv := []string{"install", "--oldpackage", "--auto-agree-with-licenses"}
-		if change.Current.Broken == halfInstalled {
+		if change.reinstalls() {
 			argv = append(argv, "--force")
 		}
-		argv = append(argv, "--", change.Name+"="+change.Version)
+		argv = change.specs("=", append(argv, "--")...)
 		out, err := query(ctx, c.Request, append([]string{"zypper", "--non-interactive", "--no-refresh", "install", "--dry-run"}, argv[1:]...)...)
 		if err != nil && !exited(err, 100, 101, 102, 103, 106, 107) {
 			return err
 		}
 		if found := zypperRemoves.FindStringSubmatch(out); found != nil {
-			others := slices.DeleteFunc(strings.Fields(found[1]), func(name string) bool { return name == change.Name })
+			others := slices.DeleteFunc(strings.Fields(found[1]), func(name string) bool { return slices.Contains(change.names(), name) })
 			if len(others) > 0 { // not only another version after an interrupted run
-				return conflictsWith(change.Name, others, "zypper", "install", change.Name+"="+change.Version)
+				return conflictsWith(change, others, change.specs("=", "zypper", "install")...)
 			}
 		}
 		return zypper(argv...)
 	case Remove:
-		return rpmRemove(ctx, c, change.Name)
+		return rpmRemove(ctx, c, change)
 	case Hold:
-		return zypper("addlock", "--", change.Name)
+		return zypper(change.names("addlock", "--")...)
 	case Unhold:
-		return zypper("removelock", "--", change.Name)
+		return zypper(change.names("removelock", "--")...)
 	}
 	return nil // rpm leaves nothing to repair
 }

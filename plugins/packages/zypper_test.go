@@ -17,7 +17,7 @@ func TestZypper_exitCodes(t *testing.T) {
 			}
 			return "", &command.ExitError{Code: code}
 		}}
-		err := zypper{}.Do(t.Context(), contract.Call(t, t.TempDir(), run, nil), Change{Action: Install, Name: "curl", Version: "8-1"})
+		err := zypper{}.Do(t.Context(), contract.Call(t, t.TempDir(), run, nil), Change{Action: Install, Items: []Item{{Name: "curl", Version: "8-1"}}})
 		if (err == nil) != ok {
 			t.Errorf("exit code %d gives the error %v", code, err)
 		}

@@ -28,7 +28,7 @@ func (f freebsd) observe(ctx context.Context, l handler.Request, w desired) fiel
 			return w.all(drift.UnknownFrom(err))
 		}
 		if i == len(scripts)-1 {
-			return w.all(noScript(name, "/etc/rc.d and /usr/local/etc/rc.d"))
+			return w.missing(noScript(name, "/etc/rc.d and /usr/local/etc/rc.d"))
 		}
 	}
 	found := fields{masked: unmaskable()}

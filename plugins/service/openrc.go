@@ -24,7 +24,7 @@ func (o openrc) observe(ctx context.Context, l handler.Request, w desired) field
 	name := strings.TrimSuffix(w.unit, ".service")
 	switch _, err := l.Files.Stat("/etc/init.d/" + name); {
 	case host.IsMissing(err):
-		return w.all(noScript(name, "/etc/init.d"))
+		return w.missing(noScript(name, "/etc/init.d"))
 	case err != nil:
 		return w.all(drift.UnknownFrom(err))
 	}

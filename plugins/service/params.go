@@ -23,8 +23,10 @@ const (
 
 // desired is the declared state.
 type desired struct {
-	unit     string // with its type
-	settings map[string]bool
+	unit          string // with its type
+	settings      map[string]bool
+	label         string // the parent of its fields, if it comes from units
+	ignoreMissing bool
 }
 
 // wants reports whether a setting is declared with that value.
@@ -44,13 +46,20 @@ func (w desired) order() []string {
 }
 
 // read names every missing or invalid parameter.
-func read(v *handler.Values) (desired, error) {
-	w := desired{settings: map[string]bool{}}
-	if unit, ok := v.Required("unit", "ssh.service"); ok {
-		w.unit = systemd.FullName(unit)
-		if err := systemd.ValidUnit(w.unit); err != nil {
-			v.Fail("unit", "%w", err)
+func read(v *handler.Values) (list []desired, err error) {
+	w := desired{settings: map[string]bool{}, ignoreMissing: v.Flag("ignoreMissing")}
+	key, units := readUnits(v)
+	for _, unit := range units {
+		if w.unit = systemd.FullName(unit); key == "units" {
+			w.label = w.unit
 		}
+		if err := systemd.ValidUnit(w.unit); err != nil {
+			v.Fail(key, "%w", err)
+		}
+		if strings.Contains(w.unit, "@.") && v.Params[active] != "" {
+			v.Fail(active, "%s is a template, which never runs: name an instance, as in %q", w.unit, strings.Replace(w.unit, "@.", "@NAME.", 1))
+		}
+		list = append(list, w) // they share the settings
 	}
 	managed := false
 	for _, setting := range []string{enabled, active, masked} {
@@ -65,10 +74,31 @@ func read(v *handler.Values) (desired, error) {
 		v.Fail(enabled, "at least one of enabled, active and masked is required")
 	case w.wants(masked, true) && (w.wants(enabled, true) || w.wants(active, true)):
 		v.Fail(masked, "a masked unit cannot start: remove masked, or set enabled and active to false")
-	case strings.Contains(w.unit, "@.") && v.Params[active] != "":
-		v.Fail(active, "%s is a template, which never runs: name an instance, as in %q", w.unit, strings.Replace(w.unit, "@.", "@NAME.", 1))
 	}
-	return w, v.Err()
+	return list, v.Err()
+}
+
+// readUnits returns the units, and the parameter that names them.
+func readUnits(v *handler.Values) (key string, units []string) {
+	if _, ok := v.Params["units"]; !ok {
+		if unit, ok := v.Required("unit", "ssh.service"); ok {
+			units = []string{unit}
+		}
+		return "unit", units
+	}
+	if v.Params["unit"] != "" || len(handler.List(v.Params["units"])) == 0 {
+		v.Fail("units", "must list at least one unit, and cannot be combined with unit")
+	}
+	value, _ := v.Get("units")
+	return "units", handler.List(value)
+}
+
+// missing returns the fields of a unit that does not exist.
+func (w desired) missing(why drift.Unknown) fields {
+	if w.ignoreMissing {
+		return w.all(drift.Skip{Reason: "the unit does not exist"})
+	}
+	return w.all(why)
 }
 
 // fields are the observed settings.

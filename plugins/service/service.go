@@ -11,7 +11,7 @@ import (
 	"github.com/tlspu/keel/core/systemd"
 )
 
-// Handler manages one unit through the init system of its root.
+// Handler manages units through the init system of its root.
 type Handler struct{ now func() time.Time }
 
 // New returns the handler.
@@ -23,8 +23,12 @@ func (Handler) Name() string { return "service" }
 // Params lists the parameters.
 func (Handler) Params() []handler.Param {
 	return []handler.Param{
-		{Name: "unit", Kind: "string", Required: true,
+		{Name: "unit", Kind: "string",
 			Help: `The unit, as in "ssh.service" or "apt-daily.timer". A name without a type is a service.`},
+		{Name: "units", Kind: "list",
+			Help: `Instead of unit: several units with the same settings, which are changed in order.`},
+		{Name: "ignoreMissing", Kind: "bool", Default: "false",
+			Help: `Whether to skip a unit that does not exist.`},
 		{Name: enabled, Kind: "bool",
 			Help: `Whether it starts at boot. Not managed if omitted.`},
 		{Name: active, Kind: "bool",
@@ -34,9 +38,16 @@ func (Handler) Params() []handler.Param {
 	}
 }
 
-// Claims returns the unit with its type.
-func (Handler) Claims(params map[string]string) []string {
-	return []string{"unit:" + systemd.FullName(params["unit"])}
+// Claims returns each unit with its type.
+func (Handler) Claims(params map[string]string) (claims []string) {
+	units := handler.List(params["units"])
+	if len(units) == 0 {
+		units = []string{params["unit"]}
+	}
+	for _, unit := range units {
+		claims = append(claims, "unit:"+systemd.FullName(unit))
+	}
+	return claims
 }
 
 // Validate names every missing or invalid parameter.
@@ -45,9 +56,9 @@ func (Handler) Validate(params map[string]string) error {
 	return err
 }
 
-// Observe returns a field for each declared setting.
+// Observe returns a field for each declared setting. With units they are below each unit.
 func (Handler) Observe(ctx context.Context, l handler.Request) (declared, observed drift.State, err error) {
-	w, err := read(l.Values())
+	list, err := read(l.Values())
 	if err != nil {
 		return nil, nil, err
 	}
@@ -55,7 +66,14 @@ func (Handler) Observe(ctx context.Context, l handler.Request) (declared, observ
 	if err != nil {
 		return nil, nil, err
 	}
-	found := m.observe(ctx, l, w)
+	for _, w := range list {
+		want, got := w.states(m.observe(ctx, l, w))
+		declared, observed = append(declared, handler.Below(w.label, want)...), append(observed, handler.Below(w.label, got)...)
+	}
+	return declared, observed, nil
+}
+
+func (w desired) states(found fields) (declared, observed drift.State) {
 	for _, setting := range w.order() {
 		field, path := found[setting], drift.Path{setting}
 		var to any = w.settings[setting]
@@ -67,17 +85,27 @@ func (Handler) Observe(ctx context.Context, l handler.Request) (declared, observ
 		}
 		declared = append(declared, drift.Field{Path: path, Value: to})
 	}
-	return declared, observed, nil
+	return declared, observed
 }
 
 // Ensure changes one setting after another. It returns an error for a setting that cannot
 // be changed before it changes any. The engine observes the result, so Ensure checks again
 // only after a failure, and after an unmask: a mask hides the state of the unit below it.
 func (h Handler) Ensure(ctx context.Context, c handler.Call) (changed bool, err error) {
-	w, err := read(c.Values())
+	list, err := read(c.Values())
 	if err != nil {
 		return false, err
 	}
+	return handler.EnsureEach(list, func(w desired) (bool, error) {
+		changed, err := h.ensure(ctx, c, w)
+		if changed {
+			c.Query = c.Run // one unit can affect the next
+		}
+		return changed, err
+	})
+}
+
+func (h Handler) ensure(ctx context.Context, c handler.Call, w desired) (changed bool, err error) {
 	m, err := detectManager(c.Files)
 	if err != nil {
 		return false, err

@@ -44,6 +44,9 @@ func (s *systemdManager) observe(ctx context.Context, l handler.Request, w desir
 	found, loaded := fields{}, false
 	if _, declared := w.settings[active]; declared {
 		found[active], loaded = s.active(ctx, l, w, state)
+		if unknown, ok := found[active].Value.(drift.Unknown); ok && state == "" && w.ignoreMissing {
+			return w.all(unknown) // it may run without a unit file
+		}
 	}
 	switch {
 	case state == "alias" && !slices.Equal(w.order(), []string{masked}): // an alias can be masked on its own
@@ -53,7 +56,7 @@ func (s *systemdManager) observe(ctx context.Context, l handler.Request, w desir
 		maps.Copy(missing, found) // it may still run
 		return missing
 	case state == "" && !loaded:
-		return w.all(drift.Unknown{Kind: drift.Absent, Reason: "systemd has no such unit: install its package first, or correct the name"})
+		return w.missing(drift.Unknown{Kind: drift.Absent, Reason: "systemd has no such unit: install its package first, or correct the name"})
 	}
 	found[enabled] = enabledAs(state)
 	found[masked] = drift.Field{Value: state == "masked"}
@@ -248,17 +251,17 @@ func (s *systemdManager) set(ctx context.Context, c handler.Call, w desired, set
 // start starts a unit with its current unit files and waits for the stability window. A
 // crash-looping unit is only reported, because systemd is already restarting it.
 func (s *systemdManager) start(ctx context.Context, v systemd.Verifier, client systemd.Client, unit string, looping bool) error {
+	if !s.reloaded { // also for a crash loop, which an earlier resource may have fixed with a drop-in
+		if err := client.DaemonReload(ctx); err != nil {
+			return err
+		}
+	}
 	if looping {
 		state, err := client.State(ctx, unit)
 		if err != nil {
 			return err
 		}
 		return v.Diagnose(ctx, client, unit, state)
-	}
-	if !s.reloaded {
-		if err := client.DaemonReload(ctx); err != nil {
-			return err
-		}
 	}
 	state, err := v.Start(ctx, client, unit)
 	if err != nil || state.ActiveState == "inactive" { // the engine reports a unit that was skipped

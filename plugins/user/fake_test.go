@@ -49,6 +49,13 @@ func (f fake) Run(_ context.Context, c command.Cmd) ([]byte, error) {
 		return nil, fmt.Errorf("run %s: a name could be an option", c)
 	}
 	name := c.Argv[len(c.Argv)-1]
+	if strings.HasPrefix(c.Argv[0], "group") {
+		groups := slices.DeleteFunc(f.edit("group", slices.Clone), func(e []string) bool { return e[0] == name })
+		if c.Argv[0] == "groupadd" {
+			groups = append(groups, []string{name, "x", map[string]string{"-g": c.Argv[2], "-r": "999"}[c.Argv[1]], ""})
+		}
+		return nil, f.save("group", groups)
+	}
 	entry := []string{name, "x", "1001", "1001", "", "/home/" + name, "/bin/sh"}
 	users := f.edit("passwd", func(e []string) []string {
 		if e[0] == name {
@@ -65,7 +72,10 @@ func (f fake) Run(_ context.Context, c command.Cmd) ([]byte, error) {
 		return nil, &command.ExitError{Cmd: c, Code: 9, Stderr: "useradd: group " + name + " exists - if you want to add this user to that group, use -g."}
 	}
 	for i := 1; i < len(c.Argv)-2; i++ {
-		if strings.EqualFold(c.Argv[i], "-m") {
+		if c.Argv[i] == "-L" {
+			entry[1] = "!" + entry[1]
+		}
+		if slices.Contains([]string{"-m", "-M", "-r", "-a", "-L"}, c.Argv[i]) {
 			continue
 		}
 		value := c.Argv[i+1]
@@ -81,7 +91,9 @@ func (f fake) Run(_ context.Context, c command.Cmd) ([]byte, error) {
 				}
 			}
 		case "-G":
-			groups = f.edit("group", without(name))
+			if !slices.Contains(c.Argv, "-a") {
+				groups = f.edit("group", without(name))
+			}
 			for _, g := range groups {
 				if slices.Contains(strings.Split(value, ","), g[0]) {
 					g[3] = strings.Trim(g[3]+","+name, ",")

@@ -21,6 +21,7 @@ type observation struct {
 	found              bool     // the declared home exists
 	joins              bool     // a group with the user's name already exists
 	member             []string // of these groups, sorted
+	locked             bool     // the password, if passwordLocked is declared
 	keys               keyFile
 }
 
@@ -85,6 +86,9 @@ func (w desired) observe(ctx context.Context, l handler.Request) (*observation, 
 	o.uid(w, users)
 	o.group(w, groups)
 	o.paths(w, l.Files)
+	if w.locked != nil {
+		o.passwordLock(w, l.Files)
+	}
 	if w.keys != nil {
 		o.authorizedKeys(w, l)
 	}
@@ -160,7 +164,7 @@ func (o *observation) group(w desired, groups accounts.List) {
 	}
 	var is any
 	if o.entry != nil {
-		is = append([]string{}, o.member...)
+		is = slices.DeleteFunc(append([]string{}, o.member...), func(g string) bool { return w.append && !slices.Contains(*w.groups, g) })
 	}
 	note := ""
 	for _, name := range *w.groups {
@@ -169,6 +173,40 @@ func (o *observation) group(w desired, groups accounts.List) {
 		}
 	}
 	o.field("groups", *w.groups, is, note)
+}
+
+// passwordLock adds the field for passwordLocked. It never shows the hash.
+func (o *observation) passwordLock(w desired, files *host.View) {
+	var is any
+	hash, note := "!", "" // as useradd sets it
+	if o.entry != nil {
+		var err error
+		hash, err = passwordHash(files, o.entry)
+		o.locked = strings.HasPrefix(hash, "!") || strings.HasPrefix(hash, "*")
+		if is = o.locked; err != nil {
+			is = drift.UnknownFrom(err)
+		}
+	}
+	if !*w.locked && strings.Trim(hash, "!*") == "" {
+		note = "the user has no password to unlock: set one with passwd, or omit passwordLocked"
+	}
+	o.field("passwordLocked", *w.locked, is, note)
+}
+
+func passwordHash(files *host.View, entry []string) (string, error) {
+	if entry[1] != "x" {
+		return entry[1], nil
+	}
+	shadow, err := files.Read("/etc/shadow", 16<<20)
+	if err != nil {
+		return "", err
+	}
+	for line := range strings.Lines(string(shadow)) {
+		if f := strings.Split(line, ":"); len(f) > 2 && f[0] == entry[0] {
+			return f[1], nil
+		}
+	}
+	return "", fmt.Errorf("/etc/shadow has no entry for %s: run pwconv", entry[0])
 }
 
 // paths adds the fields for shell and home.

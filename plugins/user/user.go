@@ -1,4 +1,4 @@
-// Package user manages users of a machine, and the SSH keys that they log in with.
+// Package user manages the users and groups of a machine, and the SSH keys that users log in with.
 package user
 
 import (
@@ -35,6 +35,12 @@ func (Handler) Params() []handler.Param {
 			Help: `The primary group, by name or number. If omitted, a new user gets a group of the same name.`},
 		{Name: "groups", Kind: "list",
 			Help: `Comma-separated supplementary groups, as in "sudo,adm". Others are removed, and "" means none. If omitted, they are not managed.`},
+		{Name: "append", Kind: "bool", Default: "false",
+			Help: `Whether the user stays in supplementary groups that groups does not list.`},
+		{Name: "system", Kind: "bool", Default: "false",
+			Help: `Whether a new user is a system account: it gets a low UID, and a home only if home or authorizedKeys is set.`},
+		{Name: "passwordLocked", Kind: "bool",
+			Help: `Whether logging in with a password is disabled. If omitted, it is not managed.`},
 		{Name: "shell", Kind: "path",
 			Help: `The login shell. If omitted, a new user gets the default of useradd.`},
 		{Name: "home", Kind: "path",
@@ -69,13 +75,14 @@ type desired struct {
 	uid                      *int
 	groups                   *[]string // sorted
 	keys                     *[]accounts.Key
-	absent                   bool
+	locked                   *bool
+	absent, append, system   bool
 }
 
 var userName = regexp.MustCompile(`^[A-Za-z_][A-Za-z0-9_.-]{0,31}$`)
 
 func read(v *handler.Values) (desired, error) {
-	w := desired{absent: v.Absent()}
+	w := desired{absent: v.Absent(), append: v.Flag("append"), system: v.Flag("system")}
 	text := func(key string, valid func(string) bool, hint string) string {
 		value, ok := v.Get(key)
 		if ok && !valid(value) {
@@ -105,8 +112,11 @@ func read(v *handler.Values) (desired, error) {
 			v.Fail("groups", `%s is not valid: write names of groups, as in "sudo,adm"`, v.Show(value))
 		}
 	}
-	if _, ok := v.Params["append"]; ok && w.groups != nil { // of Ansible: without it, others would be taken away
-		v.Fail("append", "is not known: list all groups of the user in groups, and remove append")
+	if _, ok := v.Params["groups"]; w.append && !ok {
+		v.Fail("append", "requires groups")
+	}
+	if _, ok := v.Get("passwordLocked"); ok {
+		w.locked = new(v.Flag("passwordLocked"))
 	}
 	if value, ok := v.Get("authorizedKeys"); ok {
 		keys, err := parseKeys(value)
@@ -115,7 +125,7 @@ func read(v *handler.Values) (desired, error) {
 		}
 	}
 	if w.absent {
-		for _, key := range []string{"uid", "group", "groups", "shell", "home", "authorizedKeys"} {
+		for _, key := range []string{"uid", "group", "groups", "shell", "home", "authorizedKeys", "passwordLocked"} {
 			if _, ok := v.Params[key]; ok {
 				v.Fail(key, "not allowed for an absent user: remove %s, or write ensure: present", key)
 			}
@@ -206,7 +216,7 @@ func (Handler) Ensure(ctx context.Context, c handler.Call) (changed bool, err er
 		if now, err = w.observe(ctx, c.Request); err != nil {
 			return failed == nil, cmp.Or(failed, err)
 		}
-		changed = !slices.Equal(slices.Concat(now.entry, now.partial), slices.Concat(before.entry, before.partial)) || !slices.Equal(now.member, before.member)
+		changed = !slices.Equal(slices.Concat(now.entry, now.partial), slices.Concat(before.entry, before.partial)) || !slices.Equal(now.member, before.member) || now.locked != before.locked
 		if failed != nil || w.absent {
 			return changed, failed
 		}
@@ -234,10 +244,18 @@ func (w desired) command(is *observation, report drift.Report) []string {
 	case is.entry != nil:
 	case w.home == "/nonexistent": // by convention the home of a user that has none
 		argv = []string{"useradd", "-M", "-c", unfinished}
+	case w.system && w.home == "" && w.keys == nil:
+		argv = []string{"useradd", "-M", "-c", unfinished}
 	case is.found:
 		argv = []string{"useradd", "-m", "-c", unfinished}
 	default:
 		argv = []string{"useradd", "-m", "-c", homeless}
+	}
+	if is.entry == nil && w.system {
+		argv = append(argv, "-r")
+	}
+	if is.entry != nil && w.locked != nil && *w.locked != is.locked { // useradd locks a new user
+		argv = append(argv, map[bool]string{true: "-L", false: "-U"}[*w.locked])
 	}
 	if is.joins {
 		argv = append(argv, "-g", w.name)
@@ -256,6 +274,9 @@ func (w desired) command(is *observation, report drift.Report) []string {
 			option.value = fmt.Sprint(*w.uid)
 		case "groups":
 			option.value = strings.Join(*w.groups, ",")
+			if w.append && is.entry != nil {
+				argv = append(argv, "-a")
+			}
 		}
 		argv = append(argv, option.flag, option.value)
 	}

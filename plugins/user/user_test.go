@@ -3,6 +3,7 @@ package user
 import (
 	"encoding/base64"
 	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
@@ -50,6 +51,9 @@ func TestHandler_contract(t *testing.T) {
 				Setup: prepared("etc/passwd", passwd+"eve:x:1200:1000:"+unfinished+":/nonexistent:/bin/sh\n")},
 			{Name: "a user who is there", Params: with("bob", "uid", "1000", "group", "1000", "groups", "sudo", "shell", "/bin/sh", "home", "/home/bob"), Setup: prepared(), Met: true},
 			{Name: "other groups and shell", Params: with("bob", "groups", "adm", "shell", "/bin/bash", "group", "adm"), Setup: prepared()},
+			{Name: "one more group", Params: with("bob", "groups", "adm", "append", "true"), Setup: prepared()},
+			{Name: "a system account", Params: with("eve", "system", "true"), Setup: prepared()},
+			{Name: "a locked password", Params: with("bob", "passwordLocked", "true"), Setup: prepared("etc/passwd", strings.Replace(passwd, "bob:x", "bob:hash", 1))},
 			{Name: "no groups", Params: with("bob", "groups", ""), Setup: prepared()},
 			{Name: "keys", Params: with("bob", "authorizedKeys", public("bob")+"\n"+public("eve")+"\n"), Setup: prepared(keysFile, public("mallory"))},
 			{Name: "keys in another home", Params: with("bob", "authorizedKeys", public("bob")), Setup: func(t testing.TB, root string) {
@@ -104,12 +108,34 @@ func TestHandler_contract(t *testing.T) {
 		c.Good[i].Needs = []string{"root"} // to give files to users
 	}
 	contract.Handler(t, c)
+	t.Run("crash", func(t *testing.T) { contract.HandlerCrash(t, c) })
 }
 
-// Ansible's append keeps the groups that are not listed.
-func TestValidate_append(t *testing.T) {
-	if err := (Handler{}).Validate(with("eve", "groups", "sudo", "append", "true")); err == nil || !strings.HasPrefix(err.Error(), "append: ") {
-		t.Errorf("got %v, want an error about append", err)
+func TestGroup_contract(t *testing.T) {
+	groups := contract.Files("etc/group", group)
+	c := contract.Handlers{
+		New:     func() handler.Handler { return Group{} },
+		Machine: func(_ testing.TB, root string) command.Runner { return fake{root: root} },
+		Doc:     "../../docs/reference/handlers.md",
+		May:     []string{"/etc/group"},
+		Good: []contract.Good{
+			{Name: "with a GID", Params: with("ops", "gid", "1200"), Setup: groups},
+			{Name: "a system group", Params: with("ops", "system", "true"), Setup: groups},
+			{Name: "remove", Params: with("adm", "ensure", "absent"), Setup: groups},
+		},
+		Bad: []contract.Bad{
+			{Name: "an option", Key: "name", Params: with("-f")},
+			{Name: "a negative GID", Key: "gid", Params: with("ops", "gid", "-1")},
+		},
+	}
+	contract.Handler(t, c)
+	t.Run("crash", func(t *testing.T) { contract.HandlerCrash(t, c) })
+	for name, want := range map[string]string{"adm": "is not changed", "ops": "belongs to group sudo"} {
+		root := t.TempDir()
+		groups(t, root)
+		if _, err := (Group{}).Ensure(t.Context(), contract.Call(t, root, fake{root: root}, with(name, "gid", "27"))); !strings.Contains(fmt.Sprint(err), want) {
+			t.Errorf("%s: got %v, want %q", name, err, want)
+		}
 	}
 }
 

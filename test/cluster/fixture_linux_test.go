@@ -39,10 +39,15 @@ type fixture struct {
 // image stands in for pushing it.
 func install(t *testing.T) *fixture {
 	t.Helper()
+	return installOn(t, 2)
+}
+
+func installOn(t *testing.T, nodes int) *fixture {
+	t.Helper()
 	parts.Need(t, "root", "node-root", "kubelet")
 	trackInputs(t)
 	archive := machine.KeelArchive(t)
-	f := &fixture{Cluster: kubetest.StartCluster(t, 2), dir: t.TempDir()}
+	f := &fixture{Cluster: kubetest.StartCluster(t, nodes), dir: t.TempDir()}
 	f.kubeconfig = f.Kubeconfig(t, f.Admin())
 	for _, n := range f.Nodes {
 		n.LoadImage(t, archive, image+":v1")

@@ -2,9 +2,11 @@ package contract
 
 import (
 	"context"
+	"errors"
 	"maps"
 	"os"
 	"path/filepath"
+	"slices"
 	"testing"
 
 	"github.com/tlspu/keel/core/command"
@@ -205,4 +207,50 @@ func View(t testing.TB, root string) *host.View {
 		}
 	})
 	return view
+}
+
+// HandlerCrash kills a run of each good case before and after its step, and after each command
+// that changes something. See Crash. The machine must keep all of its state below its root.
+func HandlerCrash(t *testing.T, c Handlers) {
+	t.Helper()
+	for _, g := range c.Good {
+		if g.Met {
+			continue
+		}
+		t.Run(g.Name, func(t *testing.T) {
+			parts.Need(t, g.Needs...)
+			Crash(t, Crashes{
+				Setup: func(t testing.TB, root string) {
+					if g.Setup != nil {
+						g.Setup(t, root)
+					}
+				},
+				Run: func(ctx context.Context, root string, hook drift.Hook) drift.Result {
+					run := command.RunnerFunc(func(ctx context.Context, cmd command.Cmd) ([]byte, error) {
+						out, err := c.Machine(t, root).Run(ctx, cmd)
+						if !cmd.Query {
+							_ = hook(ctx, 0, drift.Step{Text: cmd.Argv[0]}, &drift.Outcome{})
+						}
+						return out, err
+					})
+					target := Machine(t, root, run).Target(handler.Spec{ID: "sample", Handler: c.New(), Params: g.Params, Sensitive: g.Sensitive})
+					return drift.Ensure(ctx, target, drift.Options{Hook: hook})
+				},
+				Check: func(testing.TB, string) {}, // Crash has verified that no drift is left
+			})
+		})
+	}
+}
+
+// Files returns a Good.Setup that writes files, given as pairs of a path and a content.
+func Files(pairs ...string) func(testing.TB, string) {
+	return func(t testing.TB, root string) {
+		t.Helper()
+		for pair := range slices.Chunk(pairs, 2) {
+			name := filepath.Join(root, pair[0])
+			if err := errors.Join(os.MkdirAll(filepath.Dir(name), 0o755), os.WriteFile(name, []byte(pair[1]), 0o644)); err != nil {
+				t.Fatal(err)
+			}
+		}
+	}
 }

@@ -16,3 +16,17 @@ func TestGuest_kernelSettings(t *testing.T) {
 	}
 	machine.RunGuest(t, keel(t), string(script))
 }
+
+// The recipes that need a kernel, and mounts and swap on block devices.
+func TestGuest_recipes(t *testing.T) {
+	t.Parallel()
+	dir := keel(t)
+	script, err := os.ReadFile("testdata/guest-recipes.sh")
+	if err == nil {
+		err = os.CopyFS(dir+"/recipes", os.DirFS("../../deploy/kubernetes/samples/recipes"))
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	machine.RunGuest(t, dir, string(script))
+}

@@ -120,21 +120,31 @@ func (s *Switch) Argv(argv ...string) []string {
 }
 
 // DialContext connects to an IP address and port from the switch's namespace.
-func (s *Switch) DialContext(ctx context.Context, network, address string) (conn net.Conn, err error) {
-	ns, err := os.Open(fmt.Sprintf("/proc/%d/ns/net", s.pid))
+func (s *Switch) DialContext(ctx context.Context, network, address string) (net.Conn, error) {
+	return inNetwork(s.pid, func() (net.Conn, error) { return new(net.Dialer).DialContext(ctx, network, address) })
+}
+
+// Listen opens a TCP port in the switch's namespace. The caller closes it.
+func (s *Switch) Listen(address string) (net.Listener, error) {
+	return inNetwork(s.pid, func() (net.Listener, error) { return net.Listen("tcp", address) })
+}
+
+// inNetwork opens a socket in the network namespace of a process.
+func inNetwork[T any](pid int, open func() (T, error)) (socket T, err error) {
+	ns, err := os.Open(fmt.Sprintf("/proc/%d/ns/net", pid))
 	if err != nil {
-		return nil, err
+		return socket, err
 	}
 	defer func() { _ = ns.Close() }()
 	done := make(chan struct{})
 	go inThread(func() {
 		defer close(done)
 		if err = unix.Setns(int(ns.Fd()), unix.CLONE_NEWNET); err == nil {
-			conn, err = new(net.Dialer).DialContext(ctx, network, address)
+			socket, err = open()
 		}
 	})
 	<-done
-	return conn, err
+	return socket, err
 }
 
 // Forward makes a TCP address behind the switch reachable for the duration of t, and returns

@@ -84,7 +84,10 @@ func TestCRD_rejectsInvalidNodeConfigs(t *testing.T) {
 		file       bool // valid in a file
 	}{
 		{name: "no spec", spec: `null`, want: "spec"},
-		{name: "no type", spec: `{}`, want: "spec.type: Required"},
+		{name: "no type", spec: `{}`, want: "set either type or resources"},
+		{name: "both forms", spec: `{"type": "file", "resources": [{"type": "file"}]}`, want: "set either type or resources"},
+		{name: "params beside resources", spec: `{"params": {"a": "b"}, "resources": [{"type": "file"}]}`, want: "belongs in a resource"},
+		{name: "a condition that is no template", spec: `{"resources": [{"type": "file", "when": "debian"}]}`, want: "spec.resources[0].when"},
 		{name: "empty type", spec: `{"type": ""}`, want: "spec.type"},
 		{name: "type in upper case", spec: `{"type": "File"}`, want: "spec.type", file: true},
 		{name: "type with a template", spec: `{"type": "{{ .Node.Name }}"}`, want: "spec.type", file: true},

@@ -238,14 +238,14 @@ func TestAgent_unclaimedNeedsACompleteSource(t *testing.T) {
 	w.write(t, "b.yaml", nodetest.Doc("b", "one"))
 	w.pass(t)
 	free := func() string {
-		return fmt.Sprint(w.agent.runner.host.Claims.Unclaimed("a", []string{"/etc/a", "/etc/b", "/etc/x"}))
+		return fmt.Sprint(w.agent.runner.host.Claims.Unclaimed([]string{"/etc/a", "/etc/b", "/etc/x"}))
 	}
-	if got, want := free(), "[/etc/a /etc/x] <nil>"; got != want {
+	if got, want := free(), "[/etc/x] <nil>"; got != want {
 		t.Errorf("got %s, want %s", got, want)
 	}
 	w.write(t, "c.yaml", "{")
 	w.later(t, 5*time.Second)
-	if got, want := free(), "[/etc/a /etc/x] some NodeConfigs of this host are unknown, so a file may belong to one of them: "+w.settings.ConfigDir+"/c.yaml: "; !strings.HasPrefix(got, want) {
+	if got, want := free(), "[/etc/x] some NodeConfigs of this host are unknown, so a file may belong to one of them: "+w.settings.ConfigDir+"/c.yaml: "; !strings.HasPrefix(got, want) {
 		t.Errorf("beside a file that cannot be read: got %s, want %s", got, want)
 	}
 }

@@ -18,16 +18,21 @@ func BenchmarkApplianceDiff(b *testing.B) {
 		b.Fatal(err)
 	}
 	h.Exec(b, "sh", "-euc", string(setup))
-	all := []*program{
-		{name: "`keel diff`", argv: []string{"keel", "diff"}},
-		{name: "`puppet apply --noop`", argv: []string{"puppet", "apply", "--noop", "/srv/appliance.pp"}},
-	}
+	compare(b, h, "appliance drift check",
+		&program{name: "`keel diff`", argv: []string{"keel", "diff"}},
+		&program{name: "`puppet apply --noop`", argv: []string{"puppet", "apply", "--noop", "/srv/appliance.pp"}})
+}
+
+// compare runs Keel and a peer alternately, prints a table and reports the ratio of the medians.
+func compare(b *testing.B, h *machine.Host, title string, keel, peer *program) {
+	b.Helper()
+	all := []*program{keel, peer}
 	for range *runs {
 		for _, p := range all {
 			p.runs = append(p.runs, measure(b, h, p.argv))
 		}
 	}
-	fmt.Printf("\n| appliance drift check | time | CPU time of the host |\n|---|---|---|\n")
+	fmt.Printf("\n| %s | time | CPU time of the host |\n|---|---|---|\n", title)
 	for _, p := range all {
 		cpu := spread(p.runs, "%.3f s", func(c cost) float64 { return c.cpu.Seconds() })
 		fmt.Printf("| %s | %s | %s |\n", p.name, spread(p.runs, "%.3f s", func(c cost) float64 { return c.took.Seconds() }), cpu)

@@ -1,0 +1,226 @@
+package nodeconfig
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/tlspu/keel/backends/kubernetes/nodeconfig/claims"
+	"github.com/tlspu/keel/core/command"
+	"github.com/tlspu/keel/core/drift"
+	"github.com/tlspu/keel/core/handler"
+	"github.com/tlspu/keel/core/plugin"
+	"github.com/tlspu/keel/plugins/file"
+	"github.com/tlspu/keel/plugins/shell"
+	"github.com/tlspu/keel/test/contract"
+	"github.com/tlspu/keel/test/nodetest"
+)
+
+// recipeHost is a Debian root with real handlers and a fake systemd. Scripts run with the root
+// as their working directory.
+type recipeHost struct{ *fixture }
+
+func openRecipeHost(t testing.TB, dir string) recipeHost {
+	w := &fixture{&nodetest.Fixture{Handler: nodetest.NewSetting(), Systemd: systemdOf(dir)}}
+	w.Env = plugin.Env{Root: dir, Handlers: nodetest.Handlers(w.Handler), Log: nodetest.Log(t), Now: time.Now}
+	unowned := func(_ context.Context, _ handler.Request, files []string) ([]string, error) { return files, nil }
+	for _, h := range []handler.Handler{file.New(), file.NewLine(), file.NewDirectory(unowned), shell.New()} {
+		w.Env.Handlers.Register(h.Name(), h)
+	}
+	w.Env.Run = command.RunnerFunc(func(ctx context.Context, c command.Cmd) ([]byte, error) {
+		if c.Argv[0] != "sh" {
+			return w.Systemd.Run(ctx, c)
+		}
+		c.Argv, c.Unit = []string{"sh", "-ec", `cd "$1"; ` + c.Argv[2], "sh", dir}, ""
+		return command.Exec{}.Run(ctx, c)
+	})
+	return recipeHost{w}
+}
+
+func setUpRecipeHost(t testing.TB, dir string) {
+	contract.Files("etc/os-release", "ID=debian\n", "etc/passwd", "")(t, dir)
+	systemdOf(dir).Add(t, "a.service", contract.SystemdUnit{Type: "simple"})
+}
+
+func newRecipeHost(t testing.TB) recipeHost {
+	dir := t.TempDir()
+	setUpRecipeHost(t, dir)
+	return openRecipeHost(t, dir)
+}
+
+func recipe(resources ...string) string {
+	return "apiVersion: keel.tlspu.io/v1alpha1\nkind: NodeConfig\nmetadata: {name: one}\nspec:\n  services: [a.service]\n  resources: [" + strings.Join(resources, ", ") + "]\n"
+}
+
+// apply expects success and one restart, or wantErr and none.
+func (w recipeHost) apply(t *testing.T, doc, wantErr string) {
+	t.Helper()
+	if err := w.ensure(t, doc).Err; (err == nil) != (wantErr == "") || !strings.Contains(fmt.Sprint(err), wantErr) {
+		t.Fatalf("got %v, want %q", err, wantErr)
+	}
+	if wantErr == "" {
+		w.Restarts(t, "daemon-reload", "restart a.service")
+		if res := w.ensure(t, doc); res.Err != nil || res.Changed {
+			t.Errorf("second pass: changed %t, error %v", res.Changed, res.Err)
+		}
+	}
+	w.Restarts(t)
+}
+
+// expect checks the content of a file; "" stands for a missing one.
+func (w recipeHost) expect(t testing.TB, name, want string) {
+	t.Helper()
+	if got, _ := os.ReadFile(w.Env.Root + name); string(got) != want {
+		t.Errorf("%s has %q, want %q", name, got, want)
+	}
+}
+
+const (
+	cert   = `{name: cert, type: file, params: {path: /cert, content: new}}`
+	bundle = `{name: bundle, type: command, params: {command: cat cert >>bundle, onChange: cert}}`
+)
+
+func TestResources_invalidChangesNothing(t *testing.T) {
+	for resource, wantErr := range map[string]string{
+		`{type: nope}`: "spec.resources[1].type",
+		`{type: file, params: {path: /a, content: a, backup: x}}`:     "spec.resources[1].params.backup: unknown parameter",
+		`{type: file, params: {path: "{{ .OS.ID }}", content: a}}`:    "spec.resources[1].params.path",
+		`{type: line, params: {path: /cert, line: a}}`:                "cert and line[1] both manage",
+		`{type: setting, when: "{{ true }}", params: {path: /cert}}`:  "both manage",
+		`{type: setting, when: "{{ .OS.ID }}", params: {path: /a}}`:   "must yield true or false",
+		`{type: setting, when: debian, params: {path: /a}}`:           "must be a template",
+		`{name: cert, type: setting, params: {path: /a}}`:             "used twice",
+		`{name: restart, type: setting, params: {path: /a}}`:          "reserved",
+		`{name: a, type: command, params: {command: x, onChange: a}}`: "not the name of an earlier",
+		`{type: command, params: {command: x, onChange: cert}}`:       "name: is required",
+	} {
+		w := newRecipeHost(t)
+		w.apply(t, recipe(cert, resource), wantErr)
+		w.expect(t, "/cert", "")
+	}
+}
+
+func TestResources_onePass(t *testing.T) {
+	for _, tt := range []struct{ name, resources, file, want string }{
+		{"when", `{type: file, when: '{{ ne .OS.ID "debian" }}', params: {path: /a, content: '{{ fail "rendered" }}'}},
+		  {type: file, when: '{{ eq .OS.ID "debian" }}', params: {path: /a, content: apt}}`, "/a", "apt"},
+		{"a later resource needs an earlier one", `{type: command, params: {command: touch a, creates: /a}},
+		  {type: line, params: {path: /a, line: x}}, {type: file, params: {path: /a, mode: "0600"}}`, "/a", "x\n"},
+		{"a later guard needs an earlier resource", cert + `, {type: command, params: {command: echo >a, unless: grep new cert}}`, "/a", ""},
+		{"an earlier resource causes drift", `{type: command, params: {command: echo | tee a default, creates: /a}},
+		  {type: file, params: {path: /default, ensure: absent}}`, "/default", ""},
+		{"a purge spares its own NodeConfig", `{type: file, params: {path: /srv/d/a, content: a}}, {type: directory, params: {path: /srv/d, purge: "true"}}`, "/srv/d/a", "a"},
+		{"a trigger fires once", cert + "," + bundle, "/bundle", "new"},
+		{"only watched resources trigger", `{type: setting, params: {path: /a}}, {name: cert, type: directory, params: {path: /etc}},` + bundle, "/bundle", ""},
+		{"a plain handler", `{type: blind, params: {path: /a, value: a}},` + cert, "/a", "a"},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			w, doc := newRecipeHost(t), recipe(strings.ReplaceAll(tt.resources, "\n", " "))
+			if res := drift.Ensure(t.Context(), w.target(t, doc), drift.Options{DryRun: true}); res.Err != nil && tt.name != "a plain handler" {
+				t.Errorf("dry run: %v", res.Err)
+			}
+			w.expect(t, tt.file, "")
+			w.apply(t, doc, "")
+			w.expect(t, tt.file, tt.want)
+		})
+	}
+}
+
+func TestResources_failureHoldsBackTheRest(t *testing.T) {
+	w := newRecipeHost(t)
+	doc := recipe(cert, `{name: key, type: line, params: {path: /key, line: k}}`, bundle)
+	for range 2 {
+		w.apply(t, doc, "/key: it does not exist")
+		w.expect(t, "/bundle", "")
+	}
+	contract.Files("key", "k")(t, w.Env.Root)
+	w.apply(t, doc, "")
+	w.expect(t, "/bundle", "new")
+}
+
+func TestResources_failedTriggerIsRetried(t *testing.T) {
+	w := newRecipeHost(t)
+	for range 2 {
+		w.apply(t, recipe(cert, strings.Replace(bundle, "cat cert", "exit 7", 1)), "apply bundle: ")
+	}
+	w.apply(t, recipe(cert, bundle), "")
+	w.expect(t, "/bundle", "new")
+}
+
+func TestResources_undoneIsAnError(t *testing.T) {
+	newRecipeHost(t).apply(t, recipe(cert, `{type: command, params: {command: mv cert a, creates: /a}}`), "cert was undone")
+}
+
+func TestResources_rebootHoldsBackNothing(t *testing.T) {
+	w := newRecipeHost(t)
+	*w.Handler.Fail = &handler.RebootRequiredError{Reason: "in use"}
+	if err := w.ensure(t, recipe(`{type: setting, params: {path: /a}}`, cert)).Err; !errors.As(err, new(*handler.RebootRequiredError)) {
+		t.Errorf("got %v, want a required reboot", err)
+	}
+	w.expect(t, "/cert", "new")
+	w.Restarts(t, "daemon-reload", "restart a.service")
+}
+
+func TestResources_secrets(t *testing.T) {
+	const key = `{type: file, params: {path: /key, content: "{{ .Secrets.s.key }}"}}`
+	w := newRecipeHost(t)
+	for resource, wantErr := range map[string]string{
+		`{type: command, params: {command: cat key; false, creates: /a}}`:              "withheld",
+		`{type: command, params: {command: "echo {{ .Secrets.s.key }}", creates: /a}}`: "must not come from a Secret",
+		`{type: setting, when: "{{ .Secrets.s.key }}", params: {path: /a}}`:            "must not depend on a Secret",
+	} {
+		ts, err := targets(t.Context(), w.Env, []plugin.Doc{
+			nodetest.Document("a", recipe(cert, key, resource)+"  secrets: [{namespace: a, name: s, as: s}]"),
+			nodetest.Document("b", "{apiVersion: v1, kind: Secret, metadata: {namespace: a, name: s}, stringData: {key: hunter2}}"),
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		res := drift.Ensure(t.Context(), ts[0].(drift.Planner), drift.Options{})
+		if !strings.Contains(fmt.Sprint(res.Err), wantErr) || strings.Contains(fmt.Sprint(res), "hunter2") {
+			t.Errorf("got %v, want %q and no secret", res, wantErr)
+		}
+	}
+	for name, want := range map[string]fs.FileMode{"/cert": 0o644, "/key": 0o600} {
+		if info, err := os.Stat(w.Env.Root + name); err != nil || info.Mode() != want {
+			t.Errorf("%s: %v, %v, want mode %v", name, info, err, want)
+		}
+	}
+}
+
+func TestResources_conflictWithAnotherNodeConfig(t *testing.T) {
+	lists := [][]string{{"part:/a", "line:x"}, {"package:curl"}}
+	if claim, _, _ := claims.Overlap([][]string{claims.Join(lists), {"package:curl"}}); claim != "package:curl" {
+		t.Errorf("a line hides the claim of the next resource: got %q", claim)
+	}
+}
+
+// The watched resource is a command, so that the run can also die in the middle of its step.
+func TestResources_killedAtEveryStep(t *testing.T) {
+	doc := recipe(`{name: cert, type: command, params: {command: printf new >cert, creates: /cert}}`, strings.Replace(bundle, ">>", ">", 1))
+	contract.Crash(t, contract.Crashes{
+		Steps: true, Setup: setUpRecipeHost,
+		Run: func(ctx context.Context, dir string, hook drift.Hook) drift.Result {
+			w := openRecipeHost(t, dir)
+			next := w.Env.Run
+			w.Env.Run = command.RunnerFunc(func(ctx context.Context, c command.Cmd) ([]byte, error) {
+				out, err := next.Run(ctx, c)
+				if c.Finish {
+					_ = hook(ctx, 0, drift.Step{Text: "script"}, &drift.Outcome{})
+				}
+				return out, err
+			})
+			return drift.Ensure(ctx, w.target(t, doc), drift.Options{Hook: hook})
+		},
+		Check: func(t testing.TB, dir string) {
+			w := openRecipeHost(t, dir)
+			w.expect(t, "/bundle", "new")
+			w.Restarts(t, "daemon-reload", "restart a.service")
+		},
+	})
+}

@@ -1,0 +1,38 @@
+# Adds a CA to the trust store of the host, and so to containerd.
+# ConfigMap key: certificate (PEM).
+apiVersion: keel.tlspu.io/v1alpha1
+kind: NodeConfig
+metadata:
+  name: private-ca
+spec:
+  configMaps:
+    - {namespace: keel-system, name: private-ca, as: site}
+  resources:
+    - name: trust-store
+      type: package
+      params: {name: ca-certificates}
+    - name: certificate-debian
+      type: file
+      when: '{{ eq .OS.ID "debian" "ubuntu" }}'
+      params:
+        path: /usr/local/share/ca-certificates/private-ca.crt
+        mode: "0644"
+        content: "{{ .ConfigMaps.site.certificate }}"
+    - name: update-debian
+      type: command
+      params:
+        command: update-ca-certificates --fresh
+        onChange: certificate-debian
+    - name: certificate-rhel
+      type: file
+      when: '{{ not (eq .OS.ID "debian" "ubuntu") }}'
+      params:
+        path: /etc/pki/ca-trust/source/anchors/private-ca.crt
+        mode: "0644"
+        content: "{{ .ConfigMaps.site.certificate }}"
+    - name: update-rhel
+      type: command
+      params:
+        command: update-ca-trust extract
+        onChange: certificate-rhel
+  services: [containerd.service] # it reads the trust store only once

@@ -1,0 +1,126 @@
+// Package download manages files that come from a URL and are identified by a checksum.
+package download
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"encoding/hex"
+	"fmt"
+	"io"
+	"io/fs"
+	"time"
+
+	"github.com/tlspu/keel/core/drift"
+	"github.com/tlspu/keel/core/handler"
+	"github.com/tlspu/keel/core/host"
+)
+
+// Handler manages a downloaded file, or the files of a downloaded archive.
+type Handler struct{ stallTimeout time.Duration }
+
+// New returns the handler.
+func New() Handler { return Handler{stallTimeout: 30 * time.Second} }
+
+// Name returns "download".
+func (Handler) Name() string { return "download" }
+
+// Claims returns the file, or a share of the directory, which several archives may use.
+func (Handler) Claims(params map[string]string) []string {
+	if unpack := params["unpack"]; unpack != "" && unpack != "false" {
+		return []string{"part:" + params["path"]}
+	}
+	return []string{"path:" + params["path"]}
+}
+
+// Validate names every missing or invalid parameter.
+func (Handler) Validate(params map[string]string) error {
+	_, err := read(&handler.Values{Params: params, Raw: true})
+	return err
+}
+
+// Observe returns the fields "sha256" and "mode" for a file, and "files" for an archive. It
+// makes no request.
+func (Handler) Observe(ctx context.Context, l handler.Request) (declared, observed drift.State, err error) {
+	w, err := read(l.Values())
+	if err := cmp.Or(err, ctx.Err()); err != nil {
+		return nil, nil, err
+	}
+	if w.unpack {
+		return drift.State{{Path: drift.Path{"files"}, Value: unpacked}}, drift.State{{Path: drift.Path{"files"}, Value: w.observeArchive(ctx, l.Files)}}, nil
+	}
+	state := func(sum, mode any) drift.State {
+		return drift.State{{Path: drift.Path{"sha256"}, Value: sum}, {Path: drift.Path{"mode"}, Value: mode}}
+	}
+	declared = state(w.sha256, w.mode.String())
+	switch found, err := inspect(l.Files, w.path); {
+	case host.IsMissing(err):
+		observed = state(nil, nil)
+	case err != nil:
+		return declared, state(drift.UnknownFrom(err), drift.UnknownFrom(err)), nil
+	case l.Sensitive && found.SHA256 != w.sha256:
+		observed = state("other content", found.Mode.String())
+	default:
+		observed = state(cmp.Or(found.SHA256, "not a regular file"), found.Mode.String())
+	}
+	if observed[0].Value != w.sha256 {
+		if err := l.Files.CanPut(w.path, nil, attr(w.mode)); err != nil {
+			observed[0].Note = err.Error()
+		}
+	}
+	return declared, observed, nil
+}
+
+// Ensure downloads the source unless the result is in place.
+func (h Handler) Ensure(ctx context.Context, c handler.Call) (changed bool, err error) {
+	declared, observed, err := h.Observe(ctx, c.Request)
+	report := drift.Compare(declared, observed)
+	if err := cmp.Or(err, report.Refusal()); err != nil || report.InSync() {
+		return false, err
+	}
+	switch w, _ := read(c.Values()); { // Observe has validated them
+	case w.unpack:
+		return h.ensureArchive(ctx, w, c.Tree)
+	case report[0].Verdict == drift.Same:
+		return c.Tree.Chattr(w.path, attr(w.mode))
+	default:
+		return h.fetch(ctx, w.source, c.Tree, w.path, attr(w.mode))
+	}
+}
+
+func attr(mode fs.FileMode) host.Attr { return host.Attr{Mode: &mode, Parents: 0o755} }
+
+// A fingerprint describes a file, symlink or directory. Only files have permissions.
+type fingerprint struct {
+	Mode   fs.FileMode `json:"mode"`
+	SHA256 string      `json:"sha256,omitempty"`
+	Target string      `json:"target,omitempty"`
+}
+
+func inspect(files *host.View, path string) (fingerprint, error) {
+	info, err := files.Lstat(path)
+	switch {
+	case err != nil:
+		return fingerprint{}, err
+	case info.Mode().Type() == fs.ModeSymlink:
+		target, err := files.Readlink(path)
+		return fingerprint{Mode: fs.ModeSymlink, Target: target}, err
+	case !info.Mode().IsRegular():
+		return fingerprint{Mode: info.Mode().Type()}, nil
+	}
+	f, err := files.Open(path)
+	if err != nil {
+		return fingerprint{}, err
+	}
+	defer f.Close() //nolint:errcheck // only read
+	sum, err := checksum(f)
+	return fingerprint{Mode: info.Mode(), SHA256: sum}, err
+}
+
+func checksum(r io.Reader) (string, error) {
+	sum := sha256.New()
+	if _, err := io.Copy(sum, r); err != nil {
+		return "", fmt.Errorf("read: %w", err)
+	}
+	return hex.EncodeToString(sum.Sum(nil)), nil
+}

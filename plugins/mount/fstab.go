@@ -1,0 +1,184 @@
+// Package mount manages mounts and swap on Linux, in /etc/fstab and on the running system.
+package mount
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/tlspu/keel/core/command"
+	"github.com/tlspu/keel/core/drift"
+	"github.com/tlspu/keel/core/host"
+)
+
+const fstabPath = "/etc/fstab"
+
+// An entry holds the first four fields of a line of fstab(5), unescaped.
+type entry struct{ source, path, fstype, options string }
+
+func (e entry) String() string {
+	escape := strings.NewReplacer(" ", `\040`, `\`, `\134`).Replace
+	return escape(e.source) + " " + escape(e.path) + " " + e.fstype + " " + e.options
+}
+
+type line struct {
+	text  string // with its newline
+	entry entry  // zero for a comment
+	tail  string // the dump and pass fields
+}
+
+// An fstab is the parsed file. Edits preserve all other lines.
+type fstab struct {
+	original []byte // nil if the file does not exist
+	lines    []line
+}
+
+func readFstab(files *host.View) (*fstab, error) {
+	content, err := files.Read(fstabPath, 4<<20)
+	if err != nil && !host.IsMissing(err) {
+		return nil, err
+	}
+	return parseFstab(content)
+}
+
+func parseFstab(content []byte) (*fstab, error) {
+	t := &fstab{original: content}
+	unescape := strings.NewReplacer(`\040`, " ", `\011`, "\t", `\134`, `\`).Replace
+	notNumber := func(s string) bool { _, err := strconv.Atoi(s); return err != nil }
+	for text := range strings.Lines(string(content)) {
+		l, f := line{text: text}, strings.Fields(text)
+		if len(f) == 3 {
+			f = append(f, "defaults")
+		}
+		switch {
+		case len(f) == 0 || f[0][0] == '#':
+		case len(f) < 4 || slices.ContainsFunc(f[4:min(6, len(f))], notNumber):
+			return nil, fmt.Errorf("%s: line %d is not a valid entry: correct it; findmnt --verify checks the file", fstabPath, len(t.lines)+1)
+		default:
+			l.entry, l.tail = entry{unescape(f[0]), unescape(f[1]), f[2], f[3]}, strings.Join(f[4:], " ")
+		}
+		t.lines = append(t.lines, l)
+	}
+	return t, nil
+}
+
+// set makes want the only entry that matches. An existing one keeps its position, dump and pass.
+func (t *fstab) set(match func(entry) bool, want entry) {
+	i := slices.IndexFunc(t.lines, func(l line) bool { return match(l.entry) })
+	if i < 0 {
+		if i = len(t.lines); i > 0 && !strings.HasSuffix(t.lines[i-1].text, "\n") {
+			t.lines[i-1].text += "\n"
+		}
+		t.lines = append(t.lines, line{tail: "0 0"})
+	}
+	kept := t.lines[i]
+	if kept.entry != want {
+		kept.entry, kept.text = want, strings.TrimSpace(want.String()+" "+kept.tail)+"\n"
+	}
+	t.disable(match)
+	t.lines[i] = kept
+}
+
+// disable comments out the entries that match, so that an operator can restore them.
+func (t *fstab) disable(match func(entry) bool) {
+	for i, l := range t.lines {
+		if match(l.entry) {
+			t.lines[i] = line{text: "# " + l.text}
+		}
+	}
+}
+
+func (t *fstab) content() string {
+	var b strings.Builder
+	for _, l := range t.lines {
+		b.WriteString(l.text)
+	}
+	return b.String()
+}
+
+func (t *fstab) edited() bool { return t.content() != string(t.original) }
+
+func (t *fstab) attr() host.Attr {
+	if t.original == nil {
+		return host.Attr{Last: host.Follow, Fresh: 0o644, Parents: 0o755}
+	}
+	return host.Attr{Last: host.Follow, Base: t.original}
+}
+
+func (t *fstab) write(ctx context.Context, tree *host.Tree) (changed bool, err error) {
+	if !t.edited() {
+		return false, nil
+	}
+	return tree.Put(ctx, fstabPath, strings.NewReader(t.content()), t.attr())
+}
+
+// An observation compares a mount or swap area with its declaration.
+type observation struct {
+	fstab              *fstab // with the declaration applied in memory
+	declared, observed drift.State
+}
+
+// observeFstab starts an observation with the field "fstab". It shows no existing entry,
+// because options can hold passwords.
+func observeFstab(files *host.View, t *fstab, match func(entry) bool, want *entry) observation {
+	declared := drift.Field{Path: drift.Path{"fstab"}}
+	observed := declared
+	if i := slices.IndexFunc(t.lines, func(l line) bool { return match(l.entry) }); i >= 0 {
+		observed.Value = fmt.Sprintf("the entry in line %d", i+1)
+	}
+	if want == nil {
+		t.disable(match)
+	} else {
+		t.set(match, *want)
+		declared.Value = want.String()
+	}
+	if !t.edited() {
+		observed = declared
+	} else if err := files.CanPut(fstabPath, []byte(t.content()), t.attr()); err != nil {
+		observed.Note = err.Error()
+	}
+	return observation{t, drift.State{declared}, drift.State{observed}}
+}
+
+// addLive adds the field "live".
+func (o *observation) addLive(booted bool, declared any, observed drift.Field) {
+	if !booted {
+		declared = drift.Skip{Value: declared, Reason: "this root is not booted"}
+	}
+	observed.Path = drift.Path{"live"}
+	o.declared, o.observed = append(o.declared, drift.Field{Path: observed.Path, Value: declared}), append(o.observed, observed)
+}
+
+func (o observation) report() drift.Report { return drift.Compare(o.declared, o.observed) }
+
+func (o observation) live() drift.Finding { return o.report()[1] }
+
+// isBooted reports whether the root belongs to a running Linux system.
+func isBooted(files *host.View) (bool, error) {
+	if _, err := files.Stat("/etc/rc.subr"); err == nil {
+		return false, errors.New("this handler supports only Linux, and this root is FreeBSD")
+	}
+	_, err := files.Stat("/proc/sys/kernel")
+	if host.IsMissing(err) {
+		return false, nil
+	}
+	return err == nil, err
+}
+
+func query(ctx context.Context, r command.Runner, argv ...string) (string, error) {
+	out, err := r.Run(ctx, command.Cmd{Argv: argv, Query: true, Live: true})
+	return strings.TrimSpace(string(out)), err
+}
+
+// change runs a command of util-linux, whose messages name the program and the object.
+func change(ctx context.Context, r command.Runner, timeout time.Duration, argv ...string) error {
+	_, err := r.Run(ctx, command.Cmd{Argv: argv, Live: true, Timeout: timeout})
+	if exit, ok := errors.AsType[*command.ExitError](err); ok {
+		return command.Diagnosed(err, exit.Stderr, argv[0]+" failed; "+fstabPath+" is unchanged")
+	}
+	return err
+}

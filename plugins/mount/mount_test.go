@@ -1,0 +1,114 @@
+package mount
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"strings"
+	"testing"
+
+	"github.com/tlspu/keel/core/command"
+	"github.com/tlspu/keel/core/handler"
+	"github.com/tlspu/keel/test/contract"
+)
+
+type params = map[string]string
+
+// fake imitates util-linux for one mount or swap area, whose state is in /live. The real
+// programs run in test/e2e.
+func fake(_ testing.TB, root string) command.Runner {
+	return command.RunnerFunc(func(_ context.Context, c command.Cmd) ([]byte, error) {
+		file, a := root+"/live", c.Argv
+		state, _ := os.ReadFile(file)
+		switch {
+		case a[0] == "findfs":
+			return []byte("/dev/" + strings.TrimPrefix(a[1], "LABEL=")), nil
+		case a[0] == "findmnt" && state == nil:
+			return nil, &command.ExitError{Cmd: c, Code: 1}
+		case c.Query:
+			return state, nil
+		case a[0] == "mount":
+			return nil, os.WriteFile(file, []byte(listing(a[2], a[4])), 0o644)
+		case a[0] == "swapon":
+			return nil, os.WriteFile(file, []byte(a[2]), 0o644)
+		}
+		return nil, os.Remove(file)
+	})
+}
+
+func listing(fstype, options string) string {
+	return fmt.Sprintf(`{"filesystems": [{"source": "/dev/a", "fstype": %q, "options": %q}]}`, fstype, options)
+}
+
+func booted(pairs ...string) func(testing.TB, string) {
+	return contract.Files(append(pairs, "proc/sys/kernel/ostype", "Linux")...)
+}
+
+func data(key, value string) params {
+	p := params{"path": "/data", "source": "/dev/a", "fstype": "ext4"}
+	p[key] = value
+	return p
+}
+
+func runContract(t *testing.T, h handler.Handler, good []contract.Good, bad []contract.Bad) {
+	c := contract.Handlers{
+		New: func() handler.Handler { return h }, Machine: fake, Good: good, Bad: bad,
+		Doc: "../../docs/reference/handlers.md", May: []string{"/live", "/data"},
+	}
+	contract.Handler(t, c)
+	t.Run("crash", func(t *testing.T) { contract.HandlerCrash(t, c) })
+}
+
+func TestMount_contract(t *testing.T) {
+	existing := booted("live", listing("ext4", "rw"), "etc/fstab", "/dev/a /data ext4 defaults 0 2\n")
+	var bad []contract.Bad
+	for _, p := range [][2]string{
+		{"path", "/"}, {"source", "a\nb / x y"}, {"source", "#a"}, {"fstype", "swap"}, {"fstype", ""},
+		{"options", "ro, nodev"}, {"options", "noauto"}, {"options", "password=x"},
+	} {
+		bad = append(bad, contract.Bad{Name: p[0], Key: p[0], Params: data(p[0], p[1])})
+	}
+	runContract(t, Handler{}, []contract.Good{
+		{Name: "new", Params: data("options", "nodev"), Setup: booted()},
+		{Name: "offline", Params: data("options", "nodev")},
+		{Name: "in place", Params: data("ensure", "present"), Setup: existing, Met: true},
+		{Name: "remount", Params: data("options", "ro"), Setup: existing},
+		{Name: "absent", Params: data("ensure", "absent"), Setup: existing},
+	}, bad)
+}
+
+func TestSwap_contract(t *testing.T) {
+	runContract(t, Swap{}, []contract.Good{
+		{Name: "on", Params: params{"path": "/swap"}, Setup: booted()},
+		{Name: "all off", Params: params{"ensure": "absent"}, Setup: booted("live", "/swap", "etc/fstab", "/swap none swap sw\n")},
+		{Name: "another stays on", Params: params{"path": "/other", "ensure": "absent"}, Setup: booted("live", "/swap"), Met: true},
+	}, []contract.Bad{{Name: "no path", Key: "path", Params: params{}}})
+}
+
+func TestEnsure_fstab(t *testing.T) {
+	const swaps = "LABEL=a none swap pri=1\nLABEL=b none swap sw\n"
+	for _, tt := range []struct {
+		name                   string
+		handler                handler.Handler
+		params                 params
+		content, want, wantErr string
+	}{
+		{"append", Handler{}, data("path", "/my data"), "# x", "# x\n/dev/a /my\\040data ext4 defaults 0 0\n", ""},
+		{"keep the layout", Handler{}, data("path", "/data"), "/dev/a\t/data  ext4", "/dev/a\t/data  ext4", ""},
+		{"keep pass, drop duplicates", Handler{}, data("options", "ro"), "x /data/ y z 0 2\nx /data y z\n", "/dev/a /data ext4 ro 0 2\n# x /data y z\n", ""},
+		{"malformed", Handler{}, data("options", "ro"), "\nx /a b ext4 ro\n", "\nx /a b ext4 ro\n", "line 2 is not a valid entry"},
+		{"all swap", Swap{}, params{"ensure": "absent"}, "a /swap b c\n" + swaps, "a /swap b c\n# LABEL=a none swap pri=1\n# LABEL=b none swap sw\n", ""},
+		{"swap by tag", Swap{}, params{"ensure": "absent", "path": "/dev/a"}, swaps, "# " + swaps, ""},
+		{"swap keeps its entry", Swap{}, params{"path": "/dev/a"}, swaps, swaps, ""},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			root := t.TempDir()
+			contract.Files(fstabPath, tt.content, "dev/a", "")(t, root)
+			_, err := tt.handler.Ensure(t.Context(), contract.Call(t, root, fake(t, root), tt.params))
+			got, _ := os.ReadFile(root + fstabPath)
+			if string(got) != tt.want || (err == nil) != (tt.wantErr == "") || !strings.Contains(fmt.Sprint(err), tt.wantErr) {
+				t.Errorf("got %q, %v; want %q, %q", got, err, tt.want, tt.wantErr)
+			}
+		})
+	}
+}

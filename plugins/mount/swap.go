@@ -1,0 +1,181 @@
+package mount
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/tlspu/keel/core/command"
+	"github.com/tlspu/keel/core/drift"
+	"github.com/tlspu/keel/core/handler"
+	"github.com/tlspu/keel/core/host"
+)
+
+// swapTimeout allows swapoff to read a large area back into memory.
+const swapTimeout = 15 * time.Minute
+
+// Swap manages one swap area, or the absence of all.
+type Swap struct{}
+
+// Name returns "swap".
+func (Swap) Name() string { return "swap" }
+
+// Params lists the parameters.
+func (Swap) Params() []handler.Param {
+	return []handler.Param{
+		{Name: "path", Kind: "path",
+			Help: `A file or device that mkswap has formatted. Omit it with ensure: absent to turn off all swap.`},
+		{Name: "ensure", Kind: "enum:present|absent", Default: "present",
+			Help: `Whether it is in use, now and at boot. With absent the file stays.`},
+	}
+}
+
+// Claims returns the area and a share of /etc/fstab. The claim on /proc/swaps makes "all swap"
+// conflict with any single area.
+func (Swap) Claims(params map[string]string) []string {
+	if path, ok := params["path"]; ok {
+		return []string{"swap:" + path, "part:/proc/swaps", "part:" + fstabPath}
+	}
+	return []string{"swap:all", "path:/proc/swaps", "part:" + fstabPath}
+}
+
+// Validate names every missing or invalid parameter.
+func (Swap) Validate(params map[string]string) error {
+	_, err := readSwap(&handler.Values{Params: params, Raw: true})
+	return err
+}
+
+type swap struct {
+	path   string // empty for all
+	absent bool
+}
+
+func readSwap(v *handler.Values) (swap, error) {
+	s := swap{v.Path("path"), v.Absent()}
+	if cmp.Or(v.Params["ensure"], "present") == "present" {
+		v.Required("path", "/swapfile")
+	}
+	return s, v.Err()
+}
+
+// Observe returns the fields "fstab" and "live".
+func (Swap) Observe(ctx context.Context, l handler.Request) (declared, observed drift.State, err error) {
+	s, err := readSwap(l.Values())
+	if err := cmp.Or(err, ctx.Err()); err != nil {
+		return nil, nil, err
+	}
+	o, _, err := s.observe(ctx, l)
+	return o.declared, o.observed, err
+}
+
+// observe also returns the declared areas that are active.
+func (s swap) observe(ctx context.Context, l handler.Request) (o observation, active []string, err error) {
+	booted, err := isBooted(l.Files)
+	t, readErr := readFstab(l.Files)
+	if err := cmp.Or(err, readErr); err != nil {
+		return o, nil, err
+	}
+	var own []entry
+	for _, line := range t.lines {
+		if line.entry.fstype != "swap" {
+			continue
+		}
+		if ok, err := s.covers(ctx, l, line.entry.source); err != nil {
+			return o, nil, err
+		} else if ok {
+			own = append(own, line.entry)
+		}
+	}
+	want, state := &entry{s.path, "none", "swap", "defaults"}, any("active")
+	if s.absent {
+		want, state = nil, nil
+	} else if len(own) > 0 && !own[0].has("noauto") {
+		want = &own[0] // keeps its spelling and priority
+	}
+	o = observeFstab(l.Files, t, func(e entry) bool { return slices.Contains(own, e) }, want)
+	var live drift.Field
+	if booted {
+		if active, err = s.active(ctx, l); err != nil {
+			live.Value = drift.UnknownFrom(err)
+		} else if len(active) > 0 {
+			live.Value, live.Hint = "active", handler.Listed(active)
+		}
+	}
+	o.addLive(booted, state, live)
+	return o, active, nil
+}
+
+// covers reports whether a path, or a tag such as UUID=…, names the declared area.
+func (s swap) covers(ctx context.Context, l handler.Request, source string) (_ bool, err error) {
+	if s.path == "" || source == s.path {
+		return true, nil
+	}
+	if !strings.HasPrefix(source, "/") {
+		if !strings.HasPrefix(s.path, "/dev/") {
+			return false, nil
+		}
+		source, err = query(ctx, l.Query, "findfs", source)
+		if exit, ok := errors.AsType[*command.ExitError](err); ok && exit.Code == 1 {
+			return false, nil // no device has the tag
+		} else if err != nil {
+			return false, err
+		}
+	}
+	a, errA := l.Files.Resolve(source)
+	b, errB := l.Files.Resolve(s.path)
+	if host.IsMissing(errA) || host.IsMissing(errB) {
+		return false, nil
+	}
+	return a == b, cmp.Or(errA, errB)
+}
+
+func (s swap) active(ctx context.Context, l handler.Request) (areas []string, err error) {
+	out, err := query(ctx, l.Query, "swapon", "--show=NAME", "--noheadings", "--raw")
+	if err != nil {
+		return nil, err
+	}
+	for escaped := range strings.FieldsSeq(out) {
+		name, err := strconv.Unquote(`"` + strings.ReplaceAll(escaped, `"`, `\"`) + `"`) // --raw writes \x20
+		if err != nil {
+			return nil, fmt.Errorf("unexpected output of swapon: %.100q", escaped)
+		}
+		if ok, err := s.covers(ctx, l, name); err != nil {
+			return nil, err
+		} else if ok {
+			areas = append(areas, name)
+		}
+	}
+	return areas, nil
+}
+
+// Ensure changes the running system, and then fstab.
+func (Swap) Ensure(ctx context.Context, c handler.Call) (changed bool, err error) {
+	s, err := readSwap(c.Values())
+	if err := cmp.Or(err, ctx.Err()); err != nil {
+		return false, err
+	}
+	c.Query = c.Run // without a cache
+	o, areas, err := s.observe(ctx, c.Request)
+	if err := cmp.Or(err, o.report().Refusal()); err != nil {
+		return false, err
+	}
+	if o.live().Verdict == drift.Drift {
+		program := "swapoff"
+		if !s.absent {
+			program, areas = "swapon", []string{s.path}
+		}
+		for _, area := range areas {
+			if err := change(ctx, c.Run, swapTimeout, program, "--", area); err != nil {
+				return changed, err
+			}
+			changed = true
+		}
+	}
+	wrote, err := o.fstab.write(ctx, c.Tree)
+	return changed || wrote, err
+}

@@ -1,0 +1,198 @@
+// Package shell implements the command handler, which runs a guarded shell command on the host.
+package shell
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"regexp"
+	"strings"
+	"time"
+
+	"github.com/tlspu/keel/core/command"
+	"github.com/tlspu/keel/core/drift"
+	"github.com/tlspu/keel/core/handler"
+	"github.com/tlspu/keel/core/host"
+)
+
+const (
+	defaultTimeout = 5 * time.Minute
+	maxTimeout     = 50 * time.Minute // below the agent's limit for a run
+	guardTimeout   = time.Minute
+	maxScript      = 64 << 10
+
+	// unit is the transient unit in which a command outlives Keel.
+	unit = "keel-command"
+	// prologue turns signals into a failure. systemd counts death by these as success.
+	prologue = "trap 'exit 143' HUP INT PIPE TERM; "
+)
+
+// Handler runs a command when its guards call for it.
+type Handler struct{ now func() time.Time }
+
+// New returns the handler.
+func New() Handler { return Handler{time.Now} } //nolint:forbidigo // the field is the clock
+
+// Name returns "command".
+func (Handler) Name() string { return "command" }
+
+// Params lists the parameters.
+func (Handler) Params() []handler.Param {
+	return []handler.Param{
+		{Name: "command", Kind: "string", Required: true,
+			Help: `The script to run with "sh -e". It needs at least one guard: creates, unless or onChange. It runs only if all guards allow it.`},
+		{Name: "creates", Kind: "path",
+			Help: `A path that the command creates. The command does not run if it exists.`},
+		{Name: "unless", Kind: "string",
+			Help: `A read-only script. Exit status 0 skips the command, 1 allows it, and any other is an error. keel diff and dry runs run it too.`},
+		{Name: "onChange", Kind: "list",
+			Help: `Names of earlier resources. The command runs after any of them has changed.`},
+		{Name: "timeout", Kind: "duration", Default: "5m",
+			Help: `How long the command may run, up to 50m. It also limits unless, which never gets more than 1m.`},
+	}
+}
+
+// Claims returns a shared claim on the created path. What else a command changes is unknown.
+func (Handler) Claims(params map[string]string) []string {
+	if creates, ok := params["creates"]; ok {
+		return []string{"part:" + creates, "command:creates " + creates}
+	}
+	return nil
+}
+
+// Watches implements handler.Follower.
+func (Handler) Watches(params map[string]string) []string { return handler.List(params["onChange"]) }
+
+// Validate names every missing or invalid parameter.
+func (Handler) Validate(params map[string]string) error {
+	_, err := read(&handler.Values{Params: params, Raw: true})
+	return err
+}
+
+type desired struct {
+	script, creates, unless string
+	onChange                bool
+	timeout                 time.Duration
+}
+
+func read(v *handler.Values) (desired, error) {
+	w := desired{creates: v.Path("creates"), timeout: v.Duration("timeout", defaultTimeout, maxTimeout)}
+	w.script, _ = v.Required("command", "update-ca-certificates")
+	w.unless, _ = v.Get("unless")
+	_, w.onChange = v.Params["onChange"]
+	for _, key := range []string{"command", "unless", "onChange"} {
+		if value, ok := v.Get(key); ok && (len(handler.List(value)) == 0 || len(value) > maxScript || strings.ContainsRune(value, 0)) {
+			v.Fail(key, "must not be empty, exceed %d bytes or contain a NUL byte", maxScript)
+		}
+	}
+	if v.Params["creates"]+v.Params["unless"]+v.Params["onChange"] == "" {
+		v.Fail("command", "needs a guard, or it would run on every pass: set creates, unless or onChange")
+	}
+	return w, v.Err()
+}
+
+// Observe returns the field "state", which is "done" unless the command has to run.
+func (h Handler) Observe(ctx context.Context, l handler.Request) (declared, observed drift.State, err error) {
+	w, err := read(l.Values())
+	if err := cmp.Or(err, ctx.Err()); err != nil {
+		return nil, nil, err
+	}
+	if err := l.CheckIdle(ctx, unit); errors.As(err, new(*command.RunningError)) {
+		return nil, nil, &drift.Wait{Until: h.now().Add(2 * time.Second), Reason: "a command is still running in " + unit + ".service", GiveUp: time.Hour}
+	} else if err != nil {
+		return nil, nil, err
+	}
+	want := drift.Field{Path: drift.Path{"state"}, Value: "done"}
+	got := want
+	if w.onChange && !l.Triggered {
+		return drift.State{want}, drift.State{got}, nil
+	}
+	reason, err := w.due(ctx, l)
+	if err != nil {
+		got.Value = drift.UnknownFrom(err)
+	} else if reason != "" {
+		got.Value, got.Hint = "pending", reason
+	} else if _, err := l.Files.Lstat(w.failureMarker(l)); err == nil {
+		got.Value, got.Note = "failed", "the command failed after satisfying its guard: undo its partial result, or accept it by removing "+w.failureMarker(l)
+	} else if !host.IsMissing(err) {
+		got.Value = drift.UnknownFrom(err)
+	}
+	return drift.State{want}, drift.State{got}, nil
+}
+
+// failureMarker exists while the last run has failed. Without it, a half-written file would
+// pass for success on the next run.
+func (w desired) failureMarker(l handler.Request) string {
+	sum := sha256.Sum256([]byte(l.ID + "\x00" + w.script))
+	return fmt.Sprintf("/var/lib/keel/failed-commands/%x", sum[:8])
+}
+
+// notFound matches the shell's message for a missing program, whose status a pipeline hides.
+var notFound = regexp.MustCompile(`(?m)^sh: .*not found$`)
+
+// due returns why creates and unless allow a run, or "" if they do not.
+func (w desired) due(ctx context.Context, l handler.Request) (reason string, err error) {
+	reason = "a watched resource changes"
+	if w.creates != "" {
+		if _, err := l.Files.Stat(w.creates); !host.IsMissing(err) {
+			return "", err
+		}
+		reason = w.creates + " does not exist"
+	}
+	if w.unless == "" {
+		return reason, nil
+	}
+	timeout := min(w.timeout, guardTimeout)
+	out, err := l.Query.Run(ctx, command.Cmd{Argv: []string{"sh", "-ec", w.unless}, Query: true, Timeout: timeout})
+	if exit, ok := errors.AsType[*command.ExitError](err); ok && exit.Code == 1 && !notFound.MatchString(exit.Stderr) {
+		return "unless exits with status 1", nil
+	}
+	return "", explain("unless", out, err, timeout, l.Sensitive)
+}
+
+// Ensure runs the command if it is due, and checks that it has satisfied its guard.
+func (h Handler) Ensure(ctx context.Context, c handler.Call) (changed bool, err error) {
+	c.Query = c.Run // without a cache
+	declared, observed, err := h.Observe(ctx, c.Request)
+	report := drift.Compare(declared, observed)
+	if err := cmp.Or(err, report.Refusal()); err != nil || report.InSync() {
+		return false, err
+	}
+	w, _ := read(c.Values()) // Observe has validated them
+	if _, err := c.Tree.Own().Remove(w.failureMarker(c.Request)); err != nil {
+		return false, err
+	}
+	out, err := c.Run.Run(ctx, command.Cmd{Argv: []string{"sh", "-ec", prologue + w.script}, Timeout: w.timeout, Finish: true, Unit: unit})
+	ran := err == nil || errors.As(err, new(*command.ExitError)) || errors.Is(err, context.DeadlineExceeded)
+	err = explain("command", out, err, w.timeout, c.Sensitive)
+	if !ran || w.creates+w.unless == "" {
+		return ran, err
+	}
+	reason, guardErr := w.due(ctx, c.Request)
+	switch {
+	case err == nil && reason != "":
+		err = fmt.Errorf("%s although the command succeeded: correct the command or its guard", reason)
+	case err != nil && reason == "":
+		_, markErr := c.Tree.Own().Put(context.WithoutCancel(ctx), w.failureMarker(c.Request), strings.NewReader(c.ID+"\n"), host.Attr{Parents: 0o755})
+		err = errors.Join(err, markErr)
+	}
+	return true, cmp.Or(err, guardErr)
+}
+
+// explain puts the cause of a script's failure first, and leaves out the script.
+func explain(param string, stdout []byte, err error, timeout time.Duration, sensitive bool) error {
+	exit, exited := errors.AsType[*command.ExitError](err)
+	switch {
+	case err == nil:
+		return nil
+	case errors.Is(err, context.DeadlineExceeded):
+		return command.Diagnosed(err, "", fmt.Sprintf("%s timed out after %s", param, timeout))
+	case !exited:
+		return fmt.Errorf("%s: %w", param, err)
+	case sensitive:
+		return fmt.Errorf("%s failed with exit status %d; its output is withheld", param, exit.Code)
+	}
+	return command.Diagnosed(err, cmp.Or(exit.Stderr, string(stdout)), fmt.Sprintf("%s failed with exit status %d", param, exit.Code))
+}

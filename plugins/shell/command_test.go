@@ -1,0 +1,87 @@
+package shell
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"strings"
+	"testing"
+
+	"github.com/tlspu/keel/core/command"
+	"github.com/tlspu/keel/core/handler"
+	"github.com/tlspu/keel/test/contract"
+)
+
+type params = map[string]string
+
+// inRoot runs scripts with the real shell, in root as the working directory.
+func inRoot(_ testing.TB, root string) command.Runner {
+	return command.RunnerFunc(func(ctx context.Context, c command.Cmd) ([]byte, error) {
+		c.Argv, c.Unit = []string{"sh", "-ec", `cd "$1"; ` + c.Argv[2], "sh", root}, ""
+		return command.Exec{}.Run(ctx, c)
+	})
+}
+
+func TestHandler_contract(t *testing.T) {
+	c := contract.Handlers{
+		New: func() handler.Handler { return New() }, Machine: inRoot,
+		Doc: "../../docs/reference/handlers.md", May: []string{"/done"}, NoClaims: true,
+		Good: []contract.Good{
+			{Name: "creates", Params: params{"command": "mkdir out", "creates": "/out", "timeout": "1m"}},
+			{Name: "unless", Params: params{"command": "mkdir done", "unless": "test -e done"}},
+			{Name: "not triggered", Params: params{"command": "false", "onChange": "a"}, Met: true},
+		},
+		Bad: []contract.Bad{
+			{Name: "no guard", Key: "command", Params: params{"command": "true"}},
+			{Name: "a blank guard", Key: "unless", Params: params{"command": "true", "unless": " "}},
+			{Name: "a relative path", Key: "creates", Params: params{"command": "true", "creates": "out"}},
+			{Name: "no limit", Key: "timeout", Params: params{"command": "true", "creates": "/out", "timeout": "0s"}},
+		},
+	}
+	contract.Handler(t, c)
+	t.Run("crash", func(t *testing.T) { contract.HandlerCrash(t, c) })
+}
+
+func TestEnsure_badInput(t *testing.T) {
+	for _, tt := range []struct {
+		name, command, unless, timeout, wantErr string
+		ran                                     bool
+	}{
+		{"hangs", "exec sleep 999", "false", "2s", "command timed out after 2s", true},
+		{"floods", "yes | head -c 9000000 >&2; echo cause >&2; exit 4", "false", "1m", "cause (command failed with exit status 4)", true},
+		{"an early line fails", "false\ntouch out", "test -e out", "1m", "exit status 1", true},
+		{"no effect", "true", "false", "1m", "although the command succeeded", true},
+		{"the guard is missing", "true", "no-such-program", "1m", "not found", false},
+		{"the guard is missing in a pipeline", "true", "no-such-program | grep x", "1m", "not found", false},
+		{"the guard is malformed", "true", "if", "1m", "exit status 2", false},
+		{"the guard hangs", "true", "sleep 999", "100ms", "unless timed out", false},
+		{"the guard floods", "true", "yes", "1m", "output exceeds", false},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			t.Parallel()
+			root := t.TempDir()
+			ran, err := New().Ensure(t.Context(), contract.Call(t, root, inRoot(t, root), params{"command": tt.command, "unless": tt.unless, "timeout": tt.timeout}))
+			if text := fmt.Sprint(err); ran != tt.ran || !strings.Contains(text, tt.wantErr) || len(text) > 2000 {
+				t.Errorf("got %t, %.2000s; want %t, %q", ran, text, tt.ran, tt.wantErr)
+			}
+		})
+	}
+}
+
+func TestEnsure_partialResultIsNoSuccess(t *testing.T) {
+	root := t.TempDir()
+	c := contract.Call(t, root, inRoot(t, root), params{"command": "cat in >out", "creates": "/out"})
+	expect := func(want string) {
+		t.Helper()
+		if _, err := New().Ensure(t.Context(), c); !strings.Contains(fmt.Sprint(err), want) {
+			t.Fatalf("got %v, want %q", err, want)
+		}
+	}
+	expect("No such file")
+	expect("undo its partial result")
+	if err := os.Rename(root+"/out", root+"/in"); err != nil {
+		t.Fatal(err)
+	}
+	expect("<nil>")
+	expect("<nil>")
+}
