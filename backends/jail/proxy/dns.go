@@ -37,7 +37,7 @@ func (p *Proxy) updateDNS(ctx context.Context, address netip.AddrPort) (err erro
 
 // serveDNS starts resolving service names over UDP and TCP. Other queries go to the upstream servers.
 func (p *Proxy) serveDNS(ctx context.Context, address netip.AddrPort, upstream func() []string) (stop func(), err error) {
-	tcp, err := p.listen(address)
+	tcp, err := p.listen(ctx, address)
 	if err != nil {
 		return nil, err
 	}

@@ -3,8 +3,6 @@ package proxy
 
 import (
 	"context"
-	"errors"
-	"io"
 	"net"
 	"net/netip"
 	"sync"
@@ -40,6 +38,7 @@ type Config struct {
 type Problems map[string]string
 
 type listener struct {
+	buffers sync.Pool // of *buffer
 	*net.TCPListener
 	sockets driver.Sockets
 	target  atomic.Pointer[target]
@@ -51,8 +50,7 @@ type target struct {
 }
 
 const (
-	connectTimeout = time.Second
-	retryInterval  = 50 * time.Millisecond
+	retryInterval = 50 * time.Millisecond
 	// maxConnections per service keeps a jail from using up all file descriptors.
 	maxConnections = 8192
 )
@@ -69,7 +67,7 @@ func (p *Proxy) Update(ctx context.Context, config Config) (Problems, error) {
 		}
 		l, running := p.listeners[s.VIP]
 		if !running {
-			socket, err := p.listen(s.VIP)
+			socket, err := p.listen(ctx, s.VIP)
 			if err != nil {
 				problems[name] = err.Error()
 				continue
@@ -99,74 +97,13 @@ func (p *Proxy) Release(ctx context.Context) Config {
 	return config
 }
 
-func (p *Proxy) listen(address netip.AddrPort) (*net.TCPListener, error) {
+func (p *Proxy) listen(ctx context.Context, address netip.AddrPort) (*net.TCPListener, error) {
 	if p.Sockets != nil {
 		return p.Sockets.Listen(address)
 	}
-	return net.ListenTCP("tcp4", net.TCPAddrFromAddrPort(address))
-}
-
-// accept handles numbered connections, at most limit at a time, until the listener is closed.
-// It returns when the last one is done.
-func accept(l *net.TCPListener, limit int, handle func(*net.TCPConn, int)) {
-	slots := make(chan struct{}, limit)
-	var handlers sync.WaitGroup
-	defer handlers.Wait()
-	for turn := 0; ; turn++ {
-		conn, err := l.AcceptTCP()
-		if errors.Is(err, net.ErrClosed) {
-			return
-		} else if err != nil {
-			<-time.After(retryInterval)
-			continue
-		}
-		slots <- struct{}{}
-		handlers.Go(func() {
-			handle(conn, turn)
-			_ = conn.Close()
-			<-slots
-		})
-	}
-}
-
-// relay connects a client to the replica whose turn it is, or else to the following one.
-func (l *listener) relay(client *net.TCPConn, turn int) {
-	t := l.target.Load()
-	replicas, source := t.replicas, netip.AddrPort{}
-	if t.gateway.Contains(client.RemoteAddr().(*net.TCPAddr).AddrPort().Addr().Unmap()) {
-		source = netip.AddrPortFrom(t.gateway.Addr(), 0)
-	}
-	for attempt := range min(2, len(replicas)) {
-		conn, err := l.dial(source, replicas[(turn+attempt)%len(replicas)])
-		if err != nil {
-			continue
-		}
-		var upload sync.WaitGroup
-		upload.Go(func() { pipe(conn.(*net.TCPConn), client) })
-		pipe(client, conn.(*net.TCPConn))
-		upload.Wait()
-		_ = conn.Close()
-		return
-	}
-}
-
-func (l *listener) dial(source, replica netip.AddrPort) (net.Conn, error) {
-	if l.sockets != nil {
-		return l.sockets.Dial(replica)
-	}
-	dialer := net.Dialer{Timeout: connectTimeout}
-	if source.IsValid() {
-		dialer.LocalAddr = net.TCPAddrFromAddrPort(source)
-	}
-	return dialer.Dial("tcp4", replica.String())
-}
-
-// pipe passes on a half-close as such, and a failure as a reset.
-func pipe(to, from *net.TCPConn) {
-	if _, err := io.Copy(to, from); err != nil {
-		_ = to.SetLinger(0)
-		_ = to.Close()
-		return
-	}
-	_ = to.CloseWrite()
+	config := net.ListenConfig{KeepAlive: -1} // see keepAliveDelay
+	config.SetMultipathTCP(false)
+	l, err := config.Listen(ctx, "tcp4", address.String())
+	socket, _ := l.(*net.TCPListener)
+	return socket, err
 }

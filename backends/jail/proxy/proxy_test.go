@@ -1,6 +1,7 @@
 package proxy
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -125,4 +126,25 @@ func TestProcess_keepsConnectionsAcrossAnUpgrade(t *testing.T) {
 		}
 	}
 	must(0, errors.Join(<-exited, <-exited))
+}
+
+func TestRelay_passesOnDataAndResets(t *testing.T) {
+	var p Proxy
+	vip, l := unused(), must(net.Listen("tcp4", "127.0.0.1:0"))
+	t.Cleanup(func() { _ = l.Close() })
+	must(p.Update(t.Context(), web(vip, netip.MustParseAddrPort(l.Addr().String()))))
+	defer p.Release(t.Context())
+	for _, size := range []int{1, 1 << 20} {
+		client, server := connect(t, vip), must(l.Accept()).(*net.TCPConn)
+		want := bytes.Repeat([]byte("abc"), size)
+		got := make([]byte, len(want))
+		go func() { _, _ = server.Write(want) }()
+		if must(io.ReadFull(client, got)); !bytes.Equal(got, want) {
+			t.Errorf("%d bytes were changed", len(want))
+		}
+		must(0, errors.Join(server.SetLinger(0), server.Close()))
+		if _, err := client.Read(got); !strings.Contains(fmt.Sprint(err), "reset") {
+			t.Errorf("after %d bytes and a reset: %v", len(want), err)
+		}
+	}
 }

@@ -209,16 +209,19 @@ func BenchmarkScale(b *testing.B) {
 	for _, size := range []int{1000, 10000} {
 		b.Run(fmt.Sprint(size, "nodes"), func(b *testing.B) {
 			f := startFleet(b, size)
+			b.Logf("nodes joined after %.0f s", b.Elapsed().Seconds())
 			began, cpu := time.Now(), f.cpu()
 			inParallel(services, func(i int) { f.apply(fmt.Sprint("s", i)) })
 			inParallel(services, func(i int) { f.awaitPlaced(fmt.Sprint("s", i)) })
 			b.ReportMetric(jails/time.Since(began).Seconds(), "placements/s")
 			b.ReportMetric(jails/(f.cpu()-cpu), "placements/CPU-s")
+			b.Logf("replicas placed after %.0f s", b.Elapsed().Seconds())
 			await(b, "all replicas", time.Second, func() bool {
 				var all []clusterapi.Service
 				return f.running.Load() == jails && f.operator.Call(b.Context(), clusterapi.GetServices, "", nil, &all) == nil &&
 					!slices.ContainsFunc(all, func(s clusterapi.Service) bool { return !s.Converged })
 			})
+			b.Logf("replicas ready after %.0f s", b.Elapsed().Seconds())
 			f.measuring.Store(true)
 			began, cpu = time.Now(), f.cpu()
 			for i := range 100 {

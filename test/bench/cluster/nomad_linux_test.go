@@ -61,7 +61,7 @@ func startNomad(b *testing.B, clients int) nomad {
 			advertise { http = "127.0.0.1" rpc = "127.0.0.1" serf = "127.0.0.1" }
 			ports { http = %d rpc = %d serf = %d }
 			consul { auto_advertise = false server_auto_join = false client_auto_join = false }
-			%s`, dir, api.Port(), rpc.Port(), freeAddress().Port(), role), 0o600))
+			%s`, dir+"/data", api.Port(), rpc.Port(), freeAddress().Port(), role), 0o600))
 		// As root, a client would change the machine's cgroups.
 		argv := []string{"nomad", "agent", "-config", dir + "/agent.hcl"}
 		if os.Geteuid() == 0 {

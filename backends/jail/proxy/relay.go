@@ -1,0 +1,130 @@
+package proxy
+
+import (
+	"errors"
+	"io"
+	"net"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+const (
+	connectTimeout = time.Second
+	// keepAliveDelay spares short connections the eight system calls that enable keep-alives.
+	keepAliveDelay = 15 * time.Second
+	// maxIdleWorkers per listener keep their grown stacks for later connections.
+	maxIdleWorkers = 32
+)
+
+type buffer [8 << 10]byte
+
+// accept handles numbered connections, at most limit at a time, until the listener is closed.
+// It returns when the last one is done.
+func accept(l *net.TCPListener, limit int, handle func(*net.TCPConn, int)) {
+	slots, jobs := make(chan struct{}, limit), make(chan func())
+	var workers sync.WaitGroup
+	defer workers.Wait()
+	defer close(jobs)
+	for turn, started := 0, 0; ; turn++ {
+		conn, err := l.AcceptTCP()
+		if errors.Is(err, net.ErrClosed) {
+			return
+		} else if err != nil {
+			<-time.After(retryInterval)
+			continue
+		}
+		slots <- struct{}{}
+		job := func() {
+			handle(conn, turn)
+			_ = conn.Close()
+			<-slots
+		}
+		select {
+		case jobs <- job:
+			continue
+		default:
+		}
+		if started++; started > maxIdleWorkers {
+			workers.Go(job)
+			continue
+		}
+		workers.Go(func() {
+			for ; job != nil; job = <-jobs {
+				job()
+			}
+		})
+	}
+}
+
+// relay copies in both directions. It passes on a half-close as such, and a failure as a reset.
+func (l *listener) relay(client *net.TCPConn, turn int) {
+	replica := l.connect(client, turn)
+	if replica == nil {
+		return
+	}
+	defer time.AfterFunc(keepAliveDelay, func() {
+		config := net.KeepAliveConfig{Enable: true}
+		_, _ = client.SetKeepAliveConfig(config), replica.SetKeepAliveConfig(config)
+	}).Stop()
+	var halfClosed atomic.Bool
+	pipe := func(to, from *net.TCPConn) {
+		if l.copy(to, from) != nil {
+			_ = to.SetLinger(0)
+			_ = to.Close()
+		} else if !halfClosed.Swap(true) { // otherwise Close follows
+			_ = to.CloseWrite()
+		}
+	}
+	var download sync.WaitGroup
+	download.Go(func() { pipe(client, replica) })
+	pipe(replica, client)
+	download.Wait()
+	_ = replica.Close()
+}
+
+// connect returns a connection to the replica whose turn it is, or to the following one, or nil.
+func (l *listener) connect(client *net.TCPConn, turn int) *net.TCPConn {
+	t, dialer := l.target.Load(), net.Dialer{Timeout: connectTimeout, KeepAlive: -1, FallbackDelay: -1}
+	if t.gateway.Contains(client.RemoteAddr().(*net.TCPAddr).AddrPort().Addr().Unmap()) {
+		dialer.LocalAddr = &net.TCPAddr{IP: t.gateway.Addr().AsSlice()}
+	}
+	for attempt := range min(2, len(t.replicas)) {
+		var conn net.Conn
+		var err error
+		if replica := t.replicas[(turn+attempt)%len(t.replicas)]; l.sockets != nil {
+			conn, err = l.sockets.Dial(replica)
+		} else {
+			conn, err = dialer.Dial("tcp4", replica.String())
+		}
+		if err == nil {
+			return conn.(*net.TCPConn)
+		}
+	}
+	return nil
+}
+
+// copy uses a buffer until a read fills it. Only bulk transfers are worth the pipe that io.Copy
+// holds for splice(2) on Linux.
+func (l *listener) copy(to, from *net.TCPConn) error {
+	buf, ok := l.buffers.Get().(*buffer)
+	if !ok {
+		buf = new(buffer)
+	}
+	defer l.buffers.Put(buf)
+	for {
+		n, err := from.Read(buf[:])
+		if errors.Is(err, io.EOF) {
+			return nil
+		} else if err != nil {
+			return err
+		}
+		if _, err := to.Write(buf[:n]); err != nil {
+			return err
+		}
+		if n == len(buf) {
+			_, err := io.Copy(to, from)
+			return err
+		}
+	}
+}
