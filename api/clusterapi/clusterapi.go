@@ -162,9 +162,9 @@ type Assignments struct {
 
 // An Assignment is one version of a jail. Generations are unique, but not ordered.
 type Assignment struct {
-	Generation uint64    `json:"generation"`
-	Recreate   bool      `json:"recreate"`
-	Jail       jail.Jail `json:"jail"`
+	Generation uint64     `json:"generation"`
+	Recreate   bool       `json:"recreate"`
+	Jail       *jail.Jail `json:"jail"`
 }
 
 // Network has the routes and services that every node provides.

@@ -81,7 +81,8 @@ func (c cluster) deploy(servers string) {
 	c.nodes[0].sh(reachAll)
 }
 
-func (c cluster) loseNode(within time.Duration) {
+func (c cluster) loseNode() {
+	const within = 25 * time.Second
 	start := time.Now()
 	c.network.Cut(c.TB, c.nodes[2].Host)
 	c.eventually(asOperator + "keel get nodes node-3 | grep Dead")
@@ -124,7 +125,7 @@ func TestCluster(t *testing.T) {
 	c.nodes[2].prints("keel exec db-0 -- grep -c 09004E0A /proc/net/tcp /proc/net/tcp6 | grep -v :0 || echo none", "^none$") // no half-open connection
 
 	c.underLoad(func() { c.sh(asOperator + c.commands(clusterGuide, "Update it")) })
-	c.loseNode(25 * time.Second)
+	c.loseNode()
 
 	c.sh("systemctl stop keel-controlplane")
 	// Without the agent, an open connection continues, and new ones resolve and connect.
@@ -174,7 +175,16 @@ func TestCluster_highAvailability(t *testing.T) {
 		c.nodes[2].sh("systemctl stop etcd")
 		c.eventually(asOperator + "keel apply -f docs/examples/cluster/web.yaml --wait")
 	})
-	c.loseNode(45 * time.Second) // node-3 may have the leader, whose successor first waits for heartbeats
+	// The slowest case: node-3 takes the leader with it.
+	for _, n := range c.nodes[:2] {
+		n.sh("systemctl stop keel-controlplane")
+	}
+	c.nodes[2].eventually("curl -f -m 1 127.0.0.1:7624/readyz")
+	for _, n := range c.nodes[:2] {
+		n.sh("systemctl start keel-controlplane")
+	}
+	c.eventually(asOperator + "test $(keel get nodes | grep -c Alive) = 3")
+	c.loseNode()
 
 	c.nodes[1].sh("systemctl kill --kill-whom main -s KILL etcd")
 	c.fails(asOperator+"keel cordon node-1", "quorum")

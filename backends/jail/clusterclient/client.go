@@ -118,7 +118,7 @@ func (c *Client) use(next Context, timeout time.Duration) {
 func NewTransport(config *tls.Config, timeout time.Duration) *http.Transport {
 	return &http.Transport{
 		DialContext: (&net.Dialer{Timeout: 2 * time.Second}).DialContext, TLSClientConfig: config,
-		TLSHandshakeTimeout: 3 * time.Second, ResponseHeaderTimeout: timeout, IdleConnTimeout: 30 * time.Second, MaxIdleConnsPerHost: 32,
+		TLSHandshakeTimeout: 3 * time.Second, ResponseHeaderTimeout: timeout, IdleConnTimeout: 30 * time.Second,
 	}
 }
 

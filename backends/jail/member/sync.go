@@ -61,7 +61,7 @@ func (m *Member) converge(ctx context.Context, assigned, applied map[string]clus
 		if _, done := applied[name]; done && old != nil {
 			continue
 		}
-		j := a.Jail
+		j := *a.Jail
 		j.Metadata.Labels = map[string]string{}
 		maps.Copy(j.Metadata.Labels, a.Jail.Metadata.Labels)
 		j.Metadata.Labels[clusterapi.ClusterLabel], j.Metadata.Labels[clusterapi.GenerationLabel] = m.cluster, strconv.FormatUint(a.Generation, 10)

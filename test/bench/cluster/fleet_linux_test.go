@@ -26,10 +26,10 @@ import (
 // A fleet is a real control plane with simulated nodes. Each has its own certificate and connection.
 type fleet struct {
 	process
-	b        *testing.B
-	operator *clusterclient.Client
-	nodes    []*node
-	running  atomic.Int64 // jails
+	b         *testing.B
+	operators chan *clusterclient.Client // a connection for each worker
+	nodes     []*node
+	running   atomic.Int64 // jails
 
 	// Until measuring starts, nodes share the network that any of them has received. Sending each
 	// the whole table would only make the set-up slow.
@@ -50,11 +50,19 @@ type node struct {
 	reports   int
 }
 
-const heartbeatInterval = 2 * time.Second
+const (
+	heartbeatInterval = 2 * time.Second
+	workers           = 250
+)
+
+func (f *fleet) call(pattern, name string, body, into any) error {
+	client := <-f.operators
+	defer func() { f.operators <- client }()
+	return client.Call(f.b.Context(), pattern, name, body, into)
+}
 
 // inParallel calls f with 0 to n-1.
 func inParallel(n int, f func(int)) {
-	const workers = 32
 	var all sync.WaitGroup
 	for worker := range workers {
 		all.Go(func() {
@@ -77,15 +85,19 @@ func startFleet(b *testing.B, size int) *fleet {
 		saved, _ = clusterclient.Load(dir + "/operator.json")
 		return saved.Name != ""
 	})
-	f.operator = clusterclient.New(saved, "", time.Minute)
+	f.operators = make(chan *clusterclient.Client, workers)
+	for range min(size, workers) {
+		f.operators <- clusterclient.New(saved, "", time.Minute)
+	}
+	b.ResetTimer()
 	inParallel(size, func(i int) {
 		n, own := &node{name: fmt.Sprint("node-", i)}, saved
 		own.Key, n.heartbeat.Address = pki.NewKey(), netip.MustParseAddrPort(fmt.Sprintf("172.16.%d.%d:7621", i/256, i%256))
 		var token string
 		var grant clusterapi.Grant
-		must(0, f.operator.Call(ctx, clusterapi.CreateToken, "", clusterapi.TokenRequest{Role: clusterapi.RoleNode, TTL: time.Hour}, &token))
+		must(0, f.call(clusterapi.CreateToken, "", clusterapi.TokenRequest{Role: clusterapi.RoleNode, TTL: time.Hour}, &token))
 		_, secret, _ := strings.Cut(token, ".")
-		must(0, f.operator.Call(ctx, clusterapi.Join, "", clusterapi.JoinRequest{Secret: secret, Name: n.name, PublicKey: own.PublicKey(), Address: n.heartbeat.Address}, &grant))
+		must(0, f.call(clusterapi.Join, "", clusterapi.JoinRequest{Secret: secret, Name: n.name, PublicKey: own.PublicKey(), Address: n.heartbeat.Address}, &grant))
 		own.Certificate, n.subnet = grant.Certificate, grant.Subnet
 		n.client, f.nodes[i] = clusterclient.New(own, "", time.Minute), n
 		n.report = clusterapi.Report{Images: []string{"base/app"}, Capacity: clusterapi.Resources{CPU: 12800, Memory: 1 << 40}, Jails: map[string]clusterapi.JailState{}}
@@ -187,7 +199,7 @@ func (n *node) act(u clusterapi.Update) {
 
 // apply stores a service with 100 replicas.
 func (f *fleet) apply(name string) {
-	must(0, f.operator.Call(f.b.Context(), clusterapi.PutService, name, apijail.Service{
+	must(0, f.call(clusterapi.PutService, name, apijail.Service{
 		APIVersion: apijail.APIVersion, Kind: apijail.ServiceKind, Metadata: apijail.Metadata{Name: name},
 		Spec: apijail.ServiceSpec{Replicas: 100, Port: 80, Template: apijail.Template{
 			Image: "base/app", Command: []string{"/app"}, Resources: apijail.Resources{CPU: "0.5", Memory: "64M"}, RestartPolicy: apijail.Always,
@@ -199,7 +211,7 @@ func (f *fleet) apply(name string) {
 func (f *fleet) awaitPlaced(name string) {
 	await(f.b, name, time.Millisecond, func() bool {
 		var s jailapi.JailStatus
-		return f.operator.Call(f.b.Context(), jailapi.GetJail, name+"-99", nil, &s) == nil && s.Node != ""
+		return f.call(jailapi.GetJail, name+"-99", nil, &s) == nil && s.Node != ""
 	})
 }
 
@@ -212,13 +224,15 @@ func BenchmarkScale(b *testing.B) {
 			b.Logf("nodes joined after %.0f s", b.Elapsed().Seconds())
 			began, cpu := time.Now(), f.cpu()
 			inParallel(services, func(i int) { f.apply(fmt.Sprint("s", i)) })
-			inParallel(services, func(i int) { f.awaitPlaced(fmt.Sprint("s", i)) })
+			for i := range services {
+				f.awaitPlaced(fmt.Sprint("s", i))
+			}
 			b.ReportMetric(jails/time.Since(began).Seconds(), "placements/s")
 			b.ReportMetric(jails/(f.cpu()-cpu), "placements/CPU-s")
 			b.Logf("replicas placed after %.0f s", b.Elapsed().Seconds())
 			await(b, "all replicas", time.Second, func() bool {
 				var all []clusterapi.Service
-				return f.running.Load() == jails && f.operator.Call(b.Context(), clusterapi.GetServices, "", nil, &all) == nil &&
+				return f.running.Load() == jails && f.call(clusterapi.GetServices, "", nil, &all) == nil &&
 					!slices.ContainsFunc(all, func(s clusterapi.Service) bool { return !s.Converged })
 			})
 			b.Logf("replicas ready after %.0f s", b.Elapsed().Seconds())

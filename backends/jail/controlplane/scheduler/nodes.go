@@ -78,6 +78,11 @@ func (c *Cluster) setReport(n *node, r *clusterapi.Report) {
 	for _, v := range r.Volumes {
 		c.reportedVolumes[v.Name] = append(c.reportedVolumes[v.Name], n.Name)
 	}
+	for name, p := range n.jails {
+		if s := c.services[p.Service]; s != nil && s.settled {
+			s.settled = !affectsService(n.report.Jails[name], r.Jails[name])
+		}
+	}
 	n.report, n.unmanaged = *r, clusterapi.Resources{}
 	for _, j := range r.Jails {
 		if j.Generation == 0 {
@@ -85,7 +90,11 @@ func (c *Cluster) setReport(n *node, r *clusterapi.Report) {
 		}
 	}
 	c.ranking.update(n)
-	c.nodeChanged(n)
+	c.dirty = true
+}
+
+func affectsService(before, after clusterapi.JailState) bool {
+	return before.Generation != after.Generation || before.Status.Ready != after.Status.Ready || before.Status.Address != after.Status.Address
 }
 
 // nodeChanged makes the next Tick reconcile the services that have a replica on the node.
@@ -108,12 +117,15 @@ func (c *Cluster) reached(p clusterapi.Position, revision uint64) bool {
 }
 
 func (c *Cluster) assignment(p *placement) clusterapi.Assignment {
-	j := p.Jail
-	j.Spec.Image = p.Image.Ref
-	j.Spec.DNSConfig = cmp.Or(j.Spec.DNSConfig, &apijail.DNSConfig{
-		Nameservers: []string{clusterapi.DNSAddress(c.config.ServiceCIDR).String()}, Searches: []string{clusterapi.Domain},
-	})
-	return clusterapi.Assignment{Generation: p.Generation, Recreate: p.Recreate, Jail: j}
+	if p.assigned == nil {
+		j := p.Jail
+		j.Spec.Image = p.Image.Ref
+		j.Spec.DNSConfig = cmp.Or(j.Spec.DNSConfig, &apijail.DNSConfig{
+			Nameservers: []string{clusterapi.DNSAddress(c.config.ServiceCIDR).String()}, Searches: []string{clusterapi.Domain},
+		})
+		p.assigned = &j
+	}
+	return clusterapi.Assignment{Generation: p.Generation, Recreate: p.Recreate, Jail: p.assigned}
 }
 
 func (c *Cluster) editNode(name string, edit func(*node)) (changed bool, err error) {

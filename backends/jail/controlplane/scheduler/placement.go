@@ -33,6 +33,7 @@ type placement struct {
 	Template uint64 // the version of the service's template
 
 	revision  uint64        // of this generation; 0 if it is from an earlier term
+	assigned  *apijail.Jail // as sent to its node; shared, so that deltas only compare pointers
 	reason    string        // why it cannot be placed or moved
 	withdrawn time.Duration // when it stopped getting new connections; 0 if it gets them
 }
@@ -97,7 +98,7 @@ func (c *Cluster) save(p placement) {
 			c.write("volume/"+v.Name, p.Node)
 		}
 	}
-	p.Generation, p.revision, p.withdrawn = c.newGeneration(), c.Revision()+1, 0
+	p.Generation, p.revision, p.withdrawn, p.assigned = c.newGeneration(), c.Revision()+1, 0, nil
 	c.write("jail/"+p.name(), p)
 	if old := c.jails[p.name()]; old != nil {
 		c.unindex(old)

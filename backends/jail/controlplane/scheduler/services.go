@@ -144,15 +144,15 @@ func (c *Cluster) wanted(s *service) int {
 	return want
 }
 
-// settled reports whether exactly the declared replicas are up to date and get traffic.
+// settled reports whether exactly the declared replicas are up to date and on live nodes.
 func (c *Cluster) settled(s *service) bool {
 	want := s.Document.Spec.Replicas
 	for index, p := range s.replicas {
-		if index >= want || c.outdated(s, p) {
+		if index >= want || p.Node == "" || p.Deleting || c.nodes[p.Node].status != clusterapi.Alive || c.outdated(s, p) {
 			return false
 		}
 	}
-	return len(s.published.Replicas) == want
+	return len(s.replicas) == want
 }
 
 func (c *Cluster) reconcileService(s *service) {
