@@ -60,6 +60,7 @@ parts: $(TOOLS)/controller-gen ## as root on Debian: install and build what test
 	@test/parts/root.sh '$(CACHE)' jails-root
 	@test/parts/root.sh '$(CACHE)' node-root
 	@test/parts/zfs.sh '$(CACHE)'
+	@$(GO) build -o '$(CACHE)/pebble' github.com/letsencrypt/pebble/v2/cmd/pebble
 	@[ -n "$$KUBEBUILDER_ASSETS" ] || test/parts/kube.sh '$(CACHE)'
 
 lint: $(TOOLS)/golangci-lint ## run golangci-lint on both modules, for linux/amd64 and freebsd/arm64

@@ -136,6 +136,8 @@ type Report struct {
 	Jails    map[string]JailState `json:"jails"`
 	Errors   map[string]string    `json:"errors"` // rejected assignments, by jail
 	Problem  string               `json:"problem"`
+
+	Ingress IngressReport `json:"ingress,omitzero"`
 }
 
 // JailState describes one jail in a Report. Generation is 0 if the cluster does not own it.
@@ -158,6 +160,8 @@ type Assignments struct {
 	Delta    *Delta                `json:"delta,omitempty"`
 	Position Position              `json:"position"`
 	Jails    map[string]Assignment `json:"jails"`
+
+	Ingresses map[string]IngressAssignment `json:"ingresses,omitempty"`
 }
 
 // An Assignment is one version of a jail. Generations are unique, but not ordered.
@@ -213,6 +217,7 @@ type Node struct {
 	Images    []string  `json:"images"`
 	Leaving   []string  `json:"leaving"`   // jails that have yet to be moved away or removed
 	Unmanaged []string  `json:"unmanaged"` // jails that the cluster does not own
+	Ingresses []string  `json:"ingresses"` // those that it serves, even if a restored store lacks them
 	Message   string    `json:"message"`
 }
 

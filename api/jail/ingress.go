@@ -1,15 +1,19 @@
 package jail
 
 import (
+	"crypto/tls"
+	"crypto/x509"
 	"fmt"
+	"path"
+	"slices"
 	"strings"
 	"unicode"
 
 	"github.com/tlspu/keel/api/document"
 )
 
-// An Ingress is a document of kind Ingress: a public host name, with a certificate, that
-// leads to a service. All fields are required.
+// An Ingress is a document of kind Ingress: public host names, with a certificate, that lead to
+// services. Fields are required as in a Jail.
 type Ingress struct {
 	APIVersion string      `json:"apiVersion" yaml:"apiVersion"`
 	Kind       string      `json:"kind" yaml:"kind"`
@@ -19,9 +23,33 @@ type Ingress struct {
 
 // IngressSpec is the declared state of an ingress.
 type IngressSpec struct {
-	Host    string  `json:"host" yaml:"host"`
+	// Host and Aliases share one certificate. Each may start with "*.".
+	Host    string   `json:"host" yaml:"host"`
+	Aliases []string `json:"aliases,omitempty" yaml:"aliases,omitempty"`
+	// Backend receives the requests that match none of Paths.
 	Backend Backend `json:"backend" yaml:"backend"`
-	TLS     TLS     `json:"tls" yaml:"tls"`
+	Paths   []Route `json:"paths,omitempty" yaml:"paths,omitempty"`
+	// Node serves the ingress. If it is empty, the control plane chooses one, once.
+	Node string `json:"node,omitempty" yaml:"node,omitempty"`
+	TLS  TLS    `json:"tls" yaml:"tls"`
+}
+
+// Hosts returns Host and Aliases in lower case.
+func (s *IngressSpec) Hosts() []string {
+	hosts := []string{strings.ToLower(s.Host)}
+	for _, alias := range s.Aliases {
+		hosts = append(hosts, strings.ToLower(alias))
+	}
+	return hosts
+}
+
+// Routes returns Backend, with an empty prefix, and then Paths.
+func (s *IngressSpec) Routes() []Route { return append([]Route{{Backend: s.Backend}}, s.Paths...) }
+
+// A Route sends a path and everything below it to a backend. The longest prefix wins.
+type Route struct {
+	Prefix  string  `json:"prefix" yaml:"prefix"`
+	Backend Backend `json:"backend" yaml:"backend"`
 }
 
 // A Backend is the service that receives the requests.
@@ -30,10 +58,35 @@ type Backend struct {
 	Port    int    `json:"port" yaml:"port"`
 }
 
-// TLS holds the ACME account settings.
+// TLS has either the Email of an ACME account, or a Certificate chain and its Key in PEM.
 type TLS struct {
-	Email string `json:"email" yaml:"email"`
+	Email       string `json:"email,omitempty" yaml:"email,omitempty"`
+	Certificate string `json:"certificate,omitempty" yaml:"certificate,omitempty"`
+	Key         string `json:"key,omitempty" yaml:"key,omitempty"`
 }
+
+// Leaf returns the first of the supplied certificates. It fails unless Key belongs to it.
+func (t TLS) Leaf() (*x509.Certificate, error) {
+	pair, err := tls.X509KeyPair([]byte(t.Certificate), []byte(t.Key))
+	return pair.Leaf, err
+}
+
+// Covers reports whether a certificate is for a host, which may be a wildcard.
+func Covers(leaf *x509.Certificate, host string) bool { return leaf.VerifyHostname(host) == nil }
+
+// IngressJail is the reserved name of the jail in which a node runs nginx.
+const IngressJail = "ingress"
+
+// IngressPorts returns the ports that the IngressJail publishes.
+func IngressPorts() []Port {
+	return []Port{{ContainerPort: 80, HostPort: 80}, {ContainerPort: 443, HostPort: 443}}
+}
+
+const (
+	maxHosts            = 100 // in a certificate of Let's Encrypt
+	maxPaths, maxPrefix = 100, 255
+	prefixPattern       = `(/[A-Za-z0-9._~@:+-]+)+`
+)
 
 // ReadIngress decodes and validates a document of kind Ingress, as Read does.
 func ReadIngress(v *document.Value) (*Ingress, error) { return read[Ingress](v) }
@@ -42,18 +95,56 @@ func ReadIngress(v *document.Value) (*Ingress, error) { return read[Ingress](v) 
 func (i *Ingress) Validate() document.Problems {
 	c := &validator{}
 	c.head(i.APIVersion, i.Kind, IngressKind, i.Metadata)
-	at, backend := document.Path{"spec"}, document.Path{"spec", "backend"}
-	c.check(BadHost, at.Key("host"), i.Spec.Host, checkHost(i.Spec.Host))
-	c.check(BadName, backend.Key("service"), i.Spec.Backend.Service, CheckName(i.Spec.Backend.Service))
-	c.port(backend.Key("port"), i.Spec.Backend.Port)
-	c.check(BadEmail, at.Key("tls").Key("email"), i.Spec.TLS.Email, checkEmail(i.Spec.TLS.Email))
+	at, s, hosts := document.Path{"spec"}.Key, &i.Spec, i.Spec.Hosts()
+	if len(hosts) > maxHosts || len(s.Paths) > maxPaths {
+		c.fail(document.Invalid, document.Path{"spec"}, "", fmt.Sprintf("has more than %d hosts or %d paths", maxHosts, maxPaths))
+		return c.problems
+	}
+	c.check(BadHost, at("host"), s.Host, checkHost(s.Host))
+	for n, alias := range s.Aliases {
+		c.check(BadHost, at("aliases").Item(n), alias, checkHost(alias))
+		c.require(slices.Index(hosts, hosts[n+1]) > n, at("aliases").Item(n), alias, "is declared twice")
+	}
+	c.backend(at("backend"), s.Backend)
+	for n, r := range s.Paths {
+		at := at("paths").Item(n).Key
+		c.require(len(r.Prefix) <= maxPrefix && matches(prefixPattern, r.Prefix) && path.Clean(r.Prefix) == r.Prefix, at("prefix"), r.Prefix,
+			fmt.Sprintf("must be a clean path such as /api, without a trailing slash, of at most %d letters, digits and /._~@:+-", maxPrefix))
+		c.require(!slices.ContainsFunc(s.Paths[:n], func(o Route) bool { return o.Prefix == r.Prefix }), at("prefix"), r.Prefix, "is declared twice")
+		c.backend(at("backend"), r.Backend)
+	}
+	if s.Node != "" {
+		c.check(BadName, at("node"), s.Node, CheckName(s.Node))
+	}
+	c.tls(at("tls"), s.TLS, hosts)
 	return c.problems
+}
+
+func (c *validator) backend(at document.Path, b Backend) {
+	c.check(BadName, at.Key("service"), b.Service, CheckName(b.Service))
+	c.port(at.Key("port"), b.Port)
+}
+
+func (c *validator) tls(at document.Path, t TLS, hosts []string) {
+	switch {
+	case t.Email != "" && t.Certificate == "" && t.Key == "":
+		c.check(BadEmail, at.Key("email"), t.Email, checkEmail(t.Email))
+	case t.Email == "" && t.Certificate != "" && t.Key != "":
+		leaf, err := t.Leaf()
+		if err != nil {
+			c.fail(document.Invalid, at, "", "must have a certificate and its key in PEM: "+strings.TrimPrefix(err.Error(), "tls: "))
+		} else if i := slices.IndexFunc(hosts, func(host string) bool { return !Covers(leaf, host) }); i >= 0 {
+			c.fail(document.Invalid, at.Key("certificate"), "", fmt.Sprintf("is not valid for %q, only for %q", hosts[i], leaf.DNSNames))
+		}
+	default:
+		c.fail(document.Invalid, at, "", "must have either email, or certificate and key")
+	}
 }
 
 // checkHost checks that a certificate can be issued for the host name.
 func checkHost(host string) error {
 	const limit = 253
-	labels := strings.Split(host, ".")
+	labels := strings.Split(strings.TrimPrefix(host, "*."), ".")
 	if len(labels) < 2 || len(host) > limit {
 		return fmt.Errorf("must be a full host name of at most %d characters, such as www.example.net", limit)
 	}

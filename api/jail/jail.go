@@ -106,10 +106,16 @@ func Read(v *document.Value) (*Jail, error) {
 	if err != nil {
 		return nil, err
 	}
+	var c validator
+	// Not part of Validate, which the agent's own jail must pass.
+	if j.Metadata.Name == IngressJail {
+		c.fail(BadName, document.Path{"metadata", "name"}, IngressJail, "is reserved for the jail that serves Ingresses: choose another name")
+	}
 	// Not part of Validate, so that records from before this rule stay readable.
 	if bytes, _ := j.Spec.Resources.Memory.Bytes(); bytes < minMemory {
-		var c validator
 		c.fail(BadMemory, document.Path{"spec", "resources", "memory"}, string(j.Spec.Resources.Memory), "must be at least 8M; a number without a unit means bytes")
+	}
+	if len(c.problems) > 0 {
 		return nil, v.Locate(nil, c.problems).Err()
 	}
 	return j, nil

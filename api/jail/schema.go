@@ -69,6 +69,9 @@ func object(t reflect.Type, values map[string]Schema) Schema {
 		delete(network["properties"].(Schema), "address")
 	case reflect.TypeFor[Spec]():
 		s["if"], s["then"] = has("image", matching(`base/.*`)), has("command", Schema{"type": "array", "minItems": 1})
+	case reflect.TypeFor[TLS]():
+		set := Schema{"type": "string", "minLength": 1}
+		s["oneOf"] = []Schema{has("email", set), {"allOf": []Schema{has("certificate", set), has("key", set)}}}
 	case reflect.TypeFor[Volume]():
 		s["oneOf"] = []Schema{has("size", values["size"]), has("hostPath", values["hostPath"])}
 	}
@@ -91,6 +94,7 @@ func values() map[string]Schema {
 	size := Schema{"anyOf": []Schema{{"type": "integer", "minimum": 1, "maximum": math.MaxInt64}, matching(`[1-9][0-9]*([KMGTkmgt]i?)?`)}}
 	text, flag, absolute := Schema{"type": "string"}, Schema{"type": "boolean"}, matching(`/.*`)
 	list, count := Schema{"type": "array", "items": text}, Schema{"type": "integer", "minimum": 0, "maximum": maxProbeValue}
+	hostName := matching(`(\*\.)?` + host + `(\.` + host + `)+`)
 	allowed := Schema{}
 	for key, pattern := range parameters() {
 		allowed[key] = matching(pattern)
@@ -129,8 +133,12 @@ func values() map[string]Schema {
 		"updateStrategy":  {"const": RollingUpdate},
 		"replicas":        {"type": "integer", "minimum": 0, "maximum": maxReplicas},
 		"port":            port,
-		"host":            matching(host + `(\.` + host + `)+`),
-		"email":           matching(`[^@\s]+@[^@\s]*\.[^@\s]*`),
+		"host":            hostName,
+		"aliases":         {"type": "array", "items": hostName, "uniqueItems": true, "maxItems": maxHosts - 1},
+		"prefix":          matching(prefixPattern),
+		"node":            matching(label),
+		"certificate":     text, "key": text,
+		"email": matching(`[^@\s]+@[^@\s]*\.[^@\s]*`),
 	}
 }
 

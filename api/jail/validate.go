@@ -36,16 +36,10 @@ func (c *validator) head(apiVersion, kind, want string, m Metadata) {
 	c.check(BadName, document.Path{"metadata", "name"}, m.Name, CheckName(m.Name))
 }
 
-// reserved is the name of the jail in which Keel runs the web server of Ingresses.
-const reserved = "ingress"
-
 // Validate returns all problems of a jail from any source.
 func (j *Jail) Validate() document.Problems {
 	c := &validator{}
 	c.head(j.APIVersion, j.Kind, Kind, j.Metadata)
-	if j.Metadata.Name == reserved {
-		c.fail(BadName, document.Path{"metadata", "name"}, reserved, "is reserved for the jail that serves Ingresses: choose another name")
-	}
 	if n := j.Spec.Network; n.Address != "" {
 		c.check(BadAddress, document.Path{"spec", "network", "address"}, n.Address, CheckAddress(n.Address))
 	} else if n.Bridge != "" && n.Bridge != DefaultBridge {

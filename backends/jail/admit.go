@@ -170,7 +170,7 @@ func (m *Manager) checkSpec(r *Record) error {
 		return refuse(ErrInvalid, "spec.parameters only apply to FreeBSD: remove them; a Linux jail has its own System V IPC")
 	}
 	for _, v := range r.Spec.Spec.Volumes {
-		if err := m.options.checkHostPath(v.HostPath); err != nil {
+		if err := m.options.checkHostPath(r.Spec, v.HostPath); err != nil {
 			return err
 		}
 	}
@@ -179,11 +179,13 @@ func (m *Manager) checkSpec(r *Record) error {
 
 // checkHostPath rejects a host directory that the agent does not allow. Symlinks could lead out
 // of an allowed directory. An empty path is accepted.
-func (o *Options) checkHostPath(path string) error {
+func (o *Options) checkHostPath(j *apijail.Jail, path string) error {
 	if path == "" {
 		return nil
 	}
-	if !slices.ContainsFunc(o.HostPaths, func(dir string) bool { return strings.HasPrefix(path+"/", strings.TrimSuffix(dir, "/")+"/") }) {
+	// Clients cannot use this name, and jails from a control plane have its label.
+	own := j.Metadata.Name == apijail.IngressJail && len(j.Metadata.Labels) == 0
+	if !own && !slices.ContainsFunc(o.HostPaths, func(dir string) bool { return strings.HasPrefix(path+"/", strings.TrimSuffix(dir, "/")+"/") }) {
 		return refuse(ErrInvalid, "hostPath %s is not allowed: add it to the agent's --allow-host-path", path)
 	}
 	resolved, err := filepath.EvalSymlinks(path + "/")
@@ -226,19 +228,46 @@ func (o *Options) checkPorts(ports []apijail.Port) error {
 		return nil
 	}
 	for _, p := range ports {
-		var socket io.Closer
-		var err error
-		if address := net.JoinHostPort(p.HostIP, strconv.Itoa(p.HostPort)); p.Network() == "udp" {
-			socket, err = net.ListenPacket("udp4", address)
-		} else {
-			socket, err = net.Listen("tcp4", address)
+		err := tryPort(p)
+		// Linux also refuses the wildcard address if a service has this port on its virtual IP.
+		if err != nil && p.HostIP == "" && o.Driver.OS == "linux" {
+			err = tryEachAddress(p)
 		}
 		if err != nil {
 			return refuse(driver.ErrExists, "host port %d/%s is not available: %v: choose another hostPort or hostIP", p.HostPort, p.Network(), err)
 		}
-		_ = socket.Close()
 	}
 	return nil
+}
+
+func tryPort(p apijail.Port) (err error) {
+	var socket io.Closer
+	if address := net.JoinHostPort(p.HostIP, strconv.Itoa(p.HostPort)); p.Network() == "udp" {
+		socket, err = net.ListenPacket("udp4", address)
+	} else {
+		socket, err = net.Listen("tcp4", address)
+	}
+	if err != nil {
+		return err
+	}
+	return socket.Close()
+}
+
+// tryEachAddress tries a port on all addresses but the virtual IPs, which are never forwarded.
+func tryEachAddress(p apijail.Port) error {
+	interfaces, err := net.Interfaces()
+	for _, i := range interfaces {
+		addresses, listErr := i.Addrs()
+		err = cmp.Or(err, listErr)
+		for _, address := range addresses {
+			prefix, _ := netip.ParsePrefix(address.String())
+			if virtual := i.Name == apijail.DefaultBridge && prefix.IsSingleIP(); prefix.Addr().Is4() && !virtual {
+				p.HostIP = prefix.Addr().String()
+				err = cmp.Or(err, tryPort(p))
+			}
+		}
+	}
+	return err
 }
 
 // checkOthers returns an error if the jail conflicts with another one.

@@ -175,7 +175,7 @@ func (p *plan) volumes() {
 					if err := p.unmount(ctx, v); err != nil {
 						return err
 					}
-					if err := t.checkHostPath(v.HostPath); err != nil {
+					if err := t.checkHostPath(t.rec.Spec, v.HostPath); err != nil {
 						return err
 					}
 					return d.Mounts.Mount(ctx, t.volumePath(v), t.rootPath(), v.MountPath, v.ReadOnly)

@@ -37,3 +37,24 @@ groups:
         annotations:
           summary: The command of jail {{ $labels.jail }} on {{ $labels.instance }} ends again and again
           runbook_url: https://github.com/tlspu/keel/blob/main/docs/reference/jail-agent.md#keeljailrestarts
+      - alert: KeelIngressCertificateExpiring
+        expr: keel_ingress_certificate_expiry_timestamp_seconds - time() < 10 * 86400
+        for: 1h
+        labels: {severity: critical}
+        annotations:
+          summary: The certificate of ingress {{ $labels.ingress }} expires in {{ $value | humanizeDuration }}
+          runbook_url: https://github.com/tlspu/keel/blob/main/docs/guides/ingress.md#troubleshoot
+      - alert: KeelIngressNotReady
+        expr: keel_ingress_ready == 0
+        for: 10m
+        labels: {severity: critical}
+        annotations:
+          summary: Ingress {{ $labels.ingress }} on {{ $labels.instance }} is not ready
+          runbook_url: https://github.com/tlspu/keel/blob/main/docs/guides/ingress.md#troubleshoot
+      - alert: KeelIngressFailing
+        expr: keel_ingress_failing == 1
+        for: 3h
+        labels: {severity: warning}
+        annotations:
+          summary: Ingress {{ $labels.ingress }} on {{ $labels.instance }} has an error, such as a failed renewal
+          runbook_url: https://github.com/tlspu/keel/blob/main/docs/guides/ingress.md#troubleshoot

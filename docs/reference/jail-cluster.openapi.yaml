@@ -14,6 +14,12 @@ components:
             properties:
                 delta:
                     $ref: '#/components/schemas/Delta'
+                ingresses:
+                    additionalProperties:
+                        $ref: '#/components/schemas/IngressAssignment'
+                    type:
+                        - object
+                        - "null"
                 jails:
                     additionalProperties:
                         $ref: '#/components/schemas/Assignment'
@@ -22,6 +28,13 @@ components:
                         - "null"
                 position:
                     $ref: '#/components/schemas/Position'
+            type: object
+        Backend:
+            properties:
+                port:
+                    type: integer
+                service:
+                    type: string
             type: object
         Change:
             properties:
@@ -100,6 +113,70 @@ components:
                 role:
                     type: string
             type: object
+        Ingress:
+            properties:
+                backend:
+                    $ref: '#/components/schemas/Backend'
+                expires:
+                    format: date-time
+                    type: string
+                hosts:
+                    items:
+                        type: string
+                    type:
+                        - array
+                        - "null"
+                lastError:
+                    type: string
+                message:
+                    type: string
+                name:
+                    type: string
+                node:
+                    type: string
+                paths:
+                    items:
+                        $ref: '#/components/schemas/Route'
+                    type:
+                        - array
+                        - "null"
+                ready:
+                    type: boolean
+            type: object
+        IngressAssignment:
+            properties:
+                generation:
+                    type: integer
+                ingress:
+                    $ref: ingress.schema.json
+            type: object
+        IngressReport:
+            properties:
+                acme:
+                    type: boolean
+                states:
+                    additionalProperties:
+                        $ref: '#/components/schemas/IngressState'
+                    type:
+                        - object
+                        - "null"
+                synced:
+                    $ref: '#/components/schemas/Position'
+            type: object
+        IngressState:
+            properties:
+                expires:
+                    format: date-time
+                    type: string
+                generation:
+                    type: integer
+                lastError:
+                    type: string
+                message:
+                    type: string
+                ready:
+                    type: boolean
+            type: object
         JailState:
             properties:
                 generation:
@@ -163,6 +240,12 @@ components:
                 cordoned:
                     type: boolean
                 images:
+                    items:
+                        type: string
+                    type:
+                        - array
+                        - "null"
+                ingresses:
                     items:
                         type: string
                     type:
@@ -233,6 +316,8 @@ components:
                     type:
                         - array
                         - "null"
+                ingress:
+                    $ref: '#/components/schemas/IngressReport'
                 jails:
                     additionalProperties:
                         $ref: '#/components/schemas/JailState'
@@ -258,6 +343,13 @@ components:
                     type: integer
                 memory:
                     type: integer
+            type: object
+        Route:
+            properties:
+                backend:
+                    $ref: '#/components/schemas/Backend'
+                prefix:
+                    type: string
             type: object
         Service:
             properties:
@@ -383,6 +475,127 @@ paths:
                         application/json:
                             schema:
                                 $ref: '#/components/schemas/Change'
+                    description: Success
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: jail-agent.openapi.yaml#/components/schemas/Error
+                    description: An error
+            security:
+                - certificate:
+                    - operator
+    /ingresses:
+        get:
+            responses:
+                2XX:
+                    content:
+                        application/json:
+                            schema:
+                                items:
+                                    $ref: '#/components/schemas/Ingress'
+                                type:
+                                    - array
+                                    - "null"
+                    description: Success
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: jail-agent.openapi.yaml#/components/schemas/Error
+                    description: An error
+            security:
+                - certificate:
+                    - operator
+                - certificate:
+                    - viewer
+        parameters: []
+    /ingresses/{name}:
+        delete:
+            responses:
+                2XX:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: '#/components/schemas/Change'
+                    description: Success
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: jail-agent.openapi.yaml#/components/schemas/Error
+                    description: An error
+            security:
+                - certificate:
+                    - operator
+        get:
+            responses:
+                2XX:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: '#/components/schemas/Ingress'
+                    description: Success
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: jail-agent.openapi.yaml#/components/schemas/Error
+                    description: An error
+            security:
+                - certificate:
+                    - operator
+                - certificate:
+                    - viewer
+        parameters:
+            - in: path
+              name: name
+              required: true
+              schema:
+                type: string
+        put:
+            requestBody:
+                content:
+                    application/json:
+                        schema:
+                            $ref: ingress.schema.json
+                description: The request
+            responses:
+                2XX:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: '#/components/schemas/Change'
+                    description: Success
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: jail-agent.openapi.yaml#/components/schemas/Error
+                    description: An error
+            security:
+                - certificate:
+                    - operator
+    /ingresses/{name}/diff:
+        parameters:
+            - in: path
+              name: name
+              required: true
+              schema:
+                type: string
+        post:
+            requestBody:
+                content:
+                    application/json:
+                        schema:
+                            $ref: ingress.schema.json
+                description: The request
+            responses:
+                2XX:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: jail-agent.openapi.yaml#/components/schemas/Comparison
                     description: Success
                 default:
                     content:

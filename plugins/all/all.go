@@ -15,6 +15,7 @@ import (
 	"github.com/tlspu/keel/backends/kubernetes/nodeconfig"
 	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/core/plugin"
+	"github.com/tlspu/keel/plugins/dns"
 	"github.com/tlspu/keel/plugins/download"
 	"github.com/tlspu/keel/plugins/file"
 	"github.com/tlspu/keel/plugins/kernel"
@@ -40,7 +41,7 @@ func backends() *plugin.Registry[plugin.Backend] {
 	r.Register("jail", plugin.Backend{
 		Name: "jail", Summary: "manage the jails of a host",
 		Kinds:    client.Kinds(),
-		Commands: slices.Concat(agent.Commands(), client.Commands(), controlplane.Commands()),
+		Commands: slices.Concat(agent.Commands(dns.Providers()), client.Commands(), controlplane.Commands()),
 	})
 	r.Register("kubernetes", plugin.Backend{
 		Name: "kubernetes", Summary: "manage the hosts below the nodes of a cluster",

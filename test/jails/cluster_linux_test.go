@@ -40,7 +40,7 @@ func (h host) install(path string) {
 	h.must(os.WriteFile(h.Root()+"/usr/local/bin/"+filepath.Base(path), data, 0o755))
 }
 
-func bootCluster(t *testing.T) cluster {
+func bootCluster(t testing.TB) cluster {
 	c := cluster{network: machine.NewSwitch(t, "192.0.2.254/24")}
 	for i := range 3 {
 		c.nodes = append(c.nodes, boot(t))

@@ -43,7 +43,8 @@ func Missing(t testing.TB, name, how string) {
 // Debian with systemd, "packages-root" the same with other package managers, and
 // "services-root" with the services of an appliance, which are off. "node-root" has
 // containerd, runc and CNI plugins. "zfs-fuse" has the
-// programs of ZFS in sbin. All tests share them and must not write to them.
+// programs of ZFS in sbin, and "pebble" is the ACME test server itself.
+// All tests share them and must not write to them.
 func Dir(name string) string {
 	return filepath.Join(cache(), name)
 }
@@ -76,6 +77,10 @@ func find(name string) error {
 	case "kube-apiserver", "kube-controller-manager", "kube-scheduler", "kubelet", "kubectl", "etcd":
 		if _, err := os.Stat(Path(name)); err != nil {
 			return fmt.Errorf("add it to KUBEBUILDER_ASSETS, or unset that and build it once with `make parts` as root")
+		}
+	case "pebble":
+		if _, err := os.Stat(Dir(name)); err != nil {
+			return fmt.Errorf("build it once with `make parts` as root")
 		}
 	case "cgroup2":
 		if !mounted(func(_, kind string) bool { return kind == name }) {

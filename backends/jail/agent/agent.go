@@ -70,7 +70,11 @@ func open(ctx context.Context, env plugin.Env, s settings) (*agent, error) {
 
 // listen opens the addresses.
 func (a *agent) listen(ctx context.Context, s settings) (err error) {
-	a.server, err = daemon.Monitor(ctx, s.MetricsAddr, s.HealthAddr, daemon.MetricsHandler(a.metrics.registry(), a.log), a.health.Handler(a.env.Now), a.log)
+	registry := a.metrics.registry()
+	if a.member != nil {
+		registry.MustRegister(a.member.Ingress.Metrics())
+	}
+	a.server, err = daemon.Monitor(ctx, s.MetricsAddr, s.HealthAddr, daemon.MetricsHandler(registry, a.log), a.health.Handler(a.env.Now), a.log)
 	if err != nil {
 		return err
 	}
@@ -157,6 +161,9 @@ func (a *agent) openHost(ctx context.Context, s settings) error {
 	})
 	if err == nil && membership != nil {
 		membership.Manager = a.manager
+		if membership.Ingress, err = a.openIngress(ctx, s.ingressSettings, dir); err != nil {
+			return err
+		}
 		a.member, err = member.New(*membership)
 	}
 	a.metrics = newMetrics(a.manager)

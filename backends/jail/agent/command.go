@@ -13,6 +13,7 @@ import (
 	"github.com/tlspu/keel/backends/jail/driver/freebsd"
 	"github.com/tlspu/keel/backends/jail/driver/linux"
 	"github.com/tlspu/keel/core/command"
+	"github.com/tlspu/keel/core/dns01"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/core/report"
@@ -29,6 +30,7 @@ func defaultState() stateSettings { return stateSettings{StateDir: "/var/db/keel
 type settings struct {
 	stateSettings
 	clusterSettings
+	ingressSettings
 	Driver      string `flag:"driver" usage:"freebsd, linux, or memory for a simulation; default: this system's"`
 	Socket      string `flag:"socket" env:"KEEL_SOCKET" usage:"Unix socket for keel apply and other commands"`
 	NodeID      string `flag:"node-id" usage:"name of this host, unique on its networks; default: its UUID"`
@@ -50,7 +52,7 @@ type settings struct {
 }
 
 // Commands returns the subcommands of a host with jails.
-func Commands() []plugin.Command {
+func Commands(providers *plugin.Registry[dns01.Factory]) []plugin.Command {
 	return []plugin.Command{{
 		Name:    "jail-agent",
 		Summary: "manage the jails of this host",
@@ -61,7 +63,9 @@ memory driver simulates a host and needs no privileges.`,
 		Example: "  keel jail-agent --pool tank\n" +
 			"  keel jail-agent --driver memory --state-dir state --socket run/agent.sock",
 		Settings: func() any {
-			return new(defaultSettings())
+			s := defaultSettings()
+			s.providers = providers
+			return &s
 		},
 		Run: func(ctx context.Context, env plugin.Env, s any) error {
 			a, err := open(ctx, env, *s.(*settings))
@@ -91,6 +95,7 @@ func defaultSettings() settings {
 	return settings{
 		stateSettings: defaultState(), Subnet: "10.77.0.0/22", MinReady: 5 * time.Second, MaxImageSize: "16G", RegistryTimeout: time.Minute,
 		Socket: jailapi.Socket, MaxConnections: 256, MetricsAddr: "127.0.0.1:7623", HealthAddr: "127.0.0.1:7623",
+		ingressSettings: defaultIngress(),
 	}
 }
 

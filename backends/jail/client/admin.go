@@ -64,6 +64,8 @@ func (s *Settings) awaitDrain(ctx context.Context, env plugin.Env, name string) 
 		done := n.Status == clusterapi.Alive && len(n.Leaving) == 0
 		if left := slices.Concat(n.Jails, n.Unmanaged); done && len(left) > 0 {
 			err = fmt.Errorf("the node is cordoned, but these jails cannot move: %s", strings.Join(left, ", "))
+		} else if done && len(n.Ingresses) > 0 {
+			err = fmt.Errorf("the node is cordoned, but these ingresses stay on it: %s", strings.Join(n.Ingresses, ", "))
 		} else if n.Status == clusterapi.Dead || n.Status == clusterapi.Held {
 			err = fmt.Errorf("the node is %s: the drain continues when it is Alive", n.Status)
 		}

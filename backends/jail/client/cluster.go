@@ -1,7 +1,6 @@
 package client
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -16,9 +15,7 @@ import (
 	"github.com/tlspu/keel/api/clusterapi"
 	"github.com/tlspu/keel/api/document"
 	apijail "github.com/tlspu/keel/api/jail"
-	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/clusterclient"
-	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/core/report"
 )
@@ -112,72 +109,15 @@ func (s *Settings) poll(ctx context.Context, env plugin.Env, target string, chec
 	}
 }
 
-func applyService(ctx context.Context, env plugin.Env, doc plugin.Doc, dryRun bool) drift.Result {
-	service, err := apijail.ReadService(doc.Value)
-	if err != nil {
-		return drift.Result{Target: doc.Source, Err: report.Invalid(err)}
-	}
-	s, name := settingsOf(env), service.Metadata.Name
-	r := drift.Result{Target: "service/" + name}
-	if dryRun {
-		c, err := fetch[jailapi.Comparison](ctx, s, clusterapi.DiffService, name, service)
-		if r.Steps, r.Err = outcomes(c.Steps), err; c.Conflict != "" {
-			r.Err = &report.ExitError{Code: report.ExitConflict, Err: errors.New(c.Conflict)}
-		}
-		return r
-	}
-	change, err := fetch[clusterapi.Change](ctx, s, clusterapi.PutService, name, service)
-	if r.Changed, r.Err = change.Changed, err; err == nil && s.Wait {
-		r.Err = s.poll(ctx, env, r.Target, func(ctx context.Context) (string, bool, error) {
-			now, err := fetch[clusterapi.Service](ctx, s, clusterapi.GetService, name, nil)
-			if err == nil && now.Converged { // possibly to another document, as after a rollback
-				var c jailapi.Comparison
-				if c, err = fetch[jailapi.Comparison](ctx, s, clusterapi.DiffService, name, service); len(c.Steps) > 0 {
-					err = errReplaced
-				}
-			}
-			state := fmt.Sprintf("%d/%d ready, %d updated; %s", len(now.Endpoints), now.Replicas, now.Updated, now.Message)
-			return strings.TrimSuffix(state, "; "), now.Converged, err
-		})
-	}
-	return r
-}
-
-func removeService(ctx context.Context, env plugin.Env, name string) error {
-	s := settingsOf(env)
-	if _, err := s.call(ctx, clusterapi.DeleteService, name, nil); err != nil {
-		return err
-	}
-	return s.poll(ctx, env, "service/"+name, func(ctx context.Context) (string, bool, error) {
-		now, err := fetch[clusterapi.Service](ctx, s, clusterapi.GetService, name, nil)
-		if exitCode(err) == report.ExitNotFound {
-			return "", true, nil
-		}
-		return cmp.Or(now.Message, "deleting replicas"), false, err
-	})
-}
-
-type serviceTarget struct {
-	cluster *Settings
-	service *apijail.Service
-}
-
-func (t serviceTarget) ID() string { return "service/" + t.service.Metadata.Name }
-
-func (t serviceTarget) Observe(ctx context.Context) (declared, observed drift.State, err error) {
-	c, err := fetch[jailapi.Comparison](ctx, t.cluster, clusterapi.DiffService, t.service.Metadata.Name, t.service)
-	return fromFields(c.Declared), fromFields(c.Observed), err
-}
-
-func serviceTargets(_ context.Context, env plugin.Env, docs []plugin.Doc) ([]drift.Target, error) {
-	services, errs := parse(docs, apijail.ReadService)
-	list := make([]drift.Target, len(docs))
-	for i, s := range services {
-		if list[i] = (serviceTarget{settingsOf(env), s}); s == nil {
-			list[i] = drift.Refused(docs[i].Source, errs[i])
-		}
-	}
-	return list, nil
+func serviceKind() plugin.Kind {
+	return clusterKind[apijail.Service, clusterapi.Service]{
+		name: apijail.ServiceKind, read: apijail.ReadService,
+		get: clusterapi.GetService, put: clusterapi.PutService, diff: clusterapi.DiffService, delete: clusterapi.DeleteService,
+		progress: func(s clusterapi.Service) (string, bool) {
+			state := fmt.Sprintf("%d/%d ready, %d updated; %s", len(s.Endpoints), s.Replicas, s.Updated, s.Message)
+			return strings.TrimSuffix(state, "; "), s.Converged
+		},
+	}.kind("services", getServices)
 }
 
 func getServices(ctx context.Context, env plugin.Env, name string) (plugin.Listing, error) {
@@ -191,7 +131,7 @@ func getServices(ctx context.Context, env plugin.Env, name string) (plugin.Listi
 
 func getNodes(ctx context.Context, env plugin.Env, name string) (plugin.Listing, error) {
 	all, l, err := list[clusterapi.Node](ctx, settingsOf(env), clusterapi.GetNodes, clusterapi.GetNode, name)
-	l.Wide = []string{"ADDRESS", "PLATFORM", "CPU", "MEMORY", "LEAVING", "UNMANAGED"}
+	l.Wide = []string{"ADDRESS", "PLATFORM", "CPU", "MEMORY", "LEAVING", "UNMANAGED", "INGRESSES"}
 	l.Rows = [][]string{slices.Concat([]string{"NAME", "STATUS", "SUBNET", "JAILS"}, l.Wide, []string{"MESSAGE"})}
 	for _, n := range all {
 		if n.Cordoned {
@@ -200,7 +140,7 @@ func getNodes(ctx context.Context, env plugin.Env, name string) (plugin.Listing,
 		l.Rows = append(l.Rows, []string{
 			n.Name, n.Status, n.Subnet, strconv.Itoa(len(n.Jails)), n.Address, n.Platform,
 			fmt.Sprintf("%g/%g", float64(n.Committed.CPU)/100, float64(n.Capacity.CPU)/100), fmt.Sprintf("%dM/%dM", n.Committed.Memory>>20, n.Capacity.Memory>>20),
-			strings.Join(n.Leaving, ","), strings.Join(n.Unmanaged, ","), n.Message,
+			strings.Join(n.Leaving, ","), strings.Join(n.Unmanaged, ","), strings.Join(n.Ingresses, ","), n.Message,
 		})
 	}
 	return l, err

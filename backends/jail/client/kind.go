@@ -2,18 +2,16 @@ package client
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"strings"
 
 	"github.com/tlspu/keel/api/document"
 	apijail "github.com/tlspu/keel/api/jail"
-	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/core/report"
 )
 
-// Kinds returns the kinds of document and object that jail agents manage, or will manage.
+// Kinds returns the kinds of document and object that jail agents manage.
 func Kinds() []plugin.Kind {
 	return []plugin.Kind{
 		{
@@ -22,15 +20,11 @@ func Kinds() []plugin.Kind {
 		},
 		{Name: "Volume", Plural: "volumes", Settings: kindSettings, Get: getVolumes},
 		{Name: "Image", Plural: "images", Settings: kindSettings, Get: getImages},
-		{
-			Name: apijail.ServiceKind, Plural: "services", Settings: kindSettings,
-			Validate: validate(apijail.ReadService), Targets: serviceTargets, Apply: applyService, Get: getServices, Delete: removeService,
-		},
+		serviceKind(),
 		{Name: "Node", Plural: "nodes", Settings: kindSettings, Get: getNodes},
 		{Name: "Identity", Plural: "identities", Settings: kindSettings, Get: getIdentities},
 		{Name: "Token", Plural: "tokens", Settings: kindSettings, Get: getTokens, Delete: removeToken},
-		unsupported(apijail.IngressKind, apijail.ReadIngress,
-			"an Ingress needs a control plane with a web server, which this version of keel does not have: run a web server in a Jail"),
+		ingressKind(),
 	}
 }
 
@@ -61,16 +55,4 @@ func parse[T any](docs []plugin.Doc, read func(*document.Value) (*T, error)) (al
 		all[i], first[name] = one, doc.Source
 	}
 	return all, errs
-}
-
-// unsupported returns a kind whose documents can be validated, but not applied.
-func unsupported[T any](kind string, read func(*document.Value) (*T, error), why string) plugin.Kind {
-	return plugin.Kind{
-		Name:     kind,
-		Validate: validate(read),
-		Apply: func(_ context.Context, _ plugin.Env, doc plugin.Doc, _ bool) drift.Result {
-			name := doc.Value.Get("metadata").Get("name").Text
-			return drift.Result{Target: strings.ToLower(kind) + "/" + name, Err: errors.New(why)}
-		},
-	}
 }

@@ -77,7 +77,7 @@ func TestKinds_validate(t *testing.T) {
 }
 
 // Apply describes what a Service and an Ingress need.
-func TestKinds_thatAreOnlyValidated(t *testing.T) {
+func TestKinds_needAControlPlane(t *testing.T) {
 	for _, name := range []string{"Service", "Ingress"} {
 		kinds := client.Kinds()
 		kind := kinds[slices.IndexFunc(kinds, func(k plugin.Kind) bool { return k.Name == name })]

@@ -26,6 +26,8 @@ var bodies = map[string][2]any{
 	clusterapi.Cordon: {nil, clusterapi.Change{}}, clusterapi.Uncordon: {nil, clusterapi.Change{}}, clusterapi.Drain: {nil, clusterapi.Change{}},
 	clusterapi.Accept: {nil, clusterapi.Change{}}, clusterapi.DeleteNode: {nil, clusterapi.Change{}}, clusterapi.Revoke: {nil, clusterapi.Change{}},
 	clusterapi.GetServices: {nil, []clusterapi.Service{}}, clusterapi.GetService: {nil, clusterapi.Service{}}, clusterapi.DeleteService: {nil, clusterapi.Change{}},
+	clusterapi.GetIngresses: {nil, []clusterapi.Ingress{}}, clusterapi.GetIngress: {nil, clusterapi.Ingress{}}, clusterapi.DeleteIngress: {nil, clusterapi.Change{}},
+	clusterapi.PutIngress: {apijail.Ingress{}, clusterapi.Change{}}, clusterapi.DiffIngress: {apijail.Ingress{}, jailapi.Comparison{}},
 	clusterapi.PutService: {apijail.Service{}, clusterapi.Change{}}, clusterapi.DiffService: {apijail.Service{}, jailapi.Comparison{}},
 	clusterapi.GetIdentities: {nil, []clusterapi.Identity{}}, clusterapi.GetIdentity: {nil, clusterapi.Identity{}},
 	clusterapi.GetTokens: {nil, []clusterapi.Token{}}, clusterapi.GetToken: {nil, clusterapi.Token{}}, clusterapi.DeleteToken: {nil, clusterapi.Change{}},
@@ -48,7 +50,7 @@ func schema(t reflect.Type, components object) object {
 		return object{"type": "string", "format": "date-time"}
 	case t == reflect.TypeFor[time.Duration]():
 		return object{"type": "integer", "description": "nanoseconds"}
-	case t == reflect.TypeFor[apijail.Jail](), t == reflect.TypeFor[apijail.Service]():
+	case t == reflect.TypeFor[apijail.Jail](), t == reflect.TypeFor[apijail.Service](), t == reflect.TypeFor[apijail.Ingress]():
 		return object{"$ref": strings.ToLower(t.Name()) + ".schema.json"}
 	case strings.HasSuffix(t.PkgPath(), "/jailapi"):
 		return object{"$ref": "jail-agent.openapi.yaml#/components/schemas/" + t.Name()}

@@ -113,7 +113,7 @@ func TestRoutes_enforceRoles(t *testing.T) {
 		{"foreign", foreign, ``},
 		{"the node", f.enrol("node", "x"), common + `|.*/heartbeat`},
 		{"another node", f.enrol("node", "y"), common},
-		{"viewer", f.enrol("viewer", "bob"), common + `|GET (/nodes/{node})?/(nodes|services|jails|volumes|images)(/{name})?`},
+		{"viewer", f.enrol("viewer", "bob"), common + `|GET (/nodes/{node})?/(nodes|services|ingresses|jails|volumes|images)(/{name})?`},
 		{"operator", operator, common + `|(GET|PUT|DELETE) .*|POST .*(diff|cordon|drain|accept|revoke|tokens)`},
 	} {
 		client := f.client(tt.credentials)

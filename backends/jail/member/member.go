@@ -22,6 +22,7 @@ import (
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail"
 	"github.com/tlspu/keel/backends/jail/clusterclient"
+	"github.com/tlspu/keel/backends/jail/ingress"
 	"github.com/tlspu/keel/backends/jail/proxy"
 	"github.com/tlspu/keel/core/localfile"
 	"github.com/tlspu/keel/core/pki"
@@ -40,6 +41,7 @@ type Options struct {
 	StateFile string
 	Proxy     Proxy
 	Manager   *jail.Manager
+	Ingress   *ingress.Controller
 	Log       *slog.Logger
 	Now       func() time.Time
 }
@@ -96,6 +98,8 @@ func New(o Options) (*Member, error) {
 // Run works until ctx is done. The Manager must be running.
 func (m *Member) Run(ctx context.Context) {
 	var workers sync.WaitGroup
+	m.Ingress.Update(m.state.Assignments, m.state.Network)
+	workers.Go(func() { m.Ingress.Run(ctx, func() { wake(m.wakeHeartbeat) }) })
 	workers.Go(func() { m.syncJails(ctx) })
 	workers.Go(func() { m.syncNetwork(ctx) })
 	workers.Go(func() { m.syncProxy(ctx) })
@@ -195,6 +199,7 @@ func (m *Member) receive(ctx context.Context, next state, u clusterapi.Update) e
 		wake(m.wakeProxy)
 		wake(m.wakeNetwork)
 	}
+	m.Ingress.Update(m.state.Assignments, m.state.Network)
 	return err
 }
 
@@ -209,6 +214,7 @@ func (m *Member) report(saveErr error) *clusterapi.Report {
 	rejected := r.Errors
 	r.Platform, r.Problem = m.Platform, report.OneLine(errors.Join(saveErr, m.inventoryErr, m.networkErr, m.proxyErr))
 	r.Jails, r.Errors = map[string]clusterapi.JailState{}, map[string]string{}
+	r.Ingress = m.Ingress.Report()
 	maps.Copy(r.Errors, rejected)
 	for name := range m.state.Network.Services {
 		if problem := cmp.Or(report.OneLine(cmp.Or(m.networkErr, m.proxyErr)), m.serviceProblems[name]); problem != "" {

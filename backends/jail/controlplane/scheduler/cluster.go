@@ -42,6 +42,7 @@ type Cluster struct {
 	nodes      map[string]*node
 	jails      map[string]*placement
 	services   map[string]*service
+	ingresses  map[string]*ingress
 	volumes    map[string]string // node by volume
 	identities map[string]clusterapi.Identity
 	tokens     map[string]token // by fingerprint
@@ -101,6 +102,7 @@ func Load(config Config, term string, records map[string][]byte) (*Cluster, erro
 	var positions map[string]clusterapi.Position
 	if err := cmp.Or(
 		load(records, "meta/", &metas), load(records, "position/", &positions), load(records, "node/", &c.nodes), load(records, "jail/", &c.jails),
+		load(records, "ingress/", &c.ingresses),
 		load(records, "service/", &c.services), load(records, "volume/", &c.volumes), load(records, "identity/", &c.identities), load(records, "token/", &c.tokens),
 	); err != nil {
 		return nil, err
@@ -125,6 +127,9 @@ func Load(config Config, term string, records map[string][]byte) (*Cluster, erro
 			return nil, fmt.Errorf("jail %s lacks its node or service: %w", name, store.ErrCorrupt)
 		}
 		c.index(p)
+	}
+	for _, i := range c.ingresses {
+		c.indexIngress(i)
 	}
 	last := positions[""]
 	c.meta.History = append(c.meta.History[max(0, len(c.meta.History)-maxHistory):], last)
@@ -200,6 +205,7 @@ func (c *Cluster) Tick(elapsed time.Duration) {
 		return
 	}
 	c.dirty = false
+	c.reconcileIngresses()
 	c.reconcileJails()
 	for _, name := range sorted(c.services) {
 		if s := c.services[name]; !s.settled {

@@ -180,6 +180,7 @@ func (c *Cluster) Stage() (publish func()) {
 
 func (c *Cluster) assignments(n *node) *clusterapi.Assignments {
 	a := &clusterapi.Assignments{Position: c.position, Jails: make(map[string]clusterapi.Assignment, len(n.jails))}
+	a.Ingresses = n.ingressAssignments()
 	for name, p := range n.jails {
 		if !p.Deleting {
 			a.Jails[name] = c.assignment(p)

@@ -26,6 +26,7 @@ type node struct {
 	last              clusterapi.Heartbeat
 	report            clusterapi.Report
 	jails             map[string]*placement
+	ingresses         map[string]*ingress
 	placed, unmanaged clusterapi.Resources
 	changed           uint64  // the revision at which its assignments last changed
 	staged            uint64  // the revision of its published assignments
@@ -37,6 +38,7 @@ const subnetBits, maxJailsPerNode = 24, 253
 
 func (c *Cluster) addNode(n *node) {
 	n.status, n.lastSeen, n.jails = clusterapi.Unknown, c.now, map[string]*placement{}
+	n.ingresses = map[string]*ingress{}
 	n.mailbox = &mailbox{address: n.Address, accepted: n.Accepted}
 	c.subnets[n.Subnet] = true
 	c.ranking.update(n)
@@ -188,6 +190,7 @@ func (c *Cluster) RemoveNode(name string) (changed bool, err error) {
 	for _, volume := range sorted(c.volumes) {
 		c.ForgetVolume(volume, name)
 	}
+	c.releaseIngresses(n)
 	c.setReport(n, &clusterapi.Report{})
 	c.ranking.remove(n)
 	delete(c.subnets, n.Subnet)

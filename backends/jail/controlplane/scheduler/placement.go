@@ -150,11 +150,7 @@ func (c *Cluster) pick(p *placement) (name, reason string) {
 	if name != "" {
 		return name, ""
 	}
-	var reasons []string
-	for _, why := range sorted(rejected) {
-		reasons = append(reasons, fmt.Sprintf("%s (%d)", why, rejected[why]))
-	}
-	reason = "no node fits: " + cmp.Or(strings.Join(reasons, ", "), "none has joined")
+	reason = noNodeFits(rejected)
 	if interchangeable && rejected[nameTaken] == 0 {
 		s.noFit = reason
 	}
@@ -162,6 +158,15 @@ func (c *Cluster) pick(p *placement) (name, reason string) {
 }
 
 const nameTaken = "an unmanaged jail has this name"
+
+// noNodeFits formats the number of nodes that were rejected for each reason.
+func noNodeFits(rejected map[string]int) string {
+	var reasons []string
+	for _, why := range sorted(rejected) {
+		reasons = append(reasons, fmt.Sprintf("%s (%d)", why, rejected[why]))
+	}
+	return "no node fits: " + cmp.Or(strings.Join(reasons, ", "), "none has joined")
+}
 
 func (n *node) free() clusterapi.Resources {
 	return add(n.report.Capacity, add(n.placed, n.unmanaged, 1), -1)
@@ -243,6 +248,9 @@ func (n *node) misfit(p *placement, need clusterapi.Resources, homes [][]string)
 }
 
 func (n *node) portTaken(port apijail.Port, except string) bool {
+	if len(n.ingresses) > 0 && except != apijail.IngressJail && slices.ContainsFunc(apijail.IngressPorts(), port.Conflicts) {
+		return true
+	}
 	for name, p := range n.jails {
 		if name != except && slices.ContainsFunc(p.Jail.Spec.Ports, port.Conflicts) {
 			return true

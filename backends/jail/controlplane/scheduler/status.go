@@ -69,7 +69,13 @@ func (c *Cluster) Node(name string) (clusterapi.Node, error) {
 			out.Leaving, out.Message = append(out.Leaving, jail), cmp.Or(out.Message, p.reason)
 		}
 	}
+	out.Ingresses = slices.Concat(sorted(n.ingresses), sorted(n.report.Ingress.States))
+	slices.Sort(out.Ingresses)
+	out.Ingresses = slices.Compact(out.Ingresses)
 	for _, jail := range sorted(n.report.Jails) {
+		if jail == apijail.IngressJail {
+			continue
+		}
 		if n.report.Jails[jail].Generation == 0 {
 			out.Unmanaged = append(out.Unmanaged, jail)
 		} else if n.jails[jail] == nil {

@@ -37,6 +37,10 @@ type redirect struct {
 func (r redirects) rules() (text []byte) {
 	for _, link := range slices.Sorted(maps.Keys(r.Links)) {
 		for _, p := range r.Links[link].Ports {
+			if p.HostIP == "" {
+				// (self) includes the virtual IPs on the bridge, whose services may have the same port.
+				text = fmt.Appendf(text, "no rdr inet proto %s from any to (%s) port %d\n", p.Network(), apijail.DefaultBridge, p.HostPort)
+			}
 			text = fmt.Appendf(text, "rdr pass inet proto %s from any to %s port %d -> %s port %d\n",
 				p.Network(), cmp.Or(p.HostIP, "(self)"), p.HostPort, r.Links[link].Address, p.ContainerPort)
 		}

@@ -168,7 +168,8 @@ func TestPublish_reportsOnlyPortsInEffect(t *testing.T) {
 			f := newFixture(t)
 			f.create()
 			f.must(f.Network.Publish(t.Context(), f.link, ports))
-			if got := f.host.pf[shown]; got != "rdr pass inet proto tcp from any to (self) port 8080 -> 10.0.0.2 port 80\n"+
+			if got := f.host.pf[shown]; got != "no rdr inet proto tcp from any to (keel0) port 8080\n"+
+				"rdr pass inet proto tcp from any to (self) port 8080 -> 10.0.0.2 port 80\n"+
 				"rdr pass inet proto udp from any to 192.0.2.1 port 53 -> 10.0.0.2 port 53\n" {
 				t.Errorf("rules:\n%s", got)
 			}
@@ -180,5 +181,20 @@ func TestPublish_reportsOnlyPortsInEffect(t *testing.T) {
 			}
 			f.must(f.Network.Detach(t.Context(), "kl1"), f.Network.Prune(t.Context()))
 		})
+	}
+}
+
+// Without the exceptions, nginx would receive its own requests to a service on port 80.
+func TestPublish_ingress(t *testing.T) {
+	f := newFixture(t)
+	f.create()
+	f.must(f.Network.Publish(t.Context(), f.link, apijail.IngressPorts()))
+	const want = `no rdr inet proto tcp from any to (keel0) port 80
+rdr pass inet proto tcp from any to (self) port 80 -> 10.0.0.2 port 80
+no rdr inet proto tcp from any to (keel0) port 443
+rdr pass inet proto tcp from any to (self) port 443 -> 10.0.0.2 port 443
+`
+	if got := f.host.pf["-a keel-ingress -s nat"]; got != want {
+		t.Errorf("got\n%swant\n%s", got, want)
 	}
 }

@@ -1,0 +1,195 @@
+package acme
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/mholt/acmez/v3/acme"
+
+	"github.com/tlspu/keel/core/dns01"
+	"github.com/tlspu/keel/core/drift"
+)
+
+// A certificate is the working state of one goroutine. Without hosts it is no longer wanted.
+type certificate struct {
+	*Manager
+	Request
+	name     string
+	pair     *Pair
+	state    state
+	settings dns01.Settings
+	provider dns01.Provider
+	removed  bool // its files are gone
+
+	cleanup    drift.BackoffState
+	cleanupErr error
+}
+
+func backoff() drift.Backoff { return drift.Backoff{Min: 15 * time.Second, Max: time.Hour} }
+
+const (
+	// Let's Encrypt's longest limit lasts a week.
+	maxRetryAfter = 8 * 24 * time.Hour
+	// The bounds of RFC 9773, section 4.3.2.
+	minRefresh, defaultRefresh, maxRefresh = time.Minute, 6 * time.Hour, 24 * time.Hour
+)
+
+// pending reports whether a time is still ahead. One beyond limit was saved with a wrong clock.
+func (c *certificate) pending(t time.Time, limit time.Duration) bool {
+	left := t.Sub(c.Now())
+	return left > 0 && left <= limit
+}
+
+func sorted(names []string) []string { return slices.Sorted(slices.Values(names)) }
+
+func (c *certificate) current() bool {
+	return c.pair != nil && bytes.HasPrefix(c.pair.PEM, c.header()) && slices.Equal(sorted(c.pair.Leaf.DNSNames), sorted(c.Hosts))
+}
+
+func (c *certificate) status(err error) Status {
+	s := Status{Pair: c.pair, Current: c.current(), LastError: describe(cmp.Or(err, c.cleanupErr), c.settings)}
+	if err == nil && c.state.LastError != "" {
+		next := slices.MaxFunc([]time.Time{c.state.Backoff.Until, c.state.RetryAfter}, time.Time.Compare)
+		s.LastError = fmt.Sprintf("%s (next attempt at %s)", c.state.LastError, next.UTC().Format(time.RFC3339))
+	}
+	return s
+}
+
+// reconcile does whatever is due. The error of an order is saved instead of returned.
+func (c *certificate) reconcile(ctx context.Context) error {
+	if err := c.load(); err != nil {
+		return err
+	}
+	if len(c.Hosts) == 0 && len(c.state.Records) == 0 {
+		return c.removeIfExpired()
+	}
+	if err := c.configure(ctx); err != nil {
+		return err
+	}
+	if backoff().Ready(c.cleanup, c.Now()) {
+		c.removeRecords(ctx)
+	}
+	s := &c.state
+	switch {
+	case len(c.Hosts) == 0:
+	case c.current() && c.renewalTime(ctx).After(c.Now()):
+		// Not reset by the order itself, or a CA whose certificates are always due would cause a loop.
+		s.Backoff, s.LastError = drift.BackoffState{}, ""
+	case backoff().Ready(s.Backoff, c.Now()) && !c.pending(s.RetryAfter, maxRetryAfter):
+		return c.attempt(ctx)
+	}
+	return c.save(ctx)
+}
+
+// configure creates the provider, and ends the delays that were caused by other inputs.
+func (c *certificate) configure(ctx context.Context) (err error) {
+	if c.Provider == nil {
+		return errors.New("this node has no ACME settings: set dns-provider and dns-credentials on its agent")
+	}
+	if c.settings, err = c.Settings(ctx); err == nil {
+		c.provider, err = c.Provider(ctx, c.settings)
+	}
+	if err != nil {
+		return fmt.Errorf("DNS provider: %w", err)
+	}
+	s := &c.state
+	if order := digest(c.Directory, sorted(c.Hosts)); order != s.Order && len(c.Hosts) > 0 {
+		s.Order, s.RetryAfter = order, time.Time{}
+	}
+	if inputs := digest(s.Order, c.Email, c.settings, c.Resolvers, c.PropagationTimeout); inputs != s.Inputs {
+		s.Inputs, s.Backoff, c.cleanup = inputs, drift.BackoffState{}, drift.BackoffState{}
+	}
+	return nil
+}
+
+func (c *certificate) removeIfExpired() error {
+	c.state.LastError = ""
+	if c.pair != nil && c.Now().Before(c.pair.Leaf.NotAfter) || c.pending(c.state.RetryAfter, maxRetryAfter) {
+		return nil
+	}
+	_, err := c.Files.Remove(c.name + ".pem")
+	if err == nil {
+		_, err = c.Files.Remove(c.name + ".json")
+	}
+	c.removed = err == nil
+	return err
+}
+
+// renewalTime returns a time in the CA's suggested window, or else the start of the last third
+// of the lifetime.
+func (c *certificate) renewalTime(ctx context.Context) time.Time {
+	s, leaf := &c.state, c.pair.Leaf
+	if serial := leaf.SerialNumber.String(); serial != s.Serial {
+		s.Serial, s.Renewal, s.NextRefresh = serial, acme.RenewalInfo{}, time.Time{}
+	}
+	if !c.pending(s.NextRefresh, maxRefresh) && c.Now().Before(leaf.NotAfter) {
+		info, err := c.client(new(time.Time)).GetRenewalInfo(ctx, leaf)
+		delay := defaultRefresh
+		if info.RetryAfter != nil {
+			delay = min(max(time.Until(*info.RetryAfter), minRefresh), maxRefresh)
+		}
+		if ctx.Err() == nil {
+			s.NextRefresh = c.Now().Add(delay)
+		}
+		if err == nil && info.HasWindow() && info.SuggestedWindow.End.After(info.SuggestedWindow.Start) && !info.SameWindow(s.Renewal) {
+			s.Renewal = info
+		}
+	}
+	lifetime := leaf.NotAfter.Sub(leaf.NotBefore)
+	// Advice that leaves no time for retries is ignored.
+	if s.Renewal.HasWindow() && s.Renewal.SelectedTime.Before(leaf.NotAfter.Add(-lifetime/6)) {
+		return s.Renewal.SelectedTime
+	}
+	return leaf.NotAfter.Add(-lifetime / 3)
+}
+
+// attempt places one order. It saves the back-off first, so that neither a crash loop nor a full
+// disk uses up the CA's rate limits.
+func (c *certificate) attempt(ctx context.Context) error {
+	select {
+	case c.orders <- struct{}{}:
+		defer func() { <-c.orders }()
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	s, before := &c.state, c.state.Backoff
+	s.Backoff = backoff().Started(before, c.Now())
+	if err := c.save(ctx); err != nil {
+		return err
+	}
+	pair, err := c.order(ctx)
+	if err == nil {
+		err = c.write(ctx, c.name+".pem", pair.PEM)
+	}
+	if err == nil {
+		c.pair, s.LastError, s.RetryAfter = pair, "", time.Time{}
+		c.Log.Info("certificate issued", "name", c.name, "hosts", c.Hosts, "expires", pair.Leaf.NotAfter)
+	} else if ctx.Err() == nil {
+		s.LastError, s.Backoff = describe(err, c.settings), backoff().Started(before, c.Now())
+	}
+	err = c.save(ctx)
+	c.removeRecords(ctx)
+	return cmp.Or(err, c.save(ctx))
+}
+
+// removeRecords removes the saved TXT records, and keeps those that fail for a retry. It goes on
+// briefly after ctx is done.
+func (c *certificate) removeRecords(ctx context.Context) {
+	const grace = 5 * time.Second
+	limited, cancel := context.WithTimeout(context.WithoutCancel(ctx), providerTimeout)
+	defer cancel()
+	defer context.AfterFunc(ctx, func() { time.AfterFunc(grace, cancel) })()
+	c.cleanupErr = nil
+	c.state.Records = slices.DeleteFunc(c.state.Records, func(r dns01.Record) bool {
+		err := c.provider.Remove(limited, r)
+		if err != nil && c.cleanupErr == nil {
+			c.cleanupErr, c.cleanup = fmt.Errorf("remove TXT record %s: %w", r.Name, err), backoff().Started(c.cleanup, c.Now())
+		}
+		return err == nil
+	})
+}

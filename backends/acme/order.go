@@ -1,0 +1,152 @@
+package acme
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/mholt/acmez/v3"
+	"github.com/mholt/acmez/v3/acme"
+
+	"github.com/tlspu/keel/core/dns01"
+)
+
+const (
+	requestTimeout  = 30 * time.Second
+	providerTimeout = time.Minute
+	orderTimeout    = 15 * time.Minute // in addition to the propagation timeout
+	// maxRecords bounds the records that await removal. It is enough for two full orders.
+	maxRecords = 200
+)
+
+type transportFunc func(*http.Request) (*http.Response, error)
+
+func (f transportFunc) RoundTrip(r *http.Request) (*http.Response, error) { return f(r) }
+
+// client returns a client that stores the Retry-After of an error response, which acmez drops.
+func (m *Manager) client(retryAfter *time.Time) *acme.Client {
+	transport := transportFunc(func(req *http.Request) (*http.Response, error) {
+		res, err := m.transport.RoundTrip(req)
+		if err != nil {
+			return nil, err
+		}
+		if header := res.Header.Get("Retry-After"); header != "" && res.StatusCode >= http.StatusBadRequest {
+			*retryAfter = parseRetryAfter(header, m.Now())
+		}
+		res.Body = http.MaxBytesReader(nil, res.Body, maxFile/2)
+		return res, nil
+	})
+	return &acme.Client{Directory: m.Directory, UserAgent: "keel", HTTPClient: &http.Client{Transport: transport, Timeout: requestTimeout}}
+}
+
+func parseRetryAfter(header string, now time.Time) time.Time {
+	seconds, _ := strconv.ParseUint(header, 10, 32) // 0 if malformed, the maximum if too large
+	delay := time.Duration(seconds) * time.Second
+	if date, err := http.ParseTime(header); err == nil {
+		delay = date.Sub(now)
+	}
+	return now.Add(min(delay, maxRetryAfter))
+}
+
+// account registers the account. For a known key, the CA returns the existing one.
+func (c *certificate) account(ctx context.Context, client *acme.Client) (acme.Account, error) {
+	c.accounts.Lock()
+	defer c.accounts.Unlock()
+	key, err := c.accountKey(ctx, c.Email)
+	if err != nil {
+		return acme.Account{}, err
+	}
+	return client.NewAccount(ctx, acme.Account{Contact: []string{"mailto:" + c.Email}, TermsOfServiceAgreed: true, PrivateKey: key})
+}
+
+// order obtains a certificate for a new key. It leaves its TXT records in the state.
+func (c *certificate) order(ctx context.Context) (*Pair, error) {
+	ctx, cancel := context.WithTimeout(ctx, orderTimeout+c.PropagationTimeout)
+	defer cancel()
+	s := &solver{certificate: c, records: map[string]dns01.Record{}}
+	client := acmez.Client{Client: c.client(&c.state.RetryAfter), ChallengeSolvers: map[string]acmez.Solver{acme.ChallengeTypeDNS01: s}}
+	account, err := c.account(ctx, client.Client)
+	if err != nil {
+		return nil, fmt.Errorf("ACME account: %w", cause(err))
+	}
+	key, keyPEM, err := newKey()
+	if err != nil {
+		return nil, err
+	}
+	csr, err := acmez.NewCSR(key, c.Hosts)
+	if err != nil {
+		return nil, err
+	}
+	params, err := acmez.OrderParametersFromCSR(account, csr)
+	if err != nil {
+		return nil, err
+	}
+	// This exempts a renewal from rate limits. A retry omits it, in case the CA objected to it.
+	if c.current() && c.state.Renewal.HasWindow() && c.state.LastError == "" {
+		params.Replaces = c.pair.Leaf
+	}
+	chains, err := client.ObtainCertificate(ctx, params)
+	if err != nil || len(chains) == 0 {
+		return nil, cmp.Or(s.err, cause(err), errors.New("the CA returned no certificate"))
+	}
+	pair, err := ParsePair(slices.Concat(c.header(), keyPEM, chains[0].ChainPEM))
+	if err == nil && !slices.Equal(sorted(pair.Leaf.DNSNames), sorted(c.Hosts)) {
+		err = fmt.Errorf("it is for %v", pair.Leaf.DNSNames)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("the CA returned an unusable certificate: %w", err)
+	}
+	return pair, nil
+}
+
+// cause drops the steps and URLs that acmez puts before the CA's explanation.
+func cause(err error) error {
+	if problem, ok := errors.AsType[acme.Problem](err); ok {
+		return fmt.Errorf("the CA responded with %w", problem)
+	}
+	return err
+}
+
+// A solver publishes the challenges of one order.
+type solver struct {
+	*certificate
+	records map[string]dns01.Record // by challenge URL
+	err     error
+}
+
+func (s *solver) Present(ctx context.Context, challenge acme.Challenge) (err error) {
+	defer func() { s.err = err }()
+	ctx, cancel := context.WithTimeout(ctx, providerTimeout)
+	defer cancel()
+	// The credentials may be valid for other names, which the CA must not be able to choose.
+	if host := challenge.Identifier.Value; !slices.Contains(s.Hosts, host) && !slices.Contains(s.Hosts, "*."+host) {
+		return fmt.Errorf("the CA sent a challenge for %q, which was not requested", host)
+	}
+	r, err := s.resolver.locate(ctx, challenge.DNS01TXTRecordName())
+	if err != nil {
+		return err
+	}
+	r.Value = challenge.DNS01KeyAuthorization()
+	s.records[challenge.URL] = r
+	s.state.Records = append(s.state.Records[max(0, len(s.state.Records)+1-maxRecords):], r)
+	if err := s.save(ctx); err != nil {
+		return err
+	}
+	if err := s.provider.Add(ctx, r); err != nil {
+		return fmt.Errorf("add TXT record %s: %w", r.Name, err)
+	}
+	return nil
+}
+
+func (s *solver) Wait(ctx context.Context, challenge acme.Challenge) error {
+	s.err = s.resolver.await(ctx, s.records[challenge.URL], s.PropagationTimeout)
+	return s.err
+}
+
+// CleanUp leaves the records to removeRecords, which also runs after a crash.
+func (*solver) CleanUp(context.Context, acme.Challenge) error { return nil }

@@ -1,0 +1,165 @@
+package acme
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/miekg/dns"
+
+	"github.com/tlspu/keel/core/dns01"
+)
+
+// A resolver finds zones through recursive servers. It queries TXT records only from
+// authoritative servers, because a cache would remember their absence.
+type resolver struct {
+	servers []string // empty: those of the host
+	port    string   // of authoritative servers
+}
+
+const (
+	queryTimeout = 3 * time.Second
+	maxCNAMEs    = 10
+)
+
+// exchange succeeds only with a definite response, which includes NXDOMAIN.
+func exchange(ctx context.Context, server, name string, kind uint16, recurse bool) (res *dns.Msg, err error) {
+	query := new(dns.Msg).SetQuestion(name, kind)
+	query.RecursionDesired = recurse
+	for _, network := range []string{"udp", "tcp"} {
+		client := dns.Client{Net: network, Timeout: queryTimeout}
+		if res, _, err = client.ExchangeContext(ctx, query, server); err == nil && !res.Truncated {
+			break
+		}
+	}
+	if err == nil && res.Rcode != dns.RcodeSuccess && res.Rcode != dns.RcodeNameError {
+		err = errors.New(dns.RcodeToString[res.Rcode])
+	}
+	if err != nil {
+		return nil, fmt.Errorf("query %s for %s %s: %w", server, dns.TypeToString[kind], name, err)
+	}
+	return res, nil
+}
+
+// lookup returns the first field of each record that the name itself has.
+func (r resolver) lookup(ctx context.Context, name string, kind uint16) (values []string, err error) {
+	if len(r.servers) == 0 {
+		config, err := dns.ClientConfigFromFile("/etc/resolv.conf")
+		if err != nil || len(config.Servers) == 0 {
+			return nil, errors.Join(err, errors.New("found no name server in /etc/resolv.conf: set dns-resolver"))
+		}
+		r.servers = config.Servers
+	}
+	for _, server := range r.servers {
+		if _, _, err := net.SplitHostPort(server); err != nil {
+			server = net.JoinHostPort(server, "53")
+		}
+		var res *dns.Msg
+		if res, err = exchange(ctx, server, name, kind, true); err != nil {
+			continue
+		}
+		for _, rr := range res.Answer {
+			// Addresses may come through a CNAME, but another name's zone is not ours.
+			if h := rr.Header(); h.Rrtype == kind && (strings.EqualFold(h.Name, name) || kind == dns.TypeA || kind == dns.TypeAAAA) {
+				values = append(values, strings.ToLower(dns.Field(rr, 1)))
+			}
+		}
+		break
+	}
+	return values, err
+}
+
+// locate follows the CNAMEs of a name, and returns the final name with its zone.
+func (r resolver) locate(ctx context.Context, name string) (dns01.Record, error) {
+	name = dns.CanonicalName(name)
+	for hops := 0; ; hops++ {
+		target, err := r.delegation(ctx, name)
+		if err != nil {
+			return dns01.Record{}, err
+		} else if target == "" {
+			break
+		} else if hops == maxCNAMEs {
+			return dns01.Record{}, fmt.Errorf("the CNAMEs of %s form a loop", name)
+		}
+		name = target
+	}
+	for _, start := range dns.Split(name) {
+		if soa, err := r.lookup(ctx, name[start:], dns.TypeSOA); err != nil || len(soa) > 0 {
+			return dns01.Record{Zone: name[start:], Name: name}, err
+		}
+	}
+	return dns01.Record{}, fmt.Errorf("no DNS zone contains %s: check the host name and dns-resolver", name)
+}
+
+// delegation returns the target of a name's CNAME, or "". It ignores a wildcard CNAME, which
+// points at a web server and stops applying once the TXT record exists.
+func (r resolver) delegation(ctx context.Context, name string) (string, error) {
+	target, err := r.lookup(ctx, name, dns.TypeCNAME)
+	if len(target) == 0 {
+		return "", err
+	}
+	_, parent, _ := strings.Cut(name, ".")
+	if wildcard, err := r.lookup(ctx, "*."+parent, dns.TypeCNAME); err != nil || slices.Equal(wildcard, target) {
+		return "", err
+	}
+	return target[0], nil
+}
+
+// check fails unless every authoritative server has the record.
+func (r resolver) check(ctx context.Context, record dns01.Record) error {
+	servers, err := r.lookup(ctx, record.Zone, dns.TypeNS)
+	if err == nil && len(servers) == 0 {
+		return fmt.Errorf("zone %s has no NS records", record.Zone)
+	}
+	for _, server := range servers {
+		if err := r.checkServer(ctx, server, record); err != nil {
+			return fmt.Errorf("name server %s: %w", strings.TrimSuffix(server, "."), err)
+		}
+	}
+	return err
+}
+
+func (r resolver) checkServer(ctx context.Context, server string, record dns01.Record) error {
+	addresses, err := r.lookup(ctx, server, dns.TypeA)
+	if err == nil && len(addresses) == 0 { // many hosts have no IPv6 route
+		addresses, err = r.lookup(ctx, server, dns.TypeAAAA)
+	}
+	if err == nil && len(addresses) == 0 {
+		return errors.New("it has no address")
+	}
+	for _, address := range addresses {
+		res, err := exchange(ctx, net.JoinHostPort(address, r.port), record.Name, dns.TypeTXT, false)
+		if err != nil {
+			return err
+		}
+		if !slices.ContainsFunc(res.Answer, func(rr dns.RR) bool {
+			txt, ok := rr.(*dns.TXT)
+			return ok && strings.Join(txt.Txt, "") == record.Value
+		}) {
+			return fmt.Errorf("%s does not have it", address)
+		}
+	}
+	return err
+}
+
+// await repeats check until it succeeds or the timeout has passed.
+func (r resolver) await(ctx context.Context, record dns01.Record, timeout time.Duration) error {
+	expired := time.After(timeout)
+	for delay := 100 * time.Millisecond; ; delay = min(2*delay, 5*time.Second) {
+		err := r.check(ctx, record)
+		if err == nil {
+			return nil
+		}
+		select {
+		case <-time.After(delay):
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-expired:
+			return fmt.Errorf("TXT record %s did not propagate within %s: %w: check the zone's NS records, or raise dns-propagation-timeout", record.Name, timeout, err)
+		}
+	}
+}

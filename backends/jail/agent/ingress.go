@@ -1,0 +1,104 @@
+package agent
+
+import (
+	"cmp"
+	"context"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"net/url"
+	"path/filepath"
+	"time"
+
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/backends/acme"
+	"github.com/tlspu/keel/backends/jail/ingress"
+	"github.com/tlspu/keel/core/dns01"
+	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/core/localfile"
+	"github.com/tlspu/keel/core/plugin"
+	"github.com/tlspu/keel/core/report"
+)
+
+type ingressSettings struct {
+	IngressImage  string `flag:"ingress-image" usage:"image of the nginx jail; default: docker.io/library/nginx:1.28, on FreeBSD base/keel-ingress"`
+	IngressCPU    string `flag:"ingress-cpu" usage:"cores of the nginx jail"`
+	IngressMemory string `flag:"ingress-memory" usage:"memory of the nginx jail"`
+
+	ACMEDirectory      string        `flag:"acme-directory" usage:"URL of the certificate authority; using it accepts its terms"`
+	ACMECA             string        `flag:"acme-ca" usage:"PEM file with the CA certificates for acme-directory; default: the system's"`
+	DNSProvider        string        `flag:"dns-provider" usage:"enables ACME: acme-dns, cloudflare, exec, ovh or rfc2136"`
+	DNSCredentials     string        `flag:"dns-credentials" usage:"file with mode 0600 and the provider's NAME=VALUE settings"`
+	DNSResolvers       []string      `flag:"dns-resolver" usage:"HOST[:PORT] of a resolver for finding DNS zones; default: the host's"`
+	PropagationTimeout time.Duration `flag:"dns-propagation-timeout" usage:"how long to wait for a TXT record on all authoritative servers"`
+
+	providers *plugin.Registry[dns01.Factory]
+}
+
+func defaultIngress() ingressSettings {
+	return ingressSettings{IngressCPU: "1", IngressMemory: "256M", ACMEDirectory: acme.LetsEncrypt, PropagationTimeout: 5 * time.Minute}
+}
+
+// acmeOptions does not read the credentials. Bad ones show in the status of an Ingress, and must
+// not keep the agent from managing jails.
+func (s ingressSettings) acmeOptions(ctx context.Context) (o acme.Options, err error) {
+	o = acme.Options{Directory: s.ACMEDirectory, Resolvers: s.DNSResolvers, PropagationTimeout: s.PropagationTimeout}
+	o.Settings = func(ctx context.Context) (dns01.Settings, error) {
+		return dns01.Load(ctx, s.DNSProvider, s.DNSCredentials)
+	}
+	if u, err := url.Parse(s.ACMEDirectory); err != nil || u.Scheme != "https" || u.Host == "" {
+		return o, fmt.Errorf("acme-directory %q: must be an https URL", s.ACMEDirectory)
+	}
+	if s.PropagationTimeout <= 0 {
+		return o, errors.New("dns-propagation-timeout must be greater than 0")
+	}
+	if s.ACMECA != "" {
+		data, err := localfile.ReadFile(ctx, s.ACMECA)
+		if o.Roots = x509.NewCertPool(); !o.Roots.AppendCertsFromPEM(data) {
+			return o, fmt.Errorf("acme-ca %s: %w", s.ACMECA, cmp.Or(err, errors.New("contains no PEM certificate")))
+		}
+	}
+	if s.DNSProvider != "" {
+		o.Provider, err = s.providers.Lookup(s.DNSProvider)
+	}
+	return o, err
+}
+
+// openIngress returns the controller of a cluster node. The Manager must exist.
+func (a *agent) openIngress(ctx context.Context, s ingressSettings, dir string) (*ingress.Controller, error) {
+	resources := apijail.Resources{CPU: apijail.CPU(s.IngressCPU), Memory: apijail.Memory(s.IngressMemory)}
+	// A state directory that cannot be mounted only matters once the node has an Ingress.
+	if err := ingress.JailSpec(a.drv.OS, s.IngressImage, "/any", resources).Validate().Err(); err != nil {
+		return nil, report.Invalid(fmt.Errorf("check ingress-image, ingress-cpu and ingress-memory: %w", err))
+	}
+	certificates, err := s.acmeOptions(ctx)
+	if err != nil {
+		return nil, report.Invalid(err)
+	}
+	if dir, err = filepath.EvalSymlinks(dir); err != nil {
+		return nil, err
+	}
+	certificates.Log, certificates.Now = a.log, a.env.Now
+	if certificates.Files, err = a.openPrivate(dir + "/acme"); err != nil {
+		return nil, err
+	}
+	files, err := a.openPrivate(dir + "/ingress")
+	if err != nil {
+		return nil, err
+	}
+	return ingress.New(ingress.Options{
+		Jail: ingress.JailSpec(a.drv.OS, s.IngressImage, dir+"/ingress", resources), Files: files, Manager: a.manager, Jails: a.drv.Jails,
+		Certificates: acme.NewManager(certificates), Simulated: a.drv.OS == "", Log: a.log, Now: a.env.Now,
+	}), nil
+}
+
+func (a *agent) openPrivate(dir string) (*host.Tree, error) {
+	if err := makeDir(dir); err != nil {
+		return nil, err
+	}
+	tree, err := host.OpenTree(dir)
+	if err == nil {
+		a.close = append(a.close, func() { _ = tree.Close() }) // writes were synced
+	}
+	return tree, err
+}

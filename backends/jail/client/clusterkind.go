@@ -1,0 +1,108 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"strings"
+
+	"github.com/tlspu/keel/api/clusterapi"
+	"github.com/tlspu/keel/api/document"
+	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/core/drift"
+	"github.com/tlspu/keel/core/plugin"
+	"github.com/tlspu/keel/core/report"
+)
+
+// A clusterKind is a kind of document that only a control plane stores.
+type clusterKind[Document, Status any] struct {
+	name                   string
+	read                   func(*document.Value) (*Document, error)
+	get, put, diff, delete string // endpoints
+	progress               func(Status) (state string, converged bool)
+}
+
+func (k clusterKind[D, S]) kind(plural string, get func(context.Context, plugin.Env, string) (plugin.Listing, error)) plugin.Kind {
+	return plugin.Kind{Name: k.name, Plural: plural, Settings: kindSettings, Validate: validate(k.read), Targets: k.targets, Apply: k.apply, Get: get, Delete: k.remove}
+}
+
+func (k clusterKind[D, S]) id(name string) string { return strings.ToLower(k.name) + "/" + name }
+
+func (k clusterKind[D, S]) target(env plugin.Env, doc plugin.Doc, parsed *D) clusterTarget {
+	name := doc.Value.Get("metadata").Get("name").Text
+	return clusterTarget{cluster: settingsOf(env), id: k.id(name), name: name, endpoint: k.diff, doc: parsed}
+}
+
+func (k clusterKind[D, S]) targets(_ context.Context, env plugin.Env, docs []plugin.Doc) ([]drift.Target, error) {
+	parsed, errs := parse(docs, k.read)
+	list := make([]drift.Target, len(docs))
+	for i, doc := range docs {
+		if list[i] = drift.Refused(doc.Source, errs[i]); errs[i] == nil {
+			list[i] = k.target(env, doc, parsed[i])
+		}
+	}
+	return list, nil
+}
+
+func (k clusterKind[D, S]) apply(ctx context.Context, env plugin.Env, doc plugin.Doc, dryRun bool) drift.Result {
+	parsed, err := k.read(doc.Value)
+	if err != nil {
+		return drift.Result{Target: doc.Source, Err: report.Invalid(err)}
+	}
+	s, t := settingsOf(env), k.target(env, doc, parsed)
+	r := drift.Result{Target: t.id}
+	if dryRun {
+		c, err := t.compare(ctx)
+		if r.Steps, r.Err = outcomes(c.Steps), err; c.Conflict != "" {
+			r.Err = &report.ExitError{Code: report.ExitConflict, Err: errors.New(c.Conflict)}
+		}
+		return r
+	}
+	change, err := fetch[clusterapi.Change](ctx, s, k.put, t.name, parsed)
+	if r.Changed, r.Err = change.Changed, err; err == nil && s.Wait {
+		r.Err = s.poll(ctx, env, t.id, func(ctx context.Context) (string, bool, error) {
+			now, err := fetch[S](ctx, s, k.get, t.name, nil)
+			state, converged := k.progress(now)
+			if err == nil && converged { // possibly to another document, as after a rollback
+				var c jailapi.Comparison
+				if c, err = t.compare(ctx); len(c.Steps) > 0 {
+					err = errReplaced
+				}
+			}
+			return state, converged, err
+		})
+	}
+	return r
+}
+
+func (k clusterKind[D, S]) remove(ctx context.Context, env plugin.Env, name string) error {
+	s := settingsOf(env)
+	if _, err := s.call(ctx, k.delete, name, nil); err != nil {
+		return err
+	}
+	return s.poll(ctx, env, k.id(name), func(ctx context.Context) (string, bool, error) {
+		now, err := fetch[S](ctx, s, k.get, name, nil)
+		if exitCode(err) == report.ExitNotFound {
+			return "", true, nil
+		}
+		state, _ := k.progress(now)
+		return state, false, err
+	})
+}
+
+// A clusterTarget is a document that the control plane compares with its stored version.
+type clusterTarget struct {
+	cluster            *Settings
+	id, name, endpoint string
+	doc                any
+}
+
+func (t clusterTarget) ID() string { return t.id }
+
+func (t clusterTarget) compare(ctx context.Context) (jailapi.Comparison, error) {
+	return fetch[jailapi.Comparison](ctx, t.cluster, t.endpoint, t.name, t.doc)
+}
+
+func (t clusterTarget) Observe(ctx context.Context) (declared, observed drift.State, err error) {
+	c, err := t.compare(ctx)
+	return fromFields(c.Declared), fromFields(c.Observed), err
+}

@@ -1,0 +1,102 @@
+package scheduler
+
+import (
+	"maps"
+	"testing"
+
+	"github.com/tlspu/keel/api/clusterapi"
+	apijail "github.com/tlspu/keel/api/jail"
+)
+
+func ingressDoc(name, host, node string) *apijail.Ingress {
+	service, _ := serviceDoc("web", 0, "v1")
+	return &apijail.Ingress{Metadata: apijail.Metadata{Name: name}, Spec: apijail.IngressSpec{
+		Host: host, Node: node, Backend: apijail.Backend{Service: "web", Port: service.Spec.Port}, TLS: apijail.TLS{Email: "ops@example.com"},
+	}}
+}
+
+// serveIngresses lets all hosts act on their ingresses.
+func (s *simulation) serveIngresses() {
+	s.run(8)
+	for _, h := range s.hosts {
+		r := &h.report.Ingress
+		r.Synced, r.States = h.received.Position, map[string]clusterapi.IngressState{}
+		for name, a := range h.received.Ingresses {
+			r.States[name] = clusterapi.IngressState{Generation: a.Generation, Ready: true}
+		}
+	}
+	s.run(2)
+}
+
+func TestIngress_staysOnItsNode(t *testing.T) {
+	s := simulate(3)
+	contains(t, second(s.ApplyIngress(ingressDoc("a", "a.test", ""))), `no service "web"`)
+	must(s.ApplyService(serviceDoc("web", 0, "v1")))
+	must(s.ApplyIngress(ingressDoc("a", "a.test", "")))
+	s.serveIngresses()
+	contains(t, must(s.Ingress("a")).Message, "no ACME settings")
+	s.hosts[1].report.Ingress.ACME = true
+	s.serveIngresses()
+	contains(t, must(s.Ingress("a")), "node-2 true")
+
+	wrongPort := ingressDoc("b", "b.test", "")
+	wrongPort.Spec.Backend.Port++
+	contains(t, second(s.ApplyIngress(wrongPort)), "service web has port")
+	contains(t, second(s.ApplyIngress(ingressDoc("b", "A.test", ""))), "belongs to ingress a")
+	contains(t, second(s.ApplyIngress(ingressDoc("b", "b.test", "node-9"))), "no node")
+	contains(t, second(s.ApplyIngress(ingressDoc("a", "a.test", "node-1"))), "delete it first")
+	doc, image := serviceDoc("app", 1, "v1")
+	j := doc.Replica(0)
+	j.Spec.Ports = apijail.IngressPorts()
+	must(s.ApplyJail(&j, image, "node-2", false))
+	contains(t, must(s.Jail("app-0")).Message, "host port in use")
+	must(s.ApplyJail(&j, image, "node-1", false))
+
+	must(s.ApplyIngress(ingressDoc("a", "new.test", "")))
+	contains(t, must(s.Ingress("a")), "node-2 false")
+	s.hosts[0].report.Ingress.ACME, s.hosts[2].report.Ingress.ACME = true, true
+	must(s.Drain("node-2"))
+	s.serveIngresses()
+	s.restart()
+	s.serveIngresses()
+	contains(t, must(s.Ingress("a")), "node-2 true")
+	s.hosts[1].cut = true
+	s.serveIngresses()
+	contains(t, must(s.Ingress("a")), "node-2 false")
+	must(s.RemoveNode("node-2"))
+	s.serveIngresses()
+	contains(t, must(s.Ingress("a")), "node-3 true")
+}
+
+func TestIngress_deletionWaitsForTheNode(t *testing.T) {
+	s := simulate(1)
+	must(s.ApplyService(serviceDoc("web", 0, "v1")))
+	must(s.ApplyIngress(ingressDoc("a", "a.test", "node-1")))
+	s.run(3)
+	must(s.DeleteIngress("a"))
+	s.run(3) // the node may be about to serve it
+	contains(t, s.Ingresses(), "deleting")
+	s.hosts[0].report.Ingress = clusterapi.IngressReport{Synced: s.hosts[0].received.Position, States: map[string]clusterapi.IngressState{"a": {}}}
+	s.run(3)
+	contains(t, second(s.ApplyIngress(ingressDoc("a", "a.test", ""))), "being deleted")
+	s.serveIngresses()
+	contains(t, second(s.Ingress("a")), "no ingress")
+}
+
+func TestIngress_isAdoptedAfterARestore(t *testing.T) {
+	s := simulate(2)
+	s.hosts[0].report.Ingress.ACME = true
+	must(s.ApplyService(serviceDoc("web", 0, "v1")))
+	s.run(1)
+	snapshot := maps.Clone(s.disk)
+	must(s.ApplyIngress(ingressDoc("a", "a.test", "node-2")))
+	s.serveIngresses()
+	s.disk = snapshot
+	s.restart()
+	s.serveIngresses()
+	contains(t, must(s.Node("node-2")).Ingresses, "[a]")
+	must(s.ApplyIngress(ingressDoc("a", "a.test", "")))
+	must(s.Accept("node-2"))
+	s.serveIngresses()
+	contains(t, must(s.Ingress("a")), "node-2 true")
+}

@@ -1,0 +1,72 @@
+package ingress
+
+import (
+	"bytes"
+	_ "embed" // for the template
+	"net/netip"
+	"text/template"
+
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/backends/acme"
+	"github.com/tlspu/keel/core/pki"
+)
+
+//go:embed nginx.conf.tmpl
+var configTemplate string
+
+// A site is a valid Ingress with its certificate and the addresses of its backends.
+type site struct {
+	Name            string
+	Hosts, Unserved []string // those that the certificate covers, and the others
+	Routes          []route
+	// File is named after its content, so a new certificate changes the configuration, and never
+	// touches the file of the running one.
+	File string
+	pair *acme.Pair
+}
+
+type route struct {
+	Prefix, Service string
+	VIP             netip.AddrPort // zero if the service is missing
+}
+
+// newSite returns a site without routes. pair may be nil.
+func newSite(name string, hosts []string, pair *acme.Pair) site {
+	s := site{Name: name}
+	for _, host := range hosts {
+		if pair != nil && apijail.Covers(pair.Leaf, host) {
+			s.Hosts = append(s.Hosts, host)
+		} else {
+			s.Unserved = append(s.Unserved, host)
+		}
+	}
+	if len(s.Hosts) > 0 {
+		s.File, s.pair = pairFile(name, pair), pair
+	}
+	return s
+}
+
+func pairFile(name string, pair *acme.Pair) string {
+	return name + "." + pki.Fingerprint(pair.PEM)[:32] + ".pem"
+}
+
+// render returns nginx.conf, and the version that nginx reports while it runs with it.
+func render(sites []site, workers int64) (text []byte, version string) {
+	const placeholder = "<version>"
+	upstreams := map[string]netip.AddrPort{}
+	for _, s := range sites {
+		for _, r := range s.Routes {
+			if r.VIP.IsValid() {
+				upstreams[r.Service] = r.VIP
+			}
+		}
+	}
+	var out bytes.Buffer
+	if err := template.Must(template.New("").Parse(configTemplate)).Execute(&out, map[string]any{
+		"Sites": sites, "Upstreams": upstreams, "Workers": workers, "Dir": mountPath, "VersionPort": versionPort, "Version": placeholder,
+	}); err != nil {
+		panic(err) // the template and the types are fixed
+	}
+	version = pki.Fingerprint(out.Bytes())
+	return bytes.Replace(out.Bytes(), []byte(placeholder), []byte(version), 1), version
+}

@@ -1,0 +1,224 @@
+package ingress
+
+import (
+	"context"
+	"crypto/rand"
+	"crypto/x509"
+	"encoding/pem"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net/netip"
+	"os"
+	"regexp"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/tlspu/keel/api/clusterapi"
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/backends/acme"
+	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/core/pki"
+)
+
+func must[T any](value T, err error) T {
+	if err != nil {
+		panic(err)
+	}
+	return value
+}
+
+// A fixture has a fake nginx. test/jails uses the real one.
+type fixture struct {
+	*testing.T
+	*Controller
+	desired
+	dir      string
+	jail     jailapi.JailStatus
+	running  string // the configuration with the files that it names
+	reloads  int
+	deaf     bool // to reloads
+	applyErr error
+	step     func()
+}
+
+func (f *fixture) load(file string) (string, error) {
+	text, err := os.ReadFile(f.dir + "/" + file)
+	for _, m := range regexp.MustCompile(`ssl_certificate /keel(.*);`).FindAllStringSubmatch(string(text), -1) {
+		data, _ := os.ReadFile(f.dir + m[1])
+		if _, err := acme.ParsePair(data); err != nil || strings.Contains(string(data), "# weak") {
+			return "", errRejected
+		}
+		text = append(text, data...)
+	}
+	return string(text), err
+}
+
+func (f *fixture) status() jailapi.JailStatus { return f.jail }
+
+func (f *fixture) apply(context.Context) (err error) {
+	if f.step(); !f.jail.Running && f.applyErr == nil {
+		f.jail = jailapi.JailStatus{Phase: jailapi.Running, Running: true}
+		if f.running, err = f.load(configFile); err != nil {
+			f.jail = jailapi.JailStatus{Phase: jailapi.BackOff, LastExit: &jailapi.Exit{Code: new(1)}}
+		}
+	}
+	return f.applyErr
+}
+
+func (f *fixture) remove(context.Context) error {
+	f.jail, f.running = jailapi.JailStatus{}, ""
+	return nil
+}
+
+func (f *fixture) test(context.Context) error {
+	f.step()
+	_, err := f.load(candidateFile)
+	return err
+}
+
+func (f *fixture) reload(context.Context) error {
+	if f.step(); !f.deaf {
+		f.running, f.reloads = must(f.load(configFile)), f.reloads+1
+	}
+	return nil
+}
+
+func (f *fixture) version(context.Context) (string, error) {
+	f.step()
+	return regexp.MustCompile(`return 200 "(.*)"`).FindStringSubmatch(f.running)[1], nil
+}
+
+func (f *fixture) restart() {
+	log, files, other := slog.New(slog.DiscardHandler), must(host.OpenTree(f.dir)), must(host.OpenTree(f.TempDir()))
+	certificates := acme.NewManager(acme.Options{Files: other, Log: log, Now: time.Now})
+	f.Controller = New(Options{Jail: JailSpec("linux", "", f.dir, apijail.Resources{CPU: "1"}), Files: files, Certificates: certificates, Log: log, Now: time.Now})
+	f.nginx.server, f.step = f, func() {}
+	f.Cleanup(func() { certificates.Wait(); _, _ = files.Close(), other.Close() })
+}
+
+// declare gives an Ingress a new certificate that lasts an hour, and returns that.
+func (f *fixture) declare(name string, edits ...func(*apijail.IngressSpec)) string {
+	key, template := pki.NewKey(), &x509.Certificate{DNSNames: []string{name + ".test"}, NotAfter: time.Now().Add(time.Hour)}
+	spec := apijail.IngressSpec{Host: name + ".test", Backend: apijail.Backend{Service: "web", Port: 80}, TLS: apijail.TLS{
+		Certificate: string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: must(x509.CreateCertificate(rand.Reader, template, template, key.Public(), key))})),
+		Key:         string(pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: must(x509.MarshalPKCS8PrivateKey(key))})),
+	}}
+	for _, edit := range edits {
+		edit(&spec)
+	}
+	f.Ingresses[name] = clusterapi.IngressAssignment{Ingress: apijail.Ingress{APIVersion: apijail.APIVersion, Kind: apijail.IngressKind, Metadata: apijail.Metadata{Name: name}, Spec: spec}}
+	return spec.TLS.Certificate
+}
+
+// expect makes a pass, and checks an Ingress's state and that nginx runs with a text.
+func (f *fixture) expect(name, want, running string) {
+	f.Helper()
+	f.sync(f.Context(), &f.desired)
+	synctest.Wait()
+	got := "gone"
+	if s, ok := f.Report().States[name]; ok {
+		got = fmt.Sprint(s.Ready, " ", s.LastError, s.Message)
+	}
+	if !regexp.MustCompile(want).MatchString(got) || !strings.Contains(f.running, running) {
+		f.Fatalf("%s is %q, want %q and a configuration with %q:\n%s", name, got, want, running, f.running)
+	}
+}
+
+func TestController(t *testing.T) {
+	// Each case starts with the Ingresses a and b, and gets the certificate of a.
+	for name, run := range map[string]func(*fixture, string){
+		"no change, no reload": func(f *fixture, old string) {
+			before := must(os.Stat(f.dir + "/" + configFile))
+			f.restart()
+			f.services["web"] = clusterapi.Endpoints{VIP: f.services["web"].VIP}
+			f.expect("a", "false service web has no ready replica", old)
+			if f.reloads != 1 || !os.SameFile(before, must(os.Stat(f.dir+"/"+configFile))) {
+				f.Errorf("the configuration was written again; %d reloads", f.reloads)
+			}
+		},
+		"an invalid document": func(f *fixture, _ string) {
+			f.declare("a", func(s *apijail.IngressSpec) { s.Paths = []apijail.Route{{Prefix: "/ { alias", Backend: s.Backend}} })
+			f.expect("b", "true", f.declare("b"))
+			f.expect("a", "false .*must be a clean path", "")
+		},
+		"a rejected certificate": func(f *fixture, old string) {
+			f.declare("a", func(s *apijail.IngressSpec) { s.TLS.Key += "# weak" })
+			f.expect("b", "true", f.declare("b"))
+			f.expect("a", "false nginx rejected", old)
+			f.expect("a", "true", f.declare("a"))
+		},
+		"a switch to ACME": func(f *fixture, old string) {
+			f.declare("a", func(s *apijail.IngressSpec) { s.TLS, s.Aliases = apijail.TLS{Email: "a@b.test"}, []string{"new.test"} })
+			f.expect("a", "false", "new.test; ssl_reject_handshake on")
+			f.expect("a", "false this node has no ACME settings", old)
+		},
+		"expiry": func(f *fixture, old string) {
+			<-time.After(2 * time.Hour)
+			f.expect("a", "false the certificate is only valid", old)
+		},
+		"an ignored reload": func(f *fixture, old string) {
+			f.deaf = true
+			delete(f.Ingresses, "a")
+			f.expect("a", "false nginx did not load", old)
+			f.deaf = false
+			f.expect("a", "gone", "")
+		},
+		"a failed upgrade": func(f *fixture, _ string) {
+			f.applyErr = errors.New("no such image")
+			f.expect("a", "false nginx jail: no such image", f.declare("a"))
+		},
+		"unpublished ports": func(f *fixture, old string) {
+			f.jail.LastError = "host port 80/tcp is not available"
+			f.expect("a", "false nginx jail: host port", old)
+		},
+		"lost files": func(f *fixture, old string) {
+			must(0, errors.Join(f.remove(f.Context()), f.nginx.files.prune(nil)))
+			f.expect("a", "false nginx jail: command exited", "")
+			f.expect("a", "true", old)
+		},
+		"a deletion while nginx is down": func(f *fixture, _ string) {
+			f.jail, f.applyErr = jailapi.JailStatus{}, errors.New("no such image")
+			delete(f.Ingresses, "a")
+			f.expect("a", "gone", "")
+			must(f.load(configFile))
+		},
+		"a crash at every step": func(f *fixture, _ string) {
+			for at, crashed := 0, true; crashed; at++ {
+				next, left := f.declare("a"), at
+				f.step = func() {
+					if left--; left < 0 {
+						panic("killed")
+					}
+				}
+				func() {
+					defer func() { crashed = recover() == "killed" }()
+					f.sync(f.Context(), &f.desired)
+				}()
+				must(f.load(configFile))
+				f.restart()
+				f.expect("a", "true", next)
+				if pairs := must(f.nginx.files.pairs()); len(pairs) != 2 {
+					f.Error(pairs)
+				}
+			}
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				vip := netip.MustParseAddrPort("10.79.0.9:80")
+				f := &fixture{T: t, dir: t.TempDir(), desired: desired{
+					&clusterapi.Assignments{Ingresses: map[string]clusterapi.IngressAssignment{}}, map[string]clusterapi.Endpoints{"web": {VIP: vip, Replicas: []netip.AddrPort{vip}}},
+				}}
+				f.restart()
+				f.declare("b")
+				first := f.declare("a")
+				f.expect("a", "true", first)
+				run(f, first)
+			})
+		})
+	}
+}

@@ -1,0 +1,74 @@
+package ingress
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"slices"
+	"strings"
+
+	"github.com/tlspu/keel/backends/acme"
+	"github.com/tlspu/keel/core/host"
+)
+
+// The files besides the certificates, which are named INGRESS.DIGEST.pem.
+const configFile, candidateFile = "nginx.conf", "candidate.conf"
+
+const maxFile = 64 << 20
+
+// files is the directory that the jail mounts. At any time, nginx can start with its configFile.
+type files struct{ *host.Tree }
+
+func (f files) write(ctx context.Context, name string, data []byte) error {
+	_, err := f.Put(ctx, name, bytes.NewReader(data), host.Attr{Private: true})
+	return err
+}
+
+// config returns nil if there is none.
+func (f files) config() ([]byte, error) {
+	text, err := f.Read(configFile, maxFile)
+	if host.IsMissing(err) {
+		return nil, nil
+	}
+	return text, err
+}
+
+// pairs returns the name of the Ingress for each certificate file.
+func (f files) pairs() (map[string]string, error) {
+	names, err := f.List("/")
+	owners := map[string]string{}
+	for _, file := range names {
+		if owner, _, _ := strings.Cut(file, "."); owner != "" && strings.HasSuffix(file, ".pem") {
+			owners[file] = owner
+		}
+	}
+	return owners, err
+}
+
+// installed returns the certificates of the current configuration, by Ingress.
+func (f files) installed() (map[string]*acme.Pair, error) {
+	text, configErr := f.config()
+	owners, err := f.pairs()
+	found := map[string]*acme.Pair{}
+	for file, owner := range owners {
+		if bytes.Contains(text, []byte("/"+file+";")) {
+			data, err := f.Read(file, maxFile)
+			if err != nil {
+				return nil, err
+			}
+			found[owner], _ = acme.ParsePair(data) // a damaged one is of no use
+		}
+	}
+	return found, errors.Join(configErr, err)
+}
+
+// prune removes the certificates that the sites do not use. nginx must no longer serve them.
+func (f files) prune(sites []site) error {
+	owners, err := f.pairs()
+	for file := range owners {
+		if err == nil && !slices.ContainsFunc(sites, func(s site) bool { return s.File == file }) {
+			_, err = f.Remove(file)
+		}
+	}
+	return err
+}

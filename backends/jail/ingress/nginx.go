@@ -1,0 +1,178 @@
+package ingress
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"time"
+
+	"github.com/tlspu/keel/api/jailapi"
+)
+
+// nginx converges a server and its files. It compares with the running configuration, so it needs
+// no journal to continue after a crash.
+type nginx struct {
+	server  server
+	files   files
+	workers int64
+	log     *slog.Logger
+	// rejected has the reasons why nginx refused certificate files.
+	rejected map[string]error
+}
+
+// A waitError describes a state that normally passes within moments.
+type waitError string
+
+func (e waitError) Error() string { return string(e) }
+
+const reloadTimeout = 20 * time.Second
+
+// serve returns nil once nginx runs with exactly these sites. Without sites, it removes the jail.
+func (n *nginx) serve(ctx context.Context, sites []site) error {
+	if len(sites) == 0 {
+		return n.shutDown(ctx)
+	}
+	if err := n.prepareStart(ctx, sites); err != nil {
+		return err
+	}
+	// The old jail needs renewed certificates even if its replacement fails.
+	jailErr, s := n.server.apply(ctx), n.server.status()
+	switch {
+	case jailErr != nil:
+	case s.LastError != "":
+		jailErr = errors.New(s.LastError)
+	case s.Phase == jailapi.BackOff && s.LastExit != nil:
+		jailErr = errors.New(s.LastExit.String())
+	case s.Phase == jailapi.Stopped:
+		jailErr = errors.New("it was stopped: run keel start ingress on the node")
+	}
+	if jailErr != nil {
+		jailErr = fmt.Errorf("nginx jail: %w", jailErr)
+	}
+	if !s.Running || s.Record.Deleting {
+		return cmp.Or[error](jailErr, waitError("starting nginx"))
+	}
+	return cmp.Or(jailErr, n.configure(ctx, sites))
+}
+
+func (n *nginx) shutDown(ctx context.Context) error {
+	if n.server.status().Phase != "" {
+		return cmp.Or[error](n.server.remove(ctx), waitError("stopping nginx"))
+	}
+	if _, err := n.files.Remove(configFile); err != nil {
+		return err
+	}
+	return n.files.prune(nil)
+}
+
+// prepareStart gives a stopped nginx an empty configuration if it has none, cannot load its own,
+// or would serve a deleted Ingress. Only a running jail can test a better one.
+func (n *nginx) prepareStart(ctx context.Context, sites []site) error {
+	s := n.server.status()
+	if s.Running || s.Phase == jailapi.Unknown {
+		return nil
+	}
+	text, configErr := n.files.config()
+	owners, err := n.files.pairs()
+	if err := cmp.Or(configErr, err); err != nil {
+		return err
+	}
+	reset := text == nil || s.LastExit != nil && s.LastExit.Code != nil && *s.LastExit.Code == 1
+	for _, owner := range owners {
+		reset = reset || !slices.ContainsFunc(sites, func(s site) bool { return s.Name == owner })
+	}
+	if !reset {
+		return nil
+	}
+	text, _ = render(nil, n.workers)
+	if err := n.files.write(ctx, configFile, text); err != nil {
+		return err
+	}
+	return n.files.prune(sites)
+}
+
+func (n *nginx) configure(ctx context.Context, sites []site) error {
+	running, err := n.server.version(ctx)
+	if err != nil {
+		return waitError("waiting for nginx to respond: " + err.Error())
+	}
+	for _, s := range sites {
+		if s.pair != nil {
+			if err := n.files.write(ctx, s.File, s.pair.PEM); err != nil {
+				return err
+			}
+		}
+	}
+	text, version := render(sites, n.workers)
+	if running != version {
+		if err := n.test(ctx, sites); err != nil {
+			return n.isolate(ctx, sites, err)
+		}
+	}
+	if err := n.files.write(ctx, configFile, text); err != nil {
+		return err
+	}
+	if running != version {
+		if err := n.reload(ctx, version); err != nil {
+			return err
+		}
+		n.log.Info("reloaded nginx", "ingresses", len(sites))
+	}
+	return n.files.prune(sites)
+}
+
+func (n *nginx) test(ctx context.Context, sites []site) error {
+	text, _ := render(sites, n.workers)
+	if err := n.files.write(ctx, candidateFile, text); err != nil {
+		return err
+	}
+	return n.server.test(ctx)
+}
+
+// errIsolated means that a certificate was added to rejected, and the sites must be planned again.
+var errIsolated = errors.New("nginx rejected a certificate")
+
+// isolate finds the certificate that made a test fail. Validation rules out other problems of a
+// single Ingress. Certificates that nginx already serves are never blamed.
+func (n *nginx) isolate(ctx context.Context, sites []site, cause error) error {
+	current, err := n.files.config()
+	if err != nil || !errors.Is(cause, errRejected) || n.test(ctx, nil) != nil {
+		return cause
+	}
+	for _, s := range sites {
+		if s.pair == nil || bytes.Contains(current, []byte("/"+s.File+";")) {
+			continue
+		}
+		if err := n.test(ctx, []site{s}); errors.Is(err, errRejected) {
+			n.rejected[s.File], cause = err, errIsolated
+		}
+	}
+	return cause
+}
+
+// reload waits for the new version, because the command only sends a signal.
+func (n *nginx) reload(ctx context.Context, version string) error {
+	if err := n.server.reload(ctx); err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeoutCause(ctx, reloadTimeout, errors.New("nginx did not load its new configuration: see keel logs ingress on the node"))
+	defer cancel()
+	// Old and new workers both accept connections for 100 ms.
+	const confirmations, interval = 4, 60 * time.Millisecond
+	for seen := 0; seen < confirmations; {
+		select {
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		case <-time.After(interval):
+		}
+		seen++
+		if running, _ := n.server.version(ctx); running != version {
+			seen = 0
+		}
+	}
+	return nil
+}

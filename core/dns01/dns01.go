@@ -1,0 +1,104 @@
+// Package dns01 defines the DNS providers that publish ACME DNS-01 challenges.
+package dns01
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"os"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/tlspu/keel/core/localfile"
+)
+
+// TTL is the time to live of challenge records.
+const TTL = time.Minute
+
+// A Record is one value of a TXT record. Zone and Name are in lower case and end with a dot.
+// Name is in Zone, and CNAMEs have already been followed.
+type Record struct{ Zone, Name, Value string }
+
+// Relative returns the name without its zone, or "" for the apex.
+func (r Record) Relative() string {
+	return strings.TrimSuffix(strings.TrimSuffix(r.Name, r.Zone), ".")
+}
+
+// A Provider changes TXT records. Both methods leave other values of the same name alone.
+type Provider interface {
+	// Add publishes a record. It need not wait for propagation.
+	Add(ctx context.Context, r Record) error
+	// Remove deletes a record, which an earlier process may have added. A missing record is
+	// not an error.
+	Remove(ctx context.Context, r Record) error
+}
+
+// A Factory validates settings and returns a Provider. It does not use the network.
+type Factory func(context.Context, Settings) (Provider, error)
+
+// Settings are the variables of a provider, including its credentials.
+type Settings map[string]string
+
+// Load returns the environment variables that start with the provider's name, such as ACME_DNS_
+// for acme-dns. If file is not empty, its NAME=VALUE lines are added and take precedence.
+func Load(ctx context.Context, provider, file string) (Settings, error) {
+	s, prefix := Settings{}, strings.ToUpper(strings.ReplaceAll(provider, "-", "_"))+"_"
+	for _, entry := range os.Environ() {
+		if name, value, _ := strings.Cut(entry, "="); strings.HasPrefix(name, prefix) {
+			s[name] = value
+		}
+	}
+	if file == "" {
+		return s, nil
+	}
+	data, err := ReadSecret(ctx, file)
+	// Dotenv libraries expand $ in values, and quote bad lines in their errors.
+	assignment := regexp.MustCompile(`^(\w+)=(?:"(.*)"|'(.*)'|(.*))$`)
+	for i, line := range strings.Split(string(data), "\n") {
+		if line = strings.TrimSpace(line); line == "" || line[0] == '#' {
+			continue
+		}
+		m := assignment.FindStringSubmatch(line)
+		if m == nil {
+			return nil, fmt.Errorf("%s: line %d must have the form NAME=VALUE", file, i+1)
+		}
+		s[m[1]] = m[2] + m[3] + m[4]
+	}
+	return s, err
+}
+
+// ReadSecret reads a file, and fails if anyone but its owner has access to it.
+func ReadSecret(ctx context.Context, file string) ([]byte, error) {
+	if info, err := os.Stat(file); err == nil && info.Mode().IsRegular() && info.Mode().Perm()&0o077 != 0 {
+		return nil, fmt.Errorf("%s is accessible to other users: run chmod 600 %[1]s", file)
+	}
+	data, err := localfile.ReadEntry(ctx, file)
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", file, err)
+	}
+	return data, nil
+}
+
+// Require returns an error that names the variables that are not set.
+func (s Settings) Require(names ...string) error {
+	if missing := slices.DeleteFunc(slices.Clone(names), func(name string) bool { return s[name] != "" }); len(missing) > 0 {
+		return fmt.Errorf("settings are missing: add %s to the dns-credentials file or the agent's environment", strings.Join(missing, ", "))
+	}
+	return nil
+}
+
+// Redact removes the values of the settings from a message, except for addresses, paths, and
+// values that are too short to be credentials.
+func (s Settings) Redact(text string) string {
+	const minSecret = 6
+	public := regexp.MustCompile(`_(ENDPOINT|NAMESERVER|PATH|ALGORITHM)$`)
+	// The longest goes first, because one value may contain another.
+	for _, name := range slices.SortedFunc(maps.Keys(s), func(a, b string) int { return len(s[b]) - len(s[a]) }) {
+		if len(s[name]) >= minSecret && !public.MatchString(name) {
+			text = strings.ReplaceAll(text, s[name], "$"+name)
+		}
+	}
+	return text
+}
