@@ -2,6 +2,7 @@ package e2e
 
 import (
 	"os"
+	"os/exec"
 	"testing"
 
 	"github.com/tlspu/keel/test/machine"
@@ -17,8 +18,9 @@ func TestGuest_kernelSettings(t *testing.T) {
 	machine.RunGuest(t, keel(t), string(script))
 }
 
-// The recipes that need a kernel, and mounts and swap on block devices.
-func TestGuest_recipes(t *testing.T) {
+// The recipes that need a kernel, and mounts and swap on block devices. Emulation takes
+// minutes, so without KEEL_SOAK the recipes are only validated.
+func TestSoakGuestRecipes(t *testing.T) {
 	t.Parallel()
 	dir := keel(t)
 	script, err := os.ReadFile("testdata/guest-recipes.sh")
@@ -28,5 +30,10 @@ func TestGuest_recipes(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	machine.RunGuest(t, dir, string(script))
+	if out, err := exec.Command(dir+"/keel", "validate", "-f", dir+"/recipes").CombinedOutput(); err != nil {
+		t.Fatalf("%v\n%s", err, out)
+	}
+	if os.Getenv("KEEL_SOAK") != "" {
+		machine.RunGuest(t, dir, string(script))
+	}
 }

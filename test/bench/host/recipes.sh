@@ -16,3 +16,4 @@ printf https://mirror.example.com | config_map registry-mirror url
 
 LC_ALL=C.UTF-8 ansible-playbook recipes.yml >&2
 keel diff -f recipes >&2
+LC_ALL=C.UTF-8 ansible-playbook recipes.yml | grep changed=0

@@ -19,7 +19,7 @@ chroot "$0" sh -ec 'apt-get -q update; apt-get -q -y install --no-install-recomm
 // runs locally and gathers no facts.
 func BenchmarkRecipes(b *testing.B) {
 	progress("boot a node with Ansible")
-	h := machine.Boot(b, machine.Options{Root: "node-root", Containers: true, Prepare: func(root string) error {
+	h := machine.Boot(b, machine.Options{Root: "node-root", Prepare: func(root string) error {
 		if out, err := exec.Command("sh", "-euc", installRecipes, root).CombinedOutput(); err != nil {
 			return fmt.Errorf("%w: %s", err, out)
 		}
@@ -29,5 +29,4 @@ func BenchmarkRecipes(b *testing.B) {
 	compare(b, h, "no-op pass of three recipes",
 		&program{name: "`keel apply`", argv: []string{"keel", "apply", "-f", "/srv/recipes"}},
 		&program{name: "`ansible-playbook`", argv: []string{"ansible-playbook", "/srv/recipes.yml"}})
-	h.Exec(b, "grep", "changed=0", "/run/output")
 }

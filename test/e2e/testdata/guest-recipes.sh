@@ -1,5 +1,5 @@
 #!/bin/sh
-# Runs in a QEMU guest on each boot; see TestGuest_recipes.
+# Runs in a QEMU guest on each boot; see TestSoakGuestRecipes.
 
 apply() { keel apply --stability-window 0s "$@"; }
 fails() { if "$@"; then return 1; fi; }
