@@ -246,8 +246,12 @@ func (s sysctl) observe(ctx context.Context, l handler.Request, snap snapshot) (
 	} else if info, err := l.Files.Stat("/proc/sys/" + strings.Join(s.key, "/")); err == nil && info.IsDir() {
 		now.Value = drift.UnknownFrom(fmt.Errorf("%s is a group of settings: name one of them", s.key))
 	} else if value, err := s.live(ctx, l.Query); s.ignoreMissing && isUnknownKey(err) {
-		return drift.State{{Path: live.Path, Value: drift.Skip{Reason: "the kernel has no such key", Value: boot.Value}}}, nil
+		skip := drift.Skip{Reason: "the kernel has no such key", Value: boot.Value}
+		return drift.State{{Path: boot.Path, Value: skip}, {Path: live.Path, Value: skip}}, nil
 	} else if err != nil {
+		if s.ignoreMissing { // the file is needed only if the key exists
+			found.Value = drift.UnknownFrom(err)
+		}
 		now.Value = drift.UnknownFrom(err)
 	} else {
 		now.Value = cmp.Or(displayValue(value, l.Sensitive), any("(empty)"))

@@ -139,7 +139,7 @@ func suite() contract.Handlers {
 	c.Good = []contract.Good{
 		{Name: "enable", Params: set("web", "enabled", "true", "active", "true"), Setup: image(nil)},
 		{Name: "several units", Params: map[string]string{"units": "web, none, new", "enabled": "true", "ignoreMissing": "true"}, Setup: image(nil)},
-		{Name: "enable and start", Params: set("new.service", "enabled", "true", "active", "true"), Setup: running},
+		{Name: "enable and start", Params: map[string]string{"units": "new.service", "ignoreMissing": "true", "enabled": "true", "active": "true"}, Setup: running},
 		{Name: "stop and mask", Params: set("web", "active", "false", "masked", "true"), Setup: running},
 		{Name: "unmask and enable an instance", Params: set("web@a.service", "enabled", "true", "masked", "false"),
 			Setup: image(map[string]string{own + "web@a.service": "-> /dev/null"})},
