@@ -20,6 +20,7 @@ import (
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/clusterclient"
 	"github.com/tlspu/keel/core/pki"
+	"github.com/tlspu/keel/core/report"
 	"github.com/tlspu/keel/test/parts"
 )
 
@@ -27,7 +28,7 @@ import (
 type fleet struct {
 	process
 	b         *testing.B
-	operators chan *clusterclient.Client // a connection for each worker
+	operators chan *clusterclient.Client // idle ones
 	nodes     []*node
 	running   atomic.Int64 // jails
 
@@ -41,6 +42,7 @@ type fleet struct {
 }
 
 type node struct {
+	interval  time.Duration
 	name      string
 	subnet    netip.Prefix
 	client    *clusterclient.Client
@@ -50,19 +52,27 @@ type node struct {
 	reports   int
 }
 
-const (
-	heartbeatInterval = 2 * time.Second
-	workers           = 250
-)
+// operators is the number of concurrent clients, whose writes share commits.
+const operators = 250
 
 func (f *fleet) call(pattern, name string, body, into any) error {
 	client := <-f.operators
 	defer func() { f.operators <- client }()
-	return client.Call(f.b.Context(), pattern, name, body, into)
+	return retry(func() error { return client.Call(f.b.Context(), pattern, name, body, into) })
+}
+
+// retry repeats a request that did not reach the server, because a burst of handshakes can time out.
+func retry(request func() error) (err error) {
+	for range 10 {
+		if err = request(); !errors.As(err, new(*report.ExitError)) {
+			break
+		}
+	}
+	return err
 }
 
 // inParallel calls f with 0 to n-1.
-func inParallel(n int, f func(int)) {
+func inParallel(n, workers int, f func(int)) {
 	var all sync.WaitGroup
 	for worker := range workers {
 		all.Go(func() {
@@ -85,12 +95,12 @@ func startFleet(b *testing.B, size int) *fleet {
 		saved, _ = clusterclient.Load(dir + "/operator.json")
 		return saved.Name != ""
 	})
-	f.operators = make(chan *clusterclient.Client, workers)
-	for range min(size, workers) {
+	f.operators = make(chan *clusterclient.Client, operators)
+	for range min(size, operators) {
 		f.operators <- clusterclient.New(saved, "", time.Minute)
 	}
 	b.ResetTimer()
-	inParallel(size, func(i int) {
+	inParallel(size, operators, func(i int) {
 		n, own := &node{name: fmt.Sprint("node-", i)}, saved
 		own.Key, n.heartbeat.Address = pki.NewKey(), netip.MustParseAddrPort(fmt.Sprintf("172.16.%d.%d:7621", i/256, i%256))
 		var token string
@@ -105,14 +115,15 @@ func startFleet(b *testing.B, size int) *fleet {
 	var beating sync.WaitGroup
 	b.Cleanup(beating.Wait)
 	epoch := time.Now()
-	inParallel(size, func(i int) {
-		n, phase := f.nodes[i], epoch.Add(-heartbeatInterval*time.Duration(i)/time.Duration(size))
+	inParallel(size, 32, func(i int) {
+		n := f.nodes[i]
 		n.queue(n.report)
-		must(0, f.beat(n))
+		must(0, retry(func() error { return f.beat(n) }))
+		phase := epoch.Add(-n.interval * time.Duration(i) / time.Duration(size))
 		beating.Go(func() {
 			defer n.client.Close()
 			for ctx.Err() == nil {
-				<-time.After(heartbeatInterval - time.Since(phase)%heartbeatInterval)
+				<-time.After(n.interval - time.Since(phase)%n.interval)
 				if err := f.beat(n); err != nil && ctx.Err() == nil && f.measuring.Load() {
 					b.Error(err)
 				}
@@ -169,6 +180,7 @@ func (f *fleet) beat(n *node) error {
 
 // act starts the assigned jails at once, and reports what has changed.
 func (n *node) act(u clusterapi.Update) {
+	n.interval = u.Interval
 	changed := map[string]clusterapi.JailState{}
 	if a := u.Assignments; a != nil {
 		n.heartbeat.Assignments, n.report.Synced = a.Position, a.Position
@@ -223,7 +235,7 @@ func BenchmarkScale(b *testing.B) {
 			f := startFleet(b, size)
 			b.Logf("nodes joined after %.0f s", b.Elapsed().Seconds())
 			began, cpu := time.Now(), f.cpu()
-			inParallel(services, func(i int) { f.apply(fmt.Sprint("s", i)) })
+			inParallel(services, operators, func(i int) { f.apply(fmt.Sprint("s", i)) })
 			for i := range services {
 				f.awaitPlaced(fmt.Sprint("s", i))
 			}

@@ -4,6 +4,7 @@ import (
 	"net/http"
 	"net/netip"
 	"sync"
+	"time"
 
 	"github.com/tlspu/keel/api/clusterapi"
 )
@@ -32,6 +33,14 @@ type view struct {
 // maxDeltaBytes keeps a node from growing its report without limit.
 const maxDeltaBytes = 1 << 20
 
+// maxHeartbeatRate, per second, bounds the CPU time that a large cluster needs.
+const maxHeartbeatRate = 2500
+
+// interval returns the time between heartbeats. At least three fit into the node timeout.
+func (c Config) interval(nodes int) time.Duration {
+	return max(c.HeartbeatInterval, min(time.Duration(nodes)*time.Second/maxHeartbeatRate, c.NodeTimeout/3))
+}
+
 // A Response is an update whose network section was encoded once for all nodes.
 type Response struct {
 	clusterapi.Update
@@ -51,8 +60,8 @@ func (r Response) JSON() [][]byte {
 // Heartbeat records a node's state and returns what it lacks. It may be called concurrently with
 // any method, and only reveals durable state.
 func (c *Cluster) Heartbeat(name string, h clusterapi.Heartbeat) (Response, error) {
-	r := Response{Update: clusterapi.Update{Interval: c.config.HeartbeatInterval}}
 	c.membersMu.RLock()
+	r := Response{Update: clusterapi.Update{Interval: c.config.interval(len(c.nodes))}}
 	n := c.nodes[name]
 	c.membersMu.RUnlock()
 	if n == nil {

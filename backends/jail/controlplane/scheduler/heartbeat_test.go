@@ -7,6 +7,7 @@ import (
 	"maps"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/tlspu/keel/api/clusterapi"
 )
@@ -79,4 +80,9 @@ func TestRestore_doesNotRepeatGenerations(t *testing.T) {
 	if generation("v1") == generation("v2") {
 		t.Error("a node that runs v1 would count as running v2")
 	}
+}
+
+func TestInterval_growsWithTheCluster(t *testing.T) {
+	c := Config{HeartbeatInterval: 2 * time.Second, NodeTimeout: 15 * time.Second}
+	contains(t, fmt.Sprint(c.interval(3), c.interval(10000), c.interval(60000)), "2s 4s 5s")
 }
