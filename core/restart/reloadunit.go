@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"path"
 	"slices"
 
 	"github.com/tlspu/keel/core/command"
@@ -26,7 +25,7 @@ func (p Pending) check(ctx context.Context, units Units) error {
 		restarted[systemd.FullName(name)] = true
 	}
 	for _, name := range units.Reload {
-		patterns["*"+path.Ext(systemd.FullName(name))] = true
+		patterns["*"+systemd.FullName(name)] = true // a glob skips inactive units
 		if restarted[systemd.FullName(name)] {
 			errs = append(errs, fmt.Errorf("reload: %s is in services too, and a restart is enough: remove it from one of them", name))
 		}
