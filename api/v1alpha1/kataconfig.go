@@ -65,6 +65,33 @@ type KataConfigSpec struct {
 	// +kubebuilder:validation:MaxLength=255
 	// +kubebuilder:validation:Pattern=`^[A-Za-z0-9._][A-Za-z0-9._-]*(@[A-Za-z0-9@._-]+)?\.service$`
 	RestartService string `json:"restartService,omitempty"`
+
+	// Rollout delivers new content to one node first and then to a few at a time, and halts
+	// at the first failure. Without it, all nodes restart their service at once.
+	// +optional
+	Rollout *KataRollout `json:"rollout,omitempty"`
+}
+
+// KataRollout configures a staged delivery.
+type KataRollout struct {
+	// MaxUnavailable is how many of the selected nodes may be updating or NotReady. Defaults to 1.
+	// +optional
+	// +kubebuilder:validation:Minimum=1
+	// +kubebuilder:validation:Maximum=5000
+	MaxUnavailable *int64 `json:"maxUnavailable,omitempty"`
+}
+
+// KataRolloutStatus is the controller's record of a staged delivery.
+type KataRolloutStatus struct {
+	// ContentHash identifies the content that is being delivered.
+	ContentHash string `json:"contentHash"`
+	// Updating lists the nodes that may write it.
+	// +optional
+	// +listType=set
+	Updating []string `json:"updating,omitempty"`
+	// Failure halts the rollout until that node recovers or the content changes.
+	// +optional
+	Failure *NodeIssue `json:"failure,omitempty"`
 }
 
 // KataSource selects a key of a ConfigMap or Secret.
@@ -100,6 +127,10 @@ type KataConfigStatus struct {
 	// ContentHash is the SHA-256 of the content that the status describes.
 	// +optional
 	ContentHash string `json:"contentHash,omitempty"`
+	// Rollout is set if spec.rollout is.
+	// +optional
+	Rollout *KataRolloutStatus `json:"rollout,omitempty"`
+
 	// Counts are the selected nodes by their state.
 	// +optional
 	Counts *NodeCounts `json:"counts,omitempty"`
@@ -136,6 +167,9 @@ func (c *KataConfig) Validate() document.Problems {
 	ps.Check(at, CheckSelector(&c.Spec.NodeSelector))
 	if _, used := s.MatchLabels[kata.Label]; used || slices.ContainsFunc(s.MatchExpressions, func(r metav1.LabelSelectorRequirement) bool { return r.Key == kata.Label }) {
 		ps.Add(at, "uses the label %s, which the delivery sets and removes: select nodes by another label", kata.Label)
+	}
+	if r := c.Spec.Rollout; r != nil && r.MaxUnavailable != nil && (*r.MaxUnavailable < 1 || *r.MaxUnavailable > 5000) {
+		ps.Add(document.Path{"spec", "rollout", "maxUnavailable"}, "must be from 1 to 5000")
 	}
 	for _, fieldErr := range c.Ref().Invalid() {
 		at := document.Path{"spec", "source", fieldErr.Field}

@@ -138,6 +138,15 @@ type NodeConfigSpec struct {
 	// Suspend pauses reconciliation on all nodes.
 	// +optional
 	Suspend bool `json:"suspend,omitempty"`
+
+	// Mode is Enforce (the default), or Audit to report drift without correcting it.
+	// +optional
+	Mode Mode `json:"mode,omitempty"`
+
+	// Rollout makes changes reach the nodes in waves, and makes a node roll back a change
+	// that leaves it unhealthy. Without it, all nodes apply a change within a minute.
+	// +optional
+	Rollout *Rollout `json:"rollout,omitempty"`
 }
 
 // Units returns the lists of systemd units by field name.
@@ -242,7 +251,7 @@ const (
 	ReasonNotSelected Reason = "NotSelected"
 	// ReasonInvalid means that the spec or the data that it references must be corrected.
 	ReasonInvalid Reason = "Invalid"
-	// ReasonConflict means that an older NodeConfig manages the same resource.
+	// ReasonConflict means that an older NodeConfig or another program manages the same resource.
 	ReasonConflict Reason = "Conflict"
 	// ReasonOutdated means that referenced data has changed since this result, and is being applied.
 	ReasonOutdated Reason = "Outdated"
@@ -250,6 +259,12 @@ const (
 	ReasonRebootRequired Reason = "RebootRequired"
 	// ReasonUnitFailed means that a systemd unit has failed or is crash-looping.
 	ReasonUnitFailed Reason = "UnitFailed"
+	// ReasonDrifted means that the node differs from a NodeConfig in Audit mode.
+	ReasonDrifted Reason = "Drifted"
+	// ReasonWaiting means that the node has not had its turn in a rollout yet.
+	ReasonWaiting Reason = "Waiting"
+	// ReasonRolledBack means that an update failed and the node restored its previous state.
+	ReasonRolledBack Reason = "RolledBack"
 	// ReasonFailed means that the run failed and will be retried.
 	ReasonFailed Reason = "Failed"
 )

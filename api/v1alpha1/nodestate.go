@@ -1,10 +1,12 @@
 package v1alpha1
 
-import metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+import (
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+)
 
-// NodeState holds the results of all NodeConfigs on one node. Large clusters use it
-// instead of status.nodes. It is named after its Node and garbage-collected with it, and
-// only that node's agent writes it.
+// NodeState connects one node to the controller during rollouts. Large clusters also use it
+// instead of status.nodes. It is named after its Node and garbage-collected with it.
 // +kubebuilder:object:root=true
 // +kubebuilder:subresource:status
 // +kubebuilder:resource:scope=Cluster,shortName=nst,categories=keel
@@ -13,9 +15,39 @@ type NodeState struct {
 	// +optional
 	metav1.ObjectMeta `json:"metadata,omitempty"`
 
+	// Spec is written by the controller.
+	// +optional
+	Spec NodeStateSpec `json:"spec,omitzero"`
 	// Status is written by the agent.
 	// +optional
 	Status NodeStateStatus `json:"status,omitempty"`
+}
+
+// NodeStateSpec holds what the controller allows a node to do.
+type NodeStateSpec struct {
+	// Grant is the latest grant. It stays after it was used or revoked, so that an outdated
+	// controller cannot deliver it again.
+	// +optional
+	Grant *Grant `json:"grant,omitempty"`
+}
+
+// Grant allows a node to apply or roll back one revision, once.
+type Grant struct {
+	// ID increases with every grant in the cluster.
+	ID int64 `json:"id"`
+	// NodeConfig is the name of the NodeConfig.
+	NodeConfig string `json:"nodeConfig"`
+	// Revision is the revision to apply or to roll back.
+	Revision string `json:"revision"`
+	// Rollback makes the node return to its previous revision.
+	// +optional
+	Rollback bool `json:"rollback,omitempty"`
+	// Disruption is what the controller has prepared the node for.
+	// +optional
+	Disruption Disruption `json:"disruption,omitempty"`
+	// Revoked grants can no longer be accepted.
+	// +optional
+	Revoked bool `json:"revoked,omitempty"`
 }
 
 // NodeStateStatus holds the results of one agent.
@@ -25,6 +57,85 @@ type NodeStateStatus struct {
 	// +optional
 	// +kubebuilder:validation:MaxProperties=1000
 	Configs map[string]NodeStatus `json:"configs,omitempty"`
+	// Rollouts has an entry for each NodeConfig with spec.rollout, by name.
+	// +optional
+	// +kubebuilder:validation:MaxProperties=1000
+	Rollouts map[string]NodeRollout `json:"rollouts,omitempty"`
+	// AcceptedGrantID is the latest grant that the agent has acted on.
+	// +optional
+	AcceptedGrantID int64 `json:"acceptedGrantID,omitempty"`
+}
+
+// Phase is the state of a rollout on one node.
+// +kubebuilder:validation:MaxLength=32
+type Phase string
+
+const (
+	// PhaseWaiting means that the node needs a grant.
+	PhaseWaiting Phase = "Waiting"
+	// PhaseUpdating means that the node is applying, verifying or undoing a revision.
+	PhaseUpdating Phase = "Updating"
+	// PhaseUpdated means that the node has committed the revision.
+	PhaseUpdated Phase = "Updated"
+	// PhaseRolledBack means that the revision failed, and the previous state is restored.
+	PhaseRolledBack Phase = "RolledBack"
+	// PhaseFailed means that the update could not start, or could not be undone completely.
+	PhaseFailed Phase = "Failed"
+	// PhaseIdle means that the NodeConfig is invalid on this node, or does not select it.
+	PhaseIdle Phase = "Idle"
+)
+
+// MaxPlanSteps limits NodeRollout.Plan.
+const MaxPlanSteps = 32
+
+// NodeRollout is an agent's report on the rollout of one NodeConfig.
+type NodeRollout struct {
+	// UID of the NodeConfig.
+	// +kubebuilder:validation:Type=string
+	// +kubebuilder:validation:MaxLength=64
+	UID types.UID `json:"uid"`
+	// ObservedGeneration is the generation that UpdateRevision was computed from.
+	ObservedGeneration int64 `json:"observedGeneration"`
+	// Phase is Waiting, Updating, Updated, RolledBack, Failed or Idle.
+	Phase Phase `json:"phase"`
+	// CurrentRevision is the committed revision that the node enforces, if any.
+	// +kubebuilder:validation:MaxLength=64
+	CurrentRevision string `json:"currentRevision"`
+	// UpdateRevision is the revision that Phase refers to.
+	// +kubebuilder:validation:MaxLength=64
+	UpdateRevision string `json:"updateRevision"`
+	// GrantID is the grant under which CurrentRevision changed the host. It is 0 if the
+	// host already matched.
+	GrantID int64 `json:"grantID"`
+	// FailedBefore is true if the node's latest update failed.
+	FailedBefore bool `json:"failedBefore"`
+	// Message is the cause of a failure, or a warning.
+	// +kubebuilder:validation:MaxLength=512
+	Message string `json:"message"`
+	// Plan lists what a waiting node would change.
+	// +optional
+	// +listType=atomic
+	// +kubebuilder:validation:MaxItems=32
+	// +kubebuilder:validation:items:MaxLength=256
+	Plan []string `json:"plan"`
+}
+
+// OpenGrant returns the grant if the agent can still accept it.
+func (s *NodeState) OpenGrant() (Grant, bool) {
+	if g := s.Spec.Grant; g != nil && !g.Revoked && g.ID > s.Status.AcceptedGrantID {
+		return *g, true
+	}
+	return Grant{}, false
+}
+
+// Updating reports whether the node is in the middle of an update.
+func (s *NodeState) Updating() bool {
+	for _, r := range s.Status.Rollouts {
+		if r.Phase == PhaseUpdating {
+			return true
+		}
+	}
+	return false
 }
 
 // NodeStateList is a list of NodeStates.

@@ -28,6 +28,12 @@ func (nc *NodeConfig) Validate() document.Problems {
 	ps.Check(at.Key("nodeSelector"), CheckSelector(spec.NodeSelector))
 	checkRefs(&ps, at.Key("configMaps"), spec.ConfigMaps)
 	checkRefs(&ps, at.Key("secrets"), spec.Secrets)
+	if spec.Mode != "" && spec.Mode != ModeEnforce && spec.Mode != ModeAudit {
+		ps.Add(at.Key("mode"), "must be Enforce or Audit")
+	}
+	if spec.Rollout != nil {
+		spec.Rollout.validate(&ps, at.Key("rollout"))
+	}
 	return ps
 }
 

@@ -24,6 +24,9 @@ type Loop struct {
 	// of a pass. It must not block. If it fails, the loop reports a Result without
 	// Target and does not begin the pass.
 	Refresh func(ctx context.Context) error
+	// Exclusive, if set, is called before each pass, even if nothing is due. No run is in
+	// progress then. It may block, and may change the Schedule.
+	Exclusive func(ctx context.Context)
 	// Begin, if set, is called before the first run of a pass with the number of due
 	// targets, and before a run by Do.
 	Begin func(ctx context.Context, due int)
@@ -173,6 +176,9 @@ func (l *Loop) refresh(ctx context.Context) bool {
 func (l *Loop) pass(ctx context.Context) {
 	if !l.refresh(ctx) {
 		return
+	}
+	if l.Exclusive != nil {
+		l.Exclusive(ctx)
 	}
 	due := l.Schedule.take(l.Now())
 	if len(due) > 0 && l.Begin != nil {

@@ -80,6 +80,34 @@ type Call struct {
 	Note func(sentence string)
 
 	root string
+	undo *host.UndoLog // nil outside a rollout
+}
+
+// A Reverter is a Handler whose changes a rollout can undo. Changes through Call.Tree are
+// recorded automatically; for all others, Ensure must call OnRollback or AfterRollback first.
+// A rollback reports a change of any other Handler as incomplete.
+type Reverter interface {
+	// Reversible reports whether correcting the drift in r can be undone.
+	Reversible(params map[string]string, r drift.Report) bool
+}
+
+// AlwaysReversible can be embedded to implement Reverter.
+type AlwaysReversible struct{}
+
+// Reversible returns true.
+func (AlwaysReversible) Reversible(map[string]string, drift.Report) bool { return true }
+
+// OnRollback records the command that reverts the next change. A rollback runs these commands
+// and restores files in reverse order. The command must also succeed if the change was never
+// made or a reboot has reverted it. Outside a rollout, OnRollback does nothing.
+func (c Call) OnRollback(ctx context.Context, argv ...string) error {
+	return c.undo.Add(ctx, &host.UndoRecord{Command: argv})
+}
+
+// AfterRollback is like OnRollback, but the command runs once all files are restored and
+// systemd has reloaded them.
+func (c Call) AfterRollback(ctx context.Context, argv ...string) error {
+	return c.undo.Add(ctx, &host.UndoRecord{Command: argv, Deferred: true})
 }
 
 // Param describes one parameter, for help, docs, warnings and keel explain. Kind is one

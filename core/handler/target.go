@@ -1,6 +1,7 @@
 package handler
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -19,12 +20,20 @@ type Host struct {
 	tree  *host.Tree
 	run   command.Runner
 	cache *command.Cache
+	undo  *host.UndoLog
 }
 
 // NewHost returns the machine at root, for which tree is open and run executes
 // commands. The caller closes tree.
 func NewHost(root string, tree *host.Tree, run command.Runner) *Host {
 	return &Host{root: root, tree: tree, run: run, cache: command.NewCache(run)}
+}
+
+// WithUndo returns a copy of m whose handlers record their changes in log.
+func (m *Host) WithUndo(log *host.UndoLog) *Host {
+	with := *m
+	with.tree, with.undo = m.tree.WithUndo(log), log
+	return &with
 }
 
 // Forget drops cached observations. Call it when a pass begins and after others may
@@ -119,12 +128,23 @@ func (t *target) Plan(_ context.Context, r drift.Report) ([]drift.Step, error) {
 			step.Writes = append(step.Writes, f.Path)
 		}
 	}
+	reverter, ok := t.spec.Handler.(Reverter)
+	step.Irreversible = !ok || !reverter.Reversible(t.spec.Params, r)
 	step.Do = func(ctx context.Context) (bool, error) {
 		defer t.Forget()
+		record := &host.UndoRecord{Irreversible: subject(t.spec)}
+		if step.Irreversible {
+			if err := t.host.undo.Add(ctx, record); err != nil {
+				return false, err
+			}
+		}
 		changed, err := t.spec.Handler.Ensure(ctx, Call{
 			Request: t.request(), Tree: t.host.tree.WithNotes(t.spec.Note).WithLabels(t.labels(ctx)), Run: t.host.run,
-			Settled: t.spec.Settled, Note: t.spec.Note, root: t.host.root,
+			Settled: t.spec.Settled, Note: t.spec.Note, root: t.host.root, undo: t.host.undo,
 		})
+		if step.Irreversible && !changed {
+			err = cmp.Or(err, t.host.undo.MarkDone(record))
+		}
 		t.spec.Triggered = t.spec.Triggered && err != nil
 		t.ensured = err == nil && step.AllowUnknown
 		return changed, err
@@ -132,15 +152,19 @@ func (t *target) Plan(_ context.Context, r drift.Report) ([]drift.Step, error) {
 	return []drift.Step{step}, nil
 }
 
+// subject returns the first claim, or else the name of the handler.
+func subject(s Spec) string {
+	if d, ok := s.Handler.(Describer); ok {
+		if claims := d.Claims(s.Params); len(claims) > 0 {
+			return claims[0]
+		}
+	}
+	return s.Handler.Name()
+}
+
 // text describes the step: the first claim and the fields that differ. If nothing is
 // declared to exist, the step removes.
 func text(s Spec, r drift.Report) string {
-	what := s.Handler.Name()
-	if d, ok := s.Handler.(Describer); ok {
-		if claims := d.Claims(s.Params); len(claims) > 0 {
-			what = claims[0]
-		}
-	}
 	verb := "remove"
 	var fields []string
 	for _, f := range r {
@@ -155,5 +179,5 @@ func text(s Spec, r drift.Report) string {
 			fields = append(fields, field)
 		}
 	}
-	return verb + " " + what + " (" + strings.Join(fields, ", ") + ")"
+	return verb + " " + subject(s) + " (" + strings.Join(fields, ", ") + ")"
 }

@@ -39,8 +39,9 @@ type Attr struct {
 	// Unsynced content survives a crash of Keel, but not one of the machine.
 	Unsynced bool
 
-	own     bool // allow writes to Keel's own files
-	mounted bool // allow a directory on which something is mounted
+	own     bool       // allow writes to Keel's own files
+	restore *FileState // overrides all other attributes of new content
+	mounted bool       // allow a directory on which something is mounted
 }
 
 // valid rejects invalid modes.

@@ -145,3 +145,7 @@ func ChangeTime(info fs.FileInfo) time.Time {
 	}
 	return time.Unix(st.Ctimespec.Unix())
 }
+
+// Undo logs are unsupported on FreeBSD, because rollbacks need systemd.
+func readXattrs(int) (map[string][]byte, error) { return nil, errors.ErrUnsupported }
+func writeXattrs(int, map[string][]byte) error  { return errors.ErrUnsupported }

@@ -78,18 +78,45 @@ func keepsXattr(name string) bool {
 	return strings.HasPrefix(name, "user.") || name == "security.selinux" || strings.HasPrefix(name, "security.SMACK64")
 }
 
+// xattrNames lists the extended attributes of an open file.
+func xattrNames(fd int) ([]string, error) {
+	list, err := attrBy(func(buf []byte) (int, error) { return unix.Flistxattr(fd, buf) })
+	if err != nil && !errors.Is(err, unix.ENOTSUP) {
+		return nil, fmt.Errorf("list attributes: %w", err)
+	}
+	return strings.FieldsFunc(string(list), func(r rune) bool { return r == 0 }), nil
+}
+
+func readXattrs(fd int) (map[string][]byte, error) {
+	names, err := xattrNames(fd)
+	values := map[string][]byte{}
+	for _, name := range names {
+		if values[name], err = attrBy(func(buf []byte) (int, error) { return unix.Fgetxattr(fd, name, buf) }); err != nil {
+			break
+		}
+	}
+	delete(values, "security.evm") // bound to the inode
+	return values, err
+}
+
+func writeXattrs(fd int, values map[string][]byte) error {
+	for name, value := range values {
+		if err := retryEINTR(func() error { return unix.Fsetxattr(fd, name, value, 0) }); err != nil {
+			return fmt.Errorf("set attribute %s: %w", name, err)
+		}
+	}
+	return nil
+}
+
 // copyXattrs copies extended attributes to a new file. It returns the names of those it
 // leaves behind.
 func copyXattrs(from, to int) (left []string, err error) {
-	list, err := attrBy(func(buf []byte) (int, error) { return unix.Flistxattr(from, buf) })
-	if errors.Is(err, unix.ENOTSUP) {
-		return nil, nil
-	}
+	names, err := xattrNames(from)
 	if err != nil {
-		return nil, fmt.Errorf("list attributes: %w", err)
+		return nil, err
 	}
-	for name := range strings.SplitSeq(string(list), "\x00") {
-		if name == "" || name == accessACL {
+	for _, name := range names {
+		if name == accessACL {
 			continue
 		}
 		if !keepsXattr(name) {

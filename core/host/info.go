@@ -19,6 +19,7 @@ type Info struct {
 	size    int64
 	mode    fs.FileMode
 	modTime time.Time
+	changed int64 // ctime in nanoseconds
 	id      fileID
 	dir     fileID // directory in which it was found; zero if unknown
 }
@@ -95,10 +96,38 @@ func infoOf(name string, st *unix.Stat_t) Info {
 		UID: int(st.Uid), GID: int(st.Gid), Links: int(st.Nlink), //nolint:unconvert // the widths differ between systems
 		name: name, size: st.Size, mode: mode,
 		modTime: time.Unix(st.Mtim.Unix()),
+		changed: st.Ctim.Nano(),
 		id:      idOf(st),
 	}
 }
 
 func idOf(st *unix.Stat_t) fileID {
 	return fileID{dev: uint64(st.Dev), ino: uint64(st.Ino)} //nolint:unconvert // the widths differ between systems
+}
+
+// A Version differs from an earlier one if the file was written, replaced or given other
+// attributes. The entries of a directory do not count.
+type Version struct {
+	id            fileID
+	size, changed int64
+	mode          fs.FileMode
+	uid, gid      int
+}
+
+// Versions returns the version of each path, without following a final symlink. It is zero
+// for a path that is missing or unreadable.
+func (v *View) Versions(paths []string) []Version {
+	versions := make([]Version, len(paths))
+	for n, path := range paths {
+		p, err := v.walk(path, walkOptions{})
+		if err != nil {
+			continue
+		}
+		i := p.info
+		if p.close(); i.IsDir() {
+			i.size, i.changed = 0, 0
+		}
+		versions[n] = Version{i.id, i.size, i.changed, i.mode, i.UID, i.GID}
+	}
+	return versions
 }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
+	"strconv"
 	"strings"
 	"sync"
 	"time"
@@ -21,6 +22,10 @@ const lockPoll = 50 * time.Millisecond
 type LockedError struct {
 	By    string // such as "process 12 (keel apply)"
 	Cause error
+
+	// PID and Who identify the holder, if it is known. Who is its argument to Lock.
+	PID int
+	Who string
 }
 
 func (h *LockedError) Error() string { return fmt.Sprintf("held by %s: %v", h.By, h.Cause) }
@@ -77,7 +82,7 @@ func (t *Tree) LockDirectory(ctx context.Context) (unlock func(), err error) {
 		if fd, err = t.top().reopen(); err != nil {
 			return -1, "", err
 		}
-		return lockOpen(fd, func(int) string { return describe("") })
+		return lockOpen(fd, func(int) string { return "" })
 	})
 	if err != nil {
 		return nil, pathError("lock", name, err)
@@ -99,9 +104,12 @@ func (t *Tree) await(ctx context.Context, what string, try func() (fd int, holde
 		}
 		select {
 		case <-ctx.Done():
-			return -1, &LockedError{holder, ctx.Err()}
+			pid, who, _ := strings.Cut(strings.TrimSpace(holder), " ")
+			held := &LockedError{By: describe(holder), Who: who, Cause: ctx.Err()}
+			held.PID, _ = strconv.Atoi(pid) // 0 if unknown
+			return -1, held
 		case <-noteAfter.C:
-			t.note("waiting for the lock of %s, held by %s", what, holder)
+			t.note("waiting for the lock of %s, held by %s", what, describe(holder))
 		case <-poll.C:
 		}
 	}
@@ -110,7 +118,7 @@ func (t *Tree) await(ctx context.Context, what string, try func() (fd int, holde
 // recoverLock cleans up after a killed holder of the lock: at once in Keel's own directory,
 // and in other directories when this run uses them.
 func (t *Tree) recoverLock(ctx context.Context, dir directory, fd int, text string) {
-	if last := holderIn(fd); last != describe(text) {
+	if last := holderIn(fd); last != text {
 		t.Forget()
 	}
 	_ = t.sweeper.sweep(dir, true) // the next Lock removes what is left
@@ -169,14 +177,14 @@ func openLock(dir int) (fd int, err error) {
 	return fd, nil
 }
 
-// holderIn returns the current or last holder of the lock.
+// holderIn returns the text that the current or last holder wrote to the lock file.
 func holderIn(fd int) string {
 	var buf [512]byte
 	n, err := readerAt(fd).ReadAt(buf[:], 0)
 	if err != nil && !atEnd(err) {
 		n = 0
 	}
-	return describe(string(buf[:n]))
+	return string(buf[:n])
 }
 
 // describe formats the text of a lock file.

@@ -174,6 +174,9 @@ func (w *write) fix(t *Tree) (done, changed bool, err error) {
 	if err := w.entry.mayFix(); err != nil {
 		return true, false, err
 	}
+	if err := t.record(w.entry, change{metadataOnly: true}); err != nil {
+		return true, false, err
+	}
 	f := w.old
 	lost := w.meaning.owner(f) && w.meaning.mode == nil && (f.info.mode&special != 0 || hasCapabilities(f.fd))
 	changed, err = w.meaning.apply(f)
@@ -225,6 +228,13 @@ func (w *write) replace(ctx context.Context, t *Tree, tmp *temp) (changed bool, 
 		}
 	}
 	if err := ctx.Err(); err != nil {
+		return false, err
+	}
+	var c change
+	if w.attr.Base != nil {
+		c.edited = all(tmp.fd)
+	}
+	if err := t.record(w.entry, c); err != nil {
 		return false, err
 	}
 	if w.attr.Base != nil {
@@ -282,6 +292,9 @@ func (w *write) unchanged() error {
 // setMetadata sets a new file's owner, ACL, mode, attributes and labels, in this order. It
 // returns the attributes of the old file that are lost.
 func (w *write) setMetadata(t *Tree, fd int) (left []string, err error) {
+	if w.attr.restore != nil {
+		return nil, w.attr.restore.apply(fd)
+	}
 	if m := w.meaning; m.uid >= 0 || m.gid >= 0 {
 		if err := ownerError(m.uid, m.gid, unix.Fchown(fd, m.uid, m.gid)); err != nil {
 			return nil, err

@@ -29,6 +29,7 @@ type Tree struct {
 	own    bool // allow writes to Keel's own files
 	notes  func(note string)
 	labels func(path string, mode fs.FileMode) (string, error) // see WithLabels
+	undo   *UndoLog                                            // see WithUndo
 }
 
 // sharedState is the state that all Trees of one OpenTree share.
@@ -89,6 +90,9 @@ func (t *Tree) remove(path string) (bool, error) {
 		return false, err
 	}
 	defer p.close()
+	if err := t.record(p, change{}); err != nil {
+		return false, err
+	}
 	flags := 0
 	if p.info.IsDir() {
 		flags = unix.AT_REMOVEDIR
@@ -103,11 +107,50 @@ func (t *Tree) remove(path string) (bool, error) {
 	case errors.Is(err, unix.ENOENT):
 		return false, nil
 	case errors.Is(err, unix.ENOTEMPTY) || errors.Is(err, unix.EEXIST):
-		return false, errors.New("is a directory that is not empty")
+		return false, errNotEmpty
 	case err != nil:
 		return false, err
 	}
 	return true, syncFD(dir)
+}
+
+var errNotEmpty = errors.New("is a directory that is not empty")
+
+// RemoveFlat removes a directory that has no subdirectories, if it exists.
+func (t *Tree) RemoveFlat(dir string) error {
+	names, err := t.List(dir)
+	if err != nil && !IsMissing(err) {
+		return err
+	}
+	for _, name := range names {
+		if _, err := t.Remove(dir + "/" + name); err != nil {
+			return err
+		}
+	}
+	_, err = t.Remove(dir)
+	return err
+}
+
+// Rename atomically renames one of Keel's own files within its directory. Of several
+// processes that rename the same file, all but one get fs.ErrNotExist.
+func (t *Tree) Rename(from, to string) error {
+	if !t.own || !OwnPath(from) || filepath.Dir(from) != filepath.Dir(to) {
+		return pathError("rename", from, errors.ErrUnsupported)
+	}
+	p, err := t.walk(from, walkOptions{})
+	if err != nil {
+		return pathError("rename", from, err)
+	}
+	defer p.close()
+	dir, err := p.dir.reopen()
+	if err != nil {
+		return pathError("rename", from, err)
+	}
+	defer closeFD(dir)
+	if err := retryEINTR(func() error { return unix.Renameat(dir, p.name, dir, filepath.Base(to)) }); err != nil {
+		return pathError("rename", from, err)
+	}
+	return pathError("rename", from, syncFD(dir))
 }
 
 // reopen opens a walked directory so that it can be listed and synced.
@@ -186,6 +229,9 @@ func (t *Tree) makeDir(made *newDirs, f directory, name, path string, mode fs.Fi
 		return err
 	}
 	defer closeFD(dir)
+	if err := t.record(&dirEntry{path: path}, change{}); err != nil {
+		return err
+	}
 	tmp, err := t.tempDir(f)
 	if err != nil {
 		return err
@@ -252,6 +298,9 @@ func (t *Tree) symlink(text, path string) (bool, error) {
 		return false, err
 	}
 	defer closeFD(dir)
+	if err := t.record(p, change{}); err != nil {
+		return false, err
+	}
 	tmp, err := t.tempLink(p.dir, text)
 	if err != nil {
 		return false, err
@@ -278,6 +327,9 @@ func (t *Tree) chattr(path string, a Attr) (bool, error) {
 		return false, err
 	}
 	defer f.close()
+	if err := t.recordMetadata(path, a.Last); err != nil {
+		return false, err
+	}
 	return m.apply(f)
 }
 

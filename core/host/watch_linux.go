@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -60,15 +61,18 @@ func (v *View) watch(fd int, path string) error {
 
 // report calls wake after events, until they are closed.
 func report(events *os.File, wake func()) {
-	quiet := time.AfterFunc(time.Hour, wake)
-	quiet.Stop()
-	defer quiet.Stop()
+	var pending atomic.Bool
 	buf := make([]byte, 4096)
 	for {
 		if _, err := events.Read(buf); err != nil {
 			return
 		}
-		quiet.Reset(debounceInterval)
+		if !pending.Swap(true) { // later events do not postpone the call
+			time.AfterFunc(debounceInterval, func() {
+				pending.Store(false)
+				wake()
+			})
+		}
 	}
 }
 

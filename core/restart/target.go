@@ -160,6 +160,7 @@ func (t *target) withJournal(r drift.Report, steps []drift.Step, before Record, 
 	save := drift.Step{
 		Field:        field,
 		Text:         "record that " + needed,
+		Internal:     true,
 		Writes:       []drift.Path{{Field}},
 		AllowUnknown: true,
 		Do: func(ctx context.Context) (bool, error) {
@@ -182,8 +183,9 @@ func (t *target) withJournal(r drift.Report, steps []drift.Step, before Record, 
 		ensure = append(ensure, tracked(s, field, &made, restore))
 	}
 	settle := drift.Step{
-		Field: field,
-		Text:  "record what must be restarted",
+		Field:    field,
+		Text:     "record what must be restarted",
+		Internal: true,
 		Do: func(ctx context.Context) (bool, error) {
 			same, err := made && !save.AllowUnknown && t.hadNoEffect(ctx, r), ctx.Err()
 			if err != nil {

@@ -7,10 +7,12 @@ resources:
   - crd/keel.tlspu.io_kataconfigs.yaml
   - crd/keel.tlspu.io_nodeconfigs.yaml
   - crd/keel.tlspu.io_nodestates.yaml
+  - crd/keel.tlspu.io_rolloutpolicies.yaml
   - namespace.yaml
   - node-agent-quota.yaml
   - node-agent-rbac.yaml
   - node-agent-policy.yaml
+  - rollout-warning.yaml
   - node-agent-flow.yaml
   - node-agent.yaml
   - controller

@@ -147,6 +147,9 @@ spec:
     - name: may-not-update-nodeconfigs
       expression: >-
         !authorizer.group('keel.tlspu.io').resource('nodeconfigs').check('update').allowed()
+    - name: may-not-grant
+      expression: >-
+        !authorizer.group('keel.tlspu.io').resource('nodestates').check('grant').allowed()
   variables:
     - name: node
       expression: >-
@@ -166,6 +169,15 @@ spec:
       reason: Forbidden
       messageExpression: >-
         'this token is bound to node "' + variables.node + '" and may write the NodeState of no other node'
+    - expression: >-
+        dyn(object).?spec.?grant == (oldObject == null ? optional.none() : dyn(oldObject).?spec.?grant)
+      reason: Forbidden
+      message: 'spec.grant: only the controller grants a node its turn'
+    - expression: >-
+        dyn(object).?status.?acceptedGrantID.orValue(0) in
+        [dyn(object).?spec.?grant.?id.orValue(0), oldObject == null ? 0 : dyn(oldObject).?status.?acceptedGrantID.orValue(0)]
+      reason: Forbidden
+      message: 'status.acceptedGrantID: must be the ID of spec.grant'
     - expression: >-
         variables.owners == variables.oldMeta.?ownerReferences.orValue([])
         || variables.owners.size() <= 1
@@ -189,4 +201,38 @@ metadata:
   name: keel-nodestate
 spec:
   policyName: keel-nodestate
+  validationActions: [Deny]
+---
+# The controller has the verb "grant" on nodestates, and may change only their spec.
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
+  name: keel-nodestate-grant
+spec:
+  failurePolicy: Fail
+  matchConstraints:
+    resourceRules:
+      - apiGroups: [keel.tlspu.io]
+        apiVersions: ["*"]
+        resources: [nodestates, nodestates/status]
+        operations: [CREATE, UPDATE]
+        scope: "*"
+  matchConditions:
+    - name: may-grant-but-not-update-nodeconfigs
+      expression: >-
+        authorizer.group('keel.tlspu.io').resource('nodestates').check('grant').allowed()
+        && !authorizer.group('keel.tlspu.io').resource('nodeconfigs').check('update').allowed()
+  validations:
+    - expression: >-
+        oldObject != null && dyn(object).?status == dyn(oldObject).?status
+        && ['ownerReferences', 'finalizers', 'labels', 'annotations'].all(f, dyn(object.metadata)[?f] == dyn(oldObject.metadata)[?f])
+      reason: Forbidden
+      message: 'the controller may change only the spec of a NodeState'
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  name: keel-nodestate-grant
+spec:
+  policyName: keel-nodestate-grant
   validationActions: [Deny]

@@ -19,8 +19,7 @@ rules:
   - apiGroups: [keel.tlspu.io]
     resources: [nodeconfigs/status]
     verbs: [patch]
-  # The status with --status=node. The agent never deletes a NodeState: the Node owns
-  # it.
+  # For rollouts and --status=node. The agent never deletes a NodeState: the Node owns it.
   - apiGroups: [keel.tlspu.io]
     resources: [nodestates]
     verbs: [get, list, watch, create, patch]
@@ -97,6 +96,31 @@ roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
   name: keel-node-agent-events
+subjects:
+  - kind: ServiceAccount
+    name: keel-node-agent
+    namespace: keel-system
+---
+# During an update, the agent checks that the kubelet renews its Lease.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: keel-node-agent-leases
+  namespace: kube-node-lease
+rules:
+  - apiGroups: [coordination.k8s.io]
+    resources: [leases]
+    verbs: [get]
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: keel-node-agent-leases
+  namespace: kube-node-lease
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: Role
+  name: keel-node-agent-leases
 subjects:
   - kind: ServiceAccount
     name: keel-node-agent

@@ -12,7 +12,9 @@ import (
 	"github.com/tlspu/keel/backends/kubernetes/controller"
 	"github.com/tlspu/keel/backends/kubernetes/kataagent"
 	"github.com/tlspu/keel/backends/kubernetes/nodeagent"
+	"github.com/tlspu/keel/backends/kubernetes/nodeagent/rollback"
 	"github.com/tlspu/keel/backends/kubernetes/nodeconfig"
+	"github.com/tlspu/keel/backends/kubernetes/rollout/rolloutcmd"
 	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/plugins/dns"
@@ -45,8 +47,9 @@ func backends() *plugin.Registry[plugin.Backend] {
 	})
 	r.Register("kubernetes", plugin.Backend{
 		Name: "kubernetes", Summary: "manage the hosts below the nodes of a cluster",
-		Kinds:    []plugin.Kind{nodeconfig.Kind(), controller.Kind()},
-		Commands: []plugin.Command{nodeagent.Command(), kataagent.Command(), controller.Command(), nodeconfig.FactsCommand(), nodeconfig.RestartsCommand(), nodeconfig.DropCommand()},
+		Kinds: []plugin.Kind{nodeconfig.Kind(), controller.Kind()},
+		Commands: append(rolloutcmd.Commands(),
+			nodeagent.Command(), rollback.Command(), kataagent.Command(), controller.Command(), nodeconfig.FactsCommand(), nodeconfig.RestartsCommand(), nodeconfig.DropCommand()),
 	})
 	return r
 }

@@ -328,3 +328,6 @@ func (w desired) makeDirectory(c handler.Call) (changed bool, err error) {
 	fixed, err := c.Tree.Chattr(w.path, a)
 	return changed || fixed, err
 }
+
+// Reversible returns true.
+func (Directory) Reversible(map[string]string, drift.Report) bool { return true }

@@ -20,7 +20,7 @@ const (
 
 // Handler manages one file. It runs only the command in validate, and keeps no state
 // between calls.
-type Handler struct{}
+type Handler struct{ handler.AlwaysReversible }
 
 // New returns the handler.
 func New() Handler { return Handler{} }

@@ -14,7 +14,7 @@ import (
 )
 
 // Link is the handler for symlinks.
-type Link struct{}
+type Link struct{ handler.AlwaysReversible }
 
 // Name returns "link".
 func (Link) Name() string { return "link" }

@@ -160,3 +160,6 @@ func (p filePart) observe(files *host.View) (declared, observed drift.State) {
 	l.leftovers()
 	return l.declared, l.observed
 }
+
+// Reversible returns true.
+func (partHandler) Reversible(map[string]string, drift.Report) bool { return true }

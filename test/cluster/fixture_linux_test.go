@@ -32,7 +32,7 @@ const (
 // fixture is a two-node cluster and an operator's working directory with a checkout in it.
 type fixture struct {
 	*kubetest.Cluster
-	dir, kubeconfig string
+	dir, kubeconfig, keel string
 }
 
 // install starts a cluster and installs Keel as the quick start describes. Importing the
@@ -47,7 +47,7 @@ func installOn(t *testing.T, nodes int) *fixture {
 	parts.Need(t, "root", "node-root", "kubelet")
 	trackInputs(t)
 	archive := machine.KeelArchive(t)
-	f := &fixture{Cluster: kubetest.StartCluster(t, nodes), dir: t.TempDir()}
+	f := &fixture{Cluster: kubetest.StartCluster(t, nodes), dir: t.TempDir(), keel: parts.Keel(t)}
 	f.kubeconfig = f.Kubeconfig(t, f.Admin())
 	for _, n := range f.Nodes {
 		n.LoadImage(t, archive, image+":v1")
@@ -125,7 +125,7 @@ func (f *fixture) shell(ctx context.Context, script string) (string, error) {
 	// timeout(1) kills the whole process group.
 	cmd := exec.CommandContext(ctx, "timeout", "4m", "sh", "-euc", script)
 	cmd.Dir = f.dir
-	cmd.Env = []string{"PATH=" + filepath.Dir(parts.Path("kubectl")) + ":" + os.Getenv("PATH"), "KUBECONFIG=" + f.kubeconfig, "HOME=" + f.dir}
+	cmd.Env = []string{"PATH=" + f.keel + ":" + filepath.Dir(parts.Path("kubectl")) + ":" + os.Getenv("PATH"), "KUBECONFIG=" + f.kubeconfig, "HOME=" + f.dir}
 	out, err := cmd.CombinedOutput()
 	return string(out), err
 }

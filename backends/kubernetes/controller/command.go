@@ -29,8 +29,8 @@ func Command() plugin.Command {
 		Name: "controlplane", DefaultBackend: "jail",
 		Summary: "run the cluster control plane",
 		Long: `Run the cluster control plane. It delivers Kata Containers configuration to the Nodes
-selected by KataConfigs and 5-Spot ScheduledMachines, and aggregates the per-node results
-of each NodeConfig into its status.
+selected by KataConfigs and 5-Spot ScheduledMachines, coordinates the rollouts of
+NodeConfigs, and aggregates their per-node results into their status.
 
 Replicas use leader election. A replica that loses its Lease exits.`,
 		Example:  "  keel controlplane --backend kubernetes --kubeconfig admin.conf",
@@ -68,6 +68,7 @@ func run(ctx context.Context, env plugin.Env, s settings) error {
 	if err != nil {
 		return err
 	}
+	metrics.Registry.MustRegister(newRolloutCollector(ctx, mgr))
 	env.Log.Info("starting manager", "health-addr", s.HealthAddr, "metrics-addr", s.MetricsAddr)
 	return mgr.Start(ctx)
 }

@@ -27,6 +27,7 @@ const (
 	reasonConflict           = "Conflict"
 	reasonWriteFailed        = kata.WriteFailed
 	reasonRestartFailed      = kata.RestartFailed
+	reasonRolloutHalted      = "RolloutHalted"
 	reasonNodeDown           = "NodeDown"
 	reasonTearDownIncomplete = "TearDownIncomplete"
 	reasonClusterUnreachable = "ClusterUnreachable"

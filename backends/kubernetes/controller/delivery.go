@@ -2,6 +2,7 @@ package controller
 
 import (
 	"github.com/tlspu/keel/api/kata"
+	"github.com/tlspu/keel/api/v1alpha1"
 )
 
 // claim is an owner's request to deliver a source to a Node.
@@ -14,6 +15,8 @@ type claim struct {
 	// exclusive claims overwrite a reference that has no owner. 5-Spot's own controller
 	// writes such references for the same ScheduledMachines.
 	exclusive bool
+	// rollout is set if new content needs an approval for each Node.
+	rollout *v1alpha1.KataRolloutStatus
 }
 
 // refAnnotation returns the reference annotation for a Node. An equivalent value is kept
@@ -28,11 +31,13 @@ func (c *claim) refAnnotation(n *nodeInfo) string {
 	return value
 }
 
-// assignment is the label and the two annotations that the controller manages on a Node.
+// assignment is the label and the annotations that the controller manages on a Node.
 // Empty values are absent.
-type assignment struct{ label, ref, owner string }
+type assignment struct{ label, ref, owner, approved string }
 
-func (n *nodeInfo) assignment() assignment { return assignment{n.labels[kata.Label], n.ref, n.owner} }
+func (n *nodeInfo) assignment() assignment {
+	return assignment{n.labels[kata.Label], n.ref, n.owner, n.approved}
+}
 
 // desiredAssignment returns the assignment that a Node should have. c is the oldest claim on
 // the Node, or nil. Nodes owned from outside scope are never changed.
@@ -58,8 +63,11 @@ func desiredAssignment(n *nodeInfo, c *claim, scope ownerScope) assignment {
 }
 
 func assign(n *nodeInfo, c *claim) assignment {
-	if !n.ready || conflict(n, c) != "" {
-		return n.assignment()
+	if a := n.assignment(); !n.ready || conflict(n, c) != "" {
+		if n.ownership().ownerRef == c.owner && n.ref != "" {
+			a.approved = c.approval(n) // a fix must reach the Node that the last content took down
+		}
+		return a
 	}
 	current, next := n.ownership(), ownership{ownerRef: c.owner}
 	ref, digest := c.refAnnotation(n), refDigest(c.ref.String())
@@ -67,13 +75,14 @@ func assign(n *nodeInfo, c *claim) assignment {
 	if current.ownerRef == c.owner && (overwrites || current.Restored == digest) {
 		next.Restored = digest
 	}
-	return assignment{kata.Enabled, ref, next.encode()}
+	return assignment{kata.Enabled, ref, next.encode(), c.approval(n)}
 }
 
 // release removes the reference but keeps the label, because the label keeps the agent's pod
 // running. The agent removes it after teardown, and then the owner annotation is dropped.
 func release(n *nodeInfo) assignment {
 	a, current := n.assignment(), n.ownership()
+	a.approved = ""
 	if n.owner == "" || n.ref != "" && current.Restored != "" && current.Restored != refDigest(n.ref) {
 		a.owner = "" // any reference belongs to another program
 		return a
@@ -129,6 +138,8 @@ func deliveryState(n *nodeInfo, c, oldest *claim, timedOut bool) (reason, messag
 		return reasonPending, "the Node is not labelled yet"
 	case !c.source.available():
 		return reasonPending, "the source is unavailable"
+	case c.rollout != nil && n.approved != c.source.hash && n.applied != c.source.hash:
+		return reasonPending, "waiting for its turn; spec.rollout.maxUnavailable counts updating and NotReady nodes"
 	}
 	switch r, err := kata.ParseRestarted(n.restarted); {
 	case n.applied != c.source.hash && timedOut:

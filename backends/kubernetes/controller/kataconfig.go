@@ -32,6 +32,9 @@ func newKataClaim(kc *v1alpha1.KataConfig) *kataClaim {
 	if selector, err := metav1.LabelSelectorAsSelector(&kc.Spec.NodeSelector); err == nil {
 		c.selector = selector
 	}
+	if kc.Spec.Rollout != nil {
+		c.rollout = cmp.Or(kc.Status.Rollout, &v1alpha1.KataRolloutStatus{})
+	}
 	source := meta.FindStatusCondition(kc.Status.Conditions, v1alpha1.SourceReadyCondition)
 	if source != nil && source.ObservedGeneration == kc.Generation && controllerutil.ContainsFinalizer(kc, kataFinalizer) {
 		c.source = sourceStatus{source.Reason, source.Message, kc.Status.ContentHash}
@@ -108,6 +111,9 @@ func summarizeDelivery(c *kataClaim, all kataClaims, nodes map[string]*nodeInfo,
 	}
 	if counts.Matched == 0 {
 		return kataSummary{counts, reasonNoNodes, "spec.nodeSelector matches no node"}
+	}
+	if c.rollout != nil && c.rollout.Failure != nil && counts.Ready < counts.Matched {
+		return kataSummary{counts, reasonRolloutHalted, c.rollout.Failure.Node + ": " + c.rollout.Failure.Message}
 	}
 	for _, reason := range []string{reasonNodeDown, reasonConflict, reasonWriteFailed, reasonRestartFailed, reasonPending} {
 		if example := examples[reason]; example != "" {

@@ -101,9 +101,9 @@ func (r *KataConfigReconciler) reconcileNormal(ctx context.Context, kc *v1alpha1
 	meta.SetStatusCondition(&kc.Status.Conditions, newKataCondition(kc, v1alpha1.SourceReadyCondition, source.reason, source.message))
 
 	timers.progress.prune(nodes)
-	return r.patchStatus(ctx, kc, base, summarizeDelivery(newKataClaim(kc), claims, nodes, func(n *nodeInfo) bool {
-		return timers.progress.idleTime(n, source.hash, r.Now()) > r.AgentTimeout
-	}))
+	timedOut := func(n *nodeInfo) bool { return timers.progress.idleTime(n, source.hash, r.Now()) > r.AgentTimeout }
+	kc.Status.Rollout = advanceKataRollout(kc, claims, nodes, timedOut, r.Now())
+	return r.patchStatus(ctx, kc, base, summarizeDelivery(newKataClaim(kc), claims, nodes, timedOut))
 }
 
 // reconcileDelete removes the finalizer once all Nodes are torn down or the timeout expires.
@@ -145,7 +145,7 @@ func (r *KataConfigReconciler) patchStatus(ctx context.Context, kc, base *v1alph
 	ready := newKataCondition(kc, v1alpha1.KataConfigReady, s.reason, s.message)
 	meta.SetStatusCondition(&kc.Status.Conditions, ready)
 	// A missing source is not stalled: GitOps tools may create it after the KataConfig.
-	setReadiness(&kc.Status.Conditions, ready, s.counts.Failed > 0 || s.reason == reasonInvalidReference || s.reason == reasonInvalidContent)
+	setReadiness(&kc.Status.Conditions, ready, s.counts.Failed > 0 || s.reason == reasonRolloutHalted || s.reason == reasonInvalidReference || s.reason == reasonInvalidContent)
 	for state, count := range map[string]int32{"ready": s.counts.Ready, "failed": s.counts.Failed, "pending": s.counts.Pending} {
 		r.NodesGauge.WithLabelValues(kc.Name, state).Set(float64(count))
 	}

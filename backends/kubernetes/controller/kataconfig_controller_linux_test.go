@@ -49,7 +49,7 @@ func TestKataConfig(t *testing.T) {
 
 	// The source vanishes. On one Node the agent notices first, on the other the
 	// controller: both end in the same state.
-	released := assignment{kata.Enabled, "", releasedBy("kata")}
+	released := assignment{kata.Enabled, "", releasedBy("kata"), ""}
 	e.do(http.MethodDelete, sources+"/dropin", nil, nil)
 	e.simulateAgent("kata-1")
 	for _, name := range []string{"kata-1", "kata-2"} {
@@ -157,7 +157,7 @@ func TestKataConfig_deletedWithoutAgents(t *testing.T) {
 	e.do(http.MethodDelete, kataConfigPath+"/silent", nil, nil)
 	e.awaitDeleted("silent")
 	kubetest.Await(t, "an Event names the Node", func() bool { return e.hasEvent("default", "silent", "TearDownIncomplete", "node silent") })
-	e.awaitAssignment("silent", assignment{kata.Enabled, "", releasedBy("silent")}) // its agent tears down later
+	e.awaitAssignment("silent", assignment{kata.Enabled, "", releasedBy("silent"), ""}) // its agent tears down later
 }
 
 // Ready, Reconciling and Stalled track new content and new Nodes, although neither changes

@@ -14,6 +14,7 @@ import (
 	"k8s.io/apimachinery/pkg/api/meta"
 	"k8s.io/apimachinery/pkg/runtime"
 	utilruntime "k8s.io/apimachinery/pkg/util/runtime"
+	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/util/workqueue"
 	ctrl "sigs.k8s.io/controller-runtime"
@@ -64,11 +65,16 @@ func newManager(config *rest.Config, options ctrl.Options, timing Timing, kataNo
 	if err != nil {
 		return nil, fmt.Errorf("create manager: %w", err)
 	}
+	clientset, err := kubernetes.NewForConfigAndClient(config, mgr.GetHTTPClient())
+	if err != nil {
+		return nil, fmt.Errorf("create clientset: %w", err)
+	}
 	c, apiReader, recorder := mgr.GetClient(), mgr.GetAPIReader(), mgr.GetEventRecorder(component)
 	if err := errors.Join(
 		(&KataConfigReconciler{Client: c, APIReader: apiReader, Recorder: recorder, Timing: timing, NodesGauge: kataNodes}).SetupWithManager(mgr),
 		(&NodeReconciler{Client: c, APIReader: apiReader}).SetupWithManager(mgr),
 		(&NodeConfigReconciler{Client: c, APIReader: apiReader, Timing: timing}).SetupWithManager(mgr),
+		(&RolloutReconciler{Client: c, APIReader: apiReader, Clientset: clientset, Recorder: recorder, Timing: timing}).SetupWithManager(mgr),
 		(&ScheduledMachineReconciler{APIReader: apiReader, Recorder: recorder, Timing: timing}).SetupWithManager(mgr),
 		mgr.AddHealthzCheck("ping", healthz.Ping),
 		// Detects an unreachable API server, missing CRDs and missing RBAC, on standby replicas too.

@@ -105,7 +105,7 @@ func TestManager_objectsDeletedDuringWatchOutage(t *testing.T) {
 	e.do(http.MethodPatch, kataConfigPath+"/loses-config", object{"metadata": object{"finalizers": nil}}, nil)
 	close(recovered)
 	e.awaitCondition("loses-node", reasonNoNodes)
-	e.awaitAssignment("loses-config", assignment{kata.Enabled, "", releasedBy("loses-config")})
+	e.awaitAssignment("loses-config", assignment{kata.Enabled, "", releasedBy("loses-config"), ""})
 }
 
 // Each case changes an object while the controller's patch is in flight, as happens when a

@@ -1,9 +1,16 @@
 package controller
 
 import (
+	"context"
 	goruntime "runtime"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+	ctrl "sigs.k8s.io/controller-runtime"
+	"sigs.k8s.io/controller-runtime/pkg/client"
+
+	"github.com/tlspu/keel/api/v1alpha1"
+	"github.com/tlspu/keel/backends/kubernetes/rollout"
 )
 
 func newBuildInfo(version string) prometheus.Collector {
@@ -19,4 +26,29 @@ func newKataNodesGauge() *prometheus.GaugeVec {
 		Name: "keel_kataconfig_nodes",
 		Help: "Number of nodes selected by a KataConfig, by state (ready, failed, pending).",
 	}, []string{"kataconfig", "state"})
+}
+
+// newRolloutCollector exports the unfinished rollouts from the leader's cache.
+func newRolloutCollector(ctx context.Context, mgr ctrl.Manager) prometheus.Collector {
+	desc := prometheus.NewDesc("keel_rollout_start_time_seconds",
+		"When nodes began to wait for a revision, by the state of its rollout. Absent once all nodes have it.", []string{"nodeconfig", "state"}, nil)
+	return prometheus.CollectorFunc(func(metrics chan<- prometheus.Metric) {
+		select {
+		case <-mgr.Elected():
+		default:
+			return
+		}
+		ctx, cancel := context.WithTimeout(ctx, time.Second)
+		defer cancel()
+		var policy v1alpha1.RolloutPolicy
+		var configs v1alpha1.NodeConfigList
+		if c := mgr.GetClient(); c.Get(ctx, client.ObjectKey{Name: v1alpha1.RolloutPolicyName}, &policy) != nil || c.List(ctx, &configs, client.UnsafeDisableDeepCopy) != nil {
+			return
+		}
+		for _, nc := range configs.Items {
+			if p := rollout.Progress(&policy, &nc); p != nil {
+				metrics <- prometheus.MustNewConstMetric(desc, prometheus.GaugeValue, float64(p.StartTime.Unix()), nc.Name, string(p.State))
+			}
+		}
+	})
 }

@@ -34,7 +34,7 @@ type nodeInfo struct {
 }
 
 // kataAnnotations are the raw values of the annotations defined in package kata.
-type kataAnnotations struct{ ref, owner, applied, restarted, failure, boot string }
+type kataAnnotations struct{ ref, owner, approved, applied, restarted, failure, boot string }
 
 func newNodeInfo(n *corev1.Node) *nodeInfo {
 	return &nodeInfo{
@@ -46,6 +46,7 @@ func newNodeInfo(n *corev1.Node) *nodeInfo {
 		kataAnnotations: kataAnnotations{
 			ref:       n.Annotations[kata.RefAnnotation],
 			owner:     n.Annotations[kata.OwnerAnnotation],
+			approved:  n.Annotations[kata.ApprovedAnnotation],
 			applied:   n.Annotations[kata.AppliedAnnotation],
 			restarted: n.Annotations[kata.RestartedAnnotation],
 			failure:   n.Annotations[kata.FailureAnnotation],
@@ -109,7 +110,7 @@ func patchAssignment(ctx context.Context, c client.Writer, n *nodeInfo, desired 
 	patch, err := json.Marshal(map[string]any{"metadata": map[string]any{
 		"resourceVersion": n.resourceVersion,
 		"labels":          map[string]*string{kata.Label: orNull(desired.label)},
-		"annotations":     map[string]*string{kata.RefAnnotation: orNull(desired.ref), kata.OwnerAnnotation: orNull(desired.owner)},
+		"annotations":     map[string]*string{kata.RefAnnotation: orNull(desired.ref), kata.OwnerAnnotation: orNull(desired.owner), kata.ApprovedAnnotation: orNull(desired.approved)},
 	}})
 	if err != nil {
 		return err

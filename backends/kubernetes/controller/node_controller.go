@@ -2,6 +2,7 @@ package controller
 
 import (
 	"context"
+	"reflect"
 
 	corev1 "k8s.io/api/core/v1"
 	ctrl "sigs.k8s.io/controller-runtime"
@@ -38,7 +39,7 @@ func (r *NodeReconciler) Reconcile(ctx context.Context, req ctrl.Request) (ctrl.
 
 	// Changing a reference restarts k0s, and the lock on the Node does not cover the
 	// KataConfigs. Confirm the decision without the cache.
-	if desired.ref != n.ref {
+	if desired.ref != n.ref || desired.approved != n.approved {
 		if claims, err = listKataClaims(ctx, r.APIReader); err != nil {
 			return ctrl.Result{}, err
 		}
@@ -52,7 +53,7 @@ func (r *NodeReconciler) SetupWithManager(mgr ctrl.Manager) error {
 	const workers = 4
 	claimChanged := predicate.Funcs{UpdateFunc: func(e event.UpdateEvent) bool {
 		before, after := e.ObjectOld.(*v1alpha1.KataConfig), e.ObjectNew.(*v1alpha1.KataConfig)
-		return before.UID != after.UID || before.Generation != after.Generation || newKataClaim(before).claim != newKataClaim(after).claim
+		return before.UID != after.UID || before.Generation != after.Generation || !reflect.DeepEqual(newKataClaim(before).claim, newKataClaim(after).claim)
 	}}
 	return ctrl.NewControllerManagedBy(mgr).
 		For(&corev1.Node{}, nodeChanged()).

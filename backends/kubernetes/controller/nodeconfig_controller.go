@@ -16,6 +16,7 @@ import (
 
 	"github.com/tlspu/keel/api/v1alpha1"
 	"github.com/tlspu/keel/backends/kubernetes/internal/kubeclient"
+	"github.com/tlspu/keel/backends/kubernetes/rollout"
 )
 
 // NodeConfigReconciler aggregates the per-node results of a NodeConfig into counts and
@@ -57,13 +58,17 @@ func (r *NodeConfigReconciler) Reconcile(ctx context.Context, req ctrl.Request) 
 	if err != nil {
 		return ctrl.Result{}, err
 	}
+	var policy v1alpha1.RolloutPolicy
+	if err := r.Get(ctx, client.ObjectKey{Name: v1alpha1.RolloutPolicyName}, &policy, client.UnsafeDisableDeepCopy); client.IgnoreNotFound(err) != nil {
+		return ctrl.Result{}, err
+	}
 	r.throttles[nc.Name] = newStatusThrottle(nc, len(nodes), r.Now())
 
 	// A conflict must not delay the summary. The write that caused it triggers another reconcile.
 	if err := r.pruneResults(ctx, nc.DeepCopy(), stale); err != nil && !apierrors.IsConflict(err) {
 		return ctrl.Result{}, client.IgnoreNotFound(err)
 	}
-	return requeueOnConflict(r.patchSummary(ctx, nc, summarize(nc, nodes, states, r.Now())))
+	return requeueOnConflict(r.patchSummary(ctx, nc, summarize(nc, nodes, states, rollout.Progress(&policy, nc), r.Now())))
 }
 
 // cacheIsCurrent confirms that those of the named Nodes that the cache lacks do not exist.
@@ -152,6 +157,7 @@ func (r *NodeConfigReconciler) SetupWithManager(mgr ctrl.Manager) error {
 		For(&v1alpha1.NodeConfig{}).
 		Watches(&corev1.Node{}, all, nodeChanged()).
 		Watches(&v1alpha1.NodeState{}, all).
+		Watches(&v1alpha1.RolloutPolicy{}, all).
 		WithOptions(controllerOptions(1)).
 		Complete(r)
 }

@@ -8,10 +8,10 @@ import (
 
 	"k8s.io/apimachinery/pkg/api/meta"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/tlspu/keel/api/v1alpha1"
+	"github.com/tlspu/keel/backends/kubernetes/rollout"
 )
 
 // maxClockSkew is the tolerated difference between a node's clock and the API server's.
@@ -69,10 +69,7 @@ type nodeResult struct {
 
 // selectedResults returns the nodes that nc selects, sorted by name.
 func selectedResults(nc *v1alpha1.NodeConfig, nodes map[string]*nodeInfo, states map[string]*nodeState) (selected []nodeResult) {
-	selector := labels.Everything() // an invalid selector is reported by every node
-	if s, err := metav1.LabelSelectorAsSelector(nc.Spec.NodeSelector); err == nil && nc.Spec.NodeSelector != nil {
-		selector = s
-	}
+	selector := rollout.Selector(nc)
 	for _, name := range slices.Sorted(maps.Keys(nodes)) {
 		r := nodeResult{name: name, node: nodes[name]}
 		if !selector.Matches(r.node.labels) {
@@ -108,6 +105,8 @@ func (r nodeResult) classify(digest string) (reason v1alpha1.Reason, detail stri
 		return reasonPending, "no result since the node booted"
 	case r.Reason == v1alpha1.ReasonRebootRequired:
 		return r.Reason, r.Message
+	case r.Reason == v1alpha1.ReasonWaiting:
+		return reasonPending, r.Message
 	case r.LastResult != v1alpha1.Success:
 		return v1alpha1.ReasonFailed, r.Message
 	case r.Reason == v1alpha1.ReasonOutdated || r.TriggerDigest != digest:
@@ -121,7 +120,8 @@ func (r nodeResult) classify(digest string) (reason v1alpha1.Reason, detail stri
 }
 
 // summarize computes the counts and conditions of a NodeConfig. nodes must hold all Nodes.
-func summarize(nc *v1alpha1.NodeConfig, nodes map[string]*nodeInfo, states map[string]*nodeState, now time.Time) summary {
+// progress is its unfinished rollout, if any.
+func summarize(nc *v1alpha1.NodeConfig, nodes map[string]*nodeInfo, states map[string]*nodeState, progress *v1alpha1.RolloutProgress, now time.Time) summary {
 	results := selectedResults(nc, nodes, states)
 	digest, counts := newestDigest(results), new(v1alpha1.NodeCounts)
 	examples := map[v1alpha1.Reason]string{} // the first node for each reason
@@ -147,13 +147,21 @@ func summarize(nc *v1alpha1.NodeConfig, nodes map[string]*nodeInfo, states map[s
 	blockedBy := func(reason v1alpha1.Reason, n int32, state string) {
 		ready.Reason, ready.Message = string(reason), fmt.Sprintf("%d of %d nodes %s, such as %s", n, counts.Matched, state, examples[reason])
 	}
+	halted := progress != nil && progress.State == v1alpha1.RolloutHalted
 	switch {
 	case counts.Matched == 0:
 		ready.Status, ready.Reason, ready.Message = metav1.ConditionTrue, reasonNoNodes, "spec.nodeSelector matches no node"
+	case halted:
+		ready.Reason, ready.Message = reasonRolloutHalted, progress.Message
+	case counts.Failed > 0 && nc.Spec.Mode == v1alpha1.ModeAudit:
+		blockedBy(v1alpha1.ReasonFailed, counts.Failed, "failed the audit")
 	case counts.Failed > 0:
 		blockedBy(v1alpha1.ReasonFailed, counts.Failed, "failed")
 	case nc.Spec.Suspend:
 		ready.Reason, ready.Message = string(v1alpha1.ReasonSuspended), "spec.suspend is true"
+	case progress != nil && progress.State != v1alpha1.RolloutFinished:
+		ready.Reason = "Rollout" + string(progress.State)
+		ready.Message = fmt.Sprintf("%d of %d nodes are updated; %s", counts.Ready, counts.Matched, progress.Message)
 	case counts.Pending > counts.RebootRequired:
 		blockedBy(reasonPending, counts.Pending, "are pending")
 	case counts.RebootRequired > 0:
@@ -163,7 +171,7 @@ func summarize(nc *v1alpha1.NodeConfig, nodes map[string]*nodeInfo, states map[s
 		ready.Message = fmt.Sprintf("all %d nodes have applied generation %d", counts.Matched, nc.Generation)
 	}
 	s := summary{max(nc.Generation, nc.Status.ObservedGeneration), counts, slices.Clone(nc.Status.Conditions)}
-	setReadiness(&s.Conditions, ready, counts.Failed > 0)
+	setReadiness(&s.Conditions, ready, halted || counts.Failed > 0)
 	meta.RemoveStatusCondition(&s.Conditions, "Progressing") // written by earlier versions
 	if nc.Spec.Suspend {
 		meta.RemoveStatusCondition(&s.Conditions, v1alpha1.ReconcilingCondition)

@@ -122,7 +122,7 @@ func TestSummarize(t *testing.T) {
 			if tt.edit != nil {
 				tt.edit(nc, all)
 			}
-			s := summarize(nc, all, tt.states, noon)
+			s := summarize(nc, all, tt.states, nil, noon)
 			if diff := cmp.Diff(&tt.counts, s.Counts); diff != "" {
 				t.Errorf("counts, -want +got:\n%s", diff)
 			}
@@ -149,13 +149,13 @@ func TestSummarize(t *testing.T) {
 // An unchanged summary keeps its transition times, so it causes no write.
 func TestSummarize_onlyOnChange(t *testing.T) {
 	nc, nodes := web(results{"a": resultAt(0, nil)})
-	first := summarize(nc, nodes, nil, noon)
+	first := summarize(nc, nodes, nil, nil, noon)
 	nc.Status.Conditions = first.Conditions
-	if again := summarize(nc, nodes, nil, noon.Add(time.Hour)); !cmp.Equal(again, first) {
+	if again := summarize(nc, nodes, nil, nil, noon.Add(time.Hour)); !cmp.Equal(again, first) {
 		t.Errorf("summary changed (-first +second):\n%s", cmp.Diff(first, again))
 	}
 	nc.Generation++
-	if edited := summarize(nc, nodes, nil, noon.Add(time.Hour)).Conditions[0]; !edited.LastTransitionTime.Time.Equal(noon) || edited.ObservedGeneration != 4 {
+	if edited := summarize(nc, nodes, nil, nil, noon.Add(time.Hour)).Conditions[0]; !edited.LastTransitionTime.Time.Equal(noon) || edited.ObservedGeneration != 4 {
 		t.Errorf("after an edit: %+v", edited)
 	}
 }

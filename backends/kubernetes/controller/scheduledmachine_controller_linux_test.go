@@ -94,7 +94,7 @@ func TestScheduledMachines(t *testing.T) {
 	}, nil)
 	machineAssignment := func(name string) assignment {
 		ref := kata.Ref{Namespace: "default", Kind: "ConfigMap", Name: "dropin", Key: kata.DefaultKey, RestartService: kata.DefaultService}
-		return assignment{kata.Enabled, ref.String(), ownedByMachine(namespace, name)}
+		return assignment{kata.Enabled, ref.String(), ownedByMachine(namespace, name), ""}
 	}
 	edge.awaitAssignment("worker-1", machineAssignment("first"))
 	edge.simulateAgent("worker-1")
@@ -122,7 +122,7 @@ func TestScheduledMachines(t *testing.T) {
 	e.do(http.MethodDelete, machinePath(namespace)+"/first", nil, nil)
 	edge.awaitAssignment("worker-1", machineAssignment("second"))
 	e.do(http.MethodDelete, machinePath(namespace)+"/second", nil, nil)
-	edge.awaitAssignment("worker-1", assignment{kata.Enabled, "", strings.Replace(machineAssignment("second").owner, "}", `,"released":true}`, 1)})
+	edge.awaitAssignment("worker-1", assignment{kata.Enabled, "", strings.Replace(machineAssignment("second").owner, "}", `,"released":true}`, 1), ""})
 	edge.simulateAgent("worker-1")
 	edge.awaitAssignment("worker-1", assignment{})
 

@@ -263,5 +263,5 @@ func (e testEnv) awaitDeleted(name string) {
 // assigned is the assignment for a KataConfig with a source.
 func assigned(name, source string) assignment {
 	ref := kata.Ref{Namespace: kata.DefaultNamespace, Kind: "ConfigMap", Name: source, Key: kata.DefaultKey, RestartService: kata.DefaultService}
-	return assignment{kata.Enabled, ref.String(), ownedBy(name)}
+	return assignment{kata.Enabled, ref.String(), ownedBy(name), ""}
 }

@@ -78,7 +78,7 @@ func (c *cachedAPI) watchNode(ctx context.Context) {
 	})
 }
 
-// onNode caches the Node. Only a new reference or boot wakes the agent, because its own annotations
+// onNode caches the Node. Only a new reference, approval or boot wakes the agent, because its own annotations
 // must not cut short the backoff after a failed restart.
 func (c *cachedAPI) onNode(ctx context.Context, n *corev1.Node) {
 	c.mu.Lock()
@@ -95,6 +95,9 @@ func (c *cachedAPI) onNode(ctx context.Context, n *corev1.Node) {
 	c.cachedNode = after
 	switch {
 	case before == nil || after == nil || before.keys[kata.RefAnnotation] != after.keys[kata.RefAnnotation]:
+		c.watchSource(ctx)
+		c.wake()
+	case before.keys[kata.ApprovedAnnotation] != after.keys[kata.ApprovedAnnotation]:
 		c.watchSource(ctx)
 		c.wake()
 	case !maps.Equal(before.keys, after.keys) && c.cachedSource != nil && !c.cachedSource.watched:

@@ -21,7 +21,7 @@ func newNode(m metav1.ObjectMeta) node {
 	if value, ok := m.Labels[kata.Label]; ok {
 		n.keys[kata.Label] = value
 	}
-	for _, key := range []string{kata.RefAnnotation, kata.AppliedAnnotation, kata.RestartedAnnotation, kata.FailureAnnotation, kata.BootAnnotation} {
+	for _, key := range []string{kata.RefAnnotation, kata.ApprovedAnnotation, kata.AppliedAnnotation, kata.RestartedAnnotation, kata.FailureAnnotation, kata.BootAnnotation} {
 		if value, ok := m.Annotations[key]; ok {
 			n.keys[key] = value
 		}
@@ -33,7 +33,7 @@ func newNode(m metav1.ObjectMeta) node {
 func (n node) ownedKeys() []string {
 	keys := []string{}
 	for key := range n.keys {
-		if key != kata.RefAnnotation {
+		if key != kata.RefAnnotation && key != kata.ApprovedAnnotation {
 			keys = append(keys, key)
 		}
 	}

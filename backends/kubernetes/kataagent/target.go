@@ -94,6 +94,9 @@ func (t *target) Observe(ctx context.Context) (declared, observed drift.State, e
 			return nil, nil, err
 		}
 	}
+	if t.awaitingApproval() {
+		return drift.State{{Path: drift.Path{contentField}, Value: drift.Skip{Reason: "waiting for this node's turn in the rollout"}}}, nil, nil
+	}
 	if t.file, err = readFile(t.tree); err != nil {
 		return nil, nil, err
 	}
@@ -135,6 +138,12 @@ func (t *target) Observe(ctx context.Context) (declared, observed drift.State, e
 		}
 	}
 	return declared, observed, nil
+}
+
+// awaitingApproval reports whether a rollout holds the desired content back.
+func (t *target) awaitingApproval() bool {
+	approved, gated := t.node.keys[kata.ApprovedAnnotation]
+	return gated && t.desired.content != nil && approved != t.desired.hash()
 }
 
 // read reads the Node and the source.

@@ -5,7 +5,8 @@
 //	source.Source -> catalog -> scheduler -> runner -> reporter -> status.Store
 //
 // The catalog resolves NodeConfigs for this node, the scheduler decides when each one is
-// due, the runner applies it to the host, and the reporter publishes the outcome. Only
+// due, the runner applies it to the host, and the reporter publishes the outcome. For a
+// NodeConfig with a rollout, package update selects the revision that the runner gets. Only
 // backend.go knows whether the source is a directory or an API server.
 package nodeagent
 
@@ -17,6 +18,7 @@ import (
 	"time"
 
 	"github.com/tlspu/keel/backends/kubernetes/nodeagent/metrics"
+	"github.com/tlspu/keel/backends/kubernetes/nodeagent/update"
 	"github.com/tlspu/keel/backends/kubernetes/nodeconfig"
 	"github.com/tlspu/keel/core/daemon"
 	"github.com/tlspu/keel/core/drift"
@@ -46,6 +48,10 @@ type agent struct {
 	scheduler *scheduler
 	runner    *runner
 	reporter  *reporter
+	files     fileWatch
+
+	updates    *update.Manager // nil in a dry run
+	candidates []string        // NodeConfigs that may need an update
 }
 
 // newAgent validates the settings and opens the host and the backend.
@@ -76,6 +82,7 @@ func newAgent(ctx context.Context, env plugin.Env, s settings) (*agent, error) {
 		recheckAfter: a.runner.host.Verifier.RecoveryPeriod(),
 	}
 	a.reporter = newReporter(env, s, a.backend, a.metrics)
+	a.openUpdates()
 	return a, nil
 }
 
@@ -96,6 +103,8 @@ func (a *agent) run(ctx context.Context) error {
 // reconcile runs the loop until ctx is cancelled. A step in progress is completed.
 func (a *agent) reconcile(ctx context.Context) error {
 	a.env.Log.Info("agent started", "source", a.settings.Source, "root", a.env.Root, "dry-run", a.settings.DryRun)
+	a.files.enable(a.env.Log, func() { a.loop.Wake() })
+	defer a.files.watch.Close()
 	err := a.prepare(ctx).Run(ctx)
 	if ctx.Err() != nil {
 		a.env.Log.Info("agent stopped")
@@ -122,18 +131,31 @@ func (a *agent) prepare(ctx context.Context) *drift.Loop {
 	l.Schedule.Backoff = drift.Backoff{Min: time.Second, Max: 5 * time.Minute}
 	l.Refresh, l.Begin, l.Final, l.Now = a.refresh, a.beginPass, isFinal, a.env.Now
 	l.Poll, l.Wakeups, l.Deadline = pollInterval, a.backend.source.Notify(), runTimeout
-	l.Options = drift.Options{DryRun: a.settings.DryRun, Lock: a.runner.lock, Hook: a.runner.beforeStep}
+	l.Exclusive = a.advanceUpdates
+	l.Options = drift.Options{DryRun: a.settings.DryRun, Lock: a.runner.lock, Hook: a.onStep}
 	a.scheduler.target = func(id string) drift.Target { return a.startRun(ctx, id) }
 	l.Done = func(res drift.Result) { a.finishRun(ctx, res) }
 	return l
+}
+
+// onStep is the drift.Hook of all runs.
+func (a *agent) onStep(ctx context.Context, i int, step drift.Step, done *drift.Outcome) error {
+	if done != nil && done.Changed && !step.Deferred {
+		a.files.accept(&a.runner.host.Tree.View, a.runner.current)
+	}
+	return a.runner.beforeStep(ctx, i, step, done)
 }
 
 // refresh runs before each pass and between runs.
 func (a *agent) refresh(ctx context.Context) error {
 	a.heartbeat()
 	if a.runner.checkRoot(ctx) {
+		a.openUpdates()
 		a.catalog.hostChanged(a.runner.host)
 		a.scheduler.reset(a.env.Now())
+	}
+	for _, name := range a.files.changed(&a.runner.host.Tree.View, a.env.Now()) {
+		a.scheduler.edited(name, a.env.Now())
 	}
 	a.runner.changes.release()
 	return a.sync(ctx)
@@ -163,6 +185,9 @@ func (a *agent) sync(ctx context.Context) error {
 	}
 	for _, name := range changed {
 		a.scheduler.update(name, a.catalog.entries[name], now)
+		if c := a.catalog.entries[name].resolved; c != nil && c.Rollout != nil {
+			a.candidates = append(a.candidates, name)
+		}
 	}
 	a.scheduler.shortenDelays(now)
 	if !a.scheduler.started || len(changed)+len(deleted) > 0 {
@@ -189,6 +214,7 @@ func (a *agent) forget(id string) {
 	a.scheduler.remove(id)
 	a.runner.forget(id)
 	a.reporter.forget(id)
+	delete(a.files.configs, id)
 }
 
 func (a *agent) beginPass(ctx context.Context, due int) {
@@ -203,7 +229,8 @@ func (a *agent) startRun(ctx context.Context, id string) drift.Target {
 	a.scheduler.running(id)
 	e := a.catalog.entries[id]
 	a.reporter.starting(ctx, id, e)
-	return a.runner.start(id, e, a.catalog.render(e))
+	a.files.track(&a.runner.host.Tree.View, id, e, a.env.Now())
+	return a.runner.start(id, e, a.selectRevision(ctx, id))
 }
 
 func (a *agent) finishRun(ctx context.Context, res drift.Result) {
@@ -221,6 +248,13 @@ func (a *agent) finishRun(ctx context.Context, res drift.Result) {
 		return
 	}
 	a.scheduler.finished(o)
+	a.files.finished(o)
+	if o.uncorrected() && !o.selection.Enforce.Audit {
+		a.scheduler.runAfter(o.Target, o.finished, a.files.backoff(o.Target, o.revision(), o.finished))
+	}
+	if o.waiting() {
+		a.candidates = append(a.candidates, o.Target)
+	}
 	a.reporter.report(ctx, o)
 	if o.config == nil && o.Err == nil && !a.settings.DryRun {
 		a.forget(o.Target) // orphaned restarts are complete

@@ -16,6 +16,7 @@ import (
 	"github.com/tlspu/keel/backends/kubernetes/nodeagent/status"
 	"github.com/tlspu/keel/backends/kubernetes/nodeagent/status/file"
 	kubestatus "github.com/tlspu/keel/backends/kubernetes/nodeagent/status/kube"
+	"github.com/tlspu/keel/backends/kubernetes/nodeagent/update"
 	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/core/report"
 )
@@ -26,6 +27,9 @@ type backend struct {
 	store  status.Store
 	event  eventFunc
 	spread spreadFunc
+	// coordinator and checks are set in a cluster; see update.Manager.
+	coordinator update.Coordinator
+	checks      func() []update.Check
 	// snapshot is set if the first read of the source returns all there will ever be.
 	snapshot bool
 	// updateMetrics exports the health of the source after each sync.
@@ -100,7 +104,7 @@ func (b *backend) openKube(ctx context.Context, env plugin.Env, s settings, m *m
 	cache := kubesource.NewCache(kubesource.Options{Client: client, Node: s.NodeName, Namespaces: namespaces, Log: env.Log})
 	events := kubestatus.NewEvents(client, s.NodeName, func(o kubeclient.Outcome) { m.CountWrite(metrics.Event, metrics.Outcome(o)) })
 	store := kubestatus.NewStore(kubestatus.Options{
-		Client: client, Node: s.NodeName, Log: env.Log, Mode: kubestatus.Mode(s.Status), Cache: cache, Event: events.Event,
+		Client: client, Node: s.NodeName, Log: env.Log, Mode: kubestatus.Mode(s.Status), Cache: cache, Event: events.Event, OnGrant: cache.Wake,
 		OnWrite: func(o kubeclient.Outcome) { m.CountWrite(metrics.Status, metrics.Outcome(o)) },
 	})
 	b.source, b.spread = kubesource.NewSource(cache, env.Handlers), spreadByNode(s.NodeName, func(name string) time.Duration {
@@ -118,7 +122,8 @@ func (b *backend) openKube(ctx context.Context, env plugin.Env, s settings, m *m
 	cache.Start(ctx)
 	var writers sync.WaitGroup
 	if !s.DryRun {
-		b.store, b.event = store, events.Event
+		b.store, b.event, b.coordinator = store, events.Event, store
+		b.checks = func() []update.Check { return update.KubeChecks(client, s.NodeName, env.Root, env.Now) }
 		m.Withheld(store.Withheld)
 		writers.Go(func() { store.Run(ctx) })
 		writers.Go(func() { events.Run(ctx) })

@@ -75,6 +75,9 @@ type catalog struct {
 	facts   factCache
 	entries map[string]entry // by name
 	refs    refIndex
+	// retained, if set, returns the claims of an earlier revision that is still enforced.
+	retained func(*nodeconfig.Config) []string
+	stale    []string // entries to resolve again
 
 	synced    bool  // the source has been read completely at least once
 	sourceErr error // from the latest read
@@ -109,6 +112,12 @@ func (c *catalog) sync(ctx context.Context, h *nodeconfig.Host, hostAvailable bo
 			deleted = append(deleted, name)
 		}
 	}
+	for _, name := range c.stale {
+		if _, ok := c.entries[name]; ok {
+			dirty[name] = true
+		}
+	}
+	c.stale = nil
 	for _, key := range changes.Data {
 		maps.Copy(dirty, c.refs.users[key])
 	}
@@ -148,6 +157,8 @@ func (c *catalog) resolve(dirty map[string]bool, registry *claims.Registry) {
 			if !e.excluded() {
 				keys = valid.DataKeys
 			}
+		} else {
+			e.config = c.render(e)
 		}
 		c.entries[name] = e
 		c.refs.set(name, keys)
@@ -172,10 +183,14 @@ func (c *catalog) resolve(dirty map[string]bool, registry *claims.Registry) {
 // render returns the last valid version of e with its templates rendered, or e.config if
 // there is none.
 func (c *catalog) render(e entry) *nodeconfig.Config {
-	if e.config == nil || e.config.Effective() == nil {
-		return e.config
+	config := e.config
+	if config != nil && config.Effective() != nil {
+		config = config.Effective().Resolve(nodeconfig.Inputs{Facts: *c.facts.current, Find: c.source.Data}, c.env.Handlers)
 	}
-	return e.config.Effective().Resolve(nodeconfig.Inputs{Facts: *c.facts.current, Find: c.source.Data}, c.env.Handlers)
+	if config != nil && c.retained != nil {
+		config = config.Retaining(c.retained(config))
+	}
+	return config
 }
 
 // hostChanged registers all claims with h and discards the facts of the previous host.

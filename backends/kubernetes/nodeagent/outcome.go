@@ -11,6 +11,7 @@ import (
 
 	"github.com/tlspu/keel/api/v1alpha1"
 	"github.com/tlspu/keel/backends/kubernetes/nodeagent/metrics"
+	"github.com/tlspu/keel/backends/kubernetes/nodeagent/update"
 	"github.com/tlspu/keel/backends/kubernetes/nodeconfig"
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/drift"
@@ -27,6 +28,7 @@ const maxCause = 160
 type outcome struct {
 	drift.Result
 	entry
+	selection update.Selection
 
 	finished       time.Time
 	converged      bool // the host matches the entry
@@ -46,7 +48,37 @@ func isInvalid(err error) bool {
 func needsReboot(err error) bool { return errors.As(err, new(*handler.RebootRequiredError)) }
 
 // isFinal reports whether a failed run should wait for its interval instead of retrying.
-func isFinal(err error) bool { return isInvalid(err) || needsReboot(err) }
+func isFinal(err error) bool {
+	return isInvalid(err) || needsReboot(err) || errors.As(err, new(*update.HeldError)) || errors.As(err, new(*nodeconfig.DriftError))
+}
+
+// mergeSelection adds what happened outside the run: an update, or the reason for none.
+func (o *outcome) mergeSelection() {
+	s := o.selection
+	if a := s.Applied; a != nil {
+		o.Changed, o.Before, o.Steps, o.restarts = true, a.Before, slices.Concat(a.Steps, o.Steps), o.restarts+a.Restarts
+	}
+	if s.Note != "" {
+		o.notes = append(o.notes, s.Note)
+	}
+	if s.Enforce != nil && s.Held != nil {
+		if o.deferred() {
+			o.Err = nil // or the status would keep an earlier success
+		}
+		o.Err = errors.Join(s.Held, o.Err)
+	}
+}
+
+// heldIn reports whether a rollout keeps the node from the latest revision, in the given phase.
+func (o outcome) heldIn(phase v1alpha1.Phase) bool {
+	held, ok := errors.AsType[*update.HeldError](o.Err)
+	return ok && held.Phase == phase
+}
+
+func (o outcome) waiting() bool { return o.heldIn(v1alpha1.PhaseWaiting) }
+
+// uncorrected reports whether the run found drift that it had to leave alone.
+func (o outcome) uncorrected() bool { return errors.As(o.Err, new(*nodeconfig.DriftError)) }
 
 func (o outcome) unitFailed() bool { return errors.As(o.Err, new(*systemd.UnitError)) }
 
@@ -73,7 +105,7 @@ func (o outcome) errorText() string {
 // errorMessage formats the error for statuses and Events, which have little room. It leaves
 // out the context that the log has if that would crowd out the cause.
 func (o outcome) errorMessage() string {
-	if e, ok := errors.AsType[*command.DiagnosedError](o.Err); ok && !isInvalid(o.Err) {
+	if e, ok := errors.AsType[*command.DiagnosedError](o.Err); ok && !isInvalid(o.Err) && o.selection.Held == nil {
 		if r, ok := errors.AsType[*nodeconfig.ResourceError](o.Err); ok {
 			return r.Name + ": " + e.Error()
 		}
@@ -89,6 +121,16 @@ func (o outcome) errorMessage() string {
 func (o outcome) reason() v1alpha1.Reason {
 	switch {
 	case o.Err != nil && o.conflict != nil:
+		return v1alpha1.ReasonConflict
+	case o.waiting():
+		return v1alpha1.ReasonWaiting
+	case o.heldIn(v1alpha1.PhaseRolledBack):
+		return v1alpha1.ReasonRolledBack
+	case o.heldIn(v1alpha1.PhaseFailed):
+		return v1alpha1.ReasonFailed
+	case o.uncorrected() && o.config.Audit:
+		return v1alpha1.ReasonDrifted
+	case o.uncorrected():
 		return v1alpha1.ReasonConflict
 	case o.unitFailed():
 		return v1alpha1.ReasonUnitFailed

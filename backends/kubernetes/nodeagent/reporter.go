@@ -22,7 +22,6 @@ import (
 const (
 	eventChanged        = "Changed"
 	eventFailed         = "Failed"
-	eventConflict       = "Conflict"
 	eventRecovered      = "Recovered"
 	eventRestartPending = "RestartPending"
 	eventRebootRequired = "RebootRequired"
@@ -76,6 +75,9 @@ func (r *reporter) starting(ctx context.Context, name string, e entry) {
 func (r *reporter) report(ctx context.Context, o outcome) {
 	prev := r.history[o.Target]
 	next := history{applied: prev.applied, lastErr: o.errorMessage(), restartPending: o.restartPending}
+	if o.waiting() { // not a failure to recover from
+		next.lastErr = prev.lastErr
+	}
 	if o.converged {
 		next.applied = o.revision()
 	}
@@ -128,11 +130,13 @@ func (r *reporter) logOutcome(o outcome, cause string, prev history) {
 		log = log.With("cause", cause)
 	}
 	switch err, isNew := o.errorText(), o.errorMessage() != prev.lastErr; {
+	case o.waiting() && !o.Changed:
+		log.Info("revision is waiting", "reason", err)
 	case o.deferred() && isNew:
 		log.Info("run deferred", "err", err)
 	case needsReboot(o.Err) && isNew:
 		log.Warn("reboot required", "err", err)
-	case o.Err != nil && isNew:
+	case o.Err != nil && isNew && !o.waiting():
 		log.Error("run failed", "err", err, "restart-pending", o.restartPending)
 	case r.dryRun && slices.ContainsFunc(o.Steps, func(s drift.Outcome) bool { return s.Step.Do != nil }):
 		log.Info("run would change the host")
@@ -157,13 +161,13 @@ func (r *reporter) recordEvents(o outcome, cause string, prev history) {
 		event(corev1.EventTypeNormal, eventChanged, o.summary(cause))
 	}
 	switch err := o.errorMessage(); {
-	case err == prev.lastErr:
+	case err == prev.lastErr, o.waiting():
 	case o.Err == nil:
 		event(corev1.EventTypeNormal, eventRecovered, "recovered")
 	case needsReboot(o.Err):
 		event(corev1.EventTypeWarning, eventRebootRequired, err)
-	case o.conflict != nil:
-		event(corev1.EventTypeWarning, eventConflict, err)
+	case slices.Contains([]v1alpha1.Reason{v1alpha1.ReasonConflict, v1alpha1.ReasonDrifted, v1alpha1.ReasonRolledBack}, o.reason()):
+		event(corev1.EventTypeWarning, string(o.reason()), err)
 	default:
 		event(corev1.EventTypeWarning, eventFailed, err)
 	}
@@ -179,7 +183,7 @@ func (r *reporter) recordMetrics(o outcome) {
 		Pending: o.restartPending, Excluded: o.excluded(), Took: o.Took, End: o.finished, UnitFailed: o.unitFailed(),
 	}
 	switch {
-	case o.deferred():
+	case o.deferred(), o.waiting():
 		run.Result = metrics.Waiting
 	case needsReboot(o.Err):
 		run.Result = metrics.RebootRequired

@@ -9,6 +9,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/tlspu/keel/backends/kubernetes/nodeagent/rollback"
+	"github.com/tlspu/keel/backends/kubernetes/nodeagent/update"
 	"github.com/tlspu/keel/backends/kubernetes/nodeconfig"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/plugin"
@@ -112,7 +114,7 @@ func (r *runner) saveClaims(ctx context.Context) {
 // lock acquires the host lock for one run.
 func (r *runner) lock(ctx context.Context) (func(), error) {
 	tree := r.host.Tree.WithNotes(func(note string) { r.env.Log.Warn("warning while locking the host", "note", note) })
-	return r.env.Lock(ctx, tree, "keel node-agent")
+	return r.env.Lock(ctx, tree, rollback.AgentLockHolder)
 }
 
 // note logs a warning from a run and attaches it to the outcome.
@@ -125,15 +127,17 @@ func (r *runner) note(id, note string) {
 
 // start returns the target for a run of e. The outcome describes e even if the NodeConfig
 // is edited during the run.
-func (r *runner) start(id string, e entry, rendered *nodeconfig.Config) drift.Target {
-	r.current, r.active[id] = id, &outcome{entry: e}
+func (r *runner) start(id string, e entry, s update.Selection) drift.Target {
+	r.current, r.active[id] = id, &outcome{entry: e, selection: s}
 	switch {
 	case r.rootErr != nil:
 		return drift.Refused(id, &report.ExitError{Code: report.ExitUnreadable, Err: fmt.Errorf("host root is unavailable: %w", r.rootErr)})
-	case rendered == nil:
+	case s.Enforce == nil && s.Held != nil:
+		return drift.Refused(id, s.Held)
+	case s.Enforce == nil:
 		return r.host.OrphanTarget(strings.TrimPrefix(id, nodeconfig.OrphanPrefix))
 	}
-	return r.host.Target(id, rendered)
+	return r.host.Target(id, s.Enforce)
 }
 
 // beforeStep is the drift.Hook that marks a change before it is made. Deferred steps need no
@@ -158,7 +162,8 @@ func (r *runner) finish(ctx context.Context, res drift.Result) (outcome, bool) {
 	}
 	o.Result, o.finished, o.restartPending, o.conflict = res, r.env.Now(), r.pending[id], r.host.Claims.Conflict(id)
 	o.restarts, r.host.Restarted = r.host.Restarted, 0
-	o.converged = res.Err == nil && !r.dryRun && !o.excluded()
+	o.mergeSelection()
+	o.converged = o.Err == nil && !r.dryRun && !o.excluded()
 	if o.config != nil {
 		o.resumed = r.changes.finish(*o)
 	}

@@ -104,6 +104,20 @@ func (s *scheduler) shortenDelays(now time.Time) {
 	}
 }
 
+// edited runs a NodeConfig whose files have changed, unless that would cut its spread short.
+func (s *scheduler) edited(name string, now time.Time) {
+	if _, delayed := s.delayed[name]; !delayed {
+		s.schedule.Request(name, now)
+	}
+}
+
+// runAfter makes a scheduled NodeConfig due after delay at the latest.
+func (s *scheduler) runAfter(name string, now time.Time, delay time.Duration) {
+	if interval := s.states[name].scheduled.interval; interval > 0 {
+		s.schedule.Put(s.item(name, nodeConfigRank, interval), now, delay)
+	}
+}
+
 func (s *scheduler) addOrphan(id string, now time.Time) {
 	s.states[id] = &scheduleState{}
 	s.schedule.Put(s.item(id, orphanRank, s.defaultInterval), now, 0)
@@ -139,6 +153,9 @@ func (s *scheduler) running(id string) {
 func (s *scheduler) finished(o outcome) {
 	state := s.states[o.Target]
 	state.lastRun, state.urgent = o.revision(), o.Err != nil
+	if o.waiting() {
+		state.urgent = false // the whole fleet may be waiting
+	}
 	state.unitFailed = o.unitFailed()
 	s.recheckPackages(o, state)
 	if o.restarts == 0 {
@@ -150,7 +167,7 @@ func (s *scheduler) finished(o outcome) {
 		}
 	}
 	if o.config != nil && s.recheckAfter > 0 && state.scheduled.revision == state.lastRun {
-		s.schedule.Put(s.item(o.Target, nodeConfigRank, state.scheduled.interval), o.finished, s.recheckAfter)
+		s.runAfter(o.Target, o.finished, s.recheckAfter)
 	}
 }
 

@@ -48,6 +48,11 @@ type Config struct {
 	Ignored    []string // unknown parameters
 	marked     bool     // sensitive by annotation
 	depends    bool     // Resolve is required
+	Audit      bool
+	Rollout    *v1alpha1.Rollout
+	inputs     string   // with a Rollout: digests of the spec and its data, for Revision
+	retained   []string // see Retaining
+	readOnly   string   // see ReadOnly
 	// Set by Resolve.
 	Excluded        bool
 	sensitive       bool
@@ -83,6 +88,11 @@ func newConfig(source string, doc v1alpha1.Document, handlers *plugin.Registry[h
 	_, c.marked = nc.Annotations[v1alpha1.SensitiveAnnotation]
 	if len(nc.Spec.Resources) > 0 {
 		c.Handler = MultipleHandlers
+	}
+	if c.Audit = nc.Spec.Mode == v1alpha1.ModeAudit; c.Audit {
+		c.readOnly = "drift found in Audit mode"
+	} else if c.Rollout = nc.Spec.Rollout; c.Rollout != nil {
+		c.inputs = checksum(nc.Spec, c.marked)
 	}
 	c.partial = true
 	if nc.Name != "" {
@@ -173,6 +183,7 @@ func validateSpec(problems *document.Problems, spec v1alpha1.NodeConfigSpec, han
 		}
 	}
 	checkRelations(problems, spec, handlers)
+	checkRollout(problems, spec)
 	for field, units := range spec.Units() {
 		for i, unit := range *units {
 			if v1alpha1.IsTemplate(unit) {
@@ -355,6 +366,9 @@ func (c *Config) Claimant() *claims.Claimant {
 	claimant := &claims.Claimant{Name: c.Name, Source: c.Source, Created: c.Created, Err: c.Err, SensitiveUnits: c.sensitiveUnits}
 	if !c.Excluded {
 		claimant.Digest, claimant.Claims, claimant.Partial = c.Digest, c.claims, c.partial
+		if c.retained != nil {
+			claimant.Claims = claims.Join([][]string{c.claims, c.retained})
+		}
 	}
 	return claimant
 }

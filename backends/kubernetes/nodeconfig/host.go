@@ -51,6 +51,13 @@ func OpenHost(env plugin.Env) (*Host, error) {
 	return h, nil
 }
 
+// Recording returns a copy of m whose targets record their changes in log.
+func (m *Host) Recording(log *host.UndoLog) *Host {
+	with := *m
+	with.Handlers, with.Restarted = m.Handlers.WithUndo(log), 0
+	return &with
+}
+
 // Target returns the target for a NodeConfig with content c. If c is invalid or in
 // conflict according to m.Claims, every run fails.
 func (m *Host) Target(id string, c *Config) drift.Planner {
@@ -75,6 +82,12 @@ func (m *Host) Target(id string, c *Config) drift.Planner {
 		return drift.Refused(id, err)
 	}
 	inner := m.Claims.Guard(change, id, c.Claimant())
+	if c.IsReadOnly() {
+		inner = readOnly{inner, c.readOnly}
+	}
+	if c.Audit {
+		return inner // not even pending restarts
+	}
 	units := restart.Units{Restart: spec.Services, Reload: spec.Reload}
 	if settings(m.env).NoRestart {
 		units, files = restart.Units{}, nil

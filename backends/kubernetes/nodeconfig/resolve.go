@@ -74,6 +74,7 @@ func (c *Config) render(spec *v1alpha1.NodeConfigSpec, in Inputs, handlers *plug
 	if read.digest != "" {
 		sum := sha256.Sum256([]byte(c.Digest + " " + read.digest))
 		c.Digest, c.Secrets = "sha256:"+hex.EncodeToString(sum[:]), read.sum
+		c.inputs += read.digest
 	}
 	c.sensitive = c.marked || len(spec.Secrets) > 0
 	if c.sensitive {
@@ -110,6 +111,7 @@ func (c *Config) render(spec *v1alpha1.NodeConfigSpec, in Inputs, handlers *plug
 	c.setClaims(shown, handlers)
 	var problems document.Problems
 	checkRelations(&problems, shown, handlers)
+	checkRollout(&problems, shown)
 	*spec = withResources(*spec, rendered)
 	errs = append(errs, problems.Err(), renderUnits(spec, run))
 	c.Spec, c.packed = *spec, nil

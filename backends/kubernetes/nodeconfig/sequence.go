@@ -135,7 +135,7 @@ func (s *sequence) Plan(ctx context.Context, report drift.Report) ([]drift.Step,
 			continue // when is false
 		}
 		steps = append(steps, drift.Step{
-			Text: "apply " + r.name, Detail: planned[0].Text, Writes: []drift.Path{{r.name}}, Recheck: own.InSync(),
+			Text: "apply " + r.name, Detail: planned[0].Text, Irreversible: planned[0].Irreversible, Writes: []drift.Path{{r.name}}, Recheck: own.InSync(),
 			Do:     func(ctx context.Context) (bool, error) { return run.apply(ctx, r) },
 			DryRun: func(ctx context.Context) error { s.warnProvisional(ctx, r); return nil },
 		})

@@ -21,6 +21,10 @@ spec:
       enableServiceLinks: false
       nodeSelector:
         kubernetes.io/os: linux
+      # The controller removes this taint, so it must run even if every node has it.
+      tolerations:
+        - key: keel.tlspu.io/not-ready
+          operator: Exists
       affinity:
         podAntiAffinity:
           preferredDuringSchedulingIgnoredDuringExecution:

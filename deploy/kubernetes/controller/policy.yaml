@@ -44,7 +44,8 @@ spec:
     - name: keys
       expression: >-
         request.resource.resource == 'nodes'
-        ? ['5spot.finos.org/kata-config', '5spot.finos.org/kata-config-ref', 'keel.tlspu.io/kata-config-owner'] : []
+        ? ['5spot.finos.org/kata-config', '5spot.finos.org/kata-config-ref', 'keel.tlspu.io/kata-config-owner',
+        'keel.tlspu.io/kata-config-approved', 'keel.tlspu.io/cordoned-for'] : []
     - name: own
       expression: "request.resource.resource == 'kataconfigs' ? ['keel.tlspu.io/kata-config'] : []"
     - name: finalizers
@@ -54,10 +55,20 @@ spec:
   validations:
     - expression: variables.changed.all(k, k in variables.keys)
       reason: Forbidden
-      message: 'keel-controlplane may change only the label and annotations for kata configurations of a Node'
-    - expression: variables.new.spec == variables.old.spec
+      message: 'keel-controlplane may change only its own label and annotations of a Node'
+    - expression: >-
+        (variables.new.spec.map(f, f) + variables.old.spec.map(f, f)).all(f,
+        f in ['unschedulable', 'taints'] || variables.new.spec[?f] == variables.old.spec[?f])
+        && variables.new.spec.?taints.orValue([]) in [dyn(variables.old.spec.?taints.orValue([])),
+        dyn(variables.old.spec.?taints.orValue([]).filter(t, t.key != 'keel.tlspu.io/not-ready'))]
       reason: Forbidden
-      message: 'spec: keel-controlplane may not change it'
+      message: 'spec: keel-controlplane may only cordon a Node and remove its startup taint'
+    - expression: >-
+        variables.old.spec.?unschedulable.orValue(false) && !('keel.tlspu.io/cordoned-for' in variables.oldAnnotations)
+        ? variables.new.spec.?unschedulable.orValue(false) && !('keel.tlspu.io/cordoned-for' in variables.annotations)
+        : !variables.new.spec.?unschedulable.orValue(false) || 'keel.tlspu.io/cordoned-for' in variables.annotations
+      reason: Forbidden
+      message: 'spec.unschedulable: keel-controlplane must annotate its cordons, and may lift no others'
     - expression: >-
         variables.finalizers == variables.oldFinalizers
         && variables.new.metadata.?ownerReferences == variables.old.metadata.?ownerReferences

@@ -20,12 +20,30 @@ rules:
   - patch
   - watch
 - apiGroups:
+  - ""
+  resources:
+  - pods
+  verbs:
+  - list
+- apiGroups:
+  - ""
+  resources:
+  - pods/eviction
+  verbs:
+  - create
+- apiGroups:
   - 5spot.finos.org
   resources:
   - scheduledmachines
   verbs:
   - list
   - watch
+- apiGroups:
+  - apps
+  resources:
+  - daemonsets
+  verbs:
+  - get
 - apiGroups:
   - keel.tlspu.io
   resources:
@@ -44,7 +62,6 @@ rules:
   - keel.tlspu.io
   resources:
   - nodeconfigs
-  - nodestates
   verbs:
   - list
   - watch
@@ -55,6 +72,30 @@ rules:
   verbs:
   - patch
   - summarize
+- apiGroups:
+  - keel.tlspu.io
+  resources:
+  - nodestates
+  verbs:
+  - grant
+  - list
+  - patch
+  - watch
+- apiGroups:
+  - keel.tlspu.io
+  resources:
+  - rolloutpolicies
+  verbs:
+  - create
+  - get
+  - list
+  - watch
+- apiGroups:
+  - keel.tlspu.io
+  resources:
+  - rolloutpolicies/status
+  verbs:
+  - update
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role

@@ -137,6 +137,19 @@ spec:
                 maxLength: 255
                 pattern: ^[A-Za-z0-9._][A-Za-z0-9._-]*(@[A-Za-z0-9@._-]+)?\.service$
                 type: string
+              rollout:
+                description: |-
+                  Rollout delivers new content to one node first and then to a few at a time, and halts
+                  at the first failure. Without it, all nodes restart their service at once.
+                properties:
+                  maxUnavailable:
+                    description: MaxUnavailable is how many of the selected nodes
+                      may be updating or NotReady. Defaults to 1.
+                    format: int64
+                    maximum: 5000
+                    minimum: 1
+                    type: integer
+                type: object
               source:
                 description: Source is the ConfigMap or Secret with the content.
                 properties:
@@ -282,6 +295,41 @@ spec:
                   describes, or -1 before the first reconcile.
                 format: int64
                 type: integer
+              rollout:
+                description: Rollout is set if spec.rollout is.
+                properties:
+                  contentHash:
+                    description: ContentHash identifies the content that is being
+                      delivered.
+                    type: string
+                  failure:
+                    description: Failure halts the rollout until that node recovers
+                      or the content changes.
+                    properties:
+                      message:
+                        description: Message is the cause.
+                        type: string
+                      node:
+                        description: Node is the name of the Node.
+                        type: string
+                      time:
+                        description: Time is when the controller recorded it.
+                        format: date-time
+                        type: string
+                    required:
+                    - message
+                    - node
+                    - time
+                    type: object
+                  updating:
+                    description: Updating lists the nodes that may write it.
+                    items:
+                      type: string
+                    type: array
+                    x-kubernetes-list-type: set
+                required:
+                - contentHash
+                type: object
             type: object
         required:
         - spec

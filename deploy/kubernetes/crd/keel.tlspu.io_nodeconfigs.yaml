@@ -121,6 +121,13 @@ spec:
                 - message: must be from 10s to 8760h
                   rule: self.matches('^([0-9]{1,5}([.][0-9]+)?h|[0-9]{1,7}([.][0-9]+)?m|[0-9]{1,9}([.][0-9]+)?s|[0-9]{1,12}([.][0-9]+)?ms|[0-9]{1,15}([.][0-9]+)?(us|µs)|[0-9]{1,18}([.][0-9]+)?ns)+$')
                     && duration(self) >= duration('10s') && duration(self) <= duration('8760h')
+              mode:
+                description: Mode is Enforce (the default), or Audit to report drift
+                  without correcting it.
+                enum:
+                - Enforce
+                - Audit
+                type: string
               nodeSelector:
                 description: NodeSelector selects nodes by label. Defaults to all
                   nodes.
@@ -235,6 +242,81 @@ spec:
                 minItems: 1
                 type: array
                 x-kubernetes-list-type: atomic
+              rollout:
+                description: |-
+                  Rollout makes changes reach the nodes in waves, and makes a node roll back a change
+                  that leaves it unhealthy. Without it, all nodes apply a change within a minute.
+                properties:
+                  disruption:
+                    description: Disruption is None (the default), Drain or Reboot.
+                    enum:
+                    - None
+                    - Drain
+                    - Reboot
+                    type: string
+                  healthChecks:
+                    description: |-
+                      HealthChecks are shell commands that must exit with 0 on the host, within 10 seconds.
+                      A check that already fails before the update is reported and skipped.
+                    items:
+                      maxLength: 4096
+                      minLength: 1
+                      type: string
+                    maxItems: 16
+                    type: array
+                    x-kubernetes-list-type: atomic
+                  maxFailed:
+                    description: MaxFailed is how many nodes may fail without halting
+                      the rollout.
+                    format: int64
+                    maximum: 500
+                    minimum: 0
+                    type: integer
+                  minReadySeconds:
+                    description: MinReadySeconds is how long all checks must pass
+                      before a node commits. Defaults to 30.
+                    format: int64
+                    maximum: 86400
+                    minimum: 0
+                    type: integer
+                  onFailure:
+                    description: OnFailure is Halt (the default), or Rollback to also
+                      revert the updated nodes.
+                    enum:
+                    - Halt
+                    - Rollback
+                    type: string
+                  paused:
+                    description: |-
+                      Paused stops further nodes from updating. They keep enforcing their current
+                      revision, and report what the new one would change.
+                    type: boolean
+                  progressDeadlineSeconds:
+                    description: ProgressDeadlineSeconds limits the drain of one node,
+                      and then its update. Defaults to 900.
+                    format: int64
+                    maximum: 86400
+                    minimum: 5
+                    type: integer
+                  retry:
+                    description: Retry is part of the revision. Increase it to try
+                      failed content again.
+                    format: int64
+                    minimum: 0
+                    type: integer
+                  unhealthySeconds:
+                    description: UnhealthySeconds is how long checks may fail before
+                      a node rolls back. Defaults to 45.
+                    format: int64
+                    maximum: 86400
+                    minimum: 5
+                    type: integer
+                type: object
+                x-kubernetes-validations:
+                - message: minReadySeconds must be less than progressDeadlineSeconds
+                  rule: '(has(self.minReadySeconds) ? self.minReadySeconds : 30) <
+                    (has(self.progressDeadlineSeconds) ? self.progressDeadlineSeconds
+                    : 900)'
               secrets:
                 description: Secrets are available in templates as .Secrets.<as>.<key>.
                 items:

@@ -22,9 +22,8 @@ spec:
     schema:
       openAPIV3Schema:
         description: |-
-          NodeState holds the results of all NodeConfigs on one node. Large clusters use it
-          instead of status.nodes. It is named after its Node and garbage-collected with it, and
-          only that node's agent writes it.
+          NodeState connects one node to the controller during rollouts. Large clusters also use it
+          instead of status.nodes. It is named after its Node and garbage-collected with it.
         properties:
           apiVersion:
             description: |-
@@ -43,9 +42,52 @@ spec:
             type: string
           metadata:
             type: object
+          spec:
+            description: Spec is written by the controller.
+            properties:
+              grant:
+                description: |-
+                  Grant is the latest grant. It stays after it was used or revoked, so that an outdated
+                  controller cannot deliver it again.
+                properties:
+                  disruption:
+                    description: Disruption is what the controller has prepared the
+                      node for.
+                    enum:
+                    - None
+                    - Drain
+                    - Reboot
+                    type: string
+                  id:
+                    description: ID increases with every grant in the cluster.
+                    format: int64
+                    type: integer
+                  nodeConfig:
+                    description: NodeConfig is the name of the NodeConfig.
+                    type: string
+                  revision:
+                    description: Revision is the revision to apply or to roll back.
+                    type: string
+                  revoked:
+                    description: Revoked grants can no longer be accepted.
+                    type: boolean
+                  rollback:
+                    description: Rollback makes the node return to its previous revision.
+                    type: boolean
+                required:
+                - id
+                - nodeConfig
+                - revision
+                type: object
+            type: object
           status:
             description: Status is written by the agent.
             properties:
+              acceptedGrantID:
+                description: AcceptedGrantID is the latest grant that the agent has
+                  acted on.
+                format: int64
+                type: integer
               configs:
                 additionalProperties:
                   description: |-
@@ -106,6 +148,71 @@ spec:
                 description: |-
                   Configs maps NodeConfig names to results. The agent removes the entries of deleted
                   NodeConfigs.
+                maxProperties: 1000
+                type: object
+              rollouts:
+                additionalProperties:
+                  description: NodeRollout is an agent's report on the rollout of
+                    one NodeConfig.
+                  properties:
+                    currentRevision:
+                      description: CurrentRevision is the committed revision that
+                        the node enforces, if any.
+                      maxLength: 64
+                      type: string
+                    failedBefore:
+                      description: FailedBefore is true if the node's latest update
+                        failed.
+                      type: boolean
+                    grantID:
+                      description: |-
+                        GrantID is the grant under which CurrentRevision changed the host. It is 0 if the
+                        host already matched.
+                      format: int64
+                      type: integer
+                    message:
+                      description: Message is the cause of a failure, or a warning.
+                      maxLength: 512
+                      type: string
+                    observedGeneration:
+                      description: ObservedGeneration is the generation that UpdateRevision
+                        was computed from.
+                      format: int64
+                      type: integer
+                    phase:
+                      description: Phase is Waiting, Updating, Updated, RolledBack,
+                        Failed or Idle.
+                      maxLength: 32
+                      type: string
+                    plan:
+                      description: Plan lists what a waiting node would change.
+                      items:
+                        maxLength: 256
+                        type: string
+                      maxItems: 32
+                      type: array
+                      x-kubernetes-list-type: atomic
+                    uid:
+                      description: UID of the NodeConfig.
+                      maxLength: 64
+                      type: string
+                    updateRevision:
+                      description: UpdateRevision is the revision that Phase refers
+                        to.
+                      maxLength: 64
+                      type: string
+                  required:
+                  - currentRevision
+                  - failedBefore
+                  - grantID
+                  - message
+                  - observedGeneration
+                  - phase
+                  - uid
+                  - updateRevision
+                  type: object
+                description: Rollouts has an entry for each NodeConfig with spec.rollout,
+                  by name.
                 maxProperties: 1000
                 type: object
             type: object

@@ -25,3 +25,17 @@ groups:
         annotations:
           summary: KataConfig {{ $labels.kataconfig }} fails on a node; containerd may not start there
           runbook_url: https://github.com/tlspu/keel/blob/main/docs/reference/kata.md#reasons
+      - alert: KeelRolloutHalted
+        expr: count by (nodeconfig) (keel_rollout_start_time_seconds{state="Halted"}) > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: The rollout of NodeConfig {{ $labels.nodeconfig }} has halted after a node failed
+          runbook_url: https://github.com/tlspu/keel/blob/main/docs/reference/rollouts.md#metrics-and-alerts
+      - alert: KeelRolloutHeldBack
+        expr: time() - min by (nodeconfig) (keel_rollout_start_time_seconds{state=~"Paused|Blocked|Progressing"}) > 86400
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: Nodes have waited {{ $value | humanizeDuration }} for a change to NodeConfig {{ $labels.nodeconfig }}
+          runbook_url: https://github.com/tlspu/keel/blob/main/docs/reference/rollouts.md#metrics-and-alerts

@@ -25,7 +25,7 @@ func BenchmarkController(b *testing.B) {
 	s.Kubectl(b, "", "apply", "-f", filepath.Join(deployed, "kata/namespace.yaml"), "-f", filepath.Join(deployed, "kata/rbac.yaml"),
 		"-f", filepath.Join(deployed, "controller/role.yaml"), "-f", filepath.Join(deployed, "controller/rbac.yaml"), "-f", filepath.Join(deployed, "controller/policy.yaml"))
 	progress("creating %d Nodes", *kataNodes)
-	each(b, func(i int) error {
+	each(b, *kataNodes, func(i int) error {
 		n := usualNode(nodeName(i))
 		n.Status.Conditions = []corev1.NodeCondition{{Type: corev1.NodeReady, Status: corev1.ConditionTrue}}
 		if err := s.Do(b.Context(), s.Admin(), http.MethodPost, "/api/v1/nodes", &n, nil); err != nil {

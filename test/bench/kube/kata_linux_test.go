@@ -39,7 +39,7 @@ func BenchmarkKata(b *testing.B) {
 	s.Kubectl(b, "", "apply", "-k", filepath.Join(deployed, "kata"))
 	s.Kubectl(b, "", "create", "configmap", "kata", "-n", "5spot-system", "--from-literal=v=0")
 	progress("creating %d Nodes", *kataNodes)
-	each(b, func(i int) error {
+	each(b, *kataNodes, func(i int) error {
 		n := usualNode(nodeName(i))
 		n.Labels[kata.Label] = kata.Enabled
 		n.Annotations = map[string]string{kata.AppliedAnnotation: "0"}
@@ -69,13 +69,13 @@ func BenchmarkKata(b *testing.B) {
 }
 
 // each runs f for every node, many at the same time.
-func each(b *testing.B, f func(i int) error) {
+func each(b *testing.B, nodes int, f func(i int) error) {
 	b.Helper()
 	var running sync.WaitGroup
 	var next atomic.Int64
 	for range 16 {
 		running.Go(func() {
-			for i := int(next.Add(1)) - 1; i < *kataNodes; i = int(next.Add(1)) - 1 {
+			for i := int(next.Add(1)) - 1; i < nodes; i = int(next.Add(1)) - 1 {
 				if err := f(i); err != nil {
 					b.Error(err)
 					return
@@ -135,7 +135,7 @@ func newKataFleet(b *testing.B, s *kubetest.Server, watch bool, version int) *ka
 	}
 	run(func() error { return f.kubelets(ctx) })
 	if watch {
-		each(b, func(i int) error {
+		each(b, *kataNodes, func(i int) error {
 			name, begun := nodeName(i), make(chan struct{})
 			begin := sync.OnceFunc(func() { close(begun) })
 			run(func() error {

@@ -64,6 +64,7 @@ type Client struct {
 
 	log    *slog.Logger
 	api    client.Client
+	config *rest.Config
 	groups map[schema.GroupVersion]*rest.RESTClient // for reflectors and non-resource URLs
 	bound  string                                   // the Node that the token is bound to, if any
 
@@ -124,7 +125,7 @@ func inClusterConfig() (*rest.Config, string, error) {
 // New returns a Client for config, which it modifies.
 func New(config *rest.Config, namespace string, o Options) (*Client, error) {
 	c := &Client{
-		Server: config.Host, Namespace: namespace, log: o.Log, bound: boundTo(config),
+		Server: config.Host, Namespace: namespace, config: config, log: o.Log, bound: boundTo(config),
 		groups: map[schema.GroupVersion]*rest.RESTClient{}, phase: phase(o.Name), now: clock.RealClock{}.Now,
 		epoch: make(chan struct{}), errs: map[string]error{},
 	}

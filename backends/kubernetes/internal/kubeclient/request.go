@@ -10,13 +10,16 @@ import (
 	"time"
 
 	"github.com/go-logr/logr"
+	coordinationv1 "k8s.io/api/coordination/v1"
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/apimachinery/pkg/api/meta"
 	"k8s.io/apimachinery/pkg/runtime/schema"
+	utilnet "k8s.io/apimachinery/pkg/util/net"
 	"k8s.io/apimachinery/pkg/util/wait"
 	"k8s.io/apimachinery/pkg/version"
 	"k8s.io/client-go/discovery"
+	"k8s.io/client-go/rest"
 	"k8s.io/klog/v2"
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
@@ -40,6 +43,7 @@ func staticMapper() meta.RESTMapper {
 	for _, kind := range []string{v1alpha1.Kind, "NodeState"} {
 		m.Add(v1alpha1.GroupVersion.WithKind(kind), meta.RESTScopeRoot)
 	}
+	m.Add(coordinationv1.SchemeGroupVersion.WithKind("Lease"), meta.RESTScopeNamespace)
 	return m
 }
 
@@ -92,6 +96,28 @@ func (c *Client) ServerVersion(ctx context.Context) (*version.Info, error) {
 		return nil, fmt.Errorf("get server version: %w", StripURL(err))
 	}
 	return info, nil
+}
+
+// Dial succeeds if the API server responds on a new connection. An established one keeps
+// working when DNS is broken, or when a firewall blocks only new connections.
+func (c *Client) Dial(ctx context.Context) error {
+	tlsConfig, err := rest.TLSConfigFor(c.config)
+	if err != nil {
+		return err
+	}
+	server, _, err := rest.DefaultServerUrlFor(c.config)
+	if err != nil {
+		return err
+	}
+	request, err := http.NewRequestWithContext(ctx, http.MethodGet, server.JoinPath("livez/ping").String(), nil)
+	if err != nil {
+		return err
+	}
+	response, err := utilnet.SetOldTransportDefaults(&http.Transport{TLSClientConfig: tlsConfig, Proxy: c.config.Proxy, DisableKeepAlives: true}).RoundTrip(request)
+	if err != nil {
+		return err
+	}
+	return response.Body.Close()
 }
 
 // noRetry turns a response with Retry-After into an error. client-go would repeat the

@@ -11,6 +11,7 @@ import (
 	"github.com/tlspu/keel/api/v1alpha1"
 	"github.com/tlspu/keel/core/accounts"
 	"github.com/tlspu/keel/core/handler"
+	"github.com/tlspu/keel/core/host"
 )
 
 // Claimant describes a NodeConfig and the resources that it claims.
@@ -129,4 +130,19 @@ func Overlap(lists [][]string) (text string, first, second int) {
 		}
 	}
 	return "", 0, 0
+}
+
+// Paths returns the claimed files on a host, and the files that symlinks among them lead to.
+func (c *Claimant) Paths(view *host.View) (paths []string) {
+	for _, claim := range c.Claims {
+		file, ok := resolver{view: view}.cut(claim)
+		if !ok {
+			continue
+		}
+		paths = append(paths, file)
+		if resolved, err := view.Resolve(file); err == nil && resolved != file && !strings.HasPrefix(claim, pathClaim) {
+			paths = append(paths, resolved)
+		}
+	}
+	return paths
 }

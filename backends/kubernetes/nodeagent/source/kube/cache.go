@@ -11,6 +11,7 @@ import (
 	"sync"
 	"time"
 
+	coordinationv1 "k8s.io/api/coordination/v1"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
@@ -46,6 +47,8 @@ func Scheme() *runtime.Scheme {
 	metav1.AddToGroupVersion(s, corev1.SchemeGroupVersion)
 	s.AddKnownTypes(corev1.SchemeGroupVersion, &corev1.Node{}, &corev1.NodeList{}, &corev1.ConfigMap{}, &corev1.ConfigMapList{},
 		&corev1.Secret{}, &corev1.SecretList{}, &corev1.Namespace{}, &corev1.Event{})
+	metav1.AddToGroupVersion(s, coordinationv1.SchemeGroupVersion)
+	s.AddKnownTypes(coordinationv1.SchemeGroupVersion, &coordinationv1.Lease{})
 	metav1.AddToGroupVersion(s, v1alpha1.GroupVersion)
 	s.AddKnownTypes(v1alpha1.GroupVersion, &v1alpha1.NodeState{}, &v1alpha1.NodeStateList{})
 	s.AddKnownTypeWithName(v1alpha1.GroupVersion.WithKind(v1alpha1.Kind), &object{})
@@ -85,8 +88,8 @@ type Options struct {
 // NewCache returns an empty Cache. Call Start to fill it.
 func NewCache(o Options) *Cache {
 	c := &Cache{client: o.Client, node: o.Node, log: o.Log, notify: make(chan struct{}, 1)}
-	c.configs = newConfigStore(o.Node, c.wake)
-	c.data = &dataStore{namespaces: o.Namespaces, changed: c.wake, log: o.Log, watches: map[string]*dataWatch{}, modified: map[string]bool{}}
+	c.configs = newConfigStore(o.Node, c.Wake)
+	c.data = &dataStore{namespaces: o.Namespaces, changed: c.Wake, log: o.Log, watches: map[string]*dataWatch{}, modified: map[string]bool{}}
 	return c
 }
 
@@ -110,7 +113,8 @@ func (c *Cache) Wait() {
 // Notify returns a channel that is signalled after each change.
 func (c *Cache) Notify() <-chan struct{} { return c.notify }
 
-func (c *Cache) wake() {
+// Wake signals that channel.
+func (c *Cache) Wake() {
 	select {
 	case c.notify <- struct{}{}:
 	default: // already signalled
@@ -223,7 +227,7 @@ func (c *Cache) setNode(n *corev1.Node, synced bool) {
 	c.nodeSynced = c.nodeSynced || synced
 	c.factsVersion++
 	c.mu.Unlock()
-	c.wake()
+	c.Wake()
 }
 
 // clusterFacts is the key under which loadClusterFacts records its errors.
@@ -247,7 +251,7 @@ func (c *Cache) loadClusterFacts(ctx context.Context) {
 		c.system, c.version = ns, v
 		c.factsVersion++
 		c.mu.Unlock()
-		c.wake()
+		c.Wake()
 		return true, nil
 	})
 }

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"time"
 
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"sigs.k8s.io/controller-runtime/pkg/client"
@@ -40,10 +41,13 @@ func (r *Store) onNodeState(s *v1alpha1.NodeState, synced bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.checkEpoch()
-	if s == nil {
-		r.invalidate()
-	} else {
+	if s != nil {
 		r.adopt(s)
+		if _, open := s.OpenGrant(); open && r.opts.OnGrant != nil {
+			r.opts.OnGrant()
+		}
+	} else if r.opts.Mode == ModeNode || r.state.object != nil {
+		r.invalidate()
 	}
 	r.state.synced = r.state.synced || synced
 	r.wake()
@@ -84,9 +88,12 @@ func (r *Store) staleOwner() bool {
 func (r *Store) changes() map[string]*v1alpha1.NodeStatus {
 	changes, existing, foreign := map[string]*v1alpha1.NodeStatus{}, r.state.configs(), r.staleOwner()
 	for name := range existing {
-		if foreign && r.updates[name] == nil || r.opts.Cache.Absent(name) {
+		if foreign && (r.updates[name] == nil || r.opts.Mode != ModeNode) || r.opts.Cache.Absent(name) {
 			changes[name] = nil
 		}
+	}
+	if r.opts.Mode != ModeNode {
+		return changes
 	}
 	room := maxEntries - len(existing) + len(changes)
 	for _, name := range slices.SortedFunc(maps.Keys(r.updates), func(a, b string) int {
@@ -111,23 +118,34 @@ func (r *Store) changes() map[string]*v1alpha1.NodeStatus {
 // sendState writes all queued statuses to the NodeState, creating or adopting it as
 // needed.
 func (r *Store) sendState(ctx context.Context) (rest time.Duration, err error) {
+	r.sending.Lock()
+	defer r.sending.Unlock()
 	r.mu.Lock()
 	r.checkEpoch()
-	now, changes, foreign := r.state, r.changes(), r.staleOwner()
+	now, changes, rollouts, foreign := r.state, r.changes(), r.rolloutChanges(), r.staleOwner()
 	r.mu.Unlock()
-	if !now.synced || len(changes) == 0 && !foreign {
+	status := map[string]any{}
+	if len(changes) > 0 {
+		status["configs"] = changes
+	}
+	if len(rollouts) > 0 {
+		status["rollouts"] = rollouts
+	}
+	if !now.synced || len(status) == 0 && !foreign {
 		return time.Hour, nil // until woken by the watch or Enqueue
 	}
 	owner := r.opts.Cache.NodeUID()
 	if now.object == nil && owner == "" {
 		return time.Second, nil // the Node has not synced, or was deleted
 	}
-	s, err := r.writeState(ctx, now.object, owner, changes)
+	s, err := r.writeState(ctx, now.object, owner, status)
 	r.opts.OnWrite(kubeclient.OutcomeOf(err))
 
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	switch {
+	case len(rollouts) > 0 && apierrors.IsConflict(err):
+		return time.Second, nil // until the watch delivers the newer version
 	case err != nil && !kubeclient.IsObjectNotFound(err):
 		return 0, err
 	case r.state.lost != now.lost: // deleted while the request was in flight
@@ -140,7 +158,7 @@ func (r *Store) sendState(ctx context.Context) (rest time.Duration, err error) {
 	if kubeclient.Newer(now.version, s.ResourceVersion) {
 		r.opts.Client.Relist()
 	}
-	if len(changes) == 0 && r.staleOwner() {
+	if len(status) == 0 && r.staleOwner() {
 		return 0, fmt.Errorf("NodeState %s is still owned by a deleted Node", r.opts.Node)
 	}
 	for name, own := range r.updates {
@@ -153,7 +171,7 @@ func (r *Store) sendState(ctx context.Context) (rest time.Duration, err error) {
 
 // writeState makes one request: it creates the NodeState if current is nil, patches the
 // changed entries if there are any, and otherwise updates the owner.
-func (r *Store) writeState(ctx context.Context, current *v1alpha1.NodeState, owner types.UID, changes map[string]*v1alpha1.NodeStatus) (*v1alpha1.NodeState, error) {
+func (r *Store) writeState(ctx context.Context, current *v1alpha1.NodeState, owner types.UID, status map[string]any) (*v1alpha1.NodeState, error) {
 	s := &v1alpha1.NodeState{ObjectMeta: metav1.ObjectMeta{
 		Name:            r.opts.Node,
 		OwnerReferences: []metav1.OwnerReference{{APIVersion: "v1", Kind: "Node", Name: r.opts.Node, UID: owner}},
@@ -161,8 +179,11 @@ func (r *Store) writeState(ctx context.Context, current *v1alpha1.NodeState, own
 	if current == nil {
 		return s, r.opts.Client.Create(ctx, s)
 	}
-	send, patch := r.opts.Client.PatchStatus, map[string]any{"status": map[string]any{"configs": changes}}
-	if len(changes) == 0 {
+	send, patch := r.opts.Client.PatchStatus, map[string]any{"status": status}
+	if status["rollouts"] != nil { // a late request must not hide that the node is updating
+		patch["metadata"] = map[string]any{"resourceVersion": current.ResourceVersion}
+	}
+	if len(status) == 0 {
 		s.UID = current.UID // a precondition
 		send, patch = r.opts.Client.Patch, map[string]any{"metadata": s.ObjectMeta}
 	}

@@ -57,23 +57,28 @@ type Options struct {
 	// Event records an Event for a NodeConfig. OnWrite, if set, is called for every write.
 	Event   func(name string, uid types.UID, kind, reason, message string)
 	OnWrite func(kubeclient.Outcome)
+	// OnGrant, if set, enables rollouts. It is called when the node may have a new grant.
+	OnGrant func()
 }
 
 // Store writes the latest status of each NodeConfig in the background and retries until
 // the API server accepts it.
 //
-// Its methods are safe for concurrent use. Only Run and Flush block.
+// Its methods are safe for concurrent use. Only Run, Flush and Accept block.
 type Store struct {
 	opts    Options
 	backoff wait.Backoff
 	wakeups chan struct{}
 	now     func() time.Time
 
-	mu      sync.Mutex
-	epoch   <-chan struct{} // see kubeclient.Client.Epoch
-	updates map[string]*update
-	state   state // ModeNode only
-	err     error // the error that blocks all queued writes
+	sending sync.Mutex // held during a write to the NodeState; taken before mu
+
+	mu       sync.Mutex
+	epoch    <-chan struct{} // see kubeclient.Client.Epoch
+	updates  map[string]*update
+	rollouts map[string]*v1alpha1.NodeRollout // the reports to publish; nil removes one
+	state    state
+	err      error // the error that blocks all queued writes
 }
 
 // update is the latest status of one NodeConfig.
@@ -92,11 +97,9 @@ func NewStore(o Options) *Store {
 	if o.OnWrite == nil {
 		o.OnWrite = func(kubeclient.Outcome) {}
 	}
-	if o.OnWrite == nil {
-		o.OnWrite = func(kubeclient.Outcome) {}
-	}
 	return &Store{
 		opts: o, backoff: kubeclient.Backoff(), wakeups: make(chan struct{}, 1), now: clock.RealClock{}.Now, epoch: o.Client.Epoch(), updates: map[string]*update{},
+		rollouts: map[string]*v1alpha1.NodeRollout{},
 	}
 }
 
@@ -198,15 +201,22 @@ func (r *Store) Withheld() (n int) {
 
 // Run sends queued statuses, one request at a time, until ctx is cancelled. Call it once.
 func (r *Store) Run(ctx context.Context) {
-	step := r.sendEntry
-	if r.opts.Mode == ModeNode {
-		step = r.sendState
+	if r.opts.Mode == ModeNode || r.opts.OnGrant != nil {
 		r.opts.Client.StartWatch(ctx, kubeclient.Watch{
 			Group: v1alpha1.GroupVersion, Resource: "nodestates", Name: r.opts.Node, Example: &v1alpha1.NodeState{},
 			Store: &kubeclient.ObjectStore[v1alpha1.NodeState]{OnChange: r.onNodeState},
 		})
 	}
-	r.run(ctx, step)
+	r.run(ctx, r.send)
+}
+
+// send makes at most one request for each kind of object.
+func (r *Store) send(ctx context.Context) (rest time.Duration, err error) {
+	if rest, err = r.sendState(ctx); r.opts.Mode == ModeNode {
+		return rest, err
+	}
+	entryRest, entryErr := r.sendEntry(ctx)
+	return min(rest, entryRest), cmp.Or(err, entryErr)
 }
 
 // run calls step repeatedly. step returns how long to idle, or an error that affects all
@@ -288,6 +298,9 @@ func (r *Store) unsent() (final bool, err error) {
 			names = append(names, name)
 			why, final = cmp.Or(why, s.err), final && s.withheld() && r.now().Before(s.due)
 		}
+	}
+	for name := range r.rolloutChanges() {
+		names, final = append(names, "the rollout of "+name), false
 	}
 	switch {
 	case len(names) == 0:

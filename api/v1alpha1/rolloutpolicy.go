@@ -1,0 +1,188 @@
+package v1alpha1
+
+import (
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/apimachinery/pkg/util/intstr"
+)
+
+const (
+	// RolloutPolicyName is the name of the only RolloutPolicy in a cluster.
+	RolloutPolicyName = "default"
+	// StartupTaint keeps workloads off a new Node. The controller removes it once the node
+	// has applied all its NodeConfigs.
+	StartupTaint = "keel.tlspu.io/not-ready"
+	// CordonAnnotation marks a Node that the controller has cordoned. Its value is the ID of
+	// the grant that required the drain.
+	CordonAnnotation = "keel.tlspu.io/cordoned-for"
+)
+
+// RolloutPolicy limits how many nodes all rollouts together may disrupt. Its status is the
+// controller's record of the rollouts in progress. The controller creates it when needed.
+// +kubebuilder:object:root=true
+// +kubebuilder:subresource:status
+// +kubebuilder:resource:scope=Cluster,categories=keel
+// +kubebuilder:validation:XValidation:rule="self.metadata.name == 'default'",message="a cluster has one RolloutPolicy, which must be named default"
+type RolloutPolicy struct {
+	metav1.TypeMeta `json:",inline"`
+	// +optional
+	metav1.ObjectMeta `json:"metadata,omitempty"`
+
+	// Spec holds the limits.
+	// +optional
+	Spec RolloutPolicySpec `json:"spec,omitempty"`
+	// Status is written by the controller.
+	// +optional
+	Status RolloutPolicyStatus `json:"status,omitempty"`
+}
+
+// RolloutPolicySpec holds the limits that all rollouts share.
+type RolloutPolicySpec struct {
+	// Budgets limit unavailable nodes. Every budget that selects a node applies to it. The
+	// default is 10% of all nodes, and one control-plane node.
+	// +optional
+	// +listType=atomic
+	// +kubebuilder:validation:MaxItems=32
+	Budgets []Budget `json:"budgets,omitempty"`
+
+	// MaintenanceWindows are the times at which a drain may start. Defaults to any time.
+	// +optional
+	// +listType=atomic
+	// +kubebuilder:validation:MaxItems=32
+	MaintenanceWindows []MaintenanceWindow `json:"maintenanceWindows,omitempty"`
+}
+
+// Budget limits how many of the selected nodes may be NotReady, cordoned or updating.
+type Budget struct {
+	// MaxUnavailable is a number or a percentage, which is rounded down to at least 1.
+	// +required
+	// +kubebuilder:validation:XIntOrString
+	// +kubebuilder:validation:MaxLength=16
+	// +kubebuilder:validation:XValidation:rule="type(self) == int ? self >= 1 && self <= 100000 : self.matches('^([1-9][0-9]?|100)%$')",message="must be a number from 1 to 100000, or a percentage from 1% to 100%"
+	MaxUnavailable intstr.IntOrString `json:"maxUnavailable"`
+
+	// NodeSelector defaults to all nodes.
+	// +optional
+	NodeSelector *metav1.LabelSelector `json:"nodeSelector,omitempty"`
+}
+
+// MaintenanceWindow is a recurring period of time.
+type MaintenanceWindow struct {
+	// Days on which the window opens. Defaults to every day.
+	// +optional
+	// +listType=set
+	// +kubebuilder:validation:items:Enum=Monday;Tuesday;Wednesday;Thursday;Friday;Saturday;Sunday
+	Days []string `json:"days,omitempty"`
+
+	// Start is the time of day, as HH:MM.
+	// +required
+	// +kubebuilder:validation:Pattern=`^([01][0-9]|2[0-3]):[0-5][0-9]$`
+	Start string `json:"start"`
+
+	// End is the time of day, as HH:MM. If it is not after Start, it is on the next day.
+	// +required
+	// +kubebuilder:validation:Pattern=`^([01][0-9]|2[0-3]):[0-5][0-9]$`
+	End string `json:"end"`
+
+	// TimeZone is an IANA name such as Europe/Berlin. Defaults to UTC.
+	// +optional
+	// +kubebuilder:validation:MaxLength=64
+	TimeZone string `json:"timeZone,omitempty"`
+}
+
+// RolloutPolicyStatus records all slots and rollouts in one object, so that one optimistic
+// lock protects the budgets.
+type RolloutPolicyStatus struct {
+	// LastGrantID is the highest grant ID issued so far.
+	// +optional
+	LastGrantID int64 `json:"lastGrantID,omitempty"`
+	// Slots are the nodes that are being drained or updated.
+	// +optional
+	// +listType=atomic
+	Slots []Slot `json:"slots,omitempty"`
+	// Rollouts are the revisions that nodes are waiting for, or that have failed.
+	// +optional
+	// +listType=atomic
+	Rollouts []RolloutProgress `json:"rollouts,omitempty"`
+}
+
+// Slot is one node's share of the budgets.
+type Slot struct {
+	// Node is the name of the Node.
+	Node string `json:"node"`
+	// NodeUID distinguishes the Node from a later one with the same name.
+	NodeUID types.UID `json:"nodeUID"`
+	// Grant is delivered to the node once it is drained.
+	Grant Grant `json:"grant"`
+	// Draining is true until the node's pods are gone.
+	// +optional
+	Draining bool `json:"draining,omitempty"`
+	// Since is when the drain, and afterwards the update, began.
+	Since metav1.Time `json:"since"`
+}
+
+// RolloutState summarizes a rollout.
+type RolloutState string
+
+const (
+	// RolloutProgressing means that nodes are being drained or updated.
+	RolloutProgressing RolloutState = "Progressing"
+	// RolloutBlocked means that nodes are waiting, for example for a budget or a window.
+	RolloutBlocked RolloutState = "Blocked"
+	// RolloutPaused means that the NodeConfig is paused or suspended.
+	RolloutPaused RolloutState = "Paused"
+	// RolloutHalted means that more than maxFailed nodes have failed.
+	RolloutHalted RolloutState = "Halted"
+	// RolloutFinished means that no node is waiting, but some have failed.
+	RolloutFinished RolloutState = "Finished"
+)
+
+// RolloutProgress is the state of one revision of a NodeConfig.
+type RolloutProgress struct {
+	// NodeConfig is the name of the NodeConfig.
+	NodeConfig string `json:"nodeConfig"`
+	// UID of the NodeConfig.
+	UID types.UID `json:"uid"`
+	// Revision is the revision that the agents have reported.
+	Revision string `json:"revision"`
+	// ObservedGeneration is the latest generation for which an agent reported Revision.
+	ObservedGeneration int64 `json:"observedGeneration"`
+	// State is Progressing, Blocked, Paused, Halted or Finished.
+	State RolloutState `json:"state"`
+	// Message explains State.
+	Message string `json:"message"`
+	// StartTime is when the first node began to wait.
+	StartTime metav1.Time `json:"startTime"`
+	// LastProgressTime is when a node last finished an update.
+	// +optional
+	LastProgressTime *metav1.Time `json:"lastProgressTime,omitempty"`
+	// FirstGrantID separates the updates of this rollout from earlier ones.
+	FirstGrantID int64 `json:"firstGrantID"`
+	// Failures lists the first maxFailed+1 failed nodes, even after they are deleted.
+	// +optional
+	// +listType=atomic
+	Failures []NodeIssue `json:"failures,omitempty"`
+	// Postponed lists the nodes that could not be drained or did not respond. They are
+	// tried again after all others.
+	// +optional
+	// +listType=atomic
+	Postponed []NodeIssue `json:"postponed,omitempty"`
+}
+
+// NodeIssue is a problem of one node in a rollout.
+type NodeIssue struct {
+	// Node is the name of the Node.
+	Node string `json:"node"`
+	// Message is the cause.
+	Message string `json:"message"`
+	// Time is when the controller recorded it.
+	Time metav1.Time `json:"time"`
+}
+
+// RolloutPolicyList is a list of RolloutPolicies.
+// +kubebuilder:object:root=true
+type RolloutPolicyList struct {
+	metav1.TypeMeta `json:",inline"`
+	metav1.ListMeta `json:"metadata,omitempty"`
+	Items           []RolloutPolicy `json:"items"`
+}

@@ -1,0 +1,72 @@
+package controller
+
+import (
+	"fmt"
+	"net/http"
+	"slices"
+	"testing"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/tlspu/keel/api/kata"
+	"github.com/tlspu/keel/api/v1alpha1"
+	"github.com/tlspu/keel/test/kubetest"
+)
+
+func TestStartupTaintIsRemovedOnceConfigured(t *testing.T) {
+	e := newTestEnv(t)
+	e.createNodeConfig("startup")
+	other := corev1.Taint{Key: "gpu", Effect: corev1.TaintEffectNoSchedule}
+	for _, name := range []string{"startup-done", "startup-pending"} {
+		e.createNode(name, corev1.ConditionTrue, map[string]string{"startup": "yes"})
+		e.do(http.MethodPatch, "/api/v1/nodes/"+name, object{"spec": corev1.NodeSpec{Taints: []corev1.Taint{{Key: v1alpha1.StartupTaint, Effect: other.Effect}, other}}}, nil)
+	}
+	e.startManager()
+	e.do(http.MethodPatch, nodeConfigPath+"/startup/status", resultPatch("startup-done", ""), nil)
+	taints := func(name string) []corev1.Taint {
+		var n corev1.Node
+		e.do(http.MethodGet, "/api/v1/nodes/"+name, nil, &n)
+		return n.Spec.Taints
+	}
+	kubetest.Await(t, "only the startup taint is removed", func() bool { return slices.Equal(taints("startup-done"), []corev1.Taint{other}) })
+	if len(taints("startup-pending")) != 2 {
+		t.Error("a node without a result lost its taint")
+	}
+}
+
+func TestKataRollout(t *testing.T) {
+	e := newTestEnv(t)
+	nodes := []string{"staged-1", "staged-2", "staged-3", "staged-4"}
+	for _, name := range nodes {
+		e.createNode(name, corev1.ConditionTrue, map[string]string{"staged": "yes"})
+	}
+	e.createSource("staged", kata.DefaultKey)
+	e.createKataConfig("staged", "staged", "staged")
+	e.do(http.MethodPatch, kataConfigPath+"/staged", object{"spec": object{"rollout": object{"maxUnavailable": 2}}}, nil)
+	e.startManager()
+	hash := kata.Hash([]byte("a = 1"))
+	awaitApproved := func(want ...string) {
+		t.Helper()
+		kubetest.Await(t, fmt.Sprint("exactly these are approved: ", want), func() bool {
+			return !slices.ContainsFunc(nodes, func(name string) bool {
+				approved := e.getNode(name).approved
+				return approved == "" || (approved == hash) != slices.Contains(want, name)
+			})
+		})
+	}
+	awaitApproved(nodes[0])
+	e.simulateAgent(nodes[0])
+	awaitApproved(nodes[:3]...)
+
+	failure := kata.Failure{Hash: hash, Unit: kata.DefaultService, Reason: kata.RestartFailed, Message: "containerd crashed"}
+	e.do(http.MethodPatch, "/api/v1/nodes/"+nodes[1], object{"metadata": object{"annotations": object{kata.FailureAnnotation: failure.String()}}}, nil)
+	e.setReady(nodes[1], corev1.ConditionFalse)
+	e.simulateAgent(nodes[2])
+	kubetest.Await(t, "the free slot stays unused", func() bool {
+		return slices.Equal(e.awaitCondition("staged", reasonRolloutHalted, "staged-2: containerd crashed").Status.Rollout.Updating, nodes[1:2])
+	})
+
+	hash = kata.Hash([]byte("a = 2"))
+	e.do(http.MethodPatch, sources+"/staged", object{"data": object{kata.DefaultKey: "a = 2"}}, nil)
+	awaitApproved(nodes[1]) // the fix reaches the broken node first
+}

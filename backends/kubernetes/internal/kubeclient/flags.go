@@ -1,0 +1,29 @@
+package kubeclient
+
+import (
+	"errors"
+
+	"k8s.io/client-go/rest"
+	"k8s.io/client-go/tools/clientcmd"
+)
+
+// Flags are kubectl's connection flags, for the settings of an operator's command.
+type Flags struct {
+	Kubeconfig string `flag:"kubeconfig" usage:"path to a kubeconfig; defaults to $KUBECONFIG or ~/.kube/config"`
+	Context    string `flag:"context" usage:"name of the kubeconfig context to use"`
+	Cluster    string `flag:"cluster" usage:"name of the kubeconfig cluster to use"`
+	User       string `flag:"user" usage:"name of the kubeconfig user to use"`
+	As         string `flag:"as" usage:"username to impersonate"`
+}
+
+// Config loads the configuration by kubectl's rules.
+func (f Flags) Config() (*rest.Config, error) {
+	rules, overrides := clientcmd.NewDefaultClientConfigLoadingRules(), &clientcmd.ConfigOverrides{CurrentContext: f.Context}
+	rules.ExplicitPath = f.Kubeconfig
+	overrides.Context.Cluster, overrides.Context.AuthInfo, overrides.AuthInfo.Impersonate = f.Cluster, f.User, f.As
+	config, err := clientcmd.NewNonInteractiveDeferredLoadingClientConfig(rules, overrides).ClientConfig()
+	if clientcmd.IsEmptyConfig(err) {
+		err = errors.New("no kubeconfig found: set --kubeconfig or $KUBECONFIG")
+	}
+	return config, err
+}

@@ -1,0 +1,274 @@
+package rollback
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"slices"
+	"strings"
+	"time"
+
+	"k8s.io/apimachinery/pkg/util/wait"
+
+	"github.com/tlspu/keel/core/command"
+	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/core/report"
+	"github.com/tlspu/keel/core/systemd"
+)
+
+const (
+	// AgentLockHolder is the name under which the node agent takes the host lock.
+	AgentLockHolder = "keel node-agent"
+	// agentGracePeriod is how long an agent may keep that lock after an abort.
+	agentGracePeriod = 10 * time.Second
+	// unitTimeout bounds one job of systemd.
+	unitTimeout = 90 * time.Second
+	// rebootTimeout is how long the host may take to begin shutting down.
+	rebootTimeout = 10 * time.Minute
+)
+
+// snapshot records the state that a rollback has to restore besides the undo log.
+func (t *Transaction) snapshot(ctx context.Context, u *Update) error {
+	units, err := t.systemd().Show(ctx, "ActiveState,UnitFileState,Transient,PartOf,BindsTo,Requires", "*.service", "*.socket", "*.timer", "*.path")
+	if err != nil {
+		return systemd.WithHint(err, "a rollout needs a host that runs systemd")
+	}
+	listed := func(unit string) bool {
+		return slices.ContainsFunc(slices.Concat(u.Units.Restart, u.Units.Reload), func(name string) bool { return systemd.FullName(name) == unit })
+	}
+	u.Active = nil
+	for _, name := range slices.Sorted(maps.Keys(units)) {
+		// Other units are started on demand, and may stop by themselves.
+		p := units[name]
+		persistent := p["UnitFileState"] == "enabled" || slices.ContainsFunc(strings.Fields(p["PartOf"]+" "+p["BindsTo"]+" "+p["Requires"]), listed)
+		if p["ActiveState"] == "active" && p["Transient"] != "yes" && persistent && name != Unit {
+			u.Active = append(u.Active, name)
+		}
+	}
+	for _, name := range slices.Concat(u.Units.Restart, u.Units.Reload) { // may be aliases
+		s, err := t.systemd().State(ctx, name)
+		if err != nil {
+			return err
+		}
+		if s.Active() && !u.verifier().CrashLooping(s) && !slices.Contains(u.Active, systemd.FullName(name)) {
+			u.Active = append(u.Active, systemd.FullName(name))
+		}
+	}
+	u.Journals = slices.DeleteFunc(slices.Clone(u.Journals), func(file string) bool {
+		_, err := t.tree.Lstat(file)
+		return !host.IsMissing(err) // its work predates the update
+	})
+	return nil
+}
+
+func (t *Transaction) cause() string {
+	cause := "the update was aborted"
+	_ = t.Load(causeFile, &cause) // see Abort
+	return cause
+}
+
+// Revert rolls back an aborted transaction in this process, for when the watchdog cannot run.
+func (t *Transaction) Revert(ctx context.Context) error { return t.revert(ctx, false) }
+
+// revert restores as much as it can and stores the Result. It can be interrupted and repeated
+// at any point. With early, it stops before the steps that need a booted system.
+func (t *Transaction) revert(ctx context.Context, early bool) error {
+	unlock, err := t.lock(ctx)
+	if err != nil {
+		return err
+	}
+	defer unlock()
+	if phase, err := t.Phase(); err != nil || phase != Aborted {
+		return err
+	}
+	r := reverter{Transaction: t, log: t.Log(), update: Update{Sensitive: true}}
+	r.note(t.Load(string(Aborted), &r.update))
+	_, err = t.tree.Lstat(t.path("undo"))
+	r.note(err)
+	records, err := r.log.Records()
+	r.note(err)
+	if early {
+		r.undo(ctx, records, func(record *host.UndoRecord) bool { return record.File != nil })
+		return ctx.Err()
+	}
+	r.note(t.awaitTransactions(ctx))
+	r.undo(ctx, records, func(record *host.UndoRecord) bool { return !record.Deferred })
+	if len(records)+len(r.problems) > 0 { // otherwise nothing was changed, and nothing restarted
+		r.note(t.systemd().DaemonReload(ctx))
+		r.note(r.undo(ctx, records, func(*host.UndoRecord) bool { return true })...) // also retries failures
+		r.note(r.undoReboot(ctx))
+		r.restoreUnits(ctx)
+	}
+	if err := ctx.Err(); err != nil {
+		return err
+	}
+	for _, journal := range r.update.Journals {
+		_, err := t.tree.Remove(journal)
+		r.note(err)
+	}
+	return t.Save(ctx, string(Reverted), Result{Cause: t.cause(), Problems: r.problems})
+}
+
+// lock takes the host lock, and kills an agent that does not release it.
+func (t *Transaction) lock(ctx context.Context) (unlock func(), err error) {
+	for {
+		attempt, cancel := context.WithTimeout(ctx, agentGracePeriod)
+		unlock, err = t.tree.Lock(attempt, "keel rollback-watchdog")
+		cancel()
+		held, ok := errors.AsType[*host.LockedError](err)
+		if !ok || ctx.Err() != nil {
+			return unlock, err
+		}
+		if agent, err := os.FindProcess(held.PID); err == nil && held.Who == AgentLockHolder && held.PID > 1 {
+			_ = agent.Kill() // the next attempt shows whether it worked
+		}
+	}
+}
+
+// awaitTransactions waits for the package managers and other commands that outlive the agent
+// as transient units. systemd enforces their timeouts.
+func (t *Transaction) awaitTransactions(ctx context.Context) error {
+	return wait.PollUntilContextCancel(ctx, time.Second, true, func(ctx context.Context) (bool, error) {
+		units, err := t.systemd().Show(ctx, "ActiveState,Transient,RuntimeMaxUSec", "keel-*.service")
+		for _, p := range units {
+			if p["Transient"] == "yes" && p["ActiveState"] != "failed" && p["RuntimeMaxUSec"] != "infinity" {
+				return false, nil
+			}
+		}
+		return true, err
+	})
+}
+
+// reverter is one attempt at a rollback.
+type reverter struct {
+	*Transaction
+	update   Update
+	log      *host.UndoLog
+	problems []string
+}
+
+func (r *reverter) note(errs ...error) {
+	for _, err := range errs {
+		if text := report.OneLine(err); err != nil && !slices.Contains(r.problems, text) {
+			r.problems = append(r.problems, text)
+		}
+	}
+}
+
+// undo reverts the selected records, newest first. After a failure it skips the older records
+// of the same file, which a retry would otherwise overwrite with newer content.
+func (r *reverter) undo(ctx context.Context, records []*host.UndoRecord, selected func(*host.UndoRecord) bool) (errs []error) {
+	failed := map[string]bool{}
+	for _, record := range slices.Backward(records) {
+		var err error
+		switch {
+		case record.Done, !selected(record), ctx.Err() != nil, record.File != nil && failed[string(record.File.Path)]:
+			continue
+		case record.File != nil:
+			err = r.log.Restore(ctx, record)
+			failed[string(record.File.Path)] = err != nil
+		case record.Irreversible != "":
+			err = errors.New("cannot be undone: " + record.Irreversible)
+		default:
+			_, err = r.run.Run(ctx, command.Cmd{Argv: record.Command, Timeout: unitTimeout})
+			if exit, ok := errors.AsType[*command.ExitError](err); ok && r.update.Sensitive {
+				err = fmt.Errorf("run %s: exit status %d", record.Command[0], exit.Code)
+			}
+		}
+		if err == nil {
+			err = r.log.MarkDone(record)
+		}
+		errs = append(errs, err)
+	}
+	return errs
+}
+
+// undoReboot boots into the restored files if the update booted into the new ones. In that
+// case it blocks until the shutdown, and the rollback continues after the boot.
+func (r *reverter) undoReboot(ctx context.Context) error {
+	marker, err := r.first(rebootDone, rebootUndoing)
+	switch {
+	case err != nil, marker == "", ctx.Err() != nil:
+		return err
+	case !r.update.MayReboot:
+		return errors.New("the host needs a reboot, which spec.rollout.disruption does not allow")
+	case marker == rebootDone:
+		if err := r.startTimer(ctx, true); err != nil {
+			return err
+		}
+		if err := r.tree.Rename(r.path(rebootDone), r.path(rebootUndoing)); err != nil {
+			return err
+		}
+	}
+	if _, err := r.tree.Lstat(heartbeatFile); host.IsMissing(err) {
+		return nil // this is the next boot
+	}
+	err = r.reboot(ctx) // the shutdown may kill the command
+	select {
+	case <-ctx.Done():
+	case <-time.After(rebootTimeout):
+	}
+	return cmp.Or(err, errors.New("the host did not reboot"))
+}
+
+// restoreUnits makes the listed units read the restored files, and then starts those that
+// went down with them.
+func (r *reverter) restoreUnits(ctx context.Context) {
+	client, verifier, units := r.systemd(), r.update.verifier(), r.update.Units
+	var touched []string
+	for i, unit := range slices.Concat(units.Restart, units.Reload) {
+		s, err := client.State(ctx, unit)
+		if r.note(err); err != nil || s.LoadState != "loaded" || s.Stopped() || s.Down() && i >= len(units.Restart) {
+			continue
+		}
+		r.note(client.ResetFailed(ctx, unit))
+		if i < len(units.Restart) {
+			err = r.restart(ctx, unit)
+		} else {
+			err = client.Do(ctx, "reload-or-restart", unit)
+		}
+		if touched = append(touched, systemd.FullName(unit)); slices.Contains(r.update.Active, systemd.FullName(unit)) || s.Type == "oneshot" {
+			r.note(err) // any other unit was already broken
+		}
+	}
+	var started []*systemd.Invocation
+	for _, unit := range r.update.Active {
+		s, err := client.State(ctx, unit)
+		switch {
+		case err != nil:
+		case !s.Active() || verifier.CrashLooping(s):
+			r.note(client.ResetFailed(ctx, unit))
+			if s.AutoRestarting() { // a start would wait for RestartSec
+				r.note(client.Do(ctx, "stop", unit))
+			}
+			s, err = verifier.Start(ctx, client, unit)
+		case !slices.Contains(touched, unit):
+			continue
+		}
+		if err != nil {
+			r.note(fmt.Errorf("start %s: %w", unit, err))
+		} else if !s.Skipped() {
+			started = append(started, verifier.Track(unit, s))
+		}
+	}
+	for _, invocation := range started {
+		if err := verifier.Await(ctx, client, invocation); err != nil {
+			r.note(fmt.Errorf("%s: %w", invocation.Unit, err))
+		}
+	}
+}
+
+func (r *reverter) restart(ctx context.Context, unit string) error {
+	if strings.HasSuffix(unit, ".socket") {
+		if service, err := r.systemd().SocketService(ctx, unit); err != nil {
+			return err
+		} else if service != "" {
+			_, err = r.run.Run(ctx, command.Cmd{Argv: systemd.RestartSocketArgv(unit, service), Timeout: unitTimeout})
+			return err
+		}
+	}
+	return r.systemd().Do(ctx, "restart", unit)
+}

@@ -1,0 +1,179 @@
+package rollback
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"os"
+	"path"
+	"strings"
+	"time"
+
+	"k8s.io/apimachinery/pkg/util/wait"
+
+	"github.com/tlspu/keel/core/command"
+	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/core/plugin"
+	"github.com/tlspu/keel/core/report"
+	"github.com/tlspu/keel/core/systemd"
+)
+
+const (
+	// Unit is the watchdog's systemd unit. It exists only during an update.
+	Unit = "keel-rollback.service"
+
+	unitPath   = "/etc/systemd/system/" + Unit
+	wantsPath  = "/etc/systemd/system/sysinit.target.wants/" + Unit
+	binaryPath = "/var/lib/keel/keel-rollback"
+
+	// PollInterval is how often the state of a transaction is checked.
+	PollInterval = 250 * time.Millisecond
+)
+
+// unitTemplate restores files before any service reads them at boot, in ExecStartPre. Units
+// are restarted in ExecStart, because their jobs wait for the rest of the boot.
+const unitTemplate = `# Installed by keel node-agent for the duration of one update.
+[Unit]
+Description=Keel rollback watchdog
+DefaultDependencies=no
+IgnoreOnIsolate=yes
+RequiresMountsFor=/var/lib/keel
+After=local-fs.target systemd-remount-fs.service
+Before=sysinit.target network-pre.target shutdown.target
+Conflicts=shutdown.target
+StartLimitIntervalSec=0
+
+[Service]
+ExecStartPre=%[1]s rollback-watchdog --early %[2]s
+ExecStart=%[1]s rollback-watchdog %[2]s
+TimeoutStartSec=5min
+Restart=on-failure
+RestartSec=2
+OOMScoreAdjust=-900
+`
+
+func (t *Transaction) install(ctx context.Context) error {
+	self, err := os.Open("/proc/self/exe")
+	if err != nil {
+		return err
+	}
+	defer self.Close() //nolint:errcheck // only read
+	tree := t.tree
+	if _, err := tree.Stat("/sys/fs/selinux/enforce"); err == nil { // systemd may not execute var_lib_t
+		tree = tree.WithLabels(func(string, fs.FileMode) (string, error) { return "system_u:object_r:bin_t:s0", nil })
+	}
+	if _, err := tree.Put(ctx, binaryPath, self, host.Attr{Mode: new(fs.FileMode(0o700))}); err != nil {
+		return err
+	}
+	if _, err := t.run.Run(ctx, command.Cmd{Argv: []string{binaryPath, "version"}, Query: true}); err != nil {
+		return fmt.Errorf("programs in %s cannot run; mount it without noexec: %w", path.Dir(binaryPath), err)
+	}
+	unit := strings.NewReader(fmt.Sprintf(unitTemplate, binaryPath, t.name))
+	if _, err := t.tree.Put(ctx, unitPath, unit, host.Attr{Mode: new(fs.FileMode(0o644))}); err != nil {
+		return err
+	}
+	if _, err := t.tree.Mkdir(path.Dir(wantsPath), 0o755); err != nil {
+		return err
+	}
+	if _, err := t.tree.Symlink(unitPath, wantsPath); err != nil {
+		return err
+	}
+	return t.systemd().DaemonReload(ctx)
+}
+
+func (t *Transaction) start(ctx context.Context) error {
+	state, err := systemd.Verifier{}.Start(ctx, t.systemd(), Unit)
+	if err == nil && !state.Active() {
+		err = fmt.Errorf("it is %s", state.ActiveState)
+	}
+	if err != nil {
+		return fmt.Errorf("start %s: %w", Unit, err)
+	}
+	return nil
+}
+
+// EnsureWatchdog installs and starts the watchdog unless it is running.
+func (t *Transaction) EnsureWatchdog(ctx context.Context) error {
+	if state, err := t.systemd().State(ctx, Unit); err != nil || state.Active() {
+		return err
+	}
+	if err := t.install(ctx); err != nil {
+		return err
+	}
+	return t.start(ctx)
+}
+
+func (t *Transaction) uninstall(ctx context.Context) error {
+	removed := false
+	for _, file := range []string{wantsPath, unitPath, binaryPath, heartbeatFile} {
+		changed, err := t.tree.Remove(file)
+		if removed = removed || changed; err != nil {
+			return err
+		}
+	}
+	if !removed {
+		return nil
+	}
+	return t.systemd().DaemonReload(ctx)
+}
+
+type watchdogSettings struct {
+	Early bool `flag:"early" usage:"only restore the files of an aborted update, and exit"`
+}
+
+// Host returns the root to manage.
+func (*watchdogSettings) Host() (root, execMode string) { return "/", command.Direct }
+
+// Command returns the command that keel-rollback.service runs.
+func Command() plugin.Command {
+	return plugin.Command{
+		Name: "rollback-watchdog", Args: "NODECONFIG",
+		Summary: "undo an update that the node agent does not confirm",
+		Long: `Undo an update that the node agent does not confirm in time. The agent runs this
+command as keel-rollback.service during each update of a NodeConfig with spec.rollout.
+It removes that unit when it is done. You do not need to run it yourself.`,
+		Example:  "  keel rollback-watchdog kubelet",
+		Settings: func() any { return &watchdogSettings{} },
+		Run: func(ctx context.Context, env plugin.Env, s any) error {
+			if len(env.Args) != 1 || !fs.ValidPath(env.Args[0]) || strings.Contains(env.Args[0], "/") {
+				return &report.ExitError{Code: report.ExitUsage, Err: errors.New("specify the name of one NodeConfig")}
+			}
+			if err := env.RequireRoot("root"); err != nil {
+				return err
+			}
+			tree, err := host.OpenTree(env.Root)
+			if err != nil {
+				return err
+			}
+			defer tree.Close() //nolint:errcheck // all writes are synced
+			if err := Open(tree, env.Run, env.Args[0]).watch(ctx, s.(*watchdogSettings).Early, env.Log); ctx.Err() == nil {
+				return err
+			}
+			return nil
+		},
+	}
+}
+
+// watch supervises the transaction until it is committed or rolled back.
+func (t *Transaction) watch(ctx context.Context, early bool, log *slog.Logger) error {
+	if unit, err := t.tree.Read(unitPath, maxFileSize); err != nil || !strings.Contains(string(unit), " "+t.name+"\n") {
+		log.Info("no update is in progress", "target", t.name)
+		return nil
+	}
+	return wait.PollUntilContextCancel(ctx, PollInterval, true, func(ctx context.Context) (done bool, err error) {
+		switch phase, err := t.Check(ctx); {
+		case err != nil:
+			return false, err
+		case phase == Aborted:
+			log.Warn("rolling back", "target", t.name, "cause", t.cause())
+			return early, t.revert(ctx, early)
+		case early, phase == Pending:
+			return early, nil
+		case phase == Reverted:
+			log.Info("rollback finished", "target", t.name, "problems", t.Result().Problems)
+		}
+		return true, t.uninstall(ctx)
+	})
+}

@@ -1,0 +1,70 @@
+package nodeagent
+
+import (
+	"cmp"
+	"context"
+	"slices"
+
+	"github.com/tlspu/keel/backends/kubernetes/nodeagent/update"
+	"github.com/tlspu/keel/backends/kubernetes/nodeconfig"
+)
+
+// The agent is the update.Catalog of its update.Manager.
+
+// Sync keeps the catalog and the liveness probe current during an update.
+func (a *agent) Sync(ctx context.Context) {
+	a.heartbeat()
+	_ = a.sync(ctx) // fails only if ctx is cancelled
+}
+
+// Desired returns a rendered NodeConfig, or nil if it is not known yet.
+func (a *agent) Desired(name string) *nodeconfig.Config {
+	e := a.catalog.entries[name]
+	if !a.catalog.ready() || e.config == nil || e.awaitingData() {
+		return nil
+	}
+	c := a.catalog.render(e)
+	if a.files.backoff(name, e.revision(), a.env.Now()) > 0 {
+		c = c.ReadOnly("another program keeps changing " + cmp.Or(c.Subject(), "a managed file") + ", so repairs are backing off; stop that program, or stop managing the file. Drifted")
+	}
+	return c
+}
+
+// Deleted reports whether a NodeConfig is known not to exist.
+func (a *agent) Deleted(name string) bool {
+	return a.catalog.entries[name].config == nil && a.catalog.incomplete() == nil
+}
+
+// Invalidate makes the next sync resolve the claims of a NodeConfig again.
+func (a *agent) Invalidate(name string) { a.catalog.stale = append(a.catalog.stale, name) }
+
+// openUpdates loads the revisions that are stored on the current host.
+func (a *agent) openUpdates() {
+	if a.settings.DryRun {
+		return
+	}
+	a.updates = &update.Manager{Env: a.env, Catalog: a, Coordinator: a.backend.coordinator, Checks: a.backend.checks}
+	a.catalog.retained = a.updates.Claims
+	if err := a.updates.Open(a.runner.host); err != nil {
+		a.env.Log.Error("failed to load the stored revisions", "err", err)
+	}
+}
+
+// advanceUpdates performs the updates that may start, and schedules the runs that report them.
+func (a *agent) advanceUpdates(ctx context.Context) {
+	candidates := slices.Compact(slices.Sorted(slices.Values(a.candidates)))
+	if a.candidates = nil; a.updates == nil || a.runner.rootErr != nil {
+		return
+	}
+	for _, name := range a.updates.Advance(ctx, candidates) {
+		a.loop.Schedule.Request(name, a.env.Now())
+	}
+}
+
+// selectRevision returns what a run of a NodeConfig enforces.
+func (a *agent) selectRevision(ctx context.Context, name string) update.Selection {
+	if a.updates == nil || a.runner.rootErr != nil {
+		return update.Selection{Enforce: a.Desired(name)}
+	}
+	return a.updates.Select(ctx, a.Desired(name))
+}

@@ -1,0 +1,97 @@
+package kube
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"maps"
+	"slices"
+
+	"k8s.io/apimachinery/pkg/api/equality"
+	"sigs.k8s.io/controller-runtime/pkg/client"
+
+	"github.com/tlspu/keel/api/v1alpha1"
+	"github.com/tlspu/keel/backends/kubernetes/internal/kubeclient"
+)
+
+// SetRollout queues the report on the rollout of a NodeConfig. nil removes it.
+func (r *Store) SetRollout(name string, report *v1alpha1.NodeRollout) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if _, published := r.state.rollouts()[name]; report != nil || published || r.rollouts[name] != nil || !r.state.synced {
+		r.rollouts[name] = report
+		r.wake()
+	}
+}
+
+// Rollouts returns the names of the NodeConfigs with a queued or published report.
+func (r *Store) Rollouts() []string {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return slices.AppendSeq(slices.Collect(maps.Keys(r.state.rollouts())), maps.Keys(r.rollouts))
+}
+
+// Grant returns the grant that this node can accept, if any.
+func (r *Store) Grant() (v1alpha1.Grant, bool) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.state.object == nil || r.staleOwner() {
+		return v1alpha1.Grant{}, false
+	}
+	return r.state.object.OpenGrant()
+}
+
+// Accept writes a report together with the ID of the grant. The write is conditional, so
+// either the agent accepts a grant or the controller revokes it, but never both.
+func (r *Store) Accept(ctx context.Context, g v1alpha1.Grant, report v1alpha1.NodeRollout) error {
+	r.sending.Lock()
+	defer r.sending.Unlock()
+	r.mu.Lock()
+	base := cmp.Or(r.state.object, &v1alpha1.NodeState{})
+	r.mu.Unlock()
+	if open, _ := base.OpenGrant(); open != g {
+		return errors.New("the grant was revoked")
+	}
+	next := base.DeepCopy()
+	if next.Status.Rollouts == nil {
+		next.Status.Rollouts = map[string]v1alpha1.NodeRollout{}
+	}
+	next.Status.AcceptedGrantID, next.Status.Rollouts[g.NodeConfig] = g.ID, report
+	err := r.opts.Client.PatchStatus(ctx, next, client.MergeFromWithOptions(base, client.MergeFromWithOptimisticLock{}))
+	if r.opts.OnWrite(kubeclient.OutcomeOf(err)); err != nil {
+		return err
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.adopt(next)
+	r.rollouts[g.NodeConfig] = &report
+	return nil
+}
+
+func (s *state) rollouts() map[string]v1alpha1.NodeRollout {
+	if s.object == nil {
+		return nil
+	}
+	return s.object.Status.Rollouts
+}
+
+// rolloutChanges returns the reports to write, and nil for those to remove. A report that this
+// process has not set stays, because it may belong to an update that is about to resume.
+func (r *Store) rolloutChanges() map[string]*v1alpha1.NodeRollout {
+	changes := map[string]*v1alpha1.NodeRollout{}
+	for name := range r.state.rollouts() {
+		if r.staleOwner() && r.rollouts[name] == nil {
+			changes[name] = nil
+		}
+	}
+	for name, wanted := range r.rollouts {
+		switch published, exists := r.state.rollouts()[name]; {
+		case !r.state.synced:
+		case wanted == nil && !exists:
+			delete(r.rollouts, name)
+		case wanted == nil, !equality.Semantic.DeepEqual(published, *wanted):
+			changes[name] = wanted
+		}
+	}
+	return changes
+}

@@ -1,0 +1,305 @@
+package update
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"k8s.io/apimachinery/pkg/util/wait"
+
+	"github.com/tlspu/keel/api/v1alpha1"
+	"github.com/tlspu/keel/backends/kubernetes/internal/kubeclient"
+	"github.com/tlspu/keel/backends/kubernetes/nodeagent/rollback"
+	"github.com/tlspu/keel/backends/kubernetes/nodeconfig"
+	"github.com/tlspu/keel/core/drift"
+	"github.com/tlspu/keel/core/handler"
+	"github.com/tlspu/keel/core/report"
+	"github.com/tlspu/keel/core/restart"
+	"github.com/tlspu/keel/core/systemd"
+)
+
+// rebootSentinel is how Debian's packages, and any other resource, ask for a reboot.
+const rebootSentinel = "/run/reboot-required"
+
+// errDecided stops an update that the watchdog has aborted.
+var errDecided = errors.New("the update was aborted")
+
+func unitsOf(c *nodeconfig.Config) restart.Units {
+	spec, _ := c.Unpack() // it was unpacked to compute its revision
+	return restart.Units{Restart: spec.Services, Reload: spec.Reload}
+}
+
+func (m *Manager) sentinelTime() time.Time {
+	info, _ := m.host.Tree.Stat(rebootSentinel) // zero if it is missing
+	return info.ModTime()
+}
+
+// begin stores the attempt and arms the watchdog.
+func (m *Manager) begin(ctx context.Context, s *state, c *nodeconfig.Config) (err error) {
+	a, tx, units := s.Attempt, m.transaction(s.Name), unitsOf(c)
+	a.Sensitive = c.Sensitive() || slices.ContainsFunc(slices.Concat(units.Restart, units.Reload), m.host.Claims.SensitiveUnit)
+	for _, r := range []*nodeconfig.Revision{s.Current, s.Previous} { // a rollback brings their secrets back
+		if r != nil {
+			old, err := c.At(r)
+			a.Sensitive = a.Sensitive || err != nil || old.Sensitive()
+		}
+	}
+	u := rollback.Update{
+		UnhealthyTimeout: a.Rollout.UnhealthyTimeout(), Deadline: a.Rollout.ProgressDeadline(), Units: units, Window: m.host.Verifier.Window,
+		Sensitive: a.Sensitive, MayReboot: a.Grant.Disruption == v1alpha1.DisruptionReboot, Journals: nodeconfig.Journals(s.Name),
+	}
+	if a.Grant.Rollback {
+		if s.GrantID == 0 {
+			return errors.New("this revision has no undo log")
+		}
+		if err := m.save(ctx, s); err != nil {
+			return err
+		}
+		return tx.BeginRevert(ctx, u, "the rollout failed on another node")
+	}
+	if a.Running, err = m.activeUnits(ctx, units); err != nil {
+		return err
+	}
+	a.Skipped, a.Sentinel, s.GrantID = m.baseline(ctx, s.Name, m.checks(a)), m.sentinelTime(), 0
+	if err := m.save(ctx, s); err != nil {
+		return err
+	}
+	return tx.Begin(ctx, u)
+}
+
+// complete drives a transaction to its end and records the outcome. If ctx is cancelled, it
+// leaves the transaction to the watchdog and the next agent.
+func (m *Manager) complete(ctx context.Context, s *state) {
+	if s.Attempt != nil {
+		m.publish(s.Name, new(s.updating()))
+	}
+	tx, lastErr := m.transaction(s.Name), ""
+	for ; ctx.Err() == nil; kubeclient.Sleep(ctx, rollback.PollInterval) {
+		phase, err := tx.Phase()
+		switch {
+		case err != nil:
+		case phase == rollback.Pending:
+			if cause := m.attempt(ctx, s, tx); cause != nil && ctx.Err() == nil {
+				err = tx.Abort(ctx, describe(cause))
+			}
+		case phase == rollback.Aborted:
+			m.Catalog.Sync(ctx)
+			if tx.EnsureWatchdog(ctx) != nil {
+				err = tx.Revert(ctx)
+			}
+		default:
+			m.record(s, tx, phase)
+			m.conclude(ctx, s)
+			return
+		}
+		if text := report.OneLine(err); text != lastErr && err != nil {
+			m.Env.Log.Error("cannot finish the update; all NodeConfigs wait for it", "target", s.Name, "err", text)
+			lastErr = text
+		}
+	}
+}
+
+// describe drops the context that would crowd the cause out of a status.
+func describe(err error) string {
+	if failure, ok := errors.AsType[*systemd.UnitError](err); ok {
+		return failure.Unit + ": " + failure.Error()
+	}
+	return report.OneLine(err)
+}
+
+// record transfers the outcome of a transaction to the state.
+func (m *Manager) record(s *state, tx *rollback.Transaction, phase rollback.Phase) {
+	switch {
+	case s.Attempt == nil, phase == rollback.Idle: // already recorded, or never begun
+	case phase == rollback.Committed:
+		s.commit()
+		m.applied[s.Name] = cmp.Or(m.applied[s.Name], &Applied{})
+		m.Env.Log.Info("update committed", "target", s.Name, "revision", s.Current.ID)
+	default:
+		if s.Attempt.Grant.Rollback {
+			s.Current, s.Previous, s.AwaitingReboot, s.Note = s.Previous, nil, false, ""
+		}
+		if r := tx.Result(); len(r.Problems) == 0 {
+			s.fail(v1alpha1.PhaseRolledBack, "rolled back: "+r.Cause)
+		} else {
+			s.fail(v1alpha1.PhaseFailed, "rollback incomplete ("+nodeconfig.Truncate(strings.Join(r.Problems, "; "), maxMessage/2)+") after: "+r.Cause)
+		}
+	}
+}
+
+// conclude stores the outcome and removes the watchdog.
+func (m *Manager) conclude(ctx context.Context, s *state) {
+	ctx = context.WithoutCancel(ctx)
+	if s.Attempt = nil; s.lost == nil || len(s.Failures) > 0 {
+		_ = m.save(ctx, s) // logged
+	}
+	if err := m.transaction(s.Name).Close(ctx); err != nil {
+		m.Env.Log.Error("failed to remove the rollback watchdog", "target", s.Name, "err", err)
+	}
+	m.Catalog.Invalidate(s.Name)
+}
+
+// attempt applies, verifies and commits a pending update. An error is the reason to roll back.
+// Every step can be repeated, so the same code resumes after a restart or a planned boot.
+func (m *Manager) attempt(ctx context.Context, s *state, tx *rollback.Transaction) error {
+	if s.Attempt == nil {
+		return errors.New("the agent's record of the update is lost")
+	}
+	r := &run{Manager: m, state: s, tx: tx, checks: m.checks(s.Attempt)}
+	if rebooting, err := tx.Rebooting(); err != nil {
+		return err
+	} else if rebooting {
+		return r.reboot(ctx)
+	}
+	if err := tx.EnsureWatchdog(ctx); err != nil {
+		return err
+	}
+	applied, err := r.apply(ctx)
+	if err != nil {
+		return err
+	}
+	sentinel := m.sentinelTime()
+	if required := applied.Err != nil || !sentinel.IsZero() && !sentinel.Equal(s.Attempt.Sentinel); required && s.Attempt.Grant.Disruption == v1alpha1.DisruptionReboot {
+		return errors.Join(applied.Err, r.reboot(ctx))
+	} else if required {
+		s.Attempt.AwaitingReboot = true
+		_ = m.save(ctx, s) // logged
+	}
+	if err := r.verify(ctx); err != nil {
+		return err
+	}
+	if err := tx.Commit(); err != nil {
+		return err
+	}
+	m.applied[s.Name] = applied
+	return nil
+}
+
+// run is one process's work on a pending update.
+type run struct {
+	*Manager
+	state  *state
+	tx     *rollback.Transaction
+	checks []Check
+}
+
+// interrupted returns an error once the update must not continue.
+func (r *run) interrupted(ctx context.Context) error {
+	r.Catalog.Sync(ctx)
+	if c := r.Catalog.Desired(r.state.Name); r.Catalog.Deleted(r.state.Name) || c != nil && c.UID != r.state.UID {
+		return errors.New("the NodeConfig was deleted")
+	}
+	if phase, err := r.tx.Check(ctx); err != nil || phase != rollback.Pending {
+		return cmp.Or(err, errDecided)
+	}
+	return ctx.Err()
+}
+
+// pause waits for the next check.
+func (r *run) pause(ctx context.Context) error {
+	kubeclient.Sleep(ctx, checkInterval)
+	return r.interrupted(ctx)
+}
+
+// lock takes the host lock unless the watchdog has taken over, so that the agent never
+// writes after a rollback.
+func (r *run) lock(ctx context.Context) (func(), error) {
+	unlock, err := r.Env.Lock(ctx, r.host.Tree, rollback.AgentLockHolder)
+	if err != nil {
+		return nil, err
+	}
+	if err := r.interrupted(ctx); err != nil {
+		unlock()
+		return nil, err
+	}
+	return unlock, nil
+}
+
+// apply changes the host while the checks run in the background. The Err of the result is nil
+// or asks for a reboot.
+func (r *run) apply(ctx context.Context) (*Applied, error) {
+	monitor, stop := context.WithCancel(ctx)
+	var monitoring sync.WaitGroup
+	defer monitoring.Wait()
+	defer stop()
+	checks := r.checks
+	monitoring.Go(func() {
+		wait.UntilWithContext(monitor, func(ctx context.Context) { _, _ = probe(ctx, r.tx, checks, false) }, checkInterval)
+	})
+	for r.Catalog.Desired(r.state.Name) == nil { // a new agent has not synced yet
+		if err := r.pause(ctx); err != nil {
+			return nil, err
+		}
+	}
+	c, err := r.Catalog.Desired(r.state.Name).Writable().At(r.state.Attempt.Revision)
+	if err != nil {
+		return nil, err
+	}
+	h := r.host.Recording(r.tx.Log())
+	h.Verifier.Interrupt = func() error { return r.interrupted(ctx) }
+	if r.state.Attempt.Sensitive {
+		h.Verifier.Sensitive = func(string) bool { return true }
+	}
+	options := drift.Options{Lock: r.lock, Hook: func(context.Context, int, drift.Step, *drift.Outcome) error { return r.interrupted(ctx) }}
+	res := drift.Ensure(ctx, h.Target(c.Name, c), options)
+	for errors.As(res.Err, new(*drift.Wait)) { // such as for the lock of a package manager
+		if err := r.pause(ctx); err != nil {
+			return nil, err
+		}
+		res = drift.Ensure(ctx, h.Target(c.Name, c), options)
+	}
+	if res.Err != nil && !onlyNeedsReboot(res) {
+		return nil, res.Err
+	}
+	units, err := r.activeUnits(ctx, unitsOf(c))
+	for _, unit := range slices.Compact(slices.Sorted(slices.Values(append(units, r.state.Attempt.Running...)))) {
+		r.checks = append([]Check{r.unitCheck(unit, h.Verifier)}, r.checks...) // first, because it knows the cause
+	}
+	return &Applied{res, h.Restarted}, err
+}
+
+func onlyNeedsReboot(res drift.Result) bool {
+	needsReboot := func(err error) bool { return errors.As(err, new(*handler.RebootRequiredError)) }
+	return needsReboot(res.Err) && !slices.ContainsFunc(res.Steps, func(o drift.Outcome) bool { return o.Failed() && !needsReboot(o.Err) })
+}
+
+// reboot restarts the host, and waits for that to end this process.
+func (r *run) reboot(ctx context.Context) error {
+	r.Env.Log.Warn("rebooting to complete the update", "target", r.state.Name)
+	err := r.tx.Reboot(ctx)
+	if requested, _ := r.tx.Rebooting(); requested && err != nil { // the shutdown may have killed the command
+		r.Env.Log.Warn("the reboot command failed; waiting until the deadline", "target", r.state.Name, "err", err)
+		err = nil
+	}
+	for err == nil {
+		err = r.pause(ctx)
+	}
+	return err
+}
+
+// verify returns once all checks have passed without a break for minReadySeconds.
+func (r *run) verify(ctx context.Context) error {
+	var healthySince time.Time
+	for {
+		now := r.Env.Now()
+		confirmed, failure := probe(ctx, r.tx, r.checks, true)
+		switch {
+		case errors.As(failure, new(*systemd.UnitError)):
+			return failure // between its crashes, the unit would keep resetting the timer
+		case failure != nil:
+			healthySince = time.Time{}
+		case healthySince.IsZero():
+			healthySince = now
+		}
+		if failure == nil && confirmed && now.Sub(healthySince) >= r.state.Attempt.Rollout.MinReady() {
+			return r.interrupted(ctx)
+		}
+		if err := r.pause(ctx); err != nil {
+			return err
+		}
+	}
+}

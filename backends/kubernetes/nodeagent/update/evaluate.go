@@ -1,0 +1,139 @@
+package update
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/tlspu/keel/api/v1alpha1"
+	"github.com/tlspu/keel/backends/kubernetes/nodeconfig"
+	"github.com/tlspu/keel/core/drift"
+	"github.com/tlspu/keel/core/report"
+	"github.com/tlspu/keel/core/restart"
+)
+
+// evaluation compares the desired content of a NodeConfig with its history and the host.
+type evaluation struct {
+	Selection
+	state    *state
+	revision *nodeconfig.Revision // nil if the NodeConfig is invalid or idle
+	report   v1alpha1.NodeRollout
+}
+
+func (m *Manager) evaluate(ctx context.Context, c *nodeconfig.Config) evaluation {
+	s := m.stateOf(c)
+	revision, err := m.revisionOf(c)
+	if revision == nil {
+		return m.idle(ctx, c, s, err)
+	}
+	e := evaluation{state: s, revision: revision}
+	hold := func(phase v1alpha1.Phase, message string) evaluation {
+		if e.Enforce = m.current(c, s); s.lost != nil {
+			message += "; the current revision is lost and not enforced: " + report.OneLine(s.lost)
+		}
+		e.Held, e.report = &HeldError{phase, message}, s.report(c.Generation, revision.ID, phase, message)
+		return e
+	}
+	for _, f := range slices.Backward(s.Failures) {
+		// In a directory, a Secret has no version, so its ID says nothing about the content.
+		if f.Retry == c.Rollout.Retry && f.Checksum == revision.Checksum || m.Coordinator != nil && f.Revision == revision.ID {
+			return hold(f.Phase, f.Message)
+		}
+	}
+	committed := s.Current != nil && s.Current.Checksum == revision.Checksum
+	// Without a reboot, another drain would not remove the drift.
+	stuck := s.AwaitingReboot && c.Rollout.Disruption != v1alpha1.DisruptionReboot
+	if !committed || c.Rollout.Disruption.Drains() && !stuck && !c.IsReadOnly() {
+		res := drift.Ensure(ctx, m.host.Target(c.Name, c), drift.Options{DryRun: true})
+		findings := slices.DeleteFunc(res.Before, func(f drift.Finding) bool { return f.Path[0] == restart.HealthField })
+		if unknown := res.Before == nil || !findings.InSync(); findings.Count(drift.Drift) > 0 || unknown && !committed {
+			message := "waiting for its turn to apply revision " + revision.ID
+			if c.Rollout.Paused {
+				message = "revision " + revision.ID + " is held back by spec.rollout.paused"
+			}
+			e = hold(v1alpha1.PhaseWaiting, message)
+			e.report.Plan = plan(res)
+			return e
+		}
+	}
+	m.adopt(ctx, c, s, revision)
+	e.Enforce, e.Note, e.report = c, s.Note, s.report(c.Generation, revision.ID, v1alpha1.PhaseUpdated, s.Note)
+	return e
+}
+
+// revisionOf returns nil for a NodeConfig that is invalid or does not apply now.
+func (m *Manager) revisionOf(c *nodeconfig.Config) (*nodeconfig.Revision, error) {
+	switch err := cmp.Or(c.SourceErr(), m.host.Claims.Conflict(c.Name)); {
+	case err != nil, c.Idle() != "":
+		return nil, err
+	case m.Coordinator == nil && c.Rollout.Disruption.Drains():
+		return nil, errors.New("spec.rollout.disruption: draining needs a cluster: remove the field, or use --source=kubernetes")
+	}
+	return c.Revision()
+}
+
+// idle evaluates a NodeConfig that has no revision. The outcome of the latest update stays in
+// the report, because the controller may not have seen it yet.
+func (m *Manager) idle(ctx context.Context, c *nodeconfig.Config, s *state, invalid error) evaluation {
+	e := evaluation{state: s, Selection: Selection{Enforce: c}}
+	if c.Excluded && s.Current != nil { // selecting the node again needs a grant
+		s.Current, s.Previous, s.GrantID = nil, nil, 0
+		_ = m.save(ctx, s) // logged
+	}
+	if invalid != nil && m.host.Claims.Conflict(c.Name) == nil {
+		e.Enforce, e.Held = m.current(c, s), report.Invalid(invalid)
+	}
+	e.report = s.report(c.Generation, "", v1alpha1.PhaseIdle, cmp.Or(report.OneLine(invalid), c.Idle()))
+	if s.LastFailed {
+		f := s.Failures[len(s.Failures)-1]
+		e.report = s.report(0, f.Revision, f.Phase, f.Message)
+	}
+	return e
+}
+
+// current returns the committed revision, or nil if it cannot be enforced without a grant.
+func (m *Manager) current(c *nodeconfig.Config, s *state) (stored *nodeconfig.Config) {
+	if s.Current != nil && !s.Disruptive && (c.Rollout == nil || !c.Rollout.Disruption.Drains()) {
+		stored, s.lost = c.At(s.Current)
+	}
+	return stored
+}
+
+// adopt commits a revision that needs no change to the host.
+func (m *Manager) adopt(ctx context.Context, c *nodeconfig.Config, s *state, r *nodeconfig.Revision) {
+	same := s.Current != nil && s.Current.ID == r.ID && s.Current.Checksum == r.Checksum
+	if _, unsaved := m.unsaved[c.Name]; same && !unsaved && s.Disruptive == c.Rollout.Disruption.Drains() {
+		return
+	}
+	if !same {
+		s.Previous, s.GrantID, s.LastFailed = nil, 0, false
+	}
+	s.Current, s.Disruptive = r, c.Rollout.Disruption.Drains()
+	_ = m.save(ctx, s) // logged, and retried by the next run
+	m.Catalog.Invalidate(c.Name)
+}
+
+// plan describes the steps of a dry run.
+func plan(res drift.Result) (steps []string) {
+	if res.Err != nil {
+		steps = append(steps, "may fail: "+report.OneLine(res.Err))
+	}
+	for _, o := range res.Steps {
+		switch {
+		case o.Step.Internal:
+		case o.Step.Irreversible:
+			steps = append(steps, "[no rollback] "+o.Step.Text)
+		default:
+			steps = append(steps, o.Step.Text)
+		}
+	}
+	if limit := v1alpha1.MaxPlanSteps; len(steps) > limit {
+		steps = append(steps[:limit-1], fmt.Sprintf("and %d more steps", len(steps)-limit+1))
+	}
+	for i, step := range steps {
+		steps[i] = nodeconfig.Truncate(step, v1alpha1.MaxMessage)
+	}
+	return steps
+}

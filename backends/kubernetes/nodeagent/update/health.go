@@ -1,0 +1,134 @@
+package update
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/tlspu/keel/backends/kubernetes/internal/kubeclient"
+	"github.com/tlspu/keel/backends/kubernetes/nodeagent/rollback"
+	"github.com/tlspu/keel/core/command"
+	"github.com/tlspu/keel/core/drift"
+	"github.com/tlspu/keel/core/restart"
+	"github.com/tlspu/keel/core/systemd"
+)
+
+const (
+	checkTimeout  = 10 * time.Second
+	checkInterval = time.Second
+	// baselineAttempts keeps one unlucky attempt from disabling a check for a whole update.
+	baselineAttempts = 3
+)
+
+// A Check verifies one aspect of a node's health during an update.
+type Check struct {
+	Name string
+	// Run is never called concurrently. applied is true once the change is complete.
+	Run func(ctx context.Context, applied bool) error
+}
+
+// ErrUnconfirmed is returned by a Check that has no evidence either way yet. It delays the
+// commit, but does not count as unhealthy.
+var ErrUnconfirmed = errors.New("not confirmed yet")
+
+// checks returns the checks of an attempt, without the skipped ones.
+func (m *Manager) checks(a *attempt) (checks []Check) {
+	if m.Checks != nil {
+		checks = m.Checks()
+	}
+	for i, script := range a.Rollout.HealthChecks {
+		checks = append(checks, Check{fmt.Sprintf("healthChecks[%d]", i), func(ctx context.Context, _ bool) error {
+			_, err := m.Env.Run.Run(ctx, command.Cmd{Argv: []string{"sh", "-c", "exec >/dev/null\n" + script}, Query: true})
+			if exit, ok := errors.AsType[*command.ExitError](err); ok && a.Sensitive {
+				return fmt.Errorf("exit status %d", exit.Code)
+			} else if ok {
+				return command.Diagnosed(err, exit.Stderr, fmt.Sprintf("exit status %d", exit.Code))
+			}
+			return err
+		}})
+	}
+	return slices.DeleteFunc(checks, func(c Check) bool { return slices.Contains(a.Skipped, c.Name) })
+}
+
+// unitCheck fails while a unit is down, and each time that systemd has had to restart it.
+func (m *Manager) unitCheck(unit string, verifier systemd.Verifier) Check {
+	client, restarts := command.Systemd(m.Env.Run), math.MaxInt
+	return Check{unit, func(ctx context.Context, _ bool) error {
+		s, err := client.State(ctx, unit)
+		if err != nil {
+			return err
+		}
+		crashed := s.Restarts > restarts
+		if restarts = s.Restarts; crashed || s.AutoRestarting() || s.ActiveState == "failed" {
+			return verifier.Diagnose(ctx, client, unit, s)
+		}
+		if !s.Active() {
+			return errors.New("unit is " + s.ActiveState)
+		}
+		return nil
+	}}
+}
+
+// activeUnits returns the listed units that are running.
+func (m *Manager) activeUnits(ctx context.Context, units restart.Units) (active []string, err error) {
+	for _, unit := range slices.Concat(units.Restart, units.Reload) {
+		s, err := command.Systemd(m.Env.Run).State(ctx, unit)
+		if err != nil {
+			return nil, err
+		}
+		if s.Active() {
+			active = append(active, unit)
+		}
+	}
+	return active, nil
+}
+
+// runChecks returns the result of each check.
+func runChecks(ctx context.Context, checks []Check, applied bool) []error {
+	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
+	defer cancel()
+	errs := make([]error, len(checks))
+	drift.Parallel(len(checks), len(checks), func(i int) {
+		if err := checks[i].Run(ctx, applied); err != nil && ctx.Err() != nil {
+			errs[i] = fmt.Errorf("%s: timed out after %s", checks[i].Name, checkTimeout)
+		} else if err != nil {
+			errs[i] = fmt.Errorf("%s: %w", checks[i].Name, err)
+		}
+	})
+	return errs
+}
+
+// baseline returns the names of the checks that fail before anything is changed.
+func (m *Manager) baseline(ctx context.Context, name string, checks []Check) (skipped []string) {
+	for attempt := 1; len(checks) > 0; attempt++ {
+		var retry []Check
+		for i, err := range runChecks(ctx, checks, false) {
+			if err != nil && attempt < baselineAttempts {
+				retry = append(retry, checks[i])
+			} else if err != nil {
+				m.Env.Log.Warn("skipping a health check that fails before the update", "target", name, "err", err)
+				skipped = append(skipped, checks[i].Name)
+			}
+		}
+		if checks = retry; len(checks) > 0 {
+			kubeclient.Sleep(ctx, checkInterval)
+		}
+	}
+	return skipped
+}
+
+// probe runs the checks once and passes the result to the watchdog. It returns the first
+// failure, and whether all checks have positive evidence.
+func probe(ctx context.Context, tx *rollback.Transaction, checks []Check, applied bool) (confirmed bool, failure error) {
+	errs := runChecks(ctx, checks, applied)
+	for _, err := range errs {
+		if !errors.Is(err, ErrUnconfirmed) {
+			failure = cmp.Or(failure, err)
+		}
+	}
+	return errors.Join(errs...) == nil, cmp.Or(failure, tx.Heartbeat(ctx, failure))
+}

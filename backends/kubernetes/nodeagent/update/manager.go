@@ -1,0 +1,193 @@
+// Package update implements the node's side of spec.rollout: it decides which revision of a
+// NodeConfig the agent enforces, and applies a new one under the watchdog of package rollback.
+package update
+
+import (
+	"context"
+
+	"github.com/tlspu/keel/api/v1alpha1"
+	"github.com/tlspu/keel/backends/kubernetes/nodeconfig"
+	"github.com/tlspu/keel/core/drift"
+	"github.com/tlspu/keel/core/plugin"
+	"github.com/tlspu/keel/core/report"
+)
+
+// Coordinator is the agent's connection to the rollout controller.
+type Coordinator interface {
+	// Grant returns the grant that can be accepted, if any.
+	Grant() (v1alpha1.Grant, bool)
+	// Accept publishes a report in phase Updating. It fails if the grant was revoked.
+	Accept(ctx context.Context, g v1alpha1.Grant, r v1alpha1.NodeRollout) error
+	// SetRollout publishes a report in the background. nil removes it.
+	SetRollout(name string, r *v1alpha1.NodeRollout)
+	// Rollouts returns the names of the NodeConfigs that have a report.
+	Rollouts() []string
+}
+
+// Catalog provides the desired state.
+type Catalog interface {
+	// Sync reads the changes of the source.
+	Sync(ctx context.Context)
+	// Desired returns a rendered NodeConfig, or nil if it is unknown.
+	Desired(name string) *nodeconfig.Config
+	// Deleted reports whether a NodeConfig is known not to exist.
+	Deleted(name string) bool
+	// Invalidate reports that Manager.Claims has changed for a NodeConfig.
+	Invalidate(name string)
+}
+
+// Manager tracks the revisions on one host. Use it only on the goroutine of the agent's loop.
+type Manager struct {
+	Env     plugin.Env
+	Catalog Catalog
+	// Coordinator is nil without a cluster. Updates then need no grant.
+	Coordinator Coordinator
+	// Checks returns the built-in health checks for one update. It may be nil.
+	Checks func() []Check
+
+	host *nodeconfig.Host
+	*store
+	applied map[string]*Applied // not yet returned by Select
+}
+
+// Applied describes the changes of a committed update.
+type Applied struct {
+	drift.Result
+	Restarts int
+}
+
+// Selection tells the agent how to run a NodeConfig.
+type Selection struct {
+	// Enforce is the content to run, or nil.
+	Enforce *nodeconfig.Config
+	// Held is set if that is not the desired content.
+	Held error
+	// Applied is set once after an update.
+	Applied *Applied
+	// Note is a warning about the current revision.
+	Note string
+}
+
+// HeldError explains why a node does not have the latest revision.
+type HeldError struct {
+	Phase   v1alpha1.Phase // Waiting, RolledBack or Failed
+	Message string
+}
+
+func (e *HeldError) Error() string { return e.Message }
+
+// Open loads the state of a host. Call it before any other method.
+func (m *Manager) Open(h *nodeconfig.Host) (err error) {
+	m.host, m.applied = h, map[string]*Applied{}
+	m.store, err = openStore(h.Tree, m.Env)
+	return err
+}
+
+// Claims returns the claims of the revision that is enforced for c.
+func (m *Manager) Claims(c *nodeconfig.Config) []string {
+	if !m.manages(c) {
+		return nil
+	}
+	if s := m.stateOf(c); s.Current != nil {
+		return s.Current.Claims
+	}
+	return nil
+}
+
+// manages reports whether c has a rollout. If c is invalid, its history decides.
+func (m *Manager) manages(c *nodeconfig.Config) bool {
+	return c != nil && !c.Audit && (c.Rollout != nil || c.Err != nil && m.has(c.Name))
+}
+
+// Select returns what a run of the rendered NodeConfig c must do, and publishes the node's
+// report. It changes only Keel's own files.
+func (m *Manager) Select(ctx context.Context, c *nodeconfig.Config) Selection {
+	if !m.manages(c) || c.Excluded && !m.has(c.Name) {
+		if c != nil {
+			m.forget(c.Name)
+		}
+		return Selection{Enforce: c}
+	}
+	e := m.evaluate(ctx, c)
+	m.publish(c.Name, &e.report)
+	e.Applied = m.applied[c.Name]
+	delete(m.applied, c.Name)
+	return e.Selection
+}
+
+func (m *Manager) publish(name string, r *v1alpha1.NodeRollout) {
+	if m.Coordinator != nil {
+		m.Coordinator.SetRollout(name, r)
+	}
+}
+
+func (m *Manager) forget(name string) {
+	if m.has(name) {
+		m.delete(name)
+		delete(m.applied, name)
+	}
+	m.publish(name, nil)
+}
+
+// Advance finishes an interrupted update, and then performs the granted one. Without a
+// Coordinator it updates all candidates that are waiting. It blocks until the outcome is known,
+// so that no other NodeConfig changes the host meanwhile, and returns the names to run next.
+func (m *Manager) Advance(ctx context.Context, candidates []string) (finished []string) {
+	for _, s := range m.takeInterrupted() {
+		m.Env.Log.Info("resuming an interrupted update", "target", s.Name)
+		m.complete(ctx, s)
+		finished = append(finished, s.Name)
+	}
+	known, grant := m.names(), v1alpha1.Grant{}
+	if m.Coordinator != nil {
+		known, candidates = append(known, m.Coordinator.Rollouts()...), nil
+		if g, ok := m.Coordinator.Grant(); ok {
+			grant, candidates = g, []string{g.NodeConfig}
+		}
+	}
+	for _, name := range candidates {
+		if ctx.Err() == nil && m.update(ctx, name, grant) {
+			finished = append(finished, name)
+		}
+	}
+	for _, name := range known {
+		if ctx.Err() == nil && m.Catalog.Deleted(name) {
+			m.forget(name)
+		}
+	}
+	return finished
+}
+
+// update acts on a grant unless it is outdated, and reports whether the NodeConfig must run.
+func (m *Manager) update(ctx context.Context, name string, g v1alpha1.Grant) bool {
+	c := m.Catalog.Desired(name)
+	if !m.manages(c) || c.Rollout == nil || c.Rollout.Paused {
+		return false
+	}
+	m.host.Handlers.Forget()
+	e := m.evaluate(ctx, c)
+	required := v1alpha1.PhaseWaiting
+	if g.Rollback {
+		required = v1alpha1.PhaseUpdated
+	}
+	if e.revision == nil || e.report.Phase != required || m.Coordinator != nil && (g.Revision != e.revision.ID || g.Disruption != c.Rollout.Disruption) {
+		m.publish(name, &e.report) // makes the controller revoke the grant
+		return e.report.Phase == v1alpha1.PhaseUpdated && !g.Rollback
+	}
+	s := e.state
+	s.Attempt = &attempt{Revision: e.revision, Generation: c.Generation, Grant: g, Rollout: *c.Rollout}
+	if m.Coordinator != nil {
+		if err := m.Coordinator.Accept(ctx, g, s.updating()); err != nil {
+			m.Env.Log.Warn("failed to accept a grant", "target", name, "err", err)
+			return false
+		}
+	}
+	m.Env.Log.Info("update started", "target", name, "revision", e.revision.ID, "rollback", g.Rollback)
+	if err := m.begin(ctx, s, c); err == nil {
+		m.complete(ctx, s)
+	} else if ctx.Err() == nil {
+		s.fail(v1alpha1.PhaseFailed, "nothing was changed, because the rollback could not be armed: "+report.OneLine(err))
+		m.conclude(ctx, s)
+	}
+	return true
+}

@@ -1,0 +1,179 @@
+package update
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/tlspu/keel/api/v1alpha1"
+	"github.com/tlspu/keel/backends/kubernetes/nodeagent/rollback"
+	"github.com/tlspu/keel/backends/kubernetes/nodeconfig"
+	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/core/plugin"
+)
+
+const (
+	stateFile = "state"
+	// maxFailures is how many failed revisions a node remembers for each NodeConfig.
+	maxFailures = 16
+	// maxMessage is the limit of NodeRollout.Message.
+	maxMessage = 512
+)
+
+// state is the history of one NodeConfig on this host. It may hold Secret data.
+type state struct {
+	Name string    `json:"name"`
+	UID  types.UID `json:"uid"`
+
+	Current  *nodeconfig.Revision `json:"current,omitempty"`
+	Previous *nodeconfig.Revision `json:"previous,omitempty"` // what the undo log returns to
+	// GrantID is the grant that made Current. It is 0 if there is no undo log for it.
+	GrantID int64 `json:"grantID,omitempty"`
+	// Disruptive is set if a repair of Current needs a drain.
+	Disruptive bool `json:"disruptive,omitempty"`
+	// AwaitingReboot is set if Current needed a reboot that the rollout did not allow.
+	AwaitingReboot bool   `json:"awaitingReboot,omitempty"`
+	Note           string `json:"note,omitempty"`
+
+	Attempt    *attempt  `json:"attempt,omitempty"`
+	Failures   []failure `json:"failures,omitempty"` // oldest first
+	LastFailed bool      `json:"lastFailed,omitempty"`
+
+	lost error // the stored state was unreadable
+}
+
+// attempt is an update in progress.
+type attempt struct {
+	Revision   *nodeconfig.Revision `json:"revision"`
+	Generation int64                `json:"generation"`
+	Grant      v1alpha1.Grant       `json:"grant"`
+	Rollout    v1alpha1.Rollout     `json:"rollout"`
+	Sensitive  bool                 `json:"sensitive,omitempty"`
+	// Skipped are the checks that failed before the update, and Running the listed units that ran.
+	Skipped []string `json:"skipped,omitempty"`
+	Running []string `json:"running,omitempty"`
+	// Sentinel is the modification time of rebootSentinel before the update.
+	Sentinel       time.Time `json:"sentinel,omitzero"`
+	AwaitingReboot bool      `json:"awaitingReboot,omitempty"`
+}
+
+type failure struct {
+	Revision string         `json:"revision"`
+	Checksum string         `json:"checksum"`
+	Retry    int64          `json:"retry"`
+	Phase    v1alpha1.Phase `json:"phase"`
+	Message  string         `json:"message"`
+}
+
+func (s *state) report(generation int64, revision string, phase v1alpha1.Phase, message string) v1alpha1.NodeRollout {
+	r := v1alpha1.NodeRollout{
+		UID: s.UID, ObservedGeneration: generation, UpdateRevision: revision, Phase: phase,
+		GrantID: s.GrantID, FailedBefore: s.LastFailed, Message: nodeconfig.Truncate(message, maxMessage),
+	}
+	if s.Current != nil {
+		r.CurrentRevision = s.Current.ID
+	}
+	return r
+}
+
+func (s *state) updating() v1alpha1.NodeRollout {
+	return s.report(s.Attempt.Generation, s.Attempt.Revision.ID, v1alpha1.PhaseUpdating, "")
+}
+
+// commit makes the attempt the current revision.
+func (s *state) commit() {
+	a := s.Attempt
+	var notes []string
+	if len(a.Skipped) > 0 {
+		notes = append(notes, "skipped checks that failed before the update: "+strings.Join(a.Skipped, ", "))
+	}
+	if a.AwaitingReboot {
+		notes = append(notes, "the update asked for a reboot, which spec.rollout.disruption does not allow")
+	}
+	s.Previous, s.Current, s.GrantID, s.Disruptive = s.Current, a.Revision, a.Grant.ID, a.Rollout.Disruption.Drains()
+	s.AwaitingReboot, s.Note, s.LastFailed, s.lost = a.AwaitingReboot, strings.Join(notes, "; "), false, nil
+}
+
+// fail records that the attempt must not be repeated.
+func (s *state) fail(phase v1alpha1.Phase, message string) {
+	a := s.Attempt
+	s.Failures = append(s.Failures, failure{a.Revision.ID, a.Revision.Checksum, a.Rollout.Retry, phase, nodeconfig.Truncate(message, maxMessage)})
+	s.Failures, s.GrantID, s.LastFailed = s.Failures[max(0, len(s.Failures)-maxFailures):], 0, !a.Grant.Rollback
+}
+
+// store keeps the states on the host rather than in memory, because they hold rendered files.
+type store struct {
+	tree        *host.Tree
+	env         plugin.Env
+	known       map[string]bool  // by NodeConfig name
+	unsaved     map[string]state // for example because the disk is full
+	interrupted []*state
+}
+
+func openStore(tree *host.Tree, env plugin.Env) (*store, error) {
+	st := &store{tree: tree, env: env, known: map[string]bool{}, unsaved: map[string]state{}}
+	dirs, err := tree.List(rollback.Dir)
+	if host.IsMissing(err) {
+		return st, nil
+	}
+	for _, dir := range dirs {
+		tx, s := rollback.Open(tree, env.Run, dir), new(state)
+		if err := tx.Load(stateFile, s); err != nil || s.Name == "" {
+			s = &state{Name: dir, lost: err}
+		}
+		st.known[s.Name] = true
+		if phase, err := tx.Phase(); err != nil || phase != rollback.Idle || s.Attempt != nil {
+			st.interrupted = append(st.interrupted, s)
+		}
+	}
+	return st, err
+}
+
+func (st *store) takeInterrupted() (states []*state) {
+	states, st.interrupted = st.interrupted, nil
+	return states
+}
+
+func (st *store) transaction(name string) *rollback.Transaction {
+	return rollback.Open(st.tree, st.env.Run, strings.TrimSuffix(nodeconfig.FileName(name), nodeconfig.Suffix))
+}
+
+func (st *store) has(name string) bool { return st.known[name] }
+func (st *store) names() []string      { return slices.Collect(maps.Keys(st.known)) }
+
+// stateOf returns a copy of c's state. It is empty if it belongs to a deleted NodeConfig.
+func (st *store) stateOf(c *nodeconfig.Config) *state {
+	s, unsaved := st.unsaved[c.Name]
+	var err error
+	if !unsaved && st.has(c.Name) {
+		err = st.transaction(c.Name).Load(stateFile, &s)
+	}
+	if err != nil || s.Name != c.Name || s.UID != c.UID {
+		return &state{Name: c.Name, UID: c.UID, lost: err}
+	}
+	return &s
+}
+
+// save writes s, or keeps it in memory if that fails.
+func (st *store) save(ctx context.Context, s *state) error {
+	st.known[s.Name] = true
+	delete(st.unsaved, s.Name)
+	err := st.transaction(s.Name).Save(ctx, stateFile, s)
+	if err != nil {
+		st.unsaved[s.Name] = *s
+		st.env.Log.Error("failed to store the revision", "target", s.Name, "err", err)
+	}
+	return err
+}
+
+func (st *store) delete(name string) {
+	delete(st.known, name)
+	delete(st.unsaved, name)
+	if err := st.transaction(name).Delete(); err != nil {
+		st.env.Log.Error("failed to remove the stored revision", "target", name, "err", err)
+	}
+}

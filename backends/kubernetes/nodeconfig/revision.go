@@ -1,0 +1,107 @@
+package nodeconfig
+
+import (
+	"bytes"
+	"crypto/sha256"
+	"encoding/gob"
+	"encoding/hex"
+	"fmt"
+	"path"
+	"slices"
+	"strconv"
+
+	"github.com/tlspu/keel/api/document"
+	"github.com/tlspu/keel/api/v1alpha1"
+)
+
+// A Revision is a NodeConfig as rendered for one node, in a form that can be stored and
+// enforced later. Only ID may leave the host: the other fields derive from Secret data.
+type Revision struct {
+	// ID is the same on all nodes. It covers the UID, resources, units and retry counter of
+	// the NodeConfig, the content of its ConfigMaps, and the versions of its Secrets.
+	ID string `json:"id"`
+	// Checksum covers the rendered resources and units, which also depend on facts.
+	Checksum string   `json:"checksum"`
+	Claims   []string `json:"claims"`
+	// Content is gob-encoded, because JSON would corrupt parameters that are not UTF-8.
+	Content []byte `json:"content"`
+}
+
+type revisionContent struct {
+	Type             string
+	Params           map[string]string
+	Resources        []v1alpha1.Resource
+	Services, Reload []string
+
+	Sensitive       bool
+	SecretResources map[string]bool
+	Hidden          []string
+}
+
+// checksum covers the fields of a spec that affect a host.
+func checksum(spec v1alpha1.NodeConfigSpec, sensitive bool) string {
+	sum := sha256.New()
+	for _, r := range spec.AllResources() {
+		sum.Write(packed([]any{r.Name, r.Type, r.When, r.Params}))
+	}
+	sum.Write(packed([]any{spec.Services, spec.Reload, strconv.FormatBool(sensitive)}))
+	return hex.EncodeToString(sum.Sum(nil))
+}
+
+// Revision returns the revision of a valid, resolved Config that has a Rollout.
+func (c *Config) Revision() (*Revision, error) {
+	spec, err := c.Unpack()
+	if err != nil {
+		return nil, err
+	}
+	var content bytes.Buffer
+	err = gob.NewEncoder(&content).Encode(revisionContent{
+		spec.Type, spec.Params, spec.Resources, spec.Services, spec.Reload, c.sensitive, c.secretResources, c.Hidden,
+	})
+	id := sha256.Sum256(fmt.Appendf(nil, "%s %d %s", c.UID, c.Rollout.Retry, c.inputs))
+	return &Revision{hex.EncodeToString(id[:8]), checksum(spec, c.sensitive), c.claims, content.Bytes()}, err
+}
+
+// At returns a Config that applies r under the identity and the claims of c, even if c is invalid.
+func (c *Config) At(r *Revision) (*Config, error) {
+	var content revisionContent
+	err := gob.NewDecoder(bytes.NewReader(r.Content)).Decode(&content)
+	at := *c
+	at.Spec = v1alpha1.NodeConfigSpec{Type: content.Type, Params: content.Params, Resources: content.Resources, Services: content.Services, Reload: content.Reload}
+	if err != nil || checksum(at.Spec, content.Sensitive) != r.Checksum {
+		return nil, fmt.Errorf("the stored revision %s is corrupt", r.ID)
+	}
+	at.packed, at.Err, at.Last, at.Excluded = nil, nil, nil, false
+	at.sensitive, at.secretResources, at.Hidden = content.Sensitive, content.SecretResources, content.Hidden
+	if at.sensitive {
+		at.sensitiveUnits = slices.Concat(c.sensitiveUnits, content.Services, content.Reload)
+	}
+	return &at, nil
+}
+
+// Retaining returns c with the additional claims of a revision that is still enforced.
+func (c *Config) Retaining(claims []string) *Config {
+	if len(claims) == 0 || slices.Equal(claims, c.claims) {
+		return c
+	}
+	with := *c
+	with.retained = claims
+	return &with
+}
+
+// Sensitive reports whether a resolved Config may hold secrets.
+func (c *Config) Sensitive() bool { return c.sensitive }
+
+// Journals returns the files in which a run of a NodeConfig records unfinished work.
+func Journals(name string) []string {
+	return []string{path.Join(JournalDir, FileName(name)), path.Join(triggerDir, FileName(name))}
+}
+
+// checkRollout rejects resources that change a host without a new revision.
+func checkRollout(problems *document.Problems, spec v1alpha1.NodeConfigSpec) {
+	for at, r := range spec.AllResources() {
+		if spec.Rollout != nil && r.Type == "package" && r.Params["ensure"] == "latest" {
+			problems.Add(at.Key("params").Key("ensure"), "latest would upgrade all nodes outside the rollout: pin a version, or remove spec.rollout")
+		}
+	}
+}

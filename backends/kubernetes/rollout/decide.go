@@ -1,0 +1,316 @@
+package rollout
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/tlspu/keel/api/v1alpha1"
+)
+
+// acceptTimeout is how long an agent has to accept a grant, and how long a postponed node
+// waits for its next one.
+const acceptTimeout = time.Minute
+
+// Decision is the result of Decide. Its maps and lists refer to nodes by name.
+type Decision struct {
+	// Status must be stored before anything else is done.
+	Status v1alpha1.RolloutPolicyStatus
+	// Grants are the new values of NodeState spec.grant.
+	Grants map[string]v1alpha1.Grant
+	// Cordon and Drain map nodes to the grant that requires it.
+	Cordon, Drain map[string]int64
+	Uncordon      []string
+}
+
+// Acts reports whether there is anything to do besides storing Status.
+func (d Decision) Acts() bool { return len(d.Grants)+len(d.Cordon)+len(d.Drain)+len(d.Uncordon) > 0 }
+
+// Decide returns the next step of all rollouts.
+func Decide(c Cluster) Decision {
+	c.Now = c.Now.Truncate(time.Second) // as the API stores it
+	c.Nodes = slices.SortedFunc(slices.Values(c.Nodes), func(a, b *Node) int { return cmp.Compare(a.Name, b.Name) })
+	d := decider{
+		Cluster: c, slotted: map[string]bool{},
+		Decision: Decision{Grants: map[string]v1alpha1.Grant{}, Cordon: map[string]int64{}, Drain: map[string]int64{}},
+	}
+	d.initGrantID()
+	d.collectRevisions()
+	slots := d.releaseSlots()
+	for _, r := range d.revisions {
+		d.detectLateFailures(r)
+	}
+	for _, slot := range slots {
+		d.advance(slot)
+	}
+	limits := newLimits(c, d.unavailable)
+	for _, r := range d.revisions {
+		d.assignSlots(r, limits)
+		d.record(r)
+	}
+	d.cleanUp()
+	return d.Decision
+}
+
+type decider struct {
+	Cluster
+	Decision
+	revisions []*revision     // oldest first
+	slotted   map[string]bool // the nodes that hold a slot
+}
+
+// initGrantID continues after the highest ID in use, even if the policy was recreated or
+// restored. A controller with a stale policy thereby has to write it, and fails.
+func (d *decider) initGrantID() {
+	last := d.Policy.Status.LastGrantID
+	for _, n := range d.Nodes {
+		last = max(last, n.CordonedFor)
+		if g := n.State.Spec.Grant; g != nil {
+			last = max(last, g.ID)
+		}
+	}
+	d.Status.LastGrantID = last
+}
+
+func (d *decider) node(slot v1alpha1.Slot) *Node {
+	i, found := slices.BinarySearchFunc(d.Nodes, slot.Node, func(n *Node, name string) int { return cmp.Compare(n.Name, name) })
+	if !found || d.Nodes[i].UID != slot.NodeUID {
+		return nil
+	}
+	return d.Nodes[i]
+}
+
+func (d *decider) revision(config, id string) *revision {
+	for _, r := range d.revisions {
+		if r.Revision == id && r.NodeConfig == config {
+			return r
+		}
+	}
+	return nil
+}
+
+// collectRevisions merges the recorded rollouts with the agents' reports.
+func (d *decider) collectRevisions() {
+	configs := slices.DeleteFunc(slices.Clone(d.Configs), func(nc v1alpha1.NodeConfig) bool { return !Enabled(&nc) })
+	slices.SortFunc(configs, func(a, b v1alpha1.NodeConfig) int { return cmp.Compare(a.Name, b.Name) })
+	for _, p := range d.Policy.Status.Rollouts {
+		if i := slices.IndexFunc(configs, func(nc v1alpha1.NodeConfig) bool { return nc.UID == p.UID }); i >= 0 {
+			d.revisions = append(d.revisions, &revision{RolloutProgress: *p.DeepCopy(), config: &configs[i]})
+		}
+	}
+	for i := range configs {
+		nc, selector := &configs[i], Selector(&configs[i])
+		var r *revision
+		for _, n := range d.Nodes {
+			report := n.Report(nc)
+			if report.UpdateRevision == "" {
+				continue
+			}
+			if r == nil || r.Revision != report.UpdateRevision {
+				r = d.revision(nc.Name, report.UpdateRevision)
+			}
+			if r == nil {
+				r = &revision{config: nc, RolloutProgress: v1alpha1.RolloutProgress{
+					NodeConfig: nc.Name, UID: nc.UID, Revision: report.UpdateRevision, StartTime: metav1.NewTime(d.Now), FirstGrantID: d.Status.LastGrantID + 1,
+				}}
+				d.revisions = append(d.revisions, r)
+			}
+			r.observe(n, report, selector.Matches(n.Labels), d.Now)
+		}
+	}
+}
+
+// releaseSlots returns the slots that are still needed. A node that is unhealthy after its
+// update needs none, because it counts against the budgets anyway.
+func (d *decider) releaseSlots() (kept []v1alpha1.Slot) {
+	for _, slot := range d.Policy.Status.Slots {
+		n, r := d.node(slot), d.revision(slot.Grant.NodeConfig, slot.Grant.Revision)
+		switch {
+		case n == nil:
+			if r != nil && !slot.Draining { // the agent may have accepted, even just before a revocation
+				r.fail(slot.Node, "the Node was deleted during its update", d.Now)
+			}
+			continue
+		case n.State.Updating():
+			if r != nil && d.Now.Sub(slot.Since.Time) > r.spec().ProgressDeadline() {
+				r.fail(n.Name, fmt.Sprintf("the update did not finish within %s", r.spec().ProgressDeadline()), d.Now)
+			}
+		case n.State.Status.AcceptedGrantID >= slot.Grant.ID:
+			if r != nil {
+				r.LastProgressTime = new(metav1.NewTime(d.Now))
+			}
+			continue
+		case revoked(n, slot.Grant), slot.Grant.Revoked && slot.Draining: // the latter was never delivered
+			continue
+		case slot.Grant.Revoked && n.State.Name == "" && d.Now.Sub(slot.Since.Time) > time.Hour: // no agent recreates the NodeState
+			continue
+		}
+		kept, d.slotted[n.Name] = append(kept, slot), true
+	}
+	return kept
+}
+
+// revoked reports whether the NodeState proves that the agent can no longer accept g.
+func revoked(n *Node, g v1alpha1.Grant) bool {
+	delivered := n.State.Spec.Grant
+	return delivered != nil && delivered.ID == g.ID && delivered.Revoked
+}
+
+// detectLateFailures blames a revision for updated nodes that turn NotReady, unless
+// maintenance explains it or the rollout has long been idle.
+func (d *decider) detectLateFailures(r *revision) {
+	if r.LastProgressTime == nil || d.Now.Sub(r.LastProgressTime.Time) > r.spec().ProgressDeadline() {
+		return
+	}
+	for _, n := range r.updated {
+		maintained := d.busy(n) || n.Starting || n.Cordoned && n.CordonedFor == 0
+		if !n.Ready && !maintained && !n.ReadyTransition.Before(r.StartTime.Time) {
+			r.fail(n.Name, "the Node became NotReady after its update", d.Now)
+		}
+	}
+}
+
+// advance takes a slot through cordon, drain and grant, or revokes its grant.
+func (d *decider) advance(slot v1alpha1.Slot) {
+	n, r := d.node(slot), d.revision(slot.Grant.NodeConfig, slot.Grant.Revision)
+	accepted := n.State.Status.AcceptedGrantID >= slot.Grant.ID
+	if !accepted && !slot.Grant.Revoked {
+		slot.Grant.Revoked = !d.stillWanted(slot, n, r)
+	}
+	activity := "updating " + n.Name
+	if slot.Draining {
+		activity = "draining " + n.Name
+	}
+	switch remaining, attempted := d.Drains[slot.Grant.ID]; {
+	case slot.Grant.Revoked:
+		activity = "releasing " + n.Name
+	case slot.Grant.Disruption.Drains() && (!n.Cordoned || n.CordonedFor != 0 && n.CordonedFor != slot.Grant.ID):
+		// The cordon for another grant may be a stale view, or about to be lifted.
+		d.Cordon[n.Name] = slot.Grant.ID
+	case !slot.Draining:
+	case attempted && remaining == nil:
+		slot.Draining, slot.Since, activity = false, metav1.NewTime(d.Now), "updating "+n.Name
+	default:
+		if d.Drain[n.Name] = slot.Grant.ID; attempted {
+			activity += " (" + remaining.Error() + ")"
+		}
+	}
+	if g := n.State.Spec.Grant; !slot.Draining && !accepted && n.State.Name != "" && (g == nil || *g != slot.Grant) {
+		d.Grants[n.Name] = slot.Grant
+	}
+	if r != nil {
+		r.active = append(r.active, activity)
+	}
+	d.Status.Slots, d.slotted[n.Name] = append(d.Status.Slots, slot), true
+}
+
+// stillWanted reports whether a grant that the agent has not accepted should stand.
+func (d *decider) stillWanted(slot v1alpha1.Slot, n *Node, r *revision) bool {
+	g, waited := slot.Grant, d.Now.Sub(slot.Since.Time)
+	switch {
+	case r == nil, g.Rollback != r.reverting(), g.Disruption != r.spec().Disruption, !slices.Contains(r.candidates(), n):
+	case slot.Draining && waited > r.spec().ProgressDeadline():
+		r.postpone(n.Name, "its drain timed out: "+cmp.Or(d.Drains[g.ID], errors.New("see the controller's log")).Error(), d.Now)
+	case slot.Draining:
+		return true
+	case g.Disruption.Drains() && !n.Cordoned: // pods may have returned
+	case waited > acceptTimeout:
+		r.postpone(n.Name, "its agent did not respond", d.Now)
+	default:
+		return true
+	}
+	return false
+}
+
+// busy reports whether a node is updating or may begin to. It does not rely on the slots
+// alone, which are lost if the policy is deleted.
+func (d *decider) busy(n *Node) bool {
+	_, granted := n.State.OpenGrant()
+	return d.slotted[n.Name] || granted || n.State.Updating()
+}
+
+func (d *decider) unavailable(n *Node) string {
+	switch {
+	case d.busy(n):
+		return "updating"
+	case !n.Ready:
+		return "NotReady"
+	case n.Cordoned:
+		return "cordoned"
+	}
+	return ""
+}
+
+// assignSlots gives waiting nodes a slot, as far as the wave and the limits allow.
+func (d *decider) assignSlots(r *revision, l limits) {
+	for _, n := range r.updating {
+		if !d.slotted[n.Name] { // the policy was recreated
+			r.active = append(r.active, "updating "+n.Name)
+		}
+	}
+	_, remaining := r.wave()
+	for _, n := range r.queue() {
+		if exempt := r.reverting() || n.Starting && r.proven; !exempt && len(r.active) >= remaining {
+			continue
+		}
+		if err := d.admit(r, n, l); err != nil {
+			r.blocked = cmp.Or(r.blocked, err)
+			continue
+		}
+		d.Status.LastGrantID++
+		g := v1alpha1.Grant{ID: d.Status.LastGrantID, NodeConfig: r.NodeConfig, Revision: r.Revision, Rollback: r.reverting(), Disruption: r.spec().Disruption}
+		d.advance(v1alpha1.Slot{Node: n.Name, NodeUID: n.UID, Grant: g, Draining: g.Disruption.Drains(), Since: metav1.NewTime(d.Now)})
+	}
+}
+
+// admit reserves room in the budgets for a node, or explains why it has to wait.
+func (d *decider) admit(r *revision, n *Node, l limits) error {
+	switch i := indexOf(r.Postponed, n.Name); {
+	case l.invalid != nil:
+		return l.invalid
+	case l.closed != nil && r.spec().Disruption.Drains() && !r.reverting() && !n.Starting:
+		return l.closed
+	case i >= 0 && d.Now.Sub(r.Postponed[i].Time.Time) < acceptTimeout:
+		return fmt.Errorf("%s is postponed because %s", n.Name, r.Postponed[i].Message)
+	case d.busy(n), n.CordonedFor != 0: // an uncordon may be in flight
+		return fmt.Errorf("%s is busy with another update", n.Name)
+	case n.Report(r.config).ObservedGeneration != r.config.Generation:
+		return fmt.Errorf("the agent on %s has not reported generation %d", n.Name, r.config.Generation)
+	case d.unavailable(n) != "":
+		return nil // it already counts
+	}
+	return l.reserve(n)
+}
+
+// record adds a rollout to the status, unless it is complete or superseded.
+func (d *decider) record(r *revision) {
+	r.summarize()
+	superseded := !r.reported && slices.ContainsFunc(d.revisions, func(other *revision) bool {
+		return other.config == r.config && other.reported && other.ObservedGeneration == r.config.Generation && r.ObservedGeneration <= other.ObservedGeneration
+	})
+	finished := r.State == v1alpha1.RolloutFinished
+	if superseded && len(r.active) == 0 || finished && len(r.Failures) == 0 {
+		return
+	}
+	if finished && len(r.updated) > 0 {
+		r.FirstGrantID = d.Status.LastGrantID + 1 // a later failure must not roll these back
+	}
+	d.Status.Rollouts = append(d.Status.Rollouts, r.RolloutProgress)
+}
+
+// cleanUp removes the grants and cordons that no slot accounts for.
+func (d *decider) cleanUp() {
+	for _, n := range d.Nodes {
+		if g, open := n.State.OpenGrant(); open && !d.slotted[n.Name] {
+			g.Revoked = true
+			d.Grants[n.Name] = g
+		}
+		if n.CordonedFor != 0 && !d.busy(n) {
+			d.Uncordon = append(d.Uncordon, n.Name)
+		}
+	}
+}

@@ -1,0 +1,123 @@
+// Package rolloutcmd implements the keel rollout commands.
+package rolloutcmd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	"k8s.io/apimachinery/pkg/api/meta"
+	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/client-go/rest"
+	"sigs.k8s.io/controller-runtime/pkg/client"
+
+	"github.com/tlspu/keel/api/v1alpha1"
+	"github.com/tlspu/keel/backends/kubernetes/internal/kubeclient"
+	"github.com/tlspu/keel/backends/kubernetes/rollout"
+	"github.com/tlspu/keel/core/plugin"
+	"github.com/tlspu/keel/core/report"
+)
+
+const (
+	requestTimeout = 30 * time.Second
+	pollInterval   = time.Second
+)
+
+// Commands returns the subcommands of keel rollout.
+func Commands() []plugin.Command {
+	return []plugin.Command{
+		statusCommand(),
+		planCommand(),
+		editCommand("pause", "stop a rollout from updating more nodes", "paused", func(r *v1alpha1.Rollout) { r.Paused = true }),
+		editCommand("resume", "continue a paused rollout", "resumed", func(r *v1alpha1.Rollout) { r.Paused = false }),
+		editCommand("retry", "try the content of a failed rollout again", "will be retried", func(r *v1alpha1.Rollout) { r.Retry++ }),
+	}
+}
+
+func editCommand(verb, summary, done string, edit func(*v1alpha1.Rollout)) plugin.Command {
+	return plugin.Command{
+		Name: "rollout " + verb, Args: "NODECONFIG", Summary: summary, Example: "  keel rollout " + verb + " kubelet",
+		Settings: func() any { return &kubeclient.Flags{} },
+		Run: func(ctx context.Context, env plugin.Env, flags any) error {
+			s, err := connect(env, *flags.(*kubeclient.Flags))
+			if err != nil {
+				return err
+			}
+			nc, err := s.nodeConfig(ctx)
+			if err != nil {
+				return err
+			}
+			if !rollout.Enabled(nc) {
+				return noRollout(nc)
+			}
+			base := nc.DeepCopy()
+			edit(nc.Spec.Rollout)
+			if err := s.Patch(ctx, nc, client.MergeFrom(base)); err != nil { // no lock: agents keep writing the status
+				return classify(err)
+			}
+			_, err = fmt.Fprintf(env.Out, "rollout of %s %s\n", nc.Name, done)
+			return err
+		},
+	}
+}
+
+func noRollout(nc *v1alpha1.NodeConfig) error {
+	return report.Invalid(fmt.Errorf("NodeConfig %s has no rollout: set spec.rollout, and leave spec.mode at Enforce", nc.Name))
+}
+
+// session is a connection to a cluster, for the NodeConfig that the arguments name.
+type session struct {
+	client.Client
+	name string
+}
+
+func connect(env plugin.Env, flags kubeclient.Flags) (*session, error) {
+	if len(env.Args) != 1 {
+		return nil, &report.ExitError{Code: report.ExitUsage, Err: errors.New("specify the name of one NodeConfig")}
+	}
+	name := env.Args[0]
+	for _, kind := range []string{"nodeconfig/", "nodeconfigs/", "nc/", "nodeconfig.keel.tlspu.io/"} {
+		name = strings.TrimPrefix(name, kind)
+	}
+	if err := v1alpha1.CheckName(name); err != nil {
+		return nil, &report.ExitError{Code: report.ExitUsage, Err: err}
+	}
+	config, err := flags.Config()
+	if err != nil {
+		return nil, &report.ExitError{Code: report.ExitUnreadable, Err: err}
+	}
+	config.Timeout, config.WarningHandler = requestTimeout, rest.NoWarnings{}
+	scheme := runtime.NewScheme()
+	if err := errors.Join(corev1.AddToScheme(scheme), v1alpha1.AddToScheme(scheme)); err != nil {
+		return nil, err
+	}
+	c, err := client.New(config, client.Options{Scheme: scheme})
+	return &session{c, name}, err
+}
+
+func (s *session) nodeConfig(ctx context.Context) (*v1alpha1.NodeConfig, error) {
+	nc := new(v1alpha1.NodeConfig)
+	return nc, classify(s.Get(ctx, client.ObjectKey{Name: s.name}, nc))
+}
+
+// classify gives an error of the API server its exit code.
+func classify(err error) error {
+	code := report.ExitUnreachable
+	switch {
+	case err == nil:
+		return nil
+	case meta.IsNoMatchError(err):
+		code, err = report.ExitNotFound, fmt.Errorf("%w: install Keel in this cluster", err)
+	case apierrors.IsNotFound(err):
+		code = report.ExitNotFound
+	case apierrors.IsForbidden(err), apierrors.IsUnauthorized(err):
+		code = report.ExitUnreadable
+	case apierrors.IsInvalid(err):
+		code = report.ExitInvalid
+	}
+	return &report.ExitError{Code: code, Err: err}
+}

@@ -1,0 +1,120 @@
+package rolloutcmd
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	"sigs.k8s.io/controller-runtime/pkg/client"
+
+	"github.com/tlspu/keel/api/document"
+	"github.com/tlspu/keel/api/v1alpha1"
+	"github.com/tlspu/keel/backends/kubernetes/internal/kubeclient"
+	"github.com/tlspu/keel/backends/kubernetes/rollout"
+	"github.com/tlspu/keel/core/handler"
+	"github.com/tlspu/keel/core/plugin"
+	"github.com/tlspu/keel/core/report"
+)
+
+type planSettings struct {
+	kubeclient.Flags
+	Output  string        `flag:"output" short:"o" enum:"text|json" usage:"output format"`
+	Timeout time.Duration `flag:"timeout" usage:"how long to wait for the agents' reports"`
+}
+
+// phaseUnknown stands for a node without a report on the current generation.
+const phaseUnknown = "Unknown"
+
+// planGroup holds the nodes that report the same plan.
+type planGroup struct {
+	Nodes    []string       `json:"nodes"`
+	Phase    v1alpha1.Phase `json:"phase"`
+	Revision string         `json:"revision,omitempty"`
+	Message  string         `json:"message,omitempty"`
+	Steps    []string       `json:"steps,omitempty"`
+}
+
+func planCommand() plugin.Command {
+	return plugin.Command{
+		Name: "rollout plan", Args: "NODECONFIG", Summary: "show what a rollout would change on which nodes",
+		Long: `Show what a rollout would change on which nodes. Each agent makes a dry run of the
+new revision on its own host. Pause the rollout before you edit the NodeConfig to
+review the plan before any node changes.
+
+The exit code is 13 if some nodes have not reported when --timeout expires.`,
+		Example:  "  keel rollout plan kubelet\n  keel rollout plan kubelet -o json",
+		Settings: func() any { return &planSettings{Output: "text", Timeout: 90 * time.Second} },
+		Run: func(ctx context.Context, env plugin.Env, settings any) error {
+			flags := settings.(*planSettings)
+			s, err := connect(env, flags.Flags)
+			if err != nil {
+				return err
+			}
+			for deadline := env.Now().Add(flags.Timeout); ; kubeclient.Sleep(ctx, 2*pollInterval) {
+				groups, err := s.plan(ctx)
+				if err != nil {
+					return cmp.Or(ctx.Err(), err)
+				}
+				if slices.ContainsFunc(groups, func(g *planGroup) bool { return g.Phase == phaseUnknown }) {
+					err = &report.ExitError{Code: report.ExitIncomplete, Err: errors.New("some nodes have not reported a plan: check their agents")}
+				}
+				if err == nil || !env.Now().Before(deadline) {
+					return errors.Join(writePlan(env.Out, groups, flags.Output), err)
+				}
+			}
+		},
+	}
+}
+
+func (s *session) plan(ctx context.Context) ([]*planGroup, error) {
+	nc, err := s.nodeConfig(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if !rollout.Enabled(nc) {
+		return nil, noRollout(nc)
+	}
+	var nodes corev1.NodeList
+	var states v1alpha1.NodeStateList
+	if err := cmp.Or(s.List(ctx, &nodes, client.MatchingLabelsSelector{Selector: rollout.Selector(nc)}), s.List(ctx, &states)); err != nil {
+		return nil, classify(err)
+	}
+	groups, byPlan := []*planGroup{}, map[string]*planGroup{}
+	for _, n := range rollout.Join(nodes.Items, states.Items) {
+		r := n.Report(nc)
+		g := planGroup{Phase: r.Phase, Revision: r.UpdateRevision, Message: r.Message, Steps: r.Plan}
+		if r.ObservedGeneration != nc.Generation {
+			g = planGroup{Phase: phaseUnknown, Message: fmt.Sprintf("no report on generation %d", nc.Generation)}
+		}
+		key := fmt.Sprintf("%q", g)
+		if byPlan[key] == nil {
+			byPlan[key], groups = &g, append(groups, &g)
+		}
+		byPlan[key].Nodes = append(byPlan[key].Nodes, n.Name)
+	}
+	return groups, nil
+}
+
+func writePlan(out io.Writer, groups []*planGroup, format string) error {
+	if format == "json" {
+		return report.WriteJSON(out, map[string]any{"groups": groups})
+	}
+	var text strings.Builder
+	for _, g := range groups {
+		fmt.Fprintf(&text, "%s (%d): %s\n", document.Printable(string(g.Phase)), len(g.Nodes), handler.Listed(g.Nodes))
+		if g.Message != "" {
+			fmt.Fprintf(&text, "  %s\n", document.Printable(g.Message))
+		}
+		for _, step := range g.Steps {
+			fmt.Fprintf(&text, "  - %s\n", document.Printable(step))
+		}
+	}
+	_, err := io.WriteString(out, cmp.Or(text.String(), "spec.nodeSelector matches no node\n"))
+	return err
+}

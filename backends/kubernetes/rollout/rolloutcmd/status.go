@@ -1,0 +1,107 @@
+package rolloutcmd
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"time"
+
+	"k8s.io/apimachinery/pkg/api/meta"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"sigs.k8s.io/controller-runtime/pkg/client"
+
+	"github.com/tlspu/keel/api/document"
+	"github.com/tlspu/keel/api/v1alpha1"
+	"github.com/tlspu/keel/backends/kubernetes/internal/kubeclient"
+	"github.com/tlspu/keel/backends/kubernetes/rollout"
+	"github.com/tlspu/keel/core/plugin"
+	"github.com/tlspu/keel/core/report"
+)
+
+type statusSettings struct {
+	kubeclient.Flags
+	Watch   bool          `flag:"watch" short:"w" usage:"wait until the rollout completes or fails"`
+	Timeout time.Duration `flag:"timeout" usage:"how long to wait; 0 means no limit"`
+}
+
+func statusCommand() plugin.Command {
+	return plugin.Command{
+		Name: "rollout status", Args: "NODECONFIG", Summary: "show the progress of a rollout",
+		Long: `Show the progress of a rollout until it completes or fails, and explain any wait.
+
+The exit code is 0 if all selected nodes have the latest revision, 16 if the
+rollout has halted or nodes have failed, and 13 if it is still in progress when
+--timeout expires or with --watch=false.`,
+		Example:  "  keel rollout status kubelet\n  keel rollout status kubelet --context production --timeout 1h",
+		Settings: func() any { return &statusSettings{Watch: true} },
+		Run: func(ctx context.Context, env plugin.Env, settings any) error {
+			flags := settings.(*statusSettings)
+			s, err := connect(env, flags.Flags)
+			if err != nil {
+				return err
+			}
+			return s.status(ctx, env.Out, flags)
+		},
+	}
+}
+
+func (s *session) status(ctx context.Context, out io.Writer, flags *statusSettings) error {
+	var timeout <-chan time.Time
+	if flags.Timeout > 0 {
+		timeout = time.After(flags.Timeout)
+	}
+	for last := ""; ; {
+		line, done, err := s.progress(ctx)
+		if exit, ok := errors.AsType[*report.ExitError](err); ok && exit.Code == report.ExitUnreachable && last != "" && ctx.Err() == nil {
+			line = "the API server is unreachable; retrying" // the rollout may be updating its node
+		} else if err != nil {
+			return cmp.Or(ctx.Err(), err)
+		}
+		if line != last {
+			_, _ = fmt.Fprintln(out, document.Printable(line)) // see plugin.Env
+		}
+		if last = line; done {
+			return nil
+		}
+		incomplete := &report.ExitError{Code: report.ExitIncomplete, Err: fmt.Errorf("the rollout of %s is not complete", s.name)}
+		if !flags.Watch {
+			return incomplete
+		}
+		select {
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-timeout:
+			return incomplete
+		case <-time.After(pollInterval):
+		}
+	}
+}
+
+// progress describes the rollout in one line. It returns an error if the rollout has failed.
+func (s *session) progress(ctx context.Context) (line string, done bool, err error) {
+	nc, err := s.nodeConfig(ctx)
+	if err != nil {
+		return "", false, err
+	}
+	ready, counts := meta.FindStatusCondition(nc.Status.Conditions, v1alpha1.ReadyCondition), nc.Status.Counts
+	if ready == nil || counts == nil || ready.ObservedGeneration != nc.Generation {
+		return fmt.Sprintf("waiting for the controller to observe generation %d", nc.Generation), false, nil
+	}
+	var policy v1alpha1.RolloutPolicy
+	if err := s.Get(ctx, client.ObjectKey{Name: v1alpha1.RolloutPolicyName}, &policy); client.IgnoreNotFound(err) != nil {
+		return "", false, classify(err)
+	}
+	switch p := rollout.Progress(&policy, nc); {
+	case p != nil && p.State == v1alpha1.RolloutHalted && counts.Matched > 0:
+		err = fmt.Errorf("the rollout halted: %s; correct the NodeConfig, or run: keel rollout retry %s", p.Message, s.name)
+	case p != nil && p.State != v1alpha1.RolloutFinished && counts.Matched > 0:
+		return fmt.Sprintf("%d of %d nodes updated; %s", counts.Ready, counts.Matched, p.Message), false, nil
+	case counts.Failed > 0 && counts.Pending == 0:
+		err = errors.New(ready.Message)
+	default:
+		return ready.Message, ready.Status == metav1.ConditionTrue, nil
+	}
+	return "", false, &report.ExitError{Code: report.ExitFailed, Err: err}
+}

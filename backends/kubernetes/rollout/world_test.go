@@ -1,0 +1,252 @@
+package rollout
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"reflect"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/apimachinery/pkg/util/intstr"
+
+	"github.com/tlspu/keel/api/v1alpha1"
+)
+
+// world simulates an API server with optimistic locking, and the agents. Stored objects are
+// never modified, so a pointer serves as a resourceVersion and a copy of the struct as a cache.
+type world struct {
+	policy  *v1alpha1.RolloutPolicy
+	configs []v1alpha1.NodeConfig
+	nodes   []*Node // nil once deleted; State is unset
+	states  []*v1alpha1.NodeState
+	drains  map[int64]error
+	now     time.Time
+
+	blocked map[string]bool // nodes that cannot be drained
+}
+
+func nodeName(i int) string { return fmt.Sprintf("n%03d", i) }
+
+func nodeIndex(name string) int {
+	i, _ := strconv.Atoi(name[1:])
+	return i
+}
+
+func newWorld(nodes int, maxUnavailable string) *world {
+	w := &world{policy: &v1alpha1.RolloutPolicy{}, drains: map[int64]error{}, blocked: map[string]bool{}, now: time.Date(2026, 3, 2, 12, 0, 0, 0, time.UTC)}
+	w.policy.Spec.Budgets = []v1alpha1.Budget{{MaxUnavailable: intstr.Parse(maxUnavailable)}}
+	for range nodes {
+		w.addNode()
+	}
+	return w
+}
+
+func (w *world) addNode() int {
+	name := nodeName(len(w.nodes))
+	w.nodes = append(w.nodes, &Node{Name: name, UID: types.UID(name), Ready: true})
+	w.states = append(w.states, &v1alpha1.NodeState{ObjectMeta: metav1.ObjectMeta{Name: name}})
+	return len(w.nodes) - 1
+}
+
+func (w *world) editNode(i int, edit func(*Node)) {
+	if w.nodes[i] != nil {
+		n := *w.nodes[i]
+		edit(&n)
+		w.nodes = slices.Clone(w.nodes)
+		w.nodes[i] = &n
+	}
+}
+
+func (w *world) setReady(i int, ready bool) {
+	w.editNode(i, func(n *Node) { n.Ready, n.ReadyTransition = ready, w.now })
+}
+
+func (w *world) deleteNode(i int) {
+	w.nodes = slices.Clone(w.nodes)
+	w.nodes[i] = nil
+}
+
+func (w *world) editState(i int, edit func(*v1alpha1.NodeState)) {
+	s := w.states[i].DeepCopy()
+	if s.Status.Rollouts == nil {
+		s.Status.Rollouts = map[string]v1alpha1.NodeRollout{}
+	}
+	edit(s)
+	w.states = slices.Clone(w.states)
+	w.states[i] = s
+}
+
+// apply creates or edits a NodeConfig. Its revision is stored in spec.type, and fails on every
+// node if it begins with "bad".
+func (w *world) apply(name, revision string, spec v1alpha1.Rollout) {
+	nc := v1alpha1.NodeConfig{ObjectMeta: metav1.ObjectMeta{Name: name, UID: types.UID(name), Generation: 1}, Spec: v1alpha1.NodeConfigSpec{Type: revision, Rollout: &spec}}
+	if old := w.config(name); old != nil {
+		nc.Generation = old.Generation + 1
+	}
+	w.deleteConfig(name)
+	w.configs = append(w.configs, nc)
+}
+
+func (w *world) deleteConfig(name string) {
+	w.configs = slices.DeleteFunc(slices.Clone(w.configs), func(nc v1alpha1.NodeConfig) bool { return nc.Name == name })
+}
+
+func (w *world) config(name string) *v1alpha1.NodeConfig {
+	for i := range w.configs {
+		if w.configs[i].Name == name {
+			return &w.configs[i]
+		}
+	}
+	return nil
+}
+
+// report makes an idle agent report the latest revisions.
+func (w *world) report(i int) {
+	for _, nc := range w.configs {
+		r := w.states[i].Status.Rollouts[nc.Name]
+		if w.states[i].Updating() || r.ObservedGeneration == nc.Generation {
+			continue
+		}
+		if r.UID, r.ObservedGeneration = nc.UID, nc.Generation; r.UpdateRevision != nc.Spec.Type {
+			if r.UpdateRevision, r.Phase = nc.Spec.Type, v1alpha1.PhaseWaiting; r.CurrentRevision == r.UpdateRevision {
+				r.Phase = v1alpha1.PhaseUpdated
+			}
+		}
+		w.editState(i, func(s *v1alpha1.NodeState) { s.Status.Rollouts[nc.Name] = r })
+	}
+}
+
+// accept makes an agent begin the update that it was granted.
+func (w *world) accept(i int) bool {
+	g, open := w.states[i].OpenGrant()
+	r := w.states[i].Status.Rollouts[g.NodeConfig]
+	if !open || w.nodes[i] == nil || w.states[i].Updating() || r.UpdateRevision != g.Revision {
+		return false
+	}
+	r.Phase = v1alpha1.PhaseUpdating
+	w.editState(i, func(s *v1alpha1.NodeState) { s.Status.AcceptedGrantID, s.Status.Rollouts[g.NodeConfig] = g.ID, r })
+	return true
+}
+
+func (w *world) finish(i int, fail bool) {
+	if !w.states[i].Updating() || w.nodes[i] == nil {
+		return
+	}
+	w.editState(i, func(s *v1alpha1.NodeState) {
+		g := s.Spec.Grant
+		r := s.Status.Rollouts[g.NodeConfig]
+		if r.FailedBefore = fail || strings.HasPrefix(g.Revision, "bad"); r.FailedBefore || g.Rollback {
+			r.Phase, r.Message, r.GrantID = v1alpha1.PhaseRolledBack, "kubelet crashed", 0
+		} else {
+			r.Phase, r.CurrentRevision, r.GrantID = v1alpha1.PhaseUpdated, g.Revision, g.ID
+		}
+		s.Status.Rollouts[g.NodeConfig] = r
+	})
+}
+
+func (w *world) cluster() Cluster {
+	c := Cluster{Policy: w.policy, Configs: w.configs, Drains: w.drains, Now: w.now}
+	for i, n := range w.nodes {
+		if n != nil {
+			joined := *n
+			joined.State = w.states[i]
+			c.Nodes = append(c.Nodes, &joined)
+		}
+	}
+	return c
+}
+
+// decide does what the reconciler does with the given cache. It returns the remaining writes.
+func (w *world) decide(cache world) (writes []func()) {
+	if cache.policy != w.policy {
+		return nil
+	}
+	d := Decide(cache.cluster())
+	if !reflect.DeepEqual(d.Status, w.policy.Status) {
+		w.policy = &v1alpha1.RolloutPolicy{Spec: w.policy.Spec, Status: d.Status}
+	}
+	for i := range cache.nodes {
+		name := nodeName(i)
+		if g, ok := d.Grants[name]; ok {
+			writes = append(writes, func() {
+				if cache.states[i] == w.states[i] {
+					w.editState(i, func(s *v1alpha1.NodeState) { s.Spec.Grant = &g })
+				}
+			})
+		}
+		if id, cordon := d.Cordon[name]; cordon || slices.Contains(d.Uncordon, name) {
+			writes = append(writes, func() {
+				if cache.nodes[i] == w.nodes[i] {
+					w.editNode(i, func(n *Node) { n.Cordoned, n.CordonedFor = cordon, id })
+				}
+			})
+		}
+		if id, ok := d.Drain[name]; ok {
+			writes = append(writes, func() {
+				if cache.drains[id] = nil; w.blocked[name] {
+					cache.drains[id] = errors.New("pod default/db: disruption budget")
+				}
+			})
+		}
+	}
+	return writes
+}
+
+// step lets the agents report and the controller settle. It returns the nodes with open grants.
+func (w *world) step() (granted []int) {
+	for i := range w.nodes {
+		w.report(i)
+	}
+	for range 6 {
+		for _, write := range w.decide(*w) {
+			write()
+		}
+	}
+	for i, s := range w.states {
+		if _, open := s.OpenGrant(); open && w.nodes[i] != nil {
+			granted = append(granted, i)
+		}
+	}
+	return granted
+}
+
+// wave runs the updates of one step to completion.
+func (w *world) wave() []int {
+	granted := w.step()
+	for _, i := range granted {
+		w.accept(i)
+		w.finish(i, false)
+	}
+	return granted
+}
+
+// run returns the sizes of all further waves.
+func (w *world) run() (sizes []int) {
+	for n := len(w.wave()); n > 0 && len(sizes) < 1000; n = len(w.wave()) {
+		sizes = append(sizes, n)
+	}
+	return sizes
+}
+
+func (w *world) progress(name string) string {
+	p := cmp.Or(Progress(w.policy, w.config(name)), &v1alpha1.RolloutProgress{})
+	return string(p.State) + ": " + p.Message
+}
+
+// leftovers lists the slots and the controller's cordons.
+func (w *world) leftovers() (names []string) {
+	for _, slot := range w.policy.Status.Slots {
+		names = append(names, "slot "+slot.Node)
+	}
+	for _, n := range w.nodes {
+		if n != nil && n.CordonedFor != 0 {
+			names = append(names, "cordon "+n.Name)
+		}
+	}
+	return names
+}

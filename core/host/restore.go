@@ -1,0 +1,183 @@
+package host
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+
+	"github.com/pmezard/go-difflib/difflib"
+	"golang.org/x/sys/unix"
+)
+
+// Restore returns the path of a file record to its recorded state, and may be repeated. It
+// keeps other programs' later edits to a shared file, and a new directory in which they have
+// put files. It never writes a backup that fails its checksum.
+func (l *UndoLog) Restore(ctx context.Context, r *UndoRecord) error {
+	return pathError("restore", string(r.File.Path), l.restore(ctx, r))
+}
+
+func (l *UndoLog) restore(ctx context.Context, r *UndoRecord) error {
+	t, s, path := l.tree, r.File, string(r.File.Path)
+	content := io.Reader(strings.NewReader(""))
+	if s.SHA256 != "" {
+		backup, err := l.openBackup(r)
+		if err != nil {
+			return err
+		}
+		defer backup.close()
+		content = all(backup.fd)
+	}
+	if s.Shared {
+		if merged, err := l.restoreShared(ctx, r, content); merged || err != nil {
+			return err
+		}
+	}
+	switch {
+	case s.Absent:
+		if _, err := t.remove(path); !errors.Is(err, errNotEmpty) {
+			return err
+		}
+		return nil
+	case s.Mode.Type() == linkType:
+		if _, err := t.symlink(string(s.Link), path); err != nil {
+			return err
+		}
+	case s.Mode.IsDir():
+		if _, err := t.mkdir(path, 0o700); err != nil {
+			return err
+		}
+	case s.SHA256 != "":
+		if _, err := t.put(ctx, path, content, Attr{restore: s}); err != nil {
+			return err
+		}
+	}
+	return t.restoreMetadata(s)
+}
+
+func (l *UndoLog) openBackup(r *UndoRecord) (*file, error) {
+	name := l.path(r.number, ".old")
+	p, err := l.tree.walk(name, walkOptions{})
+	if err != nil {
+		return nil, err
+	}
+	defer p.close()
+	f, err := p.open()
+	if err != nil {
+		return nil, pathError("open backup", name, err)
+	}
+	if sum, err := checksum(f.fd); err != nil || sum != r.File.SHA256 {
+		f.close()
+		return nil, cmp.Or(err, fmt.Errorf("backup %s is corrupt", name))
+	}
+	return f, nil
+}
+
+// restoreShared reverts only Keel's own edit if the file has changed since. Otherwise it
+// returns false, and has not read backup.
+func (l *UndoLog) restoreShared(ctx context.Context, r *UndoRecord, backup io.Reader) (bool, error) {
+	path := string(r.File.Path)
+	written, err := l.tree.Read(l.path(r.number, ".new"), maxUndoRecord)
+	if err != nil {
+		return false, err
+	}
+	current, err := l.tree.Read(path, maxUndoRecord)
+	if IsMissing(err) || err == nil && bytes.Equal(current, written) {
+		return false, nil
+	}
+	before, backupErr := io.ReadAll(backup)
+	if err = cmp.Or(err, backupErr); err == nil {
+		merged := revertEdit(string(before), string(written), string(current))
+		_, err = l.tree.put(ctx, path, strings.NewReader(merged), Attr{Base: current})
+	}
+	return true, err
+}
+
+// revertEdit applies the reverse of the edit from before to after to current, line by line.
+// It removes a line only while current has more copies of it than before, and inserts one
+// only while it has fewer, which makes it idempotent.
+func revertEdit(before, after, current string) string {
+	lines := func(text string) (all []string) {
+		for line := range strings.Lines(text) {
+			all = append(all, strings.TrimSuffix(line, "\n")+"\n")
+		}
+		return all
+	}
+	original, edited, now := lines(before), lines(after), lines(current)
+	surplus := map[string]int{}
+	for _, line := range now {
+		surplus[line]++
+	}
+	for _, line := range original {
+		surplus[line]--
+	}
+	position := make([]int, len(edited)+1) // of each edited line in now, or where it would be
+	for _, op := range difflib.NewMatcher(edited, now).GetOpCodes() {
+		for i := op.I1; i <= op.I2; i++ {
+			position[i] = min(op.J1+i-op.I1, op.J2)
+		}
+	}
+	inserted, changed := make([]string, len(now)+1), false
+	for _, op := range difflib.NewMatcher(edited, original).GetOpCodes() {
+		if op.Tag == 'e' {
+			continue
+		}
+		for i := op.I1; i < op.I2; i++ {
+			if at := position[i]; surplus[edited[i]] > 0 {
+				if at == len(now) || now[at] != edited[i] { // it was moved
+					at = slices.Index(now, edited[i])
+				}
+				now[at], changed = "", true
+				surplus[edited[i]]--
+			}
+		}
+		for _, line := range original[op.J1:op.J2] {
+			if surplus[line] < 0 {
+				inserted[position[op.I1]] += line
+				surplus[line], changed = surplus[line]+1, true
+			}
+		}
+	}
+	if !changed {
+		return current
+	}
+	for i, line := range now {
+		inserted[i] += line
+	}
+	return strings.Join(inserted, "")
+}
+
+func (t *Tree) restoreMetadata(s *FileState) error {
+	p, err := t.walk(string(s.Path), walkOptions{})
+	if err != nil {
+		return err
+	}
+	defer p.close()
+	if p.there && p.info.mode.Type() != s.Mode.Type() {
+		return fmt.Errorf("is now %s", p.info.Kind())
+	}
+	if s.Mode.Type() == linkType {
+		return unix.Fchownat(p.dir.fd, p.name, s.UID, s.GID, unix.AT_SYMLINK_NOFOLLOW)
+	}
+	f, err := p.openEither()
+	if err != nil {
+		return err
+	}
+	defer f.close()
+	if !f.info.IsDir() && f.info.Links > 1 && (f.info.mode != s.Mode || f.info.UID != s.UID || f.info.GID != s.GID) {
+		return fmt.Errorf("has %d hard links, which would all change", f.info.Links)
+	}
+	return cmp.Or(s.apply(f.fd), syncFD(f.fd))
+}
+
+// apply sets the owner first, because that clears set-id bits and capabilities.
+func (s *FileState) apply(fd int) error {
+	if err := unix.Fchown(fd, s.UID, s.GID); err != nil {
+		return err
+	}
+	return cmp.Or(setACL(fd, nil), writeXattrs(fd, s.Xattrs), unix.Fchmod(fd, sysMode(s.Mode)))
+}

@@ -1,0 +1,222 @@
+package host
+
+import (
+	"bytes"
+	"context"
+	"crypto/sha256"
+	"encoding/hex"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"strconv"
+	"strings"
+)
+
+// An UndoLog records how to revert changes to a host. Each record is synced before its change
+// is made, so the log is complete whenever the process or the machine stops.
+//
+// The log is a private directory with these files for record N:
+//
+//	N.json   the UndoRecord; renamed to N.done once it is reverted
+//	N.old    the previous content of a regular file
+//	N.new    the content that replaced it, if the file is shared with other programs
+//
+// The caller must hold the host lock.
+type UndoLog struct {
+	tree *Tree
+	dir  string
+	last int // the highest record number; 0 until the directory has been read
+}
+
+// An UndoRecord describes one change. Exactly one of File, Command and Irreversible is set.
+type UndoRecord struct {
+	File *FileState `json:"file,omitempty"`
+	// Command reverts a change to the running system. It may run more than once.
+	Command []string `json:"command,omitempty"`
+	// Deferred commands run after all other records are reverted, on a booted system.
+	Deferred bool `json:"deferred,omitempty"`
+	// Irreversible names a change that cannot be reverted.
+	Irreversible string `json:"irreversible,omitempty"`
+
+	// Done is set by Records for a record that is already reverted.
+	Done   bool `json:"-"`
+	number int
+}
+
+// FileState is the state of a path before a change.
+type FileState struct {
+	Path   []byte            `json:"path"` // without symlinks in its parents; not always UTF-8
+	Absent bool              `json:"absent,omitempty"`
+	Mode   fs.FileMode       `json:"mode,omitempty"` // as stat reports it, with the type
+	UID    int               `json:"uid,omitempty"`
+	GID    int               `json:"gid,omitempty"`
+	Xattrs map[string][]byte `json:"xattrs,omitempty"` // including ACLs and labels
+	Link   []byte            `json:"link,omitempty"`
+	SHA256 string            `json:"sha256,omitempty"` // of N.old; empty if the content did not change
+	Shared bool              `json:"shared,omitempty"`
+}
+
+// maxUndoRecord limits a record, and a shared file, in bytes.
+const maxUndoRecord = 64 << 20
+
+// UndoLog returns the log in dir, which is created with the first record.
+func (t *Tree) UndoLog(dir string) *UndoLog { return &UndoLog{tree: t.Own(), dir: dir} }
+
+// WithUndo returns the same Tree, which records all changes in log except those to Keel's own
+// files. A change that cannot be recorded is not made. log may be nil.
+func (t *Tree) WithUndo(log *UndoLog) *Tree {
+	with := *t
+	with.undo = log
+	return &with
+}
+
+func (l *UndoLog) path(number int, suffix string) string {
+	return fmt.Sprintf("%s/%08d%s", l.dir, number, suffix)
+}
+
+// Add appends a record. It does nothing if l is nil.
+func (l *UndoLog) Add(ctx context.Context, r *UndoRecord) error {
+	return l.add(ctx, r, nil)
+}
+
+// add writes the attachments by suffix, and then the record.
+func (l *UndoLog) add(ctx context.Context, r *UndoRecord, attachments map[string]io.Reader) error {
+	if l == nil {
+		return nil
+	}
+	if l.last == 0 {
+		records, err := l.Records()
+		if err != nil {
+			return err
+		}
+		l.last = len(records)
+	}
+	r.number = l.last + 1
+	data, err := json.Marshal(r)
+	put := func(suffix string, content io.Reader) {
+		if err == nil {
+			_, err = l.tree.Put(ctx, l.path(r.number, suffix), content, Attr{Private: true, Parents: 0o700})
+		}
+	}
+	for suffix, content := range attachments {
+		put(suffix, content)
+	}
+	if put(".json", bytes.NewReader(data)); err != nil {
+		return fmt.Errorf("save undo record: %w", err)
+	}
+	l.last++
+	return nil
+}
+
+// Records returns the readable records, oldest first, and an error for all others.
+func (l *UndoLog) Records() (records []*UndoRecord, err error) {
+	names, err := l.tree.List(l.dir)
+	if IsMissing(err) {
+		return nil, nil
+	}
+	errs, last := []error{err}, 0
+	for _, name := range names {
+		stem, suffix, _ := strings.Cut(name, ".")
+		number, err := strconv.Atoi(stem)
+		if err != nil || suffix != "json" && suffix != "done" {
+			continue
+		}
+		if number != last+1 {
+			errs = append(errs, fmt.Errorf("undo record %s is missing", l.path(last+1, ".json")))
+		}
+		last = number
+		r := &UndoRecord{number: number, Done: suffix == "done"}
+		if data, err := l.tree.Read(l.dir+"/"+name, maxUndoRecord); err != nil {
+			errs = append(errs, err)
+		} else if json.Unmarshal(data, r) != nil || r.File == nil && len(r.Command) == 0 && r.Irreversible == "" {
+			errs = append(errs, fmt.Errorf("undo record %s/%s is corrupt", l.dir, name))
+		} else {
+			records = append(records, r)
+		}
+	}
+	return records, errors.Join(errs...)
+}
+
+// MarkDone records that r is reverted, or that its change never happened. It does nothing if
+// l is nil.
+func (l *UndoLog) MarkDone(r *UndoRecord) error {
+	if l == nil {
+		return nil
+	}
+	r.Done = true
+	return l.tree.Rename(l.path(r.number, ".json"), l.path(r.number, ".done"))
+}
+
+// Clear removes the log.
+func (l *UndoLog) Clear() error {
+	l.last = 0
+	return l.tree.RemoveFlat(l.dir)
+}
+
+// A change is what is about to happen to a directory entry.
+type change struct {
+	metadataOnly bool
+	edited       io.Reader // the new content of a shared file
+}
+
+// record saves the state of an entry before it is changed.
+func (t *Tree) record(p *dirEntry, c change) error {
+	if t.undo == nil || t.own {
+		return nil
+	}
+	s, attachments := &FileState{Path: []byte(p.path), Absent: !p.there, Shared: c.edited != nil}, map[string]io.Reader{}
+	if s.Shared {
+		attachments[".new"] = c.edited
+	}
+	switch s.Mode, s.UID, s.GID = p.info.mode, p.info.UID, p.info.GID; {
+	case s.Absent:
+	case s.Mode.Type() == linkType:
+		text, _, err := readLink(p.dir.fd, p.name)
+		if s.Link = []byte(text); err != nil {
+			return err
+		}
+	default:
+		f, err := p.openEither()
+		if err != nil {
+			return fmt.Errorf("save undo record: %w", err)
+		}
+		defer f.close()
+		if s.Xattrs, err = readXattrs(f.fd); err == nil && s.Mode.IsRegular() && !c.metadataOnly {
+			attachments[".old"] = all(f.fd)
+			s.SHA256, err = checksum(f.fd)
+		}
+		if err != nil {
+			return fmt.Errorf("save undo record: %w", err)
+		}
+	}
+	return t.undo.add(context.Background(), &UndoRecord{File: s}, attachments) //nolint:forbidigo // most changes take no context
+}
+
+// recordMetadata saves the owner and mode of path.
+func (t *Tree) recordMetadata(path string, last Link) error {
+	if t.undo == nil {
+		return nil
+	}
+	p, err := t.walk(path, walkOptions{follow: last == Follow})
+	if err != nil {
+		return err
+	}
+	defer p.close()
+	return t.record(p, change{metadataOnly: true})
+}
+
+// openEither opens a regular file or a directory.
+func (p *dirEntry) openEither() (*file, error) {
+	if p.there && p.info.IsDir() {
+		return p.openDirectory()
+	}
+	return p.open()
+}
+
+func checksum(fd int) (string, error) {
+	sum := sha256.New()
+	_, err := io.Copy(sum, all(fd))
+	return hex.EncodeToString(sum.Sum(nil)), err
+}

@@ -1,0 +1,136 @@
+package host
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"golang.org/x/sys/unix"
+)
+
+const undoDir = "/var/lib/keel/rollout/test/undo"
+
+// describeTree returns everything that a rollback must restore below dir.
+func describeTree(t *testing.T, dir string) map[string]string {
+	t.Helper()
+	files := map[string]string{}
+	must(t, filepath.WalkDir(dir, func(path string, _ fs.DirEntry, err error) error {
+		var st unix.Stat_t
+		must(t, cmp.Or(err, unix.Lstat(path, &st)))
+		content, _ := os.ReadFile(path)
+		link, _ := os.Readlink(path)
+		attr, _ := attrBy(func(buf []byte) (int, error) { return unix.Lgetxattr(path, "user.origin", buf) })
+		files[path] = fmt.Sprintf("%o %d:%d %q %q %q", st.Mode, st.Uid, st.Gid, content, link, attr)
+		return nil
+	}))
+	return files
+}
+
+// restoreAll restores each record twice, as after a crash before MarkDone.
+func restoreAll(t *testing.T, tree *Tree) error {
+	t.Helper()
+	log := tree.UndoLog(undoDir)
+	records, err := log.Records()
+	for _, r := range slices.Backward(records) {
+		err = errors.Join(err, log.Restore(t.Context(), r), log.Restore(t.Context(), r), log.MarkDone(r))
+	}
+	return err
+}
+
+func TestUndoLog_randomChanges(t *testing.T) {
+	for seed := range uint64(20) {
+		root, random := scratch(t), rand.New(rand.NewPCG(seed, 0))
+		create(t, root+"/etc/a", "a\n", 0o640)
+		create(t, root+"/etc/dir/\xff", "\x00\xfe", 0o755)
+		must(t, os.Chmod(root+"/etc/dir/\xff", 0o755|fs.ModeSetuid))
+		must(t, os.Symlink("a", root+"/etc/link"))
+		_ = unix.Setxattr(root+"/etc/a", "user.origin", []byte("vendor"), 0) // where supported
+		_ = os.Chown(root+"/etc/a", 12, 34)                                  // as root
+		tree, before := openTree(t, root), describeTree(t, root+"/etc")
+		for range 15 {
+			path := []string{"/etc/a", "/etc/link", "/etc/dir", "/etc/dir/\xff", "/etc/new/deep/b", "/etc/new"}[random.IntN(6)]
+			mode := fs.FileMode(0o700 | random.IntN(0o100))
+			attr := Attr{Mode: &mode, Parents: 0o755, Last: Link(random.IntN(2))}
+			switch recording := tree.WithUndo(tree.UndoLog(undoDir)); random.IntN(6) { // refused changes are part of the test
+			case 0, 1:
+				_, _ = recording.Put(t.Context(), path, strings.NewReader([]string{"a\n", "b\n"}[random.IntN(2)]), attr)
+			case 2:
+				_, _ = recording.Remove(path)
+			case 3:
+				_, _ = recording.Symlink("elsewhere", path)
+			case 4:
+				_, _ = recording.Mkdir(path, mode)
+			case 5:
+				_, _ = recording.Chattr(path, attr)
+			}
+		}
+		must(t, restoreAll(t, tree))
+		if after := describeTree(t, root+"/etc"); !maps.Equal(before, after) {
+			t.Fatalf("seed %d:\n got %q\nwant %q", seed, after, before)
+		}
+	}
+}
+
+func TestUndoLog_keepsLaterEditsToSharedFiles(t *testing.T) {
+	for _, tt := range []struct{ before, written, later, want string }{
+		{"a\nb", "a\nb\nkeel\n", "a\nb\nkeel\n", "a\nb"},
+		{"a\nb\n", "a\nb\nkeel\n", "x\na\nb\nkeel\ny\n", "x\na\nb\ny\n"},
+		{"a\nold\nb\n", "a\nnew\nb\n", "x\na\nnew\nb\n", "x\na\nold\nb\n"},
+		{"a\nswap\nb\n", "a\nb\n", "a\nb\ny\n", "a\nswap\nb\ny\n"},
+		{"a\nb\nc\n", "a\nb\nc\nkeel\n", "keel\na\nb\nc\n", "a\nb\nc\n"},
+		{"a\n", "a\nkeel\n", "y", "y"},
+	} {
+		root := scratch(t)
+		create(t, root+"/hosts", tt.before, 0o644)
+		tree := openTree(t, root)
+		_, err := tree.WithUndo(tree.UndoLog(undoDir)).Put(t.Context(), "/hosts", strings.NewReader(tt.written), Attr{Base: []byte(tt.before)})
+		must(t, cmp.Or(err, os.WriteFile(root+"/hosts", []byte(tt.later), 0)))
+		must(t, restoreAll(t, tree))
+		if got, _ := os.ReadFile(root + "/hosts"); string(got) != tt.want {
+			t.Errorf("%+q: got %q", tt, got)
+		}
+	}
+}
+
+func TestUndoLog_damaged(t *testing.T) {
+	for file, want := range map[string]string{"00000001.old": "backup .* is corrupt", "00000001.json": "record .* is corrupt", "": "is missing"} {
+		root := scratch(t)
+		tree := openTree(t, root)
+		for _, path := range []string{"/a", "/b"} {
+			create(t, root+path, "old", 0o644)
+			_, err := tree.WithUndo(tree.UndoLog(undoDir)).Put(t.Context(), path, strings.NewReader("new"), Attr{})
+			must(t, err)
+		}
+		if file == "" {
+			must(t, os.Remove(root+undoDir+"/00000001.json"))
+		} else {
+			create(t, root+undoDir+"/"+file, "{}", 0o600)
+		}
+		err := restoreAll(t, tree)
+		a, _ := os.ReadFile(root + "/a")
+		b, _ := os.ReadFile(root + "/b")
+		if !regexp.MustCompile(want).MatchString(fmt.Sprint(err)) || string(a) != "new" || string(b) != "old" {
+			t.Errorf("%s: a=%q, b=%q, err=%v", want, a, b, err)
+		}
+	}
+}
+
+func TestUndoLog_noChangeWithoutRecord(t *testing.T) {
+	root := scratch(t)
+	create(t, root+"/etc/a", "old", 0o644)
+	create(t, root+undoDir, "not a directory", 0o644)
+	tree, before := openTree(t, root), describeTree(t, root+"/etc")
+	_, err := tree.WithUndo(tree.UndoLog(undoDir)).Put(t.Context(), "/etc/a", strings.NewReader("new"), Attr{})
+	if err == nil || !maps.Equal(before, describeTree(t, root+"/etc")) {
+		t.Errorf("the file was written without an undo record: %v", err)
+	}
+}

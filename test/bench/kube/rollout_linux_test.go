@@ -1,0 +1,150 @@
+package kube
+
+import (
+	"errors"
+	"fmt"
+	"net/http"
+	"os"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/go-logr/logr"
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/meta"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime"
+	toolscache "k8s.io/client-go/tools/cache"
+	ctrl "sigs.k8s.io/controller-runtime"
+	"sigs.k8s.io/controller-runtime/pkg/cache"
+
+	"github.com/tlspu/keel/api/v1alpha1"
+	"github.com/tlspu/keel/test/kubetest"
+)
+
+const nodeStates = "/apis/keel.tlspu.io/v1alpha1/nodestates"
+
+// BenchmarkRollout counts the requests of the real controller during a rollout. The simulated
+// agents make the writes of real ones with --status=node, but update instantly.
+func BenchmarkRollout(b *testing.B) {
+	for _, nodes := range []int{1000, 5000} {
+		b.Run(fmt.Sprint(nodes), func(b *testing.B) { measureRollout(b, nodes) })
+	}
+}
+
+func measureRollout(b *testing.B, nodes int) {
+	s := serve(b, kubetest.Options{})
+	do := func(method, path string, body, into any) error {
+		return s.Do(b.Context(), s.Admin(), method, path, body, into)
+	}
+	var nc v1alpha1.NodeConfig
+	spec := nodeConfig("fleet", "x")
+	spec["spec"].(object)["rollout"] = object{}
+	if err := do(http.MethodPost, nodeConfigs, spec, &nc); err != nil {
+		b.Fatal(err)
+	}
+	report := func(node string, phase v1alpha1.Phase, grant int64) error {
+		next := v1alpha1.NodeStateStatus{AcceptedGrantID: grant, Rollouts: map[string]v1alpha1.NodeRollout{
+			nc.Name: {UID: nc.UID, ObservedGeneration: 1, UpdateRevision: "r", Phase: phase, GrantID: grant},
+		}}
+		if phase == v1alpha1.PhaseUpdated {
+			next.Configs = map[string]v1alpha1.NodeStatus{nc.Name: {LastRunTime: metav1.Now(), LastResult: v1alpha1.Success, ObservedGeneration: 1}}
+		}
+		return do(http.MethodPatch, nodeStates+"/"+node+"/status", object{"status": next}, nil)
+	}
+	progress("creating %d Nodes", nodes)
+	each(b, nodes, func(i int) error {
+		n := corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: nodeName(i)}}
+		n.Status.Conditions = []corev1.NodeCondition{{Type: corev1.NodeReady, Status: corev1.ConditionTrue}}
+		err := do(http.MethodPost, "/api/v1/nodes", &n, &n)
+		state := object{"apiVersion": nc.APIVersion, "kind": "NodeState", "metadata": metav1.ObjectMeta{
+			Name: n.Name, OwnerReferences: []metav1.OwnerReference{{APIVersion: "v1", Kind: "Node", Name: n.Name, UID: n.UID}},
+		}}
+		return errors.Join(err, do(http.MethodPost, nodeStates, state, nil), report(n.Name, v1alpha1.PhaseWaiting, 0))
+	})
+	granted, start := watchGrants(b, s, nodes), time.Now()
+	controller := startController(b, s)
+	each(b, nodes, func(int) error {
+		select {
+		case state := <-granted:
+			return errors.Join(report(state.Name, v1alpha1.PhaseUpdating, state.Spec.Grant.ID), report(state.Name, v1alpha1.PhaseUpdated, state.Spec.Grant.ID))
+		case <-time.After(2 * time.Minute):
+			return errors.New("no grant arrived")
+		}
+	})
+	until(b, "the NodeConfig is Ready", time.Second, time.Minute, func() bool {
+		return do(http.MethodGet, nodeConfigs+"/"+nc.Name, nil, &nc) == nil && meta.IsStatusConditionTrue(nc.Status.Conditions, v1alpha1.ReadyCondition)
+	})
+	end := time.Now()
+	pause(b, 15*time.Second)
+	count := func(since time.Time) (n int) {
+		for _, r := range s.Requests(b, since) {
+			if strings.HasPrefix(r.UserAgent, "keel-controlplane") && r.Resource != "leases" {
+				n++
+			}
+		}
+		return n
+	}
+	anonymous, _ := controller.memory(b)
+	row(fmt.Sprintf("rollout over %d nodes", nodes), fmt.Sprintf("%.0f s; %.2f controller requests per node, %d at rest besides its Lease; RssAnon %.0f MiB",
+		end.Sub(start).Seconds(), float64(count(start))/float64(nodes), count(end), mib(anonymous)), "linear; none at rest")
+}
+
+func watchGrants(b *testing.B, s *kubetest.Server, nodes int) <-chan *v1alpha1.NodeState {
+	must := func(err error) {
+		if err != nil {
+			b.Fatal(err)
+		}
+	}
+	scheme, granted := runtime.NewScheme(), make(chan *v1alpha1.NodeState, nodes)
+	must(v1alpha1.AddToScheme(scheme))
+	ctrl.SetLogger(logr.Discard())
+	informers, err := cache.New(s.Admin(), cache.Options{Scheme: scheme})
+	must(err)
+	go func() { _ = informers.Start(b.Context()) }()
+	informer, err := informers.GetInformer(b.Context(), &v1alpha1.NodeState{})
+	must(err)
+	_, err = informer.AddEventHandler(toolscache.ResourceEventHandlerFuncs{UpdateFunc: func(before, after any) {
+		if state := after.(*v1alpha1.NodeState); before.(*v1alpha1.NodeState).Spec.Grant == nil && state.Spec.Grant != nil {
+			granted <- state
+		}
+	}})
+	must(err)
+	informers.WaitForCacheSync(b.Context())
+	return granted
+}
+
+// BenchmarkRepair edits 1,000 managed files by hand, 20 a second, and times each repair.
+func BenchmarkRepair(b *testing.B) {
+	const files = 1000
+	s := serve(b, kubetest.Options{})
+	each(b, files, func(i int) error {
+		nc := nodeConfig(fmt.Sprint("file-", i), "declared")
+		nc["spec"].(object)["interval"] = "24h"
+		return s.Do(b.Context(), s.Admin(), http.MethodPost, nodeConfigs, nc, nil)
+	})
+	a := startAgent(b, s, "repair")
+	repaired := func(i int) bool {
+		content, _ := os.ReadFile(a.path(fmt.Sprint("file-", i)))
+		return string(content) == "declared"
+	}
+	until(b, "all files are written", soon, 5*time.Minute, func() bool { return repaired(files - 1) })
+	edited, took := map[int]time.Time{}, []time.Duration{}
+	next, start := 0, time.Now()
+	until(b, "every edit is repaired", 5*time.Millisecond, 3*time.Minute, func() bool {
+		if next < files && time.Since(start) > time.Duration(next)*50*time.Millisecond {
+			if err := os.WriteFile(a.path(fmt.Sprint("file-", next)), []byte("by hand!"), 0o600); err != nil {
+				b.Fatal(err)
+			}
+			edited[next], next = time.Now(), next+1
+		}
+		for i, at := range edited {
+			if repaired(i) {
+				took = append(took, time.Since(at))
+				delete(edited, i)
+			}
+		}
+		return len(took) == files
+	})
+	row("repair of 1,000 manual edits, none missed", quantiles(took), "p99 at most 1 s")
+}

@@ -1,0 +1,180 @@
+package rollback
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"os"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/tlspu/keel/api/v1alpha1"
+	"github.com/tlspu/keel/test/kubetest"
+)
+
+func TestCrashIsRolledBack(t *testing.T) {
+	n := boot(t)
+	n.apply(original, quick)
+	n.expectStatus("Applied: configuration in place")
+
+	const snapshot = "ls -ld --time-style=+ /etc/app* /etc/issue; cat /etc/app.conf /etc/shells"
+	const crash = "echo started >>/attempts; echo unknown option >&2; sleep 0.3; exit 3"
+	before := n.sh(snapshot)
+	resources := []string{
+		"{type: file, params: {path: /etc/app.d/new, content: x}}",
+		"{type: file, params: {path: /etc/issue, ensure: absent}}",
+		"{type: line, params: {path: /etc/shells, line: /bin/other}}",
+	}
+	for _, try := range []struct{ rollout, attempts string }{{quick, "1"}, {"{}", "1"}, {"{retry: 1}", "2"}} {
+		n.apply(crash, try.rollout, resources...)
+		n.expectStatus(`RolledBack: rolled back: app: unit failed \(exit status 3\): unknown option`)
+		n.expectRunning("original")
+		if after, attempts := n.sh(snapshot), n.sh("wc -l </attempts"); after != before || attempts != try.attempts {
+			t.Fatalf("%s: %s attempts; files before:\n%s\nafter:\n%s", try.rollout, attempts, before, after)
+		}
+	}
+
+	n.sh("systemctl restart agent; echo edited >/etc/app.conf")
+	n.awaitFile("/etc/app.conf", original) // the committed revision is still enforced
+
+	n.apply("sleep 3; exit 4", slow)
+	n.expectStatus("RolledBack: .*exit status 4")
+	n.apply(version("fixed"), quick)
+	n.expectStatus("Applied: configuration applied, services restarted")
+	n.expectRunning("fixed")
+}
+
+func TestHealthChecks(t *testing.T) {
+	n := boot(t)
+	rollout := func(check string) string {
+		return fmt.Sprintf("{minReadySeconds: 1, unhealthySeconds: 8, healthChecks: [%q]}", check)
+	}
+	n.apply(version("airgap"), rollout("getent hosts registry.invalid -s files"))
+	n.expectStatus(`Applied: .*skipped checks that failed before the update: healthChecks\[0\]`)
+	n.apply(version("sick"), rollout("! grep sick /run/app >&2"))
+	n.expectStatus(`RolledBack: rolled back: healthChecks\[0\]: sick`)
+	n.apply(version("hung"), rollout("if grep hung /run/app; then sleep 999; fi"))
+	n.expectStatus("RolledBack: .*(health check stopped responding|timed out)")
+	n.expectRunning("airgap")
+	n.sh("! pgrep -fx 'sleep 999'")
+}
+
+func TestRollbackWithoutTheAgent(t *testing.T) {
+	n := boot(t)
+	for _, tt := range []struct {
+		name, cause string
+		fault       func()
+	}{
+		{"killed", "stopped responding", func() { n.sh("systemctl stop agent; echo /bin/by-hand >>/etc/shells") }},
+		{"frozen", "stopped responding", func() { n.sh("systemctl kill --signal=STOP agent") }}, // it holds the host lock
+		{"power-cut", "restarted unexpectedly", n.powerCycle},
+	} {
+		n.beginSlowUpdate(tt.name, "{type: line, params: {path: /etc/shells, line: /bin/other}}")
+		tt.fault()
+		n.expectRunning("original")
+		n.sh("systemctl restart agent")
+		n.expectStatus("RolledBack: .*" + tt.cause)
+		n.sh("grep by-hand /etc/shells; ! grep other /etc/shells")
+	}
+}
+
+func TestDeletionUndoesOnlyAnUncommittedUpdate(t *testing.T) {
+	n := boot(t)
+	n.apply(version("committed"), "{minReadySeconds: 4}")
+	n.awaitFile("/run/app", "committed")
+	n.sh("systemctl restart agent") // the next agent resumes
+	n.expectStatus("Applied")
+	n.beginSlowUpdate("uncommitted")
+	n.sh("rm /etc/keel/nodeconfigs/app.yaml")
+	n.expectRunning("committed")
+	n.awaitFile(stateDir+"state", "")
+}
+
+func TestDamagedState(t *testing.T) {
+	n := boot(t)
+	n.beginSlowUpdate("one")
+	n.sh("echo garbage >" + stateDir + "pending")
+	n.expectStatus("Failed: rollback incomplete .*corrupt")
+	n.awaitFile("/etc/app.conf", original)
+
+	n.beginSlowUpdate("two")
+	n.sh("echo garbage | tee " + stateDir + "undo/*.old; systemctl kill --signal=KILL app")
+	n.expectStatus("Failed: rollback incomplete .*backup .* is corrupt")
+	n.expectRunning("two")
+
+	n.sh("echo garbage >" + stateDir + "state")
+	n.apply(version("three"), "{paused: true}")
+	n.expectStatus("Waiting: .*paused; the current revision is lost")
+	n.apply(version("three"), quick)
+	n.expectStatus("Applied")
+
+	n.apply("exit 1", quick, "{type: user, params: {name: deploy}}")
+	n.expectStatus("Failed: rollback incomplete .cannot be undone: user:deploy")
+	n.expectRunning("three")
+}
+
+func TestNothingChangesUnlessArmed(t *testing.T) {
+	n := boot(t)
+	for options, cause := range map[string]string{"noexec": "without noexec", "size=1m": "no space left"} {
+		n.sh("systemctl stop agent; rm -f /etc/keel/nodeconfigs/*; mkdir -p /var/lib/keel; mount -t tmpfs -o mode=755," + options + " none /var/lib/keel; systemctl start agent")
+		n.apply(version("new"), quick)
+		n.expectStatus("Failed: nothing was changed, because the rollback could not be armed: .*" + cause)
+		n.expectRunning("original")
+	}
+	n.apply(version("new"), "{disruption: Drain}")
+	n.expectStatus("Invalid: .*draining needs a cluster")
+	n.apply(version("new"), quick, "{type: package, params: {name: procps, ensure: latest}}")
+	n.expectStatus("Invalid: .*pin a version")
+}
+
+func TestAuditAndImmediateRepair(t *testing.T) {
+	n := boot(t)
+	const spec = "{mode: %s, type: file, params: {path: /etc/app.d/conf, content: declared}}"
+	n.applySpec(fmt.Sprintf(spec, "Audit"))
+	n.expectStatus("Drifted: drift found in Audit mode")
+	n.sh("mkdir /etc/app.d; printf declared >/etc/app.d/conf")
+	kubetest.Await(t, "the audit passes", func() bool { return n.status().Reason == v1alpha1.ReasonApplied })
+
+	n.applySpec(fmt.Sprintf(spec, "Enforce"))
+	n.expectStatus("Applied")
+	for _, edit := range []string{"echo x >>conf", "rm conf", "sed -i s/d/x/ conf", "mv ../app.d ../app.old"} {
+		n.sh("cd /etc/app.d; " + edit)
+		n.awaitFile("/etc/app.d/conf", "declared") // long before the interval of 10 minutes
+	}
+	n.sh("systemd-run sh -c 'while sleep 0.2; do grep -q rival /etc/app.d/conf || { echo rival >/etc/app.d/conf; echo >>/rounds; }; done'")
+	kubetest.Await(t, "the agent backs off", func() bool { return n.status().Reason == v1alpha1.ReasonConflict })
+	n.expectStatus("Conflict: another program keeps changing /etc/app.d/conf")
+	n.sh("test $(wc -l </rounds) -le 6")
+}
+
+// TestSoakKilledAtAnyMoment kills the agent, the watchdog or the host during good and bad
+// updates. The host must end on the revision that the status names.
+func TestSoakKilledAtAnyMoment(t *testing.T) {
+	n, current := boot(t), "original"
+	n.sh("mkdir /etc/systemd/system/app.service.d; printf '[Service]\\nSuccessExitStatus=3' >/etc/systemd/system/app.service.d/boot.conf")
+	for i := range rounds(4, 60) {
+		name, bad := fmt.Sprint("v", i), i%2 == 1
+		n.apply(version(name)+map[bool]string{true: "; exit 3"}[bad], quick)
+		kubetest.Await(t, "the update begins", func() bool {
+			return strings.Contains(n.read(stateDir+"state"), `"attempt"`) || n.status().ObservedGeneration == n.generation
+		})
+		<-time.After(rand.N(4 * time.Second)) // the moment of the fault
+		if i%3 == 2 {
+			n.powerCycle()
+		} else if i%3 == 1 {
+			n.sh("systemctl kill --signal=KILL keel-rollback || true")
+		}
+		n.sh("systemctl restart agent")
+		if n.expectStatus("(Applied|RolledBack):"); n.status().Reason == v1alpha1.ReasonApplied && !bad {
+			current = name
+		}
+		n.expectRunning(current)
+	}
+}
+
+func rounds(sample, soak int) int {
+	if os.Getenv("KEEL_SOAK") == "1" {
+		return soak
+	}
+	return sample
+}
