@@ -51,6 +51,8 @@ func (Handler) Params() []handler.Param {
 			Help: `Names of earlier resources. The command runs after any of them has changed.`},
 		{Name: "timeout", Kind: "duration", Default: "5m",
 			Help: `How long the command may run, up to 50m. It also limits unless, which never gets more than 1m.`},
+		{Name: "undo", Kind: "string",
+			Help: `A script that reverts the command. A rollback runs it once all files are restored. Without it, a rollback is reported as incomplete.`},
 	}
 }
 
@@ -64,6 +66,9 @@ func (Handler) Claims(params map[string]string) []string {
 
 // Watches implements handler.Follower.
 func (Handler) Watches(params map[string]string) []string { return handler.List(params["onChange"]) }
+
+// Reversible implements handler.Reverter.
+func (Handler) Reversible(params map[string]string, _ drift.Report) bool { return params["undo"] != "" }
 
 // Validate names every missing or invalid parameter.
 func (Handler) Validate(params map[string]string) error {
@@ -82,7 +87,7 @@ func read(v *handler.Values) (desired, error) {
 	w.script, _ = v.Required("command", "update-ca-certificates")
 	w.unless, _ = v.Get("unless")
 	_, w.onChange = v.Params["onChange"]
-	for _, key := range []string{"command", "unless", "onChange"} {
+	for _, key := range []string{"command", "unless", "onChange", "undo"} {
 		if value, ok := v.Get(key); ok && (len(handler.List(value)) == 0 || len(value) > maxScript || strings.ContainsRune(value, 0)) {
 			v.Fail(key, "must not be empty, exceed %d bytes or contain a NUL byte", maxScript)
 		}
@@ -163,6 +168,11 @@ func (h Handler) Ensure(ctx context.Context, c handler.Call) (changed bool, err 
 	w, _ := read(c.Values()) // Observe has validated them
 	if _, err := c.Tree.Own().Remove(w.failureMarker(c.Request)); err != nil {
 		return false, err
+	}
+	if undo := c.Params["undo"]; undo != "" {
+		if err := c.AfterRollback(ctx, "sh", "-ec", undo); err != nil {
+			return false, err
+		}
 	}
 	out, err := c.Run.Run(ctx, command.Cmd{Argv: []string{"sh", "-ec", prologue + w.script}, Timeout: w.timeout, Finish: true, Unit: unit})
 	ran := err == nil || errors.As(err, new(*command.ExitError)) || errors.Is(err, context.DeadlineExceeded)
