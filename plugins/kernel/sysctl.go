@@ -352,6 +352,12 @@ func (s sysctl) ensure(ctx context.Context, c handler.Call) (changed bool, err e
 	return changed, err
 }
 
+// Reversible implements handler.Reverter. A sensitive value is not restored, because it would
+// appear in an argument.
+func (Sysctl) Reversible(_ map[string]string, r drift.Report) bool {
+	return !slices.ContainsFunc(r, func(f drift.Finding) bool { _, secret := f.Declared.(drift.Secret); return secret })
+}
+
 // lockedUntilReboot reports whether the setting is in a state that the kernel never leaves,
 // and the declared value is valid at boot. The kernel's error cannot tell, because it is the
 // same for an invalid value. See Documentation/admin-guide/sysctl/kernel.rst and LSM/Yama.rst.
@@ -378,6 +384,11 @@ func (s sysctl) load(ctx context.Context, c handler.Call, file string) (changed 
 	before, err := s.live(ctx, c.Run)
 	if err != nil {
 		return false, err
+	}
+	if !c.Sensitive {
+		if err := c.OnRollback(ctx, "sysctl", "-w", s.key.String()+"="+before); err != nil {
+			return false, err
+		}
 	}
 	_, err = c.Run.Run(ctx, command.Cmd{Argv: []string{"sysctl", "-p", file}, Live: true})
 	ctx = context.WithoutCancel(ctx) // the value may be set, so verify it or roll it back

@@ -4,6 +4,7 @@ package service
 import (
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/tlspu/keel/core/drift"
@@ -135,4 +136,9 @@ func (h Handler) ensure(ctx context.Context, c handler.Call, w desired) (changed
 		}
 	}
 	return changed, w.refusal(now)
+}
+
+// Reversible implements handler.Reverter. A runtime-only state is not restored.
+func (Handler) Reversible(_ map[string]string, r drift.Report) bool {
+	return !slices.ContainsFunc(r, func(f drift.Finding) bool { return f.Verdict == drift.Drift && f.Observed == any(runtimeOnly) })
 }

@@ -233,6 +233,18 @@ func (s *systemdManager) set(ctx context.Context, c handler.Call, w desired, set
 	}
 	to := w.settings[setting]
 	client := command.Systemd(c.Run).WithTimeout(unitTimeout)
+	var err error
+	switch {
+	case setting == active && !to:
+		err = c.AfterRollback(ctx, "systemctl", "start", "--", w.unit)
+	case setting == active: // after a boot, a new unit is already gone
+		err = c.OnRollback(ctx, "sh", "-c", `systemctl stop -- "$0" || ! systemctl --quiet is-active -- "$0"`, w.unit)
+	default:
+		err = c.OnRollback(ctx, "systemctl", verbs[setting][!to], "--", w.unit)
+	}
+	if err != nil {
+		return err
+	}
 	var flags []string
 	switch {
 	case setting == active && to:
@@ -243,7 +255,7 @@ func (s *systemdManager) set(ctx context.Context, c handler.Call, w desired, set
 	case w.wants(masked, true) && setting == enabled:
 		flags = append(flags, "--no-reload") // the mask that follows does it
 	}
-	err := client.Do(ctx, verbs[setting][to], w.unit, flags...)
+	err = client.Do(ctx, verbs[setting][to], w.unit, flags...)
 	s.reloaded = err == nil
 	return err
 }

@@ -17,10 +17,12 @@ func TestCrashIsRolledBack(t *testing.T) {
 	n.apply(original, quick)
 	n.expectStatus("Applied: configuration in place")
 
-	const snapshot = "ls -ld --time-style=+ /etc/app* /etc/issue; cat /etc/app.conf /etc/shells"
+	const snapshot = "ls -ld --time-style=+ /etc/app* /etc/issue; cat /etc/app.conf /etc/shells; sysctl net.ipv4.ip_default_ttl; ls /etc/sysctl.d; systemctl is-enabled client"
 	const crash = "echo started >>/attempts; echo unknown option >&2; sleep 0.3; exit 3"
 	before := n.sh(snapshot)
 	resources := []string{
+		`{type: sysctl, params: {key: net.ipv4.ip_default_ttl, value: "33"}}`,
+		`{type: service, params: {unit: client.service, enabled: "false", active: "false"}}`,
 		"{type: file, params: {path: /etc/app.d/new, content: x}}",
 		"{type: file, params: {path: /etc/issue, ensure: absent}}",
 		"{type: line, params: {path: /etc/shells, line: /bin/other}}",
