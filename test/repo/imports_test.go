@@ -45,8 +45,8 @@ var rules = []rule{
 		from: in("core/drift"), may: only("core/drift")},
 	{name: "core depends on neither backends, plugins nor Kubernetes",
 		from: in("core"), may: never("backends", "plugins", "k8s.io", "sigs.k8s.io")},
-	{name: "core/host stands on the standard library and x/sys",
-		from: in("core/host"), may: only("core/host", "golang.org/x/sys")},
+	{name: "core/host stands on the standard library, x/sys and a line diff",
+		from: in("core/host"), may: only("core/host", "golang.org/x/sys", "github.com/pmezard/go-difflib")},
 	{name: "only core/command runs commands",
 		from: func(p string) bool { return product(p) && p != "core/command" }, may: never("os/exec"), direct: true},
 	{name: "only core/host, core/command, cmd and the jail's drivers and relay make system calls",
@@ -55,7 +55,9 @@ var rules = []rule{
 		}, may: never("syscall", "golang.org/x/sys"), direct: true},
 	{name: "backends know neither plugins nor the command line",
 		// client-go reads kubeconfigs with pflag.
-		from: in("backends"), may: never("plugins", "cmd", "github.com/spf13/cobra", "github.com/spf13/viper")},
+		from: in("backends"), may: never("plugins", "cmd", "github.com/spf13/viper")},
+	{name: "backends do not use cobra", // kubectl's drain library links it
+		from: in("backends"), may: never("github.com/spf13/cobra"), direct: true},
 	{name: "backends do not import each other, but for backends/acme",
 		from: in("backends"), may: func(from, to string, _ bool) bool {
 			return !under(to, "backends") || backend(to) == backend(from) || under(to, "backends/acme")

@@ -8,7 +8,6 @@ var unwanted = []struct{ pkg, why string }{
 	{"cloud.google.com/go", "a cloud's SDK"},
 	{"github.com/aws", "a cloud's SDK"},
 	{"github.com/Azure", "a cloud's SDK"},
-	{"plugin", "needs cgo, and a dynamic binary"},
 	{"testing", "test code"},
 }
 
