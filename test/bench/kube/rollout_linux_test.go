@@ -22,8 +22,6 @@ import (
 	"github.com/tlspu/keel/test/kubetest"
 )
 
-const nodeStates = "/apis/keel.tlspu.io/v1alpha1/nodestates"
-
 // BenchmarkRollout counts the requests of the real controller during a rollout. The simulated
 // agents make the writes of real ones with --status=node, but update instantly.
 func BenchmarkRollout(b *testing.B) {
