@@ -209,7 +209,7 @@ func TestCluster_badInput(t *testing.T) {
 		w.pass(t)
 		w.after(t, maxSpread)
 		w.until(t, "its status", func() bool { _, ok := w.status(t, "bad-newer"); return ok })
-		const want = "spec.configMaps[0].watch, spec.rollout: not supported by this agent; upgrade Keel, or remove the field"
+		const want = "spec.configMaps[0].watch, spec.rollout.maxUnavailable: not supported by this agent; upgrade Keel, or remove the field"
 		if s, _ := w.status(t, "bad-newer"); w.content("newer") != "" || s.Reason != v1alpha1.ReasonInvalid || !strings.HasSuffix(s.Message, want) {
 			t.Errorf("content %q, status %+v, want %q", w.content("newer"), s, want)
 		}

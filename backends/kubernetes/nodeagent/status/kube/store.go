@@ -202,9 +202,19 @@ func (r *Store) Withheld() (n int) {
 // Run sends queued statuses, one request at a time, until ctx is cancelled. Call it once.
 func (r *Store) Run(ctx context.Context) {
 	if r.opts.Mode == ModeNode || r.opts.OnGrant != nil {
+		var onResult func(error)
+		if r.opts.Mode == ModeMap { // only rollouts need the watch, so it must not block other NodeConfigs
+			var last error
+			onResult = func(err error) {
+				r.mu.Lock()
+				defer r.mu.Unlock()
+				kubeclient.LogChange(r.opts.Log, "nodestates "+r.opts.Node, last, err)
+				last = err
+			}
+		}
 		r.opts.Client.StartWatch(ctx, kubeclient.Watch{
 			Group: v1alpha1.GroupVersion, Resource: "nodestates", Name: r.opts.Node, Example: &v1alpha1.NodeState{},
-			Store: &kubeclient.ObjectStore[v1alpha1.NodeState]{OnChange: r.onNodeState},
+			Store: &kubeclient.ObjectStore[v1alpha1.NodeState]{OnChange: r.onNodeState}, OnResult: onResult,
 		})
 	}
 	r.run(ctx, r.send)
