@@ -161,9 +161,10 @@ func TestSoakKilledAtAnyMoment(t *testing.T) {
 			return strings.Contains(n.read(stateDir+"state"), `"attempt"`) || n.status().ObservedGeneration == n.generation
 		})
 		<-time.After(rand.N(4 * time.Second)) // the moment of the fault
-		if i%3 == 2 {
+		switch i % 3 {
+		case 2:
 			n.powerCycle()
-		} else if i%3 == 1 {
+		case 1:
 			n.sh("systemctl kill --signal=KILL keel-rollback || true")
 		}
 		n.sh("systemctl restart agent")
