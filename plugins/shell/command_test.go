@@ -27,7 +27,7 @@ func TestHandler_contract(t *testing.T) {
 		New: func() handler.Handler { return New() }, Machine: inRoot,
 		Doc: "../../docs/reference/handlers.md", May: []string{"/done"}, NoClaims: true,
 		Good: []contract.Good{
-			{Name: "creates", Params: params{"command": "mkdir out", "creates": "/out", "timeout": "1m"}},
+			{Name: "creates", Params: params{"command": "mkdir out", "creates": "/out", "timeout": "1m", "undo": "rmdir out"}},
 			{Name: "unless", Params: params{"command": "mkdir done", "unless": "test -e done"}},
 			{Name: "not triggered", Params: params{"command": "false", "onChange": "a"}, Met: true},
 		},
