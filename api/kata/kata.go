@@ -22,8 +22,8 @@ const (
 	// OwnerAnnotation records, as JSON, which object the reference was written for. Only
 	// Keel's controller uses it.
 	OwnerAnnotation = "keel.tlspu.io/kata-config-owner"
-	// ApprovedAnnotation, if present, holds the Hash of the only content that the agent may
-	// write. Keel's controller sets it for a KataConfig with spec.rollout.
+	// ApprovedAnnotation holds the Hash of the only content that the agent may
+	// write. Keel's controller sets it only for a KataConfig with spec.rollout.
 	ApprovedAnnotation = "keel.tlspu.io/kata-config-approved"
 	// AppliedAnnotation holds the Hash of the content that the agent last restarted the
 	// service for, or Absent.
