@@ -11,13 +11,13 @@ const awaitTimeout = 3 * time.Minute
 // Await polls until ok returns true, and fails the test after a timeout.
 func Await(t testing.TB, what string, ok func() bool) {
 	t.Helper()
-	tick := time.NewTicker(20 * time.Millisecond)
-	defer tick.Stop()
+	start := time.Now()
 	for deadline := time.After(awaitTimeout); !ok(); {
 		select {
 		case <-deadline:
 			t.Fatalf("timed out waiting until %s", what)
-		case <-tick.C:
+		// Long waits poll less often, or they would take the CPU from what they wait for.
+		case <-time.After(min(20*time.Millisecond+time.Since(start)/10, 300*time.Millisecond)):
 		}
 	}
 }

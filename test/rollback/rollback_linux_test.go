@@ -104,8 +104,10 @@ func TestDamagedState(t *testing.T) {
 	n.expectStatus("Failed: rollback incomplete .*backup .* is corrupt")
 	n.expectRunning("two")
 
-	n.sh("echo garbage >" + stateDir + "state")
+	// A running agent could retry "two" in between, because the state remembers the failures.
+	n.sh("systemctl stop agent; echo garbage >" + stateDir + "state")
 	n.apply(version("three"), "{paused: true}")
+	n.sh("systemctl start agent")
 	n.expectStatus("Waiting: .*paused; the current revision is lost")
 	n.apply(version("three"), quick)
 	n.expectStatus("Applied")
