@@ -57,6 +57,9 @@ const (
 	GenerationLabel = "keel.tlspu.io/generation"
 )
 
+// SubnetBits is the prefix length of a node's subnet.
+const SubnetBits = 24
+
 // Domain is the DNS zone of services.
 const Domain = "svc.keel"
 

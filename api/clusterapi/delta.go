@@ -76,7 +76,9 @@ func (n Network) Merge(base *Network) *Network {
 
 // Equal reports whether both have the same addresses in the same order.
 func (e Endpoints) Equal(other Endpoints) bool {
-	return e.VIP == other.VIP && slices.Equal(e.Replicas, other.Replicas)
+	a, b := e.Replicas, other.Replicas
+	shared := len(a) > 0 && len(a) == len(b) && &a[0] == &b[0] // as most are between two versions
+	return e.VIP == other.VIP && (shared || slices.Equal(a, b))
 }
 
 // subtract removes one element of a for each equal one in b. Both are sorted.

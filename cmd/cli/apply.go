@@ -67,7 +67,7 @@ func (a *app) apply(ctx context.Context, s *applySettings) error {
 	if err != nil {
 		return err
 	}
-	batches := a.batches(docs)
+	batches := inApplyOrder(a.batches(docs))
 	v := applyRun{app: a, applySettings: s, env: env, results: report.Results{DryRun: s.DryRun}}
 	if s.Output == output.FormatText {
 		v.results.Out = a.out
@@ -88,6 +88,19 @@ func (a *app) apply(ctx context.Context, s *applySettings) error {
 		v.batch(ctx, b)
 	}
 	return v.finish(ctx)
+}
+
+// inApplyOrder moves a batch to the end if it depends on a later one.
+func inApplyOrder(batches []batch) []batch {
+	var first, last []batch
+	for i, b := range batches {
+		if slices.ContainsFunc(batches[i:], func(other batch) bool { return other.kind.Name == b.kind.After }) {
+			last = append(last, b)
+		} else {
+			first = append(first, b)
+		}
+	}
+	return append(first, last...)
 }
 
 // applyRun holds the state of one apply invocation.
@@ -164,7 +177,10 @@ func (v *applyRun) submit(ctx context.Context, b batch) {
 		case errs[i] != nil:
 			v.results.Add(drift.Result{Target: doc.Source, Err: errs[i]})
 		default:
-			v.results.Add(b.kind.Apply(ctx, v.env, doc, v.results.DryRun))
+			result := b.kind.Apply(ctx, v.env, doc, v.results.DryRun)
+			if v.results.Add(result); v.results.DryRun && result.Err == nil {
+				v.env.Planned = append(v.env.Planned, doc)
+			}
 		}
 	}
 }

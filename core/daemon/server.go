@@ -14,11 +14,16 @@ import (
 	"sync"
 	"time"
 
+	"golang.org/x/time/rate"
+
 	"github.com/tlspu/keel/core/report"
 )
 
 // ErrAddress is returned by Listen for a malformed address.
 var ErrAddress = errors.New("invalid address: use :PORT or HOST:PORT, such as :8080, or 0 for none")
+
+// DefaultMaxConnections is enough for probes and metrics.
+const DefaultMaxConnections = 64
 
 // limits protect a server that everybody in the cluster can reach.
 type limits struct {
@@ -31,7 +36,7 @@ type limits struct {
 func defaults() limits {
 	return limits{
 		header: 5 * time.Second, read: 10 * time.Second, write: 30 * time.Second, idle: 60 * time.Second,
-		grace: 3 * time.Second, headers: 8 << 10, conns: 64,
+		grace: 3 * time.Second, headers: 8 << 10, conns: DefaultMaxConnections,
 	}
 }
 
@@ -66,7 +71,7 @@ func (s *Server) AddTLS(setting string, l net.Listener, config *tls.Config, h ht
 }
 
 // SetMaxConnections applies the setting max-connections to each address of Listen and AddTLS.
-// Call it before AddTLS and Serve. The default is 64.
+// Call it before AddTLS and Serve.
 func (s *Server) SetMaxConnections(n int) error {
 	if n <= 0 {
 		return report.Invalid(errors.New("max-connections must be greater than 0"))
@@ -191,6 +196,19 @@ func (s *Server) server(h http.Handler) *http.Server {
 		ConnContext:       withConn,
 		ReadHeaderTimeout: s.limits.header, ReadTimeout: s.limits.read, WriteTimeout: s.limits.write, IdleTimeout: s.limits.idle,
 		MaxHeaderBytes: s.limits.headers,
-		ErrorLog:       slog.NewLogLogger(s.log.Handler(), slog.LevelWarn),
+		ErrorLog:       slog.NewLogLogger(throttled{s.log.Handler(), rate.NewLimiter(1, 50)}, slog.LevelWarn),
 	}
+}
+
+// throttled drops records above a rate, because anybody can cause a failed TLS handshake.
+type throttled struct {
+	slog.Handler
+	limit *rate.Limiter
+}
+
+func (t throttled) Handle(ctx context.Context, r slog.Record) error {
+	if !t.limit.Allow() {
+		return nil
+	}
+	return t.Handler.Handle(ctx, r)
 }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"log/slog"
 	"net"
 	"net/http"
 	"strings"
@@ -357,5 +358,16 @@ func TestServe_saysWhatEnded(t *testing.T) {
 	err := s.Serve(t.Context())
 	if err == nil || !strings.HasPrefix(err.Error(), "metrics-addr: ") || !errors.Is(err, net.ErrClosed) {
 		t.Errorf("got %v", err)
+	}
+}
+
+func TestErrorLog_isThrottled(t *testing.T) {
+	var out strings.Builder
+	log := New(slog.New(slog.NewTextHandler(&out, nil))).server(nil).ErrorLog
+	for range 1000 {
+		log.Print("TLS handshake error")
+	}
+	if n := strings.Count(out.String(), "\n"); n == 0 || n > 100 {
+		t.Errorf("logged %d lines", n)
 	}
 }

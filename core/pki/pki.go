@@ -2,6 +2,7 @@
 package pki
 
 import (
+	"bytes"
 	"context"
 	"crypto/ed25519"
 	"crypto/rand"
@@ -11,6 +12,7 @@ import (
 	"crypto/x509/pkix"
 	"fmt"
 	"net"
+	"sync/atomic"
 	"time"
 )
 
@@ -91,11 +93,12 @@ func pool(der []byte) *x509.CertPool {
 func (c Credentials) ClientTLS(role, name string) *tls.Config {
 	config := &tls.Config{MinVersion: tls.VersionTLS13, RootCAs: pool(c.CA), ServerName: hostname(role, name)}
 	if c.Certificate != nil {
-		config.Certificates = c.chain()
+		config.Certificates = []tls.Certificate{{Certificate: [][]byte{c.Certificate}, PrivateKey: c.Key}}
 	}
 	return config
 }
 
+// chain includes the CA for [FetchCA].
 func (c Credentials) chain() []tls.Certificate {
 	return []tls.Certificate{{Certificate: [][]byte{c.Certificate, c.CA}, PrivateKey: c.Key}}
 }
@@ -103,9 +106,17 @@ func (c Credentials) chain() []tls.Certificate {
 // ServerTLS returns a configuration that follows renewals. It admits clients without a
 // certificate, so handlers must call [PeerOf].
 func ServerTLS(current func() Credentials) *tls.Config {
+	var cached atomic.Pointer[tls.Config] // every connection keeps its configuration
 	return &tls.Config{GetConfigForClient: func(*tls.ClientHelloInfo) (*tls.Config, error) {
-		c := current()
-		return &tls.Config{MinVersion: tls.VersionTLS13, Certificates: c.chain(), ClientCAs: pool(c.CA), ClientAuth: tls.VerifyClientCertIfGiven}, nil
+		c, config := current(), cached.Load()
+		if config == nil || !bytes.Equal(config.Certificates[0].Certificate[0], c.Certificate) {
+			config = &tls.Config{
+				MinVersion: tls.VersionTLS13, Certificates: c.chain(), ClientCAs: pool(c.CA), ClientAuth: tls.VerifyClientCertIfGiven,
+				SessionTicketsDisabled: true, DynamicRecordSizingDisabled: true,
+			}
+			cached.Store(config)
+		}
+		return config, nil
 	}}
 }
 

@@ -31,6 +31,8 @@ type Kind struct {
 	// Data names kinds of document that this kind refers to. They are passed along;
 	// Targets returns a target only for invalid ones.
 	Data []string
+	// After names a kind whose documents are applied before those of this one.
+	After string
 	// Settings returns a pointer to a struct as that of Command.Settings. Its fields become
 	// flags of the subcommands in their tag for:"apply|diff|validate|get|delete".
 	// Kinds share a setting of the same name and type. Env.Settings has the struct, filled
@@ -151,6 +153,8 @@ type Env struct {
 	// ReadErr is set if some input could not be read, in which case the list of documents
 	// is incomplete.
 	ReadErr error
+	// Planned has the documents that a dry run would have sent to an agent or server so far.
+	Planned []Doc
 }
 
 // A Set is everything in one binary.

@@ -37,7 +37,7 @@ func adminCommands() []plugin.Command {
 	return []plugin.Command{
 		command("cordon", "NODE...", "keep new jails off cluster nodes", "node-1", changeEach("node", clusterapi.Cordon)),
 		command("uncordon", "NODE...", "allow new jails on cluster nodes again", "node-1", changeEach("node", clusterapi.Uncordon)),
-		command("drain", "NODE...", "cordon nodes and move their stateless jails", "node-1", changeEach("node", clusterapi.Drain)),
+		command("drain", "NODE...", "cordon nodes and move their stateless jails", "node-1", drain),
 		command("cluster accept", "NODE...", "let held nodes converge to a restored store", "node-1", changeEach("node", clusterapi.Accept)),
 		command("cluster revoke", "NAME...", "revoke the certificates of users or nodes", "alice", changeEach("identity", clusterapi.Revoke)),
 		command("cluster remove-node", "NODE...", "forget dead nodes with their jails and volumes", "node-1 --yes", removeNodes),
@@ -56,6 +56,16 @@ func changeEach(noun, pattern string) adminFunc {
 		return drift.Result{Target: noun + "/" + name, Changed: change.Changed, Err: err}
 	})
 	return func(ctx context.Context, env plugin.Env, s *adminSettings) error { return run(ctx, env, &s.Settings) }
+}
+
+// drain cordons all nodes first, so that no jail moves to one that is drained next.
+func drain(ctx context.Context, env plugin.Env, s *adminSettings) error {
+	for _, name := range env.Args {
+		if _, err := s.call(ctx, clusterapi.Cordon, name, nil); err != nil {
+			return fmt.Errorf("cordon node %s: %w", name, err)
+		}
+	}
+	return changeEach("node", clusterapi.Drain)(ctx, env, s)
 }
 
 func (s *Settings) awaitDrain(ctx context.Context, env plugin.Env, name string) error {

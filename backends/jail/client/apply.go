@@ -96,7 +96,7 @@ func (s *Settings) settled(first, now *jailapi.JailStatus) (bool, error) {
 	case s.Wait:
 		return false, nil
 	}
-	return true, fmt.Errorf("%s; the spec is stored and the agent keeps trying (see keel get jails %s)", cmp.Or(cause(now), string(now.Phase)), now.Name)
+	return true, fmt.Errorf("%s; the spec is stored and the %s keeps trying (see keel get jails %s)", cmp.Or(cause(now), string(now.Phase)), s.server(), now.Name)
 }
 
 // remove deletes a jail.
@@ -151,9 +151,9 @@ func (s *Settings) await(ctx context.Context, env plugin.Env, now *jailapi.JailS
 		}
 		switch {
 		case errors.Is(ctx.Err(), context.Canceled):
-			return fmt.Errorf("interrupted while waiting: %s: the agent continues", last)
+			return fmt.Errorf("interrupted while waiting: %s: the %s continues", last, s.server())
 		case ctx.Err() != nil:
-			return fmt.Errorf("not done after %s: %s: the agent continues; see keel get jails %s", s.Timeout, last, name)
+			return fmt.Errorf("not done after %s: %s: the %s continues; see keel get jails %s", s.Timeout, last, s.server(), name)
 		case exitCode(err) == report.ExitUnreachable:
 			text = err.Error()
 			continue
@@ -163,6 +163,14 @@ func (s *Settings) await(ctx context.Context, env plugin.Env, now *jailapi.JailS
 		}
 		text = state(next)
 	}
+}
+
+// server names what the settings connect to.
+func (s *Settings) server() string {
+	if s.Context != "" {
+		return "control plane"
+	}
+	return "agent"
 }
 
 // state formats the phase of a jail and its cause.

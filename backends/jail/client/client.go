@@ -12,6 +12,7 @@ import (
 	"io/fs"
 	"net"
 	"net/http"
+	"os"
 	"strings"
 	"time"
 
@@ -30,7 +31,7 @@ type Settings struct {
 	Wait     bool          `flag:"wait" for:"apply|delete|start|restart" usage:"for jails: wait until the jail is ready or deleted"`
 	Recreate bool          `flag:"recreate" for:"apply" usage:"for jails: allow a new image, address or volume list; replaces the root, keeps volume data"`
 	Timeout  time.Duration `flag:"timeout" for:"apply|delete|drain|stop|start|restart|jail-agent-shutdown" usage:"for jails: timeout for each jail"`
-	Context  string        `flag:"context" env:"KEEL_CONTEXT" for:"apply|diff|get|delete|logs|delete-volume|cordon|uncordon|drain|cluster-accept|cluster-revoke|cluster-remove-node|cluster-token|cluster-login|snapshot-save" usage:"for jails: credentials file of a cluster"`
+	Context  string        `flag:"context" env:"KEEL_CONTEXT" unless:"socket" for:"apply|diff|get|delete|logs|delete-volume|cordon|uncordon|drain|cluster-accept|cluster-revoke|cluster-remove-node|cluster-token|cluster-login|snapshot-save" usage:"for jails: credentials file of a cluster"`
 	Node     string        `flag:"node" for:"apply|diff|get|delete|logs|delete-volume" usage:"for jails: one node of the cluster"`
 
 	cluster *connection
@@ -57,14 +58,17 @@ const (
 	requestTimeout = jailapi.ResponseTimeout + 10*time.Second
 )
 
-// An response is the status and body of a successful request.
+// maxClusterResponse is ten times the list of 100,000 jails.
+const maxClusterResponse = 1 << 30
+
+// A response is the status and body of a successful request.
 type response struct {
 	status int
 	body   []byte
 	json   bool
 }
 
-// call sends a request and reads the result, which must be small. A body is encoded as
+// call sends a request and reads the result. A body is encoded as
 // YAML.
 func (s *Settings) call(ctx context.Context, pattern, name string, body any) (response, error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
@@ -78,7 +82,12 @@ func (s *Settings) call(ctx context.Context, pattern, name string, body any) (re
 		return response{}, err
 	}
 	defer res.Body.Close() //nolint:errcheck // it was read to its end
-	text, err := localfile.ReadAll(res.Body, res.ContentLength)
+	var text []byte
+	if s.Context != "" {
+		text, err = io.ReadAll(http.MaxBytesReader(nil, res.Body, maxClusterResponse))
+	} else {
+		text, err = localfile.ReadAll(res.Body, res.ContentLength)
+	}
 	if err != nil {
 		return response{}, s.unreachable(ctx, err)
 	}
@@ -186,6 +195,9 @@ func (s *Settings) unreachable(ctx context.Context, err error) error {
 		text = at + "permission denied: run keel as root, or as the user of the agent"
 	case errors.Is(err, fs.ErrNotExist), strings.Contains(err.Error(), "connection refused"):
 		text = at + "not running: start it with keel jail-agent, or specify its socket with --socket"
+		if os.Getenv("KEEL_CONTEXT") != "" {
+			text += "; this command ignores KEEL_CONTEXT, so run it on the jail's node"
+		}
 	case errors.Is(err, context.DeadlineExceeded), errors.As(err, &timeout) && timeout.Timeout():
 		text = at + "request timed out: see its log, and try again"
 	default:

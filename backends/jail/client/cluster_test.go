@@ -7,8 +7,10 @@ import (
 	"io"
 	"net/http"
 	"net/http/httptest"
+	"reflect"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -20,11 +22,15 @@ import (
 	"github.com/tlspu/keel/core/plugin"
 )
 
-// fakeControlPlane serves a fixed response for each route, and returns the path of its context.
+// fakeControlPlane serves a fixed response or a handler for each route, and returns the path of its context.
 func fakeControlPlane(t *testing.T, responses map[string]any) string {
 	t.Helper()
 	mux := http.NewServeMux()
 	for pattern, body := range responses {
+		if handler, ok := body.(http.Handler); ok {
+			mux.Handle(pattern, handler)
+			continue
+		}
 		mux.HandleFunc(pattern, func(w http.ResponseWriter, _ *http.Request) { _ = json.NewEncoder(w).Encode(body) })
 	}
 	ca, caErr := pki.NewCA(time.Now())
@@ -55,5 +61,36 @@ func TestApplyService_failsIfAnotherDocumentConverged(t *testing.T) {
 		if !strings.Contains(fmt.Sprint(r.Err), want) {
 			t.Errorf("got %v, want %s", r.Err, want)
 		}
+	}
+}
+
+func TestDrain_cordonsAllNodesFirst(t *testing.T) {
+	var cordoned atomic.Int32
+	commands := client.Commands()
+	drain := commands[slices.IndexFunc(commands, func(c plugin.Command) bool { return c.Name == "drain" })]
+	s := drain.Settings()
+	reflect.ValueOf(s).Elem().FieldByName("Context").SetString(fakeControlPlane(t, map[string]any{
+		clusterapi.Cordon: http.HandlerFunc(func(http.ResponseWriter, *http.Request) { cordoned.Add(1) }),
+		clusterapi.Drain: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			if cordoned.Load() != 2 {
+				t.Errorf("%s came before both nodes were cordoned", r.URL)
+			}
+			_, _ = io.WriteString(w, "{}")
+		}),
+		clusterapi.GetNode: clusterapi.Node{Status: clusterapi.Alive},
+	}))
+	if err := drain.Run(t.Context(), plugin.Env{Args: []string{"a", "b"}, Out: io.Discard, Err: io.Discard}, s); err != nil {
+		t.Error(err)
+	}
+}
+
+func TestGet_listsALargeCluster(t *testing.T) {
+	jails := client.Kinds()[0]
+	s := jails.Settings().(*client.Settings)
+	s.Context = fakeControlPlane(t, map[string]any{jailapi.GetJails: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		_, _ = io.WriteString(w, `[{"name": "web"}]`+strings.Repeat(" ", 17<<20))
+	})})
+	if l, err := jails.Get(t.Context(), plugin.Env{Settings: s}, ""); err != nil || len(l.Rows) != 2 {
+		t.Errorf("got %v, %v", l.Rows, err)
 	}
 }

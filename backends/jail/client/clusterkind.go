@@ -19,10 +19,13 @@ type clusterKind[Document, Status any] struct {
 	read                   func(*document.Value) (*Document, error)
 	get, put, diff, delete string // endpoints
 	progress               func(Status) (state string, converged bool)
+	// after is the kind that documents refer to, and dryRun checks those references. Both are optional.
+	after  string
+	dryRun func(context.Context, plugin.Env, *Document) error
 }
 
 func (k clusterKind[D, S]) kind(plural string, get func(context.Context, plugin.Env, string) (plugin.Listing, error)) plugin.Kind {
-	return plugin.Kind{Name: k.name, Plural: plural, Settings: kindSettings, Validate: validate(k.read), Targets: k.targets, Apply: k.apply, Get: get, Delete: k.remove}
+	return plugin.Kind{Name: k.name, Plural: plural, After: k.after, Settings: kindSettings, Validate: validate(k.read), Targets: k.targets, Apply: k.apply, Get: get, Delete: k.remove}
 }
 
 func (k clusterKind[D, S]) id(name string) string { return strings.ToLower(k.name) + "/" + name }
@@ -52,8 +55,13 @@ func (k clusterKind[D, S]) apply(ctx context.Context, env plugin.Env, doc plugin
 	r := drift.Result{Target: t.id}
 	if dryRun {
 		c, err := t.compare(ctx)
-		if r.Steps, r.Err = outcomes(c.Steps), err; c.Conflict != "" {
+		if r.Err = err; c.Conflict != "" {
 			r.Err = &report.ExitError{Code: report.ExitConflict, Err: errors.New(c.Conflict)}
+		} else if err == nil && k.dryRun != nil {
+			r.Err = k.dryRun(ctx, env, parsed)
+		}
+		if r.Err == nil {
+			r.Steps = outcomes(c.Steps)
 		}
 		return r
 	}

@@ -11,14 +11,39 @@ import (
 	"github.com/tlspu/keel/api/clusterapi"
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/core/plugin"
+	"github.com/tlspu/keel/core/report"
 )
 
 func ingressKind() plugin.Kind {
 	return clusterKind[apijail.Ingress, clusterapi.Ingress]{
-		name: apijail.IngressKind, read: apijail.ReadIngress,
+		name: apijail.IngressKind, read: apijail.ReadIngress, after: apijail.ServiceKind, dryRun: checkBackends,
 		get: clusterapi.GetIngress, put: clusterapi.PutIngress, diff: clusterapi.DiffIngress, delete: clusterapi.DeleteIngress,
 		progress: func(i clusterapi.Ingress) (string, bool) { return cmp.Or(i.LastError, i.Message), i.Ready },
 	}.kind("ingresses", getIngresses)
+}
+
+// checkBackends requires each Service to exist, or to be created by the same dry run.
+func checkBackends(ctx context.Context, env plugin.Env, doc *apijail.Ingress) error {
+	ports := map[string]int{}
+	for _, planned := range env.Planned {
+		if s, err := apijail.ReadService(planned.Value); err == nil {
+			ports[s.Metadata.Name] = s.Spec.Port
+		}
+	}
+	for _, r := range doc.Spec.Routes() {
+		name := r.Backend.Service
+		switch port, planned := ports[name]; {
+		case !planned: // the control plane has checked the port
+			if _, err := settingsOf(env).call(ctx, clusterapi.GetService, name, nil); exitCode(err) == report.ExitNotFound {
+				return &report.ExitError{Code: report.ExitInvalid, Err: fmt.Errorf("%w: apply it before the ingress", err)}
+			} else if err != nil {
+				return err
+			}
+		case port != r.Backend.Port:
+			return &report.ExitError{Code: report.ExitConflict, Err: fmt.Errorf("service %s has port %d, not %d: correct the backend", name, port, r.Backend.Port)}
+		}
+	}
+	return nil
 }
 
 func getIngresses(ctx context.Context, env plugin.Env, name string) (plugin.Listing, error) {

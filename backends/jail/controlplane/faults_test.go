@@ -2,6 +2,7 @@ package controlplane
 
 import (
 	"bufio"
+	"context"
 	"crypto/tls"
 	"errors"
 	"fmt"
@@ -142,5 +143,35 @@ func TestSnapshot_movesBetweenStores(t *testing.T) {
 		if f.operator = f.client(user); len(f.jails()) != 130 {
 			t.Errorf("%s has %d jails", to.Store, len(f.jails()))
 		}
+	}
+}
+
+func TestLostStore_doesNotBecomeANewCluster(t *testing.T) {
+	f := start(t)
+	set := f.settings
+	set.StateDir = t.TempDir()
+	must(0, os.Link(f.settings.StateDir+"/operator.json", set.StateDir+"/operator.json"))
+	must(0, os.WriteFile(set.StateDir+"/cluster.db", nil, 0o600))
+	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
+	defer cancel()
+	if err := run(ctx, f.env, set); !strings.Contains(fmt.Sprint(err), "the store is empty") {
+		t.Fatalf("got %v", err)
+	}
+	path := t.TempDir() + "/snapshot"
+	must(0, os.WriteFile(path, must(f.term.Load().snapshot()), 0o600))
+	must(0, restore(t.Context(), plugin.Env{Args: []string{path}, Out: io.Discard}, set.storeSettings))
+	start(t, func(s *settings) { s.StateDir = set.StateDir }).jails()
+}
+
+func TestDiff_predictsThatAnUpdateDoesNotFit(t *testing.T) {
+	f := start(t)
+	f.addNode()
+	must(0, f.put("app"))
+	doc := jailDoc("app", "")
+	doc.Spec.Resources.CPU = "17"
+	var c jailapi.Comparison
+	must(0, f.operator.Call(t.Context(), jailapi.DiffJail, "app", doc, &c))
+	if err := f.operator.Call(t.Context(), jailapi.PutJail, "app", doc, new(any)); err == nil || c.Conflict != err.Error() {
+		t.Errorf("predicted %q, got %v", c.Conflict, err)
 	}
 }

@@ -45,7 +45,11 @@ func (s *server) callNode(r *request, name, pattern, object string) (*http.Respo
 		return nil, scheduler.Errorf(http.StatusBadGateway, "node %s is unreachable: %v", name, err)
 	}
 	if res.StatusCode != http.StatusOK {
-		return nil, scheduler.Errorf(res.StatusCode, "node %s: %v", name, clusterclient.ReadError(res))
+		status := res.StatusCode
+		if status < http.StatusBadRequest || status == http.StatusServiceUnavailable { // clients would see a success or a standby
+			status = http.StatusBadGateway
+		}
+		return nil, scheduler.Errorf(status, "node %s: %v", name, clusterclient.ReadError(res))
 	}
 	return res, nil
 }

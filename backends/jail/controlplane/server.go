@@ -86,14 +86,23 @@ func (s *server) serve(ctx context.Context, db store.Store) error {
 	return web.Run(ctx, func(ctx context.Context) error { return s.campaign(ctx, db) })
 }
 
+func (s *server) contextFile() string { return filepath.Join(s.settings.StateDir, "operator.json") }
+
+// loadCA creates the CA on the first start. An operator context shows that there was an earlier one.
 func (s *server) loadCA(ctx context.Context, db store.Store) error {
 	ca, err := pki.NewCA(s.env.Now())
 	if err != nil {
 		return err
 	}
 	data, _ := json.Marshal(ca) // plain data
+	if _, err := os.Stat(s.contextFile()); !errors.Is(err, fs.ErrNotExist) {
+		data = nil
+	}
 	if data, err = db.Init(ctx, caKey, data); err != nil {
 		return err
+	}
+	if data == nil {
+		return fmt.Errorf("the store is empty, but %s belongs to an existing cluster: check the store settings, run keel snapshot restore, or remove that file to create a new cluster", s.contextFile())
 	}
 	return json.Unmarshal(data, &s.ca)
 }
@@ -173,7 +182,7 @@ func (s *server) lead(ctx context.Context, records map[string][]byte, commit sto
 
 // bootstrap creates the operator context if it is missing, and a join token for an empty cluster.
 func (s *server) bootstrap(t *term) error {
-	path := filepath.Join(s.settings.StateDir, "operator.json")
+	path := s.contextFile()
 	if _, err := os.Stat(path); !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}

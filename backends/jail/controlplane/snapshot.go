@@ -13,6 +13,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/tlspu/keel/backends/jail/controlplane/scheduler"
 	"github.com/tlspu/keel/backends/jail/controlplane/store"
 	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/core/report"
@@ -20,6 +21,9 @@ import (
 
 // A snapshot is a gzipped JSON object of all records. The gzip checksum detects damage.
 func (t *term) snapshot() ([]byte, error) {
+	if err := t.flush(t.peek((*scheduler.Cluster).Fence)); err != nil { // a deposed leader has old records
+		return nil, err
+	}
 	t.commitMu.Lock()
 	records := maps.Clone(t.records)
 	t.commitMu.Unlock()

@@ -121,7 +121,7 @@ func diffJail(r *request) (any, error) {
 		if s.Phase == jailapi.Unknown {
 			state = jailapi.Field{Unknown: cmp.Or(s.Message, s.LastError, "the node has not observed the jail yet")}
 		}
-		return compare(doc, old, missing == nil, state, c.CheckJail(doc, r.node, r.recreate())), nil
+		return compare(doc, old, missing == nil, state, c.DryRunJail(doc, r.node, r.recreate())), nil
 	})(r)
 }
 

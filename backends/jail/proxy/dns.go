@@ -20,8 +20,10 @@ import (
 const (
 	dnsTimeout = 2 * time.Second
 	dnsTTL     = 5
-	maxQueries = 256
-	maxPacket  = 4096
+	maxQueries = 512
+	// maxForwarded leaves room for service names while the upstream servers are down.
+	maxForwarded = maxQueries / 2
+	maxPacket    = 4096
 )
 
 func (p *Proxy) updateDNS(ctx context.Context, address netip.AddrPort) (err error) {
@@ -101,10 +103,8 @@ func (p *Proxy) resolve(ctx context.Context, network string, query []byte, upstr
 	p.mu.RUnlock()
 	switch {
 	case !local:
-		for _, server := range upstream() {
-			if response, err := exchange(ctx, network, server, query); err == nil {
-				return response
-			}
+		if response := p.forward(ctx, network, query, upstream); response != nil {
+			return response
 		}
 		m.RCode = dnsmessage.RCodeServerFailure
 	case !exists:
@@ -116,6 +116,20 @@ func (p *Proxy) resolve(ctx context.Context, network string, query []byte, upstr
 	}
 	response, _ := m.Pack()
 	return response
+}
+
+// forward returns the response of an upstream server, or nil.
+func (p *Proxy) forward(ctx context.Context, network string, query []byte, upstream func() []string) []byte {
+	defer p.forwarding.Add(-1)
+	if p.forwarding.Add(1) > maxForwarded {
+		return nil
+	}
+	for _, server := range upstream() {
+		if response, err := exchange(ctx, network, server, query); err == nil {
+			return response
+		}
+	}
+	return nil
 }
 
 func exchange(ctx context.Context, network, server string, query []byte) ([]byte, error) {

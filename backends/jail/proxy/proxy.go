@@ -19,11 +19,12 @@ type Proxy struct {
 	// Sockets replaces the host's network if it is set.
 	Sockets driver.Sockets
 
-	mu        sync.RWMutex
-	config    Config
-	listeners map[netip.AddrPort]*listener
-	stopDNS   func()
-	relays    sync.WaitGroup
+	mu         sync.RWMutex
+	config     Config
+	listeners  map[netip.AddrPort]*listener
+	stopDNS    func()
+	relays     sync.WaitGroup
+	forwarding atomic.Int32 // DNS queries
 }
 
 // Config is everything that a Proxy serves.

@@ -15,6 +15,8 @@ import (
 	"testing"
 	"time"
 
+	"golang.org/x/net/dns/dnsmessage"
+
 	"github.com/tlspu/keel/api/clusterapi"
 )
 
@@ -146,5 +148,44 @@ func TestRelay_passesOnDataAndResets(t *testing.T) {
 		if _, err := client.Read(got); !strings.Contains(fmt.Sprint(err), "reset") {
 			t.Errorf("after %d bytes and a reset: %v", len(want), err)
 		}
+	}
+}
+
+func TestDNS_resolvesServicesDuringAnUpstreamOutage(t *testing.T) {
+	p, address, forwarded := Proxy{config: web(netip.MustParseAddrPort("10.79.0.9:80"))}, unused(), make(chan struct{}, 2*maxQueries)
+	defer must(p.serveDNS(t.Context(), address, func() []string {
+		forwarded <- struct{}{}
+		<-t.Context().Done()
+		return nil
+	}))()
+	query := func(name string) []byte {
+		m := dnsmessage.Message{Questions: []dnsmessage.Question{{Name: dnsmessage.MustNewName(name), Type: dnsmessage.TypeA, Class: dnsmessage.ClassINET}}}
+		return must(m.Pack())
+	}
+	conn := must(net.Dial("udp4", address.String()))
+	t.Cleanup(func() { _ = conn.Close() })
+	for range maxForwarded {
+		must(conn.Write(query("example.org.")))
+		<-forwarded
+	}
+	must(0, conn.SetDeadline(time.Now().Add(10*time.Second)))
+	for name, want := range map[string]dnsmessage.RCode{"example.org.": dnsmessage.RCodeServerFailure, "web.svc.keel.": dnsmessage.RCodeSuccess} {
+		must(conn.Write(query(name)))
+		var m dnsmessage.Message
+		if response, err := readMessage(conn); err != nil || m.Unpack(response) != nil || m.RCode != want {
+			t.Fatalf("%s: got %v, %v, want %v", name, m.RCode, err, want)
+		}
+	}
+}
+
+func TestRelay_retriesOnAnotherNode(t *testing.T) {
+	var p Proxy
+	defer p.Release(t.Context())
+	vip := unused()
+	must(p.Update(t.Context(), web(vip, netip.MustParseAddrPort("127.0.1.2:1"), netip.MustParseAddrPort("127.0.1.3:1"), replica(t, "a"))))
+	conn := connect(t, vip)
+	must(0, conn.CloseWrite())
+	if got, err := io.ReadAll(conn); string(got) != "a" {
+		t.Errorf("got %q, %v", got, err)
 	}
 }

@@ -4,9 +4,12 @@ import (
 	"errors"
 	"io"
 	"net"
+	"net/netip"
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/tlspu/keel/api/clusterapi"
 )
 
 const (
@@ -83,7 +86,7 @@ func (l *listener) relay(client *net.TCPConn, turn int) {
 	_ = replica.Close()
 }
 
-// connect returns a connection to the replica whose turn it is, or to the following one, or nil.
+// connect returns a connection to the replica whose turn it is, or to one other, or nil.
 func (l *listener) connect(client *net.TCPConn, turn int) *net.TCPConn {
 	t, dialer := l.target.Load(), net.Dialer{Timeout: connectTimeout, KeepAlive: -1, FallbackDelay: -1}
 	if t.gateway.Contains(client.RemoteAddr().(*net.TCPAddr).AddrPort().Addr().Unmap()) {
@@ -92,7 +95,7 @@ func (l *listener) connect(client *net.TCPConn, turn int) *net.TCPConn {
 	for attempt := range min(2, len(t.replicas)) {
 		var conn net.Conn
 		var err error
-		if replica := t.replicas[(turn+attempt)%len(t.replicas)]; l.sockets != nil {
+		if replica := t.replica(turn, attempt > 0); l.sockets != nil {
 			conn, err = l.sockets.Dial(replica)
 		} else {
 			conn, err = dialer.Dial("tcp4", replica.String())
@@ -102,6 +105,21 @@ func (l *listener) connect(client *net.TCPConn, turn int) *net.TCPConn {
 		}
 	}
 	return nil
+}
+
+// replica returns the one whose turn it is. A retry skips the others on its node, which may be down.
+func (t *target) replica(turn int, retry bool) netip.AddrPort {
+	at := func(offset int) netip.AddrPort { return t.replicas[(turn+offset)%len(t.replicas)] }
+	if !retry {
+		return at(0)
+	}
+	node := netip.PrefixFrom(at(0).Addr(), clusterapi.SubnetBits)
+	for offset := range t.replicas {
+		if !node.Contains(at(offset).Addr()) {
+			return at(offset)
+		}
+	}
+	return at(1)
 }
 
 // copy uses a buffer until a read fills it. Only bulk transfers are worth the pipe that io.Copy

@@ -136,6 +136,10 @@ func (a *agent) start(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
+	if err := server.SetMaxConnections(a.settings.MaxConnections); err != nil {
+		server.Close()
+		return err
+	}
 	return server.Run(ctx, func(ctx context.Context) error {
 		a.api.watchNode(ctx)
 		a.log.Info("agent started", "node", a.settings.NodeName, "dry-run", a.settings.DryRun)

@@ -17,6 +17,7 @@ import (
 	"k8s.io/client-go/rest"
 
 	"github.com/tlspu/keel/api/kata"
+	"github.com/tlspu/keel/core/daemon"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/test/kubetest"
@@ -72,6 +73,7 @@ func (x *apiFixture) keys() map[string]string {
 
 func (x *apiFixture) agent(s settings) *agent {
 	x.Helper()
+	s.MaxConnections = daemon.DefaultMaxConnections
 	s.NodeName, s.HostRoot, s.Kubeconfig = x.node, filepath.Join(x.dir, "host"), x.Kubeconfig(x, x.access)
 	env := plugin.Env{UID: os.Getuid(), Now: time.Now, Version: "test", Out: x.Output(), Log: slog.New(slog.NewTextHandler(x.Output(), nil))}
 	a, err := newAgent(env, s, x.systemd)

@@ -21,9 +21,11 @@ type settings struct {
 	Poll        int    `flag:"poll-interval-secs" env:"POLL_INTERVAL_SECS" usage:"seconds between reads of the ConfigMap or Secret"`
 	MetricsAddr string `flag:"metrics-addr" alias:"metrics-port" env:"METRICS_PORT" usage:"address or port to serve /metrics on; 0 disables it"`
 	HealthAddr  string `flag:"health-addr" usage:"address to serve /healthz and /readyz on; 0 disables it"`
-	Kubeconfig  string `flag:"kubeconfig" usage:"path to a kubeconfig; defaults to the in-cluster configuration"`
-	Once        bool   `flag:"once" alias:"oneshot" env:"ONESHOT" usage:"reconcile once, print the result and exit"`
-	DryRun      bool   `flag:"dry-run" usage:"log planned changes without making them"`
+
+	MaxConnections int    `flag:"max-connections" usage:"connection limit of each TCP address"`
+	Kubeconfig     string `flag:"kubeconfig" usage:"path to a kubeconfig; defaults to the in-cluster configuration"`
+	Once           bool   `flag:"once" alias:"oneshot" env:"ONESHOT" usage:"reconcile once, print the result and exit"`
+	DryRun         bool   `flag:"dry-run" usage:"log planned changes without making them"`
 
 	StabilityWindow time.Duration `flag:"stability-window" usage:"how long the restarted service must stay active"`
 }
@@ -63,7 +65,7 @@ agent deletes the file and then the label that scheduled it.`,
 			"  keel kata-agent --node-name worker-1 --host-root / --kubeconfig admin.conf --once --dry-run",
 		LogFormat: "json",
 		Settings: func() any {
-			return &settings{HostRoot: "/host", Poll: 30, StabilityWindow: systemd.DefaultWindow, MetricsAddr: ":8080", HealthAddr: ":8081"}
+			return &settings{HostRoot: "/host", Poll: 30, StabilityWindow: systemd.DefaultWindow, MetricsAddr: ":8080", HealthAddr: ":8081", MaxConnections: daemon.DefaultMaxConnections}
 		},
 		Run: func(ctx context.Context, env plugin.Env, s any) error {
 			a, err := newAgent(env, *s.(*settings), command.Host())

@@ -97,6 +97,10 @@ func (a *agent) run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	if err := server.SetMaxConnections(a.settings.MaxConnections); err != nil {
+		server.Close()
+		return err
+	}
 	return server.Run(ctx, a.reconcile)
 }
 

@@ -13,6 +13,7 @@ import (
 
 	"github.com/tlspu/keel/api/v1alpha1"
 	"github.com/tlspu/keel/backends/kubernetes/nodeconfig"
+	"github.com/tlspu/keel/core/daemon"
 	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/core/report"
 	"github.com/tlspu/keel/core/systemd"
@@ -39,6 +40,8 @@ type settings struct {
 
 	MetricsAddr string `flag:"metrics-addr" usage:"address for /metrics, or 0 to disable; defaults to :8080 (kubernetes) or 0 (dir)"`
 	HealthAddr  string `flag:"health-addr" usage:"address for /healthz and /readyz, or 0 to disable; defaults to :8081 (kubernetes) or 0 (dir)"`
+
+	MaxConnections int `flag:"max-connections" usage:"connection limit of each TCP address"`
 
 	HostRoot        string        `flag:"host-root" usage:"path to the host's root file system"`
 	ExecMode        string        `flag:"exec-mode" enum:"auto|direct|chroot|nsenter" usage:"how to run commands on the host"`
@@ -118,7 +121,7 @@ reconciles every NodeConfig once and reports the result in its exit code.`,
 			"  keel node-agent --source=dir --config-dir nodeconfigs --state-dir state --host-root root --once --dry-run",
 		Settings: func() any {
 			return &settings{
-				Source: sourceKube, HostRoot: "/host", ExecMode: "auto", FactsInterval: 5 * time.Minute,
+				Source: sourceKube, HostRoot: "/host", ExecMode: "auto", FactsInterval: 5 * time.Minute, MaxConnections: daemon.DefaultMaxConnections,
 				DefaultInterval: v1alpha1.DefaultInterval, LockTimeout: 5 * time.Minute, StabilityWindow: systemd.DefaultWindow,
 			}
 		},

@@ -236,9 +236,8 @@ func BenchmarkScale(b *testing.B) {
 			b.Logf("nodes joined after %.0f s", b.Elapsed().Seconds())
 			began, cpu := time.Now(), f.cpu()
 			inParallel(services, operators, func(i int) { f.apply(fmt.Sprint("s", i)) })
-			for i := range services {
-				f.awaitPlaced(fmt.Sprint("s", i))
-			}
+			f.awaitPlaced(fmt.Sprint("s", services-1)) // so that the others are not polled in vain
+			inParallel(services, operators, func(i int) { f.awaitPlaced(fmt.Sprint("s", i)) })
 			b.ReportMetric(jails/time.Since(began).Seconds(), "placements/s")
 			b.ReportMetric(jails/(f.cpu()-cpu), "placements/CPU-s")
 			b.Logf("replicas placed after %.0f s", b.Elapsed().Seconds())

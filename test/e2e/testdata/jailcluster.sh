@@ -33,6 +33,10 @@ done
 
 fails drift keel diff -f web.yaml
 keel apply -f web.yaml --dry-run | grep would
+echo '{apiVersion: keel/v1, kind: Ingress, metadata: {name: site}, spec: {host: example.com, backend: {service: web, port: 80}, tls: {email: a@example.com}}}' >site.yaml
+fails 'no service "web"' keel apply -f site.yaml --dry-run
+keel apply -f site.yaml -f web.yaml --dry-run
+sed s/80/81/ site.yaml | fails 'port 80, not 81' keel apply -f - -f web.yaml --dry-run
 keel apply -f db.yaml --node a --wait
 keel apply -f web.yaml --wait
 keel diff -f web.yaml -f db.yaml
@@ -42,7 +46,8 @@ test "$(for _ in 1 2; do on_a exec db -- /connect web:80 </dev/null; done | sort
 fails 'no such host' on_a exec db -- /connect other:80 </dev/null
 on_a apply -f local.yaml
 fails 'another owner' on_a apply -f db.yaml
-fails 'belongs to the cluster' on_a delete jail/db
+fails 'belongs to the cluster' keel delete jail/db --socket a/socket/agent
+fails together keel get jails --socket a/socket/agent --context "$KEEL_CONTEXT"
 fails 'in use' keel delete-volume data --yes
 await 'keel get nodes -o wide | grep local'
 fails 'cannot move: db, local' keel drain a

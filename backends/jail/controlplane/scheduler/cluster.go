@@ -16,6 +16,7 @@ import (
 	"fmt"
 	"hash/fnv"
 	"maps"
+	"math"
 	"net/http"
 	"net/netip"
 	"slices"
@@ -53,10 +54,14 @@ type Cluster struct {
 	dirty      bool // the next Tick has work
 	network    *clusterapi.Network
 	feed       *networkFeed
+	routes     routeTable
 
 	// Indexes.
 	ranking         ranking
+	joined          []*node // all, in a reproducible order
 	held            []*node
+	troubled        []*node // alive, and reporting errors
+	oldestNetwork   uint64  // the revision that all live nodes have reached
 	subnets         map[netip.Prefix]bool
 	standalone      map[string]*placement
 	reportedVolumes map[string][]string // nodes by volume
@@ -95,7 +100,7 @@ func conflict(format string, args ...any) error { return Errorf(http.StatusConfl
 // Load begins a term, whose name must be unique, from stored records.
 func Load(config Config, term string, records map[string][]byte) (*Cluster, error) {
 	c := &Cluster{
-		config: config, graceUntil: config.NodeTimeout, dirty: true,
+		config: config, graceUntil: config.NodeTimeout, dirty: true, ranking: newRanking(), routes: routeTable{gateways: map[netip.Prefix]netip.Addr{}},
 		subnets: map[netip.Prefix]bool{}, standalone: map[string]*placement{}, reportedVolumes: map[string][]string{},
 	}
 	var metas map[string]meta
@@ -116,8 +121,8 @@ func Load(config Config, term string, records map[string][]byte) (*Cluster, erro
 	if c.meta.ClusterCIDR != config.ClusterCIDR || c.meta.ServiceCIDR != config.ServiceCIDR {
 		return nil, fmt.Errorf("the address ranges cannot change: use --cluster-cidr %s --service-cidr %s", c.meta.ClusterCIDR, c.meta.ServiceCIDR)
 	}
-	for _, n := range c.nodes {
-		c.addNode(n)
+	for _, name := range sorted(c.nodes) {
+		c.addNode(c.nodes[name])
 	}
 	for _, s := range c.services {
 		s.replicas, s.perNode = map[int]*placement{}, map[string]int{}
@@ -160,7 +165,11 @@ func encode(v any) []byte {
 
 func same(a, b any) bool { return bytes.Equal(encode(a), encode(b)) }
 
-func sorted[K cmp.Ordered, V any](m map[K]V) []K { return slices.Sorted(maps.Keys(m)) }
+func sorted[K cmp.Ordered, V any](m map[K]V) []K {
+	keys := slices.AppendSeq(slices.Grow([]K(nil), len(m)), maps.Keys(m))
+	slices.Sort(keys)
+	return keys
+}
 
 // write queues a record, or its deletion if value is nil.
 func (c *Cluster) write(key string, value any) {
@@ -218,14 +227,20 @@ func (c *Cluster) Tick(elapsed time.Duration) {
 // observeNodes collects heartbeats and adjusts the grace period.
 func (c *Cluster) observeNodes() {
 	alive, missing, arrived := 0, 0, false
-	c.held = nil
-	for _, n := range slices.Clone(c.ranking) { // a report can change the order
+	c.held, c.troubled, c.oldestNetwork = nil, nil, math.MaxUint64
+	for _, n := range c.joined {
 		silent := n.last.Report == nil
 		c.collect(n)
 		arrived = arrived || silent && n.last.Report != nil
 		switch n.status {
 		case clusterapi.Alive:
 			alive++
+			if c.oldestNetwork = min(c.oldestNetwork, n.last.Network.Revision); n.last.Network.Term != c.position.Term {
+				c.oldestNetwork = 0
+			}
+			if len(n.report.Errors) > 0 {
+				c.troubled = append(c.troubled, n)
+			}
 		case clusterapi.Held:
 			c.held = append(c.held, n)
 		default:

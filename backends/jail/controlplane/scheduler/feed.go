@@ -1,9 +1,6 @@
 package scheduler
 
 import (
-	"crypto/sha256"
-	"crypto/subtle"
-	"encoding/hex"
 	"slices"
 	"sync"
 
@@ -14,58 +11,55 @@ import (
 // Versions are identified by content, so a new leader need not resend an unchanged network.
 type networkFeed struct {
 	position clusterapi.Position
-	versions []*clusterapi.Network // oldest first
-	complete lazyNetwork
-	deltas   map[string]lazyNetwork // by the hash of the base
+	versions []version // oldest first
+	sections sync.Map  // of func() section, by the hash of the base; "" for the whole network
 }
 
-// A lazyNetwork computes a section and its JSON on first use.
-type lazyNetwork func() (*clusterapi.Network, []byte)
+type version struct {
+	*clusterapi.Network
+	routes digest
+}
+
+// since skips the comparison of routes that are known to be equal.
+func (v version) since(base version) *clusterapi.Network {
+	from, to := *base.Network, *v.Network
+	if v.routes == base.routes {
+		from.Routes, to.Routes = nil, nil
+	}
+	return to.Since(&from)
+}
+
+// A section is a network or a delta, which is encoded on first use.
+type section struct {
+	*clusterapi.Network
+	json func() []byte
+}
+
+func newSection(n *clusterapi.Network) section {
+	return section{n, sync.OnceValue(func() []byte { return encode(n) })}
+}
 
 const maxNetworkVersions = 128
 
 // next returns the feed for a new version. f may be nil.
-func (f *networkFeed) next(n *clusterapi.Network) *networkFeed {
-	next := &networkFeed{position: n.Position, deltas: map[string]lazyNetwork{}}
+func (f *networkFeed) next(v version) *networkFeed {
+	var recent []version
 	if f != nil {
-		next.versions = slices.Clone(f.versions[max(0, len(f.versions)-maxNetworkVersions):])
+		recent = f.versions[max(0, len(f.versions)-maxNetworkVersions):]
 	}
-	next.versions = append(next.versions, n)
-	next.complete = sync.OnceValues(func() (*clusterapi.Network, []byte) { return n, encode(n) })
-	for _, base := range next.versions {
-		next.deltas[base.Hash] = sync.OnceValues(func() (*clusterapi.Network, []byte) {
-			delta := n.Since(base)
-			return delta, encode(delta)
-		})
-	}
-	return next
+	return &networkFeed{position: v.Position, versions: append(slices.Clip(recent), v)}
 }
 
-func (f *networkFeed) since(hash string) (*clusterapi.Network, []byte) {
-	if delta := f.deltas[hash]; delta != nil {
-		return delta()
-	}
-	return f.complete()
-}
-
-// hashNetwork combines the hashes of all routes and services, regardless of their order.
-func hashNetwork(n *clusterapi.Network) string {
-	var total [16]byte
-	var entry []byte
-	add := func() {
-		sum := sha256.Sum256(entry)
-		subtle.XORBytes(total[:], total[:], sum[:])
-	}
-	for subnet, gateway := range n.Routes {
-		entry = gateway.AppendTo(append(subnet.AppendTo(entry[:0]), 0))
-		add()
-	}
-	for name, e := range n.Services {
-		entry, _ = e.VIP.AppendBinary(append(append(entry[:0], name...), 0))
-		for _, replica := range e.Replicas {
-			entry, _ = replica.AppendBinary(entry)
+// since returns what a node with the given version lacks. It is safe for concurrent use.
+func (f *networkFeed) since(hash string) section {
+	get, ok := f.sections.Load(hash)
+	if !ok {
+		latest, base := f.versions[len(f.versions)-1], slices.IndexFunc(f.versions, func(v version) bool { return v.Hash == hash })
+		compute := func() section { return newSection(latest.since(f.versions[base])) }
+		if base < 0 {
+			hash, compute = "", func() section { return newSection(latest.Network) }
 		}
-		add()
+		get, _ = f.sections.LoadOrStore(hash, sync.OnceValue(compute))
 	}
-	return hex.EncodeToString(total[:])
+	return get.(func() section)()
 }

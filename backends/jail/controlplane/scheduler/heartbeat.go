@@ -44,7 +44,7 @@ func (c Config) interval(nodes int) time.Duration {
 // A Response is an update whose network section was encoded once for all nodes.
 type Response struct {
 	clusterapi.Update
-	network []byte
+	network func() []byte
 }
 
 // JSON returns the encoded update in parts, which the caller must not modify.
@@ -54,7 +54,7 @@ func (r Response) JSON() [][]byte {
 	if r.network == nil {
 		return [][]byte{head}
 	}
-	return [][]byte{append(head[:len(head)-1], `,"network":`...), r.network, []byte("}")}
+	return [][]byte{append(head[:len(head)-1], `,"network":`...), r.network(), []byte("}")}
 }
 
 // Heartbeat records a node's state and returns what it lacks. It may be called concurrently with
@@ -87,7 +87,8 @@ func (c *Cluster) Heartbeat(name string, h clusterapi.Heartbeat) (Response, erro
 	}
 	r.Assignments = m.assignmentsSince(h.Assignments)
 	if v.network != nil && h.Network != v.network.position {
-		r.Network, r.network = v.network.since(h.NetworkHash)
+		s := v.network.since(h.NetworkHash)
+		r.Network, r.network = s.Network, s.json
 	}
 	return r, nil
 }
@@ -140,6 +141,7 @@ func (c *Cluster) collect(n *node) {
 
 	if status != n.status {
 		n.status = status
+		c.routes.update(n)
 		c.nodeChanged(n)
 	}
 	if h.Report != n.last.Report {
@@ -147,6 +149,7 @@ func (c *Cluster) collect(n *node) {
 	}
 	if n.last = h; h.Report != nil && h.Address != n.Address {
 		n.Address = h.Address
+		c.routes.update(n)
 		c.write("node/"+n.Name, n)
 	}
 }
@@ -171,7 +174,7 @@ func (c *Cluster) Stage() (publish func()) {
 		assignments *clusterapi.Assignments
 	}
 	var deliveries []delivery
-	for _, n := range c.ranking {
+	for _, n := range c.joined {
 		if n.staged == 0 || n.changed > n.staged {
 			n.staged = c.Revision()
 			deliveries = append(deliveries, delivery{n.mailbox, n.Accepted, c.assignments(n)})

@@ -34,6 +34,12 @@ func (c *Cluster) saveIngress(i *ingress) {
 	c.indexIngress(i)
 }
 
+// leavesDeadNode reports whether naming a node moves an ingress. A dead node cannot confirm a deletion.
+func (c *Cluster) leavesDeadNode(i *ingress, to string) bool {
+	n := c.nodes[i.Node]
+	return n != nil && n.status == clusterapi.Dead && to != "" && to != i.Node
+}
+
 // CheckIngress returns the reason why a valid document conflicts with the cluster. It ignores a
 // missing service, which a dry run may not have created.
 func (c *Cluster) CheckIngress(doc *apijail.Ingress) error {
@@ -41,7 +47,7 @@ func (c *Cluster) CheckIngress(doc *apijail.Ingress) error {
 	switch old := c.ingresses[name]; {
 	case node != "" && c.nodes[node] == nil:
 		return notFound("node", node)
-	case old == nil:
+	case old == nil, c.leavesDeadNode(old, node):
 	case old.Deleting:
 		return conflict("ingress %s is being deleted: apply it again when it is gone", name)
 	case node != "" && old.Node != "" && node != old.Node:
@@ -76,6 +82,10 @@ func (c *Cluster) ApplyIngress(doc *apijail.Ingress) (changed bool, err error) {
 	i := cmp.Or(c.ingresses[doc.Metadata.Name], &ingress{})
 	if same(i.Document, doc) {
 		return false, nil
+	}
+	if n := c.nodes[i.Node]; c.leavesDeadNode(i, doc.Spec.Node) {
+		delete(n.ingresses, i.name())
+		n.changed, i.Node, i.Deleting = c.Revision()+1, "", false
 	}
 	i.Document, i.Node = *doc, cmp.Or(i.Node, doc.Spec.Node)
 	for _, n := range c.held { // a restored store adopts the ingress where it runs
@@ -133,7 +143,7 @@ func (c *Cluster) removeIngress(i *ingress) {
 // addresses, and then the most headroom.
 func (c *Cluster) pickIngressNode(spec *apijail.IngressSpec) (name, reason string) {
 	rejected, most := map[string]int{}, -1
-	for _, n := range c.ranking {
+	for n := range c.ranking.all {
 		switch {
 		case spec.Node != "" && spec.Node != n.Name:
 			rejected["not spec.node"]++

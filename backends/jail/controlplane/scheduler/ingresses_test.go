@@ -100,3 +100,20 @@ func TestIngress_isAdoptedAfterARestore(t *testing.T) {
 	s.serveIngresses()
 	contains(t, must(s.Ingress("a")), "node-2 true")
 }
+
+func TestIngress_canLeaveADeadNode(t *testing.T) {
+	for _, deleting := range []bool{false, true} {
+		s := simulate(2)
+		must(s.ApplyService(serviceDoc("web", 0, "v1")))
+		must(s.ApplyIngress(ingressDoc("site", "example.com", "node-1")))
+		s.serveIngresses()
+		if s.hosts[0].cut = true; deleting {
+			must(s.DeleteIngress("site"))
+		}
+		s.run(8)
+		contains(t, second(s.ApplyIngress(ingressDoc("site", "example.com", "node-2"))), "<nil>")
+		s.hosts[0].cut = false
+		s.serveIngresses()
+		contains(t, [][]string{sorted(s.hosts[0].received.Ingresses), sorted(s.hosts[1].received.Ingresses)}, "[[] [site]]")
+	}
+}

@@ -8,7 +8,9 @@ import (
 	"net/netip"
 	"os"
 	"reflect"
+	"runtime/debug"
 	"strconv"
+	"strings"
 	"testing"
 	"time"
 
@@ -44,6 +46,7 @@ type simulatedHost struct {
 	network      clusterapi.Network
 	delayed      *clusterapi.Heartbeat // a request that timed out, and may still arrive
 	beats        int
+	unedited     bool // only sync changes the report, which makes comparing it cheap
 }
 
 func simulate(hosts int) *simulation {
@@ -83,15 +86,18 @@ func (s *simulation) beat(h *simulatedHost, loseReply bool) {
 		return
 	}
 	h.beats++
-	request, report := h.heartbeat, new(h.report)
-	if reflect.DeepEqual(report, h.acknowledged) {
+	request, report := h.heartbeat, h.acknowledged
+	if report != nil && report.Synced == h.report.Synced && (h.unedited || reflect.DeepEqual(report, &h.report)) {
 		request.ReportHash = request.ReportBase
-	} else if request.ReportHash, request.Report = strconv.Itoa(h.beats), report; h.acknowledged != nil {
-		request.Report = report.Since(h.acknowledged)
+	} else {
+		report = new(h.report)
+		if request.ReportHash, request.Report = strconv.Itoa(h.beats), report; h.acknowledged != nil {
+			request.Report = report.Since(h.acknowledged)
+		}
 	}
 	u, err := s.Heartbeat(h.name, request)
 	if err != nil || loseReply {
-		h.acknowledged, h.delayed = nil, &request
+		h.acknowledged, h.delayed = nil, new(request)
 		return
 	}
 	if h.acknowledged, h.heartbeat.ReportBase = report, request.ReportHash; u.NeedReport {
@@ -115,6 +121,9 @@ func (s *simulation) reconcile() {
 
 // sync acts on the last reply, however late.
 func (h *simulatedHost) sync() {
+	if h.unedited && h.report.Synced == h.received.Position {
+		return
+	}
 	h.report.Synced, h.report.Jails = h.received.Position, map[string]clusterapi.JailState{}
 	for name, a := range h.received.Jails {
 		h.report.Jails[name] = clusterapi.JailState{Generation: a.Generation, Status: jailapi.JailStatus{
@@ -159,33 +168,62 @@ func TestSoakModel(t *testing.T) {
 	if os.Getenv("KEEL_SOAK") != "" {
 		histories = 100000
 	}
-	for seed := range histories {
-		if err := history(rand.New(rand.NewPCG(seed, 0))); err != nil {
-			t.Fatalf("seed %d: %v", seed, err)
-		}
+	defer debug.SetGCPercent(debug.SetGCPercent(1000)) // the live heap is tiny
+	initial := simulate(3)
+	maps.DeleteFunc(initial.disk, func(key string, _ []byte) bool { // they only slow down restarts
+		return strings.HasPrefix(key, "token/") || strings.HasPrefix(key, "identity/")
+	})
+	const batch = 5000
+	for first := uint64(0); first < histories; first += batch {
+		t.Run(fmt.Sprint(first), func(t *testing.T) {
+			for seed := first; seed < min(first+batch, histories); seed++ {
+				if err := history(initial.clone(), rand.New(rand.NewPCG(seed, 0))); err != nil {
+					t.Fatalf("seed %d: %v", seed, err)
+				}
+			}
+		})
 	}
 }
 
-func history(random *rand.Rand) error {
-	s, acknowledged, fixed := simulate(3), map[string]*apijail.Service{}, map[string]string{}
-	var violation error
-	constant := func(key, value string) {
-		if fixed[key] = cmp.Or(fixed[key], value); fixed[key] != value {
-			violation = fmt.Errorf("%s changed from %s to %s", key, fixed[key], value)
-		}
+// clone starts a new term on a copy of the store and the hosts.
+func (s *simulation) clone() *simulation {
+	c := &simulation{disk: maps.Clone(s.disk), terms: s.terms}
+	for i, h := range s.hosts {
+		c.hosts = append(c.hosts, new(*h))
+		c.hosts[i].unedited = true
 	}
+	c.restart()
+	c.run(2)
+	return c
+}
+
+// collidingName hashes to the same virtual IP as db, so their addresses depend on the history.
+const collidingName = "web138"
+
+func history(s *simulation, random *rand.Rand) error {
+	acknowledged, fixed, vips := map[string]*apijail.Service{}, map[string]string{}, map[string]netip.Addr{}
+	var violation error
 	check := func() {
-		for name, hosts := range s.running() {
-			if owner(name) == "db" {
-				constant(name, hosts)
+		for _, h := range s.hosts {
+			for name := range h.report.Jails {
+				if !strings.HasPrefix(name, "db-") {
+					continue
+				}
+				if fixed[name] = cmp.Or(fixed[name], h.name); fixed[name] != h.name {
+					violation = fmt.Errorf("%s moved from %s to %s", name, fixed[name], h.name)
+				}
 			}
 		}
-		for name := range acknowledged {
-			constant(name, s.services[name].VIP.String())
+		for name, doc := range acknowledged {
+			if got := s.services[name]; got == nil || got.Document.Spec.Replicas != doc.Spec.Replicas || got.Image.Ref != doc.Spec.Template.Image {
+				violation = fmt.Errorf("an acknowledged write to %s is lost", name)
+			} else if vips[name] = cmp.Or(vips[name], got.VIP); vips[name] != got.VIP || vips["db"] == vips[collidingName] {
+				violation = fmt.Errorf("%s has the virtual IP %s, after %v", name, got.VIP, vips)
+			}
 		}
 	}
 	for range 80 {
-		h, name := s.hosts[random.IntN(3)], []string{"web", "db"}[random.IntN(2)]
+		h, name := s.hosts[random.IntN(3)], []string{collidingName, "db"}[random.IntN(2)]
 		switch random.IntN(13) {
 		case 0, 1:
 			doc, image := serviceDoc(name, random.IntN(4), fmt.Sprint("v", random.IntN(2)))
@@ -206,6 +244,7 @@ func history(random *rand.Rand) error {
 			_, _ = s.DeleteService(name)
 			s.commit(s.TakeWrites())
 			delete(acknowledged, name)
+			delete(vips, name)
 		case 6, 7:
 			s.beat(h, random.IntN(2) == 0)
 		case 8:
@@ -226,7 +265,7 @@ func history(random *rand.Rand) error {
 	s.run(40)
 	check()
 	for _, h := range s.hosts {
-		if !same(h.network, s.network) || !same(h.report, s.nodes[h.name].report) {
+		if !reflect.DeepEqual(&h.network, s.network) || !reflect.DeepEqual(h.report, s.nodes[h.name].report) {
 			return fmt.Errorf("the deltas of %s do not add up", h.name)
 		}
 	}

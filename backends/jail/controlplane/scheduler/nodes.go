@@ -2,10 +2,8 @@ package scheduler
 
 import (
 	"cmp"
-	"maps"
 	"net/http"
 	"net/netip"
-	"reflect"
 	"slices"
 	"time"
 
@@ -18,8 +16,8 @@ type node struct {
 	Name               string
 	Address            netip.AddrPort
 	Subnet             netip.Prefix
-	Cordoned, Draining bool
-	Accepted           clusterapi.Position // an unknown position that an operator let it leave
+	Cordoned, Draining bool                `json:",omitzero"`
+	Accepted           clusterapi.Position `json:",omitzero"` // an unknown position that an operator let it leave
 
 	status            string
 	lastSeen          time.Duration
@@ -34,13 +32,14 @@ type node struct {
 	mailbox           *mailbox
 }
 
-const subnetBits, maxJailsPerNode = 24, 253
+const subnetBits, maxJailsPerNode = clusterapi.SubnetBits, 253
 
 func (c *Cluster) addNode(n *node) {
 	n.status, n.lastSeen, n.jails = clusterapi.Unknown, c.now, map[string]*placement{}
 	n.ingresses = map[string]*ingress{}
 	n.mailbox = &mailbox{address: n.Address, accepted: n.Accepted}
-	c.subnets[n.Subnet] = true
+	c.subnets[n.Subnet], c.joined = true, append(c.joined, n)
+	c.routes.update(n)
 	c.ranking.update(n)
 	c.membersMu.Lock()
 	defer c.membersMu.Unlock()
@@ -193,69 +192,11 @@ func (c *Cluster) RemoveNode(name string) (changed bool, err error) {
 	c.releaseIngresses(n)
 	c.setReport(n, &clusterapi.Report{})
 	c.ranking.remove(n)
+	c.joined = slices.DeleteFunc(c.joined, func(other *node) bool { return other == n })
 	delete(c.subnets, n.Subnet)
 	c.membersMu.Lock()
 	delete(c.nodes, name)
 	c.membersMu.Unlock()
 	c.write("node/"+name, nil)
 	return true, nil
-}
-
-// publishNetwork rebuilds the routes and endpoints, and gives them a new revision if they changed.
-func (c *Cluster) publishNetwork() {
-	next := &clusterapi.Network{
-		Position: clusterapi.Position{Term: c.position.Term, Revision: c.networkRevision()}, ClusterCIDR: c.config.ClusterCIDR, ServiceCIDR: c.config.ServiceCIDR,
-		Routes: c.routes(), Services: make(map[string]clusterapi.Endpoints, len(c.services)),
-	}
-	for name, s := range c.services {
-		if !s.settled {
-			if e := c.endpoints(s); !e.Equal(s.published) {
-				s.published, s.publishedAt = e, next.Position.Revision+1
-			}
-			s.settled = c.settled(s)
-		}
-		next.Services[name] = s.published
-	}
-	if c.network != nil {
-		next.Hash = c.network.Hash
-	}
-	if !reflect.DeepEqual(next, c.network) {
-		next.Position.Revision++
-		next.Hash = hashNetwork(next)
-		c.network, c.feed = next, c.feed.next(next)
-	}
-	for _, s := range c.services { // a service that was recreated between two ticks may be unchanged
-		s.publishedAt = min(s.publishedAt, next.Position.Revision)
-	}
-}
-
-// routes returns the published map if it is still right, so that versions share it.
-func (c *Cluster) routes() map[netip.Prefix]netip.Addr {
-	routes := make(map[netip.Prefix]netip.Addr, len(c.nodes))
-	for _, n := range c.ranking {
-		if n.status != clusterapi.Dead {
-			routes[n.Subnet] = n.Address.Addr()
-		}
-	}
-	if c.network != nil && maps.Equal(routes, c.network.Routes) {
-		return c.network.Routes
-	}
-	return routes
-}
-
-func (c *Cluster) networkRevision() uint64 {
-	if c.network == nil {
-		return 0
-	}
-	return c.network.Position.Revision
-}
-
-// propagated reports whether all live nodes use the current endpoints of a service.
-func (c *Cluster) propagated(s *service) bool {
-	for _, n := range c.nodes {
-		if n.status == clusterapi.Alive && !c.reached(n.last.Network, s.publishedAt) {
-			return false
-		}
-	}
-	return s.published.Equal(c.endpoints(s))
 }

@@ -23,10 +23,10 @@ type placement struct {
 	Jail       apijail.Jail
 	Image      clusterapi.Image
 	Node       string // empty while pending
-	Requested  string // the node that the operator named
+	Requested  string `json:",omitzero"` // the node that the operator named
 	Generation uint64
 	Recreate   bool
-	Deleting   bool // until the node confirms that the jail is gone
+	Deleting   bool `json:",omitzero"` // until the node confirms that the jail is gone
 
 	Service  string
 	Index    int
@@ -99,7 +99,7 @@ func (c *Cluster) save(p placement) {
 		}
 	}
 	p.Generation, p.revision, p.withdrawn, p.assigned = c.newGeneration(), c.Revision()+1, 0, nil
-	c.write("jail/"+p.name(), p)
+	c.write("jail/"+p.name(), &p)
 	if old := c.jails[p.name()]; old != nil {
 		c.unindex(old)
 	}
@@ -127,7 +127,7 @@ func (c *Cluster) pick(p *placement) (name, reason string) {
 		return "", s.noFit
 	}
 	need, homes, rejected, fewest := p.resources(), c.homes(p), map[string]int{}, math.MaxInt
-	for _, n := range c.ranking {
+	for n := range c.ranking.all {
 		why, siblings := "", s.perNode[n.Name]
 		switch {
 		case siblings >= fewest, p.Requested != "" && p.Requested != n.Name:
@@ -348,31 +348,49 @@ func checkBridge(name string) error {
 	return nil
 }
 
-// ApplyJail stores a jail. Once placed, it stays on its node.
-func (c *Cluster) ApplyJail(j *apijail.Jail, image clusterapi.Image, node string, recreate bool) (changed bool, err error) {
+// planJail returns the next generation of a jail, or nil if it is unchanged.
+func (c *Cluster) planJail(j *apijail.Jail, image clusterapi.Image, node string, recreate bool) (*placement, error) {
 	if err := c.CheckJail(j, node, recreate); err != nil {
-		return false, err
+		return nil, err
 	}
-	p := placement{Jail: *j, Image: image, Requested: node, Recreate: recreate}
+	p := &placement{Jail: *j, Image: image, Requested: node, Recreate: recreate}
 	if old := c.jails[p.name()]; old != nil {
 		p.Node, p.Requested = old.Node, cmp.Or(node, old.Requested)
 		if same(old.Jail, j) && old.Image == image && old.Requested == p.Requested {
-			return false, nil
+			return nil, nil
 		}
 		p.Recreate = recreate || old.Recreate // the node may not have seen the previous generation
 	}
 	if n := c.nodes[p.Node]; n != nil {
 		if n.status == clusterapi.Dead || n.status == clusterapi.Unknown {
-			return false, conflict("jail %s is on node %s, which is %s: try again when it is back", p.name(), n.Name, n.status)
+			return nil, conflict("jail %s is on node %s, which is %s: try again when it is back", p.name(), n.Name, n.status)
 		}
-		if why := n.misfit(&p, p.resources(), c.homes(&p)); why != "" {
-			return false, Errorf(http.StatusInsufficientStorage, "jail %s would not fit its node %s: %s", p.name(), n.Name, why)
+		if why := n.misfit(p, p.resources(), c.homes(p)); why != "" {
+			return nil, Errorf(http.StatusInsufficientStorage, "jail %s would not fit its node %s: %s", p.name(), n.Name, why)
 		}
-	} else if p.Node = c.heldOn(&p); p.Node == "" && !c.waiting() {
-		p.Node, p.reason = c.pick(&p)
+	} else if p.Node = c.heldOn(p); p.Node == "" && !c.waiting() {
+		p.Node, p.reason = c.pick(p)
 	}
-	c.save(p)
-	return true, nil
+	return p, nil
+}
+
+// DryRunJail returns the error of ApplyJail, assuming that a new image is available.
+func (c *Cluster) DryRunJail(j *apijail.Jail, node string, recreate bool) error {
+	old, image := c.StoredJail(j.Metadata.Name)
+	if old.Spec.Image != j.Spec.Image {
+		image = clusterapi.Image{}
+	}
+	_, err := c.planJail(j, image, node, recreate)
+	return err
+}
+
+// ApplyJail stores a jail. Once placed, it stays on its node.
+func (c *Cluster) ApplyJail(j *apijail.Jail, image clusterapi.Image, node string, recreate bool) (changed bool, err error) {
+	p, err := c.planJail(j, image, node, recreate)
+	if p != nil {
+		c.save(*p)
+	}
+	return p != nil, err
 }
 
 // heldOn returns the held node that already runs a jail which a restored store lacks.

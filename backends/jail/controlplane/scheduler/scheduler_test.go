@@ -214,3 +214,17 @@ func TestRevoke_includesTheTokensOfAnOperator(t *testing.T) {
 		t.Errorf("got %v", s.Tokens())
 	}
 }
+
+func TestRollback_leavesUntouchedReplicasAlone(t *testing.T) {
+	s := simulate(3)
+	must(s.ApplyService(serviceDoc("db", 3, "v1")))
+	s.run(5)
+	before := s.jails["db-2"].Generation
+	for _, version := range []string{"bad", "v1"} {
+		must(s.ApplyService(serviceDoc("db", 3, version)))
+		s.run(30)
+	}
+	if status := must(s.Service("db")); !status.Converged || s.jails["db-2"].Generation != before {
+		t.Errorf("db-2 was replaced, or the rollback is incomplete: %+v", status)
+	}
+}

@@ -2,6 +2,8 @@ package scheduler
 
 import (
 	"cmp"
+	"crypto/sha256"
+	"encoding/binary"
 	"net/http"
 	"net/netip"
 	"slices"
@@ -16,19 +18,26 @@ type service struct {
 	Document apijail.Service
 	Image    clusterapi.Image
 	VIP      netip.Addr
-	Template uint64 // counts changes of the template
+	Template uint64 // identifies the template and its image
 	Deleting bool
 
 	replicas    map[int]*placement
 	perNode     map[string]int // number of replicas
 	published   clusterapi.Endpoints
 	publishedAt uint64 // the network revision that introduced published
+	digest      digest // of published
 	settled     bool   // Tick skips it until it, a replica or a replica's node changes
 	noFit       string // why no further replica fits in this Tick
 }
 
 func (s *service) replica(index int) placement {
 	return placement{Jail: s.Document.Replica(index), Image: s.Image, Recreate: true, Service: s.Document.Metadata.Name, Index: index, Template: s.Template}
+}
+
+// templateID depends only on content, so that a rollback keeps the replicas that were not updated.
+func templateID(doc *apijail.Service, image clusterapi.Image) uint64 {
+	sum := sha256.Sum256(encode([]any{&doc.Spec.Template, image}))
+	return binary.BigEndian.Uint64(sum[:])
 }
 
 // CheckService returns the reason why a valid document cannot be applied.
@@ -69,11 +78,11 @@ func (c *Cluster) ApplyService(doc *apijail.Service, image clusterapi.Image) (ch
 		if !ok {
 			return false, Errorf(http.StatusInsufficientStorage, "service-cidr %s has no free address: delete a service", pool)
 		}
-		s = &service{VIP: vip, Image: image, replicas: map[int]*placement{}, perNode: map[string]int{}}
+		s = &service{VIP: vip, Image: image, Template: templateID(doc, image), replicas: map[int]*placement{}, perNode: map[string]int{}}
 	case same(s.Document, doc):
 		return false, nil
 	case !same(s.Document.Spec.Template, doc.Spec.Template):
-		s.Template, s.Image = s.Template+1, image
+		s.Template, s.Image = templateID(doc, image), image
 	}
 	s.Document, s.settled, c.services[name] = *doc, false, s
 	c.write("service/"+name, s)

@@ -141,8 +141,8 @@ func (c *Cluster) Service(name string) (clusterapi.Service, error) {
 		}
 	}
 	if out.Message == "" && !s.Deleting && out.Updated == want && len(e.Replicas) == want && len(s.replicas) == want {
-		for _, n := range c.nodes {
-			if problem := n.report.Errors["service/"+name]; problem != "" && n.status == clusterapi.Alive {
+		for _, n := range c.troubled {
+			if problem := n.report.Errors["service/"+name]; problem != "" {
 				out.Message = max(out.Message, "node "+n.Name+": "+problem)
 			}
 		}

@@ -65,6 +65,9 @@ func (s boltStore) Init(_ context.Context, key string, value []byte) ([]byte, er
 			value, err = unseal(key, stored)
 			return err
 		}
+		if value == nil {
+			return nil
+		}
 		return b.Put([]byte(key), seal(key, value))
 	})
 	return value, err

@@ -42,8 +42,12 @@ func unavailable(err error) error {
 func (s etcdStore) Init(ctx context.Context, key string, value []byte) ([]byte, error) {
 	ctx, cancel := context.WithTimeout(ctx, etcdTimeout)
 	defer cancel()
+	var create []clientv3.Op
+	if value != nil {
+		create = append(create, clientv3.OpPut(s.data+key, string(seal(key, value))))
+	}
 	res, err := s.client.Txn(ctx).If(clientv3.Compare(clientv3.CreateRevision(s.data+key), "=", 0)).
-		Then(clientv3.OpPut(s.data+key, string(seal(key, value)))).Else(clientv3.OpGet(s.data + key)).Commit()
+		Then(create...).Else(clientv3.OpGet(s.data + key)).Commit()
 	if err != nil {
 		return nil, unavailable(err)
 	}

@@ -19,6 +19,7 @@ type Write struct {
 // A Store holds records that only its current leader can change.
 type Store interface {
 	// Init sets a key unless it exists, and returns its value. It does not need leadership.
+	// With a nil value it only reads, and returns nil for a missing key.
 	Init(ctx context.Context, key string, value []byte) ([]byte, error)
 	// Lead waits for leadership and calls f, whose context is cancelled when leadership is lost.
 	Lead(ctx context.Context, f func(ctx context.Context, records map[string][]byte, commit Commit) error) error

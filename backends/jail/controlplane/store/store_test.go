@@ -32,6 +32,9 @@ func TestContract(t *testing.T) {
 
 func contract(t *testing.T, open func() Store) {
 	s, want := open(), map[string][]byte{"init": []byte("first"), "twice": []byte("2")}
+	if got := must(s.Init(t.Context(), "init", nil)); got != nil {
+		t.Errorf("a missing key is %q", got)
+	}
 	for _, value := range []string{"first", "second"} {
 		if got := must(s.Init(t.Context(), "init", []byte(value))); string(got) != "first" {
 			t.Errorf("Init(%s) = %s", value, got)

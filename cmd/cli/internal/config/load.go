@@ -56,6 +56,12 @@ func (l *Loader) Load(ctx context.Context, cmd *cobra.Command, section string, s
 	for _, s := range settings {
 		key := section + "." + s.name
 		flag := cmd.Flags().Lookup(s.name)
+		if cmd.Flags().Changed(s.unless) {
+			if flag.Changed && flag.Value.String() != flag.DefValue {
+				return &report.ExitError{Code: report.ExitUsage, Err: fmt.Errorf("--%s and --%s cannot be used together", s.name, s.unless)}
+			}
+			continue
+		}
 		if err := errors.Join(v.BindEnv(append([]string{key}, s.env...)...), v.BindPFlag(key, flag)); err != nil {
 			return err
 		}

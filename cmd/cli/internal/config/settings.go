@@ -22,6 +22,7 @@ type Setting struct {
 	aliases []string // alternative spellings of the flag
 	env     []string // environment variables, in order of precedence
 	enum    []string // valid values; nil: any
+	unless  string   // a flag that excludes this setting
 	value   reflect.Value
 	also    []reflect.Value // fields of other structs that share the setting
 }
@@ -34,10 +35,11 @@ const AnnotationEnv = "keel-env"
 // ignored. Tags:
 //
 //	flag:"output" short:"o" usage:"text or json" enum:"text|json" env:"KEEL_OUTPUT"
-//	for:"apply|delete" alias:"format"
+//	for:"apply|delete" alias:"format" unless:"socket"
 //
 // The "for" tag restricts a setting to the listed subcommands, and "alias" adds flag
-// spellings. Fields with the same name and type share a setting. SettingsOf panics on an
+// spellings. If the flag in "unless" is given, the setting keeps its default.
+// Fields with the same name and type share a setting. SettingsOf panics on an
 // invalid struct.
 func SettingsOf(section string, structs ...any) []Setting {
 	var list []Setting
@@ -74,11 +76,12 @@ func appendFields(list []Setting, section string, v reflect.Value) []Setting {
 			continue
 		}
 		s := Setting{
-			name:  name,
-			short: field.Tag.Get("short"),
-			usage: field.Tag.Get("usage"),
-			env:   []string{envName(section, name)},
-			value: v.Field(i),
+			name:   name,
+			short:  field.Tag.Get("short"),
+			usage:  field.Tag.Get("usage"),
+			env:    []string{envName(section, name)},
+			value:  v.Field(i),
+			unless: field.Tag.Get("unless"),
 		}
 		if more := field.Tag.Get("env"); more != "" {
 			s.env = append(s.env, more)
