@@ -40,15 +40,16 @@ func (h host) install(path string) {
 	h.must(os.WriteFile(h.Root()+"/usr/local/bin/"+filepath.Base(path), data, 0o755))
 }
 
-func bootCluster(t testing.TB) cluster {
+// bootCluster puts keel at the given path of the nodes.
+func bootCluster(t testing.TB, path string) cluster {
+	keel := parts.Keel(t) + "/keel"
 	c := cluster{network: machine.NewSwitch(t, "192.0.2.254/24")}
 	for i := range 3 {
-		c.nodes = append(c.nodes, boot(t))
+		c.nodes = append(c.nodes, bootWith(t, map[string]string{path: keel}))
 		c.network.Attach(t, c.nodes[i].Host, fmt.Sprintf("192.0.2.1%d/24", i+1))
 	}
-	c.host = startRegistry(c.nodes[0], c.network)
+	c.host = startRegistry(c.nodes[0], c.network, map[string]string{installed: keel})
 	for _, h := range append(c.nodes, c.host) {
-		h.install(parts.Keel(t) + "/keel")
 		for _, path := range []string{"/etc/keel/ca.pem", "/root/.docker/config.json"} {
 			h.write(path, c.nodes[0].sh("cat "+path))
 		}
@@ -107,7 +108,7 @@ func (c cluster) underLoad(f func()) {
 
 func TestCluster(t *testing.T) {
 	t.Parallel()
-	c := bootCluster(t)
+	c := bootCluster(t, installed)
 	c.write("/etc/keel/keel.yaml", `controlplane: {advertise-addr: ["192.0.2.2:7620"], heartbeat-interval: 1s}`)
 	c.sh(c.commands(clusterGuide, "Start the control plane"))
 	c.deploy("192.0.2.2:7620")
@@ -142,7 +143,7 @@ func TestCluster(t *testing.T) {
 func TestCluster_highAvailability(t *testing.T) {
 	t.Parallel()
 	parts.Need(t, "etcd")
-	c := bootCluster(t)
+	c := bootCluster(t, installed)
 	c.sh(c.commands(haGuide, "Create a certificate"))
 	for i, n := range c.nodes {
 		n.install(parts.Path("etcd"))
@@ -153,7 +154,7 @@ func TestCluster_highAvailability(t *testing.T) {
 			"echo '  heartbeat-interval: 1s' >>/etc/keel/keel.yaml\n" + n.commands(clusterGuide, "Start the control plane"))
 	}
 	leader := func() host {
-		for deadline := time.Now().Add(time.Minute); time.Now().Before(deadline); <-time.After(200 * time.Millisecond) {
+		for deadline := time.Now().Add(time.Minute); time.Now().Before(deadline); <-time.After(500 * time.Millisecond) {
 			for _, n := range c.nodes {
 				if _, err := n.try("curl -f -m 1 127.0.0.1:7624/readyz"); err == nil {
 					return n

@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/tls"
 	"errors"
+	"flag"
 	"fmt"
 	"net/http"
 	"os"
@@ -11,7 +12,9 @@ import (
 	"path/filepath"
 	"regexp"
 	"runtime"
+	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -21,7 +24,8 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/empty"
 	"github.com/google/go-containerregistry/pkg/v1/mutate"
 	"github.com/google/go-containerregistry/pkg/v1/remote"
-	"github.com/google/go-containerregistry/pkg/v1/tarball"
+	"github.com/google/go-containerregistry/pkg/v1/static"
+	"github.com/google/go-containerregistry/pkg/v1/types"
 	"golang.org/x/crypto/bcrypt"
 
 	_ "github.com/tlspu/keel/backends/jail/agent" // so that a change invalidates cached results
@@ -31,6 +35,12 @@ import (
 )
 
 const registry = "192.0.2.2:5000"
+
+// The tests mostly wait, so they all run at once, however few cores there are.
+func TestMain(m *testing.M) {
+	_ = flag.Set("test.parallel", "8") // the command line overrides it
+	m.Run()
+}
 
 // A host runs shell scripts for a test.
 type host struct {
@@ -50,11 +60,19 @@ func (h host) try(script string) (string, error) {
 
 func (h host) sh(script string) string {
 	h.Helper()
+	defer h.logIfSlow(script, time.Now())
 	out, err := h.try(script)
 	if err != nil {
 		h.Fatalf("%s: %v\n%s", script, err, out)
 	}
 	return out
+}
+
+func (h host) logIfSlow(script string, start time.Time) {
+	h.Helper()
+	if took := time.Since(start); took > 8*time.Second {
+		h.Logf("%.0f s: %.80q", took.Seconds(), strings.TrimPrefix(script, asOperator))
+	}
 }
 
 // prints requires a script to succeed with output that matches a regular expression.
@@ -74,7 +92,10 @@ func (h host) fails(script, want string) {
 
 func (h host) eventually(script string) {
 	h.Helper()
-	for deadline := time.Now().Add(time.Minute); time.Now().Before(deadline); <-time.After(200 * time.Millisecond) {
+	start := time.Now()
+	defer h.logIfSlow(script, start)
+	// Starting keel costs 50 ms of CPU time, so long waits poll less often.
+	for ; time.Since(start) < time.Minute; <-time.After(min(200*time.Millisecond+time.Since(start)/4, time.Second)) {
 		if _, err := h.try(script); err == nil {
 			return
 		}
@@ -123,11 +144,13 @@ func (h host) declare(name, script string, fields ...string) string {
 }
 
 // boot returns a host with a checkout in /root.
-func boot(t testing.TB) host {
-	h := host{t, machine.Boot(t, machine.Options{Root: "jails-root", Containers: true})}
-	binary, err := os.ReadFile(parts.Keel(t) + "/keel")
-	h.must(err)
-	h.write("/root/bin/keel", string(binary))
+func boot(t testing.TB) host { return bootWith(t, map[string]string{built: parts.Keel(t) + "/keel"}) }
+
+// The paths of keel before and after its installation.
+const built, installed = "/root/bin/keel", "/usr/local/bin/keel"
+
+func bootWith(t testing.TB, links map[string]string) host {
+	h := host{t, machine.Boot(t, machine.Options{Root: "jails-root", Containers: true, Links: links})}
 	for _, path := range []string{"deploy/systemd/keel-jail-agent.service", "docs/examples/jails/nginx.yaml", "docs/examples/jails/postgres.yaml"} {
 		h.write("/root/"+path, h.read(path))
 	}
@@ -141,9 +164,9 @@ func boot(t testing.TB) host {
 }
 
 // startRegistry boots a second host with Debian's docker-registry, behind a private CA and a
-// password, and gives node access to it.
-func startRegistry(node host, network *machine.Switch) host {
-	h := host{node.TB, machine.Boot(node.TB, machine.Options{Root: "jails-root"})}
+// password, and gives node access to it. It has nginx, BusyBox and the given tags.
+func startRegistry(node host, network *machine.Switch, links map[string]string, tags ...string) host {
+	h := host{node.TB, machine.Boot(node.TB, machine.Options{Root: "jails-root", Links: links})}
 	network.Attach(h.TB, h.Host, "192.0.2.2/24")
 	hash, err := bcrypt.GenerateFromPassword([]byte("secret"), bcrypt.MinCost)
 	h.must(err)
@@ -156,14 +179,11 @@ func startRegistry(node host, network *machine.Switch) host {
 	node.write("/etc/keel/ca.pem", h.sh("cat cert"))
 	node.write("/root/.docker/config.json", `{"auths": {"`+registry+`": {"username": "ops", "password": "secret"}}}`)
 
-	postgres := v1.Config{Entrypoint: []string{"docker-entrypoint.sh"}, Cmd: []string{"postgres"}, Env: []string{"PGDATA=/var/lib/postgresql/data"}, StopSignal: "SIGINT"}
-	for tag, config := range map[string]v1.Config{
-		"nginx:1.27":    {Cmd: []string{"nginx", "-g", "daemon off;"}, StopSignal: "SIGQUIT"},
-		"postgres:15.7": postgres, "postgres:15.8": postgres,
-		"busybox:1": {User: "nobody", WorkingDir: "/tmp"},
-	} {
-		config.Env = append(config.Env, "TAG="+tag)
-		layer, err := tarball.LayerFromFile(parts.Dir("jails-root") + "/images/" + strings.Split(tag, ":")[0] + ".tar.gz")
+	for _, tag := range append(tags, "nginx:1.27", "busybox:1") {
+		image := images[strings.Split(tag, ":")[0]]
+		config := image.config
+		config.Env = append(slices.Clip(config.Env), "TAG="+tag)
+		layer, err := image.layer()
 		h.must(err)
 		img, err := mutate.ConfigFile(empty.Image, &v1.ConfigFile{OS: "linux", Architecture: runtime.GOARCH, Config: config})
 		h.must(err)
@@ -176,3 +196,32 @@ func startRegistry(node host, network *machine.Switch) host {
 	}
 	return h
 }
+
+var images = map[string]struct {
+	layer  func() (v1.Layer, error)
+	config v1.Config
+}{
+	"busybox": {loadLayer("busybox"), v1.Config{User: "nobody", WorkingDir: "/tmp"}},
+	"nginx":   {loadLayer("nginx"), v1.Config{Cmd: []string{"nginx", "-g", "daemon off;"}, StopSignal: "SIGQUIT"}},
+	"postgres": {loadLayer("postgres"), v1.Config{
+		Entrypoint: []string{"docker-entrypoint.sh"}, Cmd: []string{"postgres"}, Env: []string{"PGDATA=/var/lib/postgresql/data"}, StopSignal: "SIGINT",
+	}},
+}
+
+// loadLayer decompresses in another process, because that is very slow under the race detector.
+func loadLayer(name string) func() (v1.Layer, error) {
+	return sync.OnceValues(func() (v1.Layer, error) {
+		path := parts.Dir("jails-root") + "/images/" + name + ".tar.gz"
+		data, readErr := os.ReadFile(path)
+		sum, err := exec.Command("sh", "-c", `zcat "$0" | sha256sum`, path).Output()
+		diffID := v1.Hash{Algorithm: "sha256", Hex: fmt.Sprintf("%.64s", sum)}
+		return gzippedLayer{static.NewLayer(data, types.DockerLayer), diffID}, errors.Join(readErr, err)
+	})
+}
+
+type gzippedLayer struct {
+	v1.Layer
+	diffID v1.Hash
+}
+
+func (l gzippedLayer) DiffID() (v1.Hash, error) { return l.diffID, nil }

@@ -13,7 +13,7 @@ import (
 // BenchmarkIngress measures the time from keel apply to a served certificate. It then compares the
 // throughput with that of the same nginx and configuration, proxying directly to the replica.
 func BenchmarkIngress(b *testing.B) {
-	w := bootWebsite(b)
+	w := bootWebsite(b, "2s")
 	w.enableACME(tsigSecret)
 	w.edge.sh(asOperator + `keel cordon node-1
 		sed 's/replicas: 3/replicas: 1/; s/cpu: 0.25/cpu: 2/; s/http {/& access_log off;/' docs/examples/cluster/web.yaml | keel apply -f - --wait

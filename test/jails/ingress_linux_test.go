@@ -70,9 +70,9 @@ zone:
 }
 
 // bootWebsite follows the tutorial until the hosts have joined.
-func bootWebsite(t testing.TB) website {
+func bootWebsite(t testing.TB, heartbeatInterval string) website {
 	parts.Need(t, "pebble")
-	w := website{cluster: bootCluster(t)}
+	w := website{cluster: bootCluster(t, built)}
 	w.edge = w.nodes[0]
 	w.startCA()
 	for _, n := range w.nodes {
@@ -87,6 +87,7 @@ func bootWebsite(t testing.TB) website {
 		n.sh(n.commands(httpsTutorial, "Install Keel"))
 	}
 	w.edge.write("/root/docs/examples/cluster/ingress.yaml", w.read("docs/examples/cluster/ingress.yaml"))
+	w.edge.write("/etc/systemd/system/keel-controlplane.service.d/test.conf", "[Service]\nEnvironment=KEEL_CONTROLPLANE_HEARTBEAT_INTERVAL="+heartbeatInterval)
 	output := strings.Fields(w.edge.sh(w.commands(httpsTutorial, "Start the control plane")))
 	for i, token := range output[len(output)-3:] {
 		w.nodes[i].sh(fmt.Sprintf("N=%d TOKEN=%s\n", i+1, token) + w.commands(httpsTutorial, "Join the hosts"))
@@ -126,13 +127,14 @@ func (w website) transport() *http.Transport {
 
 func TestIngress(t *testing.T) {
 	t.Parallel()
-	w := bootWebsite(t)
+	w := bootWebsite(t, "500ms")
 	for _, step := range []struct {
 		name string
 		run  func()
 	}{
 		{"tutorial", w.firstSite}, {"bad input", w.badInput}, {"kill during an order", w.killDuringOrder}, {"proxy", w.proxy},
-		{"own certificate", w.ownCertificate}, {"renewal", w.renewUnderLoad}, {"recovery", w.recovery}, {"deletion", w.deletion},
+		{"own certificate", w.ownCertificate}, {"renewal", w.renewUnderLoad}, {"kill during a reload", w.killDuringReload},
+		{"recovery", w.recovery}, {"deletion", w.deletion},
 	} {
 		start := time.Now()
 		step.run()
@@ -179,7 +181,7 @@ func (w website) killDuringOrder() {
 
 // echoService returns the request's head. After an upgrade, it echoes the connection.
 const echoService = `{apiVersion: keel/v1, kind: Service, metadata: {name: api}, spec: {replicas: 1, port: 8080, template: {
-  image: "` + registry + `/library/busybox:1", resources: {cpu: 0.25, memory: 64M}, restartPolicy: Always, readinessProbe: {tcpSocket: {port: 8080}},
+  image: "` + registry + `/library/busybox:1", resources: {cpu: 0.25, memory: 64M}, restartPolicy: Always, stopGracePeriod: 1s, readinessProbe: {tcpSocket: {port: 8080}},
   command: [/bin/nc, -ll, -p, "8080", -e, /bin/sh, /echo], files: [{path: /echo, content: '
     while read -r line && [ ${#line} -gt 1 ]; do head="$head${line%?};"; done;
     case $head in
@@ -202,22 +204,24 @@ func (w website) proxy() {
 	w.edge.eventually(`keel logs ingress | grep '192.0.2.2 example.com "GET /a" 200'`)
 }
 
+const createCertificate = "openssl req -x509 -nodes -subj /CN=shop -addext subjectAltName=DNS:shop.example.net -out shop.crt -keyout shop.key -newkey "
+
 func (w website) ownCertificate() {
-	const create = "openssl req -x509 -nodes -subj /CN=shop -addext subjectAltName=DNS:shop.example.net -out shop.crt -keyout shop.key -newkey "
 	apply := asOperator + w.commands(ingressGuide, "Use your own certificate")
-	w.edge.sh(create + "ec -pkeyopt group:P-256\n" + apply)
+	w.edge.sh(createCertificate + "ec -pkeyopt group:P-256\n" + apply)
 	w.write("/root/shop.crt", w.edge.sh("cat shop.crt"))
 	w.prints(visit+"--cacert shop.crt https://shop.example.net", "version-1")
 	w.edge.fails(strings.ReplaceAll(apply, "shop.example.net", "other.example.net"), `not valid for "other.example.net"`)
 	w.edge.fails("openssl genpkey -algorithm ec -pkeyopt group:P-256 >shop.key\n"+apply, "^[^+]*private key does not match public key")
 
 	// Only nginx objects to a chain with a damaged intermediate.
-	w.edge.sh(create + `ed25519; printf '%s\n' '-----BEGIN CERTIFICATE-----' AAAA '-----END CERTIFICATE-----' >>shop.crt`)
+	w.edge.sh(createCertificate + `ed25519; printf '%s\n' '-----BEGIN CERTIFICATE-----' AAAA '-----END CERTIFICATE-----' >>shop.crt`)
 	if out, err := w.edge.try(strings.Replace(apply, "apply --wait", "diff", 1)); err == nil || !strings.Contains(out, "sha256:") || strings.Contains(out, "BEGIN") {
 		w.Errorf("keel diff: %v\n%s", err, out)
 	}
 	w.edge.sh(strings.Replace(apply, "--wait", "", 1))
 	w.awaitStatus("shop", "false .* nginx rejected the configuration: cannot load certificate")
+	w.edge.sh(`sed -n 2p shop.key >line; test -s line; { journalctl; keel logs ingress; keel get -o yaml; curl -s 127.0.0.1:7623/metrics; ` + asOperator + `keel get ingresses -o yaml; } >shown; ! grep -F -f line shown`)
 	w.awaitStatus("site", "true")
 	w.prints(visit+"--cacert shop.crt https://shop.example.net", "version-1")
 }
@@ -246,7 +250,9 @@ func (w website) renewUnderLoad() {
 		first, err := fetchSerial(ctx, transport)
 		w.must(err)
 		clients.Go(func() {
-			for renewed := 0; renewed < 100; requests.Add(1) {
+			defer transport.CloseIdleConnections()
+			for renewed := 0; renewed < 50; requests.Add(1) {
+				<-time.After(20 * time.Millisecond) // several requests fit into the 100 ms of a handover
 				if serial, err := fetchSerial(ctx, transport); err != nil {
 					w.Errorf("client %d: %v", i, err)
 					return
@@ -284,6 +290,24 @@ func fetchSerial(ctx context.Context, transport *http.Transport) (string, error)
 		err = fmt.Errorf("%s: %s", res.Status, body)
 	}
 	return res.TLS.PeerCertificates[0].SerialNumber.String(), err
+}
+
+// killDuringReload holds a reload open by pausing nginx's master, and kills the agent or all of nginx.
+func (w website) killDuringReload() {
+	const master = "master=$(pgrep -f '^nginx: master.*/keel/nginx.conf')\n"
+	apply := asOperator + w.commands(ingressGuide, "Use your own certificate")
+	for _, kill := range []string{
+		"systemctl kill --kill-whom main -s KILL keel-jail-agent; kill -CONT $master",
+		"kill -KILL $master",
+	} {
+		w.edge.sh(master + "kill -STOP $master\n" + createCertificate + "ed25519\n" + strings.Replace(apply, "--wait", "", 1))
+		w.edge.eventually(master + "grep -E '^ShdPnd:.*[13579bdf]$' /proc/$master/status") // SIGHUP
+		w.edge.prints(asOperator+"keel get ingresses shop", "shop +false")
+		w.edge.sh(master + kill + "\n" + apply)
+		w.write("/root/shop.crt", w.edge.sh("cat shop.crt"))
+		w.prints(visit+"--cacert shop.crt https://shop.example.net; "+visit+"https://example.com", "(?s)version-1.*version-1")
+		w.edge.prints("ls /var/db/keel/ingress | grep -c ^shop", "^1$")
+	}
 }
 
 func (w website) recovery() {

@@ -13,9 +13,9 @@ func TestWorkloads(t *testing.T) {
 	t.Parallel()
 	node, network := boot(t), machine.NewSwitch(t, "192.0.2.254/24")
 	network.Attach(t, node.Host, "192.0.2.1/24")
-	peer := startRegistry(node, network)
+	peer := startRegistry(node, network, nil, "postgres:15.7", "postgres:15.8")
 	node.write("/etc/keel/keel.yaml", "jail-agent: {registry-ca: /etc/keel/ca.pem, allow-host-path: [/srv]}")
-	node.fails("chmod +x bin/keel; mv /usr/sbin/runc .; bin/keel jail-agent preflight", "install the package runc")
+	node.fails("mv /usr/sbin/runc .; bin/keel jail-agent preflight", "install the package runc")
 	node.sh("mv runc /usr/sbin")
 	node.tutorial("Install the agent")
 	node.tutorial("Serve a page")
@@ -164,6 +164,7 @@ func TestGuest_cgroupV2(t *testing.T) {
 	parts.Need(t, "root", "guest-root")
 	machine.RunGuest(t, parts.Keel(t), `
 test "$(stat -f -c %T /sys/fs/cgroup)" = cgroup2fs
+export GOGC=400
 keel jail-agent --log-level warn --min-ready 5m &
 until test -S /run/keel/jail-agent.sock; do sleep 1; done
 tar -ch /bin/busybox | keel image import base/busybox -

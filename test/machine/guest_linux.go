@@ -36,7 +36,9 @@ func RunGuest(t testing.TB, dir, script string) {
 	}
 	run("mkfs.ext4", "-q", "-d", root, "root.img", "2G")
 	run("mkfs.ext4", "-q", "-d", dir, "test.img", "1G")
-	run("qemu-system-x86_64", "-accel", "tcg", "-m", "1024", "-nodefaults", "-display", "none", "-nic", "none",
+	// With -icount the guest's clock follows its instructions. Otherwise a busy machine leaves it no
+	// time between timer interrupts, and its timeouts expire.
+	run("qemu-system-x86_64", "-accel", "tcg", "-icount", "shift=2", "-m", "1024", "-nodefaults", "-display", "none", "-nic", "none",
 		"-kernel", root+"/vmlinuz", "-initrd", root+"/boot/guest.initrd",
 		"-append", "root=/dev/vda rootfstype=ext4 rw console=ttyS0 quiet mitigations=off no_timer_check cryptomgr.notests",
 		"-drive", "file=root.img,format=raw,if=virtio,cache=unsafe", "-drive", "file=test.img,format=raw,if=virtio,cache=unsafe",

@@ -32,6 +32,9 @@ type Options struct {
 	Root string // root file system, see parts.Dir; defaults to debian-root
 	// Containers lets the host run a container runtime and a kubelet.
 	Containers bool
+	// Links maps paths on the host to files in a temporary directory of the test. They become hard
+	// links, so hosts share a large program without copying it. They must not be modified in place.
+	Links map[string]string
 	// Prepare, if set, changes the root before systemd starts.
 	Prepare func(root string) error
 }
@@ -77,6 +80,12 @@ func newHost(o Options, disk string) (*Host, error) {
 	var err error
 	if h.nsenter, err = exec.LookPath("nsenter"); err != nil {
 		return nil, err
+	}
+	for path, file := range o.Links {
+		path = filepath.Join(disk, "upper", path)
+		if err := cmp.Or(os.MkdirAll(filepath.Dir(path), 0o755), os.Link(file, path)); err != nil {
+			return nil, err
+		}
 	}
 	return h, h.install(o.Prepare)
 }
@@ -147,7 +156,7 @@ func (h *Host) exec(ctx context.Context, argv ...string) (string, error) {
 // install creates the disk.
 func (h *Host) install(prepare func(root string) error) error {
 	for _, name := range []string{"upper", "work", "root"} {
-		if err := os.Mkdir(filepath.Join(h.disk, name), 0o755); err != nil {
+		if err := os.MkdirAll(filepath.Join(h.disk, name), 0o755); err != nil {
 			return err
 		}
 	}
