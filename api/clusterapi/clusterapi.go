@@ -155,6 +155,7 @@ type Update struct {
 	Interval    time.Duration `json:"interval"`
 	NeedReport  bool          `json:"needReport,omitempty"`
 	Assignments *Assignments  `json:"assignments,omitempty"`
+	Servers     []string      `json:"servers,omitempty"` // with Assignments: all control planes, if there are several
 	Network     *Network      `json:"network,omitempty"`
 }
 

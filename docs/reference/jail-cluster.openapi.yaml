@@ -405,6 +405,12 @@ components:
                     type: boolean
                 network:
                     $ref: '#/components/schemas/Network'
+                servers:
+                    items:
+                        type: string
+                    type:
+                        - array
+                        - "null"
             type: object
     securitySchemes:
         certificate:

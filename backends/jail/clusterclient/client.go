@@ -16,6 +16,7 @@ import (
 	"net/http"
 	"net/netip"
 	"os"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -98,6 +99,7 @@ type Client struct {
 	path      string
 	context   atomic.Pointer[Context]
 	transport atomic.Pointer[http.Transport]
+	servers   atomic.Pointer[[]string]
 	leader    atomic.Int64 // index of the server that responded last
 }
 
@@ -106,12 +108,24 @@ func New(c Context, path string, timeout time.Duration) *Client {
 	client := &Client{path: path}
 	c.Servers = split(c.Servers)
 	client.use(c, timeout)
+	client.SetAlternatives(nil)
 	return client
 }
 
 func (c *Client) use(next Context, timeout time.Duration) {
 	c.context.Store(&next)
 	c.transport.Store(NewTransport(next.ClientTLS(clusterapi.RoleControlPlane, clusterapi.ServerName), timeout))
+}
+
+// SetAlternatives sets the servers to try in addition to those of the context.
+func (c *Client) SetAlternatives(servers []string) {
+	all := slices.Clone(c.context.Load().Servers)
+	for _, server := range split(servers) {
+		if server != "" && !slices.Contains(all, server) {
+			all = append(all, server)
+		}
+	}
+	c.servers.Store(&all)
 }
 
 // NewTransport returns a transport that gives up quickly on an unreachable or paused server.
@@ -158,7 +172,7 @@ func (c *Client) Do(ctx context.Context, method, path string, body any) (*http.R
 		}
 	}
 	var failures []string
-	servers, first := c.context.Load().Servers, int(c.leader.Load())
+	servers, first := *c.servers.Load(), int(c.leader.Load())
 	for i := range servers {
 		at := (first + i) % len(servers)
 		req, err := http.NewRequestWithContext(ctx, method, "https://"+servers[at]+path, bytes.NewReader(data))

@@ -62,7 +62,7 @@ func (s *server) routes() map[string]route {
 	routes := map[string]route{
 		clusterapi.Join:          {anyone, s.join},
 		clusterapi.Renew:         {members, s.renew},
-		clusterapi.PostHeartbeat: {ownNode, heartbeat},
+		clusterapi.PostHeartbeat: {ownNode, s.heartbeat},
 		clusterapi.GetNodes:      {readers, list((*cluster).Nodes)},
 		clusterapi.GetNode:       {readers, get((*cluster).Node)},
 		clusterapi.GetServices:   {readers, list((*cluster).Services)},
@@ -225,7 +225,7 @@ func (s *server) createToken(r *request) (any, error) {
 }
 
 // heartbeat waits for neither the scheduler nor the store.
-func heartbeat(r *request) (any, error) {
+func (s *server) heartbeat(r *request) (any, error) {
 	var h clusterapi.Heartbeat
 	err := r.decode(&h, maxReport)
 	if err != nil {
@@ -234,6 +234,9 @@ func heartbeat(r *request) (any, error) {
 	response, err := r.cluster.Heartbeat(r.name, h)
 	if err != nil {
 		return nil, err
+	}
+	if response.Assignments != nil && s.settings.Store == "etcd" { // every new leader sends assignments
+		response.Servers = s.settings.Advertise
 	}
 	r.w.Header().Set("Content-Type", jailapi.JSON)
 	for _, part := range response.JSON() {

@@ -33,6 +33,10 @@ type storeSettings struct {
 	EtcdKey       string   `flag:"etcd-key" usage:"PEM file with the client key for etcd"`
 }
 
+type restoreSettings struct {
+	storeSettings `inherit:"controlplane"`
+}
+
 type settings struct {
 	storeSettings
 	Addr              string        `flag:"addr" usage:"address of the cluster API"`
@@ -68,9 +72,12 @@ keel controlplane --backend kubernetes --help.`,
 		Run:      func(ctx context.Context, env plugin.Env, s any) error { return run(ctx, env, *s.(*settings)) },
 	}, {
 		Name: "snapshot restore", Args: "FILE", Summary: "restore a cluster snapshot into an empty store",
+		Long:     "Restore a cluster snapshot into an empty store. Without flags, this is the store\nthat the settings file or the environment selects for keel controlplane.",
 		Example:  "  keel snapshot restore cluster.snapshot --state-dir /var/db/keel-restored",
-		Settings: func() any { return new(defaultSettings().storeSettings) },
-		Run:      func(ctx context.Context, env plugin.Env, s any) error { return restore(ctx, env, *s.(*storeSettings)) },
+		Settings: func() any { return &restoreSettings{defaultSettings().storeSettings} },
+		Run: func(ctx context.Context, env plugin.Env, s any) error {
+			return restore(ctx, env, s.(*restoreSettings).storeSettings)
+		},
 	}}
 }
 
@@ -92,6 +99,14 @@ func (s settings) config() (scheduler.Config, error) {
 	return c, nil
 }
 
+// location returns the store's file, or describes its place in etcd.
+func (s storeSettings) location() string {
+	if s.Store == "etcd" {
+		return "etcd prefix " + s.EtcdPrefix
+	}
+	return filepath.Join(s.StateDir, "cluster.db")
+}
+
 func (s storeSettings) open() (store.Store, error) {
 	if (s.Store == "etcd") != (len(s.EtcdEndpoints) > 0) {
 		return nil, report.Invalid(errors.New("--store etcd and --etcd-endpoints must be used together"))
@@ -100,7 +115,7 @@ func (s storeSettings) open() (store.Store, error) {
 		return nil, fmt.Errorf("state-dir: %w", err)
 	}
 	if s.Store == "bolt" {
-		return store.OpenBolt(filepath.Join(s.StateDir, "cluster.db"))
+		return store.OpenBolt(s.location())
 	}
 	var config *tls.Config
 	for _, endpoint := range s.EtcdEndpoints {

@@ -11,6 +11,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"os"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -140,6 +141,17 @@ func TestSnapshot_movesBetweenStores(t *testing.T) {
 			t.Errorf("restoring twice into %s: %v", to.Store, err)
 		}
 		f = start(t, func(s *settings) { s.storeSettings = to })
+		if to.Store == "etcd" {
+			node := f.client(f.enrol("node", "x"))
+			f.eventually(func() error {
+				var u clusterapi.Update
+				err := node.Call(t.Context(), clusterapi.PostHeartbeat, "x", clusterapi.Heartbeat{Address: nodeAddress, Report: new(clusterapi.Report)}, &u)
+				if err == nil && !slices.Equal(u.Servers, f.settings.Advertise) {
+					err = fmt.Errorf("the node learns the control planes %v", u.Servers)
+				}
+				return err
+			})
+		}
 		if f.operator = f.client(user); len(f.jails()) != 130 {
 			t.Errorf("%s has %d jails", to.Store, len(f.jails()))
 		}

@@ -10,13 +10,18 @@ import (
 	"github.com/tlspu/keel/core/pki"
 )
 
-func TestCheckValidity(t *testing.T) {
-	now := time.Now()
+// suppliedTLS returns a certificate for a.site.keel.
+func suppliedTLS(now time.Time) apijail.TLS {
 	issued := must(must(pki.NewCA(now)).Issue("site", "a", now))
-	supplied := apijail.TLS{
+	return apijail.TLS{
 		Certificate: string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: issued.Certificate})),
 		Key:         string(pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: must(x509.MarshalPKCS8PrivateKey(issued.Key))})),
 	}
+}
+
+func TestCheckValidity(t *testing.T) {
+	now := time.Now()
+	supplied := suppliedTLS(now)
 	for _, years := range []int{-1, 0, 1} {
 		if err := checkValidity(supplied, now.AddDate(years, 0, 0)); (err == nil) != (years == 0) {
 			t.Errorf("in %d years: %v", years, err)

@@ -47,6 +47,9 @@ func run(ctx context.Context, env plugin.Env, set settings) error {
 	if err != nil {
 		return report.Invalid(err)
 	}
+	if set.StateDir, err = filepath.Abs(set.StateDir); err != nil {
+		return err
+	}
 	db, err := set.open()
 	if err != nil {
 		return err

@@ -9,6 +9,7 @@ import (
 	"log/slog"
 	"net/http"
 	"net/netip"
+	"os"
 	"regexp"
 	"strings"
 	"sync"
@@ -38,6 +39,7 @@ type fixture struct {
 	testing.TB
 	operator *clusterclient.Client
 	full     atomic.Bool  // commits fail
+	log      string       // the path of the server's log
 	skew     atomic.Int64 // of the server's clock
 }
 
@@ -60,11 +62,13 @@ func start(t testing.TB, edits ...func(*settings)) *fixture {
 		edit(&set)
 	}
 	f := &fixture{TB: t, Store: must(set.open())}
+	f.log = t.TempDir() + "/log"
+	log := must(os.Create(f.log))
 	now := func() time.Time { return time.Now().Add(time.Duration(f.skew.Load())) }
-	f.server = &server{env: plugin.Env{Out: io.Discard, Log: slog.New(slog.DiscardHandler), Now: now}, settings: set, config: must(set.config())}
+	f.server = &server{env: plugin.Env{Out: io.Discard, Log: slog.New(slog.NewTextHandler(log, &slog.HandlerOptions{Level: slog.LevelDebug})), Now: now}, settings: set, config: must(set.config())}
 	done := make(chan error, 1)
 	go func() { done <- f.serve(t.Context(), f) }()
-	t.Cleanup(func() { must(0, errors.Join(<-done, f.Close())) })
+	t.Cleanup(func() { must(0, errors.Join(<-done, f.Close(), log.Close())) })
 	f.eventually(f.health.Ready)
 	f.operator = f.client(must(clusterclient.Load(set.StateDir + "/operator.json")).Credentials)
 	return f

@@ -87,7 +87,7 @@ func restore(ctx context.Context, env plugin.Env, s storeSettings) error {
 		if err := commit(ctx, append(writes, store.Write{Key: restoringKey})); err != nil {
 			return err
 		}
-		_, _ = fmt.Fprintf(env.Out, "Restored %d records. Start the control plane, and check keel get nodes for Held nodes.\n", len(records))
+		_, _ = fmt.Fprintf(env.Out, "Restored %d records into %s. Start the control plane, and check keel get nodes for Held nodes.\n", len(records), s.location())
 		return nil
 	})
 }

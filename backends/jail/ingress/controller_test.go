@@ -156,6 +156,26 @@ func TestController(t *testing.T) {
 			f.expect("a", "false", "new.test; ssl_reject_handshake on")
 			f.expect("a", "false this node has no ACME settings", old)
 		},
+		"a network that is not known yet": func(f *fixture, _ string) {
+			if f.Update(f.Assignments, clusterapi.Network{}); f.Controller.desired.Load() != nil {
+				f.Error("all backends would be missing")
+			}
+		},
+		"a service with another port": func(f *fixture, _ string) {
+			f.declare("a", func(s *apijail.IngressSpec) { s.Backend.Port = 81 })
+			f.expect("a", "false there is no service web with port 81", "return 503")
+		},
+		"private files": func(f *fixture, old string) {
+			for file := range must(f.nginx.files.pairs()) {
+				must(0, os.Chmod(f.dir+"/"+file, 0o644))
+			}
+			f.expect("a", "true", old)
+			for _, file := range must(os.ReadDir(f.dir)) {
+				if mode := must(file.Info()).Mode(); mode != 0o600 {
+					f.Errorf("%s has mode %s", file.Name(), mode)
+				}
+			}
+		},
 		"expiry": func(f *fixture, old string) {
 			<-time.After(2 * time.Hour)
 			f.expect("a", "false the certificate is only valid", old)

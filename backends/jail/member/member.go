@@ -62,6 +62,7 @@ type Member struct {
 	state                    state
 	inventory                *clusterapi.Report  // from the last pass over the jails
 	served                   clusterapi.Position // of the network that the proxy uses
+	configured               clusterapi.Position // of the network that was last applied to the host
 	serviceProblems          proxy.Problems
 	proxyErr                 error
 	inventoryErr, networkErr error
@@ -70,6 +71,7 @@ type Member struct {
 // state is the content of the state file.
 type state struct {
 	Cluster     string
+	Servers     []string
 	Assignments *clusterapi.Assignments
 	Network     clusterapi.Network
 }
@@ -92,6 +94,7 @@ func New(o Options) (*Member, error) {
 	if m.state.Cluster != m.cluster {
 		m.state = state{Cluster: m.cluster}
 	}
+	m.Client.SetAlternatives(m.state.Servers)
 	return m, nil
 }
 
@@ -182,7 +185,8 @@ func (m *Member) receive(ctx context.Context, next state, u clusterapi.Update) e
 		return nil
 	}
 	if u.Assignments != nil {
-		next.Assignments = u.Assignments.Merge(next.Assignments)
+		next.Assignments, next.Servers = u.Assignments.Merge(next.Assignments), u.Servers
+		m.Client.SetAlternatives(u.Servers)
 	}
 	if u.Network != nil {
 		next.Network = *u.Network.Merge(&next.Network)
@@ -192,7 +196,7 @@ func (m *Member) receive(ctx context.Context, next state, u clusterapi.Update) e
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if u.Assignments != nil && err == nil {
-		m.state.Assignments = next.Assignments
+		m.state.Assignments, m.state.Servers = next.Assignments, next.Servers
 		wake(m.wakeJails)
 	}
 	if m.state.Network = next.Network; u.Network != nil {

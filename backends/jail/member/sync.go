@@ -87,20 +87,22 @@ func (m *Member) syncNetwork(ctx context.Context) {
 			want.VIPs = append(want.VIPs, s.VIP.Addr())
 		}
 		err := m.Manager.ConfigureCluster(ctx, want)
-		wake(m.wakeProxy) // it can now bind new virtual IPs
 		m.mu.Lock()
 		if err != nil && ctx.Err() == nil && report.OneLine(err) != report.OneLine(m.networkErr) {
 			m.Log.Error("cannot configure the cluster network", "err", err)
 		}
-		m.networkErr = err
+		m.configured, m.networkErr = network.Position, err
 		m.mu.Unlock()
+		wake(m.wakeProxy) // it can now bind new virtual IPs
 	}
 }
 
 // syncProxy passes on new endpoints without waiting for the host, and restarts a proxy that has died.
 func (m *Member) syncProxy(ctx context.Context) {
 	for wait(ctx, time.Second, m.wakeProxy) {
-		network := m.current().Network
+		m.mu.Lock()
+		network, configured := m.state.Network, m.configured
+		m.mu.Unlock()
 		if !network.ServiceCIDR.IsValid() {
 			continue
 		}
@@ -109,6 +111,9 @@ func (m *Member) syncProxy(ctx context.Context) {
 			config.Gateway = apijail.Gateway(m.Subnet)
 		}
 		problems, err := m.Proxy.Update(ctx, config)
+		if len(problems) > 0 && configured != network.Position {
+			continue // the host may not have the new virtual IPs yet
+		}
 		m.mu.Lock()
 		if err == nil {
 			m.served = network.Position

@@ -80,7 +80,8 @@ wait $controlplane
 fails 'not empty' keel snapshot restore snapshot --state-dir cp
 head -c -4 snapshot >partial
 fails 'unexpected EOF' keel snapshot restore partial --state-dir restored
-keel snapshot restore snapshot --state-dir restored
+echo 'controlplane: {state-dir: restored}' >restored.yaml
+keel snapshot restore snapshot --config restored.yaml | grep restored/cluster.db
 keel controlplane --state-dir restored --addr "$server" --heartbeat-interval 100ms &
 await 'keel get nodes a | grep Held'
 on_a get jail/late

@@ -49,12 +49,13 @@ type Cluster struct {
 	tokens     map[string]token // by fingerprint
 	writes     []store.Write
 
-	now        time.Duration // advanced by Tick, so clock jumps have no effect
-	graceUntil time.Duration
-	dirty      bool // the next Tick has work
-	network    *clusterapi.Network
-	feed       *networkFeed
-	routes     routeTable
+	now          time.Duration // advanced by Tick, so clock jumps have no effect
+	graceUntil   time.Duration
+	tokensPruned time.Time
+	dirty        bool // the next Tick has work
+	network      *clusterapi.Network
+	feed         *networkFeed
+	routes       routeTable
 
 	// Indexes.
 	ranking         ranking

@@ -24,7 +24,10 @@ func (c *Cluster) AddToken(secret, creator string, r clusterapi.TokenRequest, no
 	if r.TTL <= 0 || !slices.Contains([]string{clusterapi.RoleNode, clusterapi.RoleOperator, clusterapi.RoleViewer}, r.Role) {
 		return Errorf(http.StatusBadRequest, "a token needs a ttl greater than 0, and the role node, operator or viewer")
 	}
-	c.deleteTokens(func(_ string, t token) bool { return now.After(t.Expires) })
+	if now.Sub(c.tokensPruned).Abs() > time.Minute { // not for each of thousands of hosts
+		c.tokensPruned = now
+		c.deleteTokens(func(_ string, t token) bool { return now.After(t.Expires) })
+	}
 	if c.identities[creator].Revoked { // since its request was authenticated
 		return Errorf(http.StatusUnauthorized, "%s is revoked", creator)
 	}

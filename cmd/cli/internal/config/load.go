@@ -66,6 +66,9 @@ func (l *Loader) Load(ctx context.Context, cmd *cobra.Command, section string, s
 			return err
 		}
 		v.SetDefault(key, s.value.Interface())
+		if other, _ := file[s.inherit].(map[string]any); s.inherit != "" && other[s.name] != nil {
+			v.SetDefault(key, other[s.name])
+		}
 		raw := v.Get(key)
 		if list, ok := flag.Value.(pflag.SliceValue); ok && flag.Changed {
 			raw = list.GetSlice() // viper drops a list with one empty element

@@ -23,6 +23,7 @@ type Setting struct {
 	env     []string // environment variables, in order of precedence
 	enum    []string // valid values; nil: any
 	unless  string   // a flag that excludes this setting
+	inherit string   // another subcommand, whose value is the default
 	value   reflect.Value
 	also    []reflect.Value // fields of other structs that share the setting
 }
@@ -39,6 +40,7 @@ const AnnotationEnv = "keel-env"
 //
 // The "for" tag restricts a setting to the listed subcommands, and "alias" adds flag
 // spellings. If the flag in "unless" is given, the setting keeps its default.
+// An embedded struct with inherit:"SUBCOMMAND" also reads that subcommand's section and variables.
 // Fields with the same name and type share a setting. SettingsOf panics on an
 // invalid struct.
 func SettingsOf(section string, structs ...any) []Setting {
@@ -60,7 +62,13 @@ func appendFields(list []Setting, section string, v reflect.Value) []Setting {
 	for i := range v.NumField() {
 		field := v.Type().Field(i)
 		if field.Anonymous && field.Type.Kind() == reflect.Struct {
+			first := len(list)
 			list = appendFields(list, section, v.Field(i))
+			if other := field.Tag.Get("inherit"); other != "" {
+				for j := first; j < len(list); j++ {
+					list[j].inherit, list[j].env = other, append(list[j].env, envName(other, list[j].name))
+				}
+			}
 			continue
 		}
 		name := field.Tag.Get("flag")

@@ -1,0 +1,211 @@
+package scheduler
+
+import (
+	"fmt"
+	"maps"
+	"net/netip"
+	"testing"
+	"time"
+
+	"github.com/tlspu/keel/api/clusterapi"
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/api/jailapi"
+)
+
+// edit changes a copy of a host's jails, and delivers that report.
+func (s *simulation) edit(h *simulatedHost, jail string, change func(*clusterapi.JailState)) {
+	h.report.Jails = maps.Clone(h.report.Jails)
+	j := h.report.Jails[jail]
+	change(&j)
+	h.report.Jails[jail] = j
+	s.beat(h, false)
+	s.Tick(0)
+}
+
+func (s *simulation) applyJail(name, node string, edits ...func(*apijail.Spec)) error {
+	doc, image := serviceDoc("app", 1, "v1")
+	j := doc.Replica(0)
+	j.Metadata.Name = name
+	for _, edit := range edits {
+		edit(&j.Spec)
+	}
+	return second(s.ApplyJail(&j, image, node, false))
+}
+
+func TestSafety(t *testing.T) {
+	// Each case starts with db-0 and the jail app on node-1, and web-0 on node-2.
+	for name, run := range map[string]func(*testing.T, *simulation){
+		"conflicting jails": func(t *testing.T, s *simulation) {
+			contains(t, s.applyJail("web-7", ""), "reserved")
+			contains(t, s.applyJail("new", "typo"), "no node")
+			contains(t, s.applyJail("app", "node-2"), "delete it first")
+			contains(t, s.applyJail("app", "", func(s *apijail.Spec) { s.Image = "v2" }), "--recreate")
+			contains(t, s.applyJail("app", "", func(s *apijail.Spec) { s.Resources.CPU = "16" }), "would not fit")
+			contains(t, s.applyJail("new", "", func(s *apijail.Spec) { s.Network.Bridge = "keel1" }), "only routes")
+			contains(t, s.DeleteJail("web-0", ""), "is a replica")
+			contains(t, s.DeleteJail("app", "node-2"), "is not on node")
+			must(0, s.DeleteJail("app", ""))
+			contains(t, s.applyJail("app", ""), "being deleted")
+		},
+		"conflicting services": func(t *testing.T, s *simulation) {
+			doc, image := serviceDoc("db", 1, "v1")
+			doc.Spec.Port = 81
+			contains(t, second(s.ApplyService(doc, image)), "cannot change")
+			doc.Spec.Port, doc.Spec.Template.Volumes = 80, nil
+			contains(t, second(s.ApplyService(doc, image)), "cannot change")
+			must(s.DeleteService("web"))
+			contains(t, second(s.ApplyService(serviceDoc("web", 1, "v1"))), "being deleted")
+		},
+		"a dead node": func(t *testing.T, s *simulation) {
+			s.hosts[0].cut = true
+			s.run(8)
+			contains(t, s.applyJail("app", "", func(s *apijail.Spec) { s.Resources.CPU = "2" }), "which is Dead")
+			must(0, s.applyJail("new", "node-1"))
+			contains(t, must(s.Jail("new")).Message, "no node fits: Dead")
+			contains(t, second(s.Accept("node-1")), "wait for its heartbeat")
+			contains(t, must(s.Jail("app")).Phase, "Unknown")
+			contains(t, fmt.Sprint(s.network.Routes, s.network.Services["db"].Replicas), "map[10.0.22.0/24:192.0.2.1] []")
+			contains(t, second(s.Heartbeat("node-1", clusterapi.Heartbeat{Address: netip.MustParseAddrPort("10.0.22.5:1")})), "outside cluster-cidr")
+			must(s.RemoveNode("node-1"))
+			contains(t, must(s.Identity("node-1")).Revoked, "true")
+		},
+		"a volume in use": func(t *testing.T, s *simulation) {
+			contains(t, s.CheckVolumeUnused("db-0-data", "node-1"), "in use")
+			contains(t, s.ForgetVolume("db-0-data", "node-1") || s.ForgetVolume("db-0-data", "node-2"), "false")
+		},
+		"a volume that the store lacks": func(t *testing.T, s *simulation) {
+			s.hosts[0].report.Volumes = []jailapi.Volume{{Name: "db-1-data"}}
+			s.run(2)
+			must(s.ApplyService(serviceDoc("db", 2, "v1")))
+			s.run(2)
+			contains(t, s.running(), "db-1:node-1")
+		},
+		"a drain leaves jobs and pinned jails": func(t *testing.T, s *simulation) {
+			must(s.Cordon("node-2"))
+			must(0, s.applyJail("job", "", func(s *apijail.Spec) { s.RestartPolicy = apijail.Never }))
+			must(s.Uncordon("node-2"))
+			must(s.Drain("node-1"))
+			s.run(5)
+			n := must(s.Node("node-1"))
+			contains(t, fmt.Sprint(n.Jails, n.Leaving), "[app db-0 job] []")
+		},
+		"an endpoint outside the node's subnet": func(t *testing.T, s *simulation) {
+			s.edit(s.hosts[1], "web-0", func(j *clusterapi.JailState) { j.Status.Address = "10.0.131.2" })
+			contains(t, s.network.Services["web"].Replicas, "[]")
+		},
+		"another generation is not ready": func(t *testing.T, s *simulation) {
+			s.edit(s.hosts[1], "web-0", func(j *clusterapi.JailState) { j.Generation-- })
+			contains(t, fmt.Sprint(s.network.Services["web"].Replicas, must(s.Jail("web-0")).Ready), "[] false")
+		},
+		"a deletion that the node has not completed": func(t *testing.T, s *simulation) {
+			must(0, s.DeleteJail("app", ""))
+			s.run(1)
+			for _, state := range []clusterapi.JailState{{Generation: 1}, {Status: jailapi.JailStatus{Phase: jailapi.Unknown}}} {
+				s.edit(s.hosts[0], "app", func(j *clusterapi.JailState) { *j = state })
+				contains(t, second(s.Jail("app")), "<nil>")
+			}
+		},
+		"a node cannot serve the virtual IP": func(t *testing.T, s *simulation) {
+			s.hosts[0].report.Errors = map[string]string{"service/web": "port in use"}
+			s.run(2)
+			contains(t, must(s.Service("web")), "false node node-1: port in use")
+		},
+		"a node uses old endpoints": func(t *testing.T, s *simulation) {
+			must(s.ApplyService(serviceDoc("web", 0, "v1")))
+			must(s.ApplyService(serviceDoc("db", 2, "v1")))
+			h, old := s.hosts[0], s.hosts[0].heartbeat.Network
+			for range 6 {
+				h.heartbeat.Network = old
+				s.run(1)
+			}
+			contains(t, s.running(), "web-0")
+			contains(t, fmt.Sprint(s.network.Services["web"].Replicas, must(s.Service("db")).Converged), "[] false")
+			s.restart()
+			for range 3 {
+				h.heartbeat.Network = old
+				s.run(1)
+			}
+			contains(t, must(s.Service("db")).Converged, "false")
+		},
+		"an update withdraws a replica before it replaces it": func(t *testing.T, s *simulation) {
+			must(s.ApplyService(serviceDoc("db", 1, "v2")))
+			s.run(1)
+			h := s.hosts[0]
+			contains(t, fmt.Sprint(h.network.Services["db"].Replicas, h.received.Jails["db-0"].Jail.Spec.Image), "[]v1")
+		},
+		"a report from an earlier term confirms no deletion": func(t *testing.T, s *simulation) {
+			must(0, s.applyJail("late", "node-1"))
+			s.reconcile()
+			s.beat(s.hosts[0], false) // it has yet to act on the response
+			must(0, s.DeleteJail("late", ""))
+			s.reconcile()
+			s.restart()
+			for _, h := range s.hosts {
+				s.beat(h, false)
+			}
+			s.reconcile()
+			contains(t, second(s.Jail("late")), "<nil>")
+		},
+		"an ingress needs its ports": func(t *testing.T, s *simulation) {
+			must(0, s.applyJail("app", "", func(s *apijail.Spec) { s.Ports = []apijail.Port{{HostPort: 443}} }))
+			s.hosts[0].report.Ingress.ACME = true
+			must(s.ApplyIngress(ingressDoc("site", "example.com", "")))
+			s.run(3)
+			contains(t, must(s.Ingress("site")).Message, "443 in use")
+		},
+		"a delta with another base": func(t *testing.T, s *simulation) {
+			h := s.hosts[0].heartbeat
+			h.ReportHash, h.ReportBase = "new", "lost"
+			for _, h.Report = range []*clusterapi.Report{nil, {Delta: new(clusterapi.Delta)}} {
+				contains(t, must(s.Heartbeat("node-1", h)).NeedReport, "true")
+			}
+		},
+		"a full subnet": func(t *testing.T, s *simulation) {
+			for i := range maxJailsPerNode {
+				must(0, s.applyJail(fmt.Sprint("j", i), "node-2", func(s *apijail.Spec) { s.Resources = apijail.Resources{CPU: "0.01", Memory: "8M"} }))
+			}
+			contains(t, must(s.Jail("j252")).Message, "no free address")
+		},
+		"an unusable store": func(t *testing.T, s *simulation) {
+			other := s.config
+			other.ServiceCIDR = netip.MustParsePrefix("10.9.0.0/16")
+			contains(t, second(Load(other, "x", s.disk)), "cannot change")
+			delete(s.disk, "node/node-1")
+			contains(t, second(Load(s.config, "x", s.disk)), "corrupt")
+			s.disk["meta/"] = []byte(`{"Version": 2}`)
+			contains(t, second(Load(s.config, "x", s.disk)), "upgrade keel")
+		},
+		"bad joins": func(t *testing.T, s *simulation) {
+			contains(t, s.AddToken("t", "", clusterapi.TokenRequest{Role: clusterapi.RoleControlPlane, TTL: 1}, time.Time{}), "the role")
+			must(0, s.AddToken("t", "", clusterapi.TokenRequest{Role: clusterapi.RoleViewer, TTL: 1}, time.Time{}))
+			for want, r := range map[string]clusterapi.JoinRequest{
+				`name "a.b"`:      {Name: "a.b", PublicKey: make([]byte, 32)},
+				"Ed25519":         {Name: "a"},
+				"the role viewer": {Name: "a", PublicKey: make([]byte, 32), Address: s.hosts[0].heartbeat.Address},
+			} {
+				r.Secret = "t"
+				_, _, err := s.Join(r, time.Time{})
+				contains(t, err, want)
+			}
+		},
+		"an ingress is only ready as stored": func(t *testing.T, s *simulation) {
+			must(s.ApplyIngress(ingressDoc("site", "a.example.com", "node-1")))
+			s.serveIngresses()
+			must(s.ApplyIngress(ingressDoc("site", "b.example.com", "node-1")))
+			contains(t, must(s.Ingress("site")).Ready, "false")
+			s.hosts[0].report.Errors = map[string]string{"service/web": "port in use"}
+			s.serveIngresses()
+			contains(t, must(s.Ingress("site")).Ready, "false")
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := simulate(2)
+			must(s.ApplyService(serviceDoc("db", 1, "v1")))
+			must(s.ApplyService(serviceDoc("web", 1, "v1")))
+			s.run(1)
+			must(0, s.applyJail("app", "node-1"))
+			s.run(5)
+			run(t, s)
+		})
+	}
+}

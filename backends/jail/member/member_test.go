@@ -1,0 +1,103 @@
+package member
+
+import (
+	"fmt"
+	"net/netip"
+	"os"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/tlspu/keel/api/clusterapi"
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/backends/acme"
+	"github.com/tlspu/keel/backends/jail"
+	"github.com/tlspu/keel/backends/jail/clusterclient"
+	"github.com/tlspu/keel/backends/jail/driver/memory"
+	"github.com/tlspu/keel/backends/jail/ingress"
+	"github.com/tlspu/keel/core/drift"
+	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/core/pki"
+)
+
+func must[T any](value T, err error) T {
+	if err != nil {
+		panic(err)
+	}
+	return value
+}
+
+func options(t *testing.T) Options {
+	return Options{
+		Client: clusterclient.New(clusterclient.Context{Credentials: must(pki.NewCA(time.Now()))}, "", 0), StateFile: t.TempDir() + "/state",
+		Ingress: ingress.New(ingress.Options{Jail: new(apijail.Jail), Certificates: acme.NewManager(acme.Options{})}),
+	}
+}
+
+func TestReceive_actsOnlyOnSavedAssignmentsOfItsCluster(t *testing.T) {
+	o, update := options(t), clusterapi.Update{Assignments: new(clusterapi.Assignments)}
+	m := must(New(o))
+	must(0, os.Mkdir(o.StateFile, 0o700))
+	if m.receive(t.Context(), m.current(), update) == nil || m.current().Assignments != nil {
+		t.Error("assignments took effect without being saved")
+	}
+	if _, err := New(o); err == nil {
+		t.Error("an unreadable state counts as empty")
+	}
+	must(0, os.Remove(o.StateFile))
+	must(0, m.receive(t.Context(), m.current(), update))
+	if must(New(o)).current().Assignments == nil {
+		t.Error("a restart lost the assignments")
+	}
+	if o.Client = options(t).Client; must(New(o)).current().Assignments != nil {
+		t.Error("the assignments of another cluster were loaded")
+	}
+}
+
+func TestConverge_changesOnlyItsOwnJails(t *testing.T) {
+	o, ctx, machine, tree := options(t), t.Context(), memory.New(time.Now), must(host.OpenTree(t.TempDir()))
+	must(0, machine.AddImage(ctx, "zroot/keel/base/app"))
+	o.Manager = must(jail.NewManager(ctx, jail.Options{
+		Driver: machine.Driver(), Store: jail.NewStore(tree), Pool: "zroot", Node: "a", Subnet: netip.MustParsePrefix("10.0.0.0/24"), Now: time.Now, Done: func(drift.Result) {},
+	}))
+	var running sync.WaitGroup
+	running.Go(func() { _, _ = o.Manager.Run(ctx), tree.Close() })
+	t.Cleanup(running.Wait)
+	doc := func(name string) *apijail.Jail {
+		return &apijail.Jail{APIVersion: apijail.APIVersion, Kind: apijail.Kind, Metadata: apijail.Metadata{Name: name}, Spec: apijail.Spec{
+			Image: "base/app", Command: []string{"/app"}, Resources: apijail.Resources{CPU: "1", Memory: "1G"}, RestartPolicy: apijail.Always,
+		}}
+	}
+	assign := func(name string) string {
+		return must(New(o)).converge(ctx, map[string]clusterapi.Assignment{name: {Generation: 1, Jail: doc(name)}}, map[string]clusterapi.Assignment{})[name]
+	}
+	must(o.Manager.Apply(ctx, doc("local"), false))
+	assign("foreign")
+	o.Client = options(t).Client
+	assign("moved")
+	if got := assign("local"); !strings.Contains(got, "another owner") {
+		t.Errorf("assigning the name of a local jail: %q", got)
+	}
+	var left []string
+	for _, s := range o.Manager.Status() {
+		if !s.Record.Deleting {
+			left = append(left, s.Name)
+		}
+	}
+	if !slices.Equal(left, []string{"foreign", "local"}) {
+		t.Errorf("the host has %v", left)
+	}
+}
+
+func TestReceive_remembersOtherControlPlanes(t *testing.T) {
+	o := options(t)
+	m := must(New(o))
+	must(0, m.receive(t.Context(), m.current(), clusterapi.Update{Assignments: new(clusterapi.Assignments), Servers: []string{"127.0.0.1:2"}}))
+	must(0, m.receive(t.Context(), m.current(), clusterapi.Update{Network: new(clusterapi.Network)}))
+	o.Client = clusterclient.New(clusterclient.Context{Servers: []string{"127.0.0.1:1"}, Credentials: o.Client.Credentials()}, "", 0)
+	if err := must(New(o)).Client.Call(t.Context(), clusterapi.Renew, "", nil, nil); !strings.Contains(fmt.Sprint(err), "127.0.0.1:2") {
+		t.Errorf("got %v", err)
+	}
+}
