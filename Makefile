@@ -52,7 +52,7 @@ test-short: $(TOOLS)/gotestsum ## run the unit tests: no root, no race detector
 soak: $(TOOLS)/gotestsum ## run the long test campaigns; needs make parts
 	@KEEL_SOAK=1 $< --format=testname --format-hide-empty-pkg -- -run '^TestSoak' -p 1 -timeout 0 ./...
 
-parts: $(TOOLS)/controller-gen ## as root on Debian: install and build what tests need
+parts: ## as root on Debian: install and build what tests need
 	@test/parts/debian.sh '$(CACHE)'
 	@test/parts/root.sh '$(CACHE)' packages-root
 	@test/parts/root.sh '$(CACHE)' services-root

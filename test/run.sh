@@ -18,7 +18,9 @@ trap 'rm -f "$events"' EXIT
 # Results are printed in this order. core comes first because it compiles in seconds. The
 # end-to-end tests come next because they take longest, and mostly wait.
 echo 'Running tests. The first run also compiles the Kubernetes libraries, which takes minutes.'
-gotestsum --format-hide-empty-pkg --jsonfile "$events" -- $race -p 3 -timeout 60m ./core/... ./test/... work
+# make lint runs vet. By default, every process with the race detector sleeps before it exits.
+export GORACE=atexit_sleep_ms=0
+gotestsum --format-hide-empty-pkg --jsonfile "$events" -- $race -vet=off -p 3 -timeout 60m ./core/... ./test/... work
 
 if [ "${CI:-}" = true ] && grep -q '"Action":"skip".*"Test":' "$events"; then
 	echo 'Skipped tests are not allowed with CI=true.' >&2

@@ -37,7 +37,7 @@ func run(t *testing.T, program string, args ...string) (code int, stdout, stderr
 }
 
 func TestKeel_isBuiltStaticAndStamped(t *testing.T) {
-	keel := build(t, ".", "-ldflags", "-X github.com/tlspu/keel/cmd/cli.version=v1.2.3 -X github.com/tlspu/keel/cmd/cli.commit=abc")
+	keel := build(t, ".", "-ldflags", "-s -w -X github.com/tlspu/keel/cmd/cli.version=v1.2.3 -X github.com/tlspu/keel/cmd/cli.commit=abc")
 	if code, out, errs := run(t, keel, "version"); code != 0 || !strings.HasPrefix(out, "keel v1.2.3\ncommit abc\ngo1.") || errs != "" {
 		t.Errorf("exit %d, out %q, err %q", code, out, errs)
 	}

@@ -245,7 +245,7 @@ func TestPut_orderOfCalls(t *testing.T) {
 func buildVictim(t *testing.T) string {
 	t.Helper()
 	program := filepath.Join(t.TempDir(), "put")
-	out, err := exec.CommandContext(t.Context(), "go", "build", "-o", program, "./testdata/put").CombinedOutput()
+	out, err := exec.CommandContext(t.Context(), "env", "CGO_ENABLED=0", "go", "build", "-o", program, "./testdata/put").CombinedOutput()
 	if err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}

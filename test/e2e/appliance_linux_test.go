@@ -51,6 +51,7 @@ func (a appliance) converge(t *testing.T, want ...string) {
 }
 
 func TestAppliance(t *testing.T) {
+	t.Parallel()
 	a := bootAppliance(t)
 	sw := machine.NewSwitch(t, "192.0.2.254/24")
 	for _, phase := range []struct {

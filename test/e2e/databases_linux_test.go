@@ -97,6 +97,7 @@ func (p pair) checkRoundTrip() {
 
 // TestDiff_databases compares real servers with documents.
 func TestDiff_databases(t *testing.T) {
+	t.Parallel()
 	p := newPair(t)
 	const sent = "awk '/^Tcp: [0-9]/ {print $6} /^Udp: [0-9]/ {print $5}' /proc/net/snmp" // connections and datagrams
 	before := p.hosts[primary].Exec(t, "sh", "-c", sent)

@@ -10,6 +10,7 @@ import (
 // An agent in a pod manages lines, blocks and a directory. It purges unmanaged files, but
 // none while ownership is unknown.
 func TestDirAgent_directoriesAndParts(t *testing.T) {
+	t.Parallel()
 	k := newDirAgent(t)
 	packaged := k.host.Exec(t, "ls", "/etc/apt/apt.conf.d")
 	k.host.Exec(t, "sh", "-ec", `cd /etc/cron.d

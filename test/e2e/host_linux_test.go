@@ -63,6 +63,7 @@ func awaitOutput(t *testing.T, h *machine.Host, what, script, want string) {
 
 // The real systemctl passes the same contract as its fakes.
 func TestHost_systemctlContract(t *testing.T) {
+	t.Parallel()
 	h := boot(t)
 	contract.Systemctl(t, h.Runner(), contract.SystemctlUnits{
 		Running: "ok.service", Reloads: "reloads.service", Oneshot: "one.service", Forgotten: "forgotten.service", Failing: "bad.service", Absent: "missing.service",
@@ -81,6 +82,7 @@ func verify(t *testing.T, run command.Runner, journal restart.Journal) error {
 }
 
 func TestHost_restartsAreVerified(t *testing.T) {
+	t.Parallel()
 	h := boot(t)
 	tree, err := host.OpenTree(t.TempDir())
 	if err != nil {
@@ -160,6 +162,7 @@ func TestHost_restartsAreVerified(t *testing.T) {
 // systemd rejects clients outside its PID namespace. The restart stays pending, and the
 // error names a working exec mode.
 func TestHost_chrootFromOutsideStaysPending(t *testing.T) {
+	t.Parallel()
 	h := boot(t)
 	run, err := command.At(h.Root(), command.Chroot)
 	if err != nil {
@@ -258,6 +261,7 @@ func (k *dirAgent) status(name string) (s status) {
 // An agent in a pod manages a booted host: it writes a unit file, systemd reads it, and
 // the service is restarted once for each change.
 func TestDirAgent_restartsARealService(t *testing.T) {
+	t.Parallel()
 	k := newDirAgent(t)
 	const spec = `  type: file
   params: {path: /etc/systemd/system/ok.service.d/keel.conf, content: "[Service]\nEnvironment=VERSION=%s\n"}
@@ -308,6 +312,7 @@ func TestDirAgent_restartsARealService(t *testing.T) {
 // After an agent was killed while systemd restarted the service, the next one proves
 // the restart.
 func TestDirAgent_killedInARestart(t *testing.T) {
+	t.Parallel()
 	k := newDirAgent(t)
 	k.host.Exec(t, "sh", "-ec", "mkdir -p /etc/systemd/system/ok.service.d; printf '[Service]\\nExecStartPre=sleep 1\\n' >/etc/systemd/system/ok.service.d/slow.conf; systemctl daemon-reload")
 	k.write("ok", "  type: file\n  params: {path: /etc/ok.conf, content: new}\n  services: [ok.service]\n")
@@ -340,6 +345,7 @@ func TestDirAgent_killedInARestart(t *testing.T) {
 // In a pod with hostPID the root at /host is the root of PID 1. So systemctl does not
 // detect a chroot, and restarts work.
 func TestDirAgent_restartsThroughChrootInAPodWithHostPID(t *testing.T) {
+	t.Parallel()
 	k := newDirAgent(t)
 	k.write("ok", "  type: file\n  params: {path: /etc/ok.conf, content: new}\n  services: [ok.service]\n")
 	before := invocation(t, k.host, "ok.service")

@@ -26,6 +26,7 @@ func (k *dirAgent) apt(script string) string { return apt(k, k.host, script) }
 
 // An agent in a pod manages packages of a booted host while other programs do the same.
 func TestDirAgent_packages(t *testing.T) {
+	t.Parallel()
 	k := newDirAgent(t)
 	// dpkg runs the old postrm after it has unpacked the new files, while it still has the
 	// old ones.

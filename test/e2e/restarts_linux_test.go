@@ -29,6 +29,7 @@ func bootWithKeel(t *testing.T) *machine.Host {
 
 // keel apply restarts each unit as its type and state require, on a real host.
 func TestApply_restarts(t *testing.T) {
+	t.Parallel()
 	h := bootWithKeel(t)
 	tests := []struct {
 		name     string
@@ -156,6 +157,7 @@ func applyRestarting(h *machine.Host, content, services string, n int) (string, 
 
 // A socket and its service start again even if Keel is killed after it stopped them.
 func TestApply_killedWhileASocketIsDown(t *testing.T) {
+	t.Parallel()
 	h := bootWithKeel(t)
 	for name, text := range map[string]string{
 		"etc/systemd/system/s.socket":  "[Socket]\nListenStream=/run/s.sock\n",

@@ -10,6 +10,7 @@ import (
 // In one pass an agent in a pod writes a unit file, enables the unit and starts it. It
 // checks scripts, sets a value of the host's network, and creates a user.
 func TestDirAgent_managesAHostInOnePass(t *testing.T) {
+	t.Parallel()
 	k := newDirAgent(t)
 	k.write("a-file", `  type: file
   params: {path: /etc/systemd/system/new.service, content: "[Service]\nExecStart=sleep infinity\n[Install]\nWantedBy=multi-user.target\n"}
@@ -53,6 +54,7 @@ func TestDirAgent_managesAHostInOnePass(t *testing.T) {
 // Two NodeConfigs in one pass need one reload. If a unit cannot be reloaded, the error
 // comes before the file is written. A stopped unit stays stopped.
 func TestDirAgent_reloadsARealService(t *testing.T) {
+	t.Parallel()
 	k := newDirAgent(t)
 	spec := "  type: file\n  params: {path: /etc/%s.conf, content: new}\n  reload: [%s]\n"
 	k.write("one", fmt.Sprintf(spec, "one", "reloads.service"))

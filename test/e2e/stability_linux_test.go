@@ -81,6 +81,7 @@ const (
 )
 
 func TestApply_stabilityWindow(t *testing.T) {
+	t.Parallel()
 	h := bootWithKeel(t)
 	h.Exec(t, "systemctl", "log-target", "journal") // the default outside containers
 	for _, tt := range []struct{ name, settings, script, want string }{
@@ -181,6 +182,7 @@ func TestApply_stabilityWindow(t *testing.T) {
 
 // A unit that Keel took down must not be mistaken for one that an operator stopped.
 func TestApply_unitLeftDown(t *testing.T) {
+	t.Parallel()
 	h := bootWithKeel(t)
 	scriptedUnit{t: t, host: h}.write("/etc/systemd/system/check.service", "[Service]\nType=oneshot\nExecStart=sh -n /etc/dependency.sh\n")
 	for _, tt := range []struct{ name, settings, script, list string }{
@@ -218,6 +220,7 @@ func TestApply_unitLeftDown(t *testing.T) {
 
 // A unit that is restarted as part of a listed one looks active whenever it is sampled.
 func TestApply_crashLoopingDependent(t *testing.T) {
+	t.Parallel()
 	h := bootWithKeel(t)
 	startScripted(t, h, "group", "")
 	u := startScripted(t, h, "member", "Restart=always\nRestartSec=0\n[Unit]\nPartOf=group.service\n")
@@ -228,6 +231,7 @@ func TestApply_crashLoopingDependent(t *testing.T) {
 
 // The agent applies a correction while the bad version is still starting or being verified.
 func TestAgent_correctionInterruptsWait(t *testing.T) {
+	t.Parallel()
 	h := bootWithKeel(t)
 	u := startScripted(t, h, "app", alwaysRestart+notifies+"TimeoutStartSec=1h\n")
 	u.write("/etc/keel/nodeconfigs/app.yaml", u.config(healthyScript))
@@ -251,6 +255,7 @@ func TestAgent_correctionInterruptsWait(t *testing.T) {
 
 // Healthy restarts are never reported as failures, even when every core is busy.
 func TestSoakRestarts(t *testing.T) {
+	t.Parallel()
 	restarts := 2
 	if os.Getenv("KEEL_SOAK") != "" {
 		restarts = 100

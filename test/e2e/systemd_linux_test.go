@@ -13,6 +13,7 @@ import (
 // the middle of a transaction of the package manager, and back after a power cut in the
 // middle of another.
 func TestSystemd_agentWithoutACluster(t *testing.T) {
+	t.Parallel()
 	dependOnKeel(t)
 	image := machine.KeelImage(t)
 	const unit = "keel-node-agent.service"

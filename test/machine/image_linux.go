@@ -2,6 +2,7 @@ package machine
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -18,13 +19,36 @@ import (
 func KeelImage(t testing.TB) string {
 	t.Helper()
 	parts.Need(t, "root")
-	archive := KeelArchive(t)
-	dir := t.TempDir()
-	if _, err := Unpack(bytes.NewReader(archive), runtime.GOARCH, dir); err != nil {
+	root, err := keelRoot()
+	if err != nil {
 		t.Fatal(err)
+	}
+	dir := t.TempDir()
+	extract := exec.Command("tar", "-xpC", dir)
+	extract.Stdin = bytes.NewReader(root)
+	if out, err := extract.CombinedOutput(); err != nil {
+		t.Fatalf("tar: %v: %s", err, out)
 	}
 	return dir
 }
+
+// keelRoot returns the image's file system as a tar archive.
+var keelRoot = sync.OnceValues(func() ([]byte, error) {
+	archive, err := keelImage()
+	if err != nil {
+		return nil, err
+	}
+	dir, err := os.MkdirTemp("", "keel-root")
+	if err != nil {
+		return nil, err
+	}
+	defer func() { _ = os.RemoveAll(dir) }()
+	_, err = Unpack(bytes.NewReader(archive), runtime.GOARCH, dir)
+	if err := errors.Join(err, os.Chmod(dir, 0o755)); err != nil {
+		return nil, err
+	}
+	return exec.Command("tar", "-cC", dir, ".").Output()
+})
 
 // KeelArchive returns the OCI archive that `make image` builds, once per process.
 func KeelArchive(t testing.TB) []byte {

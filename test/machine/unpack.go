@@ -3,13 +3,13 @@ package machine
 import (
 	"archive/tar"
 	"bytes"
-	"compress/gzip"
 	"crypto/sha256"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"os"
+	"os/exec"
 	"path"
 	"slices"
 	"strings"
@@ -127,11 +127,9 @@ func (l layout) extract(d v1.Descriptor, diffID, dir string) error {
 	if err != nil {
 		return err
 	}
-	zip, err := gzip.NewReader(bytes.NewReader(packed))
-	if err != nil {
-		return err
-	}
-	content, err := io.ReadAll(zip)
+	gunzip := exec.Command("gzip", "-d") // compress/gzip is 20 times slower with the race detector
+	gunzip.Stdin = bytes.NewReader(packed)
+	content, err := gunzip.Output()
 	if err != nil {
 		return err
 	}

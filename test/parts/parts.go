@@ -90,10 +90,6 @@ func find(name string) error {
 		if !mounted(func(point, _ string) bool { return point == "/" }) {
 			return fmt.Errorf("run the tests where / is a mount point, not in a plain chroot")
 		}
-	case "controller-gen":
-		if _, err := exec.LookPath(name); err != nil {
-			return fmt.Errorf("build it once with `make generate`, and test with `make test`")
-		}
 	default:
 		if _, err := exec.LookPath(name); err != nil {
 			pkg, ok := packages[name]

@@ -30,8 +30,10 @@ func build(t *testing.T, checkout, version string) string {
 	return out
 }
 
-func TestBuild_isStatic(t *testing.T) {
-	f, err := elf.Open(build(t, top, "v1.2.3"))
+func TestBuild_isStaticStampedAndReproducible(t *testing.T) {
+	const version = "v1.2.3-4-gabc"
+	binary := build(t, top, version)
+	f, err := elf.Open(binary)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -41,25 +43,20 @@ func TestBuild_isStatic(t *testing.T) {
 			t.Errorf("the binary has a %v segment", p.Type)
 		}
 	}
-}
 
-func TestBuild_isStampedWithTheVersion(t *testing.T) {
-	out, err := exec.Command(build(t, top, "v1.2.3-4-gabc"), "version").CombinedOutput()
+	out, err := exec.Command(binary, "version").CombinedOutput()
 	if err != nil {
 		t.Fatalf("keel version: %v\n%s", err, out)
 	}
-	if !strings.Contains(string(out), "v1.2.3-4-gabc") {
+	if !strings.Contains(string(out), version) {
 		t.Errorf("keel version prints %q", out)
 	}
-}
 
-// The same sources give the same bytes in any directory.
-func TestBuild_isReproducible(t *testing.T) {
-	here, err := os.ReadFile(build(t, top, "v1"))
+	here, err := os.ReadFile(binary)
 	if err != nil {
 		t.Fatal(err)
 	}
-	elsewhere, err := os.ReadFile(build(t, copyTree(t), "v1"))
+	elsewhere, err := os.ReadFile(build(t, copyTree(t), version))
 	if err != nil {
 		t.Fatal(err)
 	}

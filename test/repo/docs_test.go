@@ -16,8 +16,10 @@ func TestFiles_nameNoMachine(t *testing.T) {
 	hosts := regexp.MustCompile(`\b(deb|security|ftp|httpredir|snapshot)(\.[a-z]{2})?\.debian\.org\b|\bproxy\.golang\.org\b|\bregistry\.npmjs\.org\b`)
 	files(t, func(name string) {
 		text := read(t, name)
-		if host := hosts.FindString(text); host != "" && name != "test/repo/docs_test.go" {
-			t.Errorf("%s names %s", name, host)
+		for line := range strings.Lines(text) {
+			if strings.Contains(line, ".org") && hosts.MatchString(line) { // the pattern alone is slow
+				t.Errorf("%s names %s", name, hosts.FindString(line))
+			}
 		}
 		if strings.Contains(text, checkout+"/") {
 			t.Errorf("%s names the checkout, %s", name, checkout)
