@@ -147,6 +147,9 @@ type RolloutProgress struct {
 	Revision string `json:"revision"`
 	// ObservedGeneration is the latest generation for which an agent reported Revision.
 	ObservedGeneration int64 `json:"observedGeneration"`
+	// ObservedTime is when ObservedGeneration last changed.
+	// +optional
+	ObservedTime metav1.Time `json:"observedTime,omitzero"`
 	// State is Progressing, Blocked, Paused, Halted or Finished.
 	State RolloutState `json:"state"`
 	// Message explains State.

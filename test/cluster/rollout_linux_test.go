@@ -52,10 +52,10 @@ func (f *fixture) testKubeletTypo(t *testing.T) {
 	t.Logf("halted after %.0f s:\n%s", time.Since(start).Seconds(), out)
 	expectMatch(t, fmt.Sprint(out, err), `(?s)halted: node-.: rolled back: kubelet.*maxPods.*exit status 16`)
 	f.awaitCondition(t, "nodeconfigs/max-pods", v1alpha1.StalledCondition, metav1.ConditionTrue)
-	touched := 0
+	touched, canary := 0, f.Nodes[0]
 	for i, id := range f.kubeletInvocations(t) {
 		if id != before[i] {
-			touched++
+			touched, canary = touched+1, f.Nodes[i]
 			f.expectRunsPods(t, f.Nodes[i], "recovered")
 		}
 	}
@@ -71,6 +71,9 @@ func (f *fixture) testKubeletTypo(t *testing.T) {
 	}
 	t.Log(f.follow(t, rolloutGuide, "Resume"))
 	f.run(t, "kubectl wait nodes --all --for=jsonpath={.status.capacity.pods}=150")
+	if id := f.rolloutReport(t, canary, "max-pods").GrantID; id != 2 {
+		t.Errorf("the node that failed got grant %d, want the next one", id)
+	}
 
 	f.Kubectl(t, codeBlocks(t, rolloutGuide, "Audit without changing anything", "yaml"), "apply", "-f", "-")
 	expectMatch(t, f.awaitCondition(t, "nodeconfigs/audit-root-login", v1alpha1.StalledCondition, metav1.ConditionTrue).Message, "failed the audit.*drift found")
@@ -183,7 +186,7 @@ func rollbackCases(t *testing.T, n *kubetest.Node) []rollbackCase {
 		file("firewall-new-connections", "/etc/nftables.conf", "table ip f { chain out { type filter hook output priority 0; tcp dport 443 tcp flags syn drop; }; }\n", "nftables", ""),
 		file("firewall-everything", "/etc/nftables.conf", "table ip f { chain in { type filter hook input priority 0; policy drop; }; }\n", "nftables", ""),
 		file("route-blackhole", "/etc/routes", "route add blackhole "+kubetest.ControlPlaneIP+" proto 99\n", "routes", ""),
-		file("dns-lookup-order", "/etc/nsswitch.conf", "passwd: files\ngroup: files\nhosts: dns\n", "", "getent hosts "+n.Name),
+		file("dns-lookup-order", "/etc/nsswitch.conf", "passwd: files\ngroup: files\nhosts: dns\n", "", "getent ahostsv4 "+n.Name),
 		file("sshd-unknown-option", "/etc/ssh/sshd_config.d/keel.conf", "PermitRootLogn no\n", "ssh", ""),
 		file("sshd-wrong-port", "/etc/ssh/sshd_config.d/keel.conf", "Port 2200\n", "ssh", "ssh-keyscan localhost"),
 		{"kubelet-disabled", "/etc/systemd/system/multi-user.target.wants/kubelet.service", `{type: service, params: {unit: kubelet.service, enabled: "false", active: "false"}}`, "", ""},
@@ -267,7 +270,7 @@ func (f *fixture) testRollback(t *testing.T, n *kubetest.Node, c rollbackCase, f
 		f.run(t, "kubectl -n keel-system delete pod --field-selector spec.nodeName="+n.Name)
 	}
 	t.Logf("ran a pod again after %.0f s: %s", elapsed.Seconds(), f.awaitRollback(t, n, name))
-	if n.Exec(t, "sh", "-c", "ssh-keyscan localhost && getent hosts "+n.Name); elapsed > 90*time.Second {
+	if n.Exec(t, "sh", "-c", "ssh-keyscan localhost && getent ahostsv4 "+n.Name); elapsed > 90*time.Second {
 		t.Errorf("recovery took %s", elapsed)
 	}
 	f.run(t, "kubectl delete --now pod/"+name+" nodeconfig/"+name)

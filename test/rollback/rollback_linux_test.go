@@ -61,6 +61,24 @@ func TestHealthChecks(t *testing.T) {
 	n.sh("! pgrep -fx 'sleep 999'")
 }
 
+func TestRollbackThatDoesNotHeal(t *testing.T) {
+	n := boot(t)
+	n.apply("touch /damage; exit 1", `{minReadySeconds: 1, unhealthySeconds: 10, progressDeadlineSeconds: 20, healthChecks: ["test ! -e /damage"]}`)
+	n.expectStatus(`Failed: rollback incomplete .still failing: healthChecks\[0\]`)
+	n.expectRunning("original")
+}
+
+// The agent runs package managers as transient units, which outlive it.
+func TestRollbackWaitsForAPackageManager(t *testing.T) {
+	n := boot(t)
+	n.beginSlowUpdate("new")
+	n.sh("systemd-run --unit=keel-apt -p RuntimeMaxSec=120 sh -c 'while test -e " + stateDir + "pending; do sleep 0.2; done; sleep 3; cp /etc/app.conf /seen'; systemctl kill --signal=KILL app")
+	n.expectStatus("RolledBack")
+	if got := n.read("/seen"); got != version("new") {
+		t.Errorf("the rollback did not wait: the package manager saw %q", got)
+	}
+}
+
 func TestRollbackWithoutTheAgent(t *testing.T) {
 	n := boot(t)
 	for _, tt := range []struct {

@@ -7,9 +7,12 @@ import (
 	"testing"
 
 	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"sigs.k8s.io/controller-runtime/pkg/client"
 
 	"github.com/tlspu/keel/api/kata"
 	"github.com/tlspu/keel/api/v1alpha1"
+	"github.com/tlspu/keel/backends/kubernetes/rollout"
 	"github.com/tlspu/keel/test/kubetest"
 )
 
@@ -69,4 +72,31 @@ func TestKataRollout(t *testing.T) {
 	hash = kata.Hash([]byte("a = 2"))
 	e.do(http.MethodPatch, sources+"/staged", object{"data": object{kata.DefaultKey: "a = 2"}}, nil)
 	awaitApproved(nodes[1]) // the fix reaches the broken node first
+}
+
+func TestRolloutReconciler_staleCache(t *testing.T) {
+	e := newTestEnv(t)
+	e.createNode("slotted", corev1.ConditionTrue, nil)
+	live, err := client.New(e.Admin(), client.Options{Scheme: newScheme()})
+	if err != nil {
+		t.Fatal(err)
+	}
+	policy := &v1alpha1.RolloutPolicy{ObjectMeta: metav1.ObjectMeta{Name: v1alpha1.RolloutPolicyName}}
+	if err := live.Create(t.Context(), policy); err != nil {
+		t.Fatal(err)
+	}
+	e.deleteOnCleanup("/apis/keel.tlspu.io/v1alpha1/rolloutpolicies/" + policy.Name)
+	outdated := policy.DeepCopy()
+	policy.Status.Slots = []v1alpha1.Slot{{Node: "slotted", NodeUID: e.getNode("slotted").uid, Since: metav1.Now(), Grant: v1alpha1.Grant{ID: 1, NodeConfig: "a", Revision: "r"}}}
+	if err := live.Status().Update(t.Context(), policy); err != nil {
+		t.Fatal(err)
+	}
+
+	r := &RolloutReconciler{Client: live, APIReader: live}
+	for cache, cached := range map[string]*v1alpha1.RolloutPolicy{"lacks the slot": outdated, "lacks its Node": policy} {
+		in := rolloutInput{Cluster: rollout.Cluster{Policy: cached}}
+		if current, err := r.store(t.Context(), in, rollout.Decision{Uncordon: []string{"slotted"}}); current || err != nil {
+			t.Errorf("the cache %s: store() = %t, %v; want it to refuse the decision", cache, current, err)
+		}
+	}
 }

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/tlspu/keel/backends/kubernetes/nodeagent/update"
 	"github.com/tlspu/keel/backends/kubernetes/nodeconfig"
 	"github.com/tlspu/keel/core/drift"
 )
@@ -153,8 +154,8 @@ func (s *scheduler) running(id string) {
 func (s *scheduler) finished(o outcome) {
 	state := s.states[o.Target]
 	state.lastRun, state.urgent = o.revision(), o.Err != nil
-	if o.waiting() {
-		state.urgent = false // the whole fleet may be waiting
+	if held, ok := errors.AsType[*update.HeldError](o.Err); ok && o.waiting() {
+		state.urgent = held.FailedBefore // it goes first; the rest of the fleet may be waiting too
 	}
 	state.unitFailed = o.unitFailed()
 	s.recheckPackages(o, state)

@@ -16,6 +16,9 @@ import (
 // waits for its next one.
 const acceptTimeout = time.Minute
 
+// reportTimeout is how long the first wave waits for the report of a node that failed before.
+const reportTimeout = 10 * time.Second
+
 // Decision is the result of Decide. Its maps and lists refer to nodes by name.
 type Decision struct {
 	// Status must be stored before anything else is done.
@@ -252,7 +255,12 @@ func (d *decider) assignSlots(r *revision, l limits) {
 			r.active = append(r.active, "updating "+n.Name)
 		}
 	}
-	_, remaining := r.wave()
+	wave, remaining := r.wave()
+	if wave == 1 && !r.halted() && d.Now.Sub(r.ObservedTime.Time) < reportTimeout {
+		if r.blocked = d.awaitFailedNodes(r); r.blocked != nil {
+			return
+		}
+	}
 	for _, n := range r.queue() {
 		if exempt := r.reverting() || n.Starting && r.proven; !exempt && len(r.active) >= remaining {
 			continue
@@ -265,6 +273,17 @@ func (d *decider) assignSlots(r *revision, l limits) {
 		g := v1alpha1.Grant{ID: d.Status.LastGrantID, NodeConfig: r.NodeConfig, Revision: r.Revision, Rollback: r.reverting(), Disruption: r.spec().Disruption}
 		d.advance(v1alpha1.Slot{Node: n.Name, NodeUID: n.UID, Grant: g, Draining: g.Disruption.Drains(), Since: metav1.NewTime(d.Now)})
 	}
+}
+
+// awaitFailedNodes keeps a faster agent from taking the first turn from a node that failed
+// before. Otherwise each attempt at a fix would disturb another node.
+func (d *decider) awaitFailedNodes(r *revision) error {
+	for _, n := range d.Nodes {
+		if report := n.Report(r.config); report.FailedBefore && (report.UpdateRevision != r.Revision || report.ObservedGeneration != r.config.Generation) {
+			return fmt.Errorf("%s failed before and goes first, once its agent has reported", n.Name)
+		}
+	}
+	return nil
 }
 
 // admit reserves room in the budgets for a node, or explains why it has to wait.

@@ -264,3 +264,17 @@ func TestMaintenanceWindows(t *testing.T) { // on a Monday at 12:00 UTC
 		expect(t, w.progress("a"), want)
 	}
 }
+
+func TestFailedNodeGoesFirstEvenIfItReportsLate(t *testing.T) {
+	for delay, want := range map[time.Duration]string{time.Second: "0", time.Minute: "1"} {
+		w := newWorld(3, "100%")
+		w.apply("a", "bad", v1alpha1.Rollout{})
+		w.run()
+		w.apply("a", "good", v1alpha1.Rollout{})
+		w.report(1)
+		w.decide(*w)
+		w.now = w.now.Add(delay)
+		w.decide(*w)
+		expect(t, w.step(), want)
+	}
+}

@@ -43,7 +43,10 @@ func (r *revision) reverting() bool {
 
 // observe adds a node's report on this revision.
 func (r *revision) observe(n *Node, report v1alpha1.NodeRollout, selected bool, now time.Time) {
-	r.reported, r.ObservedGeneration = true, max(r.ObservedGeneration, report.ObservedGeneration)
+	r.reported = true
+	if report.ObservedGeneration > r.ObservedGeneration {
+		r.ObservedGeneration, r.ObservedTime = report.ObservedGeneration, metav1.NewTime(now)
+	}
 	switch {
 	case report.Phase == v1alpha1.PhaseRolledBack, report.Phase == v1alpha1.PhaseFailed:
 		r.fail(n.Name, report.Message, now)

@@ -215,6 +215,10 @@ spec:
                         which an agent reported Revision.
                       format: int64
                       type: integer
+                    observedTime:
+                      description: ObservedTime is when ObservedGeneration last changed.
+                      format: date-time
+                      type: string
                     postponed:
                       description: |-
                         Postponed lists the nodes that could not be drained or did not respond. They are

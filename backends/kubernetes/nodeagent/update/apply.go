@@ -52,6 +52,7 @@ func (m *Manager) begin(ctx context.Context, s *state, c *nodeconfig.Config) (er
 		UnhealthyTimeout: a.Rollout.UnhealthyTimeout(), Deadline: a.Rollout.ProgressDeadline(), Units: units, Window: m.host.Verifier.Window,
 		Sensitive: a.Sensitive, MayReboot: a.Grant.Disruption == v1alpha1.DisruptionReboot, Journals: nodeconfig.Journals(s.Name),
 	}
+	a.Skipped = m.baseline(ctx, s.Name, m.checks(a))
 	if a.Grant.Rollback {
 		if s.GrantID == 0 {
 			return errors.New("this revision has no undo log")
@@ -64,7 +65,7 @@ func (m *Manager) begin(ctx context.Context, s *state, c *nodeconfig.Config) (er
 	if a.Running, err = m.activeUnits(ctx, units); err != nil {
 		return err
 	}
-	a.Skipped, a.Sentinel, s.GrantID = m.baseline(ctx, s.Name, m.checks(a)), m.sentinelTime(), 0
+	a.Sentinel, s.GrantID = m.sentinelTime(), 0
 	if err := m.save(ctx, s); err != nil {
 		return err
 	}
@@ -92,7 +93,13 @@ func (m *Manager) complete(ctx context.Context, s *state) {
 				err = tx.Revert(ctx)
 			}
 		default:
-			m.record(s, tx, phase)
+			var unhealthy error
+			if phase == rollback.Reverted && s.Attempt != nil && len(tx.Result().Problems) == 0 {
+				if unhealthy = m.awaitRecovery(ctx, s.Attempt); ctx.Err() != nil {
+					return
+				}
+			}
+			m.record(s, tx, phase, unhealthy)
 			m.conclude(ctx, s)
 			return
 		}
@@ -111,8 +118,9 @@ func describe(err error) string {
 	return report.OneLine(err)
 }
 
-// record transfers the outcome of a transaction to the state.
-func (m *Manager) record(s *state, tx *rollback.Transaction, phase rollback.Phase) {
+// record transfers the outcome of a transaction to the state. unhealthy is a check that
+// still fails after a rollback.
+func (m *Manager) record(s *state, tx *rollback.Transaction, phase rollback.Phase, unhealthy error) {
 	switch {
 	case s.Attempt == nil, phase == rollback.Idle: // already recorded, or never begun
 	case phase == rollback.Committed:
@@ -123,7 +131,11 @@ func (m *Manager) record(s *state, tx *rollback.Transaction, phase rollback.Phas
 		if s.Attempt.Grant.Rollback {
 			s.Current, s.Previous, s.AwaitingReboot, s.Note = s.Previous, nil, false, ""
 		}
-		if r := tx.Result(); len(r.Problems) == 0 {
+		r := tx.Result()
+		if unhealthy != nil {
+			r.Problems = append(r.Problems, "still failing: "+report.OneLine(unhealthy))
+		}
+		if len(r.Problems) == 0 {
 			s.fail(v1alpha1.PhaseRolledBack, "rolled back: "+r.Cause)
 		} else {
 			s.fail(v1alpha1.PhaseFailed, "rollback incomplete ("+nodeconfig.Truncate(strings.Join(r.Problems, "; "), maxMessage/2)+") after: "+r.Cause)

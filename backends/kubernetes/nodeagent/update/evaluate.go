@@ -33,7 +33,7 @@ func (m *Manager) evaluate(ctx context.Context, c *nodeconfig.Config) evaluation
 		if e.Enforce = m.current(c, s); s.lost != nil {
 			message += "; the current revision is lost and not enforced: " + report.OneLine(s.lost)
 		}
-		e.Held, e.report = &HeldError{phase, message}, s.report(c.Generation, revision.ID, phase, message)
+		e.Held, e.report = &HeldError{phase, message, s.LastFailed}, s.report(c.Generation, revision.ID, phase, message)
 		return e
 	}
 	for _, f := range slices.Backward(s.Failures) {

@@ -22,6 +22,8 @@ const (
 	checkInterval = time.Second
 	// baselineAttempts keeps one unlucky attempt from disabling a check for a whole update.
 	baselineAttempts = 3
+	// recoveryTimeout is how long checks may keep failing after a rollback.
+	recoveryTimeout = time.Minute
 )
 
 // A Check verifies one aspect of a node's health during an update.
@@ -119,6 +121,18 @@ func (m *Manager) baseline(ctx context.Context, name string, checks []Check) (sk
 		}
 	}
 	return skipped
+}
+
+// awaitRecovery verifies the effect of a rollback: the checks that passed before the update
+// must pass again.
+func (m *Manager) awaitRecovery(ctx context.Context, a *attempt) error {
+	deadline := m.Env.Now().Add(min(recoveryTimeout, a.Rollout.ProgressDeadline()))
+	for checks := m.checks(a); ; kubeclient.Sleep(ctx, checkInterval) {
+		m.Catalog.Sync(ctx)
+		if err := cmp.Or(runChecks(ctx, checks, false)...); err == nil || ctx.Err() != nil || m.Env.Now().After(deadline) {
+			return err
+		}
+	}
 }
 
 // probe runs the checks once and passes the result to the watchdog. It returns the first

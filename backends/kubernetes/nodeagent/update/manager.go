@@ -72,6 +72,8 @@ type Selection struct {
 type HeldError struct {
 	Phase   v1alpha1.Phase // Waiting, RolledBack or Failed
 	Message string
+	// FailedBefore is set if the previous update failed on this node.
+	FailedBefore bool
 }
 
 func (e *HeldError) Error() string { return e.Message }
