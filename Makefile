@@ -59,7 +59,8 @@ parts: ## as root on Debian: install and build what tests need
 	@test/parts/root.sh '$(CACHE)' guest-root
 	@test/parts/root.sh '$(CACHE)' jails-root
 	@test/parts/root.sh '$(CACHE)' node-root
-	@test/parts/zfs.sh '$(CACHE)'
+	@test/parts/unpack.sh '$(CACHE)' zfs-fuse
+	@test/parts/unpack.sh '$(CACHE)' prometheus
 	@$(GO) build -o '$(CACHE)/pebble' github.com/letsencrypt/pebble/v2/cmd/pebble
 	@[ -n "$$KUBEBUILDER_ASSETS" ] || test/parts/kube.sh '$(CACHE)'
 

@@ -19,6 +19,7 @@ import (
 // candidate is one backend's implementation of a command.
 type candidate struct {
 	backend string
+	title   string
 	command plugin.Command
 }
 
@@ -29,11 +30,11 @@ func (a *app) addBackendCommands(root *cobra.Command) {
 	var order []string
 	for _, name := range a.set.Backends.Names() {
 		backend, _ := a.set.Backends.Lookup(name) // the name comes from Names
-		for _, role := range backend.Commands {
-			if commands[role.Name] == nil {
-				order = append(order, role.Name)
+		for _, c := range backend.Commands {
+			if commands[c.Name] == nil {
+				order = append(order, c.Name)
 			}
-			commands[role.Name] = append(commands[role.Name], candidate{name, role})
+			commands[c.Name] = append(commands[c.Name], candidate{name, cmp.Or(backend.Title, name), c})
 		}
 	}
 	slices.Sort(order) // parents before children
@@ -50,6 +51,12 @@ func (a *app) addBackendCommands(root *cobra.Command) {
 			}
 		}
 		parent.AddCommand(a.backendCommand(last, commands[name]))
+		switch top := child(root, words[0], ""); {
+		case len(commands[name]) > 1:
+			setGroup(top, clustersGroup)
+		case top.GroupID == "":
+			setGroup(top, commands[name][0].title)
+		}
 	}
 }
 

@@ -22,6 +22,7 @@ func (a *app) command() *cobra.Command {
 		Short:         "Keep hosts in their declared state",
 		Version:       buildInfo().Version,
 		Long:          "Keel detects and corrects configuration drift on Kubernetes nodes, jail hosts and appliances.",
+		Example:       "  keel diff -f motd.yaml\n  keel apply -f motd.yaml\n  keel explain file",
 		SilenceErrors: true,
 		SilenceUsage:  true,
 
@@ -39,10 +40,7 @@ func (a *app) command() *cobra.Command {
 		a.diffCommand(),
 		a.validateCommand(),
 		a.handlersCommand(),
-		a.backendsCommand(),
 		a.explainCommand(),
-		a.versionCommand(),
-		exitCodesTopic(),
 	)
 	if kinds := a.objects(func(k plugin.Kind) bool { return k.Get != nil }); len(kinds) > 0 {
 		root.AddCommand(a.getCommand(kinds))
@@ -50,6 +48,10 @@ func (a *app) command() *cobra.Command {
 	if kinds := a.objects(func(k plugin.Kind) bool { return k.Delete != nil }); len(kinds) > 0 {
 		root.AddCommand(a.deleteCommand(kinds))
 	}
+	for _, cmd := range root.Commands() {
+		setGroup(cmd, documentsGroup)
+	}
+	root.AddCommand(a.backendsCommand(), a.versionCommand(), exitCodesTopic())
 	a.addBackendCommands(root)
 	root.SetHelpCommand(helpCommand())
 	root.InitDefaultHelpCmd()
@@ -104,6 +106,7 @@ func finalizeCommand(cmd *cobra.Command) {
 	if !cmd.Runnable() && cmd.HasSubCommands() {
 		cmd.Args = cobra.ArbitraryArgs
 		cmd.RunE = runGroup
+		inheritExamples(cmd)
 		return
 	}
 	if cmd.ValidArgsFunction == nil {

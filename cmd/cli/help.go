@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -13,9 +14,12 @@ const usageTemplate = `Usage:
   {{.UseLine}}{{if .HasExample}}
 
 Examples:
-{{.Example}}{{end}}{{if .HasAvailableSubCommands}}
+{{.Example}}{{end}}{{if .HasAvailableSubCommands}}{{range $group := .Groups}}
 
-Commands:{{range .Commands}}{{if .IsAvailableCommand}}
+{{.Title}}:{{range $.Commands}}{{if and .IsAvailableCommand (eq .GroupID $group.ID)}}
+  {{rpad .Name .NamePadding}} {{.Short}}{{end}}{{end}}{{end}}
+
+{{if .Groups}}Other {{end}}Commands:{{range .Commands}}{{if and .IsAvailableCommand (not .GroupID)}}
   {{rpad .Name .NamePadding}} {{.Short}}{{end}}{{end}}{{end}}{{if .HasHelpSubCommands}}
 
 Topics:{{range .Commands}}{{if .IsAdditionalHelpTopicCommand}}
@@ -29,6 +33,30 @@ Global Flags:
 
 Use "{{.CommandPath}} COMMAND --help" for more information about a command{{if .HasHelpSubCommands}}, "{{.CommandPath}} help TOPIC" about a topic{{end}}.{{end}}
 `
+
+// Groups of keel --help, besides one for each backend.
+const (
+	documentsGroup = "Declare and compare"
+	clustersGroup  = "Clusters"
+)
+
+// setGroup lists a top-level command under a title. Groups appear in the order of first use.
+func setGroup(cmd *cobra.Command, title string) {
+	if cmd.GroupID = title; !cmd.Root().ContainsGroup(title) {
+		cmd.Root().AddGroup(&cobra.Group{ID: title, Title: title})
+	}
+}
+
+// inheritExamples gives a command without examples the first one of each subcommand.
+func inheritExamples(cmd *cobra.Command) {
+	var lines []string
+	for _, sub := range cmd.Commands() {
+		if first, _, _ := strings.Cut(sub.Example, "\n"); first != "" {
+			lines = append(lines, first)
+		}
+	}
+	cmd.Example = cmp.Or(cmd.Example, strings.Join(lines, "\n"))
+}
 
 // describeCompletion adapts the texts of cobra's completion command.
 func describeCompletion(root *cobra.Command) {

@@ -105,9 +105,10 @@ func (a *app) backendsCommand() *cobra.Command {
 		Subcommands []string `json:"subcommands"`
 	}
 	return a.listing(&cobra.Command{
-		Use:   "backends",
-		Short: "List the available backends with their kinds and commands",
-		Args:  noArgs,
+		Use:     "backends",
+		Short:   "List the available backends with their kinds and commands",
+		Example: "  keel backends",
+		Args:    noArgs,
 	}, func([]string) (any, [][]string, error) {
 		entries := []entry{}
 		rows := [][]string{{"BACKEND", "KINDS", "SUBCOMMANDS", "SUMMARY"}}

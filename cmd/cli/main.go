@@ -104,7 +104,7 @@ func (a *app) run(ctx context.Context) int {
 // printError prints err with "Error:" before each line.
 func (a *app) printError(err error) {
 	for _, line := range report.Lines(err) {
-		a.eprintf("Error: %s", apidoc.Printable(line))
+		a.eprintf("%s: %s", report.PainterFor(a.err).Paint(report.Red, "Error"), apidoc.Printable(line))
 	}
 }
 

@@ -34,8 +34,9 @@ func (a *app) getCommand(kinds objectKinds) *cobra.Command {
 	of, structs := a.newKindSettings()
 	s := &getSettings{Output: formatTable}
 	cmd := &cobra.Command{
-		Use:   "get [" + strings.Join(kinds.names(), "|") + "] [NAME] [flags]",
-		Short: "List or show objects managed by an agent",
+		Use:     "get [" + strings.Join(kinds.names(), "|") + "] [NAME] [flags]",
+		Short:   "List or show objects managed by an agent",
+		Example: "  keel get jails\n  keel get services web -o yaml --context operator.json",
 
 		SuggestFor: []string{"list", "ls", "ps", "status", "describe"},
 		Long: `List the objects of a kind, or show one by name. The kind defaults to the first
@@ -89,8 +90,9 @@ func (a *app) deleteCommand(kinds objectKinds) *cobra.Command {
 	of, structs := a.newKindSettings()
 	s := &documentSettings{}
 	cmd := &cobra.Command{
-		Use:   "delete (-f FILE|DIR|- | " + strings.Join(kinds.names(), "|") + " NAME...) [flags]",
-		Short: "Delete objects managed by an agent",
+		Use:     "delete (-f FILE|DIR|- | " + strings.Join(kinds.names(), "|") + " NAME...) [flags]",
+		Short:   "Delete objects managed by an agent",
+		Example: "  keel delete jails web",
 
 		SuggestFor: []string{"destroy", "remove", "rm"},
 		Long: `Delete objects by name, or those declared in the given documents. Only the kind

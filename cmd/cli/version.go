@@ -47,9 +47,10 @@ func buildInfo() build {
 
 func (a *app) versionCommand() *cobra.Command {
 	return a.listing(&cobra.Command{
-		Use:   "version",
-		Short: "Print the version of this binary",
-		Args:  noArgs,
+		Use:     "version",
+		Short:   "Print the version of this binary",
+		Example: "  keel version",
+		Args:    noArgs,
 	}, func([]string) (any, [][]string, error) {
 		b := buildInfo()
 		return b, [][]string{{"keel " + b.Version}, {"commit " + b.Commit}, {b.Go + " " + b.OS + "/" + b.Arch}}, nil

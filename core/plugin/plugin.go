@@ -127,8 +127,10 @@ type HostSettings interface {
 // from it.
 type Backend struct {
 	Name, Summary string
-	Kinds         []Kind
-	Commands      []Command
+	// Title heads the backend's commands in keel --help. It defaults to Name.
+	Title    string
+	Kinds    []Kind
+	Commands []Command
 }
 
 // Env is what the program passes to a backend.

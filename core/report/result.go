@@ -109,8 +109,9 @@ func (r *Results) add(results ...Result) {
 		return
 	}
 	var lines strings.Builder
+	painter := PainterFor(r.Out)
 	for _, result := range results {
-		lines.WriteString(result.lines())
+		lines.WriteString(result.lines(painter))
 	}
 	_, _ = io.WriteString(r.Out, lines.String()) // Env.Out records the error
 }
@@ -211,9 +212,10 @@ func stepOf(o drift.Outcome, dryRun bool) Step {
 
 // lines formats the result as text: one line, one more for each note, and in a dry run for
 // each step.
-func (a Result) lines() string {
+func (a Result) lines(p Painter) string {
+	colors := map[string]Color{Unchanged: Green, Changed: Yellow, Deleted: Yellow, WouldChange: Cyan, Failed: Red}
 	var b strings.Builder
-	fmt.Fprintf(&b, "%-9s ", a.Result)
+	b.WriteString(p.Paint(colors[a.Result], fmt.Sprintf("%-9s", a.Result)) + " ")
 	about := []string{a.Target, cmp.Or(a.Error, a.Reason)} // a target without a name has an error
 	about = slices.DeleteFunc(about, func(s string) bool { return s == "" })
 	b.WriteString(document.Printable(strings.Join(about, ": ")) + "\n")
@@ -225,15 +227,6 @@ func (a Result) lines() string {
 			fmt.Fprintf(&b, "  %s: %s: %s\n", s.Result, document.Printable(s.Text), document.Printable(s.Error))
 		}
 	}
-	b.WriteString(Indented(a.Text))
-	return b.String()
-}
-
-// Indented returns the text with two spaces before each line.
-func Indented(text string) string {
-	var b strings.Builder
-	for line := range strings.Lines(text) {
-		b.WriteString("  " + line)
-	}
+	b.WriteString(p.Diff(a.Text))
 	return b.String()
 }

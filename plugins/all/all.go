@@ -14,6 +14,7 @@ import (
 	"github.com/tlspu/keel/backends/kubernetes/nodeagent"
 	"github.com/tlspu/keel/backends/kubernetes/nodeagent/rollback"
 	"github.com/tlspu/keel/backends/kubernetes/nodeconfig"
+	"github.com/tlspu/keel/backends/kubernetes/overview"
 	"github.com/tlspu/keel/backends/kubernetes/rollout/rolloutcmd"
 	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/core/plugin"
@@ -36,19 +37,19 @@ func Set() plugin.Set {
 func backends() *plugin.Registry[plugin.Backend] {
 	r := plugin.NewRegistry[plugin.Backend]("backend")
 	r.Register("appliance", plugin.Backend{
-		Name: "appliance", Summary: "keep an appliance in sync with its instance spec",
+		Name: "appliance", Title: "Appliances", Summary: "keep an appliance in sync with its instance spec",
 		Kinds:    []plugin.Kind{appliance.Kind()},
 		Commands: appliance.Commands(),
 	})
 	r.Register("jail", plugin.Backend{
-		Name: "jail", Summary: "manage the jails of a host",
+		Name: "jail", Title: "Jails", Summary: "manage the jails of a host",
 		Kinds:    client.Kinds(),
-		Commands: slices.Concat(agent.Commands(dns.Providers()), client.Commands(), controlplane.Commands()),
+		Commands: slices.Concat(agent.Commands(dns.Providers()), client.Commands(), controlplane.Commands(), []plugin.Command{client.UICommand()}),
 	})
 	r.Register("kubernetes", plugin.Backend{
-		Name: "kubernetes", Summary: "manage the hosts below the nodes of a cluster",
+		Name: "kubernetes", Title: "Kubernetes nodes and k0s workers", Summary: "manage the hosts below the nodes of a cluster",
 		Kinds: []plugin.Kind{nodeconfig.Kind(), controller.Kind()},
-		Commands: append(rolloutcmd.Commands(),
+		Commands: append(rolloutcmd.Commands(), overview.Command(),
 			nodeagent.Command(), rollback.Command(), kataagent.Command(), controller.Command(), nodeconfig.FactsCommand(), nodeconfig.RestartsCommand(), nodeconfig.DropCommand()),
 	})
 	return r

@@ -42,8 +42,8 @@ func Missing(t testing.TB, name, how string) {
 // Dir returns the directory of a built part: "debian-root" is the root of a minimal
 // Debian with systemd, "packages-root" the same with other package managers, and
 // "services-root" with the services of an appliance, which are off. "node-root" has
-// containerd, runc and CNI plugins. "zfs-fuse" has the
-// programs of ZFS in sbin, and "pebble" is the ACME test server itself.
+// containerd, runc and CNI plugins. "zfs-fuse" and "prometheus" are
+// unpacked Debian packages, and "pebble" is the ACME test server itself.
 // All tests share them and must not write to them.
 func Dir(name string) string {
 	return filepath.Join(cache(), name)
@@ -70,7 +70,7 @@ func find(name string) error {
 		if _, err := os.Stat(name); err != nil {
 			return fmt.Errorf("run the tests where the kernel has FUSE, and a container has the device")
 		}
-	case "debian-root", "packages-root", "services-root", "guest-root", "jails-root", "node-root", "zfs-fuse":
+	case "debian-root", "packages-root", "services-root", "guest-root", "jails-root", "node-root", "zfs-fuse", "prometheus":
 		if _, err := os.Stat(filepath.Join(Dir(name), ".complete")); err != nil {
 			return fmt.Errorf("build it once with `make parts` as root")
 		}
@@ -120,6 +120,7 @@ func mounted(is func(point, kind string) bool) bool {
 var packages = map[string]string{
 	"bindfs":             "bindfs",
 	"chattr":             "e2fsprogs",
+	"chromedriver":       "chromium-driver",
 	"gcc":                "gcc",
 	"getcap":             "libcap2-bin",
 	"getfacl":            "acl",

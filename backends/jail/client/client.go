@@ -27,11 +27,11 @@ import (
 
 // Settings choose the agent. All kinds and subcommands of this package have them.
 type Settings struct {
-	Socket   string        `flag:"socket" env:"KEEL_SOCKET" for:"apply|diff|get|delete|logs|exec|delete-volume|stop|start|restart|image-pull|image-import|image-list|image-rm|jail-agent-shutdown" usage:"for jails: socket of the jail agent"`
+	Socket   string        `flag:"socket" env:"KEEL_SOCKET" for:"ui|apply|diff|get|delete|logs|exec|delete-volume|stop|start|restart|image-pull|image-import|image-list|image-rm|jail-agent-shutdown" usage:"for jails: socket of the jail agent"`
 	Wait     bool          `flag:"wait" for:"apply|delete|start|restart" usage:"for jails: wait until the jail is ready or deleted"`
 	Recreate bool          `flag:"recreate" for:"apply" usage:"for jails: allow a new image, address or volume list; replaces the root, keeps volume data"`
 	Timeout  time.Duration `flag:"timeout" for:"apply|delete|drain|stop|start|restart|jail-agent-shutdown" usage:"for jails: timeout for each jail"`
-	Context  string        `flag:"context" env:"KEEL_CONTEXT" unless:"socket" for:"apply|diff|get|delete|logs|delete-volume|cordon|uncordon|drain|cluster-accept|cluster-revoke|cluster-remove-node|cluster-token|cluster-login|snapshot-save" usage:"for jails: credentials file of a cluster"`
+	Context  string        `flag:"context" env:"KEEL_CONTEXT" unless:"socket" for:"ui|apply|diff|get|delete|logs|delete-volume|cordon|uncordon|drain|cluster-accept|cluster-revoke|cluster-remove-node|cluster-token|cluster-login|snapshot-save" usage:"for jails: credentials file of a cluster"`
 	Node     string        `flag:"node" for:"apply|diff|get|delete|logs|delete-volume" usage:"for jails: one node of the cluster"`
 
 	cluster *connection

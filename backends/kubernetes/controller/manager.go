@@ -51,7 +51,7 @@ func managerOptions(s settings) ctrl.Options {
 		Metrics:                       metricsserver.Options{BindAddress: cmp.Or(s.MetricsAddr, "0")},
 		HealthProbeBindAddress:        s.HealthAddr,
 		Controller:                    ctrlconfig.Controller{ReconciliationTimeout: time.Minute},
-		Cache:                         cache.Options{DefaultTransform: stripUnusedFields},
+		Cache:                         CacheOptions(),
 		// A single cached Get would start a cluster-wide watch on these types.
 		Client: client.Options{Cache: &client.CacheOptions{
 			DisableFor: []client.Object{&corev1.Secret{}, &corev1.ConfigMap{}, &corev1.Namespace{}},

@@ -54,7 +54,7 @@ func (r *NodeConfigReconciler) Reconcile(ctx context.Context, req ctrl.Request) 
 	} else if !current {
 		return ctrl.Result{RequeueAfter: r.PollInterval}, nil
 	}
-	states, err := r.listNodeStates(ctx)
+	states, err := listNodeStates(ctx, r)
 	if err != nil {
 		return ctrl.Result{}, err
 	}
@@ -85,9 +85,9 @@ func (r *NodeConfigReconciler) cacheIsCurrent(ctx context.Context, names []strin
 	return true, nil
 }
 
-func (r *NodeConfigReconciler) listNodeStates(ctx context.Context) (map[string]*nodeState, error) {
+func listNodeStates(ctx context.Context, c client.Reader) (map[string]*nodeState, error) {
 	var list v1alpha1.NodeStateList
-	if err := r.List(ctx, &list, client.UnsafeDisableDeepCopy); err != nil {
+	if err := c.List(ctx, &list, client.UnsafeDisableDeepCopy); err != nil {
 		return nil, fmt.Errorf("list NodeStates: %w", err)
 	}
 	states := make(map[string]*nodeState, len(list.Items))

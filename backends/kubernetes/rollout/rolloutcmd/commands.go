@@ -9,8 +9,6 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
-	apierrors "k8s.io/apimachinery/pkg/api/errors"
-	"k8s.io/apimachinery/pkg/api/meta"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/client-go/rest"
 	"sigs.k8s.io/controller-runtime/pkg/client"
@@ -57,7 +55,7 @@ func editCommand(verb, summary, done string, edit func(*v1alpha1.Rollout)) plugi
 			base := nc.DeepCopy()
 			edit(nc.Spec.Rollout)
 			if err := s.Patch(ctx, nc, client.MergeFrom(base)); err != nil { // no lock: agents keep writing the status
-				return classify(err)
+				return kubeclient.ExitError(err)
 			}
 			_, err = fmt.Fprintf(env.Out, "rollout of %s %s\n", nc.Name, done)
 			return err
@@ -101,23 +99,5 @@ func connect(env plugin.Env, flags kubeclient.Flags) (*session, error) {
 
 func (s *session) nodeConfig(ctx context.Context) (*v1alpha1.NodeConfig, error) {
 	nc := new(v1alpha1.NodeConfig)
-	return nc, classify(s.Get(ctx, client.ObjectKey{Name: s.name}, nc))
-}
-
-// classify gives an error of the API server its exit code.
-func classify(err error) error {
-	code := report.ExitUnreachable
-	switch {
-	case err == nil:
-		return nil
-	case meta.IsNoMatchError(err):
-		code, err = report.ExitNotFound, fmt.Errorf("%w: install Keel in this cluster", err)
-	case apierrors.IsNotFound(err):
-		code = report.ExitNotFound
-	case apierrors.IsForbidden(err), apierrors.IsUnauthorized(err):
-		code = report.ExitUnreadable
-	case apierrors.IsInvalid(err):
-		code = report.ExitInvalid
-	}
-	return &report.ExitError{Code: code, Err: err}
+	return nc, kubeclient.ExitError(s.Get(ctx, client.ObjectKey{Name: s.name}, nc))
 }

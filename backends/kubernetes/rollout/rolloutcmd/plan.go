@@ -83,7 +83,7 @@ func (s *session) plan(ctx context.Context) ([]*planGroup, error) {
 	var nodes corev1.NodeList
 	var states v1alpha1.NodeStateList
 	if err := cmp.Or(s.List(ctx, &nodes, client.MatchingLabelsSelector{Selector: rollout.Selector(nc)}), s.List(ctx, &states)); err != nil {
-		return nil, classify(err)
+		return nil, kubeclient.ExitError(err)
 	}
 	groups, byPlan := []*planGroup{}, map[string]*planGroup{}
 	for _, n := range rollout.Join(nodes.Items, states.Items) {

@@ -91,7 +91,7 @@ func (s *session) progress(ctx context.Context) (line string, done bool, err err
 	}
 	var policy v1alpha1.RolloutPolicy
 	if err := s.Get(ctx, client.ObjectKey{Name: v1alpha1.RolloutPolicyName}, &policy); client.IgnoreNotFound(err) != nil {
-		return "", false, classify(err)
+		return "", false, kubeclient.ExitError(err)
 	}
 	switch p := rollout.Progress(&policy, nc); {
 	case p != nil && p.State == v1alpha1.RolloutHalted && counts.Matched > 0:

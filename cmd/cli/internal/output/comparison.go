@@ -167,7 +167,7 @@ func (c *Comparison) Print(w io.Writer, form string) error {
 	case form == FormatJSON:
 		err = report.WriteJSON(w, c.document())
 	default:
-		_, err = io.WriteString(w, c.text())
+		_, err = io.WriteString(w, c.text(report.PainterFor(w)))
 	}
 	if err != nil || code == 0 {
 		return err
@@ -193,14 +193,14 @@ func (c *Comparison) document() comparisonDocument {
 }
 
 // text formats a line for each finding and a summary.
-func (c *Comparison) text() string {
+func (c *Comparison) text(p report.Painter) string {
+	colors := map[drift.Verdict]report.Color{drift.Same: report.Green, drift.Drift: report.Red, drift.Unreadable: report.Yellow}
 	var b strings.Builder
 	texts := c.texts
 	for i, f := range c.fields {
-		b.WriteString(apidoc.Printable(f.line()))
-		b.WriteByte('\n')
+		fmt.Fprintf(&b, "%s: %s (%s)\n", apidoc.Printable(f.Field), p.Paint(colors[f.Status], fmt.Sprint(f.Status)), apidoc.Printable(f.detail()))
 		if len(texts) > 0 && texts[0].fields == i+1 {
-			b.WriteString(report.Indented(texts[0].Text))
+			b.WriteString(p.Diff(texts[0].Text))
 			texts = texts[1:]
 		}
 	}
@@ -219,11 +219,12 @@ func (c *Comparison) text() string {
 	return b.String()
 }
 
-func (f field) line() string { return fmt.Sprintf("%s: %s (%s)", f.Field, f.Status, f.detail()) }
-
 // detail returns the values or the reason.
 func (f field) detail() string {
 	declared, observed := drift.Text(f.Declared), drift.Text(f.Observed)
+	if d, o := shortDigests(declared), shortDigests(observed); d != o || declared == observed { // never hide the difference
+		declared, observed = d, o
+	}
 	var about string
 	switch f.Status {
 	case drift.Same:

@@ -2,6 +2,7 @@ package output
 
 import (
 	"errors"
+	"strings"
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
@@ -45,5 +46,15 @@ func TestExitCodes_tableIsInOrder(t *testing.T) {
 		}
 		last = c.Code
 		names[c.Name] = true
+	}
+}
+
+func TestShortDigestsNeverHideDrift(t *testing.T) {
+	digest := "sha256:" + strings.Repeat("a", 64)
+	similar := digest[:70] + "b"
+	for observed, want := range map[string]string{"none": "declared sha256:aaaaaaaaaaaa, observed none", similar: "declared " + digest + ", observed " + similar} {
+		if got := (field{Status: drift.Drift, Declared: digest, Observed: observed}).detail(); got != want {
+			t.Errorf("got %q, want %q", got, want)
+		}
 	}
 }

@@ -23,6 +23,9 @@ type Stream struct {
 // NewStream wraps w.
 func NewStream(w io.Writer) *Stream { return &Stream{w: w} }
 
+// Unwrap lets report.PainterFor detect a terminal.
+func (o *Stream) Unwrap() io.Writer { return o.w }
+
 // OnError sets the function to call after a failed write.
 func (o *Stream) OnError(f func()) {
 	o.mu.Lock()

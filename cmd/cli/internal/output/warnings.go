@@ -11,6 +11,7 @@ import (
 	"sync"
 
 	apidoc "github.com/tlspu/keel/api/document"
+	"github.com/tlspu/keel/core/report"
 )
 
 // maxWarnings is the maximum number of warnings in a JSON document.
@@ -74,12 +75,12 @@ func (l *lineHandler) Handle(ctx context.Context, r slog.Record) error {
 		return err
 	}
 	text := strings.TrimSpace(apidoc.Printable(r.Message) + " " + l.line.String())
-	word := "Error"
+	word, color := "Error", report.Red
 	if r.Level < slog.LevelError {
-		word = "Warning"
+		word, color = "Warning", report.Yellow
 		l.warned.Add(text)
 	}
-	_, err := fmt.Fprintf(l.w, "%s: %s\n", word, text)
+	_, err := fmt.Fprintf(l.w, "%s: %s\n", report.PainterFor(l.w).Paint(color, word), text)
 	return err
 }
 

@@ -1,12 +1,13 @@
 #!/bin/sh
-# Makes CACHE/zfs-fuse: Debian's package of that name, unpacked and not installed, so that
-# no service of it ever starts. Installs the libraries that it needs. Says nothing and
-# changes nothing when it is there.
+# Makes CACHE/PACKAGE: Debian's package of that name, unpacked and not installed, so that
+# no service of it ever starts. Installs the libraries that it needs. Does nothing if
+# the directory is up to date.
 #
-# Usage: zfs.sh CACHE
+# Usage: unpack.sh CACHE PACKAGE
 set -eu
 cache=$1
-dir=$cache/zfs-fuse
+package=$2
+dir=$cache/$package
 sum=$(cksum <"$0" | tr ' ' -)
 mkdir -p "$cache"
 exec 9>"$dir.lock"
@@ -21,18 +22,18 @@ trap 'rm -rf "$temp"' EXIT
 mkdir "$temp"
 (
 	cd "$temp"
-	fetch() { apt-get -qq -o APT::Sandbox::User=root download zfs-fuse; }
+	fetch() { apt-get -qq -o APT::Sandbox::User=root download "$package"; }
 	fetch || { apt-get -q -o DPkg::Lock::Timeout=300 update && fetch; }
 	missing=
-	for p in $(dpkg-deb -f zfs-fuse_*.deb Depends | tr ',' '\n' | sed -n 's/^ *\(lib[^ ]*\).*/\1/p'); do
+	for p in $(dpkg-deb -f "$package"_*.deb Depends | tr ',' '\n' | sed -n '/libjs-/d; s/^ *\(lib[^ ]*\).*/\1/p'); do
 		dpkg-query -W -f '${db:Status-Status}\n' "$p" 2>/dev/null | grep -qx installed || missing="$missing $p"
 	done
 	if [ -n "$missing" ]; then
 		DEBIAN_FRONTEND=noninteractive apt-get -q -y -o DPkg::Lock::Timeout=300 \
 			install --no-install-recommends $missing </dev/null
 	fi
-	dpkg-deb -x zfs-fuse_*.deb .
-	rm zfs-fuse_*.deb
+	dpkg-deb -x "$package"_*.deb .
+	rm "$package"_*.deb
 )
 echo "$sum" >"$temp/.complete"
 rm -rf "$dir"

@@ -1,0 +1,136 @@
+// Package overview implements keel ui for Kubernetes.
+package overview
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"sync/atomic"
+	"time"
+
+	"github.com/go-logr/logr"
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/client-go/rest"
+	"k8s.io/klog/v2"
+	"sigs.k8s.io/controller-runtime/pkg/cache"
+	"sigs.k8s.io/controller-runtime/pkg/client"
+	"sigs.k8s.io/controller-runtime/pkg/log"
+
+	"github.com/tlspu/keel/api/v1alpha1"
+	"github.com/tlspu/keel/backends/kubernetes/controller"
+	"github.com/tlspu/keel/backends/kubernetes/internal/kubeclient"
+	"github.com/tlspu/keel/core/plugin"
+	"github.com/tlspu/keel/core/report"
+	"github.com/tlspu/keel/core/ui"
+)
+
+const requestTimeout = 10 * time.Second
+
+type settings struct {
+	kubeclient.Flags
+	ui.Options
+}
+
+// Command returns keel ui.
+func Command() plugin.Command {
+	return ui.Command(func() any { return &settings{} }, func(ctx context.Context, env plugin.Env, flags any) error {
+		s := flags.(*settings)
+		config, err := s.Config()
+		if err != nil {
+			return &report.ExitError{Code: report.ExitUnreadable, Err: fmt.Errorf("%w; for jails, use --backend jail", err)}
+		}
+		klog.SetLogger(logr.Discard()) // the page shows the errors
+		log.SetLogger(logr.Discard())
+
+		var conn *connection
+		defer func() { conn.close() }()
+		return ui.Serve(ctx, env, s.Options, config.Host, func(ctx context.Context) (_ []ui.Table, err error) {
+			// After an outage, informers back off for up to a minute and serve outdated
+			// objects without an error. A new cache is current once it has synced.
+			if conn == nil || conn.broken.Load() != nil {
+				conn.close()
+				if conn, err = connect(ctx, config); err != nil {
+					return nil, kubeclient.ExitError(err)
+				}
+			}
+			tables, err := conn.read(ctx, env.Now())
+			return tables, kubeclient.ExitError(err)
+		})
+	})
+}
+
+// connection watches a cluster until its first error.
+type connection struct {
+	live   client.Reader
+	cache  cache.Cache
+	stop   context.CancelFunc
+	broken atomic.Pointer[error]
+}
+
+func connect(ctx context.Context, config *rest.Config) (_ *connection, err error) {
+	c, options := new(connection), controller.CacheOptions()
+	config = rest.CopyConfig(config)
+	config.WarningHandler = rest.NoWarnings{}
+	config.Wrap(func(next http.RoundTripper) http.RoundTripper { return failureDetector{next, c} })
+	limited := rest.CopyConfig(config)
+	limited.Timeout = requestTimeout
+	live, err := client.New(limited, client.Options{Scheme: options.Scheme})
+	if err != nil {
+		return nil, err
+	}
+	// An informer would retry forever if a CRD or a permission is missing.
+	for _, list := range []client.ObjectList{&corev1.NodeList{}, &v1alpha1.NodeConfigList{}, &v1alpha1.NodeStateList{}} {
+		if err := live.List(ctx, list, client.Limit(1)); err != nil {
+			return nil, err
+		}
+	}
+	c.live, options.Mapper = live, live.RESTMapper()
+	if c.cache, err = cache.New(config, options); err != nil {
+		return nil, err
+	}
+	watching, stop := context.WithCancel(context.WithoutCancel(ctx))
+	c.stop = stop
+	go func() { _ = c.cache.Start(watching) }() // fails only if it was started before
+	c.cache.WaitForCacheSync(watching)
+	return c, nil
+}
+
+func (c *connection) close() {
+	if c != nil {
+		c.stop()
+	}
+}
+
+func (c *connection) read(ctx context.Context, now time.Time) ([]ui.Table, error) {
+	var policy v1alpha1.RolloutPolicy // not cached, so that every read tests the connection
+	if err := c.live.Get(ctx, client.ObjectKey{Name: v1alpha1.RolloutPolicyName}, &policy); client.IgnoreNotFound(err) != nil {
+		return nil, err
+	}
+	var nodes corev1.NodeList
+	if err := c.cache.List(ctx, &nodes, client.UnsafeDisableDeepCopy); err != nil {
+		return nil, err
+	}
+	configs, err := controller.Survey(ctx, c.cache, &policy, now)
+	if broken := c.broken.Load(); broken != nil {
+		return nil, *broken
+	}
+	return tables(configs, nodes.Items, &policy), err
+}
+
+// failureDetector sees the errors that reflectors retry without calling their error handler.
+type failureDetector struct {
+	next http.RoundTripper
+	conn *connection
+}
+
+func (d failureDetector) RoundTrip(req *http.Request) (*http.Response, error) {
+	res, err := d.next.RoundTrip(req)
+	switch query := req.URL.Query(); {
+	case err != nil:
+		d.conn.broken.Store(&err)
+	// If a server rejects a streaming list, the reflector falls back to a plain one.
+	case res.StatusCode >= http.StatusBadRequest && query.Has("watch") && !query.Has("sendInitialEvents"):
+		d.conn.broken.Store(new(fmt.Errorf("watch %s: %s", req.URL.Path, res.Status)))
+	}
+	return res, err
+}

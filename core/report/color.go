@@ -1,0 +1,51 @@
+package report
+
+import (
+	"io"
+	"os"
+	"strings"
+
+	"golang.org/x/term"
+)
+
+// Color is an ANSI SGR parameter. The zero value leaves text as it is.
+type Color string
+
+// The colors of Keel's output.
+const (
+	Red    Color = "31"
+	Green  Color = "32"
+	Yellow Color = "33"
+	Cyan   Color = "36"
+)
+
+// Painter colors text if it is true.
+type Painter bool
+
+// PainterFor enables color if w is a terminal, following https://no-color.org. A writer that
+// wraps another can provide Unwrap() io.Writer.
+func PainterFor(w io.Writer) Painter {
+	if wrapper, ok := w.(interface{ Unwrap() io.Writer }); ok {
+		w = wrapper.Unwrap()
+	}
+	f, ok := w.(*os.File)
+	return Painter(ok && os.Getenv("NO_COLOR") == "" && os.Getenv("TERM") != "dumb" && term.IsTerminal(int(f.Fd())))
+}
+
+// Paint returns text in a color.
+func (p Painter) Paint(c Color, text string) string {
+	if !p || c == "" {
+		return text
+	}
+	return "\x1b[" + string(c) + "m" + text + "\x1b[0m"
+}
+
+// Diff indents and colors a unified diff.
+func (p Painter) Diff(text string) string {
+	colors := map[byte]Color{'-': Red, '+': Green, '@': Cyan}
+	var b strings.Builder
+	for line := range strings.Lines(text) {
+		b.WriteString("  " + p.Paint(colors[line[0]], strings.TrimSuffix(line, "\n")) + "\n")
+	}
+	return b.String()
+}

@@ -1,0 +1,84 @@
+package ui
+
+import (
+	"context"
+	"sync/atomic"
+	"time"
+
+	"github.com/tlspu/keel/core/report"
+)
+
+const (
+	// staleAfter covers a server that hangs, which yields no error until readTimeout.
+	staleAfter  = 15 * time.Second
+	readTimeout = time.Minute
+
+	minInterval, maxInterval = time.Second, 5 * time.Second
+)
+
+// A Source reads the current state of a fleet. It must fail rather than return outdated data.
+// It is never called concurrently.
+type Source func(ctx context.Context) ([]Table, error)
+
+// snapshot holds the last successful read, and the error of a later one.
+type snapshot struct {
+	tables []Table
+	Time   time.Time
+	Error  string
+}
+
+// poller reads a Source while a browser is watching. All tabs share the result, and no
+// request waits for the server.
+type poller struct {
+	source Source
+	now    func() time.Time
+	wanted chan struct{}
+	latest atomic.Pointer[snapshot]
+}
+
+// newPoller makes the first read.
+func newPoller(ctx context.Context, source Source, now func() time.Time) (*poller, error) {
+	p := &poller{source: source, now: now, wanted: make(chan struct{}, 1)}
+	p.latest.Store(&snapshot{})
+	return p, p.read(ctx)
+}
+
+func (p *poller) read(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, readTimeout)
+	defer cancel()
+	tables, err := p.source(ctx)
+	next := snapshot{tables: tables, Time: p.now()}
+	if err != nil {
+		next = *p.latest.Load()
+		next.Error = report.OneLine(err)
+	}
+	p.latest.Store(&next)
+	return err
+}
+
+// get returns the latest snapshot and requests a new one.
+func (p *poller) get() (s *snapshot, stale bool) {
+	select {
+	case p.wanted <- struct{}{}:
+	default:
+	}
+	s = p.latest.Load()
+	// Round drops the monotonic clock, which stands still while a laptop is suspended.
+	return s, s.Error != "" || p.now().Sub(s.Time.Round(0)) > staleAfter
+}
+
+func (p *poller) run(ctx context.Context) error {
+	for {
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-p.wanted:
+		}
+		start := p.now()
+		_ = p.read(ctx) // the page shows the error
+		select {
+		case <-ctx.Done():
+		case <-time.After(min(max(minInterval, 4*p.now().Sub(start)), maxInterval)): // spares a large cluster
+		}
+	}
+}
