@@ -27,9 +27,14 @@ func TestReference_isFresh(t *testing.T) {
 	want := map[string]string{"exit-codes.md": exitCodesPage(), "commands.md": commandsPage(root)}
 	for _, cmd := range pages(root) {
 		want[pageName(cmd)] = page(cmd)
+		if cmd.Example == "" {
+			t.Errorf("%s has no example", cmd.CommandPath())
+		}
 	}
-	kubernetes := (&app{set: all.Set(), args: []string{"--backend=kubernetes"}, out: output.NewStream(io.Discard), err: io.Discard}).command()
-	want["controlplane-kubernetes.md"] = page(child(kubernetes, "controlplane", ""))
+	for name, backend := range map[string]string{"controlplane": "kubernetes", "ui": "jail"} { // not the default
+		other := (&app{set: all.Set(), args: []string{"--backend=" + backend}, out: output.NewStream(io.Discard), err: io.Discard}).command()
+		want[name+"-"+backend+".md"] = page(child(other, name, ""))
+	}
 	got := map[string]string{}
 	files, err := filepath.Glob(filepath.Join(dir, "*.md"))
 	if err != nil {

@@ -60,8 +60,11 @@ func (f *fleet) testPrometheus(t *testing.T) {
 	if err = errors.Join(err, json.Unmarshal(data, &dashboard)); err != nil {
 		t.Fatal(err)
 	}
-	conditions := map[string]string{"Node agents": " == 6", "Failing results": " == 1", "Control plane leaders": " == 1", "Next certificate expiry": " > 4*86400 < 5*86400"}
+	conditions := map[string]string{"Node agents": " == 6", "Failing results": " == 1", "Control plane leaders": " == 1"}
 	for _, panel := range dashboard.Panels {
+		if panel.Title == "Next certificate expiry" {
+			continue // needs a real nginx: see TestIngress in test/jails
+		}
 		for _, target := range panel.Targets {
 			p.await(t, "("+strings.ReplaceAll(target.Expr, "$__rate_interval", "1m")+")"+conditions[panel.Title])
 		}
@@ -73,7 +76,7 @@ func (f *fleet) testPrometheus(t *testing.T) {
 
 	// A scratch directory has no systemd for the watchdog, so this rollout halts.
 	f.sh(t, `echo '{apiVersion: keel.tlspu.io/v1alpha1, kind: NodeConfig, metadata: {name: halts}, spec: {type: file, params: {path: /x, content: x}, rollout: {}}}' | sed '1i---' | kubectl apply -f -`)
-	for _, alert := range []string{`"KeelNodeConfigFailing", nodeconfig="motd"`, `"KeelIngressCertificateExpiring"`, `"KeelRolloutHalted", nodeconfig="halts"`} {
+	for _, alert := range []string{`"KeelNodeConfigFailing", nodeconfig="motd"`, `"KeelIngressFailing"`, `"KeelRolloutHalted", nodeconfig="halts"`} {
 		p.await(t, "ALERTS{alertname="+alert+"}")
 	}
 	f.sh(t, "kubectl delete nodeconfig halts")

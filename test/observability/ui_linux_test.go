@@ -39,7 +39,7 @@ func (f *fleet) testJailUI(t *testing.T, b *browser) {
 	b.open(t, ui.await(t, urlPattern))
 	b.await(t, "#services", "web Ready 3/3")
 	b.await(t, "#volumes", "host-. 8G db-0")
-	b.await(t, "#ingresses", `shop.example.com web host-1 expires \d`)
+	b.await(t, "#ingresses", "shop Failing shop.example.com web host-1 .*nginx")
 	f.jailAgents[2].signal(syscall.SIGKILL)
 	b.await(t, "#nodes tbody", `^host-3 Dead .* host-1 Alive .* GiB`)
 	b.screenshot(t, "jails")

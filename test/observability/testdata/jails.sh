@@ -1,5 +1,5 @@
 #!/bin/sh
-# Declares two Services, and an Ingress whose certificate is about to expire.
+# Declares two Services, and an Ingress that the memory driver cannot serve.
 openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 5 -subj /CN=shop \
 	-addext subjectAltName=DNS:shop.example.com -keyout shop.key -out shop.crt
 keel apply -f - <<EOF
