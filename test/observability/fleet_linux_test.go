@@ -32,6 +32,8 @@ type fleet struct {
 	env          []string
 	targets      map[string][]string // metrics addresses by job
 	controlPlane *process            // of the jails
+	controller   *process
+	nodeAgents   []*process
 	jailAgents   []*process
 }
 
@@ -50,6 +52,7 @@ func TestSoakObservability(t *testing.T) {
 	f.startKubernetes(t)
 	f.startJails(t)
 	t.Run("prometheus", f.testPrometheus)
+	t.Run("rollout-status", f.testRolloutStatus)
 	b := f.startBrowser(t)
 	t.Run("jails", func(t *testing.T) { f.testJailUI(t, b) })
 	t.Run("kubernetes", func(t *testing.T) { f.testKubernetesUI(t, b) })
@@ -65,11 +68,11 @@ func readyNode(name, pool string) corev1.Node {
 func (f *fleet) startKubernetes(t *testing.T) {
 	f.InstallCRDs(t, f.repo+"/deploy/kubernetes/crd")
 	f.sh(t, "kubectl apply -f $DATA/nodeconfigs.yaml; mkdir -p web-3/etc/motd web-1/etc; printf renewed >web-1/etc/registry.crt")
-	f.start(t, "keel controlplane --backend kubernetes --kubeconfig $KUBECONFIG"+f.monitored(t, "keel-controlplane"))
+	f.controller = f.start(t, "keel controlplane --backend kubernetes --kubeconfig $KUBECONFIG"+f.monitored(t, "keel-controlplane"))
 	for i, name := range []string{"db-1", "db-2", "web-1", "web-2", "web-3", "web-4"} {
 		f.Node(t, readyNode(name, name[:len(name)-2]))
 		f.sh(t, "mkdir -p "+name)
-		f.start(t, fmt.Sprintf("keel node-agent --kubeconfig $KUBECONFIG --node-name %[1]s --host-root %[1]s --source-namespaces keel-system --status %s", name, []string{"map", "node"}[i%2])+f.monitored(t, "keel-node-agent"))
+		f.nodeAgents = append(f.nodeAgents, f.start(t, fmt.Sprintf("keel node-agent --kubeconfig $KUBECONFIG --node-name %[1]s --host-root %[1]s --source-namespaces keel-system --status %s", name, []string{"map", "node"}[i%2])+f.monitored(t, "keel-node-agent")))
 	}
 }
 

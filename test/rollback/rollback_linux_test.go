@@ -53,12 +53,32 @@ func TestHealthChecks(t *testing.T) {
 	}
 	n.apply(version("airgap"), rollout("getent hosts registry.invalid -s files"))
 	n.expectStatus(`Applied: .*skipped checks that failed before the update: healthChecks\[0\]`)
+	n.apply(version("typo"), rollout("curll localhost"))
+	n.expectStatus(`RolledBack: .*healthChecks\[0\]: command not found`)
 	n.apply(version("sick"), rollout("! grep sick /run/app >&2"))
 	n.expectStatus(`RolledBack: rolled back: healthChecks\[0\]: sick`)
 	n.apply(version("hung"), rollout("if grep hung /run/app; then sleep 999; fi"))
 	n.expectStatus("RolledBack: .*(health check stopped responding|timed out)")
 	n.expectRunning("airgap")
 	n.sh("! pgrep -fx 'sleep 999'")
+}
+
+// The host matches the spec after such a failure, which must not count as success.
+func TestIrreversibleDamageSurvivesARetry(t *testing.T) {
+	n := boot(t)
+	apply := func(mode string, retry int) {
+		n.applySpec(fmt.Sprintf(`{mode: %s, type: command, params: {command: touch /done /damage, creates: /done},
+  rollout: {retry: %d, minReadySeconds: 1, unhealthySeconds: 10, healthChecks: ["test ! -e /damage"]}}`, mode, retry))
+	}
+	apply("Enforce", 0)
+	n.expectStatus("Failed: rollback incomplete .cannot be undone")
+	apply("Audit", 0)
+	n.expectStatus("Applied")
+	apply("Enforce", 1)
+	n.expectStatus(`Failed: rollback incomplete .an earlier update was not undone. after: healthChecks\[0\]`)
+	n.sh("rm /damage")
+	apply("Enforce", 2)
+	n.expectStatus("Applied")
 }
 
 func TestRollbackThatDoesNotHeal(t *testing.T) {

@@ -10,6 +10,8 @@ import (
 	"slices"
 	"strconv"
 
+	"k8s.io/apimachinery/pkg/types"
+
 	"github.com/tlspu/keel/api/document"
 	"github.com/tlspu/keel/api/v1alpha1"
 )
@@ -58,8 +60,23 @@ func (c *Config) Revision() (*Revision, error) {
 	err = gob.NewEncoder(&content).Encode(revisionContent{
 		spec.Type, spec.Params, spec.Resources, spec.Services, spec.Reload, c.sensitive, c.secretResources, c.Hidden,
 	})
-	id := sha256.Sum256(fmt.Appendf(nil, "%s %d %s", c.UID, c.Rollout.Retry, c.inputs))
-	return &Revision{hex.EncodeToString(id[:8]), checksum(spec, c.sensitive), c.claims, content.Bytes()}, err
+	return &Revision{revisionID(c.UID, c.Rollout, c.inputs), checksum(spec, c.sensitive), c.claims, content.Bytes()}, err
+}
+
+// RevisionID returns the ID that agents report for a NodeConfig with a rollout, once they have
+// seen the given ConfigMaps and Secrets. It does not depend on the values of the Secrets.
+func RevisionID(nc *v1alpha1.NodeConfig, find func(key string) (*v1alpha1.Data, error)) (string, error) {
+	read, err := collect(nc.Spec, find)
+	if err != nil {
+		return "", err
+	}
+	_, marked := nc.Annotations[v1alpha1.SensitiveAnnotation]
+	return revisionID(nc.UID, nc.Spec.Rollout, checksum(nc.Spec, marked)+read.digest), nil
+}
+
+func revisionID(uid types.UID, r *v1alpha1.Rollout, inputs string) string {
+	sum := sha256.Sum256(fmt.Appendf(nil, "%s %d %s", uid, r.Retry, inputs))
+	return hex.EncodeToString(sum[:8])
 }
 
 // At returns a Config that applies r under the identity and the claims of c, even if c is invalid.

@@ -103,6 +103,8 @@ func (d *decider) collectRevisions() {
 	for _, p := range d.Policy.Status.Rollouts {
 		if i := slices.IndexFunc(configs, func(nc v1alpha1.NodeConfig) bool { return nc.UID == p.UID }); i >= 0 {
 			d.revisions = append(d.revisions, &revision{RolloutProgress: *p.DeepCopy(), config: &configs[i]})
+		} else if p.State == v1alpha1.RolloutHalted && slices.ContainsFunc(d.Configs, func(nc v1alpha1.NodeConfig) bool { return nc.UID == p.UID && nc.Spec.Rollout != nil }) {
+			d.Status.Rollouts = append(d.Status.Rollouts, p) // a spell in Audit mode does not lift a halt
 		}
 	}
 	for i := range configs {

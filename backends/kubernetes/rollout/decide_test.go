@@ -65,12 +65,14 @@ func TestNodesThatAlreadyMatchProveNothing(t *testing.T) {
 	expect(t, w.run(), "1")
 }
 
-func TestHaltSurvivesTheNodeAndAPause(t *testing.T) {
+func TestHaltSurvivesTheNodeAPauseAndAnAudit(t *testing.T) {
 	w := newWorld(3, "100%")
 	w.apply("a", "bad", v1alpha1.Rollout{})
 	expect(t, w.run(), "1")
 	w.deleteNode(0)
 	w.apply("a", "bad", v1alpha1.Rollout{Paused: true})
+	w.step()
+	w.configs[0].Spec.Mode = v1alpha1.ModeAudit
 	w.step()
 	w.apply("a", "bad", v1alpha1.Rollout{})
 	expect(t, w.run(), "")

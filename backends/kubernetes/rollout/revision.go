@@ -134,6 +134,9 @@ func (r *revision) summarize() {
 	switch wave, _ := r.wave(); {
 	case r.halted():
 		r.State, r.Message = v1alpha1.RolloutHalted, r.Failures[0].Node+": "+r.Failures[0].Message
+		if len(r.Failures) > 1 {
+			r.Message += fmt.Sprintf("; %d nodes failed in total", len(r.Failures))
+		}
 		if r.reverting() && len(r.updated) > 0 {
 			r.Message += fmt.Sprintf("; %d updated nodes have yet to roll back", len(r.updated))
 			if r.blocked != nil && len(r.active) == 0 {

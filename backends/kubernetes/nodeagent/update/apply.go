@@ -52,7 +52,9 @@ func (m *Manager) begin(ctx context.Context, s *state, c *nodeconfig.Config) (er
 		UnhealthyTimeout: a.Rollout.UnhealthyTimeout(), Deadline: a.Rollout.ProgressDeadline(), Units: units, Window: m.host.Verifier.Window,
 		Sensitive: a.Sensitive, MayReboot: a.Grant.Disruption == v1alpha1.DisruptionReboot, Journals: nodeconfig.Journals(s.Name),
 	}
-	a.Skipped = m.baseline(ctx, s.Name, m.checks(a))
+	if a.baseline, err = m.takeBaseline(ctx, s, units); err != nil {
+		return err
+	}
 	if a.Grant.Rollback {
 		if s.GrantID == 0 {
 			return errors.New("this revision has no undo log")
@@ -61,9 +63,6 @@ func (m *Manager) begin(ctx context.Context, s *state, c *nodeconfig.Config) (er
 			return err
 		}
 		return tx.BeginRevert(ctx, u, "the rollout failed on another node")
-	}
-	if a.Running, err = m.activeUnits(ctx, units); err != nil {
-		return err
 	}
 	a.Sentinel, s.GrantID = m.sentinelTime(), 0
 	if err := m.save(ctx, s); err != nil {
@@ -135,9 +134,13 @@ func (m *Manager) record(s *state, tx *rollback.Transaction, phase rollback.Phas
 		if unhealthy != nil {
 			r.Problems = append(r.Problems, "still failing: "+report.OneLine(unhealthy))
 		}
+		if len(r.Problems) == 0 && s.Damage != nil {
+			r.Problems = []string{"an earlier update was not undone"}
+		}
 		if len(r.Problems) == 0 {
 			s.fail(v1alpha1.PhaseRolledBack, "rolled back: "+r.Cause)
 		} else {
+			s.Damage = cmp.Or(s.Damage, &s.Attempt.baseline)
 			s.fail(v1alpha1.PhaseFailed, "rollback incomplete ("+nodeconfig.Truncate(strings.Join(r.Problems, "; "), maxMessage/2)+") after: "+r.Cause)
 		}
 	}

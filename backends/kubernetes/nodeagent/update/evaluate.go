@@ -45,16 +45,18 @@ func (m *Manager) evaluate(ctx context.Context, c *nodeconfig.Config) evaluation
 	committed := s.Current != nil && s.Current.Checksum == revision.Checksum
 	// Without a reboot, another drain would not remove the drift.
 	stuck := s.AwaitingReboot && c.Rollout.Disruption != v1alpha1.DisruptionReboot
-	if !committed || c.Rollout.Disruption.Drains() && !stuck && !c.IsReadOnly() {
+	if !committed || s.Damage != nil || c.Rollout.Disruption.Drains() && !stuck && !c.IsReadOnly() {
 		res := drift.Ensure(ctx, m.host.Target(c.Name, c), drift.Options{DryRun: true})
 		findings := slices.DeleteFunc(res.Before, func(f drift.Finding) bool { return f.Path[0] == restart.HealthField })
-		if unknown := res.Before == nil || !findings.InSync(); findings.Count(drift.Drift) > 0 || unknown && !committed {
+		if unknown := res.Before == nil || !findings.InSync(); findings.Count(drift.Drift) > 0 || unknown && !committed || s.Damage != nil {
 			message := "waiting for its turn to apply revision " + revision.ID
 			if c.Rollout.Paused {
 				message = "revision " + revision.ID + " is held back by spec.rollout.paused"
 			}
 			e = hold(v1alpha1.PhaseWaiting, message)
-			e.report.Plan = plan(res)
+			if e.report.Plan = plan(res); len(e.report.Plan) == 0 && s.Damage != nil {
+				e.report.Plan = []string{"verify the node's health after an incomplete rollback"}
+			}
 			return e
 		}
 	}
@@ -78,9 +80,8 @@ func (m *Manager) revisionOf(c *nodeconfig.Config) (*nodeconfig.Revision, error)
 // the report, because the controller may not have seen it yet.
 func (m *Manager) idle(ctx context.Context, c *nodeconfig.Config, s *state, invalid error) evaluation {
 	e := evaluation{state: s, Selection: Selection{Enforce: c}}
-	if c.Excluded && s.Current != nil { // selecting the node again needs a grant
-		s.Current, s.Previous, s.GrantID = nil, nil, 0
-		_ = m.save(ctx, s) // logged
+	if c.Excluded {
+		m.release(ctx, s)
 	}
 	if invalid != nil && m.host.Claims.Conflict(c.Name) == nil {
 		e.Enforce, e.Held = m.current(c, s), report.Invalid(invalid)
@@ -91,6 +92,15 @@ func (m *Manager) idle(ctx context.Context, c *nodeconfig.Config, s *state, inva
 		e.report = s.report(0, f.Revision, f.Phase, f.Message)
 	}
 	return e
+}
+
+// release stops enforcing the current revision, so that enforcing it again needs a grant. The
+// failures stay.
+func (m *Manager) release(ctx context.Context, s *state) {
+	if s.Current != nil {
+		s.Current, s.Previous, s.GrantID = nil, nil, 0
+		_ = m.save(ctx, s) // logged
+	}
 }
 
 // current returns the committed revision, or nil if it cannot be enforced without a grant.

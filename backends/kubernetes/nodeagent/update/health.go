@@ -37,6 +37,9 @@ type Check struct {
 // commit, but does not count as unhealthy.
 var ErrUnconfirmed = errors.New("not confirmed yet")
 
+// errCannotRun is either a typo in a check, or a program that the update has yet to install.
+var errCannotRun = errors.New("command not found or not executable")
+
 // checks returns the checks of an attempt, without the skipped ones.
 func (m *Manager) checks(a *attempt) (checks []Check) {
 	if m.Checks != nil {
@@ -45,13 +48,27 @@ func (m *Manager) checks(a *attempt) (checks []Check) {
 	for i, script := range a.Rollout.HealthChecks {
 		checks = append(checks, Check{fmt.Sprintf("healthChecks[%d]", i), func(ctx context.Context, _ bool) error {
 			_, err := m.Env.Run.Run(ctx, command.Cmd{Argv: []string{"sh", "-c", "exec >/dev/null\n" + script}, Query: true})
-			if exit, ok := errors.AsType[*command.ExitError](err); ok && a.Sensitive {
+			exit, ok := errors.AsType[*command.ExitError](err)
+			switch {
+			case !ok:
+				return err
+			case exit.Code == 126, exit.Code == 127: // see "Exit Status for Commands" in POSIX
+				return errCannotRun
+			case a.Sensitive:
 				return fmt.Errorf("exit status %d", exit.Code)
-			} else if ok {
-				return command.Diagnosed(err, exit.Stderr, fmt.Sprintf("exit status %d", exit.Code))
 			}
-			return err
+			return command.Diagnosed(err, exit.Stderr, fmt.Sprintf("exit status %d", exit.Code))
 		}})
+	}
+	for i, c := range checks {
+		if slices.Contains(a.Deferred, c.Name) {
+			checks[i].Run = func(ctx context.Context, applied bool) error {
+				if !applied {
+					return nil
+				}
+				return c.Run(ctx, applied)
+			}
+		}
 	}
 	return slices.DeleteFunc(checks, func(c Check) bool { return slices.Contains(a.Skipped, c.Name) })
 }
@@ -104,23 +121,35 @@ func runChecks(ctx context.Context, checks []Check, applied bool) []error {
 	return errs
 }
 
-// baseline returns the names of the checks that fail before anything is changed.
-func (m *Manager) baseline(ctx context.Context, name string, checks []Check) (skipped []string) {
+// takeBaseline runs the checks before anything is changed. What an earlier update broke is
+// not excused.
+func (m *Manager) takeBaseline(ctx context.Context, s *state, units restart.Units) (b baseline, err error) {
+	checks := m.checks(s.Attempt)
 	for attempt := 1; len(checks) > 0; attempt++ {
 		var retry []Check
 		for i, err := range runChecks(ctx, checks, false) {
-			if err != nil && attempt < baselineAttempts {
+			switch name := checks[i].Name; {
+			case err == nil:
+			case errors.Is(err, errCannotRun), s.Damage != nil && !slices.Contains(s.Damage.Skipped, name):
+				b.Deferred = append(b.Deferred, name)
+			case attempt < baselineAttempts:
 				retry = append(retry, checks[i])
-			} else if err != nil {
-				m.Env.Log.Warn("skipping a health check that fails before the update", "target", name, "err", err)
-				skipped = append(skipped, checks[i].Name)
+			default:
+				m.Env.Log.Warn("skipping a health check that fails before the update", "target", s.Name, "err", err)
+				b.Skipped = append(b.Skipped, name)
 			}
 		}
 		if checks = retry; len(checks) > 0 {
 			kubeclient.Sleep(ctx, checkInterval)
 		}
 	}
-	return skipped
+	b.Running, err = m.activeUnits(ctx, units)
+	for _, unit := range slices.Concat(units.Restart, units.Reload) {
+		if s.Damage != nil && slices.Contains(s.Damage.Running, unit) {
+			b.Running = append(b.Running, unit)
+		}
+	}
+	return b, err
 }
 
 // awaitRecovery verifies the effect of a rollback: the checks that passed before the update

@@ -105,7 +105,10 @@ func (m *Manager) manages(c *nodeconfig.Config) bool {
 // report. It changes only Keel's own files.
 func (m *Manager) Select(ctx context.Context, c *nodeconfig.Config) Selection {
 	if !m.manages(c) || c.Excluded && !m.has(c.Name) {
-		if c != nil {
+		if c != nil && c.Audit {
+			m.release(ctx, m.stateOf(c))
+			m.publish(c.Name, nil)
+		} else if c != nil {
 			m.forget(c.Name)
 		}
 		return Selection{Enforce: c}

@@ -42,6 +42,9 @@ type state struct {
 	Attempt    *attempt  `json:"attempt,omitempty"`
 	Failures   []failure `json:"failures,omitempty"` // oldest first
 	LastFailed bool      `json:"lastFailed,omitempty"`
+	// Damage is the health before an update whose rollback was incomplete. Until another update
+	// commits, the host counts as broken even if it matches the spec.
+	Damage *baseline `json:"damage,omitempty"`
 
 	lost error // the stored state was unreadable
 }
@@ -53,12 +56,20 @@ type attempt struct {
 	Grant      v1alpha1.Grant       `json:"grant"`
 	Rollout    v1alpha1.Rollout     `json:"rollout"`
 	Sensitive  bool                 `json:"sensitive,omitempty"`
-	// Skipped are the checks that failed before the update, and Running the listed units that ran.
-	Skipped []string `json:"skipped,omitempty"`
-	Running []string `json:"running,omitempty"`
+	baseline
 	// Sentinel is the modification time of rebootSentinel before the update.
 	Sentinel       time.Time `json:"sentinel,omitzero"`
 	AwaitingReboot bool      `json:"awaitingReboot,omitempty"`
+}
+
+// baseline is the health of a node before an update.
+type baseline struct {
+	// Skipped are the checks that failed and are ignored.
+	Skipped []string `json:"skipped,omitempty"`
+	// Deferred are the checks that failed, but must pass once the change is complete.
+	Deferred []string `json:"deferred,omitempty"`
+	// Running are the listed units that must stay active.
+	Running []string `json:"running,omitempty"`
 }
 
 type failure struct {
@@ -96,6 +107,7 @@ func (s *state) commit() {
 	}
 	s.Previous, s.Current, s.GrantID, s.Disruptive = s.Current, a.Revision, a.Grant.ID, a.Rollout.Disruption.Drains()
 	s.AwaitingReboot, s.Note, s.LastFailed, s.lost = a.AwaitingReboot, strings.Join(notes, "; "), false, nil
+	s.Damage = nil
 }
 
 // fail records that the attempt must not be repeated.

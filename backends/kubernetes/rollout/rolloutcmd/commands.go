@@ -5,14 +5,17 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"strings"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/meta"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/client-go/rest"
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
+	"github.com/tlspu/keel/api/document"
 	"github.com/tlspu/keel/api/v1alpha1"
 	"github.com/tlspu/keel/backends/kubernetes/internal/kubeclient"
 	"github.com/tlspu/keel/backends/kubernetes/rollout"
@@ -57,6 +60,11 @@ func editCommand(verb, summary, done string, edit func(*v1alpha1.Rollout)) plugi
 			if err := s.Patch(ctx, nc, client.MergeFrom(base)); err != nil { // no lock: agents keep writing the status
 				return kubeclient.ExitError(err)
 			}
+			if nc.Spec.Suspend {
+				s.warn("no node updates while spec.suspend is true")
+			} else if verb == "resume" && meta.IsStatusConditionTrue(base.Status.Conditions, v1alpha1.StalledCondition) {
+				s.warn("resuming does not retry failed nodes: see keel rollout status " + nc.Name)
+			}
 			_, err = fmt.Fprintf(env.Out, "rollout of %s %s\n", nc.Name, done)
 			return err
 		},
@@ -70,7 +78,17 @@ func noRollout(nc *v1alpha1.NodeConfig) error {
 // session is a connection to a cluster, for the NodeConfig that the arguments name.
 type session struct {
 	client.Client
-	name string
+	name   string
+	stderr io.Writer
+	warned map[string]bool
+}
+
+// warn prints each warning once.
+func (s *session) warn(text string) {
+	if !s.warned[text] {
+		s.warned[text] = true
+		_, _ = fmt.Fprintf(s.stderr, "%s: %s\n", report.PainterFor(s.stderr).Paint(report.Yellow, "Warning"), document.Printable(text))
+	}
 }
 
 func connect(env plugin.Env, flags kubeclient.Flags) (*session, error) {
@@ -94,7 +112,7 @@ func connect(env plugin.Env, flags kubeclient.Flags) (*session, error) {
 		return nil, err
 	}
 	c, err := client.New(config, client.Options{Scheme: scheme})
-	return &session{c, name}, err
+	return &session{c, name, env.Err, map[string]bool{}}, err
 }
 
 func (s *session) nodeConfig(ctx context.Context) (*v1alpha1.NodeConfig, error) {

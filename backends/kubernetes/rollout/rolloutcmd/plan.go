@@ -28,7 +28,7 @@ type planSettings struct {
 	Timeout time.Duration `flag:"timeout" usage:"how long to wait for the agents' reports"`
 }
 
-// phaseUnknown stands for a node without a report on the current generation.
+// phaseUnknown stands for a node without a report on the current generation and data.
 const phaseUnknown = "Unknown"
 
 // planGroup holds the nodes that report the same plan.
@@ -38,6 +38,8 @@ type planGroup struct {
 	Revision string         `json:"revision,omitempty"`
 	Message  string         `json:"message,omitempty"`
 	Steps    []string       `json:"steps,omitempty"`
+
+	outdatedData bool
 }
 
 func planCommand() plugin.Command {
@@ -47,7 +49,8 @@ func planCommand() plugin.Command {
 new revision on its own host. Pause the rollout before you edit the NodeConfig to
 review the plan before any node changes.
 
-The exit code is 13 if some nodes have not reported when --timeout expires.`,
+The exit code is 13 if some nodes have not reported when --timeout expires, and
+3 if the NodeConfig is invalid on some nodes.`,
 		Example:  "  keel rollout plan kubelet\n  keel rollout plan kubelet -o json",
 		Settings: func() any { return &planSettings{Output: "text", Timeout: 90 * time.Second} },
 		Run: func(ctx context.Context, env plugin.Env, settings any) error {
@@ -57,14 +60,11 @@ The exit code is 13 if some nodes have not reported when --timeout expires.`,
 				return err
 			}
 			for deadline := env.Now().Add(flags.Timeout); ; kubeclient.Sleep(ctx, 2*pollInterval) {
-				groups, err := s.plan(ctx)
-				if err != nil {
+				groups, err := s.review(ctx)
+				if groups == nil {
 					return cmp.Or(ctx.Err(), err)
 				}
-				if slices.ContainsFunc(groups, func(g *planGroup) bool { return g.Phase == phaseUnknown }) {
-					err = &report.ExitError{Code: report.ExitIncomplete, Err: errors.New("some nodes have not reported a plan: check their agents")}
-				}
-				if err == nil || !env.Now().Before(deadline) {
+				if inPhase(groups, phaseUnknown) == nil || !env.Now().Before(deadline) {
 					return errors.Join(writePlan(env.Out, groups, flags.Output), err)
 				}
 			}
@@ -72,7 +72,18 @@ The exit code is 13 if some nodes have not reported when --timeout expires.`,
 	}
 }
 
-func (s *session) plan(ctx context.Context) ([]*planGroup, error) {
+// inPhase returns the first group in one of the phases, or nil.
+func inPhase(groups []*planGroup, phases ...v1alpha1.Phase) *planGroup {
+	for _, g := range groups {
+		if slices.Contains(phases, g.Phase) {
+			return g
+		}
+	}
+	return nil
+}
+
+// review returns the plan, even together with an error that says why it is unusable.
+func (s *session) review(ctx context.Context) ([]*planGroup, error) {
 	nc, err := s.nodeConfig(ctx)
 	if err != nil {
 		return nil, err
@@ -80,10 +91,28 @@ func (s *session) plan(ctx context.Context) ([]*planGroup, error) {
 	if !rollout.Enabled(nc) {
 		return nil, noRollout(nc)
 	}
+	groups, _, err := s.reports(ctx, nc)
+	if !nc.Spec.Rollout.Paused && inPhase(groups, v1alpha1.PhaseWaiting, v1alpha1.PhaseUpdating) != nil {
+		s.warn("the rollout is not paused, so nodes do not wait for your review")
+	}
+	switch {
+	case inPhase(groups, v1alpha1.PhaseIdle) != nil && !nc.Spec.Suspend:
+		err = report.Invalid(errors.New("the NodeConfig cannot be applied on some nodes"))
+	case inPhase(groups, phaseUnknown) != nil:
+		err = &report.ExitError{Code: report.ExitIncomplete, Err: errors.New("some nodes have not reported a plan: check their agents")}
+	}
+	return groups, err
+}
+
+// reports returns the reports of the selected nodes, and the result of latestRevision.
+func (s *session) reports(ctx context.Context, nc *v1alpha1.NodeConfig) (_ []*planGroup, latest string, err error) {
+	if latest, err = s.latestRevision(ctx, nc); err != nil {
+		return nil, "", err
+	}
 	var nodes corev1.NodeList
 	var states v1alpha1.NodeStateList
 	if err := cmp.Or(s.List(ctx, &nodes, client.MatchingLabelsSelector{Selector: rollout.Selector(nc)}), s.List(ctx, &states)); err != nil {
-		return nil, kubeclient.ExitError(err)
+		return nil, "", kubeclient.ExitError(err)
 	}
 	groups, byPlan := []*planGroup{}, map[string]*planGroup{}
 	for _, n := range rollout.Join(nodes.Items, states.Items) {
@@ -91,14 +120,16 @@ func (s *session) plan(ctx context.Context) ([]*planGroup, error) {
 		g := planGroup{Phase: r.Phase, Revision: r.UpdateRevision, Message: r.Message, Steps: r.Plan}
 		if r.ObservedGeneration != nc.Generation {
 			g = planGroup{Phase: phaseUnknown, Message: fmt.Sprintf("no report on generation %d", nc.Generation)}
+		} else if latest != "" && r.UpdateRevision != "" && r.UpdateRevision != latest {
+			g = planGroup{Phase: phaseUnknown, Message: "no report on the latest ConfigMaps and Secrets", outdatedData: true}
 		}
-		key := fmt.Sprintf("%q", g)
+		key := fmt.Sprintf("%#v", g)
 		if byPlan[key] == nil {
 			byPlan[key], groups = &g, append(groups, &g)
 		}
 		byPlan[key].Nodes = append(byPlan[key].Nodes, n.Name)
 	}
-	return groups, nil
+	return groups, latest, nil
 }
 
 func writePlan(out io.Writer, groups []*planGroup, format string) error {

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"time"
 
 	"k8s.io/apimachinery/pkg/api/meta"
@@ -14,8 +15,10 @@ import (
 
 	"github.com/tlspu/keel/api/document"
 	"github.com/tlspu/keel/api/v1alpha1"
+	"github.com/tlspu/keel/backends/kubernetes/controller"
 	"github.com/tlspu/keel/backends/kubernetes/internal/kubeclient"
 	"github.com/tlspu/keel/backends/kubernetes/rollout"
+	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/core/report"
 )
@@ -33,7 +36,7 @@ func statusCommand() plugin.Command {
 
 The exit code is 0 if all selected nodes have the latest revision, 16 if the
 rollout has halted or nodes have failed, and 13 if it is still in progress when
---timeout expires or with --watch=false.`,
+--timeout expires or with --watch=false. A selector that matches no node gives 0.`,
 		Example:  "  keel rollout status kubelet\n  keel rollout status kubelet --context production --timeout 1h",
 		Settings: func() any { return &statusSettings{Watch: true} },
 		Run: func(ctx context.Context, env plugin.Env, settings any) error {
@@ -94,14 +97,54 @@ func (s *session) progress(ctx context.Context) (line string, done bool, err err
 		return "", false, kubeclient.ExitError(err)
 	}
 	switch p := rollout.Progress(&policy, nc); {
-	case p != nil && p.State == v1alpha1.RolloutHalted && counts.Matched > 0:
+	case counts.Matched == 0, p != nil && p.State == v1alpha1.RolloutHalted:
+	case p != nil && p.State != v1alpha1.RolloutFinished:
+		return fmt.Sprintf("%d of %d nodes are updated; %s", counts.Ready, counts.Matched, p.Message), false, nil
+	case counts.Pending > 0:
+		return ready.Message, false, nil
+	}
+	return s.outcome(ctx, nc, &policy)
+}
+
+// outcome checks a rollout that seems to have ended against the agents' own reports. The
+// controller's summary lags, and stands still while the controller is down.
+func (s *session) outcome(ctx context.Context, nc *v1alpha1.NodeConfig, policy *v1alpha1.RolloutPolicy) (line string, done bool, err error) {
+	var groups []*planGroup
+	var latest string
+	if rollout.Enabled(nc) {
+		if groups, latest, err = s.reports(ctx, nc); err != nil {
+			return "", false, err
+		}
+	}
+	surveys, err := controller.Survey(ctx, s, policy, time.Time{})
+	i := slices.IndexFunc(surveys, func(c controller.ConfigSurvey) bool {
+		return c.Name == nc.Name && c.Ready.ObservedGeneration == nc.Generation
+	})
+	if i < 0 {
+		return "the NodeConfig has changed", false, kubeclient.ExitError(err)
+	}
+	current, p := surveys[i], rollout.Progress(policy, nc)
+	halted := p != nil && p.State == v1alpha1.RolloutHalted && current.Counts.Matched > 0
+	unfinished := slices.IndexFunc(groups, func(g *planGroup) bool { return g.Phase != v1alpha1.PhaseUpdated })
+
+	switch {
+	case halted && (latest == "" || p.Revision == latest || inPhase(groups, v1alpha1.PhaseIdle) != nil):
 		err = fmt.Errorf("the rollout halted: %s; correct the NodeConfig, or run: keel rollout retry %s", p.Message, s.name)
-	case p != nil && p.State != v1alpha1.RolloutFinished && counts.Matched > 0:
-		return fmt.Sprintf("%d of %d nodes updated; %s", counts.Ready, counts.Matched, p.Message), false, nil
-	case counts.Failed > 0 && counts.Pending == 0:
-		err = errors.New(ready.Message)
+	case halted, slices.ContainsFunc(groups, func(g *planGroup) bool { return g.outdatedData }):
+		return "waiting for the agents to see the latest ConfigMaps and Secrets", false, nil
+	case current.Counts.Failed > 0 && current.Counts.Pending == 0 && inPhase(groups, v1alpha1.PhaseWaiting, v1alpha1.PhaseUpdating) == nil:
+		err = errors.New(current.Ready.Message)
+	case current.Ready.Status != metav1.ConditionTrue:
+		return current.Ready.Message, false, nil
+	case unfinished >= 0:
+		return "waiting for " + handler.Listed(groups[unfinished].Nodes), false, nil
 	default:
-		return ready.Message, ready.Status == metav1.ConditionTrue, nil
+		for _, g := range groups {
+			if g.Message != "" { // such as skipped checks
+				s.warn(handler.Listed(g.Nodes) + ": " + g.Message)
+			}
+		}
+		return current.Ready.Message, true, nil
 	}
 	return "", false, &report.ExitError{Code: report.ExitFailed, Err: err}
 }

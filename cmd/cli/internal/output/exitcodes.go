@@ -37,7 +37,7 @@ func ExitCodes() []ExitCodeInfo {
 		{10, "layer-unavailable", "A layer could not be fetched and is not in the cache.", true},
 		{11, "assemble-needs-root", "Assembling a root needs uid 0.", true},
 		{12, "assemble-failed", "Assembling a root failed.", true},
-		{report.ExitIncomplete, "incomplete", "No drift was found, but a declared value is unknown. For inspect and jail-agent preflight: a required value is unknown.", false},
+		{report.ExitIncomplete, "incomplete", "No drift was found, but a declared value is unknown. For inspect and jail-agent preflight: a required value is unknown. For rollout: nodes are still pending.", false},
 		{report.ExitDrift, "drift", "Drift was found. For jail-agent preflight: a prerequisite is missing.", false},
 		{report.ExitNeedsRoot, "needs-root", "Modifying the local host (root /) requires root. Nothing was changed.", false},
 		{report.ExitFailed, "failed", "At least one action failed or was refused. Everything else was done.", false},

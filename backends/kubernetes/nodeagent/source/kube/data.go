@@ -120,7 +120,7 @@ func (d *dataStore) newWatch(key string, w *dataWatch) kubeclient.Watch {
 		return f
 	}
 	f.Resource, f.Example = "configmaps", &corev1.ConfigMap{}
-	f.Store = &kubeclient.ObjectStore[corev1.ConfigMap]{OnChange: func(c *corev1.ConfigMap, synced bool) { d.store(key, w, fromConfigMap(c), synced) }}
+	f.Store = &kubeclient.ObjectStore[corev1.ConfigMap]{OnChange: func(c *corev1.ConfigMap, synced bool) { d.store(key, w, FromConfigMap(c), synced) }}
 	return f
 }
 
@@ -177,7 +177,8 @@ func (d *dataStore) markChanged(key string) {
 	d.changed()
 }
 
-func fromConfigMap(c *corev1.ConfigMap) *v1alpha1.Data {
+// FromConfigMap returns the data that templates see, or nil for nil.
+func FromConfigMap(c *corev1.ConfigMap) *v1alpha1.Data {
 	if c == nil {
 		return nil
 	}
