@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	coordinationv1 "k8s.io/api/coordination/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/tlspu/keel/api/v1alpha1"
@@ -263,13 +264,18 @@ func (f *fixture) testRollback(t *testing.T, n *kubetest.Node, c rollbackCase, f
 	}
 	start := time.Now()
 	kubetest.Await(t, "the file is restored", func() bool { return content() == original })
-	f.expectRunsPods(t, n, name)
-	kubetest.Await(t, "the Node is Ready", func() bool { return f.NodeReady(t, n) })
+	restored := time.Now()
+	kubetest.Await(t, "the kubelet renews its Lease, and the Node is Ready", func() bool {
+		var lease coordinationv1.Lease
+		err := f.Do(t.Context(), f.Admin(), http.MethodGet, "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases/"+n.Name, nil, &lease)
+		return err == nil && lease.Spec.RenewTime.After(restored) && f.NodeReady(t, n)
+	})
 	elapsed := time.Since(start)
+	f.expectRunsPods(t, n, name)
 	if fault != "alone" { // skip the kubelet's backoff, which grows with every case
 		f.run(t, "kubectl -n keel-system delete pod --field-selector spec.nodeName="+n.Name)
 	}
-	t.Logf("ran a pod again after %.0f s: %s", elapsed.Seconds(), f.awaitRollback(t, n, name))
+	t.Logf("Ready again after %.0f s: %s", elapsed.Seconds(), f.awaitRollback(t, n, name))
 	if n.Exec(t, "sh", "-c", "ssh-keyscan localhost && getent ahostsv4 "+n.Name); elapsed > 90*time.Second {
 		t.Errorf("recovery took %s", elapsed)
 	}

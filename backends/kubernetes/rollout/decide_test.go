@@ -8,8 +8,10 @@ import (
 	"testing"
 	"time"
 
+	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
+	"k8s.io/kubectl/pkg/drain"
 
 	"github.com/tlspu/keel/api/v1alpha1"
 )
@@ -278,5 +280,71 @@ func TestFailedNodeGoesFirstEvenIfItReportsLate(t *testing.T) {
 		w.now = w.now.Add(delay)
 		w.decide(*w)
 		expect(t, w.step(), want)
+	}
+}
+
+func TestOpenGrantIsRevoked(t *testing.T) {
+	for name, change := range map[string]func(*world){
+		"paused":           func(w *world) { w.apply("a", "good", v1alpha1.Rollout{Disruption: drain.Disruption, Paused: true}) },
+		"suspended":        func(w *world) { w.configs[0].Spec.Suspend = true },
+		"other disruption": func(w *world) { w.apply("a", "good", v1alpha1.Rollout{}) },
+		"uncordoned":       func(w *world) { w.editNode(0, func(n *Node) { n.Cordoned = false }) },
+		"policy deleted":   func(w *world) { w.policy = &v1alpha1.RolloutPolicy{} },
+	} {
+		t.Run(name, func(t *testing.T) {
+			w := newWorld(1, "1")
+			w.apply("a", "good", drain)
+			w.step()
+			change(w)
+			expect(t, Decide(w.cluster()).Grants["n000"].Revoked, "true")
+		})
+	}
+}
+
+func TestNoSlotFromOutdatedState(t *testing.T) {
+	for name, change := range map[string]func(*world){
+		"NodeConfig edited":    func(w *world) { w.configs[0].Generation++ },
+		"NodeConfig recreated": func(w *world) { w.configs[0].UID = "new" },
+		"uncordon in flight":   func(w *world) { w.editNode(0, func(n *Node) { n.Cordoned, n.CordonedFor = true, 7 }) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			w := newWorld(1, "1")
+			w.apply("a", "good", drain)
+			w.report(0)
+			change(w)
+			expect(t, Decide(w.cluster()).Status.Slots, "")
+		})
+	}
+}
+
+func TestRecreatedNodeInheritsNothing(t *testing.T) {
+	w := newWorld(1, "1")
+	w.apply("a", "good", v1alpha1.Rollout{})
+	w.accept(w.step()[0])
+	w.states[0].OwnerReferences = []metav1.OwnerReference{{UID: w.nodes[0].UID}}
+	c := w.cluster()
+	c.Nodes = Join([]corev1.Node{{ObjectMeta: metav1.ObjectMeta{Name: "n000", UID: "new"}}}, []v1alpha1.NodeState{*w.states[0]})
+	expect(t, c.Nodes[0].State.Updating(), "false")
+	expect(t, Decide(c).Status.Slots, "")
+}
+
+func TestUntriedRevisionReachesOneStartingNode(t *testing.T) {
+	w := newWorld(0, "1")
+	for range 3 {
+		w.editNode(w.addNode(), func(n *Node) { n.Starting = true })
+	}
+	w.apply("a", "bad", v1alpha1.Rollout{})
+	expect(t, w.run(), "1")
+}
+
+func TestNoFleetRollbackAfterFinishingWithToleratedFailures(t *testing.T) {
+	w := newWorld(3, "1")
+	w.apply("a", "good", v1alpha1.Rollout{MaxFailed: 1, OnFailure: v1alpha1.OnFailureRollback})
+	for _, want := range []string{"1 1", ""} {
+		next := w.step()[0]
+		w.accept(next)
+		w.finish(next, true)
+		expect(t, w.run(), want)
+		w.addNode()
 	}
 }
