@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"maps"
 	"os"
+	"path"
 	"slices"
 	"strings"
 	"time"
@@ -159,7 +160,8 @@ func (r *reverter) note(errs ...error) {
 }
 
 // undo reverts the selected records, newest first. After a failure it skips the older records
-// of the same file, which a retry would otherwise overwrite with newer content.
+// of the same file, which a retry would otherwise overwrite with newer content, and those of its
+// directories, which cannot be removed before it.
 func (r *reverter) undo(ctx context.Context, records []*host.UndoRecord, selected func(*host.UndoRecord) bool) (errs []error) {
 	failed := map[string]bool{}
 	for _, record := range slices.Backward(records) {
@@ -169,7 +171,9 @@ func (r *reverter) undo(ctx context.Context, records []*host.UndoRecord, selecte
 			continue
 		case record.File != nil:
 			err = r.log.Restore(ctx, record)
-			failed[string(record.File.Path)] = err != nil
+			for p := string(record.File.Path); err != nil && !failed[p]; p = path.Dir(p) {
+				failed[p] = true
+			}
 		case record.Irreversible != "":
 			err = errors.New("cannot be undone: " + record.Irreversible)
 		default:
