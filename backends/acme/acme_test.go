@@ -24,7 +24,7 @@ func TestIssue_onlyWhenNeeded(t *testing.T) {
 	for _, change := range []func(){
 		func() {},
 		func() { f.Hosts = []string{"www.example.com"} },
-		func() { f.Directory += "?production" },
+		func() { f.Directory += "?production"; must(0, os.Chmod(f.Dir+"/site.pem", 0o644)) },
 		func() { // the key no longer matches
 			_, key, err := newKey()
 			must(0, os.WriteFile(f.Dir+"/site.pem", []byte(strings.Replace(string(must(os.ReadFile(f.Dir+"/site.pem"))), "\n", "\n"+string(must(key, err)), 1)), 0o600))
