@@ -8,7 +8,7 @@ export GOFLAGS += -trimpath -buildvcs=false
 CACHE := $(abspath $(or $(KEEL_CACHE),.cache))
 TOOLS := $(CACHE)/tools/$(shell cat tools/dev/go.mod tools/dev/go.sum | cksum | tr ' ' -)-$(shell $(GO) env GOVERSION 2>/dev/null)
 GIT := git -c safe.directory='*'
-VERSION := $(or $(shell $(GIT) describe --tags --always --abbrev=12 --dirty 2>/dev/null),unknown)
+VERSION := $(or $(shell $(GIT) describe --tags --match 'v*' --always --abbrev=12 --dirty 2>/dev/null),unknown)
 COMMIT := $(or $(shell $(GIT) rev-parse HEAD 2>/dev/null),unknown)
 
 # Release builds use go.mod, not the workspace. The same commit gives the same bytes in
@@ -21,9 +21,16 @@ PLATFORMS := linux-amd64 linux-arm64 freebsd-amd64 freebsd-arm64
 TIME := $(or $(SOURCE_DATE_EPOCH),$(shell $(GIT) log -1 --format=%ct 2>/dev/null),0)
 IMAGE := docker.io/library/keel
 IMAGE_FILE := dist/keel-$(VERSION)-image.tar
-IMAGE_ARCH := amd64 arm64
+IMAGE_ARCH := $(patsubst linux-%,%,$(filter linux-%,$(PLATFORMS)))
 
-.PHONY: go help build run test test-short soak parts lint generate verify bench dist image push clean
+FETCH := tools/release/fetch.sh '$(CACHE)'
+# Left to itself, GoReleaser could pick a tag of the api module.
+TAG = $(shell $(GIT) describe --tags --match 'v*' --abbrev=0 2>/dev/null)
+GORELEASER = $(FETCH) goreleaser helm syft && rm -rf dist && \
+	PATH='$(CACHE)/bin':"$$PATH" GOWORK=off GORELEASER_CURRENT_TAG='$(TAG)' MAKE='$(MAKE)' COMMIT='$(COMMIT)' \
+	SOURCE_DATE_EPOCH='$(TIME)' IMAGE='$(IMAGE)' PLATFORMS='$(PLATFORMS)' goreleaser release --timeout 2h
+
+.PHONY: go help build run test test-short soak parts lint generate verify bench dist release image push clean
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## /{printf "%-10s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -33,7 +40,7 @@ go:
 	@command -v $(GO) >/dev/null || { \
 		echo "make: $(GO) is not in PATH: install Go $$(sed -n 's/^go //p' go.mod) or later from https://go.dev/dl, or add it: PATH=/usr/local/go/bin:\$$PATH make $(MAKECMDGOALS)" >&2; exit 1; }
 
-build run test test-short soak parts lint generate verify bench dist image push: | go
+build run test test-short soak parts lint generate verify bench dist release image push: | go
 
 build: ## bin/keel, a static binary stamped with the version
 	@echo 'Compiling bin/keel: a few seconds when cached, several minutes the first time' >&2
@@ -63,6 +70,7 @@ parts: ## as root on Debian: install and build what tests need
 	@test/parts/unpack.sh '$(CACHE)' prometheus
 	@$(GO) build -o '$(CACHE)/pebble' github.com/letsencrypt/pebble/v2/cmd/pebble
 	@[ -n "$$KUBEBUILDER_ASSETS" ] || test/parts/kube.sh '$(CACHE)'
+	@$(FETCH) actionlint goreleaser helm syft
 
 lint: $(TOOLS)/golangci-lint ## run golangci-lint on both modules, for linux/amd64 and freebsd/arm64
 	for p in linux-amd64 freebsd-arm64; do \
@@ -74,10 +82,12 @@ lint: $(TOOLS)/golangci-lint ## run golangci-lint on both modules, for linux/amd
 generate: $(TOOLS)/controller-gen ## generate deepcopy code, CRDs and docs
 	PATH='$(TOOLS)':"$$PATH" $(GO) generate ./... ./api/...
 
-verify: generate ## generate and tidy; fail if that changes committed files
+verify: generate ## generate and tidy; fail if that changes committed files or the chart has drifted
 	GOWORK=off $(GO) mod tidy
 	cd api && GOWORK=off $(GO) mod tidy
 	$(GO) work sync
+	@$(FETCH) helm
+	$(GO) test ./test/release -run '^TestChart_matchesKustomization$$'
 	@$(GO) list -m all >/dev/null # as editors and linters do: completes go.work.sum
 	@changed=$$($(GIT) status --porcelain) && [ -z "$$changed" ] || \
 		{ printf 'not committed, or not what make verify makes of it:\n%s\n' "$$changed"; exit 1; }
@@ -89,16 +99,13 @@ bench: build ## compare Keel with other programs, measure it with an API server,
 	$(GO) test -run '^$$' -bench . -benchtime 1x -timeout 0 ./test/jails
 	$(GO) test -run '^$$' -bench . -benchtime 1x -timeout 0 ./test/bench/cluster
 
-dist: ## dist/keel-VERSION-OS-ARCH for linux and freebsd on amd64 and arm64, packages for freebsd, and SHA256SUMS
-	rm -rf dist
-	@for p in $(PLATFORMS); do \
-		echo "dist/keel-$(VERSION)-$$p" && \
-		GOOS=$${p%-*} GOARCH=$${p#*-} $(BUILD) -o dist/keel-$(VERSION)-$$p ./cmd/keel || exit 1; \
-	done
-	@for b in dist/keel-*-freebsd-*; do \
-		echo "$$b.pkg" && $(GO) run ./tools/freebsdpkg -version '$(VERSION)' -time '$(TIME)' "$$b" >"$$b.pkg" || exit 1; \
-	done
-	cd dist && sha256sum keel-* >SHA256SUMS
+dist: ## build a snapshot of all release files in dist; for one platform, add PLATFORMS=linux-amd64
+	@$(GORELEASER) --snapshot --skip=sign$(if $(IMAGE_ARCH),, --skip=nfpm)
+	@mv dist/goreleaser/keel-* dist/goreleaser/SHA256SUMS dist
+	@rm -r dist/goreleaser dist/files
+
+release: ## build, sign and upload the current tag; the release workflow runs this
+	@$(GORELEASER)
 
 # $(call image,FLAGS) builds a binary for each architecture and runs the image tool on them.
 image = tmp=$$(mktemp -d) && trap 'rm -rf "$$tmp"' EXIT && \

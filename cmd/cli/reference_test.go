@@ -23,7 +23,7 @@ const generated = "<!-- Made from the code by `make generate`; do not edit. -->\
 // list of commands, and the table of exit codes.
 func TestReference_isFresh(t *testing.T) {
 	dir := filepath.Join("..", "..", "docs", "reference", "cli")
-	root := (&app{set: all.Set(), out: output.NewStream(io.Discard), err: io.Discard}).command()
+	root := Describe(all.Set())
 	want := map[string]string{"exit-codes.md": exitCodesPage(), "commands.md": commandsPage(root)}
 	for _, cmd := range pages(root) {
 		want[pageName(cmd)] = page(cmd)

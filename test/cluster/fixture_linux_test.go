@@ -25,11 +25,12 @@ import (
 const (
 	repoRoot   = "../.."
 	image      = "registry.example.com/keel"
+	version    = "v1.0.0"
 	quickStart = "tutorials/kubernetes.md"
 	keelAPI    = "/apis/keel.tlspu.io/v1alpha1/"
 )
 
-// fixture is a two-node cluster and an operator's working directory with a checkout in it.
+// fixture is a two-node cluster and an operator's working directory with the release files.
 type fixture struct {
 	*kubetest.Cluster
 	dir, kubeconfig, keel string
@@ -44,18 +45,23 @@ func install(t *testing.T) *fixture {
 
 func installOn(t *testing.T, nodes int) *fixture {
 	t.Helper()
-	parts.Need(t, "root", "node-root", "kubelet")
+	f := newFixture(t, nodes)
+	f.follow(t, quickStart, "2. Install Keel")
+	return f
+}
+
+// newFixture starts a cluster whose nodes have Keel's image.
+func newFixture(t *testing.T, nodes int) *fixture {
+	t.Helper()
+	parts.Need(t, "root", "node-root", "kubelet", "helm")
 	trackInputs(t)
 	archive := machine.KeelArchive(t)
 	f := &fixture{Cluster: kubetest.StartCluster(t, nodes), dir: t.TempDir(), keel: parts.Keel(t)}
 	f.kubeconfig = f.Kubeconfig(t, f.Admin())
 	for _, n := range f.Nodes {
-		n.LoadImage(t, archive, image+":v1")
+		n.LoadImage(t, archive, image+":"+version)
 	}
 	checkout, err := filepath.Abs(repoRoot)
-	if err == nil {
-		err = os.Symlink(checkout, filepath.Join(f.dir, "keel"))
-	}
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -67,8 +73,9 @@ for ns in keel-system 5spot-system; do kubectl -n $ns logs -l app.kubernetes.io/
 			t.Log(out)
 		}
 	})
-	f.writeFile(t, "overlay/kustomization.yaml", codeBlocks(t, quickStart, "2. Install Keel", "yaml"))
-	f.follow(t, quickStart, "2. Install Keel")
+	f.run(t, fmt.Sprintf(`tar -C %q -c deploy tools/release | tar -x --one-top-level=keel
+tar -czf keel-%[2]s-deploy.tar.gz keel/deploy/kubernetes
+keel/tools/release/kubernetes.sh . %[2]s keel`, checkout, version))
 	return f
 }
 
@@ -76,7 +83,7 @@ for ns in keel-system 5spot-system; do kubectl -n $ns logs -l app.kubernetes.io/
 // invalidates the cached test result.
 func trackInputs(t *testing.T) {
 	t.Helper()
-	for _, dir := range []string{"api", "backends", "cmd", "core", "plugins", "deploy/kubernetes", "tools/image"} {
+	for _, dir := range []string{"api", "backends", "cmd", "core", "plugins", "deploy", "tools"} {
 		if err := filepath.Walk(filepath.Join(repoRoot, dir), func(_ string, _ fs.FileInfo, err error) error { return err }); err != nil {
 			t.Fatal(err)
 		}
@@ -100,7 +107,7 @@ func codeBlocks(t *testing.T, page, heading, language string) string {
 	if code.Len() == 0 {
 		t.Fatalf("%s has no %s block under %q", page, language, heading)
 	}
-	return strings.NewReplacer("NODE", "node-1", "VERSION", "v1", "api.example.com", kubetest.ControlPlaneIP, "6443", "443").Replace(code.String())
+	return strings.NewReplacer("NODE", "node-1", "VERSION", version, "api.example.com", kubetest.ControlPlaneIP, "6443", "443").Replace(code.String())
 }
 
 // follow runs the commands in a section of a documentation page and returns their output.
@@ -125,7 +132,7 @@ func (f *fixture) shell(ctx context.Context, script string) (string, error) {
 	// timeout(1) kills the whole process group.
 	cmd := exec.CommandContext(ctx, "timeout", "4m", "sh", "-euc", script)
 	cmd.Dir = f.dir
-	cmd.Env = []string{"PATH=" + f.keel + ":" + filepath.Dir(parts.Path("kubectl")) + ":" + os.Getenv("PATH"), "KUBECONFIG=" + f.kubeconfig, "HOME=" + f.dir}
+	cmd.Env = []string{"PATH=" + f.keel + ":" + filepath.Dir(parts.Path("kubectl")) + ":" + filepath.Dir(parts.Path("helm")) + ":" + os.Getenv("PATH"), "KUBECONFIG=" + f.kubeconfig, "HOME=" + f.dir}
 	out, err := cmd.CombinedOutput()
 	return string(out), err
 }

@@ -20,7 +20,8 @@ const (
 func TestQuickStart(t *testing.T) {
 	t.Parallel()
 	f := install(t)
-	_ = t.Run("tutorial", f.testTutorial) && t.Run("kata", f.testKata) && t.Run("upgrade", f.testUpgrade) && t.Run("uninstall", f.testUninstall)
+	_ = t.Run("tutorial", f.testTutorial) && t.Run("kata", f.testKata) && t.Run("upgrade", f.testUpgrade) &&
+		t.Run("uninstall", f.testUninstall) && t.Run("remove", f.testRemove)
 }
 
 func (f *fixture) testTutorial(t *testing.T) {
@@ -73,13 +74,7 @@ func (f *fixture) deliverKata(t *testing.T) {
 	t.Helper()
 	f.Nodes[0].Exec(t, "sh", "-ec", emulateK0s)
 	// A one-second poll interval saves the test 30 seconds for every change.
-	f.writeFile(t, "kata/kustomization.yaml", codeBlocks(t, kataGuide, "Install the agent", "yaml")+`patches:
-  - target: {kind: DaemonSet}
-    patch: '[{"op": "add", "path": "/spec/template/spec/containers/0/args/-", "value": "--poll-interval-secs=1"}]'
-`)
-	f.follow(t, kataGuide, "Install the agent")
-	f.writeFile(t, "kata-containers.toml", codeBlocks(t, kataGuide, "Deliver a drop-in", "toml"))
-	f.writeFile(t, "kata.yaml", codeBlocks(t, kataGuide, "Deliver a drop-in", "yaml"))
+	f.run(t, strings.TrimSpace(codeBlocks(t, kataGuide, "Install the agent", "sh"))+" --set kata.extraArgs={--poll-interval-secs=1}")
 	f.follow(t, kataGuide, "Deliver a drop-in")
 }
 
@@ -103,10 +98,12 @@ func (f *fixture) testKata(t *testing.T) {
 
 func (f *fixture) testUpgrade(t *testing.T) {
 	for _, n := range f.Nodes {
-		n.LoadImage(t, machine.KeelArchive(t), image+":v2")
+		n.LoadImage(t, machine.KeelArchive(t), image+":v2.0.0")
 	}
-	f.run(t, "sed -i 's/newTag: v1/newTag: v2/' overlay/kustomization.yaml")
-	f.follow(t, quickStart, "Upgrade")
+	// The next version's CRDs have another category.
+	f.run(t, `sed -i '/^    categories:/a\    - upgraded' keel/deploy/kubernetes/crd/*; keel/tools/release/kubernetes.sh . v2.0.0 keel`)
+	f.run(t, strings.ReplaceAll(codeBlocks(t, quickStart, "Upgrade", "sh"), version, "v2.0.0"))
+	expectMatch(t, f.run(t, "kubectl get crd nodeconfigs.keel.tlspu.io -o jsonpath={.spec.names.categories}"), "upgraded")
 	if images := f.run(t, "kubectl -n keel-system get pods -o jsonpath='{.items[*].spec.containers[*].image}'"); strings.Count(images, ":v2") != 4 {
 		t.Errorf("want two new agents and two new controllers, got %s", images)
 	}
@@ -115,7 +112,25 @@ func (f *fixture) testUpgrade(t *testing.T) {
 }
 
 func (f *fixture) testUninstall(t *testing.T) {
+	state := func() string {
+		return f.run(t, "kubectl get -A keel,configmaps -o custom-columns=:.metadata.name,:.metadata.uid,:.metadata.deletionTimestamp") +
+			f.Nodes[0].Exec(t, "stat", "-c", "%n %i %z", "/etc/motd", kataFile, "/run/k0s.starts")
+	}
+	before := state()
 	f.follow(t, quickStart, "Uninstall")
+	expectMatch(t, f.run(t, "kubectl get pods -A -l app.kubernetes.io/name -o name"), "^$")
+	f.follow(t, kataGuide, "Install the agent")
+	f.run(t, "kubectl wait nodeconfig/motd kataconfig/kata --for=condition=Ready --timeout=2m")
+
+	// Going back to an older chart relies on this keeping the CRDs.
+	f.run(t, strings.TrimSpace(codeBlocks(t, quickStart, "Upgrade", "sh"))+" --set crds.install=false")
+	if after := state(); after != before {
+		t.Errorf("objects or files changed from\n%s\nto\n%s", before, after)
+	}
+}
+
+func (f *fixture) testRemove(t *testing.T) {
+	f.follow(t, quickStart, "Remove everything")
 	expectK0sRestarts(t, f.Nodes[0], 3)
 	for _, n := range f.Nodes {
 		expectMatch(t, hostFile(t, n, kataFile), "^$")

@@ -33,7 +33,8 @@ const (
 // its consumer, before and after a reboot. The recipes that need a kernel are in test/e2e.
 func TestRecipes(t *testing.T) {
 	t.Parallel()
-	f := installOn(t, 1)
+	f := newFixture(t, 1)
+	f.follow(t, "guides/install.md", "Install with kubectl")
 	n := f.Nodes[0]
 	f.serveMirror(t, n)
 	n.Exec(t, "sh", "-euc", `echo `+kubetest.ControlPlaneIP+` mirror.example.com | tee -a /etc/hosts /var/lib/kubelet/pods/*/etc-hosts
@@ -71,6 +72,10 @@ ssh -o StrictHostKeyChecking=no root@localhost true
 	f.run(t, `echo '{"apiVersion": "keel.tlspu.io/v1alpha1", "kind": "NodeConfig", "metadata": {"name": "broken"}, "spec": {"resources":
 [{"name": "setup", "type": "command", "params": {"command": "echo no licence; exit 3", "creates": "/opt/x"}}]}}' | kubectl create -f -`)
 	kubetest.Await(t, "an Event names the failed resource", func() bool { return strings.Contains(events(), "setup: no licence") })
+
+	f.follow(t, "guides/install.md", "Uninstall with kubectl")
+	expectMatch(t, f.run(t, "kubectl -n keel-system get daemonsets,deployments,roles -o name"), "^$")
+	expectMatch(t, f.run(t, "kubectl get namespace/keel-system nodeconfig/private-ca"), "Active")
 }
 
 func kubePackages(t *testing.T, n *kubetest.Node) string {

@@ -23,7 +23,7 @@ func TestAppliance_docs(t *testing.T) {
 		}
 		script := ""
 		for _, block := range regexp.MustCompile("(?s)```sh\n(.*?)```").FindAllSubmatch(page, -1) {
-			script += string(block[1])
+			script += strings.ReplaceAll(string(block[1]), "/usr/share/keel/examples", `"$KEEL_REPO"/docs/examples`)
 		}
 		cmd := exec.CommandContext(t.Context(), "sh", "-exc", strings.ReplaceAll(script, " || test $?", " && exit 1 || test $?"))
 		cmd.Dir = t.TempDir()

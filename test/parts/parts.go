@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 )
@@ -49,9 +50,15 @@ func Dir(name string) string {
 	return filepath.Join(cache(), name)
 }
 
-// Path returns the path of etcd or a Kubernetes binary: from KUBEBUILDER_ASSETS if that
-// directory has it, and otherwise from the cache. Call Need first.
+// releaseTools are the programs that tools/release/fetch.sh downloads.
+var releaseTools = []string{"actionlint", "goreleaser", "helm", "syft"}
+
+// Path returns the path of a release tool, etcd or a Kubernetes binary in the cache.
+// KUBEBUILDER_ASSETS takes precedence for the last two. Call Need first.
 func Path(name string) string {
+	if slices.Contains(releaseTools, name) {
+		return filepath.Join(cache(), "bin", name)
+	}
 	if dir := os.Getenv("KUBEBUILDER_ASSETS"); dir != "" {
 		if path, err := exec.LookPath(filepath.Join(dir, name)); err == nil {
 			return path
@@ -61,6 +68,12 @@ func Path(name string) string {
 }
 
 func find(name string) error {
+	if slices.Contains(releaseTools, name) {
+		if _, err := os.Stat(Path(name)); err != nil {
+			return fmt.Errorf("download it once with `make parts` as root")
+		}
+		return nil
+	}
 	switch name {
 	case "root":
 		if os.Geteuid() != 0 {

@@ -63,7 +63,7 @@ var rules = []rule{
 			return !under(to, "backends") || backend(to) == backend(from) || under(to, "backends/acme")
 		}},
 	{name: "only plugins/all imports backends and plugins",
-		from: not(in("plugins/all", "cmd/keel", "test")), may: never("plugins/all")},
+		from: not(in("plugins/all", "cmd/keel", "test", "tools/gendocs")), may: never("plugins/all")},
 	{name: "plugins know neither backends nor the command line",
 		from: func(p string) bool { return under(p, "plugins") && !under(p, "plugins/all") },
 		may:  never("backends", "cmd")},
@@ -71,7 +71,7 @@ var rules = []rule{
 		from: func(p string) bool { return under(p, "plugins") && !under(p, "plugins/all") },
 		may:  never("k8s.io", "sigs.k8s.io", "api/v1alpha1")},
 	{name: "nothing imports cmd",
-		from: not(in("cmd", "test")), may: never("cmd")},
+		from: not(in("cmd", "test", "tools/gendocs")), may: never("cmd")},
 	{name: "what ships holds no test code",
 		from: product, may: never("test", "testing", "github.com/google/go-cmp")},
 	{name: "api is imported by others and stays light",

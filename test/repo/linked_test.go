@@ -8,6 +8,7 @@ var unwanted = []struct{ pkg, why string }{
 	{"cloud.google.com/go", "a cloud's SDK"},
 	{"github.com/aws", "a cloud's SDK"},
 	{"github.com/Azure", "a cloud's SDK"},
+	{"github.com/cpuguy83/go-md2man", "only tools/gendocs renders man pages"},
 	{"testing", "test code"},
 }
 

@@ -1,0 +1,29 @@
+name: CI
+on:
+  push:
+    branches: [main]
+  pull_request:
+  workflow_call:
+permissions:
+  contents: read
+concurrency:
+  group: ci-${{ github.ref }}
+  cancel-in-progress: ${{ github.event_name == 'pull_request' }}
+jobs:
+  test:
+    runs-on: ubuntu-latest
+    timeout-minutes: 120
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - name: Free disk space
+        run: sudo rm -rf /usr/local/lib/android /usr/share/dotnet
+      # The tests need root on Debian. They boot hosts on overlays, whose directories
+      # cannot be on the container's own overlay.
+      - name: Lint, verify and test
+        run: >-
+          docker run --rm --init --privileged --cgroupns=host
+          --volume /tmp --volume /lib/modules:/lib/modules:ro
+          --volume "$PWD:$PWD" --workdir "$PWD"
+          golang:1.26-bookworm .ci/run

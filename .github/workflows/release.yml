@@ -1,0 +1,49 @@
+# See docs/develop/releasing.md.
+name: Release
+on:
+  push:
+    tags: [v*]
+permissions:
+  contents: read
+jobs:
+  ci:
+    uses: ./.github/workflows/ci.yml
+  govulncheck:
+    uses: ./.github/workflows/govulncheck.yml
+  release:
+    needs: [ci, govulncheck]
+    runs-on: ubuntu-latest
+    timeout-minutes: 60
+    permissions:
+      contents: write
+      packages: write
+      id-token: write # for keyless signatures
+    env:
+      IMAGE: ghcr.io/${{ github.repository }}
+      TAG: ${{ github.ref_name }}
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          fetch-depth: 0
+          persist-credentials: false
+      - uses: actions/setup-go@v5
+        with:
+          go-version: 1.26.x
+          check-latest: true
+          cache: false # other workflows can write to it
+      - uses: sigstore/cosign-installer@v4.0.0
+      - name: Build, sign and upload a draft
+        env:
+          GITHUB_TOKEN: ${{ github.token }}
+        run: make release IMAGE="$IMAGE" TAG="$TAG"
+      - name: Push and sign the image
+        env:
+          GITHUB_TOKEN: ${{ github.token }}
+        run: |
+          docker login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<<"$GITHUB_TOKEN"
+          skopeo copy --all --preserve-digests --digestfile dist/digest "oci-archive:dist/keel-$TAG-image.tar" "docker://$IMAGE:$TAG"
+          cosign sign --yes "$IMAGE@$(cat dist/digest)"
+      - name: Publish the release
+        env:
+          GITHUB_TOKEN: ${{ github.token }}
+        run: gh release edit "$TAG" --draft=false

@@ -1,0 +1,139 @@
+package release
+
+import (
+	"os"
+	"regexp"
+	"runtime"
+	"strings"
+	"testing"
+
+	"github.com/tlspu/keel/test/machine"
+	"github.com/tlspu/keel/test/parts"
+)
+
+const (
+	version      = "v0.0.1-dev.1700000000"
+	prefix       = "keel-" + version
+	binary       = prefix + "-linux-" + runtime.GOARCH
+	installGuide = "guides/install.md"
+
+	// inUse lists Keel's units that are running or enabled.
+	inUse = "systemctl list-units --plain --no-legend 'keel-*'; find /etc/systemd/system -name 'keel-*'"
+)
+
+// TestDist builds the release for this machine's platform, and installs it on booted hosts.
+func TestDist(t *testing.T) {
+	parts.Need(t, "root", "jails-root", "packages-root", "goreleaser", "helm", "syft")
+	// A copy of the sources leaves the developer's dist alone, and shares Go's build cache.
+	sources := strings.Fields(".goreleaser.yaml LICENSE Makefile go.mod go.sum api backends cmd core deploy docs plugins tools")
+	trackInputs(t, sources...)
+	dir := t.TempDir()
+	run(t, repoRoot, "cp", append([]string{"-a", "-t", dir}, sources...)...)
+	run(t, dir, "make", "dist", "PLATFORMS=linux-"+runtime.GOARCH, "CGO_ENABLED=0", "KEEL_CACHE="+parts.Dir(""), "COMMIT=c0ffee", "SOURCE_DATE_EPOCH=1700000000")
+
+	for name, test := range map[string]func(*testing.T, string){"files": testFiles, "deb": testDeb, "rpm": testRPM} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			test(t, dir+"/dist")
+		})
+	}
+}
+
+func testFiles(t *testing.T, dist string) {
+	sh := func(script string) string { return run(t, dist, "sh", "-ec", script) }
+	sh(commands(t, installGuide, "Get the release files"))
+	if listed, built := sh("cut -c67- SHA256SUMS | sort"), sh("ls | grep -v SHA256SUMS | sort"); listed != built {
+		t.Errorf("SHA256SUMS lists\n%swant\n%s", listed, built)
+	}
+	expectMatch(t, sh("./"+binary+" version"), "keel "+version+"\ncommit c0ffee")
+	sh("grep -q pkg:golang/k8s.io/client-go@ " + binary + ".spdx.json")
+	expectMatch(t, sh("grep ' image: ' *-install.yaml"), `^( +image: docker.io/library/keel:`+version+`\n){2}$`)
+	sh("tar -tf *-deploy.tar.gz keel/deploy/kubernetes/samples/motd.yaml keel/docs/examples/jails/nginx.yaml")
+
+	image, err := os.Open(dist + "/" + prefix + "-image.tar")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer func() { _ = image.Close() }()
+	root := t.TempDir()
+	if _, err := machine.Unpack(image, runtime.GOARCH, root); err != nil {
+		t.Fatal(err)
+	}
+	run(t, dist, "cmp", binary, root+"/usr/bin/keel")
+}
+
+func testDeb(t *testing.T, dist string) {
+	sh := boot(t, "jails-root", dist)
+	sh(commands(t, "tutorials/jails.md", "Install the package"))
+	expectMatch(t, sh("systemctl preset-all 2>/dev/null; "+inUse), "^$") // as at the first boot of an image
+	expectMatch(t, sh("zcat /usr/share/man/man1/keel-apply.1.gz"), `(?s)\.TH "KEEL-APPLY".*--dry-run`)
+	expectMatch(t, sh("bash -c '. /usr/share/bash-completion/completions/keel; complete -p keel'"), "__start_keel")
+	sh("keel validate -f /usr/share/keel/examples/jails/nginx.yaml")
+	expectMatch(t, sh(commands(t, installGuide, "Check a host for drift")), `diff: [1-9]\d* same, 0 drift`)
+
+	sh(commands(t, "tutorials/jails.md", "Start the agent") + `keel image import base/busybox /images/busybox.tar.gz
+echo '{apiVersion: keel/v1, kind: Jail, metadata: {name: app}, spec: {image: base/busybox, command: [/bin/sleep, 1d], restartPolicy: Always,
+  resources: {cpu: 1, memory: 64M}, volumes: [{name: data, mountPath: /data, size: 1M}]}}' | keel apply -f - --wait
+keel exec app -- sh -c 'echo precious >/data/row'`)
+	const jailPID, agentPID = "pgrep -xf '/bin/sleep 1d'", "systemctl show -P MainPID keel-jail-agent"
+	jail, agent := "^"+sh(jailPID)+"$", sh(agentPID)
+
+	sh(`dpkg-deb -R keel-*.deb next; rm next/DEBIAN/conffiles
+sed -i 's/^Version:.*/Version: 0.0.1/' next/DEBIAN/control; dpkg-deb -Znone -b next next.deb
+printf '#!/bin/sh\nexit 101\n' >/usr/sbin/policy-rc.d; chmod +x /usr/sbin/policy-rc.d
+apt-get install -y ./next.deb; rm /usr/sbin/policy-rc.d`)
+	if sh(agentPID) != agent {
+		t.Error("the upgrade ignored policy-rc.d")
+	}
+	sh("dpkg -i next.deb; systemctl is-enabled keel-jail-agent; test /proc/$(" + agentPID + ")/exe -ef /usr/bin/keel")
+	expectMatch(t, sh(inUse), `^keel-jail-agent.*running.*\n\S+keel-jail-agent.service$`)
+	expectMatch(t, sh(jailPID), jail)
+
+	sh("apt-get purge -y keel; test ! -e /usr/bin/keel")
+	expectMatch(t, sh(inUse), "^$")
+	expectMatch(t, sh(jailPID), jail)
+
+	sh(commands(t, installGuide, "Debian and Ubuntu"))
+	expectMatch(t, sh(inUse), "^$")
+	expectMatch(t, sh("systemctl start keel-jail-agent; keel exec app -- cat /data/row"), "^precious$")
+	expectMatch(t, sh(jailPID), jail)
+}
+
+func testRPM(t *testing.T, dist string) {
+	sh := boot(t, "packages-root", dist)
+	sh(commands(t, installGuide, "RHEL, Fedora and SUSE"))
+	expectMatch(t, sh("rpm -V keel; "+inUse), "^$")
+
+	// A reinstallation runs the same scripts as an upgrade.
+	sh(commands(t, "guides/node-agent-without-kubernetes.md", "Run the node agent without Kubernetes") + `rpm --reinstall keel-*.rpm
+until test /proc/$(systemctl show -P MainPID keel-node-agent)/exe -ef /usr/bin/keel; do sleep 0.2; done`)
+	expectMatch(t, sh(inUse), `^keel-node-agent.*running.*\n\S+keel-node-agent.service$`)
+
+	sh("rpm -e keel; test -d /etc/keel/nodeconfigs")
+	expectMatch(t, sh(inUse), "^$")
+
+	sh(commands(t, installGuide, "Other systems") + "systemd-analyze verify keel-node-agent.service; keel version")
+}
+
+// boot starts a host with the release files, and returns a function that runs scripts next to them.
+func boot(t *testing.T, root, dist string) func(script string) string {
+	t.Helper()
+	h := machine.Boot(t, machine.Options{Root: root, Containers: true, Prepare: func(root string) error {
+		return os.CopyFS(root+"/srv/dist", os.DirFS(dist))
+	}})
+	return func(script string) string {
+		t.Helper()
+		return h.Exec(t, "timeout", "3m", "sh", "-euc", "cd /srv/dist; "+script)
+	}
+}
+
+// commands returns the first shell block below a heading of a documentation page.
+func commands(t *testing.T, page, heading string) string {
+	t.Helper()
+	text, err := os.ReadFile(repoRoot + "docs/" + page)
+	block := regexp.MustCompile("(?s)# " + heading + "\n.*?```sh\n(.*?)```").FindSubmatch(text)
+	if block == nil {
+		t.Fatalf("%s has no commands under %q: %v", page, heading, err)
+	}
+	return strings.NewReplacer("VERSION", version, "amd64", runtime.GOARCH).Replace(string(block[1]))
+}

@@ -1,0 +1,40 @@
+// Command gendocs writes keel's man pages and shell completions to a directory. It is a
+// separate program so that keel does not link the man page renderer.
+package main
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+
+	"github.com/spf13/cobra/doc"
+
+	"github.com/tlspu/keel/cmd/cli"
+	"github.com/tlspu/keel/plugins/all"
+)
+
+func main() {
+	if err := run(os.Args[1:]); err != nil {
+		fmt.Fprintf(os.Stderr, "gendocs: %v\n", err)
+		os.Exit(1)
+	}
+}
+
+func run(args []string) error {
+	if len(args) != 1 {
+		return errors.New("usage: gendocs DIR")
+	}
+	dir, man := args[0], filepath.Join(args[0], "man")
+	if err := os.MkdirAll(man, 0o755); err != nil {
+		return err
+	}
+	root := cli.Describe(all.Set())
+	root.DisableAutoGenTag = true
+	return errors.Join(
+		doc.GenManTree(root, &doc.GenManHeader{Source: "Keel", Manual: "Keel Manual"}, man),
+		root.GenBashCompletionFileV2(filepath.Join(dir, "keel.bash"), true),
+		root.GenFishCompletionFile(filepath.Join(dir, "keel.fish"), true),
+		root.GenZshCompletionFile(filepath.Join(dir, "keel.zsh")),
+	)
+}
