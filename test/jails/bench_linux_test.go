@@ -11,7 +11,7 @@ import (
 // BenchmarkAgent compares a start with a bare runc run, and measures an idle agent.
 func BenchmarkAgent(b *testing.B) {
 	node := boot(b)
-	node.tutorial("Install the agent")
+	node.tutorial("Start the agent")
 	node.sh("keel image import base/busybox /images/busybox.tar.gz")
 	number := func(script string) float64 {
 		n, err := strconv.ParseFloat(node.sh(script), 64)

@@ -40,21 +40,18 @@ func (h host) install(path string) {
 	h.must(os.WriteFile(h.Root()+"/usr/local/bin/"+filepath.Base(path), data, 0o755))
 }
 
-// bootCluster puts keel at the given path of the nodes.
-func bootCluster(t testing.TB, path string) cluster {
+func bootCluster(t testing.TB) cluster {
 	keel := parts.Keel(t) + "/keel"
 	c := cluster{network: machine.NewSwitch(t, "192.0.2.254/24")}
 	for i := range 3 {
-		c.nodes = append(c.nodes, bootWith(t, map[string]string{path: keel}))
+		c.nodes = append(c.nodes, bootWith(t, map[string]string{installed: keel}))
 		c.network.Attach(t, c.nodes[i].Host, fmt.Sprintf("192.0.2.1%d/24", i+1))
 	}
 	c.host = startRegistry(c.nodes[0], c.network, map[string]string{installed: keel})
+	c.addPackageFiles()
 	for _, h := range append(c.nodes, c.host) {
 		for _, path := range []string{"/etc/keel/ca.pem", "/root/.docker/config.json"} {
 			h.write(path, c.nodes[0].sh("cat "+path))
-		}
-		for _, path := range []string{"deploy/systemd/keel-controlplane.service", "docs/examples/cluster/web.yaml"} {
-			h.write("/root/"+path, h.read(path))
 		}
 		t.Cleanup(func() {
 			if t.Failed() {
@@ -70,7 +67,7 @@ func (c cluster) deploy(servers string) {
 	c.eventually(asOperator + "keel get nodes")
 	for i, n := range c.nodes {
 		n.sh(fmt.Sprintf(`echo 'jail-agent: {node-id: node-%d, join: ["%s"], token: %s, registry-ca: /etc/keel/ca.pem, min-ready: 0s, capacity-cpu: "4"}' >>/etc/keel/keel.yaml
-			cp deploy/systemd/keel-jail-agent.service /etc/systemd/system; systemctl start keel-jail-agent`, i+1, servers, c.sh(asOperator+"keel cluster token")))
+			systemctl start keel-jail-agent`, i+1, servers, c.sh(asOperator+"keel cluster token")))
 	}
 	c.eventually(asOperator + "test $(keel get nodes | grep -c Alive) = 3")
 	c.sh(asOperator + c.commands(clusterGuide, "Run a service"))
@@ -108,7 +105,7 @@ func (c cluster) underLoad(f func()) {
 
 func TestCluster(t *testing.T) {
 	t.Parallel()
-	c := bootCluster(t, installed)
+	c := bootCluster(t)
 	c.write("/etc/keel/keel.yaml", `controlplane: {advertise-addr: ["192.0.2.2:7620"], heartbeat-interval: 1s}`)
 	c.sh(c.commands(clusterGuide, "Start the control plane"))
 	c.deploy("192.0.2.2:7620")
@@ -143,7 +140,7 @@ func TestCluster(t *testing.T) {
 func TestCluster_highAvailability(t *testing.T) {
 	t.Parallel()
 	parts.Need(t, "etcd")
-	c := bootCluster(t, installed)
+	c := bootCluster(t)
 	c.sh(c.commands(haGuide, "Create a certificate"))
 	for i, n := range c.nodes {
 		n.install(parts.Path("etcd"))
@@ -174,7 +171,7 @@ func TestCluster_highAvailability(t *testing.T) {
 		leader()
 		paused.sh("systemctl kill --kill-whom main -s CONT keel-controlplane")
 		c.nodes[2].sh("systemctl stop etcd")
-		c.eventually(asOperator + "keel apply -f docs/examples/cluster/web.yaml --wait")
+		c.eventually(asOperator + "keel apply -f web.yaml --wait")
 	})
 	// The slowest case: node-3 takes the leader with it.
 	for _, n := range c.nodes[:2] {

@@ -7,7 +7,7 @@ func TestFaults(t *testing.T) {
 	t.Parallel()
 	node := boot(t)
 	node.sh("mount -t tmpfs -o size=280m,mode=700 small /var/db/keel")
-	node.tutorial("Install the agent")
+	node.tutorial("Start the agent")
 	node.sh("keel image import base/busybox /images/busybox.tar.gz")
 	run := func(name string, test func(node host)) {
 		t.Run(name, func(t *testing.T) { test(host{t, node.Host}) })

@@ -143,17 +143,24 @@ func (h host) declare(name, script string, fields ...string) string {
 	return "keel apply -f " + name + ".yaml"
 }
 
-// boot returns a host with a checkout in /root.
-func boot(t testing.TB) host { return bootWith(t, map[string]string{built: parts.Keel(t) + "/keel"}) }
+// boot returns a host with Keel installed.
+func boot(t testing.TB) host { return bootWith(t, map[string]string{installed: parts.Keel(t) + "/keel"}) }
 
-// The paths of keel before and after its installation.
-const built, installed = "/root/bin/keel", "/usr/local/bin/keel"
+const installed = "/usr/local/bin/keel"
+
+// addPackageFiles adds the units and the examples. test/release installs the real package.
+func (h host) addPackageFiles() {
+	for _, unit := range []string{"keel-controlplane.service", "keel-jail-agent.service"} {
+		h.write("/etc/systemd/system/"+unit, h.read("deploy/systemd/"+unit))
+	}
+	for _, path := range []string{"cluster/ingress.yaml", "cluster/web.yaml", "jails/nginx.yaml", "jails/postgres.yaml"} {
+		h.write("/usr/share/keel/examples/"+path, h.read("docs/examples/"+path))
+	}
+}
 
 func bootWith(t testing.TB, links map[string]string) host {
 	h := host{t, machine.Boot(t, machine.Options{Root: "jails-root", Containers: true, Links: links})}
-	for _, path := range []string{"deploy/systemd/keel-jail-agent.service", "docs/examples/jails/nginx.yaml", "docs/examples/jails/postgres.yaml"} {
-		h.write("/root/"+path, h.read(path))
-	}
+	h.addPackageFiles()
 	t.Cleanup(func() {
 		if t.Failed() {
 			out, _ := h.try("journalctl -o cat -n 40 -u keel-jail-agent; keel get -o wide; tail /var/db/keel/run/*/output")

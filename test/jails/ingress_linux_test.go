@@ -72,7 +72,7 @@ zone:
 // bootWebsite follows the tutorial until the hosts have joined.
 func bootWebsite(t testing.TB, heartbeatInterval string) website {
 	parts.Need(t, "pebble")
-	w := website{cluster: bootCluster(t, built)}
+	w := website{cluster: bootCluster(t)}
 	w.edge = w.nodes[0]
 	w.startCA()
 	for _, n := range w.nodes {
@@ -84,9 +84,8 @@ func bootWebsite(t testing.TB, heartbeatInterval string) website {
 			unit += "Environment=KEEL_JAIL_AGENT_" + setting + "\n"
 		}
 		n.write("/etc/systemd/system/keel-jail-agent.service.d/test.conf", unit)
-		n.sh(n.commands(httpsTutorial, "Install Keel"))
+		n.sh(n.commands(httpsTutorial, "Prepare the hosts"))
 	}
-	w.edge.write("/root/docs/examples/cluster/ingress.yaml", w.read("docs/examples/cluster/ingress.yaml"))
 	w.edge.write("/etc/systemd/system/keel-controlplane.service.d/test.conf", "[Service]\nEnvironment=KEEL_CONTROLPLANE_HEARTBEAT_INTERVAL="+heartbeatInterval)
 	output := strings.Fields(w.edge.sh(w.commands(httpsTutorial, "Start the control plane")))
 	for i, token := range output[len(output)-3:] {
@@ -160,7 +159,7 @@ func (w website) firstSite() {
 	w.prints(txt+"example.com", `^"foreign"$`)
 	w.edge.prints("stat -c %a /var/db/keel/acme/*.pem /var/db/keel/acme/*.key /var/db/keel/ingress/* | sort -u", "^600$")
 	w.edge.sh("! journalctl | grep -e " + wrongSecret + " -e " + tsigSecret)
-	w.edge.prints(asOperator+"keel diff -f docs/examples/cluster/ingress.yaml; keel apply -f docs/examples/cluster/ingress.yaml", "unchanged")
+	w.edge.prints(asOperator+"keel diff -f ingress.yaml; keel apply -f ingress.yaml", "unchanged")
 	for _, metric := range regexp.MustCompile(`keel_ingress_\w+`).FindAllString(w.read("deploy/freebsd/alerts.yaml"), -1) {
 		w.edge.prints("curl -s 127.0.0.1:7623/metrics | grep ^"+metric, `(ready.*"site"} 1|failing.* 0|seconds.*e\+09)$`)
 	}

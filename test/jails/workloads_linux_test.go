@@ -15,9 +15,9 @@ func TestWorkloads(t *testing.T) {
 	network.Attach(t, node.Host, "192.0.2.1/24")
 	peer := startRegistry(node, network, nil, "postgres:15.7", "postgres:15.8")
 	node.write("/etc/keel/keel.yaml", "jail-agent: {registry-ca: /etc/keel/ca.pem, allow-host-path: [/srv]}")
-	node.fails("mv /usr/sbin/runc .; bin/keel jail-agent preflight", "install the package runc")
+	node.fails("mv /usr/sbin/runc .; keel jail-agent preflight", "install the package runc")
 	node.sh("mv runc /usr/sbin")
-	node.tutorial("Install the agent")
+	node.tutorial("Start the agent")
 	node.tutorial("Serve a page")
 	peer.prints(getPage, "^Hello from a jail$")
 	node.tutorial("Run a database")
@@ -35,7 +35,7 @@ func TestWorkloads(t *testing.T) {
 			tt.test(node, host{t, peer.Host})
 		})
 	}
-	node.sh("systemctl kill --kill-whom main -s KILL keel-jail-agent; install bin/keel /usr/local/bin; systemctl restart keel-jail-agent")
+	node.sh("systemctl kill --kill-whom main -s KILL keel-jail-agent; mv /usr/local/bin/keel old; install old /usr/local/bin/keel; rm old; systemctl restart keel-jail-agent")
 	node.eventually("keel get jail/postgres | grep true")
 	node.prints(pids, "^"+before+"$")
 
@@ -46,7 +46,7 @@ func TestWorkloads(t *testing.T) {
 		t.Errorf("the row is gone:\n%s", out)
 	}
 	node.prints("keel exec postgres -- env", "TAG=postgres:15.8")
-	node.prints("sed s/15.7/15.8/ docs/examples/jails/postgres.yaml | keel apply -f - --recreate", "^unchanged")
+	node.prints("sed s/15.7/15.8/ /usr/share/keel/examples/jails/postgres.yaml | keel apply -f - --recreate", "^unchanged")
 	node.fails("(keel get -o yaml; journalctl; ps axww) | grep change-[m]e", "^$")
 
 	node.must(node.Reboot(t.Context())) // a power cut
@@ -106,7 +106,7 @@ func testNetwork(node, peer host) {
 	}
 	node.prints(getPage, "Hello")
 	for _, damage := range []string{"nft flush ruleset", "nft insert rule ip keel-jails forward drop", "sysctl net.ipv4.ip_forward=0", "ip link del keel0"} {
-		node.sh(damage + "; keel apply -f docs/examples/jails/nginx.yaml")
+		node.sh(damage + "; keel apply -f /usr/share/keel/examples/jails/nginx.yaml")
 		peer.eventually(getPage)
 	}
 	node.fails("keel exec far"+fetch+"10.77.0.2", "^$")
@@ -141,13 +141,13 @@ func testImages(node, peer host) {
 	const image = registry + "/library/postgres:15.8"
 	node.fails(node.declare("missing", "true", `image: "`+registry+`/none"`), "MANIFEST_UNKNOWN")
 	node.fails("keel image rm "+registry+"/library/nginx:1.27", "in use.*nginx")
-	node.fails("sed s/1.27/0.0/ docs/examples/jails/nginx.yaml | keel apply -f - --recreate", "MANIFEST_UNKNOWN")
+	node.fails("sed s/1.27/0.0/ /usr/share/keel/examples/jails/nginx.yaml | keel apply -f - --recreate", "MANIFEST_UNKNOWN")
 
 	// Stall the download halfway, and kill the agent.
 	peer.sh("nft 'add table stall; add chain stall out { type filter hook output priority 0; }; add rule stall out tcp sport 5000 quota over 4 mbytes drop'")
-	node.fails("sed s/15.7/15.8/ docs/examples/jails/postgres.yaml | keel apply -f - --recreate --timeout 3s", "pulling .* MiB")
+	node.fails("sed s/15.7/15.8/ /usr/share/keel/examples/jails/postgres.yaml | keel apply -f - --recreate --timeout 3s", "pulling .* MiB")
 	node.eventually("ls /var/db/keel/data/.tmp/*/fs/*")
-	node.sh(node.declare("meanwhile", "sleep 1d") + "; keel apply -f docs/examples/jails/postgres.yaml")
+	node.sh(node.declare("meanwhile", "sleep 1d") + "; keel apply -f /usr/share/keel/examples/jails/postgres.yaml")
 	node.sh("systemctl kill --kill-whom main -s KILL keel-jail-agent; systemctl restart keel-jail-agent")
 	peer.sh("nft delete table stall")
 	node.prints("ls /var/db/keel/data/.tmp; keel image list | grep -c sha256", "^3$")

@@ -118,9 +118,16 @@ until test /proc/$(systemctl show -P MainPID keel-node-agent)/exe -ef /usr/bin/k
 // boot starts a host with the release files, and returns a function that runs scripts next to them.
 func boot(t *testing.T, root, dist string) func(script string) string {
 	t.Helper()
-	h := machine.Boot(t, machine.Options{Root: root, Containers: true, Prepare: func(root string) error {
-		return os.CopyFS(root+"/srv/dist", os.DirFS(dist))
-	}})
+	files, err := os.ReadDir(dist)
+	if err != nil {
+		t.Fatal(err)
+	}
+	links := map[string]string{}
+	for _, f := range files {
+		links["/srv/dist/"+f.Name()] = dist + "/" + f.Name()
+	}
+	h := machine.Boot(t, machine.Options{Root: root, Containers: true, Links: links})
+	h.Exec(t, "rm", "-f", "/etc/apt/sources.list") // apt takes seconds to read Debian's index
 	return func(script string) string {
 		t.Helper()
 		return h.Exec(t, "timeout", "3m", "sh", "-euc", "cd /srv/dist; "+script)
