@@ -20,7 +20,7 @@ const (
 	Interval  Trigger = "interval"  // its interval has passed since its last run
 	Retry     Trigger = "retry"     // its last run failed, and its backoff has passed
 	Waited    Trigger = "wait over" // its last run ended with a Wait, whose time has come
-	Requested Trigger = "asked"     // requested by Request, Wake or Do
+	Requested Trigger = "requested" // requested by Request, Wake or Do
 )
 
 // An Item is a target in a Schedule.

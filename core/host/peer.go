@@ -10,9 +10,9 @@ import (
 func Peer(c *net.UnixConn) (uid int, err error) {
 	raw, err := c.SyscallConn()
 	if err == nil {
-		var asked error
-		err = raw.Control(func(fd uintptr) { uid, asked = peer(int(fd)) })
-		err = errors.Join(err, asked)
+		var peerErr error
+		err = raw.Control(func(fd uintptr) { uid, peerErr = peer(int(fd)) })
+		err = errors.Join(err, peerErr)
 	}
 	if err != nil {
 		return -1, fmt.Errorf("get peer credentials: %w", err)

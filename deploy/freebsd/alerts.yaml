@@ -8,7 +8,7 @@ groups:
         for: 10m
         labels: {severity: critical}
         annotations:
-          summary: Nobody looks after the jails on {{ $labels.instance }}
+          summary: The jail agent on {{ $labels.instance }} is down
           runbook_url: https://github.com/tlspu/keel/blob/main/docs/reference/jail-agent.md#keeljailagentdown
       - alert: KeelJailsNotChecked
         expr: time() - keel_jails_checked_timestamp_seconds > 600

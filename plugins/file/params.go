@@ -120,8 +120,8 @@ func (p *params) present() bool {
 func (p *params) content(w *desired) {
 	_, text := p.Params["content"]
 	_, coded := p.Params["contentBase64"]
-	ensure, judged := p.Get("ensure")
-	if _, set := p.Params["ensure"]; set && !judged {
+	ensure, literal := p.Get("ensure")
+	if _, set := p.Params["ensure"]; set && !literal {
 		ensure = "" // invalid: neither present nor absent
 	} else if !set {
 		ensure = "present"

@@ -32,12 +32,12 @@ func (f *faults) Run(ctx context.Context, c command.Cmd) ([]byte, error) {
 	return f.next.Run(ctx, c)
 }
 
-// asked returns the number of attempted commands.
-func (f *faults) asked() int {
+// attempts returns the number of attempted commands.
+func (f *faults) attempts() int {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.n
 }
 
 // hit reports whether the failing command was reached.
-func (f *faults) hit() bool { return f.at > 0 && f.asked() >= f.at }
+func (f *faults) hit() bool { return f.at > 0 && f.attempts() >= f.at }

@@ -136,7 +136,7 @@ func (s *handlers) bad(t *testing.T) {
 				t.Errorf("Observe: got error %v, want one that names %s", err, b.Key)
 			}
 			m.handler.Claims(b.Params) // must not panic
-			if n := m.run.asked(); n > 0 {
+			if n := m.run.attempts(); n > 0 {
 				t.Errorf("%d commands were run for it", n)
 			}
 			before.Unchanged(t, m.outer, "a bad param")
@@ -322,7 +322,7 @@ func (s *handlers) failing(t *testing.T, g Good) {
 		ctx := t.Context()
 		_, was, _ := m.observe(ctx, t)
 		before := Snapshot(t, m.root)
-		m.run.at, m.run.fail = m.run.asked()+n, func(command.Cmd) error { return errInjected }
+		m.run.at, m.run.fail = m.run.attempts()+n, func(command.Cmd) error { return errInjected }
 		changed, err := m.ensure(ctx, t)
 		if !m.run.hit() {
 			return
@@ -352,7 +352,7 @@ func (s *handlers) unasked(t *testing.T, g Good) {
 			t.Fatal(err)
 		}
 		want := drift.Compare(declared, observed)
-		m.run.at, m.run.fail = m.run.asked()+n, func(command.Cmd) error { return errInjected }
+		m.run.at, m.run.fail = m.run.attempts()+n, func(command.Cmd) error { return errInjected }
 		declared, observed, err = m.observe(ctx, t)
 		if !m.run.hit() {
 			return

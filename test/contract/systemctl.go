@@ -66,13 +66,13 @@ func Systemctl(t *testing.T, run command.Runner, u SystemctlUnits) {
 		want(t, m.show(u.Reloads), "LoadState=loaded", "ActiveState=active", "CanReload=yes", "InvocationID="+before["InvocationID"])
 	})
 	t.Run("a daemon-reload keeps the id, and can be seen", func(t *testing.T) {
-		before, unread := m.show(u.Running), m.manager()
+		before, initial := m.show(u.Running), m.manager()
 		if _, err := run.Run(t.Context(), command.Cmd{Argv: []string{"systemctl", "daemon-reload"}}); err != nil {
 			t.Error(err)
 		}
 		want(t, m.show(u.Running), "ActiveState=active", "InvocationID="+before["InvocationID"])
-		want(t, m.manager(), "Version="+unread["Version"], "Version!=", "UnitsLoadTimestampMonotonic!="+unread["UnitsLoadTimestampMonotonic"])
-		want(t, unread, "UnitsLoadTimestampMonotonic!=")
+		want(t, m.manager(), "Version="+initial["Version"], "Version!=", "UnitsLoadTimestampMonotonic!="+initial["UnitsLoadTimestampMonotonic"])
+		want(t, initial, "UnitsLoadTimestampMonotonic!=")
 	})
 	t.Run("a oneshot", func(t *testing.T) {
 		before := m.show(u.Oneshot)

@@ -39,11 +39,11 @@ func (a *api) logs(ctx context.Context, w http.ResponseWriter, r *http.Request) 
 	if err == nil {
 		_, err = out.Write(nil) // flush the headers
 	}
-	asked, cancel := context.WithCancel(r.Context())
+	reading, cancel := context.WithCancel(r.Context())
 	defer cancel()
 	defer context.AfterFunc(ctx, cancel)()
 	if err == nil {
-		err = a.runs.CopyOutput(asked, jail.HostName(name), out, tail, r.URL.Query().Get("follow") == "true")
+		err = a.runs.CopyOutput(reading, jail.HostName(name), out, tail, r.URL.Query().Get("follow") == "true")
 	}
 	if err != nil && r.Context().Err() == nil {
 		a.log.Warn("cannot send the output of a jail", "target", name, "err", err)
