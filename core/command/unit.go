@@ -20,6 +20,8 @@ const (
 	systemdDirectory = "/run/systemd/system"
 	// unitMargin is the extra time for systemd to stop a unit after its timeout.
 	unitMargin = finishGrace + time.Minute
+	// syncTimeout bounds the wait for journald, which may need minutes after a flood of output.
+	syncTimeout = 5 * time.Second
 )
 
 // RunningError reports that a command did not run because its transient unit is still
@@ -58,7 +60,7 @@ func (t transient) run(ctx context.Context, c Cmd) ([]byte, error) {
 	if err := t.checkIdle(ctx, c, unit); err != nil {
 		return nil, err
 	}
-	mark := rand.Text()
+	mark := c.Unit + "-" + rand.Text()[:8]
 	_, err := t(ctx, Cmd{Argv: unitArgv(c, unit, mark), Finish: true, Timeout: timeout(c) + unitMargin})
 	exit := new(ExitError)
 	switch {
@@ -99,13 +101,14 @@ func unitName(name string) string {
 }
 
 // unitArgv returns the systemd-run command line for c. systemd enforces the timeout, so
-// it applies even if keel dies. mark is a field of c's journal entries.
+// it applies even if keel dies. mark identifies c's journal entries. journald looks up other
+// fields by unit name, and would give them to the backlog of the unit's previous command.
 func unitArgv(c Cmd, unit, mark string) []string {
 	argv := []string{
 		"systemd-run", "--wait", "--collect", "--unit=" + unit,
 		fmt.Sprintf("--property=RuntimeMaxSec=%d", seconds(timeout(c))),
 		fmt.Sprintf("--property=TimeoutStopSec=%d", seconds(finishGrace)),
-		"--property=LogExtraFields=KEEL_RUN=" + mark,
+		"--property=SyslogIdentifier=" + mark,
 	}
 	for _, e := range environment(c.Env) {
 		argv = append(argv, "--setenv="+e)
@@ -158,9 +161,9 @@ func (t transient) checkIdle(ctx context.Context, c Cmd, unit string) error {
 // explain its failure.
 func (t transient) output(ctx context.Context, mark string) string {
 	// Flush the last lines to the journal. Old versions of journalctl lack --sync.
-	_, _ = t(context.WithoutCancel(ctx), Cmd{Argv: []string{"journalctl", "--sync"}, Query: true})
+	_, _ = t(context.WithoutCancel(ctx), Cmd{Argv: []string{"journalctl", "--sync"}, Query: true, Timeout: syncTimeout})
 	out, err := t(context.WithoutCancel(ctx), Cmd{
-		Argv: []string{"journalctl", "-q", "--no-pager", "-o", "cat", "-n", "20", "_TRANSPORT=stdout", "KEEL_RUN=" + mark}, Query: true,
+		Argv: []string{"journalctl", "-q", "--no-pager", "-o", "cat", "-n", "20", "_TRANSPORT=stdout", "SYSLOG_IDENTIFIER=" + mark}, Query: true,
 	})
 	if err != nil {
 		return ""

@@ -121,14 +121,14 @@ func TestExec_unitCommandLine(t *testing.T) {
 	}
 	want := []string{
 		"systemctl show -p ActiveState -- keel-apt.service",
-		"systemd-run --wait --collect --unit=keel-apt.service --property=RuntimeMaxSec=2 --property=TimeoutStopSec=30 --property=LogExtraFields=KEEL_RUN=MARK " +
+		"systemd-run --wait --collect --unit=keel-apt.service --property=RuntimeMaxSec=2 --property=TimeoutStopSec=30 --property=SyslogIdentifier=MARK " +
 			"--setenv=PATH=" + systemPath + " --setenv=HOME=/ --setenv=LANG=C --setenv=LC_ALL=C --setenv=DEBIAN_FRONTEND=noninteractive " +
 			"-- apt-get install a$$b",
 	}
 	got := ran()
-	mark := regexp.MustCompile(`KEEL_RUN=\w+`)
+	mark := regexp.MustCompile(`keel-apt-\w+`)
 	for i := range got {
-		got[i] = mark.ReplaceAllString(got[i], "KEEL_RUN=MARK")
+		got[i] = mark.ReplaceAllString(got[i], "MARK")
 	}
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Errorf("commands (-want +got):\n%s", diff)
