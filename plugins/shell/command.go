@@ -128,13 +128,14 @@ func (h Handler) Observe(ctx context.Context, l handler.Request) (declared, obse
 }
 
 // failureMarker exists while the last run has failed. Without it, a half-written file would
-// pass for success on the next run.
+// pass for success on the next run. It belongs to the guard, so that editing the script does
+// not clear it.
 func (w desired) failureMarker(l handler.Request) string {
-	sum := sha256.Sum256([]byte(l.ID + "\x00" + w.script))
+	sum := sha256.Sum256([]byte(l.ID + "\x00" + cmp.Or(w.creates, w.unless)))
 	return fmt.Sprintf("/var/lib/keel/failed-commands/%x", sum[:8])
 }
 
-// notFound matches the shell's message for a missing program, whose status a pipeline hides.
+// notFound matches the shell's message for a missing program, whose status a pipeline or "!" hides.
 var notFound = regexp.MustCompile(`(?m)^sh: .*not found$`)
 
 // due returns why creates and unless allow a run, or "" if they do not.
@@ -150,8 +151,12 @@ func (w desired) due(ctx context.Context, l handler.Request) (reason string, err
 		return reason, nil
 	}
 	timeout := min(w.timeout, guardTimeout)
-	out, err := l.Query.Run(ctx, command.Cmd{Argv: []string{"sh", "-ec", w.unless}, Query: true, Timeout: timeout})
-	if exit, ok := errors.AsType[*command.ExitError](err); ok && exit.Code == 1 && !notFound.MatchString(exit.Stderr) {
+	// A Runner returns standard error only after a failure, so it is read as standard output.
+	out, err := l.Query.Run(ctx, command.Cmd{Argv: []string{"sh", "-ec", "exec 2>&1 >/dev/null; " + w.unless}, Query: true, Timeout: timeout})
+	if message := notFound.Find(out); message != nil {
+		err = &command.ExitError{Code: 127, Stderr: string(message)}
+	}
+	if exit, ok := errors.AsType[*command.ExitError](err); ok && exit.Code == 1 {
 		return "unless exits with status 1", nil
 	}
 	return "", explain("unless", out, err, timeout, l.Sensitive)

@@ -53,9 +53,10 @@ func TestEnsure_badInput(t *testing.T) {
 		{"no effect", "true", "false", "1m", "although the command succeeded", true},
 		{"the guard is missing", "true", "no-such-program", "1m", "not found", false},
 		{"the guard is missing in a pipeline", "true", "no-such-program | grep x", "1m", "not found", false},
+		{"the guard is missing and negated", "true", "! no-such-program", "1m", "not found", false},
 		{"the guard is malformed", "true", "if", "1m", "exit status 2", false},
 		{"the guard hangs", "true", "sleep 999", "100ms", "unless timed out", false},
-		{"the guard floods", "true", "yes", "1m", "output exceeds", false},
+		{"the guard floods", "true", "yes >&2", "1m", "output exceeds", false},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			t.Parallel()
@@ -78,6 +79,8 @@ func TestEnsure_partialResultIsNoSuccess(t *testing.T) {
 		}
 	}
 	expect("No such file")
+	expect("undo its partial result")
+	c.Params["command"] = "cp in out" // a corrected script has not run yet
 	expect("undo its partial result")
 	if err := os.Rename(root+"/out", root+"/in"); err != nil {
 		t.Fatal(err)
