@@ -53,6 +53,13 @@ type Pending struct {
 	ordered bool
 }
 
+// resuming returns p for a record that an earlier run left. Unless a unit went down, that run
+// was only interrupted, and the order still applies.
+func (p Pending) resuming(rec Record) Pending {
+	p.ordered = len(rec.Down) == 0
+	return p
+}
+
 // Units are the systemd units that a change requires to restart and to reload, in order.
 type Units struct{ Restart, Reload []string }
 
@@ -101,7 +108,7 @@ func (l leftover) Plan(ctx context.Context, r drift.Report) ([]drift.Step, error
 	case err != nil:
 		return []drift.Step{l.pending.refuse(r, err)}, nil
 	case open:
-		return []drift.Step{l.pending.step(rec.units(), l.dropUnknownUnits)}, nil
+		return []drift.Step{l.pending.resuming(rec).step(rec.units(), l.dropUnknownUnits)}, nil
 	}
 	return nil, nil
 }

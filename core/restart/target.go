@@ -138,7 +138,7 @@ func (t *target) resume(rec Record) drift.Step {
 	if rec.empty() {
 		return t.drop()
 	}
-	return t.pending.step(rec.units(), t.syncRecord)
+	return t.pending.resuming(rec).step(rec.units(), t.syncRecord)
 }
 
 // withJournal puts the change's steps between those that write the journal. before is the

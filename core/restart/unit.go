@@ -201,7 +201,9 @@ func (p *restarter) track(ctx context.Context, name string, s systemd.State, job
 		return p.recordFailure(ctx, p.Verifier.Diagnose(ctx, p.systemd(), name, s))
 	}
 	p.started = append(p.started, p.Verifier.Track(name, s))
-	p.previous, p.previousAt = name, max(p.previousAt, s.StartedAt)
+	if s.Restarts == 0 { // later units must not follow a crash loop
+		p.previous, p.previousAt = name, max(p.previousAt, s.StartedAt)
+	}
 	return nil
 }
 
