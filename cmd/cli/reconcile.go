@@ -122,21 +122,13 @@ func (b *batchRun) done(ctx context.Context, r drift.Result) {
 	}
 }
 
-// recheck withdraws the success of targets that another one has undone, as when installing
-// a package upgrades a pinned one.
+// recheck withdraws the success of targets that another one has undone.
 func (b *batchRun) recheck(ctx context.Context) {
 	if !b.changed || len(b.ids) == 1 || ctx.Err() != nil {
 		return
 	}
-	for _, t := range b.succeeded {
-		drift.Forget(t)
-	}
-	for _, r := range checkAll(ctx, b.succeeded) {
-		if i := slices.IndexFunc(r.Before, func(f drift.Finding) bool { return f.Verdict == drift.Drift }); i >= 0 {
-			f := r.Before[i]
-			b.results.Revoke(r.Target, fmt.Errorf("%s was undone by a later document or another program: declared %s, observed %s",
-				f.Path, drift.Text(f.Declared), drift.Text(f.Observed)))
-		}
+	for _, r := range drift.Undone(ctx, b.succeeded) {
+		b.results.Revoke(r.Target, r.Err)
 	}
 }
 

@@ -2,6 +2,9 @@ package drift
 
 import (
 	"context"
+	"fmt"
+	"runtime"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -54,6 +57,22 @@ func CheckAll(ctx context.Context, ts []Target, parallel int) []Result {
 	results := make([]Result, len(ts))
 	Parallel(len(ts), parallel, func(i int) { results[i] = Check(ctx, ts[i]) })
 	return results
+}
+
+// Undone checks targets again that have succeeded earlier in a pass, and returns a failure for
+// each that has drifted since, as when installing a package upgrades a pinned one.
+func Undone(ctx context.Context, succeeded []Target) (failed []Result) {
+	for _, t := range succeeded {
+		Forget(t)
+	}
+	for _, r := range CheckAll(ctx, succeeded, runtime.GOMAXPROCS(0)) {
+		if i := slices.IndexFunc(r.Before, func(f Finding) bool { return f.Verdict == Drift }); i >= 0 {
+			f := r.Before[i]
+			r.Err = fmt.Errorf("%s was undone by a later document or another program: declared %s, observed %s", f.Path, Text(f.Declared), Text(f.Observed))
+			failed = append(failed, r)
+		}
+	}
+	return failed
 }
 
 // Parallel calls f(0) to f(n-1) on up to parallel goroutines, but at least one. It

@@ -107,6 +107,8 @@ func failures(outcomes []Outcome) []error {
 	ended := false
 	for _, o := range outcomes {
 		switch {
+		case o.Refused != "" && o.Step.Internal: // its text would only distract from the cause
+			errs = append(errs, fmt.Errorf("refused: %s", o.Refused))
 		case o.Refused != "":
 			errs = append(errs, fmt.Errorf("%s: refused: %s", o.Step.Text, o.Refused))
 		case o.Err != nil && o.Skipped:

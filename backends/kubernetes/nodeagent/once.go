@@ -22,7 +22,7 @@ func (a *agent) runOnce(ctx context.Context) error {
 			return err
 		}
 	}
-	loop.Pass(ctx)
+	a.verifiedPass(ctx, loop)
 	if ctx.Err() != nil {
 		skipped := maps.Clone(a.scheduler.states)
 		for _, r := range results.List {
@@ -47,6 +47,26 @@ func (a *agent) runOnce(ctx context.Context) error {
 		return &report.ExitError{Code: results.Code(), Err: fmt.Errorf("%d of %d runs failed", failed, len(results.List))}
 	}
 	return nil
+}
+
+// verifiedPass runs one pass, and then fails the NodeConfigs that a later one has undone.
+func (a *agent) verifiedPass(ctx context.Context, loop *drift.Loop) {
+	var succeeded []drift.Target
+	loop.Done = func(res drift.Result) {
+		if o := a.runner.active[res.Target]; o != nil && o.selection.Enforce != nil && res.Err == nil && res.Last().InSync() {
+			succeeded = append(succeeded, a.runner.host.Target(res.Target, o.selection.Enforce))
+		}
+		a.finishRun(ctx, res)
+	}
+	loop.Pass(ctx)
+	list := a.reporter.results.List
+	if len(list) == 1 || !slices.ContainsFunc(list, func(r report.Result) bool { return r.Changed }) || ctx.Err() != nil {
+		return
+	}
+	for _, res := range drift.Undone(ctx, succeeded) {
+		a.startRun(ctx, res.Target)
+		a.finishRun(ctx, res)
+	}
 }
 
 // waitForSync blocks until the NodeConfigs, their data and the facts are loaded.
