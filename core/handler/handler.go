@@ -104,6 +104,12 @@ func (c Call) OnRollback(ctx context.Context, argv ...string) error {
 	return c.undo.Add(ctx, &host.UndoRecord{Command: argv})
 }
 
+// OnRollbackWithInput is like OnRollback, but appends the path of a private file with input to
+// argv. Use it for data that may be secret.
+func (c Call) OnRollbackWithInput(ctx context.Context, input string, argv ...string) error {
+	return c.undo.AddWithInput(ctx, argv, input)
+}
+
 // AfterRollback is like OnRollback, but the command runs once all files are restored and
 // systemd has reloaded them.
 func (c Call) AfterRollback(ctx context.Context, argv ...string) error {
@@ -126,6 +132,8 @@ type Param struct {
 // targets with the same claim conflict. "part:/etc/hosts" is a part of the
 // file: it goes with other parts, but not with a path or file. The claims that follow it
 // report which part, such as "line:^127", and are compared only within that file.
+// After the part of a directory, "manifest:FILE" protects files in it from a purge: FILE holds
+// a JSON object whose keys are their relative paths. Until FILE exists, all are protected.
 type Describer interface {
 	Params() []Param
 	Claims(params map[string]string) []string

@@ -32,7 +32,7 @@ func NewHost(root string, tree *host.Tree, run command.Runner) *Host {
 // WithUndo returns a copy of m whose handlers record their changes in log.
 func (m *Host) WithUndo(log *host.UndoLog) *Host {
 	with := *m
-	with.tree, with.undo = m.tree.WithUndo(log), log
+	with.undo = log
 	return &with
 }
 
@@ -139,7 +139,7 @@ func (t *target) Plan(_ context.Context, r drift.Report) ([]drift.Step, error) {
 			}
 		}
 		changed, err := t.spec.Handler.Ensure(ctx, Call{
-			Request: t.request(), Tree: t.host.tree.WithNotes(t.spec.Note).WithLabels(t.labels(ctx)), Run: t.host.run,
+			Request: t.request(), Tree: t.host.tree.WithNotes(t.spec.Note).WithLabels(t.labels(ctx)).WithUndo(ctx, t.host.undo), Run: t.host.run,
 			Settled: t.spec.Settled, Note: t.spec.Note, root: t.host.root, undo: t.host.undo,
 		})
 		if step.Irreversible && !changed {

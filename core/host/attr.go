@@ -35,6 +35,9 @@ type Attr struct {
 	// Base, if not nil, is the content that the new content was derived from. Put fails if
 	// the file has changed since, instead of overwriting that change.
 	Base []byte
+	// Shared marks a file that others edit too, so that a rollback keeps their lines. Base
+	// implies it.
+	Shared bool
 
 	// Unsynced content survives a crash of Keel, but not one of the machine.
 	Unsynced bool

@@ -177,13 +177,18 @@ func (w *write) fix(t *Tree) (done, changed bool, err error) {
 	if err := t.record(w.entry, change{metadataOnly: true}); err != nil {
 		return true, false, err
 	}
-	f := w.old
-	lost := w.meaning.owner(f) && w.meaning.mode == nil && (f.info.mode&special != 0 || hasCapabilities(f.fd))
-	changed, err = w.meaning.apply(f)
-	if lost && err == nil {
-		t.note("%s: changing the owner cleared set-id bits and capabilities", w.entry.path)
-	}
+	changed, err = t.fixInPlace(w.old, w.meaning, w.entry.path)
 	return true, changed, err
+}
+
+// fixInPlace sets owner and mode, and notes the privileges that the kernel drops with that.
+func (t *Tree) fixInPlace(f *file, m resolvedAttr, path string) (changed bool, err error) {
+	lost := !f.info.IsDir() && m.owner(f) && m.mode == nil && (f.info.mode&special != 0 || hasCapabilities(f.fd))
+	changed, err = m.apply(f)
+	if lost && err == nil {
+		t.note("%s: changing the owner cleared set-id bits and capabilities", path)
+	}
+	return changed, err
 }
 
 // tempDir returns the directory for the temporary file; done closes it.
@@ -231,7 +236,7 @@ func (w *write) replace(ctx context.Context, t *Tree, tmp *temp) (changed bool, 
 		return false, err
 	}
 	var c change
-	if w.attr.Base != nil {
+	if w.attr.Base != nil || w.attr.Shared {
 		c.edited = all(tmp.fd)
 	}
 	if err := t.record(w.entry, c); err != nil {

@@ -29,7 +29,7 @@ type Tree struct {
 	own    bool // allow writes to Keel's own files
 	notes  func(note string)
 	labels func(path string, mode fs.FileMode) (string, error) // see WithLabels
-	undo   *UndoLog                                            // see WithUndo
+	undo   func(*FileState, map[string]io.Reader) error        // see WithUndo
 }
 
 // sharedState is the state that all Trees of one OpenTree share.
@@ -330,7 +330,7 @@ func (t *Tree) chattr(path string, a Attr) (bool, error) {
 	if err := t.recordMetadata(path, a.Last); err != nil {
 		return false, err
 	}
-	return m.apply(f)
+	return t.fixInPlace(f, m, path)
 }
 
 // WithNotes returns the same Tree with f for its notes. A note is one sentence that an

@@ -10,6 +10,7 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"slices"
 	"strconv"
 	"strings"
 )
@@ -22,6 +23,7 @@ import (
 //	N.json   the UndoRecord; renamed to N.done once it is reverted
 //	N.old    the previous content of a regular file
 //	N.new    the content that replaced it, if the file is shared with other programs
+//	N.input  the input of a command
 //
 // The caller must hold the host lock.
 type UndoLog struct {
@@ -65,10 +67,16 @@ const maxUndoRecord = 64 << 20
 func (t *Tree) UndoLog(dir string) *UndoLog { return &UndoLog{tree: t.Own(), dir: dir} }
 
 // WithUndo returns the same Tree, which records all changes in log except those to Keel's own
-// files. A change that cannot be recorded is not made. log may be nil.
-func (t *Tree) WithUndo(log *UndoLog) *Tree {
+// files. A change that cannot be recorded is not made. log may be nil. ctx bounds the writing
+// of records, so use the result for one operation only.
+func (t *Tree) WithUndo(ctx context.Context, log *UndoLog) *Tree {
+	if log == nil {
+		return t
+	}
 	with := *t
-	with.undo = log
+	with.undo = func(s *FileState, attachments map[string]io.Reader) error {
+		return log.add(ctx, &UndoRecord{File: s}, attachments)
+	}
 	return &with
 }
 
@@ -79,6 +87,12 @@ func (l *UndoLog) path(number int, suffix string) string {
 // Add appends a record. It does nothing if l is nil.
 func (l *UndoLog) Add(ctx context.Context, r *UndoRecord) error {
 	return l.add(ctx, r, nil)
+}
+
+// AddWithInput appends a command that needs data which must not be an argument. The command
+// gets the path of a private file with input as its last argument.
+func (l *UndoLog) AddWithInput(ctx context.Context, argv []string, input string) error {
+	return l.add(ctx, &UndoRecord{Command: argv}, map[string]io.Reader{".input": strings.NewReader(input)})
 }
 
 // add writes the attachments by suffix, and then the record.
@@ -94,6 +108,9 @@ func (l *UndoLog) add(ctx context.Context, r *UndoRecord, attachments map[string
 		l.last = len(records)
 	}
 	r.number = l.last + 1
+	if attachments[".input"] != nil {
+		r.Command = append(slices.Clip(r.Command), l.path(r.number, ".input"))
+	}
 	data, err := json.Marshal(r)
 	put := func(suffix string, content io.Reader) {
 		if err == nil {
@@ -191,7 +208,7 @@ func (t *Tree) record(p *dirEntry, c change) error {
 			return fmt.Errorf("save undo record: %w", err)
 		}
 	}
-	return t.undo.add(context.Background(), &UndoRecord{File: s}, attachments) //nolint:forbidigo // most changes take no context
+	return t.undo(s, attachments)
 }
 
 // recordMetadata saves the owner and mode of path.

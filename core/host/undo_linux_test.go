@@ -60,7 +60,7 @@ func TestUndoLog_randomChanges(t *testing.T) {
 			path := []string{"/etc/a", "/etc/link", "/etc/dir", "/etc/dir/\xff", "/etc/new/deep/b", "/etc/new"}[random.IntN(6)]
 			mode := fs.FileMode(0o700 | random.IntN(0o100))
 			attr := Attr{Mode: &mode, Parents: 0o755, Last: Link(random.IntN(2))}
-			switch recording := tree.WithUndo(tree.UndoLog(undoDir)); random.IntN(6) { // refused changes are part of the test
+			switch recording := tree.WithUndo(t.Context(), tree.UndoLog(undoDir)); random.IntN(6) { // refused changes are part of the test
 			case 0, 1:
 				_, _ = recording.Put(t.Context(), path, strings.NewReader([]string{"a\n", "b\n"}[random.IntN(2)]), attr)
 			case 2:
@@ -92,7 +92,7 @@ func TestUndoLog_keepsLaterEditsToSharedFiles(t *testing.T) {
 		root := scratch(t)
 		create(t, root+"/hosts", tt.before, 0o644)
 		tree := openTree(t, root)
-		_, err := tree.WithUndo(tree.UndoLog(undoDir)).Put(t.Context(), "/hosts", strings.NewReader(tt.written), Attr{Base: []byte(tt.before)})
+		_, err := tree.WithUndo(t.Context(), tree.UndoLog(undoDir)).Put(t.Context(), "/hosts", strings.NewReader(tt.written), Attr{Base: []byte(tt.before)})
 		must(t, cmp.Or(err, os.WriteFile(root+"/hosts", []byte(tt.later), 0)))
 		must(t, restoreAll(t, tree))
 		if got, _ := os.ReadFile(root + "/hosts"); string(got) != tt.want {
@@ -107,7 +107,7 @@ func TestUndoLog_damaged(t *testing.T) {
 		tree := openTree(t, root)
 		for _, path := range []string{"/a", "/b"} {
 			create(t, root+path, "old", 0o644)
-			_, err := tree.WithUndo(tree.UndoLog(undoDir)).Put(t.Context(), path, strings.NewReader("new"), Attr{})
+			_, err := tree.WithUndo(t.Context(), tree.UndoLog(undoDir)).Put(t.Context(), path, strings.NewReader("new"), Attr{})
 			must(t, err)
 		}
 		if file == "" {
@@ -129,7 +129,7 @@ func TestUndoLog_noChangeWithoutRecord(t *testing.T) {
 	create(t, root+"/etc/a", "old", 0o644)
 	create(t, root+undoDir, "not a directory", 0o644)
 	tree, before := openTree(t, root), describeTree(t, root+"/etc")
-	_, err := tree.WithUndo(tree.UndoLog(undoDir)).Put(t.Context(), "/etc/a", strings.NewReader("new"), Attr{})
+	_, err := tree.WithUndo(t.Context(), tree.UndoLog(undoDir)).Put(t.Context(), "/etc/a", strings.NewReader("new"), Attr{})
 	if err == nil || !maps.Equal(before, describeTree(t, root+"/etc")) {
 		t.Errorf("the file was written without an undo record: %v", err)
 	}

@@ -27,6 +27,10 @@ type member struct {
 }
 
 // walkArchive calls visit for each member. It detects the format from the content.
+//
+// Jail images are unpacked with moby/go-archive, but that writes straight to a directory, reads
+// no zip and needs an xz program. These members replace live files, so they must go through
+// host.Tree, which makes each write atomic and records it for a rollback.
 func walkArchive(f *os.File, visit func(member) error) error {
 	size, err := f.Seek(0, io.SeekEnd)
 	if err != nil {

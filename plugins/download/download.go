@@ -25,10 +25,16 @@ func New() Handler { return Handler{stallTimeout: 30 * time.Second} }
 // Name returns "download".
 func (Handler) Name() string { return "download" }
 
-// Claims returns the file, or a share of the directory, which several archives may use.
+// Reversible implements handler.Reverter.
+func (Handler) Reversible(map[string]string, drift.Report) bool { return true }
+
+// Claims returns the file, or the unpacked files and a share of their directory, which several
+// archives may use.
 func (Handler) Claims(params map[string]string) []string {
 	if unpack := params["unpack"]; unpack != "" && unpack != "false" {
-		return []string{"part:" + params["path"]}
+		// Invalid or unrendered parameters name a manifest that does not exist.
+		w, _ := read(&handler.Values{Params: params})
+		return []string{"part:" + params["path"], "manifest:" + w.manifestFile()}
 	}
 	return []string{"path:" + params["path"]}
 }

@@ -91,7 +91,8 @@ func TestHandler_contract(t *testing.T) {
 	defer secure.Close()
 	ca := string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: secure.Certificate().Raw}))
 	c := contract.Handlers{
-		New: func() handler.Handler { return New() }, Doc: "../../docs/reference/handlers.md", May: []string{stateDir},
+		New: func() handler.Handler { return New() }, Reversible: true,
+		Doc: "../../docs/reference/handlers.md", May: []string{stateDir},
 		Good: []contract.Good{
 			{Name: "a file", Params: with([]byte("new"), params{"mode": "0755", "timeout": "1m", "maxMiB": "1"}), Setup: contract.Files("opt/x", "old")},
 			{Name: "only the mode", Params: with(nil, params{"mode": "0755", "url": "http://127.0.0.1:1"}), Setup: contract.Files("opt/x", "")},
@@ -154,6 +155,7 @@ func TestEnsure_badArchive(t *testing.T) {
 		{"existing symlink", tarball(t, "a", "up/evil"), "escapes"},
 		{"hard link", tarball(t, "a", "l=>../../etc/shadow"), "does not refer"},
 		{"pipe", tarball(t, "a", "p|"), "pipe"},
+		{"not UTF-8", tarball(t, "a", "\xff"), "UTF-8"},
 		{"duplicate", tarball(t, "a", "a->b"), "twice"},
 		{"a directory is in the way", tarball(t, "a", "dir"), "is a directory"},
 		{"bomb", zipOf(t, "a", make([]byte, 2<<20)), "larger than 1 MiB"},
@@ -205,5 +207,22 @@ func TestEnsure_badTransfer(t *testing.T) {
 				t.Errorf("content %.20q, files %v", got, left)
 			}
 		})
+	}
+}
+
+func TestEnsure_redirectKeepsTheTokenPrivate(t *testing.T) {
+	other := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+		if strings.Contains(fmt.Sprint(r.Header), "hunter2") {
+			t.Errorf("the other server got %v", r.Header)
+		}
+	}))
+	defer other.Close()
+	for location, wantErr := range map[string]string{other.URL: "<nil>", "/loop": "redirects"} {
+		s := httptest.NewServer(http.RedirectHandler(location, http.StatusFound))
+		t.Cleanup(s.Close)
+		p, _ := serve(t, nil, params{"url": s.URL + "?token=hunter2"})
+		if err := ensure(t, New(), t.TempDir(), p).Err; !strings.Contains(fmt.Sprint(err), wantErr) {
+			t.Errorf("got %v, want %q", err, wantErr)
+		}
 	}
 }

@@ -68,7 +68,7 @@ func (s source) get(ctx context.Context, files *host.View) (io.ReadCloser, error
 	if err != nil {
 		return nil, errors.New("invalid url")
 	}
-	response, err := (&http.Client{Transport: transport}).Do(request)
+	response, err := (&http.Client{Transport: transport, CheckRedirect: checkRedirect}).Do(request)
 	if err != nil {
 		return nil, errors.Unwrap(err) // a *url.Error shows the URL with its query
 	}
@@ -76,6 +76,15 @@ func (s source) get(ctx context.Context, files *host.View) (io.ReadCloser, error
 		return nil, errors.Join(fmt.Errorf("HTTP status %d %s", code, http.StatusText(code)), response.Body.Close())
 	}
 	return response.Body, nil
+}
+
+// checkRedirect keeps the previous URL, whose query may hold a token, from the next server.
+func checkRedirect(next *http.Request, via []*http.Request) error {
+	next.Header.Del("Referer")
+	if len(via) > 10 {
+		return errors.New("more than 10 redirects")
+	}
+	return nil
 }
 
 // hostRoots returns the CAs that the host trusts. They are read for each transfer, because an

@@ -14,6 +14,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"unicode/utf8"
 
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/handler"
@@ -151,6 +152,9 @@ func (w desired) scan(ctx context.Context, archive *os.File) (manifest, error) {
 		name := w.selected(e.name)
 		if name == "" {
 			return ctx.Err()
+		}
+		if !utf8.ValidString(name + e.link) { // the manifest is JSON
+			return fmt.Errorf("member %q has a name or target that is not UTF-8: leave it out with include", name)
 		}
 		if old, twice := m[name]; twice && (!old.Mode.IsDir() || !e.mode.IsDir()) {
 			return fmt.Errorf("member %q occurs twice: check stripComponents", name)

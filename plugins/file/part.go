@@ -120,7 +120,7 @@ func (p filePart) load(files *host.View) (*editResult, error) {
 // writeAttr preserves owner, mode and labels, and a change that someone else makes meanwhile.
 func (p filePart) writeAttr(e *editResult) host.Attr {
 	if e.content == nil {
-		return host.Attr{Last: host.Follow, Fresh: defaultMode, Parents: parentMode, Private: p.sensitive}
+		return host.Attr{Last: host.Follow, Fresh: defaultMode, Parents: parentMode, Private: p.sensitive, Shared: true}
 	}
 	return host.Attr{Last: host.Follow, Base: e.content}
 }

@@ -17,7 +17,7 @@ import (
 )
 
 // Kmod manages one kernel module.
-type Kmod struct{}
+type Kmod struct{ handler.AlwaysReversible }
 
 // Name returns "kmod".
 func (Kmod) Name() string { return "kmod" }
@@ -334,6 +334,13 @@ func (Kmod) Ensure(ctx context.Context, c handler.Call) (changed bool, err error
 
 // probe loads or unloads the module with a program, and checks the result.
 func (m module) probe(ctx context.Context, c handler.Call, program string) (changed bool, err error) {
+	undo := []string{"sh", "-c", `! grep -q "^$0 " /proc/modules || rmmod -- "$0"`, m.name}
+	if m.absent {
+		undo = []string{"modprobe", "--", m.name} // the ban is written later, and so removed first
+	}
+	if err := c.OnRollback(ctx, undo...); err != nil {
+		return false, err
+	}
 	_, failed := c.Run.Run(ctx, command.Cmd{Argv: []string{program, "--", m.name}, Live: true})
 	now := m.loaded(c.Files)
 	switch changed = now.Value == !m.absent; {

@@ -28,10 +28,11 @@ func load(module string, more ...string) map[string]string {
 
 func TestKmod_contract(t *testing.T) {
 	contract.Handler(t, contract.Handlers{
-		New:     func() handler.Handler { return Kmod{} },
-		Machine: func(_ testing.TB, root string) command.Runner { return fake{root} },
-		Doc:     "../../docs/reference/handlers.md",
-		May:     []string{"/proc/modules"},
+		New:        func() handler.Handler { return Kmod{} },
+		Machine:    func(_ testing.TB, root string) command.Runner { return fake{root} },
+		Reversible: true,
+		Doc:        "../../docs/reference/handlers.md",
+		May:        []string{"/proc/modules"},
 		Good: []contract.Good{
 			{Name: "load", Params: load("br-netfilter"), Setup: files(modules, dummy, release, "6.1")},
 			{Name: "load with parameters", Params: load("nf_conntrack", "parameters", "hashsize=65536 acct=1"), Setup: files(modules, "", release, "6.1", "etc/modprobe.d/x", "")},

@@ -17,7 +17,7 @@ import (
 )
 
 // Sysctl manages kernel settings.
-type Sysctl struct{}
+type Sysctl struct{ handler.AlwaysReversible }
 
 // Name returns "sysctl".
 func (Sysctl) Name() string { return "sysctl" }
@@ -352,11 +352,11 @@ func (s sysctl) ensure(ctx context.Context, c handler.Call) (changed bool, err e
 	return changed, err
 }
 
-// Reversible implements handler.Reverter. A sensitive value is not restored, because it would
-// appear in an argument.
-func (Sysctl) Reversible(_ map[string]string, r drift.Report) bool {
-	return !slices.ContainsFunc(r, func(f drift.Finding) bool { _, secret := f.Declared.(drift.Secret); return secret })
-}
+// restoreSysctl copies the value in the file $1 to the key $0. Unlike sysctl(8), it can write an
+// empty value. After a reboot, the key of a module may be gone.
+const restoreSysctl = `test -e "$0" || exit 0
+read -r value <"$1"
+test "$(tr '\t' ' ' <"$0")" = "$value" || printf '%s\n' "$value" >"$0"`
 
 // lockedUntilReboot reports whether the setting is in a state that the kernel never leaves,
 // and the declared value is valid at boot. The kernel's error cannot tell, because it is the
@@ -385,10 +385,8 @@ func (s sysctl) load(ctx context.Context, c handler.Call, file string) (changed 
 	if err != nil {
 		return false, err
 	}
-	if !c.Sensitive {
-		if err := c.OnRollback(ctx, "sysctl", "-w", s.key.String()+"="+before); err != nil {
-			return false, err
-		}
+	if err := c.OnRollbackWithInput(ctx, before+"\n", "sh", "-ec", restoreSysctl, "/proc/sys/"+strings.Join(s.key, "/")); err != nil {
+		return false, err
 	}
 	_, err = c.Run.Run(ctx, command.Cmd{Argv: []string{"sysctl", "-p", file}, Live: true})
 	ctx = context.WithoutCancel(ctx) // the value may be set, so verify it or roll it back

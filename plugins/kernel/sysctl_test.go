@@ -23,10 +23,11 @@ const (
 
 func TestSysctl_contract(t *testing.T) {
 	c := contract.Handlers{
-		New:     func() handler.Handler { return Sysctl{} },
-		Machine: func(_ testing.TB, root string) command.Runner { return fake{root} },
-		Doc:     "../../docs/reference/handlers.md",
-		May:     []string{"/proc/sys", "/run/keel"},
+		New:        func() handler.Handler { return Sysctl{} },
+		Machine:    func(_ testing.TB, root string) command.Runner { return fake{root} },
+		Reversible: true,
+		Doc:        "../../docs/reference/handlers.md",
+		May:        []string{"/proc/sys", "/run/keel"},
 		Good: []contract.Good{
 			{Name: "on a running root", Params: set("net.ipv4.ip_forward", "1"), Setup: files(forward, "0\n", release, "6.1")},
 			{Name: "several keys", Setup: files(forward, "0\n", rmem, "1\t2\t3\n", release, "6.1"),

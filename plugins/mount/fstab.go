@@ -25,6 +25,9 @@ func (e entry) String() string {
 	return escape(e.source) + " " + escape(e.path) + " " + e.fstype + " " + e.options
 }
 
+// summary describes what is mounted, without the options.
+func (e entry) summary() string { return e.source + " (" + e.fstype + ")" }
+
 type line struct {
 	text  string // with its newline
 	entry entry  // zero for a comment
@@ -104,7 +107,7 @@ func (t *fstab) edited() bool { return t.content() != string(t.original) }
 
 func (t *fstab) attr() host.Attr {
 	if t.original == nil {
-		return host.Attr{Last: host.Follow, Fresh: 0o644, Parents: 0o755}
+		return host.Attr{Last: host.Follow, Fresh: 0o644, Parents: 0o755, Shared: true}
 	}
 	return host.Attr{Last: host.Follow, Base: t.original}
 }

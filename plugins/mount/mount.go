@@ -127,10 +127,22 @@ func (m mount) observe(ctx context.Context, l handler.Request) (o observation, e
 	if booted {
 		if live, err = m.live(ctx, l); err != nil {
 			live.Value = drift.UnknownFrom(err)
+		} else if m.absent == (live.Value != nil) && m.holdsState(l.Files) {
+			live.Note = "that would hide " + fstabPath + " or Keel's own state while they are in use: edit fstab with the line handler, and reboot"
 		}
 	}
 	o.addLive(booted, state, live)
 	return o, nil
+}
+
+// holdsState reports whether mounting or unmounting would replace fstab, the host lock, or the
+// records of restarts and rollbacks.
+func (m mount) holdsState(files *host.View) bool {
+	dir, err := files.Resolve(m.path)
+	if err != nil {
+		dir = m.path
+	}
+	return host.OwnPath(dir) || slices.Contains([]string{"/", "/etc", "/run", "/var", "/var/lib"}, dir)
 }
 
 // live compares the topmost mount at the path with the declaration.
@@ -139,7 +151,7 @@ func (m mount) live(ctx context.Context, l handler.Request) (drift.Field, error)
 	if err != nil || top == (entry{}) {
 		return drift.Field{}, err
 	}
-	other := drift.Field{Value: top.source + " (" + top.fstype + ")"}
+	other := drift.Field{Value: top.summary()}
 	if m.absent {
 		return other, nil
 	}
@@ -224,6 +236,9 @@ func (Handler) Ensure(ctx context.Context, c handler.Call) (changed bool, err er
 		}
 	}
 	if argv := m.command(live); argv != nil {
+		if err := m.recordUndo(ctx, c, live); err != nil {
+			return changed, err
+		}
 		if err := change(ctx, c.Run, mountTimeout, argv...); err != nil {
 			return changed, err
 		}

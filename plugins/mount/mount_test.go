@@ -53,7 +53,8 @@ func data(key, value string) params {
 func runContract(t *testing.T, h handler.Handler, good []contract.Good, bad []contract.Bad) {
 	c := contract.Handlers{
 		New: func() handler.Handler { return h }, Machine: fake, Good: good, Bad: bad,
-		Doc: "../../docs/reference/handlers.md", May: []string{"/live", "/data"},
+		Reversible: true,
+		Doc:        "../../docs/reference/handlers.md", May: []string{"/live", "/data"},
 	}
 	contract.Handler(t, c)
 	t.Run("crash", func(t *testing.T) { contract.HandlerCrash(t, c) })
@@ -110,5 +111,59 @@ func TestEnsure_fstab(t *testing.T) {
 				t.Errorf("got %q, %v; want %q, %q", got, err, tt.want, tt.wantErr)
 			}
 		})
+	}
+}
+
+func TestMount_neverHidesKeelsState(t *testing.T) {
+	for _, path := range []string{"/etc", "/var", "/run", "/link"} {
+		root := t.TempDir()
+		booted("var/lib/x", "")(t, root)
+		if err := os.Symlink("var/lib", root+"/link"); err != nil {
+			t.Fatal(err)
+		}
+		changed, err := Handler{}.Ensure(t.Context(), contract.Call(t, root, fake(t, root), data("path", path)))
+		if changed || !strings.Contains(fmt.Sprint(err), "would hide") {
+			t.Errorf("%s: got %t, %v", path, changed, err)
+		}
+	}
+}
+
+func TestMount_irreversibleUnmounts(t *testing.T) {
+	for fstype, fstab := range map[string]string{"tmpfs": "a /data tmpfs defaults\n", "ext4": ""} {
+		root := t.TempDir()
+		booted("live", listing(fstype, "rw"), fstabPath, fstab)(t, root)
+		records, _ := contract.Recorded(t, root, fake(t, root), handler.Spec{Handler: Handler{}, Params: data("ensure", "absent")})
+		if records[len(records)-1].Irreversible == "" {
+			t.Errorf("%s with fstab %q counts as reversible", fstype, fstab)
+		}
+	}
+}
+
+func TestEnsure_fstabFollowsOnlyAWorkingMount(t *testing.T) {
+	for _, tt := range []struct {
+		name, live, wantErr string
+		handler             handler.Handler
+		failure             error
+	}{
+		{"mount fails", "", "fstab is unchanged", Handler{}, &command.ExitError{Code: 32}},
+		{"swapon fails", "", "fstab is unchanged", Swap{}, &command.ExitError{Code: 255}},
+		{"mount has no effect", "", "is not mounted", Handler{}, nil},
+		{"occupied", listing("xfs", "rw"), "another file system", Handler{}, nil},
+		{"garbled listing", "{}", "unexpected output", Handler{}, nil},
+	} {
+		root := t.TempDir()
+		if booted()(t, root); tt.live != "" {
+			booted("live", tt.live)(t, root)
+		}
+		run := command.RunnerFunc(func(ctx context.Context, c command.Cmd) ([]byte, error) {
+			if !c.Query {
+				return nil, tt.failure
+			}
+			return fake(t, root).Run(ctx, c)
+		})
+		_, err := tt.handler.Ensure(t.Context(), contract.Call(t, root, run, data("options", "nofail")))
+		if got, _ := os.ReadFile(root + fstabPath); got != nil || !strings.Contains(fmt.Sprint(err), tt.wantErr) {
+			t.Errorf("%s: got %v and fstab %q", tt.name, err, got)
+		}
 	}
 }

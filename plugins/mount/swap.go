@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strconv"
 	"strings"
@@ -20,7 +21,7 @@ import (
 const swapTimeout = 15 * time.Minute
 
 // Swap manages one swap area, or the absence of all.
-type Swap struct{}
+type Swap struct{ handler.AlwaysReversible }
 
 // Name returns "swap".
 func (Swap) Name() string { return "swap" }
@@ -73,8 +74,8 @@ func (Swap) Observe(ctx context.Context, l handler.Request) (declared, observed 
 	return o.declared, o.observed, err
 }
 
-// observe also returns the declared areas that are active.
-func (s swap) observe(ctx context.Context, l handler.Request) (o observation, active []string, err error) {
+// observe also returns the declared areas that are active, with their priorities.
+func (s swap) observe(ctx context.Context, l handler.Request) (o observation, active map[string]string, err error) {
 	booted, err := isBooted(l.Files)
 	t, readErr := readFstab(l.Files)
 	if err := cmp.Or(err, readErr); err != nil {
@@ -103,7 +104,7 @@ func (s swap) observe(ctx context.Context, l handler.Request) (o observation, ac
 		if active, err = s.active(ctx, l); err != nil {
 			live.Value = drift.UnknownFrom(err)
 		} else if len(active) > 0 {
-			live.Value, live.Hint = "active", handler.Listed(active)
+			live.Value, live.Hint = "active", handler.Listed(slices.Sorted(maps.Keys(active)))
 		}
 	}
 	o.addLive(booted, state, live)
@@ -134,12 +135,14 @@ func (s swap) covers(ctx context.Context, l handler.Request, source string) (_ b
 	return a == b, cmp.Or(errA, errB)
 }
 
-func (s swap) active(ctx context.Context, l handler.Request) (areas []string, err error) {
-	out, err := query(ctx, l.Query, "swapon", "--show=NAME", "--noheadings", "--raw")
+func (s swap) active(ctx context.Context, l handler.Request) (areas map[string]string, err error) {
+	out, err := query(ctx, l.Query, "swapon", "--show=NAME,PRIO", "--noheadings", "--raw")
 	if err != nil {
 		return nil, err
 	}
-	for escaped := range strings.FieldsSeq(out) {
+	areas = map[string]string{}
+	for line := range strings.Lines(out) {
+		escaped, priority, _ := strings.Cut(strings.TrimSpace(line), " ")
 		name, err := strconv.Unquote(`"` + strings.ReplaceAll(escaped, `"`, `\"`) + `"`) // --raw writes \x20
 		if err != nil {
 			return nil, fmt.Errorf("unexpected output of swapon: %.100q", escaped)
@@ -147,7 +150,7 @@ func (s swap) active(ctx context.Context, l handler.Request) (areas []string, er
 		if ok, err := s.covers(ctx, l, name); err != nil {
 			return nil, err
 		} else if ok {
-			areas = append(areas, name)
+			areas[name] = priority
 		}
 	}
 	return areas, nil
@@ -165,11 +168,14 @@ func (Swap) Ensure(ctx context.Context, c handler.Call) (changed bool, err error
 		return false, err
 	}
 	if o.live().Verdict == drift.Drift {
-		program := "swapoff"
+		program, undo := "swapoff", undoSwapoff
 		if !s.absent {
-			program, areas = "swapon", []string{s.path}
+			program, undo, areas = "swapon", undoSwapon, map[string]string{s.path: ""}
 		}
-		for _, area := range areas {
+		for _, area := range slices.Sorted(maps.Keys(areas)) {
+			if err := c.OnRollback(ctx, "sh", "-ec", undo, area, areas[area]); err != nil {
+				return changed, err
+			}
 			if err := change(ctx, c.Run, swapTimeout, program, "--", area); err != nil {
 				return changed, err
 			}

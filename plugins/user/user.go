@@ -63,6 +63,13 @@ func (Handler) Claims(params map[string]string) []string {
 	return claims
 }
 
+// Reversible implements handler.Reverter. SSH keys are restored, but not the account itself.
+func (Handler) Reversible(_ map[string]string, r drift.Report) bool {
+	return slices.DeleteFunc(slices.Clone(r), func(f drift.Finding) bool {
+		return f.Path.String() == "authorizedKeys" || f.Path.String() == "strictModes"
+	}).InSync()
+}
+
 // Validate names every missing or invalid parameter.
 func (Handler) Validate(params map[string]string) error {
 	_, err := read(&handler.Values{Params: params, Raw: true})

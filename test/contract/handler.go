@@ -37,6 +37,8 @@ type Handlers struct {
 	May []string
 	// NoClaims allows cases without claims, for a handler that cannot know what it changes.
 	NoClaims bool
+	// Reversible requires that a rollback can undo every good case.
+	Reversible bool
 }
 
 // Good is a set of parameters with a suitable machine.
@@ -83,6 +85,7 @@ func Handler(t *testing.T, c Handlers) {
 			t.Run("Ensure twice is true then false", func(t *testing.T) { s.twice(t, g) })
 			t.Run("Observe after Ensure is the same", func(t *testing.T) { s.same(t, g) })
 			t.Run("Claims cover what changes, and nothing outside root does", func(t *testing.T) { s.claims(t, g) })
+			t.Run("a Reverter records how to undo it", func(t *testing.T) { s.undo(t, g) })
 			t.Run("before Ensure", func(t *testing.T) { s.target(t, g, false) })
 			t.Run("after Ensure", func(t *testing.T) { s.target(t, g, true) })
 			t.Run("a cancelled context returns soon and changes nothing", func(t *testing.T) { s.cancelled(t, g) })

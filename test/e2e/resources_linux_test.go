@@ -16,7 +16,7 @@ func TestResources_onAHost(t *testing.T) {
 		t.Fatal(err)
 	}
 	h := machine.Boot(t, machine.Options{Prepare: func(root string) error { return os.CopyFS(root+"/usr/local/bin", os.DirFS(keel(t))) }})
-	for _, scenario := range []string{"accounts", "restart_order", "pinned_packages", "commands", "killed_command", "mounts"} {
+	for _, scenario := range []string{"accounts", "restart_order", "pinned_packages", "commands", "killed_command", "mounts", "rollback"} {
 		t.Run(scenario, func(t *testing.T) {
 			argv := h.Argv("timeout", "3m", "sh", "-euxc", string(script), "sh", scenario)
 			if out, err := exec.CommandContext(t.Context(), argv[0], argv[1:]...).CombinedOutput(); err != nil {

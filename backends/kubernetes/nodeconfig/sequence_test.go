@@ -2,9 +2,12 @@ package nodeconfig
 
 import (
 	"context"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"io/fs"
+	"net/http"
+	"net/http/httptest"
 	"os"
 	"strings"
 	"testing"
@@ -15,6 +18,7 @@ import (
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/core/plugin"
+	"github.com/tlspu/keel/plugins/download"
 	"github.com/tlspu/keel/plugins/file"
 	"github.com/tlspu/keel/plugins/shell"
 	"github.com/tlspu/keel/test/contract"
@@ -29,7 +33,7 @@ func openRecipeHost(t testing.TB, dir string) recipeHost {
 	w := &fixture{&nodetest.Fixture{Handler: nodetest.NewSetting(), Systemd: systemdOf(dir)}}
 	w.Env = plugin.Env{Root: dir, Handlers: nodetest.Handlers(w.Handler), Log: nodetest.Log(t), Now: time.Now}
 	unowned := func(_ context.Context, _ handler.Request, files []string) ([]string, error) { return files, nil }
-	for _, h := range []handler.Handler{file.New(), file.NewLine(), file.NewDirectory(unowned), shell.New()} {
+	for _, h := range []handler.Handler{file.New(), file.NewLine(), file.NewDirectory(unowned), shell.New(), download.New()} {
 		w.Env.Handlers.Register(h.Name(), h)
 	}
 	w.Env.Run = command.RunnerFunc(func(ctx context.Context, c command.Cmd) ([]byte, error) {
@@ -223,4 +227,32 @@ func TestResources_killedAtEveryStep(t *testing.T) {
 			w.Restarts(t, "daemon-reload", "restart a.service")
 		},
 	})
+}
+
+func TestResources_purgeSparesUnpackedFiles(t *testing.T) {
+	archive, err := os.ReadFile("../../../plugins/download/testdata/tool.zip")
+	if err != nil {
+		t.Fatal(err)
+	}
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = w.Write(archive) }))
+	defer server.Close()
+	unpack := func(content []byte) string {
+		return fmt.Sprintf(`{type: download, params: {url: %q, sha256: %x, path: /opt/x, unpack: "true"}}`, server.URL, sha256.Sum256(content))
+	}
+	const purge = `{type: directory, params: {path: /opt/x/bin, purge: "true"}}`
+	w := newRecipeHost(t)
+	contract.Files("opt/x/bin/stale", "stale")(t, w.Env.Root)
+	w.apply(t, recipe(unpack(archive), purge), "")
+	w.expect(t, "/opt/x/bin/stale", "")
+
+	// The files of the next version are unknown until it is downloaded.
+	w.apply(t, recipe(purge, unpack(nil)), "checksum mismatch")
+	w.expect(t, "/opt/x/bin/tool", "tool\n")
+}
+
+func TestResources_refusalStartsWithTheCause(t *testing.T) {
+	err := newRecipeHost(t).ensure(t, recipe(`{name: key, type: line, params: {path: /key, line: k}}`)).Err
+	if !strings.HasPrefix(fmt.Sprint(err), "refused: key.line") {
+		t.Errorf("got %v", err)
+	}
 }

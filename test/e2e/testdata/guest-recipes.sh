@@ -64,6 +64,28 @@ swapoff -a
 swapon -a
 swapon --show | grep 'swap file'
 
+# A failed update restores modules, a module's sysctl, and swap with its priority.
+swapoff -a
+swapon --priority 7 '/swap file'
+modprobe dccp
+fallocate -l 4M '/more swap'
+mkswap '/more swap'
+mkdir failing
+cat >failing/undo.yaml <<END
+{apiVersion: keel.tlspu.io/v1alpha1, kind: NodeConfig, metadata: {name: undo}, spec: {rollout: {unhealthySeconds: 300}, resources: [
+  {type: kmod, params: {module: dccp, ensure: absent}},
+  {type: kmod, params: {module: br_netfilter}},
+  {type: sysctl, params: {key: net.bridge.bridge-nf-call-iptables, value: "0"}},
+  {type: swap, params: {path: /swap file, ensure: absent}},
+  {type: swap, params: {path: /more swap}},
+  {name: last, type: command, params: {command: "false", creates: /never, undo: "true"}}]}}
+END
+keel node-agent --source dir --config-dir failing --host-root / --once 2>&1 | tee output
+grep 'undo: rolled back: apply last' output
+test "$(swapon --show=NAME,PRIO --noheadings | xargs)" = '/swap file 7'
+grep ^dccp /proc/modules
+fails grep ^br_netfilter /proc/modules
+
 apply -f configs
 check_kernel
 sync

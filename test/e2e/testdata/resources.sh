@@ -6,6 +6,7 @@ config() {
 	echo "{apiVersion: keel.tlspu.io/v1alpha1, kind: NodeConfig, metadata: {name: $1}, spec: {resources: [$2], services: [${3-}]}}" >"$1.yaml"
 }
 apply() { keel apply --stability-window 0s -f . "$@"; }
+once() { keel node-agent --source dir --config-dir . --state-dir state --host-root / --stability-window 0s --once; }
 fails() { if "$@" >output 2>&1; then return 1; fi; cat output; }
 rejected() { fails apply; grep -q "$1" output; }
 
@@ -28,6 +29,8 @@ accounts() {
 	test ! -e /home/app
 	test "$(id -nG ann) $(stat -c %U /etc/app.conf) $(stat -c %a /usr/bin/chfn)" = 'ann adm app app 755'
 	passwd -S ann | grep 'ann L'
+	config a '{type: file, params: {path: /usr/bin/chsh, group: adm}}'
+	apply 2>&1 | grep 'cleared set-id bits'
 	config a '{type: user, params: {name: ann, passwordLocked: "false"}}, {type: user, params: {name: app, passwordLocked: "false"}}'
 	rejected 'no password to unlock'
 	passwd -S ann | grep 'ann P'
@@ -48,6 +51,13 @@ restart_order() {
 	config c '{type: file, params: {path: /etc/c, content: c}}' 'two, one'
 	apply
 	test "$(xargs </run/order)" = 'one two one'
+
+	# A run was killed after another NodeConfig had restarted "one".
+	rm /run/order
+	printf '{"phase": "restarting", "order": ["two", "one"], "units": {"one": "old", "two": "%s"}}' \
+		"$(systemctl show -P InvocationID two)" >/var/lib/keel/restart/b.json
+	apply
+	test "$(xargs </run/order)" = 'two one'
 }
 
 pinned_packages() {
@@ -73,6 +83,11 @@ pinned_packages() {
 	config a "$lib"
 	config b "$app"
 	rejected 'a: pin.version was undone'
+	dpkg -P app
+	dpkg -i /srv/repo/lib_1.deb
+	fails once
+	grep 'a: pin.version was undone' output
+	grep 'was undone' state/a.json
 }
 
 commands() {
@@ -131,6 +146,35 @@ mounts() {
 	apply
 	mount -a
 	fails findmnt /srv/a
+}
+
+live_state() {
+	grep /srv/undo /proc/mounts | sort
+	sysctl net.ipv4.ip_default_ttl net.ipv4.ip_local_reserved_ports
+	cat /etc/fstab
+	find /srv/undo /etc/sysctl.d /root | sort
+}
+
+rollback() {
+	mkdir -p /srv/undo/changed /srv/undo/bound /srv/undo/removed
+	printf '%s\n' 'tmpfs /srv/undo/changed tmpfs size=1m' '/opt /srv/undo/bound none bind' '/opt /srv/undo/removed none bind,ro' >/etc/fstab
+	mount -a
+	live_state >before
+	cat >undo.yaml <<END
+{apiVersion: keel.tlspu.io/v1alpha1, kind: NodeConfig, metadata: {name: undo, annotations: {keel.tlspu.io/sensitive: "true"}}, spec: {rollout: {}, resources: [
+  {type: sysctl, params: {key: net.ipv4.ip_default_ttl, value: "33"}},
+  {type: sysctl, params: {key: net.ipv4.ip_local_reserved_ports, value: "30000"}},
+  {type: user, params: {name: root, authorizedKeys: ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIClyuwRNlt8ocboDTJXeJ3C5AkuU3SZvuAFKk9wlbrcA}},
+  {type: mount, params: {path: /srv/undo/changed, source: tmpfs, fstype: tmpfs, options: "size=2m,noexec,noatime"}},
+  {type: mount, params: {path: /srv/undo/bound, source: /opt, fstype: none, options: "bind,ro"}},
+  {type: mount, params: {path: /srv/undo/removed, ensure: absent}},
+  {type: mount, params: {path: /srv/undo/busy, source: tmpfs, fstype: tmpfs}},
+  {type: file, params: {path: /srv/undo/busy/file, content: text}},
+  {name: last, type: command, params: {command: "systemd-run -p Type=exec -p WorkingDirectory=/srv/undo/busy sleep 999; false", creates: /never, undo: "true"}}]}}
+END
+	fails once
+	grep 'undo: rolled back: apply last' output
+	live_state | diff before -
 }
 
 cd "$(mktemp -d)" || exit

@@ -36,6 +36,7 @@ func (t resolver) of(texts []string) (claims []claim) {
 	for _, text := range texts {
 		file, ok := t.cut(text)
 		switch {
+		case strings.HasPrefix(text, manifestClaim): // conflicts with nothing
 		case !ok:
 			claims = append(claims, claim{resource{within.directory, within.rest + text}, text, false})
 		case strings.HasPrefix(text, partClaim):

@@ -71,6 +71,9 @@ func (c *Registry) Unclaimed(files []string) (free []string, unknown error) {
 			free = append(free, file)
 		}
 	}
+	for _, m := range c.members {
+		free = t.withoutListed(free, m.config.Claims)
+	}
 	if slices.ContainsFunc(free, c.isSymlink) {
 		used := c.used(t)
 		free = slices.DeleteFunc(free, func(file string) bool { return used[t.path(file)] })

@@ -1,0 +1,46 @@
+package claims
+
+import (
+	"encoding/json"
+	"path"
+	"slices"
+	"strings"
+)
+
+// manifestClaim follows the partClaim of a directory, and names a list of files in it. See
+// handler.Describer.
+const manifestClaim = "manifest:"
+
+// withoutListed removes from files those that the manifests among claims protect.
+func (t resolver) withoutListed(files, claims []string) []string {
+	dir := ""
+	for _, claim := range claims {
+		manifest, ok := strings.CutPrefix(claim, manifestClaim)
+		if !ok {
+			dir, _ = CutFile(claim)
+			continue
+		}
+		var names map[string]struct{}
+		if data, err := t.view.Read(manifest, maxRecord); err != nil || json.Unmarshal(data, &names) != nil || len(names) == 0 {
+			files = slices.DeleteFunc(files, func(file string) bool { return t.below(dir, file) })
+			continue
+		}
+		listed := map[resource]bool{}
+		for name := range names {
+			listed[t.path(path.Join(dir, name))] = true
+		}
+		files = slices.DeleteFunc(files, func(file string) bool { return listed[t.path(file)] })
+	}
+	return files
+}
+
+// below reports whether a file is in dir or one of its subdirectories, or may be.
+func (t resolver) below(dir, file string) bool {
+	parent, err := t.view.Resolve(path.Dir(file))
+	for ; err == nil && t.directory(parent) != t.directory(dir); parent = path.Dir(parent) {
+		if parent == "/" {
+			return false
+		}
+	}
+	return true
+}

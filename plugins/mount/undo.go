@@ -1,0 +1,61 @@
+package mount
+
+import (
+	"context"
+	"fmt"
+	"strings"
+
+	"github.com/tlspu/keel/core/drift"
+	"github.com/tlspu/keel/core/handler"
+)
+
+// These scripts revert a change to the mount point or swap area $0. They run after fstab is
+// restored, and also succeed if the change was never made.
+const (
+	// The services that keep a new mount busy are restarted only later, so it is detached.
+	// Without --make-rslave, that would also unmount what is below the source of a bind mount.
+	undoMount = `findmnt --mountpoint "$0" || exit 0
+umount -- "$0" || { mount --make-rslave --target "$0"; umount --lazy -- "$0"; }`
+
+	undoUnmount = `findmnt --mountpoint "$0" || { mount --target "$0"; findmnt --mountpoint "$0"; }`
+
+	// $1 holds the old options. A remount cannot unset every option, hence the second check.
+	undoRemount = `restored() { test "$(findmnt -n -o OPTIONS --mountpoint "$0" | tail -n 1)" = "$1"; }
+findmnt --mountpoint "$0" || exit 0
+restored "$1" || mount -o "$2,$1" --source "$3" --target "$0"
+restored "$1" || { echo "$0 keeps some new options until it is mounted again" >&2; exit 1; }`
+
+	swapIsActive = `sed 's/ .*//; s/\\040/ /g' /proc/swaps | grep -qxF -- "$(readlink -f -- "$0")"`
+	undoSwapon   = `! ` + swapIsActive + ` || swapoff -- "$0"`
+	undoSwapoff  = swapIsActive + ` || swapon --priority="$1" -- "$0"`
+)
+
+// Reversible implements handler.Reverter. Undoing an unmount needs the old entry in fstab, and
+// cannot bring back the files of a tmpfs.
+func (Handler) Reversible(params map[string]string, r drift.Report) bool {
+	live, _ := r.At(drift.Path{"live"})
+	if params["ensure"] != "absent" || live.Verdict != drift.Drift {
+		return true
+	}
+	boot, _ := r.At(drift.Path{"fstab"})
+	return boot.Observed != nil && !strings.HasSuffix(fmt.Sprint(live.Observed), entry{fstype: "tmpfs"}.summary())
+}
+
+// recordUndo records how to revert the command for live.
+func (m mount) recordUndo(ctx context.Context, c handler.Call, live drift.Finding) error {
+	switch {
+	case m.absent:
+		return c.OnRollback(ctx, "sh", "-ec", undoUnmount, m.path)
+	case live.Observed == nil:
+		return c.OnRollback(ctx, "sh", "-ec", undoMount, m.path)
+	}
+	top, err := m.find(ctx, c.Query)
+	if err != nil {
+		return err
+	}
+	operation := "remount"
+	if m.has("bind", "rbind") {
+		operation += ",bind" // otherwise it would change the file system of the source
+	}
+	return c.OnRollback(ctx, "sh", "-ec", undoRemount, m.path, top.options, operation, m.source)
+}
