@@ -45,7 +45,7 @@ const (
 // +kubebuilder:object:root=true
 // +kubebuilder:subresource:status
 // +kubebuilder:resource:scope=Cluster,shortName=nc,categories=keel
-// +kubebuilder:printcolumn:name="Type",type=string,JSONPath=`.spec.type`
+// +kubebuilder:printcolumn:name="Type",type=string,JSONPath=`.status.types`
 // +kubebuilder:printcolumn:name="Matched",type=integer,JSONPath=`.status.counts.matched`
 // +kubebuilder:printcolumn:name="Ready",type=integer,JSONPath=`.status.counts.ready`
 // +kubebuilder:printcolumn:name="Failed",type=integer,JSONPath=`.status.counts.failed`
@@ -189,6 +189,11 @@ type NodeConfigStatus struct {
 	// +optional
 	// +kubebuilder:validation:MaxProperties=5000
 	Nodes map[string]NodeStatus `json:"nodes,omitempty"`
+	// Types lists the first few handlers of the spec for display, as in "package,file". It is
+	// written by the controller.
+	// +optional
+	// +kubebuilder:validation:MaxLength=1024
+	Types string `json:"types,omitempty"`
 	// Counts summarizes the selected nodes. It is written by the controller.
 	// +optional
 	Counts *NodeCounts `json:"counts,omitempty"`

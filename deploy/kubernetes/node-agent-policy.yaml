@@ -110,8 +110,8 @@ spec:
       reason: Forbidden
       message: 'status.nodes: the controller may remove entries; only the agent of a node writes one'
     - expression: >-
-        variables.status.all(f, f in ['nodes', 'counts', 'conditions', 'observedGeneration'] || f in variables.oldStatus && variables.status[f] == variables.oldStatus[f])
-        && variables.oldStatus.all(f, f in ['nodes', 'counts', 'conditions', 'observedGeneration'] || f in variables.status)
+        variables.status.all(f, f in ['nodes', 'types', 'counts', 'conditions', 'observedGeneration'] || f in variables.oldStatus && variables.status[f] == variables.oldStatus[f])
+        && variables.oldStatus.all(f, f in ['nodes', 'types', 'counts', 'conditions', 'observedGeneration'] || f in variables.status)
       reason: Forbidden
       message: 'status: the controller may write counts and conditions, and remove nodes'
     - expression: >-

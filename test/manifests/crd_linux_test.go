@@ -16,7 +16,7 @@ import (
 func TestCRD_isServed(t *testing.T) {
 	s := server(t)
 	nodeConfig(t, s, "served")
-	if got := s.Kubectl(t, "", "get", "nc", "served", "-o", "wide"); !strings.HasPrefix(strings.Join(strings.Fields(got), " "), "NAME TYPE MATCHED READY FAILED PENDING REBOOT-REQUIRED INTERVAL SUSPEND AGE served file ") {
+	if got := s.Kubectl(t, "", "get", "nc", "served", "-o", "wide"); !strings.HasPrefix(strings.Join(strings.Fields(got), " "), "NAME TYPE MATCHED READY FAILED PENDING REBOOT-REQUIRED INTERVAL SUSPEND AGE served ") {
 		t.Errorf("kubectl get nc:\n%s", got)
 	}
 	if got := s.Kubectl(t, "", "get", "keel", "-o", "name"); !strings.Contains(got, "nodeconfig.keel.tlspu.io/served\n") {

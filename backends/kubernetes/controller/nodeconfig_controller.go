@@ -118,7 +118,7 @@ func (r *NodeConfigReconciler) pruneResults(ctx context.Context, nc *v1alpha1.No
 // Every agent writes to the same object, so a lock on its resourceVersion would starve the
 // controller during a rollout. JSON Patch tests lock the spec and the previous summary instead.
 func (r *NodeConfigReconciler) patchSummary(ctx context.Context, nc *v1alpha1.NodeConfig, s summary) error {
-	if equality.Semantic.DeepEqual(s, summary{nc.Status.ObservedGeneration, nc.Status.Counts, nc.Status.Conditions}) {
+	if equality.Semantic.DeepEqual(s, summary{nc.Status.ObservedGeneration, nc.Status.Counts, nc.Status.Conditions, nc.Status.Types}) {
 		return nil
 	}
 	type operation struct {
@@ -131,6 +131,7 @@ func (r *NodeConfigReconciler) patchSummary(ctx context.Context, nc *v1alpha1.No
 		{"test", "/metadata/generation", nc.Generation},
 		{"test", "/status/conditions", nc.Status.Conditions},
 		{"add", "/status/observedGeneration", s.ObservedGeneration},
+		{"add", "/status/types", s.Types},
 		{"add", "/status/counts", s.Counts},
 		{"add", "/status/conditions", s.Conditions},
 	}

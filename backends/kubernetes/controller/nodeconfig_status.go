@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"k8s.io/apimachinery/pkg/api/meta"
@@ -58,6 +59,22 @@ type summary struct {
 	ObservedGeneration int64                `json:"observedGeneration"`
 	Counts             *v1alpha1.NodeCounts `json:"counts"`
 	Conditions         []metav1.Condition   `json:"conditions"`
+	Types              string               `json:"types"`
+}
+
+// handlerTypes returns the TYPE column of kubectl. A column cannot show a list by itself.
+func handlerTypes(spec v1alpha1.NodeConfigSpec) string {
+	const shown = 3
+	var names []string
+	for _, r := range spec.AllResources() {
+		if !slices.Contains(names, r.Type) {
+			names = append(names, r.Type)
+		}
+	}
+	if more := len(names) - shown; more > 0 {
+		names = append(names[:shown], fmt.Sprint("+", more))
+	}
+	return strings.Join(names, ",")
 }
 
 // nodeResult is a selected node with its latest result, which is zero if there is none.
@@ -170,7 +187,7 @@ func summarize(nc *v1alpha1.NodeConfig, nodes map[string]*nodeInfo, states map[s
 		ready.Status, ready.Reason = metav1.ConditionTrue, string(v1alpha1.ReasonApplied)
 		ready.Message = fmt.Sprintf("all %d nodes have applied generation %d", counts.Matched, nc.Generation)
 	}
-	s := summary{max(nc.Generation, nc.Status.ObservedGeneration), counts, slices.Clone(nc.Status.Conditions)}
+	s := summary{max(nc.Generation, nc.Status.ObservedGeneration), counts, slices.Clone(nc.Status.Conditions), handlerTypes(nc.Spec)}
 	setReadiness(&s.Conditions, ready, halted || counts.Failed > 0)
 	meta.RemoveStatusCondition(&s.Conditions, "Progressing") // written by earlier versions
 	if nc.Spec.Suspend {

@@ -19,7 +19,7 @@ spec:
   scope: Cluster
   versions:
   - additionalPrinterColumns:
-    - jsonPath: .spec.type
+    - jsonPath: .status.types
       name: Type
       type: string
     - jsonPath: .status.counts.matched
@@ -564,6 +564,12 @@ spec:
                 format: int64
                 minimum: 0
                 type: integer
+              types:
+                description: |-
+                  Types lists the first few handlers of the spec for display, as in "package,file". It is
+                  written by the controller.
+                maxLength: 1024
+                type: string
             type: object
         required:
         - spec
