@@ -25,8 +25,10 @@ import (
 
 const (
 	recipeGuide = "guides/recipes.md"
-	mirrorPort  = ":8443"
-	awaitAll    = "kubectl wait nodeconfig --all --for=condition=Ready --timeout=3m"
+	// shortenRollouts saves 30 s for each recipe.
+	shortenRollouts = `cp -rL keel/deploy/kubernetes/samples/recipes .; sed -i 's/^  rollout:$/&\n    minReadySeconds: 1/' recipes/*`
+	mirrorPort      = ":8443"
+	awaitAll        = "kubectl wait nodeconfig --all --for=condition=Ready --timeout=10m"
 )
 
 // TestRecipes follows the recipe guide with the agent in its pod, and checks each result with
@@ -46,10 +48,13 @@ ssh -o StrictHostKeyChecking=no root@localhost true
 	f.writeFile(t, "ops.pub", hostFile(t, n, "/root/.ssh/id_ed25519.pub"))
 	f.run(t, "cp "+parts.Keel(t)+"/keel "+n.Root()+"/opt/keel")
 
+	f.run(t, shortenRollouts)
+	local := strings.NewReplacer("example.com", "example.com"+mirrorPort, "keel/deploy/kubernetes/samples/", "")
 	for _, section := range []string{"Trust a private CA", "Use a registry mirror", "Add a container runtime", "Pin vendor packages", "Harden SSH"} {
-		f.run(t, strings.ReplaceAll(codeBlocks(t, recipeGuide, section, "sh"), "example.com", "example.com"+mirrorPort))
+		f.run(t, local.Replace(codeBlocks(t, recipeGuide, section, "sh")))
 	}
 	f.run(t, awaitAll)
+	expectMatch(t, f.run(t, "kubectl get nodeconfig ssh-hardening"), ` package,group,user,\+3 `)
 	events := func() string {
 		return f.run(t, "kubectl get events -A --field-selector involvedObject.kind=NodeConfig -o custom-columns=:.type,:.reason,:.count,:.message")
 	}

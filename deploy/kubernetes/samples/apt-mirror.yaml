@@ -20,3 +20,4 @@ spec:
       machine mirror.example.com login node password {{ .Secrets.mirror.password }}
   secrets:
     - {namespace: keel-system, name: apt-mirror, as: mirror}
+  rollout: {}

@@ -2,18 +2,11 @@
 apiVersion: keel.tlspu.io/v1alpha1
 kind: NodeConfig
 metadata:
-  name: bridge-module
+  name: bridge
 spec:
-  type: kmod
-  params:
-    module: br_netfilter
----
-apiVersion: keel.tlspu.io/v1alpha1
-kind: NodeConfig
-metadata:
-  name: bridge-setting
-spec:
-  type: sysctl
-  params:
-    key: net.bridge.bridge-nf-call-iptables
-    value: "1"
+  resources:
+    - type: kmod
+      params: {module: br_netfilter}
+    - type: sysctl
+      params: {key: net.bridge.bridge-nf-call-iptables, value: "1"}
+  rollout: {}

@@ -10,3 +10,4 @@ spec:
     path: /etc/cron.d
     mode: "0755"
     purge: "true"
+  rollout: {}

@@ -16,3 +16,4 @@ spec:
   nodeSelector:
     matchLabels:
       node-restriction.kubernetes.io/pool: database
+  rollout: {}

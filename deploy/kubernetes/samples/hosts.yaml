@@ -11,6 +11,9 @@ spec:
     content: |
       10.0.0.11 db-1
       10.0.0.12 db-2
+  rollout:
+    healthChecks:
+      - getent hosts localhost
 ---
 apiVersion: keel.tlspu.io/v1alpha1
 kind: NodeConfig
@@ -22,3 +25,4 @@ spec:
     path: /etc/environment
     match: ^EDITOR=
     line: EDITOR=/usr/bin/vim
+  rollout: {}

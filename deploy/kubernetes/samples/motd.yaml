@@ -22,3 +22,5 @@ spec:
       Keel manages this file and reverts manual changes. Ask {{ .ConfigMaps.site.contact }}.
   configMaps:
     - {namespace: keel-system, name: site, as: site}
+  rollout:
+    minReadySeconds: 1 # no service reads this file

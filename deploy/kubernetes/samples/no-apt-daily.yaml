@@ -9,3 +9,4 @@ spec:
     unit: apt-daily.timer
     enabled: "false"
     active: "false"
+  rollout: {}

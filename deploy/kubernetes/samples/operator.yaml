@@ -10,3 +10,4 @@ spec:
     name: keel-operator
     groups: systemd-journal
     authorizedKeys: ""
+  rollout: {}

@@ -15,3 +15,6 @@ spec:
       PermitRootLogin prohibit-password
   services: [ssh.service]
   interval: 5m
+  rollout:
+    healthChecks:
+      - sshd -t

@@ -11,3 +11,4 @@ spec:
     path: /etc/cron.d/old-backup
     ensure: absent
   suspend: true
+  rollout: {}

@@ -8,3 +8,4 @@ spec:
   params:
     path: /etc/localtime
     target: /usr/share/zoneinfo/Europe/Zurich
+  rollout: {}

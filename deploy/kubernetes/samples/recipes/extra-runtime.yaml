@@ -14,6 +14,7 @@ spec:
       params:
         unless: grep -Eq '^version *= *2' /etc/containerd/config.toml
         command: echo 'this recipe needs a config.toml with version = 2' >&2; exit 1
+        undo: "true" # it changes nothing
     - name: binary
       type: download
       params:
@@ -26,13 +27,15 @@ spec:
       params:
         command: /usr/local/bin/extra-runtime --version
         onChange: binary
+        undo: "true"
     - name: default-runtime # containerd drops its built-in runtime when another is configured
       type: command
       params:
         unless: grep -q 'runtimes\.runc\]' /etc/containerd/config.toml
         command: |
-          printf '\n%s\n%s\n' '[plugins."io.containerd.grpc.v1.cri".containerd.runtimes.runc]' \
+          printf '\n%s # extra-runtime\n%s # extra-runtime\n' '[plugins."io.containerd.grpc.v1.cri".containerd.runtimes.runc]' \
             '  runtime_type = "io.containerd.runc.v2"' >>/etc/containerd/config.toml
+        undo: "sed -i '/ # extra-runtime$/d' /etc/containerd/config.toml"
     - name: handler
       type: block
       params:
@@ -46,3 +49,6 @@ spec:
             SystemdCgroup = {{ .ConfigMaps.site.systemdCgroup }}
         validate: containerd --config %s config dump
   services: [containerd.service]
+  rollout:
+    healthChecks:
+      - ctr plugins ls id==cri | grep -qw ok # containerd stays up when its CRI plugin fails

@@ -35,3 +35,4 @@ spec:
     - name: manifests
       type: directory
       params: {path: /etc/kubernetes/manifests}
+  rollout: {}

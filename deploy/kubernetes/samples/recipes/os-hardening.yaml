@@ -57,3 +57,4 @@ spec:
     - name: no-ctrl-alt-del
       type: service
       params: {unit: ctrl-alt-del.target, masked: "true"}
+  rollout: {}

@@ -22,6 +22,7 @@ spec:
       type: command
       params:
         command: update-ca-certificates --fresh
+        undo: update-ca-certificates --fresh
         onChange: certificate-debian
     - name: certificate-rhel
       type: file
@@ -34,5 +35,9 @@ spec:
       type: command
       params:
         command: update-ca-trust extract
+        undo: update-ca-trust extract
         onChange: certificate-rhel
   services: [containerd.service] # it reads the trust store only once
+  rollout:
+    healthChecks:
+      - ctr plugins ls id==cri | grep -qw ok # containerd stays up when its CRI plugin fails

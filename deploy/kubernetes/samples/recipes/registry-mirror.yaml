@@ -13,6 +13,7 @@ spec:
       params:
         unless: grep -Eq '^version *= *2' /etc/containerd/config.toml
         command: echo 'this recipe needs a config.toml with version = 2' >&2; exit 1
+        undo: "true" # it changes nothing
     - name: hosts
       type: file
       params:
@@ -40,3 +41,6 @@ spec:
         after: 'cri"\.registry\]'
         validate: containerd --config %s config dump
   services: [containerd.service]
+  rollout:
+    healthChecks:
+      - ctr plugins ls id==cri | grep -qw ok # containerd stays up when its CRI plugin fails

@@ -66,3 +66,7 @@ spec:
         match: '^(\d+ ){4}[12]\d{3} '
         ensure: absent
   reload: ['{{ if eq .OS.ID "debian" "ubuntu" }}ssh{{ else }}sshd{{ end }}.service']
+  rollout:
+    healthChecks:
+      - sshd -t
+      - visudo -cq

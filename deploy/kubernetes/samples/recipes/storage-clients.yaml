@@ -25,3 +25,4 @@ spec:
     - name: iscsid
       type: service
       params: {unit: iscsid.service, enabled: "true", active: "true"}
+  rollout: {}

@@ -27,3 +27,6 @@ spec:
         names: kubelet kubeadm kubectl
         version: "{{ .ConfigMaps.site.version }}"
         hold: "true"
+  rollout:
+    healthChecks:
+      - kubelet --version
