@@ -13,6 +13,7 @@ import (
 	"time"
 
 	apidoc "github.com/tlspu/keel/api/document"
+	_ "github.com/tlspu/keel/cmd/cli/internal/heap" // speeds up short commands
 	"github.com/tlspu/keel/cmd/cli/internal/output"
 	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/core/report"

@@ -4,8 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
-	"slices"
 
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/systemd"
@@ -19,13 +17,11 @@ func (p Pending) check(ctx context.Context, units Units) error {
 		return nil
 	}
 	var errs []error
-	patterns := map[string]bool{}
 	restarted := map[string]bool{}
 	for _, name := range units.Restart {
 		restarted[systemd.FullName(name)] = true
 	}
 	for _, name := range units.Reload {
-		patterns["*"+systemd.FullName(name)] = true // a glob skips inactive units
 		if restarted[systemd.FullName(name)] {
 			errs = append(errs, fmt.Errorf("reload: %s is in services too, and a restart is enough: remove it from one of them", name))
 		}
@@ -33,10 +29,9 @@ func (p Pending) check(ctx context.Context, units Units) error {
 	if !booted(p.View) {
 		return errors.Join(errs...)
 	}
-	running, err := command.Systemd(p.Query).Show(ctx, "CanReload,LoadState", slices.Sorted(maps.Keys(patterns))...)
 	for _, name := range units.Reload {
-		// CanReload is meaningless for a masked unit.
-		if unit := running[systemd.FullName(name)]; err == nil && unit["CanReload"] == "no" && unit["LoadState"] != "masked" {
+		// CanReload is meaningless for a masked unit. The health check reuses this query.
+		if s, err := command.Systemd(p.Query).State(ctx, name); err == nil && s.CannotReload && s.ActiveState != "inactive" && s.LoadState != "masked" {
 			errs = append(errs, fmt.Errorf("reload: systemd cannot reload %s (CanReload=no): list it in services to restart it instead", name))
 		}
 	}

@@ -21,6 +21,7 @@ type State struct {
 	// includes reloads. It is empty unless the unit is active.
 	ActiveSince     string
 	ConditionFailed bool // a condition prevented the last start
+	CannotReload    bool
 	HasJob          bool // a start, stop or restart is queued or running
 
 	SubState   string
@@ -69,7 +70,7 @@ func (s State) Down() bool {
 
 // StateProperties lists the properties that ParseState reads.
 const StateProperties = "LoadState,ActiveState,SubState,Type,Result,ConditionResult,ConditionTimestampMonotonic,InvocationID," +
-	"StateChangeTimestampMonotonic,ReloadResult,Job,NRestarts,ExecMainStartTimestampMonotonic,ExecMainCode,ExecMainStatus,RequiredBy,BoundBy,ConsistsOf"
+	"StateChangeTimestampMonotonic,ReloadResult,Job,NRestarts,ExecMainStartTimestampMonotonic,ExecMainCode,ExecMainStatus,RequiredBy,BoundBy,ConsistsOf,CanReload"
 
 // State returns the state of a unit.
 func (c Client) State(ctx context.Context, unit string) (State, error) {
@@ -88,6 +89,7 @@ func (c Client) ParseState(p map[string]string) State {
 		Result:          p["Result"],
 		ReloadResult:    p["ReloadResult"],
 		ConditionFailed: set("ConditionTimestampMonotonic") && p["ConditionResult"] == "no",
+		CannotReload:    p["CanReload"] == "no",
 		HasJob:          set("Job"),
 		SubState:        p["SubState"],
 		Dependents:      slices.Sorted(strings.FieldsSeq(p["RequiredBy"] + " " + p["BoundBy"] + " " + p["ConsistsOf"])),

@@ -141,9 +141,7 @@ func (l line) edit(t text) (edited text, at []int, err error) {
 	}
 	switch {
 	case l.absent:
-		for i := len(at) - 1; i >= 0; i-- {
-			t = t.cut(at[i], at[i]+1)
-		}
+		t = t.without(at)
 	case len(at) == 0 && !l.replace:
 		t = t.insert(l.position.index(t), l.text)
 	default:

@@ -31,7 +31,11 @@ func split(content []byte) (t text) {
 }
 
 func (t text) join() []byte {
-	var b bytes.Buffer
+	size := 0
+	for _, l := range t {
+		size += len(l.text) + len(l.end)
+	}
+	b := bytes.NewBuffer(make([]byte, 0, size))
 	for _, l := range t {
 		b.WriteString(l.text)
 		b.WriteString(l.end)
@@ -76,6 +80,19 @@ func (t text) cut(i, j int) text {
 		t[i-1].end = ""
 	}
 	return t
+}
+
+// without returns t without the lines at the sorted indexes, with the same ending as cut.
+func (t text) without(at []int) text {
+	kept := make(text, 0, len(t))
+	for i, l := range t {
+		if _, drop := slices.BinarySearch(at, i); !drop {
+			kept = append(kept, l)
+		} else if l.end == "" && len(kept) > 0 {
+			kept[len(kept)-1].end = ""
+		}
+	}
+	return kept
 }
 
 // find returns the indexes of the lines that match.

@@ -80,10 +80,11 @@ func TestHandlers_runTheContract(t *testing.T) {
 
 // exceptions lists the allowed uses of nolint, by file and linter.
 var exceptions = map[string]string{
-	"core/drift/secret.go":   "gochecknoglobals", // the one digest key of a process
-	"cmd/cli/version.go":     "gochecknoglobals", // set by the linker
-	"api/document/decode.go": "gochecknoglobals", // a cache of struct fields
-	"api/kata/parse.go":      "gochecknoglobals", // a cache of compiled patterns
+	"core/drift/secret.go":          "gochecknoglobals", // the one digest key of a process
+	"cmd/cli/version.go":            "gochecknoglobals", // set by the linker
+	"api/document/decode.go":        "gochecknoglobals", // a cache of struct fields
+	"cmd/cli/internal/heap/heap.go": "gochecknoinits",   // must precede the libraries
+	"api/kata/parse.go":             "gochecknoglobals", // a cache of compiled patterns
 }
 
 func TestSource_hasNoInitAndNoState(t *testing.T) {
@@ -104,7 +105,7 @@ func TestSource_hasNoInitAndNoState(t *testing.T) {
 			return
 		}
 		for _, d := range f.Decls {
-			if fn, ok := d.(*ast.FuncDecl); ok && fn.Recv == nil && fn.Name.Name == "init" && !under(name, "api") {
+			if fn, ok := d.(*ast.FuncDecl); ok && fn.Recv == nil && fn.Name.Name == "init" && !under(name, "api") && exceptions[name] != "gochecknoinits" {
 				t.Errorf("%s has an init function; everything is registered in plugins/all", name)
 			}
 		}

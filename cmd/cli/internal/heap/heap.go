@@ -1,0 +1,22 @@
+// Package heap postpones the first garbage collection of short commands. Import it for that
+// side effect.
+//
+// The Kubernetes libraries allocate more than Go's initial 4 MiB before main begins, and the
+// resulting collections took a quarter of a no-op apply. This package imports only the standard
+// library, so it is initialized before them. Daemons keep the small heap.
+package heap
+
+import (
+	"os"
+	"runtime"
+	"runtime/debug"
+	"slices"
+)
+
+func init() { //nolint:gochecknoinits // main is too late
+	if len(os.Args) < 2 || !slices.Contains([]string{"apply", "diff", "validate"}, os.Args[1]) || os.Getenv("GOGC") != "" {
+		return
+	}
+	previous := debug.SetGCPercent(600) // the first collection is at 24 MiB, and restores the default
+	runtime.AddCleanup(new(*int), func(percent int) { debug.SetGCPercent(percent) }, previous)
+}
