@@ -146,6 +146,13 @@ type Follower interface {
 	Watches(params map[string]string) []string
 }
 
+// An Action is a Handler whose step is better described by what it does than by its fields.
+type Action interface {
+	// Step returns one short line for plans and errors. It is not called if the parameters
+	// are sensitive.
+	Step(params map[string]string) string
+}
+
 // Lenient is a Describer whose unknown parameters cause a warning instead of an error. It
 // exists for compatibility, and new handlers should not implement it.
 type Lenient interface {

@@ -165,6 +165,9 @@ func subject(s Spec) string {
 // text describes the step: the first claim and the fields that differ. If nothing is
 // declared to exist, the step removes.
 func text(s Spec, r drift.Report) string {
+	if action, ok := s.Handler.(Action); ok && !s.Sensitive {
+		return action.Step(s.Params)
+	}
 	verb := "remove"
 	var fields []string
 	for _, f := range r {

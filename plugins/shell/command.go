@@ -8,9 +8,11 @@ import (
 	"errors"
 	"fmt"
 	"regexp"
+	"strconv"
 	"strings"
 	"time"
 
+	"github.com/tlspu/keel/api/document"
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/handler"
@@ -66,6 +68,11 @@ func (Handler) Claims(params map[string]string) []string {
 
 // Watches implements handler.Follower.
 func (Handler) Watches(params map[string]string) []string { return handler.List(params["onChange"]) }
+
+// Step implements handler.Action.
+func (Handler) Step(params map[string]string) string {
+	return "run " + strconv.Quote(document.Cut(strings.TrimSpace(params["command"]), 48))
+}
 
 // Reversible implements handler.Reverter.
 func (Handler) Reversible(params map[string]string, _ drift.Report) bool { return params["undo"] != "" }
@@ -208,6 +215,8 @@ func explain(param string, stdout []byte, err error, timeout time.Duration, sens
 		return fmt.Errorf("%s: %w", param, err)
 	case sensitive:
 		return fmt.Errorf("%s failed with exit status %d; its output is withheld", param, exit.Code)
+	case strings.Contains(exit.Stderr, "Finished with result: exit-code"): // only systemd-run's summary
+		return command.Diagnosed(err, "", fmt.Sprintf("%s failed with exit status %d", param, exit.Code))
 	}
 	return command.Diagnosed(err, cmp.Or(exit.Stderr, string(stdout)), fmt.Sprintf("%s failed with exit status %d", param, exit.Code))
 }
