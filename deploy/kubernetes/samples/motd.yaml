@@ -1,5 +1,6 @@
 # A template with facts of the node and data from a ConfigMap. An edit of the ConfigMap
 # reaches the nodes like an edit of the NodeConfig.
+# Unlike the other samples it has no rollout, so that the quick start takes only seconds.
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -22,5 +23,3 @@ spec:
       Keel manages this file and reverts manual changes. Ask {{ .ConfigMaps.site.contact }}.
   configMaps:
     - {namespace: keel-system, name: site, as: site}
-  rollout:
-    minReadySeconds: 1 # no service reads this file
