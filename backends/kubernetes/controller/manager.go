@@ -100,7 +100,10 @@ func stripUnusedFields(obj any) (any, error) {
 	case *corev1.Node:
 		o.Status = corev1.NodeStatus{Conditions: o.Status.Conditions, NodeInfo: o.Status.NodeInfo}
 	case *v1alpha1.NodeConfig:
-		o.Annotations, o.Spec.Params, o.Spec.Resources = nil, nil, nil
+		o.Annotations, o.Spec.Params = nil, nil
+		for i := range o.Spec.Resources {
+			o.Spec.Resources[i].Params = nil
+		}
 	}
 	return cache.TransformStripManagedFields()(obj)
 }
