@@ -2,6 +2,7 @@ package host
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -15,6 +16,8 @@ import (
 	"testing"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/tlspu/keel/test/parts"
 )
 
 const undoDir = "/var/lib/keel/rollout/test/undo"
@@ -55,6 +58,7 @@ func TestUndoLog_randomChanges(t *testing.T) {
 		must(t, os.Symlink("a", root+"/etc/link"))
 		_ = unix.Setxattr(root+"/etc/a", "user.origin", []byte("vendor"), 0) // where supported
 		_ = os.Chown(root+"/etc/a", 12, 34)                                  // as root
+		_ = os.Lchown(root+"/etc/link", 0, 34)
 		tree, before := openTree(t, root), describeTree(t, root+"/etc")
 		for range 15 {
 			path := []string{"/etc/a", "/etc/link", "/etc/dir", "/etc/dir/\xff", "/etc/new/deep/b", "/etc/new"}[random.IntN(6)]
@@ -132,5 +136,72 @@ func TestUndoLog_noChangeWithoutRecord(t *testing.T) {
 	_, err := tree.WithUndo(t.Context(), tree.UndoLog(undoDir)).Put(t.Context(), "/etc/a", strings.NewReader("new"), Attr{})
 	if err == nil || !maps.Equal(before, describeTree(t, root+"/etc")) {
 		t.Errorf("the file was written without an undo record: %v", err)
+	}
+}
+
+func TestUndoLog_pathChangedMeanwhile(t *testing.T) {
+	for wantErr, replace := range map[string]func(other, path string) error{
+		"is now a directory": func(_, path string) error { return os.Mkdir(path, 0o700) },
+		"hard links":         os.Link,
+	} {
+		root := scratch(t)
+		create(t, root+"/etc/a", "", 0o644)
+		create(t, root+"/etc/secret", "", 0o600)
+		tree := openTree(t, root)
+		_, err := tree.WithUndo(t.Context(), tree.UndoLog(undoDir)).Chattr("/etc/a", Attr{Mode: new(fs.FileMode(0o640))})
+		must(t, cmp.Or(err, os.Remove(root+"/etc/a"), replace(root+"/etc/secret", root+"/etc/a")))
+		before := describeTree(t, root+"/etc")
+		if err := restoreAll(t, tree); !strings.Contains(fmt.Sprint(err), wantErr) || !maps.Equal(before, describeTree(t, root+"/etc")) {
+			t.Errorf("got %v, want %q and no change", err, wantErr)
+		}
+	}
+}
+
+func TestUndoLog_leavesOtherFilesAlone(t *testing.T) {
+	root := scratch(t)
+	tree := openTree(t, root)
+	recording := tree.WithUndo(t.Context(), tree.UndoLog(undoDir))
+	_, err := recording.Mkdir("/new", 0o755)
+	must(t, err)
+	_, err = recording.Own().Put(t.Context(), "/var/lib/keel/own", strings.NewReader(""), Attr{})
+	must(t, err)
+	create(t, root+"/new/theirs", "", 0o644)
+	must(t, restoreAll(t, tree))
+	for path, want := range map[string]fs.FileMode{"/new/theirs": 0o644, "/var/lib/keel/own": 0o600, undoDir: 0o700, undoDir + "/00000001.done": 0o600} {
+		if info, err := os.Stat(root + path); err != nil || info.Mode().Perm() != want {
+			t.Errorf("%s: got %v, %v, want mode %v", path, info, err, want)
+		}
+	}
+}
+
+func TestUndoLog_restoresWithoutAnInheritedACL(t *testing.T) {
+	parts.Need(t, "setfacl", "getfacl")
+	root := scratch(t)
+	create(t, root+"/etc/a", "", 0o640)
+	acls(t, "setfacl", "-d", "-m", "u:1234:r", root+"/etc")
+	tree, before := openTree(t, root), getfacl(t, root+"/etc/a")
+	_, err := tree.WithUndo(t.Context(), tree.UndoLog(undoDir)).Remove("/etc/a")
+	must(t, cmp.Or(err, restoreAll(t, tree)))
+	if after := getfacl(t, root+"/etc/a"); after != before {
+		t.Errorf("got ACL %s, want %s", after, before)
+	}
+}
+
+func TestUndoLog_cancelled(t *testing.T) {
+	root := scratch(t)
+	create(t, root+"/a", "", 0o644)
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	tree := openTree(t, root)
+	if removed, err := tree.WithUndo(ctx, tree.UndoLog(undoDir)).Remove("/a"); removed || !errors.Is(err, context.Canceled) {
+		t.Errorf("got %t, %v", removed, err)
+	}
+}
+
+func TestUndoLog_renameIsOnlyForKeel(t *testing.T) {
+	root := scratch(t)
+	create(t, root+undoDir+"/a", "", 0o600)
+	if err := openTree(t, root).Rename(undoDir+"/a", undoDir+"/b"); !errors.Is(err, errors.ErrUnsupported) {
+		t.Errorf("got %v", err)
 	}
 }

@@ -103,7 +103,7 @@ func TestHandler_contract(t *testing.T) {
 				params{"unpack": "true", "stripComponents": "1", "include": "bin"})},
 		},
 	}
-	for key, value := range (params{"url": "file:///etc/shadow", "sha256": "abc", "path": "/opt/../x", "mode": "4755", "include": "a", "ca": "x", "proxy": "x", "maxMiB": "0"}) {
+	for key, value := range (params{"url": "ftp://example.com/x", "sha256": "abc", "path": "/opt/../x", "mode": "4755", "include": "a", "ca": "x", "proxy": "x", "maxMiB": "0"}) {
 		c.Bad = append(c.Bad, contract.Bad{Name: key, Key: key, Params: with(nil, params{key: value})})
 	}
 	contract.Handler(t, c)
@@ -156,6 +156,7 @@ func TestEnsure_badArchive(t *testing.T) {
 		{"hard link", tarball(t, "a", "l=>../../etc/shadow"), "does not refer"},
 		{"pipe", tarball(t, "a", "p|"), "pipe"},
 		{"not UTF-8", tarball(t, "a", "\xff"), "UTF-8"},
+		{"long name", tarball(t, "a", strings.Repeat("d/", maxName)), "escapes"},
 		{"duplicate", tarball(t, "a", "a->b"), "twice"},
 		{"a directory is in the way", tarball(t, "a", "dir"), "is a directory"},
 		{"bomb", zipOf(t, "a", make([]byte, 2<<20)), "larger than 1 MiB"},
@@ -178,7 +179,11 @@ func TestEnsure_badArchive(t *testing.T) {
 
 func TestEnsure_badTransfer(t *testing.T) {
 	silent := func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() }
-	stalls := func(w http.ResponseWriter, r *http.Request) { w.(http.Flusher).Flush(); silent(w, r) }
+	stalls := func(w http.ResponseWriter, r *http.Request) {
+		_, _ = w.Write([]byte("some"))
+		w.(http.Flusher).Flush()
+		silent(w, r)
+	}
 	for _, tt := range []struct {
 		name           string
 		server         http.HandlerFunc
@@ -224,5 +229,41 @@ func TestEnsure_redirectKeepsTheTokenPrivate(t *testing.T) {
 		if err := ensure(t, New(), t.TempDir(), p).Err; !strings.Contains(fmt.Sprint(err), wantErr) {
 			t.Errorf("got %v, want %q", err, wantErr)
 		}
+	}
+}
+
+func TestEnsure_selection(t *testing.T) {
+	var many []string
+	for i := range maxMembers + 1 {
+		many = append(many, fmt.Sprint(i, "/"))
+	}
+	for wantErr, members := range map[string][]string{`no member matches "typo"`: {"a"}, "select fewer": many} {
+		p, _ := serve(t, tarball(t, members...), params{"unpack": "true", "include": "* typo"})
+		if err := ensure(t, New(), t.TempDir(), p).Err; !strings.Contains(fmt.Sprint(err), wantErr) {
+			t.Errorf("got %v, want %q", err, wantErr)
+		}
+	}
+}
+
+func TestEnsure_sanitizesMembers(t *testing.T) {
+	root := t.TempDir()
+	p, _ := serve(t, tarball(t, "a", "d/up->..", "out->d/up/.."), params{"unpack": "true"})
+	check(t, ensure(t, New(), root, p).Err)
+	info, err := os.Stat(root + "/opt/x/a")
+	check(t, err)
+	if target, _ := os.Readlink(root + "/opt/x/out"); target != "d" || info.Mode() != 0o755 {
+		t.Errorf("got a link to %q and mode %v", target, info.Mode())
+	}
+}
+
+func TestEnsure_sensitive(t *testing.T) {
+	root := t.TempDir()
+	contract.Files("opt/x", "old")(t, root)
+	p, _ := serve(t, nil, nil)
+	res := drift.Ensure(t.Context(), contract.Machine(t, root, nil).Target(handler.Spec{Handler: New(), Params: p, Sensitive: true}), drift.Options{})
+	info, err := os.Stat(root + "/opt/x")
+	check(t, errors.Join(res.Err, err))
+	if old := res.Before[0].Observed; old != "other content" || info.Mode() != 0o600 {
+		t.Errorf("the old content shows as %v, and the new mode is %v", old, info.Mode())
 	}
 }

@@ -21,3 +21,11 @@ func TestLine_rollbackOfACreatedFile(t *testing.T) {
 		}
 	}
 }
+
+func TestLine_createsAPrivateFileForASecret(t *testing.T) {
+	root := t.TempDir()
+	contract.Recorded(t, root, nil, handler.Spec{Handler: NewLine(), Sensitive: true, Params: map[string]string{"path": "/env", "match": "^KEY=", "line": "KEY=x", "create": "true"}})
+	if info, err := os.Stat(root + "/env"); err != nil || info.Mode() != 0o600 {
+		t.Errorf("got %v, %v", info, err)
+	}
+}

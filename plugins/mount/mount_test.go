@@ -74,6 +74,7 @@ func TestMount_contract(t *testing.T) {
 		{Name: "offline", Params: data("options", "nodev")},
 		{Name: "in place", Params: data("ensure", "present"), Setup: existing, Met: true},
 		{Name: "remount", Params: data("options", "ro"), Setup: existing},
+		{Name: "remounted by hand", Params: data("options", "nodev"), Setup: booted("live", listing("ext4", "rw"), fstabPath, "/dev/a /data ext4 nodev\n")},
 		{Name: "absent", Params: data("ensure", "absent"), Setup: existing},
 	}, bad)
 }
@@ -165,5 +166,27 @@ func TestEnsure_fstabFollowsOnlyAWorkingMount(t *testing.T) {
 		if got, _ := os.ReadFile(root + fstabPath); got != nil || !strings.Contains(fmt.Sprint(err), tt.wantErr) {
 			t.Errorf("%s: got %v and fstab %q", tt.name, err, got)
 		}
+	}
+}
+
+func TestMount_failedQueryIsNotAbsence(t *testing.T) {
+	root := t.TempDir()
+	booted()(t, root)
+	run := command.RunnerFunc(func(context.Context, command.Cmd) ([]byte, error) {
+		return nil, &command.ExitError{Code: 1, Stderr: "findmnt: can't read /proc/mounts"}
+	})
+	if _, err := (Handler{}).Ensure(t.Context(), contract.Call(t, root, run, data("ensure", "absent"))); err == nil {
+		t.Error("got no error")
+	}
+}
+
+func TestMount_unwritableFstabMountsNothing(t *testing.T) {
+	root := t.TempDir()
+	booted("etc/hosts", "", "var/lib/keel/fstab", "")(t, root)
+	if err := os.Symlink("/var/lib/keel/fstab", root+fstabPath); err != nil {
+		t.Fatal(err)
+	}
+	if changed, err := (Handler{}).Ensure(t.Context(), contract.Call(t, root, fake(t, root), data("options", "ro"))); changed || err == nil {
+		t.Errorf("got %t, %v", changed, err)
 	}
 }

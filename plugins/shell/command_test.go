@@ -2,12 +2,14 @@ package shell
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"strings"
 	"testing"
 
 	"github.com/tlspu/keel/core/command"
+	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/test/contract"
 )
@@ -87,4 +89,22 @@ func TestEnsure_partialResultIsNoSuccess(t *testing.T) {
 	}
 	expect("<nil>")
 	expect("<nil>")
+}
+
+func TestEnsure_withholdsSensitiveOutput(t *testing.T) {
+	root := t.TempDir()
+	c := contract.Call(t, root, inRoot(t, root), params{"command": "echo hunter2; false", "creates": "/out"})
+	c.Sensitive = true
+	if _, err := New().Ensure(t.Context(), c); err == nil || strings.Contains(err.Error(), "hunter2") {
+		t.Errorf("got %v", err)
+	}
+}
+
+func TestEnsure_waitsForAnEarlierCommand(t *testing.T) {
+	root := t.TempDir()
+	contract.Files("run/systemd/transient/keel-command.service", "", "out", "half")(t, root)
+	systemd := command.RunnerFunc(func(context.Context, command.Cmd) ([]byte, error) { return []byte("ActiveState=active\n"), nil })
+	if _, err := New().Ensure(t.Context(), contract.Call(t, root, systemd, params{"command": "true", "creates": "/out"})); !errors.As(err, new(*drift.Wait)) {
+		t.Errorf("got %v, want a wait", err)
+	}
 }

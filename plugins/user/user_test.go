@@ -305,3 +305,25 @@ func TestEnsure_keepsAHomeThatWasThere(t *testing.T) {
 		t.Errorf("the directory was replaced: %+v, %v", info, err)
 	}
 }
+
+func TestEnsure_appendKeepsOtherGroups(t *testing.T) {
+	parts.Need(t, "root")
+	root := t.TempDir()
+	prepared()(t, root)
+	for _, groups := range []string{"adm", "sudo"} {
+		changed, err := Handler{}.Ensure(t.Context(), contract.Call(t, root, fake{root: root}, with("bob", "groups", groups, "append", "true")))
+		if err != nil || changed != (groups == "adm") {
+			t.Errorf("%s: got %t, %v", groups, changed, err)
+		}
+	}
+}
+
+func TestEnsure_neverUnlocksAnEmptyPassword(t *testing.T) {
+	parts.Need(t, "root")
+	root := t.TempDir()
+	prepared("etc/shadow", "bob:!:1::::::\n")(t, root)
+	_, err := Handler{}.Ensure(t.Context(), contract.Call(t, root, fake{root: root}, with("bob", "passwordLocked", "false")))
+	if !strings.Contains(fmt.Sprint(err), "no password to unlock") {
+		t.Errorf("got %v", err)
+	}
+}

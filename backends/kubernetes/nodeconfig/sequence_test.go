@@ -256,3 +256,45 @@ func TestResources_refusalStartsWithTheCause(t *testing.T) {
 		t.Errorf("got %v", err)
 	}
 }
+
+func TestResources_corruptTriggersChangeNothing(t *testing.T) {
+	w := newRecipeHost(t)
+	contract.Files(triggerDir+"/one.json", "[")(t, w.Env.Root)
+	w.apply(t, recipe(cert, bundle), "read pending commands")
+	w.expect(t, "/cert", "")
+}
+
+func TestResources_failureStopsTheRestWithoutServices(t *testing.T) {
+	w := newRecipeHost(t)
+	w.apply(t, strings.Replace(recipe(`{type: command, params: {command: exit 1, creates: /a}}`, cert), "a.service", "", 1), "exit status 1")
+	w.expect(t, "/cert", "")
+}
+
+func TestAudit_changesNothing(t *testing.T) {
+	w, doc := newRecipeHost(t), recipe(cert)+"  mode: Audit\n"
+	w.apply(t, doc, "drift found in Audit mode: cert.content")
+	w.expect(t, "/cert", "")
+	contract.Files("cert", "new", JournalDir+"/one.json", `{"phase": "ensuring", "units": {"a.service": ""}}`)(t, w.Env.Root)
+	if res := w.ensure(t, doc); res.Err != nil || res.Changed {
+		t.Errorf("with a pending restart: changed %t, error %v", res.Changed, res.Err)
+	}
+	w.Restarts(t)
+}
+
+func TestRevision_rejected(t *testing.T) {
+	handlers := newRecipeHost(t).Env.Handlers
+	config := func(resource string) *Config {
+		return New("a", nodetest.Read(recipe(resource)+"  rollout: {}\n"), handlers)
+	}
+	if err := config(`{type: package, params: {name: a, ensure: latest}}`).Err; !strings.Contains(fmt.Sprint(err), "pin a version") {
+		t.Errorf("latest: got %v", err)
+	}
+	r, err := config(cert).Revision()
+	if err != nil {
+		t.Fatal(err)
+	}
+	r.Content = []byte(strings.Replace(string(r.Content), "new", "bad", 1))
+	if _, err := config(cert).At(r); err == nil {
+		t.Error("an altered revision is accepted")
+	}
+}
