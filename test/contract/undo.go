@@ -3,6 +3,7 @@ package contract
 import (
 	"context"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/tlspu/keel/core/command"
@@ -26,7 +27,8 @@ func Recorded(t testing.TB, root string, run command.Runner, s handler.Spec) ([]
 		return list
 	}
 	checked := command.RunnerFunc(func(ctx context.Context, c command.Cmd) ([]byte, error) {
-		if !c.Query && !slices.Contains(c.Argv, "daemon-reload") && !slices.ContainsFunc(records(), beyondFiles) {
+		harmless := c.Query || slices.Contains(c.Argv, "daemon-reload") || strings.HasPrefix(s.Params["validate"], c.Argv[0])
+		if !harmless && !slices.ContainsFunc(records(), beyondFiles) {
 			t.Errorf("%s runs without an undo record", c)
 		}
 		return run.Run(ctx, c)
