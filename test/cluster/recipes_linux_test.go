@@ -26,7 +26,7 @@ import (
 const (
 	recipeGuide = "guides/recipes.md"
 	// shortenRollouts saves 30 s for each recipe.
-	shortenRollouts = `cp -rL keel/deploy/kubernetes/samples/recipes .; sed -i 's/^  rollout:$/&\n    minReadySeconds: 1/' recipes/*`
+	shortenRollouts = `cp -rL keel/deploy/kubernetes/samples/recipes .; sed -i 's/^  rollout:.*/  rollout:\n    minReadySeconds: 1/' recipes/*`
 	mirrorPort      = ":8443"
 	awaitAll        = "kubectl wait nodeconfig --all --for=condition=Ready --timeout=10m"
 )

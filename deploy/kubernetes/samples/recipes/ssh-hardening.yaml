@@ -69,4 +69,3 @@ spec:
   rollout:
     healthChecks:
       - sshd -t
-      - visudo -cq

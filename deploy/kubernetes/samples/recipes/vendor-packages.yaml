@@ -27,6 +27,4 @@ spec:
         names: kubelet kubeadm kubectl
         version: "{{ .ConfigMaps.site.version }}"
         hold: "true"
-  rollout:
-    healthChecks:
-      - kubelet --version
+  rollout: {}
