@@ -60,7 +60,7 @@ func (t transient) run(ctx context.Context, c Cmd) ([]byte, error) {
 	if err := t.checkIdle(ctx, c, unit); err != nil {
 		return nil, err
 	}
-	mark := c.Unit + "-" + rand.Text()[:8]
+	mark := strings.TrimSuffix(unit, ".service") + "-" + rand.Text()[:8]
 	_, err := t(ctx, Cmd{Argv: unitArgv(c, unit, mark), Finish: true, Timeout: timeout(c) + unitMargin})
 	exit := new(ExitError)
 	switch {
