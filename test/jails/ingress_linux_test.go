@@ -126,6 +126,7 @@ func (w website) transport() *http.Transport {
 
 func TestIngress(t *testing.T) {
 	t.Parallel()
+	parts.Need(t, "prometheus")
 	w := bootWebsite(t, "500ms")
 	for _, step := range []struct {
 		name string
@@ -133,7 +134,7 @@ func TestIngress(t *testing.T) {
 	}{
 		{"tutorial", w.firstSite}, {"bad input", w.badInput}, {"kill during an order", w.killDuringOrder}, {"proxy", w.proxy},
 		{"own certificate", w.ownCertificate}, {"renewal", w.renewUnderLoad}, {"kill during a reload", w.killDuringReload},
-		{"recovery", w.recovery}, {"deletion", w.deletion},
+		{"monitoring", w.monitoring}, {"recovery", w.recovery}, {"deletion", w.deletion},
 	} {
 		start := time.Now()
 		step.run()
@@ -203,7 +204,7 @@ func (w website) proxy() {
 	w.edge.eventually(`keel logs ingress | grep '192.0.2.2 example.com "GET /a" 200'`)
 }
 
-const createCertificate = "openssl req -x509 -nodes -subj /CN=shop -addext subjectAltName=DNS:shop.example.net -out shop.crt -keyout shop.key -newkey "
+const createCertificate = "openssl req -x509 -days 5 -nodes -subj /CN=shop -addext subjectAltName=DNS:shop.example.net -out shop.crt -keyout shop.key -newkey "
 
 func (w website) ownCertificate() {
 	apply := asOperator + w.commands(ingressGuide, "Use your own certificate")
@@ -309,6 +310,23 @@ func (w website) killDuringReload() {
 	}
 }
 
+// monitoring finds the certificates in keel ui, the dashboard and the alerts. That of shop expires soon.
+func (w website) monitoring() {
+	w.edge.install(parts.Dir("prometheus") + "/usr/bin/prometheus")
+	w.edge.write("/root/alerts.yaml", w.read("deploy/freebsd/alerts.yaml"))
+	w.edge.write("/root/prometheus.yaml", `{global: {scrape_interval: 2s, evaluation_interval: 2s}, rule_files: [alerts.yaml],
+  scrape_configs: [{job_name: keel-jail-agent, static_configs: [{targets: ["127.0.0.1:7623"]}]}]}`)
+	w.edge.sh(`systemd-run -d -u prometheus prometheus --config.file=prometheus.yaml --storage.tsdb.path=tsdb
+		systemd-run -u ui -p StandardOutput=file:/root/ui.url keel ui --backend jail --context ` + operatorContext)
+	defer w.edge.sh("systemctl stop prometheus ui")
+	w.edge.eventually("curl -fsS $(grep ^http ui.url) | grep 'expires 20'")
+	panel := regexp.MustCompile(`(?s)"Next certificate expiry".*?"expr": "(.*?)",`).FindStringSubmatch(w.read("deploy/grafana/keel.json"))[1]
+	const alert = `ALERTS{alertname="KeelIngressCertificateExpiring", ingress=%q}`
+	for _, query := range []string{"ceil((" + panel + ") / 86400) == 5", fmt.Sprintf(alert+" unless on () "+alert, "shop", "site")} {
+		w.edge.eventually("curl -sS 127.0.0.1:9090/api/v1/query --data-urlencode 'query=" + query + `' | tee /dev/stderr | grep '"value"'`)
+	}
+}
+
 func (w website) recovery() {
 	w.awaitStatus("stuck", "did not propagate within 5s: name server down.example.org")
 	w.edge.sh(asOperator + "keel delete ingress stuck shop")
@@ -321,7 +339,7 @@ func (w website) recovery() {
 	w.edge.eventually(ready)
 	w.edge.prints(countReloads, "^"+reloads+"$")
 	w.edge.sh("keel delete jail ingress --wait; rm /var/db/keel/ingress/*.pem")
-	w.eventually(visit + "-f https://example.com")
+	w.eventually(visit + "--connect-timeout 3 -f https://example.com")
 	w.prints(countOrders, "^"+orders+"$")
 	w.edge.sh("systemctl start keel-controlplane")
 	w.awaitStatus("site", "true")

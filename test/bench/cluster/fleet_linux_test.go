@@ -114,7 +114,8 @@ func startFleet(b *testing.B, size int) *fleet {
 	})
 	var beating sync.WaitGroup
 	b.Cleanup(beating.Wait)
-	epoch := time.Now()
+	epoch, connected := time.Now(), make(chan struct{})
+	defer close(connected)
 	inParallel(size, 32, func(i int) {
 		n := f.nodes[i]
 		n.queue(n.report)
@@ -123,6 +124,10 @@ func startFleet(b *testing.B, size int) *fleet {
 		beating.Go(func() {
 			defer n.client.Close()
 			for ctx.Err() == nil {
+				select { // until then, only keep the connection open
+				case <-connected:
+				case <-time.After(20 * time.Second):
+				}
 				<-time.After(n.interval - time.Since(phase)%n.interval)
 				if err := f.beat(n); err != nil && ctx.Err() == nil && f.measuring.Load() {
 					b.Error(err)

@@ -17,31 +17,34 @@ import (
 // BenchmarkApply reports the median time from a request until 100 replicas are durably placed on
 // ten simulated nodes.
 func BenchmarkApply(b *testing.B) {
-	median := func(apply func(name string)) float64 {
+	const rounds = 9
+	median := func(label string, server process, apply func(name string)) float64 {
+		cpu := server.cpu()
 		var samples []float64
-		for i := range 9 {
+		for i := range rounds {
 			<-time.After(200 * time.Millisecond) // each request finds an idle server
 			began := time.Now()
 			apply(fmt.Sprint("s", i))
 			samples = append(samples, time.Since(began).Seconds()*1000)
 		}
+		b.ReportMetric((server.cpu()-cpu)*1000/rounds, label+"-CPU-ms")
+		b.ReportMetric(quantile(samples, 0.5), label+"-ms")
 		return quantile(samples, 0.5)
 	}
 	f := startFleet(b, 10)
-	ours := median(func(name string) {
+	ours := median("keel", f.process, func(name string) {
 		f.apply(name)
 		f.awaitPlaced(name)
 	})
-	b.ReportMetric(ours, "keel-ms")
 	if installed(b, "nomad") {
-		theirs := median(startNomad(b, 10).apply)
-		b.ReportMetric(theirs, "nomad-ms")
-		b.ReportMetric(theirs/ours, "x-nomad")
+		n := startNomad(b, 10)
+		b.ReportMetric(median("nomad", n.process, n.apply)/ours, "x-nomad")
 	}
 }
 
 // A nomad is one server with a Raft log on disk.
 type nomad struct {
+	process
 	b   *testing.B
 	url string
 }
@@ -71,8 +74,8 @@ func startNomad(b *testing.B, clients int) nomad {
 		return start(b, argv...)
 	}
 	api, rpc := freeAddress(), freeAddress()
-	n := nomad{b, "http://" + api.String()}
-	agent(api, rpc, `server { enabled = true bootstrap_expect = 1 heartbeat_grace = "1h" }`)
+	n := nomad{b: b, url: "http://" + api.String()}
+	n.process = agent(api, rpc, `server { enabled = true bootstrap_expect = 1 heartbeat_grace = "1h" }`)
 	await(b, "Nomad", 100*time.Millisecond, func() bool { return n.call(http.MethodGet, "/v1/nodes", "", new(any)) })
 	var agents []process
 	for range clients {
@@ -96,10 +99,11 @@ func (n nomad) apply(name string) {
 		"LogConfig": {"MaxFiles": 1, "MaxFileSizeMB": 1}}]}]}}`, name), new(any)) {
 		n.b.Fatal("Nomad rejected the job")
 	}
-	await(n.b, name, time.Millisecond, func() bool {
-		var job struct {
-			Summary map[string]struct{ Starting int }
-		}
-		return n.call(http.MethodGet, "/v1/job/"+name+"/summary", "", &job) && job.Summary["app"].Starting == 100
+	var job struct {
+		ModifyIndex int // for a blocking query, so that polling does not slow the server down
+		Summary     map[string]struct{ Starting int }
+	}
+	await(n.b, name, 0, func() bool {
+		return n.call(http.MethodGet, fmt.Sprintf("/v1/job/%s/summary?index=%d&wait=10s", name, job.ModifyIndex), "", &job) && job.Summary["app"].Starting == 100
 	})
 }
