@@ -178,7 +178,7 @@ func (s *server) lead(ctx context.Context, records map[string][]byte, commit sto
 			t.reconcile(interval)
 		case <-t.wake:
 			t.reconcile(0)
-			<-time.After(interval / 20) // a burst of requests shares the next pass
+			<-time.After(cluster.Pause()) // a burst of requests shares the next pass
 		}
 	}
 }

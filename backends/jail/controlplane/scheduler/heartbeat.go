@@ -41,6 +41,14 @@ func (c Config) interval(nodes int) time.Duration {
 	return max(c.HeartbeatInterval, min(time.Duration(nodes)*time.Second/maxHeartbeatRate, c.NodeTimeout/3))
 }
 
+// Pause returns the minimum time between extra Ticks. With more of them, a node would miss too many
+// versions of the network between two heartbeats to get a delta. It needs no serialisation.
+func (c *Cluster) Pause() time.Duration {
+	c.membersMu.RLock()
+	defer c.membersMu.RUnlock()
+	return 2 * c.config.interval(len(c.nodes)) / maxNetworkVersions
+}
+
 // A Response is an update whose network section was encoded once for all nodes.
 type Response struct {
 	clusterapi.Update
