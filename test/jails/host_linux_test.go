@@ -144,7 +144,9 @@ func (h host) declare(name, script string, fields ...string) string {
 }
 
 // boot returns a host with Keel installed.
-func boot(t testing.TB) host { return bootWith(t, map[string]string{installed: parts.Keel(t) + "/keel"}) }
+func boot(t testing.TB) host {
+	return bootWith(t, map[string]string{installed: parts.Keel(t) + "/keel"})
+}
 
 const installed = "/usr/local/bin/keel"
 
