@@ -41,7 +41,7 @@ jobs:
           GITHUB_TOKEN: ${{ github.token }}
         run: |
           docker login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<<"$GITHUB_TOKEN"
-          skopeo copy --all --preserve-digests --digestfile dist/digest "oci-archive:dist/keel-$TAG-image.tar" "docker://$IMAGE:$TAG"
+          skopeo copy --all --digestfile dist/digest "oci-archive:dist/keel-$TAG-image.tar" "docker://$IMAGE:$TAG"
           cosign sign --yes "$IMAGE@$(cat dist/digest)"
       - name: Publish the release
         env:
