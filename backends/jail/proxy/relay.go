@@ -130,15 +130,14 @@ func (l *listener) copy(to, from *net.TCPConn) error {
 		buf = new(buffer)
 	}
 	defer l.buffers.Put(buf)
-	reader, writer := newSocket(from), newSocket(to)
 	for {
-		n, err := reader.Read(buf[:])
+		n, err := from.Read(buf[:])
 		if errors.Is(err, io.EOF) {
 			return nil
 		} else if err != nil {
 			return err
 		}
-		if _, err := writer.Write(buf[:n]); err != nil {
+		if _, err := to.Write(buf[:n]); err != nil {
 			return err
 		}
 		if n == len(buf) {

@@ -30,7 +30,7 @@ listen web
   server replica %s
 `
 
-// BenchmarkProxy alternates between the proxies, and reports the medians of five rounds.
+// BenchmarkProxy alternates between the proxies, and reports the medians of 25 rounds.
 func BenchmarkProxy(b *testing.B) {
 	keel := parts.Keel(b) + "/keel"
 	b.Run("throughput", func(b *testing.B) { compareProxies(b, keel, 4, 64<<20, 64, "MiB") })
@@ -62,14 +62,14 @@ func compareProxies(b *testing.B, keel string, clients, size int, weight float64
 			await(b, name, 10*time.Millisecond, func() bool { return download(address, size, make([]byte, 1<<16)) == nil })
 		}
 	}
-	for range 5 {
+	for range 25 {
 		for _, c := range all {
 			var done atomic.Int64
 			var load sync.WaitGroup
 			began, cpu := time.Now(), c.cpu()
 			for range clients {
 				load.Go(func() {
-					for buf := make([]byte, 256<<10); time.Since(began) < 700*time.Millisecond; done.Add(1) {
+					for buf := make([]byte, 256<<10); time.Since(began) < 300*time.Millisecond; done.Add(1) {
 						must(0, download(c.address, size, buf))
 					}
 				})
