@@ -11,7 +11,7 @@ if [ "$(id -u)" != 0 ] || [ ! -e "$1/kube-apiserver" ]; then
 	printf '\n# To also see a node managed through a real API server, run make parts run as root on Debian.\n'
 	exit 0
 fi
-printf '\n# Now the agent manages a booted host through a real API server:\n'
+printf '\n# Now the agent manages a booted host through a real API server. This takes a few minutes:\n'
 out=$(mktemp)
 trap 'rm -f "$out"' EXIT
 node=TestKube_fromApplyToTheRestartAndTheStatus

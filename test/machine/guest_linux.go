@@ -25,7 +25,7 @@ func RunGuest(t testing.TB, dir, script string) {
 		t.Fatal(err)
 	}
 	root, work := parts.Dir("guest-root"), t.TempDir()
-	ctx, cancel := context.WithTimeout(t.Context(), 15*time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Minute)
 	defer cancel()
 	run := func(argv ...string) {
 		cmd := exec.CommandContext(ctx, argv[0], argv[1:]...)

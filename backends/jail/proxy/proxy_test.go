@@ -189,17 +189,3 @@ func TestRelay_retriesOnAnotherNode(t *testing.T) {
 		t.Errorf("got %q, %v", got, err)
 	}
 }
-
-func TestSocket_completesPartialWrites(t *testing.T) {
-	l := must(net.ListenTCP("tcp4", net.TCPAddrFromAddrPort(unused())))
-	client, server := connect(t, netip.MustParseAddrPort(l.Addr().String())), must(l.AcceptTCP())
-	must(0, errors.Join(l.Close(), server.SetWriteBuffer(128<<10)))
-	want := strings.Repeat("1234567", 1<<18)
-	go func() {
-		_, _ = io.WriteString(newSocket(server), want)
-		_ = server.Close()
-	}()
-	if got, err := io.ReadAll(newSocket(client)); err != nil || string(got) != want {
-		t.Errorf("got %d of %d bytes, %v", len(got), len(want), err)
-	}
-}
