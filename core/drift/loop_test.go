@@ -264,7 +264,7 @@ func TestLoop_wakesByName(t *testing.T) {
 		if err := <-ended; !errors.Is(err, context.Canceled) {
 			t.Errorf("ended with %v", err)
 		}
-		if got, want := strings.Join(log, ", "), "a new, b new, c new, b asked"; got != want {
+		if got, want := strings.Join(log, ", "), "a new, b new, c new, b requested"; got != want {
 			t.Errorf("got %s, want %s", got, want)
 		}
 	})
@@ -283,7 +283,7 @@ func TestLoop_wakesByNameAfterAFailedRefresh(t *testing.T) {
 	for _, failed = range []error{errors.New("no directory"), nil, nil} {
 		l.Pass(t.Context())
 	}
-	if got, want := strings.Join(log, ", "), "  no directory, b asked <nil>"; got != want {
+	if got, want := strings.Join(log, ", "), "  no directory, b requested <nil>"; got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}
 }

@@ -56,7 +56,7 @@ func TestSchedule(t *testing.T) {
 			if !s.Request("b", now) || s.Request("stranger", now) {
 				t.Error("Ask is wrong about what is there")
 			}
-		}}, "0s asked b, 10m0s interval a"},
+		}}, "0s requested b, 10m0s interval a"},
 		{"removed", []func(*Schedule, time.Time){put("a", "b"), func(s *Schedule, _ time.Time) { s.Remove("a"); s.Remove("a") }}, "0s new b"},
 		{"put while it ran", []func(*Schedule, time.Time){put("a"), func(s *Schedule, now time.Time) {
 			e := s.take(now)[0]
