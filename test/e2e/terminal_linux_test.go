@@ -11,7 +11,12 @@ import (
 
 func TestTerminal_color(t *testing.T) {
 	parts.Need(t, "script")
-	path, args := keel(t)+":"+os.Getenv("PATH"), " -f ../../docs/examples/nodeconfigs/motd.yaml --root "+t.TempDir()
+	dir := t.TempDir()
+	const config = "apiVersion: keel.tlspu.io/v1alpha1\nkind: NodeConfig\nmetadata: {name: a}\nspec: {type: file, params: {path: /a, content: a}}\n"
+	if err := os.WriteFile(dir+"/a.yaml", []byte(config), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	path, args := keel(t)+":"+os.Getenv("PATH"), " -f "+dir+" --root "+t.TempDir()
 	for command, want := range map[string]string{
 		"keel diff" + args:                 "\x1b[31mdrift\x1b[0m",
 		"keel apply --dry-run" + args:      "\x1b[36mwould change\x1b[0m",
