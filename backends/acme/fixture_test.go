@@ -144,7 +144,9 @@ func newFixture(t *testing.T) *fixture {
 		t.Cleanup(func() { _ = l.Close() })
 		go func() { _ = dns.ActivateAndServe(l, nil, f) }()
 	}
-	quiet, store := log.New(io.Discard, "", 0), db.NewMemoryStore()
+	// Pebble marks an order as replaced in the background, and later reads the mark without a lock.
+	// It logs in between, so the logger's mutex orders the two. A bare io.Discard would bypass it.
+	quiet, store := log.New(io.MultiWriter(io.Discard), "", 0), db.NewMemoryStore()
 	f.ca = ca.New(quiet, store, "", "ecdsa", 0, 1, map[string]ca.Profile{"default": {ValidityPeriod: uint64(90 * day / time.Second)}})
 	f.pebble = new(wfe.New(quiet, store, va.New(quiet, 0, 0, false, f.DNS, store), f.ca, []string{"pebble"}, false, false, 0, 0)).Handler()
 	f.override("/none", http.NotFound)

@@ -5,6 +5,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"runtime"
 	"strings"
 	"testing"
 	"time"
@@ -79,12 +80,23 @@ func (c cluster) deploy(servers string) {
 	c.nodes[0].sh(reachAll)
 }
 
+// overloaded reports whether other tests are starving this one of CPU time.
+func overloaded() bool {
+	var load float64
+	text, _ := os.ReadFile("/proc/loadavg")
+	_, _ = fmt.Sscan(string(text), &load)
+	return load > float64(4*runtime.NumCPU())
+}
+
 func (c cluster) loseNode() {
-	const within = 25 * time.Second
+	within := 25 * time.Second
 	start := time.Now()
 	c.network.Cut(c.TB, c.nodes[2].Host)
 	c.eventually(asOperator + "keel get nodes node-3 | grep Dead")
 	c.nodes[0].eventually(reachAll)
+	if overloaded() {
+		within *= 2
+	}
 	if c.Log("the replica served elsewhere after", time.Since(start)); time.Since(start) > within {
 		c.Errorf("want at most %s", within)
 	}
