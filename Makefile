@@ -23,7 +23,7 @@ IMAGE := docker.io/library/keel
 IMAGE_FILE := dist/keel-$(VERSION)-image.tar
 IMAGE_ARCH := $(patsubst linux-%,%,$(filter linux-%,$(PLATFORMS)))
 
-FETCH := tools/release/fetch.sh '$(CACHE)'
+FETCH := tools/fetch.sh '$(CACHE)'
 # Left to itself, GoReleaser could pick a tag of the api module.
 TAG = $(shell $(GIT) describe --tags --match 'v*' --abbrev=0 2>/dev/null)
 GORELEASER = $(FETCH) goreleaser helm syft && rm -rf dist && \
@@ -61,15 +61,12 @@ soak: $(TOOLS)/gotestsum ## run the long test campaigns; needs make parts
 
 parts: ## as root on Debian: install and build what tests need
 	@test/parts/debian.sh '$(CACHE)'
-	@test/parts/root.sh '$(CACHE)' packages-root
-	@test/parts/root.sh '$(CACHE)' services-root
-	@test/parts/root.sh '$(CACHE)' guest-root
-	@test/parts/root.sh '$(CACHE)' jails-root
-	@test/parts/root.sh '$(CACHE)' node-root
+	@printf '%s-root\n' services jails guest packages node | xargs -n 1 -P 3 test/parts/root.sh '$(CACHE)'
+	@test/parts/unpack.sh '$(CACHE)' etcd-server
 	@test/parts/unpack.sh '$(CACHE)' zfs-fuse
 	@test/parts/unpack.sh '$(CACHE)' prometheus
 	@$(GO) build -o '$(CACHE)/pebble' github.com/letsencrypt/pebble/v2/cmd/pebble
-	@[ -n "$$KUBEBUILDER_ASSETS" ] || test/parts/kube.sh '$(CACHE)'
+	@[ -n "$$KUBEBUILDER_ASSETS" ] || $(FETCH) kube-apiserver kube-controller-manager kube-scheduler kubectl kubelet
 	@$(FETCH) actionlint goreleaser helm syft
 
 lint: $(TOOLS)/golangci-lint ## run golangci-lint on both modules, for linux/amd64 and freebsd/arm64

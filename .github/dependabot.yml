@@ -4,7 +4,6 @@ updates:
     directories: [/, /api, /tools/dev]
     schedule: {interval: weekly}
     groups:
-      # test/kube must follow by hand: see docs/develop/testing.md.
       kubernetes:
         patterns: [k8s.io/*, sigs.k8s.io/*]
       others:

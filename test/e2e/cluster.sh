@@ -6,8 +6,7 @@
 # Usage: cluster.sh CACHE
 set -eu
 cd "$(dirname "$0")"
-set -- "$1"/kube-*
-if [ "$(id -u)" != 0 ] || [ ! -e "$1/kube-apiserver" ]; then
+if [ "$(id -u)" != 0 ] || [ ! -e "${KUBEBUILDER_ASSETS:-$1/bin}/kube-apiserver" ]; then
 	printf '\n# To also see a node managed through a real API server, run make parts run as root on Debian.\n'
 	exit 0
 fi

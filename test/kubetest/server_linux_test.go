@@ -30,32 +30,9 @@ func TestShared_isARealServer(t *testing.T) {
 	if Shared(t) != s {
 		t.Error("the second call starts another server")
 	}
-	var version struct{ GitVersion, Major, Minor string }
-	if err := s.Do(t.Context(), s.Admin(), http.MethodGet, "/version", nil, &version); err != nil {
-		t.Fatal(err)
+	if got := s.Kubectl(t, "", "version"); !strings.Contains(got, "Server Version: v1.") {
+		t.Errorf("kubectl version:\n%s", got)
 	}
-	if want := pinned(t); version.GitVersion != want {
-		t.Errorf("the server is %+v, want %s", version, want)
-	}
-	if got := s.Kubectl(t, "", "version"); strings.Count(got, pinned(t)) != 2 {
-		t.Errorf("kubectl and the server are not %s:\n%s", pinned(t), got)
-	}
-}
-
-// pinned returns the version of Kubernetes in test/kube/go.mod.
-func pinned(t *testing.T) string {
-	t.Helper()
-	text, err := os.ReadFile("../kube/go.mod")
-	if err != nil {
-		t.Fatal(err)
-	}
-	for line := range strings.Lines(string(text)) {
-		if _, rest, ok := strings.Cut(line, "k8s.io/kubernetes v"); ok {
-			return "v" + strings.Fields(rest)[0]
-		}
-	}
-	t.Fatal("test/kube/go.mod does not require k8s.io/kubernetes")
-	return ""
 }
 
 // code returns the HTTP code of an error of Do.

@@ -4,7 +4,6 @@
 package parts
 
 import (
-	"crypto/sha256"
 	"fmt"
 	"os"
 	"os/exec"
@@ -50,25 +49,28 @@ func Dir(name string) string {
 	return filepath.Join(cache(), name)
 }
 
-// releaseTools are the programs that tools/release/fetch.sh downloads.
-var releaseTools = []string{"actionlint", "goreleaser", "helm", "syft"}
+// The programs that tools/fetch.sh downloads.
+var (
+	releaseTools = []string{"actionlint", "goreleaser", "helm", "syft"}
+	kubernetes   = []string{"kube-apiserver", "kube-controller-manager", "kube-scheduler", "kubectl", "kubelet"}
+)
 
 // Path returns the path of a release tool, etcd or a Kubernetes binary in the cache.
 // KUBEBUILDER_ASSETS takes precedence for the last two. Call Need first.
 func Path(name string) string {
-	if slices.Contains(releaseTools, name) {
-		return filepath.Join(cache(), "bin", name)
-	}
-	if dir := os.Getenv("KUBEBUILDER_ASSETS"); dir != "" {
+	if dir := os.Getenv("KUBEBUILDER_ASSETS"); dir != "" && !slices.Contains(releaseTools, name) {
 		if path, err := exec.LookPath(filepath.Join(dir, name)); err == nil {
 			return path
 		}
 	}
-	return filepath.Join(cache(), kube(), name)
+	if name == "etcd" {
+		return filepath.Join(Dir("etcd-server"), "usr/bin/etcd")
+	}
+	return filepath.Join(cache(), "bin", name)
 }
 
 func find(name string) error {
-	if slices.Contains(releaseTools, name) {
+	if name == "etcd" || slices.Contains(releaseTools, name) || slices.Contains(kubernetes, name) {
 		if _, err := os.Stat(Path(name)); err != nil {
 			return fmt.Errorf("download it once with `make parts` as root")
 		}
@@ -86,10 +88,6 @@ func find(name string) error {
 	case "debian-root", "packages-root", "services-root", "guest-root", "jails-root", "node-root", "zfs-fuse", "prometheus":
 		if _, err := os.Stat(filepath.Join(Dir(name), ".complete")); err != nil {
 			return fmt.Errorf("build it once with `make parts` as root")
-		}
-	case "kube-apiserver", "kube-controller-manager", "kube-scheduler", "kubelet", "kubectl", "etcd":
-		if _, err := os.Stat(Path(name)); err != nil {
-			return fmt.Errorf("add it to KUBEBUILDER_ASSETS, or unset that and build it once with `make parts` as root")
 		}
 	case "pebble":
 		if _, err := os.Stat(Dir(name)); err != nil {
@@ -158,18 +156,6 @@ func cache() string {
 		return dir
 	}
 	return filepath.Join(top(), ".cache")
-}
-
-// kube returns the cache directory for what kube.sh builds from the current sources.
-// kube.sh computes the same name.
-func kube() string {
-	sum := sha256.New()
-	for _, name := range []string{"parts/kube.sh", "kube/go.mod", "kube/go.sum"} {
-		// An unreadable file gives a directory that does not exist.
-		text, _ := os.ReadFile(filepath.Join(top(), "test", name))
-		sum.Write(text)
-	}
-	return fmt.Sprintf("kube-%x", sum.Sum(nil)[:8])
 }
 
 // top returns the root of the checkout.

@@ -2,7 +2,6 @@ package parts
 
 import (
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -32,7 +31,7 @@ func TestFind_saysHowToGet(t *testing.T) {
 	t.Setenv("PATH", t.TempDir())
 	tests := []struct{ name, want string }{
 		{"debian-root", "build it once with `make parts` as root"},
-		{"kube-apiserver", "add it to KUBEBUILDER_ASSETS, or unset that and build it once with `make parts` as root"},
+		{"kube-apiserver", "download it once with `make parts` as root"},
 		{"setfacl", "install it: apt-get install acl"},
 		{"frobnicate", "install it: frobnicate is not on PATH"},
 	}
@@ -42,20 +41,6 @@ func TestFind_saysHowToGet(t *testing.T) {
 				t.Errorf("find = %v, want %s", err, tt.want)
 			}
 		})
-	}
-}
-
-// kube.sh does nothing if the directory that package parts looks in exists.
-func TestPath_isWhereKubeShPutsIt(t *testing.T) {
-	t.Setenv("KEEL_CACHE", t.TempDir())
-	t.Setenv("KUBEBUILDER_ASSETS", "")
-	if err := os.Mkdir(filepath.Dir(Path("kubectl")), 0o755); err != nil {
-		t.Fatal(err)
-	}
-	cmd := exec.Command("./kube.sh", os.Getenv("KEEL_CACHE"))
-	cmd.Env = append(os.Environ(), "GOPROXY=off", "GOCACHE=off") // it cannot build
-	if out, err := cmd.CombinedOutput(); err != nil || len(out) > 0 {
-		t.Errorf("kube.sh: %v\n%s", err, out)
 	}
 }
 

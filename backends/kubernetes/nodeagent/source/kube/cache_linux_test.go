@@ -71,7 +71,7 @@ func TestCluster_facts(t *testing.T) {
 	var f facts.Facts
 	kubetest.Await(t, "facts", func() bool { return c.SetFacts(&f) == nil })
 	first := c.NodeUID()
-	if f.Node.Labels["role"] != "web" || f.Cluster.ID == "" || f.Cluster.Version != "v1.37.2" || f.Cluster.Server != s.URL || f.Cluster.Platform == "" || first == "" {
+	if f.Node.Labels["role"] != "web" || f.Cluster.ID == "" || !strings.Contains(s.Kubectl(t, "", "version"), "Server Version: "+f.Cluster.Version+"\n") || f.Cluster.Server != s.URL || f.Cluster.Platform == "" || first == "" {
 		t.Errorf("facts %+v", f)
 	}
 
