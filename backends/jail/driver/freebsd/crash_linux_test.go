@@ -7,7 +7,6 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
-	"sync/atomic"
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
@@ -21,12 +20,17 @@ type dying struct {
 	*fakeHost
 	left  int // commands until then
 	after bool
+	last  []string
 }
 
 var errKilled = errors.New("the agent was killed")
 
 func (d *dying) Run(ctx context.Context, c command.Cmd) ([]byte, error) {
-	d.left--
+	// A poll counts once, because the number of its rounds depends on the machine's load.
+	if d.left <= 0 || !slices.Equal(c.Argv, d.last) {
+		d.left--
+	}
+	d.last = c.Argv
 	if d.left < 0 || d.left == 0 && !d.after {
 		return nil, errKilled
 	}
@@ -133,32 +137,25 @@ func TestDriver_killedAtEveryCommand(t *testing.T) {
 			if tt.first != nil {
 				work(t, h, tt.first)
 			}
-			o, killed := h.options(), &dying{h, n, after}
+			o, killed := h.options(), &dying{fakeHost: h, left: n, after: after}
 			o.Run = killed
 			if err := tt.f(t.Context(), New(o), sleep); err == nil && killed.left > 0 {
 				return false
 			}
 			if diff := cmp.Diff(tt.want, work(t, h, tt.f)); diff != "" {
-				t.Errorf("-want +got:\n%s", diff)
+				t.Errorf("killed at command %d (after it ran: %t), -want +got:\n%s", n, after, diff)
 			}
 			return true
 		}
-		const most = 60 // commands, of which some wait for a process
-		var enough atomic.Int64
-		enough.Store(most)
-		for n := range most {
-			t.Run(fmt.Sprintf("%s %d", tt.name, n+1), func(t *testing.T) {
-				t.Parallel()
-				if int64(n) >= enough.Load() {
-					return
-				}
-				if !killedAt(t, n+1, false) || !killedAt(t, n+1, true) {
-					enough.Store(int64(n))
-				}
-				if n+1 == most && enough.Load() == most {
-					t.Errorf("it needs more than %d commands", most)
-				}
-			})
-		}
+		t.Run(tt.name, func(t *testing.T) {
+			t.Parallel()
+			n := 1
+			for killedAt(t, n, false) && killedAt(t, n, true) {
+				n++
+			}
+			if n < 10 {
+				t.Errorf("the agent was killed at only %d commands", n-1)
+			}
+		})
 	}
 }
