@@ -27,8 +27,9 @@ const (
 
 	// unit is the transient unit in which a command outlives Keel.
 	unit = "keel-command"
-	// prologue turns signals into a failure. systemd counts death by these as success.
-	prologue = "trap 'exit 143' HUP INT PIPE TERM; "
+	// wrapper runs the script $1, and removes the failure marker $2 if it succeeds, because Keel
+	// may be dead by then. It turns signals into a failure: systemd counts death by these as success.
+	wrapper = `trap 'exit 143' HUP INT PIPE TERM; sh -ec "$1"; rm -f -- "$2" || true`
 )
 
 // Handler runs a command when its guards call for it.
@@ -127,16 +128,16 @@ func (h Handler) Observe(ctx context.Context, l handler.Request) (declared, obse
 	} else if reason != "" {
 		got.Value, got.Hint = "pending", reason
 	} else if _, err := l.Files.Lstat(w.failureMarker(l)); err == nil {
-		got.Value, got.Note = "failed", "the command failed after satisfying its guard: undo its partial result, or accept it by removing "+w.failureMarker(l)
+		got.Value, got.Note = "failed", "the command failed or was interrupted after satisfying its guard: undo its partial result, or accept it by removing "+w.failureMarker(l)
 	} else if !host.IsMissing(err) {
 		got.Value = drift.UnknownFrom(err)
 	}
 	return drift.State{want}, drift.State{got}, nil
 }
 
-// failureMarker exists while the last run has failed. Without it, a half-written file would
-// pass for success on the next run. It belongs to the guard, so that editing the script does
-// not clear it.
+// failureMarker exists from the start of a run until its success. Without it, a half-written
+// file would pass for success on the next run. It belongs to the guard, so that editing the
+// script does not clear it.
 func (w desired) failureMarker(l handler.Request) string {
 	sum := sha256.Sum256([]byte(l.ID + "\x00" + cmp.Or(w.creates, w.unless)))
 	return fmt.Sprintf("/var/lib/keel/failed-commands/%x", sum[:8])
@@ -178,27 +179,31 @@ func (h Handler) Ensure(ctx context.Context, c handler.Call) (changed bool, err 
 		return false, err
 	}
 	w, _ := read(c.Values()) // Observe has validated them
-	if _, err := c.Tree.Own().Remove(w.failureMarker(c.Request)); err != nil {
-		return false, err
-	}
 	if undo := c.Params["undo"]; undo != "" {
 		if err := c.AfterRollback(ctx, "sh", "-ec", undo); err != nil {
 			return false, err
 		}
 	}
-	out, err := c.Run.Run(ctx, command.Cmd{Argv: []string{"sh", "-ec", prologue + w.script}, Timeout: w.timeout, Finish: true, Unit: unit})
+	marker, guarded := w.failureMarker(c.Request), w.creates+w.unless != ""
+	if guarded {
+		if _, err := c.Tree.Own().Put(ctx, marker, strings.NewReader(c.ID+"\n"), host.Attr{Parents: 0o755}); err != nil {
+			return false, err
+		}
+	}
+	argv := []string{"sh", "-ec", wrapper, "sh", w.script, "." + marker} // it runs in the host's root
+	out, err := c.Run.Run(ctx, command.Cmd{Argv: argv, Timeout: w.timeout, Finish: true, Unit: unit})
 	ran := err == nil || errors.As(err, new(*command.ExitError)) || errors.Is(err, context.DeadlineExceeded)
 	err = explain("command", out, err, w.timeout, c.Sensitive)
-	if !ran || w.creates+w.unless == "" {
+	if !ran || !guarded {
 		return ran, err
 	}
 	reason, guardErr := w.due(ctx, c.Request)
-	switch {
-	case err == nil && reason != "":
+	if err == nil || reason != "" { // no partial result can pass for success
+		_, removeErr := c.Tree.Own().Remove(marker)
+		guardErr = cmp.Or(guardErr, removeErr)
+	}
+	if err == nil && reason != "" {
 		err = fmt.Errorf("%s although the command succeeded: correct the command or its guard", reason)
-	case err != nil && reason == "":
-		_, markErr := c.Tree.Own().Put(context.WithoutCancel(ctx), w.failureMarker(c.Request), strings.NewReader(c.ID+"\n"), host.Attr{Parents: 0o755})
-		err = errors.Join(err, markErr)
 	}
 	return true, cmp.Or(err, guardErr)
 }

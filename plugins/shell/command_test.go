@@ -19,7 +19,7 @@ type params = map[string]string
 // inRoot runs scripts with the real shell, in root as the working directory.
 func inRoot(_ testing.TB, root string) command.Runner {
 	return command.RunnerFunc(func(ctx context.Context, c command.Cmd) ([]byte, error) {
-		c.Argv, c.Unit = []string{"sh", "-ec", `cd "$1"; ` + c.Argv[2], "sh", root}, ""
+		c.Argv, c.Unit = append([]string{"sh", "-ec", `cd "$0"; exec "$@"`, root}, c.Argv...), ""
 		return command.Exec{}.Run(ctx, c)
 	})
 }
@@ -89,6 +89,28 @@ func TestEnsure_partialResultIsNoSuccess(t *testing.T) {
 	}
 	expect("<nil>")
 	expect("<nil>")
+}
+
+// If Keel is killed or the power fails, nobody receives the command's exit status.
+func TestEnsure_exitStatusIsLost(t *testing.T) {
+	for script, want := range map[string]string{
+		"echo whole >out":               "<nil>",
+		"echo whole >out; exit":         "<nil>",
+		"echo half >out; false":         "undo its partial result",
+		"echo half >out; kill -9 $$":    "undo its partial result",
+		"! mkdir tried || exit 1; >out": "<nil>",
+	} {
+		root := t.TempDir()
+		killed := command.RunnerFunc(func(ctx context.Context, c command.Cmd) ([]byte, error) {
+			_, _ = inRoot(t, root).Run(ctx, c)
+			return nil, errors.New("killed")
+		})
+		p := params{"command": script, "creates": "/out"}
+		_, _ = New().Ensure(t.Context(), contract.Call(t, root, killed, p))
+		if _, err := New().Ensure(t.Context(), contract.Call(t, root, inRoot(t, root), p)); !strings.Contains(fmt.Sprint(err), want) {
+			t.Errorf("%s: got %v, want %q", script, err, want)
+		}
+	}
 }
 
 func TestEnsure_withholdsSensitiveOutput(t *testing.T) {

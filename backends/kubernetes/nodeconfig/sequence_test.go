@@ -40,7 +40,7 @@ func openRecipeHost(t testing.TB, dir string) recipeHost {
 		if c.Argv[0] != "sh" {
 			return w.Systemd.Run(ctx, c)
 		}
-		c.Argv, c.Unit = []string{"sh", "-ec", `cd "$1"; ` + c.Argv[2], "sh", dir}, ""
+		c.Argv, c.Unit = append([]string{"sh", "-ec", `cd "$0"; exec "$@"`, dir}, c.Argv...), ""
 		return command.Exec{}.Run(ctx, c)
 	})
 	return recipeHost{w}

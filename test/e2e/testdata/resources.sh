@@ -117,6 +117,16 @@ killed_command() {
 	apply
 	apply | grep ^unchanged
 	test "$(xargs </run/runs)" = 'run run'
+
+	# The command satisfies its guard, and exits after Keel has died.
+	for status in 0 1; do
+		config a "{type: command, params: {creates: /made$status, command: 'touch /made$status; echo >/run/started; cat /run/proceed; exit $status'}}"
+		keel apply -f . &
+		cat /run/started
+		kill -9 $!
+		echo >/run/proceed
+		if [ $status = 0 ]; then apply; else rejected 'undo its partial result'; fi
+	done
 }
 
 mounts() {
