@@ -126,11 +126,16 @@ func ingressRow(i clusterapi.Ingress, now time.Time) []ui.Cell {
 
 func jailRow(j jailapi.JailStatus) []ui.Cell {
 	status := ui.Cell{Text: string(j.Phase), State: ui.Pending}
-	switch {
+	switch stopped := j.Phase == jailapi.Stopped; {
 	case j.LastError != "", j.Phase == jailapi.BackOff, j.Phase == jailapi.Unknown:
 		status.State = ui.Failed
-	case j.Ready, j.Phase == jailapi.Stopped && lastExit(j.LastExit) == "0":
+	case j.Ready, stopped && j.Record.Stopped:
 		status.State = ui.OK
+	case stopped && j.LastExit != nil:
+		status.State = ui.Failed
+		if lastExit(j.LastExit) == "0" && j.LastExit.Reason == "" { // a failed liveness probe is a reason
+			status.State = ui.OK
+		}
 	}
 	return []ui.Cell{{Text: j.Name}, status, {Text: j.Node}, {Text: j.Address}, {Text: strconv.Itoa(j.Restarts)}, {Text: cause(&j)}}
 }
