@@ -5,12 +5,14 @@ import (
 	"context"
 	"fmt"
 	"net/http"
+	"strings"
 	"sync/atomic"
 	"time"
 
 	"github.com/go-logr/logr"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/client-go/rest"
+	toolscache "k8s.io/client-go/tools/cache"
 	"k8s.io/klog/v2"
 	"sigs.k8s.io/controller-runtime/pkg/cache"
 	"sigs.k8s.io/controller-runtime/pkg/client"
@@ -44,7 +46,7 @@ func Command() plugin.Command {
 
 		var conn *connection
 		defer func() { conn.close() }()
-		return ui.Serve(ctx, env, s.Options, config.Host, func(ctx context.Context) (_ []ui.Table, err error) {
+		return ui.Serve(ctx, env, s.Options, serverName(config.Host), func(ctx context.Context) (_ []ui.Table, err error) {
 			// After an outage, informers back off for up to a minute and serve outdated
 			// objects without an error. A new cache is current once it has synced.
 			if conn == nil || conn.broken.Load() != nil {
@@ -59,6 +61,9 @@ func Command() plugin.Command {
 	})
 }
 
+// serverName removes any credentials from a server's URL.
+func serverName(server string) string { return server[strings.LastIndex(server, "@")+1:] }
+
 // connection watches a cluster until its first error.
 type connection struct {
 	live   client.Reader
@@ -69,6 +74,7 @@ type connection struct {
 
 func connect(ctx context.Context, config *rest.Config) (_ *connection, err error) {
 	c, options := new(connection), controller.CacheOptions()
+	options.DefaultWatchErrorHandler = func(_ context.Context, _ *toolscache.Reflector, err error) { c.broken.Store(&err) }
 	config = rest.CopyConfig(config)
 	config.WarningHandler = rest.NoWarnings{}
 	config.Wrap(func(next http.RoundTripper) http.RoundTripper { return failureDetector{next, c} })
