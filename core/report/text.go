@@ -2,6 +2,7 @@ package report
 
 import (
 	"errors"
+	"regexp"
 	"strings"
 
 	"github.com/tlspu/keel/api/document"
@@ -47,3 +48,8 @@ func (f *DocumentError) Error() string { return f.Source + ": " + f.Err.Error() 
 
 // Unwrap returns the error without the name of the document.
 func (f *DocumentError) Unwrap() error { return f.Err }
+
+var digestPattern = regexp.MustCompile(`(sha256:[0-9a-f]{12})[0-9a-f]{52}\b`)
+
+// ShortDigests abbreviates the SHA-256 digests in text to 12 digits, like container tools.
+func ShortDigests(text string) string { return digestPattern.ReplaceAllString(text, "$1") }

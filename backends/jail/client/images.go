@@ -59,7 +59,7 @@ func getImages(ctx context.Context, env plugin.Env, name string) (plugin.Listing
 	}
 	l.Rows = [][]string{{"NAME", "DIGEST", "JAILS"}}
 	for _, i := range images {
-		l.Rows = append(l.Rows, []string{cmp.Or(i.Name, "-"), cmp.Or(i.Digest, "-"), cmp.Or(strings.Join(i.Jails, ","), "-")})
+		l.Rows = append(l.Rows, []string{cmp.Or(i.Name, "-"), cmp.Or(report.ShortDigests(i.Digest), "-"), cmp.Or(strings.Join(i.Jails, ","), "-")})
 	}
 	return l, err
 }

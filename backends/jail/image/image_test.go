@@ -184,6 +184,19 @@ func TestPull(t *testing.T) {
 	}
 }
 
+func TestRemove_byShortDigest(t *testing.T) {
+	f := newFixture(t)
+	f.push("linux", runtime.GOARCH, archive(file("a", 9)))
+	_, err := f.pull()
+	f.must(err)
+	list, err := f.store.List(t.Context())
+	f.must(err)
+	short := list[0].Digest[:len("sha256:")+12]
+	if err := f.store.Remove(t.Context(), short, func(string) error { return nil }); err != nil || f.count() != 0 {
+		t.Errorf("got %v and %d images, want none", err, f.count())
+	}
+}
+
 func TestPull_badInput(t *testing.T) {
 	layer := func(data []byte) func(*fixture) { return func(f *fixture) { f.push("linux", runtime.GOARCH, data) } }
 	serve := func(h http.HandlerFunc) func(*fixture) {

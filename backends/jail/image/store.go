@@ -26,6 +26,7 @@ import (
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/core/report"
 )
 
 // An Image is an OCI image for this host's platform, with the defaults of its configuration.
@@ -205,11 +206,29 @@ func (s *Store) List(ctx context.Context) ([]Entry, error) {
 	return list, err
 }
 
+// expandDigest returns the full digest if ref is a short one, and otherwise ref.
+func expandDigest(list []Entry, ref string) (string, error) {
+	var full string
+	for _, e := range list {
+		if report.ShortDigests(e.Digest) != ref {
+			continue
+		}
+		if full != "" && full != e.Digest {
+			return "", fmt.Errorf("digest %s is ambiguous: take the full one from keel get images -o yaml", ref)
+		}
+		full = e.Digest
+	}
+	return cmp.Or(full, ref), nil
+}
+
 // Remove removes a name, and the image too unless it has another. Given a digest, it removes
 // the image with all its names. It fails with the error of check, which receives the image's ID.
 func (s *Store) Remove(ctx context.Context, ref string, check func(id string) error) error {
 	list, err := s.List(ctx)
 	if err != nil {
+		return err
+	}
+	if ref, err = expandDigest(list, ref); err != nil {
 		return err
 	}
 	selected := func(e Entry) bool { return e.Name == canonical(ref) || e.Digest == ref }

@@ -222,7 +222,7 @@ func (c *Comparison) text(p report.Painter) string {
 // detail returns the values or the reason.
 func (f field) detail() string {
 	declared, observed := drift.Text(f.Declared), drift.Text(f.Observed)
-	if d, o := shortDigests(declared), shortDigests(observed); d != o || declared == observed { // never hide the difference
+	if d, o := report.ShortDigests(declared), report.ShortDigests(observed); d != o || declared == observed { // never hide the difference
 		declared, observed = d, o
 	}
 	var about string

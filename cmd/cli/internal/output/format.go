@@ -1,10 +1,7 @@
 // Package output formats what the CLI prints: diff reports, text diffs, warnings and exit codes.
 package output
 
-import (
-	"regexp"
-	"strings"
-)
+import "strings"
 
 // Output formats.
 const (
@@ -38,8 +35,3 @@ func Wrap(text string, width int) []string {
 	}
 	return lines
 }
-
-var digestPattern = regexp.MustCompile(`(sha256:[0-9a-f]{12})[0-9a-f]{52}\b`)
-
-// shortDigests abbreviates SHA-256 digests to 12 digits, like container tools.
-func shortDigests(text string) string { return digestPattern.ReplaceAllString(text, "$1") }
