@@ -212,7 +212,7 @@ type appliedDocument struct {
 		Unchanged int `json:"unchanged"`
 		Would     int `json:"would_change"`
 		Errors    int `json:"error"`
-		NotBegun  int `json:"not_begun"`
+		NotStarted  int `json:"not_started"`
 	} `json:"counts"`
 	ExitCode int      `json:"exit_code"`
 	Warnings []string `json:"warnings,omitempty"`
@@ -223,6 +223,6 @@ func (v *applyRun) document(code int) appliedDocument {
 	r := &v.results
 	d := appliedDocument{Root: v.env.Root, DryRun: r.DryRun, Results: append([]report.Result{}, r.List...), Warnings: v.warnings.All(), ExitCode: code}
 	d.Counts.Changed, d.Counts.Unchanged, d.Counts.Would = r.Count(report.Changed), r.Count(report.Unchanged), r.Count(report.WouldChange)
-	d.Counts.Errors, d.Counts.NotBegun = r.Count(report.Failed), r.Count(report.NotStarted)
+	d.Counts.Errors, d.Counts.NotStarted = r.Count(report.Failed), r.Count(report.NotStarted)
 	return d
 }

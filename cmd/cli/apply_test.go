@@ -203,7 +203,7 @@ func TestApply_json(t *testing.T) {
     "unchanged": 0,
     "would_change": 0,
     "error": 1,
-    "not_begun": 0
+    "not_started": 0
   },
   "exit_code": 16
 }

@@ -41,7 +41,7 @@ func TestApply_interruptDuringObservation(t *testing.T) {
 	b.looking = interrupt
 	file := b.write("notes.yaml", "kind: Note\nname: a\nwant: one\n")
 	code, out, _ := b.run("apply", "-f", file, "--root", b.dir, "-o", "json")
-	if code != 130 || !strings.Contains(out, `"result": "not started"`) || !strings.Contains(out, `"not_begun": 1`) || len(b.have) > 0 {
+	if code != 130 || !strings.Contains(out, `"result": "not started"`) || !strings.Contains(out, `"not_started": 1`) || len(b.have) > 0 {
 		t.Errorf("exit %d, out %s, changed %v", code, out, b.have)
 	}
 }

@@ -27,9 +27,6 @@ func TestReference_isFresh(t *testing.T) {
 	want := map[string]string{"exit-codes.md": exitCodesPage(), "commands.md": commandsPage(root)}
 	for _, cmd := range pages(root) {
 		want[pageName(cmd)] = page(cmd)
-		if cmd.Example == "" {
-			t.Errorf("%s has no example", cmd.CommandPath())
-		}
 	}
 	for name, backend := range map[string]string{"controlplane": "kubernetes", "ui": "jail"} { // not the default
 		other := (&app{set: all.Set(), args: []string{"--backend=" + backend}, out: output.NewStream(io.Discard), err: io.Discard}).command()
@@ -67,6 +64,24 @@ func TestReference_isFresh(t *testing.T) {
 	}
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Errorf("docs/reference/cli is not what `make generate` makes of it (-want +got):\n%s", diff)
+	}
+}
+
+func TestHelp_hasExamplesAndGroups(t *testing.T) {
+	root := Describe(all.Set())
+	for queue := []*cobra.Command{root}; len(queue) > 0; queue = append(queue[1:], queue[0].Commands()...) {
+		if cmd := queue[0]; !cmd.IsAdditionalHelpTopicCommand() && !strings.Contains(cmd.UsageString(), "\nExamples:\n") {
+			t.Errorf("%s has no example", cmd.CommandPath())
+		}
+	}
+	_, ungrouped, _ := strings.Cut(root.UsageString(), "\nOther Commands:\n")
+	ungrouped, _, _ = strings.Cut(ungrouped, "\n\n")
+	var names []string
+	for line := range strings.Lines(ungrouped) {
+		names = append(names, strings.Fields(line)[0])
+	}
+	if diff := cmp.Diff([]string{"backends", "completion", "version"}, names); diff != "" {
+		t.Errorf("commands without a group (-want +got):\n%s", diff)
 	}
 }
 
