@@ -1,6 +1,6 @@
 version: "2"
 run:
-  timeout: 0s # CI has one, and a cold cache on a busy machine takes what it takes
+  timeout: 0s # CI has its own, and a cold cache on a busy machine is slow
 issues:
   max-issues-per-linter: 0
   max-same-issues: 0
@@ -32,9 +32,9 @@ linters:
             - "**/test/**"
           deny:
             - pkg: github.com/stretchr/testify
-              desc: go-cmp shows the difference, and an if says the rest
+              desc: use go-cmp and plain if statements
             - pkg: github.com/onsi
-              desc: go-cmp shows the difference, and an if says the rest
+              desc: use go-cmp and plain if statements
     forbidigo:
       analyze-types: true
       forbid:

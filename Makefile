@@ -35,7 +35,7 @@ GORELEASER = $(FETCH) goreleaser helm syft && rm -rf dist && \
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## /{printf "%-10s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
 
-# Targets that need Go say so first if it is missing.
+# Targets that need Go fail early if it is missing.
 go:
 	@command -v $(GO) >/dev/null || { \
 		echo "make: $(GO) is not in PATH: install Go $$(sed -n 's/^go //p' go.mod) or later from https://go.dev/dl, or add it: PATH=/usr/local/go/bin:\$$PATH make $(MAKECMDGOALS)" >&2; exit 1; }

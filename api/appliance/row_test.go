@@ -162,7 +162,7 @@ func TestField_Comparable(t *testing.T) {
 	}
 }
 
-// TestTable_isTested: testdata/rules.txt has a valid document with each field.
+// testdata/rules.txt must have a valid document for each field.
 func TestTable_isTested(t *testing.T) {
 	tested := map[string]bool{}
 	var walk func(n *node, v *document.Value)

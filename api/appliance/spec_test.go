@@ -36,7 +36,7 @@ func TestParse_refuses(t *testing.T) {
 		{"no text", "version: \xff\xfe\n", "not valid YAML: invalid leading UTF-8 octet"},
 		{"key twice", "version: 1\nversion: 1\n", "not valid YAML: line 2: version: is duplicated, first in line 1"},
 		{"key twice below", "instance:\n  fqdn: a\n  fqdn: b\n", "not valid YAML: line 3: instance.fqdn: is duplicated, first in line 2"},
-		{"key twice in a section that is not judged", "users: {a: {}, a: {}}\n", "not valid YAML: line 1, column 16: users.a: is duplicated, first in line 1"},
+		{"key twice in a section that is not validated", "users: {a: {}, a: {}}\n", "not valid YAML: line 1, column 16: users.a: is duplicated, first in line 1"},
 		{"a mapping as key", "{a: b}: c\n", "not valid YAML: line 1: a key must be a string; put it in quotes"},
 		{"unknown tag", "version: 1\napp: {email: !vault abc}\n", "not valid YAML: line 2, column 14: app.email: is not a valid value of its tag; put a value that begins with ! in quotes"},
 		{"second document behind an empty one", "version: 1\n---\n---\nversion: 1\n", "line 4: unexpected second document; move it to a separate file"},
@@ -142,7 +142,7 @@ func TestSpec_Validate(t *testing.T) {
 	}
 }
 
-func TestSpec_Leaves_documentOrder(t *testing.T) {
+func TestSpec_Fields_documentOrder(t *testing.T) {
 	spec, err := parse([]byte(`
 network:
   nameservers: [2001:db8::53, 192.0.2.53]
@@ -187,7 +187,7 @@ hub: *n
 	}
 	for i := range min(len(got), len(want)) {
 		if !reflect.DeepEqual(got[i], want[i]) {
-			t.Errorf("leaf %d: got %v, want %v", i, got[i], want[i])
+			t.Errorf("field %d: got %v, want %v", i, got[i], want[i])
 		}
 	}
 }
@@ -236,7 +236,7 @@ func FuzzParse(f *testing.F) {
 		for _, entry := range spec.Entries() {
 			key := fmt.Sprintf("%q", entry.Path)
 			if seen[key] {
-				t.Errorf("leaf %s is there twice", key)
+				t.Errorf("field %s is there twice", key)
 			}
 			seen[key] = true
 		}

@@ -88,7 +88,7 @@ func explain(err error, text []byte) error {
 		advice = "; remove the %YAML directive"
 	}
 	if found := errorLine.FindStringSubmatch(message); found != nil && (strings.Contains(message, "tab character") || strings.Contains(message, "any token")) {
-		number, _ := strconv.Atoi(found[1])     // digits, as the expression says
+		number, _ := strconv.Atoi(found[1])     // the pattern matches only digits
 		for at := number; at < number+3; at++ { // the parser's number may be too small
 			if bytes.Contains(indent(text, at), []byte("\t")) {
 				return fmt.Errorf("not valid YAML: line %d: a tab, indent with spaces", at)

@@ -193,18 +193,18 @@ func TestValue_manyKeys(t *testing.T) {
 	const keys = 200_000
 	began := time.Now()
 	v, all := &Value{Kind: Mapping, Tag: "!!map"}, &Value{Kind: Mapping, Tag: "!!map"}
-	var judged Problems
+	var validated Problems
 	for i := range keys {
 		key := &Value{Tag: "!!str", Text: strconv.Itoa(i), Line: i + 1}
 		all.Entries = append(all.Entries, Entry{key, key})
-		judged.Add(Path{key.Text}, "is wrong")
+		validated.Add(Path{key.Text}, "is wrong")
 	}
 	v.Entries = []Entry{{&Value{Tag: "!!merge", Text: "<<"}, all}}
 	merged, problems := v.Merged()
 	if len(merged.Entries) != keys || problems != nil {
 		t.Fatalf("%d keys, %v", len(merged.Entries), problems.Err())
 	}
-	if at := merged.Locate(nil, judged)[keys-1].Line; at != keys {
+	if at := merged.Locate(nil, validated)[keys-1].Line; at != keys {
 		t.Errorf("the last is in line %d", at)
 	}
 	if took := time.Since(began); took > 30*time.Second {

@@ -66,7 +66,7 @@ func parse(text []byte) (*Jail, error) {
 	return Read(v)
 }
 
-func TestParse_whole(t *testing.T) {
+func TestParse_allFields(t *testing.T) {
 	got, err := parse([]byte(relay))
 	if err != nil {
 		t.Fatal(err)
@@ -332,7 +332,7 @@ func TestTransition(t *testing.T) {
 	}
 }
 
-func TestTransition_saysOnceWhatToDo(t *testing.T) {
+func TestTransition_suggestsTheRemedyOnce(t *testing.T) {
 	next := want()
 	next.Spec.Image, next.Spec.Network.Address = "base/y", "10.0.131.21/24"
 	got := Transition(want(), next).Error()

@@ -296,7 +296,7 @@ func TestParse_aStream(t *testing.T) {
 }
 
 // After a syntax error the rest of the file may be incomplete.
-func TestParse_givesNothingOfABrokenFile(t *testing.T) {
+func TestParse_rejectsAllOfABrokenFile(t *testing.T) {
 	docs, err := Parse([]byte(head + "spec: {type: file}\n---\nkind: [\n"))
 	if err == nil || docs != nil {
 		t.Errorf("documents %v, error %v; want none and an error", docs, err)

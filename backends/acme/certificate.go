@@ -86,7 +86,7 @@ func (c *certificate) reconcile(ctx context.Context) error {
 	return c.save(ctx)
 }
 
-// configure creates the provider, and ends the delays that were caused by other inputs.
+// configure creates the provider, and resets the delays that were caused by other inputs.
 func (c *certificate) configure(ctx context.Context) (err error) {
 	if c.Provider == nil {
 		return errors.New("this node has no ACME settings: set dns-provider and dns-credentials on its agent")

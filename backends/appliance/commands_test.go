@@ -80,7 +80,7 @@ func TestTargets_brokenCommands(t *testing.T) {
 		return all
 	}
 	if r := check(run); r.Count(drift.Drift)+r.Count(drift.Unreadable) > 0 {
-		t.Fatalf("with right answers:\n%s", formatReport(r, root))
+		t.Fatalf("with right responses:\n%s", formatReport(r, root))
 	}
 	const role = "database.server.role"
 	depends := map[string]string{

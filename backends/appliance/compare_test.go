@@ -201,14 +201,13 @@ func TestReaders_readWhatIsCompared(t *testing.T) {
 	for _, r := range readers() {
 		for _, entry := range r.Read(t.Context(), h) {
 			if row := spec.Field(entry.Path); !r.Covers(entry.Path) || row.Reason != "" && row.Reason != firstUpdate { // inspect needs it
-				t.Errorf("the reader of %s answers for %s, which is not compared: %q", r.Path, entry.Path, row.Reason)
+				t.Errorf("the reader of %s responds for %s, which is not compared: %q", r.Path, entry.Path, row.Reason)
 			}
 		}
 	}
 }
 
-// TestCompare_oneEditOneDrift: an edit of one field, in the spec or on the host,
-// gives one line of drift.
+// A single edit, in the spec or on the host, produces exactly one line of drift.
 func TestCompare_oneEditOneDrift(t *testing.T) {
 	for _, tt := range []struct {
 		name, spec string
@@ -260,7 +259,7 @@ func TestCompare_spellingIsNotDrift(t *testing.T) {
 		},
 		"long IPv6":    func(s string) string { return strings.ReplaceAll(s, "2001:db8::53", "2001:0db8:0:0::0053") },
 		"trailing dot": func(s string) string { return strings.ReplaceAll(s, "example.org", "example.org.") },
-		"said twice":   func(s string) string { return s + s },
+		"repeated":     func(s string) string { return s + s },
 	}
 	specs := map[string]func(string) string{
 		"as it is":    func(s string) string { return s },

@@ -12,7 +12,7 @@ import (
 )
 
 // compared returns the texts of the steps, and the fields that differ.
-func (b *bench) compared(j *apijail.Jail) (steps, differ []string, c jailapi.Comparison) {
+func (b *fixture) compared(j *apijail.Jail) (steps, differ []string, c jailapi.Comparison) {
 	b.Helper()
 	c, err := b.manager.Compare(b.Context(), j, false)
 	b.do(err)
@@ -32,7 +32,7 @@ func (b *bench) compared(j *apijail.Jail) (steps, differ []string, c jailapi.Com
 func textOf(v any) string { return drift.Text(drift.Canon(v)) }
 
 func TestCompare(t *testing.T) {
-	b := newBench(t)
+	b := newFixture(t)
 	if steps, _, _ := b.compared(spec("web", nil)); len(steps) < 5 || steps[0] != "store the document of web" {
 		t.Errorf("a new jail: %q", steps)
 	}
@@ -69,10 +69,10 @@ func TestCompare(t *testing.T) {
 		t.Errorf("a command that may end: %q, %q", steps, differ)
 	}
 	if steps, _, _ := b.compared(spec("web", nil)); len(steps) == 0 || !strings.HasPrefix(steps[0], "start ") {
-		t.Errorf("a command that ended: %q", steps)
+		t.Errorf("an exited command: %q", steps)
 	}
-	b.machine.Fail("list jails", "", errors.New("no answer"))
-	if _, _, c := b.compared(spec("web", nil)); !strings.Contains(c.Failure, "no answer") || len(c.Steps) > 0 {
-		t.Errorf("without an answer of the host: %+v", c)
+	b.machine.Fail("list jails", "", errors.New("no response"))
+	if _, _, c := b.compared(spec("web", nil)); !strings.Contains(c.Failure, "no response") || len(c.Steps) > 0 {
+		t.Errorf("without a response of the host: %+v", c)
 	}
 }

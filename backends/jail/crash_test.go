@@ -17,17 +17,17 @@ import (
 	"github.com/tlspu/keel/test/contract"
 )
 
-// A crashSite is a host and an agent whose state is in a directory, so that both
-// survive the process.
-type crashSite struct {
+// A crashHost is a host and an agent whose state is in a directory, so that both survive the
+// process.
+type crashHost struct {
 	testing.TB
 	dir     string
 	machine *memory.Host
 }
 
-func openSite(t testing.TB, dir string) crashSite {
+func openCrashHost(t testing.TB, dir string) crashHost {
 	t.Helper()
-	s := crashSite{TB: t, dir: dir}
+	s := crashHost{TB: t, dir: dir}
 	files, err := host.OpenTree(dir)
 	s.do(err)
 	t.Cleanup(func() { _ = files.Close() })
@@ -36,21 +36,21 @@ func openSite(t testing.TB, dir string) crashSite {
 	return s
 }
 
-func (s crashSite) do(err error) {
+func (s crashHost) do(err error) {
 	s.Helper()
 	if err != nil {
 		s.Fatal(err)
 	}
 }
 
-// run starts an agent that makes one pass and ends.
-func (s crashSite) run(ctx context.Context, hook drift.Hook) (res drift.Result) {
+// run starts an agent that makes one pass and exits.
+func (s crashHost) run(ctx context.Context, hook drift.Hook) (res drift.Result) {
 	k := s.manager(ctx, hook, &res)
 	k.Pass(ctx)
 	return res
 }
 
-func (s crashSite) manager(ctx context.Context, hook drift.Hook, res *drift.Result) *jail.Manager {
+func (s crashHost) manager(ctx context.Context, hook drift.Hook, res *drift.Result) *jail.Manager {
 	s.Helper()
 	records := filepath.Join(s.dir, "records")
 	s.do(os.MkdirAll(records, 0o700))
@@ -65,23 +65,23 @@ func (s crashSite) manager(ctx context.Context, hook drift.Hook, res *drift.Resu
 	return k
 }
 
-// made returns a site with a running jail.
-func (s crashSite) made(p apijail.RestartPolicy) {
+// made returns a host with a running jail.
+func (s crashHost) made(p apijail.RestartPolicy) {
 	s.Helper()
 	s.recorded(p)
 	s.do(s.run(s.Context(), nil).Err)
 }
 
-// recorded returns a site on which a jail must still be created.
-func (s crashSite) recorded(p apijail.RestartPolicy) {
+// recorded returns a host on which a jail must still be created.
+func (s crashHost) recorded(p apijail.RestartPolicy) {
 	s.Helper()
 	s.do(s.machine.AddImage(s.Context(), pool+"/keel/"+image))
 	k := s.manager(s.Context(), nil, new(drift.Result))
 	s.do(k.Record(s.Context(), spec("web", policy(p))))
 }
 
-// ends checks the host's contents, and that the volume is still the same one.
-func (s crashSite) ends(want []string, volume int) {
+// expectContents checks the host's contents, and that the volume was not replaced.
+func (s crashHost) expectContents(want []string, volume int) {
 	s.Helper()
 	if got := s.machine.Contents(); !slices.Equal(got, want) {
 		s.Errorf("host:\n%s\nwant:\n%s", strings.Join(got, "\n"), strings.Join(want, "\n"))
@@ -109,21 +109,21 @@ var (
 	}
 )
 
-func crashes(t *testing.T, setup func(crashSite), check func(crashSite)) {
+func crashes(t *testing.T, setup func(crashHost), check func(crashHost)) {
 	contract.Crash(t, contract.Crashes{
-		Setup: func(t testing.TB, dir string) { setup(openSite(t, dir)) },
+		Setup: func(t testing.TB, dir string) { setup(openCrashHost(t, dir)) },
 		Run: func(ctx context.Context, dir string, hook drift.Hook) drift.Result {
-			return openSite(t, dir).run(ctx, hook)
+			return openCrashHost(t, dir).run(ctx, hook)
 		},
-		Check: func(t testing.TB, dir string) { check(openSite(t, dir)) },
+		Check: func(t testing.TB, dir string) { check(openCrashHost(t, dir)) },
 		Steps: true,
 	})
 }
 
-// TestCrash_provision has the policy that would leave a jail as it is if it seemed complete.
+// The restart policy would leave the jail alone if it seemed complete.
 func TestCrash_provision(t *testing.T) {
-	crashes(t, func(s crashSite) { s.recorded(apijail.Never) }, func(s crashSite) {
-		s.ends(whole, 0)
+	crashes(t, func(s crashHost) { s.recorded(apijail.Never) }, func(s crashHost) {
+		s.expectContents(whole, 0)
 		if n := s.machine.Starts("keel-web"); n != 1 {
 			s.Errorf("started %d times", n)
 		}
@@ -131,11 +131,11 @@ func TestCrash_provision(t *testing.T) {
 }
 
 func TestCrash_provisionAfterReboot(t *testing.T) {
-	crashes(t, func(s crashSite) {
+	crashes(t, func(s crashHost) {
 		s.made(apijail.Never)
 		s.do(s.machine.Reboot(s.Context()))
-	}, func(s crashSite) {
-		s.ends(whole, 3)
+	}, func(s crashHost) {
+		s.expectContents(whole, 3)
 		if root := s.machine.Serial("tank/keel/jails/web"); root != 2 {
 			s.Errorf("the root is another one: %d", root)
 		}
@@ -143,14 +143,14 @@ func TestCrash_provisionAfterReboot(t *testing.T) {
 }
 
 func TestCrash_restart(t *testing.T) {
-	crashes(t, func(s crashSite) {
+	crashes(t, func(s crashHost) {
 		s.made(apijail.Always)
 		d := s.machine.Driver()
 		s.do(s.machine.MarkExited(s.Context(), "keel-web", 1))
 		s.do(d.Network.Detach(s.Context(), "kl4b5e57f6eb2f"))
 		s.do(d.Jails.RemoveLimits(s.Context(), "keel-web"))
-	}, func(s crashSite) {
-		s.ends(whole, 3)
+	}, func(s crashHost) {
+		s.expectContents(whole, 3)
 		if n := s.machine.Starts("keel-web"); n != 2 {
 			s.Errorf("started %d times", n)
 		}
@@ -158,20 +158,20 @@ func TestCrash_restart(t *testing.T) {
 }
 
 func TestCrash_restartWithoutMount(t *testing.T) {
-	crashes(t, func(s crashSite) {
+	crashes(t, func(s crashHost) {
 		s.made(apijail.Always)
 		s.do(s.machine.MarkExited(s.Context(), "keel-web", 1))
 		s.do(s.machine.Driver().Mounts.Unmount(s.Context(), "/tank/keel/jails/web/var/db"))
-	}, func(s crashSite) { s.ends(whole, 3) })
+	}, func(s crashHost) { s.expectContents(whole, 3) })
 }
 
 func TestCrash_delete(t *testing.T) {
-	crashes(t, func(s crashSite) {
+	crashes(t, func(s crashHost) {
 		s.made(apijail.Always)
 		k := s.manager(s.Context(), nil, new(drift.Result))
 		s.do(k.RecordDelete(s.Context(), "web"))
-	}, func(s crashSite) {
-		s.ends(emptied, 3)
+	}, func(s crashHost) {
+		s.expectContents(emptied, 3)
 		if _, err := os.Stat(filepath.Join(s.dir, "records", "web.yaml")); !os.IsNotExist(err) {
 			s.Errorf("the record is still there: %v", err)
 		}

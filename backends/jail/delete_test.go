@@ -11,13 +11,13 @@ import (
 )
 
 func TestDelete_order(t *testing.T) {
-	b := newBench(t)
+	b := newFixture(t)
 	b.up("web", func(s *apijail.Spec) {
 		s.Volumes = append(s.Volumes, apijail.Volume{Name: "inner", MountPath: "/var/db/inner", Size: "1G"})
 	})
 	b.do(b.manager.RecordDelete(t.Context(), "web"))
 	if !strings.Contains(b.read("web.yaml"), "deleting: true") {
-		t.Error("the record does not say that the jail is being deleted")
+		t.Error("the record does not report that the jail is being deleted")
 	}
 	b.pass(0)
 	b.ok("web")
@@ -43,7 +43,7 @@ func TestDelete_order(t *testing.T) {
 }
 
 func TestDelete_neverProvisioned(t *testing.T) {
-	b := newBench(t)
+	b := newFixture(t)
 	b.do(b.manager.Record(t.Context(), spec("web", nil)))
 	b.do(b.manager.RecordDelete(t.Context(), "web"))
 	b.pass(0)
@@ -52,7 +52,7 @@ func TestDelete_neverProvisioned(t *testing.T) {
 	b.equal("host", b.contents(), []string(nil))
 }
 
-func TestDelete_goesOnByItself(t *testing.T) {
+func TestDelete_continuesInTheBackground(t *testing.T) {
 	tests := []struct{ op, object string }{
 		{"detach", "kl4b5e57f6eb2f"},
 		{"destroy jail", "keel-web"},
@@ -63,7 +63,7 @@ func TestDelete_goesOnByItself(t *testing.T) {
 	for _, tt := range tests {
 		for _, restarted := range []bool{false, true} {
 			t.Run(tt.op, func(t *testing.T) {
-				b := newBench(t)
+				b := newFixture(t)
 				b.up("web", nil)
 				volume := b.machine.Serial("tank/keel/volumes/web-data")
 				b.do(b.manager.RecordDelete(t.Context(), "web"))
@@ -89,7 +89,7 @@ func TestDelete_goesOnByItself(t *testing.T) {
 }
 
 func TestDelete_busy(t *testing.T) {
-	b := newBench(t)
+	b := newFixture(t)
 	b.up("web", nil)
 	b.do(b.machine.MarkBusy(t.Context(), "tank/keel/jails/web", true))
 	b.do(b.manager.RecordDelete(t.Context(), "web"))
@@ -105,27 +105,27 @@ func TestDelete_busy(t *testing.T) {
 	b.equal("records", b.records(), []string(nil))
 }
 
-// TestDelete_recordGoesLast: if a driver reports success but the jail still exists, the
+// TestDelete_removesTheRecordLast: if a driver reports success but the jail still exists, the
 // record stays for the next attempt.
-func TestDelete_recordGoesLast(t *testing.T) {
-	b := newBench(t)
+func TestDelete_removesTheRecordLast(t *testing.T) {
+	b := newFixture(t)
 	b.up("web", nil)
 	b.do(b.manager.RecordDelete(t.Context(), "web"))
-	b.wrap = func(d *driver.Driver) { d.Datasets = liar{d.Datasets} }
+	b.wrap = func(d *driver.Driver) { d.Datasets = noopDestroy{d.Datasets} }
 	b.start()
 	b.pass(0)
 	b.fails("web", "dataset is still there: tank/keel/jails/web")
 	b.equal("records", b.records(), []string{"web.yaml"})
 }
 
-func TestDelete_ofAnUnknownHostWaits(t *testing.T) {
-	b := newBench(t)
+func TestDelete_waitsWhileTheHostIsUnknown(t *testing.T) {
+	b := newFixture(t)
 	b.up("web", nil)
 	b.do(b.manager.RecordDelete(t.Context(), "web"))
 	before := b.contents()
-	b.machine.Fail("list datasets", "", errors.New("no answer"))
+	b.machine.Fail("list datasets", "", errors.New("no response"))
 	b.pass(0)
-	b.fails("web", "dataset is unknown: no answer")
+	b.fails("web", "dataset is unknown: no response")
 	b.equal("host", b.contents(), before)
 	b.machine.Fail("list datasets", "", nil)
 	b.pass(0)

@@ -20,15 +20,15 @@ import (
 )
 
 // settle makes enough passes for any change to complete.
-func (b *bench) settle() {
+func (b *fixture) settle() {
 	for range 4 {
 		b.pass(time.Second)
 	}
 }
 
-func (b *bench) first() jailapi.JailStatus { return b.manager.Status()[0] }
+func (b *fixture) first() jailapi.JailStatus { return b.manager.Status()[0] }
 
-func (b *bench) rejects(j *apijail.Jail, kind error, text string) {
+func (b *fixture) rejects(j *apijail.Jail, kind error, text string) {
 	b.Helper()
 	if err := b.manager.Record(b.Context(), j); !errors.Is(err, kind) || !strings.Contains(fmt.Sprint(err), text) {
 		b.Errorf("got %v, want %v with %q", err, kind, text)
@@ -37,7 +37,7 @@ func (b *bench) rejects(j *apijail.Jail, kind error, text string) {
 
 func TestApply_overlapWithTheHost(t *testing.T) {
 	for _, address := range []string{"10.0.60.10/24", "10.0.60.200/32", "10.9.9.9/8"} {
-		b := newBench(t)
+		b := newFixture(t)
 		b.do(b.manager.Record(t.Context(), spec("web", nil)))
 		b.do(b.machine.AddInterface(t.Context(), "em0", netip.MustParsePrefix(address)))
 		b.pass(0)
@@ -48,7 +48,7 @@ func TestApply_overlapWithTheHost(t *testing.T) {
 }
 
 func TestDelete_removesGatewayPortsAndOtherMounts(t *testing.T) {
-	b := newBench(t)
+	b := newFixture(t)
 	ports := func(s *apijail.Spec) { s.Ports = []apijail.Port{{ContainerPort: 80, HostPort: 8080}} }
 	b.up("web", ports)
 	b.rejects(spec("db", func(s *apijail.Spec) { ports(s); s.Network.Address = "" }), driver.ErrExists, "already publishes")
@@ -61,7 +61,7 @@ func TestDelete_removesGatewayPortsAndOtherMounts(t *testing.T) {
 }
 
 func TestDelete_checksBeforeItStops(t *testing.T) {
-	b := newBench(t)
+	b := newFixture(t)
 	b.up("web", nil)
 	b.machine.Fail("check dataset", "tank/keel/jails/web", driver.ErrBusy)
 	other := spec("web", func(s *apijail.Spec) { s.Volumes = nil })
@@ -75,7 +75,7 @@ func TestDelete_checksBeforeItStops(t *testing.T) {
 }
 
 func TestDelete_dyingJailDoesNotBlockItsName(t *testing.T) {
-	b := newBench(t)
+	b := newFixture(t)
 	b.do(b.machine.SetDyingTime(t.Context(), time.Minute))
 	b.up("web", nil)
 	b.do(b.manager.RecordDelete(t.Context(), "web"))
@@ -92,7 +92,7 @@ func TestDelete_dyingJailDoesNotBlockItsName(t *testing.T) {
 }
 
 func TestApply_assignsAddresses(t *testing.T) {
-	b := newBench(t)
+	b := newFixture(t)
 	auto := func(s *apijail.Spec) { s.Network = apijail.Network{} }
 	b.up("a", func(s *apijail.Spec) { s.Network.Address = "10.77.0.3/29" })
 	for _, name := range []string{"b", "c", "d", "e"} {
@@ -109,7 +109,7 @@ func TestApply_assignsAddresses(t *testing.T) {
 }
 
 func TestApply_volumeAccounting(t *testing.T) {
-	b := newBench(t)
+	b := newFixture(t)
 	b.up("web", nil)
 	db := spec("db", func(s *apijail.Spec) {
 		s.Network.Address = ""
@@ -122,7 +122,7 @@ func TestApply_volumeAccounting(t *testing.T) {
 }
 
 func TestApply_hostPath(t *testing.T) {
-	b := newBench(t)
+	b := newFixture(t)
 	b.do(errors.Join(os.MkdirAll(b.dir+"/allowed/a", 0o755), os.Mkdir(b.dir+"/allowed2", 0o755), os.Symlink("/etc", b.dir+"/allowed/link")))
 	mount := func(path string) func(*apijail.Spec) {
 		return func(s *apijail.Spec) {
@@ -153,7 +153,7 @@ func TestApply_restartsOnlyWhenNeeded(t *testing.T) {
 		"root size":     {func(s *apijail.Spec) { s.Resources.EphemeralStorage = "1G" }, false},
 	} {
 		t.Run(name, func(t *testing.T) {
-			b := newBench(t)
+			b := newFixture(t)
 			b.up("web", nil)
 			b.equal("ready at once", b.first().Ready, false)
 			b.pass(5 * time.Second)
@@ -170,7 +170,7 @@ func TestApply_restartsOnlyWhenNeeded(t *testing.T) {
 }
 
 func TestApply_recreate(t *testing.T) {
-	b := newBench(t)
+	b := newFixture(t)
 	b.do(b.manager.Record(t.Context(), spec("web", func(s *apijail.Spec) { s.Image = "base/typo" })))
 	b.settle()
 	b.do(b.manager.Record(t.Context(), spec("web", nil))) // nothing was created yet
@@ -199,7 +199,7 @@ func TestApply_interruptedAtEveryStep(t *testing.T) {
 		func(s *apijail.Spec) { s.Network.Address = "10.0.61.5/24" },
 	} {
 		for steps := range 20 {
-			b := newBench(t)
+			b := newFixture(t)
 			b.up("web", nil)
 			pid, volume := b.first().PID, b.machine.Serial("tank/keel/volumes/web-data")
 			b.do(b.manager.RecordRecreate(t.Context(), spec("web", edit)))
@@ -227,7 +227,7 @@ func TestApply_interruptedAtEveryStep(t *testing.T) {
 }
 
 func TestReboot_stoppedAndFinishedJailsStayDown(t *testing.T) {
-	b := newBench(t)
+	b := newFixture(t)
 	b.up("job", func(s *apijail.Spec) { s.RestartPolicy, s.Network.Address = apijail.OnFailure, "" })
 	b.up("web", nil)
 	b.do(b.machine.MarkExited(t.Context(), "keel-job", 0))
@@ -247,7 +247,7 @@ func TestReboot_stoppedAndFinishedJailsStayDown(t *testing.T) {
 // Values survive the record unchanged, and sensitive ones appear nowhere else.
 func TestApply_sensitiveValues(t *testing.T) {
 	for _, secret := range []string{"hunter2", "\n\thunter2 \r\n", " hunter2\n\u2028\u0085", "\thunter2\n", "\n hunter2"} {
-		b := newBench(t)
+		b := newFixture(t)
 		with := func(value string, sensitive bool) func(*apijail.Spec) {
 			return func(s *apijail.Spec) {
 				s.Env = []apijail.EnvVar{{Name: "A", Value: value, Sensitive: sensitive}}
@@ -268,7 +268,7 @@ func TestApply_sensitiveValues(t *testing.T) {
 }
 
 func TestResolvConf_skipsUnreachableServers(t *testing.T) {
-	b := newBench(t)
+	b := newFixture(t)
 	b.write("stub", "nameserver 127.0.0.53\nnameserver ::1\n")
 	b.write("upstream", "search example.org\nnameserver 192.0.2.53\n")
 	got, err := jail.ResolvConf(nil, []string{b.dir + "/none", b.dir + "/stub", b.dir + "/upstream"})
@@ -278,7 +278,7 @@ func TestResolvConf_skipsUnreachableServers(t *testing.T) {
 
 func TestStatus_omitsTheOutputOfSensitiveJails(t *testing.T) {
 	for _, sensitive := range []bool{false, true} {
-		b := newBench(t)
+		b := newFixture(t)
 		b.output = "wrong password hunter2"
 		b.up("web", func(s *apijail.Spec) { s.Env = []apijail.EnvVar{{Name: "A", Value: "hunter2", Sensitive: sensitive}} })
 		b.do(b.machine.MarkExited(t.Context(), "keel-web", 1))

@@ -67,7 +67,7 @@ type Manager struct {
 }
 
 // NewManager reads the records. It does not access the host. A jail whose record cannot be
-// read stays as it is, and the others are managed. See Status.
+// read is left unchanged, and the others are managed. See Status.
 func NewManager(ctx context.Context, o Options) (*Manager, error) {
 	records, readErr, err := o.Store.Load(ctx)
 	if err != nil {
@@ -232,18 +232,18 @@ func (m *Manager) do(ctx context.Context, name string, record func(context.Conte
 // finished runs f and reports whether it completed. If ctx is done after f has called
 // begun, f continues in the background.
 func finished(ctx context.Context, f func(begun func())) bool {
-	begun, ended := make(chan struct{}), make(chan struct{})
+	begun, done := make(chan struct{}), make(chan struct{})
 	go func() {
-		defer close(ended)
+		defer close(done)
 		f(func() { close(begun) })
 	}()
 	select {
-	case <-ended:
+	case <-done:
 		return true
 	case <-ctx.Done():
 	}
 	select { // neither takes long now
-	case <-ended:
+	case <-done:
 		return true
 	case <-begun:
 		return false

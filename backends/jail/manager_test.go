@@ -54,7 +54,7 @@ func TestApply_refuses(t *testing.T) {
 		{"a name whose interface another jail has", spec("job-8447ff971525", at("10.0.60.50/24")), "the interfaces of jails job-1d4ae010f045 and job-8447ff971525 would have the same name: choose another name", driver.ErrExists},
 		{"what is being deleted", spec("old", at("10.0.60.8/24")), "apply jail old: it is being deleted", driver.ErrBusy},
 	}
-	b := newBench(t)
+	b := newFixture(t)
 	b.up("web", nil)
 	b.do(b.manager.Record(t.Context(), spec("job-1d4ae010f045", at("10.0.60.51/24")))) // only begins like that of web
 	b.do(b.manager.Record(t.Context(), spec("wide", func(s *apijail.Spec) {
@@ -76,7 +76,7 @@ func TestApply_refuses(t *testing.T) {
 	b.equal("records", b.records(), []string{"job-1d4ae010f045.yaml", "old.yaml", "web.yaml", "wide.yaml"})
 }
 
-// TestManager_hangingHost: no client waits longer than it can.
+// Clients are not blocked beyond their deadline.
 func TestManager_hangingHost(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := memory.New(time.Now)
@@ -101,7 +101,7 @@ func TestManager_hangingHost(t *testing.T) {
 			defer close(ended)
 			_ = k.Run(running)
 		}()
-		patient := func(f func(context.Context)) {
+		contextAware := func(f func(context.Context)) {
 			t.Helper()
 			ctx, cancel := context.WithTimeout(t.Context(), jailapi.ResponseTimeout)
 			defer cancel()
@@ -111,19 +111,19 @@ func TestManager_hangingHost(t *testing.T) {
 				t.Errorf("took %v", took)
 			}
 		}
-		patient(func(ctx context.Context) {
+		contextAware(func(ctx context.Context) {
 			_, err := k.Compare(ctx, spec("web", nil), false)
 			if err == nil || !strings.Contains(err.Error(), "the host did not list its jails in time: run the same command there") {
 				t.Errorf("compare: %v", err)
 			}
 		})
-		patient(func(ctx context.Context) {
+		contextAware(func(ctx context.Context) {
 			if err := k.DeleteVolume(ctx, "old"); err == nil || !strings.Contains(err.Error(), "volume old is still being deleted") {
 				t.Errorf("delete: %v", err)
 			}
 		})
 		<-time.After(time.Minute)
-		patient(func(ctx context.Context) {
+		contextAware(func(ctx context.Context) {
 			if res, err := k.Apply(ctx, spec("web", nil), false); err != nil || !errors.Is(res.Err, context.DeadlineExceeded) {
 				t.Errorf("apply: %+v, %v", res, err)
 			}
@@ -134,7 +134,7 @@ func TestManager_hangingHost(t *testing.T) {
 }
 
 func TestApply_sharedVolumeOfOneSize(t *testing.T) {
-	b := newBench(t)
+	b := newFixture(t)
 	b.up("web", nil)
 	b.up("db", func(s *apijail.Spec) {
 		s.Network.Address = "10.0.60.9/24"
@@ -143,7 +143,7 @@ func TestApply_sharedVolumeOfOneSize(t *testing.T) {
 }
 
 func TestApply_ordinals(t *testing.T) {
-	b := newBench(t)
+	b := newFixture(t)
 	b.up("a", at("10.0.60.11/24"))
 	b.up("b", at("10.0.60.12/24"))
 	b.start()
@@ -214,7 +214,7 @@ func TestManager_run(t *testing.T) {
 		if m.Starts("keel-web") != 3 {
 			t.Errorf("%d starts after two crashes", m.Starts("keel-web"))
 		}
-		// A change ends the backoff.
+		// A change resets the backoff.
 		if err := m.MarkExited(t.Context(), "keel-web", 1); err != nil {
 			t.Fatal(err)
 		}
@@ -232,7 +232,7 @@ func TestManager_run(t *testing.T) {
 		}
 		cancel()
 		if err := <-ended; !errors.Is(err, context.Canceled) {
-			t.Errorf("ended with %v", err)
+			t.Errorf("exited with %v", err)
 		}
 		if len(runs) == 0 {
 			t.Error("Done was not called")
@@ -243,21 +243,21 @@ func TestManager_run(t *testing.T) {
 	})
 }
 
-func TestTarget_keepsTheContract(t *testing.T) {
-	states := map[string]func(*bench){
-		"nothing":  func(*bench) {},
-		"running":  func(b *bench) { b.pass(0) },
-		"crashed":  func(b *bench) { b.pass(0); b.do(b.machine.MarkExited(t.Context(), "keel-a", 1)) },
-		"deleting": func(b *bench) { b.pass(0); b.do(b.manager.RecordDelete(b.Context(), "a")) },
-		"unknown": func(b *bench) {
+func TestTarget_contract(t *testing.T) {
+	states := map[string]func(*fixture){
+		"nothing":  func(*fixture) {},
+		"running":  func(b *fixture) { b.pass(0) },
+		"crashed":  func(b *fixture) { b.pass(0); b.do(b.machine.MarkExited(t.Context(), "keel-a", 1)) },
+		"deleting": func(b *fixture) { b.pass(0); b.do(b.manager.RecordDelete(b.Context(), "a")) },
+		"unknown": func(b *fixture) {
 			for _, op := range []string{"list jails", "list limits", "list datasets", "list mounts", "list network"} {
-				b.machine.Fail(op, "", errors.New("no answer"))
+				b.machine.Fail(op, "", errors.New("no response"))
 			}
 		},
 	}
 	for name, prepare := range states {
 		t.Run(name, func(t *testing.T) {
-			b := newBench(t)
+			b := newFixture(t)
 			b.do(b.manager.Record(t.Context(), spec("a", nil)))
 			b.do(b.manager.Record(t.Context(), spec("b", at("10.0.60.9/24"))))
 			prepare(b)
@@ -276,7 +276,7 @@ func TestTarget_keepsTheContract(t *testing.T) {
 
 // A jail that another process starts while this one waits for the lock stays unchanged.
 func TestTarget_freshUnderTheLock(t *testing.T) {
-	b := newBench(t)
+	b := newFixture(t)
 	b.do(b.manager.Record(t.Context(), spec("a", nil)))
 	b.pass(0)
 	b.do(b.machine.Reboot(t.Context()))
@@ -299,12 +299,12 @@ func TestTarget_freshUnderTheLock(t *testing.T) {
 	})
 }
 
-// TestTarget_cancelledIsNotUnknown: a query that was cancelled with a run is asked
-// again in the next one, and not treated as unknown.
+// A query that was cancelled with its run is repeated in the next one, and not treated as
+// unknown.
 func TestTarget_cancelledIsNotUnknown(t *testing.T) {
-	b := newBench(t)
+	b := newFixture(t)
 	b.up("web", nil)
-	b.wrap = func(d *driver.Driver) { d.Jails = patient{d.Jails} }
+	b.wrap = func(d *driver.Driver) { d.Jails = contextAware{d.Jails} }
 	b.start()
 	list := b.manager.Targets()
 	ctx, cancel := context.WithCancel(t.Context())

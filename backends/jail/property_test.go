@@ -26,8 +26,8 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-// A chaos is a host on which everything goes wrong, with an agent that is killed and
-// started again. Its seed decides on everything.
+// A chaos is a host with random faults, and an agent that is killed and restarted. Its seed
+// determines all events.
 type chaos struct {
 	*testing.T
 	dir     string
@@ -46,8 +46,8 @@ type chaos struct {
 	life    int // operations until it is killed
 	dead    bool
 
-	// declared has, for each name, the jails that the agent may have a record of: one, or
-	// more after a call whose answer was lost. nil: none.
+	// declared has, for each name, the jails that the agent may have a record of: one, or more
+	// after a lost response. nil: none.
 	declared map[string][]*apijail.Jail
 }
 
@@ -55,8 +55,8 @@ var errFault, errKilled = errors.New("fault"), errors.New("the agent was killed"
 
 var seeds = flag.Uint64("seeds", 25, "how many sequences FuzzManager tries")
 
-// FuzzManager: any sequence of applies, deletes, crashes, reboots, faults and killed agents
-// ends, once faults stop, in exactly the declared state, with nothing left over.
+// After any sequence of applies, deletes, crashes, reboots, faults and killed agents, the host
+// converges to exactly the declared state once the faults stop.
 func FuzzManager(f *testing.F) {
 	for seed := range *seeds {
 		f.Add(seed)
@@ -141,7 +141,7 @@ func (c *chaos) run() {
 	_ = c.files.Close()
 }
 
-// fault decides on one operation of the host.
+// fault decides whether one host operation fails.
 func (c *chaos) fault(op, object string) memory.Fault {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -209,7 +209,7 @@ func (c *chaos) restart() {
 	c.start()
 }
 
-// happen lets one thing happen.
+// happen triggers one random event.
 func (c *chaos) happen() {
 	name := string(rune('a' + c.n(3)))
 	switch c.n(10) {
@@ -238,7 +238,7 @@ func (c *chaos) happen() {
 	}
 }
 
-// undisturbed runs what does not come from the agent.
+// undisturbed runs an action of the test without injected faults.
 func (c *chaos) undisturbed(f func() error) {
 	c.machine.InjectFaults(nil)
 	if err := f(); err != nil && !errors.Is(err, driver.ErrNotFound) {
@@ -258,7 +258,7 @@ func (c *chaos) edit(name string) func(*apijail.Spec) {
 	}
 }
 
-// declare records the request and its result. After a lost answer both states are possible.
+// declare records the request and its result. After a lost response both states are possible.
 func (c *chaos) declare(name string, j *apijail.Jail, err error) {
 	switch {
 	case err == nil:
@@ -286,7 +286,7 @@ func (c *chaos) left() string {
 		}
 		records[s.Name] = j
 		if s.Phase == jailapi.Stopped {
-			stopped = append(stopped, s.Name) // it stays as it is
+			stopped = append(stopped, s.Name) // unchanged
 		} else {
 			want = append(want, c.contents(s)...)
 		}

@@ -15,7 +15,7 @@ import (
 )
 
 func TestProvision_order(t *testing.T) {
-	b := newBench(t)
+	b := newFixture(t)
 	b.up("web", nil)
 	b.equal("steps", b.took("web"), []string{
 		"clone tank/keel/base/15.0-web to tank/keel/jails/web",
@@ -43,7 +43,7 @@ func TestProvision_order(t *testing.T) {
 }
 
 func TestProvision_withoutImage(t *testing.T) {
-	b := newBench(t)
+	b := newFixture(t)
 	b.do(b.manager.Record(t.Context(), spec("web", func(s *apijail.Spec) { s.Image = "base/none" })))
 	b.pass(0)
 	b.fails("web", "there is no image base/none: run keel jail-agent memory image base/none")
@@ -71,13 +71,13 @@ func TestProvision_failedStepLeavesNothingButVolumes(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.op, func(t *testing.T) {
-			b := newBench(t)
+			b := newFixture(t)
 			b.machine.Fail(tt.op, tt.object, errors.New("broken"))
 			b.do(b.manager.Record(t.Context(), spec("web", nil)))
 			b.pass(0)
 			b.fails("web", tt.op+" "+tt.object+": broken")
 			if text := b.result("web").Err.Error(); !strings.HasSuffix(text, ": broken") {
-				t.Errorf("says more than what went wrong: %s", text)
+				t.Errorf("reports more than what went wrong: %s", text)
 			}
 			b.equal("host", b.contents(), tt.left)
 
@@ -88,15 +88,15 @@ func TestProvision_failedStepLeavesNothingButVolumes(t *testing.T) {
 			b.ok("web")
 			b.running("web", true)
 			if strings.Contains(b.read("web.yaml"), "provisioning") {
-				t.Error("the record still says that the jail is being created")
+				t.Error("the record still reports that the jail is being created")
 			}
 		})
 	}
 }
 
-func TestProvision_doesNotTakeWhatIsOthers(t *testing.T) {
+func TestProvision_leavesForeignObjectsAlone(t *testing.T) {
 	t.Run("link", func(t *testing.T) {
-		b := newBench(t)
+		b := newFixture(t)
 		b.do(b.machine.AddForeignLink(t.Context(), "kl4b5e57f6eb2f"))
 		b.do(b.manager.Record(t.Context(), spec("web", nil)))
 		b.pass(0)
@@ -104,7 +104,7 @@ func TestProvision_doesNotTakeWhatIsOthers(t *testing.T) {
 		b.equal("host", b.contents(), []string{"dataset tank/keel/volumes/web-data quota=8589934592"})
 	})
 	t.Run("jail", func(t *testing.T) {
-		b := newBench(t)
+		b := newFixture(t)
 		b.do(b.machine.AddImage(t.Context(), "tank/other"))
 		b.do(b.machine.Driver().Jails.Create(t.Context(), driver.Config{Name: "keel-web", Root: "/tank/other"}))
 		before := b.contents()
@@ -119,8 +119,8 @@ func TestProvision_doesNotTakeWhatIsOthers(t *testing.T) {
 	})
 }
 
-func TestProvision_takesBackWhatAFailedStepLeft(t *testing.T) {
-	b := newBench(t)
+func TestProvision_rollsBackAFailedStep(t *testing.T) {
+	b := newFixture(t)
 	b.wrap = func(d *driver.Driver) { d.Network = halfway{d.Network} }
 	b.start()
 	b.do(b.manager.Record(t.Context(), spec("web", nil)))
@@ -129,16 +129,15 @@ func TestProvision_takesBackWhatAFailedStepLeft(t *testing.T) {
 	b.equal("host", b.contents(), []string{"dataset tank/keel/volumes/web-data quota=8589934592"})
 }
 
-// TestProvision_takesNoVolumeFromARunningCommand: its start seemed to fail, and the jail
-// could not be removed.
+// The command's start seemed to fail, and the jail could not be removed.
 func TestProvision_takesNoVolumeFromARunningCommand(t *testing.T) {
-	b := newBench(t)
+	b := newFixture(t)
 	b.wrap = func(d *driver.Driver) { d.Jails = forgetful{d.Jails} }
 	b.start()
 	b.machine.Fail("destroy jail", "keel-web", errors.New("broken"))
 	b.do(b.manager.Record(t.Context(), spec("web", nil)))
 	b.pass(0)
-	b.fails("web", "no answer")
+	b.fails("web", "no response")
 	b.running("web", true)
 	b.equal("mounted", b.has("mount /tank/keel/volumes/web-data on /tank/keel/jails/web/var/db"), true)
 	b.pass(5 * time.Second)
@@ -146,8 +145,8 @@ func TestProvision_takesNoVolumeFromARunningCommand(t *testing.T) {
 	b.equal("starts", b.machine.Starts("keel-web"), 1)
 }
 
-func TestProvision_doesNotTakeBackWhatARivalMade(t *testing.T) {
-	b := newBench(t)
+func TestProvision_doesNotRollBackAConcurrentCreation(t *testing.T) {
+	b := newFixture(t)
 	b.do(b.machine.AddImage(t.Context(), "tank/other"))
 	b.wrap = func(d *driver.Driver) { d.Jails = rival{d.Jails, "/tank/other"} }
 	b.start()
@@ -159,8 +158,8 @@ func TestProvision_doesNotTakeBackWhatARivalMade(t *testing.T) {
 	})
 }
 
-func TestProvision_doesNotTakeAnothersLink(t *testing.T) {
-	b := newBench(t)
+func TestProvision_leavesAForeignLinkAlone(t *testing.T) {
+	b := newFixture(t)
 	d := b.machine.Driver()
 	b.do(b.machine.AddImage(t.Context(), "tank/other"))
 	b.do(d.Jails.Create(t.Context(), driver.Config{Name: "other", Root: "/tank/other"}))
@@ -178,7 +177,7 @@ func TestProvision_doesNotTakeAnothersLink(t *testing.T) {
 }
 
 func TestProvision_doesNotMountOverAnother(t *testing.T) {
-	b := newBench(t)
+	b := newFixture(t)
 	b.up("web", nil)
 	d := b.machine.Driver()
 	b.do(d.Jails.Destroy(t.Context(), "keel-web"))
@@ -191,7 +190,7 @@ func TestProvision_doesNotMountOverAnother(t *testing.T) {
 }
 
 func TestProvision_afterRebootKeepsTheRoot(t *testing.T) {
-	b := newBench(t)
+	b := newFixture(t)
 	b.up("web", nil)
 	root, volume := b.machine.Serial("tank/keel/jails/web"), b.machine.Serial("tank/keel/volumes/web-data")
 	want := b.machine.Contents()
@@ -213,11 +212,10 @@ func TestProvision_afterRebootKeepsTheRoot(t *testing.T) {
 	}
 }
 
-// TestProvision_volumeIsGone: an empty one would look like the data. Its pool may have
-// another name.
+// An empty replacement would be mistaken for the data. The pool may only have been renamed.
 func TestProvision_volumeIsGone(t *testing.T) {
 	const volume = "tank/keel/volumes/web-data"
-	b := newBench(t)
+	b := newFixture(t)
 	b.up("web", nil)
 	b.do(b.machine.Reboot(t.Context()))
 	b.do(b.machine.Driver().Datasets.Destroy(t.Context(), volume))
@@ -230,17 +228,16 @@ func TestProvision_volumeIsGone(t *testing.T) {
 	b.running("web", true)
 }
 
-// TestProvision_volumeIsGoneBeforeTheStart: whatever kept the command from starting, its
-// volume existed.
+// The volume existed, even though the command never started.
 func TestProvision_volumeIsGoneBeforeTheStart(t *testing.T) {
 	const volume = "tank/keel/volumes/web-data"
-	tests := map[string]func(b *bench){
-		"the first start": func(b *bench) { b.do(b.manager.Record(t.Context(), spec("web", nil))) },
-		"a start after a reboot": func(b *bench) {
+	tests := map[string]func(b *fixture){
+		"the first start": func(b *fixture) { b.do(b.manager.Record(t.Context(), spec("web", nil))) },
+		"a start after a reboot": func(b *fixture) {
 			b.up("web", nil)
 			b.do(b.machine.Reboot(t.Context()))
 		},
-		"a changed command": func(b *bench) {
+		"a changed command": func(b *fixture) {
 			b.up("web", nil)
 			b.do(b.machine.MarkExited(t.Context(), "keel-web", 1))
 			b.do(b.manager.Record(t.Context(), spec("web", func(s *apijail.Spec) { s.Command = []string{"/bin/other"} })))
@@ -248,7 +245,7 @@ func TestProvision_volumeIsGoneBeforeTheStart(t *testing.T) {
 	}
 	for name, begin := range tests {
 		t.Run(name, func(t *testing.T) {
-			b := newBench(t)
+			b := newFixture(t)
 			begin(b)
 			b.machine.Fail("start", "keel-web", errors.New("broken"))
 			b.pass(5 * time.Second)
@@ -270,7 +267,7 @@ func TestProvision_volumeIsGoneBeforeTheStart(t *testing.T) {
 }
 
 func TestProvision_recordThatCannotBeWrittenDoesNotStopTheJail(t *testing.T) {
-	b := newBench(t)
+	b := newFixture(t)
 	b.do(b.manager.Record(t.Context(), spec("web", func(s *apijail.Spec) { s.Volumes = nil })))
 	b.breakStore()
 	b.pass(0)
@@ -281,12 +278,12 @@ func TestProvision_recordThatCannotBeWrittenDoesNotStopTheJail(t *testing.T) {
 	b.ok("web")
 	b.equal("starts", b.machine.Starts("keel-web"), 1)
 	if strings.Contains(b.read("web.yaml"), "provisioning") {
-		t.Error("the record still says that the jail is being created")
+		t.Error("the record still reports that the jail is being created")
 	}
 }
 
 func TestReconcile_oneFailingJailDoesNotStopOthers(t *testing.T) {
-	b := newBench(t)
+	b := newFixture(t)
 	for name, address := range map[string]string{"a": "10.0.60.5/24", "b": "10.0.60.6/24", "c": "10.0.61.7/24"} {
 		b.do(b.manager.Record(t.Context(), spec(name, func(s *apijail.Spec) { s.Network.Address = address })))
 	}
@@ -305,13 +302,13 @@ func TestReconcile_oneFailingJailDoesNotStopOthers(t *testing.T) {
 func TestReconcile_unknownIsNotActedOn(t *testing.T) {
 	for _, op := range []string{"list jails", "list limits", "list datasets", "list mounts", "list network"} {
 		t.Run(op, func(t *testing.T) {
-			b := newBench(t)
+			b := newFixture(t)
 			b.up("web", nil)
 			b.do(b.machine.MarkExited(t.Context(), "keel-web", 1))
 			before := b.contents()
-			b.machine.Fail(op, "", errors.New("no answer"))
+			b.machine.Fail(op, "", errors.New("no response"))
 			b.pass(time.Minute)
-			b.fails("web", "is unknown: no answer")
+			b.fails("web", "is unknown: no response")
 			b.equal("host", b.contents(), before)
 			b.machine.Fail(op, "", nil)
 			b.pass(0)
@@ -321,8 +318,8 @@ func TestReconcile_unknownIsNotActedOn(t *testing.T) {
 	}
 }
 
-func TestReconcile_asksOnceAPass(t *testing.T) {
-	b := newBench(t)
+func TestReconcile_queriesOncePerPass(t *testing.T) {
+	b := newFixture(t)
 	for name, address := range map[string]string{"a": "10.0.60.5/24", "b": "10.0.60.6/24", "c": "10.0.61.7/24"} {
 		b.do(b.manager.Record(t.Context(), spec(name, func(s *apijail.Spec) { s.Network.Address = address })))
 	}
@@ -338,16 +335,16 @@ func TestReconcile_asksOnceAPass(t *testing.T) {
 // TestProvision_afterHalfARollback: an agent that dies while it undoes a failed
 // provisioning leaves a partial jail.
 func TestProvision_afterHalfARollback(t *testing.T) {
-	d := func(b *bench) driver.Driver { return b.machine.Driver() }
-	undo := []func(b *bench) error{
-		func(b *bench) error { return d(b).Jails.RemoveLimits(b.Context(), "keel-web") },
-		func(b *bench) error { return d(b).Network.Detach(b.Context(), "kl4b5e57f6eb2f") },
-		func(b *bench) error { return d(b).Jails.Destroy(b.Context(), "keel-web") },
-		func(b *bench) error { return d(b).Mounts.Unmount(b.Context(), "/tank/keel/jails/web/var/db") },
-		func(b *bench) error { return d(b).Datasets.Destroy(b.Context(), "tank/keel/jails/web") },
+	d := func(b *fixture) driver.Driver { return b.machine.Driver() }
+	undo := []func(b *fixture) error{
+		func(b *fixture) error { return d(b).Jails.RemoveLimits(b.Context(), "keel-web") },
+		func(b *fixture) error { return d(b).Network.Detach(b.Context(), "kl4b5e57f6eb2f") },
+		func(b *fixture) error { return d(b).Jails.Destroy(b.Context(), "keel-web") },
+		func(b *fixture) error { return d(b).Mounts.Unmount(b.Context(), "/tank/keel/jails/web/var/db") },
+		func(b *fixture) error { return d(b).Datasets.Destroy(b.Context(), "tank/keel/jails/web") },
 	}
 	for n := range len(undo) + 1 {
-		b := newBench(t)
+		b := newFixture(t)
 		b.up("web", policy(apijail.Never))
 		want := b.machine.Contents()
 		record := strings.Replace(b.read("web.yaml"), "epair_ordinal: 1", "epair_ordinal: 1\nprovisioning: true", 1)
@@ -363,10 +360,10 @@ func TestProvision_afterHalfARollback(t *testing.T) {
 	}
 }
 
-// TestProvision_withoutLimits: a host that cannot limit jails runs them, and the report
-// reports that nothing limits them.
+// A host without resource limits still runs jails, and the report shows that the limits are
+// not enforced.
 func TestProvision_withoutLimits(t *testing.T) {
-	b := newBench(t)
+	b := newFixture(t)
 	b.do(b.machine.WithoutLimits(t.Context(), "set kern.racct.enable=1"))
 	b.up("web", nil)
 	f, _ := b.result("web").Last().At(drift.Path{"resources", "memory"})
@@ -378,7 +375,7 @@ func TestProvision_withoutLimits(t *testing.T) {
 }
 
 func TestProvision_rootOfAnotherImage(t *testing.T) {
-	b := newBench(t)
+	b := newFixture(t)
 	b.do(b.machine.AddImage(t.Context(), "tank/keel/base/old"))
 	b.do(b.machine.Driver().Datasets.Clone(t.Context(), "tank/keel/base/old", "tank/keel/jails/web", 0))
 	b.up("web", nil)

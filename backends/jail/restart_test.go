@@ -18,7 +18,7 @@ func policy(p apijail.RestartPolicy) func(*apijail.Spec) {
 }
 
 func TestRestart_order(t *testing.T) {
-	b := newBench(t)
+	b := newFixture(t)
 	b.up("web", nil)
 	d := b.machine.Driver()
 	b.do(b.machine.MarkExited(t.Context(), "keel-web", 1))
@@ -35,10 +35,9 @@ func TestRestart_order(t *testing.T) {
 	b.running("web", true)
 }
 
-// TestRestart_mountsBeforeTheJailExists: what the command left behind could lead a mount out
-// of the jail.
+// Files that the command left behind could redirect a mount out of the jail.
 func TestRestart_mountsBeforeTheJailExists(t *testing.T) {
-	b := newBench(t)
+	b := newFixture(t)
 	b.up("web", nil)
 	want := b.machine.Contents()
 	b.do(b.machine.MarkExited(t.Context(), "keel-web", 1))
@@ -59,7 +58,7 @@ func TestRestart_mountsBeforeTheJailExists(t *testing.T) {
 
 // TestRestart_changedSymlink: a jail may change where the path of its volume leads.
 func TestRestart_changedSymlink(t *testing.T) {
-	b := newBench(t)
+	b := newFixture(t)
 	to := "/srv/a"
 	b.wrap = func(d *driver.Driver) { d.Mounts = linked{d.Mounts, &to} }
 	b.start()
@@ -89,7 +88,7 @@ func TestRestart_changedSymlink(t *testing.T) {
 }
 
 func TestRestart_onlyWhatIsMissing(t *testing.T) {
-	b := newBench(t)
+	b := newFixture(t)
 	b.up("web", nil)
 	b.do(b.machine.MarkExited(t.Context(), "keel-web", 0))
 	b.pass(5 * time.Second)
@@ -99,7 +98,7 @@ func TestRestart_onlyWhatIsMissing(t *testing.T) {
 }
 
 func TestRestart_failureLeavesTheJailAndBacksOff(t *testing.T) {
-	b := newBench(t)
+	b := newFixture(t)
 	b.up("web", nil)
 	b.do(b.machine.MarkExited(t.Context(), "keel-web", 1))
 	before := b.contents()
@@ -134,7 +133,7 @@ func TestRestart_policy(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(string(tt.policy), func(t *testing.T) {
-			b := newBench(t)
+			b := newFixture(t)
 			b.up("web", policy(tt.policy))
 			b.do(b.machine.MarkExited(t.Context(), "keel-web", tt.status))
 			if tt.forgotten {
@@ -147,8 +146,8 @@ func TestRestart_policy(t *testing.T) {
 	}
 }
 
-func TestRestart_neverIsStillMadeAfterReboot(t *testing.T) {
-	b := newBench(t)
+func TestRestart_neverIsStillCreatedAfterReboot(t *testing.T) {
+	b := newFixture(t)
 	b.up("web", policy(apijail.Never))
 	b.do(b.machine.Reboot(t.Context()))
 	b.pass(5 * time.Second)
@@ -156,10 +155,9 @@ func TestRestart_neverIsStillMadeAfterReboot(t *testing.T) {
 	b.running("web", true)
 }
 
-// TestRestart_backoff ends the command right after every start, with a pass every five
-// seconds.
+// The command exits right after every start, with a pass every five seconds.
 func TestRestart_backoff(t *testing.T) {
-	b := newBench(t)
+	b := newFixture(t)
 	b.up("web", nil)
 	start, last := b.now, b.now
 	var gaps []time.Duration
@@ -181,8 +179,8 @@ func TestRestart_backoff(t *testing.T) {
 	}
 }
 
-func TestRestart_backoffEndsOnlyByUnbrokenRunning(t *testing.T) {
-	b := newBench(t)
+func TestRestart_backoffResetsOnlyAfterUptime(t *testing.T) {
+	b := newFixture(t)
 	b.up("web", nil)
 	crash := func() {
 		t.Helper()
@@ -221,7 +219,7 @@ func TestRestart_backoffEndsOnlyByUnbrokenRunning(t *testing.T) {
 }
 
 func TestRepair_limitsOnlyWhenTheyDiffer(t *testing.T) {
-	b := newBench(t)
+	b := newFixture(t)
 	b.up("web", nil)
 	b.do(b.machine.Driver().Jails.SetLimits(t.Context(), "keel-web", limits(150, 1)))
 	b.pass(0) // even during the backoff
@@ -237,7 +235,7 @@ func TestRepair_limitsOnlyWhenTheyDiffer(t *testing.T) {
 }
 
 func TestRepair_quotaAndNetwork(t *testing.T) {
-	b := newBench(t)
+	b := newFixture(t)
 	b.up("web", nil)
 	want := b.machine.Contents()
 	d := b.machine.Driver()
@@ -250,7 +248,7 @@ func TestRepair_quotaAndNetwork(t *testing.T) {
 }
 
 func TestRepair_doesNotMountUnderARunningCommand(t *testing.T) {
-	b := newBench(t)
+	b := newFixture(t)
 	b.up("web", nil)
 	b.do(b.machine.Driver().Mounts.Unmount(t.Context(), "/tank/keel/jails/web/var/db"))
 	b.pass(5 * time.Second)
@@ -262,10 +260,10 @@ func TestRepair_doesNotMountUnderARunningCommand(t *testing.T) {
 	b.equal("mounted", b.has("mount /tank/keel/volumes/web-data on /tank/keel/jails/web/var/db"), true)
 }
 
-// TestRepair_otherMACs: an agent whose node has another name gives jails other MACs when
-// they are started again, because a new one breaks connections.
+// After the node ID changes, a jail gets its new MAC address only at its next start, because
+// changing it breaks connections.
 func TestRepair_otherMACs(t *testing.T) {
-	b := newBench(t)
+	b := newFixture(t)
 	b.up("web", nil)
 	macs := func() [2]driver.MAC {
 		t.Helper()

@@ -129,8 +129,8 @@ func change(v any, each func()) {
 	}
 }
 
-// hostile returns other values for old. The texts are for a text: a list or a mapping needs
-// only one.
+// hostile returns invalid replacements for old. Strings get many, and a list or a mapping only
+// one.
 func hostile(old any) []any {
 	values := []any{
 		nil, true, false, -1, 0, 0.001, 0.5, 1, 65535, 65536, 65537, 10001, 1e30, 1 << 62, []any{}, []any{"/bin/x", "-d"}, []any{"x"}, map[string]any{},

@@ -58,7 +58,7 @@ func (l *history) restarted(unhealthy string) {
 	}
 }
 
-// exited reports whether a jail had a command that has ended.
+// exited reports whether a jail had a command that has exited.
 func exited(j driver.Running) bool { return !j.Alive && !j.Started.IsZero() }
 
 // A snapshot is the published state of a jail.

@@ -10,7 +10,7 @@ import (
 	"github.com/tlspu/keel/core/drift"
 )
 
-func (b *bench) status() jailapi.JailStatus {
+func (b *fixture) status() jailapi.JailStatus {
 	b.Helper()
 	list := b.manager.Status()
 	if len(list) != 1 {
@@ -19,8 +19,8 @@ func (b *bench) status() jailapi.JailStatus {
 	return list[0]
 }
 
-func TestStatus_ofALife(t *testing.T) {
-	b := newBench(t)
+func TestStatus_lifecycle(t *testing.T) {
+	b := newFixture(t)
 	code := func(n int) *int { return &n }
 	phase := func(want jailapi.Phase) {
 		t.Helper()
@@ -60,7 +60,7 @@ func TestStatus_ofALife(t *testing.T) {
 	b.equal("restarts", b.status().Restarts, 1)
 	b.equal("last exit", b.status().LastExit, &jailapi.Exit{Code: code(3), At: &ended})
 
-	b.machine.Fail("list jails", "", errors.New("no answer"))
+	b.machine.Fail("list jails", "", errors.New("no response"))
 	b.pass(time.Minute)
 	phase(jailapi.Unknown)
 	b.equal("running", b.status().Running, false)
@@ -84,9 +84,9 @@ func TestStatus_ofALife(t *testing.T) {
 	b.equal("statuses after the deletion", len(b.manager.Status()), 0)
 }
 
-// TestStatus_unknownExit: nobody saw how the command exited, so it counts as a failure.
+// An unknown exit status counts as a failure.
 func TestStatus_unknownExit(t *testing.T) {
-	b := newBench(t)
+	b := newFixture(t)
 	b.up("web", policy(apijail.OnFailure))
 	b.do(b.machine.MarkExited(t.Context(), "keel-web", 0))
 	b.do(b.machine.ForgetExits(t.Context()))
@@ -100,7 +100,7 @@ func TestStatus_unknownExit(t *testing.T) {
 }
 
 func TestStatus_withoutLimits(t *testing.T) {
-	b := newBench(t)
+	b := newFixture(t)
 	b.do(b.machine.WithoutLimits(t.Context(), "set kern.racct.enable=1"))
 	b.up("web", nil)
 	b.equal("limits", b.status().Limits.NotEnforced, "limits are not supported by this host: set kern.racct.enable=1")
@@ -108,7 +108,7 @@ func TestStatus_withoutLimits(t *testing.T) {
 
 // TestStrays_ofJails: a dataset inside the root file system of a jail is not a jail.
 func TestStrays_ofJails(t *testing.T) {
-	b := newBench(t)
+	b := newFixture(t)
 	b.up("web", nil)
 	for _, name := range []string{"old", "web/data"} {
 		b.do(b.machine.AddImage(t.Context(), "tank/keel/jails/"+name))
@@ -118,9 +118,9 @@ func TestStrays_ofJails(t *testing.T) {
 	b.equal("strays", strays, []string{"old"})
 }
 
-// TestDelete_grace: the command gets SIGTERM and time to end. Other jails do not wait for it.
+// The command gets SIGTERM and time to exit. Other jails do not wait for it.
 func TestDelete_grace(t *testing.T) {
-	b := newBench(t)
+	b := newFixture(t)
 	b.up("web", func(s *apijail.Spec) { s.StopGracePeriod = "3s" })
 	b.machine.Fail("stop", "keel-web", errors.New("ignored"))
 	b.do(b.manager.RecordDelete(t.Context(), "web"))

@@ -37,7 +37,7 @@ type Record struct {
 	Address string `json:"address,omitempty" yaml:"address,omitempty"`
 	// Image is what the spec's reference resolved to at apply. It is nil for a base image.
 	Image *image.Image `json:"image,omitempty" yaml:"image,omitempty"`
-	// Instance tells this jail's root from those of deleted jails with the same name.
+	// Instance distinguishes this jail's root from those of deleted jails with the same name.
 	Instance int `json:"instance,omitempty" yaml:"instance,omitempty"`
 	// Outdated is set until a command that must be restarted has been stopped.
 	Outdated bool `json:"outdated,omitempty" yaml:"outdated,omitempty"`

@@ -17,7 +17,7 @@ import (
 )
 
 func TestStore_roundTrip(t *testing.T) {
-	b := newBench(t)
+	b := newFixture(t)
 	s := b.store()
 	first := jail.Record{Spec: spec("a", nil), EpairOrdinal: 7, Provisioning: true}
 	second := jail.Record{Spec: spec("b", nil), EpairOrdinal: 8, Deleting: true}
@@ -38,7 +38,7 @@ func TestStore_roundTrip(t *testing.T) {
 }
 
 func TestStore_optionalFieldsMayBeMissing(t *testing.T) {
-	b := newBench(t)
+	b := newFixture(t)
 	b.do(b.store().Save(t.Context(), &jail.Record{Spec: spec("a", nil), EpairOrdinal: 7}))
 	if text := b.read("a.yaml"); strings.Contains(text, "deleting") || strings.Contains(text, "provisioning") {
 		t.Fatalf("the file is no old one:\n%s", text)
@@ -47,7 +47,7 @@ func TestStore_optionalFieldsMayBeMissing(t *testing.T) {
 }
 
 // load returns the records, all of which must be readable.
-func (b *bench) load() map[string]jail.Record {
+func (b *fixture) load() map[string]jail.Record {
 	b.Helper()
 	records, unreadable, err := b.store().Load(b.Context())
 	b.do(err)
@@ -57,8 +57,7 @@ func (b *bench) load() map[string]jail.Record {
 	return records
 }
 
-// TestStore_unreadable: a jail whose record is unreadable stays as it is, whatever is requested,
-// and the others are managed.
+// A jail whose record is unreadable is never changed, and the others are still managed.
 func TestStore_unreadable(t *testing.T) {
 	tests := []struct{ name, old, next, want string }{
 		{"half written", "metadata:", "metadata: [", "record a.yaml: not valid YAML: "},
@@ -73,7 +72,7 @@ func TestStore_unreadable(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			b := newBench(t)
+			b := newFixture(t)
 			b.up("a", nil)
 			b.up("b", at("10.0.60.9/24"))
 			good, broken := b.read("a.yaml"), tt.next
@@ -108,7 +107,7 @@ func TestStore_unreadable(t *testing.T) {
 }
 
 func TestStore_movedAway(t *testing.T) {
-	b := newBench(t)
+	b := newFixture(t)
 	b.up("a", nil)
 	b.write("a.yaml", "{")
 	b.start()

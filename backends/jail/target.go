@@ -404,7 +404,7 @@ func (t *target) record(ctx context.Context, change func(*Record)) error {
 	return nil
 }
 
-// skipBackoff ends the current backoff.
+// skipBackoff cancels the current backoff.
 func (t *target) skipBackoff() {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -208,11 +208,11 @@ type appliedDocument struct {
 	DryRun  bool            `json:"dry_run"`
 	Results []report.Result `json:"results"`
 	Counts  struct {
-		Changed   int `json:"changed"`
-		Unchanged int `json:"unchanged"`
-		Would     int `json:"would_change"`
-		Errors    int `json:"error"`
-		NotStarted  int `json:"not_started"`
+		Changed    int `json:"changed"`
+		Unchanged  int `json:"unchanged"`
+		Would      int `json:"would_change"`
+		Errors     int `json:"error"`
+		NotStarted int `json:"not_started"`
 	} `json:"counts"`
 	ExitCode int      `json:"exit_code"`
 	Warnings []string `json:"warnings,omitempty"`

@@ -31,7 +31,7 @@ func TestApply_output(t *testing.T) {
 			after:   map[string]string{"a": "one", "b": "two"},
 		},
 		{
-			name:    "a dry run says what it would do and does nothing",
+			name:    "a dry run reports its steps and changes nothing",
 			have:    map[string]string{"b": "two"},
 			docs:    "kind: Note\nname: a\nwant: one\n---\nkind: Note\nname: b\nwant: two\n",
 			args:    []string{"--dry-run"},
@@ -79,7 +79,7 @@ func TestApply_output(t *testing.T) {
 			wantOut: "error     instance: kind Instance does not support apply: use keel diff\n",
 		},
 		{
-			name:    "what is not compared says why",
+			name:    "a skipped field has a reason",
 			docs:    "kind: Note\nname: a\nwant: one\nskip: suspended\n",
 			wantOut: "unchanged a: suspended\n",
 		},
@@ -105,15 +105,15 @@ func TestApply_output(t *testing.T) {
 		},
 		{
 			name:    "a conflict on the agent",
-			docs:    "kind: Order\nname: a\nfail: is taken\n---\nkind: Order\nname: b\nbroken: no answer\n",
+			docs:    "kind: Order\nname: a\nfail: is taken\n---\nkind: Order\nname: b\nbroken: no response\n",
 			want:    31,
-			wantOut: "error     order/a: is taken\nerror     order/b: no answer\n",
+			wantOut: "error     order/a: is taken\nerror     order/b: no response\n",
 		},
 		{
-			name:    "an agent that does not answer",
-			docs:    "kind: Order\nname: a\nbroken: no answer\n",
+			name:    "an unresponsive agent",
+			docs:    "kind: Order\nname: a\nbroken: no response\n",
 			want:    32,
-			wantOut: "error     order/a: no answer\n",
+			wantOut: "error     order/a: no response\n",
 		},
 		{
 			name:    "an unknown kind lists the known ones",

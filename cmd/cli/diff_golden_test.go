@@ -44,7 +44,7 @@ func TestDiff_golden(t *testing.T) {
 			same, document, again := c.run("diff --spec /case/spec.yaml --root /case/root --format json")
 			before.Unchanged(t, c.dir, "keel diff")
 			if same != code || again != errs {
-				t.Errorf("text exits %d and says %q, JSON exits %d and says %q", code, errs, same, again)
+				t.Errorf("text exits %d and reports %q, JSON exits %d and reports %q", code, errs, same, again)
 			}
 			if strings.Contains(text+document+errs, "hunter2") { // the fixtures use this value for every secret
 				t.Error("a secret is shown")
@@ -215,7 +215,7 @@ func TestSecrets_areInNoOutput(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	answered := map[string]int{}
+	responded := map[string]int{}
 	for _, target := range dirs {
 		c := newGoldenCase(t, filepath.Dir(target))
 		c.b.uid = os.Getuid()
@@ -238,13 +238,13 @@ func TestSecrets_areInNoOutput(t *testing.T) {
 				t.Fatalf("keel %s: %s", line, errs)
 			}
 			if code != report.ExitUnreadable && code != report.ExitInvalid && out != "" {
-				answered[line]++
+				responded[line]++
 			}
 		}
 	}
 	for _, line := range commands {
-		if answered[line] < 40 {
-			t.Errorf("keel %s answered %d times: little was tested", line, answered[line])
+		if responded[line] < 40 {
+			t.Errorf("keel %s responded %d times: little was tested", line, responded[line])
 		}
 	}
 }

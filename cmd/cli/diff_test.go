@@ -55,9 +55,9 @@ func TestDiff_output(t *testing.T) {
 		},
 		{
 			name:    "nothing could be compared, so there is no summary",
-			docs:    "kind: Note\nname: a\nbroken: no answer\n",
+			docs:    "kind: Note\nname: a\nbroken: no response\n",
 			want:    13,
-			wantErr: "Error: a: no answer\n",
+			wantErr: "Error: a: no response\n",
 		},
 		{
 			name:    "what cannot be compared",

@@ -33,14 +33,14 @@ type fixture struct {
 	mu   sync.Mutex
 	have map[string]string
 	// Settings and Env passed to the last backend command.
-	settings any
-	env      plugin.Env
-	during   func()            // called within a step
-	looking  func()            // called within Observe
-	judging  func()            // called within Validate and Targets
-	handlers []handler.Handler // of the real binary, in addition to its own
-	elapsed  time.Duration     // total time of waiting
-	waiting  func()            // called when a command starts to wait
+	settings   any
+	env        plugin.Env
+	during     func()            // called within a step
+	looking    func()            // called within Observe
+	onValidate func()            // called within Validate and Targets
+	handlers   []handler.Handler // of the real binary, in addition to its own
+	elapsed    time.Duration     // total time of waiting
+	waiting    func()            // called when a command starts to wait
 }
 
 func (b *fixture) now() time.Time { return time.Unix(1, 0).Add(b.elapsed) }
@@ -217,8 +217,8 @@ func (n note) warn(env plugin.Env, doc plugin.Doc) {
 }
 
 func (b *fixture) validate(_ context.Context, env plugin.Env, docs []plugin.Doc) []error {
-	if b.judging != nil {
-		b.judging()
+	if b.onValidate != nil {
+		b.onValidate()
 	}
 	errs := make([]error, len(docs))
 	for i, doc := range docs {
@@ -231,8 +231,8 @@ func (b *fixture) validate(_ context.Context, env plugin.Env, docs []plugin.Doc)
 
 func (b *fixture) targets(_ context.Context, env plugin.Env, docs []plugin.Doc) ([]drift.Target, error) {
 	b.env = env
-	if b.judging != nil {
-		b.judging()
+	if b.onValidate != nil {
+		b.onValidate()
 	}
 	var targets []drift.Target
 	for _, doc := range docs {

@@ -85,7 +85,7 @@ func TestApply_lostOutputStopsNothing(t *testing.T) {
 	}
 }
 
-func TestRunReadOnly_comesBackWhenInterrupted(t *testing.T) {
+func TestRunReadOnly_returnsWhenInterrupted(t *testing.T) {
 	ctx, interrupt := context.WithCancel(t.Context())
 	interrupt()
 	stuck := make(chan struct{})
@@ -98,7 +98,7 @@ func TestRunReadOnly_comesBackWhenInterrupted(t *testing.T) {
 	}
 }
 
-func TestRunReadOnly_endsWithItsOutput(t *testing.T) {
+func TestRunReadOnly_stopsWhenOutputFails(t *testing.T) {
 	a := newFixture(t).app(&failingWriter{0, syscall.EPIPE}, io.Discard)
 	err := a.runReadOnly(t.Context(), func(ctx context.Context) error {
 		_, _ = a.out.Write([]byte("x"))
@@ -132,19 +132,19 @@ func TestApply_standardInputIsInterrupted(t *testing.T) {
 
 // A read-only command that is interrupted during validation exits immediately, without
 // the grace period for subprocesses.
-func TestRunReadOnly_endsWhileValidating(t *testing.T) {
+func TestRunReadOnly_stopsWhileValidating(t *testing.T) {
 	for _, command := range []string{"validate", "diff"} {
 		b := newFixture(t)
 		docs := b.write("notes.yaml", "kind: Note\nname: a\nwant: one\n")
 		synctest.Test(t, func(t *testing.T) {
 			ctx, cancel := context.WithCancel(t.Context())
-			judged := make(chan struct{})
-			b.ctx, b.judging = ctx, func() { cancel(); <-judged }
+			validated := make(chan struct{})
+			b.ctx, b.onValidate = ctx, func() { cancel(); <-validated }
 			began := time.Now()
 			if code, _, errs := b.run(command, "-f", docs); code != output.ExitInterrupted || time.Since(began) != 0 {
 				t.Errorf("%s: exit %d after %s; %s", command, code, time.Since(began), errs)
 			}
-			close(judged)
+			close(validated)
 		})
 	}
 }

@@ -248,7 +248,7 @@ func TestJSON_listsWarnings(t *testing.T) {
 	}
 }
 
-func TestNoArgs_ofACommandWithOthersBelow(t *testing.T) {
+func TestNoArgs_commandWithSubcommands(t *testing.T) {
 	cmd := &cobra.Command{Use: "restarts"}
 	cmd.AddCommand(&cobra.Command{Use: "drop", Run: func(*cobra.Command, []string) {}})
 	if err := noArgs(cmd, []string{"dorp"}); err == nil || err.Error() != `unknown command "dorp" for "restarts" (did you mean drop?)` {

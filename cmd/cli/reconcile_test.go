@@ -77,9 +77,9 @@ func TestApply_waits(t *testing.T) {
 func TestApply_observesAgainAfterDrift(t *testing.T) {
 	b := newFixture(t)
 	b.have["a"] = "one"
-	looks := atomic.Int32{}
+	observations := atomic.Int32{}
 	b.looking = func() {
-		if looks.Add(1) == 3 { // both were observed
+		if observations.Add(1) == 3 { // both were observed
 			b.mu.Lock()
 			defer b.mu.Unlock()
 			b.have["a"] = "by hand"

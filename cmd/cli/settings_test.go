@@ -46,7 +46,7 @@ func TestSettings_precedence(t *testing.T) {
 			want: agentSettings{common{}, "/flag", time.Hour, -1, []string{"p,q", `"r`}, "", ""},
 		},
 		{
-			name: "a flag that says what the default says still wins",
+			name: "a flag equal to its default still wins",
 			env:  map[string]string{"KEEL_NOTE_AGENT_DIR": "/env"},
 			args: []string{"--dir", "/notes"},
 			want: defaults,
@@ -212,7 +212,7 @@ func TestSettings_invalid(t *testing.T) {
 			wantErr: "Error: FILE: section note-agent: unknown key COUNT (did you mean count?)\n",
 		},
 		{
-			name: "rubbish after the end of the document", file: "note-agent:\n  dir: /x\n...\n]\n", want: 2,
+			name: "garbage after the end of the document", file: "note-agent:\n  dir: /x\n...\n]\n", want: 2,
 			wantErr: "Error: settings file: FILE: not valid YAML: line 3: did not find expected <document start>; separate documents with ---\n",
 		},
 		{

@@ -23,8 +23,8 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// slowFixture returns a host on which a step, or an observation, prints when it
-// begins. A "slow step" ends after the first signal, others never.
+// slowFixture returns a host on which a step, or an observation, prints when it begins. A
+// "slow step" returns after the first signal, and others never do.
 func slowFixture(kind string) *fixture {
 	b := &fixture{have: map[string]string{}}
 	never := make(chan os.Signal)
@@ -44,7 +44,7 @@ func slowFixture(kind string) *fixture {
 	case "stuck step":
 		b.during = func() { begun(never) }
 	case "stuck reading":
-		b.judging = func() { begun(never) }
+		b.onValidate = func() { begun(never) }
 	case "stuck look":
 		b.looking = func() { begun(never) }
 	}
@@ -90,7 +90,7 @@ func (c *process) signal(s os.Signal) {
 	}
 }
 
-// end waits for the end and returns the remaining output.
+// end waits for the process to exit and returns its remaining output.
 func (c *process) end() (out string, state *os.ProcessState) {
 	c.t.Helper()
 	rest, err := io.ReadAll(c.out)
@@ -134,9 +134,9 @@ func TestMain_signalInterruptsReading(t *testing.T) {
 	}
 }
 
-// A signal ends a command during a long validation, also apply: nothing has changed
+// A signal stops a command during a long validation, even apply, because nothing has changed
 // yet.
-func TestMain_signalEndsValidating(t *testing.T) {
+func TestMain_signalInterruptsValidation(t *testing.T) {
 	for command, want := range map[string]string{
 		"apply":    "not started stdin document 1\nnot started stdin document 2\n",
 		"diff":     "",
@@ -189,7 +189,7 @@ func TestMain_signalsThatAreIgnoredStayIgnored(t *testing.T) {
 	}
 }
 
-func TestMain_secondSignalEndsTheProcess(t *testing.T) {
+func TestMain_secondSignalTerminates(t *testing.T) {
 	c := start(t, "stuck step", "apply", "-f", "-")
 	done := make(chan *os.ProcessState, 1)
 	go func() {
@@ -202,16 +202,16 @@ func TestMain_secondSignalEndsTheProcess(t *testing.T) {
 		select {
 		case state := <-done:
 			if status := state.Sys().(syscall.WaitStatus); !status.Signaled() || status.Signal() != syscall.SIGTERM {
-				t.Errorf("it ended with %s", state)
+				t.Errorf("it exited with %s", state)
 			}
 			return
 		case <-again.C:
-			_ = c.cmd.Process.Signal(syscall.SIGTERM) // a shell may ignore SIGINT for us; it may have just ended
+			_ = c.cmd.Process.Signal(syscall.SIGTERM) // a shell may ignore SIGINT for us; it may have just exited
 		}
 	}
 }
 
-func TestMain_readerOfStandardOutputGoesAway(t *testing.T) {
+func TestMain_brokenPipe(t *testing.T) {
 	r, w, err := os.Pipe()
 	if err != nil {
 		t.Fatal(err)

@@ -98,8 +98,8 @@ func (a *app) validate(ctx context.Context, s *validateSettings, kindSettings ma
 	return silentExit(code)
 }
 
-// validateDocuments validates docs with their kinds and records the errors in them. ofKind has the
-// settings of each kind, by name.
+// validateDocuments validates docs with their kinds and records the errors in them. kindSettings
+// has the settings of each kind, by name.
 func (a *app) validateDocuments(ctx context.Context, docs []document, kindSettings map[string]any) error {
 	env := a.env(a.log())
 	env.Note, env.ReadErr = a.warn, readErrors(docs)

@@ -63,7 +63,7 @@ func (e Exec) Attach(ctx context.Context, c Cmd, s Streams) (status int, err err
 	if err != nil {
 		return 0, fmt.Errorf("run %s: %w", c, err)
 	}
-	ended := make(chan struct{})
+	exited := make(chan struct{})
 	go func() {
 		_, _ = io.Copy(l.in, s.In) // a command need not read its input
 		if s.Terminal == nil {
@@ -71,12 +71,12 @@ func (e Exec) Attach(ctx context.Context, c Cmd, s Streams) (status int, err err
 		}
 	}()
 	if s.Terminal != nil {
-		go forwardResizes(s.Terminal, l.in, ended)
+		go forwardResizes(s.Terminal, l.in, exited)
 	}
 	shown := l.copyOutputs(s)
-	killed := killWhenDone(ctx, child.Process.Pid, 0, ended)
+	killed := killWhenDone(ctx, child.Process.Pid, 0, exited)
 	err = child.Wait()
-	close(ended)
+	close(exited)
 	cut := <-killed
 	l.stopCopying()
 	select {
@@ -186,12 +186,12 @@ func closeAll(files ...*os.File) {
 }
 
 // forwardResizes applies resize events to the terminal until the command exits.
-func forwardResizes(sizes <-chan Size, terminal *os.File, ended <-chan struct{}) {
+func forwardResizes(sizes <-chan Size, terminal *os.File, exited <-chan struct{}) {
 	for {
 		select {
 		case size := <-sizes:
 			resize(terminal, size)
-		case <-ended:
+		case <-exited:
 			return
 		}
 	}
@@ -211,7 +211,7 @@ func resize(terminal *os.File, size Size) {
 func terminalFiles(fd int) (user, program *os.File, err error) {
 	number, err := unix.IoctlGetInt(fd, unix.TIOCGPTN)
 	if err == nil {
-		err = unix.SetNonblock(fd, true) // so that closing it ends a read
+		err = unix.SetNonblock(fd, true) // so that closing it interrupts a read
 	}
 	user = os.NewFile(uintptr(fd), "terminal")
 	if err == nil {

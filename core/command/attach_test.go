@@ -27,7 +27,7 @@ func TestAttach_streams(t *testing.T) {
 	}
 }
 
-// TestAttach_inputStaysOpen: a command that does not read its input ends at once.
+// A command that does not read its input exits at once.
 func TestAttach_inputStaysOpen(t *testing.T) {
 	for name, terminal := range map[string]chan command.Size{"pipes": nil, "terminal": make(chan command.Size)} {
 		t.Run(name, func(t *testing.T) {
@@ -51,7 +51,7 @@ func TestAttach_terminal(t *testing.T) {
 	}
 }
 
-// TestAttach_slowReader: what the command has said is not lost if someone reads it late.
+// Output is not lost if it is read late.
 func TestAttach_slowReader(t *testing.T) {
 	for name, terminal := range map[string]chan command.Size{"pipes": nil, "terminal": make(chan command.Size)} {
 		t.Run(name, func(t *testing.T) {
@@ -96,7 +96,7 @@ func TestAttach_background(t *testing.T) {
 				t.Fatalf("status %d, output %q, %v", status, &out, err)
 			}
 			if err := syscall.Kill(pid, syscall.SIGKILL); err != nil {
-				t.Errorf("the process in the background has ended: %v", err)
+				t.Errorf("the process in the background has exited: %v", err)
 			}
 		})
 	}

@@ -18,7 +18,7 @@ func (f runFunc) Run(ctx context.Context, c command.Cmd) ([]byte, error) { retur
 
 func query(argv ...string) command.Cmd { return command.Cmd{Argv: argv, Query: true} }
 
-// counting responds to each command with the number of commands before it.
+// counting responds to each command with the number of earlier commands.
 type counting struct {
 	mu sync.Mutex
 	n  int
@@ -40,7 +40,7 @@ func TestCache_remembers(t *testing.T) {
 	tests := []struct {
 		name string
 		run  []command.Cmd
-		want string // last answer
+		want string // last response
 	}{
 		{"an equal query", []command.Cmd{query("a"), query("a")}, "1"},
 		{"across other queries", []command.Cmd{query("a"), query("b"), query("a")}, "1"},
@@ -61,7 +61,7 @@ func TestCache_remembers(t *testing.T) {
 				out, _ = p.Run(t.Context(), c)
 			}
 			if string(out) != tt.want {
-				t.Errorf("got answer %s, want %s", out, tt.want)
+				t.Errorf("got response %s, want %s", out, tt.want)
 			}
 		})
 	}
@@ -72,11 +72,11 @@ func TestCache_forgets(t *testing.T) {
 	first, _ := p.Run(t.Context(), query("a"))
 	first[0] = 'x' // callers may modify their copy
 	if again, _ := p.Run(t.Context(), query("a")); string(again) != "1" {
-		t.Errorf("got %s, want the first answer", again)
+		t.Errorf("got %s, want the first response", again)
 	}
 	p.Forget()
 	if later, _ := p.Run(t.Context(), query("a")); string(later) != "2" {
-		t.Errorf("after Forget: got %s, want a new answer", later)
+		t.Errorf("after Forget: got %s, want a new response", later)
 	}
 }
 
@@ -91,7 +91,7 @@ func TestCache_doesNotRememberErrors(t *testing.T) {
 	}
 }
 
-func TestCache_asksOnceInFlight(t *testing.T) {
+func TestCache_coalescesConcurrentQueries(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		next, release := new(counting), make(chan struct{})
 		p := command.NewCache(runFunc(func(ctx context.Context, c command.Cmd) ([]byte, error) {
@@ -135,12 +135,12 @@ func TestCache_cancelOfTheFirstCaller(t *testing.T) {
 		}
 		close(release)
 		if err := <-second; err != nil {
-			t.Errorf("second: %v, want the answer", err)
+			t.Errorf("second: %v, want the response", err)
 		}
 	})
 }
 
-func TestCache_cancelOfTheLastCallerEndsTheQuery(t *testing.T) {
+func TestCache_lastCallerCancelsTheQuery(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ended := 0
 		p := command.NewCache(runFunc(func(ctx context.Context, _ command.Cmd) ([]byte, error) {
@@ -165,7 +165,7 @@ func TestCache_cancelOfTheLastCallerEndsTheQuery(t *testing.T) {
 	})
 }
 
-func TestCache_answerAskedBeforeAWriteIsNotRemembered(t *testing.T) {
+func TestCache_dropsAQueryThatStartedBeforeAWrite(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		next, release := new(counting), make(chan struct{})
 		p := command.NewCache(runFunc(func(ctx context.Context, c command.Cmd) ([]byte, error) {
@@ -186,10 +186,10 @@ func TestCache_answerAskedBeforeAWriteIsNotRemembered(t *testing.T) {
 		}
 		close(release)
 		if got := <-early; got != "1" {
-			t.Errorf("early caller: got %s, want its own answer", got)
+			t.Errorf("early caller: got %s, want its own response", got)
 		}
 		if out, _ := p.Run(t.Context(), query("a")); string(out) != "3" {
-			t.Errorf("later: got %s, want the answer from after the write", out)
+			t.Errorf("later: got %s, want the response from after the write", out)
 		}
 	})
 }

@@ -69,7 +69,7 @@ func TestExitError_Error(t *testing.T) {
 	}
 }
 
-func TestReadOnly_refusesWhatIsNoQuery(t *testing.T) {
+func TestReadOnly_refusesWrites(t *testing.T) {
 	machine := &recorded.Runner{Script: []recorded.Exchange{{Cmd: command.Cmd{Argv: []string{"hostname"}}, Stdout: "a\n"}}}
 	run := command.NewReadOnly(machine)
 	_, err := run.Run(t.Context(), command.Cmd{Argv: []string{"hostname", "b"}})

@@ -47,7 +47,7 @@ func isIn(process string) bool {
 func enter(process string, start func() error) error {
 	done := make(chan error, 1)
 	go func() {
-		runtime.LockOSThread() // never unlocked: the thread ends with this goroutine
+		runtime.LockOSThread() // never unlocked: the thread exits with this goroutine
 		if unix.Gettid() != os.Getpid() {
 			done <- startInside(process, start)
 			return

@@ -27,8 +27,8 @@ import (
 // entered lists the host's namespaces that a command gets.
 func entered() []string { return []string{"ipc", "uts", "net", "pid", "mnt"} }
 
-// newHost returns a process with its own namespaces, in which script has run. It ends
-// when its input closes, so it never outlives the test.
+// newHost returns a process with its own namespaces, in which script has run. It exits when
+// its input closes, so it never outlives the test.
 func newHost(t *testing.T, script string) (process string) {
 	t.Helper()
 	parts.Need(t, "root", "mount")
@@ -53,7 +53,7 @@ func newHost(t *testing.T, script string) (process string) {
 		_ = cmd.Wait()
 	})
 	if line, err := bufio.NewReader(out).ReadString('\n'); line != "ready\n" {
-		t.Fatalf("a host that is not ready says %q, %v", line, err)
+		t.Fatalf("a host that is not ready reports %q, %v", line, err)
 	}
 	return fmt.Sprintf("/proc/%d", cmd.Process.Pid)
 }
@@ -168,7 +168,7 @@ func TestEnter_movesNoOtherThread(t *testing.T) {
 			for _, name := range []string{"ipc", "uts", "net", "pid_for_children", "mnt"} {
 				got, err := os.Readlink(filepath.Join(task, "ns", name))
 				if errors.Is(err, fs.ErrNotExist) {
-					break // the thread has ended
+					break // the thread has exited
 				}
 				if err != nil {
 					t.Error(err)
@@ -180,7 +180,7 @@ func TestEnter_movesNoOtherThread(t *testing.T) {
 		}
 		return found
 	}
-	// gone waits until the thread has ended, which is after its goroutine.
+	// gone waits until the thread has exited, which is after its goroutine.
 	gone := func() {
 		tick := time.NewTicker(5 * time.Millisecond)
 		defer tick.Stop()
@@ -225,7 +225,7 @@ func TestEnter_movesNoOtherThread(t *testing.T) {
 	}
 }
 
-// A failed entry never looks like a response of the machine.
+// A failure to enter the host is never reported as an exit status.
 func TestEnter_failure(t *testing.T) {
 	process := newHost(t, "")
 	broken := t.TempDir()

@@ -83,8 +83,8 @@ func (e Exec) run(ctx context.Context, c Cmd) ([]byte, error) {
 	return e.runUntil(ctx, deadline, c)
 }
 
-// runUntil runs c as a child process. It stops it for a timeout when deadline ends, and
-// for a cancellation when ctx is done. deadline is derived from ctx.
+// runUntil runs c as a child process. It stops it for a timeout when deadline expires, and for
+// a cancellation when ctx is done. deadline is derived from ctx.
 func (e Exec) runUntil(ctx, deadline context.Context, c Cmd) ([]byte, error) {
 	// Not wrapped: a missing /dev/null is not a missing command.
 	null, err := os.Open(os.DevNull)
@@ -113,10 +113,10 @@ func (e Exec) runUntil(ctx, deadline context.Context, c Cmd) ([]byte, error) {
 	if err := e.start(child); err != nil {
 		return nil, fmt.Errorf("run %s: %w", c, err)
 	}
-	ended := make(chan struct{})
-	killed := killWhenDone(running, child.Process.Pid, grace, ended)
+	exited := make(chan struct{})
+	killed := killWhenDone(running, child.Process.Pid, grace, exited)
 	err = child.Wait()
-	close(ended)
+	close(exited)
 	cut := <-killed
 	switch {
 	case c.Query && stdout.over:
@@ -234,14 +234,14 @@ func timeoutError(c Cmd) error {
 	return fmt.Errorf("run %s: timed out after %s: %w", c, timeout(c), context.DeadlineExceeded)
 }
 
-// killWhenDone kills the process group when ctx is done, unless ended is closed first.
+// killWhenDone kills the process group when ctx is done, unless exited is closed first.
 // With a grace period the group first gets TERM. After its last signal it sends whether
 // it killed the group.
-func killWhenDone(ctx context.Context, group int, grace time.Duration, ended <-chan struct{}) <-chan bool {
+func killWhenDone(ctx context.Context, group int, grace time.Duration, exited <-chan struct{}) <-chan bool {
 	killed := make(chan bool, 1)
 	go func() {
 		select {
-		case <-ended:
+		case <-exited:
 			killed <- false
 			return
 		case <-ctx.Done():

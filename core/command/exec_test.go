@@ -72,7 +72,7 @@ func TestExec_cannotRun(t *testing.T) {
 		{"a directory", Exec{}, Cmd{Argv: []string{"/"}}, false, "permission denied"},
 		{"only in a PATH of its own", Exec{}, Cmd{Argv: []string{"true"}, Env: []string{"PATH=/nowhere:."}}, true, "there is no command true in /nowhere:."},
 		{"a zero byte", Exec{}, Cmd{Argv: []string{"echo", "a\x00b"}}, false, "invalid argument"},
-		{"a PATH that cannot be looked into", Exec{}, Cmd{Argv: []string{"true"}, Env: []string{"PATH=" + loop}}, false, "find command true: stat " + loop},
+		{"an unreadable PATH", Exec{}, Cmd{Argv: []string{"true"}, Env: []string{"PATH=" + loop}}, false, "find command true: stat " + loop},
 		{"a root that is missing", Exec{root: "/nowhere"}, Cmd{Argv: []string{"true"}}, false, "run true: enter root /nowhere: stat /nowhere: no such file or directory: mount the machine's root there"},
 		{"a root that is a file", Exec{root: plain}, Cmd{Argv: []string{"true"}}, false, "run true: enter root " + plain + ": it is not a directory"},
 		{"no such command in a root", Exec{root: empty}, Cmd{Argv: []string{"true"}}, true, "run true: there is no command true in /usr/local/sbin:"},
@@ -135,7 +135,7 @@ func TestExec_childThatKeepsStdoutOpen(t *testing.T) {
 		t.Errorf("took %s", took)
 	}
 	if !strings.Contains(log.String(), "a background process is holding the command's output open") || !strings.Contains(log.String(), "sleep 60") {
-		t.Errorf("log: got %q, want it said", log.String())
+		t.Errorf("log: got %q, want it reported", log.String())
 	}
 	out, err = e.Run(t.Context(), sh(`sleep 60 & echo $!; exit 7`))
 	stopLater(t, string(out))
@@ -197,7 +197,7 @@ func TestExec_cancelLetsATransactionFinish(t *testing.T) {
 	}
 }
 
-func TestExec_overdueTransactionMayEnd(t *testing.T) {
+func TestExec_overdueTransactionExitsGracefully(t *testing.T) {
 	t.Parallel()
 	rollsBack(t, `trap 'sleep 0.3; echo rolled back >"$1"; exit 0' TERM; echo >"$1.ready"; while :; do sleep 0.05; done`)
 }
@@ -226,7 +226,7 @@ func rollsBack(t *testing.T, script string) {
 	}
 }
 
-func TestKillWhenDone_killsWhatDoesNotHeedTERM(t *testing.T) {
+func TestKillWhenDone_killsAProcessThatIgnoresTERM(t *testing.T) {
 	t.Parallel()
 	file := filepath.Join(t.TempDir(), "deaf")
 	child := prepare(sh(`trap "" TERM; echo x >"$1"; while :; do sleep 0.05; done`, file))
@@ -238,7 +238,7 @@ func TestKillWhenDone_killsWhatDoesNotHeedTERM(t *testing.T) {
 	cancel()
 	started := time.Now()
 	if killed := <-killWhenDone(ctx, child.Process.Pid, 200*time.Millisecond, nil); !killed {
-		t.Error("it says that it did not kill")
+		t.Error("it reports that it did not kill")
 	}
 	if took := time.Since(started); took < 200*time.Millisecond || took > soon {
 		t.Errorf("killed after %s, want a grace of 200ms", took)
@@ -261,7 +261,7 @@ func awaitFile(t *testing.T, path string) []byte {
 	return content
 }
 
-// awaitGone waits until the process has exited; a zombie counts as ended.
+// awaitGone waits until the process has exited or is a zombie.
 func awaitGone(t *testing.T, pid string) {
 	t.Helper()
 	n, err := strconv.Atoi(strings.TrimSpace(pid))

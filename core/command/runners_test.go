@@ -61,7 +61,7 @@ func TestAt(t *testing.T) {
 				_, err := run.Run(t.Context(), Cmd{Argv: []string{"true"}})
 				exit, entry := new(ExitError), new(EntryError)
 				if errors.As(err, &exit) || errors.Is(err, fs.ErrNotExist) || !errors.As(err, &entry) {
-					t.Errorf("got %v, want an *EntryError and no answer of the machine", err)
+					t.Errorf("got %v, want an *EntryError and no response of the machine", err)
 				}
 				wantError(t, err, "run true: ")
 				wantError(t, err, tt.wantErr)

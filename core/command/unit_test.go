@@ -47,11 +47,11 @@ exit "$(cat "$1.code" 2>/dev/null || echo 0)"
 		}
 	}
 	run = func(ctx context.Context, c Cmd) ([]byte, error) {
-		asked := c
+		queried := c
 		c.Argv = append([]string{filepath.Join(dir, "machine")}, c.Argv...)
 		out, err := Exec{}.run(ctx, c)
 		if exit := new(ExitError); errors.As(err, &exit) {
-			exit.Cmd = asked
+			exit.Cmd = queried
 		}
 		return out, err
 	}
@@ -75,7 +75,7 @@ func TestExec_unit(t *testing.T) {
 		wantErr  string
 	}{
 		{"success", map[string]string{"systemctl.out": inactive, "systemd-run.err": ranWell}, nil, 0, "", ""},
-		{"failure, said by the journal", map[string]string{"systemctl.out": inactive, "systemd-run.err": ranBadly, "systemd-run.code": "100", "journalctl.out": "E: no\n"}, nil, 100, "E: no\n", "run apt-get install a$b: exit status 100: E: no"},
+		{"failure, reported by the journal", map[string]string{"systemctl.out": inactive, "systemd-run.err": ranBadly, "systemd-run.code": "100", "journalctl.out": "E: no\n"}, nil, 100, "E: no\n", "run apt-get install a$b: exit status 100: E: no"},
 		{"failure without a journal", map[string]string{"systemctl.out": inactive, "systemd-run.err": ranBadly, "systemd-run.code": "100", "journalctl.code": "1"}, nil, 100, ranBadly, "status=100"},
 		{"killed", map[string]string{"systemctl.out": inactive, "systemd-run.err": wasKilled, "systemd-run.code": "255"}, nil, 255, wasKilled, "status=KILL"},
 		{"overdue", map[string]string{"systemctl.out": inactive, "systemd-run.err": ranOut, "systemd-run.code": "1"}, context.DeadlineExceeded, 0, "", "run apt-get install a$b: timed out after 30m0s"},
@@ -85,7 +85,7 @@ func TestExec_unit(t *testing.T) {
 		{"one that ends", map[string]string{"systemctl.out": "ActiveState=deactivating\n"}, nil, 0, "", "unit keel-apt.service is still running"},
 		{"after one that failed", map[string]string{"systemctl.out": "ActiveState=failed\n", "systemd-run.err": ranWell}, nil, 0, "", ""},
 		{"not known whether one runs", map[string]string{"systemctl.code": "1"}, nil, 0, "", "as unit keel-apt.service: run systemctl show -p ActiveState -- keel-apt.service: exit status 1"},
-		{"an answer that says nothing", map[string]string{}, nil, 0, "", "systemctl output lacks ActiveState"},
+		{"an empty response", map[string]string{}, nil, 0, "", "systemctl output lacks ActiveState"},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
@@ -142,8 +142,8 @@ func TestExec_unitThatRunsIsFound(t *testing.T) {
 	if running := (*RunningError)(nil); !errors.As(err, &running) || running.Unit != "keel-apt.service" {
 		t.Errorf("got %v, want a *RunningError", err)
 	}
-	if asked := ran(); len(asked) != 1 {
-		t.Errorf("it ran %q, want one question and nothing started", asked)
+	if queried := ran(); len(queried) != 1 {
+		t.Errorf("it ran %q, want one question and nothing started", queried)
 	}
 }
 

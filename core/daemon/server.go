@@ -140,7 +140,7 @@ func (s *Server) Close() {
 // Serve serves requests until ctx is done, then returns nil. Running requests get a few
 // seconds to finish. Call it once.
 func (s *Server) Serve(ctx context.Context) error {
-	ended := make(chan error, len(s.endpoints))
+	stopped := make(chan error, len(s.endpoints))
 	servers := make([]*http.Server, 0, len(s.endpoints))
 	for _, a := range s.endpoints {
 		server := s.server(a.handler)
@@ -152,13 +152,13 @@ func (s *Server) Serve(ctx context.Context) error {
 		}
 		go func() {
 			err := server.Serve(l)
-			ended <- fmt.Errorf("%s: %w", a.setting, err)
+			stopped <- fmt.Errorf("%s: %w", a.setting, err)
 		}()
 	}
 	var failed error
 	select {
 	case <-ctx.Done():
-	case failed = <-ended: // a server ends by itself only if it cannot accept
+	case failed = <-stopped: // a server stops by itself only if it cannot accept
 	}
 	last, cancel := context.WithTimeout(context.WithoutCancel(ctx), s.limits.grace)
 	defer cancel()

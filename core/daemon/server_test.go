@@ -15,8 +15,8 @@ import (
 
 const anyPort = "127.0.0.1:0"
 
-// patience is the time limit for waiting in tests.
-const patience = 20 * time.Second
+// waitTimeout limits every wait in these tests.
+const waitTimeout = 20 * time.Second
 
 // metrics serves only /metrics.
 func metrics() http.Handler {
@@ -47,7 +47,7 @@ func serve(t *testing.T, s *Server) (stop func() error) {
 		case err := <-ended:
 			ended <- err
 			return err
-		case <-time.After(patience):
+		case <-time.After(waitTimeout):
 			return errors.New("Serve does not end")
 		}
 	}
@@ -76,7 +76,7 @@ func dial(t *testing.T, s *Server) net.Conn {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = c.Close() })
-	if err := c.SetDeadline(time.Now().Add(patience)); err != nil {
+	if err := c.SetDeadline(time.Now().Add(waitTimeout)); err != nil {
 		t.Fatal(err)
 	}
 	return c
@@ -89,11 +89,11 @@ func send(t *testing.T, s *Server, text string) string {
 	if _, err := io.WriteString(c, text); err != nil {
 		t.Fatal(err)
 	}
-	answer, err := io.ReadAll(c)
+	response, err := io.ReadAll(c)
 	if timeout := net.Error(nil); errors.As(err, &timeout) && timeout.Timeout() {
-		t.Fatalf("the connection stays open; it said %q", answer)
+		t.Fatalf("the connection stays open; it reported %q", response)
 	}
-	return string(answer) // an error is an end too: the server closed a connection with unreadable data
+	return string(response) // an error also ends it: the server closed a connection with unread data
 }
 
 func get(t *testing.T, addr net.Addr, path string) int {
@@ -250,7 +250,7 @@ func TestServe_limitsConnections(t *testing.T) {
 	s.limits.conns = 2
 	serve(t, s)
 	const request = "GET /metrics HTTP/1.1\r\nHost: a\r\n\r\n"
-	answered := func(c net.Conn) bool {
+	responded := func(c net.Conn) bool {
 		_, err := io.WriteString(c, request)
 		line := ""
 		if err == nil {
@@ -262,24 +262,24 @@ func TestServe_limitsConnections(t *testing.T) {
 		return err == nil
 	}
 	first, second := dial(t, s), dial(t, s)
-	if !answered(first) || !answered(second) {
+	if !responded(first) || !responded(second) {
 		t.Fatal("a place is not to be had")
 	}
-	if !answered(dial(t, s)) {
-		t.Error("the third connection was not answered")
+	if !responded(dial(t, s)) {
+		t.Error("the third connection was not served")
 	}
-	if answered(first) {
+	if responded(first) {
 		t.Error("the oldest connection was left open")
 	}
 	if err := second.Close(); err != nil {
 		t.Fatal(err)
 	}
-	if third, fourth := dial(t, s), dial(t, s); !answered(fourth) || !answered(third) {
+	if third, fourth := dial(t, s), dial(t, s); !responded(fourth) || !responded(third) {
 		t.Error("a connection that has its place was closed")
 	}
 }
 
-// slow is a handler that responds after let, or ends when its connection is closed.
+// slow is a handler that responds after let, or returns when its connection is closed.
 type slow struct{ entered, let, cut chan struct{} }
 
 func (h slow) ServeHTTP(w http.ResponseWriter, r *http.Request) {
@@ -292,13 +292,13 @@ func (h slow) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-func TestServe_ends(t *testing.T) {
+func TestServe_stops(t *testing.T) {
 	tests := []struct {
 		name  string
 		grace time.Duration
 		let   bool
 	}{
-		{"with what is being answered", patience, true},
+		{"with what is being answered", waitTimeout, true},
 		{"without what takes too long", 50 * time.Millisecond, false},
 	}
 	for _, tt := range tests {
@@ -326,9 +326,9 @@ func TestServe_ends(t *testing.T) {
 			if tt.let {
 				close(h.let)
 			}
-			answer, _ := io.ReadAll(c) // a closed connection is an error
-			if got := strings.HasSuffix(string(answer), "late"); got != tt.let {
-				t.Errorf("answer: %q", answer)
+			response, _ := io.ReadAll(c) // a closed connection is an error
+			if got := strings.HasSuffix(string(response), "late"); got != tt.let {
+				t.Errorf("response: %q", response)
 			}
 			if !tt.let {
 				<-h.cut
@@ -338,21 +338,21 @@ func TestServe_ends(t *testing.T) {
 				if err != nil {
 					t.Error(err)
 				}
-			case <-time.After(patience):
+			case <-time.After(waitTimeout):
 				t.Fatal("Serve does not end")
 			}
 			if silent == nil {
 				return
 			}
 			if _, err := silent.Read(make([]byte, 1)); err == nil {
-				t.Error("a connection that asked nothing is answered")
+				t.Error("an idle connection is served")
 			}
 		})
 	}
 }
 
 // A server that can no longer accept names its setting.
-func TestServe_saysWhatEnded(t *testing.T) {
+func TestServe_namesTheFailedListener(t *testing.T) {
 	s := listening(t, anyPort, "0")
 	s.Close()
 	err := s.Serve(t.Context())

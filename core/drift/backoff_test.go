@@ -24,7 +24,7 @@ func TestBackoff(t *testing.T) {
 	}
 }
 
-func TestBackoff_forgetsOnlyAfterUnbrokenRunning(t *testing.T) {
+func TestBackoff_resetsOnlyAfterUptime(t *testing.T) {
 	b := Backoff{Min: time.Second, Max: 300 * time.Second, Reset: time.Minute}
 	start := time.Unix(0, 0)
 	at := func(seconds int) time.Time { return start.Add(time.Duration(seconds) * time.Second) }

@@ -31,12 +31,12 @@ func TestCompare(t *testing.T) {
 		want               string
 	}{
 		{"same and drift", State{at("a", "x"), at("b", 1)}, State{at("b", int64(1)), at("a", "y")}, "a: drift x/y\nb: same 1/1\n"},
-		{"nil is an answer", State{at("a", nil), at("b", "x")}, State{at("a", nil), at("b", nil)}, "a: same nothing/nothing\nb: drift x/nothing\n"},
+		{"nil is a result", State{at("a", nil), at("b", "x")}, State{at("a", nil), at("b", nil)}, "a: same nothing/nothing\nb: drift x/nothing\n"},
 		{"nil is not the empty list", State{at("a", nil)}, State{at("a", []string{})}, "a: drift nothing/(empty)\n"},
-		{"no answer is unknown", State{at("a", "x")}, nil, "a: unknown x/nothing (not observed)\n"},
-		{"unknown leaf", State{at("a", "x")}, State{at("a", Unknown{Timeout, "timed out"})}, "a: unknown x/nothing (timed out)\n"},
+		{"no response is unknown", State{at("a", "x")}, nil, "a: unknown x/nothing (not observed)\n"},
+		{"unknown field", State{at("a", "x")}, State{at("a", Unknown{Timeout, "timed out"})}, "a: unknown x/nothing (timed out)\n"},
 		{
-			"the longest prefix answers",
+			"the longest prefix wins",
 			State{at("a/b/c", "x"), at("a/d", "y"), at("e", "z")},
 			State{{Value: Unknown{Absent, "no machine"}}, at("a", Unknown{Permission, "root only"}), at("a/b", Unknown{Malformed, "line 3"})},
 			"a.b.c: unknown x/nothing (line 3)\na.d: unknown y/nothing (root only)\ne: unknown z/nothing (no machine)\n",
@@ -52,16 +52,16 @@ func TestCompare(t *testing.T) {
 		{
 			"reasons join",
 			State{at("a", "x")},
-			State{at("a", Unknown{Absent, "no file"}), at("a", Unknown{Absent, "no file"}), at("a", Unknown{Timeout, "no answer"})},
-			"a: unknown x/nothing (no file; no answer)\n",
+			State{at("a", Unknown{Absent, "no file"}), at("a", Unknown{Absent, "no file"}), at("a", Unknown{Timeout, "no response"})},
+			"a: unknown x/nothing (no file; no response)\n",
 		},
 		{
-			"a reader that contradicts itself has not answered",
+			"contradictory observations are unknown",
 			State{at("a", "x")},
 			State{at("a", "x"), at("a", "y"), at("a", "x")},
 			"a: unknown x/nothing (observed twice, with different values)\n",
 		},
-		{"said twice alike", State{at("a", "x")}, State{at("a", "x"), at("a", "x")}, "a: same x/x\n"},
+		{"repeated with the same value", State{at("a", "x")}, State{at("a", "x"), at("a", "x")}, "a: same x/x\n"},
 		{
 			"undeclared, in observed order, once",
 			State{at("b", "x")},
@@ -82,13 +82,13 @@ func TestCompare(t *testing.T) {
 		},
 		{"skip hides no unknown value", State{at("a", Skip{Reason: "off"})}, State{at("a", Unknown{Timeout, "t"})}, "a: not compared (off)\n"},
 		{
-			"a reader withholds an undeclared leaf",
+			"a reader withholds an undeclared field",
 			nil,
 			State{at("a", Skip{Value: "x", Reason: "channels", Withhold: true}), at("b", Skip{Value: "y", Reason: "off"})},
 			"a: not compared (channels)\nb: not compared nothing/y (off)\n",
 		},
 		{
-			"a reader cannot excuse a declared leaf",
+			"a reader cannot skip a declared field",
 			State{at("a", "x")},
 			State{at("a", Skip{Reason: "no"})},
 			"a: unknown x/nothing (the reader skipped it: no)\n",

@@ -87,7 +87,7 @@ func TestEnsure(t *testing.T) {
 			log: "observe plan",
 		},
 		{
-			name: "a dry run says what would fail",
+			name: "a dry run reports what would fail",
 			want: map[string]any{"a": "x"}, have: map[string]any{"a": nil}, options: Options{DryRun: true},
 			plan: func(s *shelf) func(Report) ([]Step, error) {
 				return func(Report) ([]Step, error) {
@@ -99,17 +99,17 @@ func TestEnsure(t *testing.T) {
 			log: "observe plan", wantErr: "set a: refused: the shelf is locked",
 		},
 		{
-			name: "unread is no success",
+			name: "unreadable is no success",
 			want: map[string]any{"a": "x", "b": "y"}, have: map[string]any{"a": nil, "b": Unknown{Permission, "root only"}},
 			changed: true, log: "observe plan set a observe plan", wantErr: "b is unknown: root only",
 		},
 		{
-			name: "a dry run of what is unread is no success",
+			name: "a dry run with unreadable fields is no success",
 			want: map[string]any{"a": "x"}, have: map[string]any{}, options: Options{DryRun: true},
 			log: "observe plan", wantErr: "a is unknown: not observed",
 		},
 		{
-			name: "an unknown leaf forbids its step, said once",
+			name: "an unknown field blocks its step, reported once",
 			want: map[string]any{"a": "x"}, have: map[string]any{},
 			plan: func(s *shelf) func(Report) ([]Step, error) {
 				return func(Report) ([]Step, error) { return []Step{s.set("a", "x")}, nil }
@@ -117,7 +117,7 @@ func TestEnsure(t *testing.T) {
 			log: "observe plan", wantErr: "set a: refused: a is unknown: not observed",
 		},
 		{
-			name: "a dry run says what would be refused",
+			name: "a dry run reports what would be refused",
 			want: map[string]any{"a": "x"}, have: map[string]any{}, options: Options{DryRun: true},
 			plan: func(s *shelf) func(Report) ([]Step, error) {
 				return func(Report) ([]Step, error) { return []Step{s.set("a", "x")}, nil }
@@ -176,7 +176,7 @@ func TestEnsure(t *testing.T) {
 			changed: true, log: "observe plan set b observe", wantErr: "set a: disk full",
 		},
 		{
-			name: "what was taken back is said by the step that failed, which names itself once",
+			name: "the failed step reports the rollback, and names itself once",
 			want: map[string]any{"a": "x", "b": "y"}, have: map[string]any{"a": nil, "b": nil},
 			plan: func(s *shelf) func(Report) ([]Step, error) {
 				return func(Report) ([]Step, error) {
@@ -245,7 +245,7 @@ func TestEnsure_lock(t *testing.T) {
 		log       string
 	}{
 		{"settled takes no lock", "x", nil, false, "observe"},
-		{"drift takes it and looks again", nil, nil, false, "observe lock observe plan set a observe unlock"},
+		{"drift takes it and observes again", nil, nil, false, "observe lock observe plan set a observe unlock"},
 		{"somebody else fixed it", nil, map[string]any{"a": "x"}, false, "observe lock observe unlock"},
 		{"a dry run takes none", nil, nil, true, "observe plan"},
 	}
@@ -265,7 +265,7 @@ func TestEnsure_lock(t *testing.T) {
 	}
 }
 
-func TestEnsure_lookAgainFails(t *testing.T) {
+func TestEnsure_secondObservationFails(t *testing.T) {
 	s := &shelf{want: map[string]any{"a": "x"}, have: map[string]any{"a": nil}}
 	s.observe = func() error {
 		if len(s.log) > 1 {
@@ -300,7 +300,7 @@ func TestCheck(t *testing.T) {
 	}
 	res = Check(t.Context(), &shelf{want: map[string]any{"a": "x"}, have: map[string]any{}})
 	if fmt.Sprint(res.Err) != "a is unknown: not observed" || res.Before == nil {
-		t.Errorf("unread: %+v", res)
+		t.Errorf("unreadable: %+v", res)
 	}
 	res = Check(t.Context(), &shelf{observe: func() error { return errors.New("no machine") }})
 	if fmt.Sprint(res.Err) != "no machine" || res.Before != nil {
@@ -311,7 +311,7 @@ func TestCheck(t *testing.T) {
 		t.Errorf("panic: %+v", res)
 	}
 	if res = Check(t.Context(), &shelf{}); res.Before == nil {
-		t.Error("an empty report reads as nothing asked")
+		t.Error("an empty report means that nothing is declared")
 	}
 }
 

@@ -100,11 +100,11 @@ func remainingDrift(f Finding, outcomes []Outcome) error {
 
 func unknownError(f Finding) error { return fmt.Errorf("%s is unknown: %s", f.Path, f.Reason) }
 
-// failures lists the errors of steps. It reports only once that the run ended before
-// some steps began.
+// failures lists the errors of steps. It reports only once that the run was cancelled before
+// some steps started.
 func failures(outcomes []Outcome) []error {
 	var errs []error
-	ended := false
+	cancelled := false
 	for _, o := range outcomes {
 		switch {
 		case o.Refused != "" && o.Step.Internal: // its text would only distract from the cause
@@ -112,10 +112,10 @@ func failures(outcomes []Outcome) []error {
 		case o.Refused != "":
 			errs = append(errs, fmt.Errorf("%s: refused: %s", o.Step.Text, o.Refused))
 		case o.Err != nil && o.Skipped:
-			if !ended {
+			if !cancelled {
 				errs = append(errs, fmt.Errorf("%s: not started: %w", o.Step.Text, o.Err))
 			}
-			ended = true
+			cancelled = true
 		case o.Err != nil && strings.HasPrefix(o.Err.Error(), o.Step.Text+": "):
 			errs = append(errs, o.Err) // it names the step itself
 		case o.Err != nil:

@@ -46,7 +46,7 @@ type Loop struct {
 	once      sync.Once
 	calls     chan func(context.Context)
 	woken     chan struct{}
-	ended     chan struct{}
+	exited    chan struct{}
 	passed    time.Time // end of the last pass of Run
 	refreshed time.Time
 
@@ -65,7 +65,7 @@ func (l *Loop) init() {
 	l.once.Do(func() {
 		l.calls = make(chan func(context.Context))
 		l.woken = make(chan struct{}, 1)
-		l.ended = make(chan struct{})
+		l.exited = make(chan struct{})
 		l.named = map[string]bool{}
 	})
 }
@@ -90,7 +90,7 @@ func (l *Loop) Wake(ids ...string) {
 // its target. Run may be called once.
 func (l *Loop) Run(ctx context.Context) error {
 	l.init()
-	defer close(l.ended)
+	defer close(l.exited)
 	for {
 		l.pass(ctx)
 		l.passed = l.Now()
@@ -309,7 +309,7 @@ func (l *Loop) Call(ctx context.Context, f func(context.Context)) error {
 		return <-done
 	case <-ctx.Done():
 		return ctx.Err()
-	case <-l.ended:
+	case <-l.exited:
 		return ErrStopped
 	}
 }

@@ -14,17 +14,17 @@ import (
 	"time"
 )
 
-// A looker is a target whose Observe is a function of the test.
-type looker struct {
-	id   string
-	look func() error
+// A funcTarget is a target whose Observe is a function of the test.
+type funcTarget struct {
+	id      string
+	observe func() error
 }
 
-func (s looker) ID() string { return s.id }
+func (s funcTarget) ID() string { return s.id }
 
-func (s looker) Observe(context.Context) (declared, observed State, err error) {
-	if s.look != nil {
-		err = s.look()
+func (s funcTarget) Observe(context.Context) (declared, observed State, err error) {
+	if s.observe != nil {
+		err = s.observe()
 	}
 	return nil, nil, err
 }
@@ -44,8 +44,8 @@ func TestLoop_passesAndWaits(t *testing.T) {
 		var log []string
 		waits := 0
 		l := loop(10*time.Second,
-			looker{"a", func() error { panic("boom") }},
-			looker{"b", func() error {
+			funcTarget{"a", func() error { panic("boom") }},
+			funcTarget{"b", func() error {
 				if waits++; waits > 5 {
 					return nil
 				}
@@ -62,7 +62,7 @@ func TestLoop_passesAndWaits(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 19*time.Second)
 		defer cancel()
 		if err := l.Run(ctx); !errors.Is(err, context.DeadlineExceeded) {
-			t.Errorf("ended with %v", err)
+			t.Errorf("exited with %v", err)
 		}
 		want := "0s new waits until 2000-01-01T00:00:04Z: cooling\n" +
 			"4s wait over waits until 2000-01-01T00:00:08Z: cooling\n" +
@@ -79,7 +79,7 @@ func TestLoop_passesAndWaits(t *testing.T) {
 func TestLoop_waitInThePastDoesNotSpin(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		runs := 0
-		l := loop(time.Minute, looker{"a", func() error { runs++; return &Wait{Until: time.Now()} }})
+		l := loop(time.Minute, funcTarget{"a", func() error { runs++; return &Wait{Until: time.Now()} }})
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		_ = l.Run(ctx)
@@ -95,11 +95,11 @@ func TestLoop_clockThatIsSetBack(t *testing.T) {
 		var back time.Duration
 		now := func() time.Time { return time.Now().Add(-back) }
 		runs, waits := 0, 0
-		l := loop(time.Second, looker{"a", func() error {
+		l := loop(time.Second, funcTarget{"a", func() error {
 			runs++
 			back += time.Hour
 			return nil
-		}}, looker{"b", func() error {
+		}}, funcTarget{"b", func() error {
 			waits++
 			return &Wait{Until: now().Add(3 * time.Second)}
 		}})
@@ -115,7 +115,7 @@ func TestLoop_clockThatIsSetBack(t *testing.T) {
 
 func TestLoop_failedRefreshIsAResult(t *testing.T) {
 	var got []string
-	l := loop(time.Second, looker{"a", nil})
+	l := loop(time.Second, funcTarget{"a", nil})
 	l.Refresh = func(context.Context) error { return errors.New("no directory") }
 	l.Done = func(r Result) { got = append(got, fmt.Sprintf("%q %v", r.Target, r.Err)) }
 	l.Pass(t.Context())
@@ -127,7 +127,7 @@ func TestLoop_failedRefreshIsAResult(t *testing.T) {
 func TestLoop_doAndCall(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		runs, waiting := 0, true
-		l := loop(time.Hour, looker{"a", func() error {
+		l := loop(time.Hour, funcTarget{"a", func() error {
 			runs++
 			if waiting {
 				return &Wait{Until: time.Now().Add(time.Hour), Reason: "cooling"}
@@ -159,7 +159,7 @@ func TestLoop_doAndCall(t *testing.T) {
 		}
 		cancel()
 		if err := <-ended; !errors.Is(err, context.Canceled) {
-			t.Errorf("ended with %v", err)
+			t.Errorf("exited with %v", err)
 		}
 		if err := l.Call(t.Context(), func(context.Context) { t.Error("ran") }); !errors.Is(err, ErrStopped) {
 			t.Errorf("call after the end: %v", err)
@@ -172,13 +172,13 @@ func TestLoop_callsAreServedBetweenRuns(t *testing.T) {
 		var log []string
 		called := make(chan error, 1)
 		var l *Loop
-		l = loop(time.Hour, looker{"a", func() error {
+		l = loop(time.Hour, funcTarget{"a", func() error {
 			go func() {
 				called <- l.Call(t.Context(), func(context.Context) { log = append(log, "call") })
 			}()
 			synctest.Wait()
 			return nil
-		}}, looker{"b", nil})
+		}}, funcTarget{"b", nil})
 		l.Done = func(r Result) { log = append(log, r.Target) }
 		l.Pass(t.Context())
 		if err := <-called; err != nil || strings.Join(log, " ") != "a call b" {
@@ -252,7 +252,7 @@ func TestLoop_wakesOnce(t *testing.T) {
 func TestLoop_wakesByName(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var log []string
-		l := loop(time.Hour, looker{"a", nil}, looker{"b", nil}, looker{"c", nil})
+		l := loop(time.Hour, funcTarget{"a", nil}, funcTarget{"b", nil}, funcTarget{"c", nil})
 		l.Done = func(r Result) { log = append(log, r.Target+" "+string(r.Trigger)) }
 		ctx, cancel := context.WithCancel(t.Context())
 		ended := make(chan error)
@@ -262,7 +262,7 @@ func TestLoop_wakesByName(t *testing.T) {
 		<-time.After(time.Second)
 		cancel()
 		if err := <-ended; !errors.Is(err, context.Canceled) {
-			t.Errorf("ended with %v", err)
+			t.Errorf("exited with %v", err)
 		}
 		if got, want := strings.Join(log, ", "), "a new, b new, c new, b requested"; got != want {
 			t.Errorf("got %s, want %s", got, want)
@@ -273,7 +273,7 @@ func TestLoop_wakesByName(t *testing.T) {
 // A target that Wake named while the source cannot be read runs as soon as it can.
 func TestLoop_wakesByNameAfterAFailedRefresh(t *testing.T) {
 	var log []string
-	l := loop(time.Hour, looker{"a", nil}, looker{"b", nil})
+	l := loop(time.Hour, funcTarget{"a", nil}, funcTarget{"b", nil})
 	l.Done = func(r Result) { log = append(log, fmt.Sprint(r.Target, " ", r.Trigger, " ", r.Err)) }
 	l.Pass(t.Context())
 	log = nil
@@ -294,12 +294,12 @@ func TestLoop_refreshesBeforeEachRun(t *testing.T) {
 	var log []string
 	change := false
 	var l *Loop
-	l = loop(time.Hour, looker{"a", func() error { change = true; l.Wake(); return nil }}, looker{"b", nil}, looker{"c", nil})
+	l = loop(time.Hour, funcTarget{"a", func() error { change = true; l.Wake(); return nil }}, funcTarget{"b", nil}, funcTarget{"c", nil})
 	l.Refresh = func(context.Context) error {
 		if change {
 			change = false
 			l.Schedule.Remove("b")
-			other := looker{"c", func() error { return errors.New("other") }}
+			other := funcTarget{"c", func() error { return errors.New("other") }}
 			l.Schedule.Put(Item{ID: "c", Interval: time.Hour, Target: func() Target { return other }}, time.Now(), 0)
 		}
 		return nil
@@ -317,7 +317,7 @@ func TestLoop_passesStayTogether(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		begins := 0
 		slow := func() error { <-time.After(300 * time.Millisecond); return nil }
-		l := loop(5*time.Second, looker{"a", slow}, looker{"b", slow}, looker{"c", slow})
+		l := loop(5*time.Second, funcTarget{"a", slow}, funcTarget{"b", slow}, funcTarget{"c", slow})
 		l.Begin = func(context.Context, int) { begins++ }
 		ctx, cancel := context.WithTimeout(t.Context(), 18*time.Second)
 		defer cancel()
@@ -347,7 +347,7 @@ func TestLoop_clockThatJumps(t *testing.T) {
 			for i := range number {
 				id, each := fmt.Sprint(i), 10*time.Second+time.Duration(r.Int64N(int64(time.Minute)))
 				intervals[id] = each
-				target := looker{id, func() error {
+				target := funcTarget{id, func() error {
 					runs[id] = append(runs[id], time.Since(start))
 					<-time.After(10 * time.Millisecond)
 					return nil
@@ -367,7 +367,7 @@ func TestLoop_clockThatJumps(t *testing.T) {
 				}
 			}
 			if err := <-ended; !errors.Is(err, context.DeadlineExceeded) {
-				t.Errorf("ended with %v", err)
+				t.Errorf("exited with %v", err)
 			}
 			for id, times := range runs {
 				early := 0

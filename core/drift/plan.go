@@ -92,7 +92,7 @@ func Acts(steps []Step) bool {
 type Outcome struct {
 	Step    Step
 	Changed bool
-	Skipped bool // not tried: an earlier step of its field failed, or the run ended
+	Skipped bool // not tried: an earlier step of its field failed, or the run was cancelled
 	Undone  bool // changed, then undone because a later step of its field failed
 	Refused string
 	Err     error

@@ -40,7 +40,7 @@ func (l *deferred) Plan(context.Context, Report) ([]Step, error) {
 	}, nil
 }
 
-func TestLoop_lateSteps(t *testing.T) {
+func TestLoop_deferredSteps(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var log []string
 		l := loop(time.Minute, &deferred{id: "a", log: &log}, &deferred{id: "b", log: &log, fails: errors.New("disk full")}, &deferred{id: "c", log: &log})
@@ -65,7 +65,7 @@ func TestLoop_lateSteps(t *testing.T) {
 }
 
 // Once ctx is done, no deferred step begins.
-func TestReconciliation_endedBeforeTheLateSteps(t *testing.T) {
+func TestReconciliation_cancelledBeforeDeferredSteps(t *testing.T) {
 	var log []string
 	ctx, cancel := context.WithCancel(t.Context())
 	v := Begin(ctx, &deferred{id: "a", log: &log}, Options{Lock: func(ctx context.Context) (func(), error) { return func() {}, ctx.Err() }})

@@ -40,7 +40,7 @@ func outcomes(os []Outcome) string {
 	return b.String()
 }
 
-func TestRun_failedStepEndsItsField(t *testing.T) {
+func TestRun_failedStepSkipsItsField(t *testing.T) {
 	var j journal
 	steps := []Step{
 		j.step("a", "a1", true, nil),
@@ -102,12 +102,12 @@ func TestRun_refusals(t *testing.T) {
 	}{
 		{"drift is written", Step{Do: do, Writes: []Path{{"name"}}}, ": changed\n"},
 		{"noted", Step{Do: do, Writes: []Path{{"role"}}}, ": refused role stays as it is: demoting destroys data\n"},
-		{"noted, blind", Step{Do: do, AllowUnknown: true, Writes: []Path{{"role"}}}, ": refused role stays as it is: demoting destroys data\n"},
+		{"noted, AllowUnknown", Step{Do: do, AllowUnknown: true, Writes: []Path{{"role"}}}, ": refused role stays as it is: demoting destroys data\n"},
 		{"unknown", Step{Do: do, Writes: []Path{{"hosts", "fqdn"}}}, ": refused hosts.fqdn is unknown: root only\n"},
 		{"unknown below", Step{Do: do, Writes: []Path{{"hosts"}}}, ": refused hosts.fqdn is unknown: root only\n"},
-		{"part of an unknown leaf", Step{Do: do, Writes: []Path{{"hosts", "fqdn", "x"}}}, ": refused hosts.fqdn is unknown: root only\n"},
+		{"part of an unknown field", Step{Do: do, Writes: []Path{{"hosts", "fqdn", "x"}}}, ": refused hosts.fqdn is unknown: root only\n"},
 		{"everything", Step{Do: do, Writes: []Path{{}}}, ": refused role stays as it is: demoting destroys data\n"},
-		{"unknown, blind", Step{Do: do, AllowUnknown: true, Writes: []Path{{"hosts"}}}, ": changed\n"},
+		{"unknown, AllowUnknown", Step{Do: do, AllowUnknown: true, Writes: []Path{{"hosts"}}}, ": changed\n"},
 		{"refuses itself", Step{Refuse: "needs a reboot"}, ": refused needs a reboot\n"},
 		{"a note does nothing", Step{Note: "by hand", Writes: []Path{{"role"}}}, ":\n"},
 		{"neither", Step{}, `: error step "" must have exactly one of Do, Note and Refuse (a bug in Keel)` + "\n"},
@@ -130,7 +130,7 @@ func TestRun_refusalFailsItsField(t *testing.T) {
 	}
 }
 
-func TestRun_endOfTheRunFinishesTheStepAndBeginsNone(t *testing.T) {
+func TestRun_cancellationFinishesOnlyTheCurrentStep(t *testing.T) {
 	var j journal
 	ctx, cancel := context.WithCancel(t.Context())
 	running := Step{Field: "a", Text: "running", Do: func(ctx context.Context) (bool, error) {

@@ -117,9 +117,9 @@ func TestSchedule_ranks(t *testing.T) {
 	}
 }
 
-// Whatever happens, a Schedule takes exactly what is due: the test keeps the time that
-// each target still has to wait, by a clock that does not go back. So none is forgotten,
-// early or taken twice, and a clock that jumps delays none and starts no others.
+// A Schedule returns exactly the targets that are due. The model tracks each target's
+// remaining delay on a monotonic clock, so no target may be lost, early or duplicated, even
+// when the wall clock jumps.
 func TestSchedule_takesExactlyWhatIsDue(t *testing.T) {
 	type model struct{ left, interval, backoff time.Duration }
 	for seed := range uint64(300) {

@@ -79,7 +79,7 @@ func (s simple) Ensure(ctx context.Context, root string, _ map[string]string) (b
 	return s.lamp.Ensure(ctx, Call{})
 }
 
-func TestTarget_ensuresAndLooksAgain(t *testing.T) {
+func TestTarget_ensuresAndObservesAgain(t *testing.T) {
 	l := newLamp()
 	target := l.target(t, l, nil)
 	res := drift.Ensure(t.Context(), target, drift.Options{})
@@ -98,7 +98,7 @@ func TestTarget_ensuresAndLooksAgain(t *testing.T) {
 	}
 }
 
-func TestTarget_saysThatItRemoves(t *testing.T) {
+func TestTarget_reportsRemoval(t *testing.T) {
 	none := drift.Finding{Path: drift.Path{"content"}, Verdict: drift.Drift, Observed: "x"}
 	some := drift.Finding{Path: drift.Path{"mode"}, Verdict: drift.Same, Declared: "0644", Observed: "0644"}
 	stranger := drift.Finding{Path: drift.Path{"z"}, Verdict: drift.NotDeclared, Observed: "z"}
@@ -113,29 +113,29 @@ func TestTarget_saysThatItRemoves(t *testing.T) {
 	}
 }
 
-// asker is a handler that reports what it received.
-type asker struct {
+// recorder is a handler that reports what it received.
+type recorder struct {
 	lamp
 	look func(Request)
 	call func(Call) error
 }
 
-func (a asker) Observe(_ context.Context, l Request) (declared, observed drift.State, err error) {
+func (a recorder) Observe(_ context.Context, l Request) (declared, observed drift.State, err error) {
 	a.look(l)
 	return drift.State{{Path: drift.Path{"on"}, Value: true}}, drift.State{{Path: drift.Path{"on"}, Value: false}}, nil
 }
 
-func (a asker) Ensure(_ context.Context, c Call) (bool, error) { return false, a.call(c) }
+func (a recorder) Ensure(_ context.Context, c Call) (bool, error) { return false, a.call(c) }
 
-// A Look can change nothing; a Call can, and its notes reach the operator.
-func TestTarget_looksAndCalls(t *testing.T) {
+// A Request cannot change anything. A Call can, and its notes reach the operator.
+func TestTarget_requestsAndCalls(t *testing.T) {
 	l := newLamp()
 	var notes []string
 	on := command.Cmd{Argv: []string{"lamp", "on"}}
-	h := asker{lamp: l}
+	h := recorder{lamp: l}
 	h.look = func(look Request) {
 		if _, err := look.Query.Run(t.Context(), on); err == nil {
-			t.Error("a command that is no query ran in a look")
+			t.Error("a mutating command ran during observation")
 		}
 		if free, err := look.Unclaimed([]string{"/f"}); len(free) != 1 || err == nil {
 			t.Errorf("of others nothing is known, got %q, %v", free, err)
@@ -164,7 +164,7 @@ func TestAdapt_isUnknownUntilEnsured(t *testing.T) {
 	l := newLamp()
 	target := l.target(t, Adapt(simple{l}), nil)
 	if res := drift.Check(t.Context(), target); res.Err == nil || res.Before[0].Verdict != drift.Unreadable {
-		t.Errorf("a look: %+v", res)
+		t.Errorf("a check: %+v", res)
 	}
 	for i, changed := range []bool{true, false} {
 		res := drift.Ensure(t.Context(), target, drift.Options{})
@@ -173,7 +173,7 @@ func TestAdapt_isUnknownUntilEnsured(t *testing.T) {
 		}
 	}
 	if res := drift.Check(t.Context(), target); res.Err == nil {
-		t.Error("an old Ensure answered a new look")
+		t.Error("an old Ensure responded a new check")
 	}
 	if res := drift.Ensure(t.Context(), target, drift.Options{DryRun: true}); res.Err == nil || res.Changed {
 		t.Errorf("dry run: %+v", res)
@@ -190,23 +190,23 @@ type systemctl string
 
 func (s systemctl) Run(context.Context, command.Cmd) ([]byte, error) {
 	if s == "" {
-		return nil, errors.New("no answer")
+		return nil, errors.New("no response")
 	}
 	return []byte(s), nil
 }
 
-func TestLook_unfinished(t *testing.T) {
+func TestRequest_unfinished(t *testing.T) {
 	for _, tt := range []struct {
-		name   string
-		there  bool // the unit's file
-		answer systemctl
-		want   string
+		name     string
+		there    bool // the unit's file
+		response systemctl
+		want     string
 	}{
 		{"never started", false, "", ""},
 		{"it runs", true, "ActiveState=active\n", "unit keel-x.service is still running: retry after it exits; see systemctl status keel-x.service"},
 		{"it has just ended", true, "ActiveState=inactive\n", ""},
 		{"it has failed", true, "ActiveState=failed\n", ""},
-		{"systemctl fails", true, "", "no answer"},
+		{"systemctl fails", true, "", "no response"},
 	} {
 		tree, err := host.OpenTree(t.TempDir())
 		if err == nil && tt.there {
@@ -215,7 +215,7 @@ func TestLook_unfinished(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		err = (Request{Files: &tree.View, Query: tt.answer}).CheckIdle(t.Context(), "keel-x")
+		err = (Request{Files: &tree.View, Query: tt.response}).CheckIdle(t.Context(), "keel-x")
 		if got := fmt.Sprint(err); got != stdcmp.Or(tt.want, "<nil>") {
 			t.Errorf("%s: %s, want %s", tt.name, got, tt.want)
 		}

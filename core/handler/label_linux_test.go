@@ -61,7 +61,7 @@ func TestTarget_labels(t *testing.T) {
 				t.Fatal(err)
 			}
 			defer func() { _ = tree.Close() }()
-			h := asker{lamp: newLamp(), look: func(Request) {}, call: func(call Call) error {
+			h := recorder{lamp: newLamp(), look: func(Request) {}, call: func(call Call) error {
 				for _, path := range []string{"/srv/a", "/srv/none"} {
 					if _, err := call.Tree.Put(t.Context(), path, strings.NewReader("x"), host.Attr{Parents: 0o755}); err != nil {
 						return err

@@ -130,7 +130,7 @@ func TestPut_acl(t *testing.T) {
 				if tt.attr.Mode != nil {
 					info, err := tree.Stat("/f")
 					if err != nil || info.Mode() != *tt.attr.Mode {
-						t.Errorf("Stat says %v, %v, want the mode that was put", info.Mode(), err)
+						t.Errorf("Stat reports %v, %v, want the mode that was put", info.Mode(), err)
 					}
 				}
 			})
@@ -176,9 +176,9 @@ func TestPut_attributes(t *testing.T) {
 	for name, value := range attributes {
 		must(t, unix.Setxattr(file, name, []byte(value), 0))
 	}
-	tree, said := noting(openTree(t, root))
-	if _, err := tree.Put(t.Context(), "/f", strings.NewReader("old"), Attr{Mode: mode(0o755)}); err != nil || *said != nil {
-		t.Fatalf("equal content: %v, said %q", err, *said)
+	tree, noted := noting(openTree(t, root))
+	if _, err := tree.Put(t.Context(), "/f", strings.NewReader("old"), Attr{Mode: mode(0o755)}); err != nil || *noted != nil {
+		t.Fatalf("equal content: %v, reported %q", err, *noted)
 	}
 	_, err := tree.Put(t.Context(), "/f", strings.NewReader("new"), Attr{})
 	must(t, err)
@@ -196,9 +196,9 @@ func TestPut_attributes(t *testing.T) {
 	if diff := cmp.Diff(want, kept); diff != "" {
 		t.Errorf("attributes (-want +got):\n%s", diff)
 	}
-	wantSaid := []string{"/f: the new content does not have the old one's security.capability, security.evm, security.ima, trusted.mark"}
-	if diff := cmp.Diff(wantSaid, *said); diff != "" {
-		t.Errorf("said (-want +got):\n%s", diff)
+	wantNoted := []string{"/f: the new content does not have the old one's security.capability, security.evm, security.ima, trusted.mark"}
+	if diff := cmp.Diff(wantNoted, *noted); diff != "" {
+		t.Errorf("reported (-want +got):\n%s", diff)
 	}
 }
 
@@ -210,7 +210,7 @@ func TestPut_setID(t *testing.T) {
 		content string
 		attr    Attr
 		want    fs.FileMode
-		said    string
+		noted   string
 	}{
 		{"equal content keeps them", "old", Attr{}, setuid, ""},
 		{"a new owner does not", "old", Attr{UID: id(7)}, 0o755, "changing the owner cleared set-id bits and capabilities"},
@@ -222,15 +222,15 @@ func TestPut_setID(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			root := t.TempDir()
 			create(t, filepath.Join(root, "f"), "old", setuid)
-			tree, said := noting(openTree(t, root))
+			tree, noted := noting(openTree(t, root))
 			_, err := tree.Put(t.Context(), "/f", strings.NewReader(tt.content), tt.attr)
 			must(t, err)
 			info, err := tree.Stat("/f")
 			if err != nil || info.Mode() != tt.want {
 				t.Errorf("mode is %v, %v, want %v", info.Mode(), err, tt.want)
 			}
-			if text := strings.Join(*said, "\n"); !strings.Contains(text, tt.said) || tt.said == "" && text != "" {
-				t.Errorf("said %q, want %q", text, tt.said)
+			if text := strings.Join(*noted, "\n"); !strings.Contains(text, tt.noted) || tt.noted == "" && text != "" {
+				t.Errorf("reported %q, want %q", text, tt.noted)
 			}
 			if changed, err := tree.Put(t.Context(), "/f", strings.NewReader(tt.content), tt.attr); changed || err != nil {
 				t.Errorf("second Put = %v, %v", changed, err)
@@ -256,15 +256,15 @@ func TestPut_hardLinks(t *testing.T) {
 			file, other := filepath.Join(root, "f"), filepath.Join(root, "other")
 			create(t, file, "old", 0o644)
 			must(t, os.Link(file, other))
-			tree, said := noting(openTree(t, root))
+			tree, noted := noting(openTree(t, root))
 			for _, want := range []bool{tt.want, false} {
 				changed, err := tree.Put(t.Context(), "/f", strings.NewReader(tt.content), tt.attr)
 				if err != nil || changed != want {
 					t.Fatalf("Put = %v, %v, want %v", changed, err, want)
 				}
 			}
-			if reported := slices.ContainsFunc(*said, func(s string) bool { return strings.Contains(s, "hard link(s)") }); reported != tt.want {
-				t.Errorf("said %q", *said)
+			if reported := slices.ContainsFunc(*noted, func(s string) bool { return strings.Contains(s, "hard link(s)") }); reported != tt.want {
+				t.Errorf("reported %q", *noted)
 			}
 			info, err := os.Stat(other)
 			must(t, err)
@@ -293,6 +293,6 @@ func TestPut_parentsInASetgidDirectory(t *testing.T) {
 
 // noting collects the notes of a Tree.
 func noting(tree *Tree) (*Tree, *[]string) {
-	var said []string
-	return tree.WithNotes(func(s string) { said = append(said, s) }), &said
+	var noted []string
+	return tree.WithNotes(func(s string) { noted = append(noted, s) }), &noted
 }

@@ -93,14 +93,14 @@ func (fd readerAt) ReadAt(b []byte, off int64) (n int, err error) {
 
 // copyAll copies r to an open file until ctx is done.
 func copyAll(ctx context.Context, fd int, r io.Reader) error {
-	_, err := io.Copy(&writer{fd: fd, ended: ctx.Err}, r)
+	_, err := io.Copy(&writer{fd: fd, ctxErr: ctx.Err}, r)
 	return err
 }
 
 // A writer writes to an open file in pieces, so that ctx can stop it.
 type writer struct {
-	fd    int
-	ended func() error
+	fd     int
+	ctxErr func() error
 }
 
 const chunkSize = 1 << 20
@@ -108,7 +108,7 @@ const chunkSize = 1 << 20
 func (w *writer) Write(b []byte) (n int, err error) {
 	for n < len(b) {
 		next := b[n:min(n+chunkSize, len(b))]
-		if err := w.ended(); err != nil {
+		if err := w.ctxErr(); err != nil {
 			return n, err
 		}
 		if err := writeFD(w.fd, next); err != nil {

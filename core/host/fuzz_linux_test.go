@@ -15,9 +15,8 @@ import (
 	"github.com/tlspu/keel/test/parts"
 )
 
-// FuzzWalk walks odd paths through odd links and compares with what the kernel
-// finds when it may not leave the root either. Everything belongs to one user, so
-// the ownership rule has no say.
+// FuzzWalk resolves unusual paths and links, and compares the result with the kernel's when it
+// is confined to the root too. One user owns everything, so the ownership rule does not apply.
 func FuzzWalk(f *testing.F) {
 	for _, seed := range [][3]string{
 		{"/etc/f", "/data", "../f"},
@@ -33,7 +32,7 @@ func FuzzWalk(f *testing.F) {
 		f.Add(seed[0], seed[1], seed[2])
 	}
 	f.Fuzz(func(t *testing.T, path, one, two string) {
-		s := newSite(t)
+		s := newSandbox(t)
 		for _, dir := range []string{"root", "root/etc", "root/data"} {
 			for name, text := range map[string]string{"1": one, "2": two} {
 				if os.Symlink(text, filepath.Join(s.dir, dir, name)) != nil {
@@ -57,7 +56,7 @@ func FuzzWalk(f *testing.F) {
 		}
 		got, err := tree.Stat(path)
 		if (err == nil) != (wantErr == nil) {
-			t.Fatalf("Stat(%q) = %v, the kernel says %v (1 -> %q, 2 -> %q)", path, err, wantErr, one, two)
+			t.Fatalf("Stat(%q) = %v, the kernel reports %v (1 -> %q, 2 -> %q)", path, err, wantErr, one, two)
 		}
 		if err == nil && got.id != idOf(&want) {
 			t.Fatalf("Stat(%q) finds another file than the kernel (1 -> %q, 2 -> %q)", path, one, two)
@@ -68,16 +67,16 @@ func FuzzWalk(f *testing.F) {
 				t.Fatalf("Resolve(%q) = %q, which is something else, %v", path, found, err)
 			}
 		}
-		before, attr := s.look(), Attr{Last: Follow, Parents: 0o755}
+		before, attr := s.observe(), Attr{Last: Follow, Parents: 0o755}
 		predicted := tree.CanPut(path, []byte("new"), attr)
-		if diff := cmp.Diff(before, s.look()); diff != "" {
+		if diff := cmp.Diff(before, s.observe()); diff != "" {
 			t.Fatalf("CanPut(%q) changed something: %s", path, diff)
 		}
 		_, err = tree.Put(t.Context(), path, strings.NewReader("new"), attr)
 		if predicted != nil && fmt.Sprint(predicted) != fmt.Sprint(err) {
-			t.Fatalf("CanPut(%q) said %v, and Put %v", path, predicted, err)
+			t.Fatalf("CanPut(%q) reported %v, and Put %v", path, predicted, err)
 		}
-		after := s.look()
+		after := s.observe()
 		for _, all := range []map[string]string{before, after} {
 			for name := range all {
 				if strings.HasPrefix(name, "root/") {
@@ -91,8 +90,8 @@ func FuzzWalk(f *testing.F) {
 	})
 }
 
-// FuzzOwners lets a user make links and then requests what lies behind them: only
-// his own files may be read or changed.
+// FuzzOwners lets a user create links and then accesses their targets. Only that user's files
+// may be read or changed.
 func FuzzOwners(f *testing.F) {
 	for _, seed := range [][3]string{
 		{"1/f", "/etc", "../.."},
@@ -107,12 +106,12 @@ func FuzzOwners(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, rest, one, two string) {
 		parts.Need(t, "root")
-		// What the caller writes may lead anywhere; what bob writes may not.
+		// The caller's path may lead anywhere, but bob's links may not.
 		rest = strings.TrimLeft(rest, "/")
 		if slices.Contains(strings.Split(rest, "/"), "..") {
-			return // the caller goes elsewhere himself
+			return // the caller's own path leads elsewhere
 		}
-		s := newSite(t)
+		s := newSandbox(t)
 		for name, text := range map[string]string{"1": one, "2": two} {
 			path := filepath.Join(s.root(), "home/bob", name)
 			if os.Symlink(text, path) != nil {
@@ -125,9 +124,9 @@ func FuzzOwners(f *testing.F) {
 		if got, err := tree.Read(path, 100); err == nil && string(got) != "root/home/bob/f" {
 			t.Fatalf("Read(%q) = %q (1 -> %q, 2 -> %q)", path, got, one, two)
 		}
-		before := s.look()
+		before := s.observe()
 		_, _ = tree.Put(t.Context(), path, strings.NewReader("new"), Attr{Last: Follow, Parents: 0o755})
-		after := s.look()
+		after := s.observe()
 		for _, all := range []map[string]string{before, after} {
 			for name := range all {
 				if strings.HasPrefix(name, "root/home/bob/") {
@@ -141,7 +140,7 @@ func FuzzOwners(f *testing.F) {
 	})
 }
 
-// What with promises, over every mode and some lists.
+// The guarantees of with, for every mode and some ACLs.
 func TestACL_with(t *testing.T) {
 	for group := range uint16(8) {
 		for mask := range uint16(8) {

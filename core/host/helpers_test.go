@@ -58,7 +58,7 @@ func leftovers(t testing.TB, dir string) (found []string) {
 	return found
 }
 
-// must ends the test on an error.
+// must fails the test on an error.
 func must(t testing.TB, err error) {
 	t.Helper()
 	if err != nil {

@@ -18,14 +18,14 @@ import (
 // Users of the machines below. Keel runs as neither.
 const bob, alice = 1001, 1002
 
-// A site is a directory with the machine's root and files that must stay out of reach.
-type site struct {
+// A sandbox is a directory with the machine's root and files that must stay out of reach.
+type sandbox struct {
 	t   testing.TB
 	dir string
 }
 
-func newSite(t testing.TB) *site {
-	s := &site{t: t, dir: scratch(t)}
+func newSandbox(t testing.TB) *sandbox {
+	s := &sandbox{t: t, dir: scratch(t)}
 	s.directory("root", 0)
 	s.directory("outside", 0)
 	s.file("outside/secret", 0)
@@ -38,17 +38,17 @@ func newSite(t testing.TB) *site {
 }
 
 // root is the machine's root.
-func (s *site) root() string { return filepath.Join(s.dir, "root") }
+func (s *sandbox) root() string { return filepath.Join(s.dir, "root") }
 
 // own changes the owner, if the test may.
-func (s *site) own(name string, uid int) {
+func (s *sandbox) own(name string, uid int) {
 	s.t.Helper()
 	if uid != 0 {
 		must(s.t, os.Lchown(filepath.Join(s.dir, name), uid, uid))
 	}
 }
 
-func (s *site) directory(name string, uid int) {
+func (s *sandbox) directory(name string, uid int) {
 	s.t.Helper()
 	must(s.t, os.Mkdir(filepath.Join(s.dir, name), 0o755))
 	if os.Geteuid() == 0 {
@@ -57,7 +57,7 @@ func (s *site) directory(name string, uid int) {
 }
 
 // file creates a file that contains its own name.
-func (s *site) file(name string, uid int) {
+func (s *sandbox) file(name string, uid int) {
 	s.t.Helper()
 	create(s.t, filepath.Join(s.dir, name), name, 0o644)
 	if os.Geteuid() == 0 {
@@ -65,14 +65,14 @@ func (s *site) file(name string, uid int) {
 	}
 }
 
-func (s *site) link(text, name string, uid int) {
+func (s *sandbox) link(text, name string, uid int) {
 	s.t.Helper()
 	must(s.t, os.Symlink(text, filepath.Join(s.dir, name)))
 	s.own(name, uid)
 }
 
-// look describes all files.
-func (s *site) look() map[string]string {
+// observe describes all files.
+func (s *sandbox) observe() map[string]string {
 	s.t.Helper()
 	all := map[string]string{}
 	err := filepath.WalkDir(s.dir, func(path string, d fs.DirEntry, err error) error {
@@ -104,7 +104,7 @@ func (s *site) look() map[string]string {
 type hostile struct {
 	name  string
 	users bool // requires other owners
-	build func(s *site)
+	build func(s *sandbox)
 	path  string
 	attr  Attr
 	read  string // name of the file that is read; or
@@ -121,12 +121,12 @@ func TestHostileTrees(t *testing.T) {
 			if tt.users {
 				parts.Need(t, "root")
 			}
-			s := newSite(t)
+			s := newSandbox(t)
 			if tt.build != nil {
 				tt.build(s)
 			}
 			tree := openTree(t, s.root())
-			before := s.look()
+			before := s.observe()
 
 			content, err := tree.Read(tt.path, 1000)
 			switch {
@@ -138,13 +138,13 @@ func TestHostileTrees(t *testing.T) {
 				t.Errorf("Read = %q, %v, want %q", content, err, tt.read)
 			}
 			predicted := tree.CanPut(tt.path, []byte("new"), tt.attr)
-			if diff := cmp.Diff(before, s.look()); diff != "" {
+			if diff := cmp.Diff(before, s.observe()); diff != "" {
 				t.Errorf("looking changed something:\n%s", diff)
 			}
 
 			changed, err := tree.Put(t.Context(), tt.path, strings.NewReader("new"), tt.attr)
 			if fmt.Sprint(predicted) != fmt.Sprint(err) {
-				t.Errorf("CanPut said %v", predicted)
+				t.Errorf("CanPut reported %v", predicted)
 			}
 			lands, refused := tt.put, tt.noPut
 			if lands == "" && refused == "" {
@@ -154,7 +154,7 @@ func TestHostileTrees(t *testing.T) {
 				if changed || err == nil || !strings.Contains(err.Error(), refused) {
 					t.Errorf("Put = %v, %v, want an error with %q", changed, err, refused)
 				}
-				if diff := cmp.Diff(before, s.look()); diff != "" {
+				if diff := cmp.Diff(before, s.observe()); diff != "" {
 					t.Errorf("a refused Put changed something:\n%s", diff)
 				}
 				return
@@ -162,7 +162,7 @@ func TestHostileTrees(t *testing.T) {
 			if err != nil || !changed {
 				t.Errorf("Put = %v, %v", changed, err)
 			}
-			after := s.look()
+			after := s.observe()
 			if !strings.Contains(after[lands], `"new"`) {
 				t.Errorf("%s is %s", lands, after[lands])
 			}
@@ -177,16 +177,16 @@ func TestHostileTrees(t *testing.T) {
 
 func links() []hostile {
 	long := strings.Repeat("n", 255)
-	chain := func(n int) func(s *site) {
-		return func(s *site) {
+	chain := func(n int) func(s *sandbox) {
+		return func(s *sandbox) {
 			s.link("f", "root/etc/1", 0)
 			for i := 2; i <= n; i++ {
 				s.link(fmt.Sprint(i-1), fmt.Sprintf("root/etc/%d", i), 0)
 			}
 		}
 	}
-	node := func(kind uint32, dev int) func(s *site) {
-		return func(s *site) {
+	node := func(kind uint32, dev int) func(s *sandbox) {
+		return func(s *sandbox) {
 			mknod(s.t, filepath.Join(s.root(), "etc/n"), kind|0o666, dev)
 			s.link("n", "root/etc/l", 0)
 		}
@@ -200,60 +200,60 @@ func links() []hostile {
 		{name: "up and down again", path: "/etc/../data/../../data/f", read: "root/data/f"},
 		{name: "up from a file", path: "/etc/f/../f", no: "not a directory"},
 		{name: "absolute link in parents", path: "/l/f", read: "root/data/f",
-			build: func(s *site) { s.link("/data", "root/l", 0) }},
+			build: func(s *sandbox) { s.link("/data", "root/l", 0) }},
 		{name: "relative link in parents", path: "/etc/l/f", read: "root/data/f",
-			build: func(s *site) { s.link("../data", "root/etc/l", 0) }},
+			build: func(s *sandbox) { s.link("../data", "root/etc/l", 0) }},
 		{name: "symlink above the root", path: "/etc/l/f", read: "root/data/f",
-			build: func(s *site) { s.link("../../../../../data", "root/etc/l", 0) }},
+			build: func(s *sandbox) { s.link("../../../../../data", "root/etc/l", 0) }},
 		{name: "link to the outside by its real path", path: "/l/secret", no: "which is not there",
-			build: func(s *site) { s.link(filepath.Join(s.dir, "outside"), "root/l", 0) }},
+			build: func(s *sandbox) { s.link(filepath.Join(s.dir, "outside"), "root/l", 0) }},
 		{name: "relative link to the outside", path: "/l/secret", no: "which is not there",
-			build: func(s *site) { s.link("../outside", "root/l", 0) }},
+			build: func(s *sandbox) { s.link("../outside", "root/l", 0) }},
 		{name: "link to the root", path: "/l/etc/f", read: "root/etc/f",
-			build: func(s *site) { s.link("/", "root/l", 0) }},
+			build: func(s *sandbox) { s.link("/", "root/l", 0) }},
 		{name: "up behind a symlink is up where it leads", path: "/l/../f", read: "root/data/d/f",
-			build: func(s *site) {
+			build: func(s *sandbox) {
 				s.directory("root/data/d", 0)
 				s.directory("root/data/d/e", 0)
 				s.file("root/data/d/f", 0)
 				s.link("/data/d/e", "root/l", 0)
 			}},
 		{name: "link that is followed", path: "/etc/l", attr: follow(Attr{}), read: "root/data/f",
-			build: func(s *site) { s.link("/data/f", "root/etc/l", 0) }},
+			build: func(s *sandbox) { s.link("/data/f", "root/etc/l", 0) }},
 		{name: "link that is replaced", path: "/etc/l", read: "root/data/f", put: "root/etc/l",
-			build: func(s *site) { s.link("/data/f", "root/etc/l", 0) }},
+			build: func(s *sandbox) { s.link("/data/f", "root/etc/l", 0) }},
 		{name: "link that is refused", path: "/etc/l", attr: Attr{Last: Refuse}, read: "root/data/f", noPut: "is a symlink",
-			build: func(s *site) { s.link("/data/f", "root/etc/l", 0) }},
+			build: func(s *sandbox) { s.link("/data/f", "root/etc/l", 0) }},
 		{name: "no links in parents", path: "/l/f", attr: Attr{NoLinks: true}, read: "root/data/f", noPut: "/l is a symlink",
-			build: func(s *site) { s.link("/data", "root/l", 0) }},
+			build: func(s *sandbox) { s.link("/data", "root/l", 0) }},
 		{name: "no link at the end", path: "/etc/l", attr: Attr{NoLinks: true}, read: "root/data/f", noPut: "/etc/l is a symlink",
-			build: func(s *site) { s.link("/data/f", "root/etc/l", 0) }},
+			build: func(s *sandbox) { s.link("/data/f", "root/etc/l", 0) }},
 		{name: "link to nothing", path: "/etc/l", attr: follow(Attr{}), no: "not exist", put: "root/data/new",
-			build: func(s *site) { s.link("/data/new", "root/etc/l", 0) }},
+			build: func(s *sandbox) { s.link("/data/new", "root/etc/l", 0) }},
 		{name: "link to nothing above the root", path: "/etc/l", attr: follow(Attr{}), no: "not exist", put: "root/new",
-			build: func(s *site) { s.link("../../../new", "root/etc/l", 0) }},
+			build: func(s *sandbox) { s.link("../../../new", "root/etc/l", 0) }},
 		{name: "link into no directory", path: "/etc/l", attr: follow(Attr{Parents: 0o755}), no: "leads to /no, which is not there",
-			build: func(s *site) { s.link("/no/new", "root/etc/l", 0) }},
+			build: func(s *sandbox) { s.link("/no/new", "root/etc/l", 0) }},
 		{name: "link to a device that is missing", path: "/etc/l", attr: follow(Attr{}), no: "not exist", noPut: "a device that does not exist",
-			build: func(s *site) { s.directory("root/dev", 0); s.link("/dev/null", "root/etc/l", 0) }},
+			build: func(s *sandbox) { s.directory("root/dev", 0); s.link("/dev/null", "root/etc/l", 0) }},
 		{name: "link to a directory", path: "/etc/l", attr: follow(Attr{}), no: "leads to /data, which is a directory",
-			build: func(s *site) { s.link("/data", "root/etc/l", 0) }},
+			build: func(s *sandbox) { s.link("/data", "root/etc/l", 0) }},
 		{name: "link with a slash at its end", path: "/etc/l", attr: follow(Attr{}), no: "not a directory",
-			build: func(s *site) { s.link("/data/f/", "root/etc/l", 0) }},
+			build: func(s *sandbox) { s.link("/data/f/", "root/etc/l", 0) }},
 		{name: "path with a slash at its end", path: "/etc/f/", no: "not a directory"},
 		{name: "two links in a ring", path: "/etc/a", attr: follow(Attr{}), no: "more than 40 symlinks",
-			build: func(s *site) { s.link("b", "root/etc/a", 0); s.link("a", "root/etc/b", 0) }},
+			build: func(s *sandbox) { s.link("b", "root/etc/a", 0); s.link("a", "root/etc/b", 0) }},
 		{name: "link to itself in parents", path: "/l/f", no: "more than 40 symlinks",
-			build: func(s *site) { s.link("l", "root/l", 0) }},
+			build: func(s *sandbox) { s.link("l", "root/l", 0) }},
 		{name: "40 links", path: "/etc/40", attr: follow(Attr{}), read: "root/etc/f", build: chain(40)},
 		{name: "41 links", path: "/etc/41", attr: follow(Attr{}), no: "more than 40 symlinks", build: chain(41)},
 		{name: "the longest name", path: "/" + long + "/" + long, read: "root/" + long + "/" + long,
-			build: func(s *site) { s.directory("root/"+long, 0); s.file("root/"+long+"/"+long, 0) }},
+			build: func(s *sandbox) { s.directory("root/"+long, 0); s.file("root/"+long+"/"+long, 0) }},
 		{name: "a name too long", path: "/" + long + "n/f", no: "file name too long"},
 		{name: "the longest link", path: "/l", attr: follow(Attr{}), read: "root/etc/f",
-			build: func(s *site) { s.link(strings.Repeat("/", 4088)+"etc/f", "root/l", 0) }},
+			build: func(s *sandbox) { s.link(strings.Repeat("/", 4088)+"etc/f", "root/l", 0) }},
 		{name: "odd names", path: "/etc/-rf \n\\\x01ü/f", read: "root/etc/-rf \n\\\x01ü/f",
-			build: func(s *site) { s.directory("root/etc/-rf \n\\\x01ü", 0); s.file("root/etc/-rf \n\\\x01ü/f", 0) }},
+			build: func(s *sandbox) { s.directory("root/etc/-rf \n\\\x01ü", 0); s.file("root/etc/-rf \n\\\x01ü/f", 0) }},
 		{name: "a directory", path: "/etc", no: "is a directory"},
 		{name: "the root", path: "/", no: "is a directory", noPut: "path must not end in a slash or a dot"},
 		{name: "a pipe", path: "/etc/n", no: "is a named pipe", build: node(unix.S_IFIFO, 0)},
@@ -269,7 +269,7 @@ func links() []hostile {
 
 func TestPut_maskedUnit(t *testing.T) {
 	parts.Need(t, "root")
-	s := newSite(t)
+	s := newSandbox(t)
 	s.directory("root/dev", 0)
 	null := filepath.Join(s.root(), "dev/null")
 	mknod(t, null, unix.S_IFCHR|0o666, 0x103)
@@ -286,7 +286,7 @@ func TestPut_maskedUnit(t *testing.T) {
 }
 
 func TestView_missingIsNotExist(t *testing.T) {
-	s := newSite(t)
+	s := newSandbox(t)
 	s.link("/no", "root/l", 0)
 	tree := openTree(t, s.root())
 	for _, path := range []string{"/no", "/no/f", "/l", "/l/f"} {

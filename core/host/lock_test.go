@@ -18,8 +18,8 @@ import (
 
 const lockRoot = "KEEL_TEST_LOCK_ROOT"
 
-// TestLock_child is the other process of the tests below: it takes the lock, prints so,
-// and holds it until its input ends.
+// TestLock_child is the other process of the tests below. It takes the lock, reports that, and
+// holds it until its input is closed.
 func TestLock_child(t *testing.T) {
 	root := os.Getenv(lockRoot)
 	if root == "" {
@@ -45,7 +45,7 @@ func holder(t *testing.T, root string) (cmd *exec.Cmd, release func()) {
 	t.Cleanup(func() { _ = cmd.Wait() })
 	line, err := bufio.NewReader(out).ReadString('\n')
 	if err != nil || line != "locked\n" {
-		t.Fatalf("the other process says %q, %v", line, err)
+		t.Fatalf("the other process reports %q, %v", line, err)
 	}
 	return cmd, func() { must(t, in.Close()) }
 }
@@ -64,21 +64,21 @@ func TestLock_waitsForAnotherProcess(t *testing.T) {
 		t.Errorf("Lock = %v, want %s", err, want)
 	}
 
-	said := make(chan string, 10)
+	noted := make(chan string, 10)
 	go func() {
-		if got, want := <-said, "waiting for the lock of this machine, held by "+who; got != want {
-			t.Errorf("said %q, want %q", got, want)
+		if got, want := <-noted, "waiting for the lock of this machine, held by "+who; got != want {
+			t.Errorf("reported %q, want %q", got, want)
 		}
 		release() // only now
 	}()
-	unlock, err := tree.WithNotes(func(s string) { said <- s }).Lock(t.Context(), "test")
+	unlock, err := tree.WithNotes(func(s string) { noted <- s }).Lock(t.Context(), "test")
 	if err != nil {
 		t.Fatal(err)
 	}
 	unlock()
 }
 
-func TestLock_endsWithItsHolder(t *testing.T) {
+func TestLock_isReleasedWhenItsHolderExits(t *testing.T) {
 	root := scratch(t)
 	cmd, _ := holder(t, root)
 	must(t, cmd.Process.Kill())
@@ -87,7 +87,7 @@ func TestLock_endsWithItsHolder(t *testing.T) {
 	defer unlock()
 	content, err := os.ReadFile(filepath.Join(root, "run/keel/lock"))
 	if want := fmt.Sprintf("%d test\n", os.Getpid()); err != nil || string(content) != want {
-		t.Errorf("the lock file says %q, %v, want %q", content, err, want)
+		t.Errorf("the lock file reports %q, %v, want %q", content, err, want)
 	}
 	info, err := os.Stat(filepath.Join(root, "run/keel"))
 	if err != nil || info.Mode() != fs.ModeDir|0o700 {
@@ -187,7 +187,7 @@ func TestLock_oddFiles(t *testing.T) {
 			defer unlock()
 			got, err := os.ReadFile(filepath.Join(root, "run/keel/lock"))
 			if want := fmt.Sprintf("%d test\n", os.Getpid()); err != nil || string(got) != want {
-				t.Errorf("the lock file says %q, %v", got, err)
+				t.Errorf("the lock file reports %q, %v", got, err)
 			}
 			info, err := os.Stat(filepath.Join(root, "run/keel"))
 			if err != nil || info.Mode().Perm() != 0o700 {

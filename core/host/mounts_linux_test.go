@@ -48,7 +48,7 @@ func TestTree_mountPoints(t *testing.T) {
 	if !inMounts(t) {
 		return
 	}
-	s := newSite(t)
+	s := newSandbox(t)
 	root := s.root()
 	s.file("root/etc/hosts", 0)
 	s.directory("root/mnt", 0)
@@ -118,7 +118,7 @@ func TestTree_readOnlyAndFull(t *testing.T) {
 	if !inMounts(t) {
 		return
 	}
-	s := newSite(t)
+	s := newSandbox(t)
 	s.directory("root/ro", 0)
 	s.directory("root/full", 0)
 	bind(t, filepath.Join(s.root(), "etc"), filepath.Join(s.root(), "ro"), unix.MS_RDONLY)
@@ -204,7 +204,7 @@ func TestPut_fileIsMountedElsewhere(t *testing.T) {
 	must(t, err)
 	must(t, container.Start())
 	if line, err := bufio.NewReader(out).ReadString('\n'); err != nil {
-		t.Fatalf("the container says %q, %v", line, err)
+		t.Fatalf("the container reports %q, %v", line, err)
 	}
 	tree := openTree(t, root)
 	put := func(path, content string) string {
@@ -217,15 +217,15 @@ func TestPut_fileIsMountedElsewhere(t *testing.T) {
 	}
 	want := fmt.Sprintf("/etc/a b: 1 mount(s) of it, such as %s of process %d, still show the previous content: restart what uses them", to, container.Process.Pid)
 	if got := put("/etc/a b", "new"); got != want {
-		t.Errorf("said %q, want %q", got, want)
+		t.Errorf("reported %q, want %q", got, want)
 	}
 	if got := put("/etc/free", "new"); got != "" {
-		t.Errorf("a file without mounts: said %q", got)
+		t.Errorf("a file without mounts: reported %q", got)
 	}
 	must(t, in.Close())
-	_ = container.Wait() // its input ended
+	_ = container.Wait() // its input was closed
 	if got := put("/etc/a b", "newer"); got != "" {
-		t.Errorf("after the container ended: said %q", got)
+		t.Errorf("after the container ended: reported %q", got)
 	}
 }
 
@@ -301,7 +301,7 @@ func TestView_proc(t *testing.T) {
 		t.Errorf("Read = %d bytes, %v", len(got), err)
 	}
 	if _, err := v.Readlink("/proc/self/exe"); err != nil {
-		t.Errorf("what a magic link says may be read: %v", err)
+		t.Errorf("what a magic link reports may be read: %v", err)
 	}
 }
 

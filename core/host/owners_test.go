@@ -14,88 +14,88 @@ import (
 // owners returns trees in which a user tries to lead Keel to files of others.
 func owners() []hostile {
 	const stray = "refused"
-	tmp := func(s *site) {
+	tmp := func(s *sandbox) {
 		s.directory("root/tmp", 0)
 		must(s.t, os.Chmod(filepath.Join(s.root(), "tmp"), os.ModeSticky|0o777))
 	}
 	rows := []hostile{
 		{name: "a user's own directory", path: "/home/bob/f", read: "root/home/bob/f"},
 		{name: "a user's link to root's directory", path: "/home/bob/.config/f", no: stray,
-			build: func(s *site) { s.link("/etc", "root/home/bob/.config", bob) }},
+			build: func(s *sandbox) { s.link("/etc", "root/home/bob/.config", bob) }},
 		{name: "a user's relative link to root's directory", path: "/home/bob/.config/f", no: stray,
-			build: func(s *site) { s.link("../../etc", "root/home/bob/.config", bob) }},
+			build: func(s *sandbox) { s.link("../../etc", "root/home/bob/.config", bob) }},
 		{name: "a user's link to the root", path: "/home/bob/l/etc/f", no: stray,
-			build: func(s *site) { s.link("/", "root/home/bob/l", bob) }},
+			build: func(s *sandbox) { s.link("/", "root/home/bob/l", bob) }},
 		{name: "a user's link to the directory above", path: "/home/bob/l/alice/f", no: stray,
-			build: func(s *site) { s.link("..", "root/home/bob/l", bob) }},
+			build: func(s *sandbox) { s.link("..", "root/home/bob/l", bob) }},
 		{name: "a user's link to another user's directory", path: "/home/bob/l/f", no: stray,
-			build: func(s *site) { s.link("/home/alice", "root/home/bob/l", bob) }},
+			build: func(s *sandbox) { s.link("/home/alice", "root/home/bob/l", bob) }},
 		{name: "a user's link to his own directory", path: "/home/bob/l/f", read: "root/home/bob/d/f",
-			build: func(s *site) {
+			build: func(s *sandbox) {
 				s.directory("root/home/bob/d", bob)
 				s.file("root/home/bob/d/f", bob)
 				s.link("/home/bob/d", "root/home/bob/l", bob)
 			}},
 		{name: "a user's link to his own directory elsewhere", path: "/home/bob/l/f", read: "root/data/d/f",
-			build: func(s *site) {
+			build: func(s *sandbox) {
 				s.directory("root/data/d", bob)
 				s.file("root/data/d/f", bob)
 				s.link("../../data/d", "root/home/bob/l", bob)
 			}},
 		{name: "a user's link to root's file", path: "/home/bob/l", attr: follow(Attr{}), no: stray,
-			build: func(s *site) { s.link("/etc/f", "root/home/bob/l", bob) }},
+			build: func(s *sandbox) { s.link("/etc/f", "root/home/bob/l", bob) }},
 		{name: "a user's link to root's file, replaced", path: "/home/bob/l", no: stray, put: "root/home/bob/l",
-			build: func(s *site) { s.link("/etc/f", "root/home/bob/l", bob) }},
+			build: func(s *sandbox) { s.link("/etc/f", "root/home/bob/l", bob) }},
 		{name: "a user's link to his own file", path: "/home/bob/l", attr: follow(Attr{}), read: "root/home/bob/f",
-			build: func(s *site) { s.link("/home/bob/f", "root/home/bob/l", bob) }},
+			build: func(s *sandbox) { s.link("/home/bob/f", "root/home/bob/l", bob) }},
 		{name: "a user's link to nothing in root's directory", path: "/home/bob/l", attr: follow(Attr{}), no: stray,
-			build: func(s *site) { s.link("/etc/new", "root/home/bob/l", bob) }},
+			build: func(s *sandbox) { s.link("/etc/new", "root/home/bob/l", bob) }},
 		{name: "a user's link to nothing in his own directory", path: "/home/bob/l", attr: follow(Attr{}), no: "not exist", put: "root/home/bob/new",
-			build: func(s *site) { s.link("new", "root/home/bob/l", bob) }},
+			build: func(s *sandbox) { s.link("new", "root/home/bob/l", bob) }},
 		{name: "a user's link by way of root's link", path: "/home/bob/l/f", no: stray,
-			build: func(s *site) { s.link("/etc", "root/opt/l", 0); s.link("/opt/l", "root/home/bob/l", bob) }},
+			build: func(s *sandbox) { s.link("/etc", "root/opt/l", 0); s.link("/opt/l", "root/home/bob/l", bob) }},
 		{name: "a user's link by way of root's link to his own", path: "/home/bob/l/f", read: "root/home/bob/f",
-			build: func(s *site) { s.link("/home/bob", "root/opt/l", 0); s.link("/opt/l", "root/home/bob/l", bob) }},
+			build: func(s *sandbox) { s.link("/home/bob", "root/opt/l", 0); s.link("/opt/l", "root/home/bob/l", bob) }},
 		{name: "a user's link by way of another user's", path: "/home/bob/l", attr: follow(Attr{}), no: stray,
-			build: func(s *site) {
+			build: func(s *sandbox) {
 				s.link("/home/bob/f", "root/home/alice/l", alice)
 				s.link("/home/alice/l", "root/home/bob/l", bob)
 			}},
 		{name: "a user's link through root's directory and back", path: "/home/bob/l/f", read: "root/home/bob/f",
-			build: func(s *site) { s.link("../../etc/../home/bob", "root/home/bob/l", bob) }},
+			build: func(s *sandbox) { s.link("../../etc/../home/bob", "root/home/bob/l", bob) }},
 		{name: "root's link in a user's directory", path: "/home/bob/l/f", no: stray,
-			build: func(s *site) { s.link("/etc", "root/home/bob/l", 0) }},
+			build: func(s *sandbox) { s.link("/etc", "root/home/bob/l", 0) }},
 		{name: "root's link in a user's directory to the user's own", path: "/home/bob/l", attr: follow(Attr{}), read: "root/home/bob/f",
-			build: func(s *site) { s.link("/home/bob/f", "root/home/bob/l", 0) }},
+			build: func(s *sandbox) { s.link("/home/bob/f", "root/home/bob/l", 0) }},
 		{name: "another user's link in a user's directory", path: "/home/bob/l", attr: follow(Attr{}), no: stray,
-			build: func(s *site) { s.link("/home/alice/f", "root/home/bob/l", alice) }},
+			build: func(s *sandbox) { s.link("/home/alice/f", "root/home/bob/l", alice) }},
 		{name: "root's link to a user's directory", path: "/opt/l/f", read: "root/home/bob/f",
-			build: func(s *site) { s.link("/home/bob", "root/opt/l", 0) }},
+			build: func(s *sandbox) { s.link("/home/bob", "root/opt/l", 0) }},
 		{name: "a user's link in root's directory", path: "/opt/l/f", no: stray,
-			build: func(s *site) { s.link("/etc", "root/opt/l", bob) }},
+			build: func(s *sandbox) { s.link("/etc", "root/opt/l", bob) }},
 		{name: "root's directory in a user's", path: "/home/bob/d/f", no: stray,
-			build: func(s *site) { s.directory("root/home/bob/d", 0); s.file("root/home/bob/d/f", 0) }},
+			build: func(s *sandbox) { s.directory("root/home/bob/d", 0); s.file("root/home/bob/d/f", 0) }},
 		{name: "another user's directory in a user's", path: "/home/bob/d/f", no: stray,
-			build: func(s *site) { s.directory("root/home/bob/d", alice); s.file("root/home/bob/d/f", alice) }},
+			build: func(s *sandbox) { s.directory("root/home/bob/d", alice); s.file("root/home/bob/d/f", alice) }},
 		{name: "deep in a user's directory", path: "/home/bob/d/e/f", no: stray,
-			build: func(s *site) {
+			build: func(s *sandbox) {
 				s.directory("root/home/bob/d", bob)
 				s.directory("root/home/bob/d/e", 0)
 				s.file("root/home/bob/d/e/f", 0)
 			}},
 		{name: "root's file in a user's directory", path: "/home/bob/r", read: "root/home/bob/r",
-			build: func(s *site) { s.file("root/home/bob/r", 0) }},
+			build: func(s *sandbox) { s.file("root/home/bob/r", 0) }},
 		{name: "a user's file in root's directory", path: "/etc/b", read: "root/etc/b",
-			build: func(s *site) { s.file("root/etc/b", bob) }},
+			build: func(s *sandbox) { s.file("root/etc/b", bob) }},
 		{name: "up from a user's directory", path: "/home/bob/../alice/f", read: "root/home/alice/f"},
 		{name: "a symlink in a sticky directory to root's directory", path: "/tmp/l/f", no: stray,
-			build: func(s *site) { tmp(s); s.link("/etc", "root/tmp/l", bob) }},
+			build: func(s *sandbox) { tmp(s); s.link("/etc", "root/tmp/l", bob) }},
 		{name: "a symlink in a sticky directory to the user's own", path: "/tmp/l/f", read: "root/home/bob/f",
-			build: func(s *site) { tmp(s); s.link("/home/bob", "root/tmp/l", bob) }},
+			build: func(s *sandbox) { tmp(s); s.link("/home/bob", "root/tmp/l", bob) }},
 		{name: "root's link in a sticky directory", path: "/tmp/l/f", read: "root/etc/f",
-			build: func(s *site) { tmp(s); s.link("/etc", "root/tmp/l", 0) }},
+			build: func(s *sandbox) { tmp(s); s.link("/etc", "root/tmp/l", 0) }},
 		{name: "root's directory in a user's in a sticky directory", path: "/tmp/b/d/f", no: stray,
-			build: func(s *site) {
+			build: func(s *sandbox) {
 				tmp(s)
 				s.directory("root/tmp/b", bob)
 				s.directory("root/tmp/b/d", 0)
@@ -110,7 +110,7 @@ func owners() []hostile {
 
 func TestPut_parentsBelongToTheDirectorysOwner(t *testing.T) {
 	parts.Need(t, "root")
-	s := newSite(t)
+	s := newSandbox(t)
 	tree := openTree(t, s.root())
 	for range 2 {
 		if _, err := tree.Put(t.Context(), "/home/bob/.config/app/f", strings.NewReader("x"), Attr{Parents: 0o700}); err != nil {
@@ -132,7 +132,7 @@ func TestPut_parentsBelongToTheDirectorysOwner(t *testing.T) {
 
 func TestPut_hardLinkToRootsFile(t *testing.T) {
 	parts.Need(t, "root")
-	s := newSite(t)
+	s := newSandbox(t)
 	// Without protected_hardlinks a user may create a hard link to root's file. Keel
 	// must not write to that file through it.
 	must(t, os.Link(filepath.Join(s.root(), "etc/f"), filepath.Join(s.root(), "home/bob/h")))
@@ -156,7 +156,7 @@ func TestTree_ofAUserManagedByRoot(t *testing.T) {
 	parts.Need(t, "root")
 	// A root owned by an ordinary user, as in a checkout, fakeroot or a container: that
 	// user is trusted there, others are not.
-	s := newSite(t)
+	s := newSandbox(t)
 	for _, name := range []string{"root", "root/etc", "root/data", "root/home", "root/etc/f"} {
 		s.own(name, bob)
 	}
@@ -186,9 +186,9 @@ func TestTree_ofAUserManagedByRoot(t *testing.T) {
 	unlock()
 }
 
-func TestPut_temporaryDirectoryOfSomebodyElse(t *testing.T) {
+func TestPut_temporaryDirectoryOfAnotherUser(t *testing.T) {
 	parts.Need(t, "root")
-	s := newSite(t)
+	s := newSandbox(t)
 	tree := openTree(t, s.root())
 	for _, tt := range []struct{ path, temp, want string }{
 		{"/etc/f", "/home/bob", "others may replace files in it"},
@@ -204,7 +204,7 @@ func TestPut_temporaryDirectoryOfSomebodyElse(t *testing.T) {
 }
 
 func TestPut_temporaryFileExchanged(t *testing.T) {
-	s := newSite(t)
+	s := newSandbox(t)
 	tree := openTree(t, s.root())
 	exchange := func(context.Context, string) error {
 		found := leftovers(t, filepath.Join(s.root(), "etc"))
@@ -221,7 +221,7 @@ func TestPut_temporaryFileExchanged(t *testing.T) {
 
 func TestTempDir_isGivenAwayOnlyEmpty(t *testing.T) {
 	parts.Need(t, "root")
-	s := newSite(t)
+	s := newSandbox(t)
 	tree := openTree(t, s.root())
 	p, err := tree.walk("/etc/.", walkOptions{})
 	must(t, err)
@@ -237,7 +237,7 @@ func TestTempDir_isGivenAwayOnlyEmpty(t *testing.T) {
 }
 
 func TestWalk_upFromADirectoryThatMoved(t *testing.T) {
-	s := newSite(t)
+	s := newSandbox(t)
 	s.directory("root/data/d", 0)
 	tree := openTree(t, s.root())
 	move := func(_ *walk, name string) error {

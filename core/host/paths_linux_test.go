@@ -13,7 +13,7 @@ func TestView_Paths(t *testing.T) {
 	if !inMounts(t) {
 		return
 	}
-	s := newSite(t)
+	s := newSandbox(t)
 	root := s.root()
 	for _, dir := range []string{"srv", "etc/a b", "etc/a b/sub", "srv/all", "srv/part", "srv/hidden"} {
 		s.directory("root/"+dir, 0)

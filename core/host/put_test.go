@@ -34,8 +34,8 @@ func TestPut_contentAndMode(t *testing.T) {
 		{"new without a mode", nil, "a\n", Attr{}, true, 0o600},
 		{"new, fresh", nil, "a\n", Attr{Fresh: 0o644}, true, 0o644},
 		{"new with a mode", nil, "a\n", Attr{Mode: mode(0o640), Fresh: 0o644}, true, 0o640},
-		{"new with no rights at all", nil, "a\n", Attr{Mode: mode(0)}, true, 0},
-		{"new with all rights", nil, "a\n", Attr{Mode: mode(0o777)}, true, 0o777},
+		{"new without permissions", nil, "a\n", Attr{Mode: mode(0)}, true, 0},
+		{"new with all permissions", nil, "a\n", Attr{Mode: mode(0o777)}, true, 0o777},
 		{"new and private", nil, "a\n", Attr{Private: true, Fresh: 0o644}, true, 0o600},
 		{"empty", nil, "", Attr{Fresh: 0o644}, true, 0o644},
 		{"equal", old("a\n", 0o640), "a\n", Attr{Fresh: 0o644}, false, 0o640},
@@ -326,11 +326,11 @@ func TestPut_temporaryDirectory(t *testing.T) {
 		t.Fatal(err)
 	}
 	var seen []string
-	look := func(context.Context, string) (err error) {
+	observe := func(context.Context, string) (err error) {
 		seen = leftovers(t, filepath.Join(root, "conf.d"))
 		return err
 	}
-	changed, err := tree.Put(t.Context(), "/conf.d/f", strings.NewReader("x"), Attr{Temp: "/spool", Check: look})
+	changed, err := tree.Put(t.Context(), "/conf.d/f", strings.NewReader("x"), Attr{Temp: "/spool", Check: observe})
 	if err != nil || !changed || seen != nil {
 		t.Errorf("Put = %v, %v, in the file's own directory lay %v", changed, err, seen)
 	}

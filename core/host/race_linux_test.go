@@ -42,10 +42,10 @@ func flip(t *testing.T, a, b string) (stop func() int) {
 	}
 }
 
-// bobsSite has more of bob's directories and files.
-func bobsSite(t *testing.T) *site {
+// bobsSandbox has more of bob's directories and files.
+func bobsSandbox(t *testing.T) *sandbox {
 	parts.Need(t, "root")
-	s := newSite(t)
+	s := newSandbox(t)
 	s.directory("root/home/bob/d", bob)
 	s.file("root/home/bob/d/f", bob)
 	s.file("root/home/bob/g", bob)
@@ -55,39 +55,39 @@ func bobsSite(t *testing.T) *site {
 const rounds = 3000
 
 func TestRace_directoryAndSymlink(t *testing.T) {
-	s := bobsSite(t)
+	s := bobsSandbox(t)
 	s.link("/etc", "root/home/bob/l", bob)
 	race(t, s, "/home/bob/d", "/home/bob/l", "/home/bob/d/f")
 }
 
 func TestRace_directoryAndRelativeSymlink(t *testing.T) {
-	s := bobsSite(t)
+	s := bobsSandbox(t)
 	s.link("../../etc", "root/home/bob/l", bob)
 	race(t, s, "/home/bob/d", "/home/bob/l", "/home/bob/d/f")
 }
 
 func TestRace_directoryAndRootDirectory(t *testing.T) {
-	s := bobsSite(t)
+	s := bobsSandbox(t)
 	s.directory("root/home/bob/r", 0)
 	s.file("root/home/bob/r/f", 0)
 	race(t, s, "/home/bob/d", "/home/bob/r", "/home/bob/d/f")
 	for _, name := range []string{"root/home/bob/d", "root/home/bob/r"} { // one of them belongs to root
 		info, err := lstatat(unix.AT_FDCWD, filepath.Join(s.dir, name))
-		if f := s.look()[name+"/f"]; err != nil || info.UID == 0 && f != `-rw-r--r-- "root/home/bob/r/f" <nil>` {
+		if f := s.observe()[name+"/f"]; err != nil || info.UID == 0 && f != `-rw-r--r-- "root/home/bob/r/f" <nil>` {
 			t.Errorf("root's file is %s, %v", f, err)
 		}
 	}
 }
 
 func TestRace_symlinkAndSymlink(t *testing.T) {
-	s := bobsSite(t)
+	s := bobsSandbox(t)
 	s.link("d", "root/home/bob/good", bob)
 	s.link("/etc", "root/home/bob/bad", bob)
 	race(t, s, "/home/bob/good", "/home/bob/bad", "/home/bob/good/f")
 }
 
 func TestRace_symlinksOfRootAndUser(t *testing.T) {
-	s := bobsSite(t)
+	s := bobsSandbox(t)
 	// Text and owner of a symlink must be read together: root's may lead anywhere,
 	// bob's not to root's files.
 	s.link("/home/bob/d", "root/opt/good", 0)
@@ -96,21 +96,21 @@ func TestRace_symlinksOfRootAndUser(t *testing.T) {
 }
 
 func TestRace_fileAndSymlink(t *testing.T) {
-	s := bobsSite(t)
+	s := bobsSandbox(t)
 	s.link("../../etc/f", "root/home/bob/l", bob) // where the kernel would find it too
 	raceRead(t, s, "/home/bob/g", "/home/bob/l", "/home/bob/g")
 	race(t, s, "/home/bob/g", "/home/bob/l", "/home/bob/g")
 }
 
 func TestRace_fileAndPipe(t *testing.T) {
-	s := bobsSite(t)
+	s := bobsSandbox(t)
 	mknod(t, filepath.Join(s.root(), "home/bob/p"), unix.S_IFIFO|0o666, 0)
 	raceRead(t, s, "/home/bob/g", "/home/bob/p", "/home/bob/g")
 	race(t, s, "/home/bob/g", "/home/bob/p", "/home/bob/g")
 }
 
 func TestRace_filesBehindASymlink(t *testing.T) {
-	s := bobsSite(t)
+	s := bobsSandbox(t)
 	s.file("root/home/bob/roots", 0)
 	must(t, os.WriteFile(filepath.Join(s.root(), "home/bob/roots"), []byte("root's"), 0o600))
 	s.link("g", "root/home/bob/l", bob)
@@ -118,7 +118,7 @@ func TestRace_filesBehindASymlink(t *testing.T) {
 }
 
 func TestRace_directoryThatMoves(t *testing.T) {
-	s := bobsSite(t)
+	s := bobsSandbox(t)
 	s.directory("root/home/bob/d/e", bob)
 	s.directory("root/home/bob/x", bob)
 	// ".." in a moved directory must not lead elsewhere.
@@ -127,7 +127,7 @@ func TestRace_directoryThatMoves(t *testing.T) {
 
 // raceRead reads a path of bob's while two names are exchanged. It must never return
 // root's content.
-func raceRead(t *testing.T, s *site, a, b, path string) {
+func raceRead(t *testing.T, s *sandbox, a, b, path string) {
 	t.Helper()
 	tree := openTree(t, s.root())
 	stop := flip(t, filepath.Join(s.root(), a), filepath.Join(s.root(), b))
@@ -150,10 +150,10 @@ func raceRead(t *testing.T, s *site, a, b, path string) {
 
 // race reads and writes a path of bob's while he exchanges two names. Files of root and
 // outside of the root must be neither read nor changed.
-func race(t *testing.T, s *site, a, b, path string) {
+func race(t *testing.T, s *sandbox, a, b, path string) {
 	t.Helper()
 	protected := func() map[string]string {
-		all := s.look()
+		all := s.observe()
 		for name := range all {
 			if strings.HasPrefix(name, "root/home/bob") {
 				delete(all, name)

@@ -30,7 +30,7 @@ func result(changed bool, err error) string {
 func TestTree_Remove(t *testing.T) {
 	tests := []struct {
 		name  string
-		build func(s *site)
+		build func(s *sandbox)
 		path  string
 		want  string
 		gone  string
@@ -39,26 +39,26 @@ func TestTree_Remove(t *testing.T) {
 		{"nothing", nil, "/etc/no", "same", ""},
 		{"nothing in no directory", nil, "/no/no", "same", ""},
 		{"nothing below a file", nil, "/etc/f/no", "same", ""},
-		{"a symlink and not what it leads to", func(s *site) { s.link("/data/f", "root/etc/l", 0) }, "/etc/l", "changed", "root/etc/l"},
-		{"through a symlink", func(s *site) { s.link("/data", "root/l", 0) }, "/l/f", "changed", "root/data/f"},
-		{"an empty directory", func(s *site) { s.directory("root/etc/d", 0) }, "/etc/d", "changed", "root/etc/d"},
+		{"a symlink and not what it leads to", func(s *sandbox) { s.link("/data/f", "root/etc/l", 0) }, "/etc/l", "changed", "root/etc/l"},
+		{"through a symlink", func(s *sandbox) { s.link("/data", "root/l", 0) }, "/l/f", "changed", "root/data/f"},
+		{"an empty directory", func(s *sandbox) { s.directory("root/etc/d", 0) }, "/etc/d", "changed", "root/etc/d"},
 		{"a directory that holds something", nil, "/etc", "remove /etc: is a directory that is not empty", ""},
 		{"the root", nil, "/", "remove /: path must not end in a slash or a dot", ""},
-		{"a pipe", func(s *site) { must(s.t, unix.Mkfifo(filepath.Join(s.root(), "etc/p"), 0o600)) }, "/etc/p", "changed", "root/etc/p"},
+		{"a pipe", func(s *sandbox) { must(s.t, unix.Mkfifo(filepath.Join(s.root(), "etc/p"), 0o600)) }, "/etc/p", "changed", "root/etc/p"},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			s := newSite(t)
+			s := newSandbox(t)
 			if tt.build != nil {
 				tt.build(s)
 			}
-			want := s.look()
+			want := s.observe()
 			tree := openTree(t, s.root())
 			if got := result(tree.Remove(tt.path)); got != tt.want {
 				t.Errorf("Remove = %s, want %s", got, tt.want)
 			}
 			delete(want, tt.gone)
-			if diff := cmp.Diff(want, s.look()); diff != "" {
+			if diff := cmp.Diff(want, s.observe()); diff != "" {
 				t.Errorf("(-want +got):\n%s", diff)
 			}
 			if tt.gone != "" {
@@ -72,7 +72,7 @@ func TestTree_Remove(t *testing.T) {
 
 func TestTree_Remove_device(t *testing.T) {
 	parts.Need(t, "root")
-	s := newSite(t)
+	s := newSandbox(t)
 	mknod(t, filepath.Join(s.root(), "etc/null"), unix.S_IFCHR|0o666, 0x103)
 	if got := result(openTree(t, s.root()).Remove("/etc/null")); got != "remove /etc/null: is a device" {
 		t.Errorf("Remove = %s", got)
@@ -96,8 +96,8 @@ func TestTree_Mkdir(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			s := newSite(t)
-			want := s.look()
+			s := newSandbox(t)
+			want := s.observe()
 			tree := openTree(t, s.root())
 			if got := result(tree.Mkdir(tt.path, tt.mode)); got != tt.want {
 				t.Errorf("Mkdir = %s, want %s", got, tt.want)
@@ -105,7 +105,7 @@ func TestTree_Mkdir(t *testing.T) {
 			for _, name := range tt.made {
 				want[name] = (fs.ModeDir | tt.mode).String()
 			}
-			if diff := cmp.Diff(want, s.look()); diff != "" {
+			if diff := cmp.Diff(want, s.observe()); diff != "" {
 				t.Errorf("(-want +got):\n%s", diff)
 			}
 		})
@@ -115,14 +115,14 @@ func TestTree_Mkdir(t *testing.T) {
 func TestTree_Symlink(t *testing.T) {
 	tests := []struct {
 		name  string
-		build func(s *site)
+		build func(s *sandbox)
 		text  string
 		path  string
 		want  string
 	}{
 		{"new", nil, "/data/f", "/etc/l", "changed"},
-		{"there already", func(s *site) { s.link("/data/f", "root/etc/l", 0) }, "/data/f", "/etc/l", "same"},
-		{"another text", func(s *site) { s.link("/data", "root/etc/l", 0) }, "/data/f", "/etc/l", "changed"},
+		{"there already", func(s *sandbox) { s.link("/data/f", "root/etc/l", 0) }, "/data/f", "/etc/l", "same"},
+		{"another text", func(s *sandbox) { s.link("/data", "root/etc/l", 0) }, "/data/f", "/etc/l", "changed"},
 		{"in the place of a file", nil, "/data/f", "/etc/f", "changed"},
 		{"in the place of a directory", nil, "/data/f", "/etc", "link /etc: is a directory, not a symlink or a regular file"},
 		{"in no directory", nil, "/data/f", "/no/l", "link /no/l: no such file or directory"},
@@ -130,11 +130,11 @@ func TestTree_Symlink(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			s := newSite(t)
+			s := newSandbox(t)
 			if tt.build != nil {
 				tt.build(s)
 			}
-			want := s.look()
+			want := s.observe()
 			tree := openTree(t, s.root())
 			if got := result(tree.Symlink(tt.text, tt.path)); got != tt.want {
 				t.Errorf("Symlink = %s, want %s", got, tt.want)
@@ -145,7 +145,7 @@ func TestTree_Symlink(t *testing.T) {
 					t.Errorf("Readlink = %q, %v", got, err)
 				}
 			}
-			if diff := cmp.Diff(want, s.look()); diff != "" {
+			if diff := cmp.Diff(want, s.observe()); diff != "" {
 				t.Errorf("(-want +got):\n%s", diff)
 			}
 		})
@@ -155,7 +155,7 @@ func TestTree_Symlink(t *testing.T) {
 func TestTree_Chattr(t *testing.T) {
 	tests := []struct {
 		name  string
-		build func(s *site)
+		build func(s *sandbox)
 		path  string
 		attr  Attr
 		want  string
@@ -166,38 +166,40 @@ func TestTree_Chattr(t *testing.T) {
 		{"a file that has it", nil, "/etc/f", Attr{Mode: mode(0o644)}, "same", "", ""},
 		{"nothing named", nil, "/etc/f", Attr{}, "same", "", ""},
 		{"a directory", nil, "/etc", Attr{Mode: mode(0o700)}, "changed", "root/etc", "drwx------"},
-		{"a sticky directory stays sticky", func(s *site) { must(s.t, os.Chmod(filepath.Join(s.root(), "etc"), fs.ModeSticky|0o777)) },
+		{"a sticky directory stays sticky", func(s *sandbox) { must(s.t, os.Chmod(filepath.Join(s.root(), "etc"), fs.ModeSticky|0o777)) },
 			"/etc", Attr{Mode: mode(0o755)}, "changed", "root/etc", "dtrwxr-xr-x"},
-		{"a symlink", func(s *site) { s.link("/data/f", "root/etc/l", 0) }, "/etc/l", Attr{Mode: mode(0o600)},
+		{"a symlink", func(s *sandbox) { s.link("/data/f", "root/etc/l", 0) }, "/etc/l", Attr{Mode: mode(0o600)},
 			"change attributes of /etc/l: is a symlink, not a regular file", "", ""},
-		{"behind a symlink", func(s *site) { s.link("/data/f", "root/etc/l", 0) }, "/etc/l", Attr{Mode: mode(0o600), Last: Follow},
+		{"behind a symlink", func(s *sandbox) { s.link("/data/f", "root/etc/l", 0) }, "/etc/l", Attr{Mode: mode(0o600), Last: Follow},
 			"changed", "root/data/f", `-rw------- "root/data/f" <nil>`},
-		{"several names", func(s *site) { must(s.t, os.Link(filepath.Join(s.root(), "etc/f"), filepath.Join(s.root(), "data/g"))) },
+		{"several names", func(s *sandbox) {
+			must(s.t, os.Link(filepath.Join(s.root(), "etc/f"), filepath.Join(s.root(), "data/g")))
+		},
 			"/etc/f", Attr{Mode: mode(0o600)}, "change attributes of /etc/f: has 2 hard links, which would all change", "", ""},
 		{"nothing", nil, "/no", Attr{Mode: mode(0o600)}, "change attributes of /no: file does not exist", "", ""},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			s := newSite(t)
+			s := newSandbox(t)
 			if tt.build != nil {
 				tt.build(s)
 			}
-			want := s.look()
+			want := s.observe()
 			if got := result(openTree(t, s.root()).Chattr(tt.path, tt.attr)); got != tt.want {
 				t.Errorf("Chattr = %s, want %s", got, tt.want)
 			}
 			if tt.which != "" {
 				want[tt.which] = tt.mode
 			}
-			if diff := cmp.Diff(want, s.look()); diff != "" {
+			if diff := cmp.Diff(want, s.observe()); diff != "" {
 				t.Errorf("(-want +got):\n%s", diff)
 			}
 		})
 	}
 }
 
-func TestView_asks(t *testing.T) {
-	s := newSite(t)
+func TestView_queries(t *testing.T) {
+	s := newSandbox(t)
 	s.link("../data/f", "root/etc/l", 0)
 	s.link("/data", "root/d", 0)
 	v, err := OpenView(s.root())
@@ -287,7 +289,7 @@ func TestView_replaced(t *testing.T) {
 }
 
 func TestView_readLimit(t *testing.T) {
-	s := newSite(t)
+	s := newSandbox(t)
 	create(t, filepath.Join(s.root(), "ten"), "0123456789", 0o644)
 	create(t, filepath.Join(s.root(), "none"), "", 0o644)
 	v := openTree(t, s.root())

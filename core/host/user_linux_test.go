@@ -42,7 +42,7 @@ func asUser(t *testing.T, uid int, f func()) {
 
 func TestPut_asAUser(t *testing.T) {
 	parts.Need(t, "root")
-	s := newSite(t)
+	s := newSandbox(t)
 	s.own("root/data", nobody)
 	s.own("root/data/f", nobody)
 	s.file("root/data/roots", 0)
@@ -95,7 +95,7 @@ func second2(_ func(), err error) error { return err }
 
 // spy opens all files in a directory as nobody, until it is stopped. It returns the
 // names of those that contained the secret.
-func spy(t *testing.T, dir, secret string, looks *atomic.Int64, stop *atomic.Bool) (leaks map[string]bool) {
+func spy(t *testing.T, dir, secret string, checks *atomic.Int64, stop *atomic.Bool) (leaks map[string]bool) {
 	leaks = map[string]bool{}
 	asUser(t, nobody, func() {
 		buf := make([]byte, 4096)
@@ -116,7 +116,7 @@ func spy(t *testing.T, dir, secret string, looks *atomic.Int64, stop *atomic.Boo
 			_ = unix.Close(fd)
 		}
 		for !stop.Load() {
-			looks.Add(1)
+			checks.Add(1)
 			read(filepath.Join(dir, "f"))
 			names, _ := filepath.Glob(filepath.Join(dir, ".keel-*"))
 			for _, name := range names {
@@ -159,10 +159,10 @@ func TestPut_secretIsNeverReadable(t *testing.T) {
 			tree := openTree(t, root)
 			var stop atomic.Bool
 			var wg sync.WaitGroup
-			var looks atomic.Int64
+			var checks atomic.Int64
 			var leaks map[string]bool
-			wg.Go(func() { leaks = spy(t, root, secret, &looks, &stop) })
-			for i := 0; i < 200 || looks.Load() < 1000 && i < 50_000; i++ {
+			wg.Go(func() { leaks = spy(t, root, secret, &checks, &stop) })
+			for i := 0; i < 200 || checks.Load() < 1000 && i < 50_000; i++ {
 				if tt.old != 0 {
 					create(t, filepath.Join(root, "f"), "old", tt.old)
 					if tt.acl != nil {
@@ -179,8 +179,8 @@ func TestPut_secretIsNeverReadable(t *testing.T) {
 			}
 			stop.Store(true)
 			wg.Wait()
-			if n := looks.Load(); n < 1000 {
-				t.Errorf("looked only %d times", n)
+			if n := checks.Load(); n < 1000 {
+				t.Errorf("observed only %d times", n)
 			}
 			if (len(leaks) > 0) != tt.leaks {
 				t.Errorf("the secret was seen in %v", leaks)

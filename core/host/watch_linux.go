@@ -76,7 +76,7 @@ func report(events *os.File, wake func()) {
 	}
 }
 
-// Close ends all watching.
+// Close stops all watches.
 func (w *Watch) Close() {
 	if w.events != nil {
 		_ = w.events.Close() // nothing was written

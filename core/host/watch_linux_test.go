@@ -51,8 +51,8 @@ func TestWatch(t *testing.T) {
 	}
 }
 
-// A look that caused an event would cause the next check, and so on. A program that always
-// writes must not fill the queue.
+// If a check caused an event, it would trigger itself forever. A program that keeps writing
+// must not fill the queue.
 func TestWatch_events(t *testing.T) {
 	root := scratch(t)
 	create(t, root+"/dir/file", "declared", 0o600)
@@ -70,7 +70,7 @@ func TestWatch_events(t *testing.T) {
 	unlock()
 	buf := make([]byte, 4096)
 	if n, err := readFD(fd, buf); !errors.Is(err, unix.EAGAIN) {
-		t.Errorf("a look caused %d bytes of events, %v", n, err)
+		t.Errorf("a check caused %d bytes of events, %v", n, err)
 	}
 	for range 1000 {
 		create(t, root+"/dir/file", "by hand", 0o600)

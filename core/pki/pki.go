@@ -83,7 +83,7 @@ func Fingerprint(data []byte) string { return fmt.Sprintf("%x", sha256.Sum256(da
 
 func pool(der []byte) *x509.CertPool {
 	roots := x509.NewCertPool()
-	if ca, err := x509.ParseCertificate(der); err == nil { // an empty pool trusts nobody
+	if ca, err := x509.ParseCertificate(der); err == nil { // an empty pool rejects every certificate
 		roots.AddCert(ca)
 	}
 	return roots

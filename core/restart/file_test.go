@@ -70,7 +70,7 @@ func TestFile_broken(t *testing.T) {
 		{"zeroes", strings.Repeat("\x00", 100), "invalid record"},
 		{"a list", "[]", "invalid record"},
 		{"more than one", good + good, "unexpected data after the record"},
-		{"rubbish behind it", good + "x", "unexpected data after the record"},
+		{"trailing garbage", good + "x", "unexpected data after the record"},
 		{"a key of a later version", `{"phase": "restarting", "later": []}`, `unknown field "later"`},
 		{"restarting without units", `{"phase": "restarting"}`, "phase restarting without units"},
 		{"restarting, and units are null", `{"phase": "restarting", "units": null}`, "phase restarting without units"},

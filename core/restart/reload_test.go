@@ -19,8 +19,8 @@ func loadedAt(at string) recorded.Exchange {
 	return manager("Version=252.39-1~deb12u2\nUnitsLoadTimestampMonotonic=" + at + "\n")
 }
 
-func manager(answer string) recorded.Exchange {
-	return recorded.Exchange{Cmd: command.Cmd{Argv: []string{"systemctl", "show", "-p", "Version,UnitsLoadTimestampMonotonic"}}, Stdout: answer}
+func manager(response string) recorded.Exchange {
+	return recorded.Exchange{Cmd: command.Cmd{Argv: []string{"systemctl", "show", "-p", "Version,UnitsLoadTimestampMonotonic"}}, Stdout: response}
 }
 
 func TestVerify_reload(t *testing.T) {
@@ -35,7 +35,7 @@ func TestVerify_reload(t *testing.T) {
 		{"another read them since", "3", []recorded.Exchange{loadedAt("7")}, ""},
 		{"the machine booted since", "3", []recorded.Exchange{loadedAt("0")}, ""},
 		{"nobody knows whether another did", "", []recorded.Exchange{loadedAt("7"), do("daemon-reload"), loadedAt("9")}, ""},
-		{"a systemd that does not say", "", []recorded.Exchange{manager(old), do("daemon-reload"), manager(old)}, ""},
+		{"a systemd without that property", "", []recorded.Exchange{manager(old), do("daemon-reload"), manager(old)}, ""},
 		{"it did not read them", "3", []recorded.Exchange{loadedAt("3"), do("daemon-reload"), loadedAt("3")}, "exited with 0 but had no effect"},
 		{"in a chroot", "3", []recorded.Exchange{manager("")}, "use exec mode nsenter"},
 		{"it is refused", "3", []recorded.Exchange{loadedAt("3"), fails(do("daemon-reload"), exit(1, "Access denied\n"))}, "Access denied"},
@@ -59,7 +59,7 @@ func TestVerify_reload(t *testing.T) {
 }
 
 // boot makes the machine look booted with systemd, see sd_booted(3).
-func (s *site) boot(t *testing.T) {
+func (s *fixture) boot(t *testing.T) {
 	t.Helper()
 	if err := os.MkdirAll(filepath.Join(s.Env.Root, "run/systemd/system"), 0o755); err != nil {
 		t.Fatal(err)
@@ -89,7 +89,7 @@ func TestAfter_unitFile(t *testing.T) {
 		"/opt/etc/systemd/system/a.service":                    false,
 	} {
 		t.Run(path, func(t *testing.T) {
-			s := newSite(t)
+			s := newFixture(t)
 			s.boot(t)
 			if err := os.MkdirAll(filepath.Join(s.Env.Root, "etc/systemd/system"), 0o755); err != nil {
 				t.Fatal(err)
@@ -117,7 +117,7 @@ func TestAfter_unitFile(t *testing.T) {
 // and a pending reload is dropped.
 func TestAfter_withoutSystemd(t *testing.T) {
 	for _, phase := range []string{"", restart.Ensuring, restart.Restarting} {
-		s := newSite(t)
+		s := newFixture(t)
 		if phase != "" {
 			if err := s.journal.Save(t.Context(), restart.Record{Phase: phase, Reload: true}); err != nil {
 				t.Fatal(err)
@@ -139,13 +139,13 @@ func TestAfter_withoutSystemd(t *testing.T) {
 // TestAfter_reloadOutlivesItsPath: the reload stays pending, and shows as drift, when
 // the file is no longer managed. The same holds for a leftover record.
 func TestAfter_reloadOutlivesItsPath(t *testing.T) {
-	for name, target := range map[string]func(*site) drift.Planner{
-		"other path": func(s *site) drift.Planner {
+	for name, target := range map[string]func(*fixture) drift.Planner{
+		"other path": func(s *fixture) drift.Planner {
 			return s.pending(s.Systemd).After(change{&s.value, s.write}, restart.Units{}, []string{"/etc/a.conf"})
 		},
-		"leftover": func(s *site) drift.Planner { return s.pending(s.Systemd).Leftover("gone") },
+		"leftover": func(s *fixture) drift.Planner { return s.pending(s.Systemd).Leftover("gone") },
 	} {
-		s := newSite(t)
+		s := newFixture(t)
 		s.boot(t)
 		s.value = "new"
 		if err := s.journal.Save(t.Context(), restart.Record{Phase: restart.Restarting, Reload: true, Loaded: "0"}); err != nil {

@@ -56,12 +56,12 @@ const (
 
 // unit returns the output of systemctl show.
 func unit(kind, active, result, id string) string {
-	condition, judged := "yes", "992398498"
+	condition, verified := "yes", "992398498"
 	if id == "" {
-		condition, judged = "no", "0" // as for a unit that was never started or is unloaded
+		condition, verified = "no", "0" // as for a unit that was never started or is unloaded
 	}
 	text := "Result=" + result + "\nActiveState=" + active +
-		"\nConditionResult=" + condition + "\nConditionTimestampMonotonic=" + judged + "\nInvocationID=" + id + "\n"
+		"\nConditionResult=" + condition + "\nConditionTimestampMonotonic=" + verified + "\nInvocationID=" + id + "\n"
 	if kind != "" {
 		text = "Type=" + kind + "\n" + text
 	}
@@ -81,9 +81,9 @@ var stopped = "LoadState=loaded\n" + unit("simple", "inactive", "success", "old"
 
 const skipped = "Type=simple\nResult=success\nActiveState=inactive\nConditionResult=no\nConditionTimestampMonotonic=992441586\nInvocationID=old\n"
 
-func show(name, answer string) recorded.Exchange {
+func show(name, response string) recorded.Exchange {
 	return recorded.Exchange{Cmd: command.Cmd{Argv: []string{"systemctl", "show", "-p",
-		systemd.StateProperties, "--", name}}, Stdout: answer}
+		systemd.StateProperties, "--", name}}, Stdout: response}
 }
 
 func fails(x recorded.Exchange, err error) recorded.Exchange {
@@ -96,8 +96,8 @@ func do(argv ...string) recorded.Exchange {
 }
 
 // socket is the output of systemctl show for a.socket.
-func socket(answer string) recorded.Exchange {
-	return recorded.Exchange{Cmd: command.Cmd{Argv: []string{"systemctl", "show", "-p", "ActiveState,Accept,Triggers", "--", "a.socket"}}, Stdout: "ActiveState=active\n" + answer}
+func socket(response string) recorded.Exchange {
+	return recorded.Exchange{Cmd: command.Cmd{Argv: []string{"systemctl", "show", "-p", "ActiveState,Accept,Triggers", "--", "a.socket"}}, Stdout: "ActiveState=active\n" + response}
 }
 
 func activates(service string) recorded.Exchange {
@@ -179,7 +179,7 @@ func TestVerify_waitsForARestartThatRuns(t *testing.T) {
 
 func TestVerify_givesUpAfter90Seconds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		machine := answering(func(command.Cmd) (string, error) { return unit("notify", "activating", "success", "new"), nil })
+		machine := funcRunner(func(command.Cmd) (string, error) { return unit("notify", "activating", "success", "new"), nil })
 		j := &memory{rec: record(restart.Restarting, "a.service=old", "b.service=old"), open: true}
 		started := time.Now()
 		_, err := verify(t.Context(), t, machine, j)
@@ -196,7 +196,7 @@ func TestVerify_givesUpAfter90Seconds(t *testing.T) {
 
 func TestVerify_cancel(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		machine := answering(func(command.Cmd) (string, error) { return unit("notify", "activating", "success", "new"), nil })
+		machine := funcRunner(func(command.Cmd) (string, error) { return unit("notify", "activating", "success", "new"), nil })
 		j := &memory{rec: record(restart.Restarting, "a.service=old", "b.service=old"), open: true}
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 		defer cancel()
@@ -208,18 +208,18 @@ func TestVerify_cancel(t *testing.T) {
 	})
 }
 
-func TestVerify_looksThroughAPass(t *testing.T) {
+func TestVerify_pollsThroughoutAPass(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		looks := 0
-		machine := answering(func(command.Cmd) (string, error) {
-			if looks++; looks < 3 {
+		polls := 0
+		machine := funcRunner(func(command.Cmd) (string, error) {
+			if polls++; polls < 3 {
 				return unit("notify", "activating", "success", "new"), nil
 			}
 			return running("new"), nil
 		})
 		j := &memory{rec: record(restart.Restarting, "a.service=old"), open: true}
-		if err := (restart.Pending{Journal: j, Run: command.NewCache(machine)}).Verify(t.Context()); err != nil || looks != 3 {
-			t.Errorf("got %v after %d looks, want it to see the unit become active", err, looks)
+		if err := (restart.Pending{Journal: j, Run: command.NewCache(machine)}).Verify(t.Context()); err != nil || polls != 3 {
+			t.Errorf("got %v after %d polls, want it to see the unit become active", err, polls)
 		}
 	})
 }
@@ -243,10 +243,10 @@ func TestVerify_journalThatCannotBeWritten(t *testing.T) {
 	}
 }
 
-// answering is a Runner whose output is computed.
-type answering func(c command.Cmd) (string, error)
+// funcRunner is a Runner whose output is computed.
+type funcRunner func(c command.Cmd) (string, error)
 
-func (f answering) Run(ctx context.Context, c command.Cmd) ([]byte, error) {
+func (f funcRunner) Run(ctx context.Context, c command.Cmd) ([]byte, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, err
 	}

@@ -38,8 +38,8 @@ func (c change) Plan(context.Context, drift.Report) ([]drift.Step, error) {
 	}}, nil
 }
 
-// site is a machine with a change that requires restarts.
-type site struct {
+// fixture is a machine with a change that requires restarts.
+type fixture struct {
 	*nodetest.Fixture
 	value    string
 	tree     *host.Tree
@@ -48,18 +48,18 @@ type site struct {
 	notes    []string
 }
 
-func newSite(t *testing.T) *site {
+func newFixture(t *testing.T) *fixture {
 	w := nodetest.NewFixture(t)
 	tree, err := host.OpenTree(w.Env.Root)
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = tree.Close() })
-	return &site{Fixture: w, value: "old", tree: tree, journal: restart.NewFile(tree, "/var/lib/keel/restart/one.json")}
+	return &fixture{Fixture: w, value: "old", tree: tree, journal: restart.NewFile(tree, "/var/lib/keel/restart/one.json")}
 }
 
 // pending returns the restarts that changes of s require, with commands going to run.
-func (s *site) pending(run command.Runner) restart.Pending {
+func (s *fixture) pending(run command.Runner) restart.Pending {
 	return restart.Pending{
 		Query: run,
 		Name:  "one", Journal: s.journal, Run: run, View: &s.tree.View, Forget: func() {},
@@ -67,20 +67,20 @@ func (s *site) pending(run command.Runner) restart.Pending {
 	}
 }
 
-func (s *site) write() (bool, error) {
+func (s *fixture) write() (bool, error) {
 	changed := s.value != "new"
 	s.value = "new"
 	return changed, nil
 }
 
 // ensure runs once: a change made by do, then restarts of units.
-func (s *site) ensure(t *testing.T, do func() (bool, error), units ...string) drift.Result {
+func (s *fixture) ensure(t *testing.T, do func() (bool, error), units ...string) drift.Result {
 	t.Helper()
 	return drift.Ensure(t.Context(), s.pending(s.Systemd).After(change{&s.value, do}, restart.Units{Restart: units}, nil), drift.Options{})
 }
 
 func TestPending_contract(t *testing.T) {
-	s := newSite(t)
+	s := newFixture(t)
 	if err := s.journal.Save(t.Context(), restart.Record{Phase: restart.Restarting, Units: map[string]string{"a.service": "1"}}); err != nil {
 		t.Fatal(err)
 	}
@@ -96,14 +96,14 @@ func TestPending_contract(t *testing.T) {
 
 // Two targets share one record: after one has verified the restarts, the other has
 // nothing to do.
-func TestPending_provesOnce(t *testing.T) {
-	s := newSite(t)
+func TestPending_verifiesOnce(t *testing.T) {
+	s := newFixture(t)
 	if res := s.ensure(t, s.write, "a.service", "b.service"); res.Err != nil || !res.Changed {
 		t.Fatalf("changed %t, error %v", res.Changed, res.Err)
 	}
 	s.Restarts(t, "daemon-reload", "restart a.service", "restart b.service")
 	if s.verified != 2 {
-		t.Errorf("%d restarts proven, want 2", s.verified)
+		t.Errorf("%d restarts verified, want 2", s.verified)
 	}
 	if res := drift.Ensure(t.Context(), s.pending(s.Systemd).Leftover("gone"), drift.Options{}); res.Err != nil || res.Changed {
 		t.Errorf("leftover: changed %t, error %v", res.Changed, res.Err)
@@ -114,8 +114,8 @@ func TestPending_provesOnce(t *testing.T) {
 // A leftover record drops units that systemd does not know, unless systemd cannot be
 // reached.
 func TestLeftover_misspelt(t *testing.T) {
-	for name, reached := range map[string]bool{"systemd answers": true, "systemd cannot be reached": false} {
-		s := newSite(t)
+	for name, reached := range map[string]bool{"systemd responds": true, "systemd cannot be reached": false} {
+		s := newFixture(t)
 		if err := s.journal.Save(t.Context(), restart.Record{Phase: restart.Restarting, Units: map[string]string{"a.service": fmt.Sprintf("%032x", 1), "shd": ""}}); err != nil {
 			t.Fatal(err)
 		}
@@ -150,7 +150,7 @@ func TestAfter_maskedUnit(t *testing.T) {
 			{"no longer listed", masks(true), restart.Units{}, nil},
 		} {
 			t.Run(units.String()+" "+tt.name, func(t *testing.T) {
-				s := newSite(t)
+				s := newFixture(t)
 				s.boot(t)
 				s.Systemd.Change(t, func(u *contract.SystemdState) { u.Units["a.service"].Reloads = true })
 				s.Systemd.Change(t, masks(true))
@@ -180,7 +180,7 @@ func TestAfter_maskedUnit(t *testing.T) {
 // Another target of the pass may stop the unit between the change and its restart. It stays
 // stopped.
 func TestAfter_stoppedBeforeItsRestart(t *testing.T) {
-	s := newSite(t)
+	s := newFixture(t)
 	run := drift.Begin(t.Context(), s.pending(s.Systemd).After(change{&s.value, s.write}, restart.Units{Restart: []string{"a.service"}}, nil), drift.Options{})
 	s.Systemd.Change(t, func(u *contract.SystemdState) { u.Units["a.service"].Active = "inactive" })
 	if res := run.Finish(t.Context()); res.Err != nil || !res.Changed {
@@ -218,7 +218,7 @@ func TestAfter_dryRun(t *testing.T) {
 		{"no systemd for a restart", []string{"a.service"}, nil, contract.SystemdState{Chroot: true}, nil, true},
 		{"no systemd for a reload", nil, []string{"/etc/systemd/system/a.service"}, contract.SystemdState{Chroot: true}, nil, true},
 	} {
-		s := newSite(t)
+		s := newFixture(t)
 		s.boot(t)
 		s.Systemd.Change(t, func(u *contract.SystemdState) { *u = tt.state })
 		res := drift.Ensure(t.Context(), s.pending(s.Systemd).After(change{&s.value, s.write}, restart.Units{Restart: tt.units}, tt.paths), drift.Options{DryRun: true})
@@ -253,7 +253,7 @@ func TestAfter_wait(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			s := newSite(t)
+			s := newFixture(t)
 			if tt.before != nil {
 				if err := s.journal.Save(t.Context(), *tt.before); err != nil {
 					t.Fatal(err)
@@ -282,7 +282,7 @@ func TestAfter_wait(t *testing.T) {
 // If the journal cannot be restored, the result is an error, not a Wait: the record
 // stays.
 func TestAfter_waitWithoutRestoring(t *testing.T) {
-	s := newSite(t)
+	s := newFixture(t)
 	full := errors.New("no space left on device")
 	p := s.pending(s.Systemd)
 	j := &memory{}
@@ -299,7 +299,7 @@ func TestAfter_waitWithoutRestoring(t *testing.T) {
 // The lock is released between a restart and its verification. A change that another process
 // records in between must not be cleared.
 func TestAfter_journalModifiedBeforeVerification(t *testing.T) {
-	s := newSite(t)
+	s := newFixture(t)
 	run := drift.Begin(t.Context(), s.pending(s.Systemd).After(change{&s.value, s.write}, restart.Units{Restart: []string{"a.service"}}, nil), drift.Options{})
 	run.RunDeferred(t.Context())
 	if err := s.journal.Save(t.Context(), record(restart.Ensuring, "b.service")); err != nil {

@@ -28,7 +28,7 @@ type State struct {
 	Restarts   int           // automatic restarts since the counter was last reset
 	StartedAt  time.Duration // monotonic start time of the main process; 0 without one
 	Uptime     time.Duration // since the main process was started
-	Exit       string        // how the main process ended, such as "exit status 1", if that explains Result
+	Exit       string        // how the main process exited, such as "exit status 1", if that explains Result
 	Dependents []string      // units that systemd stops along with this one
 }
 

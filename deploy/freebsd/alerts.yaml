@@ -15,7 +15,7 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: The jail agent on {{ $labels.instance }} does not look after its jails
+          summary: The jail agent on {{ $labels.instance }} has stopped reconciling its jails
           runbook_url: https://github.com/tlspu/keel/blob/main/docs/reference/jail-agent.md#keeljailsnotchecked
       - alert: KeelJailsNotRunning
         expr: sum without (phase) (keel_jails{phase=~"Pending|BackOff|Unknown"}) > 0
@@ -35,7 +35,7 @@ groups:
         expr: increase(keel_jail_restarts_total[1h]) > 5
         labels: {severity: warning}
         annotations:
-          summary: The command of jail {{ $labels.jail }} on {{ $labels.instance }} ends again and again
+          summary: The command of jail {{ $labels.jail }} on {{ $labels.instance }} keeps exiting
           runbook_url: https://github.com/tlspu/keel/blob/main/docs/reference/jail-agent.md#keeljailrestarts
       - alert: KeelIngressCertificateExpiring
         expr: keel_ingress_certificate_expiry_timestamp_seconds - time() < 10 * 86400

@@ -108,7 +108,7 @@ func TestDirectory_purgeMeetsANewFile(t *testing.T) {
 	}
 }
 
-// While it is unknown who owns a file, nothing is removed, and the reason is said.
+// While the owner of a file is unknown, nothing is removed, and the error gives the reason.
 func TestDirectory_purgeRefused(t *testing.T) {
 	for _, tt := range []struct {
 		name string
@@ -159,7 +159,7 @@ func TestDirectory_nothingToPurge(t *testing.T) {
 	}
 }
 
-// What Ensure refuses, a dry run refuses with the same words.
+// A dry run refuses whatever Ensure refuses, with the same message.
 func TestDirectory_refusals(t *testing.T) {
 	for _, tt := range []struct{ name, params, want string }{
 		{"a file in its place", "path=/file", "/file is a regular file, not a directory"},
@@ -182,7 +182,7 @@ func TestDirectory_refusals(t *testing.T) {
 				t.Errorf("got %v, %v, want %s", changed, err, tt.want)
 			}
 			if r := drift.Compare(declared, observed); r.InSync() || tt.name != "nobody has that name" && observed[0].Note != err.Error() {
-				t.Errorf("a dry run says %+v, want %v", r, err)
+				t.Errorf("a dry run reports %+v, want %v", r, err)
 			}
 			before.Unchanged(t, root, "a refused directory")
 		})

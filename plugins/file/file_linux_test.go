@@ -191,7 +191,7 @@ func TestEnsure_immutable(t *testing.T) {
 		before := contract.Snapshot(t, root)
 		changed, err := New().Ensure(t.Context(), call(t, root, params))
 		if changed || !errors.Is(err, os.ErrPermission) || !strings.Contains(err.Error(), "immutable") {
-			t.Errorf("%v: got %v, %v, want an error that says it is immutable", params, changed, err)
+			t.Errorf("%v: got %v, %v, want an error that reports it is immutable", params, changed, err)
 		}
 		if paths := before.Changed(contract.Snapshot(t, root)); len(paths) > 1 || len(paths) == 1 && paths[0] != "/etc" {
 			t.Errorf("%v: left behind or changed: %q", params, paths)
@@ -272,7 +272,7 @@ func TestEnsure_secretIsNeverReadable(t *testing.T) {
 	parts.Need(t, "root")
 	root := rooted(t, entry{path: "etc/"})
 	reachable(t, root)
-	stop, read, looks := make(chan struct{}), make(chan string, 1), 0
+	stop, read, checks := make(chan struct{}), make(chan string, 1), 0
 	polled := make(chan struct{})
 	go func() {
 		defer close(polled)
@@ -283,7 +283,7 @@ func TestEnsure_secretIsNeverReadable(t *testing.T) {
 					return
 				default:
 				}
-				looks++
+				checks++
 				names, err := filepath.Glob(root + "/etc/*") // including temporary files
 				if err != nil {
 					t.Error(err)
@@ -321,8 +321,8 @@ func TestEnsure_secretIsNeverReadable(t *testing.T) {
 		t.Errorf("nobody could open %s", path)
 	default:
 	}
-	if looks < 10 {
-		t.Errorf("nobody looked only %d times", looks)
+	if checks < 10 {
+		t.Errorf("nobody observed only %d times", checks)
 	}
 }
 
@@ -350,7 +350,7 @@ func TestEnsure_mode4750WithOwner(t *testing.T) {
 
 // An unreadable file is unknown, neither same nor drift. If chown is not permitted, the
 // error names the owner that could not be set.
-func TestOtherUser_readsWhatHeMayNot(t *testing.T) {
+func TestOtherUser_withoutPermission(t *testing.T) {
 	parts.Need(t, "root")
 	root := rooted(t, entry{path: "etc/motd", content: "hello\n", mode: 0o600}, entry{path: "closed/f", content: "x"}, entry{path: "closed/", mode: 0o700})
 	reachable(t, root)

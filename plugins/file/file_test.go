@@ -210,7 +210,7 @@ func TestEnsure_modeOmitted(t *testing.T) {
 		{"equal, with set-user-id, mode named", []entry{{path: "f", content: "new", mode: 0o755 | fs.ModeSetuid}}, "0755", true, "0755"},
 		{"replaced, with set-user-id", []entry{{path: "f", content: "old", mode: 0o755 | fs.ModeSetuid}}, "", true, "0644"},
 		{"replaced, mode named", []entry{{path: "f", content: "old", mode: 0o600}}, "0604", true, "0604"},
-		{"no rights at all", nil, "0", true, "0000"},
+		{"no permissions", nil, "0", true, "0000"},
 		{"644 is never decimal", nil, "644", true, "0644"},
 	}
 	for _, tt := range tests {

@@ -33,7 +33,7 @@ func TestEnsure_leftovers(t *testing.T) {
 			before := contract.Snapshot(t, root)
 			r := drift.Check(t.Context(), target)
 			if f, _ := r.Before.At(drift.Path{"leftovers"}); f.Verdict != drift.Drift || f.Observed != "1 temporary file(s) of a killed run" {
-				t.Errorf("a look: %+v", r.Before)
+				t.Errorf("a check: %+v", r.Before)
 			}
 			before.Unchanged(t, root, "a look")
 
@@ -55,7 +55,7 @@ func TestEnsure_leftovers(t *testing.T) {
 			}
 			want := params["path"] + ": removed 1 temporary file(s) beside it that a killed run left"
 			if what != "drifting" && strings.Join(notes, "") != want {
-				t.Errorf("said %q, want %q", notes, want)
+				t.Errorf("reported %q, want %q", notes, want)
 			}
 		})
 	}

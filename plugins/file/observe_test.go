@@ -15,7 +15,7 @@ import (
 	"github.com/tlspu/keel/test/contract"
 )
 
-func TestObserve_leaves(t *testing.T) {
+func TestObserve_fields(t *testing.T) {
 	const hello = "sha256:5891b5b522d5df086d0ff0b110fbd9d21bb4fc7163af34d08286a2e846f6be03 (6 bytes)"
 	const nothing = "sha256:e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855 (0 bytes)"
 	field := func(name string, value any) drift.Field { return drift.Field{Path: drift.Path{name}, Value: value} }
@@ -109,11 +109,11 @@ func TestSensitive_showsNoContent(t *testing.T) {
 			root := rooted(t, before...)
 			target := contract.Machine(t, root, nil).Target(handler.Spec{ID: "motd", Handler: New(), Params: params, Sensitive: true})
 			for _, o := range []drift.Options{{DryRun: true}, {}} {
-				said := fmt.Sprintf("%+v", drift.Ensure(t.Context(), target, o))
+				noted := fmt.Sprintf("%+v", drift.Ensure(t.Context(), target, o))
 				digest := strings.Fields(digest([]byte(secret)))[0]
 				for _, text := range []string{secret, params["contentBase64"], digest} {
-					if text != "" && strings.Contains(said, text) {
-						t.Errorf("%s: %q shows in %s", name, text, said)
+					if text != "" && strings.Contains(noted, text) {
+						t.Errorf("%s: %q shows in %s", name, text, noted)
 					}
 				}
 			}
@@ -180,7 +180,7 @@ func TestObserve_modeThatGoesWithTheContent(t *testing.T) {
 				t.Fatal(err)
 			}
 			if got := strings.Join(notes, "; "); !strings.HasPrefix(got, tt.note) || tt.note == "" && got != "" {
-				t.Errorf("said %q, want %q", got, tt.note)
+				t.Errorf("reported %q, want %q", got, tt.note)
 			}
 			if r := observe(t, call(t, root, params)); !r.InSync() || len(r) != 1 {
 				t.Errorf("afterwards: %+v", r)

@@ -89,7 +89,7 @@ func bad() []contract.Bad {
 	}
 }
 
-func TestValidate_refusalsSayWhatToWrite(t *testing.T) {
+func TestValidate_errorsSuggestAFix(t *testing.T) {
 	tests := []struct {
 		name   string
 		params map[string]string
@@ -194,7 +194,7 @@ func TestValidate_templates(t *testing.T) {
 		{"all of them", with("path", "{{.p}}", "content", "{{.c}}", "mode", "{{.m}}", "owner", "{{.o}}", "group", "{{.g}}", "ensure", "{{.e}}", "link", "{{.l}}"), ""},
 		{"ensure decides whether content is missing", with("-content", "ensure", "{{.e}}"), ""},
 		{"two contents are always one too many", with("content", "{{.c}}", "contentBase64", "{{.c}}"), "contentBase64"},
-		{"another key is judged", with("content", "{{.c}}", "mode", "9999"), "mode"},
+		{"another key is validated", with("content", "{{.c}}", "mode", "9999"), "mode"},
 		{"a missing path stays missing", with("-path", "content", "{{.c}}"), "path"},
 	}
 	for _, tt := range tests {

@@ -136,17 +136,17 @@ func TestPart_edits(t *testing.T) {
 			c := contract.Call(t, root, nil, params)
 			_, observed, err := h.Observe(t.Context(), c.Request)
 			check(t, err)
-			said := observed[0].Note
+			noted := observed[0].Note
 			if unknown, ok := observed[0].Value.(drift.Unknown); ok {
-				said = unknown.Reason
+				noted = unknown.Reason
 			}
 			_, err = h.Ensure(t.Context(), c)
 			got, e := os.ReadFile(filepath.Join(root, "f"))
 			check(t, e)
 			if tt.wantErr == "" {
 				check(t, err)
-			} else if tt.want = tt.content; err == nil || !strings.Contains(err.Error(), tt.wantErr) || said != err.Error() {
-				t.Errorf("error %v, and observed %q, want %q in both", err, said, tt.wantErr)
+			} else if tt.want = tt.content; err == nil || !strings.Contains(err.Error(), tt.wantErr) || noted != err.Error() {
+				t.Errorf("error %v, and observed %q, want %q in both", err, noted, tt.wantErr)
 			}
 			if string(got) != tt.want {
 				t.Errorf("got %q, want %q", got, tt.want)

@@ -45,15 +45,15 @@ func (w desired) check(ctx context.Context, c handler.Call, path string) error {
 	}
 	out, err := c.Run.Run(ctx, command.Cmd{Argv: argv})
 	exit := new(command.ExitError)
-	ended := errors.As(err, &exit)
+	exited := errors.As(err, &exit)
 	switch {
 	case err == nil || ctx.Err() != nil:
 		return errors.Join(ctx.Err())
-	case c.Sensitive && ended:
+	case c.Sensitive && exited:
 		return fmt.Errorf("validate: the command failed with exit status %d, and its output is withheld: run it by hand", exit.Code)
 	case c.Sensitive:
 		return errors.New("validate: the command did not complete, and its error is withheld: run it by hand")
-	case ended:
+	case exited:
 		// The copy is in a different temporary directory on every attempt.
 		output := strings.ReplaceAll(cmp.Or(strings.TrimSpace(exit.Stderr), string(out)), filepath.Dir(path)+"/", "")
 		return command.Diagnosed(err, output, fmt.Sprintf("validate: %s failed with exit status %d", filepath.Base(argv[0]), exit.Code))

@@ -24,8 +24,8 @@ func TestEnsure_validate(t *testing.T) {
 		secret            bool
 		want, not         string
 	}{
-		{name: "says why on standard error", stderr: "line 1: bad option", want: "line 1: bad option"},
-		{name: "says why on standard output", out: "line 2: bad option", want: "line 2: bad option"},
+		{name: "explains on standard error", stderr: "line 1: bad option", want: "line 1: bad option"},
+		{name: "explains on standard output", out: "line 2: bad option", want: "line 2: bad option"},
 		{name: "the cause comes first, without the temporary path", stderr: "COPY: bad option", want: ": sudoers: bad option (validate: visudo failed with exit status 3)", not: "-c"},
 		{name: "a secret", stderr: "line 1: bad option hunter2", secret: true, want: "exit status 3", not: "hunter2"},
 	} {

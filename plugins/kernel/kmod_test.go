@@ -88,7 +88,7 @@ func TestKmod_refuses(t *testing.T) {
 	}
 }
 
-// Nobody asked to unload the modules that an absent one used.
+// The dependencies of an absent module stay loaded.
 func TestKmod_unloadsOneModule(t *testing.T) {
 	const used = "nf_conntrack 172032 1 dummy, Live 0x0\n"
 	root := t.TempDir()

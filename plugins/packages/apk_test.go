@@ -134,7 +134,7 @@ func TestApk_contract(t *testing.T) {
 
 // A package that is installed only as a dependency would be removed with the package
 // that needs it.
-func TestApk_asksForADependency(t *testing.T) {
+func TestApk_marksADependencyAsRequested(t *testing.T) {
 	m := newApkMachine(t)
 	if err := m.write(map[string]string{"apk-tools": "2.14.9-r0", "keel-user": "1-r1", "keel-tool": "1-r1"}); err != nil {
 		t.Fatal(err)
@@ -151,7 +151,7 @@ func TestApk_asksForADependency(t *testing.T) {
 	}
 }
 
-// A version that a killed run has fixed would look held, and get no upgrades any more.
+// A version that a killed run has pinned would look held, and never be upgraded.
 func TestApk_killedRunHoldsNothing(t *testing.T) {
 	m := newApkMachine(t)
 	_, _ = with(managers()).Ensure(t.Context(), contract.Call(t, m.root, &killed{Runner: m, left: 1}, map[string]string{"name": "keel-tool"}))
@@ -160,7 +160,7 @@ func TestApk_killedRunHoldsNothing(t *testing.T) {
 	}
 }
 
-// Apk can only fix a version and then release it. The next run completes that.
+// apk can only pin a version and then unpin it. The next run completes that.
 func TestApk_killedBetweenTwoCommands(t *testing.T) {
 	for hold, want := range map[string]string{"": "keel-tool", "false": "keel-tool", "true": "keel-tool=1-r1"} {
 		m := newApkMachine(t)
@@ -178,7 +178,7 @@ func TestApk_killedBetweenTwoCommands(t *testing.T) {
 		if world, _ := os.ReadFile(filepath.Join(m.root, "etc/apk/world")); !changed || err != nil || string(world) != "apk-tools\n"+want {
 			t.Errorf("hold %q: changed %t, error %v, and the world is %q, want %s", hold, changed, err, world, want)
 		}
-		// A version that someone fixes later is held.
+		// A version that an administrator pins later is held.
 		m.world("keel-tool", "keel-tool=1-r1")
 		params = map[string]string{"name": "keel-tool", "ensure": "absent"}
 		if _, err := with(managers()).Ensure(t.Context(), contract.Call(t, m.root, m, params)); err == nil || !strings.Contains(err.Error(), "is held at 1-r1") {

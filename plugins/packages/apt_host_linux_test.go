@@ -40,11 +40,11 @@ func TestApt_onAHost(t *testing.T) {
 		}{
 			{"a conffile that was edited", aptConffile},
 			{"only configuration is left", aptConfigurationLeft},
-			{"a hook that asks", aptHook},
+			{"a hook that prompts", aptHook},
 			{"somebody else has the lock", aptLock},
 			{"a package that was half configured", aptHalfConfigured},
 			{"a database that cannot be read", aptBrokenDatabase},
-			{"a mirror that does not answer", aptMirror},
+			{"an unresponsive mirror", aptMirror},
 			{"preferences", aptPreferences},
 			{"a full disk", aptFullDisk},
 			{"removed while held", removedWhileHeld},

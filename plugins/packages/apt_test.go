@@ -73,7 +73,7 @@ func TestApt_dependencyOfItsArchitecture(t *testing.T) {
 	root := t.TempDir()
 	put(t, root, map[string]string{"/var/lib/apt/extended_states": "Package: a\nArchitecture: i386\nAuto-Installed: 1\n\nPackage: a\nArchitecture: amd64\nAuto-Installed: 0\n\n" +
 		"Package: b\nArchitecture: i386\nAuto-Installed: 0\n\nPackage: b\nArchitecture: amd64\nAuto-Installed: 1\n\n"})
-	run := answers{"dpkg-query": func([]string) (string, error) {
+	run := responses{"dpkg-query": func([]string) (string, error) {
 		return "a\ti386\tii \t1\na\tamd64\tii \t1\nb\ti386\tii \t1\nb\tamd64\tii \t1\ndpkg\tamd64\tii \t1.21\n", nil
 	}}
 	for name, want := range map[string]string{"a": "", "b": dependency} {

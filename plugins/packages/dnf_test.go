@@ -68,7 +68,7 @@ func TestDnf_replaces(t *testing.T) {
 
 // A long name has a line of its own, and messages may stand between packages.
 func TestDnf_lines(t *testing.T) {
-	run := answers{"dnf": func([]string) (string, error) {
+	run := responses{"dnf": func([]string) (string, error) {
 		return "Available Packages\nkeel-with-a-name-that-fills-the-line.noarch\n                       1:1-1      test\nSecurity: kernel-core-4.18 is running\nkeel.noarch 2-1 test\n", nil
 	}}
 	got, err := dnf{}.Newer(t.Context(), contract.Call(t, t.TempDir(), run, nil).Request)

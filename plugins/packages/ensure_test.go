@@ -18,16 +18,16 @@ import (
 	"github.com/tlspu/keel/test/contract"
 )
 
-// asked counts the commands of a machine. Commands that begin with fail return an
+// countingRunner counts the commands of a machine. Commands that begin with fail return an
 // error.
-type asked struct {
+type countingRunner struct {
 	command.Runner
 	commands []string
 	fail     string
 	err      error
 }
 
-func (a *asked) Run(ctx context.Context, c command.Cmd) ([]byte, error) {
+func (a *countingRunner) Run(ctx context.Context, c command.Cmd) ([]byte, error) {
 	a.commands = append(a.commands, strings.TrimSpace(strings.Join(c.Argv, " ")))
 	if a.fail != "" && strings.HasPrefix(strings.Join(c.Argv, " "), a.fail) {
 		return nil, a.err
@@ -51,7 +51,7 @@ func (k *killed) Run(ctx context.Context, c command.Cmd) ([]byte, error) {
 }
 
 // fakeHost is a machine with some packages. Its lists were never refreshed.
-func fakeHost(t *testing.T, installed string) (root string, run *asked) {
+func fakeHost(t *testing.T, installed string) (root string, run *countingRunner) {
 	t.Helper()
 	root = t.TempDir()
 	machine := newFakeMachine(root)
@@ -59,7 +59,7 @@ func fakeHost(t *testing.T, installed string) (root string, run *asked) {
 	if err := machine.write(parseFake(installed)); err != nil {
 		t.Fatal(err)
 	}
-	return root, &asked{Runner: machine}
+	return root, &countingRunner{Runner: machine}
 }
 
 // All packages of a pass share one listing, whatever their parameters are.
@@ -102,9 +102,9 @@ func TestHandler_findsTheManager(t *testing.T) {
 	}
 }
 
-// The os-release of a root does not verify that it has a package manager.
-func TestHandler_saysWhichCommandIsMissing(t *testing.T) {
-	run := answers{
+// The os-release of a root does not guarantee that it has a package manager.
+func TestHandler_namesTheMissingCommand(t *testing.T) {
+	run := responses{
 		"dpkg-query": func([]string) (string, error) { return "", fmt.Errorf("run dpkg-query: %w", fs.ErrNotExist) },
 		"sh":         func([]string) (string, error) { return "sh: rpm: not found", &command.ExitError{Code: 127} },
 	}
@@ -184,7 +184,7 @@ func TestEnsure_mirrorThatHangs(t *testing.T) {
 			<-time.After(time.Minute)
 		}
 		if refreshing > 24*time.Hour/10 {
-			t.Errorf("in one day, %s were spent on a mirror that does not answer", refreshing)
+			t.Errorf("in one day, %s were spent on a mirror that does not respond", refreshing)
 		}
 	})
 }
@@ -205,7 +205,7 @@ func TestEnsure_waitsForAUnitThatRuns(t *testing.T) {
 	})
 }
 
-// After a kill at any point the next run leaves the package as hold says.
+// After a kill at any point, the next run restores the declared hold.
 func TestEnsure_killedAtEveryChange(t *testing.T) {
 	for _, hold := range []string{"true", "false"} {
 		for changes := range 4 {
@@ -221,8 +221,8 @@ func TestEnsure_killedAtEveryChange(t *testing.T) {
 	}
 }
 
-// The exit code of a package manager does not verify what it has done.
-func TestEnsure_looksAtTheResult(t *testing.T) {
+// A package manager's exit code does not guarantee the result.
+func TestEnsure_verifiesTheResult(t *testing.T) {
 	for command, params := range map[string]map[string]string{
 		"install": {"name": "keel-tool", "version": "1-1"},
 		"remove":  {"name": "keel-tool", "ensure": "absent"},
@@ -281,7 +281,7 @@ func TestWant_accepts(t *testing.T) {
 	}
 }
 
-func TestHandler_plansSayFromWhatToWhat(t *testing.T) {
+func TestHandler_plansNameBothVersions(t *testing.T) {
 	root, run := fakeHost(t, "keel-tool 2-1\n")
 	for params, want := range map[string]string{"version 1-1": "ensure package:keel-tool (version from 2-1 to 1-1)", "ensure absent": "remove package:keel-tool (version)"} {
 		key, value, _ := strings.Cut(params, " ")

@@ -87,7 +87,7 @@ func (m *fakeMachine) Run(ctx context.Context, c command.Cmd) ([]byte, error) {
 		return nil, err
 	}
 	installed := parseFake(string(text))
-	out, err := m.answer(installed, append(c.Argv[1:], "", "")) // missing arguments are empty
+	out, err := m.response(installed, append(c.Argv[1:], "", "")) // missing arguments are empty
 	if c.Query || err != nil {
 		return []byte(out), err
 	}
@@ -114,7 +114,7 @@ func (m *fakeMachine) write(installed map[string]string) error {
 	return errors.Join(os.MkdirAll(filepath.Dir(file), 0o755), os.WriteFile(file, []byte(text), 0o600), os.Chtimes(file, time.Time{}, time.Unix(1, 0)))
 }
 
-func (m *fakeMachine) answer(installed map[string]string, args []string) (out string, err error) {
+func (m *fakeMachine) response(installed map[string]string, args []string) (out string, err error) {
 	refuse := func(format string, args ...any) (string, error) {
 		return "", &command.ExitError{Code: 1, Stderr: fmt.Sprintf(format, args...)}
 	}

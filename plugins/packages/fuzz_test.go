@@ -11,20 +11,20 @@ import (
 	"github.com/tlspu/keel/test/recorded"
 )
 
-// says responds to every command with the same text, as an error if it fails.
-type says struct {
+// fixedOutput responds to every command with the same text, as an error if it fails.
+type fixedOutput struct {
 	text  string
 	fails bool
 }
 
-func (s *says) Run(_ context.Context, c command.Cmd) ([]byte, error) {
+func (s *fixedOutput) Run(_ context.Context, c command.Cmd) ([]byte, error) {
 	if s.fails {
 		return []byte(s.text), &command.ExitError{Cmd: c, Code: 1, Stderr: s.text}
 	}
 	return []byte(s.text), nil
 }
 
-// Whatever a package manager prints, Keel goes on.
+// No output of a package manager causes a panic.
 func FuzzTools(f *testing.F) {
 	for name := range managers() {
 		text, err := os.ReadFile("testdata/" + name + ".txt")
@@ -45,11 +45,11 @@ func FuzzTools(f *testing.F) {
 	}
 	f.Add("\n", true)
 	f.Add("Obsoleting Packages\nkeel-tool noarch 1-1\n", false)
-	run := &says{}
+	run := &fixedOutput{}
 	l := contract.Call(f, f.TempDir(), run, nil).Request
 	l.Query = run
 	f.Fuzz(func(t *testing.T, text string, fails bool) {
-		*run = says{text, fails}
+		*run = fixedOutput{text, fails}
 		for _, m := range managers() {
 			_, _ = m.Installed(t.Context(), l, "keel-tool")
 			_, _ = m.Newer(t.Context(), l)

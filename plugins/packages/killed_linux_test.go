@@ -114,7 +114,7 @@ func killIn(t *testing.T, root string) {
 	for _, process := range processes {
 		if at, err := os.Readlink(process + "/root"); err == nil && at == root {
 			script := command.Cmd{Argv: []string{"kill", "-KILL", filepath.Base(process)}}
-			_, _ = command.Exec{}.Run(context.WithoutCancel(t.Context()), script) // it may have ended already
+			_, _ = command.Exec{}.Run(context.WithoutCancel(t.Context()), script) // it may have exited already
 		}
 	}
 }

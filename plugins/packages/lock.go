@@ -21,7 +21,7 @@ const (
 	// unit is the transient unit that runs all package changes. They survive Keel's exit
 	// and never overlap.
 	unit = "keel-packages"
-	// refreshTimeout is how long mirrors may take to answer.
+	// refreshTimeout is how long mirrors may take to respond.
 	refreshTimeout = 5 * time.Minute
 
 	// lockRetryTimeout is how long to retry a lock before yielding to other NodeConfigs,

@@ -16,7 +16,7 @@ import (
 )
 
 // Repositories can have a password in their address, which dnf and yum print.
-func TestPatient_hidesPasswordsOfRepositories(t *testing.T) {
+func TestLockRetry_hidesPasswordsOfRepositories(t *testing.T) {
 	c := command.Cmd{Argv: []string{"dnf", "makecache"}}
 	failed := &command.ExitError{Cmd: c, Code: 1, Stderr: "Couldn't connect to server for https://ci:hunter2@repo.example/x and https://token2@repo.example/y\n"}
 	machine := &recorded.Runner{Script: []recorded.Exchange{{Cmd: c, Err: failed}}}
@@ -42,7 +42,7 @@ func lockApt(t *testing.T, root string) {
 
 // A command that fails for another reason is an error, also while another program has a
 // lock: that may be in a container, whose files have the same names and numbers.
-func TestPatient_waitsOnlyForALock(t *testing.T) {
+func TestLockRetry_waitsOnlyForALock(t *testing.T) {
 	for message, waits := range map[string]bool{
 		"E: Could not get lock /var/lib/dpkg/lock-frontend. It is held by process 7 (apt-get)\n": true,
 		"dpkg: error: dpkg frontend lock was locked by another process with pid 7\n":             true,
@@ -53,7 +53,7 @@ func TestPatient_waitsOnlyForALock(t *testing.T) {
 			root := t.TempDir()
 			put(t, root, map[string]string{"/etc/os-release": "ID=debian\n"})
 			lockApt(t, root)
-			run := answers{"dpkg-query": func([]string) (string, error) { return "", &command.ExitError{Code: 2, Stderr: message} }}
+			run := responses{"dpkg-query": func([]string) (string, error) { return "", &command.ExitError{Code: 2, Stderr: message} }}
 			_, _, err := with(managers()).Observe(t.Context(), contract.Call(t, root, run, map[string]string{"name": "keel-tool"}).Request)
 			wait := (*drift.Wait)(nil)
 			if err == nil || errors.As(err, &wait) != waits || waits && !strings.Contains(wait.Reason, "process 7 (apt-get)") {

@@ -132,8 +132,8 @@ const (
 	Unhold  Action = "unhold"
 )
 
-// manager returns the package manager of a machine, by name or by the exact ID in
-// os-release. ID_LIKE does not say how packages are managed.
+// manager returns the package manager of a machine, by name or by the exact ID in os-release.
+// ID_LIKE does not determine how packages are managed.
 func (h Handler) manager(l handler.Request, name string) (Manager, error) {
 	if name != "" {
 		m, err := h.managers.Lookup(name)
@@ -191,7 +191,7 @@ func conflictsWith(change Change, others []string, command ...string) error {
 		handler.Listed(change.names()), handler.Listed(others), strings.Join(command, " "))
 }
 
-// exited reports whether a command ran and ended with one of the codes.
+// exited reports whether a command ran and exited with one of the codes.
 func exited(err error, codes ...int) bool {
 	exit := new(command.ExitError)
 	return errors.As(err, &exit) && slices.Contains(codes, exit.Code)

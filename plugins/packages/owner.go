@@ -81,7 +81,7 @@ func (apt) Owned(ctx context.Context, l handler.Request, files []string) (owned 
 			argv = append(argv, literal.Replace(name))
 		}
 	}
-	out, err := askOwners(ctx, l, argv...)
+	out, err := queryOwners(ctx, l, argv...)
 	if err != nil {
 		return nil, err
 	}
@@ -153,7 +153,7 @@ func (apk) Owned(ctx context.Context, l handler.Request, files []string) ([]stri
 
 // ownedBy runs a query that responds "FILE is owned by PACKAGE".
 func ownedBy(ctx context.Context, l handler.Request, files []string, argv ...string) ([]string, error) {
-	out, err := askOwners(ctx, l, argv...)
+	out, err := queryOwners(ctx, l, argv...)
 	if err != nil {
 		return nil, err
 	}
@@ -166,9 +166,9 @@ func ownedBy(ctx context.Context, l handler.Request, files []string, argv ...str
 	return anyOf(files, known), nil
 }
 
-// askOwners runs a query that fails if a file belongs to no package. Any other error may
+// queryOwners runs a query that fails if a file belongs to no package. Any other error may
 // mean that it does not know all files of packages.
-func askOwners(ctx context.Context, l handler.Request, argv ...string) (string, error) {
+func queryOwners(ctx context.Context, l handler.Request, argv ...string) (string, error) {
 	out, err := query(ctx, l, argv...)
 	if exit := new(command.ExitError); errors.As(err, &exit) && exit.Stderr != "" {
 		other, _, _ := strings.Cut(strings.TrimSpace(noOwner.ReplaceAllString(exit.Stderr, "")), "\n")

@@ -17,16 +17,16 @@ func (fake) Owned(context.Context, handler.Request, []string) ([]string, error) 
 	return nil, errors.New("fake packages have no files")
 }
 
-// answers is a Runner with a response for each program.
-type answers map[string]func(argv []string) (string, error)
+// responses is a Runner with a response for each program.
+type responses map[string]func(argv []string) (string, error)
 
-func (a answers) Run(_ context.Context, c command.Cmd) ([]byte, error) {
+func (a responses) Run(_ context.Context, c command.Cmd) ([]byte, error) {
 	out, err := a[c.Argv[0]](c.Argv)
 	return []byte(out), err
 }
 
-// What dpkg and apk say, and when their answer is none.
-func TestOwned_answers(t *testing.T) {
+// The output of dpkg and apk, and the cases in which it is inconclusive.
+func TestOwned_responses(t *testing.T) {
 	failed := func(code int, stderr string) error { return &command.ExitError{Code: code, Stderr: stderr} }
 	for _, tt := range []struct {
 		name string
@@ -50,8 +50,8 @@ func TestOwned_answers(t *testing.T) {
 		{"apk that fails", apk{}, "", failed(99, "ERROR: Unable to read database"), nil, "Unable to read database"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			answer := func([]string) (string, error) { return tt.out, tt.err }
-			l := contract.Call(t, t.TempDir(), answers{"dpkg-query": answer, "rpm": answer, "apk": answer, "pacman": answer}, nil).Request
+			response := func([]string) (string, error) { return tt.out, tt.err }
+			l := contract.Call(t, t.TempDir(), responses{"dpkg-query": response, "rpm": response, "apk": response, "pacman": response}, nil).Request
 			got, err := tt.tool.Owned(t.Context(), l, []string{"/usr/bin/a", "/usr/bin/b", "/usr/bin/c"})
 			if tt.fail != "" {
 				if err == nil || !strings.Contains(err.Error(), tt.fail) {
@@ -81,7 +81,7 @@ func TestUnowned_whilePackagesChange(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			root := t.TempDir()
 			put(t, root, map[string]string{"/etc/os-release": "ID=debian\n"})
-			l := contract.Call(t, root, answers{"dpkg-query": func(argv []string) (string, error) {
+			l := contract.Call(t, root, responses{"dpkg-query": func(argv []string) (string, error) {
 				if argv[1] == "-W" {
 					return tt.list, nil
 				}
@@ -106,7 +106,7 @@ func TestUnowned_namesNoParameterOfOthers(t *testing.T) {
 	} {
 		root := t.TempDir()
 		put(t, root, map[string]string{"/etc/os-release": release})
-		run := answers{"dpkg-query": func([]string) (string, error) { return "", fs.ErrNotExist }}
+		run := responses{"dpkg-query": func([]string) (string, error) { return "", fs.ErrNotExist }}
 		_, err := with(managers()).Unowned(t.Context(), contract.Call(t, root, run, nil).Request, []string{"/etc/cron.d/x"})
 		if err == nil || !strings.HasPrefix(err.Error(), want) || strings.Contains(err.Error(), "parameter") {
 			t.Errorf("%q: got %v, want %q and no parameter", release, err, want)

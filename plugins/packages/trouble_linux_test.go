@@ -14,7 +14,7 @@ import (
 	"github.com/tlspu/keel/test/contract"
 )
 
-// What administrators meet with dnf, zypper and pacman. TestApt_onAHost has it for apt.
+// Common problems with dnf, zypper and pacman. TestApt_onAHost covers apt.
 func TestManagers_troubleInARoot(t *testing.T) {
 	for _, r := range inARoot()[1:] {
 		t.Run(r.name, func(t *testing.T) {
@@ -41,7 +41,7 @@ func TestManagers_troubleInARoot(t *testing.T) {
 func processesForManyPackages(h *installed) {
 	put(h, h.root, map[string]string{listsFile: time.Now().UTC().Format(time.RFC3339)})
 	processes := func(packages int) int {
-		counted := &asked{Runner: h.run}
+		counted := &countingRunner{Runner: h.run}
 		m := contract.Machine(h, h.root, counted)
 		for i := range packages {
 			drift.Check(h.Context(), h.target(m, fmt.Sprintf("name=keel-%d ensure=absent", i)))
@@ -54,7 +54,7 @@ func processesForManyPackages(h *installed) {
 	}
 }
 
-// pacman counts a package as installed of which it could not unpack a file.
+// pacman counts a package as installed even if one of its files could not be unpacked.
 func fullFileSystem(h *installed) {
 	full := filepath.Join(h.root, "usr/share/keel-big")
 	if err := errors.Join(os.Mkdir(full, 0o755), syscall.Mount("tmpfs", full, "tmpfs", 0, "nr_inodes=1")); err != nil {

@@ -7,11 +7,11 @@ import (
 	"github.com/tlspu/keel/test/contract"
 )
 
-// Most codes from 100 on say what else an administrator should know. But 104 means that
-// there is no such package, and 105 that a signal stopped it.
+// Most codes from 100 on are informational. But 104 means that there is no such package, and
+// 105 that a signal stopped zypper.
 func TestZypper_exitCodes(t *testing.T) {
 	for code, ok := range map[int]bool{0: true, 4: false, 8: false, 100: true, 101: true, 102: true, 103: true, 104: false, 105: false, 106: true, 107: true} {
-		run := answers{"zypper": func([]string) (string, error) {
+		run := responses{"zypper": func([]string) (string, error) {
 			if code == 0 {
 				return "", nil
 			}

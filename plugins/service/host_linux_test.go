@@ -115,7 +115,7 @@ func settings(t *testing.T, h *machine.Host) {
 			name := systemd.FullName(c.unit)
 			is := h.Exec(t, "sh", "-c", "systemctl is-enabled -- $0 2>/dev/null; true", name) + " " + h.Exec(t, "sh", "-c", "systemctl is-active -- $0; true", name)
 			if is != c.is {
-				t.Errorf("systemctl says %q, want %q", is, c.is)
+				t.Errorf("systemctl reports %q, want %q", is, c.is)
 			}
 		})
 	}

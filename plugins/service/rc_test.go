@@ -68,7 +68,7 @@ func TestOpenRC_transcripts(t *testing.T) {
 			status(openrcList), {Cmd: command.Cmd{Argv: []string{"rc-service", "--", "web", "stop"}}, Stdout: " * Stopping web ... [ ok ]\n"},
 			status("web =  stopped \n"),
 		}},
-		{name: "an answer without it", unit: "old", setting: active, value: "false", script: []recorded.Exchange{status(openrcList)}, wantErr: "rc-status does not list it"},
+		{name: "a response without it", unit: "old", setting: active, value: "false", script: []recorded.Exchange{status(openrcList)}, wantErr: "rc-status does not list it"},
 		{name: "no such service", unit: "nope", setting: active, value: "false", wantErr: "there is no nope in /etc/init.d"},
 		{name: "a timer", unit: "web.timer", setting: active, value: "true", wantErr: "there is no web.timer in /etc/init.d"},
 		{name: "mask", unit: "web", setting: masked, value: "true", wantErr: "only systemd can mask a unit"},

@@ -16,17 +16,17 @@ import (
 
 // States that a booted host reaches only after minutes, or not at all.
 func TestSystemd_recorded(t *testing.T) {
-	said := func(stdout string, argv ...string) recorded.Exchange {
+	printed := func(stdout string, argv ...string) recorded.Exchange {
 		return recorded.Exchange{Cmd: command.Cmd{Argv: append([]string{"systemctl"}, argv...)}, Stdout: stdout}
 	}
-	files := said("db.service disabled enabled\n", "list-unit-files", "--full", "--no-legend", "--", "basic.target", "*.service")
+	files := printed("db.service disabled enabled\n", "list-unit-files", "--full", "--no-legend", "--", "basic.target", "*.service")
 	list := func(state string) recorded.Exchange {
-		return said("Id=-.slice\nActiveState=active\n\nId=db.service\nActiveState="+state+"\n", "show", "-p", "Id,"+systemd.StateProperties, "--", "-.slice", "*.service")
+		return printed("Id=-.slice\nActiveState=active\n\nId=db.service\nActiveState="+state+"\n", "show", "-p", "Id,"+systemd.StateProperties, "--", "-.slice", "*.service")
 	}
-	one := said("Id=-.slice\n\nId=db.service\nType=notify\nRemainAfterExit=no\n", "show", "-p", "Id,Type,RemainAfterExit", "--", "-.slice", "db.service")
-	start := said("", "start", "--", "db.service")
+	one := printed("Id=-.slice\n\nId=db.service\nType=notify\nRemainAfterExit=no\n", "show", "-p", "Id,Type,RemainAfterExit", "--", "-.slice", "db.service")
+	start := printed("", "start", "--", "db.service")
 	start.Err = fmt.Errorf("run systemctl start: %w", context.DeadlineExceeded)
-	down := []recorded.Exchange{files, list("inactive"), one, said("", "daemon-reload"), start, files}
+	down := []recorded.Exchange{files, list("inactive"), one, printed("", "daemon-reload"), start, files}
 	for _, c := range []struct {
 		name    string
 		script  []recorded.Exchange
@@ -39,7 +39,7 @@ func TestSystemd_recorded(t *testing.T) {
 		{name: "it is there in the end", script: append(down[:6:6], list("active"), files, list("active")), changed: true},
 		{name: "nothing comes of it", script: append(down[:6:6], list("inactive"), one, files, list("inactive"), one), wantErr: context.DeadlineExceeded.Error()},
 		{name: "systemctl in a chroot", wantErr: "use exec mode nsenter", script: []recorded.Exchange{
-			files, said("Running in chroot, ignoring command 'show'\n", "show", "-p", "Id,"+systemd.StateProperties, "--", "-.slice", "*.service"),
+			files, printed("Running in chroot, ignoring command 'show'\n", "show", "-p", "Id,"+systemd.StateProperties, "--", "-.slice", "*.service"),
 		}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -74,18 +74,18 @@ func TestEnabledAs(t *testing.T) {
 
 // A unit that must not run is found and stopped under every name and in every state.
 func TestSystemd_stops(t *testing.T) {
-	said := func(stdout string, argv ...string) recorded.Exchange {
+	printed := func(stdout string, argv ...string) recorded.Exchange {
 		return recorded.Exchange{Cmd: command.Cmd{Argv: append([]string{"systemctl"}, argv...)}, Stdout: stdout}
 	}
 	list := func(state string) recorded.Exchange {
-		return said("Id=-.slice\nActiveState=active\n\nId=ssh.service\nActiveState="+state+"\n", "show", "-p", "Id,"+systemd.StateProperties, "--", "-.slice", "*.service")
+		return printed("Id=-.slice\nActiveState=active\n\nId=ssh.service\nActiveState="+state+"\n", "show", "-p", "Id,"+systemd.StateProperties, "--", "-.slice", "*.service")
 	}
-	hidden := said("ssh.service masked enabled\n", "list-unit-files", "--full", "--no-legend", "--", "basic.target", "*.service")
-	none := said("dpkg.service static -\n", "list-unit-files", "--full", "--no-legend", "--", "basic.target", "*.service")
+	hidden := printed("ssh.service masked enabled\n", "list-unit-files", "--full", "--no-legend", "--", "basic.target", "*.service")
+	none := printed("dpkg.service static -\n", "list-unit-files", "--full", "--no-legend", "--", "basic.target", "*.service")
 	lost := list("active")
 	lost.Err = context.DeadlineExceeded
 	// systemd 245 lists an alias like a unit.
-	alias := said("ssh.service enabled enabled\nsshd.service enabled enabled\n", "list-unit-files", "--full", "--no-legend", "--", "basic.target", "*.service")
+	alias := printed("ssh.service enabled enabled\nsshd.service enabled enabled\n", "list-unit-files", "--full", "--no-legend", "--", "basic.target", "*.service")
 	for _, c := range []struct {
 		name, unit string
 		mask       bool
@@ -94,11 +94,11 @@ func TestSystemd_stops(t *testing.T) {
 		wantErr    string
 	}{
 		{name: "its file is gone while it runs", unit: "ssh", mask: true, changed: true, script: []recorded.Exchange{
-			none, list("active"), said("", "stop", "--", "ssh.service"), said("", "mask", "--", "ssh.service"), hidden, list("inactive"),
+			none, list("active"), printed("", "stop", "--", "ssh.service"), printed("", "mask", "--", "ssh.service"), hidden, list("inactive"),
 		}},
-		{name: "its file is gone, and systemd does not answer", unit: "ssh", mask: true, script: []recorded.Exchange{none, lost}, wantErr: context.DeadlineExceeded.Error()},
+		{name: "its file is gone, and systemd does not respond", unit: "ssh", mask: true, script: []recorded.Exchange{none, lost}, wantErr: context.DeadlineExceeded.Error()},
 		{name: "it was masked while it ran", unit: "ssh", changed: true, script: []recorded.Exchange{
-			hidden, list("active"), said("", "stop", "--", "ssh.service"), hidden, list("inactive"),
+			hidden, list("active"), printed("", "stop", "--", "ssh.service"), hidden, list("inactive"),
 		}},
 		{name: "an alias of what runs", unit: "sshd", wantErr: "it is an alias", script: []recorded.Exchange{alias, list("active")}},
 	} {
@@ -116,7 +116,7 @@ func TestSystemd_stops(t *testing.T) {
 	}
 }
 
-func TestSystemd_saysWhereAFailureIsExplained(t *testing.T) {
+func TestSystemd_errorPointsToTheJournal(t *testing.T) {
 	root := t.TempDir()
 	write(t, root, "run/systemd/system/x", "")
 	write(t, root, packaged+"ssh.service", sleeps+install)

@@ -287,7 +287,7 @@ func TestEnsure_continuesAfterAKill(t *testing.T) {
 	}
 }
 
-// A home that was there before the user stays as it is, however often useradd is killed.
+// An existing home directory is left unchanged, however often useradd is killed.
 func TestEnsure_keepsAHomeThatWasThere(t *testing.T) {
 	parts.Need(t, "root")
 	root := t.TempDir()

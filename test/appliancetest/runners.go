@@ -54,14 +54,14 @@ func (r FaultyRunner) Run(ctx context.Context, c command.Cmd) ([]byte, error) {
 
 // Faults returns ways in which a command can fail.
 func Faults() map[string]func() ([]byte, error) {
-	say := func(text string) func() ([]byte, error) { return func() ([]byte, error) { return []byte(text), nil } }
+	prints := func(text string) func() ([]byte, error) { return func() ([]byte, error) { return []byte(text), nil } }
 	return map[string]func() ([]byte, error){
 		"fails":            func() ([]byte, error) { return nil, &command.ExitError{Code: 1} },
 		"hangs":            func() ([]byte, error) { return nil, context.DeadlineExceeded },
-		"prints an error":  say("ERROR: out of memory\n"),
-		"prints two words": say("Terminated: 15\n"),
-		"prints garbage":   say("\xff\x00\n\t\n:\n"),
-		"prints usage":     say("usage: x [-h]\n  -h: help\n"),
-		"is a script":      say("/usr/lib/x.sh: 12: exec: x: not found\n"),
+		"prints an error":  prints("ERROR: out of memory\n"),
+		"prints two words": prints("Terminated: 15\n"),
+		"prints garbage":   prints("\xff\x00\n\t\n:\n"),
+		"prints usage":     prints("usage: x [-h]\n  -h: help\n"),
+		"is a script":      prints("/usr/lib/x.sh: 12: exec: x: not found\n"),
 	}
 }

@@ -33,8 +33,8 @@ type Crashes struct {
 	Steps bool
 }
 
-// crashTime is the time limit for one run.
-const crashTime = time.Minute
+// crashTimeout is the time limit for one run.
+const crashTimeout = time.Minute
 
 // crashEnv passes the crashOrder to a child process.
 const crashEnv = "KEEL_TEST_CRASH"
@@ -109,7 +109,7 @@ func crashRun(t *testing.T, test, dir string, at int) crashReport {
 	if err != nil {
 		t.Fatal(err)
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), crashTime)
+	ctx, cancel := context.WithTimeout(t.Context(), crashTimeout)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, os.Args[0], "-test.run="+onlyTest(test), "-test.count=1")
 	// By default the race detector waits a second at the end of each process.
@@ -138,7 +138,7 @@ func crashRun(t *testing.T, test, dir string, at int) crashReport {
 	return report
 }
 
-// waitStatus returns the wait status of a command that ended with a signal.
+// waitStatus returns the wait status of a command that a signal terminated.
 func waitStatus(err error) (syscall.WaitStatus, bool) {
 	exit := new(exec.ExitError)
 	if !errors.As(err, &exit) {

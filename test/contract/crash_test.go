@@ -28,7 +28,7 @@ func (n notes) read() []string {
 }
 
 func (n notes) Observe(context.Context) (declared, observed drift.State, err error) {
-	return drift.State{leaf(n.want, "lines")}, drift.State{leaf(n.read(), "lines")}, nil
+	return drift.State{newField(n.want, "lines")}, drift.State{newField(n.read(), "lines")}, nil
 }
 
 func (n notes) Plan(context.Context, drift.Report) ([]drift.Step, error) {

@@ -90,7 +90,7 @@ func Handler(t *testing.T, c Handlers) {
 			t.Run("after Ensure", func(t *testing.T) { s.target(t, g, true) })
 			t.Run("a cancelled context returns soon and changes nothing", func(t *testing.T) { s.cancelled(t, g) })
 			t.Run("a failing Runner is an error and changed is the truth", func(t *testing.T) { s.failing(t, g) })
-			t.Run("a failing Runner is never taken for a result", func(t *testing.T) { s.unasked(t, g) })
+			t.Run("a failing Runner is never taken for a result", func(t *testing.T) { s.failingQueries(t, g) })
 			t.Run("a sensitive call shows no text", func(t *testing.T) { s.secret(t, g) })
 		})
 	}

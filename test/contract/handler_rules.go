@@ -341,9 +341,9 @@ func (s *handlers) failing(t *testing.T, g Good) {
 	}
 }
 
-// unasked makes each query of an Observe fail, one at a time. A verdict may become
+// failingQueries makes each query of an Observe fail, one at a time. A verdict may become
 // unknown, but must not change otherwise.
-func (s *handlers) unasked(t *testing.T, g Good) {
+func (s *handlers) failingQueries(t *testing.T, g Good) {
 	for n := 1; ; n++ {
 		m := s.prepare(t, g)
 		ctx := t.Context()

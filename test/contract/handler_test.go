@@ -32,7 +32,7 @@ func newTool() *tool {
 			{Name: "settings", Kind: "text", Help: "What its settings file holds."},
 		},
 		claims:   []string{"tool:x", "path:/etc/tool"},
-		validate: judgeTool,
+		validate: validateTool,
 		ensure:   (*tool).install,
 		observe:  (*tool).look,
 	}
@@ -50,7 +50,7 @@ func (h *tool) Observe(ctx context.Context, l handler.Request) (declared, observ
 	return h.observe(h, ctx, l)
 }
 
-func judgeTool(params map[string]string) error {
+func validateTool(params map[string]string) error {
 	if params["name"] == "" {
 		return errors.New("name: is missing")
 	}
@@ -79,8 +79,8 @@ func (h *tool) look(ctx context.Context, l handler.Request) (declared, observed 
 	if err != nil && !errors.Is(err, os.ErrNotExist) {
 		return nil, nil, err
 	}
-	return drift.State{leaf(true, "installed"), leaf(drift.NewSecret([]byte(l.Params["settings"])), "settings")},
-		drift.State{leaf(installed, "installed"), leaf(drift.NewSecret(text), "settings")}, nil
+	return drift.State{newField(true, "installed"), newField(drift.NewSecret([]byte(l.Params["settings"])), "settings")},
+		drift.State{newField(installed, "installed"), newField(drift.NewSecret(text), "settings")}, nil
 }
 
 func (h *tool) install(ctx context.Context, c handler.Call) (changed bool, err error) {
@@ -127,13 +127,13 @@ func brokenHandlers() map[string]struct {
 		want   string
 	}{
 		"good": {func(*tool) {}, ""},
-		"says changed each time": {func(h *tool) {
+		"always reports changed": {func(h *tool) {
 			h.ensure = func(h *tool, ctx context.Context, c handler.Call) (bool, error) {
 				_, err := h.install(ctx, c)
 				return err == nil, err
 			}
 		}, "call 2: got true"},
-		"says unchanged each time": {func(h *tool) {
+		"always reports unchanged": {func(h *tool) {
 			h.ensure = func(h *tool, ctx context.Context, c handler.Call) (bool, error) {
 				_, err := h.install(ctx, c)
 				return false, err
@@ -141,7 +141,7 @@ func brokenHandlers() map[string]struct {
 		}, "call 1: got false"},
 		"names no key": {func(h *tool) {
 			h.validate = func(params map[string]string) error {
-				if judgeTool(params) != nil {
+				if validateTool(params) != nil {
 					return errors.New("it is not good")
 				}
 				return nil
@@ -153,15 +153,15 @@ func brokenHandlers() map[string]struct {
 				if len(params) > 2 {
 					return errors.New("noSuchKey: is not known")
 				}
-				return judgeTool(params)
+				return validateTool(params)
 			}
 		}, "with an extra key"},
-		"judges templates": {func(h *tool) {
+		"validates templates": {func(h *tool) {
 			h.validate = func(params map[string]string) error {
 				if strings.Contains(params["name"], "{{") {
 					return errors.New("name: is strange")
 				}
-				return judgeTool(params)
+				return validateTool(params)
 			}
 		}, "not rendered yet"},
 		"describes no settings":      {func(h *tool) { h.params = h.params[:1] }, "which Params does not describe"},
@@ -178,11 +178,11 @@ func brokenHandlers() map[string]struct {
 				return changed, errors.Join(err, outside)
 			}
 		}, "outside of root: /etc"},
-		"takes a failed question for an answer": {func(h *tool) {
+		"treats a failed query as a result": {func(h *tool) {
 			h.observe = func(h *tool, ctx context.Context, l handler.Request) (declared, observed drift.State, err error) {
 				declared, observed, err = h.look(ctx, l)
 				if err != nil && h.validate(l.Params) == nil && ctx.Err() == nil {
-					declared = drift.State{leaf(true, "installed")}
+					declared = drift.State{newField(true, "installed")}
 					return declared, declared, nil
 				}
 				return declared, observed, err
@@ -208,7 +208,7 @@ func brokenHandlers() map[string]struct {
 				return h.install(context.WithoutCancel(ctx), c)
 			}
 		}, "want false and the context's error"},
-		"shows what it looks at": {func(h *tool) {
+		"shows what it observes": {func(h *tool) {
 			h.observe = func(h *tool, ctx context.Context, l handler.Request) (declared, observed drift.State, err error) {
 				declared, observed, err = h.look(ctx, l)
 				if err == nil {
@@ -217,7 +217,7 @@ func brokenHandlers() map[string]struct {
 				return declared, observed, err
 			}
 		}, "the value of settings shows"},
-		"does not do what it says": {func(h *tool) {
+		"reports a change that it does not make": {func(h *tool) {
 			h.ensure = func(h *tool, ctx context.Context, c handler.Call) (bool, error) {
 				c.Params = map[string]string{"name": c.Params["name"], "settings": "something else"}
 				return h.install(ctx, c)

@@ -21,15 +21,15 @@ type JailHost struct {
 	Image  string   // a dataset
 	Pool   string   // parent of the datasets that the scenarios create
 	Sleep  []string // a command in the image that runs until it gets a signal
-	// Talk is a command in the image that copies its input to its output, writes the name
-	// of its user to its error output, and ends with status 3.
+	// Talk is a command in the image that copies stdin to stdout, writes its user's name to
+	// stderr, and exits with status 3.
 	Talk []string
 	// Restart returns the driver of a restarted agent on the same host.
 	Restart func(t *testing.T, d driver.Driver) driver.Driver
 	// Unlimited returns the driver of a host that cannot limit jails. Nil leaves out the
 	// scenario: a real host has limits or has none.
 	Unlimited func(t *testing.T) driver.Driver
-	// Exit ends the process of Sleep in a jail with status 3.
+	// Exit makes the Sleep process in a jail exit with status 3.
 	Exit func(t *testing.T, d driver.Driver, name string)
 	// Foreign creates a link that is not Keel's.
 	Foreign func(t *testing.T, d driver.Driver, name string)
@@ -40,125 +40,125 @@ type JailHost struct {
 func JailDriver(t *testing.T, h JailHost) {
 	type scenario struct {
 		name string
-		run  func(*jailBench)
+		run  func(*jailFixture)
 	}
 	scenarios := []scenario{
-		{"jail: what is not there is ErrNotFound", (*jailBench).absentJail},
-		{"jail: made, empty, listed", (*jailBench).createdJail},
-		{"jail: a second one of its name is ErrExists", (*jailBench).secondJail},
-		{"jail: started is alive, and destroyed is gone", (*jailBench).jailLives},
-		{"jail: started again, the earlier command is gone", (*jailBench).startedAgain},
-		{"jail: a command that ended has an exit status, until it is started again", (*jailBench).exited},
-		{"jail: a stopped command ends by SIGTERM, and the jail stays", (*jailBench).stopped},
-		{"jail: a restarted agent finds the command, and its exit status", (*jailBench).restarted},
-		{"jail: another command has streams, a user and an exit status", (*jailBench).exec},
-		{"jail: another command can have a terminal", (*jailBench).execInTerminal},
-		{"jail: another command ends with its caller", (*jailBench).execCancelled},
-		{"jail: one whose name begins with that of another is left alone", (*jailBench).neighbour},
-		{"jail: limits are replaced, outlive the jail and are removed", (*jailBench).limits},
-		{"dataset: what is not there is ErrNotFound", (*jailBench).absentDataset},
-		{"dataset: the free space is known", (*jailBench).space},
-		{"dataset: an operator learns how to make an image", (*jailBench).newImage},
-		{"dataset: two clones of one image", (*jailBench).clones},
-		{"dataset: a volume made twice keeps its quota", (*jailBench).volume},
-		{"dataset: destroyed at once after its running jail", (*jailBench).destroyAtOnce},
-		{"dataset: busy while a jail has it", (*jailBench).busyByJail},
-		{"dataset: busy while it is mounted, and while something is mounted in it", (*jailBench).busyByMount},
-		{"mount: listed after it was made", (*jailBench).mounted},
-		{"mount: twice is once", (*jailBench).mountedTwice},
-		{"mount: not over another", (*jailBench).mountedOver},
-		{"mount: not while a jail has the root", (*jailBench).mountedInJail},
-		{"mount: of what is not there is ErrNotFound", (*jailBench).mountedNothing},
-		{"mount: unmounted twice is ErrNotMounted", (*jailBench).unmounted},
-		{"network: without the bridge nothing is made", (*jailBench).noBridge},
-		{"network: without the jail nothing is made", (*jailBench).noJail},
-		{"network: a bridge made twice keeps its addresses", (*jailBench).bridgeTwice},
-		{"network: attached, and attached again", (*jailBench).attached},
-		{"network: a link keeps its MACs", (*jailBench).macs},
-		{"network: two jails on one subnet", (*jailBench).twoJails},
-		{"network: two subnets on one bridge keep both gateways", (*jailBench).twoSubnets},
-		{"network: a link of another jail is ErrExists", (*jailBench).othersLink},
-		{"network: a link to another bridge is ErrExists", (*jailBench).otherBridge},
-		{"network: a link that is not Keel's is ErrExists", (*jailBench).foreignLink},
-		{"network: detached while running, and again", (*jailBench).detached},
-		{"network: unused gateways are pruned", (*jailBench).pruned},
-		{"network: ports are published, replaced and pruned", (*jailBench).published},
-		{"dataset: a root has a quota", (*jailBench).rootQuota},
-		{"dataset: appears only with its complete content", (*jailBench).filled},
-		{"network: a link can be used again after its jail was destroyed", (*jailBench).orphan},
+		{"jail: what is not there is ErrNotFound", (*jailFixture).absentJail},
+		{"jail: made, empty, listed", (*jailFixture).createdJail},
+		{"jail: a second one of its name is ErrExists", (*jailFixture).secondJail},
+		{"jail: started is alive, and destroyed is gone", (*jailFixture).jailLives},
+		{"jail: started again, the earlier command is gone", (*jailFixture).startedAgain},
+		{"jail: a command that exited has an exit status, until it is started again", (*jailFixture).exited},
+		{"jail: a stopped command ends by SIGTERM, and the jail stays", (*jailFixture).stopped},
+		{"jail: a restarted agent finds the command, and its exit status", (*jailFixture).restarted},
+		{"jail: another command has streams, a user and an exit status", (*jailFixture).exec},
+		{"jail: another command can have a terminal", (*jailFixture).execInTerminal},
+		{"jail: another command ends with its caller", (*jailFixture).execCancelled},
+		{"jail: one whose name begins with that of another is left alone", (*jailFixture).neighbour},
+		{"jail: limits are replaced, outlive the jail and are removed", (*jailFixture).limits},
+		{"dataset: what is not there is ErrNotFound", (*jailFixture).absentDataset},
+		{"dataset: the free space is known", (*jailFixture).space},
+		{"dataset: an operator learns how to make an image", (*jailFixture).newImage},
+		{"dataset: two clones of one image", (*jailFixture).clones},
+		{"dataset: a volume made twice keeps its quota", (*jailFixture).volume},
+		{"dataset: destroyed at once after its running jail", (*jailFixture).destroyAtOnce},
+		{"dataset: busy while a jail has it", (*jailFixture).busyByJail},
+		{"dataset: busy while it is mounted, and while something is mounted in it", (*jailFixture).busyByMount},
+		{"mount: listed after it was made", (*jailFixture).mounted},
+		{"mount: twice is once", (*jailFixture).mountedTwice},
+		{"mount: not over another", (*jailFixture).mountedOver},
+		{"mount: not while a jail has the root", (*jailFixture).mountedInJail},
+		{"mount: of what is not there is ErrNotFound", (*jailFixture).mountedNothing},
+		{"mount: unmounted twice is ErrNotMounted", (*jailFixture).unmounted},
+		{"network: without the bridge nothing is made", (*jailFixture).noBridge},
+		{"network: without the jail nothing is made", (*jailFixture).noJail},
+		{"network: a bridge made twice keeps its addresses", (*jailFixture).bridgeTwice},
+		{"network: attached, and attached again", (*jailFixture).attached},
+		{"network: a link keeps its MACs", (*jailFixture).macs},
+		{"network: two jails on one subnet", (*jailFixture).twoJails},
+		{"network: two subnets on one bridge keep both gateways", (*jailFixture).twoSubnets},
+		{"network: a link of another jail is ErrExists", (*jailFixture).othersLink},
+		{"network: a link to another bridge is ErrExists", (*jailFixture).otherBridge},
+		{"network: a link that is not Keel's is ErrExists", (*jailFixture).foreignLink},
+		{"network: detached while running, and again", (*jailFixture).detached},
+		{"network: unused gateways are pruned", (*jailFixture).pruned},
+		{"network: ports are published, replaced and pruned", (*jailFixture).published},
+		{"dataset: a root has a quota", (*jailFixture).rootQuota},
+		{"dataset: appears only with its complete content", (*jailFixture).filled},
+		{"network: a link can be used again after its jail was destroyed", (*jailFixture).orphan},
 	}
 	if h.Unlimited != nil {
-		scenarios = append(scenarios, scenario{"jail: a host without limits says so", (*jailBench).unlimited})
+		scenarios = append(scenarios, scenario{"jail: a host without limits reports that", (*jailFixture).unlimited})
 	}
 	for _, s := range scenarios {
 		t.Run(s.name, func(t *testing.T) {
-			b := &jailBench{T: t, h: h, d: h.Driver(t)}
+			b := &jailFixture{T: t, h: h, d: h.Driver(t)}
 			s.run(b)
 		})
 	}
 }
 
-// jailBench is the host of one scenario.
-type jailBench struct {
+// jailFixture is the host of one scenario.
+type jailFixture struct {
 	*testing.T
 	h JailHost
 	d driver.Driver
 }
 
-func (b *jailBench) do(err error) {
+func (b *jailFixture) do(err error) {
 	b.Helper()
 	if err != nil {
 		b.Fatal(err)
 	}
 }
 
-func (b *jailBench) is(err, want error) {
+func (b *jailFixture) is(err, want error) {
 	b.Helper()
 	if !errors.Is(err, want) {
 		b.Errorf("got %v, want %v", err, want)
 	}
 }
 
-func (b *jailBench) dataset(name string) string { return b.h.Pool + "/" + name }
+func (b *jailFixture) dataset(name string) string { return b.h.Pool + "/" + name }
 
-func (b *jailBench) path(name string) string { return b.d.Datasets.Path(b.dataset(name)) }
+func (b *jailFixture) path(name string) string { return b.d.Datasets.Path(b.dataset(name)) }
 
 // jail creates a jail with its own root.
-func (b *jailBench) jail(name string) {
+func (b *jailFixture) jail(name string) {
 	b.Helper()
 	b.do(b.d.Datasets.Clone(b.Context(), b.h.Image, b.dataset(name), 0))
 	b.do(b.d.Jails.Create(b.Context(), driver.Config{Name: name, Hostname: name, Root: b.path(name)}))
 }
 
-func (b *jailBench) jails() map[string]driver.Running {
+func (b *jailFixture) jails() map[string]driver.Running {
 	b.Helper()
 	list, err := b.d.Jails.List(b.Context())
 	b.do(err)
 	return list
 }
 
-func (b *jailBench) datasets() map[string]driver.Dataset {
+func (b *jailFixture) datasets() map[string]driver.Dataset {
 	b.Helper()
 	list, err := b.d.Datasets.List(b.Context())
 	b.do(err)
 	return list
 }
 
-func (b *jailBench) space() {
+func (b *jailFixture) space() {
 	free, err := b.d.Datasets.Free(b.Context())
 	if err != nil || free <= 0 {
 		b.Errorf("%d bytes, %v", free, err)
 	}
 }
 
-func (b *jailBench) newImage() {
+func (b *jailFixture) newImage() {
 	if how := b.d.NewImage("base/new", b.dataset("base/new")); !strings.Contains(how, "base/new") {
 		b.Errorf("got %q", how)
 	}
 }
 
 // mountsOn lists what is mounted on target.
-func (b *jailBench) mountsOn(target string) []string {
+func (b *jailFixture) mountsOn(target string) []string {
 	b.Helper()
 	list, err := b.d.Mounts.List(b.Context())
 	b.do(err)
@@ -171,14 +171,14 @@ func (b *jailBench) mountsOn(target string) []string {
 	return sources
 }
 
-func (b *jailBench) equal(what string, got, want any) {
+func (b *jailFixture) equal(what string, got, want any) {
 	b.Helper()
 	if diff := cmp.Diff(want, got); diff != "" {
 		b.Errorf("%s (-want +got):\n%s", what, diff)
 	}
 }
 
-func (b *jailBench) absentJail() {
+func (b *jailFixture) absentJail() {
 	ctx, j := b.Context(), b.d.Jails
 	b.is(j.Destroy(ctx, "ka"), driver.ErrNotFound)
 	b.is(j.Start(ctx, "ka", driver.Command{Argv: b.h.Sleep}), driver.ErrNotFound)
@@ -194,19 +194,19 @@ func (b *jailBench) absentJail() {
 	}
 }
 
-func (b *jailBench) createdJail() {
+func (b *jailFixture) createdJail() {
 	b.jail("ka")
 	b.equal("jail", b.jails()["ka"], driver.Running{Root: b.path("ka")})
 }
 
-func (b *jailBench) secondJail() {
+func (b *jailFixture) secondJail() {
 	b.jail("ka")
 	b.do(b.d.Datasets.Clone(b.Context(), b.h.Image, b.dataset("kb"), 0))
 	b.is(b.d.Jails.Create(b.Context(), driver.Config{Name: "ka", Hostname: "ka", Root: b.path("kb")}), driver.ErrExists)
 	b.equal("jail", b.jails()["ka"].Root, b.path("ka"))
 }
 
-func (b *jailBench) limits() {
+func (b *jailFixture) limits() {
 	ctx, j := b.Context(), b.d.Jails
 	in := func() (l driver.Limits, ok bool) {
 		list, err := j.Limits(ctx)
@@ -230,7 +230,7 @@ func (b *jailBench) limits() {
 	}
 }
 
-func (b *jailBench) absentDataset() {
+func (b *jailFixture) absentDataset() {
 	ctx, d := b.Context(), b.d.Datasets
 	b.is(d.Destroy(ctx, b.dataset("ka")), driver.ErrNotFound)
 	b.is(d.SetQuota(ctx, b.dataset("ka"), 1<<20), driver.ErrNotFound)
@@ -240,7 +240,7 @@ func (b *jailBench) absentDataset() {
 	}
 }
 
-func (b *jailBench) clones() {
+func (b *jailFixture) clones() {
 	ctx, d := b.Context(), b.d.Datasets
 	b.do(d.Clone(ctx, b.h.Image, b.dataset("ka"), 0))
 	b.do(d.Clone(ctx, b.h.Image, b.dataset("kb"), 0))
@@ -255,7 +255,7 @@ func (b *jailBench) clones() {
 	b.is(d.Destroy(ctx, b.dataset("ka")), driver.ErrNotFound)
 }
 
-func (b *jailBench) volume() {
+func (b *jailFixture) volume() {
 	ctx, d := b.Context(), b.d.Datasets
 	quota := func(want int64) {
 		b.Helper()
@@ -269,14 +269,14 @@ func (b *jailBench) volume() {
 	quota(128 << 20)
 }
 
-func (b *jailBench) rootQuota() {
+func (b *jailFixture) rootQuota() {
 	b.do(b.d.Datasets.CanDestroy(b.Context(), b.dataset("ka")))
 	b.do(b.d.Datasets.Clone(b.Context(), b.h.Image, b.dataset("ka"), 1<<30))
 	b.equal("quota", b.datasets()[b.dataset("ka")].Quota, int64(1<<30))
 	b.do(b.d.Datasets.CanDestroy(b.Context(), b.dataset("ka")))
 }
 
-func (b *jailBench) filled() {
+func (b *jailFixture) filled() {
 	if b.d.OS == "" {
 		return // a simulation has no files
 	}
@@ -292,7 +292,7 @@ func (b *jailBench) filled() {
 	b.do(b.d.Datasets.Create(b.Context(), b.dataset("v"), 64<<20, func(string) error { return errors.New("filled twice") }))
 }
 
-func (b *jailBench) destroyAtOnce() {
+func (b *jailFixture) destroyAtOnce() {
 	b.jail("ka")
 	b.start("ka")
 	b.do(b.d.Jails.Destroy(b.Context(), "ka"))
@@ -301,7 +301,7 @@ func (b *jailBench) destroyAtOnce() {
 	}
 }
 
-func (b *jailBench) busyByJail() {
+func (b *jailFixture) busyByJail() {
 	b.jail("ka")
 	b.is(b.d.Datasets.Destroy(b.Context(), b.dataset("ka")), driver.ErrBusy)
 	if _, ok := b.datasets()[b.dataset("ka")]; !ok {
@@ -310,7 +310,7 @@ func (b *jailBench) busyByJail() {
 }
 
 // mount creates a root and a volume and mounts it on /data.
-func (b *jailBench) mount() (source, target string) {
+func (b *jailFixture) mount() (source, target string) {
 	b.Helper()
 	b.do(b.d.Datasets.Clone(b.Context(), b.h.Image, b.dataset("ka"), 0))
 	b.do(b.d.Datasets.Create(b.Context(), b.dataset("v"), 64<<20, nil))
@@ -318,7 +318,7 @@ func (b *jailBench) mount() (source, target string) {
 	return b.path("v"), b.path("ka") + "/data/deep"
 }
 
-func (b *jailBench) busyByMount() {
+func (b *jailFixture) busyByMount() {
 	_, target := b.mount()
 	b.is(b.d.Datasets.Destroy(b.Context(), b.dataset("v")), driver.ErrBusy)
 	b.is(b.d.Datasets.Destroy(b.Context(), b.dataset("ka")), driver.ErrBusy)
@@ -327,12 +327,12 @@ func (b *jailBench) busyByMount() {
 	b.do(b.d.Datasets.Destroy(b.Context(), b.dataset("ka")))
 }
 
-func (b *jailBench) mounted() {
+func (b *jailFixture) mounted() {
 	source, target := b.mount()
 	b.equal("mounts", b.mountsOn(target), []string{source})
 }
 
-func (b *jailBench) mountedTwice() {
+func (b *jailFixture) mountedTwice() {
 	source, target := b.mount()
 	b.do(b.d.Datasets.Create(b.Context(), b.dataset("w"), 64<<20, nil))
 	b.do(b.d.Mounts.Mount(b.Context(), b.path("w"), b.path("ka"), "/data/deep/er", false))
@@ -340,14 +340,14 @@ func (b *jailBench) mountedTwice() {
 	b.equal("mounts", b.mountsOn(target), []string{source})
 }
 
-func (b *jailBench) mountedOver() {
+func (b *jailFixture) mountedOver() {
 	source, target := b.mount()
 	b.do(b.d.Datasets.Create(b.Context(), b.dataset("w"), 64<<20, nil))
 	b.is(b.d.Mounts.Mount(b.Context(), b.path("w"), b.path("ka"), "/data/deep", false), driver.ErrExists)
 	b.equal("mounts", b.mountsOn(target), []string{source})
 }
 
-func (b *jailBench) mountedInJail() {
+func (b *jailFixture) mountedInJail() {
 	source, target := b.mount()
 	b.do(b.d.Jails.Create(b.Context(), driver.Config{Name: "ka", Hostname: "ka", Root: b.path("ka")}))
 	b.do(b.d.Mounts.Mount(b.Context(), source, b.path("ka"), "/data/deep", false))
@@ -355,14 +355,14 @@ func (b *jailBench) mountedInJail() {
 	b.equal("mounts", append(b.mountsOn(target), b.mountsOn(b.path("ka")+"/other")...), []string{source})
 }
 
-func (b *jailBench) mountedNothing() {
+func (b *jailFixture) mountedNothing() {
 	b.do(b.d.Datasets.Clone(b.Context(), b.h.Image, b.dataset("ka"), 0))
 	b.is(b.d.Mounts.Mount(b.Context(), b.path("v"), b.path("ka"), "/data", false), driver.ErrNotFound)
 	b.is(b.d.Mounts.Mount(b.Context(), b.path("ka"), b.path("kb"), "/data", false), driver.ErrNotFound)
 	b.equal("mounts", b.mountsOn(b.path("ka")+"/data"), []string(nil))
 }
 
-func (b *jailBench) unmounted() {
+func (b *jailFixture) unmounted() {
 	_, target := b.mount()
 	b.do(b.d.Mounts.Unmount(b.Context(), target))
 	b.equal("mounts", b.mountsOn(target), []string(nil))

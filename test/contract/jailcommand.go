@@ -13,7 +13,7 @@ import (
 )
 
 // start starts Sleep in a jail and returns its process ID.
-func (b *jailBench) start(name string) (pid int) {
+func (b *jailFixture) start(name string) (pid int) {
 	b.Helper()
 	b.do(b.d.Jails.Start(b.Context(), name, driver.Command{Argv: b.h.Sleep}))
 	j := b.jails()[name]
@@ -23,9 +23,9 @@ func (b *jailBench) start(name string) (pid int) {
 	return j.PID
 }
 
-// ended waits until the command in a jail has ended and returns its exit status, or -1 if
-// that is unknown.
-func (b *jailBench) ended(name string) int {
+// awaitExit waits until the command in a jail has exited and returns its status, or -1 if that is
+// unknown.
+func (b *jailFixture) awaitExit(name string) int {
 	b.Helper()
 	late, poll := time.NewTimer(time.Minute), time.NewTicker(20*time.Millisecond)
 	defer late.Stop()
@@ -47,7 +47,7 @@ func (b *jailBench) ended(name string) int {
 	return *j.Exit
 }
 
-func (b *jailBench) jailLives() {
+func (b *jailFixture) jailLives() {
 	b.jail("ka")
 	b.start("ka")
 	b.equal("root", b.jails()["ka"].Root, b.path("ka"))
@@ -60,7 +60,7 @@ func (b *jailBench) jailLives() {
 	b.do(b.d.Jails.Forget(b.Context(), "ka"))
 }
 
-func (b *jailBench) neighbour() {
+func (b *jailFixture) neighbour() {
 	ctx, j := b.Context(), b.d.Jails
 	for _, name := range []string{"ka", "ka-b"} {
 		b.jail(name)
@@ -80,7 +80,7 @@ func (b *jailBench) neighbour() {
 	b.equal("limits", limits["ka-b"], driver.Limits{CPU: 50, Memory: 1 << 28})
 }
 
-func (b *jailBench) startedAgain() {
+func (b *jailFixture) startedAgain() {
 	b.jail("ka")
 	first := b.start("ka")
 	if second := b.start("ka"); second == first {
@@ -88,37 +88,37 @@ func (b *jailBench) startedAgain() {
 	}
 }
 
-func (b *jailBench) exited() {
+func (b *jailFixture) exited() {
 	b.jail("ka")
 	b.start("ka")
 	b.h.Exit(b.T, b.d, "ka")
-	b.equal("exit status", b.ended("ka"), 3)
+	b.equal("exit status", b.awaitExit("ka"), 3)
 	b.start("ka")
 }
 
-func (b *jailBench) stopped() {
+func (b *jailFixture) stopped() {
 	b.jail("ka")
 	b.do(b.d.Jails.Stop(b.Context(), "ka"))
 	b.start("ka")
 	b.do(b.d.Jails.Stop(b.Context(), "ka"))
-	b.equal("exit status", b.ended("ka"), 128+15)
+	b.equal("exit status", b.awaitExit("ka"), 128+15)
 	b.do(b.d.Jails.Stop(b.Context(), "ka"))
 	b.equal("root", b.jails()["ka"].Root, b.path("ka"))
 }
 
-func (b *jailBench) restarted() {
+func (b *jailFixture) restarted() {
 	b.jail("ka")
 	b.start("ka")
 	before := b.jails()["ka"]
 	b.d = b.h.Restart(b.T, b.d)
 	b.equal("jail", b.jails()["ka"], before)
 	b.do(b.d.Jails.Stop(b.Context(), "ka"))
-	b.ended("ka")
+	b.awaitExit("ka")
 	b.d = b.h.Restart(b.T, b.d)
-	b.equal("exit status", b.ended("ka"), 128+15)
+	b.equal("exit status", b.awaitExit("ka"), 128+15)
 }
 
-func (b *jailBench) exec() {
+func (b *jailFixture) exec() {
 	b.jail("ka")
 	var out, stderr bytes.Buffer
 	status, err := b.d.Jails.Exec(b.Context(), "ka", driver.Command{Argv: b.h.Talk},
@@ -128,7 +128,7 @@ func (b *jailBench) exec() {
 	b.equal("a jail in which nothing was started", b.jails()["ka"], driver.Running{Root: b.path("ka")})
 }
 
-func (b *jailBench) execInTerminal() {
+func (b *jailFixture) execInTerminal() {
 	b.jail("ka")
 	var out, stderr bytes.Buffer
 	status, err := b.d.Jails.Exec(b.Context(), "ka", driver.Command{Argv: b.h.Talk},
@@ -139,7 +139,7 @@ func (b *jailBench) execInTerminal() {
 	}
 }
 
-func (b *jailBench) execCancelled() {
+func (b *jailFixture) execCancelled() {
 	b.jail("ka")
 	ctx, cancel := context.WithTimeout(b.Context(), 100*time.Millisecond)
 	defer cancel()
@@ -147,7 +147,7 @@ func (b *jailBench) execCancelled() {
 	b.is(err, context.DeadlineExceeded)
 }
 
-func (b *jailBench) unlimited() {
+func (b *jailFixture) unlimited() {
 	b.d = b.h.Unlimited(b.T)
 	b.jail("ka")
 	_, err := b.d.Jails.Limits(b.Context())

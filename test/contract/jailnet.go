@@ -15,32 +15,32 @@ func link(name, owner, address, gateway string) driver.Link {
 		Address: netip.MustParsePrefix(address), Gateway: netip.MustParsePrefix(gateway)}
 }
 
-func (b *jailBench) bridge() {
+func (b *jailFixture) bridge() {
 	b.Helper()
 	b.do(b.d.Network.EnsureBridge(b.Context(), "keel9999"))
 }
 
-func (b *jailBench) noBridge() {
+func (b *jailFixture) noBridge() {
 	b.jail("ka")
 	b.is(b.d.Network.Attach(b.Context(), link("kl000000000001", "ka", "10.99.1.5/24", "10.99.1.1/24")), driver.ErrNotFound)
 	b.noLink("kl000000000001")
 }
 
-func (b *jailBench) noJail() {
+func (b *jailFixture) noJail() {
 	b.bridge()
 	b.is(b.d.Network.Attach(b.Context(), link("kl000000000001", "ka", "10.99.1.5/24", "10.99.1.1/24")), driver.ErrNotFound)
 	b.noLink("kl000000000001")
 	b.equal("addresses of the bridge", len(b.net().Bridges["keel9999"]), 0)
 }
 
-func (b *jailBench) noLink(name string) {
+func (b *jailFixture) noLink(name string) {
 	b.Helper()
 	if l, ok := b.net().Links[name]; ok {
 		b.Errorf("there is a link: %+v", l)
 	}
 }
 
-func (b *jailBench) hasLink(want driver.Link) {
+func (b *jailFixture) hasLink(want driver.Link) {
 	b.Helper()
 	got := b.net().Links[want.Name]
 	got.Gateway = want.Gateway // a host stores it on the bridge
@@ -52,13 +52,13 @@ func (b *jailBench) hasLink(want driver.Link) {
 	}
 }
 
-func (b *jailBench) bridgeTwice() {
+func (b *jailFixture) bridgeTwice() {
 	b.attached()
 	b.bridge()
 	b.hasLink(link("kl000000000001", "ka", "10.99.1.5/24", "10.99.1.1/24"))
 }
 
-func (b *jailBench) attached() {
+func (b *jailFixture) attached() {
 	b.jail("ka")
 	b.bridge()
 	l := link("kl000000000001", "ka", "10.99.1.5/24", "10.99.1.1/24")
@@ -69,7 +69,7 @@ func (b *jailBench) attached() {
 	b.equal("addresses of the bridge", len(b.net().Bridges["keel9999"]), 1)
 }
 
-func (b *jailBench) macs() {
+func (b *jailFixture) macs() {
 	b.attached()
 	before := link("kl000000000001", "ka", "10.99.1.5/24", "10.99.1.1/24")
 	other := before
@@ -78,7 +78,7 @@ func (b *jailBench) macs() {
 	b.hasLink(before)
 }
 
-func (b *jailBench) twoJails() {
+func (b *jailFixture) twoJails() {
 	b.jail("ka")
 	b.jail("kb")
 	b.bridge()
@@ -90,7 +90,7 @@ func (b *jailBench) twoJails() {
 	b.hasLink(second)
 }
 
-func (b *jailBench) twoSubnets() {
+func (b *jailFixture) twoSubnets() {
 	b.jail("ka")
 	b.jail("kb")
 	b.bridge()
@@ -102,14 +102,14 @@ func (b *jailBench) twoSubnets() {
 	b.hasLink(second)
 }
 
-func (b *jailBench) othersLink() {
+func (b *jailFixture) othersLink() {
 	b.attached()
 	b.jail("kb")
 	b.is(b.d.Network.Attach(b.Context(), link("kl000000000001", "kb", "10.99.1.6/24", "10.99.1.1/24")), driver.ErrExists)
 	b.hasLink(link("kl000000000001", "ka", "10.99.1.5/24", "10.99.1.1/24"))
 }
 
-func (b *jailBench) otherBridge() {
+func (b *jailFixture) otherBridge() {
 	b.attached()
 	b.do(b.d.Network.EnsureBridge(b.Context(), "keel9998"))
 	l := link("kl000000000001", "ka", "10.99.1.5/24", "10.99.1.1/24")
@@ -118,7 +118,7 @@ func (b *jailBench) otherBridge() {
 	b.hasLink(link("kl000000000001", "ka", "10.99.1.5/24", "10.99.1.1/24"))
 }
 
-func (b *jailBench) foreignLink() {
+func (b *jailFixture) foreignLink() {
 	b.jail("ka")
 	b.bridge()
 	b.h.Foreign(b.T, b.d, "kl000000000001")
@@ -127,7 +127,7 @@ func (b *jailBench) foreignLink() {
 	b.noLink("kl000000000001")
 }
 
-func (b *jailBench) detached() {
+func (b *jailFixture) detached() {
 	b.attached()
 	b.start("ka")
 	b.do(b.d.Network.Detach(b.Context(), "kl000000000001"))
@@ -136,7 +136,7 @@ func (b *jailBench) detached() {
 	b.equal("alive", b.jails()["ka"].Alive, true)
 }
 
-func (b *jailBench) orphan() {
+func (b *jailFixture) orphan() {
 	b.attached()
 	b.do(b.d.Jails.Destroy(b.Context(), "ka"))
 	if l, ok := b.net().Links["kl000000000001"]; ok {
@@ -148,14 +148,14 @@ func (b *jailBench) orphan() {
 	b.hasLink(l)
 }
 
-func (b *jailBench) net() driver.Net {
+func (b *jailFixture) net() driver.Net {
 	b.Helper()
 	net, err := b.d.Network.List(b.Context())
 	b.do(err)
 	return net
 }
 
-func (b *jailBench) pruned() {
+func (b *jailFixture) pruned() {
 	b.twoSubnets()
 	b.do(b.d.Network.Detach(b.Context(), "kl000000000002"))
 	b.do(b.d.Network.Prune(b.Context()))
@@ -163,7 +163,7 @@ func (b *jailBench) pruned() {
 	b.equal("the bridge among the host's interfaces", len(b.net().Host["keel9999"]), 0)
 }
 
-func (b *jailBench) published() {
+func (b *jailFixture) published() {
 	b.attached()
 	l := link("kl000000000001", "ka", "10.99.1.5/24", "10.99.1.1/24")
 	ports := []apijail.Port{{ContainerPort: 80, HostPort: 18080}, {ContainerPort: 53, HostPort: 18053, Protocol: "UDP"}}

@@ -29,8 +29,8 @@ type JailAgent struct {
 	Start func(t *testing.T) string
 	// Sleep is a command in the image that runs until it gets a signal.
 	Sleep []string
-	// Talk is a command in the image that copies its input to its output, writes a line to
-	// its error output, and ends with status 3.
+	// Talk is a command in the image that copies stdin to stdout, writes a line to stderr, and
+	// exits with status 3.
 	Talk []string
 }
 
@@ -39,24 +39,24 @@ type JailAgent struct {
 func NodeAPI(t *testing.T, a JailAgent) {
 	scenarios := []struct {
 		name string
-		run  func(*apiBench)
+		run  func(*apiFixture)
 	}{
-		{"apply, list and delete", (*apiBench).life},
-		{"a dry run changes nothing", (*apiBench).dryRun},
-		{"a jail that does not start is an error", (*apiBench).failing},
-		{"what cannot change is a conflict and drift", (*apiBench).immutable},
-		{"an address belongs to one jail", (*apiBench).address},
-		{"diff before and after apply", (*apiBench).diff},
-		{"a volume outlives its jail", (*apiBench).volumes},
-		{"exec has streams and an exit code", (*apiBench).exec},
-		{"logs of a jail", (*apiBench).logs},
+		{"apply, list and delete", (*apiFixture).life},
+		{"a dry run changes nothing", (*apiFixture).dryRun},
+		{"a jail that does not start is an error", (*apiFixture).failing},
+		{"what cannot change is a conflict and drift", (*apiFixture).immutable},
+		{"an address belongs to one jail", (*apiFixture).address},
+		{"diff before and after apply", (*apiFixture).diff},
+		{"a volume outlives its jail", (*apiFixture).volumes},
+		{"exec has streams and an exit code", (*apiFixture).exec},
+		{"logs of a jail", (*apiFixture).logs},
 	}
 	for _, s := range scenarios {
-		t.Run(s.name, func(t *testing.T) { s.run(&apiBench{T: t, agent: a, socket: a.Start(t)}) })
+		t.Run(s.name, func(t *testing.T) { s.run(&apiFixture{T: t, agent: a, socket: a.Start(t)}) })
 	}
 }
 
-type apiBench struct {
+type apiFixture struct {
 	*testing.T
 	agent  JailAgent
 	socket string
@@ -64,7 +64,7 @@ type apiBench struct {
 	errs   bytes.Buffer
 }
 
-func (b *apiBench) kind(name string) plugin.Kind {
+func (b *apiFixture) kind(name string) plugin.Kind {
 	b.Helper()
 	kinds := client.Kinds()
 	at := slices.IndexFunc(kinds, func(k plugin.Kind) bool { return k.Name == name })
@@ -74,14 +74,14 @@ func (b *apiBench) kind(name string) plugin.Kind {
 	return kinds[at]
 }
 
-func (b *apiBench) env() plugin.Env {
+func (b *apiFixture) env() plugin.Env {
 	s := b.kind("Jail").Settings()
 	b.set(s, "socket", b.socket)
 	return plugin.Env{Settings: s, In: strings.NewReader(""), Out: &b.out, Err: &b.errs, Now: time.Now, Log: slog.New(slog.DiscardHandler)}
 }
 
 // doc returns the document of the jail web. old and new are replacements in it.
-func (b *apiBench) doc(change ...string) plugin.Doc {
+func (b *apiFixture) doc(change ...string) plugin.Doc {
 	b.Helper()
 	text := fmt.Sprintf(`apiVersion: keel/v1
 kind: Jail
@@ -101,12 +101,12 @@ spec:
 	return plugin.Doc{Source: "web.yaml", Value: v}
 }
 
-func (b *apiBench) apply(dryRun bool, change ...string) drift.Result {
+func (b *apiFixture) apply(dryRun bool, change ...string) drift.Result {
 	b.Helper()
 	return b.kind("Jail").Apply(b.Context(), b.env(), b.doc(change...), dryRun)
 }
 
-func (b *apiBench) applied(change ...string) {
+func (b *apiFixture) applied(change ...string) {
 	b.Helper()
 	if r := b.apply(false, change...); r.Err != nil || !r.Changed {
 		b.Fatalf("apply: %+v", r)
@@ -114,7 +114,7 @@ func (b *apiBench) applied(change ...string) {
 }
 
 // fails checks the exit code of an error, and a part of its text.
-func (b *apiBench) fails(err error, code int, text string) {
+func (b *apiFixture) fails(err error, code int, text string) {
 	b.Helper()
 	got := report.ExitFailed
 	if exit := (*report.ExitError)(nil); errors.As(err, &exit) {
@@ -126,7 +126,7 @@ func (b *apiBench) fails(err error, code int, text string) {
 }
 
 // row returns the cells of a listing's first object by heading.
-func (b *apiBench) row(kind, name string) map[string]string {
+func (b *apiFixture) row(kind, name string) map[string]string {
 	b.Helper()
 	found, err := b.kind(kind).Get(b.Context(), b.env(), name)
 	if err != nil || len(found.Rows) != 2 {
@@ -139,17 +139,17 @@ func (b *apiBench) row(kind, name string) map[string]string {
 	return row
 }
 
-// role runs a subcommand with an input. flag is a bool that is set, or empty.
-func (b *apiBench) role(ctx context.Context, in, flag, name string, args ...string) error {
+// subcommand runs a subcommand with an input. flag is a bool that is set, or empty.
+func (b *apiFixture) subcommand(ctx context.Context, in, flag, name string, args ...string) error {
 	b.Helper()
-	return b.roleWith(ctx, strings.NewReader(in), flag, name, args...)
+	return b.subcommandWith(ctx, strings.NewReader(in), flag, name, args...)
 }
 
-func (b *apiBench) roleWith(ctx context.Context, in io.Reader, flag, name string, args ...string) error {
+func (b *apiFixture) subcommandWith(ctx context.Context, in io.Reader, flag, name string, args ...string) error {
 	b.Helper()
-	roles := client.Commands()
-	role := roles[slices.IndexFunc(roles, func(r plugin.Command) bool { return r.Name == name })]
-	settings := role.Settings()
+	subcommands := client.Commands()
+	subcommand := subcommands[slices.IndexFunc(subcommands, func(r plugin.Command) bool { return r.Name == name })]
+	settings := subcommand.Settings()
 	b.set(settings, "socket", b.socket)
 	if flag != "" {
 		b.set(settings, flag, true)
@@ -158,11 +158,11 @@ func (b *apiBench) roleWith(ctx context.Context, in io.Reader, flag, name string
 	env.Args, env.In = args, in
 	b.out.Reset()
 	b.errs.Reset()
-	return role.Run(ctx, env, settings)
+	return subcommand.Run(ctx, env, settings)
 }
 
 // set sets a setting as a flag of the command line does.
-func (b *apiBench) set(settings any, flag string, value any) {
+func (b *apiFixture) set(settings any, flag string, value any) {
 	b.Helper()
 	s := reflect.ValueOf(settings).Elem()
 	for _, f := range reflect.VisibleFields(s.Type()) {
@@ -174,7 +174,7 @@ func (b *apiBench) set(settings any, flag string, value any) {
 	b.Fatalf("no setting %s", flag)
 }
 
-func (b *apiBench) life() {
+func (b *apiFixture) life() {
 	b.applied()
 	if r := b.apply(false); r.Err != nil || r.Changed || r.Target != "jail/web" {
 		b.Errorf("apply again: %+v", r)
@@ -204,7 +204,7 @@ func (b *apiBench) life() {
 	}
 }
 
-func (b *apiBench) dryRun() {
+func (b *apiFixture) dryRun() {
 	if r := b.apply(true); r.Err != nil || r.Changed || len(r.Steps) == 0 {
 		b.Errorf("%+v", r)
 	}
@@ -216,7 +216,7 @@ func (b *apiBench) dryRun() {
 	}
 }
 
-func (b *apiBench) failing() {
+func (b *apiFixture) failing() {
 	r := b.apply(false, "base/x", "base/none")
 	b.fails(r.Err, report.ExitFailed, "base/none")
 	if row := b.row("Jail", "web"); row["PHASE"] == "Running" || !strings.Contains(row["MESSAGE"], "base/none") {
@@ -224,7 +224,7 @@ func (b *apiBench) failing() {
 	}
 }
 
-func (b *apiBench) immutable() {
+func (b *apiFixture) immutable() {
 	b.applied()
 	b.fails(b.apply(false, "8G", "7G").Err, report.ExitConflict, "spec.volumes")
 	b.fails(b.apply(true, "8G", "7G").Err, report.ExitConflict, "spec.volumes")
@@ -236,12 +236,12 @@ func (b *apiBench) immutable() {
 	}
 }
 
-func (b *apiBench) address() {
+func (b *apiFixture) address() {
 	b.applied()
 	b.fails(b.apply(false, "name: web}", "name: web2}", "web-data", "web2-data").Err, report.ExitConflict, "10.0.60.5")
 }
 
-func (b *apiBench) compare(change ...string) drift.Result {
+func (b *apiFixture) compare(change ...string) drift.Result {
 	b.Helper()
 	targets, err := b.kind("Jail").Targets(b.Context(), b.env(), []plugin.Doc{b.doc(change...)})
 	if err != nil || len(targets) != 1 {
@@ -250,7 +250,7 @@ func (b *apiBench) compare(change ...string) drift.Result {
 	return drift.Check(b.Context(), targets[0])
 }
 
-func (b *apiBench) diff() {
+func (b *apiFixture) diff() {
 	if r := b.compare(); r.Err != nil || r.Before.Count(drift.Drift) == 0 {
 		b.Errorf("before apply: %+v", r)
 	}
@@ -263,13 +263,13 @@ func (b *apiBench) diff() {
 	}
 }
 
-func (b *apiBench) volumes() {
+func (b *apiFixture) volumes() {
 	b.applied()
 	want := map[string]string{"NAME": "web-data", "SIZE": "8G", "JAILS": "web"}
 	if diff := cmp.Diff(want, b.row("Volume", "")); diff != "" {
 		b.Error(diff)
 	}
-	remove := func(flag string) error { return b.role(b.Context(), "", flag, "delete-volume", "web-data") }
+	remove := func(flag string) error { return b.subcommand(b.Context(), "", flag, "delete-volume", "web-data") }
 	b.fails(remove(""), report.ExitUsage, "--yes")
 	b.fails(remove("yes"), report.ExitConflict, "web")
 	if err := b.kind("Jail").Delete(b.Context(), b.env(), "web"); err != nil {
@@ -284,35 +284,35 @@ func (b *apiBench) volumes() {
 	b.fails(remove("yes"), report.ExitNotFound, "web-data")
 }
 
-func (b *apiBench) exec() {
+func (b *apiFixture) exec() {
 	talk := append([]string{"web"}, b.agent.Talk...)
-	b.fails(b.role(b.Context(), "", "", "exec", talk...), report.ExitNotFound, "web")
+	b.fails(b.subcommand(b.Context(), "", "", "exec", talk...), report.ExitNotFound, "web")
 	b.applied()
-	err := b.role(b.Context(), "hello\n", "", "exec", talk...)
+	err := b.subcommand(b.Context(), "hello\n", "", "exec", talk...)
 	b.fails(err, 3, "exit 3")
 	if b.out.String() != "hello\n" || strings.Count(b.errs.String(), "\n") != 1 {
 		b.Errorf("output %q, errors %q", b.out.String(), b.errs.String())
 	}
-	b.fails(b.role(b.Context(), "", "tty", "exec", talk...), report.ExitUsage, "not a terminal")
+	b.fails(b.subcommand(b.Context(), "", "tty", "exec", talk...), report.ExitUsage, "not a terminal")
 
 	ctx, cancel := context.WithTimeout(b.Context(), 100*time.Millisecond)
 	defer cancel()
 	in, never := io.Pipe() // the command waits for input
 	defer never.Close()    //nolint:errcheck // ends the copying
-	if err := b.roleWith(ctx, in, "", "exec", talk...); err == nil || ctx.Err() == nil {
+	if err := b.subcommandWith(ctx, in, "", "exec", talk...); err == nil || ctx.Err() == nil {
 		b.Errorf("ended before it was interrupted, or without an error: %v", err)
 	}
 }
 
-func (b *apiBench) logs() {
-	b.fails(b.role(b.Context(), "", "", "logs", "web"), report.ExitNotFound, "web")
+func (b *apiFixture) logs() {
+	b.fails(b.subcommand(b.Context(), "", "", "logs", "web"), report.ExitNotFound, "web")
 	b.applied()
-	if err := b.role(b.Context(), "", "", "logs", "web"); err != nil {
+	if err := b.subcommand(b.Context(), "", "", "logs", "web"); err != nil {
 		b.Error(err)
 	}
 	ctx, cancel := context.WithTimeout(b.Context(), 100*time.Millisecond)
 	defer cancel()
-	if err := b.role(ctx, "", "follow", "logs", "web"); err != nil || ctx.Err() == nil {
+	if err := b.subcommand(ctx, "", "follow", "logs", "web"); err != nil || ctx.Err() == nil {
 		b.Errorf("follow ended before it was stopped, or with an error: %v", err)
 	}
 }

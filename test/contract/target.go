@@ -39,14 +39,13 @@ type Targets struct {
 // machines with -race; a call that hangs takes much longer.
 const soon = 10 * time.Second
 
-// Target runs the contract of targets: observing changes nothing, returns the same
-// result twice and concurrently, uses only legal values, and never treats a missing
-// answer as a response.
+// Target runs the contract of targets: observing changes nothing, returns the same result
+// twice and concurrently, uses only legal values, and treats an unobserved field as unknown.
 func Target(t *testing.T, c Targets) {
 	t.Helper()
 	run := &queries{next: c.Run}
 	t.Run("IDs name one target each", func(t *testing.T) { targetIDs(t, c.New(t, run)) })
-	t.Run("Observe gives legal leaves once each", func(t *testing.T) { targetLeaves(t, c.New(t, run)) })
+	t.Run("Observe gives legal fields once each", func(t *testing.T) { targetFields(t, c.New(t, run)) })
 	t.Run("Observe twice is equal", func(t *testing.T) { targetTwice(t, c.New(t, run)) })
 	t.Run("Observe is safe beside others", func(t *testing.T) { targetBeside(t, c.New(t, run)) })
 	t.Run("Observe changes nothing", func(t *testing.T) { targetReadOnly(t, c, run) })
@@ -73,7 +72,7 @@ func targetIDs(t *testing.T, ts []drift.Target) {
 	}
 }
 
-func targetLeaves(t *testing.T, ts []drift.Target) {
+func targetFields(t *testing.T, ts []drift.Target) {
 	for _, x := range ts {
 		declared, observed := observe(t, x)
 		if err := legal(declared); err != nil {
@@ -208,17 +207,17 @@ func targetSilence(t *testing.T, ts []drift.Target) {
 			if !slices.ContainsFunc(declared, there) || skipped(declared, gone.Path) {
 				continue
 			}
-			answered := false
+			responded := false
 			for _, f := range compare(declared, slices.DeleteFunc(slices.Clone(observed), there)) {
 				if !slices.Equal(f.Path, gone.Path) {
 					continue
 				}
-				answered = true
+				responded = true
 				if f.Verdict != drift.Unreadable {
 					t.Errorf("%s: with %v not observed its verdict is %q, want %q", x.ID(), f.Path, f.Verdict, drift.Unreadable)
 				}
 			}
-			if !answered {
+			if !responded {
 				t.Errorf("%s: with %v not observed the report does not hold it", x.ID(), gone.Path)
 			}
 		}

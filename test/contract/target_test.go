@@ -27,7 +27,7 @@ func (s *sample) Observe(ctx context.Context) (declared, observed drift.State, e
 	return s.observe(ctx)
 }
 
-// trusting treats unobserved leaves as unchanged.
+// trusting treats unobserved fields as unchanged.
 type trusting struct{ sample }
 
 func (trusting) Compare(declared, observed drift.State) drift.Report {
@@ -40,7 +40,7 @@ func (trusting) Compare(declared, observed drift.State) drift.Report {
 	return r
 }
 
-func leaf(value any, path ...string) drift.Field { return drift.Field{Path: path, Value: value} }
+func newField(value any, path ...string) drift.Field { return drift.Field{Path: path, Value: value} }
 
 func both(s drift.State) func(context.Context) (declared, observed drift.State, err error) {
 	return func(context.Context) (drift.State, drift.State, error) { return s, s, nil }
@@ -50,13 +50,13 @@ func both(s drift.State) func(context.Context) (declared, observed drift.State, 
 func good() *sample {
 	return &sample{"good", func(context.Context) (declared, observed drift.State, err error) {
 		return drift.State{
-				leaf("a", "text"), leaf(nil, "none"), leaf(true, "bool"), leaf(int64(1), "int"), leaf([]string{"a"}, "list"),
-				leaf(drift.NewSecret([]byte("s")), "secret"), leaf(drift.Skip{Reason: "not ours"}, "skipped"),
-				leaf("b", "below", "unknown"), leaf("c", "nowhere"),
+				newField("a", "text"), newField(nil, "none"), newField(true, "bool"), newField(int64(1), "int"), newField([]string{"a"}, "list"),
+				newField(drift.NewSecret([]byte("s")), "secret"), newField(drift.Skip{Reason: "not ours"}, "skipped"),
+				newField("b", "below", "unknown"), newField("c", "nowhere"),
 			}, drift.State{
-				leaf("a", "text"), leaf(nil, "none"), leaf(false, "bool"), leaf(int64(1), "int"), leaf([]string{"b"}, "list"),
-				leaf(drift.NewSecret([]byte("t")), "secret"), leaf("x", "skipped"),
-				leaf(drift.Unknown{Kind: drift.Permission, Reason: "may not"}, "below"), leaf("more", "undeclared"),
+				newField("a", "text"), newField(nil, "none"), newField(false, "bool"), newField(int64(1), "int"), newField([]string{"b"}, "list"),
+				newField(drift.NewSecret([]byte("t")), "secret"), newField("x", "skipped"),
+				newField(drift.Unknown{Kind: drift.Permission, Reason: "may not"}, "below"), newField("more", "undeclared"),
 			}, nil
 	}}
 }
@@ -81,13 +81,13 @@ func brokenTargets() []broken {
 		{"good", func(string, command.Runner) []drift.Target { return []drift.Target{good()} }, ""},
 		{"none", func(string, command.Runner) []drift.Target { return nil }, "nothing is tested"},
 		{"one ID twice", func(string, command.Runner) []drift.Target { return []drift.Target{good(), good()} }, "two targets have the ID"},
-		{"an int that is no int64", state(drift.State{leaf(1, "n")}), "not a legal form"},
-		{"an unknown of no kind", state(drift.State{leaf(drift.Unknown{Kind: "puzzling", Reason: "?"}, "n")}), "without a kind or a reason"},
-		{"a skip without a reason", state(drift.State{leaf(drift.Skip{}, "n")}), "skipped without a reason"},
-		{"an empty segment", state(drift.State{leaf("a", "n", "")}), "empty segment"},
-		{"declared twice", state(drift.State{leaf("a", "n"), leaf("a", "n")}), "declares n twice"},
-		{"another answer each time", one(func(string, command.Runner, context.Context) (declared, observed drift.State, err error) {
-			return nil, drift.State{leaf(calls.Add(1), "n")}, nil
+		{"an int that is no int64", state(drift.State{newField(1, "n")}), "not a legal form"},
+		{"an unknown of no kind", state(drift.State{newField(drift.Unknown{Kind: "puzzling", Reason: "?"}, "n")}), "without a kind or a reason"},
+		{"a skip without a reason", state(drift.State{newField(drift.Skip{}, "n")}), "skipped without a reason"},
+		{"an empty segment", state(drift.State{newField("a", "n", "")}), "empty segment"},
+		{"declared twice", state(drift.State{newField("a", "n"), newField("a", "n")}), "declares n twice"},
+		{"another result each time", one(func(string, command.Runner, context.Context) (declared, observed drift.State, err error) {
+			return nil, drift.State{newField(calls.Add(1), "n")}, nil
 		}), "not the same the second time"},
 		{"writes", one(func(root string, _ command.Runner, _ context.Context) (declared, observed drift.State, err error) {
 			return nil, nil, os.WriteFile(filepath.Join(root, "seen"), nil, 0o600)
@@ -106,8 +106,8 @@ func brokenTargets() []broken {
 			}
 			return nil, nil, nil
 		}), "hides that it was cancelled"},
-		{"takes silence for an answer", func(string, command.Runner) []drift.Target {
-			return []drift.Target{&trusting{sample{"x", both(drift.State{leaf("a", "n")})}}}
+		{"treats a missing field as a result", func(string, command.Runner) []drift.Target {
+			return []drift.Target{&trusting{sample{"x", both(drift.State{newField("a", "n")})}}}
 		}, `its verdict is "same"`},
 	}
 }

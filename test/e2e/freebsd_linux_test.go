@@ -11,8 +11,8 @@ import (
 	"github.com/tlspu/keel/test/parts"
 )
 
-// The services of deploy/freebsd: the jails outlive the agent, a killed agent is started
-// again, and stop ends both it and its supervisor. FreeBSD's part is played by stand-ins.
+// With the rc.d services in deploy/freebsd, jails outlive the agent, a killed agent is
+// restarted, and stop terminates both it and its supervisor. FreeBSD's programs are simulated.
 func TestFreeBSD_services(t *testing.T) {
 	parts.Need(t, "root", "mount")
 	bin := keel(t)

@@ -309,8 +309,8 @@ func TestDirAgent_restartsARealService(t *testing.T) {
 	}
 }
 
-// After an agent was killed while systemd restarted the service, the next one proves
-// the restart.
+// After an agent was killed while systemd restarted the service, the next one verifies the
+// restart.
 func TestDirAgent_killedInARestart(t *testing.T) {
 	t.Parallel()
 	k := newDirAgent(t)
@@ -354,6 +354,6 @@ func TestDirAgent_restartsThroughChrootInAPodWithHostPID(t *testing.T) {
 		t.Errorf("got %v and\n%s", err, log)
 	}
 	if invocation(t, k.host, "ok.service") == before {
-		t.Error("the service was not restarted, and the agent says it was")
+		t.Error("the service was not restarted, and the agent reports it was")
 	}
 }

@@ -54,7 +54,7 @@ func newJailHost(t testing.TB, jails int) *jailHost {
 	return h
 }
 
-// start starts an agent and waits until it answers.
+// start starts an agent and waits until it responds.
 func (h *jailHost) start() {
 	h.Helper()
 	h.agent = h.command("jail-agent", "--driver", "memory", "--state-dir", "state", "--node-id", "test", "--metrics-addr", "0", "--health-addr", "0")
@@ -63,7 +63,7 @@ func (h *jailHost) start() {
 	if err := h.agent.Start(); err != nil {
 		h.Fatal(err)
 	}
-	h.until("the agent answers", func() bool {
+	h.until("the agent responds", func() bool {
 		_, code := h.keel("get")
 		return code == 0
 	})

@@ -116,7 +116,7 @@ func TestKube_badAccess(t *testing.T) {
 			kubetest.Await(t, a.node+" is kept", func() bool { return a.on("etc/access") == a.node+"\n" && c.succeeded("access", a.node) })
 		}
 		if err := a.stop(); err != nil {
-			t.Errorf("%s ended with %v\n%s", a.node, err, a.output)
+			t.Errorf("%s exited with %v\n%s", a.node, err, a.output)
 		}
 	}
 }
@@ -193,7 +193,7 @@ func TestKube_outage(t *testing.T) {
 	a.refused("resource=nodeconfigs", "read nodeconfigs:")
 	kubetest.Await(t, "the service is restarted without an API server", func() bool { return len(h.starts("web")) > starts })
 	if err := other.stop(); err != nil {
-		t.Errorf("an agent that was stopped in an outage ended with %v\n%s", err, other.output)
+		t.Errorf("an agent that was stopped in an outage exited with %v\n%s", err, other.output)
 	}
 	if err := c.API.Start(t.Context()); err != nil {
 		t.Fatal(err)

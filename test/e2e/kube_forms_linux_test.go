@@ -219,7 +219,7 @@ func TestKube_twoAgentsOnOneHost(t *testing.T) {
 		runs := a.metric(`keel_runs_total{handler="file"}`)
 		kubetest.Await(t, "they run again", func() bool { return a.metric(`keel_runs_total{handler="file"}`) >= runs+float64(len(services)) })
 		if err := a.stop(); err != nil || len(a.output.lines("level=ERROR")) > 0 {
-			t.Errorf("agent %d ended with %v\n%s", i, err, a.output)
+			t.Errorf("agent %d exited with %v\n%s", i, err, a.output)
 		}
 	}
 	if got := h.Exec(t, "sh", "-c", "cat /run/overlaps 2>/dev/null || true"); got != "" {

@@ -16,9 +16,9 @@ import (
 
 const (
 	kills = 25
-	// lifeTime is the longest life of an agent before it is killed; most are shorter.
-	// It is busy from its start because of edits in the meantime.
-	lifeTime = 6 * time.Second
+	// maxLifetime is how long an agent runs at most before it is killed. Edits in the meantime
+	// keep it busy from its start.
+	maxLifetime = 6 * time.Second
 	// killDuration bounds the campaign. A slower machine gets fewer kills.
 	killDuration = time.Minute
 )
@@ -37,7 +37,7 @@ func seed(t *testing.T) uint64 {
 	return n
 }
 
-// A load is the mix on one node, with parts that are edited repeatedly.
+// A load is the set of workloads on one node, which are edited repeatedly.
 type load struct {
 	*cluster
 	host    webHost
@@ -85,7 +85,7 @@ func (l *load) choose() {
 	l.busy, l.next = l.next[:few], l.next[few:]
 }
 
-// one edits one of the chosen parts.
+// one edits one of the chosen workloads.
 func (l *load) one() {
 	l.Helper()
 	if name := l.busy[l.random.IntN(len(l.busy))]; !l.pending[name] {
@@ -94,7 +94,7 @@ func (l *load) one() {
 	}
 }
 
-// change declares the next version of a part.
+// change declares the next version of a workload.
 func (l *load) change(name string) {
 	l.Helper()
 	l.version[name]++
@@ -176,9 +176,9 @@ func TestKube_killedAtAnyMoment(t *testing.T) {
 		l.one()
 		a.start()
 		part := l.random.Float64()
-		l.until(time.Now().Add(time.Duration(part * part * float64(lifeTime))))
+		l.until(time.Now().Add(time.Duration(part * part * float64(maxLifetime))))
 		if a.ended() {
-			t.Fatalf("the agent ended by itself: %v", a.process.Wait())
+			t.Fatalf("the agent exited by itself: %v", a.process.Wait())
 		}
 		if l.random.IntN(2) == 0 {
 			a.process.Kill()
@@ -211,8 +211,7 @@ func TestKube_killedAtAnyMoment(t *testing.T) {
 		if last := starts[len(starts)-1]; h.active(name) != last || slices.Contains(starts[:len(starts)-1], last) {
 			t.Errorf("%s: %q runs, %q was started last", name, h.active(name), last)
 		}
-		// Each edit requires at most one restart, and a kill may repeat one without
-		// proof.
+		// Each edit requires at most one restart, and a kill may repeat an unverified one.
 		most := first[name] + l.version[name] + n
 		if mix[name].reload {
 			most = first[name]
@@ -227,7 +226,7 @@ func TestKube_killedAtAnyMoment(t *testing.T) {
 		t.Errorf("the shared file holds %q, want %q", got, shared)
 	}
 	if said := h.Exec(t, "dpkg", "--audit"); said != "" {
-		t.Errorf("dpkg --audit says %s", said)
+		t.Errorf("dpkg --audit reports %s", said)
 	}
 	if left := h.Exec(t, "find", "/", "-xdev", "-name", ".keel-*"); left != "" {
 		t.Errorf("temporary files are left: %s", left)

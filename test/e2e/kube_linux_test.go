@@ -33,9 +33,9 @@ const (
 	system      = "keel-system"
 	account     = "keel-node-agent"
 	nodeConfigs = "/apis/keel.tlspu.io/v1alpha1/nodeconfigs/"
-	// endTime is the time limit for stopping an idle agent: it tries for 10 s to send
+	// stopTimeout is the time limit for stopping an idle agent: it tries for 10 s to send
 	// statuses, and the machine may be busy.
-	endTime = 40 * time.Second
+	stopTimeout = 40 * time.Second
 )
 
 type object = map[string]any
@@ -297,11 +297,11 @@ func (a *agent) wait() error {
 	select {
 	case <-a.process.Exited():
 		return a.process.Wait()
-	case <-time.After(endTime):
+	case <-time.After(stopTimeout):
 	}
 	err := a.process.Signal(syscall.SIGQUIT) // makes it print its goroutines
 	<-a.process.Exited()
-	return errors.Join(fmt.Errorf("timed out after %s", endTime), err)
+	return errors.Join(fmt.Errorf("timed out after %s", stopTimeout), err)
 }
 
 // buffer may be read while a process writes to it.

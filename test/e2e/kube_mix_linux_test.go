@@ -16,7 +16,7 @@ type workload struct {
 	reload  bool
 }
 
-// recorder is the service of a part.
+// recorder is the service of a workload.
 const recorder = `[Unit]
 StartLimitIntervalSec=0
 [Service]
@@ -45,7 +45,7 @@ func cycle[T any](values ...T) func(int) T {
 	return func(n int) T { return values[n%len(values)] }
 }
 
-// mix has a part for each handler. A parameter that is nil is removed.
+// mix has a workload for each handler. A parameter that is nil is removed.
 var mix = map[string]workload{
 	"file": {
 		handler: "file", is: "cat /etc/file.conf", want: padded("file"),

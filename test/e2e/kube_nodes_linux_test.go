@@ -160,7 +160,7 @@ func TestKube_severalNodes(t *testing.T) {
 
 	for _, a := range all {
 		if err := a.stop(); err != nil {
-			t.Errorf("the agent of %s ended with %v", a.node, err)
+			t.Errorf("the agent of %s exited with %v", a.node, err)
 		}
 		if bad := a.output.lines("level=ERROR"); len(bad) > 0 {
 			t.Errorf("the agent of %s complains:\n%s", a.node, strings.Join(bad, "\n"))
@@ -176,7 +176,7 @@ func TestKube_severalNodes(t *testing.T) {
 }
 
 // An agent whose token is bound to another node exits before it changes anything.
-// deploy/kubernetes tests what the server's policy refuses.
+// test/manifests covers what the server's policy rejects.
 func TestKube_anotherNodesName(t *testing.T) {
 	c := newCluster(t)
 	for _, name := range []string{"own-1", "own-2"} {
@@ -196,7 +196,7 @@ func TestKube_anotherNodesName(t *testing.T) {
 	forger.start()
 	const why = "node-name: own-2 does not match the agent's token, which is bound to own-1"
 	if err := forger.wait(); err == nil || len(forger.output.lines(why)) != 1 {
-		t.Errorf("it ended with %v and said\n%s", err, forger.output)
+		t.Errorf("it exited with %v and reported\n%s", err, forger.output)
 	}
 	c.narrate("%s", forger.output)
 	if got := forger.on("etc/motd"); got == "edited\n" {

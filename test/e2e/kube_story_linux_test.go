@@ -81,7 +81,7 @@ func TestKube_fromApplyToTheRestartAndTheStatus(t *testing.T) {
 		t.Helper()
 		kubetest.Await(t, "the service was restarted", func() bool { return len(h.starts("web")) > len(starts) })
 		before := last
-		kubetest.Await(t, "the status says so", func() bool {
+		kubetest.Await(t, "the status reports it", func() bool {
 			last = c.nodeConfig("web").Status.Nodes["edge-1"]
 			return c.succeeded("web", "edge-1") && !cmp.Equal(last, before)
 		})

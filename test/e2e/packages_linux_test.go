@@ -56,7 +56,7 @@ mkfifo /run/inside /run/go; apt-get -q update; apt-get -q -y install keel-slow=1
 		k.apt("echo go >/run/go")
 		kubetest.Await(t, "the package is installed", func() bool { return k.status("slow").LastResult == "success" })
 		if got := k.apt("dpkg-query -W -f '${db:Status-Abbrev}' keel-slow; cat /usr/share/keel-slow/*; dpkg --audit"); got != "ii 2" {
-			t.Errorf("dpkg says %q", got)
+			t.Errorf("dpkg reports %q", got)
 		}
 		if invocation(t, k.host, "ok.service") == before {
 			t.Error("the service was not restarted")
@@ -90,7 +90,7 @@ mkfifo /run/inside /run/go; apt-get -q update; apt-get -q -y install keel-slow=1
 		k.apt("echo go >/run/go; while systemctl is-active --quiet keel-packages; do sleep 0.1; done")
 		kubetest.Await(t, "the status claims success", func() bool { return k.status("tool").LastResult == "success" })
 		if got := k.apt("dpkg-query -W -f '${db:Status-Abbrev}' keel-tool || true"); got != "" && got != "un " {
-			t.Errorf("dpkg says %q\n%s", got, log)
+			t.Errorf("dpkg reports %q\n%s", got, log)
 		}
 		if err := agent.KillAll(); err != nil {
 			t.Error(err)

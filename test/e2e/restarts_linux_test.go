@@ -180,7 +180,7 @@ func TestApply_killedWhileASocketIsDown(t *testing.T) {
 	kubetest.Await(t, "the service stops", func() bool { return state("s.service") == "deactivating" })
 	h.Exec(t, "sh", "-c", "kill -9 $(cat /run/keel.pid)")
 	if err := cmd.Wait(); err == nil {
-		t.Error("keel ended before it was killed")
+		t.Error("keel exited before it was killed")
 	}
 	kubetest.Await(t, "both run again", func() bool { return state("s.socket") == "active" && state("s.service") == "active" })
 	if out, err := applyRestarting(h, "new", "s.socket", 1); err != nil {

@@ -32,7 +32,7 @@ show() {
 pass() {
 	show keel node-agent --source=dir --config-dir nodeconfigs --state-dir state --host-root root --once
 }
-check() { # check EXIT COMMAND…: show it, and insist on its exit code
+check() { # check EXIT COMMAND…: print it, and check its exit code
 	want=$1
 	shift
 	got=0
@@ -86,7 +86,7 @@ show keel apply -f web.yaml
 
 say "Its command crashes, and the agent starts it again:"
 show keel jail-agent memory crash web --state-dir jails
-for _ in $(seq 300); do # the agent looks every five seconds
+for _ in $(seq 300); do # the agent checks every five seconds
 	keel get jails web -o yaml | grep -q '^restarts: 1' && break
 	sleep 0.1
 done

@@ -29,7 +29,7 @@ func TestDirAgent_managesAHostInOnePass(t *testing.T) {
 		t.Errorf("got %v, want an error that names the unit that is not there", err)
 	}
 	if !strings.Contains(log.String(), "Syntax error") {
-		t.Error("the agent does not report what sh says about a script")
+		t.Error("the agent does not report what sh reports about a script")
 	}
 	if !strings.Contains(log.String(), "is currently used by process") {
 		t.Error("the agent does not report why a user cannot be removed")

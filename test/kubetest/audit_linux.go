@@ -37,8 +37,8 @@ func (r Request) Writes() bool {
 	return false
 }
 
-// Requests lists the requests that arrived at or after from, in the order of their
-// answers. A watch is listed once, when it has started.
+// Requests lists the requests that arrived at or after from, in the order of their responses.
+// A watch is listed once, when it has started.
 func (s *Server) Requests(t testing.TB, from time.Time) []Request {
 	t.Helper()
 	f, err := os.Open(s.AuditLog())

@@ -72,8 +72,8 @@ func (s *Server) InCluster(t testing.TB, namespace, token string) (dir string, e
 	return dir, []string{"KUBERNETES_SERVICE_HOST=" + u.Hostname(), "KUBERNETES_SERVICE_PORT=" + u.Port()}
 }
 
-// Kubectl runs kubectl as administrator and returns its standard output; an error ends
-// the test. input, if not empty, is its standard input.
+// Kubectl runs kubectl as administrator and returns its standard output. An error fails the
+// test. input, if not empty, is its standard input.
 func (s *Server) Kubectl(t testing.TB, input string, args ...string) string {
 	t.Helper()
 	parts.Need(t, "kubectl")

@@ -138,7 +138,7 @@ func TestDaemon_stopsAndStarts(t *testing.T) {
 	s.API.Stop()
 	s.API.Stop()
 	if err := find(); err == nil || code(err) != 0 {
-		t.Errorf("a stopped server answers %v", err)
+		t.Errorf("a stopped server responds %v", err)
 	}
 	began := time.Now()
 	if err := s.API.Start(t.Context()); err != nil {
@@ -186,7 +186,7 @@ func TestRefuseWrites(t *testing.T) {
 	}
 }
 
-func TestStart_saysWhyNot(t *testing.T) {
+func TestStart_reportsTheFailure(t *testing.T) {
 	parts.Need(t, "etcd", "kube-apiserver")
 	_, err := start(t.Context(), t.TempDir(), Options{APIArgs: []string{"--no-such-flag"}})
 	if err == nil || !strings.Contains(err.Error(), "start kube-apiserver: it exited") || !strings.Contains(err.Error(), "no-such-flag") {
@@ -195,7 +195,7 @@ func TestStart_saysWhyNot(t *testing.T) {
 }
 
 // A killed test leaves no server behind.
-func TestStart_endsWithItsProcess(t *testing.T) {
+func TestStart_stopsWithItsProcess(t *testing.T) {
 	if os.Getenv("KEEL_TEST_SERVER_CHILD") != "" {
 		s := Start(t, Options{})
 		if err := os.WriteFile(os.Getenv("KEEL_TEST_SERVER_CHILD"), []byte(s.URL), 0o600); err != nil {
@@ -205,7 +205,7 @@ func TestStart_endsWithItsProcess(t *testing.T) {
 	}
 	parts.Need(t, "etcd", "kube-apiserver")
 	name := filepath.Join(t.TempDir(), "url")
-	child := exec.Command(os.Args[0], "-test.run=^TestStart_endsWithItsProcess$")
+	child := exec.Command(os.Args[0], "-test.run=^TestStart_stopsWithItsProcess$")
 	child.Env = append(os.Environ(), "KEEL_TEST_SERVER_CHILD="+name, "TMPDIR="+t.TempDir())
 	if err := child.Start(); err != nil {
 		t.Fatal(err)

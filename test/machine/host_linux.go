@@ -221,7 +221,7 @@ func (h *Host) powerOn(ctx context.Context) error {
 		if h.port != nil { // first, or the kernel would close the host's connections gracefully
 			h.port.unplug(context.WithoutCancel(ctx))
 		}
-		// Killing the cgroup also ends processes that a runner started outside the PID
+		// Killing the cgroup also kills processes that a runner started outside the PID
 		// namespace.
 		_ = os.WriteFile(filepath.Join(cgroup, "cgroup.kill"), []byte("1"), 0)
 		systemd.Kill()

@@ -90,7 +90,7 @@ func TestReboot_keepsTheDisk(t *testing.T) {
 }
 
 // A killed test leaves no processes behind, and the next test removes its cgroups.
-func TestHost_endsWithItsProcess(t *testing.T) {
+func TestHost_stopsWithItsProcess(t *testing.T) {
 	if os.Getenv("KEEL_TEST_HOST_CHILD") != "" {
 		h := Boot(t, Options{})
 		h.Exec(t, "systemd-run", "-q", "sleep", "infinity")
@@ -99,7 +99,7 @@ func TestHost_endsWithItsProcess(t *testing.T) {
 		return
 	}
 	parts.Need(t, "root", "debian-root", "cgroup2", "mounted root")
-	child := exec.Command(os.Args[0], "-test.run=^TestHost_endsWithItsProcess$")
+	child := exec.Command(os.Args[0], "-test.run=^TestHost_stopsWithItsProcess$")
 	child.Env = append(os.Environ(), "KEEL_TEST_HOST_CHILD=1", "TMPDIR="+t.TempDir())
 	out, err := child.StdoutPipe()
 	if err != nil {

@@ -37,8 +37,8 @@ func (p *Process) Kill() {
 	<-p.exited
 }
 
-// KillAll kills everything in the cgroup of a pod on a host, as a container runtime does,
-// and waits for the process to end.
+// KillAll kills everything in the cgroup of a pod on a host, as a container runtime does, and
+// waits for the process to exit.
 func (p *Process) KillAll() error {
 	err := os.WriteFile(filepath.Join(p.cgroup, "cgroup.kill"), []byte("1"), 0)
 	if err == nil {
@@ -56,9 +56,8 @@ func Start(cmd *exec.Cmd) (*Process, error) {
 	return start(cmd, func() error { return nil })
 }
 
-// start starts cmd in the namespaces that enter moves a thread to. The thread lives as
-// long as cmd, because the kernel sends Pdeathsig when the starting thread ends, not
-// the program.
+// start starts cmd in the namespaces that enter moves a thread to. The thread lives as long as
+// cmd, because the kernel sends Pdeathsig when the starting thread exits, not the program.
 func start(cmd *exec.Cmd, enter func() error) (*Process, error) {
 	p := &Process{cmd: cmd, exited: make(chan struct{})}
 	started := make(chan error)
@@ -79,9 +78,9 @@ func start(cmd *exec.Cmd, enter func() error) (*Process, error) {
 	return p, <-started
 }
 
-// inThread runs f in a new thread that ends afterwards, because nothing else can run in
-// a thread with other namespaces. It does not use the main thread, which cannot end and
-// whose mounts /proc/self shows.
+// inThread runs f in a new thread that exits afterwards, because nothing else can run in a
+// thread with other namespaces. It does not use the main thread, which cannot exit and whose
+// mounts /proc/self shows.
 func inThread(f func()) {
 	runtime.LockOSThread()
 	if syscall.Gettid() != syscall.Getpid() {

@@ -13,10 +13,9 @@ import (
 	"testing"
 )
 
-// Need skips t, or fails it if CI=true, unless every named part exists. A name is
-// "root" (root), "debian-root", "packages-root", "node-root", "services-root" and "zfs-fuse" (see Dir),
-// "cgroup2" and "mounted root" (mounts of this process), "/dev/fuse", a command that Path
-// knows, or a command on PATH.
+// Need skips t, or fails it if CI=true, unless every named dependency exists. A name is
+// "root", a directory that Dir knows, "cgroup2" or "mounted root" (mounts of this process),
+// "/dev/fuse", a command that Path knows, or a command on PATH.
 func Need(t testing.TB, names ...string) {
 	t.Helper()
 	if testing.Short() {

@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-// make parts installs everything that Need may ask for.
+// make parts installs everything that Need may require.
 func TestPackages_areInstalledByMakeParts(t *testing.T) {
 	data, err := os.ReadFile("debian-packages.txt")
 	if err != nil {
@@ -25,7 +25,7 @@ func TestPackages_areInstalledByMakeParts(t *testing.T) {
 	}
 }
 
-func TestFind_saysHowToGet(t *testing.T) {
+func TestFind_suggestsHowToInstall(t *testing.T) {
 	t.Setenv("KEEL_CACHE", t.TempDir())
 	t.Setenv("KUBEBUILDER_ASSETS", "")
 	t.Setenv("PATH", t.TempDir())

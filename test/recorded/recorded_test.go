@@ -117,7 +117,7 @@ func TestRecorder_playsBack(t *testing.T) {
 	if text, err := os.ReadFile(filepath.Join(player.Root, "file")); err != nil || string(text) != "a \n" {
 		t.Errorf("the file that was written holds %q, %v", text, err)
 	}
-	for _, bad := range []string{"| a\n", "$ a\n+ b\n", "$ a\n! b\n", "$ a\n= b\n", "$ \"a\n", "$ a\nno answer: b\n"} {
+	for _, bad := range []string{"| a\n", "$ a\n+ b\n", "$ a\n! b\n", "$ a\n= b\n", "$ \"a\n", "$ a\nno response: b\n"} {
 		if _, err := recorded.Script(bad); err == nil {
 			t.Errorf("%q is read", bad)
 		}

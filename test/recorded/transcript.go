@@ -43,7 +43,7 @@ type Recorder struct {
 // Run runs a command.
 func (r *Recorder) Run(ctx context.Context, c command.Cmd) ([]byte, error) {
 	out, err := r.Next.Run(ctx, c)
-	say := func(mark, text string) {
+	record := func(mark, text string) {
 		for line := range strings.Lines(text) {
 			if mark != "|" || r.Keep == nil || r.Keep(c.Argv, line) {
 				r.Transcript.WriteString(mark + " " + strings.TrimSuffix(line, "\n") + "\n")
@@ -56,19 +56,19 @@ func (r *Recorder) Run(ctx context.Context, c command.Cmd) ([]byte, error) {
 			words[i] = strconv.Quote(word)
 		}
 	}
-	say("$", strings.Join(words, " "))
-	say("|", string(out))
+	record("$", strings.Join(words, " "))
+	record("|", string(out))
 	if exit := new(command.ExitError); errors.As(err, &exit) {
-		say("=", strconv.Itoa(exit.Code))
-		say("!", exit.Stderr)
+		record("=", strconv.Itoa(exit.Code))
+		record("!", exit.Stderr)
 	} else if err != nil {
-		say("no answer:", err.Error()) // Script refuses this
+		record("no response:", err.Error()) // Script refuses this
 	}
 	for _, name := range r.Files {
 		text, _ := os.ReadFile(filepath.Join(r.Root, name)) // a missing file counts as empty
 		if was := r.files[name]; was != string(text) {
-			say("@", name)
-			say("+", string(text))
+			record("@", name)
+			record("+", string(text))
 			if r.files == nil {
 				r.files = map[string]string{}
 			}

@@ -8,8 +8,8 @@ import (
 	"testing"
 )
 
-// Without Go, make reports it and where to get it. Targets without Go still work.
-func TestMake_saysThatGoIsMissing(t *testing.T) {
+// Without Go, make reports where to get it. Targets that do not need Go still work.
+func TestMake_reportsThatGoIsMissing(t *testing.T) {
 	bin := t.TempDir()
 	for _, tool := range []string{"sh", "git", "sed", "awk", "cat", "cksum", "tr"} {
 		path, err := exec.LookPath(tool)

@@ -262,7 +262,7 @@ func TestRun_badInput(t *testing.T) {
 	t.Run("nowhere to write", func(t *testing.T) {
 		err := run(newInputs(t).args(), full{})
 		if err == nil || !strings.Contains(err.Error(), "no space") {
-			t.Errorf("got %v, want what the writer says", err)
+			t.Errorf("got %v, want what the writer reports", err)
 		}
 	})
 }

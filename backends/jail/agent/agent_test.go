@@ -23,49 +23,49 @@ import (
 	"github.com/tlspu/keel/test/contract"
 )
 
-// A site is a simulated host in a directory.
-type site struct {
+// A testHost is a simulated host in a directory.
+type testHost struct {
 	testing.TB
 	settings settings
 	log      io.Writer
 }
 
-// newSite returns a host with the image base/x.
-func newSite(t testing.TB) *site {
+// newTestHost returns a host with the image base/x.
+func newTestHost(t testing.TB) *testHost {
 	t.Helper()
 	dir, err := os.MkdirTemp("", "keel") // t.TempDir may be too long for a socket
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = os.RemoveAll(dir) })
-	s := siteIn(t, dir)
+	s := testHostIn(t, dir)
 	s.must(os.Mkdir(s.settings.StateDir, 0o700))
 	s.must(inject(s.settings.stateSettings, "image", "base/x"))
 	return s
 }
 
-// siteIn returns the host in a directory.
-func siteIn(t testing.TB, dir string) *site {
-	return &site{TB: t, log: io.Discard, settings: settings{
+// testHostIn returns the host in a directory.
+func testHostIn(t testing.TB, dir string) *testHost {
+	return &testHost{TB: t, log: io.Discard, settings: settings{
 		Subnet: "10.77.0.0/22", MaxImageSize: "1G", RegistryTimeout: time.Minute,
 		stateSettings: stateSettings{StateDir: filepath.Join(dir, "state"), Pool: "tank"}, Driver: "memory", Socket: filepath.Join(dir, "run", "agent.sock"),
 		NodeID: "test", MaxConnections: 64, MetricsAddr: "0", HealthAddr: "0",
 	}}
 }
 
-func (s *site) must(err error) {
+func (s *testHost) must(err error) {
 	s.Helper()
 	if err != nil {
 		s.Fatal(err)
 	}
 }
 
-func (s *site) env() plugin.Env {
+func (s *testHost) env() plugin.Env {
 	return plugin.Env{Now: time.Now, Log: slog.New(slog.NewTextHandler(s.log, nil))}
 }
 
 // start starts an agent and returns a function that stops it.
-func (s *site) start() (stop func()) {
+func (s *testHost) start() (stop func()) {
 	s.Helper()
 	ctx, cancel := context.WithCancel(s.Context())
 	a, err := open(ctx, s.env(), s.settings)
@@ -85,7 +85,7 @@ func (s *site) start() (stop func()) {
 func TestNodeAPI(t *testing.T) {
 	contract.NodeAPI(t, contract.JailAgent{
 		Start: func(t *testing.T) string {
-			s := newSite(t)
+			s := newTestHost(t)
 			s.start()
 			return s.settings.Socket
 		},
@@ -95,7 +95,7 @@ func TestNodeAPI(t *testing.T) {
 }
 
 // fails checks the error of a second agent, or of one with other settings.
-func (s *site) fails(change func(*settings), want string) {
+func (s *testHost) fails(change func(*settings), want string) {
 	s.Helper()
 	other := s.settings
 	change(&other)
@@ -109,7 +109,7 @@ func (s *site) fails(change func(*settings), want string) {
 }
 
 func TestOpen_refuses(t *testing.T) {
-	s := newSite(t)
+	s := newTestHost(t)
 	dir := filepath.Dir(s.settings.StateDir)
 	s.start()
 	elsewhere := func(c *settings) { c.StateDir = filepath.Join(dir, "other") }
@@ -144,7 +144,7 @@ func TestOpen_refuses(t *testing.T) {
 	}
 }
 
-// TestHostID: a host keeps its name, because the MACs of its jails follow from it.
+// The host ID is stable, because the MAC addresses of jails derive from it.
 func TestHostID(t *testing.T) {
 	root := t.TempDir()
 	is := func(want string) {
@@ -179,9 +179,9 @@ func TestHostID(t *testing.T) {
 	is("")
 }
 
-// TestRun_cannotServe: the error names the address, and nothing that followed from it.
+// The error names the address, without any secondary errors.
 func TestRun_cannotServe(t *testing.T) {
-	s := newSite(t)
+	s := newTestHost(t)
 	a, err := open(t.Context(), s.env(), s.settings)
 	s.must(err)
 	s.must(a.socket.Close())
@@ -192,7 +192,7 @@ func TestRun_cannotServe(t *testing.T) {
 
 // TestListen_stale: the socket of an agent that was killed is replaced.
 func TestListen_stale(t *testing.T) {
-	s := newSite(t)
+	s := newTestHost(t)
 	s.must(os.Mkdir(filepath.Dir(s.settings.Socket), 0o700))
 	l, err := net.ListenUnix("unix", &net.UnixAddr{Name: s.settings.Socket})
 	s.must(err)
@@ -203,7 +203,7 @@ func TestListen_stale(t *testing.T) {
 
 // TestTrusted: another user gets no response, whatever the permissions of the socket are.
 func TestTrusted(t *testing.T) {
-	s := newSite(t)
+	s := newTestHost(t)
 	s.must(os.Mkdir(filepath.Dir(s.settings.Socket), 0o700))
 	l, err := net.Listen("unix", s.settings.Socket)
 	s.must(err)
@@ -227,7 +227,7 @@ func TestTrusted(t *testing.T) {
 }
 
 // call sends a request to the socket and returns the result.
-func (s *site) call(ctx context.Context, pattern, body string, headers ...string) *http.Response {
+func (s *testHost) call(ctx context.Context, pattern, body string, headers ...string) *http.Response {
 	s.Helper()
 	method, path, _ := strings.Cut(pattern, " ")
 	req, err := http.NewRequestWithContext(ctx, method, "http://keel"+path, strings.NewReader(body))
@@ -244,9 +244,9 @@ func (s *site) call(ctx context.Context, pattern, body string, headers ...string
 	return res
 }
 
-// TestRun_otherStateDirectory: after a reboot nothing else reports that there should be jails.
+// After a reboot, only the records show that jails should exist.
 func TestRun_otherStateDirectory(t *testing.T) {
-	s := newSite(t)
+	s := newTestHost(t)
 	stop := s.start()
 	s.call(t.Context(), "PUT /jails/web", doc("web", 5))
 	stop()
@@ -254,7 +254,7 @@ func TestRun_otherStateDirectory(t *testing.T) {
 	s.log = &log
 	again := func() {
 		stop := s.start()
-		s.call(t.Context(), "DELETE /jails/none", "") // answered by the running loop
+		s.call(t.Context(), "DELETE /jails/none", "") // served by the running loop
 		stop()
 	}
 	again()
@@ -268,9 +268,9 @@ func TestRun_otherStateDirectory(t *testing.T) {
 	}
 }
 
-// TestLogs_manyClients: other clients do not end the result for one that follows.
+// Other clients do not interrupt one that follows the log.
 func TestLogs_manyClients(t *testing.T) {
-	s := newSite(t)
+	s := newTestHost(t)
 	s.start()
 	s.call(t.Context(), "PUT /jails/web", doc("web", 5))
 	output := bufio.NewReader(s.call(t.Context(), "GET /jails/web/logs?follow=true", "").Body)
@@ -288,10 +288,9 @@ func TestLogs_manyClients(t *testing.T) {
 	}
 }
 
-// TestLogs_agentEnds: a client that follows does not take the end of the agent for the end
-// of the output.
-func TestLogs_agentEnds(t *testing.T) {
-	s := newSite(t)
+// A client that follows the log does not mistake the agent's exit for the end of the output.
+func TestLogs_agentExits(t *testing.T) {
+	s := newTestHost(t)
 	stop := s.start()
 	s.call(t.Context(), "PUT /jails/web", doc("web", 5))
 	res := s.call(t.Context(), "GET /jails/web/logs?follow=true", "")
@@ -301,7 +300,7 @@ func TestLogs_agentEnds(t *testing.T) {
 	}
 	stop()
 	if _, err := io.ReadAll(res.Body); err == nil {
-		t.Error("the answer looks complete")
+		t.Error("the response looks complete")
 	}
 }
 
@@ -318,11 +317,11 @@ func (e endless) Exec(ctx context.Context, _ string, _ driver.Command, s command
 	return 0, ctx.Err()
 }
 
-// TestExec_ends: a command exits with its client, and with the agent.
-func TestExec_ends(t *testing.T) {
+// A command is stopped when its client disconnects or the agent exits.
+func TestExec_stopsWithClientOrAgent(t *testing.T) {
 	for _, end := range []string{"client", "agent"} {
 		t.Run(end, func(t *testing.T) {
-			s := newSite(t)
+			s := newTestHost(t)
 			ctx, cancel := context.WithCancel(t.Context())
 			defer cancel()
 			a, err := open(ctx, s.env(), s.settings)

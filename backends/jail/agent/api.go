@@ -295,7 +295,7 @@ func (a *api) remove(ctx context.Context, r request) (int, any, error) {
 	return http.StatusOK, struct{}{}, nil
 }
 
-// sleep waits, and reports whether ctx has not ended.
+// sleep waits, and reports whether ctx is still active.
 func sleep(ctx context.Context, d time.Duration) bool {
 	timer := time.NewTimer(d)
 	defer timer.Stop()

@@ -40,11 +40,11 @@ spec:
 `, name, last, name)
 }
 
-// reading is the time for a client to send its request.
+// reading is the timeout for a client to send its request.
 const reading = 200 * time.Millisecond
 
-// A bench is the node API over a machine that a test disturbs.
-type bench struct {
+// An apiFixture serves the node API for a host with injected faults.
+type apiFixture struct {
 	*testing.T
 	dir     string // of the records
 	machine *memory.Host
@@ -53,9 +53,9 @@ type bench struct {
 	url     string
 }
 
-func newBench(t *testing.T, open bool) *bench {
+func newAPIFixture(t *testing.T, open bool) *apiFixture {
 	t.Helper()
-	b := &bench{T: t, dir: t.TempDir(), machine: memory.New(time.Now)}
+	b := &apiFixture{T: t, dir: t.TempDir(), machine: memory.New(time.Now)}
 	drv := b.machine.Driver()
 	b.gate = &gate{Jails: drv.Jails, began: make(chan struct{}, 1), open: make(chan struct{})}
 	if open {
@@ -86,15 +86,15 @@ func newBench(t *testing.T, open bool) *bench {
 	return b
 }
 
-func (b *bench) must(err error) {
+func (b *apiFixture) must(err error) {
 	b.Helper()
 	if err != nil {
 		b.Fatal(err)
 	}
 }
 
-// ask sends a request and returns the status and the body of its result.
-func (b *bench) ask(pattern, name, body string) (int, string) {
+// request sends a request and returns the status and body of the response.
+func (b *apiFixture) request(pattern, name, body string) (int, string) {
 	b.Helper()
 	method, path := jailapi.Endpoint(pattern, name)
 	req, err := http.NewRequestWithContext(b.Context(), method, b.url+path, strings.NewReader(body))
@@ -108,15 +108,15 @@ func (b *bench) ask(pattern, name, body string) (int, string) {
 }
 
 // gives checks the status and a part of a response.
-func (b *bench) gives(pattern, name, body string, status int, text string) {
+func (b *apiFixture) gives(pattern, name, body string, status int, text string) {
 	b.Helper()
-	if got, answer := b.ask(pattern, name, body); got != status || !strings.Contains(answer, text) {
-		b.Errorf("%s %s: status %d, want %d and %q:\n%s", pattern, name, got, status, text, answer)
+	if got, response := b.request(pattern, name, body); got != status || !strings.Contains(response, text) {
+		b.Errorf("%s %s: status %d, want %d and %q:\n%s", pattern, name, got, status, text, response)
 	}
 }
 
 func TestAPI_badInput(t *testing.T) {
-	b := newBench(t, true)
+	b := newAPIFixture(t, true)
 	b.gives(jailapi.PutJail, "web", doc("web", 5), 200, "phase: Running")
 	for _, tt := range []struct {
 		pattern, name, body string
@@ -154,7 +154,7 @@ func TestAPI_badInput(t *testing.T) {
 }
 
 func TestAPI_fullPool(t *testing.T) {
-	b := newBench(t, true)
+	b := newAPIFixture(t, true)
 	b.gives(jailapi.PutJail, "web", doc("web", 5), 200, "")
 	b.must(b.machine.SetSpace(t.Context(), 1<<29))
 	const want = "new volumes need 1.0G, and pool tank has 0.5G free"
@@ -165,9 +165,9 @@ func TestAPI_fullPool(t *testing.T) {
 	b.gives(jailapi.PutJail, "web", doc("web", 5), 200, "") // its volume exists
 }
 
-// TestAPI_unwritable: what cannot be stored is an error, and nothing is started.
+// A document that cannot be stored is an error, and nothing is started.
 func TestAPI_unwritable(t *testing.T) {
-	b := newBench(t, true)
+	b := newAPIFixture(t, true)
 	b.must(os.MkdirAll(b.dir+"/web.yaml/full", 0o700))
 	b.gives(jailapi.PutJail, "web", doc("web", 5), 500, "write record of web: ")
 	b.gives(jailapi.GetJail, "web", "", 404, "")
@@ -178,7 +178,7 @@ func TestAPI_unwritable(t *testing.T) {
 }
 
 func TestAPI_json(t *testing.T) {
-	b := newBench(t, true)
+	b := newAPIFixture(t, true)
 	req, err := http.NewRequestWithContext(t.Context(), http.MethodPut, b.url+"/jails/web", strings.NewReader(`{"apiVersion": "keel/v1", "kind": "Jail", "metadata": {"name": "web"},
 		"spec": {"image": "base/x", "command": ["/bin/x"], "network": {"vnet": true, "bridge": "keel0", "address": "10.0.0.5/24"},
 		"resources": {"cpu": 0.5, "memory": "64M"}, "restartPolicy": "Never"}}`))
@@ -194,12 +194,12 @@ func TestAPI_json(t *testing.T) {
 }
 
 func TestAPI_volumes(t *testing.T) {
-	b := newBench(t, true)
+	b := newAPIFixture(t, true)
 	b.gives(jailapi.PutJail, "web", doc("web", 5), 200, "")
 	copied := strings.Replace(doc("copy", 6), "copy-data", "web-data", 1)
 	b.gives(jailapi.PutJail, "copy", copied, 200, "share volume web-data with jail web")
-	if _, answer := b.ask(jailapi.PutJail, "copy", copied); strings.Contains(answer, "share volume") {
-		t.Errorf("unchanged, and it says again:\n%s", answer)
+	if _, response := b.request(jailapi.PutJail, "copy", copied); strings.Contains(response, "share volume") {
+		t.Errorf("unchanged, and it reports again:\n%s", response)
 	}
 	if err := b.api.manager.DeleteVolume(t.Context(), "web-data"); !errors.Is(err, driver.ErrBusy) || !strings.Contains(err.Error(), "belongs to the jail copy and the jail web") {
 		t.Error(err)
@@ -218,8 +218,8 @@ func TestAPI_volumes(t *testing.T) {
 	if err := b.api.manager.DeleteVolume(t.Context(), "web-data"); statusOf(err) != 409 || !strings.Contains(err.Error(), "volume web-data is mounted, or a process uses it") {
 		t.Error(err)
 	}
-	b.machine.Fail("list datasets", "", errors.New("no answer"))
-	b.gives(jailapi.GetVolumes, "", "", 500, "no answer")
+	b.machine.Fail("list datasets", "", errors.New("no response"))
+	b.gives(jailapi.GetVolumes, "", "", 500, "no response")
 }
 
 // A gate holds up starts of commands until it is opened.
@@ -245,10 +245,10 @@ func (g *gate) Start(ctx context.Context, name string, c driver.Command) error {
 	return g.Jails.Start(ctx, name, c)
 }
 
-// TestAPI_slowHost: a response comes in time, and what began continues.
+// The agent responds in time, and finishes the work in the background.
 func TestAPI_slowHost(t *testing.T) {
-	b := newBench(t, false)
-	b.api.timeout = 2 * reading // a run may take longer than a client for its request
+	b := newAPIFixture(t, false)
+	b.api.timeout = 2 * reading // a run may outlast the request timeout
 	opened := sync.OnceFunc(func() { close(b.gate.open) })
 	defer opened()
 	b.gives(jailapi.PutJail, "web", doc("web", 5), 202, "phase: Pending")
@@ -267,12 +267,12 @@ func TestAPI_slowHost(t *testing.T) {
 // TestAPI_deleteAndApply: a jail is applied again while the request that deleted its
 // predecessor still waits. It stays.
 func TestAPI_deleteAndApply(t *testing.T) {
-	b := newBench(t, true)
+	b := newAPIFixture(t, true)
 	b.gate.deaf.Store(true)
 	text := strings.Replace(doc("web", 5), "restartPolicy", "stopGracePeriod: 100ms\n  restartPolicy", 1)
 	b.gives(jailapi.PutJail, "web", text, 200, "")
 	again := sync.OnceFunc(func() {
-		for status := 0; status != 200; status, _ = b.ask(jailapi.PutJail, "web", text) {
+		for status := 0; status != 200; status, _ = b.request(jailapi.PutJail, "web", text) {
 		}
 	})
 	b.api.now = func() time.Time { again(); return time.Now() } // requested between two attempts
@@ -282,7 +282,7 @@ func TestAPI_deleteAndApply(t *testing.T) {
 
 // TestAPI_slowClient: a client that does not send its document gets an error.
 func TestAPI_slowClient(t *testing.T) {
-	b := newBench(t, true)
+	b := newAPIFixture(t, true)
 	conn, err := net.Dial("tcp", strings.TrimPrefix(b.url, "http://"))
 	b.must(err)
 	defer func() { _ = conn.Close() }()

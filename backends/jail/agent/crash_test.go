@@ -20,7 +20,7 @@ import (
 // requestOnce starts an agent that is killed by hook, sends it one request, and stops it.
 func requestOnce(t *testing.T, dir, pattern, body string, hook drift.Hook) (res drift.Result) {
 	t.Helper()
-	s := siteIn(t, dir)
+	s := testHostIn(t, dir)
 	s.settings.hook = hook
 	short, err := os.MkdirTemp("", "keel") // dir may be too long for a socket
 	s.must(err)
@@ -28,28 +28,28 @@ func requestOnce(t *testing.T, dir, pattern, body string, hook drift.Hook) (res 
 	s.settings.Socket = short + "/s"
 	stop := s.start()
 	defer stop()
-	answer := s.call(t.Context(), pattern, body)
-	text, err := io.ReadAll(answer.Body)
+	response := s.call(t.Context(), pattern, body)
+	text, err := io.ReadAll(response.Body)
 	s.must(err)
 	var applied jailapi.Applied
 	s.must(yaml.Unmarshal(text, &applied))
 	res.Changed = applied.Changed
-	if answer.StatusCode != http.StatusOK && (answer.StatusCode != http.StatusNotFound || !strings.HasPrefix(pattern, http.MethodDelete)) {
-		res.Err = fmt.Errorf("%s: %s", answer.Status, text)
+	if response.StatusCode != http.StatusOK && (response.StatusCode != http.StatusNotFound || !strings.HasPrefix(pattern, http.MethodDelete)) {
+		res.Err = fmt.Errorf("%s: %s", response.Status, text)
 	}
 	return res
 }
 
-func emptySite(t testing.TB, dir string) {
-	s := siteIn(t, dir)
+func emptyTestHost(t testing.TB, dir string) {
+	s := testHostIn(t, dir)
 	s.must(os.Mkdir(s.settings.StateDir, 0o700))
 	s.must(inject(s.settings.stateSettings, "image", "base/x"))
 }
 
-// TestCrash_put: an agent that was killed while it answered PUT continues from its record.
+// An agent that was killed while handling a PUT resumes from its record.
 func TestCrash_put(t *testing.T) {
 	contract.Crash(t, contract.Crashes{
-		Setup: emptySite,
+		Setup: emptyTestHost,
 		Run: func(_ context.Context, dir string, hook drift.Hook) drift.Result {
 			return requestOnce(t, dir, "PUT /jails/web", doc("web", 5), hook)
 		},
@@ -62,7 +62,7 @@ func TestCrash_put(t *testing.T) {
 func TestCrash_delete(t *testing.T) {
 	contract.Crash(t, contract.Crashes{
 		Setup: func(tb testing.TB, dir string) {
-			emptySite(tb, dir)
+			emptyTestHost(tb, dir)
 			if r := requestOnce(t, dir, "PUT /jails/web", doc("web", 5), nil); r.Err != nil {
 				tb.Fatal(r.Err)
 			}

@@ -64,7 +64,8 @@ func (s *stream) Write(p []byte) (int, error) {
 	return n, errors.Join(err, s.control.Flush())
 }
 
-// exec runs a command in a running jail until it ends, its client is gone, or ctx is done.
+// exec runs a command in a running jail until it exits, its client disconnects, or ctx is
+// done.
 func (a *api) exec(ctx context.Context, w http.ResponseWriter, r *http.Request) {
 	a.commands.RLock()
 	defer a.commands.RUnlock()

@@ -29,8 +29,8 @@ const openAPIFile = "docs/reference/jail-agent.openapi.yaml"
 
 // bodies has the request and the results of each endpoint.
 var bodies = map[string]struct {
-	request any
-	answers map[string]any // by status; nil: no body, or text
+	request   any
+	responses map[string]any // by status; nil: no body, or text
 }{
 	jailapi.PutJail:      {apijail.Jail{}, map[string]any{"200": jailapi.Applied{}, "202": jailapi.Applied{}}},
 	jailapi.GetJails:     {nil, map[string]any{"200": []jailapi.JailStatus{}}},
@@ -52,8 +52,8 @@ var bodies = map[string]struct {
 	jailapi.DeleteVolume: {nil, map[string]any{"200": nil}},
 }
 
-// source has the comments of package wire: of constants by value, of types, and of fields
-// as TYPE.FIELD.
+// source has the doc comments of package jailapi: of constants by value, of types, and of
+// fields as TYPE.FIELD.
 type source map[string]string
 
 func readSource(t *testing.T) source {
@@ -186,21 +186,21 @@ func (s schemas) endpoint(pattern string) object {
 	if b.request != nil {
 		o["requestBody"] = object{"required": true, "content": content("", s.of(reflect.TypeOf(b.request)))}
 	}
-	answers := object{"default": object{"description": "An error", "content": content("", s.of(reflect.TypeFor[jailapi.Error]()))}}
-	for status, body := range b.answers {
-		answer := object{"description": "See the description of the endpoint"}
+	responses := object{"default": object{"description": "An error", "content": content("", s.of(reflect.TypeFor[jailapi.Error]()))}}
+	for status, body := range b.responses {
+		response := object{"description": "See the description of the endpoint"}
 		if body != nil {
-			answer["content"] = content("", s.of(reflect.TypeOf(body)))
+			response["content"] = content("", s.of(reflect.TypeOf(body)))
 		} else if pattern == jailapi.GetLogs {
-			answer["content"] = content("text/plain", nil)
+			response["content"] = content("text/plain", nil)
 		}
-		answers[status] = answer
+		responses[status] = response
 	}
-	o["responses"] = answers
+	o["responses"] = responses
 	return o
 }
 
-// TestOpenAPI: the document describes the endpoints and types of package wire.
+// The document describes the endpoints and types of package jailapi.
 func TestOpenAPI(t *testing.T) {
 	s := schemas{readSource(t), object{}}
 	paths := object{}

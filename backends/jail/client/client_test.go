@@ -19,15 +19,15 @@ import (
 	"github.com/tlspu/keel/core/report"
 )
 
-// handler responds to the requests of a test in order. The last answer is repeated.
-func handler(answers ...http.HandlerFunc) http.Handler {
+// handler serves the test's responses in order, and repeats the last one.
+func handler(responses ...http.HandlerFunc) http.Handler {
 	var n atomic.Int64
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		answers[min(int(n.Add(1)), len(answers))-1](w, r)
+		responses[min(int(n.Add(1)), len(responses))-1](w, r)
 	})
 }
 
-func says(status int, body any) http.HandlerFunc {
+func respond(status int, body any) http.HandlerFunc {
 	return func(w http.ResponseWriter, _ *http.Request) { response(w, status, body) }
 }
 
@@ -55,59 +55,59 @@ func code(err error) int {
 	return 0
 }
 
-func TestApplyAndDelete_ofAnAgentWithTrouble(t *testing.T) {
-	starting := says(http.StatusAccepted, jailapi.Applied{Changed: true, JailStatus: phase(jailapi.BackOff, "no space")})
-	deleting := says(http.StatusAccepted, phase(jailapi.Deleting, "busy"))
+func TestApplyAndDelete_agentErrors(t *testing.T) {
+	starting := respond(http.StatusAccepted, jailapi.Applied{Changed: true, JailStatus: phase(jailapi.BackOff, "no space")})
+	deleting := respond(http.StatusAccepted, phase(jailapi.Deleting, "busy"))
 	tests := []struct {
-		name    string
-		answers []http.HandlerFunc
-		remove  bool
-		wait    bool
-		timeout time.Duration
-		want    int
-		wantErr string
-		wantOut string // what it waits for
+		name      string
+		responses []http.HandlerFunc
+		remove    bool
+		wait      bool
+		timeout   time.Duration
+		want      int
+		wantErr   string
+		wantOut   string // what it waits for
 	}{
-		{name: "stored, and it does not run", answers: []http.HandlerFunc{starting}, want: 16,
+		{name: "stored, and it does not run", responses: []http.HandlerFunc{starting}, want: 16,
 			wantErr: "no space; the spec is stored and the agent keeps trying (see keel get jails web)"},
-		{name: "stored, and its command failed", answers: []http.HandlerFunc{says(http.StatusAccepted, jailapi.Applied{JailStatus: jailapi.JailStatus{Name: "web", Phase: jailapi.BackOff, LastExit: &jailapi.Exit{}}})},
+		{name: "stored, and its command failed", responses: []http.HandlerFunc{respond(http.StatusAccepted, jailapi.Applied{JailStatus: jailapi.JailStatus{Name: "web", Phase: jailapi.BackOff, LastExit: &jailapi.Exit{}}})},
 			want: 16, wantErr: "command exited with status unknown (see keel logs web)"},
-		{name: "waits until it runs", answers: []http.HandlerFunc{starting, says(http.StatusOK, phase(jailapi.BackOff, "no space")), says(http.StatusOK, phase(jailapi.Running, ""))},
+		{name: "waits until it runs", responses: []http.HandlerFunc{starting, respond(http.StatusOK, phase(jailapi.BackOff, "no space")), respond(http.StatusOK, phase(jailapi.Running, ""))},
 			wait: true, wantOut: "Waiting: jail/web: BackOff: no space\n"},
-		{name: "waits until its limits are right", answers: []http.HandlerFunc{starting, says(http.StatusOK, phase(jailapi.Running, "no limits")), says(http.StatusOK, phase(jailapi.Running, ""))},
+		{name: "waits until its limits are right", responses: []http.HandlerFunc{starting, respond(http.StatusOK, phase(jailapi.Running, "no limits")), respond(http.StatusOK, phase(jailapi.Running, ""))},
 			wait: true, wantOut: "Waiting: jail/web: BackOff: no space\nWaiting: jail/web: Running: no limits\n"},
-		{name: "waits for a command that fails", answers: []http.HandlerFunc{starting, says(http.StatusOK, jailapi.JailStatus{Name: "web", Phase: jailapi.Stopped, LastExit: &jailapi.Exit{}})},
+		{name: "waits for a command that fails", responses: []http.HandlerFunc{starting, respond(http.StatusOK, jailapi.JailStatus{Name: "web", Phase: jailapi.Stopped, LastExit: &jailapi.Exit{}})},
 			wait: true, want: 16, wantErr: "command exited with status unknown (see keel logs web)", wantOut: "Waiting: jail/web: BackOff: no space\n"},
-		{name: "waits for a command that has failed before", answers: []http.HandlerFunc{says(http.StatusOK, jailapi.Applied{JailStatus: jailapi.JailStatus{Name: "web", Phase: jailapi.Stopped, LastExit: &jailapi.Exit{}}})},
+		{name: "waits for a command that has failed before", responses: []http.HandlerFunc{respond(http.StatusOK, jailapi.Applied{JailStatus: jailapi.JailStatus{Name: "web", Phase: jailapi.Stopped, LastExit: &jailapi.Exit{}}})},
 			wait: true, want: 16, wantErr: "command exited with status unknown (see keel logs web)"},
-		{name: "waits while the agent is restarted", answers: []http.HandlerFunc{starting, cut, says(http.StatusServiceUnavailable, "starting"), says(http.StatusOK, phase(jailapi.Running, ""))},
+		{name: "waits while the agent is restarted", responses: []http.HandlerFunc{starting, cut, respond(http.StatusServiceUnavailable, "starting"), respond(http.StatusOK, phase(jailapi.Running, ""))},
 			wait: true, wantOut: "Waiting: jail/web: BackOff: no space\nWaiting: jail/web: jail agent at SOCKET: the connection broke: unexpected EOF: see its log, and try again\nWaiting: jail/web: starting\n"},
-		{name: "waits as long as it may", answers: []http.HandlerFunc{starting}, wait: true, timeout: 100 * time.Millisecond, want: 16,
+		{name: "waits as long as it may", responses: []http.HandlerFunc{starting}, wait: true, timeout: 100 * time.Millisecond, want: 16,
 			wantErr: "not done after 100ms: BackOff: no space: the agent continues; see keel get jails web", wantOut: "Waiting: jail/web: BackOff: no space\n"},
-		{name: "deleted while it waits", answers: []http.HandlerFunc{starting, says(http.StatusNotFound, "no jail is called web")}, wait: true, want: 30, wantErr: "no jail is called web",
+		{name: "deleted while it waits", responses: []http.HandlerFunc{starting, respond(http.StatusNotFound, "no jail is called web")}, wait: true, want: 30, wantErr: "no jail is called web",
 			wantOut: "Waiting: jail/web: BackOff: no space\n"},
-		{name: "does not fit", answers: []http.HandlerFunc{says(http.StatusInsufficientStorage, "needs 2G, 1G is free")}, want: 16, wantErr: "needs 2G, 1G is free"},
-		{name: "no answer", answers: []http.HandlerFunc{hang}, timeout: 50 * time.Millisecond, want: 32, wantErr: "jail agent at SOCKET: request timed out: see its log, and try again"},
-		{name: "half an answer", answers: []http.HandlerFunc{cut}, want: 32, wantErr: "jail agent at SOCKET: the connection broke: unexpected EOF: see its log, and try again"},
-		{name: "an error without a text", answers: []http.HandlerFunc{func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(500) }}, want: 16,
+		{name: "does not fit", responses: []http.HandlerFunc{respond(http.StatusInsufficientStorage, "needs 2G, 1G is free")}, want: 16, wantErr: "needs 2G, 1G is free"},
+		{name: "no response", responses: []http.HandlerFunc{hang}, timeout: 50 * time.Millisecond, want: 32, wantErr: "jail agent at SOCKET: request timed out: see its log, and try again"},
+		{name: "a truncated response", responses: []http.HandlerFunc{cut}, want: 32, wantErr: "jail agent at SOCKET: the connection broke: unexpected EOF: see its log, and try again"},
+		{name: "an error without a text", responses: []http.HandlerFunc{func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(500) }}, want: 16,
 			wantErr: "the jail agent responded with 500 Internal Server Error: see its log"},
-		{name: "a redirect", remove: true, answers: []http.HandlerFunc{func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(307) }}, want: 16,
+		{name: "a redirect", remove: true, responses: []http.HandlerFunc{func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(307) }}, want: 16,
 			wantErr: "the jail agent responded with 307 Temporary Redirect: see its log"},
-		{name: "another program", answers: []http.HandlerFunc{says(http.StatusOK, []string{"x"})}, want: 16, wantErr: "run the same version of keel as the agent"},
+		{name: "another program", responses: []http.HandlerFunc{respond(http.StatusOK, []string{"x"})}, want: 16, wantErr: "run the same version of keel as the agent"},
 
-		{name: "not deleted yet", remove: true, answers: []http.HandlerFunc{deleting}, want: 16,
+		{name: "not deleted yet", remove: true, responses: []http.HandlerFunc{deleting}, want: 16,
 			wantErr: "is not deleted yet: Deleting: busy: the agent continues; wait with --wait, or see keel get jails web"},
-		{name: "waits until it is deleted", remove: true, wait: true, answers: []http.HandlerFunc{deleting, says(http.StatusOK, phase(jailapi.Deleting, "busy")), says(http.StatusNotFound, "gone")},
+		{name: "waits until it is deleted", remove: true, wait: true, responses: []http.HandlerFunc{deleting, respond(http.StatusOK, phase(jailapi.Deleting, "busy")), respond(http.StatusNotFound, "gone")},
 			wantOut: "Waiting: jail/web: Deleting: busy\n"},
 		{name: "deleted, and applied again while it waits", remove: true, wait: true, wantOut: "Waiting: jail/web: Deleting: busy\n",
-			answers: []http.HandlerFunc{deleting, says(http.StatusOK, jailapi.JailStatus{Name: "web", Phase: jailapi.Running, Record: jailapi.Record{Spec: &apijail.Jail{}}})}},
+			responses: []http.HandlerFunc{deleting, respond(http.StatusOK, jailapi.JailStatus{Name: "web", Phase: jailapi.Running, Record: jailapi.Record{Spec: &apijail.Jail{}}})}},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			t.Parallel() // they wait
 			kind := client.Kinds()[0]
 			s, _ := kind.Settings().(*client.Settings)
-			s.Socket, s.Wait = listen(t, handler(tt.answers...)), tt.wait
+			s.Socket, s.Wait = listen(t, handler(tt.responses...)), tt.wait
 			if tt.timeout != 0 {
 				s.Timeout = tt.timeout
 			}
@@ -173,7 +173,7 @@ func TestApply_interrupted(t *testing.T) {
 	kind := client.Kinds()[0]
 	s, _ := kind.Settings().(*client.Settings)
 	s.Wait = true
-	s.Socket = listen(t, handler(says(http.StatusAccepted, jailapi.Applied{JailStatus: phase(jailapi.Pending, "")}), func(w http.ResponseWriter, _ *http.Request) {
+	s.Socket = listen(t, handler(respond(http.StatusAccepted, jailapi.Applied{JailStatus: phase(jailapi.Pending, "")}), func(w http.ResponseWriter, _ *http.Request) {
 		response(w, http.StatusOK, phase(jailapi.Pending, ""))
 		interrupt()
 	}))
@@ -190,10 +190,10 @@ func TestGet_columns(t *testing.T) {
 	zero := 0
 	done := jailapi.JailStatus{Name: "job", Phase: jailapi.Stopped, LastExit: &jailapi.Exit{Code: &zero}}
 	again := jailapi.JailStatus{Name: "db", Phase: jailapi.Running, LastExit: &jailapi.Exit{Code: &two}}
-	unread := phase(jailapi.Unknown, "record web.yaml: is empty")
-	unread.LastExit = &jailapi.Exit{}
+	unknownExit := phase(jailapi.Unknown, "record web.yaml: is empty")
+	unknownExit.LastExit = &jailapi.Exit{}
 	kind := client.Kinds()[0]
-	found, err := kind.Get(t.Context(), plugin.Env{Settings: &client.Settings{Socket: listen(t, handler(says(200, []jailapi.JailStatus{status, unread, done, again})))}}, "")
+	found, err := kind.Get(t.Context(), plugin.Env{Settings: &client.Settings{Socket: listen(t, handler(respond(200, []jailapi.JailStatus{status, unknownExit, done, again})))}}, "")
 	if err != nil {
 		t.Fatal(err)
 	}

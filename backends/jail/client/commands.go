@@ -43,7 +43,7 @@ func logsCommand() plugin.Command {
 			query := fmt.Sprintf("?follow=%t&tail=%d", s.Follow, s.Tail)
 			err := s.copy(ctx, env.Out, strings.TrimPrefix(env.Args[0], id("")), query)
 			if s.Follow && ctx.Err() != nil {
-				return nil // it ends no other way
+				return nil // following stops in no other way
 			}
 			return err
 		},

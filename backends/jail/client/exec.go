@@ -71,7 +71,7 @@ func (s *execSettings) run(ctx context.Context, env plugin.Env, name string, arg
 	if !ok || res.StatusCode != http.StatusSwitchingProtocols {
 		return fmt.Errorf("the jail agent responded with %s: run the same version of keel as the agent", res.Status)
 	}
-	context.AfterFunc(ctx, func() { _ = conn.Close() }) // ends Receive
+	context.AfterFunc(ctx, func() { _ = conn.Close() }) // interrupts Receive
 	frames := jailapi.NewFrames(conn, conn)
 	if tty != nil {
 		old, err := term.MakeRaw(int(tty.Fd()))
@@ -83,13 +83,13 @@ func (s *execSettings) run(ctx context.Context, env plugin.Env, name string, arg
 	}
 	go func() {
 		if _, err := io.Copy(frames.Writer(jailapi.Stdin), env.In); err == nil {
-			_ = frames.Send(jailapi.Stdin, nil) // the command may have ended
+			_ = frames.Send(jailapi.Stdin, nil) // the command may have exited
 		}
 	}()
 	return s.receive(ctx, env, frames)
 }
 
-// receive copies the output of a command until it ends.
+// receive copies the output of a command until it exits.
 func (s *execSettings) receive(ctx context.Context, env plugin.Env, frames *jailapi.Frames) error {
 	for {
 		kind, data, err := frames.Receive()

@@ -247,7 +247,7 @@ func (f *fake) logs(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// exec copies the input to the output and ends with status 3.
+// exec copies the input to the output and exits with status 3.
 func (f *fake) exec(w http.ResponseWriter, r *http.Request) {
 	if !f.known(w, r) {
 		return

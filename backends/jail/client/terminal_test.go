@@ -71,13 +71,13 @@ func execInTerminal(t *testing.T, socket string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	roles := client.Commands()
-	role := roles[slices.IndexFunc(roles, func(r plugin.Command) bool { return r.Name == "exec" })]
-	settings := role.Settings()
+	subcommands := client.Commands()
+	subcommand := subcommands[slices.IndexFunc(subcommands, func(r plugin.Command) bool { return r.Name == "exec" })]
+	settings := subcommand.Settings()
 	s := reflect.ValueOf(settings).Elem()
 	s.FieldByName("Socket").SetString(socket)
 	s.FieldByName("Terminal").SetBool(true)
-	err = role.Run(t.Context(), plugin.Env{Args: []string{"web", "/bin/sh"}, In: os.Stdin, Out: os.Stdout, Err: os.Stderr}, settings)
+	err = subcommand.Run(t.Context(), plugin.Env{Args: []string{"web", "/bin/sh"}, In: os.Stdin, Out: os.Stdout, Err: os.Stderr}, settings)
 	after, _ := term.GetState(0)
 	fmt.Printf("%v, restored: %t\n", err, reflect.DeepEqual(before, after))
 }

@@ -20,7 +20,7 @@ type term struct {
 
 	mu      sync.Mutex
 	cluster *scheduler.Cluster
-	wake    chan struct{} // asks for a pass before the next tick
+	wake    chan struct{} // requests a pass before the next tick
 
 	commitMu sync.Mutex // acquired before mu
 	commit   store.Commit

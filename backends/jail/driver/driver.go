@@ -71,8 +71,8 @@ type Jails interface {
 	// Stop sends the stop signal to the command from Start and returns at once. If it has exited
 	// already, that is not an error. ErrNotFound: no such jail.
 	Stop(ctx context.Context, name string) error
-	// Exec runs another command in the jail until it ends, and returns its exit status.
-	// When ctx is done, the command is killed. ErrNotFound: no such jail.
+	// Exec runs another command in the jail until it exits, and returns its exit status. When
+	// ctx is done, the command is killed. ErrNotFound: no such jail.
 	Exec(ctx context.Context, name string, c Command, s command.Streams) (status int, err error)
 	// Destroy kills all processes and removes the jail. After that nothing of the jail
 	// uses its root; limits, exit status and output stay, and its link may. ErrNotFound: no such

@@ -44,7 +44,7 @@ func (r *Supervisor) Close() error { return r.files.Close() }
 
 // A Run is the last command of a jail.
 type Run struct {
-	PID     int       // 0: unknown. The process may have ended without an exit status
+	PID     int       // 0: unknown. The process may have exited without a recorded status
 	Started time.Time // zero: unknown
 	Exit    *int      // 128 plus the signal's number after a signal; nil: running, or unknown
 	Parent  int       // the supervising shell, which exits after it has recorded Exit
@@ -109,7 +109,7 @@ func (r *Supervisor) number(name, file string) (n int, there bool, err error) {
 const startTimeout = 30 * time.Second
 
 // Start starts a command and returns when its process ID is recorded. Whatever ran before
-// must have ended; its record is removed. A start that was interrupted before its process
+// must have exited; its record is removed. A start that was interrupted before its process
 // ID was recorded has no effect any more. A command that does not exist has the exit status
 // 127 and a message in its output.
 //

@@ -20,20 +20,20 @@ import (
 	"github.com/tlspu/keel/test/parts"
 )
 
-// site is a directory with Runs of real processes.
-type site struct {
+// fixture is a directory for supervising real processes.
+type fixture struct {
 	testing.TB
 	*supervisor.Supervisor
 	dir string
 }
 
-func open(t testing.TB, dir string) site {
+func open(t testing.TB, dir string) fixture {
 	t.Helper()
 	r, err := supervisor.Open(dir)
 	if err != nil {
 		t.Fatal(err)
 	}
-	s := site{t, r, dir}
+	s := fixture{t, r, dir}
 	t.Cleanup(func() {
 		all, err := r.List()
 		for _, run := range all {
@@ -43,7 +43,7 @@ func open(t testing.TB, dir string) site {
 		}
 		s.must(err)
 		for name := range all {
-			s.ended(name)
+			s.exited(name)
 		}
 		s.until("without processes", func() bool { return len(parents(t, dir)) == 0 })
 		s.must(r.Close())
@@ -65,27 +65,27 @@ func (w writer) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-func (s site) must(err error) {
+func (s fixture) must(err error) {
 	s.Helper()
 	if err != nil {
 		s.Fatal(err)
 	}
 }
 
-func (s site) start(name, script string) (pid int) {
+func (s fixture) start(name, script string) (pid int) {
 	s.Helper()
 	s.must(s.Start(s.Context(), name, []string{"/bin/sh", "-c", script}, detach))
 	return s.run(name).PID
 }
 
-func (s site) run(name string) supervisor.Run {
+func (s fixture) run(name string) supervisor.Run {
 	s.Helper()
 	all, err := s.List()
 	s.must(err)
 	return all[name]
 }
 
-func (s site) until(what string, f func() bool) {
+func (s fixture) until(what string, f func() bool) {
 	s.Helper()
 	late, poll := time.NewTimer(time.Minute), time.NewTicker(5*time.Millisecond)
 	defer late.Stop()
@@ -99,14 +99,14 @@ func (s site) until(what string, f func() bool) {
 	}
 }
 
-// ended waits for the exit status.
-func (s site) ended(name string) int {
+// exited waits for the exit status.
+func (s fixture) exited(name string) int {
 	s.Helper()
 	s.until(name+" has ended", func() bool { return s.run(name).Exit != nil })
 	return *s.run(name).Exit
 }
 
-func (s site) output(name string) string {
+func (s fixture) output(name string) string {
 	s.Helper()
 	var b bytes.Buffer
 	s.must(s.CopyOutput(s.Context(), name, &b, -1, false))
@@ -129,7 +129,7 @@ func TestRuns_exitStatus(t *testing.T) {
 	} {
 		before := time.Now()
 		s.start("a", tt.script)
-		if got := s.ended("a"); got != tt.status {
+		if got := s.exited("a"); got != tt.status {
 			t.Errorf("%s: status %d, want %d", tt.script, got, tt.status)
 		}
 		if started := s.run("a").Started; started.Before(before.Add(-time.Second)) || started.After(time.Now().Add(time.Second)) {
@@ -141,7 +141,7 @@ func TestRuns_exitStatus(t *testing.T) {
 		s.must(s.Forget("a"))
 	}
 	s.must(s.Start(t.Context(), "a", []string{"/no/such/command"}, detach))
-	if got := s.ended("a"); got != 127 || !strings.Contains(s.output("a"), "/no/such/command: not found") {
+	if got := s.exited("a"); got != 127 || !strings.Contains(s.output("a"), "/no/such/command: not found") {
 		t.Errorf("missing command: status %d, output %q", got, s.output("a"))
 	}
 	s.must(s.Forget("a"))
@@ -151,8 +151,7 @@ func TestRuns_exitStatus(t *testing.T) {
 	}
 }
 
-// TestRuns_startedAgain: the parent of an earlier command does not record its end as that
-// of the next one.
+// The supervisor of an earlier command does not record its exit as that of the next one.
 func TestRuns_startedAgain(t *testing.T) {
 	s := open(t, t.TempDir())
 	first := s.start("a", "exec sleep 1000")
@@ -196,7 +195,7 @@ func parents(t testing.TB, dir string) (pids []int) {
 	for _, file := range files {
 		line, err := os.ReadFile(file)
 		if err != nil || !bytes.Contains(line, []byte("\x00keel-run\x00"+dir)) {
-			continue // another process, or one that has ended
+			continue // another process, or one that has exited
 		}
 		pid, err := strconv.Atoi(filepath.Base(filepath.Dir(file)))
 		if err != nil {
@@ -232,13 +231,12 @@ func TestRuns_starterIsKilled(t *testing.T) {
 		t.Fatalf("after the death of its starter: %+v", run)
 	}
 	s.must(os.WriteFile(filepath.Join(s.dir, "go"), nil, 0o600))
-	if got := s.ended("a"); got != 3 || s.output("a") != "one\ntwo\n" {
+	if got := s.exited("a"); got != 3 || s.output("a") != "one\ntwo\n" {
 		t.Errorf("status %d, output %q", got, s.output("a"))
 	}
 }
 
-// TestRuns_parentIsKilled: nobody knows how such a command exits, and it does not seem to
-// run for ever.
+// The exit status is then unknown, and the command does not appear to run forever.
 func TestRuns_parentIsKilled(t *testing.T) {
 	s := open(t, t.TempDir())
 	pid := s.start("a", "exec sleep 1000")
@@ -247,7 +245,7 @@ func TestRuns_parentIsKilled(t *testing.T) {
 	}
 	s.until("without a parent", func() bool { return len(parents(t, s.dir)) == 0 })
 	if err := syscall.Kill(pid, 0); err != nil {
-		t.Errorf("the command ended with its parent: %v", err)
+		t.Errorf("the command exited with its parent: %v", err)
 	}
 	s.must(syscall.Kill(pid, syscall.SIGKILL))
 	if run := s.run("a"); run.PID != pid || run.Exit != nil {
@@ -256,7 +254,7 @@ func TestRuns_parentIsKilled(t *testing.T) {
 	s.must(s.Clear("a"))
 }
 
-// TestRuns_fullDisk: commands start, run and end, and their exit status is recorded.
+// Commands start, run and exit, and their exit status is recorded.
 func TestRuns_fullDisk(t *testing.T) {
 	parts.Need(t, "root")
 	dir := t.TempDir()
@@ -290,7 +288,7 @@ func TestRuns_fullDisk(t *testing.T) {
 			}
 		}
 		s.must(os.Mkdir(filepath.Join(dir, "go"), 0o700))
-		if before, after := s.ended("before"), s.ended("after"); before != 3 || after != 4 {
+		if before, after := s.exited("before"), s.exited("after"); before != 3 || after != 4 {
 			t.Errorf("status %d and %d", before, after)
 		}
 	})
@@ -301,7 +299,7 @@ func TestRuns_output(t *testing.T) {
 	const size = 100 << 20
 	s.must(s.Print("a", "first"))
 	s.start("a", "head -c 104857600 /dev/zero | tr '\\0' x; echo; echo last")
-	s.ended("a")
+	s.exited("a")
 	if n := len(s.output("a")); n < size {
 		t.Errorf("%d bytes of output", n)
 	}
@@ -313,8 +311,8 @@ func TestRuns_output(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	in, out := io.Pipe()
-	ended := make(chan error)
-	go func() { ended <- s.CopyOutput(ctx, "a", out, -1, true) }()
+	exited := make(chan error)
+	go func() { exited <- s.CopyOutput(ctx, "a", out, -1, true) }()
 	seen := make([]byte, 8<<20)
 	_, err := io.ReadFull(in, seen)
 	s.must(err)
@@ -322,12 +320,12 @@ func TestRuns_output(t *testing.T) {
 	_, err = io.ReadFull(in, seen[:4])
 	s.must(err)
 	cancel()
-	if err := <-ended; err != nil || string(seen[:4]) != "new\n" {
+	if err := <-exited; err != nil || string(seen[:4]) != "new\n" {
 		t.Errorf("followed: %q, %v", seen[:4], err)
 	}
 }
 
-func TestRuns_trimWithoutAnswer(t *testing.T) {
+func TestRuns_trimWithoutResponse(t *testing.T) {
 	dir := t.TempDir()
 	s := open(t, dir)
 	loop := filepath.Join(dir, "a")

@@ -171,7 +171,7 @@ func TestAgent_oneshot(t *testing.T) {
 }
 
 // These agents have no Node watch and an hourly interval, so only inotify can wake them.
-func TestAgent_changesByHand(t *testing.T) {
+func TestAgent_manualEdits(t *testing.T) {
 	x := newAPIFixture(t, kata.ConfigMap)
 	x.do(http.MethodPost, x.path(), map[string]any{"metadata": map[string]any{"name": x.ref.Name}, "data": map[string]string{x.ref.Key: string(dropIn("A"))}})
 	x.annotate(x.ref.String())
@@ -195,13 +195,13 @@ func TestAgent_changesByHand(t *testing.T) {
 	ctx, stop := context.WithCancel(t.Context())
 	go func() { ended <- a.loop.Run(ctx) }()
 	if res := <-results; res.Err != nil || res.Changed {
-		t.Errorf("the first look: %+v", res)
+		t.Errorf("the first check: %+v", res)
 	}
 	x.write(t, "by hand")
 	kubetest.Await(t, "the file is restored", restored)
 	stop()
 	if err := <-ended; !errors.Is(err, context.Canceled) {
-		t.Errorf("the loop ended: %v", err)
+		t.Errorf("the loop exited: %v", err)
 	}
 	a.watch.Close()
 

@@ -123,7 +123,7 @@ type fakeAPI struct {
 	known *node // the watch cache, if any
 }
 
-var errUnavailable = errors.New("no answer")
+var errUnavailable = errors.New("no response")
 
 func (m *fakeAPI) request(kind string, f func(o *objects)) error {
 	away := false

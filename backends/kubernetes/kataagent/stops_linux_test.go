@@ -32,7 +32,7 @@ func TestTarget_apiServerStops(t *testing.T) {
 				w.set(t, func(o *objects) { o.Stops = responses })
 				recorded := runner{w.systemd, func(ctx context.Context, next command.Runner, c command.Cmd) ([]byte, error) {
 					if _, record := w.summary(t); !c.Query && !strings.Contains(record, ":pending") {
-						t.Errorf("after %d answers: %s, and the record is %s", responses, c, record)
+						t.Errorf("after %d responses: %s, and the record is %s", responses, c, record)
 					}
 					return next.Run(ctx, c)
 				}}
@@ -42,10 +42,10 @@ func TestTarget_apiServerStops(t *testing.T) {
 				ensure(t, w.target(t, &fakeAPI{fixture: w}, recorded))
 				w.set(t, func(o *objects) { o.Stops, o.Failing = 0, "" })
 				if res := ensure(t, w.target(t, &fakeAPI{fixture: w}, recorded)); res.Err != nil {
-					t.Errorf("after %d answers, and an outage: %v", responses, res.Err)
+					t.Errorf("after %d responses, and an outage: %v", responses, res.Err)
 				}
 				if file, record := w.summary(t); w.restarts(t) != 1 || file != tt.file || record != tt.record {
-					t.Errorf("after %d answers: file %s, record %s, want %s, %s, and one restart", responses, file, record, tt.file, tt.record)
+					t.Errorf("after %d responses: file %s, record %s, want %s, %s, and one restart", responses, file, record, tt.file, tt.record)
 				}
 			}
 			if failed < 3 { // the Node, and two records

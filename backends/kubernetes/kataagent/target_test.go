@@ -41,7 +41,7 @@ func TestTarget_contract(t *testing.T) {
 
 // Whichever kind of request fails, there is exactly one restart, and it is recorded
 // first.
-func TestTarget_apiServerAway(t *testing.T) {
+func TestTarget_apiServerUnreachable(t *testing.T) {
 	for _, tt := range []struct {
 		name   string
 		change func(*testing.T, fixture)

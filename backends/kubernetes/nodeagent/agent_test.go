@@ -36,7 +36,7 @@ func TestAgent_runsWhatIsDue(t *testing.T) {
 		{"nothing is due", func() {}, 28 * time.Second, 0},
 		{"an interval of its own", func() {}, 2 * time.Second, 1},
 		{"the default interval", func() {}, 10*time.Minute - 30*time.Second, 20},
-		{"another content: a look before the lock, under it and after", func() { w.write(t, "a.yaml", nodetest.Doc("a", "two")) }, 2 * time.Second, 3},
+		{"another content: observed before the lock, under it and after", func() { w.write(t, "a.yaml", nodetest.Doc("a", "two")) }, 2 * time.Second, 3},
 		{"the same content, written again", func() { w.write(t, "a.yaml", "# again\n"+nodetest.Doc("a", "two")) }, 2 * time.Second, 0},
 		{"another name of the file", func() { w.remove(t, "a.yaml"); w.write(t, "c.yaml", nodetest.Doc("a", "two")) }, 2 * time.Second, 0},
 		{"a clock that goes back makes nobody wait for longer", func() { w.clock = w.clock.Add(-time.Hour) }, 30 * time.Second, 1},
@@ -114,8 +114,8 @@ func TestAgent_waitIsNoFailure(t *testing.T) {
 	}
 }
 
-// A Wait is logged once however often it is retried, and so is the error after its time
-// limit. An edit ends it.
+// A Wait is logged once however often it is retried, and so is the error after its timeout. An
+// edit cancels it.
 func TestAgent_waitIsLoggedOnce(t *testing.T) {
 	w := newDirFixture(t)
 	w.write(t, "a.yaml", nodetest.Doc("a", "one"))
@@ -137,7 +137,7 @@ func TestAgent_waitIsLoggedOnce(t *testing.T) {
 	}
 }
 
-func TestAgent_editEndsAWait(t *testing.T) {
+func TestAgent_editCancelsAWait(t *testing.T) {
 	w := newDirFixture(t)
 	w.write(t, "a.yaml", nodetest.Doc("a", "one"))
 	*w.Handler.Fail = &drift.Wait{Until: w.clock.Add(time.Hour), Reason: "dpkg is busy"}

@@ -34,7 +34,7 @@ func TestAgent_waitsForFactsAndNodeConfigs(t *testing.T) {
 			t.Errorf("%s: ready %v", tt.name, got)
 		}
 		if got := nodeconfig.ErrorText(c.err()); got != tt.wantWhy {
-			t.Errorf("%s: the probe says %q, want %q", tt.name, got, tt.wantWhy)
+			t.Errorf("%s: the probe reports %q, want %q", tt.name, got, tt.wantWhy)
 		}
 	}
 }

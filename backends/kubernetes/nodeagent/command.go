@@ -100,7 +100,7 @@ func invalid(format string, args ...any) error {
 	return &report.ExitError{Code: report.ExitInvalid, Err: fmt.Errorf(format, args...)}
 }
 
-// Machine returns the root to manage.
+// Host returns the root to manage.
 func (s *settings) Host() (root, execMode string) { return s.HostRoot, s.ExecMode }
 
 // Command returns the node-agent command.

@@ -44,7 +44,7 @@ func TestAgent_dryRunWritesNothing(t *testing.T) {
 	}
 }
 
-func TestRole_once(t *testing.T) {
+func TestCommand_once(t *testing.T) {
 	for _, tt := range []struct {
 		name    string
 		arrange func(w *dirFixture)
@@ -128,7 +128,7 @@ type full struct{}
 func (full) Write([]byte) (int, error) { return 0, errors.New("no space left") }
 
 // Lost output does not stop a run; the program reports it at the end.
-func TestRole_onceWithoutOutput(t *testing.T) {
+func TestCommand_onceWithoutOutput(t *testing.T) {
 	w := newDirFixture(t)
 	w.settings.Once, w.Env.Out = true, full{}
 	w.write(t, "a.yaml", nodetest.Doc("a", "one"))
@@ -196,7 +196,7 @@ func TestAgent_dryRunLogsTheSteps(t *testing.T) {
 }
 
 // An interrupted single pass prints a result for every NodeConfig.
-func TestRole_onceInterrupted(t *testing.T) {
+func TestCommand_onceInterrupted(t *testing.T) {
 	for _, tt := range []struct{ name, services, want string }{
 		{"in its only step", "", "changed   a\nnot started b\nnot started c\n"},
 		{"between its steps", "services: [a.service], ",

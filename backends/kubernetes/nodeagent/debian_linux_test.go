@@ -55,7 +55,7 @@ spec:
 			t.Errorf("pass %d: %v, want exit 16", pass, err)
 		}
 		if out := w.out.String(); !strings.HasPrefix(out, "error     motd: ") || !strings.Contains(out, "use exec mode nsenter") {
-			t.Errorf("pass %d says %q", pass, out)
+			t.Errorf("pass %d reports %q", pass, out)
 		}
 		if got := w.content(t, "motd"); got != "kept\n" {
 			t.Errorf("pass %d: content %q", pass, got)

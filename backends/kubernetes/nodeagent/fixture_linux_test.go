@@ -21,7 +21,7 @@ import (
 // pass.
 const sentinel = "zz-lastly"
 
-// newDebugFixture returns a clusterWorld whose agent logs every run.
+// newDebugFixture returns a kubeFixture whose agent logs every run.
 func newDebugFixture(t *testing.T, s *kubetest.Server) *kubeFixture {
 	t.Helper()
 	w := newKubeFixture(t, s)

@@ -21,7 +21,7 @@ import (
 // now is the initial time of the fake clock.
 var now = time.Date(2026, 10, 15, 12, 0, 0, 0, time.UTC)
 
-// An dirFixture is a host with an agent and a clock that the test sets.
+// A dirFixture is a host with an agent and a clock that the test sets.
 type dirFixture struct {
 	*nodetest.Fixture
 	settings settings
@@ -156,7 +156,7 @@ func (w *dirFixture) content(t *testing.T, name string) string {
 	return string(data)
 }
 
-// run runs the role like the command line.
+// run runs the command like the CLI does.
 func (w *dirFixture) run(t *testing.T) error {
 	t.Helper()
 	return Command().Run(t.Context(), w.Env, &w.settings)

@@ -255,8 +255,8 @@ func TestCluster_excludedNodesAreSilent(t *testing.T) {
 	}
 }
 
-// With the token of one node, the agent rejects to run for another node: it would apply
-// the wrong NodeConfigs here.
+// With the token of one node, the agent refuses to run for another: it would apply the wrong
+// NodeConfigs here.
 func TestCluster_refusesTheNameOfAnotherNode(t *testing.T) {
 	w := newKubeFixture(t, kubetest.Shared(t))
 	w.account(t)

@@ -28,7 +28,7 @@ func TestCluster_onceExits(t *testing.T) {
 			t.Error(err)
 		}
 	case <-time.After(syncTimeout):
-		t.Fatalf("it has not ended\n%s", w.log.String())
+		t.Fatalf("it has not exited\n%s", w.log.String())
 	}
 	if s, _ := w.status(t, name); s.LastResult != v1alpha1.Success || !s.Changed || w.content("once") != "db-1" {
 		t.Errorf("status %+v, file %q", s, w.content("once"))

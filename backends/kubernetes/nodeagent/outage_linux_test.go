@@ -88,7 +88,7 @@ func TestCluster_outage(t *testing.T) {
 	for _, r := range w.server.Requests(t, back) {
 		switch {
 		case r.UserAgent != "keel-node-agent" || r.Resource == "events":
-		case r.Writes() && r.Code == http.StatusOK: // a starting server answers 503
+		case r.Writes() && r.Code == http.StatusOK: // a starting server responds with 503
 			writes[r.Name]++
 		default:
 			others++
@@ -272,7 +272,7 @@ func TestCluster_agentIsStartedAgain(t *testing.T) {
 				t.Fatal(err)
 			}
 			if reported("restarted-4") || form == "node" && w.rewritten(t) {
-				t.Error("a status was written that says nothing new")
+				t.Error("a status was written that reports nothing new")
 			}
 		})
 	}

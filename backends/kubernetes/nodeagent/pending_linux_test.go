@@ -256,7 +256,7 @@ func TestCluster_waitIsNoResult(t *testing.T) {
 		}
 	}
 	if n := w.events(t, "waits")["Warning Failed"]; n != "" {
-		t.Errorf("an Event says that it failed: %s", n)
+		t.Errorf("an Event reports that it failed: %s", n)
 	}
 }
 

@@ -230,7 +230,7 @@ func TestAgent_configMaps(t *testing.T) {
 		t.Errorf("invalid: %q, %+v", w.content(t, "a"), s)
 	}
 	if n := strings.Count(w.log.String(), "data.text: must be a string"); n != 1 {
-		t.Errorf("the error was said %d times:\n%s", n, &w.log)
+		t.Errorf("the error was reported %d times:\n%s", n, &w.log)
 	}
 	w.write(t, "data.yaml", strings.Replace(configMap, "VALUE", "three", 1))
 	w.write(t, "again.yaml", strings.Replace(configMap, "VALUE", "three", 1))

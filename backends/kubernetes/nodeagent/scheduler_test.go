@@ -213,7 +213,7 @@ func TestSchedule_editsThatKeepComing(t *testing.T) {
 
 // A NodeConfig with unknown data does not run, whatever else changes. Its delay counts
 // from when the data is known.
-func TestSchedule_unread(t *testing.T) {
+func TestSchedule_unknownData(t *testing.T) {
 	f := scheduled(t)
 	f.edit(func(c *nodeconfig.Config) {
 		c.Generation++
@@ -231,7 +231,7 @@ func TestSchedule_unread(t *testing.T) {
 	}
 }
 
-// A handler learns which files nobody claims only while the source is complete.
+// A handler learns which files are unclaimed only while the source is complete.
 func TestAgent_unclaimedNeedsACompleteSource(t *testing.T) {
 	w := newDirFixture(t)
 	w.write(t, "a.yaml", nodetest.Doc("a", "one"))

@@ -43,7 +43,7 @@ func (h leakingHandler) Observe(ctx context.Context, l handler.Request) (declare
 	switch h.how {
 	case "fails to observe":
 		return nil, nil, errors.New("cannot compare " + params["value"])
-	case "panics as it looks":
+	case "panics while observing":
 		regexp.MustCompile("(" + params["value"])
 	case "observes unknown":
 		return drift.State{{Path: drift.Path{"value"}, Value: params["value"]}},
@@ -58,7 +58,7 @@ const markedConfig = "apiVersion: keel.tlspu.io/v1alpha1\nkind: NodeConfig\nmeta
 
 // No Secret is shown, even by a handler that shows all its parameters.
 func TestAgent_handlerThatShowsSecrets(t *testing.T) {
-	for _, how := range []string{"works", "fails", "waits", "panics", "does nothing", "fails to observe", "panics as it looks", "observes unknown"} {
+	for _, how := range []string{"works", "fails", "waits", "panics", "does nothing", "fails to observe", "panics while observing", "observes unknown"} {
 		for i := range 4 {
 			dry, marked := i%2 == 1, i > 1
 			w := newDirFixture(t)
@@ -79,7 +79,7 @@ func TestAgent_handlerThatShowsSecrets(t *testing.T) {
 				t.Errorf("content %q", got)
 			}
 			if output := w.agent.reporter.history["a"].lastErr; strings.Contains(output, "hunter2") || output == "" && how != "works" && !dry {
-				t.Errorf("%s: said %q", how, output)
+				t.Errorf("%s: reported %q", how, output)
 			}
 			if !dry && how != "waits" {
 				w.grep(t)

@@ -68,11 +68,11 @@ func TestAgent_signalInterruptsReading(t *testing.T) {
 			observed := w.observations()
 			validated, end = 0, 1
 			if err := w.agent.refresh(ctx); !errors.Is(err, context.Canceled) {
-				t.Errorf("refresh ended with %v", err)
+				t.Errorf("refresh exited with %v", err)
 			}
 			w.loop.Pass(ctx)
 			if validated >= all/2 || w.observations() != 0 || observed == 0 {
-				t.Errorf("after the signal it judged %d of %d times and looked %d times", validated, all, w.observations())
+				t.Errorf("after the signal it validated %d of %d times and observed %d times", validated, all, w.observations())
 			}
 			if n := len(w.agent.scheduler.states); n != 4 {
 				t.Errorf("%d entries, want all that were there", n)

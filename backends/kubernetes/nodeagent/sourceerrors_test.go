@@ -141,9 +141,9 @@ func TestAgent_excludedNodeConfigOfAnInvalidFileIsNotShown(t *testing.T) {
 	}
 }
 
-// When the agent starts, an optional ConfigMap may be in a file that not synced yet, or
-// invalid. It does not count as missing until all files are known.
-func TestAgent_dataMayBeInAnUnreadFile(t *testing.T) {
+// When the agent starts, an optional ConfigMap may be in a file that is invalid or not synced
+// yet. It does not count as missing until all files are known.
+func TestAgent_dataMayBeInAnUnreadableFile(t *testing.T) {
 	data := strings.Replace(configMap, "VALUE", "x", 1)
 	for name, begin := range map[string]func(w *dirFixture){
 		"new": func(w *dirFixture) {

@@ -64,7 +64,7 @@ func TestKind_directoryThatARunMakes(t *testing.T) {
 			t.Errorf("%v: content %q, %v, want that of the older; errors %q", names, content, err, text)
 		}
 		if names[0] == "a" && !strings.Contains(text["b"], "belongs to the older NodeConfig a") {
-			t.Errorf("said of the younger: %q", text["b"])
+			t.Errorf("error of the younger: %q", text["b"])
 		}
 	}
 }

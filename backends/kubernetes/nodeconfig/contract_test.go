@@ -52,7 +52,7 @@ func TestTargets_contract(t *testing.T) {
 	})
 }
 
-func TestTargets_badDocumentsLetOthersGoOn(t *testing.T) {
+func TestTargets_badDocumentsDoNotBlockOthers(t *testing.T) {
 	w := newFixture(t)
 	docs := []plugin.Doc{
 		nodetest.Document("a.yaml", nodetest.Doc("a", "one")),
@@ -97,7 +97,7 @@ func TestValidate_refusesTypos(t *testing.T) {
 	}
 	// An agent has no flag that accepts it.
 	if c := New("a.yaml", nodetest.Read(typo), w.Env.Handlers); ErrorText(c.Err) != "line 5, column 53: spec.params.vlaue: unknown parameter; write value" {
-		t.Errorf("an agent says %q", ErrorText(c.Err))
+		t.Errorf("an agent reports %q", ErrorText(c.Err))
 	}
 	for _, allowed := range []bool{false, true} {
 		w.Env.Settings = &Settings{AllowUnknownParams: allowed}

@@ -28,7 +28,7 @@ func TestTarget_inTheOrderListed(t *testing.T) {
 	w.Restarts(t, "daemon-reload", "restart b.service", "restart a.service")
 }
 
-// TestTarget_stoppedUnitIsNotStarted: but a failed one is restarted.
+// A stopped unit is not started, but a failed one is restarted.
 func TestTarget_stoppedUnitIsNotStarted(t *testing.T) {
 	w := newFixture(t)
 	w.Systemd.Change(t, func(u *contract.SystemdState) {

@@ -53,7 +53,7 @@ type factSettings struct {
 	Output string `flag:"output" short:"o" enum:"text|json" usage:"output format"`
 }
 
-// Machine returns the root to read.
+// Host returns the root to read.
 func (s *factSettings) Host() (root, execMode string) { return s.Root, "" }
 
 // FactsCommand returns the facts command.

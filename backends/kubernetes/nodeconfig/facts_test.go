@@ -94,7 +94,7 @@ func TestFacts_json(t *testing.T) {
 	}
 }
 
-func TestFacts_fileOfNoUse(t *testing.T) {
+func TestFacts_unusableFile(t *testing.T) {
 	dir := t.TempDir()
 	bad := filepath.Join(dir, "bad.yaml")
 	if err := os.WriteFile(bad, []byte("os: {id: 1}\nnodes: {}\n"), 0o600); err != nil {

@@ -21,7 +21,7 @@ type restartsSettings struct {
 	Output string `flag:"output" short:"o" usage:"output format" enum:"text|json"`
 }
 
-// Machine returns the root to read.
+// Host returns the root to read.
 func (s *restartsSettings) Host() (root, execMode string) { return s.Root, "" }
 
 // dropSettings holds the flags of keel restarts drop.
@@ -30,7 +30,7 @@ type dropSettings struct {
 	LockTimeout time.Duration `flag:"lock-timeout" usage:"how long to wait for the host lock; 0 fails immediately"`
 }
 
-// Machine returns the root to change.
+// Host returns the root to change.
 func (s *dropSettings) Host() (root, execMode string) { return s.Root, "" }
 
 // RestartsCommand returns the restarts command.

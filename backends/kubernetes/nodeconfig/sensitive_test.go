@@ -23,7 +23,7 @@ func TestHiding(t *testing.T) {
 		{"as it is", "bad value a\"b\x00\xffc", true},
 		{"in base64", "Authorization: Basic aHVudGVyMgo=", true},
 		{"short ones stand everywhere", "no such file", false},
-		{"too long to be looked at", strings.Repeat("x", maxScanLength+1), true},
+		{"too long to be checked", strings.Repeat("x", maxScanLength+1), true},
 	} {
 		if got := h.leaks(tt.text); got != tt.want {
 			t.Errorf("%s: %v, want %v", tt.name, got, tt.want)
@@ -50,6 +50,3 @@ func TestHiding_errors(t *testing.T) {
 		t.Errorf("a Wait became %v", err)
 	}
 }
-
-// A talker is a handler that shows its parameters wherever it can, without regard to
-// Secrets.

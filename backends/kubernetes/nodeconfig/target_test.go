@@ -219,9 +219,9 @@ func TestTarget_servicesCorrectedWhileARestartIsPending(t *testing.T) {
 	}
 }
 
-// A handler that cannot observe runs every time. Only a change leads to restarts, and
-// earlier proofs stay valid.
-func TestTarget_blindHandler(t *testing.T) {
+// A handler that cannot observe runs every time. Only a change leads to restarts, and verified
+// restarts are not repeated.
+func TestTarget_writeOnlyHandler(t *testing.T) {
 	w := newFixture(t)
 	doc := strings.Replace(settingDoc, "type: setting", "type: blind", 1) + services
 	w.Systemd.Change(t, func(u *contract.SystemdState) { u.Units["b.service"].Fails = 1 })

@@ -16,8 +16,8 @@ import (
 	"github.com/tlspu/keel/test/nodetest"
 )
 
-// A command takes its documents for all there are, unless an agent manages the host or
-// may do so. The agent need not run.
+// The CLI assumes that it has all NodeConfigs, unless an agent manages the host or may do so.
+// The agent need not be running.
 func TestKind_purge(t *testing.T) {
 	for _, tt := range []struct {
 		name, file, text, want string // a file on the host

@@ -28,8 +28,8 @@ type agent struct {
 	metrics string // URL
 }
 
-// startAgent creates a Node, starts its agent and waits until it is ready. The agent
-// ends with b.
+// startAgent creates a Node, starts its agent and waits until it is ready. The agent stops
+// with b.
 func startAgent(b *testing.B, s *kubetest.Server, name string, args ...string) *agent {
 	b.Helper()
 	keel, err := filepath.Abs("../../../bin/keel")
@@ -52,7 +52,7 @@ func startAgent(b *testing.B, s *kubetest.Server, name string, args ...string) *
 	return a
 }
 
-// startBinary starts the built binary and waits until it serves metrics. It ends with b.
+// startBinary starts the built binary and waits until it serves metrics. It stops with b.
 func startBinary(b *testing.B, dir string, cmd *exec.Cmd) *agent {
 	b.Helper()
 	a := new(agent)

@@ -100,7 +100,7 @@ func measure(b *testing.B, form kubestatus.Mode) cost {
 	})
 	f.write(b, 2, *window)
 	c := cost{form: form, took: time.Since(from)}
-	f.stop() // so that an overloaded server can answer
+	f.stop() // so that an overloaded server can respond
 	until(b, "the API server is well", time.Second, 5*time.Minute, func() bool {
 		began := time.Now()
 		return s.Do(b.Context(), s.Admin(), http.MethodGet, "/api/v1/namespaces/default", nil, nil) == nil && time.Since(began) < time.Second

@@ -89,7 +89,7 @@ func each(b *testing.B, nodes int, f func(i int) error) {
 	}
 }
 
-// errBusy is the response of a server that has no time.
+// errBusy is the response of a server that throttles requests.
 var errBusy = errors.New("429 Too Many Requests")
 
 // A kataFleet sends the requests of all agents.
@@ -102,7 +102,7 @@ type kataFleet struct {
 	version  atomic.Int64 // of the content
 	applied  atomic.Int64 // agents that have recorded it
 	requests atomic.Int64
-	refused  atomic.Int64 // requests that the server had no time for
+	refused  atomic.Int64 // throttled requests
 	received atomic.Int64 // bytes
 	failure  atomic.Pointer[error]
 }
@@ -205,12 +205,12 @@ func (f *kataFleet) pollSource(ctx context.Context, node, known string, watch bo
 			return "", err
 		}
 	}
-	var answer bytes.Buffer
-	if err := get(kataSource, &answer); err != nil {
+	var response bytes.Buffer
+	if err := get(kataSource, &response); err != nil {
 		return "", err
 	}
 	var source struct{ Data struct{ V string } }
-	if err := json.Unmarshal(answer.Bytes(), &source); err != nil {
+	if err := json.Unmarshal(response.Bytes(), &source); err != nil {
 		return "", err
 	}
 	if source.Data.V == known {

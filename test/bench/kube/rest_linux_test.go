@@ -10,7 +10,7 @@ import (
 	"github.com/tlspu/keel/test/kubetest"
 )
 
-var restTime = flag.Duration("rest", 3*time.Minute, "how long requests at rest are counted")
+var restDuration = flag.Duration("rest", 3*time.Minute, "how long requests at rest are counted")
 
 // BenchmarkRest counts the requests of two agents, one for each form of status, when
 // there is nothing to do. They run every NodeConfig every ten seconds.
@@ -29,8 +29,8 @@ func BenchmarkRest(b *testing.B) {
 		return n
 	}
 	from, ran := time.Now(), runs()
-	progress("two agents at rest for %s", *restTime)
-	pause(b, *restTime)
+	progress("two agents at rest for %s", *restDuration)
+	pause(b, *restDuration)
 	ran = runs() - ran
 	counts, writes, earlier := map[string]int{}, 0, 0
 	for _, r := range s.Requests(b, time.Time{}) {
@@ -50,7 +50,7 @@ func BenchmarkRest(b *testing.B) {
 	if len(counts) > 0 {
 		all = fmt.Sprint(counts)
 	}
-	row(fmt.Sprintf("requests at rest, two agents with %d NodeConfigs, %s, %.0f runs: writes", managedConfigs, *restTime, ran), fmt.Sprint(writes), "0")
+	row(fmt.Sprintf("requests at rest, two agents with %d NodeConfigs, %s, %.0f runs: writes", managedConfigs, *restDuration, ran), fmt.Sprint(writes), "0")
 	row("all requests that began in that time", fmt.Sprintf("%s; %d before it", all, earlier), "watches only")
 	b.ReportMetric(float64(writes), "writes")
 }

@@ -20,11 +20,11 @@ func TestReadNameservers(t *testing.T) {
 		{"IPv6 first, else in order", resolv("nameserver 192.0.2.54\nnameserver 2001:db8::2\nnameserver 2001:db8::1\n"), "2001:db8::2, 2001:db8::1, 192.0.2.54", ""},
 		{"each once", resolv("nameserver 2001:db8::1\nnameserver 2001:DB8:0::1\nnameserver 192.0.2.53\n"), "2001:db8::1, 192.0.2.53", ""},
 		{
-			"three are asked", resolv("nameserver 192.0.2.4\nnameserver 192.0.2.3\nnameserver x\nnameserver 192.0.2.3\nnameserver 192.0.2.2\nnameserver 2001:db8::1\n"),
+			"three are queried", resolv("nameserver 192.0.2.4\nnameserver 192.0.2.3\nnameserver x\nnameserver 192.0.2.3\nnameserver 192.0.2.2\nnameserver 2001:db8::1\n"),
 			"192.0.2.4, 192.0.2.3", "ROOT/etc/resolv.conf also names 192.0.2.2, 2001:db8::1, which is unused: the resolver queries only the first 3",
 		},
 		{
-			"three are asked, resolvers on this machine among them", resolv("nameserver 127.0.0.1\nnameserver ::1\nnameserver 127.0.0.1\nnameserver 192.0.2.2\n"),
+			"three are queried, including local resolvers", resolv("nameserver 127.0.0.1\nnameserver ::1\nnameserver 127.0.0.1\nnameserver 192.0.2.2\n"),
 			"unsupported: ROOT/etc/resolv.conf names only 127.0.0.1, a local resolver with unknown upstream servers", "",
 		},
 		{"blanks before the keyword", resolv(" nameserver 192.0.2.53\n\tnameserver 192.0.2.54\nnameserver 192.0.2.55\n"), "192.0.2.55", "the resolver ignores line 1 of ROOT/etc/resolv.conf: begin it with nameserver, a space and the address, and end it with LF"},
@@ -38,7 +38,7 @@ func TestReadNameservers(t *testing.T) {
 			"loopback, in octal", resolv("nameserver 127.0.0.01\n"),
 			"unsupported: ROOT/etc/resolv.conf names 127.0.0.01, which the resolver reads as 127.0.0.1: write four decimal numbers without leading zeros", "",
 		},
-		{"octal where nobody asks", resolv("nameserver 192.0.2.1\nnameserver 192.0.2.2\nnameserver 192.0.2.3\nnameserver 192.0.2.010\n"), "192.0.2.1, 192.0.2.2, 192.0.2.3", "ROOT/etc/resolv.conf also names 192.0.2.8, which is unused: the resolver queries only the first 3"},
+		{"octal in an unused field", resolv("nameserver 192.0.2.1\nnameserver 192.0.2.2\nnameserver 192.0.2.3\nnameserver 192.0.2.010\n"), "192.0.2.1, 192.0.2.2, 192.0.2.3", "ROOT/etc/resolv.conf also names 192.0.2.8, which is unused: the resolver queries only the first 3"},
 		{
 			"a CR is part of the address", resolv("nameserver 192.0.2.1\r\nnameserver 192.0.2.2\n"),
 			"192.0.2.2", "the resolver ignores line 1 of ROOT/etc/resolv.conf: begin it with nameserver, a space and the address, and end it with LF",

@@ -20,7 +20,7 @@ func TestReadSecurity(t *testing.T) {
 		{"a program", appliancetest.Tree{"etc/aliases": "root: \"|/usr/bin/send --token hunter2 a@b\"\n"}, "security.alerts ? ROOT/etc/aliases sends root's mail to a program or a list, which keel does not follow\n"},
 		{"first-boot settings do not deliver mail", appliancetest.Tree{"etc/inithooks.conf": "export ROOT_PASS=hunter2\nexport SEC_ALERTS=a@example.org\n"}, "security.alerts skip\n"},
 		{"nothing", appliancetest.Tree{"etc/x": ""}, "security.alerts skip\n"},
-		{"unreadable, whatever others say", appliancetest.Tree{"etc/aliases": "directory", "etc/cron-apt/config": "MAILON=never\n"}, "security.alerts ? ROOT/etc/aliases not readable: is a directory, not a regular file\n"},
+		{"unreadable, regardless of other sources", appliancetest.Tree{"etc/aliases": "directory", "etc/cron-apt/config": "MAILON=never\n"}, "security.alerts ? ROOT/etc/aliases not readable: is a directory, not a regular file\n"},
 	})
 	appliancetest.RunReaderCases(t, ReadFirstBootUpdates, []appliancetest.ReaderCase{
 		{"the answer", appliancetest.Tree{"etc/inithooks.conf": "SEC_UPDATES=FORCE\n"}, "security.updates_at_first_boot force\n"},

@@ -18,7 +18,7 @@ import (
 
 var update = flag.Bool("update", false, "rewrite testdata/commands.txt")
 
-// A listed runner lists each command line once, in the order of their first use.
+// A listed runner records each command line once, in the order of first use.
 type listed struct {
 	*fakeHost
 	lines []string

@@ -32,7 +32,7 @@ func (f failing) Run(_ context.Context, c command.Cmd) ([]byte, error) {
 	return nil, &command.ExitError{Cmd: c, Code: 1, Stderr: f.stderr + "\n"}
 }
 
-// TestMessages: the messages of several releases have the meaning that the Manager needs.
+// The error messages of several FreeBSD releases map to the errors that the Manager expects.
 func TestMessages(t *testing.T) {
 	other := errors.New("an error that no caller checks for")
 	destroy := func(ctx context.Context, d driver.Driver) error { return d.Datasets.Destroy(ctx, "zroot/ka") }
@@ -87,14 +87,14 @@ func TestMessages(t *testing.T) {
 				t.Errorf("got %v, want %v", err, tt.want)
 			}
 			if first, _, _ := strings.Cut(tt.stderr, "\n"); err != nil && !strings.Contains(err.Error(), first) {
-				t.Errorf("does not say why: %v", err)
+				t.Errorf("does not report why: %v", err)
 			}
 		})
 	}
 }
 
-// TestLimits_ofAHostWithout: no later run queries a kernel that has no limits.
-func TestLimits_ofAHostWithout(t *testing.T) {
+// A kernel without resource limits is queried only once.
+func TestLimits_unsupportedByTheKernel(t *testing.T) {
 	h := newFakeHost(t)
 	h.noRACCT = true
 	run, o := &counted{fakeHost: h}, h.options()
@@ -106,11 +106,11 @@ func TestLimits_ofAHostWithout(t *testing.T) {
 		}
 	}
 	if n := run.n.Load(); n != 1 {
-		t.Errorf("asked %d times", n)
+		t.Errorf("queried %d times", n)
 	}
 }
 
-// TestMount_symlinksOfAnImage: they lead where the jail sees them lead, never out of it.
+// Symlinks in an image resolve as they do inside the jail, and never escape it.
 func TestMount_symlinksOfAnImage(t *testing.T) {
 	const root, volume = "/zroot/keel/jails/web", "/zroot/keel/volumes/v"
 	tests := []struct{ link, path, want string }{
@@ -169,7 +169,7 @@ func TestMount_symlinksOfAnImage(t *testing.T) {
 	}
 }
 
-// TestDriver_symlinksOnTheHost: the commands of the host would follow them.
+// Symlinks on the host are a hazard, because the host's commands would follow them.
 func TestDriver_symlinksOnTheHost(t *testing.T) {
 	h := newFakeHost(t)
 	d := New(h.options())

@@ -21,8 +21,8 @@ import (
 	"github.com/tlspu/keel/core/command"
 )
 
-// A fakeHost responds to the driver's commands as FreeBSD does, with the messages that are
-// known of it. The commands in its jails are real processes, in a real directory.
+// A fakeHost simulates FreeBSD's responses to the driver's commands, including its known error
+// messages. The commands in its jails are real processes, in a real directory.
 type fakeHost struct {
 	root    string // its file system
 	own     string // files of the fake itself
@@ -102,7 +102,7 @@ func newFakeHost(t testing.TB) *fakeHost {
 	return h
 }
 
-// killAll ends the commands, and waits until their parents have recorded that.
+// killAll kills the commands, and waits until their supervisors have recorded that.
 func (h *fakeHost) killAll(t testing.TB) {
 	late, poll := time.NewTimer(time.Minute), time.NewTicker(5*time.Millisecond)
 	defer late.Stop()
@@ -130,14 +130,14 @@ func (h *fakeHost) killAll(t testing.TB) {
 	}
 }
 
-// An answer is the result of a command.
-type answer struct {
+// A response is the result of a command.
+type response struct {
 	out, err string
 	code     int
 }
 
-func fails(format string, args ...any) answer {
-	return answer{err: fmt.Sprintf(format, args...) + "\n", code: 1}
+func fails(format string, args ...any) response {
+	return response{err: fmt.Sprintf(format, args...) + "\n", code: 1}
 }
 
 func (h *fakeHost) Run(ctx context.Context, c command.Cmd) ([]byte, error) {
@@ -149,7 +149,7 @@ func (h *fakeHost) Run(ctx context.Context, c command.Cmd) ([]byte, error) {
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	a := h.answer(c.Argv)
+	a := h.response(c.Argv)
 	if c.Argv[0] == pfctlPath && slices.Contains(c.Argv, "-f") && h.pf != nil {
 		h.pf["-a keel-ingress -s nat"] = string(c.Stdin)
 	}
@@ -159,7 +159,7 @@ func (h *fakeHost) Run(ctx context.Context, c command.Cmd) ([]byte, error) {
 	return []byte(a.out), nil
 }
 
-func (h *fakeHost) answer(argv []string) answer {
+func (h *fakeHost) response(argv []string) response {
 	args := argv[1:]
 	switch argv[0] {
 	case zfsPath:
@@ -167,12 +167,12 @@ func (h *fakeHost) answer(argv []string) answer {
 	case mountPath, umountPath:
 		return h.mount(argv...)
 	case devfsPath:
-		return answer{out: h.devfs[args[2]]}
+		return response{out: h.devfs[args[2]]}
 	case pfctlPath:
 		if h.pf == nil {
 			return fails("pfctl: Failed to open netlink: Bad file descriptor")
 		}
-		return answer{out: h.pf[strings.Join(args, " ")]}
+		return response{out: h.pf[strings.Join(args, " ")]}
 	case ifconfigPath, routePath:
 		if args[0] == "-j" {
 			return h.inJail(append([]string{args[1], argv[0]}, args[2:]...)...)
@@ -194,7 +194,7 @@ func (h *fakeHost) answer(argv []string) answer {
 		for pid, p := range all {
 			out += fmt.Sprintf("%5d %2d %s %d\n", pid, p.jail, map[bool]string{true: "Z", false: "SJ"}[p.zombie], p.parent)
 		}
-		return answer{out: out}
+		return response{out: out}
 	case pkillPath:
 		found := 1
 		for pid, p := range h.processes() {
@@ -203,30 +203,30 @@ func (h *fakeHost) answer(argv []string) answer {
 				_ = syscall.Kill(pid, syscall.SIGKILL)
 			}
 		}
-		return answer{code: found}
+		return response{code: found}
 	case killPath:
 		pid, err := strconv.Atoi(args[1])
 		if err != nil || syscall.Kill(pid, unix.SignalNum("SIG"+args[0][1:])) != nil {
 			return fails("kill: %s: No such process", args[1])
 		}
-		return answer{}
+		return response{}
 	case rctlPath:
 		return h.rctl(args...)
 	case daemonPath:
 		return h.daemon(args[1:])
 	}
-	return answer{err: "there is no such program: " + argv[0], code: 127}
+	return response{err: "there is no such program: " + argv[0], code: 127}
 }
 
 // daemon runs the supervisor of a command.
-func (h *fakeHost) daemon(argv []string) answer {
+func (h *fakeHost) daemon(argv []string) response {
 	child := exec.Command(argv[0], argv[1:]...)
 	child.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	if err := child.Start(); err != nil {
 		return fails("daemon: %v", err)
 	}
 	go func() { _ = child.Wait() }()
-	return answer{}
+	return response{}
 }
 
 func (h *fakeHost) Attach(ctx context.Context, c command.Cmd, s command.Streams) (int, error) {
@@ -253,7 +253,7 @@ func (h *fakeHost) processes() map[int]process {
 	return all
 }
 
-func (h *fakeHost) jls(dying bool) answer {
+func (h *fakeHost) jls(dying bool) response {
 	var list []string
 	for _, root := range h.dying {
 		if dying {
@@ -263,10 +263,10 @@ func (h *fakeHost) jls(dying bool) answer {
 	for name, c := range h.jails {
 		list = append(list, fmt.Sprintf(`{"jid":%d,"hostname":"%s","path":"%s","name":"%s","state":"ACTIVE","cpusetid":2, "ipv4_addrs": [], "ipv6_addrs": []}`, c.id, name, c.root, name))
 	}
-	return answer{out: `{"__version": "2", "jail-information": {"jail": [` + strings.Join(list, ", ") + "]}\n}\n"}
+	return response{out: `{"__version": "2", "jail-information": {"jail": [` + strings.Join(list, ", ") + "]}\n}\n"}
 }
 
-func (h *fakeHost) jail(args ...string) answer {
+func (h *fakeHost) jail(args ...string) response {
 	if args[0] == "-R" {
 		c, ok := h.jails[args[1]]
 		if !ok {
@@ -288,7 +288,7 @@ func (h *fakeHost) jail(args ...string) answer {
 		if h.linger {
 			h.dying = append(h.dying, c.root)
 		}
-		return answer{}
+		return response{}
 	}
 	set := map[string]string{}
 	for _, arg := range args[1:] {
@@ -305,11 +305,11 @@ func (h *fakeHost) jail(args ...string) answer {
 	h.nextJail++
 	h.jails[name] = jailInfo{h.nextJail, root}
 	h.mounts = append(h.mounts, [3]string{"devfs", root + "/dev", "devfs"})
-	return answer{}
+	return response{}
 }
 
 // inJail runs ifconfig -j and route -j.
-func (h *fakeHost) inJail(args ...string) answer {
+func (h *fakeHost) inJail(args ...string) response {
 	name, argv := args[0], args[1:]
 	if _, ok := h.jails[name]; !ok {
 		return fails("ifconfig: jail \"%s\" not found", name)
@@ -325,19 +325,19 @@ func (h *fakeHost) inJail(args ...string) answer {
 			return fails("route: message indicates error: File exists\nadd net default: gateway %s fib 0: route already in table", argv[3])
 		}
 		i.routed = true
-		return answer{out: "add net default: gateway " + argv[3] + "\n"}
+		return response{out: "add net default: gateway " + argv[3] + "\n"}
 	}
 	return fails("route: message indicates error: Network is unreachable")
 }
 
-func (h *fakeHost) rctl(args ...string) answer {
+func (h *fakeHost) rctl(args ...string) response {
 	if h.noRACCT {
 		return fails("rctl: RACCT/RCTL present, but disabled; enable using kern.racct.enable=1 tunable")
 	}
 	if len(args) == 0 {
-		return answer{out: strings.Join(append(h.rules, ""), "\n")}
+		return response{out: strings.Join(append(h.rules, ""), "\n")}
 	}
-	a := answer{}
+	a := response{}
 	for _, rule := range args[1:] {
 		if args[0] == "-a" {
 			h.rules = append(h.rules, rule)

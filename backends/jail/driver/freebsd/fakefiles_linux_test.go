@@ -9,7 +9,7 @@ import (
 	"strings"
 )
 
-func (h *fakeHost) zfs(args ...string) answer {
+func (h *fakeHost) zfs(args ...string) response {
 	last := args[len(args)-1]
 	d := h.datasets[last]
 	if slices.Contains(args, "quota=0") {
@@ -18,10 +18,10 @@ func (h *fakeHost) zfs(args ...string) answer {
 	switch args[0] {
 	case "get":
 		if slices.Contains(args, "available") {
-			return answer{out: "1073741824\n"}
+			return response{out: "1073741824\n"}
 		}
 		if slices.Contains(args, "userrefs") && d != nil {
-			return answer{out: last + "\t-\n"}
+			return response{out: last + "\t-\n"}
 		}
 		return h.zfsGet(last)
 	case "snapshot":
@@ -79,10 +79,10 @@ func (h *fakeHost) zfs(args ...string) answer {
 		}
 		return h.zfsDestroy(last, args[1] == "-d")
 	}
-	return answer{}
+	return response{}
 }
 
-func (h *fakeHost) zfsGet(top string) answer {
+func (h *fakeHost) zfsGet(top string) response {
 	if h.datasets[top] == nil {
 		return fails("cannot open '%s': dataset does not exist", top)
 	}
@@ -103,10 +103,10 @@ func (h *fakeHost) zfsGet(top string) answer {
 		}
 		out += fmt.Sprintf("%[1]s\ttype\t%[2]s\n%[1]s\tquota\t%[3]s\n%[1]s\torigin\t%[4]s\n", name, kind, quota, origin)
 	}
-	return answer{out: out}
+	return response{out: out}
 }
 
-func (h *fakeHost) zfsDestroy(name string, later bool) answer {
+func (h *fakeHost) zfsDestroy(name string, later bool) response {
 	d := h.datasets[name]
 	if d == nil {
 		return fails("cannot open '%s': dataset does not exist", name)
@@ -122,10 +122,10 @@ func (h *fakeHost) zfsDestroy(name string, later bool) answer {
 	if strings.Contains(name, "@") {
 		if cloned(name) {
 			d.dying = later
-			return answer{}
+			return response{}
 		}
 		delete(h.datasets, name)
-		return answer{}
+		return response{}
 	}
 	if h.uses("/" + name) {
 		return fails("cannot unmount '/%s': pool or dataset is busy", name)
@@ -135,7 +135,7 @@ func (h *fakeHost) zfsDestroy(name string, later bool) answer {
 	if from := h.datasets[d.origin]; from != nil && from.dying && !cloned(d.origin) {
 		delete(h.datasets, d.origin)
 	}
-	return answer{}
+	return response{}
 }
 
 // uses reports whether a jail, a process or a mount uses a directory.
@@ -148,14 +148,14 @@ func (h *fakeHost) uses(dir string) bool {
 	return slices.Contains(h.dying, dir) || slices.ContainsFunc(h.mounts, func(m [3]string) bool { return m[0] == dir || strings.HasPrefix(m[1], dir+"/") })
 }
 
-func (h *fakeHost) mount(argv ...string) answer {
+func (h *fakeHost) mount(argv ...string) response {
 	last := argv[len(argv)-1]
 	switch {
 	case argv[0] == umountPath:
 		for i, m := range slices.Backward(h.mounts) {
 			if m[1] == last {
 				h.mounts = slices.Delete(h.mounts, i, i+1)
-				return answer{}
+				return response{}
 			}
 		}
 		if link, err := os.Readlink(h.root + last); err == nil {
@@ -167,7 +167,7 @@ func (h *fakeHost) mount(argv ...string) answer {
 		for _, m := range h.mounts {
 			out += fmt.Sprintf("%s\t%s\t%s\trw\t\t0 0\n", m[0], m[1], strings.Fields(m[2])[0])
 		}
-		return answer{out: out}
+		return response{out: out}
 	}
 	for _, dir := range argv[5:] {
 		if _, err := os.Stat(h.root + dir); err != nil && !strings.HasPrefix(dir, h.own) {
@@ -175,5 +175,5 @@ func (h *fakeHost) mount(argv ...string) answer {
 		}
 	}
 	h.mounts = append(h.mounts, [3]string{argv[5], last, "nullfs\t" + argv[4]})
-	return answer{}
+	return response{}
 }

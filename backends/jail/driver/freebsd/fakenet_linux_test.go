@@ -8,15 +8,15 @@ import (
 )
 
 // ifconfig runs on the host, or in a jail.
-func (h *fakeHost) ifconfig(vnet string, args ...string) answer {
+func (h *fakeHost) ifconfig(vnet string, args ...string) response {
 	if args[0] == "-a" {
-		return answer{out: h.interfaces()}
+		return response{out: h.interfaces()}
 	}
 	if len(args) == 4 && args[1] == "create" && args[2] == "description" {
 		return h.newInterface(args[0], args[3])
 	}
 	if vnet != "" && args[0] == "lo0" {
-		return answer{}
+		return response{}
 	}
 	i := h.iface(vnet, args[0])
 	if i == nil {
@@ -63,7 +63,7 @@ func (h *fakeHost) ifconfig(vnet string, args ...string) answer {
 		case "inet":
 			if slices.Contains(args, "-alias") {
 				i.inet = slices.DeleteFunc(i.inet, func(p string) bool { return strings.HasPrefix(p, value+"/") })
-				return answer{}
+				return response{}
 			}
 			if _, err := netip.ParsePrefix(value); err != nil {
 				return fails("ifconfig: ERROR: setting interface address without mask is no longer supported.")
@@ -78,7 +78,7 @@ func (h *fakeHost) ifconfig(vnet string, args ...string) answer {
 			return fails("ifconfig: %s: bad value", word)
 		}
 	}
-	return answer{}
+	return response{}
 }
 
 func (h *fakeHost) iface(vnet, name string) *fakeIface {
@@ -90,7 +90,7 @@ func (h *fakeHost) iface(vnet, name string) *fakeIface {
 	return nil
 }
 
-func (h *fakeHost) newInterface(kind, description string) answer {
+func (h *fakeHost) newInterface(kind, description string) response {
 	for n := 0; ; n++ {
 		name := fmt.Sprintf("%s%d", kind, n)
 		taken := func(i *fakeIface) bool { return i.name == name || i.name == name+"a" || i.name == name+"b" }
@@ -104,7 +104,7 @@ func (h *fakeHost) newInterface(kind, description string) answer {
 			h.ifaces = append(h.ifaces, i.pair)
 		}
 		h.ifaces = append(h.ifaces, i)
-		return answer{out: i.name + "\n"}
+		return response{out: i.name + "\n"}
 	}
 }
 

@@ -50,7 +50,7 @@ func New(o Options) driver.Driver {
 type system struct {
 	Options
 	unlimited atomic.Pointer[string] // why it has no limits, once that is known
-	lost      sync.Map               // by jail: the process whose exit status nobody recorded
+	lost      sync.Map               // by jail: the process whose exit status was not recorded
 
 	cleanStaging sync.Once
 }

@@ -23,7 +23,7 @@ func (h *fakeHost) options() Options {
 	return Options{Dir: h.own, Enter: []string{self, "enter", h.own}, Run: h, Root: h.root, Pool: "zroot", Runs: h.runs, waitTimeout: time.Second}
 }
 
-// wait is a command that runs until it gets a signal. SIGUSR1 ends it with status 3.
+// wait is a command that runs until it gets a signal. It exits with status 3 on SIGUSR1.
 func wait(t *testing.T) []string {
 	t.Helper()
 	fifo := t.TempDir() + "/fifo"
@@ -49,8 +49,8 @@ func catches(t *testing.T, pid int, s syscall.Signal) bool {
 	return caught>>(s-1)&1 == 1 && bytes.HasPrefix(status, []byte("Name:\tsh\n"))
 }
 
-// TestDriver_keepsTheContract runs the contract on a host that responds by transcripts.
-func TestDriver_keepsTheContract(t *testing.T) {
+// The contract runs on a simulated FreeBSD host.
+func TestDriver_contract(t *testing.T) {
 	hosts := map[*testing.T]*fakeHost{}
 	contract.JailDriver(t, contract.JailHost{
 		Image: "zroot/keel/base/x", Pool: "zroot/keel/jails", Sleep: wait(t),
@@ -97,9 +97,9 @@ func TestExec_typeOfTheTerminal(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	var out, said bytes.Buffer
-	_, err = d.Jails.Exec(t.Context(), "ka", driver.Command{Argv: []string{"/bin/sh", "-c", "echo $TERM"}, Terminal: "vt100"}, command.Streams{Out: &out, Err: &said})
+	var out, message bytes.Buffer
+	_, err = d.Jails.Exec(t.Context(), "ka", driver.Command{Argv: []string{"/bin/sh", "-c", "echo $TERM"}, Terminal: "vt100"}, command.Streams{Out: &out, Err: &message})
 	if err != nil || out.String() != "vt100\n" {
-		t.Errorf("%q, %q, %v", &out, &said, err)
+		t.Errorf("%q, %q, %v", &out, &message, err)
 	}
 }

@@ -22,9 +22,9 @@ import (
 	"github.com/tlspu/keel/test/parts"
 )
 
-// These tests need a FreeBSD host that nobody else uses: see docs/develop/testing.md. Each
-// subtest confirms something that the driver, or a service, takes for granted, and that is
-// otherwise only known from transcripts.
+// These tests need a dedicated FreeBSD host: see docs/develop/testing.md. Each subtest
+// verifies an assumption of the driver or a service that is otherwise known only from
+// transcripts.
 
 // A realHost is this machine.
 type realHost struct {
@@ -104,7 +104,7 @@ func TestHost_preflight(t *testing.T) {
 	}
 }
 
-func TestHost_keepsTheContract(t *testing.T) {
+func TestHost_contract(t *testing.T) {
 	h := newRealHost(t)
 	contract.JailDriver(t, contract.JailHost{
 		Image: h.image, Pool: h.scratch,
@@ -153,7 +153,7 @@ func becomes(t *testing.T, what string, is func() bool) {
 	}
 }
 
-// TestHost_messages: the driver takes these messages for "it is not there", and the like.
+// The driver interprets these messages as "not found" and similar errors.
 func TestHost_messages(t *testing.T) {
 	h := newRealHost(t)
 	ctx, d := t.Context(), New(h.options)
@@ -199,7 +199,7 @@ func TestHost_messages(t *testing.T) {
 	}
 }
 
-// TestHost_jail: what nobody sees from outside of a jail.
+// These properties are visible only from inside a jail.
 func TestHost_jail(t *testing.T) {
 	h := newRealHost(t)
 	ctx, d := t.Context(), New(h.options)
@@ -286,14 +286,14 @@ func TestHost_service(t *testing.T) {
 		pid, _ := try("/bin/pgrep", "-P", strings.TrimSpace(string(daemon)))
 		return pid
 	}
-	answers := func() bool {
+	responses := func() bool {
 		_, err := try(keel, "get", "jails")
 		return err == nil
 	}
 
 	must(service, "keel_jail_agent", "onestart")
 	defer must(service, "keel_jail_agent", "onestop")
-	becomes(t, "the agent answers", answers)
+	becomes(t, "the agent responds", responses)
 	must(keel, "apply", "-f", document, "--wait")
 	if got := must(keel, "exec", "vm-test", "--", "sh", "-c", "echo $(id -un) $PWD $TOKEN $(cat /etc/greeting)"); got != "www /tmp secret hello" {
 		t.Errorf("the workload sees %q", got)
@@ -312,7 +312,7 @@ func TestHost_service(t *testing.T) {
 	}
 	command, first := process(), agent()
 	must(killPath, "-KILL", first)
-	becomes(t, "another agent responds", func() bool { return agent() != first && answers() })
+	becomes(t, "another agent responds", func() bool { return agent() != first && responses() })
 	if now := process(); now != command {
 		t.Errorf("after a crash of the agent the jail runs %s, not %s", now, command)
 	}
@@ -324,7 +324,7 @@ func TestHost_service(t *testing.T) {
 		t.Errorf("without an agent the jail runs %s, not %s", now, command)
 	}
 	must(service, "keel_jail_agent", "onestart")
-	becomes(t, "the agent answers", answers)
+	becomes(t, "the agent responds", responses)
 	if _, err := try(keel, "exec", "vm-test", "--", "dd", "if=/dev/zero", "of=/dev/null", "bs=256m", "count=2000"); err == nil {
 		t.Error("a process survived four times the memory limit")
 	}

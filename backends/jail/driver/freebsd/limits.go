@@ -19,8 +19,8 @@ func rules(l *driver.Limits) map[string]*int64 {
 	return map[string]*int64{"pcpu:deny": &l.CPU, "memoryuse:sigkill": &l.Memory, "maxproc:deny": &l.PIDs}
 }
 
-// rctl runs rctl(8). A kernel decides at boot whether it has limits, so one that has none
-// is not asked again.
+// rctl runs rctl(8). Limits are enabled at boot, so a kernel without them is not queried
+// again.
 func (j jails) rctl(ctx context.Context, run func(context.Context, ...string) (string, error), words ...string) (string, error) {
 	if why := j.unlimited.Load(); why != nil {
 		return "", fmt.Errorf("limits are %w: %s", driver.ErrUnsupported, *why)

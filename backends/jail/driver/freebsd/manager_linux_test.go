@@ -60,9 +60,9 @@ func keep(t *testing.T, d driver.Driver, store *host.Tree) (k *jail.Manager, sto
 	}
 }
 
-// TestManager_lifeOfAJail: a jail is applied, crashes, is restarted, survives its agent, and
-// is deleted. The host responds by transcripts.
-func TestManager_lifeOfAJail(t *testing.T) {
+// A jail is applied, crashes, is restarted, survives its agent, and is deleted, on a simulated
+// host.
+func TestManager_jailLifecycle(t *testing.T) {
 	h := newFakeHost(t)
 	run := &counted{fakeHost: h}
 	o := h.options()

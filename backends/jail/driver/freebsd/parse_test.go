@@ -177,7 +177,7 @@ func TestParseInterfaces(t *testing.T) {
 	}
 }
 
-// FuzzParsers: no output makes a parser panic, and what is read has a name.
+// No output makes a parser panic, and every parsed object has a name.
 func FuzzParsers(f *testing.F) {
 	for _, out := range []string{
 		bridge, `{"jail-information": {"jail": [{"jid":8,"path":"/new","name":"web"}]}}`, "1 0 S\n", "a\tquota\t0\n", `/a\040b /t nullfs rw 0 0`,

@@ -37,7 +37,7 @@ func (t transcript) Run(_ context.Context, c command.Cmd) ([]byte, error) {
 }
 
 func (t transcript) Attach(context.Context, command.Cmd, command.Streams) (int, error) {
-	return 0, errors.New("preflight only asks")
+	return 0, errors.New("preflight only queries")
 }
 
 // ready is a host that has everything.
@@ -85,21 +85,21 @@ func TestPreflight(t *testing.T) {
 		noPF         = "run kldload -n pf, add the lines of /usr/local/share/examples/keel/pf.conf to /etc/pf.conf, and run sysrc pf_enable=YES && service pf start"
 	)
 	tests := []struct {
-		name    string
-		answers transcript    // in place of those of a host that is ready
-		without []string      // programs
-		want    []checkResult // that are not ok
-		code    int
+		name      string
+		responses transcript    // in place of those of a host that is ready
+		without   []string      // programs
+		want      []checkResult // that are not ok
+		code      int
 	}{
 		{name: "ready"},
-		{name: "FreeBSD 14", answers: transcript{"/sbin/sysctl -n kern.osreldate": "1403000"}},
-		{name: "FreeBSD 15 without pf.ko", code: 14, answers: transcript{"/sbin/pfctl -s info": "!pfctl: Failed to open netlink: Bad file descriptor"},
+		{name: "FreeBSD 14", responses: transcript{"/sbin/sysctl -n kern.osreldate": "1403000"}},
+		{name: "FreeBSD 15 without pf.ko", code: 14, responses: transcript{"/sbin/pfctl -s info": "!pfctl: Failed to open netlink: Bad file descriptor"},
 			want: []checkResult{{"firewall", missing, noPF}}},
-		{name: "an older release", answers: transcript{"/sbin/sysctl -n kern.osreldate": "1305000\n"}, code: 14,
+		{name: "an older release", responses: transcript{"/sbin/sysctl -n kern.osreldate": "1305000\n"}, code: 14,
 			want: []checkResult{{"FreeBSD release", missing, "install FreeBSD 14 or 15: this is FreeBSD 13, and Keel may misread its commands"}}},
 		{name: "no program for limits", without: []string{"/usr/bin/rctl", "/usr/sbin/jls"}, code: 14,
 			want: []checkResult{{"programs", missing, "run pkg install FreeBSD-set-base, which has /usr/sbin/jls, /usr/bin/rctl"}}},
-		{name: "a small kernel", code: 14, answers: transcript{
+		{name: "a small kernel", code: 14, responses: transcript{
 			"/sbin/sysctl -n kern.features.vimage": "!sysctl: unknown oid 'kern.features.vimage'",
 			"/sbin/sysctl -n kern.features.rctl":   "!sysctl: unknown oid 'kern.features.rctl'",
 			"/sbin/sysctl -n kern.racct.enable":    "!sysctl: unknown oid 'kern.racct.enable'",
@@ -108,7 +108,7 @@ func TestPreflight(t *testing.T) {
 			{"resource limits in the kernel", missing, "boot the kernel GENERIC, or build one with options RACCT and RCTL"},
 			{"resource limits enabled", missing, "add kern.racct.enable=1 to /boot/loader.conf, and restart the host"},
 		}},
-		{name: "a new host", code: 14, answers: transcript{
+		{name: "a new host", code: 14, responses: transcript{
 			"/sbin/sysctl -n kern.racct.enable":                       "0\n",
 			"/sbin/kldstat -m if_bridge":                              "!kldstat: can't find module if_bridge: No such file or directory",
 			"/sbin/kldstat -m if_epair":                               "!kldstat: can't find module if_epair: No such file or directory",
@@ -126,27 +126,27 @@ func TestPreflight(t *testing.T) {
 			{"forwarding", missing, "run sysrc gateway_enable=YES && sysctl net.inet.ip.forwarding=1"},
 			{"firewall", missing, noPF},
 		}},
-		{name: "another pool", code: 14, answers: transcript{"/sbin/zfs get -Hp -o value type tank": "!cannot open 'tank': dataset does not exist"},
+		{name: "another pool", code: 14, responses: transcript{"/sbin/zfs get -Hp -o value type tank": "!cannot open 'tank': dataset does not exist"},
 			want: []checkResult{{"pool", missing, "run zpool import tank, or name another pool with --pool"}}},
-		{name: "a dataset without a path", code: 14, answers: transcript{"/sbin/zfs get -Hp -o value mountpoint,mounted tank/keel": "none\nno\n"},
+		{name: "a dataset without a path", code: 14, responses: transcript{"/sbin/zfs get -Hp -o value mountpoint,mounted tank/keel": "none\nno\n"},
 			want: []checkResult{{"dataset", missing, "run zfs set mountpoint=/tank/keel tank/keel"}}},
-		{name: "a dataset that is not mounted", code: 14, answers: transcript{"/sbin/zfs get -Hp -o value mountpoint,mounted tank/keel": "/tank/keel\nno\n"},
+		{name: "a dataset that is not mounted", code: 14, responses: transcript{"/sbin/zfs get -Hp -o value mountpoint,mounted tank/keel": "/tank/keel\nno\n"},
 			want: []checkResult{{"dataset", missing, "run zfs mount tank/keel"}}},
-		{name: "forwarding until the next boot", code: 14, answers: transcript{"/usr/sbin/sysrc -n gateway_enable": "NO\n"},
+		{name: "forwarding until the next boot", code: 14, responses: transcript{"/usr/sbin/sysrc -n gateway_enable": "NO\n"},
 			want: []checkResult{{"forwarding", missing, "run sysrc gateway_enable=YES && sysctl net.inet.ip.forwarding=1"}}},
-		{name: "pf is loaded and off", code: 14, answers: transcript{"/sbin/pfctl -s info": "Status: Disabled for 0 days 00:00:00          Debug: Urgent\n"},
+		{name: "pf is loaded and off", code: 14, responses: transcript{"/sbin/pfctl -s info": "Status: Disabled for 0 days 00:00:00          Debug: Urgent\n"},
 			want: []checkResult{{"firewall", missing, noPF}}},
-		{name: "pf with other rules", code: 14, answers: transcript{
+		{name: "pf with other rules", code: 14, responses: transcript{
 			"/sbin/pfctl -s nat":   "",
 			"/sbin/pfctl -s rules": "block drop in log all\npass in on keel01 all flags S/SA keep state\nanchor \"keel-ingress/a\" all\n",
 		}, want: []checkResult{{"firewall", missing,
 			`add to /etc/pf.conf, and run service pf reload: rdr-anchor "keel-ingress"; anchor "keel-ingress"; pass quick on keel0`}}},
-		{name: "not root", code: 13, answers: transcript{"/sbin/devfs rule -s 4 show": notPermitted, "/sbin/pfctl -s info": "!pfctl: /dev/pf: Permission denied"},
+		{name: "not root", code: 13, responses: transcript{"/sbin/devfs rule -s 4 show": notPermitted, "/sbin/pfctl -s info": "!pfctl: /dev/pf: Permission denied"},
 			want: []checkResult{
 				{"device rules for jails", unknown, "run keel as root: run /sbin/devfs rule -s 4 show: exit status 1: devfs rule: ioctl DEVFSIO_RGETNEXT: Operation not permitted"},
 				{"firewall", unknown, "run keel as root: run /sbin/pfctl -s info: exit status 1: pfctl: /dev/pf: Permission denied"},
 			}},
-		{name: "a pool that does not answer", code: 14, answers: transcript{
+		{name: "an unresponsive pool", code: 14, responses: transcript{
 			"/sbin/zfs get -Hp -o value type tank": "!cannot open 'tank': pool I/O is currently suspended",
 			"/sbin/sysctl -n kern.racct.enable":    "0\n",
 		}, want: []checkResult{
@@ -156,10 +156,10 @@ func TestPreflight(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			answers := ready()
-			maps.Copy(answers, tt.answers)
+			responses := ready()
+			maps.Copy(responses, tt.responses)
 			var out bytes.Buffer
-			err := driver.Preflight(t.Context(), &out, true, Prerequisites(Options{Run: answers, Root: hostWith(t, tt.without...), Pool: "tank"}))
+			err := driver.Preflight(t.Context(), &out, true, Prerequisites(Options{Run: responses, Root: hostWith(t, tt.without...), Pool: "tank"}))
 			exit := new(report.ExitError)
 			if errors.As(err, &exit); exit.Code != tt.code {
 				t.Errorf("got %v, want the exit code %d", err, tt.code)
@@ -177,10 +177,10 @@ func TestPreflight(t *testing.T) {
 }
 
 func TestPreflight_asText(t *testing.T) {
-	answers := ready()
-	answers["/sbin/sysctl -n kern.racct.enable"] = "0\n"
+	responses := ready()
+	responses["/sbin/sysctl -n kern.racct.enable"] = "0\n"
 	var out strings.Builder
-	err := driver.Preflight(t.Context(), &out, false, Prerequisites(Options{Run: answers, Root: hostWith(t), Pool: "tank"}))
+	err := driver.Preflight(t.Context(), &out, false, Prerequisites(Options{Run: responses, Root: hostWith(t), Pool: "tank"}))
 	want := `ok      resource limits in the kernel
 missing resource limits enabled: add kern.racct.enable=1 to /boot/loader.conf, and restart the host
 ok      device rules for jails
@@ -190,15 +190,15 @@ ok      device rules for jails
 	}
 }
 
-// The lines that preflight requests are in the example that it names.
+// The example that preflight refers to contains the lines that it requires.
 func TestPreflight_exampleOfPF(t *testing.T) {
 	text, err := os.ReadFile("../../../../deploy/freebsd/pf.conf")
 	if err != nil {
 		t.Fatal(err)
 	}
-	answers := ready()
-	answers["/sbin/pfctl -s nat"], answers["/sbin/pfctl -s rules"] = "", ""
-	do, err := (&system{Options: Options{Run: answers}}).firewall(t.Context())
+	responses := ready()
+	responses["/sbin/pfctl -s nat"], responses["/sbin/pfctl -s rules"] = "", ""
+	do, err := (&system{Options: Options{Run: responses}}).firewall(t.Context())
 	_, lines, _ := strings.Cut(do, "service pf reload: ")
 	for line := range strings.SplitSeq(lines, "; ") {
 		if line == "" || !strings.Contains(string(text), "\n"+line+"\n") {

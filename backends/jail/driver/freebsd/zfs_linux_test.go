@@ -63,8 +63,8 @@ func newPool(t *testing.T) zfsHost {
 		truncate -s 128M /run/disk
 		exec "$0"zfs-fuse --no-daemon --no-kstat-mount`, programs)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWNS, Pdeathsig: syscall.SIGKILL}
-	var said bytes.Buffer
-	cmd.Stdout, cmd.Stderr = &said, &said
+	var message bytes.Buffer
+	cmd.Stdout, cmd.Stderr = &message, &message
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
@@ -89,7 +89,7 @@ func newPool(t *testing.T) zfsHost {
 		select {
 		case <-poll.C:
 		case <-ended:
-			t.Fatalf("zfs-fuse ended: %s", &said)
+			t.Fatalf("zfs-fuse exited: %s", &message)
 		case <-late.C:
 			t.Fatal(err)
 		}
@@ -131,9 +131,9 @@ func TestDatasets_onARealPool(t *testing.T) {
 	}
 
 	m := d.(datasets)
-	asks := func(what string, ask driver.Check, want string) {
+	queries := func(what string, queryHost driver.Check, want string) {
 		t.Helper()
-		if do, err := ask(t.Context()); do != want || err != nil {
+		if do, err := queryHost(t.Context()); do != want || err != nil {
 			t.Errorf("preflight %s: got %q, %v, want %q", what, do, err, want)
 		}
 	}
@@ -141,10 +141,10 @@ func TestDatasets_onARealPool(t *testing.T) {
 	if _, err := d.List(t.Context()); err == nil || !strings.Contains(err.Error(), create) {
 		t.Errorf("without Keel's dataset: %v", err)
 	}
-	asks("of the pool", m.pool, "")
-	asks("without the dataset", m.dataset, "run "+create)
+	queries("of the pool", m.pool, "")
+	queries("without the dataset", m.dataset, "run "+create)
 	run("sh", "-ec", `"$0"`+strings.TrimPrefix(create, "zfs"), parts.Dir("zfs-fuse")+zfsPath)
-	asks("of the dataset", m.dataset, "")
+	queries("of the dataset", m.dataset, "")
 	is("clone of nothing", d.Clone(t.Context(), image, web, 0), driver.ErrNotFound)
 	is("create", d.Create(t.Context(), image, 0, nil), nil)
 	run("touch", "/"+image+"/old")

@@ -45,8 +45,8 @@ func open(t *testing.T) driver.Driver {
 	return d
 }
 
-// openClean returns a driver. Afterwards it removes everything through the driver, and asks the
-// kernel whether anything is left.
+// openClean returns a driver. Afterwards it removes everything through the driver, and checks
+// the kernel for leaks.
 func openClean(t *testing.T) driver.Driver {
 	d, ctx := open(t), context.WithoutCancel(t.Context())
 	t.Cleanup(func() {

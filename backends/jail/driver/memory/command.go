@@ -24,10 +24,10 @@ type jailState struct {
 	Starts  int
 }
 
-// end ends the command.
+// end terminates the command.
 func (c *jailState) end(status int) { c.Alive, c.PID, c.Exit = false, 0, &status }
 
-// exits parses the command that ends by itself:
+// exits parses the command that exits by itself:
 //
 //	/exit STATUS [after DURATION]
 //
@@ -75,9 +75,9 @@ func (j jails) Stop(ctx context.Context, name string) error {
 // terminated is the exit status after SIGTERM.
 const terminated = 128 + 15
 
-// Exec copies the input to the output, writes the name of the user to the error output,
-// and ends as c says: at once with status 0, unless it is the command /exit. The command
-// "/connect SERVICE:PORT" instead prints the address of the replica that it reaches.
+// Exec copies stdin to stdout, writes the user's name to stderr, and exits at once with status
+// 0, unless it is the command /exit. The command "/connect SERVICE:PORT" instead prints the
+// address of the replica that it reaches.
 func (j jails) Exec(ctx context.Context, name string, c driver.Command, s command.Streams) (status int, err error) {
 	err = j.m.read(ctx, "exec", func(state *state) error {
 		if _, ok := state.Jails[name]; !ok {

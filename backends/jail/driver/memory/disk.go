@@ -71,7 +71,7 @@ func (d *Disk) save(ctx context.Context, s *state) error {
 	return nil
 }
 
-// Crash ends the command of a jail with status 1. The agent sees it in its next pass.
+// Crash makes the command of a jail exit with status 1. The agent sees it in its next pass.
 func (d *Disk) Crash(name string) error {
 	s := New(nil).state
 	if err := d.load(&s); err != nil {

@@ -77,8 +77,7 @@ func TestOpen_damaged(t *testing.T) {
 	}
 }
 
-// TestDisk_events: another program lets commands crash and makes images, while the agent
-// runs and before it starts.
+// Another process crashes commands and creates images, both before and after the agent starts.
 func TestDisk_events(t *testing.T) {
 	disk, _ := disk(t)
 	now := time.Unix(1_800_000_000, 0)
@@ -128,7 +127,7 @@ func TestDisk_events(t *testing.T) {
 	const want = `memory driver: /sbin/web was started, as a simulation
 memory driver: it crashed with status 1
 memory driver: /exit 3 after 5s was started, as a simulation
-memory driver: it ended with status 3
+memory driver: it exited with status 3
 `
 	if diff := cmp.Diff(want, out.String()); diff != "" {
 		t.Error(diff)

@@ -15,9 +15,10 @@ type Fault struct {
 // operationTimeout is the time limit for an operation, like that for a command of a real host.
 const operationTimeout = 30 * time.Second
 
-// InjectFaults sets who decides on faults: f is called before every operation. An operation is
-// named by the first words of its errors, such as "start". "list jails", "list limits",
-// "list datasets", "list mounts" and "list network" have no object. Nil ends all faults.
+// InjectFaults sets the function that decides on faults. It is called before every operation.
+// An operation is named by the first words of its errors, such as "start". "list jails", "list
+// limits", "list datasets", "list mounts" and "list network" have no object. Nil disables
+// faults.
 func (m *Host) InjectFaults(f func(op, object string) Fault) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -123,7 +123,7 @@ func (m *Host) locked(ctx context.Context, f func(*state) error) error {
 	for name, c := range m.state.Jails {
 		if c.Alive && !c.Ends.IsZero() && !m.now().Before(c.Ends) {
 			c.end(c.Status)
-			m.disk.print(name, fmt.Sprintf("it ended with status %d", c.Status))
+			m.disk.print(name, fmt.Sprintf("it exited with status %d", c.Status))
 			happened = true
 		}
 	}
@@ -151,7 +151,7 @@ func (m *Host) AddForeignLink(ctx context.Context, name string) error {
 	})
 }
 
-// MarkExited ends the process of a jail with a status.
+// MarkExited makes the process of a jail exit with a status.
 func (m *Host) MarkExited(ctx context.Context, name string, status int) error {
 	return m.change(ctx, "mark exited", name, func(s *state) error {
 		c, ok := s.Jails[name]

@@ -10,7 +10,7 @@ import (
 	"github.com/tlspu/keel/test/contract"
 )
 
-func TestMachine_keepsTheContract(t *testing.T) {
+func TestHost_contract(t *testing.T) {
 	machines := map[*testing.T]*memory.Host{}
 	made := func(t *testing.T) driver.Driver {
 		m := memory.New(time.Now)
@@ -44,7 +44,7 @@ func TestMachine_keepsTheContract(t *testing.T) {
 	})
 }
 
-func TestMachine_injected(t *testing.T) {
+func TestHost_injectedFaults(t *testing.T) {
 	m := memory.New(time.Now)
 	if err := m.AddImage(t.Context(), "base"); err != nil {
 		t.Fatal(err)

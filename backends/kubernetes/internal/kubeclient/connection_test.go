@@ -99,7 +99,7 @@ func TestWaitReady_spreadsAFleet(t *testing.T) {
 }
 
 // Cancelling one waiter does not release the others.
-func TestWaitReady_waitsForThoseWhoStay(t *testing.T) {
+func TestWaitReady_cancellingOneKeepsOthersWaiting(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		began := time.Now()
 		c := probingClient(t, "n1", func() error {
@@ -116,10 +116,10 @@ func TestWaitReady_waitsForThoseWhoStay(t *testing.T) {
 		<-time.After(10 * time.Second)
 		leave()
 		if <-left {
-			t.Error("a caller that left got an answer")
+			t.Error("a caller that left got a response")
 		}
 		if down := <-stays; !down || time.Since(began) < time.Minute {
-			t.Errorf("a caller that stayed got an answer after %s: %v", time.Since(began), down)
+			t.Errorf("a caller that stayed got a response after %s: %v", time.Since(began), down)
 		}
 	})
 }
@@ -130,26 +130,26 @@ func TestWatch_retries(t *testing.T) {
 	const empty = `{"kind":"NodeConfigList","apiVersion":"keel.tlspu.io/v1alpha1","metadata":{"resourceVersion":"7"},"items":[]}`
 	down := func(d time.Duration) bool { return d < 38*time.Second }
 	tests := []struct {
-		name    string
-		down    kubetest.Response // the response to all requests during the outage
-		then    kubetest.Response
-		ready   bool // probes succeed all the time
-		wantErr bool
-		asked   int
-		most    time.Duration
-		least   time.Duration
+		name      string
+		down      kubetest.Response // the response to all requests during the outage
+		then      kubetest.Response
+		ready     bool // probes succeed all the time
+		wantErr   bool
+		requested int
+		most      time.Duration
+		least     time.Duration
 	}{
-		{"no answer", kubetest.Response{}, kubetest.Response{Code: 200, Body: empty}, false, false, 2, 38*time.Second + probeInterval, 0},
-		{"an answer that it is not ready", kubetest.ErrorResponse(503, "ServiceUnavailable", "starts", ""), kubetest.Response{Code: 200, Body: empty}, false, false, 3, 38*time.Second + probeInterval, 0},
+		{"no response", kubetest.Response{}, kubetest.Response{Code: 200, Body: empty}, false, false, 2, 38*time.Second + probeInterval, 0},
+		{"a response that it is not ready", kubetest.ErrorResponse(503, "ServiceUnavailable", "starts", ""), kubetest.Response{Code: 200, Body: empty}, false, false, 3, 38*time.Second + probeInterval, 0},
 		{"a refusal", kubetest.ErrorResponse(403, "Forbidden", "no", ""), kubetest.Response{}, true, true, 1, 0, 0},
-		{"an answer that cannot be read", kubetest.Response{Code: 200, Body: "{"}, kubetest.Response{}, true, true, 1, 0, 0},
+		{"an unreadable response", kubetest.Response{Code: 200, Body: "{"}, kubetest.Response{}, true, true, 1, 0, 0},
 		{"an error of a server that is ready", kubetest.ErrorResponse(500, "InternalError", "etcd", ""), kubetest.Response{}, true, true, 1, probeInterval, 0},
 		{"a server that is full", kubetest.Response{Code: 429, Body: "busy", Header: http.Header{"Content-Type": {"text/plain"}, "Retry-After": {"7"}}}, kubetest.Response{}, true, true, 1, 7*time.Second + probeInterval, 7 * time.Second},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				began, asked := time.Now(), 0
+				began, requested := time.Now(), 0
 				api := kubetest.NewFake(func(request string) kubetest.Response {
 					if strings.Contains(request, "/readyz") {
 						if tt.ready || !down(time.Since(began)) {
@@ -157,7 +157,7 @@ func TestWatch_retries(t *testing.T) {
 						}
 						return tt.down
 					}
-					asked++
+					requested++
 					if down(time.Since(began)) {
 						return tt.down
 					}
@@ -165,8 +165,8 @@ func TestWatch_retries(t *testing.T) {
 				})
 				f := watcher{client: clientOf(t, api, options("n1", nil)), Watch: Watch{Group: v1alpha1.GroupVersion, Resource: "nodeconfigs", OnResult: func(error) {}}}
 				_, err := f.listWatch(t.Context()).ListWithContextFunc(t.Context(), metav1.ListOptions{})
-				if took := time.Since(began); (err != nil) != tt.wantErr || asked != tt.asked || took > tt.most || took < tt.least {
-					t.Errorf("%v after %d requests and %s", err, asked, took)
+				if took := time.Since(began); (err != nil) != tt.wantErr || requested != tt.requested || took > tt.most || took < tt.least {
+					t.Errorf("%v after %d requests and %s", err, requested, took)
 				}
 			})
 		})

@@ -50,8 +50,8 @@ func TestWatch_stableConnectionError(t *testing.T) {
 // Errors of the same class are logged once.
 func TestLogChange_logsRepetitionsOnce(t *testing.T) {
 	nodes := schema.GroupResource{Resource: "nodes"}
-	list := &ForbiddenError{Text: "give it rights", Err: apierrors.NewForbidden(nodes, "n1", errors.New("cannot list"))}
-	watch := &ForbiddenError{Text: "give it rights", Err: apierrors.NewForbidden(nodes, "n1", errors.New("cannot watch"))}
+	list := &ForbiddenError{Text: "grant the permission", Err: apierrors.NewForbidden(nodes, "n1", errors.New("cannot list"))}
+	watch := &ForbiddenError{Text: "grant the permission", Err: apierrors.NewForbidden(nodes, "n1", errors.New("cannot watch"))}
 	reset, refused := errors.New("read nodes n1: connection reset by peer"), errors.New("read nodes n1: connection refused")
 	var log strings.Builder
 	logger := slog.New(slog.NewTextHandler(&log, nil))
@@ -66,7 +66,7 @@ func TestLogChange_logsRepetitionsOnce(t *testing.T) {
 		got = append(got, strings.TrimSpace(line))
 	}
 	want := []string{
-		`"failed to read from the API server" resource="nodes n1" err="give it rights"`,
+		`"failed to read from the API server" resource="nodes n1" err="grant the permission"`,
 		`"failed to read from the API server" resource="nodes n1" err="read nodes n1: connection reset by peer"`,
 		`"failed to read from the API server" resource="nodes n1" err=no`,
 		`"API server reads recovered" resource="nodes n1"`,

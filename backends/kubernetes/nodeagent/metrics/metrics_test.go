@@ -117,7 +117,7 @@ func TestMetrics(t *testing.T) {
 		{"a failed restart", func(m *Metrics) {
 			m.ObserveRun(with(func(v *Run) { v.Result, v.Changed, v.Pending = Failed, true, true }))
 		}, append([]string{failure, pending, `keel_changes_total{handler="file"} 1`, `keel_failures_total{handler="file"} 1`}, counted...)},
-		{"a wait says nothing of the result", func(m *Metrics) { m.ObserveRun(with(func(v *Run) { v.Result = Waiting })) },
+		{"a wait does not change the result", func(m *Metrics) { m.ObserveRun(with(func(v *Run) { v.Result = Waiting })) },
 			append([]string{settled, `keel_waits_total{handler="file"} 1`}, counted...)},
 		{"a failure leaves the time of the last success", func(m *Metrics) {
 			m.ObserveRun(Run{NodeConfig: "motd", Handler: "file", End: noon})

@@ -86,7 +86,7 @@ func TestFromHost_kernel(t *testing.T) {
 		want  string
 	}{
 		{"there", map[string]string{"proc/sys/kernel/osrelease": "6.12.94-amd64\n"}, "6.12.94-amd64"},
-		{"no /proc: the kernel below Keel is no answer", map[string]string{"etc/hosts": ""},
+		{"no /proc: the kernel that runs Keel is not substituted", map[string]string{"etc/hosts": ""},
 			".Kernel.Release is not known: /proc/sys/kernel/osrelease not found: is /proc mounted below the root?"},
 		{"empty", map[string]string{"proc/sys/kernel/osrelease": "\n"}, ".Kernel.Release is not known: /proc/sys/kernel/osrelease: is empty"},
 		{"not for people", map[string]string{"proc/sys/kernel/osrelease": "6\x1b[2J\n"},
@@ -160,7 +160,7 @@ func TestParseRelease_distributions(t *testing.T) {
 				t.Error(diff)
 			}
 			if like, err := f.Lookup("OS.IDLike"); err != nil || like != tt.want.IDLike {
-				t.Errorf("OS.IDLike = %q, %v: to be like no other is an answer", like, err)
+				t.Errorf("OS.IDLike = %q, %v: an empty list is a known value", like, err)
 			}
 		})
 	}

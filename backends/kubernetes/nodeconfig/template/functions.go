@@ -5,21 +5,12 @@ import (
 	"encoding/base64"
 	"encoding/hex"
 	"fmt"
-	"maps"
 	"regexp"
-	"slices"
 	"strconv"
 	"strings"
 	"text/template"
 	"unicode/utf8"
 )
-
-// Functions lists the functions that templates may use.
-func Functions() []string {
-	names := append(slices.Collect(maps.Keys(New(Data{}).callable)), "and", "or", "not")
-	slices.Sort(names)
-	return names
-}
 
 // functions returns the functions for templates. Each returns an error for a value of
 // the wrong kind, invalid text or a result that is too long. Errors contain no values.

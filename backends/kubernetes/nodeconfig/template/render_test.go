@@ -2,6 +2,8 @@ package template
 
 import (
 	"fmt"
+	"maps"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -180,7 +182,7 @@ func TestValue_refuses(t *testing.T) {
 		{"semverCompare with another constraint", `{{ semverCompare "about 1" "1.30" }}`, "line 1, column 4: semverCompare: the constraint is not valid, write one like >=1.30-0"},
 		{"semverCompare of long texts", `{{ semverCompare (printf "%99d%99d%99d" 1 2 3) "1.30" }}`, "line 1, column 4: semverCompare: the constraint or the version is longer than 256 bytes"},
 		{"b64dec without padding", `{{ b64dec "YQ" }}`, "line 1, column 4: b64dec: the text is not valid base64 (standard alphabet, with padding)"},
-		{"int of rubbish", `{{ int "1x" }}`, "line 1, column 4: int: the text is not an integer"},
+		{"int of garbage", `{{ int "1x" }}`, "line 1, column 4: int: the text is not an integer"},
 		{"int of nothing", `{{ int "" }}`, "line 1, column 4: int: the text is not an integer"},
 		{"int of a fraction", `{{ int 1.5 }}`, "line 1, column 4: int: a number is not an integer"},
 		{"order of texts", `{{ lt "9" "10" }}`, "line 1, column 4: lt: a text and a text have no order: convert strings with int first"},
@@ -393,7 +395,9 @@ func TestCheck(t *testing.T) {
 func TestFunctions(t *testing.T) {
 	want := strings.Fields("and b64dec b64enc contains default eq fail ge gt hasKey hasPrefix hasSuffix indent index int join le len lower lt ne nindent not or " +
 		"print printf quote replace required semverCompare sha256sum split toJson toYaml trim trimPrefix trimSuffix upper")
-	if diff := cmp.Diff(want, Functions()); diff != "" {
+	got := slices.AppendSeq([]string{"and", "or", "not"}, maps.Keys(New(Data{}).callable))
+	slices.Sort(got)
+	if diff := cmp.Diff(want, got); diff != "" {
 		t.Errorf("functions (-want +got):\n%s", diff)
 	}
 }

@@ -217,7 +217,7 @@ func TestDirectory_editThatKeepsTheTime(t *testing.T) {
 	f.want(t, map[string]string{"a": "two"})
 }
 
-func TestDirectory_aFileOfTheFutureSettles(t *testing.T) {
+func TestDirectory_fileWithAFutureTimeSettles(t *testing.T) {
 	f := newTestDirectory(t)
 	f.clock = now.Add(24 * time.Hour)
 	f.write(t, "a.yaml", nodetest.Doc("a", "one"))
@@ -250,7 +250,7 @@ func TestDirectory_waitsForAWriter(t *testing.T) {
 
 // A growing file is not read, whatever modification time it has, until it has stopped
 // changing.
-func TestDirectory_waitsUntilAFileIsStill(t *testing.T) {
+func TestDirectory_waitsUntilAFileIsStable(t *testing.T) {
 	whole := nodetest.Doc("a", "one")
 	for name, skew := range map[string]time.Duration{"this clock": 0, "a clock that is ahead": time.Hour} {
 		t.Run(name, func(t *testing.T) {
@@ -359,7 +359,7 @@ func TestDirectory_badDocumentsFromTheStart(t *testing.T) {
 		"": `nothing (line 12: kind: must be NodeConfig, ConfigMap or Secret, not "Pod")`})
 	unreadable, invalid := f.Errors()
 	if len(unreadable) != 0 || len(invalid) != 1 {
-		t.Errorf("unread %v, invalid %v", unreadable, invalid)
+		t.Errorf("unreadable %v, invalid %v", unreadable, invalid)
 	}
 	if n := strings.Count(f.logs.String(), "level=ERROR"); n != 1 || !strings.Contains(f.logs.String(), "a.yaml document 3: line 12") {
 		t.Errorf("log:\n%s", &f.logs)
@@ -416,7 +416,7 @@ func TestDirectory_pipesAndDeadLinks(t *testing.T) {
 		got = append(got, strings.TrimPrefix(err.Error(), f.Dir+"/"))
 	}
 	if diff := cmp.Diff([]string{"dead.yaml: no such file or directory", "zero.yaml: is neither a regular file nor a pipe"}, got); diff != "" {
-		t.Errorf("unread (-want +got):\n%s", diff)
+		t.Errorf("unreadable (-want +got):\n%s", diff)
 	}
 	if n := strings.Count(f.logs.String(), "\n"); n != 2 {
 		t.Errorf("%d lines were logged, want 2:\n%s", n, &f.logs)
@@ -430,6 +430,6 @@ func TestDirectory_warnsOfUnknownParameters(t *testing.T) {
 	want := "level=WARN msg=\"ignoring unknown parameter\" target=a handler=setting param=color source=" + f.Dir + "/a.yaml known=path,value\n" +
 		"level=WARN msg=\"ignoring unknown parameter, possibly a typo\" target=a handler=setting param=vlaue source=" + f.Dir + "/a.yaml nearest=value\n"
 	if diff := cmp.Diff(want, f.logs.String()); diff != "" {
-		t.Errorf("said (-want +got):\n%s", diff)
+		t.Errorf("reported (-want +got):\n%s", diff)
 	}
 }

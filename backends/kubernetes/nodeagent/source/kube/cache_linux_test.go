@@ -207,7 +207,7 @@ func TestCluster_data(t *testing.T) {
 			continue
 		}
 		if r.Namespace != space || !strings.Contains(r.Path, "fieldSelector=metadata.name%3D") || r.Writes() {
-			t.Errorf("asked for %s %s", r.Verb, r.Path)
+			t.Errorf("requested %s %s", r.Verb, r.Path)
 		}
 	}
 }
@@ -236,7 +236,7 @@ func TestCluster_troubles(t *testing.T) {
 				return err != nil && strings.Contains(err.Error(), "nodeconfigs") && strings.Contains(err.Error(), tt.want)
 			})
 			if _, _, synced := c.Drain(); synced {
-				t.Error("nothing was read, and it says that everything was")
+				t.Error("nothing was read, and it reports that everything was")
 			}
 			kubetest.Await(t, "facts", func() bool {
 				err := c.SetFacts(new(facts.Facts))

@@ -20,7 +20,7 @@ func TestData_responses(t *testing.T) {
 	secrets := schema.GroupResource{Resource: "secrets"}
 	down := errors.New("connection refused")
 	problem := error(apierrors.NewInternalError(errors.New("etcd")))
-	forbidden := error(&kubeclient.ForbiddenError{Text: "give it rights", Err: apierrors.NewForbidden(secrets, "db", errors.New("no rights"))})
+	forbidden := error(&kubeclient.ForbiddenError{Text: "grant the permission", Err: apierrors.NewForbidden(secrets, "db", errors.New("no permission"))})
 	for _, tt := range []struct {
 		name      string
 		known     bool

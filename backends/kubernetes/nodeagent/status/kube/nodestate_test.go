@@ -338,7 +338,7 @@ func TestStore_stateRefused(t *testing.T) {
 }
 
 // It is deleted and recreated during a request.
-func TestStore_stateMadeAgain(t *testing.T) {
+func TestStore_stateRecreated(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d, s := newStateFixture(t, stored("node-1", "motd"))
 		d.api.Change(func() {

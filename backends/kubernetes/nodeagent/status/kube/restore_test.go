@@ -49,7 +49,7 @@ func TestCluster_seesThatTheServerWentBack(t *testing.T) {
 		{"a status of a NodeConfig that is not there", ModeMap, false, func(_ *fakeServer, r *Store) {
 			r.Enqueue("undone", "uid-undone", statusOf("m", 1))
 		}, probeInterval + time.Second},
-		{"statuses are answered with older versions", ModeMap, false, func(_ *fakeServer, r *Store) {
+		{"status writes return older versions", ModeMap, false, func(_ *fakeServer, r *Store) {
 			for i := range 20 {
 				r.Enqueue(fmt.Sprint("both-", i), types.UID(fmt.Sprint("uid-both-", i)), statusOf("m", 1))
 			}

@@ -53,7 +53,7 @@ func TestStore_map(t *testing.T) {
 
 // A recreated NodeConfig does not get the status of the deleted one. If the watch is
 // too late for that, the status is soon replaced.
-func TestStore_madeAgain(t *testing.T) {
+func TestStore_nodeConfigRecreated(t *testing.T) {
 	s := server(t)
 	deploy(t, s)
 	old := config(t, s, "recreated")

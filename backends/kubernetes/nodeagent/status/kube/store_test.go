@@ -66,7 +66,7 @@ func TestStore_writesItsEntry(t *testing.T) {
 				}
 				for _, accept := range d.api.Accepts() {
 					if !strings.Contains(accept, "application/json;as=PartialObjectMetadata;") {
-						t.Errorf("asked for %s: with the statuses of all nodes", accept)
+						t.Errorf("requested %s: with the statuses of all nodes", accept)
 					}
 				}
 				if tt.then.UID != "" {

@@ -28,9 +28,9 @@ func (c *charged) Run(ctx context.Context, cmd command.Cmd) ([]byte, error) {
 	return c.fakeHost.Run(ctx, cmd)
 }
 
-// BenchmarkKeeper_apply measures the time from a new document to a running jail, while the
-// Manager also looks after the jails before it. Run it with -benchtime 100x.
-func BenchmarkKeeper_apply(b *testing.B) {
+// BenchmarkManager_apply measures the time from a new document to a running jail, while the
+// Manager also reconciles the earlier jails. Run it with -benchtime 100x.
+func BenchmarkManager_apply(b *testing.B) {
 	h := newFakeHost(b)
 	run := &charged{fakeHost: h}
 	o := h.options()

@@ -10,7 +10,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-func TestUnread(t *testing.T) {
+func TestUnknownFrom(t *testing.T) {
 	for want, err := range map[string]error{
 		Absent:     &fs.PathError{Op: "open", Path: "/etc/x", Err: fs.ErrNotExist},
 		Permission: fmt.Errorf("read /etc/x: %w", fs.ErrPermission),

@@ -18,10 +18,10 @@ func (c *counter) List(ctx context.Context) (map[string]driver.Running, error) {
 	return c.Jails.List(ctx)
 }
 
-// liar reports success without destroying anything.
-type liar struct{ driver.Datasets }
+// noopDestroy reports success without destroying anything.
+type noopDestroy struct{ driver.Datasets }
 
-func (liar) Destroy(context.Context, string) error { return nil }
+func (noopDestroy) Destroy(context.Context, string) error { return nil }
 
 // rival creates a jail with the same name at the same time.
 type rival struct {
@@ -55,13 +55,13 @@ func (f forgetful) Start(ctx context.Context, name string, c driver.Command) err
 	if err := f.Jails.Start(ctx, name, c); err != nil {
 		return err
 	}
-	return errors.New("no answer")
+	return errors.New("no response")
 }
 
-// patient responds only while the caller still waits.
-type patient struct{ driver.Jails }
+// contextAware fails once the caller's context is cancelled.
+type contextAware struct{ driver.Jails }
 
-func (p patient) List(ctx context.Context) (map[string]driver.Running, error) {
+func (p contextAware) List(ctx context.Context) (map[string]driver.Running, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, err
 	}
