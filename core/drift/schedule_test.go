@@ -169,7 +169,6 @@ func TestSchedule_takesExactlyWhatIsDue(t *testing.T) {
 				}
 			}
 			slices.Sort(want)
-			table := s.String()
 			for _, e := range s.take(now) {
 				got = append(got, e.item.ID)
 				pass(up(time.Second)) // the run
@@ -185,7 +184,7 @@ func TestSchedule_takesExactlyWhatIsDue(t *testing.T) {
 				_ = s.complete(e, err, nil, now)
 			}
 			if !slices.Equal(got, want) {
-				t.Fatalf("seed %d: took %v, want %v, at %s of\n%s", seed, got, want, now.UTC().Format(time.RFC3339Nano), table)
+				t.Fatalf("seed %d: took %v, want %v, at %s, leaving\n%s", seed, got, want, now.UTC().Format(time.RFC3339Nano), s.String())
 			}
 		}
 	}
