@@ -27,7 +27,7 @@ func inRoot(_ testing.TB, root string) command.Runner {
 func TestHandler_contract(t *testing.T) {
 	c := contract.Handlers{
 		New: func() handler.Handler { return New() }, Machine: inRoot,
-		Doc: "../../docs/reference/handlers.md", May: []string{"/done"}, NoClaims: true,
+		Doc: "../../docs/reference/handlers.md", May: []string{"/done", "/var/lib/keel/failed-commands"}, NoClaims: true,
 		Good: []contract.Good{
 			{Name: "creates", Params: params{"command": "mkdir out", "creates": "/out", "timeout": "1m", "undo": "rmdir out"}},
 			{Name: "unless", Params: params{"command": "mkdir done", "unless": "test -e done"}},

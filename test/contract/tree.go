@@ -85,12 +85,12 @@ func (before Tree) Changed(after Tree) []string {
 	return slices.Sorted(slices.Values(paths))
 }
 
-// lasting is like Changed, but ignores the traces of temporary files: times and link
-// counts of directories, and the directory /run/keel.
+// lasting is like Changed, but ignores Keel's own state and the traces of temporary files:
+// times and link counts of directories, and the directory /run/keel.
 func (before Tree) lasting(after Tree) []string {
 	return slices.DeleteFunc(before.Changed(after), func(path string) bool {
 		was, is := strings.Fields(before[path]), strings.Fields(after[path])
-		return path == "/run" || path == "/run/keel" ||
+		return path == "/run" || path == "/run/keel" || covers("/var/lib/keel", path) ||
 			len(was) == 6 && len(is) == 6 && was[0][0] == 'd' && was[0] == is[0] && was[2] == is[2] && was[3] == is[3]
 	})
 }
