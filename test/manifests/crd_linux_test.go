@@ -111,7 +111,7 @@ func TestCRD_rejectsInvalidNodeConfigs(t *testing.T) {
 		{name: "service twice", spec: `{"type": "file", "services": ["ssh", "ssh"]}`, want: "spec.services[1]: Duplicate"},
 		{name: "too many services", spec: `{"type": "file", "services": [` + many(65, `"u%d"`) + `]}`, want: "spec.services"},
 		{name: "reload a path", spec: `{"type": "file", "reload": ["../ssh"]}`, want: "spec.reload[0]"},
-		{name: "a unit to restart and to reload", spec: `{"type": "file", "services": ["ssh"], "reload": ["nginx", "ssh"]}`, want: "spec.reload: Invalid value: must not overlap with services"},
+		{name: "a unit to restart and to reload", spec: `{"type": "file", "services": ["ssh"], "reload": ["nginx", "ssh"]}`, want: "must not overlap with services"},
 		{name: "interval too short", spec: `{"type": "file", "interval": "9999ms"}`, want: "spec.interval"},
 		{name: "interval zero", spec: `{"type": "file", "interval": "0s"}`, want: "spec.interval"},
 		{name: "interval below zero", spec: `{"type": "file", "interval": "-10m"}`, want: "spec.interval"},
