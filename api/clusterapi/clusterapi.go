@@ -114,6 +114,7 @@ type Position struct {
 // A Heartbeat tells the control plane that a node is alive, and what it has received.
 type Heartbeat struct {
 	Address     netip.AddrPort `json:"address"`
+	Store       Position       `json:"store"` // from the last Update that had one
 	Assignments Position       `json:"assignments"`
 	Network     Position       `json:"network"`
 	NetworkHash string         `json:"networkHash"`
@@ -154,6 +155,7 @@ type JailState struct {
 type Update struct {
 	Interval    time.Duration `json:"interval"`
 	NeedReport  bool          `json:"needReport,omitempty"`
+	Store       Position      `json:"store,omitzero"` // with Assignments or Network: the state that they come from
 	Assignments *Assignments  `json:"assignments,omitempty"`
 	Servers     []string      `json:"servers,omitempty"` // with Assignments: all control planes, if there are several
 	Network     *Network      `json:"network,omitempty"`

@@ -101,6 +101,8 @@ components:
                     type: string
                 reportHash:
                     type: string
+                store:
+                    $ref: '#/components/schemas/Position'
             type: object
         Identity:
             properties:
@@ -411,6 +413,8 @@ components:
                     type:
                         - array
                         - "null"
+                store:
+                    $ref: '#/components/schemas/Position'
             type: object
     securitySchemes:
         certificate:

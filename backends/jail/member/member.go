@@ -72,6 +72,7 @@ type Member struct {
 type state struct {
 	Cluster     string
 	Servers     []string
+	Store       clusterapi.Position
 	Assignments *clusterapi.Assignments
 	Network     clusterapi.Network
 }
@@ -148,7 +149,7 @@ func (m *Member) sendHeartbeats(ctx context.Context) {
 	for wait(ctx, interval, m.wakeHeartbeat) {
 		served := m.servedNetwork() // before the report, which must have its problems
 		state, observed := m.current(), m.report(saveErr)
-		h := clusterapi.Heartbeat{Address: m.Address, Network: served, NetworkHash: state.Network.Hash, Report: observed}
+		h := clusterapi.Heartbeat{Address: m.Address, Store: state.Store, Network: served, NetworkHash: state.Network.Hash, Report: observed}
 		if state.Assignments != nil {
 			h.Assignments = state.Assignments.Position
 		}
@@ -179,12 +180,12 @@ func (m *Member) sendHeartbeats(ctx context.Context) {
 }
 
 // receive saves an update and passes it on. Assignments take effect only once they are on disk,
-// because their position protects the jails from an older store.
+// because the store's position, which is saved with them, protects the jails from an older store.
 func (m *Member) receive(ctx context.Context, next state, u clusterapi.Update) error {
 	if u.Assignments == nil && u.Network == nil {
 		return nil
 	}
-	if u.Assignments != nil {
+	if next.Store = u.Store; u.Assignments != nil {
 		next.Assignments, next.Servers = u.Assignments.Merge(next.Assignments), u.Servers
 		m.Client.SetAlternatives(u.Servers)
 	}
@@ -199,7 +200,7 @@ func (m *Member) receive(ctx context.Context, next state, u clusterapi.Update) e
 		m.state.Assignments, m.state.Servers = next.Assignments, next.Servers
 		wake(m.wakeJails)
 	}
-	if m.state.Network = next.Network; u.Network != nil {
+	if m.state.Store, m.state.Network = next.Store, next.Network; u.Network != nil {
 		wake(m.wakeProxy)
 		wake(m.wakeNetwork)
 	}

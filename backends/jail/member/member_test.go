@@ -37,7 +37,7 @@ func options(t *testing.T) Options {
 }
 
 func TestReceive_actsOnlyOnSavedAssignmentsOfItsCluster(t *testing.T) {
-	o, update := options(t), clusterapi.Update{Assignments: new(clusterapi.Assignments)}
+	o, update := options(t), clusterapi.Update{Store: clusterapi.Position{Revision: 1}, Assignments: new(clusterapi.Assignments)}
 	m := must(New(o))
 	must(0, os.Mkdir(o.StateFile, 0o700))
 	if m.receive(t.Context(), m.current(), update) == nil || m.current().Assignments != nil {
@@ -48,8 +48,8 @@ func TestReceive_actsOnlyOnSavedAssignmentsOfItsCluster(t *testing.T) {
 	}
 	must(0, os.Remove(o.StateFile))
 	must(0, m.receive(t.Context(), m.current(), update))
-	if must(New(o)).current().Assignments == nil {
-		t.Error("a restart lost the assignments")
+	if saved := must(New(o)).current(); saved.Assignments == nil || saved.Store != update.Store {
+		t.Error("a restart lost the assignments or their position")
 	}
 	if o.Client = options(t).Client; must(New(o)).current().Assignments != nil {
 		t.Error("the assignments of another cluster were loaded")

@@ -90,13 +90,16 @@ func (c *Cluster) Heartbeat(name string, h clusterapi.Heartbeat) (Response, erro
 	}
 	v := c.view.Load()
 	m.address, m.last, m.unread, m.dead = h.Address, h, true, false
-	if m.held = !c.knows(v.position, h.Assignments) && h.Assignments != m.accepted; m.held {
+	if m.held = !c.knows(v.position, h.Store) && h.Store != m.accepted; m.held {
 		return r, Errorf(http.StatusServiceUnavailable, "%s", heldMessage(name))
 	}
 	r.Assignments = m.assignmentsSince(h.Assignments)
 	if v.network != nil && h.Network != v.network.position {
 		s := v.network.since(h.NetworkHash)
 		r.Network, r.network = s.Network, s.json
+	}
+	if r.Assignments != nil || r.Network != nil {
+		r.Store = v.position
 	}
 	return r, nil
 }

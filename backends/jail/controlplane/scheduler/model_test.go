@@ -104,6 +104,7 @@ func (s *simulation) beat(h *simulatedHost, loseReply bool) {
 		h.acknowledged = nil
 		s.beat(h, false)
 	}
+	h.heartbeat.Store = cmp.Or(u.Store, h.heartbeat.Store)
 	if u.Assignments != nil {
 		h.received, h.heartbeat.Assignments = *u.Assignments.Merge(&h.received), u.Assignments.Position
 	}

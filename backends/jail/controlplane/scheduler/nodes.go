@@ -166,7 +166,7 @@ func (c *Cluster) Accept(name string) (changed bool, err error) {
 	}
 	return c.editNode(name, func(n *node) {
 		if n.status == clusterapi.Held {
-			n.Accepted = n.last.Assignments
+			n.Accepted = n.last.Store
 		}
 	})
 }

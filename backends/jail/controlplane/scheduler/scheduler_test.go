@@ -123,6 +123,21 @@ func TestOlderStore_deletesNothingUntilAccepted(t *testing.T) {
 	contains(t, s.running(), "map[web-0:node-2]")
 }
 
+func TestOlderStore_leavesVirtualIPsOnNodesWithoutNewJails(t *testing.T) {
+	s := simulate(2)
+	backup := maps.Clone(s.disk)
+	must(s.ApplyService(serviceDoc("web", 1, "v1")))
+	s.run(5)
+	s.disk = backup
+	s.restart()
+	s.run(10)
+	contains(t, s.running(), "map[web-0:node-1]")
+	contains(t, s.hosts[1].network.Services, "web:")
+	must(s.Accept("node-2"))
+	s.run(3)
+	contains(t, s.hosts[1].network.Services, "map[]")
+}
+
 func TestDrain_leavesVolumes(t *testing.T) {
 	s := simulate(2)
 	must(s.ApplyService(serviceDoc("db", 1, "v1")))
