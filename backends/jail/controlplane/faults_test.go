@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"context"
 	"crypto/tls"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -19,6 +20,8 @@ import (
 	"github.com/tlspu/keel/api/clusterapi"
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/controlplane/scheduler"
+	"github.com/tlspu/keel/backends/jail/controlplane/store"
+	"github.com/tlspu/keel/core/pki"
 	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/test/parts"
 )
@@ -173,6 +176,17 @@ func TestLostStore_doesNotBecomeANewCluster(t *testing.T) {
 	must(0, os.WriteFile(path, must(f.term.Load().snapshot()), 0o600))
 	must(0, restore(t.Context(), plugin.Env{Args: []string{path}, Out: io.Discard}, set.storeSettings))
 	start(t, func(s *settings) { s.StateDir = set.StateDir }).jails()
+}
+
+func TestLostStore_isNotLed(t *testing.T) {
+	f := start(t)
+	other := must(json.Marshal(must(pki.NewCA(time.Now()))))
+	for _, records := range []map[string][]byte{{}, {caKey: other}} {
+		err := f.lead(t.Context(), records, func(context.Context, []store.Write) error { return errors.New("it wrote to the store") })
+		if !strings.Contains(fmt.Sprint(err), "no longer holds this cluster") {
+			t.Errorf("with %d records: %v", len(records), err)
+		}
+	}
 }
 
 func TestDiff_predictsThatAnUpdateDoesNotFit(t *testing.T) {

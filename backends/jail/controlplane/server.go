@@ -1,6 +1,7 @@
 package controlplane
 
 import (
+	"bytes"
 	"context"
 	"crypto/rand"
 	"encoding/json"
@@ -147,6 +148,10 @@ func (s *server) campaign(ctx context.Context, db store.Store) error {
 func (s *server) lead(ctx context.Context, records map[string][]byte, commit store.Commit) error {
 	if records[restoringKey] != nil {
 		return report.Invalid(errors.New("a restore was interrupted: run keel snapshot restore again"))
+	}
+	// etcd can lose its data, or get that of another cluster, while this process runs.
+	if ca := new(pki.Credentials); json.Unmarshal(records[caKey], ca) != nil || !bytes.Equal(ca.CA, s.ca.CA) {
+		return errors.New("the store no longer holds this cluster: check the store, or run keel snapshot restore")
 	}
 	cluster, err := scheduler.Load(s.config, rand.Text(), records)
 	if err != nil {
