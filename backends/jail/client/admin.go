@@ -18,7 +18,7 @@ import (
 type adminSettings struct {
 	Settings
 	Role  string        `flag:"role" for:"cluster-token" enum:"node|operator|viewer" usage:"role that the token grants"`
-	TTL   time.Duration `flag:"ttl" for:"cluster-token" usage:"how long the token is valid"`
+	TTL   time.Duration `flag:"ttl" for:"cluster-token" usage:"how long the token is valid, at most 168h"`
 	Join  []string      `flag:"join" for:"cluster-login" usage:"HOST:PORT of each control plane"`
 	Token string        `flag:"token" for:"cluster-login" usage:"token from keel cluster token"`
 	Yes   bool          `flag:"yes" for:"cluster-remove-node" usage:"confirm that the node's jails and volumes are given up"`

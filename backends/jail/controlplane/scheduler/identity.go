@@ -19,10 +19,13 @@ type token struct {
 	UsedBy    clusterapi.Identity // may repeat its request if the response was lost
 }
 
+// maxTokenTTL limits how long a forgotten token can admit someone.
+const maxTokenTTL = 7 * 24 * time.Hour
+
 // AddToken stores the hash of a join secret, and removes expired ones.
 func (c *Cluster) AddToken(secret, creator string, r clusterapi.TokenRequest, now time.Time) error {
-	if r.TTL <= 0 || !slices.Contains([]string{clusterapi.RoleNode, clusterapi.RoleOperator, clusterapi.RoleViewer}, r.Role) {
-		return Errorf(http.StatusBadRequest, "a token needs a ttl greater than 0, and the role node, operator or viewer")
+	if r.TTL <= 0 || r.TTL > maxTokenTTL || !slices.Contains([]string{clusterapi.RoleNode, clusterapi.RoleOperator, clusterapi.RoleViewer}, r.Role) {
+		return Errorf(http.StatusBadRequest, "a token needs a ttl greater than 0 and at most %gh, and the role node, operator or viewer", maxTokenTTL.Hours())
 	}
 	if now.Sub(c.tokensPruned).Abs() > time.Minute { // not for each of thousands of hosts
 		c.tokensPruned = now

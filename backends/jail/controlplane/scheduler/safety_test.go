@@ -177,6 +177,7 @@ func TestSafety(t *testing.T) {
 		},
 		"bad joins": func(t *testing.T, s *simulation) {
 			contains(t, s.AddToken("t", "", clusterapi.TokenRequest{Role: clusterapi.RoleControlPlane, TTL: 1}, time.Time{}), "the role")
+			contains(t, s.AddToken("t", "", clusterapi.TokenRequest{Role: clusterapi.RoleNode, TTL: maxTokenTTL + 1}, time.Time{}), "at most 168h")
 			must(0, s.AddToken("t", "", clusterapi.TokenRequest{Role: clusterapi.RoleViewer, TTL: 1}, time.Time{}))
 			for want, r := range map[string]clusterapi.JoinRequest{
 				`name "a.b"`:      {Name: "a.b", PublicKey: make([]byte, 32)},
