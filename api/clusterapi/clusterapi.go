@@ -196,7 +196,7 @@ type Endpoints struct {
 
 // An Image is a resolved image reference.
 type Image struct {
-	Ref      string `json:"ref"`                // with a digest if it comes from a registry
+	Ref      string `json:"ref"`                // with a digest, unless it is a base image
 	Platform string `json:"platform,omitempty"` // empty: any
 	Local    string `json:"local,omitempty"`    // if set, nodes cannot pull it and must list this
 }

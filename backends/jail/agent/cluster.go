@@ -135,7 +135,8 @@ func (a *api) resolveImage(ctx context.Context, r request) (int, any, error) {
 	resolved := clusterapi.Image{Ref: r.name, Platform: platform(a.drv)}
 	if img.Repository == "" {
 		resolved.Local = img.Digest
-	} else if !strings.Contains(r.name, "@") {
+	}
+	if !strings.Contains(r.name, "@") {
 		resolved.Ref += "@" + img.Digest
 	}
 	return http.StatusOK, resolved, nil

@@ -1,12 +1,24 @@
 package agent
 
 import (
+	"archive/tar"
+	"bytes"
 	"crypto/x509"
 	"crypto/x509/pkix"
+	"errors"
+	"io"
 	"net/http/httptest"
+	"os"
+	"runtime"
 	"testing"
 	"time"
 
+	v1 "github.com/google/go-containerregistry/pkg/v1"
+	"github.com/google/go-containerregistry/pkg/v1/empty"
+	"github.com/google/go-containerregistry/pkg/v1/layout"
+	"github.com/google/go-containerregistry/pkg/v1/mutate"
+
+	"github.com/tlspu/keel/api/clusterapi"
 	"github.com/tlspu/keel/core/pki"
 )
 
@@ -22,5 +34,40 @@ func TestRemote_servesOnlyTheControlPlane(t *testing.T) {
 		if handler.ServeHTTP(w, r); w.Code != want {
 			t.Errorf("role %q: got %d, want %d", role, w.Code, want)
 		}
+	}
+}
+
+// ociArchive returns an image without layers.
+func ociArchive(s *site, version string) io.Reader {
+	img, err := mutate.ConfigFile(empty.Image, &v1.ConfigFile{OS: runtime.GOOS, Architecture: runtime.GOARCH, Config: v1.Config{Cmd: []string{version}}})
+	s.must(err)
+	dir := s.TempDir()
+	path, err := layout.Write(dir, empty.Index)
+	s.must(err)
+	var archive bytes.Buffer
+	w := tar.NewWriter(&archive)
+	s.must(errors.Join(path.AppendImage(img), w.AddFS(os.DirFS(dir)), w.Close()))
+	return &archive
+}
+
+// A node recreates a jail only if the reference in its assignment changes.
+func TestResolveImage_pinsAnImportedImage(t *testing.T) {
+	s, ctx := newSite(t), t.Context()
+	a, err := open(ctx, s.env(), s.settings)
+	s.must(err)
+	defer a.release()
+	const tag = "127.0.0.1:1/app:1"
+	pin := func(version string) clusterapi.Image {
+		s.must(a.images.Import(ctx, tag, ociArchive(s, version)))
+		_, resolved, err := (&api{images: a.images, drv: a.drv}).resolveImage(ctx, request{name: tag})
+		s.must(err)
+		return resolved.(clusterapi.Image)
+	}
+	first, second := pin("v1"), pin("v2")
+	if img, err := a.images.Resolve(ctx, second.Ref, false); err != nil || img.Digest != second.Local {
+		t.Errorf("%s resolves to %v, %v", second.Ref, img, err)
+	}
+	if img, err := a.images.Resolve(ctx, first.Ref, false); err == nil {
+		t.Errorf("%s, which was pinned to v1, resolves to %v", first.Ref, img.Cmd)
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"net/http"
 	"os"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -88,10 +89,15 @@ func (s *Store) fetch(ctx context.Context, text string) (v1.Image, *Image, error
 }
 
 // Resolve returns the image that a reference names, and changes nothing. It prefers an image
-// on this host, unless refresh is set and that image came from a registry.
+// on this host, unless refresh is set and that image came from a registry. TAG@DIGEST finds an
+// imported image for as long as the tag points to it.
 func (s *Store) Resolve(ctx context.Context, ref string, refresh bool) (*Image, error) {
 	s.mu.Lock()
 	local := s.names[canonical(ref)]
+	tag, digest, _ := strings.Cut(ref, "@")
+	if img := s.names[canonical(tag)]; img != nil && img.Repository == "" && img.Digest == digest {
+		local = img
+	}
 	s.mu.Unlock()
 	if local != nil && (!refresh || local.Repository == "") {
 		if ok, err := s.exists(ctx, local.ID()); ok || err != nil {

@@ -12,6 +12,7 @@ import (
 
 	"github.com/tlspu/keel/api/clusterapi"
 	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/acme"
 	"github.com/tlspu/keel/backends/jail"
 	"github.com/tlspu/keel/backends/jail/clusterclient"
@@ -99,5 +100,12 @@ func TestReceive_remembersOtherControlPlanes(t *testing.T) {
 	o.Client = clusterclient.New(clusterclient.Context{Servers: []string{"127.0.0.1:1"}, Credentials: o.Client.Credentials()}, "", 0)
 	if err := must(New(o)).Client.Call(t.Context(), clusterapi.Renew, "", nil, nil); !strings.Contains(fmt.Sprint(err), "127.0.0.1:2") {
 		t.Errorf("got %v", err)
+	}
+}
+
+func TestUsable(t *testing.T) {
+	got := usable([]jailapi.Image{{Digest: "old"}, {Name: "app:1", Digest: "new"}, {Name: "base/app"}})
+	if !slices.Equal(got, []string{"new", "base/app"}) {
+		t.Errorf("got %v", got)
 	}
 }

@@ -29,10 +29,7 @@ func (m *Member) syncJails(ctx context.Context) {
 		images, imagesErr := m.Manager.Images(ctx)
 		volumes, err := m.Manager.Volumes(ctx)
 		if err = cmp.Or(err, imagesErr); err == nil {
-			r.Capacity, r.Volumes, r.Images = m.Capacity, volumes, nil
-			for _, image := range images {
-				r.Images = append(r.Images, cmp.Or(image.Digest, image.Name))
-			}
+			r.Capacity, r.Volumes, r.Images = m.Capacity, volumes, usable(images)
 		}
 		m.mu.Lock()
 		if !reflect.DeepEqual(m.inventory, &r) {
@@ -41,6 +38,16 @@ func (m *Member) syncJails(ctx context.Context) {
 		m.inventory, m.inventoryErr = new(r), err
 		m.mu.Unlock()
 	}
+}
+
+// usable returns the images that new jails can use, which excludes those that have lost their tag.
+func usable(images []jailapi.Image) (ids []string) {
+	for _, image := range images {
+		if image.Name != "" {
+			ids = append(ids, cmp.Or(image.Digest, image.Name))
+		}
+	}
+	return ids
 }
 
 // converge deletes the cluster's jails that are no longer assigned, and applies new assignments.

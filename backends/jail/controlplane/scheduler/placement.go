@@ -233,7 +233,7 @@ func (n *node) misfit(p *placement, need clusterapi.Resources, homes [][]string)
 		return nameTaken
 	case p.Image.Platform != "" && p.Image.Platform != n.report.Platform, len(spec.Parameters) > 0 && strings.HasPrefix(n.report.Platform, "linux/"):
 		return "wrong platform"
-	case p.Image.Local != "" && !slices.Contains(n.report.Images, p.Image.Local):
+	case p.Image.Local != "" && (old == nil || old.Image != p.Image) && !slices.Contains(n.report.Images, p.Image.Local):
 		return "image not imported"
 	case need.CPU > free.CPU:
 		return "insufficient cpu"

@@ -160,6 +160,21 @@ func TestSafety(t *testing.T) {
 				contains(t, must(s.Heartbeat("node-1", h)).NeedReport, "true")
 			}
 		},
+		"a jail keeps an image that has lost its tag": func(t *testing.T, s *simulation) {
+			doc, _ := serviceDoc("job", 1, "v1")
+			apply := func(digest string) error {
+				j := doc.Replica(0)
+				return second(s.ApplyJail(&j, clusterapi.Image{Ref: "v1@" + digest, Local: digest}, "node-1", true))
+			}
+			s.hosts[0].report.Images = []string{"old"}
+			s.run(2)
+			must(0, apply("old"))
+			s.hosts[0].report.Images = nil
+			s.run(2)
+			doc.Spec.Template.Resources.CPU = "2"
+			contains(t, apply("old"), "<nil>")
+			contains(t, apply("new"), "image not imported")
+		},
 		"a full subnet": func(t *testing.T, s *simulation) {
 			for i := range maxJailsPerNode {
 				must(0, s.applyJail(fmt.Sprint("j", i), "node-2", func(s *apijail.Spec) { s.Resources = apijail.Resources{CPU: "0.01", Memory: "8M"} }))
