@@ -56,12 +56,18 @@ func (p *prober) update(t *target) {
 
 // unready returns why a jail fails its readiness probe, or "" if it passes.
 func (p *prober) unready(name string) string {
-	if w, ok := p.watches.Load(name); ok {
-		if reason := w.(*watch).unready.Load(); reason != nil {
-			return *reason
-		}
+	if reason := p.result(name); reason != nil {
+		return *reason
 	}
 	return "waiting for the readiness probe"
+}
+
+// result is like unready, but returns nil before the first result.
+func (p *prober) result(name string) *string {
+	if w, ok := p.watches.Load(name); ok {
+		return w.(*watch).unready.Load()
+	}
+	return nil
 }
 
 // watch runs the probes of one command until ctx is done.

@@ -91,6 +91,20 @@ func (m *Manager) Status() []jailapi.JailStatus {
 	return list
 }
 
+// Observed reports whether Status has a result for every jail and every readiness probe. It has
+// none right after a start.
+func (m *Manager) Observed() bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for name, s := range m.snapshots {
+		if s.status.Phase == jailapi.Unknown && s.status.LastError == "" ||
+			s.status.Ready && s.record.Spec.Spec.ReadinessProbe != nil && m.probes.result(name) == nil {
+			return false
+		}
+	}
+	return true
+}
+
 // Unmanaged returns the jails that have a root file system and no record, sorted by name. Keel
 // does not manage them.
 func (m *Manager) Unmanaged(ctx context.Context) ([]string, error) {

@@ -141,11 +141,23 @@ func (m *Member) servedNetwork() clusterapi.Position {
 	return m.served
 }
 
+// awaitObservation delays the first heartbeat, which would otherwise report running replicas as
+// not ready and take them out of their services. It gives up well within the default node timeout.
+func (m *Member) awaitObservation(ctx context.Context) {
+	const limit, interval = 5 * time.Second, 20 * time.Millisecond
+	ctx, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
+	for ok := true; ok && !m.Manager.Observed(); {
+		ok = wait(ctx, interval, nil)
+	}
+}
+
 // sendHeartbeats has one request in flight at a time, so updates cannot arrive out of order.
 func (m *Member) sendHeartbeats(ctx context.Context) {
 	interval, acknowledged, lastErr := time.Second, "", ""
 	var saveErr error
 	var base *clusterapi.Report // the report whose hash was acknowledged
+	m.awaitObservation(ctx)
 	for wait(ctx, interval, m.wakeHeartbeat) {
 		served := m.servedNetwork() // before the report, which must have its problems
 		state, observed := m.current(), m.report(saveErr)

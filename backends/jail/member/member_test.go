@@ -1,13 +1,16 @@
 package member
 
 import (
+	"context"
 	"fmt"
+	"log/slog"
 	"net/netip"
 	"os"
 	"slices"
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/tlspu/keel/api/clusterapi"
@@ -57,20 +60,67 @@ func TestReceive_actsOnlyOnSavedAssignmentsOfItsCluster(t *testing.T) {
 	}
 }
 
-func TestConverge_changesOnlyItsOwnJails(t *testing.T) {
-	o, ctx, machine, tree := options(t), t.Context(), memory.New(time.Now), must(host.OpenTree(t.TempDir()))
-	must(0, machine.AddImage(ctx, "zroot/keel/base/app"))
-	o.Manager = must(jail.NewManager(ctx, jail.Options{
+// simulatedHost returns the options of a Manager whose host has the image base/app.
+func simulatedHost(t *testing.T) jail.Options {
+	machine, tree := memory.New(time.Now), must(host.OpenTree(t.TempDir()))
+	t.Cleanup(func() { _ = tree.Close() })
+	must(0, machine.AddImage(t.Context(), "zroot/keel/base/app"))
+	return jail.Options{
 		Driver: machine.Driver(), Store: jail.NewStore(tree), Pool: "zroot", Node: "a", Subnet: netip.MustParsePrefix("10.0.0.0/24"), Now: time.Now, Done: func(drift.Result) {},
-	}))
-	var running sync.WaitGroup
-	running.Go(func() { _, _ = o.Manager.Run(ctx), tree.Close() })
-	t.Cleanup(running.Wait)
-	doc := func(name string) *apijail.Jail {
-		return &apijail.Jail{APIVersion: apijail.APIVersion, Kind: apijail.Kind, Metadata: apijail.Metadata{Name: name}, Spec: apijail.Spec{
-			Image: "base/app", Command: []string{"/app"}, Resources: apijail.Resources{CPU: "1", Memory: "1G"}, RestartPolicy: apijail.Always,
-		}}
 	}
+}
+
+func background(t *testing.T, f func(context.Context)) (stop func()) {
+	ctx, cancel := context.WithCancel(t.Context())
+	var running sync.WaitGroup
+	running.Go(func() { f(ctx) })
+	t.Cleanup(running.Wait)
+	return func() { cancel(); running.Wait() }
+}
+
+func doc(name string) *apijail.Jail {
+	return &apijail.Jail{APIVersion: apijail.APIVersion, Kind: apijail.Kind, Metadata: apijail.Metadata{Name: name}, Spec: apijail.Spec{
+		Image: "base/app", Command: []string{"/app"}, Resources: apijail.Resources{CPU: "1", Memory: "1G"}, RestartPolicy: apijail.Always,
+	}}
+}
+
+type writerFunc func()
+
+func (f writerFunc) Write(p []byte) (int, error) { f(); return len(p), nil }
+
+func TestFirstHeartbeat_keepsReplicasReady(t *testing.T) {
+	// The first observation after a restart is late, and the first probe even later.
+	for observedAfter, want := range map[time.Duration]string{2 * time.Second: "true after 4s", time.Hour: "false after 6s"} {
+		synctest.Test(t, func(t *testing.T) {
+			o, simulated, web := options(t), simulatedHost(t), doc("web")
+			web.Spec.ReadinessProbe = &apijail.Probe{TCPSocket: &apijail.TCPSocketAction{Port: 80}, InitialDelaySeconds: 3}
+			previous := must(jail.NewManager(t.Context(), simulated))
+			stop := background(t, func(ctx context.Context) { _ = previous.Run(ctx) })
+			must(previous.Apply(t.Context(), web, false))
+			stop()
+
+			o.Manager = must(jail.NewManager(t.Context(), simulated))
+			background(t, func(ctx context.Context) {
+				if wait(ctx, observedAfter, nil) {
+					_ = o.Manager.Run(ctx)
+				}
+			})
+			start, first := time.Now(), make(chan string, 1)
+			o.Log = slog.New(slog.NewTextHandler(writerFunc(func() { // there is no control plane, which is logged once
+				first <- fmt.Sprint(o.Manager.Status()[0].Ready, " after ", time.Since(start).Round(time.Second))
+			}), nil))
+			background(t, must(New(o)).sendHeartbeats)
+			if got := <-first; got != want {
+				t.Errorf("ready: %s, want %s", got, want)
+			}
+		})
+	}
+}
+
+func TestConverge_changesOnlyItsOwnJails(t *testing.T) {
+	o, ctx := options(t), t.Context()
+	o.Manager = must(jail.NewManager(ctx, simulatedHost(t)))
+	background(t, func(ctx context.Context) { _ = o.Manager.Run(ctx) })
 	assign := func(name string) string {
 		return must(New(o)).converge(ctx, map[string]clusterapi.Assignment{name: {Generation: 1, Jail: doc(name)}}, map[string]clusterapi.Assignment{})[name]
 	}
