@@ -115,10 +115,18 @@ func (c cluster) underLoad(f func()) {
 	client.prints("keel exec client -- sh -c 'touch stop; while test -e stop; do usleep 30000; done; cut -c1-9 requests | sort -u'", "^version-1\nversion-2$")
 }
 
-func TestCluster(t *testing.T) {
+// heartbeatInterval makes updates and failovers faster, unless KEEL_SOAK=1 selects the default.
+func heartbeatInterval() string {
+	if os.Getenv("KEEL_SOAK") == "1" {
+		return "2s"
+	}
+	return "1s"
+}
+
+func TestSoakCluster(t *testing.T) {
 	t.Parallel()
 	c := bootCluster(t)
-	c.write("/etc/keel/keel.yaml", `controlplane: {advertise-addr: ["192.0.2.2:7620"], heartbeat-interval: 1s}`)
+	c.write("/etc/keel/keel.yaml", `controlplane: {advertise-addr: ["192.0.2.2:7620"], heartbeat-interval: `+heartbeatInterval()+"}")
 	c.sh(c.commands(clusterGuide, "Start the control plane"))
 	c.deploy("192.0.2.2:7620")
 	first := c.nodes[0]
@@ -149,7 +157,7 @@ func TestCluster(t *testing.T) {
 	first.eventually(reachAll)
 }
 
-func TestCluster_highAvailability(t *testing.T) {
+func TestSoakCluster_highAvailability(t *testing.T) {
 	t.Parallel()
 	parts.Need(t, "etcd")
 	c := bootCluster(t)
@@ -160,7 +168,7 @@ func TestCluster_highAvailability(t *testing.T) {
 			n.write(path, c.sh("cat "+path))
 		}
 		n.sh(fmt.Sprintf("N=%d\n", i+1) + n.commands(haGuide, "Start etcd") + n.commands(haGuide, "Configure the control planes") +
-			"echo '  heartbeat-interval: 1s' >>/etc/keel/keel.yaml\n" + n.commands(clusterGuide, "Start the control plane"))
+			"echo '  heartbeat-interval: " + heartbeatInterval() + "' >>/etc/keel/keel.yaml\n" + n.commands(clusterGuide, "Start the control plane"))
 	}
 	leader := func() host {
 		for deadline := time.Now().Add(time.Minute); time.Now().Before(deadline); <-time.After(500 * time.Millisecond) {
