@@ -52,7 +52,7 @@ func ociArchive(s *site, version string) io.Reader {
 
 // A node recreates a jail only if the reference in its assignment changes.
 func TestResolveImage_pinsAnImportedImage(t *testing.T) {
-	s, ctx := newSite(t), t.Context()
+	s, ctx := newTestHost(t), t.Context()
 	a, err := open(ctx, s.env(), s.settings)
 	s.must(err)
 	defer a.release()
