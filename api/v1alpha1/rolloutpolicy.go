@@ -119,6 +119,10 @@ type Slot struct {
 	Draining bool `json:"draining,omitempty"`
 	// Since is when the drain, and afterwards the update, began.
 	Since metav1.Time `json:"since"`
+	// NodeDeletedTime is when the controller found the Node deleted. The slot stays for a few
+	// more seconds, until it is known whether the update had begun.
+	// +optional
+	NodeDeletedTime *metav1.Time `json:"nodeDeletedTime,omitempty"`
 }
 
 // RolloutState summarizes a rollout.
@@ -170,6 +174,10 @@ type RolloutProgress struct {
 	// +optional
 	// +listType=atomic
 	Postponed []NodeIssue `json:"postponed,omitempty"`
+	// AlreadyNotReady lists the nodes that have been NotReady since before their update.
+	// +optional
+	// +listType=atomic
+	AlreadyNotReady []string `json:"alreadyNotReady,omitempty"`
 }
 
 // NodeIssue is a problem of one node in a rollout.

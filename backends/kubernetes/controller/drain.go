@@ -81,10 +81,12 @@ func (d *drainer) results() map[int64]error {
 
 // evictPods makes one attempt at kubectl drain --ignore-daemonsets --delete-emptydir-data.
 // It returns nil if the node is empty, and otherwise names a pod that remains.
+//
+// The controller's own pods stay. If no other node can run them, nothing would lift the cordon.
 func evictPods(ctx context.Context, clientset kubernetes.Interface, node string) error {
 	helper := drain.Helper{
 		Ctx: ctx, Client: clientset, GracePeriodSeconds: -1, IgnoreAllDaemonSets: true, DeleteEmptyDirData: true,
-		Out: io.Discard, ErrOut: io.Discard,
+		PodSelector: "app.kubernetes.io/name!=" + component, Out: io.Discard, ErrOut: io.Discard,
 	}
 	list, errs := helper.GetPodsForDeletion(node)
 	if len(errs) > 0 {

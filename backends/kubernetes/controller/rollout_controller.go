@@ -8,6 +8,7 @@ import (
 	"reflect"
 	"slices"
 	"strconv"
+	"sync"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -47,6 +48,8 @@ type RolloutReconciler struct {
 
 	notBefore time.Time // batches the reports of a large cluster
 	drainer   drainer
+	// deletedGrants is rollout.Cluster.DeletedGrants, as the watch has reported them.
+	deletedGrants sync.Map
 }
 
 // rolloutInput is the state that one reconcile works on.
@@ -105,7 +108,22 @@ func (r *RolloutReconciler) read(ctx context.Context, name string) (rolloutInput
 	for i, n := range in.Nodes {
 		in.nodes[n.Name], in.states[n.Name] = &nodes.Items[i], n.State
 	}
+	in.DeletedGrants = map[int64]bool{}
+	for id, accepted := range r.deletedGrants.Range {
+		in.DeletedGrants[id.(int64)] = accepted.(bool)
+		if !slices.ContainsFunc(policy.Status.Slots, func(s v1alpha1.Slot) bool { return s.Grant.ID == id }) {
+			r.deletedGrants.Delete(id)
+		}
+	}
 	return in, err
+}
+
+// recordDeletion remembers whether the agent had accepted the grant of a deleted NodeState.
+func (r *RolloutReconciler) recordDeletion(e event.DeleteEvent) bool {
+	if s := e.Object.(*v1alpha1.NodeState); s.Spec.Grant != nil && !e.DeleteStateUnknown {
+		r.deletedGrants.Store(s.Spec.Grant.ID, s.Status.AcceptedGrantID >= s.Spec.Grant.ID)
+	}
+	return true
 }
 
 // store writes the status of the policy. It reports whether the decision was based on the
@@ -223,7 +241,7 @@ func (r *RolloutReconciler) SetupWithManager(mgr ctrl.Manager) error {
 		For(&v1alpha1.RolloutPolicy{}).
 		Watches(&corev1.Node{}, policy, builder.WithPredicates(relevant)).
 		Watches(&v1alpha1.NodeConfig{}, policy).
-		Watches(&v1alpha1.NodeState{}, policy).
+		Watches(&v1alpha1.NodeState{}, policy, builder.WithPredicates(predicate.Funcs{DeleteFunc: r.recordDeletion})).
 		WithOptions(controllerOptions(1)).
 		Complete(r)
 }

@@ -1,13 +1,18 @@
 package controller
 
 import (
+	"errors"
 	"fmt"
 	"net/http"
+	"os"
 	"slices"
 	"testing"
 
+	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/util/yaml"
+	"k8s.io/client-go/kubernetes"
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
 	"github.com/tlspu/keel/api/kata"
@@ -34,6 +39,75 @@ func TestStartupTaintIsRemovedOnceConfigured(t *testing.T) {
 	kubetest.Await(t, "only the startup taint is removed", func() bool { return slices.Equal(taints("startup-done"), []corev1.Taint{other}) })
 	if len(taints("startup-pending")) != 2 {
 		t.Error("a node without a result lost its taint")
+	}
+}
+
+// An autoscaler removes a dead node whose agent never accepted its grant, and then one that was updating.
+func TestDeletedNodeFailsOnlyIfItWasUpdating(t *testing.T) {
+	const statePath, policyPath = "/apis/keel.tlspu.io/v1alpha1/nodestates", "/apis/keel.tlspu.io/v1alpha1/rolloutpolicies/default"
+	e := newTestEnv(t)
+	var nc v1alpha1.NodeConfig
+	e.createNodeConfig("scaled")
+	e.do(http.MethodPatch, nodeConfigPath+"/scaled", object{"spec": object{"rollout": object{}}}, &nc)
+	e.deleteOnCleanup(policyPath)
+	report := func(name string, phase v1alpha1.Phase, accepted int64) {
+		e.do(http.MethodPatch, statePath+"/"+name+"/status", object{"status": v1alpha1.NodeStateStatus{AcceptedGrantID: accepted, Rollouts: map[string]v1alpha1.NodeRollout{
+			nc.Name: {UID: nc.UID, ObservedGeneration: nc.Generation, UpdateRevision: "r", Phase: phase},
+		}}}, nil)
+	}
+	nodes := []string{"scaled-1", "scaled-2"}
+	for _, name := range nodes {
+		e.createNode(name, corev1.ConditionTrue, map[string]string{"scaled": "yes"})
+		owner := metav1.OwnerReference{APIVersion: "v1", Kind: "Node", Name: name, UID: e.getNode(name).uid}
+		e.do(http.MethodPost, statePath, object{"apiVersion": nc.APIVersion, "kind": "NodeState", "metadata": object{"name": name, "ownerReferences": []any{owner}}}, nil)
+		e.deleteOnCleanup(statePath + "/" + name)
+		report(name, v1alpha1.PhaseWaiting, 0)
+	}
+	e.startManager()
+	for i, name := range nodes {
+		var state v1alpha1.NodeState
+		kubetest.Await(t, name+" gets a grant", func() bool {
+			e.do(http.MethodGet, statePath+"/"+name, nil, &state)
+			return state.Spec.Grant != nil
+		})
+		if i == 1 {
+			report(name, v1alpha1.PhaseUpdating, state.Spec.Grant.ID)
+		}
+		e.do(http.MethodDelete, statePath+"/"+name, nil, nil) // first, so that a slow machine cannot miss the deadline
+		e.do(http.MethodDelete, "/api/v1/nodes/"+name, nil, nil)
+	}
+	kubetest.Await(t, "the second node halts the rollout and frees its slot", func() bool {
+		var policy v1alpha1.RolloutPolicy
+		e.do(http.MethodGet, policyPath, nil, &policy)
+		p := rollout.Progress(&policy, &nc)
+		return len(policy.Status.Slots) == 0 && p != nil && p.Message == "scaled-2: the Node was deleted during its update"
+	})
+}
+
+// Otherwise the cordon of the only schedulable node would never be lifted.
+func TestDrain_keepsTheControllerRunning(t *testing.T) {
+	e := newTestEnv(t)
+	var deployment appsv1.Deployment
+	text, err := os.ReadFile(manifests + "controller/controller.yaml")
+	if err = errors.Join(err, yaml.Unmarshal(text, &deployment)); err != nil {
+		t.Fatal(err)
+	}
+	pod := corev1.Pod{ObjectMeta: deployment.Spec.Template.ObjectMeta, Spec: deployment.Spec.Template.Spec}
+	if !slices.Contains(pod.Spec.Tolerations, corev1.Toleration{Key: corev1.TaintNodeUnschedulable, Operator: corev1.TolerationOpExists}) {
+		t.Error("a replica cannot be replaced on a cordoned node")
+	}
+	pod.Name, pod.Spec.NodeName = "replica", "drained"
+	pod.OwnerReferences = []metav1.OwnerReference{{APIVersion: "apps/v1", Kind: "ReplicaSet", Name: "a", UID: "a", Controller: new(true)}}
+	const pods = "/api/v1/namespaces/keel-system/pods"
+	e.do(http.MethodPost, pods, &pod, nil)
+	e.deleteOnCleanup(pods + "/replica?gracePeriodSeconds=0")
+	clientset := kubernetes.NewForConfigOrDie(e.Admin())
+	if err := evictPods(t.Context(), clientset, "drained"); err != nil {
+		t.Errorf("the controller drains itself: %v", err)
+	}
+	e.do(http.MethodPatch, pods+"/replica", object{"metadata": object{"labels": nil}}, nil)
+	if err := evictPods(t.Context(), clientset, "drained"); fmt.Sprint(err) != "pod keel-system/replica is terminating" {
+		t.Errorf("any other pod must be evicted, got %v", err)
 	}
 }
 

@@ -27,7 +27,10 @@ type Cluster struct {
 	// Drains holds the result of the latest eviction attempt for a slot, by grant ID: nil if
 	// the node is empty, and otherwise what it is waiting for.
 	Drains map[int64]error
-	Now    time.Time
+	// DeletedGrants holds the grants of deleted NodeStates by ID, and whether the agent had
+	// accepted them. It may be incomplete.
+	DeletedGrants map[int64]bool
+	Now           time.Time
 }
 
 // Node combines a Node with its NodeState.
@@ -36,11 +39,10 @@ type Node struct {
 	UID    types.UID
 	Labels labels.Set
 
-	Ready           bool
-	ReadyTransition time.Time // when Ready last changed
-	Cordoned        bool
-	CordonedFor     int64 // see v1alpha1.CordonAnnotation; 0 if absent
-	Starting        bool  // has v1alpha1.StartupTaint
+	Ready       bool
+	Cordoned    bool
+	CordonedFor int64 // see v1alpha1.CordonAnnotation; 0 if absent
+	Starting    bool  // has v1alpha1.StartupTaint
 
 	// State is empty, with no name, until the agent has created it.
 	State *v1alpha1.NodeState
@@ -73,7 +75,7 @@ func NewNode(node *corev1.Node) *Node {
 	n.CordonedFor, _ = strconv.ParseInt(node.Annotations[v1alpha1.CordonAnnotation], 10, 64) // anything else is not ours
 	for _, c := range node.Status.Conditions {
 		if c.Type == corev1.NodeReady {
-			n.Ready, n.ReadyTransition = c.Status == corev1.ConditionTrue, c.LastTransitionTime.Time
+			n.Ready = c.Status == corev1.ConditionTrue
 		}
 	}
 	return n

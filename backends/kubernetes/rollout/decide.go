@@ -16,7 +16,8 @@ import (
 // waits for its next one.
 const acceptTimeout = time.Minute
 
-// reportTimeout is how long the first wave waits for the report of a node that failed before.
+// reportTimeout is how long the first wave waits for the report of a node that failed before,
+// and a slot for the last report of a deleted node.
 const reportTimeout = 10 * time.Second
 
 // Decision is the result of Decide. Its maps and lists refer to nodes by name.
@@ -79,12 +80,11 @@ func (d *decider) initGrantID() {
 	d.Status.LastGrantID = last
 }
 
-func (d *decider) node(slot v1alpha1.Slot) *Node {
-	i, found := slices.BinarySearchFunc(d.Nodes, slot.Node, func(n *Node, name string) int { return cmp.Compare(n.Name, name) })
-	if !found || d.Nodes[i].UID != slot.NodeUID {
-		return nil
+func (d *decider) node(name string) *Node {
+	if i, found := slices.BinarySearchFunc(d.Nodes, name, func(n *Node, name string) int { return cmp.Compare(n.Name, name) }); found {
+		return d.Nodes[i]
 	}
-	return d.Nodes[i]
+	return nil
 }
 
 func (d *decider) revision(config, id string) *revision {
@@ -133,11 +133,11 @@ func (d *decider) collectRevisions() {
 // update needs none, because it counts against the budgets anyway.
 func (d *decider) releaseSlots() (kept []v1alpha1.Slot) {
 	for _, slot := range d.Policy.Status.Slots {
-		n, r := d.node(slot), d.revision(slot.Grant.NodeConfig, slot.Grant.Revision)
+		n, r := d.node(slot.Node), d.revision(slot.Grant.NodeConfig, slot.Grant.Revision)
 		switch {
-		case n == nil:
+		case n == nil || n.UID != slot.NodeUID:
 			if r != nil && !slot.Draining { // the agent may have accepted, even just before a revocation
-				r.fail(slot.Node, "the Node was deleted during its update", d.Now)
+				d.resolveDeletion(slot, r)
 			}
 			continue
 		case n.State.Updating():
@@ -159,6 +159,18 @@ func (d *decider) releaseSlots() (kept []v1alpha1.Slot) {
 	return kept
 }
 
+// resolveDeletion fails a deleted node unless its update is known not to have begun. Only the
+// last version of its NodeState shows that, and garbage collection takes a moment.
+func (d *decider) resolveDeletion(slot v1alpha1.Slot, r *revision) {
+	slot.NodeDeletedTime = cmp.Or(slot.NodeDeletedTime, new(metav1.NewTime(d.Now)))
+	switch accepted, known := d.DeletedGrants[slot.Grant.ID]; {
+	case !known && d.Now.Sub(slot.NodeDeletedTime.Time) < reportTimeout:
+		d.Status.Slots, r.active = append(d.Status.Slots, slot), append(r.active, "releasing "+slot.Node)
+	case !known, accepted:
+		r.fail(slot.Node, "the Node was deleted during its update", d.Now)
+	}
+}
+
 // revoked reports whether the NodeState proves that the agent can no longer accept g.
 func revoked(n *Node, g v1alpha1.Grant) bool {
 	delivered := n.State.Spec.Grant
@@ -168,12 +180,13 @@ func revoked(n *Node, g v1alpha1.Grant) bool {
 // detectLateFailures blames a revision for updated nodes that turn NotReady, unless
 // maintenance explains it or the rollout has long been idle.
 func (d *decider) detectLateFailures(r *revision) {
-	if r.LastProgressTime == nil || d.Now.Sub(r.LastProgressTime.Time) > r.spec().ProgressDeadline() {
+	r.AlreadyNotReady = slices.DeleteFunc(r.AlreadyNotReady, func(name string) bool { n := d.node(name); return n == nil || n.Ready })
+	if r.idle(d.Now) {
 		return
 	}
 	for _, n := range r.updated {
 		maintained := d.busy(n) || n.Starting || n.Cordoned && n.CordonedFor == 0
-		if !n.Ready && !maintained && !n.ReadyTransition.Before(r.StartTime.Time) {
+		if !n.Ready && !maintained && !slices.Contains(r.AlreadyNotReady, n.Name) {
 			r.fail(n.Name, "the Node became NotReady after its update", d.Now)
 		}
 	}
@@ -181,7 +194,7 @@ func (d *decider) detectLateFailures(r *revision) {
 
 // advance takes a slot through cordon, drain and grant, or revokes its grant.
 func (d *decider) advance(slot v1alpha1.Slot) {
-	n, r := d.node(slot), d.revision(slot.Grant.NodeConfig, slot.Grant.Revision)
+	n, r := d.node(slot.Node), d.revision(slot.Grant.NodeConfig, slot.Grant.Revision)
 	accepted := n.State.Status.AcceptedGrantID >= slot.Grant.ID
 	if !accepted && !slot.Grant.Revoked {
 		slot.Grant.Revoked = !d.stillWanted(slot, n, r)
@@ -209,6 +222,9 @@ func (d *decider) advance(slot v1alpha1.Slot) {
 	}
 	if r != nil {
 		r.active = append(r.active, activity)
+		if !accepted && !n.Ready && !slices.Contains(r.AlreadyNotReady, n.Name) {
+			r.AlreadyNotReady = append(r.AlreadyNotReady, n.Name)
+		}
 	}
 	d.Status.Slots, d.slotted[n.Name] = append(d.Status.Slots, slot), true
 }
@@ -307,8 +323,28 @@ func (d *decider) admit(r *revision, n *Node, l limits) error {
 	return l.reserve(n)
 }
 
+// awaitReports keeps a rollout open for a selected node whose agent has yet to see the revision.
+// If that node fails, the ones before it must still roll back.
+func (d *decider) awaitReports(r *revision) error {
+	if r.idle(d.Now) {
+		return nil
+	}
+	selector := Selector(r.config)
+	for _, n := range d.Nodes {
+		report := n.Report(r.config)
+		current := report.ObservedGeneration == r.config.Generation && (report.UpdateRevision == r.Revision || report.Phase == v1alpha1.PhaseIdle)
+		if !current && selector.Matches(n.Labels) {
+			return fmt.Errorf("the agent on %s has not reported revision %s", n.Name, r.Revision)
+		}
+	}
+	return nil
+}
+
 // record adds a rollout to the status, unless it is complete or superseded.
 func (d *decider) record(r *revision) {
+	if len(r.waiting) == 0 && !r.halted() {
+		r.blocked = d.awaitReports(r)
+	}
 	r.summarize()
 	superseded := !r.reported && slices.ContainsFunc(d.revisions, func(other *revision) bool {
 		return other.config == r.config && other.reported && other.ObservedGeneration == r.config.Generation && r.ObservedGeneration <= other.ObservedGeneration

@@ -118,17 +118,70 @@ func TestUpdatedNodeTurnsNotReady(t *testing.T) {
 	expect(t, w.progress("a"), "Halted: n000: the Node became NotReady after its update")
 }
 
+func TestNodeThatWasAlreadyNotReady(t *testing.T) {
+	w := newWorld(8, "2")
+	w.apply("a", "good", v1alpha1.Rollout{})
+	w.wave()
+	w.setReady(7, false)
+	expect(t, w.wave(), "1 7")
+	expect(t, w.step(), "2")
+	w.setReady(7, true)
+	expect(t, w.step(), "2 3")
+	w.setReady(7, false)
+	w.step()
+	expect(t, w.progress("a"), "Halted: n007: the Node became NotReady after its update")
+}
+
+func TestFleetRollbackAfterALateReport(t *testing.T) {
+	w := newWorld(2, "1")
+	w.silent = []int{1}
+	w.apply("a", "good", v1alpha1.Rollout{OnFailure: v1alpha1.OnFailureRollback})
+	expect(t, w.run(), "1")
+	w.silent = nil
+	w.accept(w.step()[0])
+	w.finish(1, true)
+	expect(t, w.step(), "0")
+	expect(t, w.states[0].Spec.Grant.Rollback, "true")
+}
+
+func TestNodeWithoutAnAgent(t *testing.T) {
+	w := newWorld(4, "100%")
+	w.silent = []int{0}
+	w.apply("a", "good", v1alpha1.Rollout{})
+	expect(t, w.run(), "1 2")
+	expect(t, w.progress("a"), "Blocked: the agent on n000 has not reported revision good")
+	w.now = w.now.Add(time.Hour)
+	w.step()
+	expect(t, w.policy.Status.Rollouts, "") // the NodeConfig's summary still names it
+}
+
 func TestNodeDeletedWithASlot(t *testing.T) {
-	w := newWorld(3, "1")
+	w := newWorld(4, "1")
 	w.blocked["n000"] = true
 	w.apply("a", "good", drain)
 	w.step()
 	w.deleteNode(0)
 	expect(t, w.step(), "1")
-	w.accept(1)
-	w.deleteNode(1)
+	w.deleteNode(1) // before it accepts
 	expect(t, w.step(), "")
-	expect(t, w.progress("a"), "Halted: n001: the Node was deleted during its update")
+	w.collectGarbage()
+	expect(t, w.step(), "2")
+	w.accept(2)
+	w.deleteNode(2)
+	w.collectGarbage()
+	expect(t, w.step(), "")
+	expect(t, w.progress("a"), "Halted: n002: the Node was deleted during its update")
+	expect(t, w.leftovers(), "")
+}
+
+func TestNodeDeletedWithoutALastReport(t *testing.T) {
+	w := newWorld(2, "100%")
+	w.apply("a", "good", v1alpha1.Rollout{})
+	w.deleteNode(w.step()[0])
+	expect(t, w.step(), "")
+	w.now = w.now.Add(reportTimeout)
+	expect(t, w.step(), "")
+	expect(t, w.progress("a"), "Halted: n000: the Node was deleted during its update")
 	expect(t, w.leftovers(), "")
 }
 
@@ -141,6 +194,9 @@ func TestNodeNeverReturns(t *testing.T) {
 	expect(t, w.step(), "")
 	expect(t, w.progress("a"), "Halted: n000: the update did not finish within 15m0s")
 	expect(t, w.leftovers(), "slot n000 cordon n000")
+	w.deleteConfig("b")
+	w.policy.Spec.Budgets[0].MaxUnavailable.IntVal = 3 // the halt holds by itself
+	expect(t, w.step(), "")
 }
 
 func TestManyNodesEnterTheSelector(t *testing.T) {
@@ -324,6 +380,7 @@ func TestRecreatedNodeInheritsNothing(t *testing.T) {
 	c := w.cluster()
 	c.Nodes = Join([]corev1.Node{{ObjectMeta: metav1.ObjectMeta{Name: "n000", UID: "new"}}}, []v1alpha1.NodeState{*w.states[0]})
 	expect(t, c.Nodes[0].State.Updating(), "false")
+	c.Policy, c.Now = &v1alpha1.RolloutPolicy{Status: Decide(c).Status}, c.Now.Add(reportTimeout)
 	expect(t, Decide(c).Status.Slots, "")
 }
 

@@ -85,6 +85,8 @@ func (h *history) play() error {
 	}
 	h.edit("a", false)
 	h.deleteConfig("b")
+	h.step()
+	h.now = h.now.Add(reportTimeout) // for the slots of deleted nodes
 	if h.run(); len(h.leftovers()) > 0 {
 		return fmt.Errorf("left behind: %v", h.leftovers())
 	}
@@ -114,10 +116,12 @@ func (h *history) disturb() {
 	case n < 23:
 		h.now = h.now.Add(time.Duration(h.random.IntN(20)) * time.Minute)
 	case n < 27: // a new leader, whose caches may be older
-		h.drains = map[int64]error{}
+		h.drains, h.deleted = map[int64]error{}, map[int64]bool{}
 		for i := range h.cursor {
 			h.cursor[i] = max(0, len(h.past)-h.random.IntN(20))
 		}
+	case n < 50:
+		h.collectGarbage()
 	}
 }
 
@@ -148,6 +152,9 @@ func (h *history) reconcile() error {
 		}
 	}
 	for _, slot := range h.policy.Status.Slots {
+		if slot.NodeDeletedTime != nil {
+			continue
+		}
 		grew = grew || slot.Grant.ID > cache.policy.Status.LastGrantID && !unavailable[slot.Node]
 		unavailable[slot.Node] = true
 	}

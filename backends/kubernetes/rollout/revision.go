@@ -36,6 +36,11 @@ func (r *revision) spec() *v1alpha1.Rollout { return r.config.Spec.Rollout }
 func (r *revision) halted() bool            { return int64(len(r.Failures)) > r.spec().MaxFailed }
 func (r *revision) paused() bool            { return r.spec().Paused || r.config.Spec.Suspend }
 
+// idle reports whether no node has finished an update within the progress deadline.
+func (r *revision) idle(now time.Time) bool {
+	return r.LastProgressTime == nil || now.Sub(r.LastProgressTime.Time) > r.spec().ProgressDeadline()
+}
+
 // reverting reports whether the updated nodes must roll back.
 func (r *revision) reverting() bool {
 	return r.halted() && r.spec().OnFailure == v1alpha1.OnFailureRollback
@@ -145,7 +150,7 @@ func (r *revision) summarize() {
 		}
 	case len(r.active) > 0:
 		r.State, r.Message = v1alpha1.RolloutProgressing, fmt.Sprintf("wave %d: %s", wave, abbreviate(r.active))
-	case len(r.waiting) == 0:
+	case len(r.waiting) == 0 && r.blocked == nil:
 		r.State, r.Message = v1alpha1.RolloutFinished, fmt.Sprintf("%d nodes failed, which maxFailed allows", len(r.Failures))
 	case r.config.Spec.Suspend:
 		r.State, r.Message = v1alpha1.RolloutPaused, "spec.suspend is true"

@@ -25,9 +25,11 @@ type world struct {
 	nodes   []*Node // nil once deleted; State is unset
 	states  []*v1alpha1.NodeState
 	drains  map[int64]error
+	deleted map[int64]bool
 	now     time.Time
 
 	blocked map[string]bool // nodes that cannot be drained
+	silent  []int           // nodes whose agent does not report
 }
 
 func nodeName(i int) string { return fmt.Sprintf("n%03d", i) }
@@ -38,7 +40,7 @@ func nodeIndex(name string) int {
 }
 
 func newWorld(nodes int, maxUnavailable string) *world {
-	w := &world{policy: &v1alpha1.RolloutPolicy{}, drains: map[int64]error{}, blocked: map[string]bool{}, now: time.Date(2026, 3, 2, 12, 0, 0, 0, time.UTC)}
+	w := &world{policy: &v1alpha1.RolloutPolicy{}, drains: map[int64]error{}, deleted: map[int64]bool{}, blocked: map[string]bool{}, now: time.Date(2026, 3, 2, 12, 0, 0, 0, time.UTC)}
 	w.policy.Spec.Budgets = []v1alpha1.Budget{{MaxUnavailable: intstr.Parse(maxUnavailable)}}
 	for range nodes {
 		w.addNode()
@@ -63,12 +65,21 @@ func (w *world) editNode(i int, edit func(*Node)) {
 }
 
 func (w *world) setReady(i int, ready bool) {
-	w.editNode(i, func(n *Node) { n.Ready, n.ReadyTransition = ready, w.now })
+	w.editNode(i, func(n *Node) { n.Ready = ready })
 }
 
 func (w *world) deleteNode(i int) {
 	w.nodes = slices.Clone(w.nodes)
 	w.nodes[i] = nil
+}
+
+// collectGarbage deletes the NodeStates of deleted Nodes.
+func (w *world) collectGarbage() {
+	for i, s := range w.states {
+		if g := s.Spec.Grant; w.nodes[i] == nil && g != nil {
+			w.deleted[g.ID] = s.Status.AcceptedGrantID >= g.ID
+		}
+	}
 }
 
 func (w *world) editState(i int, edit func(*v1alpha1.NodeState)) {
@@ -109,7 +120,7 @@ func (w *world) config(name string) *v1alpha1.NodeConfig {
 func (w *world) report(i int) {
 	for _, nc := range w.configs {
 		r := w.states[i].Status.Rollouts[nc.Name]
-		if w.states[i].Updating() || r.ObservedGeneration == nc.Generation {
+		if w.states[i].Updating() || r.ObservedGeneration == nc.Generation || slices.Contains(w.silent, i) {
 			continue
 		}
 		if r.UID, r.ObservedGeneration = nc.UID, nc.Generation; r.UpdateRevision != nc.Spec.Type {
@@ -150,7 +161,7 @@ func (w *world) finish(i int, fail bool) {
 }
 
 func (w *world) cluster() Cluster {
-	c := Cluster{Policy: w.policy, Configs: w.configs, Drains: w.drains, Now: w.now}
+	c := Cluster{Policy: w.policy, Configs: w.configs, Drains: w.drains, DeletedGrants: w.deleted, Now: w.now}
 	for i, n := range w.nodes {
 		if n != nil {
 			joined := *n

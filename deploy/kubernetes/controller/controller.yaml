@@ -21,9 +21,11 @@ spec:
       enableServiceLinks: false
       nodeSelector:
         kubernetes.io/os: linux
-      # The controller removes this taint, so it must run even if every node has it.
+      # The controller removes these taints, so it must run even if every node has one.
       tolerations:
         - key: keel.tlspu.io/not-ready
+          operator: Exists
+        - key: node.kubernetes.io/unschedulable
           operator: Exists
       affinity:
         podAntiAffinity:

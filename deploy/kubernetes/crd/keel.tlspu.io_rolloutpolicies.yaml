@@ -171,6 +171,13 @@ spec:
                 items:
                   description: RolloutProgress is the state of one revision of a NodeConfig.
                   properties:
+                    alreadyNotReady:
+                      description: AlreadyNotReady lists the nodes that have been
+                        NotReady since before their update.
+                      items:
+                        type: string
+                      type: array
+                      x-kubernetes-list-type: atomic
                     failures:
                       description: Failures lists the first maxFailed+1 failed nodes,
                         even after they are deleted.
@@ -313,6 +320,12 @@ spec:
                       type: object
                     node:
                       description: Node is the name of the Node.
+                      type: string
+                    nodeDeletedTime:
+                      description: |-
+                        NodeDeletedTime is when the controller found the Node deleted. The slot stays for a few
+                        more seconds, until it is known whether the update had begun.
+                      format: date-time
                       type: string
                     nodeUID:
                       description: NodeUID distinguishes the Node from a later one
