@@ -98,10 +98,12 @@ func (n *node) status() (s v1alpha1.NodeStatus) {
 	return s
 }
 
+func (n *node) reported() bool { return n.status().ObservedGeneration == n.generation }
+
 // expectStatus waits for the result of the latest generation and matches "Reason: message".
 func (n *node) expectStatus(pattern string) {
 	n.t.Helper()
-	kubetest.Await(n.t, "the agent reports", func() bool { return n.status().ObservedGeneration == n.generation })
+	kubetest.Await(n.t, "the agent reports", n.reported)
 	if s := n.status(); !regexp.MustCompile("^" + pattern).MatchString(string(s.Reason) + ": " + s.Message) {
 		n.t.Fatalf("got status %s: %s\nwant %s", s.Reason, s.Message, pattern)
 	}

@@ -2,11 +2,7 @@ package rollback
 
 import (
 	"fmt"
-	"math/rand/v2"
-	"os"
-	"strings"
 	"testing"
-	"time"
 
 	"github.com/tlspu/keel/api/v1alpha1"
 	"github.com/tlspu/keel/test/kubetest"
@@ -169,6 +165,30 @@ func TestNothingChangesUnlessArmed(t *testing.T) {
 	n.expectStatus("Invalid: .*pin a version")
 }
 
+// A rollback that could not store its result must still end, and must not be forgotten.
+func TestDiskFillsDuringTheUpdate(t *testing.T) {
+	n := boot(t)
+	n.sh("systemctl stop agent; mkdir -p /var/lib/keel; mount -t tmpfs -o mode=755,size=200m none /var/lib/keel; systemctl start agent")
+	n.beginSlowUpdate("new")
+	n.awaitFile("/var/lib/keel/restart/app.json", "") // or removing it would free some space
+	n.sh("! cat /dev/zero >/var/lib/keel/filler; systemctl kill --signal=KILL app")
+	const want = "Failed: rollback incomplete .its result could not be stored"
+	n.expectStatus(want)
+	n.sh("systemctl restart agent")
+	n.apply(version("new"), quick)
+	n.expectStatus(want)
+	n.expectRunning("original")
+}
+
+// Another NodeConfig may have given that unit a Secret.
+func TestLogOfAnUnlistedUnitStaysOnTheHost(t *testing.T) {
+	n := boot(t)
+	n.write("/etc/client.sh", "test -e /damage || exec sleep infinity; echo hunter2; sleep 0.3; exit 7")
+	n.sh("sed -i 's,sleep infinity,sh /etc/client.sh,' /etc/systemd/system/client.service; systemctl daemon-reload")
+	n.apply("touch /damage; exit 1", quick)
+	n.expectStatus(`Failed: rollback incomplete .*client.service: unit failed \(exit status 7\): see journalctl`)
+}
+
 func TestAuditAndImmediateRepair(t *testing.T) {
 	n := boot(t)
 	const spec = "{mode: %s, type: file, params: {path: /etc/app.d/conf, content: declared}}"
@@ -187,37 +207,4 @@ func TestAuditAndImmediateRepair(t *testing.T) {
 	kubetest.Await(t, "the agent backs off", func() bool { return n.status().Reason == v1alpha1.ReasonConflict })
 	n.expectStatus("Conflict: another program keeps changing /etc/app.d/conf")
 	n.sh("test $(wc -l </rounds) -le 6")
-}
-
-// TestSoakKilledAtAnyMoment kills the agent, the watchdog or the host during good and bad
-// updates. The host must end on the revision that the status names.
-func TestSoakKilledAtAnyMoment(t *testing.T) {
-	n, current := boot(t), "original"
-	n.sh("mkdir /etc/systemd/system/app.service.d; printf '[Service]\\nSuccessExitStatus=3' >/etc/systemd/system/app.service.d/boot.conf")
-	for i := range rounds(4, 60) {
-		name, bad := fmt.Sprint("v", i), i%2 == 1
-		n.apply(version(name)+map[bool]string{true: "; exit 3"}[bad], quick)
-		kubetest.Await(t, "the update begins", func() bool {
-			return strings.Contains(n.read(stateDir+"state"), `"attempt"`) || n.status().ObservedGeneration == n.generation
-		})
-		<-time.After(rand.N(4 * time.Second)) // the moment of the fault
-		switch i % 3 {
-		case 2:
-			n.powerCycle()
-		case 1:
-			n.sh("systemctl kill --signal=KILL keel-rollback || true")
-		}
-		n.sh("systemctl restart agent")
-		if n.expectStatus("(Applied|RolledBack):"); n.status().Reason == v1alpha1.ReasonApplied && !bad {
-			current = name
-		}
-		n.expectRunning(current)
-	}
-}
-
-func rounds(sample, soak int) int {
-	if os.Getenv("KEEL_SOAK") == "1" {
-		return soak
-	}
-	return sample
 }

@@ -37,14 +37,11 @@ func (t *Transaction) snapshot(ctx context.Context, u *Update) error {
 	if err != nil {
 		return systemd.WithHint(err, "a rollout needs a host that runs systemd")
 	}
-	listed := func(unit string) bool {
-		return slices.ContainsFunc(slices.Concat(u.Units.Restart, u.Units.Reload), func(name string) bool { return systemd.FullName(name) == unit })
-	}
 	u.Active = nil
 	for _, name := range slices.Sorted(maps.Keys(units)) {
 		// Other units are started on demand, and may stop by themselves.
 		p := units[name]
-		persistent := p["UnitFileState"] == "enabled" || slices.ContainsFunc(strings.Fields(p["PartOf"]+" "+p["BindsTo"]+" "+p["Requires"]), listed)
+		persistent := p["UnitFileState"] == "enabled" || slices.ContainsFunc(strings.Fields(p["PartOf"]+" "+p["BindsTo"]+" "+p["Requires"]), u.lists)
 		if p["ActiveState"] == "active" && p["Transient"] != "yes" && persistent && name != Unit {
 			u.Active = append(u.Active, name)
 		}
@@ -110,7 +107,11 @@ func (t *Transaction) revert(ctx context.Context, early bool) error {
 		_, err := t.tree.Remove(journal)
 		r.note(err)
 	}
-	return t.Save(ctx, string(Reverted), Result{Cause: t.cause(), Problems: r.problems})
+	if err := t.Save(ctx, string(Reverted), Result{Cause: t.cause(), Problems: r.problems}); err == nil || ctx.Err() != nil {
+		return err
+	}
+	// This needs no space. Repeating the rollback would restart the units for as long as the disk is full.
+	return t.tree.Rename(t.path(string(Aborted)), t.path(string(Reverted)))
 }
 
 // lock takes the host lock, and kills an agent that does not release it.

@@ -115,6 +115,12 @@ func (t *Transaction) diagnose(ctx context.Context, u Update) string {
 	return ""
 }
 
+// lists reports whether unit is one of Units.
+func (u Update) lists(unit string) bool {
+	return slices.ContainsFunc(slices.Concat(u.Units.Restart, u.Units.Reload), func(name string) bool { return systemd.FullName(name) == systemd.FullName(unit) })
+}
+
+// verifier shows only the logs of listed units. Any other may log the Secrets of another NodeConfig.
 func (u Update) verifier() systemd.Verifier {
-	return systemd.Verifier{Window: u.Window, Sensitive: func(string) bool { return u.Sensitive }}
+	return systemd.Verifier{Window: u.Window, Sensitive: func(unit string) bool { return u.Sensitive || !u.lists(unit) }}
 }

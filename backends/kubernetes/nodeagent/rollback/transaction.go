@@ -202,7 +202,10 @@ func (t *Transaction) Abort(ctx context.Context, cause string) error {
 // Result returns the outcome of a transaction in phase Reverted.
 func (t *Transaction) Result() (r Result) {
 	if err := t.Load(string(Reverted), &r); err != nil {
-		return Result{Cause: "the update was aborted", Problems: []string{err.Error()}}
+		return Result{Cause: t.cause(), Problems: []string{err.Error()}}
+	}
+	if r.Cause == "" { // see revert
+		return Result{Cause: t.cause(), Problems: []string{"its result could not be stored; check the free space in " + Dir}}
 	}
 	return r
 }

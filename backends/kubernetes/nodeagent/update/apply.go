@@ -128,7 +128,7 @@ func (m *Manager) record(s *state, tx *rollback.Transaction, phase rollback.Phas
 		m.Env.Log.Info("update committed", "target", s.Name, "revision", s.Current.ID)
 	default:
 		if s.Attempt.Grant.Rollback {
-			s.Current, s.Previous, s.AwaitingReboot, s.Note = s.Previous, nil, false, ""
+			s.Current, s.Previous, s.RebootFields, s.Note = s.Previous, nil, nil, ""
 		}
 		r := tx.Result()
 		if unhealthy != nil {
@@ -154,6 +154,9 @@ func (m *Manager) conclude(ctx context.Context, s *state) {
 	}
 	if err := m.transaction(s.Name).Close(ctx); err != nil {
 		m.Env.Log.Error("failed to remove the rollback watchdog", "target", s.Name, "err", err)
+	}
+	if _, unsaved := m.unsaved[s.Name]; unsaved { // the watchdog's binary has freed some space
+		_ = m.save(ctx, s) // logged
 	}
 	m.Catalog.Invalidate(s.Name)
 }
@@ -181,7 +184,7 @@ func (m *Manager) attempt(ctx context.Context, s *state, tx *rollback.Transactio
 	if required := applied.Err != nil || !sentinel.IsZero() && !sentinel.Equal(s.Attempt.Sentinel); required && s.Attempt.Grant.Disruption == v1alpha1.DisruptionReboot {
 		return errors.Join(applied.Err, r.reboot(ctx))
 	} else if required {
-		s.Attempt.AwaitingReboot = true
+		s.Attempt.AwaitingReboot, s.Attempt.RebootFields = true, driftedFields(applied.Last())
 		_ = m.save(ctx, s) // logged
 	}
 	if err := r.verify(ctx); err != nil {

@@ -32,6 +32,8 @@ func (m *Manager) evaluate(ctx context.Context, c *nodeconfig.Config) evaluation
 	hold := func(phase v1alpha1.Phase, message string) evaluation {
 		if e.Enforce = m.current(c, s); s.lost != nil {
 			message += "; the current revision is lost and not enforced: " + report.OneLine(s.lost)
+		} else if s.Current == nil && phase == v1alpha1.PhaseWaiting {
+			message += "; no earlier revision is stored, so none is enforced"
 		}
 		e.Held, e.report = &HeldError{phase, message, s.LastFailed}, s.report(c.Generation, revision.ID, phase, message)
 		return e
@@ -43,11 +45,13 @@ func (m *Manager) evaluate(ctx context.Context, c *nodeconfig.Config) evaluation
 		}
 	}
 	committed := s.Current != nil && s.Current.Checksum == revision.Checksum
-	// Without a reboot, another drain would not remove the drift.
-	stuck := s.AwaitingReboot && c.Rollout.Disruption != v1alpha1.DisruptionReboot
-	if !committed || s.Damage != nil || c.Rollout.Disruption.Drains() && !stuck && !c.IsReadOnly() {
+	if !committed || s.Damage != nil || c.Rollout.Disruption.Drains() && !c.IsReadOnly() {
 		res := drift.Ensure(ctx, m.host.Target(c.Name, c), drift.Options{DryRun: true})
-		findings := slices.DeleteFunc(res.Before, func(f drift.Finding) bool { return f.Path[0] == restart.HealthField })
+		m.pruneRebootFields(ctx, s, res.Before)
+		findings := slices.DeleteFunc(res.Before, func(f drift.Finding) bool {
+			stuck := committed && c.Rollout.Disruption != v1alpha1.DisruptionReboot && slices.Contains(s.RebootFields, f.Path.String())
+			return stuck || f.Path[0] == restart.HealthField // another drain would not correct these
+		})
 		if unknown := res.Before == nil || !findings.InSync(); findings.Count(drift.Drift) > 0 || unknown && !committed || s.Damage != nil {
 			message := "waiting for its turn to apply revision " + revision.ID
 			if c.Rollout.Paused {
@@ -63,6 +67,26 @@ func (m *Manager) evaluate(ctx context.Context, c *nodeconfig.Config) evaluation
 	m.adopt(ctx, c, s, revision)
 	e.Enforce, e.Note, e.report = c, s.Note, s.report(c.Generation, revision.ID, v1alpha1.PhaseUpdated, s.Note)
 	return e
+}
+
+func driftedFields(r drift.Report) (fields []string) {
+	for _, f := range r {
+		if f.Verdict == drift.Drift {
+			fields = append(fields, f.Path.String())
+		}
+	}
+	return fields
+}
+
+// pruneRebootFields forgets the fields that a reboot has corrected meanwhile.
+func (m *Manager) pruneRebootFields(ctx context.Context, s *state, r drift.Report) {
+	left := slices.DeleteFunc(slices.Clone(s.RebootFields), func(field string) bool {
+		return slices.ContainsFunc(r, func(f drift.Finding) bool { return f.Verdict == drift.Same && f.Path.String() == field })
+	})
+	if len(left) < len(s.RebootFields) {
+		s.RebootFields = left
+		_ = m.save(ctx, s) // logged
+	}
 }
 
 // revisionOf returns nil for a NodeConfig that is invalid or does not apply now.

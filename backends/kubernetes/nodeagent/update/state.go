@@ -35,9 +35,9 @@ type state struct {
 	GrantID int64 `json:"grantID,omitempty"`
 	// Disruptive is set if a repair of Current needs a drain.
 	Disruptive bool `json:"disruptive,omitempty"`
-	// AwaitingReboot is set if Current needed a reboot that the rollout did not allow.
-	AwaitingReboot bool   `json:"awaitingReboot,omitempty"`
-	Note           string `json:"note,omitempty"`
+	// RebootFields still differ, because they need a reboot that the rollout did not allow.
+	RebootFields []string `json:"rebootFields,omitempty"`
+	Note         string   `json:"note,omitempty"`
 
 	Attempt    *attempt  `json:"attempt,omitempty"`
 	Failures   []failure `json:"failures,omitempty"` // oldest first
@@ -60,6 +60,7 @@ type attempt struct {
 	// Sentinel is the modification time of rebootSentinel before the update.
 	Sentinel       time.Time `json:"sentinel,omitzero"`
 	AwaitingReboot bool      `json:"awaitingReboot,omitempty"`
+	RebootFields   []string  `json:"rebootFields,omitempty"`
 }
 
 // baseline is the health of a node before an update.
@@ -106,7 +107,7 @@ func (s *state) commit() {
 		notes = append(notes, "the update asked for a reboot, which spec.rollout.disruption does not allow")
 	}
 	s.Previous, s.Current, s.GrantID, s.Disruptive = s.Current, a.Revision, a.Grant.ID, a.Rollout.Disruption.Drains()
-	s.AwaitingReboot, s.Note, s.LastFailed, s.lost = a.AwaitingReboot, strings.Join(notes, "; "), false, nil
+	s.RebootFields, s.Note, s.LastFailed, s.lost = a.RebootFields, strings.Join(notes, "; "), false, nil
 	s.Damage = nil
 }
 

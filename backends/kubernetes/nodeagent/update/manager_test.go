@@ -1,0 +1,238 @@
+package update
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/tlspu/keel/api/v1alpha1"
+	"github.com/tlspu/keel/backends/kubernetes/nodeagent/rollback"
+	"github.com/tlspu/keel/backends/kubernetes/nodeconfig"
+	"github.com/tlspu/keel/core/command"
+	"github.com/tlspu/keel/core/drift"
+	"github.com/tlspu/keel/core/handler"
+	"github.com/tlspu/keel/test/contract"
+	"github.com/tlspu/keel/test/nodetest"
+)
+
+// node is the Catalog and the Coordinator of a Manager. Its host has no systemd, so an update
+// fails as soon as it begins, except with runUpdate. Package test/rollback covers the watchdog.
+type node struct {
+	*nodetest.Fixture
+	t       *testing.T
+	manager *Manager
+	inputs  nodeconfig.Inputs
+	secret  v1alpha1.Data
+	spec    string
+
+	report    *v1alpha1.NodeRollout
+	grant     v1alpha1.Grant
+	acceptErr error
+}
+
+// newNode returns a node that has committed /etc/one with the value "old".
+func newNode(t *testing.T, rollout string) *node {
+	n := &node{Fixture: nodetest.NewFixture(t), t: t, secret: v1alpha1.Data{UID: "s", ResourceVersion: "1", Values: map[string]string{"key": "old"}}}
+	n.Env.Run = command.RunnerFunc(func(context.Context, command.Cmd) ([]byte, error) { return nil, errors.New("no systemd") })
+	n.inputs.Find = func(string) (*v1alpha1.Data, error) { return &n.secret, nil }
+	n.restart()
+	n.Edit(t, "old")
+	n.declare("old", rollout)
+	n.expect(v1alpha1.PhaseUpdated, "old")
+	return n
+}
+
+func (n *node) Sync(context.Context)                         {}
+func (n *node) Deleted(string) bool                          { return false }
+func (n *node) Invalidate(string)                            {}
+func (n *node) Rollouts() []string                           { return nil }
+func (n *node) Grant() (v1alpha1.Grant, bool)                { return n.grant, n.grant.ID > 0 }
+func (n *node) SetRollout(_ string, r *v1alpha1.NodeRollout) { n.report = r }
+
+func (n *node) Accept(context.Context, v1alpha1.Grant, v1alpha1.NodeRollout) error {
+	return n.acceptErr
+}
+
+func (n *node) Desired(string) *nodeconfig.Config {
+	doc := nodetest.Read("apiVersion: keel.tlspu.io/v1alpha1\nkind: NodeConfig\nmetadata: {name: one}\nspec: {" + n.spec + "}")
+	return nodeconfig.New("test", doc, n.Env.Handlers).Resolve(n.inputs, n.Env.Handlers)
+}
+
+func (n *node) restart() {
+	n.manager = &Manager{Env: n.Env, Catalog: n, Coordinator: n}
+	h, err := nodeconfig.OpenHost(n.Env)
+	if err != nil {
+		n.t.Fatal(err)
+	}
+	n.t.Cleanup(func() { _ = h.Tree.Close() })
+	if err := n.manager.Open(h); err != nil {
+		n.t.Fatal(err)
+	}
+}
+
+func (n *node) declare(value, more string) {
+	n.spec = fmt.Sprintf("type: setting, params: {path: /etc/one, value: %q}, %s", value, more)
+}
+
+// expect runs the NodeConfig as the agent does, and checks the report and /etc/one.
+func (n *node) expect(phase v1alpha1.Phase, content string) {
+	n.t.Helper()
+	n.manager.Advance(n.t.Context(), []string{"one"})
+	if s := n.manager.Select(n.t.Context(), n.Desired("one")); s.Enforce != nil {
+		drift.Ensure(n.t.Context(), n.manager.host.Target("one", s.Enforce), drift.Options{})
+	}
+	var report v1alpha1.NodeRollout
+	if n.report != nil {
+		report = *n.report
+	}
+	if got, _ := os.ReadFile(n.Env.Root + "/etc/one"); report.Phase != phase || string(got) != content {
+		n.t.Fatalf("got %q with report %+v, want %q in phase %q", got, report, content, phase)
+	}
+}
+
+func TestUpdateNeedsAMatchingGrant(t *testing.T) {
+	for name, change := range map[string]func(*node){
+		"none":             func(n *node) { n.grant.ID = 0 },
+		"other revision":   func(n *node) { n.grant.Revision = n.report.CurrentRevision },
+		"for a rollback":   func(n *node) { n.grant.Rollback = true },
+		"not drained":      func(n *node) { n.declare("new", "rollout: {disruption: Reboot}") },
+		"paused meanwhile": func(n *node) { n.declare("new", "rollout: {paused: true}") },
+		"revoked":          func(n *node) { n.acceptErr = errors.New("conflict") },
+	} {
+		t.Run(name, func(t *testing.T) {
+			n := newNode(t, "rollout: {}")
+			n.declare("new", "rollout: {}")
+			n.expect(v1alpha1.PhaseWaiting, "old")
+			matching := v1alpha1.Grant{ID: 1, NodeConfig: "one", Revision: n.report.UpdateRevision}
+			n.grant = matching
+			change(n)
+			n.expect(v1alpha1.PhaseWaiting, "old")
+
+			n.declare("new", "rollout: {}")
+			n.grant, n.acceptErr = matching, nil
+			n.expect(v1alpha1.PhaseFailed, "old")
+		})
+	}
+}
+
+func TestWaitingNodeKeepsItsRevision(t *testing.T) {
+	n := newNode(t, "rollout: {}")
+	n.spec = "type: setting, params: {path: /etc/two, value: new}, rollout: {}"
+	n.restart()
+	n.Edit(t, "edited")
+	n.expect(v1alpha1.PhaseWaiting, "old")
+	if claims := n.manager.Claims(n.Desired("one")); !slices.Contains(claims, "path:/etc/one") {
+		t.Errorf("the claims are %v", claims)
+	}
+
+	n.Edit(t, "edited")
+	n.declare("new", "rollout: {}, suspend: true")
+	n.expect(v1alpha1.PhaseIdle, "edited")
+	n.declare("{{ .Missing }}", "rollout: {}")
+	n.expect(v1alpha1.PhaseIdle, "old")
+	n.declare("new", "interval: 1h")
+	n.expect("", "new") // without spec.rollout
+}
+
+func TestChangedFactsNeedAGrant(t *testing.T) {
+	n := newNode(t, "rollout: {}")
+	n.declare("{{ .Node.Labels.zone }}", "rollout: {}")
+	n.inputs.Facts.Node.Labels = map[string]string{"zone": "old"}
+	n.expect(v1alpha1.PhaseUpdated, "old")
+	n.inputs.Facts.Node.Labels["zone"] = "new"
+	n.expect(v1alpha1.PhaseWaiting, "old")
+}
+
+func TestReportDoesNotDependOnSecretData(t *testing.T) {
+	n := newNode(t, "rollout: {}")
+	n.declare("{{ .Secrets.s.key }}", "rollout: {}, secrets: [{namespace: ns, name: s, as: s}]")
+	report := func(version, value string) string {
+		n.secret.ResourceVersion, n.secret.Values["key"] = version, value
+		n.expect(v1alpha1.PhaseWaiting, "old")
+		return fmt.Sprintf("%+v", *n.report)
+	}
+	if first, second := report("2", "first"), report("2", "the second"); first != second || second == report("3", "the second") {
+		t.Errorf("only the Secret's version may change the report:\n%s\n%s", first, second)
+	}
+	if info, err := os.Stat(n.Env.Root + rollback.Dir + "/one/" + stateFile); err != nil || info.Mode() != 0o600 {
+		t.Errorf("the stored revision is not private: %v, %v", info, err)
+	}
+}
+
+// runUpdate grants the waiting revision on a host with a fake systemd, and reports whether the
+// update rebooted it.
+func (n *node) runUpdate() (rebooted bool) {
+	ctx, shutdown := context.WithCancel(n.t.Context())
+	defer shutdown()
+	n.Systemd.Add(n.t, rollback.Unit, contract.SystemdUnit{Type: "simple"})
+	n.Env.Run = command.RunnerFunc(func(ctx context.Context, c command.Cmd) ([]byte, error) {
+		switch {
+		case slices.Contains(c.Argv, "reboot.target"):
+			shutdown()
+		case c.Argv[0] == "systemctl":
+			return n.Systemd.Run(ctx, c)
+		}
+		return nil, nil
+	})
+	if err := os.MkdirAll(n.Env.Root+"/etc/systemd/system", 0o755); err != nil {
+		n.t.Fatal(err)
+	}
+	n.restart()
+	n.grant = v1alpha1.Grant{ID: 1, NodeConfig: "one", Revision: n.report.UpdateRevision, Disruption: n.Desired("one").Rollout.Disruption}
+	n.manager.Advance(ctx, nil)
+	n.grant.ID = 0
+	return ctx.Err() != nil
+}
+
+// locked is a setting that changes only at boot.
+type locked struct{ nodetest.Setting }
+
+func (locked) Name() string { return "locked" }
+
+func (locked) Ensure(context.Context, handler.Call) (bool, error) {
+	return false, &handler.RebootRequiredError{Reason: "it is locked"}
+}
+
+// awaitingReboot returns a node that has committed an update whose handler requires a reboot.
+func awaitingReboot(t *testing.T) *node {
+	n := newNode(t, "rollout: {}")
+	n.Env.Handlers.Register("locked", locked{n.Handler})
+	n.spec = "type: locked, params: {path: /etc/one, value: new}, rollout: {disruption: Drain, minReadySeconds: 0}"
+	if n.expect(v1alpha1.PhaseWaiting, "old"); n.runUpdate() {
+		t.Fatal("Drain allowed a reboot")
+	}
+	n.expect(v1alpha1.PhaseUpdated, "old") // another drain would not help
+	return n
+}
+
+func TestRebootOnlyIfAllowed(t *testing.T) {
+	n := awaitingReboot(t)
+	n.spec = strings.Replace(n.spec, "Drain", "Reboot", 1)
+	if n.expect(v1alpha1.PhaseWaiting, "old"); !n.runUpdate() {
+		t.Errorf("the node did not reboot: %+v", n.report)
+	}
+}
+
+func TestRepairWaitsForADrain(t *testing.T) {
+	n := awaitingReboot(t)
+	n.Edit(t, "new") // by a manual reboot
+	n.expect(v1alpha1.PhaseUpdated, "new")
+	n.Edit(t, "edited")
+	n.expect(v1alpha1.PhaseWaiting, "edited")
+}
+
+func TestMissingRevisionIsReported(t *testing.T) {
+	n := newNode(t, "rollout: {}")
+	if err := os.RemoveAll(n.Env.Root + rollback.Dir); err != nil {
+		t.Fatal(err)
+	}
+	n.restart()
+	n.Edit(t, "edited")
+	if n.expect(v1alpha1.PhaseWaiting, "edited"); !strings.Contains(n.report.Message, "none is enforced") {
+		t.Errorf("got message %q", n.report.Message)
+	}
+}
