@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"cmp"
+	"flag"
 	"fmt"
 	"net/http"
 	"os"
@@ -20,6 +21,11 @@ import (
 )
 
 const rolloutGuide = "guides/rollouts.md"
+
+var (
+	soakNodes = flag.Int("soak-nodes", 5, "nodes of TestSoakRollback with KEEL_SOAK=1; more of them finish sooner")
+	soakLoad  = flag.Int("soak-load", runtime.NumCPU(), "busy loops during its good changes")
+)
 
 // TestRollout follows the rollout guide on three nodes.
 func TestRollout(t *testing.T) {
@@ -87,10 +93,13 @@ func (f *fixture) applySpec(t *testing.T, name, spec string) {
 	f.Kubectl(t, fmt.Sprintf("apiVersion: keel.tlspu.io/v1alpha1\nkind: NodeConfig\nmetadata: {name: %s}\nspec: %s\n", name, spec), "apply", "-f", "-")
 }
 
-func (f *fixture) rolloutReport(t *testing.T, n *kubetest.Node, name string) v1alpha1.NodeRollout {
-	var state v1alpha1.NodeState
+func (f *fixture) nodeState(t *testing.T, n *kubetest.Node) (state v1alpha1.NodeState) {
 	_ = f.Do(t.Context(), f.Admin(), http.MethodGet, keelAPI+"nodestates/"+n.Name, nil, &state) // may not exist yet
-	return state.Status.Rollouts[name]
+	return state
+}
+
+func (f *fixture) rolloutReport(t *testing.T, n *kubetest.Node, name string) v1alpha1.NodeRollout {
+	return f.nodeState(t, n).Status.Rollouts[name]
 }
 
 // awaitRollback returns the cause.
@@ -206,7 +215,7 @@ func TestSoakRollback(t *testing.T) {
 	sample := []string{"firewall-new-connections-alone", "kubelet-wrong-type-killed", "containerd-syntax-error-power-cut", "kubelet-wrong-server-alone", "containerd-without-cri-alone", "kubelet-disabled-alone"}
 	timeouts, nodes := "minReadySeconds: 20, unhealthySeconds: 15", 3
 	if soak {
-		timeouts, nodes = "paused: false", 5
+		timeouts, nodes = "paused: false", *soakNodes
 	}
 	f := installOn(t, nodes)
 	// The controller runs on the first node, which stays intact.
@@ -249,11 +258,17 @@ func (f *fixture) testRollback(t *testing.T, n *kubetest.Node, c rollbackCase, f
 		return link + hostFile(t, n, c.path)
 	}
 	name, original := c.name+"-"+fault, content()
+	var grant int64
 	f.applySpec(t, name, fmt.Sprintf("{nodeSelector: {matchLabels: {kubernetes.io/hostname: %s}}, resources: [%s], services: [%s], rollout: {%s, healthChecks: [%q]}}",
 		n.Name, c.resources, c.services, timeouts, cmp.Or(c.check, "true")))
 	kubetest.Await(t, "the agent changes "+c.path, func() bool {
-		return content() != original || f.rolloutReport(t, n, name).Phase == v1alpha1.PhaseRolledBack
+		changed, state := content() != original, f.nodeState(t, n)
+		grant = state.Status.AcceptedGrantID
+		return grant > 0 && (changed || state.Status.Rollouts[name].Phase == v1alpha1.PhaseRolledBack)
 	})
+	if content() == original {
+		t.Log("the rollback was faster than the test")
+	}
 	switch fault {
 	case "killed": // and the change takes effect regardless
 		n.Exec(t, "sh", "-c", "pkill -KILL -f '[k]eel node-agent'; systemctl daemon-reload; systemctl --no-block try-restart "+c.services+"; true")
@@ -279,28 +294,45 @@ func (f *fixture) testRollback(t *testing.T, n *kubetest.Node, c rollbackCase, f
 	if n.Exec(t, "sh", "-c", "ssh-keyscan localhost && getent ahostsv4 "+n.Name); elapsed > 90*time.Second {
 		t.Errorf("recovery took %s", elapsed)
 	}
+	kubetest.Await(t, "the slot is freed", func() bool {
+		var policy v1alpha1.RolloutPolicy
+		err := f.Do(t.Context(), f.Admin(), http.MethodGet, keelAPI+"rolloutpolicies/default", nil, &policy)
+		return err == nil && !slices.ContainsFunc(policy.Status.Slots, func(s v1alpha1.Slot) bool { return s.Node == n.Name })
+	})
+	if g := f.nodeState(t, n).Spec.Grant; g == nil || g.ID != grant {
+		t.Errorf("the update began under grant %d, and ended with %+v", grant, g)
+	}
 	f.run(t, "kubectl delete --now pod/"+name+" nodeconfig/"+name)
 }
 
 // testGoodChanges restarts the kubelets under CPU load, 200 times in a soak run.
 func (f *fixture) testGoodChanges(t *testing.T, soak bool) {
-	rounds := 1
+	changes := len(f.Nodes)
 	if soak {
-		rounds = 200 / len(f.Nodes)
-		for range runtime.NumCPU() {
+		changes = 200
+		for range *soakLoad {
 			f.Nodes[0].Exec(t, "systemd-run", "sha256sum", "/dev/zero")
 		}
 	}
-	for round := range rounds {
-		for _, n := range f.Nodes {
-			f.applyNodeConfig(t, n, n.Name, v1alpha1.NodeConfigSpec{
-				Type: "file", Params: map[string]string{"path": kubeletConfig, "content": fmt.Sprintf("%s# %d\n", hostFile(t, n, kubeletConfig), round)},
-				Services: []string{"kubelet"}, Rollout: &v1alpha1.Rollout{MinReadySeconds: new(int64(3))},
-			})
-		}
-		for _, n := range f.Nodes {
-			f.run(t, "keel rollout status "+n.Name)
-			expectMatch(t, f.rolloutReport(t, n, n.Name).Message, "^$") // no check was skipped
-		}
+	var workers sync.WaitGroup
+	for first, n := range f.Nodes {
+		workers.Go(func() {
+			for i := first; i < changes; i += len(f.Nodes) {
+				t.Run(fmt.Sprint(i), func(t *testing.T) { f.testGoodChange(t, n) })
+			}
+		})
+	}
+	workers.Wait()
+}
+
+func (f *fixture) testGoodChange(t *testing.T, n *kubetest.Node) {
+	content := hostFile(t, n, kubeletConfig) + "# " + t.Name() + "\n"
+	f.applyNodeConfig(t, n, n.Name, v1alpha1.NodeConfigSpec{
+		Type: "file", Params: map[string]string{"path": kubeletConfig, "content": content},
+		Services: []string{"kubelet"}, Rollout: &v1alpha1.Rollout{MinReadySeconds: new(int64(3))},
+	})
+	f.run(t, "keel rollout status "+n.Name)
+	if r := f.rolloutReport(t, n, n.Name); r.GrantID == 0 || r.Message != "" || hostFile(t, n, kubeletConfig) != content {
+		t.Errorf("want an update under a grant and with all checks, got %+v", r)
 	}
 }

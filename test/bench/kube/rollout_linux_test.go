@@ -74,7 +74,7 @@ func measureRollout(b *testing.B, nodes int) {
 		return do(http.MethodGet, nodeConfigs+"/"+nc.Name, nil, &nc) == nil && meta.IsStatusConditionTrue(nc.Status.Conditions, v1alpha1.ReadyCondition)
 	})
 	end := time.Now()
-	pause(b, 15*time.Second)
+	pause(b, 30*time.Second)
 	count := func(since time.Time) (n int) {
 		for _, r := range s.Requests(b, since) {
 			if strings.HasPrefix(r.UserAgent, "keel-controlplane") && r.Resource != "leases" {
@@ -86,6 +86,17 @@ func measureRollout(b *testing.B, nodes int) {
 	anonymous, _ := controller.memory(b)
 	row(fmt.Sprintf("rollout over %d nodes", nodes), fmt.Sprintf("%.0f s; %.2f controller requests per node, %d at rest besides its Lease; RssAnon %.0f MiB",
 		end.Sub(start).Seconds(), float64(count(start))/float64(nodes), count(end), mib(anonymous)), "linear; none at rest")
+
+	start = time.Now()
+	if err := report(nodeName(0), v1alpha1.PhaseRolledBack, 0); err != nil {
+		b.Fatal(err)
+	}
+	until(b, "the rollout halts", soon, time.Minute, func() bool {
+		var policy v1alpha1.RolloutPolicy
+		err := do(http.MethodGet, "/apis/keel.tlspu.io/v1alpha1/rolloutpolicies/"+v1alpha1.RolloutPolicyName, nil, &policy)
+		return err == nil && len(policy.Status.Rollouts) == 1 && policy.Status.Rollouts[0].State == v1alpha1.RolloutHalted
+	})
+	row(fmt.Sprintf("from a failed node's report to the halt, with %d nodes", nodes), fmt.Sprintf("%.1f s", time.Since(start).Seconds()), "at most 5 s")
 }
 
 func watchGrants(b *testing.B, s *kubetest.Server, nodes int) <-chan *v1alpha1.NodeState {
