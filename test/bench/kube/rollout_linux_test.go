@@ -75,17 +75,17 @@ func measureRollout(b *testing.B, nodes int) {
 	})
 	end := time.Now()
 	pause(b, 30*time.Second)
-	count := func(since time.Time) (n int) {
+	requests := func(since time.Time) (list []string) {
 		for _, r := range s.Requests(b, since) {
 			if strings.HasPrefix(r.UserAgent, "keel-controlplane") && r.Resource != "leases" {
-				n++
+				list = append(list, r.Verb+" "+r.Path)
 			}
 		}
-		return n
+		return list
 	}
 	anonymous, _ := controller.memory(b)
-	row(fmt.Sprintf("rollout over %d nodes", nodes), fmt.Sprintf("%.0f s; %.2f controller requests per node, %d at rest besides its Lease; RssAnon %.0f MiB",
-		end.Sub(start).Seconds(), float64(count(start))/float64(nodes), count(end), mib(anonymous)), "linear; none at rest")
+	row(fmt.Sprintf("rollout over %d nodes", nodes), fmt.Sprintf("%.0f s; %.2f controller requests per node, at rest besides its Lease: %q; RssAnon %.0f MiB",
+		end.Sub(start).Seconds(), float64(len(requests(start)))/float64(nodes), requests(end), mib(anonymous)), "linear; none at rest")
 
 	start = time.Now()
 	if err := report(nodeName(0), v1alpha1.PhaseRolledBack, 0); err != nil {
