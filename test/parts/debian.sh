@@ -1,7 +1,7 @@
 #!/bin/sh
 # Installs and builds what tests need beside Go, as root on Debian: the packages
 # of debian-packages.txt, and CACHE/debian-root, the root of a minimal Debian
-# with systemd. Says nothing and changes nothing when all of it is there.
+# with systemd. Does nothing if it is up to date.
 #
 # Usage: debian.sh CACHE
 set -eu
@@ -22,8 +22,8 @@ if [ -n "$missing" ]; then
 		install --no-install-recommends $missing </dev/null
 fi
 
-# The root is rebuilt when this recipe changes. It gets its name when it is
-# complete, so that a build that was interrupted is never taken for one.
+# The root is rebuilt when this recipe changes. It is built in a temporary
+# directory, so that an interrupted build is never used.
 root=$cache/debian-root
 recipe=$(cksum <"$0" | tr ' ' -)
 mkdir -p "$cache"

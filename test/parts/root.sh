@@ -1,6 +1,6 @@
 #!/bin/sh
-# Makes CACHE/NAME: CACHE/debian-root with what NAME.install installs in it. Says nothing
-# and changes nothing when it is there.
+# Creates CACHE/NAME: CACHE/debian-root with what NAME.install installs in it. Does nothing
+# if it is up to date.
 #
 # Usage: root.sh CACHE NAME
 set -eu
@@ -13,8 +13,7 @@ exec 9>"$root.lock"
 flock 9
 [ "$(cat "$root/.complete" 2>/dev/null)" != "$sum" ] || exit 0
 
-# The root gets its name when it is complete, so that a build that was interrupted is
-# never taken for one.
+# Build in a temporary directory, so that an interrupted build is never used.
 temp=$root.tmp
 rm -rf --one-file-system "$temp" "$temp.old"
 trap 'rm -rf --one-file-system "$temp" "$temp.old"' EXIT

@@ -1,5 +1,5 @@
 #!/bin/sh
-# Makes CACHE/PACKAGE: Debian's package of that name, unpacked and not installed, so that
+# Creates CACHE/PACKAGE: Debian's package of that name, unpacked and not installed, so that
 # no service of it ever starts. Installs the libraries that it needs. Does nothing if
 # the directory is up to date.
 #
@@ -14,8 +14,7 @@ exec 9>"$dir.lock"
 flock 9
 [ "$(cat "$dir/.complete" 2>/dev/null)" != "$sum" ] || exit 0
 
-# The directory gets its name when it is complete, so that a build that was interrupted is
-# never taken for one.
+# Build in a temporary directory, so that an interrupted build is never used.
 temp=$dir.tmp
 rm -rf "$temp"
 trap 'rm -rf "$temp"' EXIT
