@@ -38,7 +38,7 @@ func TestRemote_servesOnlyTheControlPlane(t *testing.T) {
 }
 
 // ociArchive returns an image without layers.
-func ociArchive(s *site, version string) io.Reader {
+func ociArchive(s *testHost, version string) io.Reader {
 	img, err := mutate.ConfigFile(empty.Image, &v1.ConfigFile{OS: runtime.GOOS, Architecture: runtime.GOARCH, Config: v1.Config{Cmd: []string{version}}})
 	s.must(err)
 	dir := s.TempDir()
