@@ -168,7 +168,7 @@ func race(t *testing.T, s *sandbox, a, b, path string) {
 	written, refused := 0, 0
 	for i := range rounds {
 		attr := follow(attrs[i%len(attrs)])
-		attr.Unsynced = true // waiting for the disk would take most of the time
+		attr.Unsynced = true                          // waiting for the disk would take most of the time
 		content := "new" + strings.Repeat("!", i/2%2) // equal every second time
 		if _, err := tree.Put(t.Context(), path, strings.NewReader(content), attr); err == nil {
 			written++
