@@ -23,7 +23,7 @@ import (
 )
 
 // startTimeout allows for a heavily loaded machine. Startup normally takes 5 s.
-const startTimeout = 2 * time.Minute
+const startTimeout = 5 * time.Minute
 
 //go:embed audit.yaml
 var auditPolicy []byte
