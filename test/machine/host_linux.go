@@ -167,7 +167,8 @@ func (h *Host) install(prepare func(root string) error) error {
 	if err := syscall.Mount("overlay", root, "overlay", 0, h.overlay()); err != nil {
 		return fmt.Errorf("mount an overlay over %s: %w", h.base, err)
 	}
-	return errors.Join(prepare(root), syscall.Unmount(root, 0))
+	// A child that another goroutine has just forked may still have a prepared file open.
+	return errors.Join(prepare(root), syscall.Unmount(root, syscall.MNT_DETACH))
 }
 
 func (h *Host) overlay() string {

@@ -46,6 +46,19 @@ func TestBoot_isAMachineOfItsOwn(t *testing.T) {
 	}
 }
 
+// A process that a parallel test is starting holds this process's open files until it executes.
+func TestNewHost_preparedFileIsStillOpen(t *testing.T) {
+	parts.Need(t, "root", "debian-root", "nsenter")
+	_, err := newHost(Options{Prepare: func(root string) error {
+		file, err := os.Create(filepath.Join(root, "etc/prepared"))
+		t.Cleanup(func() { _ = file.Close() })
+		return err
+	}}, t.TempDir())
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
 func TestBoot_failsWithTheReason(t *testing.T) {
 	unit := "[Service]\nType=oneshot\nExecStart=false\n"
 	parts.Need(t, "root", "debian-root", "cgroup2", "mounted root", "nsenter")
