@@ -74,7 +74,7 @@ func (Setting) Claims(params map[string]string) []string { return []string{"path
 // writeOnly is a Setting that cannot observe.
 type writeOnly struct{ Setting }
 
-func (writeOnly) Name() string { return "blind" }
+func (writeOnly) Name() string { return "write-only" }
 
 func (b writeOnly) Ensure(ctx context.Context, root string, params map[string]string) (changed bool, err error) {
 	tree, err := host.OpenTree(root)
@@ -85,11 +85,11 @@ func (b writeOnly) Ensure(ctx context.Context, root string, params map[string]st
 	return changed, errors.Join(err, tree.Close())
 }
 
-// Handlers returns a registry with s, and with "blind", a variant that cannot observe.
+// Handlers returns a registry with s, and with "write-only", a variant that cannot observe.
 func Handlers(s Setting) *plugin.Registry[handler.Handler] {
 	r := plugin.NewRegistry[handler.Handler]("handler")
 	r.Register("setting", s)
-	r.Register("blind", handler.Adapt(writeOnly{s}))
+	r.Register("write-only", handler.Adapt(writeOnly{s}))
 	return r
 }
 

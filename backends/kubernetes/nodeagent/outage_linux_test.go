@@ -168,7 +168,7 @@ func TestCluster_statusOfADeletedNodeConfig(t *testing.T) {
 func TestCluster_clockJumps(t *testing.T) {
 	w := newDebugFixture(t, kubetest.Shared(t))
 	w.apply(t, "jumps", body{"type": "setting", "interval": "1h", "params": body{"path": "/etc/jumps", "value": "x"}})
-	w.apply(t, "jumps-fails", body{"type": "blind", "interval": "1h", "params": body{"path": "/dev/null/jumps", "value": "x"}})
+	w.apply(t, "jumps-fails", body{"type": "write-only", "interval": "1h", "params": body{"path": "/dev/null/jumps", "value": "x"}})
 	w.start(t)
 	w.until(t, "the file", func() bool { return w.content("jumps") == "x" })
 	w.pass(t)

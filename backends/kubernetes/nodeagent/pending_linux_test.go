@@ -225,7 +225,7 @@ func TestCluster_startedWithoutAServer(t *testing.T) {
 // A Wait is neither a failure nor a result.
 func TestCluster_waitIsNoResult(t *testing.T) {
 	w := newDebugFixture(t, kubetest.Shared(t))
-	w.apply(t, "waits", body{"type": "blind", "params": body{"path": "/etc/waits", "value": "x"}})
+	w.apply(t, "waits", body{"type": "write-only", "params": body{"path": "/etc/waits", "value": "x"}})
 	w.start(t)
 	w.until(t, "the status", func() bool { s, _ := w.status(t, "waits"); return s.Changed })
 	w.pass(t)
@@ -235,11 +235,11 @@ func TestCluster_waitIsNoResult(t *testing.T) {
 	runs := w.runs("waits")
 	w.ahead.Add(int64(10 * time.Hour))
 	w.until(t, "the Wait", func() bool { return w.runs("waits") > runs })
-	w.until(t, "that it is counted", func() bool { return w.metric(t, `keel_waits_total{handler="blind"}`) == "1" })
+	w.until(t, "that it is counted", func() bool { return w.metric(t, `keel_waits_total{handler="write-only"}`) == "1" })
 	if got := w.metric(t, `keel_nodeconfig_success{nodeconfig="waits"}`); got != "1" {
 		t.Errorf("the metric of success is %q", got)
 	}
-	if got := w.metric(t, `keel_failures_total{handler="blind"}`); got != "0" {
+	if got := w.metric(t, `keel_failures_total{handler="write-only"}`); got != "0" {
 		t.Errorf("%s failures", got)
 	}
 	*w.Handler.Fail = nil

@@ -59,7 +59,7 @@ func TestNewConfig_validates(t *testing.T) {
 		"sound":               {"type: setting, params: {path: /etc/a}", ""},
 		"a template":          {"type: setting, params: {path: '/etc/{{ .Node.Name }}'}", ""},
 		"no type":             {"params: {path: /etc/a}", "spec.type: must name a handler"},
-		"an unknown type":     {"type: settin", `spec.type: unknown handler "settin": use blind or setting`},
+		"an unknown type":     {"type: settin", `spec.type: unknown handler "settin": use setting or write-only`},
 		"no parameter":        {"type: setting", "params.path: must be absolute"},
 		"a bad parameter":     {"type: setting, params: {path: etc}", "params.path: must be absolute"},
 		"no template":         {"type: setting, params: {path: /etc/a, value: '{{ .Node'}", "spec.params.value: line 1: unclosed action"},

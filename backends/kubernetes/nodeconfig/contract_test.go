@@ -69,7 +69,7 @@ func TestTargets_badDocumentsDoNotBlockOthers(t *testing.T) {
 	want := []struct{ id, err string }{
 		{"a", ""},
 		{"b.yaml", "line 1: apiVersion: is missing\nline 1: metadata: is missing\nline 1: spec: is missing"},
-		{"c", `c.yaml: line 5, column 14: spec.type: unknown handler "seting": use blind or setting`},
+		{"c", `c.yaml: line 5, column 14: spec.type: unknown handler "seting": use setting or write-only`},
 		{"d", "path:/etc/a belongs to the older NodeConfig a (a.yaml): remove it from one of them"},
 		{"e1.yaml", "metadata.name: e is the name in e2.yaml too, so none of them is applied: rename or remove one"},
 		{"e2.yaml", "metadata.name: e is the name in e1.yaml too, so none of them is applied: rename or remove one"},
@@ -155,7 +155,7 @@ func TestValidate_checksEachDocument(t *testing.T) {
 	})
 	for i, want := range []string{
 		"metadata.name: a is the name in e.yaml too, so none of them is applied: rename or remove one",
-		`line 5, column 14: spec.type: unknown handler "seting": use blind or setting`,
+		`line 5, column 14: spec.type: unknown handler "seting": use setting or write-only`,
 		"line 5, column 38: spec.params.path: must be absolute",
 		"metadata.name: a is the name in a.yaml too, so none of them is applied: rename or remove one",
 		`line 5, column 19: spec.services[0]: "a b" is not a valid systemd unit name: use letters, digits and @ . _ : \ -, and do not begin with -`,

@@ -121,7 +121,7 @@ func TestResources_onePass(t *testing.T) {
 		{"a purge spares its own NodeConfig", `{type: file, params: {path: /srv/d/a, content: a}}, {type: directory, params: {path: /srv/d, purge: "true"}}`, "/srv/d/a", "a"},
 		{"a trigger fires once", cert + "," + bundle, "/bundle", "new"},
 		{"only watched resources trigger", `{type: setting, params: {path: /a}}, {name: cert, type: directory, params: {path: /etc}},` + bundle, "/bundle", ""},
-		{"a plain handler", `{type: blind, params: {path: /a, value: a}},` + cert, "/a", "a"},
+		{"a plain handler", `{type: write-only, params: {path: /a, value: a}},` + cert, "/a", "a"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			w, doc := newRecipeHost(t), recipe(strings.ReplaceAll(tt.resources, "\n", " "))

@@ -223,7 +223,7 @@ func TestTarget_servicesCorrectedWhileARestartIsPending(t *testing.T) {
 // restarts are not repeated.
 func TestTarget_writeOnlyHandler(t *testing.T) {
 	w := newFixture(t)
-	doc := strings.Replace(settingDoc, "type: setting", "type: blind", 1) + services
+	doc := strings.Replace(settingDoc, "type: setting", "type: write-only", 1) + services
 	w.Systemd.Change(t, func(u *contract.SystemdState) { u.Units["b.service"].Fails = 1 })
 	if res := w.ensure(t, doc); res.Err == nil {
 		t.Fatal("no error although b.service failed")

@@ -340,7 +340,7 @@ func TestDirectory_oneBadDocument(t *testing.T) {
 	f.poll(t)
 	f.write(t, "a.yaml", nodetest.Doc("a", "two")+strings.Replace(nodetest.Doc("b", "two"), "setting", "seting", 1))
 	f.poll(t)
-	const invalid = `line 10, column 14: spec.type: unknown handler "seting": use blind or setting`
+	const invalid = `line 10, column 14: spec.type: unknown handler "seting": use setting or write-only`
 	f.want(t, map[string]string{"a": "two", "b": "one (" + invalid + ")",
 		"c": "one (missing from a file with errors: " + invalid + ")"})
 	if f.poll(t) {
