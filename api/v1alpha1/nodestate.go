@@ -10,6 +10,7 @@ import (
 // +kubebuilder:object:root=true
 // +kubebuilder:subresource:status
 // +kubebuilder:resource:scope=Cluster,shortName=nst,categories=keel
+// +kubebuilder:metadata:annotations="helm.sh/resource-policy=keep"
 type NodeState struct {
 	metav1.TypeMeta `json:",inline"`
 	// +optional

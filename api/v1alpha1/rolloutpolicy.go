@@ -22,6 +22,7 @@ const (
 // +kubebuilder:object:root=true
 // +kubebuilder:subresource:status
 // +kubebuilder:resource:scope=Cluster,categories=keel
+// +kubebuilder:metadata:annotations="helm.sh/resource-policy=keep"
 // +kubebuilder:validation:XValidation:rule="self.metadata.name == 'default'",message="a cluster has one RolloutPolicy, which must be named default"
 type RolloutPolicy struct {
 	metav1.TypeMeta `json:",inline"`

@@ -1,4 +1,5 @@
-# An empty value keeps the setting of the manifests in deploy/kubernetes.
+# An empty value keeps the setting of the manifests in deploy/kubernetes. Pod labels and node
+# selectors are added to theirs, and cannot override them.
 
 image:
   repository: keel

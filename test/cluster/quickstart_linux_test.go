@@ -122,7 +122,8 @@ func (f *fixture) testUninstall(t *testing.T) {
 	f.follow(t, kataGuide, "Install the agent")
 	f.run(t, "kubectl wait nodeconfig/motd kataconfig/kata --for=condition=Ready --timeout=2m")
 
-	// Going back to an older chart relies on this keeping the CRDs.
+	// Going back to an older chart relies on this keeping the CRDs, whoever wrote them last.
+	f.run(t, "kubectl replace -f keel/deploy/kubernetes/crd")
 	f.run(t, strings.TrimSpace(codeBlocks(t, quickStart, "Upgrade", "sh"))+" --set crds.install=false")
 	if after := state(); after != before {
 		t.Errorf("objects or files changed from\n%s\nto\n%s", before, after)

@@ -45,7 +45,7 @@ func toMap(t *testing.T, n *yaml.RNode) map[string]any {
 	return m
 }
 
-// By default, the chart only marks what an uninstallation keeps and what it removes.
+// By default, the chart only labels what an uninstallation removes.
 func TestChart_matchesKustomization(t *testing.T) {
 	for flags, dirs := range map[string][]string{"": {"."}, "--set kata.enabled=true,kata.createNamespace=false": {".", "kata"}} {
 		got, want := map[string]any{}, map[string]any{}
@@ -58,11 +58,11 @@ func TestChart_matchesKustomization(t *testing.T) {
 				t.Fatal(err)
 			}
 			for _, n := range built.ToRNodeSlice() {
-				var mark yaml.Filter = yaml.SetLabel("app.kubernetes.io/instance", "keel")
 				if n.GetKind() == "CustomResourceDefinition" {
-					mark = yaml.SetAnnotation("helm.sh/resource-policy", "keep")
-				}
-				if err := n.PipeE(mark); err != nil {
+					if n.GetAnnotations()["helm.sh/resource-policy"] != "keep" {
+						t.Errorf("Helm could delete %s after kubectl has replaced it", n.GetName())
+					}
+				} else if err := n.PipeE(yaml.SetLabel("app.kubernetes.io/instance", "keel")); err != nil {
 					t.Fatal(err)
 				}
 				want[objectID(n)] = toMap(t, n)
@@ -112,13 +112,18 @@ func TestChart_values(t *testing.T) {
 
 func TestChart_rejectsBadInput(t *testing.T) {
 	for flags, want := range map[string]string{
-		"--set nodeAgent.extraArg=x":            "extraArg",
-		"--set image.repository=keel:v1":        "image.repository",
-		"--set apiServer.host=example.com:6443": "apiServer.host",
-		"--set-string kata.enabled=false":       "kata.enabled",
-		"--kube-version 1.31.0":                 "kubeVersion",
-		"-n default":                            "could read the Secrets",
-		"-n kube-system":                        "could read the Secrets",
+		"--set nodeAgent.extraArg=x":                    "extraArg",
+		"--set image.repository=keel:v1":                "image.repository",
+		"--set apiServer.host=example.com:6443":         "apiServer.host",
+		"--set-string kata.enabled=false":               "kata.enabled",
+		"--kube-version 1.31.0":                         "kubeVersion",
+		"--set crds.install=null":                       "install",
+		"--set nodeAgent=null":                          "nodeAgent",
+		"--set nodeAgent.resources.requests.memroy=1Gi": "memroy",
+		"--set controller.extraTolerations[0].keyy=a":   "keyy",
+		"-n 123":         "as a string",
+		"-n default":     "could read the Secrets",
+		"-n kube-system": "could read the Secrets",
 	} {
 		out, err := exec.CommandContext(t.Context(), parts.Path("helm"), templateArgs(t, flags)...).CombinedOutput()
 		if err == nil {

@@ -3,6 +3,9 @@
 {{- if or (has $namespace (list "default" "5spot-system")) (hasPrefix "kube-" $namespace) }}
   {{- fail (printf "every node could read the Secrets in the namespace %s: use --namespace keel-system --create-namespace" $namespace) }}
 {{- end }}
+{{- if not (kindIs "string" (fromYaml (print "name: " $namespace)).name) }}
+  {{- fail (printf "YAML does not read the namespace %s as a string: choose another name" $namespace) }}
+{{- end }}
 
 {{- $text := include "keel.load" (dict "files" .Files "dir" "manifests") }}
 {{- if .Values.kata.enabled }}
@@ -21,10 +24,9 @@
   {{- if and (eq $object.kind "Namespace") (eq $object.metadata.name $namespace) }}{{ continue }}{{ end }}
   {{- if and (eq $object.kind "CustomResourceDefinition") (not $.Values.crds.install) }}{{ continue }}{{ end }}
 
-  {{- /* Deleting these would delete the user's objects. The label selects all others. */}}
-  {{- if eq $object.kind "CustomResourceDefinition" "Namespace" }}
-    {{- $_ := merge $object.metadata (dict "annotations" (dict "helm.sh/resource-policy" "keep")) }}
-  {{- else }}
+  {{- /* Deleting these would delete the user's objects. The label selects all others. Their files have
+    helm.sh/resource-policy, because an upgrade reads it from the live object, which kubectl may have replaced. */}}
+  {{- if not (eq $object.kind "CustomResourceDefinition" "Namespace") }}
     {{- $_ := merge $object.metadata (dict "labels" (dict "app.kubernetes.io/instance" $.Release.Name)) }}
   {{- end }}
   {{- if eq $object.kind "DaemonSet" "Deployment" }}
