@@ -94,7 +94,7 @@ func refusal(report Report, s Step) (refused string, err error) {
 			continue
 		}
 		if f.Note != "" {
-			return fmt.Sprintf("%s stays as it is: %s", f.Path, f.Note), nil
+			return fmt.Sprintf("cannot change %s: %s", f.Path, f.Note), nil
 		}
 		if f.blocked() && !s.AllowUnknown {
 			return fmt.Sprintf("%s is unknown: %s", f.Path, f.Reason), nil

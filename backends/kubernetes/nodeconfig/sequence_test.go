@@ -252,7 +252,7 @@ func TestResources_purgeSparesUnpackedFiles(t *testing.T) {
 
 func TestResources_refusalStartsWithTheCause(t *testing.T) {
 	err := newRecipeHost(t).ensure(t, recipe(`{name: key, type: line, params: {path: /key, line: k}}`)).Err
-	if !strings.HasPrefix(fmt.Sprint(err), "refused: key.line") {
+	if !strings.HasPrefix(fmt.Sprint(err), "refused: cannot change key.line") {
 		t.Errorf("got %v", err)
 	}
 }
