@@ -69,10 +69,21 @@ func (f *fleet) startKubernetes(t *testing.T) {
 	f.InstallCRDs(t, f.repo+"/deploy/kubernetes/crd")
 	f.sh(t, "kubectl apply -f $DATA/nodeconfigs.yaml; mkdir -p web-3/etc/motd web-1/etc; printf renewed >web-1/etc/registry.crt")
 	f.controller = f.start(t, "keel controlplane --backend kubernetes --kubeconfig $KUBECONFIG"+f.monitored(t, "keel-controlplane"))
+	f.sh(t, "kubectl create serviceaccount default")
 	for i, name := range []string{"db-1", "db-2", "web-1", "web-2", "web-3", "web-4"} {
 		f.Node(t, readyNode(name, name[:len(name)-2]))
-		f.sh(t, "mkdir -p "+name)
+		// The agents are processes here, so these Pods only stand for them.
+		f.sh(t, fmt.Sprintf(`mkdir -p %[1]s; kubectl run %[1]s --image keel -l app.kubernetes.io/name=keel-node-agent --overrides '{"spec": {"nodeName": "%[1]s"}}'`, name))
+		f.setPodReady(t, name, corev1.ConditionTrue)
 		f.nodeAgents = append(f.nodeAgents, f.start(t, fmt.Sprintf("keel node-agent --kubeconfig $KUBECONFIG --node-name %[1]s --host-root %[1]s --source-namespaces keel-system --status %s", name, []string{"map", "node"}[i%2])+f.monitored(t, "keel-node-agent")))
+	}
+}
+
+func (f *fleet) setPodReady(t *testing.T, name string, status corev1.ConditionStatus) {
+	t.Helper()
+	patch := object{"status": object{"conditions": []object{{"type": corev1.PodReady, "status": status}}}}
+	if err := f.Do(t.Context(), f.Admin(), http.MethodPatch, "/api/v1/namespaces/default/pods/"+name+"/status", patch, nil); err != nil {
+		t.Fatal(err)
 	}
 }
 

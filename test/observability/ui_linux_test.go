@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	corev1 "k8s.io/api/core/v1"
 	"k8s.io/client-go/util/workqueue"
 )
 
@@ -63,8 +64,18 @@ func (f *fleet) testKubernetesUI(t *testing.T, b *browser) {
 	b.open(t, url)
 	b.await(t, "#failures tbody", "^motd web-3 .*directory")
 	b.await(t, "#nodeconfigs tbody", "^motd Failed 5/6 .* registry-ca RolloutPaused 1/4 .* backup Applied 2/2 .* 6/6")
-	b.await(t, "#nodes tbody", "^web-3 Ready web-2 Ready web-4 Ready db-1")
+	b.await(t, "#nodes tbody", "^web-3 Ready Running web-2 Ready Running web-4 Ready Running db-1")
 	b.screenshot(t, "kubernetes")
+
+	f.sh(t, "kubectl delete pod db-2 --force")
+	f.setPodReady(t, "web-1", corev1.ConditionFalse)
+	b.await(t, "#nodes", "^Nodes 6 1 failed 4 pending .* db-2 Ready No Pod web-1 Ready NotReady ")
+	f.sh(t, `kubectl create clusterrole no-pods --verb=get,list,watch --resource=nodes,nodeconfigs,nodestates,rolloutpolicies
+kubectl create clusterrolebinding no-pods --clusterrole=no-pods --user=bob`)
+	f.eventually(t, "kubectl auth can-i --as bob watch nodes")
+	b.open(t, f.start(t, "keel ui --as bob").await(t, urlPattern))
+	b.await(t, "#nodes tbody", "^web-3 Ready Unknown")
+	b.open(t, url)
 
 	f.sh(t, `kubectl patch nodeconfig motd --type merge -p '{"spec": {"params": {"path": "<img src=//example.com>"}}}'`)
 	b.await(t, "#failures tbody", "^motd db-1 and 5 more .*<img src=//example.com>")
@@ -94,5 +105,5 @@ func (f *fleet) testKubernetesUI(t *testing.T, b *browser) {
 	b.await(t, "#nodes nav", "^51–100 of")
 	t.Logf("a page of %d nodes took %s", nodes, time.Since(start))
 	b.typeInto(t, "input[name=q]", "pool=batch 0107")
-	b.await(t, "#nodes tbody", "^batch-0107 Ready$")
+	b.await(t, "#nodes tbody", "^batch-0107 Ready No Pod$")
 }

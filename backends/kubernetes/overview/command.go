@@ -11,6 +11,7 @@ import (
 
 	"github.com/go-logr/logr"
 	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/client-go/rest"
 	toolscache "k8s.io/client-go/tools/cache"
 	"k8s.io/klog/v2"
@@ -66,10 +67,12 @@ func serverName(server string) string { return server[strings.LastIndex(server, 
 
 // connection watches a cluster until its first error.
 type connection struct {
-	live   client.Reader
-	cache  cache.Cache
-	stop   context.CancelFunc
-	broken atomic.Pointer[error]
+	live  client.Reader
+	cache cache.Cache
+	// seesPods is false if the user may not list Pods. The page works without them.
+	seesPods bool
+	stop     context.CancelFunc
+	broken   atomic.Pointer[error]
 }
 
 func connect(ctx context.Context, config *rest.Config) (_ *connection, err error) {
@@ -89,6 +92,12 @@ func connect(ctx context.Context, config *rest.Config) (_ *connection, err error
 		if err := live.List(ctx, list, client.Limit(1)); err != nil {
 			return nil, err
 		}
+	}
+	err = live.List(ctx, &corev1.PodList{}, client.Limit(1))
+	if c.seesPods = err == nil; c.seesPods {
+		options.ByObject = map[client.Object]cache.ByObject{&corev1.Pod{}: agentPods()}
+	} else if !apierrors.IsForbidden(err) {
+		return nil, err
 	}
 	c.live, options.Mapper = live, live.RESTMapper()
 	if c.cache, err = cache.New(config, options); err != nil {
@@ -116,11 +125,19 @@ func (c *connection) read(ctx context.Context, now time.Time) ([]ui.Table, error
 	if err := c.cache.List(ctx, &nodes, client.UnsafeDisableDeepCopy); err != nil {
 		return nil, err
 	}
+	var agents agents
+	if c.seesPods {
+		var pods corev1.PodList
+		if err := c.cache.List(ctx, &pods, client.UnsafeDisableDeepCopy); err != nil {
+			return nil, err
+		}
+		agents = newAgents(pods.Items)
+	}
 	configs, err := controller.Survey(ctx, c.cache, &policy, now)
 	if broken := c.broken.Load(); broken != nil {
 		return nil, *broken
 	}
-	return tables(configs, nodes.Items, &policy), err
+	return tables(configs, nodes.Items, agents, &policy), err
 }
 
 // failureDetector sees the errors that reflectors retry without calling their error handler.

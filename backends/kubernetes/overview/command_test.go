@@ -20,7 +20,7 @@ func emptyCluster(expired <-chan struct{}) http.HandlerFunc {
 	discovery := map[string]string{
 		"/api":    `{"versions": ["v1"]}`,
 		"/apis":   `{"groups": [{"name": "keel.tlspu.io", "versions": [{"groupVersion": "keel.tlspu.io/v1alpha1", "version": "v1alpha1"}]}]}`,
-		"/api/v1": `{"groupVersion": "v1", "resources": [{"name": "nodes", "kind": "Node"}]}`,
+		"/api/v1": `{"groupVersion": "v1", "resources": [{"name": "nodes", "kind": "Node"}, {"name": "pods", "kind": "Pod", "namespaced": true}]}`,
 		"/apis/keel.tlspu.io/v1alpha1": `{"groupVersion": "keel.tlspu.io/v1alpha1", "resources": [{"name": "nodeconfigs", "kind": "NodeConfig"},
 			{"name": "nodestates", "kind": "NodeState"}, {"name": "rolloutpolicies", "kind": "RolloutPolicy"}]}`,
 	}

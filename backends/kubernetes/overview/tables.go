@@ -16,22 +16,24 @@ import (
 	"github.com/tlspu/keel/core/ui"
 )
 
-func tables(configs []controller.ConfigSurvey, nodes []corev1.Node, policy *v1alpha1.RolloutPolicy) []ui.Table {
+func tables(configs []controller.ConfigSurvey, nodes []corev1.Node, agents agents, policy *v1alpha1.RolloutPolicy) []ui.Table {
 	// This is also the order of the grid's columns, most of which may be off screen.
 	slices.SortFunc(configs, func(a, b controller.ConfigSurvey) int {
 		return cmp.Or(cmp.Compare(configState(b), configState(a)), cmp.Compare(a.Name, b.Name))
 	})
-	return []ui.Table{failureTable(configs), configTable(configs), nodeTable(configs, nodes, policy)}
+	return []ui.Table{failureTable(configs), configTable(configs), nodeTable(configs, nodes, agents, policy)}
 }
 
 func configState(c controller.ConfigSurvey) ui.State {
 	switch {
 	case c.Stalled:
 		return ui.Failed
-	case c.Ready.Status == metav1.ConditionTrue:
-		return ui.OK
+	case c.Ready.Status != metav1.ConditionTrue:
+		return ui.Pending
+	case c.Counts.Matched == 0: // not green, because the selector may have a typo
+		return 0
 	}
-	return ui.Pending
+	return ui.OK
 }
 
 // failureTable has one row for each cause, however many nodes share it.
@@ -65,8 +67,8 @@ func configTable(configs []controller.ConfigSurvey) ui.Table {
 	return t
 }
 
-func nodeTable(configs []controller.ConfigSurvey, nodes []corev1.Node, policy *v1alpha1.RolloutPolicy) ui.Table {
-	t := ui.Table{Title: "Nodes", Columns: []string{"Name", "Status"}, GridFrom: 2}
+func nodeTable(configs []controller.ConfigSurvey, nodes []corev1.Node, agents agents, policy *v1alpha1.RolloutPolicy) ui.Table {
+	t := ui.Table{Title: "Nodes", Columns: []string{"Name", "Status", "Agent"}, GridFrom: 3}
 	for _, c := range configs {
 		t.Columns = append(t.Columns, c.Name)
 	}
@@ -76,7 +78,8 @@ func nodeTable(configs []controller.ConfigSurvey, nodes []corev1.Node, policy *v
 	}
 	for i := range nodes {
 		n := rollout.NewNode(&nodes[i])
-		cells := append(make([]ui.Cell, 0, len(t.Columns)), ui.Cell{Text: n.Name}, nodeStatus(n, slots[n.Name]))
+		selected := slices.ContainsFunc(configs, func(c controller.ConfigSurvey) bool { return c.Nodes[n.Name].Reason != "" })
+		cells := append(make([]ui.Cell, 0, len(t.Columns)), ui.Cell{Text: n.Name}, nodeStatus(n, slots[n.Name]), agents.status(n.Name, selected))
 		for _, c := range configs {
 			cells = append(cells, resultCell(c.Nodes[n.Name]))
 		}

@@ -1,0 +1,55 @@
+package overview
+
+import (
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/labels"
+	"sigs.k8s.io/controller-runtime/pkg/cache"
+
+	"github.com/tlspu/keel/core/ui"
+)
+
+// agents maps each node with an agent's Pod to whether one is ready. It is nil if the Pods are
+// unknown. Agents send no heartbeats, so only their Pods show that a result is still being checked.
+type agents map[string]bool
+
+// agentPods caches the node agents' Pods in all namespaces, with only the fields that newAgents reads.
+func agentPods() cache.ByObject {
+	return cache.ByObject{
+		Label: labels.SelectorFromSet(labels.Set{"app.kubernetes.io/name": "keel-node-agent"}),
+		Transform: func(obj any) (any, error) {
+			if pod, ok := obj.(*corev1.Pod); ok {
+				pod.ManagedFields = nil
+				pod.Spec, pod.Status = corev1.PodSpec{NodeName: pod.Spec.NodeName}, corev1.PodStatus{Conditions: pod.Status.Conditions}
+			}
+			return obj, nil
+		},
+	}
+}
+
+func newAgents(pods []corev1.Pod) agents {
+	a := agents{}
+	for i := range pods {
+		pod := &pods[i]
+		a[pod.Spec.NodeName] = a[pod.Spec.NodeName] || slices.ContainsFunc(pod.Status.Conditions, func(c corev1.PodCondition) bool {
+			return c.Type == corev1.PodReady && c.Status == corev1.ConditionTrue
+		})
+	}
+	return a
+}
+
+// status describes a node's agent. Its absence is a problem only if a NodeConfig selects the node.
+func (a agents) status(node string, selected bool) ui.Cell {
+	switch ready, exists := a[node]; {
+	case a == nil:
+		return ui.Cell{Text: "Unknown: may not list Pods"}
+	case ready:
+		return ui.Cell{Text: "Running", State: ui.OK}
+	case exists:
+		return ui.Cell{Text: "NotReady", State: ui.Pending}
+	case selected:
+		return ui.Cell{Text: "No Pod", State: ui.Pending}
+	}
+	return ui.Cell{Text: "No Pod"}
+}
