@@ -22,14 +22,19 @@ const (
 // Painter colors text if it is true.
 type Painter bool
 
-// PainterFor enables color if w is a terminal, following https://no-color.org. A writer that
-// wraps another can provide Unwrap() io.Writer.
+// PainterFor enables color if w is a terminal, following https://no-color.org.
 func PainterFor(w io.Writer) Painter {
+	return Painter(os.Getenv("NO_COLOR") == "" && os.Getenv("TERM") != "dumb" && IsTerminal(w))
+}
+
+// IsTerminal reports whether w is a terminal. A writer that wraps another can provide
+// Unwrap() io.Writer.
+func IsTerminal(w io.Writer) bool {
 	if wrapper, ok := w.(interface{ Unwrap() io.Writer }); ok {
 		w = wrapper.Unwrap()
 	}
 	f, ok := w.(*os.File)
-	return Painter(ok && os.Getenv("NO_COLOR") == "" && os.Getenv("TERM") != "dumb" && term.IsTerminal(int(f.Fd())))
+	return ok && term.IsTerminal(int(f.Fd()))
 }
 
 // Paint returns text in a color.

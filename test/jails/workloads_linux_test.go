@@ -127,6 +127,8 @@ func testLifecycle(node, _ host) {
 	node.fails(node.declare("late", "echo $P; exit 4", "env: [{name: P, value: x, sensitive: true}]")+" --wait", `status 4 \(see keel logs late\)`)
 	node.fails(node.declare("typo", "/bin/ngnix")+" --wait", "status 127: .*ngnix: not found")
 	node.prints(node.declare("job", "seq 3", "restartPolicy: OnFailure")+" --wait; keel start job --wait; keel logs job --tail 4", "job\n3\n1\n2\n3$")
+	node.prints(node.declare("title", `printf 'a\tb\033]0;x\007\n'`, "restartPolicy: OnFailure")+" --wait; keel logs title; script -qec 'keel logs title' /dev/null",
+		"a\tb\x1b]0;x\a\n"+`a\tb\\x1b]0;x\\a$`)
 
 	node.sh(node.declare("deaf", "trap '' TERM; exec sleep 4321", "stopGracePeriod: 1s"))
 	node.eventually("pgrep -fx 'sleep 4321'")

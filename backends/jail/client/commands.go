@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/tlspu/keel/api/document"
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/plugin"
@@ -28,6 +29,7 @@ type logsSettings struct {
 func logsCommand() plugin.Command {
 	return plugin.Command{
 		Name: "logs", Args: "NAME", Summary: "print the output of a jail's command",
+		Long:    "Print the output of a jail's command. On a terminal, control characters are escaped;\nin a pipe or a file, the output is unchanged.",
 		Example: "  keel logs web\n  keel logs -f web",
 		Settings: func() any {
 			return &logsSettings{Settings: settings(), Tail: -1}
@@ -57,11 +59,30 @@ func (s *logsSettings) copy(ctx context.Context, to io.Writer, name, query strin
 		return err
 	}
 	defer res.Body.Close() //nolint:errcheck // nothing was written
+	if report.IsTerminal(to) {
+		to = escapingWriter{to}
+	}
 	out := &output{Writer: to}
 	if _, err := io.Copy(out, res.Body); err != nil && !out.lost {
 		return s.unreachable(ctx, err)
 	}
 	return nil
+}
+
+// escapingWriter keeps a jail from sending escape sequences to the operator's terminal.
+type escapingWriter struct{ terminal io.Writer }
+
+func (w escapingWriter) Write(p []byte) (int, error) {
+	lines := strings.Split(strings.ReplaceAll(string(p), "\r\n", "\n"), "\n")
+	for i, line := range lines {
+		columns := strings.Split(line, "\t")
+		for j := range columns {
+			columns[j] = document.Printable(columns[j])
+		}
+		lines[i] = strings.Join(columns, "\t")
+	}
+	_, err := io.WriteString(w.terminal, strings.Join(lines, "\n"))
+	return len(p), err
 }
 
 // output remembers whether a write failed. The program reports that itself.
