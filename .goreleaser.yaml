@@ -50,7 +50,7 @@ archives:
     name_template: keel-v{{ .Version }}-deploy
     wrap_in_directory: keel
     files:
-      - src: "{LICENSE,*.md,docs/**,deploy/{freebsd,grafana,inithooks,kubernetes,systemd}/**}"
+      - src: "{LICENSE,*.md,docs/**,deploy/chart/values.yaml,deploy/{freebsd,grafana,inithooks,kubernetes,systemd}/**}"
         info: {owner: root, group: root}
 
 nfpms:

@@ -214,7 +214,7 @@ func (m *Manager) checkHost(l *listing, old, next *Record) error {
 func checkOverlap(net driver.Net, link driver.Link) error {
 	for _, name := range slices.Sorted(maps.Keys(net.Host)) {
 		if i := slices.IndexFunc(net.Host[name], link.Address.Overlaps); i >= 0 {
-			return refuse(driver.ErrExists, "subnet %s overlaps %s of the host's interface %s: choose an unused subnet in spec.network.address or the agent's --subnet",
+			return refuse(driver.ErrExists, "subnet %s overlaps %s of the host's interface %s: choose an unused subnet in spec.network.address, or with the agent's setting subnet in /etc/keel/keel.yaml",
 				link.Address.Masked(), net.Host[name][i], name)
 		}
 	}

@@ -48,7 +48,7 @@ func testFiles(t *testing.T, dist string) {
 	expectMatch(t, sh("./"+binary+" version"), "keel "+version+"\ncommit c0ffee")
 	sh("grep -q pkg:golang/k8s.io/client-go@ " + binary + ".spdx.json")
 	expectMatch(t, sh("grep ' image: ' *-install.yaml"), `^( +image: docker.io/library/keel:`+version+`\n){2}$`)
-	sh("tar -tf *-deploy.tar.gz keel/deploy/kubernetes/samples/motd.yaml keel/docs/examples/jails/nginx.yaml")
+	sh("tar -tf *-deploy.tar.gz keel/deploy/kubernetes/samples/motd.yaml keel/deploy/chart/values.yaml keel/docs/examples/jails/nginx.yaml")
 
 	image, err := os.Open(dist + "/" + prefix + "-image.tar")
 	if err != nil {
@@ -71,10 +71,13 @@ func testDeb(t *testing.T, dist string) {
 	sh("keel validate -f /usr/share/keel/examples/jails/nginx.yaml")
 	expectMatch(t, sh(commands(t, installGuide, "Check a host for drift")), `diff: [1-9]\d* same, 0 drift`)
 
-	sh(commands(t, "tutorials/jails.md", "Start the agent") + `keel image import base/busybox /images/busybox.tar.gz
+	sh(commands(t, "tutorials/jails.md", "Start the agent"))
+	expectMatch(t, sh("ip address add 10.77.1.5/24 dev lo; keel jail-agent preflight || echo exit $?"), `missing subnet: .* overlaps 10.77.1.5/24 of interface lo.*\nexit 14$`)
+	sh(commands(t, "tutorials/jails.md", "If the subnet is in use") + `keel image import base/busybox /images/busybox.tar.gz
 echo '{apiVersion: keel/v1, kind: Jail, metadata: {name: app}, spec: {image: base/busybox, command: [/bin/sleep, 1d], restartPolicy: Always,
   resources: {cpu: 1, memory: 64M}, volumes: [{name: data, mountPath: /data, size: 1M}]}}' | keel apply -f - --wait
-keel exec app -- sh -c 'echo precious >/data/row'`)
+keel exec app -- sh -c 'echo precious >/data/row'
+keel jail-agent preflight --subnet 10.88.0.0/22`) // Keel's own bridge is no conflict
 	const jailPID, agentPID = "pgrep -xf '/bin/sleep 1d'", "systemctl show -P MainPID keel-jail-agent"
 	jail, agent := "^"+sh(jailPID)+"$", sh(agentPID)
 

@@ -93,12 +93,20 @@ func (a *agent) release() {
 	}
 }
 
+func parseSubnet(text string) (netip.Prefix, error) {
+	subnet, err := netip.ParsePrefix(text)
+	if err != nil || !subnet.Addr().Is4() || apijail.CheckAddress(netip.PrefixFrom(apijail.Gateway(subnet).Addr().Next(), subnet.Bits()).String()) != nil {
+		return subnet, report.Invalid(fmt.Errorf("subnet %q: must be an IPv4 subnet with room for jails, such as %s", text, defaultSubnet))
+	}
+	return subnet, nil
+}
+
 // openHost opens the state directory, the driver and the records.
 func (a *agent) openHost(ctx context.Context, s settings) error {
 	s.Driver = cmp.Or(s.Driver, runtime.GOOS)
-	subnet, err := netip.ParsePrefix(s.Subnet)
-	if err != nil || !subnet.Addr().Is4() || apijail.CheckAddress(netip.PrefixFrom(apijail.Gateway(subnet).Addr().Next(), subnet.Bits()).String()) != nil {
-		return report.Invalid(fmt.Errorf("subnet %q: must be an IPv4 subnet with room for jails, such as 10.77.0.0/22", s.Subnet))
+	subnet, err := parseSubnet(s.Subnet)
+	if err != nil {
+		return err
 	}
 	if i := slices.IndexFunc(s.HostPaths, func(dir string) bool { return !filepath.IsAbs(dir) }); i >= 0 {
 		return report.Invalid(fmt.Errorf("allow-host-path %q: must be an absolute path", s.HostPaths[i]))

@@ -27,6 +27,8 @@ type stateSettings struct {
 
 func defaultState() stateSettings { return stateSettings{StateDir: "/var/db/keel", Pool: "zroot"} }
 
+const defaultSubnet = "10.77.0.0/22"
+
 type settings struct {
 	stateSettings
 	clusterSettings
@@ -93,7 +95,7 @@ func enterCommand() plugin.Command {
 
 func defaultSettings() settings {
 	return settings{
-		stateSettings: defaultState(), Subnet: "10.77.0.0/22", MinReady: 5 * time.Second, MaxImageSize: "16G", RegistryTimeout: time.Minute,
+		stateSettings: defaultState(), Subnet: defaultSubnet, MinReady: 5 * time.Second, MaxImageSize: "16G", RegistryTimeout: time.Minute,
 		Socket: jailapi.Socket, MaxConnections: 256, MetricsAddr: "127.0.0.1:7623", HealthAddr: "127.0.0.1:7623",
 		ingressSettings: defaultIngress(),
 	}
@@ -101,6 +103,7 @@ func defaultSettings() settings {
 
 type preflightSettings struct {
 	stateSettings
+	Subnet string `flag:"subnet" usage:"IPv4 subnet for jails that declare no address"`
 	Output string `flag:"output" short:"o" enum:"text|json" usage:"output format"`
 }
 
@@ -109,19 +112,24 @@ func preflightCommand() plugin.Command {
 		Name:    "jail-agent preflight",
 		Summary: "check whether this host can run jails",
 		Long: `Check whether this host can run jails, and print a remedy for each missing
-package or setting.
+package or setting. It does not read the agent's settings, so repeat those that
+you have changed.
 
 This changes nothing, but some checks require root. The exit code is 14 if
 something is missing, and 13 if a result is unknown.`,
 		Example:  "  keel jail-agent preflight\n  keel jail-agent preflight --pool tank -o json",
-		Settings: func() any { return &preflightSettings{defaultState(), "text"} },
+		Settings: func() any { return &preflightSettings{defaultState(), defaultSubnet, "text"} },
 		Run: func(ctx context.Context, env plugin.Env, settings any) error {
 			s := settings.(*preflightSettings)
+			subnet, err := parseSubnet(s.Subnet)
+			if err != nil {
+				return err
+			}
 			checks := linux.Prerequisites(s.StateDir)
 			if runtime.GOOS == "freebsd" {
 				checks = freebsd.Prerequisites(freebsd.Options{Run: command.Exec{}, Root: "/", Pool: s.Pool})
 			}
-			return driver.Preflight(ctx, env.Out, s.Output == "json", checks)
+			return driver.Preflight(ctx, env.Out, s.Output == "json", append(checks, driver.UnusedSubnet(subnet)))
 		},
 	}
 }

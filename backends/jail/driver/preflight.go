@@ -4,6 +4,8 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"net"
+	"net/netip"
 	"regexp"
 	"strings"
 
@@ -19,6 +21,26 @@ type Prerequisite struct {
 // A Check returns the remedy, or "" if the prerequisite is met. It changes nothing. An error
 // means that the result is unknown.
 type Check func(context.Context) (remedy string, err error)
+
+// UnusedSubnet requires that no interface of this host, except Keel's bridges, has an address
+// whose network overlaps subnet. The agent would refuse every jail in that subnet.
+func UnusedSubnet(subnet netip.Prefix) Prerequisite {
+	return Prerequisite{Name: "subnet", Check: func(context.Context) (string, error) {
+		interfaces, err := net.Interfaces()
+		for _, i := range interfaces {
+			addresses, err := i.Addrs()
+			if err != nil {
+				return "", err
+			}
+			for _, a := range addresses {
+				if p, err := netip.ParsePrefix(a.String()); err == nil && p.Overlaps(subnet) && !strings.HasPrefix(i.Name, "keel") {
+					return fmt.Sprintf("%s overlaps %s of interface %s: set an unused subnet in the section jail-agent of /etc/keel/keel.yaml, and check it with --subnet", subnet, p, i.Name), nil
+				}
+			}
+		}
+		return "", err
+	}}
+}
 
 // Results of a Check.
 const (
