@@ -26,7 +26,7 @@ import (
 
 type inspectSettings struct {
 	Root       string `flag:"root" usage:"root directory of the host"`
-	Output     string `flag:"output" usage:"write the spec to this file (mode 0600) instead of standard output"`
+	Output     string `flag:"output" usage:"create or replace this file (mode 0600) instead of printing the spec"`
 	Report     string `flag:"report" usage:"write the report to this file instead of standard error"`
 	SecretsDir string `flag:"secrets-dir" usage:"directory to use in generated secret references"`
 }
@@ -63,7 +63,7 @@ spec references files that you create afterwards.`,
 				return err
 			}
 			if missing := i.missing(); len(missing) > 0 {
-				return &report.ExitError{Code: report.ExitIncomplete, Err: fmt.Errorf("inspect: required fields not inferred: %s", strings.Join(missing, ", "))}
+				return &report.ExitError{Code: report.ExitIncomplete, Err: fmt.Errorf("inspect: required fields not inferred: %s; the spec was written without them", strings.Join(missing, ", "))}
 			}
 			return nil
 		},

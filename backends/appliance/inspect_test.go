@@ -129,7 +129,7 @@ func TestInspect_inexpressibleValues(t *testing.T) {
 	code, document, summary := runInspect(t, inspectSettings{Root: root})
 	if code != report.ExitIncomplete || strings.Contains(document, "my_blog") ||
 		!strings.Contains(summary, "instance.hostname: not inferred: not valid in a spec: domain \"my_blog\" is invalid\n") ||
-		!strings.HasSuffix(summary, "Error: inspect: required fields not inferred: instance.hostname\n") {
+		!strings.HasSuffix(summary, "Error: inspect: required fields not inferred: instance.hostname; the spec was written without them\n") {
 		t.Errorf("exit %d, %s\n%s", code, document, summary)
 	}
 }
@@ -139,7 +139,7 @@ func TestInspect_noInterface(t *testing.T) {
 	files := complete("blog")
 	files["etc/network/interfaces"] = "auto eth0\niface eth0 inet static\n"
 	code, document, summary := runInspect(t, inspectSettings{Root: files.Write(t)})
-	if code != report.ExitIncomplete || !strings.HasSuffix(summary, "Error: inspect: required fields not inferred: network.interfaces\n") {
+	if code != report.ExitIncomplete || !strings.HasSuffix(summary, "Error: inspect: required fields not inferred: network.interfaces; the spec was written without them\n") {
 		t.Errorf("exit %d, %s\n%s", code, document, summary)
 	}
 }
