@@ -121,6 +121,7 @@ func (a *app) backendCommand(name string, candidates []candidate) *cobra.Command
 			usage += "; " + defaultName + " is not in this version"
 		}
 		cmd.Flags().String("backend", defaultName, usage)
+		_ = cmd.RegisterFlagCompletionFunc("backend", cobra.FixedCompletions(names, cobra.ShellCompDirectiveNoFileComp)) // the flag exists
 	}
 	return cmd
 }
