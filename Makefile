@@ -4,7 +4,7 @@ export CGO_ENABLED ?= 0
 # Builds, tests and linters share compiled packages only if all of them use -trimpath.
 export GOFLAGS += -trimpath -buildvcs=false
 
-# Built or downloaded once: the linter and the parts of the tests.
+# Built or downloaded once: the tools and the parts of the tests.
 CACHE := $(abspath $(or $(KEEL_CACHE),.cache))
 TOOLS := $(CACHE)/tools/$(shell cat tools/dev/go.mod tools/dev/go.sum | cksum | tr ' ' -)-$(shell $(GO) env GOVERSION 2>/dev/null)
 GIT := git -c safe.directory='*'
@@ -69,12 +69,16 @@ parts: ## as root on Debian: install and build what tests need
 	@[ -n "$$KUBEBUILDER_ASSETS" ] || $(FETCH) kube-apiserver kube-controller-manager kube-scheduler kubectl kubelet
 	@$(FETCH) actionlint goreleaser helm syft
 
-lint: $(TOOLS)/golangci-lint ## run golangci-lint on both modules, for linux/amd64 and freebsd/arm64
-	for p in linux-amd64 freebsd-arm64; do \
-		export GOOS=$${p%-*} GOARCH=$${p#*-} && \
-		$< run --allow-parallel-runners --build-tags freebsd_vm ./... && \
-		(cd api && $< run --allow-parallel-runners -c ../.golangci.yml ./...) || exit 1; \
-	done
+# The linter compiles all dependencies for each platform, so for FreeBSD it reads only the
+# packages that have files for it.
+LINT = '$(CACHE)/bin/golangci-lint' run --allow-parallel-runners --build-tags freebsd_vm
+FREEBSD_PACKAGES = $(sort $(dir $(shell find api backends cmd core plugins -name '*_freebsd*.go' -o -name '*_other.go')))
+
+lint: ## run golangci-lint on both modules, and check that everything compiles for FreeBSD
+	@$(FETCH) golangci-lint
+	GOOS=linux GOARCH=amd64 $(LINT) ./... ./api/...
+	GOOS=freebsd GOARCH=arm64 $(LINT) $(FREEBSD_PACKAGES)
+	$(GO) run ./tools/typecheck freebsd arm64 ./... ./api/...
 
 generate: $(TOOLS)/controller-gen ## generate deepcopy code, CRDs and docs
 	PATH='$(TOOLS)':"$$PATH" $(GO) generate ./... ./api/...
@@ -121,10 +125,6 @@ push: ## build the image and push it: make push IMAGE=registry.example.com/keel
 
 clean: ## remove build output, but not the cache
 	rm -rf bin dist
-
-$(TOOLS)/golangci-lint: | go
-	@echo 'Compiling golangci-lint: some minutes, once' >&2
-	cd tools/dev && GOWORK=off $(GO) build -buildvcs=false -o '$@' github.com/golangci/golangci-lint/v2/cmd/golangci-lint
 
 $(TOOLS)/controller-gen: | go
 	@echo 'Compiling controller-gen: a minute or two, once' >&2

@@ -153,7 +153,7 @@ func (v Verifier) Do(ctx context.Context, c Client, verb, unit string) error {
 		}
 		if err := v.Interrupt(); err != nil {
 			cancel()
-			<-done //nolint:errcheck // only the cancellation
+			<-done // only the cancellation
 			return err
 		}
 	}
