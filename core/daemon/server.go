@@ -145,7 +145,7 @@ func (s *Server) Serve(ctx context.Context) error {
 	for _, a := range s.endpoints {
 		server := s.server(a.handler)
 		servers = append(servers, server)
-		s.log.Info("serving", "setting", a.setting, "addr", a.listener.Addr().String())
+		s.log.Info("serving", "settings", a.setting, "addr", a.listener.Addr().String())
 		l := a.listener
 		if a.public {
 			l = &limitListener{Listener: l, maxConns: s.limits.conns}
