@@ -147,6 +147,7 @@ func TestCompletion_ofObjects(t *testing.T) {
 		{[]string{"delete", "orders", ""}, "a\nb\n"},
 		{[]string{"get", "bills", "a", ""}, ""},
 		{[]string{"serve", ""}, ""},
+		{[]string{"serve", "--backend", ""}, "notes\nsheets\n"},
 		{[]string{"note-agent", "--dir", "x", ""}, "x\n"},
 		{[]string{"note-agent", "x", ""}, ""},
 	} {

@@ -34,6 +34,14 @@ func (f *fixture) testTutorial(t *testing.T) {
 		expectMatch(t, hostFile(t, n, "/etc/motd"), "^"+n.Name+" of cluster ")
 	}
 
+	// keel ui recognises the DaemonSet's Pods.
+	page := f.run(t, `keel ui >ui.url & trap "kill $!" EXIT
+until grep -qs ^http ui.url; do kill -0 $!; sleep 0.1; done
+curl -fsS "$(grep ^http ui.url)"`)
+	if got := strings.Count(page, ">Running<"); got != len(f.Nodes) {
+		t.Errorf("keel ui shows %d running agents, want %d:\n%s", got, len(f.Nodes), page)
+	}
+
 	n := f.Nodes[0]
 	modTime := func() string { return n.Exec(t, "stat", "-c", "%y", "/etc/motd") }
 	content, written := hostFile(t, n, "/etc/motd"), modTime()

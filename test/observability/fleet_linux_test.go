@@ -72,18 +72,31 @@ func (f *fleet) startKubernetes(t *testing.T) {
 	f.sh(t, "kubectl create serviceaccount default")
 	for i, name := range []string{"db-1", "db-2", "web-1", "web-2", "web-3", "web-4"} {
 		f.Node(t, readyNode(name, name[:len(name)-2]))
-		// The agents are processes here, so these Pods only stand for them.
-		f.sh(t, fmt.Sprintf(`mkdir -p %[1]s; kubectl run %[1]s --image keel -l app.kubernetes.io/name=keel-node-agent --overrides '{"spec": {"nodeName": "%[1]s"}}'`, name))
-		f.setPodReady(t, name, corev1.ConditionTrue)
+		f.addAgentPod(t, name, true)
+		f.sh(t, "mkdir -p "+name)
 		f.nodeAgents = append(f.nodeAgents, f.start(t, fmt.Sprintf("keel node-agent --kubeconfig $KUBECONFIG --node-name %[1]s --host-root %[1]s --source-namespaces keel-system --status %s", name, []string{"map", "node"}[i%2])+f.monitored(t, "keel-node-agent")))
 	}
+}
+
+// addAgentPod creates a ready Pod that is named after its node. The agents are processes here,
+// so it only stands for one.
+func (f *fleet) addAgentPod(t *testing.T, node string, hostPID bool) {
+	t.Helper()
+	pod := corev1.Pod{
+		ObjectMeta: metav1.ObjectMeta{Name: node, Labels: map[string]string{"app.kubernetes.io/name": "keel-node-agent"}},
+		Spec:       corev1.PodSpec{NodeName: node, HostPID: hostPID, Containers: []corev1.Container{{Name: "agent", Image: "keel"}}},
+	}
+	if err := f.Do(t.Context(), f.Admin(), http.MethodPost, "/api/v1/namespaces/default/pods", pod, nil); err != nil {
+		t.Error(err)
+	}
+	f.setPodReady(t, node, corev1.ConditionTrue)
 }
 
 func (f *fleet) setPodReady(t *testing.T, name string, status corev1.ConditionStatus) {
 	t.Helper()
 	patch := object{"status": object{"conditions": []object{{"type": corev1.PodReady, "status": status}}}}
 	if err := f.Do(t.Context(), f.Admin(), http.MethodPatch, "/api/v1/namespaces/default/pods/"+name+"/status", patch, nil); err != nil {
-		t.Fatal(err)
+		t.Error(err)
 	}
 }
 

@@ -68,13 +68,18 @@ func (f *fleet) testKubernetesUI(t *testing.T, b *browser) {
 	b.screenshot(t, "kubernetes")
 
 	f.sh(t, "kubectl delete pod db-2 --force")
+	f.addAgentPod(t, "db-2", false) // any tenant could create this one
 	f.setPodReady(t, "web-1", corev1.ConditionFalse)
 	b.await(t, "#nodes", "^Nodes 6 1 failed 4 pending .* db-2 Ready No Pod web-1 Ready NotReady ")
 	f.sh(t, `kubectl create clusterrole no-pods --verb=get,list,watch --resource=nodes,nodeconfigs,nodestates,rolloutpolicies
-kubectl create clusterrolebinding no-pods --clusterrole=no-pods --user=bob`)
-	f.eventually(t, "kubectl auth can-i --as bob watch nodes")
-	b.open(t, f.start(t, "keel ui --as bob").await(t, urlPattern))
-	b.await(t, "#nodes tbody", "^web-3 Ready Unknown")
+kubectl create clusterrolebinding no-pods --clusterrole=no-pods --user=bob --user=carol
+kubectl create clusterrole list-pods --verb=list --resource=pods
+kubectl create clusterrolebinding list-pods --clusterrole=list-pods --user=carol`)
+	f.eventually(t, "kubectl auth can-i --as bob watch nodes; kubectl auth can-i --as carol list pods -A")
+	for _, user := range []string{"bob", "carol"} {
+		b.open(t, f.start(t, "keel ui --as "+user).await(t, urlPattern))
+		b.await(t, "#nodes tbody", "^web-3 Ready Unknown")
+	}
 	b.open(t, url)
 
 	f.sh(t, `kubectl patch nodeconfig motd --type merge -p '{"spec": {"params": {"path": "<img src=//example.com>"}}}'`)
@@ -95,9 +100,11 @@ kubectl create clusterrolebinding no-pods --clusterrole=no-pods --user=bob`)
 		nodes = 5000
 	}
 	workqueue.ParallelizeUntil(t.Context(), 16, nodes-6, func(i int) {
-		if err := f.Do(t.Context(), f.Admin(), http.MethodPost, "/api/v1/nodes", readyNode(fmt.Sprintf("batch-%04d", i), "batch"), nil); err != nil {
+		name := fmt.Sprintf("batch-%04d", i)
+		if err := f.Do(t.Context(), f.Admin(), http.MethodPost, "/api/v1/nodes", readyNode(name, "batch"), nil); err != nil {
 			t.Error(err)
 		}
+		f.addAgentPod(t, name, true)
 	})
 	b.await(t, "#nodes", fmt.Sprintf("^Nodes %d 6 failed .* db-1 .* batch-0000 .* 1–50 of", nodes))
 	start := time.Now()
@@ -105,5 +112,5 @@ kubectl create clusterrolebinding no-pods --clusterrole=no-pods --user=bob`)
 	b.await(t, "#nodes nav", "^51–100 of")
 	t.Logf("a page of %d nodes took %s", nodes, time.Since(start))
 	b.typeInto(t, "input[name=q]", "pool=batch 0107")
-	b.await(t, "#nodes tbody", "^batch-0107 Ready No Pod$")
+	b.await(t, "#nodes tbody", "^batch-0107 Ready Running$")
 }

@@ -1,11 +1,16 @@
 package overview
 
 import (
+	"context"
 	"slices"
 
 	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
+	"k8s.io/apimachinery/pkg/watch"
 	"sigs.k8s.io/controller-runtime/pkg/cache"
+	"sigs.k8s.io/controller-runtime/pkg/client"
 
 	"github.com/tlspu/keel/core/ui"
 )
@@ -21,17 +26,38 @@ func agentPods() cache.ByObject {
 		Transform: func(obj any) (any, error) {
 			if pod, ok := obj.(*corev1.Pod); ok {
 				pod.ManagedFields = nil
-				pod.Spec, pod.Status = corev1.PodSpec{NodeName: pod.Spec.NodeName}, corev1.PodStatus{Conditions: pod.Status.Conditions}
+				pod.Spec = corev1.PodSpec{NodeName: pod.Spec.NodeName, HostPID: pod.Spec.HostPID}
+				pod.Status = corev1.PodStatus{Conditions: pod.Status.Conditions}
 			}
 			return obj, nil
 		},
 	}
 }
 
+// mayWatchPods reports whether the user has both permissions that an informer needs.
+func mayWatchPods(ctx context.Context, c client.WithWatch) (bool, error) {
+	var pods corev1.PodList
+	err := c.List(ctx, &pods, client.Limit(1))
+	if err == nil {
+		var w watch.Interface
+		if w, err = c.Watch(ctx, &pods, &client.ListOptions{Raw: &metav1.ListOptions{ResourceVersion: pods.ResourceVersion}}); err == nil {
+			w.Stop()
+		}
+	}
+	if apierrors.IsForbidden(err) {
+		return false, nil
+	}
+	return err == nil, err
+}
+
 func newAgents(pods []corev1.Pod) agents {
 	a := agents{}
 	for i := range pods {
 		pod := &pods[i]
+		// Anyone can copy the label, but Pod Security admits hostPID only in privileged namespaces.
+		if !pod.Spec.HostPID {
+			continue
+		}
 		a[pod.Spec.NodeName] = a[pod.Spec.NodeName] || slices.ContainsFunc(pod.Status.Conditions, func(c corev1.PodCondition) bool {
 			return c.Type == corev1.PodReady && c.Status == corev1.ConditionTrue
 		})
@@ -43,7 +69,7 @@ func newAgents(pods []corev1.Pod) agents {
 func (a agents) status(node string, selected bool) ui.Cell {
 	switch ready, exists := a[node]; {
 	case a == nil:
-		return ui.Cell{Text: "Unknown: may not list Pods"}
+		return ui.Cell{Text: "Unknown: may not watch Pods"}
 	case ready:
 		return ui.Cell{Text: "Running", State: ui.OK}
 	case exists:

@@ -11,7 +11,6 @@ import (
 
 	"github.com/go-logr/logr"
 	corev1 "k8s.io/api/core/v1"
-	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/client-go/rest"
 	toolscache "k8s.io/client-go/tools/cache"
 	"k8s.io/klog/v2"
@@ -69,7 +68,7 @@ func serverName(server string) string { return server[strings.LastIndex(server, 
 type connection struct {
 	live  client.Reader
 	cache cache.Cache
-	// seesPods is false if the user may not list Pods. The page works without them.
+	// seesPods is false if the user may not watch Pods. The page works without them.
 	seesPods bool
 	stop     context.CancelFunc
 	broken   atomic.Pointer[error]
@@ -83,7 +82,7 @@ func connect(ctx context.Context, config *rest.Config) (_ *connection, err error
 	config.Wrap(func(next http.RoundTripper) http.RoundTripper { return failureDetector{next, c} })
 	limited := rest.CopyConfig(config)
 	limited.Timeout = requestTimeout
-	live, err := client.New(limited, client.Options{Scheme: options.Scheme})
+	live, err := client.NewWithWatch(limited, client.Options{Scheme: options.Scheme})
 	if err != nil {
 		return nil, err
 	}
@@ -93,11 +92,12 @@ func connect(ctx context.Context, config *rest.Config) (_ *connection, err error
 			return nil, err
 		}
 	}
-	err = live.List(ctx, &corev1.PodList{}, client.Limit(1))
-	if c.seesPods = err == nil; c.seesPods {
-		options.ByObject = map[client.Object]cache.ByObject{&corev1.Pod{}: agentPods()}
-	} else if !apierrors.IsForbidden(err) {
+	if c.seesPods, err = mayWatchPods(ctx, live); err != nil {
 		return nil, err
+	}
+	c.broken.Store(nil) // a forbidden watch of the Pods is not a failure
+	if c.seesPods {
+		options.ByObject = map[client.Object]cache.ByObject{&corev1.Pod{}: agentPods()}
 	}
 	c.live, options.Mapper = live, live.RESTMapper()
 	if c.cache, err = cache.New(config, options); err != nil {
