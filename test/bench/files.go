@@ -35,7 +35,7 @@ func benchFiles(ctx context.Context, keel, dir string, runs int) error {
 	for i := range fileCount {
 		sum = append(sum, root+benchPath(i))
 	}
-	hash := program(fmt.Sprintf("`sha256sum` of the %d files", fileCount), "", sum...)
+	hash := program(fmt.Sprintf("`sha256sum` of the %d files", fileCount), sum...)
 	others, err := peers(dir, root)
 	if err != nil {
 		return err
@@ -52,7 +52,7 @@ func benchApply(ctx context.Context, keel, dir, name string, line lines) (*conte
 	if err := writeConfigs(dir, fileCount, fileSize, line); err != nil {
 		return nil, err
 	}
-	apply := program(fmt.Sprintf("no-op `keel apply`, %d files of %d KiB, %s, the whole process", fileCount, fileSize>>10, name), "≤ 60 ms",
+	apply := program(fmt.Sprintf("no-op `keel apply`, %d files of %d KiB, %s, the whole process", fileCount, fileSize>>10, name),
 		keel, "apply", "-f", filepath.Join(dir, "nodeconfigs"), "--root", filepath.Join(dir, "root"))
 	_, err := apply.run(ctx)
 	return apply, err

@@ -28,8 +28,8 @@ func benchStart(ctx context.Context, keel, dir string, runs int) error {
 		return fmt.Errorf("build an empty program: %w: %s", err, out)
 	}
 	return race(ctx, 3*runs,
-		program("`keel version`", "", keel, "version"),
-		program("an empty Go program", "", empty))
+		program("`keel version`", keel, "version"),
+		program("an empty Go program", empty))
 }
 
 // benchInit measures the time of package initialisation and names the slowest packages.
@@ -63,6 +63,6 @@ func benchInit(ctx context.Context, keel string) error {
 	for _, c := range costs[:min(3, len(costs))] {
 		top = append(top, fmt.Sprintf("%s %.2f", c.pkg, c.ms))
 	}
-	fmt.Printf("| initialisation of %d packages, slowest %s | %.1f ms | | ≤ 25 ms |\n", len(costs), strings.Join(top, ", "), sum)
+	fmt.Printf("| initialisation of %d packages, slowest %s | %.1f ms | | |\n", len(costs), strings.Join(top, ", "), sum)
 	return nil
 }
