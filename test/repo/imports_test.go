@@ -42,11 +42,12 @@ var product = not(in("test", "tools"))
 
 var rules = []rule{
 	{name: "core/drift is the engine and knows nothing of machines",
-		from: in("core/drift"), may: only("core/drift")},
+		from: in("core/drift"), may: only("core/drift", "core/wait")},
 	{name: "core depends on neither backends, plugins nor Kubernetes",
 		from: in("core"), may: never("backends", "plugins", "k8s.io", "sigs.k8s.io")},
 	{name: "core/host stands on the standard library, x/sys and a line diff",
-		from: in("core/host"), may: only("core/host", "golang.org/x/sys", "github.com/pmezard/go-difflib")},
+		from: in("core/host"), may: only("core/host", "core/wait", "core/statefile/codec",
+			"golang.org/x/sys", "github.com/pmezard/go-difflib")},
 	{name: "only core/command runs commands",
 		from: func(p string) bool { return product(p) && p != "core/command" }, may: never("os/exec"), direct: true},
 	{name: "only core/host, core/command, cmd and the jail's drivers and relay make system calls",

@@ -1,0 +1,159 @@
+// Package codec is the encoding of Keel's stored records: a JSON object whose first key is the
+// version of its format.
+//
+// Use package statefile instead. This package is separate only because core/host, on which
+// statefile stands, stores the undo log.
+package codec
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+)
+
+// VersionKey is the key that holds the version of a record's format.
+const VersionKey = "formatVersion"
+
+// A NewerError reports a record that a later release of Keel wrote.
+type NewerError struct {
+	Name      string // the path or key of the record
+	Version   int    // of the record
+	Supported int    // the highest version that this build reads
+}
+
+func (e *NewerError) Error() string {
+	return fmt.Sprintf("%s was written by a newer Keel (format version %d, this build reads up to %d): upgrade Keel",
+		e.Name, e.Version, e.Supported)
+}
+
+// A CorruptError reports content that no release of Keel writes.
+type CorruptError struct {
+	Name   string // the path or key of the record
+	Reason string // never quotes a value, which may be a secret
+}
+
+func (e *CorruptError) Error() string {
+	return fmt.Sprintf("%s is corrupt (%s)", e.Name, e.Reason)
+}
+
+// Encode returns value as one line of JSON, with version as its first key. It fails unless value
+// is encoded as an object.
+func Encode(version int, value any) ([]byte, error) {
+	if version < 1 {
+		return nil, fmt.Errorf("the format of %T has no version", value)
+	}
+
+	object, err := json.Marshal(value)
+	if err != nil {
+		return nil, err
+	}
+
+	members, isObject := bytes.CutPrefix(object, []byte("{"))
+	if !isObject {
+		return nil, fmt.Errorf("%T is not encoded as a JSON object", value)
+	}
+
+	data := fmt.Appendf(nil, "{%q:%d", VersionKey, version)
+	if string(members) != "}" {
+		data = append(data, ',')
+	}
+
+	return append(data, members...), nil
+}
+
+// CheckVersion returns a *NewerError if the version of data is higher than supported, and a
+// *CorruptError if it has none. It reads no further than the version, so data may be truncated.
+func CheckVersion(name string, data []byte, supported int) error {
+	version := findVersion(data)
+
+	switch {
+	case version < 1:
+		return &CorruptError{Name: name, Reason: "not a JSON object with a " + VersionKey}
+	case version > supported:
+		return &NewerError{Name: name, Version: version, Supported: supported}
+	default:
+		return nil
+	}
+}
+
+// findVersion returns 0 if data has no version.
+func findVersion(data []byte) int {
+	decoder := json.NewDecoder(bytes.NewReader(data))
+	if token, err := decoder.Token(); err != nil || token != json.Delim('{') {
+		return 0
+	}
+
+	for decoder.More() {
+		key, err := decoder.Token()
+		if err != nil {
+			return 0
+		}
+
+		var value json.RawMessage
+		if err := decoder.Decode(&value); err != nil {
+			return 0
+		}
+
+		if key == VersionKey {
+			var version int
+			if err := json.Unmarshal(value, &version); err != nil {
+				return 0
+			}
+
+			return version
+		}
+	}
+
+	return 0
+}
+
+// Decode checks the version of data and decodes it into the struct that into points to. With
+// strict, an unknown key is an error. Errors are a *NewerError or a *CorruptError.
+func Decode(name string, data []byte, supported int, strict bool, into any) error {
+	if err := CheckVersion(name, data, supported); err != nil {
+		return err
+	}
+
+	unmarshal := json.Unmarshal
+	if strict {
+		unmarshal = unmarshalStrict
+	}
+
+	if err := unmarshal(data, into); err != nil {
+		return &CorruptError{Name: name, Reason: reason(err)}
+	}
+
+	return nil
+}
+
+func unmarshalStrict(data []byte, into any) error {
+	var members map[string]json.RawMessage
+	if err := json.Unmarshal(data, &members); err != nil {
+		return err
+	}
+
+	delete(members, VersionKey)
+	data, err := json.Marshal(members)
+	if err != nil {
+		return err
+	}
+
+	decoder := json.NewDecoder(bytes.NewReader(data))
+	decoder.DisallowUnknownFields()
+
+	return decoder.Decode(into)
+}
+
+// reason describes a decoder's error without its text, which may quote a secret.
+func reason(err error) string {
+	if syntax, ok := errors.AsType[*json.SyntaxError](err); ok {
+		return fmt.Sprintf("invalid JSON at byte %d", syntax.Offset)
+	}
+
+	if mismatch, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {
+		return fmt.Sprintf("%s has the wrong type", mismatch.Field)
+	}
+
+	return "an unknown key or an invalid value"
+}

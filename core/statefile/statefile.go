@@ -1,0 +1,218 @@
+// Package statefile loads and saves the records that Keel keeps from one run to the next.
+//
+// A record is a struct in which every field has an explicit JSON key. It is stored as one object,
+// together with the version of its format:
+//
+//	{"formatVersion":1,"name":"motd","claims":["file:/etc/motd"]}
+//
+// Loading can fail in four ways, and callers must keep them apart:
+//
+//   - [IsMissing]: there is no record.
+//   - [IsCorrupt]: no release of Keel wrote this content. The caller may replace it.
+//   - [IsNewer]: a later release wrote it. The caller must stop, and leave the record untouched.
+//   - Any other error: the record could not be read, so its content is unknown.
+package statefile
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+
+	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/core/statefile/codec"
+)
+
+// DefaultMaxSize is the size limit of a file, in bytes, unless its Format sets another.
+const DefaultMaxSize = 1 << 20
+
+type (
+	// A NewerError reports a record that a later release of Keel wrote.
+	NewerError = codec.NewerError
+
+	// A CorruptError reports content that no release of Keel writes.
+	CorruptError = codec.CorruptError
+)
+
+// IsMissing reports whether err says that the file does not exist.
+func IsMissing(err error) bool {
+	return host.IsMissing(err)
+}
+
+// IsCorrupt reports whether err wraps a *CorruptError.
+func IsCorrupt(err error) bool {
+	return errors.As(err, new(*CorruptError))
+}
+
+// IsNewer reports whether err wraps a *NewerError.
+func IsNewer(err error) bool {
+	return errors.As(err, new(*NewerError))
+}
+
+// A Format describes how one type of record is stored.
+type Format struct {
+	// Version is written to every record, and is the highest that is read. It starts at 1. Raise
+	// it with every change that an older build would misread, or lose by saving the record again.
+	Version int
+
+	// MaxSize limits the size of a file, in bytes. Zero means DefaultMaxSize.
+	MaxSize int64
+
+	// Strict makes a record with an unknown key corrupt. Otherwise the key is ignored.
+	Strict bool
+}
+
+// Encode returns record, which must be a struct, as one line of JSON with its version. It is for
+// records that are kept elsewhere than in a file of their own, and does not limit their size.
+func (f Format) Encode(record any) ([]byte, error) {
+	return codec.Encode(f.Version, record)
+}
+
+// Decode reads the result of Encode into the struct that into points to. name identifies the
+// record in errors, which are a *NewerError or a *CorruptError and never quote a value.
+//
+// After a *CorruptError, into may be partly filled.
+func (f Format) Decode(name string, data []byte, into any) error {
+	return codec.Decode(name, data, f.Version, f.Strict, into)
+}
+
+// Files is where records are read from: a *host.View or a *host.Tree.
+type Files interface {
+	Open(path string) (*os.File, error)
+}
+
+// Load reads the file at path into the struct that into points to. Every error names the path.
+func (f Format) Load(files Files, path string, into any) error {
+	return f.load(files, path, path, into)
+}
+
+// Save replaces the file at path atomically. Only its owner can read it, unless attr sets a mode.
+//
+// It replaces a corrupt file. It refuses to replace one that is newer or unreadable, and to write
+// one that Load would find too large. The caller must keep other writers away, as with the host lock.
+func (f Format) Save(ctx context.Context, tree *host.Tree, path string, record any, attr host.Attr) error {
+	return f.save(ctx, tree, path, path, record, attr)
+}
+
+// Remove deletes the file at path, unless it is newer or unreadable. A missing file is no error.
+func (f Format) Remove(tree *host.Tree, path string) error {
+	if err := f.CheckReplaceable(tree, path); err != nil {
+		return err
+	}
+
+	_, err := tree.Remove(path)
+
+	return err
+}
+
+// CheckReplaceable returns an error if the file at path is newer or unreadable. Call it before
+// you rename or delete a record by other means than Save and Remove.
+func (f Format) CheckReplaceable(files Files, path string) error {
+	return f.checkReplaceable(files, path, path)
+}
+
+// LoadFile is Load for a path of this process, such as one below a daemon's state directory.
+func (f Format) LoadFile(path string, into any) error {
+	dir, err := host.OpenView(filepath.Dir(path))
+	if err != nil {
+		return fmt.Errorf("read %s: %w", path, err)
+	}
+	defer func() { _ = dir.Close() }() // nothing was written
+
+	return f.load(dir, filepath.Base(path), path, into)
+}
+
+// SaveFile is Save for a path of this process. The directory must exist.
+func (f Format) SaveFile(ctx context.Context, path string, record any) error {
+	dir, err := host.OpenTree(filepath.Dir(path))
+	if err != nil {
+		return fmt.Errorf("write %s: %w", path, err)
+	}
+
+	err = f.save(ctx, dir, filepath.Base(path), path, record, host.Attr{})
+
+	return errors.Join(err, dir.Close())
+}
+
+func (f Format) maxSize() int64 {
+	return cmp.Or(f.MaxSize, DefaultMaxSize)
+}
+
+// read returns one byte more than the limit if the file is too large. Its beginning still tells
+// whether a later release, with a higher limit, wrote it.
+func (f Format) read(files Files, path string) ([]byte, error) {
+	file, err := files.Open(path)
+	if err != nil {
+		return nil, err
+	}
+	defer func() { _ = file.Close() }() // nothing was written
+
+	return io.ReadAll(io.LimitReader(file, f.maxSize()+1))
+}
+
+func (f Format) load(files Files, path, name string, into any) error {
+	data, err := f.read(files, path)
+	if err != nil {
+		return named(name, path, err)
+	}
+
+	if int64(len(data)) <= f.maxSize() {
+		return f.Decode(name, data, into)
+	}
+
+	if err := codec.CheckVersion(name, data, f.Version); IsNewer(err) {
+		return err
+	}
+
+	return &CorruptError{Name: name, Reason: fmt.Sprintf("larger than %d bytes", f.maxSize())}
+}
+
+func (f Format) checkReplaceable(files Files, path, name string) error {
+	data, err := f.read(files, path)
+	if IsMissing(err) {
+		return nil
+	}
+	if err != nil {
+		return named(name, path, err)
+	}
+
+	if err := codec.CheckVersion(name, data, f.Version); IsNewer(err) {
+		return err
+	}
+
+	return nil
+}
+
+func (f Format) save(ctx context.Context, tree *host.Tree, path, name string, record any, attr host.Attr) error {
+	data, err := f.Encode(record)
+	if err != nil {
+		return fmt.Errorf("write %s: %w", name, err)
+	}
+
+	data = append(data, '\n')
+	if int64(len(data)) > f.maxSize() {
+		return fmt.Errorf("write %s: the record has %d bytes, and the limit is %d", name, len(data), f.maxSize())
+	}
+
+	if err := f.checkReplaceable(tree, path, name); err != nil {
+		return err
+	}
+
+	attr.Private = true
+	_, err = tree.Put(ctx, path, bytes.NewReader(data), attr)
+
+	return named(name, path, err)
+}
+
+// named adds the full name of a file to an error of package host, which knows only its path in the tree.
+func named(name, path string, err error) error {
+	if err == nil || name == path {
+		return err
+	}
+
+	return fmt.Errorf("%s: %w", name, err)
+}
