@@ -1,36 +1,63 @@
 package jail
 
 import (
-	"maps"
-	"slices"
-	"strconv"
-	"strings"
+	"fmt"
+	"reflect"
 )
+
+// A FieldDoc documents a field of a Spec.
+type FieldDoc struct {
+	Path        string // such as "volumes[].size"
+	Description string
+	Required    bool   // in the struct that contains it
+	Default     string // empty: none, or Description explains it
+	Change      Change // empty for a struct whose fields differ in that
+	Observed    bool   // the agent compares it with the host
+}
+
+// SpecFields documents all fields of a Spec, each before those in it.
+func SpecFields() []FieldDoc { return fieldDocs("", reflect.TypeFor[Spec](), "") }
+
+func fieldDocs(prefix string, t reflect.Type, parent Change) []FieldDoc {
+	var all []FieldDoc
+	for _, m := range members(t, parent) {
+		doc := FieldDoc{
+			Path:        prefix + m.Key,
+			Description: m.Description,
+			Required:    m.required,
+			Change:      m.Change,
+			Observed:    m.Observed,
+		}
+		if m.isList() {
+			doc.Path += "[]"
+		}
+		if m.Default != nil {
+			doc.Default = fmt.Sprint(m.Default)
+		}
+
+		all = append(all, doc)
+		if nested := m.nested(); nested != nil {
+			all = append(all, fieldDocs(doc.Path+".", nested, m.Change)...)
+		}
+	}
+
+	return all
+}
 
 // Explain describes the fields of a Jail's spec, as rows of name, default and description.
 func Explain() [][]string {
-	return [][]string{
-		{"FIELD", "DEFAULT", "DESCRIPTION"},
-		{"image", "required", "OCI image reference, or base/NAME for a root file system on the host"},
-		{"command", "from the image", "program and arguments; replaces the image's entrypoint and arguments"},
-		{"args", "from the image", "arguments appended to the command or entrypoint"},
-		{"env[]", "from the image", "name, value, sensitive"},
-		{"user", "from the image", "USER[:GROUP], by name or ID"},
-		{"workingDir", "from the image", "absolute path in the jail"},
-		{"files[]", "-", "path, content, mode, owner, sensitive; mounted read-only"},
-		{"network.bridge", DefaultBridge, "jails on different bridges are isolated on Linux"},
-		{"network.address", "assigned", "IPv4 address with prefix length"},
-		{"ports[]", "-", "containerPort, hostPort, hostIP, protocol (TCP or UDP)"},
-		{"dnsConfig", "from the host", "nameservers, searches"},
-		{"resources.cpu", "required", "cores, such as 0.5"},
-		{"resources.memory", "required", "such as 512M; at least 8M"},
-		{"resources.pids", strconv.Itoa(DefaultPIDs), "maximum number of processes"},
-		{"resources.ephemeral-storage", string(DefaultEphemeralStorage), "quota of the root file system"},
-		{"restartPolicy", "required", "Always, OnFailure or Never"},
-		{"stopGracePeriod", defaultPeriod.String(), "time between the stop signal and SIGKILL"},
-		{"volumes[]", "-", "name, mountPath, size or hostPath, readOnly"},
-		{"parameters", "-", "FreeBSD only: " + strings.Join(slices.Sorted(maps.Keys(parameters())), ", ")},
-		{"readinessProbe", "-", "tcpSocket, httpGet or exec; initialDelaySeconds, periodSeconds, timeoutSeconds, failureThreshold"},
-		{"livenessProbe", "-", "like readinessProbe; a failure restarts the command"},
+	rows := [][]string{{"FIELD", "DEFAULT", "DESCRIPTION"}}
+	for _, doc := range SpecFields() {
+		fallback := doc.Default
+		switch {
+		case doc.Required:
+			fallback = "required"
+		case fallback == "":
+			fallback = "-"
+		}
+
+		rows = append(rows, []string{doc.Path, fallback, doc.Description})
 	}
+
+	return rows
 }

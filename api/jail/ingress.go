@@ -21,6 +21,10 @@ type Ingress struct {
 	Spec       IngressSpec `json:"spec" yaml:"spec"`
 }
 
+func (Ingress) fields() []field {
+	return documentFields(IngressKind, "Public host names, with a certificate, that lead to Services. It needs a jail cluster.")
+}
+
 // IngressSpec is the declared state of an ingress.
 type IngressSpec struct {
 	// Host and Aliases share one certificate. Each may start with "*.".
@@ -32,6 +36,39 @@ type IngressSpec struct {
 	// Node serves the ingress. If it is empty, the control plane chooses one, once.
 	Node string `json:"node,omitempty" yaml:"node,omitempty"`
 	TLS  TLS    `json:"tls" yaml:"tls"`
+}
+
+func (IngressSpec) fields() []field {
+	return []field{
+		{
+			Key:         "host",
+			Description: "A full host name, or a wildcard such as *.example.net. No other Ingress may have it.",
+			Schema:      hostSchema(),
+		},
+		{
+			Key:         "aliases",
+			Description: "Up to 99 more hosts, with the same routes and certificate.",
+			Schema:      Schema{"type": "array", "items": hostSchema(), "uniqueItems": true, "maxItems": maxHosts - 1},
+		},
+		{
+			Key:         "backend",
+			Description: "Receives the requests that match none of the paths.",
+		},
+		{
+			Key:         "paths",
+			Description: "Up to 100 routes by path. The longest prefix wins.",
+		},
+		{
+			Key: "node",
+			Description: "The node that serves the Ingress, even if it is cordoned. Default: the control plane " +
+				"chooses one, once.",
+			Schema: matching(labelPattern),
+		},
+		{
+			Key:         "tls",
+			Description: "Either email, or certificate and key.",
+		},
+	}
 }
 
 // Hosts returns Host and Aliases in lower case.
@@ -52,10 +89,39 @@ type Route struct {
 	Backend Backend `json:"backend" yaml:"backend"`
 }
 
+func (Route) fields() []field {
+	return []field{
+		{
+			Key:         "prefix",
+			Description: "A path such as /api. It matches whole segments.",
+			Schema:      matching(prefixPattern),
+		},
+		{
+			Key:         "backend",
+			Description: "Receives the requests for the prefix.",
+		},
+	}
+}
+
 // A Backend is the service that receives the requests.
 type Backend struct {
 	Service string `json:"service" yaml:"service"`
 	Port    int    `json:"port" yaml:"port"`
+}
+
+func (Backend) fields() []field {
+	return []field{
+		{
+			Key:         "service",
+			Description: "The name of a Service.",
+			Schema:      matching(labelPattern),
+		},
+		{
+			Key:         "port",
+			Description: "The Service's port.",
+			Schema:      portSchema(),
+		},
+	}
 }
 
 // TLS has either the Email of an ACME account, or a Certificate chain and its Key in PEM.
@@ -63,6 +129,24 @@ type TLS struct {
 	Email       string `json:"email,omitempty" yaml:"email,omitempty"`
 	Certificate string `json:"certificate,omitempty" yaml:"certificate,omitempty"`
 	Key         string `json:"key,omitempty" yaml:"key,omitempty"`
+}
+
+func (TLS) fields() []field {
+	return []field{
+		{
+			Key:         "email",
+			Description: "The contact of the ACME account that obtains the certificate.",
+			Schema:      matching(`[^@\s]+@[^@\s]*\.[^@\s]*`),
+		},
+		{
+			Key:         "certificate",
+			Description: "Your own certificate chain, in PEM.",
+		},
+		{
+			Key:         "key",
+			Description: "The private key of that certificate, in PEM.",
+		},
+	}
 }
 
 // Leaf returns the first of the supplied certificates. It fails unless Key belongs to it.

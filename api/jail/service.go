@@ -16,6 +16,10 @@ type Service struct {
 	Spec       ServiceSpec `json:"spec" yaml:"spec"`
 }
 
+func (Service) fields() []field {
+	return documentFields(ServiceKind, "Several jails with the same template behind one address. It needs a jail cluster.")
+}
+
 // ServiceSpec is the declared state of a service.
 type ServiceSpec struct {
 	Replicas int      `json:"replicas" yaml:"replicas"`
@@ -23,6 +27,32 @@ type ServiceSpec struct {
 	Template Template `json:"template" yaml:"template"`
 	// UpdateStrategy is RollingUpdate, or empty for an immutable template.
 	UpdateStrategy string `json:"updateStrategy,omitempty" yaml:"updateStrategy,omitempty"`
+}
+
+func (ServiceSpec) fields() []field {
+	return []field{
+		{
+			Key:         "replicas",
+			Description: "The number of jails, from 0 to 10000.",
+			Schema:      integer(0, maxReplicas),
+		},
+		{
+			Key:         "port",
+			Description: "The port on which each jail listens, and the Service too. It never changes.",
+			Schema:      portSchema(),
+		},
+		{
+			Key:         "template",
+			Description: "The spec of each jail. It has no address: each jail gets one on its node.",
+			Template:    true,
+		},
+		{
+			Key: "updateStrategy",
+			Description: "RollingUpdate allows changes to the template, except for its volumes. Without it, the " +
+				"template cannot change.",
+			Schema: Schema{"const": RollingUpdate},
+		},
+	}
 }
 
 // RollingUpdate replaces replicas one at a time when the template changes.
@@ -57,9 +87,7 @@ func (s *Service) Validate() document.Problems {
 	c.require(strategy == "" || strategy == RollingUpdate, at.Key("updateStrategy"), strategy, "must be RollingUpdate, or omitted")
 	t := &s.Spec.Template
 	at = at.Key("template")
-	if t.Network.Address != "" {
-		c.fail(BadAddress, at.Key("network").Key("address"), "", "each replica gets an address of its node; remove it")
-	}
+	c.template(at, t)
 	c.workload(at, t)
 	for i, v := range t.Volumes {
 		if full := len(name) + replicaName + len("-") + len(v.Name); fits && len(v.Name) <= maxName && full > maxName {
@@ -68,6 +96,15 @@ func (s *Service) Validate() document.Problems {
 		}
 	}
 	return c.problems
+}
+
+// template rejects the fields that only a single jail may have.
+func (c *validator) template(at document.Path, t *Template) {
+	for path, f := range setFields(*t) {
+		if problem := f.NotInTemplate; problem != nil {
+			c.fail(problem.Code, slices.Concat(at, path), "", problem.Reason)
+		}
+	}
 }
 
 func (c *validator) port(at document.Path, port int) {

@@ -1,11 +1,9 @@
 package jail
 
 import (
-	"cmp"
 	"fmt"
 	"net/netip"
 	"path"
-	"slices"
 	"strings"
 
 	"github.com/tlspu/keel/api/document"
@@ -47,40 +45,6 @@ func (j *Jail) Validate() document.Problems {
 	}
 	c.workload(document.Path{"spec"}, &j.Spec)
 	return c.problems
-}
-
-// workload checks everything in a spec but its address.
-func (c *validator) workload(at document.Path, s *Spec) {
-	c.check(BadImage, at.Key("image"), s.Image, CheckImage(s.Image))
-	if len(s.Command) > 0 || IsBaseImage(s.Image) {
-		c.command(at.Key("command"), s.Command)
-	}
-	c.arguments(at.Key("args"), s.Args)
-	c.process(at, s)
-	c.connectivity(at, s)
-	c.probe(at.Key("readinessProbe"), s.ReadinessProbe)
-	c.probe(at.Key("livenessProbe"), s.LivenessProbe)
-	network := at.Key("network")
-	if s.Network.VNET != nil && !*s.Network.VNET {
-		c.fail(BadNetwork, network.Key("vnet"), "", "must be true: jails that share the host's network are not supported")
-	}
-	c.check(BadNetwork, network.Key("bridge"), s.Network.Bridge, checkBridge(cmp.Or(s.Network.Bridge, DefaultBridge)))
-	_, err := s.Resources.CPU.Percent()
-	c.check(BadCPU, at.Key("resources").Key("cpu"), string(s.Resources.CPU), err)
-	_, err = s.Resources.Memory.Bytes()
-	c.check(BadMemory, at.Key("resources").Key("memory"), string(s.Resources.Memory), err)
-	_, err = cmp.Or(s.Resources.EphemeralStorage, DefaultEphemeralStorage).Bytes()
-	c.check(BadMemory, at.Key("resources").Key("ephemeral-storage"), string(s.Resources.EphemeralStorage), err)
-	pids := cmp.Or(s.Resources.PIDs, DefaultPIDs)
-	c.require(pids >= minPIDs && pids <= maxPIDs, at.Key("resources").Key("pids"), fmt.Sprint(pids), fmt.Sprintf("must be from %d to %d", minPIDs, maxPIDs))
-	switch s.RestartPolicy {
-	case Always, OnFailure, Never:
-	default:
-		c.fail(BadPolicy, at.Key("restartPolicy"), string(s.RestartPolicy), "must be Always, OnFailure or Never")
-	}
-	_, err = s.StopGracePeriod.Duration()
-	c.check(BadPeriod, at.Key("stopGracePeriod"), string(s.StopGracePeriod), err)
-	c.volumes(at.Key("volumes"), s.Volumes)
 }
 
 // The container runtime needs a few threads to start, and Linux has at most 2^22 PIDs.
@@ -215,40 +179,6 @@ func broadcast(p netip.Prefix) netip.Addr {
 		a[bit/8] |= 0x80 >> (bit % 8)
 	}
 	return netip.AddrFrom4(a)
-}
-
-func (c *validator) volumes(volumes document.Path, list []Volume) {
-	for i, v := range list {
-		at := volumes.Item(i).Key
-		c.check(BadName, at("name"), v.Name, CheckName(v.Name))
-		for k, earlier := range list[:i] {
-			if earlier.Name == v.Name {
-				c.fail(Duplicate, at("name"), v.Name, fmt.Sprintf("is the name of %v already", volumes.Item(k)))
-				break
-			}
-		}
-		if v.HostPath == "" && v.Size == "" {
-			c.fail(document.Missing, at("size"), "", "is missing")
-		} else if v.HostPath == "" {
-			_, err := v.Size.Bytes()
-			c.check(BadMemory, at("size"), string(v.Size), err)
-		} else {
-			c.require(v.Size == "", at("size"), "", "does not apply to a hostPath: remove it")
-			c.require(CheckMountPath(v.HostPath) == nil, at("hostPath"), v.HostPath, "must be a clean absolute path of letters, digits and /-._, other than / and /dev")
-			c.require(!slices.ContainsFunc(list[:i], func(o Volume) bool { return o.HostPath == v.HostPath }), at("hostPath"), v.HostPath, "is mounted twice")
-		}
-		if err := CheckMountPath(v.MountPath); err != nil {
-			c.fail(BadMountPath, at("mountPath"), v.MountPath, err.Error())
-			continue
-		}
-		for k, earlier := range list[:i] {
-			if within(earlier.MountPath, v.MountPath) {
-				c.fail(BadMountPath, at("mountPath"), v.MountPath,
-					fmt.Sprintf("would hide %v, mounted at %s before it", volumes.Item(k), earlier.MountPath))
-				break
-			}
-		}
-	}
 }
 
 // CheckMountPath returns an error if a volume must not be mounted at p.

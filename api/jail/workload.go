@@ -2,6 +2,7 @@ package jail
 
 import (
 	"cmp"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -23,6 +24,31 @@ type EnvVar struct {
 	Sensitive bool   `json:"sensitive,omitempty" yaml:"sensitive,omitempty"`
 }
 
+func (EnvVar) fields() []field {
+	return []field{
+		{
+			Key:         "name",
+			Description: "The name of the variable.",
+			Since:       1,
+			Schema:      matching(envPattern),
+		},
+		{
+			Key:         "value",
+			Description: "The value of the variable.",
+			Since:       1,
+		},
+		{
+			Key:         "sensitive",
+			Description: "Withholds the value from all output.",
+			Since:       1,
+		},
+	}
+}
+
+func (e EnvVar) summary() Value {
+	return Value{Path: []string{e.Name}, Value: e.Value, Sensitive: e.Sensitive}
+}
+
 // A File is mounted read-only into the jail.
 type File struct {
 	Path      string `json:"path" yaml:"path"`
@@ -30,6 +56,47 @@ type File struct {
 	Mode      string `json:"mode,omitempty" yaml:"mode,omitempty"`
 	Owner     string `json:"owner,omitempty" yaml:"owner,omitempty"`
 	Sensitive bool   `json:"sensitive,omitempty" yaml:"sensitive,omitempty"`
+}
+
+func (File) fields() []field {
+	return []field{
+		{
+			Key:         "path",
+			Description: "An absolute path in the jail.",
+			Since:       1,
+			Schema:      absolutePath(),
+		},
+		{
+			Key:         "content",
+			Description: "The text of the file.",
+			Since:       1,
+		},
+		{
+			Key:         "mode",
+			Description: "Octal permission bits. Default: 0644, or 0600 if the file is sensitive.",
+			Since:       1,
+			Schema:      matching(`0*[0-7]{1,3}`),
+		},
+		{
+			Key: "owner",
+			Description: "USER[:GROUP] of the image, by name or ID. Default: root, or the jail's user if the " +
+				"file is sensitive.",
+			Since:  1,
+			Schema: matching(userPattern),
+		},
+		{
+			Key:         "sensitive",
+			Description: "Withholds the content from all output.",
+			Since:       1,
+		},
+	}
+}
+
+func (f File) summary() Value {
+	mode, _ := f.Perm() // validation reports the error
+	text := fmt.Sprintf("sha256:%x %04o %s", sha256.Sum256([]byte(f.Content)), mode, f.Owner)
+
+	return Value{Path: []string{f.Path}, Value: strings.TrimSpace(text), Sensitive: f.Sensitive}
 }
 
 // Perm returns the mode. The default is 0644, or 0600 for a sensitive file.
@@ -53,6 +120,39 @@ type Port struct {
 	Protocol      string `json:"protocol,omitempty" yaml:"protocol,omitempty"`
 }
 
+func (Port) fields() []field {
+	return []field{
+		{
+			Key:         "containerPort",
+			Description: "The port in the jail.",
+			Since:       1,
+			Observed:    true,
+			Schema:      portSchema(),
+		},
+		{
+			Key:         "hostPort",
+			Description: "The port on the host.",
+			Since:       1,
+			Observed:    true,
+			Schema:      portSchema(),
+		},
+		{
+			Key:         "hostIP",
+			Description: "An IPv4 address of the host. Default: all of them.",
+			Since:       1,
+			Observed:    true,
+		},
+		{
+			Key:         "protocol",
+			Description: "TCP or UDP.",
+			Since:       1,
+			Default:     "TCP",
+			Observed:    true,
+			Schema:      Schema{"enum": []string{"TCP", "UDP"}},
+		},
+	}
+}
+
 // Network returns "tcp" or "udp".
 func (p Port) Network() string { return strings.ToLower(cmp.Or(p.Protocol, "TCP")) }
 
@@ -72,6 +172,21 @@ type DNSConfig struct {
 	Searches    []string `json:"searches,omitempty" yaml:"searches,omitempty"`
 }
 
+func (DNSConfig) fields() []field {
+	return []field{
+		{
+			Key:         "nameservers",
+			Description: "One to three IPv4 addresses.",
+			Since:       1,
+		},
+		{
+			Key:         "searches",
+			Description: "The search domains.",
+			Since:       1,
+		},
+	}
+}
+
 // A Probe is a periodic health check. Exactly one of TCPSocket, HTTPGet and Exec is set.
 type Probe struct {
 	TCPSocket           *TCPSocketAction `json:"tcpSocket,omitempty" yaml:"tcpSocket,omitempty"`
@@ -83,9 +198,74 @@ type Probe struct {
 	FailureThreshold    int              `json:"failureThreshold,omitempty" yaml:"failureThreshold,omitempty"`
 }
 
+func (Probe) fields() []field {
+	return []field{
+		{
+			Key:         "tcpSocket",
+			Description: "Succeeds if a port accepts a connection.",
+			Since:       1,
+		},
+		{
+			Key:         "httpGet",
+			Description: "Succeeds if a GET request returns a status from 200 to 399.",
+			Since:       1,
+		},
+		{
+			Key:         "exec",
+			Description: "Succeeds if a command exits with 0 in the jail.",
+			Since:       1,
+		},
+		{
+			Key:         "initialDelaySeconds",
+			Description: "The time from the command's start to the first check.",
+			Since:       1,
+			Schema:      integer(0, maxProbeValue),
+		},
+		{
+			Key:         "periodSeconds",
+			Description: "The time between two checks.",
+			Since:       1,
+			Default:     DefaultProbePeriodSeconds,
+			Schema:      integer(0, maxProbeValue),
+		},
+		{
+			Key:         "timeoutSeconds",
+			Description: "The time after which a check has failed.",
+			Since:       1,
+			Default:     DefaultProbeTimeoutSeconds,
+			Schema:      integer(0, maxProbeValue),
+		},
+		{
+			Key:         "failureThreshold",
+			Description: "How many checks in a row must fail.",
+			Since:       1,
+			Default:     DefaultProbeFailureThreshold,
+			Schema:      integer(0, maxProbeValue),
+		},
+	}
+}
+
+// The defaults of a Probe, as in Kubernetes.
+const (
+	DefaultProbePeriodSeconds    = 10
+	DefaultProbeTimeoutSeconds   = 1
+	DefaultProbeFailureThreshold = 3
+)
+
 // A TCPSocketAction succeeds if the port accepts a connection.
 type TCPSocketAction struct {
 	Port int `json:"port" yaml:"port"`
+}
+
+func (TCPSocketAction) fields() []field {
+	return []field{
+		{
+			Key:         "port",
+			Description: "The port in the jail.",
+			Since:       1,
+			Schema:      portSchema(),
+		},
+	}
 }
 
 // An HTTPGetAction succeeds with a status from 200 to 399.
@@ -94,9 +274,37 @@ type HTTPGetAction struct {
 	Port int    `json:"port" yaml:"port"`
 }
 
+func (HTTPGetAction) fields() []field {
+	return []field{
+		{
+			Key:         "path",
+			Description: "The path of the request.",
+			Since:       1,
+			Default:     "/",
+			Schema:      absolutePath(),
+		},
+		{
+			Key:         "port",
+			Description: "The port in the jail.",
+			Since:       1,
+			Schema:      portSchema(),
+		},
+	}
+}
+
 // An ExecAction succeeds if the command exits with 0 in the jail.
 type ExecAction struct {
 	Command []string `json:"command" yaml:"command"`
+}
+
+func (ExecAction) fields() []field {
+	return []field{
+		{
+			Key:         "command",
+			Description: "The program and its arguments.",
+			Since:       1,
+		},
+	}
 }
 
 // Withheld replaces sensitive values in everything that the agent returns.

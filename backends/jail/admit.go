@@ -92,7 +92,7 @@ func (m *Manager) update(ctx context.Context, l *listing, r, next Record, recrea
 		if err := m.checkUsers(&r, &next); err != nil {
 			return r, err
 		}
-		r.Outdated = r.Outdated || needsRestart(&r.Spec.Spec, &next.Spec.Spec)
+		r.Outdated = r.Outdated || apijail.NeedsRestart(&r.Spec.Spec, &next.Spec.Spec)
 		if !sameJSON(r.Spec.Spec, next.Spec.Spec) {
 			r.Failed = ""
 		}

@@ -3,10 +3,8 @@ package jail
 import (
 	"cmp"
 	"context"
-	"crypto/sha256"
 	"encoding/json"
 	"errors"
-	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -76,7 +74,7 @@ func (s *sides) document(j, old *apijail.Jail) {
 			declared.withhold(apijail.Withheld)
 			observed.withhold("another value " + apijail.Withheld)
 		}
-		s.field(declared.value, observed.value, strings.SplitN(key, " ", 2)...)
+		s.field(declared.value, observed.value, strings.Split(key, "\x00")...)
 	}
 }
 
@@ -91,33 +89,19 @@ func (f *recordedField) withhold(text string) {
 	}
 }
 
-// recordedFields flattens the parts of a document that the host cannot report.
+// recordedFields returns the parts of a document that the host cannot report, by their path
+// with NUL characters between its keys.
 func recordedFields(j *apijail.Jail) map[string]recordedField {
-	spec, fields := &j.Spec, map[string]recordedField{}
-	for key, text := range map[string]string{
-		"user": spec.User, "workingDir": spec.WorkingDir, "restartPolicy": string(spec.RestartPolicy), "stopGracePeriod": string(spec.StopGracePeriod),
-	} {
-		fields[key] = recordedField{value: known(text, nil)}
+	fields := map[string]recordedField{}
+	for _, v := range j.Spec.StoredValues() {
+		fields[strings.Join(v.Path, "\x00")] = recordedField{value: v.Value, sensitive: v.Sensitive}
 	}
-	for key, list := range map[string][]string{"command": spec.Command, "args": spec.Args} {
-		if len(list) > 0 {
-			fields[key] = recordedField{value: list}
-		}
+
+	if len(j.Metadata.Labels) > 0 {
+		labels, _ := json.Marshal(j.Metadata.Labels) // strings can always be encoded
+		fields["labels"] = recordedField{value: string(labels)}
 	}
-	for key, value := range map[string]any{
-		"labels": j.Metadata.Labels, "parameters": spec.Parameters, "dnsConfig": spec.DNSConfig, "readinessProbe": spec.ReadinessProbe, "livenessProbe": spec.LivenessProbe,
-	} {
-		if text, _ := json.Marshal(value); string(text) != "null" && string(text) != "{}" {
-			fields[key] = recordedField{value: string(text)}
-		}
-	}
-	for _, e := range spec.Env {
-		fields["env "+e.Name] = recordedField{e.Value, e.Sensitive}
-	}
-	for _, f := range spec.Files {
-		mode, _ := f.Perm()
-		fields["files "+f.Path] = recordedField{strings.TrimSpace(fmt.Sprintf("sha256:%x %04o %s", sha256.Sum256([]byte(f.Content)), mode, f.Owner)), f.Sensitive}
-	}
+
 	return fields
 }
 

@@ -76,3 +76,42 @@ func TestCompare(t *testing.T) {
 		t.Errorf("without a response of the host: %+v", c)
 	}
 }
+
+// A field that is marked as observed is not compared with the stored spec, so the host must show it.
+func TestCompare_findsEveryObservedField(t *testing.T) {
+	edits := map[string]func(*apijail.Spec){
+		"network.vnet":                nil, // it has only one value
+		"network.bridge":              func(s *apijail.Spec) { s.Network.Bridge = "keel1" },
+		"ports[].containerPort":       func(s *apijail.Spec) { s.Ports[0].ContainerPort++ },
+		"ports[].hostPort":            func(s *apijail.Spec) { s.Ports[0].HostPort++ },
+		"ports[].hostIP":              func(s *apijail.Spec) { s.Ports[0].HostIP = "192.0.2.1" },
+		"ports[].protocol":            func(s *apijail.Spec) { s.Ports[0].Protocol = "UDP" },
+		"resources.cpu":               func(s *apijail.Spec) { s.Resources.CPU = "3" },
+		"resources.memory":            func(s *apijail.Spec) { s.Resources.Memory = "1G" },
+		"resources.pids":              func(s *apijail.Spec) { s.Resources.PIDs = 100 },
+		"resources.ephemeral-storage": func(s *apijail.Spec) { s.Resources.EphemeralStorage = "1G" },
+		"volumes[].size":              func(s *apijail.Spec) { s.Volumes[0].Size = "9G" },
+	}
+	withPort := func(s *apijail.Spec) { s.Ports = []apijail.Port{{ContainerPort: 80, HostPort: 8080}} }
+
+	b := newFixture(t)
+	b.up("web", withPort)
+
+	for _, doc := range apijail.SpecFields() {
+		edit, listed := edits[doc.Path]
+		if listed != doc.Observed {
+			t.Errorf("%s: observed is %v, and listed here %v", doc.Path, doc.Observed, listed)
+		}
+		if edit == nil {
+			continue
+		}
+
+		changed := spec("web", withPort)
+		edit(&changed.Spec)
+
+		_, differ, _ := b.compared(changed)
+		if !slices.ContainsFunc(differ, func(path string) bool { return path != "outdated" }) {
+			t.Errorf("a change of %s is not shown", doc.Path)
+		}
+	}
+}

@@ -2,7 +2,9 @@ package jail_test
 
 import (
 	"encoding/json"
+	"fmt"
 	"os"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -71,5 +73,46 @@ func TestPage_examplesAreValid(t *testing.T) {
 	}
 	if diff := cmp.Diff([]string{"Jail", "Service", "Ingress"}, kinds); diff != "" {
 		t.Error(diff)
+	}
+}
+
+// fieldTable returns the table of the spec's fields. Both probes have the same fields.
+func fieldTable() string {
+	var table strings.Builder
+	table.WriteString("| Field | Description | A change |\n|---|---|---|\n")
+
+	for _, doc := range apijail.SpecFields() {
+		if strings.HasPrefix(doc.Path, "livenessProbe.") {
+			continue
+		}
+
+		description := doc.Description
+		if doc.Required {
+			description = "Required. " + description
+		}
+		if doc.Default != "" {
+			description += " Default: `" + doc.Default + "`."
+		}
+
+		fmt.Fprintf(&table, "| `%s` | %s | %s |\n", doc.Path, description, doc.Change)
+	}
+
+	return table.String()
+}
+
+func TestPage_fieldTableIsFresh(t *testing.T) {
+	page := readPage(t)
+	committed := regexp.MustCompile(`\| Field \| Description \| A change \|\n(\|.*\n)*`).FindString(page)
+
+	if *update {
+		page = strings.Replace(page, committed, fieldTable(), 1)
+		if err := os.WriteFile("../../docs/reference/jail.md", []byte(page), 0o644); err != nil {
+			t.Fatal(err)
+		}
+		return
+	}
+
+	if diff := cmp.Diff(committed, fieldTable()); diff != "" {
+		t.Errorf("run go test ./backends/jail -update (-file +made):\n%s", diff)
 	}
 }

@@ -109,14 +109,14 @@ func (m *Manager) poll(ctx context.Context, w *watch, p *apijail.Probe, healthy 
 		err := m.probe(ctx, &w.record, p)
 		if failures++; err == nil {
 			failures, healthy = 0, true
-		} else if failures >= cmp.Or(p.FailureThreshold, 3) {
+		} else if failures >= cmp.Or(p.FailureThreshold, apijail.DefaultProbeFailureThreshold) {
 			healthy = false
 		}
 		if err == nil || !healthy {
 			report(err)
 		}
 		if delay = time.Second; healthy {
-			delay *= time.Duration(cmp.Or(p.PeriodSeconds, 10))
+			delay *= time.Duration(cmp.Or(p.PeriodSeconds, apijail.DefaultProbePeriodSeconds))
 		}
 	}
 }
@@ -139,7 +139,7 @@ func (m *Manager) failLiveness(watching context.Context, name string, cause erro
 }
 
 func (m *Manager) probe(ctx context.Context, r *Record, p *apijail.Probe) error {
-	ctx, cancel := context.WithTimeout(ctx, time.Duration(cmp.Or(p.TimeoutSeconds, 1))*time.Second)
+	ctx, cancel := context.WithTimeout(ctx, time.Duration(cmp.Or(p.TimeoutSeconds, apijail.DefaultProbeTimeoutSeconds))*time.Second)
 	defer cancel()
 	link := linkOf("", r)
 	address := func(port int) string { return netip.AddrPortFrom(link.Address.Addr(), uint16(port)).String() }

@@ -17,7 +17,7 @@ import (
 	apijail "github.com/tlspu/keel/api/jail"
 )
 
-var update = flag.Bool("update", false, "write the JSON Schemas")
+var update = flag.Bool("update", false, "write the generated files")
 
 func schemaFile(kind string) string {
 	return "../../docs/reference/" + strings.ToLower(kind) + ".schema.json"

@@ -41,17 +41,6 @@ func sameJSON(a, b any) bool {
 	return errA == nil && errB == nil && bytes.Equal(x, y)
 }
 
-// needsRestart reports whether two specs differ in something that only applies at a start.
-func needsRestart(a, b *apijail.Spec) bool {
-	atStart := func(s *apijail.Spec) apijail.Spec {
-		return apijail.Spec{
-			Command: s.Command, Args: s.Args, Env: s.Env, User: s.User, WorkingDir: s.WorkingDir, Files: s.Files,
-			DNSConfig: s.DNSConfig, Parameters: s.Parameters, Network: apijail.Network{Bridge: cmp.Or(s.Network.Bridge, apijail.DefaultBridge)},
-		}
-	}
-	return !sameJSON(atStart(a), atStart(b))
-}
-
 // config returns what the driver needs to create the jail.
 func (t *target) config() (driver.Config, error) {
 	spec := &t.rec.Spec.Spec

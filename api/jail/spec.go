@@ -1,0 +1,317 @@
+package jail
+
+import (
+	"cmp"
+	"fmt"
+
+	"github.com/tlspu/keel/api/document"
+)
+
+// CapabilityVersion is the newest version of Spec that this build understands. An agent reports it
+// to its control plane, which sends it no spec that needs a higher one. Increase it for each new
+// field, and give that field the new version as its Since.
+//
+// History:
+//   - 1: 2026-12-26: the first version
+const CapabilityVersion = 1
+
+// Spec is the declared state of a jail. Fields that a Kubernetes container also has use
+// its names and meaning. To add one, see docs/develop/adding-a-jail-field.md.
+type Spec struct {
+	Image           string            `json:"image" yaml:"image"`
+	Command         []string          `json:"command,omitempty" yaml:"command,omitempty"`
+	Args            []string          `json:"args,omitempty" yaml:"args,omitempty"`
+	Env             []EnvVar          `json:"env,omitempty" yaml:"env,omitempty"`
+	User            string            `json:"user,omitempty" yaml:"user,omitempty"`
+	WorkingDir      string            `json:"workingDir,omitempty" yaml:"workingDir,omitempty"`
+	Files           []File            `json:"files,omitempty" yaml:"files,omitempty"`
+	Network         Network           `json:"network,omitempty,omitzero" yaml:"network,omitempty"`
+	Ports           []Port            `json:"ports,omitempty" yaml:"ports,omitempty"`
+	DNSConfig       *DNSConfig        `json:"dnsConfig,omitempty" yaml:"dnsConfig,omitempty"`
+	Resources       Resources         `json:"resources" yaml:"resources"`
+	RestartPolicy   RestartPolicy     `json:"restartPolicy" yaml:"restartPolicy"`
+	StopGracePeriod Period            `json:"stopGracePeriod,omitempty" yaml:"stopGracePeriod,omitempty"`
+	Volumes         []Volume          `json:"volumes,omitempty" yaml:"volumes,omitempty"`
+	Parameters      map[string]string `json:"parameters,omitempty" yaml:"parameters,omitempty"`
+	ReadinessProbe  *Probe            `json:"readinessProbe,omitempty" yaml:"readinessProbe,omitempty"`
+	LivenessProbe   *Probe            `json:"livenessProbe,omitempty" yaml:"livenessProbe,omitempty"`
+
+	ReplicateTo document.Refused `json:"-" yaml:"replicateTo,omitempty" refuse:"this version does not replicate volumes; remove it"`
+	Generation  document.Refused `json:"-" yaml:"generation,omitempty" refuse:"only a control plane sets the generation; remove it"`
+}
+
+func (Spec) fields() []field {
+	return []field{
+		{
+			Key:         "image",
+			Description: "An OCI image reference, or base/NAME for a root file system on the host.",
+			Since:       1,
+			Change:      Recreate,
+			Schema:      imageSchema(),
+		},
+		{
+			Key: "command",
+			Description: "The program, by absolute path, and its arguments. Replaces the image's entrypoint and " +
+				"arguments. Required for a base image.",
+			Since:  1,
+			Change: Restart,
+			Schema: commandSchema(),
+		},
+		{
+			Key:         "args",
+			Description: "Appended to the command or entrypoint, instead of the image's arguments.",
+			Since:       1,
+			Change:      Restart,
+		},
+		{
+			Key:         "env",
+			Description: "Environment variables, added to the image's.",
+			Since:       1,
+			Change:      Restart,
+		},
+		{
+			Key:         "user",
+			Description: "USER[:GROUP] of the image, by name or ID. Default: the image's, or root.",
+			Since:       1,
+			Change:      Restart,
+			Schema:      matching(userPattern),
+		},
+		{
+			Key:         "workingDir",
+			Description: "An absolute path in the jail. Default: the image's, or /.",
+			Since:       1,
+			Change:      Restart,
+			Schema:      absolutePath(),
+		},
+		{
+			Key: "files",
+			Description: "Files that are mounted read-only, outside the volumes. At most 192 KiB together with " +
+				"env.",
+			Since:  1,
+			Change: Restart,
+		},
+		{
+			Key:         "network",
+			Description: "The jail's own network stack, on a bridge of the host.",
+			Since:       1,
+		},
+		{
+			Key:         "ports",
+			Description: "Ports that are published on the host. They are not reachable through 127.0.0.1.",
+			Since:       1,
+			Change:      InPlace,
+		},
+		{
+			Key: "dnsConfig",
+			Description: "The content of /etc/resolv.conf. Default: the host's, without loopback and IPv6 " +
+				"servers.",
+			Since:  1,
+			Change: Restart,
+		},
+		{
+			Key:         "resources",
+			Description: "The limits of the whole jail.",
+			Since:       1,
+		},
+		{
+			Key:         "restartPolicy",
+			Description: "What happens when the command exits: Always, OnFailure or Never.",
+			Since:       1,
+			Change:      InPlace,
+			Schema:      Schema{"enum": []RestartPolicy{Always, OnFailure, Never}},
+		},
+		{
+			Key:         "stopGracePeriod",
+			Description: "The time between the stop signal and SIGKILL, up to 2m.",
+			Since:       1,
+			Default:     Period(defaultPeriod.String()),
+			Change:      InPlace,
+			Schema:      periodSchema(),
+		},
+		{
+			Key:         "volumes",
+			Description: "Storage that outlives the jail.",
+			Since:       1,
+			Change:      Recreate,
+		},
+		{
+			Key: "parameters",
+			Description: "FreeBSD only: sysvmsg, sysvsem and sysvshm (new or disable), allow.mlock and " +
+				"allow.raw_sockets (\"true\" or \"false\"), and devfs_ruleset.",
+			Since:  1,
+			Change: Restart,
+			Schema: parametersSchema(),
+		},
+		{
+			Key: "readinessProbe",
+			Description: "A check that decides whether the jail is ready. It has one of tcpSocket, httpGet and " +
+				"exec.",
+			Since:  1,
+			Change: InPlace,
+		},
+		{
+			Key:         "livenessProbe",
+			Description: "Like readinessProbe, but a failure restarts the command.",
+			Since:       1,
+			Change:      InPlace,
+		},
+	}
+}
+
+// workload checks everything in a spec but its address.
+func (c *validator) workload(at document.Path, s *Spec) {
+	c.check(BadImage, at.Key("image"), s.Image, CheckImage(s.Image))
+
+	if len(s.Command) > 0 || IsBaseImage(s.Image) {
+		c.command(at.Key("command"), s.Command)
+	}
+
+	c.arguments(at.Key("args"), s.Args)
+	c.process(at, s)
+	c.connectivity(at, s)
+	c.probe(at.Key("readinessProbe"), s.ReadinessProbe)
+	c.probe(at.Key("livenessProbe"), s.LivenessProbe)
+	c.network(at.Key("network"), s.Network)
+	c.resources(at.Key("resources"), s.Resources)
+
+	switch s.RestartPolicy {
+	case Always, OnFailure, Never:
+	default:
+		c.fail(BadPolicy, at.Key("restartPolicy"), string(s.RestartPolicy), "must be Always, OnFailure or Never")
+	}
+
+	_, err := s.StopGracePeriod.Duration()
+	c.check(BadPeriod, at.Key("stopGracePeriod"), string(s.StopGracePeriod), err)
+
+	c.volumes(at.Key("volumes"), s.Volumes)
+}
+
+// DefaultBridge is the bridge of a jail that does not name one.
+const DefaultBridge = "keel0"
+
+// Network is a jail's own network stack on a bridge of the host. The agent assigns an
+// address if there is none.
+type Network struct {
+	VNET    *bool  `json:"vnet,omitempty" yaml:"vnet,omitempty"`
+	Bridge  string `json:"bridge,omitempty" yaml:"bridge,omitempty"`
+	Address string `json:"address,omitempty" yaml:"address,omitempty"`
+}
+
+func (Network) fields() []field {
+	return []field{
+		{
+			Key:         "vnet",
+			Description: "Can only be true: a jail never shares the host's network.",
+			Since:       1,
+			Change:      InPlace,
+			Observed:    true,
+			Schema:      Schema{"const": true},
+		},
+		{
+			Key:         "bridge",
+			Description: "keel and up to four digits. On Linux, jails on different bridges are isolated.",
+			Since:       1,
+			Default:     DefaultBridge,
+			Change:      Restart,
+			Observed:    true,
+			Schema:      matching(`(keel[0-9]{1,4})?`),
+		},
+		{
+			Key: "address",
+			Description: "An IPv4 address with its prefix length. The subnet's first address is the gateway. On " +
+				"keel0 the default comes from the agent's --subnet, and stays until the jail is " +
+				"deleted.",
+			Since:         1,
+			Change:        Recreate,
+			Schema:        addressSchema(),
+			NotInTemplate: &document.Problem{Code: BadAddress, Reason: "each replica gets an address of its node; remove it"},
+		},
+	}
+}
+
+func (c *validator) network(at document.Path, n Network) {
+	if n.VNET != nil && !*n.VNET {
+		c.fail(BadNetwork, at.Key("vnet"), "", "must be true: jails that share the host's network are not supported")
+	}
+
+	c.check(BadNetwork, at.Key("bridge"), n.Bridge, checkBridge(cmp.Or(n.Bridge, DefaultBridge)))
+}
+
+// Resources are the limits of the whole jail.
+type Resources struct {
+	CPU              CPU    `json:"cpu" yaml:"cpu"`
+	Memory           Memory `json:"memory" yaml:"memory"`
+	PIDs             int64  `json:"pids,omitempty" yaml:"pids,omitempty"`
+	EphemeralStorage Memory `json:"ephemeral-storage,omitempty" yaml:"ephemeral-storage,omitempty"`
+}
+
+func (Resources) fields() []field {
+	return []field{
+		{
+			Key:         "cpu",
+			Description: "Cores, from 0.01.",
+			Since:       1,
+			Change:      InPlace,
+			Observed:    true,
+			Schema:      cpuSchema(),
+		},
+		{
+			Key:         "memory",
+			Description: "Such as 512M, and at least 8M. A process that exceeds it is killed.",
+			Since:       1,
+			Change:      InPlace,
+			Observed:    true,
+			Schema:      sizeSchema(),
+		},
+		{
+			Key:         "pids",
+			Description: "The maximum number of processes, and on Linux of threads.",
+			Since:       1,
+			Default:     int64(DefaultPIDs),
+			Change:      InPlace,
+			Observed:    true,
+			Schema:      integer(minPIDs, maxPIDs),
+		},
+		{
+			Key:         "ephemeral-storage",
+			Description: "The quota of the root file system. Default for a new root: 16G. Not enforced on Linux.",
+			Since:       1,
+			Change:      InPlace,
+			Observed:    true,
+			Schema:      sizeSchema(),
+		},
+	}
+}
+
+func (c *validator) resources(at document.Path, r Resources) {
+	_, err := r.CPU.Percent()
+	c.check(BadCPU, at.Key("cpu"), string(r.CPU), err)
+
+	_, err = r.Memory.Bytes()
+	c.check(BadMemory, at.Key("memory"), string(r.Memory), err)
+
+	_, err = cmp.Or(r.EphemeralStorage, DefaultEphemeralStorage).Bytes()
+	c.check(BadMemory, at.Key("ephemeral-storage"), string(r.EphemeralStorage), err)
+
+	pids := cmp.Or(r.PIDs, DefaultPIDs)
+	inRange := pids >= minPIDs && pids <= maxPIDs
+	c.require(inRange, at.Key("pids"), fmt.Sprint(pids), fmt.Sprintf("must be from %d to %d", minPIDs, maxPIDs))
+}
+
+// Limits of a jail that does not declare them, and the lowest memory limit.
+const (
+	DefaultPIDs                    = 4096
+	DefaultEphemeralStorage Memory = "16G"
+	minMemory                      = 8 << 20
+)
+
+// A RestartPolicy determines what happens when a jail's command exits.
+type RestartPolicy string
+
+// Always restarts it. OnFailure restarts it unless its exit status is known to be 0.
+// Never does not restart it. A command that has finished stays finished after a reboot.
+const (
+	Always    RestartPolicy = "Always"
+	OnFailure RestartPolicy = "OnFailure"
+	Never     RestartPolicy = "Never"
+)

@@ -1,0 +1,68 @@
+package jail
+
+import (
+	"encoding/json"
+	"reflect"
+	"slices"
+	"strconv"
+)
+
+// A Value is a part of a spec, as keel diff shows it.
+type Value struct {
+	Path      []string // such as {"user"} or {"env", "PGDATA"}
+	Value     any      // a string or a []string
+	Sensitive bool     // Value must not be shown
+}
+
+// summarized is implemented by list items that keel diff shows as one value, under their own name.
+type summarized interface{ summary() Value }
+
+// StoredValues returns the values that are set and that keel diff compares with the stored spec,
+// because the host cannot report them. Fields that need --recreate are left to Transition.
+func (s Spec) StoredValues() []Value { return storedValues(nil, reflect.ValueOf(s), "") }
+
+func storedValues(at []string, parent reflect.Value, change Change) []Value {
+	if item, ok := parent.Interface().(summarized); ok {
+		value := item.summary()
+		list := at[:len(at)-1] // its name replaces its index
+		value.Path = slices.Concat(list, value.Path)
+
+		return []Value{value}
+	}
+
+	var all []Value
+	for _, m := range members(parent.Type(), change) {
+		value := parent.Field(m.index)
+		path := append(slices.Clip(at), m.Key)
+
+		switch {
+		case !isSet(value):
+		case m.isList():
+			for i, item := range m.structs(value) {
+				itemPath := append(slices.Clip(path), strconv.Itoa(i))
+				all = append(all, storedValues(itemPath, item, m.Change)...)
+			}
+		case m.goType.Kind() == reflect.Struct:
+			all = append(all, storedValues(path, value, m.Change)...)
+		case !m.Observed && m.Change != Recreate:
+			all = append(all, Value{Path: path, Value: displayed(value)})
+		}
+	}
+
+	return all
+}
+
+// displayed returns a string or a list of strings as it is, and anything else as JSON.
+func displayed(value reflect.Value) any {
+	if value.Kind() == reflect.String {
+		return value.String()
+	}
+
+	if list, ok := value.Interface().([]string); ok {
+		return list
+	}
+
+	encoded, _ := json.Marshal(value.Interface()) // all types of a spec can be encoded
+
+	return string(encoded)
+}

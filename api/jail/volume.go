@@ -1,0 +1,102 @@
+package jail
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	"github.com/tlspu/keel/api/document"
+)
+
+// A Volume is storage that outlives the jail. Its name is valid on the whole node: two
+// jails with the same volume name share it. With HostPath it is a directory of the host.
+type Volume struct {
+	Name      string `json:"name" yaml:"name"`
+	MountPath string `json:"mountPath" yaml:"mountPath"`
+	Size      Memory `json:"size,omitempty" yaml:"size,omitempty"`
+	HostPath  string `json:"hostPath,omitempty" yaml:"hostPath,omitempty"`
+	ReadOnly  bool   `json:"readOnly,omitempty" yaml:"readOnly,omitempty"`
+}
+
+func (Volume) fields() []field {
+	return []field{
+		{
+			Key: "name",
+			Description: "Valid on the whole host. Jails that share a volume must declare the same size, and " +
+				"cannot mount another volume inside it.",
+			Since:  1,
+			Schema: matching(labelPattern),
+		},
+		{
+			Key: "mountPath",
+			Description: "An absolute path in the jail, outside /dev, and on Linux outside /proc and /sys. " +
+				"Symlinks are resolved inside the jail.",
+			Since:  1,
+			Schema: mountPathSchema(),
+		},
+		{
+			Key:         "size",
+			Description: "The quota. Not enforced on Linux.",
+			Since:       1,
+			Change:      Grow,
+			Observed:    true,
+			Schema:      sizeSchema(),
+		},
+		{
+			Key: "hostPath",
+			Description: "Instead of size: a host directory below the agent's --allow-host-path, without " +
+				"symlinks. File systems mounted below it are not included.",
+			Since:  1,
+			Schema: absolutePath(),
+		},
+		{
+			Key:         "readOnly",
+			Description: "Mounts the volume read-only.",
+			Since:       1,
+		},
+	}
+}
+
+// String formats the volume for messages, such as "data at /var/db, 8G".
+func (v Volume) String() string {
+	text := fmt.Sprintf("%s at %s, %s", v.Name, v.MountPath, cmp.Or(v.HostPath, string(v.Size)))
+	if v.ReadOnly {
+		text += ", read-only"
+	}
+
+	return text
+}
+
+func (c *validator) volumes(volumes document.Path, list []Volume) {
+	for i, v := range list {
+		at := volumes.Item(i).Key
+		c.check(BadName, at("name"), v.Name, CheckName(v.Name))
+		for k, earlier := range list[:i] {
+			if earlier.Name == v.Name {
+				c.fail(Duplicate, at("name"), v.Name, fmt.Sprintf("is the name of %v already", volumes.Item(k)))
+				break
+			}
+		}
+		if v.HostPath == "" && v.Size == "" {
+			c.fail(document.Missing, at("size"), "", "is missing")
+		} else if v.HostPath == "" {
+			_, err := v.Size.Bytes()
+			c.check(BadMemory, at("size"), string(v.Size), err)
+		} else {
+			c.require(v.Size == "", at("size"), "", "does not apply to a hostPath: remove it")
+			c.require(CheckMountPath(v.HostPath) == nil, at("hostPath"), v.HostPath, "must be a clean absolute path of letters, digits and /-._, other than / and /dev")
+			c.require(!slices.ContainsFunc(list[:i], func(o Volume) bool { return o.HostPath == v.HostPath }), at("hostPath"), v.HostPath, "is mounted twice")
+		}
+		if err := CheckMountPath(v.MountPath); err != nil {
+			c.fail(BadMountPath, at("mountPath"), v.MountPath, err.Error())
+			continue
+		}
+		for k, earlier := range list[:i] {
+			if within(earlier.MountPath, v.MountPath) {
+				c.fail(BadMountPath, at("mountPath"), v.MountPath,
+					fmt.Sprintf("would hide %v, mounted at %s before it", volumes.Item(k), earlier.MountPath))
+				break
+			}
+		}
+	}
+}
