@@ -16,7 +16,12 @@ import (
 
 func domain() kind {
 	const label = "[A-Za-z0-9](?:[A-Za-z0-9-]{0,61}[A-Za-z0-9])?"
-	k := text(schema{"type": "string", "maxLength": 253, "pattern": "^\\s*" + label + "(?:\\." + label + ")*\\.*\\s*$"}, "must be a domain name", IsDomain)
+	k := text(schema{
+		"type":      "string",
+		"maxLength": 253,
+		"pattern":   "^\\s*" + label + "(?:\\." + label + ")*\\.*\\s*$",
+	}, "must be a domain name", IsDomain)
+
 	quoted := k.check
 	k.check = func(v *document.Value) string {
 		s, ok := scalar(v).(string)
@@ -26,8 +31,10 @@ func domain() kind {
 		case !IsDomain(s):
 			return fmt.Sprintf("domain %q is invalid", redactURL(s))
 		}
+
 		return quoted(v)
 	}
+
 	k.normalize = lower
 	return k
 }
@@ -48,6 +55,7 @@ func IsDomain(s string) bool {
 	if len(s) > 253 {
 		return false
 	}
+
 	for label := range strings.SplitSeq(s, ".") {
 		if len(label) < 1 || len(label) > 63 || label[0] == '-' || label[len(label)-1] == '-' {
 			return false
@@ -56,6 +64,7 @@ func IsDomain(s string) bool {
 			return false
 		}
 	}
+
 	return true
 }
 
@@ -64,29 +73,40 @@ func notLabel(r rune) bool {
 	case 'a' <= r && r <= 'z', 'A' <= r && r <= 'Z', '0' <= r && r <= '9', r == '-':
 		return false
 	}
+
 	return true
 }
 
 // address accepts an IPv4 or IPv6 address with an optional zone.
 func address() kind {
-	ip := schema{"anyOf": []schema{{"format": "ipv4"}, {"format": "ipv6"}, {"pattern": "^[0-9A-Fa-f:.]+%[^\\s/%]+$"}}, "type": "string"}
-	return kind{schema: ip, normalize: canonical, check: func(v *document.Value) string {
-		s, ok := scalar(v).(string)
-		if _, err := ParseAddress(s); ok && err == nil {
-			return ""
-		}
-		switch {
-		case v.Kind == document.List:
-			s = "a list"
-		case v.Kind == document.Mapping:
-			s = "a mapping"
-		case v.IsNull():
-			s = "nothing"
-		default:
-			s = document.Printable(redactURL(v.Text))
-		}
-		return s + " is not an address"
-	}}
+	ip := schema{
+		"anyOf": []schema{{"format": "ipv4"}, {"format": "ipv6"}, {"pattern": "^[0-9A-Fa-f:.]+%[^\\s/%]+$"}},
+		"type":  "string",
+	}
+
+	return kind{
+		schema:    ip,
+		normalize: canonical,
+		check: func(v *document.Value) string {
+			s, ok := scalar(v).(string)
+			if _, err := ParseAddress(s); ok && err == nil {
+				return ""
+			}
+
+			switch {
+			case v.Kind == document.List:
+				s = "a list"
+			case v.Kind == document.Mapping:
+				s = "a mapping"
+			case v.IsNull():
+				s = "nothing"
+			default:
+				s = document.Printable(redactURL(v.Text))
+			}
+
+			return s + " is not an address"
+		},
+	}
 }
 
 // ParseAddress parses an IPv4 or IPv6 address. An IPv6 address may have a zone, the
@@ -96,10 +116,12 @@ func ParseAddress(s string) (netip.Addr, error) {
 	if err != nil {
 		return netip.Addr{}, fmt.Errorf("parse address: %w", err)
 	}
+
 	bad := func(r rune) bool { return r == '/' || r == '%' || unicode.IsSpace(r) || !unicode.IsPrint(r) }
 	if strings.ContainsFunc(a.Zone(), bad) {
 		return netip.Addr{}, fmt.Errorf("parse address: zone %q names no interface", a.Zone())
 	}
+
 	return a, nil
 }
 
@@ -108,12 +130,14 @@ func ParseAddress(s string) (netip.Addr, error) {
 func literalAddress() kind {
 	k := address()
 	check := k.check
+
 	k.check = func(v *document.Value) string {
 		if isLocalhost(v.Text) {
 			return "write ::1 or 127.0.0.1, or both: " + v.Text + " is only one of them"
 		}
 		return check(v)
 	}
+
 	return k
 }
 
@@ -123,10 +147,14 @@ func isLocalhost(name string) bool {
 
 // addressIn accepts an address of the given family, "IPv4" or "IPv6".
 func addressIn(family string) kind {
-	k := text(schema{"type": "string", "format": strings.ToLower(family)}, "must be an "+family+" address", func(s string) bool {
+	k := text(schema{
+		"type":   "string",
+		"format": strings.ToLower(family),
+	}, "must be an "+family+" address", func(s string) bool {
 		a, err := netip.ParseAddr(s)
 		return err == nil && a.Zone() == "" && familyOf(a) == family
 	})
+
 	k.normalize = canonical
 	return k
 }
@@ -144,8 +172,9 @@ func interfaceIn(family string) kind {
 		p, err := netip.ParsePrefix(s)
 		a := p.Addr()
 		return err == nil && familyOf(a) == family &&
-			(a.Is4() || !a.IsLinkLocalUnicast() && !a.IsLoopback() && !a.IsMulticast() && !a.IsUnspecified())
+			(a.Is4() || (!a.IsLinkLocalUnicast() && !a.IsLoopback() && !a.IsMulticast() && !a.IsUnspecified()))
 	})
+
 	k.normalize = canonical
 	return k
 }
@@ -156,11 +185,14 @@ func prefix() kind {
 		p, err := netip.ParsePrefix(s)
 		return err == nil && p.Masked() == p && p.Bits() > 0
 	})
+
 	k.normalize = canonical
 	return k
 }
 
-func prefixes() schema { return schema{"type": "string", "pattern": "^[0-9A-Fa-f:.]+/[0-9]{1,3}$"} }
+func prefixes() schema {
+	return schema{"type": "string", "pattern": "^[0-9A-Fa-f:.]+/[0-9]{1,3}$"}
+}
 
 // canonical normalizes addresses and prefixes.
 func canonical(s string) string {
@@ -171,20 +203,27 @@ func canonical(s string) string {
 	if p, err := netip.ParsePrefix(s); err == nil {
 		return p.String()
 	}
+
 	return lower(s)
 }
 
 // endpoint accepts host:port.
 func endpoint() kind {
 	k := text(schema{"type": "string", "pattern": "^(?:\\[[0-9A-Fa-f:.]+\\]|[^\\[\\]:/@\\s]+):[0-9]{1,5}$"},
-		"must be host:port or [address]:port", func(s string) bool { _, _, ok := splitEndpoint(s); return ok })
+		"must be host:port or [address]:port", func(s string) bool {
+			_, _, ok := splitEndpoint(s)
+			return ok
+		})
+
 	k.normalize = func(s string) string {
 		host, port, ok := splitEndpoint(strings.TrimSpace(s))
 		if !ok {
 			return lower(s)
 		}
+
 		return net.JoinHostPort(canonical(host), port)
 	}
+
 	return k
 }
 
@@ -194,6 +233,7 @@ func splitEndpoint(s string) (host, port string, ok bool) {
 	if err != nil || bad != nil || n == 0 {
 		return "", "", false
 	}
+
 	a, err := netip.ParseAddr(host)
 	switch {
 	case strings.HasPrefix(s, "["):
@@ -201,6 +241,7 @@ func splitEndpoint(s string) (host, port string, ok bool) {
 	case strings.Trim(host, "0123456789.") == "": // an IPv4 address, or nothing
 		return host, port, err == nil
 	}
+
 	return host, port, err != nil && IsDomain(host)
 }
 
@@ -208,13 +249,16 @@ func splitEndpoint(s string) (host, port string, ok bool) {
 func httpsURL(expression, msg string) kind {
 	k := matching(expression, msg)
 	check := k.check
+
 	k.check = func(v *document.Value) string {
 		u, err := url.Parse(v.Text)
 		if err != nil || check(v) != "" || u.User != nil || u.Hostname() == "" {
 			return msg
 		}
+
 		_, err = strconv.ParseUint(cmp.Or(u.Port(), "443"), 10, 16)
 		return unless(err == nil, msg)
 	}
+
 	return k
 }

@@ -28,8 +28,10 @@ func (c *validator) conflict(path document.Path, format string, args ...any) {
 		if next == nil {
 			break
 		}
+
 		at = next
 	}
+
 	c.fail(path, at, format, args...)
 }
 
@@ -46,7 +48,8 @@ func (c *validator) interfaces() {
 	for _, name := range c.spec.Keys("network", "interfaces") {
 		for _, family := range []string{"ipv6", "ipv4"} {
 			at := document.Path{"network", "interfaces", name, family}
-			switch static := c.spec.Text(at.Key("method")...) == "static"; {
+			static := c.spec.Text(at.Key("method")...) == "static"
+			switch {
 			case static && !c.has(at.Key("address")...):
 				c.conflict(at.Key("address"), "required when method is static")
 			case !static && c.has(at.Key("slaac")...):
@@ -63,7 +66,11 @@ func (c *validator) secrets() {
 		if !slices.Contains(known, name) && !c.has("appliance") { // a manifest may declare more
 			c.conflict(at, "unknown secret; valid keys are %s", strings.Join(known, ", "))
 		}
-		if name != "db_password" && slices.Contains(known, name) && c.spec.Bool(at.Key("generate")...) && !c.spec.Bool("first_login_wizard") {
+
+		if name != "db_password" &&
+			slices.Contains(known, name) &&
+			c.spec.Bool(at.Key("generate")...) &&
+			!c.spec.Bool("first_login_wizard") {
 			c.conflict(at.Key("generate"), "the user could not log in: set first_login_wizard to true, or use file")
 		}
 	}
@@ -71,12 +78,16 @@ func (c *validator) secrets() {
 
 func (c *validator) database() {
 	at := document.Path{"database", "server", "replication"}
-	if c.spec.Text("database", "server", "role") == "replica" && !c.has(at.Key("primary")...) && !c.has("appliance", "vip") {
+	if c.spec.Text("database", "server", "role") == "replica" &&
+		!c.has(at.Key("primary")...) &&
+		!c.has("appliance", "vip") {
 		c.conflict(at.Key("primary"), "required when role is replica")
 	}
+
 	if c.spec.Text("database", "server", "engine") != "mariadb" || !c.has(at.Key("allowed_from")...) {
 		return
 	}
+
 	for _, origin := range c.spec.Get(at.Key("allowed_from")...).Items {
 		if msg := checkMariaDBOrigin(origin.Text); msg != "" {
 			c.fail(at.Key("allowed_from"), origin, "%s", msg)
@@ -92,6 +103,7 @@ func (c *validator) monitor() {
 			levels[name] = n
 		}
 	}
+
 	if c.has(disk...) && levels["warn"] >= levels["critical"] {
 		c.conflict(disk, "warn (%v) must be below critical (%v)", levels["warn"], levels["critical"])
 	}
@@ -102,10 +114,12 @@ func (c *validator) monitor() {
 		if !c.spec.Bool(links.Key(name).Key("link")...) && !c.has(links.Key(name).Key("max_mbit")...) {
 			c.conflict(links.Key(name), "link: true or max_mbit is required")
 		}
+
 		service := strings.NewReplacer(".", "_", "-", "_").Replace(name)
 		if other := services[service]; other != "" {
 			c.conflict(links.Key(name), "differs from %s only in characters that Monit does not accept", other)
 		}
+
 		services[service] = name
 	}
 
@@ -115,8 +129,11 @@ func (c *validator) monitor() {
 		c.conflict(notify.Key("email"), "security.alerts must be an address")
 		return
 	}
+
 	channel := func(name string) bool { return len(c.spec.Keys(notify.Key(name)...)) > 0 }
-	if c.spec.Bool("monitor", "enabled") && !email && !slices.ContainsFunc([]string{"telegram", "ntfy", "webhook"}, channel) {
+	if c.spec.Bool("monitor", "enabled") &&
+		!email &&
+		!slices.ContainsFunc([]string{"telegram", "ntfy", "webhook"}, channel) {
 		c.conflict(notify, "at least one of email, telegram, ntfy, webhook is required when enabled is true")
 	}
 }
@@ -124,19 +141,23 @@ func (c *validator) monitor() {
 // appliance validates the appliance sections as far as is possible without manifests.
 func (c *validator) appliance() {
 	advanced := c.spec.Text("installation", "mode") == "cloud_advanced"
+
 	if len(c.spec.Keys("overlays")) > 0 && !c.has("appliance") {
 		c.conflict(document.Path{"overlays"}, "appliance is required: its manifest defines the overlays")
 	}
 	if c.spec.Text("overlays", "etcd") == "enabled" && !advanced {
 		c.conflict(document.Path{"overlays", "etcd"}, "installation.mode must be cloud_advanced")
 	}
+
 	if c.spec.Bool("firewall", "enabled") && (!advanced || !c.has("appliance")) {
-		c.conflict(document.Path{"firewall", "enabled"}, "installation.mode must be cloud_advanced, and appliance is required")
+		c.conflict(document.Path{"firewall", "enabled"},
+			"installation.mode must be cloud_advanced, and appliance is required")
 	}
 }
 
 func (c *validator) cloud() {
-	if key := c.spec.Get("cloud", "api_key"); !null(key) && key.Kind == document.Mapping && !c.has("cloud", "set") {
+	key := c.spec.Get("cloud", "api_key")
+	if !null(key) && key.Kind == document.Mapping && !c.has("cloud", "set") {
 		c.conflict(document.Path{"cloud", "set"}, "required when api_key is not skip")
 	}
 }

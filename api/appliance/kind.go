@@ -41,7 +41,10 @@ type kind struct {
 }
 
 // normalizedBy sets the normalization function of k.
-func normalizedBy(form func(string) string, k kind) kind { k.normalize = form; return k }
+func normalizedBy(form func(string) string, k kind) kind {
+	k.normalize = form
+	return k
+}
 
 // zone normalizes a time zone, so that Etc/UTC equals UTC.
 func zone(s string) string { return strings.TrimPrefix(strings.TrimSpace(s), "Etc/") }
@@ -54,13 +57,25 @@ func locale(s string) string {
 	return language + "." + strings.ReplaceAll(strings.ToLower(set), "-", "") + "@" + modifier
 }
 
-func required(k kind) kind { k.required = "is missing"; return k }
+func required(k kind) kind {
+	k.required = "is missing"
+	return k
+}
 
-func withDefault(value any, k kind) kind { k.defaultValue = value; return k }
+func withDefault(value any, k kind) kind {
+	k.defaultValue = value
+	return k
+}
 
-func renamed(was string, k kind) kind { k.deprecatedName = was; return k }
+func renamed(was string, k kind) kind {
+	k.deprecatedName = was
+	return k
+}
 
-func named(name, k kind) kind { k.name = &name; return k }
+func named(name, k kind) kind {
+	k.name = &name
+	return k
+}
 
 // listOf accepts an ordered list. Duplicates are ignored and an empty list equals no
 // value.
@@ -70,7 +85,10 @@ func listOf(item kind) kind { return kind{item: &item} }
 func setOf(item kind) kind { return kind{item: &item, set: true} }
 
 // nonEmpty requires at least one item.
-func nonEmpty(k kind) kind { k.nonEmpty = true; return k }
+func nonEmpty(k kind) kind {
+	k.nonEmpty = true
+	return k
+}
 
 // records accepts a list of mappings identified by the given key.
 func records(by string) kind { return kind{records: true, key: by} }
@@ -84,62 +102,88 @@ func anything() kind {
 
 // anyScalar accepts a scalar of any type.
 func anyScalar() kind {
-	return kind{schema: schema{"not": schema{"type": []string{"object", "array"}}}, check: func(v *document.Value) string {
-		return unless(v.Kind == document.Scalar && !v.IsNull(), "must be a scalar")
-	}}
+	return kind{
+		schema: schema{"not": schema{"type": []string{"object", "array"}}},
+		check: func(v *document.Value) string {
+			return unless(v.Kind == document.Scalar && !v.IsNull(), "must be a scalar")
+		},
+	}
 }
 
 func version() kind {
 	msg := fmt.Sprintf("must be %d", Version)
-	return kind{required: msg, schema: schema{"const": Version}, check: func(v *document.Value) string {
-		return unless(scalar(v) == int64(Version), msg)
-	}}
+	return kind{
+		required: msg,
+		schema:   schema{"const": Version},
+		check: func(v *document.Value) string {
+			return unless(scalar(v) == int64(Version), msg)
+		},
+	}
 }
 
 func boolean() kind {
-	return kind{schema: schema{"type": "boolean"}, check: func(v *document.Value) string {
-		_, ok := scalar(v).(bool)
-		return unless(ok, "must be true or false"+yamlBoolHint(v, "; %s is a string"))
-	}}
+	return kind{
+		schema: schema{"type": "boolean"},
+		check: func(v *document.Value) string {
+			_, ok := scalar(v).(bool)
+			return unless(ok, "must be true or false"+yamlBoolHint(v, "; %s is a string"))
+		},
+	}
 }
 
 // integer accepts an integer from low to high.
 func integer(low, high int64) kind {
-	return kind{schema: schema{"type": "integer", "minimum": low, "maximum": high}, check: func(v *document.Value) string {
-		n, ok := scalar(v).(int64)
-		return unless(ok && low <= n && n <= high, fmt.Sprintf("must be an integer from %d to %d", low, high))
-	}}
+	return kind{
+		schema: schema{"type": "integer", "minimum": low, "maximum": high},
+		check: func(v *document.Value) string {
+			n, ok := scalar(v).(int64)
+			return unless(ok && low <= n && n <= high, fmt.Sprintf("must be an integer from %d to %d", low, high))
+		},
+	}
 }
 
 // positiveNumber accepts a number greater than 0 and less than limit. A limit of 0 means
 // no upper bound.
 func positiveNumber(limit float64) kind {
-	msg, limits := "must be a number greater than 0", schema{"type": "number", "exclusiveMinimum": 0}
+	msg := "must be a number greater than 0"
+	limits := schema{"type": "number", "exclusiveMinimum": 0}
 	if limit > 0 {
 		msg += fmt.Sprintf(" and less than %v", limit)
 		limits["exclusiveMaximum"] = limit
 	}
-	return kind{schema: limits, check: func(v *document.Value) string {
-		n, ok := number(v)
-		return unless(ok && n > 0 && (limit == 0 || n < limit), msg)
-	}}
+
+	return kind{
+		schema: limits,
+		check: func(v *document.Value) string {
+			n, ok := number(v)
+			return unless(ok && n > 0 && (limit == 0 || n < limit), msg)
+		},
+	}
 }
 
 // enum accepts one of the given strings.
 func enum(words ...string) kind {
 	last := len(words) - 1
 	msg := "must be " + strings.Join(words[:last], ", ") + " or " + words[last]
-	return kind{schema: schema{"enum": words}, check: func(v *document.Value) string {
-		s, ok := scalar(v).(string)
-		return unless(ok && slices.Contains(words, s), msg+yamlBoolHint(v, "; YAML 1.1 parses %s as a boolean"))
-	}}
+
+	return kind{
+		schema: schema{"enum": words},
+		check: func(v *document.Value) string {
+			s, ok := scalar(v).(string)
+			return unless(ok && slices.Contains(words, s), msg+yamlBoolHint(v, "; YAML 1.1 parses %s as a boolean"))
+		},
+	}
 }
 
 // matching accepts a string that matches the anchored regular expression.
 func matching(expression, msg string) kind {
 	expression = "^(?:" + expression + ")$"
 	compiled := sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(expression) })
-	return text(schema{"type": "string", "pattern": expression}, msg, func(s string) bool { return compiled().MatchString(s) })
+
+	return text(schema{
+		"type":    "string",
+		"pattern": expression,
+	}, msg, func(s string) bool { return compiled().MatchString(s) })
 }
 
 // sshKey accepts an authorized_keys line. Options are compared, the comment is not. The
@@ -149,32 +193,42 @@ func sshKey() kind {
 		quoted  = `"(?:[^"\\\r\n]|\\+[^\\\r\n])*"` // \" is a quote in it
 		option  = `(?:[a-z0-9-]+|(?:from|principals|permitopen|permitlisten|expiry-time|tunnel)=` + quoted + `)`
 		options = option + `(?:,` + option + `)*`
-		line    = `(?:(` + options + `)[ \t]+)??((?:ssh-|rsa-sha2-|ecdsa-|sk-|webauthn-)[^\s]*)[ \t]+([^\s]+)(?:[ \t][^\r\n]*)?`
+		line    = `(?:(` + options +
+			`)[ \t]+)??((?:ssh-|rsa-sha2-|ecdsa-|sk-|webauthn-)[^\s]*)[ \t]+([^\s]+)(?:[ \t][^\r\n]*)?`
 	)
-	k := matching(line, `must be one line such as ssh-ed25519 AAAA… name; it may begin with options such as from="…", but not with command= or environment=`)
+
+	k := matching(line,
+		`must be one line such as ssh-ed25519 AAAA… name; it may begin with options such as from="…", but not with command= or environment=`)
 	parts := sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile("^" + line + "$") })
+
 	k.normalize = func(s string) string {
 		s = strings.TrimSpace(s)
 		if found := parts().FindStringSubmatch(s); found != nil {
 			return strings.TrimSpace(strings.Join(found[1:], " "))
 		}
+
 		return s
 	}
+
 	return k
 }
 
 // text accepts a string for which ok returns true. Messages never quote the value, which
 // may be a misplaced secret.
 func text(s schema, msg string, ok func(string) bool) kind {
-	return kind{schema: s, check: func(v *document.Value) string {
-		switch {
-		case v.Kind != document.Scalar || !ok(v.Text):
-			return msg + yamlBoolHint(v, "; YAML 1.1 parses %s as a boolean")
-		case v.IsString():
-			return ""
-		}
-		return "must be in double quotes" + yamlBoolHint(v, ": YAML 1.1 parses a plain %s as a boolean")
-	}}
+	return kind{
+		schema: s,
+		check: func(v *document.Value) string {
+			switch {
+			case v.Kind != document.Scalar || !ok(v.Text):
+				return msg + yamlBoolHint(v, "; YAML 1.1 parses %s as a boolean")
+			case v.IsString():
+				return ""
+			}
+
+			return "must be in double quotes" + yamlBoolHint(v, ": YAML 1.1 parses a plain %s as a boolean")
+		},
+	}
 }
 
 // skipOr accepts k or the keyword "skip".
@@ -186,23 +240,36 @@ func skipOr(k kind, msg string) kind {
 
 // either accepts values of both kinds.
 func either(k, other kind) kind {
-	return kind{secretRef: other.secretRef, schema: schema{"anyOf": []schema{k.schema, other.schema}}, check: func(v *document.Value) string {
-		if other.check(v) == "" {
-			return ""
-		}
-		return k.check(v)
-	}}
+	return kind{
+		secretRef: other.secretRef,
+		schema:    schema{"anyOf": []schema{k.schema, other.schema}},
+		check: func(v *document.Value) string {
+			if other.check(v) == "" {
+				return ""
+			}
+			return k.check(v)
+		},
+	}
 }
 
 // secret accepts {file: PATH} and, if generate is set, {generate: true}.
 func secret(file kind, generate bool) kind {
-	keys, msg := schema{"file": file.schema}, "must have only the key file"
+	keys := schema{"file": file.schema}
+	msg := "must have only the key file"
 	if generate {
-		keys["generate"], msg = schema{"const": true}, "exactly one of file, generate is required"
+		keys["generate"] = schema{"const": true}
+		msg = "exactly one of file, generate is required"
 	}
+
 	return kind{
 		secretRef: true,
-		schema:    schema{"type": "object", "properties": keys, "additionalProperties": false, "minProperties": 1, "maxProperties": 1},
+		schema: schema{
+			"type":                 "object",
+			"properties":           keys,
+			"additionalProperties": false,
+			"minProperties":        1,
+			"maxProperties":        1,
+		},
 		check: func(v *document.Value) string {
 			switch {
 			case v.Kind != document.Mapping:
@@ -212,6 +279,7 @@ func secret(file kind, generate bool) kind {
 			case v.Entries[0].Key.Text == "generate":
 				return unless(scalar(v.Entries[0].Value) == true, "generate must be true")
 			}
+
 			return unless(file.check(v.Entries[0].Value) == "", "file "+file.check(v.Entries[0].Value))
 		},
 	}
@@ -226,24 +294,31 @@ func (k kind) comparable(value any) any {
 	if form == nil {
 		form = strings.TrimSpace
 	}
+
 	switch value := value.(type) {
 	case string, bool, int64, float64:
 		return form(fmt.Sprint(value)) // so 3306 equals "3306", and 2.0 equals 2
 	case []string:
-		seen, items := map[string]bool{}, []string(nil)
+		seen := map[string]bool{}
+		items := []string(nil)
 		for _, item := range value {
-			if item = form(item); !seen[item] {
-				seen[item], items = true, append(items, item)
+			item = form(item)
+			if !seen[item] {
+				seen[item] = true
+				items = append(items, item)
 			}
 		}
+
 		if k.set {
 			slices.Sort(items)
 		}
 		if items != nil {
 			return items
 		}
+
 		return nil
 	}
+
 	return value
 }
 
@@ -268,6 +343,7 @@ func scalar(v *document.Value) any {
 	if v == nil || v.Kind != document.Scalar {
 		return nil
 	}
+
 	value, _ := v.Scalar()
 	return value
 }
@@ -279,8 +355,11 @@ func number(v *document.Value) (n float64, ok bool) {
 	case float64:
 		return n, true
 	}
+
 	return 0, false
 }
 
 // lower normalizes names and keywords to lower case without trailing dots.
-func lower(s string) string { return strings.ToLower(strings.TrimRight(strings.TrimSpace(s), ".")) }
+func lower(s string) string {
+	return strings.ToLower(strings.TrimRight(strings.TrimSpace(s), "."))
+}

@@ -11,29 +11,35 @@ import (
 // Marshal is the inverse of [Spec.Entries]. It writes sections in canonical order and
 // does not validate the result.
 func Marshal(entries []Entry) ([]byte, error) {
-	top, fields := &yaml.Node{Kind: yaml.MappingNode}, tree()
+	top := &yaml.Node{Kind: yaml.MappingNode}
+	fields := tree()
 	for _, name := range fields.names {
 		if name == "version" {
 			if err := put(top, fields, []string{name}, Version); err != nil {
 				return nil, err
 			}
 		}
+
 		for _, entry := range entries {
 			if entry.Path[0] != name {
 				continue
 			}
+
 			if err := put(top, fields, entry.Path, entry.Value); err != nil {
 				return nil, err
 			}
 		}
 	}
+
 	escapeBreaks(top)
 	var text bytes.Buffer
 	to := yaml.NewEncoder(&text)
 	to.SetIndent(2)
+
 	if err := to.Encode(top); err != nil {
 		return nil, err
 	}
+
 	return text.Bytes(), to.Close()
 }
 
@@ -43,6 +49,7 @@ func escapeBreaks(n *yaml.Node) {
 	if strings.ContainsAny(n.Value, "\u2028\u2029") {
 		n.Style = yaml.DoubleQuotedStyle
 	}
+
 	for _, sub := range n.Content {
 		escapeBreaks(sub)
 	}
@@ -58,8 +65,10 @@ func put(at *yaml.Node, n *node, path []string, value any) error {
 				sub.Kind = yaml.SequenceNode
 			}
 		}
+
 		return put(sub, n.get(path[0]), path[1:], value)
 	}
+
 	return sub.Encode(value)
 }
 
@@ -71,17 +80,23 @@ func child(at *yaml.Node, n *node, name string) *yaml.Node {
 		if i < 0 {
 			item := &yaml.Node{Kind: yaml.MappingNode}
 			_ = child(item, nil, n.kind.key).Encode(name) // a string can be encoded
-			at.Content, i = append(at.Content, item), len(at.Content)
+			i = len(at.Content)
+			at.Content = append(at.Content, item)
 		}
+
 		return at.Content[i]
 	}
+
 	for i := 0; i < len(at.Content); i += 2 {
 		if at.Content[i].Value == name {
 			return at.Content[i+1]
 		}
 	}
-	key, value := &yaml.Node{}, &yaml.Node{}
+
+	key := &yaml.Node{}
+	value := &yaml.Node{}
 	key.SetString(name)
 	at.Content = append(at.Content, key, value)
+
 	return value
 }

@@ -16,8 +16,9 @@ func origin() kind {
 		"must be an address, a network, a host pattern or a domain name; write ::1 or 127.0.0.1 for localhost", func(s string) bool {
 			_, noAddress := netip.ParseAddr(s)
 			_, noPrefix := netip.ParsePrefix(s)
-			return noAddress == nil || noPrefix == nil || isPattern(s) || IsDomain(s) && !isLocalhost(s)
+			return noAddress == nil || noPrefix == nil || isPattern(s) || (IsDomain(s) && !isLocalhost(s))
 		})
+
 	k.normalize = normalizeOrigin
 	return k
 }
@@ -33,12 +34,14 @@ func normalizeOrigin(s string) string {
 	if err != nil {
 		p = patternPrefix(strings.TrimSpace(s))
 	}
+
 	switch {
 	case !p.IsValid():
 		return canonical(s)
 	case p.IsSingleIP():
 		return p.Addr().String()
 	}
+
 	return p.Masked().String()
 }
 
@@ -49,20 +52,25 @@ func patternPrefix(s string) netip.Prefix {
 	if !ok || strings.Contains(s, "::") {
 		return netip.Prefix{}
 	}
+
 	if groups, ok := strings.CutSuffix(s, "."); ok {
 		n := 1 + strings.Count(groups, ".")
 		a, err := netip.ParseAddr(groups + strings.Repeat(".0", max(0, 4-n)))
 		if err != nil || n > 3 {
 			return netip.Prefix{}
 		}
+
 		return netip.PrefixFrom(a, 8*n)
 	}
+
 	groups, ok := strings.CutSuffix(s, ":")
 	n := 1 + strings.Count(groups, ":")
+
 	a, err := netip.ParseAddr(groups + strings.Repeat(":0", max(0, 8-n)))
 	if !ok || err != nil || n > 7 {
 		return netip.Prefix{}
 	}
+
 	return netip.PrefixFrom(a, 16*n)
 }
 
@@ -73,15 +81,18 @@ func checkMariaDBOrigin(s string) string {
 	if isPattern(s) && strings.Contains(s, "::") {
 		return "MariaDB matches the text of an address: write all groups of the pattern, without ::"
 	}
+
 	p, err := netip.ParsePrefix(s)
 	if err != nil || p.IsSingleIP() {
 		return ""
 	}
+
 	p = p.Masked()
 	size := 16
 	if p.Addr().Is4() {
 		size = 8
 	}
+
 	switch {
 	case p.Bits() == 0:
 		return "MariaDB would let every host replicate: name a network"
@@ -90,20 +101,25 @@ func checkMariaDBOrigin(s string) string {
 	case p.Addr().Is4():
 		return ""
 	}
+
 	begin := ""
 	bytes := p.Addr().As16()
 	for i := 0; i < p.Bits()/8; i += 2 {
 		begin += strconv.FormatUint(uint64(bytes[i])<<8|uint64(bytes[i+1]), 16) + ":"
 	}
+
 	for _, host := range []byte{0, 1} { // short and long addresses
 		example := bytes
 		for i := p.Bits()/8 + 1; i < 16; i += 2 {
 			example[i] = host
 		}
+
 		example[15] = 1
 		if a := netip.AddrFrom16(example); !strings.HasPrefix(a.String(), begin) {
-			return fmt.Sprintf("MariaDB cannot match this network: it writes %v, which does not begin with %s", a, begin)
+			return fmt.Sprintf("MariaDB cannot match this network: it writes %v, which does not begin with %s",
+				a, begin)
 		}
 	}
+
 	return ""
 }

@@ -29,20 +29,31 @@ type reason struct {
 	collapsed bool
 }
 
-func because(text string) reason { return reason{why: func(*Spec) string { return text }} }
+func because(text string) reason {
+	return reason{why: func(*Spec) string { return text }}
+}
 
-func (r reason) withhold() reason { r.withheld = true; return r }
+func (r reason) withhold() reason {
+	r.withheld = true
+	return r
+}
 
-func (r reason) collapse() reason { r.collapsed = true; return r }
+func (r reason) collapse() reason {
+	r.collapsed = true
+	return r
+}
 
 // ifReference skips a field whose value is a secret reference.
 func ifReference(path ...string) reason {
-	return reason{collapsed: true, why: func(s *Spec) string {
-		if v := s.Get(path...); v != nil && v.Kind == document.Mapping {
-			return "secret reference"
-		}
-		return ""
-	}}
+	return reason{
+		collapsed: true,
+		why: func(s *Spec) string {
+			if v := s.Get(path...); v != nil && v.Kind == document.Mapping {
+				return "secret reference"
+			}
+			return ""
+		},
+	}
 }
 
 // whileOff skips the settings of a disabled feature.
@@ -56,7 +67,9 @@ func whileOff(feature ...string) reason {
 		case scalar(enabled) == nil:
 			state = "enabled is not declared"
 		}
-		return strings.Join(feature, ".") + " is off in the spec (" + state + "), so what it governs is not compared; it takes effect when enabled becomes true"
+
+		return strings.Join(feature, ".") + " is off in the spec (" + state +
+			"), so what it governs is not compared; it takes effect when enabled becomes true"
 	}}
 }
 
@@ -67,7 +80,9 @@ func unlessRole(role string) reason {
 		if declared == role {
 			return ""
 		}
-		return "the declared role is " + declared + ", so this field describes nothing; it is compared when the role is " + role
+
+		return "the declared role is " + declared +
+			", so this field describes nothing; it is compared when the role is " + role
 	}}
 }
 
@@ -100,8 +115,10 @@ func (s *Spec) Field(path []string) Field {
 		if why := reason.why(s); why != "" {
 			f.Reason = why
 		}
+
 		f.Withhold = f.Withhold || reason.withheld
 	}
+
 	return f
 }
 
@@ -125,15 +142,21 @@ func tree() *node {
 			next := at.children[name]
 			if next == nil {
 				next = &node{row: row{path: r.path[:i+1]}}
+
 				if at.children == nil {
 					at.children = map[string]*node{}
 				}
-				at.names, at.children[name] = append(at.names, name), next
+
+				at.names = append(at.names, name)
+				at.children[name] = next
 			}
+
 			at = next
 		}
+
 		at.row = r
 	}
+
 	return top
 }
 
@@ -142,9 +165,11 @@ func (n *node) get(name string) *node {
 	if n == nil {
 		return nil
 	}
+
 	if next := n.children[name]; next != nil {
 		return next
 	}
+
 	return n.children["*"]
 }
 
@@ -156,8 +181,10 @@ func (n *node) find(path []string) row {
 		if next == nil || n.collapsed() {
 			break
 		}
+
 		n = next
 	}
+
 	return n.row
 }
 

@@ -15,11 +15,13 @@ func JSONSchema() ([]byte, error) {
 	s := tree().schema()
 	s["$schema"] = "https://json-schema.org/draft/2020-12/schema"
 	s["title"] = "Keel instance spec"
+
 	return json.MarshalIndent(s, "", "  ")
 }
 
 func (n *node) schema() schema {
-	switch k := n.kind; {
+	k := n.kind
+	switch {
 	case k.records:
 		return schema{"type": "array", "items": n.get("*").schema()}
 	case k.item != nil && k.nonEmpty:
@@ -29,7 +31,11 @@ func (n *node) schema() schema {
 	case k.check != nil:
 		return maps.Clone(k.schema)
 	}
-	s, keys, missing := schema{"type": "object", "additionalProperties": false}, schema{}, []string{}
+
+	s := schema{"type": "object", "additionalProperties": false}
+	keys := schema{}
+	missing := []string{}
+
 	for _, name := range n.names {
 		sub := n.children[name]
 		value := sub.schema()
@@ -38,10 +44,12 @@ func (n *node) schema() schema {
 		} else if len(value) > 0 {
 			value = orNull(value)
 		}
+
 		if old := sub.kind.deprecatedName; old != "" {
 			keys[old] = maps.Clone(value)
 			keys[old].(schema)["deprecated"] = true
 		}
+
 		if name != "*" {
 			keys[name] = value
 		} else if sub.kind.name != nil {
@@ -50,12 +58,14 @@ func (n *node) schema() schema {
 			s["additionalProperties"] = value
 		}
 	}
+
 	if len(keys) > 0 {
 		s["properties"] = keys
 	}
 	if len(missing) > 0 {
 		s["required"] = missing
 	}
+
 	return s
 }
 
@@ -67,15 +77,18 @@ func orNull(s schema) schema {
 		for _, word := range s["enum"].([]string) {
 			words = append(words, word)
 		}
+
 		s["enum"] = words
 	case s["anyOf"] != nil:
 		s["anyOf"] = append(slices.Clone(s["anyOf"].([]schema)), schema{"type": "null"})
 	case s["required"] != nil: // an empty mapping declares nothing either
-		s["if"], s["then"] = schema{"minProperties": 1, "type": "object"}, schema{"required": s["required"]}
+		s["then"] = schema{"required": s["required"]}
+		s["if"] = schema{"minProperties": 1, "type": "object"}
 		delete(s, "required")
 		fallthrough
 	case s["type"] != nil:
 		s["type"] = []any{s["type"], "null"}
 	}
+
 	return s
 }

@@ -57,6 +57,7 @@ func Read(v *document.Value) (*Spec, error) {
 	if v == nil {
 		return nil, errors.New("file is empty")
 	}
+
 	root, problems := v.Merged()
 	switch { // errors contain no values, which may be secrets
 	case root.Kind != document.Mapping:
@@ -64,6 +65,7 @@ func Read(v *document.Value) (*Spec, error) {
 	case len(problems) > 0:
 		return nil, fmt.Errorf("not valid YAML: %w", problems.Err())
 	}
+
 	s := &Spec{root: root, fields: tree()}
 	s.rename(s.fields, nil, root)
 	return s, nil
@@ -74,6 +76,7 @@ func (s *Spec) rename(n *node, path document.Path, v *document.Value) {
 	for _, name := range n.names {
 		sub := n.children[name]
 		s.renameKey(v, path, sub.kind.deprecatedName, name)
+
 		if next := v.Get(name); next != nil {
 			s.rename(sub, path.Key(name), next)
 		}
@@ -85,6 +88,7 @@ func (s *Spec) renameKey(v *document.Value, path document.Path, old, name string
 	if i < 0 {
 		return
 	}
+
 	warning := fmt.Sprintf("%s is deprecated, rename it to %s", path.Key(old), path.Key(name))
 	if v.Get(name) != nil {
 		v.Entries = slices.Delete(v.Entries, i, i+1)
@@ -94,6 +98,7 @@ func (s *Spec) renameKey(v *document.Value, path document.Path, old, name string
 		key.Text = name
 		v.Entries[i].Key = &key
 	}
+
 	s.Warnings = append(s.Warnings, warning)
 }
 
@@ -102,10 +107,12 @@ func (s *Spec) Get(path ...string) *document.Value {
 	if s == nil {
 		return nil
 	}
+
 	v := s.root
 	for _, name := range path {
 		v = v.Get(name)
 	}
+
 	return v
 }
 
@@ -141,6 +148,7 @@ func (s *Spec) Keys(path ...string) (keys []string) {
 			keys = append(keys, e.Key.Text)
 		}
 	}
+
 	return keys
 }
 
@@ -151,6 +159,7 @@ func (s *Spec) Strings(path ...string) (items []string) {
 			items = append(items, item.Text)
 		}
 	}
+
 	return items
 }
 
@@ -163,13 +172,14 @@ func (s *Spec) Entries() []Entry {
 			list = s.fields.get(e.Key.Text).entries(list, document.Path{e.Key.Text}, e.Value)
 		}
 	}
+
 	return list
 }
 
 // entries appends the fields of v, which is at path. n is nil below the last row.
 func (n *node) entries(to []Entry, path document.Path, v *document.Value) []Entry {
 	switch {
-	case v.IsNull() || v.Kind == document.Mapping && len(v.Entries) == 0:
+	case v.IsNull() || (v.Kind == document.Mapping && len(v.Entries) == 0):
 		return to
 	case v.Kind == document.List && n != nil && n.kind.records:
 		return n.records(to, path, v)
@@ -178,11 +188,13 @@ func (n *node) entries(to []Entry, path document.Path, v *document.Value) []Entr
 	case n != nil && n.collapsed():
 		return append(to, Entry{Path: path})
 	}
+
 	first, last := n.defaults(path, v)
 	to = append(to, first...)
 	for _, e := range v.Entries {
 		to = n.get(e.Key.Text).entries(to, path.Key(e.Key.Text), e.Value)
 	}
+
 	return append(to, last...)
 }
 
@@ -192,15 +204,18 @@ func (n *node) defaults(path document.Path, v *document.Value) (first, last []En
 	if n == nil {
 		return nil, nil
 	}
+
 	list := &first
 	for _, name := range n.names {
-		switch k := n.children[name].kind; {
+		k := n.children[name].kind
+		switch {
 		case k.defaultValue == nil:
 			list = &last
 		case null(v.Get(name)):
 			*list = append(*list, Entry{Path: path.Key(name), Value: k.defaultValue})
 		}
 	}
+
 	return first, last
 }
 
@@ -218,11 +233,14 @@ func (n *node) records(to []Entry, path document.Path, v *document.Value) []Entr
 				to = n.get("*").get(name).entries(to, path.Key(item.Get(n.kind.key).Text).Key(name), e.Value)
 			}
 		}
+
 		items = append(items, strings.Join(words, " "))
 	}
+
 	if n.kind.key == "" {
 		to = append(to, Entry{Path: path, Value: items})
 	}
+
 	return to
 }
 
@@ -230,10 +248,12 @@ func (n *node) records(to []Entry, path document.Path, v *document.Value) []Entr
 // its prefix length. It returns "" if there is none.
 func (s *Spec) StaticAddress(family string) string {
 	for _, name := range s.Keys("network", "interfaces") {
-		if at := (document.Path{"network", "interfaces", name, family}); s.Text(at.Key("method")...) == "static" {
+		at := (document.Path{"network", "interfaces", name, family})
+		if s.Text(at.Key("method")...) == "static" {
 			address, _, _ := strings.Cut(s.Text(at.Key("address")...), "/")
 			return address
 		}
 	}
+
 	return ""
 }

@@ -8,11 +8,14 @@ import "math"
 func table() []row {
 	var (
 		variable = matching("[A-Za-z_][A-Za-z0-9_]*", "is not a valid variable name: use letters, digits and _")
-		device   = matching("[A-Za-z0-9_.-]{1,15}", "is not a valid interface name: use up to 15 letters, digits, _, . and -")
-		user     = matching("[a-z_][a-z0-9_-]{0,31}[$]?", "is not a valid name: use up to 32 lower-case letters, digits, _ and -")
-		single   = matching(`[^\s]+`, "must be a single word")
-		email    = matching(`[^\s@]+@[^\s@]+\.[^\s@]+`, "must be an email address")
-		key      = matching("[A-Za-z0-9+/]{42}[AEIMQUYcgkosw048]=", "must be a WireGuard key: 44 characters, as wg pubkey prints it")
+		device   = matching("[A-Za-z0-9_.-]{1,15}",
+			"is not a valid interface name: use up to 15 letters, digits, _, . and -")
+		user = matching("[a-z_][a-z0-9_-]{0,31}[$]?",
+			"is not a valid name: use up to 32 lower-case letters, digits, _ and -")
+		single = matching(`[^\s]+`, "must be a single word")
+		email  = matching(`[^\s@]+@[^\s@]+\.[^\s@]+`, "must be an email address")
+		key    = matching("[A-Za-z0-9+/]{42}[AEIMQUYcgkosw048]=",
+			"must be a WireGuard key: 44 characters, as wg pubkey prints it")
 		absolute = matching(`/[^\x00]*`, "must be an absolute path")
 		chat     = matching("-?[0-9]+|@[A-Za-z0-9_]{5,}", "must be a number or @name")
 		port     = integer(1, 65535)
@@ -22,7 +25,8 @@ func table() []row {
 		password = secret(matching(`[^\x00]+`, "must be a path"), true)
 		token    = secret(matching(`[^\x00]+`, "must be a path"), false) // issued by a service, so it cannot be generated
 		wgKey    = secret(matching("/[A-Za-z0-9._/-]+", "must be an absolute path of letters, digits and ._-/"), false)
-		url      = httpsURL(`https://[^\s/?#@]+(?:[/?#][^\s]*)?`, "must be an https URL without user and password, or a mapping with the key file")
+		url      = httpsURL(`https://[^\s/?#@]+(?:[/?#][^\s]*)?`,
+			"must be an https URL without user and password, or a mapping with the key file")
 
 		never       = because("values are never read, on either side").withhold().collapse()
 		consumed    = because("inithooks.conf is root only and consumed at first boot, so these values leave no trace").withhold().collapse()
@@ -39,6 +43,7 @@ func table() []row {
 		paired      = onPair()
 		reference   = because("a secret reference")
 	)
+
 	return []row{
 		field("version", version()),
 
@@ -54,7 +59,10 @@ func table() []row {
 		field("network.interfaces.*.ipv4.address", interfaceIn("IPv4")),
 		field("network.interfaces.*.ipv4.gateway", addressIn("IPv4")),
 		field("network.nameservers", listOf(address())),
-		field("network.overlay.wireguard.interface", withDefault("wg0", matching("[A-Za-z0-9_=+.-]{1,15}", "must be a valid interface name"))),
+		field(
+			"network.overlay.wireguard.interface",
+			withDefault("wg0", matching("[A-Za-z0-9_=+.-]{1,15}", "must be a valid interface name")),
+		),
 		field("network.overlay.wireguard.listen_port", withDefault(int64(51820), port)),
 		field("network.overlay.wireguard.address", required(interfaceIn("IPv6"))),
 		field("network.overlay.wireguard.ipv4_address", interfaceIn("IPv4")),
@@ -81,7 +89,11 @@ func table() []row {
 		field("hub.api_key", skipOr(password, "must be 'skip' or a secret mapping"), ifReference("hub", "api_key")),
 
 		field("security.alerts", skipOr(email, "must be skip or an email address")),
-		field("security.updates_at_first_boot", renamed("updates", skipOr(matching("[Ff][Oo][Rr][Cc][Ee]", "must be force"), "must be skip or force")), firstUpdate),
+		field(
+			"security.updates_at_first_boot",
+			renamed("updates", skipOr(matching("[Ff][Oo][Rr][Cc][Ee]", "must be force"), "must be skip or force")),
+			firstUpdate,
+		),
 
 		field("first_login_wizard", boolean(), firstBoot),
 
@@ -89,12 +101,17 @@ func table() []row {
 		field("preseed.*", named(variable, anything())),
 
 		field("users.*", named(user, section())),
-		field("users.*.shell", matching("/(?:[.]?[A-Za-z0-9_/+-])*[.]?", "must be an absolute path of letters, digits and _./+-, without ..")),
+		field("users.*.shell", matching("/(?:[.]?[A-Za-z0-9_/+-])*[.]?",
+			"must be an absolute path of letters, digits and _./+-, without ..")),
 		field("users.*.groups", setOf(user)),
 		field("users.*.authorized_keys", listOf(sshKey())),
 
-		field("locale.timezone", normalizedBy(zone, matching("[A-Za-z0-9_+-]+(?:/[A-Za-z0-9_+-]+)*", "must be a time zone such as Europe/Lisbon"))),
-		field("locale.lang", normalizedBy(locale, matching("[A-Za-z0-9_.@-]+", "must be a locale such as pt_PT.UTF-8"))),
+		field("locale.timezone", normalizedBy(zone, matching(
+			"[A-Za-z0-9_+-]+(?:/[A-Za-z0-9_+-]+)*",
+			"must be a time zone such as Europe/Lisbon",
+		))),
+		field("locale.lang", normalizedBy(locale, matching("[A-Za-z0-9_.@-]+",
+			"must be a locale such as pt_PT.UTF-8"))),
 
 		field("database.server.engine", required(enum("mariadb", "postgresql", "redis"))),
 		field("database.server.role", required(enum("standalone", "primary", "replica")), paired),
@@ -132,13 +149,22 @@ func table() []row {
 		field("monitor.checks.network.*.for_minutes", minutes, ifMonitor),
 		field("monitor.notify.email", boolean(), channels, ifMonitor),
 		field("monitor.notify.details", boolean(), channels, ifMonitor),
-		field("monitor.notify.telegram.chat_id", required(either(chat, integer(math.MinInt64, math.MaxInt64))), channels, ifMonitor),
+		field(
+			"monitor.notify.telegram.chat_id",
+			required(either(chat, integer(math.MinInt64, math.MaxInt64))),
+			channels,
+			ifMonitor,
+		),
 		field("monitor.notify.telegram.token", required(token), channels, ifMonitor),
 		field("monitor.notify.ntfy.url", required(either(url, token)), channels, ifMonitor),
 		field("monitor.notify.ntfy.token", token, channels, ifMonitor),
 		field("monitor.notify.webhook.url", required(either(url, token)), channels, ifMonitor),
 
-		field("appliance.name", required(matching("[a-z][a-z0-9-]{0,31}", "must be a valid appliance name: up to 32 lower-case letters, digits and -"))),
+		field(
+			"appliance.name",
+			required(matching("[a-z][a-z0-9-]{0,31}",
+				"must be a valid appliance name: up to 32 lower-case letters, digits and -")),
+		),
 		field("appliance.vip", addressIn("IPv6")),
 
 		field("installation", section(), chosenOnce),

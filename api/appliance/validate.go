@@ -13,6 +13,7 @@ func (s *Spec) Validate() document.Problems {
 	c := &validator{spec: s}
 	c.mapping(s.fields, nil, s.root)
 	c.conflicts()
+
 	return c.problems
 }
 
@@ -20,6 +21,7 @@ func (s *Spec) Validate() document.Problems {
 func (s *Spec) ValidateFiles(check func(path document.Path, file string) error) document.Problems {
 	c := &validator{spec: s, file: check}
 	c.mapping(s.fields, nil, s.root)
+
 	at := document.Path{"network", "overlay", "wireguard"}
 	if c.has(at...) && !c.has(at.Key("private_key")...) {
 		file := "/etc/wireguard/" + c.device() + ".key"
@@ -27,6 +29,7 @@ func (s *Spec) ValidateFiles(check func(path document.Path, file string) error) 
 			c.conflict(at.Key("private_key"), "%s", err)
 		}
 	}
+
 	return c.problems
 }
 
@@ -37,12 +40,19 @@ type validator struct {
 }
 
 func (c *validator) fail(path document.Path, v *document.Value, format string, args ...any) {
-	c.problems = append(c.problems, document.Problem{Code: document.Invalid, Path: path, Line: v.Line, Column: v.Column, Reason: fmt.Sprintf(format, args...)})
+	c.problems = append(c.problems, document.Problem{
+		Code:   document.Invalid,
+		Path:   path,
+		Line:   v.Line,
+		Column: v.Column,
+		Reason: fmt.Sprintf(format, args...),
+	})
 }
 
 // value checks v, which is at path and not null.
 func (c *validator) value(n *node, path document.Path, v *document.Value) {
-	switch k := n.kind; {
+	k := n.kind
+	switch {
 	case k.item != nil || k.records:
 		c.list(n, path, v)
 	case k.check == nil && v.Kind == document.Mapping && len(v.Entries) == 0 && k.required == "": // declares nothing
@@ -66,9 +76,11 @@ func (c *validator) list(n *node, path document.Path, v *document.Value) {
 		c.fail(path, v, "must be a list")
 		return
 	}
+
 	if n.kind.nonEmpty && len(v.Items) == 0 {
 		c.fail(path, v, "is empty")
 	}
+
 	for i, item := range v.Items {
 		if n.kind.records {
 			c.mapping(n.get("*"), path.Item(i), item)
@@ -83,13 +95,16 @@ func (c *validator) mapping(n *node, path document.Path, v *document.Value) {
 		c.fail(path, v, "must be a mapping")
 		return
 	}
+
 	for _, name := range n.names {
 		if sub := n.children[name]; sub.kind.required != "" && null(v.Get(name)) {
 			c.fail(path.Key(name), v, "%s", sub.kind.required)
 		}
 	}
+
 	for _, e := range v.Entries {
-		sub, at := n.get(e.Key.Text), path.Key(e.Key.Text)
+		sub := n.get(e.Key.Text)
+		at := path.Key(e.Key.Text)
 		switch {
 		case sub == nil:
 			c.fail(at, e.Key, "%s", unknown(n, e.Key.Text))
@@ -103,12 +118,14 @@ func (c *validator) mapping(n *node, path document.Path, v *document.Value) {
 
 func unknown(n *node, key string) string {
 	known := strings.Join(n.names, ", ")
-	switch near := document.Nearest(key, n.names); {
+	near := document.Nearest(key, n.names)
+	switch {
 	case len(n.path) == 0:
 		return "unknown top level key"
 	case near != "":
 		return "unknown key, is " + near + " meant? valid keys are " + known
 	}
+
 	return "unknown key; valid keys are " + known
 }
 

@@ -27,8 +27,10 @@ type networks []struct {
 func (all *networks) add(s string, path document.Path) {
 	p, err := netip.ParsePrefix(s)
 	if a, single := netip.ParseAddr(s); single == nil {
-		p, err = netip.PrefixFrom(a.WithZone(""), a.BitLen()), nil
+		p = netip.PrefixFrom(a.WithZone(""), a.BitLen())
+		err = nil
 	}
+
 	if err == nil {
 		*all = append(*all, struct {
 			netip.Prefix
@@ -46,45 +48,54 @@ func (c *validator) wireguard() {
 		}
 		return
 	}
+
 	if slices.Contains(c.spec.Keys("network", "interfaces"), c.device()) {
 		c.conflict(at.Key("interface"), "%s is an interface in network.interfaces", c.device())
 	}
+
 	outside := c.uplinks()
 	var peers []*document.Value
 	if list := c.spec.Get(at.Key("peers")...); list != nil {
 		peers = list.Items
 	}
+
 	for i, peer := range peers {
 		if host, _, ok := splitEndpoint(textOf(peer.Get("endpoint"))); ok {
 			outside.add(host, at.Key("peers").Item(i).Key("endpoint"))
 		}
 	}
+
 	for _, key := range []string{"address", "ipv4_address"} {
 		c.checkOverlayPrefix(at.Key(key), c.spec.Get(at.Key(key)...), outside)
 	}
 
 	c.vip(at, peers)
 
-	keys, routes := map[string]int{}, map[string]int{}
+	keys := map[string]int{}
+	routes := map[string]int{}
 	for i, peer := range peers {
 		path := at.Key("peers").Item(i)
 		key := peer.Get("public_key")
 		if first, twice := keys[textOf(key)]; twice && !null(key) {
 			c.fail(path.Key("public_key"), key, "is also the key of peers[%d]", first)
 		}
+
 		keys[textOf(key)] = i
 		allowed := peer.Get("allowed_ips")
 		if null(allowed) {
 			continue
 		}
+
 		for _, item := range allowed.Items {
 			if prefix().check(item) != "" {
 				continue
 			}
+
 			route := canonical(item.Text)
 			if first, twice := routes[route]; twice && first != i {
 				c.fail(path.Key("allowed_ips"), item, "%s is also in peers[%d]", route, first)
 			}
+
 			routes[route] = i
 			c.checkOverlayPrefix(path.Key("allowed_ips"), item, outside)
 		}
@@ -102,10 +113,14 @@ func (c *validator) checkOverlayPrefix(path document.Path, v *document.Value, ou
 	if err != nil {
 		return
 	}
+
 	p = p.Masked()
-	if !slices.ContainsFunc(privateRanges(), func(all netip.Prefix) bool { return all.Bits() <= p.Bits() && all.Contains(p.Addr()) }) {
+	if !slices.ContainsFunc(privateRanges(), func(all netip.Prefix) bool {
+		return all.Bits() <= p.Bits() && all.Contains(p.Addr())
+	}) {
 		c.fail(path, v, "%v must be in fc00::/7, or in a private IPv4 range", p)
 	}
+
 	for _, other := range outside {
 		if p.Overlaps(other.Prefix) {
 			c.fail(path, v, "%v overlaps with %s: packets to it would take the overlay", p, other.path)
@@ -124,6 +139,7 @@ func (c *validator) uplinks() (all networks) {
 			}
 		}
 	}
+
 	return all
 }
 
@@ -131,17 +147,22 @@ func (c *validator) uplinks() (all networks) {
 func (c *validator) vip(at document.Path, peers []*document.Value) {
 	path := document.Path{"appliance", "vip"}
 	vip, err := netip.ParseAddr(c.spec.Text(path...))
+
 	own, bad := netip.ParsePrefix(c.spec.Text(at.Key("address")...))
 	if err != nil || bad != nil {
 		return
 	}
-	host, given := vip.As16(), own.Masked().Addr().As16()
+
+	host := vip.As16()
+	given := own.Masked().Addr().As16()
 	switch {
 	case host[12] != 0xff || host[13] != 0xff || own.Bits() > 96 || string(host[:12]) != string(given[:12]):
-		c.conflict(path, "must be an address such as %v", netip.AddrFrom16([16]byte(append(given[:12:12], 0xff, 0xff, 0, 1))))
+		c.conflict(path, "must be an address such as %v",
+			netip.AddrFrom16([16]byte(append(given[:12:12], 0xff, 0xff, 0, 1))))
 	case vip == own.Addr():
 		c.conflict(path, "is the address of this node")
 	}
+
 	for i, peer := range peers {
 		if allowed := peer.Get("allowed_ips"); allowed != nil {
 			for _, item := range allowed.Items {

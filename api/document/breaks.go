@@ -15,9 +15,12 @@ import (
 // checkBreaks returns an error for line breaks that only YAML knows, CR without LF among
 // them: the parser would replace them silently.
 func checkBreaks(text []byte) error {
-	if !slices.ContainsFunc([]string{"\r", "\u0085", "\u2028", "\u2029"}, func(end string) bool { return bytes.Contains(text, []byte(end)) }) {
+	if !slices.ContainsFunc([]string{"\r", "\u0085", "\u2028", "\u2029"}, func(end string) bool {
+		return bytes.Contains(text, []byte(end))
+	}) {
 		return nil
 	}
+
 	line := 1
 	for len(text) > 0 {
 		r, size := utf8.DecodeRune(text)
@@ -27,12 +30,17 @@ func checkBreaks(text []byte) error {
 			line++
 		case '\r':
 			if !bytes.HasPrefix(text, []byte("\n")) {
-				return fmt.Errorf("line %d: contains a CR without LF, which YAML reads as LF; save the file with LF, or use contentBase64", line)
+				return fmt.Errorf(
+					"line %d: contains a CR without LF, which YAML reads as LF; save the file with LF, or use contentBase64",
+					line)
 			}
 		case '\u0085', '\u2028', '\u2029':
-			return fmt.Errorf(`line %d: holds %U, which YAML reads as the end of a line; write "\u%04x" in double quotes, or use contentBase64`, line, r, r)
+			return fmt.Errorf(
+				`line %d: holds %U, which YAML reads as the end of a line; write "\u%04x" in double quotes, or use contentBase64`,
+				line, r, r)
 		}
 	}
+
 	return nil
 }
 
@@ -41,12 +49,14 @@ func endsInCR(text []byte) (lines []bool) {
 	if bytes.IndexByte(text, '\r') < 0 {
 		return nil
 	}
+
 	lines = make([]bool, 0, bytes.Count(text, []byte("\n")))
 	for i, c := range text {
 		if c == '\n' {
 			lines = append(lines, i > 0 && text[i-1] == '\r')
 		}
 	}
+
 	return lines
 }
 
@@ -57,14 +67,18 @@ func checkBlocks(crs []bool, n *yaml.Node) error {
 		first := min(n.Line, len(crs))
 		last := min(first+strings.Count(n.Value, "\n"), len(crs))
 		if i := slices.Index(crs[first:last], true); i >= 0 {
-			return fmt.Errorf("line %d: the line of a block ends in CR, which YAML reads as LF; save the file with LF, or use contentBase64", first+i+1)
+			return fmt.Errorf(
+				"line %d: the line of a block ends in CR, which YAML reads as LF; save the file with LF, or use contentBase64",
+				first+i+1)
 		}
 	}
+
 	for _, c := range n.Content {
 		if err := checkBlocks(crs, c); err != nil {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -77,8 +91,10 @@ var (
 // which may contain a Secret.
 func explain(err error, text []byte) error {
 	message := strings.TrimPrefix(err.Error(), "yaml: ")
-	message = unknownAnchor.ReplaceAllString(message, "an alias (*) names no anchor; put a value that begins with * in quotes")
+	message = unknownAnchor.ReplaceAllString(message,
+		"an alias (*) names no anchor; put a value that begins with * in quotes")
 	advice := ""
+
 	switch {
 	case strings.HasSuffix(message, "cannot start any token"):
 		advice = "; put a value that begins with @, ` or % in quotes"
@@ -87,7 +103,9 @@ func explain(err error, text []byte) error {
 	case strings.HasSuffix(message, "found incompatible YAML document"):
 		advice = "; remove the %YAML directive"
 	}
-	if found := errorLine.FindStringSubmatch(message); found != nil && (strings.Contains(message, "tab character") || strings.Contains(message, "any token")) {
+
+	found := errorLine.FindStringSubmatch(message)
+	if found != nil && (strings.Contains(message, "tab character") || strings.Contains(message, "any token")) {
 		number, _ := strconv.Atoi(found[1])     // the pattern matches only digits
 		for at := number; at < number+3; at++ { // the parser's number may be too small
 			if bytes.Contains(indent(text, at), []byte("\t")) {
@@ -95,6 +113,7 @@ func explain(err error, text []byte) error {
 			}
 		}
 	}
+
 	return fmt.Errorf("not valid YAML: %s%s", message, advice)
 }
 

@@ -57,12 +57,20 @@ func (r *reader) fail(v *Value, code Code, path Path, reason string) {
 			reason = "a key " + reason
 		}
 	}
-	r.problems = append(r.problems, Problem{Code: code, Path: path, Line: v.Line, Column: v.Column, Reason: reason})
+
+	r.problems = append(r.problems, Problem{
+		Code:   code,
+		Path:   path,
+		Line:   v.Line,
+		Column: v.Column,
+		Reason: reason,
+	})
 }
 
 func (r *reader) value(v *Value, to reflect.Value, path Path) {
 	scalar, known := r.Scalars[to.Type()]
-	switch kind := to.Kind(); {
+	kind := to.Kind()
+	switch {
 	case known:
 		r.scalar(v, to, path, scalar)
 	case to.Type() == reflect.TypeFor[*Value]():
@@ -82,6 +90,7 @@ func (r *reader) value(v *Value, to reflect.Value, path Path) {
 		if !ok {
 			r.fail(v, WrongType, path, "must be true or false")
 		}
+
 		to.SetBool(b)
 	case kind == reflect.Int || kind == reflect.Int64:
 		value, _ := v.Scalar()
@@ -90,6 +99,7 @@ func (r *reader) value(v *Value, to reflect.Value, path Path) {
 			r.fail(v, WrongType, path, "must be a whole number")
 			return
 		}
+
 		to.SetInt(n)
 	default:
 		r.text(v, to, path)
@@ -103,15 +113,17 @@ func (r *reader) scalar(v *Value, to reflect.Value, path Path, s ScalarType) {
 			return
 		}
 	}
+
 	r.fail(v, WrongType, path, s.Must)
 }
 
 func (r *reader) text(v *Value, to reflect.Value, path Path) {
 	_, number := to.Interface().(interface{ Number() })
-	if !v.IsString() && (!number || v.Tag != "!!int" && v.Tag != "!!float") {
+	if !v.IsString() && (!number || (v.Tag != "!!int" && v.Tag != "!!float")) {
 		r.fail(v, WrongType, path, "must be a string"+r.hint(path, v))
 		return
 	}
+
 	to.SetString(v.Text)
 }
 
@@ -123,13 +135,16 @@ func (r *reader) texts(v *Value, to reflect.Value, path Path) {
 			r.fail(k, WrongType, path, "a key must be a string; put it in quotes")
 			return
 		}
+
 		text := reflect.New(to.Type().Elem()).Elem()
 		before := len(r.problems)
 		r.value(value, text, path.Key(k.Text))
+
 		if len(r.problems) == before {
 			m.SetMapIndex(reflect.ValueOf(k.Text), text)
 		}
 	})
+
 	to.Set(m)
 }
 
@@ -139,13 +154,16 @@ func (r *reader) list(v *Value, to reflect.Value, path Path) {
 		if to.Type().Elem().Kind() == reflect.String {
 			must += ", as in [a, b]"
 		}
+
 		r.fail(v, WrongType, path, must)
 		return
 	}
+
 	list := reflect.MakeSlice(to.Type(), len(v.Items), len(v.Items))
 	for i, item := range v.Items {
 		r.value(item, list.Index(i), path.Item(i))
 	}
+
 	to.Set(list)
 }
 
@@ -166,6 +184,7 @@ func fieldsOf(t reflect.Type) []field {
 	if fields, ok := known.Load(t); ok {
 		return fields.([]field)
 	}
+
 	fields := make([]field, 0, t.NumField())
 	for i := range t.NumField() {
 		f := t.Field(i)
@@ -180,6 +199,7 @@ func fieldsOf(t reflect.Type) []field {
 			}
 		}
 	}
+
 	known.Store(t, fields)
 	return fields
 }
@@ -188,6 +208,7 @@ func fieldsOf(t reflect.Type) []field {
 func (r *reader) fields(v *Value, to reflect.Value, path Path) {
 	fields := fieldsOf(to.Type())
 	given := map[string]bool{}
+
 	isMapping := r.keys(v, path, func(k, value *Value) {
 		for _, f := range fields {
 			if f.name == k.Text {
@@ -196,11 +217,15 @@ func (r *reader) fields(v *Value, to reflect.Value, path Path) {
 				return
 			}
 		}
+
 		// In flow style, the rest of an unquoted secret after a comma is parsed as a key.
-		if value.IsNull() && slices.ContainsFunc(fields, func(f field) bool { return f.name == "sensitive" }) {
+		if value.IsNull() && slices.ContainsFunc(fields, func(f field) bool {
+			return f.name == "sensitive"
+		}) {
 			r.fail(k, Unknown, path, "has an unknown key without a value: quote values that contain a comma")
 			return
 		}
+
 		r.fail(k, Unknown, path.Key(k.Text), "unknown key"+r.known(k.Text, fields))
 	})
 	for _, f := range fields {
@@ -231,10 +256,12 @@ func (r *reader) known(key string, fields []field) string {
 			read = append(read, f.name)
 		}
 	}
+
 	list := "; valid keys are " + strings.Join(read, ", ")
 	if near := Nearest(key, names); near != "" && !r.Secret {
 		return fmt.Sprintf(", is %s meant?%s", near, list[1:])
 	}
+
 	return list
 }
 
@@ -245,13 +272,16 @@ func (r *reader) keys(v *Value, path Path, each func(k, value *Value)) bool {
 		r.fail(v, WrongType, path, "must be a mapping of keys to values")
 		return false
 	}
+
 	eachKey(v, path, r.fail, func(k, value *Value) {
 		if k.Tag == "!!merge" {
 			r.fail(k, WrongType, path, "merge keys (<<) are not supported here; write the keys out")
 			return
 		}
+
 		each(k, value)
 	})
+
 	return true
 }
 
@@ -261,17 +291,23 @@ func eachKey(v *Value, path Path, fail func(*Value, Code, Path, string), each fu
 	lines := map[string]int{}
 	for _, e := range v.Entries {
 		first, repeated := lines[e.Key.Text]
-		reason, code, at := "", WrongType, path
+		reason := ""
+		code := WrongType
+		at := path
+
 		switch {
 		case e.Key.Kind != Scalar:
 			reason = "a key must be a string; put it in quotes"
 		case repeated:
-			reason, code, at = fmt.Sprintf("is duplicated, first in line %d", first), Repeated, path.Key(e.Key.Text)
+			reason = fmt.Sprintf("is duplicated, first in line %d", first)
+			code = Repeated
+			at = path.Key(e.Key.Text)
 		default:
 			lines[e.Key.Text] = e.Key.Line
 			each(e.Key, e.Value)
 			continue
 		}
+
 		if fail != nil {
 			fail(e.Key, code, at, reason)
 		}
@@ -289,13 +325,16 @@ func (r *reader) hint(path Path, v *Value) string {
 	case v.Kind != Scalar:
 		return ""
 	}
+
 	key := ""
 	if len(path) > 0 {
 		key = path[len(path)-1]
 	}
+
 	if _, item := index(key); item || key == "" {
 		return ", put it in double quotes"
 	}
+
 	switch {
 	case r.Secret:
 		return ", put it in double quotes"
@@ -306,6 +345,7 @@ func (r *reader) hint(path Path, v *Value) string {
 	case key == "ensure" && v.Tag != "!!int" && v.Tag != "!!float":
 		return ", write ensure: present or ensure: absent"
 	}
+
 	asText := fmt.Sprintf("%s: %q", Printable(key), v.Text)
 	switch strings.ToLower(v.Text) { // a boolean of YAML 1.1
 	case "yes", "on":
@@ -313,6 +353,7 @@ func (r *reader) hint(path Path, v *Value) string {
 	case "no", "off":
 		return fmt.Sprintf(`, write %s: "false", or %s if it is text`, Printable(key), asText)
 	}
+
 	return ", write " + asText
 }
 

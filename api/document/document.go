@@ -25,52 +25,64 @@ func Read(text []byte) (docs []*Value, err error) {
 	if bytes.HasPrefix(text, []byte("\xff\xfe")) || bytes.HasPrefix(text, []byte("\xfe\xff")) {
 		return nil, errors.New("is UTF-16, not UTF-8")
 	}
+
 	text = plainJSON(bytes.TrimPrefix(text, []byte("\ufeff")))
 	if err := errors.Join(checkSize(text), checkBreaks(text)); err != nil {
 		return nil, err
 	}
+
 	crs := endsInCR(text)
 	for dec := yaml.NewDecoder(bytes.NewReader(text)); ; {
 		top := new(yaml.Node)
-		if err := dec.Decode(top); errors.Is(err, io.EOF) {
+		err := dec.Decode(top)
+		if errors.Is(err, io.EOF) {
 			return docs, nil
-		} else if err != nil {
+		}
+		if err != nil {
 			return nil, explain(err, text)
 		}
+
 		if err := (&measure{from: top.Line, sizes: map[*yaml.Node]int{}}).check(top); err != nil {
 			return nil, err
 		}
+
 		if err := checkBlocks(crs, top); err != nil {
 			return nil, err
 		}
+
 		v := (&builder{made: map[*yaml.Node]*Value{}}).value(top.Content[0], false)
 		items, err := v.items()
 		if err != nil {
 			return nil, err
 		}
+
 		docs = append(docs, items...)
 	}
 }
 
 // items returns the documents in v: none if it is null, and the items of a List.
 func (v *Value) items() (items []*Value, err error) {
-	switch kind := v.Get("kind"); {
+	kind := v.Get("kind")
+	switch {
 	case v.IsNull():
 		return nil, nil
 	case kind == nil || kind.Text != "List":
 		return []*Value{v}, nil
 	}
+
 	var list struct {
 		APIVersion string   `json:"apiVersion"`
 		Kind       string   `json:"kind"`
 		Metadata   Ignored  `json:"metadata,omitempty"`
 		Items      []*Value `json:"items"`
 	}
+
 	read := Decoder{Secret: true}.Decode(v, &list)
 	var problems Problems
 	if len(list.Items) == 0 {
 		problems.Add(Path{"items"}, "is empty")
 	}
+
 	return list.Items, v.Locate(read, problems).Err()
 }
 
@@ -83,8 +95,13 @@ func ReadOne(text []byte) (*Value, error) {
 	case len(docs) == 0:
 		return nil, nil
 	case len(docs) > 1:
-		return nil, Problem{Code: Syntax, Line: docs[1].Line, Reason: "unexpected second document; move it to a separate file"}
+		return nil, Problem{
+			Code:   Syntax,
+			Line:   docs[1].Line,
+			Reason: "unexpected second document; move it to a separate file",
+		}
 	}
+
 	return docs[0], nil
 }
 
@@ -96,9 +113,11 @@ func (b *builder) value(n *yaml.Node, flow bool) *Value {
 	if n.Kind == yaml.AliasNode {
 		n = n.Alias
 	}
+
 	if v := b.made[n]; v != nil {
 		return v
 	}
+
 	v := &Value{Line: n.Line, Tag: n.ShortTag()}
 	if flow {
 		v.Column = n.Column
@@ -106,6 +125,7 @@ func (b *builder) value(n *yaml.Node, flow bool) *Value {
 	if n.Anchor != "" {
 		b.made[n] = v
 	}
+
 	inside := n.Style&yaml.FlowStyle != 0
 	switch n.Kind {
 	case yaml.SequenceNode:
@@ -119,7 +139,9 @@ func (b *builder) value(n *yaml.Node, flow bool) *Value {
 			v.Entries = append(v.Entries, Entry{b.value(n.Content[i], inside), b.value(n.Content[i+1], inside)})
 		}
 	default:
-		v.Text, v.plain = n.Value, n.Style&^yaml.FlowStyle == 0
+		v.Text = n.Value
+		v.plain = n.Style&^yaml.FlowStyle == 0
 	}
+
 	return v
 }

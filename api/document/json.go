@@ -17,10 +17,12 @@ func plainJSON(text []byte) []byte {
 	if !bytes.Contains(text, []byte("\n---")) {
 		return plainDocument(text)
 	}
+
 	plain := make([]byte, 0, len(text))
 	for part := range bytes.SplitAfterSeq(text, []byte("\n---")) { // not inside JSON: its strings contain no line breaks
 		plain = append(plain, plainDocument(part)...)
 	}
+
 	return plain
 }
 
@@ -28,10 +30,12 @@ func plainJSON(text []byte) []byte {
 func plainDocument(part []byte) []byte {
 	body := bytes.TrimPrefix(part, []byte("---"))
 	body = bytes.TrimSuffix(bytes.TrimRight(bytes.TrimSuffix(body, []byte("\n---")), " \t\r\n"), []byte("\n..."))
+
 	start := bytes.TrimLeft(body, " \t\r\n")
-	if len(start) == 0 || start[0] != '{' && start[0] != '[' || !json.Valid(start) {
+	if len(start) == 0 || (start[0] != '{' && start[0] != '[') || !json.Valid(start) {
 		return part
 	}
+
 	at := bytes.Index(part, start)
 	return slices.Concat(part[:at], escapeJSON(start), part[at+len(start):])
 }
@@ -42,22 +46,31 @@ func escapeJSON(text []byte) []byte {
 	for len(text) > 0 {
 		r, size := utf8.DecodeRune(text)
 		if needsEscape(r) {
-			plain, text = fmt.Appendf(plain, `\u%04x`, r), text[size:]
+			plain = fmt.Appendf(plain, `\u%04x`, r)
+			text = text[size:]
 			continue
 		}
+
 		if r != '\\' {
-			plain, text = append(plain, text[:size]...), text[size:]
+			plain = append(plain, text[:size]...)
+			text = text[size:]
 			continue
 		}
+
 		if r := utf16.DecodeRune(escaped(text), escaped(text[min(6, len(text)):])); r != utf8.RuneError {
-			plain, text = utf8.AppendRune(plain, r), text[12:]
+			plain = utf8.AppendRune(plain, r)
+			text = text[12:]
 			continue
 		}
+
 		if text[1] != '/' { // in valid JSON a backslash is never the last character
 			plain = append(plain, '\\')
 		}
-		plain, text = append(plain, text[1]), text[2:]
+
+		plain = append(plain, text[1])
+		text = text[2:]
 	}
+
 	return plain
 }
 
@@ -68,6 +81,7 @@ func needsEscape(r rune) bool {
 	case '\u2028', '\u2029', '\ufeff', '\ufffe', '\uffff':
 		return true
 	}
+
 	return 0x7f <= r && r <= 0x9f
 }
 
@@ -76,9 +90,11 @@ func escaped(text []byte) rune {
 	if len(text) < 6 || text[0] != '\\' || text[1] != 'u' {
 		return 0
 	}
+
 	code, err := strconv.ParseUint(string(text[2:6]), 16, 16)
 	if err != nil {
 		return 0
 	}
+
 	return rune(code)
 }

@@ -30,20 +30,26 @@ func checkSize(text []byte) error {
 	if len(text) <= maxMarks {
 		return nil
 	}
+
 	marks := 0
 	for i, c := range text {
 		switch c {
 		case ',', '[', '{':
 			marks++
 		case ':', '-', '?', '#':
-			if i+1 == len(text) || bytes.IndexByte([]byte(" \t\r\n,[]{}\"'"), text[i+1]) >= 0 || i > 0 && (text[i-1] == '"' || text[i-1] == '\'') {
+			if i+1 == len(text) ||
+				bytes.IndexByte([]byte(" \t\r\n,[]{}\"'"), text[i+1]) >= 0 ||
+				(i > 0 && (text[i-1] == '"' || text[i-1] == '\'')) {
 				marks++
 			}
 		}
 	}
+
 	if marks > maxMarks {
-		return fmt.Errorf("holds up to %d keys and values, at most %d are read; split it into several files", marks, maxMarks)
+		return fmt.Errorf("holds up to %d keys and values, at most %d are read; split it into several files",
+			marks, maxMarks)
 	}
+
 	return nil
 }
 
@@ -67,20 +73,25 @@ func (m *measure) size(n *yaml.Node, depth int) (int, error) {
 	if n.Kind == yaml.AliasNode {
 		return m.alias(n, depth)
 	}
+
 	sum := 1
 	for _, c := range n.Content {
 		size, err := m.size(c, depth+1)
 		if err != nil {
 			return 0, err
 		}
-		if sum += size; sum > maxExpanded {
+
+		sum += size
+		if sum > maxExpanded {
 			advice := "; split it into several documents"
 			if len(m.sizes) > 0 {
 				advice = " once its aliases are replaced; write fewer aliases"
 			}
+
 			return 0, fmt.Errorf("line %d: holds more than %d values%s", c.Line, maxExpanded, advice)
 		}
 	}
+
 	return sum, nil
 }
 
@@ -94,8 +105,10 @@ func (m *measure) alias(n *yaml.Node, depth int) (int, error) {
 	case known:
 		return size, nil
 	}
+
 	m.sizes[n.Alias] = 0
 	size, err := m.size(n.Alias, depth)
 	m.sizes[n.Alias] = size
+
 	return size, err
 }

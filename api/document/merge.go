@@ -11,7 +11,13 @@ func (v *Value) Merged() (*Value, Problems) {
 type merger struct{ problems Problems }
 
 func (m *merger) fail(v *Value, code Code, path Path, reason string) {
-	m.problems = append(m.problems, Problem{Code: code, Path: path, Line: v.Line, Column: v.Column, Reason: reason})
+	m.problems = append(m.problems, Problem{
+		Code:   code,
+		Path:   path,
+		Line:   v.Line,
+		Column: v.Column,
+		Reason: reason,
+	})
 }
 
 func (m *merger) value(v *Value, path Path) *Value {
@@ -29,31 +35,38 @@ func (m *merger) value(v *Value, path Path) *Value {
 			// The tag may be a password that lacks quotes.
 			m.fail(v, WrongType, path, "is not a valid value of its tag; put a value that begins with ! in quotes")
 		}
+
 		return v
 	}
+
 	if tag := map[Kind]string{List: "!!seq", Mapping: "!!map"}[v.Kind]; v.Tag != tag {
 		m.fail(v, WrongType, path, "has an unknown tag")
 	}
+
 	return &made
 }
 
 func (m *merger) entries(v *Value, path Path) (entries []Entry) {
 	taken := map[string]bool{}
 	eachKey(v, path, m.fail, func(k, _ *Value) { taken[k.Text] = true })
+
 	eachKey(v, path, nil, func(k, value *Value) {
 		if k.Tag != "!!merge" {
 			entries = append(entries, Entry{k, m.value(value, path.Key(k.Text))})
 			return
 		}
+
 		from := []*Value{value}
 		if value.Kind == List {
 			from = value.Items
 		}
+
 		for _, f := range from {
 			if f.Kind != Mapping {
 				m.fail(k, WrongType, path, "<< takes a mapping or a list of mappings")
 				continue
 			}
+
 			for _, e := range m.entries(f, path) {
 				if !taken[e.Key.Text] {
 					taken[e.Key.Text] = true
@@ -62,5 +75,6 @@ func (m *merger) entries(v *Value, path Path) (entries []Entry) {
 			}
 		}
 	})
+
 	return entries
 }

@@ -21,19 +21,25 @@ func nearest(name string, names []string, least int) string {
 	best := ""
 	for _, candidate := range names {
 		if d := distance(name, candidate); d < least {
-			best, least = candidate, d
+			best = candidate
+			least = d
 		}
 	}
+
 	return best
 }
 
 // distance returns how many letters to insert, delete, replace or swap with the next
 // one to turn a into b.
 func distance(a, b string) int {
-	before, last, row := make([]int, len(b)+1), make([]int, len(b)+1), make([]int, len(b)+1)
+	before := make([]int, len(b)+1)
+	last := make([]int, len(b)+1)
+	row := make([]int, len(b)+1)
+
 	for j := range last {
 		last[j] = j
 	}
+
 	for i := 1; i <= len(a); i++ {
 		row[0] = i
 		for j := 1; j <= len(b); j++ {
@@ -41,12 +47,15 @@ func distance(a, b string) int {
 			if a[i-1] != b[j-1] {
 				change++
 			}
+
 			row[j] = min(change, last[j]+1, row[j-1]+1)
 			if i > 1 && j > 1 && a[i-1] == b[j-2] && a[i-2] == b[j-1] {
 				row[j] = min(row[j], before[j-2]+1)
 			}
 		}
+
 		before, last, row = last, row, before
 	}
+
 	return last[len(b)]
 }

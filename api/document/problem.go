@@ -25,11 +25,13 @@ func (c Code) Error() string { return string(c) }
 
 // A Problem is one error in a document.
 type Problem struct {
-	Code         Code
-	Path         Path   // empty for the whole document
-	Line, Column int    // in the file, from 1; 0 if unknown or not needed
-	Value        string // as written; empty if it must not be shown
-	Reason       string // what is wrong, and what is valid
+	Code Code
+	Path Path // empty for the whole document
+	// In the file, from 1; 0 if unknown or not needed.
+	Line   int
+	Column int
+	Value  string // as written; empty if it must not be shown
+	Reason string // what is wrong, and what is valid
 }
 
 func (p Problem) Error() string {
@@ -39,14 +41,17 @@ func (p Problem) Error() string {
 		if p.Column > 0 {
 			fmt.Fprintf(&b, ", column %d", p.Column)
 		}
+
 		b.WriteString(": ")
 	}
+
 	if len(p.Path) > 0 {
 		b.WriteString(p.Path.String() + ": ")
 	}
 	if p.Value != "" {
 		b.WriteString(Quote(p.Value) + " ")
 	}
+
 	b.WriteString(p.Reason)
 	return b.String()
 }
@@ -79,13 +84,16 @@ func (ps Problems) Err() error {
 	slices.SortStableFunc(sorted, func(a, b Problem) int {
 		return cmp.Or(cmp.Compare(a.Line, b.Line), cmp.Compare(a.Column, b.Column))
 	})
+
 	var errs []error
 	for _, p := range sorted[:min(limit, len(sorted))] {
 		errs = append(errs, p)
 	}
+
 	if more := len(sorted) - limit; more > 0 {
 		errs = append(errs, fmt.Errorf("and %d more errors", more))
 	}
+
 	return errors.Join(errs...)
 }
 
@@ -93,18 +101,23 @@ func (ps Problems) Err() error {
 // from v. It returns them together with the problems of reading. It omits problems of
 // values that could not be read.
 func (v *Value) Locate(read, problems Problems) Problems {
-	all, finder := slices.Clone(read), finder{}
+	all := slices.Clone(read)
+	finder := finder{}
 	for _, p := range problems {
 		failed := slices.ContainsFunc(read[:min(limit, len(read))], func(r Problem) bool {
 			return (r.Code == WrongType || r.Code == Missing) && p.Path.below(r.Path)
 		})
+
 		if failed {
 			continue
 		}
+
 		at := finder.at(v, p.Path)
-		p.Line, p.Column = at.Line, at.Column
+		p.Line = at.Line
+		p.Column = at.Column
 		all = append(all, p)
 	}
+
 	return all
 }
 
@@ -116,14 +129,19 @@ type finder map[*Value]map[string]*Value
 func (f finder) at(v *Value, path Path) *Value {
 	for _, name := range path {
 		below := f.get(v, name)
-		if i, ok := index(name); ok && v.Kind == List && i < len(v.Items) {
+
+		i, ok := index(name)
+		if ok && v.Kind == List && i < len(v.Items) {
 			below = v.Items[i]
 		}
+
 		if below == nil {
 			return v
 		}
+
 		v = below
 	}
+
 	return v
 }
 
@@ -134,7 +152,9 @@ func (f finder) get(v *Value, key string) *Value {
 		for _, e := range slices.Backward(v.Entries) { // the first value of a repeated key
 			keys[e.Key.Text] = e.Value
 		}
+
 		f[v] = keys
 	}
+
 	return keys[key]
 }

@@ -13,19 +13,23 @@ func Quote(s string) string {
 	if len(s) > limit {
 		return fmt.Sprintf("%q…", s[:limit])
 	}
+
 	return fmt.Sprintf("%q", s)
 }
 
 // Cut shortens s to at most most bytes, between two characters, and marks the cut.
 func Cut(s string, limit int) string {
 	const mark = "…"
+
 	if len(s) <= limit {
 		return s
 	}
+
 	end := limit - len(mark)
 	for end > 0 && !utf8.RuneStart(s[end]) {
 		end--
 	}
+
 	return s[:end] + mark
 }
 
@@ -36,15 +40,18 @@ func Printable(s string) string {
 	if strings.IndexFunc(s, func(r rune) bool { return !safe(r) }) < 0 {
 		return s
 	}
+
 	var b strings.Builder
 	for len(s) > 0 {
 		r, size := utf8.DecodeRuneInString(s)
-		if safe(r) || r == utf8.RuneError && size > 1 {
+		if safe(r) || (r == utf8.RuneError && size > 1) {
 			b.WriteString(s[:size])
 		} else {
 			b.WriteString(strings.Trim(fmt.Sprintf("%q", s[:size]), `"`))
 		}
+
 		s = s[size:]
 	}
+
 	return b.String()
 }

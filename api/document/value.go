@@ -29,22 +29,28 @@ type Value struct {
 	Entries []Entry  // of a Mapping, in document order; keys may be repeated
 	// Line and Column are the position in the file, from 1. Column is 0 if the line is
 	// enough: outside of {}, [] and JSON.
-	Line, Column int
-	plain        bool // a scalar without quotes, block or tag
+	Line   int
+	Column int
+	plain  bool // a scalar without quotes, block or tag
 }
 
 // An Entry is a key of a Mapping with its value.
-type Entry struct{ Key, Value *Value }
+type Entry struct {
+	Key   *Value
+	Value *Value
+}
 
 // Get returns the value of the first matching key of a Mapping, or nil.
 func (v *Value) Get(key string) *Value {
 	if v == nil {
 		return nil
 	}
+
 	i := slices.IndexFunc(v.Entries, func(e Entry) bool { return e.Key.Text == key })
 	if i < 0 {
 		return nil
 	}
+
 	return v.Entries[i].Value
 }
 
@@ -72,10 +78,12 @@ func (v *Value) Scalar() (value any, ok bool) {
 		if err := n.Decode(&value); err != nil {
 			return nil, false
 		}
+
 		return v.number(value), true
 	case "!!str", "!!timestamp", "!!merge":
 		return v.Text, true
 	}
+
 	return nil, false
 }
 
@@ -94,6 +102,7 @@ func (v *Value) number(value any) any {
 			return n
 		}
 	}
+
 	return v.Text
 }
 
@@ -106,14 +115,17 @@ func (v *Value) Plain() any {
 		for _, item := range v.Items {
 			items = append(items, item.Plain())
 		}
+
 		return items
 	case Mapping:
 		entries := make(map[string]any, len(v.Entries))
 		for _, e := range v.Entries {
 			entries[e.Key.Text] = e.Value.Plain()
 		}
+
 		return entries
 	}
+
 	value, _ := v.Scalar()
 	return value
 }
@@ -135,11 +147,14 @@ func (p Path) String() string {
 		if _, ok := index(name); i > 0 && !ok {
 			b.WriteByte('.')
 		}
+
 		if name == "" {
 			name = `""`
 		}
+
 		b.WriteString(Printable(name))
 	}
+
 	return b.String()
 }
 
@@ -153,6 +168,7 @@ func index(name string) (i int, ok bool) {
 	if !ok {
 		return 0, false
 	}
+
 	i, err := strconv.Atoi(strings.TrimSuffix(number, "]"))
 	return i, err == nil && i >= 0
 }

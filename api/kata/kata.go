@@ -74,6 +74,7 @@ func ParseRef(text string) (Ref, error) {
 	if err := parse(text, r.fields()); err != nil {
 		return Ref{}, fmt.Errorf("annotation %s: %w", RefAnnotation, err)
 	}
+
 	return r, nil
 }
 
@@ -89,10 +90,28 @@ func (r Ref) String() string { return compact(r) }
 
 func (r *Ref) fields() []field {
 	return []field{
-		{"namespace", &r.Namespace, 63, `^[a-z0-9]([-a-z0-9]*[a-z0-9])?$`, "is not a valid namespace: use lower case letters, digits and '-', at most 63"},
+		{
+			"namespace",
+			&r.Namespace,
+			63,
+			`^[a-z0-9]([-a-z0-9]*[a-z0-9])?$`,
+			"is not a valid namespace: use lower case letters, digits and '-', at most 63",
+		},
 		{"kind", &r.Kind, 9, `^(ConfigMap|Secret)$`, "must be ConfigMap or Secret"},
-		{"name", &r.Name, 253, `^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$`, "is not a valid name: use lower case letters, digits, '-' and '.', at most 253"},
-		{"key", &r.Key, 253, `^\.?[A-Za-z0-9_-][A-Za-z0-9._-]*$`, "is not a valid key: use letters, digits, '-', '_' and '.', at most 253, and begin with at most one '.'"},
+		{
+			"name",
+			&r.Name,
+			253,
+			`^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$`,
+			"is not a valid name: use lower case letters, digits, '-' and '.', at most 253",
+		},
+		{
+			"key",
+			&r.Key,
+			253,
+			`^\.?[A-Za-z0-9_-][A-Za-z0-9._-]*$`,
+			"is not a valid key: use letters, digits, '-', '_' and '.', at most 253, and begin with at most one '.'",
+		},
 		unit("restartService", &r.RestartService),
 	}
 }
@@ -121,9 +140,11 @@ func ParseRestarted(text string) (Restarted, error) {
 		{"before", &r.Before, 32, `^([0-9a-f]{32})?$`, "must be an InvocationID or empty"},
 		{"state", &r.State, 7, `^(pending|done)$`, "must be pending or done"},
 	}
+
 	if err := parse(text, fields); err != nil {
 		return Restarted{}, fmt.Errorf("annotation %s: %w", RestartedAnnotation, err)
 	}
+
 	return r, nil
 }
 
@@ -153,12 +174,20 @@ func ParseFailure(text string) (Failure, error) {
 	fields := []field{
 		hashField(&f.Hash),
 		unit("unit", &f.Unit),
-		{"reason", &f.Reason, len(RestartFailed), `^(WriteFailed|RestartFailed)$`, "must be WriteFailed or RestartFailed"},
+		{
+			"reason",
+			&f.Reason,
+			len(RestartFailed),
+			`^(WriteFailed|RestartFailed)$`,
+			"must be WriteFailed or RestartFailed",
+		},
 		{"message", &f.Message, MaxFailureMessage, ``, "is too long"},
 	}
+
 	if err := parse(text, fields); err != nil {
 		return Failure{}, fmt.Errorf("annotation %s: %w", FailureAnnotation, err)
 	}
+
 	return f, nil
 }
 
@@ -175,5 +204,6 @@ func compact(v any) string {
 	e := json.NewEncoder(&b)
 	e.SetEscapeHTML(false) // matches 5-Spot
 	_ = e.Encode(v)
+
 	return strings.TrimSuffix(b.String(), "\n")
 }

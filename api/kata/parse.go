@@ -42,6 +42,7 @@ func invalid(fields []field) []*FieldError {
 			errs = append(errs, &FieldError{f.name, quote(*f.value) + " " + f.message})
 		}
 	}
+
 	return errs
 }
 
@@ -53,6 +54,7 @@ func compiled(pattern string) *regexp.Regexp {
 	if !ok {
 		re, _ = patterns.LoadOrStore(pattern, regexp.MustCompile(pattern))
 	}
+
 	return re.(*regexp.Regexp)
 }
 
@@ -62,6 +64,7 @@ func join(errs []*FieldError) error {
 	for i, w := range errs {
 		all[i] = w
 	}
+
 	return errors.Join(all...)
 }
 
@@ -71,6 +74,7 @@ func quote(s string) string {
 	if len(s) > maxLen {
 		return fmt.Sprintf("%q…", s[:maxLen])
 	}
+
 	return fmt.Sprintf("%q", s)
 }
 
@@ -87,25 +91,31 @@ func parse(text string, fields []field) error {
 	if !json.Valid([]byte(text)) {
 		return errors.New("is not JSON, or has text after it")
 	}
+
 	d := json.NewDecoder(strings.NewReader(text))
 	if start, err := d.Token(); err != nil || start != json.Delim('{') {
 		return errors.Join(errors.New("is not a JSON object"), err)
 	}
+
 	given := map[any]any{}
 	for d.More() {
 		name, err := d.Token()
 		if err != nil {
 			return err
 		}
+
 		if _, repeated := given[name]; repeated {
 			return &FieldError{quote(fmt.Sprint(name)), "is duplicated"}
 		}
+
 		var value any
 		if err := d.Decode(&value); err != nil {
 			return err
 		}
+
 		given[name] = value
 	}
+
 	var errs []*FieldError
 	for _, f := range fields {
 		value, found := given[f.name]
@@ -116,10 +126,13 @@ func parse(text string, fields []field) error {
 		case !isString:
 			errs = append(errs, &FieldError{f.name, "must be a string"})
 		}
+
 		*f.value = text
 	}
+
 	if len(errs) == 0 {
 		errs = invalid(fields)
 	}
+
 	return join(errs)
 }

@@ -17,7 +17,10 @@ func CheckName(name string) error {
 	if len(validation.IsDNS1123Subdomain(name)) == 0 {
 		return nil
 	}
-	return fmt.Errorf("%s is not a valid name: use lower case letters, digits, '-' and '.', begin and end with a letter or digit, at most 253 characters", document.Quote(name))
+
+	return fmt.Errorf(
+		"%s is not a valid name: use lower case letters, digits, '-' and '.', begin and end with a letter or digit, at most 253 characters",
+		document.Quote(name))
 }
 
 // CheckInterval returns an error unless d is a valid interval.
@@ -28,6 +31,7 @@ func CheckInterval(d time.Duration) error {
 	case d > MaxInterval:
 		return fmt.Errorf("%s is too long, the maximum is 8760h", d)
 	}
+
 	return nil
 }
 
@@ -40,21 +44,32 @@ func CheckUnit(name string) error {
 	case len(name) > MaxUnitName:
 		return fmt.Errorf("%s is too long for a unit name, at most %d characters", document.Quote(name), MaxUnitName)
 	case name[0] == '-' || strings.ContainsFunc(name, notInUnit):
-		return fmt.Errorf(`%s is not a valid systemd unit name: use letters, digits and @ . _ : \ -, and do not begin with -`, document.Quote(name))
+		return fmt.Errorf(
+			`%s is not a valid systemd unit name: use letters, digits and @ . _ : \ -, and do not begin with -`,
+			document.Quote(name))
 	}
+
 	return nil
 }
 
 // checkRef checks a reference to a ConfigMap or Secret.
 func checkRef(ps *document.Problems, at document.Path, r DataRef) {
 	if len(validation.IsDNS1123Label(r.Namespace)) > 0 {
-		ps.Add(at.Key("namespace"), "%s is not a valid namespace: use lower case letters, digits and '-', at most 63 characters", document.Quote(r.Namespace))
+		ps.Add(at.Key("namespace"),
+			"%s is not a valid namespace: use lower case letters, digits and '-', at most 63 characters",
+			document.Quote(r.Namespace))
 	}
+
 	if len(validation.IsDNS1123Subdomain(r.Name)) > 0 {
-		ps.Add(at.Key("name"), "%s is not a valid name: use lower case letters, digits, '-' and '.', at most 253 characters", document.Quote(r.Name))
+		ps.Add(at.Key("name"),
+			"%s is not a valid name: use lower case letters, digits, '-' and '.', at most 253 characters",
+			document.Quote(r.Name))
 	}
+
 	if len(validation.IsCIdentifier(r.As)) > 0 || len(r.As) > 63 {
-		ps.Add(at.Key("as"), "%s is not a valid name in templates: use letters, digits and '_', begin with no digit, at most 63 characters", document.Quote(r.As))
+		ps.Add(at.Key("as"),
+			"%s is not a valid name in templates: use letters, digits and '_', begin with no digit, at most 63 characters",
+			document.Quote(r.As))
 	}
 }
 
@@ -72,5 +87,6 @@ func notInUnit(r rune) bool {
 	case 'a' <= r && r <= 'z', 'A' <= r && r <= 'Z', '0' <= r && r <= '9':
 		return false
 	}
+
 	return !strings.ContainsRune(`@._:\-`, r)
 }

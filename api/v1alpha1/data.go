@@ -14,7 +14,8 @@ import (
 // +kubebuilder:object:generate=false
 type Data struct {
 	Kind            string // ConfigMapKind or SecretKind
-	Namespace, Name string
+	Namespace       string
+	Name            string
 	UID             types.UID
 	ResourceVersion string
 	Values          map[string]string // arbitrary bytes
@@ -78,13 +79,16 @@ func readData(v *document.Value, kind string) (*Data, document.Problems) {
 		read = document.Decoder{}.Decode(v, &f)
 		d.metadata(f.dataFile)
 		d.values("data", f.Data, false)
+
 		for key := range f.BinaryData {
 			if _, exists := f.Data[key]; exists {
 				d.problems.Add(document.Path{"binaryData", key}, "is in data too")
 			}
 		}
+
 		d.values("binaryData", f.BinaryData, true)
 	}
+
 	return d.Data, v.Locate(read, d.problems)
 }
 
@@ -96,11 +100,15 @@ type dataReader struct {
 
 func (d *dataReader) metadata(f dataFile) {
 	m := f.Metadata
-	d.UID, d.ResourceVersion = m.UID, m.ResourceVersion
+	d.UID = m.UID
+	d.ResourceVersion = m.ResourceVersion
+
 	if f.APIVersion != "v1" {
 		d.problems.Add(document.Path{"apiVersion"}, "must be v1")
 	}
-	switch at := (document.Path{"metadata", "name"}); {
+
+	at := (document.Path{"metadata", "name"})
+	switch {
 	case CheckName(m.Name) == nil:
 		d.Name = m.Name
 	case d.Kind == SecretKind:
@@ -108,12 +116,16 @@ func (d *dataReader) metadata(f dataFile) {
 	default:
 		d.problems.Check(at, CheckName(m.Name))
 	}
+
 	if m.Namespace == "" {
 		return
 	}
+
 	d.Namespace = m.Namespace
+
 	if len(validation.IsDNS1123Label(m.Namespace)) > 0 {
-		d.problems.Add(document.Path{"metadata", "namespace"}, "is not a valid namespace: use lower case letters, digits and '-', at most 63 characters")
+		d.problems.Add(document.Path{"metadata", "namespace"},
+			"is not a valid namespace: use lower case letters, digits and '-', at most 63 characters")
 	}
 }
 
@@ -125,16 +137,20 @@ func (d *dataReader) values(name string, values map[string]string, encoded bool)
 			if d.Kind == SecretKind { // an invalid key may be a misplaced secret value
 				at = document.Path{name}
 			}
+
 			d.problems.Add(at, "is not a key: use letters, digits, '-', '_' and '.', at most 253")
 			continue
 		}
+
 		if encoded {
 			b, err := base64.StdEncoding.DecodeString(value) // ignores line breaks
 			if err != nil {
 				d.problems.Add(at, "must be base64, of the standard alphabet and with padding")
 			}
+
 			value = string(b)
 		}
+
 		d.Values[key] = value
 	}
 }

@@ -153,7 +153,13 @@ type KataConfigList struct {
 // Ref returns the reference that the controller writes to the selected nodes.
 func (c *KataConfig) Ref() kata.Ref {
 	s := &c.Spec
-	return kata.Ref{Namespace: s.Source.Namespace, Kind: s.Source.Kind, Name: s.Source.Name, Key: s.Source.Key, RestartService: s.RestartService}
+	return kata.Ref{
+		Namespace:      s.Source.Namespace,
+		Kind:           s.Source.Kind,
+		Name:           s.Source.Name,
+		Key:            s.Source.Key,
+		RestartService: s.RestartService,
+	}
 }
 
 // Validate returns all problems of a KataConfig from any source. The API server or
@@ -161,24 +167,36 @@ func (c *KataConfig) Ref() kata.Ref {
 func (c *KataConfig) Validate() document.Problems {
 	var ps document.Problems
 	ps.Check(document.Path{"metadata", "name"}, CheckName(c.Name))
-	at, s := document.Path{"spec", "nodeSelector"}, c.Spec.NodeSelector
+	at := document.Path{"spec", "nodeSelector"}
+	s := c.Spec.NodeSelector
+
 	if len(s.MatchLabels)+len(s.MatchExpressions) == 0 {
 		ps.Add(at, "names no label; for every node write matchLabels: {kubernetes.io/os: linux}")
 	}
+
 	ps.Check(at, CheckSelector(&c.Spec.NodeSelector))
-	if _, used := s.MatchLabels[kata.Label]; used || slices.ContainsFunc(s.MatchExpressions, func(r metav1.LabelSelectorRequirement) bool { return r.Key == kata.Label }) {
+	_, used := s.MatchLabels[kata.Label]
+	if used ||
+		slices.ContainsFunc(s.MatchExpressions, func(r metav1.LabelSelectorRequirement) bool {
+			return r.Key == kata.Label
+		}) {
 		ps.Add(at, "uses the label %s, which the delivery sets and removes: select nodes by another label", kata.Label)
 	}
-	if r := c.Spec.Rollout; r != nil && r.MaxUnavailable != nil && (*r.MaxUnavailable < 1 || *r.MaxUnavailable > 5000) {
+
+	r := c.Spec.Rollout
+	if r != nil && r.MaxUnavailable != nil && (*r.MaxUnavailable < 1 || *r.MaxUnavailable > 5000) {
 		ps.Add(document.Path{"spec", "rollout", "maxUnavailable"}, "must be from 1 to 5000")
 	}
+
 	for _, fieldErr := range c.Ref().Invalid() {
 		at := document.Path{"spec", "source", fieldErr.Field}
 		if fieldErr.Field == "restartService" {
 			at = document.Path{"spec", fieldErr.Field}
 		}
+
 		ps.Add(at, "%s", fieldErr.Reason)
 	}
+
 	return ps
 }
 
@@ -189,6 +207,7 @@ func ReadKataConfig(v *document.Value) (*KataConfig, error) {
 		Source:         KataSource{Namespace: kata.DefaultNamespace, Key: kata.DefaultKey},
 		RestartService: kata.DefaultService,
 	}}
+
 	problems := document.Decoder{Scalars: scalars()}.Decode(v, f)
 	c := &KataConfig{TypeMeta: f.typeMeta(), ObjectMeta: f.Metadata.objectMeta(), Spec: f.Spec}
 	return c, v.Locate(problems, f.validate(KataConfigKind, c.Validate())).Err()

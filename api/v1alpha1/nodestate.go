@@ -123,9 +123,11 @@ type NodeRollout struct {
 
 // OpenGrant returns the grant if the agent can still accept it.
 func (s *NodeState) OpenGrant() (Grant, bool) {
-	if g := s.Spec.Grant; g != nil && !g.Revoked && g.ID > s.Status.AcceptedGrantID {
+	g := s.Spec.Grant
+	if g != nil && !g.Revoked && g.ID > s.Status.AcceptedGrantID {
 		return *g, true
 	}
+
 	return Grant{}, false
 }
 
@@ -136,6 +138,7 @@ func (s *NodeState) Updating() bool {
 			return true
 		}
 	}
+
 	return false
 }
 

@@ -32,33 +32,40 @@ func Parse(file []byte) ([]Document, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	var docs []Document
 	for _, v := range values {
 		docs = append(docs, Read(v))
 	}
+
 	return docs, nil
 }
 
 // Read reads and validates a document. Unknown and repeated keys, values of a wrong
 // type and values that break a rule are errors with their line and field.
 func Read(v *document.Value) Document {
-	switch kind := v.Get("kind"); {
+	kind := v.Get("kind")
+	switch {
 	case kind == nil, !kind.IsString():
 	case kind.Text == ConfigMapKind, kind.Text == SecretKind:
 		data, problems := readData(v, kind.Text)
 		return Document{Data: data, Err: problems.Err()}
 	case kind.Text != Kind:
 		var problems document.Problems
-		problems.Add(document.Path{"kind"}, "must be %s, %s or %s, not %s", Kind, ConfigMapKind, SecretKind, document.Quote(kind.Text))
+		problems.Add(document.Path{"kind"}, "must be %s, %s or %s, not %s",
+			Kind, ConfigMapKind, SecretKind, document.Quote(kind.Text))
 		return Document{NodeConfig: new(NodeConfig), Err: v.Locate(nil, problems).Err()}
 	}
+
 	f := new(file[NodeConfigSpec])
 	problems := document.Decoder{Scalars: scalars()}.Decode(v, f)
 	nc := &NodeConfig{TypeMeta: f.typeMeta(), ObjectMeta: f.Metadata.objectMeta(), Spec: f.Spec}
 	problems = v.Locate(problems, f.validate(Kind, nc.Validate()))
+
 	if CheckName(nc.Name) != nil { // callers use the name in file paths
 		nc.Name = ""
 	}
+
 	return Document{NodeConfig: nc, Err: problems.Err(), Value: v}
 }
 
@@ -84,6 +91,7 @@ func (f *file[_]) validate(kind string, problems document.Problems) document.Pro
 	if f.Kind != kind {
 		problems.Add(document.Path{"kind"}, "must be %s", kind)
 	}
+
 	return problems
 }
 
@@ -112,8 +120,13 @@ type serverMetadata struct {
 
 func (m *metadataFile) objectMeta() metav1.ObjectMeta {
 	return metav1.ObjectMeta{
-		Name: m.Name, Labels: m.Labels, Annotations: m.Annotations, CreationTimestamp: m.CreationTimestamp,
-		Generation: m.Generation, ResourceVersion: m.ResourceVersion, UID: m.UID,
+		Name:              m.Name,
+		Labels:            m.Labels,
+		Annotations:       m.Annotations,
+		CreationTimestamp: m.CreationTimestamp,
+		Generation:        m.Generation,
+		ResourceVersion:   m.ResourceVersion,
+		UID:               m.UID,
 	}
 }
 

@@ -42,6 +42,7 @@ func (s *NodeConfigSpec) AllResources() iter.Seq2[document.Path, Resource] {
 		if len(s.Resources) == 0 {
 			yield(document.Path{"spec"}, Resource{Type: s.Type, Params: s.Params})
 		}
+
 		for i, r := range s.Resources {
 			r.Name = cmp.Or(r.Name, fmt.Sprintf("%s[%d]", r.Type, i))
 			if !yield(document.Path{"spec", "resources"}.Item(i), r) {
@@ -59,24 +60,31 @@ func checkResources(ps *document.Problems, spec *NodeConfigSpec) {
 	if !atMost(ps, list, len(spec.Resources), MaxResources) {
 		return
 	}
+
 	for at, r := range spec.AllResources() {
 		if r.Type == "" {
 			ps.Add(at.Key("type"), "must name a handler")
 		}
+
 		atMost(ps, at.Key("params"), len(r.Params), MaxParams)
+
 		if r.When != "" && r.When != "true" && r.When != "false" && !IsTemplate(r.When) {
 			ps.Add(at.Key("when"), `must be a template that yields true or false, as in '{{ eq .OS.ID "debian" }}'`)
 		}
 	}
+
 	seen := map[string]bool{}
 	for i, r := range spec.Resources {
-		switch at := list.Item(i).Key("name"); {
+		at := list.Item(i).Key("name")
+		switch {
 		case r.Name == "":
 		case len(validation.IsDNS1123Label(r.Name)) > 0:
-			ps.Add(at, "%s is not a valid name: use lower case letters, digits and '-', at most 63 characters", document.Quote(r.Name))
+			ps.Add(at, "%s is not a valid name: use lower case letters, digits and '-', at most 63 characters",
+				document.Quote(r.Name))
 		case seen[r.Name]:
 			ps.Add(at, "%s is used twice", document.Quote(r.Name))
 		}
+
 		seen[r.Name] = true
 	}
 }

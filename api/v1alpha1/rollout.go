@@ -104,10 +104,14 @@ type Rollout struct {
 func (r *Rollout) MinReady() time.Duration { return secondsOr(r.MinReadySeconds, 30) }
 
 // UnhealthyTimeout returns UnhealthySeconds or its default.
-func (r *Rollout) UnhealthyTimeout() time.Duration { return secondsOr(r.UnhealthySeconds, 45) }
+func (r *Rollout) UnhealthyTimeout() time.Duration {
+	return secondsOr(r.UnhealthySeconds, 45)
+}
 
 // ProgressDeadline returns ProgressDeadlineSeconds or its default.
-func (r *Rollout) ProgressDeadline() time.Duration { return secondsOr(r.ProgressDeadlineSeconds, 900) }
+func (r *Rollout) ProgressDeadline() time.Duration {
+	return secondsOr(r.ProgressDeadlineSeconds, 900)
+}
 
 func secondsOr(value *int64, seconds int64) time.Duration {
 	if value != nil {
@@ -118,29 +122,42 @@ func secondsOr(value *int64, seconds int64) time.Duration {
 
 // validate repeats the rules of the CRD for documents in files.
 func (r *Rollout) validate(ps *document.Problems, at document.Path) {
-	const day, maxFailed, maxChecks = 86400, 500, 16
+	const (
+		day       = 86400
+		maxFailed = 500
+		maxChecks = 16
+	)
+
 	between := func(field string, value *int64, low, high int64) {
 		if value != nil && (*value < low || *value > high) {
 			ps.Add(at.Key(field), "must be from %d to %d", low, high)
 		}
 	}
+
 	between("minReadySeconds", r.MinReadySeconds, 0, day)
 	between("unhealthySeconds", r.UnhealthySeconds, 5, day)
 	between("progressDeadlineSeconds", r.ProgressDeadlineSeconds, 5, day)
 	between("maxFailed", &r.MaxFailed, 0, maxFailed)
+
 	if r.Retry < 0 {
 		ps.Add(at.Key("retry"), "must be 0 or more")
 	}
 	if r.MinReady() >= r.ProgressDeadline() {
 		ps.Add(at, "minReadySeconds must be less than progressDeadlineSeconds")
 	}
-	if d := r.Disruption; d != "" && d != DisruptionNone && !d.Drains() {
+
+	d := r.Disruption
+	if d != "" && d != DisruptionNone && !d.Drains() {
 		ps.Add(at.Key("disruption"), "must be None, Drain or Reboot")
 	}
-	if f := r.OnFailure; f != "" && f != OnFailureHalt && f != OnFailureRollback {
+
+	f := r.OnFailure
+	if f != "" && f != OnFailureHalt && f != OnFailureRollback {
 		ps.Add(at.Key("onFailure"), "must be Halt or Rollback")
 	}
+
 	atMost(ps, at.Key("healthChecks"), len(r.HealthChecks), maxChecks)
+
 	for i, check := range r.HealthChecks {
 		if strings.TrimSpace(check) == "" {
 			ps.Add(at.Key("healthChecks").Item(i), "must not be empty")

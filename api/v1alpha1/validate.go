@@ -8,32 +8,44 @@ import (
 func (nc *NodeConfig) Validate() document.Problems {
 	var ps document.Problems
 	ps.Check(document.Path{"metadata", "name"}, CheckName(nc.Name))
+
 	if nc.Generation < 0 {
 		ps.Add(document.Path{"metadata", "generation"}, "must be 0 or more")
 	}
+
 	if value, ok := nc.Annotations[SensitiveAnnotation]; ok && value != "true" {
-		ps.Add(document.Path{"metadata", "annotations", SensitiveAnnotation}, `must be "true"; remove it if the NodeConfig is not sensitive`)
+		ps.Add(
+			document.Path{"metadata", "annotations", SensitiveAnnotation},
+			`must be "true"; remove it if the NodeConfig is not sensitive`,
+		)
 	}
-	spec, at := &nc.Spec, document.Path{"spec"}
+
+	spec := &nc.Spec
+	at := document.Path{"spec"}
 	checkResources(&ps, spec)
+
 	seen := map[string]bool{}
 	for field, units := range spec.Units() {
 		if atMost(&ps, at.Key(field), len(*units), MaxServices) {
 			checkUnits(&ps, at.Key(field), *units, seen)
 		}
 	}
+
 	if spec.Interval != nil {
 		ps.Check(at.Key("interval"), CheckInterval(spec.Interval.Duration))
 	}
+
 	ps.Check(at.Key("nodeSelector"), CheckSelector(spec.NodeSelector))
 	checkRefs(&ps, at.Key("configMaps"), spec.ConfigMaps)
 	checkRefs(&ps, at.Key("secrets"), spec.Secrets)
+
 	if spec.Mode != "" && spec.Mode != ModeEnforce && spec.Mode != ModeAudit {
 		ps.Add(at.Key("mode"), "must be Enforce or Audit")
 	}
 	if spec.Rollout != nil {
 		spec.Rollout.validate(&ps, at.Key("rollout"))
 	}
+
 	return ps
 }
 
@@ -57,6 +69,7 @@ func checkUnits(ps *document.Problems, at document.Path, units []string, seen ma
 		case !IsTemplate(unit):
 			ps.Check(at.Item(i), CheckUnit(unit))
 		}
+
 		seen[unit] = true
 	}
 }
@@ -65,12 +78,14 @@ func checkRefs(ps *document.Problems, at document.Path, refs []DataRef) {
 	if !atMost(ps, at, len(refs), MaxRefs) {
 		return
 	}
+
 	seen := map[string]bool{}
 	for i, r := range refs {
 		checkRef(ps, at.Item(i), r)
 		if seen[r.As] && r.As != "" {
 			ps.Add(at.Item(i).Key("as"), "%s is there twice", document.Quote(r.As))
 		}
+
 		seen[r.As] = true
 	}
 }

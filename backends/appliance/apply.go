@@ -32,23 +32,37 @@ type convergeSettings struct {
 // targets returns the targets of the system phase.
 func (s *convergeSettings) targets(env plugin.Env, spec *apispec.Spec) ([]drift.Planner, error) {
 	h := observe.NewHost(env)
-	h.Spec, h.Run = spec, command.NewReadOnly(env.Run) // uncached, to see the effect of each change
+
+	// uncached, to see the effect of each change
+	h.Spec = spec
+	h.Run = command.NewReadOnly(env.Run)
+
 	selection, err := selectOverlays(h)
 	if err != nil {
 		return nil, err
 	}
+
 	if selection != nil {
 		for _, text := range selection.Warnings {
 			env.Note("appliance", text)
 		}
 	}
-	o := converge.Options{Env: env, Host: h, Selection: selection, Diff: append(targets(spec, h), derived.Targets(h, selection)...), StabilityWindow: s.StabilityWindow}
+
+	o := converge.Options{
+		Env:             env,
+		Host:            h,
+		Selection:       selection,
+		Diff:            append(targets(spec, h), derived.Targets(h, selection)...),
+		StabilityWindow: s.StabilityWindow,
+	}
+
 	if s.SkipNetwork {
 		o.Skip = append(o.Skip, "network")
 	}
 	if s.DeferCertificate {
 		o.Skip = append(o.Skip, "tls")
 	}
+
 	return converge.Targets(o), nil
 }
 
@@ -78,8 +92,11 @@ in other fields is listed as not corrected and makes the command fail.`,
 		Example: "  keel spec apply --system-only --dry-run\n  keel spec apply --system --spec blog.yaml --root /mnt/blog",
 		Settings: func() any {
 			return &applySettings{
-				specSettings: defaultSpecSettings(), convergeSettings: convergeSettings{StabilityWindow: systemd.DefaultWindow},
-				Conf: "/etc/inithooks.conf", LockTimeout: 5 * time.Minute, Output: "text",
+				specSettings:     defaultSpecSettings(),
+				convergeSettings: convergeSettings{StabilityWindow: systemd.DefaultWindow},
+				Conf:             "/etc/inithooks.conf",
+				LockTimeout:      5 * time.Minute,
+				Output:           "text",
 			}
 		},
 		Run: func(ctx context.Context, env plugin.Env, settings any) error {
@@ -88,8 +105,10 @@ in other fields is listed as not corrected and makes the command fail.`,
 			case s.System && s.SystemOnly:
 				return exitf(report.ExitUsage, "--system and --system-only are mutually exclusive")
 			case !s.System && !s.SystemOnly && (s.DryRun || s.SkipNetwork || s.DeferCertificate):
-				return exitf(report.ExitUsage, "--dry-run, --skip-network and --defer-certificate require --system or --system-only")
+				return exitf(report.ExitUsage,
+					"--dry-run, --skip-network and --defer-certificate require --system or --system-only")
 			}
+
 			return s.withSpec(ctx, env, !s.DryRun && !s.SystemOnly, func(spec *apispec.Spec, files *host.View) error {
 				return (&applyRun{applySettings: s, env: env, spec: spec}).run(ctx, files)
 			})
@@ -135,31 +154,39 @@ func (a *applyRun) warn(subject, text string) {
 
 func (a *applyRun) run(ctx context.Context, files *host.View) error {
 	a.report = applyReport{Spec: a.Spec, Root: a.env.Root, DryRun: a.DryRun, Results: []report.Result{}}
-	a.env.Note, a.env.LockTimeout = a.warn, a.LockTimeout
+	a.env.Note = a.warn
+	a.env.LockTimeout = a.LockTimeout
 	system := a.System || a.SystemOnly
+
 	if a.DryRun {
 		a.env.Run = command.NewReadOnly(a.env.Run)
 	}
+
 	planners, err := a.targets(a.env, a.spec)
 	if err != nil {
 		return inFile(a.Spec, err)
 	}
+
 	if system && !a.DryRun {
 		if _, err := files.Stat("/etc"); err != nil {
 			return exitf(report.ExitUnreadable, "%s is not the root of a host: %w", a.env.Root, err)
 		}
+
 		unlock, err := converge.Lock(ctx, a.env)
 		if err != nil {
 			return err
 		}
 		defer unlock()
 	}
+
 	if err := a.writeConf(ctx, files); err != nil {
 		return err
 	}
+
 	if a.SystemOnly && a.spec.Bool("monitor", "enabled") {
 		a.checkChannels(files)
 	}
+
 	if system {
 		if err := a.converge(ctx, planners); err != nil {
 			return err
@@ -167,18 +194,23 @@ func (a *applyRun) run(ctx context.Context, files *host.View) error {
 	} else if len(planners) > 0 {
 		a.warn(a.Spec, "the host itself was not changed or checked: add --system, or run spec apply --system-only")
 	}
+
 	if a.Output == "json" {
 		err = report.WriteJSON(a.env.Out, a.report)
 	}
+
 	if err != nil || a.report.ExitCode == 0 {
 		return err
 	}
+
 	return &report.ExitError{Code: a.report.ExitCode}
 }
 
 // checkChannels warns about secret files that would make keel notify fail later.
 func (a *applyRun) checkChannels(files *host.View) {
-	for _, p := range a.spec.ValidateFiles(func(_ document.Path, file string) error { return checkSecret(files, a.env.UID, file) }) {
+	for _, p := range a.spec.ValidateFiles(func(_ document.Path, file string) error {
+		return checkSecret(files, a.env.UID, file)
+	}) {
 		if p.Path[0] == "monitor" {
 			a.warn(p.Path.String(), p.Reason)
 		}
@@ -195,27 +227,33 @@ func (a *applyRun) writeConf(ctx context.Context, files *host.View) error {
 		a.printf("dry run: %s not written", a.Conf)
 		return nil
 	}
+
 	name := path.Join("/", a.Conf)
 	if absolute, err := filepath.Abs(a.Conf); err == nil && a.env.Root == "/" {
 		name = absolute
 	}
+
 	current, err := files.Read(name, 1<<20)
 	if err != nil && !host.IsMissing(err) {
 		return exitf(report.ExitOutput, "%w", err)
 	}
+
 	if len(bytes.TrimSpace(current)) > 0 {
 		a.warn(a.Conf, "is not empty, ignoring "+a.Spec+" for the conf")
 		return nil
 	}
+
 	text, err := a.renderConf(a.env, a.spec, files, func(reference *document.Value) (string, error) {
 		return resolveSecret(files, a.env.UID, reference)
 	})
 	if err != nil {
 		return inFile(a.Spec, err)
 	}
+
 	if err := converge.WriteConf(ctx, a.env.Root, name, text); err != nil {
 		return exitf(report.ExitOutput, "%w", err)
 	}
+
 	a.report.ConfWritten = true
 	a.printf("%s applied to %s", a.Spec, a.Conf)
 	return nil
@@ -223,31 +261,40 @@ func (a *applyRun) writeConf(ctx context.Context, files *host.View) error {
 
 // converge is the system phase. A failed target does not stop the others.
 func (a *applyRun) converge(ctx context.Context, planners []drift.Planner) error {
-	results, counts := report.Results{DryRun: a.DryRun, List: a.report.Results}, &a.report.Counts
+	results := report.Results{DryRun: a.DryRun, List: a.report.Results}
+	counts := &a.report.Counts
+
 	for _, p := range planners {
 		if err := ctx.Err(); err != nil {
 			return err
 		}
+
 		r := drift.Ensure(ctx, p, drift.Options{DryRun: a.DryRun})
 		results.Add(r)
-		if _, reportOnly := p.(converge.ReportOnly); reportOnly && r.Before != nil {
+
+		_, reportOnly := p.(converge.ReportOnly)
+		if reportOnly && r.Before != nil {
 			a.printUncorrected(r)
 		} else {
 			a.printSteps(r)
 		}
 	}
+
 	a.report.Results = results.List
 	summary := fmt.Sprintf("apply --system: %d change(s), %d failed", counts.Changes, counts.Failed)
 	if a.DryRun {
 		summary = fmt.Sprintf("dry run: %d change(s) planned, nothing written", counts.Changes)
 	}
+
 	if counts.NotCorrected+counts.Unknown > 0 {
 		summary += fmt.Sprintf("; %d not corrected, %d unknown", counts.NotCorrected, counts.Unknown)
 		a.report.ExitCode = report.ExitIncomplete
 	}
+
 	if counts.Failed+counts.NotCorrected > 0 {
 		a.report.ExitCode = report.ExitFailed
 	}
+
 	a.printf("%s", summary)
 	return ctx.Err()
 }
@@ -257,6 +304,7 @@ func (a *applyRun) printUncorrected(r drift.Result) {
 		a.report.Counts.NotCorrected++
 		a.printf("%s: %s", o.Step.Text, o.Refused)
 	}
+
 	for _, f := range r.Before {
 		if f.Verdict == drift.Unreadable {
 			a.report.Counts.Unknown++
@@ -267,7 +315,8 @@ func (a *applyRun) printUncorrected(r drift.Result) {
 
 func (a *applyRun) printSteps(r drift.Result) {
 	for _, o := range r.Steps {
-		switch text := o.Step.Text; {
+		text := o.Step.Text
+		switch {
 		case o.Refused != "":
 			a.printf("%s: refused: %s", r.Target, o.Refused)
 		case o.Err != nil && !o.Skipped:
@@ -284,9 +333,11 @@ func (a *applyRun) printSteps(r drift.Result) {
 			a.printf("%s: %s: done", r.Target, text)
 		}
 	}
+
 	switch {
 	case r.Err != nil:
-		if a.report.Counts.Failed++; !slices.ContainsFunc(r.Steps, drift.Outcome.Failed) {
+		a.report.Counts.Failed++
+		if !slices.ContainsFunc(r.Steps, drift.Outcome.Failed) {
 			a.printf("%s: failed: %s", r.Target, report.OneLine(r.Err))
 		}
 	case len(r.Steps) == 0:

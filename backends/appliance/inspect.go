@@ -50,21 +50,33 @@ spec references files that you create afterwards.`,
 		Run: func(ctx context.Context, env plugin.Env, settings any) error {
 			s := settings.(*inspectSettings)
 			if s.Output != "" && filepath.Clean(s.Output) == filepath.Clean(s.Report) {
-				return &report.ExitError{Code: report.ExitUsage, Err: errors.New("--output and --report must be different files")}
+				return &report.ExitError{
+					Code: report.ExitUsage,
+					Err:  errors.New("--output and --report must be different files"),
+				}
 			}
+
 			i, err := inspect(ctx, observe.NewHost(env), s.SecretsDir)
 			if err != nil {
 				return err
 			}
+
 			if err := writeOutput(ctx, env.Out, s.Output, i.document); err != nil {
 				return err
 			}
+
 			if err := writeOutput(ctx, env.Err, s.Report, i.report()); err != nil {
 				return err
 			}
+
 			if missing := i.missing(); len(missing) > 0 {
-				return &report.ExitError{Code: report.ExitIncomplete, Err: fmt.Errorf("inspect: required fields not inferred: %s; the spec was written without them", strings.Join(missing, ", "))}
+				return &report.ExitError{
+					Code: report.ExitIncomplete,
+					Err: fmt.Errorf("inspect: required fields not inferred: %s; the spec was written without them",
+						strings.Join(missing, ", ")),
+				}
 			}
+
 			return nil
 		},
 	}
@@ -76,12 +88,14 @@ func writeOutput(ctx context.Context, w io.Writer, file string, text []byte) err
 		_, err := w.Write(text)
 		return err
 	}
+
 	if err := localfile.WriteFile(ctx, file, text); err != nil {
 		if errors.Is(err, fs.ErrNotExist) {
 			err = fmt.Errorf("%w; create the directory %s first", err, filepath.Dir(file))
 		}
 		return &report.ExitError{Code: report.ExitOutput, Err: fmt.Errorf("inspect: %w", err)}
 	}
+
 	return nil
 }
 
@@ -95,35 +109,56 @@ type inspection struct {
 
 // inspect runs all readers and builds a valid spec from their readings.
 func inspect(ctx context.Context, h observe.Host, secrets string) (i inspection, err error) {
-	found, err := h.ReadAll(ctx, slices.Concat(readers(), inspectOnlyReaders(), []observe.Reader{{Path: "identity", Read: system.ReadIdentity}}))
+	found, err := h.ReadAll(ctx, slices.Concat(
+		readers(),
+		inspectOnlyReaders(),
+		[]observe.Reader{{Path: "identity", Read: system.ReadIdentity}},
+	))
 	if err != nil {
 		return i, err
 	}
+
 	i.secrets = secrets
 	last := len(found) - 1
-	i.readings = slices.DeleteFunc(slices.Concat(found[:last]...), func(r observe.Reading) bool { return r.Unlisted || r.Status })
-	header := fmt.Sprintf("# The appliance at %s: %s.\n# Add the values that the keel inspect report lists as not inferred.\n", h.Root, drift.Text(found[last][0].Value))
+
+	i.readings = slices.DeleteFunc(slices.Concat(found[:last]...), func(r observe.Reading) bool {
+		return r.Unlisted || r.Status
+	})
+
+	header := fmt.Sprintf(
+		"# The appliance at %s: %s.\n# Add the values that the keel inspect report lists as not inferred.\n",
+		h.Root, drift.Text(found[last][0].Value))
+
 	for {
 		var fields []apispec.Entry
 		for _, r := range i.readings {
-			switch _, unknown := r.Value.(drift.Unknown); {
+			_, unknown := r.Value.(drift.Unknown)
+			switch {
 			case r.Secret != "":
-				fields = append(fields, apispec.Entry{Path: append(slices.Clip(r.Path), "file"), Value: path.Join(secrets, r.Secret)})
+				fields = append(fields, apispec.Entry{
+					Path:  append(slices.Clip(r.Path), "file"),
+					Value: path.Join(secrets, r.Secret),
+				})
 			case r.Value != nil && !unknown:
 				fields = append(fields, apispec.Entry{Path: r.Path, Value: r.Value})
 			}
 		}
+
 		text, err := apispec.Marshal(fields)
 		if err != nil {
 			return i, err
 		}
+
 		v, err := document.ReadOne(text)
 		if err != nil {
 			return i, err
 		}
-		if i.spec, err = apispec.Read(v); err != nil {
+
+		i.spec, err = apispec.Read(v)
+		if err != nil {
 			return i, err
 		}
+
 		problems := i.spec.Validate()
 		if len(problems) == 0 {
 			// Without the switch, a monitor section would declare that monitoring is off.
@@ -131,14 +166,17 @@ func inspect(ctx context.Context, h observe.Host, secrets string) (i inspection,
 				i.drop(document.Problem{Path: document.Path{"monitor"}, Reason: "monitor.enabled is not inferred"}) {
 				continue
 			}
+
 			h.Spec = i.spec
 			if err := checkDerived(ctx, h); err != nil {
 				i.omit(err, "appliance", "installation", "overlays", "firewall")
 				continue
 			}
+
 			i.document = append([]byte(header), text...)
 			return i, nil
 		}
+
 		if !i.drop(problems[0]) {
 			return i, fmt.Errorf("the document is invalid (a bug in Keel; please report it): %w", problems[0])
 		}
@@ -151,37 +189,55 @@ func checkDerived(ctx context.Context, h observe.Host) error {
 	if err != nil {
 		return err
 	}
+
 	for _, t := range derived.Targets(h, selection) {
 		if r := drift.Check(ctx, t); r.Err != nil || !r.Before.InSync() {
-			return cmp.Or(r.Err, fmt.Errorf("%s does not match the manifests: declare appliance and overlays, then run keel spec apply --system-only", t.ID()))
+			return cmp.Or(r.Err, fmt.Errorf(
+				"%s does not match the manifests: declare appliance and overlays, then run keel spec apply --system-only",
+				t.ID()))
 		}
 	}
+
 	return nil
 }
 
 // omit removes whole sections and reports the first one as not inferred.
 func (i *inspection) omit(cause error, sections ...string) {
-	i.readings = slices.DeleteFunc(i.readings, func(r observe.Reading) bool { return slices.Contains(sections, r.Path[0]) })
-	i.readings = append(i.readings, observe.Unreadable(observe.Unknownf(drift.Unsupported, "%s", report.OneLine(cause)), sections[0]))
+	i.readings = slices.DeleteFunc(i.readings, func(r observe.Reading) bool {
+		return slices.Contains(sections, r.Path[0])
+	})
+
+	i.readings = append(i.readings, observe.Unreadable(
+		observe.Unknownf(drift.Unsupported, "%s", report.OneLine(cause)),
+		sections[0],
+	))
 }
 
 // drop marks the readings behind a validation problem as not inferred, for example a host
 // name that the kernel accepts but the schema does not. It reports whether it found any.
 func (i *inspection) drop(p document.Problem) bool {
 	at := drift.Path(p.Path)
-	if item := slices.IndexFunc(at, func(name string) bool { return strings.HasPrefix(name, "[") }); item >= 0 {
+	item := slices.IndexFunc(at, func(name string) bool { return strings.HasPrefix(name, "[") })
+	if item >= 0 {
 		at = at[:item]
 	}
+
 	for ; len(at) > 0; at = at[:len(at)-1] {
 		kept := slices.DeleteFunc(slices.Clone(i.readings), func(r observe.Reading) bool {
 			_, unknown := r.Value.(drift.Unknown)
 			return at.Covers(r.Path) && !unknown && (r.Value != nil || r.Secret != "")
 		})
+
 		if len(kept) < len(i.readings) {
-			i.readings = append(kept, observe.Unreadable(&drift.Unknown{Kind: drift.Unsupported, Reason: "not valid in a spec: " + p.Reason}, at...))
+			i.readings = append(kept, observe.Unreadable(&drift.Unknown{
+				Kind:   drift.Unsupported,
+				Reason: "not valid in a spec: " + p.Reason,
+			}, at...))
+
 			return true
 		}
 	}
+
 	return false
 }
 
@@ -192,30 +248,40 @@ func (i inspection) missing() (names []string) {
 			_, unknown := found.Value.(drift.Unknown)
 			return r.Covers(found.Path) && !unknown && found.Value != nil
 		}
+
 		lacks := func(found observe.Reading) bool {
 			_, unknown := found.Value.(drift.Unknown)
 			return found.Path.String() == r.Path && (unknown || found.Value == nil)
 		}
+
 		if r.Required && (slices.ContainsFunc(i.readings, lacks) || !slices.ContainsFunc(i.readings, known)) {
 			names = append(names, r.Path)
 		}
 	}
+
 	return names
 }
 
 // report returns a line for each reading and a summary.
 func (i inspection) report() []byte {
 	var b bytes.Buffer
-	inferred, not, secrets := 0, 0, 0
+	inferred := 0
+	not := 0
+	secrets := 0
+
 	for _, r := range i.readings {
-		about, value := r.Source, drift.Text(r.Value)
+		about := r.Source
+		value := drift.Text(r.Value)
+
 		if r.Remark != "" {
 			about += "; " + r.Remark
 		}
+
 		_, unknown := r.Value.(drift.Unknown)
 		if i.spec.Field(r.Path).Withhold && !unknown {
 			value = "(withheld)"
 		}
+
 		line := ""
 		switch {
 		case unknown:
@@ -223,19 +289,25 @@ func (i inspection) report() []byte {
 			line = "not inferred: " + value
 		case r.Secret != "":
 			secrets++
-			line = fmt.Sprintf("%s (not extracted: put the secret there, with mode 0600)", path.Join(i.secrets, r.Secret))
+			line = fmt.Sprintf("%s (not extracted: put the secret there, with mode 0600)",
+				path.Join(i.secrets, r.Secret))
 		case r.Value != nil:
 			inferred++
 			line = fmt.Sprintf("%s (from %s)", value, about)
 		default:
 			continue
 		}
+
 		fmt.Fprintf(&b, "%s\n", document.Printable(r.Path.String()+": "+line))
 	}
-	missing, state := len(i.missing()), "complete"
+
+	missing := len(i.missing())
+	state := "complete"
 	if missing > 0 {
 		state = "incomplete"
 	}
-	fmt.Fprintf(&b, "inspect: %d inferred, %d not inferred (%d required), %d secrets to provide; spec %s\n", inferred, not, missing, secrets, state)
+
+	fmt.Fprintf(&b, "inspect: %d inferred, %d not inferred (%d required), %d secrets to provide; spec %s\n",
+		inferred, not, missing, secrets, state)
 	return b.Bytes()
 }

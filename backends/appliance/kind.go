@@ -20,10 +20,13 @@ import (
 // Kind returns the kind for instance specs. keel apply runs only the system phase.
 func Kind() plugin.Kind {
 	return plugin.Kind{
-		Name: "Instance", Validate: validate,
+		Name:     "Instance",
+		Validate: validate,
 		Settings: func() any { return &convergeSettings{StabilityWindow: systemd.DefaultWindow} },
 		Targets: func(_ context.Context, env plugin.Env, docs []plugin.Doc) ([]drift.Target, error) {
-			return instanceTargets(env, docs, func(spec *apispec.Spec) ([]drift.Target, error) { return diffTargets(spec, observe.NewHost(env)) }), nil
+			return instanceTargets(env, docs, func(spec *apispec.Spec) ([]drift.Target, error) {
+				return diffTargets(spec, observe.NewHost(env))
+			}), nil
 		},
 		ApplyTargets: func(_ context.Context, env plugin.Env, docs []plugin.Doc) ([]drift.Target, error) {
 			return instanceTargets(env, docs, func(spec *apispec.Spec) (all []drift.Target, err error) {
@@ -31,6 +34,7 @@ func Kind() plugin.Kind {
 				for _, p := range planners {
 					all = append(all, p)
 				}
+
 				return all, err
 			}), nil
 		},
@@ -39,7 +43,13 @@ func Kind() plugin.Kind {
 
 // Commands returns the backend's commands.
 func Commands() []plugin.Command {
-	return append([]plugin.Command{inspectCommand(), validateCommand(), renderCommand(), applyCommand(), notifyCommand()}, manifestCommands()...)
+	return append([]plugin.Command{
+		inspectCommand(),
+		validateCommand(),
+		renderCommand(),
+		applyCommand(),
+		notifyCommand(),
+	}, manifestCommands()...)
 }
 
 // validate checks each document without access to a host or to the secret files.
@@ -49,6 +59,7 @@ func validate(_ context.Context, env plugin.Env, docs []plugin.Doc) []error {
 	for i, doc := range docs {
 		_, errs[i] = parse(env, doc)
 	}
+
 	return errs
 }
 
@@ -57,11 +68,13 @@ func parse(env plugin.Env, doc plugin.Doc) (*apispec.Spec, error) {
 	if err != nil {
 		return nil, &report.ExitError{Code: report.ExitUnreadable, Err: err}
 	}
+
 	for _, w := range spec.Warnings {
 		if env.Note != nil {
 			env.Note(doc.Source, w)
 		}
 	}
+
 	return spec, report.Invalid(spec.Validate().Err())
 }
 
@@ -74,16 +87,20 @@ func instanceTargets(env plugin.Env, docs []plugin.Doc, build func(*apispec.Spec
 		if err == nil && first != "" {
 			err = report.Invalid(fmt.Errorf("only one instance spec is allowed, and %s was already given", first))
 		}
+
 		var built []drift.Target
 		if err == nil {
 			built, err = build(spec)
 		}
+
 		if err != nil {
 			all = append(all, drift.Refused(doc.Source, err))
 			continue
 		}
+
 		first = doc.Source
 		all = append(all, built...)
 	}
+
 	return all
 }

@@ -40,34 +40,45 @@ func manifestCommands() []plugin.Command {
 			if len(env.Args) > 1 {
 				return exitf(report.ExitUsage, "specify at most one manifest")
 			}
+
 			h, release, err := observe.NewHost(env).Open()
 			if err != nil {
 				return err
 			}
 			defer release()
+
 			return run(settings.(*manifestSettings), ctx, env, manifest.Catalog{Host: h})
 		}
 	}
+
 	return []plugin.Command{{
-		Name: "manifest validate", Args: "[NAME|FILE]",
+		Name:    "manifest validate",
+		Args:    "[NAME|FILE]",
 		Summary: "validate appliance and overlay manifests",
 		Long: `Validate a manifest, its dependencies, and the units and hooks it refers to.
 Without an argument, all installed manifests are validated.`,
 		Example:  "  keel manifest validate\n  keel manifest validate ./cache.yaml",
-		Settings: settings, Run: withCatalog((*manifestSettings).validate),
+		Settings: settings,
+		Run:      withCatalog((*manifestSettings).validate),
 	}, {
-		Name: "manifest show", Args: "[NAME|FILE]",
+		Name:    "manifest show",
+		Args:    "[NAME|FILE]",
 		Summary: "print a manifest or the files derived from it",
 		Long: `Print a manifest, its resolved contents, or the files derived from it.
 Without an argument, the installed appliance is shown.`,
 		Example:  "  keel manifest show web --resolved\n  keel manifest show web --derived --mode cloud_advanced",
-		Settings: settings, Run: withCatalog((*manifestSettings).show),
+		Settings: settings,
+		Run:      withCatalog((*manifestSettings).show),
 	}}
 }
 
 // load returns the manifests that match a name or file, or all for an empty argument. It
 // returns the valid ones along with the errors of the others.
-func (s *manifestSettings) load(ctx context.Context, c manifest.Catalog, arg string) (found []*manifest.Manifest, errs []error) {
+func (s *manifestSettings) load(
+	ctx context.Context,
+	c manifest.Catalog,
+	arg string,
+) (found []*manifest.Manifest, errs []error) {
 	add := func(m *manifest.Manifest, err error) {
 		if err != nil {
 			errs = append(errs, err)
@@ -75,31 +86,38 @@ func (s *manifestSettings) load(ctx context.Context, c manifest.Catalog, arg str
 			found = append(found, m)
 		}
 	}
+
 	if strings.Contains(arg, "/") || strings.HasSuffix(arg, ".yaml") {
 		data, err := localfile.ReadFile(ctx, arg)
 		if err != nil {
 			return nil, []error{exitf(report.ExitUnreadable, "%s: %w", arg, err)}
 		}
+
 		add(c.Parse(s.Kind, arg, string(data)))
 		return found, errs
 	}
+
 	for _, kind := range []string{manifest.Overlay, manifest.Appliance} {
 		names, err := c.Names(kind)
 		if err != nil {
 			return nil, []error{err}
 		}
+
 		for _, name := range names {
 			if cmp.Or(s.Kind, kind) == kind && cmp.Or(arg, name) == name {
 				add(c.Load(kind, name))
 			}
 		}
 	}
-	switch matches := len(found) + len(errs); {
+
+	matches := len(found) + len(errs)
+	switch {
 	case arg != "" && matches == 0:
 		return nil, []error{exitf(report.ExitUnreadable, "no manifest named %s is installed", arg)}
 	case arg != "" && matches > 1:
 		return nil, []error{exitf(report.ExitUsage, "%s is both an overlay and an appliance: specify --kind", arg)}
 	}
+
 	return found, errs
 }
 
@@ -108,17 +126,20 @@ func (s *manifestSettings) validate(ctx context.Context, env plugin.Env, c manif
 	if len(found)+len(errs) == 0 {
 		_, _ = fmt.Fprintln(env.Err, "no manifests are installed, nothing to do")
 	}
+
 	for _, m := range found {
 		chain, err := c.Resolve(m)
 		if err != nil {
 			errs = append(errs, err)
 			continue
 		}
+
 		_, _ = fmt.Fprintf(env.Out, "%s: ok\n", document.Printable(m.Source))
 		if m.Kind == manifest.Appliance {
 			_, _ = fmt.Fprintf(env.Out, "%s: resolved along %s\n", m.Name, chain)
 		}
 	}
+
 	// The first error determines the exit code, and 2 takes precedence over 3.
 	slices.SortStableFunc(errs, func(a, b error) int { return exitCode(a) - exitCode(b) })
 	return errors.Join(errs...)
@@ -127,11 +148,14 @@ func (s *manifestSettings) validate(ctx context.Context, env plugin.Env, c manif
 func (s *manifestSettings) show(ctx context.Context, env plugin.Env, c manifest.Catalog) (err error) {
 	name := cmp.Or(env.Args...)
 	if name == "" {
-		if name, err = c.Top(); name == "" {
+		name, err = c.Top()
+		if name == "" {
 			return cmp.Or(err, exitf(report.ExitUnreadable, "no appliance manifest is installed"))
 		}
+
 		s.Kind = manifest.Appliance
 	}
+
 	found, errs := s.load(ctx, c, name)
 	switch {
 	case errs != nil:
@@ -144,6 +168,7 @@ func (s *manifestSettings) show(ctx context.Context, env plugin.Env, c manifest.
 	case found[0].Kind != manifest.Appliance:
 		return exitf(report.ExitUsage, "--resolved and --derived require an appliance, but %s is an overlay", name)
 	}
+
 	chain, err := c.Resolve(found[0])
 	if err != nil {
 		return err
@@ -151,32 +176,44 @@ func (s *manifestSettings) show(ctx context.Context, env plugin.Env, c manifest.
 	if s.Resolved {
 		return printChain(env.Out, chain)
 	}
+
 	return s.printDerived(ctx, env, c.Host, chain)
 }
 
-func (s *manifestSettings) printDerived(ctx context.Context, env plugin.Env, h observe.Host, chain *manifest.Chain) (err error) {
+func (s *manifestSettings) printDerived(
+	ctx context.Context,
+	env plugin.Env,
+	h observe.Host,
+	chain *manifest.Chain,
+) (err error) {
 	selection := chain.SelectDefaults(cmp.Or(s.Mode, "simple"))
 	if s.Mode == "" {
-		if h.Spec, err = readSpec(ctx, env, s.Spec); err != nil {
+		h.Spec, err = readSpec(ctx, env, s.Spec)
+		if err != nil {
 			return err
 		}
+
 		if h.Spec == nil {
 			warn(env, s.Spec, "not found; using the default overlays of mode simple")
 		} else if selection, err = chain.Select(h); err != nil {
 			return inFile(s.Spec, err)
 		}
 	}
+
 	settings, monitProblem := monit.ReadSettings(h)
 	bridges, bridgeProblem := firewall.GuestBridges(h)
 	if problem := cmp.Or(monitProblem, bridgeProblem); problem != nil {
 		return exitf(report.ExitUnreadable, "%s", problem.Reason)
 	}
+
 	checks, omitted := settings.RenderManifest(h.Spec, selection)
 	ruleset, closed := firewall.Render(h.Spec, selection, bridges)
 	for _, text := range slices.Concat(selection.Warnings, omitted, closed) {
 		warn(env, chain.Top().Name, text)
 	}
-	_, err = fmt.Fprintf(env.Out, "==> %s <==\n%s\n==> %s <==\n%s", monit.ManifestFile, checks, firewall.File, ruleset.Script())
+
+	_, err = fmt.Fprintf(env.Out, "==> %s <==\n%s\n==> %s <==\n%s",
+		monit.ManifestFile, checks, firewall.File, ruleset.Script())
 	return err
 }
 
@@ -187,30 +224,45 @@ func printChain(w io.Writer, chain *manifest.Chain) error {
 	for _, m := range chain.Members {
 		from := appliance + " (" + m.Name + ")"
 		add := func(kind, name, details string) { rows = append(rows, []string{kind, name, from, details}) }
-		if d := chain.Defaults[m.Name]; m.Kind == manifest.Overlay {
-			add("overlay", m.Name, fmt.Sprintf("simple: %s, cloud_simple: %s, cloud_advanced: %s", d.Simple, d.CloudSimple, d.CloudAdvanced))
+		d := chain.Defaults[m.Name]
+
+		if m.Kind == manifest.Overlay {
+			add(
+				"overlay",
+				m.Name,
+				fmt.Sprintf("simple: %s, cloud_simple: %s, cloud_advanced: %s",
+					d.Simple, d.CloudSimple, d.CloudAdvanced),
+			)
 		} else {
-			appliance, from = m.Name, m.Name
+			appliance = m.Name
+			from = m.Name
 		}
+
 		for _, p := range m.Processes {
 			add("process", p.Name, p.Unit)
 			for _, l := range p.Listen {
 				add("port", fmt.Sprintf("%d/%s", l.Port, l.Protocol), strings.TrimSpace(l.Expose+" "+l.Address))
 			}
 		}
+
 		for _, c := range m.Checks {
 			add("check", c.Name, c.Type+", "+c.OnFailure+" on failure")
 		}
+
 		for _, s := range m.Secrets {
 			add("secret", s.Name, "generate: "+s.Generate)
 		}
+
 		for _, o := range m.Options {
 			add("option", o.Name, o.Type)
 		}
+
 		for _, hook := range m.Hooks.FirstBoot {
 			add("hook", hook, "first boot")
 		}
 	}
-	_, _ = fmt.Fprintf(w, "%s (%s), resolved along %s\n\n", document.Printable(chain.Top().Title), chain.Top().Name, chain)
+
+	_, _ = fmt.Fprintf(w, "%s (%s), resolved along %s\n\n",
+		document.Printable(chain.Top().Title), chain.Top().Name, chain)
 	return report.WriteTable(w, rows)
 }

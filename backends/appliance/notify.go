@@ -54,20 +54,30 @@ func (s *notifySettings) run(ctx context.Context, env plugin.Env) error {
 	if s.Level == "" || s.Check == "" {
 		return exitf(report.ExitUsage, "--level and --check are required")
 	}
+
 	data, err := localfile.ReadFile(ctx, s.File)
 	if err != nil {
-		return exitf(report.ExitNotify, "%s: %w: enable monitor in the spec and run keel spec apply --system-only", s.File, err)
+		return exitf(report.ExitNotify, "%s: %w: enable monitor in the spec and run keel spec apply --system-only",
+			s.File, err)
 	}
+
 	var to notify.Settings
 	if json.Unmarshal(data, &to) != nil {
 		return exitf(report.ExitNotify, "%s is not valid: run keel spec apply --system-only", s.File)
 	}
+
 	files, err := host.OpenView(env.Root)
 	if err != nil {
 		return err
 	}
 	defer func() { _ = files.Close() }()
-	sender := notify.Sender{Run: env.Run, Transport: http.DefaultTransport, ReadSecret: func(file string) (string, error) { return readSecret(files, env.UID, file) }}
+
+	sender := notify.Sender{
+		Run:        env.Run,
+		Transport:  http.DefaultTransport,
+		ReadSecret: func(file string) (string, error) { return readSecret(files, env.UID, file) },
+	}
+
 	results := sender.Send(ctx, to, s.message(to))
 	err = exitf(report.ExitNotify, "no channel accepted the message")
 	for _, name := range slices.Sorted(maps.Keys(results)) {
@@ -75,22 +85,29 @@ func (s *notifySettings) run(ctx context.Context, env plugin.Env) error {
 			warn(env, name, results[name].Error())
 			continue
 		}
+
 		err = nil
 		_, _ = fmt.Fprintf(env.Out, "%s: sent\n", name)
 	}
+
 	return err
 }
 
 func (s *notifySettings) message(to notify.Settings) notify.Message {
 	hostname, _ := os.Hostname()
 	m := notify.Message{Host: cmp.Or(to.Host, hostname), Level: s.Level, Check: s.Check}
+
 	above := func(unit string) string {
 		if s.Threshold == "" {
 			return "is above its limit"
 		}
 		return "is above " + s.Threshold + unit
 	}
-	wording := map[string]struct{ subject, state string }{
+
+	wording := map[string]struct {
+		subject string
+		state   string
+	}{
 		"disk":       {"disk usage on " + s.Path, above("%")},
 		"inodes":     {"inode usage on " + s.Path, above("%")},
 		"memory":     {"memory usage", above("%")},
@@ -102,9 +119,11 @@ func (s *notifySettings) message(to notify.Settings) notify.Message {
 		"service":    {"service " + s.Name, "is failing"},
 		"restarts":   {"service " + s.Name, "reached its restart limit and is no longer monitored"},
 	}[s.Check]
+
 	if s.Level == "recovery" {
 		wording.state = "has recovered"
 	}
+
 	m.Title = document.Printable(fmt.Sprintf("[%s] %s: %s %s", s.Level, m.Host, wording.subject, wording.state))
 	m.Text = m.Title
 	if to.Address != "" {
@@ -113,9 +132,11 @@ func (s *notifySettings) message(to notify.Settings) notify.Message {
 	if s.Unit != "" {
 		m.Text += "\nLogs: journalctl -u " + s.Unit
 	}
+
 	// Monit's description can contain a probe's output, so sending it is opt-in.
 	if description := os.Getenv("MONIT_DESCRIPTION"); to.Details && description != "" {
 		m.Text += "\nMonit: " + document.Cut(description, 2000)
 	}
+
 	return m
 }

@@ -30,8 +30,11 @@ func renderCommand() plugin.Command {
 		Summary: "print the first-boot variables for an instance spec",
 		Long: `Print the /etc/inithooks.conf variables for an instance spec, with secrets
 masked. Nothing is written.`,
-		Example:  "  keel spec render --spec instance.yaml",
-		Settings: func() any { s := defaultSpecSettings(); return &s },
+		Example: "  keel spec render --spec instance.yaml",
+		Settings: func() any {
+			s := defaultSpecSettings()
+			return &s
+		},
 		Run: func(ctx context.Context, env plugin.Env, settings any) error {
 			s := settings.(*specSettings)
 			return s.withSpec(ctx, env, true, func(spec *apispec.Spec, files *host.View) error {
@@ -39,6 +42,7 @@ masked. Nothing is written.`,
 				if err == nil {
 					_, err = io.WriteString(env.Out, text)
 				}
+
 				return err
 			})
 		},
@@ -54,10 +58,12 @@ func (s *specSettings) renderConf(env plugin.Env, spec *apispec.Spec, files *hos
 	if problem != nil {
 		return "", exitf(report.ExitUnreadable, "%s", problem.Reason)
 	}
+
 	b := firstBoot(spec, container, resolve)
 	for _, note := range b.notes {
 		warn(env, s.Spec, note)
 	}
+
 	return strings.Join(append(b.lines, ""), "\n"), b.err
 }
 
@@ -75,32 +81,42 @@ func firstBoot(spec *apispec.Spec, container bool, resolve resolver) *bootSettin
 	b := &bootSettings{spec: spec, resolve: resolve}
 	b.copy("HOSTNAME", "instance", "hostname")
 	b.copy("FQDN", "instance", "fqdn")
+
 	known := []string{"root_password", "db_password", "app_password"}
 	for i, name := range []string{"ROOT_PASS", "DB_PASS", "APP_PASS"} {
 		b.copy(name, "secrets", known[i])
 	}
+
 	for _, key := range b.spec.Keys("secrets") {
 		if !slices.Contains(known, key) {
 			b.copy("KEEL_SECRET_"+strings.ToUpper(key), "secrets", key)
 		}
 	}
+
 	b.copy("APP_EMAIL", "app", "email")
 	b.copy("APP_DOMAIN", "app", "domain")
+
 	for _, key := range b.spec.Keys("app", "options") {
 		b.copy("APP_"+strings.ToUpper(key), "app", "options", key)
 	}
+
 	b.copy("HUB_APIKEY", "hub", "api_key")
 	b.copy("SEC_ALERTS", "security", "alerts")
 	b.copy("SEC_UPDATES", "security", "updates_at_first_boot")
+
 	if spec.Bool("first_login_wizard") {
 		b.set("AUTO_RUN", "TRUE")
 	}
-	if by := b.spec.Text("network", "managed_by"); by == "file" || by == "" && !container {
+
+	by := b.spec.Text("network", "managed_by")
+	if by == "file" || (by == "" && !container) {
 		b.network()
 	}
+
 	for _, key := range b.spec.Keys("preseed") {
 		b.copy(key, "preseed", key)
 	}
+
 	return b
 }
 
@@ -110,22 +126,28 @@ func (b *bootSettings) copy(variable string, path ...string) {
 	if v == nil || v.IsNull() {
 		return
 	}
+
 	value, _ := v.Scalar()
 	_, boolean := value.(bool)
 	text := v.Text
+
 	if boolean || slices.Contains([]string{"skip", "force"}, strings.ToLower(text)) {
 		text = strings.ToUpper(text)
 	}
+
 	if b.resolve != nil {
 		if v.Kind != document.Scalar {
 			var err error
-			if text, err = b.resolve(v); err != nil {
+			text, err = b.resolve(v)
+			if err != nil {
 				b.err = exitf(report.ExitSecret, "%s: %w", document.Path(path), err)
 			}
 		}
-	} else if v.Kind != document.Scalar || system.MayBeSecret(variable, v.Text) && !slices.Contains([]string{"SKIP", "FORCE", "TRUE", "FALSE"}, text) {
+	} else if v.Kind != document.Scalar ||
+		(system.MayBeSecret(variable, v.Text) && !slices.Contains([]string{"SKIP", "FORCE", "TRUE", "FALSE"}, text)) {
 		text = masked
 	}
+
 	b.set(variable, text)
 }
 
@@ -133,6 +155,7 @@ func (b *bootSettings) set(variable, value string) {
 	if !regexp.MustCompile(`^[A-Za-z0-9@%+=:,./_-]+$`).MatchString(value) {
 		value = "'" + strings.ReplaceAll(value, "'", `'"'"'`) + "'"
 	}
+
 	b.lines = append(b.lines, "export "+variable+"="+value)
 }
 
@@ -140,42 +163,54 @@ func (b *bootSettings) set(variable, value string) {
 // last block of each address family wins.
 func (b *bootSettings) network() {
 	values := map[string]string{}
-	four, six := "", ""
+	four := ""
+	six := ""
+
 	for _, key := range b.spec.Keys("network", "interfaces") {
 		at := func(keys ...string) string {
 			return b.spec.Text(append([]string{"network", "interfaces", key}, keys...)...)
 		}
+
 		if method := at("ipv4", "method"); method != "" && method != "none" {
 			four = method
+
 			for _, name := range []string{"IP_ADDRESS", "IP_NETMASK", "IP_GW"} {
 				delete(values, name)
 			}
+
 			values["IP_CONFIG"] = method
 			if p, err := netip.ParsePrefix(at("ipv4", "address")); err == nil && method == "static" {
-				values["IP_ADDRESS"], values["IP_NETMASK"] = p.Addr().String(), net.IP(net.CIDRMask(p.Bits(), 32)).String()
+				values["IP_ADDRESS"] = p.Addr().String()
+				values["IP_NETMASK"] = net.IP(net.CIDRMask(p.Bits(), 32)).String()
 				if gateway := at("ipv4", "gateway"); gateway != "" {
 					values["IP_GW"] = gateway
 				}
 			}
 		}
+
 		if method := at("ipv6", "method"); method != "" && method != "none" {
 			six = method
+
 			for _, name := range []string{"IP6_ADDRESS", "IP6_GW", "IP6_SLAAC"} {
 				delete(values, name)
 			}
+
 			values["IP6_CONFIG"] = method
 			switch method {
 			case "auto":
 				values["IP6_CONFIG"] = "dhcp" // inithooks uses dhcp for both
 			case "static":
-				values["IP6_ADDRESS"], values["IP6_GW"] = at("ipv6", "address"), at("ipv6", "gateway")
+				values["IP6_ADDRESS"] = at("ipv6", "address")
+				values["IP6_GW"] = at("ipv6", "gateway")
 				if strings.EqualFold(at("ipv6", "slaac"), "false") {
 					values["IP6_SLAAC"] = "no"
 				}
 			}
 		}
 	}
+
 	b.servers(values, four, six)
+
 	for _, name := range strings.Fields("IP_CONFIG IP_ADDRESS IP_NETMASK IP_GW IP_DNS1 IP_DNS2 IP6_CONFIG IP6_ADDRESS IP6_GW IP6_SLAAC IP6_DNS1 IP6_DNS2") {
 		if values[name] != "" {
 			b.set(name, values[name])
@@ -194,6 +229,7 @@ func (b *bootSettings) servers(values map[string]string, four, six string) {
 			}
 		}
 	}
+
 	for _, server := range all {
 		if strings.Contains(server, ":") {
 			of6 = append(of6, server)
@@ -201,27 +237,35 @@ func (b *bootSettings) servers(values map[string]string, four, six string) {
 			of4 = append(of4, server)
 		}
 	}
+
 	if (four == "static") != (six == "static") {
 		first := slices.Concat(of4[:min(1, len(of4))], of6[:min(1, len(of6))])
 		slices.SortFunc(first, func(a, b string) int { return slices.Index(all, a) - slices.Index(all, b) })
+
 		for _, server := range all {
 			if !slices.Contains(first, server) {
 				first = append(first, server)
 			}
 		}
-		of4, of6 = first, nil
+
+		of4 = first
+		of6 = nil
 		if six == "static" {
-			of4, of6 = nil, first
+			of4 = nil
+			of6 = first
 		}
 	} else if six == "" {
 		of6 = nil
 	}
+
 	written := map[string]bool{}
 	for variable, servers := range map[string][]string{"IP_DNS": of4, "IP6_DNS": of6} {
 		for i, server := range servers[:min(2, len(servers))] {
-			values[fmt.Sprintf("%s%d", variable, i+1)], written[server] = server, true
+			values[fmt.Sprintf("%s%d", variable, i+1)] = server
+			written[server] = true
 		}
 	}
+
 	for _, server := range all {
 		if !written[server] {
 			b.notes = append(b.notes, "inithooks.conf cannot hold the name server "+server)

@@ -24,9 +24,11 @@ func checkSecrets(spec *apispec.Spec, files *host.View, uid int) error {
 		if path[len(path)-1] != "private_key" {
 			return checkSecret(files, uid, file)
 		}
+
 		if _, err := files.Lstat(file); errors.Is(err, fs.ErrNotExist) {
 			return nil // a WireGuard key may be generated later
 		}
+
 		return cmp.Or(checkSecret(files, uid, file), checkPeers(spec, files, file))
 	}).Err())
 }
@@ -36,11 +38,13 @@ func readSecret(files *host.View, uid int, file string) (string, error) {
 	if err := checkSecret(files, uid, file); err != nil {
 		return "", err
 	}
+
 	data, err := files.Read(file, 64<<10)
 	secret := strings.TrimSuffix(string(data), "\n")
 	if err == nil && (secret == "" || !utf8.ValidString(secret) || strings.ContainsRune(secret, 0)) {
 		return "", fmt.Errorf("%s: secret file must contain non-empty UTF-8 text", file)
 	}
+
 	return secret, err
 }
 
@@ -52,6 +56,7 @@ func resolveSecret(files *host.View, uid int, reference *document.Value) (string
 	case reference.Get("generate") != nil:
 		return rand.Text(), nil
 	}
+
 	return "", errors.New("must be a scalar or a secret reference")
 }
 
@@ -70,6 +75,7 @@ func checkSecret(files *host.View, uid int, file string) error {
 	case info.UID != 0 && info.UID != uid:
 		return fmt.Errorf("%s: secret file must be owned by root", file)
 	}
+
 	return nil
 }
 
@@ -80,20 +86,25 @@ func checkPeers(spec *apispec.Spec, files *host.View, file string) error {
 	if err != nil {
 		return nil
 	}
+
 	secret, err := base64.StdEncoding.DecodeString(strings.TrimSpace(string(text)))
 	if err != nil {
 		return nil
 	}
+
 	private, err := ecdh.X25519().NewPrivateKey(secret)
+
 	peers := spec.Get("network", "overlay", "wireguard", "peers")
 	if err != nil || peers == nil {
 		return nil
 	}
+
 	own := base64.StdEncoding.EncodeToString(private.PublicKey().Bytes())
 	for i, peer := range peers.Items {
 		if peer.Get("public_key").Text == own {
 			return fmt.Errorf("%s: is the key of peers[%d]: remove this machine from its own peers", file, i)
 		}
 	}
+
 	return nil
 }

@@ -30,25 +30,34 @@ func (s *specSettings) Host() (root, execMode string) { return s.Root, "" }
 
 // withSpec loads and validates the spec, then calls do. A missing spec is reported on
 // standard error and is not an error.
-func (s *specSettings) withSpec(ctx context.Context, env plugin.Env, secrets bool, do func(*apispec.Spec, *host.View) error) error {
+func (s *specSettings) withSpec(
+	ctx context.Context,
+	env plugin.Env,
+	secrets bool,
+	do func(*apispec.Spec, *host.View) error,
+) error {
 	spec, err := readSpec(ctx, env, s.Spec)
 	if err != nil {
 		return err
 	}
+
 	if spec == nil {
 		_, err := fmt.Fprintf(env.Err, "%s: not found, nothing to do\n", document.Printable(s.Spec))
 		return err
 	}
+
 	files, err := host.OpenView(env.Root)
 	if err != nil {
 		return exitf(report.ExitUnreadable, "%w", err)
 	}
 	defer func() { _ = files.Close() }()
+
 	if secrets {
 		if err := checkSecrets(spec, files, env.UID); err != nil {
 			return inFile(s.Spec, err)
 		}
 	}
+
 	return do(spec, files)
 }
 
@@ -61,11 +70,13 @@ func readSpec(ctx context.Context, env plugin.Env, file string) (*apispec.Spec, 
 	if value == nil {
 		return nil, nil
 	}
+
 	env.Note = func(source, text string) { warn(env, source, text) }
 	spec, err := parse(env, plugin.Doc{Source: file, Value: value})
 	if err != nil {
 		return nil, inFile(file, err)
 	}
+
 	return spec, nil
 }
 
@@ -73,16 +84,20 @@ func readSpec(ctx context.Context, env plugin.Env, file string) (*apispec.Spec, 
 // exist; a symlink to nothing is an error.
 func readDocument(ctx context.Context, file string) (*document.Value, error) {
 	data, err := localfile.ReadFile(ctx, file)
-	if _, missing := os.Lstat(file); errors.Is(err, fs.ErrNotExist) && errors.Is(missing, fs.ErrNotExist) {
+
+	_, missing := os.Lstat(file)
+	if errors.Is(err, fs.ErrNotExist) && errors.Is(missing, fs.ErrNotExist) {
 		return nil, nil
 	}
 	if err != nil {
 		return nil, err
 	}
+
 	v, err := document.ReadOne(data)
 	if err == nil && v == nil {
 		err = errors.New("file is empty")
 	}
+
 	return v, err
 }
 

@@ -33,6 +33,7 @@ func diffTargets(spec *apispec.Spec, h observe.Host) ([]drift.Target, error) {
 	if err != nil && selection == nil {
 		return append(targets(spec, h), derived.Unresolved(h, err)), nil
 	}
+
 	return append(targets(spec, h), derived.Targets(h, selection)...), err
 }
 
@@ -42,15 +43,18 @@ func selectOverlays(h observe.Host) (*manifest.Selection, error) {
 	if !h.Spec.Has("appliance") {
 		return nil, nil
 	}
+
 	h, release, err := h.Open()
 	if err != nil {
 		return nil, err
 	}
 	defer release()
+
 	chain, err := manifest.Catalog{Host: h}.Chain(h.Spec.Text("appliance", "name"))
 	if err != nil {
 		return nil, report.Invalid(report.Named("appliance.name", err))
 	}
+
 	return chain.Select(h)
 }
 
@@ -63,6 +67,7 @@ func targets(spec *apispec.Spec, h observe.Host) []drift.Target {
 		section := entry.Path[0]
 		declared[section] = append(declared[section], declare(spec.Field(entry.Path), entry))
 	}
+
 	var all []drift.Target
 	for _, section := range apispec.Sections() {
 		if section == "overlays" || section == "firewall" {
@@ -72,26 +77,33 @@ func targets(spec *apispec.Spec, h observe.Host) []drift.Target {
 			all = append(all, &target{section, spec, declared[section], h})
 		}
 	}
+
 	return all
 }
 
 func readersOf(section string) []observe.Reader {
-	return slices.DeleteFunc(readers(), func(r observe.Reader) bool { return !strings.HasPrefix(r.Path+".", section+".") })
+	return slices.DeleteFunc(readers(), func(r observe.Reader) bool {
+		return !strings.HasPrefix(r.Path+".", section+".")
+	})
 }
 
 // declare returns a declared field with its value, or with the reason why it is not
 // compared.
 func declare(field apispec.Field, entry apispec.Entry) drift.Field {
 	to := drift.Field{Path: entry.Path, Value: entry.Value}
-	if field.Reason == "" && !slices.ContainsFunc(readers(), func(r observe.Reader) bool { return r.Covers(to.Path) }) {
+	if field.Reason == "" && !slices.ContainsFunc(readers(), func(r observe.Reader) bool {
+		return r.Covers(to.Path)
+	}) {
 		field.Reason = reasonUnsupported
 	}
+
 	switch {
 	case field.Reason == "":
 		return normalize(field, to)
 	case field.Withhold:
 		to.Value = nil
 	}
+
 	to.Value = drift.Skip{Value: drift.Canon(to.Value), Reason: field.Reason, Withhold: field.Withhold}
 	return to
 }
@@ -106,10 +118,12 @@ func (t *target) Observe(ctx context.Context) (declared, observed drift.State, e
 	if len(sectionReaders) == 0 {
 		return t.declared, nil, nil
 	}
+
 	found, err := t.host.ReadAll(ctx, sectionReaders)
 	if err != nil {
 		return nil, nil, err
 	}
+
 	declared = slices.Clone(t.declared)
 	for i, r := range sectionReaders {
 		for _, f := range found[i] {
@@ -120,12 +134,18 @@ func (t *target) Observe(ctx context.Context) (declared, observed drift.State, e
 					}
 				}
 			}
+
 			if t.expects(f) {
-				declared = append(declared, normalize(t.spec.Field(f.Path), drift.Field{Path: f.Path, Value: f.Expected}))
+				declared = append(declared, normalize(
+					t.spec.Field(f.Path),
+					drift.Field{Path: f.Path, Value: f.Expected},
+				))
 			}
 		}
+
 		observed = append(observed, t.observe(r, found[i])...)
 	}
+
 	return declared, observed, nil
 }
 
@@ -150,34 +170,46 @@ func (t *target) expects(r observe.Reading) bool {
 // not mention.
 func (t *target) observe(r observe.Reader, found []observe.Reading) (observed drift.State) {
 	for _, reading := range found {
-		if _, skip := reading.Value.(drift.Skip); skip || reading.Unlisted && !t.declares(reading.Path) && !t.expects(reading) {
+		_, skip := reading.Value.(drift.Skip)
+		if skip || (reading.Unlisted && !t.declares(reading.Path) && !t.expects(reading)) {
 			continue
 		}
 		if reading.Running != nil && t.matches(reading) {
 			reading = *reading.Running
 		}
-		field, entry := t.spec.Field(reading.Path), reading.Field
+
+		field := t.spec.Field(reading.Path)
+		entry := reading.Field
 		if reading.Secret != "" {
 			entry.Value = drift.NewSecret(nil) // never equal to a declared value, and never printed
 		}
+
 		if _, unknown := entry.Value.(drift.Unknown); field.Withhold && !unknown {
 			entry.Value = drift.Skip{Reason: field.Reason, Withhold: true}
 		}
+
 		entry = normalize(field, entry)
 		if !isText(entry.Value) {
-			entry.Value = drift.Unknown{Kind: drift.Malformed, Reason: reading.Source + " has a value that is not UTF-8 text"}
+			entry.Value = drift.Unknown{
+				Kind:   drift.Malformed,
+				Reason: reading.Source + " has a value that is not UTF-8 text",
+			}
 		}
+
 		observed = append(observed, entry)
 	}
+
 	for _, entry := range t.declared {
 		mentioned := slices.ContainsFunc(found, func(f observe.Reading) bool {
 			_, unknown := f.Value.(drift.Unknown)
-			return slices.Equal(f.Path, entry.Path) || unknown && f.Path.Covers(entry.Path)
+			return slices.Equal(f.Path, entry.Path) || (unknown && f.Path.Covers(entry.Path))
 		})
+
 		if r.Covers(entry.Path) && !mentioned {
 			observed = append(observed, drift.Field{Path: entry.Path})
 		}
 	}
+
 	return observed
 }
 
@@ -188,7 +220,10 @@ func isText(value any) bool {
 	if s, ok := value.(string); ok {
 		list = []string{s}
 	}
-	return !slices.ContainsFunc(list, func(s string) bool { return !utf8.ValidString(s) || strings.ContainsRune(s, utf8.RuneError) })
+
+	return !slices.ContainsFunc(list, func(s string) bool {
+		return !utf8.ValidString(s) || strings.ContainsRune(s, utf8.RuneError)
+	})
 }
 
 // normalize converts a field for comparison and keeps the original for output.
@@ -196,5 +231,6 @@ func normalize(field apispec.Field, entry drift.Field) drift.Field {
 	entry.Value = drift.Canon(entry.Value)
 	entry.Display = entry.Value
 	entry.Value = field.Comparable(entry.Value)
+
 	return entry
 }

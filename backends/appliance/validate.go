@@ -35,10 +35,12 @@ A missing spec is reported on standard error and exits 0.`,
 				if _, err := selectOverlays(h); err != nil {
 					return inFile(s.Spec, err)
 				}
+
 				checked := "checked"
 				if s.NoSecretFiles {
 					checked = "not checked"
 				}
+
 				_, err := fmt.Fprintf(env.Out, "%s: ok (secret files %s)\n", document.Printable(s.Spec), checked)
 				return err
 			})

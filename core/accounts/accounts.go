@@ -74,12 +74,15 @@ func (s Source) Load(files Files) (List, error) {
 		case err != nil:
 			return List{}, err
 		default:
-			names, texts = append(names, name), append(texts, string(text))
+			names = append(names, name)
+			texts = append(texts, string(text))
 		}
 	}
+
 	if names == nil {
 		return List{}, missing
 	}
+
 	return List{source: s, files: strings.Join(names, ", "), text: strings.Join(texts, "\n")}, nil
 }
 
@@ -90,22 +93,29 @@ func (a List) ID(who string) (int, error) {
 	if digits.MatchString(who) {
 		return Number(who)
 	}
+
 	err := error(&notFoundError{a.source.noun, a.files})
 	for entry := range a.Entries() {
 		if entry[0] != who {
 			continue
 		}
+
 		id, e := Number(entry[2])
 		if e == nil {
 			return id, nil
 		}
+
 		err = fmt.Errorf("has a broken line in %s, whose number %w: correct it, or give the number", a.files, e)
 	}
+
 	return 0, err
 }
 
 // notFoundError is the error for a missing account.
-type notFoundError struct{ noun, files string }
+type notFoundError struct {
+	noun  string
+	files string
+}
 
 func (e *notFoundError) Error() string {
 	return fmt.Sprintf("is no %s in %s: create it first, or give the number", e.noun, e.files)
@@ -121,15 +131,19 @@ func (a List) Name(id int) string {
 		if seen[name] || digits.MatchString(name) {
 			continue // the name resolves to another line, or reads as a number
 		}
+
 		n, err := Number(entry[2])
 		if err != nil {
 			continue
 		}
+
 		seen[name] = true
+
 		if n == id {
 			return name
 		}
 	}
+
 	return strconv.Itoa(id)
 }
 
@@ -143,7 +157,9 @@ func (a List) Entries() iter.Seq[[]string] {
 			if line == "" || strings.ContainsRune("#+-", rune(line[0])) {
 				continue
 			}
-			if f := strings.Split(line, ":"); len(f) >= 3 && f[0] != "" && !yield(f) {
+
+			f := strings.Split(line, ":")
+			if len(f) >= 3 && f[0] != "" && !yield(f) {
 				return
 			}
 		}
@@ -152,17 +168,21 @@ func (a List) Entries() iter.Seq[[]string] {
 
 // Compat reports whether there are NIS compat lines, which include accounts of another
 // source.
-func (a List) Compat() bool { return strings.HasPrefix(a.text, "+") || strings.Contains(a.text, "\n+") }
+func (a List) Compat() bool {
+	return strings.HasPrefix(a.text, "+") || strings.Contains(a.text, "\n+")
+}
 
 // Number parses an ID. Empty text is an error, not 0: that would be root.
 func Number(s string) (int, error) {
 	if !digits.MatchString(s) {
 		return 0, fmt.Errorf("is %q", s)
 	}
+
 	n, err := strconv.ParseUint(s, 10, 32)
 	if err != nil || n > maxID {
 		return 0, fmt.Errorf("exceeds the highest valid ID (%d)", uint64(maxID))
 	}
+
 	return int(n), nil
 }
 
@@ -172,10 +192,12 @@ func Members(group []string) []string {
 	if len(group) < 4 {
 		return nil
 	}
+
 	names := strings.Split(group[3], ",")
 	for i, name := range names {
 		names[i] = strings.TrimLeft(name, " \t")
 	}
+
 	return names
 }
 
@@ -200,9 +222,13 @@ func (a List) Irregular() map[string]bool {
 			}
 		}
 	}
+
 	return names
 }
 
 func validIDs(ids []string) bool {
-	return !slices.ContainsFunc(ids, func(id string) bool { _, err := Number(id); return err != nil })
+	return !slices.ContainsFunc(ids, func(id string) bool {
+		_, err := Number(id)
+		return err != nil
+	})
 }

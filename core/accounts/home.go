@@ -24,23 +24,28 @@ func Home(files *host.View, user string) (home string, err error) {
 	if files == nil {
 		return home, nil
 	}
+
 	users, err := Users().Load(files)
 	if err != nil && !host.IsMissing(err) {
 		return home, err
 	}
+
 	for entry := range users.Entries() {
 		if entry[0] == user && len(entry) > 5 {
 			return path.Clean("/" + entry[5]), nil
 		}
 	}
+
 	defaults, err := files.Read("/etc/default/useradd", maxAccounts)
 	for line := range strings.Lines(string(defaults)) {
 		if dir, ok := strings.CutPrefix(strings.TrimSpace(line), "HOME="); ok && path.IsAbs(dir) {
 			home = path.Join(dir, user)
 		}
 	}
+
 	if host.IsMissing(err) {
 		err = nil
 	}
+
 	return home, err
 }

@@ -27,25 +27,33 @@ func ParseKey(line string) (k Key, ok bool) {
 	k.Line = strings.TrimLeft(strings.TrimRight(line, " \t\r\n"), " \t")
 	rest := k.Line
 	if word, _, _ := strings.Cut(strings.ReplaceAll(rest, "\t", " "), " "); !keyKind.MatchString(word) {
-		end, quoted := 0, false
-		for ; end < len(rest) && (quoted || rest[end] != ' ' && rest[end] != '\t'); end++ {
+		end := 0
+		quoted := false
+		for ; end < len(rest) && (quoted || (rest[end] != ' ' && rest[end] != '\t')); end++ {
 			if strings.HasPrefix(rest[end:], `\"`) {
 				end++
 			} else if rest[end] == '"' {
 				quoted = !quoted
 			}
 		}
+
 		end = min(end, len(rest))
-		k.Options, rest = rest[:end], rest[end:]
+		k.Options = rest[:end]
+		rest = rest[end:]
 	}
+
 	words := strings.FieldsFunc(rest, func(r rune) bool { return r == ' ' || r == '\t' })
 	if len(words) < 2 || !keyKind.MatchString(words[0]) {
 		return Key{Line: k.Line}, false
 	}
-	k.Kind, k.Blob = strings.TrimPrefix(words[0], "webauthn-"), words[1]
+
+	k.Kind = strings.TrimPrefix(words[0], "webauthn-")
+	k.Blob = words[1]
+
 	if k.Kind == "rsa-sha2-256" || k.Kind == "rsa-sha2-512" {
 		k.Kind = "ssh-rsa" // sshd accepts signature algorithms as key types
 	}
+
 	return k, true
 }
 
@@ -56,11 +64,14 @@ func (k Key) Complete() bool {
 	fields := 0
 	for ; err == nil && len(blob) >= 4; fields++ {
 		n := uint64(binary.BigEndian.Uint32(blob))
-		if blob = blob[4:]; n > uint64(len(blob)) || fields == 0 && string(blob[:n]) != k.Kind {
+		blob = blob[4:]
+		if n > uint64(len(blob)) || (fields == 0 && string(blob[:n]) != k.Kind) {
 			return false
 		}
+
 		blob = blob[n:]
 	}
+
 	return err == nil && fields > 1 && len(blob) == 0
 }
 
@@ -70,6 +81,7 @@ func (k Key) String() string {
 	if k.Kind == "" || err != nil {
 		return "an invalid key line"
 	}
+
 	sum := sha256.Sum256(blob)
 	return k.Kind + " SHA256:" + base64.RawStdEncoding.EncodeToString(sum[:])
 }
@@ -84,15 +96,19 @@ func (k Key) ValidOptions() bool {
 	seen := map[string]bool{}
 	for rest := k.Options; rest != ""; {
 		m := keyOption.FindStringSubmatch(rest)
-		if m == nil || m[1] != "" && seen[strings.ToLower(m[1])] {
+		if m == nil || (m[1] != "" && seen[strings.ToLower(m[1])]) {
 			return false
 		}
+
 		name, value, _ := strings.Cut(strings.ToLower(strings.TrimSuffix(m[0], ",")), "=")
 		if !validOptionValue(name, strings.Trim(value, `"`)) {
 			return false
 		}
-		seen[name], rest = true, rest[len(m[0]):]
+
+		seen[name] = true
+		rest = rest[len(m[0]):]
 	}
+
 	return !seen["principals"] || seen["cert-authority"]
 }
 
@@ -108,8 +124,9 @@ func validOptionValue(name, value string) bool {
 		return expiryTime.MatchString(value)
 	case "permitopen", "permitlisten":
 		port, err := strconv.Atoi(value[strings.LastIndex(value, ":")+1:])
-		return err != nil || port > 0 && port <= math.MaxUint16 // not a number: "*" or a service name
+		return err != nil || (port > 0 && port <= math.MaxUint16) // not a number: "*" or a service name
 	}
+
 	return true
 }
 
@@ -120,9 +137,11 @@ func invalidSource(entry string) bool {
 	address, length, _ := strings.Cut(entry, "/")
 	ip, ipErr := netip.ParseAddr(address)
 	bits, bitsErr := strconv.ParseUint(length, 10, 8)
+
 	if ipErr != nil || bitsErr != nil || bits > 128 {
 		return entry == "" // anything else is a pattern
 	}
+
 	network, err := ip.Prefix(int(bits))
 	return err != nil || network.Addr() != ip.WithZone("")
 }

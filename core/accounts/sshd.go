@@ -42,9 +42,14 @@ func LoadSSHDConfig(files DirFiles) (c SSHDConfig, err error) {
 }
 
 func (c *SSHDConfig) load(files DirFiles, file string, outer []string) error {
-	const maxSize, maxFiles = 1 << 20, 256
+	const (
+		maxSize  = 1 << 20
+		maxFiles = 256
+	)
+
 	text, err := files.Read(file, maxSize)
-	switch c.files++; {
+	c.files++
+	switch {
 	case host.IsMissing(err):
 		return nil
 	case err != nil:
@@ -52,16 +57,23 @@ func (c *SSHDConfig) load(files DirFiles, file string, outer []string) error {
 	case c.files > maxFiles:
 		return fmt.Errorf("%s is part of an include loop", file)
 	}
+
 	match := outer
 	for i, line := range strings.Split(string(text), "\n") {
-		if line = strings.Trim(line, " \t\r"); line == "" || line[0] == '#' {
+		line = strings.Trim(line, " \t\r")
+		if line == "" || line[0] == '#' {
 			continue
 		}
+
 		name, args := splitSSHD(line)
-		misplaced := match != nil && !strings.EqualFold(strings.Join(match, " "), "all") && slices.Contains(strings.Fields(sshdGlobal), name)
+		misplaced := match != nil &&
+			!strings.EqualFold(strings.Join(match, " "), "all") &&
+			slices.Contains(strings.Fields(sshdGlobal), name)
+
 		if (misplaced || !validSSHD(name, args)) && c.Unrecognized == nil {
 			c.Unrecognized = fmt.Errorf("%s has an unrecognized or misplaced setting on line %d", file, i+1)
 		}
+
 		switch {
 		case args == nil && (name == "include" || name == "match"):
 			return fmt.Errorf("%s line %d: cannot parse the arguments", file, i+1)
@@ -77,6 +89,7 @@ func (c *SSHDConfig) load(files DirFiles, file string, outer []string) error {
 			c.settings = append(c.settings, sshdSetting{name, args, match})
 		}
 	}
+
 	return nil
 }
 
@@ -84,21 +97,28 @@ func (c *SSHDConfig) include(files DirFiles, pattern string, match []string) err
 	if !path.IsAbs(pattern) {
 		pattern = "/etc/ssh/" + pattern
 	}
-	dir, base := path.Dir(pattern), path.Base(pattern)
+
+	dir := path.Dir(pattern)
+	base := path.Base(pattern)
+
 	if strings.ContainsAny(dir, "*?[") {
 		return fmt.Errorf("sshd includes %s: wildcards in directory names are not supported", pattern)
 	}
+
 	names, err := files.List(dir)
 	if err != nil && !host.IsMissing(err) {
 		return err
 	}
+
 	for _, name := range names {
-		if ok, _ := path.Match(strings.ReplaceAll(base, "[!", "[^"), name); ok && (name[0] != '.' || base[0] == '.') {
+		ok, _ := path.Match(strings.ReplaceAll(base, "[!", "[^"), name)
+		if ok && (name[0] != '.' || base[0] == '.') {
 			if err := c.load(files, path.Join(dir, name), match); err != nil {
 				return err
 			}
 		}
 	}
+
 	return nil
 }
 
@@ -109,6 +129,7 @@ func (c SSHDConfig) Values(keyword string) (values []string) {
 			values = append(values, cmp.Or(s.args...))
 		}
 	}
+
 	return values
 }
 
@@ -116,19 +137,27 @@ func (c SSHDConfig) Values(keyword string) (values []string) {
 // can be decided without a connection.
 func (s sshdSetting) applies(user string) (possibly, certainly bool) {
 	certainly = true
-	matches := func(pattern string) bool { ok, _ := path.Match(pattern, user); return ok }
+
+	matches := func(pattern string) bool {
+		ok, _ := path.Match(pattern, user)
+		return ok
+	}
+
 	for i := 0; i < len(s.match); i++ {
 		criterion := strings.ToLower(s.match[i])
 		if criterion == "all" {
 			continue
 		}
-		switch i++; {
+
+		i++
+		switch {
 		case criterion != "user" || i == len(s.match) || strings.ContainsAny(s.match[i], "!["):
 			certainly = false
 		case !slices.ContainsFunc(strings.Split(s.match[i], ","), matches):
 			return false, false
 		}
 	}
+
 	return true, certainly
 }
 
@@ -140,6 +169,7 @@ func (c SSHDConfig) effective(user, keyword string, fallback ...string) ([]strin
 		if !strings.EqualFold(s.name, keyword) {
 			continue
 		}
+
 		possibly, certainly := s.applies(user)
 		if s.match == nil {
 			global = append(global, s.args)
@@ -150,10 +180,14 @@ func (c SSHDConfig) effective(user, keyword string, fallback ...string) ([]strin
 			conditional = append(conditional, s.args)
 		}
 	}
+
 	value := append(global, fallback)[0]
-	if value == nil || slices.ContainsFunc(conditional, func(args []string) bool { return !slices.Equal(args, value) }) {
-		return nil, fmt.Errorf("keel cannot evaluate sshd's %s for %s: check it with sshd -T -C user=%[2]s", keyword, user)
+	if value == nil ||
+		slices.ContainsFunc(conditional, func(args []string) bool { return !slices.Equal(args, value) }) {
+		return nil, fmt.Errorf("keel cannot evaluate sshd's %s for %s: check it with sshd -T -C user=%[2]s",
+			keyword, user)
 	}
+
 	return value, nil
 }
 
@@ -167,10 +201,12 @@ func (c SSHDConfig) KeyFiles(user, home string, uid int) (files []string, err er
 	if !strings.EqualFold(enabled[0], "yes") {
 		return nil, fmt.Errorf("sshd has PubkeyAuthentication disabled for %s", user)
 	}
+
 	patterns, err := c.effective(user, "AuthorizedKeysFile", ".ssh/authorized_keys", ".ssh/authorized_keys2")
 	tokens := strings.NewReplacer("%h", home, "%u", user, "%U", strconv.Itoa(uid))
 	for _, pattern := range patterns {
-		switch file := tokens.Replace(pattern); {
+		file := tokens.Replace(pattern)
+		switch {
 		case strings.ContainsAny(file, `%~*?["'`) || strings.HasSuffix(file, "/"):
 			return nil, fmt.Errorf("keel cannot expand sshd's AuthorizedKeysFile %s", pattern)
 		case path.IsAbs(file):
@@ -179,6 +215,7 @@ func (c SSHDConfig) KeyFiles(user, home string, uid int) (files []string, err er
 			files = append(files, path.Join(home, file))
 		}
 	}
+
 	return files, err
 }
 

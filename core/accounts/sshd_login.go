@@ -18,10 +18,14 @@ func (c SSHDConfig) CheckLogin(user string, uid int, groups []string) error {
 			return matchesAny(pattern, user)
 		})
 	}
+
 	listsGroup := func(patterns []string) bool {
-		return slices.ContainsFunc(patterns, func(pattern string) bool { return matchesAny(pattern, groups...) })
+		return slices.ContainsFunc(patterns, func(pattern string) bool {
+			return matchesAny(pattern, groups...)
+		})
 	}
-	for _, rule := range []struct {
+
+	rules := []struct {
 		keyword    string
 		cumulative bool
 		rejects    func(args []string) bool
@@ -30,15 +34,25 @@ func (c SSHDConfig) CheckLogin(user string, uid int, groups []string) error {
 		{"AllowUsers", true, func(args []string) bool { return !listsUser(args) }},
 		{"DenyGroups", true, listsGroup},
 		{"AllowGroups", true, func(args []string) bool { return !listsGroup(args) }},
-		{"PermitRootLogin", false, func(args []string) bool { return uid == 0 && strings.EqualFold(args[0], "no") }},
-		{"AuthenticationMethods", false, func(args []string) bool { return args[0] != "any" && !matchesAny("*publickey*", args...) }},
-	} {
+		{"PermitRootLogin", false, func(args []string) bool {
+			return uid == 0 && strings.EqualFold(args[0], "no")
+		}},
+		{
+			"AuthenticationMethods",
+			false,
+			func(args []string) bool { return args[0] != "any" && !matchesAny("*publickey*", args...) },
+		},
+	}
+	for _, rule := range rules {
 		for _, args := range c.candidates(user, rule.keyword, rule.cumulative) {
 			if len(args) == 0 || rule.rejects(args) {
-				return fmt.Errorf("sshd's %s may prevent %s from logging in with a key: check it with sshd -T -C user=%[2]s", rule.keyword, user)
+				return fmt.Errorf(
+					"sshd's %s may prevent %s from logging in with a key: check it with sshd -T -C user=%[2]s",
+					rule.keyword, user)
 			}
 		}
 	}
+
 	return nil
 }
 
@@ -46,13 +60,15 @@ func (c SSHDConfig) CheckLogin(user string, uid int, groups []string) error {
 // connection. Values in Match blocks replace the global ones. An unparsable value is nil.
 func (c SSHDConfig) candidates(user, keyword string, cumulative bool) (values [][]string) {
 	var global, matched []string
+
 	add := func(list *[]string, args []string) {
 		if cumulative || *list == nil {
 			*list = append(*list, args...)
 		}
 	}
 	for _, s := range c.settings {
-		switch possibly, certainly := s.applies(user); {
+		possibly, certainly := s.applies(user)
+		switch {
 		case !possibly || !strings.EqualFold(s.name, keyword):
 		case !certainly || s.args == nil:
 			values = append(values, s.args)
@@ -62,17 +78,22 @@ func (c SSHDConfig) candidates(user, keyword string, cumulative bool) (values []
 			add(&matched, s.args)
 		}
 	}
+
 	switch {
 	case matched != nil:
 		return append(values, matched)
 	case global != nil:
 		return append(values, global)
 	}
+
 	return values
 }
 
 // matchesAny reports whether a name matches an sshd pattern, in which only * and ? are special.
 func matchesAny(pattern string, names ...string) bool {
 	pattern = strings.NewReplacer(`\`, `\\`, `[`, `\[`).Replace(pattern)
-	return slices.ContainsFunc(names, func(name string) bool { ok, _ := path.Match(pattern, name); return ok })
+	return slices.ContainsFunc(names, func(name string) bool {
+		ok, _ := path.Match(pattern, name)
+		return ok
+	})
 }

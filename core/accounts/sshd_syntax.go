@@ -46,12 +46,16 @@ func splitSSHD(line string) (name string, args []string) {
 		name, _, _ = strings.Cut(strings.NewReplacer(`"`, "", "=", " ", "\t", " ").Replace(line), " ")
 		return strings.ToLower(name), nil
 	}
+
 	for _, word := range sshdWord.FindAllString(match[2], -1) {
-		if n := len(word); n > 1 && word[0] == word[n-1] && strings.Contains(`"'`, word[:1]) {
+		n := len(word)
+		if n > 1 && word[0] == word[n-1] && strings.Contains(`"'`, word[:1]) {
 			word = word[1 : n-1]
 		}
+
 		args = append(args, word)
 	}
+
 	return strings.ToLower(match[1]), args
 }
 
@@ -68,5 +72,6 @@ func validSSHD(name string, args []string) bool {
 		n, err := strconv.ParseUint(value, 10, 16)
 		return err == nil && (n > 0 || name != "port")
 	}
+
 	return slices.Contains(strings.Fields(sshdOthers), name)
 }

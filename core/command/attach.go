@@ -21,8 +21,9 @@ import (
 type Streams struct {
 	// In is copied until EOF or until the command exits. A read may still be blocked after
 	// that, so the caller must close the source.
-	In       io.Reader // nil: empty
-	Out, Err io.Writer
+	In  io.Reader // nil: empty
+	Out io.Writer
+	Err io.Writer
 	// Terminal, if set, allocates a pseudo-terminal whose output goes to Out, and delivers
 	// resize events. A value that is already queued sets the initial size.
 	Terminal <-chan Size
@@ -31,7 +32,10 @@ type Streams struct {
 }
 
 // Size is the size of a terminal in characters.
-type Size struct{ Rows, Columns uint16 }
+type Size struct {
+	Rows    uint16
+	Columns uint16
+}
 
 // An Attacher runs an interactive command and returns its exit status, or 128 plus the
 // signal number. It uses only c.Argv and c.Env, and returns once all output has been
@@ -48,56 +52,71 @@ func (e Exec) Attach(ctx context.Context, c Cmd, s Streams) (status int, err err
 	if s.In == nil {
 		s.In = strings.NewReader("")
 	}
+
 	child := prepare(c)
+
 	var l stdio
 	defer func() { closeAll(l.in, l.out, l.err) }()
+
 	if s.Terminal == nil {
 		err = l.pipes(child)
 	} else {
 		err = l.terminal(child, s)
 	}
+
 	if err == nil {
 		err = e.start(child)
 	}
+
 	closeAll(l.child...) // the child has its own
+
 	if err != nil {
 		return 0, fmt.Errorf("run %s: %w", c, err)
 	}
+
 	exited := make(chan struct{})
+
 	go func() {
 		_, _ = io.Copy(l.in, s.In) // a command need not read its input
 		if s.Terminal == nil {
 			_ = l.in.Close()
 		}
 	}()
+
 	if s.Terminal != nil {
 		go forwardResizes(s.Terminal, l.in, exited)
 	}
+
 	shown := l.copyOutputs(s)
 	killed := killWhenDone(ctx, child.Process.Pid, 0, exited)
 	err = child.Wait()
 	close(exited)
 	cut := <-killed
 	l.stopCopying()
+
 	select {
 	case <-shown:
 	case <-ctx.Done():
 		cut = true
 	}
+
 	switch {
 	case cut:
 		return 0, fmt.Errorf("run %s: %w", c, ctx.Err())
 	case child.ProcessState == nil:
 		return 0, fmt.Errorf("run %s: %w", c, err)
 	}
+
 	return exitCode(child.ProcessState), nil
 }
 
 // A stdio holds the pipes or terminal of an attached command. With a terminal, in and out
 // are the same file and err is nil.
 type stdio struct {
-	in, out, err *os.File
-	child        []*os.File // the command's ends
+	in    *os.File
+	out   *os.File
+	err   *os.File
+	child []*os.File // the command's ends
 }
 
 func (l *stdio) pipes(child *exec.Cmd) error {
@@ -105,7 +124,10 @@ func (l *stdio) pipes(child *exec.Cmd) error {
 	out, stdout, err2 := os.Pipe()
 	output, stderr, err3 := os.Pipe()
 	*l = stdio{in, out, output, []*os.File{stdin, stdout, stderr}}
-	child.Stdin, child.Stdout, child.Stderr = stdin, stdout, stderr
+	child.Stdin = stdin
+	child.Stdout = stdout
+	child.Stderr = stderr
+
 	return errors.Join(err1, err2, err3)
 }
 
@@ -114,17 +136,23 @@ func (l *stdio) terminal(child *exec.Cmd, s Streams) error {
 	if err != nil {
 		return fmt.Errorf("open a terminal: %w", err)
 	}
+
 	*l = stdio{in: user, out: user, child: []*os.File{program}}
-	child.Stdin, child.Stdout, child.Stderr = program, program, program
+	child.Stdin = program
+	child.Stdout = program
+	child.Stderr = program
 	child.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Setctty: true}
+
 	select {
 	case size := <-s.Terminal:
 		resize(user, size)
 	default:
 	}
+
 	if s.Raw {
 		_, err = term.MakeRaw(int(program.Fd()))
 	}
+
 	return err
 }
 
@@ -136,14 +164,23 @@ func (l *stdio) copyOutputs(s Streams) <-chan struct{} {
 		copying.Go(func() { copyOutput(s.Out, l.out) })
 	} else {
 		// A command whose reader is gone gets SIGPIPE.
-		copying.Go(func() { copyOutput(s.Out, l.out); closeAll(l.out) })
-		copying.Go(func() { copyOutput(s.Err, l.err); closeAll(l.err) })
+		copying.Go(func() {
+			copyOutput(s.Out, l.out)
+			closeAll(l.out)
+		})
+
+		copying.Go(func() {
+			copyOutput(s.Err, l.err)
+			closeAll(l.err)
+		})
 	}
+
 	shown := make(chan struct{})
 	go func() {
 		copying.Wait()
 		close(shown)
 	}()
+
 	return shown
 }
 
@@ -174,6 +211,7 @@ func (r *drainReader) Read(p []byte) (n int, err error) {
 	if err := r.from.SetReadDeadline(began.Add(r.left)); err != nil {
 		return 0, err
 	}
+
 	n, err = r.from.Read(p)
 	r.left -= time.Since(began)
 	return n, err
@@ -213,13 +251,17 @@ func terminalFiles(fd int) (user, program *os.File, err error) {
 	if err == nil {
 		err = unix.SetNonblock(fd, true) // so that closing it interrupts a read
 	}
+
 	user = os.NewFile(uintptr(fd), "terminal")
+
 	if err == nil {
 		program, err = os.OpenFile(fmt.Sprintf("/dev/pts/%d", number), os.O_RDWR|unix.O_NOCTTY, 0) //nolint:forbidigo // a device, not a file
 	}
+
 	if err != nil {
 		_ = user.Close()
 		return nil, nil, err
 	}
+
 	return user, program, nil
 }

@@ -25,7 +25,9 @@ type cacheEntry struct {
 }
 
 // NewCache returns an empty cache in front of r.
-func NewCache(r Runner) *Cache { return &Cache{next: r, entries: map[string]*cacheEntry{}} }
+func NewCache(r Runner) *Cache {
+	return &Cache{next: r, entries: map[string]*cacheEntry{}}
+}
 
 // Forget drops all results, including those of queries in flight. Call it after a change
 // that bypassed the cache.
@@ -43,28 +45,37 @@ func (p *Cache) Run(ctx context.Context, c Cmd) ([]byte, error) {
 		defer p.Forget()
 		return p.next.Run(ctx, c)
 	}
+
 	key := fmt.Sprintf("%q %q %q", c.Argv, c.Env, c.Stdin)
 	p.mu.Lock()
+
 	a := p.entries[key]
 	if a == nil {
 		a = &cacheEntry{lock: make(chan struct{}, 1)}
 		p.entries[key] = a
 	}
+
 	p.mu.Unlock()
+
 	select {
 	case a.lock <- struct{}{}:
 		defer func() { <-a.lock }()
 	case <-ctx.Done():
 	}
+
 	if err := ctx.Err(); err != nil {
 		return nil, fmt.Errorf("run %s: %w", c, err)
 	}
+
 	if !a.known {
 		out, err := p.next.Run(ctx, c)
 		if err != nil {
 			return out, err
 		}
-		a.out, a.known = out, true
+
+		a.out = out
+		a.known = true
 	}
+
 	return bytes.Clone(a.out), nil
 }

@@ -55,6 +55,7 @@ func (e *ExitError) Error() string {
 	if output := lastLines(e.Stderr, maxErrorOutput); output != "" {
 		text += ": " + output
 	}
+
 	return text
 }
 
@@ -95,11 +96,14 @@ func (c Cmd) String() string {
 		if word == "" || strings.ContainsFunc(word, needsQuotes) {
 			word = strconv.Quote(word)
 		}
+
 		b.WriteString(word)
+
 		if b.Len() > maxLine {
 			return strings.ToValidUTF8(b.String()[:maxLine], "") + "…"
 		}
 	}
+
 	return b.String()
 }
 
@@ -118,20 +122,25 @@ func lastLines(text string, max int) string {
 	var kept []string
 	size := 0
 	lines := strings.FieldsFunc(text, func(r rune) bool { return r == '\n' || r == '\r' })
+
 	for i := len(lines) - 1; i >= 0; i-- {
 		line := strings.TrimSpace(strings.Map(printable, lines[i]))
 		if line == "" {
 			continue
 		}
+
 		if size+len(line) > max {
 			if size == 0 {
 				kept = append(kept, strings.ToValidUTF8(line[:max], "")+"…")
 			}
+
 			break
 		}
+
 		size += len(line)
 		kept = append([]string{line}, kept...)
 	}
+
 	return strings.Join(kept, "; ")
 }
 
@@ -143,5 +152,6 @@ func printable(r rune) rune {
 	case !unicode.IsPrint(r):
 		return -1
 	}
+
 	return r
 }

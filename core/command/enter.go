@@ -10,7 +10,9 @@ type EntryError struct {
 	Reason string // the reason and advice
 }
 
-func (e *EntryError) Error() string { return fmt.Sprintf("enter %s: %s", e.Into, e.Reason) }
+func (e *EntryError) Error() string {
+	return fmt.Sprintf("enter %s: %s", e.Into, e.Reason)
+}
 
 // privileges is the advice if PID 1's namespaces cannot be entered.
 const privileges = "give the pod hostPID and privileged, or use exec mode chroot"

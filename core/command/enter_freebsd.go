@@ -5,7 +5,10 @@ const canEnter = false
 
 // enter returns an error: there are no namespaces.
 func enter(process string, _ func() error) error {
-	return &EntryError{Into: "the namespaces of " + process, Reason: "this system has none: use exec mode chroot or direct"}
+	return &EntryError{
+		Into:   "the namespaces of " + process,
+		Reason: "this system has none: use exec mode chroot or direct",
+	}
 }
 
 // isIn returns true: all processes share what a namespace would separate.

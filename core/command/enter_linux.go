@@ -37,6 +37,7 @@ func isIn(process string) bool {
 			return false
 		}
 	}
+
 	return true
 }
 
@@ -48,15 +49,18 @@ func enter(process string, start func() error) error {
 	done := make(chan error, 1)
 	go func() {
 		runtime.LockOSThread() // never unlocked: the thread exits with this goroutine
+
 		if unix.Gettid() != os.Getpid() {
 			done <- startInside(process, start)
 			return
 		}
+
 		// The main thread cannot end, and /proc/self shows its mounts. While this
 		// goroutine blocks it, the new one gets another thread.
 		done <- enter(process, start)
 		runtime.UnlockOSThread()
 	}()
+
 	return <-done
 }
 
@@ -65,6 +69,7 @@ func startInside(process string, start func() error) error {
 	refused := func(name string, err error) error {
 		return &EntryError{Into: "the " + name + " namespace of " + process, Reason: err.Error() + ": " + privileges}
 	}
+
 	// Open all first: inside, /proc may differ or be missing.
 	var inside []*os.File
 	defer func() {
@@ -72,21 +77,26 @@ func startInside(process string, start func() error) error {
 			_ = f.Close()
 		}
 	}()
+
 	for _, ns := range namespaces() {
 		f, err := os.Open(filepath.Join(process, "ns", ns.name))
 		if err != nil {
 			return refused(ns.name, err)
 		}
+
 		inside = append(inside, f)
 	}
+
 	// setns(mnt) fails for a thread that shares its root and working directory.
 	if err := unix.Unshare(unix.CLONE_FS); err != nil {
 		return refused("mnt", err)
 	}
+
 	for i, ns := range namespaces() {
 		if err := unix.Setns(int(inside[i].Fd()), ns.flag); err != nil {
 			return refused(ns.name, os.NewSyscallError("setns", err))
 		}
 	}
+
 	return start()
 }

@@ -43,7 +43,8 @@ type Exec struct {
 
 	// At most one is set: an absolute root to change to, or the directory in /proc of a
 	// process whose namespaces to enter.
-	root, process string
+	root    string
+	process string
 	// booted is a directory that exists if the machine runs systemd as PID 1. Empty:
 	// the usual one on this machine, else none.
 	booted string
@@ -64,12 +65,15 @@ func (e Exec) Run(ctx context.Context, c Cmd) ([]byte, error) {
 			Reason: "a chroot cannot control the running system: use exec mode nsenter, or run keel on that system itself",
 		})
 	}
+
 	if err := ctx.Err(); err != nil {
 		return nil, fmt.Errorf("run %s: %w", c, err)
 	}
+
 	if c.Unit != "" && e.hasSystemd() {
 		return transient(e.run).run(ctx, c)
 	}
+
 	return e.run(ctx, c)
 }
 
@@ -78,8 +82,10 @@ func (e Exec) run(ctx context.Context, c Cmd) ([]byte, error) {
 	if c.Finish {
 		ctx = context.WithoutCancel(ctx)
 	}
+
 	deadline, stop := context.WithTimeout(ctx, timeout(c))
 	defer stop()
+
 	return e.runUntil(ctx, deadline, c)
 }
 
@@ -92,12 +98,15 @@ func (e Exec) runUntil(ctx, deadline context.Context, c Cmd) ([]byte, error) {
 		return nil, fmt.Errorf("run %s: %s", c, err.Error())
 	}
 	defer func() { _ = null.Close() }()
+
 	child := prepare(c)
 	child.Stdin = null
+
 	var grace time.Duration
 	if c.Finish {
 		grace = finishGrace
 	}
+
 	running, stop := context.WithCancel(deadline)
 	defer stop()
 
@@ -105,18 +114,24 @@ func (e Exec) runUntil(ctx, deadline context.Context, c Cmd) ([]byte, error) {
 	if c.Query {
 		stdout.full = stop
 	}
+
 	stderr := &tail{max: maxStderr}
-	child.Stdout, child.Stderr = stdout, stderr
+	child.Stdout = stdout
+	child.Stderr = stderr
+
 	if c.Stdin != nil {
 		child.Stdin = bytes.NewReader(c.Stdin)
 	}
+
 	if err := e.start(child); err != nil {
 		return nil, fmt.Errorf("run %s: %w", c, err)
 	}
+
 	exited := make(chan struct{})
 	killed := killWhenDone(running, child.Process.Pid, grace, exited)
 	err = child.Wait()
 	close(exited)
+
 	cut := <-killed
 	switch {
 	case c.Query && stdout.over:
@@ -126,6 +141,7 @@ func (e Exec) runUntil(ctx, deadline context.Context, c Cmd) ([]byte, error) {
 	case cut:
 		return nil, timeoutError(c)
 	}
+
 	return e.result(c, err, stdout, stderr)
 }
 
@@ -136,9 +152,11 @@ func (e Exec) result(c Cmd, err error, stdout *head, stderr *tail) ([]byte, erro
 		if log == nil {
 			log = slog.Default()
 		}
+
 		log.Warn("a background process is holding the command's output open", "command", c)
 		err = nil
 	}
+
 	exit := new(exec.ExitError)
 	switch {
 	case err == nil:
@@ -146,6 +164,7 @@ func (e Exec) result(c Cmd, err error, stdout *head, stderr *tail) ([]byte, erro
 	case !errors.As(err, &exit):
 		return nil, fmt.Errorf("run %s: %w", c, err)
 	}
+
 	return stdout.kept.Bytes(), &ExitError{Cmd: c, Code: exitCode(exit.ProcessState), Stderr: string(stderr.kept)}
 }
 
@@ -176,15 +195,18 @@ func (e Exec) start(child *exec.Cmd) error {
 	case e.root != "":
 		return e.startInRoot(child)
 	}
+
 	return startHere(child)
 }
 
 // startHere starts the child in this thread's root.
 func startHere(child *exec.Cmd) error {
 	var err error
-	if child.Path, err = lookPath("", child.Args[0], searchPath(child.Env)); err != nil {
+	child.Path, err = lookPath("", child.Args[0], searchPath(child.Env))
+	if err != nil {
 		return err
 	}
+
 	return child.Start()
 }
 
@@ -194,23 +216,29 @@ func (e Exec) startInRoot(child *exec.Cmd) error {
 	refused := func(why string) error {
 		return &EntryError{Into: "root " + e.root, Reason: why}
 	}
+
 	switch info, err := os.Stat(e.root); {
 	case err != nil:
 		return refused(err.Error() + ": mount the machine's root there, or name another")
 	case !info.IsDir():
 		return refused("it is not a directory: name the root of a machine")
 	}
+
 	var err error
-	if child.Path, err = lookPath(e.root, child.Args[0], searchPath(child.Env)); err != nil {
+	child.Path, err = lookPath(e.root, child.Args[0], searchPath(child.Env))
+	if err != nil {
 		return err
 	}
+
 	child.SysProcAttr.Chroot = e.root
-	switch err := child.Start(); {
+	err = child.Start()
+	switch {
 	case errors.Is(err, syscall.EPERM):
 		return refused(err.Error() + ": run keel as root with CAP_SYS_CHROOT")
 	case err != nil:
 		return fmt.Errorf("start in root %s: %s", e.root, err.Error())
 	}
+
 	return nil
 }
 
@@ -226,6 +254,7 @@ func timeout(c Cmd) time.Duration {
 	case c.Finish:
 		return finishTimeout
 	}
+
 	return queryTimeout
 }
 
@@ -246,13 +275,16 @@ func killWhenDone(ctx context.Context, group int, grace time.Duration, exited <-
 			return
 		case <-ctx.Done():
 		}
+
 		if grace > 0 {
 			_ = syscall.Kill(-group, syscall.SIGTERM) // fails only if the group is gone
 			waitGone(group, grace)
 		}
+
 		_ = syscall.Kill(-group, syscall.SIGKILL)
 		killed <- true
 	}()
+
 	return killed
 }
 
@@ -261,8 +293,10 @@ func killWhenDone(ctx context.Context, group int, grace time.Duration, exited <-
 func waitGone(group int, limit time.Duration) {
 	late := time.NewTimer(limit)
 	defer late.Stop()
+
 	poll := time.NewTicker(50 * time.Millisecond)
 	defer poll.Stop()
+
 	for syscall.Kill(-group, 0) == nil {
 		select {
 		case <-late.C:

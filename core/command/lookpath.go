@@ -21,6 +21,7 @@ func searchPath(env []string) string {
 			path = value
 		}
 	}
+
 	return path
 }
 
@@ -33,14 +34,17 @@ func lookPath(root, name, path string) (string, error) {
 		if root == "" {
 			return name, nil
 		}
+
 		_, err := statIn(root, name)
 		return name, err
 	}
+
 	var unknown error
 	for _, dir := range filepath.SplitList(path) {
 		if !filepath.IsAbs(dir) {
 			continue
 		}
+
 		file := filepath.Join(dir, name)
 		info, err := statIn(root, file)
 		switch {
@@ -50,9 +54,11 @@ func lookPath(root, name, path string) (string, error) {
 			unknown = err
 		}
 	}
+
 	if unknown != nil {
 		return "", fmt.Errorf("find command %s: %w", name, unknown)
 	}
+
 	return "", fmt.Errorf("there is no command %s in %s: %w", name, path, fs.ErrNotExist)
 }
 
@@ -62,25 +68,33 @@ func statIn(root, name string) (fs.FileInfo, error) {
 	if root == "" {
 		return os.Stat(name)
 	}
-	at, links := "/", 0
+
+	at := "/"
+	links := 0
 	for todo := strings.Split(name, "/"); len(todo) > 0; {
 		next := filepath.Join(at, todo[0])
 		todo = todo[1:]
+
 		if next == "/" {
 			at = next // the root itself may be a symlink, such as /proc/PID/root
 			continue
 		}
+
 		info, err := os.Lstat(filepath.Join(root, next))
 		if err != nil {
 			return nil, err
 		}
+
 		if info.Mode().Type() != fs.ModeSymlink {
 			at = next
 			continue
 		}
-		if links++; links > maxLinks {
+
+		links++
+		if links > maxLinks {
 			return nil, &fs.PathError{Op: "stat", Path: name, Err: syscall.ELOOP}
 		}
+
 		to, err := os.Readlink(filepath.Join(root, next))
 		if err != nil {
 			return nil, err
@@ -88,7 +102,9 @@ func statIn(root, name string) (fs.FileInfo, error) {
 		if filepath.IsAbs(to) {
 			at = "/"
 		}
+
 		todo = append(strings.Split(to, "/"), todo...)
 	}
+
 	return os.Stat(filepath.Join(root, at))
 }

@@ -16,11 +16,13 @@ func (h *head) Write(p []byte) (int, error) {
 	if len(p) <= room {
 		return h.kept.Write(p)
 	}
+
 	h.kept.Write(p[:room])
 	h.over = true
 	if h.full != nil {
 		h.full()
 	}
+
 	return len(p), nil
 }
 
@@ -35,5 +37,6 @@ func (t *tail) Write(p []byte) (int, error) {
 	if over := len(t.kept) - t.max; over > 0 {
 		t.kept = append(t.kept[:0], t.kept[over:]...)
 	}
+
 	return len(p), nil
 }

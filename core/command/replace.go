@@ -16,9 +16,11 @@ func Replace(argv, env []string) error {
 			_ = os.Setenv("PATH", path) // an invalid value makes Exec fail
 		}
 	}
+
 	program, err := exec.LookPath(argv[0])
 	if err != nil {
 		return err
 	}
+
 	return fmt.Errorf("run %s: %w", program, syscall.Exec(program, argv, env))
 }

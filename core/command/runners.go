@@ -37,6 +37,7 @@ func Host() Runner {
 	if isIn(pid1) {
 		return Exec{}
 	}
+
 	return rootRunner{platform{pid1: pid1, namespaces: canEnter, isRoot: os.Geteuid() == 0}, pid1 + "/root", Nsenter}
 }
 
@@ -55,17 +56,20 @@ func (w platform) at(root, mode string) (Runner, error) {
 	if root == "" {
 		return nil, fmt.Errorf("exec mode %s: the root is empty: name the directory of the machine, or /", mode)
 	}
+
 	path, err := filepath.Abs(root)
 	if err != nil {
 		return nil, fmt.Errorf("exec mode %s: root %s: %w", mode, root, err)
 	}
+
 	return rootRunner{w, path, mode}, nil
 }
 
 // A rootRunner runs commands in a root.
 type rootRunner struct {
-	reach      platform
-	root, mode string
+	reach platform
+	root  string
+	mode  string
 }
 
 func (m rootRunner) Run(ctx context.Context, c Cmd) ([]byte, error) {
@@ -73,6 +77,7 @@ func (m rootRunner) Run(ctx context.Context, c Cmd) ([]byte, error) {
 	if err != nil {
 		return nil, fmt.Errorf("run %s: %w", c, err)
 	}
+
 	return e.Run(ctx, c)
 }
 
@@ -81,6 +86,7 @@ func (w platform) exec(root, mode string) (Exec, error) {
 	refused := func(format string, args ...any) (Exec, error) {
 		return Exec{}, &EntryError{Into: "root " + root, Reason: fmt.Sprintf(format, args...)}
 	}
+
 	shared, sharedErr := sameFile(root, filepath.Join(w.pid1, "root"))
 	if mode == Auto {
 		switch {
@@ -92,23 +98,31 @@ func (w platform) exec(root, mode string) (Exec, error) {
 			mode = Chroot
 		}
 	}
+
 	switch {
 	case mode == Direct:
 		if same, err := sameFile(root, "/"); err != nil || !same {
-			return refused("exec mode direct runs commands on this machine, and %s is not its root: use exec mode chroot or auto", root)
+			return refused(
+				"exec mode direct runs commands on this machine, and %s is not its root: use exec mode chroot or auto",
+				root)
 		}
+
 		return Exec{}, nil
 	case mode == Nsenter && !w.namespaces:
 		return refused("exec mode nsenter is not supported on this system: use exec mode chroot or direct")
 	case mode == Nsenter && sharedErr != nil:
-		return refused("exec mode nsenter cannot compare %s with the root of PID 1: %v: %s", root, sharedErr, privileges)
+		return refused("exec mode nsenter cannot compare %s with the root of PID 1: %v: %s",
+			root, sharedErr, privileges)
 	case mode == Nsenter && !shared:
-		return refused("exec mode nsenter runs commands on the machine of PID 1, and %s is not its root: use exec mode chroot", root)
+		return refused(
+			"exec mode nsenter runs commands on the machine of PID 1, and %s is not its root: use exec mode chroot",
+			root)
 	case !w.isRoot:
 		return refused("exec mode %s needs uid 0: run keel as root", mode)
 	case mode == Nsenter:
 		return Exec{process: w.pid1, booted: filepath.Join(w.pid1, "root", systemdDirectory)}, nil
 	}
+
 	return Exec{root: root}, nil
 }
 
@@ -118,9 +132,11 @@ func sameFile(a, b string) (bool, error) {
 	if err != nil {
 		return false, err
 	}
+
 	two, err := os.Stat(b)
 	if err != nil {
 		return false, err
 	}
+
 	return os.SameFile(one, two), nil
 }

@@ -12,5 +12,6 @@ func openTerminal() (user, program *os.File, err error) {
 	if no != 0 {
 		return nil, nil, no
 	}
+
 	return terminalFiles(int(fd))
 }

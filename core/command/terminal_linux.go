@@ -12,9 +12,11 @@ func openTerminal() (user, program *os.File, err error) {
 	if err != nil {
 		return nil, nil, err
 	}
+
 	if err := unix.IoctlSetPointerInt(fd, unix.TIOCSPTLCK, 0); err != nil {
 		_ = unix.Close(fd)
 		return nil, nil, err
 	}
+
 	return terminalFiles(fd)
 }

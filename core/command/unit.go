@@ -44,6 +44,7 @@ func (e Exec) hasSystemd() bool {
 	if directory == "" {
 		return false
 	}
+
 	_, err := os.Stat(directory)
 	return err == nil
 }
@@ -60,9 +61,11 @@ func (t transient) run(ctx context.Context, c Cmd) ([]byte, error) {
 	if err := t.checkIdle(ctx, c, unit); err != nil {
 		return nil, err
 	}
+
 	mark := strings.TrimSuffix(unit, ".service") + "-" + rand.Text()[:8]
 	_, err := t(ctx, Cmd{Argv: unitArgv(c, unit, mark), Finish: true, Timeout: timeout(c) + unitMargin})
 	exit := new(ExitError)
+
 	switch {
 	case err == nil:
 		return nil, nil
@@ -71,19 +74,24 @@ func (t transient) run(ctx context.Context, c Cmd) ([]byte, error) {
 	case !errors.As(err, &exit):
 		return nil, unitError(c, unit, err)
 	}
+
 	result := unitResult(exit.Stderr)
 	switch {
 	case result == "timeout":
 		return nil, timeoutError(c)
 	case result == "" && strings.Contains(exit.Stderr, "Failed to find executable"):
-		return nil, fmt.Errorf("run %s as unit %s: %s: %w", c, unit, lastLines(exit.Stderr, maxErrorOutput), fs.ErrNotExist)
+		return nil, fmt.Errorf("run %s as unit %s: %s: %w",
+			c, unit, lastLines(exit.Stderr, maxErrorOutput), fs.ErrNotExist)
 	case result == "":
-		return nil, fmt.Errorf("run %s as unit %s: it was not started: %s", c, unit, lastLines(exit.Stderr, maxErrorOutput))
+		return nil, fmt.Errorf("run %s as unit %s: it was not started: %s",
+			c, unit, lastLines(exit.Stderr, maxErrorOutput))
 	}
+
 	output := t.output(ctx, mark)
 	if output == "" {
 		output = exit.Stderr
 	}
+
 	return nil, &ExitError{Cmd: c, Code: exit.Code, Stderr: output}
 }
 
@@ -113,11 +121,13 @@ func unitArgv(c Cmd, unit, mark string) []string {
 	for _, e := range environment(c.Env) {
 		argv = append(argv, "--setenv="+e)
 	}
+
 	argv = append(argv, "--")
 	for _, word := range c.Argv {
 		// systemd expands variables in every word; "$$" is a dollar sign.
 		argv = append(argv, strings.ReplaceAll(word, "$", "$$"))
 	}
+
 	return argv
 }
 
@@ -131,6 +141,7 @@ func unitResult(stderr string) string {
 			return strings.TrimSpace(result)
 		}
 	}
+
 	return ""
 }
 
@@ -145,6 +156,7 @@ func (t transient) checkIdle(ctx context.Context, c Cmd, unit string) error {
 	case err != nil:
 		return unitError(c, unit, err)
 	}
+
 	switch state {
 	case "inactive":
 		return nil
@@ -154,6 +166,7 @@ func (t transient) checkIdle(ctx context.Context, c Cmd, unit string) error {
 		}
 		return nil
 	}
+
 	return fmt.Errorf("run %s: %w", c, &RunningError{Unit: unit})
 }
 
@@ -162,12 +175,18 @@ func (t transient) checkIdle(ctx context.Context, c Cmd, unit string) error {
 func (t transient) output(ctx context.Context, mark string) string {
 	// Flush the last lines to the journal. Old versions of journalctl lack --sync.
 	_, _ = t(context.WithoutCancel(ctx), Cmd{Argv: []string{"journalctl", "--sync"}, Query: true, Timeout: syncTimeout})
+
 	out, err := t(context.WithoutCancel(ctx), Cmd{
-		Argv: []string{"journalctl", "-q", "--no-pager", "-o", "cat", "-n", "20", "_TRANSPORT=stdout", "SYSLOG_IDENTIFIER=" + mark}, Query: true,
+		Argv: []string{
+			"journalctl", "-q", "--no-pager", "-o", "cat", "-n", "20", "_TRANSPORT=stdout",
+			"SYSLOG_IDENTIFIER=" + mark,
+		},
+		Query: true,
 	})
 	if err != nil {
 		return ""
 	}
+
 	return string(out[max(0, len(out)-maxStderr):])
 }
 

@@ -17,14 +17,17 @@ func writeProbe(w http.ResponseWriter, err error) {
 	h.Set("Content-Type", "text/plain; charset=utf-8")
 	h.Set("X-Content-Type-Options", "nosniff")
 	h.Set("Cache-Control", "no-store")
+
 	text := "ok"
 	if err != nil {
 		w.WriteHeader(http.StatusServiceUnavailable)
 		text = err.Error()
 	}
+
 	if len(text) > maxReason {
 		text = strings.ToValidUTF8(text[:maxReason-len("…")], "") + "…"
 	}
+
 	_, _ = fmt.Fprintln(w, text) // the client may be gone
 }
 
@@ -42,7 +45,10 @@ type Health struct {
 // Handler serves /healthz and /readyz: 200, or 503 with the reason as text.
 func (h *Health) Handler(now func() time.Time) http.Handler {
 	mux := http.NewServeMux()
-	mux.HandleFunc("GET /healthz", func(w http.ResponseWriter, _ *http.Request) { writeProbe(w, h.Alive(now())) })
+	mux.HandleFunc("GET /healthz", func(w http.ResponseWriter, _ *http.Request) {
+		writeProbe(w, h.Alive(now()))
+	})
+
 	mux.HandleFunc("GET /readyz", func(w http.ResponseWriter, _ *http.Request) { writeProbe(w, h.Ready()) })
 	return mux
 }
@@ -52,20 +58,25 @@ func (h *Health) Handler(now func() time.Time) http.Handler {
 func (h *Health) Heartbeat(now time.Time, within time.Duration) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.last, h.within = now, within
+
+	h.last = now
+	h.within = within
 }
 
 // Alive returns an error if a heartbeat is overdue.
 func (h *Health) Alive(now time.Time) error {
 	h.mu.Lock()
 	defer h.mu.Unlock()
+
 	if h.last.IsZero() {
 		return errors.New("the reconcile loop has not started")
 	}
+
 	if since := now.Sub(h.last); since > h.within {
 		return fmt.Errorf("the reconcile loop has been stalled since %s, for %s; the limit is %s",
 			h.last.UTC().Format(time.RFC3339), since.Round(time.Second), h.within)
 	}
+
 	return nil
 }
 
@@ -73,7 +84,9 @@ func (h *Health) Alive(now time.Time) error {
 func (h *Health) SetReady(ready bool, reason error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.ready, h.reason = ready, reason
+
+	h.ready = ready
+	h.reason = reason
 }
 
 // Ready returns an error if the agent cannot manage the node yet, or does not know
@@ -81,8 +94,10 @@ func (h *Health) SetReady(ready bool, reason error) {
 func (h *Health) Ready() error {
 	h.mu.Lock()
 	defer h.mu.Unlock()
+
 	if !h.ready && h.reason == nil {
 		return errors.New("the agent has just started")
 	}
+
 	return h.reason
 }

@@ -16,8 +16,10 @@ type limitListener struct {
 	net.Listener
 	maxConns int
 
-	mu                       sync.Mutex
-	anonymous, authenticated list.List // of *limitConn, oldest first
+	mu sync.Mutex
+	// Of *limitConn, oldest first.
+	anonymous     list.List
+	authenticated list.List
 }
 
 func (l *limitListener) Accept() (net.Conn, error) {
@@ -25,16 +27,22 @@ func (l *limitListener) Accept() (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	c := &limitConn{Conn: conn, listener: l, queue: &l.anonymous}
 	var oldest *limitConn
 	l.mu.Lock()
-	if c.element = l.anonymous.PushBack(c); l.anonymous.Len()+l.authenticated.Len() > l.maxConns {
+	c.element = l.anonymous.PushBack(c)
+
+	if l.anonymous.Len()+l.authenticated.Len() > l.maxConns {
 		oldest = l.anonymous.Front().Value.(*limitConn)
 	}
+
 	l.mu.Unlock()
+
 	if oldest != nil {
 		_ = oldest.Close() // its client sees it
 	}
+
 	return c, nil
 }
 
@@ -48,10 +56,12 @@ type limitConn struct {
 
 func (c *limitConn) Close() error {
 	c.listener.mu.Lock()
+
 	if c.queue != nil {
 		c.queue.Remove(c.element)
 		c.queue = nil
 	}
+
 	c.listener.mu.Unlock()
 	return c.Conn.Close()
 }
@@ -71,11 +81,15 @@ func MarkAuthenticated(r *http.Request) {
 	if !ok {
 		return
 	}
+
 	l := c.listener
+
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	if c.queue == &l.anonymous && l.authenticated.Len() < l.maxConns*3/4 {
 		l.anonymous.Remove(c.element)
-		c.queue, c.element = &l.authenticated, l.authenticated.PushBack(c)
+		c.element = l.authenticated.PushBack(c)
+		c.queue = &l.authenticated
 	}
 }

@@ -17,6 +17,7 @@ func NewRegistry(cs ...prometheus.Collector) *prometheus.Registry {
 	registry := prometheus.NewRegistry()
 	registry.MustRegister(collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	registry.MustRegister(cs...)
+
 	return registry
 }
 
@@ -29,5 +30,6 @@ func MetricsHandler(metrics prometheus.Gatherer, log *slog.Logger) http.Handler 
 		ErrorHandling:       promhttp.ContinueOnError,
 		MaxRequestsInFlight: maxScrapes,
 	}))
+
 	return mux
 }

@@ -27,16 +27,24 @@ const DefaultMaxConnections = 64
 
 // limits protect a server that everybody in the cluster can reach.
 type limits struct {
-	header, read, write, idle time.Duration
-	grace                     time.Duration // for in-flight requests at shutdown
-	headers                   int           // bytes
-	conns                     int           // for each address of Listen
+	header  time.Duration
+	read    time.Duration
+	write   time.Duration
+	idle    time.Duration
+	grace   time.Duration // for in-flight requests at shutdown
+	headers int           // bytes
+	conns   int           // for each address of Listen
 }
 
 func defaults() limits {
 	return limits{
-		header: 5 * time.Second, read: 10 * time.Second, write: 30 * time.Second, idle: 60 * time.Second,
-		grace: 3 * time.Second, headers: 8 << 10, conns: DefaultMaxConnections,
+		header:  5 * time.Second,
+		read:    10 * time.Second,
+		write:   30 * time.Second,
+		idle:    60 * time.Second,
+		grace:   3 * time.Second,
+		headers: 8 << 10,
+		conns:   DefaultMaxConnections,
 	}
 }
 
@@ -76,6 +84,7 @@ func (s *Server) SetMaxConnections(n int) error {
 	if n <= 0 {
 		return report.Invalid(errors.New("max-connections must be greater than 0"))
 	}
+
 	s.limits.conns = n
 	return nil
 }
@@ -85,10 +94,12 @@ func ValidateAddress(setting, addr string) error {
 	if addr == "" || addr == "0" {
 		return nil
 	}
+
 	_, port, err := net.SplitHostPort(addr)
 	if _, portErr := strconv.ParseUint(port, 10, 16); err != nil || portErr != nil {
 		return report.Invalid(fmt.Errorf("%s %q: %w", setting, addr, ErrAddress))
 	}
+
 	return nil
 }
 
@@ -98,21 +109,29 @@ func (s *Server) Listen(ctx context.Context, setting, addr string, h http.Handle
 	if addr == "" || addr == "0" {
 		return nil
 	}
+
 	if err := ValidateAddress(setting, addr); err != nil {
 		return err
 	}
+
 	var config net.ListenConfig
 	l, err := config.Listen(ctx, "tcp", addr)
 	if err != nil {
 		return fmt.Errorf("%s %s: %w: give another address, or 0 for none", setting, addr, err)
 	}
+
 	s.endpoints = append(s.endpoints, endpoint{setting, l, h, true})
 	return nil
 }
 
 // Monitor returns a Server for the settings metrics-addr and health-addr. If both are the
 // same, one address serves everything.
-func Monitor(ctx context.Context, metricsAddr, healthAddr string, metrics, probes http.Handler, log *slog.Logger) (*Server, error) {
+func Monitor(
+	ctx context.Context,
+	metricsAddr, healthAddr string,
+	metrics, probes http.Handler,
+	log *slog.Logger,
+) (*Server, error) {
 	s := New(log)
 	var err error
 	if metricsAddr == healthAddr {
@@ -123,10 +142,12 @@ func Monitor(ctx context.Context, metricsAddr, healthAddr string, metrics, probe
 	} else if err = s.Listen(ctx, "metrics-addr", metricsAddr, metrics); err == nil {
 		err = s.Listen(ctx, "health-addr", healthAddr, probes)
 	}
+
 	if err != nil {
 		s.Close()
 		return nil, err
 	}
+
 	return s, nil
 }
 
@@ -146,22 +167,27 @@ func (s *Server) Serve(ctx context.Context) error {
 		server := s.server(a.handler)
 		servers = append(servers, server)
 		s.log.Info("serving", "settings", a.setting, "addr", a.listener.Addr().String())
+
 		l := a.listener
 		if a.public {
 			l = &limitListener{Listener: l, maxConns: s.limits.conns}
 		}
+
 		go func() {
 			err := server.Serve(l)
 			stopped <- fmt.Errorf("%s: %w", a.setting, err)
 		}()
 	}
+
 	var failed error
 	select {
 	case <-ctx.Done():
 	case failed = <-stopped: // a server stops by itself only if it cannot accept
 	}
+
 	last, cancel := context.WithTimeout(context.WithoutCancel(ctx), s.limits.grace)
 	defer cancel()
+
 	var stopping sync.WaitGroup
 	for _, server := range servers {
 		stopping.Go(func() {
@@ -170,6 +196,7 @@ func (s *Server) Serve(ctx context.Context) error {
 			}
 		})
 	}
+
 	stopping.Wait()
 	return failed
 }
@@ -180,11 +207,13 @@ func (s *Server) Serve(ctx context.Context) error {
 func (s *Server) Run(ctx context.Context, work func(context.Context) error) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+
 	served := make(chan error, 1)
 	go func() {
 		defer cancel()
 		served <- s.Serve(ctx)
 	}()
+
 	err := work(ctx)
 	cancel()
 	return errors.Join(err, <-served)
@@ -194,9 +223,12 @@ func (s *Server) server(h http.Handler) *http.Server {
 	return &http.Server{
 		Handler:           h,
 		ConnContext:       withConn,
-		ReadHeaderTimeout: s.limits.header, ReadTimeout: s.limits.read, WriteTimeout: s.limits.write, IdleTimeout: s.limits.idle,
-		MaxHeaderBytes: s.limits.headers,
-		ErrorLog:       slog.NewLogLogger(throttled{s.log.Handler(), rate.NewLimiter(1, 50)}, slog.LevelWarn),
+		ReadHeaderTimeout: s.limits.header,
+		ReadTimeout:       s.limits.read,
+		WriteTimeout:      s.limits.write,
+		IdleTimeout:       s.limits.idle,
+		MaxHeaderBytes:    s.limits.headers,
+		ErrorLog:          slog.NewLogLogger(throttled{s.log.Handler(), rate.NewLimiter(1, 50)}, slog.LevelWarn),
 	}
 }
 

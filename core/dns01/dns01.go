@@ -19,7 +19,11 @@ const TTL = time.Minute
 
 // A Record is one value of a TXT record. Zone and Name are in lower case and end with a dot.
 // Name is in Zone, and CNAMEs have already been followed.
-type Record struct{ Zone, Name, Value string }
+type Record struct {
+	Zone  string
+	Name  string
+	Value string
+}
 
 // Relative returns the name without its zone, or "" for the apex.
 func (r Record) Relative() string {
@@ -44,48 +48,62 @@ type Settings map[string]string
 // Load returns the environment variables that start with the provider's name, such as ACME_DNS_
 // for acme-dns. If file is not empty, its NAME=VALUE lines are added and take precedence.
 func Load(ctx context.Context, provider, file string) (Settings, error) {
-	s, prefix := Settings{}, strings.ToUpper(strings.ReplaceAll(provider, "-", "_"))+"_"
+	s := Settings{}
+	prefix := strings.ToUpper(strings.ReplaceAll(provider, "-", "_")) + "_"
 	for _, entry := range os.Environ() {
 		if name, value, _ := strings.Cut(entry, "="); strings.HasPrefix(name, prefix) {
 			s[name] = value
 		}
 	}
+
 	if file == "" {
 		return s, nil
 	}
+
 	data, err := ReadSecret(ctx, file)
+
 	// Dotenv libraries expand $ in values, and quote bad lines in their errors.
 	assignment := regexp.MustCompile(`^(\w+)=(?:"(.*)"|'(.*)'|(.*))$`)
 	for i, line := range strings.Split(string(data), "\n") {
-		if line = strings.TrimSpace(line); line == "" || line[0] == '#' {
+		line = strings.TrimSpace(line)
+		if line == "" || line[0] == '#' {
 			continue
 		}
+
 		m := assignment.FindStringSubmatch(line)
 		if m == nil {
 			return nil, fmt.Errorf("%s: line %d must have the form NAME=VALUE", file, i+1)
 		}
+
 		s[m[1]] = m[2] + m[3] + m[4]
 	}
+
 	return s, err
 }
 
 // ReadSecret reads a file, and fails if anyone but its owner has access to it.
 func ReadSecret(ctx context.Context, file string) ([]byte, error) {
-	if info, err := os.Stat(file); err == nil && info.Mode().IsRegular() && info.Mode().Perm()&0o077 != 0 {
+	info, err := os.Stat(file)
+	if err == nil && info.Mode().IsRegular() && info.Mode().Perm()&0o077 != 0 {
 		return nil, fmt.Errorf("%s is accessible to other users: run chmod 600 %[1]s", file)
 	}
+
 	data, err := localfile.ReadEntry(ctx, file)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", file, err)
 	}
+
 	return data, nil
 }
 
 // Require returns an error that names the variables that are not set.
 func (s Settings) Require(names ...string) error {
-	if missing := slices.DeleteFunc(slices.Clone(names), func(name string) bool { return s[name] != "" }); len(missing) > 0 {
-		return fmt.Errorf("settings are missing: add %s to the dns-credentials file or the agent's environment", strings.Join(missing, ", "))
+	missing := slices.DeleteFunc(slices.Clone(names), func(name string) bool { return s[name] != "" })
+	if len(missing) > 0 {
+		return fmt.Errorf("settings are missing: add %s to the dns-credentials file or the agent's environment",
+			strings.Join(missing, ", "))
 	}
+
 	return nil
 }
 
@@ -94,11 +112,15 @@ func (s Settings) Require(names ...string) error {
 func (s Settings) Redact(text string) string {
 	const minSecret = 6
 	public := regexp.MustCompile(`_(ENDPOINT|NAMESERVER|PATH|ALGORITHM)$`)
+
 	// The longest goes first, because one value may contain another.
-	for _, name := range slices.SortedFunc(maps.Keys(s), func(a, b string) int { return len(s[b]) - len(s[a]) }) {
+	for _, name := range slices.SortedFunc(maps.Keys(s), func(a, b string) int {
+		return len(s[b]) - len(s[a])
+	}) {
 		if len(s[name]) >= minSecret && !public.MatchString(name) {
 			text = strings.ReplaceAll(text, s[name], "$"+name)
 		}
 	}
+
 	return text
 }

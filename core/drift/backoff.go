@@ -5,7 +5,11 @@ import "time"
 // Backoff computes delays: each start doubles the delay, up to Max. The delay is reset
 // after a target was seen running without interruption for Reset. The caller holds the
 // state and decides.
-type Backoff struct{ Min, Max, Reset time.Duration }
+type Backoff struct {
+	Min   time.Duration
+	Max   time.Duration
+	Reset time.Duration
+}
 
 // BackoffState is the state of one target. The zero value means "never failed".
 type BackoffState struct {
@@ -32,6 +36,7 @@ func (b Backoff) Seen(s BackoffState, running bool, now time.Time) BackoffState 
 	case now.Sub(s.Up) >= b.Reset:
 		return BackoffState{Up: s.Up}
 	}
+
 	return s
 }
 

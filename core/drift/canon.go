@@ -45,6 +45,7 @@ func Canon(v any) any {
 	case []any:
 		return canonList(v)
 	}
+
 	return Unknown{Bug, fmt.Sprintf("a value of type %T cannot be compared", v)}
 }
 
@@ -75,6 +76,7 @@ func canonList(list []any) any {
 			return Unknown{Bug, fmt.Sprintf("item %d of a list is of type %T, not a plain value", i, item)}
 		}
 	}
+
 	return out
 }
 
@@ -105,6 +107,7 @@ func Text(v any) string {
 	case Skip:
 		return v.Reason
 	}
+
 	return "" // unreachable: Canon returns no other type
 }
 
@@ -117,5 +120,6 @@ func equal(a, b any) bool {
 	case Skip:
 		return false
 	}
+
 	return a == b
 }

@@ -17,12 +17,15 @@ const (
 // Finding is the verdict on one field. Reason reports why the field is unknown or not
 // compared. Note warns that a change could destroy data.
 type Finding struct {
-	Path               Path
-	Verdict            Verdict
-	Declared, Observed any
+	Path     Path
+	Verdict  Verdict
+	Declared any
+	Observed any
 	// Explained is set if Declared is a description for display, which plans show too.
-	Explained          bool
-	Reason, Note, Hint string
+	Explained bool
+	Reason    string
+	Note      string
+	Hint      string
 	// Kind is the machine-readable cause of an unknown value, such as "permission".
 	Kind string
 }
@@ -42,6 +45,7 @@ func (r Report) Count(v Verdict) int {
 			n++
 		}
 	}
+
 	return n
 }
 
@@ -52,6 +56,7 @@ func (r Report) At(p Path) (f Finding, ok bool) {
 			return f, true
 		}
 	}
+
 	return Finding{}, false
 }
 
@@ -69,23 +74,29 @@ func Compare(declared, observed State) Report {
 	var skipped []Path
 	known := make(map[string]bool, len(declared))
 	report := make(Report, 0, len(declared))
+
 	for _, field := range declared {
 		known[field.Path.key()] = true
 		if _, ok := field.Value.(Skip); ok {
 			skipped = append(skipped, field.Path)
 		}
+
 		report = append(report, compareField(field, seen))
 	}
+
 	for _, field := range observed {
 		key := field.Path.key()
 		if known[key] || covered(skipped, field.Path) {
 			continue
 		}
+
 		known[key] = true // list an undeclared field only once
+
 		if f, ok := undeclared(seen[key]); ok {
 			report = append(report, f)
 		}
 	}
+
 	return report
 }
 
@@ -94,40 +105,57 @@ func compareField(field Field, seen map[string]Field) Finding {
 	f := Finding{Path: field.Path, Declared: field.display(), Explained: field.Display != nil}
 	actual, ok := seen[field.Path.key()]
 	value := Canon(field.Value)
+
 	switch declared := value.(type) {
 	case Skip:
-		f.Verdict, f.Reason, f.Declared = NotCompared, declared.Reason, Canon(declared.Value)
+		f.Verdict = NotCompared
+		f.Reason = declared.Reason
+		f.Declared = Canon(declared.Value)
+
 		if _, unknown := actual.Value.(Unknown); !unknown {
 			f.Observed = actual.display()
 		}
+
 		if declared.Withhold {
-			f.Declared, f.Observed = nil, nil
+			f.Declared = nil
+			f.Observed = nil
 		}
+
 		return f
 	case Unknown:
 		f.Declared = nil
 		return f.unknown(declared)
 	}
+
 	if !ok {
 		actual.Value = inheritedUnknown(field.Path, seen)
 	}
+
 	switch observed := actual.Value.(type) {
 	case Unknown:
 		return f.unknown(observed)
 	case Skip:
 		return f.unknown(Unknown{Bug, "the reader skipped it: " + observed.Reason})
 	}
+
 	f.Observed = actual.display()
 	if equal(value, actual.Value) {
 		f.Verdict = Same
 		return f
 	}
-	f.Verdict, f.Note, f.Hint = Drift, actual.Note, actual.Hint
+
+	f.Verdict = Drift
+	f.Note = actual.Note
+	f.Hint = actual.Hint
+
 	return f
 }
 
 func (f Finding) unknown(u Unknown) Finding {
-	f.Verdict, f.Reason, f.Kind = Unreadable, u.Reason, u.Kind
+	f.Verdict = Unreadable
+	f.Reason = u.Reason
+	f.Kind = u.Kind
+
 	return f
 }
 
@@ -138,6 +166,7 @@ func inheritedUnknown(p Path, seen map[string]Field) Unknown {
 			return u
 		}
 	}
+
 	return Unknown{Bug, "not observed"}
 }
 
@@ -148,11 +177,15 @@ func undeclared(field Field) (f Finding, ok bool) {
 	case nil, Unknown:
 		return f, false
 	case Skip:
-		f.Verdict, f.Reason, f.Observed = NotCompared, observed.Reason, Canon(observed.Value)
+		f.Verdict = NotCompared
+		f.Reason = observed.Reason
+
+		f.Observed = Canon(observed.Value)
 		if observed.Withhold {
 			f.Observed = nil
 		}
 	}
+
 	return f, true
 }
 
@@ -162,6 +195,7 @@ func covered(prefixes []Path, p Path) bool {
 			return true
 		}
 	}
+
 	return false
 }
 
@@ -175,10 +209,12 @@ func index(observed State) map[string]Field {
 		field.Value = Canon(field.Value)
 		key := field.Path.key()
 		before, again := seen[key]
+
 		if !again {
 			seen[key] = field
 			continue
 		}
+
 		was, wasUnknown := before.Value.(Unknown)
 		is, isUnknown := field.Value.(Unknown)
 		switch {
@@ -195,5 +231,6 @@ func index(observed State) map[string]Field {
 			seen[key] = Field{Path: field.Path, Value: contradiction}
 		}
 	}
+
 	return seen
 }

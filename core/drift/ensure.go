@@ -14,13 +14,15 @@ import (
 // a step failed, if drift remains that a step should have fixed, or if a declared field
 // is unknown: an unreadable target is not a success.
 type Result struct {
-	Target        string
-	Before, After Report // nil: nothing could be observed
-	Steps         []Outcome
-	Changed       bool // something was changed and not undone
-	Err           error
-	Trigger       Trigger       // why a Loop ran the target
-	Took          time.Duration // set by a Loop
+	Target string
+	// nil: nothing could be observed
+	Before  Report
+	After   Report
+	Steps   []Outcome
+	Changed bool // something was changed and not undone
+	Err     error
+	Trigger Trigger       // why a Loop ran the target
+	Took    time.Duration // set by a Loop
 }
 
 // Last returns the newest report: After, or Before if no step was run.
@@ -48,6 +50,7 @@ func Check(ctx context.Context, t Target) Result {
 	if res.Err == nil {
 		res.Err = checkError(res.Before)
 	}
+
 	return res
 }
 
@@ -65,13 +68,16 @@ func Undone(ctx context.Context, succeeded []Target) (failed []Result) {
 	for _, t := range succeeded {
 		Forget(t)
 	}
+
 	for _, r := range CheckAll(ctx, succeeded, runtime.GOMAXPROCS(0)) {
 		if i := slices.IndexFunc(r.Before, func(f Finding) bool { return f.Verdict == Drift }); i >= 0 {
 			f := r.Before[i]
-			r.Err = fmt.Errorf("%s was undone by a later document or another program: declared %s, observed %s", f.Path, Text(f.Declared), Text(f.Observed))
+			r.Err = fmt.Errorf("%s was undone by a later document or another program: declared %s, observed %s",
+				f.Path, Text(f.Declared), Text(f.Observed))
 			failed = append(failed, r)
 		}
 	}
+
 	return failed
 }
 
@@ -87,6 +93,7 @@ func Parallel(n, parallel int, f func(i int)) {
 			}
 		})
 	}
+
 	calls.Wait()
 }
 
@@ -103,16 +110,20 @@ func observe(ctx context.Context, t Target) (r Report, err error) {
 		if err != nil {
 			return err
 		}
-		if c, ok := t.(Comparer); ok {
+
+		c, ok := t.(Comparer)
+		if ok {
 			r = c.Compare(declared, observed)
 		} else {
 			r = Compare(declared, observed)
 		}
+
 		return nil
 	})
 	if err == nil && r == nil {
 		r = Report{}
 	}
+
 	return r, err
 }
 
@@ -127,6 +138,7 @@ func dryRun(ctx context.Context, r Report, steps []Step) []Outcome {
 		if s.Detail != "" {
 			s.Text += ": " + s.Detail
 		}
+
 		o := Outcome{Step: s, Skipped: true}
 		o.Refused, o.Err = refusal(r, s)
 		if !o.Failed() && s.DryRun != nil {
@@ -134,8 +146,10 @@ func dryRun(ctx context.Context, r Report, steps []Step) []Outcome {
 				o.Refused = err.Error()
 			}
 		}
+
 		outcomes = append(outcomes, o)
 	}
+
 	return outcomes
 }
 

@@ -13,6 +13,7 @@ func (s multiError) Error() string {
 	for i, err := range s {
 		texts[i] = err.Error()
 	}
+
 	return strings.Join(texts, "; ")
 }
 
@@ -26,12 +27,14 @@ func join(errs []error) error {
 			some = append(some, err)
 		}
 	}
+
 	switch len(some) {
 	case 0:
 		return nil
 	case 1:
 		return some[0]
 	}
+
 	return some
 }
 
@@ -43,6 +46,7 @@ func checkError(r Report) error {
 			errs = append(errs, unknownError(f))
 		}
 	}
+
 	return join(errs)
 }
 
@@ -57,6 +61,7 @@ func (r Report) Refusal() error {
 			errs = append(errs, fmt.Errorf("%s: %s", f.Path, f.Note))
 		}
 	}
+
 	return join(errs)
 }
 
@@ -69,6 +74,7 @@ func runError(r Report, outcomes []Outcome) error {
 			errs = append(errs, remainingDrift(f, outcomes))
 		}
 	}
+
 	return join(errs)
 }
 
@@ -80,11 +86,13 @@ func remainingDrift(f Finding, outcomes []Outcome) error {
 		if !touches(o.Step, f.Path) {
 			continue
 		}
-		if o.Failed() || (o.Undone || o.Step.Do != nil && o.Skipped) && !f.blocked() {
+		if o.Failed() || ((o.Undone || (o.Step.Do != nil && o.Skipped)) && !f.blocked()) {
 			return nil
 		}
+
 		by = &outcomes[i]
 	}
+
 	switch {
 	case f.Verdict == Unreadable:
 		return unknownError(f)
@@ -95,10 +103,13 @@ func remainingDrift(f Finding, outcomes []Outcome) error {
 		return fmt.Errorf("%s still differs after %q: declared %s, observed %s",
 			f.Path, by.Step.Text, Text(f.Declared), Text(f.Observed))
 	}
+
 	return nil
 }
 
-func unknownError(f Finding) error { return fmt.Errorf("%s is unknown: %s", f.Path, f.Reason) }
+func unknownError(f Finding) error {
+	return fmt.Errorf("%s is unknown: %s", f.Path, f.Reason)
+}
 
 // failures lists the errors of steps. It reports only once that the run was cancelled before
 // some steps started.
@@ -115,6 +126,7 @@ func failures(outcomes []Outcome) []error {
 			if !cancelled {
 				errs = append(errs, fmt.Errorf("%s: not started: %w", o.Step.Text, o.Err))
 			}
+
 			cancelled = true
 		case o.Err != nil && strings.HasPrefix(o.Err.Error(), o.Step.Text+": "):
 			errs = append(errs, o.Err) // it names the step itself
@@ -122,5 +134,6 @@ func failures(outcomes []Outcome) []error {
 			errs = append(errs, fmt.Errorf("%s: %w", o.Step.Text, o.Err))
 		}
 	}
+
 	return errs
 }

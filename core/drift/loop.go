@@ -76,10 +76,13 @@ func (l *Loop) init() {
 func (l *Loop) Wake(ids ...string) {
 	l.init()
 	l.mu.Lock()
+
 	for _, id := range ids {
 		l.named[id] = true
 	}
+
 	l.mu.Unlock()
+
 	select {
 	case l.woken <- struct{}{}:
 	default: // the previous wake-up is still pending
@@ -91,10 +94,12 @@ func (l *Loop) Wake(ids ...string) {
 func (l *Loop) Run(ctx context.Context) error {
 	l.init()
 	defer close(l.exited)
+
 	for {
 		l.pass(ctx)
 		l.passed = l.Now()
 		timer := time.NewTimer(l.untilNextPass())
+
 		for waiting := true; waiting; {
 			select {
 			case <-ctx.Done():
@@ -121,9 +126,11 @@ func (l *Loop) untilNextPass() time.Duration {
 	if l.Poll > 0 {
 		rest = min(rest, l.Poll, l.Poll-l.Now().Sub(l.passed))
 	}
+
 	if next, ok := l.Schedule.Next(); ok {
 		rest = min(rest, next.Sub(l.Now()))
 	}
+
 	return max(rest, l.gap())
 }
 
@@ -148,6 +155,7 @@ func (l *Loop) stale() bool {
 		return true
 	default:
 	}
+
 	since := l.Now().Sub(l.refreshed)
 	return l.Poll > 0 && (since >= l.Poll || since < 0)
 }
@@ -158,18 +166,22 @@ func (l *Loop) refresh(ctx context.Context) bool {
 	l.mu.Lock()
 	named := slices.Collect(maps.Keys(l.named)) // a later one may be newer than what Refresh reads
 	l.mu.Unlock()
+
 	if l.Refresh != nil {
 		if err := recoverPanic(func() error { return l.Refresh(ctx) }); err != nil {
 			l.Done(Result{Err: err})
 			return false
 		}
 	}
+
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	for _, id := range named {
 		l.Schedule.Request(id, l.Now())
 		delete(l.named, id)
 	}
+
 	return true
 }
 
@@ -180,35 +192,43 @@ func (l *Loop) pass(ctx context.Context) {
 	if l.Exclusive != nil {
 		l.Exclusive(ctx)
 	}
+
 	due := l.Schedule.take(l.Now())
 	if len(due) > 0 && l.Begin != nil {
 		l.Begin(ctx, len(due))
 	}
+
 	var deferred []*run
 	for i, e := range due {
 		l.serve(ctx)
+
 		if i > 0 && l.stale() {
 			l.refresh(ctx)
 		}
+
 		switch {
 		case ctx.Err() != nil:
 			l.Schedule.requeue(e)
 		case l.Schedule.holds(e):
-			if r := l.begin(ctx, e); r.reconciliation != nil && r.reconciliation.HasDeferred() {
+			r := l.begin(ctx, e)
+			if r.reconciliation != nil && r.reconciliation.HasDeferred() {
 				deferred = append(deferred, r)
 			} else {
 				l.end(ctx, r)
 			}
 		}
 	}
+
 	for _, r := range deferred {
 		l.serve(ctx)
 		l.timed(ctx, r, r.reconciliation.RunDeferred)
 	}
+
 	for _, r := range deferred {
 		l.serve(ctx)
 		l.end(ctx, r)
 	}
+
 	l.Schedule.align(due)
 }
 
@@ -240,6 +260,7 @@ func (l *Loop) timed(ctx context.Context, r *run, f func(context.Context)) {
 		ctx, cancel = context.WithTimeout(ctx, l.Deadline)
 		defer cancel()
 	}
+
 	began := l.Now()
 	f(ctx)
 	r.took += l.Now().Sub(began)
@@ -250,13 +271,19 @@ func (l *Loop) begin(ctx context.Context, e *entry) *run {
 	r := &run{entry: e, trigger: e.trigger, res: Result{Target: e.item.ID}}
 	l.timed(ctx, r, func(ctx context.Context) {
 		var t Target
-		r.res.Err = recoverPanic(func() error { t = e.item.Target(); return nil })
-		if p, ok := t.(Planner); ok {
+		r.res.Err = recoverPanic(func() error {
+			t = e.item.Target()
+			return nil
+		})
+
+		p, ok := t.(Planner)
+		if ok {
 			r.reconciliation = Begin(ctx, p, l.Options)
 		} else if t != nil {
 			r.res = Check(ctx, t)
 		}
 	})
+
 	return r
 }
 
@@ -265,9 +292,12 @@ func (l *Loop) end(ctx context.Context, r *run) Result {
 	if r.reconciliation != nil {
 		l.timed(ctx, r, func(ctx context.Context) { r.res = r.reconciliation.Finish(ctx) })
 	}
-	r.res.Trigger, r.res.Took = r.trigger, r.took
+
+	r.res.Trigger = r.trigger
+	r.res.Took = r.took
 	r.res.Err = l.Schedule.complete(r.entry, r.res.Err, l.Final, l.Now())
 	l.Done(r.res)
+
 	return r.res
 }
 
@@ -285,6 +315,7 @@ func (l *Loop) do(ctx context.Context, id string, first func(context.Context) er
 			return Result{}, err
 		}
 	}
+
 	e := l.Schedule.pick(id)
 	if e == nil {
 		return Result{}, fmt.Errorf("%s: no such target", id)
@@ -292,6 +323,7 @@ func (l *Loop) do(ctx context.Context, id string, first func(context.Context) er
 	if l.Begin != nil {
 		l.Begin(ctx, 1)
 	}
+
 	return l.end(ctx, l.begin(ctx, e)), nil
 }
 
@@ -301,9 +333,14 @@ func (l *Loop) do(ctx context.Context, id string, first func(context.Context) er
 func (l *Loop) Call(ctx context.Context, f func(context.Context)) error {
 	l.init()
 	done := make(chan error, 1)
+
 	call := func(ctx context.Context) {
-		done <- recoverPanic(func() error { f(ctx); return nil })
+		done <- recoverPanic(func() error {
+			f(ctx)
+			return nil
+		})
 	}
+
 	select {
 	case l.calls <- call:
 		return <-done

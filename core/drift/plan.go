@@ -58,7 +58,8 @@ type Step struct {
 	// Detail is appended to Text in a dry run.
 	Detail string
 	// Internal steps change only Keel's own records. Irreversible ones survive a rollback.
-	Internal, Irreversible bool
+	Internal     bool
+	Irreversible bool
 	// Recheck marks a step that acts only if earlier steps had side effects. A dry run omits it.
 	Recheck bool
 	// AllowUnknown reports that Do observes the field itself before it writes, so Run allows it

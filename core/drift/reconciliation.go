@@ -34,6 +34,7 @@ func Begin(ctx context.Context, t Planner, o Options) *Reconciliation {
 	if v.res.Err != nil || v.res.Before.InSync() {
 		return v
 	}
+
 	if o.Lock != nil && !o.DryRun {
 		unlock, err := v.lock(ctx)
 		if err != nil {
@@ -41,16 +42,19 @@ func Begin(ctx context.Context, t Planner, o Options) *Reconciliation {
 			return v
 		}
 		defer unlock()
+
 		v.res.Before, v.res.Err = observe(ctx, t)
 		if v.res.Err != nil || v.res.Before.InSync() {
 			return v
 		}
 	}
+
 	for range maxRounds {
 		if more := v.round(ctx); !more {
 			break
 		}
 	}
+
 	return v
 }
 
@@ -63,6 +67,7 @@ func (v *Reconciliation) RunDeferred(ctx context.Context) {
 	if !v.HasDeferred() {
 		return
 	}
+
 	v.locked(ctx, func() {
 		outcomes := resume(ctx, v.res.Last(), v.outcomes, v.deferred, v.options.Hook)
 		if slices.ContainsFunc(outcomes, needsVerify) {
@@ -71,17 +76,22 @@ func (v *Reconciliation) RunDeferred(ctx context.Context) {
 			v.record(ctx, outcomes)
 		}
 	})
+
 	v.deferred = nil
 }
 
 // Finish runs and verifies the deferred steps, and returns the Result of the whole run. Call
 // it exactly once, even without deferred steps.
 func (v *Reconciliation) Finish(ctx context.Context) Result {
-	if v.RunDeferred(ctx); v.unverified == nil {
+	v.RunDeferred(ctx)
+
+	if v.unverified == nil {
 		return v.res
 	}
+
 	ctx, cancel := withoutCancel(ctx) // Verify is part of a step that has started
 	defer cancel()
+
 	v.locked(ctx, func() {
 		for i, o := range v.unverified {
 			if needsVerify(o) {
@@ -90,12 +100,16 @@ func (v *Reconciliation) Finish(ctx context.Context) Result {
 				v.unverified[i] = o
 			}
 		}
+
 		v.record(ctx, v.unverified)
 	})
+
 	return v.res
 }
 
-func needsVerify(o Outcome) bool { return o.Step.Verify != nil && !o.Skipped && !o.Failed() }
+func needsVerify(o Outcome) bool {
+	return o.Step.Verify != nil && !o.Skipped && !o.Failed()
+}
 
 // locked calls f under the lock. A cancelled run starts no step, so it needs no lock.
 func (v *Reconciliation) locked(ctx context.Context, f func()) {
@@ -107,6 +121,7 @@ func (v *Reconciliation) locked(ctx context.Context, f func()) {
 		}
 		defer unlock()
 	}
+
 	f()
 }
 
@@ -117,6 +132,7 @@ func (v *Reconciliation) lock(ctx context.Context) (unlock func(), err error) {
 	if err != nil {
 		return nil, err
 	}
+
 	Forget(v.target)
 	return unlock, nil
 }
@@ -125,6 +141,7 @@ func (v *Reconciliation) lock(ctx context.Context) (unlock func(), err error) {
 func (v *Reconciliation) round(ctx context.Context) (more bool) {
 	before := v.res.Last()
 	var steps []Step
+
 	err := recoverPanic(func() (err error) {
 		steps, err = v.target.Plan(ctx, before)
 		return err
@@ -133,15 +150,19 @@ func (v *Reconciliation) round(ctx context.Context) (more bool) {
 		v.res.Err = err
 		return false
 	}
+
 	if v.options.DryRun {
 		v.res.Steps = dryRun(ctx, before, steps)
 		v.res.Err = runError(before, v.res.Steps)
 		return false
 	}
+
 	v.outcomes = nil
+
 	if deferred := filter(steps, true); len(deferred) > 0 {
 		v.deferred = deferred
 	}
+
 	changed := v.record(ctx, Run(ctx, before, filter(steps, false), v.options.Hook))
 	return changed && len(failures(v.outcomes)) == 0 && !v.done() && !reflect.DeepEqual(before, v.res.Last())
 }
@@ -151,23 +172,29 @@ func (v *Reconciliation) round(ctx context.Context) (more bool) {
 func (v *Reconciliation) record(ctx context.Context, outcomes []Outcome) (changed bool) {
 	v.res.Steps = append(v.res.Steps, outcomes...)
 	v.outcomes = append(v.outcomes, outcomes...)
+
 	acted := false
 	for _, o := range outcomes {
-		changed = changed || o.Changed && !o.Undone
-		acted = acted || o.Step.Do != nil && o.Refused == "" && !o.Skipped
+		changed = changed || (o.Changed && !o.Undone)
+		acted = acted || (o.Step.Do != nil && o.Refused == "" && !o.Skipped)
 	}
+
 	v.res.Changed = v.res.Changed || changed
+
 	if acted {
 		// Observe the result even if the run was cancelled.
 		again, cancel := withoutCancel(ctx)
 		defer cancel()
+
 		after, err := observe(again, v.target)
 		if err != nil {
 			v.res.Err = join(append(failures(v.outcomes), fmt.Errorf("verify the change: %w", err)))
 			return false
 		}
+
 		v.res.After = after
 	}
+
 	v.res.Err = runError(v.res.Last(), v.outcomes)
 	return changed
 }
@@ -177,6 +204,7 @@ func (v *Reconciliation) done() bool {
 	left := slices.DeleteFunc(slices.Clone(v.res.Last()), func(f Finding) bool {
 		return slices.ContainsFunc(v.deferred, func(s Step) bool { return touches(s, f.Path) })
 	})
+
 	return left.InSync()
 }
 

@@ -17,27 +17,37 @@ func Run(ctx context.Context, r Report, steps []Step, h Hook) []Outcome {
 
 // resume is Run after earlier steps. It returns only the outcomes of steps.
 func resume(ctx context.Context, r Report, earlier []Outcome, steps []Step, h Hook) []Outcome {
-	run := runner{ctx: ctx, report: r, hook: h, failed: map[string]bool{}, outcomes: make([]Outcome, 0, len(steps))}
+	run := runner{
+		ctx:      ctx,
+		report:   r,
+		hook:     h,
+		failed:   map[string]bool{},
+		outcomes: make([]Outcome, 0, len(steps)),
+	}
 	for _, o := range earlier {
 		if field := o.Step.Field; field != "" && o.Failed() {
 			run.failed[field] = true
 		}
 	}
+
 	for i, s := range steps {
 		o := Outcome{Step: s}
 		switch {
 		case ctx.Err() != nil:
-			o.Skipped, o.Err = true, ctx.Err()
+			o.Skipped = true
+			o.Err = ctx.Err()
 		case run.failed[s.Field]:
 			o.Skipped = true
 		default:
 			run.step(len(earlier)+i, &o)
 		}
+
 		run.outcomes = append(run.outcomes, o)
 		if o.Failed() && !o.Skipped {
 			run.fail(s.Field, o.Err)
 		}
 	}
+
 	return run.outcomes
 }
 
@@ -55,17 +65,21 @@ func (r *runner) step(i int, o *Outcome) {
 	if o.Failed() || o.Step.Do == nil {
 		return
 	}
+
 	ctx, cancel := withoutCancel(r.ctx)
 	defer cancel()
+
 	o.Err = recoverPanic(func() (err error) {
 		if r.hook != nil {
 			if err := r.hook(r.ctx, i, o.Step, nil); err != nil {
 				return err
 			}
 		}
+
 		o.Changed, err = o.Step.Do(ctx)
 		return err
 	})
+
 	if r.hook != nil {
 		_ = r.hook(r.ctx, i, o.Step, o) // Hook documents that this error is ignored
 	}
@@ -81,6 +95,7 @@ func refusal(report Report, s Step) (refused string, err error) {
 			kinds++
 		}
 	}
+
 	switch {
 	case kinds != 1:
 		return "", fmt.Errorf("step %q must have exactly one of Do, Note and Refuse (a bug in Keel)", s.Text)
@@ -89,6 +104,7 @@ func refusal(report Report, s Step) (refused string, err error) {
 	case s.Do == nil:
 		return "", nil
 	}
+
 	for _, f := range report {
 		if !touches(s, f.Path) {
 			continue
@@ -100,6 +116,7 @@ func refusal(report Report, s Step) (refused string, err error) {
 			return fmt.Sprintf("%s is unknown: %s", f.Path, f.Reason), nil
 		}
 	}
+
 	return "", nil
 }
 
@@ -110,6 +127,7 @@ func touches(s Step, p Path) bool {
 			return true
 		}
 	}
+
 	return false
 }
 
@@ -122,19 +140,23 @@ func (r *runner) fail(field string, cause error) {
 		r.failed[field] = true
 		first = 0
 	}
+
 	if p := (*Panic)(nil); errors.As(cause, &p) {
 		return
 	}
+
 	ctx := context.WithoutCancel(r.ctx)
 	for i := last; i >= first; i-- {
 		o := &r.outcomes[i]
 		if o.Step.Field != field || !o.Changed || o.Undone || o.Step.Undo == nil {
 			continue
 		}
+
 		if err := recoverPanic(func() error { return o.Step.Undo(ctx) }); err != nil {
 			o.Err = join([]error{o.Err, fmt.Errorf("undo: %w", err)})
 			continue
 		}
+
 		o.Undone = true
 	}
 }
@@ -146,6 +168,7 @@ func withoutCancel(ctx context.Context) (context.Context, context.CancelFunc) {
 	if !ok {
 		return context.WithoutCancel(ctx), func() {}
 	}
+
 	return context.WithDeadline(context.WithoutCancel(ctx), deadline)
 }
 
@@ -156,5 +179,6 @@ func recoverPanic(f func() error) (err error) {
 			err = &Panic{Value: v, Stack: debug.Stack()}
 		}
 	}()
+
 	return f()
 }

@@ -72,18 +72,25 @@ type entry struct {
 // its backoff. A target that is running becomes due again.
 func (s *Schedule) Put(i Item, now time.Time, delay time.Duration) {
 	s.tick(now)
-	e, trigger, due := s.entries[i.ID], Changed, now.Add(delay)
+	e := s.entries[i.ID]
+	trigger := Changed
+	due := now.Add(delay)
+
 	switch {
 	case s.entries == nil:
 		s.entries = map[string]*entry{}
 		fallthrough
 	case e == nil:
-		e, trigger = &entry{index: -1}, New
+		e = &entry{index: -1}
+		trigger = New
 		s.entries[i.ID] = e
 	case e.index >= 0 && e.due.Before(due):
 		due = e.due
 	}
-	e.item, e.waited, e.retry = i, time.Time{}, BackoffState{}
+
+	e.item = i
+	e.waited = time.Time{}
+	e.retry = BackoffState{}
 	s.set(e, trigger, due)
 }
 
@@ -93,6 +100,7 @@ func (s *Schedule) Remove(id string) {
 		if e.index >= 0 {
 			heap.Remove(&s.queue, e.index)
 		}
+
 		delete(s.entries, id)
 	}
 }
@@ -105,6 +113,7 @@ func (s *Schedule) Request(id string, now time.Time) bool {
 		e.waited = time.Time{}
 		s.set(e, Requested, now)
 	}
+
 	return e != nil
 }
 
@@ -112,7 +121,8 @@ func (s *Schedule) Request(id string, now time.Time) bool {
 func (s *Schedule) All(now time.Time) {
 	s.tick(now)
 	for _, e := range s.entries {
-		e.waited, e.retry = time.Time{}, BackoffState{}
+		e.waited = time.Time{}
+		e.retry = BackoffState{}
 		s.set(e, New, now)
 	}
 }
@@ -137,12 +147,14 @@ func (s *Schedule) String() string {
 	}) {
 		fmt.Fprintf(&b, "%s  %-9s  %s\n", e.due.UTC().Format(time.RFC3339), e.trigger, e.item.ID)
 	}
+
 	return b.String()
 }
 
 // set queues an entry, or moves it in the queue.
 func (s *Schedule) set(e *entry, trigger Trigger, due time.Time) {
-	e.trigger, e.due = trigger, due
+	e.trigger = trigger
+	e.due = due
 	if e.index < 0 {
 		heap.Push(&s.queue, e)
 	} else {
@@ -155,12 +167,15 @@ func (s *Schedule) set(e *entry, trigger Trigger, due time.Time) {
 func (s *Schedule) tick(now time.Time) {
 	if back := s.last.Sub(now); back > 0 {
 		for _, e := range s.entries { // the order does not change
-			e.due, e.retry.Until = e.due.Add(-back), e.retry.Until.Add(-back)
+			e.due = e.due.Add(-back)
+			e.retry.Until = e.retry.Until.Add(-back)
+
 			if !e.waited.IsZero() {
 				e.waited = e.waited.Add(-back)
 			}
 		}
 	}
+
 	s.last = now
 }
 
@@ -168,9 +183,11 @@ func (s *Schedule) tick(now time.Time) {
 // each to complete or requeue.
 func (s *Schedule) take(now time.Time) (due []*entry) {
 	s.tick(now)
+
 	for len(s.queue) > 0 && !s.queue[0].due.After(now) {
 		due = append(due, heap.Pop(&s.queue).(*entry))
 	}
+
 	slices.SortFunc(due, (*entry).before)
 	return due
 }
@@ -185,13 +202,17 @@ func (s *Schedule) pick(id string) *entry {
 	if e.index >= 0 {
 		heap.Remove(&s.queue, e.index)
 	}
-	e.trigger, e.waited = Requested, time.Time{}
+
+	e.trigger = Requested
+	e.waited = time.Time{}
 	return e
 }
 
 // holds reports whether a taken entry must still run: since then it was not removed,
 // replaced or run by name.
-func (s *Schedule) holds(e *entry) bool { return s.entries[e.item.ID] == e && e.index < 0 }
+func (s *Schedule) holds(e *entry) bool {
+	return s.entries[e.item.ID] == e && e.index < 0
+}
 
 // requeue returns an entry that was taken and did not run.
 func (s *Schedule) requeue(e *entry) {
@@ -206,35 +227,50 @@ func (s *Schedule) requeue(e *entry) {
 // requested during the run, that takes precedence.
 func (s *Schedule) complete(e *entry, err error, final func(error) bool, now time.Time) error {
 	s.tick(now)
+
 	if s.entries[e.item.ID] != e {
 		return err
 	}
-	trigger, due, waited := Interval, now.Add(e.item.Interval), time.Time{}
+
+	trigger := Interval
+	due := now.Add(e.item.Interval)
+	waited := time.Time{}
 	retry := BackoffState{}
+
 	var w *Wait
 	if errors.As(err, &w) {
-		if waited = e.waited; waited.IsZero() {
+		waited = e.waited
+		if waited.IsZero() {
 			waited = now
 		}
+
 		if w.GiveUp > 0 && now.Sub(waited) >= w.GiveUp {
-			err, w = fmt.Errorf("gave up after %s: %s", w.GiveUp, w.Reason), nil
+			err = fmt.Errorf("gave up after %s: %s", w.GiveUp, w.Reason)
+			w = nil
 		}
 	}
+
 	switch {
 	case w != nil:
-		trigger, due, retry = Waited, w.Until, e.retry
+		trigger = Waited
+		due = w.Until
+		retry = e.retry
 	case err != nil && s.Backoff.Max > 0 && (final == nil || !final(err)):
 		retry = s.Backoff.Started(e.retry, now)
-		trigger, due = Retry, retry.Until
+		trigger = Retry
+		due = retry.Until
 	case s.Coalesce && s.batch.After(now) && s.batch.Before(due):
 		due = s.batch
 	default:
 		s.batch = due
 	}
+
 	if e.index < 0 {
-		e.waited, e.retry = waited, retry
+		e.waited = waited
+		e.retry = retry
 		s.set(e, trigger, due)
 	}
+
 	return err
 }
 
@@ -246,11 +282,13 @@ func (s *Schedule) align(entries []*entry) {
 		if s.entries[e.item.ID] != e || e.index < 0 || e.trigger != Interval {
 			continue
 		}
+
 		due, ok := first[e.item.Interval]
 		if !ok {
 			due = e.due
 			first[e.item.Interval] = due
 		}
+
 		if due.Before(e.due) {
 			s.set(e, Interval, due)
 		}
@@ -270,7 +308,8 @@ func (q queue) Less(i, j int) bool { return q[i].due.Before(q[j].due) }
 
 func (q queue) Swap(i, j int) {
 	q[i], q[j] = q[j], q[i]
-	q[i].index, q[j].index = i, j
+	q[i].index = i
+	q[j].index = j
 }
 
 func (q *queue) Push(x any) {
@@ -285,5 +324,6 @@ func (q *queue) Pop() any {
 	(*q)[last] = nil
 	*q = (*q)[:last]
 	e.index = -1
+
 	return e
 }

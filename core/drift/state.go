@@ -19,11 +19,13 @@ func (p Path) Covers(q Path) bool {
 	if len(p) > len(q) {
 		return false
 	}
+
 	for i, s := range p {
 		if q[i] != s {
 			return false
 		}
 	}
+
 	return true
 }
 
@@ -35,6 +37,7 @@ func (p Path) key() string {
 		b.WriteByte(':')
 		b.WriteString(s)
 	}
+
 	return b.String()
 }
 
@@ -83,7 +86,10 @@ const (
 // Unknown stands in an observed State for a value that could not be read, at a field or
 // at a prefix of fields. Reason is shown to the operator; Kind is one of the constants
 // above.
-type Unknown struct{ Kind, Reason string }
+type Unknown struct {
+	Kind   string
+	Reason string
+}
 
 // Skip stands in a declared State for a field, or a prefix of fields, that is not
 // compared. Value is the declared value, for output only. Withhold hides the values of
@@ -106,5 +112,6 @@ func UnknownFrom(err error) Unknown {
 	case errors.Is(err, context.DeadlineExceeded), errors.Is(err, context.Canceled):
 		u.Kind = Timeout
 	}
+
 	return u
 }

@@ -5,9 +5,10 @@ import "context"
 // Texts is a text as observed and as declared. If Withheld is set, it is the reason why
 // neither is shown.
 type Texts struct {
-	Name               string
-	Observed, Declared []byte
-	Withheld           string
+	Name     string
+	Observed []byte
+	Declared []byte
+	Withheld string
 	// Parts replaces the other fields in a target with several resources. Its keys are the
 	// first segments of their fields' paths.
 	Parts map[string]Texts
@@ -25,6 +26,7 @@ func TextsOf(ctx context.Context, t Target) (texts Texts) {
 	if !ok {
 		return Texts{}
 	}
+
 	err := recoverPanic(func() error {
 		texts = x.Texts(ctx)
 		return nil
@@ -32,5 +34,6 @@ func TextsOf(ctx context.Context, t Target) (texts Texts) {
 	if err != nil {
 		return Texts{Withheld: err.Error()}
 	}
+
 	return texts
 }

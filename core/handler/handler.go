@@ -59,10 +59,12 @@ func (l Request) CheckIdle(ctx context.Context, unit string) error {
 	if _, err := l.Files.Lstat("/run/systemd/transient/" + unit); host.IsMissing(err) {
 		return nil
 	}
+
 	state, err := command.Systemd(l.Query).ActiveState(ctx, unit)
 	if err != nil || state == "inactive" || state == "failed" {
 		return err
 	}
+
 	return &command.RunningError{Unit: unit}
 }
 
@@ -119,8 +121,11 @@ func (c Call) AfterRollback(ctx context.Context, argv ...string) error {
 // Param describes one parameter, for help, docs, warnings and keel explain. Kind is one
 // of string, text, bool, int, duration, mode, path, user, list, enum:a|b|c.
 type Param struct {
-	Name, Kind, Default, Help string
-	Required                  bool
+	Name     string
+	Kind     string
+	Default  string
+	Help     string
+	Required bool
 }
 
 // Describer is a Handler that lists its parameters and what it owns on the machine.

@@ -13,11 +13,13 @@ func Below(name string, state drift.State) drift.State {
 	if name == "" {
 		return state
 	}
+
 	below := make(drift.State, len(state))
 	for i, f := range state {
 		f.Path = append(drift.Path{name}, f.Path...)
 		below[i] = f
 	}
+
 	return below
 }
 
@@ -27,11 +29,13 @@ func EnsureEach[T any](items []T, ensure func(T) (bool, error)) (changed bool, e
 	var reboot error
 	for _, item := range items {
 		did, err := ensure(item)
-		if changed = changed || did; errors.As(err, new(*RebootRequiredError)) {
+		changed = changed || did
+		if errors.As(err, new(*RebootRequiredError)) {
 			reboot = cmp.Or(reboot, err)
 		} else if err != nil {
 			return changed, err
 		}
 	}
+
 	return changed, reboot
 }

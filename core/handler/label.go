@@ -17,22 +17,32 @@ import (
 func (t *target) labels(ctx context.Context) func(path string, mode fs.FileMode) (string, error) {
 	reported := false
 	return func(path string, mode fs.FileMode) (string, error) {
-		if _, err := t.host.tree.Stat("/sys/fs/selinux/enforce"); host.IsMissing(err) {
+		_, err := t.host.tree.Stat("/sys/fs/selinux/enforce")
+		if host.IsMissing(err) {
 			return "", nil
-		} else if err != nil {
+		}
+		if err != nil {
 			return "", err
 		}
+
 		kind := "file"
 		if mode.IsDir() {
 			kind = "dir"
 		}
-		out, err := t.host.cache.Run(ctx, command.Cmd{Argv: []string{"matchpathcon", "-n", "-m", kind, path}, Query: true})
+
+		out, err := t.host.cache.Run(ctx, command.Cmd{
+			Argv:  []string{"matchpathcon", "-n", "-m", kind, path},
+			Query: true,
+		})
+
 		label := strings.TrimSpace(string(out))
 		switch {
 		case errors.Is(err, fs.ErrNotExist):
 			if !reported {
-				t.spec.Note(path + " gets the SELinux label of its directory because matchpathcon is not installed: run restorecon on it if a service cannot read it")
+				t.spec.Note(path +
+					" gets the SELinux label of its directory because matchpathcon is not installed: run restorecon on it if a service cannot read it")
 			}
+
 			reported = true
 			return "", nil
 		case err != nil:
@@ -40,6 +50,7 @@ func (t *target) labels(ctx context.Context) func(path string, mode fs.FileMode)
 		case label == "<<none>>":
 			return "", nil
 		}
+
 		return label, nil
 	}
 }

@@ -24,6 +24,7 @@ func Adapt(p Plain) Handler {
 			Describer
 		}{adapted{p}, d}
 	}
+
 	return adapted{p}
 }
 
@@ -34,7 +35,12 @@ type adapted struct{ Plain }
 
 func (a adapted) Observe(context.Context, Request) (declared, observed drift.State, err error) {
 	path := drift.Path{applied}
-	unknown := drift.Unknown{Kind: drift.Unsupported, Reason: "the handler " + a.Name() + " does not support read-only checks"}
+
+	unknown := drift.Unknown{
+		Kind:   drift.Unsupported,
+		Reason: "the handler " + a.Name() + " does not support read-only checks",
+	}
+
 	return drift.State{{Path: path, Value: true}}, drift.State{{Path: path, Value: unknown}}, nil
 }
 

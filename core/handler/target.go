@@ -67,17 +67,20 @@ type Spec struct {
 // Ensure.
 func (m *Host) Target(s Spec) drift.Planner {
 	s.Params = maps.Clone(s.Params)
+
 	if s.Unclaimed == nil {
 		s.Unclaimed = func(files []string) ([]string, error) {
 			return files, errors.New("the claims of other targets are unknown")
 		}
 	}
+
 	if s.Settled == nil {
 		s.Settled = func() error { return nil }
 	}
 	if s.Note == nil {
 		s.Note = func(string) {}
 	}
+
 	return &target{host: m, spec: s}
 }
 
@@ -96,16 +99,24 @@ func (t *target) Forget() { t.host.ForgetQueries() }
 
 func (t *target) request() Request {
 	return Request{
-		ID: t.spec.ID, Params: t.spec.Params, Files: &t.host.tree.View, Query: t.host.Query(),
-		Sensitive: t.spec.Sensitive, Triggered: t.spec.Triggered, Unclaimed: t.spec.Unclaimed, Verifier: t.spec.Verifier,
+		ID:        t.spec.ID,
+		Params:    t.spec.Params,
+		Files:     &t.host.tree.View,
+		Query:     t.host.Query(),
+		Sensitive: t.spec.Sensitive,
+		Triggered: t.spec.Triggered,
+		Unclaimed: t.spec.Unclaimed,
+		Verifier:  t.spec.Verifier,
 	}
 }
 
 func (t *target) Observe(ctx context.Context) (declared, observed drift.State, err error) {
 	declared, observed, err = t.spec.Handler.Observe(ctx, t.request())
 	if t.ensured {
-		t.ensured, observed = false, declared
+		t.ensured = false
+		observed = declared
 	}
+
 	return declared, observed, err
 }
 
@@ -118,6 +129,7 @@ func (t *target) Texts(ctx context.Context) drift.Texts {
 	case t.spec.Sensitive:
 		return drift.Texts{Withheld: "it is sensitive"}
 	}
+
 	return h.Texts(ctx, t.request())
 }
 
@@ -128,27 +140,39 @@ func (t *target) Plan(_ context.Context, r drift.Report) ([]drift.Step, error) {
 			step.Writes = append(step.Writes, f.Path)
 		}
 	}
+
 	reverter, ok := t.spec.Handler.(Reverter)
 	step.Irreversible = !ok || !reverter.Reversible(t.spec.Params, r)
+
 	step.Do = func(ctx context.Context) (bool, error) {
 		defer t.Forget()
+
 		record := &host.UndoRecord{Irreversible: subject(t.spec)}
 		if step.Irreversible {
 			if err := t.host.undo.Add(ctx, record); err != nil {
 				return false, err
 			}
 		}
+
 		changed, err := t.spec.Handler.Ensure(ctx, Call{
-			Request: t.request(), Tree: t.host.tree.WithNotes(t.spec.Note).WithLabels(t.labels(ctx)).WithUndo(ctx, t.host.undo), Run: t.host.run,
-			Settled: t.spec.Settled, Note: t.spec.Note, root: t.host.root, undo: t.host.undo,
+			Request: t.request(),
+			Tree:    t.host.tree.WithNotes(t.spec.Note).WithLabels(t.labels(ctx)).WithUndo(ctx, t.host.undo),
+			Run:     t.host.run,
+			Settled: t.spec.Settled,
+			Note:    t.spec.Note,
+			root:    t.host.root,
+			undo:    t.host.undo,
 		})
+
 		if step.Irreversible && !changed {
 			err = cmp.Or(err, t.host.undo.MarkDone(record))
 		}
+
 		t.spec.Triggered = t.spec.Triggered && err != nil
 		t.ensured = err == nil && step.AllowUnknown
 		return changed, err
 	}
+
 	return []drift.Step{step}, nil
 }
 
@@ -159,6 +183,7 @@ func subject(s Spec) string {
 			return claims[0]
 		}
 	}
+
 	return s.Handler.Name()
 }
 
@@ -168,19 +193,23 @@ func text(s Spec, r drift.Report) string {
 	if action, ok := s.Handler.(Action); ok && !s.Sensitive {
 		return action.Step(s.Params)
 	}
+
 	verb := "remove"
 	var fields []string
 	for _, f := range r {
 		if f.Verdict != drift.NotDeclared && f.Declared != nil {
 			verb = "ensure"
 		}
+
 		if f.Verdict == drift.Drift || f.Verdict == drift.Unreadable {
 			field := f.Path.String()
 			if f.Verdict == drift.Drift && f.Explained {
 				field = fmt.Sprintf("%s from %v to %v", field, f.Observed, f.Declared)
 			}
+
 			fields = append(fields, field)
 		}
 	}
+
 	return verb + " " + subject(s) + " (" + strings.Join(fields, ", ") + ")"
 }

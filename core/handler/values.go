@@ -22,7 +22,9 @@ type Values struct {
 }
 
 // Values returns a reader of the parameters.
-func (l Request) Values() *Values { return &Values{Params: l.Params, Sensitive: l.Sensitive} }
+func (l Request) Values() *Values {
+	return &Values{Params: l.Params, Sensitive: l.Sensitive}
+}
 
 // A ParamError describes what is wrong with a parameter.
 type ParamError struct {
@@ -37,9 +39,10 @@ func (e *ParamError) Unwrap() error { return e.Err }
 // Get returns a parameter that is set and not a template.
 func (v *Values) Get(key string) (value string, ok bool) {
 	value, ok = v.Params[key]
-	if !ok || v.Raw && strings.Contains(value, "{{") {
+	if !ok || (v.Raw && strings.Contains(value, "{{")) {
 		return "", false
 	}
+
 	return value, true
 }
 
@@ -49,6 +52,7 @@ func (v *Values) Required(key, example string) (value string, ok bool) {
 		v.Fail(key, "is required, for example %q", example)
 		return "", false
 	}
+
 	return v.Get(key)
 }
 
@@ -58,6 +62,7 @@ func (v *Values) Absent() bool {
 	if ok && value != "present" && value != "absent" {
 		v.Fail("ensure", `%s is not known: write "present" or "absent"`, v.Show(value))
 	}
+
 	return value == "absent"
 }
 
@@ -67,6 +72,7 @@ func (v *Values) Flag(key string) bool {
 	if ok && value != "true" && value != "false" {
 		v.Fail(key, `%s is not known: write "true" or "false"`, v.Show(value))
 	}
+
 	return value == "true"
 }
 
@@ -84,11 +90,15 @@ func (v *Values) Path(key string) string {
 	value, ok := v.Get(key)
 	switch {
 	case !ok:
-	case !path.IsAbs(value) || path.Clean(value) != value || value == "/" || strings.ContainsFunc(value, unicode.IsControl):
+	case !path.IsAbs(value) ||
+		path.Clean(value) != value ||
+		value == "/" ||
+		strings.ContainsFunc(value, unicode.IsControl):
 		v.Fail(key, `%s is not a clean absolute path, such as "/opt/data"`, v.Show(value))
 	case host.OwnPath(value):
 		v.Fail(key, "%s is reserved for Keel's own files: choose another path", v.Show(value))
 	}
+
 	return value
 }
 
@@ -98,10 +108,12 @@ func (v *Values) Duration(key string, fallback, limit time.Duration) time.Durati
 	if !ok {
 		return fallback
 	}
+
 	d, err := time.ParseDuration(value)
 	if err != nil || d <= 0 || d > limit {
 		v.Fail(key, `%s is not a positive duration of at most %s, such as "90s"`, v.Show(value), limit)
 	}
+
 	return d
 }
 
@@ -114,6 +126,7 @@ func (v *Values) Show(value string) string {
 	case len(value) > most:
 		return strconv.Quote(value[:most]) + "…"
 	}
+
 	return strconv.Quote(value)
 }
 
@@ -132,5 +145,6 @@ func Listed(words []string) string {
 	if more := len(words) - most; more > 0 {
 		text += fmt.Sprintf(" and %d more", more)
 	}
+
 	return text
 }

@@ -12,8 +12,9 @@ type acl []aclEntry
 
 // An aclEntry grants permissions, three bits, to the subject given by tag and id.
 type aclEntry struct {
-	tag, perm uint16
-	id        uint32
+	tag  uint16
+	perm uint16
+	id   uint32
 }
 
 // Tags, see acl(5).
@@ -33,6 +34,7 @@ func parseACL(b []byte) (acl, error) {
 	if len(b) < 4 || (len(b)-4)%8 != 0 || binary.LittleEndian.Uint32(b) != aclVersion {
 		return nil, errors.New("unsupported ACL format")
 	}
+
 	var a acl
 	for b = b[4:]; len(b) > 0; b = b[8:] {
 		a = append(a, aclEntry{
@@ -41,6 +43,7 @@ func parseACL(b []byte) (acl, error) {
 			id:   binary.LittleEndian.Uint32(b[4:]),
 		})
 	}
+
 	return a, nil
 }
 
@@ -52,6 +55,7 @@ func (a acl) encode() []byte {
 		b = binary.LittleEndian.AppendUint16(b, e.perm)
 		b = binary.LittleEndian.AppendUint32(b, e.id)
 	}
+
 	return b
 }
 
@@ -63,6 +67,7 @@ func (a acl) mask() uint16 {
 			return e.perm
 		}
 	}
+
 	return 7
 }
 
@@ -79,6 +84,7 @@ func (a acl) perm() fs.FileMode {
 			m |= fs.FileMode(e.perm)
 		}
 	}
+
 	return m
 }
 
@@ -86,9 +92,12 @@ func (a acl) perm() fs.FileMode {
 // Named users and groups keep their effective permissions: if the mask must grow for
 // the owning group, their entries are reduced accordingly.
 func (a acl) with(perm fs.FileMode) acl {
-	limit, group := a.mask(), uint16(perm>>3&7)
+	limit := a.mask()
+	group := uint16(perm >> 3 & 7)
 	grows := group&^limit != 0
-	mask, out := group, slices.Clone(a)
+	mask := group
+	out := slices.Clone(a)
+
 	for i, e := range out {
 		switch e.tag {
 		case aclUserObj:
@@ -104,9 +113,11 @@ func (a acl) with(perm fs.FileMode) acl {
 			}
 		}
 	}
+
 	if i := slices.IndexFunc(out, func(e aclEntry) bool { return e.tag == aclMask }); i >= 0 && grows {
 		out[i].perm = mask
 	}
+
 	return out
 }
 
@@ -118,5 +129,6 @@ func (a acl) statMode() fs.FileMode {
 			return a.perm()&^0o070 | fs.FileMode(e.perm)<<3
 		}
 	}
+
 	return a.perm()
 }

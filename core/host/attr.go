@@ -21,14 +21,16 @@ const (
 
 // Attr holds the attributes of a file besides its content.
 type Attr struct {
-	Mode     *fs.FileMode // setgid and sticky only for directories; nil: see Fresh
-	Fresh    fs.FileMode  // mode of new or replaced content if Mode is nil; 0: keep the old one, or 0600 for a new file
-	UID, GID *int         // nil: keep
-	Last     Link
-	NoLinks  bool        // refuse symlinks everywhere in the path
-	Parents  fs.FileMode // mode of missing parent directories to create; 0: they are an error
-	Temp     string      // directory for the temporary file, on the same file system; empty: that of the file
-	Private  bool        // drop a foreign owner and ACL, and any mode wider than 0600 unless Mode sets it
+	Mode  *fs.FileMode // setgid and sticky only for directories; nil: see Fresh
+	Fresh fs.FileMode  // mode of new or replaced content if Mode is nil; 0: keep the old one, or 0600 for a new file
+	// nil: keep
+	UID     *int
+	GID     *int
+	Last    Link
+	NoLinks bool        // refuse symlinks everywhere in the path
+	Parents fs.FileMode // mode of missing parent directories to create; 0: they are an error
+	Temp    string      // directory for the temporary file, on the same file system; empty: that of the file
+	Private bool        // drop a foreign owner and ACL, and any mode wider than 0600 unless Mode sets it
 	// Check receives the path of a private copy with the same base name, before the
 	// file is replaced. If it returns an error, the old file stays.
 	Check func(ctx context.Context, path string) error
@@ -55,22 +57,26 @@ func (a Attr) valid(directory bool) error {
 	} else if a.Mode != nil {
 		modes = append(modes, *a.Mode)
 	}
+
 	for _, m := range modes {
 		if m&^fs.ModePerm != 0 {
 			return fmt.Errorf("mode %#o has more than permission bits", uint32(m))
 		}
 	}
+
 	return nil
 }
 
 // readACL reads the ACL. The mode's group bits become those of the owning group.
 func (f *file) readACL() (err error) {
-	if f.acl, err = aclOf(f.fd); err != nil {
+	f.acl, err = aclOf(f.fd)
+	if err != nil {
 		return err
 	}
 	if f.acl != nil {
 		f.info.mode = f.info.mode&^fs.ModePerm | f.acl.perm()
 	}
+
 	return nil
 }
 
@@ -79,8 +85,9 @@ const special = fs.ModeSetuid | fs.ModeSetgid | fs.ModeSticky
 
 // resolvedAttr is an Attr resolved for one file. An ID of -1 or a nil mode means unchanged.
 type resolvedAttr struct {
-	uid, gid int
-	mode     *fs.FileMode
+	uid  int
+	gid  int
+	mode *fs.FileMode
 }
 
 // resolveAttr resolves a for the existing file old, or for a new file if old is nil.
@@ -88,16 +95,20 @@ func (v *View) resolveAttr(a Attr, old *file) resolvedAttr {
 	m := resolvedAttr{uid: -1, gid: -1, mode: a.Mode}
 	switch {
 	case a.Private:
-		m.uid, m.gid = v.uid, os.Getegid()
+		m.uid = v.uid
+		m.gid = os.Getegid()
 	case old != nil:
-		m.uid, m.gid = old.info.UID, old.info.GID
+		m.uid = old.info.UID
+		m.gid = old.info.GID
 	}
+
 	if a.UID != nil {
 		m.uid = *a.UID
 	}
 	if a.GID != nil {
 		m.gid = *a.GID
 	}
+
 	return m
 }
 
@@ -107,11 +118,12 @@ func (m resolvedAttr) differs(f *file) bool {
 	if f.info.IsDir() && m.mode != nil {
 		mode &= fs.ModePerm | *m.mode // like chmod(1), keep special bits that are not mentioned
 	}
-	return m.owner(f) || m.mode != nil && *m.mode != mode
+
+	return m.owner(f) || (m.mode != nil && *m.mode != mode)
 }
 
 func (m resolvedAttr) owner(f *file) bool {
-	return m.uid >= 0 && m.uid != f.info.UID || m.gid >= 0 && m.gid != f.info.GID
+	return (m.uid >= 0 && m.uid != f.info.UID) || (m.gid >= 0 && m.gid != f.info.GID)
 }
 
 // apply sets a file's owner and mode in place. If the owner changes, it also removes
@@ -122,24 +134,31 @@ func (m resolvedAttr) apply(f *file) (changed bool, err error) {
 		if err := ownerError(m.uid, m.gid, unix.Fchown(f.fd, m.uid, m.gid)); err != nil {
 			return false, err
 		}
+
 		changed = true
+
 		if mode == nil && f.info.mode&special != 0 && !f.info.IsDir() {
 			plain := f.info.mode & fs.ModePerm
 			mode = &plain
 		}
 	}
+
 	if mode != nil {
-		bits, a := *mode, f.acl
+		bits := *mode
+		a := f.acl
+
 		if f.info.IsDir() {
 			bits |= f.info.mode & special
 		}
 		if a != nil {
 			a = a.with(bits & fs.ModePerm)
 		}
+
 		if err := setAccess(f.fd, a, bits); err != nil {
 			return changed, err
 		}
 	}
+
 	return true, syncFD(f.fd)
 }
 
@@ -149,9 +168,11 @@ func setAccess(fd int, a acl, mode fs.FileMode) error {
 	if err := setACL(fd, a); err != nil {
 		return fmt.Errorf("set ACL: %w", err)
 	}
+
 	if a != nil {
 		mode = mode&special | a.statMode()
 	}
+
 	return unix.Fchmod(fd, sysMode(mode))
 }
 
@@ -167,5 +188,6 @@ func sysMode(mode fs.FileMode) uint32 {
 	if mode&fs.ModeSticky != 0 {
 		bits |= unix.S_ISVTX
 	}
+
 	return bits
 }

@@ -20,11 +20,15 @@ const (
 )
 
 type rawACL struct {
-	max, count uint32
-	_          [4]int32
-	entries    [aclMax]struct {
-		tag, id, perm uint32
-		kind, flags   uint16
+	max     uint32
+	count   uint32
+	_       [4]int32
+	entries [aclMax]struct {
+		tag   uint32
+		id    uint32
+		perm  uint32
+		kind  uint16
+		flags uint16
 	}
 }
 
@@ -43,6 +47,7 @@ func aclOf(fd int) (acl, error) {
 			return nil, errors.New("has an ACL, which would be lost (remove it with setfacl -b)")
 		}
 	}
+
 	return nil, nil
 }
 
@@ -67,21 +72,27 @@ func copyXattrs(from, to int) (left []string, err error) {
 	if err != nil {
 		return nil, fmt.Errorf("list attributes: %w", err)
 	}
+
 	list := make([]byte, size)
-	if size, err = unix.FlistxattrNS(from, unix.EXTATTR_NAMESPACE_USER, list); err != nil {
+	size, err = unix.FlistxattrNS(from, unix.EXTATTR_NAMESPACE_USER, list)
+	if err != nil {
 		return nil, fmt.Errorf("list attributes: %w", err)
 	}
+
 	for list = list[:size]; len(list) > 0; { // each entry is a length and a name
 		n := 1 + int(list[0])
 		if n > len(list) {
 			return nil, errors.New("list attributes: the list is cut off")
 		}
+
 		name := "user." + string(list[1:n])
 		list = list[n:]
+
 		if err := copyXattr(from, to, name); err != nil {
 			return nil, fmt.Errorf("keep attribute %s: %w", name, err)
 		}
 	}
+
 	return nil, nil
 }
 
@@ -90,10 +101,13 @@ func copyXattr(from, to int, name string) error {
 	if err != nil {
 		return err
 	}
+
 	value := make([]byte, size)
-	if size, err = unix.Fgetxattr(from, name, value); err != nil {
+	size, err = unix.Fgetxattr(from, name, value)
+	if err != nil {
 		return err
 	}
+
 	return unix.Fsetxattr(to, name, value[:size], 0)
 }
 
@@ -110,8 +124,12 @@ func mountOf(int) uint64 { return 0 }
 
 // Flags of chflags(2) that prevent changes.
 const (
-	ufImmutable, ufAppend, ufNoUnlink = 0x2, 0x4, 0x10
-	sfImmutable, sfAppend, sfNoUnlink = 0x20000, 0x40000, 0x100000
+	ufImmutable = 0x2
+	ufAppend    = 0x4
+	ufNoUnlink  = 0x10
+	sfImmutable = 0x20000
+	sfAppend    = 0x40000
+	sfNoUnlink  = 0x100000
 )
 
 // immutableFlag returns the flag that prevents changes of name in the directory dir, or, with
@@ -121,6 +139,7 @@ func immutableFlag(dir int, name string, replaced bool) string {
 	if err := unix.Fstatat(dir, name, &st, unix.AT_SYMLINK_NOFOLLOW); err != nil {
 		return ""
 	}
+
 	for _, f := range []struct {
 		bits uint32
 		name string
@@ -133,6 +152,7 @@ func immutableFlag(dir int, name string, replaced bool) string {
 			return fmt.Sprintf("flagged %s (chflags no%s to change it)", f.name, f.name)
 		}
 	}
+
 	return ""
 }
 
@@ -143,6 +163,7 @@ func ChangeTime(info fs.FileInfo) time.Time {
 	if !ok {
 		return time.Time{}
 	}
+
 	return time.Unix(st.Ctimespec.Unix())
 }
 

@@ -29,11 +29,13 @@ func aclAt(dir int, name string) (acl, error) {
 	if !errors.Is(err, unix.ENOENT) {
 		return a, err
 	}
+
 	fd, err := openat(dir, name, unix.O_RDONLY|unix.O_NOFOLLOW|unix.O_NONBLOCK|unix.O_NOCTTY, 0)
 	if err != nil {
 		return nil, err
 	}
 	defer closeFD(fd)
+
 	return aclOf(fd)
 }
 
@@ -45,6 +47,7 @@ func aclBy(get func([]byte) (int, error)) (acl, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	return parseACL(value)
 }
 
@@ -65,10 +68,12 @@ func setACL(fd int, a acl) error {
 	if a != nil {
 		return retryEINTR(func() error { return unix.Fsetxattr(fd, accessACL, a.encode(), 0) })
 	}
+
 	err := retryEINTR(func() error { return unix.Fremovexattr(fd, accessACL) })
 	if errors.Is(err, unix.ENODATA) || errors.Is(err, unix.ENOTSUP) {
 		return nil
 	}
+
 	return err
 }
 
@@ -84,6 +89,7 @@ func xattrNames(fd int) ([]string, error) {
 	if err != nil && !errors.Is(err, unix.ENOTSUP) {
 		return nil, fmt.Errorf("list attributes: %w", err)
 	}
+
 	return strings.FieldsFunc(string(list), func(r rune) bool { return r == 0 }), nil
 }
 
@@ -91,10 +97,12 @@ func readXattrs(fd int) (map[string][]byte, error) {
 	names, err := xattrNames(fd)
 	values := map[string][]byte{}
 	for _, name := range names {
-		if values[name], err = attrBy(func(buf []byte) (int, error) { return unix.Fgetxattr(fd, name, buf) }); err != nil {
+		values[name], err = attrBy(func(buf []byte) (int, error) { return unix.Fgetxattr(fd, name, buf) })
+		if err != nil {
 			break
 		}
 	}
+
 	delete(values, "security.evm") // bound to the inode
 	return values, err
 }
@@ -105,6 +113,7 @@ func writeXattrs(fd int, values map[string][]byte) error {
 			return fmt.Errorf("set attribute %s: %w", name, err)
 		}
 	}
+
 	return nil
 }
 
@@ -115,18 +124,22 @@ func copyXattrs(from, to int) (left []string, err error) {
 	if err != nil {
 		return nil, err
 	}
+
 	for _, name := range names {
 		if name == accessACL {
 			continue
 		}
+
 		if !keepsXattr(name) {
 			left = append(left, name)
 			continue
 		}
+
 		if err := copyXattr(from, to, name); err != nil {
 			return nil, fmt.Errorf("keep attribute %s: %w", name, err)
 		}
 	}
+
 	slices.Sort(left)
 	return left, nil
 }
@@ -136,16 +149,20 @@ func copyXattr(from, to int, name string) error {
 	if err != nil {
 		return err
 	}
+
 	got, err := attrBy(func(buf []byte) (int, error) { return unix.Fgetxattr(to, name, buf) })
 	if err == nil && string(got) == string(value) {
 		return nil // the kernel has set this label already
 	}
+
 	return retryEINTR(func() error { return unix.Fsetxattr(to, name, value, 0) })
 }
 
 // setLabel sets the SELinux label of an open file.
 func setLabel(fd int, label string) error {
-	return retryEINTR(func() error { return unix.Fsetxattr(fd, "security.selinux", append([]byte(label), 0), 0) })
+	return retryEINTR(func() error {
+		return unix.Fsetxattr(fd, "security.selinux", append([]byte(label), 0), 0)
+	})
 }
 
 // hasCapabilities reports whether a program has file capabilities. It loses them with a new
@@ -163,9 +180,11 @@ func mountPoint(p *dirEntry) (bool, error) {
 	if err != nil && !errors.Is(err, unix.ENOSYS) {
 		return false, err
 	}
+
 	if st.Attributes_mask&unix.STATX_ATTR_MOUNT_ROOT != 0 {
 		return st.Attributes&unix.STATX_ATTR_MOUNT_ROOT != 0, nil
 	}
+
 	return p.info.IsDir() && p.info.id.dev != p.dir.id.dev, nil
 }
 
@@ -176,13 +195,16 @@ func mountOf(fd int) uint64 {
 	if err == nil && st.Mask&unix.STATX_MNT_ID != 0 {
 		return st.Mnt_id
 	}
+
 	info, _ := os.ReadFile(fmt.Sprintf("/proc/self/fdinfo/%d", fd)) // Linux before 5.8
 	_, rest, _ := strings.Cut(string(info), "mnt_id:")
 	id, _, _ := strings.Cut(rest, "\n")
+
 	n, err := strconv.ParseUint(strings.TrimSpace(id), 10, 64)
 	if err != nil {
 		return 0
 	}
+
 	return n
 }
 
@@ -195,12 +217,14 @@ func immutableFlag(dir int, name string, _ bool) string {
 	if err := unix.Statx(dir, name, statxFlags, unix.STATX_TYPE, &st); err != nil {
 		return ""
 	}
+
 	switch {
 	case st.Attributes&unix.STATX_ATTR_IMMUTABLE != 0:
 		return "immutable (chattr -i to change it)"
 	case st.Attributes&unix.STATX_ATTR_APPEND != 0:
 		return "append-only (chattr -a to change it)"
 	}
+
 	return ""
 }
 
@@ -211,5 +235,6 @@ func ChangeTime(info fs.FileInfo) time.Time {
 	if !ok {
 		return time.Time{}
 	}
+
 	return time.Unix(st.Ctim.Unix())
 }

@@ -17,17 +17,21 @@ func (t *Tree) privateDir() (*dirEntry, error) {
 	if _, err := t.Mkdir("/run", 0o755); err != nil {
 		return nil, err
 	}
+
 	if _, err := t.Own().Mkdir(runtimeDir, 0o700); err != nil {
 		return nil, err
 	}
+
 	p, err := t.walk(runtimeDir+"/.", walkOptions{})
 	if err != nil {
 		return nil, fmt.Errorf("open %s: %w", runtimeDir, err)
 	}
+
 	if err := t.ownPrivate(p); err != nil {
 		p.close()
 		return nil, fmt.Errorf("open %s: %w", runtimeDir, err)
 	}
+
 	return p, nil
 }
 
@@ -39,11 +43,13 @@ func (t *Tree) ownPrivate(p *dirEntry) error {
 	if p.info.mode.Perm() == 0o700 {
 		return nil
 	}
+
 	fd, err := p.dir.reopen()
 	if err != nil {
 		return err
 	}
 	defer closeFD(fd)
+
 	return setAccess(fd, nil, 0o700)
 }
 
@@ -54,9 +60,11 @@ func (t *Tree) check(ctx context.Context, fd int, name string, f func(ctx contex
 		return err
 	}
 	defer p.close()
+
 	if err := t.sweeper.sweep(p.dir, true); err != nil {
 		return err
 	}
+
 	tmp, err := t.tempDir(p.dir)
 	if err != nil {
 		return err
@@ -64,12 +72,15 @@ func (t *Tree) check(ctx context.Context, fd int, name string, f func(ctx contex
 	defer tmp.discard()
 	defer empty(tmp.fd)                                   // removes what f created there
 	defer func() { _ = unix.Unlinkat(tmp.fd, name, 0) }() // removes the copy even if no descriptor is left
+
 	if err := copyTo(ctx, tmp.fd, name, fd); err != nil {
 		return fmt.Errorf("copy it to %s to be checked: %w", runtimeDir, err)
 	}
+
 	if err := f(ctx, runtimeDir+"/"+tmp.name+"/"+name); err != nil {
 		return fmt.Errorf("the new content failed validation: %w", err)
 	}
+
 	return nil
 }
 
@@ -79,6 +90,7 @@ func copyTo(ctx context.Context, dir int, name string, from int) error {
 	if err != nil {
 		return err
 	}
+
 	err = unix.Fchmod(to, 0o600) // the umask may have reduced it
 	return errors.Join(err, copyAll(ctx, to, all(from)), unix.Close(to))
 }

@@ -16,6 +16,7 @@ func seekable(r io.Reader) (s io.ReadSeeker, start int64, ok bool) {
 	if !ok {
 		return nil, 0, false
 	}
+
 	start, err := s.Seek(0, io.SeekCurrent)
 	return s, start, err == nil // a pipe is a file that cannot seek
 }
@@ -26,16 +27,20 @@ func (w *write) sameAs(r io.ReadSeeker, start int64) (bool, error) {
 	if err != nil {
 		return false, err
 	}
+
 	if _, err := r.Seek(start, io.SeekStart); err != nil {
 		return false, err
 	}
+
 	if end-start != w.old.info.size {
 		return false, nil
 	}
+
 	same, err := equal(w.old, r)
 	if err != nil {
 		return false, err
 	}
+
 	_, err = r.Seek(start, io.SeekStart)
 	return same, err
 }
@@ -43,13 +48,16 @@ func (w *write) sameAs(r io.ReadSeeker, start int64) (bool, error) {
 // equal reports whether a file holds exactly the content of r.
 func equal(f *file, r io.Reader) (bool, error) {
 	size := min(f.info.size+1, 64<<10)
-	want, have := make([]byte, size), make([]byte, size)
+	want := make([]byte, size)
+	have := make([]byte, size)
 	content := all(f.fd)
+
 	for {
 		n, err := io.ReadFull(r, want)
 		if err != nil && !atEnd(err) {
 			return false, err
 		}
+
 		m, err := io.ReadFull(content, have)
 		if err != nil && !atEnd(err) {
 			return false, err
@@ -83,11 +91,14 @@ func (fd readerAt) ReadAt(b []byte, off int64) (n int, err error) {
 		if err != nil {
 			return n, err
 		}
+
 		if k == 0 {
 			return n, io.EOF
 		}
+
 		n += k
 	}
+
 	return n, nil
 }
 
@@ -108,13 +119,16 @@ const chunkSize = 1 << 20
 func (w *writer) Write(b []byte) (n int, err error) {
 	for n < len(b) {
 		next := b[n:min(n+chunkSize, len(b))]
+
 		if err := w.ctxErr(); err != nil {
 			return n, err
 		}
 		if err := writeFD(w.fd, next); err != nil {
 			return n, err
 		}
+
 		n += len(next)
 	}
+
 	return n, nil
 }

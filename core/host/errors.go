@@ -25,7 +25,8 @@ func IsBusy(err error) bool {
 // It returns nil for nil.
 func pathError(verb, path string, err error) error {
 	var advice string
-	switch hinted := (*hintedError)(nil); {
+	hinted := (*hintedError)(nil)
+	switch {
 	case err == nil:
 		return nil
 	case errors.As(err, &hinted):
@@ -36,9 +37,11 @@ func pathError(verb, path string, err error) error {
 	case IsBusy(err):
 		advice = "unmount or stop what uses it"
 	}
+
 	if advice == "" {
 		return fmt.Errorf("%s %s: %w", verb, path, err)
 	}
+
 	return &hintedError{fmt.Errorf("%s %s: %w: %s", verb, path, err, advice)}
 }
 
@@ -64,6 +67,7 @@ func ownerError(uid, gid int, err error) error {
 	if err != nil {
 		return fmt.Errorf("chown to %d:%d: %w", uid, gid, err)
 	}
+
 	return nil
 }
 

@@ -11,9 +11,10 @@ import (
 // the owning group and others. For a file with a POSIX ACL, the system shows the mask
 // as group bits; Mode has the owning group's permissions.
 type Info struct {
-	UID, GID int
-	Links    int  // number of hard links
-	ACL      bool // a POSIX ACL grants permissions beyond Mode
+	UID   int
+	GID   int
+	Links int  // number of hard links
+	ACL   bool // a POSIX ACL grants permissions beyond Mode
 
 	name    string
 	size    int64
@@ -25,7 +26,10 @@ type Info struct {
 }
 
 // fileID distinguishes files as long as one of them is open.
-type fileID struct{ dev, ino uint64 }
+type fileID struct {
+	dev uint64
+	ino uint64
+}
 
 // Name returns the last component of the requested path.
 func (i Info) Name() string { return i.name }
@@ -62,6 +66,7 @@ func (i Info) Kind() string {
 	case fs.ModeSocket:
 		return "a socket"
 	}
+
 	return "a device"
 }
 
@@ -83,6 +88,7 @@ func infoOf(name string, st *unix.Stat_t) Info {
 	default:
 		mode |= fs.ModeDevice
 	}
+
 	if st.Mode&unix.S_ISUID != 0 {
 		mode |= fs.ModeSetuid
 	}
@@ -92,9 +98,14 @@ func infoOf(name string, st *unix.Stat_t) Info {
 	if st.Mode&unix.S_ISVTX != 0 {
 		mode |= fs.ModeSticky
 	}
+
 	return Info{
-		UID: int(st.Uid), GID: int(st.Gid), Links: int(st.Nlink), //nolint:unconvert // the widths differ between systems
-		name: name, size: st.Size, mode: mode,
+		UID:     int(st.Uid),
+		GID:     int(st.Gid),
+		Links:   int(st.Nlink), //nolint:unconvert // the widths differ between systems
+		name:    name,
+		size:    st.Size,
+		mode:    mode,
 		modTime: time.Unix(st.Mtim.Unix()),
 		changed: st.Ctim.Nano(),
 		id:      idOf(st),
@@ -108,10 +119,12 @@ func idOf(st *unix.Stat_t) fileID {
 // A Version differs from an earlier one if the file was written, replaced or given other
 // attributes. The entries of a directory do not count.
 type Version struct {
-	id            fileID
-	size, changed int64
-	mode          fs.FileMode
-	uid, gid      int
+	id      fileID
+	size    int64
+	changed int64
+	mode    fs.FileMode
+	uid     int
+	gid     int
 }
 
 // Versions returns the version of each path, without following a final symlink. It is zero
@@ -123,11 +136,17 @@ func (v *View) Versions(paths []string) []Version {
 		if err != nil {
 			continue
 		}
+
 		i := p.info
-		if p.close(); i.IsDir() {
-			i.size, i.changed = 0, 0
+		p.close()
+
+		if i.IsDir() {
+			i.size = 0
+			i.changed = 0
 		}
+
 		versions[n] = Version{i.id, i.size, i.changed, i.mode, i.UID, i.GID}
 	}
+
 	return versions
 }

@@ -15,6 +15,7 @@ func (v *View) Load(name string, follow bool, max int64) (info Info, content []b
 	if err != nil {
 		return Info{}, nil, fmt.Errorf("read %s: %w", name, err)
 	}
+
 	info.name = path.Base(name)
 	return info, content, nil
 }
@@ -25,30 +26,38 @@ func (v *View) load(name string, follow bool, max int64) (Info, []byte, error) {
 		return Info{}, nil, err
 	}
 	defer p.close()
+
 	if !p.there {
 		return Info{}, nil, fs.ErrNotExist
 	}
+
 	if !p.info.mode.IsRegular() {
 		err := p.ownGroup()
 		p.info.dir = p.dir.id
 		return p.info, nil, err
 	}
+
 	f, err := p.open()
 	if err != nil {
 		return Info{}, nil, err
 	}
 	defer f.close()
+
 	if err := f.readACL(); err != nil {
 		return Info{}, nil, err
 	}
-	f.info.ACL, f.info.dir = f.acl != nil, p.dir.id
+
+	f.info.ACL = f.acl != nil
+	f.info.dir = p.dir.id
 	if f.info.size > max {
 		return f.info, nil, nil
 	}
+
 	content, err := f.content(max)
 	if err == nil && int64(len(content)) > max {
 		content = nil
 	}
+
 	return f.info, content, err
 }
 
@@ -58,16 +67,19 @@ func (f *file) content(max int64) ([]byte, error) {
 	if size == 0 { // proc and sysfs report size 0, and a sysctl must be read in a single call
 		size = 8 << 10
 	}
+
 	data := make([]byte, 0, min(size, max)+1)
 	for {
 		n, err := readFD(f.fd, data[len(data):min(int64(cap(data)), max+1)])
 		if err != nil {
 			return nil, err
 		}
+
 		data = data[:len(data)+n]
 		if n == 0 || int64(len(data)) > max {
 			return data, nil
 		}
+
 		data = slices.Grow(data, 1)
 	}
 }

@@ -28,7 +28,9 @@ type LockedError struct {
 	Who string
 }
 
-func (h *LockedError) Error() string { return fmt.Sprintf("held by %s: %v", h.By, h.Cause) }
+func (h *LockedError) Error() string {
+	return fmt.Sprintf("held by %s: %v", h.By, h.Cause)
+}
 
 // Unwrap returns the error of the context.
 func (h *LockedError) Unwrap() error { return h.Cause }
@@ -43,8 +45,10 @@ func (h *LockedError) Unwrap() error { return h.Cause }
 func (t *Tree) Lock(ctx context.Context, who string) (unlock func(), err error) {
 	unlock, err = t.lock(ctx, who)
 	if t.uid != 0 && errors.Is(err, fs.ErrPermission) && !errors.Is(err, errImmutable) {
-		return nil, fmt.Errorf("root %s: lock %s/lock: %w: run keel as root, or as the owner of the root", t.root.Name(), runtimeDir, err)
+		return nil, fmt.Errorf("root %s: lock %s/lock: %w: run keel as root, or as the owner of the root",
+			t.root.Name(), runtimeDir, err)
 	}
+
 	return unlock, pathError("lock", runtimeDir+"/lock", err)
 }
 
@@ -52,21 +56,26 @@ func (t *Tree) lock(ctx context.Context, who string) (func(), error) {
 	if err := ctx.Err(); errors.Is(err, context.Canceled) {
 		return nil, err
 	}
+
 	p, err := t.privateDir()
 	if err != nil {
 		return nil, err
 	}
 	defer p.close()
+
 	fd, err := t.await(ctx, "this machine", func() (int, string, error) { return tryLock(p.dir.fd) })
 	if err != nil {
 		return nil, err
 	}
+
 	text := fmt.Sprintf("%d %s\n", os.Getpid(), strings.ReplaceAll(who, "\n", " "))
 	t.recoverLock(ctx, p.dir, fd, text)
+
 	if err := errors.Join(unix.Ftruncate(fd, 0), writeFD(fd, []byte(text))); err != nil {
 		closeFD(fd) // releases the lock
 		return nil, err
 	}
+
 	return sync.OnceFunc(func() { closeFD(fd) }), nil
 }
 
@@ -78,15 +87,19 @@ func (t *Tree) LockDirectory(ctx context.Context) (unlock func(), err error) {
 	if err := ctx.Err(); errors.Is(err, context.Canceled) {
 		return nil, pathError("lock", name, err)
 	}
+
 	fd, err := t.await(ctx, name, func() (fd int, holder string, err error) {
-		if fd, err = t.top().reopen(); err != nil {
+		fd, err = t.top().reopen()
+		if err != nil {
 			return -1, "", err
 		}
+
 		return lockOpen(fd, func(int) string { return "" })
 	})
 	if err != nil {
 		return nil, pathError("lock", name, err)
 	}
+
 	t.Forget() // the last holder may have been killed
 	return sync.OnceFunc(func() { closeFD(fd) }), nil
 }
@@ -95,18 +108,22 @@ func (t *Tree) LockDirectory(ctx context.Context) (unlock func(), err error) {
 func (t *Tree) await(ctx context.Context, what string, try func() (fd int, holder string, err error)) (fd int, err error) {
 	poll := time.NewTicker(lockPoll)
 	defer poll.Stop()
+
 	noteAfter := time.NewTimer(t.noteAfter)
 	defer noteAfter.Stop()
+
 	for {
 		fd, holder, err := try()
 		if err != nil || fd >= 0 {
 			return fd, err
 		}
+
 		select {
 		case <-ctx.Done():
 			pid, who, _ := strings.Cut(strings.TrimSpace(holder), " ")
 			held := &LockedError{By: describe(holder), Who: who, Cause: ctx.Err()}
 			held.PID, _ = strconv.Atoi(pid) // 0 if unknown
+
 			return -1, held
 		case <-noteAfter.C:
 			t.note("waiting for the lock of %s, held by %s", what, describe(holder))
@@ -121,6 +138,7 @@ func (t *Tree) recoverLock(ctx context.Context, dir directory, fd int, text stri
 	if last := holderIn(fd); last != text {
 		t.Forget()
 	}
+
 	_ = t.sweeper.sweep(dir, true) // the next Lock removes what is left
 }
 
@@ -129,10 +147,12 @@ func tryLock(dir int) (fd int, holder string, err error) {
 	if info, err := lstatat(dir, "lock"); err == nil && info.mode.Type() != 0 {
 		return -1, "", fmt.Errorf("is %s, not a regular file: remove it, then run again", info.Kind())
 	}
+
 	fd, err = openLock(dir)
 	if err != nil {
 		return -1, "", err
 	}
+
 	return lockOpen(fd, holderIn)
 }
 
@@ -143,9 +163,12 @@ func lockOpen(open int, holderOf func(fd int) string) (fd int, holder string, er
 	if err == nil {
 		return open, "", nil
 	}
+
 	if errors.Is(err, unix.EWOULDBLOCK) {
-		holder, err = holderOf(open), nil
+		holder = holderOf(open)
+		err = nil
 	}
+
 	closeFD(open)
 	return -1, holder, err
 }
@@ -156,24 +179,29 @@ func openLock(dir int) (fd int, err error) {
 	open := func() (int, error) {
 		return openat(dir, "lock", unix.O_RDWR|unix.O_CREAT|unix.O_NOFOLLOW|unix.O_NONBLOCK, 0o600)
 	}
+
 	fd, err = open()
 	if errors.Is(err, unix.EACCES) && unix.Fchmodat(dir, "lock", 0o600, 0) == nil { // killed before Fchmod below
 		fd, err = open()
 	}
+
 	if err != nil {
 		if why := immutableFlag(dir, "lock", false); why != "" {
 			err = immutableError("", why)
 		}
 		return -1, err
 	}
+
 	info, err := fstat(fd, "lock")
 	if err == nil && info.mode.Perm() != 0o600 {
 		err = unix.Fchmod(fd, 0o600)
 	}
+
 	if err != nil {
 		closeFD(fd)
 		return -1, err
 	}
+
 	return fd, nil
 }
 
@@ -184,6 +212,7 @@ func holderIn(fd int) string {
 	if err != nil && !atEnd(err) {
 		n = 0
 	}
+
 	return string(buf[:n])
 }
 
@@ -193,5 +222,6 @@ func describe(text string) string {
 	if !ok {
 		return "another process"
 	}
+
 	return fmt.Sprintf("process %s (%s)", pid, who)
 }

@@ -17,6 +17,7 @@ func (t *Tree) Append(path string, data []byte) error {
 		err = writeFD(fd, data)
 		closeFD(fd)
 	}
+
 	return pathError("append to", path, err)
 }
 
@@ -29,17 +30,21 @@ func (t *Tree) Rotate(ctx context.Context, path, older string, max int64) error 
 		return pathError("cut", path, err)
 	}
 	defer closeFD(fd)
+
 	info, err := fstat(fd, path)
 	if err == nil {
 		last := io.NewSectionReader(readerAt(fd), info.size-max, max)
 		if info.size < max {
 			last = io.NewSectionReader(readerAt(fd), 0, info.size)
 		}
+
 		_, err = t.Put(ctx, older, last, Attr{Private: true})
 	}
+
 	if err != nil && ctx.Err() != nil {
 		return pathError("cut", path, err)
 	}
+
 	return pathError("cut", path, errors.Join(err, retryEINTR(func() error { return unix.Ftruncate(fd, 0) })))
 }
 
@@ -50,16 +55,20 @@ func (t *Tree) openLog(path string, flags int) (fd int, err error) {
 		return -1, err
 	}
 	defer p.close()
+
 	if p.there && !p.info.mode.IsRegular() {
 		return -1, p.wrongKind(p.info, "a regular file")
 	}
+
 	if err := p.mayReplace(); err != nil {
 		return -1, err
 	}
+
 	fd, err = openat(p.dir.fd, p.name, flags|unix.O_NOFOLLOW|unix.O_NONBLOCK|unix.O_NOCTTY, 0o600)
 	if err != nil {
 		return -1, err
 	}
+
 	info, err := fstat(fd, p.name)
 	switch {
 	case err != nil:
@@ -68,10 +77,12 @@ func (t *Tree) openLog(path string, flags int) (fd int, err error) {
 	case info.Links > 1:
 		err = fmt.Errorf("has %d hard links, which would all change", info.Links)
 	default:
-		if err = p.checkOwner(info); err == nil {
+		err = p.checkOwner(info)
+		if err == nil {
 			return fd, nil
 		}
 	}
+
 	closeFD(fd)
 	return -1, err
 }
@@ -84,18 +95,22 @@ func (v *View) Tail(path string, offset, max int64) (data []byte, next int64, er
 		return nil, 0, fmt.Errorf("read %s: %w", path, err)
 	}
 	defer p.close()
+
 	f, err := p.open()
 	if err != nil {
 		return nil, 0, fmt.Errorf("read %s: %w", path, err)
 	}
 	defer f.close()
+
 	if f.info.size < offset {
 		offset = 0
 	}
+
 	data = make([]byte, min(max, f.info.size-offset))
 	n, err := readerAt(f.fd).ReadAt(data, offset)
 	if err != nil && !atEnd(err) {
 		return nil, 0, fmt.Errorf("read %s: %w", path, err)
 	}
+
 	return data[:n], offset + int64(n), nil
 }

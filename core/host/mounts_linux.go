@@ -20,23 +20,30 @@ func staleBindMounts(ctx context.Context, f directory, name string) string {
 	if err != nil {
 		return ""
 	}
+
 	dev, root := origin(string(self), f.fd)
 	if dev == "" {
 		return ""
 	}
+
 	gone := root + "/" + escaped(name) + "//deleted" // the kernel's notation for a deleted file
-	n, where := 0, ""
+	n := 0
+	where := ""
+
 	for pid, mounts := range namespaces(ctx) {
 		for line := range strings.Lines(mounts) {
-			if m := strings.Fields(line); len(m) > 4 && m[2] == dev && m[3] == gone {
+			m := strings.Fields(line)
+			if len(m) > 4 && m[2] == dev && m[3] == gone {
 				n++
 				where = fmt.Sprintf("%s of process %s", m[4], pid)
 			}
 		}
 	}
+
 	if n == 0 {
 		return ""
 	}
+
 	return fmt.Sprintf("%d mount(s) of it, such as %s", n, where)
 }
 
@@ -53,21 +60,26 @@ func namespaces(ctx context.Context) func(yield func(pid, mounts string) bool) {
 			return
 		}
 		defer proc.Close() //nolint:errcheck // only read
+
 		names, _ := proc.Readdirnames(-1)
 		seen := map[string]bool{}
 		for _, pid := range names {
 			if _, err := strconv.Atoi(pid); err != nil || ctx.Err() != nil {
 				continue
 			}
+
 			ns, err := os.Readlink("/proc/" + pid + "/ns/mnt")
 			if err != nil || seen[ns] {
 				continue
 			}
+
 			mounts, err := os.ReadFile("/proc/" + pid + "/mountinfo")
 			if err != nil {
 				continue // the process has exited
 			}
+
 			seen[ns] = true
+
 			if !yield(pid, string(mounts)) {
 				return
 			}
@@ -83,18 +95,22 @@ func (i Info) ModelessFS() string {
 	if err != nil {
 		return ""
 	}
+
 	device := fmt.Sprintf("%d:%d", unix.Major(i.id.dev), unix.Minor(i.id.dev))
 	for line := range strings.Lines(string(mounts)) {
 		place, system, _ := strings.Cut(line, " - ")
 		if m := strings.Fields(place); len(m) < 3 || m[2] != device {
 			continue
 		}
+
 		kind, _, _ := strings.Cut(system, " ")
 		loose := []string{"vfat", "msdos", "exfat", "ntfs", "fuse", "9p", "cifs", "smb", "vboxsf"}
 		if slices.ContainsFunc(loose, func(prefix string) bool { return strings.HasPrefix(kind, prefix) }) {
 			return kind
 		}
+
 		return ""
 	}
+
 	return ""
 }

@@ -38,6 +38,7 @@ func (w *walk) notOwn(name string, there fileID) error {
 	if OwnPath(w.join(name)) {
 		return errOwn
 	}
+
 	for _, dir := range ownDirs() {
 		own, err := w.view.walk(dir+"/.", walkOptions{})
 		if IsMissing(err) || errors.Is(err, fs.ErrPermission) { // a directory that this user cannot enter is not Keel's
@@ -46,11 +47,14 @@ func (w *walk) notOwn(name string, there fileID) error {
 		if err != nil {
 			return err
 		}
+
 		id := own.dir.id
 		own.close()
+
 		if w.at.id == id || slices.Contains(w.above, id) || there == id {
 			return errOwn
 		}
 	}
+
 	return nil
 }

@@ -17,10 +17,12 @@ func (v *View) Paths(name string) ([]string, error) {
 		return nil, fmt.Errorf("resolve %s: %w", name, err)
 	}
 	defer p.close()
+
 	paths, err := v.paths(p)
 	if err != nil {
 		return nil, fmt.Errorf("find out where else %s is mounted: %w", name, err)
 	}
+
 	return paths, nil
 }
 
@@ -29,31 +31,43 @@ func (v *View) paths(p *dirEntry) (paths []string, err error) {
 	if err != nil {
 		return nil, err
 	}
-	mounts, top, dir := string(data), v.top().fd, p.dir.fd
-	if listed, _ := origin(mounts, top); listed == "" && mountOf(top) == mountOf(dir) {
+
+	mounts := string(data)
+	top := v.top().fd
+	dir := p.dir.fd
+	listed, _ := origin(mounts, top)
+
+	if listed == "" && mountOf(top) == mountOf(dir) {
 		return []string{p.path}, nil // in a chroot whose "/" is no mount point
-	} else if listed == "" {
+	}
+	if listed == "" {
 		return nil, errors.New("the mount of / is not in /proc/self/mountinfo")
 	}
+
 	dev, root := origin(mounts, dir)
 	for line := range strings.Lines(mounts) {
 		m := strings.Fields(line)
 		if len(m) < 5 || m[2] != dev {
 			continue
 		}
+
 		rest, shown := below(root, m[3])
 		path, inside := below(strings.TrimSuffix(m[4], "/")+rest, pathOf(top))
 		if !shown || !inside {
 			continue
 		}
+
 		path = strings.NewReplacer(`\040`, " ", `\011`, "\t", `\012`, "\n", `\134`, `\`).Replace(path)
-		if at, err := v.Place(path + "/"); err == nil && at.Directory.id == p.dir.id && !slices.Contains(paths, path) {
+		at, err := v.Place(path + "/")
+		if err == nil && at.Directory.id == p.dir.id && !slices.Contains(paths, path) {
 			paths = append(paths, path) // no other mount hides it
 		}
 	}
+
 	if !slices.Contains(paths, p.path) {
 		return nil, errors.New("its mount is not in /proc/self/mountinfo")
 	}
+
 	return paths, nil
 }
 
@@ -66,10 +80,12 @@ func origin(mounts string, fd int) (dev, root string) {
 		if len(m) < 5 || m[0] != id {
 			continue
 		}
+
 		if rest, ok := below(pathOf(fd), m[4]); ok {
 			return m[2], strings.TrimSuffix(m[3], "/") + rest
 		}
 	}
+
 	return "", ""
 }
 
@@ -80,6 +96,7 @@ func pathOf(fd int) string {
 	if err != nil {
 		return "(unknown)" // the beginning of no path
 	}
+
 	return strings.TrimSuffix(escaped(path), "/")
 }
 

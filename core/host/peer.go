@@ -14,8 +14,10 @@ func Peer(c *net.UnixConn) (uid int, err error) {
 		err = raw.Control(func(fd uintptr) { uid, peerErr = peer(int(fd)) })
 		err = errors.Join(err, peerErr)
 	}
+
 	if err != nil {
 		return -1, fmt.Errorf("get peer credentials: %w", err)
 	}
+
 	return uid, nil
 }

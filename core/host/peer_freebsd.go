@@ -7,5 +7,6 @@ func peer(fd int) (uid int, err error) {
 	if err != nil {
 		return -1, err
 	}
+
 	return int(cred.Uid), nil
 }

@@ -23,6 +23,7 @@ func (v *View) canPut(path string, content []byte, a Attr) error {
 	if err := a.valid(false); err != nil {
 		return err
 	}
+
 	possible := errors.New("the directory would be new and empty")
 	w, err := v.prepare(path, a, func(f directory, _, _ string) error {
 		if err := f.checkCreate(); err != nil {
@@ -37,6 +38,7 @@ func (v *View) canPut(path string, content []byte, a Attr) error {
 		return err
 	}
 	defer w.close()
+
 	needs := newFile
 	if w.old != nil {
 		same, err := w.sameAs(bytes.NewReader(content), 0)
@@ -47,6 +49,7 @@ func (v *View) canPut(path string, content []byte, a Attr) error {
 			needs = w.needs()
 		}
 	}
+
 	switch needs {
 	case fixing:
 		return w.entry.mayFix()
@@ -55,9 +58,11 @@ func (v *View) canPut(path string, content []byte, a Attr) error {
 		if err != nil {
 			return err
 		}
+
 		done()
 		return w.entry.mayReplace()
 	}
+
 	return nil
 }
 
@@ -68,36 +73,54 @@ func (v *View) CanChattr(path string, a Attr) error {
 	if f != nil {
 		f.close()
 	}
+
 	return pathError("change attributes of", path, err)
 }
 
 // fixable opens the file and resolves a for it. It returns nil if the attributes already
 // match.
 func (v *View) fixable(path string, a Attr) (f *file, m resolvedAttr, err error) {
-	a = Attr{Mode: a.Mode, UID: a.UID, GID: a.GID, Last: a.Last, NoLinks: a.NoLinks, own: a.own, mounted: true}
+	a = Attr{
+		Mode:    a.Mode,
+		UID:     a.UID,
+		GID:     a.GID,
+		Last:    a.Last,
+		NoLinks: a.NoLinks,
+		own:     a.own,
+		mounted: true,
+	}
+
 	p, err := v.locate(path, a, nil)
 	if err != nil {
 		return nil, m, err
 	}
 	defer p.close()
+
 	if err := a.valid(p.there && p.info.IsDir()); err != nil {
 		return nil, m, err
 	}
+
 	if p.there && p.info.IsDir() {
 		f, err = p.openDirectory()
 	} else {
 		f, err = p.open()
 	}
+
 	if err != nil {
 		return nil, m, err
 	}
-	if err = f.readACL(); err == nil {
-		if m = v.resolveAttr(a, f); m.differs(f) {
-			if err = p.mayChattr(f); err == nil {
+
+	err = f.readACL()
+	if err == nil {
+		m = v.resolveAttr(a, f)
+		if m.differs(f) {
+			err = p.mayChattr(f)
+			if err == nil {
 				return f, m, nil
 			}
 		}
 	}
+
 	f.close()
 	return nil, m, err
 }
@@ -110,6 +133,7 @@ func (p *dirEntry) mayChattr(f *file) error {
 	case f.info.Links > 1:
 		return fmt.Errorf("has %d hard links, which would all change", f.info.Links)
 	}
+
 	return p.mayFix()
 }
 
@@ -120,6 +144,7 @@ func (v *View) CanRemove(path string) error {
 	if p != nil {
 		p.close()
 	}
+
 	return pathError("remove", path, err)
 }
 
@@ -132,6 +157,7 @@ func (v *View) removable(path string, own bool) (p *dirEntry, err error) {
 	if err != nil {
 		return nil, err
 	}
+
 	switch {
 	case !p.there:
 	case p.info.mode&fs.ModeDevice != 0:
@@ -139,10 +165,12 @@ func (v *View) removable(path string, own bool) (p *dirEntry, err error) {
 	default:
 		err = p.mayReplace()
 	}
+
 	if !p.there || err != nil {
 		p.close()
 		return nil, err
 	}
+
 	return p, nil
 }
 
@@ -153,6 +181,7 @@ func (v *View) locate(path string, a Attr, mkdir func(f directory, name, path st
 	if a.Parents != 0 {
 		o.mkdir = func(w *walk, name string) (err error) {
 			path := w.join(name)
+
 			if !a.own {
 				err = w.notOwn(name, fileID{})
 			}
@@ -162,21 +191,26 @@ func (v *View) locate(path string, a Attr, mkdir func(f directory, name, path st
 			if err != nil {
 				return fmt.Errorf("make directory %s: %w", path, err)
 			}
+
 			return nil
 		}
 	}
+
 	p, err := v.walk(path, o)
 	if err != nil {
 		return nil, err
 	}
+
 	err = p.changeable(a)
 	if err == nil && !a.own {
 		err = p.w.notOwn(p.name, p.info.id)
 	}
+
 	if err != nil {
 		p.close()
 		return nil, err
 	}
+
 	return p, nil
 }
 
@@ -188,6 +222,7 @@ func (p *dirEntry) changeable(a Attr) error {
 	if a.Last == Refuse && p.there && p.info.mode.Type() == linkType {
 		return errors.New("is a symlink, which is not allowed here")
 	}
+
 	kind, err := kernelFS(p.dir)
 	if err != nil {
 		return err
@@ -195,12 +230,14 @@ func (p *dirEntry) changeable(a Attr) error {
 	if kind != "" {
 		return fmt.Errorf("is on %s, a kernel file system", kind)
 	}
+
 	if !p.there {
 		if p.linked && strings.HasPrefix(p.path, "/dev/") {
 			return fmt.Errorf("leads to %s, a device that does not exist", p.path)
 		}
 		return nil
 	}
+
 	mounted, err := mountPoint(p)
 	if err != nil {
 		return err
@@ -208,6 +245,7 @@ func (p *dirEntry) changeable(a Attr) error {
 	if mounted && (!a.mounted || !p.info.IsDir()) {
 		return &hintedError{mountPointError(p.path)}
 	}
+
 	return nil
 }
 
@@ -253,12 +291,15 @@ func (f directory) checkCreate() error {
 	if kind != "" {
 		return fmt.Errorf("it is on %s, a kernel file system", kind)
 	}
+
 	if err := f.writable(); err != nil {
 		return err
 	}
+
 	if why := immutableFlag(f.fd, ".", false); why != "" {
 		return immutableError("its directory ", why)
 	}
+
 	return nil
 }
 
@@ -267,5 +308,6 @@ func (f directory) writable() error {
 	if err == nil && locked {
 		err = unix.EROFS
 	}
+
 	return err
 }

@@ -48,11 +48,14 @@ func (t *Tree) put(ctx context.Context, path string, r io.Reader, a Attr) (bool,
 	if err := a.valid(false); err != nil {
 		return false, err
 	}
+
 	if err := ctx.Err(); err != nil {
 		return false, err
 	}
+
 	a.own = t.own
 	var made newDirs
+
 	w, err := t.prepare(path, a, func(f directory, name, path string) error {
 		return t.makeDir(&made, f, name, path, a.Parents)
 	})
@@ -60,10 +63,12 @@ func (t *Tree) put(ctx context.Context, path string, r io.Reader, a Attr) (bool,
 		return made.undo(&t.View), err
 	}
 	defer w.close()
+
 	changed, err := w.run(ctx, t, r)
 	if err != nil {
 		return made.undo(&t.View) || changed, err
 	}
+
 	return len(made) > 0 || changed, nil
 }
 
@@ -83,16 +88,20 @@ func (v *View) prepare(path string, a Attr, mkdir func(f directory, name, path s
 	if err != nil {
 		return nil, err
 	}
+
 	w := &write{view: v, entry: p, attr: a}
 	if p.there && p.info.mode.Type() != linkType {
-		if w.old, err = p.open(); err == nil {
+		w.old, err = p.open()
+		if err == nil {
 			err = w.old.readACL()
 		}
 	}
+
 	if err != nil {
 		w.close()
 		return nil, err
 	}
+
 	w.meaning = v.resolveAttr(a, w.old)
 	return w, nil
 }
@@ -101,6 +110,7 @@ func (w *write) close() {
 	if w.old != nil {
 		w.old.close()
 	}
+
 	w.entry.close()
 }
 
@@ -111,36 +121,43 @@ func (w *write) run(ctx context.Context, t *Tree, r io.Reader) (changed bool, er
 		if err != nil {
 			return false, err
 		}
+
 		if same {
 			if done, changed, err := w.fix(t); done || err != nil {
 				return changed, err
 			}
 		}
 	}
+
 	home, done, err := w.tempDir()
 	if err != nil {
 		return false, err
 	}
 	defer done()
+
 	tmp, err := t.tempFile(home)
 	if err != nil {
 		return false, err
 	}
 	defer tmp.discard()
+
 	if err := copyAll(ctx, tmp.fd, r); err != nil {
 		return false, err
 	}
+
 	if w.old != nil && !ok {
 		same, err := equal(w.old, all(tmp.fd))
 		if err != nil {
 			return false, err
 		}
+
 		if same {
 			if done, changed, err := w.fix(t); done || err != nil {
 				return changed, err
 			}
 		}
 	}
+
 	return w.replace(ctx, t, tmp)
 }
 
@@ -155,13 +172,14 @@ const (
 
 func (w *write) needs() need {
 	f := w.old
-	leaky := w.attr.Private && (f.acl != nil || w.attr.Mode == nil && f.info.mode&0o077 != 0)
+	leaky := w.attr.Private && (f.acl != nil || (w.attr.Mode == nil && f.info.mode&0o077 != 0))
 	switch {
 	case !leaky && !w.meaning.differs(f):
 		return nothing
 	case w.attr.Private || f.info.Links > 1:
 		return newFile
 	}
+
 	return fixing
 }
 
@@ -177,6 +195,7 @@ func (w *write) fix(t *Tree) (done, changed bool, err error) {
 	if err := t.record(w.entry, change{metadataOnly: true}); err != nil {
 		return true, false, err
 	}
+
 	changed, err = t.fixInPlace(w.old, w.meaning, w.entry.path)
 	return true, changed, err
 }
@@ -184,10 +203,12 @@ func (w *write) fix(t *Tree) (done, changed bool, err error) {
 // fixInPlace sets owner and mode, and notes the privileges that the kernel drops with that.
 func (t *Tree) fixInPlace(f *file, m resolvedAttr, path string) (changed bool, err error) {
 	lost := !f.info.IsDir() && m.owner(f) && m.mode == nil && (f.info.mode&special != 0 || hasCapabilities(f.fd))
+
 	changed, err = m.apply(f)
 	if lost && err == nil {
 		t.note("%s: changing the owner cleared set-id bits and capabilities", path)
 	}
+
 	return changed, err
 }
 
@@ -197,16 +218,19 @@ func (w *write) tempDir() (f directory, done func(), err error) {
 	if name == "" {
 		return w.entry.dir, func() {}, w.entry.checkCreate()
 	}
+
 	p, err := w.view.walk(name+"/.", walkOptions{noLinks: w.attr.NoLinks})
 	if err != nil {
 		return directory{}, nil, fmt.Errorf("temporary directory %s: %w", name, err)
 	}
+
 	// Anyone who may rename files there could exchange the temporary file.
 	shared := p.info.mode&0o002 != 0 && p.info.mode&fs.ModeSticky == 0
-	if shared || !w.view.trusts(p.dir.uid) && p.dir.uid != w.entry.dir.uid {
+	if shared || (!w.view.trusts(p.dir.uid) && p.dir.uid != w.entry.dir.uid) {
 		p.close()
 		return directory{}, nil, fmt.Errorf("temporary directory %s: others may replace files in it", name)
 	}
+
 	return p.dir, p.close, nil
 }
 
@@ -215,42 +239,52 @@ func (w *write) replace(ctx context.Context, t *Tree, tmp *temp) (changed bool, 
 	if err := w.entry.mayReplace(); err != nil {
 		return false, err
 	}
+
 	dir, err := w.entry.dir.reopen()
 	if err != nil {
 		return false, err
 	}
 	defer closeFD(dir)
+
 	left, err := w.setMetadata(t, tmp.fd)
 	if err != nil {
 		return false, err
 	}
+
 	if err := w.sync(tmp.fd); err != nil {
 		return false, err
 	}
+
 	if w.attr.Check != nil {
 		if err := t.check(ctx, tmp.fd, w.entry.name, w.attr.Check); err != nil {
 			return false, err
 		}
 	}
+
 	if err := ctx.Err(); err != nil {
 		return false, err
 	}
+
 	var c change
 	if w.attr.Base != nil || w.attr.Shared {
 		c.edited = all(tmp.fd)
 	}
+
 	if err := t.record(w.entry, c); err != nil {
 		return false, err
 	}
+
 	if w.attr.Base != nil {
 		if err := w.unchanged(); err != nil {
 			return false, err
 		}
 	}
+
 	mine, err := fstat(tmp.fd, tmp.name)
 	if err != nil {
 		return false, err
 	}
+
 	err = tmp.rename(w.entry.dir, w.entry.name)
 	if errors.Is(err, unix.EXDEV) {
 		return false, fmt.Errorf("temporary directory %s is on another file system: %w", w.attr.Temp, err)
@@ -258,13 +292,16 @@ func (w *write) replace(ctx context.Context, t *Tree, tmp *temp) (changed bool, 
 	if err != nil {
 		return false, err
 	}
+
 	now, err := lstatat(w.entry.dir.fd, w.entry.name)
 	if err != nil || now.id != mine.id {
 		return true, errors.New("another process replaced it concurrently")
 	}
+
 	if err := w.sync(dir); err != nil {
 		return true, err
 	}
+
 	w.noteLosses(ctx, t, left)
 	return true, nil
 }
@@ -282,15 +319,19 @@ func (w *write) unchanged() error {
 	if err != nil {
 		return err
 	}
+
 	same := w.old != nil && now.id == w.old.info.id
 	if same {
-		if same, err = equal(w.old, bytes.NewReader(w.attr.Base)); err != nil {
+		same, err = equal(w.old, bytes.NewReader(w.attr.Base))
+		if err != nil {
 			return err
 		}
 	}
+
 	if !same {
 		return errors.New("another process changed it concurrently: run again")
 	}
+
 	return nil
 }
 
@@ -300,18 +341,22 @@ func (w *write) setMetadata(t *Tree, fd int) (left []string, err error) {
 	if w.attr.restore != nil {
 		return nil, w.attr.restore.apply(fd)
 	}
+
 	if m := w.meaning; m.uid >= 0 || m.gid >= 0 {
 		if err := ownerError(m.uid, m.gid, unix.Fchown(fd, m.uid, m.gid)); err != nil {
 			return nil, err
 		}
 	}
+
 	a, mode := w.access()
 	if err := setAccess(fd, a, mode); err != nil {
 		return nil, err
 	}
+
 	if w.old == nil {
 		return nil, t.label(fd, w.entry.path, 0)
 	}
+
 	return copyXattrs(w.old.fd, fd)
 }
 
@@ -330,9 +375,11 @@ func (w *write) access() (acl, fs.FileMode) {
 	default:
 		return w.old.acl, w.old.info.mode & fs.ModePerm
 	}
+
 	if w.attr.Private || w.old == nil || w.old.acl == nil {
 		return nil, mode
 	}
+
 	return w.old.acl.with(mode), mode
 }
 
@@ -341,19 +388,24 @@ func (w *write) noteLosses(ctx context.Context, t *Tree, left []string) {
 	if w.old == nil {
 		return
 	}
-	if was := w.old.info.mode & fs.ModePerm; w.attr.Mode == nil && w.attr.Fresh != 0 && !w.attr.Private && was != w.attr.Fresh {
+
+	was := w.old.info.mode & fs.ModePerm
+	if w.attr.Mode == nil && w.attr.Fresh != 0 && !w.attr.Private && was != w.attr.Fresh {
 		t.note("%s: its mode was %04o and is %04o now, because no mode is set: to keep it, write mode: %q",
 			w.entry.path, was, w.attr.Fresh, fmt.Sprintf("%04o", was))
 	}
+
 	if w.old.info.mode&special != 0 {
 		left = append([]string{"set-id bits"}, left...)
 	}
 	if len(left) > 0 {
 		t.note("%s: the new content does not have the old one's %s", w.entry.path, strings.Join(left, ", "))
 	}
+
 	if n := w.old.info.Links - 1; n > 0 {
 		t.note("%s: the old content stays in %d other hard link(s)", w.entry.path, n)
 	}
+
 	if where := staleBindMounts(ctx, w.entry.dir, w.entry.name); where != "" {
 		t.note("%s: %s, still show the previous content: restart what uses them", w.entry.path, where)
 	}

@@ -27,8 +27,10 @@ func (v *View) Release() (map[string]Variable, error) {
 		if err != nil {
 			return nil, err
 		}
+
 		return parseRelease(file, data), nil
 	}
+
 	return nil, fmt.Errorf("neither %s is there", strings.Join(files, " nor "))
 }
 
@@ -38,19 +40,25 @@ func parseRelease(file string, data []byte) map[string]Variable {
 	number := 0
 	for line := range strings.Lines(string(data)) {
 		number++
+
 		name, raw, ok := strings.Cut(strings.TrimSpace(line), "=")
 		if !ok || strings.HasPrefix(name, "#") {
 			continue
 		}
+
 		value, err := unquote(raw)
 		if err == nil && value != "" {
 			err = ValidateLine(value)
 		}
+
 		if err != nil {
-			value, err = "", fmt.Errorf("line %d of %s: %w", number, file, err)
+			value = ""
+			err = fmt.Errorf("line %d of %s: %w", number, file, err)
 		}
+
 		variables[name] = Variable{value, err}
 	}
+
 	return variables
 }
 
@@ -63,14 +71,23 @@ func unquote(raw string) (string, error) {
 	if raw == "" {
 		return "", nil
 	}
-	quote, start, escapable, stop := raw[0], 1, "", ""
+
+	quote := raw[0]
+	start := 1
+	escapable := ""
+	stop := ""
+
 	switch quote {
 	case '"':
-		escapable, stop = "$\"`\\", "$`"
+		escapable = "$\"`\\"
+		stop = "$`"
 	case '\'':
 	default:
-		quote, start, stop = 0, 0, unsafeBare
+		quote = 0
+		start = 0
+		stop = unsafeBare
 	}
+
 	var b strings.Builder
 	for i := start; i < len(raw); i++ {
 		c := raw[i]
@@ -84,6 +101,7 @@ func unquote(raw string) (string, error) {
 			if i+1 == len(raw) {
 				return "", errors.New("ends with a backslash")
 			}
+
 			if quote == 0 || strings.IndexByte(escapable, raw[i+1]) >= 0 {
 				i++
 				c = raw[i]
@@ -91,11 +109,14 @@ func unquote(raw string) (string, error) {
 		case strings.IndexByte(stop, c) >= 0:
 			return "", fmt.Errorf("%q must be escaped, or the value put in quotes", c)
 		}
+
 		b.WriteByte(c)
 	}
+
 	if quote != 0 {
 		return "", errors.New("the closing quote is missing")
 	}
+
 	return b.String(), nil
 }
 
@@ -104,8 +125,11 @@ func ValidateLine(text string) error {
 	switch {
 	case text == "":
 		return errors.New("is empty")
-	case strings.ContainsFunc(text, func(r rune) bool { return !unicode.IsPrint(r) || r == unicode.ReplacementChar }):
+	case strings.ContainsFunc(text, func(r rune) bool {
+		return !unicode.IsPrint(r) || r == unicode.ReplacementChar
+	}):
 		return errors.New("contains unprintable characters")
 	}
+
 	return nil
 }

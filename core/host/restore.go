@@ -22,7 +22,10 @@ func (l *UndoLog) Restore(ctx context.Context, r *UndoRecord) error {
 }
 
 func (l *UndoLog) restore(ctx context.Context, r *UndoRecord) error {
-	t, s, path := l.tree, r.File, string(r.File.Path)
+	t := l.tree
+	s := r.File
+	path := string(r.File.Path)
+
 	content := io.Reader(strings.NewReader(""))
 	if s.SHA256 != "" {
 		backup, err := l.openBackup(r)
@@ -30,13 +33,16 @@ func (l *UndoLog) restore(ctx context.Context, r *UndoRecord) error {
 			return err
 		}
 		defer backup.close()
+
 		content = all(backup.fd)
 	}
+
 	if s.Shared {
 		if merged, err := l.restoreShared(ctx, r, content); merged || err != nil {
 			return err
 		}
 	}
+
 	switch {
 	case s.Absent:
 		if _, err := t.remove(path); !errors.Is(err, errNotEmpty) {
@@ -56,6 +62,7 @@ func (l *UndoLog) restore(ctx context.Context, r *UndoRecord) error {
 			return err
 		}
 	}
+
 	return t.restoreMetadata(s)
 }
 
@@ -66,14 +73,17 @@ func (l *UndoLog) openBackup(r *UndoRecord) (*file, error) {
 		return nil, err
 	}
 	defer p.close()
+
 	f, err := p.open()
 	if err != nil {
 		return nil, pathError("open backup", name, err)
 	}
+
 	if sum, err := checksum(f.fd); err != nil || sum != r.File.SHA256 {
 		f.close()
 		return nil, cmp.Or(err, fmt.Errorf("backup %s is corrupt", name))
 	}
+
 	return f, nil
 }
 
@@ -81,19 +91,24 @@ func (l *UndoLog) openBackup(r *UndoRecord) (*file, error) {
 // returns false, and has not read backup.
 func (l *UndoLog) restoreShared(ctx context.Context, r *UndoRecord, backup io.Reader) (bool, error) {
 	path := string(r.File.Path)
+
 	written, err := l.tree.Read(l.path(r.number, ".new"), maxUndoRecord)
 	if err != nil {
 		return false, err
 	}
+
 	current, err := l.tree.Read(path, maxUndoRecord)
-	if IsMissing(err) || err == nil && bytes.Equal(current, written) {
+	if IsMissing(err) || (err == nil && bytes.Equal(current, written)) {
 		return false, nil
 	}
+
 	before, backupErr := io.ReadAll(backup)
-	if err = cmp.Or(err, backupErr); err == nil {
+	err = cmp.Or(err, backupErr)
+	if err == nil {
 		merged := revertEdit(string(before), string(written), string(current))
 		_, err = l.tree.put(ctx, path, strings.NewReader(merged), Attr{Base: current})
 	}
+
 	return true, err
 }
 
@@ -107,47 +122,63 @@ func revertEdit(before, after, current string) string {
 		}
 		return all
 	}
-	original, edited, now := lines(before), lines(after), lines(current)
+
+	original := lines(before)
+	edited := lines(after)
+	now := lines(current)
 	surplus := map[string]int{}
+
 	for _, line := range now {
 		surplus[line]++
 	}
+
 	for _, line := range original {
 		surplus[line]--
 	}
+
 	position := make([]int, len(edited)+1) // of each edited line in now, or where it would be
 	for _, op := range difflib.NewMatcher(edited, now).GetOpCodes() {
 		for i := op.I1; i <= op.I2; i++ {
 			position[i] = min(op.J1+i-op.I1, op.J2)
 		}
 	}
-	inserted, changed := make([]string, len(now)+1), false
+
+	inserted := make([]string, len(now)+1)
+	changed := false
 	for _, op := range difflib.NewMatcher(edited, original).GetOpCodes() {
 		if op.Tag == 'e' {
 			continue
 		}
+
 		for i := op.I1; i < op.I2; i++ {
 			if at := position[i]; surplus[edited[i]] > 0 {
 				if at == len(now) || now[at] != edited[i] { // it was moved
 					at = slices.Index(now, edited[i])
 				}
-				now[at], changed = "", true
+
+				now[at] = ""
+				changed = true
 				surplus[edited[i]]--
 			}
 		}
+
 		for _, line := range original[op.J1:op.J2] {
 			if surplus[line] < 0 {
 				inserted[position[op.I1]] += line
-				surplus[line], changed = surplus[line]+1, true
+				surplus[line] = surplus[line] + 1
+				changed = true
 			}
 		}
 	}
+
 	if !changed {
 		return current
 	}
+
 	for i, line := range now {
 		inserted[i] += line
 	}
+
 	return strings.Join(inserted, "")
 }
 
@@ -157,20 +188,24 @@ func (t *Tree) restoreMetadata(s *FileState) error {
 		return err
 	}
 	defer p.close()
+
 	if p.there && p.info.mode.Type() != s.Mode.Type() {
 		return fmt.Errorf("is now %s", p.info.Kind())
 	}
 	if s.Mode.Type() == linkType {
 		return unix.Fchownat(p.dir.fd, p.name, s.UID, s.GID, unix.AT_SYMLINK_NOFOLLOW)
 	}
+
 	f, err := p.openEither()
 	if err != nil {
 		return err
 	}
 	defer f.close()
+
 	if !f.info.IsDir() && f.info.Links > 1 && (f.info.mode != s.Mode || f.info.UID != s.UID || f.info.GID != s.GID) {
 		return fmt.Errorf("has %d hard links, which would all change", f.info.Links)
 	}
+
 	return cmp.Or(s.apply(f.fd), syncFD(f.fd))
 }
 

@@ -34,6 +34,7 @@ func (v *View) Leftovers(path string, last Link, info Info) (n int, err error) {
 	if v.sweeper.isClean(info.dir) {
 		return 0, nil
 	}
+
 	err = v.withParent(path, last, func(f directory) error {
 		n, err = v.sweeper.scan(f, false, false)
 		return err
@@ -41,6 +42,7 @@ func (v *View) Leftovers(path string, last Link, info Info) (n int, err error) {
 	if errors.Is(err, fs.ErrPermission) {
 		return 0, nil
 	}
+
 	return n, pathError("look for temporary files beside", path, err)
 }
 
@@ -52,8 +54,10 @@ func (t *Tree) Sweep(path string, last Link) error {
 		if n > 0 {
 			t.note("%s: removed %d temporary file(s) beside it that a killed run left", path, n)
 		}
+
 		return err
 	})
+
 	return pathError("remove temporary files beside", path, err)
 }
 
@@ -67,9 +71,11 @@ func (v *View) withParent(path string, last Link, f func(f directory) error) err
 		return err
 	}
 	defer p.close()
+
 	if p.dir.checkCreate() != nil {
 		return nil
 	}
+
 	return f(p.dir)
 }
 
@@ -93,27 +99,34 @@ func (s *sweeper) scan(f directory, remove, deep bool) (n int, err error) {
 	if s.isClean(f.id) {
 		return 0, nil
 	}
+
 	fd, err := f.reopen()
 	if err != nil {
 		return 0, err
 	}
+
 	names, err := tempsIn(fd)
 	if err != nil {
 		return 0, err
 	}
+
 	for _, name := range names {
 		if f.leftover(name, remove, deep) {
 			n++
 		}
 	}
+
 	if n > 0 && !remove {
 		return n, nil
 	}
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	if s.swept == nil {
 		s.swept = map[fileID]bool{}
 	}
+
 	s.swept[f.id] = true
 	return n, nil
 }
@@ -131,9 +144,11 @@ func tempsIn(fd int) (temps []string, err error) {
 			}
 		}
 	}
+
 	if errors.Is(err, io.EOF) {
 		err = nil
 	}
+
 	return temps, errors.Join(err, dir.Close())
 }
 
@@ -144,21 +159,26 @@ func (f directory) leftover(name string, remove, deep bool) bool {
 	if err != nil {
 		return false
 	}
-	flags, unlink := unix.O_RDONLY|unix.O_NOFOLLOW|unix.O_NONBLOCK, 0
+
+	flags := unix.O_RDONLY | unix.O_NOFOLLOW | unix.O_NONBLOCK
+	unlink := 0
 	switch info.mode.Type() {
 	case linkType: // exists for two system calls only, and holds no data
 		return !remove || unix.Unlinkat(f.fd, name, 0) == nil
 	case fs.ModeDir:
-		flags, unlink = flags|unix.O_DIRECTORY, unix.AT_REMOVEDIR
+		flags = flags | unix.O_DIRECTORY
+		unlink = unix.AT_REMOVEDIR
 	case 0:
 	default:
 		return false
 	}
+
 	fd, err := openat(f.fd, name, flags, 0)
 	if err != nil {
 		return false
 	}
 	defer closeFD(fd)
+
 	if lockFD(fd) != nil {
 		return false
 	}
@@ -168,6 +188,7 @@ func (f directory) leftover(name string, remove, deep bool) bool {
 	if remove {
 		return unix.Unlinkat(f.fd, name, unlink) == nil
 	}
+
 	return !info.IsDir() || isEmptyDir(fd)
 }
 
@@ -177,6 +198,7 @@ func isEmptyDir(dir int) bool {
 	if err != nil {
 		return false
 	}
+
 	names, err := namesIn(fd)
 	return err == nil && len(names) == 0
 }
@@ -187,11 +209,13 @@ func empty(dir int) {
 	if err != nil {
 		return
 	}
+
 	names, _ := namesIn(fd) // a directory that cannot be listed cannot be removed either
 	for _, name := range names {
 		if unix.Unlinkat(dir, name, 0) == nil {
 			continue
 		}
+
 		sub, err := openat(dir, name, unix.O_RDONLY|unix.O_DIRECTORY|unix.O_NOFOLLOW, 0)
 		if err != nil {
 			continue
@@ -199,6 +223,7 @@ func empty(dir int) {
 		if sameMount(dir, sub) {
 			empty(sub)
 		}
+
 		closeFD(sub)
 		_ = unix.Unlinkat(dir, name, unix.AT_REMOVEDIR)
 	}

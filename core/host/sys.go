@@ -22,6 +22,7 @@ func openat(dir int, name string, flags int, perm uint32) (fd int, err error) {
 		fd, err = unix.Openat(dir, name, flags|unix.O_CLOEXEC, perm)
 		return err
 	})
+
 	return fd, err
 }
 
@@ -31,6 +32,7 @@ func fstat(fd int, name string) (Info, error) {
 	if err := retryEINTR(func() error { return unix.Fstat(fd, &st) }); err != nil {
 		return Info{}, err
 	}
+
 	return infoOf(name, &st), nil
 }
 
@@ -41,6 +43,7 @@ func lstatat(dir int, name string) (Info, error) {
 	if err != nil {
 		return Info{}, err
 	}
+
 	return infoOf(name, &st), nil
 }
 
@@ -64,21 +67,25 @@ func readFD(fd int, buf []byte) (n int, err error) {
 		n, err = unix.Read(fd, buf)
 		return err
 	})
+
 	return max(n, 0), err
 }
 
 // writeFD writes all of buf.
 func writeFD(fd int, buf []byte) error {
 	for len(buf) > 0 {
-		n, err := 0, error(nil)
+		n := 0
+		err := error(nil)
 		if err := retryEINTR(func() error {
 			n, err = unix.Write(fd, buf)
 			return err
 		}); err != nil {
 			return err
 		}
+
 		buf = buf[n:]
 	}
+
 	return nil
 }
 
@@ -89,6 +96,7 @@ func syncFD(fd int) error {
 	if errors.Is(err, unix.EINVAL) || errors.Is(err, unix.ENOTSUP) {
 		return nil
 	}
+
 	return err
 }
 
@@ -99,11 +107,13 @@ func closeFD(fd int) { _ = unix.Close(fd) }
 // renameIfAbsent checks for the new name, then renames. An empty directory created
 // between the two calls is lost.
 func renameIfAbsent(oldDir int, oldName string, newDir int, newName string) error {
-	switch _, err := lstatat(newDir, newName); {
+	_, err := lstatat(newDir, newName)
+	switch {
 	case err == nil:
 		return unix.EEXIST
 	case !errors.Is(err, unix.ENOENT):
 		return err
 	}
+
 	return unix.Renameat(oldDir, oldName, newDir, newName)
 }

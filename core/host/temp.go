@@ -24,6 +24,7 @@ func (tmp *temp) rename(dir directory, name string) error {
 	if err == nil {
 		tmp.name = ""
 	}
+
 	return err
 }
 
@@ -34,6 +35,7 @@ func (tmp *temp) renameNew(dir directory, name string) error {
 	if err == nil {
 		tmp.name = ""
 	}
+
 	return err
 }
 
@@ -54,6 +56,7 @@ func (tmp *temp) chownDir(uid, gid int) error {
 	if err != nil {
 		return err
 	}
+
 	names, err := namesIn(fd)
 	if err != nil {
 		return err
@@ -61,10 +64,15 @@ func (tmp *temp) chownDir(uid, gid int) error {
 	if len(names) > 0 {
 		return errors.New("another process replaced it during creation")
 	}
+
 	return ownerError(uid, gid, unix.Fchown(tmp.fd, uid, gid))
 }
 
-const tempPrefix, tempSuffix, tempDigits = ".keel-", ".tmp", 16
+const (
+	tempPrefix = ".keel-"
+	tempSuffix = ".tmp"
+	tempDigits = 16
+)
 
 // isTemp reports whether Keel made a name for a temporary file.
 func isTemp(name string) bool {
@@ -80,14 +88,17 @@ func (t *Tree) newTemp(f directory, flag int, create func(name string) (fd int, 
 	if err := t.sweeper.sweep(f, false); err != nil {
 		return nil, err
 	}
+
 	for range 100 {
 		var id [tempDigits / 2]byte
 		t.mu.Lock()
 		_, err := io.ReadFull(t.random, id[:])
 		t.mu.Unlock()
+
 		if err != nil {
 			return nil, fmt.Errorf("make a temporary name: %w", err)
 		}
+
 		name := fmt.Sprintf("%s%x%s", tempPrefix, id, tempSuffix)
 		fd, err := create(name)
 		if errors.Is(err, unix.EEXIST) {
@@ -96,12 +107,15 @@ func (t *Tree) newTemp(f directory, flag int, create func(name string) (fd int, 
 		if err != nil {
 			return nil, err
 		}
+
 		tmp := &temp{fd: fd, dir: f, name: name, flag: flag}
 		if fd < 0 || tmp.claim() {
 			return tmp, nil
 		}
+
 		tmp.discard()
 	}
+
 	return nil, fmt.Errorf("make a temporary name: %w", unix.EEXIST)
 }
 
@@ -111,6 +125,7 @@ func (tmp *temp) claim() bool {
 	if err := lockFD(tmp.fd); errors.Is(err, unix.EWOULDBLOCK) {
 		return false
 	}
+
 	info, err := fstat(tmp.fd, tmp.name)
 	return err == nil && info.Links > 0
 }
@@ -133,9 +148,11 @@ func (t *Tree) tempDir(f directory) (*temp, error) {
 		if err := unix.Mkdirat(f.fd, name, 0o700); err != nil {
 			return -1, err
 		}
+
 		open := func() (int, error) {
 			return openat(f.fd, name, unix.O_RDONLY|unix.O_DIRECTORY|unix.O_NOFOLLOW, 0)
 		}
+
 		fd, err := open()
 		if errors.Is(err, unix.EACCES) && unix.Fchmodat(f.fd, name, 0o700, 0) == nil { // because of the umask
 			fd, err = open()
@@ -146,6 +163,7 @@ func (t *Tree) tempDir(f directory) (*temp, error) {
 		if err != nil {
 			_ = unix.Unlinkat(f.fd, name, unix.AT_REMOVEDIR) // the next sweep removes what is left
 		}
+
 		return fd, err
 	})
 }

@@ -46,6 +46,7 @@ func OpenTree(root string) (*Tree, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	return newTree(v), nil
 }
 
@@ -61,18 +62,23 @@ func OpenDirectory(root, path string) (*Tree, error) {
 		return nil, err
 	}
 	defer v.Close() //nolint:errcheck // nothing was written
+
 	p, err := v.walk(path+"/.", walkOptions{noLinks: true})
 	if err != nil {
 		return nil, fmt.Errorf("open directory %s: %w", path, err)
 	}
 	defer p.close()
+
 	fd, err := openat(p.dir.fd, ".", openTop, 0)
 	if err != nil {
 		return nil, fmt.Errorf("open directory %s: %w", path, err)
 	}
-	if v, err = newView(fd, filepath.Join(root, path)); err != nil {
+
+	v, err = newView(fd, filepath.Join(root, path))
+	if err != nil {
 		return nil, err
 	}
+
 	return newTree(v), nil
 }
 
@@ -89,19 +95,24 @@ func (t *Tree) remove(path string) (bool, error) {
 	if p == nil {
 		return false, err
 	}
+
 	defer p.close()
+
 	if err := t.record(p, change{}); err != nil {
 		return false, err
 	}
+
 	flags := 0
 	if p.info.IsDir() {
 		flags = unix.AT_REMOVEDIR
 	}
+
 	dir, err := p.dir.reopen()
 	if err != nil {
 		return false, err
 	}
 	defer closeFD(dir)
+
 	err = retryEINTR(func() error { return unix.Unlinkat(p.dir.fd, p.name, flags) })
 	switch {
 	case errors.Is(err, unix.ENOENT):
@@ -111,6 +122,7 @@ func (t *Tree) remove(path string) (bool, error) {
 	case err != nil:
 		return false, err
 	}
+
 	return true, syncFD(dir)
 }
 
@@ -122,11 +134,13 @@ func (t *Tree) RemoveFlat(dir string) error {
 	if err != nil && !IsMissing(err) {
 		return err
 	}
+
 	for _, name := range names {
 		if _, err := t.Remove(dir + "/" + name); err != nil {
 			return err
 		}
 	}
+
 	_, err = t.Remove(dir)
 	return err
 }
@@ -137,19 +151,24 @@ func (t *Tree) Rename(from, to string) error {
 	if !t.own || !OwnPath(from) || filepath.Dir(from) != filepath.Dir(to) {
 		return pathError("rename", from, errors.ErrUnsupported)
 	}
+
 	p, err := t.walk(from, walkOptions{})
 	if err != nil {
 		return pathError("rename", from, err)
 	}
 	defer p.close()
+
 	dir, err := p.dir.reopen()
 	if err != nil {
 		return pathError("rename", from, err)
 	}
 	defer closeFD(dir)
-	if err := retryEINTR(func() error { return unix.Renameat(dir, p.name, dir, filepath.Base(to)) }); err != nil {
+
+	err = retryEINTR(func() error { return unix.Renameat(dir, p.name, dir, filepath.Base(to)) })
+	if err != nil {
 		return pathError("rename", from, err)
 	}
+
 	return pathError("rename", from, syncFD(dir))
 }
 
@@ -159,6 +178,7 @@ func (f directory) reopen() (int, error) {
 	if err != nil {
 		return -1, fmt.Errorf("open its directory: %w", err)
 	}
+
 	return fd, nil
 }
 
@@ -175,6 +195,7 @@ func (t *Tree) mkdir(path string, mode fs.FileMode) (made bool, err error) {
 	if err := (Attr{Mode: &mode}).valid(true); err != nil {
 		return false, err
 	}
+
 	var fresh newDirs
 	p, err := t.walk(path+"/", walkOptions{mkdir: func(w *walk, name string) error {
 		if !t.own {
@@ -182,11 +203,13 @@ func (t *Tree) mkdir(path string, mode fs.FileMode) (made bool, err error) {
 				return err
 			}
 		}
+
 		return t.makeDir(&fresh, w.at, name, w.join(name), mode)
 	}})
 	if err != nil {
 		return fresh.undo(&t.View), err
 	}
+
 	p.close()
 	return len(fresh) > 0, nil
 }
@@ -210,11 +233,14 @@ func (n newDirs) undo(v *View) (stays bool) {
 		if p.there && p.info.id == d.id {
 			err = unix.Unlinkat(p.dir.fd, p.name, unix.AT_REMOVEDIR) // only removes an empty one
 		}
+
 		p.close()
+
 		if err != nil {
 			return true
 		}
 	}
+
 	return false
 }
 
@@ -224,44 +250,55 @@ func (t *Tree) makeDir(made *newDirs, f directory, name, path string, mode fs.Fi
 	if err := f.checkCreate(); err != nil {
 		return err
 	}
+
 	dir, err := f.reopen()
 	if err != nil {
 		return err
 	}
 	defer closeFD(dir)
+
 	if err := t.record(&dirEntry{path: path}, change{}); err != nil {
 		return err
 	}
+
 	tmp, err := t.tempDir(f)
 	if err != nil {
 		return err
 	}
 	defer tmp.discard()
+
 	if !t.trusts(f.uid) {
 		if err := tmp.chownDir(f.uid, f.gid); err != nil {
 			return err
 		}
 	}
+
 	info, err := fstat(tmp.fd, name)
 	if err != nil {
 		return err
 	}
+
 	mode |= info.mode & fs.ModeSetgid // inherited, where the parent passes on its group
 	if err := unix.Fchmod(tmp.fd, sysMode(mode)); err != nil {
 		return err
 	}
+
 	if err := t.label(tmp.fd, path, fs.ModeDir); err != nil {
 		return err
 	}
+
 	if err := syncFD(tmp.fd); err != nil {
 		return err
 	}
-	switch err := tmp.renameNew(f, name); {
+
+	err = tmp.renameNew(f, name)
+	switch {
 	case errors.Is(err, unix.EEXIST):
 		return nil // someone else created it first; the walk checks it
 	case err != nil:
 		return err
 	}
+
 	*made = append(*made, newDir{path, info.id})
 	return syncFD(dir)
 }
@@ -279,6 +316,7 @@ func (t *Tree) symlink(text, path string) (bool, error) {
 		return false, err
 	}
 	defer p.close()
+
 	if p.there {
 		switch {
 		case p.info.mode.Type() == linkType:
@@ -290,25 +328,31 @@ func (t *Tree) symlink(text, path string) (bool, error) {
 			return false, p.wrongKind(p.info, "a symlink or a regular file")
 		}
 	}
+
 	if err := p.mayReplace(); err != nil {
 		return false, err
 	}
+
 	dir, err := p.dir.reopen()
 	if err != nil {
 		return false, err
 	}
 	defer closeFD(dir)
+
 	if err := t.record(p, change{}); err != nil {
 		return false, err
 	}
+
 	tmp, err := t.tempLink(p.dir, text)
 	if err != nil {
 		return false, err
 	}
 	defer tmp.discard()
+
 	if err := tmp.rename(p.dir, p.name); err != nil {
 		return false, err
 	}
+
 	return true, syncFD(dir)
 }
 
@@ -326,10 +370,13 @@ func (t *Tree) chattr(path string, a Attr) (bool, error) {
 	if f == nil {
 		return false, err
 	}
+
 	defer f.close()
+
 	if err := t.recordMetadata(path, a.Last); err != nil {
 		return false, err
 	}
+
 	return t.fixInPlace(f, m, path)
 }
 
@@ -364,12 +411,15 @@ func (t *Tree) label(fd int, path string, mode fs.FileMode) error {
 	if t.labels == nil {
 		return nil
 	}
+
 	label, err := t.labels(path, mode)
 	if err != nil || label == "" {
 		return err
 	}
+
 	if err := setLabel(fd, label); err != nil {
 		return fmt.Errorf("set SELinux label %s: %w", label, err)
 	}
+
 	return nil
 }

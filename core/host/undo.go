@@ -73,10 +73,12 @@ func (t *Tree) WithUndo(ctx context.Context, log *UndoLog) *Tree {
 	if log == nil {
 		return t
 	}
+
 	with := *t
 	with.undo = func(s *FileState, attachments map[string]io.Reader) error {
 		return log.add(ctx, &UndoRecord{File: s}, attachments)
 	}
+
 	return &with
 }
 
@@ -100,17 +102,21 @@ func (l *UndoLog) add(ctx context.Context, r *UndoRecord, attachments map[string
 	if l == nil {
 		return nil
 	}
+
 	if l.last == 0 {
 		records, err := l.Records()
 		if err != nil {
 			return err
 		}
+
 		l.last = len(records)
 	}
+
 	r.number = l.last + 1
 	if attachments[".input"] != nil {
 		r.Command = append(slices.Clip(r.Command), l.path(r.number, ".input"))
 	}
+
 	data, err := json.Marshal(r)
 	put := func(suffix string, content io.Reader) {
 		if err == nil {
@@ -120,9 +126,13 @@ func (l *UndoLog) add(ctx context.Context, r *UndoRecord, attachments map[string
 	for suffix, content := range attachments {
 		put(suffix, content)
 	}
-	if put(".json", bytes.NewReader(data)); err != nil {
+
+	put(".json", bytes.NewReader(data))
+
+	if err != nil {
 		return fmt.Errorf("save undo record: %w", err)
 	}
+
 	l.last++
 	return nil
 }
@@ -133,26 +143,32 @@ func (l *UndoLog) Records() (records []*UndoRecord, err error) {
 	if IsMissing(err) {
 		return nil, nil
 	}
-	errs, last := []error{err}, 0
+
+	errs := []error{err}
+	last := 0
 	for _, name := range names {
 		stem, suffix, _ := strings.Cut(name, ".")
 		number, err := strconv.Atoi(stem)
-		if err != nil || suffix != "json" && suffix != "done" {
+		if err != nil || (suffix != "json" && suffix != "done") {
 			continue
 		}
 		if number != last+1 {
 			errs = append(errs, fmt.Errorf("undo record %s is missing", l.path(last+1, ".json")))
 		}
+
 		last = number
 		r := &UndoRecord{number: number, Done: suffix == "done"}
-		if data, err := l.tree.Read(l.dir+"/"+name, maxUndoRecord); err != nil {
+
+		data, err := l.tree.Read(l.dir+"/"+name, maxUndoRecord)
+		if err != nil {
 			errs = append(errs, err)
-		} else if json.Unmarshal(data, r) != nil || r.File == nil && len(r.Command) == 0 && r.Irreversible == "" {
+		} else if json.Unmarshal(data, r) != nil || (r.File == nil && len(r.Command) == 0 && r.Irreversible == "") {
 			errs = append(errs, fmt.Errorf("undo record %s/%s is corrupt", l.dir, name))
 		} else {
 			records = append(records, r)
 		}
 	}
+
 	return records, errors.Join(errs...)
 }
 
@@ -162,6 +178,7 @@ func (l *UndoLog) MarkDone(r *UndoRecord) error {
 	if l == nil {
 		return nil
 	}
+
 	r.Done = true
 	return l.tree.Rename(l.path(r.number, ".json"), l.path(r.number, ".done"))
 }
@@ -183,15 +200,24 @@ func (t *Tree) record(p *dirEntry, c change) error {
 	if t.undo == nil || t.own {
 		return nil
 	}
-	s, attachments := &FileState{Path: []byte(p.path), Absent: !p.there, Shared: c.edited != nil}, map[string]io.Reader{}
+
+	s := &FileState{Path: []byte(p.path), Absent: !p.there, Shared: c.edited != nil}
+	attachments := map[string]io.Reader{}
 	if s.Shared {
 		attachments[".new"] = c.edited
 	}
-	switch s.Mode, s.UID, s.GID = p.info.mode, p.info.UID, p.info.GID; {
+
+	s.Mode = p.info.mode
+	s.UID = p.info.UID
+	s.GID = p.info.GID
+
+	switch {
 	case s.Absent:
 	case s.Mode.Type() == linkType:
 		text, _, err := readLink(p.dir.fd, p.name)
-		if s.Link = []byte(text); err != nil {
+		s.Link = []byte(text)
+
+		if err != nil {
 			return err
 		}
 	default:
@@ -200,14 +226,18 @@ func (t *Tree) record(p *dirEntry, c change) error {
 			return fmt.Errorf("save undo record: %w", err)
 		}
 		defer f.close()
-		if s.Xattrs, err = readXattrs(f.fd); err == nil && s.Mode.IsRegular() && !c.metadataOnly {
+
+		s.Xattrs, err = readXattrs(f.fd)
+		if err == nil && s.Mode.IsRegular() && !c.metadataOnly {
 			attachments[".old"] = all(f.fd)
 			s.SHA256, err = checksum(f.fd)
 		}
+
 		if err != nil {
 			return fmt.Errorf("save undo record: %w", err)
 		}
 	}
+
 	return t.undo(s, attachments)
 }
 
@@ -216,11 +246,13 @@ func (t *Tree) recordMetadata(path string, last Link) error {
 	if t.undo == nil {
 		return nil
 	}
+
 	p, err := t.walk(path, walkOptions{follow: last == Follow})
 	if err != nil {
 		return err
 	}
 	defer p.close()
+
 	return t.record(p, change{metadataOnly: true})
 }
 

@@ -66,6 +66,7 @@ func OpenView(root string) (*View, error) {
 	if err != nil {
 		return nil, fmt.Errorf("open root %s: %w", root, err)
 	}
+
 	return newView(fd, root)
 }
 
@@ -76,7 +77,16 @@ func newView(fd int, root string) (*View, error) {
 		closeFD(fd)
 		return nil, fmt.Errorf("open root %s: %w", root, err)
 	}
-	return &View{root: os.NewFile(uintptr(fd), root), id: info.id, mount: mountOf(fd), owner: info.UID, group: info.GID, uid: os.Geteuid(), sweeper: new(sweeper)}, nil
+
+	return &View{
+		root:    os.NewFile(uintptr(fd), root),
+		id:      info.id,
+		mount:   mountOf(fd),
+		owner:   info.UID,
+		group:   info.GID,
+		uid:     os.Geteuid(),
+		sweeper: new(sweeper),
+	}, nil
 }
 
 // Close closes the root. Make no other call after it.
@@ -90,13 +100,20 @@ func (v *View) Replaced() (bool, error) {
 	if err != nil {
 		return false, err
 	}
+
 	replaced := now.id != v.id || now.mount != v.mount
 	return replaced, now.Close()
 }
 
 // top returns the root as the start of a walk.
 func (v *View) top() directory {
-	return directory{fd: int(v.root.Fd()), uid: v.owner, gid: v.group, id: v.id, view: v}
+	return directory{
+		fd:   int(v.root.Fd()),
+		uid:  v.owner,
+		gid:  v.group,
+		id:   v.id,
+		view: v,
+	}
 }
 
 // trusts reports whether the ownership rule does not apply to a user.
@@ -109,6 +126,7 @@ func (v *View) Read(path string, max int64) ([]byte, error) {
 	if err != nil {
 		return nil, fmt.Errorf("read %s: %w", path, err)
 	}
+
 	return data, nil
 }
 
@@ -118,15 +136,18 @@ func (v *View) read(path string, max int64) ([]byte, error) {
 		return nil, err
 	}
 	defer p.close()
+
 	f, err := p.open()
 	if err != nil {
 		return nil, err
 	}
 	defer f.close()
+
 	data, err := f.content(max)
 	if err == nil && int64(len(data)) > max {
 		return nil, fmt.Errorf("holds more than the %d bytes that are read", max)
 	}
+
 	return data, err
 }
 
@@ -138,10 +159,12 @@ func (v *View) Open(path string) (*os.File, error) {
 		return nil, fmt.Errorf("open %s: %w", path, err)
 	}
 	defer p.close()
+
 	f, err := p.open()
 	if err != nil {
 		return nil, fmt.Errorf("open %s: %w", path, err)
 	}
+
 	return os.NewFile(uintptr(f.fd), path), nil
 }
 
@@ -155,33 +178,42 @@ func (v *View) stat(name string, follow bool) (Info, error) {
 	p, err := v.walk(name, walkOptions{follow: follow})
 	if err == nil {
 		defer p.close()
+
 		if !p.there {
 			err = fs.ErrNotExist
 		}
 	}
+
 	if err != nil {
 		return Info{}, fmt.Errorf("stat %s: %w", name, err)
 	}
+
 	if err := p.ownGroup(); err != nil {
 		return Info{}, fmt.Errorf("stat %s: %w", name, err)
 	}
-	p.info.name, p.info.dir = path.Base(name), p.dir.id
+
+	p.info.name = path.Base(name)
+	p.info.dir = p.dir.id
 	return p.info, nil
 }
 
 // ownGroup replaces the ACL mask in a mode with the permissions of the owning group.
 func (p *dirEntry) ownGroup() error {
-	if t := p.info.mode.Type(); t != 0 && t != fs.ModeDir || p.info.mode&0o070 == 0 {
+	t := p.info.mode.Type()
+	if (t != 0 && t != fs.ModeDir) || p.info.mode&0o070 == 0 {
 		return nil
 	}
+
 	a, err := aclAt(p.dir.fd, p.name)
 	if err != nil {
 		return fmt.Errorf("read ACL: %w", err)
 	}
+
 	if a != nil {
 		p.info.ACL = true
 		p.info.mode = p.info.mode&^0o070 | a.perm()&0o070
 	}
+
 	return nil
 }
 
@@ -191,6 +223,7 @@ func (v *View) List(path string) ([]string, error) {
 	if err != nil {
 		return nil, fmt.Errorf("list %s: %w", path, err)
 	}
+
 	return names, nil
 }
 
@@ -200,10 +233,12 @@ func (v *View) list(path string) ([]string, error) {
 		return nil, err
 	}
 	defer p.close()
+
 	f, err := p.openDirectory()
 	if err != nil {
 		return nil, err
 	}
+
 	return namesIn(f.fd)
 }
 
@@ -214,6 +249,7 @@ func namesIn(fd int) ([]string, error) {
 	if err := errors.Join(err, dir.Close()); err != nil {
 		return nil, err
 	}
+
 	slices.Sort(names)
 	return names, nil
 }
@@ -225,10 +261,12 @@ func (v *View) Readlink(path string) (string, error) {
 		return "", fmt.Errorf("readlink %s: %w", path, err)
 	}
 	defer p.close()
+
 	text, _, err := readLink(p.dir.fd, p.name)
 	if err != nil {
 		return "", fmt.Errorf("readlink %s: %w", path, err)
 	}
+
 	return text, nil
 }
 
@@ -239,6 +277,7 @@ func (v *View) Resolve(path string) (string, error) {
 		return "", fmt.Errorf("resolve %s: %w", path, err)
 	}
 	defer p.close()
+
 	return p.path, nil
 }
 
@@ -260,6 +299,7 @@ func (v *View) Place(path string) (Place, error) {
 		return Place{}, fmt.Errorf("resolve %s: %w", path, err)
 	}
 	defer p.close()
+
 	return Place{Identity{p.dir.id}, p.name}, nil
 }
 
@@ -280,6 +320,7 @@ func (p *dirEntry) open() (*file, error) {
 	case !p.info.mode.IsRegular():
 		return nil, p.wrongKind(p.info, "a regular file")
 	}
+
 	return p.openAs(0)
 }
 
@@ -291,6 +332,7 @@ func (p *dirEntry) openDirectory() (*file, error) {
 	case !p.info.IsDir():
 		return nil, p.wrongKind(p.info, "a directory")
 	}
+
 	return p.openAs(unix.O_DIRECTORY)
 }
 
@@ -302,6 +344,7 @@ func (p *dirEntry) openAs(flags int) (*file, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	info, err := fstat(fd, p.name)
 	if err == nil && info.mode.Type() != p.info.mode.Type() {
 		err = p.wrongKind(info, p.info.Kind())
@@ -309,10 +352,12 @@ func (p *dirEntry) openAs(flags int) (*file, error) {
 	if err == nil {
 		err = p.checkOwner(info)
 	}
+
 	if err != nil {
 		closeFD(fd)
 		return nil, err
 	}
+
 	return &file{fd: fd, info: info}, nil
 }
 

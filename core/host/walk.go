@@ -28,6 +28,7 @@ func (f directory) close() {
 	if f.view == nil {
 		closeFD(f.fd)
 	}
+
 	runtime.KeepAlive(f.view)
 }
 
@@ -59,20 +60,25 @@ func (p *dirEntry) checkOwner(info Info) error {
 			return err
 		}
 	}
+
 	for _, l := range p.followed {
 		if err := l.checkOwner(p.path, info.UID); err != nil {
 			return err
 		}
 	}
+
 	return nil
 }
 
 func (l followedLink) checkOwner(path string, uid int) error {
 	for _, owner := range l.owners {
 		if owner != uid {
-			return fmt.Errorf("%s is a symlink that user %d made or may replace, and leads to %s of user %d: refused; name that path itself", l.path, owner, path, uid)
+			return fmt.Errorf(
+				"%s is a symlink that user %d made or may replace, and leads to %s of user %d: refused; name that path itself",
+				l.path, owner, path, uid)
 		}
 	}
+
 	return nil
 }
 
@@ -108,6 +114,7 @@ func (v *View) walk(path string, o walkOptions) (*dirEntry, error) {
 	if path == "" || strings.IndexByte(path, 0) >= 0 {
 		return nil, unix.EINVAL
 	}
+
 	_, p, err := v.start(path, o)
 	return p, err
 }
@@ -116,11 +123,13 @@ func (v *View) walk(path string, o walkOptions) (*dirEntry, error) {
 func (v *View) start(path string, o walkOptions) (*walk, *dirEntry, error) {
 	w := &walk{view: v, opts: o, at: v.top()}
 	w.push(path, false)
+
 	p, err := w.run()
 	if err != nil {
 		w.at.close()
 		return w, nil, err
 	}
+
 	return w, p, nil
 }
 
@@ -131,6 +140,7 @@ func (v *View) Symlinks(path string) []string {
 	if err == nil {
 		p.close()
 	}
+
 	return w.links
 }
 
@@ -141,6 +151,7 @@ func (w *walk) push(text string, linked bool) {
 	if last := parts[len(parts)-1]; last == "" || last == "." {
 		w.todo = append(w.todo, step{name: ".", linked: linked})
 	}
+
 	for i := len(parts) - 1; i >= 0; i-- {
 		if parts[i] != "" && parts[i] != "." {
 			w.todo = append(w.todo, step{name: parts[i], linked: linked})
@@ -153,6 +164,7 @@ func (w *walk) run() (*dirEntry, error) {
 		s := w.todo[len(w.todo)-1]
 		w.todo = w.todo[:len(w.todo)-1]
 		var err error
+
 		switch {
 		case s.end != nil:
 			err = s.end.checkOwner(w.path(), w.at.uid)
@@ -167,15 +179,25 @@ func (w *walk) run() (*dirEntry, error) {
 		default:
 			err = w.enter(s)
 		}
+
 		if err != nil {
 			return nil, err
 		}
 	}
+
 	info, err := fstat(w.at.fd, ".")
 	if err != nil {
 		return nil, err
 	}
-	return &dirEntry{dir: w.at, name: ".", path: w.path(), there: true, info: info, w: w}, nil
+
+	return &dirEntry{
+		dir:   w.at,
+		name:  ".",
+		path:  w.path(),
+		there: true,
+		info:  info,
+		w:     w,
+	}, nil
 }
 
 // last reports whether no component is left, only ends of symlinks.
@@ -185,6 +207,7 @@ func (w *walk) last() bool {
 			return false
 		}
 	}
+
 	return true
 }
 
@@ -202,19 +225,23 @@ func (w *walk) enter(s step) error {
 		if err == nil {
 			return w.into(fd, s.name)
 		}
+
 		if errors.Is(err, unix.ENOENT) && w.opts.mkdir != nil && !s.linked && !made {
 			if err := w.opts.mkdir(w, s.name); err != nil {
 				return err
 			}
+
 			made = true
 			continue
 		}
+
 		if errors.Is(err, unix.ENOENT) && s.linked {
 			return fmt.Errorf("a symlink leads to %s, which is not there: %w", w.join(s.name), err)
 		}
 		if !errors.Is(err, unix.ENOTDIR) && !errors.Is(err, unix.ELOOP) && !errors.Is(err, unix.EMLINK) {
 			return err
 		}
+
 		text, info, err := readLink(w.at.fd, s.name)
 		if err == nil {
 			return w.link(s.name, text, info)
@@ -222,12 +249,14 @@ func (w *walk) enter(s step) error {
 		if !errors.Is(err, unix.EINVAL) {
 			return err
 		}
+
 		if info, err := lstatat(w.at.fd, s.name); err != nil || !info.IsDir() {
 			if err == nil {
 				err = fmt.Errorf("%s is %s, not a directory: %w", w.join(s.name), info.Kind(), unix.ENOTDIR)
 			}
 			return err
 		}
+
 		if err := w.count(s.name); err != nil {
 			return err
 		}
@@ -236,9 +265,11 @@ func (w *walk) enter(s step) error {
 
 // count limits the number of symlinks and retries, so that a walk terminates.
 func (w *walk) count(name string) error {
-	if w.steps++; w.steps > maxLinks {
+	w.steps++
+	if w.steps > maxLinks {
 		return fmt.Errorf("%s: more than %d symlinks: %w", w.join(name), maxLinks, unix.ELOOP)
 	}
+
 	return nil
 }
 
@@ -248,23 +279,30 @@ func (w *walk) into(fd int, name string) error {
 	if err == nil {
 		err = w.mayEnter(w.at, info, name)
 	}
+
 	if err != nil {
 		closeFD(fd)
 		return err
 	}
+
 	w.above = append(w.above, w.at.id)
 	w.names = append(w.names, name)
 	w.at.close()
 	w.at = directory{fd: fd, uid: info.UID, gid: info.GID, id: info.id}
+
 	return nil
 }
 
 // mayEnter is the ownership rule for directories: a user's directory must not lead to a
 // directory of another owner, because the user could have moved it there.
 func (w *walk) mayEnter(parent directory, child Info, name string) error {
-	if w.view.trusts(parent.uid) || parent.uid == child.UID || w.view.enterRootDirs && child.UID == 0 || onProc(parent) {
+	if w.view.trusts(parent.uid) ||
+		parent.uid == child.UID ||
+		(w.view.enterRootDirs && child.UID == 0) ||
+		onProc(parent) {
 		return nil
 	}
+
 	// Installers such as Kubespray give /etc/kubernetes to a system account and keep ssl/
 	// for root. rename(2) moves a directory to another parent only with write permission on
 	// that directory, so the account cannot have brought this one from elsewhere.
@@ -272,7 +310,10 @@ func (w *walk) mayEnter(parent directory, child Info, name string) error {
 	if parent.uid < firstLoginUID && strings.HasPrefix(w.path(), "/etc/") && child.UID == 0 && child.mode&0o022 == 0 {
 		return nil
 	}
-	return fmt.Errorf("%s of user %d lies in a directory of user %d, who may have moved it there: refused; chown one of the two", w.join(name), child.UID, parent.uid)
+
+	return fmt.Errorf(
+		"%s of user %d lies in a directory of user %d, who may have moved it there: refused; chown one of the two",
+		w.join(name), child.UID, parent.uid)
 }
 
 // link adds a symlink's text before the remaining components.
@@ -281,9 +322,11 @@ func (w *walk) link(name, text string, info Info) error {
 	if w.opts.noLinks {
 		return fmt.Errorf("%s is a symlink, which is not allowed here", path)
 	}
+
 	if err := w.count(name); err != nil {
 		return err
 	}
+
 	magic, err := magicLinks(w.at)
 	if err != nil {
 		return err
@@ -294,6 +337,7 @@ func (w *walk) link(name, text string, info Info) error {
 	if text == "" {
 		return unix.ENOENT
 	}
+
 	w.links = append(w.links, path)
 	var owners []int
 	for _, uid := range []int{info.UID, w.at.uid} {
@@ -301,14 +345,20 @@ func (w *walk) link(name, text string, info Info) error {
 			owners = append(owners, uid)
 		}
 	}
+
 	if owners != nil {
 		w.todo = append(w.todo, step{end: &followedLink{path: path, owners: owners}})
 	}
+
 	w.push(text, true)
+
 	if text[0] == '/' {
 		w.at.close()
-		w.at, w.above, w.names = w.view.top(), nil, nil
+		w.at = w.view.top()
+		w.above = nil
+		w.names = nil
 	}
+
 	return nil
 }
 
@@ -319,21 +369,27 @@ func (w *walk) up() error {
 	if n == 0 {
 		return nil
 	}
+
 	fd, err := openDir(w.at.fd, "..")
 	if err != nil {
 		return err
 	}
+
 	info, err := fstat(fd, "..")
 	if err == nil && info.id != w.above[n-1] {
 		err = fmt.Errorf("%s was moved while it was walked: %w", w.path(), unix.EAGAIN)
 	}
+
 	if err != nil {
 		closeFD(fd)
 		return err
 	}
+
 	w.at.close()
 	w.at = directory{fd: fd, uid: info.UID, gid: info.GID, id: info.id}
-	w.above, w.names = w.above[:n-1], w.names[:n-1]
+	w.above = w.above[:n-1]
+	w.names = w.names[:n-1]
+
 	return nil
 }
 
@@ -347,10 +403,18 @@ func (w *walk) locked(name string, err error) error {
 
 // finish ends the walk at the last component, or adds a symlink's text.
 func (w *walk) finish(s step) (*dirEntry, error) {
-	p := &dirEntry{dir: w.at, name: s.name, path: w.join(s.name), linked: s.linked, w: w}
+	p := &dirEntry{
+		dir:    w.at,
+		name:   s.name,
+		path:   w.join(s.name),
+		linked: s.linked,
+		w:      w,
+	}
+
 	for i := len(w.todo) - 1; i >= 0; i-- {
 		p.followed = append(p.followed, *w.todo[i].end)
 	}
+
 	info, err := lstatat(w.at.fd, s.name)
 	if errors.Is(err, unix.ENOENT) {
 		for _, l := range p.followed { // the owner of the directory can replace what is created there
@@ -358,25 +422,33 @@ func (w *walk) finish(s step) (*dirEntry, error) {
 				return nil, err
 			}
 		}
+
 		return p, nil
 	}
+
 	if err != nil {
 		return nil, err
 	}
+
 	if info.mode.Type() == linkType && (w.opts.follow || w.opts.noLinks) {
 		text, info, err := readLink(w.at.fd, s.name)
 		if errors.Is(err, unix.EINVAL) || errors.Is(err, unix.ENOENT) { // no longer a symlink
 			w.todo = append(w.todo, s)
 			return nil, w.count(s.name)
 		}
+
 		if err != nil {
 			return nil, err
 		}
+
 		return nil, w.link(s.name, text, info)
 	}
-	p.there, p.info = true, info
+
+	p.there = true
+	p.info = info
 	if err := p.checkOwner(info); err != nil {
 		return nil, err
 	}
+
 	return p, nil
 }

@@ -22,20 +22,28 @@ func readLink(dir int, name string) (string, Info, error) {
 		if err := unix.Fstatat(dir, name, &before, unix.AT_SYMLINK_NOFOLLOW); err != nil {
 			return "", Info{}, err
 		}
+
 		if before.Mode&unix.S_IFMT != unix.S_IFLNK {
 			return "", Info{}, unix.EINVAL
 		}
+
 		text, err := readlinkat(dir, name)
 		if err != nil {
 			return "", Info{}, err
 		}
+
 		if err := unix.Fstatat(dir, name, &after, unix.AT_SYMLINK_NOFOLLOW); err != nil {
 			return "", Info{}, err
 		}
-		if idOf(&before) == idOf(&after) && before.Uid == after.Uid && before.Ctim == after.Ctim && before.Gen == after.Gen {
+
+		if idOf(&before) == idOf(&after) &&
+			before.Uid == after.Uid &&
+			before.Ctim == after.Ctim &&
+			before.Gen == after.Gen {
 			return text, infoOf(name, &before), nil
 		}
 	}
+
 	return "", Info{}, unix.EBUSY
 }
 
@@ -58,6 +66,7 @@ func kernelFS(f directory) (string, error) {
 	case "procfs", "linprocfs", "linsysfs", "fdescfs", "devfs":
 		return kind, err
 	}
+
 	return "", err
 }
 
@@ -73,6 +82,7 @@ func fsType(fd int) (string, error) {
 	if err := retryEINTR(func() error { return unix.Fstatfs(fd, &st) }); err != nil {
 		return "", err
 	}
+
 	return unix.ByteSliceToString(st.Fstypename[:]), nil
 }
 

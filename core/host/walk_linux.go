@@ -22,6 +22,7 @@ func readLink(dir int, name string) (string, Info, error) {
 		return "", Info{}, err
 	}
 	defer closeFD(fd)
+
 	info, err := fstat(fd, name)
 	if err != nil {
 		return "", Info{}, err
@@ -29,6 +30,7 @@ func readLink(dir int, name string) (string, Info, error) {
 	if info.mode.Type() != linkType {
 		return "", Info{}, unix.EINVAL
 	}
+
 	text, err := readlinkat(fd, "")
 	return text, info, err
 }
@@ -55,6 +57,7 @@ func kernelFS(f directory) (string, error) {
 	if err != nil {
 		return "", err
 	}
+
 	switch kind {
 	case unix.PROC_SUPER_MAGIC:
 		return "proc", nil
@@ -77,6 +80,7 @@ func kernelFS(f directory) (string, error) {
 	case unix.BPF_FS_MAGIC:
 		return "bpf", nil
 	}
+
 	return "", nil
 }
 
@@ -100,5 +104,6 @@ func renameNew(oldDir int, oldName string, newDir int, newName string) error {
 	if errors.Is(err, unix.EINVAL) || errors.Is(err, unix.ENOSYS) {
 		return renameIfAbsent(oldDir, oldName, newDir, newName)
 	}
+
 	return err
 }

@@ -37,15 +37,19 @@ func (w *Watch) Next(v *View, paths ...string) error {
 		if err != nil {
 			return fmt.Errorf("watch directories: %w", err)
 		}
-		w.fd, w.events = fd, os.NewFile(uintptr(fd), "inotify")
+
+		w.fd = fd
+		w.events = os.NewFile(uintptr(fd), "inotify")
 		go report(w.events, w.Wake)
 	}
+
 	var errs []error
 	for _, path := range paths {
 		if err := v.watch(w.fd, path); err != nil {
 			errs = append(errs, fmt.Errorf("watch %s: %w", path, err))
 		}
 	}
+
 	return errors.Join(errs...)
 }
 
@@ -55,6 +59,7 @@ func (v *View) watch(fd int, path string) error {
 		return err
 	}
 	defer p.close()
+
 	_, err = unix.InotifyAddWatch(fd, fmt.Sprintf("/proc/self/fd/%d", p.dir.fd), watched)
 	return err
 }
@@ -67,6 +72,7 @@ func report(events *os.File, wake func()) {
 		if _, err := events.Read(buf); err != nil {
 			return
 		}
+
 		if !pending.Swap(true) { // later events do not postpone the call
 			time.AfterFunc(debounceInterval, func() {
 				pending.Store(false)

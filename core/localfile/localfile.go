@@ -34,10 +34,12 @@ func WriteFile(ctx context.Context, name string, content []byte) error {
 	if err != nil {
 		return err
 	}
+
 	tree, err := host.OpenTree("/")
 	if err != nil {
 		return err
 	}
+
 	mode := fs.FileMode(0o600)
 	_, err = tree.Put(ctx, name, bytes.NewReader(content), host.Attr{Mode: &mode, Private: true})
 	return errors.Join(err, tree.Close())
@@ -54,7 +56,9 @@ func readFile(path string, pipes bool) ([]byte, error) {
 	if err != nil {
 		return nil, Cause(err)
 	}
-	switch mode := info.Mode(); {
+
+	mode := info.Mode()
+	switch {
 	case mode.IsRegular():
 	case mode&fs.ModeNamedPipe != 0 && pipes:
 	case mode&fs.ModeNamedPipe != 0:
@@ -64,6 +68,7 @@ func readFile(path string, pipes bool) ([]byte, error) {
 	default:
 		return nil, errors.New("is neither a regular file nor a pipe")
 	}
+
 	switch {
 	case info.Size() > MaxFile:
 		return nil, errTooLarge()
@@ -72,13 +77,16 @@ func readFile(path string, pipes bool) ([]byte, error) {
 		if strings.HasPrefix(real, "/proc/") || strings.HasPrefix(real, "/sys/") {
 			return nil, errors.New("is a kernel file without a size; copy it to a regular file")
 		}
+
 		return nil, Cause(err)
 	}
+
 	f, err := os.Open(path)
 	if err != nil {
 		return nil, Cause(err)
 	}
 	defer f.Close() //nolint:errcheck // nothing was written
+
 	return ReadAll(f, info.Size())
 }
 
@@ -86,12 +94,15 @@ func readFile(path string, pipes bool) ([]byte, error) {
 func ReadAll(r io.Reader, size int64) ([]byte, error) {
 	var buf bytes.Buffer
 	buf.Grow(int(min(max(size, 0), MaxFile)) + bytes.MinRead)
+
 	if _, err := buf.ReadFrom(io.LimitReader(r, MaxFile+1)); err != nil {
 		return nil, Cause(err)
 	}
+
 	if buf.Len() > MaxFile {
 		return nil, errTooLarge()
 	}
+
 	return buf.Bytes(), nil
 }
 
@@ -103,11 +114,13 @@ func Await[T any](ctx context.Context, f func() (T, error)) (found T, err error)
 		found T
 		err   error
 	}
+
 	done := make(chan result, 1)
 	go func() {
 		found, err := f()
 		done <- result{found, err}
 	}()
+
 	select {
 	case got := <-done:
 		return got.found, got.err
@@ -123,6 +136,7 @@ func IsDocument(name string) bool {
 	case ".yaml", ".yml", ".json":
 		return !strings.HasPrefix(name, ".")
 	}
+
 	return false
 }
 

@@ -38,10 +38,17 @@ func NewKey() ed25519.PrivateKey {
 // NewCA creates a certificate authority.
 func NewCA(now time.Time) (Credentials, error) {
 	key := NewKey()
+
 	template := &x509.Certificate{
-		Subject: pkix.Name{CommonName: "Keel cluster CA"}, NotBefore: now.Add(-clockSkew), NotAfter: now.AddDate(30, 0, 0),
-		IsCA: true, BasicConstraintsValid: true, MaxPathLenZero: true, KeyUsage: x509.KeyUsageCertSign,
+		Subject:               pkix.Name{CommonName: "Keel cluster CA"},
+		NotBefore:             now.Add(-clockSkew),
+		NotAfter:              now.AddDate(30, 0, 0),
+		IsCA:                  true,
+		BasicConstraintsValid: true,
+		MaxPathLenZero:        true,
+		KeyUsage:              x509.KeyUsageCertSign,
 	}
+
 	der, err := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
 	return Credentials{der, der, key}, err
 }
@@ -52,9 +59,13 @@ func (c Credentials) Sign(key ed25519.PublicKey, role, name string, now time.Tim
 	if err != nil {
 		return nil, err
 	}
+
 	return x509.CreateCertificate(rand.Reader, &x509.Certificate{
-		Subject: pkix.Name{CommonName: name, Organization: []string{role}}, DNSNames: []string{hostname(role, name)},
-		NotBefore: now.Add(-clockSkew), NotAfter: now.Add(Lifetime), KeyUsage: x509.KeyUsageDigitalSignature,
+		Subject:     pkix.Name{CommonName: name, Organization: []string{role}},
+		DNSNames:    []string{hostname(role, name)},
+		NotBefore:   now.Add(-clockSkew),
+		NotAfter:    now.Add(Lifetime),
+		KeyUsage:    x509.KeyUsageDigitalSignature,
 		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth, x509.ExtKeyUsageServerAuth},
 	}, ca, key, c.Key)
 }
@@ -70,7 +81,9 @@ func (c Credentials) Issue(role, name string, now time.Time) (issued Credentials
 func hostname(role, name string) string { return name + "." + role + ".keel" }
 
 // PublicKey returns the public half of the key.
-func (c Credentials) PublicKey() ed25519.PublicKey { return c.Key.Public().(ed25519.PublicKey) }
+func (c Credentials) PublicKey() ed25519.PublicKey {
+	return c.Key.Public().(ed25519.PublicKey)
+}
 
 // Due reports whether the certificate should be renewed.
 func (c Credentials) Due(now time.Time) bool {
@@ -86,6 +99,7 @@ func pool(der []byte) *x509.CertPool {
 	if ca, err := x509.ParseCertificate(der); err == nil { // an empty pool rejects every certificate
 		roots.AddCert(ca)
 	}
+
 	return roots
 }
 
@@ -95,6 +109,7 @@ func (c Credentials) ClientTLS(role, name string) *tls.Config {
 	if c.Certificate != nil {
 		config.Certificates = []tls.Certificate{{Certificate: [][]byte{c.Certificate}, PrivateKey: c.Key}}
 	}
+
 	return config
 }
 
@@ -108,14 +123,21 @@ func (c Credentials) chain() []tls.Certificate {
 func ServerTLS(current func() Credentials) *tls.Config {
 	var cached atomic.Pointer[tls.Config] // every connection keeps its configuration
 	return &tls.Config{GetConfigForClient: func(*tls.ClientHelloInfo) (*tls.Config, error) {
-		c, config := current(), cached.Load()
+		c := current()
+		config := cached.Load()
 		if config == nil || !bytes.Equal(config.Certificates[0].Certificate[0], c.Certificate) {
 			config = &tls.Config{
-				MinVersion: tls.VersionTLS13, Certificates: c.chain(), ClientCAs: pool(c.CA), ClientAuth: tls.VerifyClientCertIfGiven,
-				SessionTicketsDisabled: true, DynamicRecordSizingDisabled: true,
+				MinVersion:                  tls.VersionTLS13,
+				Certificates:                c.chain(),
+				ClientCAs:                   pool(c.CA),
+				ClientAuth:                  tls.VerifyClientCertIfGiven,
+				SessionTicketsDisabled:      true,
+				DynamicRecordSizingDisabled: true,
 			}
+
 			cached.Store(config)
 		}
+
 		return config, nil
 	}}
 }
@@ -123,24 +145,31 @@ func ServerTLS(current func() Credentials) *tls.Config {
 // FetchCA downloads a server's CA certificate and checks it against a fingerprint. It sends no
 // data, and does not authenticate the server.
 func FetchCA(ctx context.Context, address, fingerprint string) ([]byte, error) {
-	dialer := tls.Dialer{NetDialer: &net.Dialer{Timeout: 5 * time.Second}, Config: &tls.Config{InsecureSkipVerify: true}}
+	dialer := tls.Dialer{
+		NetDialer: &net.Dialer{Timeout: 5 * time.Second},
+		Config:    &tls.Config{InsecureSkipVerify: true},
+	}
+
 	conn, err := dialer.DialContext(ctx, "tcp", address)
 	if err != nil {
 		return nil, err
 	}
 	defer conn.Close() //nolint:errcheck // nothing was written
+
 	for _, cert := range conn.(*tls.Conn).ConnectionState().PeerCertificates {
 		if Fingerprint(cert.Raw) == fingerprint {
 			return cert.Raw, nil
 		}
 	}
+
 	return nil, fmt.Errorf("the CA of %s does not match the token: check the address", address)
 }
 
 // A Peer is an authenticated client.
 type Peer struct {
-	Role, Name string
-	Key        ed25519.PublicKey
+	Role string
+	Name string
+	Key  ed25519.PublicKey
 }
 
 // PeerOf returns the client of a connection. It is the zero value if the client has no verified
@@ -149,10 +178,12 @@ func PeerOf(state *tls.ConnectionState, now time.Time) Peer {
 	if state == nil || len(state.VerifiedChains) == 0 {
 		return Peer{}
 	}
+
 	cert := state.VerifiedChains[0][0]
 	key, ok := cert.PublicKey.(ed25519.PublicKey)
 	if !ok || len(cert.Subject.Organization) != 1 || now.After(cert.NotAfter) {
 		return Peer{}
 	}
+
 	return Peer{cert.Subject.Organization[0], cert.Subject.CommonName, key}
 }

@@ -16,10 +16,12 @@ func (e Env) RequireRoot(setting string) error {
 	if e.UID == 0 {
 		return nil
 	}
+
 	this, err := os.Stat("/")
 	if err != nil {
 		return err
 	}
+
 	that, err := os.Stat(e.Root)
 	switch {
 	case err != nil:
@@ -27,7 +29,13 @@ func (e Env) RequireRoot(setting string) error {
 	case !os.SameFile(this, that):
 		return nil
 	}
-	return &report.ExitError{Code: report.ExitNeedsRoot, Err: fmt.Errorf("%s %s is this machine: changing it requires root; run keel as root, or preview with --dry-run", setting, e.Root)}
+
+	return &report.ExitError{
+		Code: report.ExitNeedsRoot,
+		Err: fmt.Errorf(
+			"%s %s is this machine: changing it requires root; run keel as root, or preview with --dry-run",
+			setting, e.Root),
+	}
 }
 
 // Lock takes the machine's lock for one run of a target; who is named as its holder. It
@@ -36,15 +44,19 @@ func (e Env) RequireRoot(setting string) error {
 func (e Env) Lock(ctx context.Context, tree *host.Tree, who string) (unlock func(), err error) {
 	waiting, cancel := context.WithTimeout(ctx, e.LockTimeout)
 	defer cancel()
+
 	unlock, err = tree.Lock(waiting, who)
 	if held := (*host.LockedError)(nil); errors.As(err, &held) && ctx.Err() == nil {
 		return nil, fmt.Errorf("the lock of root %s is held by %s, waited %s for it: retry when it is released, or wait longer with --lock-timeout",
 			e.Root, held.By, e.LockTimeout)
 	}
+
 	if err != nil {
 		return nil, err
 	}
-	switch replaced, err := tree.Replaced(); {
+
+	replaced, err := tree.Replaced()
+	switch {
 	case err != nil:
 		unlock()
 		return nil, err
@@ -52,5 +64,6 @@ func (e Env) Lock(ctx context.Context, tree *host.Tree, who string) (unlock func
 		unlock()
 		return nil, fmt.Errorf("root %s: the directory was replaced or mounted over: run again", e.Root)
 	}
+
 	return unlock, nil
 }

@@ -78,6 +78,7 @@ func (l Listing) Names() []string {
 	for _, row := range l.Rows[1:] {
 		names = append(names, row[0])
 	}
+
 	return names
 }
 
@@ -126,7 +127,8 @@ type HostSettings interface {
 // assembles it from Commands and Kinds of several packages. Help and docs are generated
 // from it.
 type Backend struct {
-	Name, Summary string
+	Name    string
+	Summary string
 	// Title heads the backend's commands in keel --help. It defaults to Name.
 	Title    string
 	Kinds    []Kind
@@ -141,7 +143,8 @@ type Env struct {
 	In       io.Reader
 	// Out is standard output. Callers may ignore write errors: the first one ends the
 	// program with the exit code for lost output, after Run.
-	Out, Err io.Writer
+	Out      io.Writer
+	Err      io.Writer
 	Args     []string // arguments after the flags
 	Settings any      // of the Kind, from Kind.Settings
 	Version  string   // of the program

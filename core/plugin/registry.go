@@ -28,9 +28,11 @@ func (r *Registry[T]) Register(name string, item T) {
 	if name == "" {
 		panic("plugin: register " + r.kind + ": empty name")
 	}
+
 	if _, taken := r.items[name]; taken {
 		panic("plugin: register " + r.kind + " " + name + ": name is taken")
 	}
+
 	r.items[name] = item
 }
 
@@ -40,6 +42,7 @@ func (r *Registry[T]) Lookup(name string) (t T, err error) {
 	if !ok {
 		return t, Unknown(r.kind, name, r.Names())
 	}
+
 	return t, nil
 }
 
@@ -54,9 +57,11 @@ func Unknown(kind, name string, names []string) error {
 	if len(names) == 0 {
 		return fmt.Errorf("unknown %s %s: this binary has none", kind, document.Quote(name))
 	}
+
 	list := names[0]
 	if last := len(names) - 1; last > 0 {
 		list = strings.Join(names[:last], ", ") + " or " + names[last]
 	}
+
 	return fmt.Errorf("unknown %s %s: use %s", kind, document.Quote(name), list)
 }

@@ -33,6 +33,7 @@ func IsTerminal(w io.Writer) bool {
 	if wrapper, ok := w.(interface{ Unwrap() io.Writer }); ok {
 		w = wrapper.Unwrap()
 	}
+
 	f, ok := w.(*os.File)
 	return ok && term.IsTerminal(int(f.Fd()))
 }
@@ -52,5 +53,6 @@ func (p Painter) Diff(text string) string {
 	for line := range strings.Lines(text) {
 		b.WriteString("  " + p.Paint(colors[line[0]], strings.TrimSuffix(line, "\n")) + "\n")
 	}
+
 	return b.String()
 }

@@ -51,5 +51,6 @@ func Invalid(err error) error {
 	case errors.Is(err, document.Repeated):
 		return &ExitError{Code: ExitUnreadable, Err: err}
 	}
+
 	return &ExitError{Code: ExitInvalid, Err: err}
 }

@@ -20,9 +20,11 @@ func WriteJSON(w io.Writer, v any) error {
 	enc := json.NewEncoder(&buf)
 	enc.SetEscapeHTML(false)
 	enc.SetIndent("", "  ")
+
 	if err := enc.Encode(v); err != nil {
 		return fmt.Errorf("encode JSON: %w", err)
 	}
+
 	_, err := w.Write(ascii(buf.Bytes()))
 	return err
 }
@@ -41,8 +43,10 @@ func ascii(text []byte) []byte {
 		default:
 			b = fmt.Appendf(b, `\u%04x`, r)
 		}
+
 		text = text[size:]
 	}
+
 	return b
 }
 
@@ -53,9 +57,11 @@ func WriteTable(w io.Writer, rows [][]string) error {
 		for i, cell := range row {
 			row[i] = document.Printable(cell)
 		}
+
 		if _, err := fmt.Fprintln(t, strings.TrimRight(strings.Join(row, "\t"), "\t")); err != nil {
 			return err
 		}
 	}
+
 	return t.Flush()
 }

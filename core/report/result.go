@@ -60,6 +60,7 @@ func (r *Results) Add(all ...drift.Result) {
 	for i, res := range all {
 		results[i] = r.result(res)
 	}
+
 	r.add(results...)
 }
 
@@ -75,11 +76,13 @@ func (r *Results) Revoke(target string, err error) {
 	failed := r.result(drift.Result{Target: target, Err: err})
 	for i, old := range slices.Backward(r.List) {
 		if old.Target == target {
-			failed.Changed, failed.Steps = old.Changed, old.Steps
+			failed.Changed = old.Changed
+			failed.Steps = old.Steps
 			r.List = slices.Delete(r.List, i, i+1)
 			break
 		}
 	}
+
 	r.add(failed)
 }
 
@@ -94,25 +97,31 @@ func (r *Results) result(res drift.Result) Result {
 		if r.codes == nil {
 			r.codes = map[int]bool{}
 		}
+
 		r.codes[failedCode(res.Err)] = true
 	}
+
 	result := resultOf(res, r.DryRun)
 	if r.Deleting && result.Result == Changed {
 		result.Result = Deleted
 	}
+
 	return result
 }
 
 func (r *Results) add(results ...Result) {
 	r.List = append(r.List, results...)
+
 	if r.Out == nil {
 		return
 	}
+
 	var lines strings.Builder
 	painter := PainterFor(r.Out)
 	for _, result := range results {
 		lines.WriteString(result.lines(painter))
 	}
+
 	_, _ = io.WriteString(r.Out, lines.String()) // Env.Out records the error
 }
 
@@ -123,6 +132,7 @@ func (r *Results) Count(result string) (n int) {
 			n++
 		}
 	}
+
 	return n
 }
 
@@ -138,6 +148,7 @@ func (r *Results) Code() int {
 			return code
 		}
 	}
+
 	return 0
 }
 
@@ -157,16 +168,20 @@ func resultOf(r drift.Result, dryRun bool) Result {
 		would = would || s.Result == WouldChange
 		a.Steps = append(a.Steps, s)
 	}
+
 	switch {
 	case r.Err != nil:
-		a.Result, a.Error = Failed, OneLine(r.Err)
+		a.Result = Failed
+		a.Error = OneLine(r.Err)
 	case would:
 		a.Result = WouldChange
 	case r.Changed:
 		a.Result = Changed
 	default:
-		a.Result, a.Reason = Unchanged, notCompared(r.Last())
+		a.Result = Unchanged
+		a.Reason = notCompared(r.Last())
 	}
+
 	return a
 }
 
@@ -184,6 +199,7 @@ func notCompared(r drift.Report) string {
 			return ""
 		}
 	}
+
 	return strings.Join(reasons, "; ")
 }
 
@@ -191,11 +207,14 @@ func stepOf(o drift.Outcome, dryRun bool) Step {
 	s := Step{Text: o.Step.Text}
 	switch {
 	case o.Refused != "":
-		s.Result, s.Error = "refused", o.Refused
+		s.Result = "refused"
+		s.Error = o.Refused
 	case o.Err != nil && !o.Skipped:
-		s.Result, s.Error = "failed", OneLine(o.Err)
+		s.Result = "failed"
+		s.Error = OneLine(o.Err)
 	case o.Step.Note != "":
-		s.Result, s.Error = "noted", o.Step.Note
+		s.Result = "noted"
+		s.Error = o.Step.Note
 	case dryRun:
 		s.Result = WouldChange
 	case o.Skipped:
@@ -207,18 +226,27 @@ func stepOf(o drift.Outcome, dryRun bool) Step {
 	default:
 		s.Result = Unchanged
 	}
+
 	return s
 }
 
 // lines formats the result as text: one line, one more for each note, and in a dry run for
 // each step.
 func (a Result) lines(p Painter) string {
-	colors := map[string]Color{Unchanged: Green, Changed: Yellow, Deleted: Yellow, WouldChange: Cyan, Failed: Red}
+	colors := map[string]Color{
+		Unchanged:   Green,
+		Changed:     Yellow,
+		Deleted:     Yellow,
+		WouldChange: Cyan,
+		Failed:      Red,
+	}
+
 	var b strings.Builder
 	b.WriteString(p.Paint(colors[a.Result], fmt.Sprintf("%-9s", a.Result)) + " ")
 	about := []string{a.Target, cmp.Or(a.Error, a.Reason)} // a target without a name has an error
 	about = slices.DeleteFunc(about, func(s string) bool { return s == "" })
 	b.WriteString(document.Printable(strings.Join(about, ": ")) + "\n")
+
 	for _, s := range a.Steps {
 		switch {
 		case s.Result == WouldChange:
@@ -227,6 +255,7 @@ func (a Result) lines(p Painter) string {
 			fmt.Fprintf(&b, "  %s: %s: %s\n", s.Result, document.Printable(s.Text), document.Printable(s.Error))
 		}
 	}
+
 	b.WriteString(p.Diff(a.Text))
 	return b.String()
 }

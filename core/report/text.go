@@ -17,10 +17,12 @@ func Lines(err error) []string {
 	if err == nil {
 		return nil
 	}
+
 	lines := strings.Split(err.Error(), "\n")
 	for i, line := range lines {
 		lines[i] = document.Cut(line, maxLine)
 	}
+
 	return lines
 }
 
@@ -35,6 +37,7 @@ func Named(name string, err error) error {
 			lines[i] = name + ": " + line
 		}
 	}
+
 	return errors.New(strings.Join(lines, "\n"))
 }
 
@@ -52,4 +55,6 @@ func (f *DocumentError) Unwrap() error { return f.Err }
 var digestPattern = regexp.MustCompile(`(sha256:[0-9a-f]{12})[0-9a-f]{52}\b`)
 
 // ShortDigests abbreviates the SHA-256 digests in text to 12 digits, like container tools.
-func ShortDigests(text string) string { return digestPattern.ReplaceAllString(text, "$1") }
+func ShortDigests(text string) string {
+	return digestPattern.ReplaceAllString(text, "$1")
+}

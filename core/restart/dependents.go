@@ -19,25 +19,32 @@ func (p *restarter) recordDependents(ctx context.Context, s systemd.State) error
 	if p.Plain {
 		return nil
 	}
-	recorded, seen := len(p.rec.Dependents), map[string]bool{}
+
+	recorded := len(p.rec.Dependents)
+	seen := map[string]bool{}
 	for queue := s.Dependents; len(queue) > 0 && len(seen) < maxDependents; queue = queue[1:] {
 		name := queue[0]
 		if seen[name] || systemd.ValidUnit(name) != nil {
 			continue
 		}
+
 		seen[name] = true
+
 		dependent, err := p.systemd().State(ctx, name)
 		if err != nil {
 			return err
 		}
+
 		if dependent.Active() && !slices.Contains(p.rec.Dependents, name) {
 			p.rec.Dependents = append(p.rec.Dependents, name)
 			queue = append(queue, dependent.Dependents...)
 		}
 	}
+
 	if len(p.rec.Dependents) == recorded {
 		return nil
 	}
+
 	return p.save(ctx)
 }
 
@@ -56,14 +63,19 @@ func (p *restarter) startDependents(ctx context.Context) error {
 		if s.LoadState != "loaded" || s.Active() || s.Skipped() {
 			continue
 		}
-		if s, err = p.Verifier.Start(ctx, p.systemd(), name); err != nil {
+
+		s, err = p.Verifier.Start(ctx, p.systemd(), name)
+		if err != nil {
 			return p.withDropHint(fmt.Errorf("start dependent unit %s: %w", name, err))
 		}
+
 		started = append(started, p.Verifier.Track(name, s))
 	}
+
 	err := p.Verifier.Await(ctx, p.systemd(), started...)
 	if failure, ok := errors.AsType[*systemd.UnitError](err); ok {
 		return fmt.Errorf("start dependent unit %s: %w", failure.Unit, err)
 	}
+
 	return err
 }

@@ -8,7 +8,9 @@ import (
 )
 
 // IsDown reports whether Keel's own restart or reload took a unit down.
-func (r Record) IsDown(name string) bool { return slices.Contains(r.Down, systemd.FullName(name)) }
+func (r Record) IsDown(name string) bool {
+	return slices.Contains(r.Down, systemd.FullName(name))
+}
 
 func (r *Record) setDown(name string, down bool) {
 	name = systemd.FullName(name)
@@ -22,13 +24,14 @@ func (r *Record) setDown(name string, down bool) {
 // crash-looping unit is not: it becomes inactive only if an operator stops it.
 func (p *restarter) recordDown(ctx context.Context, name string, s systemd.State) error {
 	failed := s.ActiveState == "failed"
-	down := failed || s.ActiveState == "inactive" && s.LoadState != "not-found" && !s.HasJob && !s.Succeeded()
+	down := failed || (s.ActiveState == "inactive" && s.LoadState != "not-found" && !s.HasJob && !s.Succeeded())
 	if !down && !p.rec.IsDown(name) {
 		return nil
 	}
 	if down {
 		p.rec.Units[name] = s.InvocationID
 	}
+
 	// Failed units count because reset-failed makes them look stopped. A Plain journal
 	// cannot store that along with the InvocationID.
 	p.rec.setDown(name, down && (!failed || !p.Plain))
@@ -41,6 +44,7 @@ func (p *restarter) checkDown(ctx context.Context, name string) error {
 	if err != nil {
 		return err
 	}
+
 	return p.recordDown(ctx, name, s)
 }
 
@@ -56,5 +60,6 @@ func (p *restarter) unloaded(ctx context.Context, name string, s systemd.State) 
 			return p.track(ctx, name, s, nil)
 		}
 	}
+
 	return p.drop(ctx, name, skipReason(inactiveAfterRestart))
 }

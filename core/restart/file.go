@@ -24,7 +24,9 @@ type File struct {
 
 // NewFile returns the journal at path, a path on the machine. The first Save creates
 // the file with mode 0600 and, if missing, its directory with mode 0700.
-func NewFile(tree *host.Tree, path string) *File { return &File{tree: tree.Own(), path: path} }
+func NewFile(tree *host.Tree, path string) *File {
+	return &File{tree: tree.Own(), path: path}
+}
 
 // Load reads the record. An unreadable or invalid file is an error that describes what to
 // do: an unknown restart may be pending.
@@ -39,9 +41,13 @@ func (f *File) Load(context.Context) (rec Record, ok bool, err error) {
 	if err == nil {
 		rec, err = parse(text)
 	}
+
 	if err != nil {
-		return Record{}, false, fmt.Errorf("restart journal %s: %w: restart the affected services manually, then remove it with keel restarts drop", f.path, err)
+		return Record{}, false, fmt.Errorf(
+			"restart journal %s: %w: restart the affected services manually, then remove it with keel restarts drop",
+			f.path, err)
 	}
+
 	return rec, true, nil
 }
 
@@ -49,12 +55,14 @@ func (f *File) Load(context.Context) (rec Record, ok bool, err error) {
 func parse(text []byte) (rec Record, err error) {
 	d := json.NewDecoder(bytes.NewReader(text))
 	d.DisallowUnknownFields()
+
 	if err := d.Decode(&rec); err != nil {
 		return Record{}, fmt.Errorf("invalid record: %w", err)
 	}
 	if _, err := d.Token(); !errors.Is(err, io.EOF) {
 		return Record{}, errors.New("unexpected data after the record")
 	}
+
 	return rec, rec.readable()
 }
 
@@ -63,21 +71,29 @@ func (f *File) Save(ctx context.Context, r Record) error {
 	if err := r.valid(); err != nil {
 		return fmt.Errorf("restart journal %s: %w", f.path, err)
 	}
+
 	if r.Units == nil {
 		r.Units = map[string]string{} // Load refuses null
 	}
+
 	text, err := json.MarshalIndent(r, "", "  ")
 	if err != nil {
 		return fmt.Errorf("restart journal %s: %w", f.path, err)
 	}
+
 	// Directories above the journal's own, such as /var/lib, are shared.
 	if _, err := f.tree.Mkdir(path.Dir(path.Dir(f.path)), 0o755); err != nil {
 		return err
 	}
+
 	mode := fs.FileMode(0o600)
 	_, err = f.tree.Put(ctx, f.path, bytes.NewReader(append(text, '\n')), host.Attr{
-		Mode: &mode, Parents: 0o700, Last: host.Refuse, Private: true,
+		Mode:    &mode,
+		Parents: 0o700,
+		Last:    host.Refuse,
+		Private: true,
 	})
+
 	return err
 }
 

@@ -18,9 +18,11 @@ func (p Pending) health(ctx context.Context, units Units) (declared, observed dr
 	if len(units.all()) == 0 || !booted(p.View) {
 		return nil, nil
 	}
+
 	for _, name := range units.all() {
 		var value any
-		switch s, err := command.Systemd(p.Query).State(ctx, name); {
+		s, err := command.Systemd(p.Query).State(ctx, name)
+		switch {
 		case err != nil:
 			value = drift.UnknownFrom(systemd.WithHint(err, systemd.ExecModeHint))
 		case s.ActiveState == "failed":
@@ -30,9 +32,12 @@ func (p Pending) health(ctx context.Context, units Units) (declared, observed dr
 		default:
 			continue
 		}
+
 		path := drift.Path{HealthField, name}
-		declared, observed = append(declared, drift.Field{Path: path, Value: "active"}), append(observed, drift.Field{Path: path, Value: value})
+		declared = append(declared, drift.Field{Path: path, Value: "active"})
+		observed = append(observed, drift.Field{Path: path, Value: value})
 	}
+
 	return declared, observed
 }
 
@@ -43,19 +48,28 @@ func (p Pending) healthSteps(r drift.Report) (steps []drift.Step) {
 		if !isHealthField(f) || f.Verdict != drift.Drift {
 			continue
 		}
+
 		check := func(ctx context.Context) error {
 			defer p.Forget()
 			return p.CheckUnit(ctx, f.Path[1])
 		}
+
 		steps = append(steps, drift.Step{
-			Text: "check " + f.Path[1], Writes: []drift.Path{f.Path}, Deferred: true, DryRun: check, Verify: check,
-			Do: func(context.Context) (bool, error) { return false, nil },
+			Text:     "check " + f.Path[1],
+			Writes:   []drift.Path{f.Path},
+			Deferred: true,
+			DryRun:   check,
+			Verify:   check,
+			Do:       func(context.Context) (bool, error) { return false, nil },
 		})
 	}
+
 	return steps
 }
 
-func isHealthField(f drift.Finding) bool { return len(f.Path) == 2 && f.Path[0] == HealthField }
+func isHealthField(f drift.Finding) bool {
+	return len(f.Path) == 2 && f.Path[0] == HealthField
+}
 
 // CheckUnit returns a *systemd.UnitError if a unit is failed or crash-looping.
 func (p Pending) CheckUnit(ctx context.Context, name string) error {
@@ -66,5 +80,6 @@ func (p Pending) CheckUnit(ctx context.Context, name string) error {
 	if err == nil && (s.ActiveState == "failed" || p.Verifier.CrashLooping(s)) {
 		return p.Verifier.Diagnose(ctx, p.systemd(), name, s)
 	}
+
 	return err
 }

@@ -30,19 +30,24 @@ func List(ctx context.Context, tree *host.Tree, dir, suffix string) ([]Entry, er
 	if err != nil {
 		return nil, err
 	}
+
 	var list []Entry
 	for _, file := range files {
 		name, ok := strings.CutSuffix(file, suffix)
 		if !ok {
 			continue
 		}
+
 		one := Entry{Name: name, Path: path.Join(dir, file)}
 		rec, open, err := NewFile(tree, one.Path).Load(ctx)
 		if err == nil && !open {
 			continue // removed in the meantime
 		}
-		one.Record, one.Err = rec, err
+
+		one.Record = rec
+		one.Err = err
 		list = append(list, one)
 	}
+
 	return list, nil
 }

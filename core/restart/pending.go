@@ -43,7 +43,8 @@ type Pending struct {
 	Plain bool
 	// RemoveHint is the remedy that errors suggest to stop restarting a unit, and Reach the
 	// remedy when systemd is unreachable. Both default to advice for NodeConfigs.
-	RemoveHint, UnreachableHint string
+	RemoveHint      string
+	UnreachableHint string
 	// Final marks the final run for a deleted object. Units that do not exist are dropped,
 	// because their names can no longer be corrected.
 	Final bool
@@ -61,7 +62,10 @@ func (p Pending) resuming(rec Record) Pending {
 }
 
 // Units are the systemd units that a change requires to restart and to reload, in order.
-type Units struct{ Restart, Reload []string }
+type Units struct {
+	Restart []string
+	Reload  []string
+}
 
 func (u Units) all() []string { return slices.Concat(u.Restart, u.Reload) }
 
@@ -74,6 +78,7 @@ func (u Units) String() string {
 	if len(u.Reload) > 0 {
 		out = append(out, "reload "+strings.Join(u.Reload, ", "))
 	}
+
 	return strings.Join(out, ", ")
 }
 
@@ -104,12 +109,14 @@ func (l leftover) Observe(ctx context.Context) (declared, observed drift.State, 
 }
 
 func (l leftover) Plan(ctx context.Context, r drift.Report) ([]drift.Step, error) {
-	switch rec, open, err := l.pending.Journal.Load(ctx); {
+	rec, open, err := l.pending.Journal.Load(ctx)
+	switch {
 	case err != nil:
 		return []drift.Step{l.pending.refuse(r, err)}, nil
 	case open:
 		return []drift.Step{l.pending.resuming(rec).step(rec.units(), l.dropUnknownUnits)}, nil
 	}
+
 	return nil, nil
 }
 
@@ -126,14 +133,18 @@ func (l leftover) dropUnknownUnits(ctx context.Context, rec *Record) error {
 			delete(rec.Units, name)
 		}
 	}
+
 	return nil
 }
 
 // field returns both sides of Field: declared nil, and the units in the journal as
 // observed.
 func (p Pending) field(ctx context.Context) (declared, observed drift.Field) {
-	declared.Path, observed.Path = drift.Path{Field}, drift.Path{Field}
-	switch rec, open, err := p.Journal.Load(ctx); {
+	declared.Path = drift.Path{Field}
+	observed.Path = drift.Path{Field}
+
+	rec, open, err := p.Journal.Load(ctx)
+	switch {
 	case err != nil:
 		observed.Value = drift.UnknownFrom(err)
 	case open:
@@ -142,6 +153,7 @@ func (p Pending) field(ctx context.Context) (declared, observed drift.Field) {
 			observed.Value = []string{Reload}
 		}
 	}
+
 	return declared, observed
 }
 
@@ -156,50 +168,67 @@ func (p Pending) step(units Units, update func(context.Context, *Record) error) 
 			return p.withRemedy(p.dryRun(ctx, units))
 		},
 	}
+
 	none := len(units.all()) == 0
 	switch {
 	case none:
-		step.Text, step.Writes = "reload the systemd configuration", []drift.Path{{Field, Reload}}
+		step.Text = "reload the systemd configuration"
+		step.Writes = []drift.Path{{Field, Reload}}
 	case len(units.Restart) == 0:
 		step.Writes = []drift.Path{{Field, ReloadUnits}}
 	}
+
 	var started *restarter
 	var saved Record
+
 	step.Do = func(ctx context.Context) (bool, error) {
 		rec, open, err := load(ctx, p.Journal)
 		if err != nil || !open {
 			return false, err
 		}
 		defer p.Forget()
+
 		if err := update(ctx, &rec); err != nil {
 			return false, p.withRemedy(err)
 		}
+
 		if rec.reloads() && !booted(p.View) {
 			p.Note(notBooted)
 			return true, p.Journal.Clear(ctx)
 		}
-		if started, err = p.start(ctx, rec); err == nil {
+
+		started, err = p.start(ctx, rec)
+		if err == nil {
 			saved, _, err = load(ctx, p.Journal)
 		}
+
 		return err == nil && (started.count > 0 || none), err
 	}
+
 	step.Verify = func(ctx context.Context) error {
 		if started == nil {
 			return nil
 		}
+
 		defer p.Forget()
+
 		// The host lock was released after Do, so another process may have recorded a new change.
-		if now, open, err := load(ctx, p.Journal); err != nil {
+		now, open, err := load(ctx, p.Journal)
+		if err != nil {
 			return err
-		} else if open && !reflect.DeepEqual(now, saved) {
+		}
+		if open && !reflect.DeepEqual(now, saved) {
 			return errors.New("another keel process modified the restart journal; run again")
 		}
+
 		if err := started.finish(ctx); err != nil {
 			return err
 		}
+
 		p.OnVerified(started.count)
 		return nil
 	}
+
 	return step
 }
 
@@ -211,21 +240,24 @@ func (p Pending) dryRun(ctx context.Context, units Units) error {
 		_, err := p.systemd().UnitsLoadedAt(ctx)
 		return err
 	}
+
 	for i, name := range units.all() {
 		s, err := p.systemd().State(ctx, name)
 		if err != nil {
 			return err
 		}
+
 		reload := i >= len(units.Restart)
 		switch {
 		case s.LoadState == "masked" && !s.Down():
 			p.Note(name + " is masked but still running: unmask or stop it, unless this run does so")
 		case s.LoadState == "not-found":
 			p.Note(name + " does not exist on this host: correct the name, unless this run installs it")
-		case reload && s.Down() || !reload && s.Stopped():
+		case (reload && s.Down()) || (!reload && s.Stopped()):
 			p.Note(name + " " + notRunning(reload))
 		}
 	}
+
 	return nil
 }
 
@@ -238,18 +270,23 @@ func (p Pending) withRemedy(err error) error {
 }
 
 // removeHint returns the remedy for a unit that should not be restarted.
-func (p Pending) removeHint() string { return cmp.Or(p.RemoveHint, "remove it from services") }
+func (p Pending) removeHint() string {
+	return cmp.Or(p.RemoveHint, "remove it from services")
+}
 
 // withDropHint appends the command that drops the pending restart to err.
 func (p Pending) withDropHint(err error) error {
 	if p.Name == "" {
 		return err
 	}
+
 	drop := []string{"keel", "restarts", "drop", p.Name}
 	if p.Root != "" && p.Root != "/" {
 		drop = append(drop, "--root", p.Root)
 	}
-	return fmt.Errorf("%w; the restart stays pending until then, or until you drop it: %s", err, command.Cmd{Argv: drop})
+
+	return fmt.Errorf("%w; the restart stays pending until then, or until you drop it: %s",
+		err, command.Cmd{Argv: drop})
 }
 
 // notBooted is the note after a change of unit files that needs no reload.
@@ -265,6 +302,7 @@ func (p Pending) refuse(report drift.Report, err error) drift.Step {
 	for _, f := range report {
 		step.Writes = append(step.Writes, f.Path)
 	}
+
 	return step
 }
 

@@ -18,14 +18,18 @@ func (p *restarter) reload(ctx context.Context) (bool, error) {
 	if !p.rec.Reload {
 		return false, nil
 	}
+
 	if err := p.readUnits(ctx); err != nil {
 		what := "restarts postponed because daemon-reload failed"
 		if len(p.rec.Units) == 0 {
 			what = "daemon-reload failed"
 		}
+
 		return false, &fatalError{fmt.Errorf("%s: %w", what, err)}
 	}
-	p.rec.Reload, p.rec.Loaded = false, ""
+
+	p.rec.Reload = false
+	p.rec.Loaded = ""
 	return true, p.save(ctx)
 }
 
@@ -43,13 +47,16 @@ func (p *restarter) readUnits(ctx context.Context) error {
 	if before != "" && p.rec.Loaded != "" && before != p.rec.Loaded {
 		return nil
 	}
+
 	if err := p.systemd().DaemonReload(ctx); err != nil {
 		return err
 	}
+
 	after, err := p.systemd().UnitsLoadedAt(ctx)
 	if err == nil && before != "" && after == before {
 		err = errors.New("systemctl daemon-reload exited with 0 but had no effect: see journalctl -b -u init.scope")
 	}
+
 	return err
 }
 
@@ -68,12 +75,15 @@ func unitFile(machine *host.View, name string) bool {
 		if isUnitFile(at + rest) {
 			return true
 		}
+
 		if real, err := machine.Resolve(at); err == nil {
 			return isUnitFile(strings.TrimSuffix(real, "/") + rest)
 		}
+
 		if at == "/" || at == "." {
 			return false
 		}
+
 		rest = "/" + path.Base(at) + rest
 	}
 }
@@ -84,6 +94,7 @@ func isUnitFile(name string) bool {
 	if name == "/etc/fstab" { // the source of mount and swap units
 		return true
 	}
+
 	for _, directory := range []string{"/etc", "/run", "/usr/local/lib", "/usr/lib", "/lib"} {
 		if rest, below := strings.CutPrefix(name, directory+"/systemd/"); below {
 			first, _, _ := strings.Cut(rest, "/")
@@ -92,5 +103,6 @@ func isUnitFile(name string) bool {
 			}, first)
 		}
 	}
+
 	return false
 }

@@ -16,25 +16,35 @@ func (p Pending) check(ctx context.Context, units Units) error {
 	if len(units.Reload) == 0 {
 		return nil
 	}
+
 	var errs []error
 	restarted := map[string]bool{}
 	for _, name := range units.Restart {
 		restarted[systemd.FullName(name)] = true
 	}
+
 	for _, name := range units.Reload {
 		if restarted[systemd.FullName(name)] {
-			errs = append(errs, fmt.Errorf("reload: %s is in services too, and a restart is enough: remove it from one of them", name))
+			errs = append(errs, fmt.Errorf(
+				"reload: %s is in services too, and a restart is enough: remove it from one of them",
+				name))
 		}
 	}
+
 	if !booted(p.View) {
 		return errors.Join(errs...)
 	}
+
 	for _, name := range units.Reload {
 		// CanReload is meaningless for a masked unit. The health check reuses this query.
-		if s, err := command.Systemd(p.Query).State(ctx, name); err == nil && s.CannotReload && s.ActiveState != "inactive" && s.LoadState != "masked" {
-			errs = append(errs, fmt.Errorf("reload: systemd cannot reload %s (CanReload=no): list it in services to restart it instead", name))
+		s, err := command.Systemd(p.Query).State(ctx, name)
+		if err == nil && s.CannotReload && s.ActiveState != "inactive" && s.LoadState != "masked" {
+			errs = append(errs, fmt.Errorf(
+				"reload: systemd cannot reload %s (CanReload=no): list it in services to restart it instead",
+				name))
 		}
 	}
+
 	return errors.Join(errs...)
 }
 
@@ -44,6 +54,7 @@ func (p Pending) check(ctx context.Context, units Units) error {
 func (p *restarter) reloadUnit(ctx context.Context, name string) error {
 	ctx, cancel := context.WithTimeout(ctx, unitTimeout)
 	defer cancel()
+
 	s, err := p.systemd().State(ctx, name)
 	before := p.rec.ReloadUnits[name]
 	switch {
@@ -51,20 +62,27 @@ func (p *restarter) reloadUnit(ctx context.Context, name string) error {
 		return err
 	case s.Down():
 		return p.drop(ctx, name, skipReason(notRunning(true)))
-	case s.ActiveSince != "" && (s.StartedSince(p.rec.Units[name]) || before != "" && before != s.ActiveSince && s.ReloadResult == "success"):
+	case s.ActiveSince != "" &&
+		(s.StartedSince(p.rec.Units[name]) || (before != "" && before != s.ActiveSince && s.ReloadResult == "success")):
 		return nil
 	}
+
 	if _, err := p.reload(ctx); err != nil {
 		return err
 	}
+
 	err = p.Verifier.Do(ctx, p.systemd(), "reload", name)
 	if why := refused(err); why != "" {
 		return p.withDropHint(errors.New(why + ", or remove it from reload"))
-	} else if errors.As(err, new(*command.ExitError)) {
+	}
+
+	if errors.As(err, new(*command.ExitError)) {
 		return errors.Join(err, p.checkDown(ctx, name))
-	} else if err != nil {
+	}
+	if err != nil {
 		return err
 	}
+
 	p.started = append(p.started, p.Verifier.Track(name, s))
 	return p.drop(ctx, name, nil)
 }

@@ -81,10 +81,12 @@ func (p Pending) Verify(ctx context.Context) error {
 	if err != nil || !ok {
 		return err
 	}
+
 	u, err := p.start(ctx, rec)
 	if err != nil {
 		return err
 	}
+
 	return u.finish(ctx)
 }
 
@@ -95,14 +97,19 @@ func (p Pending) start(ctx context.Context, rec Record) (u *restarter, err error
 			return nil, err
 		}
 	}
+
 	u = &restarter{Pending: p, rec: &rec}
 	var failed []error
 	for _, name := range rec.Names() {
-		verb, verify := "restart", u.unit
+		verb := "restart"
+		verify := u.unit
 		if rec.reloadsUnit(name) {
-			verb, verify = "reload", u.reloadUnit
+			verb = "reload"
+			verify = u.reloadUnit
 		}
-		err, note := verify(ctx, name), skipReason("")
+
+		err := verify(ctx, name)
+		note := skipReason("")
 		switch {
 		case err == nil:
 			u.count++
@@ -111,18 +118,23 @@ func (p Pending) start(ctx context.Context, rec Record) (u *restarter, err error
 			p.Note(name + " " + string(note))
 			continue
 		}
+
 		failed = append(failed, fmt.Errorf("%s %s: %w", verb, name, err))
+
 		if isFatal(err) || errors.As(err, new(*drift.Wait)) || ctx.Err() != nil {
 			break
 		}
 	}
+
 	if len(failed) == 0 {
 		_, err = u.reload(ctx)
 		failed = append(failed, err)
 	}
+
 	if err := p.withRemedy(errors.Join(failed...)); err != nil {
 		return nil, u.close(ctx, err)
 	}
+
 	return u, nil
 }
 
@@ -132,12 +144,14 @@ func (p *restarter) finish(ctx context.Context) error {
 	if err == nil {
 		return p.close(ctx, p.startDependents(ctx))
 	}
+
 	failure, failed := errors.AsType[*systemd.UnitError](err)
 	if failed {
 		verb := "reload"
 		if _, pending := p.rec.Units[failure.Unit]; pending {
 			verb = "restart"
 		}
+
 		err = fmt.Errorf("%s %s: %w", verb, failure.Unit, p.recordFailure(ctx, failure))
 		for _, other := range p.started {
 			if other.Unit != failure.Unit {
@@ -145,6 +159,7 @@ func (p *restarter) finish(ctx context.Context) error {
 			}
 		}
 	}
+
 	return p.close(ctx, err)
 }
 
@@ -165,10 +180,13 @@ func load(ctx context.Context, j Journal) (Record, bool, error) {
 	if err != nil || !ok {
 		return Record{}, false, err
 	}
+
 	if err := rec.valid(); err != nil {
 		return Record{}, false, fmt.Errorf("restart record: %w", err)
 	}
-	rec.Units, rec.ReloadUnits = maps.Clone(rec.Units), maps.Clone(rec.ReloadUnits)
+
+	rec.Units = maps.Clone(rec.Units)
+	rec.ReloadUnits = maps.Clone(rec.ReloadUnits)
 	return rec, true, nil
 }
 
@@ -180,11 +198,13 @@ func (r Record) Names() []string {
 			names = append(names, name)
 		}
 	}
+
 	for _, name := range slices.Sorted(maps.Keys(r.Units)) {
 		if !slices.Contains(names, name) {
 			names = append(names, name)
 		}
 	}
+
 	return names
 }
 
@@ -196,6 +216,7 @@ func (r Record) name(unit string) (name string, ok bool) {
 			return name, true
 		}
 	}
+
 	return "", false
 }
 
@@ -208,6 +229,7 @@ func (r Record) units() (u Units) {
 			u.Restart = append(u.Restart, name)
 		}
 	}
+
 	return u
 }
 
@@ -224,11 +246,13 @@ func (r Record) valid() error {
 	if r.Phase != Ensuring && r.Phase != Restarting {
 		return fmt.Errorf("phase %q: want %s or %s", r.Phase, Ensuring, Restarting)
 	}
+
 	for _, name := range append(r.Names(), r.Dependents...) {
 		if err := systemd.ValidUnit(name); err != nil {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -255,30 +279,39 @@ func (p Pending) recordChange(ctx context.Context, rec *Record, names []string) 
 		if !s.Down() {
 			rec.setDown(name, false)
 		}
+
 		reload := rec.reloadsUnit(name)
-		if reload && s.Down() || !reload && s.Stopped() && !rec.IsDown(name) && (rec.Units[name] == "" || !restartsInTwoSteps(name)) {
+		if (reload && s.Down()) ||
+			(!reload && s.Stopped() && !rec.IsDown(name) && (rec.Units[name] == "" || !restartsInTwoSteps(name))) {
 			stopped = append(stopped, name+" "+notRunning(reload))
 			delete(rec.Units, name)
 			continue
 		}
+
 		rec.Units[name] = s.InvocationID
+
 		if reload {
 			rec.ReloadUnits[name] = s.ActiveSince
 		}
 	}
+
 	if rec.Reload {
 		at, err := p.systemd().UnitsLoadedAt(ctx)
 		if err != nil {
 			return p.withRemedy(err)
 		}
+
 		rec.Loaded = at
 	}
+
 	rec.Phase = Restarting
 	if err := p.Journal.Save(ctx, *rec); err != nil {
 		return err
 	}
+
 	for _, sentence := range stopped {
 		p.Note(sentence)
 	}
+
 	return nil
 }

@@ -31,9 +31,10 @@ type target struct {
 	// The last observation, and whether the next Observe must repeat it. A handler without
 	// Observe reports success only once, but the restart step triggers a second
 	// observation.
-	mu                 sync.Mutex // Observe may run concurrently
-	declared, observed drift.State
-	again              bool
+	mu       sync.Mutex // Observe may run concurrently
+	declared drift.State
+	observed drift.State
+	again    bool
 }
 
 // Forget drops cached observations, those of the change included.
@@ -41,35 +42,46 @@ func (t *target) Forget() { t.pending.Forget() }
 
 // Observe appends Field to what the change observes.
 func (t *target) Observe(ctx context.Context) (declared, observed drift.State, err error) {
-	if declared, observed = t.repeated(); declared == nil {
-		if declared, observed, err = t.Planner.Observe(ctx); err != nil {
+	declared, observed = t.repeated()
+	if declared == nil {
+		declared, observed, err = t.Planner.Observe(ctx)
+		if err != nil {
 			return nil, nil, err
 		}
 	}
+
 	t.mu.Lock()
-	t.declared, t.observed = declared, observed
+	t.declared = declared
+	t.observed = observed
 	t.mu.Unlock()
+
 	if err := t.pending.check(ctx, t.units); err != nil {
 		return nil, nil, err
 	}
+
 	none, units := t.pending.field(ctx)
 	var healthy, health drift.State
 	if units.Value == nil { // a pending restart verifies the units itself
 		healthy, health = t.pending.health(ctx, t.units)
 	}
+
 	return slices.Concat(declared, drift.State{none}, healthy), slices.Concat(observed, drift.State{units}, health), nil
 }
 
 // Texts returns the texts of the change.
-func (t *target) Texts(ctx context.Context) drift.Texts { return drift.TextsOf(ctx, t.Planner) }
+func (t *target) Texts(ctx context.Context) drift.Texts {
+	return drift.TextsOf(ctx, t.Planner)
+}
 
 // repeated returns the last observation if the next Observe must return it again.
 func (t *target) repeated() (declared, observed drift.State) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	if !t.again {
 		return nil, nil
 	}
+
 	t.again = false
 	return t.declared, t.observed
 }
@@ -81,29 +93,38 @@ func (t *target) Plan(ctx context.Context, r drift.Report) ([]drift.Step, error)
 	if err != nil {
 		return []drift.Step{t.pending.refuse(r, err)}, nil
 	}
+
 	checks := t.pending.healthSteps(r)
 	r = slices.DeleteFunc(slices.Clone(r), isHealthField)
 	if !open && r.InSync() {
 		return checks, nil
 	}
-	others := slices.DeleteFunc(slices.Clone(r), func(f drift.Finding) bool { return f.Path.String() == Field })
-	reload := t.reloads() || open && rec.reloads()
+
+	others := slices.DeleteFunc(slices.Clone(r), func(f drift.Finding) bool {
+		return f.Path.String() == Field
+	})
+
+	reload := t.reloads() || (open && rec.reloads())
 	if len(t.units.all()) == 0 && (!reload || !booted(t.pending.View)) {
 		if reload {
 			t.pending.Note(notBooted)
 		}
 		return t.planWithoutRestart(ctx, others, open)
 	}
+
 	if open && others.InSync() {
 		if rec.Phase == Restarting {
 			return []drift.Step{t.resume(rec)}, nil
 		}
+
 		others = r // apply the change again: it may be incomplete
 	}
+
 	steps, err := t.Planner.Plan(ctx, others)
 	if err != nil || !drift.Acts(steps) {
 		return steps, err
 	}
+
 	return t.withJournal(r, steps, rec, open, checks), nil
 }
 
@@ -118,9 +139,11 @@ func (t *target) planWithoutRestart(ctx context.Context, others drift.Report, op
 	if !others.InSync() {
 		steps, err = t.Planner.Plan(ctx, others)
 	}
+
 	if err != nil || !open {
 		return steps, err
 	}
+
 	return append(slices.Clip(steps), t.drop()), nil
 }
 
@@ -138,24 +161,39 @@ func (t *target) resume(rec Record) drift.Step {
 	if rec.empty() {
 		return t.drop()
 	}
+
 	return t.pending.resuming(rec).step(rec.units(), t.syncRecord)
 }
 
 // withJournal puts the change's steps between those that write the journal. before is the
 // existing record, if open.
-func (t *target) withJournal(r drift.Report, steps []drift.Step, before Record, open bool, checks []drift.Step) []drift.Step {
+func (t *target) withJournal(
+	r drift.Report,
+	steps []drift.Step,
+	before Record,
+	open bool,
+	checks []drift.Step,
+) []drift.Step {
 	all := t.units.all()
-	rec := Record{Phase: Ensuring, Units: map[string]string{}, Order: all, Reload: true, Dependents: before.Dependents}
+	rec := Record{
+		Phase:      Ensuring,
+		Units:      map[string]string{},
+		Order:      all,
+		Reload:     true,
+		Dependents: before.Dependents,
+	}
 	for _, unit := range all {
 		was, _ := before.name(unit)
 		rec.Units[unit] = before.Units[was] // a restart that began may have stopped it
 		rec.setDown(unit, before.IsDown(unit))
 	}
+
 	t.setReloads(&rec)
 	needed := strings.Join(all, ", ") + " may need a restart"
 	if len(all) == 0 {
 		needed = "systemd may need a daemon-reload"
 	}
+
 	const field = "change and restarts"
 	save := drift.Step{
 		Field:        field,
@@ -167,12 +205,14 @@ func (t *target) withJournal(r drift.Report, steps []drift.Step, before Record, 
 			return false, t.pending.Journal.Save(ctx, rec)
 		},
 	}
+
 	restore := func(ctx context.Context) error {
 		if open {
 			return t.pending.Journal.Save(ctx, before)
 		}
 		return t.pending.Journal.Clear(ctx)
 	}
+
 	made := false
 	ensure := make([]drift.Step, 0, len(steps))
 	for _, s := range steps {
@@ -182,36 +222,45 @@ func (t *target) withJournal(r drift.Report, steps []drift.Step, before Record, 
 		save.AllowUnknown = save.AllowUnknown && s.AllowUnknown
 		ensure = append(ensure, tracked(s, field, &made, restore))
 	}
+
 	settle := drift.Step{
 		Field:    field,
 		Text:     "record what must be restarted",
 		Internal: true,
 		Do: func(ctx context.Context) (bool, error) {
-			same, err := made && !save.AllowUnknown && t.hadNoEffect(ctx, r), ctx.Err()
+			same := made && !save.AllowUnknown && t.hadNoEffect(ctx, r)
+
+			err := ctx.Err()
 			if err != nil {
 				return false, err
 			}
-			if made && !same || open && before.Phase == Ensuring {
+
+			if (made && !same) || (open && before.Phase == Ensuring) {
 				return false, t.pending.recordChange(ctx, &rec, rec.Names())
 			}
+
 			return false, restore(ctx) // the change had no effect
 		},
 	}
 	for _, check := range checks { // the recorded restart takes their place
 		settle.Writes = append(settle.Writes, check.Writes...)
 	}
+
 	first := t.pending
 	first.ordered = true
 	verify := first.step(t.units, t.syncRecord)
 	verify.Field = field
+
 	if do := verify.Do; save.AllowUnknown {
 		verify.Do = func(ctx context.Context) (bool, error) {
 			t.mu.Lock()
 			t.again = true
 			t.mu.Unlock()
+
 			return do(ctx)
 		}
 	}
+
 	return slices.Concat([]drift.Step{save}, ensure, []drift.Step{settle, verify})
 }
 
@@ -238,8 +287,11 @@ func (t *target) syncUnits(rec *Record) (added []string) {
 			added = append(added, unit)
 		}
 	}
-	rec.Units, rec.Order = units, t.units.all()
+
+	rec.Units = units
+	rec.Order = t.units.all()
 	t.setReloads(rec)
+
 	return added
 }
 
@@ -261,17 +313,21 @@ func (t *target) hadNoEffect(ctx context.Context, before drift.Report) bool {
 	if err != nil {
 		return false
 	}
+
 	after := drift.Compare(declared, observed)
 	drifts := 0
 	for _, f := range before {
 		if f.Verdict != drift.Drift || f.Path.String() == Field {
 			continue
 		}
+
 		drifts++
+
 		if !slices.ContainsFunc(after, func(g drift.Finding) bool { return reflect.DeepEqual(f, g) }) {
 			return false
 		}
 	}
+
 	return drifts > 0
 }
 
@@ -280,6 +336,7 @@ func (t *target) hadNoEffect(ctx context.Context, before drift.Report) bool {
 // record would cause a needless restart.
 func tracked(s drift.Step, field string, made *bool, restore func(context.Context) error) drift.Step {
 	s.Field = field
+
 	if do := s.Do; do != nil {
 		s.Do = func(ctx context.Context) (bool, error) {
 			changed, err := do(ctx)
@@ -289,8 +346,10 @@ func tracked(s drift.Step, field string, made *bool, restore func(context.Contex
 					return false, fmt.Errorf("restore the restart journal while waiting (%s): %w", wait.Reason, err)
 				}
 			}
+
 			return changed, err
 		}
 	}
+
 	return s
 }

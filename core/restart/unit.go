@@ -57,21 +57,26 @@ type restarter struct {
 func (p *restarter) unit(ctx context.Context, name string) error {
 	ctx, cancel := context.WithTimeout(ctx, unitTimeout)
 	defer cancel()
+
 	s, err := p.systemd().State(ctx, name)
+
 	// A killed run may have queued the restart already. Wait for that job, so that the unit
 	// is not restarted twice. A start job of the old invocation is not ours, and may hang.
 	for err == nil && s.HasJob && !s.StartedSince(p.rec.Units[name]) && s.ActiveState != "activating" {
 		if err := p.Verifier.Pause(ctx); err != nil {
 			return fmt.Errorf("a systemd job for the unit is still pending, see systemctl list-jobs: %w", err)
 		}
+
 		s, err = p.systemd().State(ctx, name)
 	}
+
 	if p.rec.Reload && s.Restarts > 0 {
 		p.rec.Units[name] = s.InvocationID // an automatic restart may have used the old unit files
 	}
 	if p.outOfOrder(s) {
 		p.rec.Units[name] = s.InvocationID
 	}
+
 	switch {
 	case err != nil:
 		return err
@@ -79,7 +84,7 @@ func (p *restarter) unit(ctx context.Context, name string) error {
 		return p.drop(ctx, name, skipReason("does not exist, so it is not restarted"))
 	case s.Stopped() && !restartsInTwoSteps(name) && !p.rec.IsDown(name):
 		return p.drop(ctx, name, skipReason(notRunning(false)))
-	case !s.StartedSince(p.rec.Units[name]) || s.ActiveState == "inactive" && !s.Succeeded():
+	case !s.StartedSince(p.rec.Units[name]) || (s.ActiveState == "inactive" && !s.Succeeded()):
 		if err := p.recordDependents(ctx, s); err != nil {
 			return err
 		}
@@ -89,13 +94,18 @@ func (p *restarter) unit(ctx context.Context, name string) error {
 			return err
 		}
 	}
+
 	return p.track(ctx, name, s, nil)
 }
 
 // outOfOrder reports whether a unit was last started before its predecessor in the record.
 // That is unavoidable if systemd restarts the predecessor along with it.
 func (p *restarter) outOfOrder(s systemd.State) bool {
-	return p.ordered && s.Active() && 0 < s.StartedAt && s.StartedAt < p.previousAt && !slices.Contains(s.Dependents, systemd.FullName(p.previous))
+	return p.ordered &&
+		s.Active() &&
+		0 < s.StartedAt &&
+		s.StartedAt < p.previousAt &&
+		!slices.Contains(s.Dependents, systemd.FullName(p.previous))
 }
 
 // restartsInTwoSteps reports whether an interrupted restart can leave the unit stopped. That is true
@@ -105,22 +115,28 @@ func restartsInTwoSteps(name string) bool { return strings.HasSuffix(name, ".soc
 
 // restart restarts a unit and verifies it.
 func (p *restarter) restart(ctx context.Context, name string) error {
-	if reloaded, err := p.reload(ctx); err != nil {
+	reloaded, err := p.reload(ctx)
+	if err != nil {
 		return err
-	} else if reloaded && p.rec.Units[name] == "" && !p.rec.IsDown(name) {
+	}
+
+	if reloaded && p.rec.Units[name] == "" && !p.rec.IsDown(name) {
 		// The change may have created the unit. Keel does not start it.
 		if s, err := p.systemd().State(ctx, name); err != nil || s.Stopped() {
 			return cmp.Or(err, p.drop(ctx, name, skipReason(notRunning(false))))
 		}
 	}
+
 	service, err := p.activated(ctx, name)
 	if err != nil {
 		return err
 	}
+
 	failed := p.requestRestart(ctx, name, service)
 	if exit := new(command.ExitError); failed != nil && !errors.As(failed, &exit) {
 		return failed // the next check shows whether it was restarted
 	}
+
 	old := p.rec.Units[name]
 	s, err := p.systemd().State(ctx, name)
 	switch {
@@ -128,7 +144,9 @@ func (p *restarter) restart(ctx context.Context, name string) error {
 		return errors.Join(failed, err)
 	case s.StartedSince(old) && failed != nil && s.ActiveState == "active" && service != "":
 		p.rec.Units[name] = s.InvocationID // so that the next Verify restarts both again
-		return cmp.Or(p.save(ctx), fmt.Errorf("it was restarted, and %s, which had to be stopped for that, did not start: %w", service, failed))
+		return cmp.Or(p.save(ctx), fmt.Errorf(
+			"it was restarted, and %s, which had to be stopped for that, did not start: %w",
+			service, failed))
 	case failed != nil && s.Stopped() && refused(failed) == "": // for example, a dependency failed
 		return cmp.Or(p.recordDown(ctx, name, s), failed)
 	case s.StartedSince(old):
@@ -137,12 +155,15 @@ func (p *restarter) restart(ctx context.Context, name string) error {
 		why := refused(failed)
 		switch {
 		case why == "" && s.Result == "start-limit-hit":
-			return fmt.Errorf("the unit hit its start limit and is stopped: the next attempt restarts it; to start it now, run systemctl reset-failed -- %[1]s and systemctl start -- %[1]s: %[2]w", name, failed)
+			return fmt.Errorf(
+				"the unit hit its start limit and is stopped: the next attempt restarts it; to start it now, run systemctl reset-failed -- %[1]s and systemctl start -- %[1]s: %[2]w",
+				name, failed)
 		case why == "":
 			return failed
 		case s.ActiveState == "inactive" || s.ActiveState == "failed":
 			return p.drop(ctx, name, skipReason(notRunning(false)))
 		}
+
 		return p.withDropHint(errors.New(why + ", or " + p.removeHint()))
 	case s.InvocationID == "" && s.Succeeded():
 		// No InvocationID will verify it to the next Verify, so drop it now.
@@ -152,7 +173,9 @@ func (p *restarter) restart(ctx context.Context, name string) error {
 	case s.Skipped():
 		return p.drop(ctx, name, skipReason(inactiveAfterRestart))
 	}
-	return fmt.Errorf("systemctl reported success, but the unit, %s, still has InvocationID %q: it was not restarted", s.ActiveState, old)
+
+	return fmt.Errorf("systemctl reported success, but the unit, %s, still has InvocationID %q: it was not restarted",
+		s.ActiveState, old)
 }
 
 // requestRestart makes systemd restart a unit. It resets the unit's start count first, unless Plain
@@ -163,10 +186,18 @@ func (p *restarter) requestRestart(ctx context.Context, name, service string) er
 			return err
 		}
 	}
+
 	if service == "" {
 		return p.Verifier.Do(ctx, p.systemd(), "restart", name)
 	}
-	_, err := p.Run.Run(ctx, command.Cmd{Argv: systemd.RestartSocketArgv(name, service), Timeout: unitTimeout, Finish: true, Unit: "keel-restart"})
+
+	_, err := p.Run.Run(ctx, command.Cmd{
+		Argv:    systemd.RestartSocketArgv(name, service),
+		Timeout: unitTimeout,
+		Finish:  true,
+		Unit:    "keel-restart",
+	})
+
 	return err
 }
 
@@ -176,10 +207,12 @@ func (p *restarter) activated(ctx context.Context, name string) (service string,
 	if !strings.HasSuffix(name, ".socket") {
 		return "", nil
 	}
+
 	service, err = p.systemd().SocketService(ctx, name)
 	if service == "" {
 		return "", err
 	}
+
 	s, err := p.systemd().State(ctx, service)
 	switch {
 	case err != nil || s.ActiveState == "inactive":
@@ -187,8 +220,11 @@ func (p *restarter) activated(ctx context.Context, name string) (service string,
 	case s.LoadState == "masked" && s.ActiveState == "failed":
 		return "", nil
 	case s.LoadState == "masked": // it could be stopped, but not started again
-		return "", p.withDropHint(fmt.Errorf("its service %s, which must be restarted with it, runs although it is masked: unmask or stop it, or remove the socket from services", service))
+		return "", p.withDropHint(fmt.Errorf(
+			"its service %s, which must be restarted with it, runs although it is masked: unmask or stop it, or remove the socket from services",
+			service))
 	}
+
 	return service, nil
 }
 
@@ -200,10 +236,14 @@ func (p *restarter) track(ctx context.Context, name string, s systemd.State, job
 	case s.ActiveState == "failed", s.ActiveState == "inactive" && !s.Succeeded() && !s.HasJob, jobErr != nil && p.Verifier.CrashLooping(s):
 		return p.recordFailure(ctx, p.Verifier.Diagnose(ctx, p.systemd(), name, s))
 	}
+
 	p.started = append(p.started, p.Verifier.Track(name, s))
+
 	if s.Restarts == 0 { // later units must not follow a crash loop
-		p.previous, p.previousAt = name, max(p.previousAt, s.StartedAt)
+		p.previous = name
+		p.previousAt = max(p.previousAt, s.StartedAt)
 	}
+
 	return nil
 }
 
@@ -214,11 +254,16 @@ func (p *restarter) recordFailure(ctx context.Context, failure *systemd.UnitErro
 	if s.ActiveState != "inactive" || s.HasJob {
 		return cmp.Or[error](p.recordDown(ctx, failure.Unit, s), failure)
 	}
+
 	failure.Cause = "exited and is inactive"
 	if p.Final {
 		return p.drop(ctx, failure.Unit, failure)
 	}
-	return cmp.Or(p.recordDown(ctx, failure.Unit, s), fmt.Errorf("%w; if it is meant to exit, %s", failure, p.removeHint()))
+
+	return cmp.Or(
+		p.recordDown(ctx, failure.Unit, s),
+		fmt.Errorf("%w; if it is meant to exit, %s", failure, p.removeHint()),
+	)
 }
 
 // refused returns the reason why systemd restarts or reloads a running unit only after an operator
@@ -235,6 +280,7 @@ func refused(failed error) string {
 	case strings.Contains(exit.Stderr, "is not applicable"):
 		return "systemd cannot reload it, so it runs with its previous configuration: list it in services to restart it instead"
 	}
+
 	return ""
 }
 
@@ -243,6 +289,7 @@ func (p *restarter) drop(ctx context.Context, name string, err error) error {
 	delete(p.rec.Units, name)
 	delete(p.rec.ReloadUnits, name)
 	p.rec.setDown(name, false)
+
 	return cmp.Or(p.save(ctx), err)
 }
 
@@ -252,5 +299,6 @@ func (p *restarter) save(ctx context.Context) error {
 	if err := p.Journal.Save(ctx, rec); err != nil {
 		return &fatalError{err}
 	}
+
 	return nil
 }

@@ -16,7 +16,8 @@ const (
 	maxLogLines = 3
 	// A long log line keeps this many bytes of its start and its end, where wrapped errors
 	// have their cause. Together they fit into a status message.
-	lineHead, lineTail = 40, 140
+	lineHead = 40
+	lineTail = 140
 )
 
 // UnitError describes a unit that failed, exited or is crash-looping.
@@ -33,6 +34,7 @@ func (e *UnitError) Error() string {
 	if len(e.Log) == 0 {
 		return text + "see journalctl -u " + e.Unit
 	}
+
 	return text + strings.Join(e.Log, "; earlier: ")
 }
 
@@ -42,23 +44,31 @@ func (v Verifier) Diagnose(ctx context.Context, c Client, unit string, s State) 
 	e := &UnitError{Unit: unit, State: s, Cause: cmp.Or(s.Exit, s.Result)}
 	invocation := s.InvocationID
 	if !s.Down() && !s.AutoRestarting() {
-		e.Cause, invocation = "restarted by systemd", "" // s describes the next attempt
+		// s describes the next attempt
+		e.Cause = "restarted by systemd"
+		invocation = ""
 	}
+
 	for range 2 { // journald may lag behind
 		entries, err := c.journal(ctx, unit)
 		if err != nil {
 			break
 		}
-		if e.addJournal(entries, invocation); len(e.Log) == 0 && invocation == "" {
+
+		e.addJournal(entries, invocation)
+
+		if len(e.Log) == 0 && invocation == "" {
 			e.addJournal(entries, s.InvocationID) // after an instant restart, journald may attribute the lines to the next attempt
 		}
 		if len(e.Log) > 0 || (Verifier{}).Pause(ctx) != nil {
 			break
 		}
 	}
+
 	if v.Sensitive != nil && v.Sensitive(unit) {
 		e.Log = nil
 	}
+
 	return e
 }
 
@@ -83,6 +93,7 @@ func (c Client) journal(ctx context.Context, unit string) ([]journalEntry, error
 			entries = append(entries, entry)
 		}
 	}
+
 	slices.Reverse(entries)
 	return entries, err
 }
@@ -92,21 +103,25 @@ func (c Client) journal(ctx context.Context, unit string) ([]journalEntry, error
 func (e *UnitError) addJournal(entries []journalEntry, invocation string) {
 	for _, entry := range entries {
 		if entry.ExitStatus != "" && (invocation == "" || invocation == entry.Subject) {
-			invocation, e.Cause = entry.Subject, exitText(entry.ExitCode == "exited", entry.ExitStatus)
+			invocation = entry.Subject
+			e.Cause = exitText(entry.ExitCode == "exited", entry.ExitStatus)
 			break
 		}
 	}
+
 	reached := false
 	for _, entry := range entries {
 		id := cmp.Or(entry.Subject, entry.Invocation)
 		if invocation == "" && id != e.State.InvocationID {
 			invocation = id // systemd itself does not log to the journal
 		}
-		if len(e.Log) == maxLogLines || reached && id != "" && id != invocation {
+		if len(e.Log) == maxLogLines || (reached && id != "" && id != invocation) {
 			return
 		}
-		reached = reached || id != "" && id == invocation
-		if line := logLine(entry.Message); entry.Unit == "" && (id == "" || id == invocation) && line != "" && !slices.Contains(e.Log, line) {
+
+		reached = reached || (id != "" && id == invocation)
+		line := logLine(entry.Message)
+		if entry.Unit == "" && (id == "" || id == invocation) && line != "" && !slices.Contains(e.Log, line) {
 			e.Log = append(e.Log, line)
 		}
 	}
@@ -124,10 +139,14 @@ var timestamp = regexp.MustCompile(`^[IWEF]\d{4} [\d:.]+ +\d+ \S+\] |(time=)?"?\
 
 // logLine removes timestamps and control characters from a message, and shortens it.
 func logLine(message string) string {
-	words := strings.FieldsFunc(timestamp.ReplaceAllString(message, ""), func(r rune) bool { return r == ' ' || !unicode.IsPrint(r) })
+	words := strings.FieldsFunc(timestamp.ReplaceAllString(message, ""), func(r rune) bool {
+		return r == ' ' || !unicode.IsPrint(r)
+	})
+
 	line := strings.Join(words, " ")
 	if len(line) > lineHead+lineTail {
 		line = line[:lineHead] + "…" + line[len(line)-lineTail:]
 	}
+
 	return strings.ToValidUTF8(line, "")
 }

@@ -16,9 +16,10 @@ const maxUnit = 255
 func ValidUnit(name string) error {
 	const others = `@._:\-`
 	bad := func(r rune) bool {
-		letter := r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z'
+		letter := (r >= 'a' && r <= 'z') || (r >= 'A' && r <= 'Z')
 		return !letter && (r < '0' || r > '9') && !strings.ContainsRune(others, r)
 	}
+
 	switch {
 	case name == "":
 		return errors.New("unit name is empty")
@@ -29,6 +30,7 @@ func ValidUnit(name string) error {
 	case strings.ContainsFunc(name, bad):
 		return fmt.Errorf("unit name %q: want letters, digits and %s only", name, others)
 	}
+
 	return nil
 }
 
@@ -37,8 +39,10 @@ func FullName(unit string) string {
 	types := []string{
 		"service", "socket", "timer", "path", "target", "mount", "automount", "swap", "slice", "scope", "device",
 	}
+
 	if unit == "" || slices.Contains(types, unit[strings.LastIndexByte(unit, '.')+1:]) {
 		return unit
 	}
+
 	return unit + ".service"
 }

@@ -38,7 +38,9 @@ func (s State) Active() bool {
 }
 
 // AutoRestarting reports whether the unit has exited and systemd is about to restart it.
-func (s State) AutoRestarting() bool { return strings.Contains(s.SubState, "auto-restart") }
+func (s State) AutoRestarting() bool {
+	return strings.Contains(s.SubState, "auto-restart")
+}
 
 // StartedSince reports whether the unit has a different invocation than the given one.
 func (s State) StartedSince(invocationID string) bool {
@@ -53,7 +55,7 @@ func (s State) Succeeded() bool {
 // Skipped reports whether a condition or ExecCondition prevented the start, which systemd
 // does not count as a failure.
 func (s State) Skipped() bool {
-	return s.ActiveState == "inactive" && (s.Result == "success" && s.ConditionFailed || s.Result == "exec-condition")
+	return s.ActiveState == "inactive" && ((s.Result == "success" && s.ConditionFailed) || s.Result == "exec-condition")
 }
 
 // Stopped reports whether the unit exists and is inactive. It is false for a oneshot,
@@ -94,18 +96,23 @@ func (c Client) ParseState(p map[string]string) State {
 		SubState:        p["SubState"],
 		Dependents:      slices.Sorted(strings.FieldsSeq(p["RequiredBy"] + " " + p["BoundBy"] + " " + p["ConsistsOf"])),
 	}
+
 	s.Restarts, _ = strconv.Atoi(p["NRestarts"]) // only services have it
 	if started, _ := strconv.ParseInt(p["ExecMainStartTimestampMonotonic"], 10, 64); started > 0 {
 		s.StartedAt = time.Duration(started) * time.Microsecond
 		s.Uptime = c.Monotonic() - s.StartedAt
 	}
-	if s.Result == "success" && set("ExecMainCode") || (s.Result == "exit-code" || s.Result == "signal") && set("ExecMainStatus") {
+
+	if (s.Result == "success" && set("ExecMainCode")) ||
+		((s.Result == "exit-code" || s.Result == "signal") && set("ExecMainStatus")) {
 		const cldExited = "1"
 		s.Exit = exitText(p["ExecMainCode"] == cldExited, p["ExecMainStatus"])
 	}
+
 	if s.ActiveState == "active" {
 		s.ActiveSince = p["StateChangeTimestampMonotonic"]
 	}
+
 	return s
 }
 
@@ -131,6 +138,7 @@ func (c Client) SocketService(ctx context.Context, socket string) (string, error
 	if p["Accept"] != "no" {
 		return "", err
 	}
+
 	return p["Triggers"], nil
 }
 
@@ -149,14 +157,17 @@ func (c Client) Show(ctx context.Context, properties string, patterns ...string)
 	if err != nil {
 		return nil, err
 	}
+
 	units := map[string]map[string]string{}
 	for block := range strings.SplitSeq(out, "\n\n") {
 		p := parseProperties(block)
 		units[p["Id"]] = p
 	}
+
 	if units[rootSlice] == nil {
 		return nil, &UnreachableError{"systemctl does not list " + rootSlice + ", so it does not reach systemd"}
 	}
+
 	return units, nil
 }
 
@@ -168,12 +179,14 @@ func (c Client) UnitFiles(ctx context.Context, suffix string) (map[string]string
 	if err != nil {
 		return nil, err
 	}
+
 	states := map[string]string{}
 	for line := range strings.Lines(out) {
 		if f := strings.Fields(line); len(f) > 1 {
 			states[f[0]] = f[1]
 		}
 	}
+
 	return states, nil
 }
 
@@ -184,12 +197,15 @@ func (c Client) show(ctx context.Context, required []string, args ...string) (ma
 	if err != nil {
 		return nil, err
 	}
+
 	p := parseProperties(out)
 	for _, key := range required {
 		if _, ok := p[key]; !ok {
-			return nil, &UnreachableError{"systemctl output lacks " + key + ", as it does in a chroot, where it restarts nothing"}
+			return nil, &UnreachableError{"systemctl output lacks " + key +
+				", as it does in a chroot, where it restarts nothing"}
 		}
 	}
+
 	return p, nil
 }
 
@@ -200,20 +216,24 @@ func parseProperties(text string) map[string]string {
 			p[key] = value
 		}
 	}
+
 	return p
 }
 
 // Listeners returns the addresses of a socket unit that is active or starts at boot.
 func (c Client) Listeners(ctx context.Context, socket string) (addresses []string, err error) {
 	out, err := c.query(ctx, "show", "-p", "ActiveState,UnitFileState,Listen", "--", socket)
-	if p := parseProperties(out); err != nil || p["ActiveState"] != "active" && p["UnitFileState"] != "enabled" {
+	p := parseProperties(out)
+	if err != nil || (p["ActiveState"] != "active" && p["UnitFileState"] != "enabled") {
 		return nil, err
 	}
+
 	for line := range strings.Lines(out) {
 		if listen, ok := strings.CutPrefix(line, "Listen="); ok {
 			address, _, _ := strings.Cut(listen, " (")
 			addresses = append(addresses, address)
 		}
 	}
+
 	return addresses, nil
 }

@@ -60,22 +60,26 @@ func classify(err error) error {
 	if errors.Is(err, fs.ErrNotExist) {
 		return &UnreachableError{"the machine's root has no systemctl"}
 	}
+
 	exit, ok := errors.AsType[exitError](err)
 	if !ok {
 		return err
 	}
-	for _, text := range []string{
+
+	texts := []string{
 		"not been booted with systemd",
 		"Failed to connect to bus",
 		"Transport endpoint is not connected",
 		"Running in chroot",
-	} {
+	}
+	for _, text := range texts {
 		for line := range strings.Lines(exit.ErrorOutput()) {
 			if strings.Contains(line, text) {
 				return &UnreachableError{"systemctl cannot reach systemd: " + strings.TrimRight(line, ".\n")}
 			}
 		}
 	}
+
 	return err
 }
 
@@ -101,6 +105,7 @@ func (c Client) ResetFailed(ctx context.Context, unit string) error {
 	if errors.As(err, new(exitError)) {
 		return nil
 	}
+
 	return err
 }
 

@@ -45,7 +45,8 @@ func (v Verifier) CrashLooping(s State) bool {
 	case s.Restarts == 0 || s.Down():
 		return false
 	}
-	return s.ActiveState == "activating" || s.Uptime < v.Window || s.Restarts > 1 && s.Uptime < v.RecoveryPeriod()
+
+	return s.ActiveState == "activating" || s.Uptime < v.Window || (s.Restarts > 1 && s.Uptime < v.RecoveryPeriod())
 }
 
 // Invocation tracks a started unit through its stability window.
@@ -60,10 +61,11 @@ type Invocation struct {
 // Track starts the window of a unit whose current state is s. The windows of several
 // units run concurrently.
 func (v Verifier) Track(unit string, s State) *Invocation {
-	i := &Invocation{Unit: unit, state: s, stable: s.Succeeded() || s.Active() && v.Window == 0}
+	i := &Invocation{Unit: unit, state: s, stable: s.Succeeded() || (s.Active() && v.Window == 0)}
 	if s.Active() {
 		i.elapsed = time.After(v.Window)
 	}
+
 	return i
 }
 
@@ -78,16 +80,19 @@ func (v Verifier) Await(ctx context.Context, c Client, units ...*Invocation) err
 			if err := v.poll(ctx, c, i); err != nil {
 				return err
 			}
+
 			if !i.stable {
 				waiting = append(waiting, i.Unit+" is "+i.state.ActiveState+" and did not become active")
 			}
 		}
+
 		if waiting == nil {
 			return nil
 		}
 		if fired(timeout) {
 			return fmt.Errorf("%s: %w", strings.Join(waiting, "; "), context.DeadlineExceeded)
 		}
+
 		if err := v.Pause(ctx); err != nil {
 			return err
 		}
@@ -102,7 +107,8 @@ func (v Verifier) poll(ctx context.Context, c Client, i *Invocation) error {
 		return err
 	case s.Succeeded():
 		i.stable = true
-	case s.AutoRestarting(), s.Restarts > i.state.Restarts, !s.HasJob && (s.ActiveState == "failed" || s.ActiveState == "inactive"):
+	case s.AutoRestarting(), s.Restarts > i.state.Restarts, !s.HasJob &&
+		(s.ActiveState == "failed" || s.ActiveState == "inactive"):
 		return v.Diagnose(ctx, c, i.Unit, s)
 	case !s.Active() || i.elapsed == nil || s.InvocationID != i.state.InvocationID:
 		// Still starting, or restarted on request, for example along with a unit that it
@@ -111,6 +117,7 @@ func (v Verifier) poll(ctx context.Context, c Client, i *Invocation) error {
 	case elapsed:
 		i.stable = true
 	}
+
 	return nil
 }
 
@@ -130,9 +137,11 @@ func (v Verifier) Pause(ctx context.Context) error {
 		return ctx.Err()
 	case <-time.After(pollInterval):
 	}
+
 	if v.Interrupt == nil {
 		return nil
 	}
+
 	return v.Interrupt()
 }
 
@@ -141,16 +150,20 @@ func (v Verifier) Do(ctx context.Context, c Client, verb, unit string) error {
 	if v.Interrupt == nil {
 		return c.Do(ctx, verb, unit)
 	}
+
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+
 	done := make(chan error, 1)
 	go func() { done <- c.Do(ctx, verb, unit) }()
+
 	for {
 		select {
 		case err := <-done:
 			return err
 		case <-time.After(time.Second):
 		}
+
 		if err := v.Interrupt(); err != nil {
 			cancel()
 			<-done // only the cancellation
@@ -165,9 +178,11 @@ func (v Verifier) Start(ctx context.Context, c Client, unit string) (State, erro
 	if failed != nil && !errors.As(failed, new(exitError)) {
 		return State{}, failed
 	}
+
 	s, err := c.State(ctx, unit)
 	if err == nil && failed != nil && (s.ActiveState == "failed" || v.CrashLooping(s)) {
 		return s, v.Diagnose(ctx, c, unit, s)
 	}
+
 	return s, cmp.Or(failed, err)
 }

@@ -13,7 +13,8 @@ const (
 	staleAfter  = 15 * time.Second
 	readTimeout = time.Minute
 
-	minInterval, maxInterval = time.Second, 5 * time.Second
+	minInterval = time.Second
+	maxInterval = 5 * time.Second
 )
 
 // A Source reads the current state of a fleet. It must fail rather than return outdated data.
@@ -46,12 +47,14 @@ func newPoller(ctx context.Context, source Source, now func() time.Time) (*polle
 func (p *poller) read(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, readTimeout)
 	defer cancel()
+
 	tables, err := p.source(ctx)
 	next := snapshot{tables: tables, Time: p.now()}
 	if err != nil {
 		next = *p.latest.Load()
 		next.Error = report.OneLine(err)
 	}
+
 	p.latest.Store(&next)
 	return err
 }
@@ -62,7 +65,9 @@ func (p *poller) get() (s *snapshot, stale bool) {
 	case p.wanted <- struct{}{}:
 	default:
 	}
+
 	s = p.latest.Load()
+
 	// Round drops the monotonic clock, which stands still while a laptop is suspended.
 	return s, s.Error != "" || p.now().Sub(s.Time.Round(0)) > staleAfter
 }
@@ -74,8 +79,10 @@ func (p *poller) run(ctx context.Context) error {
 			return nil
 		case <-p.wanted:
 		}
+
 		start := p.now()
 		_ = p.read(ctx) // the page shows the error
+
 		select {
 		case <-ctx.Done():
 		case <-time.After(min(max(minInterval, 4*p.now().Sub(start)), maxInterval)): // spares a large cluster

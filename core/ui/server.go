@@ -32,14 +32,17 @@ type Options struct {
 // Command returns keel ui for one backend, whose run function calls Serve.
 func Command(settings func() any, run func(context.Context, plugin.Env, any) error) plugin.Command {
 	return plugin.Command{
-		Name: "ui", DefaultBackend: "kubernetes", Summary: "watch a fleet in the browser",
+		Name:           "ui",
+		DefaultBackend: "kubernetes",
+		Summary:        "watch a fleet in the browser",
 		Long: `Serve a live, read-only overview of a fleet on 127.0.0.1, and print its URL. The
 URL contains a token that is valid until the command exits.
 
 The kubernetes backend uses your kubeconfig. The jail backend uses --context for
 a cluster, and otherwise the agent on this host.`,
 		Example:  "  keel ui\n  keel ui --context production --port 8000\n  keel ui --backend jail --context operator.json",
-		Settings: settings, Run: run,
+		Settings: settings,
+		Run:      run,
 	}
 }
 
@@ -50,16 +53,21 @@ func Serve(ctx context.Context, env plugin.Env, o Options, title string, source 
 	if err != nil {
 		return err
 	}
+
 	listener, err := new(net.ListenConfig).Listen(ctx, "tcp", "127.0.0.1:"+strconv.Itoa(o.Port))
 	if err != nil {
 		return report.Invalid(fmt.Errorf("%w: choose another --port", err))
 	}
-	token, server := rand.Text(), daemon.New(env.Log)
+
+	token := rand.Text()
+	server := daemon.New(env.Log)
 	server.Add("port", listener, protect(token, newHandler(title, p)))
+
 	if _, err := fmt.Fprintf(env.Out, "http://%s/%s/\n", listener.Addr(), token); err != nil {
 		server.Close()
 		return err
 	}
+
 	return server.Run(ctx, p.run)
 }
 
@@ -72,6 +80,7 @@ func protect(token string, next http.Handler) http.Handler {
 		w.Header().Set("Referrer-Policy", "no-referrer")
 		w.Header().Set("X-Content-Type-Options", "nosniff")
 		w.Header().Set("Cache-Control", "no-store")
+
 		given, _, hasSlash := strings.Cut(strings.TrimPrefix(r.URL.Path, "/"), "/")
 		switch {
 		case !slices.Contains([]string{"127.0.0.1", "localhost", "::1"}, (&url.URL{Host: r.Host}).Hostname()): // any port, for SSH tunnels
@@ -90,16 +99,27 @@ func newHandler(title string, p *poller) http.Handler {
 	page := template.Must(template.ParseFS(files, "page.html"))
 	mux := http.NewServeMux()
 	mux.Handle("GET /static/{file}", http.FileServerFS(files))
+
 	mux.HandleFunc("GET /{$}", func(w http.ResponseWriter, r *http.Request) {
 		latest, stale := p.get()
 		query := r.URL.Query()
 		sections := make([]section, len(latest.tables))
+
 		for i, t := range latest.tables {
 			sections[i] = newSection(t, query)
 		}
+
 		w.Header().Set("Content-Type", "text/html; charset=utf-8")
+
 		// This fails only if the browser has gone.
-		_ = page.Execute(w, map[string]any{"Title": title, "Snapshot": latest, "Stale": stale, "Query": query, "Sections": sections})
+		_ = page.Execute(w, map[string]any{
+			"Title":    title,
+			"Snapshot": latest,
+			"Stale":    stale,
+			"Query":    query,
+			"Sections": sections,
+		})
 	})
+
 	return mux
 }

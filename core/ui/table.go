@@ -25,7 +25,9 @@ const (
 )
 
 // String returns the CSS class.
-func (s State) String() string { return [...]string{"plain", "ok", "pending", "failed"}[s] }
+func (s State) String() string {
+	return [...]string{"plain", "ok", "pending", "failed"}[s]
+}
 
 // A Table is one section of the page. All its text is escaped when it is rendered.
 type Table struct {
@@ -52,7 +54,10 @@ type Cell struct {
 }
 
 // A Bar shows Value as a share of Max.
-type Bar struct{ Value, Max int64 }
+type Bar struct {
+	Value int64
+	Max   int64
+}
 
 func (r Row) state() (worst State) {
 	for _, c := range r.Cells {
@@ -70,12 +75,15 @@ func (t Table) matches(r Row, words []string) bool {
 	if len(words) == 0 {
 		return true
 	}
+
 	texts := []string{r.Keywords}
 	for i, c := range r.Cells {
-		if texts = append(texts, c.Text); t.IsGrid(i) && c.State != 0 {
+		texts = append(texts, c.Text)
+		if t.IsGrid(i) && c.State != 0 {
 			texts = append(texts, t.Columns[i])
 		}
 	}
+
 	text := strings.ToLower(strings.Join(texts, " "))
 	return !slices.ContainsFunc(words, func(word string) bool { return !strings.Contains(text, word) })
 }
@@ -83,10 +91,18 @@ func (t Table) matches(r Row, words []string) bool {
 // section is the part of a Table that one request shows.
 type section struct {
 	Table
-	ID                     string
-	Total, Failed, Pending int    // regardless of the filter
-	First, Last, Matched   int    // row numbers, from 1
-	Previous, Next         string // relative URLs
+	ID string
+	// regardless of the filter
+	Total   int
+	Failed  int
+	Pending int
+	// row numbers, from 1
+	First   int
+	Last    int
+	Matched int
+	// relative URLs
+	Previous string
+	Next     string
 }
 
 // newSection applies the query parameters q, problems, and the page number under the table's ID.
@@ -95,28 +111,40 @@ func newSection(t Table, query url.Values) section {
 	words := strings.Fields(strings.ToLower(query.Get("q")))
 	var byState [Failed + 1][]Row
 	var counts [Failed + 1]int
+
 	for _, r := range t.Rows {
 		state := cmp.Or(r.state(), OK)
 		counts[state]++
+
 		if (state != OK || !query.Has("problems")) && t.matches(r, words) {
 			byState[state] = append(byState[state], r)
 		}
 	}
+
 	rows := slices.Concat(byState[Failed], byState[Pending], byState[OK])
-	s.Failed, s.Pending, s.Matched = counts[Failed], counts[Pending], len(rows)
+	s.Failed = counts[Failed]
+	s.Pending = counts[Pending]
+	s.Matched = len(rows)
 
 	pages := (len(rows) + pageSize - 1) / pageSize
 	page, _ := strconv.Atoi(query.Get(s.ID)) // anything else is the first page
 	page = max(1, min(page, pages))
+
 	link := func(page int) string {
 		if page < 1 || page > pages {
 			return ""
 		}
+
 		next := maps.Clone(query)
 		next.Set(s.ID, strconv.Itoa(page))
 		return "?" + next.Encode() + "#" + s.ID
 	}
-	s.First, s.Last, s.Previous, s.Next = (page-1)*pageSize+1, min(page*pageSize, len(rows)), link(page-1), link(page+1)
+
+	s.First = (page-1)*pageSize + 1
+	s.Last = min(page*pageSize, len(rows))
+	s.Previous = link(page - 1)
+	s.Next = link(page + 1)
 	s.Rows = rows[s.First-1 : s.Last]
+
 	return s
 }

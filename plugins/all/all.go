@@ -37,21 +37,35 @@ func Set() plugin.Set {
 func backends() *plugin.Registry[plugin.Backend] {
 	r := plugin.NewRegistry[plugin.Backend]("backend")
 	r.Register("appliance", plugin.Backend{
-		Name: "appliance", Title: "Appliances", Summary: "keep an appliance in sync with its instance spec",
+		Name:     "appliance",
+		Title:    "Appliances",
+		Summary:  "keep an appliance in sync with its instance spec",
 		Kinds:    []plugin.Kind{appliance.Kind()},
 		Commands: appliance.Commands(),
 	})
+
 	r.Register("jail", plugin.Backend{
-		Name: "jail", Title: "Jails", Summary: "manage the jails of a host",
-		Kinds:    client.Kinds(),
-		Commands: slices.Concat(agent.Commands(dns.Providers()), client.Commands(), controlplane.Commands(), []plugin.Command{client.UICommand()}),
+		Name:    "jail",
+		Title:   "Jails",
+		Summary: "manage the jails of a host",
+		Kinds:   client.Kinds(),
+		Commands: slices.Concat(
+			agent.Commands(dns.Providers()),
+			client.Commands(),
+			controlplane.Commands(),
+			[]plugin.Command{client.UICommand()},
+		),
 	})
+
 	r.Register("kubernetes", plugin.Backend{
-		Name: "kubernetes", Title: "Kubernetes nodes and k0s workers", Summary: "manage the hosts below the nodes of a cluster",
-		Kinds: []plugin.Kind{nodeconfig.Kind(), controller.Kind()},
+		Name:    "kubernetes",
+		Title:   "Kubernetes nodes and k0s workers",
+		Summary: "manage the hosts below the nodes of a cluster",
+		Kinds:   []plugin.Kind{nodeconfig.Kind(), controller.Kind()},
 		Commands: append(rolloutcmd.Commands(), overview.Command(),
 			nodeagent.Command(), rollback.Command(), kataagent.Command(), controller.Command(), nodeconfig.FactsCommand(), nodeconfig.RestartsCommand(), nodeconfig.DropCommand()),
 	})
+
 	return r
 }
 
@@ -66,6 +80,7 @@ func handlers() *plugin.Registry[handler.Handler] {
 	} {
 		r.Register(h.Name(), h)
 	}
+
 	return r
 }
 
@@ -77,5 +92,6 @@ func managers() *plugin.Registry[packages.Manager] {
 	r.Register("dnf", packages.Dnf())
 	r.Register("pacman", packages.Pacman())
 	r.Register("zypper", packages.Zypper())
+
 	return r
 }

@@ -22,14 +22,18 @@ func newACMEDNS(ctx context.Context, s dns01.Settings) (dns01.Provider, error) {
 	if err := s.Require("ACME_DNS_API_BASE", "ACME_DNS_STORAGE_PATH"); err != nil {
 		return nil, err
 	}
+
 	data, err := dns01.ReadSecret(ctx, s["ACME_DNS_STORAGE_PATH"])
 	if err != nil {
 		return nil, err
 	}
+
 	var p acmeDNS
 	if json.Unmarshal(data, &p.accounts) != nil {
-		return nil, fmt.Errorf("%s must be a JSON object that maps domains to acme-dns accounts", s["ACME_DNS_STORAGE_PATH"])
+		return nil, fmt.Errorf("%s must be a JSON object that maps domains to acme-dns accounts",
+			s["ACME_DNS_STORAGE_PATH"])
 	}
+
 	p.client, err = goacmedns.NewClient(s["ACME_DNS_API_BASE"], goacmedns.WithHTTPClient(http.DefaultClient))
 	return p, err
 }
@@ -39,12 +43,17 @@ func (p acmeDNS) Add(ctx context.Context, r dns01.Record) error {
 		if dns.CanonicalName(account.FullDomain) != r.Name {
 			continue
 		}
+
 		if err := p.client.UpdateTXTRecord(ctx, account, r.Value); err != nil {
 			return errors.New(dns01.Settings{"password": account.Password}.Redact(err.Error()))
 		}
+
 		return nil
 	}
-	return fmt.Errorf("no acme-dns account has the name %s: point a CNAME from _acme-challenge to the fulldomain of an account in ACME_DNS_STORAGE_PATH", r.Name)
+
+	return fmt.Errorf(
+		"no acme-dns account has the name %s: point a CNAME from _acme-challenge to the fulldomain of an account in ACME_DNS_STORAGE_PATH",
+		r.Name)
 }
 
 // Remove does nothing: acme-dns cannot delete, and keeps the last two values.

@@ -30,17 +30,33 @@ func (p cloudflareProvider) Remove(ctx context.Context, r dns01.Record) error {
 	return p.change(ctx, r, (*cloudflare.Provider).DeleteRecords)
 }
 
-func (p cloudflareProvider) change(ctx context.Context, r dns01.Record, method func(*cloudflare.Provider, context.Context, string, []libdns.Record) ([]libdns.Record, error)) error {
+func (p cloudflareProvider) change(
+	ctx context.Context,
+	r dns01.Record,
+	method func(*cloudflare.Provider, context.Context, string, []libdns.Record) ([]libdns.Record, error),
+) error {
 	// The library takes a failed search for a missing record, so watch its requests.
 	var failed error
-	api := &cloudflare.Provider{APIToken: p.token, HTTPClient: clientFunc(func(req *http.Request) (*http.Response, error) {
-		res, err := p.client.Do(req)
-		if failed = err; err == nil && res.StatusCode >= http.StatusMultipleChoices {
-			failed = fmt.Errorf("%s %s: %s", req.Method, req.URL.Path, res.Status)
-		}
-		return res, err
-	})}
-	_, err := method(api, ctx, strings.TrimSuffix(r.Zone, "."), []libdns.Record{libdns.TXT{Name: cmp.Or(r.Relative(), "@"), TTL: dns01.TTL, Text: r.Value}})
+	api := &cloudflare.Provider{
+		APIToken: p.token,
+		HTTPClient: clientFunc(func(req *http.Request) (*http.Response, error) {
+			res, err := p.client.Do(req)
+			failed = err
+			if err == nil && res.StatusCode >= http.StatusMultipleChoices {
+				failed = fmt.Errorf("%s %s: %s", req.Method, req.URL.Path, res.Status)
+			}
+
+			return res, err
+		}),
+	}
+
+	_, err := method(
+		api,
+		ctx,
+		strings.TrimSuffix(r.Zone, "."),
+		[]libdns.Record{libdns.TXT{Name: cmp.Or(r.Relative(), "@"), TTL: dns01.TTL, Text: r.Value}},
+	)
+
 	return cmp.Or(err, failed)
 }
 

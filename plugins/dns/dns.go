@@ -15,5 +15,6 @@ func Providers() *plugin.Registry[dns01.Factory] {
 	r.Register("exec", newExec)
 	r.Register("ovh", newOVH)
 	r.Register("rfc2136", newRFC2136)
+
 	return r
 }

@@ -14,7 +14,9 @@ func newExec(_ context.Context, s dns01.Settings) (dns01.Provider, error) {
 	return execProvider(s), s.Require("EXEC_PATH")
 }
 
-func (p execProvider) Add(ctx context.Context, r dns01.Record) error { return p.run(ctx, "present", r) }
+func (p execProvider) Add(ctx context.Context, r dns01.Record) error {
+	return p.run(ctx, "present", r)
+}
 
 func (p execProvider) Remove(ctx context.Context, r dns01.Record) error {
 	return p.run(ctx, "cleanup", r)
@@ -25,6 +27,7 @@ func (p execProvider) run(ctx context.Context, verb string, r dns01.Record) erro
 	for name, value := range p {
 		cmd.Env = append(cmd.Env, name+"="+value)
 	}
+
 	_, err := command.Exec{}.Run(ctx, cmd)
 	return err
 }

@@ -25,13 +25,21 @@ type ovhRecord struct {
 }
 
 func newOVH(_ context.Context, s dns01.Settings) (dns01.Provider, error) {
-	if err := s.Require("OVH_APPLICATION_KEY", "OVH_APPLICATION_SECRET", "OVH_CONSUMER_KEY"); err != nil {
-		return nil, err
-	}
-	client, err := ovh.NewClient(cmp.Or(s["OVH_ENDPOINT"], "ovh-eu"), s["OVH_APPLICATION_KEY"], s["OVH_APPLICATION_SECRET"], s["OVH_CONSUMER_KEY"])
+	err := s.Require("OVH_APPLICATION_KEY", "OVH_APPLICATION_SECRET", "OVH_CONSUMER_KEY")
 	if err != nil {
 		return nil, err
 	}
+
+	client, err := ovh.NewClient(
+		cmp.Or(s["OVH_ENDPOINT"], "ovh-eu"),
+		s["OVH_APPLICATION_KEY"],
+		s["OVH_APPLICATION_SECRET"],
+		s["OVH_CONSUMER_KEY"],
+	)
+	if err != nil {
+		return nil, err
+	}
+
 	client.Timeout = 30 * time.Second // its query of the server's clock takes no context
 	return ovhProvider{client}, nil
 }
@@ -41,28 +49,45 @@ func ovhZone(r dns01.Record) string {
 }
 
 func (p ovhProvider) Add(ctx context.Context, r dns01.Record) error {
-	if err := p.client.PostWithContext(ctx, ovhZone(r)+"/record", ovhRecord{"TXT", r.Relative(), r.Value, int(dns01.TTL.Seconds())}, nil); err != nil {
+	err := p.client.PostWithContext(
+		ctx,
+		ovhZone(r)+"/record",
+		ovhRecord{"TXT", r.Relative(), r.Value, int(dns01.TTL.Seconds())},
+		nil,
+	)
+	if err != nil {
 		return err
 	}
+
 	return p.client.PostWithContext(ctx, ovhZone(r)+"/refresh", nil, nil)
 }
 
 func (p ovhProvider) Remove(ctx context.Context, r dns01.Record) error {
 	var ids []int64
-	if err := p.client.GetWithContext(ctx, ovhZone(r)+"/record?fieldType=TXT&subDomain="+url.QueryEscape(r.Relative()), &ids); err != nil {
+	err := p.client.GetWithContext(
+		ctx,
+		ovhZone(r)+"/record?fieldType=TXT&subDomain="+url.QueryEscape(r.Relative()),
+		&ids,
+	)
+	if err != nil {
 		return err
 	}
+
 	for _, id := range ids {
 		var found ovhRecord
 		path := fmt.Sprintf("%s/record/%d", ovhZone(r), id)
+
 		err := p.client.GetWithContext(ctx, path, &found)
 		if err == nil && found.SubDomain == r.Relative() && strings.Trim(found.Target, `"`) == r.Value {
 			err = p.client.DeleteWithContext(ctx, path, nil)
 		}
-		if api, ok := errors.AsType[*ovh.APIError](err); err != nil && (!ok || api.Code != http.StatusNotFound) {
+
+		api, ok := errors.AsType[*ovh.APIError](err)
+		if err != nil && (!ok || api.Code != http.StatusNotFound) {
 			return err
 		}
 	}
+
 	// An earlier process may have deleted the record without publishing the zone.
 	return p.client.PostWithContext(ctx, ovhZone(r)+"/refresh", nil, nil)
 }

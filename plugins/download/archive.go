@@ -36,10 +36,13 @@ func walkArchive(f *os.File, visit func(member) error) error {
 	if err != nil {
 		return err
 	}
+
 	raw := bufio.NewReader(io.NewSectionReader(f, 0, size))
 	magic, _ := raw.Peek(6) // a shorter file fails as a tar archive
 	var r io.Reader = raw
-	switch has := func(prefix string) bool { return bytes.HasPrefix(magic, []byte(prefix)) }; {
+	has := func(prefix string) bool { return bytes.HasPrefix(magic, []byte(prefix)) }
+
+	switch {
 	case has("PK\x03\x04"):
 		return walkZip(f, size, visit)
 	case has("\x1f\x8b"):
@@ -52,9 +55,11 @@ func walkArchive(f *os.File, visit func(member) error) error {
 		// Without concurrency the decoder has no goroutines to close.
 		r, err = zstd.NewReader(raw, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxWindow(128<<20))
 	}
+
 	if err != nil {
 		return err
 	}
+
 	return walkTar(tar.NewReader(r), visit)
 }
 
@@ -69,6 +74,7 @@ func walkTar(r *tar.Reader, visit func(member) error) error {
 		case h.Typeflag == tar.TypeXGlobalHeader: // written by git archive
 			continue
 		}
+
 		if err := visit(member{h.Name, h.FileInfo().Mode(), h.Size, h.Linkname, r}); err != nil {
 			return err
 		}
@@ -80,11 +86,13 @@ func walkZip(f io.ReaderAt, size int64, visit func(member) error) error {
 	if err != nil {
 		return err
 	}
+
 	for _, zipped := range archive.File {
 		r, err := zipped.Open()
 		if err != nil {
 			return err
 		}
+
 		var target []byte
 		if zipped.Mode().Type() == fs.ModeSymlink {
 			target, err = io.ReadAll(io.LimitReader(r, maxName))
@@ -92,9 +100,11 @@ func walkZip(f io.ReaderAt, size int64, visit func(member) error) error {
 		if err == nil {
 			err = visit(member{zipped.Name, zipped.Mode(), zipped.FileInfo().Size(), string(target), r})
 		}
+
 		if err := errors.Join(err, r.Close()); err != nil {
 			return err
 		}
 	}
+
 	return nil
 }

@@ -36,6 +36,7 @@ func (Handler) Claims(params map[string]string) []string {
 		w, _ := read(&handler.Values{Params: params})
 		return []string{"part:" + params["path"], "manifest:" + w.manifestFile()}
 	}
+
 	return []string{"path:" + params["path"]}
 }
 
@@ -52,14 +53,21 @@ func (Handler) Observe(ctx context.Context, l handler.Request) (declared, observ
 	if err := cmp.Or(err, ctx.Err()); err != nil {
 		return nil, nil, err
 	}
+
 	if w.unpack {
-		return drift.State{{Path: drift.Path{"files"}, Value: unpacked}}, drift.State{{Path: drift.Path{"files"}, Value: w.observeArchive(ctx, l.Files)}}, nil
+		return drift.State{{Path: drift.Path{"files"}, Value: unpacked}}, drift.State{{
+			Path:  drift.Path{"files"},
+			Value: w.observeArchive(ctx, l.Files),
+		}}, nil
 	}
+
 	state := func(sum, mode any) drift.State {
 		return drift.State{{Path: drift.Path{"sha256"}, Value: sum}, {Path: drift.Path{"mode"}, Value: mode}}
 	}
+
 	declared = state(w.sha256, w.mode.String())
-	switch found, err := inspect(l.Files, w.path); {
+	found, err := inspect(l.Files, w.path)
+	switch {
 	case host.IsMissing(err):
 		observed = state(nil, nil)
 	case err != nil:
@@ -69,11 +77,13 @@ func (Handler) Observe(ctx context.Context, l handler.Request) (declared, observ
 	default:
 		observed = state(cmp.Or(found.SHA256, "not a regular file"), found.Mode.String())
 	}
+
 	if observed[0].Value != w.sha256 {
 		if err := l.Files.CanPut(w.path, nil, attr(w.mode)); err != nil {
 			observed[0].Note = err.Error()
 		}
 	}
+
 	return declared, observed, nil
 }
 
@@ -84,7 +94,9 @@ func (h Handler) Ensure(ctx context.Context, c handler.Call) (changed bool, err 
 	if err := cmp.Or(err, report.Refusal()); err != nil || report.InSync() {
 		return false, err
 	}
-	switch w, _ := read(c.Values()); { // Observe has validated them
+
+	w, _ := read(c.Values())
+	switch { // Observe has validated them
 	case w.unpack:
 		return h.ensureArchive(ctx, w, c.Tree)
 	case report[0].Verdict == drift.Same:
@@ -114,11 +126,13 @@ func inspect(files *host.View, path string) (fingerprint, error) {
 	case !info.Mode().IsRegular():
 		return fingerprint{Mode: info.Mode().Type()}, nil
 	}
+
 	f, err := files.Open(path)
 	if err != nil {
 		return fingerprint{}, err
 	}
 	defer f.Close() //nolint:errcheck // only read
+
 	sum, err := checksum(f)
 	return fingerprint{Mode: info.Mode(), SHA256: sum}, err
 }
@@ -128,5 +142,6 @@ func checksum(r io.Reader) (string, error) {
 	if _, err := io.Copy(sum, r); err != nil {
 		return "", fmt.Errorf("read: %w", err)
 	}
+
 	return hex.EncodeToString(sum.Sum(nil)), nil
 }

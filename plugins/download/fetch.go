@@ -20,19 +20,33 @@ import (
 
 // source describes a transfer.
 type source struct {
-	url, proxy *url.URL
-	proxySet   bool // proxy overrides the environment, even if it is nil
-	sha256, ca string
-	timeout    time.Duration
-	maxBytes   int64
+	url      *url.URL
+	proxy    *url.URL
+	proxySet bool // proxy overrides the environment, even if it is nil
+	sha256   string
+	ca       string
+	timeout  time.Duration
+	maxBytes int64
 }
 
 // fetch streams the source to path, which is replaced only if the checksum matches.
-func (h Handler) fetch(ctx context.Context, s source, tree *host.Tree, path string, attr host.Attr) (changed bool, err error) {
-	ctx, stop := context.WithTimeoutCause(ctx, s.timeout, fmt.Errorf("not complete after %s: check the server, or raise timeout", s.timeout))
+func (h Handler) fetch(
+	ctx context.Context,
+	s source,
+	tree *host.Tree,
+	path string,
+	attr host.Attr,
+) (changed bool, err error) {
+	ctx, stop := context.WithTimeoutCause(
+		ctx,
+		s.timeout,
+		fmt.Errorf("not complete after %s: check the server, or raise timeout", s.timeout),
+	)
 	defer stop()
+
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
+
 	stall := time.AfterFunc(h.stallTimeout, func() {
 		cancel(fmt.Errorf("no data for %s: check the server and the proxy", h.stallTimeout))
 	})
@@ -41,13 +55,23 @@ func (h Handler) fetch(ctx context.Context, s source, tree *host.Tree, path stri
 	response, err := s.get(ctx, &tree.View)
 	if err == nil {
 		defer response.Close() //nolint:errcheck // only read
-		body := &verifier{source: s, body: response, hash: sha256.New(), stall: stall, stallTimeout: h.stallTimeout}
+
+		body := &verifier{
+			source:       s,
+			body:         response,
+			hash:         sha256.New(),
+			stall:        stall,
+			stallTimeout: h.stallTimeout,
+		}
+
 		changed, err = tree.Put(ctx, path, body, attr)
 		err = cmp.Or(body.err, err)
 	}
+
 	if err != nil {
 		return changed, fmt.Errorf("download from %s: %w", s.url.Host, cmp.Or(context.Cause(ctx), err))
 	}
+
 	return changed, nil
 }
 
@@ -56,25 +80,35 @@ func (s source) get(ctx context.Context, files *host.View) (io.ReadCloser, error
 	if err != nil {
 		return nil, err
 	}
+
 	roots.AppendCertsFromPEM([]byte(s.ca))
+
 	transport := &http.Transport{
-		Proxy: http.ProxyFromEnvironment, TLSClientConfig: &tls.Config{RootCAs: roots}, TLSHandshakeTimeout: time.Minute, DisableKeepAlives: true,
-		DisableCompression: true, // some servers label a .tar.gz as gzip-encoded
+		Proxy:               http.ProxyFromEnvironment,
+		TLSClientConfig:     &tls.Config{RootCAs: roots},
+		TLSHandshakeTimeout: time.Minute,
+		DisableKeepAlives:   true,
+		DisableCompression:  true, // some servers label a .tar.gz as gzip-encoded
 	}
+
 	if s.proxySet {
 		transport.Proxy = http.ProxyURL(s.proxy)
 	}
+
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, s.url.String(), nil)
 	if err != nil {
 		return nil, errors.New("invalid url")
 	}
+
 	response, err := (&http.Client{Transport: transport, CheckRedirect: checkRedirect}).Do(request)
 	if err != nil {
 		return nil, errors.Unwrap(err) // a *url.Error shows the URL with its query
 	}
+
 	if code := response.StatusCode; code != http.StatusOK {
 		return nil, errors.Join(fmt.Errorf("HTTP status %d %s", code, http.StatusText(code)), response.Body.Close())
 	}
+
 	return response.Body, nil
 }
 
@@ -84,19 +118,27 @@ func checkRedirect(next *http.Request, via []*http.Request) error {
 	if len(via) > 10 {
 		return errors.New("more than 10 redirects")
 	}
+
 	return nil
 }
 
 // hostRoots returns the CAs that the host trusts. They are read for each transfer, because an
 // earlier resource may have added one. A root without any uses those of this process.
 func hostRoots(files *host.View) (*x509.CertPool, error) {
-	for _, bundle := range []string{"/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt", "/etc/ssl/ca-bundle.pem", "/etc/ssl/cert.pem"} {
+	bundles := []string{
+		"/etc/ssl/certs/ca-certificates.crt",
+		"/etc/pki/tls/certs/ca-bundle.crt",
+		"/etc/ssl/ca-bundle.pem",
+		"/etc/ssl/cert.pem",
+	}
+	for _, bundle := range bundles {
 		if pem, err := files.Read(bundle, 16<<20); !host.IsMissing(err) {
 			roots := x509.NewCertPool()
 			roots.AppendCertsFromPEM(pem)
 			return roots, err
 		}
 	}
+
 	return x509.SystemCertPool()
 }
 
@@ -116,12 +158,15 @@ func (v *verifier) Read(p []byte) (int, error) {
 	n, err := v.body.Read(p)
 	v.stall.Stop() // a slow disk is not a stall
 	v.hash.Write(p[:n])
-	if v.size += int64(n); v.size > v.maxBytes {
+
+	v.size += int64(n)
+	if v.size > v.maxBytes {
 		v.err = fmt.Errorf("larger than %d MiB: check the url, or raise maxMiB", v.maxBytes>>20)
 	} else if !errors.Is(err, io.EOF) {
 		v.err = err
 	} else if got := hex.EncodeToString(v.hash.Sum(nil)); got != v.sha256 {
 		v.err = fmt.Errorf("checksum mismatch: the download has sha256 %s", got)
 	}
+
 	return n, cmp.Or(v.err, err)
 }

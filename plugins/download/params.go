@@ -24,28 +24,68 @@ const (
 // Params lists the parameters.
 func (Handler) Params() []handler.Param {
 	return []handler.Param{
-		{Name: "url", Kind: "text", Required: true,
-			Help: `An http or https URL. It may contain credentials; messages show only its host.`},
-		{Name: "sha256", Kind: "string", Required: true,
-			Help: `The checksum of the download, as sha256sum prints it.`},
-		{Name: "path", Kind: "path", Required: true,
-			Help: `The file to write, or with unpack the directory to unpack into. Missing directories are created.`},
-		{Name: "mode", Kind: "mode",
-			Help: `Permissions of the file in octal. If omitted, 0644, or 0600 when a parameter is sensitive. Not allowed with unpack.`},
-		{Name: "unpack", Kind: "bool", Default: "false",
-			Help: `Whether to unpack an archive: zip, or tar that is plain or compressed with gzip, bzip2, xz or zstd.`},
-		{Name: "stripComponents", Kind: "int", Default: "0",
-			Help: `With unpack, the number of leading directories to remove from each name. A leading "./" does not count.`},
-		{Name: "include", Kind: "list",
-			Help: `With unpack, glob patterns for the files and directories to unpack, after stripComponents. If omitted, all.`},
-		{Name: "proxy", Kind: "text",
-			Help: `The URL of an http, https or socks5 proxy, or "" for none. If omitted, Keel's HTTPS_PROXY, HTTP_PROXY and NO_PROXY apply.`},
-		{Name: "ca", Kind: "text",
-			Help: `PEM certificates to trust in addition to those of the host.`},
-		{Name: "timeout", Kind: "duration", Default: "10m",
-			Help: `The limit for the whole transfer, up to 50m. A transfer also fails after 30s without data.`},
-		{Name: "maxMiB", Kind: "int", Default: strconv.Itoa(defaultMaxMiB),
-			Help: `The limit for the size of the download, and for its unpacked size, in MiB.`},
+		{
+			Name:     "url",
+			Kind:     "text",
+			Required: true,
+			Help:     `An http or https URL. It may contain credentials; messages show only its host.`,
+		},
+		{
+			Name:     "sha256",
+			Kind:     "string",
+			Required: true,
+			Help:     `The checksum of the download, as sha256sum prints it.`,
+		},
+		{
+			Name:     "path",
+			Kind:     "path",
+			Required: true,
+			Help:     `The file to write, or with unpack the directory to unpack into. Missing directories are created.`,
+		},
+		{
+			Name: "mode",
+			Kind: "mode",
+			Help: `Permissions of the file in octal. If omitted, 0644, or 0600 when a parameter is sensitive. Not allowed with unpack.`,
+		},
+		{
+			Name:    "unpack",
+			Kind:    "bool",
+			Default: "false",
+			Help:    `Whether to unpack an archive: zip, or tar that is plain or compressed with gzip, bzip2, xz or zstd.`,
+		},
+		{
+			Name:    "stripComponents",
+			Kind:    "int",
+			Default: "0",
+			Help:    `With unpack, the number of leading directories to remove from each name. A leading "./" does not count.`,
+		},
+		{
+			Name: "include",
+			Kind: "list",
+			Help: `With unpack, glob patterns for the files and directories to unpack, after stripComponents. If omitted, all.`,
+		},
+		{
+			Name: "proxy",
+			Kind: "text",
+			Help: `The URL of an http, https or socks5 proxy, or "" for none. If omitted, Keel's HTTPS_PROXY, HTTP_PROXY and NO_PROXY apply.`,
+		},
+		{
+			Name: "ca",
+			Kind: "text",
+			Help: `PEM certificates to trust in addition to those of the host.`,
+		},
+		{
+			Name:    "timeout",
+			Kind:    "duration",
+			Default: "10m",
+			Help:    `The limit for the whole transfer, up to 50m. A transfer also fails after 30s without data.`,
+		},
+		{
+			Name:    "maxMiB",
+			Kind:    "int",
+			Default: strconv.Itoa(defaultMaxMiB),
+			Help:    `The limit for the size of the download, and for its unpacked size, in MiB.`,
+		},
 	}
 }
 
@@ -59,53 +99,83 @@ type desired struct {
 }
 
 func read(v *handler.Values) (desired, error) {
-	w := desired{source: readSource(v), mode: 0o644, unpack: v.Flag("unpack"), strip: number(v, "stripComponents", 0, 0)}
+	w := desired{
+		source: readSource(v),
+		mode:   0o644,
+		unpack: v.Flag("unpack"),
+		strip:  number(v, "stripComponents", 0, 0),
+	}
+
 	if _, ok := v.Required("path", "/usr/local/bin/crun"); ok {
 		w.path = v.Path("path")
 	}
+
 	if v.Sensitive {
 		w.mode = 0o600
 	}
+
 	if value, ok := v.Get("mode"); ok {
 		mode, err := strconv.ParseUint(value, 8, 9)
-		if w.mode = fs.FileMode(mode); err != nil {
+		w.mode = fs.FileMode(mode)
+
+		if err != nil {
 			v.Fail("mode", `%s is not a mode without special bits, such as "0755"`, v.Show(value))
 		} else if w.unpack {
 			v.Fail("mode", "cannot be combined with unpack: the archive sets the modes")
 		}
 	}
+
 	if value, ok := v.Get("include"); ok {
 		w.include = handler.List(value)
-		if len(w.include) == 0 || slices.ContainsFunc(w.include, func(p string) bool { _, err := path.Match(p, ""); return err != nil }) {
+		if len(w.include) == 0 ||
+			slices.ContainsFunc(w.include, func(p string) bool {
+				_, err := path.Match(p, "")
+				return err != nil
+			}) {
 			v.Fail("include", `%s is not a list of glob patterns, such as "bin/*"`, v.Show(value))
 		}
 	}
+
 	for _, key := range []string{"include", "stripComponents"} {
-		if unpack := v.Params["unpack"]; v.Params[key] != "" && (unpack == "" || unpack == "false") {
+		unpack := v.Params["unpack"]
+		if v.Params[key] != "" && (unpack == "" || unpack == "false") {
 			v.Fail(key, `requires unpack: "true"`)
 		}
 	}
+
 	return w, v.Err()
 }
 
 func readSource(v *handler.Values) source {
-	s := source{timeout: v.Duration("timeout", defaultTimeout, maxTimeout), maxBytes: int64(number(v, "maxMiB", defaultMaxMiB, 1)) << 20}
+	s := source{
+		timeout:  v.Duration("timeout", defaultTimeout, maxTimeout),
+		maxBytes: int64(number(v, "maxMiB", defaultMaxMiB, 1)) << 20,
+	}
+
 	if _, ok := v.Required("url", "https://example.com/tool.tar.gz"); ok {
 		s.url = readURL(v, "url", "http", "https")
 	}
+
 	if value, ok := v.Required("sha256", "e3b0c442…7852b855"); ok {
 		if sum, err := hex.DecodeString(value); err != nil || len(sum) != sha256.Size {
 			v.Fail("sha256", "%s is not 64 hexadecimal digits", v.Show(value))
 		}
+
 		s.sha256 = strings.ToLower(value)
 	}
+
 	proxy, ok := v.Get("proxy")
-	if s.proxySet = ok; proxy != "" {
+	s.proxySet = ok
+
+	if proxy != "" {
 		s.proxy = readURL(v, "proxy", "http", "https", "socks5")
 	}
-	if s.ca, ok = v.Get("ca"); ok && !x509.NewCertPool().AppendCertsFromPEM([]byte(s.ca)) {
+
+	s.ca, ok = v.Get("ca")
+	if ok && !x509.NewCertPool().AppendCertsFromPEM([]byte(s.ca)) {
 		v.Fail("ca", "contains no PEM certificate")
 	}
+
 	return s
 }
 
@@ -115,6 +185,7 @@ func readURL(v *handler.Values, key string, schemes ...string) *url.URL {
 	if err != nil || u.Hostname() == "" || !slices.Contains(schemes, u.Scheme) {
 		v.Fail(key, "must be a URL with a host and one of the schemes %s", strings.Join(schemes, ", "))
 	}
+
 	return u
 }
 
@@ -123,9 +194,11 @@ func number(v *handler.Values, key string, fallback, least int) int {
 	if !ok {
 		return fallback
 	}
+
 	n, err := strconv.ParseInt(value, 10, 32)
 	if err != nil || int(n) < least {
 		v.Fail(key, "%s is not a whole number of at least %d", v.Show(value), least)
 	}
+
 	return int(n)
 }

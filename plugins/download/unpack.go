@@ -38,7 +38,11 @@ const (
 type manifest map[string]fingerprint
 
 func (w desired) manifestFile() string {
-	return fmt.Sprintf("%s/%x.json", stateDir, sha256.Sum256(fmt.Appendf(nil, "%q %s %d %q", w.path, w.sha256, w.strip, w.include)))
+	return fmt.Sprintf(
+		"%s/%x.json",
+		stateDir,
+		sha256.Sum256(fmt.Appendf(nil, "%q %s %d %q", w.path, w.sha256, w.strip, w.include)),
+	)
 }
 
 // observeArchive returns the observed value of the field "files".
@@ -47,23 +51,28 @@ func (w desired) observeArchive(ctx context.Context, files *host.View) any {
 	if err != nil && !host.IsMissing(err) {
 		return drift.UnknownFrom(err)
 	}
+
 	var m manifest
 	if json.Unmarshal(data, &m) != nil || len(m) == 0 {
 		return nil // unpacking rebuilds the manifest
 	}
+
 	var differ []string
 	for _, name := range slices.Sorted(maps.Keys(m)) {
 		same, err := m[name].matches(files, path.Join(w.path, name))
 		if err := errors.Join(err, ctx.Err()); err != nil {
 			return drift.UnknownFrom(err)
 		}
+
 		if !same {
 			differ = append(differ, name)
 		}
 	}
+
 	if differ != nil {
 		return "missing or altered: " + handler.Listed(differ)
 	}
+
 	return unpacked
 }
 
@@ -71,26 +80,32 @@ func (f fingerprint) matches(files *host.View, name string) (bool, error) {
 	if f.Mode.IsDir() {
 		name += "/." // a symlink to a directory will do
 	}
+
 	found, err := inspect(files, name)
 	if host.IsMissing(err) {
 		return false, nil
 	}
+
 	return found == f, err
 }
 
 // ensureArchive downloads and checks the whole archive before it writes the first member.
 func (h Handler) ensureArchive(ctx context.Context, w desired, tree *host.Tree) (changed bool, err error) {
-	if _, err := h.fetch(ctx, w.source, tree.Own(), spoolFile, host.Attr{Parents: 0o755, Unsynced: true}); err != nil {
+	_, err = h.fetch(ctx, w.source, tree.Own(), spoolFile, host.Attr{Parents: 0o755, Unsynced: true})
+	if err != nil {
 		return false, err
 	}
+
 	archive, err := tree.Open(spoolFile)
 	if err != nil {
 		return false, err
 	}
 	defer archive.Close() //nolint:errcheck // only read
+
 	if _, err := tree.Own().Remove(spoolFile); err != nil {
 		return false, err
 	}
+
 	m, err := w.scan(ctx, archive)
 	if err == nil {
 		err = w.checkDestinations(&tree.View, m)
@@ -98,6 +113,7 @@ func (h Handler) ensureArchive(ctx context.Context, w desired, tree *host.Tree) 
 	if err != nil {
 		return false, fmt.Errorf("unpack: %w", err)
 	}
+
 	data, err := json.Marshal(m)
 	if err == nil {
 		_, err = tree.Own().Put(ctx, w.manifestFile(), bytes.NewReader(data), attr(0o644))
@@ -105,15 +121,18 @@ func (h Handler) ensureArchive(ctx context.Context, w desired, tree *host.Tree) 
 	if err != nil {
 		return false, err
 	}
+
 	err = walkArchive(archive, func(e member) error {
 		name := w.selected(e.name)
 		if name == "" {
 			return nil
 		}
+
 		wrote, err := w.write(ctx, tree, path.Join(w.path, name), m[name], e)
 		changed = changed || wrote
 		return err
 	})
+
 	return changed, err
 }
 
@@ -121,9 +140,12 @@ func (h Handler) ensureArchive(ctx context.Context, w desired, tree *host.Tree) 
 func (w desired) selected(name string) string {
 	parts := strings.Split(path.Clean(name), "/")
 	name = path.Join(parts[min(w.strip, len(parts)):]...)
-	if name == "." || w.include != nil && !slices.ContainsFunc(w.include, func(pattern string) bool { return includes(pattern, name) }) {
+	if name == "." ||
+		(w.include != nil &&
+			!slices.ContainsFunc(w.include, func(pattern string) bool { return includes(pattern, name) })) {
 		return ""
 	}
+
 	return name
 }
 
@@ -134,14 +156,18 @@ func includes(pattern, name string) bool {
 			return true
 		}
 	}
+
 	return false
 }
 
 // scan validates an archive and returns its manifest.
 func (w desired) scan(ctx context.Context, archive *os.File) (manifest, error) {
-	m, room := manifest{}, w.maxBytes
+	m := manifest{}
+	room := w.maxBytes
+
 	err := walkArchive(archive, func(e member) (err error) {
-		switch room -= e.size; {
+		room -= e.size
+		switch {
 		case !filepath.IsLocal(e.name) || len(e.name) > maxName:
 			return fmt.Errorf("member %.200q escapes the directory", e.name)
 		case e.size < 0 || room < 0:
@@ -149,6 +175,7 @@ func (w desired) scan(ctx context.Context, archive *os.File) (manifest, error) {
 		case len(m) >= maxMembers:
 			return fmt.Errorf("more than %d members: select fewer with include", maxMembers)
 		}
+
 		name := w.selected(e.name)
 		if name == "" {
 			return ctx.Err()
@@ -156,24 +183,30 @@ func (w desired) scan(ctx context.Context, archive *os.File) (manifest, error) {
 		if !utf8.ValidString(name + e.link) { // the manifest is JSON
 			return fmt.Errorf("member %q has a name or target that is not UTF-8: leave it out with include", name)
 		}
-		if old, twice := m[name]; twice && (!old.Mode.IsDir() || !e.mode.IsDir()) {
+
+		old, twice := m[name]
+		if twice && (!old.Mode.IsDir() || !e.mode.IsDir()) {
 			return fmt.Errorf("member %q occurs twice: check stripComponents", name)
 		}
+
 		m[name], err = w.describe(name, e, m)
 		return errors.Join(err, ctx.Err())
 	})
 	if err != nil {
 		return nil, err
 	}
+
 	names := slices.Collect(maps.Keys(m))
 	for _, pattern := range w.include {
 		if !slices.ContainsFunc(names, func(name string) bool { return includes(pattern, name) }) {
 			return nil, fmt.Errorf("no member matches %q: check include and stripComponents", pattern)
 		}
 	}
+
 	if len(m) == 0 {
 		return nil, errors.New("nothing to unpack: check stripComponents")
 	}
+
 	return m, nil
 }
 
@@ -194,10 +227,12 @@ func (w desired) describe(name string, e member, earlier manifest) (fingerprint,
 		sum, err := checksum(e.content)
 		return fingerprint{Mode: e.mode & 0o755, SHA256: sum}, err
 	}
+
 	original := earlier[w.selected(e.link)]
 	if original.SHA256 == "" {
 		return original, fmt.Errorf("hard link %q does not refer to an unpacked file", name)
 	}
+
 	return original, nil
 }
 
@@ -208,39 +243,56 @@ func (w desired) checkDestinations(files *host.View, m manifest) error {
 	if err != nil && !host.IsMissing(err) {
 		return err
 	}
+
 	checked := map[string]bool{".": true}
 	for _, name := range slices.Sorted(maps.Keys(m)) {
 		if m[name].Mode.IsDir() {
 			name += "/.keel" // a directory must be able to hold a file
 		}
+
 		for dir := path.Dir(name); !checked[dir]; dir = path.Dir(dir) {
 			checked[dir] = true
+
 			if parent, ok := m[dir]; ok && !parent.Mode.IsDir() {
 				return fmt.Errorf("member %q has members below it but is not a directory", dir)
 			}
-			if real, err := files.Resolve(path.Join(w.path, dir)); err == nil && !strings.HasPrefix(real+"/", top+"/") {
+
+			real, err := files.Resolve(path.Join(w.path, dir))
+			if err == nil && !strings.HasPrefix(real+"/", top+"/") {
 				return fmt.Errorf("%s escapes the directory: it leads to %s", path.Join(w.path, dir), real)
 			}
 		}
+
 		if err := files.CanPut(path.Join(w.path, name), nil, attr(0o644)); err != nil {
 			return err
 		}
 	}
+
 	return nil
 }
 
-func (w desired) write(ctx context.Context, tree *host.Tree, to string, want fingerprint, e member) (changed bool, err error) {
+func (w desired) write(
+	ctx context.Context,
+	tree *host.Tree,
+	to string,
+	want fingerprint,
+	e member,
+) (changed bool, err error) {
 	switch {
 	case want.Mode.IsDir():
-		if changed, err = tree.Mkdir(path.Dir(to), 0o755); err != nil {
+		changed, err = tree.Mkdir(path.Dir(to), 0o755)
+		if err != nil {
 			return changed, err
 		}
+
 		made, err := tree.Mkdir(to, e.mode&0o755|0o700)
 		return changed || made, err
 	case want.Mode == fs.ModeSymlink:
-		if changed, err = tree.Mkdir(path.Dir(to), 0o755); err != nil {
+		changed, err = tree.Mkdir(path.Dir(to), 0o755)
+		if err != nil {
 			return changed, err
 		}
+
 		linked, err := tree.Symlink(want.Target, to)
 		return changed || linked, err
 	case e.link != "":
@@ -249,7 +301,9 @@ func (w desired) write(ctx context.Context, tree *host.Tree, to string, want fin
 			return false, err
 		}
 		defer original.Close() //nolint:errcheck // only read
+
 		e.content = original
 	}
+
 	return tree.Put(ctx, to, e.content, attr(want.Mode))
 }

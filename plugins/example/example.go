@@ -30,7 +30,9 @@ func (Handler) Params() []handler.Param {
 }
 
 // Claims returns the path.
-func (Handler) Claims(params map[string]string) []string { return []string{"path:" + params["path"]} }
+func (Handler) Claims(params map[string]string) []string {
+	return []string{"path:" + params["path"]}
+}
 
 // Validate names missing and invalid parameters. It does not access the machine. Values
 // that are still templates are valid here; Observe and Ensure check them all.
@@ -39,9 +41,11 @@ func (Handler) Validate(params map[string]string) error {
 }
 
 func read(v *handler.Values) error {
-	if p, ok := v.Required("path", "/etc/localtime"); ok && (!path.IsAbs(p) || path.Clean(p) != p) {
+	p, ok := v.Required("path", "/etc/localtime")
+	if ok && (!path.IsAbs(p) || path.Clean(p) != p) {
 		v.Fail("path", "%s must be a clean absolute path", v.Show(p))
 	}
+
 	v.Required("target", "/usr/share/zoneinfo/UTC")
 	return v.Err()
 }
@@ -52,9 +56,11 @@ func (Handler) Observe(_ context.Context, l handler.Request) (declared, observed
 	if err := read(l.Values()); err != nil {
 		return nil, nil, err
 	}
+
 	var found any
 	text, err := l.Files.Readlink(l.Params["path"])
 	info, statErr := l.Files.Lstat(l.Params["path"])
+
 	switch {
 	case err == nil:
 		found = text
@@ -64,6 +70,7 @@ func (Handler) Observe(_ context.Context, l handler.Request) (declared, observed
 	default:
 		found = drift.UnknownFrom(err)
 	}
+
 	field := drift.Path{"target"}
 	return drift.State{{Path: field, Value: l.Params["target"]}}, drift.State{{Path: field, Value: found}}, nil
 }

@@ -26,17 +26,21 @@ func (a account) id(files *host.View) (*int, error) {
 	if !a.named() {
 		return nil, nil
 	}
+
 	list := accounts.List{}
 	if !accounts.IsNumber(a.text) {
 		var err error
-		if list, err = a.from.Load(files); err != nil {
+		list, err = a.from.Load(files)
+		if err != nil {
 			return nil, fmt.Errorf("%s: look up %s: %w", a.key, a.shown, err)
 		}
 	}
+
 	id, err := list.ID(a.text)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %s %w", a.key, a.shown, err)
 	}
+
 	return &id, nil
 }
 
@@ -50,9 +54,11 @@ func (a account) observed(files *host.View, id int) any {
 	case *want == id:
 		return a.text
 	}
+
 	list, err := a.from.Load(files)
 	if err != nil {
 		return strconv.Itoa(id) // the parameter is numeric too
 	}
+
 	return list.Name(id)
 }

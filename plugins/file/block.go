@@ -24,14 +24,29 @@ func (Block) Name() string { return "block" }
 // Params lists the parameters.
 func (Block) Params() []handler.Param {
 	return append([]handler.Param{
-		{Name: "path", Kind: "path", Required: true,
-			Help: `The file, which must exist unless create is set. A symlink is followed.`},
-		{Name: "content", Kind: "text",
-			Help: `The lines between the markers. A last newline makes no difference. Required, unless the block is absent.`},
-		{Name: "marker", Kind: "string", Default: defaultMarker,
-			Help: `The line before the block, with BEGIN in the place of {mark}, and after it, with END. It must be a comment in this file. Each block of a file needs its own.`},
-		{Name: "ensure", Kind: "enum:present|absent", Default: "present",
-			Help: `Whether the block exists. With absent its markers are removed too.`},
+		{
+			Name:     "path",
+			Kind:     "path",
+			Required: true,
+			Help:     `The file, which must exist unless create is set. A symlink is followed.`,
+		},
+		{
+			Name: "content",
+			Kind: "text",
+			Help: `The lines between the markers. A last newline makes no difference. Required, unless the block is absent.`,
+		},
+		{
+			Name:    "marker",
+			Kind:    "string",
+			Default: defaultMarker,
+			Help:    `The line before the block, with BEGIN in the place of {mark}, and after it, with END. It must be a comment in this file. Each block of a file needs its own.`,
+		},
+		{
+			Name:    "ensure",
+			Kind:    "enum:present|absent",
+			Default: "present",
+			Help:    `Whether the block exists. With absent its markers are removed too.`,
+		},
 	}, partParams()...)
 }
 
@@ -52,16 +67,22 @@ func readBlock(p *params) (filePart, error) {
 	p.path(&w)
 	w.absent = p.Absent()
 	content := p.text("content")
+
 	if _, ok := p.Params["content"]; !ok && p.present() {
 		p.Fail("content", `is missing: write the lines of the block, or ensure: absent`)
 	}
+
 	marker := defaultMarker
 	if v, ok := p.Get("marker"); ok {
 		marker = v
-		if p.text("marker"); !strings.Contains(v, "{mark}") {
-			p.Fail("marker", `%s has no {mark}, which becomes BEGIN and END: write a comment such as "# {mark} proxy"`, p.Show(v))
+		p.text("marker")
+
+		if !strings.Contains(v, "{mark}") {
+			p.Fail("marker", `%s has no {mark}, which becomes BEGIN and END: write a comment such as "# {mark} proxy"`,
+				p.Show(v))
 		}
 	}
+
 	b := block{absent: w.absent, position: p.position(), lines: []string{strings.ReplaceAll(marker, "{mark}", "BEGIN")}}
 	end := strings.ReplaceAll(marker, "{mark}", "END")
 	for l := range strings.Lines(content) {
@@ -70,8 +91,10 @@ func readBlock(p *params) (filePart, error) {
 			p.Fail("content", "contains one of the block's markers: choose another marker")
 			break
 		}
+
 		b.lines = append(b.lines, l)
 	}
+
 	b.lines = append(b.lines, end)
 	p.validate(&w)
 	return filePart{desired: w, part: b, sensitive: p.Sensitive, create: p.Flag("create")}, p.Err()
@@ -82,21 +105,27 @@ func (b block) declared() (name, value string) {
 }
 
 func (b block) edit(t text) (edited text, at []int, err error) {
-	begin, end := b.lines[0], b.lines[len(b.lines)-1]
+	begin := b.lines[0]
+	end := b.lines[len(b.lines)-1]
 	at = t.find(func(line string) bool { return line == begin || line == end })
+
 	switch {
 	case len(at) == 0 && b.absent:
 		return t, nil, nil
 	case len(at) == 0:
 		return t.insert(b.position.index(t), b.lines...), nil, nil
 	case len(at) != 2 || t[at[0]].text != begin || t[at[1]].text != end:
-		return nil, at, fmt.Errorf("the markers in %s must be one BEGIN and one END after it: correct them by hand", lineNumbers(at))
+		return nil, at, fmt.Errorf("the markers in %s must be one BEGIN and one END after it: correct them by hand",
+			lineNumbers(at))
 	case b.absent:
 		return t.cut(at[0], at[1]+1), at, nil
 	}
-	inner, old := b.lines[1:len(b.lines)-1], t[at[0]+1:at[1]]
+
+	inner := b.lines[1 : len(b.lines)-1]
+	old := t[at[0]+1 : at[1]]
 	if slices.EqualFunc(old, inner, func(l textLine, text string) bool { return l.text == text }) {
 		return t, at, nil
 	}
+
 	return slices.Concat(t[:at[0]+1], t.lines(inner...), t[at[1]:]), at, nil
 }

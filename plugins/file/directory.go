@@ -32,18 +32,39 @@ func (Directory) Name() string { return "directory" }
 // Params lists the parameters.
 func (Directory) Params() []handler.Param {
 	return []handler.Param{
-		{Name: "path", Kind: "path", Required: true,
-			Help: `The directory. A symlink to one is followed.`},
-		{Name: "mode", Kind: "mode",
-			Help: `Permissions in octal, as in "0750". If omitted, a new directory gets 0755, and one that exists keeps its mode.`},
-		{Name: "owner", Kind: "user",
-			Help: `The owner by name or number. If omitted, it is not managed.`},
-		{Name: "group", Kind: "string",
-			Help: `The group by name or number. If omitted, it is not managed.`},
-		{Name: "ensure", Kind: "enum:present|absent", Default: "present",
-			Help: `Whether the directory exists. With absent only an empty one is removed.`},
-		{Name: "purge", Kind: "bool", Default: "false",
-			Help: `Whether to remove files and symlinks directly in it that no NodeConfig manages and no package owns.`},
+		{
+			Name:     "path",
+			Kind:     "path",
+			Required: true,
+			Help:     `The directory. A symlink to one is followed.`,
+		},
+		{
+			Name: "mode",
+			Kind: "mode",
+			Help: `Permissions in octal, as in "0750". If omitted, a new directory gets 0755, and one that exists keeps its mode.`,
+		},
+		{
+			Name: "owner",
+			Kind: "user",
+			Help: `The owner by name or number. If omitted, it is not managed.`,
+		},
+		{
+			Name: "group",
+			Kind: "string",
+			Help: `The group by name or number. If omitted, it is not managed.`,
+		},
+		{
+			Name:    "ensure",
+			Kind:    "enum:present|absent",
+			Default: "present",
+			Help:    `Whether the directory exists. With absent only an empty one is removed.`,
+		},
+		{
+			Name:    "purge",
+			Kind:    "bool",
+			Default: "false",
+			Help:    `Whether to remove files and symlinks directly in it that no NodeConfig manages and no package owns.`,
+		},
 	}
 }
 
@@ -62,12 +83,17 @@ func readDirectory(p *params) (w desired, purge bool, err error) {
 	p.path(&w)
 	w.absent = p.Absent()
 	p.mode(&w, fs.ModeSetgid|fs.ModeSticky)
-	w.owner, w.group, w.link = p.account("owner", accounts.Users()), p.account("group", accounts.Groups()), host.Follow
-	if purge = p.Flag("purge"); purge && w.absent {
+	w.owner = p.account("owner", accounts.Users())
+	w.group = p.account("group", accounts.Groups())
+	w.link = host.Follow
+
+	purge = p.Flag("purge")
+	if purge && w.absent {
 		p.Fail("purge", "cannot purge an absent directory: remove purge, or write ensure: present")
 	} else if purge && purgeUnsafe(w.path) {
 		p.Fail("purge", "%s", purgeUnsafeReason(p.Show(w.path)))
 	}
+
 	return w, purge, p.Err()
 }
 
@@ -75,26 +101,36 @@ func readDirectory(p *params) (w desired, purge bool, err error) {
 // that purging it would break the system.
 func purgeUnsafe(dir string) bool {
 	parent := path.Dir(dir)
+
 	if dir == "" {
 		return false // a template
 	}
-	for _, tree := range []string{"/boot", "/dev", "/etc/keel", "/etc/kubernetes", "/etc/rancher", "/etc/runlevels", "/proc", "/sys", "/var/lib"} {
+
+	trees := []string{
+		"/boot", "/dev", "/etc/keel", "/etc/kubernetes", "/etc/rancher", "/etc/runlevels", "/proc",
+		"/sys", "/var/lib",
+	}
+	for _, tree := range trees {
 		if strings.HasPrefix(dir+"/", tree+"/") {
 			return true
 		}
 	}
+
 	switch dir {
 	case "/etc/alternatives", "/etc/apt", "/etc/default", "/etc/netplan", "/etc/network", "/etc/pam.d", "/etc/security", "/etc/ssh",
 		"/etc/ssl/certs", "/etc/ssl/private", "/etc/sysconfig", "/etc/systemd/system",
 		"/etc/cni/net.d", "/etc/containerd", "/opt/bin", "/opt/cni/bin": // of a node
 		return true
 	}
+
 	if boot, err := path.Match("/etc/rc?.d", dir); boot && err == nil {
 		return true // what starts at boot
 	}
+
 	if kind := path.Ext(dir); kind == ".wants" || kind == ".requires" {
 		return true // what systemctl enabled, also for the handler service
 	}
+
 	return slices.Contains([]string{"/", "/usr", "/usr/local", "/var"}, parent)
 }
 
@@ -106,11 +142,14 @@ func purgeUnsafeReason(dir string) string {
 // With purge, "unmanaged" lists what would be removed.
 func (d Directory) Observe(ctx context.Context, c handler.Request) (declared, observed drift.State, err error) {
 	w, purge, err := readDirectory(&params{c.Values()})
-	if err = cmp.Or(err, ctx.Err()); err != nil {
+	err = cmp.Or(err, ctx.Err())
+	if err != nil {
 		return nil, nil, err
 	}
+
 	l := observation{files: c.Files, want: w}
 	info, err := w.directory(c.Files)
+
 	attribute := func(name string, want any, value func() any) {
 		switch {
 		case host.IsMissing(err):
@@ -121,11 +160,14 @@ func (d Directory) Observe(ctx context.Context, c handler.Request) (declared, ob
 			l.field(name, want, value())
 		}
 	}
+
 	var kind any = "a directory"
 	if w.absent {
 		kind = nil
 	}
+
 	attribute("type", kind, func() any { return info.Kind() })
+
 	if w.mode != nil && !w.absent {
 		attribute("mode", octal(*w.mode), func() any { return octal(info.Mode() & (fs.ModePerm | *w.mode)) })
 	}
@@ -135,15 +177,19 @@ func (d Directory) Observe(ctx context.Context, c handler.Request) (declared, ob
 	if w.group.named() && !w.absent {
 		attribute("group", w.group.text, func() any { return w.group.observed(c.Files, info.GID) })
 	}
+
 	l.predictRefusal(func() error { return w.directoryRefusal(c.Files) })
+
 	if purge {
 		l.field("unmanaged", []string{}, []string{})
 		last := len(l.observed) - 1
 		strays, err := d.unmanaged(ctx, c, w.path)
 		files := make([]string, len(strays))
+
 		for i, s := range strays {
 			files[i] = s.path
 		}
+
 		if err != nil {
 			l.observed[last].Value = drift.UnknownFrom(err)
 		} else if len(files) > 0 {
@@ -151,6 +197,7 @@ func (d Directory) Observe(ctx context.Context, c handler.Request) (declared, ob
 			l.declared[last].Display = "nothing" // so that a plan lists them
 		}
 	}
+
 	return l.declared, l.observed, nil
 }
 
@@ -163,7 +210,9 @@ func (w desired) directory(files *host.View) (host.Info, error) {
 }
 
 // attributes reports whether any is declared.
-func (w desired) attributes() bool { return w.mode != nil || w.owner.named() || w.group.named() }
+func (w desired) attributes() bool {
+	return w.mode != nil || w.owner.named() || w.group.named()
+}
 
 // directoryRefusal returns the reason why the directory cannot be created, changed or removed.
 func (w desired) directoryRefusal(files *host.View) error {
@@ -185,12 +234,15 @@ func (w desired) directoryRefusal(files *host.View) error {
 		if len(names) > 0 {
 			return fmt.Errorf("remove %s: it is not empty: remove its contents first, such as %s", w.path, names[0])
 		}
+
 		return cmp.Or(err, files.CanRemove(w.path))
 	}
+
 	a, err := w.attr(files, false)
 	if err != nil || !w.attributes() {
 		return err
 	}
+
 	return files.CanChattr(w.path, a)
 }
 
@@ -210,6 +262,7 @@ func (d Directory) unmanaged(ctx context.Context, l handler.Request, dir string)
 	if err != nil {
 		return nil, err
 	}
+
 	names, err := l.Files.List(dir)
 	if host.IsMissing(err) {
 		return nil, nil
@@ -217,49 +270,63 @@ func (d Directory) unmanaged(ctx context.Context, l handler.Request, dir string)
 	if err != nil {
 		return nil, err
 	}
+
 	paths, err := l.Files.Paths(dir)
 	if err != nil {
 		return nil, fmt.Errorf("purge %s: %w", dir, err)
 	}
+
 	if i := slices.IndexFunc(paths, purgeUnsafe); i >= 0 {
 		return nil, errors.New("purge " + purgeUnsafeReason(paths[i]))
 	}
-	found, files := map[string]host.Info{}, []string{}
+
+	found := map[string]host.Info{}
+	files := []string{}
 	for _, name := range names {
 		info, err := l.Files.Lstat(path.Join(dir, name))
 		if err != nil && !host.IsMissing(err) {
 			return nil, err
 		}
+
 		if err == nil && (info.Mode().IsRegular() || info.Mode().Type() == fs.ModeSymlink) {
-			found[name], files = info, append(files, path.Join(dir, name))
+			found[name] = info
+			files = append(files, path.Join(dir, name))
 		}
 	}
+
 	files, unknown := l.Unclaimed(files)
 	for _, at := range paths { // a package knows its files by one of them
 		for i, file := range files {
 			files[i] = path.Join(at, path.Base(file))
 		}
+
 		if err == nil && len(files) > 0 {
 			files, err = d.unowned(ctx, l, files)
 		}
 	}
+
 	if err != nil {
 		return nil, fmt.Errorf("purge %s: %w", dir, cmp.Or(unknown, err))
 	}
+
 	names = nil
 	for _, file := range files {
 		name := path.Base(file)
-		switch err := l.Files.CanRemove(path.Join(dir, name)); {
+		err := l.Files.CanRemove(path.Join(dir, name))
+		switch {
 		case host.IsBusy(err): // a mount
 		case err != nil:
 			return nil, err
 		default:
-			strays, names = append(strays, unmanagedFile{path.Join(dir, name), found[name]}), append(names, name)
+			strays = append(strays, unmanagedFile{path.Join(dir, name), found[name]})
+			names = append(names, name)
 		}
 	}
+
 	if unknown != nil && len(strays) > 0 { // it makes no difference where nothing would be removed
 		return nil, fmt.Errorf("purge %s of %s: %w", dir, handler.Listed(names), unknown)
 	}
+
 	return strays, nil
 }
 
@@ -267,40 +334,55 @@ func (d Directory) unmanaged(ctx context.Context, l handler.Request, dir string)
 // then removes unmanaged files, and names them in a note.
 func (d Directory) Ensure(ctx context.Context, c handler.Call) (changed bool, err error) {
 	w, purge, err := readDirectory(&params{c.Values()})
-	if err = cmp.Or(err, ctx.Err()); err != nil {
+	err = cmp.Or(err, ctx.Err())
+	if err != nil {
 		return false, err
 	}
+
 	if err := w.directoryRefusal(c.Files); err != nil {
 		return false, err
 	}
+
 	if w.absent {
 		return c.Tree.Remove(w.path)
 	}
+
 	var strays []unmanagedFile
 	if purge {
 		l := c.Request
 		l.Query = c.Run // without a cache
-		if strays, err = d.unmanaged(ctx, l, w.path); err != nil {
+
+		strays, err = d.unmanaged(ctx, l, w.path)
+		if err != nil {
 			return false, err
 		}
 	}
+
 	changed, err = w.makeDirectory(c)
 	if err == nil && len(strays) > 0 {
 		err = c.Settled()
 	}
+
 	for _, s := range strays {
-		if err = cmp.Or(err, ctx.Err()); err != nil {
+		err = cmp.Or(err, ctx.Err())
+		if err != nil {
 			break
 		}
-		if now, err := c.Files.Lstat(s.path); err != nil || now.Inode() != s.Inode() || !now.ModTime().Equal(s.ModTime()) {
+
+		if now, err := c.Files.Lstat(s.path); err != nil ||
+			now.Inode() != s.Inode() ||
+			!now.ModTime().Equal(s.ModTime()) {
 			continue // someone has just replaced it, such as a package manager
 		}
+
 		var gone bool
-		if gone, err = c.Tree.Remove(s.path); gone {
+		gone, err = c.Tree.Remove(s.path)
+		if gone {
 			changed = true
 			c.Note("removed " + s.path + ", which no NodeConfig manages and no package owns")
 		}
 	}
+
 	return changed, err
 }
 
@@ -309,22 +391,28 @@ func (w desired) makeDirectory(c handler.Call) (changed bool, err error) {
 	if err != nil {
 		return false, err
 	}
+
 	mode := parentMode
 	if w.mode != nil {
 		mode = *w.mode
 	}
-	for _, dir := range []struct {
+
+	dirs := []struct {
 		path string
 		mode fs.FileMode
-	}{{path.Dir(w.path), parentMode}, {w.path, mode}} {
+	}{{path.Dir(w.path), parentMode}, {w.path, mode}}
+	for _, dir := range dirs {
 		made, err := c.Tree.Mkdir(dir.path, dir.mode)
-		if changed = changed || made; err != nil {
+		changed = changed || made
+		if err != nil {
 			return changed, err
 		}
 	}
+
 	if !w.attributes() {
 		return changed, nil
 	}
+
 	fixed, err := c.Tree.Chattr(w.path, a)
 	return changed || fixed, err
 }

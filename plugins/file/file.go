@@ -31,22 +31,49 @@ func (Handler) Name() string { return "file" }
 // Params lists the parameters.
 func (Handler) Params() []handler.Param {
 	return []handler.Param{
-		{Name: "path", Kind: "path", Required: true,
-			Help: `A clean absolute path, shorter than 4096 bytes.`},
-		{Name: "content", Kind: "text",
-			Help: `The file's exact content: no newline is added or removed, and "" makes an empty file. Without content and contentBase64, only the mode, owner and group of an existing file are managed.`},
-		{Name: "contentBase64", Kind: "text",
-			Help: `The content in base64 (standard alphabet, with padding), for bytes that YAML cannot hold.`},
-		{Name: "mode", Kind: "mode",
-			Help: `Permissions in octal, as in "0644", without special bits. If omitted, new and replaced content gets 0644 (0600 when it is sensitive), and a file whose content is right keeps its mode.`},
-		{Name: "owner", Kind: "user",
-			Help: `The owner by name, from the machine's own etc/passwd, or by number. If omitted, a replaced file keeps its owner.`},
-		{Name: "group", Kind: "string",
-			Help: `The group by name, from the machine's own etc/group, or by number. If omitted, a replaced file keeps its group.`},
-		{Name: "ensure", Kind: "enum:present|absent", Default: "present",
-			Help: `Whether the file exists. With absent a symlink is removed itself, not what it leads to.`},
-		{Name: "link", Kind: "enum:follow|replace|refuse", Default: "follow",
-			Help: `What to do if path is a symlink: manage its target, replace it with a file, or fail.`},
+		{
+			Name:     "path",
+			Kind:     "path",
+			Required: true,
+			Help:     `A clean absolute path, shorter than 4096 bytes.`,
+		},
+		{
+			Name: "content",
+			Kind: "text",
+			Help: `The file's exact content: no newline is added or removed, and "" makes an empty file. Without content and contentBase64, only the mode, owner and group of an existing file are managed.`,
+		},
+		{
+			Name: "contentBase64",
+			Kind: "text",
+			Help: `The content in base64 (standard alphabet, with padding), for bytes that YAML cannot hold.`,
+		},
+		{
+			Name: "mode",
+			Kind: "mode",
+			Help: `Permissions in octal, as in "0644", without special bits. If omitted, new and replaced content gets 0644 (0600 when it is sensitive), and a file whose content is right keeps its mode.`,
+		},
+		{
+			Name: "owner",
+			Kind: "user",
+			Help: `The owner by name, from the machine's own etc/passwd, or by number. If omitted, a replaced file keeps its owner.`,
+		},
+		{
+			Name: "group",
+			Kind: "string",
+			Help: `The group by name, from the machine's own etc/group, or by number. If omitted, a replaced file keeps its group.`,
+		},
+		{
+			Name:    "ensure",
+			Kind:    "enum:present|absent",
+			Default: "present",
+			Help:    `Whether the file exists. With absent a symlink is removed itself, not what it leads to.`,
+		},
+		{
+			Name:    "link",
+			Kind:    "enum:follow|replace|refuse",
+			Default: "follow",
+			Help:    `What to do if path is a symlink: manage its target, replace it with a file, or fail.`,
+		},
 		validateParam(),
 	}
 }
@@ -57,10 +84,13 @@ func (Handler) Claims(params map[string]string) []string {
 	if attributesOnly(params) {
 		return []string{"part:" + params["path"], "attributes:" + params["path"]}
 	}
+
 	claims := []string{"path:" + params["path"]}
-	if link := params["link"]; params["ensure"] != "absent" && link != "replace" && link != "refuse" { // even if it is unknown
+	link := params["link"]
+	if params["ensure"] != "absent" && link != "replace" && link != "refuse" { // even if it is unknown
 		claims = append(claims, "file:"+params["path"])
 	}
+
 	return claims
 }
 
@@ -82,17 +112,21 @@ func (Handler) Ensure(ctx context.Context, c handler.Call) (changed bool, err er
 	if err != nil {
 		return false, err
 	}
+
 	if w.keepContent {
 		return w.ensureAttributes(c)
 	}
+
 	if w.absent {
 		changed, err = remove(c.Tree, w)
 	} else {
 		changed, err = put(ctx, c, w)
 	}
+
 	if err == nil {
 		err = c.Tree.Sweep(w.path, w.last())
 	}
+
 	return changed, err
 }
 
@@ -104,6 +138,7 @@ func put(ctx context.Context, c handler.Call, w desired) (changed bool, err erro
 	if w.validate != nil {
 		a.Check = func(ctx context.Context, path string) error { return w.check(ctx, c, path) }
 	}
+
 	changed, err = c.Tree.Put(ctx, w.path, strings.NewReader(w.content), a)
 	return changed, w.advise(c.Files, err)
 }
@@ -113,22 +148,29 @@ func (w desired) advise(files *host.View, err error) error {
 	if !host.IsReadOnly(err) || w.link != host.Follow {
 		return err
 	}
+
 	if info, e := files.Lstat(w.path); e == nil && info.Mode().Type() == fs.ModeSymlink {
 		return fmt.Errorf("%w, or write link: replace to put a file in the symlink's place", err)
 	}
+
 	return err
 }
 
 // attr returns the attributes for writing the file.
 func (w desired) attr(files *host.View, sensitive bool) (a host.Attr, err error) {
 	a = host.Attr{
-		Mode: w.mode, Fresh: defaultMode,
-		Last: w.link, Parents: parentMode,
+		Mode:    w.mode,
+		Fresh:   defaultMode,
+		Last:    w.link,
+		Parents: parentMode,
 		Private: sensitive,
 	}
-	if a.UID, err = w.owner.id(files); err != nil {
+
+	a.UID, err = w.owner.id(files)
+	if err != nil {
 		return a, err
 	}
+
 	a.GID, err = w.group.id(files)
 	return a, err
 }
@@ -156,6 +198,7 @@ func remove(tree *host.Tree, w desired) (changed bool, err error) {
 		return false, fmt.Errorf("remove %s: it is %s, and only files and symlinks are removed: remove it by hand, or name another path",
 			w.path, info.Kind())
 	}
+
 	return tree.Remove(w.path)
 }
 

@@ -24,18 +24,38 @@ func (Line) Name() string { return "line" }
 // Params lists the parameters.
 func (Line) Params() []handler.Param {
 	return append([]handler.Param{
-		{Name: "path", Kind: "path", Required: true,
-			Help: `The file, which must exist unless create is set. A symlink is followed.`},
-		{Name: "line", Kind: "text",
-			Help: `The whole line, without a newline. Required, unless match is set together with replace or ensure: absent.`},
-		{Name: "match", Kind: "string",
-			Help: `A regular expression for the line to replace or remove. It must match line too. If omitted, only an equal line counts.`},
-		{Name: "ensure", Kind: "enum:present|absent", Default: "present",
-			Help: `Whether the line exists.`},
-		{Name: "replace", Kind: "text",
-			Help: `Instead of line: the replacement for the text that match finds, in which ${1} is the first group. No line is added.`},
-		{Name: "all", Kind: "bool",
-			Help: `Whether several lines may match, and are all changed. Defaults to true with replace and ensure: absent, and otherwise to false.`},
+		{
+			Name:     "path",
+			Kind:     "path",
+			Required: true,
+			Help:     `The file, which must exist unless create is set. A symlink is followed.`,
+		},
+		{
+			Name: "line",
+			Kind: "text",
+			Help: `The whole line, without a newline. Required, unless match is set together with replace or ensure: absent.`,
+		},
+		{
+			Name: "match",
+			Kind: "string",
+			Help: `A regular expression for the line to replace or remove. It must match line too. If omitted, only an equal line counts.`,
+		},
+		{
+			Name:    "ensure",
+			Kind:    "enum:present|absent",
+			Default: "present",
+			Help:    `Whether the line exists.`,
+		},
+		{
+			Name: "replace",
+			Kind: "text",
+			Help: `Instead of line: the replacement for the text that match finds, in which ${1} is the first group. No line is added.`,
+		},
+		{
+			Name: "all",
+			Kind: "bool",
+			Help: `Whether several lines may match, and are all changed. Defaults to true with replace and ensure: absent, and otherwise to false.`,
+		},
 	}, partParams()...)
 }
 
@@ -55,17 +75,21 @@ type line struct {
 }
 
 func readLine(p *params) (filePart, error) {
-	w, l := desired{}, line{}
+	w := desired{}
+	l := line{}
 	p.path(&w)
 	w.absent = p.Absent()
 	l.absent = w.absent
 	l.text = p.text("line")
-	l.match, l.position = p.pattern("match"), p.position()
+	l.match = p.pattern("match")
+	l.position = p.position()
 	_, l.replace = p.Params["replace"]
-	l.all = p.Flag("all") || p.Params["all"] == "" && (l.absent || l.replace)
+	l.all = p.Flag("all") || (p.Params["all"] == "" && (l.absent || l.replace))
 	_, text := p.Params["line"]
 	_, match := p.Params["match"]
-	switch value, known := p.Get("line"); {
+	value, known := p.Get("line")
+
+	switch {
 	case l.replace:
 		l.text = p.replacement(l)
 	case !text && (!match || p.present()):
@@ -75,6 +99,7 @@ func readLine(p *params) (filePart, error) {
 	case known && l.match != nil && !l.match.MatchString(value):
 		p.Fail("match", "does not match line, so that the next run would add it again: extend the expression")
 	}
+
 	p.validate(&w)
 	return filePart{desired: w, part: l, sensitive: p.Sensitive, create: p.Flag("create")}, p.Err()
 }
@@ -83,22 +108,29 @@ func readLine(p *params) (filePart, error) {
 var groupReference = regexp.MustCompile(`\$(?:\$|\{?(\w+))`)
 
 func (p *params) replacement(l line) string {
-	if p.Params["match"] == "" || l.absent || p.Params["line"]+p.Params["after"]+p.Params["before"]+p.Params["create"] != "" {
+	if p.Params["match"] == "" ||
+		l.absent ||
+		p.Params["line"]+p.Params["after"]+p.Params["before"]+p.Params["create"] != "" {
 		p.Fail("replace", "requires match, and cannot be combined with line, after, before, create or ensure: absent")
 	}
+
 	text := p.text("replace")
 	if l.match == nil {
 		return text
 	}
+
 	// Go expands an unknown group to nothing, and copies the \1 of other tools.
 	valid := !strings.Contains(text, `\1`)
 	for _, ref := range groupReference.FindAllStringSubmatch(text, -1) {
 		n, err := strconv.Atoi(ref[1])
-		valid = valid && (ref[1] == "" || err == nil && n <= l.match.NumSubexp() || l.match.SubexpIndex(ref[1]) >= 0)
+		valid = valid && (ref[1] == "" || (err == nil && n <= l.match.NumSubexp()) || l.match.SubexpIndex(ref[1]) >= 0)
 	}
+
 	if !valid {
-		p.Fail("replace", "has an invalid group reference: write ${1} for the first group of match, and $$ for a dollar sign")
+		p.Fail("replace",
+			"has an invalid group reference: write ${1} for the first group of match, and $$ for a dollar sign")
 	}
+
 	return text
 }
 
@@ -109,8 +141,10 @@ func (p *params) text(key string) string {
 	case key != "content" && strings.ContainsAny(value, "\x00\r\n"):
 		p.Fail(key, "contains a line break or a NUL byte: remove it; the file's line ending is added automatically")
 	case strings.ContainsAny(value, "\x00\r"):
-		p.Fail(key, "contains a carriage return or a NUL byte: remove it; the file's line ending is added automatically")
+		p.Fail(key,
+			"contains a carriage return or a NUL byte: remove it; the file's line ending is added automatically")
 	}
+
 	return value
 }
 
@@ -120,14 +154,17 @@ func (p *params) pattern(key string) *regexp.Regexp {
 	if !ok {
 		return nil
 	}
+
 	r, err := regexp.Compile(value)
 	if value == "" {
 		err = errors.New("it is empty, and would match every line")
 	}
+
 	if err != nil {
 		p.Fail(key, "%s is not a regular expression: %w", p.Show(value), err)
 		return nil
 	}
+
 	return r
 }
 
@@ -137,8 +174,10 @@ func (l line) edit(t text) (edited text, at []int, err error) {
 	if l.match == nil {
 		at = t.find(func(line string) bool { return line == l.text })
 	} else if at = t.find(l.match.MatchString); len(at) > 1 && !l.all {
-		return nil, at, fmt.Errorf("%s match, and only one may: make match more exact, or set all to true", lineNumbers(at))
+		return nil, at, fmt.Errorf("%s match, and only one may: make match more exact, or set all to true",
+			lineNumbers(at))
 	}
+
 	switch {
 	case l.absent:
 		t = t.without(at)
@@ -147,11 +186,15 @@ func (l line) edit(t text) (edited text, at []int, err error) {
 	default:
 		t = slices.Clone(t)
 		for _, i := range at {
-			if t[i].text = l.rewrite(t[i].text); l.rewrite(t[i].text) != t[i].text {
-				return nil, at, fmt.Errorf("replace would change line %d again on every run: make match exclude the result", i+1)
+			t[i].text = l.rewrite(t[i].text)
+			if l.rewrite(t[i].text) != t[i].text {
+				return nil, at, fmt.Errorf(
+					"replace would change line %d again on every run: make match exclude the result",
+					i+1)
 			}
 		}
 	}
+
 	return t, at, nil
 }
 

@@ -22,17 +22,31 @@ func (Link) Name() string { return "link" }
 // Params lists the parameters.
 func (Link) Params() []handler.Param {
 	return []handler.Param{
-		{Name: "path", Kind: "path", Required: true,
-			Help: `The path of the symlink.`},
-		{Name: "target", Kind: "string", Required: true,
-			Help: `The symlink's target, which does not have to exist. A relative one starts at the symlink's directory.`},
-		{Name: "force", Kind: "bool", Default: "false",
-			Help: `Whether the symlink replaces a regular file. Another symlink is always replaced, a directory never.`},
+		{
+			Name:     "path",
+			Kind:     "path",
+			Required: true,
+			Help:     `The path of the symlink.`,
+		},
+		{
+			Name:     "target",
+			Kind:     "string",
+			Required: true,
+			Help:     `The symlink's target, which does not have to exist. A relative one starts at the symlink's directory.`,
+		},
+		{
+			Name:    "force",
+			Kind:    "bool",
+			Default: "false",
+			Help:    `Whether the symlink replaces a regular file. Another symlink is always replaced, a directory never.`,
+		},
 	}
 }
 
 // Claims returns the path.
-func (Link) Claims(params map[string]string) []string { return []string{"path:" + params["path"]} }
+func (Link) Claims(params map[string]string) []string {
+	return []string{"path:" + params["path"]}
+}
 
 // Validate names every missing or invalid parameter.
 func (Link) Validate(values map[string]string) error {
@@ -42,17 +56,22 @@ func (Link) Validate(values map[string]string) error {
 
 // symlink is the declared symlink.
 type symlink struct {
-	path, target string
-	force        bool
+	path   string
+	target string
+	force  bool
 }
 
 func readLink(p *params) (symlink, error) {
-	w, l := desired{}, symlink{}
+	w := desired{}
+	l := symlink{}
 	p.path(&w)
-	l.path, l.force = w.path, p.Flag("force")
+	l.path = w.path
+	l.force = p.Flag("force")
 	target, ok := p.Get("target")
 	l.target = target
-	switch _, set := p.Params["target"]; {
+
+	_, set := p.Params["target"]
+	switch {
 	case !set, ok && target == "":
 		p.Fail("target", `is missing: specify the symlink's target, as in target: "/usr/share/zoneinfo/UTC"`)
 	case strings.ContainsRune(target, 0), len(target) >= maxPath:
@@ -60,15 +79,18 @@ func readLink(p *params) (symlink, error) {
 	case ok && l.path != "" && (path.Clean(target) == l.path || path.Join(path.Dir(l.path), target) == l.path):
 		p.Fail("target", "equals path, so the symlink would point to itself")
 	}
+
 	return l, p.Err()
 }
 
 // Observe returns the field "target", which is nil if nothing is at the path.
 func (Link) Observe(ctx context.Context, c handler.Request) (declared, observed drift.State, err error) {
 	want, err := readLink(&params{c.Values()})
-	if err = errors.Join(err, ctx.Err()); err != nil {
+	err = errors.Join(err, ctx.Err())
+	if err != nil {
 		return nil, nil, err
 	}
+
 	found, err := want.observe(c.Files)
 	if err != nil {
 		found.Value = drift.UnknownFrom(err)
@@ -77,25 +99,31 @@ func (Link) Observe(ctx context.Context, c handler.Request) (declared, observed 
 			found.Note = err.Error()
 		}
 	}
+
 	return drift.State{{Path: found.Path, Value: want.target}}, drift.State{found}, nil
 }
 
 // Ensure creates or replaces the symlink, and missing parent directories.
 func (Link) Ensure(ctx context.Context, c handler.Call) (changed bool, err error) {
 	want, err := readLink(&params{c.Values()})
-	if err = errors.Join(err, ctx.Err()); err != nil {
+	err = errors.Join(err, ctx.Err())
+	if err != nil {
 		return false, err
 	}
+
 	if found, err := want.observe(c.Files); err != nil || found.Value == want.target {
 		return false, err
 	}
+
 	if err := want.refusal(c.Files); err != nil {
 		return false, err
 	}
+
 	made, err := c.Tree.Mkdir(path.Dir(want.path), parentMode)
 	if err != nil {
 		return made, err
 	}
+
 	changed, err = c.Tree.Symlink(want.target, want.path)
 	return made || changed, err
 }
@@ -112,8 +140,10 @@ func (l symlink) observe(files *host.View) (field drift.Field, err error) {
 	case info.Mode().Type() == fs.ModeSymlink:
 		field.Value, err = files.Readlink(l.path)
 	default:
-		field.Value, field.Display = false, info.Kind()
+		field.Value = false
+		field.Display = info.Kind()
 	}
+
 	return field, err
 }
 
@@ -123,9 +153,11 @@ func (l symlink) refusal(files *host.View) error {
 	switch {
 	case err != nil, info.Mode().Type() == fs.ModeSymlink:
 	case !info.Mode().IsRegular():
-		return fmt.Errorf("link %s: it is %s, which is never replaced: remove it by hand, or name another path", l.path, info.Kind())
+		return fmt.Errorf("link %s: it is %s, which is never replaced: remove it by hand, or name another path",
+			l.path, info.Kind())
 	case !l.force:
 		return fmt.Errorf(`link %s: it is a regular file: remove it, or write force: "true" to replace it`, l.path)
 	}
+
 	return files.CanPut(l.path, nil, host.Attr{Parents: parentMode})
 }

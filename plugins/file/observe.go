@@ -29,16 +29,19 @@ func (Handler) Observe(ctx context.Context, c handler.Request) (declared, observ
 	if err != nil {
 		return nil, nil, err
 	}
+
 	l := observation{files: c.Files, want: w, sensitive: c.Sensitive}
 	if w.keepContent {
 		l.attributes()
 		return l.declared, l.observed, nil
 	}
+
 	if w.absent {
 		l.absent()
 	} else {
 		l.present()
 	}
+
 	l.predictRefusal(l.refusal)
 	l.leftovers()
 	return l.declared, l.observed, nil
@@ -46,11 +49,12 @@ func (Handler) Observe(ctx context.Context, c handler.Request) (declared, observ
 
 // observation collects both sides.
 type observation struct {
-	files              *host.View
-	want               desired
-	sensitive          bool
-	declared, observed drift.State
-	info               host.Info // at the path; zero if absent
+	files     *host.View
+	want      desired
+	sensitive bool
+	declared  drift.State
+	observed  drift.State
+	info      host.Info // at the path; zero if absent
 }
 
 // content returns the value for content, to show and to compare.
@@ -61,7 +65,9 @@ func (l *observation) content(b []byte) any {
 	return digest(b)
 }
 
-func digest(b []byte) string { return fmt.Sprintf("sha256:%x (%d bytes)", sha256.Sum256(b), len(b)) }
+func digest(b []byte) string {
+	return fmt.Sprintf("sha256:%x (%d bytes)", sha256.Sum256(b), len(b))
+}
 
 func (l *observation) field(name string, declared, observed any) {
 	p := drift.Path{name}
@@ -75,6 +81,7 @@ func (l *observation) leftovers() {
 	if _, unknown := l.observed[0].Value.(drift.Unknown); unknown {
 		return // other fields will report the cause; nothing is written then
 	}
+
 	n, err := l.files.Leftovers(l.want.path, l.want.last(), l.info)
 	if err != nil {
 		l.field("leftovers", nil, drift.UnknownFrom(err))
@@ -94,9 +101,11 @@ func (l *observation) predictRefusal(refusal func() error) {
 		if field.Value == l.declared[i].Value {
 			continue
 		}
+
 		if err := refusal(); err != nil {
 			l.observed[i].Note = err.Error()
 		}
+
 		return
 	}
 }
@@ -106,10 +115,12 @@ func (l *observation) refusal() error {
 	if l.want.absent {
 		return l.files.CanRemove(l.want.path)
 	}
+
 	a, err := l.want.attr(l.files, l.sensitive)
 	if err != nil {
 		return err
 	}
+
 	return l.want.advise(l.files, l.files.CanPut(l.want.path, []byte(l.want.content), a))
 }
 
@@ -119,6 +130,7 @@ func (l *observation) other(declared any, info host.Info) {
 	what := info.Kind()
 	note := fmt.Sprintf("%s is %s, not a regular file: name another path, or remove it by hand", l.want.path, what)
 	own, err := l.files.Lstat(l.want.path)
+
 	switch {
 	case err != nil:
 		l.field("content", declared, drift.UnknownFrom(err))
@@ -129,7 +141,9 @@ func (l *observation) other(declared any, info host.Info) {
 			l.field("content", declared, drift.UnknownFrom(err))
 			return
 		}
-		what, note = "a symlink to "+text, ""
+
+		what = "a symlink to " + text
+		note = ""
 		switch {
 		case l.want.link == host.Refuse:
 			note = "it is a symlink, and link is set to refuse"
@@ -138,6 +152,7 @@ func (l *observation) other(declared any, info host.Info) {
 			note = "what the symlink leads to is not a regular file: write link: replace to put a file in the symlink's place"
 		}
 	}
+
 	l.field("content", declared, what)
 	l.observed[len(l.observed)-1].Note = note
 }
@@ -159,14 +174,18 @@ func (l *observation) absent() {
 }
 
 func (l *observation) present() {
-	w, follow := l.want, l.want.link == host.Follow
+	w := l.want
+	follow := l.want.link == host.Follow
 	info, data, err := l.files.Load(w.path, follow, max(maxRead, int64(len(w.content))))
 	l.info = info
-	same, found := data != nil && string(data) == w.content, l.content(data)
+	same := data != nil && string(data) == w.content
+	found := l.content(data)
+
 	expected := found
 	if !same {
 		expected = l.content([]byte(w.content))
 	}
+
 	switch {
 	case host.IsMissing(err):
 		l.field("content", expected, nil)
@@ -179,10 +198,13 @@ func (l *observation) present() {
 	default:
 		l.other(expected, info)
 	}
+
 	replaced := err == nil && info.Mode().IsRegular() && !same
+
 	if errors.Is(err, fs.ErrPermission) { // mode and owner are still readable
 		info, err = l.stat(follow)
 	}
+
 	attribute := func(name string, declared any, value func() any) {
 		switch {
 		case host.IsMissing(err):
@@ -194,13 +216,16 @@ func (l *observation) present() {
 			l.explain(info)
 		}
 	}
+
 	switch {
 	case w.mode != nil:
 		attribute("mode", octal(*w.mode), func() any { return octal(info.Mode()) })
 	case replaced && info.Mode() != defaultMode:
 		l.field("mode", octal(defaultMode), octal(info.Mode()))
-		l.declared[len(l.declared)-1].Display = fmt.Sprintf("%s (no mode is given; to keep the file's, write mode: %q)", octal(defaultMode), octal(info.Mode().Perm()))
+		l.declared[len(l.declared)-1].Display = fmt.Sprintf("%s (no mode is given; to keep the file's, write mode: %q)",
+			octal(defaultMode), octal(info.Mode().Perm()))
 	}
+
 	if w.owner.named() {
 		attribute("owner", w.owner.text, func() any { return w.owner.observed(l.files, info.UID) })
 	}
@@ -218,8 +243,11 @@ func (l *observation) explain(info host.Info) {
 	if l.observed[last].Value == l.declared[last].Value {
 		return
 	}
+
 	if kind := info.ModelessFS(); kind != "" {
-		l.observed[last].Display = fmt.Sprintf("%v (%s may not store another: declare this one, or mount it with other options)", l.observed[last].Value, kind)
+		l.observed[last].Display = fmt.Sprintf(
+			"%v (%s may not store another: declare this one, or mount it with other options)",
+			l.observed[last].Value, kind)
 	}
 }
 
@@ -241,10 +269,15 @@ func shared(info host.Info) any {
 // octal formats a mode as for chmod(1), special bits included.
 func octal(m fs.FileMode) string {
 	n := m.Perm()
-	for bit, value := range map[fs.FileMode]fs.FileMode{fs.ModeSetuid: 0o4000, fs.ModeSetgid: 0o2000, fs.ModeSticky: 0o1000} {
+	for bit, value := range map[fs.FileMode]fs.FileMode{
+		fs.ModeSetuid: 0o4000,
+		fs.ModeSetgid: 0o2000,
+		fs.ModeSticky: 0o1000,
+	} {
 		if m&bit != 0 {
 			n |= value
 		}
 	}
+
 	return fmt.Sprintf("%04o", n)
 }

@@ -22,14 +22,15 @@ const (
 
 // desired is the declared state.
 type desired struct {
-	path         string
-	content      string
-	mode         *fs.FileMode // nil: not declared
-	owner, group account
-	absent       bool
-	keepContent  bool // only mode, owner and group are declared
-	link         host.Link
-	validate     []string // arguments; nil: none
+	path        string
+	content     string
+	mode        *fs.FileMode // nil: not declared
+	owner       account
+	group       account
+	absent      bool
+	keepContent bool // only mode, owner and group are declared
+	link        host.Link
+	validate    []string // arguments; nil: none
 }
 
 // parse reads rendered parameters. The error names each invalid key, and shows no value
@@ -41,6 +42,7 @@ func parse(l handler.Request) (desired, error) {
 	if l.Sensitive && !w.keepContent {
 		w.private()
 	}
+
 	return w, p.Err()
 }
 
@@ -49,6 +51,7 @@ func (w *desired) private() {
 		m := privateMode
 		w.mode = &m
 	}
+
 	if !w.owner.named() {
 		w.owner.text = strconv.Itoa(os.Geteuid())
 	}
@@ -70,9 +73,11 @@ func (p *params) read() desired {
 	w.group = p.account("group", accounts.Groups())
 	p.link(&w)
 	p.validate(&w)
+
 	if ensure, _ := p.Get("ensure"); ensure == "absent" && w.validate != nil {
 		p.Fail("validate", "an absent file has no content to check: remove validate, or write ensure: present")
 	}
+
 	return w
 }
 
@@ -81,11 +86,14 @@ func (p *params) path(w *desired) {
 		p.Fail("path", `is missing: name the file, as in path: "/etc/motd"`)
 		return
 	}
+
 	v, ok := p.Get("path")
 	if !ok {
 		return
 	}
+
 	w.path = v
+
 	switch {
 	case v == "":
 		p.Fail("path", `is empty: name the file, as in path: "/etc/motd"`)
@@ -121,11 +129,14 @@ func (p *params) content(w *desired) {
 	_, text := p.Params["content"]
 	_, coded := p.Params["contentBase64"]
 	ensure, literal := p.Get("ensure")
-	if _, set := p.Params["ensure"]; set && !literal {
+	_, set := p.Params["ensure"]
+
+	if set && !literal {
 		ensure = "" // invalid: neither present nor absent
 	} else if !set {
 		ensure = "present"
 	}
+
 	w.keepContent = attributesOnly(p.Params)
 	switch {
 	case w.keepContent:
@@ -141,17 +152,24 @@ func (p *params) content(w *desired) {
 	case ensure == "absent" && coded:
 		p.Fail("contentBase64", "an absent file has no content: remove contentBase64, or write ensure: present")
 	case ensure == "present" && !text && !coded:
-		p.Fail("content", `is missing: set content or contentBase64 (content: "" makes an empty file), or write ensure: absent`)
+		p.Fail("content",
+			`is missing: set content or contentBase64 (content: "" makes an empty file), or write ensure: absent`)
 	}
+
 	if v, ok := p.Get("content"); ok {
 		w.content = v
 	}
+
 	if v, ok := p.Get("contentBase64"); ok {
 		b, err := base64.StdEncoding.DecodeString(v)
+
 		var at base64.CorruptInputError
 		if errors.As(err, &at) {
-			p.Fail("contentBase64", "is not base64 at byte %d: use the standard alphabet with padding, as base64(1) writes it", int64(at))
+			p.Fail("contentBase64",
+				"is not base64 at byte %d: use the standard alphabet with padding, as base64(1) writes it",
+				int64(at))
 		}
+
 		w.content = string(b)
 	}
 }
@@ -162,21 +180,26 @@ func (p *params) mode(w *desired, allowed fs.FileMode) {
 	if !ok {
 		return
 	}
+
 	n, err := strconv.ParseUint(v, 8, 12)
 	if err != nil || len(v) > 4 {
 		p.Fail("mode", `%s is not a mode: write one to four octal digits, as in "0644"`, p.Show(v))
 		return
 	}
+
 	m := fs.FileMode(n).Perm()
 	for bit, flag := range map[uint64]fs.FileMode{0o4000: fs.ModeSetuid, 0o2000: fs.ModeSetgid, 0o1000: fs.ModeSticky} {
 		if n&bit != 0 {
 			m |= flag
 		}
 	}
+
 	if m&^(fs.ModePerm|allowed) != 0 {
-		p.Fail("mode", `%s sets special bits that are not supported: only a directory can be setgid or sticky`, p.Show(v))
+		p.Fail("mode", `%s sets special bits that are not supported: only a directory can be setgid or sticky`,
+			p.Show(v))
 		return
 	}
+
 	w.mode = &m
 }
 
@@ -184,10 +207,12 @@ func (p *params) mode(w *desired, allowed fs.FileMode) {
 // exists.
 func (p *params) account(key string, from accounts.Source) account {
 	a := account{key: key, from: from}
+
 	v, ok := p.Get(key)
 	if !ok {
 		return a
 	}
+
 	switch {
 	case v == "":
 		p.Fail(key, "is empty: name a %s, or leave %s out", from, key)
@@ -200,13 +225,16 @@ func (p *params) account(key string, from accounts.Source) account {
 			p.Fail(key, "%s %w", p.Show(v), err)
 		}
 	}
-	a.text, a.shown = v, p.Show(v)
+
+	a.text = v
+	a.shown = p.Show(v)
 	return a
 }
 
 func (p *params) link(w *desired) {
 	w.link = host.Follow
-	switch v, ok := p.Get("link"); {
+	v, ok := p.Get("link")
+	switch {
 	case !ok, v == "follow":
 	case v == "replace":
 		w.link = host.Replace

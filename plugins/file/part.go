@@ -39,6 +39,7 @@ func (read partHandler) Observe(ctx context.Context, l handler.Request) (declare
 	if err := cmp.Or(err, ctx.Err()); err != nil {
 		return nil, nil, err
 	}
+
 	declared, observed = p.observe(l.Files)
 	return declared, observed, nil
 }
@@ -50,20 +51,25 @@ func (read partHandler) Ensure(ctx context.Context, c handler.Call) (changed boo
 	if err := cmp.Or(err, ctx.Err()); err != nil {
 		return false, err
 	}
+
 	e, err := p.load(c.Files)
 	if err != nil {
 		return false, err
 	}
+
 	if !e.same {
 		attr := p.writeAttr(e)
 		if p.validate != nil {
 			attr.Check = func(ctx context.Context, path string) error { return p.check(ctx, c, path) }
 		}
+
 		changed, err = c.Tree.Put(ctx, p.path, bytes.NewReader(e.next), attr)
 	}
+
 	if err == nil {
 		err = c.Tree.Sweep(p.path, host.Follow)
 	}
+
 	return changed, err
 }
 
@@ -94,40 +100,58 @@ func (p filePart) load(files *host.View) (*editResult, error) {
 		return &editResult{same: true}, nil
 	case host.IsMissing(err) && p.create:
 	case host.IsMissing(err):
-		return &editResult{}, fmt.Errorf("change %s: it does not exist: set create to true, or manage the whole file", p.path)
+		return &editResult{}, fmt.Errorf("change %s: it does not exist: set create to true, or manage the whole file",
+			p.path)
 	case err != nil:
 		return nil, err
 	case !info.Mode().IsRegular():
 		return nil, fmt.Errorf("change %s: it is %s, not a regular file", p.path, info.Kind())
 	case content == nil:
-		return nil, fmt.Errorf("change %s: it is larger than %d bytes, the limit for changing a part: manage the whole file", p.path, maxText)
+		return nil, fmt.Errorf(
+			"change %s: it is larger than %d bytes, the limit for changing a part: manage the whole file",
+			p.path, maxText)
 	case bytes.IndexByte(content, 0) >= 0:
 		return nil, fmt.Errorf("change %s: it is binary, not text: it contains a NUL byte", p.path)
 	}
+
 	e := &editResult{info: info, content: content}
 	next, at, err := p.edit(split(content))
-	if e.at = at; err != nil {
+
+	e.at = at
+	if err != nil {
 		return e, fmt.Errorf("change %s: %w", p.path, err)
 	}
+
 	e.next = next.join()
 	e.same = bytes.Equal(e.next, content)
 	if !e.same && p.sensitive && !p.absent && info.Mode()&0o007 != 0 {
-		return e, fmt.Errorf("change %s: its mode %04o is open to every user, and the new text is secret: restrict the mode first", p.path, info.Mode().Perm())
+		return e, fmt.Errorf(
+			"change %s: its mode %04o is open to every user, and the new text is secret: restrict the mode first",
+			p.path, info.Mode().Perm())
 	}
+
 	return e, nil
 }
 
 // writeAttr preserves owner, mode and labels, and a change that someone else makes meanwhile.
 func (p filePart) writeAttr(e *editResult) host.Attr {
 	if e.content == nil {
-		return host.Attr{Last: host.Follow, Fresh: defaultMode, Parents: parentMode, Private: p.sensitive, Shared: true}
+		return host.Attr{
+			Last:    host.Follow,
+			Fresh:   defaultMode,
+			Parents: parentMode,
+			Private: p.sensitive,
+			Shared:  true,
+		}
 	}
+
 	return host.Attr{Last: host.Follow, Base: e.content}
 }
 
 func (p filePart) observe(files *host.View) (declared, observed drift.State) {
 	name, text := p.declared()
 	l := observation{files: files, want: desired{path: p.path}, sensitive: p.sensitive}
+
 	var value any
 	switch {
 	case p.absent:
@@ -136,26 +160,36 @@ func (p filePart) observe(files *host.View) (declared, observed drift.State) {
 	default:
 		value = text
 	}
+
 	e, err := p.load(files)
 	if e == nil {
 		l.field(name, value, drift.UnknownFrom(err))
 		return l.declared, l.observed
 	}
-	if l.field(name, value, value); !e.same {
+
+	l.field(name, value, value)
+
+	if !e.same {
 		if err == nil {
 			err = files.CanPut(p.path, e.next, p.writeAttr(e))
 		}
+
 		field := &l.observed[0]
-		if field.Value = nil; len(e.at) > 0 {
-			field.Value, field.Display = false, lineNumbers(e.at) // false equals no text
+		field.Value = nil
+		if len(e.at) > 0 {
+			// false equals no text
+			field.Value = false
+			field.Display = lineNumbers(e.at)
 			if !p.absent {
 				field.Display = "other text in " + lineNumbers(e.at)
 			}
 		}
+
 		if err != nil {
 			field.Note = err.Error()
 		}
 	}
+
 	l.info = e.info
 	l.leftovers()
 	return l.declared, l.observed

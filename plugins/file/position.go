@@ -9,24 +9,38 @@ import (
 // partParams describes the parameters that line and block share.
 func partParams() []handler.Param {
 	return []handler.Param{
-		{Name: "after", Kind: "string",
-			Help: `A regular expression. New text goes after the last line that matches, or else at the end.`},
-		{Name: "before", Kind: "string",
-			Help: `A regular expression. New text goes before the first line that matches, or else at the end. "^" is the start of the file.`},
-		{Name: "create", Kind: "bool", Default: "false",
-			Help: `Whether to create a missing file, with mode 0644 (0600 when it is sensitive).`},
+		{
+			Name: "after",
+			Kind: "string",
+			Help: `A regular expression. New text goes after the last line that matches, or else at the end.`,
+		},
+		{
+			Name: "before",
+			Kind: "string",
+			Help: `A regular expression. New text goes before the first line that matches, or else at the end. "^" is the start of the file.`,
+		},
+		{
+			Name:    "create",
+			Kind:    "bool",
+			Default: "false",
+			Help:    `Whether to create a missing file, with mode 0644 (0600 when it is sensitive).`,
+		},
 		validateParam(),
 	}
 }
 
 // A position is where a new line or block is inserted. The zero value is the end.
-type position struct{ after, before *regexp.Regexp }
+type position struct {
+	after  *regexp.Regexp
+	before *regexp.Regexp
+}
 
 func (p *params) position() position {
 	at := position{p.pattern("after"), p.pattern("before")}
 	if at.after != nil && at.before != nil {
 		p.Fail("before", "after is set too: set only one of them")
 	}
+
 	return at
 }
 
@@ -34,10 +48,12 @@ func (p position) index(t text) int {
 	if p.before != nil {
 		return append(t.find(p.before.MatchString), len(t))[0]
 	}
+
 	if p.after != nil {
 		if at := t.find(p.after.MatchString); len(at) > 0 {
 			return at[len(at)-1] + 1
 		}
 	}
+
 	return len(t)
 }

@@ -25,8 +25,10 @@ func split(content []byte) (t text) {
 				end = e
 			}
 		}
+
 		t = append(t, textLine{strings.TrimSuffix(line, end), end})
 	}
+
 	return t
 }
 
@@ -35,24 +37,28 @@ func (t text) join() []byte {
 	for _, l := range t {
 		size += len(l.text) + len(l.end)
 	}
+
 	b := bytes.NewBuffer(make([]byte, 0, size))
 	for _, l := range t {
 		b.WriteString(l.text)
 		b.WriteString(l.end)
 	}
+
 	return b.Bytes()
 }
 
 // lines returns new lines with the same line ending as the first line of t.
 func (t text) lines(texts ...string) text {
 	end := "\n"
-	if len(t) > 0 && (t[0].end == "\r\n" || t[0].end == "" && strings.HasSuffix(t[0].text, "\r")) {
+	if len(t) > 0 && (t[0].end == "\r\n" || (t[0].end == "" && strings.HasSuffix(t[0].text, "\r"))) {
 		end = "\r\n"
 	}
+
 	fresh := make(text, len(texts))
 	for i, line := range texts {
 		fresh[i] = textLine{line, end}
 	}
+
 	return fresh
 }
 
@@ -61,13 +67,17 @@ func (t text) lines(texts ...string) text {
 func (t text) insert(i int, texts ...string) text {
 	fresh := t.lines(texts...)
 	t = slices.Clone(t)
-	if last := len(t) - 1; i > last && last >= 0 && t[last].end == "" {
+	last := len(t) - 1
+
+	if i > last && last >= 0 && t[last].end == "" {
 		t[last].end = fresh[0].end
 		if strings.HasSuffix(t[last].text, "\r") {
 			t[last].end = "\r\n" // with "\n" alone the "\r" would become a part of the end
 		}
+
 		fresh[len(fresh)-1].end = ""
 	}
+
 	return slices.Insert(t, i, fresh...)
 }
 
@@ -79,6 +89,7 @@ func (t text) cut(i, j int) text {
 	if i > 0 && end == "" {
 		t[i-1].end = ""
 	}
+
 	return t
 }
 
@@ -86,12 +97,14 @@ func (t text) cut(i, j int) text {
 func (t text) without(at []int) text {
 	kept := make(text, 0, len(t))
 	for i, l := range t {
-		if _, drop := slices.BinarySearch(at, i); !drop {
+		_, drop := slices.BinarySearch(at, i)
+		if !drop {
 			kept = append(kept, l)
 		} else if l.end == "" && len(kept) > 0 {
 			kept[len(kept)-1].end = ""
 		}
 	}
+
 	return kept
 }
 
@@ -102,6 +115,7 @@ func (t text) find(match func(line string) bool) (at []int) {
 			at = append(at, i)
 		}
 	}
+
 	return at
 }
 
@@ -110,9 +124,11 @@ func lineNumbers(at []int) string {
 	if len(at) == 1 {
 		return fmt.Sprintf("line %d", at[0]+1)
 	}
+
 	list := make([]string, len(at))
 	for i, n := range at {
 		list[i] = fmt.Sprint(n + 1)
 	}
+
 	return "lines " + handler.Listed(list)
 }

@@ -20,6 +20,7 @@ func (Handler) Texts(_ context.Context, l handler.Request) drift.Texts {
 	if w.keepContent {
 		return drift.Texts{}
 	}
+
 	info, content, err := l.Files.Load(w.path, w.last() == host.Follow, maxText)
 	shown := drift.Texts{Name: w.path}
 	if !w.absent {
@@ -28,9 +29,13 @@ func (Handler) Texts(_ context.Context, l handler.Request) drift.Texts {
 	if !host.IsMissing(err) {
 		shown = texts(l.Files, w.path, info, content, shown.Declared, err)
 	}
+
 	if shown.Name != "" && w.mode != nil && *w.mode&0o004 == 0 {
-		return drift.Texts{Withheld: fmt.Sprintf("not every user may read %s (declared mode %s)", w.path, octal(*w.mode))}
+		return drift.Texts{
+			Withheld: fmt.Sprintf("not every user may read %s (declared mode %s)", w.path, octal(*w.mode)),
+		}
 	}
+
 	return shown
 }
 
@@ -40,6 +45,7 @@ func (read partHandler) Texts(_ context.Context, l handler.Request) drift.Texts 
 	if err != nil {
 		return drift.Texts{Withheld: err.Error()}
 	}
+
 	e, err := p.load(l.Files)
 	switch {
 	case err != nil:
@@ -49,6 +55,7 @@ func (read partHandler) Texts(_ context.Context, l handler.Request) drift.Texts 
 	case e.content == nil:
 		return drift.Texts{Name: p.path, Declared: e.next}
 	}
+
 	return texts(l.Files, p.path, e.info, e.content, e.next, nil)
 }
 
@@ -68,9 +75,11 @@ func texts(files *host.View, name string, info host.Info, observed, declared []b
 	default:
 		err = checkWorldSearchable(files, name)
 	}
+
 	if err != nil {
 		return drift.Texts{Withheld: err.Error()}
 	}
+
 	return drift.Texts{Name: name, Observed: observed, Declared: declared}
 }
 
@@ -80,9 +89,12 @@ func checkWorldSearchable(files *host.View, name string) error {
 	for err == nil && dir != "/" {
 		dir = path.Dir(dir)
 		var info host.Info
-		if info, err = files.Stat(dir); err == nil && dir != "/" && info.Mode()&0o001 == 0 {
+
+		info, err = files.Stat(dir)
+		if err == nil && dir != "/" && info.Mode()&0o001 == 0 {
 			err = fmt.Errorf("not every user may enter %s (mode %s)", dir, octal(info.Mode()))
 		}
 	}
+
 	return err
 }

@@ -17,8 +17,11 @@ const pathPlaceholder = "%s"
 
 // validateParam describes the parameter that file, line and block share.
 func validateParam() handler.Param {
-	return handler.Param{Name: "validate", Kind: "string",
-		Help: `A command that must accept new content before it replaces the file, as in "sshd -t -f %s". %s is the path of a copy. It runs on the host, without a shell.`}
+	return handler.Param{
+		Name: "validate",
+		Kind: "string",
+		Help: `A command that must accept new content before it replaces the file, as in "sshd -t -f %s". %s is the path of a copy. It runs on the host, without a shell.`,
+	}
 }
 
 func (p *params) validate(w *desired) {
@@ -26,13 +29,19 @@ func (p *params) validate(w *desired) {
 	if !ok {
 		return
 	}
+
 	words := strings.Fields(v)
 	switch {
 	case strings.ContainsAny(v, "\"'`\\|&;<>$\x00"):
-		p.Fail("validate", "%s uses shell syntax, which is not supported: write a program and its arguments, separated by spaces", p.Show(v))
+		p.Fail("validate",
+			"%s uses shell syntax, which is not supported: write a program and its arguments, separated by spaces",
+			p.Show(v))
 	case len(words) == 0 || strings.Contains(words[0], pathPlaceholder) || !strings.Contains(v, pathPlaceholder):
-		p.Fail("validate", `%s lacks a program or the file placeholder: name a program, and %%s for the file, as in "sshd -t -f %%s"`, p.Show(v))
+		p.Fail("validate",
+			`%s lacks a program or the file placeholder: name a program, and %%s for the file, as in "sshd -t -f %%s"`,
+			p.Show(v))
 	}
+
 	w.validate = words
 }
 
@@ -43,20 +52,29 @@ func (w desired) check(ctx context.Context, c handler.Call, path string) error {
 	for i, word := range w.validate {
 		argv[i] = strings.ReplaceAll(word, pathPlaceholder, path)
 	}
+
 	out, err := c.Run.Run(ctx, command.Cmd{Argv: argv})
 	exit := new(command.ExitError)
 	exited := errors.As(err, &exit)
+
 	switch {
 	case err == nil || ctx.Err() != nil:
 		return errors.Join(ctx.Err())
 	case c.Sensitive && exited:
-		return fmt.Errorf("validate: the command failed with exit status %d, and its output is withheld: run it by hand", exit.Code)
+		return fmt.Errorf(
+			"validate: the command failed with exit status %d, and its output is withheld: run it by hand",
+			exit.Code)
 	case c.Sensitive:
 		return errors.New("validate: the command did not complete, and its error is withheld: run it by hand")
 	case exited:
 		// The copy is in a different temporary directory on every attempt.
 		output := strings.ReplaceAll(cmp.Or(strings.TrimSpace(exit.Stderr), string(out)), filepath.Dir(path)+"/", "")
-		return command.Diagnosed(err, output, fmt.Sprintf("validate: %s failed with exit status %d", filepath.Base(argv[0]), exit.Code))
+		return command.Diagnosed(
+			err,
+			output,
+			fmt.Sprintf("validate: %s failed with exit status %d", filepath.Base(argv[0]), exit.Code),
+		)
 	}
+
 	return fmt.Errorf("validate: %w", err)
 }

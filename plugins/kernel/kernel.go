@@ -23,23 +23,28 @@ const stopped = "this root has no /proc/sys, so it is not booted: the value appl
 
 // running reports whether the kernel of a root runs.
 func running(files *host.View) (bool, error) {
-	if _, err := files.Stat("/etc/rc.subr"); err == nil {
+	_, err := files.Stat("/etc/rc.subr")
+	if err == nil {
 		return false, errors.New("this handler supports only Linux, and this root is FreeBSD")
-	} else if !host.IsMissing(err) {
+	}
+	if !host.IsMissing(err) {
 		return false, err
 	}
-	_, err := files.Stat("/proc/sys/kernel")
+
+	_, err = files.Stat("/proc/sys/kernel")
 	if host.IsMissing(err) {
 		return false, nil
 	}
+
 	return err == nil, err
 }
 
 // A config is a configuration file that belongs to one NodeConfig.
 type config struct {
-	field, path string
-	text        string // without the last newline; empty: there is no file
-	sensitive   bool
+	field     string
+	path      string
+	text      string // without the last newline; empty: there is no file
+	sensitive bool
 }
 
 func (c config) content() string { return "# Managed by Keel.\n" + c.text + "\n" }
@@ -49,6 +54,7 @@ func (c config) attr() host.Attr {
 	if c.sensitive {
 		mode = 0o600
 	}
+
 	return host.Attr{Mode: &mode, Parents: 0o755, Private: c.sensitive}
 }
 
@@ -60,6 +66,7 @@ func displayValue(text string, sensitive bool) any {
 	case sensitive:
 		return drift.NewSecret([]byte(text))
 	}
+
 	return text
 }
 
@@ -69,6 +76,7 @@ func (c config) observe(files *host.View, value string) (declared, observed drif
 	declared = drift.Field{Path: path, Value: displayValue(value, c.sensitive)}
 	observed = drift.Field{Path: path}
 	content, err := files.Read(c.path, maxText)
+
 	switch {
 	case host.IsMissing(err):
 	case err != nil:
@@ -80,6 +88,7 @@ func (c config) observe(files *host.View, value string) (declared, observed drif
 	default:
 		observed.Value = "other content in " + c.path
 	}
+
 	switch {
 	case c.text != "":
 		err = files.CanPut(c.path, []byte(c.content()), c.attr())
@@ -88,17 +97,24 @@ func (c config) observe(files *host.View, value string) (declared, observed drif
 	default:
 		err = nil
 	}
+
 	if err != nil {
 		observed.Note = err.Error()
 	}
+
 	return declared, observed
 }
 
 // write makes the file as declared. check must accept new content; nil: none.
-func (c config) write(ctx context.Context, tree *host.Tree, check func(ctx context.Context, path string) error) (changed bool, err error) {
+func (c config) write(
+	ctx context.Context,
+	tree *host.Tree,
+	check func(ctx context.Context, path string) error,
+) (changed bool, err error) {
 	if c.text == "" {
 		return tree.Remove(c.path)
 	}
+
 	a := c.attr()
 	a.Check = check
 	return tree.Put(ctx, c.path, strings.NewReader(c.content()), a)
@@ -118,19 +134,24 @@ func eachConfigFile(files *host.View, program string, include func(name string) 
 		if err != nil && !host.IsMissing(err) {
 			return err
 		}
+
 		for _, name := range names {
-			if _, hidden := paths[name]; !hidden && include(name) && strings.HasSuffix(name, ".conf") {
+			_, hidden := paths[name]
+			if !hidden && include(name) && strings.HasSuffix(name, ".conf") {
 				paths[name] = path.Join(dir, name)
 			}
 		}
 	}
+
 	order := []string{}
 	for _, name := range slices.Sorted(maps.Keys(paths)) {
 		order = append(order, paths[name])
 	}
+
 	if program == "sysctl" {
 		order = append(order, lastSysctl)
 	}
+
 	for _, name := range order {
 		info, content, err := files.Load(name, true, maxText)
 		switch {
@@ -141,7 +162,9 @@ func eachConfigFile(files *host.View, program string, include func(name string) 
 		case content == nil:
 			return fmt.Errorf("read %s: it is larger than %d bytes", name, maxText)
 		}
+
 		f(name, string(content))
 	}
+
 	return nil
 }

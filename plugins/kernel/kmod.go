@@ -25,12 +25,23 @@ func (Kmod) Name() string { return "kmod" }
 // Params lists the parameters.
 func (Kmod) Params() []handler.Param {
 	return []handler.Param{
-		{Name: "module", Kind: "string", Required: true,
-			Help: `The module, as in "br_netfilter".`},
-		{Name: "parameters", Kind: "string",
-			Help: `Parameters for the module, as in "hashsize=65536". They apply when it is loaded.`},
-		{Name: "ensure", Kind: "enum:present|absent", Default: "present",
-			Help: `Whether the module is loaded, now and at boot. With absent nothing can load it.`},
+		{
+			Name:     "module",
+			Kind:     "string",
+			Required: true,
+			Help:     `The module, as in "br_netfilter".`,
+		},
+		{
+			Name: "parameters",
+			Kind: "string",
+			Help: `Parameters for the module, as in "hashsize=65536". They apply when it is loaded.`,
+		},
+		{
+			Name:    "ensure",
+			Kind:    "enum:present|absent",
+			Default: "present",
+			Help:    `Whether the module is loaded, now and at boot. With absent nothing can load it.`,
+		},
 	}
 }
 
@@ -40,6 +51,7 @@ func (Kmod) Claims(params map[string]string) []string {
 	if !isModule(name) {
 		return []string{"kmod:" + params["module"]}
 	}
+
 	m := module{name: name}
 	return []string{"kmod:" + name, "path:" + m.boot(false).path, "path:" + m.options(false).path}
 }
@@ -66,10 +78,13 @@ func normalizeName(name string) string { return strings.ReplaceAll(name, "-", "_
 func readModule(p *handler.Values) (module, error) {
 	var m module
 	if v, ok := p.Required("module", "br_netfilter"); ok {
-		if m.name = normalizeName(v); v[0] == '-' || !isModule(m.name) {
-			p.Fail("module", `%s is not the name of a module: write it without path and ".ko", as in "br_netfilter"`, p.Show(v))
+		m.name = normalizeName(v)
+		if v[0] == '-' || !isModule(m.name) {
+			p.Fail("module", `%s is not the name of a module: write it without path and ".ko", as in "br_netfilter"`,
+				p.Show(v))
 		}
 	}
+
 	m.absent = p.Absent()
 	if v, ok := p.Get("parameters"); ok {
 		m.parameters = strings.TrimSpace(v)
@@ -80,6 +95,7 @@ func readModule(p *handler.Values) (module, error) {
 			p.Fail("parameters", `%s is not one line of parameters: write them as in "hashsize=65536"`, p.Show(v))
 		}
 	}
+
 	return m, p.Err()
 }
 
@@ -89,6 +105,7 @@ func (m module) boot(sensitive bool) config {
 	if m.absent {
 		c.text = ""
 	}
+
 	return c
 }
 
@@ -101,6 +118,7 @@ func (m module) options(sensitive bool) config {
 	case m.parameters != "":
 		c.text = "options " + m.name + " " + m.parameters
 	}
+
 	return c
 }
 
@@ -110,6 +128,7 @@ func (Kmod) Observe(ctx context.Context, l handler.Request) (declared, observed 
 	if err := cmp.Or(err, ctx.Err()); err != nil {
 		return nil, nil, err
 	}
+
 	return m.observe(l)
 }
 
@@ -118,34 +137,47 @@ func (m module) observe(l handler.Request) (declared, observed drift.State, err 
 	if err != nil {
 		return nil, nil, err
 	}
+
 	file, err := m.blacklist(l.Files)
 	override, overrideErr := m.override(l.Files)
 	err = cmp.Or(err, overrideErr)
+
 	for _, c := range []config{m.options(l.Sensitive), m.boot(l.Sensitive)} {
 		want, found := c.observe(l.Files, c.text)
 		if err != nil {
 			found.Value = drift.UnknownFrom(err)
 		} else if override != "" && c.field == "options" {
-			found.Value, found.Note = "overridden", override+" overrides this configuration: remove the module's line there"
+			found.Value = "overridden"
+			found.Note = override + " overrides this configuration: remove the module's line there"
 		} else if file != "" && c.field == "boot" {
-			found.Value, found.Note = "blacklisted", file+" blacklists it, so it is not loaded at boot: remove the line, or hide the file with an empty one of its name in /etc/modprobe.d"
+			found.Value = "blacklisted"
+			found.Note = file +
+				" blacklists it, so it is not loaded at boot: remove the line, or hide the file with an empty one of its name in /etc/modprobe.d"
 		}
-		declared, observed = append(declared, want), append(observed, found)
+
+		declared = append(declared, want)
+		observed = append(observed, found)
 	}
+
 	loaded := drift.Field{Path: drift.Path{"loaded"}, Value: !m.absent}
 	if !runs {
 		loaded.Value = drift.Skip{Reason: stopped, Value: loaded.Value}
 		return append(declared, loaded), observed, nil
 	}
+
 	found := m.loaded(l.Files)
 	found.Path = loaded.Path
+
 	if found.Value == true && !m.absent {
-		if stale, err := m.hasStaleParameters(l.Files); err != nil {
+		stale, err := m.hasStaleParameters(l.Files)
+		if err != nil {
 			found.Value = drift.UnknownFrom(err)
 		} else if stale {
-			found.Value, found.Note = staleParameters, ""
+			found.Value = staleParameters
+			found.Note = ""
 		}
 	}
+
 	return append(declared, loaded), append(observed, found), nil
 }
 
@@ -155,13 +187,16 @@ func (m module) blacklist(files *host.View) (file string, err error) {
 	if m.absent {
 		return "", nil
 	}
+
 	err = eachConfigFile(files, "modprobe", func(string) bool { return true }, func(name, text string) {
 		for line := range strings.Lines(text) {
-			if f := strings.Fields(line); len(f) == 2 && f[0] == "blacklist" && normalizeName(f[1]) == m.name {
+			f := strings.Fields(line)
+			if len(f) == 2 && f[0] == "blacklist" && normalizeName(f[1]) == m.name {
 				file = name
 			}
 		}
 	})
+
 	return file, err
 }
 
@@ -171,24 +206,33 @@ func (m module) override(files *host.View) (file string, err error) {
 	if m.parameters == "" && !m.absent {
 		return "", nil
 	}
-	own, want := path.Base(m.options(false).path), parseParameters(m.parameters)
-	include := func(name string) bool { return m.absent && name < own || !m.absent && name > own }
+
+	own := path.Base(m.options(false).path)
+	want := parseParameters(m.parameters)
+	include := func(name string) bool { return (m.absent && name < own) || (!m.absent && name > own) }
+
 	err = eachConfigFile(files, "modprobe", include, func(name, text string) {
 		for line := range strings.Lines(strings.ReplaceAll(text, "\\\n", "")) {
 			f := strings.Fields(line)
 			if len(f) < 3 || !matchesModule(f[1], m.name) {
 				continue
 			}
-			if m.absent && f[0] == "install" && (len(f) > 3 || !slices.Contains([]string{"true", "false"}, path.Base(f[2]))) {
+
+			if m.absent &&
+				f[0] == "install" &&
+				(len(f) > 3 || !slices.Contains([]string{"true", "false"}, path.Base(f[2]))) {
 				file = name
 			}
+
 			for key, value := range parseParameters(strings.Join(f[2:], " ")) {
-				if declared, ok := want[key]; ok && f[0] == "options" && value != declared {
+				declared, ok := want[key]
+				if ok && f[0] == "options" && value != declared {
 					file = name
 				}
 			}
 		}
 	})
+
 	return file, err
 }
 
@@ -204,6 +248,7 @@ func parseParameters(text string) map[string]string {
 		key, value, _ := strings.Cut(word, "=")
 		values[normalizeName(key)] = normalizeBool(value)
 	}
+
 	return values
 }
 
@@ -219,11 +264,14 @@ const staleParameters = "with its previous parameters"
 func (m module) marker() string { return "/run/keel-kmod/" + m.name }
 
 func (m module) hasStaleParameters(files *host.View) (bool, error) {
-	if _, err := files.Lstat(m.marker()); host.IsMissing(err) {
+	_, err := files.Lstat(m.marker())
+	if host.IsMissing(err) {
 		return false, nil
-	} else if err != nil {
+	}
+	if err != nil {
 		return false, err
 	}
+
 	return !m.parametersActive(files), nil
 }
 
@@ -235,6 +283,7 @@ func (m module) parametersActive(files *host.View) bool {
 			return false
 		}
 	}
+
 	return true
 }
 
@@ -246,22 +295,33 @@ func (m module) loaded(files *host.View) drift.Field {
 	if err != nil && modular {
 		return drift.Field{Value: drift.UnknownFrom(err)}
 	}
+
 	for line := range strings.Lines(string(list)) {
 		if name, _, _ := strings.Cut(line, " "); name == m.name {
 			return drift.Field{Value: true}
 		}
 	}
-	switch within, err := m.builtIn(files); {
+
+	within, err := m.builtIn(files)
+	switch {
 	case err != nil:
 		return drift.Field{Value: drift.UnknownFrom(err)}
 	case within && !m.parametersActive(files):
-		return drift.Field{Value: "built in", Note: "modprobe.d does not apply to built-in modules: set " + m.name + ".PARAMETER on the kernel command line"}
+		return drift.Field{
+			Value: "built in",
+			Note: "modprobe.d does not apply to built-in modules: set " + m.name +
+				".PARAMETER on the kernel command line",
+		}
 	case within:
 		return drift.Field{Value: true, Note: "it is built into the kernel, so it cannot be unloaded"}
 	case !modular:
-		return drift.Field{Value: drift.Unknown{Kind: drift.Unsupported,
-			Reason: "this kernel has no modules, and does not list " + m.name + " as built in: use a kernel that includes it"}}
+		return drift.Field{Value: drift.Unknown{
+			Kind: drift.Unsupported,
+			Reason: "this kernel has no modules, and does not list " + m.name +
+				" as built in: use a kernel that includes it",
+		}}
 	}
+
 	return drift.Field{Value: false}
 }
 
@@ -271,14 +331,17 @@ func (m module) builtIn(files *host.View) (bool, error) {
 	if _, err := files.Stat("/sys/module/" + m.name); !host.IsMissing(err) {
 		return err == nil, err
 	}
+
 	release, err := files.Read("/proc/sys/kernel/osrelease", maxText)
 	if err != nil {
 		return false, err
 	}
+
 	list, err := files.Read("/lib/modules/"+strings.TrimSpace(string(release))+"/modules.builtin", maxText)
 	if host.IsMissing(err) {
 		return false, nil
 	}
+
 	return strings.Contains(normalizeName(string(list)), "/"+m.name+".ko"), err
 }
 
@@ -289,45 +352,59 @@ func (Kmod) Ensure(ctx context.Context, c handler.Call) (changed bool, err error
 	if err := cmp.Or(err, ctx.Err()); err != nil {
 		return false, err
 	}
+
 	declared, observed, err := m.observe(c.Request)
 	if err := cmp.Or(err, drift.Compare(declared, observed).Refusal()); err != nil {
 		return false, err
 	}
+
 	report := drift.Compare(declared, observed)
 	loaded, _ := report.At(drift.Path{"loaded"})
 	options, _ := report.At(drift.Path{"options"})
 	act := loaded.Verdict == drift.Drift && loaded.Observed != staleParameters
 	var reboot error
+
 	switch {
 	case m.absent && act:
 		// modprobe -r would also unload the modules that this one used.
 		changed, err = m.probe(ctx, c, "rmmod")
-		if exit, ok := errors.AsType[*command.ExitError](err); ok && (strings.Contains(exit.Stderr, "is in use") || strings.Contains(exit.Stderr, "resource busy")) {
-			err, reboot = nil, &handler.RebootRequiredError{Reason: "module " + m.name + " is in use"}
+		exit, ok := errors.AsType[*command.ExitError](err)
+		if ok && (strings.Contains(exit.Stderr, "is in use") || strings.Contains(exit.Stderr, "resource busy")) {
+			err = nil
+			reboot = &handler.RebootRequiredError{Reason: "module " + m.name + " is in use"}
 		}
 	case act:
 		_, err = c.Tree.Remove(m.marker())
-	case loaded.Observed == staleParameters, loaded.Observed == true && options.Verdict == drift.Drift && !m.parametersActive(c.Files):
+	case loaded.Observed == staleParameters, loaded.Observed == true &&
+		options.Verdict == drift.Drift &&
+		!m.parametersActive(c.Files):
 		_, err = c.Tree.Put(ctx, m.marker(), strings.NewReader(""), host.Attr{Parents: 0o755})
 		reboot = &handler.RebootRequiredError{Reason: "module " + m.name + " is loaded " + staleParameters}
 	}
+
 	if err != nil {
 		return changed, err
 	}
+
 	wrote, err := m.options(c.Sensitive).write(ctx, c.Tree, nil)
-	if changed = changed || wrote; err != nil {
+	changed = changed || wrote
+	if err != nil {
 		return changed, err
 	}
+
 	if !m.absent && act {
 		did, err := m.probe(ctx, c, "modprobe")
 		if err != nil && !did && wrote && options.Observed == nil {
 			_, e := c.Tree.Remove(m.options(c.Sensitive).path)
 			return e != nil, errors.Join(err, e)
 		}
-		if changed = changed || did; err != nil {
+
+		changed = changed || did
+		if err != nil {
 			return changed, err
 		}
 	}
+
 	wrote, err = m.boot(c.Sensitive).write(ctx, c.Tree, nil)
 	return changed || wrote, cmp.Or(err, reboot)
 }
@@ -338,16 +415,23 @@ func (m module) probe(ctx context.Context, c handler.Call, program string) (chan
 	if m.absent {
 		undo = []string{"modprobe", "--", m.name} // the ban is written later, and so removed first
 	}
+
 	if err := c.OnRollback(ctx, undo...); err != nil {
 		return false, err
 	}
+
 	_, failed := c.Run.Run(ctx, command.Cmd{Argv: []string{program, "--", m.name}, Live: true})
 	now := m.loaded(c.Files)
-	switch changed = now.Value == !m.absent; {
+
+	changed = now.Value == !m.absent
+	switch {
 	case failed != nil:
 		return changed, failed
 	case !changed:
-		return false, fmt.Errorf("loaded: %s succeeded, and module %s did not change state: see its configuration in /etc/modprobe.d", program, m.name)
+		return false, fmt.Errorf(
+			"loaded: %s succeeded, and module %s did not change state: see its configuration in /etc/modprobe.d",
+			program, m.name)
 	}
+
 	return true, nil
 }

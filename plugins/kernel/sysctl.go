@@ -25,26 +25,41 @@ func (Sysctl) Name() string { return "sysctl" }
 // Params lists the parameters.
 func (Sysctl) Params() []handler.Param {
 	return []handler.Param{
-		{Name: "key", Kind: "string",
-			Help: `The setting, as in "net.ipv4.ip_forward". With a dot in a name write slashes, as in "net/ipv4/conf/eth0.100/forwarding".`},
-		{Name: "value", Kind: "string",
-			Help: `The value as the kernel prints it. Several numbers have spaces between them.`},
-		{Name: "values", Kind: "string",
-			Help: `Instead of key and value: one "key = value" per line, as in sysctl.conf.`},
-		{Name: "ignoreMissing", Kind: "bool", Default: "false",
-			Help: `Whether to skip a key that the running kernel does not have.`},
+		{
+			Name: "key",
+			Kind: "string",
+			Help: `The setting, as in "net.ipv4.ip_forward". With a dot in a name write slashes, as in "net/ipv4/conf/eth0.100/forwarding".`,
+		},
+		{
+			Name: "value",
+			Kind: "string",
+			Help: `The value as the kernel prints it. Several numbers have spaces between them.`,
+		},
+		{
+			Name: "values",
+			Kind: "string",
+			Help: `Instead of key and value: one "key = value" per line, as in sysctl.conf.`,
+		},
+		{
+			Name:    "ignoreMissing",
+			Kind:    "bool",
+			Default: "false",
+			Help:    `Whether to skip a key that the running kernel does not have.`,
+		},
 	}
 }
 
 // Claims returns each setting and its file.
 func (Sysctl) Claims(params map[string]string) (claims []string) {
 	for name := range assignments(params) {
-		if key, err := parseKey(name); err != nil {
+		key, err := parseKey(name)
+		if err != nil {
 			claims = append(claims, "sysctl:"+name)
 		} else {
 			claims = append(claims, "sysctl:"+key.String(), "path:"+key.file())
 		}
 	}
+
 	return claims
 }
 
@@ -55,6 +70,7 @@ func assignments(params map[string]string) iter.Seq2[string, string] {
 			yield(cmp.Or(values, params["key"]), params["value"])
 			return
 		}
+
 		for line := range strings.Lines(params["values"]) {
 			line = strings.TrimSpace(line)
 			key, value, _ := strings.Cut(line, "=")
@@ -82,10 +98,12 @@ func parseKey(text string) (key, error) {
 	if i := strings.IndexAny(text, "./"); i >= 0 && text[i] == '.' {
 		text = strings.Map(swapSeparators, text)
 	}
+
 	k := key(strings.Split(text, "/"))
 	if len(k) < 2 || slices.ContainsFunc(k, func(name string) bool { return !keyName.MatchString(name) }) {
 		return nil, errors.New(`is not the name of a kernel setting: write one, as in "net.ipv4.ip_forward"`)
 	}
+
 	return k, nil
 }
 
@@ -96,6 +114,7 @@ func swapSeparators(r rune) rune {
 	case '/':
 		return '.'
 	}
+
 	return r
 }
 
@@ -109,7 +128,9 @@ func (k key) String() string {
 
 // file returns the path of the file for this key. It is read after those of the
 // distribution.
-func (k key) file() string { return "/etc/sysctl.d/99-keel-" + strings.Join(k, ".") + ".conf" }
+func (k key) file() string {
+	return "/etc/sysctl.d/99-keel-" + strings.Join(k, ".") + ".conf"
+}
 
 type sysctl struct {
 	key           key
@@ -125,25 +146,37 @@ func readSysctls(p *handler.Values) (list []sysctl, err error) {
 		s.ignoreMissing = ignoreMissing
 		return []sysctl{s}, err
 	}
+
 	if p.Params["key"]+p.Params["value"] != "" {
 		p.Fail("values", "cannot be combined with key and value")
 	}
+
 	if _, ok := p.Get("values"); !ok {
 		return nil, p.Err()
 	}
+
 	for key, value := range assignments(p.Params) {
-		s, err := readSysctl(&handler.Values{Params: map[string]string{"key": key, "value": value}, Sensitive: p.Sensitive})
-		s.label, s.ignoreMissing = s.key.String(), ignoreMissing
+		s, err := readSysctl(&handler.Values{
+			Params:    map[string]string{"key": key, "value": value},
+			Sensitive: p.Sensitive,
+		})
+
+		s.label = s.key.String()
+		s.ignoreMissing = ignoreMissing
+
 		if err != nil {
 			p.Fail("values", `the line with %s is not of the form "net.ipv4.ip_forward = 1"`, p.Show(key))
 		} else if slices.ContainsFunc(list, func(other sysctl) bool { return other.label == s.label }) {
 			p.Fail("values", "%s is listed twice", s.label)
 		}
+
 		list = append(list, s)
 	}
+
 	if len(list) == 0 {
 		p.Fail("values", "has no setting")
 	}
+
 	return list, p.Err()
 }
 
@@ -151,26 +184,34 @@ func readSysctl(p *handler.Values) (sysctl, error) {
 	var s sysctl
 	if v, ok := p.Required("key", "net.ipv4.ip_forward"); ok {
 		k, err := parseKey(v)
-		if s.key = k; err != nil {
+		s.key = k
+
+		if err != nil {
 			p.Fail("key", "%s %w", p.Show(v), err)
 		}
 	}
+
 	if v, ok := p.Required("value", "1"); ok {
-		if s.value = normalizeValue(v); s.value == "" || strings.ContainsAny(strings.TrimSpace(v), "\n\r\x00") {
+		s.value = normalizeValue(v)
+		if s.value == "" || strings.ContainsAny(strings.TrimSpace(v), "\n\r\x00") {
 			p.Fail("value", "is not one line of text: write the value as sysctl prints it")
 		}
 	}
+
 	return s, p.Err()
 }
 
 // normalizeValue returns a value with single spaces. The kernel separates numbers by tabs.
-func normalizeValue(value string) string { return strings.Join(strings.Fields(value), " ") }
+func normalizeValue(value string) string {
+	return strings.Join(strings.Fields(value), " ")
+}
 
 func (s sysctl) config(sensitive bool) config {
 	text := s.key.String() + " = " + s.value
 	if text == "kernel.modules_disabled = 0" || text == "kernel.kexec_load_disabled = 0" {
 		text = "-" + text // 0 is the default, but writing it fails; "-" makes that harmless
 	}
+
 	return config{field: "boot", path: s.key.file(), text: text, sensitive: sensitive}
 }
 
@@ -181,14 +222,18 @@ func (Sysctl) Observe(ctx context.Context, l handler.Request) (declared, observe
 	if err := cmp.Or(err, ctx.Err()); err != nil {
 		return nil, nil, err
 	}
+
 	snap, err := takeSnapshot(ctx, l, list)
 	if err != nil {
 		return nil, nil, err
 	}
+
 	for _, s := range list {
 		want, got := s.observe(ctx, l, snap)
-		declared, observed = append(declared, handler.Below(s.label, want)...), append(observed, handler.Below(s.label, got)...)
+		declared = append(declared, handler.Below(s.label, want)...)
+		observed = append(observed, handler.Below(s.label, got)...)
 	}
+
 	return declared, observed, nil
 }
 
@@ -200,22 +245,34 @@ type snapshot struct {
 	filesErr error
 }
 
-type configFile struct{ name, text string }
+type configFile struct {
+	name string
+	text string
+}
 
 func takeSnapshot(ctx context.Context, l handler.Request, list []sysctl) (snap snapshot, err error) {
-	if snap.running, err = running(l.Files); err != nil {
+	snap.running, err = running(l.Files)
+	if err != nil {
 		return snap, err
 	}
-	first, argv := list[0].key.file(), []string{"sysctl", "-e"}
+
+	first := list[0].key.file()
+	argv := []string{"sysctl", "-e"}
 	for _, s := range list {
-		first, argv = min(first, s.key.file()), append(argv, s.key.String())
+		first = min(first, s.key.file())
+		argv = append(argv, s.key.String())
 	}
-	snap.filesErr = eachConfigFile(l.Files, "sysctl", func(name string) bool { return name > path.Base(first) }, func(name, text string) {
+
+	snap.filesErr = eachConfigFile(l.Files, "sysctl", func(name string) bool {
+		return name > path.Base(first)
+	}, func(name, text string) {
 		snap.files = append(snap.files, configFile{name, text})
 	})
+
 	if !snap.running || len(list) == 1 {
 		return snap, nil
 	}
+
 	// A key that this query fails to read is queried on its own, for a precise error.
 	out, _ := l.Query.Run(ctx, command.Cmd{Argv: argv, Query: true, Live: true})
 	snap.live = map[string]string{}
@@ -224,22 +281,26 @@ func takeSnapshot(ctx context.Context, l handler.Request, list []sysctl) (snap s
 			snap.live[key] = normalizeValue(snap.live[key] + " " + value)
 		}
 	}
+
 	return snap, nil
 }
 
 func (s sysctl) observe(ctx context.Context, l handler.Request, snap snapshot) (declared, observed drift.State) {
 	boot, found := s.config(l.Sensitive).observe(l.Files, s.value)
-	if file, value := s.override(snap.files); snap.filesErr != nil {
+	file, value := s.override(snap.files)
+	if snap.filesErr != nil {
 		found = drift.Field{Path: boot.Path, Value: drift.UnknownFrom(snap.filesErr)}
 	} else if file != "" {
 		found.Value = displayValue("overridden with "+value, l.Sensitive)
 		found.Note = file + " is read later and sets another value: remove the line there"
 	}
+
 	live := drift.Field{Path: drift.Path{"live"}, Value: boot.Value}
 	if !snap.running {
 		live.Value = drift.Skip{Reason: stopped, Value: boot.Value}
 		return drift.State{boot, live}, drift.State{found}
 	}
+
 	now := drift.Field{Path: live.Path}
 	if value := snap.live[s.key.String()]; value != "" {
 		now.Value = displayValue(value, l.Sensitive)
@@ -252,17 +313,21 @@ func (s sysctl) observe(ctx context.Context, l handler.Request, snap snapshot) (
 		if s.ignoreMissing { // the file is needed only if the key exists
 			found.Value = drift.UnknownFrom(err)
 		}
+
 		now.Value = drift.UnknownFrom(err)
 	} else {
 		now.Value = cmp.Or(displayValue(value, l.Sensitive), any("(empty)"))
 	}
+
 	return drift.State{boot, live}, drift.State{found, now}
 }
 
 // isUnknownKey recognises the messages of procps and BusyBox.
 func isUnknownKey(err error) bool {
 	exit, ok := errors.AsType[*command.ExitError](err)
-	return ok && (strings.Contains(exit.Stderr, "cannot stat /proc/sys/") && strings.Contains(exit.Stderr, "No such file") || strings.Contains(exit.Stderr, "is an unknown key"))
+	return ok &&
+		((strings.Contains(exit.Stderr, "cannot stat /proc/sys/") && strings.Contains(exit.Stderr, "No such file")) ||
+			strings.Contains(exit.Stderr, "is an unknown key"))
 }
 
 // live returns the value of the running kernel. Only a command in the host's namespaces
@@ -272,6 +337,7 @@ func (s sysctl) live(ctx context.Context, run command.Runner) (string, error) {
 	if exit := new(command.ExitError); errors.As(err, &exit) {
 		return "", fmt.Errorf("%w: correct the key, or load the module that it belongs to", err)
 	}
+
 	return normalizeValue(string(out)), err
 }
 
@@ -282,13 +348,17 @@ func (s sysctl) override(files []configFile) (file, value string) {
 		if f.name != lastSysctl && path.Base(f.name) <= own {
 			continue
 		}
+
 		if v, ok := s.find(f.text); ok {
-			file, value = f.name, v
+			file = f.name
+			value = v
 		}
 	}
+
 	if value == s.value {
 		return "", ""
 	}
+
 	return file, value
 }
 
@@ -299,11 +369,14 @@ func (s sysctl) find(text string) (value string, ok bool) {
 		if !set || strings.HasPrefix(name, "#") {
 			continue
 		}
+
 		k, err := parseKey(strings.TrimSpace(strings.TrimPrefix(name, "-")))
 		if err == nil && slices.Equal(k, s.key) {
-			value, ok = normalizeValue(v), true
+			value = normalizeValue(v)
+			ok = true
 		}
 	}
+
 	return value, ok
 }
 
@@ -314,41 +387,56 @@ func (Sysctl) Ensure(ctx context.Context, c handler.Call) (changed bool, err err
 	if err := cmp.Or(err, ctx.Err()); err != nil {
 		return false, err
 	}
+
 	return handler.EnsureEach(list, func(s sysctl) (bool, error) { return s.ensure(ctx, c) })
 }
 
 func (s sysctl) ensure(ctx context.Context, c handler.Call) (changed bool, err error) {
 	c.Query = c.Run // without a cache
+
 	snap, err := takeSnapshot(ctx, c.Request, []sysctl{s})
 	if err != nil {
 		return false, err
 	}
+
 	report := drift.Compare(s.observe(ctx, c.Request, snap))
 	if err := report.Refusal(); err != nil || report.InSync() {
 		return false, err
 	}
+
 	loaded := true
 	if f, _ := report.At(drift.Path{"live"}); f.Verdict == drift.Drift {
 		loaded = false
 	}
+
 	if !loaded && s.lockedUntilReboot(ctx, c.Run) {
 		changed, err = s.config(c.Sensitive).write(ctx, c.Tree, nil)
-		return changed, cmp.Or(err, error(&handler.RebootRequiredError{Reason: "the running kernel has locked " + s.key.String()}))
+		return changed, cmp.Or(
+			err,
+			error(&handler.RebootRequiredError{Reason: "the running kernel has locked " + s.key.String()}),
+		)
 	}
+
 	load := func(ctx context.Context, path string) error {
 		loaded = true
 		moved, err := s.load(ctx, c, path)
 		changed = changed || moved
+
 		return err
 	}
+
 	check := load
 	if loaded {
 		check = nil
 	}
+
 	wrote, err := s.config(c.Sensitive).write(ctx, c.Tree, check)
-	if changed = changed || wrote; err == nil && !loaded {
+	changed = changed || wrote
+
+	if err == nil && !loaded {
 		err = load(ctx, s.key.file())
 	}
+
 	return changed, err
 }
 
@@ -371,9 +459,11 @@ func (s sysctl) lockedUntilReboot(ctx context.Context, run command.Runner) bool 
 		"kernel.unprivileged_bpf_disabled": {"1", []string{"0", "2"}},
 		"kernel.yama.ptrace_scope":         {"3", []string{"0", "1", "2"}},
 	}[s.key.String()]
+
 	if !slices.Contains(oneWay.others, s.value) {
 		return false
 	}
+
 	value, err := s.live(ctx, run)
 	return err == nil && value == oneWay.locked
 }
@@ -385,11 +475,15 @@ func (s sysctl) load(ctx context.Context, c handler.Call, file string) (changed 
 	if err != nil {
 		return false, err
 	}
-	if err := c.OnRollbackWithInput(ctx, before+"\n", "sh", "-ec", restoreSysctl, "/proc/sys/"+strings.Join(s.key, "/")); err != nil {
+
+	err = c.OnRollbackWithInput(ctx, before+"\n", "sh", "-ec", restoreSysctl, "/proc/sys/"+strings.Join(s.key, "/"))
+	if err != nil {
 		return false, err
 	}
+
 	_, err = c.Run.Run(ctx, command.Cmd{Argv: []string{"sysctl", "-p", file}, Live: true})
 	ctx = context.WithoutCancel(ctx) // the value may be set, so verify it or roll it back
+
 	now, readErr := s.live(ctx, c.Run)
 	switch {
 	case readErr != nil:
@@ -400,15 +494,27 @@ func (s sysctl) load(ctx context.Context, c handler.Call, file string) (changed 
 	case c.Sensitive:
 		err = fmt.Errorf("live: after sysctl set %s, the kernel has another value", s.key)
 	default:
-		err = fmt.Errorf("live: after sysctl set %s to %q, the kernel has %q: declare a value that the kernel accepts unchanged", s.key, s.value, now)
+		err = fmt.Errorf(
+			"live: after sysctl set %s to %q, the kernel has %q: declare a value that the kernel accepts unchanged",
+			s.key, s.value, now)
 	}
+
 	if now == before {
 		return false, err
 	}
-	old := command.Cmd{Argv: []string{"sysctl", "-p", "-"}, Stdin: []byte(s.key.String() + " = " + before + "\n"), Live: true}
-	_, failed := c.Run.Run(ctx, old)
-	if now, readErr = s.live(ctx, c.Run); now != before || readErr != nil {
-		return true, fmt.Errorf("%w; the old value could not be restored: %w", err, cmp.Or(failed, readErr, errors.New("the kernel reports a different value")))
+
+	old := command.Cmd{
+		Argv:  []string{"sysctl", "-p", "-"},
+		Stdin: []byte(s.key.String() + " = " + before + "\n"),
+		Live:  true,
 	}
+
+	_, failed := c.Run.Run(ctx, old)
+	now, readErr = s.live(ctx, c.Run)
+	if now != before || readErr != nil {
+		return true, fmt.Errorf("%w; the old value could not be restored: %w",
+			err, cmp.Or(failed, readErr, errors.New("the kernel reports a different value")))
+	}
+
 	return false, err
 }

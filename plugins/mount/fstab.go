@@ -18,7 +18,12 @@ import (
 const fstabPath = "/etc/fstab"
 
 // An entry holds the first four fields of a line of fstab(5), unescaped.
-type entry struct{ source, path, fstype, options string }
+type entry struct {
+	source  string
+	path    string
+	fstype  string
+	options string
+}
 
 func (e entry) String() string {
 	escape := strings.NewReplacer(" ", `\040`, `\`, `\134`).Replace
@@ -45,27 +50,38 @@ func readFstab(files *host.View) (*fstab, error) {
 	if err != nil && !host.IsMissing(err) {
 		return nil, err
 	}
+
 	return parseFstab(content)
 }
 
 func parseFstab(content []byte) (*fstab, error) {
 	t := &fstab{original: content}
 	unescape := strings.NewReplacer(`\040`, " ", `\011`, "\t", `\134`, `\`).Replace
-	notNumber := func(s string) bool { _, err := strconv.Atoi(s); return err != nil }
+
+	notNumber := func(s string) bool {
+		_, err := strconv.Atoi(s)
+		return err != nil
+	}
 	for text := range strings.Lines(string(content)) {
-		l, f := line{text: text}, strings.Fields(text)
+		l := line{text: text}
+		f := strings.Fields(text)
 		if len(f) == 3 {
 			f = append(f, "defaults")
 		}
+
 		switch {
 		case len(f) == 0 || f[0][0] == '#':
 		case len(f) < 4 || slices.ContainsFunc(f[4:min(6, len(f))], notNumber):
-			return nil, fmt.Errorf("%s: line %d is not a valid entry: correct it; findmnt --verify checks the file", fstabPath, len(t.lines)+1)
+			return nil, fmt.Errorf("%s: line %d is not a valid entry: correct it; findmnt --verify checks the file",
+				fstabPath, len(t.lines)+1)
 		default:
-			l.entry, l.tail = entry{unescape(f[0]), unescape(f[1]), f[2], f[3]}, strings.Join(f[4:], " ")
+			l.entry = entry{unescape(f[0]), unescape(f[1]), f[2], f[3]}
+			l.tail = strings.Join(f[4:], " ")
 		}
+
 		t.lines = append(t.lines, l)
 	}
+
 	return t, nil
 }
 
@@ -73,15 +89,20 @@ func parseFstab(content []byte) (*fstab, error) {
 func (t *fstab) set(match func(entry) bool, want entry) {
 	i := slices.IndexFunc(t.lines, func(l line) bool { return match(l.entry) })
 	if i < 0 {
-		if i = len(t.lines); i > 0 && !strings.HasSuffix(t.lines[i-1].text, "\n") {
+		i = len(t.lines)
+		if i > 0 && !strings.HasSuffix(t.lines[i-1].text, "\n") {
 			t.lines[i-1].text += "\n"
 		}
+
 		t.lines = append(t.lines, line{tail: "0 0"})
 	}
+
 	kept := t.lines[i]
 	if kept.entry != want {
-		kept.entry, kept.text = want, strings.TrimSpace(want.String()+" "+kept.tail)+"\n"
+		kept.entry = want
+		kept.text = strings.TrimSpace(want.String()+" "+kept.tail) + "\n"
 	}
+
 	t.disable(match)
 	t.lines[i] = kept
 }
@@ -100,6 +121,7 @@ func (t *fstab) content() string {
 	for _, l := range t.lines {
 		b.WriteString(l.text)
 	}
+
 	return b.String()
 }
 
@@ -121,8 +143,9 @@ func (t *fstab) write(ctx context.Context, tree *host.Tree) (changed bool, err e
 
 // An observation compares a mount or swap area with its declaration.
 type observation struct {
-	fstab              *fstab // with the declaration applied in memory
-	declared, observed drift.State
+	fstab    *fstab // with the declaration applied in memory
+	declared drift.State
+	observed drift.State
 }
 
 // observeFstab starts an observation with the field "fstab". It shows no existing entry,
@@ -133,17 +156,20 @@ func observeFstab(files *host.View, t *fstab, match func(entry) bool, want *entr
 	if i := slices.IndexFunc(t.lines, func(l line) bool { return match(l.entry) }); i >= 0 {
 		observed.Value = fmt.Sprintf("the entry in line %d", i+1)
 	}
+
 	if want == nil {
 		t.disable(match)
 	} else {
 		t.set(match, *want)
 		declared.Value = want.String()
 	}
+
 	if !t.edited() {
 		observed = declared
 	} else if err := files.CanPut(fstabPath, []byte(t.content()), t.attr()); err != nil {
 		observed.Note = err.Error()
 	}
+
 	return observation{t, drift.State{declared}, drift.State{observed}}
 }
 
@@ -152,11 +178,15 @@ func (o *observation) addLive(booted bool, declared any, observed drift.Field) {
 	if !booted {
 		declared = drift.Skip{Value: declared, Reason: "this root is not booted"}
 	}
+
 	observed.Path = drift.Path{"live"}
-	o.declared, o.observed = append(o.declared, drift.Field{Path: observed.Path, Value: declared}), append(o.observed, observed)
+	o.declared = append(o.declared, drift.Field{Path: observed.Path, Value: declared})
+	o.observed = append(o.observed, observed)
 }
 
-func (o observation) report() drift.Report { return drift.Compare(o.declared, o.observed) }
+func (o observation) report() drift.Report {
+	return drift.Compare(o.declared, o.observed)
+}
 
 func (o observation) live() drift.Finding { return o.report()[1] }
 
@@ -165,10 +195,12 @@ func isBooted(files *host.View) (bool, error) {
 	if _, err := files.Stat("/etc/rc.subr"); err == nil {
 		return false, errors.New("this handler supports only Linux, and this root is FreeBSD")
 	}
+
 	_, err := files.Stat("/proc/sys/kernel")
 	if host.IsMissing(err) {
 		return false, nil
 	}
+
 	return err == nil, err
 }
 
@@ -183,5 +215,6 @@ func change(ctx context.Context, r command.Runner, timeout time.Duration, argv .
 	if exit, ok := errors.AsType[*command.ExitError](err); ok {
 		return command.Diagnosed(err, exit.Stderr, argv[0]+" failed; "+fstabPath+" is unchanged")
 	}
+
 	return err
 }

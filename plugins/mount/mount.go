@@ -32,16 +32,34 @@ func (Handler) Name() string { return "mount" }
 // Params lists the parameters.
 func (Handler) Params() []handler.Param {
 	return []handler.Param{
-		{Name: "path", Kind: "path", Required: true,
-			Help: `The mount point. A missing directory is created.`},
-		{Name: "source", Kind: "string",
-			Help: `What to mount, as in "LABEL=data", "nas:/export" or "tmpfs". Required unless the mount is absent.`},
-		{Name: "fstype", Kind: "string",
-			Help: `The file system type, or "none" for a bind mount. Required unless the mount is absent.`},
-		{Name: "options", Kind: "string", Default: "defaults",
-			Help: `Comma-separated mount options, as in "nodev,nosuid,nofail".`},
-		{Name: "ensure", Kind: "enum:present|absent", Default: "present",
-			Help: `Whether it is mounted, now and at boot. With absent the directory stays.`},
+		{
+			Name:     "path",
+			Kind:     "path",
+			Required: true,
+			Help:     `The mount point. A missing directory is created.`,
+		},
+		{
+			Name: "source",
+			Kind: "string",
+			Help: `What to mount, as in "LABEL=data", "nas:/export" or "tmpfs". Required unless the mount is absent.`,
+		},
+		{
+			Name: "fstype",
+			Kind: "string",
+			Help: `The file system type, or "none" for a bind mount. Required unless the mount is absent.`,
+		},
+		{
+			Name:    "options",
+			Kind:    "string",
+			Default: "defaults",
+			Help:    `Comma-separated mount options, as in "nodev,nosuid,nofail".`,
+		},
+		{
+			Name:    "ensure",
+			Kind:    "enum:present|absent",
+			Default: "present",
+			Help:    `Whether it is mounted, now and at boot. With absent the directory stays.`,
+		},
 	}
 }
 
@@ -73,6 +91,7 @@ func readMount(v *handler.Values) (mount, error) {
 	if _, ok := v.Required("path", "/mnt/data"); ok {
 		m.path = v.Path("path")
 	}
+
 	field := func(key, example string, form *regexp.Regexp) string {
 		value, ok := v.Get(key)
 		if key != "options" && cmp.Or(v.Params["ensure"], "present") == "present" {
@@ -81,25 +100,35 @@ func readMount(v *handler.Values) (mount, error) {
 		if ok && !form.MatchString(value) {
 			v.Fail(key, "is not valid in fstab: write it as in %q", example)
 		}
+
 		return value
 	}
-	m.source, m.fstype = field("source", "LABEL=data", sourceForm), field("fstype", "ext4", fstypeForm)
+
+	m.source = field("source", "LABEL=data", sourceForm)
+	m.fstype = field("fstype", "ext4", fstypeForm)
 	m.options = cmp.Or(field("options", "nodev,nosuid", optionsForm), "defaults")
+
 	if m.fstype == "swap" {
 		v.Fail("fstype", "swap is not mounted: use the swap handler")
 	}
+
 	if m.has("noauto", "remount", "move", "x-systemd.automount") {
-		v.Fail("options", "noauto, remount, move and x-systemd.automount do not describe a permanent mount: use the line handler for such an entry")
+		v.Fail("options",
+			"noauto, remount, move and x-systemd.automount do not describe a permanent mount: use the line handler for such an entry")
 	}
+
 	if password.MatchString(m.options) {
 		v.Fail("options", "a password would be visible to every user: use credentials=FILE or secretfile=FILE")
 	}
+
 	return m, v.Err()
 }
 
 // has reports whether any of the options is set.
 func (e entry) has(options ...string) bool {
-	return slices.ContainsFunc(strings.Split(e.options, ","), func(o string) bool { return slices.Contains(options, o) })
+	return slices.ContainsFunc(strings.Split(e.options, ","), func(o string) bool {
+		return slices.Contains(options, o)
+	})
 }
 
 // Observe returns the fields "fstab" and "live".
@@ -108,6 +137,7 @@ func (Handler) Observe(ctx context.Context, l handler.Request) (declared, observ
 	if err := cmp.Or(err, ctx.Err()); err != nil {
 		return nil, nil, err
 	}
+
 	o, err := m.observe(ctx, l)
 	return o.declared, o.observed, err
 }
@@ -118,19 +148,26 @@ func (m mount) observe(ctx context.Context, l handler.Request) (o observation, e
 	if err := cmp.Or(err, readErr); err != nil {
 		return o, err
 	}
-	want, state := &m.entry, any(mounted)
+
+	want := &m.entry
+	state := any(mounted)
 	if m.absent {
-		want, state = nil, nil
+		want = nil
+		state = nil
 	}
+
 	o = observeFstab(l.Files, t, func(e entry) bool { return path.Clean(e.path) == m.path }, want)
 	var live drift.Field
 	if booted {
-		if live, err = m.live(ctx, l); err != nil {
+		live, err = m.live(ctx, l)
+		if err != nil {
 			live.Value = drift.UnknownFrom(err)
 		} else if m.absent == (live.Value != nil) && m.holdsState(l.Files) {
-			live.Note = "that would hide " + fstabPath + " or Keel's own state while they are in use: edit fstab with the line handler, and reboot"
+			live.Note = "that would hide " + fstabPath +
+				" or Keel's own state while they are in use: edit fstab with the line handler, and reboot"
 		}
 	}
+
 	o.addLive(booted, state, live)
 	return o, nil
 }
@@ -142,6 +179,7 @@ func (m mount) holdsState(files *host.View) bool {
 	if err != nil {
 		dir = m.path
 	}
+
 	return host.OwnPath(dir) || slices.Contains([]string{"/", "/etc", "/run", "/var", "/var/lib"}, dir)
 }
 
@@ -151,34 +189,50 @@ func (m mount) live(ctx context.Context, l handler.Request) (drift.Field, error)
 	if err != nil || top == (entry{}) {
 		return drift.Field{}, err
 	}
+
 	other := drift.Field{Value: top.summary()}
 	if m.absent {
 		return other, nil
 	}
+
 	if same, err := m.sameSource(ctx, l, top); err != nil || !same {
 		other.Note = "another file system is mounted there: unmount it first, or correct source and fstype"
 		return other, err
 	}
+
 	if missing := m.missingFlags(top); len(missing) > 0 {
 		return drift.Field{Value: mounted + " without " + strings.Join(missing, ",")}, nil
 	}
+
 	return drift.Field{Value: mounted}, nil
 }
 
 // find returns the topmost mount at the path that passes the filter, or the zero entry.
 func (m mount) find(ctx context.Context, r command.Runner, filter ...string) (entry, error) {
-	out, err := query(ctx, r, append([]string{"findmnt", "--json", "--list", "--output", "SOURCE,FSTYPE,OPTIONS", "--mountpoint", m.path}, filter...)...)
-	if exit, ok := errors.AsType[*command.ExitError](err); ok && exit.Code == 1 && exit.Stderr == "" {
+	out, err := query(ctx, r, append([]string{
+		"findmnt", "--json", "--list", "--output", "SOURCE,FSTYPE,OPTIONS", "--mountpoint", m.path,
+	}, filter...)...)
+
+	exit, ok := errors.AsType[*command.ExitError](err)
+	if ok && exit.Code == 1 && exit.Stderr == "" {
 		return entry{}, nil
-	} else if err != nil {
+	}
+	if err != nil {
 		return entry{}, err
 	}
+
 	var list struct {
-		Filesystems []struct{ Source, FSType, Options string }
+		Filesystems []struct {
+			Source  string
+			FSType  string
+			Options string
+		}
 	}
+
 	if err := json.Unmarshal([]byte(out), &list); err != nil || len(list.Filesystems) == 0 {
 		return entry{}, fmt.Errorf("unexpected output of findmnt: %.100q", out)
 	}
+
 	top := list.Filesystems[len(list.Filesystems)-1]
 	return entry{top.Source, m.path, top.FSType, top.Options}, nil
 }
@@ -191,12 +245,14 @@ func (m mount) sameSource(ctx context.Context, l handler.Request, top entry) (bo
 		return source == target, err
 	case m.fstype != "auto" && m.fstype != top.fstype && (m.fstype != "nfs" || top.fstype != "nfs4"):
 		return false, nil
-	case !strings.ContainsAny(m.source+top.source, "/=") && slices.Contains([]string{"tmpfs", "bpf", "hugetlbfs", "proc"}, m.fstype):
+	case !strings.ContainsAny(m.source+top.source, "/=") &&
+		slices.Contains([]string{"tmpfs", "bpf", "hugetlbfs", "proc"}, m.fstype):
 		return true, nil // the source is only a label
 	case strings.HasPrefix(top.source, "/dev/loop") && path.IsAbs(m.source) && !strings.HasPrefix(m.source, "/dev/"):
 		out, err := query(ctx, l.Query, "losetup", "--noheadings", "--output", "NAME", "--associated", m.source)
 		return slices.Contains(strings.Fields(out), top.source), err
 	}
+
 	match, err := m.find(ctx, l.Query, "--source", m.source) // resolves tags and symlinks
 	return match == top, err
 }
@@ -206,12 +262,22 @@ func (m mount) sameSource(ctx context.Context, l handler.Request, top entry) (bo
 func (m mount) missingFlags(top entry) (missing []string) {
 	options := strings.Split("rw,"+m.options, ",")
 	slices.Reverse(options) // the last one wins
-	for _, pair := range [][]string{{"ro", "rw"}, {"nosuid", "suid"}, {"nodev", "dev"}, {"noexec", "exec"}, {"noatime", "atime"}, {"nodiratime", "diratime"}} {
+
+	pairs := [][]string{
+		{"ro", "rw"},
+		{"nosuid", "suid"},
+		{"nodev", "dev"},
+		{"noexec", "exec"},
+		{"noatime", "atime"},
+		{"nodiratime", "diratime"},
+	}
+	for _, pair := range pairs {
 		i := slices.IndexFunc(options, func(o string) bool { return slices.Contains(pair, o) })
 		if i >= 0 && top.has(pair[0]) != (options[i] == pair[0]) {
 			missing = append(missing, options[i])
 		}
 	}
+
 	return missing
 }
 
@@ -222,34 +288,44 @@ func (Handler) Ensure(ctx context.Context, c handler.Call) (changed bool, err er
 	if err := cmp.Or(err, ctx.Err()); err != nil {
 		return false, err
 	}
+
 	c.Query = c.Run // without a cache
 	o, err := m.observe(ctx, c.Request)
 	if err := cmp.Or(err, o.report().Refusal()); err != nil || o.report().InSync() {
 		return false, err
 	}
+
 	live := o.live()
 	if !m.absent && live.Observed == nil {
 		if _, err := c.Files.Stat(m.path); host.IsMissing(err) {
-			if changed, err = c.Tree.Mkdir(m.path, 0o755); err != nil {
+			changed, err = c.Tree.Mkdir(m.path, 0o755)
+			if err != nil {
 				return changed, err
 			}
 		}
 	}
+
 	if argv := m.command(live); argv != nil {
 		if err := m.recordUndo(ctx, c, live); err != nil {
 			return changed, err
 		}
+
 		if err := change(ctx, c.Run, mountTimeout, argv...); err != nil {
 			return changed, err
 		}
+
 		now, err := m.live(ctx, c.Request)
 		if err != nil {
 			return true, err
 		}
-		if changed = changed || now.Value != live.Observed; now.Value != live.Declared { // nofail hides a missing device
-			return changed, fmt.Errorf("%s exited with 0, but the state of %s is %s: check the source and the options", argv[0], m.path, cmp.Or(now.Value, any("not mounted")))
+
+		changed = changed || now.Value != live.Observed
+		if now.Value != live.Declared { // nofail hides a missing device
+			return changed, fmt.Errorf("%s exited with 0, but the state of %s is %s: check the source and the options",
+				argv[0], m.path, cmp.Or(now.Value, any("not mounted")))
 		}
 	}
+
 	wrote, err := o.fstab.write(ctx, c.Tree)
 	return changed || wrote, err
 }
@@ -266,5 +342,6 @@ func (m mount) command(live drift.Finding) []string {
 	case live.Observed != nil:
 		options = "remount," + options
 	}
+
 	return []string{"mount", "-t", m.fstype, "-o", options, "--source", m.source, "--target", m.path}
 }

@@ -29,10 +29,17 @@ func (Swap) Name() string { return "swap" }
 // Params lists the parameters.
 func (Swap) Params() []handler.Param {
 	return []handler.Param{
-		{Name: "path", Kind: "path",
-			Help: `A file or device that mkswap has formatted. Omit it with ensure: absent to turn off all swap.`},
-		{Name: "ensure", Kind: "enum:present|absent", Default: "present",
-			Help: `Whether it is in use, now and at boot. With absent the file stays.`},
+		{
+			Name: "path",
+			Kind: "path",
+			Help: `A file or device that mkswap has formatted. Omit it with ensure: absent to turn off all swap.`,
+		},
+		{
+			Name:    "ensure",
+			Kind:    "enum:present|absent",
+			Default: "present",
+			Help:    `Whether it is in use, now and at boot. With absent the file stays.`,
+		},
 	}
 }
 
@@ -61,6 +68,7 @@ func readSwap(v *handler.Values) (swap, error) {
 	if cmp.Or(v.Params["ensure"], "present") == "present" {
 		v.Required("path", "/swapfile")
 	}
+
 	return s, v.Err()
 }
 
@@ -70,6 +78,7 @@ func (Swap) Observe(ctx context.Context, l handler.Request) (declared, observed 
 	if err := cmp.Or(err, ctx.Err()); err != nil {
 		return nil, nil, err
 	}
+
 	o, _, err := s.observe(ctx, l)
 	return o.declared, o.observed, err
 }
@@ -81,32 +90,43 @@ func (s swap) observe(ctx context.Context, l handler.Request) (o observation, ac
 	if err := cmp.Or(err, readErr); err != nil {
 		return o, nil, err
 	}
+
 	var own []entry
 	for _, line := range t.lines {
 		if line.entry.fstype != "swap" {
 			continue
 		}
-		if ok, err := s.covers(ctx, l, line.entry.source); err != nil {
+
+		ok, err := s.covers(ctx, l, line.entry.source)
+		if err != nil {
 			return o, nil, err
-		} else if ok {
+		}
+		if ok {
 			own = append(own, line.entry)
 		}
 	}
-	want, state := &entry{s.path, "none", "swap", "defaults"}, any("active")
+
+	want := &entry{s.path, "none", "swap", "defaults"}
+	state := any("active")
 	if s.absent {
-		want, state = nil, nil
+		want = nil
+		state = nil
 	} else if len(own) > 0 && !own[0].has("noauto") {
 		want = &own[0] // keeps its spelling and priority
 	}
+
 	o = observeFstab(l.Files, t, func(e entry) bool { return slices.Contains(own, e) }, want)
 	var live drift.Field
 	if booted {
-		if active, err = s.active(ctx, l); err != nil {
+		active, err = s.active(ctx, l)
+		if err != nil {
 			live.Value = drift.UnknownFrom(err)
 		} else if len(active) > 0 {
-			live.Value, live.Hint = "active", handler.Listed(slices.Sorted(maps.Keys(active)))
+			live.Value = "active"
+			live.Hint = handler.Listed(slices.Sorted(maps.Keys(active)))
 		}
 	}
+
 	o.addLive(booted, state, live)
 	return o, active, nil
 }
@@ -116,22 +136,28 @@ func (s swap) covers(ctx context.Context, l handler.Request, source string) (_ b
 	if s.path == "" || source == s.path {
 		return true, nil
 	}
+
 	if !strings.HasPrefix(source, "/") {
 		if !strings.HasPrefix(s.path, "/dev/") {
 			return false, nil
 		}
+
 		source, err = query(ctx, l.Query, "findfs", source)
 		if exit, ok := errors.AsType[*command.ExitError](err); ok && exit.Code == 1 {
 			return false, nil // no device has the tag
-		} else if err != nil {
+		}
+
+		if err != nil {
 			return false, err
 		}
 	}
+
 	a, errA := l.Files.Resolve(source)
 	b, errB := l.Files.Resolve(s.path)
 	if host.IsMissing(errA) || host.IsMissing(errB) {
 		return false, nil
 	}
+
 	return a == b, cmp.Or(errA, errB)
 }
 
@@ -140,6 +166,7 @@ func (s swap) active(ctx context.Context, l handler.Request) (areas map[string]s
 	if err != nil {
 		return nil, err
 	}
+
 	areas = map[string]string{}
 	for line := range strings.Lines(out) {
 		escaped, priority, _ := strings.Cut(strings.TrimSpace(line), " ")
@@ -147,12 +174,16 @@ func (s swap) active(ctx context.Context, l handler.Request) (areas map[string]s
 		if err != nil {
 			return nil, fmt.Errorf("unexpected output of swapon: %.100q", escaped)
 		}
-		if ok, err := s.covers(ctx, l, name); err != nil {
+
+		ok, err := s.covers(ctx, l, name)
+		if err != nil {
 			return nil, err
-		} else if ok {
+		}
+		if ok {
 			areas[name] = priority
 		}
 	}
+
 	return areas, nil
 }
 
@@ -162,16 +193,22 @@ func (Swap) Ensure(ctx context.Context, c handler.Call) (changed bool, err error
 	if err := cmp.Or(err, ctx.Err()); err != nil {
 		return false, err
 	}
+
 	c.Query = c.Run // without a cache
 	o, areas, err := s.observe(ctx, c.Request)
 	if err := cmp.Or(err, o.report().Refusal()); err != nil {
 		return false, err
 	}
+
 	if o.live().Verdict == drift.Drift {
-		program, undo := "swapoff", undoSwapoff
+		program := "swapoff"
+		undo := undoSwapoff
 		if !s.absent {
-			program, undo, areas = "swapon", undoSwapon, map[string]string{s.path: ""}
+			program = "swapon"
+			undo = undoSwapon
+			areas = map[string]string{s.path: ""}
 		}
+
 		for _, area := range slices.Sorted(maps.Keys(areas)) {
 			if err := c.OnRollback(ctx, "sh", "-ec", undo, area, areas[area]); err != nil {
 				return changed, err
@@ -179,9 +216,11 @@ func (Swap) Ensure(ctx context.Context, c handler.Call) (changed bool, err error
 			if err := change(ctx, c.Run, swapTimeout, program, "--", area); err != nil {
 				return changed, err
 			}
+
 			changed = true
 		}
 	}
+
 	wrote, err := o.fstab.write(ctx, c.Tree)
 	return changed || wrote, err
 }

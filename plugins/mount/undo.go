@@ -37,6 +37,7 @@ func (Handler) Reversible(params map[string]string, r drift.Report) bool {
 	if params["ensure"] != "absent" || live.Verdict != drift.Drift {
 		return true
 	}
+
 	boot, _ := r.At(drift.Path{"fstab"})
 	return boot.Observed != nil && !strings.HasSuffix(fmt.Sprint(live.Observed), entry{fstype: "tmpfs"}.summary())
 }
@@ -49,13 +50,16 @@ func (m mount) recordUndo(ctx context.Context, c handler.Call, live drift.Findin
 	case live.Observed == nil:
 		return c.OnRollback(ctx, "sh", "-ec", undoMount, m.path)
 	}
+
 	top, err := m.find(ctx, c.Query)
 	if err != nil {
 		return err
 	}
+
 	operation := "remount"
 	if m.has("bind", "rbind") {
 		operation += ",bind" // otherwise it would change the file system of the source
 	}
+
 	return c.OnRollback(ctx, "sh", "-ec", undoRemount, m.path, top.options, operation, m.source)
 }

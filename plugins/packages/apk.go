@@ -16,7 +16,11 @@ import (
 // Apk is the package manager of Alpine Linux. Its world file lists the packages to keep. It
 // removes all others that no package needs.
 func Apk() Manager {
-	return Manager{Systems: []string{"alpine"}, Locks: []string{"/lib/apk/db/lock", "/usr/lib/apk/db/lock"}, Tool: apk{}}
+	return Manager{
+		Systems: []string{"alpine"},
+		Locks:   []string{"/lib/apk/db/lock", "/usr/lib/apk/db/lock"},
+		Tool:    apk{},
+	}
 }
 
 type apk struct{}
@@ -29,11 +33,14 @@ func (apk) Installed(ctx context.Context, l handler.Request, name string) (State
 	if err != nil && !host.IsMissing(err) {
 		return State{}, err
 	}
+
 	out, err := query(ctx, l, "apk", "info", "-v")
 	if err != nil {
 		return State{}, err
 	}
-	s, whole := State{All: out}, false
+
+	s := State{All: out}
+	whole := false
 	for line := range strings.Lines(out) {
 		whole = whole || strings.HasPrefix(line, "apk-tools-")
 		found := apkInstalled.FindStringSubmatch(strings.TrimSpace(line))
@@ -43,27 +50,34 @@ func (apk) Installed(ctx context.Context, l handler.Request, name string) (State
 		if found == nil {
 			continue // a group that someone made with apk add --virtual
 		}
+
 		if found[1] == name {
-			s.Package, s.Present = Package{Version: found[2], Broken: dependency}, true
+			s.Package = Package{Version: found[2], Broken: dependency}
+			s.Present = true
 		}
 	}
+
 	begun, err := unfinishedVersion(l.Files, name)
 	if err != nil {
 		return s, err
 	}
+
 	for word := range strings.FieldsSeq(string(world)) {
 		rest, ok := strings.CutPrefix(word, name)
 		switch {
-		case !s.Present || !ok || rest != "" && !strings.Contains("=<>~@", rest[:1]):
+		case !s.Present || !ok || (rest != "" && !strings.Contains("=<>~@", rest[:1])):
 		case begun != "" && rest == "="+begun:
 			s.Broken = "pinned by an interrupted run"
 		default:
-			s.Broken, s.Held = "", strings.HasPrefix(rest, "=")
+			s.Broken = ""
+			s.Held = strings.HasPrefix(rest, "=")
 		}
 	}
+
 	if !whole {
 		return s, corruptDatabase("apk-tools")
 	}
+
 	return s, nil
 }
 
@@ -77,6 +91,7 @@ func (apk) Newer(ctx context.Context, l handler.Request) (map[string]string, err
 			}
 		}
 	}
+
 	return newer, err
 }
 
@@ -89,9 +104,11 @@ func (apk) Offer(ctx context.Context, l handler.Request, name string) (o Offer, 
 	if err != nil {
 		return o, err
 	}
+
 	version := ""
 	for line := range strings.Lines(out) {
-		switch text := strings.TrimSpace(line); {
+		text := strings.TrimSpace(line)
+		switch {
 		case !strings.HasPrefix(line, "    "):
 			version = strings.TrimSuffix(text, ":")
 		case strings.HasSuffix(text, "/installed"):
@@ -100,26 +117,33 @@ func (apk) Offer(ctx context.Context, l handler.Request, name string) (o Offer, 
 			o.Versions = unique(o.Versions, version)
 		}
 	}
+
 	plan, err := query(ctx, l, "apk", "add", "--simulate", "--upgrade", name)
 	if exit := new(command.ExitError); errors.As(err, &exit) && exit.Code == 1 {
 		if len(o.Versions) > 0 { // the package exists but has a conflict
 			o.Candidate = o.Versions[0]
 		}
+
 		_, providers, _ := strings.Cut(exit.Stderr, "provided by:")
 		providers, _, _ = strings.Cut(providers, "required by:")
 		for _, word := range strings.Fields(providers) {
 			if found := apkInstalled.FindStringSubmatch(word); found != nil {
 				word = found[1]
 			}
+
 			o.Providers = unique(o.Providers, word)
 		}
+
 		return o, nil
 	}
+
 	for _, found := range apkPlan.FindAllStringSubmatch(plan, -1) {
-		if o.Providers = []string{found[1]}; found[1] == name { // what it depends on comes before it
+		o.Providers = []string{found[1]}
+		if found[1] == name { // what it depends on comes before it
 			o.Candidate = found[2]
 		}
 	}
+
 	return o, err
 }
 
@@ -140,32 +164,40 @@ func (a apk) change(ctx context.Context, c handler.Call, change Change) error {
 			if err != nil {
 				return err
 			}
+
 			pin = pin || item.Version != cmp.Or(item.Current.Version, offer.Candidate)
 		}
+
 		if pin {
 			// A kill at this point leaves the version pinned, which would look like a hold.
 			if err := apk(change.specs("=", "add")...); err != nil {
 				return err
 			}
 		}
+
 		return apk(change.names("add")...) // keeps the version but removes the pin
 	case Remove:
 		out, err := query(ctx, c.Request, change.names("apk", "del", "--simulate")...)
 		if _, needed, found := strings.Cut(out, "not removed due to:"); found {
-			return fmt.Errorf("package %s is needed by others: %s", handler.Listed(change.names()), strings.Join(strings.Fields(needed), " "))
+			return fmt.Errorf("package %s is needed by others: %s",
+				handler.Listed(change.names()), strings.Join(strings.Fields(needed), " "))
 		}
+
 		if err != nil {
 			return err
 		}
+
 		return apk(change.names("del")...)
 	case Hold:
 		args := []string{"add"}
 		for _, item := range change.Items {
 			args = append(args, item.Name+"="+item.Current.Version)
 		}
+
 		return apk(args...)
 	case Unhold:
 		return apk(change.names("add")...)
 	}
+
 	return nil // apk leaves nothing to repair
 }

@@ -18,8 +18,13 @@ import (
 func Apt() Manager {
 	return Manager{
 		Systems: []string{"debian", "ubuntu", "raspbian"},
-		Locks:   []string{"/var/lib/dpkg/lock-frontend", "/var/lib/dpkg/lock", "/var/lib/apt/lists/lock", "/var/cache/apt/archives/lock"},
-		Tool:    apt{},
+		Locks: []string{
+			"/var/lib/dpkg/lock-frontend",
+			"/var/lib/dpkg/lock",
+			"/var/lib/apt/lists/lock",
+			"/var/cache/apt/archives/lock",
+		},
+		Tool: apt{},
 	}
 }
 
@@ -28,21 +33,28 @@ type apt struct{}
 // Installed queries dpkg. A removed package whose configuration files are left is not
 // installed.
 func (apt) Installed(ctx context.Context, l handler.Request, name string) (State, error) {
-	out, err := query(ctx, l, "dpkg-query", "-W", "-f", `${Package}\t${Architecture}\t${db:Status-Abbrev}\t${Version}\n`)
+	out, err := query(ctx, l, "dpkg-query", "-W", "-f",
+		`${Package}\t${Architecture}\t${db:Status-Abbrev}\t${Version}\n`)
 	if err != nil {
 		return State{}, err
 	}
+
 	s := State{All: out}
-	if s.Interrupted, err = dpkgInterrupted(l.Files, out); err != nil {
+	s.Interrupted, err = dpkgInterrupted(l.Files, out)
+	if err != nil {
 		return s, err
 	}
+
 	rows, err := rowsOf(name, "dpkg", out)
 	for _, row := range rows {
 		status, version, _ := strings.Cut(row, "\t")
 		if strings.Contains("nc", status[1:2]) {
 			continue
 		}
-		s.Package, s.Present = Package{Version: version, Held: status[0] == 'h'}, true
+
+		s.Package = Package{Version: version, Held: status[0] == 'h'}
+		s.Present = true
+
 		switch {
 		case status[1] == 'H', status[2] == 'R':
 			s.Broken = halfInstalled
@@ -52,6 +64,7 @@ func (apt) Installed(ctx context.Context, l handler.Request, name string) (State
 			s.Broken, err = aptAutomatic(l.Files, name, native(out, "dpkg"))
 		}
 	}
+
 	return s, err
 }
 
@@ -68,9 +81,11 @@ func dpkgInterrupted(files *host.View, list string) (string, error) {
 			broken = append(broken, name)
 		}
 	}
+
 	if len(broken) > 0 {
 		return "dpkg had not completed " + handler.Listed(broken), nil
 	}
+
 	updates, err := files.List("/var/lib/dpkg/updates")
 	if len(updates) > 0 {
 		return "dpkg had not written its database", nil
@@ -78,6 +93,7 @@ func dpkgInterrupted(files *host.View, list string) (string, error) {
 	if host.IsMissing(err) {
 		err = nil
 	}
+
 	return "", err
 }
 
@@ -87,11 +103,13 @@ func aptAutomatic(files *host.View, name, arch string) (string, error) {
 	if err != nil && !host.IsMissing(err) {
 		return "", err
 	}
+
 	_, stanza, _ := bytes.Cut(append([]byte("\n"), text...), []byte("\nPackage: "+name+"\nArchitecture: "+arch+"\n"))
 	stanza, _, _ = bytes.Cut(stanza, []byte("\n\n"))
 	if bytes.Contains(stanza, []byte("Auto-Installed: 1")) {
 		return dependency, nil
 	}
+
 	return "", nil
 }
 
@@ -102,10 +120,12 @@ func (apt) Newer(ctx context.Context, l handler.Request) (map[string]string, err
 	for line := range strings.Lines(out) {
 		// curl/stable-security 7.88.1-10+deb12u8 amd64 [upgradable from: 7.88.1-10+deb12u7]
 		name, rest, ok := strings.Cut(line, "/")
-		if f := strings.Fields(rest); ok && len(f) > 3 && newer[name] == "" {
+		f := strings.Fields(rest)
+		if ok && len(f) > 3 && newer[name] == "" {
 			newer[name] = f[1]
 		}
 	}
+
 	return newer, err
 }
 
@@ -116,31 +136,39 @@ func (apt) Offer(ctx context.Context, l handler.Request, name string) (o Offer, 
 	if err != nil {
 		return o, err
 	}
+
 	_, out, _ = strings.Cut("\n"+out, "\n"+name+":\n")
 	for line := range strings.Lines(out) {
 		if line[0] != ' ' {
 			break
 		}
+
 		if candidate, ok := strings.CutPrefix(line, "  Candidate: "); ok && candidate != "(none)\n" {
 			o.Candidate = strings.TrimSpace(candidate)
 		}
+
 		// " *** 7.88.1-10 500", or five spaces for one that is not installed.
-		if f := strings.Fields(strings.TrimPrefix(line, " ***")); len(f) == 2 && len(line) > 5 && line[4] == ' ' && line[5] != ' ' {
+		f := strings.Fields(strings.TrimPrefix(line, " ***"))
+		if len(f) == 2 && len(line) > 5 && line[4] == ' ' && line[5] != ' ' {
 			o.Versions = append(o.Versions, f[0])
 		}
 	}
+
 	if len(o.Versions) > 0 {
 		return o, nil
 	}
+
 	out, err = query(ctx, l, "apt-cache", "showpkg", "--", name)
 	_, out, _ = strings.Cut("\n"+out, "\nPackage: "+name+"\n")
 	out, _, _ = strings.Cut(out, "\nPackage: ")
+
 	_, providers, _ := strings.Cut(out, "\nReverse Provides: \n")
 	for line := range strings.Lines(providers) {
 		if f := strings.Fields(line); len(f) > 0 && !slices.Contains(o.Providers, f[0]) {
 			o.Providers = append(o.Providers, f[0])
 		}
 	}
+
 	return o, err
 }
 
@@ -150,40 +178,63 @@ var aptFailed = regexp.MustCompile(`(?m)^Err:\d+ (.*)`)
 // Do never prompts and never removes other packages.
 func (apt) Do(ctx context.Context, c handler.Call, change Change) error {
 	do := func(argv ...string) error {
-		out, err := c.Run.Run(ctx, command.Cmd{Argv: argv, Env: []string{"DEBIAN_FRONTEND=noninteractive", "NEEDRESTART_MODE=l", "APT_LISTCHANGES_FRONTEND=none"}})
-		if found := aptFailed.FindSubmatch(out); found != nil && err == nil && change.Action == Refresh {
-			return fmt.Errorf("run apt-get update: cannot fetch %s", credentials.ReplaceAllString(string(found[1]), "://"))
+		out, err := c.Run.Run(ctx, command.Cmd{
+			Argv: argv,
+			Env:  []string{"DEBIAN_FRONTEND=noninteractive", "NEEDRESTART_MODE=l", "APT_LISTCHANGES_FRONTEND=none"},
+		})
+
+		found := aptFailed.FindSubmatch(out)
+		if found != nil && err == nil && change.Action == Refresh {
+			return fmt.Errorf("run apt-get update: cannot fetch %s",
+				credentials.ReplaceAllString(string(found[1]), "://"))
 		}
+
 		return conflict(change, string(out), diagnoseScript(string(out), err))
 	}
-	install := []string{"apt-get", "-q", "-y", "--allow-downgrades", "--no-remove", "-o", "Acquire::Retries=0", "-o", "DPkg::Lock::Timeout=5",
-		"-o", "DPkg::Options::=--force-confdef", "-o", "DPkg::Options::=--force-confold", "install"}
+
+	install := []string{
+		"apt-get", "-q", "-y", "--allow-downgrades", "--no-remove", "-o", "Acquire::Retries=0", "-o",
+		"DPkg::Lock::Timeout=5",
+		"-o", "DPkg::Options::=--force-confdef", "-o",
+		"DPkg::Options::=--force-confold", "install",
+	}
+
 	switch change.Action {
 	case Refresh:
 		return do("apt-get", "-q", "-o", "APT::Update::Error-Mode=any", "-o", "Acquire::Retries=0", "update")
 	case Repair:
 		err := do("dpkg", "--force-confdef", "--force-confold", "--configure", "-a")
-		if exit := new(command.ExitError); errors.As(err, &exit) && strings.Contains(exit.Stderr, "dependency problems") {
+
+		exit := new(command.ExitError)
+		if errors.As(err, &exit) && strings.Contains(exit.Stderr, "dependency problems") {
 			return do(append(install, "--fix-broken")...) // what a package needs was not unpacked yet
 		}
+
 		return err
 	case Install:
-		if !slices.ContainsFunc(change.Items, func(i Item) bool { return i.Current.Broken != dependency || i.Current.Version != i.Version }) {
+		if !slices.ContainsFunc(change.Items, func(i Item) bool {
+			return i.Current.Broken != dependency || i.Current.Version != i.Version
+		}) {
 			return do(change.names("apt-mark", "manual", "--")...)
 		}
+
 		if change.reinstalls() {
 			install = append(install, "--reinstall")
 		} else {
 			change.Items = slices.Concat(change.Items, change.Keep)
 		}
+
 		return do(change.specs("=", append(install, "--")...)...)
 	case Remove:
 		// A failed removal leaves a mark in dpkg's database, so try it without one first.
-		if _, err := query(ctx, c.Request, change.names("dpkg", "--no-act", "--remove", "--")...); err != nil {
+		_, err := query(ctx, c.Request, change.names("dpkg", "--no-act", "--remove", "--")...)
+		if err != nil {
 			return err
 		}
+
 		return do(change.names("dpkg", "--remove", "--")...)
 	}
+
 	return do(change.names("apt-mark", string(change.Action), "--")...)
 }
 
@@ -192,17 +243,21 @@ func conflict(change Change, out string, err error) error {
 	if exit := new(command.ExitError); errors.As(err, &exit) {
 		out += exit.Stderr // a transient unit reports all output as stderr
 	}
+
 	_, list, found := strings.Cut(out, "The following packages will be REMOVED:\n")
 	if err == nil || !found {
 		return err
 	}
+
 	var others []string
 	for line := range strings.Lines(list) {
 		if !strings.HasPrefix(line, " ") {
 			break
 		}
+
 		others = append(others, strings.Fields(line)...)
 	}
+
 	return fmt.Errorf("%w: %w", conflictsWith(change, others, change.specs("=", "apt-get", "install")...), err)
 }
 
@@ -217,5 +272,6 @@ func diagnoseScript(stdout string, err error) error {
 			return command.Diagnosed(err, m[1], m[2])
 		}
 	}
+
 	return err
 }

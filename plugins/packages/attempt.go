@@ -14,22 +14,36 @@ const attempts = "/var/cache/keel/packages/"
 
 // attempt makes a change. It keeps a marker until an installation succeeds, so that
 // a kill is detected.
-func attempt(ctx context.Context, c handler.Call, change Change, do func(context.Context, handler.Call, Change) error) error {
+func attempt(
+	ctx context.Context,
+	c handler.Call,
+	change Change,
+	do func(context.Context, handler.Call, Change) error,
+) error {
 	if change.Action == Install {
 		for _, item := range change.Items {
-			if _, err := c.Tree.Put(ctx, attempts+item.Name, strings.NewReader(item.Version), host.Attr{Fresh: 0o600, Parents: 0o755}); err != nil {
+			_, err := c.Tree.Put(
+				ctx,
+				attempts+item.Name,
+				strings.NewReader(item.Version),
+				host.Attr{Fresh: 0o600, Parents: 0o755},
+			)
+			if err != nil {
 				return err
 			}
 		}
 	}
+
 	if err := do(ctx, c, change); err != nil {
 		return err
 	}
+
 	for _, item := range change.Items {
 		if _, err := c.Tree.Remove(attempts + item.Name); err != nil {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -39,5 +53,6 @@ func unfinishedVersion(files *host.View, name string) (version string, err error
 	if host.IsMissing(err) {
 		return "", nil
 	}
+
 	return string(text), err
 }

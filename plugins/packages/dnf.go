@@ -16,8 +16,10 @@ import (
 // yum, which does not support holds.
 func Dnf() Manager {
 	return Manager{
-		Systems: []string{"fedora", "rhel", "centos", "rocky", "almalinux", "ol", "amzn"},
-		Locks:   rpmLocks(), LockedCode: 200, Tool: dnf{},
+		Systems:    []string{"fedora", "rhel", "centos", "rocky", "almalinux", "ol", "amzn"},
+		Locks:      rpmLocks(),
+		LockedCode: 200,
+		Tool:       dnf{},
 	}
 }
 
@@ -30,6 +32,7 @@ func (dnf) program(files *host.View) string {
 			return "yum"
 		}
 	}
+
 	return "dnf"
 }
 
@@ -43,26 +46,35 @@ func (d dnf) Installed(ctx context.Context, l handler.Request, name string) (Sta
 		if err != nil && !host.IsMissing(err) {
 			return State{}, err
 		}
+
 		for _, match := range dnfHeld.FindAllStringSubmatch(string(text), -1) {
 			held = held || match[1]+match[2] == name
 		}
 	}
+
 	s, err := rpmInstalled(ctx, l, name, held)
 	if err != nil || len(s.Also) == 0 || d.program(l.Files) == "yum" {
 		return s, err
 	}
+
 	// An interrupted upgrade leaves two versions. The result excludes kernels and the like.
 	out, err := d.query(ctx, l, "-q", "repoquery", "--duplicates", "--qf", `%{name}\n`)
 	if slices.Contains(strings.Fields(out), name) {
 		s.Broken = halfInstalled
 	}
+
 	return s, err
 }
 
 // query runs a query that does not refresh the lists. A repository whose lists were never
 // fetched has no packages yet.
 func (d dnf) query(ctx context.Context, l handler.Request, args ...string) (string, error) {
-	return query(ctx, l, append([]string{d.program(l.Files), "-C", "--setopt=exit_on_lock=True", "--setopt=*.skip_if_unavailable=True"}, args...)...)
+	return query(ctx, l, append([]string{
+		d.program(l.Files),
+		"-C",
+		"--setopt=exit_on_lock=True",
+		"--setopt=*.skip_if_unavailable=True",
+	}, args...)...)
 }
 
 // list returns name with architecture, version and repository of packages, the oldest
@@ -72,8 +84,10 @@ func (d dnf) list(ctx context.Context, l handler.Request, args ...string) (rows 
 	if exited(err, 1) && strings.Contains(strings.ToLower(err.Error()), "no matching packages to list") {
 		return nil, nil
 	}
+
 	for line := range strings.Lines(out) {
-		f, last := strings.Fields(line), len(rows)-1
+		f := strings.Fields(line)
+		last := len(rows) - 1
 		switch {
 		case len(f) == 0:
 		case line[0] != ' ' && strings.Contains(f[0], "."): // or it is a heading
@@ -82,6 +96,7 @@ func (d dnf) list(ctx context.Context, l handler.Request, args ...string) (rows 
 			rows[last] = append(rows[last], f...)
 		}
 	}
+
 	return slices.DeleteFunc(rows, func(row []string) bool { return len(row) < 3 }), err
 }
 
@@ -90,11 +105,13 @@ func (d dnf) Newer(ctx context.Context, l handler.Request) (map[string]string, e
 	if d.program(l.Files) == "yum" {
 		which = "updates"
 	}
+
 	rows, err := d.list(ctx, l, which)
 	newer := map[string]string{}
 	for _, row := range rows {
 		newer[row[0][:strings.LastIndexByte(row[0], '.')]] = row[1]
 	}
+
 	return newer, err
 }
 
@@ -103,18 +120,22 @@ func (d dnf) Offer(ctx context.Context, l handler.Request, name string) (o Offer
 	if err != nil {
 		return o, err
 	}
+
 	for _, row := range slices.Backward(rows) {
 		if !strings.HasPrefix(row[2], "@") { // which is installed
 			o.Versions = unique(o.Versions, row[1])
 		}
 	}
+
 	if len(o.Versions) > 0 {
 		o.Candidate = o.Versions[0]
 		return o, nil
 	}
+
 	if d.program(l.Files) == "yum" {
 		return o, nil // it has no such query
 	}
+
 	out, err := d.query(ctx, l, "-q", "repoquery", "--whatprovides", name, "--qf", `%{name}\n`)
 	o.Providers = unique(nil, strings.Fields(out)...)
 	return o, err
@@ -125,6 +146,7 @@ func (d dnf) Do(ctx context.Context, c handler.Call, change Change) error {
 	dnf := func(args ...string) error {
 		return do(ctx, c, append([]string{program, "-q", "-y", "--setopt=exit_on_lock=True"}, args...)...)
 	}
+
 	switch change.Action {
 	case Refresh:
 		if program == "yum" {
@@ -141,40 +163,51 @@ func (d dnf) Do(ctx context.Context, c handler.Call, change Change) error {
 		}
 		return dnf(change.names("versionlock", map[Action]string{Hold: "add", Unhold: "delete"}[change.Action])...)
 	}
+
 	return nil // rpm leaves nothing to repair
 }
 
 // install needs more than one transaction only to repair packages, and for yum to move them in
 // both directions.
 func (d dnf) install(ctx context.Context, l handler.Request, change Change, run func(...string) error) error {
-	program, byVerb := d.program(l.Files), map[string][]Item{}
+	program := d.program(l.Files)
+	byVerb := map[string][]Item{}
 	for _, item := range change.Items {
-		verb, err := "install", error(nil)
+		verb := "install"
+		err := error(nil)
 		if item.Current.Broken == halfInstalled && item.Current.Version == item.Version {
 			verb = "reinstall"
 		} else if program == "yum" && item.Current.Version != "" {
 			verb, err = d.direction(ctx, l, item)
 		}
+
 		if err != nil {
 			return err
 		}
+
 		byVerb[verb] = append(byVerb[verb], item)
 	}
+
 	for _, verb := range []string{"reinstall", "downgrade", "install"} {
-		if change.Items = byVerb[verb]; change.Items == nil {
+		change.Items = byVerb[verb]
+		if change.Items == nil {
 			continue
 		}
+
 		plan, err := d.query(ctx, l, change.specs("-", "--assumeno", verb, "--")...)
 		if err != nil && (!exited(err, 1) || !strings.Contains(plan, "Transaction Summary")) {
 			return err
 		}
+
 		if others := dnfReplaces(plan); len(others) > 0 {
 			return conflictsWith(change, others, change.specs("-", program, verb)...)
 		}
+
 		if err := run(change.specs("-", verb, "--")...); err != nil {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -198,6 +231,7 @@ func dnfReplaces(plan string) (others []string) {
 			}
 		}
 	}
+
 	return others
 }
 
@@ -213,5 +247,6 @@ func (d dnf) direction(ctx context.Context, l handler.Request, item Item) (verb 
 			return "downgrade", err
 		}
 	}
+
 	return "install", err
 }

@@ -18,16 +18,23 @@ import (
 // Refreshing the lists is not a change.
 func (h Handler) Ensure(ctx context.Context, c handler.Call) (changed bool, err error) {
 	j := &job{call: c}
-	if j.client, err = h.client(ctx, c.Request); err != nil {
+	j.client, err = h.client(ctx, c.Request)
+	if err != nil {
 		return false, err
 	}
+
 	j.call.Query = c.Run // another program may have changed packages since the last query
 	if err := j.observe(ctx); err != nil {
 		return false, err
 	}
+
 	before := j.found
 	err = j.run(ctx)
-	return j.stateUnknown || !slices.EqualFunc(before, j.found, func(a, b packageState) bool { return reflect.DeepEqual(a.State, b.State) }), err
+
+	return j.stateUnknown ||
+		!slices.EqualFunc(before, j.found, func(a, b packageState) bool {
+			return reflect.DeepEqual(a.State, b.State)
+		}), err
 }
 
 // job is one Ensure.
@@ -46,23 +53,31 @@ func (j *job) run(ctx context.Context) error {
 			return err
 		}
 	}
+
 	held := j.selection(Hold, func(f packageState) bool { return f.Held }).names()
 	err := j.change(ctx)
 	hold := j.want.hold
+
 	if hold == nil {
 		return err
 	}
+
 	// A package that was released for the change is held again, also after an error.
 	action := map[bool]Action{true: Hold, false: Unhold}[*hold]
+
 	wrong := func(f packageState) bool {
 		return f.Present && f.Held != *hold && (err == nil || slices.Contains(held, f.pin.name))
 	}
+
 	if change := j.selection(action, wrong); change.Items != nil {
 		err = joinErrors(err, j.do(ctx, change))
 	}
+
 	if left := j.selection(action, wrong).names(); err == nil && left != nil {
-		err = fmt.Errorf("%s package %s: the package manager reports no error, but it has no effect", action, handler.Listed(left))
+		err = fmt.Errorf("%s package %s: the package manager reports no error, but it has no effect",
+			action, handler.Listed(left))
 	}
+
 	return err
 }
 
@@ -74,6 +89,7 @@ func (j *job) selection(a Action, match func(packageState) bool) Change {
 			change.Items = append(change.Items, Item{Name: f.pin.name, Current: f.Package})
 		}
 	}
+
 	return change
 }
 
@@ -84,20 +100,25 @@ func (j *job) transaction(ctx context.Context) (Change, error) {
 	if j.want.absent {
 		return j.selection(Remove, unmet), nil
 	}
-	change, refreshed := Change{Action: Install}, j.refreshed
+
+	change := Change{Action: Install}
+	refreshed := j.refreshed
 	for _, f := range j.found {
 		version, err := j.choose(ctx, f)
-		switch item := (Item{f.pin.name, version, f.Package}); {
+		item := (Item{f.pin.name, version, f.Package})
+		switch {
 		case err != nil:
 			return change, err
 		case j.refreshed != refreshed && change.Items != nil:
 			return j.transaction(ctx) // the earlier versions came from the old index
 		case !f.met():
-			change.Items, refreshed = append(change.Items, item), j.refreshed
+			change.Items = append(change.Items, item)
+			refreshed = j.refreshed
 		case f.pin.version != "":
 			change.Keep = append(change.Keep, item)
 		}
 	}
+
 	return change, nil
 }
 
@@ -106,27 +127,35 @@ func (j *job) change(ctx context.Context) error {
 	if !slices.ContainsFunc(j.found, unmet) {
 		return nil
 	}
+
 	blocked := func(f packageState) bool { return f.Held && !f.met() }
 	if i := slices.IndexFunc(j.found, blocked); i >= 0 && j.want.hold == nil {
-		return fmt.Errorf("package %s is held at %s: set the parameter hold, so that Keel may change the package and knows whether to hold it afterwards", j.found[i].pin.name, cmp.Or(j.found[i].Version, "a version that is not installed"))
+		return fmt.Errorf(
+			"package %s is held at %s: set the parameter hold, so that Keel may change the package and knows whether to hold it afterwards",
+			j.found[i].pin.name, cmp.Or(j.found[i].Version, "a version that is not installed"))
 	}
+
 	// If the repair fails, the change may still succeed.
 	broken := j.repair(ctx)
 	if wait := (*drift.Wait)(nil); j.stateUnknown || errors.As(broken, &wait) {
 		return broken
 	}
+
 	if !slices.ContainsFunc(j.found, unmet) {
 		return broken
 	}
+
 	change, err := j.transaction(ctx)
 	if err != nil {
 		return err
 	}
+
 	if release := j.selection(Unhold, blocked); release.Items != nil {
 		if err := j.do(ctx, release); err != nil {
 			return err
 		}
 	}
+
 	err = j.do(ctx, change)
 	if downloadFailed(err) && !j.refreshed && !j.stateUnknown {
 		// Mirrors delete superseded versions, which a stale index still lists.
@@ -135,21 +164,29 @@ func (j *job) change(ctx context.Context) error {
 		}
 		return j.change(ctx)
 	}
+
 	if err != nil {
 		return err
 	}
+
 	// apt keeps a package automatic when it only changes its version.
-	if slices.ContainsFunc(j.found, func(f packageState) bool { return f.Broken == dependency }) && !j.want.absent && !j.marked {
+	if slices.ContainsFunc(j.found, func(f packageState) bool { return f.Broken == dependency }) &&
+		!j.want.absent &&
+		!j.marked {
 		j.marked = true
 		return j.change(ctx)
 	}
+
 	if i := slices.IndexFunc(j.found, unmet); i >= 0 {
 		f := j.found[i]
-		return fmt.Errorf("%s package %s: the package manager reports no error, but the version is %s, not %s", change.Action, f.pin.name, drift.Text(f.observed()), drift.Text(f.declared()))
+		return fmt.Errorf("%s package %s: the package manager reports no error, but the version is %s, not %s",
+			change.Action, f.pin.name, drift.Text(f.observed()), drift.Text(f.declared()))
 	}
+
 	if j.found[0].Interrupted != "" {
 		return broken
 	}
+
 	return nil
 }
 
@@ -168,10 +205,12 @@ func (j *job) repair(ctx context.Context) error {
 	if what == "" {
 		return nil
 	}
+
 	err := j.do(ctx, Change{Action: Repair})
 	if err == nil {
 		j.call.Note("completed an interrupted run of the package manager first: " + what)
 	}
+
 	return err
 }
 
@@ -182,6 +221,7 @@ func (j *job) choose(ctx context.Context, f packageState) (string, error) {
 	if present && f.Broken != halfInstalled {
 		return f.Version, nil
 	}
+
 	var refresh error
 	for {
 		offer, err := j.offer(ctx, f.pin.name)
@@ -194,12 +234,15 @@ func (j *job) choose(ctx context.Context, f packageState) (string, error) {
 		if offer.Candidate != "" && f.pin.accepts(offer.Candidate) {
 			return offer.Candidate, nil
 		}
+
 		if i := slices.IndexFunc(offer.Versions, f.pin.accepts); i >= 0 && f.pin.version != "" {
 			return offer.Versions[i], nil
 		}
+
 		if j.refreshed || refresh != nil {
 			return "", joinErrors(f.pin.missing(offer), refresh)
 		}
+
 		refresh = j.refresh(ctx)
 		if wait := (*drift.Wait)(nil); errors.As(refresh, &wait) {
 			return "", refresh
@@ -218,12 +261,16 @@ func (w pin) missing(o Offer) error {
 	name := w.name
 	switch {
 	case len(o.Versions) > 0 && w.version == "":
-		return fmt.Errorf("name: the preferences of this machine allow no version of package %s: change them, or set the parameter version to one of %s", name, handler.Listed(o.Versions))
+		return fmt.Errorf(
+			"name: the preferences of this machine allow no version of package %s: change them, or set the parameter version to one of %s",
+			name, handler.Listed(o.Versions))
 	case len(o.Versions) > 0:
-		return fmt.Errorf("version: the package index has no version %s of package %s: use one of %s", w.version, name, handler.Listed(o.Versions))
+		return fmt.Errorf("version: the package index has no version %s of package %s: use one of %s",
+			w.version, name, handler.Listed(o.Versions))
 	case len(o.Providers) > 0:
 		return fmt.Errorf("name: %s is a virtual package: use one of %s", name, handler.Listed(o.Providers))
 	}
+
 	return fmt.Errorf("name: the package index has no package %s: correct the name, or add its repository", name)
 }
 
@@ -236,14 +283,17 @@ func (j *job) act(ctx context.Context, change Change) error {
 	c := j.call
 	c.Run = retryingRunner{client: j.client, files: c.Files, next: c.Run, action: change.Action}
 	c.Query = c.Run
+
 	return j.Do(ctx, c, change)
 }
 
 func (j *job) observe(ctx context.Context) error {
 	found, err := j.client.observe(ctx, j.call.Request)
-	if j.stateUnknown = err != nil; !j.stateUnknown {
+	j.stateUnknown = err != nil
+	if !j.stateUnknown {
 		j.found = found
 	}
+
 	return err
 }
 

@@ -31,12 +31,16 @@ func (h Handler) lists(files *host.View) (age, pause time.Duration, failure stri
 	if host.IsMissing(err) {
 		return maxAge, 0, "", nil
 	}
+
 	first, failure, _ := strings.Cut(string(text), "\n")
 	when, wait, _ := strings.Cut(first, " ")
 	at, readErr := time.Parse(time.RFC3339, when)
-	if age = h.now().Sub(at); readErr != nil || age < 0 { // the clock may have been set back
+	age = h.now().Sub(at)
+
+	if readErr != nil || age < 0 { // the clock may have been set back
 		age = maxAge
 	}
+
 	pause, _ = time.ParseDuration(wait)
 	return age, pause, failure, err
 }
@@ -56,21 +60,30 @@ func (j *job) refresh(ctx context.Context) error {
 	if age < pause {
 		return fmt.Errorf("%s (%s ago; retry after %s)", failure, age.Round(time.Second), pause)
 	}
+
 	start := j.now()
-	pause, failure = 0, ""
-	if err = j.act(ctx, Change{Action: Refresh}); err != nil {
+	pause = 0
+	failure = ""
+
+	err = j.act(ctx, Change{Action: Refresh})
+	if err != nil {
 		err = fmt.Errorf("refresh the package index: %w", err)
 		if wait := (*drift.Wait)(nil); ctx.Err() != nil || errors.As(err, &wait) {
 			return err
 		}
+
 		failure = err.Error()
 		pause = max(retryRefresh, retryTimes*j.now().Sub(start)).Round(time.Second)
 	}
+
 	j.refreshed = err == nil
 	text := fmt.Sprintf("%s %s\n%s", j.now().UTC().Format(time.RFC3339), pause, failure)
 	_, putErr := j.call.Tree.Put(ctx, listsFile, strings.NewReader(text), host.Attr{Fresh: 0o600, Parents: 0o755})
-	if err = joinErrors(err, putErr); err != nil {
+
+	err = joinErrors(err, putErr)
+	if err != nil {
 		return err
 	}
+
 	return j.observe(ctx)
 }

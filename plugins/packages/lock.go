@@ -60,22 +60,29 @@ func (p retryingRunner) Run(ctx context.Context, c command.Cmd) ([]byte, error) 
 	case p.action == Refresh:
 		c.Timeout = refreshTimeout
 	default:
-		c.Finish, c.Unit = true, unit
+		c.Finish = true
+		c.Unit = unit
 	}
+
 	late := time.NewTimer(lockRetryTimeout)
 	defer late.Stop()
+
 	poll := time.NewTicker(lockPoll)
 	defer poll.Stop()
+
 	for {
 		out, err := p.next.Run(ctx, c)
+
 		exit := new(command.ExitError)
 		if errors.As(err, &exit) {
 			exit.Stderr = credentials.ReplaceAllString(cmp.Or(exit.Stderr, string(out)), "://")
 		}
+
 		who := p.busy(err, exit)
 		if who == "" {
 			return out, err
 		}
+
 		select {
 		case <-ctx.Done():
 			return nil, fmt.Errorf("run %s: %w", c, ctx.Err())
@@ -87,7 +94,11 @@ func (p retryingRunner) Run(ctx context.Context, c command.Cmd) ([]byte, error) 
 }
 
 func (p retryingRunner) wait(who string, pause time.Duration) error {
-	return &drift.Wait{Until: p.now().Add(pause), Reason: "the package manager is locked: " + who, GiveUp: p.want.lockTimeout}
+	return &drift.Wait{
+		Until:  p.now().Add(pause),
+		Reason: "the package manager is locked: " + who,
+		GiveUp: p.want.lockTimeout,
+	}
 }
 
 // busy returns who has locked the package manager, if a command failed because of that.
@@ -105,13 +116,16 @@ func (p retryingRunner) busy(err error, exit *command.ExitError) string {
 				message = strings.TrimSpace(line)
 			}
 		}
+
 		if strings.Contains(message, "(") { // it names the program
 			return message
 		}
+
 		return cmp.Or(holder(p.files, p.Manager), message)
 	case !mayBeLocked.MatchString(exit.Stderr): // it failed for another reason
 		return ""
 	}
+
 	return holder(p.files, p.Manager)
 }
 
@@ -125,19 +139,26 @@ func holder(files *host.View, m Manager) (who string) {
 		open, readErr := files.List("/proc/" + pid + "/fd")
 		name, _ := files.Read("/proc/"+pid+"/comm", 1<<10)
 		name = bytes.TrimSpace(name)
+
 		for _, fd := range open {
 			to, err := files.Readlink("/proc/" + pid + "/fd/" + fd)
 			readErr = cmp.Or(readErr, err)
-			i := slices.IndexFunc(locks, func(lock string) bool { return lock != "" && strings.HasSuffix(to, lock) }) // in a chroot the path is longer
+
+			i := slices.IndexFunc(locks, func(lock string) bool {
+				return lock != "" && strings.HasSuffix(to, lock)
+			}) // in a chroot the path is longer
 			if err == nil && i >= 0 && i < first {
-				first, who = i, fmt.Sprintf("process %s (%s)", pid, name)
+				first = i
+				who = fmt.Sprintf("process %s (%s)", pid, name)
 			}
 		}
+
 		// An unprivileged pod may not see what a pacman has open.
 		if who == "" && m.LockFile != "" && readErr != nil && !host.IsMissing(readErr) && string(name) == "pacman" {
 			who = fmt.Sprintf("process %s (%s)", pid, name)
 		}
 	}
+
 	return who
 }
 
@@ -148,12 +169,14 @@ func lockers(files *host.View, m Manager) (processes []string) {
 		processes, _ = files.List("/proc")
 		return processes
 	}
+
 	inodes := map[string]bool{}
 	for _, lock := range m.Locks {
 		if info, err := files.Stat(lock); err == nil {
 			inodes[strconv.FormatUint(info.Inode(), 10)] = true
 		}
 	}
+
 	list, _ := files.Read("/proc/locks", maxLocks)
 	for line := range strings.Lines(string(list)) {
 		// 1: POSIX  ADVISORY  WRITE 1234 08:01:131 0 EOF
@@ -161,9 +184,12 @@ func lockers(files *host.View, m Manager) (processes []string) {
 		if len(f) < 8 || f[1] == "->" { // an arrow marks a process that waits
 			continue
 		}
-		if inode := f[5][strings.LastIndexByte(f[5], ':')+1:]; inodes[inode] && !slices.Contains(processes, f[4]) {
+
+		inode := f[5][strings.LastIndexByte(f[5], ':')+1:]
+		if inodes[inode] && !slices.Contains(processes, f[4]) {
 			processes = append(processes, f[4])
 		}
 	}
+
 	return processes
 }

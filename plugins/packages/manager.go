@@ -140,16 +140,20 @@ func (h Handler) manager(l handler.Request, name string) (Manager, error) {
 		if err != nil {
 			return m, fmt.Errorf("manager: %w", err)
 		}
+
 		return m, nil
 	}
+
 	release, err := l.Files.Release()
 	if err != nil {
 		return Manager{}, fmt.Errorf("find the package manager: %w", err)
 	}
+
 	id := release["ID"]
 	if id.Err != nil {
 		return Manager{}, fmt.Errorf("find the package manager: %w", id.Err)
 	}
+
 	var known []string
 	for _, name := range h.managers.Names() {
 		m, err := h.managers.Lookup(name)
@@ -159,8 +163,10 @@ func (h Handler) manager(l handler.Request, name string) (Manager, error) {
 		if slices.Contains(m.Systems, id.Value) {
 			return m, nil
 		}
+
 		known = append(known, m.Systems...)
 	}
+
 	slices.Sort(known)
 	return Manager{}, fmt.Errorf("find the package manager: %w", plugin.Unknown("ID in os-release", id.Value, known))
 }
@@ -171,6 +177,7 @@ func query(ctx context.Context, l handler.Request, argv ...string) (string, erro
 	if errors.Is(err, fs.ErrNotExist) {
 		err = missing(argv[0])
 	}
+
 	return string(out), err
 }
 

@@ -27,20 +27,26 @@ func (h Handler) Unowned(ctx context.Context, l handler.Request, files []string)
 	if len(files) == 0 {
 		return nil, nil
 	}
+
 	m, err := h.manager(l, "")
 	if err != nil {
 		return nil, err
 	}
+
 	changing := holder(l.Files, m) // before the query: the files are older than a later run
+
 	state, err := m.Installed(ctx, l, "")
 	if err != nil { // a lost database owns nothing
 		return nil, err
 	}
+
 	for _, file := range files {
 		if strings.ContainsFunc(file, func(r rune) bool { return r < ' ' }) {
-			return nil, fmt.Errorf("cannot query the package manager for the file %q: rename or remove it by hand", file)
+			return nil, fmt.Errorf("cannot query the package manager for the file %q: rename or remove it by hand",
+				file)
 		}
 	}
+
 	for len(files) > 0 {
 		n := 0
 		for message := 0; n < len(files) && message < maxUnowned; n++ {
@@ -48,18 +54,22 @@ func (h Handler) Unowned(ctx context.Context, l handler.Request, files []string)
 				message += len(name) + 50
 			}
 		}
+
 		some := files[:n]
 		files = files[n:]
+
 		owned, err := m.Owned(ctx, l, some)
 		if err != nil {
 			return nil, err
 		}
+
 		for _, file := range some {
 			if !slices.Contains(owned, file) {
 				unowned = append(unowned, file)
 			}
 		}
 	}
+
 	switch {
 	case len(unowned) == 0:
 	case changing != "":
@@ -67,6 +77,7 @@ func (h Handler) Unowned(ctx context.Context, l handler.Request, files []string)
 	case state.Interrupted != "":
 		return nil, fmt.Errorf("%s, so %s may belong to it: complete that first", state.Interrupted, unowned[0])
 	}
+
 	return unowned, nil
 }
 
@@ -75,25 +86,30 @@ func (h Handler) Unowned(ctx context.Context, l handler.Request, files []string)
 func (apt) Owned(ctx context.Context, l handler.Request, files []string) (owned []string, err error) {
 	literal := strings.NewReplacer(`\`, `\\`, `*`, `\*`, `?`, `\?`, `[`, `\[`)
 	const itself = "/usr/bin/dpkg"
+
 	argv := []string{"dpkg-query", "-S", itself}
 	for _, file := range files {
 		for _, name := range aliases(file) {
 			argv = append(argv, literal.Replace(name))
 		}
 	}
+
 	out, err := queryOwners(ctx, l, argv...)
 	if err != nil {
 		return nil, err
 	}
+
 	known := map[string]bool{}
 	for line := range strings.Lines(out) {
 		if _, file, ok := strings.Cut(strings.TrimSuffix(line, "\n"), ": /"); ok {
 			known["/"+file] = true
 		}
 	}
+
 	if !known[itself] {
 		return nil, corruptDatabase("dpkg")
 	}
+
 	return anyOf(files, known), nil
 }
 
@@ -113,6 +129,7 @@ func anyOf(files []string, known map[string]bool) (owned []string) {
 			owned = append(owned, file)
 		}
 	}
+
 	return owned
 }
 
@@ -131,9 +148,12 @@ func rpmOwned(ctx context.Context, l handler.Request, files []string) ([]string,
 	owned := slices.DeleteFunc(slices.Clone(files), func(file string) bool {
 		return strings.Contains("\n"+out, "\nfile "+file+" is not owned by any package\n")
 	})
-	if none := len(files) - len(owned); none > 0 && exited(err, none) && !strings.Contains(err.Error(), "error: ") {
+
+	none := len(files) - len(owned)
+	if none > 0 && exited(err, none) && !strings.Contains(err.Error(), "error: ") {
 		err = nil
 	}
+
 	return owned, err
 }
 
@@ -148,6 +168,7 @@ func (apk) Owned(ctx context.Context, l handler.Request, files []string) ([]stri
 	for _, file := range files {
 		argv = append(argv, aliases(file)...)
 	}
+
 	return ownedBy(ctx, l, files, argv...)
 }
 
@@ -157,12 +178,14 @@ func ownedBy(ctx context.Context, l handler.Request, files []string, argv ...str
 	if err != nil {
 		return nil, err
 	}
+
 	known := map[string]bool{}
 	for line := range strings.Lines(out) {
 		if file, _, ok := strings.Cut(line, " is owned by "); ok {
 			known[file] = true
 		}
 	}
+
 	return anyOf(files, known), nil
 }
 
@@ -175,7 +198,9 @@ func queryOwners(ctx context.Context, l handler.Request, argv ...string) (string
 		if other == "" {
 			return out, nil
 		}
+
 		err = fmt.Errorf("query %s for the package that owns a file: %s", argv[0], other)
 	}
+
 	return out, err
 }

@@ -34,20 +34,43 @@ func (Handler) Name() string { return "package" }
 // Params describes what the handler takes.
 func (Handler) Params() []handler.Param {
 	return []handler.Param{
-		{Name: "name", Kind: "string",
-			Help: `The package name. Groups, virtual packages and files are not supported.`},
-		{Name: "names", Kind: "list",
-			Help: `Instead of name: packages to change in one transaction, as in "kubelet kubeadm cri-tools=1.33.*". version applies to those without their own.`},
-		{Name: "version", Kind: "string",
-			Help: `The version as the package manager writes it, with its release. "*" stands for any text, as in "5.2.*". A newer one is downgraded. If omitted, any version will do.`},
-		{Name: "ensure", Kind: "enum:present|absent|latest", Default: "present",
-			Help: `Whether the package is installed. With latest it is also upgraded, and lists older than an hour are refreshed.`},
-		{Name: "hold", Kind: "bool",
-			Help: `Whether the package is held back from upgrades by others. If omitted, a package that is held stays so and is never changed.`},
-		{Name: "manager", Kind: "string",
-			Help: `The package manager by name, as in "apt". If omitted, the ID in os-release decides.`},
-		{Name: "lockTimeout", Kind: "duration", Default: defaultLockTimeout,
-			Help: `How long to retry while another program has locked the package manager.`},
+		{
+			Name: "name",
+			Kind: "string",
+			Help: `The package name. Groups, virtual packages and files are not supported.`,
+		},
+		{
+			Name: "names",
+			Kind: "list",
+			Help: `Instead of name: packages to change in one transaction, as in "kubelet kubeadm cri-tools=1.33.*". version applies to those without their own.`,
+		},
+		{
+			Name: "version",
+			Kind: "string",
+			Help: `The version as the package manager writes it, with its release. "*" stands for any text, as in "5.2.*". A newer one is downgraded. If omitted, any version will do.`,
+		},
+		{
+			Name:    "ensure",
+			Kind:    "enum:present|absent|latest",
+			Default: "present",
+			Help:    `Whether the package is installed. With latest it is also upgraded, and lists older than an hour are refreshed.`,
+		},
+		{
+			Name: "hold",
+			Kind: "bool",
+			Help: `Whether the package is held back from upgrades by others. If omitted, a package that is held stays so and is never changed.`,
+		},
+		{
+			Name: "manager",
+			Kind: "string",
+			Help: `The package manager by name, as in "apt". If omitted, the ID in os-release decides.`,
+		},
+		{
+			Name:    "lockTimeout",
+			Kind:    "duration",
+			Default: defaultLockTimeout,
+			Help:    `How long to retry while another program has locked the package manager.`,
+		},
 	}
 }
 
@@ -57,10 +80,12 @@ func (Handler) Claims(params map[string]string) (claims []string) {
 	if names == "" || strings.Contains(names, "{{") {
 		return []string{"package:" + cmp.Or(names, params["name"])}
 	}
+
 	for _, word := range handler.List(names) {
 		name, _, _ := strings.Cut(word, "=")
 		claims = append(claims, "package:"+name)
 	}
+
 	return claims
 }
 
@@ -80,6 +105,7 @@ type client struct {
 // client reads the parameters and finds the package manager.
 func (h Handler) client(ctx context.Context, l handler.Request) (c client, err error) {
 	c.Handler = h
+
 	c.want, err = h.read(l.Values())
 	if err == nil && l.Sensitive {
 		err = errors.New("name: the name and version of a package appear in the process list: do not take them from a Secret or mark them sensitive")
@@ -87,51 +113,68 @@ func (h Handler) client(ctx context.Context, l handler.Request) (c client, err e
 	if err == nil {
 		err = ctx.Err()
 	}
+
 	if err == nil {
 		c.Manager, err = h.manager(l, c.want.manager)
 		if err != nil && c.want.manager == "" {
 			err = fmt.Errorf("%w; or name it with the parameter manager", err)
 		}
 	}
+
 	return c, err
 }
 
 // observe queries the packages. With ensure: latest, a stale index makes it unknown.
 func (c client) observe(ctx context.Context, l handler.Request) (found []packageState, err error) {
 	p := retryingRunner{client: c, files: l.Files, next: l.Query}
-	if err = l.CheckIdle(ctx, unit); errors.As(err, new(*command.RunningError)) {
+
+	err = l.CheckIdle(ctx, unit)
+	if errors.As(err, new(*command.RunningError)) {
 		err = p.wait(p.busy(err, nil), unitPause)
 	}
 	if err != nil {
 		return nil, err
 	}
-	if l.Query = p; len(c.want.packages) > 1 {
+
+	l.Query = p
+	if len(c.want.packages) > 1 {
 		l.Query = command.NewCache(p) // one listing serves all
 	}
+
 	for _, pkg := range c.want.packages {
 		f, err := c.observeOne(ctx, l, pkg)
 		if err != nil {
 			return nil, err
 		}
+
 		found = append(found, f)
 	}
+
 	return found, nil
 }
 
 func (c client) observeOne(ctx context.Context, l handler.Request, pkg pin) (f packageState, err error) {
-	f.want, f.pin = c.want, pkg
-	if f.State, err = c.Installed(ctx, l, f.pin.name); err != nil {
+	f.want = c.want
+	f.pin = pkg
+
+	f.State, err = c.Installed(ctx, l, f.pin.name)
+	if err != nil {
 		return f, err
 	}
+
 	if i := slices.IndexFunc(f.Also, f.pin.accepts); i >= 0 && !f.pin.accepts(f.Version) {
 		f.Version = f.Also[i]
 	}
+
 	if !f.want.latest {
 		return f, nil
 	}
-	if f.stale, err = c.stale(l.Files); err != nil || f.stale {
+
+	f.stale, err = c.stale(l.Files)
+	if err != nil || f.stale {
 		return f, err
 	}
+
 	newer, err := c.Newer(ctx, l)
 	f.newer = newer[f.pin.name]
 	return f, err
@@ -145,17 +188,23 @@ func (h Handler) Observe(ctx context.Context, l handler.Request) (declared, obse
 	if err != nil {
 		return nil, nil, err
 	}
+
 	found, err := c.observe(ctx, l)
 	if err != nil {
 		return nil, nil, err
 	}
+
 	for _, f := range found {
 		want, got := f.states()
 		if _, several := l.Params["names"]; several {
-			want, got = handler.Below(f.pin.name, want), handler.Below(f.pin.name, got)
+			want = handler.Below(f.pin.name, want)
+			got = handler.Below(f.pin.name, got)
 		}
-		declared, observed = append(declared, want...), append(observed, got...)
+
+		declared = append(declared, want...)
+		observed = append(observed, got...)
 	}
+
 	return declared, observed, nil
 }
 
@@ -164,7 +213,9 @@ func (f packageState) states() (declared, observed drift.State) {
 		declared = append(declared, drift.Field{Path: drift.Path{name}, Value: want})
 		observed = append(observed, drift.Field{Path: drift.Path{name}, Value: is})
 	}
+
 	field("version", f.declared(), f.observed())
+
 	if f.Present && !f.met() && !f.want.absent {
 		declared[0].Display = f.declared() // so that the plan shows both versions
 	}
@@ -174,6 +225,7 @@ func (f packageState) states() (declared, observed drift.State) {
 	if f.want.latest {
 		field("lists", "fresh", map[bool]string{false: "fresh", true: "stale"}[f.stale])
 	}
+
 	return declared, observed
 }
 
@@ -218,6 +270,7 @@ func (f packageState) declared() any {
 	case f.want.latest:
 		return "latest"
 	}
+
 	return "any"
 }
 

@@ -18,7 +18,8 @@ import (
 func Pacman() Manager {
 	return Manager{
 		Systems:  []string{"arch", "archarm", "manjaro", "endeavouros"},
-		LockFile: pacmanLock, Tool: pacman{},
+		LockFile: pacmanLock,
+		Tool:     pacman{},
 	}
 }
 
@@ -38,21 +39,28 @@ func (p pacman) Installed(ctx context.Context, l handler.Request, name string) (
 	if err != nil {
 		return State{}, err
 	}
+
 	ignored, err := query(ctx, l, "pacman-conf", "IgnorePkg")
 	if err != nil {
 		return State{}, err
 	}
-	s, whole := State{All: out}, false
+
+	s := State{All: out}
+	whole := false
 	for line := range strings.Lines(out) {
 		found, version, _ := strings.Cut(strings.TrimSuffix(line, "\n"), " ")
 		whole = whole || found == "pacman"
+
 		if found == name {
-			s.Package, s.Present = Package{Version: version, Held: slices.Contains(strings.Fields(ignored), name)}, true
+			s.Package = Package{Version: version, Held: slices.Contains(strings.Fields(ignored), name)}
+			s.Present = true
 		}
 	}
+
 	if !whole {
 		return s, corruptDatabase("pacman")
 	}
+
 	killed, stale, err := p.killed(l.Files)
 	if stale {
 		s.Interrupted = "pacman was killed"
@@ -60,10 +68,12 @@ func (p pacman) Installed(ctx context.Context, l handler.Request, name string) (
 	if killed != "" {
 		s.Interrupted += " while it installed " + killed
 	}
+
 	begun, readErr := unfinishedVersion(l.Files, name)
 	if s.Present && (killed == name || begun == s.Version) {
 		s.Broken = halfInstalled
 	}
+
 	return s, joinErrors(err, readErr)
 }
 
@@ -76,14 +86,20 @@ func (pacman) killed(files *host.View) (name string, stale bool, err error) {
 	if _, err := files.Lstat(pacmanLock); err != nil {
 		return "", false, nil //nolint:nilerr // pacman reports it if it cannot take its lock
 	}
-	if processes, err := files.List("/proc"); err != nil || len(processes) == 0 || holder(files, Pacman()) != "" {
+
+	processes, err := files.List("/proc")
+	if err != nil || len(processes) == 0 || holder(files, Pacman()) != "" {
 		return "", false, nil //nolint:nilerr // nobody can tell whether it runs
 	}
+
 	log, err := files.Read(pacmanLog, maxConfig)
 	last := string(log[strings.LastIndex(string(log), "[ALPM] transaction started")+1:])
-	if done := pacmanDone.FindAllStringSubmatch(last, -1); len(done) > 0 && !strings.Contains(last, "[ALPM] transaction completed") {
+	done := pacmanDone.FindAllStringSubmatch(last, -1)
+
+	if len(done) > 0 && !strings.Contains(last, "[ALPM] transaction completed") {
 		name = done[len(done)-1][1]
 	}
+
 	return name, true, err
 }
 
@@ -98,20 +114,25 @@ func (pacman) cached(ctx context.Context, l handler.Request, name string) (versi
 	if exited(err, 2) { // there is none
 		return nil, nil, nil
 	}
+
 	form := regexp.MustCompile(`^` + regexp.QuoteMeta(name) + `-([^-]+-[^-]+)-[^-]+\.pkg\.tar(\.[a-z0-9]+)?$`)
 	for file := range strings.Lines(out) {
 		file = strings.TrimSpace(file)
 		if found := form.FindStringSubmatch(file); found != nil && found[2] != ".sig" {
-			versions, files = append(versions, found[1]), append(files, pacmanCache+file)
+			versions = append(versions, found[1])
+			files = append(files, pacmanCache+file)
 		}
 	}
+
 	return versions, files, err
 }
 
 func (p pacman) Offer(ctx context.Context, l handler.Request, name string) (o Offer, err error) {
-	if o.Candidate, err = p.candidate(ctx, l, name); err != nil {
+	o.Candidate, err = p.candidate(ctx, l, name)
+	if err != nil {
 		return o, err
 	}
+
 	if o.Candidate == "" {
 		out, err := query(ctx, l, "pacman", "-Sg", "--", name)
 		for line := range strings.Lines(out) {
@@ -119,16 +140,20 @@ func (p pacman) Offer(ctx context.Context, l handler.Request, name string) (o Of
 				o.Providers = append(o.Providers, real)
 			}
 		}
+
 		if !exited(err, 1) {
 			return o, err
 		}
+
 		out, err = query(ctx, l, "pacman", "-Sddp", "--print-format", "%n", "--", name)
 		if exited(err, 1) {
 			return o, nil
 		}
+
 		o.Providers = strings.Fields(out)
 		return o, err
 	}
+
 	cached, _, err := p.cached(ctx, l, name)
 	o.Versions = unique([]string{o.Candidate}, cached...)
 	return o, err
@@ -140,6 +165,7 @@ func (pacman) candidate(ctx context.Context, l handler.Request, name string) (st
 	if exited(err, 1) && strings.Contains(err.Error(), "was not found") {
 		return "", nil
 	}
+
 	_, version, _ := strings.Cut(out, "\nVersion         : ")
 	version, _, _ = strings.Cut(version, "\n")
 	return version, err
@@ -156,11 +182,13 @@ func (p pacman) Do(ctx context.Context, c handler.Call, change Change) error {
 	case Remove:
 		return p.run(ctx, c, change.names("-R", "--noconfirm", "--")...)
 	}
+
 	for _, item := range change.Items {
 		if err := p.ignore(ctx, c, item.Name, change.Action == Hold); err != nil {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -171,6 +199,7 @@ func (pacman) run(ctx context.Context, c handler.Call, args ...string) error {
 	if why, ok := strings.CutPrefix(lines[len(lines)-1], ":: "); ok && exited(err, 1) {
 		return fmt.Errorf("%s: %w", why, err)
 	}
+
 	return err
 }
 
@@ -180,13 +209,16 @@ func (p pacman) repair(ctx context.Context, c handler.Call) error {
 	if err != nil || !stale {
 		return err
 	}
+
 	if _, err := c.Tree.Remove(pacmanLock); err != nil || name == "" {
 		return err
 	}
+
 	s, err := p.Installed(ctx, c.Request, name)
 	if err != nil || !s.Present {
 		return err
 	}
+
 	return p.install(ctx, c, Change{Items: []Item{{Name: name, Version: s.Version}}})
 }
 
@@ -199,22 +231,31 @@ func (p pacman) install(ctx context.Context, c handler.Call, change Change) erro
 		if err != nil {
 			return err
 		}
+
 		if item.Version == candidate {
 			current = append(current, item.Name)
 			continue
 		}
+
 		versions, files, err := p.cached(ctx, c.Request, item.Name)
 		i := slices.Index(versions, item.Version)
 		if i < 0 {
-			return joinErrors(fmt.Errorf("version %s of package %s is not in the cache of pacman", item.Version, item.Name), err)
+			return joinErrors(
+				fmt.Errorf("version %s of package %s is not in the cache of pacman", item.Version, item.Name),
+				err,
+			)
 		}
+
 		older = append(older, files[i])
 	}
+
 	if older != nil {
-		if err := p.run(ctx, c, append([]string{"-U", "--noconfirm", "--"}, older...)...); err != nil || current == nil {
+		err := p.run(ctx, c, append([]string{"-U", "--noconfirm", "--"}, older...)...)
+		if err != nil || current == nil {
 			return err
 		}
 	}
+
 	return p.sync(ctx, c, current, change.names())
 }
 
@@ -225,28 +266,36 @@ func (p pacman) sync(ctx context.Context, c handler.Call, names, declared []stri
 	if err != nil && !exited(err, 1) { // which reports that there are none
 		return err
 	}
+
 	if _, err := c.Files.Lstat(pacmanLock); err == nil {
 		waiting = "" // another pacman may be at it; this one will not start beside it
 	}
+
 	for line := range strings.Lines(waiting) {
-		if name, _, _ := strings.Cut(line, " "); !slices.Contains(declared, name) && !strings.HasSuffix(line, " [ignored]\n") {
+		name, _, _ := strings.Cut(line, " ")
+		if !slices.Contains(declared, name) && !strings.HasSuffix(line, " [ignored]\n") {
 			return fmt.Errorf("package %s waits for an upgrade, and others with it: %w", name, errPartialUpgrade)
 		}
 	}
+
 	failed, err := p.failed(c.Files)
 	if err != nil {
 		return err
 	}
+
 	for _, name := range failed {
-		switch candidate, err := p.candidate(ctx, c.Request, name); {
+		candidate, err := p.candidate(ctx, c.Request, name)
+		switch {
 		case err != nil:
 			return err
 		case candidate == "":
-			c.Note("pacman could not unpack all of package " + name + ", and no repository has it any more: install it from a file, or remove it")
+			c.Note("pacman could not unpack all of package " + name +
+				", and no repository has it any more: install it from a file, or remove it")
 		default:
 			names = unique(names, name)
 		}
 	}
+
 	return p.run(ctx, c, append([]string{"-S", "--noconfirm", "--"}, names...)...)
 }
 
@@ -260,17 +309,22 @@ func (pacman) failed(files *host.View) (names []string, err error) {
 	if host.IsMissing(err) {
 		return nil, nil
 	}
+
 	problem := ""
 	for _, found := range pacmanResult.FindAllStringSubmatch(string(log), -1) {
-		switch result, name := found[1], found[2]; {
+		result := found[1]
+		name := found[2]
+		switch {
 		case strings.HasPrefix(result, "error"):
 			problem = name
 		case name == problem && result != "removed":
-			names, problem = unique(names, name), ""
+			names = unique(names, name)
+			problem = ""
 		default:
 			names = slices.DeleteFunc(names, func(n string) bool { return n == name })
 		}
 	}
+
 	return names, err
 }
 
@@ -280,20 +334,26 @@ func (pacman) ignore(ctx context.Context, c handler.Call, name string, held bool
 	if err != nil {
 		return err
 	}
+
 	var b strings.Builder
 	for line := range strings.Lines(string(text)) {
 		key, value, _ := strings.Cut(line, "=")
-		if names := strings.Fields(value); strings.TrimSpace(key) == "IgnorePkg" && slices.Contains(names, name) {
+		names := strings.Fields(value)
+		if strings.TrimSpace(key) == "IgnorePkg" && slices.Contains(names, name) {
 			names = slices.DeleteFunc(names, func(n string) bool { return n == name })
-			if line = ""; len(names) > 0 {
+			line = ""
+			if len(names) > 0 {
 				line = "IgnorePkg = " + strings.Join(names, " ") + "\n"
 			}
 		}
+
 		b.WriteString(line)
+
 		if held && strings.TrimSpace(line) == "[options]" {
 			b.WriteString("IgnorePkg = " + name + "\n")
 		}
 	}
+
 	_, err = c.Tree.Put(ctx, pacmanConfig, strings.NewReader(b.String()), host.Attr{Last: host.Follow, Base: text})
 	return err
 }

@@ -30,45 +30,61 @@ type pin struct {
 
 // desired is the declared state of the packages.
 type desired struct {
-	packages       []pin
-	absent, latest bool
-	hold           *bool // nil: not named
-	manager        string
-	lockTimeout    time.Duration // how long to wait for another program's lock
+	packages    []pin
+	absent      bool
+	latest      bool
+	hold        *bool // nil: not named
+	manager     string
+	lockTimeout time.Duration // how long to wait for another program's lock
 }
 
 // read names every missing or invalid parameter.
 func (h Handler) read(v *handler.Values) (w desired, err error) {
 	w.packages = readPins(v)
 	ensure, ok := v.Get("ensure")
-	w.absent, w.latest = ensure == "absent", ensure == "latest"
+	w.absent = ensure == "absent"
+
+	w.latest = ensure == "latest"
 	if ok && !w.absent && !w.latest && ensure != "present" {
 		v.Fail("ensure", `%s is not known: write "present", "absent" or "latest"`, v.Show(ensure))
 	}
-	if names, _ := v.Get("names"); strings.Contains(names, "=") && (w.absent || w.latest) {
+
+	names, _ := v.Get("names")
+	if strings.Contains(names, "=") && (w.absent || w.latest) {
 		v.Fail("names", "a version requires ensure: present")
 	}
-	if _, set := v.Params["version"]; set && (w.absent || w.latest) {
+
+	_, set := v.Params["version"]
+	if set && (w.absent || w.latest) {
 		v.Fail("version", "requires ensure: present: remove version, or write ensure: present")
 	}
+
 	if _, ok := v.Get("hold"); ok {
 		held := v.Flag("hold")
-		if w.hold = &held; held && w.absent {
+		w.hold = &held
+
+		if held && w.absent {
 			v.Fail("hold", `an absent package cannot be held: write hold: "false", or leave hold out`)
 		}
 	}
-	if w.manager, _ = v.Get("manager"); w.manager != "" {
+
+	w.manager, _ = v.Get("manager")
+	if w.manager != "" {
 		if _, err := h.managers.Lookup(w.manager); err != nil {
 			v.Fail("manager", "%w", err)
 		}
 	}
+
 	timeout, ok := v.Get("lockTimeout")
 	if !ok {
 		timeout = defaultLockTimeout
 	}
-	if w.lockTimeout, err = time.ParseDuration(timeout); err != nil || w.lockTimeout <= 0 {
+
+	w.lockTimeout, err = time.ParseDuration(timeout)
+	if err != nil || w.lockTimeout <= 0 {
 		v.Fail("lockTimeout", `%s is not a duration: write one such as "10m"`, v.Show(timeout))
 	}
+
 	return w, v.Err()
 }
 
@@ -76,29 +92,39 @@ func (h Handler) read(v *handler.Values) (w desired, err error) {
 func readPins(v *handler.Values) (pins []pin) {
 	validName := func(s string) bool { return len(s) <= maxText && nameForm.MatchString(s) }
 	validVersion := func(s string) bool { return len(s) <= maxText && versionForm.MatchString(s) }
-	if _, several := v.Params["names"]; several {
+
+	_, several := v.Params["names"]
+	if several {
 		if v.Params["name"] != "" || len(handler.List(v.Params["names"])) == 0 {
 			v.Fail("names", "must list at least one package, and cannot be combined with name")
 		}
 	} else if name, ok := v.Required("name", "curl"); ok {
-		if pins = []pin{{name, v.Params["version"]}}; !validName(name) {
-			v.Fail("name", "%s is not the name of a package: write one name of letters, digits and + . _ -, or list several in names", v.Show(name))
+		pins = []pin{{name, v.Params["version"]}}
+		if !validName(name) {
+			v.Fail("name",
+				"%s is not the name of a package: write one name of letters, digits and + . _ -, or list several in names",
+				v.Show(name))
 		}
 	}
+
 	version, ok := v.Get("version")
 	if ok && !validVersion(version) {
-		v.Fail("version", "%s is not a version: write it as the package manager does, or leave version out", v.Show(version))
+		v.Fail("version", "%s is not a version: write it as the package manager does, or leave version out",
+			v.Show(version))
 	}
+
 	names, _ := v.Get("names")
 	for _, word := range handler.List(names) {
 		name, own, pinned := strings.Cut(word, "=")
-		if !validName(name) || pinned && !validVersion(own) {
+		if !validName(name) || (pinned && !validVersion(own)) {
 			v.Fail("names", "%s is not of the form NAME or NAME=VERSION", v.Show(word))
 		} else if slices.ContainsFunc(pins, func(p pin) bool { return p.name == name }) {
 			v.Fail("names", "%s is listed twice", v.Show(name))
 		}
+
 		pins = append(pins, pin{name, cmp.Or(own, version)})
 	}
+
 	return pins
 }
 
@@ -106,7 +132,7 @@ func readPins(v *handler.Values) (pins []pin) {
 // any, since not all that print versions print it.
 func (w pin) accepts(version string) bool {
 	_, bare, epoch := strings.Cut(version, ":")
-	return w.matches(version) || epoch && !strings.Contains(w.version, ":") && w.matches(bare)
+	return w.matches(version) || (epoch && !strings.Contains(w.version, ":") && w.matches(bare))
 }
 
 func (w pin) matches(version string) bool {

@@ -20,27 +20,38 @@ func rpmLocks() []string {
 // Version is the one that was installed last.
 func rpmInstalled(ctx context.Context, l handler.Request, name string, held bool) (State, error) {
 	// rpm leaves out a package that it cannot read. It reports it on standard error, and succeeds.
-	out, err := query(ctx, l, "sh", "-c", `exec rpm -qa --qf "$0" 2>&1`, `%{NAME}\t%{ARCH}\t%{INSTALLTIME}\t%|EPOCH?{%{EPOCH}:}:{}|%{VERSION}-%{RELEASE}\n`)
+	out, err := query(ctx, l, "sh", "-c", `exec rpm -qa --qf "$0" 2>&1`,
+		`%{NAME}\t%{ARCH}\t%{INSTALLTIME}\t%|EPOCH?{%{EPOCH}:}:{}|%{VERSION}-%{RELEASE}\n`)
 	if exit := new(command.ExitError); errors.As(err, &exit) && exit.Code == 127 { // of the shell
 		err = missing("rpm")
 	}
+
 	if err != nil {
 		return State{}, err
 	}
+
 	if _, readErr, found := strings.Cut("\n"+out, "\nerror: "); found {
 		readErr, _, _ = strings.Cut(readErr, "\n")
-		return State{}, fmt.Errorf("rpm cannot read all packages: %s: repair its database with rpm --rebuilddb, or restore it from a backup", readErr)
+		return State{}, fmt.Errorf(
+			"rpm cannot read all packages: %s: repair its database with rpm --rebuilddb, or restore it from a backup",
+			readErr)
 	}
+
 	rows, err := rowsOf(name, "rpm", out)
 	s := State{All: out, Package: Package{Held: held}}
 	slices.Sort(rows) // by time
+
 	for _, row := range rows {
 		_, version, _ := strings.Cut(row, "\t")
+
 		if s.Present {
 			s.Also = append(s.Also, s.Version)
 		}
-		s.Package, s.Present = Package{Version: version, Also: s.Also, Held: held}, true
+
+		s.Package = Package{Version: version, Also: s.Also, Held: held}
+		s.Present = true
 	}
+
 	return s, err
 }
 
@@ -52,6 +63,7 @@ func rowsOf(name, manager, list string) (rows []string, err error) {
 	if native == "" {
 		return nil, corruptDatabase(manager)
 	}
+
 	for line := range strings.Lines(list) {
 		if row, ok := strings.CutPrefix(line, name+"\t"); ok {
 			arch, rest, _ := strings.Cut(strings.TrimSuffix(row, "\n"), "\t")
@@ -60,6 +72,7 @@ func rowsOf(name, manager, list string) (rows []string, err error) {
 			}
 		}
 	}
+
 	return rows, nil
 }
 
@@ -87,5 +100,6 @@ func unique(list []string, names ...string) []string {
 			list = append(list, name)
 		}
 	}
+
 	return list
 }

@@ -13,8 +13,10 @@ import (
 // Zypper is the package manager of SUSE.
 func Zypper() Manager {
 	return Manager{
-		Systems: []string{"opensuse-leap", "opensuse-tumbleweed", "sles"},
-		Locks:   rpmLocks(), LockedCode: 7, Tool: zypper{},
+		Systems:    []string{"opensuse-leap", "opensuse-tumbleweed", "sles"},
+		Locks:      rpmLocks(),
+		LockedCode: 7,
+		Tool:       zypper{},
 	}
 }
 
@@ -25,20 +27,24 @@ func (zypper) Installed(ctx context.Context, l handler.Request, name string) (St
 	if err != nil && !host.IsMissing(err) {
 		return State{}, err
 	}
+
 	held := false
 	for line := range strings.Lines(string(text)) {
 		locked, ok := strings.CutPrefix(line, "solvable_name:")
-		held = held || ok && strings.TrimSpace(locked) == name
+		held = held || (ok && strings.TrimSpace(locked) == name)
 	}
+
 	s, err := rpmInstalled(ctx, l, name, held)
 	if err != nil || len(s.Also) == 0 {
 		return s, err
 	}
+
 	// An interrupted upgrade leaves two versions. Kernels may have several, and provide this.
 	out, err := query(ctx, l, "rpm", "-q", "--provides", "--", name)
 	if !strings.Contains(out, "multiversion(") {
 		s.Broken = halfInstalled
 	}
+
 	return s, err
 }
 
@@ -49,16 +55,19 @@ func (zypper) table(ctx context.Context, l handler.Request, args ...string) (row
 	if exited(err, 104, 106) {
 		err = nil
 	}
+
 	_, body, _ := strings.Cut(out, "-+-")
 	for line := range strings.Lines(body) {
 		columns := strings.Split(line, "|")
 		for i := range columns {
 			columns[i] = strings.TrimSpace(columns[i])
 		}
+
 		if len(columns) > 5 {
 			rows = append(rows, columns)
 		}
 	}
+
 	return rows, err
 }
 
@@ -68,6 +77,7 @@ func (z zypper) Newer(ctx context.Context, l handler.Request) (map[string]string
 	for _, row := range rows {
 		newer[row[2]] = row[4]
 	}
+
 	return newer, err
 }
 
@@ -76,19 +86,23 @@ func (z zypper) Offer(ctx context.Context, l handler.Request, name string) (o Of
 	if err != nil {
 		return o, err
 	}
+
 	for _, row := range rows {
 		if row[5] != "(System Packages)" { // which no repository has
 			o.Versions = unique(o.Versions, row[3])
 		}
 	}
+
 	if len(o.Versions) > 0 {
 		o.Candidate = o.Versions[0]
 		return o, nil
 	}
+
 	rows, err = z.table(ctx, l, "search", "--details", "--provides", "--match-exact", "--type", "package", "--", name)
 	for _, row := range rows {
 		o.Providers = unique(o.Providers, row[1])
 	}
+
 	return o, err
 }
 
@@ -101,8 +115,10 @@ func (zypper) Do(ctx context.Context, c handler.Call, change Change) error {
 		if exited(err, 100, 101, 102, 103, 106, 107) { // it is done, and there is more to know
 			return nil
 		}
+
 		return err
 	}
+
 	switch change.Action {
 	case Refresh:
 		return zypper("refresh")
@@ -111,17 +127,25 @@ func (zypper) Do(ctx context.Context, c handler.Call, change Change) error {
 		if change.reinstalls() {
 			argv = append(argv, "--force")
 		}
+
 		argv = change.specs("=", append(argv, "--")...)
-		out, err := query(ctx, c.Request, append([]string{"zypper", "--non-interactive", "--no-refresh", "install", "--dry-run"}, argv[1:]...)...)
+		out, err := query(ctx, c.Request, append([]string{
+			"zypper", "--non-interactive", "--no-refresh", "install", "--dry-run",
+		}, argv[1:]...)...)
 		if err != nil && !exited(err, 100, 101, 102, 103, 106, 107) {
 			return err
 		}
+
 		if found := zypperRemoves.FindStringSubmatch(out); found != nil {
-			others := slices.DeleteFunc(strings.Fields(found[1]), func(name string) bool { return slices.Contains(change.names(), name) })
+			others := slices.DeleteFunc(strings.Fields(found[1]), func(name string) bool {
+				return slices.Contains(change.names(), name)
+			})
+
 			if len(others) > 0 { // not only another version after an interrupted run
 				return conflictsWith(change, others, change.specs("=", "zypper", "install")...)
 			}
 		}
+
 		return zypper(argv...)
 	case Remove:
 		return rpmRemove(ctx, c, change)
@@ -130,5 +154,6 @@ func (zypper) Do(ctx context.Context, c handler.Call, change Change) error {
 	case Unhold:
 		return zypper(change.names("removelock", "--")...)
 	}
+
 	return nil // rpm leaves nothing to repair
 }

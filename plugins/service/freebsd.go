@@ -27,10 +27,12 @@ func (f freebsd) observe(ctx context.Context, l handler.Request, w desired) fiel
 		if !host.IsMissing(err) {
 			return w.all(drift.UnknownFrom(err))
 		}
+
 		if i == len(scripts)-1 {
 			return w.missing(noScript(name, "/etc/rc.d and /usr/local/etc/rc.d"))
 		}
 	}
+
 	found := fields{masked: unmaskable()}
 	if _, declared := w.settings[enabled]; declared {
 		found[enabled] = f.enabled(ctx, l, scripts)
@@ -38,6 +40,7 @@ func (f freebsd) observe(ctx context.Context, l handler.Request, w desired) fiel
 	if _, declared := w.settings[active]; declared {
 		found[active] = f.active(ctx, l, name)
 	}
+
 	return found
 }
 
@@ -49,6 +52,7 @@ func (freebsd) enabled(ctx context.Context, l handler.Request, scripts []string)
 	if err != nil {
 		return drift.Field{Value: drift.UnknownFrom(err)}
 	}
+
 	return drift.Field{Value: slices.ContainsFunc(strings.Fields(string(out)), func(script string) bool {
 		return slices.Contains(scripts, path.Clean(script))
 	})}
@@ -57,7 +61,9 @@ func (freebsd) enabled(ctx context.Context, l handler.Request, scripts []string)
 // active queries one service, because FreeBSD cannot list the running ones.
 func (freebsd) active(ctx context.Context, l handler.Request, name string) drift.Field {
 	out, err := l.Query.Run(ctx, command.Cmd{Argv: []string{"service", name, "onestatus"}, Query: true, Live: true})
-	exit, elsewhere := new(command.ExitError), new(command.EntryError)
+	exit := new(command.ExitError)
+	elsewhere := new(command.EntryError)
+
 	switch {
 	case err == nil:
 		return drift.Field{Value: true}
@@ -66,21 +72,25 @@ func (freebsd) active(ctx context.Context, l handler.Request, name string) drift
 	case errors.As(err, &exit) && strings.Contains(string(out), " is not running"):
 		return drift.Field{Value: false}
 	}
+
 	return drift.Field{Value: drift.UnknownFrom(err)}
 }
 
 func (freebsd) set(ctx context.Context, c handler.Call, w desired, setting string, _ fields) error {
-	name, to := strings.TrimSuffix(w.unit, ".service"), w.settings[setting]
+	name := strings.TrimSuffix(w.unit, ".service")
+	to := w.settings[setting]
 	switch {
 	case setting == active && to:
 		return live(ctx, c, "service", name, "onestart")
 	case setting == active:
 		return live(ctx, c, "service", name, "onestop")
 	}
+
 	verb := "disable"
 	if to {
 		verb = "enable"
 	}
+
 	_, err := c.Run.Run(ctx, command.Cmd{Argv: []string{"service", name, verb}})
 	return err
 }

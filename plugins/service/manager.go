@@ -21,8 +21,12 @@ type manager interface {
 // detectManager returns the init system that is running in the root, or else the one that is
 // installed.
 func detectManager(files *host.View) (manager, error) {
-	const systemdRuns, openrcRuns = "/run/systemd/system", "/run/openrc/softlevel"
-	for _, known := range []struct {
+	const (
+		systemdRuns = "/run/systemd/system"
+		openrcRuns  = "/run/openrc/softlevel"
+	)
+
+	knowns := []struct {
 		path    string
 		manager manager
 	}{
@@ -31,14 +35,17 @@ func detectManager(files *host.View) (manager, error) {
 		{"/lib/systemd/systemd", &systemdManager{}},
 		{"/sbin/openrc-run", openrc{}},
 		{"/etc/rc.subr", freebsd{}},
-	} {
-		switch _, err := files.Stat(known.path); {
+	}
+	for _, known := range knowns {
+		_, err := files.Stat(known.path)
+		switch {
 		case err == nil:
 			return known.manager, nil
 		case !host.IsMissing(err):
 			return nil, err
 		}
 	}
+
 	return nil, errors.New("no supported init system found: need systemd, OpenRC or FreeBSD rc")
 }
 

@@ -22,24 +22,29 @@ func levels() []string {
 
 func (o openrc) observe(ctx context.Context, l handler.Request, w desired) fields {
 	name := strings.TrimSuffix(w.unit, ".service")
-	switch _, err := l.Files.Stat("/etc/init.d/" + name); {
+	_, err := l.Files.Stat("/etc/init.d/" + name)
+	switch {
 	case host.IsMissing(err):
 		return w.missing(noScript(name, "/etc/init.d"))
 	case err != nil:
 		return w.all(drift.UnknownFrom(err))
 	}
+
 	found := fields{enabled: {Value: false}, masked: unmaskable()}
 	for _, level := range levels() {
-		switch _, err := l.Files.Lstat(path.Join(level, name)); {
+		_, err := l.Files.Lstat(path.Join(level, name))
+		switch {
 		case err == nil:
 			found[enabled] = drift.Field{Value: true}
 		case !host.IsMissing(err):
 			return w.all(drift.UnknownFrom(err))
 		}
 	}
+
 	if _, declared := w.settings[active]; declared {
 		found[active] = o.active(ctx, l, name)
 	}
+
 	return found
 }
 
@@ -48,15 +53,22 @@ func (o openrc) active(ctx context.Context, l handler.Request, name string) drif
 	if !o.running {
 		return drift.Field{Value: drift.Skip{Reason: stopped}}
 	}
-	out, err := l.Query.Run(ctx, command.Cmd{Argv: []string{"rc-status", "--format", "ini", "--servicelist"}, Query: true, Live: true})
+
+	out, err := l.Query.Run(ctx, command.Cmd{
+		Argv:  []string{"rc-status", "--format", "ini", "--servicelist"},
+		Query: true,
+		Live:  true,
+	})
 	if err != nil {
 		return drift.Field{Value: drift.UnknownFrom(err)}
 	}
+
 	for line := range strings.Lines(string(out)) {
 		f := strings.Fields(line)
 		if len(f) < 3 || f[0] != name {
 			continue
 		}
+
 		switch state := f[2]; state {
 		case "started":
 			return drift.Field{Value: true}
@@ -68,11 +80,18 @@ func (o openrc) active(ctx context.Context, l handler.Request, name string) drif
 			return drift.Field{Value: state}
 		}
 	}
-	return drift.Field{Value: drift.Unknown{Kind: drift.Malformed, Reason: "rc-status does not list it: see rc-service " + name + " status"}}
+
+	return drift.Field{
+		Value: drift.Unknown{
+			Kind:   drift.Malformed,
+			Reason: "rc-status does not list it: see rc-service " + name + " status",
+		},
+	}
 }
 
 func (openrc) set(ctx context.Context, c handler.Call, w desired, setting string, _ fields) error {
-	name, to := strings.TrimSuffix(w.unit, ".service"), w.settings[setting]
+	name := strings.TrimSuffix(w.unit, ".service")
+	to := w.settings[setting]
 	switch {
 	case setting == active && to:
 		return live(ctx, c, "rc-service", "--", name, "start")
@@ -82,11 +101,13 @@ func (openrc) set(ctx context.Context, c handler.Call, w desired, setting string
 		_, err := c.Tree.Symlink("/etc/init.d/"+name, path.Join(levels()[2], name))
 		return err
 	}
+
 	for _, level := range levels() {
 		if _, err := c.Tree.Remove(path.Join(level, name)); err != nil {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -98,7 +119,10 @@ func live(ctx context.Context, c handler.Call, argv ...string) error {
 
 // noScript returns the Unknown for a service that does not exist.
 func noScript(name, directories string) drift.Unknown {
-	return drift.Unknown{Kind: drift.Absent, Reason: "there is no " + name + " in " + directories + ": install its package first, or correct the name"}
+	return drift.Unknown{
+		Kind:   drift.Absent,
+		Reason: "there is no " + name + " in " + directories + ": install its package first, or correct the name",
+	}
 }
 
 // unmaskable returns the field for masked on an init system without masks.

@@ -42,7 +42,11 @@ func (w desired) order() []string {
 	if w.wants(masked, true) {
 		order = []string{active, enabled, masked}
 	}
-	return slices.DeleteFunc(order, func(setting string) bool { _, declared := w.settings[setting]; return !declared })
+
+	return slices.DeleteFunc(order, func(setting string) bool {
+		_, declared := w.settings[setting]
+		return !declared
+	})
 }
 
 // read names every missing or invalid parameter.
@@ -50,31 +54,40 @@ func read(v *handler.Values) (list []desired, err error) {
 	w := desired{settings: map[string]bool{}, ignoreMissing: v.Flag("ignoreMissing")}
 	key, units := readUnits(v)
 	for _, unit := range units {
-		if w.unit = systemd.FullName(unit); key == "units" {
+		w.unit = systemd.FullName(unit)
+		if key == "units" {
 			w.label = w.unit
 		}
+
 		if err := systemd.ValidUnit(w.unit); err != nil {
 			v.Fail(key, "%w", err)
 		}
+
 		if strings.Contains(w.unit, "@.") && v.Params[active] != "" {
-			v.Fail(active, "%s is a template, which never runs: name an instance, as in %q", w.unit, strings.Replace(w.unit, "@.", "@NAME.", 1))
+			v.Fail(active, "%s is a template, which never runs: name an instance, as in %q",
+				w.unit, strings.Replace(w.unit, "@.", "@NAME.", 1))
 		}
+
 		list = append(list, w) // they share the settings
 	}
+
 	managed := false
 	for _, setting := range []string{enabled, active, masked} {
 		_, set := v.Params[setting]
 		managed = managed || set
+
 		if _, ok := v.Get(setting); ok {
 			w.settings[setting] = v.Flag(setting)
 		}
 	}
+
 	switch {
 	case !managed:
 		v.Fail(enabled, "at least one of enabled, active and masked is required")
 	case w.wants(masked, true) && (w.wants(enabled, true) || w.wants(active, true)):
 		v.Fail(masked, "a masked unit cannot start: remove masked, or set enabled and active to false")
 	}
+
 	return list, v.Err()
 }
 
@@ -86,9 +99,11 @@ func readUnits(v *handler.Values) (key string, units []string) {
 		}
 		return "unit", units
 	}
+
 	if v.Params["unit"] != "" || len(handler.List(v.Params["units"])) == 0 {
 		v.Fail("units", "must list at least one unit, and cannot be combined with unit")
 	}
+
 	value, _ := v.Get("units")
 	return "units", handler.List(value)
 }
@@ -110,16 +125,19 @@ func (w desired) all(value any) fields {
 	for setting := range w.settings {
 		found[setting] = drift.Field{Value: value}
 	}
+
 	return found
 }
 
 // differs reports whether a setting certainly changed.
 func (l fields) differs(before fields) bool {
 	for setting, field := range l {
-		if _, unknown := field.Value.(drift.Unknown); !unknown && (field.Value != before[setting].Value || field.Display != before[setting].Display) {
+		_, unknown := field.Value.(drift.Unknown)
+		if !unknown && (field.Value != before[setting].Value || field.Display != before[setting].Display) {
 			return true
 		}
 	}
+
 	return false
 }
 
@@ -137,10 +155,12 @@ func (w desired) refusal(now fields) error {
 		if unknown, ok := now[setting].Value.(drift.Unknown); ok {
 			why = unknown.Reason
 		}
+
 		if why != "" && !w.met(setting, now) {
 			errs = append(errs, fmt.Errorf("%s %s: %s", setting, w.unit, why))
 		}
 	}
+
 	return errors.Join(errs...)
 }
 
@@ -154,8 +174,13 @@ const (
 func (w desired) inProgress(setting string, now fields, at time.Time) error {
 	states := map[bool][]any{true: {"activating", "starting"}, false: {"deactivating", "stopping"}}
 	if setting == active && slices.Contains(states[w.settings[active]], now[active].Value) {
-		return &drift.Wait{Until: at.Add(retryAfter), Reason: fmt.Sprintf("%s is %v", w.unit, now[active].Value), GiveUp: transitionTimeout}
+		return &drift.Wait{
+			Until:  at.Add(retryAfter),
+			Reason: fmt.Sprintf("%s is %v", w.unit, now[active].Value),
+			GiveUp: transitionTimeout,
+		}
 	}
+
 	return nil
 }
 
@@ -167,5 +192,6 @@ func (w desired) outcome(setting string, now fields, failed error, at time.Time)
 	if w.met(setting, now) {
 		return nil
 	}
+
 	return cmp.Or(w.inProgress(setting, now, at), failed)
 }

@@ -24,18 +24,37 @@ func (Handler) Name() string { return "service" }
 // Params lists the parameters.
 func (Handler) Params() []handler.Param {
 	return []handler.Param{
-		{Name: "unit", Kind: "string",
-			Help: `The unit, as in "ssh.service" or "apt-daily.timer". A name without a type is a service.`},
-		{Name: "units", Kind: "list",
-			Help: `Instead of unit: several units with the same settings, which are changed in order.`},
-		{Name: "ignoreMissing", Kind: "bool", Default: "false",
-			Help: `Whether to skip a unit that does not exist.`},
-		{Name: enabled, Kind: "bool",
-			Help: `Whether it starts at boot. Not managed if omitted.`},
-		{Name: active, Kind: "bool",
-			Help: `Whether it runs now. Not managed if omitted.`},
-		{Name: masked, Kind: "bool",
-			Help: `Whether the unit is masked. If omitted, a masked unit stays masked, and enabling or starting it is an error.`},
+		{
+			Name: "unit",
+			Kind: "string",
+			Help: `The unit, as in "ssh.service" or "apt-daily.timer". A name without a type is a service.`,
+		},
+		{
+			Name: "units",
+			Kind: "list",
+			Help: `Instead of unit: several units with the same settings, which are changed in order.`,
+		},
+		{
+			Name:    "ignoreMissing",
+			Kind:    "bool",
+			Default: "false",
+			Help:    `Whether to skip a unit that does not exist.`,
+		},
+		{
+			Name: enabled,
+			Kind: "bool",
+			Help: `Whether it starts at boot. Not managed if omitted.`,
+		},
+		{
+			Name: active,
+			Kind: "bool",
+			Help: `Whether it runs now. Not managed if omitted.`,
+		},
+		{
+			Name: masked,
+			Kind: "bool",
+			Help: `Whether the unit is masked. If omitted, a masked unit stays masked, and enabling or starting it is an error.`,
+		},
 	}
 }
 
@@ -45,9 +64,11 @@ func (Handler) Claims(params map[string]string) (claims []string) {
 	if len(units) == 0 {
 		units = []string{params["unit"]}
 	}
+
 	for _, unit := range units {
 		claims = append(claims, "unit:"+systemd.FullName(unit))
 	}
+
 	return claims
 }
 
@@ -63,29 +84,38 @@ func (Handler) Observe(ctx context.Context, l handler.Request) (declared, observ
 	if err != nil {
 		return nil, nil, err
 	}
+
 	m, err := detectManager(l.Files)
 	if err != nil {
 		return nil, nil, err
 	}
+
 	for _, w := range list {
 		want, got := w.states(m.observe(ctx, l, w))
-		declared, observed = append(declared, handler.Below(w.label, want)...), append(observed, handler.Below(w.label, got)...)
+		declared = append(declared, handler.Below(w.label, want)...)
+		observed = append(observed, handler.Below(w.label, got)...)
 	}
+
 	return declared, observed, nil
 }
 
 func (w desired) states(found fields) (declared, observed drift.State) {
 	for _, setting := range w.order() {
-		field, path := found[setting], drift.Path{setting}
+		field := found[setting]
+		path := drift.Path{setting}
 		var to any = w.settings[setting]
-		if skip, ok := field.Value.(drift.Skip); ok {
+
+		skip, ok := field.Value.(drift.Skip)
+		if ok {
 			skip.Value, to = to, skip
 		} else {
 			field.Path = path
 			observed = append(observed, field)
 		}
+
 		declared = append(declared, drift.Field{Path: path, Value: to})
 	}
+
 	return declared, observed
 }
 
@@ -97,11 +127,13 @@ func (h Handler) Ensure(ctx context.Context, c handler.Call) (changed bool, err 
 	if err != nil {
 		return false, err
 	}
+
 	return handler.EnsureEach(list, func(w desired) (bool, error) {
 		changed, err := h.ensure(ctx, c, w)
 		if changed {
 			c.Query = c.Run // one unit can affect the next
 		}
+
 		return changed, err
 	})
 }
@@ -111,34 +143,44 @@ func (h Handler) ensure(ctx context.Context, c handler.Call, w desired) (changed
 	if err != nil {
 		return false, err
 	}
+
 	l := c.Request
 	now := m.observe(ctx, l, w)
 	l.Query = c.Run // without a cache
+
 	for _, setting := range w.order() {
 		if err := errors.Join(ctx.Err(), w.refusal(now)); err != nil {
 			return changed, err
 		}
+
 		if w.met(setting, now) {
 			continue
 		}
+
 		if wait := w.inProgress(setting, now, h.now()); wait != nil {
 			return changed, wait
 		}
-		before, failed := now, m.set(ctx, c, w, setting, now)
+
+		before := now
+		failed := m.set(ctx, c, w, setting, now)
 		if failed == nil && (setting != masked || w.settings[masked]) {
 			changed = true
 			continue
 		}
+
 		now = m.observe(ctx, l, w)
 		changed = changed || failed == nil || now.differs(before)
 		if err := w.outcome(setting, now, failed, h.now()); err != nil {
 			return changed, err
 		}
 	}
+
 	return changed, w.refusal(now)
 }
 
 // Reversible implements handler.Reverter. A runtime-only state is not restored.
 func (Handler) Reversible(_ map[string]string, r drift.Report) bool {
-	return !slices.ContainsFunc(r, func(f drift.Finding) bool { return f.Verdict == drift.Drift && f.Observed == any(runtimeOnly) })
+	return !slices.ContainsFunc(r, func(f drift.Finding) bool {
+		return f.Verdict == drift.Drift && f.Observed == any(runtimeOnly)
+	})
 }

@@ -41,31 +41,44 @@ func (s *systemdManager) observe(ctx context.Context, l handler.Request, w desir
 	if err != nil {
 		return w.all(drift.UnknownFrom(err))
 	}
-	found, loaded := fields{}, false
+
+	found := fields{}
+	loaded := false
 	if _, declared := w.settings[active]; declared {
 		found[active], loaded = s.active(ctx, l, w, state)
-		if unknown, ok := found[active].Value.(drift.Unknown); ok && state == "" && w.ignoreMissing {
+		unknown, ok := found[active].Value.(drift.Unknown)
+		if ok && state == "" && w.ignoreMissing {
 			return w.all(unknown) // it may run without a unit file
 		}
 	}
+
 	switch {
 	case state == "alias" && !slices.Equal(w.order(), []string{masked}): // an alias can be masked on its own
-		return w.all(drift.Unknown{Kind: drift.Unsupported, Reason: "it is an alias of another unit: use the name that systemctl status shows, or declare only masked to mask the alias itself"})
+		return w.all(drift.Unknown{
+			Kind:   drift.Unsupported,
+			Reason: "it is an alias of another unit: use the name that systemctl status shows, or declare only masked to mask the alias itself",
+		})
 	case state == "" && w.wants(masked, true): // before its installation, or after its removal
 		missing := w.all(false)
 		maps.Copy(missing, found) // it may still run
 		return missing
 	case state == "" && !loaded:
-		return w.missing(drift.Unknown{Kind: drift.Absent, Reason: "systemd has no such unit: install its package first, or correct the name"})
+		return w.missing(drift.Unknown{
+			Kind:   drift.Absent,
+			Reason: "systemd has no such unit: install its package first, or correct the name",
+		})
 	}
+
 	found[enabled] = enabledAs(state)
 	found[masked] = drift.Field{Value: state == "masked"}
 	if state == "masked-runtime" {
 		found[masked] = drift.Field{Value: runtimeOnly}
 	}
+
 	if err := noteObstacles(l.Files, w, found); err != nil {
 		return w.all(drift.UnknownFrom(err))
 	}
+
 	return found
 }
 
@@ -79,13 +92,30 @@ func enabledAs(state string) drift.Field {
 	case "disabled", "linked", "linked-runtime", "masked", "masked-runtime":
 		return drift.Field{Value: false}
 	case "static":
-		return drift.Field{Value: false, Note: "it is static: it has no [Install] section, and starts when another unit needs it"}
+		return drift.Field{
+			Value: false,
+			Note:  "it is static: it has no [Install] section, and starts when another unit needs it",
+		}
 	case "indirect":
-		return drift.Field{Value: false, Note: "it is indirect: name the unit or the instance that its [Install] section stands for"}
+		return drift.Field{
+			Value: false,
+			Note:  "it is indirect: name the unit or the instance that its [Install] section stands for",
+		}
 	case "", "generated", "transient":
-		return drift.Field{Value: drift.Unknown{Kind: drift.Unsupported, Reason: "the unit is generated or transient: its source, such as /etc/fstab or a script in /etc/init.d, decides whether it starts at boot"}}
+		return drift.Field{
+			Value: drift.Unknown{
+				Kind:   drift.Unsupported,
+				Reason: "the unit is generated or transient: its source, such as /etc/fstab or a script in /etc/init.d, decides whether it starts at boot",
+			},
+		}
 	}
-	return drift.Field{Value: drift.Unknown{Kind: drift.Malformed, Reason: "systemctl list-unit-files reports the state " + state + ": see systemctl status"}}
+
+	return drift.Field{
+		Value: drift.Unknown{
+			Kind:   drift.Malformed,
+			Reason: "systemctl list-unit-files reports the state " + state + ": see systemctl status",
+		},
+	}
 }
 
 // noteObstacles adds notes for what systemctl would refuse, or would change in addition.
@@ -95,19 +125,23 @@ func noteObstacles(files *host.View, w desired, found fields) error {
 		field.Note = text
 		found[setting] = field
 	}
+
 	if found[masked].Value != false && !w.wants(masked, false) {
 		for _, setting := range []string{enabled, active} {
 			if !w.wants(setting, true) {
 				continue // a masked unit can still run, and be stopped
 			}
+
 			note(setting, `it is masked, and Keel unmasks a unit only where that is declared: write masked: "false"`)
 		}
 	}
+
 	own := path.Join(persistent, w.unit)
 	info, err := files.Lstat(own)
 	switch {
 	case host.IsMissing(err):
-		if _, err := files.Lstat(path.Join(transient, w.unit)); host.IsMissing(err) && found[masked].Value == true {
+		_, err := files.Lstat(path.Join(transient, w.unit))
+		if host.IsMissing(err) && found[masked].Value == true {
 			note(masked, "its package masks it: a unit file "+own+" takes the place of the package's")
 		} else if err != nil && !host.IsMissing(err) {
 			return err
@@ -117,8 +151,10 @@ func noteObstacles(files *host.View, w desired, found fields) error {
 	case w.wants(masked, true):
 		note(masked, own+" is in the way of the symlink that masks it: remove that file first")
 	case w.wants(enabled, false) && info.Mode().Type() == fs.ModeSymlink && found[masked].Value == false:
-		note(enabled, own+" is a symlink to its unit file, which systemctl disable removes too: put the file itself there")
+		note(enabled,
+			own+" is a symlink to its unit file, which systemctl disable removes too: put the file itself there")
 	}
+
 	return nil
 }
 
@@ -129,14 +165,19 @@ func fileState(ctx context.Context, l handler.Request, unit string) (string, err
 	if err != nil {
 		return "", err
 	}
+
 	if alias, err := isAlias(l.Files, unit, states); alias || err != nil {
 		return "alias", err
 	}
+
 	name, instance, _ := strings.Cut(unit, "@")
 	of := states[name+"@"+path.Ext(unit)]
-	if state := states[unit]; state != "" || instance == "" || of == "" || of == "static" || strings.HasPrefix(of, "masked") {
+	state := states[unit]
+
+	if state != "" || instance == "" || of == "" || of == "static" || strings.HasPrefix(of, "masked") {
 		return cmp.Or(state, of), nil
 	}
+
 	return instanceState(l.Files, unit)
 }
 
@@ -151,10 +192,12 @@ func isAlias(files *host.View, unit string, states map[string]string) (bool, err
 		if err != nil || info.Mode().Type() != fs.ModeSymlink {
 			return false, err
 		}
+
 		target, err := files.Readlink(path.Join(directory, unit))
 		other := path.Base(target)
 		return other != unit && states[other] != "" && !strings.Contains(other, "@."), err
 	}
+
 	return false, nil
 }
 
@@ -167,11 +210,14 @@ func instanceState(files *host.View, unit string) (string, error) {
 		if err != nil && !host.IsMissing(err) {
 			return "", err
 		}
+
 		for _, name := range names {
 			if !slices.Contains([]string{".wants", ".requires", ".upholds"}, path.Ext(name)) {
 				continue
 			}
-			switch _, err := files.Lstat(path.Join(directory, name, unit)); {
+
+			_, err := files.Lstat(path.Join(directory, name, unit))
+			switch {
 			case err == nil && directory == transient:
 				return "enabled-runtime", nil
 			case err == nil:
@@ -181,6 +227,7 @@ func instanceState(files *host.View, unit string) (string, error) {
 			}
 		}
 	}
+
 	return "disabled", nil
 }
 
@@ -189,11 +236,13 @@ func (s *systemdManager) active(ctx context.Context, l handler.Request, w desire
 	if !s.running {
 		return drift.Field{Value: drift.Skip{Reason: stopped}}, false
 	}
+
 	client := command.Systemd(l.Query)
 	units, err := client.Show(ctx, systemd.StateProperties, "*"+path.Ext(w.unit))
 	if err != nil {
 		return drift.Field{Value: drift.UnknownFrom(systemd.WithHint(err, systemd.ExecModeHint))}, false
 	}
+
 	unit, loaded := units[w.unit]
 	field := drift.Field{Value: false}
 	switch state := unit["ActiveState"]; state {
@@ -205,12 +254,14 @@ func (s *systemdManager) active(ctx context.Context, l handler.Request, w desire
 	default:
 		field.Value = state // starting or stopping
 	}
+
 	if l.Verifier.CrashLooping(client.ParseState(unit)) {
 		field.Value = crashLooping
 	}
-	if field.Value != false || !w.wants(active, true) || !loaded && file == "" {
+	if field.Value != false || !w.wants(active, true) || (!loaded && file == "") {
 		return field, loaded
 	}
+
 	// Only needed for a unit that must be started.
 	switch units, err := command.Systemd(l.Query).Show(ctx, "Type,RemainAfterExit", w.unit); {
 	case err != nil:
@@ -218,6 +269,7 @@ func (s *systemdManager) active(ctx context.Context, l handler.Request, w desire
 	case units[w.unit]["Type"] == "oneshot" && units[w.unit]["RemainAfterExit"] == "no":
 		field.Note = "a oneshot unit does not stay active: omit active, or set RemainAfterExit=yes in the unit"
 	}
+
 	return field, loaded
 }
 
@@ -231,8 +283,10 @@ func (s *systemdManager) set(ctx context.Context, c handler.Call, w desired, set
 		masked:  {true: "mask", false: "unmask"},
 		active:  {false: "stop"},
 	}
+
 	to := w.settings[setting]
 	client := command.Systemd(c.Run).WithTimeout(unitTimeout)
+
 	var err error
 	switch {
 	case setting == active && !to:
@@ -242,9 +296,11 @@ func (s *systemdManager) set(ctx context.Context, c handler.Call, w desired, set
 	default:
 		err = c.OnRollback(ctx, "systemctl", verbs[setting][!to], "--", w.unit)
 	}
+
 	if err != nil {
 		return err
 	}
+
 	var flags []string
 	switch {
 	case setting == active && to:
@@ -255,6 +311,7 @@ func (s *systemdManager) set(ctx context.Context, c handler.Call, w desired, set
 	case w.wants(masked, true) && setting == enabled:
 		flags = append(flags, "--no-reload") // the mask that follows does it
 	}
+
 	err = client.Do(ctx, verbs[setting][to], w.unit, flags...)
 	s.reloaded = err == nil
 	return err
@@ -262,22 +319,32 @@ func (s *systemdManager) set(ctx context.Context, c handler.Call, w desired, set
 
 // start starts a unit with its current unit files and waits for the stability window. A
 // crash-looping unit is only reported, because systemd is already restarting it.
-func (s *systemdManager) start(ctx context.Context, v systemd.Verifier, client systemd.Client, unit string, looping bool) error {
+func (s *systemdManager) start(
+	ctx context.Context,
+	v systemd.Verifier,
+	client systemd.Client,
+	unit string,
+	looping bool,
+) error {
 	if !s.reloaded { // also for a crash loop, which an earlier resource may have fixed with a drop-in
 		if err := client.DaemonReload(ctx); err != nil {
 			return err
 		}
 	}
+
 	if looping {
 		state, err := client.State(ctx, unit)
 		if err != nil {
 			return err
 		}
+
 		return v.Diagnose(ctx, client, unit, state)
 	}
+
 	state, err := v.Start(ctx, client, unit)
 	if err != nil || state.ActiveState == "inactive" { // the engine reports a unit that was skipped
 		return err
 	}
+
 	return v.Await(ctx, client, v.Track(unit, state))
 }

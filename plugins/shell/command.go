@@ -44,18 +44,38 @@ func (Handler) Name() string { return "command" }
 // Params lists the parameters.
 func (Handler) Params() []handler.Param {
 	return []handler.Param{
-		{Name: "command", Kind: "string", Required: true,
-			Help: `The script to run with "sh -e". It needs at least one guard: creates, unless or onChange. It runs only if all guards allow it.`},
-		{Name: "creates", Kind: "path",
-			Help: `A path that the command creates. The command does not run if it exists.`},
-		{Name: "unless", Kind: "string",
-			Help: `A read-only script. Exit status 0 skips the command, 1 allows it, and any other is an error. keel diff and dry runs run it too.`},
-		{Name: "onChange", Kind: "list",
-			Help: `Names of earlier resources. The command runs after any of them has changed.`},
-		{Name: "timeout", Kind: "duration", Default: "5m",
-			Help: `How long the command may run, up to 50m. It also limits unless, which never gets more than 1m.`},
-		{Name: "undo", Kind: "string",
-			Help: `A script that reverts the command. A rollback runs it once all files are restored. Without it, a rollback is reported as incomplete.`},
+		{
+			Name:     "command",
+			Kind:     "string",
+			Required: true,
+			Help:     `The script to run with "sh -e". It needs at least one guard: creates, unless or onChange. It runs only if all guards allow it.`,
+		},
+		{
+			Name: "creates",
+			Kind: "path",
+			Help: `A path that the command creates. The command does not run if it exists.`,
+		},
+		{
+			Name: "unless",
+			Kind: "string",
+			Help: `A read-only script. Exit status 0 skips the command, 1 allows it, and any other is an error. keel diff and dry runs run it too.`,
+		},
+		{
+			Name: "onChange",
+			Kind: "list",
+			Help: `Names of earlier resources. The command runs after any of them has changed.`,
+		},
+		{
+			Name:    "timeout",
+			Kind:    "duration",
+			Default: "5m",
+			Help:    `How long the command may run, up to 50m. It also limits unless, which never gets more than 1m.`,
+		},
+		{
+			Name: "undo",
+			Kind: "string",
+			Help: `A script that reverts the command. A rollback runs it once all files are restored. Without it, a rollback is reported as incomplete.`,
+		},
 	}
 }
 
@@ -68,7 +88,9 @@ func (Handler) Claims(params map[string]string) []string {
 }
 
 // Watches implements handler.Follower.
-func (Handler) Watches(params map[string]string) []string { return handler.List(params["onChange"]) }
+func (Handler) Watches(params map[string]string) []string {
+	return handler.List(params["onChange"])
+}
 
 // Step implements handler.Action.
 func (Handler) Step(params map[string]string) string {
@@ -76,7 +98,9 @@ func (Handler) Step(params map[string]string) string {
 }
 
 // Reversible implements handler.Reverter.
-func (Handler) Reversible(params map[string]string, _ drift.Report) bool { return params["undo"] != "" }
+func (Handler) Reversible(params map[string]string, _ drift.Report) bool {
+	return params["undo"] != ""
+}
 
 // Validate names every missing or invalid parameter.
 func (Handler) Validate(params map[string]string) error {
@@ -85,9 +109,11 @@ func (Handler) Validate(params map[string]string) error {
 }
 
 type desired struct {
-	script, creates, unless string
-	onChange                bool
-	timeout                 time.Duration
+	script   string
+	creates  string
+	unless   string
+	onChange bool
+	timeout  time.Duration
 }
 
 func read(v *handler.Values) (desired, error) {
@@ -95,14 +121,18 @@ func read(v *handler.Values) (desired, error) {
 	w.script, _ = v.Required("command", "update-ca-certificates")
 	w.unless, _ = v.Get("unless")
 	_, w.onChange = v.Params["onChange"]
+
 	for _, key := range []string{"command", "unless", "onChange", "undo"} {
-		if value, ok := v.Get(key); ok && (len(handler.List(value)) == 0 || len(value) > maxScript || strings.ContainsRune(value, 0)) {
+		value, ok := v.Get(key)
+		if ok && (len(handler.List(value)) == 0 || len(value) > maxScript || strings.ContainsRune(value, 0)) {
 			v.Fail(key, "must not be empty, exceed %d bytes or contain a NUL byte", maxScript)
 		}
 	}
+
 	if v.Params["creates"]+v.Params["unless"]+v.Params["onChange"] == "" {
 		v.Fail("command", "needs a guard, or it would run on every pass: set creates, unless or onChange")
 	}
+
 	return w, v.Err()
 }
 
@@ -112,26 +142,40 @@ func (h Handler) Observe(ctx context.Context, l handler.Request) (declared, obse
 	if err := cmp.Or(err, ctx.Err()); err != nil {
 		return nil, nil, err
 	}
-	if err := l.CheckIdle(ctx, unit); errors.As(err, new(*command.RunningError)) {
-		return nil, nil, &drift.Wait{Until: h.now().Add(2 * time.Second), Reason: "a command is still running in " + unit + ".service", GiveUp: time.Hour}
-	} else if err != nil {
+
+	err = l.CheckIdle(ctx, unit)
+	if errors.As(err, new(*command.RunningError)) {
+		return nil, nil, &drift.Wait{
+			Until:  h.now().Add(2 * time.Second),
+			Reason: "a command is still running in " + unit + ".service",
+			GiveUp: time.Hour,
+		}
+	}
+
+	if err != nil {
 		return nil, nil, err
 	}
+
 	want := drift.Field{Path: drift.Path{"state"}, Value: "done"}
 	got := want
 	if w.onChange && !l.Triggered {
 		return drift.State{want}, drift.State{got}, nil
 	}
+
 	reason, err := w.due(ctx, l)
 	if err != nil {
 		got.Value = drift.UnknownFrom(err)
 	} else if reason != "" {
-		got.Value, got.Hint = "pending", reason
+		got.Value = "pending"
+		got.Hint = reason
 	} else if _, err := l.Files.Lstat(w.failureMarker(l)); err == nil {
-		got.Value, got.Note = "failed", "the command failed or was interrupted after satisfying its guard: undo its partial result, or accept it by removing "+w.failureMarker(l)
+		got.Value = "failed"
+		got.Note = "the command failed or was interrupted after satisfying its guard: undo its partial result, or accept it by removing " +
+			w.failureMarker(l)
 	} else if !host.IsMissing(err) {
 		got.Value = drift.UnknownFrom(err)
 	}
+
 	return drift.State{want}, drift.State{got}, nil
 }
 
@@ -153,20 +197,31 @@ func (w desired) due(ctx context.Context, l handler.Request) (reason string, err
 		if _, err := l.Files.Stat(w.creates); !host.IsMissing(err) {
 			return "", err
 		}
+
 		reason = w.creates + " does not exist"
 	}
+
 	if w.unless == "" {
 		return reason, nil
 	}
+
 	timeout := min(w.timeout, guardTimeout)
+
 	// A Runner returns standard error only after a failure, so it is read as standard output.
-	out, err := l.Query.Run(ctx, command.Cmd{Argv: []string{"sh", "-ec", "exec 2>&1 >/dev/null; " + w.unless}, Query: true, Timeout: timeout})
+	out, err := l.Query.Run(ctx, command.Cmd{
+		Argv:    []string{"sh", "-ec", "exec 2>&1 >/dev/null; " + w.unless},
+		Query:   true,
+		Timeout: timeout,
+	})
+
 	if message := notFound.Find(out); message != nil {
 		err = &command.ExitError{Code: 127, Stderr: string(message)}
 	}
+
 	if exit, ok := errors.AsType[*command.ExitError](err); ok && exit.Code == 1 {
 		return "unless exits with status 1", nil
 	}
+
 	return "", explain("unless", out, err, timeout, l.Sensitive)
 }
 
@@ -175,36 +230,47 @@ func (h Handler) Ensure(ctx context.Context, c handler.Call) (changed bool, err 
 	c.Query = c.Run // without a cache
 	declared, observed, err := h.Observe(ctx, c.Request)
 	report := drift.Compare(declared, observed)
+
 	if err := cmp.Or(err, report.Refusal()); err != nil || report.InSync() {
 		return false, err
 	}
+
 	w, _ := read(c.Values()) // Observe has validated them
+
 	if undo := c.Params["undo"]; undo != "" {
 		if err := c.AfterRollback(ctx, "sh", "-ec", undo); err != nil {
 			return false, err
 		}
 	}
-	marker, guarded := w.failureMarker(c.Request), w.creates+w.unless != ""
+
+	marker := w.failureMarker(c.Request)
+	guarded := w.creates+w.unless != ""
 	if guarded {
-		if _, err := c.Tree.Own().Put(ctx, marker, strings.NewReader(c.ID+"\n"), host.Attr{Parents: 0o755}); err != nil {
+		_, err := c.Tree.Own().Put(ctx, marker, strings.NewReader(c.ID+"\n"), host.Attr{Parents: 0o755})
+		if err != nil {
 			return false, err
 		}
 	}
+
 	argv := []string{"sh", "-ec", wrapper, "sh", w.script, "." + marker} // it runs in the host's root
 	out, err := c.Run.Run(ctx, command.Cmd{Argv: argv, Timeout: w.timeout, Finish: true, Unit: unit})
 	ran := err == nil || errors.As(err, new(*command.ExitError)) || errors.Is(err, context.DeadlineExceeded)
 	err = explain("command", out, err, w.timeout, c.Sensitive)
+
 	if !ran || !guarded {
 		return ran, err
 	}
+
 	reason, guardErr := w.due(ctx, c.Request)
 	if err == nil || reason != "" { // no partial result can pass for success
 		_, removeErr := c.Tree.Own().Remove(marker)
 		guardErr = cmp.Or(guardErr, removeErr)
 	}
+
 	if err == nil && reason != "" {
 		err = fmt.Errorf("%s although the command succeeded: correct the command or its guard", reason)
 	}
+
 	return true, cmp.Or(err, guardErr)
 }
 
@@ -223,5 +289,10 @@ func explain(param string, stdout []byte, err error, timeout time.Duration, sens
 	case strings.Contains(exit.Stderr, "Finished with result: exit-code"): // only systemd-run's summary
 		return command.Diagnosed(err, "", fmt.Sprintf("%s failed with exit status %d", param, exit.Code))
 	}
-	return command.Diagnosed(err, cmp.Or(exit.Stderr, string(stdout)), fmt.Sprintf("%s failed with exit status %d", param, exit.Code))
+
+	return command.Diagnosed(
+		err,
+		cmp.Or(exit.Stderr, string(stdout)),
+		fmt.Sprintf("%s failed with exit status %d", param, exit.Code),
+	)
 }

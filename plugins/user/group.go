@@ -22,19 +22,36 @@ func (Group) Name() string { return "group" }
 // Params lists the parameters.
 func (Group) Params() []handler.Param {
 	return []handler.Param{
-		{Name: "name", Kind: "string", Required: true,
-			Help: `The name of the group.`},
-		{Name: "gid", Kind: "int",
-			Help: `The GID. If omitted, a new group gets the next free one.`},
-		{Name: "system", Kind: "bool", Default: "false",
-			Help: `Whether a new group gets its GID from the range of system groups.`},
-		{Name: "ensure", Kind: "enum:present|absent", Default: "present",
-			Help: `Whether the group exists. The primary group of a user is never removed.`},
+		{
+			Name:     "name",
+			Kind:     "string",
+			Required: true,
+			Help:     `The name of the group.`,
+		},
+		{
+			Name: "gid",
+			Kind: "int",
+			Help: `The GID. If omitted, a new group gets the next free one.`,
+		},
+		{
+			Name:    "system",
+			Kind:    "bool",
+			Default: "false",
+			Help:    `Whether a new group gets its GID from the range of system groups.`,
+		},
+		{
+			Name:    "ensure",
+			Kind:    "enum:present|absent",
+			Default: "present",
+			Help:    `Whether the group exists. The primary group of a user is never removed.`,
+		},
 	}
 }
 
 // Claims returns the group.
-func (Group) Claims(params map[string]string) []string { return []string{"group:" + params["name"]} }
+func (Group) Claims(params map[string]string) []string {
+	return []string{"group:" + params["name"]}
+}
 
 // Validate names every missing or invalid parameter.
 func (Group) Validate(params map[string]string) error {
@@ -43,9 +60,10 @@ func (Group) Validate(params map[string]string) error {
 }
 
 type desiredGroup struct {
-	name           string
-	gid            *int
-	system, absent bool
+	name   string
+	gid    *int
+	system bool
+	absent bool
 }
 
 func readGroup(v *handler.Values) (desiredGroup, error) {
@@ -53,15 +71,19 @@ func readGroup(v *handler.Values) (desiredGroup, error) {
 	if ok && !userName.MatchString(name) {
 		v.Fail("name", "%s is not valid: begin with a letter, and use at most 32 letters, digits and _.-", v.Show(name))
 	}
+
 	g := desiredGroup{name: name, system: v.Flag("system"), absent: v.Absent()}
 	if value, ok := v.Get("gid"); ok {
 		gid, err := accounts.Number(value)
-		if g.gid = &gid; err != nil {
+		g.gid = &gid
+
+		if err != nil {
 			v.Fail("gid", `%s is not a GID: write digits, as in "1200"`, v.Show(value))
 		} else if g.absent {
 			v.Fail("gid", "not allowed for an absent group: remove gid, or write ensure: present")
 		}
 	}
+
 	return g, v.Err()
 }
 
@@ -71,24 +93,33 @@ func (Group) Observe(ctx context.Context, l handler.Request) (declared, observed
 	if err := cmp.Or(err, ctx.Err()); err != nil {
 		return nil, nil, err
 	}
+
 	if err := l.CheckIdle(ctx, unit); err != nil {
 		return nil, nil, err
 	}
+
 	groups, err := accounts.Groups().Load(l.Files)
 	if err != nil {
 		return nil, nil, err
 	}
+
 	var want, name, gid any
-	if id, err := groups.ID(g.name); err == nil {
-		name, gid = g.name, strconv.Itoa(id)
+
+	id, err := groups.ID(g.name)
+	if err == nil {
+		name = g.name
+		gid = strconv.Itoa(id)
 	} else if !errors.Is(err, fs.ErrNotExist) {
 		return nil, nil, fmt.Errorf("group %s %w", g.name, err)
 	}
+
 	if !g.absent {
 		want = g.name
 	}
+
 	var o observation
 	o.field("group", want, name, "")
+
 	if g.gid != nil {
 		note := ""
 		if name != nil {
@@ -96,8 +127,10 @@ func (Group) Observe(ctx context.Context, l handler.Request) (declared, observed
 		} else if owner := groups.Name(*g.gid); !accounts.IsNumber(owner) {
 			note = "it belongs to group " + owner + ": choose another"
 		}
+
 		o.field("gid", strconv.Itoa(*g.gid), gid, note)
 	}
+
 	return o.declared, o.observed, nil
 }
 
@@ -108,6 +141,7 @@ func (h Group) Ensure(ctx context.Context, c handler.Call) (changed bool, err er
 	if err := cmp.Or(err, report.Refusal()); err != nil || report.InSync() {
 		return false, err
 	}
+
 	g, _ := readGroup(c.Values()) // Observe has validated them
 	argv := []string{"groupadd"}
 	switch {
@@ -118,6 +152,7 @@ func (h Group) Ensure(ctx context.Context, c handler.Call) (changed bool, err er
 	case g.system:
 		argv = append(argv, "-r")
 	}
+
 	err = transaction(ctx, c, append(argv, "--", g.name)...)
 	return err == nil, err
 }

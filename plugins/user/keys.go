@@ -19,20 +19,30 @@ func parseKeys(text string) ([]accounts.Key, error) {
 	n := 0
 	for line := range strings.Lines(text) {
 		n++
+
 		if blank(line) {
 			continue
 		}
+
 		k, ok := accounts.ParseKey(line)
 		switch {
 		case !ok || !k.Complete():
-			return keys, fmt.Errorf("line %d is not a public key: copy the whole line from a file such as id_ed25519.pub", n)
+			return keys, fmt.Errorf(
+				"line %d is not a public key: copy the whole line from a file such as id_ed25519.pub",
+				n)
 		case !k.ValidOptions():
-			return keys, fmt.Errorf(`line %d has options that sshd rejects: check their names and values; values need quotes and networks must have no host bits, as in from="192.0.2.0/24"`, n)
-		case slices.ContainsFunc(keys, func(o accounts.Key) bool { return o.Kind == k.Kind && o.Blob == k.Blob }):
+			return keys, fmt.Errorf(
+				`line %d has options that sshd rejects: check their names and values; values need quotes and networks must have no host bits, as in from="192.0.2.0/24"`,
+				n)
+		case slices.ContainsFunc(keys, func(o accounts.Key) bool {
+			return o.Kind == k.Kind && o.Blob == k.Blob
+		}):
 			return keys, fmt.Errorf("line %d repeats an earlier key: remove one of them", n)
 		}
+
 		keys = append(keys, k)
 	}
+
 	return keys, nil
 }
 
@@ -43,14 +53,17 @@ func blank(line string) bool {
 
 // show returns the value of the field for declared keys.
 func show(keys []accounts.Key, sensitive bool) any {
-	lines, names := "", []string{}
+	lines := ""
+	names := []string{}
 	for _, k := range keys {
 		lines += k.Line + "\n"
 		names = append(names, k.String())
 	}
+
 	if sensitive {
 		return drift.NewSecret([]byte(lines))
 	}
+
 	return names
 }
 
@@ -61,13 +74,18 @@ func merge(text string, want []accounts.Key) (next string, found []string) {
 	missing := slices.Clone(want)
 	var b strings.Builder
 	found = []string{}
+
 	for line := range strings.Lines(text) {
 		if blank(line) {
 			b.WriteString(line)
 			continue
 		}
+
 		k, _ := accounts.ParseKey(line)
-		i := slices.IndexFunc(missing, func(w accounts.Key) bool { return w.Kind == k.Kind && w.Blob == k.Blob })
+		i := slices.IndexFunc(missing, func(w accounts.Key) bool {
+			return w.Kind == k.Kind && w.Blob == k.Blob
+		})
+
 		switch {
 		case i < 0:
 			found = append(found, k.String())
@@ -79,12 +97,15 @@ func merge(text string, want []accounts.Key) (next string, found []string) {
 			b.WriteString(line)
 		}
 	}
+
 	for _, k := range missing {
 		if b.Len() > 0 && !strings.HasSuffix(b.String(), "\n") {
 			b.WriteString("\n")
 		}
+
 		b.WriteString(k.Line + "\n")
 	}
+
 	return b.String(), found
 }
 
@@ -103,16 +124,17 @@ const (
 
 // A keyFile is the authorized_keys file of a user, as it is and as it must be.
 type keyFile struct {
-	path     string
-	uid, gid int
-	next     string
-	second   string   // authorized_keys2, which sshd reads too, if it must go
-	found    []string // keys that they have
-	command  bool     // sshd also runs an AuthorizedKeysCommand
-	same     bool     // the keys are as declared
-	modes    string   // strict, or the first file that sshd rejects
-	refusal  string   // why Keel cannot change the file
-	err      error    // why it is unknown
+	path    string
+	uid     int
+	gid     int
+	next    string
+	second  string   // authorized_keys2, which sshd reads too, if it must go
+	found   []string // keys that they have
+	command bool     // sshd also runs an AuthorizedKeysCommand
+	same    bool     // the keys are as declared
+	modes   string   // strict, or the first file that sshd rejects
+	refusal string   // why Keel cannot change the file
+	err     error    // why it is unknown
 }
 
 // attr gives a file or directory to the user alone.
@@ -122,41 +144,57 @@ func (k keyFile) attr(mode fs.FileMode) host.Attr {
 
 // readKeys compares the authorized_keys file of a user with the keys in want.
 func readKeys(files *host.View, entry []string, want []accounts.Key) (k keyFile) {
-	k.path, k.modes = keysOf(entry[homeField]), strict
-	if k.uid, k.err = accounts.Number(entry[uidField]); k.err != nil {
+	k.path = keysOf(entry[homeField])
+	k.modes = strict
+	k.uid, k.err = accounts.Number(entry[uidField])
+
+	if k.err != nil {
 		return k
 	}
-	if k.gid, k.err = accounts.Number(entry[gidField]); k.err != nil {
+
+	k.gid, k.err = accounts.Number(entry[gidField])
+	if k.err != nil {
 		return k
 	}
-	if k.command, k.err = checkSSHD(files, entry, k.uid); k.err != nil {
+
+	k.command, k.err = checkSSHD(files, entry, k.uid)
+	if k.err != nil {
 		return k
 	}
+
 	text, err := files.Read(k.path, maxKeys)
 	if err != nil && !host.IsMissing(err) {
 		k.err = err
 		return k
 	}
+
 	k.next, k.found = merge(string(text), want)
 	other, readErr := files.Read(k.path+"2", maxKeys)
 	_, others := merge(string(other), nil)
+
 	if readErr != nil && !host.IsMissing(readErr) { // the user must not stop Keel with it
 		others = []string{"authorized_keys2, which Keel cannot read"}
 	}
+
 	if len(others) > 0 {
-		k.second, k.found = k.path+"2", append(k.found, others...)
+		k.second = k.path + "2"
+		k.found = append(k.found, others...)
 	}
+
 	k.same = k.next == string(text) && k.second == ""
 	if k.same && host.IsMissing(err) {
 		return k // there are no keys, and none are wanted
 	}
+
 	home := path.Clean(entry[homeField])
 	for _, name := range []string{home, path.Dir(k.path), k.path} {
 		info, err := files.Stat(name)
+
 		readers := fs.FileMode(0o005) // sshd reads it as the user
 		if err == nil && (info.GID == k.gid || name == home) {
 			readers = 0o055
 		}
+
 		switch {
 		case host.IsMissing(err) && name == home:
 			k.refusal = "the home directory " + home + " does not exist: create it first"
@@ -166,7 +204,7 @@ func readKeys(files *host.View, entry []string, want []accounts.Key) (k keyFile)
 		case err != nil:
 			k.err = err
 			return k
-		case info.UID != k.uid && (info.UID != 0 || info.Mode()&readers == 0) || info.Mode()&0o022 != 0:
+		case (info.UID != k.uid && (info.UID != 0 || info.Mode()&readers == 0)) || info.Mode()&0o022 != 0:
 			k.modes = fmt.Sprintf("%s has mode %04o and belongs to user %d", name, info.Mode().Perm(), info.UID)
 			if name == home {
 				k.refusal = "sshd ignores the keys, since " + k.modes + ": correct its owner, or run chmod go-w on it"
@@ -174,6 +212,7 @@ func readKeys(files *host.View, entry []string, want []accounts.Key) (k keyFile)
 			}
 		}
 	}
+
 	err = files.CanPut(k.path, []byte(k.next), k.putAttr())
 	if err == nil && k.second != "" {
 		err = files.CanRemove(k.second)
@@ -181,6 +220,7 @@ func readKeys(files *host.View, entry []string, want []accounts.Key) (k keyFile)
 	if err != nil {
 		k.refusal = err.Error()
 	}
+
 	return k
 }
 
@@ -194,26 +234,36 @@ func checkSSHD(files *host.View, entry []string, uid int) (hasCommand bool, err 
 	if err != nil {
 		return false, err
 	}
+
 	names, err := config.KeyFiles(entry[0], entry[homeField], uid)
 	if err != nil {
 		return false, err
 	}
+
 	managed := keysOf(entry[homeField])
 	if !slices.Contains(names, managed) {
-		return false, fmt.Errorf("sshd does not read %s: add it to AuthorizedKeysFile, or manage %q with the file handler", managed, names)
+		return false, fmt.Errorf(
+			"sshd does not read %s: add it to AuthorizedKeysFile, or manage %q with the file handler",
+			managed, names)
 	}
+
 	for _, name := range names {
 		if name == managed || name == managed+"2" {
 			continue
 		}
+
 		text, err := files.Read(name, maxKeys)
 		if err != nil && !host.IsMissing(err) {
 			return false, err
 		}
+
 		if _, keys := merge(string(text), nil); len(keys) > 0 {
-			return false, fmt.Errorf("sshd also accepts the keys in %s: empty that file, or remove it from AuthorizedKeysFile", name)
+			return false, fmt.Errorf(
+				"sshd also accepts the keys in %s: empty that file, or remove it from AuthorizedKeysFile",
+				name)
 		}
 	}
+
 	return config.HasKeysCommand(entry[0]), nil
 }
 
@@ -228,17 +278,20 @@ func (k keyFile) write(ctx context.Context, tree *host.Tree) (changed bool, err 
 	if k.same && k.modes == strict {
 		return false, nil
 	}
+
 	if k.modes != strict {
 		changed, err = tree.Chattr(path.Dir(k.path), k.attr(dirMode))
 		if err != nil {
 			return changed, err
 		}
 	}
+
 	wrote, err := tree.Put(ctx, k.path, strings.NewReader(k.next), k.putAttr())
 	changed = changed || wrote
 	if err != nil || k.second == "" {
 		return changed, err
 	}
+
 	removed, err := tree.Remove(k.second)
 	return changed || removed, err
 }

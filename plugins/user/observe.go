@@ -15,14 +15,15 @@ import (
 
 // observation is the observed state of a user.
 type observation struct {
-	declared, observed drift.State
-	entry              []string // of /etc/passwd; nil: there is no such user
-	partial            []string // instead of entry, for a user that must be created again
-	found              bool     // the declared home exists
-	joins              bool     // a group with the user's name already exists
-	member             []string // of these groups, sorted
-	locked             bool     // the password, if passwordLocked is declared
-	keys               keyFile
+	declared drift.State
+	observed drift.State
+	entry    []string // of /etc/passwd; nil: there is no such user
+	partial  []string // instead of entry, for a user that must be created again
+	found    bool     // the declared home exists
+	joins    bool     // a group with the user's name already exists
+	member   []string // of these groups, sorted
+	locked   bool     // the password, if passwordLocked is declared
+	keys     keyFile
 }
 
 func (o *observation) field(name string, declared, observed any, note string) {
@@ -45,28 +46,35 @@ func (w desired) observe(ctx context.Context, l handler.Request) (*observation, 
 	if err := l.CheckIdle(ctx, unit); err != nil {
 		return nil, err
 	}
+
 	users, err := accounts.Users().Load(l.Files)
 	if err != nil {
 		return nil, err
 	}
+
 	groups, err := accounts.Groups().Load(l.Files)
 	if err != nil {
 		return nil, err
 	}
+
 	o := &observation{}
 	for entry := range users.Entries() {
 		if entry[0] == w.name && o.entry == nil {
 			o.entry = entry
 		}
 	}
+
 	if o.entry != nil && len(o.entry) <= shellField {
-		return nil, fmt.Errorf("read /etc/passwd: the line of user %s has %d fields instead of 7: correct it", w.name, len(o.entry))
+		return nil, fmt.Errorf("read /etc/passwd: the line of user %s has %d fields instead of 7: correct it",
+			w.name, len(o.entry))
 	}
+
 	for group := range groups.Entries() {
 		if slices.Contains(accounts.Members(group), w.name) {
 			o.member = append(o.member, group[0])
 		}
 	}
+
 	slices.Sort(o.member)
 	o.member = slices.Compact(o.member)
 
@@ -74,24 +82,30 @@ func (w desired) observe(ctx context.Context, l handler.Request) (*observation, 
 	if o.entry != nil {
 		name = w.name
 	}
+
 	if o.entry != nil && strings.HasPrefix(o.entry[noteField], unfinished) && !w.absent {
 		name = w.name + ", not finished"
-		o.entry, o.partial = nil, o.entry
+		o.partial = o.entry
+		o.entry = nil
 	}
+
 	if w.absent {
 		o.field("user", nil, name, "")
 		return o, nil
 	}
+
 	o.field("user", w.name, name, o.checkSameNameGroup(w, groups))
 	o.uid(w, users)
 	o.group(w, groups)
 	o.paths(w, l.Files)
+
 	if w.locked != nil {
 		o.passwordLock(w, l.Files)
 	}
 	if w.keys != nil {
 		o.authorizedKeys(w, l)
 	}
+
 	return o, nil
 }
 
@@ -104,10 +118,13 @@ func (o *observation) checkSameNameGroup(w desired, groups accounts.List) (refus
 	if o.entry != nil || o.partial != nil || w.group != "" {
 		return ""
 	}
+
 	gid, err := groups.ID(w.name)
-	if o.joins = err == nil && gid >= firstGroup; err != nil || o.joins {
+	o.joins = err == nil && gid >= firstGroup
+	if err != nil || o.joins {
 		return ""
 	}
+
 	return "the system has a group " + w.name + ": declare the primary group of the user"
 }
 
@@ -115,9 +132,10 @@ func (o *observation) checkSameNameGroup(w desired, groups accounts.List) (refus
 // may lack its owner and mode.
 func homeIncomplete(files *host.View, entry []string) bool {
 	info, err := files.Lstat(entry[homeField])
-	if err != nil || !info.IsDir() || info.UID != 0 && strconv.Itoa(info.UID) != entry[uidField] {
+	if err != nil || !info.IsDir() || (info.UID != 0 && strconv.Itoa(info.UID) != entry[uidField]) {
 		return false
 	}
+
 	names, err := files.List(entry[homeField])
 	return err == nil && len(names) == 0
 }
@@ -127,6 +145,7 @@ func (o *observation) uid(w desired, users accounts.List) {
 	if w.uid == nil {
 		return
 	}
+
 	var is any
 	note := ""
 	if o.entry != nil {
@@ -135,6 +154,7 @@ func (o *observation) uid(w desired, users accounts.List) {
 	} else if owner := users.Name(*w.uid); owner != strconv.Itoa(*w.uid) && owner != w.name {
 		note = fmt.Sprintf("it belongs to user %s: choose another", owner)
 	}
+
 	o.field("uid", strconv.Itoa(*w.uid), is, note)
 }
 
@@ -146,50 +166,69 @@ func (o *observation) group(w desired, groups accounts.List) {
 		}
 		return ""
 	}
+
 	if w.group != "" {
 		var is any
 		if o.entry != nil {
 			gid, err := accounts.Number(o.entry[gidField])
-			if is = groups.Name(gid); err != nil {
+			is = groups.Name(gid)
+			if err != nil {
 				is = o.entry[gidField]
 			}
-			if id, e := groups.ID(w.group); e == nil && err == nil && id == gid {
+
+			id, e := groups.ID(w.group)
+			if e == nil && err == nil && id == gid {
 				is = w.group
 			}
 		}
+
 		o.field("group", w.group, is, missing(w.group))
 	}
+
 	if w.groups == nil {
 		return
 	}
+
 	var is any
 	if o.entry != nil {
-		is = slices.DeleteFunc(append([]string{}, o.member...), func(g string) bool { return w.append && !slices.Contains(*w.groups, g) })
+		is = slices.DeleteFunc(append([]string{}, o.member...), func(g string) bool {
+			return w.append && !slices.Contains(*w.groups, g)
+		})
 	}
+
 	note := ""
 	for _, name := range *w.groups {
 		if note == "" {
 			note = missing(name)
 		}
 	}
+
 	o.field("groups", *w.groups, is, note)
 }
 
 // passwordLock adds the field for passwordLocked. It never shows the hash.
 func (o *observation) passwordLock(w desired, files *host.View) {
 	var is any
-	hash, note := "!", "" // as useradd sets it
+
+	// As useradd sets it.
+	hash := "!"
+	note := ""
+
 	if o.entry != nil {
 		var err error
 		hash, err = passwordHash(files, o.entry)
 		o.locked = strings.HasPrefix(hash, "!") || strings.HasPrefix(hash, "*")
-		if is = o.locked; err != nil {
+
+		is = o.locked
+		if err != nil {
 			is = drift.UnknownFrom(err)
 		}
 	}
+
 	if !*w.locked && strings.Trim(hash, "!*") == "" {
 		note = "the user has no password to unlock: set one with passwd, or omit passwordLocked"
 	}
+
 	o.field("passwordLocked", *w.locked, is, note)
 }
 
@@ -197,15 +236,18 @@ func passwordHash(files *host.View, entry []string) (string, error) {
 	if entry[1] != "x" {
 		return entry[1], nil
 	}
+
 	shadow, err := files.Read("/etc/shadow", 16<<20)
 	if err != nil {
 		return "", err
 	}
+
 	for line := range strings.Lines(string(shadow)) {
 		if f := strings.Split(line, ":"); len(f) > 2 && f[0] == entry[0] {
 			return f[1], nil
 		}
 	}
+
 	return "", fmt.Errorf("/etc/shadow has no entry for %s: run pwconv", entry[0])
 }
 
@@ -217,13 +259,16 @@ func (o *observation) paths(w desired, files *host.View) {
 		}
 		return o.entry[i]
 	}
+
 	if w.shell != "" {
 		note := ""
 		if _, err := files.Stat(w.shell); err != nil {
 			note = fmt.Sprintf("the user could not log in: %v: install the shell first", err)
 		}
+
 		o.field("shell", w.shell, field(shellField), note)
 	}
+
 	if w.home != "" {
 		note := ""
 		if o.entry != nil {
@@ -232,6 +277,7 @@ func (o *observation) paths(w desired, files *host.View) {
 			_, err := files.Lstat(w.home)
 			o.found = !host.IsMissing(err)
 		}
+
 		o.field("home", w.home, field(homeField), note)
 	}
 }
@@ -244,6 +290,7 @@ func (o *observation) authorizedKeys(w desired, l handler.Request) {
 		o.field("authorizedKeys", want, nil, "")
 		return
 	}
+
 	o.keys = readKeys(l.Files, o.entry, *w.keys)
 	switch {
 	case o.keys.err != nil:
@@ -256,8 +303,10 @@ func (o *observation) authorizedKeys(w desired, l handler.Request) {
 	default:
 		o.field("authorizedKeys", want, o.keys.found, o.keys.refusal)
 	}
+
 	if o.keys.command {
 		o.field("authorizedKeysCommand", drift.Skip{Reason: commandWarning}, nil, "")
 	}
+
 	o.field("strictModes", strict, o.keys.modes, o.keys.refusal)
 }

@@ -27,28 +27,65 @@ func (Handler) Name() string { return "user" }
 // Params lists the parameters.
 func (Handler) Params() []handler.Param {
 	return []handler.Param{
-		{Name: "name", Kind: "string", Required: true,
-			Help: `The login name.`},
-		{Name: "uid", Kind: "int",
-			Help: `The UID. If omitted, a new user gets the next free one.`},
-		{Name: "group", Kind: "string",
-			Help: `The primary group, by name or number. If omitted, a new user gets a group of the same name.`},
-		{Name: "groups", Kind: "list",
-			Help: `Comma-separated supplementary groups, as in "sudo,adm". Others are removed, and "" means none. If omitted, they are not managed.`},
-		{Name: "append", Kind: "bool", Default: "false",
-			Help: `Whether the user stays in supplementary groups that groups does not list.`},
-		{Name: "system", Kind: "bool", Default: "false",
-			Help: `Whether a new user is a system account: it gets a low UID, and a home only if home or authorizedKeys is set.`},
-		{Name: "passwordLocked", Kind: "bool",
-			Help: `Whether logging in with a password is disabled. If omitted, it is not managed.`},
-		{Name: "shell", Kind: "path",
-			Help: `The login shell. If omitted, a new user gets the default of useradd.`},
-		{Name: "home", Kind: "path",
-			Help: `The home directory, which is created with a new user. If omitted, it is the default of useradd.`},
-		{Name: "authorizedKeys", Kind: "text",
-			Help: `The SSH keys that can log in as the user, one per line, as in authorized_keys. Others are removed, and "" means none. If omitted, they are not managed.`},
-		{Name: "ensure", Kind: "enum:present|absent", Default: "present",
-			Help: `Whether the user exists. With absent the home directory stays.`},
+		{
+			Name:     "name",
+			Kind:     "string",
+			Required: true,
+			Help:     `The login name.`,
+		},
+		{
+			Name: "uid",
+			Kind: "int",
+			Help: `The UID. If omitted, a new user gets the next free one.`,
+		},
+		{
+			Name: "group",
+			Kind: "string",
+			Help: `The primary group, by name or number. If omitted, a new user gets a group of the same name.`,
+		},
+		{
+			Name: "groups",
+			Kind: "list",
+			Help: `Comma-separated supplementary groups, as in "sudo,adm". Others are removed, and "" means none. If omitted, they are not managed.`,
+		},
+		{
+			Name:    "append",
+			Kind:    "bool",
+			Default: "false",
+			Help:    `Whether the user stays in supplementary groups that groups does not list.`,
+		},
+		{
+			Name:    "system",
+			Kind:    "bool",
+			Default: "false",
+			Help:    `Whether a new user is a system account: it gets a low UID, and a home only if home or authorizedKeys is set.`,
+		},
+		{
+			Name: "passwordLocked",
+			Kind: "bool",
+			Help: `Whether logging in with a password is disabled. If omitted, it is not managed.`,
+		},
+		{
+			Name: "shell",
+			Kind: "path",
+			Help: `The login shell. If omitted, a new user gets the default of useradd.`,
+		},
+		{
+			Name: "home",
+			Kind: "path",
+			Help: `The home directory, which is created with a new user. If omitted, it is the default of useradd.`,
+		},
+		{
+			Name: "authorizedKeys",
+			Kind: "text",
+			Help: `The SSH keys that can log in as the user, one per line, as in authorized_keys. Others are removed, and "" means none. If omitted, they are not managed.`,
+		},
+		{
+			Name:    "ensure",
+			Kind:    "enum:present|absent",
+			Default: "present",
+			Help:    `Whether the user exists. With absent the home directory stays.`,
+		},
 	}
 }
 
@@ -60,6 +97,7 @@ func (Handler) Claims(params map[string]string) []string {
 		file := "path:" + keysOf(cmp.Or(params["home"], "~"+name))
 		claims = append(claims, file, file+"2")
 	}
+
 	return claims
 }
 
@@ -78,69 +116,96 @@ func (Handler) Validate(params map[string]string) error {
 
 // desired is the declared state. Empty or nil: not declared.
 type desired struct {
-	name, group, shell, home string
-	uid                      *int
-	groups                   *[]string // sorted
-	keys                     *[]accounts.Key
-	locked                   *bool
-	absent, append, system   bool
+	name   string
+	group  string
+	shell  string
+	home   string
+	uid    *int
+	groups *[]string // sorted
+	keys   *[]accounts.Key
+	locked *bool
+	absent bool
+	append bool
+	system bool
 }
 
 var userName = regexp.MustCompile(`^[A-Za-z_][A-Za-z0-9_.-]{0,31}$`)
 
 func read(v *handler.Values) (desired, error) {
 	w := desired{absent: v.Absent(), append: v.Flag("append"), system: v.Flag("system")}
+
 	text := func(key string, valid func(string) bool, hint string) string {
 		value, ok := v.Get(key)
 		if ok && !valid(value) {
 			v.Fail(key, "%s is not valid: %s", v.Show(value), hint)
 		}
+
 		return value
 	}
+
 	isGroup := func(s string) bool { return userName.MatchString(s) || accounts.IsNumber(s) }
-	isPath := func(s string) bool { return path.IsAbs(s) && path.Clean(s) == s && !strings.ContainsAny(s, ":,\n\x00") }
+
+	isPath := func(s string) bool {
+		return path.IsAbs(s) && path.Clean(s) == s && !strings.ContainsAny(s, ":,\n\x00")
+	}
+
 	if _, ok := v.Required("name", "deploy"); ok {
 		w.name = text("name", userName.MatchString, "begin with a letter, and use at most 32 letters, digits and _.-")
 	}
+
 	if value, ok := v.Get("uid"); ok {
 		uid, err := accounts.Number(value)
-		if w.uid = &uid; err != nil {
+		w.uid = &uid
+
+		if err != nil {
 			v.Fail("uid", "%s is not a UID: write digits, as in \"1200\"", v.Show(value))
 		}
 	}
+
 	w.group = text("group", isGroup, "name one group")
 	w.shell = text("shell", isPath, `write an absolute path, as in "/bin/bash"`)
 	w.home = text("home", isPath, `write an absolute path, as in "/home/deploy"`)
+
 	if value, ok := v.Get("groups"); ok {
 		groups := strings.FieldsFunc(value, func(r rune) bool { return strings.ContainsRune(", \t\n", r) })
 		slices.Sort(groups)
 		groups = slices.Compact(groups)
-		if w.groups = &groups; slices.ContainsFunc(groups, func(g string) bool { return !userName.MatchString(g) }) {
+		w.groups = &groups
+
+		if slices.ContainsFunc(groups, func(g string) bool { return !userName.MatchString(g) }) {
 			v.Fail("groups", `%s is not valid: write names of groups, as in "sudo,adm"`, v.Show(value))
 		}
 	}
+
 	if _, ok := v.Params["groups"]; w.append && !ok {
 		v.Fail("append", "requires groups")
 	}
+
 	if _, ok := v.Get("passwordLocked"); ok {
 		w.locked = new(v.Flag("passwordLocked"))
 	}
+
 	if value, ok := v.Get("authorizedKeys"); ok {
 		keys, err := parseKeys(value)
-		if w.keys = &keys; err != nil {
+		w.keys = &keys
+
+		if err != nil {
 			v.Fail("authorizedKeys", "%w", err)
 		}
 	}
+
 	if w.absent {
 		for _, key := range []string{"uid", "group", "groups", "shell", "home", "authorizedKeys", "passwordLocked"} {
 			if _, ok := v.Params[key]; ok {
 				v.Fail(key, "not allowed for an absent user: remove %s, or write ensure: present", key)
 			}
 		}
+
 		if w.name == "root" {
 			v.Fail("name", "root cannot be removed: name another user")
 		}
 	}
+
 	return w, v.Err()
 }
 
@@ -150,10 +215,12 @@ func (Handler) Observe(ctx context.Context, l handler.Request) (declared, observ
 	if err := cmp.Or(err, ctx.Err()); err != nil {
 		return nil, nil, err
 	}
+
 	o, err := w.observe(ctx, l)
 	if err != nil {
 		return nil, nil, err
 	}
+
 	return o.declared, o.observed, nil
 }
 
@@ -165,8 +232,11 @@ const unit = "keel-users"
 func transaction(ctx context.Context, c handler.Call, argv ...string) error {
 	_, err := c.Run.Run(ctx, command.Cmd{Argv: argv, Finish: true, Unit: unit})
 	if errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("%w: install the package that has it, which is passwd on Debian, shadow-utils on Fedora and shadow on Alpine", err)
+		return fmt.Errorf(
+			"%w: install the package that has it, which is passwd on Debian, shadow-utils on Fedora and shadow on Alpine",
+			err)
 	}
+
 	return err
 }
 
@@ -186,57 +256,76 @@ func (Handler) Ensure(ctx context.Context, c handler.Call) (changed bool, err er
 	if err := cmp.Or(err, ctx.Err()); err != nil {
 		return false, err
 	}
+
 	before, err := w.observe(ctx, c.Request)
 	if err != nil {
 		return false, err
 	}
+
 	report := drift.Compare(before.declared, before.observed)
 	if err := report.Refusal(); err != nil || report.InSync() {
 		return false, err
 	}
+
 	now := before
 	if before.partial != nil {
 		if before.partial[noteField] == homeless && homeIncomplete(c.Files, before.partial) {
 			changed, err = c.Tree.Remove(before.partial[homeField])
 		}
+
 		if err == nil {
 			err = transaction(ctx, c, "userdel", "--", w.name)
 		}
 		if err != nil {
 			return changed, err
 		}
-		if now, err = w.observe(ctx, c.Request); err != nil {
+
+		now, err = w.observe(ctx, c.Request)
+		if err != nil {
 			return true, err
 		}
+
 		now.partial = before.partial
 	}
+
 	if argv := w.command(now, report); argv != nil {
 		failed := transaction(ctx, c, argv...)
 		if failed == nil && argv[0] == "useradd" {
 			failed = transaction(ctx, c, "usermod", "-c", "", "--", w.name)
 		}
-		if exit := new(command.ExitError); before.entry == nil && errors.As(failed, &exit) && exit.Code == noHome {
+
+		exit := new(command.ExitError)
+		if before.entry == nil && errors.As(failed, &exit) && exit.Code == noHome {
 			if err := transaction(context.WithoutCancel(ctx), c, "userdel", "--", w.name); err != nil {
 				failed = fmt.Errorf("%w; remove the user without a home: %w", failed, err)
 			}
 		}
-		if now, err = w.observe(ctx, c.Request); err != nil {
+
+		now, err = w.observe(ctx, c.Request)
+		if err != nil {
 			return failed == nil, cmp.Or(failed, err)
 		}
-		changed = !slices.Equal(slices.Concat(now.entry, now.partial), slices.Concat(before.entry, before.partial)) || !slices.Equal(now.member, before.member) || now.locked != before.locked
+
+		changed = !slices.Equal(slices.Concat(now.entry, now.partial), slices.Concat(before.entry, before.partial)) ||
+			!slices.Equal(now.member, before.member) ||
+			now.locked != before.locked
+
 		if failed != nil || w.absent {
 			return changed, failed
 		}
+
 		if err := drift.Compare(now.declared, now.observed).Refusal(); err != nil {
 			return changed, err
 		}
 	}
+
 	if w.keys == nil {
 		return changed, nil
 	}
 	if now.keys.command {
 		c.Note(commandWarning)
 	}
+
 	wrote, err := now.keys.write(ctx, c.Tree)
 	return changed || wrote, err
 }
@@ -246,6 +335,7 @@ func (w desired) command(is *observation, report drift.Report) []string {
 	if w.absent {
 		return []string{"userdel", "--", w.name}
 	}
+
 	argv := []string{"usermod"}
 	switch {
 	case is.entry != nil:
@@ -258,6 +348,7 @@ func (w desired) command(is *observation, report drift.Report) []string {
 	default:
 		argv = []string{"useradd", "-m", "-c", homeless}
 	}
+
 	if is.entry == nil && w.system {
 		argv = append(argv, "-r")
 	}
@@ -270,12 +361,23 @@ func (w desired) command(is *observation, report drift.Report) []string {
 	if is.partial != nil && w.uid == nil {
 		argv = append(argv, "-u", is.partial[uidField]) // files in its home have that owner
 	}
-	for _, option := range []struct{ field, flag, value string }{
-		{"uid", "-u", ""}, {"group", "-g", w.group}, {"groups", "-G", ""}, {"shell", "-s", w.shell}, {"home", "-d", w.home},
-	} {
+
+	options := []struct {
+		field string
+		flag  string
+		value string
+	}{
+		{"uid", "-u", ""},
+		{"group", "-g", w.group},
+		{"groups", "-G", ""},
+		{"shell", "-s", w.shell},
+		{"home", "-d", w.home},
+	}
+	for _, option := range options {
 		if f, _ := report.At(drift.Path{option.field}); f.Verdict != drift.Drift {
 			continue
 		}
+
 		switch option.field {
 		case "uid":
 			option.value = fmt.Sprint(*w.uid)
@@ -285,10 +387,13 @@ func (w desired) command(is *observation, report drift.Report) []string {
 				argv = append(argv, "-a")
 			}
 		}
+
 		argv = append(argv, option.flag, option.value)
 	}
+
 	if is.entry != nil && len(argv) == 1 {
 		return nil
 	}
+
 	return append(argv, "--", w.name)
 }

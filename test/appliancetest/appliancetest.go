@@ -36,6 +36,7 @@ func (t Tree) Write(tb testing.TB) string {
 		file := filepath.Join(root, name)
 		err := os.MkdirAll(filepath.Dir(file), 0o755)
 		target, link := strings.CutPrefix(content, "-> ")
+
 		switch {
 		case err != nil:
 		case link:
@@ -45,38 +46,53 @@ func (t Tree) Write(tb testing.TB) string {
 		default:
 			err = os.WriteFile(file, []byte(content), 0o644)
 		}
+
 		if err != nil {
 			tb.Fatal(err)
 		}
 	}
+
 	return root
 }
 
 // HostAt returns the host with that root. It is live if run is not nil.
 func HostAt(tb testing.TB, root string, run command.Runner) observe.Host {
 	tb.Helper()
+
 	view, err := host.OpenView(root)
 	if err != nil {
 		tb.Fatal(err)
 	}
+
 	tb.Cleanup(func() { _ = view.Close() })
-	return observe.Host{Root: root, Live: run != nil, Files: observe.TextFS{View: view}, Run: run, Now: func() time.Time { return Today }}
+
+	return observe.Host{
+		Root:  root,
+		Live:  run != nil,
+		Files: observe.TextFS{View: view},
+		Run:   run,
+		Now:   func() time.Time { return Today },
+	}
 }
 
 // ParseSpec reads a valid document.
 func ParseSpec(tb testing.TB, text string) *apispec.Spec {
 	tb.Helper()
+
 	v, err := document.ReadOne([]byte(text))
 	if err != nil {
 		tb.Fatal(err)
 	}
+
 	spec, err := apispec.Read(v)
 	if err != nil {
 		tb.Fatal(err)
 	}
+
 	if errs := spec.Validate(); errs != nil {
 		tb.Fatal(errs)
 	}
+
 	return spec
 }
 
@@ -87,6 +103,7 @@ func FormatValue(root string, s []observe.Reading) string {
 	if u, ok := s[0].Value.(drift.Unknown); ok {
 		text = u.Kind + ": " + u.Reason
 	}
+
 	return strings.ReplaceAll(text, root, "ROOT")
 }
 
@@ -94,18 +111,22 @@ func FormatValue(root string, s []observe.Reading) string {
 func FormatReadings(root string, all []observe.Reading) string {
 	var b strings.Builder
 	for _, r := range all {
-		if u, ok := r.Value.(drift.Unknown); ok {
+		u, ok := r.Value.(drift.Unknown)
+		if ok {
 			fmt.Fprintf(&b, "%s ? %s", r.Path, u.Reason)
 		} else {
 			fmt.Fprintf(&b, "%s %s", r.Path, drift.Text(drift.Canon(r.Value)))
 		}
+
 		for name, text := range map[string]string{" secret ": r.Secret, " note ": r.Note, " hint ": r.Hint} {
 			if text != "" {
 				b.WriteString(name + text)
 			}
 		}
+
 		b.WriteString("\n")
 	}
+
 	return strings.ReplaceAll(b.String(), root, "ROOT")
 }
 
@@ -119,6 +140,7 @@ type ReaderCase = struct {
 // RunReaderCases runs read against each case on an offline root.
 func RunReaderCases(t *testing.T, read func(context.Context, observe.Host) []observe.Reading, cases []ReaderCase) {
 	t.Helper()
+
 	for _, tt := range cases {
 		t.Run(tt.Name, func(t *testing.T) {
 			root := tt.Files.Write(t)
@@ -126,6 +148,7 @@ func RunReaderCases(t *testing.T, read func(context.Context, observe.Host) []obs
 			if diff := cmp.Diff(tt.Want, got); diff != "" {
 				t.Errorf("-want +got:\n%s", diff)
 			}
+
 			if strings.Contains(got, "hunter2") {
 				t.Errorf("a secret is shown:\n%s", got)
 			}
@@ -137,19 +160,24 @@ func RunReaderCases(t *testing.T, read func(context.Context, observe.Host) []obs
 // the path to the root of the repository.
 func Example(tb testing.TB, top string) (files Tree, spec string) {
 	tb.Helper()
+
 	read := func(name string) string {
 		data, err := os.ReadFile(filepath.Join(top, "docs/examples/appliance", name))
 		if err != nil {
 			tb.Fatal(err)
 		}
+
 		return string(data)
 	}
+
 	files = Tree{"etc/hostname": "core\n", "etc/hosts": "127.0.0.1 localhost\n127.0.1.1 core\n"}
 	for _, name := range []string{"appliances/core", "appliances/web", "overlays/cache", "overlays/wireguard"} {
 		files["usr/share/keel/"+name+".yaml"] = read("catalog/" + name + ".yaml")
 	}
+
 	for _, unit := range []string{"ssh", "nginx", "redis-server"} {
 		files["usr/lib/systemd/system/"+unit+".service"] = ""
 	}
+
 	return files, read("instance.yaml")
 }

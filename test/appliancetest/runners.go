@@ -25,15 +25,20 @@ type Outputs map[string]string
 // Run implements command.Runner.
 func (a Outputs) Run(_ context.Context, c command.Cmd) ([]byte, error) {
 	line := strings.Join(c.Argv, " ")
-	longest, known := "", false
+	longest := ""
+	known := false
+
 	for part := range a {
 		if strings.Contains(line, part) && len(part) >= len(longest) {
-			longest, known = part, true
+			longest = part
+			known = true
 		}
 	}
+
 	if !known {
 		return nil, &command.ExitError{Code: 1}
 	}
+
 	return []byte(a[longest]), nil
 }
 
@@ -54,7 +59,10 @@ func (r FaultyRunner) Run(ctx context.Context, c command.Cmd) ([]byte, error) {
 
 // Faults returns ways in which a command can fail.
 func Faults() map[string]func() ([]byte, error) {
-	prints := func(text string) func() ([]byte, error) { return func() ([]byte, error) { return []byte(text), nil } }
+	prints := func(text string) func() ([]byte, error) {
+		return func() ([]byte, error) { return []byte(text), nil }
+	}
+
 	return map[string]func() ([]byte, error){
 		"fails":            func() ([]byte, error) { return nil, &command.ExitError{Code: 1} },
 		"hangs":            func() ([]byte, error) { return nil, context.DeadlineExceeded },

@@ -17,6 +17,7 @@ func benchAgent(ctx context.Context, keel, dir string, n int) error {
 	if err := writeConfigs(dir, n, 64, setting); err != nil {
 		return err
 	}
+
 	state := filepath.Join(dir, "state")
 	args := []string{"node-agent", "--source=dir", "--config-dir", filepath.Join(dir, "nodeconfigs"),
 		"--state-dir", state, "--host-root", filepath.Join(dir, "root")}
@@ -24,50 +25,61 @@ func benchAgent(ctx context.Context, keel, dir string, n int) error {
 		progress("%d NodeConfigs, a pass that %s", n, what)
 		start := time.Now()
 		cmd := exec.CommandContext(ctx, keel, append(args[:len(args):len(args)], "--once")...)
+
 		out, err := cmd.CombinedOutput()
 		if err != nil {
 			return fmt.Errorf("node-agent: %w: %.500s", err, out)
 		}
+
 		fmt.Printf("| %d NodeConfig files, a pass that %s | %.2f s | %.2f s | |\n", n, what, time.Since(start).Seconds(),
 			(cmd.ProcessState.UserTime() + cmd.ProcessState.SystemTime()).Seconds())
 	}
 
 	progress("%d NodeConfigs, an agent that stays", n)
+
 	// A long-running agent: its memory after the first pass.
 	if err := os.RemoveAll(state); err != nil {
 		return err
 	}
+
 	agent := exec.CommandContext(ctx, keel, args...)
 	if err := agent.Start(); err != nil {
 		return err
 	}
+
 	defer func() {
 		_ = agent.Process.Signal(os.Interrupt)
 		_ = agent.Wait()
 	}()
+
 	deadline := time.Now().Add(5 * time.Minute)
 	for tick := time.NewTicker(100 * time.Millisecond); ; {
 		ran, err := filepath.Glob(filepath.Join(state, "*.json"))
 		if err != nil {
 			return err
 		}
+
 		if len(ran) >= n {
 			tick.Stop()
 			break
 		}
+
 		if time.Now().After(deadline) {
 			return fmt.Errorf("node-agent ran %d of %d NodeConfigs in 5 minutes", len(ran), n)
 		}
+
 		select {
 		case <-ctx.Done():
 			return ctx.Err()
 		case <-tick.C:
 		}
 	}
+
 	private, err := privateMemory(agent.Process.Pid)
 	if err != nil {
 		return err
 	}
+
 	fmt.Printf("| %d NodeConfig files, the agent's private memory | %.1f MB | | |\n", n, float64(private)/1e6)
 	return nil
 }
@@ -78,6 +90,7 @@ func privateMemory(pid int) (int64, error) {
 	if err != nil {
 		return 0, err
 	}
+
 	var sum int64
 	for line := range strings.Lines(string(data)) {
 		fields := strings.Fields(line)
@@ -86,8 +99,10 @@ func privateMemory(pid int) (int64, error) {
 			if err != nil {
 				return 0, err
 			}
+
 			sum += kib << 10
 		}
 	}
+
 	return sum, nil
 }

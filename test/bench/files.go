@@ -21,29 +21,37 @@ func benchFiles(ctx context.Context, keel, dir string, runs int) error {
 	if err != nil {
 		return err
 	}
+
 	dir = filepath.Join(dir, "text")
 	long, err := benchApply(ctx, keel, dir, "lines of 76 columns", text)
 	if err != nil {
 		return err
 	}
+
 	pass, err := newPass(ctx, dir)
 	if err != nil {
 		return err
 	}
+
 	root := filepath.Join(dir, "root")
 	sum := []string{"sha256sum"}
 	for i := range fileCount {
 		sum = append(sum, root+benchPath(i))
 	}
+
 	hash := program(fmt.Sprintf("`sha256sum` of the %d files", fileCount), sum...)
+
 	others, err := peers(dir, root)
 	if err != nil {
 		return err
 	}
+
 	if err := race(ctx, runs, append([]*contender{short, long, pass, hash}, others...)...); err != nil {
 		return err
 	}
-	fmt.Printf("| the pass compared with `sha256sum` | | %.2f× | ≤ 2× |\n", float64(pass.busy[runs/2])/float64(hash.busy[runs/2]))
+
+	fmt.Printf("| the pass compared with `sha256sum` | | %.2f× | ≤ 2× |\n",
+		float64(pass.busy[runs/2])/float64(hash.busy[runs/2]))
 	return nil
 }
 
@@ -52,8 +60,11 @@ func benchApply(ctx context.Context, keel, dir, name string, line lines) (*conte
 	if err := writeConfigs(dir, fileCount, fileSize, line); err != nil {
 		return nil, err
 	}
-	apply := program(fmt.Sprintf("no-op `keel apply`, %d files of %d KiB, %s, the whole process", fileCount, fileSize>>10, name),
+
+	apply := program(fmt.Sprintf("no-op `keel apply`, %d files of %d KiB, %s, the whole process",
+		fileCount, fileSize>>10, name),
 		keel, "apply", "-f", filepath.Join(dir, "nodeconfigs"), "--root", filepath.Join(dir, "root"))
+
 	_, err := apply.run(ctx)
 	return apply, err
 }
@@ -64,17 +75,21 @@ func writeConfigs(dir string, n, size int, line lines) error {
 	if err := os.MkdirAll(filepath.Join(dir, "root"), 0o755); err != nil {
 		return err
 	}
+
 	configs := filepath.Join(dir, "nodeconfigs")
 	if err := os.MkdirAll(configs, 0o755); err != nil {
 		return err
 	}
+
 	for i := range n {
 		doc := fmt.Sprintf("apiVersion: keel.tlspu.io/v1alpha1\nkind: NodeConfig\nmetadata:\n  name: bench-%05d\nspec:\n"+
 			"  type: file\n  params:\n    path: %s\n    content: |\n%s", i, benchPath(i), indent(content(i, size, line)))
-		if err := os.WriteFile(filepath.Join(configs, fmt.Sprintf("%05d.yaml", i)), []byte(doc), 0o644); err != nil {
+		err := os.WriteFile(filepath.Join(configs, fmt.Sprintf("%05d.yaml", i)), []byte(doc), 0o644)
+		if err != nil {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -87,6 +102,7 @@ func content(i, size int, line lines) string {
 	for b.Len() < size {
 		b.WriteString(line(r))
 	}
+
 	return b.String()[:size-1] + "\n"
 }
 
@@ -103,6 +119,7 @@ func text(r *rand.Rand) string {
 	for len(line) < 76 {
 		line += " " + "configuration"[:2+r.IntN(12)]
 	}
+
 	return line[:76] + "\n"
 }
 

@@ -21,8 +21,10 @@ func main() {
 	runs := flag.Int("n", 11, "runs of each program, interleaved")
 	configs := flag.Int("configs", 10_000, "NodeConfig files for the agent benchmark; 0 skips it")
 	flag.Parse()
+
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
 	defer stop()
+
 	if err := bench(ctx, *runs, *configs); err != nil {
 		fmt.Fprintln(os.Stderr, "bench:", err)
 		os.Exit(1)
@@ -34,10 +36,12 @@ func bench(ctx context.Context, runs, configs int) error {
 	if err != nil {
 		return err
 	}
+
 	info, err := os.Stat(keel)
 	if err != nil {
 		return fmt.Errorf("%w: make build first", err)
 	}
+
 	dir, err := os.MkdirTemp("", "keel-bench-")
 	if err != nil {
 		return err
@@ -50,16 +54,21 @@ func bench(ctx context.Context, runs, configs int) error {
 	progress("%d files, %d runs of each program", fileCount, runs)
 	files := benchFiles(ctx, keel, filepath.Join(dir, "files"), runs)
 	progress("starts, %d runs of each program", 3*runs)
-	if err := errors.Join(files,
+
+	err = errors.Join(files,
 		benchStart(ctx, keel, filepath.Join(dir, "start"), runs),
 		benchInit(ctx, keel),
-	); err != nil {
+	)
+	if err != nil {
 		return err
 	}
+
 	fmt.Printf("| the binary | %.1f MB | | ≤ 90 MB |\n", float64(info.Size())/1e6)
+
 	if configs == 0 {
 		return nil
 	}
+
 	return benchAgent(ctx, keel, filepath.Join(dir, "agent"), configs)
 }
 
@@ -72,20 +81,25 @@ func progress(format string, args ...any) {
 type contender struct {
 	name string
 	// run does the work once and returns the CPU time.
-	run        func(ctx context.Context) (time.Duration, error)
-	took, busy []time.Duration
+	run  func(ctx context.Context) (time.Duration, error)
+	took []time.Duration
+	busy []time.Duration
 }
 
 // program returns a contender for a program. It must succeed; its output is ignored.
 func program(name string, argv ...string) *contender {
-	return &contender{name: name, run: func(ctx context.Context) (time.Duration, error) {
-		cmd := exec.CommandContext(ctx, argv[0], argv[1:]...)
-		out, err := cmd.CombinedOutput()
-		if err != nil {
-			return 0, fmt.Errorf("%s: %w: %.500s", name, err, out)
-		}
-		return cmd.ProcessState.UserTime() + cmd.ProcessState.SystemTime(), nil
-	}}
+	return &contender{
+		name: name,
+		run: func(ctx context.Context) (time.Duration, error) {
+			cmd := exec.CommandContext(ctx, argv[0], argv[1:]...)
+			out, err := cmd.CombinedOutput()
+			if err != nil {
+				return 0, fmt.Errorf("%s: %w: %.500s", name, err, out)
+			}
+
+			return cmd.ProcessState.UserTime() + cmd.ProcessState.SystemTime(), nil
+		},
+	}
 }
 
 // race runs the contenders alternately, once to warm the caches and then n times, and
@@ -94,22 +108,26 @@ func race(ctx context.Context, n int, contenders ...*contender) error {
 	for i := -1; i < n; i++ {
 		for _, c := range contenders {
 			start := time.Now()
+
 			busy, err := c.run(ctx)
 			if err != nil {
 				return err
 			}
+
 			if i >= 0 {
 				c.took = append(c.took, time.Since(start))
 				c.busy = append(c.busy, busy)
 			}
 		}
 	}
+
 	for _, c := range contenders {
 		slices.Sort(c.took)
 		slices.Sort(c.busy)
 		fmt.Printf("| %s | %s (%s, %s) | %s | |\n", c.name,
 			ms(c.median()), ms(c.took[0]), ms(c.took[n-1]), ms(c.busy[n/2]))
 	}
+
 	return nil
 }
 

@@ -24,46 +24,67 @@ func newPass(ctx context.Context, dir string) (*contender, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	set := all.Set()
-	env := plugin.Env{Root: root, Run: run, Handlers: set.Handlers, Now: time.Now, Log: slog.New(slog.DiscardHandler), UID: os.Geteuid()}
+	env := plugin.Env{
+		Root:     root,
+		Run:      run,
+		Handlers: set.Handlers,
+		Now:      time.Now,
+		Log:      slog.New(slog.DiscardHandler),
+		UID:      os.Geteuid(),
+	}
+
 	kind, err := nodeConfig(set)
 	if err != nil {
 		return nil, err
 	}
+
 	var docs []plugin.Doc
+
 	paths, err := filepath.Glob(filepath.Join(dir, "nodeconfigs", "*.yaml"))
 	if err != nil {
 		return nil, err
 	}
+
 	for _, path := range paths {
 		data, err := os.ReadFile(path)
 		if err != nil {
 			return nil, err
 		}
+
 		value, err := document.ReadOne(data)
 		if err != nil {
 			return nil, err
 		}
+
 		docs = append(docs, plugin.Doc{Source: filepath.Base(path), Value: value})
 	}
+
 	targets, err := kind.Targets(ctx, env, docs)
 	if err != nil {
 		return nil, err
 	}
-	return &contender{name: "the pass alone, in a process that has read the NodeConfigs", run: func(ctx context.Context) (time.Duration, error) {
-		before, err := busy()
-		if err != nil {
-			return 0, err
-		}
-		for _, t := range targets {
-			r := drift.Ensure(ctx, t.(drift.Planner), drift.Options{})
-			if r.Err != nil || r.Changed {
-				return 0, fmt.Errorf("run %s: changed %v: %w", r.Target, r.Changed, r.Err)
+
+	return &contender{
+		name: "the pass alone, in a process that has read the NodeConfigs",
+		run: func(ctx context.Context) (time.Duration, error) {
+			before, err := busy()
+			if err != nil {
+				return 0, err
 			}
-		}
-		after, err := busy()
-		return after - before, err
-	}}, nil
+
+			for _, t := range targets {
+				r := drift.Ensure(ctx, t.(drift.Planner), drift.Options{})
+				if r.Err != nil || r.Changed {
+					return 0, fmt.Errorf("run %s: changed %v: %w", r.Target, r.Changed, r.Err)
+				}
+			}
+
+			after, err := busy()
+			return after - before, err
+		},
+	}, nil
 }
 
 // busy returns the CPU time of this process.
@@ -72,6 +93,7 @@ func busy() (time.Duration, error) {
 	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &u); err != nil {
 		return 0, fmt.Errorf("read the CPU time: %w", err)
 	}
+
 	return time.Duration(u.Utime.Nano() + u.Stime.Nano()), nil
 }
 
@@ -82,11 +104,13 @@ func nodeConfig(set plugin.Set) (plugin.Kind, error) {
 		if err != nil {
 			return plugin.Kind{}, err
 		}
+
 		for _, k := range b.Kinds {
 			if k.Name == "NodeConfig" {
 				return k, nil
 			}
 		}
 	}
+
 	return plugin.Kind{}, fmt.Errorf("no backend has the kind NodeConfig")
 }

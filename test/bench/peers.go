@@ -13,9 +13,11 @@ import (
 func peers(dir, root string) ([]*contender, error) {
 	var found []*contender
 	for _, p := range []struct {
-		name, command, file string
-		policy              func(root string) string
-		args                func(file string) []string
+		name    string
+		command string
+		file    string
+		policy  func(root string) string
+		args    func(file string) []string
 	}{
 		{"cfengine3", "cf-agent", "policy.cf", cfenginePolicy,
 			func(file string) []string { return []string{"--no-lock", "--file", file} }},
@@ -28,22 +30,28 @@ func peers(dir, root string) ([]*contender, error) {
 			fmt.Printf("| (%s is not installed: apt-get install %s) | | | |\n", p.command, p.name)
 			continue
 		}
+
 		file := filepath.Join(dir, p.file)
 		if err := os.WriteFile(file, []byte(p.policy(root)), 0o600); err != nil {
 			return nil, err
 		}
+
 		argv := append([]string{p.command}, p.args(file)...)
 		found = append(found, program(fmt.Sprintf("no-op `%s`", p.command), argv...))
 	}
+
 	return found, nil
 }
 
 func cfenginePolicy(root string) string {
 	var b strings.Builder
 	b.WriteString("body common control\n{\n  bundlesequence => { \"main\" };\n}\nbundle agent main\n{\n  files:\n")
+
 	for i := range fileCount {
-		fmt.Fprintf(&b, "    %q\n      create => \"true\",\n      content => \"%s\";\n", root+benchPath(i), content(i, fileSize, text))
+		fmt.Fprintf(&b, "    %q\n      create => \"true\",\n      content => \"%s\";\n",
+			root+benchPath(i), content(i, fileSize, text))
 	}
+
 	b.WriteString("}\n")
 	return b.String()
 }
@@ -51,7 +59,9 @@ func cfenginePolicy(root string) string {
 func puppetManifest(root string) string {
 	var b strings.Builder
 	for i := range fileCount {
-		fmt.Fprintf(&b, "file { '%s':\n  ensure  => file,\n  content => '%s',\n}\n", root+benchPath(i), content(i, fileSize, text))
+		fmt.Fprintf(&b, "file { '%s':\n  ensure  => file,\n  content => '%s',\n}\n",
+			root+benchPath(i), content(i, fileSize, text))
 	}
+
 	return b.String()
 }

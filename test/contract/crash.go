@@ -48,7 +48,10 @@ type crashOrder struct {
 }
 
 // Beginnings of crashReport.Calls.
-const beforeStep, afterStep = "before ", "after "
+const (
+	beforeStep = "before "
+	afterStep  = "after "
+)
 
 // crashReport is the result of a child process that survived.
 type crashReport struct {
@@ -66,12 +69,15 @@ type crashReport struct {
 // the call of Crash runs in each process.
 func Crash(t *testing.T, c Crashes) {
 	t.Helper()
+
 	if order := os.Getenv(crashEnv); order != "" {
 		crashChild(t, c, order)
 		return
 	}
+
 	dir := t.TempDir()
 	c.Setup(t, dir)
+
 	undisturbed := crashRun(t, t.Name(), dir, 0)
 	if undisturbed.Err != "" {
 		t.Fatalf("undisturbed: %s", undisturbed.Err)
@@ -79,23 +85,31 @@ func Crash(t *testing.T, c Crashes) {
 	if len(undisturbed.Calls) == 0 {
 		t.Fatal("the run never called the hook: nothing is tested")
 	}
+
 	c.Check(t, dir)
 	name := t.Name()
 	for at, call := range undisturbed.Calls {
-		if c.Steps && at > 0 && strings.HasPrefix(call, beforeStep) && strings.HasPrefix(undisturbed.Calls[at-1], afterStep) {
+		if c.Steps &&
+			at > 0 &&
+			strings.HasPrefix(call, beforeStep) &&
+			strings.HasPrefix(undisturbed.Calls[at-1], afterStep) {
 			continue
 		}
+
 		t.Run(fmt.Sprintf("killed %d %s", at+1, call), func(t *testing.T) {
 			dir := t.TempDir()
 			c.Setup(t, dir)
 			crashRun(t, name, dir, at+1)
+
 			if again := crashRun(t, name, dir, 0); again.Err != "" {
 				t.Errorf("the next run: %s", again.Err)
 			}
+
 			third := crashRun(t, name, dir, 0)
 			if third.Err != "" || third.Changed || len(third.Calls) > 0 {
 				t.Errorf("the run after it: %+v, want that nothing is left to do", third)
 			}
+
 			c.Check(t, dir)
 		})
 	}
@@ -105,36 +119,45 @@ func Crash(t *testing.T, c Crashes) {
 func crashRun(t *testing.T, test, dir string, at int) crashReport {
 	t.Helper()
 	order := crashOrder{Test: test, Dir: dir, Report: filepath.Join(t.TempDir(), "report"), At: at}
+
 	text, err := json.Marshal(order)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	ctx, cancel := context.WithTimeout(t.Context(), crashTimeout)
 	defer cancel()
+
 	cmd := exec.CommandContext(ctx, os.Args[0], "-test.run="+onlyTest(test), "-test.count=1")
+
 	// By default the race detector waits a second at the end of each process.
 	cmd.Env = append(os.Environ(), crashEnv+"="+string(text), "GORACE=atexit_sleep_ms=0")
 	out, err := cmd.CombinedOutput()
 	if ctx.Err() != nil {
 		t.Fatalf("the run hangs:\n%s", out)
 	}
+
 	if at > 0 {
 		if status, ok := waitStatus(err); !ok || status.Signal() != syscall.SIGKILL {
 			t.Fatalf("the run did not die at call %d of the hook (%v): is it the same each time?\n%s", at, err, out)
 		}
 		return crashReport{}
 	}
+
 	if err != nil {
 		t.Fatalf("the run: %v\n%s", err, out)
 	}
+
 	text, err = os.ReadFile(order.Report)
 	if err != nil {
 		t.Fatalf("the run did not report, the test %s does not come to Crash: %v\n%s", test, err, out)
 	}
+
 	var report crashReport
 	if err := json.Unmarshal(text, &report); err != nil {
 		t.Fatal(err)
 	}
+
 	return report
 }
 
@@ -144,6 +167,7 @@ func waitStatus(err error) (syscall.WaitStatus, bool) {
 	if !errors.As(err, &exit) {
 		return 0, false
 	}
+
 	status, ok := exit.Sys().(syscall.WaitStatus)
 	return status, ok && status.Signaled()
 }
@@ -155,30 +179,38 @@ func crashChild(t *testing.T, c Crashes, text string) {
 	if err := json.Unmarshal([]byte(text), &order); err != nil {
 		t.Fatal(err)
 	}
+
 	if order.Test != t.Name() {
 		return // another Crash of the same test
 	}
+
 	var report crashReport
 	res := c.Run(t.Context(), order.Dir, func(_ context.Context, _ int, s drift.Step, o *drift.Outcome) error {
 		when := beforeStep
 		if o != nil {
 			when = afterStep
 		}
+
 		report.Calls = append(report.Calls, when+s.Text)
 		if len(report.Calls) == order.At {
 			_ = syscall.Kill(os.Getpid(), syscall.SIGKILL)
 			select {} // wait for the signal
 		}
+
 		return nil
 	})
+
 	report.Changed = res.Changed
+
 	if res.Err != nil {
 		report.Err = res.Err.Error()
 	}
+
 	out, err := json.Marshal(report)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if err := os.WriteFile(order.Report, out, 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -190,5 +222,6 @@ func onlyTest(name string) string {
 	for i, l := range levels {
 		levels[i] = "^" + regexp.QuoteMeta(l) + "$"
 	}
+
 	return strings.Join(levels, "/")
 }

@@ -23,12 +23,14 @@ func (f *faults) Run(ctx context.Context, c command.Cmd) ([]byte, error) {
 	f.n++
 	n := f.n
 	f.mu.Unlock()
+
 	if n == f.at {
 		return nil, f.fail(c)
 	}
 	if f.next == nil {
 		return nil, fmt.Errorf("run %v: this test has no machine to run it on", c.Argv)
 	}
+
 	return f.next.Run(ctx, c)
 }
 

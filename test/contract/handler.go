@@ -78,19 +78,34 @@ func Handler(t *testing.T, c Handlers) {
 	t.Run("the page holds the table of Params", s.documented)
 	t.Run("a missing required param is named", s.required)
 	t.Run("a bad param is named and touches nothing", s.bad)
+
 	for _, g := range c.Good {
 		t.Run(g.Name, func(t *testing.T) {
 			parts.Need(t, g.Needs...)
 			t.Run("Validate accepts it", func(t *testing.T) { s.valid(t, g) })
 			t.Run("Ensure twice is true then false", func(t *testing.T) { s.twice(t, g) })
 			t.Run("Observe after Ensure is the same", func(t *testing.T) { s.same(t, g) })
-			t.Run("Claims cover what changes, and nothing outside root does", func(t *testing.T) { s.claims(t, g) })
+
+			t.Run("Claims cover what changes, and nothing outside root does", func(t *testing.T) {
+				s.claims(t, g)
+			})
+
 			t.Run("a Reverter records how to undo it", func(t *testing.T) { s.undo(t, g) })
 			t.Run("before Ensure", func(t *testing.T) { s.target(t, g, false) })
 			t.Run("after Ensure", func(t *testing.T) { s.target(t, g, true) })
-			t.Run("a cancelled context returns soon and changes nothing", func(t *testing.T) { s.cancelled(t, g) })
-			t.Run("a failing Runner is an error and changed is the truth", func(t *testing.T) { s.failing(t, g) })
-			t.Run("a failing Runner is never taken for a result", func(t *testing.T) { s.failingQueries(t, g) })
+
+			t.Run("a cancelled context returns soon and changes nothing", func(t *testing.T) {
+				s.cancelled(t, g)
+			})
+
+			t.Run("a failing Runner is an error and changed is the truth", func(t *testing.T) {
+				s.failing(t, g)
+			})
+
+			t.Run("a failing Runner is never taken for a result", func(t *testing.T) {
+				s.failingQueries(t, g)
+			})
+
 			t.Run("a sensitive call shows no text", func(t *testing.T) { s.secret(t, g) })
 		})
 	}
@@ -117,18 +132,21 @@ func (s *handlers) prepare(t testing.TB, g Good) machine {
 	} else {
 		outer = t.TempDir()
 	}
+
 	m := machine{outer: outer, root: filepath.Join(outer, "machine"), params: maps.Clone(g.Params), run: &faults{}}
 	for _, dir := range []string{m.root, filepath.Join(outer, "etc")} {
 		if err := os.Mkdir(dir, 0o755); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	if g.Setup != nil {
 		g.Setup(t, m.root)
 	}
 	if s.Machine != nil {
 		m.run.next = s.Machine(t, m.root)
 	}
+
 	m.handler = s.make(t)
 	m.sensitive = g.Sensitive
 	return m
@@ -136,10 +154,12 @@ func (s *handlers) prepare(t testing.TB, g Good) machine {
 
 func (s *handlers) make(t testing.TB) described {
 	t.Helper()
+
 	h, ok := s.New().(described)
 	if !ok {
 		t.Fatal("the handler is not handler.Described")
 	}
+
 	return h
 }
 
@@ -148,6 +168,7 @@ func (m machine) call(t testing.TB) handler.Call {
 	t.Helper()
 	c := Call(t, m.root, m.run, m.params)
 	c.Sensitive = m.sensitive
+
 	return c
 }
 
@@ -165,15 +186,18 @@ func (m machine) ensure(ctx context.Context, t testing.TB) (changed bool, err er
 // Open opens the machine at root until the test ends.
 func Open(t testing.TB, root string) *host.Tree {
 	t.Helper()
+
 	tree, err := host.OpenTree(root)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	t.Cleanup(func() {
 		if err := tree.Close(); err != nil {
 			t.Errorf("close the tree of %s: %v", root, err)
 		}
 	})
+
 	return tree
 }
 
@@ -188,27 +212,37 @@ func Machine(t testing.TB, root string, run command.Runner) *handler.Host {
 func Call(t testing.TB, root string, run command.Runner, params map[string]string) handler.Call {
 	t.Helper()
 	tree := Open(t, root)
+
 	return handler.Call{
 		Request: handler.Request{
-			ID: "sample", Params: params, Files: &tree.View, Query: command.NewReadOnly(command.NewCache(run)),
+			ID:        "sample",
+			Params:    params,
+			Files:     &tree.View,
+			Query:     command.NewReadOnly(command.NewCache(run)),
 			Unclaimed: func(files []string) ([]string, error) { return files, nil },
 		},
-		Tree: tree, Run: run, Settled: func() error { return nil }, Note: func(sentence string) { t.Logf("noted: %s", sentence) },
+		Tree:    tree,
+		Run:     run,
+		Settled: func() error { return nil },
+		Note:    func(sentence string) { t.Logf("noted: %s", sentence) },
 	}
 }
 
 // View opens the machine at root until the test ends.
 func View(t testing.TB, root string) *host.View {
 	t.Helper()
+
 	view, err := host.OpenView(root)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	t.Cleanup(func() {
 		if err := view.Close(); err != nil {
 			t.Errorf("close the view of %s: %v", root, err)
 		}
 	})
+
 	return view
 }
 
@@ -216,12 +250,15 @@ func View(t testing.TB, root string) *host.View {
 // that changes something. See Crash. The machine must keep all of its state below its root.
 func HandlerCrash(t *testing.T, c Handlers) {
 	t.Helper()
+
 	for _, g := range c.Good {
 		if g.Met {
 			continue
 		}
+
 		t.Run(g.Name, func(t *testing.T) {
 			parts.Need(t, g.Needs...)
+
 			Crash(t, Crashes{
 				Setup: func(t testing.TB, root string) {
 					if g.Setup != nil {
@@ -234,9 +271,17 @@ func HandlerCrash(t *testing.T, c Handlers) {
 						if !cmd.Query {
 							_ = hook(ctx, 0, drift.Step{Text: cmd.Argv[0]}, &drift.Outcome{})
 						}
+
 						return out, err
 					})
-					target := Machine(t, root, run).Target(handler.Spec{ID: "sample", Handler: c.New(), Params: g.Params, Sensitive: g.Sensitive})
+
+					target := Machine(t, root, run).Target(handler.Spec{
+						ID:        "sample",
+						Handler:   c.New(),
+						Params:    g.Params,
+						Sensitive: g.Sensitive,
+					})
+
 					return drift.Ensure(ctx, target, drift.Options{Hook: hook})
 				},
 				Check: func(testing.TB, string) {}, // Crash has verified that no drift is left
@@ -249,9 +294,11 @@ func HandlerCrash(t *testing.T, c Handlers) {
 func Files(pairs ...string) func(testing.TB, string) {
 	return func(t testing.TB, root string) {
 		t.Helper()
+
 		for pair := range slices.Chunk(pairs, 2) {
 			name := filepath.Join(root, pair[0])
-			if err := errors.Join(os.MkdirAll(filepath.Dir(name), 0o755), os.WriteFile(name, []byte(pair[1]), 0o644)); err != nil {
+			err := errors.Join(os.MkdirAll(filepath.Dir(name), 0o755), os.WriteFile(name, []byte(pair[1]), 0o644))
+			if err != nil {
 				t.Fatal(err)
 			}
 		}

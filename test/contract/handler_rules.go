@@ -29,9 +29,11 @@ func (s *handlers) name(t *testing.T) {
 	if !handlerName.MatchString(h.Name()) {
 		t.Errorf("the name %q is not lower-case words", h.Name())
 	}
+
 	if again := s.make(t).Name(); again != h.Name() {
 		t.Errorf("the name is %q and then %q", h.Name(), again)
 	}
+
 	if len(s.Good) == 0 || len(s.Bad) == 0 {
 		t.Error("the suite needs good and bad cases")
 	}
@@ -43,7 +45,9 @@ func (s *handlers) params(t *testing.T) {
 		if !paramName.MatchString(p.Name) || known[p.Name] {
 			t.Errorf("param %q is taken or no name", p.Name)
 		}
+
 		known[p.Name] = true
+
 		if !paramKind.MatchString(p.Kind) {
 			t.Errorf("param %s is of no known kind: %q", p.Name, p.Kind)
 		}
@@ -53,14 +57,20 @@ func (s *handlers) params(t *testing.T) {
 		if p.Required && p.Default != "" {
 			t.Errorf("param %s is required and has a default", p.Name)
 		}
+
 		values, enum := strings.CutPrefix(p.Kind, "enum:")
 		if enum && p.Default != "" && !slices.Contains(strings.Split(values, "|"), p.Default) {
 			t.Errorf("param %s has the default %q, which is none of %s", p.Name, p.Default, values)
 		}
-		if !slices.ContainsFunc(s.Good, func(g Good) bool { _, used := g.Params[p.Name]; return used }) {
+
+		if !slices.ContainsFunc(s.Good, func(g Good) bool {
+			_, used := g.Params[p.Name]
+			return used
+		}) {
 			t.Errorf("param %s is used by no good case", p.Name)
 		}
 	}
+
 	for _, g := range s.Good {
 		for key := range g.Params {
 			if !known[key] {
@@ -68,6 +78,7 @@ func (s *handlers) params(t *testing.T) {
 			}
 		}
 	}
+
 	for _, b := range s.Bad {
 		if !known[b.Key] {
 			t.Errorf("case %q is about %q, which Params does not describe", b.Name, b.Key)
@@ -80,19 +91,25 @@ func (s *handlers) params(t *testing.T) {
 func Table(params []handler.Param) string {
 	var b strings.Builder
 	b.WriteString("| parameter | kind | default | meaning |\n|---|---|---|---|\n")
+
 	for _, p := range params {
-		kind, value := p.Kind, ""
+		kind := p.Kind
+		value := ""
+
 		if values, ok := strings.CutPrefix(kind, "enum:"); ok {
 			kind = "`" + strings.ReplaceAll(values, "|", "`, `") + "`"
 		}
+
 		switch {
 		case p.Required:
 			value = "required"
 		case p.Default != "":
 			value = "`" + p.Default + "`"
 		}
+
 		fmt.Fprintf(&b, "| `%s` | %s | %s | %s |\n", p.Name, kind, value, strings.ReplaceAll(p.Help, "|", `\|`))
 	}
+
 	return b.String()
 }
 
@@ -101,6 +118,7 @@ func (s *handlers) documented(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	h := s.make(t)
 	if table := Table(h.Params()); !strings.Contains(string(page), table) {
 		t.Errorf("%s does not hold the table of %s, which is printed below, to be pasted", s.Doc, h.Name())
@@ -114,7 +132,9 @@ func (s *handlers) required(t *testing.T) {
 		for _, g := range s.Good {
 			params := maps.Clone(g.Params)
 			delete(params, p.Name)
-			if err := h.Validate(params); p.Required && (err == nil || !names(err, p.Name)) {
+
+			err := h.Validate(params)
+			if p.Required && (err == nil || !names(err, p.Name)) {
 				t.Errorf("%s without %s: got error %v, want one that names it", g.Name, p.Name, err)
 			}
 		}
@@ -126,19 +146,26 @@ func (s *handlers) bad(t *testing.T) {
 		t.Run(b.Name, func(t *testing.T) {
 			m := s.prepare(t, Good{Params: b.Params})
 			before := Snapshot(t, m.outer)
+
 			if err := m.handler.Validate(b.Params); err == nil || !names(err, b.Key) {
 				t.Errorf("Validate: got error %v, want one that names %s", err, b.Key)
 			}
-			if changed, err := m.ensure(t.Context(), t); changed || err == nil || !names(err, b.Key) {
+
+			changed, err := m.ensure(t.Context(), t)
+			if changed || err == nil || !names(err, b.Key) {
 				t.Errorf("Ensure: got %v, %v, want false and an error that names %s", changed, err, b.Key)
 			}
+
 			if _, _, err := m.observe(t.Context(), t); err == nil || !names(err, b.Key) {
 				t.Errorf("Observe: got error %v, want one that names %s", err, b.Key)
 			}
+
 			m.handler.Claims(b.Params) // must not panic
+
 			if n := m.run.attempts(); n > 0 {
 				t.Errorf("%d commands were run for it", n)
 			}
+
 			before.Unchanged(t, m.outer, "a bad param")
 		})
 	}
@@ -154,11 +181,13 @@ func (s *handlers) valid(t *testing.T, g Good) {
 	if err := h.Validate(g.Params); err != nil {
 		t.Errorf("Validate: %v", err)
 	}
+
 	params := maps.Clone(g.Params)
 	params["noSuchKey"] = "x"
 	if err := h.Validate(params); err != nil {
 		t.Errorf("with an extra key, of which others warn: %v", err)
 	}
+
 	for key := range g.Params {
 		params := maps.Clone(g.Params)
 		params[key] = "{{ .Unrendered }}"
@@ -176,11 +205,15 @@ func (s *handlers) twice(t *testing.T, g Good) {
 			t.Fatalf("call %d: got %v, %v, want %v", i+1, changed, err, want)
 		}
 	}
+
 	before := Snapshot(t, m.outer)
+
 	if _, err := m.ensure(t.Context(), t); err != nil {
 		t.Fatal(err)
 	}
+
 	before.Unchanged(t, m.outer, "Ensure that says unchanged")
+
 	if !maps.Equal(m.params, g.Params) {
 		t.Errorf("Ensure wrote to the params it was given: %v, want %v", m.params, g.Params)
 	}
@@ -192,9 +225,11 @@ func (s *handlers) same(t *testing.T, g Good) {
 	if met := allSame(ctx, t, m); met != g.Met {
 		t.Errorf("before Ensure all is the same: %v, want %v", met, g.Met)
 	}
+
 	if _, err := m.ensure(ctx, t); err != nil {
 		t.Fatal(err)
 	}
+
 	if !allSame(ctx, t, m) {
 		declared, observed, _ := m.observe(ctx, t)
 		t.Errorf("drift remains after Ensure:\ndeclared %v\nobserved %v", declared, observed)
@@ -203,6 +238,7 @@ func (s *handlers) same(t *testing.T, g Good) {
 
 func allSame(ctx context.Context, t testing.TB, m machine) bool {
 	t.Helper()
+
 	declared, observed, err := m.observe(ctx, t)
 	if err != nil {
 		t.Fatalf("observe: %v", err)
@@ -210,6 +246,7 @@ func allSame(ctx context.Context, t testing.TB, m machine) bool {
 	if len(declared) == 0 {
 		t.Error("nothing is declared")
 	}
+
 	return !slices.ContainsFunc(drift.Compare(declared, observed), func(f drift.Finding) bool {
 		return f.Verdict != drift.Same && f.Verdict != drift.NotCompared
 	})
@@ -221,28 +258,37 @@ func (s *handlers) claims(t *testing.T, g Good) {
 	if len(claims) == 0 && !s.NoClaims {
 		t.Error("it claims nothing")
 	}
+
 	if again := m.handler.Claims(m.params); !slices.Equal(again, claims) {
 		t.Errorf("the claims are %q and then %q", claims, again)
 	}
+
 	owned := slices.Clone(s.May)
 	for _, c := range claims {
 		if !claim.MatchString(c) {
 			t.Errorf("the claim %q has not the form kind:name", c)
 		}
+
 		if kind, path, _ := strings.Cut(c, ":"); kind == "path" || kind == "part" {
 			if user, rest, is := accounts.InHome(path); is {
 				home, err := accounts.Home(View(t, m.root), user)
-				if path = home + "/" + rest; err != nil {
+				path = home + "/" + rest
+
+				if err != nil {
 					t.Fatal(err)
 				}
 			}
+
 			owned = append(owned, path, follow(t, m.root, path))
 		}
 	}
+
 	before := Snapshot(t, m.outer)
+
 	if _, err := m.ensure(t.Context(), t); err != nil {
 		t.Fatal(err)
 	}
+
 	for _, path := range before.Changed(Snapshot(t, m.outer)) {
 		path, inside := strings.CutPrefix(path, "/machine")
 		if !inside {
@@ -266,6 +312,7 @@ func follow(t testing.TB, root, path string) string {
 	if resolved, err := View(t, root).Resolve(path); err == nil {
 		return resolved
 	}
+
 	return path
 }
 
@@ -276,11 +323,16 @@ func (s *handlers) target(t *testing.T, g Good, ensured bool) {
 			t.Fatal(err)
 		}
 	}
+
 	Target(t, Targets{
 		Root: m.root,
 		Run:  m.run.next,
 		New: func(t testing.TB, run command.Runner) []drift.Target {
-			return []drift.Target{Machine(t, m.root, run).Target(handler.Spec{ID: "sample", Handler: s.make(t), Params: m.params})}
+			return []drift.Target{Machine(t, m.root, run).Target(handler.Spec{
+				ID:      "sample",
+				Handler: s.make(t),
+				Params:  m.params,
+			})}
 		},
 	})
 }
@@ -290,23 +342,34 @@ func (s *handlers) cancelled(t *testing.T, g Good) {
 	before := Snapshot(t, m.outer)
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
+
 	within(t, "Ensure", func() {
 		changed, err := m.ensure(ctx, t)
 		if changed || !errors.Is(err, context.Canceled) {
 			t.Errorf("got %v, %v, want false and the context's error", changed, err)
 		}
 	})
+
 	before.Unchanged(t, m.outer, "a cancelled Ensure")
+
 	for n := 1; ; n++ {
 		m := s.prepare(t, g)
 		ctx, cancel := context.WithCancel(t.Context())
-		m.run.at, m.run.fail = n, func(c command.Cmd) error { cancel(); return ctx.Err() }
+		m.run.at = n
+
+		m.run.fail = func(c command.Cmd) error {
+			cancel()
+			return ctx.Err()
+		}
+
 		within(t, fmt.Sprintf("Ensure cancelled in command %d", n), func() {
 			if _, err := m.ensure(ctx, t); m.run.hit() && err == nil {
 				t.Errorf("cancelled in command %d: no error", n)
 			}
 		})
+
 		cancel()
+
 		if !m.run.hit() {
 			return
 		}
@@ -322,19 +385,23 @@ func (s *handlers) failing(t *testing.T, g Good) {
 		ctx := t.Context()
 		_, was, _ := m.observe(ctx, t)
 		before := Snapshot(t, m.root)
-		m.run.at, m.run.fail = m.run.attempts()+n, func(command.Cmd) error { return errInjected }
+		m.run.at = m.run.attempts() + n
+		m.run.fail = func(command.Cmd) error { return errInjected }
 		changed, err := m.ensure(ctx, t)
+
 		if !m.run.hit() {
 			return
 		}
 		if err == nil {
 			t.Errorf("command %d failed and Ensure did not", n)
 		}
+
 		_, is, _ := m.observe(ctx, t)
 		truth := len(before.lasting(Snapshot(t, m.root))) > 0 || fmt.Sprint(was) != fmt.Sprint(is)
 		if changed != truth {
 			t.Errorf("command %d failed: changed is %v, want %v", n, changed, truth)
 		}
+
 		if _, err := m.ensure(ctx, t); err != nil || !allSame(ctx, t, m) {
 			t.Errorf("after command %d failed once, Ensure does not fix it: %v", n, err)
 		}
@@ -347,19 +414,24 @@ func (s *handlers) failingQueries(t *testing.T, g Good) {
 	for n := 1; ; n++ {
 		m := s.prepare(t, g)
 		ctx := t.Context()
+
 		declared, observed, err := m.observe(ctx, t)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		want := drift.Compare(declared, observed)
-		m.run.at, m.run.fail = m.run.attempts()+n, func(command.Cmd) error { return errInjected }
+		m.run.at = m.run.attempts() + n
+		m.run.fail = func(command.Cmd) error { return errInjected }
 		declared, observed, err = m.observe(ctx, t)
+
 		if !m.run.hit() {
 			return
 		}
 		if err != nil {
 			continue
 		}
+
 		for i, f := range drift.Compare(declared, observed) {
 			if f.Verdict != drift.Unreadable && (i >= len(want) || f.Verdict != want[i].Verdict) {
 				t.Errorf("query %d failed and %v is %q", n, f.Path, f.Verdict)
@@ -373,19 +445,29 @@ func (s *handlers) secret(t *testing.T, g Good) {
 	m.sensitive = true
 	ctx := t.Context()
 	var outputs []string
+
 	for range 2 {
 		declared, observed, err := m.observe(ctx, t)
 		outputs = append(outputs, fmt.Sprintf("%v %+v %#v %v", declared, observed, observed, err))
-		target := Machine(t, m.root, m.run).Target(handler.Spec{ID: "sample", Handler: m.handler, Params: m.params, Sensitive: true})
+
+		target := Machine(t, m.root, m.run).Target(handler.Spec{
+			ID:        "sample",
+			Handler:   m.handler,
+			Params:    m.params,
+			Sensitive: true,
+		})
+
 		outputs = append(outputs, fmt.Sprintf("%+v", drift.Ensure(ctx, target, drift.Options{DryRun: true})))
 		_, err = m.ensure(ctx, t)
 		outputs = append(outputs, fmt.Sprint(err))
 	}
+
 	for _, p := range m.handler.Params() {
 		text := strings.TrimSpace(m.params[p.Name])
 		if p.Kind != "text" || len(text) < 4 {
 			continue
 		}
+
 		for _, s := range outputs {
 			if strings.Contains(s, text) {
 				t.Errorf("the value of %s shows in: %s", p.Name, s)

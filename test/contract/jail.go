@@ -42,6 +42,7 @@ func JailDriver(t *testing.T, h JailHost) {
 		name string
 		run  func(*jailFixture)
 	}
+
 	scenarios := []scenario{
 		{"jail: what is not there is ErrNotFound", (*jailFixture).absentJail},
 		{"jail: made, empty, listed", (*jailFixture).createdJail},
@@ -87,9 +88,11 @@ func JailDriver(t *testing.T, h JailHost) {
 		{"dataset: appears only with its complete content", (*jailFixture).filled},
 		{"network: a link can be used again after its jail was destroyed", (*jailFixture).orphan},
 	}
+
 	if h.Unlimited != nil {
 		scenarios = append(scenarios, scenario{"jail: a host without limits reports that", (*jailFixture).unlimited})
 	}
+
 	for _, s := range scenarios {
 		t.Run(s.name, func(t *testing.T) {
 			b := &jailFixture{T: t, h: h, d: h.Driver(t)}
@@ -121,7 +124,9 @@ func (b *jailFixture) is(err, want error) {
 
 func (b *jailFixture) dataset(name string) string { return b.h.Pool + "/" + name }
 
-func (b *jailFixture) path(name string) string { return b.d.Datasets.Path(b.dataset(name)) }
+func (b *jailFixture) path(name string) string {
+	return b.d.Datasets.Path(b.dataset(name))
+}
 
 // jail creates a jail with its own root.
 func (b *jailFixture) jail(name string) {
@@ -134,6 +139,7 @@ func (b *jailFixture) jails() map[string]driver.Running {
 	b.Helper()
 	list, err := b.d.Jails.List(b.Context())
 	b.do(err)
+
 	return list
 }
 
@@ -141,6 +147,7 @@ func (b *jailFixture) datasets() map[string]driver.Dataset {
 	b.Helper()
 	list, err := b.d.Datasets.List(b.Context())
 	b.do(err)
+
 	return list
 }
 
@@ -162,12 +169,14 @@ func (b *jailFixture) mountsOn(target string) []string {
 	b.Helper()
 	list, err := b.d.Mounts.List(b.Context())
 	b.do(err)
+
 	var sources []string
 	for _, m := range list {
 		if m.Target == target {
 			sources = append(sources, m.Source)
 		}
 	}
+
 	return sources
 }
 
@@ -179,7 +188,8 @@ func (b *jailFixture) equal(what string, got, want any) {
 }
 
 func (b *jailFixture) absentJail() {
-	ctx, j := b.Context(), b.d.Jails
+	ctx := b.Context()
+	j := b.d.Jails
 	b.is(j.Destroy(ctx, "ka"), driver.ErrNotFound)
 	b.is(j.Start(ctx, "ka", driver.Command{Argv: b.h.Sleep}), driver.ErrNotFound)
 	b.is(j.Stop(ctx, "ka"), driver.ErrNotFound)
@@ -189,6 +199,7 @@ func (b *jailFixture) absentJail() {
 	b.is(j.SetLimits(ctx, "ka", driver.Limits{CPU: 100, Memory: 1 << 30}), driver.ErrNotFound)
 	b.is(j.RemoveLimits(ctx, "ka"), nil)
 	b.is(j.Create(ctx, driver.Config{Name: "ka", Hostname: "ka", Root: b.path("ka")}), driver.ErrNotFound)
+
 	if _, ok := b.jails()["ka"]; ok {
 		b.Error("a jail that was never made is listed")
 	}
@@ -207,17 +218,23 @@ func (b *jailFixture) secondJail() {
 }
 
 func (b *jailFixture) limits() {
-	ctx, j := b.Context(), b.d.Jails
+	ctx := b.Context()
+	j := b.d.Jails
+
 	in := func() (l driver.Limits, ok bool) {
 		list, err := j.Limits(ctx)
 		b.do(err)
 		l, ok = list["ka"]
+
 		return l, ok
 	}
+
 	b.jail("ka")
+
 	if l, ok := in(); ok {
 		b.Errorf("a new jail has limits: %v", l)
 	}
+
 	b.do(j.SetLimits(ctx, "ka", driver.Limits{CPU: 200, Memory: 1 << 30}))
 	b.do(j.SetLimits(ctx, "ka", driver.Limits{CPU: 50, Memory: 1 << 28, PIDs: 64}))
 	b.do(j.Destroy(ctx, "ka"))
@@ -225,42 +242,56 @@ func (b *jailFixture) limits() {
 	b.equal("limits", l, driver.Limits{CPU: 50, Memory: 1 << 28, PIDs: 64})
 	b.do(j.RemoveLimits(ctx, "ka"))
 	b.do(j.RemoveLimits(ctx, "ka"))
+
 	if l, ok := in(); ok {
 		b.Errorf("limits after their removal: %v", l)
 	}
 }
 
 func (b *jailFixture) absentDataset() {
-	ctx, d := b.Context(), b.d.Datasets
+	ctx := b.Context()
+	d := b.d.Datasets
 	b.is(d.Destroy(ctx, b.dataset("ka")), driver.ErrNotFound)
 	b.is(d.SetQuota(ctx, b.dataset("ka"), 1<<20), driver.ErrNotFound)
 	b.is(d.Clone(ctx, b.h.Image+"-none", b.dataset("ka"), 0), driver.ErrNotFound)
+
 	if _, ok := b.datasets()[b.dataset("ka")]; ok {
 		b.Error("a clone of nothing is listed")
 	}
 }
 
 func (b *jailFixture) clones() {
-	ctx, d := b.Context(), b.d.Datasets
+	ctx := b.Context()
+	d := b.d.Datasets
 	b.do(d.Clone(ctx, b.h.Image, b.dataset("ka"), 0))
 	b.do(d.Clone(ctx, b.h.Image, b.dataset("kb"), 0))
 	b.is(d.Clone(ctx, b.h.Image, b.dataset("ka"), 0), driver.ErrExists)
+
 	for _, name := range []string{b.h.Image, b.dataset("ka"), b.dataset("kb")} {
 		if _, ok := b.datasets()[name]; !ok {
 			b.Errorf("%s is not listed", name)
 		}
 	}
-	b.equal("origins", []string{b.datasets()[b.dataset("ka")].Origin, b.datasets()[b.h.Image].Origin}, []string{b.h.Image, ""})
+
+	b.equal(
+		"origins",
+		[]string{b.datasets()[b.dataset("ka")].Origin, b.datasets()[b.h.Image].Origin},
+		[]string{b.h.Image, ""},
+	)
+
 	b.do(d.Destroy(ctx, b.dataset("ka")))
 	b.is(d.Destroy(ctx, b.dataset("ka")), driver.ErrNotFound)
 }
 
 func (b *jailFixture) volume() {
-	ctx, d := b.Context(), b.d.Datasets
+	ctx := b.Context()
+	d := b.d.Datasets
+
 	quota := func(want int64) {
 		b.Helper()
 		b.equal("quota", b.datasets()[b.dataset("v")].Quota, want)
 	}
+
 	b.do(d.Create(ctx, b.dataset("v"), 64<<20, nil))
 	quota(64 << 20)
 	b.do(d.Create(ctx, b.dataset("v"), 128<<20, nil))
@@ -280,22 +311,31 @@ func (b *jailFixture) filled() {
 	if b.d.OS == "" {
 		return // a simulation has no files
 	}
-	listed := func() bool { _, ok := b.datasets()[b.dataset("v")]; return ok }
+
+	listed := func() bool {
+		_, ok := b.datasets()[b.dataset("v")]
+		return ok
+	}
 	for _, result := range []error{io.ErrUnexpectedEOF, nil} {
 		b.is(b.d.Datasets.Create(b.Context(), b.dataset("v"), 64<<20, func(dir string) error {
 			b.equal("listed while it is filled", listed(), false)
 			b.do(os.Mkdir(dir+"/data", 0o755))
 			return result
 		}), result)
+
 		b.equal("listed", listed(), result == nil)
 	}
-	b.do(b.d.Datasets.Create(b.Context(), b.dataset("v"), 64<<20, func(string) error { return errors.New("filled twice") }))
+
+	b.do(b.d.Datasets.Create(b.Context(), b.dataset("v"), 64<<20, func(string) error {
+		return errors.New("filled twice")
+	}))
 }
 
 func (b *jailFixture) destroyAtOnce() {
 	b.jail("ka")
 	b.start("ka")
 	b.do(b.d.Jails.Destroy(b.Context(), "ka"))
+
 	if err := b.d.Datasets.Destroy(b.Context(), b.dataset("ka")); !errors.Is(err, driver.ErrDying) {
 		b.do(err)
 	}
@@ -304,6 +344,7 @@ func (b *jailFixture) destroyAtOnce() {
 func (b *jailFixture) busyByJail() {
 	b.jail("ka")
 	b.is(b.d.Datasets.Destroy(b.Context(), b.dataset("ka")), driver.ErrBusy)
+
 	if _, ok := b.datasets()[b.dataset("ka")]; !ok {
 		b.Error("a busy dataset is gone")
 	}
@@ -315,6 +356,7 @@ func (b *jailFixture) mount() (source, target string) {
 	b.do(b.d.Datasets.Clone(b.Context(), b.h.Image, b.dataset("ka"), 0))
 	b.do(b.d.Datasets.Create(b.Context(), b.dataset("v"), 64<<20, nil))
 	b.do(b.d.Mounts.Mount(b.Context(), b.path("v"), b.path("ka"), "/data/deep", false))
+
 	return b.path("v"), b.path("ka") + "/data/deep"
 }
 

@@ -16,10 +16,12 @@ import (
 func (b *jailFixture) start(name string) (pid int) {
 	b.Helper()
 	b.do(b.d.Jails.Start(b.Context(), name, driver.Command{Argv: b.h.Sleep}))
+
 	j := b.jails()[name]
 	if !j.Alive || j.PID == 0 || j.Started.IsZero() || j.Exit != nil {
 		b.Errorf("started: %+v", j)
 	}
+
 	return j.PID
 }
 
@@ -27,9 +29,12 @@ func (b *jailFixture) start(name string) (pid int) {
 // unknown.
 func (b *jailFixture) awaitExit(name string) int {
 	b.Helper()
-	late, poll := time.NewTimer(time.Minute), time.NewTicker(20*time.Millisecond)
+	late := time.NewTimer(time.Minute)
+
+	poll := time.NewTicker(20 * time.Millisecond)
 	defer late.Stop()
 	defer poll.Stop()
+
 	for b.jails()[name].Alive {
 		select {
 		case <-late.C:
@@ -37,6 +42,7 @@ func (b *jailFixture) awaitExit(name string) int {
 		case <-poll.C:
 		}
 	}
+
 	j := b.jails()[name]
 	if j.PID != 0 {
 		b.Errorf("it has ended and has the process %d", j.PID)
@@ -44,6 +50,7 @@ func (b *jailFixture) awaitExit(name string) int {
 	if j.Exit == nil {
 		return -1
 	}
+
 	return *j.Exit
 }
 
@@ -52,21 +59,25 @@ func (b *jailFixture) jailLives() {
 	b.start("ka")
 	b.equal("root", b.jails()["ka"].Root, b.path("ka"))
 	b.do(b.d.Jails.Destroy(b.Context(), "ka"))
+
 	if _, ok := b.jails()["ka"]; ok {
 		b.Error("a destroyed jail is listed")
 	}
+
 	b.is(b.d.Jails.Destroy(b.Context(), "ka"), driver.ErrNotFound)
 	b.do(b.d.Jails.Forget(b.Context(), "ka"))
 	b.do(b.d.Jails.Forget(b.Context(), "ka"))
 }
 
 func (b *jailFixture) neighbour() {
-	ctx, j := b.Context(), b.d.Jails
+	ctx := b.Context()
+	j := b.d.Jails
 	for _, name := range []string{"ka", "ka-b"} {
 		b.jail(name)
 		b.do(j.SetLimits(ctx, name, driver.Limits{CPU: 50, Memory: 1 << 28}))
 		b.start(name)
 	}
+
 	before := b.jails()["ka-b"]
 	b.start("ka")
 	b.do(j.Stop(ctx, "ka"))
@@ -124,7 +135,13 @@ func (b *jailFixture) exec() {
 	status, err := b.d.Jails.Exec(b.Context(), "ka", driver.Command{Argv: b.h.Talk},
 		command.Streams{In: strings.NewReader("a\nb"), Out: &out, Err: &stderr})
 	b.do(err)
-	b.equal("exit status, output and error output", []any{status, out.String(), stderr.String()}, []any{3, "a\nb", "root\n"})
+
+	b.equal(
+		"exit status, output and error output",
+		[]any{status, out.String(), stderr.String()},
+		[]any{3, "a\nb", "root\n"},
+	)
+
 	b.equal("a jail in which nothing was started", b.jails()["ka"], driver.Running{Root: b.path("ka")})
 }
 
@@ -134,6 +151,7 @@ func (b *jailFixture) execInTerminal() {
 	status, err := b.d.Jails.Exec(b.Context(), "ka", driver.Command{Argv: b.h.Talk},
 		command.Streams{In: strings.NewReader("a\n\x04"), Out: &out, Err: &stderr, Terminal: make(chan command.Size)})
 	b.do(err)
+
 	if status != 3 || !strings.Contains(out.String(), "root") || stderr.Len() > 0 {
 		b.Errorf("status %d, output %q, error output %q", status, &out, &stderr)
 	}
@@ -141,9 +159,15 @@ func (b *jailFixture) execInTerminal() {
 
 func (b *jailFixture) execCancelled() {
 	b.jail("ka")
+
 	ctx, cancel := context.WithTimeout(b.Context(), 100*time.Millisecond)
 	defer cancel()
-	_, err := b.d.Jails.Exec(ctx, "ka", driver.Command{Argv: b.h.Sleep}, command.Streams{Out: io.Discard, Err: io.Discard})
+
+	_, err := b.d.Jails.Exec(ctx, "ka", driver.Command{Argv: b.h.Sleep}, command.Streams{
+		Out: io.Discard,
+		Err: io.Discard,
+	})
+
 	b.is(err, context.DeadlineExceeded)
 }
 
@@ -152,9 +176,11 @@ func (b *jailFixture) unlimited() {
 	b.jail("ka")
 	_, err := b.d.Jails.Limits(b.Context())
 	b.is(err, driver.ErrUnsupported)
+
 	if errors.Is(err, driver.ErrUnsupported) && !strings.Contains(err.Error(), ": ") {
 		b.Errorf("does not say why: %v", err)
 	}
+
 	b.is(b.d.Jails.SetLimits(b.Context(), "ka", driver.Limits{CPU: 100, Memory: 1 << 30}), driver.ErrUnsupported)
 	b.is(b.d.Jails.RemoveLimits(b.Context(), "ka"), nil)
 }

@@ -11,8 +11,14 @@ import (
 
 // link returns a link with a name as long as those of the agent.
 func link(name, owner, address, gateway string) driver.Link {
-	return driver.Link{Name: name, Jail: owner, Bridge: "keel9999", MACs: [2]driver.MAC{{2, 0, 0x5e, 0, 0x53, name[13]}, {2, 0, 0x5e, 0, 0x54, name[13]}},
-		Address: netip.MustParsePrefix(address), Gateway: netip.MustParsePrefix(gateway)}
+	return driver.Link{
+		Name:    name,
+		Jail:    owner,
+		Bridge:  "keel9999",
+		MACs:    [2]driver.MAC{{2, 0, 0x5e, 0, 0x53, name[13]}, {2, 0, 0x5e, 0, 0x54, name[13]}},
+		Address: netip.MustParsePrefix(address),
+		Gateway: netip.MustParsePrefix(gateway),
+	}
 }
 
 func (b *jailFixture) bridge() {
@@ -22,13 +28,23 @@ func (b *jailFixture) bridge() {
 
 func (b *jailFixture) noBridge() {
 	b.jail("ka")
-	b.is(b.d.Network.Attach(b.Context(), link("kl000000000001", "ka", "10.99.1.5/24", "10.99.1.1/24")), driver.ErrNotFound)
+
+	b.is(
+		b.d.Network.Attach(b.Context(), link("kl000000000001", "ka", "10.99.1.5/24", "10.99.1.1/24")),
+		driver.ErrNotFound,
+	)
+
 	b.noLink("kl000000000001")
 }
 
 func (b *jailFixture) noJail() {
 	b.bridge()
-	b.is(b.d.Network.Attach(b.Context(), link("kl000000000001", "ka", "10.99.1.5/24", "10.99.1.1/24")), driver.ErrNotFound)
+
+	b.is(
+		b.d.Network.Attach(b.Context(), link("kl000000000001", "ka", "10.99.1.5/24", "10.99.1.1/24")),
+		driver.ErrNotFound,
+	)
+
 	b.noLink("kl000000000001")
 	b.equal("addresses of the bridge", len(b.net().Bridges["keel9999"]), 0)
 }
@@ -44,6 +60,7 @@ func (b *jailFixture) hasLink(want driver.Link) {
 	b.Helper()
 	got := b.net().Links[want.Name]
 	got.Gateway = want.Gateway // a host stores it on the bridge
+
 	if got != want {
 		b.Errorf("link: got %+v, want %+v", got, want)
 	}
@@ -105,7 +122,12 @@ func (b *jailFixture) twoSubnets() {
 func (b *jailFixture) othersLink() {
 	b.attached()
 	b.jail("kb")
-	b.is(b.d.Network.Attach(b.Context(), link("kl000000000001", "kb", "10.99.1.6/24", "10.99.1.1/24")), driver.ErrExists)
+
+	b.is(
+		b.d.Network.Attach(b.Context(), link("kl000000000001", "kb", "10.99.1.6/24", "10.99.1.1/24")),
+		driver.ErrExists,
+	)
+
 	b.hasLink(link("kl000000000001", "ka", "10.99.1.5/24", "10.99.1.1/24"))
 }
 
@@ -123,7 +145,12 @@ func (b *jailFixture) foreignLink() {
 	b.bridge()
 	b.h.Foreign(b.T, b.d, "kl000000000001")
 	b.noLink("kl000000000001")
-	b.is(b.d.Network.Attach(b.Context(), link("kl000000000001", "ka", "10.99.1.5/24", "10.99.1.1/24")), driver.ErrExists)
+
+	b.is(
+		b.d.Network.Attach(b.Context(), link("kl000000000001", "ka", "10.99.1.5/24", "10.99.1.1/24")),
+		driver.ErrExists,
+	)
+
 	b.noLink("kl000000000001")
 }
 
@@ -139,9 +166,11 @@ func (b *jailFixture) detached() {
 func (b *jailFixture) orphan() {
 	b.attached()
 	b.do(b.d.Jails.Destroy(b.Context(), "ka"))
+
 	if l, ok := b.net().Links["kl000000000001"]; ok {
 		b.equal("owner", l.Jail, "ka")
 	}
+
 	b.do(b.d.Jails.Create(b.Context(), driver.Config{Name: "ka", Hostname: "ka", Root: b.path("ka")}))
 	l := link("kl000000000001", "ka", "10.99.1.5/24", "10.99.1.1/24")
 	b.do(b.d.Network.Attach(b.Context(), l))
@@ -152,6 +181,7 @@ func (b *jailFixture) net() driver.Net {
 	b.Helper()
 	net, err := b.d.Network.List(b.Context())
 	b.do(err)
+
 	return net
 }
 
@@ -167,12 +197,14 @@ func (b *jailFixture) published() {
 	b.attached()
 	l := link("kl000000000001", "ka", "10.99.1.5/24", "10.99.1.1/24")
 	ports := []apijail.Port{{ContainerPort: 80, HostPort: 18080}, {ContainerPort: 53, HostPort: 18053, Protocol: "UDP"}}
+
 	for _, want := range [][]apijail.Port{ports, ports[1:]} {
 		b.do(b.d.Network.Publish(b.Context(), l, want))
 		b.d = b.h.Restart(b.T, b.d)
 		net := b.net()
 		b.equal("ports", []any{fmt.Sprint(net.Ports[l.Name]), net.FirewallModified}, []any{fmt.Sprint(want), false})
 	}
+
 	b.do(b.d.Network.Detach(b.Context(), l.Name))
 	b.do(b.d.Network.Prune(b.Context()))
 	b.do(b.d.Network.Attach(b.Context(), l))

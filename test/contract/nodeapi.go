@@ -67,22 +67,33 @@ type apiFixture struct {
 func (b *apiFixture) kind(name string) plugin.Kind {
 	b.Helper()
 	kinds := client.Kinds()
+
 	at := slices.IndexFunc(kinds, func(k plugin.Kind) bool { return k.Name == name })
 	if at < 0 {
 		b.Fatalf("no kind %s", name)
 	}
+
 	return kinds[at]
 }
 
 func (b *apiFixture) env() plugin.Env {
 	s := b.kind("Jail").Settings()
 	b.set(s, "socket", b.socket)
-	return plugin.Env{Settings: s, In: strings.NewReader(""), Out: &b.out, Err: &b.errs, Now: time.Now, Log: slog.New(slog.DiscardHandler)}
+
+	return plugin.Env{
+		Settings: s,
+		In:       strings.NewReader(""),
+		Out:      &b.out,
+		Err:      &b.errs,
+		Now:      time.Now,
+		Log:      slog.New(slog.DiscardHandler),
+	}
 }
 
 // doc returns the document of the jail web. old and new are replacements in it.
 func (b *apiFixture) doc(change ...string) plugin.Doc {
 	b.Helper()
+
 	text := fmt.Sprintf(`apiVersion: keel/v1
 kind: Jail
 metadata: {name: web}
@@ -94,10 +105,12 @@ spec:
   restartPolicy: Always
   volumes: [{name: web-data, mountPath: /var/db, size: 8G}]
 `, strings.Join(b.agent.Sleep, ", "))
+
 	v, err := document.ReadOne([]byte(strings.NewReplacer(change...).Replace(text)))
 	if err != nil {
 		b.Fatal(err)
 	}
+
 	return plugin.Doc{Source: "web.yaml", Value: v}
 }
 
@@ -120,6 +133,7 @@ func (b *apiFixture) fails(err error, code int, text string) {
 	if exit := (*report.ExitError)(nil); errors.As(err, &exit) {
 		got = exit.Code
 	}
+
 	if err == nil || got != code || !strings.Contains(err.Error(), text) {
 		b.Errorf("exit %d, want %d and %q: %v", got, code, text, err)
 	}
@@ -128,14 +142,17 @@ func (b *apiFixture) fails(err error, code int, text string) {
 // row returns the cells of a listing's first object by heading.
 func (b *apiFixture) row(kind, name string) map[string]string {
 	b.Helper()
+
 	found, err := b.kind(kind).Get(b.Context(), b.env(), name)
 	if err != nil || len(found.Rows) != 2 {
 		b.Fatalf("get %s %s: %d rows, %v", kind, name, len(found.Rows), err)
 	}
+
 	row := map[string]string{}
 	for i, heading := range found.Rows[0] {
 		row[heading] = found.Rows[1][i]
 	}
+
 	return row
 }
 
@@ -148,16 +165,24 @@ func (b *apiFixture) subcommand(ctx context.Context, in, flag, name string, args
 func (b *apiFixture) subcommandWith(ctx context.Context, in io.Reader, flag, name string, args ...string) error {
 	b.Helper()
 	subcommands := client.Commands()
-	subcommand := subcommands[slices.IndexFunc(subcommands, func(r plugin.Command) bool { return r.Name == name })]
+
+	subcommand := subcommands[slices.IndexFunc(subcommands, func(r plugin.Command) bool {
+		return r.Name == name
+	})]
+
 	settings := subcommand.Settings()
 	b.set(settings, "socket", b.socket)
+
 	if flag != "" {
 		b.set(settings, flag, true)
 	}
+
 	env := b.env()
-	env.Args, env.In = args, in
+	env.Args = args
+	env.In = in
 	b.out.Reset()
 	b.errs.Reset()
+
 	return subcommand.Run(ctx, env, settings)
 }
 
@@ -171,33 +196,51 @@ func (b *apiFixture) set(settings any, flag string, value any) {
 			return
 		}
 	}
+
 	b.Fatalf("no setting %s", flag)
 }
 
 func (b *apiFixture) life() {
 	b.applied()
-	if r := b.apply(false); r.Err != nil || r.Changed || r.Target != "jail/web" {
+	r := b.apply(false)
+	if r.Err != nil || r.Changed || r.Target != "jail/web" {
 		b.Errorf("apply again: %+v", r)
 	}
+
 	for _, name := range []string{"", "web"} {
 		row := b.row("Jail", name)
-		want := map[string]string{"NAME": "web", "PHASE": "Running", "RESTARTS": "0", "ADDRESS": "10.0.60.5", "IMAGE": "base/x", "CPU": "1.5", "MEMORY": "512M", "VOLUMES": "web-data", "LAST EXIT": ""}
+
+		want := map[string]string{
+			"NAME":      "web",
+			"PHASE":     "Running",
+			"RESTARTS":  "0",
+			"ADDRESS":   "10.0.60.5",
+			"IMAGE":     "base/x",
+			"CPU":       "1.5",
+			"MEMORY":    "512M",
+			"VOLUMES":   "web-data",
+			"LAST EXIT": "",
+		}
 		for heading := range row {
 			if _, ok := want[heading]; !ok {
 				delete(row, heading)
 			}
 		}
+
 		if diff := cmp.Diff(want, row); diff != "" {
 			b.Error(diff)
 		}
 	}
+
 	remove := b.kind("Jail").Delete
 	if err := remove(b.Context(), b.env(), "web"); err != nil {
 		b.Fatal(err)
 	}
+
 	b.fails(remove(b.Context(), b.env(), "web"), report.ExitNotFound, "web")
 	_, err := b.kind("Jail").Get(b.Context(), b.env(), "web")
 	b.fails(err, report.ExitNotFound, "web")
+
 	found, err := b.kind("Jail").Get(b.Context(), b.env(), "")
 	if err != nil || len(found.Rows) != 1 {
 		b.Errorf("%v, %v", found.Rows, err)
@@ -205,12 +248,15 @@ func (b *apiFixture) life() {
 }
 
 func (b *apiFixture) dryRun() {
-	if r := b.apply(true); r.Err != nil || r.Changed || len(r.Steps) == 0 {
+	r := b.apply(true)
+	if r.Err != nil || r.Changed || len(r.Steps) == 0 {
 		b.Errorf("%+v", r)
 	}
+
 	_, err := b.kind("Jail").Get(b.Context(), b.env(), "web")
 	b.fails(err, report.ExitNotFound, "web")
 	b.applied()
+
 	if r := b.apply(true); r.Err != nil || r.Changed || len(r.Steps) != 0 {
 		b.Errorf("after apply: %+v", r)
 	}
@@ -219,7 +265,9 @@ func (b *apiFixture) dryRun() {
 func (b *apiFixture) failing() {
 	r := b.apply(false, "base/x", "base/none")
 	b.fails(r.Err, report.ExitFailed, "base/none")
-	if row := b.row("Jail", "web"); row["PHASE"] == "Running" || !strings.Contains(row["MESSAGE"], "base/none") {
+
+	row := b.row("Jail", "web")
+	if row["PHASE"] == "Running" || !strings.Contains(row["MESSAGE"], "base/none") {
 		b.Errorf("%v", row)
 	}
 }
@@ -228,9 +276,11 @@ func (b *apiFixture) immutable() {
 	b.applied()
 	b.fails(b.apply(false, "8G", "7G").Err, report.ExitConflict, "spec.volumes")
 	b.fails(b.apply(true, "8G", "7G").Err, report.ExitConflict, "spec.volumes")
+
 	warned := func(f drift.Finding) bool {
 		return f.Verdict == drift.Drift && strings.Contains(f.Note, "cannot change")
 	}
+
 	if r := b.compare("8G", "7G"); !slices.ContainsFunc(r.Before, warned) {
 		b.Errorf("no drift has a note: %+v", r.Before)
 	}
@@ -243,10 +293,12 @@ func (b *apiFixture) address() {
 
 func (b *apiFixture) compare(change ...string) drift.Result {
 	b.Helper()
+
 	targets, err := b.kind("Jail").Targets(b.Context(), b.env(), []plugin.Doc{b.doc(change...)})
 	if err != nil || len(targets) != 1 {
 		b.Fatalf("%v, %v", targets, err)
 	}
+
 	return drift.Check(b.Context(), targets[0])
 }
 
@@ -254,10 +306,13 @@ func (b *apiFixture) diff() {
 	if r := b.compare(); r.Err != nil || r.Before.Count(drift.Drift) == 0 {
 		b.Errorf("before apply: %+v", r)
 	}
+
 	b.applied()
-	if r := b.compare(); r.Err != nil || !r.Before.InSync() || r.Before.Count(drift.Same) == 0 {
+	r := b.compare()
+	if r.Err != nil || !r.Before.InSync() || r.Before.Count(drift.Same) == 0 {
 		b.Errorf("after apply: %+v", r)
 	}
+
 	if r := b.compare("512M", "1G"); r.Err != nil || r.Before.Count(drift.Drift) == 0 {
 		b.Errorf("with another limit: %+v", r)
 	}
@@ -269,18 +324,26 @@ func (b *apiFixture) volumes() {
 	if diff := cmp.Diff(want, b.row("Volume", "")); diff != "" {
 		b.Error(diff)
 	}
-	remove := func(flag string) error { return b.subcommand(b.Context(), "", flag, "delete-volume", "web-data") }
+
+	remove := func(flag string) error {
+		return b.subcommand(b.Context(), "", flag, "delete-volume", "web-data")
+	}
+
 	b.fails(remove(""), report.ExitUsage, "--yes")
 	b.fails(remove("yes"), report.ExitConflict, "web")
+
 	if err := b.kind("Jail").Delete(b.Context(), b.env(), "web"); err != nil {
 		b.Fatal(err)
 	}
+
 	if row := b.row("Volume", "web-data"); row["JAILS"] != "" {
 		b.Errorf("%v", row)
 	}
+
 	if err := remove("yes"); err != nil || b.out.String() != "deleted   volume/web-data\n" {
 		b.Errorf("%v; %q", err, b.out.String())
 	}
+
 	b.fails(remove("yes"), report.ExitNotFound, "web-data")
 }
 
@@ -290,15 +353,19 @@ func (b *apiFixture) exec() {
 	b.applied()
 	err := b.subcommand(b.Context(), "hello\n", "", "exec", talk...)
 	b.fails(err, 3, "exit 3")
+
 	if b.out.String() != "hello\n" || strings.Count(b.errs.String(), "\n") != 1 {
 		b.Errorf("output %q, errors %q", b.out.String(), b.errs.String())
 	}
+
 	b.fails(b.subcommand(b.Context(), "", "tty", "exec", talk...), report.ExitUsage, "not a terminal")
 
 	ctx, cancel := context.WithTimeout(b.Context(), 100*time.Millisecond)
 	defer cancel()
+
 	in, never := io.Pipe() // the command waits for input
 	defer never.Close()    //nolint:errcheck // ends the copying
+
 	if err := b.subcommandWith(ctx, in, "", "exec", talk...); err == nil || ctx.Err() == nil {
 		b.Errorf("ended before it was interrupted, or without an error: %v", err)
 	}
@@ -307,11 +374,14 @@ func (b *apiFixture) exec() {
 func (b *apiFixture) logs() {
 	b.fails(b.subcommand(b.Context(), "", "", "logs", "web"), report.ExitNotFound, "web")
 	b.applied()
+
 	if err := b.subcommand(b.Context(), "", "", "logs", "web"); err != nil {
 		b.Error(err)
 	}
+
 	ctx, cancel := context.WithTimeout(b.Context(), 100*time.Millisecond)
 	defer cancel()
+
 	if err := b.subcommand(ctx, "", "follow", "logs", "web"); err != nil || ctx.Err() == nil {
 		b.Errorf("follow ended before it was stopped, or with an error: %v", err)
 	}

@@ -35,9 +35,12 @@ type SystemdUnit struct {
 	Reloads   bool   // it can be reloaded
 	Masked    bool
 
-	Active, Result, ID string // as systemctl shows them; set by Systemd
-	Starts             int    // how often it was started
-	Changes            int    // of its state
+	// As systemctl shows them; set by Systemd.
+	Active  string
+	Result  string
+	ID      string
+	Starts  int // how often it was started
+	Changes int // of its state
 }
 
 // SystemdState is the stored state of a Systemd.
@@ -52,9 +55,12 @@ type SystemdState struct {
 // Add creates a unit; a simple one runs.
 func (s Systemd) Add(t testing.TB, name string, u SystemdUnit) {
 	t.Helper()
+
 	s.Change(t, func(d *SystemdState) {
-		u.Active, u.Result = "inactive", "success"
+		u.Active = "inactive"
+		u.Result = "success"
 		d.Units[name] = &u
+
 		if u.Type == "simple" {
 			d.start(&u)
 		}
@@ -64,7 +70,12 @@ func (s Systemd) Add(t testing.TB, name string, u SystemdUnit) {
 // Change changes the state.
 func (s Systemd) Change(t testing.TB, f func(*SystemdState)) {
 	t.Helper()
-	if err := s.change(func(d *SystemdState) error { f(d); return nil }); err != nil {
+
+	err := s.change(func(d *SystemdState) error {
+		f(d)
+		return nil
+	})
+	if err != nil {
 		t.Fatal(err)
 	}
 }
@@ -80,7 +91,12 @@ func (s Systemd) Note(line string) error {
 // Log returns the commands that changed something since the last call, and notes.
 func (s Systemd) Log(t testing.TB) (log []string) {
 	t.Helper()
-	s.Change(t, func(d *SystemdState) { log, d.Log = d.Log, nil })
+
+	s.Change(t, func(d *SystemdState) {
+		log = d.Log
+		d.Log = nil
+	})
+
 	return log
 }
 
@@ -89,15 +105,18 @@ func (s Systemd) Run(ctx context.Context, c command.Cmd) (out []byte, err error)
 	if err := ctx.Err(); err != nil {
 		return nil, fmt.Errorf("run %s: %w", c, err)
 	}
+
 	if s.Plain {
 		restart := len(c.Argv) == 4 && slices.Equal(c.Argv[:3], []string{"systemctl", "restart", "--"})
 		show := len(c.Argv) == 6 && slices.Equal(c.Argv[:3], []string{"systemctl", "show", "-p"}) && c.Argv[4] == "--"
-		if !restart && !show || len(c.Env) > 0 || c.Stdin != nil || c.Unit != "" {
+		if (!restart && !show) || len(c.Env) > 0 || c.Stdin != nil || c.Unit != "" {
 			return nil, fmt.Errorf("run %s: only systemctl restart and show are allowed", c)
 		}
 	}
+
 	err = s.change(func(d *SystemdState) error {
-		switch argv := c.Argv; {
+		argv := c.Argv
+		switch {
 		case d.Chroot && argv[1] == "show":
 			out = []byte("Running in chroot, ignoring command 'show'\n")
 		case d.Chroot:
@@ -106,14 +125,22 @@ func (s Systemd) Run(ctx context.Context, c command.Cmd) (out []byte, err error)
 			for _, name := range d.match(argv[5:]) {
 				blocks = append(blocks, d.show(name, strings.Split(argv[3], ",")))
 			}
+
 			out = []byte(strings.Join(blocks, "\n"))
 		case len(argv) == 4 && slices.Equal(argv[:3], []string{"systemctl", "show", "-p"}) && c.Query:
 			out = fmt.Appendf(nil, "Version=252\nUnitsLoadTimestampMonotonic=%d\n", d.Loads)
-		case len(argv) == 4 && argv[0] == "systemctl" && slices.Contains([]string{"start", "stop", "restart", "reload", "mask", "unmask"}, argv[1]) && argv[2] == "--":
+		case len(argv) == 4 &&
+			argv[0] == "systemctl" &&
+			slices.Contains([]string{"start", "stop", "restart", "reload", "mask", "unmask"}, argv[1]) &&
+			argv[2] == "--":
 			return d.act(c, argv[1], argv[3])
 		case len(argv) == 4 && slices.Equal(argv[:3], []string{"systemctl", "reset-failed", "--"}):
 			if d.unit(argv[3]) == nil {
-				return &command.ExitError{Cmd: c, Code: 1, Stderr: "Failed to reset failed state of unit " + argv[3] + ": Unit " + argv[3] + " not loaded.\n"}
+				return &command.ExitError{
+					Cmd:    c,
+					Code:   1,
+					Stderr: "Failed to reset failed state of unit " + argv[3] + ": Unit " + argv[3] + " not loaded.\n",
+				}
 			}
 		case slices.Equal(argv, []string{"systemctl", "daemon-reload"}):
 			d.Loads++
@@ -121,8 +148,10 @@ func (s Systemd) Run(ctx context.Context, c command.Cmd) (out []byte, err error)
 		default:
 			return fmt.Errorf("run %s: the fake systemd does not know this", c)
 		}
+
 		return nil
 	})
+
 	return out, err
 }
 
@@ -143,40 +172,69 @@ func (d *SystemdState) match(patterns []string) []string {
 			names = append(names, pattern)
 			continue
 		}
+
 		for _, name := range slices.Sorted(maps.Keys(d.Units)) {
 			if strings.HasSuffix(name, suffix) && d.Units[name].Active != "inactive" {
 				names = append(names, name)
 			}
 		}
 	}
+
 	return names
 }
 
 func (d *SystemdState) show(name string, properties []string) string {
-	props := map[string]string{"Type": "", "Result": "success", "Id": name, "LoadState": "not-found", "ActiveState": "inactive", "ConditionResult": "no", "ConditionTimestampMonotonic": "0", "InvocationID": "", "RemainAfterExit": "no",
-		"CanReload": "no", "StateChangeTimestampMonotonic": "0", "ReloadResult": "success"}
-	if name == "-.slice" {
-		props["LoadState"], props["ActiveState"] = "loaded", "active"
+	props := map[string]string{
+		"Type":                          "",
+		"Result":                        "success",
+		"Id":                            name,
+		"LoadState":                     "not-found",
+		"ActiveState":                   "inactive",
+		"ConditionResult":               "no",
+		"ConditionTimestampMonotonic":   "0",
+		"InvocationID":                  "",
+		"RemainAfterExit":               "no",
+		"CanReload":                     "no",
+		"StateChangeTimestampMonotonic": "0",
+		"ReloadResult":                  "success",
 	}
+
+	if name == "-.slice" {
+		props["LoadState"] = "loaded"
+		props["ActiveState"] = "active"
+	}
+
 	if u := d.unit(name); u != nil {
-		props["Type"], props["Result"], props["LoadState"], props["ActiveState"], props["InvocationID"] = u.Type, u.Result, "loaded", u.Active, u.ID
+		props["Type"] = u.Type
+		props["Result"] = u.Result
+		props["LoadState"] = "loaded"
+		props["ActiveState"] = u.Active
+		props["InvocationID"] = u.ID
+
 		if u.Reloads {
 			props["CanReload"] = "yes"
 		}
+
 		if u.Masked {
-			props["Type"], props["LoadState"], props["CanReload"] = "", "masked", "no"
+			props["Type"] = ""
+			props["LoadState"] = "masked"
+			props["CanReload"] = "no"
 		}
+
 		if u.ID != "" {
 			props["StateChangeTimestampMonotonic"] = fmt.Sprint(2000 + u.Changes)
-			props["ConditionResult"], props["ConditionTimestampMonotonic"] = "yes", fmt.Sprint(1000+d.Starts)
+			props["ConditionResult"] = "yes"
+			props["ConditionTimestampMonotonic"] = fmt.Sprint(1000 + d.Starts)
 		}
 	}
+
 	var b strings.Builder
 	for _, p := range properties {
 		if value, ok := props[p]; ok {
 			fmt.Fprintf(&b, "%s=%s\n", p, value)
 		}
 	}
+
 	return b.String()
 }
 
@@ -184,22 +242,38 @@ func (d *SystemdState) show(name string, properties []string) string {
 func (d *SystemdState) act(c command.Cmd, verb, name string) error {
 	u := d.unit(name)
 	if u == nil {
-		return &command.ExitError{Cmd: c, Code: 5, Stderr: "Failed to " + verb + " " + name + ": Unit " + name + " not found.\n"}
+		return &command.ExitError{
+			Cmd:    c,
+			Code:   5,
+			Stderr: "Failed to " + verb + " " + name + ": Unit " + name + " not found.\n",
+		}
 	}
+
 	switch {
 	case u.Masked && verb != "stop" && verb != "mask" && verb != "unmask":
-		return &command.ExitError{Cmd: c, Code: 1, Stderr: "Failed to " + verb + " " + name + ": Unit " + name + " is masked.\n"}
+		return &command.ExitError{
+			Cmd:    c,
+			Code:   1,
+			Stderr: "Failed to " + verb + " " + name + ": Unit " + name + " is masked.\n",
+		}
 	case verb == "reload" && !u.Reloads:
-		return &command.ExitError{Cmd: c, Code: 3, Stderr: "Failed to reload " + name + ": Job type reload is not applicable for unit " + name + ".\n"}
+		return &command.ExitError{
+			Cmd:    c,
+			Code:   3,
+			Stderr: "Failed to reload " + name + ": Job type reload is not applicable for unit " + name + ".\n",
+		}
 	case verb == "reload" && u.Active != "active":
 		return &command.ExitError{Cmd: c, Code: 1, Stderr: name + " is not active, cannot reload.\n"}
 	}
+
 	d.Log = append(d.Log, verb+" "+name)
+
 	if verb == "mask" || verb == "unmask" {
 		u.Masked = verb == "mask"
 		d.Loads++
 		return nil
 	}
+
 	u.Changes++
 	switch {
 	case verb == "stop":
@@ -207,28 +281,39 @@ func (d *SystemdState) act(c command.Cmd, verb, name string) error {
 	case verb == "restart" || u.Active != "active":
 		d.start(u)
 	}
+
 	if u.Active == "failed" {
-		return &command.ExitError{Cmd: c, Code: 1, Stderr: "Job for " + name + " failed because the control process exited with error code.\n" +
-			"See \"systemctl status " + name + "\" and \"journalctl -xeu " + name + "\" for details.\n"}
+		return &command.ExitError{
+			Cmd:  c,
+			Code: 1,
+			Stderr: "Job for " + name + " failed because the control process exited with error code.\n" +
+				"See \"systemctl status " + name + "\" and \"journalctl -xeu " + name + "\" for details.\n",
+		}
 	}
+
 	return nil
 }
 
 func (d *SystemdState) start(u *SystemdUnit) {
 	d.Starts++
 	u.Starts++
+
 	u.ID = fmt.Sprintf("%032x", d.Starts)
 	switch {
 	case u.Fails > 0:
 		u.Fails--
-		u.Active, u.Result = "failed", "exit-code"
+		u.Active = "failed"
+		u.Result = "exit-code"
 	case u.Type == "oneshot":
-		u.Active, u.Result = "inactive", "success"
+		u.Active = "inactive"
+		u.Result = "success"
+
 		if u.Forgotten {
 			u.ID = ""
 		}
 	default:
-		u.Active, u.Result = "active", "success"
+		u.Active = "active"
+		u.Result = "success"
 	}
 }
 
@@ -241,10 +326,13 @@ func (s Systemd) change(f func(d *SystemdState) error) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, lock.Close()) }()
+
 	if err := syscall.Flock(int(lock.Fd()), syscall.LOCK_EX); err != nil {
 		return err
 	}
+
 	d := &SystemdState{Units: map[string]*SystemdUnit{}}
+
 	text, err := os.ReadFile(name)
 	if err == nil {
 		err = json.Unmarshal(text, d)
@@ -252,12 +340,16 @@ func (s Systemd) change(f func(d *SystemdState) error) (err error) {
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
+
 	failed := f(d)
-	if text, err = json.Marshal(d); err == nil {
+
+	text, err = json.Marshal(d)
+	if err == nil {
 		err = os.WriteFile(name+".new", text, 0o600)
 	}
 	if err == nil {
 		err = os.Rename(name+".new", name)
 	}
+
 	return cmp.Or(err, failed)
 }

@@ -51,6 +51,7 @@ func Target(t *testing.T, c Targets) {
 	t.Run("Observe changes nothing", func(t *testing.T) { targetReadOnly(t, c, run) })
 	t.Run("Observe returns soon when cancelled", func(t *testing.T) { targetCancelled(t, c.New(t, run)) })
 	t.Run("a field that is not observed is unknown", func(t *testing.T) { targetSilence(t, c.New(t, run)) })
+
 	if c.Drifted != nil {
 		t.Run("Ensure acts on what it sees under the lock", func(t *testing.T) { targetFresh(t, c) })
 	}
@@ -60,6 +61,7 @@ func targetIDs(t *testing.T, ts []drift.Target) {
 	if len(ts) == 0 {
 		t.Fatal("New gave no target: nothing is tested")
 	}
+
 	seen := map[string]bool{}
 	for _, x := range ts {
 		if x.ID() == "" {
@@ -68,6 +70,7 @@ func targetIDs(t *testing.T, ts []drift.Target) {
 		if seen[x.ID()] {
 			t.Errorf("two targets have the ID %q", x.ID())
 		}
+
 		seen[x.ID()] = true
 	}
 }
@@ -78,11 +81,15 @@ func targetFields(t *testing.T, ts []drift.Target) {
 		if err := legal(declared); err != nil {
 			t.Errorf("%s declared: %v", x.ID(), err)
 		}
+
 		if err := legal(observed); err != nil {
 			t.Errorf("%s observed: %v", x.ID(), err)
 		}
+
 		for i, l := range declared {
-			if slices.ContainsFunc(declared[:i], func(o drift.Field) bool { return slices.Equal(o.Path, l.Path) }) {
+			if slices.ContainsFunc(declared[:i], func(o drift.Field) bool {
+				return slices.Equal(o.Path, l.Path)
+			}) {
 				t.Errorf("%s declares %v twice", x.ID(), l.Path)
 			}
 		}
@@ -96,6 +103,7 @@ func legal(s drift.State) error {
 		if len(l.Path) == 0 || slices.Contains(l.Path, "") {
 			errs = append(errs, fmt.Errorf("field %d has no path, or an empty segment in it: %q", i, l.Path))
 		}
+
 		switch v := l.Value.(type) {
 		case drift.Unknown:
 			if !slices.Contains(kinds(), v.Kind) || v.Reason == "" {
@@ -107,15 +115,20 @@ func legal(s drift.State) error {
 			}
 		default:
 			if !reflect.DeepEqual(drift.Canon(v), v) {
-				errs = append(errs, fmt.Errorf("%v holds a %T, which is not a legal form: pass it through drift.Canon", l.Path, v))
+				errs = append(errs, fmt.Errorf("%v holds a %T, which is not a legal form: pass it through drift.Canon",
+					l.Path, v))
 			}
 		}
 	}
+
 	return errors.Join(errs...)
 }
 
 func kinds() []string {
-	return []string{drift.Permission, drift.Absent, drift.Unset, drift.Malformed, drift.Offline, drift.Timeout, drift.Unsupported, drift.Bug}
+	return []string{
+		drift.Permission, drift.Absent, drift.Unset, drift.Malformed, drift.Offline, drift.Timeout,
+		drift.Unsupported, drift.Bug,
+	}
 }
 
 func targetTwice(t *testing.T, ts []drift.Target) {
@@ -132,6 +145,7 @@ func targetBeside(t *testing.T, ts []drift.Target) {
 	for i, x := range ts {
 		_, alone[i] = observe(t, x)
 	}
+
 	var wg sync.WaitGroup
 	for range 4 {
 		for i, x := range ts {
@@ -141,10 +155,12 @@ func targetBeside(t *testing.T, ts []drift.Target) {
 					t.Errorf("observe %s beside others: %v", x.ID(), err)
 					return
 				}
+
 				sameState(t, x.ID()+" beside others", alone[i], observed)
 			})
 		}
 	}
+
 	wg.Wait()
 }
 
@@ -153,13 +169,16 @@ func targetReadOnly(t *testing.T, c Targets, run *queries) {
 	if c.Root != "" {
 		before = Snapshot(t, c.Root)
 	}
+
 	var state string
 	if c.State != nil {
 		state = c.State()
 	}
+
 	ts := c.New(t, run)
 	for _, x := range ts {
 		observe(t, x)
+
 		if r := drift.Check(t.Context(), x); r.Changed || len(r.Steps) > 0 {
 			t.Errorf("check of %s acted: %+v", x.ID(), r.Steps)
 		}
@@ -167,12 +186,15 @@ func targetReadOnly(t *testing.T, c Targets, run *queries) {
 			drift.Ensure(t.Context(), p, drift.Options{DryRun: true})
 		}
 	}
+
 	if n := run.refused.Load(); n > 0 {
 		t.Errorf("%d commands that are no query were tried, the last: %v", n, run.last.Load())
 	}
+
 	if c.Root != "" {
 		before.Unchanged(t, c.Root, "looking")
 	}
+
 	if c.State != nil {
 		if diff := cmp.Diff(state, c.State()); diff != "" {
 			t.Errorf("looking changed the machine (-before +after):\n%s", diff)
@@ -183,6 +205,7 @@ func targetReadOnly(t *testing.T, c Targets, run *queries) {
 func targetCancelled(t *testing.T, ts []drift.Target) {
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
+
 	for _, x := range ts {
 		within(t, "observe "+x.ID(), func() {
 			// Both are correct: a known result, or the error of the context.
@@ -202,21 +225,27 @@ func targetSilence(t *testing.T, ts []drift.Target) {
 		if c, ok := x.(drift.Comparer); ok {
 			compare = c.Compare
 		}
+
 		for _, gone := range observed {
 			there := func(l drift.Field) bool { return slices.Equal(l.Path, gone.Path) }
 			if !slices.ContainsFunc(declared, there) || skipped(declared, gone.Path) {
 				continue
 			}
+
 			responded := false
 			for _, f := range compare(declared, slices.DeleteFunc(slices.Clone(observed), there)) {
 				if !slices.Equal(f.Path, gone.Path) {
 					continue
 				}
+
 				responded = true
+
 				if f.Verdict != drift.Unreadable {
-					t.Errorf("%s: with %v not observed its verdict is %q, want %q", x.ID(), f.Path, f.Verdict, drift.Unreadable)
+					t.Errorf("%s: with %v not observed its verdict is %q, want %q",
+						x.ID(), f.Path, f.Verdict, drift.Unreadable)
 				}
 			}
+
 			if !responded {
 				t.Errorf("%s: with %v not observed the report does not hold it", x.ID(), gone.Path)
 			}
@@ -228,11 +257,13 @@ func targetSilence(t *testing.T, ts []drift.Target) {
 func targetFresh(t *testing.T, c Targets) {
 	x, fix := c.Drifted(t)
 	locked := false
+
 	r := drift.Ensure(t.Context(), x, drift.Options{Lock: func(context.Context) (func(), error) {
 		locked = true
 		fix()
 		return func() {}, nil
 	}})
+
 	switch {
 	case !locked:
 		t.Errorf("%s does not drift: nothing is tested: %+v", x.ID(), r)
@@ -253,10 +284,12 @@ func skipped(declared drift.State, p drift.Path) bool {
 
 func observe(t testing.TB, x drift.Target) (declared, observed drift.State) {
 	t.Helper()
+
 	declared, observed, err := x.Observe(t.Context())
 	if err != nil {
 		t.Fatalf("observe %s: %v", x.ID(), err)
 	}
+
 	return declared, observed
 }
 
@@ -272,7 +305,12 @@ func sameState(t testing.TB, what string, want, got drift.State) {
 func within(t testing.TB, what string, f func()) {
 	t.Helper()
 	done := make(chan struct{})
-	go func() { defer close(done); f() }()
+
+	go func() {
+		defer close(done)
+		f()
+	}()
+
 	select {
 	case <-done:
 	case <-time.After(soon):
@@ -293,8 +331,10 @@ func (q *queries) Run(ctx context.Context, c command.Cmd) ([]byte, error) {
 		q.last.Store(c.String())
 		return nil, fmt.Errorf("run %s: refused, it is no query", c)
 	}
+
 	if q.next == nil {
 		return nil, fmt.Errorf("run %s: this test has no machine to run it on", c)
 	}
+
 	return q.next.Run(ctx, c)
 }

@@ -26,14 +26,17 @@ type Tree map[string]string
 func Snapshot(t testing.TB, dir string) Tree {
 	t.Helper()
 	tree := Tree{}
+
 	err := filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
 		if err != nil {
 			return err
 		}
+
 		line, err := describe(path)
 		if errors.Is(err, fs.ErrNotExist) {
 			return nil // deleted after it was listed
 		}
+
 		rel, _ := filepath.Rel(dir, path)
 		tree["/"+strings.TrimPrefix(rel, ".")] = line
 		return err
@@ -41,6 +44,7 @@ func Snapshot(t testing.TB, dir string) Tree {
 	if err != nil {
 		t.Fatalf("take a snapshot of %s: %v", dir, err)
 	}
+
 	return tree
 }
 
@@ -49,10 +53,12 @@ func describe(path string) (string, error) {
 	if err != nil {
 		return "", err
 	}
+
 	line := fmt.Sprintf("%v %s", info.Mode(), info.ModTime().UTC().Format(time.RFC3339Nano))
 	if st, ok := info.Sys().(*syscall.Stat_t); ok {
 		line += fmt.Sprintf(" uid=%d gid=%d links=%d inode=%d", st.Uid, st.Gid, st.Nlink, st.Ino)
 	}
+
 	switch info.Mode().Type() {
 	case fs.ModeSymlink:
 		target, err := os.Readlink(path)
@@ -61,6 +67,7 @@ func describe(path string) (string, error) {
 		sum, err := digest(path)
 		return line + fmt.Sprintf(" size=%d ", info.Size()) + sum, err
 	}
+
 	return line, nil
 }
 
@@ -77,11 +84,13 @@ func (before Tree) Changed(after Tree) []string {
 			paths = append(paths, path)
 		}
 	}
+
 	for path := range after {
 		if _, was := before[path]; !was {
 			paths = append(paths, path)
 		}
 	}
+
 	return slices.Sorted(slices.Values(paths))
 }
 
@@ -89,9 +98,10 @@ func (before Tree) Changed(after Tree) []string {
 // times and link counts of directories, and the directory /run/keel.
 func (before Tree) lasting(after Tree) []string {
 	return slices.DeleteFunc(before.Changed(after), func(path string) bool {
-		was, is := strings.Fields(before[path]), strings.Fields(after[path])
+		was := strings.Fields(before[path])
+		is := strings.Fields(after[path])
 		return path == "/run" || path == "/run/keel" || covers("/var/lib/keel", path) ||
-			len(was) == 6 && len(is) == 6 && was[0][0] == 'd' && was[0] == is[0] && was[2] == is[2] && was[3] == is[3]
+			(len(was) == 6 && len(is) == 6 && was[0][0] == 'd' && was[0] == is[0] && was[2] == is[2] && was[3] == is[3])
 	})
 }
 
@@ -102,5 +112,6 @@ func (before Tree) Unchanged(t testing.TB, dir, what string) {
 	if maps.Equal(before, after) {
 		return
 	}
+
 	t.Errorf("%s changed the tree (-before +after):\n%s", what, cmp.Diff(before, after))
 }

@@ -18,25 +18,35 @@ import (
 func Recorded(t testing.TB, root string, run command.Runner, s handler.Spec) ([]*host.UndoRecord, *host.UndoLog) {
 	t.Helper()
 	log := Open(t, root).UndoLog("/var/lib/keel/undo")
+
 	records := func() []*host.UndoRecord {
 		list, err := log.Records()
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		slices.Reverse(list)
 		return list
 	}
+
 	checked := command.RunnerFunc(func(ctx context.Context, c command.Cmd) ([]byte, error) {
-		harmless := c.Query || slices.Contains(c.Argv, "daemon-reload") || strings.HasPrefix(s.Params["validate"], c.Argv[0])
+		harmless := c.Query ||
+			slices.Contains(c.Argv, "daemon-reload") ||
+			strings.HasPrefix(s.Params["validate"], c.Argv[0])
+
 		if !harmless && !slices.ContainsFunc(records(), beyondFiles) {
 			t.Errorf("%s runs without an undo record", c)
 		}
+
 		return run.Run(ctx, c)
 	})
+
 	s.Unclaimed = func(files []string) ([]string, error) { return files, nil }
-	if err := drift.Ensure(t.Context(), Machine(t, root, checked).WithUndo(log).Target(s), drift.Options{}).Err; err != nil {
+	err := drift.Ensure(t.Context(), Machine(t, root, checked).WithUndo(log).Target(s), drift.Options{}).Err
+	if err != nil {
 		t.Fatal(err)
 	}
+
 	return records(), log
 }
 
@@ -46,21 +56,30 @@ func (s *handlers) undo(t *testing.T, g Good) {
 	if _, ok := s.New().(handler.Reverter); !ok && !s.Reversible {
 		return
 	}
+
 	m := s.prepare(t, g)
-	records, log := Recorded(t, m.root, m.run, handler.Spec{ID: "sample", Handler: m.handler, Params: m.params, Sensitive: m.sensitive})
+	records, log := Recorded(t, m.root, m.run, handler.Spec{
+		ID:        "sample",
+		Handler:   m.handler,
+		Params:    m.params,
+		Sensitive: m.sensitive,
+	})
 	for _, r := range records {
 		if r.Irreversible != "" && s.Reversible {
 			t.Errorf("%s cannot be undone", r.Irreversible)
 		}
 	}
+
 	if len(records) == 0 || slices.ContainsFunc(records, beyondFiles) {
 		return // undo commands need a booted host
 	}
+
 	for _, r := range records {
 		if err := log.Restore(t.Context(), r); err != nil {
 			t.Error(err)
 		}
 	}
+
 	if changed, err := m.ensure(t.Context(), t); !changed || err != nil {
 		t.Errorf("after the rollback, Ensure returns %t, %v, want the same change again", changed, err)
 	}

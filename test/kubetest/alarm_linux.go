@@ -12,41 +12,53 @@ import (
 // with 500; reads and watches still work.
 func (s *Server) RefuseWrites(t testing.TB, refuse bool) {
 	t.Helper()
+
 	var members struct {
 		Header struct {
 			MemberID string `json:"member_id"`
 		}
 	}
+
 	s.callEtcd(t, "/v3/cluster/member/list", map[string]string{}, &members)
 	action := "DEACTIVATE"
 	if refuse {
 		action = "ACTIVATE"
 	}
-	s.callEtcd(t, "/v3/maintenance/alarm", map[string]string{"action": action, "alarm": "NOSPACE", "memberID": members.Header.MemberID}, nil)
+
+	s.callEtcd(t, "/v3/maintenance/alarm", map[string]string{
+		"action":   action,
+		"alarm":    "NOSPACE",
+		"memberID": members.Header.MemberID,
+	}, nil)
 }
 
 // callEtcd calls etcd's gRPC API through its JSON gateway.
 func (s *Server) callEtcd(t testing.TB, path string, body, into any) {
 	t.Helper()
+
 	data, err := json.Marshal(body)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	req, err := http.NewRequestWithContext(t.Context(), http.MethodPost, s.etcd+path, bytes.NewReader(data))
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	resp, err := http.DefaultClient.Do(req)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer func() { _ = resp.Body.Close() }()
+
 	err = nil
 	if resp.StatusCode != http.StatusOK {
 		err = fmt.Errorf("it returned %s", resp.Status)
 	} else if into != nil {
 		err = json.NewDecoder(resp.Body).Decode(into)
 	}
+
 	if err != nil {
 		t.Fatalf("call etcd %s: %v", path, err)
 	}

@@ -34,6 +34,7 @@ func (r Request) Writes() bool {
 	case "create", "update", "patch", "delete", "deletecollection":
 		return true
 	}
+
 	return false
 }
 
@@ -41,14 +42,17 @@ func (r Request) Writes() bool {
 // A watch is listed once, when it has started.
 func (s *Server) Requests(t testing.TB, from time.Time) []Request {
 	t.Helper()
+
 	f, err := os.Open(s.AuditLog())
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer func() { _ = f.Close() }()
+
 	var all []Request
 	lines := bufio.NewScanner(f)
 	lines.Buffer(nil, 1<<20)
+
 	for lines.Scan() {
 		var e struct {
 			Stage      string
@@ -57,30 +61,46 @@ func (s *Server) Requests(t testing.TB, from time.Time) []Request {
 			UserAgent  string
 			User       struct{ Username string }
 			ObjectRef  struct {
-				APIGroup, Resource, Subresource, Namespace, Name string
+				APIGroup    string
+				Resource    string
+				Subresource string
+				Namespace   string
+				Name        string
 			}
 			ResponseStatus           struct{ Code int }
 			RequestReceivedTimestamp time.Time
 			StageTimestamp           time.Time
 		}
+
 		if err := json.Unmarshal(lines.Bytes(), &e); err != nil {
 			break // the last line is incomplete
 		}
+
 		// A watch that fails at its start counts too.
 		begun := e.Verb == "watch" && e.ResponseStatus.Code == 200
 		if begun != (e.Stage == "ResponseStarted") || e.RequestReceivedTimestamp.Before(from) {
 			continue
 		}
+
 		all = append(all, Request{
-			Verb: e.Verb, Path: e.RequestURI,
-			Group: e.ObjectRef.APIGroup, Resource: e.ObjectRef.Resource, Subresource: e.ObjectRef.Subresource,
-			Namespace: e.ObjectRef.Namespace, Name: e.ObjectRef.Name,
-			User: e.User.Username, UserAgent: e.UserAgent,
-			Code: e.ResponseStatus.Code, At: e.RequestReceivedTimestamp, Took: e.StageTimestamp.Sub(e.RequestReceivedTimestamp),
+			Verb:        e.Verb,
+			Path:        e.RequestURI,
+			Group:       e.ObjectRef.APIGroup,
+			Resource:    e.ObjectRef.Resource,
+			Subresource: e.ObjectRef.Subresource,
+			Namespace:   e.ObjectRef.Namespace,
+			Name:        e.ObjectRef.Name,
+			User:        e.User.Username,
+			UserAgent:   e.UserAgent,
+			Code:        e.ResponseStatus.Code,
+			At:          e.RequestReceivedTimestamp,
+			Took:        e.StageTimestamp.Sub(e.RequestReceivedTimestamp),
 		})
 	}
+
 	if err := lines.Err(); err != nil {
 		t.Fatal(err)
 	}
+
 	return all
 }

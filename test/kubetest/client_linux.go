@@ -36,7 +36,12 @@ func (s *Server) Admin() *rest.Config {
 
 // WithToken returns a configuration with a token.
 func (s *Server) WithToken(token string) *rest.Config {
-	return &rest.Config{Host: s.URL, QPS: -1, BearerToken: token, TLSClientConfig: rest.TLSClientConfig{CAData: s.ca.pem}}
+	return &rest.Config{
+		Host:            s.URL,
+		QPS:             -1,
+		BearerToken:     token,
+		TLSClientConfig: rest.TLSClientConfig{CAData: s.ca.pem},
+	}
 }
 
 // Kubeconfig writes a configuration to a file for the duration of t.
@@ -44,13 +49,21 @@ func (s *Server) Kubeconfig(t testing.TB, c *rest.Config) string {
 	t.Helper()
 	config := clientcmdapi.NewConfig()
 	config.Clusters["test"] = &clientcmdapi.Cluster{Server: c.Host, CertificateAuthorityData: c.CAData}
-	config.AuthInfos["test"] = &clientcmdapi.AuthInfo{ClientCertificateData: c.CertData, ClientKeyData: c.KeyData, Token: c.BearerToken}
+
+	config.AuthInfos["test"] = &clientcmdapi.AuthInfo{
+		ClientCertificateData: c.CertData,
+		ClientKeyData:         c.KeyData,
+		Token:                 c.BearerToken,
+	}
+
 	config.Contexts["test"] = &clientcmdapi.Context{Cluster: "test", AuthInfo: "test"}
 	config.CurrentContext = "test"
 	name := filepath.Join(t.TempDir(), "kubeconfig")
+
 	if err := clientcmd.WriteToFile(*config, name); err != nil {
 		t.Fatal(err)
 	}
+
 	return name
 }
 
@@ -65,10 +78,12 @@ func (s *Server) InCluster(t testing.TB, namespace, token string) (dir string, e
 			t.Fatal(err)
 		}
 	}
+
 	u, err := url.Parse(s.URL)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	return dir, []string{"KUBERNETES_SERVICE_HOST=" + u.Hostname(), "KUBERNETES_SERVICE_PORT=" + u.Port()}
 }
 
@@ -77,15 +92,22 @@ func (s *Server) InCluster(t testing.TB, namespace, token string) (dir string, e
 func (s *Server) Kubectl(t testing.TB, input string, args ...string) string {
 	t.Helper()
 	parts.Need(t, "kubectl")
-	cmd := exec.CommandContext(t.Context(), parts.Path("kubectl"), append([]string{"--kubeconfig", s.Kubeconfig(t, s.Admin())}, args...)...)
+
+	cmd := exec.CommandContext(t.Context(), parts.Path("kubectl"), append([]string{
+		"--kubeconfig",
+		s.Kubeconfig(t, s.Admin()),
+	}, args...)...)
+
 	cmd.Env = append(os.Environ(), "HOME="+s.dir) // for its cache
 	cmd.Stdin = bytes.NewReader([]byte(input))
 	var stderr bytes.Buffer
 	cmd.Stderr = &stderr
+
 	out, err := cmd.Output()
 	if err != nil {
 		t.Fatalf("kubectl %v: %v\n%s", args, err, stderr.Bytes())
 	}
+
 	return string(out)
 }
 
@@ -95,12 +117,13 @@ func (s *Server) InstallCRDs(t testing.TB, dir string) {
 	t.Helper()
 	s.Kubectl(t, "", "apply", "--server-side", "-f", dir)
 	s.Kubectl(t, "", "wait", "--for=condition=Established", "--timeout=60s", "-f", dir)
+
 	// For a moment, lists still fail with "storage is (re)initializing".
 	for _, resource := range []string{"kataconfigs", "nodeconfigs", "nodestates"} {
 		Await(t, resource+" can be listed", func() bool {
 			err := s.Do(t.Context(), s.Admin(), http.MethodGet, "/apis/keel.tlspu.io/v1alpha1/"+resource, nil, nil)
 			status := (*StatusError)(nil)
-			return err == nil || errors.As(err, &status) && status.Code == http.StatusNotFound // not in dir
+			return err == nil || (errors.As(err, &status) && status.Code == http.StatusNotFound) // not in dir
 		})
 	}
 }
@@ -121,37 +144,46 @@ func (s *Server) Do(ctx context.Context, c *rest.Config, method, path string, bo
 	if err != nil {
 		return err
 	}
+
 	var data bytes.Buffer
 	if body != nil {
 		if err := json.NewEncoder(&data).Encode(body); err != nil {
 			return err
 		}
 	}
+
 	req, err := http.NewRequestWithContext(ctx, method, s.URL+path, &data)
 	if err != nil {
 		return err
 	}
+
 	req.Header.Set("Content-Type", "application/json")
+
 	if method == http.MethodPatch {
 		req.Header.Set("Content-Type", "application/merge-patch+json")
 	}
+
 	resp, err := client.Do(req)
 	if err != nil {
 		return err
 	}
 	defer func() { _ = resp.Body.Close() }()
+
 	response, err := io.ReadAll(resp.Body)
 	if err != nil {
 		return fmt.Errorf("%s %s: %w", method, path, err)
 	}
+
 	if resp.StatusCode/100 != 2 {
 		status := metav1.Status{Message: string(response)}
 		_ = json.Unmarshal(response, &status)
 		return fmt.Errorf("%s %s: %w", method, path, &StatusError{resp.StatusCode, status.Message})
 	}
+
 	if into == nil {
 		return nil
 	}
+
 	return json.Unmarshal(response, into)
 }
 
@@ -168,6 +200,7 @@ func (s *Server) Namespace(t testing.TB, prefix string) string {
 	t.Helper()
 	ns := &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{GenerateName: prefix + "-"}}
 	s.create(t, "/api/v1/namespaces", ns, ns)
+
 	return ns.Name
 }
 
@@ -176,12 +209,15 @@ func (s *Server) Namespace(t testing.TB, prefix string) string {
 func (s *Server) Node(t testing.TB, n corev1.Node) {
 	t.Helper()
 	s.create(t, "/api/v1/nodes", &n, nil)
+
 	t.Cleanup(func() {
 		// The Node or the server may be gone already.
 		_ = s.Do(context.WithoutCancel(t.Context()), s.Admin(), http.MethodDelete, "/api/v1/nodes/"+n.Name, nil, nil)
 	})
+
 	patch := map[string]any{"status": n.Status}
-	if err := s.Do(t.Context(), s.Admin(), http.MethodPatch, "/api/v1/nodes/"+n.Name+"/status", patch, nil); err != nil {
+	err := s.Do(t.Context(), s.Admin(), http.MethodPatch, "/api/v1/nodes/"+n.Name+"/status", patch, nil)
+	if err != nil {
 		t.Fatal(err)
 	}
 }
@@ -189,7 +225,13 @@ func (s *Server) Node(t testing.TB, n corev1.Node) {
 // ServiceAccount creates a ServiceAccount.
 func (s *Server) ServiceAccount(t testing.TB, namespace, name string) {
 	t.Helper()
-	s.create(t, "/api/v1/namespaces/"+namespace+"/serviceaccounts", &corev1.ServiceAccount{ObjectMeta: metav1.ObjectMeta{Name: name}}, nil)
+
+	s.create(
+		t,
+		"/api/v1/namespaces/"+namespace+"/serviceaccounts",
+		&corev1.ServiceAccount{ObjectMeta: metav1.ObjectMeta{Name: name}},
+		nil,
+	)
 }
 
 // NodeToken returns the token of a pod of the ServiceAccount on the node, bound to
@@ -197,19 +239,30 @@ func (s *Server) ServiceAccount(t testing.TB, namespace, name string) {
 // exist, the token does not contain its UID.
 func (s *Server) NodeToken(t testing.TB, namespace, account, node string) string {
 	t.Helper()
+
 	pod := &corev1.Pod{
 		ObjectMeta: metav1.ObjectMeta{GenerateName: account + "-", Namespace: namespace},
 		Spec: corev1.PodSpec{
 			NodeName:           node,
 			ServiceAccountName: account,
-			SecurityContext:    &corev1.PodSecurityContext{SeccompProfile: &corev1.SeccompProfile{Type: corev1.SeccompProfileTypeRuntimeDefault}},
-			Containers:         []corev1.Container{{Name: "keel", Image: "keel"}},
+			SecurityContext: &corev1.PodSecurityContext{
+				SeccompProfile: &corev1.SeccompProfile{Type: corev1.SeccompProfileTypeRuntimeDefault},
+			},
+			Containers: []corev1.Container{{Name: "keel", Image: "keel"}},
 		},
 	}
+
 	s.create(t, "/api/v1/namespaces/"+namespace+"/pods", pod, pod)
+
 	request := &authenticationv1.TokenRequest{Spec: authenticationv1.TokenRequestSpec{
-		BoundObjectRef: &authenticationv1.BoundObjectReference{Kind: "Pod", APIVersion: "v1", Name: pod.Name, UID: pod.UID},
+		BoundObjectRef: &authenticationv1.BoundObjectReference{
+			Kind:       "Pod",
+			APIVersion: "v1",
+			Name:       pod.Name,
+			UID:        pod.UID,
+		},
 	}}
+
 	s.create(t, "/api/v1/namespaces/"+namespace+"/serviceaccounts/"+account+"/token", request, request)
 	return request.Status.Token
 }

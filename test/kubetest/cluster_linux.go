@@ -56,21 +56,30 @@ type Node struct {
 // They have the image busybox:stable.
 func StartCluster(t testing.TB, nodes int) *Cluster {
 	t.Helper()
-	parts.Need(t, "etcd", "kube-apiserver", "kube-controller-manager", "kube-scheduler", "kubelet", "kubectl", "node-root")
+
+	parts.Need(
+		t, "etcd", "kube-apiserver", "kube-controller-manager", "kube-scheduler", "kubelet", "kubectl",
+		"node-root",
+	)
+
 	c := &Cluster{Switch: machine.NewSwitch(t, ControlPlaneIP+"/24")}
 	c.Switch.IP(t, "addr add "+ServiceIP+"/32 dev br0")
 	c.startControlPlane(t)
+
 	for range nodes {
 		c.AddNode(t)
 	}
+
 	for _, n := range c.Nodes {
 		Await(t, n.Name+" is Ready", func() bool { return c.NodeReady(t, n) })
 	}
+
 	return c
 }
 
 func (c *Cluster) startControlPlane(t testing.TB) {
 	t.Helper()
+
 	s, err := newServer(t.TempDir(), Options{APIArgs: []string{
 		"--bind-address=0.0.0.0", "--secure-port=443", "--advertise-address=" + ControlPlaneIP,
 		"--enable-admission-plugins=NodeRestriction", "--kubelet-preferred-address-types=InternalIP",
@@ -78,6 +87,7 @@ func (c *Cluster) startControlPlane(t testing.TB) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	c.Server = s
 	s.URL = "https://" + c.Switch.Forward(t, "127.0.0.1:443")
 	s.etcd = "http://" + c.Switch.Forward(t, strings.TrimPrefix(s.etcd, "http://"))
@@ -85,7 +95,12 @@ func (c *Cluster) startControlPlane(t testing.TB) {
 	kubeconfig := c.internalKubeconfig(t, "admin", "system:masters")
 	component := func(name string, args ...string) *Daemon {
 		return &Daemon{
-			argv:  append([]string{parts.Path(name), "--kubeconfig=" + kubeconfig, "--leader-elect=false", "--secure-port=0"}, args...),
+			argv: append([]string{
+				parts.Path(name),
+				"--kubeconfig=" + kubeconfig,
+				"--leader-elect=false",
+				"--secure-port=0",
+			}, args...),
 			log:   s.path(name + ".log"),
 			ready: func(context.Context) error { return nil }, // starts while the nodes boot
 		}
@@ -97,6 +112,7 @@ func (c *Cluster) startControlPlane(t testing.TB) {
 	} {
 		d.argv = c.Switch.Argv(d.argv...)
 		t.Cleanup(d.Stop)
+
 		if err := d.Start(t.Context()); err != nil {
 			t.Fatal(err)
 		}
@@ -106,6 +122,7 @@ func (c *Cluster) startControlPlane(t testing.TB) {
 // internalKubeconfig writes a kubeconfig for use on the cluster's network.
 func (c *Cluster) internalKubeconfig(t testing.TB, user, group string) string {
 	t.Helper()
+
 	cert, key, err := c.ca.issue(&x509.Certificate{
 		Subject:     pkix.Name{CommonName: user, Organization: []string{group}},
 		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth},
@@ -113,7 +130,11 @@ func (c *Cluster) internalKubeconfig(t testing.TB, user, group string) string {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return c.Kubeconfig(t, &rest.Config{Host: "https://" + ControlPlaneIP, TLSClientConfig: rest.TLSClientConfig{CAData: c.ca.pem, CertData: cert, KeyData: key}})
+
+	return c.Kubeconfig(t, &rest.Config{
+		Host:            "https://" + ControlPlaneIP,
+		TLSClientConfig: rest.TLSClientConfig{CAData: c.ca.pem, CertData: cert, KeyData: key},
+	})
 }
 
 // AddNode boots a node and starts its kubelet. It does not wait for the Node to register.
@@ -124,26 +145,39 @@ func (c *Cluster) AddNode(t testing.TB) *Node {
 	podCIDR := fmt.Sprintf("10.78.%d.0/24", index)
 	const cni = `{"cniVersion": "0.4.0", "name": "pods", "plugins": [{"type": "ptp",
  "ipam": {"type": "host-local", "dataDir": "/run/cni-ipam", "subnet": %q, "routes": [{"dst": "0.0.0.0/0"}]}}]}`
-	n.Host = machine.Boot(t, machine.Options{Name: n.Name, Root: "node-root", Containers: true, Prepare: func(root string) error {
-		files, err := fs.Sub(nodeFiles, "node")
-		if err != nil {
-			return err
-		}
-		return errors.Join(
-			os.Remove(root+"/etc/containerd/config.toml"),
-			os.CopyFS(root, files),
-			copyFile(parts.Path("kubelet"), root+"/usr/local/bin/kubelet", 0o755),
-			copyFile(c.internalKubeconfig(t, "system:node:"+n.Name, "system:nodes"), root+"/etc/kubernetes/kubelet.conf", 0o600),
-			os.WriteFile(root+"/etc/hosts", fmt.Appendf(nil, "127.0.0.1 localhost\n%s %s\n", n.IP, n.Name), 0o644),
-			os.MkdirAll(root+"/etc/cni/net.d", 0o755),
-			os.WriteFile(root+"/etc/cni/net.d/10-pods.conflist", fmt.Appendf(nil, cni, podCIDR), 0o644),
-		)
-	}})
+
+	n.Host = machine.Boot(t, machine.Options{
+		Name:       n.Name,
+		Root:       "node-root",
+		Containers: true,
+		Prepare: func(root string) error {
+			files, err := fs.Sub(nodeFiles, "node")
+			if err != nil {
+				return err
+			}
+
+			return errors.Join(
+				os.Remove(root+"/etc/containerd/config.toml"),
+				os.CopyFS(root, files),
+				copyFile(parts.Path("kubelet"), root+"/usr/local/bin/kubelet", 0o755),
+				copyFile(
+					c.internalKubeconfig(t, "system:node:"+n.Name, "system:nodes"),
+					root+"/etc/kubernetes/kubelet.conf",
+					0o600,
+				),
+				os.WriteFile(root+"/etc/hosts", fmt.Appendf(nil, "127.0.0.1 localhost\n%s %s\n", n.IP, n.Name), 0o644),
+				os.MkdirAll(root+"/etc/cni/net.d", 0o755),
+				os.WriteFile(root+"/etc/cni/net.d/10-pods.conflist", fmt.Appendf(nil, cni, podCIDR), 0o644),
+			)
+		},
+	})
+
 	c.Switch.Attach(t, n.Host, n.IP+"/24")
 	c.Switch.IP(t, "route add "+podCIDR+" via "+n.IP)
 	n.Exec(t, "ctr", "-n", "k8s.io", "images", "import", "/opt/busybox.tar")
 	n.Exec(t, "systemctl", "enable", "--now", "kubelet")
 	c.Nodes = append(c.Nodes, n)
+
 	t.Cleanup(func() {
 		if t.Failed() {
 			argv := n.Argv("journalctl", "--no-pager", "--lines=10")
@@ -151,6 +185,7 @@ func (c *Cluster) AddNode(t testing.TB) *Node {
 			t.Logf("journal of %s:\n%s", n.Name, out)
 		}
 	})
+
 	return n
 }
 
@@ -159,6 +194,7 @@ func copyFile(from, to string, mode fs.FileMode) error {
 	if err != nil {
 		return err
 	}
+
 	return os.WriteFile(to, data, mode)
 }
 
@@ -167,9 +203,12 @@ func (c *Cluster) NodeReady(t testing.TB, n *Node) bool {
 	t.Helper()
 	var node corev1.Node
 	err := c.Do(t.Context(), c.Admin(), http.MethodGet, "/api/v1/nodes/"+n.Name, nil, &node)
-	if status, ok := errors.AsType[*StatusError](err); err != nil && (!ok || status.Code != http.StatusNotFound) {
+
+	status, ok := errors.AsType[*StatusError](err)
+	if err != nil && (!ok || status.Code != http.StatusNotFound) {
 		t.Fatal(err)
 	}
+
 	return slices.ContainsFunc(node.Status.Conditions, func(c corev1.NodeCondition) bool {
 		return c.Type == corev1.NodeReady && c.Status == corev1.ConditionTrue
 	})
@@ -181,6 +220,7 @@ func (n *Node) LoadImage(t testing.TB, archive []byte, name string) {
 	argv := n.Argv("ctr", "-n", "k8s.io", "images", "import", "--index-name", name, "-")
 	cmd := exec.CommandContext(t.Context(), argv[0], argv[1:]...)
 	cmd.Stdin = bytes.NewReader(archive)
+
 	if out, err := cmd.CombinedOutput(); err != nil {
 		t.Fatalf("import %s on %s: %v: %s", name, n.Name, err, out)
 	}

@@ -27,7 +27,13 @@ func ErrorResponse(code int, reason metav1.StatusReason, message, details string
 	if details == "" {
 		details = "{}"
 	}
-	return Response{Code: code, Body: fmt.Sprintf(`{"kind":"Status","apiVersion":"v1","status":"Failure","reason":%q,"message":%q,"details":%s,"code":%d}`, reason, message, details, code)}
+
+	return Response{
+		Code: code,
+		Body: fmt.Sprintf(
+			`{"kind":"Status","apiVersion":"v1","status":"Failure","reason":%q,"message":%q,"details":%s,"code":%d}`,
+			reason, message, details, code),
+	}
 }
 
 // InOrder returns the responses one after another, then the last one forever.
@@ -37,6 +43,7 @@ func InOrder(all ...Response) func(string) Response {
 		if len(all) > 1 {
 			all = all[1:]
 		}
+
 		return a
 	}
 }
@@ -67,6 +74,7 @@ func (f *Fake) RoundTrip(r *http.Request) (*http.Response, error) {
 	if r.Body != nil {
 		body, _ = io.ReadAll(r.Body)
 	}
+
 	a := Response{Code: http.StatusOK, Body: "ok"}
 	if !f.Ready || r.URL.Path != "/readyz" {
 		request := strings.TrimSpace(fmt.Sprintf("%s %s %s", r.Method, r.URL.RequestURI(), body))
@@ -76,12 +84,15 @@ func (f *Fake) RoundTrip(r *http.Request) (*http.Response, error) {
 			a = f.Handler(request)
 		})
 	}
+
 	if err := r.Context().Err(); err != nil {
 		return nil, err
 	}
+
 	if a.Code == 0 {
 		return nil, errors.New("connection refused")
 	}
+
 	header := a.Header.Clone()
 	if header == nil {
 		header = http.Header{}
@@ -89,7 +100,13 @@ func (f *Fake) RoundTrip(r *http.Request) (*http.Response, error) {
 	if header.Get("Content-Type") == "" {
 		header.Set("Content-Type", "application/json")
 	}
-	return &http.Response{StatusCode: a.Code, Header: header, Body: io.NopCloser(strings.NewReader(a.Body)), Request: r}, nil
+
+	return &http.Response{
+		StatusCode: a.Code,
+		Header:     header,
+		Body:       io.NopCloser(strings.NewReader(a.Body)),
+		Request:    r,
+	}, nil
 }
 
 // SetHandler replaces the handler.
@@ -109,6 +126,7 @@ func (f *Fake) Change(do func()) {
 func (f *Fake) Requests() []string {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	got := f.got
 	f.got = nil
 	return got
@@ -126,6 +144,7 @@ func Run(t testing.TB, run func(ctx context.Context)) {
 	ctx, stop := context.WithCancel(t.Context())
 	var running sync.WaitGroup
 	running.Go(func() { run(ctx) })
+
 	t.Cleanup(func() {
 		stop()
 		running.Wait()
@@ -150,6 +169,7 @@ func (l *Log) Drain() string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	defer l.text.Reset()
+
 	return l.text.String()
 }
 

@@ -13,16 +13,22 @@ import (
 // Metrics returns the metrics of the two processes.
 func (s *Server) Metrics(t testing.TB) (api, etcd string) {
 	t.Helper()
+
 	client, err := rest.HTTPClientFor(s.Admin())
 	if err != nil {
 		t.Fatal(err)
 	}
-	if api, err = text(t.Context(), client, s.URL+"/metrics"); err != nil {
+
+	api, err = text(t.Context(), client, s.URL+"/metrics")
+	if err != nil {
 		t.Fatal(err)
 	}
-	if etcd, err = text(t.Context(), http.DefaultClient, s.etcd+"/metrics"); err != nil {
+
+	etcd, err = text(t.Context(), http.DefaultClient, s.etcd+"/metrics")
+	if err != nil {
 		t.Fatal(err)
 	}
+
 	return api, etcd
 }
 
@@ -31,17 +37,21 @@ func text(ctx context.Context, client *http.Client, url string) (string, error) 
 	if err != nil {
 		return "", err
 	}
+
 	resp, err := client.Do(req)
 	if err != nil {
 		return "", err
 	}
 	defer func() { _ = resp.Body.Close() }()
+
 	data, err := io.ReadAll(resp.Body)
 	if err != nil {
 		return "", fmt.Errorf("%s: %w", url, err)
 	}
+
 	if resp.StatusCode != http.StatusOK {
 		return "", fmt.Errorf("%s returned %s", url, resp.Status)
 	}
+
 	return string(data), nil
 }

@@ -51,10 +51,12 @@ type Server struct {
 func Start(t testing.TB, o Options) *Server {
 	t.Helper()
 	parts.Need(t, "etcd", "kube-apiserver", "kubectl")
+
 	s, err := start(t.Context(), t.TempDir(), o)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	t.Cleanup(s.stop)
 	return s
 }
@@ -76,6 +78,7 @@ func Main(m *testing.M) {
 	utilruntime.ErrorHandlers = nil
 	shared.allowed = true
 	m.Run()
+
 	if shared.server != nil {
 		shared.server.stop()
 	}
@@ -89,11 +92,14 @@ func Main(m *testing.M) {
 func Shared(t testing.TB) *Server {
 	t.Helper()
 	parts.Need(t, "etcd", "kube-apiserver", "kubectl")
+
 	shared.Lock()
 	defer shared.Unlock()
+
 	if !shared.allowed {
 		t.Fatal("kubetest.Shared: call kubetest.Main from TestMain, so that the server ends with the tests")
 	}
+
 	if !shared.tried {
 		shared.tried = true
 		shared.dir, shared.err = os.MkdirTemp("", "kubetest-")
@@ -101,9 +107,11 @@ func Shared(t testing.TB) *Server {
 			shared.server, shared.err = start(t.Context(), shared.dir, Options{})
 		}
 	}
+
 	if shared.err != nil {
 		t.Fatal(shared.err)
 	}
+
 	return shared.server
 }
 
@@ -112,12 +120,14 @@ func start(ctx context.Context, dir string, o Options) (*Server, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	for _, d := range []*Daemon{s.Etcd, s.API} {
 		if err := d.Start(ctx); err != nil {
 			s.stop()
 			return nil, err
 		}
 	}
+
 	return s, nil
 }
 
@@ -125,19 +135,25 @@ func start(ctx context.Context, dir string, o Options) (*Server, error) {
 func newServer(dir string, o Options) (*Server, error) {
 	s := &Server{dir: dir}
 	var err error
-	if s.ca, err = newAuthority(dir); err != nil {
+
+	s.ca, err = newAuthority(dir)
+	if err != nil {
 		return nil, fmt.Errorf("make certificates: %w", err)
 	}
+
 	if err := os.WriteFile(s.path("audit.yaml"), auditPolicy, 0o600); err != nil {
 		return nil, err
 	}
+
 	ports, err := FreePorts(3)
 	if err != nil {
 		return nil, err
 	}
+
 	s.etcd = fmt.Sprintf("http://127.0.0.1:%d", ports[0])
 	peer := fmt.Sprintf("http://127.0.0.1:%d", ports[1])
 	s.URL = fmt.Sprintf("https://127.0.0.1:%d", ports[2])
+
 	s.Etcd = &Daemon{
 		argv: append([]string{parts.Path("etcd"),
 			"--data-dir=" + s.path("etcd"),
@@ -147,18 +163,26 @@ func newServer(dir string, o Options) (*Server, error) {
 		log:   s.path("etcd.log"),
 		ready: func(ctx context.Context) error { return get(ctx, http.DefaultClient, s.etcd+"/health") },
 	}
+
 	s.API = &Daemon{
-		argv: append([]string{parts.Path("kube-apiserver"),
+		argv: append([]string{
+			parts.Path("kube-apiserver"),
 			"--etcd-servers=" + s.etcd,
-			"--bind-address=127.0.0.1", fmt.Sprintf("--secure-port=%d", ports[2]),
-			"--tls-cert-file=" + s.path("server.crt"), "--tls-private-key-file=" + s.path("server.key"),
+			"--bind-address=127.0.0.1",
+			fmt.Sprintf("--secure-port=%d", ports[2]),
+			"--tls-cert-file=" + s.path("server.crt"),
+			"--tls-private-key-file=" + s.path("server.key"),
 			"--client-ca-file=" + s.path("ca.crt"),
 			"--service-account-issuer=https://kubernetes.default.svc",
-			"--service-account-key-file=" + s.path("ca.key"), "--service-account-signing-key-file=" + s.path("ca.key"),
-			"--service-cluster-ip-range=10.0.0.0/24", "--endpoint-reconciler-type=none",
+			"--service-account-key-file=" + s.path("ca.key"),
+			"--service-account-signing-key-file=" + s.path("ca.key"),
+			"--service-cluster-ip-range=10.0.0.0/24",
+			"--endpoint-reconciler-type=none",
 			"--authorization-mode=Node,RBAC",
 			"--allow-privileged", // for a DaemonSet with hostPID
-			"--audit-policy-file=" + s.path("audit.yaml"), "--audit-log-path=" + s.AuditLog(), "--audit-log-maxsize=100000",
+			"--audit-policy-file=" + s.path("audit.yaml"),
+			"--audit-log-path=" + s.AuditLog(),
+			"--audit-log-maxsize=100000",
 		}, o.APIArgs...),
 		log: s.path("kube-apiserver.log"),
 		ready: func(ctx context.Context) error {
@@ -167,9 +191,11 @@ func newServer(dir string, o Options) (*Server, error) {
 				return err
 			}
 			defer client.CloseIdleConnections()
+
 			return get(ctx, client, s.URL+"/readyz")
 		},
 	}
+
 	return s, nil
 }
 
@@ -204,35 +230,46 @@ func (d *Daemon) Start(ctx context.Context) error {
 	if d.process != nil {
 		return nil
 	}
+
 	log, err := os.OpenFile(d.log, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
 	if err != nil {
 		return err
 	}
 	defer func() { _ = log.Close() }()
+
 	cmd := exec.Command(d.argv[0], d.argv[1:]...)
-	cmd.Stdout, cmd.Stderr, cmd.Dir = log, log, filepath.Dir(d.log)
+	cmd.Stdout = log
+	cmd.Stderr = log
+	cmd.Dir = filepath.Dir(d.log)
+
 	p, err := machine.Start(cmd)
 	if err != nil {
 		return fmt.Errorf("start %s: %w", filepath.Base(d.argv[0]), err)
 	}
+
 	d.process = p
+
 	ctx, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
+
 	if err := d.await(ctx); err != nil {
 		d.Stop()
 		return fmt.Errorf("start %s: %w\n%s", filepath.Base(d.argv[0]), err, tail(d.log))
 	}
+
 	return nil
 }
 
 func (d *Daemon) await(ctx context.Context) error {
 	tick := time.NewTicker(50 * time.Millisecond)
 	defer tick.Stop()
+
 	for {
 		err := d.ready(ctx)
 		if err == nil {
 			return nil
 		}
+
 		select {
 		case <-d.process.Exited():
 			return fmt.Errorf("it exited: %w", d.process.Wait())
@@ -247,18 +284,22 @@ func (d *Daemon) await(ctx context.Context) error {
 func get(ctx context.Context, client *http.Client, url string) error {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
+
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
 	if err != nil {
 		return err
 	}
+
 	resp, err := client.Do(req)
 	if err != nil {
 		return err
 	}
 	defer func() { _ = resp.Body.Close() }()
+
 	if resp.StatusCode != http.StatusOK {
 		return fmt.Errorf("%s returned %s", url, resp.Status)
 	}
+
 	return nil
 }
 
@@ -279,9 +320,12 @@ func FreePorts(n int) ([]int, error) {
 			continue
 		}
 		defer func() { _ = l.Close() }() // closed together, so that the ports differ
-		if ports = append(ports, port); len(ports) == n {
+
+		ports = append(ports, port)
+		if len(ports) == n {
 			return ports, nil
 		}
 	}
+
 	return nil, errors.New("no port of 127.0.0.1 is free")
 }

@@ -15,6 +15,7 @@ func newCgroup() (string, error) {
 	if err != nil {
 		return "", err
 	}
+
 	var top string
 	for line := range strings.Lines(string(mounts)) {
 		if f := strings.Fields(line); f[2] == "cgroup2" {
@@ -22,9 +23,11 @@ func newCgroup() (string, error) {
 			break
 		}
 	}
+
 	if top == "" {
 		return "", errors.New("no cgroup2 is mounted: mount -t cgroup2 none /sys/fs/cgroup")
 	}
+
 	return newCgroupIn(top)
 }
 
@@ -34,18 +37,22 @@ func newV1Cgroups() (dirs []string, err error) {
 	if err != nil {
 		return nil, err
 	}
+
 	for line := range strings.Lines(string(own)) {
 		fields := strings.SplitN(strings.TrimSpace(line), ":", 3)
 		hierarchy := strings.TrimPrefix(fields[1], "name=")
 		if hierarchy == "" {
 			continue
 		}
+
 		parent := filepath.Join("/sys/fs/cgroup", hierarchy, fields[2])
 		dir, err := newCgroupIn(parent)
 		if err != nil {
 			return nil, err
 		}
+
 		dirs = append(dirs, dir)
+
 		for _, name := range []string{"cpuset.cpus", "cpuset.mems"} { // an empty cpuset accepts no processes
 			if value, err := os.ReadFile(filepath.Join(parent, name)); err == nil {
 				if err := os.WriteFile(filepath.Join(dir, name), value, 0); err != nil {
@@ -54,6 +61,7 @@ func newV1Cgroups() (dirs []string, err error) {
 			}
 		}
 	}
+
 	return dirs, nil
 }
 
@@ -64,12 +72,14 @@ func newCgroupIn(top string) (string, error) {
 	if err != nil {
 		return "", err
 	}
+
 	for _, dir := range old {
 		pid, _, _ := strings.Cut(strings.TrimPrefix(filepath.Base(dir), prefix), "-")
 		if _, err := os.Stat("/proc/" + pid); os.IsNotExist(err) {
 			removeCgroup(dir)
 		}
 	}
+
 	return os.MkdirTemp(top, fmt.Sprintf("%s%d-", prefix, os.Getpid()))
 }
 
@@ -77,8 +87,10 @@ func newCgroupIn(top string) (string, error) {
 // the rest to newCgroup.
 func removeCgroup(dir string) {
 	deadline := time.After(5 * time.Second)
+
 	tick := time.NewTicker(10 * time.Millisecond)
 	defer tick.Stop()
+
 	for {
 		var dirs []string
 		_ = filepath.WalkDir(dir, func(name string, d os.DirEntry, err error) error {
@@ -87,12 +99,15 @@ func removeCgroup(dir string) {
 			}
 			return nil
 		})
+
 		for i := len(dirs) - 1; i >= 0; i-- {
 			_ = os.Remove(dirs[i])
 		}
+
 		if len(dirs) == 0 {
 			return
 		}
+
 		select {
 		case <-deadline:
 			return

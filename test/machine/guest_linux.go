@@ -21,12 +21,17 @@ import (
 func RunGuest(t testing.TB, dir, script string) {
 	t.Helper()
 	parts.Need(t, "root", "guest-root", "mkfs.ext4", "qemu-system-x86_64")
+
 	if err := os.WriteFile(filepath.Join(dir, "run"), []byte(script), 0o644); err != nil {
 		t.Fatal(err)
 	}
-	root, work := parts.Dir("guest-root"), t.TempDir()
+
+	root := parts.Dir("guest-root")
+	work := t.TempDir()
+
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Minute)
 	defer cancel()
+
 	run := func(argv ...string) {
 		cmd := exec.CommandContext(ctx, argv[0], argv[1:]...)
 		cmd.Dir = work
@@ -34,8 +39,10 @@ func RunGuest(t testing.TB, dir, script string) {
 			t.Errorf("%s: %v\n%s", argv[0], err, out)
 		}
 	}
+
 	run("mkfs.ext4", "-q", "-d", root, "root.img", "2G")
 	run("mkfs.ext4", "-q", "-d", dir, "test.img", "1G")
+
 	// With -icount the guest's clock follows its instructions. Otherwise a busy machine leaves it no
 	// time between timer interrupts, and its timeouts expire.
 	run("qemu-system-x86_64", "-accel", "tcg", "-icount", "shift=2", "-m", "1024", "-nodefaults", "-display", "none", "-nic", "none",
@@ -43,6 +50,7 @@ func RunGuest(t testing.TB, dir, script string) {
 		"-append", "root=/dev/vda rootfstype=ext4 rw console=ttyS0 quiet mitigations=off no_timer_check cryptomgr.notests",
 		"-drive", "file=root.img,format=raw,if=virtio,cache=unsafe", "-drive", "file=test.img,format=raw,if=virtio,cache=unsafe",
 		"-serial", "file:console", "-serial", "file:output")
+
 	if out, _ := os.ReadFile(work + "/output"); !bytes.Contains(out, []byte("\nexit status 0\r")) {
 		console, _ := os.ReadFile(work + "/console")
 		t.Errorf("the guest's script failed:\n%s\nconsole:\n%s", out, console)

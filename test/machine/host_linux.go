@@ -60,14 +60,18 @@ type Host struct {
 func Boot(t testing.TB, o Options) *Host {
 	t.Helper()
 	parts.Need(t, "root", o.root(), "cgroup2", "mounted root", "nsenter", "unshare", "mount")
+
 	h, err := newHost(o, t.TempDir())
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	t.Cleanup(func() { h.Off() })
+
 	if err := h.powerOn(t.Context()); err != nil {
 		t.Fatal(err)
 	}
+
 	return h
 }
 
@@ -77,16 +81,20 @@ func newHost(o Options, disk string) (*Host, error) {
 	if h.name == "" {
 		h.name = "debian"
 	}
+
 	var err error
-	if h.nsenter, err = exec.LookPath("nsenter"); err != nil {
+	h.nsenter, err = exec.LookPath("nsenter")
+	if err != nil {
 		return nil, err
 	}
+
 	for path, file := range o.Links {
 		path = filepath.Join(disk, "upper", path)
 		if err := cmp.Or(os.MkdirAll(filepath.Dir(path), 0o755), os.Link(file, path)); err != nil {
 			return nil, err
 		}
 	}
+
 	return h, h.install(o.Prepare)
 }
 
@@ -122,10 +130,12 @@ type hostRunner struct{ host *Host }
 func (l hostRunner) Run(ctx context.Context, c command.Cmd) ([]byte, error) {
 	original := c
 	c.Argv = l.host.Argv(c.Argv...)
+
 	out, err := command.Exec{}.Run(ctx, c)
 	if exit := new(command.ExitError); errors.As(err, &exit) {
 		exit.Cmd = original
 	}
+
 	return out, err
 }
 
@@ -133,10 +143,12 @@ func (l hostRunner) Run(ctx context.Context, c command.Cmd) ([]byte, error) {
 // newline. An error fails the test.
 func (h *Host) Exec(t testing.TB, argv ...string) string {
 	t.Helper()
+
 	out, err := h.exec(t.Context(), argv...)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	return out
 }
 
@@ -146,10 +158,12 @@ func (h *Host) exec(ctx context.Context, argv ...string) (string, error) {
 	cmd.Env = []string{"PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin", "LC_ALL=C"}
 	var stderr bytes.Buffer
 	cmd.Stderr = &stderr
+
 	out, err := cmd.Output()
 	if err != nil {
 		err = fmt.Errorf("run %v: %w: %s", argv[5:], err, stderr.Bytes())
 	}
+
 	return strings.TrimSuffix(string(out), "\n"), err
 }
 
@@ -160,19 +174,23 @@ func (h *Host) install(prepare func(root string) error) error {
 			return err
 		}
 	}
+
 	if prepare == nil {
 		return nil
 	}
+
 	root := filepath.Join(h.disk, "root")
 	if err := syscall.Mount("overlay", root, "overlay", 0, h.overlay()); err != nil {
 		return fmt.Errorf("mount an overlay over %s: %w", h.base, err)
 	}
+
 	// A child that another goroutine has just forked may still have a prepared file open.
 	return errors.Join(prepare(root), syscall.Unmount(root, syscall.MNT_DETACH))
 }
 
 func (h *Host) overlay() string {
-	return "lowerdir=" + h.base + ",upperdir=" + filepath.Join(h.disk, "upper") + ",workdir=" + filepath.Join(h.disk, "work")
+	return "lowerdir=" + h.base + ",upperdir=" + filepath.Join(h.disk, "upper") + ",workdir=" +
+		filepath.Join(h.disk, "work")
 }
 
 // powerOn boots the host.
@@ -181,30 +199,44 @@ func (h *Host) powerOn(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	// systemd's console output, in case it does not come up.
 	console, err := os.Create(filepath.Join(h.disk, "console"))
 	if err != nil {
 		return err
 	}
 	defer func() { _ = console.Close() }()
+
 	var v1Cgroups []string
 	if h.containers {
-		if v1Cgroups, err = newV1Cgroups(); err != nil {
+		v1Cgroups, err = newV1Cgroups()
+		if err != nil {
 			return err
 		}
 	}
+
 	const enterCgroups = `for dir in $V1_CGROUPS; do echo 0 >"$dir/cgroup.procs"; done; exec unshare --cgroup -- "$@"`
 	cmd := exec.Command("sh", "-ec", enterCgroups, "sh", "sh", "-ec", bootScript, "boot.sh")
+
 	cmd.Env = []string{
-		"PATH=" + os.Getenv("PATH"), "OVERLAY=" + h.overlay(), "ROOT=" + filepath.Join(h.disk, "root"), "NAME=" + h.name,
-		"DISK=" + h.disk, "CONTAINERS=" + strconv.FormatBool(h.containers), "V1_CGROUPS=" + strings.Join(v1Cgroups, " "),
+		"PATH=" + os.Getenv("PATH"),
+		"OVERLAY=" + h.overlay(),
+		"ROOT=" + filepath.Join(h.disk, "root"),
+		"NAME=" + h.name,
+		"DISK=" + h.disk,
+		"CONTAINERS=" + strconv.FormatBool(h.containers),
+		"V1_CGROUPS=" + strings.Join(v1Cgroups, " "),
 	}
-	cmd.Stdout, cmd.Stderr = console, console
+
+	cmd.Stdout = console
+	cmd.Stderr = console
+
 	group, err := os.Open(cgroup)
 	if err != nil {
 		return err
 	}
 	defer func() { _ = group.Close() }()
+
 	// Killing PID 1 kills everything in its PID namespace.
 	cmd.SysProcAttr = &syscall.SysProcAttr{
 		Cloneflags:  syscall.CLONE_NEWNS | syscall.CLONE_NEWPID | syscall.CLONE_NEWUTS | syscall.CLONE_NEWIPC | syscall.CLONE_NEWNET,
@@ -212,36 +244,45 @@ func (h *Host) powerOn(ctx context.Context) error {
 		UseCgroupFD: true,
 		CgroupFD:    int(group.Fd()),
 	}
+
 	systemd, err := Start(cmd)
 	if err != nil {
 		removeCgroup(cgroup)
 		return fmt.Errorf("boot %s: %w", h.name, err)
 	}
+
 	h.PID = systemd.PID
+
 	h.off = func() {
 		if h.port != nil { // first, or the kernel would close the host's connections gracefully
 			h.port.unplug(context.WithoutCancel(ctx))
 		}
+
 		// Killing the cgroup also kills processes that a runner started outside the PID
 		// namespace.
 		_ = os.WriteFile(filepath.Join(cgroup, "cgroup.kill"), []byte("1"), 0)
 		systemd.Kill()
+
 		for _, dir := range append(v1Cgroups, cgroup) {
 			removeCgroup(dir)
 		}
 	}
+
 	if h.port != nil {
 		if err := h.port.plug(ctx, h.PID); err != nil {
 			return fmt.Errorf("boot %s: %w", h.name, err)
 		}
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, bootTimeout)
 	defer cancel()
+
 	if err := h.awaitBoot(ctx, systemd.exited); err != nil {
 		output, _ := os.ReadFile(console.Name())
 		h.Off()
 		return fmt.Errorf("boot %s: %w\n%s", h.name, err, output)
 	}
+
 	return nil
 }
 
@@ -249,6 +290,7 @@ func (h *Host) powerOn(ctx context.Context) error {
 func (h *Host) awaitBoot(ctx context.Context, exited <-chan struct{}) error {
 	tick := time.NewTicker(50 * time.Millisecond)
 	defer tick.Stop()
+
 	for state := "nothing"; ; {
 		select {
 		case <-exited:
@@ -257,14 +299,18 @@ func (h *Host) awaitBoot(ctx context.Context, exited <-chan struct{}) error {
 			return fmt.Errorf("systemctl is-system-running reports %s: %w", state, ctx.Err())
 		case <-tick.C:
 		}
+
 		out, err := h.exec(ctx, "systemctl", "is-system-running")
-		if state = out; state == "running" {
+		state = out
+		if state == "running" {
 			return nil
 		}
+
 		if state == "degraded" {
 			failed, _ := h.exec(ctx, "systemctl", "--failed", "--no-legend", "--plain")
 			return fmt.Errorf("units failed:\n%s", failed)
 		}
+
 		if state == "" && err != nil {
 			state = err.Error()
 		}

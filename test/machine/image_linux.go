@@ -19,16 +19,20 @@ import (
 func KeelImage(t testing.TB) string {
 	t.Helper()
 	parts.Need(t, "root")
+
 	root, err := keelRoot()
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	dir := t.TempDir()
 	extract := exec.Command("tar", "-xpC", dir)
 	extract.Stdin = bytes.NewReader(root)
+
 	if out, err := extract.CombinedOutput(); err != nil {
 		t.Fatalf("tar: %v: %s", err, out)
 	}
+
 	return dir
 }
 
@@ -38,25 +42,30 @@ var keelRoot = sync.OnceValues(func() ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	dir, err := os.MkdirTemp("", "keel-root")
 	if err != nil {
 		return nil, err
 	}
 	defer func() { _ = os.RemoveAll(dir) }()
+
 	_, err = Unpack(bytes.NewReader(archive), runtime.GOARCH, dir)
 	if err := errors.Join(err, os.Chmod(dir, 0o755)); err != nil {
 		return nil, err
 	}
+
 	return exec.Command("tar", "-cC", dir, ".").Output()
 })
 
 // KeelArchive returns the OCI archive that `make image` builds, once per process.
 func KeelArchive(t testing.TB) []byte {
 	t.Helper()
+
 	archive, err := keelImage()
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	return archive
 }
 
@@ -65,16 +74,27 @@ var keelImage = sync.OnceValues(func() ([]byte, error) {
 	if err != nil {
 		return nil, fmt.Errorf("go env GOWORK: %w", err)
 	}
+
 	dir, err := os.MkdirTemp("", "keel-image")
 	if err != nil {
 		return nil, err
 	}
 	defer func() { _ = os.RemoveAll(dir) }()
+
 	file := filepath.Join(dir, "image.tar")
-	cmd := exec.Command("make", "-C", filepath.Dir(strings.TrimSpace(string(work))), "image", "IMAGE_FILE="+file, "IMAGE_ARCH="+runtime.GOARCH)
+	cmd := exec.Command(
+		"make",
+		"-C",
+		filepath.Dir(strings.TrimSpace(string(work))),
+		"image",
+		"IMAGE_FILE="+file,
+		"IMAGE_ARCH="+runtime.GOARCH,
+	)
+
 	cmd.Env = append(os.Environ(), "CGO_ENABLED=0") // the tests themselves may run with cgo
 	if out, err := cmd.CombinedOutput(); err != nil {
 		return nil, fmt.Errorf("make image: %w\n%s", err, out)
 	}
+
 	return os.ReadFile(file)
 })

@@ -17,7 +17,9 @@ func OnHost(t *testing.T, o Options, f func(t *testing.T)) {
 		f(t)
 		return
 	}
+
 	h := Boot(t, o)
+
 	self, err := os.ReadFile("/proc/self/exe")
 	if err == nil {
 		err = os.WriteFile(h.Root()+"/self.test", self, 0o755)
@@ -25,12 +27,19 @@ func OnHost(t *testing.T, o Options, f func(t *testing.T)) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	var timeout time.Duration
 	if deadline, ok := t.Deadline(); ok {
 		timeout = time.Until(deadline) * 9 / 10 // so that a hang is reported with its stack
 	}
-	argv := h.Argv("systemd-run", "--quiet", "--pipe", "--wait", "--setenv", onHost+"=1", "/self.test", "-test.v", "-test.timeout="+timeout.String(), "-test.run=^"+t.Name()+"$")
-	if out, err := exec.Command(argv[0], argv[1:]...).CombinedOutput(); err != nil || !strings.Contains(string(out), "--- PASS: "+t.Name()+" ") {
+
+	argv := h.Argv(
+		"systemd-run", "--quiet", "--pipe", "--wait", "--setenv", onHost+"=1", "/self.test", "-test.v",
+		"-test.timeout="+timeout.String(), "-test.run=^"+t.Name()+"$",
+	)
+
+	out, err := exec.Command(argv[0], argv[1:]...).CombinedOutput()
+	if err != nil || !strings.Contains(string(out), "--- PASS: "+t.Name()+" ") {
 		t.Errorf("on the host: %v\n%s", err, out)
 	}
 }

@@ -34,19 +34,24 @@ type Pod struct {
 // exits.
 func (h *Host) Start(t testing.TB, pod Pod, cmd *exec.Cmd) *Process {
 	t.Helper()
+
 	if cmd.Dir == "" {
 		cmd.Dir = "/"
 	}
+
 	p, err := h.start(pod, cmd)
 	if err != nil {
 		t.Fatalf("start %s in a pod on %s: %v", cmd, h.name, err)
 	}
+
 	t.Cleanup(func() {
 		if err := p.KillAll(); err != nil {
 			t.Error(err)
 		}
+
 		removeCgroup(p.cgroup)
 	})
+
 	return p
 }
 
@@ -56,20 +61,26 @@ func (h *Host) start(pod Pod, cmd *exec.Cmd) (*Process, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	group, err := os.Open(cgroup)
 	if err != nil {
 		return nil, err
 	}
 	defer func() { _ = group.Close() }()
+
 	if cmd.SysProcAttr == nil {
 		cmd.SysProcAttr = &syscall.SysProcAttr{}
 	}
-	cmd.SysProcAttr.UseCgroupFD, cmd.SysProcAttr.CgroupFD = true, int(group.Fd())
+
+	cmd.SysProcAttr.UseCgroupFD = true
+	cmd.SysProcAttr.CgroupFD = int(group.Fd())
+
 	p, err := start(cmd, func() error { return pod.enter(h.PID) })
 	if err != nil {
 		removeCgroup(cgroup)
 		return nil, err
 	}
+
 	p.cgroup = cgroup
 	return p, nil
 }
@@ -79,17 +90,20 @@ func (h *Host) start(pod Pod, cmd *exec.Cmd) (*Process, error) {
 func (pod Pod) Start(t testing.TB, cmd *exec.Cmd) *Process {
 	t.Helper()
 	parts.Need(t, "root", "mounted root")
+
 	if cmd.Dir == "" {
 		cmd.Dir = "/"
 	}
 	if cmd.SysProcAttr == nil {
 		cmd.SysProcAttr = &syscall.SysProcAttr{}
 	}
+
 	cmd.SysProcAttr.Pdeathsig = syscall.SIGKILL
 	p, err := start(cmd, func() error { return pod.enter(os.Getpid()) })
 	if err != nil {
 		t.Fatalf("start %s in a pod: %v", cmd, err)
 	}
+
 	t.Cleanup(p.Kill)
 	return p
 }
@@ -100,6 +114,7 @@ func (pod Pod) enter(pid int) error {
 		at   string
 		tree int
 	}
+
 	// Clone the mounts of the test before leaving its mount namespace.
 	var mounts []mount
 	defer func() {
@@ -107,32 +122,40 @@ func (pod Pod) enter(pid int) error {
 			_ = unix.Close(m.tree)
 		}
 	}()
+
 	take := func(at, path string) error {
 		tree, err := unix.OpenTree(unix.AT_FDCWD, path, unix.OPEN_TREE_CLONE|unix.OPEN_TREE_CLOEXEC|unix.AT_RECURSIVE)
 		if err != nil {
 			return fmt.Errorf("open tree %s: %w", path, err)
 		}
+
 		mounts = append(mounts, mount{at, tree})
 		return nil
 	}
+
 	for _, dir := range []string{"host", "proc", "dev", "tmp"} {
 		if err := os.MkdirAll(filepath.Join(pod.Image, dir), 0o755); err != nil {
 			return err
 		}
 	}
+
 	if err := take("", pod.Image); err != nil {
 		return err
 	}
+
 	dirs := map[string]string{}
 	maps.Copy(dirs, pod.Mounts)
+
 	if pod.Root != "" {
 		dirs["/host"] = pod.Root
 	}
+
 	for _, dir := range pod.Only {
 		if err := os.MkdirAll(filepath.Join(pod.Image, "host", dir), 0o755); err != nil {
 			return err
 		}
 	}
+
 	for at, path := range dirs {
 		if err := mountPoint(filepath.Join(pod.Image, at), path); err != nil {
 			return err
@@ -147,6 +170,7 @@ func (pod Pod) enter(pid int) error {
 	if err := unix.Unshare(unix.CLONE_NEWNS); err != nil {
 		return fmt.Errorf("leave the mounts of the test: %w", err)
 	}
+
 	for _, ns := range []struct {
 		name string
 		flag int
@@ -155,51 +179,65 @@ func (pod Pod) enter(pid int) error {
 		if err != nil {
 			return err
 		}
+
 		err = unix.Setns(int(f.Fd()), ns.flag)
 		_ = f.Close()
+
 		if err != nil {
 			return fmt.Errorf("enter the host's %s namespace: %w", ns.name, err)
 		}
 	}
+
 	if err := unix.Unshare(unix.CLONE_NEWNS); err != nil {
 		return fmt.Errorf("make mounts for the pod: %w", err)
 	}
+
 	if err := unix.Mount("", "/", "", unix.MS_REC|unix.MS_SLAVE, ""); err != nil {
 		return err
 	}
+
 	only := pod.Only
 	if only == nil && pod.Root == "" {
 		only = []string{""}
 	}
+
 	for _, dir := range only {
 		if err := take("/host"+dir, "/"+dir); err != nil {
 			return err
 		}
 	}
+
 	for _, name := range []string{"/proc", "/dev"} {
 		if err := take(name, name); err != nil {
 			return err
 		}
 	}
+
 	const root = "/mnt"
 	for _, m := range mounts {
-		if err := unix.MoveMount(m.tree, "", unix.AT_FDCWD, root+m.at, unix.MOVE_MOUNT_F_EMPTY_PATH); err != nil {
+		err := unix.MoveMount(m.tree, "", unix.AT_FDCWD, root+m.at, unix.MOVE_MOUNT_F_EMPTY_PATH)
+		if err != nil {
 			return fmt.Errorf("mount %s%s: %w", root, m.at, err)
 		}
 	}
+
 	if pod.ReadOnly {
-		if err := unix.MountSetattr(unix.AT_FDCWD, root, 0, &unix.MountAttr{Attr_set: unix.MOUNT_ATTR_RDONLY}); err != nil {
+		err := unix.MountSetattr(unix.AT_FDCWD, root, 0, &unix.MountAttr{Attr_set: unix.MOUNT_ATTR_RDONLY})
+		if err != nil {
 			return fmt.Errorf("make the pod's root read-only: %w", err)
 		}
 	} else if err := unix.Mount("tmpfs", root+"/tmp", "tmpfs", 0, "mode=1777"); err != nil {
 		return err
 	}
+
 	if err := unix.Chdir(root); err != nil {
 		return err
 	}
+
 	if err := unix.PivotRoot(".", "."); err != nil {
 		return fmt.Errorf("pivot root: %w", err)
 	}
+
 	return unix.Unmount(".", unix.MNT_DETACH)
 }
 
@@ -212,13 +250,16 @@ func mountPoint(at, path string) error {
 	if info.IsDir() {
 		return os.MkdirAll(at, 0o755)
 	}
+
 	if err := os.MkdirAll(filepath.Dir(at), 0o755); err != nil {
 		return err
 	}
+
 	f, err := os.OpenFile(at, os.O_CREATE, 0o644)
 	if err != nil {
 		return err
 	}
+
 	return f.Close()
 }
 
@@ -229,14 +270,17 @@ func Image(t testing.TB, programs ...string) string {
 	if err := os.MkdirAll(filepath.Join(dir, "bin"), 0o755); err != nil {
 		t.Fatal(err)
 	}
+
 	for _, p := range programs {
 		data, err := os.ReadFile(p)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		if err := os.WriteFile(filepath.Join(dir, "bin", filepath.Base(p)), data, 0o755); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	return dir
 }

@@ -44,6 +44,7 @@ func (p *Process) KillAll() error {
 	if err == nil {
 		<-p.exited
 	}
+
 	return err
 }
 
@@ -52,6 +53,7 @@ func Start(cmd *exec.Cmd) (*Process, error) {
 	if cmd.SysProcAttr == nil {
 		cmd.SysProcAttr = &syscall.SysProcAttr{}
 	}
+
 	cmd.SysProcAttr.Pdeathsig = syscall.SIGKILL
 	return start(cmd, func() error { return nil })
 }
@@ -61,6 +63,7 @@ func Start(cmd *exec.Cmd) (*Process, error) {
 func start(cmd *exec.Cmd, enter func() error) (*Process, error) {
 	p := &Process{cmd: cmd, exited: make(chan struct{})}
 	started := make(chan error)
+
 	go inThread(func() {
 		err := enter()
 		if err == nil {
@@ -69,12 +72,16 @@ func start(cmd *exec.Cmd, enter func() error) (*Process, error) {
 		if err == nil {
 			p.PID = cmd.Process.Pid
 		}
+
 		started <- err
+
 		if err == nil {
 			p.err = cmd.Wait()
 		}
+
 		close(p.exited)
 	})
+
 	return p, <-started
 }
 
@@ -83,10 +90,12 @@ func start(cmd *exec.Cmd, enter func() error) (*Process, error) {
 // mounts /proc/self shows.
 func inThread(f func()) {
 	runtime.LockOSThread()
+
 	if syscall.Gettid() != syscall.Getpid() {
 		f()
 		return
 	}
+
 	// While this goroutine blocks the main thread, the new one gets another.
 	done := make(chan struct{})
 	go func() {
@@ -94,6 +103,7 @@ func inThread(f func()) {
 		f()
 		close(done)
 	}()
+
 	<-done
 	runtime.UnlockOSThread()
 }

@@ -43,25 +43,38 @@ func NewSwitch(t testing.TB, address string) *Switch {
 	parts.Need(t, "root", "ip", "nsenter")
 	cmd := exec.Command("sleep", "infinity")
 	cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWNET}
+
 	holder, err := Start(cmd)
 	if err != nil {
 		t.Fatalf("create network namespace: %v", err)
 	}
+
 	t.Cleanup(holder.Kill)
 	s := &Switch{pid: holder.PID, gateway: netip.MustParsePrefix(address).Addr()}
+
 	// Without a fixed MAC address, the bridge's would change whenever a port is added.
-	s.IP(t, "link set lo up", "link add br0 address "+macAddress(0)+" type bridge", "addr add "+address+" dev br0", "link set br0 up")
+	s.IP(
+		t,
+		"link set lo up",
+		"link add br0 address "+macAddress(0)+" type bridge",
+		"addr add "+address+" dev br0",
+		"link set br0 up",
+	)
+
 	// Cut ports join a bridge that is down. Without a bridge they would still reach the switch itself.
 	s.IP(t, "link add deadend type bridge")
 	return s
 }
 
-func macAddress(index int) string { return fmt.Sprintf("02:00:00:00:%02x:%02x", index>>8, index&0xff) }
+func macAddress(index int) string {
+	return fmt.Sprintf("02:00:00:00:%02x:%02x", index>>8, index&0xff)
+}
 
 // Attach connects a running host through a new interface eth0 with the given address.
 func (s *Switch) Attach(t testing.TB, h *Host, address string) {
 	t.Helper()
 	s.ports++
+
 	h.port = &port{sw: s, index: s.ports, address: address, bridge: "br0"}
 	if err := h.port.plug(t.Context(), h.PID); err != nil {
 		t.Fatalf("attach %s: %v", h.name, err)
@@ -70,13 +83,21 @@ func (s *Switch) Attach(t testing.TB, h *Host, address string) {
 
 // plug creates the veth pair into the network namespace of pid.
 func (p *port) plug(ctx context.Context, pid int) error {
-	if err := runIP(ctx, p.sw.pid,
+	err := runIP(ctx, p.sw.pid,
 		fmt.Sprintf("link add %s type veth peer name eth0 address %s netns %d", p.name(), macAddress(p.index), pid),
 		"link set "+p.name()+" master "+p.bridge+" up",
-	); err != nil {
+	)
+	if err != nil {
 		return err
 	}
-	return runIP(ctx, pid, "addr add "+p.address+" dev eth0", "link set eth0 up", "route add default via "+p.sw.gateway.String())
+
+	return runIP(
+		ctx,
+		pid,
+		"addr add "+p.address+" dev eth0",
+		"link set eth0 up",
+		"route add default via "+p.sw.gateway.String(),
+	)
 }
 
 func (p *port) unplug(ctx context.Context) {
@@ -111,6 +132,7 @@ func runIP(ctx context.Context, pid int, commands ...string) error {
 	if out, err := cmd.CombinedOutput(); err != nil {
 		return fmt.Errorf("ip %q: %w: %s", commands, err, out)
 	}
+
 	return nil
 }
 
@@ -121,7 +143,9 @@ func (s *Switch) Argv(argv ...string) []string {
 
 // DialContext connects to an IP address and port from the switch's namespace.
 func (s *Switch) DialContext(ctx context.Context, network, address string) (net.Conn, error) {
-	return inNetwork(s.pid, func() (net.Conn, error) { return new(net.Dialer).DialContext(ctx, network, address) })
+	return inNetwork(s.pid, func() (net.Conn, error) {
+		return new(net.Dialer).DialContext(ctx, network, address)
+	})
 }
 
 // Listen opens a TCP port in the switch's namespace. The caller closes it.
@@ -136,13 +160,17 @@ func inNetwork[T any](pid int, open func() (T, error)) (socket T, err error) {
 		return socket, err
 	}
 	defer func() { _ = ns.Close() }()
+
 	done := make(chan struct{})
 	go inThread(func() {
 		defer close(done)
-		if err = unix.Setns(int(ns.Fd()), unix.CLONE_NEWNET); err == nil {
+
+		err = unix.Setns(int(ns.Fd()), unix.CLONE_NEWNET)
+		if err == nil {
 			socket, err = open()
 		}
 	})
+
 	<-done
 	return socket, err
 }
@@ -151,30 +179,37 @@ func inNetwork[T any](pid int, open func() (T, error)) (socket T, err error) {
 // the loopback address to connect to.
 func (s *Switch) Forward(t testing.TB, address string) string {
 	t.Helper()
+
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	t.Cleanup(func() { _ = listener.Close() })
 	ctx := context.WithoutCancel(t.Context()) // other cleanups may still connect
+
 	relay := func(to, from net.Conn) {
 		_, _ = io.Copy(to, from)
 		_ = to.Close()
 	}
+
 	go func() {
 		for {
 			local, err := listener.Accept()
 			if err != nil {
 				return
 			}
+
 			remote, err := s.DialContext(ctx, "tcp", address)
 			if err != nil {
 				_ = local.Close()
 				continue
 			}
+
 			go relay(local, remote)
 			go relay(remote, local)
 		}
 	}()
+
 	return listener.Addr().String()
 }

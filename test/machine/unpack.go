@@ -22,42 +22,53 @@ import (
 // digests, sizes and diff IDs, and that root owns everything in the layers.
 func Unpack(archive io.Reader, arch, dir string) (v1.Image, error) {
 	var config v1.Image
+
 	l, err := readLayout(archive)
 	if err != nil {
 		return config, err
 	}
+
 	var index v1.Index
 	if err := json.Unmarshal(l[v1.ImageIndexFile], &index); err != nil {
 		return config, fmt.Errorf("%s: %w", v1.ImageIndexFile, err)
 	}
+
 	if len(index.Manifests) != 1 {
 		return config, fmt.Errorf("%s names %d images, want one", v1.ImageIndexFile, len(index.Manifests))
 	}
+
 	var platforms v1.Index
 	if err := l.decode(index.Manifests[0], v1.MediaTypeImageIndex, &platforms); err != nil {
 		return config, err
 	}
+
 	at := slices.IndexFunc(platforms.Manifests, func(d v1.Descriptor) bool {
 		return d.Platform != nil && d.Platform.OS == "linux" && d.Platform.Architecture == arch
 	})
+
 	if at < 0 {
 		return config, fmt.Errorf("there is no image for linux/%s", arch)
 	}
+
 	var manifest v1.Manifest
 	if err := l.decode(platforms.Manifests[at], v1.MediaTypeImageManifest, &manifest); err != nil {
 		return config, err
 	}
+
 	if err := l.decode(manifest.Config, v1.MediaTypeImageConfig, &config); err != nil {
 		return config, err
 	}
+
 	if len(manifest.Layers) != len(config.RootFS.DiffIDs) {
 		return config, fmt.Errorf("%d layers, and %d diff IDs", len(manifest.Layers), len(config.RootFS.DiffIDs))
 	}
+
 	for i, d := range manifest.Layers {
 		if err := l.extract(d, string(config.RootFS.DiffIDs[i]), dir); err != nil {
 			return config, fmt.Errorf("layer %d: %w", i, err)
 		}
 	}
+
 	return config, nil
 }
 
@@ -74,25 +85,34 @@ func readLayout(archive io.Reader) (layout, error) {
 		if err != nil {
 			return nil, err
 		}
+
 		if h.Typeflag != tar.TypeReg {
 			return nil, fmt.Errorf("%s is no file", h.Name)
 		}
-		if l[h.Name], err = io.ReadAll(in); err != nil {
+
+		l[h.Name], err = io.ReadAll(in)
+		if err != nil {
 			return nil, err
 		}
 	}
+
 	for name, data := range l {
-		if sum, ok := strings.CutPrefix(name, "blobs/sha256/"); ok && sum != fmt.Sprintf("%x", sha256.Sum256(data)) {
+		sum, ok := strings.CutPrefix(name, "blobs/sha256/")
+		if ok && sum != fmt.Sprintf("%x", sha256.Sum256(data)) {
 			return nil, fmt.Errorf("%s: its content is another", name)
 		}
 	}
+
 	var version v1.ImageLayout
 	if err := json.Unmarshal(l[v1.ImageLayoutFile], &version); err != nil {
 		return nil, fmt.Errorf("%s: %w", v1.ImageLayoutFile, err)
 	}
+
 	if version.Version != v1.ImageLayoutVersion {
-		return nil, fmt.Errorf("%s is of version %q, want %s", v1.ImageLayoutFile, version.Version, v1.ImageLayoutVersion)
+		return nil, fmt.Errorf("%s is of version %q, want %s",
+			v1.ImageLayoutFile, version.Version, v1.ImageLayoutVersion)
 	}
+
 	return l, nil
 }
 
@@ -107,6 +127,7 @@ func (l layout) blob(d v1.Descriptor, mediaType string) ([]byte, error) {
 	case d.MediaType != mediaType:
 		return nil, fmt.Errorf("%s is %q, want %q", d.Digest, d.MediaType, mediaType)
 	}
+
 	return data, nil
 }
 
@@ -115,9 +136,11 @@ func (l layout) decode(d v1.Descriptor, mediaType string, into any) error {
 	if err != nil {
 		return err
 	}
+
 	if err := json.Unmarshal(data, into); err != nil {
 		return fmt.Errorf("%s: %w", d.Digest, err)
 	}
+
 	return nil
 }
 
@@ -127,20 +150,25 @@ func (l layout) extract(d v1.Descriptor, diffID, dir string) error {
 	if err != nil {
 		return err
 	}
+
 	gunzip := exec.Command("gzip", "-d") // compress/gzip is 20 times slower with the race detector
 	gunzip.Stdin = bytes.NewReader(packed)
+
 	content, err := gunzip.Output()
 	if err != nil {
 		return err
 	}
+
 	if sum := fmt.Sprintf("sha256:%x", sha256.Sum256(content)); sum != diffID {
 		return fmt.Errorf("its content is %s, want %s", sum, diffID)
 	}
+
 	root, err := os.OpenRoot(dir)
 	if err != nil {
 		return err
 	}
 	defer func() { _ = root.Close() }()
+
 	for in := tar.NewReader(bytes.NewReader(content)); ; {
 		h, err := in.Next()
 		if errors.Is(err, io.EOF) {
@@ -157,10 +185,13 @@ func (l layout) extract(d v1.Descriptor, diffID, dir string) error {
 
 // put writes one entry of a layer.
 func put(root *os.Root, h *tar.Header, content io.Reader) error {
-	name, mode := path.Clean(h.Name), h.FileInfo().Mode()
+	name := path.Clean(h.Name)
+	mode := h.FileInfo().Mode()
+
 	if h.Uid != 0 || h.Gid != 0 {
 		return fmt.Errorf("%s belongs to %d:%d, want root", name, h.Uid, h.Gid)
 	}
+
 	switch h.Typeflag {
 	case tar.TypeDir:
 		if err := root.Mkdir(name, 0o755); err != nil && !errors.Is(err, os.ErrExist) {
@@ -171,6 +202,7 @@ func put(root *os.Root, h *tar.Header, content io.Reader) error {
 		if err != nil {
 			return err
 		}
+
 		if err := root.WriteFile(name, data, 0o600); err != nil {
 			return err
 		}
@@ -182,5 +214,6 @@ func put(root *os.Root, h *tar.Header, content io.Reader) error {
 	default:
 		return fmt.Errorf("%s: no image of ours has an entry of kind %c", name, h.Typeflag)
 	}
+
 	return root.Chmod(name, mode&^os.ModeType)
 }

@@ -12,8 +12,11 @@ func Document(source, text string) plugin.Doc {
 	if err != nil {
 		panic(err)
 	}
+
 	return plugin.Doc{Source: source, Value: v}
 }
 
 // Read returns a NodeConfig or data, read and validated.
-func Read(text string) v1alpha1.Document { return v1alpha1.Read(Document("", text).Value) }
+func Read(text string) v1alpha1.Document {
+	return v1alpha1.Read(Document("", text).Value)
+}

@@ -26,6 +26,7 @@ func NewFixture(t testing.TB) *Fixture {
 	w := &Fixture{Handler: NewSetting(), Systemd: contract.Systemd{Dir: t.TempDir()}}
 	w.Systemd.Add(t, "a.service", contract.SystemdUnit{Type: "simple"})
 	w.Systemd.Add(t, "b.service", contract.SystemdUnit{Type: "simple"})
+
 	w.Env = plugin.Env{
 		Root:     t.TempDir(),
 		Run:      w.Systemd,
@@ -33,6 +34,7 @@ func NewFixture(t testing.TB) *Fixture {
 		Log:      Log(t),
 		Now:      time.Now,
 	}
+
 	return w
 }
 

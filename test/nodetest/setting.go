@@ -40,11 +40,19 @@ func (Setting) Validate(params map[string]string) error {
 // Ensure implements handler.Handler.
 func (s Setting) Ensure(ctx context.Context, c handler.Call) (bool, error) {
 	s.Calls.Add(1)
+
 	if hold := *s.Hold; hold != nil {
 		hold()
 	}
+
 	mode := fs.FileMode(0o644)
-	changed, err := c.Tree.Put(ctx, c.Params["path"], strings.NewReader(c.Params["value"]), host.Attr{Mode: &mode, Parents: 0o755})
+	changed, err := c.Tree.Put(
+		ctx,
+		c.Params["path"],
+		strings.NewReader(c.Params["value"]),
+		host.Attr{Mode: &mode, Parents: 0o755},
+	)
+
 	return changed, errors.Join(err, *s.Fail)
 }
 
@@ -54,12 +62,14 @@ func (s Setting) Observe(_ context.Context, l handler.Request) (declared, observ
 	path := drift.Path{"value"}
 	declared = drift.State{{Path: path, Value: l.Params["value"]}}
 	data, err := l.Files.Read(l.Params["path"], 1<<20)
+
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		return declared, drift.State{{Path: path}}, nil
 	case err != nil:
 		return declared, drift.State{{Path: path, Value: drift.UnknownFrom(err)}}, nil
 	}
+
 	return declared, drift.State{{Path: path, Value: string(data)}}, nil
 }
 
@@ -69,7 +79,9 @@ func (Setting) Params() []handler.Param {
 }
 
 // Claims implements handler.Described.
-func (Setting) Claims(params map[string]string) []string { return []string{"path:" + params["path"]} }
+func (Setting) Claims(params map[string]string) []string {
+	return []string{"path:" + params["path"]}
+}
 
 // writeOnly is a Setting that cannot observe.
 type writeOnly struct{ Setting }
@@ -81,6 +93,7 @@ func (b writeOnly) Ensure(ctx context.Context, root string, params map[string]st
 	if err != nil {
 		return false, err
 	}
+
 	changed, err = b.Setting.Ensure(ctx, handler.Call{Request: handler.Request{Params: params}, Tree: tree})
 	return changed, errors.Join(err, tree.Close())
 }
@@ -90,6 +103,7 @@ func Handlers(s Setting) *plugin.Registry[handler.Handler] {
 	r := plugin.NewRegistry[handler.Handler]("handler")
 	r.Register("setting", s)
 	r.Register("write-only", handler.Adapt(writeOnly{s}))
+
 	return r
 }
 

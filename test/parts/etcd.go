@@ -12,23 +12,28 @@ import (
 // StartEtcd starts a single member that stops with the test, and returns its client URL.
 func StartEtcd(t testing.TB) string {
 	Need(t, "etcd")
+
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	endpoint := "http://" + l.Addr().String()
 	cmd := exec.CommandContext(t.Context(), Path("etcd"), "--data-dir", t.TempDir(),
 		"--listen-client-urls", endpoint, "--advertise-client-urls", endpoint, "--listen-peer-urls", "http://127.0.0.1:0")
 	if err := errors.Join(l.Close(), cmd.Start()); err != nil {
 		t.Fatal(err)
 	}
+
 	t.Cleanup(func() { _ = cmd.Wait() })
 	client := http.Client{Timeout: 10 * time.Second}
 	for deadline := time.Now().Add(time.Minute); time.Now().Before(deadline); <-time.After(50 * time.Millisecond) {
-		if res, err := client.Get(endpoint + "/health"); err == nil && res.Body.Close() == nil && res.StatusCode == http.StatusOK {
+		res, err := client.Get(endpoint + "/health")
+		if err == nil && res.Body.Close() == nil && res.StatusCode == http.StatusOK {
 			return endpoint
 		}
 	}
+
 	t.Fatal("etcd did not become healthy")
 	return ""
 }

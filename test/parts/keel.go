@@ -14,6 +14,7 @@ import (
 func Keel(t testing.TB) string {
 	t.Helper()
 	dir := t.TempDir()
+
 	binary, err := buildKeel()
 	if err == nil {
 		// Another goroutine's fork would inherit the open file, and executing it would fail.
@@ -21,9 +22,11 @@ func Keel(t testing.TB) string {
 		defer syscall.ForkLock.RUnlock()
 		err = os.WriteFile(filepath.Join(dir, "keel"), binary, 0o755)
 	}
+
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	return dir
 }
 
@@ -33,10 +36,12 @@ var buildKeel = sync.OnceValues(func() ([]byte, error) {
 		return nil, err
 	}
 	defer func() { _ = os.RemoveAll(dir) }()
+
 	cmd := exec.Command("go", "build", "-ldflags=-s -w", "-o", dir, "github.com/tlspu/keel/cmd/keel")
 	cmd.Env = append(os.Environ(), "CGO_ENABLED=0")
 	if out, err := cmd.CombinedOutput(); err != nil {
 		return nil, fmt.Errorf("go build: %w\n%s", err, out)
 	}
+
 	return os.ReadFile(filepath.Join(dir, "keel"))
 })

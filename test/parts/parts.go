@@ -18,9 +18,11 @@ import (
 // "/dev/fuse", a command that Path knows, or a command on PATH.
 func Need(t testing.TB, names ...string) {
 	t.Helper()
+
 	if testing.Short() {
 		t.Skipf("needs %s: not used with -short", strings.Join(names, ", "))
 	}
+
 	for _, name := range names {
 		if err := find(name); err != nil {
 			Missing(t, name, err.Error())
@@ -35,6 +37,7 @@ func Missing(t testing.TB, name, how string) {
 	if os.Getenv("CI") == "true" {
 		t.Fatalf("needs %s: %s", name, how)
 	}
+
 	t.Skipf("needs %s: %s", name, how)
 }
 
@@ -62,9 +65,11 @@ func Path(name string) string {
 			return path
 		}
 	}
+
 	if name == "etcd" {
 		return filepath.Join(Dir("etcd-server"), "usr/bin/etcd")
 	}
+
 	return filepath.Join(cache(), "bin", name)
 }
 
@@ -75,6 +80,7 @@ func find(name string) error {
 		}
 		return nil
 	}
+
 	switch name {
 	case "root":
 		if os.Geteuid() != 0 {
@@ -106,9 +112,11 @@ func find(name string) error {
 			if !ok {
 				return fmt.Errorf("install it: %s is not on PATH", name)
 			}
+
 			return fmt.Errorf("install it: apt-get install %s", pkg)
 		}
 	}
+
 	return nil
 }
 
@@ -118,11 +126,13 @@ func mounted(is func(point, kind string) bool) bool {
 	if err != nil {
 		return false
 	}
+
 	for line := range strings.Lines(string(mounts)) {
 		if f := strings.Fields(line); len(f) > 2 && is(f[1], f[2]) {
 			return true
 		}
 	}
+
 	return false
 }
 
@@ -164,7 +174,9 @@ func top() string {
 		if _, err := os.Stat(filepath.Join(dir, "go.work")); err == nil {
 			break
 		}
+
 		dir = filepath.Dir(dir)
 	}
+
 	return dir
 }

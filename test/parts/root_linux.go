@@ -18,21 +18,26 @@ func Packages(t testing.TB) string { return overlay(t, "packages-root") }
 func overlay(t testing.TB, name string) string {
 	t.Helper()
 	Need(t, "root", name)
+
 	dir := t.TempDir()
 	for _, name := range []string{"upper", "work", "root"} {
 		if err := os.Mkdir(filepath.Join(dir, name), 0o755); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	root := filepath.Join(dir, "root")
-	options := "lowerdir=" + Dir(name) + ",upperdir=" + filepath.Join(dir, "upper") + ",workdir=" + filepath.Join(dir, "work")
+	options := "lowerdir=" + Dir(name) + ",upperdir=" + filepath.Join(dir, "upper") + ",workdir=" +
+		filepath.Join(dir, "work")
 	if err := syscall.Mount("overlay", root, "overlay", 0, options); err != nil {
 		t.Fatalf("mount an overlay over %s: %v", Dir(name), err)
 	}
+
 	t.Cleanup(func() {
 		if err := syscall.Unmount(root, syscall.MNT_DETACH); err != nil {
 			t.Errorf("unmount %s: %v", root, err)
 		}
 	})
+
 	return root
 }

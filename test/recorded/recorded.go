@@ -40,35 +40,45 @@ func (r *Runner) Run(ctx context.Context, c command.Cmd) ([]byte, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, fmt.Errorf("run %s: %w", c, err)
 	}
+
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	if r.broken != nil {
 		return nil, r.broken
 	}
+
 	if r.next == len(r.Script) {
 		r.broken = fmt.Errorf("recorded: the script of %d commands has ended, and then came: %s", len(r.Script), c)
 		return nil, r.broken
 	}
+
 	x := r.Script[r.next]
 	if err := differs(x.Cmd, c); err != nil {
 		r.broken = fmt.Errorf("recorded: command %d of %d: %w", r.next+1, len(r.Script), err)
 		return nil, r.broken
 	}
+
 	r.next++
+
 	for name, text := range x.Files {
 		file := filepath.Join(r.Root, name)
-		if r.broken = errors.Join(os.MkdirAll(filepath.Dir(file), 0o755), os.WriteFile(file, []byte(text), 0o644)); r.broken != nil {
+		r.broken = errors.Join(os.MkdirAll(filepath.Dir(file), 0o755), os.WriteFile(file, []byte(text), 0o644))
+		if r.broken != nil {
 			return nil, r.broken
 		}
 	}
+
 	if exit := new(command.ExitError); errors.As(x.Err, &exit) {
 		result := *exit
 		result.Cmd = c
 		return []byte(x.Stdout), &result
 	}
+
 	if x.Err != nil {
 		return nil, x.Err
 	}
+
 	return []byte(x.Stdout), nil
 }
 
@@ -77,12 +87,16 @@ func (r *Runner) Run(ctx context.Context, c command.Cmd) ([]byte, error) {
 func (r *Runner) Left() error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	if r.broken != nil {
 		return r.broken
 	}
+
 	if n := len(r.Script) - r.next; n > 0 {
-		return fmt.Errorf("recorded: %d of %d commands were not run, next would be: %s", n, len(r.Script), r.Script[r.next].Cmd)
+		return fmt.Errorf("recorded: %d of %d commands were not run, next would be: %s",
+			n, len(r.Script), r.Script[r.next].Cmd)
 	}
+
 	return nil
 }
 
@@ -96,5 +110,6 @@ func differs(want, got command.Cmd) error {
 	case want.Env != nil && !slices.Equal(want.Env, got.Env):
 		return fmt.Errorf("%s: want environment %q, got %q", want, want.Env, got.Env)
 	}
+
 	return nil
 }

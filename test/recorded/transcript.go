@@ -43,6 +43,7 @@ type Recorder struct {
 // Run runs a command.
 func (r *Recorder) Run(ctx context.Context, c command.Cmd) ([]byte, error) {
 	out, err := r.Next.Run(ctx, c)
+
 	record := func(mark, text string) {
 		for line := range strings.Lines(text) {
 			if mark != "|" || r.Keep == nil || r.Keep(c.Argv, line) {
@@ -50,31 +51,40 @@ func (r *Recorder) Run(ctx context.Context, c command.Cmd) ([]byte, error) {
 			}
 		}
 	}
+
 	words := make([]string, len(c.Argv))
 	for i, word := range c.Argv {
-		if words[i] = word; word == "" || strings.ContainsAny(word, " \t\n\"") {
+		words[i] = word
+		if word == "" || strings.ContainsAny(word, " \t\n\"") {
 			words[i] = strconv.Quote(word)
 		}
 	}
+
 	record("$", strings.Join(words, " "))
 	record("|", string(out))
-	if exit := new(command.ExitError); errors.As(err, &exit) {
+
+	exit := new(command.ExitError)
+	if errors.As(err, &exit) {
 		record("=", strconv.Itoa(exit.Code))
 		record("!", exit.Stderr)
 	} else if err != nil {
 		record("no response:", err.Error()) // Script refuses this
 	}
+
 	for _, name := range r.Files {
 		text, _ := os.ReadFile(filepath.Join(r.Root, name)) // a missing file counts as empty
 		if was := r.files[name]; was != string(text) {
 			record("@", name)
 			record("+", string(text))
+
 			if r.files == nil {
 				r.files = map[string]string{}
 			}
+
 			r.files[name] = string(text)
 		}
 	}
+
 	return out, err
 }
 
@@ -88,17 +98,23 @@ func Script(transcript string) (script []Exchange, err error) {
 		switch {
 		case mark == "$":
 			c := command.Cmd{}
-			if c.Argv, err = split(rest); err != nil {
+			c.Argv, err = split(rest)
+			if err != nil {
 				return nil, fmt.Errorf("%q: %w", line, err)
 			}
-			script, exit, file = append(script, Exchange{Cmd: c, Files: map[string]string{}}), nil, ""
+
+			script = append(script, Exchange{Cmd: c, Files: map[string]string{}})
+			exit = nil
+			file = ""
 		case mark == "|" && last >= 0:
 			script[last].Stdout += rest + "\n"
 		case mark == "=" && last >= 0:
 			exit = new(command.ExitError)
-			if exit.Code, err = strconv.Atoi(rest); err != nil {
+			exit.Code, err = strconv.Atoi(rest)
+			if err != nil {
 				return nil, fmt.Errorf("%q: %w", line, err)
 			}
+
 			script[last].Err = exit
 		case mark == "!" && exit != nil:
 			exit.Stderr += rest + "\n"
@@ -111,6 +127,7 @@ func Script(transcript string) (script []Exchange, err error) {
 			return nil, fmt.Errorf("%q is no line of a transcript here", line)
 		}
 	}
+
 	return script, nil
 }
 
@@ -123,12 +140,18 @@ func split(line string) (words []string, err error) {
 			if err != nil {
 				return nil, err
 			}
-			if word, err = strconv.Unquote(quoted); err != nil {
+
+			word, err = strconv.Unquote(quoted)
+			if err != nil {
 				return nil, err
 			}
+
 			rest = strings.TrimPrefix(line[len(quoted):], " ")
 		}
-		words, line = append(words, word), rest
+
+		words = append(words, word)
+		line = rest
 	}
+
 	return words, nil
 }

@@ -26,22 +26,28 @@ func run(args []string, out io.Writer) error {
 	version := flags.String("version", "", "Keel's version")
 	seconds := flags.Int64("time", 0, "commit time in Unix seconds")
 	dir := flags.String("files", "deploy/freebsd", "directory with the rc.d scripts and pf.conf")
+
 	flags.Usage = func() {
 		_, _ = fmt.Fprintln(flags.Output(), "usage: freebsdpkg -version V -time SECONDS BINARY >FILE")
 		flags.PrintDefaults()
 	}
+
 	if err := flags.Parse(args); err != nil {
 		return err
 	}
+
 	if flags.NArg() != 1 {
 		return errors.New("name one binary, such as dist/keel-v1.2.3-freebsd-amd64")
 	}
+
 	keel, err := os.ReadFile(flags.Arg(0))
 	if err != nil {
 		return err
 	}
+
 	if err := write(out, os.DirFS(*dir), *version, time.Unix(*seconds, 0), keel); err != nil {
 		return fmt.Errorf("%s: %w", flags.Arg(0), err)
 	}
+
 	return nil
 }

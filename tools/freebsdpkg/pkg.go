@@ -47,13 +47,17 @@ func write(out io.Writer, files fs.FS, version string, made time.Time, keel []by
 	if err != nil {
 		return err
 	}
-	if version, err = pkgVersion(version); err != nil {
+
+	version, err = pkgVersion(version)
+	if err != nil {
 		return err
 	}
+
 	content := []file{{"/usr/local/bin/keel", 0o555, keel}}
 	for _, f := range []struct {
-		from, to string
-		mode     int64
+		from string
+		to   string
+		mode int64
 	}{
 		{"rc.d/keel_controlplane", "/usr/local/etc/rc.d/keel_controlplane", 0o555},
 		{"rc.d/keel_jail_agent", "/usr/local/etc/rc.d/keel_jail_agent", 0o555},
@@ -63,30 +67,46 @@ func write(out io.Writer, files fs.FS, version string, made time.Time, keel []by
 		if err != nil {
 			return err
 		}
+
 		content = append(content, file{f.to, f.mode, data})
 	}
+
 	m := manifest{
-		Name: "keel", Origin: "sysutils/keel", Version: version, ABI: abi, Prefix: "/usr/local",
-		Comment: "Manages machines as declared: jails, files, services", WWW: "https://github.com/tlspu/keel",
+		Name:         "keel",
+		Origin:       "sysutils/keel",
+		Version:      version,
+		ABI:          abi,
+		Prefix:       "/usr/local",
+		Comment:      "Manages machines as declared: jails, files, services",
+		WWW:          "https://github.com/tlspu/keel",
 		Maintainer:   "https://github.com/tlspu/keel/issues",
-		LicenseLogic: "single", Licenses: []string{"APACHE20"}, Categories: []string{"sysutils"},
-		Desc: "Keel manages the jails of a host from YAML documents.\n\nBefore the first jail, run: keel jail-agent preflight",
+		LicenseLogic: "single",
+		Licenses:     []string{"APACHE20"},
+		Categories:   []string{"sysutils"},
+		Desc:         "Keel manages the jails of a host from YAML documents.\n\nBefore the first jail, run: keel jail-agent preflight",
 	}
+
 	sums := map[string]string{}
 	for _, f := range content {
 		m.FlatSize += len(f.data)
 		sums[f.path] = fmt.Sprintf("1$%x", sha256.Sum256(f.data)) // 1: SHA-256 in hexadecimal
 	}
+
 	compact, err := json.Marshal(m)
 	if err != nil {
 		return err
 	}
+
 	m.Files = sums
 	full, err := json.Marshal(m)
 	if err != nil {
 		return err
 	}
-	return pack(out, made, append([]file{{"+COMPACT_MANIFEST", 0o644, compact}, {"+MANIFEST", 0o644, full}}, content...))
+
+	return pack(out, made, append([]file{
+		{"+COMPACT_MANIFEST", 0o644, compact},
+		{"+MANIFEST", 0o644, full},
+	}, content...))
 }
 
 // pack writes files of root in their order.
@@ -94,17 +114,30 @@ func pack(out io.Writer, made time.Time, content []file) error {
 	zip := gzip.NewWriter(out)
 	to := tar.NewWriter(zip)
 	for _, f := range content {
-		h := &tar.Header{Typeflag: tar.TypeReg, Name: f.path, Mode: f.mode, Size: int64(len(f.data)), ModTime: made, Uname: "root", Gname: "wheel", Format: tar.FormatUSTAR}
+		h := &tar.Header{
+			Typeflag: tar.TypeReg,
+			Name:     f.path,
+			Mode:     f.mode,
+			Size:     int64(len(f.data)),
+			ModTime:  made,
+			Uname:    "root",
+			Gname:    "wheel",
+			Format:   tar.FormatUSTAR,
+		}
+
 		if err := to.WriteHeader(h); err != nil {
 			return fmt.Errorf("pack %s: %w", f.path, err)
 		}
+
 		if _, err := to.Write(f.data); err != nil {
 			return fmt.Errorf("pack %s: %w", f.path, err)
 		}
 	}
+
 	if err := to.Close(); err != nil {
 		return err
 	}
+
 	return zip.Close()
 }
 
@@ -114,10 +147,12 @@ func abiOf(program []byte) (string, error) {
 	if err != nil {
 		return "", fmt.Errorf("it is not a program: %w", err)
 	}
+
 	arch := map[elf.Machine]string{elf.EM_X86_64: "amd64", elf.EM_AARCH64: "aarch64"}[f.Machine]
 	if f.OSABI != elf.ELFOSABI_FREEBSD || arch == "" {
 		return "", fmt.Errorf("it is for %s and %s: want a program for FreeBSD on amd64 or arm64", f.OSABI, f.Machine)
 	}
+
 	return "FreeBSD:*:" + arch, nil
 }
 
@@ -128,5 +163,6 @@ func pkgVersion(version string) (string, error) {
 	if !regexp.MustCompile(`^[0-9a-zA-Z][0-9a-zA-Z.+]*$`).MatchString(v) {
 		return "", fmt.Errorf("version %q: want letters, digits, and . + -", version)
 	}
+
 	return v, nil
 }

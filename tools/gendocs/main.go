@@ -25,12 +25,16 @@ func run(args []string) error {
 	if len(args) != 1 {
 		return errors.New("usage: gendocs DIR")
 	}
-	dir, man := args[0], filepath.Join(args[0], "man")
+
+	dir := args[0]
+	man := filepath.Join(args[0], "man")
 	if err := os.MkdirAll(man, 0o755); err != nil {
 		return err
 	}
+
 	root := cli.Describe(all.Set())
 	root.DisableAutoGenTag = true
+
 	return errors.Join(
 		doc.GenManTree(root, &doc.GenManHeader{Source: "Keel", Manual: "Keel Manual"}, man),
 		root.GenBashCompletionFileV2(filepath.Join(dir, "keel.bash"), true),

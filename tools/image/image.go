@@ -39,12 +39,16 @@ func (r release) check() error {
 	if !regexp.MustCompile(`^[a-z0-9]+([.:-][a-z0-9]+)*(/[a-z0-9]+([._-][a-z0-9]+)*)+$`).MatchString(r.name) {
 		return fmt.Errorf("name %q: want a registry and a name in lower case, as in docker.io/library/keel", r.name)
 	}
+
 	if !regexp.MustCompile(`^\w[\w.-]{0,127}$`).MatchString(r.version) {
-		return fmt.Errorf("version %q: it is the image's tag, which has at most 128 letters, digits, and . _ -", r.version)
+		return fmt.Errorf("version %q: it is the image's tag, which has at most 128 letters, digits, and . _ -",
+			r.version)
 	}
+
 	if r.commit == "" {
 		return fmt.Errorf("commit: it is empty")
 	}
+
 	return nil
 }
 
@@ -63,25 +67,33 @@ func (r release) annotations() map[string]string {
 func newImage(r release, arch string, keel []byte) (v1.Image, error) {
 	var buf bytes.Buffer
 	w := tar.NewWriter(&buf)
-	if err := errors.Join(
+
+	err := errors.Join(
 		r.addFile(w, "host/", 0o755, nil),
 		r.addFile(w, "tmp/", 0o1777, nil),
 		r.addFile(w, "usr/", 0o755, nil),
 		r.addFile(w, "usr/bin/", 0o755, nil),
 		r.addFile(w, "usr/bin/keel", 0o755, keel),
 		w.Close(),
-	); err != nil {
+	)
+	if err != nil {
 		return nil, err
 	}
+
 	open := func() (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(buf.Bytes())), nil }
 	layer, err := tarball.LayerFromOpener(open, tarball.WithMediaType(types.OCILayer), tarball.WithCompressedCaching)
 	if err != nil {
 		return nil, err
 	}
+
 	created := v1.Time{Time: r.created}
 	base := mutate.ConfigMediaType(mutate.MediaType(empty.Image, types.OCIManifestSchema1), types.OCIConfigJSON)
+
 	img, err := mutate.ConfigFile(base, &v1.ConfigFile{
-		Created: created, OS: "linux", Architecture: arch, RootFS: v1.RootFS{Type: "layers"},
+		Created:      created,
+		OS:           "linux",
+		Architecture: arch,
+		RootFS:       v1.RootFS{Type: "layers"},
 		Config: v1.Config{
 			User:       "0:0",
 			Env:        []string{"PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"},
@@ -93,15 +105,21 @@ func newImage(r release, arch string, keel []byte) (v1.Image, error) {
 	if err != nil {
 		return nil, err
 	}
-	return mutate.Append(img, mutate.Addendum{Layer: layer, History: v1.History{Created: created, CreatedBy: "make image: keel " + r.version}})
+
+	return mutate.Append(img, mutate.Addendum{
+		Layer:   layer,
+		History: v1.History{Created: created, CreatedBy: "make image: keel " + r.version},
+	})
 }
 
 // addFile writes a reproducible tar entry. A name with a trailing slash is a directory.
 func (r release) addFile(w *tar.Writer, path string, mode int64, data []byte) error {
-	if err := w.WriteHeader(&tar.Header{Name: path, Mode: mode, Size: int64(len(data)), ModTime: r.created}); err != nil {
+	err := w.WriteHeader(&tar.Header{Name: path, Mode: mode, Size: int64(len(data)), ModTime: r.created})
+	if err != nil {
 		return err
 	}
-	_, err := w.Write(data)
+
+	_, err = w.Write(data)
 	return err
 }
 
@@ -110,9 +128,11 @@ func newIndex(r release, images map[string]v1.Image) v1.ImageIndex {
 	index := mutate.Annotations(empty.Index, r.annotations()).(v1.ImageIndex)
 	for _, arch := range slices.Sorted(maps.Keys(images)) {
 		index = mutate.AppendManifests(index, mutate.IndexAddendum{
-			Add: images[arch], Descriptor: v1.Descriptor{Platform: &v1.Platform{OS: "linux", Architecture: arch}},
+			Add:        images[arch],
+			Descriptor: v1.Descriptor{Platform: &v1.Platform{OS: "linux", Architecture: arch}},
 		})
 	}
+
 	return index
 }
 
@@ -122,9 +142,12 @@ func push(out io.Writer, r release, images map[string]v1.Image) error {
 	if err != nil {
 		return err
 	}
-	if err := remote.WriteIndex(tag, newIndex(r, images), remote.WithAuthFromKeychain(authn.DefaultKeychain)); err != nil {
+
+	err = remote.WriteIndex(tag, newIndex(r, images), remote.WithAuthFromKeychain(authn.DefaultKeychain))
+	if err != nil {
 		return fmt.Errorf("push %s: %w", tag.Name(), err)
 	}
+
 	_, err = fmt.Fprintln(out, tag.Name())
 	return err
 }
@@ -136,26 +159,34 @@ func archive(out io.Writer, r release, images map[string]v1.Image) error {
 		return err
 	}
 	defer func() { _ = os.RemoveAll(dir) }()
+
 	p, err := layout.Write(dir, empty.Index)
 	if err != nil {
 		return err
 	}
+
 	names := map[string]string{oci.AnnotationRefName: r.version, "io.containerd.image.name": r.name + ":" + r.version}
 	if err := p.AppendIndex(newIndex(r, images), layout.WithAnnotations(names)); err != nil {
 		return err
 	}
+
 	docker, err := dockerManifest(r, images)
 	if err != nil {
 		return err
 	}
-	w, files := tar.NewWriter(out), os.DirFS(dir)
+
+	w := tar.NewWriter(out)
+	files := os.DirFS(dir)
+
 	err = fs.WalkDir(files, ".", func(path string, d fs.DirEntry, err error) error {
 		if err != nil || d.IsDir() {
 			return err
 		}
+
 		data, err := fs.ReadFile(files, path)
 		return errors.Join(err, r.addFile(w, path, 0o644, data))
 	})
+
 	return errors.Join(err, r.addFile(w, "manifest.json", 0o644, docker), w.Close())
 }
 
@@ -168,11 +199,13 @@ func dockerManifest(r release, images map[string]v1.Image) ([]byte, error) {
 		if err != nil {
 			return nil, err
 		}
+
 		list = append(list, tarball.Descriptor{
 			Config:   "blobs/sha256/" + m.Config.Digest.Hex,
 			Layers:   []string{"blobs/sha256/" + m.Layers[0].Digest.Hex},
 			RepoTags: []string{r.name + ":" + r.version + "-" + arch},
 		})
 	}
+
 	return json.Marshal(list)
 }

@@ -30,13 +30,16 @@ func run(args []string, out io.Writer) error {
 	flags.StringVar(&r.commit, "commit", "", "source commit")
 	seconds := flags.Int64("time", 0, "commit time in Unix seconds")
 	pushing := flags.Bool("push", false, "push the image instead of writing an archive; -name may include a tag")
+
 	flags.Usage = func() {
 		_, _ = fmt.Fprintln(flags.Output(), "usage: image -version V -commit C -time SECONDS ARCH=BINARY… >FILE")
 		flags.PrintDefaults()
 	}
+
 	if err := flags.Parse(args); err != nil {
 		return err
 	}
+
 	r.created = time.Unix(*seconds, 0).UTC()
 	images := map[string]v1.Image{}
 	for _, arg := range flags.Args() {
@@ -47,21 +50,26 @@ func run(args []string, out io.Writer) error {
 		if images[arch] != nil {
 			return fmt.Errorf("argument %q: there is a binary for %s already", arg, arch)
 		}
+
 		im, err := load(r, arch, binary)
 		if err != nil {
 			return err
 		}
+
 		images[arch] = im
 	}
+
 	if len(images) == 0 {
 		return fmt.Errorf("there is no binary to put into an image: want ARCH=BINARY, as in amd64=bin/keel")
 	}
 	if *pushing {
 		return push(out, r, images)
 	}
+
 	if err := r.check(); err != nil {
 		return err
 	}
+
 	return archive(out, r, images)
 }
 
@@ -71,8 +79,10 @@ func load(r release, arch, binary string) (v1.Image, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	if err := static(keel, arch); err != nil {
 		return nil, fmt.Errorf("%s: %w", binary, err)
 	}
+
 	return newImage(r, arch, keel)
 }

@@ -24,7 +24,10 @@ func run(args []string) error {
 	if len(args) < 3 {
 		return errors.New("usage: typecheck GOOS GOARCH PATTERN")
 	}
-	env, patterns := append(os.Environ(), "GOOS="+args[0], "GOARCH="+args[1]), args[2:]
+
+	env := append(os.Environ(), "GOOS="+args[0], "GOARCH="+args[1])
+	patterns := args[2:]
+
 	// Asking for the syntax of dependencies makes the loader read their source, not compile them.
 	mode := packages.NeedName | packages.NeedImports | packages.NeedDeps | packages.NeedTypes | packages.NeedTypesSizes | packages.NeedSyntax
 	roots, err := packages.Load(&packages.Config{Mode: mode, Env: env, Tests: true}, patterns...)
@@ -34,11 +37,13 @@ func run(args []string) error {
 	if len(roots) == 0 {
 		return fmt.Errorf("no package matches %q", patterns)
 	}
+
 	var errs []error
 	for p := range packages.Postorder(roots) {
 		for _, err := range p.Errors {
 			errs = append(errs, err)
 		}
 	}
+
 	return errors.Join(errs...)
 }

@@ -10,7 +10,8 @@ type Alias struct {
 	// Recipients are addresses, local names, "|command", "/file" or ":include:/file".
 	Recipients []string
 	// First and Last are the entry's line numbers.
-	First, Last int
+	First int
+	Last  int
 	// Err is set if the recipients are not a plain list, so Postfix may read them differently.
 	Err error
 }
@@ -25,21 +26,26 @@ var (
 // first entry for a name wins.
 func ParseAliases(text string) map[string]Alias {
 	type entry struct {
-		text        string
-		first, last int
+		text  string
+		first int
+		last  int
 	}
+
 	var entries []entry
 	for number, line := range rawLines(text) {
-		switch trimmed := strings.Trim(line, Whitespace); {
+		trimmed := strings.Trim(line, Whitespace)
+		switch {
 		case trimmed == "" || trimmed[0] == '#':
 		case line[0] == trimmed[0]:
 			entries = append(entries, entry{line, number, number})
 		case len(entries) == 0: // postalias skips a leading continuation line
 		default:
 			e := &entries[len(entries)-1]
-			e.text, e.last = e.text+line, number
+			e.text = e.text + line
+			e.last = number
 		}
 	}
+
 	all := map[string]Alias{}
 	for _, e := range entries {
 		m := aliasName.FindStringSubmatch(e.text)
@@ -48,16 +54,20 @@ func ParseAliases(text string) map[string]Alias {
 			before, _, _ := strings.Cut(aliasDecoration.ReplaceAllString(e.text, ""), ":")
 			m = []string{"", before, "", ""}
 		}
+
 		name := strings.ToLower(m[1] + m[2])
 		if _, seen := all[name]; seen {
 			continue
 		}
+
 		a := Alias{First: e.first, Last: e.last, Recipients: splitRecipients(m[3])}
 		if a.Recipients == nil {
 			a.Err = syntaxError(e.first, "expected NAME: RECIPIENT, ...")
 		}
+
 		all[name] = a
 	}
+
 	return all
 }
 
@@ -68,7 +78,10 @@ func splitRecipients(list string) (recipients []string) {
 		if m == nil {
 			return nil
 		}
-		recipients, list = append(recipients, m[1]+m[2]), list[len(m[0]):]
+
+		recipients = append(recipients, m[1]+m[2])
+		list = list[len(m[0]):]
 	}
+
 	return recipients
 }

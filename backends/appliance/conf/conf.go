@@ -26,6 +26,7 @@ func Lines(text string) []string {
 			kept = append(kept, line)
 		}
 	}
+
 	return kept
 }
 
@@ -34,7 +35,8 @@ func rawLines(text string) iter.Seq2[int, string] {
 	return func(yield func(int, string) bool) {
 		number := 0
 		for line := range strings.Lines(text) {
-			if number++; !yield(number, strings.TrimRight(line, "\r\n")) {
+			number++
+			if !yield(number, strings.TrimRight(line, "\r\n")) {
 				return
 			}
 		}
@@ -54,7 +56,9 @@ func trimmedLines(text string) iter.Seq2[int, string] {
 
 // syntaxError reports a line that the real program rejects. what must not quote the line,
 // which may contain a secret.
-func syntaxError(line int, what string) error { return fmt.Errorf("line %d: %s", line, what) }
+func syntaxError(line int, what string) error {
+	return fmt.Errorf("line %d: %s", line, what)
+}
 
 // FirstWord returns the first word of text, or "".
 func FirstWord(text string) string {
@@ -62,6 +66,7 @@ func FirstWord(text string) string {
 	if found := Words(line); len(found) > 0 {
 		return found[0]
 	}
+
 	return ""
 }
 

@@ -18,16 +18,22 @@ func ParseConninfo(text string) (host, port string, err error) {
 			return conninfoURI(rest)
 		}
 	}
+
 	values := map[string]string{}
 	for {
-		if text = strings.TrimLeft(text, Whitespace); text == "" {
+		text = strings.TrimLeft(text, Whitespace)
+		if text == "" {
 			return conninfoHost(values), values["port"], nil
 		}
+
 		key, rest, ok := strings.Cut(text, "=")
-		if key = strings.TrimRight(key, Whitespace); !ok || key == "" || strings.ContainsAny(key, Whitespace) {
+		key = strings.TrimRight(key, Whitespace)
+		if !ok || key == "" || strings.ContainsAny(key, Whitespace) {
 			return "", "", errConninfo
 		}
-		if values[key], text, ok = conninfoValue(strings.TrimLeft(rest, Whitespace)); !ok {
+
+		values[key], text, ok = conninfoValue(strings.TrimLeft(rest, Whitespace))
+		if !ok {
 			return "", "", errConninfo
 		}
 	}
@@ -47,7 +53,8 @@ func conninfoValue(text string) (value, rest string, ok bool) {
 	text, quoted := strings.CutPrefix(text, "'")
 	var b strings.Builder
 	for i := 0; i < len(text); i++ {
-		switch c := text[i]; {
+		c := text[i]
+		switch {
 		case c == '\\' && i+1 < len(text):
 			i++
 			b.WriteByte(text[i])
@@ -57,6 +64,7 @@ func conninfoValue(text string) (value, rest string, ok bool) {
 			b.WriteByte(c)
 		}
 	}
+
 	return b.String(), "", !quoted
 }
 
@@ -67,34 +75,48 @@ func conninfoURI(text string) (host, port string, err error) {
 	if at := strings.IndexByte(text, '@'); at >= 0 {
 		text = text[at+1:]
 	}
+
 	var hosts, ports []string
 	for part := range strings.SplitSeq(text, ",") {
 		var h, p string
-		if inner, ok := strings.CutPrefix(part, "["); ok {
-			if h, p, ok = strings.Cut(inner, "]"); !ok || p != "" && p[0] != ':' {
+
+		inner, ok := strings.CutPrefix(part, "[")
+		if ok {
+			h, p, ok = strings.Cut(inner, "]")
+			if !ok || (p != "" && p[0] != ':') {
 				return "", "", errConninfo
 			}
+
 			p = strings.TrimPrefix(p, ":")
 		} else {
 			h, p, _ = strings.Cut(part, ":")
 		}
-		if h, err = url.PathUnescape(h); err != nil {
+
+		h, err = url.PathUnescape(h)
+		if err != nil {
 			return "", "", errConninfo
 		}
-		hosts, ports = append(hosts, h), append(ports, p)
+
+		hosts = append(hosts, h)
+		ports = append(ports, p)
 	}
+
 	values := map[string]string{"host": strings.Join(hosts, ",")}
 	if strings.Join(ports, "") != "" {
 		values["port"] = strings.Join(ports, ",")
 	}
+
 	for pair := range strings.SplitSeq(query, "&") {
 		key, value, _ := strings.Cut(pair, "=")
 		if key != "host" && key != "hostaddr" && key != "port" {
 			continue
 		}
-		if values[key], err = url.PathUnescape(value); err != nil {
+
+		values[key], err = url.PathUnescape(value)
+		if err != nil {
 			return "", "", errConninfo
 		}
 	}
+
 	return conninfoHost(values), values["port"], nil
 }

@@ -30,32 +30,45 @@ type HBAName struct {
 // rejects the whole file.
 func ParseHBA(text string) ([]HBARule, error) {
 	var rules []HBARule
-	logical, start := "", 0
+	logical := ""
+	start := 0
+
 	for number, line := range rawLines(text) {
 		if logical == "" {
 			start = number
 		}
+
 		more, continued := strings.CutSuffix(line, `\`)
-		if logical += more; continued {
+		logical += more
+
+		if continued {
 			continue
 		}
+
 		fields, ok := hbaFields(logical)
-		if logical = ""; !ok {
+		logical = ""
+
+		if !ok {
 			return nil, syntaxError(start, "a quote without an end")
 		}
+
 		if len(fields) == 0 {
 			continue
 		}
+
 		rule, what := hbaRule(fields)
 		if what != "" {
 			return nil, syntaxError(start, what)
 		}
+
 		rule.Line = start
 		rules = append(rules, rule)
 	}
+
 	if logical != "" {
 		return nil, syntaxError(start, "a backslash at the end of the file")
 	}
+
 	return rules, nil
 }
 
@@ -68,8 +81,11 @@ func hbaFields(line string) (fields [][]HBAName, ok bool) {
 		if line == "" || line[0] == '#' {
 			return fields, true
 		}
+
 		var b strings.Builder
-		i, in := 0, false
+		i := 0
+		in := false
+
 		for ; i < len(line) && (in || !strings.ContainsRune(" \t\r\n,#", rune(line[i]))); i++ {
 			switch {
 			case line[i] != '"':
@@ -81,16 +97,20 @@ func hbaFields(line string) (fields [][]HBAName, ok bool) {
 				in = !in
 			}
 		}
+
 		if in {
 			return nil, false
 		}
+
 		name := HBAName{b.String(), line[0] == '"'}
 		if more {
 			fields[len(fields)-1] = append(fields[len(fields)-1], name)
 		} else {
 			fields = append(fields, []HBAName{name})
 		}
-		line, more = line[i:], strings.HasPrefix(line[i:], ",")
+
+		more = strings.HasPrefix(line[i:], ",")
+		line = line[i:]
 	}
 }
 
@@ -100,34 +120,47 @@ func hbaRule(fields [][]HBAName) (rule HBARule, what string) {
 		if len(fields) > 0 && len(fields[0]) == 1 {
 			word = fields[0][0].Text
 		}
+
 		fields = fields[min(1, len(fields)):]
 		return word
 	}
+
 	rule.Type = one()
 	if slices.Contains([]string{Include, IncludeIfExists, IncludeDir}, rule.Type) {
-		if rule.Path = one(); rule.Path == "" || len(fields) > 0 {
+		rule.Path = one()
+		if rule.Path == "" || len(fields) > 0 {
 			return rule, "an include without a single path"
 		}
+
 		return rule, ""
 	}
+
 	if !slices.Contains([]string{"local", "host", "hostssl", "hostnossl", "hostgssenc", "hostnogssenc"}, rule.Type) {
 		return rule, "not a connection type"
 	}
 	if len(fields) < 2 {
 		return rule, "no database or no user"
 	}
-	rule.Databases, rule.Users, fields = fields[0], fields[1], fields[2:]
+
+	rule.Databases = fields[0]
+	rule.Users = fields[1]
+	fields = fields[2:]
+
 	if rule.Type != "local" {
 		quoted := len(fields) > 0 && fields[0][0].Quoted
-		if rule.Address = one(); rule.Address == "" {
+		rule.Address = one()
+		if rule.Address == "" {
 			return rule, "no address"
 		}
-		if a, err := netip.ParseAddr(rule.Address); err == nil {
+
+		a, err := netip.ParseAddr(rule.Address)
+		if err == nil {
 			mask := one()
 			p, ok := Prefix(rule.Address, mask)
 			if !ok || !strings.ContainsAny(mask, ".:") || p.Addr().Is4() != a.Is4() {
 				return rule, "an address without a netmask"
 			}
+
 			rule.Address = p.String()
 		} else if p, err := netip.ParsePrefix(rule.Address); err == nil {
 			rule.Address = p.Masked().String()
@@ -137,18 +170,26 @@ func hbaRule(fields [][]HBAName) (rule HBARule, what string) {
 			rule.Address = `"` + rule.Address + `"` // a host with that name
 		}
 	}
+
 	rule.Method = one()
-	if !slices.Contains(hbaMethods(), rule.Method) || rule.Method == "peer" && rule.Type != "local" || rule.Method == "cert" && rule.Type != "hostssl" {
+	if !slices.Contains(hbaMethods(), rule.Method) ||
+		(rule.Method == "peer" && rule.Type != "local") ||
+		(rule.Method == "cert" && rule.Type != "hostssl") {
 		return rule, "not an authentication method"
 	}
+
 	for _, option := range fields {
 		if !strings.Contains(option[0].Text, "=") {
 			return rule, "an option without ="
 		}
 	}
+
 	return rule, ""
 }
 
 func hbaMethods() []string {
-	return []string{"trust", "reject", "scram-sha-256", "md5", "password", "gss", "sspi", "ident", "peer", "ldap", "radius", "cert", "pam", "bsd", "oauth"}
+	return []string{
+		"trust", "reject", "scram-sha-256", "md5", "password", "gss", "sspi", "ident", "peer", "ldap",
+		"radius", "cert", "pam", "bsd", "oauth",
+	}
 }

@@ -28,6 +28,7 @@ func Stanzas(source, text string) []Stanza {
 			found = append(found, Stanza{Words: words, Source: source, Err: checkStatement(number, words)})
 			continue
 		}
+
 		s := &found[len(found)-1]
 		s.Options = append(s.Options, words)
 		switch {
@@ -39,6 +40,7 @@ func Stanzas(source, text string) []Stanza {
 			s.Err = syntaxError(number, "option without a value")
 		}
 	}
+
 	return found
 }
 
@@ -50,6 +52,7 @@ func checkStatement(number int, words []string) error {
 		"ipx":   "static dynamic",
 		"can":   "static",
 	}
+
 	switch {
 	case !startsStanza(words[0]):
 		return syntaxError(number, "misplaced option")
@@ -59,6 +62,7 @@ func checkStatement(number int, words []string) error {
 	case !slices.Contains(Words(methods[words[2]]), words[3]):
 		return syntaxError(number, "unknown address family or method")
 	}
+
 	return nil
 }
 
@@ -72,11 +76,15 @@ func CheckStanzas(stanzas []Stanza) error {
 		if !defines(s) {
 			continue
 		}
-		if i := slices.Index(s.Words, "inherits"); i > 1 && (i+1 == len(s.Words) || !defined[s.Words[i+1]]) {
+
+		i := slices.Index(s.Words, "inherits")
+		if i > 1 && (i+1 == len(s.Words) || !defined[s.Words[i+1]]) {
 			return fmt.Errorf("%s: %s inherits from a stanza that does not exist", s.Source, s.Words[1])
 		}
+
 		defined[s.Words[1]] = true
 	}
+
 	return nil
 }
 
@@ -88,13 +96,18 @@ func logicalLines(text string) iter.Seq2[int, []string] {
 			if logical == "" && strings.HasPrefix(strings.Trim(line, Whitespace), "#") {
 				continue
 			}
+
 			more, continued := strings.CutSuffix(line, `\`)
-			if logical += more; continued {
+			logical += more
+
+			if continued {
 				continue
 			}
+
 			if words := Words(logical); len(words) > 0 && !yield(number, words) {
 				return
 			}
+
 			logical = ""
 		}
 	}
@@ -105,6 +118,7 @@ func startsStanza(word string) bool {
 	case "iface", "mapping", "auto", "source", "source-directory", "rename", "template", "no-auto-down", "no-scripts":
 		return true
 	}
+
 	return strings.HasPrefix(word, "allow-")
 }
 
@@ -140,12 +154,14 @@ func Interfaces(stanzas []Stanza) []Interface {
 	if len(stanzas) > maxStanzas {
 		return []Interface{{Problem: fmt.Sprintf("%s has more than %d stanzas", stanzas[0].Source, maxStanzas)}}
 	}
+
 	n := readNames(stanzas)
 	found := n.problems
 	for _, s := range stanzas {
 		if s.Words[0] != "iface" || len(s.Words) < 2 {
 			continue
 		}
+
 		for _, name := range n.of[s.Words[1]] {
 			i := Interface{Name: name, Start: n.start[name], Source: s.Source}
 			options := i.resolve(stanzas, s, 0)
@@ -153,18 +169,24 @@ func Interfaces(stanzas []Stanza) []Interface {
 				if i.Family != "inet" && i.Family != "inet6" {
 					continue // ipx, can
 				}
+
 				i.read(options)
 			}
+
 			same := func(o Interface) bool {
 				return o.Name == name && o.Family == i.Family && o.Supported() == i.Supported()
 			}
-			if at := slices.IndexFunc(found, same); at < 0 {
+
+			at := slices.IndexFunc(found, same)
+			if at < 0 {
 				found = append(found, i)
 			} else if found[at] != i && found[at].Problem == "" {
-				found[at].Problem = fmt.Sprintf("%s configures %s more than once for one address family", s.Source, name)
+				found[at].Problem = fmt.Sprintf("%s configures %s more than once for one address family",
+					s.Source, name)
 			}
 		}
 	}
+
 	return found
 }
 
@@ -176,22 +198,33 @@ const maxInherits = 16
 func (i *Interface) resolve(stanzas []Stanza, s Stanza, depth int) (options [][]string) {
 	head := s.Words[2:]
 	if n := len(head); n >= 2 && head[n-2] == "inherits" {
-		parent := slices.IndexFunc(stanzas, func(o Stanza) bool { return defines(o) && o.Words[1] == head[n-1] })
-		if head = head[:n-2]; parent < 0 || depth == maxInherits {
+		parent := slices.IndexFunc(stanzas, func(o Stanza) bool {
+			return defines(o) && o.Words[1] == head[n-1]
+		})
+
+		head = head[:n-2]
+
+		if parent < 0 || depth == maxInherits {
 			i.Problem = fmt.Sprintf("%s: %s inherits from a stanza that does not exist", s.Source, s.Words[1])
 			return nil
 		}
-		if options = i.resolve(stanzas, stanzas[parent], depth+1); len(head) == 0 {
+
+		options = i.resolve(stanzas, stanzas[parent], depth+1)
+		if len(head) == 0 {
 			return append(options, s.Options...)
 		}
 	}
+
 	if len(head) != 2 && s.Words[0] == "iface" {
 		i.Problem = fmt.Sprintf("%s: the iface line of %s is not \"iface NAME FAMILY METHOD\"", s.Source, s.Words[1])
 		return nil
 	}
+
 	if len(head) == 2 {
-		i.Family, i.Method = head[0], head[1]
+		i.Family = head[0]
+		i.Method = head[1]
 	}
+
 	return append(options, s.Options...)
 }
 
@@ -204,22 +237,27 @@ func defines(s Stanza) bool {
 func (i *Interface) read(options [][]string) {
 	values := map[string]string{}
 	for _, o := range options {
-		name, value := o[0], strings.Join(o[1:], " ")
+		name := o[0]
+		value := strings.Join(o[1:], " ")
 		switch name {
 		case "address", "netmask", "gateway", "autoconf":
 			if old, ok := values[name]; ok && old != value {
 				i.problem("has two values of " + name)
 			}
+
 			values[name] = value
 		}
 	}
+
 	i.NoSLAAC = i.Family == "inet6" && i.Method == "static" && values["autoconf"] != "1" // ifupdown defaults to 0
 	if g, ok := values["gateway"]; ok {
 		a, err := netip.ParseAddr(g)
-		if i.Gateway = a; err != nil || a.Is6() != (i.Family == "inet6") {
+		i.Gateway = a
+		if err != nil || a.Is6() != (i.Family == "inet6") {
 			i.problem("has a gateway that is not an address of its family")
 		}
 	}
+
 	if i.Method == "static" {
 		i.address(values["address"], values["netmask"])
 	}
@@ -232,21 +270,28 @@ func (i *Interface) address(text, mask string) {
 		i.problem("is static without an address")
 		return
 	}
+
 	bare, length, given := strings.Cut(text, "/")
 	a, err := netip.ParseAddr(bare)
 	if err != nil || a.Is6() != (i.Family == "inet6") || a.Zone() != "" {
 		i.problem("has an address that is not valid for its family")
 		return
 	}
+
 	bits, ok := maskBits(a, length)
 	if mask != "" {
 		other, valid := maskBits(a, mask)
 		if given && other != bits {
-			i.problem(fmt.Sprintf("has the prefix length /%s and the netmask %s, which contradict each other", length, mask))
+			i.problem(fmt.Sprintf("has the prefix length /%s and the netmask %s, which contradict each other",
+				length, mask))
 			return
 		}
-		bits, ok, given = other, valid, true
+
+		bits = other
+		ok = valid
+		given = true
 	}
+
 	switch {
 	case !given:
 		i.problem("has neither a prefix length nor a netmask")
@@ -269,23 +314,28 @@ func Prefix(address, mask string) (p netip.Prefix, ok bool) {
 	if err != nil {
 		return p, false
 	}
+
 	bits, ok := maskBits(a, mask)
 	return netip.PrefixFrom(a, bits).Masked(), ok
 }
 
 // maskBits reads a prefix length, or a mask such as 255.255.255.0.
 func maskBits(a netip.Addr, mask string) (bits int, ok bool) {
-	if bits, ok = number(mask, a.BitLen()); ok {
+	bits, ok = number(mask, a.BitLen())
+	if ok {
 		return bits, true
 	}
+
 	m, err := netip.ParseAddr(mask)
 	if err != nil || m.BitLen() != a.BitLen() {
 		return 0, false
 	}
+
 	ones := 0
 	for _, b := range m.AsSlice() {
 		ones += mathbits.OnesCount8(b)
 	}
+
 	// A valid mask has only leading ones.
 	all, _ := netip.AddrFromSlice(bytes.Repeat([]byte{0xff}, a.BitLen()/8))
 	return ones, netip.PrefixFrom(all, ones).Masked().Addr() == m

@@ -25,7 +25,8 @@ type MonitTest struct {
 	Minutes  int     // from a preceding "# for_minutes: 5" comment, else 0
 
 	// The commands that the test runs, if any. They may contain passwords: never print them.
-	OnFailure, OnRecovery string
+	OnFailure  string
+	OnRecovery string
 }
 
 // monitToken matches a comment, a quoted string, an operator, a word, or a stray character.
@@ -34,13 +35,17 @@ var monitToken = regexp.MustCompile(`#[^\n]*|"[^"\n]*"|'[^'\n]*'|[<>=!]+|[^ \t\r
 // ParseMonitSettings returns the "daemon" (poll interval) and Include directives of any
 // control file. It does not validate the file.
 func ParseMonitSettings(text string) (settings []Directive) {
-	tokens := slices.DeleteFunc(monitToken.FindAllString(text, -1), func(s string) bool { return s[0] == '#' })
+	tokens := slices.DeleteFunc(monitToken.FindAllString(text, -1), func(s string) bool {
+		return s[0] == '#'
+	})
+
 	for i := 0; i+1 < len(tokens); i++ {
 		name := strings.ToLower(tokens[i])
-		if name == Include || name == "daemon" && i > 0 && strings.EqualFold(tokens[i-1], "set") {
+		if name == Include || (name == "daemon" && i > 0 && strings.EqualFold(tokens[i-1], "set")) {
 			settings = append(settings, Directive{Name: name, Args: []string{strings.Trim(tokens[i+1], `"'`)}})
 		}
 	}
+
 	return settings
 }
 
@@ -53,10 +58,12 @@ const (
 var (
 	monitHTTPD = regexp.MustCompile(`(?i)^set httpd unixsocket /[\w./]+ uid root gid root permission 0600 allow localhost `)
 	monitCheck = regexp.MustCompile(`(?i)^check (?:(system) (\w+)|(filesystem) (\w+) (?:with )?path (/[\w.+~/-]*|"/[^"]*")|(network) (\w+) (?:with )?interface ([a-z][\w.-]*|"[\w.-]+")) `)
-	monitIf    = regexp.MustCompile(`(?i)^if (?:failed (link)|(space|inode|memory|swap|cpu) (?:usage )?` + monitOperator + ` ([0-9]+(?:\.[0-9]+)?) %|(loadavg) \(1min\) per core ` + monitOperator + ` ([0-9]+(?:\.[0-9]+)?)|(upload|download) ` + monitOperator + ` ([0-9]+) ([km]?)b/s) `)
-	monitThen  = regexp.MustCompile(`(?i)^` + monitAction)
-	monitFor   = regexp.MustCompile(`(?i)^(?:for )?([0-9]+) cycles? `)
-	monitElse  = regexp.MustCompile(`(?i)^else if succeeded ` + monitAction)
+	monitIf    = regexp.MustCompile(`(?i)^if (?:failed (link)|(space|inode|memory|swap|cpu) (?:usage )?` +
+		monitOperator + ` ([0-9]+(?:\.[0-9]+)?) %|(loadavg) \(1min\) per core ` + monitOperator +
+		` ([0-9]+(?:\.[0-9]+)?)|(upload|download) ` + monitOperator + ` ([0-9]+) ([km]?)b/s) `)
+	monitThen = regexp.MustCompile(`(?i)^` + monitAction)
+	monitFor  = regexp.MustCompile(`(?i)^(?:for )?([0-9]+) cycles? `)
+	monitElse = regexp.MustCompile(`(?i)^else if succeeded ` + monitAction)
 )
 
 // ParseMonitChecks parses the resource checks that Keel writes, in any equivalent layout.
@@ -65,6 +72,7 @@ var (
 func ParseMonitChecks(text string) (services []MonitService, err error) {
 	p := newMonitParser(text)
 	p.accept(monitHTTPD)
+
 	for p.offset < len(p.text) {
 		line := p.lines[p.offset]
 		if m := p.accept(monitCheck); m != nil {
@@ -72,19 +80,27 @@ func ParseMonitChecks(text string) (services []MonitService, err error) {
 			if len(m) > 2 {
 				s.Target = strings.Trim(m[2], `"`)
 			}
-			if slices.ContainsFunc(services, func(o MonitService) bool { return strings.EqualFold(o.Name, s.Name) }) {
+
+			if slices.ContainsFunc(services, func(o MonitService) bool {
+				return strings.EqualFold(o.Name, s.Name)
+			}) {
 				return nil, syntaxError(line, "duplicate service name")
 			}
+
 			services = append(services, s)
 			continue
 		}
+
 		test, ok := p.test()
+
 		last := len(services) - 1
 		if !ok || last < 0 || services[last].Type != test.serviceType() {
 			return nil, syntaxError(line, "invalid or unsupported statement")
 		}
+
 		services[last].Tests = append(services[last].Tests, test)
 	}
+
 	return services, nil
 }
 
@@ -95,13 +111,16 @@ func (t MonitTest) serviceType() string {
 	case "link", "upload", "download":
 		return "network"
 	}
+
 	return "system"
 }
 
 type monitParser struct {
-	text           string // the tokens, each followed by a space
-	offset         int
-	lines, minutes map[int]int // line number and for_minutes comment by token offset
+	text   string // the tokens, each followed by a space
+	offset int
+	// line number and for_minutes comment by token offset
+	lines   map[int]int
+	minutes map[int]int
 }
 
 func newMonitParser(text string) *monitParser {
@@ -109,7 +128,8 @@ func newMonitParser(text string) *monitParser {
 	var b strings.Builder
 	for n, line := range rawLines(text) {
 		for _, token := range monitToken.FindAllString(line, -1) {
-			if value, ok := strings.CutPrefix(token, "# for_minutes:"); ok {
+			value, ok := strings.CutPrefix(token, "# for_minutes:")
+			if ok {
 				p.minutes[b.Len()], _ = number(strings.Trim(value, Whitespace), 1<<20)
 			} else if token[0] != '#' {
 				p.lines[b.Len()] = n
@@ -117,6 +137,7 @@ func newMonitParser(text string) *monitParser {
 			}
 		}
 	}
+
 	p.text = b.String()
 	return p
 }
@@ -127,29 +148,49 @@ func (p *monitParser) accept(statement *regexp.Regexp) []string {
 	if m == nil {
 		return nil
 	}
+
 	p.offset += len(m[0])
 	return slices.DeleteFunc(m[1:], func(s string) bool { return s == "" })
 }
 
 func (p *monitParser) test() (t MonitTest, ok bool) {
 	t = MonitTest{Cycles: 1, Minutes: p.minutes[p.offset]}
-	condition, cycles, action := p.accept(monitIf), p.accept(monitFor), p.accept(monitThen)
+	condition := p.accept(monitIf)
+	cycles := p.accept(monitFor)
+
+	action := p.accept(monitThen)
 	if condition == nil || action == nil {
 		return t, false
 	}
-	t.OnFailure, t.OnRecovery = cmp.Or(action...), cmp.Or(p.accept(monitElse)...)
+
+	t.OnFailure = cmp.Or(action...)
+	t.OnRecovery = cmp.Or(p.accept(monitElse)...)
 	t.Resource = strings.ToLower(condition[0])
+
 	if len(condition) > 2 {
-		symbols := map[string]string{"gt": ">", "greater": ">", "ge": ">=", "lt": "<", "less": "<", "le": "<=", "eq": "=", "==": "=", "ne": "!="}
+		symbols := map[string]string{
+			"gt":      ">",
+			"greater": ">",
+			"ge":      ">=",
+			"lt":      "<",
+			"less":    "<",
+			"le":      "<=",
+			"eq":      "=",
+			"==":      "=",
+			"ne":      "!=",
+		}
+
 		t.Operator = cmp.Or(symbols[strings.ToLower(condition[1])], condition[1])
 		t.Limit, _ = strconv.ParseFloat(condition[2], 64)
 	}
+
 	if len(condition) > 3 {
 		t.Limit *= map[string]float64{"k": 1 << 10, "m": 1 << 20}[strings.ToLower(condition[3])]
 	}
 	if cycles == nil {
 		return t, true
 	}
+
 	t.Cycles, ok = number(cycles[0], 64)
 	return t, ok && t.Cycles > 0
 }

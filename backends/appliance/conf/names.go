@@ -19,44 +19,58 @@ func readNames(stanzas []Stanza) names {
 	n := names{of: map[string][]string{}, start: map[string]string{"lo": "auto"}}
 	logical := map[string]bool{}   // names used only as logical names
 	elsewhere := map[string]bool{} // interfaces with a stanza of another name
+
 	for _, s := range stanzas {
 		for _, o := range s.Options {
 			if s.Words[0] == "mapping" && o[0] == "map" {
 				logical[o[len(o)-1]] = true
 			}
 		}
+
 		if k := len(s.Words); k > 2 && s.Words[k-2] == "inherits" {
 			logical[s.Words[k-1]] = true
 		}
+
 		class, ok := strings.CutPrefix(s.Words[0], "allow-")
 		if !ok && s.Words[0] != "auto" {
 			continue
 		}
+
 		for _, word := range s.Words[1:] {
 			name, to, renamed := strings.Cut(word, "=")
 			switch {
 			case strings.Contains(name, "/") && renamed:
-				n.problems = append(n.problems, Interface{Source: s.Source, Problem: fmt.Sprintf(
-					"%s: which interfaces %q stands for is known only to the kernel", s.Source, name)})
+				n.problems = append(n.problems, Interface{
+					Source: s.Source,
+					Problem: fmt.Sprintf(
+						"%s: which interfaces %q stands for is known only to the kernel", s.Source, name),
+				})
+
 				logical[to] = true
 			case strings.Contains(name, "/"):
 				n.match(stanzas, name, class)
 			default:
 				n.begin(name, class)
 				if renamed && to != name {
-					n.of[to], logical[to], elsewhere[name] = append(n.of[to], name), true, true
+					n.of[to] = append(n.of[to], name)
+					logical[to] = true
+					elsewhere[name] = true
 				}
 			}
 		}
 	}
+
 	for _, s := range stanzas {
 		if s.Words[0] != "iface" || len(s.Words) < 2 || slices.Contains(n.of[s.Words[1]], s.Words[1]) {
 			continue
 		}
-		if name := s.Words[1]; name != "lo" && !elsewhere[name] && (!logical[name] || n.start[name] != "") {
+
+		name := s.Words[1]
+		if name != "lo" && !elsewhere[name] && (!logical[name] || n.start[name] != "") {
 			n.of[name] = append(n.of[name], name)
 		}
 	}
+
 	n.dropMapped(stanzas)
 	return n
 }
@@ -96,23 +110,34 @@ func (n *names) dropMapped(stanzas []Stanza) {
 		if s.Words[0] != "mapping" {
 			continue
 		}
+
 		mapped := func(name string) bool {
-			return slices.ContainsFunc(s.Words[1:], func(pattern string) bool { return globMatch(pattern, name) })
+			return slices.ContainsFunc(s.Words[1:], func(pattern string) bool {
+				return globMatch(pattern, name)
+			})
 		}
+
 		add := func(name string) {
 			if mapped(name) && !done[name] && name != "lo" {
 				done[name] = true
-				n.problems = append(n.problems, Interface{Name: name, Source: s.Source, Problem: fmt.Sprintf(
-					"%s: a mapping script chooses the stanza of %s, and was not run", s.Source, name)})
+
+				n.problems = append(n.problems, Interface{
+					Name:   name,
+					Source: s.Source,
+					Problem: fmt.Sprintf(
+						"%s: a mapping script chooses the stanza of %s, and was not run", s.Source, name),
+				})
 			}
 		}
 		for _, name := range sortedKeys(n.start) {
 			add(name)
 		}
+
 		for _, logical := range sortedKeys(n.of) {
 			for _, name := range n.of[logical] {
 				add(name)
 			}
+
 			n.of[logical] = slices.DeleteFunc(n.of[logical], mapped)
 		}
 	}

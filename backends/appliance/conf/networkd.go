@@ -15,11 +15,16 @@ type Network struct {
 	Names      []string
 	Conditions bool
 
-	dhcp                 string // yes, no, ipv4 or ipv6
-	acceptRA, linkLocal  string
-	member, unmanaged    bool // it belongs to a bridge or bond; networkd leaves it alone
-	addresses, gateways  []string
-	inRoute, destination bool
+	dhcp      string // yes, no, ipv4 or ipv6
+	acceptRA  string
+	linkLocal string
+	// It belongs to a bridge or bond; networkd leaves it alone.
+	member      bool
+	unmanaged   bool
+	addresses   []string
+	gateways    []string
+	inRoute     bool
+	destination bool
 }
 
 // ParseNetwork parses a file of systemd.network(5), followed by the text of its drop-ins.
@@ -28,9 +33,11 @@ func ParseNetwork(text string) Network {
 	n := Network{dhcp: "no"}
 	for s := range sections(unfolded(text)) {
 		if s.key == "" && !s.assigned {
-			n.inRoute, n.destination = s.section == "Route", false
+			n.inRoute = s.section == "Route"
+			n.destination = false
 			continue
 		}
+
 		switch s.section + "." + s.key {
 		case "Match.Name":
 			n.Names = assign(n.Names, s.value)
@@ -57,9 +64,10 @@ func ParseNetwork(text string) Network {
 				n.destination = true
 			}
 		default:
-			n.Conditions = n.Conditions || s.section == "Match" && s.value != ""
+			n.Conditions = n.Conditions || (s.section == "Match" && s.value != "")
 		}
 	}
+
 	return n
 }
 
@@ -73,7 +81,8 @@ func assign(list []string, value string) []string {
 
 // normalizeBool returns yes or no for the spellings of a boolean, and other words in lower case.
 func normalizeBool(value string) string {
-	switch value = strings.ToLower(value); value {
+	value = strings.ToLower(value)
+	switch value {
 	case "1", "yes", "y", "true", "t", "on", "both":
 		return "yes"
 	case "0", "no", "n", "false", "f", "off", "none", "":
@@ -83,6 +92,7 @@ func normalizeBool(value string) string {
 	case "v6":
 		return "ipv6"
 	}
+
 	return value
 }
 
@@ -90,7 +100,8 @@ func normalizeBool(value string) string {
 // backslash joins a line with the next one that is not a comment.
 func unfolded(text string) iter.Seq2[int, string] {
 	return func(yield func(int, string) bool) {
-		logical, start := "", 0
+		logical := ""
+		start := 0
 		for number, line := range trimmedLines(text) {
 			if line != "" && strings.ContainsRune("#;", rune(line[0])) {
 				continue
@@ -98,16 +109,21 @@ func unfolded(text string) iter.Seq2[int, string] {
 			if logical == "" {
 				start = number
 			}
+
 			more, continued := strings.CutSuffix(line, `\`)
-			if logical += more; continued {
+			logical += more
+			if continued {
 				logical += " "
 				continue
 			}
+
 			if !yield(start, strings.Trim(logical, Whitespace)) {
 				return
 			}
+
 			logical = ""
 		}
+
 		if logical != "" {
 			yield(start, strings.Trim(logical, Whitespace))
 		}
@@ -124,46 +140,64 @@ func (n Network) Interfaces(source, name string) []Interface {
 		if n.dhcp == "yes" || n.dhcp == version {
 			i.Method = "dhcp"
 		}
+
 		for _, text := range n.addresses {
 			if strings.Contains(text, ":") != (family == "inet6") {
 				continue
 			}
+
 			p, err := netip.ParsePrefix(text)
 			switch {
 			case err != nil || p.Addr().IsUnspecified():
 				i.problem("has an address that networkd completes at run time")
-			case i.Address.IsValid() && i.Address != p || i.Method == "dhcp":
+			case (i.Address.IsValid() && i.Address != p) || i.Method == "dhcp":
 				i.problem("configures more than one address")
 			}
-			i.Method, i.Address = "static", p
+
+			i.Method = "static"
+			i.Address = p
 		}
+
 		for _, text := range n.gateways {
 			a, err := netip.ParseAddr(text)
 			if err == nil && a.Is6() == (family == "inet6") {
 				if i.Gateway.IsValid() && i.Gateway != a {
 					i.problem("has more than one gateway")
 				}
+
 				i.Gateway = a
 			}
 		}
-		ra := n.acceptRA != "no" && (n.acceptRA == "yes" || !n.member && (n.linkLocal == "" || n.linkLocal == "yes" || n.linkLocal == "ipv6"))
+
+		ra := n.acceptRA != "no" &&
+			(n.acceptRA == "yes" || (!n.member && (n.linkLocal == "" || n.linkLocal == "yes" || n.linkLocal == "ipv6")))
 		switch {
 		case n.unmanaged:
-			i = Interface{Name: name, Family: family, Method: "manual", Start: "auto", Source: source}
+			i = Interface{
+				Name:   name,
+				Family: family,
+				Method: "manual",
+				Start:  "auto",
+				Source: source,
+			}
 		case family == "inet6" && i.Method == "" && ra:
 			i.Method = "auto"
 		case family == "inet6" && i.Method == "static":
 			i.NoSLAAC = !ra
 		}
+
 		if i.Method != "" {
 			found = append(found, i)
 		}
 	}
+
 	return found
 }
 
 // Matches reports whether Name= matches the interface. It ignores other conditions.
 func (n Network) Matches(name string) bool {
 	not := len(n.Names) > 0 && strings.HasPrefix(n.Names[0], "!")
-	return not != slices.ContainsFunc(n.Names, func(pattern string) bool { return globMatch(strings.TrimPrefix(pattern, "!"), name) })
+	return not != slices.ContainsFunc(n.Names, func(pattern string) bool {
+		return globMatch(strings.TrimPrefix(pattern, "!"), name)
+	})
 }

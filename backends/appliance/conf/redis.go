@@ -12,6 +12,7 @@ func ParseRedis(text string) ([]Directive, error) {
 		if line == "" || line[0] == '#' {
 			continue
 		}
+
 		args, ok := redisWords(line)
 		if !ok {
 			return nil, syntaxError(number, "unbalanced quotes")
@@ -19,11 +20,13 @@ func ParseRedis(text string) ([]Directive, error) {
 		if len(args) == 0 {
 			continue
 		}
+
 		name := strings.ToLower(args[0])
 		if name == Include || name == "port" {
 			found = append(found, Directive{Line: number, Name: name, Args: args[1:]})
 		}
 	}
+
 	return found, nil
 }
 
@@ -31,9 +34,11 @@ func ParseRedis(text string) ([]Directive, error) {
 // quotes only \'. After a closing quote, a blank must follow.
 func redisWords(line string) (words []string, ok bool) {
 	for {
-		if line = strings.TrimLeft(line, Whitespace); line == "" {
+		line = strings.TrimLeft(line, Whitespace)
+		if line == "" {
 			return words, true
 		}
+
 		var word strings.Builder
 		for line != "" && !strings.ContainsRune(Whitespace, rune(line[0])) {
 			quote := line[0]
@@ -42,13 +47,16 @@ func redisWords(line string) (words []string, ok bool) {
 				line = line[1:]
 				continue
 			}
+
 			inner, rest, closed := redisQuoted(line[1:], quote)
-			if !closed || rest != "" && !strings.ContainsRune(Whitespace, rune(rest[0])) {
+			if !closed || (rest != "" && !strings.ContainsRune(Whitespace, rune(rest[0]))) {
 				return nil, false
 			}
+
 			word.WriteString(inner)
 			line = rest
 		}
+
 		words = append(words, word.String())
 	}
 }
@@ -60,7 +68,7 @@ func redisQuoted(line string, quote byte) (inner, rest string, closed bool) {
 		switch {
 		case c == quote:
 			return b.String(), line[i+1:], true
-		case c != '\\' || i+1 == len(line) || quote == '\'' && line[i+1] != '\'':
+		case c != '\\' || i+1 == len(line) || (quote == '\'' && line[i+1] != '\''):
 			b.WriteByte(c)
 		case quote == '"' && line[i+1] == 'x' && i+3 < len(line) && isHex(line[i+2:i+4]):
 			n, _ := strconv.ParseUint(line[i+2:i+4], 16, 8)
@@ -68,13 +76,15 @@ func redisQuoted(line string, quote byte) (inner, rest string, closed bool) {
 			i += 3
 		default:
 			i++
-			if at := strings.IndexByte("nrtba", line[i]); quote == '"' && at >= 0 {
+			at := strings.IndexByte("nrtba", line[i])
+			if quote == '"' && at >= 0 {
 				b.WriteByte("\n\r\t\b\a"[at])
 			} else {
 				b.WriteByte(line[i])
 			}
 		}
 	}
+
 	return "", "", false
 }
 

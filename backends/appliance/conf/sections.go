@@ -8,9 +8,11 @@ import (
 // A setting is a line "key = value" below a [section]. A line that begins a section has
 // only its name; a line without "=" has only a key.
 type setting struct {
-	line                int
-	section, key, value string
-	assigned            bool // the line has a "="
+	line     int
+	section  string
+	key      string
+	value    string
+	assigned bool // the line has a "="
 }
 
 // sections yields the settings of a string, whose lines were read with the comments of
@@ -22,17 +24,25 @@ func sections(lines iter.Seq2[int, string]) iter.Seq[setting] {
 			if line == "" {
 				continue
 			}
+
 			s := setting{line: number}
-			if name, ok := strings.CutPrefix(line, "["); ok {
+
+			name, ok := strings.CutPrefix(line, "[")
+			if ok {
 				section, _, ok = strings.Cut(name, "]")
-				if section = strings.Trim(section, Whitespace); !ok {
+				section = strings.Trim(section, Whitespace)
+				if !ok {
 					section = ""
 				}
 			} else {
 				key, value, assigned := strings.Cut(line, "=")
-				s.key, s.value, s.assigned = strings.Trim(key, Whitespace), strings.Trim(value, Whitespace), assigned
+				s.key = strings.Trim(key, Whitespace)
+				s.value = strings.Trim(value, Whitespace)
+				s.assigned = assigned
 			}
-			if s.section = section; !yield(s) {
+
+			s.section = section
+			if !yield(s) {
 				return
 			}
 		}

@@ -15,11 +15,14 @@ func Assignments(text string, names ...string) map[string]string {
 		if !ok || !slices.Contains(names, name) {
 			continue
 		}
+
 		delete(values, name)
+
 		if value, ok := shellWord(rest); ok {
 			values[name] = value
 		}
 	}
+
 	return values
 }
 
@@ -38,12 +41,16 @@ func shellWord(text string) (word string, ok bool) {
 			quote = c
 		case quote != 0 && c == quote:
 			quote = 0
-		case c == '\\' && quote != '\'' && i+1 < len(text) && (quote == 0 || strings.IndexByte("\"\\$`", text[i+1]) >= 0):
+		case c == '\\' &&
+			quote != '\'' &&
+			i+1 < len(text) &&
+			(quote == 0 || strings.IndexByte("\"\\$`", text[i+1]) >= 0):
 			i++
 			b.WriteByte(text[i])
 		default:
 			b.WriteByte(c)
 		}
 	}
+
 	return b.String(), quote == 0
 }

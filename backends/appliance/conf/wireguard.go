@@ -32,13 +32,20 @@ type Peer struct {
 
 // ParseWireGuard parses a file of wg-quick(8). An error means that wg rejects the file.
 func ParseWireGuard(text string) (w WireGuard, err error) {
-	comment := func(line string) string { before, _, _ := strings.Cut(line, "#"); return before }
+	comment := func(line string) string {
+		before, _, _ := strings.Cut(line, "#")
+		return before
+	}
 	for s := range sections(stripped(text, comment)) {
 		var p *Peer
 		if n := len(w.Peers); n > 0 {
 			p = &w.Peers[n-1]
 		}
-		section, key, ok := strings.ToLower(s.section), strings.ToLower(s.key), true
+
+		section := strings.ToLower(s.section)
+		key := strings.ToLower(s.key)
+		ok := true
+
 		switch {
 		case key == "" && !s.assigned && section == "peer":
 			w.Peers = append(w.Peers, Peer{})
@@ -52,10 +59,12 @@ func ParseWireGuard(text string) (w WireGuard, err error) {
 		default:
 			ok = false
 		}
+
 		if !ok {
 			return WireGuard{}, syntaxError(s.line, "not a valid setting of wg-quick")
 		}
 	}
+
 	seen := map[string]bool{}
 	for _, p := range w.Peers {
 		switch {
@@ -64,8 +73,10 @@ func ParseWireGuard(text string) (w WireGuard, err error) {
 		case seen[p.PublicKey]:
 			return WireGuard{}, errors.New("two [Peer] sections have the same PublicKey")
 		}
+
 		seen[p.PublicKey] = true
 	}
+
 	return w, nil
 }
 
@@ -80,10 +91,12 @@ func (w *WireGuard) set(key, value string) (ok bool) {
 	case "mtu":
 		w.MTU, ok = number(value, 65535)
 	case "privatekey":
-		w.InlineKey, ok = true, true
+		w.InlineKey = true
+		ok = true
 	case "dns", "table", "saveconfig", "fwmark":
 		ok = true
 	}
+
 	return ok
 }
 
@@ -94,6 +107,7 @@ func (w *WireGuard) command(line string) {
 		w.KeyFile = words[4]
 		return
 	}
+
 	w.Commands = true
 }
 
@@ -101,20 +115,25 @@ func (p *Peer) set(key, value string) (ok bool) {
 	switch key {
 	case "publickey":
 		raw, err := base64.StdEncoding.Strict().DecodeString(value)
-		p.PublicKey, ok = value, err == nil && len(raw) == 32
+		p.PublicKey = value
+		ok = err == nil && len(raw) == 32
 	case "presharedkey":
 		ok = true
 	case "endpoint":
-		p.Endpoint, ok = value, isEndpoint(value)
+		p.Endpoint = value
+		ok = isEndpoint(value)
 	case "allowedips":
 		var more []netip.Prefix
 		more, ok = prefixes(value)
 		p.AllowedIPs = append(p.AllowedIPs, more...)
 	case "persistentkeepalive":
-		if p.Keepalive, ok = number(value, 65535); value == "off" {
-			p.Keepalive, ok = 0, true
+		p.Keepalive, ok = number(value, 65535)
+		if value == "off" {
+			p.Keepalive = 0
+			ok = true
 		}
 	}
+
 	return ok
 }
 
@@ -125,8 +144,10 @@ func isEndpoint(s string) bool {
 	if at <= 0 {
 		return false
 	}
+
 	host := s[:at]
-	if inner, ok := strings.CutPrefix(host, "["); ok {
+	inner, ok := strings.CutPrefix(host, "[")
+	if ok {
 		a, err := netip.ParseAddr(strings.TrimSuffix(inner, "]"))
 		ok = err == nil && a.Is6() && strings.HasSuffix(inner, "]")
 		if !ok {
@@ -135,6 +156,7 @@ func isEndpoint(s string) bool {
 	} else if strings.Contains(host, ":") {
 		return false
 	}
+
 	port, ok := number(s[at+1:], 65535)
 	return ok && port > 0
 }
@@ -142,18 +164,24 @@ func isEndpoint(s string) bool {
 // prefixes parses a list of addresses with or without a prefix length.
 func prefixes(list string) (found []netip.Prefix, ok bool) {
 	for word := range strings.SplitSeq(list, ",") {
-		if word = strings.Trim(word, Whitespace); word == "" {
+		word = strings.Trim(word, Whitespace)
+		if word == "" {
 			continue
 		}
+
 		p, err := netip.ParsePrefix(word)
 		if a, bare := netip.ParseAddr(word); bare == nil && a.Zone() == "" {
-			p, err = netip.PrefixFrom(a, a.BitLen()), nil
+			p = netip.PrefixFrom(a, a.BitLen())
+			err = nil
 		}
+
 		if err != nil {
 			return nil, false
 		}
+
 		found = append(found, p)
 	}
+
 	return found, true
 }
 

@@ -39,40 +39,58 @@ type Options struct {
 func Targets(o Options) (all []drift.Planner) {
 	spec := o.Host.Spec
 	var tasks []*task
+
 	add := func(declared bool, id string, plan func(context.Context, *plan) error) *task {
 		t := &task{Options: &o, id: id, fields: []drift.Path{strings.Split(id, ".")}, plan: plan}
 		if declared {
 			tasks = append(tasks, t)
 		}
+
 		return t
 	}
+
 	add(spec.Has("instance", "hostname"), "instance.hostname", planHostname)
 	add(spec.Has("instance", "fqdn"), "instance.fqdn", planFQDN)
+
 	for _, name := range spec.Keys("users") {
 		add(spec.Has("users", name), "users."+name, planUser)
 	}
+
 	add(spec.Has("locale", "timezone"), "locale.timezone", planTimezone)
 	add(spec.Has("locale", "lang"), "locale.lang", planLang)
 	add(spec.Has("security", "alerts"), "security.alerts", planAlerts)
-	add(spec.Text("database", "server", "engine") == "mariadb" && o.Host.Live, "database.server.read_only", planReadOnly)
+
+	add(
+		spec.Text("database", "server", "engine") == "mariadb" && o.Host.Live,
+		"database.server.read_only",
+		planReadOnly,
+	)
+
 	// Monit validates and reloads its files together, so one task owns them all.
 	monitor := add(spec.Has("monitor") || o.Selection != nil, "monitor", planMonitor)
 	monitor.fields = append(monitor.fields, drift.Path{"derived", "monit"})
+
 	if o.Selection != nil {
 		tasks = append(tasks, overlayTasks(&o)...)
 		add(true, "derived.overlays", planRecord)
 	}
+
 	add(spec.Has("firewall"), "derived.firewall", planFirewall)
 
 	var covered []drift.Path
 	for _, t := range tasks {
-		all, covered = append(all, t), append(covered, t.fields...)
+		all = append(all, t)
+		covered = append(covered, t.fields...)
 	}
+
 	for _, t := range o.Diff {
-		if slices.Contains([]string{"network", "tls", "hub", "database", "appliance"}, t.ID()) && spec.Has(t.ID()) && !slices.Contains(o.Skip, t.ID()) {
+		if slices.Contains([]string{"network", "tls", "hub", "database", "appliance"}, t.ID()) &&
+			spec.Has(t.ID()) &&
+			!slices.Contains(o.Skip, t.ID()) {
 			all = append(all, ReportOnly{t, covered})
 		}
 	}
+
 	return all
 }
 
@@ -90,17 +108,25 @@ type ReportOnly struct {
 // Observe omits the fields that other targets correct.
 func (t ReportOnly) Observe(ctx context.Context) (declared, observed drift.State, err error) {
 	declared, observed, err = t.Target.Observe(ctx)
-	return slices.DeleteFunc(slices.Clone(declared), func(f drift.Field) bool { return covers(t.except, f.Path) }), observed, err
+	return slices.DeleteFunc(slices.Clone(declared), func(f drift.Field) bool {
+		return covers(t.except, f.Path)
+	}), observed, err
 }
 
 // Plan refuses each field that drifted.
 func (ReportOnly) Plan(_ context.Context, r drift.Report) (steps []drift.Step, err error) {
 	for _, f := range r {
 		if f.Verdict == drift.Drift {
-			steps = append(steps, drift.Step{Text: f.Path.String(), Writes: []drift.Path{f.Path}, Refuse: fmt.Sprintf("not corrected (declared %s, observed %s): %s",
-				drift.Text(f.Declared), drift.Text(f.Observed), cmp.Or(f.Note, "apply does not change this; fix the host or the spec"))})
+			steps = append(steps, drift.Step{
+				Text:   f.Path.String(),
+				Writes: []drift.Path{f.Path},
+				Refuse: fmt.Sprintf("not corrected (declared %s, observed %s): %s",
+					drift.Text(f.Declared), drift.Text(f.Observed), cmp.Or(f.Note,
+						"apply does not change this; fix the host or the spec")),
+			})
 		}
 	}
+
 	return steps, nil
 }
 
@@ -126,30 +152,44 @@ func (t *task) Observe(ctx context.Context) (declared, observed drift.State, err
 		if !covers(t.fields, id) && !slices.ContainsFunc(t.fields, id.Covers) {
 			continue
 		}
+
 		want, have, err := source.Observe(ctx)
 		if err != nil {
 			return nil, nil, err
 		}
-		declared, observed = append(declared, want...), append(observed, have...)
+
+		declared = append(declared, want...)
+		observed = append(observed, have...)
 	}
+
 	declared = slices.DeleteFunc(declared, func(f drift.Field) bool { return !covers(t.fields, f.Path) })
+
 	h, release, err := t.Host.Open()
 	if err != nil {
 		return nil, nil, err
 	}
 	defer release()
+
 	p := &plan{task: t, host: h, spec: h.Spec, report: drift.Compare(declared, observed)}
 	pending := drift.Path{t.id, "pending_steps"}
 	steps := p.finish(t.plan(ctx, p))
 	var texts []string
+
 	for i := range steps {
-		steps[i].Field, steps[i].Writes = t.id, append(slices.Clip(t.fields), pending)
+		steps[i].Field = t.id
+		steps[i].Writes = append(slices.Clip(t.fields), pending)
 		texts = append(texts, steps[i].Text)
 	}
+
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	t.steps = steps
-	return append(declared, drift.Field{Path: pending, Value: []string{}}), append(observed, drift.Field{Path: pending, Value: append([]string{}, texts...)}), nil
+
+	return append(declared, drift.Field{
+		Path:  pending,
+		Value: []string{},
+	}), append(observed, drift.Field{Path: pending, Value: append([]string{}, texts...)}), nil
 }
 
 func (t *task) Plan(context.Context, drift.Report) ([]drift.Step, error) {

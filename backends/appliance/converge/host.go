@@ -14,14 +14,17 @@ func Lock(ctx context.Context, env plugin.Env) (unlock func(), err error) {
 	if err := env.RequireRoot("root"); err != nil {
 		return nil, err
 	}
+
 	tree, err := host.OpenTree(env.Root)
 	if err != nil {
 		return nil, err
 	}
+
 	release, err := env.Lock(ctx, tree, "keel spec apply")
 	if err != nil {
 		return nil, errors.Join(err, tree.Close())
 	}
+
 	return func() {
 		release()
 		_ = tree.Close()
@@ -42,5 +45,6 @@ func withTree(root string, f func(*host.Tree) error) error {
 		return err
 	}
 	defer func() { _ = tree.Close() }() // each write is already synced
+
 	return f(tree)
 }

@@ -35,23 +35,30 @@ func (p *plan) configuredHostname() string {
 }
 
 func planHostname(ctx context.Context, p *plan) error {
-	name, old := p.declaredName("hostname"), p.configuredHostname()
+	name := p.declaredName("hostname")
+	old := p.configuredHostname()
 	if !strings.EqualFold(strings.TrimRight(old, "."), name) {
 		if old != "" && firstLabel(old) != "localhost" {
 			rename := func(text string) string { return renameHost(text, old, name) }
 			p.edit(ctx, observe.HostsFile, func(text string) string { return renameInHosts(text, old, name) })
 			p.edit(ctx, "/etc/mailname", rename)
-			p.edit(ctx, postfixConf, func(text string) string { return postfixNames.ReplaceAllStringFunc(text, rename) })
+
+			p.edit(ctx, postfixConf, func(text string) string {
+				return postfixNames.ReplaceAllStringFunc(text, rename)
+			})
 		}
+
 		// Last, so that an interrupted run still finds the old name.
 		p.write(ctx, hostnameFile, name+"\n", "0644")
 	}
+
 	if p.host.Live && p.drifted() {
 		p.run("set the kernel host name", "hostname", name)
 	}
 	if p.host.Booted() && p.exists(postfixConf) && p.exists("/usr/sbin/postfix") {
 		p.reloads = append(p.reloads, p.systemctl("try-reload-or-restart", "postfix.service"))
 	}
+
 	return nil
 }
 
@@ -69,6 +76,7 @@ func renameHost(text, old, name string) string {
 		case strings.EqualFold(firstLabel(token), old):
 			return firstLabel(name) + token[len(old):]
 		}
+
 		return token
 	})
 }
@@ -79,6 +87,7 @@ func hostsEntry(line string) (address string, names []string) {
 	if words := conf.Words(line); len(words) > 1 && net.ParseIP(words[0]) != nil {
 		return words[0], words[1:]
 	}
+
 	return "", nil
 }
 
@@ -97,12 +106,14 @@ func renameInHosts(text, old, name string) string {
 	if slices.ContainsFunc(lines, listsHost(name)) {
 		return text
 	}
+
 	for i, line := range lines {
 		if address, _ := hostsEntry(line); listsHost(old)(line) {
 			indent, names, _ := strings.Cut(line, address)
 			lines[i] = indent + address + renameHost(names, old, name)
 		}
 	}
+
 	return strings.Join(lines, "")
 }
 
@@ -110,16 +121,20 @@ func planFQDN(ctx context.Context, p *plan) error {
 	if !p.drifted() {
 		return nil
 	}
-	fqdn, short := p.declaredName("fqdn"), cmp.Or(p.declaredName("hostname"), p.configuredHostname())
+
+	fqdn := p.declaredName("fqdn")
+	short := cmp.Or(p.declaredName("hostname"), p.configuredHostname())
 	switch {
 	case short == "" || short == "localhost":
 		return errors.New("the host has no name of its own: declare instance.hostname")
 	case !strings.Contains(fqdn, "."):
 		return fmt.Errorf("%s has no domain: declare a name such as %[1]s.example.org", fqdn)
 	}
+
 	p.edit(ctx, observe.HostsFile, func(text string) string {
 		return setFQDN(text, cmp.Or(p.spec.StaticAddress("ipv6"), "127.0.1.1"), fqdn, short)
 	})
+
 	return nil
 }
 
@@ -128,6 +143,7 @@ func planFQDN(ctx context.Context, p *plan) error {
 func setFQDN(text, address, fqdn, short string) string {
 	want := slices.Compact([]string{fqdn, short})
 	lines := strings.SplitAfter(text, "\n")
+
 	i := slices.IndexFunc(lines, listsHost(short))
 	if i < 0 {
 		return appendLine(text, address+" "+strings.Join(want, " "))
@@ -135,19 +151,23 @@ func setFQDN(text, address, fqdn, short string) string {
 	if listsHost("localhost")(lines[i]) { // localhost must stay canonical there
 		return strings.Join(slices.Insert(lines, i, address+" "+strings.Join(want, " ")+"\n"), "")
 	}
+
 	current, names := hostsEntry(lines[i])
 	if len(names) > 1 || !net.ParseIP(current).IsLoopback() {
 		address = current
 	}
+
 	for j, name := range names {
 		formerFQDN := j == 0 && strings.Contains(name, ".")
 		if !formerFQDN && !strings.EqualFold(name, short) && !strings.EqualFold(name, fqdn) {
 			want = append(want, name)
 		}
 	}
+
 	if _, comment, ok := strings.Cut(lines[i], "#"); ok {
 		want = append(want, "#"+strings.TrimSuffix(comment, "\n"))
 	}
+
 	lines[i] = address + " " + strings.Join(want, " ") + "\n"
 	return strings.Join(lines, "")
 }

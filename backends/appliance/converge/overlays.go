@@ -29,12 +29,14 @@ var hookName = regexp.MustCompile(`^[\w-]+$`)
 // overlayTasks orders the overlays: first those to disable, dependants before their
 // requirements, then those to enable, in the opposite order.
 func overlayTasks(o *Options) (tasks []*task) {
-	byName, states := map[string]*task{}, o.Selection.States
+	byName := map[string]*task{}
+	states := o.Selection.States
 	for _, overlay := range o.Selection.Overlays {
 		t := &task{Options: o, id: "overlays." + overlay.Name, fields: []drift.Path{{"overlays", overlay.Name}}}
 		t.plan = func(ctx context.Context, p *plan) error { return planOverlay(ctx, p, overlay) }
 		byName[overlay.Name] = t
 		enable := states[overlay.Name] == manifest.Enabled
+
 		for _, name := range overlay.Requires {
 			if enable {
 				t.after = append(t.after, byName[name])
@@ -42,33 +44,42 @@ func overlayTasks(o *Options) (tasks []*task) {
 				byName[name].after = append(byName[name].after, t)
 			}
 		}
+
 		if enable {
 			tasks = append(tasks, t)
 		} else {
 			tasks = slices.Insert(tasks, 0, t)
 		}
 	}
+
 	return tasks
 }
 
 func planOverlay(ctx context.Context, p *plan, overlay *manifest.Manifest) error {
 	state := p.Selection.States[overlay.Name]
 	enable := state == manifest.Enabled
+
 	units, err := derived.ReadUnits(ctx, p.host, overlay.Units())
 	if err != nil {
 		return err
 	}
+
 	if !enable {
 		slices.Reverse(units)
 		p.fail(planHooks(p, overlay, state))
 	}
+
 	for _, u := range units {
 		if u.In(state) {
 			continue
 		}
+
 		if enable && strings.HasPrefix(u.FileState, "masked") {
-			return fmt.Errorf("%s is masked, and apply never unmasks: run systemctl unmask %[1]s, or disable the overlay", u.Name)
+			return fmt.Errorf(
+				"%s is masked, and apply never unmasks: run systemctl unmask %[1]s, or disable the overlay",
+				u.Name)
 		}
+
 		values := params{"unit": u.Name}
 		if !u.Fixed() {
 			values["enabled"] = strconv.FormatBool(enable)
@@ -76,11 +87,14 @@ func planOverlay(ctx context.Context, p *plan, overlay *manifest.Manifest) error
 		if p.host.Booted() {
 			values["active"] = strconv.FormatBool(enable)
 		}
+
 		p.ensure(ctx, strings.TrimSuffix(state, "d")+" "+u.Name, "service", values)
 	}
+
 	if enable {
 		return planHooks(p, overlay, state)
 	}
+
 	return nil
 }
 
@@ -90,14 +104,17 @@ func planHooks(p *plan, overlay *manifest.Manifest, state string) error {
 	if !p.host.Live {
 		return nil
 	}
+
 	hooks, problem := p.host.Glob(overlay.HookDir() + "/state.d/*")
 	if problem != nil {
 		return errors.New(problem.Reason)
 	}
+
 	hooks = slices.DeleteFunc(hooks, func(name string) bool {
 		info, err := p.host.Files.Stat(name)
-		return !hookName.MatchString(path.Base(name)) || err == nil && (info.IsDir() || info.Mode()&0o111 == 0)
+		return !hookName.MatchString(path.Base(name)) || (err == nil && (info.IsDir() || info.Mode()&0o111 == 0))
 	})
+
 	timeout := defaultHookTimeout
 	if declared := overlay.Hooks.State; declared != nil {
 		hooks = slices.Insert(hooks, 0, declared.Path)
@@ -105,25 +122,35 @@ func planHooks(p *plan, overlay *manifest.Manifest, state string) error {
 			timeout = time.Duration(*declared.Timeout) * time.Second
 		}
 	}
+
 	digest := sha256.New()
 	for _, hook := range hooks {
 		info, content, err := p.host.Files.Load(hook, true, 64<<20)
 		if err := cmp.Or(manifest.CheckHook(p.host, overlay.HookDir(), hook), err); err != nil {
 			return err
 		}
+
 		_, _ = fmt.Fprintf(digest, "%s %d\n%s", hook, info.Size(), content)
 	}
-	file, record := hookRecords+overlay.Name, fmt.Sprintf("%s\nsha256:%x\n", state, digest.Sum(nil))
+
+	file := hookRecords + overlay.Name
+	record := fmt.Sprintf("%s\nsha256:%x\n", state, digest.Sum(nil))
 	last, _ := p.read(file)
+
 	if len(hooks) == 0 || last == record {
 		return nil
 	}
+
 	if last != "" { // so that the hooks run again if they fail halfway and the spec is reverted
-		p.changes = append(p.changes, action("clear "+file, func(ctx context.Context) error { return p.putState(ctx, file, "") }))
+		p.changes = append(p.changes, action("clear "+file, func(ctx context.Context) error {
+			return p.putState(ctx, file, "")
+		}))
 	}
+
 	for _, hook := range hooks {
 		p.changes = append(p.changes, p.command("run the state hook", timeout, hook, state))
 	}
+
 	p.record(file, record)
 	return nil
 }

@@ -55,13 +55,19 @@ func (p *plan) finish(err error) []drift.Step {
 	if !p.generated {
 		err = cmp.Or(p.report.Refusal(), err)
 	}
+
 	marker := observe.PendingFile(p.id)
-	if err = cmp.Or(p.err, err); err != nil {
+
+	err = cmp.Or(p.err, err)
+	if err != nil {
 		return []drift.Step{{Text: p.id, Refuse: report.OneLine(err)}}
 	}
-	if interrupted, _ := p.host.Exists(marker); len(p.changes) == 0 && (!interrupted || len(p.reloads) == 0) {
+
+	interrupted, _ := p.host.Exists(marker)
+	if len(p.changes) == 0 && (!interrupted || len(p.reloads) == 0) {
 		return nil
 	}
+
 	steps := slices.Concat(p.changes, p.reloads)
 	for i, step := range steps {
 		steps[i].AllowUnknown = p.generated
@@ -71,12 +77,19 @@ func (p *plan) finish(err error) []drift.Step {
 					return false, err
 				}
 			}
-			if changed, err = step.Do(ctx); err != nil || i < len(steps)-1 || len(p.reloads) == 0 {
+
+			changed, err = step.Do(ctx)
+			if err != nil || i < len(steps)-1 || len(p.reloads) == 0 {
 				return changed, err
 			}
-			return changed, withTree(p.Env.Root, func(tree *host.Tree) error { _, err := tree.Own().Remove(marker); return err })
+
+			return changed, withTree(p.Env.Root, func(tree *host.Tree) error {
+				_, err := tree.Own().Remove(marker)
+				return err
+			})
 		}
 	}
+
 	return steps
 }
 
@@ -87,9 +100,11 @@ func (p *plan) begin(ctx context.Context, marker string) error {
 			return fmt.Errorf("%s must be corrected first", other.id)
 		}
 	}
+
 	if len(p.reloads) == 0 {
 		return nil
 	}
+
 	return p.putState(ctx, marker, "")
 }
 
@@ -107,11 +122,20 @@ func (t *task) runHandler(ctx context.Context, name string, values params, o dri
 	if err != nil {
 		return drift.Result{Err: err}
 	}
-	spec := handler.Spec{ID: t.id, Handler: h, Params: values, Verifier: systemd.Verifier{Window: t.StabilityWindow}, Note: func(text string) { t.warn(text) }}
+
+	spec := handler.Spec{
+		ID:       t.id,
+		Handler:  h,
+		Params:   values,
+		Verifier: systemd.Verifier{Window: t.StabilityWindow},
+		Note:     func(text string) { t.warn(text) },
+	}
+
 	err = withTree(t.Env.Root, func(tree *host.Tree) error {
 		r = drift.Ensure(ctx, handler.NewHost(t.Env.Root, tree, t.Env.Run).Target(spec), o)
 		return cmp.Or(r.Before.Refusal(), r.Err)
 	})
+
 	r.Err = err
 	return r
 }
@@ -119,29 +143,46 @@ func (t *task) runHandler(ctx context.Context, name string, values params, o dri
 // ensure adds a step if a handler has something to change, and reports whether it did.
 func (p *plan) ensure(ctx context.Context, text, name string, values params) bool {
 	r := p.runHandler(ctx, name, values, drift.Options{DryRun: true})
-	if p.fail(r.Err); r.Err != nil || r.Before.InSync() {
+	p.fail(r.Err)
+
+	if r.Err != nil || r.Before.InSync() {
 		return false
 	}
-	p.changes = append(p.changes, drift.Step{Text: text, Do: func(ctx context.Context) (bool, error) {
-		r := p.runHandler(ctx, name, values, drift.Options{})
-		return r.Changed, r.Err
-	}})
+
+	p.changes = append(p.changes, drift.Step{
+		Text: text,
+		Do: func(ctx context.Context) (bool, error) {
+			r := p.runHandler(ctx, name, values, drift.Options{})
+			return r.Changed, r.Err
+		},
+	})
+
 	return true
 }
 
 // ensurePath is ensure for a file or symlink, with a rollback if it is generated.
 func (p *plan) ensurePath(ctx context.Context, text, name string, values params) bool {
 	file := values["path"]
+
 	if needed := p.ensure(ctx, text, name, values); !needed || !p.generated {
 		return needed
 	}
-	restorer, previous := "file", params{"path": file, "ensure": "absent"}
-	if target, err := p.host.Files.Readlink(file); err == nil && target != "" {
-		restorer, previous = "link", params{"path": file, "target": target}
+
+	restorer := "file"
+	previous := params{"path": file, "ensure": "absent"}
+
+	target, err := p.host.Files.Readlink(file)
+	if err == nil && target != "" {
+		restorer = "link"
+		previous = params{"path": file, "target": target}
 	} else if content, exists := p.read(file); exists {
 		previous = params{"path": file, "content": content, "mode": p.mode(file)}
 	}
-	p.changes[len(p.changes)-1].Undo = func(ctx context.Context) error { return p.runHandler(ctx, restorer, previous, drift.Options{}).Err }
+
+	p.changes[len(p.changes)-1].Undo = func(ctx context.Context) error {
+		return p.runHandler(ctx, restorer, previous, drift.Options{}).Err
+	}
+
 	return true
 }
 
@@ -151,6 +192,7 @@ func (p *plan) read(name string) (content string, exists bool) {
 	if !host.IsMissing(err) {
 		p.fail(err)
 	}
+
 	return string(data), err == nil
 }
 
@@ -159,6 +201,7 @@ func (p *plan) exists(names ...string) bool {
 	if problem != nil {
 		p.fail(errors.New(problem.Reason))
 	}
+
 	return found
 }
 
@@ -171,7 +214,11 @@ func (p *plan) mode(name string) string {
 }
 
 func (p *plan) write(ctx context.Context, name, content, mode string) bool {
-	return p.ensurePath(ctx, fmt.Sprintf("write %s (mode %s)", name, mode), "file", params{"path": name, "content": content, "mode": mode})
+	return p.ensurePath(ctx, fmt.Sprintf("write %s (mode %s)", name, mode), "file", params{
+		"path":    name,
+		"content": content,
+		"mode":    mode,
+	})
 }
 
 // edit rewrites a file that Keel shares with others. A missing file is empty.
@@ -182,7 +229,11 @@ func (p *plan) edit(ctx context.Context, name string, change func(string) string
 }
 
 func (p *plan) link(ctx context.Context, name, target string) {
-	p.ensurePath(ctx, fmt.Sprintf("link %s (-> %s)", name, target), "link", params{"path": name, "target": target, "force": "true"})
+	p.ensurePath(ctx, fmt.Sprintf("link %s (-> %s)", name, target), "link", params{
+		"path":   name,
+		"target": target,
+		"force":  "true",
+	})
 }
 
 func (p *plan) remove(ctx context.Context, name string) {
@@ -208,16 +259,22 @@ func errForeign(name string) error {
 
 // action returns a step that always counts as a change.
 func action(text string, do func(context.Context) error) drift.Step {
-	return drift.Step{Text: text, Do: func(ctx context.Context) (bool, error) {
-		err := do(ctx)
-		return err == nil, err
-	}}
+	return drift.Step{
+		Text: text,
+		Do: func(ctx context.Context) (bool, error) {
+			err := do(ctx)
+			return err == nil, err
+		},
+	}
 }
 
 // command returns a step that runs a program on the live host.
 func (p *plan) command(summary string, timeout time.Duration, argv ...string) drift.Step {
 	c := command.Cmd{Argv: argv, Live: true, Timeout: timeout}
-	return action(fmt.Sprintf("%s (%s)", summary, c), func(ctx context.Context) error { _, err := p.Env.Run.Run(ctx, c); return err })
+	return action(fmt.Sprintf("%s (%s)", summary, c), func(ctx context.Context) error {
+		_, err := p.Env.Run.Run(ctx, c)
+		return err
+	})
 }
 
 func (p *plan) run(summary string, argv ...string) {
@@ -225,13 +282,17 @@ func (p *plan) run(summary string, argv ...string) {
 }
 
 func (p *plan) systemctl(verb, unit string, flags ...string) drift.Step {
-	return action(verb+" "+unit, func(ctx context.Context) error { return command.Systemd(p.Env.Run).Do(ctx, verb, unit, flags...) })
+	return action(verb+" "+unit, func(ctx context.Context) error {
+		return command.Systemd(p.Env.Run).Do(ctx, verb, unit, flags...)
+	})
 }
 
 // record adds a step that updates one of Keel's own files.
 func (p *plan) record(name, content string) {
 	if current, _ := p.read(name); current != content {
-		p.changes = append(p.changes, action("write "+name, func(ctx context.Context) error { return p.putState(ctx, name, content) }))
+		p.changes = append(p.changes, action("write "+name, func(ctx context.Context) error {
+			return p.putState(ctx, name, content)
+		}))
 	}
 }
 
@@ -244,12 +305,14 @@ func appendLine(text, line string) string {
 
 // setVariable sets a variable in a shell-style file, in place if it is already assigned.
 func setVariable(text, name, value string) string {
-	assignment, line := regexp.MustCompile(`(?m)^([ \t]*(?:export[ \t]+)?)`+name+`=.*$`), name+`="`+value+`"`
+	assignment := regexp.MustCompile(`(?m)^([ \t]*(?:export[ \t]+)?)` + name + `=.*$`)
+	line := name + `="` + value + `"`
 	switch {
 	case conf.Assignments(text, name)[name] == value:
 		return text
 	case assignment.MatchString(text):
 		return assignment.ReplaceAllString(text, "${1}"+line)
 	}
+
 	return appendLine(text, line)
 }

@@ -21,6 +21,7 @@ func planUser(ctx context.Context, p *plan) error {
 	at := document.Path(p.fields[0])
 	name := at[1]
 	values := params{"name": name}
+
 	// Without parameters, the handler only checks that the account exists and is complete.
 	create := !p.runHandler(ctx, "user", values, drift.Options{DryRun: true}).Before.InSync()
 	keys := ""
@@ -29,16 +30,23 @@ func planUser(ctx context.Context, p *plan) error {
 			keys += key + "\n"
 		}
 	}
+
 	var changed []string
-	for _, f := range []struct{ field, param, value string }{
+	for _, f := range []struct {
+		field string
+		param string
+		value string
+	}{
 		{"shell", "shell", p.spec.Text(at.Key("shell")...)},
 		{"groups", "groups", strings.Join(p.spec.Strings(at.Key("groups")...), ",")},
 		{"authorized_keys", "authorizedKeys", keys},
 	} {
-		if p.drifted(at.Key(f.field)...) || create && p.spec.Has(at.Key(f.field)...) {
-			values[f.param], changed = f.value, append(changed, f.field)
+		if p.drifted(at.Key(f.field)...) || (create && p.spec.Has(at.Key(f.field)...)) {
+			values[f.param] = f.value
+			changed = append(changed, f.field)
 		}
 	}
+
 	text := "set " + strings.Join(changed, ", ")
 	if create {
 		text = "create user " + name
@@ -46,6 +54,7 @@ func planUser(ctx context.Context, p *plan) error {
 	if p.ensure(ctx, text, "user", values) || !p.drifted(at.Key("authorized_keys")...) {
 		return nil
 	}
+
 	// The handler treats keys as a set, but the spec also defines their order.
 	return withTree(p.Env.Root, func(tree *host.Tree) error {
 		home, err := accounts.Home(&tree.View, name)
@@ -58,11 +67,15 @@ func planTimezone(ctx context.Context, p *plan) error {
 	if !p.drifted() && p.exists("/etc/localtime") {
 		return nil
 	}
+
 	zone := p.spec.Text("locale", "timezone")
 	file := path.Join(system.ZoneInfo, zone)
-	if _, data, _ := p.host.Files.Load(file, true, 1<<20); !bytes.HasPrefix(data, []byte("TZif")) && (p.host.Live || p.exists(system.ZoneInfo)) {
+	_, data, _ := p.host.Files.Load(file, true, 1<<20)
+
+	if !bytes.HasPrefix(data, []byte("TZif")) && (p.host.Live || p.exists(system.ZoneInfo)) {
 		return fmt.Errorf("%s is not a time zone: check the name, and that tzdata is installed", file)
 	}
+
 	p.write(ctx, "/etc/timezone", zone+"\n", "0644")
 	p.link(ctx, "/etc/localtime", file)
 	return nil
@@ -73,6 +86,7 @@ func planLang(ctx context.Context, p *plan) error {
 	if p.host.Live {
 		p.fail(generateLocale(ctx, p, lang))
 	}
+
 	file := "/etc/default/locale"
 	if !p.exists(file) && p.exists("/etc/locale.conf") {
 		file = "/etc/locale.conf"
@@ -80,15 +94,20 @@ func planLang(ctx context.Context, p *plan) error {
 	if p.drifted() {
 		p.edit(ctx, file, func(text string) string { return setVariable(text, "LANG", lang) })
 	}
+
 	return nil
 }
 
 func generateLocale(ctx context.Context, p *plan, lang string) error {
 	field := p.spec.Field([]string{"locale", "lang"})
-	matches := func(line string) bool { return field.Comparable(conf.FirstWord(line)) == field.Comparable(lang) }
+	matches := func(line string) bool {
+		return field.Comparable(conf.FirstWord(line)) == field.Comparable(lang)
+	}
+
 	if slices.ContainsFunc([]string{"C", "POSIX", "C.UTF-8"}, matches) {
 		return nil
 	}
+
 	available := p.host.Query(ctx, "locale", "-a")
 	if !available.OK() {
 		return errors.New(available.Problem.Reason)
@@ -96,40 +115,52 @@ func generateLocale(ctx context.Context, p *plan, lang string) error {
 	if slices.ContainsFunc(conf.Lines(available.Text), matches) {
 		return nil
 	}
+
 	const list = "/usr/share/i18n/SUPPORTED"
 	text, _ := p.read(list)
 	supported := conf.Lines(text)
+
 	i := slices.IndexFunc(supported, matches)
 	if i < 0 {
-		return fmt.Errorf("%s is not listed in %s: check the name, and that the locales package is installed", lang, list)
+		return fmt.Errorf("%s is not listed in %s: check the name, and that the locales package is installed",
+			lang, list)
 	}
+
 	p.edit(ctx, "/etc/locale.gen", func(text string) string {
 		if slices.ContainsFunc(conf.Lines(text), matches) {
 			return text
 		}
 		return appendLine(text, supported[i])
 	})
+
 	p.run("generate "+lang, "locale-gen", "--keep-existing")
 	return nil
 }
 
 func planAlerts(ctx context.Context, p *plan) error {
-	address, entry := p.spec.Text("security", "alerts"), ""
+	address := p.spec.Text("security", "alerts")
+	entry := ""
 	if !strings.EqualFold(address, "skip") {
 		entry = "root:    " + address
-		if !slices.Equal(conf.ParseAliases(entry)["root"].Recipients, []string{address}) || strings.IndexAny(address, "|/:") == 0 {
+		if !slices.Equal(conf.ParseAliases(entry)["root"].Recipients, []string{address}) ||
+			strings.IndexAny(address, "|/:") == 0 {
 			return errors.New("the address has characters with a special meaning in /etc/aliases: use a plain address")
 		}
+
 		if file := "/etc/cron-apt/config"; p.exists(file) {
-			p.edit(ctx, file, func(text string) string { return setVariable(setVariable(text, "MAILON", "output"), "MAILTO", "root") })
+			p.edit(ctx, file, func(text string) string {
+				return setVariable(setVariable(text, "MAILON", "output"), "MAILTO", "root")
+			})
 		}
 	}
+
 	if p.drifted() {
 		p.edit(ctx, system.AliasesFile, func(text string) string { return setRootAlias(text, entry) })
 		if p.host.Live && p.exists("/usr/bin/newaliases", "/usr/sbin/newaliases") {
 			p.run("rebuild the alias database", "newaliases")
 		}
 	}
+
 	return nil
 }
 
@@ -139,20 +170,28 @@ func setRootAlias(text, entry string) string {
 	rest := ""
 	if found {
 		lines := strings.SplitAfter(text, "\n")
-		text, rest = strings.Join(lines[:root.First-1], ""), setRootAlias(strings.Join(lines[root.Last:], ""), "")
+		text = strings.Join(lines[:root.First-1], "")
+		rest = setRootAlias(strings.Join(lines[root.Last:], ""), "")
 	}
+
 	if entry != "" {
 		text = appendLine(text, entry)
 	}
+
 	return text + rest
 }
 
 // planReadOnly makes a MariaDB replica read-only. It follows the observed role and never
 // makes a running server writable, because that may be a fenced former primary.
 func planReadOnly(ctx context.Context, p *plan) error {
-	const dropIn, marker = "/etc/mysql/mariadb.conf.d/99-keel-read-only.cnf", "# written by keel"
+	const (
+		dropIn = "/etc/mysql/mariadb.conf.d/99-keel-read-only.cnf"
+		marker = "# written by keel"
+	)
+
 	f, observed := p.report.At(p.fields[0])
-	switch replica := f.Declared == true; {
+	replica := f.Declared == true
+	switch {
 	case !observed: // the database section reports why
 	case replica && p.drifted():
 		p.claim(dropIn, marker)
@@ -163,5 +202,6 @@ func planReadOnly(ctx context.Context, p *plan) error {
 	case !replica && !p.foreign(dropIn, marker):
 		p.remove(ctx, dropIn)
 	}
+
 	return nil
 }

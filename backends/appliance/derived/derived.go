@@ -20,32 +20,44 @@ func Targets(h observe.Host, selection *manifest.Selection) (all []drift.Target)
 	add := func(id string, compare func(observe.Host, *manifest.Selection) comparison) {
 		all = append(all, &target{id, h, selection, compare})
 	}
+
 	if selection != nil {
 		all = append(all, &overlays{h, selection})
 		add("derived.monit", monitFile)
 		add("derived.monit.included", monitIncluded)
 	}
+
 	if h.Spec.Has("firewall") {
 		add("derived.firewall", firewallFile)
 		add("derived.firewall.loaded", firewallLoaded)
 	}
+
 	if h.Spec.Bool("firewall", "enabled") {
 		add("derived.firewall.persistent", firewallPersistent)
 	}
+
 	return all
 }
 
 // Unresolved returns the target that stands in for all others if the manifests are unusable.
 func Unresolved(h observe.Host, cause error) drift.Target {
-	return &target{id: "overlays", host: h, compare: func(observe.Host, *manifest.Selection) comparison {
-		return comparison{declared: "those of appliance " + h.Spec.Text("appliance", "name"), observed: *observe.Unknownf(drift.Malformed, "%s", report.OneLine(cause))}
-	}}
+	return &target{
+		id:   "overlays",
+		host: h,
+		compare: func(observe.Host, *manifest.Selection) comparison {
+			return comparison{
+				declared: "those of appliance " + h.Spec.Text("appliance", "name"),
+				observed: *observe.Unknownf(drift.Malformed, "%s", report.OneLine(cause)),
+			}
+		},
+	}
 }
 
 // A comparison holds both sides of one field, and the texts behind them.
 type comparison struct {
-	declared, observed any
-	texts              drift.Texts
+	declared any
+	observed any
+	texts    drift.Texts
 }
 
 // A target compares the single field named by its ID.
@@ -64,6 +76,7 @@ func (t *target) read(ctx context.Context) (comparison, error) {
 		return comparison{}, err
 	}
 	defer release()
+
 	return t.compare(h, t.selection), ctx.Err()
 }
 
@@ -78,6 +91,7 @@ func (t *target) Texts(ctx context.Context) drift.Texts {
 	if err != nil {
 		return drift.Texts{Withheld: err.Error()}
 	}
+
 	return c.texts
 }
 
@@ -93,8 +107,10 @@ func compareFile(h observe.Host, name, description, want string, problem *drift.
 	case file.Text == want:
 		c.observed = description
 	case file.OK():
-		c.observed, c.texts = "a file that differs from it", drift.Texts{Name: name, Observed: []byte(file.Text), Declared: []byte(want)}
+		c.observed = "a file that differs from it"
+		c.texts = drift.Texts{Name: name, Observed: []byte(file.Text), Declared: []byte(want)}
 	}
+
 	return c
 }
 
@@ -103,6 +119,7 @@ func linksTo(h observe.Host, name, target string) any {
 	if _, problem := h.Exists(name); problem != nil {
 		return *problem
 	}
+
 	actual, _ := h.Files.Readlink(name)
 	return actual == target
 }
@@ -115,9 +132,15 @@ func monitFile(h observe.Host, s *manifest.Selection) comparison {
 
 func monitIncluded(h observe.Host, _ *manifest.Selection) comparison {
 	if !h.Spec.Has("monitor") {
-		return comparison{declared: drift.Skip{Reason: "the spec has no monitor section, so apply leaves the include as it is"}}
+		return comparison{
+			declared: drift.Skip{Reason: "the spec has no monitor section, so apply leaves the include as it is"},
+		}
 	}
-	return comparison{declared: h.Spec.Bool("monitor", "enabled"), observed: linksTo(h, monit.ManifestLink, monit.ManifestFile)}
+
+	return comparison{
+		declared: h.Spec.Bool("monitor", "enabled"),
+		observed: linksTo(h, monit.ManifestLink, monit.ManifestFile),
+	}
 }
 
 func firewallFile(h observe.Host, s *manifest.Selection) (c comparison) {
@@ -126,11 +149,14 @@ func firewallFile(h observe.Host, s *manifest.Selection) (c comparison) {
 		want, _ := firewall.Render(h.Spec, s, bridges)
 		return compareFile(h, firewall.File, "the ruleset apply renders", want.Script(), problem)
 	}
-	if file := h.ReadFile(firewall.File); file.Failed() {
+
+	file := h.ReadFile(firewall.File)
+	if file.Failed() {
 		c.observed = *file.Problem
 	} else if strings.HasPrefix(file.Text, firewall.Header) {
 		c.observed = "keel's ruleset"
 	}
+
 	return c
 }
 
@@ -140,29 +166,41 @@ func firewallLoaded(h observe.Host, s *manifest.Selection) (c comparison) {
 	if !h.Live {
 		return comparison{declared: drift.Skip{Reason: "the kernel's table is read only on the live system"}}
 	}
+
 	var want firewall.Ruleset
 	bridges, problem := firewall.GuestBridges(h)
 	if h.Spec.Bool("firewall", "enabled") {
 		want, _ = firewall.Render(h.Spec, s, bridges)
 		c.declared = want.Digest()
 	}
-	switch loaded, err := firewall.Loaded(); {
+
+	loaded, err := firewall.Loaded()
+	switch {
 	case problem != nil:
 		c.observed = *problem
 	case err != nil:
 		c.observed = *observe.ReadError("table inet keel", err)
 	case loaded != nil:
-		c.observed, c.texts = loaded.Digest(), drift.Texts{Name: "table inet keel", Observed: []byte(loaded.String()), Declared: []byte(want.String())}
+		c.observed = loaded.Digest()
+
+		c.texts = drift.Texts{
+			Name:     "table inet keel",
+			Observed: []byte(loaded.String()),
+			Declared: []byte(want.String()),
+		}
 	}
+
 	return c
 }
 
 func firewallPersistent(h observe.Host, _ *manifest.Selection) comparison {
 	c := comparison{declared: true, observed: linksTo(h, firewall.UnitLink, firewall.UnitFile)}
-	if unit := h.ReadFile(firewall.UnitFile); h.ResolveLinks(firewall.UnitFile) != "/dev/null" && unit.Failed() {
+	unit := h.ReadFile(firewall.UnitFile)
+	if h.ResolveLinks(firewall.UnitFile) != "/dev/null" && unit.Failed() {
 		c.observed = *unit.Problem
 	} else if unit.Text != firewall.Unit {
 		c.observed = false
 	}
+
 	return c
 }

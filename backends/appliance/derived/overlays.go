@@ -35,8 +35,10 @@ func (u Unit) Fixed() bool {
 // as in a restart loop, or that is enabled only until the next boot, is in neither state.
 func (u Unit) In(state string) bool {
 	if state == manifest.Enabled {
-		return (u.FileState == "enabled" || u.Fixed()) && slices.Contains([]string{"", "active", "reloading", "refreshing"}, u.Active)
+		return (u.FileState == "enabled" || u.Fixed()) &&
+			slices.Contains([]string{"", "active", "reloading", "refreshing"}, u.Active)
 	}
+
 	return !strings.HasPrefix(u.FileState, "enabled") && slices.Contains([]string{"", "inactive", "failed"}, u.Active)
 }
 
@@ -48,31 +50,42 @@ func ReadUnits(ctx context.Context, h observe.Host, names []string) (units []Uni
 		if err != nil {
 			return nil, err
 		}
+
 		for _, name := range names {
 			u := Unit{name, cmp.Or(states[name]["UnitFileState"], "not-found"), states[name]["ActiveState"]}
 			if u.Active == "" {
-				return nil, fmt.Errorf("systemd does not list %s: if it is an alias, use the unit's own name in the manifest", name)
+				return nil, fmt.Errorf(
+					"systemd does not list %s: if it is an alias, use the unit's own name in the manifest",
+					name)
 			}
+
 			if (systemd.Verifier{Window: systemd.DefaultWindow}).CrashLooping(client.ParseState(states[name])) {
 				u.Active = "crash-looping"
 			}
+
 			// systemd caches UnitFileState, so it misses links that were changed by hand.
 			if u.FileState == "enabled" || u.FileState == "disabled" {
-				if u.FileState, err = linkState(h, name); err != nil {
+				u.FileState, err = linkState(h, name)
+				if err != nil {
 					return nil, err
 				}
 			}
+
 			units = append(units, u)
 		}
+
 		return units, nil
 	}
+
 	for _, name := range names {
 		state, err := linkState(h, name)
 		if err != nil {
 			return nil, err
 		}
+
 		units = append(units, Unit{Name: name, FileState: state})
 	}
+
 	return units, nil
 }
 
@@ -81,6 +94,7 @@ func linkState(h observe.Host, unit string) (string, error) {
 	if target, _ := h.Files.Readlink(dir + unit); target == "/dev/null" {
 		return "masked", nil
 	}
+
 	for _, pattern := range []string{"*.wants/", "*.requires/"} {
 		links, problem := h.GlobExisting(dir + pattern + unit)
 		if problem != nil {
@@ -90,6 +104,7 @@ func linkState(h observe.Host, unit string) (string, error) {
 			return "enabled", nil
 		}
 	}
+
 	return "disabled", nil
 }
 
@@ -99,15 +114,18 @@ func overlayState(ctx context.Context, h observe.Host, overlay *manifest.Manifes
 	if err != nil {
 		return drift.UnknownFrom(err)
 	}
+
 	for _, state := range []string{manifest.Enabled, manifest.Disabled} {
 		if !slices.ContainsFunc(units, func(u Unit) bool { return !u.In(state) }) {
 			return state
 		}
 	}
+
 	var each []string
 	for _, u := range units {
 		each = append(each, strings.TrimSuffix(u.Name+" "+u.FileState+" and "+u.Active, " and "))
 	}
+
 	return strings.Join(each, ", ")
 }
 
@@ -125,12 +143,22 @@ func (t *overlays) Observe(ctx context.Context) (declared, observed drift.State,
 		return nil, nil, err
 	}
 	defer release()
+
 	for _, o := range t.selection.Overlays {
-		path, want := drift.Path{"overlays", o.Name}, t.selection.States[o.Name]
+		path := drift.Path{"overlays", o.Name}
+		want := t.selection.States[o.Name]
 		if len(o.Processes) == 0 {
-			declared = append(declared, drift.Field{Path: path, Value: drift.Skip{Value: want, Reason: "the overlay runs no unit, so systemd does not record its state"}})
+			declared = append(declared, drift.Field{
+				Path: path,
+				Value: drift.Skip{
+					Value:  want,
+					Reason: "the overlay runs no unit, so systemd does not record its state",
+				},
+			})
+
 			continue
 		}
+
 		state := drift.Field{Path: path, Value: overlayState(ctx, h, o)}
 		if !h.Spec.Has(path...) {
 			state.Hint = "not declared: the manifest's default"
@@ -138,19 +166,32 @@ func (t *overlays) Observe(ctx context.Context) (declared, observed drift.State,
 		if h.Spec.Has(path...) || state.Value != want {
 			declared = append(declared, drift.Field{Path: path, Value: want})
 		}
+
 		observed = append(observed, state)
 	}
+
 	return declared, observed, ctx.Err()
 }
 
 // ReadName reads the name of the installed appliance.
 func ReadName(_ context.Context, h observe.Host) []observe.Reading {
-	switch name, err := (manifest.Catalog{Host: h}).Top(); {
+	name, err := (manifest.Catalog{Host: h}).Top()
+	switch {
 	case err != nil:
-		return []observe.Reading{observe.Unreadable(observe.Unknownf(drift.Malformed, "%s", report.OneLine(err)), "appliance", "name")}
+		return []observe.Reading{observe.Unreadable(
+			observe.Unknownf(drift.Malformed, "%s", report.OneLine(err)),
+			"appliance",
+			"name",
+		)}
 	case name != "":
-		return []observe.Reading{observe.Found(name, h.DisplayPath(manifest.Path(manifest.Appliance, name)), "appliance", "name")}
+		return []observe.Reading{observe.Found(
+			name,
+			h.DisplayPath(manifest.Path(manifest.Appliance, name)),
+			"appliance",
+			"name",
+		)}
 	}
+
 	return nil
 }
 
@@ -159,19 +200,24 @@ func ReadName(_ context.Context, h observe.Host) []observe.Reading {
 func ReadSelection(ctx context.Context, h observe.Host) (all []observe.Reading) {
 	catalog := manifest.Catalog{Host: h}
 	name, _ := catalog.Top() // ReadName reports the error
+
 	chain, err := catalog.Chain(name)
 	if err != nil {
 		return nil
 	}
+
 	file := h.ReadFile(apispec.DefaultPath)
 	value, _ := document.ReadOne([]byte(file.Text))
 	installed, _ := apispec.Read(value) // nil declares nothing
+
 	carryOver := func(path ...string) {
 		if installed.Has(path...) {
 			all = append(all, observe.Found(installed.Text(path...), file.Source, path...))
 		}
 	}
+
 	carryOver("installation", "mode")
+
 	for _, o := range chain.Overlays {
 		if len(o.Processes) == 0 {
 			carryOver("overlays", o.Name)
@@ -179,9 +225,16 @@ func ReadSelection(ctx context.Context, h observe.Host) (all []observe.Reading) 
 			all = append(all, observe.Found(overlayState(ctx, h, o), "systemd", "overlays", o.Name))
 		}
 	}
+
 	ruleset := h.ReadFile(firewall.File)
 	if ruleset.Failed() {
 		return append(all, observe.Unreadable(ruleset.Problem, "firewall"))
 	}
-	return append(all, observe.Found(strings.HasPrefix(ruleset.Text, firewall.Header), ruleset.Source, "firewall", "enabled"))
+
+	return append(all, observe.Found(
+		strings.HasPrefix(ruleset.Text, firewall.Header),
+		ruleset.Source,
+		"firewall",
+		"enabled",
+	))
 }

@@ -27,32 +27,41 @@ var (
 // those without a default route whose ports are all veth or tap devices.
 func GuestBridges(h observe.Host) (bridges []string, problem *drift.Unknown) {
 	const sysfs = "/sys/class/net/"
+
 	if !h.Live {
 		return nil, nil
 	}
+
 	dirs, problem := h.GlobExisting(sysfs + "*/bridge")
 	if len(dirs) == 0 {
 		return nil, problem
 	}
+
 	uplinks := map[string]bool{}
-	for _, table := range []struct {
-		file         string
-		device, mask int
-	}{{"/proc/net/route", 0, 7}, {"/proc/net/ipv6_route", 9, 1}} {
+
+	tables := []struct {
+		file   string
+		device int
+		mask   int
+	}{{"/proc/net/route", 0, 7}, {"/proc/net/ipv6_route", 9, 1}}
+	for _, table := range tables {
 		routes := h.ReadFile(table.file)
 		if routes.Failed() {
 			return nil, routes.Problem
 		}
+
 		for _, line := range conf.Lines(routes.Text) {
 			if f := conf.Words(line); len(f) > 9 && strings.Trim(f[table.mask], "0") == "" {
 				uplinks[f[table.device]] = true
 			}
 		}
 	}
+
 	external := func(port string) bool {
 		tap, _ := h.Exists(sysfs + port + "/tun_flags")
 		physical, _ := h.Exists(sysfs + port + "/device")
 		uevent := h.ReadFile(sysfs + port + "/uevent")
+
 		return !tap && (physical || !uevent.OK() || strings.Contains(uevent.Text, "DEVTYPE="))
 	}
 	for _, dir := range dirs {
@@ -65,6 +74,7 @@ func GuestBridges(h observe.Host) (bridges []string, problem *drift.Unknown) {
 			bridges = append(bridges, name)
 		}
 	}
+
 	return bridges, nil
 }
 
@@ -74,16 +84,21 @@ func CheckSSH(ctx context.Context, h observe.Host, open []int) error {
 	if err != nil {
 		return fmt.Errorf("cannot determine the SSH port: %w", err)
 	}
+
 	for _, address := range addresses {
 		m := trailingPort.FindStringSubmatch(address)
 		if m == nil {
 			return fmt.Errorf("cannot determine the SSH port from %q", address)
 		}
+
 		loopback := strings.HasPrefix(address, "127.") || strings.HasPrefix(address, "[::1]")
 		if port, _ := strconv.Atoi(m[1]); !loopback && !slices.Contains(open, port) {
-			return fmt.Errorf("the ruleset would close SSH port %d: declare it with expose: public in a manifest, or move sshd to an open port", port)
+			return fmt.Errorf(
+				"the ruleset would close SSH port %d: declare it with expose: public in a manifest, or move sshd to an open port",
+				port)
 		}
 	}
+
 	return nil
 }
 
@@ -93,15 +108,20 @@ func sshAddresses(ctx context.Context, h observe.Host) ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	var addresses []string
-	ports, usesPort := config.Values("Port"), false
+	ports := config.Values("Port")
+
+	usesPort := false
 	for _, address := range config.Values("ListenAddress") {
-		if _, _, err := net.SplitHostPort(address); err == nil || address == "" {
+		_, _, err := net.SplitHostPort(address)
+		if err == nil || address == "" {
 			addresses = append(addresses, address)
 		} else {
 			usesPort = true
 		}
 	}
+
 	if ports == nil {
 		ports = []string{"22"}
 	}
@@ -111,18 +131,23 @@ func sshAddresses(ctx context.Context, h observe.Host) ([]string, error) {
 	if !h.Live {
 		return addresses, nil
 	}
+
 	sockets := h.Query(ctx, "ss", "-lntpH")
 	if !sockets.OK() {
 		return nil, errors.New(sockets.Problem.Reason)
 	}
+
 	for _, line := range conf.Lines(sockets.Text) {
-		if f := conf.Words(line); len(f) > 5 && (strings.Contains(f[5], `"sshd"`) || strings.Contains(f[5], `"dropbear"`)) {
+		f := conf.Words(line)
+		if len(f) > 5 && (strings.Contains(f[5], `"sshd"`) || strings.Contains(f[5], `"dropbear"`)) {
 			addresses = append(addresses, f[3])
 		}
 	}
+
 	if !h.Booted() {
 		return addresses, nil
 	}
+
 	activated, err := command.Systemd(h.Run).Listeners(ctx, "ssh.socket")
 	return append(addresses, activated...), err
 }

@@ -22,36 +22,45 @@ func Loaded() (Ruleset, error) {
 		return nil, err
 	}
 	defer func() { _ = conn.CloseLasting() }()
+
 	tables, err := conn.ListTablesOfFamily(nftables.TableFamilyINet)
 	i := slices.IndexFunc(tables, func(t *nftables.Table) bool { return t.Name == "keel" })
 	if err != nil || i < 0 {
 		return nil, err
 	}
-	table, r := tables[i], Ruleset{}
+
+	table := tables[i]
+	r := Ruleset{}
 	if table.Flags != 0 {
 		r = append(r, "# the table has flags, such as dormant")
 	}
+
 	chains, err := conn.ListChainsOfTableFamily(table.Family)
 	if err != nil {
 		return nil, err
 	}
+
 	for _, chain := range chains {
 		if chain.Table.Name != table.Name {
 			continue
 		}
+
 		rules, err := conn.GetRules(table, chain)
 		if err != nil {
 			return nil, err
 		}
+
 		r = append(r, describeChain(chain))
 		for _, rule := range rules {
 			statement, err := describeRule(conn, rule)
 			if err != nil {
 				return nil, err
 			}
+
 			r = append(r, statement)
 		}
 	}
+
 	return r, nil
 }
 
@@ -63,6 +72,7 @@ func describeChain(c *nftables.Chain) string {
 	case *c.Policy != nftables.ChainPolicyDrop:
 		return strings.Replace(inputChain, "drop", "accept", 1)
 	}
+
 	return inputChain
 }
 
@@ -75,7 +85,13 @@ func describeRule(conn *nftables.Conn, rule *nftables.Rule) (string, error) {
 		token := fmt.Sprintf("<%T>", e)
 		switch e := e.(type) {
 		case *expr.Meta:
-			names := map[expr.MetaKey]string{expr.MetaKeyIIF: "iif", expr.MetaKeyIIFNAME: "iifname", expr.MetaKeyL4PROTO: "l4proto", expr.MetaKeyNFPROTO: "nfproto"}
+			names := map[expr.MetaKey]string{
+				expr.MetaKeyIIF:     "iif",
+				expr.MetaKeyIIFNAME: "iifname",
+				expr.MetaKeyL4PROTO: "l4proto",
+				expr.MetaKeyNFPROTO: "nfproto",
+			}
+
 			token = cmp.Or(names[e.Key], token)
 		case *expr.Ct:
 			if e.Key == expr.CtKeySTATE {
@@ -98,10 +114,16 @@ func describeRule(conn *nftables.Conn, rule *nftables.Rule) (string, error) {
 				token = portSet(ports)
 			}
 		case *expr.Verdict:
-			token = cmp.Or(map[expr.VerdictKind]string{expr.VerdictAccept: "accept", expr.VerdictDrop: "drop"}[e.Kind], token)
+			token = cmp.Or(
+				map[expr.VerdictKind]string{expr.VerdictAccept: "accept", expr.VerdictDrop: "drop"}[e.Kind],
+				token,
+			)
 		}
-		tokens, previous = append(tokens, token), token
+
+		tokens = append(tokens, token)
+		previous = token
 	}
+
 	return strings.NewReplacer(
 		"iif 1 ", `iif "lo" `,
 		"ct state & 6 ^ 0 != 0x00000000 ", "ct state established,related ",
@@ -122,6 +144,7 @@ func describeValue(loaded string, data []byte) string {
 		if !exact {
 			name += "*"
 		}
+
 		return strconv.Quote(name)
 	case len(data) == 1:
 		return fmt.Sprint(data[0])
@@ -132,6 +155,7 @@ func describeValue(loaded string, data []byte) string {
 	case len(data) == 16:
 		return netip.AddrFrom16([16]byte(data)).String()
 	}
+
 	return fmt.Sprintf("%#x", data)
 }
 
@@ -141,16 +165,20 @@ func constantPorts(conn *nftables.Conn, table *nftables.Table, lookup *expr.Look
 	if lookup.Invert || lookup.IsDestRegSet {
 		return nil, nil
 	}
+
 	set, err := conn.GetSetByName(table, lookup.SetName)
 	if err != nil || !set.Anonymous || set.Interval {
 		return nil, err
 	}
+
 	elements, err := conn.GetSetElements(set)
 	for _, element := range elements {
 		if len(element.Key) != 2 {
 			return nil, nil
 		}
+
 		ports = append(ports, int(binary.BigEndian.Uint16(element.Key)))
 	}
+
 	return ports, err
 }

@@ -63,6 +63,7 @@ func Render(spec *apispec.Spec, s *manifest.Selection, bridges []string) (r Rule
 		"ip6 saddr fe80::/10 udp dport 546 accept",
 		"udp dport 68 accept",
 	}
+
 	allow := func(device, protocol string, ports ...int) {
 		if device != "" {
 			protocol = fmt.Sprintf("iifname %q %s", device, protocol)
@@ -71,24 +72,31 @@ func Render(spec *apispec.Spec, s *manifest.Selection, bridges []string) (r Rule
 			r = append(r, protocol+" dport "+portSet(ports)+" accept")
 		}
 	}
+
 	wireguard := document.Path{"network", "overlay", "wireguard"}
 	udp := s.Ports(manifest.Public, "udp")
 	if spec.Has(wireguard...) {
 		udp = append(udp, int(spec.Number(51820, wireguard.Key("listen_port")...)))
 	}
+
 	allow("", "tcp", s.Ports(manifest.Public, "tcp")...)
 	allow("", "udp", udp...)
+
 	for _, protocol := range []string{"tcp", "udp"} {
-		if ports := s.Ports(manifest.Mesh, protocol); spec.Has(wireguard...) {
+		ports := s.Ports(manifest.Mesh, protocol)
+		if spec.Has(wireguard...) {
 			allow(cmp.Or(spec.Text(wireguard.Key("interface")...), "wg0"), protocol, ports...)
 		} else if len(ports) > 0 {
-			warnings = append(warnings, fmt.Sprintf("mesh ports %s/%s stay closed: they need network.overlay.wireguard", portSet(ports), protocol))
+			warnings = append(warnings, fmt.Sprintf("mesh ports %s/%s stay closed: they need network.overlay.wireguard",
+				portSet(ports), protocol))
 		}
 	}
+
 	for _, bridge := range bridges {
 		allow(bridge, "tcp", 53)
 		allow(bridge, "udp", 53, 67, 547)
 	}
+
 	return r, warnings
 }
 
@@ -97,9 +105,11 @@ func portSet(ports []int) string {
 	for _, port := range slices.Compact(slices.Sorted(slices.Values(ports))) {
 		items = append(items, strconv.Itoa(port))
 	}
+
 	if len(items) == 1 {
 		return items[0]
 	}
+
 	return "{ " + strings.Join(items, ", ") + " }"
 }
 
@@ -109,11 +119,14 @@ func (r Ruleset) String() string {
 	for _, statement := range r {
 		b.WriteString(statement + "\n")
 	}
+
 	return b.String()
 }
 
 // Digest identifies the statements.
-func (r Ruleset) Digest() string { return fmt.Sprintf("%.8x", sha256.Sum256([]byte(r.String()))) }
+func (r Ruleset) Digest() string {
+	return fmt.Sprintf("%.8x", sha256.Sum256([]byte(r.String())))
+}
 
 // Script returns the content of File. nft runs it as a single transaction, which replaces
 // table inet keel and touches no other table.

@@ -47,12 +47,15 @@ func (s Service) engines() (names []string) {
 	if s.Engine == nil {
 		return nil
 	}
+
 	for _, item := range s.Engine.Items {
 		names = append(names, item.Text)
 	}
+
 	if names == nil {
 		return []string{s.Engine.Text}
 	}
+
 	return names
 }
 
@@ -96,24 +99,35 @@ func (v *validator) application() {
 		for _, engine := range s.engines() {
 			v.oneOf(at.Key("engine"), engine, engines)
 		}
+
 		v.match(at.Key("version"), s.Version, constraint)
+
 		for _, mode := range Modes() {
 			v.oneOf(at.Key("placement").Key(mode), s.Placement.In(mode), "embedded discovered none")
-			v.require(!s.Required || s.Placement.In(mode) != "none", at.Key("placement").Key(mode), "must not be none for a required service")
+
+			v.require(
+				!s.Required || s.Placement.In(mode) != "none",
+				at.Key("placement").Key(mode),
+				"must not be none for a required service",
+			)
 		}
+
 		if s.Rebuild != nil {
 			v.command(at.Key("rebuild"), s.Rebuild)
 			v.require(s.Durable != nil && !*s.Durable, at.Key("rebuild"), "requires durable: false")
 		}
 	}
+
 	if migrate := v.Hooks.Migrate; migrate != nil {
 		v.command(key("hooks", "migrate", "command"), migrate.Command)
 		for _, name := range migrate.Needs {
 			v.service(key("hooks", "migrate", "needs"), name)
 		}
 	}
+
 	for i, w := range v.Workers {
-		at, limit := key("workers").Item(i), max(w.Scaling.Max, 1)
+		at := key("workers").Item(i)
+		limit := max(w.Scaling.Max, 1)
 		v.match(at.Key("name"), w.Name, itemName)
 		v.match(at.Key("unit"), strings.Replace(w.Unit, "@.", ".", 1), unitName)
 		v.match(at.Key("every"), w.Every, timeSpan)
@@ -121,6 +135,7 @@ func (v *validator) application() {
 		v.between(at.Key("scaling").Key("default"), w.Scaling.Default, 0, limit)
 		v.require(!w.Scaling.Singleton || limit == 1, at.Key("scaling").Key("max"), "must be 1 for a singleton")
 	}
+
 	v.state()
 	v.web()
 }
@@ -134,25 +149,36 @@ func (v *validator) service(at document.Path, name string) {
 func (v *validator) state() {
 	for i, item := range v.State.Replicate {
 		at := key("state", "replicate").Item(i)
+
 		entry := struct {
 			Path   string `yaml:"path"`
 			Unless string `yaml:"unless,omitempty"`
 		}{Path: item.Text}
+
 		if item.Kind != document.Scalar {
 			v.decode(at, item, &entry)
 		}
+
 		v.absolute(at, entry.Path)
 		v.service(at.Key("unless"), entry.Unless)
 		v.require(!v.Services[entry.Unless].Required, at.Key("unless"), "must name an optional service")
+
 		for _, dir := range append(strings.Fields("/etc /usr /tmp /var/tmp /var/cache /var/log /run"), v.replicated...) {
 			v.require(!nested(entry.Path, dir), at, "overlaps %s", dir)
 		}
+
 		v.replicated = append(v.replicated, entry.Path)
 	}
+
 	for i, name := range v.State.Exclude {
 		at := key("state", "exclude").Item(i)
 		v.absolute(at, name)
-		v.require(slices.ContainsFunc(v.replicated, func(dir string) bool { return within(name, dir) }), at, "must be inside a replicated path")
+
+		v.require(
+			slices.ContainsFunc(v.replicated, func(dir string) bool { return within(name, dir) }),
+			at,
+			"must be inside a replicated path",
+		)
 	}
 }
 
@@ -160,18 +186,23 @@ func (v *validator) web() {
 	if v.has("web.root") {
 		v.absolute(key("web", "root"), v.Web.Root)
 	}
+
 	v.match(key("web", "max_body"), v.Web.MaxBody, byteSize)
+
 	if health := v.Web.Health; health != nil {
 		v.match(key("web", "health", "path"), health.Path, requestPath)
 		v.between(key("web", "health", "expect"), health.Expect, 100, 599)
 	}
+
 	for i, route := range v.Web.Routes {
 		at := key("web", "routes").Item(i)
 		v.match(at.Key("path"), route.Path, requestPath)
+
 		if route.To != nil && route.To.Text != "php" {
 			var to struct {
 				Port int `yaml:"port"`
 			}
+
 			v.decode(at.Key("to"), route.To, &to)
 			v.between(at.Key("to").Key("port"), to.Port, 1, 65535)
 		}
@@ -182,31 +213,39 @@ func (v *validator) web() {
 func (c *Chain) checkApplication() error {
 	var errs []error
 	top := c.Top()
+
 	for _, base := range c.Appliances[:len(c.Appliances)-1] {
 		if slices.ContainsFunc(strings.Fields(applicationKeys), base.has) {
 			errs = append(errs, fmt.Errorf("%s describes an application and cannot be a base", base.Name))
 		}
 	}
+
 	for _, name := range slices.Sorted(maps.Keys(top.Services)) {
 		s := top.Services[name]
 		if _, ok := c.secret(s.Secret); !ok && s.Secret != "" {
 			errs = append(errs, fmt.Errorf("services.%s.secret: no manifest declares %s", name, s.Secret))
 		}
+
 		for _, mode := range Modes() {
 			provides := func(o *Manifest) bool {
 				return slices.Contains(s.engines(), o.Provides.Engine) && c.Defaults[o.Name].In(mode) == Enabled
 			}
+
 			if s.Placement.In(mode) == "embedded" && !slices.ContainsFunc(c.Overlays, provides) {
-				errs = append(errs, fmt.Errorf("services.%s.placement.%s: no enabled overlay provides the engine", name, mode))
+				errs = append(errs, fmt.Errorf("services.%s.placement.%s: no enabled overlay provides the engine",
+					name, mode))
 			}
 		}
 	}
+
 	for _, o := range c.Overlays {
 		for _, d := range o.Data {
 			if slices.ContainsFunc(top.replicated, func(name string) bool { return nested(name, d.Path) }) {
-				errs = append(errs, fmt.Errorf("state.replicate: overlaps %s, which belongs to overlay %s", d.Path, o.Name))
+				errs = append(errs, fmt.Errorf("state.replicate: overlaps %s, which belongs to overlay %s",
+					d.Path, o.Name))
 			}
 		}
 	}
+
 	return errors.Join(errs...)
 }

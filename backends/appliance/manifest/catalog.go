@@ -14,13 +14,17 @@ import (
 )
 
 // Path returns where a manifest is installed.
-func Path(kind, name string) string { return "/usr/share/keel/" + kind + "s/" + name + ".yaml" }
+func Path(kind, name string) string {
+	return "/usr/share/keel/" + kind + "s/" + name + ".yaml"
+}
 
 // A Catalog is the set of manifests installed on a host. Its errors carry exit code 2 for
 // an unreadable manifest and 3 for an invalid one.
 type Catalog struct{ Host observe.Host }
 
-func unreadable(err error) error { return &report.ExitError{Code: report.ExitUnreadable, Err: err} }
+func unreadable(err error) error {
+	return &report.ExitError{Code: report.ExitUnreadable, Err: err}
+}
 
 // Names lists the installed manifests of a kind.
 func (c Catalog) Names(kind string) ([]string, error) {
@@ -28,9 +32,11 @@ func (c Catalog) Names(kind string) ([]string, error) {
 	if problem != nil {
 		return nil, unreadable(errors.New(problem.Reason))
 	}
+
 	for i, file := range names {
 		names[i] = strings.TrimSuffix(path.Base(file), ".yaml")
 	}
+
 	return names, nil
 }
 
@@ -39,10 +45,12 @@ func (c Catalog) Load(kind, name string) (*Manifest, error) {
 	if !manifestName.MatchString(name) {
 		return nil, unreadable(fmt.Errorf("%q is not a valid %s name", name, kind))
 	}
+
 	file := c.Host.ReadFile(Path(kind, name))
 	if !file.OK() {
 		return nil, unreadable(errors.New(file.Problem.Reason))
 	}
+
 	return c.Parse(kind, file.Source, file.Text)
 }
 
@@ -55,17 +63,21 @@ func (c Catalog) Parse(kind, source, text string) (*Manifest, error) {
 	if err != nil {
 		return nil, unreadable(report.Named(source, err))
 	}
+
 	value, problems := value.Merged()
 	if len(problems) > 0 {
 		return nil, unreadable(report.Named(source, problems.Err()))
 	}
+
 	v := validator{Manifest: &Manifest{Source: source, Text: text, value: value}, host: c.Host}
 	problems = document.Decoder{}.Decode(value, v.Manifest)
 	v.require(kind == "" || kind == v.Kind, key("kind"), "must be %s", kind)
 	v.validate()
+
 	if err := value.Locate(problems, v.problems).Err(); err != nil {
 		return nil, report.Invalid(report.Named(source, err))
 	}
+
 	return v.Manifest, nil
 }
 
@@ -75,17 +87,21 @@ func (c Catalog) Top() (string, error) {
 	if len(names) == 0 {
 		return "", err
 	}
+
 	tops := slices.Clone(names)
 	for _, name := range names {
 		m, err := c.Load(Appliance, name)
 		if err != nil {
 			return "", err
 		}
+
 		tops = slices.DeleteFunc(tops, func(top string) bool { return top == m.Base })
 	}
+
 	if len(tops) != 1 {
 		return "", fmt.Errorf("the installed appliances do not form a single chain: %s", strings.Join(names, ", "))
 	}
+
 	return tops[0], nil
 }
 
@@ -106,6 +122,7 @@ func (c *Chain) String() string {
 	for _, m := range c.Appliances {
 		names = append(names, m.Name)
 	}
+
 	return strings.Join(names, ", ")
 }
 
@@ -115,6 +132,7 @@ func (c Catalog) Chain(name string) (*Chain, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	return c.Resolve(m)
 }
 
@@ -128,9 +146,11 @@ func (c Catalog) Resolve(m *Manifest) (*Chain, error) {
 	} else if err = c.addAppliance(chain, m, nil); err == nil {
 		err = errors.Join(checkUnique(chain.Members), chain.checkRequires(), chain.checkApplication())
 	}
+
 	if err != nil {
 		return nil, report.Invalid(report.Named(m.Source, err))
 	}
+
 	return chain, nil
 }
 
@@ -139,21 +159,26 @@ func (c Catalog) addAppliance(chain *Chain, m *Manifest, trail []string) error {
 	if slices.Contains(trail, m.Name) {
 		return fmt.Errorf("base: cycle %s", strings.Join(append(trail, m.Name), " -> "))
 	}
+
 	if m.Base != "none" {
 		base, err := c.Load(Appliance, m.Base)
 		if err != nil {
 			return report.Named("base of "+m.Name, err)
 		}
+
 		if err := c.addAppliance(chain, base, append(trail, m.Name)); err != nil {
 			return err
 		}
 	}
-	chain.Appliances, chain.Members = append(chain.Appliances, m), append(chain.Members, m)
+
+	chain.Appliances = append(chain.Appliances, m)
+	chain.Members = append(chain.Members, m)
 	for _, entry := range cmp.Or(m.value.Get("overlays"), &document.Value{}).Entries {
 		name := entry.Key.Text
 		if _, listed := chain.Defaults[name]; listed {
 			return fmt.Errorf("overlays.%s: listed by %s and by one of its bases", name, m.Name)
 		}
+
 		overlay, err := c.Load(Overlay, name)
 		if err == nil {
 			err = c.addOverlay(chain, overlay, nil)
@@ -161,8 +186,11 @@ func (c Catalog) addAppliance(chain *Chain, m *Manifest, trail []string) error {
 		if err != nil {
 			return report.Named("overlays."+name, err)
 		}
-		chain.Defaults[name], chain.Members = m.Overlays[name], append(chain.Members, overlay)
+
+		chain.Defaults[name] = m.Overlays[name]
+		chain.Members = append(chain.Members, overlay)
 	}
+
 	return checkProcesses(m, chain.Members)
 }
 
@@ -174,15 +202,18 @@ func (c Catalog) addOverlay(chain *Chain, m *Manifest, trail []string) error {
 	if slices.ContainsFunc(chain.Overlays, func(o *Manifest) bool { return o.Name == m.Name }) {
 		return nil
 	}
+
 	for _, name := range m.Requires {
 		required, err := c.Load(Overlay, name)
 		if err != nil {
 			return report.Named(m.Name+" requires "+name, err)
 		}
+
 		if err := c.addOverlay(chain, required, append(trail, m.Name)); err != nil {
 			return err
 		}
 	}
+
 	chain.Overlays = append(chain.Overlays, m)
 	return nil
 }
@@ -195,13 +226,17 @@ func (c *Chain) checkRequires() error {
 			if state == Ask && o.Screen == "" {
 				errs = append(errs, fmt.Errorf("overlays.%s.%s: ask requires an overlay with a screen", o.Name, mode))
 			}
+
 			for _, name := range o.Requires {
-				if ref, listed := c.Defaults[name]; !listed || state != Disabled && ref.In(mode) != Enabled {
-					errs = append(errs, fmt.Errorf("overlays.%s.%s: requires %s, which is not listed or not enabled", o.Name, mode, name))
+				ref, listed := c.Defaults[name]
+				if !listed || (state != Disabled && ref.In(mode) != Enabled) {
+					errs = append(errs, fmt.Errorf("overlays.%s.%s: requires %s, which is not listed or not enabled",
+						o.Name, mode, name))
 				}
 			}
 		}
 	}
+
 	return errors.Join(errs...)
 }
 
@@ -214,35 +249,43 @@ func checkUnique(members []*Manifest) error {
 			if owner, taken := owners[item]; taken {
 				errs = append(errs, fmt.Errorf("%s is declared by %s and again by %s", item, owner, m.Name))
 			}
+
 			owners[item] = m.Name
 		}
 		for _, p := range m.Processes {
 			claim("process " + p.Name)
 			claim("unit " + p.Unit) // or disabling one overlay would stop another's process
+
 			for _, l := range p.Listen {
 				claim(fmt.Sprintf("port %d/%s", l.Port, l.Protocol))
 			}
 		}
+
 		for _, c := range m.Checks {
 			claim("check " + c.Name)
 		}
+
 		for _, s := range m.Secrets {
 			claim("secret " + s.Name)
 		}
+
 		for _, o := range m.Options {
 			claim("option " + o.Name)
 		}
 	}
+
 	return errors.Join(errs...)
 }
 
 // checkProcesses requires the checks of m to refer to processes in scope.
 func checkProcesses(m *Manifest, scope []*Manifest) error {
 	for _, c := range m.Checks {
-		if c.Process != "" && !slices.ContainsFunc(processes(scope), func(p Process) bool { return p.Name == c.Process }) {
+		if c.Process != "" &&
+			!slices.ContainsFunc(processes(scope), func(p Process) bool { return p.Name == c.Process }) {
 			return fmt.Errorf("check %s refers to the unknown process %s", c.Name, c.Process)
 		}
 	}
+
 	return nil
 }
 
@@ -261,5 +304,6 @@ func (c *Chain) secret(name string) (Secret, bool) {
 			}
 		}
 	}
+
 	return Secret{}, false
 }

@@ -22,7 +22,10 @@ type record struct {
 
 // Record returns the content of RecordFile for a spec.
 func Record(spec *apispec.Spec) string {
-	names := slices.DeleteFunc(spec.Keys("overlays"), func(name string) bool { return !spec.Has("overlays", name) })
+	names := slices.DeleteFunc(spec.Keys("overlays"), func(name string) bool {
+		return !spec.Has("overlays", name)
+	})
+
 	slices.Sort(names)
 	text, _ := yaml.Marshal(record{spec.Text("appliance", "name"), names}) // strings always encode
 	return "# written by keel\n" + string(text)
@@ -41,23 +44,30 @@ func (c *Chain) SelectDefaults(mode string) *Selection {
 	for name, ref := range c.Defaults {
 		s.States[name] = ref.In(mode)
 	}
+
 	return s
 }
 
 // Select validates the overlays, secrets and options of h.Spec against the chain.
 func (c *Chain) Select(h observe.Host) (*Selection, error) {
-	spec, v := h.Spec, validator{}
+	spec := h.Spec
+	v := validator{}
+
 	var last record
 	if yaml.Unmarshal([]byte(h.ReadFile(RecordFile).Text), &last) != nil || last.Appliance != c.Top().Name {
 		last = record{}
 	}
+
 	s := c.SelectDefaults(spec.Text("installation", "mode"))
 	for _, name := range spec.Keys("overlays") {
 		_, known := s.States[name]
 		v.require(known, key("overlays", name), "appliance %s has no such overlay", c.Top().Name)
 	}
+
 	for _, o := range c.Overlays {
-		switch at, state := key("overlays", o.Name), s.States[o.Name]; {
+		at := key("overlays", o.Name)
+		state := s.States[o.Name]
+		switch {
 		case spec.Has(at...):
 			s.States[o.Name] = spec.Text(at...)
 		case slices.Contains(last.Overlays, o.Name):
@@ -67,37 +77,58 @@ func (c *Chain) Select(h observe.Host) (*Selection, error) {
 		default:
 			s.Warnings = append(s.Warnings, fmt.Sprintf("%s: not declared (default: %s)", at, state))
 		}
+
 		for _, name := range o.Requires {
-			v.require(s.States[o.Name] != Enabled || s.States[name] == Enabled, key("overlays", o.Name), "requires overlay %s to be enabled", name)
+			v.require(s.States[o.Name] != Enabled || s.States[name] == Enabled, key("overlays", o.Name),
+				"requires overlay %s to be enabled",
+				name)
 		}
 	}
+
 	for _, name := range spec.Keys("secrets") {
 		at := key("secrets", name)
 		secret, known := c.secret(name)
-		v.require(known || slices.Contains([]string{"root_password", "db_password", "app_password"}, name), at, "unknown secret: no manifest declares it")
+
+		v.require(
+			known || slices.Contains([]string{"root_password", "db_password", "app_password"}, name),
+			at,
+			"unknown secret: no manifest declares it",
+		)
+
 		v.require(secret.Generate != "never" || !spec.Has(at.Key("generate")...), at, "cannot be generated: use file")
-		v.require(secret.Generate != "required" || !spec.Has(at.Key("file")...), at, "must be generated: use generate: true")
+
+		v.require(
+			secret.Generate != "required" || !spec.Has(at.Key("file")...),
+			at,
+			"must be generated: use generate: true",
+		)
 	}
+
 	options := map[string]bool{}
 	for _, m := range c.Appliances {
 		for _, o := range m.Options {
 			options[o.Name] = true
-			if at := key("app", "options", o.Name); spec.Has(at...) {
+			at := key("app", "options", o.Name)
+			if spec.Has(at...) {
 				v.problems.Check(at, o.check(spec.Get(at...)))
 			} else {
 				v.require(o.Default != nil, at, "is required by appliance %s", m.Name)
 			}
 		}
 	}
+
 	for _, name := range spec.Keys("app", "options") {
 		v.require(options[name], key("app", "options", name), "unknown option: no manifest declares it")
 	}
+
 	return s, report.Invalid(spec.Get().Locate(nil, v.problems).Err())
 }
 
 // Active returns the appliances and the enabled overlays.
 func (s *Selection) Active() []*Manifest {
-	return slices.DeleteFunc(slices.Clone(s.Members), func(m *Manifest) bool { return m.Kind == Overlay && s.States[m.Name] != Enabled })
+	return slices.DeleteFunc(slices.Clone(s.Members), func(m *Manifest) bool {
+		return m.Kind == Overlay && s.States[m.Name] != Enabled
+	})
 }
 
 // Processes returns the processes that should be running.
@@ -112,6 +143,7 @@ func (s *Selection) Ports(expose, protocol string) (ports []int) {
 			}
 		}
 	}
+
 	slices.Sort(ports)
 	return ports
 }

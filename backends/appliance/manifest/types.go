@@ -58,8 +58,9 @@ type Manifest struct {
 	Application
 
 	// Source is the file's path for messages, and Text its content.
-	Source, Text string
-	value        *document.Value
+	Source string
+	Text   string
+	value  *document.Value
 }
 
 // PerMode holds a value for each installation mode.
@@ -174,5 +175,6 @@ func (m *Manifest) has(key string) bool {
 	for name := range strings.SplitSeq(key, ".") {
 		v = v.Get(name)
 	}
+
 	return v != nil
 }

@@ -50,7 +50,12 @@ func (v *validator) match(at document.Path, value string, pattern *regexp.Regexp
 
 // oneOf requires one of the space-separated choices.
 func (v *validator) oneOf(at document.Path, value, choices string) {
-	v.require(slices.Contains(strings.Fields(choices), value), at, "must be one of %s", strings.ReplaceAll(choices, " ", ", "))
+	v.require(
+		slices.Contains(strings.Fields(choices), value),
+		at,
+		"must be one of %s",
+		strings.ReplaceAll(choices, " ", ", "),
+	)
 }
 
 func (v *validator) between(at document.Path, n, low, high int) {
@@ -78,34 +83,45 @@ func (v *validator) validate() {
 	v.require(v.Name+".yaml" == path.Base(v.Source), key("name"), "must equal the file name without .yaml")
 	v.require(oneLine.MatchString(v.Title), key("title"), "must be one non-empty line")
 	v.require(oneLine.MatchString(v.Summary), key("summary"), "must be one non-empty line")
-	for kind, keys := range map[string]string{Overlay: "requires provides data screen hooks.state", Appliance: "base overlays options " + applicationKeys} {
+
+	for kind, keys := range map[string]string{
+		Overlay:   "requires provides data screen hooks.state",
+		Appliance: "base overlays options " + applicationKeys,
+	} {
 		for name := range strings.FieldsSeq(keys) {
 			v.require(v.Kind == kind || !v.has(name), strings.Split(name, "."), "is only valid in an %s manifest", kind)
 		}
 	}
+
 	for i := range v.Processes {
 		v.process(key("processes").Item(i), &v.Processes[i])
 	}
+
 	for i, c := range v.Checks {
 		v.check(key("checks").Item(i), c)
 	}
+
 	for i, s := range v.Secrets {
 		at := key("secrets").Item(i)
 		v.match(at.Key("name"), s.Name, variableName)
 		v.oneOf(at.Key("generate"), s.Generate, "allowed required never")
 		v.require(!s.Shared || s.Generate != "never", at.Key("shared"), "requires generate: allowed or required")
 	}
+
 	for i, hook := range v.Hooks.FirstBoot {
 		if !path.IsAbs(hook) {
 			hook = firstBootDir + "/" + hook
 		}
+
 		v.problems.Check(key("hooks", "first_boot").Item(i), CheckHook(v.host, firstBootDir, hook))
 	}
+
 	if v.Kind == Overlay {
 		v.overlay()
 	} else {
 		v.appliance()
 	}
+
 	v.problems.Check(nil, checkUnique([]*Manifest{v.Manifest}))
 }
 
@@ -113,41 +129,63 @@ func (v *validator) overlay() {
 	for i, name := range v.Requires {
 		v.require(slices.Index(v.Requires, name) == i, key("requires").Item(i), "is listed twice")
 	}
+
 	if v.has("provides") {
 		v.oneOf(key("provides", "engine"), v.Provides.Engine, engines)
 	}
 	if v.has("screen") {
 		v.absolute(key("screen"), v.Screen)
 	}
+
 	for i, d := range v.Data {
 		at := key("data").Item(i)
 		v.absolute(at.Key("path"), d.Path)
 		v.oneOf(at.Key("replication"), d.Replication, "native none")
 		v.oneOf(at.Key("backup"), d.Backup, "dump files none")
-		v.require(d.Backup != "dump" || v.Provides.Engine == "mariadb" || v.Provides.Engine == "postgresql", at.Key("backup"), "dump requires provides.engine mariadb or postgresql")
+
+		v.require(
+			d.Backup != "dump" || v.Provides.Engine == "mariadb" || v.Provides.Engine == "postgresql",
+			at.Key("backup"),
+			"dump requires provides.engine mariadb or postgresql",
+		)
+
 		for _, other := range v.Data[:i] {
 			v.require(!nested(d.Path, other.Path), at.Key("path"), "overlaps %s", other.Path)
 		}
 	}
+
 	if hook := v.Hooks.State; hook != nil {
 		at := key("hooks", "state")
 		v.require(hook.Path == v.HookDir()+"/state", at.Key("path"), "must be %s/state", v.HookDir())
 		v.problems.Check(at.Key("path"), CheckHook(v.host, v.HookDir(), hook.Path))
+
 		if hook.Timeout != nil {
 			v.between(at.Key("timeout"), *hook.Timeout, 1, 600)
 		}
 	}
+
 	v.problems.Check(key("checks"), checkProcesses(v.Manifest, []*Manifest{v.Manifest}))
 }
 
 func (v *validator) appliance() {
-	v.require(v.Base != "" && (v.Base == "none") == (v.Name == "core"), key("base"), "must be none for core, and an installed appliance for all others")
+	v.require(
+		v.Base != "" && (v.Base == "none") == (v.Name == "core"),
+		key("base"),
+		"must be none for core, and an installed appliance for all others",
+	)
+
 	for name, ref := range v.Overlays {
 		for _, mode := range Modes() {
 			v.oneOf(key("overlays", name, mode), ref.In(mode), "enabled disabled ask")
 		}
-		v.require(constraint.MatchString(ref.Version), key("overlays", name, "version"), "must be a Debian version constraint such as >= 1.2")
+
+		v.require(
+			constraint.MatchString(ref.Version),
+			key("overlays", name, "version"),
+			"must be a Debian version constraint such as >= 1.2",
+		)
 	}
+
 	for i, o := range v.Options {
 		at := key("options").Item(i)
 		v.match(at.Key("name"), o.Name, variableName)
@@ -155,14 +193,26 @@ func (v *validator) appliance() {
 		_, err := regexp.Compile(o.Pattern)
 		v.problems.Check(at.Key("pattern"), err)
 		v.require(o.Pattern == "" || o.Type == "string", at.Key("pattern"), "requires type string")
-		v.require((len(o.Values) > 0) == (o.Type == "enum"), at.Key("values"), "is required for type enum and invalid otherwise")
+
+		v.require(
+			(len(o.Values) > 0) == (o.Type == "enum"),
+			at.Key("values"),
+			"is required for type enum and invalid otherwise",
+		)
+
 		for j, value := range o.Values {
-			v.require(value != "" && slices.Index(o.Values, value) == j, at.Key("values").Item(j), "must be non-empty and unique")
+			v.require(
+				value != "" && slices.Index(o.Values, value) == j,
+				at.Key("values").Item(j),
+				"must be non-empty and unique",
+			)
 		}
+
 		if o.Default != nil {
 			v.problems.Check(at.Key("default"), o.check(o.Default))
 		}
 	}
+
 	v.application()
 }
 
@@ -172,6 +222,7 @@ func (o Option) check(v *document.Value) error {
 	_, integer := value.(int64)
 	_, boolean := value.(bool)
 	matches, _ := regexp.MatchString("^(?:"+o.Pattern+")$", v.Text)
+
 	switch {
 	case o.Type == "integer" && !integer, o.Type == "boolean" && !boolean, o.Type == "string" && !v.IsString():
 		return fmt.Errorf("must be of type %s", o.Type)
@@ -180,22 +231,26 @@ func (o Option) check(v *document.Value) error {
 	case o.Pattern != "" && !matches:
 		return fmt.Errorf("must match %s", o.Pattern)
 	}
+
 	return nil
 }
 
 func (v *validator) process(at document.Path, p *Process) {
 	v.match(at.Key("name"), p.Name, itemName)
 	v.unit(at.Key("unit"), p.Unit)
+
 	for i, l := range p.Listen {
 		at := at.Key("listen").Item(i)
 		v.between(at.Key("port"), l.Port, 1, 65535)
 		v.oneOf(at.Key("protocol"), l.Protocol, "tcp udp")
 		v.oneOf(at.Key("expose"), l.Expose, "loopback mesh public")
+
 		if l.Address != "" {
 			v.oneOf(at.Key("address"), l.Address, "::1 127.0.0.1")
 			v.require(l.Expose == Loopback, at.Key("address"), "requires expose: loopback")
 		}
 	}
+
 	p.Limit = &RestartLimit{Attempts: 3, WithinCycles: 5}
 	switch at := at.Key("restart"); {
 	case p.Restart == nil:
@@ -214,15 +269,19 @@ func (v *validator) unit(at document.Path, unit string) {
 		v.problems.Add(at, "must be a unit name that ends in .service")
 		return
 	}
+
 	template := unit
 	if prefix, _, ok := strings.Cut(unit, "@"); ok {
 		template = prefix + "@.service"
 	}
+
 	for _, dir := range []string{"/etc", "/usr/lib", "/lib"} {
-		if found, _ := v.host.Exists(dir+"/systemd/system/"+unit, dir+"/systemd/system/"+template); found {
+		found, _ := v.host.Exists(dir+"/systemd/system/"+unit, dir+"/systemd/system/"+template)
+		if found {
 			return
 		}
 	}
+
 	script, err := v.host.Files.Stat("/etc/init.d/" + strings.TrimSuffix(unit, ".service"))
 	v.require(err == nil && script.Mode().IsRegular() && script.Mode()&0o100 != 0, at, "%s is not installed", unit)
 }
@@ -233,6 +292,7 @@ func (v *validator) check(at document.Path, c Check) {
 	v.oneOf(at.Key("on_failure"), c.OnFailure, "restart alert")
 	v.require(c.OnFailure != "restart" || c.Process != "", at.Key("on_failure"), "restart requires process")
 	v.require(c.EveryCycles == nil || *c.EveryCycles > 0, at.Key("every_cycles"), "must be greater than 0")
+
 	if c.Type == "command" {
 		v.command(at.Key("command"), c.Command)
 		v.require(c.Address == "" && c.Port == 0, at, "address and port are not valid for type command")
@@ -241,12 +301,14 @@ func (v *validator) check(at document.Path, c Check) {
 		v.between(at.Key("port"), c.Port, 1, 65535)
 		v.require(c.Command == nil, at.Key("command"), "requires type command")
 	}
+
 	if c.Type == "http" {
 		v.match(at.Key("path"), c.Path, requestPath)
 		v.between(at.Key("expect"), c.Expect, 100, 599)
 	} else {
 		v.require(c.Path == "" && c.Expect == 0 && !c.TLS, at, "path, expect and tls require type http")
 	}
+
 	if c.Type == "protocol" {
 		v.oneOf(at.Key("protocol"), c.Protocol, "mysql pgsql redis ssh smtp")
 	} else {
@@ -257,24 +319,29 @@ func (v *validator) check(at document.Path, c Check) {
 // CheckHook returns an error unless file is an executable inside dir that only root can
 // modify or replace. In an unprivileged copy of a root, the owner of the copy stands in for root.
 func CheckHook(h observe.Host, dir, file string) error {
-	target, base := h.ResolveLinks(file), h.ResolveLinks(dir)
+	target := h.ResolveLinks(file)
+	base := h.ResolveLinks(dir)
 	if path.Clean(file) != file || !within(target, base) {
 		return fmt.Errorf("hook %s must be inside %s", file, dir)
 	}
+
 	root, err := h.Files.Stat("/")
 	if err != nil {
 		return err
 	}
+
 	for name := target; name != "/" && within(name, base); name = path.Dir(name) {
-		switch info, err := h.Files.Stat(name); {
+		info, err := h.Files.Stat(name)
+		switch {
 		case err != nil:
 			return err
 		case name == target && (!info.Mode().IsRegular() || info.Mode()&0o100 == 0):
 			return fmt.Errorf("hook %s must be an executable file", file)
-		case info.UID != 0 && info.UID != root.UID || info.Mode()&0o022 != 0 || info.ACL:
+		case (info.UID != 0 && info.UID != root.UID) || info.Mode()&0o022 != 0 || info.ACL:
 			return fmt.Errorf("%s must be owned by root and not writable by others", name)
 		}
 	}
+
 	return nil
 }
 

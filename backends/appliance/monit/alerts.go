@@ -12,7 +12,8 @@ var thresholdFlag = regexp.MustCompile(` --threshold [0-9]+(\.[0-9]+)?$`)
 
 // Notifies reports whether a test runs the commands that RenderChecks writes for it.
 func (s Settings) Notifies(service conf.MonitService, t conf.MonitTest) bool {
-	level, check := "warn", t.Resource
+	level := "warn"
+	check := t.Resource
 	switch t.Resource {
 	case "space":
 		check = "disk --path " + service.Target
@@ -20,14 +21,17 @@ func (s Settings) Notifies(service conf.MonitService, t conf.MonitTest) bool {
 			level = "critical"
 		}
 	case "inode":
-		level, check = "critical", "inodes --path "+service.Target
+		level = "critical"
+		check = "inodes --path " + service.Target
 	case "loadavg":
 		check = "load"
 	case "link":
-		level, check = "critical", "link --iface "+service.Target
+		level = "critical"
+		check = "link --iface " + service.Target
 	case "upload", "download":
 		check = "throughput --iface " + service.Target + " --direction " + t.Resource
 	}
+
 	return thresholdFlag.ReplaceAllString(t.OnFailure, "") == s.notifyCommand(level, check) &&
 		thresholdFlag.ReplaceAllString(t.OnRecovery, "") == s.notifyCommand("recovery", check)
 }

@@ -46,14 +46,17 @@ func ReadSettings(h observe.Host) (Settings, *drift.Unknown) {
 			s.Keel = "/usr/local/bin/keel"
 		}
 	}
+
 	daemon, problem := h.Directives(ControlFile, "", func(text string) ([]conf.Directive, error) {
 		s.configured = true
 		directives := conf.ParseMonitSettings(text)
 		for i, d := range directives {
 			if d.Name == conf.Include {
-				s.includes, directives[i].Name = append(s.includes, d.Args[0]), conf.IncludeIfExists
+				s.includes = append(s.includes, d.Args[0])
+				directives[i].Name = conf.IncludeIfExists
 			}
 		}
+
 		return directives, nil
 	})
 	for _, d := range daemon {
@@ -61,6 +64,7 @@ func ReadSettings(h observe.Host) (Settings, *drift.Unknown) {
 			s.Cycle = n
 		}
 	}
+
 	return s, problem
 }
 
@@ -78,9 +82,15 @@ func (s Settings) Cycles(minutes int) int { return (minutes*60 + s.Cycle - 1) / 
 // Running reports whether the daemon runs on a booted host. It checks the process, because
 // systemd considers Debian's init script active even after Monit has exited.
 func Running(ctx context.Context, h observe.Host) (bool, error) {
-	_, err := h.Run.Run(ctx, command.Cmd{Argv: []string{"pidof", "-c", "monit"}, Query: true, Timeout: observe.DefaultTimeout})
+	_, err := h.Run.Run(ctx, command.Cmd{
+		Argv:    []string{"pidof", "-c", "monit"},
+		Query:   true,
+		Timeout: observe.DefaultTimeout,
+	})
+
 	if exit := new(command.ExitError); errors.As(err, &exit) && exit.Code == 1 {
 		return false, nil
 	}
+
 	return err == nil, err
 }

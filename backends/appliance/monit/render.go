@@ -29,7 +29,9 @@ func (s Settings) newWriter(source string) *writer {
 	return w
 }
 
-func (w *writer) line(format string, args ...any) { _, _ = fmt.Fprintf(w, format+"\n", args...) }
+func (w *writer) line(format string, args ...any) {
+	_, _ = fmt.Fprintf(w, format+"\n", args...)
+}
 
 // alert writes a test that notifies on failure, hourly while it lasts, and on recovery.
 func (w *writer) alert(test, level, args string) {
@@ -42,11 +44,15 @@ func (w *writer) alert(test, level, args string) {
 func (w *writer) sustained(check string, minutes float64, test, level, args string) {
 	cycles := w.Cycles(int(minutes))
 	if cycles > manifest.MaxCycles {
-		w.errs = append(w.errs, fmt.Errorf("monitor.checks.%s.for_minutes needs %d cycles of %d s, but Monit allows %d: lower it, or raise \"set daemon\" in %s", check, cycles, w.Cycle, manifest.MaxCycles, ControlFile))
+		w.errs = append(w.errs, fmt.Errorf(
+			"monitor.checks.%s.for_minutes needs %d cycles of %d s, but Monit allows %d: lower it, or raise \"set daemon\" in %s",
+			check, cycles, w.Cycle, manifest.MaxCycles, ControlFile))
 	}
+
 	if cycles > 1 {
 		test += fmt.Sprintf(" for %d cycles", cycles)
 	}
+
 	w.line("    # for_minutes: %d", int(minutes))
 	w.alert(test, level, args)
 }
@@ -60,6 +66,7 @@ func (s Settings) RenderChecks(spec *apispec.Spec, mounts []string) (string, err
 	setting := func(fallback float64, path ...string) float64 {
 		return spec.Number(fallback, append([]string{"monitor", "checks"}, path...)...)
 	}
+
 	taken := map[string]bool{}
 	slug := func(name string) string {
 		base := cmp.Or(strings.Trim(nonAlphanumeric.ReplaceAllString(name, "_"), "_"), "root")
@@ -67,25 +74,34 @@ func (s Settings) RenderChecks(spec *apispec.Spec, mounts []string) (string, err
 		for n := 2; taken[strings.ToLower(name)]; n++ {
 			name = fmt.Sprintf("%s_%d", base, n)
 		}
+
 		taken[strings.ToLower(name)] = true
 		return name
 	}
+
 	w := s.newWriter("the monitor section of the instance spec")
 	w.line("\nset httpd unixsocket /run/monit.sock uid root gid root permission 0600\n    allow localhost")
+
 	for _, mount := range mounts {
 		name := slug(mount)
 		for _, c := range []struct {
-			check, level, resource string
-			limit                  float64
+			check    string
+			level    string
+			resource string
+			limit    float64
 		}{{"disk", "warn", "space", 80}, {"disk", "critical", "space", 90}, {"inodes", "critical", "inode", 90}} {
 			limit := decimal(setting(c.limit, c.check, c.level))
 			w.line("\ncheck filesystem keel_%s_%s_%s with path %q", c.check, c.level, name, mount)
 			w.alert(c.resource+" usage > "+limit+"%", c.level, c.check+" --path "+mount+" --threshold "+limit)
 		}
 	}
+
 	for _, c := range []struct {
-		key, check, test string
-		limit, minutes   float64
+		key     string
+		check   string
+		test    string
+		limit   float64
+		minutes float64
 	}{
 		{"memory", "memory", "memory usage > %s%%", 85, 5},
 		{"swap", "swap", "swap usage > %s%%", 50, 5},
@@ -94,14 +110,25 @@ func (s Settings) RenderChecks(spec *apispec.Spec, mounts []string) (string, err
 	} {
 		limit := decimal(setting(c.limit, c.key, "warn"))
 		w.line("\ncheck system keel_%s", c.check)
-		w.sustained(c.key, setting(c.minutes, c.key, "for_minutes"), fmt.Sprintf(c.test, limit), "warn", c.check+" --threshold "+limit)
+
+		w.sustained(
+			c.key,
+			setting(c.minutes, c.key, "for_minutes"),
+			fmt.Sprintf(c.test, limit),
+			"warn",
+			c.check+" --threshold "+limit,
+		)
 	}
+
 	for _, device := range spec.Keys("monitor", "checks", "network") {
-		key, minutes := "network."+device, setting(5, "network", device, "for_minutes")
+		key := "network." + device
+		minutes := setting(5, "network", device, "for_minutes")
 		w.line("\ncheck network keel_network_%s with interface %q", slug(device), device)
+
 		if spec.Bool("monitor", "checks", "network", device, "link") {
 			w.sustained(key, minutes, "failed link", "critical", "link --iface "+device)
 		}
+
 		if mbit := setting(0, "network", device, "max_mbit"); mbit > 0 {
 			for _, direction := range []string{"upload", "download"} {
 				w.sustained(key, minutes, fmt.Sprintf("%s > %.0f B/s", direction, mbit*1e6/8), "warn",
@@ -109,6 +136,7 @@ func (s Settings) RenderChecks(spec *apispec.Spec, mounts []string) (string, err
 			}
 		}
 	}
+
 	return w.String(), errors.Join(w.errs...)
 }
 
@@ -117,14 +145,18 @@ func (s Settings) RenderManifest(spec *apispec.Spec, selection *manifest.Selecti
 	w := s.newWriter("the manifests of appliance " + selection.Top().Name)
 	processes := map[string]manifest.Process{}
 	loopback := map[int]string{}
+
 	for _, p := range selection.Processes() {
 		processes[p.Name] = p
+
 		for _, l := range p.Listen {
 			loopback[l.Port] = cmp.Or(l.Address, loopback[l.Port])
 		}
+
 		w.line("\ncheck program keel-unit-%s with path \"%s is-active --quiet %s\"", p.Name, systemctl, p.Unit)
 		w.supervise("status != 0", p.Name, p)
 	}
+
 	mesh, _, _ := strings.Cut(spec.Text("network", "overlay", "wireguard", "address"), "/")
 	for _, m := range selection.Active() {
 		for _, c := range m.Checks {
@@ -132,9 +164,14 @@ func (s Settings) RenderManifest(spec *apispec.Spec, selection *manifest.Selecti
 			switch {
 			case c.Process != "" && !running: // its overlay is disabled
 			case c.Address == manifest.Mesh && mesh == "":
-				warnings = append(warnings, fmt.Sprintf("check %s is omitted: it needs network.overlay.wireguard", c.Name))
-			case slices.ContainsFunc(c.Command, func(arg string) bool { return arg == "" || strings.ContainsAny(arg, " \t\r\n\"'\\") }):
-				warnings = append(warnings, fmt.Sprintf("check %s is omitted: Monit cannot pass arguments with white space or quotes", c.Name))
+				warnings = append(warnings, fmt.Sprintf("check %s is omitted: it needs network.overlay.wireguard",
+					c.Name))
+			case slices.ContainsFunc(c.Command, func(arg string) bool {
+				return arg == "" || strings.ContainsAny(arg, " \t\r\n\"'\\")
+			}):
+				warnings = append(warnings, fmt.Sprintf(
+					"check %s is omitted: Monit cannot pass arguments with white space or quotes",
+					c.Name))
 			case c.Address == manifest.Mesh:
 				w.probe(c, mesh, process)
 			default:
@@ -142,26 +179,32 @@ func (s Settings) RenderManifest(spec *apispec.Spec, selection *manifest.Selecti
 			}
 		}
 	}
+
 	return w.String(), warnings
 }
 
 func (w *writer) probe(c manifest.Check, address string, p manifest.Process) {
-	head, test := fmt.Sprintf("host keel-check-%s with address %s", c.Name, address), fmt.Sprintf("failed port %d ", c.Port)
+	head := fmt.Sprintf("host keel-check-%s with address %s", c.Name, address)
+	test := fmt.Sprintf("failed port %d ", c.Port)
 	switch c.Type {
 	case "command":
-		head, test = fmt.Sprintf(`program keel-check-%s with path "%s"`, c.Name, strings.Join(c.Command, " ")), "status != 0"
+		head = fmt.Sprintf(`program keel-check-%s with path "%s"`, c.Name, strings.Join(c.Command, " "))
+		test = "status != 0"
 	case "http":
 		scheme := "http"
 		if c.TLS {
 			scheme = "https"
 		}
+
 		test += fmt.Sprintf(`protocol %s request "%s" status = %d`, scheme, c.Path, c.Expect)
 	case "tcp":
 		test += "type tcp"
 	default:
 		test += "protocol " + c.Protocol
 	}
+
 	w.line("\ncheck %s", head)
+
 	if c.EveryCycles != nil && *c.EveryCycles > 1 {
 		w.line("    every %d cycles", *c.EveryCycles)
 	}
@@ -171,6 +214,7 @@ func (w *writer) probe(c manifest.Check, address string, p manifest.Process) {
 	if c.OnFailure != "restart" {
 		p.Limit = nil
 	}
+
 	w.supervise(test, c.Name, p)
 }
 
@@ -181,10 +225,12 @@ func (w *writer) supervise(test, name string, p manifest.Process) {
 	if p.Unit != "" {
 		args += " --unit " + p.Unit
 	}
+
 	if p.Limit == nil {
 		w.alert(test, "critical", "service"+args)
 		return
 	}
+
 	w.line(`    start program = "%s start %s"`, systemctl, p.Unit)
 	w.line(`    restart program = "%s restart %s"`, systemctl, p.Unit)
 	w.line("    if %s then restart", test)
@@ -206,11 +252,17 @@ func Mounts(mountinfo string) (mounts, warnings []string) {
 	devices := map[string]bool{}
 	for line := range strings.Lines(mountinfo) {
 		mount, filesystem, _ := strings.Cut(line, " - ")
-		fields, kind := strings.Fields(mount), conf.FirstWord(filesystem)
+		fields := strings.Fields(mount)
+		kind := conf.FirstWord(filesystem)
+
 		if len(fields) < 5 {
 			continue
 		}
-		device, root, point := fields[2], fields[3], fields[4]
+
+		device := fields[2]
+		root := fields[3]
+		point := fields[4]
+
 		switch {
 		case slices.Contains(mounts, point):
 		case devices[device], !diskFilesystem.MatchString(kind), runtimeMount.MatchString(point), root != "/" && kind != "btrfs":
@@ -221,8 +273,10 @@ func Mounts(mountinfo string) (mounts, warnings []string) {
 		default:
 			mounts = append(mounts, point)
 		}
+
 		devices[device] = true
 	}
+
 	slices.Sort(mounts)
 	return mounts, warnings
 }

@@ -51,20 +51,33 @@ type Channel struct {
 // Render returns the content of SettingsFile.
 func Render(spec *apispec.Spec) string {
 	channel := func(name string) *Channel {
-		text := func(keys ...string) string { return spec.Text(append([]string{"monitor", "notify", name}, keys...)...) }
+		text := func(keys ...string) string {
+			return spec.Text(append([]string{"monitor", "notify", name}, keys...)...)
+		}
+
 		if !spec.Has("monitor", "notify", name) {
 			return nil
 		}
-		return &Channel{ChatID: text("chat_id"), TokenFile: text("token", "file"), URL: text("url"), URLFile: text("url", "file")}
+
+		return &Channel{
+			ChatID:    text("chat_id"),
+			TokenFile: text("token", "file"),
+			URL:       text("url"),
+			URLFile:   text("url", "file"),
+		}
 	}
+
 	text, _ := json.MarshalIndent(Settings{ // strings and booleans always encode
-		Address: cmp.Or(spec.StaticAddress("ipv6"), spec.StaticAddress("ipv4")),
-		Details: spec.Bool("monitor", "notify", "details"),
-		Email:   spec.Bool("monitor", "notify", "email"),
-		Host:    cmp.Or(spec.Text("instance", "fqdn"), spec.Text("instance", "hostname")),
-		Ntfy:    channel("ntfy"), Telegram: channel("telegram"), Webhook: channel("webhook"),
+		Address:   cmp.Or(spec.StaticAddress("ipv6"), spec.StaticAddress("ipv4")),
+		Details:   spec.Bool("monitor", "notify", "details"),
+		Email:     spec.Bool("monitor", "notify", "email"),
+		Host:      cmp.Or(spec.Text("instance", "fqdn"), spec.Text("instance", "hostname")),
+		Ntfy:      channel("ntfy"),
+		Telegram:  channel("telegram"),
+		Webhook:   channel("webhook"),
 		WrittenBy: "keel",
 	}, "", "  ")
+
 	return string(text) + "\n"
 }
 
@@ -89,30 +102,38 @@ type Sender struct {
 func (s Sender) Send(ctx context.Context, to Settings, m Message) map[string]error {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
+
 	channels := map[string]*Channel{"ntfy": to.Ntfy, "telegram": to.Telegram, "webhook": to.Webhook}
 	var mu sync.Mutex
 	var wg sync.WaitGroup
 	results := map[string]error{}
+
 	record := func(name string, err error) {
 		mu.Lock()
 		defer mu.Unlock()
 		results[name] = err
 	}
+
 	if to.Email {
 		wg.Go(func() { record("email", s.mail(ctx, m)) })
 	}
+
 	for name, c := range channels {
 		if c != nil {
 			wg.Go(func() { record(name, s.post(ctx, name, *c, m)) })
 		}
 	}
+
 	wg.Wait()
 	return results
 }
 
 // mail sends to root, whose alias is security.alerts.
 func (s Sender) mail(ctx context.Context, m Message) error {
-	text := fmt.Sprintf("To: root\nSubject: %s\nAuto-Submitted: auto-generated\nContent-Type: text/plain; charset=utf-8\n\n%s\n", mime.QEncoding.Encode("utf-8", m.Title), m.Text)
+	text := fmt.Sprintf(
+		"To: root\nSubject: %s\nAuto-Submitted: auto-generated\nContent-Type: text/plain; charset=utf-8\n\n%s\n",
+		mime.QEncoding.Encode("utf-8", m.Title), m.Text)
+
 	_, err := s.Run.Run(ctx, command.Cmd{Argv: []string{"/usr/sbin/sendmail", "-i", "root"}, Stdin: []byte(text)})
 	return err
 }
@@ -120,15 +141,19 @@ func (s Sender) mail(ctx context.Context, m Message) error {
 func (s Sender) post(ctx context.Context, name string, c Channel, m Message) (err error) {
 	token := ""
 	if c.TokenFile != "" {
-		if token, err = s.ReadSecret(c.TokenFile); err != nil {
+		token, err = s.ReadSecret(c.TokenFile)
+		if err != nil {
 			return err
 		}
 	}
+
 	if c.URLFile != "" {
-		if c.URL, err = s.ReadSecret(c.URLFile); err != nil {
+		c.URL, err = s.ReadSecret(c.URLFile)
+		if err != nil {
 			return err
 		}
 	}
+
 	header := http.Header{"Content-Type": {"application/json"}}
 	var body []byte
 	switch name {
@@ -137,26 +162,34 @@ func (s Sender) post(ctx context.Context, name string, c Channel, m Message) (er
 		body, _ = json.Marshal(map[string]string{"chat_id": c.ChatID, "text": m.Text})
 	case "ntfy":
 		priority := map[string]string{"critical": "urgent", "warn": "high", "recovery": "default"}[m.Level]
-		body, header = []byte(m.Text), http.Header{"Title": {m.Title}, "Priority": {priority}}
+		body = []byte(m.Text)
+
+		header = http.Header{"Title": {m.Title}, "Priority": {priority}}
 		if token != "" {
 			header.Set("Authorization", "Bearer "+token)
 		}
 	default:
 		body, _ = json.Marshal(m)
 	}
+
 	request, err := http.NewRequestWithContext(ctx, http.MethodPost, c.URL, bytes.NewReader(body))
-	if err != nil || request.URL.Scheme != "https" && !net.ParseIP(request.URL.Hostname()).IsLoopback() {
+	if err != nil || (request.URL.Scheme != "https" && !net.ParseIP(request.URL.Hostname()).IsLoopback()) {
 		return errors.New("the URL must be a valid https URL, or an http URL with a loopback address")
 	}
+
 	request.Header = header
+
 	// Unlike a Client, a transport follows no redirects and keeps the URL out of its errors.
 	response, err := s.Transport.RoundTrip(request)
 	if err != nil {
 		return errors.New(strings.ReplaceAll(err.Error(), cmp.Or(request.URL.Hostname(), c.URL), "HOST"))
 	}
+
 	_ = response.Body.Close()
+
 	if response.StatusCode/100 != 2 {
 		return fmt.Errorf("the server responded with status %d", response.StatusCode)
 	}
+
 	return nil
 }

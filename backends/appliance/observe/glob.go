@@ -18,6 +18,7 @@ func (h Host) List(dir string) ([]string, *drift.Unknown) {
 	if err != nil {
 		return nil, ReadError(h.DisplayPath(dir), err)
 	}
+
 	return names, nil
 }
 
@@ -32,22 +33,30 @@ func (h Host) Glob(pattern string) ([]string, *drift.Unknown) {
 				next = append(next, path.Join(dir, part))
 				continue
 			}
+
 			names, problem := h.List(dir)
 			if problem != nil {
 				return nil, problem
 			}
+
 			for _, name := range names {
 				ok, err := path.Match(part, name)
 				if err != nil {
-					return nil, &drift.Unknown{Kind: drift.Malformed, Reason: fmt.Sprintf("%s: bad pattern %q", h.DisplayPath(dir), part)}
+					return nil, &drift.Unknown{
+						Kind:   drift.Malformed,
+						Reason: fmt.Sprintf("%s: bad pattern %q", h.DisplayPath(dir), part),
+					}
 				}
+
 				if ok && (name[0] != '.' || part[0] == '.') {
 					next = append(next, path.Join(dir, name))
 				}
 			}
 		}
+
 		found = next
 	}
+
 	return found, nil
 }
 
@@ -63,5 +72,6 @@ func (h Host) GlobExisting(pattern string) (existing []string, problem *drift.Un
 			existing = append(existing, name)
 		}
 	}
+
 	return existing, problem
 }

@@ -56,6 +56,7 @@ func (t TextFS) Read(path string, max int64) ([]byte, error) {
 	if !utf8.Valid(data) && !hasText(data) {
 		return nil, errors.New("is not UTF-8 text")
 	}
+
 	return data, err
 }
 
@@ -72,6 +73,7 @@ func hasText(data []byte) bool {
 			all = false
 		}
 	}
+
 	return all
 }
 
@@ -95,6 +97,7 @@ func NewHost(env plugin.Env) Host {
 	if h.Live {
 		h.Run = command.NewReadOnly(command.NewCache(env.Run))
 	}
+
 	return h
 }
 
@@ -110,7 +113,9 @@ type Content struct {
 func (a Content) OK() bool { return a.Problem == nil }
 
 // Absent reports whether the source is known not to exist, as opposed to unreadable.
-func (a Content) Absent() bool { return a.Problem != nil && a.Problem.Kind == drift.Absent }
+func (a Content) Absent() bool {
+	return a.Problem != nil && a.Problem.Kind == drift.Absent
+}
 
 // DisplayPath returns name prefixed with the root, for messages.
 func (h Host) DisplayPath(name string) string { return path.Join(h.Root, name) }
@@ -122,6 +127,7 @@ func (h Host) ReadFile(name string) Content {
 	if name == HostsFile {
 		limit = maxHosts
 	}
+
 	data, err := h.Files.Read(name, limit)
 	switch {
 	case err == nil:
@@ -131,6 +137,7 @@ func (h Host) ReadFile(name string) Content {
 	default:
 		a.Problem = ReadError(a.Source, err)
 	}
+
 	return a
 }
 
@@ -146,6 +153,7 @@ func (h Host) Exists(names ...string) (bool, *drift.Unknown) {
 			return false, ReadError(h.DisplayPath(name), err)
 		}
 	}
+
 	return false, nil
 }
 
@@ -157,28 +165,41 @@ func (h Host) missing(name string) *drift.Unknown {
 	case target == name:
 		return &drift.Unknown{Kind: drift.Absent, Reason: h.DisplayPath(name) + " not present"}
 	case h.Live || !strings.HasPrefix(target, "/run/"):
-		return &drift.Unknown{Kind: drift.Absent, Reason: fmt.Sprintf("%s links to %s: not present", h.DisplayPath(name), target)}
+		return &drift.Unknown{
+			Kind:   drift.Absent,
+			Reason: fmt.Sprintf("%s links to %s: not present", h.DisplayPath(name), target),
+		}
 	}
-	return &drift.Unknown{Kind: drift.Offline, Reason: fmt.Sprintf("%s links to %s, which is written at run time: not present", h.DisplayPath(name), target)}
+
+	return &drift.Unknown{
+		Kind:   drift.Offline,
+		Reason: fmt.Sprintf("%s links to %s, which is written at run time: not present", h.DisplayPath(name), target),
+	}
 }
 
 // ResolveLinks follows the symlinks in name as far as possible. The result need not
 // exist.
 func (h Host) ResolveLinks(name string) string {
-	at, todo := "/", strings.Split(name, "/")
+	at := "/"
+	todo := strings.Split(name, "/")
 	for links := 0; len(todo) > 0; {
 		next := path.Join(at, todo[0])
 		todo = todo[1:]
 		target, err := h.Files.Readlink(next)
-		if links++; err != nil || target == "" || links > maxLinks {
+
+		links++
+		if err != nil || target == "" || links > maxLinks {
 			at = next
 			continue
 		}
+
 		if path.IsAbs(target) {
 			at = "/"
 		}
+
 		todo = append(strings.Split(target, "/"), todo...)
 	}
+
 	return at
 }
 
@@ -194,6 +215,7 @@ func (h Host) QueryTimeout(ctx context.Context, limit time.Duration, argv ...str
 		a.Problem = &drift.Unknown{Kind: drift.Offline, Reason: a.Source + " not run: the root is not the live system"}
 		return a
 	}
+
 	out, err := h.Run.Run(ctx, command.Cmd{Argv: argv, Query: true, Timeout: limit})
 	exit := new(command.ExitError)
 	switch {
@@ -204,8 +226,12 @@ func (h Host) QueryTimeout(ctx context.Context, limit time.Duration, argv ...str
 	case errors.As(err, &exit):
 		a.Problem = &drift.Unknown{Kind: drift.Malformed, Reason: fmt.Sprintf("%s exited %d", a.Source, exit.Code)}
 	default:
-		a.Problem = &drift.Unknown{Kind: drift.UnknownFrom(err).Kind, Reason: fmt.Sprintf("%s failed: %s", a.Source, cause(err))}
+		a.Problem = &drift.Unknown{
+			Kind:   drift.UnknownFrom(err).Kind,
+			Reason: fmt.Sprintf("%s failed: %s", a.Source, cause(err)),
+		}
 	}
+
 	return a
 }
 
@@ -222,6 +248,7 @@ func ReadError(source string, err error) *drift.Unknown {
 	default:
 		u.Reason = source + " not readable: " + cause(err)
 	}
+
 	return &u
 }
 
@@ -252,6 +279,7 @@ func (h Host) Open() (opened Host, release func(), err error) {
 	if err != nil {
 		return h, nil, &report.ExitError{Code: report.ExitUnreadable, Err: err}
 	}
+
 	h.Files = TextFS{view.EnteringRootDirs()}
 	return h, func() { _ = view.Close() }, nil
 }

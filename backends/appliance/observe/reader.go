@@ -24,8 +24,10 @@ func (r Reader) Covers(p drift.Path) bool {
 		if first != name || !more {
 			return first == name
 		}
+
 		rest = after
 	}
+
 	return false
 }
 
@@ -68,6 +70,7 @@ func (r Reading) WithRunning(value any, source string) Reading {
 	running := Found(value, source, r.Path...)
 	running.Hint = "running state according to " + source + "; the configuration files match the spec"
 	r.Running = &running
+
 	return r
 }
 
@@ -79,21 +82,29 @@ func (h Host) ReadAll(ctx context.Context, all []Reader) (found [][]Reading, err
 		return nil, err
 	}
 	defer release()
+
 	problem := h.checkRoot()
 	found = make([][]Reading, len(all))
+
 	drift.Parallel(len(all), len(all), func(i int) {
 		path := strings.Split(all[i].Path, ".")
 		defer func() {
 			if recover() != nil {
-				found[i] = []Reading{Unreadable(&drift.Unknown{Kind: drift.Bug, Reason: "the reader panicked: a bug in Keel; please report it"}, path...)}
+				found[i] = []Reading{Unreadable(&drift.Unknown{
+					Kind:   drift.Bug,
+					Reason: "the reader panicked: a bug in Keel; please report it",
+				}, path...)}
 			}
 		}()
+
 		if problem != nil {
 			found[i] = []Reading{Unreadable(problem, path...)}
 			return
 		}
+
 		found[i] = all[i].Read(ctx, h)
 	})
+
 	return found, ctx.Err()
 }
 
@@ -104,7 +115,11 @@ func (h Host) checkRoot() *drift.Unknown {
 	case err != nil:
 		return ReadError(h.DisplayPath("/etc"), err)
 	case !info.IsDir():
-		return &drift.Unknown{Kind: drift.Malformed, Reason: h.DisplayPath("/etc") + " not readable: is not a directory"}
+		return &drift.Unknown{
+			Kind:   drift.Malformed,
+			Reason: h.DisplayPath("/etc") + " not readable: is not a directory",
+		}
 	}
+
 	return nil
 }

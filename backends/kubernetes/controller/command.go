@@ -26,8 +26,9 @@ type settings struct {
 // Command returns the controlplane subcommand of the kubernetes backend.
 func Command() plugin.Command {
 	return plugin.Command{
-		Name: "controlplane", DefaultBackend: "jail",
-		Summary: "run the cluster control plane",
+		Name:           "controlplane",
+		DefaultBackend: "jail",
+		Summary:        "run the cluster control plane",
 		Long: `Run the cluster control plane. It delivers Kata Containers configuration to the Nodes
 selected by KataConfigs and 5-Spot ScheduledMachines, coordinates the rollouts of
 NodeConfigs, and aggregates their per-node results into their status.
@@ -35,7 +36,9 @@ NodeConfigs, and aggregates their per-node results into their status.
 Replicas use leader election. A replica that loses its Lease exits.`,
 		Example:  "  keel controlplane --backend kubernetes --kubeconfig admin.conf",
 		Settings: func() any { return &settings{MetricsAddr: ":8080", HealthAddr: ":8081"} },
-		Run:      func(ctx context.Context, env plugin.Env, s any) error { return run(ctx, env, *s.(*settings)) },
+		Run: func(ctx context.Context, env plugin.Env, s any) error {
+			return run(ctx, env, *s.(*settings))
+		},
 	}
 }
 
@@ -43,7 +46,11 @@ func (s settings) validate() error {
 	if s.LeaseNamespace == "" {
 		return errors.New("lease-namespace is required because the controller's own namespace is unknown")
 	}
-	return errors.Join(daemon.ValidateAddress("metrics-addr", s.MetricsAddr), daemon.ValidateAddress("health-addr", s.HealthAddr))
+
+	return errors.Join(
+		daemon.ValidateAddress("metrics-addr", s.MetricsAddr),
+		daemon.ValidateAddress("health-addr", s.HealthAddr),
+	)
 }
 
 func run(ctx context.Context, env plugin.Env, s settings) error {
@@ -51,8 +58,11 @@ func run(ctx context.Context, env plugin.Env, s settings) error {
 	if err != nil {
 		return &report.ExitError{Code: report.ExitUnreadable, Err: err}
 	}
+
 	config.UserAgent = component + "/" + env.Version
-	config.QPS, config.Burst = clientQPS, clientBurst
+	config.QPS = clientQPS
+	config.Burst = clientBurst
+
 	s.LeaseNamespace = cmp.Or(s.LeaseNamespace, namespace)
 	if err := s.validate(); err != nil {
 		return report.Invalid(err)
@@ -64,10 +74,16 @@ func run(ctx context.Context, env plugin.Env, s settings) error {
 	gauge := newKataNodesGauge()
 	metrics.Registry.MustRegister(gauge, newBuildInfo(env.Version))
 
-	mgr, err := newManager(config, managerOptions(s), Timing{Now: env.Now, PollInterval: pollInterval, AgentTimeout: agentTimeout}, gauge)
+	mgr, err := newManager(
+		config,
+		managerOptions(s),
+		Timing{Now: env.Now, PollInterval: pollInterval, AgentTimeout: agentTimeout},
+		gauge,
+	)
 	if err != nil {
 		return err
 	}
+
 	metrics.Registry.MustRegister(newRolloutCollector(ctx, mgr))
 	env.Log.Info("starting manager", "health-addr", s.HealthAddr, "metrics-addr", s.MetricsAddr)
 	return mgr.Start(ctx)

@@ -38,13 +38,19 @@ const (
 func setReadiness(conditions *[]metav1.Condition, ready metav1.Condition, stalled bool) {
 	ready.Type = v1alpha1.ReadyCondition
 	meta.SetStatusCondition(conditions, ready)
-	for conditionType, applies := range map[string]bool{v1alpha1.StalledCondition: stalled, v1alpha1.ReconcilingCondition: !stalled} {
+
+	for conditionType, applies := range map[string]bool{
+		v1alpha1.StalledCondition:     stalled,
+		v1alpha1.ReconcilingCondition: !stalled,
+	} {
 		if !applies || ready.Status == metav1.ConditionTrue {
 			meta.RemoveStatusCondition(conditions, conditionType)
 			continue
 		}
+
 		c := ready
-		c.Type, c.Status = conditionType, metav1.ConditionTrue
+		c.Type = conditionType
+		c.Status = metav1.ConditionTrue
 		meta.SetStatusCondition(conditions, c)
 	}
 }
@@ -56,5 +62,14 @@ func recordEvent(recorder events.EventRecorder, obj runtime.Object, action, reas
 	if reason == reasonReady || reason == reasonNoNodes || reason == reasonPending {
 		eventType = corev1.EventTypeNormal
 	}
-	recorder.Eventf(obj, nil, eventType, reason, action, "%s", strings.ToValidUTF8(message[:min(len(message), maxNoteBytes)], ""))
+
+	recorder.Eventf(
+		obj,
+		nil,
+		eventType,
+		reason,
+		action,
+		"%s",
+		strings.ToValidUTF8(message[:min(len(message), maxNoteBytes)], ""),
+	)
 }

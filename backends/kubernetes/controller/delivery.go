@@ -28,12 +28,18 @@ func (c *claim) refAnnotation(n *nodeInfo) string {
 			return n.ref
 		}
 	}
+
 	return value
 }
 
 // assignment is the label and the annotations that the controller manages on a Node.
 // Empty values are absent.
-type assignment struct{ label, ref, owner, approved string }
+type assignment struct {
+	label    string
+	ref      string
+	owner    string
+	approved string
+}
 
 func (n *nodeInfo) assignment() assignment {
 	return assignment{n.labels[kata.Label], n.ref, n.owner, n.approved}
@@ -59,6 +65,7 @@ func desiredAssignment(n *nodeInfo, c *claim, scope ownerScope) assignment {
 	case c.source.missing():
 		return release(n)
 	}
+
 	return n.assignment() // the source is unreadable or invalid
 }
 
@@ -69,25 +76,34 @@ func assign(n *nodeInfo, c *claim) assignment {
 		}
 		return a
 	}
-	current, next := n.ownership(), ownership{ownerRef: c.owner}
-	ref, digest := c.refAnnotation(n), refDigest(c.ref.String())
+
+	current := n.ownership()
+	next := ownership{ownerRef: c.owner}
+	ref := c.refAnnotation(n)
+	digest := refDigest(c.ref.String())
 	overwrites := !current.Released && n.ref != ref && !c.exclusive
+
 	if current.ownerRef == c.owner && (overwrites || current.Restored == digest) {
 		next.Restored = digest
 	}
+
 	return assignment{kata.Enabled, ref, next.encode(), c.approval(n)}
 }
 
 // release removes the reference but keeps the label, because the label keeps the agent's pod
 // running. The agent removes it after teardown, and then the owner annotation is dropped.
 func release(n *nodeInfo) assignment {
-	a, current := n.assignment(), n.ownership()
+	a := n.assignment()
+	current := n.ownership()
 	a.approved = ""
-	if n.owner == "" || n.ref != "" && current.Restored != "" && current.Restored != refDigest(n.ref) {
+
+	if n.owner == "" || (n.ref != "" && current.Restored != "" && current.Restored != refDigest(n.ref)) {
 		a.owner = "" // any reference belongs to another program
 		return a
 	}
-	a.ref, a.owner = "", ownership{ownerRef: current.ownerRef, Released: true}.encode()
+
+	a.ref = ""
+	a.owner = ownership{ownerRef: current.ownerRef, Released: true}.encode()
 	switch {
 	case a.label != "":
 	case n.applied == "":
@@ -95,12 +111,14 @@ func release(n *nodeInfo) assignment {
 	case n.applied != kata.Absent: // the label was removed too early; bring the agent back
 		a.label = kata.Enabled
 	}
+
 	return a
 }
 
 // conflict describes why another controller or program prevents a claim, or returns "".
 func conflict(n *nodeInfo, c *claim) string {
-	switch current := n.ownership(); {
+	current := n.ownership()
+	switch {
 	case n.owner != "" && current.Kind == "":
 		return "annotation " + kata.OwnerAnnotation + " is malformed: remove it"
 	case n.owner != "" && current.ownerScope != c.owner.ownerScope:
@@ -110,8 +128,10 @@ func conflict(n *nodeInfo, c *claim) string {
 		return "another program has set annotation " + kata.RefAnnotation + ": remove it in that program or on the Node"
 	case current.ownerRef == c.owner && current.Restored == refDigest(c.ref.String()):
 		// Restoring it again would cost two more restarts each time.
-		return "another program keeps changing annotation " + kata.RefAnnotation + ", as 5-Spot does on its machines: stop it, then remove annotation " + kata.OwnerAnnotation
+		return "another program keeps changing annotation " + kata.RefAnnotation +
+			", as 5-Spot does on its machines: stop it, then remove annotation " + kata.OwnerAnnotation
 	}
+
 	return ""
 }
 
@@ -121,12 +141,16 @@ func deliveryState(n *nodeInfo, c, oldest *claim, timedOut bool) (reason, messag
 	if oldest.owner != c.owner {
 		return reasonConflict, "owned by " + oldest.owner.String() + ", which is older"
 	}
+
 	if message := conflict(n, c); message != "" {
 		return reasonConflict, message
 	}
-	if f, err := kata.ParseFailure(n.failure); err == nil && f.Hash == c.source.hash && f.Unit == c.ref.RestartService {
+
+	f, err := kata.ParseFailure(n.failure)
+	if err == nil && f.Hash == c.source.hash && f.Unit == c.ref.RestartService {
 		return f.Reason, f.Message
 	}
+
 	switch {
 	case c.source.reason == reasonInvalidContent:
 		return reasonInvalidContent, c.source.message
@@ -141,7 +165,9 @@ func deliveryState(n *nodeInfo, c, oldest *claim, timedOut bool) (reason, messag
 	case c.rollout != nil && n.approved != c.source.hash && n.applied != c.source.hash:
 		return reasonPending, "waiting for its turn; spec.rollout.maxUnavailable counts updating and NotReady nodes"
 	}
-	switch r, err := kata.ParseRestarted(n.restarted); {
+
+	r, err := kata.ParseRestarted(n.restarted)
+	switch {
 	case n.applied != c.source.hash && timedOut:
 		return reasonWriteFailed, "timed out waiting for the agent to write the content: see the Node's Events"
 	case n.applied != c.source.hash:
@@ -156,5 +182,6 @@ func deliveryState(n *nodeInfo, c, oldest *claim, timedOut bool) (reason, messag
 	case n.boot != "" && n.boot != n.bootID:
 		return reasonPending, "the agent has not checked the file since the Node booted"
 	}
+
 	return reasonReady, ""
 }

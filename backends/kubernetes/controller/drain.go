@@ -30,33 +30,46 @@ type drainer struct {
 }
 
 type nodeDrain struct {
-	cancel          context.CancelFunc
-	busy, attempted bool
-	remaining       error
+	cancel    context.CancelFunc
+	busy      bool
+	attempted bool
+	remaining error
 }
 
 // sync starts an attempt for each wanted drain that is idle, and abandons all others.
 func (d *drainer) sync(ctx context.Context, clientset kubernetes.Interface, wanted map[string]int64) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
+
 	previous := d.drains
 	d.drains = map[int64]*nodeDrain{}
 	for node, id := range wanted {
 		n := cmp.Or(previous[id], &nodeDrain{})
 		delete(previous, id)
-		if d.drains[id] = n; n.busy {
+		d.drains[id] = n
+
+		if n.busy {
 			continue
 		}
+
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), evictionTimeout)
-		n.busy, n.cancel = true, cancel
+		n.busy = true
+		n.cancel = cancel
+
 		go func() {
 			defer cancel()
+
 			remaining := evictPods(ctx, clientset, node)
+
 			d.mu.Lock()
 			defer d.mu.Unlock()
-			n.busy, n.attempted, n.remaining = false, true, remaining
+
+			n.busy = false
+			n.attempted = true
+			n.remaining = remaining
 		}()
 	}
+
 	for _, n := range previous {
 		n.cancel()
 	}
@@ -66,12 +79,14 @@ func (d *drainer) sync(ctx context.Context, clientset kubernetes.Interface, want
 func (d *drainer) results() map[int64]error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
+
 	results := map[int64]error{}
 	for id, n := range d.drains {
 		if n.attempted {
 			results[id] = n.remaining
 		}
 	}
+
 	return results
 }
 
@@ -85,24 +100,36 @@ func (d *drainer) results() map[int64]error {
 // The controller's own pods stay. If no other node can run them, nothing would lift the cordon.
 func evictPods(ctx context.Context, clientset kubernetes.Interface, node string) error {
 	helper := drain.Helper{
-		Ctx: ctx, Client: clientset, GracePeriodSeconds: -1, IgnoreAllDaemonSets: true, DeleteEmptyDirData: true,
-		PodSelector: "app.kubernetes.io/name!=" + component, Out: io.Discard, ErrOut: io.Discard,
+		Ctx:                 ctx,
+		Client:              clientset,
+		GracePeriodSeconds:  -1,
+		IgnoreAllDaemonSets: true,
+		DeleteEmptyDirData:  true,
+		PodSelector:         "app.kubernetes.io/name!=" + component,
+		Out:                 io.Discard,
+		ErrOut:              io.Discard,
 	}
+
 	list, errs := helper.GetPodsForDeletion(node)
 	if len(errs) > 0 {
 		return shortError(errs[0].Error())
 	}
+
 	var refused, terminating error
 	for _, pod := range list.Pods() {
 		name := pod.Namespace + "/" + pod.Name
 		terminating = cmp.Or(terminating, fmt.Errorf("pod %s is terminating", name))
+
 		if pod.DeletionTimestamp != nil {
 			continue
 		}
-		if err := helper.EvictPod(pod, policyv1.SchemeGroupVersion); err != nil && !apierrors.IsNotFound(err) {
+
+		err := helper.EvictPod(pod, policyv1.SchemeGroupVersion)
+		if err != nil && !apierrors.IsNotFound(err) {
 			refused = cmp.Or(refused, shortError("pod "+name+": "+err.Error()))
 		}
 	}
+
 	return cmp.Or(refused, terminating)
 }
 

@@ -32,14 +32,19 @@ func newKataClaim(kc *v1alpha1.KataConfig) *kataClaim {
 	if selector, err := metav1.LabelSelectorAsSelector(&kc.Spec.NodeSelector); err == nil {
 		c.selector = selector
 	}
+
 	if kc.Spec.Rollout != nil {
 		c.rollout = cmp.Or(kc.Status.Rollout, &v1alpha1.KataRolloutStatus{})
 	}
+
 	source := meta.FindStatusCondition(kc.Status.Conditions, v1alpha1.SourceReadyCondition)
-	if source != nil && source.ObservedGeneration == kc.Generation && controllerutil.ContainsFinalizer(kc, kataFinalizer) {
+	if source != nil &&
+		source.ObservedGeneration == kc.Generation &&
+		controllerutil.ContainsFinalizer(kc, kataFinalizer) {
 		c.source = sourceStatus{source.Reason, source.Message, kc.Status.ContentHash}
 		c.paused = source.Reason == reasonInvalidReference
 	}
+
 	return c
 }
 
@@ -52,6 +57,7 @@ func listKataClaims(ctx context.Context, c client.Reader) (kataClaims, error) {
 	if err := c.List(ctx, &list); err != nil {
 		return nil, fmt.Errorf("list KataConfigs: %w", err)
 	}
+
 	slices.SortFunc(list.Items, func(a, b v1alpha1.KataConfig) int { return compareAge(&a, &b) })
 	var claims kataClaims
 	for i := range list.Items {
@@ -59,12 +65,16 @@ func listKataClaims(ctx context.Context, c client.Reader) (kataClaims, error) {
 			claims = append(claims, newKataClaim(kc))
 		}
 	}
+
 	return claims, nil
 }
 
 // compareAge orders objects by creation time, then by name.
 func compareAge(a, b client.Object) int {
-	return cmp.Or(a.GetCreationTimestamp().Compare(b.GetCreationTimestamp().Time), cmp.Compare(a.GetName(), b.GetName()))
+	return cmp.Or(
+		a.GetCreationTimestamp().Compare(b.GetCreationTimestamp().Time),
+		cmp.Compare(a.GetName(), b.GetName()),
+	)
 }
 
 // oldest returns the oldest claim that selects a Node, or nil.
@@ -74,13 +84,15 @@ func (claims kataClaims) oldest(n *nodeInfo) *claim {
 			return &c.claim
 		}
 	}
+
 	return nil
 }
 
 // kataSummary is the state of a KataConfig across its Nodes.
 type kataSummary struct {
-	counts          v1alpha1.NodeCounts
-	reason, message string
+	counts  v1alpha1.NodeCounts
+	reason  string
+	message string
 }
 
 // summarizeDelivery counts the Nodes that c selects and reports the most severe state.
@@ -92,6 +104,7 @@ func summarizeDelivery(c *kataClaim, all kataClaims, nodes map[string]*nodeInfo,
 		if !c.selector.Matches(n.labels) {
 			continue
 		}
+
 		counts.Matched++
 		reason, message := deliveryState(n, &c.claim, cmp.Or(all.oldest(n), &c.claim), timedOut(n))
 		switch reason {
@@ -102,10 +115,12 @@ func summarizeDelivery(c *kataClaim, all kataClaims, nodes map[string]*nodeInfo,
 		default:
 			counts.Failed++
 		}
+
 		if examples[reason] == "" {
 			examples[reason] = name + ": " + message
 		}
 	}
+
 	if !c.source.available() {
 		return kataSummary{counts, c.source.reason, c.source.message}
 	}
@@ -115,21 +130,32 @@ func summarizeDelivery(c *kataClaim, all kataClaims, nodes map[string]*nodeInfo,
 	if c.rollout != nil && c.rollout.Failure != nil && counts.Ready < counts.Matched {
 		return kataSummary{counts, reasonRolloutHalted, c.rollout.Failure.Node + ": " + c.rollout.Failure.Message}
 	}
-	for _, reason := range []string{reasonNodeDown, reasonConflict, reasonWriteFailed, reasonRestartFailed, reasonPending} {
+
+	reasons := []string{
+		reasonNodeDown, reasonConflict, reasonWriteFailed, reasonRestartFailed, reasonPending,
+	}
+	for _, reason := range reasons {
 		if example := examples[reason]; example != "" {
-			return kataSummary{counts, reason, fmt.Sprintf("%d of %d nodes are ready; %s", counts.Ready, counts.Matched, example)}
+			return kataSummary{
+				counts,
+				reason,
+				fmt.Sprintf("%d of %d nodes are ready; %s", counts.Ready, counts.Matched, example),
+			}
 		}
 	}
+
 	return kataSummary{counts, reasonReady, fmt.Sprintf("all %d nodes have the content", counts.Matched)}
 }
 
 // awaitingTeardown returns the names of a KataConfig's Nodes that may still have its file.
 func awaitingTeardown(kc *v1alpha1.KataConfig, nodes map[string]*nodeInfo) (names []string) {
 	for name, n := range nodes {
-		if n.ownership().ownerRef == (ownerRef{kataScope(), kc.Name}) && (n.ref != "" || n.applied != "" || n.labels[kata.Label] != "") {
+		if n.ownership().ownerRef == (ownerRef{kataScope(), kc.Name}) &&
+			(n.ref != "" || n.applied != "" || n.labels[kata.Label] != "") {
 			names = append(names, name)
 		}
 	}
+
 	return names
 }
 

@@ -57,119 +57,186 @@ func (r *KataConfigReconciler) Reconcile(ctx context.Context, req ctrl.Request) 
 			delete(r.timers, req.Name)
 			r.NodesGauge.DeletePartialMatch(prometheus.Labels{"kataconfig": req.Name})
 		}
+
 		return ctrl.Result{}, client.IgnoreNotFound(err)
 	}
+
 	timers := r.timersFor(kc)
 	if delay := timers.throttle.remaining(kc, r.Now()); delay > 0 {
 		return ctrl.Result{RequeueAfter: delay}, nil
 	}
+
 	nodes, err := listNodes(ctx, r.Client)
 	if err != nil {
 		return ctrl.Result{}, err
 	}
+
 	if kc.DeletionTimestamp.IsZero() {
 		err = r.reconcileNormal(ctx, kc, nodes, timers)
 	} else {
 		err = r.reconcileDelete(ctx, kc, nodes, timers)
 	}
+
 	if err != nil {
 		return requeueOnConflict(err)
 	}
+
 	timers.throttle = newStatusThrottle(kc, len(nodes), r.Now())
 	return ctrl.Result{RequeueAfter: r.PollInterval}, nil
 }
 
-func (r *KataConfigReconciler) reconcileNormal(ctx context.Context, kc *v1alpha1.KataConfig, nodes map[string]*nodeInfo, timers *kataTimers) error {
+func (r *KataConfigReconciler) reconcileNormal(
+	ctx context.Context,
+	kc *v1alpha1.KataConfig,
+	nodes map[string]*nodeInfo,
+	timers *kataTimers,
+) error {
 	if base := kc.DeepCopy(); controllerutil.AddFinalizer(kc, kataFinalizer) {
 		if err := r.Patch(ctx, kc, lockedMergeFrom(base)); err != nil {
 			return fmt.Errorf("add finalizer: %w", err)
 		}
 	}
+
 	claims, err := listKataClaims(ctx, r.Client)
 	if err != nil {
 		return err
 	}
 
 	var source sourceStatus
-	if err := kc.Validate().Err(); err != nil {
+
+	err = kc.Validate().Err()
+	if err != nil {
 		source = sourceStatus{reason: reasonInvalidReference, message: err.Error()}
 	} else {
 		source = resolveSource(ctx, r.APIReader, kc.Ref())
 	}
+
 	base := kc.DeepCopy()
 	kc.Status.ContentHash = source.hash
-	meta.SetStatusCondition(&kc.Status.Conditions, newKataCondition(kc, v1alpha1.SourceReadyCondition, source.reason, source.message))
+
+	meta.SetStatusCondition(
+		&kc.Status.Conditions,
+		newKataCondition(kc, v1alpha1.SourceReadyCondition, source.reason, source.message),
+	)
 
 	timers.progress.prune(nodes)
-	timedOut := func(n *nodeInfo) bool { return timers.progress.idleTime(n, source.hash, r.Now()) > r.AgentTimeout }
+
+	timedOut := func(n *nodeInfo) bool {
+		return timers.progress.idleTime(n, source.hash, r.Now()) > r.AgentTimeout
+	}
+
 	kc.Status.Rollout = advanceKataRollout(kc, claims, nodes, timedOut, r.Now())
 	return r.patchStatus(ctx, kc, base, summarizeDelivery(newKataClaim(kc), claims, nodes, timedOut))
 }
 
 // reconcileDelete removes the finalizer once all Nodes are torn down or the timeout expires.
-func (r *KataConfigReconciler) reconcileDelete(ctx context.Context, kc *v1alpha1.KataConfig, nodes map[string]*nodeInfo, timers *kataTimers) error {
+func (r *KataConfigReconciler) reconcileDelete(
+	ctx context.Context,
+	kc *v1alpha1.KataConfig,
+	nodes map[string]*nodeInfo,
+	timers *kataTimers,
+) error {
 	if !controllerutil.ContainsFinalizer(kc, kataFinalizer) {
 		return nil
 	}
 	if timers.teardownStart.IsZero() {
 		timers.teardownStart = r.Now()
 	}
+
 	remaining := awaitingTeardown(kc, nodes)
 	if len(remaining) == 0 { // the cache may not show a Node that was assigned a moment ago
 		live, err := fetchNodes(ctx, r.APIReader)
 		if err != nil {
 			return err
 		}
+
 		remaining = awaitingTeardown(kc, live)
 	}
 
 	base := kc.DeepCopy()
 	if count := int32(len(remaining)); count > 0 && r.Now().Sub(timers.teardownStart) < r.AgentTimeout {
-		message := fmt.Sprintf("waiting up to %s for the file to be removed from %s", r.AgentTimeout, describeNodes(remaining))
-		return r.patchStatus(ctx, kc, base, kataSummary{v1alpha1.NodeCounts{Matched: count, Pending: count}, reasonPending, message})
+		message := fmt.Sprintf("waiting up to %s for the file to be removed from %s",
+			r.AgentTimeout, describeNodes(remaining))
+		return r.patchStatus(ctx, kc, base, kataSummary{
+			v1alpha1.NodeCounts{Matched: count, Pending: count},
+			reasonPending,
+			message,
+		})
 	}
+
 	controllerutil.RemoveFinalizer(kc, kataFinalizer)
+
 	if err := r.Patch(ctx, kc, lockedMergeFrom(base)); err != nil {
 		return fmt.Errorf("remove finalizer: %w", err)
 	}
+
 	if len(remaining) > 0 {
 		recordEvent(r.Recorder, kc, "TearDown", reasonTearDownIncomplete,
-			fmt.Sprintf("teardown timed out after %s on %s; the agent will remove the file when it runs again", r.AgentTimeout, describeNodes(remaining)))
+			fmt.Sprintf("teardown timed out after %s on %s; the agent will remove the file when it runs again",
+				r.AgentTimeout, describeNodes(remaining)))
 	}
+
 	return nil
 }
 
 // patchStatus publishes a summary as status and metrics, and as an Event if its reason is new.
 func (r *KataConfigReconciler) patchStatus(ctx context.Context, kc, base *v1alpha1.KataConfig, s kataSummary) error {
-	kc.Status.ObservedGeneration, kc.Status.Counts = kc.Generation, &s.counts
+	kc.Status.ObservedGeneration = kc.Generation
+	kc.Status.Counts = &s.counts
 	ready := newKataCondition(kc, v1alpha1.KataConfigReady, s.reason, s.message)
 	meta.SetStatusCondition(&kc.Status.Conditions, ready)
+
 	// A missing source is not stalled: GitOps tools may create it after the KataConfig.
-	setReadiness(&kc.Status.Conditions, ready, s.counts.Failed > 0 || s.reason == reasonRolloutHalted || s.reason == reasonInvalidReference || s.reason == reasonInvalidContent)
-	for state, count := range map[string]int32{"ready": s.counts.Ready, "failed": s.counts.Failed, "pending": s.counts.Pending} {
+	setReadiness(
+		&kc.Status.Conditions,
+		ready,
+		s.counts.Failed > 0 ||
+			s.reason == reasonRolloutHalted ||
+			s.reason == reasonInvalidReference ||
+			s.reason == reasonInvalidContent,
+	)
+
+	for state, count := range map[string]int32{
+		"ready":   s.counts.Ready,
+		"failed":  s.counts.Failed,
+		"pending": s.counts.Pending,
+	} {
 		r.NodesGauge.WithLabelValues(kc.Name, state).Set(float64(count))
 	}
+
 	if equality.Semantic.DeepEqual(base.Status, kc.Status) {
 		return nil
 	}
+
 	if err := r.Status().Patch(ctx, kc, lockedMergeFrom(base)); err != nil {
 		return fmt.Errorf("patch status: %w", err)
 	}
-	if before := meta.FindStatusCondition(base.Status.Conditions, v1alpha1.ReadyCondition); before == nil || before.Reason != s.reason {
+
+	before := meta.FindStatusCondition(base.Status.Conditions, v1alpha1.ReadyCondition)
+	if before == nil || before.Reason != s.reason {
 		recordEvent(r.Recorder, kc, "Deliver", s.reason, s.message)
 	}
+
 	return nil
 }
 
 // newKataCondition returns a condition whose status follows from the reason.
 func newKataCondition(kc *v1alpha1.KataConfig, conditionType, reason, message string) metav1.Condition {
-	c := metav1.Condition{Type: conditionType, Status: metav1.ConditionFalse, ObservedGeneration: kc.Generation, Reason: reason, Message: message}
+	c := metav1.Condition{
+		Type:               conditionType,
+		Status:             metav1.ConditionFalse,
+		ObservedGeneration: kc.Generation,
+		Reason:             reason,
+		Message:            message,
+	}
+
 	switch reason {
 	case reasonReady, reasonNoNodes:
 		c.Status = metav1.ConditionTrue
 	case reasonSourceUnknown:
 		c.Status = metav1.ConditionUnknown
 	}
+
 	return c
 }
 
@@ -177,9 +244,11 @@ func (r *KataConfigReconciler) timersFor(kc *v1alpha1.KataConfig) *kataTimers {
 	if r.timers == nil {
 		r.timers = map[string]*kataTimers{}
 	}
+
 	if t := r.timers[kc.Name]; t == nil || t.uid != kc.UID {
 		r.timers[kc.Name] = &kataTimers{uid: kc.UID, progress: progressTracker{}}
 	}
+
 	return r.timers[kc.Name]
 }
 

@@ -21,36 +21,52 @@ func (c *claim) approval(n *nodeInfo) string {
 	case slices.Contains(c.rollout.Updating, n.name):
 		return c.rollout.ContentHash
 	}
+
 	return cmp.Or(n.applied, kata.Absent)
 }
 
 // advanceKataRollout returns the next status.rollout. Storing it with an optimistic lock, before
 // NodeReconciler approves any Node, is what enforces maxUnavailable.
-func advanceKataRollout(kc *v1alpha1.KataConfig, all kataClaims, nodes map[string]*nodeInfo, timedOut func(*nodeInfo) bool, now time.Time) *v1alpha1.KataRolloutStatus {
+func advanceKataRollout(
+	kc *v1alpha1.KataConfig,
+	all kataClaims,
+	nodes map[string]*nodeInfo,
+	timedOut func(*nodeInfo) bool,
+	now time.Time,
+) *v1alpha1.KataRolloutStatus {
 	c := newKataClaim(kc)
 	if c.rollout == nil || !c.source.available() {
 		return c.rollout
 	}
-	previous, next := c.rollout, &v1alpha1.KataRolloutStatus{ContentHash: c.source.hash}
+
+	previous := c.rollout
+	next := &v1alpha1.KataRolloutStatus{ContentHash: c.source.hash}
 	if previous.ContentHash == next.ContentHash {
 		next.Failure = previous.Failure
 	}
+
 	var waiting []string
-	limit, unavailable := 1, 0 // until one node has shown that the content works
+
+	// Until one node has shown that the content works.
+	limit := 1
+	unavailable := 0
 	for _, name := range slices.Sorted(maps.Keys(nodes)) {
 		n := nodes[name]
 		if !c.selector.Matches(n.labels) {
 			continue
 		}
+
 		reason, message := deliveryState(n, &c.claim, cmp.Or(all.oldest(n), &c.claim), timedOut(n))
 		failedHere := next.Failure != nil && next.Failure.Node == name
 		switch {
 		case reason == reasonConflict:
 			continue
 		case reason == reasonReady:
-			if limit = int(ptr.Deref(kc.Spec.Rollout.MaxUnavailable, 1)); failedHere {
+			limit = int(ptr.Deref(kc.Spec.Rollout.MaxUnavailable, 1))
+			if failedHere {
 				next.Failure = nil
 			}
+
 			continue
 		case slices.Contains(previous.Updating, name), n.failure != "": // new content may be the fix
 			next.Updating = append(next.Updating, name)
@@ -59,13 +75,20 @@ func advanceKataRollout(kc *v1alpha1.KataConfig, all kataClaims, nodes map[strin
 		default:
 			waiting = append(waiting, name)
 		}
+
 		if reason != reasonPending && n.approved == next.ContentHash {
-			next.Failure = cmp.Or(next.Failure, &v1alpha1.NodeIssue{Node: name, Message: message, Time: metav1.NewTime(now.Truncate(time.Second))})
+			next.Failure = cmp.Or(next.Failure, &v1alpha1.NodeIssue{
+				Node:    name,
+				Message: message,
+				Time:    metav1.NewTime(now.Truncate(time.Second)),
+			})
 		}
 	}
+
 	room := min(limit, int(ptr.Deref(kc.Spec.Rollout.MaxUnavailable, 1))-unavailable) - len(next.Updating)
 	if next.Failure == nil && room > 0 {
 		next.Updating = slices.Sorted(slices.Values(append(next.Updating, waiting[:min(room, len(waiting))]...)))
 	}
+
 	return next
 }

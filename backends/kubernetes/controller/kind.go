@@ -14,8 +14,12 @@ import (
 // Kind registers KataConfig with the CLI, which can validate but not apply it.
 func Kind() plugin.Kind {
 	return plugin.Kind{
-		Name: v1alpha1.KataConfigKind, Plural: "kataconfigs", ManagedBy: "in a cluster: use kubectl",
-		Validate: validate, Targets: targets, Apply: apply,
+		Name:      v1alpha1.KataConfigKind,
+		Plural:    "kataconfigs",
+		ManagedBy: "in a cluster: use kubectl",
+		Validate:  validate,
+		Targets:   targets,
+		Apply:     apply,
 	}
 }
 
@@ -32,13 +36,16 @@ func validate(_ context.Context, _ plugin.Env, docs []plugin.Doc) []error {
 	first := map[string]string{}
 	for i, doc := range docs {
 		c, err := v1alpha1.ReadKataConfig(doc.Value)
-		if source, duplicate := first[c.Name]; duplicate && err == nil {
+		source, duplicate := first[c.Name]
+		if duplicate && err == nil {
 			err = fmt.Errorf("metadata.name: KataConfig %s is already defined in %s", c.Name, source)
 		} else if err == nil {
 			first[c.Name] = doc.Source
 		}
+
 		errs[i] = report.Invalid(err)
 	}
+
 	return errs
 }
 
@@ -48,7 +55,9 @@ func targets(ctx context.Context, env plugin.Env, docs []plugin.Doc) ([]drift.Ta
 		if err == nil {
 			err = errKubectl
 		}
+
 		list[i] = drift.Refused(docs[i].Source, err)
 	}
+
 	return list, nil
 }

@@ -33,7 +33,8 @@ const (
 	// component is the name of the Lease, the user agent and the source of Events.
 	component = "keel-controlplane"
 
-	clientQPS, clientBurst = 100, 500
+	clientQPS   = 100
+	clientBurst = 500
 )
 
 // Leader election. RBAC cannot restrict create to a resource name.
@@ -60,30 +61,54 @@ func managerOptions(s settings) ctrl.Options {
 }
 
 // newManager returns a manager with all reconcilers and health checks registered.
-func newManager(config *rest.Config, options ctrl.Options, timing Timing, kataNodes *prometheus.GaugeVec) (ctrl.Manager, error) {
+func newManager(
+	config *rest.Config,
+	options ctrl.Options,
+	timing Timing,
+	kataNodes *prometheus.GaugeVec,
+) (ctrl.Manager, error) {
 	mgr, err := ctrl.NewManager(config, options)
 	if err != nil {
 		return nil, fmt.Errorf("create manager: %w", err)
 	}
+
 	clientset, err := kubernetes.NewForConfigAndClient(config, mgr.GetHTTPClient())
 	if err != nil {
 		return nil, fmt.Errorf("create clientset: %w", err)
 	}
-	c, apiReader, recorder := mgr.GetClient(), mgr.GetAPIReader(), mgr.GetEventRecorder(component)
-	if err := errors.Join(
-		(&KataConfigReconciler{Client: c, APIReader: apiReader, Recorder: recorder, Timing: timing, NodesGauge: kataNodes}).SetupWithManager(mgr),
+
+	c := mgr.GetClient()
+	apiReader := mgr.GetAPIReader()
+	recorder := mgr.GetEventRecorder(component)
+
+	err = errors.Join(
+		(&KataConfigReconciler{
+			Client:     c,
+			APIReader:  apiReader,
+			Recorder:   recorder,
+			Timing:     timing,
+			NodesGauge: kataNodes,
+		}).SetupWithManager(mgr),
 		(&NodeReconciler{Client: c, APIReader: apiReader}).SetupWithManager(mgr),
 		(&NodeConfigReconciler{Client: c, APIReader: apiReader, Timing: timing}).SetupWithManager(mgr),
-		(&RolloutReconciler{Client: c, APIReader: apiReader, Clientset: clientset, Recorder: recorder, Timing: timing}).SetupWithManager(mgr),
+		(&RolloutReconciler{
+			Client:    c,
+			APIReader: apiReader,
+			Clientset: clientset,
+			Recorder:  recorder,
+			Timing:    timing,
+		}).SetupWithManager(mgr),
 		(&ScheduledMachineReconciler{APIReader: apiReader, Recorder: recorder, Timing: timing}).SetupWithManager(mgr),
 		mgr.AddHealthzCheck("ping", healthz.Ping),
 		// Detects an unreachable API server, missing CRDs and missing RBAC, on standby replicas too.
 		mgr.AddReadyzCheck("apiserver", func(req *http.Request) error {
 			return apiReader.List(req.Context(), &v1alpha1.KataConfigList{}, client.Limit(1))
 		}),
-	); err != nil {
+	)
+	if err != nil {
 		return nil, fmt.Errorf("set up manager: %w", err)
 	}
+
 	return mgr, nil
 }
 
@@ -91,6 +116,7 @@ func newScheme() *runtime.Scheme {
 	scheme := runtime.NewScheme()
 	utilruntime.Must(corev1.AddToScheme(scheme))
 	utilruntime.Must(v1alpha1.AddToScheme(scheme))
+
 	return scheme
 }
 
@@ -100,11 +126,14 @@ func stripUnusedFields(obj any) (any, error) {
 	case *corev1.Node:
 		o.Status = corev1.NodeStatus{Conditions: o.Status.Conditions, NodeInfo: o.Status.NodeInfo}
 	case *v1alpha1.NodeConfig:
-		o.Annotations, o.Spec.Params = nil, nil
+		o.Annotations = nil
+		o.Spec.Params = nil
+
 		for i := range o.Spec.Resources {
 			o.Spec.Resources[i].Params = nil
 		}
 	}
+
 	return cache.TransformStripManagedFields()(obj)
 }
 
@@ -127,9 +156,11 @@ func enqueueAll(c client.Reader, emptyList client.ObjectList) handler.EventHandl
 				return nil
 			})
 		}
+
 		if err != nil {
 			ctrl.LoggerFrom(ctx).Error(err, "failed to list objects to enqueue")
 		}
+
 		return requests
 	})
 }

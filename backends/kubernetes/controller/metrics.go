@@ -38,16 +38,28 @@ func newRolloutCollector(ctx context.Context, mgr ctrl.Manager) prometheus.Colle
 		default:
 			return
 		}
+
 		ctx, cancel := context.WithTimeout(ctx, time.Second)
 		defer cancel()
+
 		var policy v1alpha1.RolloutPolicy
 		var configs v1alpha1.NodeConfigList
-		if c := mgr.GetClient(); c.Get(ctx, client.ObjectKey{Name: v1alpha1.RolloutPolicyName}, &policy) != nil || c.List(ctx, &configs, client.UnsafeDisableDeepCopy) != nil {
+		c := mgr.GetClient()
+
+		if c.Get(ctx, client.ObjectKey{Name: v1alpha1.RolloutPolicyName}, &policy) != nil ||
+			c.List(ctx, &configs, client.UnsafeDisableDeepCopy) != nil {
 			return
 		}
+
 		for _, nc := range configs.Items {
 			if p := rollout.Progress(&policy, &nc); p != nil {
-				metrics <- prometheus.MustNewConstMetric(desc, prometheus.GaugeValue, float64(p.StartTime.Unix()), nc.Name, string(p.State))
+				metrics <- prometheus.MustNewConstMetric(
+					desc,
+					prometheus.GaugeValue,
+					float64(p.StartTime.Unix()),
+					nc.Name,
+					string(p.State),
+				)
 			}
 		}
 	})

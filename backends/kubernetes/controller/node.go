@@ -34,12 +34,24 @@ type nodeInfo struct {
 }
 
 // kataAnnotations are the raw values of the annotations defined in package kata.
-type kataAnnotations struct{ ref, owner, approved, applied, restarted, failure, boot string }
+type kataAnnotations struct {
+	ref       string
+	owner     string
+	approved  string
+	applied   string
+	restarted string
+	failure   string
+	boot      string
+}
 
 func newNodeInfo(n *corev1.Node) *nodeInfo {
 	return &nodeInfo{
-		name: n.Name, uid: n.UID, resourceVersion: n.ResourceVersion, created: n.CreationTimestamp.Time, labels: n.Labels,
-		bootID: n.Status.NodeInfo.BootID,
+		name:            n.Name,
+		uid:             n.UID,
+		resourceVersion: n.ResourceVersion,
+		created:         n.CreationTimestamp.Time,
+		labels:          n.Labels,
+		bootID:          n.Status.NodeInfo.BootID,
 		ready: slices.ContainsFunc(n.Status.Conditions, func(c corev1.NodeCondition) bool {
 			return c.Type == corev1.NodeReady && c.Status == corev1.ConditionTrue
 		}),
@@ -58,8 +70,10 @@ func newNodeInfo(n *corev1.Node) *nodeInfo {
 // nodeChanged filters out Node updates that leave nodeInfo unchanged, such as heartbeats.
 func nodeChanged() builder.Predicates {
 	return builder.WithPredicates(predicate.Funcs{UpdateFunc: func(e event.UpdateEvent) bool {
-		before, after := newNodeInfo(e.ObjectOld.(*corev1.Node)), newNodeInfo(e.ObjectNew.(*corev1.Node))
+		before := newNodeInfo(e.ObjectOld.(*corev1.Node))
+		after := newNodeInfo(e.ObjectNew.(*corev1.Node))
 		before.resourceVersion = after.resourceVersion
+
 		return !reflect.DeepEqual(before, after)
 	}})
 }
@@ -74,24 +88,34 @@ func listNodes(ctx context.Context, c client.Reader) (map[string]*nodeInfo, erro
 // fetchNodes reads all Nodes from an API server, in pages to bound memory use.
 func fetchNodes(ctx context.Context, apiReader client.Reader) (map[string]*nodeInfo, error) {
 	const pageSize = 500
-	nodes, token := map[string]*nodeInfo{}, ""
+	nodes := map[string]*nodeInfo{}
+	token := ""
+
 	for {
 		next, err := listNodesInto(ctx, apiReader, nodes, client.Limit(pageSize), client.Continue(token))
 		if err != nil || next == "" {
 			return nodes, err
 		}
+
 		token = next
 	}
 }
 
-func listNodesInto(ctx context.Context, c client.Reader, nodes map[string]*nodeInfo, opts ...client.ListOption) (continueToken string, err error) {
+func listNodesInto(
+	ctx context.Context,
+	c client.Reader,
+	nodes map[string]*nodeInfo,
+	opts ...client.ListOption,
+) (continueToken string, err error) {
 	var list corev1.NodeList
 	if err := c.List(ctx, &list, opts...); err != nil {
 		return "", fmt.Errorf("list nodes: %w", err)
 	}
+
 	for i := range list.Items {
 		nodes[list.Items[i].Name] = newNodeInfo(&list.Items[i])
 	}
+
 	return list.Continue, nil
 }
 
@@ -101,23 +125,36 @@ func patchAssignment(ctx context.Context, c client.Writer, n *nodeInfo, desired 
 	if desired == n.assignment() {
 		return nil
 	}
+
 	orNull := func(value string) *string {
 		if value == "" {
 			return nil
 		}
 		return &value
 	}
+
 	patch, err := json.Marshal(map[string]any{"metadata": map[string]any{
 		"resourceVersion": n.resourceVersion,
 		"labels":          map[string]*string{kata.Label: orNull(desired.label)},
-		"annotations":     map[string]*string{kata.RefAnnotation: orNull(desired.ref), kata.OwnerAnnotation: orNull(desired.owner), kata.ApprovedAnnotation: orNull(desired.approved)},
+		"annotations": map[string]*string{
+			kata.RefAnnotation:      orNull(desired.ref),
+			kata.OwnerAnnotation:    orNull(desired.owner),
+			kata.ApprovedAnnotation: orNull(desired.approved),
+		},
 	}})
 	if err != nil {
 		return err
 	}
-	if err := c.Patch(ctx, &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: n.name}}, client.RawPatch(types.MergePatchType, patch)); err != nil {
+
+	err = c.Patch(
+		ctx,
+		&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: n.name}},
+		client.RawPatch(types.MergePatchType, patch),
+	)
+	if err != nil {
 		return fmt.Errorf("patch Node %s: %w", n.name, err)
 	}
+
 	ctrl.LoggerFrom(ctx).Info("updated kata assignment", "node", n.name, "ref", desired.ref, "owner", desired.owner)
 	return nil
 }

@@ -30,31 +30,43 @@ func (r *NodeReconciler) Reconcile(ctx context.Context, req ctrl.Request) (ctrl.
 	if err := r.Get(ctx, req.NamespacedName, &node); err != nil {
 		return ctrl.Result{}, client.IgnoreNotFound(err)
 	}
+
 	n := newNodeInfo(&node)
+
 	claims, err := listKataClaims(ctx, r.Client)
 	if err != nil {
 		return ctrl.Result{}, err
 	}
+
 	desired := desiredAssignment(n, claims.oldest(n), kataScope())
 
 	// Changing a reference restarts k0s, and the lock on the Node does not cover the
 	// KataConfigs. Confirm the decision without the cache.
 	if desired.ref != n.ref || desired.approved != n.approved {
-		if claims, err = listKataClaims(ctx, r.APIReader); err != nil {
+		claims, err = listKataClaims(ctx, r.APIReader)
+		if err != nil {
 			return ctrl.Result{}, err
 		}
+
 		desired = desiredAssignment(n, claims.oldest(n), kataScope())
 	}
+
 	return requeueOnConflict(patchAssignment(ctx, r.Client, n, desired))
 }
 
 // SetupWithManager registers the reconciler with the manager.
 func (r *NodeReconciler) SetupWithManager(mgr ctrl.Manager) error {
 	const workers = 4
+
 	claimChanged := predicate.Funcs{UpdateFunc: func(e event.UpdateEvent) bool {
-		before, after := e.ObjectOld.(*v1alpha1.KataConfig), e.ObjectNew.(*v1alpha1.KataConfig)
-		return before.UID != after.UID || before.Generation != after.Generation || !reflect.DeepEqual(newKataClaim(before).claim, newKataClaim(after).claim)
+		before := e.ObjectOld.(*v1alpha1.KataConfig)
+		after := e.ObjectNew.(*v1alpha1.KataConfig)
+
+		return before.UID != after.UID ||
+			before.Generation != after.Generation ||
+			!reflect.DeepEqual(newKataClaim(before).claim, newKataClaim(after).claim)
 	}}
+
 	return ctrl.NewControllerManagedBy(mgr).
 		For(&corev1.Node{}, nodeChanged()).
 		Watches(&v1alpha1.KataConfig{}, enqueueAll(r.Client, &corev1.NodeList{}), builder.WithPredicates(claimChanged)).

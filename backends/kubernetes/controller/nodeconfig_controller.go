@@ -41,47 +41,68 @@ func (r *NodeConfigReconciler) Reconcile(ctx context.Context, req ctrl.Request) 
 		delete(r.throttles, req.Name)
 		return ctrl.Result{}, client.IgnoreNotFound(err)
 	}
+
 	if delay := r.throttles[nc.Name].remaining(nc, r.Now()); delay > 0 {
 		return ctrl.Result{RequeueAfter: delay}, nil
 	}
+
 	nodes, err := listNodes(ctx, r.Client)
 	if err != nil {
 		return ctrl.Result{}, err
 	}
+
 	stale := staleResults(nc, nodes)
-	if current, err := r.cacheIsCurrent(ctx, stale, nodes); err != nil {
+	current, err := r.cacheIsCurrent(ctx, stale, nodes)
+	if err != nil {
 		return ctrl.Result{}, err
-	} else if !current {
+	}
+	if !current {
 		return ctrl.Result{RequeueAfter: r.PollInterval}, nil
 	}
+
 	states, err := listNodeStates(ctx, r)
 	if err != nil {
 		return ctrl.Result{}, err
 	}
+
 	var policy v1alpha1.RolloutPolicy
-	if err := r.Get(ctx, client.ObjectKey{Name: v1alpha1.RolloutPolicyName}, &policy, client.UnsafeDisableDeepCopy); client.IgnoreNotFound(err) != nil {
+	err = r.Get(ctx, client.ObjectKey{Name: v1alpha1.RolloutPolicyName}, &policy, client.UnsafeDisableDeepCopy)
+	if client.IgnoreNotFound(err) != nil {
 		return ctrl.Result{}, err
 	}
+
 	r.throttles[nc.Name] = newStatusThrottle(nc, len(nodes), r.Now())
 
 	// A conflict must not delay the summary. The write that caused it triggers another reconcile.
 	if err := r.pruneResults(ctx, nc.DeepCopy(), stale); err != nil && !apierrors.IsConflict(err) {
 		return ctrl.Result{}, client.IgnoreNotFound(err)
 	}
-	return requeueOnConflict(r.patchSummary(ctx, nc, summarize(nc, nodes, states, rollout.Progress(&policy, nc), r.Now())))
+
+	return requeueOnConflict(r.patchSummary(
+		ctx,
+		nc,
+		summarize(nc, nodes, states, rollout.Progress(&policy, nc), r.Now()),
+	))
 }
 
 // cacheIsCurrent confirms that those of the named Nodes that the cache lacks do not exist.
 // To an outdated cache, a new Node's result looks like that of a deleted one.
-func (r *NodeConfigReconciler) cacheIsCurrent(ctx context.Context, names []string, cached map[string]*nodeInfo) (bool, error) {
+func (r *NodeConfigReconciler) cacheIsCurrent(
+	ctx context.Context,
+	names []string,
+	cached map[string]*nodeInfo,
+) (bool, error) {
 	for _, name := range names {
 		if cached[name] != nil {
 			continue
 		}
-		if err := r.APIReader.Get(ctx, client.ObjectKey{Name: name}, &corev1.Node{}); !kubeclient.IsObjectNotFound(err) {
+
+		err := r.APIReader.Get(ctx, client.ObjectKey{Name: name}, &corev1.Node{})
+		if !kubeclient.IsObjectNotFound(err) {
 			return false, err
 		}
 	}
+
 	return true, nil
 }
 
@@ -90,6 +111,7 @@ func listNodeStates(ctx context.Context, c client.Reader) (map[string]*nodeState
 	if err := c.List(ctx, &list, client.UnsafeDisableDeepCopy); err != nil {
 		return nil, fmt.Errorf("list NodeStates: %w", err)
 	}
+
 	states := make(map[string]*nodeState, len(list.Items))
 	for _, item := range list.Items {
 		states[item.Name] = &nodeState{results: item.Status.Configs}
@@ -99,6 +121,7 @@ func listNodeStates(ctx context.Context, c client.Reader) (map[string]*nodeState
 			}
 		}
 	}
+
 	return states, nil
 }
 
@@ -106,10 +129,13 @@ func (r *NodeConfigReconciler) pruneResults(ctx context.Context, nc *v1alpha1.No
 	if len(names) == 0 {
 		return nil
 	}
+
 	base := nc.DeepCopy()
+
 	for _, name := range names {
 		delete(nc.Status.Nodes, name)
 	}
+
 	return r.Status().Patch(ctx, nc, lockedMergeFrom(base))
 }
 
@@ -118,14 +144,21 @@ func (r *NodeConfigReconciler) pruneResults(ctx context.Context, nc *v1alpha1.No
 // Every agent writes to the same object, so a lock on its resourceVersion would starve the
 // controller during a rollout. JSON Patch tests lock the spec and the previous summary instead.
 func (r *NodeConfigReconciler) patchSummary(ctx context.Context, nc *v1alpha1.NodeConfig, s summary) error {
-	if equality.Semantic.DeepEqual(s, summary{nc.Status.ObservedGeneration, nc.Status.Counts, nc.Status.Conditions, nc.Status.Types}) {
+	if equality.Semantic.DeepEqual(s, summary{
+		nc.Status.ObservedGeneration,
+		nc.Status.Counts,
+		nc.Status.Conditions,
+		nc.Status.Types,
+	}) {
 		return nil
 	}
+
 	type operation struct {
 		Op    string `json:"op"`
 		Path  string `json:"path"`
 		Value any    `json:"value"`
 	}
+
 	ops := []operation{
 		{"test", "/metadata/uid", nc.UID},
 		{"test", "/metadata/generation", nc.Generation},
@@ -135,18 +168,24 @@ func (r *NodeConfigReconciler) patchSummary(ctx context.Context, nc *v1alpha1.No
 		{"add", "/status/counts", s.Counts},
 		{"add", "/status/conditions", s.Conditions},
 	}
+
 	if reflect.ValueOf(nc.Status).IsZero() { // there may be no status to add to yet
 		ops = []operation{{"test", "/metadata/resourceVersion", nc.ResourceVersion}, {"add", "/status", s}}
 	}
+
 	patch, err := json.Marshal(ops)
 	if err != nil {
 		return err
 	}
+
 	err = r.Status().Patch(ctx, nc, client.RawPatch(types.JSONPatchType, patch))
+
 	// The API server reports a failed test as Invalid, but without the causes of a validation error.
-	if e, ok := errors.AsType[*apierrors.StatusError](err); ok && apierrors.IsInvalid(e) && (e.ErrStatus.Details == nil || len(e.ErrStatus.Details.Causes) == 0) {
+	e, ok := errors.AsType[*apierrors.StatusError](err)
+	if ok && apierrors.IsInvalid(e) && (e.ErrStatus.Details == nil || len(e.ErrStatus.Details.Causes) == 0) {
 		return apierrors.NewConflict(v1alpha1.GroupVersion.WithResource("nodeconfigs").GroupResource(), nc.Name, err)
 	}
+
 	return err
 }
 
@@ -154,6 +193,7 @@ func (r *NodeConfigReconciler) patchSummary(ctx context.Context, nc *v1alpha1.No
 func (r *NodeConfigReconciler) SetupWithManager(mgr ctrl.Manager) error {
 	r.throttles = map[string]statusThrottle{}
 	all := enqueueAll(r.Client, &v1alpha1.NodeConfigList{})
+
 	return ctrl.NewControllerManagedBy(mgr).
 		For(&v1alpha1.NodeConfig{}).
 		Watches(&corev1.Node{}, all, nodeChanged()).

@@ -26,15 +26,23 @@ type nodeState struct {
 
 // latestResult returns a node's newest result for nc, from status.nodes or from its NodeState.
 // It ignores results left by an earlier Node or NodeConfig with the same name.
-func latestResult(nc *v1alpha1.NodeConfig, name string, n *nodeInfo, state *nodeState) (latest v1alpha1.NodeStatus, ok bool) {
+func latestResult(
+	nc *v1alpha1.NodeConfig,
+	name string,
+	n *nodeInfo,
+	state *nodeState,
+) (latest v1alpha1.NodeStatus, ok bool) {
 	latest, ok = nc.Status.Nodes[name]
 	ok = ok && !predates(latest, nc, n)
 	if state == nil || state.owner != n.uid {
 		return latest, ok
 	}
-	if s, found := state.results[nc.Name]; found && !predates(s, nc, n) && (!ok || latest.LastRunTime.Before(&s.LastRunTime)) {
+
+	s, found := state.results[nc.Name]
+	if found && !predates(s, nc, n) && (!ok || latest.LastRunTime.Before(&s.LastRunTime)) {
 		return s, true
 	}
+
 	return latest, ok
 }
 
@@ -51,6 +59,7 @@ func staleResults(nc *v1alpha1.NodeConfig, nodes map[string]*nodeInfo) (names []
 			names = append(names, name)
 		}
 	}
+
 	return names
 }
 
@@ -71,9 +80,11 @@ func handlerTypes(spec v1alpha1.NodeConfigSpec) string {
 			names = append(names, r.Type)
 		}
 	}
+
 	if more := len(names) - shown; more > 0 {
 		names = append(names[:shown], fmt.Sprint("+", more))
 	}
+
 	return strings.Join(names, ",")
 }
 
@@ -85,18 +96,26 @@ type nodeResult struct {
 }
 
 // selectedResults returns the nodes that nc selects, sorted by name.
-func selectedResults(nc *v1alpha1.NodeConfig, nodes map[string]*nodeInfo, states map[string]*nodeState) (selected []nodeResult) {
+func selectedResults(
+	nc *v1alpha1.NodeConfig,
+	nodes map[string]*nodeInfo,
+	states map[string]*nodeState,
+) (selected []nodeResult) {
 	selector := rollout.Selector(nc)
 	for _, name := range slices.Sorted(maps.Keys(nodes)) {
 		r := nodeResult{name: name, node: nodes[name]}
 		if !selector.Matches(r.node.labels) {
 			continue
 		}
-		if s, ok := latestResult(nc, name, r.node, states[name]); ok && s.ObservedGeneration == nc.Generation && s.Reason != v1alpha1.ReasonNotSelected {
+
+		s, ok := latestResult(nc, name, r.node, states[name])
+		if ok && s.ObservedGeneration == nc.Generation && s.Reason != v1alpha1.ReasonNotSelected {
 			r.NodeStatus = s
 		}
+
 		selected = append(selected, r)
 	}
+
 	return selected
 }
 
@@ -110,6 +129,7 @@ func newestDigest(results []nodeResult) string {
 			newest = r
 		}
 	}
+
 	return newest.TriggerDigest
 }
 
@@ -133,21 +153,32 @@ func (r nodeResult) classify(digest string) (reason v1alpha1.Reason, detail stri
 	case !r.node.ready:
 		return reasonPending, "the Node is not Ready"
 	}
+
 	return v1alpha1.ReasonApplied, ""
 }
 
 // summarize computes the counts and conditions of a NodeConfig. nodes must hold all Nodes.
 // progress is its unfinished rollout, if any.
-func summarize(nc *v1alpha1.NodeConfig, nodes map[string]*nodeInfo, states map[string]*nodeState, progress *v1alpha1.RolloutProgress, now time.Time) summary {
+func summarize(
+	nc *v1alpha1.NodeConfig,
+	nodes map[string]*nodeInfo,
+	states map[string]*nodeState,
+	progress *v1alpha1.RolloutProgress,
+	now time.Time,
+) summary {
 	results := selectedResults(nc, nodes, states)
-	digest, counts := newestDigest(results), new(v1alpha1.NodeCounts)
+	digest := newestDigest(results)
+	counts := new(v1alpha1.NodeCounts)
 	examples := map[v1alpha1.Reason]string{} // the first node for each reason
+
 	for _, r := range results {
 		reason, detail := r.classify(digest)
 		if examples[reason] == "" {
 			examples[reason] = r.name + ": " + detail
 		}
+
 		counts.Matched++
+
 		switch {
 		case reason == v1alpha1.ReasonFailed:
 			counts.Failed++
@@ -160,22 +191,34 @@ func summarize(nc *v1alpha1.NodeConfig, nodes map[string]*nodeInfo, states map[s
 			counts.Pending++
 		}
 	}
-	ready := metav1.Condition{Status: metav1.ConditionFalse, ObservedGeneration: nc.Generation, LastTransitionTime: metav1.Time{Time: now}}
-	blockedBy := func(reason v1alpha1.Reason, n int32, state string) {
-		ready.Reason, ready.Message = string(reason), fmt.Sprintf("%d of %d nodes %s, such as %s", n, counts.Matched, state, examples[reason])
+
+	ready := metav1.Condition{
+		Status:             metav1.ConditionFalse,
+		ObservedGeneration: nc.Generation,
+		LastTransitionTime: metav1.Time{Time: now},
 	}
+
+	blockedBy := func(reason v1alpha1.Reason, n int32, state string) {
+		ready.Reason = string(reason)
+		ready.Message = fmt.Sprintf("%d of %d nodes %s, such as %s", n, counts.Matched, state, examples[reason])
+	}
+
 	halted := progress != nil && progress.State == v1alpha1.RolloutHalted
 	switch {
 	case counts.Matched == 0:
-		ready.Status, ready.Reason, ready.Message = metav1.ConditionTrue, reasonNoNodes, "spec.nodeSelector matches no node"
+		ready.Status = metav1.ConditionTrue
+		ready.Reason = reasonNoNodes
+		ready.Message = "spec.nodeSelector matches no node"
 	case halted:
-		ready.Reason, ready.Message = reasonRolloutHalted, progress.Message
+		ready.Reason = reasonRolloutHalted
+		ready.Message = progress.Message
 	case counts.Failed > 0 && nc.Spec.Mode == v1alpha1.ModeAudit:
 		blockedBy(v1alpha1.ReasonFailed, counts.Failed, "failed the audit")
 	case counts.Failed > 0:
 		blockedBy(v1alpha1.ReasonFailed, counts.Failed, "failed")
 	case nc.Spec.Suspend:
-		ready.Reason, ready.Message = string(v1alpha1.ReasonSuspended), "spec.suspend is true"
+		ready.Reason = string(v1alpha1.ReasonSuspended)
+		ready.Message = "spec.suspend is true"
 	case progress != nil && progress.State != v1alpha1.RolloutFinished:
 		ready.Reason = "Rollout" + string(progress.State)
 		ready.Message = fmt.Sprintf("%d of %d nodes are updated; %s", counts.Ready, counts.Matched, progress.Message)
@@ -184,14 +227,24 @@ func summarize(nc *v1alpha1.NodeConfig, nodes map[string]*nodeInfo, states map[s
 	case counts.RebootRequired > 0:
 		blockedBy(v1alpha1.ReasonRebootRequired, counts.RebootRequired, "need a reboot")
 	default:
-		ready.Status, ready.Reason = metav1.ConditionTrue, string(v1alpha1.ReasonApplied)
+		ready.Status = metav1.ConditionTrue
+		ready.Reason = string(v1alpha1.ReasonApplied)
 		ready.Message = fmt.Sprintf("all %d nodes have applied generation %d", counts.Matched, nc.Generation)
 	}
-	s := summary{max(nc.Generation, nc.Status.ObservedGeneration), counts, slices.Clone(nc.Status.Conditions), handlerTypes(nc.Spec)}
+
+	s := summary{
+		max(nc.Generation, nc.Status.ObservedGeneration),
+		counts,
+		slices.Clone(nc.Status.Conditions),
+		handlerTypes(nc.Spec),
+	}
+
 	setReadiness(&s.Conditions, ready, halted || counts.Failed > 0)
 	meta.RemoveStatusCondition(&s.Conditions, "Progressing") // written by earlier versions
+
 	if nc.Spec.Suspend {
 		meta.RemoveStatusCondition(&s.Conditions, v1alpha1.ReconcilingCondition)
 	}
+
 	return s
 }

@@ -21,7 +21,9 @@ type ownerRef struct {
 	Name string `json:"name"`
 }
 
-func (o ownerRef) String() string { return o.Kind + " " + path.Join(o.Namespace, o.Cluster, o.Name) }
+func (o ownerRef) String() string {
+	return o.Kind + " " + path.Join(o.Namespace, o.Cluster, o.Name)
+}
 
 // ownership is the value of kata.OwnerAnnotation.
 type ownership struct {
@@ -44,6 +46,7 @@ func (a kataAnnotations) ownership() ownership {
 	if json.Unmarshal([]byte(a.owner), &o) != nil {
 		return ownership{}
 	}
+
 	return o
 }
 

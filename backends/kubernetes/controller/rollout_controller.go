@@ -69,24 +69,34 @@ func (r *RolloutReconciler) Reconcile(ctx context.Context, req ctrl.Request) (ct
 	if delay := r.notBefore.Sub(r.Now()); delay > 0 {
 		return ctrl.Result{RequeueAfter: delay}, nil
 	}
+
 	in, err := r.read(ctx, req.Name)
 	if err != nil {
 		return ctrl.Result{}, err
 	}
-	defer func() { r.notBefore = r.Now().Add(min(time.Duration(len(in.Nodes))*time.Millisecond, time.Second)) }()
+	defer func() {
+		r.notBefore = r.Now().Add(min(time.Duration(len(in.Nodes))*time.Millisecond, time.Second))
+	}()
+
 	decision := rollout.Decide(in.Cluster)
-	if current, err := r.store(ctx, in, decision); err != nil {
+	current, err := r.store(ctx, in, decision)
+	if err != nil {
 		return requeueOnConflict(err)
-	} else if !current {
+	}
+	if !current {
 		return ctrl.Result{RequeueAfter: retryInterval}, nil
 	}
+
 	r.drainer.sync(ctx, r.Clientset, decision.Drain)
+
 	if err := r.act(ctx, in, decision); err != nil {
 		return ctrl.Result{}, err
 	}
+
 	if decision.Acts() || len(decision.Status.Slots)+len(decision.Status.Rollouts) > 0 {
 		return ctrl.Result{RequeueAfter: rolloutTick}, nil
 	}
+
 	return ctrl.Result{}, nil
 }
 
@@ -95,19 +105,30 @@ func (r *RolloutReconciler) read(ctx context.Context, name string) (rolloutInput
 	var configs v1alpha1.NodeConfigList
 	var nodes corev1.NodeList
 	var states v1alpha1.NodeStateList
+
 	err := errors.Join(
 		client.IgnoreNotFound(r.Get(ctx, client.ObjectKeyFromObject(policy), policy)),
 		r.List(ctx, &configs, client.UnsafeDisableDeepCopy),
 		r.List(ctx, &nodes, client.UnsafeDisableDeepCopy),
 		r.List(ctx, &states, client.UnsafeDisableDeepCopy),
 	)
+
 	in := rolloutInput{
-		Cluster: rollout.Cluster{Policy: policy, Configs: configs.Items, Nodes: rollout.Join(nodes.Items, states.Items), Drains: r.drainer.results(), Now: r.Now()},
-		nodes:   map[string]*corev1.Node{}, states: map[string]*v1alpha1.NodeState{},
+		Cluster: rollout.Cluster{
+			Policy:  policy,
+			Configs: configs.Items,
+			Nodes:   rollout.Join(nodes.Items, states.Items),
+			Drains:  r.drainer.results(),
+			Now:     r.Now(),
+		},
+		nodes:  map[string]*corev1.Node{},
+		states: map[string]*v1alpha1.NodeState{},
 	}
 	for i, n := range in.Nodes {
-		in.nodes[n.Name], in.states[n.Name] = &nodes.Items[i], n.State
+		in.nodes[n.Name] = &nodes.Items[i]
+		in.states[n.Name] = n.State
 	}
+
 	in.DeletedGrants = map[int64]bool{}
 	for id, accepted := range r.deletedGrants.Range {
 		in.DeletedGrants[id.(int64)] = accepted.(bool)
@@ -115,6 +136,7 @@ func (r *RolloutReconciler) read(ctx context.Context, name string) (rolloutInput
 			r.deletedGrants.Delete(id)
 		}
 	}
+
 	return in, err
 }
 
@@ -130,7 +152,8 @@ func (r *RolloutReconciler) recordDeletion(e event.DeleteEvent) bool {
 // current policy, without which nothing else may be done.
 func (r *RolloutReconciler) store(ctx context.Context, in rolloutInput, d rollout.Decision) (current bool, err error) {
 	policy := in.Policy.DeepCopy()
-	switch unchanged := equality.Semantic.DeepEqual(policy.Status, d.Status); {
+	unchanged := equality.Semantic.DeepEqual(policy.Status, d.Status)
+	switch {
 	case unchanged && !d.Acts():
 		return true, nil
 	case policy.ResourceVersion == "":
@@ -139,13 +162,16 @@ func (r *RolloutReconciler) store(ctx context.Context, in rolloutInput, d rollou
 		err := r.APIReader.Get(ctx, client.ObjectKeyFromObject(policy), policy)
 		return policy.ResourceVersion == in.Policy.ResourceVersion, err
 	}
+
 	if confirmed, err := r.confirmDeletions(ctx, in); !confirmed {
 		return false, err
 	}
+
 	policy.Status = d.Status
 	if err := r.Status().Update(ctx, policy); err != nil {
 		return false, fmt.Errorf("update RolloutPolicy status: %w", err)
 	}
+
 	r.recordHalts(in, policy)
 	return true, nil
 }
@@ -157,11 +183,14 @@ func (r *RolloutReconciler) confirmDeletions(ctx context.Context, in rolloutInpu
 		if cached := in.nodes[slot.Node]; cached != nil && cached.UID == slot.NodeUID {
 			continue
 		}
+
 		var live corev1.Node
-		if err := r.APIReader.Get(ctx, client.ObjectKey{Name: slot.Node}, &live); err != nil && !kubeclient.IsObjectNotFound(err) || live.UID == slot.NodeUID {
+		err := r.APIReader.Get(ctx, client.ObjectKey{Name: slot.Node}, &live)
+		if (err != nil && !kubeclient.IsObjectNotFound(err)) || live.UID == slot.NodeUID {
 			return false, err
 		}
 	}
+
 	return true, nil
 }
 
@@ -176,25 +205,32 @@ func (r *RolloutReconciler) recordHalts(in rolloutInput, stored *v1alpha1.Rollou
 
 // act patches the Nodes and NodeStates. A conflict is no error: the next reconcile decides again.
 func (r *RolloutReconciler) act(ctx context.Context, in rolloutInput, d rollout.Decision) error {
-	type change struct{ base, next client.Object }
+	type change struct {
+		base client.Object
+		next client.Object
+	}
+
 	changes := map[string]change{} // by description
 	for name, grant := range d.Grants {
 		next := in.states[name].DeepCopy()
 		next.Spec.Grant = &grant
 		changes["update grant of "+name] = change{in.states[name], next}
 	}
+
 	for name, id := range d.Cordon {
 		next := in.nodes[name].DeepCopy()
 		next.Spec.Unschedulable = true
 		metav1.SetMetaDataAnnotation(&next.ObjectMeta, v1alpha1.CordonAnnotation, strconv.FormatInt(id, 10))
 		changes["cordon "+name] = change{in.nodes[name], next}
 	}
+
 	for _, name := range d.Uncordon {
 		next := in.nodes[name].DeepCopy()
 		next.Spec.Unschedulable = false
 		delete(next.Annotations, v1alpha1.CordonAnnotation)
 		changes["uncordon "+name] = change{in.nodes[name], next}
 	}
+
 	for _, n := range in.Nodes {
 		if n.Starting && configured(n, in) {
 			next := in.nodes[n.Name].DeepCopy()
@@ -202,29 +238,40 @@ func (r *RolloutReconciler) act(ctx context.Context, in rolloutInput, d rollout.
 			changes["remove startup taint of "+n.Name] = change{in.nodes[n.Name], next}
 		}
 	}
+
 	actions := slices.Sorted(maps.Keys(changes))
 	errs := make([]error, len(actions))
+
 	workqueue.ParallelizeUntil(ctx, rolloutWorkers, len(actions), func(i int) {
 		c := changes[actions[i]]
-		if err := r.Patch(ctx, c.next, lockedMergeFrom(c.base)); err == nil {
+		err := r.Patch(ctx, c.next, lockedMergeFrom(c.base))
+		if err == nil {
 			ctrl.LoggerFrom(ctx).Info("advanced rollout", "action", actions[i])
 		} else if !apierrors.IsConflict(err) && !apierrors.IsNotFound(err) {
 			errs[i] = fmt.Errorf("%s: %w", actions[i], err)
 		}
 	})
+
 	return errors.Join(errs...)
 }
 
 // configured reports whether a node has applied every NodeConfig that is enforced on it.
 func configured(n *rollout.Node, in rolloutInput) bool {
-	info, state := newNodeInfo(in.nodes[n.Name]), &nodeState{owner: n.UID, results: n.State.Status.Configs}
+	info := newNodeInfo(in.nodes[n.Name])
+	state := &nodeState{owner: n.UID, results: n.State.Status.Configs}
+
 	return !slices.ContainsFunc(in.Configs, func(nc v1alpha1.NodeConfig) bool {
 		if nc.Spec.Suspend || nc.Spec.Mode == v1alpha1.ModeAudit || !rollout.Selector(&nc).Matches(n.Labels) {
 			return false
 		}
+
 		result, ok := latestResult(&nc, n.Name, info, state)
 		reason, _ := nodeResult{result, n.Name, info}.classify(result.TriggerDigest)
-		return !ok || result.ObservedGeneration != nc.Generation || result.Reason != v1alpha1.ReasonApplied || reason != v1alpha1.ReasonApplied
+
+		return !ok ||
+			result.ObservedGeneration != nc.Generation ||
+			result.Reason != v1alpha1.ReasonApplied ||
+			reason != v1alpha1.ReasonApplied
 	})
 }
 
@@ -233,10 +280,13 @@ func (r *RolloutReconciler) SetupWithManager(mgr ctrl.Manager) error {
 	policy := handler.EnqueueRequestsFromMapFunc(func(context.Context, client.Object) []ctrl.Request {
 		return []ctrl.Request{{NamespacedName: client.ObjectKey{Name: v1alpha1.RolloutPolicyName}}}
 	})
+
 	relevant := predicate.Funcs{UpdateFunc: func(e event.UpdateEvent) bool {
-		before, after := rollout.NewNode(e.ObjectOld.(*corev1.Node)), rollout.NewNode(e.ObjectNew.(*corev1.Node))
+		before := rollout.NewNode(e.ObjectOld.(*corev1.Node))
+		after := rollout.NewNode(e.ObjectNew.(*corev1.Node))
 		return after.Starting || !reflect.DeepEqual(before, after)
 	}}
+
 	return ctrl.NewControllerManagedBy(mgr).
 		For(&v1alpha1.RolloutPolicy{}).
 		Watches(&corev1.Node{}, policy, builder.WithPredicates(relevant)).

@@ -40,12 +40,16 @@ type scheduledMachine struct {
 }
 
 // secretKeyRef selects a key of a Secret in the ScheduledMachine's namespace.
-type secretKeyRef struct{ Name, Key string }
+type secretKeyRef struct {
+	Name string
+	Key  string
+}
 
 // newScheduledMachine decodes a ScheduledMachine. An invalid one gets a paused claim, so its
 // Node is left unchanged.
 func newScheduledMachine(obj *unstructured.Unstructured) *scheduledMachine {
 	m := &scheduledMachine{object: obj}
+
 	data, err := json.Marshal(obj.Object)
 	if err == nil {
 		err = json.Unmarshal(data, m)
@@ -53,6 +57,7 @@ func newScheduledMachine(obj *unstructured.Unstructured) *scheduledMachine {
 	if err == nil && (m.Spec.Kata == nil || obj.GetDeletionTimestamp() != nil) {
 		return m
 	}
+
 	m.claim = &claim{
 		owner:     ownerRef{machineScope(m.cluster()), obj.GetName()},
 		exclusive: true,
@@ -62,9 +67,12 @@ func newScheduledMachine(obj *unstructured.Unstructured) *scheduledMachine {
 	if err == nil {
 		m.claim.ref, err = m.kataRef()
 	}
+
 	if err != nil {
-		m.claim.paused, m.claim.source = true, sourceStatus{reason: reasonInvalidReference, message: err.Error()}
+		m.claim.paused = true
+		m.claim.source = sourceStatus{reason: reasonInvalidReference, message: err.Error()}
 	}
+
 	return m
 }
 
@@ -74,9 +82,11 @@ func (m *scheduledMachine) kataRef() (kata.Ref, error) {
 	ref.Namespace = cmp.Or(ref.Namespace, kata.DefaultNamespace)
 	ref.Key = cmp.Or(ref.Key, kata.DefaultKey)
 	ref.RestartService = cmp.Or(ref.RestartService, kata.DefaultService)
+
 	if err := ref.Validate(); err != nil {
 		return ref, fmt.Errorf("spec.kata.%w", err)
 	}
+
 	return ref, nil
 }
 
@@ -102,5 +112,6 @@ func oldestMachineClaim(machines []*scheduledMachine, n *nodeInfo) (previous *cl
 			previous = m.claim
 		}
 	}
+
 	return previous
 }

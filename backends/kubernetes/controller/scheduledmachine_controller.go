@@ -48,9 +48,13 @@ func (r *ScheduledMachineReconciler) Reconcile(ctx context.Context, req ctrl.Req
 	if err != nil {
 		return ctrl.Result{}, err
 	}
+
 	value, _ := r.clusters.LoadOrStore(req.NamespacedName, &workloadCluster{
-		key: req.NamespacedName, progress: progressTracker{}, lastEvents: map[types.UID]machineEvent{},
+		key:        req.NamespacedName,
+		progress:   progressTracker{},
+		lastEvents: map[types.UID]machineEvent{},
 	})
+
 	cluster := value.(*workloadCluster)
 	if len(machines) > 0 {
 		cluster.secrets = kubeconfigSecrets(req.Name, machines)
@@ -63,8 +67,11 @@ func (r *ScheduledMachineReconciler) Reconcile(ctx context.Context, req ctrl.Req
 		r.clusters.Delete(req.NamespacedName)
 		return ctrl.Result{}, nil
 	}
+
 	maps.DeleteFunc(cluster.lastEvents, func(uid types.UID, _ machineEvent) bool {
-		return !slices.ContainsFunc(machines, func(m *scheduledMachine) bool { return m.object.GetUID() == uid })
+		return !slices.ContainsFunc(machines, func(m *scheduledMachine) bool {
+			return m.object.GetUID() == uid
+		})
 	})
 
 	unreachable := func(action string, err error) (ctrl.Result, error) {
@@ -73,35 +80,49 @@ func (r *ScheduledMachineReconciler) Reconcile(ctx context.Context, req ctrl.Req
 		}
 		return ctrl.Result{}, err
 	}
+
 	if err := cluster.connect(ctx, r.APIReader); err != nil {
 		return unreachable("LoadKubeconfig", err)
 	}
+
 	nodes, err := fetchNodes(ctx, cluster.client)
 	if err != nil {
 		return unreachable("ListNodes", err)
 	}
+
 	return r.deliver(ctx, cluster, machines, nodes)
 }
 
 // listMachines returns a cluster's machines, oldest first. It bypasses the cache, because the
 // Node of a machine that is missing from the list gets torn down.
-func (r *ScheduledMachineReconciler) listMachines(ctx context.Context, cluster client.ObjectKey) ([]*scheduledMachine, error) {
+func (r *ScheduledMachineReconciler) listMachines(
+	ctx context.Context,
+	cluster client.ObjectKey,
+) ([]*scheduledMachine, error) {
 	var list unstructured.UnstructuredList
 	list.SetGroupVersionKind(machineGVK())
+
 	if err := r.APIReader.List(ctx, &list, client.InNamespace(cluster.Namespace)); err != nil {
 		return nil, fmt.Errorf("list ScheduledMachines: %w", err)
 	}
+
 	var machines []*scheduledMachine
 	for i := range list.Items {
 		if m := newScheduledMachine(&list.Items[i]); m.cluster() == cluster {
 			machines = append(machines, m)
 		}
 	}
+
 	slices.SortFunc(machines, func(a, b *scheduledMachine) int { return compareAge(a.object, b.object) })
 	return machines, nil
 }
 
-func (r *ScheduledMachineReconciler) deliver(ctx context.Context, cluster *workloadCluster, machines []*scheduledMachine, nodes map[string]*nodeInfo) (ctrl.Result, error) {
+func (r *ScheduledMachineReconciler) deliver(
+	ctx context.Context,
+	cluster *workloadCluster,
+	machines []*scheduledMachine,
+	nodes map[string]*nodeInfo,
+) (ctrl.Result, error) {
 	cluster.progress.prune(nodes)
 	sources := map[kata.Ref]sourceStatus{}
 	for _, m := range machines {
@@ -109,8 +130,10 @@ func (r *ScheduledMachineReconciler) deliver(ctx context.Context, cluster *workl
 			if _, resolved := sources[c.ref]; !resolved {
 				sources[c.ref] = resolveSource(ctx, cluster.client, c.ref)
 			}
+
 			c.source = sources[c.ref]
 		}
+
 		reason, message := r.machineState(cluster, m, machines, nodes[m.Status.NodeRef.Name])
 		r.recordChange(cluster, m, machineEvent{"Deliver", reason}, message)
 	}
@@ -118,21 +141,33 @@ func (r *ScheduledMachineReconciler) deliver(ctx context.Context, cluster *workl
 	result := ctrl.Result{RequeueAfter: r.PollInterval}
 	var errs []error
 	for _, n := range nodes {
-		err := patchAssignment(ctx, cluster.client, n, desiredAssignment(n, oldestMachineClaim(machines, n), machineScope(cluster.key)))
+		err := patchAssignment(
+			ctx,
+			cluster.client,
+			n,
+			desiredAssignment(n, oldestMachineClaim(machines, n), machineScope(cluster.key)),
+		)
 		if apierrors.IsConflict(err) {
 			result.RequeueAfter = retryInterval
 		} else if client.IgnoreNotFound(err) != nil {
 			errs = append(errs, err)
 		}
 	}
+
 	if len(errs) > 0 {
 		return ctrl.Result{}, fmt.Errorf("%w (%d Nodes failed)", errs[0], len(errs))
 	}
+
 	return result, nil
 }
 
 // machineState returns the state of a machine's delivery. n is nil if its Node does not exist.
-func (r *ScheduledMachineReconciler) machineState(cluster *workloadCluster, m *scheduledMachine, all []*scheduledMachine, n *nodeInfo) (reason, message string) {
+func (r *ScheduledMachineReconciler) machineState(
+	cluster *workloadCluster,
+	m *scheduledMachine,
+	all []*scheduledMachine,
+	n *nodeInfo,
+) (reason, message string) {
 	c := m.claim
 	if c.source.reason != "" && !c.source.available() {
 		return c.source.reason, c.source.message
@@ -140,17 +175,25 @@ func (r *ScheduledMachineReconciler) machineState(cluster *workloadCluster, m *s
 	if c.paused || !m.hasNode(n) {
 		return reasonPending, ""
 	}
+
 	oldest := oldestMachineClaim(all, n)
 	timedOut := oldest == c && cluster.progress.idleTime(n, c.source.hash, r.Now()) > r.AgentTimeout
 	reason, message = deliveryState(n, c, oldest, timedOut)
+
 	return reason, "node " + n.name + ": " + cmp.Or(message, "content delivered")
 }
 
 // recordChange emits an Event when a machine's state changes. A new leader does not
 // announce machines that are already ready.
-func (r *ScheduledMachineReconciler) recordChange(cluster *workloadCluster, m *scheduledMachine, e machineEvent, message string) {
+func (r *ScheduledMachineReconciler) recordChange(
+	cluster *workloadCluster,
+	m *scheduledMachine,
+	e machineEvent,
+	message string,
+) {
 	before, seen := cluster.lastEvents[m.object.GetUID()]
 	cluster.lastEvents[m.object.GetUID()] = e
+
 	if e != before && e.reason != reasonPending && (seen || e.reason != reasonReady) {
 		recordEvent(r.Recorder, m.object, e.action, e.reason, message)
 	}
@@ -163,17 +206,21 @@ func (r *ScheduledMachineReconciler) SetupWithManager(mgr ctrl.Manager) error {
 	const workers = 128
 	watched := &unstructured.Unstructured{}
 	watched.SetGroupVersionKind(machineGVK())
+
 	crdInstalled := func(context.Context) (bool, error) {
 		_, err := mgr.GetRESTMapper().RESTMapping(machineGVK().GroupKind(), machineGVK().Version)
 		if err != nil && !meta.IsNoMatchError(err) {
 			mgr.GetLogger().Error(err, "failed to discover the ScheduledMachine API")
 		}
+
 		return err == nil, nil
 	}
+
 	return mgr.Add(manager.RunnableFunc(func(ctx context.Context) error {
 		if wait.Interrupted(wait.PollUntilContextCancel(ctx, r.PollInterval, true, crdInstalled)) {
 			return nil
 		}
+
 		return ctrl.NewControllerManagedBy(mgr).
 			Named("scheduledmachine").
 			Watches(watched, handler.EnqueueRequestsFromMapFunc(machineToCluster), machineChanged()).
@@ -192,7 +239,8 @@ func machineToCluster(_ context.Context, obj client.Object) []ctrl.Request {
 // machineChanged filters out 5-Spot's periodic updates to status fields that Keel ignores.
 func machineChanged() builder.Predicates {
 	return builder.WithPredicates(predicate.Funcs{UpdateFunc: func(e event.UpdateEvent) bool {
-		before, after := e.ObjectOld.(*unstructured.Unstructured), e.ObjectNew.(*unstructured.Unstructured)
+		before := e.ObjectOld.(*unstructured.Unstructured)
+		after := e.ObjectNew.(*unstructured.Unstructured)
 		return before.GetUID() != after.GetUID() || before.GetGeneration() != after.GetGeneration() ||
 			newScheduledMachine(before).Status != newScheduledMachine(after).Status
 	}})

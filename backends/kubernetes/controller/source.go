@@ -15,8 +15,9 @@ import (
 // sourceStatus is the result of resolving a reference. The content itself is never kept.
 // The zero value means that the source has not been resolved yet.
 type sourceStatus struct {
-	reason, message string
-	hash            string // set if the content exists
+	reason  string
+	message string
+	hash    string // set if the content exists
 }
 
 func (s sourceStatus) available() bool { return s.reason == reasonReady }
@@ -37,17 +38,31 @@ func resolveSource(ctx context.Context, apiReader client.Reader, ref kata.Ref) s
 		if kubeclient.IsObjectNotFound(apiReader.Get(ctx, client.ObjectKey{Name: ref.Namespace}, &corev1.Namespace{})) {
 			return sourceStatus{reason: reasonNamespaceMissing, message: "namespace " + ref.Namespace + " not found"}
 		}
-		return sourceStatus{reason: reasonSourceNotFound, message: fmt.Sprintf("%s %s/%s not found", ref.Kind, ref.Namespace, ref.Name)}
+
+		return sourceStatus{
+			reason:  reasonSourceNotFound,
+			message: fmt.Sprintf("%s %s/%s not found", ref.Kind, ref.Namespace, ref.Name),
+		}
 	}
+
 	if err != nil {
-		return sourceStatus{reason: reasonSourceUnknown, message: fmt.Sprintf("get %s %s/%s: %v", ref.Kind, ref.Namespace, ref.Name, err)}
+		return sourceStatus{
+			reason:  reasonSourceUnknown,
+			message: fmt.Sprintf("get %s %s/%s: %v", ref.Kind, ref.Namespace, ref.Name, err),
+		}
 	}
+
 	content := katasource.Content(obj, ref.Key)
 	if content == nil {
-		return sourceStatus{reason: reasonKeyNotFound, message: fmt.Sprintf("%s %s/%s has no key %s", ref.Kind, ref.Namespace, ref.Name, ref.Key)}
+		return sourceStatus{
+			reason:  reasonKeyNotFound,
+			message: fmt.Sprintf("%s %s/%s has no key %s", ref.Kind, ref.Namespace, ref.Name, ref.Key),
+		}
 	}
+
 	if err := katasource.Validate(ref, content); err != nil {
 		return sourceStatus{reason: reasonInvalidContent, message: err.Error(), hash: kata.Hash(content)}
 	}
+
 	return sourceStatus{reason: reasonReady, hash: kata.Hash(content)}
 }

@@ -42,25 +42,36 @@ func Survey(ctx context.Context, c client.Reader, policy *v1alpha1.RolloutPolicy
 	var configs v1alpha1.NodeConfigList
 	nodes, nodesErr := listNodes(ctx, c)
 	states, statesErr := listNodeStates(ctx, c)
-	if err := cmp.Or(nodesErr, statesErr, c.List(ctx, &configs, client.UnsafeDisableDeepCopy)); err != nil {
+
+	err := cmp.Or(nodesErr, statesErr, c.List(ctx, &configs, client.UnsafeDisableDeepCopy))
+	if err != nil {
 		return nil, err
 	}
+
 	surveys := make([]ConfigSurvey, len(configs.Items))
 	for i := range configs.Items {
 		nc := &configs.Items[i]
-		s, results := summarize(nc, nodes, states, rollout.Progress(policy, nc), now), selectedResults(nc, nodes, states)
+		s := summarize(nc, nodes, states, rollout.Progress(policy, nc), now)
+		results := selectedResults(nc, nodes, states)
+
 		surveys[i] = ConfigSurvey{
-			Name: nc.Name, Counts: *s.Counts, Ready: *meta.FindStatusCondition(s.Conditions, v1alpha1.ReadyCondition),
-			Stalled: meta.IsStatusConditionTrue(s.Conditions, v1alpha1.StalledCondition), Nodes: make(map[string]NodeSurvey, len(results)),
+			Name:    nc.Name,
+			Counts:  *s.Counts,
+			Ready:   *meta.FindStatusCondition(s.Conditions, v1alpha1.ReadyCondition),
+			Stalled: meta.IsStatusConditionTrue(s.Conditions, v1alpha1.StalledCondition),
+			Nodes:   make(map[string]NodeSurvey, len(results)),
 		}
+
 		digest := newestDigest(results)
 		for _, r := range results {
 			reason, detail := r.classify(digest)
 			if reason == v1alpha1.ReasonApplied && nc.Spec.Suspend {
 				reason = v1alpha1.ReasonSuspended
 			}
+
 			surveys[i].Nodes[r.name] = NodeSurvey{reason, cmp.Or(detail, string(reason))}
 		}
 	}
+
 	return surveys, nil
 }

@@ -34,7 +34,11 @@ type statusThrottle struct {
 
 // newStatusThrottle starts an interval that grows with the size of the cluster.
 func newStatusThrottle(obj client.Object, nodes int, now time.Time) statusThrottle {
-	const perNode, maxInterval = 50 * time.Millisecond, 10 * time.Second
+	const (
+		perNode     = 50 * time.Millisecond
+		maxInterval = 10 * time.Second
+	)
+
 	return statusThrottle{obj.GetUID(), obj.GetGeneration(), now.Add(min(time.Duration(nodes)*perNode, maxInterval))}
 }
 
@@ -64,6 +68,7 @@ func (t progressTracker) idleTime(n *nodeInfo, contentHash string, now time.Time
 		p = progress{n.kataAnnotations, n.ready, contentHash, now}
 		t[n.name] = p
 	}
+
 	return now.Sub(p.since)
 }
 

@@ -34,7 +34,10 @@ type workloadCluster struct {
 	client     client.Client
 }
 
-type machineEvent struct{ action, reason string }
+type machineEvent struct {
+	action string
+	reason string
+}
 
 // kubeconfigSecrets returns where to find a cluster's kubeconfig, in order of preference.
 func kubeconfigSecrets(cluster string, machines []*scheduledMachine) []secretKeyRef {
@@ -44,6 +47,7 @@ func kubeconfigSecrets(cluster string, machines []*scheduledMachine) []secretKey
 			return []secretKeyRef{{ref.Name, cmp.Or(ref.Key, defaultKey)}}
 		}
 	}
+
 	// 5-Spot documents the first name; Cluster API creates the second.
 	return []secretKeyRef{{"kubeconfig-" + cluster, defaultKey}, {cluster + "-kubeconfig", defaultKey}}
 }
@@ -54,17 +58,24 @@ func (w *workloadCluster) connect(ctx context.Context, management client.Reader)
 	if err != nil || bytes.Equal(kubeconfig, w.kubeconfig) {
 		return err
 	}
+
 	config, err := parseKubeconfig(kubeconfig)
 	if err != nil {
 		return err
 	}
-	config.UserAgent, config.Timeout = component, workloadRequestTimeout
-	config.QPS, config.Burst = clientQPS, clientBurst
+
+	config.UserAgent = component
+	config.Timeout = workloadRequestTimeout
+	config.QPS = clientQPS
+	config.Burst = clientBurst
+
 	c, err := client.New(config, client.Options{})
 	if err != nil {
 		return err
 	}
-	w.kubeconfig, w.client = kubeconfig, c
+
+	w.kubeconfig = kubeconfig
+	w.client = c
 	return nil
 }
 
@@ -75,7 +86,9 @@ func (w *workloadCluster) readKubeconfig(ctx context.Context, management client.
 	for _, ref := range w.secrets {
 		var secret corev1.Secret
 		key := client.ObjectKey{Namespace: w.key.Namespace, Name: ref.Name}
-		switch err := management.Get(ctx, key, &secret); {
+		err := management.Get(ctx, key, &secret)
+
+		switch {
 		case kubeclient.IsObjectNotFound(err), apierrors.IsForbidden(err): // RBAC may allow only the other name
 			errs = append(errs, err)
 		case err != nil:
@@ -86,6 +99,7 @@ func (w *workloadCluster) readKubeconfig(ctx context.Context, management client.
 			return secret.Data[ref.Key], nil
 		}
 	}
+
 	return nil, fmt.Errorf("no kubeconfig for cluster %s: %w", w.key.Name, errors.Join(errs...))
 }
 
@@ -96,15 +110,25 @@ func parseKubeconfig(data []byte) (*rest.Config, error) {
 	if err != nil {
 		return nil, errors.New("invalid kubeconfig: not a YAML document of kind Config") // err may quote a token
 	}
+
 	for name, c := range config.Clusters {
 		if c.CertificateAuthority != "" {
-			return nil, fmt.Errorf("invalid kubeconfig: cluster %s refers to a file: use certificate-authority-data", name)
+			return nil, fmt.Errorf("invalid kubeconfig: cluster %s refers to a file: use certificate-authority-data",
+				name)
 		}
 	}
+
 	for name, u := range config.AuthInfos {
-		if u.ClientCertificate != "" || u.ClientKey != "" || u.TokenFile != "" || u.Exec != nil || u.AuthProvider != nil {
-			return nil, fmt.Errorf("invalid kubeconfig: user %s refers to a file or a command: use token, or client-certificate-data and client-key-data", name)
+		if u.ClientCertificate != "" ||
+			u.ClientKey != "" ||
+			u.TokenFile != "" ||
+			u.Exec != nil ||
+			u.AuthProvider != nil {
+			return nil, fmt.Errorf(
+				"invalid kubeconfig: user %s refers to a file or a command: use token, or client-certificate-data and client-key-data",
+				name)
 		}
 	}
+
 	return clientcmd.NewDefaultClientConfig(*config, &clientcmd.ConfigOverrides{}).ClientConfig()
 }

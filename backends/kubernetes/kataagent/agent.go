@@ -74,30 +74,56 @@ func newAgent(env plugin.Env, s settings, run command.Runner) (*agent, error) {
 	if err := s.validate(); err != nil {
 		return nil, err
 	}
+
 	if env.UID != 0 && !s.DryRun {
-		return nil, &report.ExitError{Code: report.ExitNeedsRoot, Err: errors.New("restarting a host service requires uid 0: run keel as root, or preview with --dry-run")}
+		return nil, &report.ExitError{
+			Code: report.ExitNeedsRoot,
+			Err:  errors.New("restarting a host service requires uid 0: run keel as root, or preview with --dry-run"),
+		}
 	}
+
 	poll := time.Duration(max(s.Poll, 1)) * time.Second
 	api, err := connect(s.Kubeconfig, s.NodeName, env.Version, poll, env.Now, env.Log)
 	if err != nil {
 		return nil, &report.ExitError{Code: report.ExitUnreadable, Err: err}
 	}
+
 	if err := api.client.CheckNode(s.NodeName); err != nil {
 		return nil, &report.ExitError{Code: report.ExitInvalid, Err: err}
 	}
-	a := &agent{settings: s, env: env, log: env.Log.With("target", path), api: api, run: run, metrics: newMetrics()}
-	a.events = kubeclient.NewEventRecorder(api.client, corev1.EventSource{Component: component, Host: s.NodeName}, func(kubeclient.Outcome) {})
-	a.loop = drift.Loop{
-		Refresh: a.refresh, Wakeups: api.woken, Deadline: runTimeout, Done: a.report, Now: env.Now,
-		Options: drift.Options{DryRun: s.DryRun, Lock: a.lock, Hook: a.hook},
+
+	a := &agent{
+		settings: s,
+		env:      env,
+		log:      env.Log.With("target", path),
+		api:      api,
+		run:      run,
+		metrics:  newMetrics(),
 	}
+
+	a.events = kubeclient.NewEventRecorder(api.client, corev1.EventSource{
+		Component: component,
+		Host:      s.NodeName,
+	}, func(kubeclient.Outcome) {})
+
+	a.loop = drift.Loop{
+		Refresh:  a.refresh,
+		Wakeups:  api.woken,
+		Deadline: runTimeout,
+		Done:     a.report,
+		Now:      env.Now,
+		Options:  drift.Options{DryRun: s.DryRun, Lock: a.lock, Hook: a.hook},
+	}
+
 	a.watch.Wake = func() {
 		a.touched.Store(true)
 		a.loop.Wake()
 	}
+
 	a.loop.Schedule.Backoff = drift.Backoff{Min: time.Second, Max: checkInterval, Reset: checkInterval}
 	a.item = drift.Item{ID: path, Interval: min(poll, checkInterval), Target: a.target}
 	a.loop.Schedule.Put(a.item, env.Now(), 0)
+
 	return a, nil
 }
 
@@ -106,46 +132,59 @@ func (a *agent) start(ctx context.Context) (err error) {
 	eventsCtx, stop := context.WithCancel(context.WithoutCancel(ctx)) // Events of the last run are still sent
 	var running sync.WaitGroup
 	running.Go(func() { a.events.Run(eventsCtx) })
+
 	defer func() {
 		flushCtx, cancel := context.WithTimeout(eventsCtx, flushTimeout)
 		defer cancel()
+
 		if err := a.events.Flush(flushCtx); err != nil {
 			a.log.Warn("failed to flush Events", "err", report.OneLine(err))
 		}
+
 		stop()
 		running.Wait()
 		a.api.client.Wait()
 		a.watch.Close()
 		a.close()
 	}()
+
 	a.loop.Done = func(res drift.Result) {
 		a.report(res)
+
 		if a.current == nil || a.settings.DryRun {
 			return
 		}
+
 		if err := a.current.publishResult(ctx, res.Err); err != nil && !errors.Is(err, errConflict) {
 			a.log.Warn("failed to publish the result on the Node", "err", err)
 		}
 	}
+
 	if a.settings.Once {
 		return a.once(ctx)
 	}
+
 	a.health.Heartbeat(a.env.Now(), runTimeout+checkInterval)
+
 	server, err := daemon.Monitor(ctx, a.settings.metricsAddr(), a.settings.HealthAddr,
 		daemon.MetricsHandler(a.metrics.registry, a.env.Log), a.health.Handler(a.env.Now), a.env.Log)
 	if err != nil {
 		return err
 	}
+
 	if err := server.SetMaxConnections(a.settings.MaxConnections); err != nil {
 		server.Close()
 		return err
 	}
+
 	return server.Run(ctx, func(ctx context.Context) error {
 		a.api.watchNode(ctx)
 		a.log.Info("agent started", "node", a.settings.NodeName, "dry-run", a.settings.DryRun)
+
 		if err := a.loop.Run(ctx); ctx.Err() == nil {
 			return err
 		}
+
 		a.log.Info("agent stopped")
 		return nil
 	})
@@ -155,17 +194,21 @@ func (a *agent) start(ctx context.Context) (err error) {
 func (a *agent) once(ctx context.Context) error {
 	results := report.Results{Out: a.env.Out, DryRun: a.settings.DryRun}
 	onDone := a.loop.Done
+
 	a.loop.Done = func(res drift.Result) {
 		onDone(res)
 		results.Add(res)
 	}
+
 	a.loop.Pass(ctx)
+
 	switch {
 	case ctx.Err() != nil:
 		return ctx.Err()
 	case results.Count(report.Failed) > 0:
 		return &report.ExitError{Code: results.Code(), Err: errors.New("the run failed")}
 	}
+
 	return nil
 }
 
@@ -175,12 +218,14 @@ func (a *agent) once(ctx context.Context) error {
 func (a *agent) refresh(context.Context) error {
 	now := a.env.Now()
 	a.health.Heartbeat(now, runTimeout+checkInterval)
+
 	if a.api.dirty.Swap(false) {
 		a.loop.Schedule.Request(path, now)
 	}
 	if a.touched.Swap(false) && a.lastErr == "" { // a failed run has its own back-off
 		a.loop.Schedule.Put(a.item, now, max(a.changes.Until.Sub(now), 0))
 	}
+
 	return nil
 }
 
@@ -193,20 +238,32 @@ func (a *agent) close() {
 // target opens the directory again for each run: it may have been replaced.
 func (a *agent) target() drift.Target {
 	a.close()
+
 	tree, err := host.OpenDirectory(a.settings.HostRoot, directory)
 	if err != nil {
-		a.tree, a.current = nil, nil
+		a.tree = nil
+		a.current = nil
 		return drift.Refused(path, fmt.Errorf("%w: does k0s run on this node?", err))
 	}
+
 	a.tree = tree.WithNotes(a.note)
+
 	if err := a.watch.Next(&tree.View, ".", filepath.Dir(name)); err != nil {
 		a.log.Debug("inotify unavailable; falling back to polling", "err", err)
 	}
+
 	a.current = &target{
-		tree: a.tree, server: a.api, run: a.run, uid: a.env.UID, gid: os.Getegid(), metrics: a.metrics, note: a.note,
+		tree:     a.tree,
+		server:   a.api,
+		run:      a.run,
+		uid:      a.env.UID,
+		gid:      os.Getegid(),
+		metrics:  a.metrics,
+		note:     a.note,
 		verifier: systemd.Verifier{Window: a.settings.StabilityWindow, Interrupt: a.yieldToCorrection},
 		bootID:   a.api.bootID(),
 	}
+
 	return a.current
 }
 
@@ -222,17 +279,21 @@ func (a *agent) yieldToCorrection() error {
 func (a *agent) lock(ctx context.Context) (func(), error) {
 	lockCtx, cancel := context.WithTimeout(ctx, lockTimeout)
 	defer cancel()
+
 	unlock, err := a.tree.LockDirectory(lockCtx)
 	if held := (*host.LockedError)(nil); errors.As(err, &held) && ctx.Err() == nil {
 		return nil, fmt.Errorf("%w: another agent is running on this node, so remove one of their DaemonSets", err)
 	}
+
 	if err != nil {
 		return nil, err
 	}
+
 	if err := a.tree.Sweep("temporary", host.Refuse); err != nil { // left by a killed agent
 		unlock()
 		return nil, inDirectory(err)
 	}
+
 	return unlock, nil
 }
 
@@ -246,6 +307,7 @@ func (a *agent) event(kind, reason, message string) {
 	if a.settings.DryRun {
 		return
 	}
+
 	a.events.Event(a.api.nodeReference(), kind, reason, message)
 }
 
@@ -260,6 +322,7 @@ func (a *agent) hook(_ context.Context, _ int, s drift.Step, o *drift.Outcome) e
 		a.log.Info("changed", "step", s.Text)
 		a.event(corev1.EventTypeNormal, reasonChanged, s.Text)
 	}
+
 	return nil
 }
 
@@ -267,11 +330,14 @@ func (a *agent) hook(_ context.Context, _ int, s drift.Step, o *drift.Outcome) e
 func (a *agent) report(res drift.Result) {
 	message := report.OneLine(res.Err)
 	log := a.log.With("changed", res.Changed, "took", res.Took)
-	if backoff := a.loop.Schedule.Backoff; res.Changed {
+
+	backoff := a.loop.Schedule.Backoff
+	if res.Changed {
 		a.changes = backoff.Started(a.changes, a.env.Now())
 	} else {
 		a.changes = backoff.Seen(a.changes, true, a.env.Now())
 	}
+
 	switch {
 	case errors.Is(res.Err, context.Canceled):
 		log.Info("run cancelled; it resumes when the agent restarts")
@@ -289,15 +355,19 @@ func (a *agent) report(res drift.Result) {
 		if !a.settings.DryRun {
 			a.metrics.synced.Set(float64(a.env.Now().Unix()))
 		}
+
 		a.warnIfIgnored()
+
 		if a.lastErr != "" {
 			log.Info("recovered")
 			a.event(corev1.EventTypeNormal, reasonRecovered, "recovered")
 		}
 	}
+
 	if a.settings.DryRun {
 		a.logPlan(res.Steps)
 	}
+
 	log.Debug("run done", "err", message)
 	a.lastErr = message
 	a.health.SetReady(res.Err == nil, res.Err)
@@ -311,29 +381,36 @@ func (a *agent) logPlan(steps []drift.Outcome) {
 			plan = append(plan, o.Step.Text)
 		}
 	}
+
 	if !slices.Equal(plan, a.plan) {
 		for _, text := range plan {
 			a.log.Info("dry run: skipped step", "step", text)
 		}
 	}
+
 	a.plan = plan
 }
 
 // warnIfIgnored warns once if k0s does not import the drop-in.
 func (a *agent) warnIfIgnored() {
 	file, err := readFile(a.tree)
+
 	ignored := false
 	if err == nil && file.exists {
 		ignored, err = ignoredByK0s(a.tree)
 	}
+
 	if err != nil {
 		a.log.Warn("failed to check whether k0s imports the file", "err", err)
 		return
 	}
+
 	if ignored && !a.ignored {
-		const message = "k0s ignores the file, because " + directory + "/containerd.toml has no line \"# k0s_managed=true\": remove that file, or import " + path + " there"
+		const message = "k0s ignores the file, because " + directory +
+			"/containerd.toml has no line \"# k0s_managed=true\": remove that file, or import " + path + " there"
 		a.log.Warn(reasonIgnored, "note", message)
 		a.event(corev1.EventTypeWarning, reasonIgnored, message)
 	}
+
 	a.ignored = ignored
 }

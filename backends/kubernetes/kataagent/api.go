@@ -52,27 +52,53 @@ type sourceCache struct {
 }
 
 // connect creates the client. It makes no requests.
-func connect(kubeconfig, nodeName, version string, pollInterval time.Duration, now func() time.Time, log *slog.Logger) (*cachedAPI, error) {
+func connect(
+	kubeconfig, nodeName, version string,
+	pollInterval time.Duration,
+	now func() time.Time,
+	log *slog.Logger,
+) (*cachedAPI, error) {
 	scheme := runtime.NewScheme()
 	if err := corev1.AddToScheme(scheme); err != nil {
 		return nil, err
 	}
-	c, err := kubeclient.Connect(kubeconfig, kubeclient.Options{Agent: component + "/" + version, Name: nodeName, Scheme: scheme, Log: log})
+
+	c, err := kubeclient.Connect(kubeconfig, kubeclient.Options{
+		Agent:  component + "/" + version,
+		Name:   nodeName,
+		Scheme: scheme,
+		Log:    log,
+	})
 	if err != nil {
 		return nil, err
 	}
-	return &cachedAPI{client: c, nodeName: nodeName, pollInterval: pollInterval, now: now, woken: make(chan struct{}, 1)}, nil
+
+	return &cachedAPI{
+		client:       c,
+		nodeName:     nodeName,
+		pollInterval: pollInterval,
+		now:          now,
+		woken:        make(chan struct{}, 1),
+	}, nil
 }
 
 // watchNode keeps the cache current until ctx is cancelled.
 func (c *cachedAPI) watchNode(ctx context.Context) {
 	c.client.StartWatch(ctx, kubeclient.Watch{
-		Group: corev1.SchemeGroupVersion, Resource: "nodes", Name: c.nodeName, Example: &corev1.Node{}, Primary: true,
-		Store: &kubeclient.ObjectStore[corev1.Node]{OnChange: func(n *corev1.Node, _ bool) { c.onNode(ctx, n) }},
+		Group:    corev1.SchemeGroupVersion,
+		Resource: "nodes",
+		Name:     c.nodeName,
+		Example:  &corev1.Node{},
+		Primary:  true,
+		Store: &kubeclient.ObjectStore[corev1.Node]{OnChange: func(n *corev1.Node, _ bool) {
+			c.onNode(ctx, n)
+		}},
 		OnResult: func(err error) {
 			c.client.RecordResult("nodes "+c.nodeName, err)
+
 			c.mu.Lock()
 			defer c.mu.Unlock()
+
 			c.watchErr = err
 		},
 	})
@@ -83,14 +109,17 @@ func (c *cachedAPI) watchNode(ctx context.Context) {
 func (c *cachedAPI) onNode(ctx context.Context, n *corev1.Node) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	var after *node
 	if n != nil {
-		after, c.nodeUID = new(newNode(n.ObjectMeta)), n.UID
+		after = new(newNode(n.ObjectMeta))
+		c.nodeUID = n.UID
 		if id := n.Status.NodeInfo.BootID; id != c.nodeBootID {
 			c.nodeBootID = id
 			c.wake()
 		}
 	}
+
 	before := c.cachedNode
 	c.cachedNode = after
 	switch {
@@ -120,29 +149,49 @@ func (c *cachedAPI) watchSource(ctx context.Context) {
 		c.cachedSource.stopWatch()
 		c.cachedSource = nil
 	}
+
 	if c.cachedNode == nil {
 		return
 	}
+
 	ref, err := kata.ParseRef(c.cachedNode.keys[kata.RefAnnotation])
 	if err != nil {
 		return
 	}
+
 	cached := &sourceCache{ref: ref}
 	update := func(obj client.Object) {
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		cached.content, cached.readAt, cached.watched = katasource.Content(obj, ref.Key), c.now(), true
+
+		cached.content = katasource.Content(obj, ref.Key)
+		cached.readAt = c.now()
+		cached.watched = true
 		c.wake()
 	}
-	w := kubeclient.Watch{Group: corev1.SchemeGroupVersion, Resource: resource(ref), Namespace: ref.Namespace, Name: ref.Name, Example: katasource.NewObject(ref)}
-	if ref.Kind == kata.Secret {
-		w.Store = &kubeclient.ObjectStore[corev1.Secret]{OnChange: func(s *corev1.Secret, _ bool) { update(cmp.Or(s, &corev1.Secret{})) }}
-	} else {
-		w.Store = &kubeclient.ObjectStore[corev1.ConfigMap]{OnChange: func(m *corev1.ConfigMap, _ bool) { update(cmp.Or(m, &corev1.ConfigMap{})) }}
+
+	w := kubeclient.Watch{
+		Group:     corev1.SchemeGroupVersion,
+		Resource:  resource(ref),
+		Namespace: ref.Namespace,
+		Name:      ref.Name,
+		Example:   katasource.NewObject(ref),
 	}
+
+	if ref.Kind == kata.Secret {
+		w.Store = &kubeclient.ObjectStore[corev1.Secret]{
+			OnChange: func(s *corev1.Secret, _ bool) { update(cmp.Or(s, &corev1.Secret{})) },
+		}
+	} else {
+		w.Store = &kubeclient.ObjectStore[corev1.ConfigMap]{
+			OnChange: func(m *corev1.ConfigMap, _ bool) { update(cmp.Or(m, &corev1.ConfigMap{})) },
+		}
+	}
+
 	w.OnResult = func(err error) {
 		c.mu.Lock()
 		defer c.mu.Unlock()
+
 		if apierrors.IsForbidden(err) {
 			cached.stopWatch()
 		}
@@ -150,6 +199,7 @@ func (c *cachedAPI) watchSource(ctx context.Context) {
 			cached.watched = false
 		}
 	}
+
 	c.cachedSource = cached
 	cached.stopWatch = c.client.StartWatch(ctx, w)
 }
@@ -167,8 +217,10 @@ func resource(ref kata.Ref) string { return strings.ToLower(ref.Kind) + "s" }
 // thousands of agents do not overload a recovering API server.
 func (c *cachedAPI) node(ctx context.Context, fresh bool) (node, error) {
 	c.mu.Lock()
-	cached, watchErr := c.cachedNode, c.watchErr
+	cached := c.cachedNode
+	watchErr := c.watchErr
 	c.mu.Unlock()
+
 	switch {
 	case fresh, apierrors.IsForbidden(watchErr):
 	case watchErr != nil:
@@ -176,20 +228,28 @@ func (c *cachedAPI) node(ctx context.Context, fresh bool) (node, error) {
 	case cached != nil:
 		return *cached, nil
 	}
+
 	obj := c.nodeMetadata()
-	if err := c.client.Get(ctx, client.ObjectKeyFromObject(obj), obj); kubeclient.IsObjectNotFound(err) {
+	err := c.client.Get(ctx, client.ObjectKeyFromObject(obj), obj)
+	if kubeclient.IsObjectNotFound(err) {
 		return node{}, fmt.Errorf("%w: check --node-name", err)
-	} else if err != nil {
+	}
+	if err != nil {
 		return node{}, err
 	}
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	c.nodeUID = obj.UID
 	return newNode(obj.ObjectMeta), nil
 }
 
 func (c *cachedAPI) nodeMetadata() *metav1.PartialObjectMetadata {
-	return &metav1.PartialObjectMetadata{TypeMeta: metav1.TypeMeta{APIVersion: "v1", Kind: "Node"}, ObjectMeta: metav1.ObjectMeta{Name: c.nodeName}}
+	return &metav1.PartialObjectMetadata{
+		TypeMeta:   metav1.TypeMeta{APIVersion: "v1", Kind: "Node"},
+		ObjectMeta: metav1.ObjectMeta{Name: c.nodeName},
+	}
 }
 
 func (c *cachedAPI) nodeReference() corev1.ObjectReference {
@@ -199,7 +259,8 @@ func (c *cachedAPI) nodeReference() corev1.ObjectReference {
 }
 
 func (c *cachedAPI) patch(ctx context.Context, n node, changes map[string]any) (node, error) {
-	labels, annotations := map[string]any{}, map[string]any{}
+	labels := map[string]any{}
+	annotations := map[string]any{}
 	for key, value := range changes {
 		if key == kata.Label {
 			labels[key] = value
@@ -207,15 +268,20 @@ func (c *cachedAPI) patch(ctx context.Context, n node, changes map[string]any) (
 			annotations[key] = value
 		}
 	}
-	body, err := json.Marshal(map[string]any{"metadata": map[string]any{"resourceVersion": n.version, "labels": labels, "annotations": annotations}})
+
+	body, err := json.Marshal(map[string]any{
+		"metadata": map[string]any{"resourceVersion": n.version, "labels": labels, "annotations": annotations},
+	})
 	if err != nil {
 		return node{}, err
 	}
+
 	obj := c.nodeMetadata()
 	err = c.client.Patch(ctx, obj, client.RawPatch(types.MergePatchType, body))
 	if apierrors.IsConflict(err) {
 		err = errConflict
 	}
+
 	return newNode(obj.ObjectMeta), err
 }
 
@@ -223,24 +289,34 @@ func (c *cachedAPI) patch(ctx context.Context, n node, changes map[string]any) (
 func (c *cachedAPI) source(ctx context.Context, ref kata.Ref, fresh bool) ([]byte, error) {
 	var options metav1.GetOptions
 	c.mu.Lock()
-	if cached := c.cachedSource; !fresh && cached != nil && cached.ref == ref {
+
+	cached := c.cachedSource
+	if !fresh && cached != nil && cached.ref == ref {
 		if !cached.readAt.IsZero() && (cached.watched || c.now().Sub(cached.readAt) < c.pollInterval) {
 			defer c.mu.Unlock()
 			return cached.content, nil
 		}
+
 		options.ResourceVersion = "0" // polls may be stale; a fresh read precedes every change
 	}
+
 	c.mu.Unlock()
 
 	obj := katasource.NewObject(ref)
-	if err := c.client.Get(ctx, client.ObjectKeyFromObject(obj), obj, &client.GetOptions{Raw: &options}); err != nil && !kubeclient.IsObjectNotFound(err) {
+	err := c.client.Get(ctx, client.ObjectKeyFromObject(obj), obj, &client.GetOptions{Raw: &options})
+	if err != nil && !kubeclient.IsObjectNotFound(err) {
 		return nil, err
 	}
+
 	content := katasource.Content(obj, ref.Key)
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	if cached := c.cachedSource; cached != nil && cached.ref == ref && !cached.watched {
-		cached.content, cached.readAt = content, c.now()
+		cached.content = content
+		cached.readAt = c.now()
 	}
+
 	return content, nil
 }

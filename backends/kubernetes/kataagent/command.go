@@ -38,6 +38,7 @@ func (s settings) validate() error {
 	case s.Poll < 0 || s.Poll > maxPoll:
 		return report.Invalid(fmt.Errorf("poll-interval-secs must be between 0 and %d, got %d", maxPoll, s.Poll))
 	}
+
 	return daemon.ValidateAddress("metrics-addr", s.metricsAddr())
 }
 
@@ -65,13 +66,21 @@ agent deletes the file and then the label that scheduled it.`,
 			"  keel kata-agent --node-name worker-1 --host-root / --kubeconfig admin.conf --once --dry-run",
 		LogFormat: "json",
 		Settings: func() any {
-			return &settings{HostRoot: "/host", Poll: 30, StabilityWindow: systemd.DefaultWindow, MetricsAddr: ":8080", HealthAddr: ":8081", MaxConnections: daemon.DefaultMaxConnections}
+			return &settings{
+				HostRoot:        "/host",
+				Poll:            30,
+				StabilityWindow: systemd.DefaultWindow,
+				MetricsAddr:     ":8080",
+				HealthAddr:      ":8081",
+				MaxConnections:  daemon.DefaultMaxConnections,
+			}
 		},
 		Run: func(ctx context.Context, env plugin.Env, s any) error {
 			a, err := newAgent(env, *s.(*settings), command.Host())
 			if err != nil {
 				return err
 			}
+
 			return a.start(ctx)
 		},
 	}

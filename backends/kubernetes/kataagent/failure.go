@@ -15,9 +15,14 @@ import (
 // report a failure and its cause without waiting for a timeout.
 func (t *target) publishResult(ctx context.Context, runErr error) error {
 	// The controller detects unreadable and invalid input itself, and teardown removes the annotation.
-	if t.node == nil || t.desired.release || t.awaitingApproval() || ctx.Err() != nil || errors.As(runErr, new(*drift.Wait)) {
+	if t.node == nil ||
+		t.desired.release ||
+		t.awaitingApproval() ||
+		ctx.Err() != nil ||
+		errors.As(runErr, new(*drift.Wait)) {
 		return nil
 	}
+
 	published, exists := t.node.keys[kata.FailureAnnotation]
 	if runErr == nil {
 		if !exists {
@@ -30,12 +35,15 @@ func (t *target) publishResult(ctx context.Context, runErr error) error {
 	if file, err := readFile(t.tree); err == nil && cmp.Or(file.sum, kata.Absent) == failure.Hash {
 		failure.Reason = kata.RestartFailed
 	}
+
 	// Keep the first message. Journal lines differ on every retry, and Node updates are expensive.
 	if previous, err := kata.ParseFailure(published); err == nil {
-		if previous.Message = ""; previous == failure {
+		previous.Message = ""
+		if previous == failure {
 			return nil
 		}
 	}
+
 	message := report.OneLine(runErr)
 	failure.Message = strings.ToValidUTF8(message[:min(len(message), kata.MaxFailureMessage)], "")
 	return t.patchNode(ctx, map[string]any{kata.FailureAnnotation: failure.String()})

@@ -32,6 +32,7 @@ func readFile(tree *host.Tree) (fileState, error) {
 	if links := tree.Symlinks(name); len(links) > 0 {
 		return fileState{}, fmt.Errorf("%s%s must not be a symlink: remove it", directory, links[0])
 	}
+
 	info, content, err := tree.Load(name, false, katasource.MaxSize)
 	switch {
 	case host.IsMissing(err):
@@ -41,6 +42,7 @@ func readFile(tree *host.Tree) (fileState, error) {
 	case !info.Mode().IsRegular():
 		return fileState{}, fmt.Errorf("%s is %s, not a regular file: remove it", path, info.Kind())
 	}
+
 	return fileState{exists: true, sum: kata.Hash(content), info: info}, nil
 }
 
@@ -52,6 +54,7 @@ func (f fileState) hash() any {
 	case f.info.Size() > katasource.MaxSize:
 		return fmt.Sprintf("larger than %d bytes", katasource.MaxSize)
 	}
+
 	return f.sum
 }
 
@@ -60,6 +63,7 @@ func (f fileState) mode(ref kata.Ref) any {
 	if !f.exists {
 		return nil
 	}
+
 	text := fmt.Sprintf("%04o", f.info.Mode().Perm())
 	if f.info.Mode()&(fs.ModeSetuid|fs.ModeSetgid|fs.ModeSticky) != 0 {
 		text += " with special bits"
@@ -67,6 +71,7 @@ func (f fileState) mode(ref kata.Ref) any {
 	if f.info.ACL && ref.Kind == kata.Secret {
 		text += " with an ACL"
 	}
+
 	return text
 }
 
@@ -90,8 +95,16 @@ func perm(ref kata.Ref) fs.FileMode {
 func writeFile(ctx context.Context, tree *host.Tree, w desiredState, uid, gid int) (changed bool, err error) {
 	mode := perm(w.ref)
 	changed, err = tree.Put(ctx, name, bytes.NewReader(w.content), host.Attr{
-		Mode: &mode, UID: &uid, GID: &gid, Last: host.Refuse, NoLinks: true, Parents: 0o755, Temp: "/", Private: w.ref.Kind == kata.Secret,
+		Mode:    &mode,
+		UID:     &uid,
+		GID:     &gid,
+		Last:    host.Refuse,
+		NoLinks: true,
+		Parents: 0o755,
+		Temp:    "/",
+		Private: w.ref.Kind == kata.Secret,
 	})
+
 	return changed, inDirectory(err)
 }
 
@@ -113,5 +126,6 @@ func ignoredByK0s(tree *host.Tree) (bool, error) {
 	if err != nil {
 		return false, inDirectory(err)
 	}
+
 	return !slices.Contains(strings.Split(string(text), "\n"), "# k0s_managed=true"), nil
 }

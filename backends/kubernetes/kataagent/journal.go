@@ -30,6 +30,7 @@ func (j *journal) Load(context.Context) (restart.Record, bool, error) {
 	if rec.State == kata.Pending && rec.Before == leftDown && rec.Unit == j.unit {
 		r.Down = []string{systemd.FullName(j.unit)}
 	}
+
 	return r, true, nil
 }
 
@@ -37,12 +38,18 @@ func (j *journal) Load(context.Context) (restart.Record, bool, error) {
 func (j *journal) Save(ctx context.Context, r restart.Record) error {
 	rec := kata.Restarted{Hash: j.target.desired.hash(), Unit: j.unit, State: kata.Done}
 	if before, pending := r.Units[j.unit]; pending {
-		rec.Before, rec.State = before, kata.Pending
+		rec.Before = before
+		rec.State = kata.Pending
+
 		if r.IsDown(j.unit) {
 			rec.Before = leftDown
 		}
 	}
-	return j.target.patchNode(ctx, map[string]any{kata.AppliedAnnotation: rec.Hash, kata.RestartedAnnotation: rec.String()})
+
+	return j.target.patchNode(ctx, map[string]any{
+		kata.AppliedAnnotation:   rec.Hash,
+		kata.RestartedAnnotation: rec.String(),
+	})
 }
 
 // Clear marks the restart as done. During teardown it also releases the Node.
@@ -50,18 +57,22 @@ func (j *journal) Clear(ctx context.Context) error {
 	if j.target.node == nil { // an earlier Save hit a conflict
 		return errConflict
 	}
+
 	rec, _ := j.target.node.restarted()
 	pending := rec.State == kata.Pending
 	rec.State = kata.Done
 	var err error
+
 	switch {
 	case j.target.desired.release:
 		_, err = j.target.release(ctx)
 	case pending:
 		err = j.target.patchNode(ctx, map[string]any{kata.RestartedAnnotation: rec.String()})
 	}
+
 	if err == nil && pending {
 		j.target.metrics.restarts.Inc()
 	}
+
 	return err
 }

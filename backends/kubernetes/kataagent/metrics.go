@@ -11,16 +11,22 @@ import (
 type metrics struct {
 	registry *prometheus.Registry
 
-	writes, corrected, deletes, restarts, errors prometheus.Counter
-	synced                                       prometheus.Gauge
+	writes    prometheus.Counter
+	corrected prometheus.Counter
+	deletes   prometheus.Counter
+	restarts  prometheus.Counter
+	errors    prometheus.Counter
+	synced    prometheus.Gauge
 }
 
 func newMetrics() *metrics {
 	registry := daemon.NewRegistry()
 	with := promauto.With(registry)
+
 	counter := func(name, help string) prometheus.Counter {
 		return with.NewCounter(prometheus.CounterOpts{Name: "fivespot_kata_config_" + name, Help: help})
 	}
+
 	return &metrics{
 		registry:  registry,
 		writes:    counter("writes_total", "Number of drop-in writes, including drift corrections."),
@@ -29,7 +35,8 @@ func newMetrics() *metrics {
 		restarts:  counter("restarts_total", "Number of verified service restarts."),
 		errors:    counter("sync_errors_total", "Number of failed reconciles."),
 		synced: with.NewGauge(prometheus.GaugeOpts{
-			Name: "fivespot_kata_config_last_sync_timestamp_seconds", Help: "Unix time of the last successful reconcile, or 0.",
+			Name: "fivespot_kata_config_last_sync_timestamp_seconds",
+			Help: "Unix time of the last successful reconcile, or 0.",
 		}),
 	}
 }

@@ -21,11 +21,16 @@ func newNode(m metav1.ObjectMeta) node {
 	if value, ok := m.Labels[kata.Label]; ok {
 		n.keys[kata.Label] = value
 	}
-	for _, key := range []string{kata.RefAnnotation, kata.ApprovedAnnotation, kata.AppliedAnnotation, kata.RestartedAnnotation, kata.FailureAnnotation, kata.BootAnnotation} {
+
+	for _, key := range []string{
+		kata.RefAnnotation, kata.ApprovedAnnotation, kata.AppliedAnnotation, kata.RestartedAnnotation,
+		kata.FailureAnnotation, kata.BootAnnotation,
+	} {
 		if value, ok := m.Annotations[key]; ok {
 			n.keys[key] = value
 		}
 	}
+
 	return n
 }
 
@@ -37,6 +42,7 @@ func (n node) ownedKeys() []string {
 			keys = append(keys, key)
 		}
 	}
+
 	slices.Sort(keys)
 	return keys
 }
@@ -49,6 +55,7 @@ func (n node) restarted() (rec kata.Restarted, malformed bool) {
 	if !ok {
 		return kata.Restarted{}, false
 	}
+
 	rec, err := kata.ParseRestarted(text)
 	if err != nil {
 		return kata.Restarted{}, true
@@ -56,6 +63,7 @@ func (n node) restarted() (rec kata.Restarted, malformed bool) {
 	if rec.Hash != n.keys[kata.AppliedAnnotation] {
 		return kata.Restarted{}, false
 	}
+
 	return rec, false
 }
 
@@ -66,5 +74,6 @@ func (n node) unit() string {
 	if err != nil {
 		return ""
 	}
+
 	return rec.Unit
 }

@@ -58,7 +58,9 @@ func (t *target) ID() string { return path }
 func (t *target) Forget() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.fresh, t.node = true, nil
+
+	t.fresh = true
+	t.node = nil
 	t.tree.Forget()
 }
 
@@ -89,21 +91,30 @@ const (
 func (t *target) Observe(ctx context.Context) (declared, observed drift.State, err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	if t.node == nil {
 		if err := t.read(ctx); err != nil {
 			return nil, nil, err
 		}
 	}
+
 	if t.awaitingApproval() {
-		return drift.State{{Path: drift.Path{contentField}, Value: drift.Skip{Reason: "waiting for this node's turn in the rollout"}}}, nil, nil
+		return drift.State{{
+			Path:  drift.Path{contentField},
+			Value: drift.Skip{Reason: "waiting for this node's turn in the rollout"},
+		}}, nil, nil
 	}
-	if t.file, err = readFile(t.tree); err != nil {
+
+	t.file, err = readFile(t.tree)
+	if err != nil {
 		return nil, nil, err
 	}
+
 	field := func(name string, want, got any) {
 		declared = append(declared, drift.Field{Path: drift.Path{name}, Value: want})
 		observed = append(observed, drift.Field{Path: drift.Path{name}, Value: got})
 	}
+
 	switch {
 	case t.desired.release && len(t.node.ownedKeys()) == 0:
 		// The Node never opted in, or teardown is complete.
@@ -117,26 +128,32 @@ func (t *target) Observe(ctx context.Context) (declared, observed drift.State, e
 		field("mode", fmt.Sprintf("%04o", perm(t.desired.ref)), t.file.mode(t.desired.ref))
 		field("owner", fmt.Sprintf("%d:%d", t.uid, t.gid), t.file.owner())
 	}
+
 	var unit any
 	if due := t.unitToRestart(); due != "" {
 		unit = due
 	}
+
 	field(restart.Field, nil, unit)
+
 	if unit == nil && drift.Compare(declared, observed).InSync() { // never blocks a repair
 		if err := t.checkUnit(ctx); err != nil {
 			return nil, nil, err
 		}
 	}
+
 	switch {
 	case t.desired.release:
 		field(recordField, []string{}, t.node.ownedKeys())
 	case t.desired.content != nil:
 		rec, _ := t.node.restarted()
 		field(recordField, t.desired.ref.RestartService, rec.Unit)
+
 		if t.bootID != "" {
 			field(bootField, t.bootID, t.node.keys[kata.BootAnnotation])
 		}
 	}
+
 	return declared, observed, nil
 }
 
@@ -152,20 +169,27 @@ func (t *target) read(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	text, ok := n.keys[kata.RefAnnotation]
 	w := desiredState{release: !ok}
 	if ok {
-		if w.ref, err = kata.ParseRef(text); err != nil {
+		w.ref, err = kata.ParseRef(text)
+		if err != nil {
 			return fmt.Errorf("%w; leaving %s unchanged", err, path)
 		}
-		if w.content, err = t.server.source(ctx, w.ref, t.fresh); err != nil {
+
+		w.content, err = t.server.source(ctx, w.ref, t.fresh)
+		if err != nil {
 			return err
 		}
+
 		if err := katasource.Validate(w.ref, w.content); err != nil {
 			return fmt.Errorf("%w; leaving %s unchanged", err, path)
 		}
 	}
-	t.node, t.desired = &n, w
+
+	t.node = &n
+	t.desired = w
 	return nil
 }
 
@@ -174,6 +198,7 @@ func (t *target) read(ctx context.Context) error {
 func (t *target) unitToRestart() string {
 	applied := t.node.keys[kata.AppliedAnnotation]
 	rec, malformed := t.node.restarted()
+
 	pending := malformed || rec.State == kata.Pending
 	switch {
 	case applied == "" && t.desired.content == nil && !t.unrecorded():
@@ -181,6 +206,7 @@ func (t *target) unitToRestart() string {
 	case applied == t.desired.hash() && !pending:
 		return ""
 	}
+
 	return t.unit()
 }
 
@@ -214,17 +240,22 @@ func (t *target) Plan(_ context.Context, r drift.Report) ([]drift.Step, error) {
 		for _, field := range writes {
 			s.Writes = append(s.Writes, drift.Path{field})
 		}
+
 		steps = append(steps, s)
 	}
+
 	drifts := func(field string) bool {
 		f, ok := r.At(drift.Path{field})
 		return ok && f.Verdict == drift.Drift
 	}
+
 	unit := t.unitToRestart()
+
 	if t.unrecorded() {
 		// Otherwise a crash after the removal would lose the restart.
 		add("record the existing file", t.record(t.file.sum, kata.Pending), recordField)
 	}
+
 	switch {
 	case t.desired.content == nil && drifts(contentField):
 		add("remove "+path, t.remove, contentField)
@@ -233,21 +264,29 @@ func (t *target) Plan(_ context.Context, r drift.Report) ([]drift.Step, error) {
 			// Otherwise the file would be orphaned if the reference were removed now.
 			add("record the pending write", t.recordIntent, recordField)
 		}
+
 		add("write "+path, t.write, contentField, "mode", "owner")
 	}
+
 	switch {
 	case unit != "":
 		add("restart "+unit, t.restart(unit), restart.Field, recordField)
 	case t.desired.release && drifts(recordField):
 		add("remove the Node's kata label and annotations", t.release, recordField)
 	case drifts(recordField):
-		add("record that "+t.desired.ref.RestartService+" uses the file", t.record(t.desired.hash(), kata.Done), recordField)
+		add(
+			"record that "+t.desired.ref.RestartService+" uses the file",
+			t.record(t.desired.hash(), kata.Done),
+			recordField,
+		)
 	}
+
 	if drifts(bootField) {
 		add("record the boot ID", func(ctx context.Context) (bool, error) {
 			return true, t.patchNode(ctx, map[string]any{kata.BootAnnotation: t.bootID})
 		}, bootField)
 	}
+
 	return steps, nil
 }
 
@@ -256,6 +295,7 @@ func (t *target) write(ctx context.Context) (changed bool, err error) {
 	if changed {
 		t.metrics.recordWrite(t.node.keys[kata.AppliedAnnotation] == t.desired.hash())
 	}
+
 	return changed, err
 }
 
@@ -264,6 +304,7 @@ func (t *target) remove(context.Context) (changed bool, err error) {
 	if changed {
 		t.metrics.deletes.Inc()
 	}
+
 	return changed, inDirectory(err)
 }
 
@@ -272,7 +313,10 @@ func (t *target) remove(context.Context) (changed bool, err error) {
 func (t *target) record(hash, state string) func(context.Context) (bool, error) {
 	return func(ctx context.Context) (bool, error) {
 		rec := kata.Restarted{Hash: hash, Unit: t.unit(), State: state}
-		return true, t.patchNode(ctx, map[string]any{kata.AppliedAnnotation: hash, kata.RestartedAnnotation: rec.String()})
+		return true, t.patchNode(ctx, map[string]any{
+			kata.AppliedAnnotation:   hash,
+			kata.RestartedAnnotation: rec.String(),
+		})
 	}
 }
 
@@ -288,6 +332,7 @@ func (t *target) restart(unit string) func(context.Context) (bool, error) {
 		p := t.restarter(unit)
 		p.Verifier.Interrupt = t.interruptOnEdit(ctx)
 		err := p.Verify(ctx)
+
 		return err == nil, err
 	}
 }
@@ -298,14 +343,17 @@ func (t *target) interruptOnEdit(ctx context.Context) func() error {
 	if t.verifier.Interrupt == nil {
 		return nil
 	}
+
 	polling := !t.desired.release
 	return func() error {
 		if polling {
 			content, err := t.server.source(ctx, t.desired.ref, false)
-			if polling = err == nil; polling && !bytes.Equal(content, t.desired.content) {
+			polling = err == nil
+			if polling && !bytes.Equal(content, t.desired.content) {
 				return &drift.Wait{Reason: "the configuration has changed"}
 			}
 		}
+
 		return t.verifier.Interrupt()
 	}
 }
@@ -313,8 +361,14 @@ func (t *target) interruptOnEdit(ctx context.Context) func() error {
 func (t *target) restarter(unit string) restart.Pending {
 	verifier := t.verifier
 	verifier.Sensitive = func(string) bool { return t.desired.release || t.desired.ref.Kind == kata.Secret }
+
 	return restart.Pending{
-		Journal: &journal{t, unit}, Run: t.run, Note: t.note, Plain: true, Final: t.desired.release, Verifier: verifier,
+		Journal:         &journal{t, unit},
+		Run:             t.run,
+		Note:            t.note,
+		Plain:           true,
+		Final:           t.desired.release,
+		Verifier:        verifier,
 		RemoveHint:      "correct restartService in the KataConfig, or in the Node's annotation " + kata.RefAnnotation,
 		UnreachableHint: "run the agent in a privileged pod with hostPID, on a host with systemd",
 	}
@@ -326,9 +380,11 @@ func (t *target) checkUnit(ctx context.Context) error {
 	if t.desired.content == nil {
 		return nil
 	}
+
 	if err := t.restarter(t.unit()).CheckUnit(ctx, t.unit()); err != nil {
 		return fmt.Errorf("check %s: %w", t.unit(), err)
 	}
+
 	return nil
 }
 
@@ -339,10 +395,12 @@ func (t *target) release(ctx context.Context) (bool, error) {
 	} else if applied := t.node.keys[kata.AppliedAnnotation]; applied != "" && applied != kata.Absent {
 		t.note("the file was removed, but the service that used it is unknown: restart it manually")
 	}
+
 	changes := map[string]any{}
 	for _, key := range t.node.ownedKeys() {
 		changes[key] = nil
 	}
+
 	return true, t.patchNode(ctx, changes)
 }
 
@@ -356,17 +414,22 @@ func (t *target) patchNode(ctx context.Context, changes map[string]any) error {
 			t.node = &now
 			return nil
 		}
+
 		if !errors.Is(err, errConflict) {
 			return err
 		}
-		if now, err = t.server.node(ctx, true); err != nil {
+
+		now, err = t.server.node(ctx, true)
+		if err != nil {
 			return err
 		}
 		if !maps.Equal(now.keys, t.node.keys) {
 			break
 		}
+
 		t.node = &now
 	}
+
 	t.node = nil // Observe reads it again
 	return errConflict
 }

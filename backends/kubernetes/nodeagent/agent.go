@@ -59,11 +59,19 @@ func newAgent(ctx context.Context, env plugin.Env, s settings) (*agent, error) {
 	if err := s.complete(); err != nil {
 		return nil, err
 	}
+
 	env.LockTimeout = s.LockTimeout
-	a := &agent{settings: s, env: env, metrics: metrics.New(env.Version, append(env.Handlers.Names(), nodeconfig.MultipleHandlers)), runner: newRunner(env, s)}
+	a := &agent{
+		settings: s,
+		env:      env,
+		metrics:  metrics.New(env.Version, append(env.Handlers.Names(), nodeconfig.MultipleHandlers)),
+		runner:   newRunner(env, s),
+	}
+
 	if !s.Once {
 		a.runner.interrupt = func() error { return a.yieldToCorrection(ctx) }
 	}
+
 	err := a.runner.checkPrivileges()
 	if err == nil {
 		a.backend, err = openBackend(ctx, env, s, a.metrics)
@@ -71,16 +79,24 @@ func newAgent(ctx context.Context, env plugin.Env, s settings) (*agent, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	a.runner.changes = &changeLog{store: a.backend.store, log: env.Log, marks: map[string]*changeMark{}}
 	if err := a.runner.openHost(ctx); err != nil {
 		return nil, errors.Join(err, a.close(ctx))
 	}
+
 	a.catalog = newCatalog(env, a.backend.source, s.FactsInterval)
+
 	a.scheduler = &scheduler{
-		schedule: &a.loop.Schedule, log: env.Log, defaultInterval: s.DefaultInterval, spread: a.backend.spread,
-		states: map[string]*scheduleState{}, delayed: map[string]time.Time{},
-		recheckAfter: a.runner.host.Verifier.RecoveryPeriod(),
+		schedule:        &a.loop.Schedule,
+		log:             env.Log,
+		defaultInterval: s.DefaultInterval,
+		spread:          a.backend.spread,
+		states:          map[string]*scheduleState{},
+		delayed:         map[string]time.Time{},
+		recheckAfter:    a.runner.host.Verifier.RecoveryPeriod(),
 	}
+
 	a.reporter = newReporter(env, s, a.backend, a.metrics)
 	a.openUpdates()
 	return a, nil
@@ -91,29 +107,44 @@ func (a *agent) run(ctx context.Context) error {
 	if a.settings.Once {
 		return a.runOnce(ctx)
 	}
+
 	a.heartbeat()
 	s := a.settings
-	server, err := daemon.Monitor(ctx, s.MetricsAddr, s.HealthAddr, a.metrics.Handler(a.env.Log), a.health.Handler(a.env.Now), a.env.Log)
+
+	server, err := daemon.Monitor(
+		ctx,
+		s.MetricsAddr,
+		s.HealthAddr,
+		a.metrics.Handler(a.env.Log),
+		a.health.Handler(a.env.Now),
+		a.env.Log,
+	)
 	if err != nil {
 		return err
 	}
+
 	if err := server.SetMaxConnections(a.settings.MaxConnections); err != nil {
 		server.Close()
 		return err
 	}
+
 	return server.Run(ctx, a.reconcile)
 }
 
 // reconcile runs the loop until ctx is cancelled. A step in progress is completed.
 func (a *agent) reconcile(ctx context.Context) error {
 	a.env.Log.Info("agent started", "source", a.settings.Source, "root", a.env.Root, "dry-run", a.settings.DryRun)
+
 	a.files.enable(a.env.Log, func() { a.loop.Wake() })
 	defer a.files.watch.Close()
+
 	err := a.prepare(ctx).Run(ctx)
+
 	if ctx.Err() != nil {
 		a.env.Log.Info("agent stopped")
 		return nil
 	}
+
 	return err
 }
 
@@ -123,22 +154,31 @@ func (a *agent) close(ctx context.Context) error {
 	defer cancel()
 	defer a.runner.closeHost()
 	defer a.runner.changes.release()
+
 	return a.backend.close(ctx)
 }
 
 // heartbeat tells the liveness probe that the loop is making progress.
-func (a *agent) heartbeat() { a.health.Heartbeat(a.env.Now(), runTimeout+shutdownTimeout) }
+func (a *agent) heartbeat() {
+	a.health.Heartbeat(a.env.Now(), runTimeout+shutdownTimeout)
+}
 
 // prepare configures and returns the loop.
 func (a *agent) prepare(ctx context.Context) *drift.Loop {
 	l := &a.loop
 	l.Schedule.Backoff = drift.Backoff{Min: time.Second, Max: 5 * time.Minute}
-	l.Refresh, l.Begin, l.Final, l.Now = a.refresh, a.beginPass, isFinal, a.env.Now
-	l.Poll, l.Wakeups, l.Deadline = pollInterval, a.backend.source.Notify(), runTimeout
+	l.Refresh = a.refresh
+	l.Begin = a.beginPass
+	l.Final = isFinal
+	l.Now = a.env.Now
+	l.Poll = pollInterval
+	l.Wakeups = a.backend.source.Notify()
+	l.Deadline = runTimeout
 	l.Exclusive = a.advanceUpdates
 	l.Options = drift.Options{DryRun: a.settings.DryRun, Lock: a.runner.lock, Hook: a.onStep}
 	a.scheduler.target = func(id string) drift.Target { return a.startRun(ctx, id) }
 	l.Done = func(res drift.Result) { a.finishRun(ctx, res) }
+
 	return l
 }
 
@@ -153,14 +193,17 @@ func (a *agent) onStep(ctx context.Context, i int, step drift.Step, done *drift.
 // refresh runs before each pass and between runs.
 func (a *agent) refresh(ctx context.Context) error {
 	a.heartbeat()
+
 	if a.runner.checkRoot(ctx) {
 		a.openUpdates()
 		a.catalog.hostChanged(a.runner.host)
 		a.scheduler.reset(a.env.Now())
 	}
+
 	for _, name := range a.files.changed(&a.runner.host.Tree.View, a.env.Now()) {
 		a.scheduler.edited(name, a.env.Now())
 	}
+
 	a.runner.changes.release()
 	return a.sync(ctx)
 }
@@ -180,36 +223,47 @@ func (a *agent) yieldToCorrection(ctx context.Context) error {
 func (a *agent) sync(ctx context.Context) error {
 	now := a.env.Now()
 	changed, deleted := a.catalog.sync(ctx, a.runner.host, a.runner.rootErr == nil)
+
 	if err := ctx.Err(); err != nil {
 		return err
 	}
+
 	for _, name := range deleted {
 		a.env.Log.Info("NodeConfig deleted; its changes remain on the host", "target", name)
 		a.forget(name)
 	}
+
 	for _, name := range changed {
 		a.scheduler.update(name, a.catalog.entries[name], now)
 		if c := a.catalog.entries[name].resolved; c != nil && c.Rollout != nil {
 			a.candidates = append(a.candidates, name)
 		}
 	}
+
 	a.scheduler.shortenDelays(now)
+
 	if !a.scheduler.started || len(changed)+len(deleted) > 0 {
 		a.adoptOrphans(ctx)
 	}
+
 	a.scheduler.started = a.catalog.ready()
 
 	incomplete := a.catalog.incomplete()
+
 	if a.backend.snapshot {
 		now = time.Time{} // no further NodeConfig can arrive, so a purge need not wait
 	}
+
 	a.runner.host.Claims.Complete(incomplete, now)
+
 	if incomplete == nil {
 		a.reporter.prune(maps.Keys(a.catalog.entries))
 	}
+
 	a.health.SetReady(a.catalog.ready(), errors.Join(a.catalog.err(), a.backend.store.Err()))
 	a.metrics.FactsCollected(a.catalog.facts.collected)
 	a.backend.updateMetrics(a.catalog)
+
 	return ctx.Err()
 }
 
@@ -234,6 +288,7 @@ func (a *agent) startRun(ctx context.Context, id string) drift.Target {
 	e := a.catalog.entries[id]
 	a.reporter.starting(ctx, id, e)
 	a.files.track(&a.runner.host.Tree.View, id, e, a.env.Now())
+
 	return a.runner.start(id, e, a.selectRevision(ctx, id))
 }
 
@@ -242,24 +297,30 @@ func (a *agent) finishRun(ctx context.Context, res drift.Result) {
 		a.reporter.interrupted(res)
 		return
 	}
+
 	if res.Target == "" {
 		a.env.Log.Error("reconciliation pass aborted", "err", res.Err)
 		return
 	}
+
 	ctx = context.WithoutCancel(ctx) // the last result is reported during shutdown too
 	o, ok := a.runner.finish(ctx, res)
 	if !ok {
 		return
 	}
+
 	a.scheduler.finished(o)
 	a.files.finished(o)
+
 	if o.uncorrected() && !o.selection.Enforce.Audit {
 		a.scheduler.runAfter(o.Target, o.finished, a.files.backoff(o.Target, o.revision(), o.finished))
 	}
 	if o.waiting() {
 		a.candidates = append(a.candidates, o.Target)
 	}
+
 	a.reporter.report(ctx, o)
+
 	if o.config == nil && o.Err == nil && !a.settings.DryRun {
 		a.forget(o.Target) // orphaned restarts are complete
 	}
@@ -272,14 +333,18 @@ func (a *agent) adoptOrphans(ctx context.Context) {
 	if len(journals) == 0 {
 		return
 	}
+
 	owners := make(map[string]entry, len(a.catalog.entries))
 	for name, e := range a.catalog.entries {
 		owners[nodeconfig.FileName(name)] = e
 	}
+
 	for _, file := range journals {
 		name := strings.TrimSuffix(file, nodeconfig.Suffix)
-		id, owner := nodeconfig.OrphanPrefix+name, owners[file]
+		id := nodeconfig.OrphanPrefix + name
+		owner := owners[file]
 		adopted := a.scheduler.has(id)
+
 		switch {
 		case owner.managed() && adopted:
 			a.forget(id)

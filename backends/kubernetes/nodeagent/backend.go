@@ -45,35 +45,47 @@ func openBackend(ctx context.Context, env plugin.Env, s settings, m *metrics.Met
 		spread: noSpread,
 		close:  func(context.Context) error { return nil },
 	}
+
 	if s.Source == sourceDir {
 		return b, b.openDir(ctx, env, s, m)
 	}
+
 	return b, b.openKube(ctx, env, s, m)
 }
 
 func (b *backend) openDir(ctx context.Context, env plugin.Env, s settings, m *metrics.Metrics) (err error) {
 	b.snapshot = s.Once
-	if b.source, err = dir.Open(ctx, env, dir.Options{Dir: s.ConfigDir, FactsFile: s.Facts, Eager: s.Once}); err != nil {
+
+	b.source, err = dir.Open(ctx, env, dir.Options{Dir: s.ConfigDir, FactsFile: s.Facts, Eager: s.Once})
+	if err != nil {
 		return err
 	}
+
 	var missing map[string]bool // NodeConfigs that have a stored status but no document
 	if !s.DryRun {
 		store, err := file.Open(s.StateDir, s.ConfigDir, env.Log)
 		if err != nil {
 			return err
 		}
-		b.store, b.close, missing = store, store.Close, store.Names()
+
+		b.store = store
+		b.close = store.Close
+		missing = store.Names()
 	}
+
 	b.updateMetrics = func(c *catalog) {
 		unreadable, invalid := b.source.Errors()
 		if c.sourceErr != nil {
 			unreadable = append(unreadable, c.sourceErr)
 		}
+
 		m.SourceErrors(len(unreadable) + len(invalid))
+
 		// A missing NodeConfig may be in an unreadable file. Export it as failed, so that
 		// its alert keeps firing across a restart of the agent.
 		for name := range missing {
-			switch _, found := c.entries[name]; {
+			_, found := c.entries[name]
+			switch {
 			case found:
 				delete(missing, name)
 			case c.incomplete() == nil:
@@ -84,6 +96,7 @@ func (b *backend) openDir(ctx context.Context, env plugin.Env, s settings, m *me
 			}
 		}
 	}
+
 	return nil
 }
 
@@ -94,50 +107,84 @@ func (b *backend) openKube(ctx context.Context, env plugin.Env, s settings, m *m
 	if err != nil {
 		return &report.ExitError{Code: report.ExitUnreadable, Err: err}
 	}
+
 	if err := client.CheckNode(s.NodeName); err != nil {
 		return report.Invalid(err)
 	}
+
 	namespaces := s.SourceNamespaces
 	if len(namespaces) == 0 && client.Namespace != "" {
 		namespaces = []string{client.Namespace}
 	}
-	cache := kubesource.NewCache(kubesource.Options{Client: client, Node: s.NodeName, Namespaces: namespaces, Log: env.Log})
-	events := kubestatus.NewEvents(client, s.NodeName, func(o kubeclient.Outcome) { m.CountWrite(metrics.Event, metrics.Outcome(o)) })
+
+	cache := kubesource.NewCache(kubesource.Options{
+		Client:     client,
+		Node:       s.NodeName,
+		Namespaces: namespaces,
+		Log:        env.Log,
+	})
+
+	events := kubestatus.NewEvents(client, s.NodeName, func(o kubeclient.Outcome) {
+		m.CountWrite(metrics.Event, metrics.Outcome(o))
+	})
+
 	store := kubestatus.NewStore(kubestatus.Options{
-		Client: client, Node: s.NodeName, Log: env.Log, Mode: kubestatus.Mode(s.Status), Cache: cache, Event: events.Event, OnGrant: cache.Wake,
+		Client:  client,
+		Node:    s.NodeName,
+		Log:     env.Log,
+		Mode:    kubestatus.Mode(s.Status),
+		Cache:   cache,
+		Event:   events.Event,
+		OnGrant: cache.Wake,
 		OnWrite: func(o kubeclient.Outcome) { m.CountWrite(metrics.Status, metrics.Outcome(o)) },
 	})
-	b.source, b.spread = kubesource.NewSource(cache, env.Handlers), spreadByNode(s.NodeName, func(name string) time.Duration {
+
+	b.source = kubesource.NewSource(cache, env.Handlers)
+
+	b.spread = spreadByNode(s.NodeName, func(name string) time.Duration {
 		if cache.NodeUnready() {
 			return 0 // the change may be the fix
 		}
+
 		if m, _ := cache.Metadata(name); m.Counts != nil {
 			return time.Duration(m.Counts.Matched) * spreadPerNode
 		}
+
 		return maxSpread
 	})
+
 	b.updateMetrics = func(c *catalog) { m.Reachable(c.sourceErr == nil && store.Err() == nil) }
 
 	ctx, stop := context.WithCancel(context.WithoutCancel(ctx)) // outlives a signal, for the final flush
 	cache.Start(ctx)
+
 	var writers sync.WaitGroup
 	if !s.DryRun {
-		b.store, b.event, b.coordinator = store, events.Event, store
+		b.store = store
+		b.event = events.Event
+		b.coordinator = store
 		b.checks = func() []update.Check { return update.KubeChecks(client, s.NodeName, env.Root, env.Now) }
 		m.Withheld(store.Withheld)
 		writers.Go(func() { store.Run(ctx) })
 		writers.Go(func() { events.Run(ctx) })
 	}
+
 	b.close = func(ctx context.Context) error {
 		err := errors.Join(store.Flush(ctx), events.Flush(ctx))
 		stop()
 		writers.Wait()
 		cache.Wait()
+
 		if err != nil && !s.Once {
-			env.Log.Warn("exiting with unsent results; they will be reported after the next start", "err", report.OneLine(err))
+			env.Log.Warn("exiting with unsent results; they will be reported after the next start",
+				"err", report.OneLine(err),
+			)
+
 			return nil
 		}
+
 		return err
 	}
+
 	return nil
 }

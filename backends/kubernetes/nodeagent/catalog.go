@@ -46,7 +46,9 @@ func (e entry) managed() bool {
 	return e.resolved != nil && e.resolved.Err == nil && !e.excluded() && e.conflict == nil
 }
 
-func (e entry) claimant() *claims.Claimant { return cmp.Or(e.resolved, e.config).Claimant() }
+func (e entry) claimant() *claims.Claimant {
+	return cmp.Or(e.resolved, e.config).Claimant()
+}
 
 // revision identifies the desired state of a NodeConfig.
 type revision struct {
@@ -59,11 +61,16 @@ type revision struct {
 
 func (e entry) revision() (r revision) {
 	if c := e.config; c != nil {
-		r.uid, r.generation = c.UID, c.Generation
+		r.uid = c.UID
+		r.generation = c.Generation
 	}
+
 	if c := e.resolved; c != nil {
-		r.digest, r.secrets, r.excluded = c.Digest, c.Secrets, c.Excluded
+		r.digest = c.Digest
+		r.secrets = c.Secrets
+		r.excluded = c.Excluded
 	}
+
 	return r
 }
 
@@ -85,8 +92,11 @@ type catalog struct {
 
 func newCatalog(env plugin.Env, src source.Source, factsInterval time.Duration) *catalog {
 	return &catalog{
-		env: env, source: src, facts: factCache{interval: factsInterval, log: env.Log}, entries: map[string]entry{},
-		refs: refIndex{keys: map[string][]string{}, users: map[string]map[string]bool{}},
+		env:     env,
+		source:  src,
+		facts:   factCache{interval: factsInterval, log: env.Log},
+		entries: map[string]entry{},
+		refs:    refIndex{keys: map[string][]string{}, users: map[string]map[string]bool{}},
 	}
 }
 
@@ -95,15 +105,20 @@ func newCatalog(env plugin.Env, src source.Source, factsInterval time.Duration) 
 func (c *catalog) sync(ctx context.Context, h *nodeconfig.Host, hostAvailable bool) (changed, deleted []string) {
 	wasReady := c.ready()
 	changes, err := c.source.Changes(ctx)
+
 	if ctx.Err() != nil {
 		return nil, nil
 	}
-	c.sourceErr, c.synced = err, c.synced || err == nil && !changes.Partial
+
+	c.sourceErr = err
+	c.synced = c.synced || (err == nil && !changes.Partial)
 
 	dirty := map[string]bool{}
 	for _, config := range changes.Updated {
-		c.entries[config.Name], dirty[config.Name] = entry{config: config}, true
+		c.entries[config.Name] = entry{config: config}
+		dirty[config.Name] = true
 	}
+
 	for _, name := range changes.Deleted {
 		if _, ok := c.entries[name]; ok {
 			delete(c.entries, name)
@@ -112,35 +127,45 @@ func (c *catalog) sync(ctx context.Context, h *nodeconfig.Host, hostAvailable bo
 			deleted = append(deleted, name)
 		}
 	}
+
 	for _, name := range c.stale {
 		if _, ok := c.entries[name]; ok {
 			dirty[name] = true
 		}
 	}
+
 	c.stale = nil
+
 	for _, key := range changes.Data {
 		maps.Copy(dirty, c.refs.users[key])
 	}
+
 	if changes.Facts {
 		c.facts.invalidate()
 	}
+
 	previous := c.facts.current
 	if hostAvailable && c.facts.refresh(ctx, c.source, &h.Tree.View, c.env.Now()) {
 		for name, e := range c.entries {
-			if previous == nil || previous.Node.BootID != c.facts.current.Node.BootID || e.resolved != nil && e.resolved.Depends() {
+			if previous == nil ||
+				previous.Node.BootID != c.facts.current.Node.BootID ||
+				(e.resolved != nil && e.resolved.Depends()) {
 				dirty[name] = true
 			}
 		}
 	}
+
 	if c.facts.current != nil {
 		c.resolve(dirty, h.Claims)
 	}
+
 	switch {
 	case wasReady:
 		changed = slices.Collect(maps.Keys(dirty))
 	case c.ready():
 		changed = slices.Collect(maps.Keys(c.entries))
 	}
+
 	return changed, deleted
 }
 
@@ -150,29 +175,38 @@ func (c *catalog) resolve(dirty map[string]bool, registry *claims.Registry) {
 	for name := range dirty {
 		e := entry{config: c.entries[name].config, bootID: c.facts.current.Node.BootID}
 		var keys []string
-		if valid := e.config.Effective(); valid != nil {
-			if e.resolved = c.render(e); e.resolved != valid {
-				e.resolved.Spec, e.resolved.Hidden = v1alpha1.NodeConfigSpec{}, nil
+		valid := e.config.Effective()
+
+		if valid != nil {
+			e.resolved = c.render(e)
+			if e.resolved != valid {
+				e.resolved.Spec = v1alpha1.NodeConfigSpec{}
+				e.resolved.Hidden = nil
 			}
+
 			if !e.excluded() {
 				keys = valid.DataKeys
 			}
 		} else {
 			e.config = c.render(e)
 		}
+
 		c.entries[name] = e
 		c.refs.set(name, keys)
 		registry.Set(name, e.claimant())
 	}
+
 	if c.refs.modified {
 		c.refs.modified = false
 		c.source.WatchData(slices.Sorted(maps.Keys(c.refs.users)))
 	}
+
 	for _, name := range registry.Changed() {
 		if _, ok := c.entries[name]; ok {
 			dirty[name] = true
 		}
 	}
+
 	for name := range dirty {
 		e := c.entries[name]
 		e.conflict = registry.Conflict(name)
@@ -185,11 +219,16 @@ func (c *catalog) resolve(dirty map[string]bool, registry *claims.Registry) {
 func (c *catalog) render(e entry) *nodeconfig.Config {
 	config := e.config
 	if config != nil && config.Effective() != nil {
-		config = config.Effective().Resolve(nodeconfig.Inputs{Facts: *c.facts.current, Find: c.source.Data}, c.env.Handlers)
+		config = config.Effective().Resolve(
+			nodeconfig.Inputs{Facts: *c.facts.current, Find: c.source.Data},
+			c.env.Handlers,
+		)
 	}
+
 	if config != nil && c.retained != nil {
 		config = config.Retaining(c.retained(config))
 	}
+
 	return config
 }
 
@@ -213,6 +252,7 @@ func (c *catalog) err() error {
 	case c.facts.current == nil:
 		return cmp.Or(c.facts.err, errors.New("facts not collected yet"))
 	}
+
 	return c.sourceErr
 }
 
@@ -224,12 +264,14 @@ func (c *catalog) unsynced() error {
 	if !c.ready() {
 		return c.err()
 	}
+
 	var errs []error
 	for _, name := range slices.Sorted(maps.Keys(c.entries)) {
 		if e := c.entries[name]; e.awaitingData() {
 			errs = append(errs, fmt.Errorf("%s: %w", name, e.resolved.Err))
 		}
 	}
+
 	return errors.Join(errs...)
 }
 
@@ -244,17 +286,24 @@ func (x *refIndex) set(name string, keys []string) {
 	if slices.Equal(x.keys[name], keys) {
 		return
 	}
+
 	x.modified = true
+
 	for _, key := range x.keys[name] {
-		if delete(x.users[key], name); len(x.users[key]) == 0 {
+		delete(x.users[key], name)
+		if len(x.users[key]) == 0 {
 			delete(x.users, key)
 		}
 	}
+
 	delete(x.keys, name)
+
 	for _, key := range keys {
 		if x.users[key] == nil {
 			x.users[key] = map[string]bool{}
 		}
-		x.users[key][name], x.keys[name] = true, keys
+
+		x.users[key][name] = true
+		x.keys[name] = keys
 	}
 }

@@ -48,7 +48,9 @@ const (
 	markQueued                     // the status is on its way to the store
 )
 
-func markPath(name string) string { return path.Join(unreportedDir, nodeconfig.FileName(name)) }
+func markPath(name string) string {
+	return path.Join(unreportedDir, nodeconfig.FileName(name))
+}
 
 // open loads the marks on a host.
 func (l *changeLog) open(tree *host.Tree) {
@@ -57,10 +59,13 @@ func (l *changeLog) open(tree *host.Tree) {
 	clear(l.marks)
 	files, err := tree.List(unreportedDir)
 	l.warn(err)
+
 	for _, file := range files {
 		m := new(changeMark)
 		data, err := tree.Read(path.Join(unreportedDir, file), maxSize)
-		if l.warn(err); json.Unmarshal(data, m) == nil && nodeconfig.FileName(m.Name) == file {
+		l.warn(err)
+
+		if json.Unmarshal(data, m) == nil && nodeconfig.FileName(m.Name) == file {
 			l.marks[m.Name] = m
 		}
 	}
@@ -71,15 +76,30 @@ func (l *changeLog) mark(ctx context.Context, name string, r revision, now time.
 	if m := l.marks[name]; m != nil && (m.state == markRunning || m.state == markDeferred) {
 		return
 	}
-	m := &changeMark{Name: name, UID: r.uid, Digest: r.digest, Time: metav1.Time{Time: now}, state: markRunning}
-	if earlier := l.marks[name]; earlier != nil && earlier.state == markInherited && earlier.UID == r.uid && !l.reported(earlier) {
+
+	m := &changeMark{
+		Name:   name,
+		UID:    r.uid,
+		Digest: r.digest,
+		Time:   metav1.Time{Time: now},
+		state:  markRunning,
+	}
+
+	earlier := l.marks[name]
+	if earlier != nil && earlier.state == markInherited && earlier.UID == r.uid && !l.reported(earlier) {
 		m.state = markDeferred
 	}
+
 	l.marks[name] = m
+
 	data, err := json.Marshal(m)
 	if err == nil {
-		_, err = l.tree.Put(ctx, markPath(name), bytes.NewReader(data), host.Attr{Mode: new(fs.FileMode(0o600)), Parents: 0o755})
+		_, err = l.tree.Put(ctx, markPath(name), bytes.NewReader(data), host.Attr{
+			Mode:    new(fs.FileMode(0o600)),
+			Parents: 0o755,
+		})
 	}
+
 	l.warn(err)
 }
 
@@ -93,8 +113,10 @@ func (l *changeLog) finish(o outcome) (resumed bool) {
 	case o.deferred():
 		m.state = markDeferred
 	default:
-		resumed, m.state = m.state != markRunning, markQueued
+		resumed = m.state != markRunning
+		m.state = markQueued
 	}
+
 	return resumed
 }
 

@@ -59,27 +59,41 @@ func (s *settings) complete() error {
 	var idle []string
 	if s.Source == sourceDir {
 		idle = setFlags(map[string]bool{
-			"node-name": s.NodeName != "", "kubeconfig": s.Kubeconfig != "",
-			"source-namespaces": len(s.SourceNamespaces) > 0, "status": s.Status != "",
+			"node-name":         s.NodeName != "",
+			"kubeconfig":        s.Kubeconfig != "",
+			"source-namespaces": len(s.SourceNamespaces) > 0,
+			"status":            s.Status != "",
 		})
+
 		s.ConfigDir = cmp.Or(s.ConfigDir, "/etc/keel/nodeconfigs")
 		s.StateDir = cmp.Or(s.StateDir, nodeconfig.AgentState)
 	} else {
-		idle = setFlags(map[string]bool{"config-dir": s.ConfigDir != "", "facts": s.Facts != "", "state-dir": s.StateDir != ""})
+		idle = setFlags(map[string]bool{
+			"config-dir": s.ConfigDir != "",
+			"facts":      s.Facts != "",
+			"state-dir":  s.StateDir != "",
+		})
+
 		s.Status = cmp.Or(s.Status, "map")
-		s.MetricsAddr, s.HealthAddr = cmp.Or(s.MetricsAddr, ":8080"), cmp.Or(s.HealthAddr, ":8081")
+		s.MetricsAddr = cmp.Or(s.MetricsAddr, ":8080")
+		s.HealthAddr = cmp.Or(s.HealthAddr, ":8081")
 	}
+
 	switch {
 	case len(idle) > 0:
-		return invalid("%s: has no effect with source=%s: remove it or change --source", strings.Join(idle, ", "), s.Source)
+		return invalid("%s: has no effect with source=%s: remove it or change --source",
+			strings.Join(idle, ", "), s.Source)
 	case s.Source == sourceKube && s.NodeName == "":
 		return invalid("node-name: is required: set it to this host's Node name (spec.nodeName in a pod)")
 	case slices.ContainsFunc(s.SourceNamespaces, notNamespace):
 		i := slices.IndexFunc(s.SourceNamespaces, notNamespace)
-		return invalid("source-namespaces: %q is not a valid namespace: wildcards are not supported; list each namespace", s.SourceNamespaces[i])
+		return invalid(
+			"source-namespaces: %q is not a valid namespace: wildcards are not supported; list each namespace",
+			s.SourceNamespaces[i])
 	case s.DefaultInterval < v1alpha1.MinInterval:
 		return invalid("default-interval: %w", v1alpha1.CheckInterval(s.DefaultInterval))
 	}
+
 	return nil
 }
 
@@ -92,6 +106,7 @@ func setFlags(settings map[string]bool) (names []string) {
 			names = append(names, name)
 		}
 	}
+
 	slices.Sort(names)
 	return names
 }
@@ -121,8 +136,14 @@ reconciles every NodeConfig once and reports the result in its exit code.`,
 			"  keel node-agent --source=dir --config-dir nodeconfigs --state-dir state --host-root root --once --dry-run",
 		Settings: func() any {
 			return &settings{
-				Source: sourceKube, HostRoot: "/host", ExecMode: "auto", FactsInterval: 5 * time.Minute, MaxConnections: daemon.DefaultMaxConnections,
-				DefaultInterval: v1alpha1.DefaultInterval, LockTimeout: 5 * time.Minute, StabilityWindow: systemd.DefaultWindow,
+				Source:          sourceKube,
+				HostRoot:        "/host",
+				ExecMode:        "auto",
+				FactsInterval:   5 * time.Minute,
+				MaxConnections:  daemon.DefaultMaxConnections,
+				DefaultInterval: v1alpha1.DefaultInterval,
+				LockTimeout:     5 * time.Minute,
+				StabilityWindow: systemd.DefaultWindow,
 			}
 		},
 		Run: func(ctx context.Context, env plugin.Env, s any) error {
@@ -130,6 +151,7 @@ reconciles every NodeConfig once and reports the result in its exit code.`,
 			if err != nil {
 				return err
 			}
+
 			return errors.Join(a.run(ctx), a.close(ctx))
 		},
 	}

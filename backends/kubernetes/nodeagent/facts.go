@@ -31,9 +31,11 @@ func (c *factCache) invalidate() { c.attempted = time.Time{} }
 // refresh collects the facts if they have expired and reports whether they changed. On
 // failure the cached facts remain in use.
 func (c *factCache) refresh(ctx context.Context, src source.Source, files *host.View, now time.Time) bool {
-	if age := now.Sub(c.attempted); c.current != nil && age >= 0 && age < c.interval {
+	age := now.Sub(c.attempted)
+	if c.current != nil && age >= 0 && age < c.interval {
 		return false
 	}
+
 	f, err := src.Facts(ctx, files)
 	switch {
 	case ctx.Err() != nil:
@@ -44,10 +46,17 @@ func (c *factCache) refresh(ctx context.Context, src source.Source, files *host.
 	case err == nil && c.err != nil:
 		c.log.Info("fact collection recovered")
 	}
-	if c.attempted, c.err = now, err; err != nil {
+
+	c.attempted = now
+	c.err = err
+
+	if err != nil {
 		return false
 	}
+
 	changed := !reflect.DeepEqual(c.current, &f)
-	c.current, c.collected = &f, now
+	c.current = &f
+	c.collected = now
+
 	return changed
 }

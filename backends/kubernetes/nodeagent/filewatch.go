@@ -16,7 +16,8 @@ const (
 	// repairWindow is how long files must stay intact for that count to be reset.
 	repairWindow = 2 * time.Minute
 	// The backoff doubles with each further repair.
-	minRepairBackoff, maxRepairBackoff = 30 * time.Second, 30 * time.Minute
+	minRepairBackoff = 30 * time.Second
+	maxRepairBackoff = 30 * time.Minute
 )
 
 // fileWatch finds the NodeConfigs whose files another program has changed. inotify reports
@@ -43,7 +44,9 @@ type watchedFiles struct {
 
 // enable makes the watch call wake, on another goroutine, when changed has work to do.
 func (w *fileWatch) enable(log *slog.Logger, wake func()) {
-	w.log, w.configs = log, map[string]*watchedFiles{}
+	w.log = log
+	w.configs = map[string]*watchedFiles{}
+
 	w.watch.Wake = func() {
 		w.fired.Store(true)
 		wake()
@@ -55,6 +58,7 @@ func (w *fileWatch) track(view *host.View, name string, e entry, now time.Time) 
 	if w.configs == nil || e.config == nil {
 		return
 	}
+
 	f := w.configs[name]
 	if f == nil || f.revision != e.revision() {
 		f = &watchedFiles{revision: e.revision()}
@@ -62,6 +66,7 @@ func (w *fileWatch) track(view *host.View, name string, e entry, now time.Time) 
 	} else {
 		f.refresh(view, now)
 	}
+
 	f.paths = e.claimant().Paths(view)
 	w.accept(view, name)
 }
@@ -80,14 +85,17 @@ func (w *fileWatch) arm(view *host.View, paths []string, done map[string]bool) {
 	for _, file := range paths {
 		for dir := path.Dir(file); !done[dir]; dir = path.Dir(dir) {
 			done[dir] = true
+
 			err := w.watch.Next(view, dir)
 			if host.IsMissing(err) {
 				continue
 			}
+
 			if err != nil && !w.warned {
 				w.warned = true
 				w.log.Warn("failed to watch a directory; drift there is corrected at the interval", "err", err)
 			}
+
 			break
 		}
 	}
@@ -98,6 +106,7 @@ func (w *fileWatch) changed(view *host.View, now time.Time) (names []string) {
 	if !w.fired.Swap(false) {
 		return nil
 	}
+
 	armed := map[string]bool{}
 	for name, f := range w.configs {
 		w.arm(view, f.paths, armed)
@@ -105,6 +114,7 @@ func (w *fileWatch) changed(view *host.View, now time.Time) (names []string) {
 			names = append(names, name)
 		}
 	}
+
 	return names
 }
 
@@ -114,10 +124,14 @@ func (f *watchedFiles) refresh(view *host.View, now time.Time) bool {
 	if slices.Equal(versions, f.versions) {
 		return false
 	}
+
 	if !f.edited && now.Sub(f.lastRepair) > repairWindow {
-		f.repairs, f.heldUntil = 0, time.Time{}
+		f.repairs = 0
+		f.heldUntil = time.Time{}
 	}
-	f.versions, f.edited = versions, true
+
+	f.versions = versions
+	f.edited = true
 	return true
 }
 
@@ -132,13 +146,20 @@ func (w *fileWatch) backoff(name string, r revision, now time.Time) time.Duratio
 // finished counts a run that has undone another program's edit.
 func (w *fileWatch) finished(o outcome) {
 	f := w.configs[o.Target]
-	if f == nil || !f.edited || o.uncorrected() || o.waiting() && !o.performed("") {
+	if f == nil || !f.edited || o.uncorrected() || (o.waiting() && !o.performed("")) {
 		return
 	}
-	if f.edited = false; !o.performed("") {
+
+	f.edited = false
+
+	if !o.performed("") {
 		return
 	}
-	if f.repairs, f.lastRepair = f.repairs+1, o.finished; f.repairs >= maxRepairs {
+
+	f.repairs = f.repairs + 1
+	f.lastRepair = o.finished
+
+	if f.repairs >= maxRepairs {
 		f.heldUntil = o.finished.Add(min(minRepairBackoff<<min(f.repairs-maxRepairs, 10), maxRepairBackoff))
 	}
 }

@@ -16,36 +16,50 @@ const syncTimeout = time.Minute
 
 // runOnce reconciles every NodeConfig once. The error carries the exit code.
 func (a *agent) runOnce(ctx context.Context) error {
-	loop, results := a.prepare(ctx), a.reporter.results
+	loop := a.prepare(ctx)
+	results := a.reporter.results
+
 	if !a.backend.snapshot {
 		if err := a.waitForSync(ctx); err != nil {
 			return err
 		}
 	}
+
 	a.verifiedPass(ctx, loop)
+
 	if ctx.Err() != nil {
 		skipped := maps.Clone(a.scheduler.states)
 		for _, r := range results.List {
 			delete(skipped, r.Target)
 		}
+
 		for _, id := range slices.Sorted(maps.Keys(skipped)) {
 			results.NotStarted(id)
 		}
+
 		return ctx.Err()
 	}
+
 	if err := a.catalog.err(); err != nil {
 		return &report.ExitError{Code: report.ExitUnreadable, Err: err}
 	}
+
 	unreadable, invalid := a.backend.source.Errors()
 	for _, err := range unreadable {
 		results.Add(drift.Result{Err: &report.ExitError{Code: report.ExitUnreadable, Err: err}})
 	}
+
 	for _, err := range invalid {
 		results.Add(drift.Result{Err: report.Invalid(err)})
 	}
+
 	if failed := results.Count(report.Failed); failed > 0 {
-		return &report.ExitError{Code: results.Code(), Err: fmt.Errorf("%d of %d runs failed", failed, len(results.List))}
+		return &report.ExitError{
+			Code: results.Code(),
+			Err:  fmt.Errorf("%d of %d runs failed", failed, len(results.List)),
+		}
 	}
+
 	return nil
 }
 
@@ -53,16 +67,22 @@ func (a *agent) runOnce(ctx context.Context) error {
 func (a *agent) verifiedPass(ctx context.Context, loop *drift.Loop) {
 	var succeeded []drift.Target
 	loop.Done = func(res drift.Result) {
-		if o := a.runner.active[res.Target]; o != nil && o.selection.Enforce != nil && res.Err == nil && res.Last().InSync() {
+		o := a.runner.active[res.Target]
+		if o != nil && o.selection.Enforce != nil && res.Err == nil && res.Last().InSync() {
 			succeeded = append(succeeded, a.runner.host.Target(res.Target, o.selection.Enforce))
 		}
+
 		a.finishRun(ctx, res)
 	}
+
 	loop.Pass(ctx)
 	list := a.reporter.results.List
-	if len(list) == 1 || !slices.ContainsFunc(list, func(r report.Result) bool { return r.Changed }) || ctx.Err() != nil {
+	if len(list) == 1 ||
+		!slices.ContainsFunc(list, func(r report.Result) bool { return r.Changed }) ||
+		ctx.Err() != nil {
 		return
 	}
+
 	for _, res := range drift.Undone(ctx, succeeded) {
 		a.startRun(ctx, res.Target)
 		a.finishRun(ctx, res)
@@ -76,16 +96,21 @@ func (a *agent) waitForSync(ctx context.Context) error {
 		if err := a.refresh(ctx); err != nil {
 			return err
 		}
+
 		unsynced := a.catalog.unsynced()
 		if unsynced == nil {
 			return nil
 		}
+
 		select {
 		case <-a.backend.source.Notify():
 		case <-ctx.Done():
 			return ctx.Err()
 		case <-timeout:
-			return &report.ExitError{Code: report.ExitUnreadable, Err: fmt.Errorf("timed out after %s: %w", syncTimeout, unsynced)}
+			return &report.ExitError{
+				Code: report.ExitUnreadable,
+				Err:  fmt.Errorf("timed out after %s: %w", syncTimeout, unsynced),
+			}
 		}
 	}
 }

@@ -45,26 +45,37 @@ func isInvalid(err error) bool {
 	return ok && exit.Code == report.ExitInvalid
 }
 
-func needsReboot(err error) bool { return errors.As(err, new(*handler.RebootRequiredError)) }
+func needsReboot(err error) bool {
+	return errors.As(err, new(*handler.RebootRequiredError))
+}
 
 // isFinal reports whether a failed run should wait for its interval instead of retrying.
 func isFinal(err error) bool {
-	return isInvalid(err) || needsReboot(err) || errors.As(err, new(*update.HeldError)) || errors.As(err, new(*nodeconfig.DriftError))
+	return isInvalid(err) ||
+		needsReboot(err) ||
+		errors.As(err, new(*update.HeldError)) ||
+		errors.As(err, new(*nodeconfig.DriftError))
 }
 
 // mergeSelection adds what happened outside the run: an update, or the reason for none.
 func (o *outcome) mergeSelection() {
 	s := o.selection
 	if a := s.Applied; a != nil {
-		o.Changed, o.Before, o.Steps, o.restarts = true, a.Before, slices.Concat(a.Steps, o.Steps), o.restarts+a.Restarts
+		o.Changed = true
+		o.Before = a.Before
+		o.Steps = slices.Concat(a.Steps, o.Steps)
+		o.restarts = o.restarts + a.Restarts
 	}
+
 	if s.Note != "" {
 		o.notes = append(o.notes, s.Note)
 	}
+
 	if s.Enforce != nil && s.Held != nil {
 		if o.deferred() {
 			o.Err = nil // or the status would keep an earlier success
 		}
+
 		o.Err = errors.Join(s.Held, o.Err)
 	}
 }
@@ -78,7 +89,9 @@ func (o outcome) heldIn(phase v1alpha1.Phase) bool {
 func (o outcome) waiting() bool { return o.heldIn(v1alpha1.PhaseWaiting) }
 
 // uncorrected reports whether the run found drift that it had to leave alone.
-func (o outcome) uncorrected() bool { return errors.As(o.Err, new(*nodeconfig.DriftError)) }
+func (o outcome) uncorrected() bool {
+	return errors.As(o.Err, new(*nodeconfig.DriftError))
+}
 
 func (o outcome) unitFailed() bool { return errors.As(o.Err, new(*systemd.UnitError)) }
 
@@ -99,22 +112,26 @@ func (o outcome) errorText() string {
 	if wait, ok := errors.AsType[*drift.Wait](o.Err); ok {
 		text = strings.Replace(text, wait.Error(), wait.Reason, 1)
 	}
+
 	return nodeconfig.Truncate(text, nodeconfig.MaxLogMessage)
 }
 
 // errorMessage formats the error for statuses and Events, which have little room. It leaves
 // out the context that the log has if that would crowd out the cause.
 func (o outcome) errorMessage() string {
-	if e, ok := errors.AsType[*command.DiagnosedError](o.Err); ok && !isInvalid(o.Err) && o.selection.Held == nil {
+	e, ok := errors.AsType[*command.DiagnosedError](o.Err)
+	if ok && !isInvalid(o.Err) && o.selection.Held == nil {
 		if r, ok := errors.AsType[*nodeconfig.ResourceError](o.Err); ok {
 			return r.Name + ": " + e.Error()
 		}
 		return e.Error()
 	}
+
 	text := o.errorText()
 	if e, ok := errors.AsType[*command.ExitError](o.Err); ok && len(text) > v1alpha1.MaxMessage && len(e.Cmd.Argv) > 0 {
 		return strings.Replace(text, e.Cmd.String(), e.Cmd.Argv[0], 1)
 	}
+
 	return text
 }
 
@@ -145,6 +162,7 @@ func (o outcome) reason() v1alpha1.Reason {
 	case o.resolved.Suspend:
 		return v1alpha1.ReasonSuspended
 	}
+
 	return v1alpha1.ReasonApplied
 }
 
@@ -159,14 +177,18 @@ func (o outcome) status(cause string) v1alpha1.NodeStatus {
 		TriggerDigest:      o.revision().digest,
 		BootID:             o.bootID,
 	}
+
 	if o.Err != nil {
-		s.LastResult, s.Message = v1alpha1.Error, o.errorMessage()
+		s.LastResult = v1alpha1.Error
+		s.Message = o.errorMessage()
 	} else {
 		s.Message = cmp.Or(o.resolved.Idle(), strings.Join(append([]string{o.summary(cause)}, o.notes...), "; "))
 	}
+
 	if len(o.config.Ignored) > 0 {
 		s.Message += "; ignored unknown fields: " + strings.Join(o.config.Ignored, ", ")
 	}
+
 	s.Message = nodeconfig.Truncate(s.Message, v1alpha1.MaxMessage)
 	return s
 }
@@ -178,6 +200,7 @@ func (o outcome) cause(applied revision) string {
 	if o.resolved == nil || !o.performed("") {
 		return ""
 	}
+
 	text := "edited"
 	switch applied {
 	case revision{}:
@@ -185,38 +208,47 @@ func (o outcome) cause(applied revision) string {
 	case o.revision():
 		text = "drifted"
 	}
+
 	if subject := o.resolved.Subject(); subject != "" {
 		text += ": " + subject
 	}
+
 	var fields []string
 	for _, f := range o.Before {
 		if f.Verdict == drift.Drift && f.Path[0] != restart.Field && f.Path[0] != restart.HealthField {
 			fields = append(fields, f.Path.String())
 		}
 	}
+
 	if len(fields) > 0 {
 		text += " (" + strings.Join(fields, ", ") + ")"
 	}
+
 	return nodeconfig.Truncate(text, maxCause)
 }
 
 // summary lists the actions of the run, followed by their cause.
 func (o outcome) summary(cause string) string {
 	var done []string
-	for _, a := range []struct{ action, text string }{
+	for _, a := range []struct {
+		action string
+		text   string
+	}{
 		{"", "configuration applied"},
 		{restart.Reload, "unit files reloaded"},
 		{restart.ReloadUnits, "services reloaded"},
 		{restart.Field, "services restarted"},
 	} {
-		if o.performed(a.action) || a.action == "" && o.resumed {
+		if o.performed(a.action) || (a.action == "" && o.resumed) {
 			done = append(done, a.text)
 		}
 	}
+
 	text := cmp.Or(strings.Join(done, ", "), "configuration in place")
 	if cause != "" {
 		text += "; " + cause
 	}
+
 	return text
 }
 

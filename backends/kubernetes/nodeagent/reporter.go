@@ -52,10 +52,19 @@ type history struct {
 }
 
 func newReporter(env plugin.Env, s settings, b *backend, m *metrics.Metrics) *reporter {
-	r := &reporter{log: env.Log, store: b.store, event: b.event, metrics: m, dryRun: s.DryRun, history: map[string]history{}}
+	r := &reporter{
+		log:     env.Log,
+		store:   b.store,
+		event:   b.event,
+		metrics: m,
+		dryRun:  s.DryRun,
+		history: map[string]history{},
+	}
+
 	if s.Once {
 		r.results = &report.Results{Out: env.Out, DryRun: s.DryRun}
 	}
+
 	return r
 }
 
@@ -65,9 +74,15 @@ func (r *reporter) starting(ctx context.Context, name string, e entry) {
 	if !e.managed() || len(e.resolved.DataKeys) == 0 {
 		return
 	}
+
 	s, ok := r.store.Current(name)
-	if ok && s.Reason == v1alpha1.ReasonApplied && s.ObservedGeneration == e.config.Generation && s.TriggerDigest != e.resolved.Digest {
-		s.Reason, s.Changed, s.Message = v1alpha1.ReasonOutdated, false, "applying changed data"
+	if ok &&
+		s.Reason == v1alpha1.ReasonApplied &&
+		s.ObservedGeneration == e.config.Generation &&
+		s.TriggerDigest != e.resolved.Digest {
+		s.Reason = v1alpha1.ReasonOutdated
+		s.Changed = false
+		s.Message = "applying changed data"
 		r.store.Save(ctx, name, e.config.UID, s)
 	}
 }
@@ -81,15 +96,18 @@ func (r *reporter) report(ctx context.Context, o outcome) {
 	if o.converged {
 		next.applied = o.revision()
 	}
+
 	r.history[o.Target] = next
 
 	cause := o.cause(prev.applied)
 	r.recordMetrics(o)
+
 	if r.results != nil {
 		r.results.Add(o.Result)
 	} else {
 		r.logOutcome(o, cause, prev)
 	}
+
 	if o.config != nil && !o.deferred() {
 		r.recordEvents(o, cause, prev)
 		r.store.Save(ctx, o.Target, o.config.UID, o.status(cause))
@@ -129,7 +147,10 @@ func (r *reporter) logOutcome(o outcome, cause string, prev history) {
 	if cause != "" {
 		log = log.With("cause", cause)
 	}
-	switch err, isNew := o.errorText(), o.errorMessage() != prev.lastErr; {
+
+	err := o.errorText()
+	isNew := o.errorMessage() != prev.lastErr
+	switch {
 	case o.waiting() && !o.Changed:
 		log.Info("revision is waiting", "reason", err)
 	case o.deferred() && isNew:
@@ -157,20 +178,28 @@ func (r *reporter) recordEvents(o outcome, cause string, prev history) {
 	event := func(eventType, reason, message string) {
 		r.event(o.Target, o.config.UID, eventType, reason, nodeconfig.Truncate(message, v1alpha1.MaxMessage))
 	}
+
 	if o.Changed {
 		event(corev1.EventTypeNormal, eventChanged, o.summary(cause))
 	}
-	switch err := o.errorMessage(); {
+
+	err := o.errorMessage()
+	switch {
 	case err == prev.lastErr, o.waiting():
 	case o.Err == nil:
 		event(corev1.EventTypeNormal, eventRecovered, "recovered")
 	case needsReboot(o.Err):
 		event(corev1.EventTypeWarning, eventRebootRequired, err)
-	case slices.Contains([]v1alpha1.Reason{v1alpha1.ReasonConflict, v1alpha1.ReasonDrifted, v1alpha1.ReasonRolledBack}, o.reason()):
+	case slices.Contains([]v1alpha1.Reason{
+		v1alpha1.ReasonConflict,
+		v1alpha1.ReasonDrifted,
+		v1alpha1.ReasonRolledBack,
+	}, o.reason()):
 		event(corev1.EventTypeWarning, string(o.reason()), err)
 	default:
 		event(corev1.EventTypeWarning, eventFailed, err)
 	}
+
 	if o.restartPending && !prev.restartPending {
 		event(corev1.EventTypeWarning, eventRestartPending, "services must be restarted to pick up a change")
 	}
@@ -178,10 +207,20 @@ func (r *reporter) recordEvents(o outcome, cause string, prev history) {
 
 func (r *reporter) recordMetrics(o outcome) {
 	r.setQueueDepth(r.queueDepth - 1)
+
 	run := metrics.Run{
-		NodeConfig: o.Target, Handler: o.handler(), Result: metrics.Succeeded, Changed: o.Changed, Restarts: o.restarts,
-		Pending: o.restartPending, Excluded: o.excluded(), Took: o.Took, End: o.finished, UnitFailed: o.unitFailed(),
+		NodeConfig: o.Target,
+		Handler:    o.handler(),
+		Result:     metrics.Succeeded,
+		Changed:    o.Changed,
+		Restarts:   o.restarts,
+		Pending:    o.restartPending,
+		Excluded:   o.excluded(),
+		Took:       o.Took,
+		End:        o.finished,
+		UnitFailed: o.unitFailed(),
 	}
+
 	switch {
 	case o.deferred(), o.waiting():
 		run.Result = metrics.Waiting
@@ -190,5 +229,6 @@ func (r *reporter) recordMetrics(o outcome) {
 	case o.Err != nil:
 		run.Result = metrics.Failed
 	}
+
 	r.metrics.ObserveRun(run)
 }

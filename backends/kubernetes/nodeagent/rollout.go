@@ -23,10 +23,13 @@ func (a *agent) Desired(name string) *nodeconfig.Config {
 	if !a.catalog.ready() || e.config == nil || e.awaitingData() {
 		return nil
 	}
+
 	c := a.catalog.render(e)
 	if a.files.backoff(name, e.revision(), a.env.Now()) > 0 {
-		c = c.ReadOnly("another program keeps changing " + cmp.Or(c.Subject(), "a managed file") + ", so repairs are backing off; stop that program, or stop managing the file. Drifted")
+		c = c.ReadOnly("another program keeps changing " + cmp.Or(c.Subject(), "a managed file") +
+			", so repairs are backing off; stop that program, or stop managing the file. Drifted")
 	}
+
 	return c
 }
 
@@ -36,15 +39,19 @@ func (a *agent) Deleted(name string) bool {
 }
 
 // Invalidate makes the next sync resolve the claims of a NodeConfig again.
-func (a *agent) Invalidate(name string) { a.catalog.stale = append(a.catalog.stale, name) }
+func (a *agent) Invalidate(name string) {
+	a.catalog.stale = append(a.catalog.stale, name)
+}
 
 // openUpdates loads the revisions that are stored on the current host.
 func (a *agent) openUpdates() {
 	if a.settings.DryRun {
 		return
 	}
+
 	a.updates = &update.Manager{Env: a.env, Catalog: a, Coordinator: a.backend.coordinator, Checks: a.backend.checks}
 	a.catalog.retained = a.updates.Claims
+
 	if err := a.updates.Open(a.runner.host); err != nil {
 		a.env.Log.Error("failed to load the stored revisions", "err", err)
 	}
@@ -53,9 +60,12 @@ func (a *agent) openUpdates() {
 // advanceUpdates performs the updates that may start, and schedules the runs that report them.
 func (a *agent) advanceUpdates(ctx context.Context) {
 	candidates := slices.Compact(slices.Sorted(slices.Values(a.candidates)))
-	if a.candidates = nil; a.updates == nil || a.runner.rootErr != nil {
+	a.candidates = nil
+
+	if a.updates == nil || a.runner.rootErr != nil {
 		return
 	}
+
 	for _, name := range a.updates.Advance(ctx, candidates) {
 		a.loop.Schedule.Request(name, a.env.Now())
 	}

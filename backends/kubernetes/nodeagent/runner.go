@@ -34,7 +34,14 @@ type runner struct {
 }
 
 func newRunner(env plugin.Env, s settings) *runner {
-	r := &runner{env: env, dryRun: s.DryRun, window: s.StabilityWindow, active: map[string]*outcome{}, pending: map[string]bool{}}
+	r := &runner{
+		env:     env,
+		dryRun:  s.DryRun,
+		window:  s.StabilityWindow,
+		active:  map[string]*outcome{},
+		pending: map[string]bool{},
+	}
+
 	r.env.Note = r.note
 	return r
 }
@@ -51,19 +58,25 @@ func (r *runner) openHost(ctx context.Context) error {
 	if err := r.checkPrivileges(); err != nil {
 		return err
 	}
+
 	h, err := nodeconfig.OpenHost(r.env)
 	if err != nil {
 		return err
 	}
+
 	r.closeHost()
 	r.host = h
-	h.Verifier.Window, h.Verifier.Interrupt = r.window, r.interrupt
+	h.Verifier.Window = r.window
+	h.Verifier.Interrupt = r.interrupt
+
 	if err := h.Claims.Load(); err != nil {
 		r.env.Log.Error("failed to load claims; an invalid NodeConfig may lose its files to another", "err", err)
 	}
+
 	if !r.dryRun {
 		r.changes.open(h.Tree)
 	}
+
 	r.saveClaims(ctx)
 	return nil
 }
@@ -82,6 +95,7 @@ func (r *runner) checkRoot(ctx context.Context) (changed bool) {
 	if err == nil && replaced {
 		err = r.openHost(ctx)
 	}
+
 	switch {
 	case err == nil && replaced:
 		r.env.Log.Warn("host root was replaced or remounted; reconciling everything", "root", r.env.Root)
@@ -92,6 +106,7 @@ func (r *runner) checkRoot(ctx context.Context) (changed bool) {
 	default:
 		r.env.Log.Info("host root is available again; reconciling everything", "root", r.env.Root)
 	}
+
 	r.rootErr = err
 	return true
 }
@@ -106,6 +121,7 @@ func (r *runner) saveClaims(ctx context.Context) {
 	if r.dryRun || r.rootErr != nil {
 		return
 	}
+
 	if err := r.host.Claims.Save(ctx, r.host.Tree); err != nil {
 		r.env.Log.Error("failed to save claims; keel apply may purge files that this agent manages", "err", err)
 	}
@@ -113,7 +129,10 @@ func (r *runner) saveClaims(ctx context.Context) {
 
 // lock acquires the host lock for one run.
 func (r *runner) lock(ctx context.Context) (func(), error) {
-	tree := r.host.Tree.WithNotes(func(note string) { r.env.Log.Warn("warning while locking the host", "note", note) })
+	tree := r.host.Tree.WithNotes(func(note string) {
+		r.env.Log.Warn("warning while locking the host", "note", note)
+	})
+
 	return r.env.Lock(ctx, tree, rollback.AgentLockHolder)
 }
 
@@ -122,30 +141,39 @@ func (r *runner) note(id, note string) {
 	if o := r.active[id]; o != nil {
 		o.notes = append(o.notes, note)
 	}
+
 	r.env.Log.Warn("run produced a warning", "target", id, "note", note)
 }
 
 // start returns the target for a run of e. The outcome describes e even if the NodeConfig
 // is edited during the run.
 func (r *runner) start(id string, e entry, s update.Selection) drift.Target {
-	r.current, r.active[id] = id, &outcome{entry: e, selection: s}
+	r.current = id
+	r.active[id] = &outcome{entry: e, selection: s}
+
 	switch {
 	case r.rootErr != nil:
-		return drift.Refused(id, &report.ExitError{Code: report.ExitUnreadable, Err: fmt.Errorf("host root is unavailable: %w", r.rootErr)})
+		return drift.Refused(id, &report.ExitError{
+			Code: report.ExitUnreadable,
+			Err:  fmt.Errorf("host root is unavailable: %w", r.rootErr),
+		})
 	case s.Enforce == nil && s.Held != nil:
 		return drift.Refused(id, s.Held)
 	case s.Enforce == nil:
 		return r.host.OrphanTarget(strings.TrimPrefix(id, nodeconfig.OrphanPrefix))
 	}
+
 	return r.host.Target(id, s.Enforce)
 }
 
 // beforeStep is the drift.Hook that marks a change before it is made. Deferred steps need no
 // mark: they follow a change, and the restart journal resumes them.
 func (r *runner) beforeStep(ctx context.Context, _ int, step drift.Step, done *drift.Outcome) error {
-	if o := r.active[r.current]; done == nil && !step.Deferred && o != nil && o.config != nil {
+	o := r.active[r.current]
+	if done == nil && !step.Deferred && o != nil && o.config != nil {
 		r.changes.mark(ctx, r.current, o.revision(), r.env.Now())
 	}
+
 	return nil
 }
 
@@ -156,21 +184,32 @@ func (r *runner) finish(ctx context.Context, res drift.Result) (outcome, bool) {
 	if o == nil {
 		return outcome{}, false
 	}
+
 	delete(r.active, id)
+
 	if r.rootErr == nil {
 		r.pending[id] = r.restartPending(ctx, res)
 	}
-	o.Result, o.finished, o.restartPending, o.conflict = res, r.env.Now(), r.pending[id], r.host.Claims.Conflict(id)
-	o.restarts, r.host.Restarted = r.host.Restarted, 0
+
+	o.Result = res
+	o.finished = r.env.Now()
+	o.restartPending = r.pending[id]
+	o.conflict = r.host.Claims.Conflict(id)
+	o.restarts = r.host.Restarted
+	r.host.Restarted = 0
 	o.mergeSelection()
+
 	o.converged = o.Err == nil && !r.dryRun && !o.excluded()
 	if o.config != nil {
 		o.resumed = r.changes.finish(*o)
 	}
+
 	o.Changed = o.Changed || o.resumed
-	if c := o.config; c != nil && c.Err != nil && c.Last != nil {
+	c := o.config
+	if c != nil && c.Err != nil && c.Last != nil {
 		o.Err = errors.Join(report.Invalid(fmt.Errorf("%w; using the last valid version", c.SourceErr())), o.Err)
 	}
+
 	return *o, true
 }
 
@@ -186,6 +225,7 @@ func (r *runner) restartPending(ctx context.Context, res drift.Result) bool {
 	if f, ok := res.Last().At(drift.Path{restart.Field}); ok {
 		return f.Verdict != drift.Same
 	}
+
 	_, open, err := r.host.Journal(nodeconfig.FileName(res.Target)).Load(ctx)
 	return open || err != nil
 }
@@ -195,11 +235,15 @@ func (r *runner) journals() []string {
 	if r.rootErr != nil {
 		return nil
 	}
+
 	files, err := r.host.Tree.List(nodeconfig.JournalDir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		r.env.Log.Error("failed to list restart journals; restarts of deleted NodeConfigs remain pending", "err", err)
 	}
-	return slices.DeleteFunc(files, func(file string) bool { return !strings.HasSuffix(file, nodeconfig.Suffix) })
+
+	return slices.DeleteFunc(files, func(file string) bool {
+		return !strings.HasSuffix(file, nodeconfig.Suffix)
+	})
 }
 
 // changeCommitted reports whether a journal records a completed change, whose restarts

@@ -69,26 +69,37 @@ func (s *scheduler) update(name string, e entry, now time.Time) {
 		state = &scheduleState{urgent: !s.started}
 		s.states[name] = state
 	}
+
 	if e.awaitingData() {
 		s.schedule.Remove(name)
 		delete(s.delayed, name)
 		state.scheduled = trigger{}
+
 		return
 	}
+
 	t := trigger{
-		revision: e.revision(), bootID: e.bootID, interval: cmp.Or(e.config.Interval, s.defaultInterval),
-		errs: nodeconfig.ErrorText(errors.Join(e.config.Err, cmp.Or(e.resolved, e.config).Err, e.conflict)),
+		revision: e.revision(),
+		bootID:   e.bootID,
+		interval: cmp.Or(e.config.Interval, s.defaultInterval),
+		errs:     nodeconfig.ErrorText(errors.Join(e.config.Err, cmp.Or(e.resolved, e.config).Err, e.conflict)),
 	}
+
 	if t == state.scheduled {
 		return
 	}
+
 	state.scheduled = t
-	s.corrected = s.corrected || state.urgent && state.hasRun
+	s.corrected = s.corrected || (state.urgent && state.hasRun)
 	var delay time.Duration
+
 	if !state.urgent && isClusterWide(state.lastRun, t.revision) {
-		delay, s.delayed[name] = s.spread(name, t), now
+		delay = s.spread(name, t)
+		s.delayed[name] = now
 	}
+
 	s.schedule.Put(s.item(name, nodeConfigRank, t.interval), now, delay)
+
 	if delay >= time.Second {
 		s.log.Info("run delayed to spread the change across nodes", "target", name, "in", delay.Round(time.Second))
 	}
@@ -125,7 +136,14 @@ func (s *scheduler) addOrphan(id string, now time.Time) {
 }
 
 func (s *scheduler) item(id string, rank int, interval time.Duration) drift.Item {
-	return drift.Item{ID: id, Rank: rank, Interval: interval, Target: func() drift.Target { return s.target(id) }}
+	return drift.Item{
+		ID:       id,
+		Rank:     rank,
+		Interval: interval,
+		Target: func() drift.Target {
+			return s.target(id)
+		},
+	}
 }
 
 func (s *scheduler) has(id string) bool { return s.states[id] != nil }
@@ -141,32 +159,40 @@ func (s *scheduler) reset(now time.Time) {
 	for _, state := range s.states {
 		state.urgent = true
 	}
+
 	s.schedule.All(now)
 }
 
 // running records the start of a run.
 func (s *scheduler) running(id string) {
-	s.states[id].urgent, s.states[id].hasRun = true, true
+	s.states[id].urgent = true
+	s.states[id].hasRun = true
 	delete(s.delayed, id)
 }
 
 // finished records the outcome of a run.
 func (s *scheduler) finished(o outcome) {
 	state := s.states[o.Target]
-	state.lastRun, state.urgent = o.revision(), o.Err != nil
+	state.lastRun = o.revision()
+
+	state.urgent = o.Err != nil
 	if held, ok := errors.AsType[*update.HeldError](o.Err); ok && o.waiting() {
 		state.urgent = held.FailedBefore // it goes first; the rest of the fleet may be waiting too
 	}
+
 	state.unitFailed = o.unitFailed()
 	s.recheckPackages(o, state)
+
 	if o.restarts == 0 {
 		return
 	}
+
 	for id, other := range s.states {
 		if other.unitFailed && other != state {
 			s.schedule.Request(id, o.finished) // the restart may have repaired a shared unit
 		}
 	}
+
 	if o.config != nil && s.recheckAfter > 0 && state.scheduled.revision == state.lastRun {
 		s.runAfter(o.Target, o.finished, s.recheckAfter)
 	}
@@ -183,13 +209,17 @@ func (s *scheduler) recheckPackages(o outcome, state *scheduleState) {
 			}
 		}
 	}
-	state.packages, state.recheck = packages && o.Err == nil, false
+
+	state.packages = packages && o.Err == nil
+	state.recheck = false
 }
 
 // isClusterWide reports whether all nodes see a change at the same time. A change in
 // selection alone comes from this node's labels.
 func isClusterWide(from, to revision) bool {
-	return from.uid != to.uid || from.generation != to.generation || from.digest != to.digest && from.excluded == to.excluded
+	return from.uid != to.uid ||
+		from.generation != to.generation ||
+		(from.digest != to.digest && from.excluded == to.excluded)
 }
 
 // spreadFunc returns how long this node delays a cluster-wide change.
@@ -200,7 +230,13 @@ func noSpread(string, trigger) time.Duration { return 0 }
 // spreadByNode spreads the nodes over a tenth of the interval, up to maxSpread and limit.
 func spreadByNode(node string, limit func(name string) time.Duration) spreadFunc {
 	return func(name string, t trigger) time.Duration {
-		return jitter(min(t.interval/10, maxSpread, limit(name)), node, name, strconv.FormatInt(t.generation, 10), t.digest)
+		return jitter(
+			min(t.interval/10, maxSpread, limit(name)),
+			node,
+			name,
+			strconv.FormatInt(t.generation, 10),
+			t.digest,
+		)
 	}
 }
 

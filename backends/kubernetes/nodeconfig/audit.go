@@ -31,7 +31,9 @@ type readOnly struct {
 	reason string
 }
 
-func (t readOnly) Texts(ctx context.Context) drift.Texts { return drift.TextsOf(ctx, t.Planner) }
+func (t readOnly) Texts(ctx context.Context) drift.Texts {
+	return drift.TextsOf(ctx, t.Planner)
+}
 
 func (t readOnly) Plan(_ context.Context, r drift.Report) ([]drift.Step, error) {
 	e := &DriftError{Reason: t.reason}
@@ -40,9 +42,11 @@ func (t readOnly) Plan(_ context.Context, r drift.Report) ([]drift.Step, error) 
 			e.Fields = append(e.Fields, f.Path.String())
 		}
 	}
+
 	if len(e.Fields) == 0 {
 		return nil, nil // the engine reports the unknown fields
 	}
+
 	return nil, e
 }
 
@@ -50,6 +54,9 @@ func (t readOnly) Plan(_ context.Context, r drift.Report) ([]drift.Step, error) 
 // which stop an update that has begun.
 func (c *Config) Writable() *Config {
 	with := *c
-	with.Suspend, with.Audit, with.readOnly = false, false, ""
+	with.Suspend = false
+	with.Audit = false
+	with.readOnly = ""
+
 	return &with
 }

@@ -82,45 +82,67 @@ const typo = "unknown parameter; write %s"
 func newConfig(source string, doc v1alpha1.Document, handlers *plugin.Registry[handler.Handler], typo string) *Config {
 	nc := doc.NodeConfig
 	c := &Config{
-		Source: source, Name: nc.Name, Handler: nc.Spec.Type, UID: nc.UID, Created: nc.CreationTimestamp.Time, Generation: nc.Generation,
-		Spec: nc.Spec, Suspend: nc.Spec.Suspend, Err: doc.Err,
+		Source:     source,
+		Name:       nc.Name,
+		Handler:    nc.Spec.Type,
+		UID:        nc.UID,
+		Created:    nc.CreationTimestamp.Time,
+		Generation: nc.Generation,
+		Spec:       nc.Spec,
+		Suspend:    nc.Spec.Suspend,
+		Err:        doc.Err,
 	}
+
 	_, c.marked = nc.Annotations[v1alpha1.SensitiveAnnotation]
+
 	if len(nc.Spec.Resources) > 0 {
 		c.Handler = MultipleHandlers
 	}
-	if c.Audit = nc.Spec.Mode == v1alpha1.ModeAudit; c.Audit {
+
+	c.Audit = nc.Spec.Mode == v1alpha1.ModeAudit
+	if c.Audit {
 		c.readOnly = "drift found in Audit mode"
 	} else if c.Rollout = nc.Spec.Rollout; c.Rollout != nil {
 		c.inputs = checksum(nc.Spec, c.marked)
 	}
+
 	c.partial = true
 	if nc.Name != "" {
 		c.setClaims(nc.Spec, handlers) // even if invalid, so that no other NodeConfig takes over
 	}
+
 	h, _ := handlers.Lookup(nc.Spec.Type) // validateSpec reports an unknown type
 	unknown, known := unknownParams(h, nc.Spec.Params)
 	_, lenient := h.(handler.Lenient)
+
 	if lenient {
 		for _, key := range unknown {
 			c.Ignored = append(c.Ignored, "spec.params."+key)
 		}
 	}
-	c.depends, c.DataKeys = c.marked || depends(nc.Spec), dataKeys(nc.Spec)
+
+	c.depends = c.marked || depends(nc.Spec)
+	c.DataKeys = dataKeys(nc.Spec)
+
 	if i := nc.Spec.Interval; i != nil && i.Duration >= v1alpha1.MinInterval {
 		c.Interval = nc.Spec.Interval.Duration
 	}
+
 	if c.Err == nil {
 		var problems document.Problems
 		if lenient && typo != "" {
 			checkTypos(&problems, nc.Spec, unknown, known, typo)
 		}
+
 		validateSpec(&problems, nc.Spec, handlers)
+
 		if doc.Value != nil {
 			problems = doc.Value.Locate(nil, problems)
 		}
+
 		c.Err = problems.Err()
 	}
+
 	return c
 }
 
@@ -128,14 +150,18 @@ func newConfig(source string, doc v1alpha1.Document, handlers *plugin.Registry[h
 func (c *Config) Pack() {
 	spec := c.Spec
 	c.Spec = v1alpha1.NodeConfigSpec{}
+
 	if c.Err != nil {
 		return
 	}
-	if c.packed, c.Err = json.Marshal(spec); c.Err == nil {
+
+	c.packed, c.Err = json.Marshal(spec)
+	if c.Err == nil {
 		content := c.packed
 		if c.marked {
 			content = append(slices.Clone(content), " sensitive"...)
 		}
+
 		sum := sha256.Sum256(content)
 		c.Digest = "sha256:" + hex.EncodeToString(sum[:])
 	}
@@ -150,6 +176,7 @@ func depends(spec v1alpha1.NodeConfigSpec) bool {
 			templates = templates || v1alpha1.IsTemplate(value)
 		}
 	}
+
 	return templates || spec.NodeSelector != nil || len(spec.ConfigMaps)+len(spec.Secrets) > 0
 }
 
@@ -158,9 +185,11 @@ func dataKeys(spec v1alpha1.NodeConfigSpec) (keys []string) {
 	for _, ref := range spec.ConfigMaps {
 		keys = append(keys, ref.Key(v1alpha1.ConfigMapKind))
 	}
+
 	for _, ref := range spec.Secrets {
 		keys = append(keys, ref.Key(v1alpha1.SecretKind))
 	}
+
 	return keys
 }
 
@@ -173,17 +202,22 @@ func validateSpec(problems *document.Problems, spec v1alpha1.NodeConfigSpec, han
 			problems.Check(at.Key("type"), err)
 			continue
 		}
+
 		if _, lenient := h.(handler.Lenient); !lenient || len(spec.Resources) > 0 {
 			rejectUnknown(problems, at, h, r.Params)
 		}
+
 		checkParams(problems, at, h.Validate(r.Params))
 		problems.Check(at.Key("when"), template.Check(r.When, listed))
+
 		for _, key := range slices.Sorted(maps.Keys(r.Params)) {
 			problems.Check(at.Key("params").Key(key), template.Check(r.Params[key], listed))
 		}
 	}
+
 	checkRelations(problems, spec, handlers)
 	checkRollout(problems, spec)
+
 	for field, units := range spec.Units() {
 		for i, unit := range *units {
 			if v1alpha1.IsTemplate(unit) {
@@ -196,16 +230,21 @@ func validateSpec(problems *document.Problems, spec v1alpha1.NodeConfigSpec, han
 // checkParams adds the errors of a handler, each at its parameter if it is a
 // handler.ParamError.
 func checkParams(problems *document.Problems, at document.Path, err error) {
-	path, param := at.Key("params"), new(handler.ParamError)
+	path := at.Key("params")
+	param := new(handler.ParamError)
+
 	if several, ok := err.(interface{ Unwrap() []error }); ok {
 		for _, err := range several.Unwrap() {
 			checkParams(problems, at, err)
 		}
 		return
 	}
+
 	if errors.As(err, &param) {
-		path, err = path.Key(param.Key), param.Err
+		path = path.Key(param.Key)
+		err = param.Err
 	}
+
 	problems.Check(path, err)
 }
 
@@ -215,6 +254,7 @@ func names(refs []v1alpha1.DataRef) []template.Object {
 	for i, ref := range refs {
 		objects[i].As = ref.As
 	}
+
 	return objects
 }
 
@@ -240,13 +280,16 @@ func (c *Config) Idle() string {
 	case c.Suspend:
 		return Suspended
 	}
+
 	return ""
 }
 
 // WithError returns an invalid config with c as its last valid content.
 func (c *Config) WithError(err error) *Config {
 	bad := *c
-	bad.Err, bad.Last = err, c
+	bad.Err = err
+	bad.Last = c
+
 	return &bad
 }
 
@@ -263,9 +306,11 @@ func (c *Config) Unpack() (spec v1alpha1.NodeConfigSpec, err error) {
 	if c.packed == nil {
 		return c.Spec, nil
 	}
+
 	if err := json.Unmarshal(c.packed, &spec); err != nil {
 		return spec, fmt.Errorf("unpack %s: %w", c.Name, err)
 	}
+
 	return spec, nil
 }
 
@@ -273,10 +318,14 @@ func (c *Config) Unpack() (spec v1alpha1.NodeConfigSpec, err error) {
 // is not set. Otherwise the known one would get its default. Ansible's state is rejected
 // too: handlers call it ensure or active.
 func checkTypos(problems *document.Problems, spec v1alpha1.NodeConfigSpec, unknown, known []string, typo string) {
-	known = slices.DeleteFunc(known, func(name string) bool { _, given := spec.Params[name]; return given })
+	known = slices.DeleteFunc(known, func(name string) bool {
+		_, given := spec.Params[name]
+		return given
+	})
 	for _, key := range unknown {
 		near := document.Typo(key, known)
-		if i := slices.IndexFunc(known, func(name string) bool { return name == "ensure" || name == "active" }); key == "state" && i >= 0 {
+		i := slices.IndexFunc(known, func(name string) bool { return name == "ensure" || name == "active" })
+		if key == "state" && i >= 0 {
 			near = known[i]
 		}
 		if near != "" {
@@ -289,7 +338,11 @@ func checkTypos(problems *document.Problems, spec v1alpha1.NodeConfigSpec, unkno
 func rejectUnknown(problems *document.Problems, at document.Path, h handler.Handler, params map[string]string) {
 	unknown, known := unknownParams(h, params)
 	for _, key := range unknown {
-		problems.Add(at.Key("params").Key(key), typo, cmp.Or(document.Typo(key, known), "one of "+strings.Join(known, ", ")))
+		problems.Add(
+			at.Key("params").Key(key),
+			typo,
+			cmp.Or(document.Typo(key, known), "one of "+strings.Join(known, ", ")),
+		)
 	}
 }
 
@@ -299,10 +352,15 @@ func unknownParams(h handler.Handler, params map[string]string) (unknown, known 
 	if !ok {
 		return nil, nil
 	}
+
 	for _, p := range d.Params() {
 		known = append(known, p.Name)
 	}
-	unknown = slices.DeleteFunc(slices.Sorted(maps.Keys(params)), func(key string) bool { return slices.Contains(known, key) })
+
+	unknown = slices.DeleteFunc(slices.Sorted(maps.Keys(params)), func(key string) bool {
+		return slices.Contains(known, key)
+	})
+
 	return unknown, known
 }
 
@@ -311,12 +369,14 @@ func Warn(log *slog.Logger, source string, doc v1alpha1.Document, handlers *plug
 	spec := doc.NodeConfig.Spec
 	h, _ := handlers.Lookup(spec.Type)
 	unknown, known := unknownParams(h, spec.Params)
+
 	for _, key := range unknown {
 		args := []any{"target", doc.NodeConfig.Name, "handler", spec.Type, "param", key, "source", source}
 		if near := document.Nearest(key, known); near != "" {
 			log.Warn("ignoring unknown parameter, possibly a typo", append(args, "nearest", near)...)
 			continue
 		}
+
 		log.Warn("ignoring unknown parameter", append(args, "known", strings.Join(known, ","))...)
 	}
 }
@@ -330,11 +390,13 @@ func MarkDuplicates(configs []*Config) {
 		if c == nil || c.Name == "" {
 			continue
 		}
+
 		j, exists := first[c.Name]
 		if !exists {
 			first[c.Name] = i
 			continue
 		}
+
 		configs[i] = c.duplicateOf(configs[j].Source)
 		if !configs[j].duplicate {
 			configs[j] = configs[j].duplicateOf(c.Source)
@@ -344,8 +406,13 @@ func MarkDuplicates(configs []*Config) {
 
 func (c *Config) duplicateOf(other string) *Config {
 	bad := *c
-	bad.duplicate, bad.Last = true, nil
-	bad.Err = errors.Join(c.Err, fmt.Errorf("metadata.name: %s is the name in %s too, so none of them is applied: rename or remove one", c.Name, other))
+	bad.duplicate = true
+	bad.Last = nil
+
+	bad.Err = errors.Join(c.Err, fmt.Errorf(
+		"metadata.name: %s is the name in %s too, so none of them is applied: rename or remove one",
+		c.Name, other))
+
 	return &bad
 }
 
@@ -355,20 +422,33 @@ func (c *Config) Subject() string {
 	if len(c.claims) == 0 || c.Handler == MultipleHandlers {
 		return ""
 	}
+
 	if file, is := claims.CutFile(c.claims[0]); is {
 		return file
 	}
+
 	return c.claims[0]
 }
 
 // Claimant returns what the claims registry needs to know about c.
 func (c *Config) Claimant() *claims.Claimant {
-	claimant := &claims.Claimant{Name: c.Name, Source: c.Source, Created: c.Created, Err: c.Err, SensitiveUnits: c.sensitiveUnits}
+	claimant := &claims.Claimant{
+		Name:           c.Name,
+		Source:         c.Source,
+		Created:        c.Created,
+		Err:            c.Err,
+		SensitiveUnits: c.sensitiveUnits,
+	}
+
 	if !c.Excluded {
-		claimant.Digest, claimant.Claims, claimant.Partial = c.Digest, c.claims, c.partial
+		claimant.Digest = c.Digest
+		claimant.Claims = c.claims
+		claimant.Partial = c.partial
+
 		if c.retained != nil {
 			claimant.Claims = claims.Join([][]string{c.claims, c.retained})
 		}
 	}
+
 	return claimant
 }

@@ -34,12 +34,17 @@ func (d *DataDocument) Named() bool { return d.Data.Name != "" }
 
 // Same reports whether two documents are equal.
 func (d *DataDocument) Same(other *DataDocument) bool {
-	return d.source == other.source && d.Data.Key() == other.Data.Key() && d.Valid == other.Valid && d.Sum == other.Sum &&
+	return d.source == other.source &&
+		d.Data.Key() == other.Data.Key() &&
+		d.Valid == other.Valid &&
+		d.Sum == other.Sum &&
 		d.Data.UID == other.Data.UID && d.Data.ResourceVersion == other.Data.ResourceVersion && ErrorText(d.Err) == ErrorText(other.Err)
 }
 
 // SourceErr returns Err with the name of the document.
-func (d *DataDocument) SourceErr() error { return &report.DocumentError{Source: d.source, Err: d.Err} }
+func (d *DataDocument) SourceErr() error {
+	return &report.DocumentError{Source: d.source, Err: d.Err}
+}
 
 // Dataset indexes ConfigMaps and Secrets by key.
 type Dataset map[string][]*DataDocument
@@ -56,6 +61,7 @@ func Index(data []*DataDocument) Dataset {
 			set[d.Data.Key()] = append(set[d.Data.Key()], d)
 		}
 	}
+
 	return set
 }
 
@@ -82,6 +88,7 @@ func (s Dataset) Find(key string) (*v1alpha1.Data, error) {
 	case !found[0].Valid:
 		return nil, fmt.Errorf("%s is invalid: %w", key, found[0].SourceErr())
 	}
+
 	return found[0].Data, nil
 }
 
@@ -92,18 +99,22 @@ func (s Dataset) FindIn(key string, readErr error) (*v1alpha1.Data, error) {
 	if data != nil || err != nil {
 		return data, err
 	}
+
 	if nameless := s[""]; readErr == nil && len(nameless) > 0 {
 		readErr = nameless[0].SourceErr()
 	}
+
 	if readErr != nil {
 		err = fmt.Errorf("%s not found, but it may be in an unreadable document: %w", key, readErr)
 	}
+
 	return nil, err
 }
 
 // referencedData holds the ConfigMaps and Secrets of a NodeConfig.
 type referencedData struct {
-	configMaps, secrets []template.Object
+	configMaps []template.Object
+	secrets    []template.Object
 	// digest covers the content of ConfigMaps, but only the UID and resourceVersion of
 	// Secrets, because it appears in the status.
 	digest string
@@ -118,6 +129,7 @@ func collect(spec v1alpha1.NodeConfigSpec, find func(key string) (*v1alpha1.Data
 	var errs []error
 	sum := sha256.New()
 	var contents []byte
+
 	take := func(field, kind string, refs []v1alpha1.DataRef) (objects []template.Object) {
 		for i, ref := range refs {
 			o := template.Object{As: ref.As, Key: ref.Key(kind)}
@@ -125,13 +137,17 @@ func collect(spec v1alpha1.NodeConfigSpec, find func(key string) (*v1alpha1.Data
 			if data == nil && err == nil && !ref.Optional {
 				err = fmt.Errorf("%s not found", o.Key)
 			}
+
 			if err != nil {
 				errs = append(errs, fmt.Errorf("spec.%s[%d]: %w", field, i, err))
 				continue
 			}
+
 			sum.Write(packed([]string{o.Key, ref.As}))
-			if o.Absent = data == nil; !o.Absent {
+			o.Absent = data == nil
+			if !o.Absent {
 				o.Values = data.Values
+
 				if kind == v1alpha1.SecretKind {
 					sum.Write(packed([]string{string(data.UID), data.ResourceVersion}))
 					contents = append(append(contents, o.Key...), packed(data.Values)...)
@@ -139,15 +155,20 @@ func collect(spec v1alpha1.NodeConfigSpec, find func(key string) (*v1alpha1.Data
 					sum.Write(packed(data.Values))
 				}
 			}
+
 			objects = append(objects, o)
 		}
+
 		return objects
 	}
+
 	r.configMaps = take("configMaps", v1alpha1.ConfigMapKind, spec.ConfigMaps)
 	r.secrets = take("secrets", v1alpha1.SecretKind, spec.Secrets)
 	if len(r.configMaps)+len(r.secrets) > 0 {
-		r.digest, r.sum = hex.EncodeToString(sum.Sum(nil)), drift.NewSecret(contents)
+		r.digest = hex.EncodeToString(sum.Sum(nil))
+		r.sum = drift.NewSecret(contents)
 	}
+
 	return r, errors.Join(errs...)
 }
 

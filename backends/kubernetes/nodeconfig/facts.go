@@ -25,17 +25,21 @@ func CollectFacts(ctx context.Context, files *host.View, file string) (f facts.F
 		f = facts.FromHost(files)
 		defer func() { f.AddHostDefaults(files) }()
 	}
+
 	if file == "" {
 		return f, nil, nil
 	}
+
 	data, err := localfile.ReadEntry(ctx, file)
 	if err != nil {
 		return f, nil, &report.ExitError{Code: report.ExitUnreadable, Err: fmt.Errorf("facts %s: %w", file, err)}
 	}
+
 	given, err := facts.Parse(data)
 	if err != nil {
 		return f, nil, &report.ExitError{Code: report.ExitInvalid, Err: report.Named("facts "+file, err)}
 	}
+
 	return f, f.Add(given), nil
 }
 
@@ -68,27 +72,34 @@ func FactsCommand() plugin.Command {
 		Settings: func() any { return &factSettings{Root: "/", Output: "text"} },
 		Run: func(ctx context.Context, env plugin.Env, settings any) error {
 			s := settings.(*factSettings)
+
 			names, err := factNames(env.Args)
 			if err != nil {
 				return &report.ExitError{Code: report.ExitUsage, Err: err}
 			}
+
 			files, err := host.OpenView(env.Root)
 			if err != nil {
 				return &report.ExitError{Code: report.ExitUnreadable, Err: err}
 			}
+
 			f, overridden, err := CollectFacts(ctx, files, s.Facts)
 			WarnOverridden(env.Log, overridden, s.Facts)
+
 			if err := errors.Join(err, files.Close()); err != nil {
 				return err
 			}
+
 			list := lines(f, names)
 			if s.Output == "json" {
 				return report.WriteJSON(env.Out, map[string]any{"facts": list})
 			}
+
 			var rows [][]string
 			for _, fact := range list {
 				rows = append(rows, fact.row())
 			}
+
 			return report.WriteTable(env.Out, rows)
 		},
 	}
@@ -111,11 +122,14 @@ func factNames(args []string) (names []string, err error) {
 		if !slices.Contains(all, name) {
 			return nil, facts.Unknown(name)
 		}
+
 		names = append(names, name)
 	}
+
 	if len(names) == 0 {
 		names = all
 	}
+
 	return names, nil
 }
 
@@ -125,18 +139,23 @@ func lines(f facts.Facts, names []string) []fact {
 		line := fact{Name: "." + name, State: "known"}
 		value, err := f.Lookup(name)
 		missing := (*facts.MissingError)(nil)
+
 		switch {
 		case err == nil:
 			line.Value = value
 		case errors.As(err, &missing) && missing.Reason == "":
 			line.State = "none"
 		case errors.As(err, &missing):
-			line.State, line.Reason = "unknown", missing.Reason
+			line.State = "unknown"
+			line.Reason = missing.Reason
 		default:
-			line.State, line.Reason = "unknown", err.Error()
+			line.State = "unknown"
+			line.Reason = err.Error()
 		}
+
 		list = append(list, line)
 	}
+
 	return list
 }
 
@@ -153,22 +172,26 @@ func (f fact) row() []string {
 		for _, a := range v {
 			list = append(list, a.Type+"="+a.Address)
 		}
+
 		text = strings.Join(list, ", ")
 	case []facts.Taint:
 		var list []string
 		for _, t := range v {
 			list = append(list, t.Key+"="+t.Value+":"+t.Effect)
 		}
+
 		text = strings.Join(list, ", ")
 	case []string:
 		text = strings.Join(v, ", ")
 	}
+
 	switch {
 	case f.State == "unknown":
 		text = "unknown: " + f.Reason
 	case text == "":
 		text = "(empty)"
 	}
+
 	return []string{f.Name, strings.ReplaceAll(text, "\n", " ")}
 }
 
@@ -177,5 +200,6 @@ func pairs(m map[string]string) string {
 	for _, key := range slices.Sorted(maps.Keys(m)) {
 		list = append(list, key+"="+m[key])
 	}
+
 	return strings.Join(list, ", ")
 }

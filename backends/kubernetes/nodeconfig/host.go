@@ -43,10 +43,18 @@ func OpenHost(env plugin.Env) (*Host, error) {
 	if err != nil {
 		return nil, &report.ExitError{Code: report.ExitUnreadable, Err: err}
 	}
+
 	if env.Note == nil {
 		env.Note = func(string, string) {}
 	}
-	h := &Host{env: env, Tree: tree, Handlers: handler.NewHost(env.Root, tree, env.Run), Claims: claims.NewRegistry(&tree.View)}
+
+	h := &Host{
+		env:      env,
+		Tree:     tree,
+		Handlers: handler.NewHost(env.Root, tree, env.Run),
+		Claims:   claims.NewRegistry(&tree.View),
+	}
+
 	h.Verifier.Sensitive = h.Claims.SensitiveUnit
 	return h, nil
 }
@@ -54,7 +62,9 @@ func OpenHost(env plugin.Env) (*Host, error) {
 // Recording returns a copy of m whose targets record their changes in log.
 func (m *Host) Recording(log *host.UndoLog) *Host {
 	with := *m
-	with.Handlers, with.Restarted = m.Handlers.WithUndo(log), 0
+	with.Handlers = m.Handlers.WithUndo(log)
+	with.Restarted = 0
+
 	return &with
 }
 
@@ -67,20 +77,25 @@ func (m *Host) Target(id string, c *Config) drift.Planner {
 	} else {
 		err = errors.Join(c.Err, err)
 	}
+
 	if err != nil {
 		return drift.Refused(id, report.Invalid(err))
 	}
+
 	if reason := c.Idle(); reason != "" {
 		return idle{id, reason}
 	}
+
 	spec, err := c.Unpack()
 	if err != nil {
 		return drift.Refused(id, err)
 	}
+
 	change, files, err := m.change(id, c, spec)
 	if err != nil {
 		return drift.Refused(id, err)
 	}
+
 	inner := m.Claims.Guard(change, id, c.Claimant())
 	if c.IsReadOnly() {
 		inner = readOnly{inner, c.readOnly}
@@ -88,10 +103,13 @@ func (m *Host) Target(id string, c *Config) drift.Planner {
 	if c.Audit {
 		return inner // not even pending restarts
 	}
+
 	units := restart.Units{Restart: spec.Services, Reload: spec.Reload}
 	if settings(m.env).NoRestart {
-		units, files = restart.Units{}, nil
+		units = restart.Units{}
+		files = nil
 	}
+
 	return m.pending(id, FileName(c.Name), c.sensitive).After(inner, units, files)
 }
 
@@ -99,38 +117,68 @@ func (m *Host) Target(id string, c *Config) drift.Planner {
 // that it writes.
 func (m *Host) change(id string, c *Config, spec v1alpha1.NodeConfigSpec) (_ drift.Planner, files []string, _ error) {
 	hidden := redactor{values: c.Hidden}
-	s := &sequence{id: id, triggers: newTriggers(m.Tree, c.Name), note: func(note string) { m.env.Note(id, hidden.text(note)) }}
+	s := &sequence{
+		id:       id,
+		triggers: newTriggers(m.Tree, c.Name),
+		note:     func(note string) { m.env.Note(id, hidden.text(note)) },
+	}
 	for at, r := range spec.AllResources() {
 		h, err := m.env.Handlers.Lookup(r.Type)
 		if err != nil {
 			return nil, nil, fmt.Errorf("%s.type: %w", at, err)
 		}
+
 		if skipped(r) {
-			s.resources = append(s.resources, &resource{name: r.Name, target: func(bool) drift.Planner { return idle{id, "when is false"} }})
+			s.resources = append(s.resources, &resource{
+				name:   r.Name,
+				target: func(bool) drift.Planner { return idle{id, "when is false"} },
+			})
+
 			continue
 		}
+
 		target := func(triggered bool) drift.Planner {
 			t := m.Handlers.Target(handler.Spec{
-				ID: id, Handler: h, Params: r.Params, Sensitive: c.secretResources[r.Name], Triggered: triggered,
-				Verifier: m.verifier(c.sensitive), Unclaimed: m.unclaimed, Note: s.note,
-				Settled: func() error { return m.Claims.Settled(m.env.Now()) },
+				ID:        id,
+				Handler:   h,
+				Params:    r.Params,
+				Sensitive: c.secretResources[r.Name],
+				Triggered: triggered,
+				Verifier:  m.verifier(c.sensitive),
+				Unclaimed: m.unclaimed,
+				Note:      s.note,
+				Settled:   func() error { return m.Claims.Settled(m.env.Now()) },
 			})
+
 			if c.sensitive {
 				return sensitive{t, hidden}
 			}
+
 			return t
 		}
-		s.resources = append(s.resources, &resource{name: r.Name, target: target, watches: watches(h, r.Params), plain: handler.IsPlain(h)})
+
+		s.resources = append(s.resources, &resource{
+			name:    r.Name,
+			target:  target,
+			watches: watches(h, r.Params),
+			plain:   handler.IsPlain(h),
+		})
+
 		files = append(files, claims.Files(h, r.Params)...)
 	}
+
 	if len(spec.Resources) == 0 { // the short form has nothing to order or to name
 		return s.resources[0].target(false), files, nil
 	}
+
 	return s, files, nil
 }
 
 // An idle target does nothing and reports why.
-type idle struct{ id, reason string }
+type idle struct {
+	id     string
+	reason string
+}
 
 func (s idle) ID() string { return s.id }
 
@@ -138,7 +186,9 @@ func (s idle) Observe(context.Context) (declared, observed drift.State, err erro
 	return drift.State{{Path: drift.Path{"spec"}, Value: drift.Skip{Reason: s.reason}}}, nil, nil
 }
 
-func (s idle) Plan(context.Context, drift.Report) ([]drift.Step, error) { return nil, nil }
+func (s idle) Plan(context.Context, drift.Report) ([]drift.Step, error) {
+	return nil, nil
+}
 
 // Suffix is the extension of all files that Keel writes for a NodeConfig.
 const Suffix = ".json"
@@ -154,6 +204,7 @@ func FileName(name string) string {
 		sum := sha256.Sum256([]byte(name))
 		name = name[:limit] + "~" + hex.EncodeToString(sum[:16])
 	}
+
 	return name + Suffix
 }
 
@@ -177,8 +228,14 @@ func (m *Host) OrphanTarget(name string) drift.Planner {
 // that ID.
 func (m *Host) pending(id, file string, sensitive bool) restart.Pending {
 	return restart.Pending{
-		Verifier: m.verifier(sensitive),
-		Name:     strings.TrimSuffix(file, Suffix), Journal: m.Journal(file), Run: m.env.Run, Query: m.Handlers.Query(), View: &m.Tree.View, Root: m.env.Root, Forget: m.Handlers.ForgetQueries,
+		Verifier:   m.verifier(sensitive),
+		Name:       strings.TrimSuffix(file, Suffix),
+		Journal:    m.Journal(file),
+		Run:        m.env.Run,
+		Query:      m.Handlers.Query(),
+		View:       &m.Tree.View,
+		Root:       m.env.Root,
+		Forget:     m.Handlers.ForgetQueries,
 		OnVerified: func(units int) { m.Restarted += units },
 		Note:       func(note string) { m.env.Note(id, note) },
 	}
@@ -190,6 +247,7 @@ func (m *Host) verifier(sensitive bool) systemd.Verifier {
 	if sensitive {
 		v.Sensitive = func(string) bool { return true }
 	}
+
 	return v
 }
 
@@ -202,12 +260,15 @@ func (m *Host) unclaimed(files []string) (free []string, unknown error) {
 	if !m.cli {
 		return m.Claims.Unclaimed(files)
 	}
+
 	m.Claims.Complete(m.checkSoleManager(), time.Time{})
 	free, unknown = m.Claims.Unclaimed(files)
 	agent := claims.NewRegistry(&m.Tree.View)
+
 	if unknown != nil && agent.Load() == nil {
 		free, _ = agent.Unclaimed(free) // already failing
 	}
+
 	return free, unknown
 }
 
@@ -219,9 +280,11 @@ func (m *Host) checkSoleManager() error {
 	case m.env.ReadErr != nil:
 		return m.env.ReadErr
 	case err == nil:
-		return fmt.Errorf("an agent manages this host: purge through the agent, or remove %s if no agent will run here", claims.File)
+		return fmt.Errorf("an agent manages this host: purge through the agent, or remove %s if no agent will run here",
+			claims.File)
 	case !host.IsMissing(err):
 		return fmt.Errorf("check whether an agent manages this host: %w", err)
 	}
+
 	return nil
 }

@@ -18,10 +18,13 @@ import (
 // Kind returns the NodeConfig kind for the CLI.
 func Kind() plugin.Kind {
 	return plugin.Kind{
-		Name: v1alpha1.Kind, Plural: "nodeconfigs", ManagedBy: "in a cluster: use kubectl",
-		Data:     []string{v1alpha1.ConfigMapKind, v1alpha1.SecretKind},
-		Settings: func() any { return &Settings{StabilityWindow: systemd.DefaultWindow} },
-		Validate: validate, Targets: targets,
+		Name:      v1alpha1.Kind,
+		Plural:    "nodeconfigs",
+		ManagedBy: "in a cluster: use kubectl",
+		Data:      []string{v1alpha1.ConfigMapKind, v1alpha1.SecretKind},
+		Settings:  func() any { return &Settings{StabilityWindow: systemd.DefaultWindow} },
+		Validate:  validate,
+		Targets:   targets,
 	}
 }
 
@@ -49,22 +52,28 @@ func validate(ctx context.Context, env plugin.Env, docs []plugin.Doc) []error {
 	var unknown error
 	if file := settings(env).Facts; file != "" {
 		var f facts.Facts
-		if f, _, unknown = CollectFacts(ctx, nil, file); unknown == nil {
+		f, _, unknown = CollectFacts(ctx, nil, file)
+		if unknown == nil {
 			set.resolve(Inputs{Facts: f, Find: set.find}, env)
 		}
 	}
+
 	errs := make([]error, len(docs))
 	registry := claims.NewRegistry(nil)
 	set.claim(registry)
+
 	for i, c := range set.configs {
 		if c == nil {
 			errs[i] = report.Invalid(set.data[i].Err)
 			continue
 		}
-		if errs[i] = report.Invalid(errors.Join(c.Err, registry.Conflict(set.id(i)))); errs[i] == nil {
+
+		errs[i] = report.Invalid(errors.Join(c.Err, registry.Conflict(set.id(i))))
+		if errs[i] == nil {
 			errs[i] = unknown
 		}
 	}
+
 	return errs
 }
 
@@ -79,10 +88,12 @@ type documents struct {
 func read(env plugin.Env, docs []plugin.Doc) documents {
 	set := documents{configs: make([]*Config, len(docs)), data: make([]*DataDocument, len(docs))}
 	parsed := make([]v1alpha1.Document, len(docs))
+
 	typo := typo + ", or accept it with --allow-unknown-params"
 	if settings(env).AllowUnknownParams {
 		typo = ""
 	}
+
 	drift.Parallel(len(docs), runtime.GOMAXPROCS(0), func(i int) {
 		parsed[i] = v1alpha1.Read(docs[i].Value)
 		if parsed[i].Data != nil {
@@ -91,15 +102,18 @@ func read(env plugin.Env, docs []plugin.Doc) documents {
 			set.configs[i] = newConfig(docs[i].Source, parsed[i], env.Handlers, typo)
 		}
 	})
+
 	for i, c := range set.configs {
 		if c != nil && c.Err == nil && len(c.Ignored) > 0 {
 			Warn(env.Log, c.Source, parsed[i], env.Handlers)
 		}
 	}
+
 	MarkDuplicates(set.configs)
 	found := Index(set.data)
 	found.markDuplicates()
 	set.find = func(key string) (*v1alpha1.Data, error) { return found.FindIn(key, env.ReadErr) }
+
 	return set
 }
 
@@ -110,6 +124,7 @@ func (s documents) id(i int) string {
 	if c.Name == "" || c.duplicate {
 		return c.Source
 	}
+
 	return c.Name
 }
 
@@ -138,17 +153,21 @@ func targets(ctx context.Context, env plugin.Env, docs []plugin.Doc) ([]drift.Ta
 	if err != nil {
 		return nil, err
 	}
+
 	file := settings(env).Facts
 	f, overridden, err := CollectFacts(ctx, &m.Tree.View, file)
 	if err != nil {
 		return nil, err
 	}
+
 	WarnOverridden(env.Log, overridden, file)
 	set := read(env, docs)
 	set.resolve(Inputs{Facts: f, Find: set.find}, env)
 	set.claim(m.Claims)
-	m.cli, m.Verifier.Window = true, settings(env).StabilityWindow
+	m.cli = true
+	m.Verifier.Window = settings(env).StabilityWindow
 	var list []drift.Target
+
 	for i, c := range set.configs {
 		switch {
 		case c != nil:
@@ -157,5 +176,6 @@ func targets(ctx context.Context, env plugin.Env, docs []plugin.Doc) ([]drift.Ta
 			list = append(list, drift.Refused(set.data[i].source, report.Invalid(set.data[i].Err)))
 		}
 	}
+
 	return list, nil
 }

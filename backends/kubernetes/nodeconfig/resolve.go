@@ -33,18 +33,23 @@ func (c *Config) Resolve(in Inputs, handlers *plugin.Registry[handler.Handler]) 
 	if !c.depends || c.Err != nil {
 		return c
 	}
+
 	r := *c
+
 	spec, err := c.Unpack()
 	if err == nil {
 		r.Excluded, err = Excludes(spec.NodeSelector, in.Facts)
 	}
+
 	switch {
 	case err != nil:
 	case r.Excluded:
-		r.claims, r.partial = nil, false
+		r.claims = nil
+		r.partial = false
 	default:
 		err = r.render(&spec, in, handlers)
 	}
+
 	r.Err = err
 	return &r
 }
@@ -54,6 +59,7 @@ func Excludes(selector *metav1.LabelSelector, f facts.Facts) (bool, error) {
 	if selector == nil {
 		return false, nil
 	}
+
 	s, err := metav1.LabelSelectorAsSelector(selector)
 	if err != nil {
 		return false, fmt.Errorf("spec.nodeSelector: %w", err)
@@ -61,10 +67,12 @@ func Excludes(selector *metav1.LabelSelector, f facts.Facts) (bool, error) {
 	if s.Empty() {
 		return false, nil
 	}
+
 	value, err := f.Lookup("Node.Labels")
 	if err != nil {
 		return false, fmt.Errorf("spec.nodeSelector: %w", err)
 	}
+
 	return !s.Matches(labels.Set(value.(map[string]string))), nil
 }
 
@@ -73,21 +81,28 @@ func (c *Config) render(spec *v1alpha1.NodeConfigSpec, in Inputs, handlers *plug
 	read, err := collect(*spec, in.Find)
 	if read.digest != "" {
 		sum := sha256.Sum256([]byte(c.Digest + " " + read.digest))
-		c.Digest, c.Secrets = "sha256:"+hex.EncodeToString(sum[:]), read.sum
+		c.Digest = "sha256:" + hex.EncodeToString(sum[:])
+		c.Secrets = read.sum
 		c.inputs += read.digest
 	}
+
 	c.sensitive = c.marked || len(spec.Secrets) > 0
 	if c.sensitive {
 		defer func() { c.sensitiveUnits = slices.Concat(spec.Services, spec.Reload) }() // after rendering
 	}
+
 	if err != nil {
 		return err
 	}
+
 	run := template.New(template.Data{Facts: in.Facts, ConfigMaps: read.configMaps, Secrets: read.secrets})
-	c.Hidden, c.secretResources = nil, map[string]bool{}
+	c.Hidden = nil
+	c.secretResources = map[string]bool{}
+
 	for _, s := range read.secrets {
 		c.Hidden = slices.AppendSeq(c.Hidden, maps.Values(s.Values))
 	}
+
 	var rendered, public []v1alpha1.Resource
 	var errs []error
 	for at, r := range spec.AllResources() {
@@ -95,18 +110,26 @@ func (c *Config) render(spec *v1alpha1.NodeConfigSpec, in Inputs, handlers *plug
 		if err != nil {
 			return fmt.Errorf("%s.type: %w", at, err)
 		}
+
 		f := renderer{Resource: r, at: at, raw: r.Params, secret: map[string]bool{}}
 		if f.condition(run) {
 			f.render(run)
 			f.validate(h)
 		}
+
 		hidden := f.hidden()
-		c.secretResources[r.Name] = c.marked || len(hidden) > 0 || c.sensitive && len(spec.Resources) == 0
-		if c.Hidden = append(c.Hidden, hidden...); c.marked {
+		c.secretResources[r.Name] = c.marked || len(hidden) > 0 || (c.sensitive && len(spec.Resources) == 0)
+
+		c.Hidden = append(c.Hidden, hidden...)
+		if c.marked {
 			c.Hidden = append(c.Hidden, textParams(h, f.Params)...)
 		}
-		rendered, public, errs = append(rendered, f.Resource), append(public, f.public()), append(errs, f.errs...)
+
+		rendered = append(rendered, f.Resource)
+		public = append(public, f.public())
+		errs = append(errs, f.errs...)
 	}
+
 	shown := withResources(*spec, public)
 	c.setClaims(shown, handlers)
 	var problems document.Problems
@@ -114,7 +137,9 @@ func (c *Config) render(spec *v1alpha1.NodeConfigSpec, in Inputs, handlers *plug
 	checkRollout(&problems, shown)
 	*spec = withResources(*spec, rendered)
 	errs = append(errs, problems.Err(), renderUnits(spec, run))
-	c.Spec, c.packed = *spec, nil
+	c.Spec = *spec
+	c.packed = nil
+
 	return errors.Join(errs...)
 }
 
@@ -138,8 +163,10 @@ func (f *renderer) condition(run *template.Run) bool {
 	if f.When == "" {
 		return true
 	}
+
 	value, secret, err := run.Value(f.When)
-	switch value = strings.TrimSpace(value); {
+	value = strings.TrimSpace(value)
+	switch {
 	case err != nil:
 	case secret:
 		err = errors.New("must not depend on a Secret: the result appears in messages")
@@ -149,6 +176,7 @@ func (f *renderer) condition(run *template.Run) bool {
 		f.When = value
 		return value == "true"
 	}
+
 	f.fail(fmt.Errorf("%s.when: %w", f.at, err))
 	return false
 }
@@ -157,12 +185,15 @@ func (f *renderer) render(run *template.Run) {
 	params := maps.Clone(f.raw)
 	for _, key := range slices.Sorted(maps.Keys(f.raw)) {
 		value, secret, err := run.Value(f.raw[key])
-		if f.secret[key] = secret; err != nil {
+		f.secret[key] = secret
+		if err != nil {
 			f.fail(fmt.Errorf("%s.params.%s: %w", f.at, key, err))
 			continue
 		}
+
 		params[key] = value
 	}
+
 	f.Params = params
 }
 
@@ -177,14 +208,18 @@ func renderUnits(spec *v1alpha1.NodeConfigSpec, run *template.Run) error {
 			case secret:
 				err = errors.New("must not come from a Secret: unit names appear in messages")
 			default:
-				filled[i], err = value, v1alpha1.CheckUnit(value)
+				filled[i] = value
+				err = v1alpha1.CheckUnit(value)
 			}
+
 			if err != nil {
 				errs = append(errs, fmt.Errorf("spec.%s[%d]: %w", field, i, err))
 			}
 		}
+
 		*units = filled
 	}
+
 	return errors.Join(errs...)
 }
 
@@ -197,6 +232,7 @@ func (f *renderer) public() v1alpha1.Resource {
 			r.Params[key] = f.raw[key]
 		}
 	}
+
 	return r
 }
 
@@ -207,6 +243,7 @@ func (f *renderer) hidden() (list []string) {
 			list = append(list, f.Params[key])
 		}
 	}
+
 	return list
 }
 
@@ -217,11 +254,13 @@ func textParams(h handler.Handler, params map[string]string) (list []string) {
 	if !described {
 		return slices.Collect(maps.Values(params))
 	}
+
 	for _, p := range d.Params() {
 		if p.Kind == "text" {
 			list = append(list, params[p.Name])
 		}
 	}
+
 	return list
 }
 
@@ -233,11 +272,14 @@ func (f *renderer) validate(h handler.Handler) {
 	if described {
 		known = d.Params()
 	}
+
 	for _, p := range known {
 		if f.secret[p.Name] && p.Kind != "text" {
-			f.fail(fmt.Errorf("%s.params.%s: must not come from a Secret: it is shown in plans and messages", f.at, p.Name))
+			f.fail(fmt.Errorf("%s.params.%s: must not come from a Secret: it is shown in plans and messages",
+				f.at, p.Name))
 		}
 	}
+
 	shown := f.public().Params
 	var hidden []string
 	for key, secret := range f.secret {
@@ -245,20 +287,28 @@ func (f *renderer) validate(h handler.Handler) {
 			hidden = append(hidden, key)
 		}
 	}
+
 	if described {
 		if !slices.Equal(d.Claims(shown), d.Claims(f.Params)) {
-			f.fail(fmt.Errorf("%s.params: the name of the managed resource must not come from a Secret: it is shown in plans and messages", f.at))
+			f.fail(fmt.Errorf(
+				"%s.params: the name of the managed resource must not come from a Secret: it is shown in plans and messages",
+				f.at))
 		}
 	}
+
 	if len(f.errs) > 0 {
 		return
 	}
+
 	var problems document.Problems
-	if checkParams(&problems, f.at, h.Validate(shown)); problems != nil {
+	checkParams(&problems, f.at, h.Validate(shown))
+
+	if problems != nil {
 		f.fail(problems.Err())
 	} else if h.Validate(f.Params) != nil {
 		slices.Sort(hidden)
-		f.fail(fmt.Errorf("%s.params: a value that came from a Secret is not valid; it is not shown: check %s", f.at, strings.Join(hidden, ", ")))
+		f.fail(fmt.Errorf("%s.params: a value that came from a Secret is not valid; it is not shown: check %s",
+			f.at, strings.Join(hidden, ", ")))
 	}
 }
 

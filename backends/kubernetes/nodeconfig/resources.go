@@ -22,29 +22,40 @@ func withResources(spec v1alpha1.NodeConfigSpec, list []v1alpha1.Resource) v1alp
 		spec.Params = list[0].Params
 		return spec
 	}
+
 	for i, r := range spec.Resources {
 		list[i].Name = r.Name // without the default
 	}
+
 	spec.Resources = list
 	return spec
 }
 
 // resourceClaims returns the claims of each resource. partial is true if some are unknown.
-func resourceClaims(spec v1alpha1.NodeConfigSpec, handlers *plugin.Registry[handler.Handler]) (lists [][]string, partial bool) {
+func resourceClaims(
+	spec v1alpha1.NodeConfigSpec,
+	handlers *plugin.Registry[handler.Handler],
+) (lists [][]string, partial bool) {
 	for _, r := range spec.AllResources() {
 		var list []string
 		unknown := !skipped(r)
-		if h, err := handlers.Lookup(r.Type); err == nil && !skipped(r) && !v1alpha1.IsTemplate(r.When) {
+
+		h, err := handlers.Lookup(r.Type)
+		if err == nil && !skipped(r) && !v1alpha1.IsTemplate(r.When) {
 			list, unknown = claims.Of(h, r.Params)
 		}
-		lists, partial = append(lists, list), partial || unknown
+
+		lists = append(lists, list)
+		partial = partial || unknown
 	}
+
 	return lists, partial
 }
 
 func (c *Config) setClaims(spec v1alpha1.NodeConfigSpec, handlers *plugin.Registry[handler.Handler]) {
 	lists, partial := resourceClaims(spec, handlers)
-	c.claims, c.partial = claims.Join(lists), partial
+	c.claims = claims.Join(lists)
+	c.partial = partial
 }
 
 // checkRelations rejects resources that contradict each other or watch a resource that does
@@ -56,25 +67,36 @@ func checkRelations(problems *document.Problems, spec v1alpha1.NodeConfigSpec, h
 		if r.Name == restart.Field || r.Name == restart.HealthField {
 			problems.Add(at.Key("name"), "%q is reserved for the state of spec.services: choose another name", r.Name)
 		}
+
 		named := r.Name != "" && spec.Resources[len(names)].Name != ""
 		h, _ := handlers.Lookup(r.Type)
+
 		watched := watches(h, r.Params)
 		if len(watched) > 0 && r.Name != "" && !named {
-			problems.Add(at.Key("name"), "is required for a resource that runs on changes: a pending run is recorded under it")
+			problems.Add(at.Key("name"),
+				"is required for a resource that runs on changes: a pending run is recorded under it")
 		}
+
 		for _, name := range watched {
 			if !earlier[name] && !v1alpha1.IsTemplate(name) {
-				problems.Add(at.Key("params"), "%s is not the name of an earlier entry of spec.resources", document.Quote(name))
+				problems.Add(at.Key("params"), "%s is not the name of an earlier entry of spec.resources",
+					document.Quote(name))
 			}
 		}
-		names, earlier[r.Name] = append(names, r.Name), named
+
+		names = append(names, r.Name)
+		earlier[r.Name] = named
 	}
+
 	if len(names) == 1 {
 		return
 	}
+
 	lists, _ := resourceClaims(spec, handlers)
 	if claim, first, second := claims.Overlap(lists); claim != "" {
-		problems.Add(document.Path{"spec", "resources"}.Item(second), "%s and %s both manage %s: merge them, or select one with when", names[first], names[second], claim)
+		problems.Add(document.Path{"spec", "resources"}.Item(second),
+			"%s and %s both manage %s: merge them, or select one with when",
+			names[first], names[second], claim)
 	}
 }
 
@@ -87,5 +109,7 @@ func watches(h handler.Handler, params map[string]string) []string {
 
 // ManagesPackages reports whether one of the resources is a package.
 func (c *Config) ManagesPackages() bool {
-	return slices.ContainsFunc(c.claims, func(claim string) bool { return strings.HasPrefix(claim, "package:") })
+	return slices.ContainsFunc(c.claims, func(claim string) bool {
+		return strings.HasPrefix(claim, "package:")
+	})
 }

@@ -76,17 +76,23 @@ func listRestarts(ctx context.Context, env plugin.Env, output string) error {
 	if err != nil {
 		return &report.ExitError{Code: report.ExitUnreadable, Err: err}
 	}
+
 	list, err := restart.List(ctx, tree, JournalDir, Suffix)
 	if err := errors.Join(err, tree.Close()); err != nil {
 		return &report.ExitError{Code: report.ExitUnreadable, Err: err}
 	}
-	all, rows := []pendingRestart{}, [][]string{{"NAME", "PHASE", "UNITS", "RECORD"}}
+
+	all := []pendingRestart{}
+	rows := [][]string{{"NAME", "PHASE", "UNITS", "RECORD"}}
 	var broken []error
+
 	for _, one := range list {
 		p := newPendingRestart(one)
-		all, rows = append(all, p), append(rows, []string{p.Name, p.Phase, p.summary(), p.Path})
+		all = append(all, p)
+		rows = append(rows, []string{p.Name, p.Phase, p.summary(), p.Path})
 		broken = append(broken, one.Err)
 	}
+
 	switch {
 	case output == "json":
 		err = report.WriteJSON(env.Out, map[string]any{"restarts": all})
@@ -95,12 +101,15 @@ func listRestarts(ctx context.Context, env plugin.Env, output string) error {
 	default:
 		err = report.WriteTable(env.Out, rows)
 	}
+
 	if err != nil {
 		return err
 	}
+
 	if err := errors.Join(broken...); err != nil {
 		return &report.ExitError{Code: report.ExitUnreadable, Err: err}
 	}
+
 	return nil
 }
 
@@ -116,13 +125,23 @@ type pendingRestart struct {
 }
 
 func newPendingRestart(one restart.Entry) pendingRestart {
-	p := pendingRestart{Name: one.Name, Phase: one.Record.Phase, Units: one.Record.Names(), Reload: one.Record.Reload, Path: one.Path}
-	if one.Err != nil {
-		p.Phase, p.Error = "broken", report.OneLine(one.Err)
+	p := pendingRestart{
+		Name:   one.Name,
+		Phase:  one.Record.Phase,
+		Units:  one.Record.Names(),
+		Reload: one.Record.Reload,
+		Path:   one.Path,
 	}
+
+	if one.Err != nil {
+		p.Phase = "broken"
+		p.Error = report.OneLine(one.Err)
+	}
+
 	if p.Units == nil {
 		p.Units = []string{}
 	}
+
 	return p
 }
 
@@ -134,53 +153,71 @@ func (p pendingRestart) summary() string {
 	case p.Reload:
 		return restart.Reload
 	}
+
 	return "(none)"
 }
 
 // dropRestarts removes the records that env.Args names, under the host's lock.
 func dropRestarts(ctx context.Context, env plugin.Env) (err error) {
 	if len(env.Args) == 0 {
-		return &report.ExitError{Code: report.ExitUsage, Err: errors.New("specify at least one name from keel restarts")}
-	}
-	for _, name := range env.Args {
-		if strings.Contains(name, "/") {
-			return &report.ExitError{Code: report.ExitUsage, Err: fmt.Errorf("name %q: must not contain a slash: use a name from keel restarts", name)}
+		return &report.ExitError{
+			Code: report.ExitUsage,
+			Err:  errors.New("specify at least one name from keel restarts"),
 		}
 	}
+
+	for _, name := range env.Args {
+		if strings.Contains(name, "/") {
+			return &report.ExitError{
+				Code: report.ExitUsage,
+				Err:  fmt.Errorf("name %q: must not contain a slash: use a name from keel restarts", name),
+			}
+		}
+	}
+
 	if err := env.RequireRoot("root"); err != nil {
 		return err
 	}
+
 	tree, err := host.OpenTree(env.Root)
 	if err != nil {
 		return &report.ExitError{Code: report.ExitUnreadable, Err: err}
 	}
 	defer func() { err = errors.Join(err, tree.Close()) }()
+
 	unlock, err := env.Lock(ctx, tree, "keel restarts drop")
 	if err != nil {
 		return err
 	}
 	defer unlock()
+
 	list, err := restart.List(ctx, tree, JournalDir, Suffix)
 	if err != nil {
 		return &report.ExitError{Code: report.ExitUnreadable, Err: err}
 	}
+
 	chosen, err := named(list, env.Args)
 	if err != nil {
 		return err
 	}
+
 	for _, one := range chosen {
 		if err := restart.NewFile(tree, one.Path).Clear(ctx); err != nil {
 			return fmt.Errorf("drop %s: %w", one.Name, err)
 		}
+
 		p := newPendingRestart(one)
 		text := p.Phase + " " + p.summary()
 		if one.Err != nil {
 			text = "broken record " + p.Path
 		}
-		if _, err := fmt.Fprintf(env.Out, "dropped   %s: %s\n", document.Printable(one.Name), document.Printable(text)); err != nil {
+
+		_, err := fmt.Fprintf(env.Out, "dropped   %s: %s\n", document.Printable(one.Name), document.Printable(text))
+		if err != nil {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -190,6 +227,7 @@ func named(list []restart.Entry, names []string) (chosen []restart.Entry, err er
 	for _, one := range list {
 		all = append(all, one.Name)
 	}
+
 	var unknown []error
 	for i, name := range names {
 		at := slices.Index(all, name)
@@ -202,8 +240,10 @@ func named(list []restart.Entry, names []string) (chosen []restart.Entry, err er
 			if near := document.Nearest(name, all); near != "" {
 				hint = "did you mean " + near + "?"
 			}
+
 			unknown = append(unknown, fmt.Errorf("no restart of %q is pending: %s", name, hint))
 		}
 	}
+
 	return chosen, errors.Join(unknown...)
 }

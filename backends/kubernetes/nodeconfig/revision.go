@@ -30,10 +30,11 @@ type Revision struct {
 }
 
 type revisionContent struct {
-	Type             string
-	Params           map[string]string
-	Resources        []v1alpha1.Resource
-	Services, Reload []string
+	Type      string
+	Params    map[string]string
+	Resources []v1alpha1.Resource
+	Services  []string
+	Reload    []string
 
 	Sensitive       bool
 	SecretResources map[string]bool
@@ -46,6 +47,7 @@ func checksum(spec v1alpha1.NodeConfigSpec, sensitive bool) string {
 	for _, r := range spec.AllResources() {
 		sum.Write(packed([]any{r.Name, r.Type, r.When, r.Params}))
 	}
+
 	sum.Write(packed([]any{spec.Services, spec.Reload, strconv.FormatBool(sensitive)}))
 	return hex.EncodeToString(sum.Sum(nil))
 }
@@ -56,11 +58,18 @@ func (c *Config) Revision() (*Revision, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	var content bytes.Buffer
 	err = gob.NewEncoder(&content).Encode(revisionContent{
 		spec.Type, spec.Params, spec.Resources, spec.Services, spec.Reload, c.sensitive, c.secretResources, c.Hidden,
 	})
-	return &Revision{revisionID(c.UID, c.Rollout, c.inputs), checksum(spec, c.sensitive), c.claims, content.Bytes()}, err
+
+	return &Revision{
+		revisionID(c.UID, c.Rollout, c.inputs),
+		checksum(spec, c.sensitive),
+		c.claims,
+		content.Bytes(),
+	}, err
 }
 
 // RevisionID returns the ID that agents report for a NodeConfig with a rollout, once they have
@@ -70,6 +79,7 @@ func RevisionID(nc *v1alpha1.NodeConfig, find func(key string) (*v1alpha1.Data, 
 	if err != nil {
 		return "", err
 	}
+
 	_, marked := nc.Annotations[v1alpha1.SensitiveAnnotation]
 	return revisionID(nc.UID, nc.Spec.Rollout, checksum(nc.Spec, marked)+read.digest), nil
 }
@@ -84,15 +94,30 @@ func (c *Config) At(r *Revision) (*Config, error) {
 	var content revisionContent
 	err := gob.NewDecoder(bytes.NewReader(r.Content)).Decode(&content)
 	at := *c
-	at.Spec = v1alpha1.NodeConfigSpec{Type: content.Type, Params: content.Params, Resources: content.Resources, Services: content.Services, Reload: content.Reload}
+
+	at.Spec = v1alpha1.NodeConfigSpec{
+		Type:      content.Type,
+		Params:    content.Params,
+		Resources: content.Resources,
+		Services:  content.Services,
+		Reload:    content.Reload,
+	}
 	if err != nil || checksum(at.Spec, content.Sensitive) != r.Checksum {
 		return nil, fmt.Errorf("the stored revision %s is corrupt", r.ID)
 	}
-	at.packed, at.Err, at.Last, at.Excluded = nil, nil, nil, false
-	at.sensitive, at.secretResources, at.Hidden = content.Sensitive, content.SecretResources, content.Hidden
+
+	at.packed = nil
+	at.Err = nil
+	at.Last = nil
+	at.Excluded = false
+	at.sensitive = content.Sensitive
+	at.secretResources = content.SecretResources
+	at.Hidden = content.Hidden
+
 	if at.sensitive {
 		at.sensitiveUnits = slices.Concat(c.sensitiveUnits, content.Services, content.Reload)
 	}
+
 	return &at, nil
 }
 
@@ -101,6 +126,7 @@ func (c *Config) Retaining(claims []string) *Config {
 	if len(claims) == 0 || slices.Equal(claims, c.claims) {
 		return c
 	}
+
 	with := *c
 	with.retained = claims
 	return &with
@@ -118,7 +144,8 @@ func Journals(name string) []string {
 func checkRollout(problems *document.Problems, spec v1alpha1.NodeConfigSpec) {
 	for at, r := range spec.AllResources() {
 		if spec.Rollout != nil && r.Type == "package" && r.Params["ensure"] == "latest" {
-			problems.Add(at.Key("params").Key("ensure"), "latest would upgrade all nodes outside the rollout: pin a version, or remove spec.rollout")
+			problems.Add(at.Key("params").Key("ensure"),
+				"latest would upgrade all nodes outside the rollout: pin a version, or remove spec.rollout")
 		}
 	}
 }

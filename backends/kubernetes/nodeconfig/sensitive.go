@@ -20,18 +20,21 @@ type sensitive struct {
 
 func (s sensitive) Observe(ctx context.Context) (declared, observed drift.State, err error) {
 	defer s.redactPanic()
+
 	declared, observed, err = s.Planner.Observe(ctx)
 	if err != nil {
 		return nil, nil, s.err(err)
 	}
+
 	secret := map[string]bool{} // paths
 	for _, state := range []drift.State{declared, observed} {
 		for _, field := range state {
-			if s.leaks(drift.Text(field.Value)) || field.Display != nil && s.leaks(drift.Text(field.Display)) {
+			if s.leaks(drift.Text(field.Value)) || (field.Display != nil && s.leaks(drift.Text(field.Display))) {
 				secret[field.Path.String()] = true
 			}
 		}
 	}
+
 	return s.state(declared, secret), s.state(observed, secret), nil
 }
 
@@ -46,11 +49,15 @@ func (s sensitive) state(state drift.State, secret map[string]bool) drift.State 
 	for i, field := range state {
 		field.Note = s.text(field.Note)
 		field.Hint = s.text(field.Hint)
+
 		if secret[field.Path.String()] {
-			field.Value, field.Display = s.value(field.Value), nil
+			field.Value = s.value(field.Value)
+			field.Display = nil
 		}
+
 		shown[i] = field
 	}
+
 	return shown
 }
 
@@ -62,7 +69,10 @@ func (s sensitive) value(value any) any {
 		v.Reason = s.text(v.Reason)
 		return v
 	case drift.Skip:
-		v.Reason, v.Value, v.Withhold = s.text(v.Reason), nil, true
+		v.Reason = s.text(v.Reason)
+		v.Value = nil
+		v.Withhold = true
+
 		return v
 	default:
 		return drift.NewSecret(fmt.Appendf(nil, "%T %q", v, v))
@@ -71,9 +81,13 @@ func (s sensitive) value(value any) any {
 
 func (s sensitive) Plan(ctx context.Context, r drift.Report) ([]drift.Step, error) {
 	defer s.redactPanic()
+
 	steps, err := s.Planner.Plan(ctx, r)
 	for i, step := range steps {
-		steps[i].Text, steps[i].Note, steps[i].Refuse = s.text(step.Text), s.text(step.Note), s.text(step.Refuse)
+		steps[i].Text = s.text(step.Text)
+		steps[i].Note = s.text(step.Note)
+		steps[i].Refuse = s.text(step.Refuse)
+
 		if do := step.Do; do != nil {
 			steps[i].Do = func(ctx context.Context) (bool, error) {
 				defer s.redactPanic()
@@ -81,6 +95,7 @@ func (s sensitive) Plan(ctx context.Context, r drift.Report) ([]drift.Step, erro
 				return changed, s.err(err)
 			}
 		}
+
 		if undo := step.Undo; undo != nil {
 			steps[i].Undo = func(ctx context.Context) error {
 				defer s.redactPanic()
@@ -88,6 +103,7 @@ func (s sensitive) Plan(ctx context.Context, r drift.Report) ([]drift.Step, erro
 			}
 		}
 	}
+
 	return steps, s.err(err)
 }
 
@@ -117,18 +133,21 @@ func (h redactor) leaks(text string) bool {
 	if len(text) > maxScanLength {
 		return true
 	}
+
 	has := func(part string) bool { return len(part) >= minSecretLength && strings.Contains(text, part) }
 	for _, value := range h.values {
 		quoted := strconv.Quote(value)
 		if has(value) || has(quoted[1:len(quoted)-1]) || has(base64.RawStdEncoding.EncodeToString([]byte(value))) {
 			return true
 		}
+
 		for line := range strings.Lines(value) {
 			if has(strings.TrimSpace(line)) {
 				return true
 			}
 		}
 	}
+
 	return false
 }
 
@@ -144,8 +163,10 @@ func (h redactor) err(err error) error {
 	if err == nil || !h.leaks(err.Error()) {
 		return err
 	}
+
 	if wait := (*drift.Wait)(nil); errors.As(err, &wait) {
 		return &drift.Wait{Until: wait.Until, GiveUp: wait.GiveUp, Reason: redactedText}
 	}
+
 	return errors.New(redactedText)
 }

@@ -52,6 +52,7 @@ func (s *sequence) Observe(ctx context.Context) (declared, observed drift.State,
 	if err != nil {
 		return nil, nil, err
 	}
+
 	drifted := false
 	for _, r := range s.resources {
 		want, got, err := r.target(slices.Contains(pending, r.name)).Observe(ctx)
@@ -59,31 +60,41 @@ func (s *sequence) Observe(ctx context.Context) (declared, observed drift.State,
 		case err != nil && !drifted:
 			return nil, nil, fmt.Errorf("%s: %w", r.name, &ResourceError{r.name, err})
 		case err != nil:
-			want, got = drift.State{{Value: "applied"}}, drift.State{{Value: drift.UnknownFrom(err)}}
+			want = drift.State{{Value: "applied"}}
+			got = drift.State{{Value: drift.UnknownFrom(err)}}
 		case r.succeeded.Swap(false):
 			got = want
 		}
+
 		declared = append(declared, handler.Below(r.name, want)...)
+
 		for _, f := range handler.Below(r.name, got) {
 			if drifted {
 				f = provisional(f)
 			}
+
 			observed = append(observed, f)
 		}
+
 		if !drift.Compare(want, got).InSync() {
-			drifted, pending = true, append(pending, s.followers(r)...)
+			drifted = true
+			pending = append(pending, s.followers(r)...)
 		}
 	}
+
 	return declared, observed, nil
 }
 
 // provisional keeps an obstacle from blocking the plan, because an earlier resource may
 // remove it. If it does not, the resource's own step fails.
 func provisional(f drift.Field) drift.Field {
-	f.Hint, f.Note = cmp.Or(f.Note, f.Hint), ""
+	f.Hint = cmp.Or(f.Note, f.Hint)
+	f.Note = ""
+
 	if u, ok := f.Value.(drift.Unknown); ok && u.Kind != drift.Bug {
 		f.Value = drift.Unknown{Kind: drift.Unset, Reason: u.Reason}
 	}
+
 	return f
 }
 
@@ -94,6 +105,7 @@ func (s *sequence) followers(r *resource) (names []string) {
 			names = append(names, other.name)
 		}
 	}
+
 	return names
 }
 
@@ -102,6 +114,7 @@ func (s *sequence) Texts(ctx context.Context) drift.Texts {
 	for _, r := range s.resources {
 		parts[r.name] = drift.TextsOf(ctx, r.target(false))
 	}
+
 	return drift.Texts{Parts: parts}
 }
 
@@ -113,6 +126,7 @@ func (r *resource) findings(report drift.Report) (own drift.Report) {
 			own = append(own, f)
 		}
 	}
+
 	return own
 }
 
@@ -121,12 +135,16 @@ func (s *sequence) Plan(ctx context.Context, report drift.Report) ([]drift.Step,
 	var steps []drift.Step
 	var all []drift.Path
 	plain := false
+
 	for _, r := range s.resources {
-		all, plain = append(all, drift.Path{r.name}), plain || r.plain
+		all = append(all, drift.Path{r.name})
+		plain = plain || r.plain
+
 		own := r.findings(report)
 		if own.InSync() && len(steps) == 0 {
 			continue
 		}
+
 		planned, err := r.target(false).Plan(ctx, own)
 		if err != nil {
 			return nil, fmt.Errorf("%s: %w", r.name, err)
@@ -134,23 +152,37 @@ func (s *sequence) Plan(ctx context.Context, report drift.Report) ([]drift.Step,
 		if len(planned) == 0 {
 			continue // when is false
 		}
+
 		steps = append(steps, drift.Step{
-			Text: "apply " + r.name, Detail: planned[0].Text, Irreversible: planned[0].Irreversible, Writes: []drift.Path{{r.name}}, Recheck: own.InSync(),
-			Do:     func(ctx context.Context) (bool, error) { return run.apply(ctx, r) },
-			DryRun: func(ctx context.Context) error { s.warnProvisional(ctx, r); return nil },
+			Text:         "apply " + r.name,
+			Detail:       planned[0].Text,
+			Irreversible: planned[0].Irreversible,
+			Writes:       []drift.Path{{r.name}},
+			Recheck:      own.InSync(),
+			Do:           func(ctx context.Context) (bool, error) { return run.apply(ctx, r) },
+			DryRun: func(ctx context.Context) error {
+				s.warnProvisional(ctx, r)
+				return nil
+			},
 		})
 	}
+
 	steps = append(steps,
 		drift.Step{Text: "verify resources", Writes: all, Recheck: true, Do: run.verify},
 		// A required reboot is reported last, so that it holds back neither resources nor restarts.
 		drift.Step{
-			Text: "apply resources", Writes: all, Recheck: true, Deferred: true,
-			Do:     run.restate,
-			Verify: func(context.Context) error { return run.reboot },
+			Text:     "apply resources",
+			Writes:   all,
+			Recheck:  true,
+			Deferred: true,
+			Do:       run.restate,
+			Verify:   func(context.Context) error { return run.reboot },
 		})
 	for i := range steps {
-		steps[i].Field, steps[i].AllowUnknown = "resources", plain
+		steps[i].Field = "resources"
+		steps[i].AllowUnknown = plain
 	}
+
 	return steps, nil
 }
 
@@ -171,11 +203,14 @@ type sequenceRun struct {
 
 func (s *sequenceRun) apply(ctx context.Context, r *resource) (bool, error) {
 	changed, err := s.ensure(ctx, r)
-	if reboot, ok := errors.AsType[*handler.RebootRequiredError](err); ok {
-		s.awaitingReboot[r.name], s.reboot = true, cmp.Or(s.reboot, fmt.Errorf("%s: %w", r.name, reboot))
+	reboot, ok := errors.AsType[*handler.RebootRequiredError](err)
+	if ok {
+		s.awaitingReboot[r.name] = true
+		s.reboot = cmp.Or(s.reboot, fmt.Errorf("%s: %w", r.name, reboot))
 	} else if err != nil {
 		return changed, &ResourceError{r.name, err}
 	}
+
 	r.succeeded.Store(r.plain)
 	return changed, nil
 }
@@ -186,18 +221,23 @@ func (s *sequence) ensure(ctx context.Context, r *resource) (changed bool, err e
 	if err != nil {
 		return false, err
 	}
-	triggered, followers := slices.Contains(pending, r.name), s.followers(r)
+
+	triggered := slices.Contains(pending, r.name)
+	followers := s.followers(r)
 	extended := slices.Compact(slices.Sorted(slices.Values(slices.Concat(pending, followers))))
 	dirty := triggered
+
 	res := drift.Ensure(ctx, r.target(triggered), drift.Options{
 		Hook: func(ctx context.Context, _ int, _ drift.Step, done *drift.Outcome) error {
 			if done != nil || len(followers) == 0 {
 				return nil
 			}
+
 			dirty = true
 			return s.triggers.save(ctx, extended)
 		},
 	})
+
 	if !dirty {
 		return res.Changed, res.Err
 	}
@@ -207,6 +247,7 @@ func (s *sequence) ensure(ctx context.Context, r *resource) (changed bool, err e
 	if res.Err == nil {
 		pending = slices.DeleteFunc(pending, func(name string) bool { return name == r.name })
 	}
+
 	return res.Changed, errors.Join(res.Err, s.triggers.save(ctx, pending))
 }
 
@@ -224,10 +265,12 @@ func (s *sequenceRun) verify(ctx context.Context) (changed bool, err error) {
 		if r.plain || s.awaitingReboot[r.name] {
 			continue
 		}
+
 		res := drift.Check(ctx, r.target(false))
 		if res.Err != nil {
 			return false, fmt.Errorf("%s: %w", r.name, &ResourceError{r.name, res.Err})
 		}
+
 		for _, f := range res.Before {
 			if f.Verdict == drift.Drift {
 				return false, fmt.Errorf("%s was undone by a later resource or another program: %s: declared %s, observed %s",
@@ -235,5 +278,6 @@ func (s *sequenceRun) verify(ctx context.Context) (changed bool, err error) {
 			}
 		}
 	}
+
 	return false, nil
 }

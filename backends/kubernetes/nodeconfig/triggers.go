@@ -32,9 +32,12 @@ func (t triggers) load() (names []string, err error) {
 	if err != nil {
 		return nil, fmt.Errorf("read pending commands: %w", err)
 	}
+
 	if err := json.Unmarshal(data, &names); err != nil {
-		return nil, fmt.Errorf("read pending commands: %w: run the onChange commands manually, then remove %s", err, t.path)
+		return nil, fmt.Errorf("read pending commands: %w: run the onChange commands manually, then remove %s",
+			err, t.path)
 	}
+
 	return names, nil
 }
 
@@ -43,9 +46,11 @@ func (t triggers) save(ctx context.Context, names []string) error {
 		_, err := t.tree.Own().Remove(t.path)
 		return err
 	}
+
 	data, err := json.Marshal(names)
 	if err == nil {
 		_, err = t.tree.Own().Put(ctx, t.path, bytes.NewReader(data), host.Attr{Fresh: 0o644, Parents: 0o755})
 	}
+
 	return err
 }

@@ -29,6 +29,7 @@ func agentPods() cache.ByObject {
 				pod.Spec = corev1.PodSpec{NodeName: pod.Spec.NodeName, HostPID: pod.Spec.HostPID}
 				pod.Status = corev1.PodStatus{Conditions: pod.Status.Conditions}
 			}
+
 			return obj, nil
 		},
 	}
@@ -40,13 +41,20 @@ func mayWatchPods(ctx context.Context, c client.WithWatch) (bool, error) {
 	err := c.List(ctx, &pods, client.Limit(1))
 	if err == nil {
 		var w watch.Interface
-		if w, err = c.Watch(ctx, &pods, &client.ListOptions{Raw: &metav1.ListOptions{ResourceVersion: pods.ResourceVersion}}); err == nil {
+		w, err = c.Watch(
+			ctx,
+			&pods,
+			&client.ListOptions{Raw: &metav1.ListOptions{ResourceVersion: pods.ResourceVersion}},
+		)
+		if err == nil {
 			w.Stop()
 		}
 	}
+
 	if apierrors.IsForbidden(err) {
 		return false, nil
 	}
+
 	return err == nil, err
 }
 
@@ -54,20 +62,24 @@ func newAgents(pods []corev1.Pod) agents {
 	a := agents{}
 	for i := range pods {
 		pod := &pods[i]
+
 		// Anyone can copy the label, but Pod Security admits hostPID only in privileged namespaces.
 		if !pod.Spec.HostPID {
 			continue
 		}
+
 		a[pod.Spec.NodeName] = a[pod.Spec.NodeName] || slices.ContainsFunc(pod.Status.Conditions, func(c corev1.PodCondition) bool {
 			return c.Type == corev1.PodReady && c.Status == corev1.ConditionTrue
 		})
 	}
+
 	return a
 }
 
 // status describes a node's agent. Its absence is a problem only if a NodeConfig selects the node.
 func (a agents) status(node string, selected bool) ui.Cell {
-	switch ready, exists := a[node]; {
+	ready, exists := a[node]
+	switch {
 	case a == nil:
 		return ui.Cell{Text: "Unknown: may not watch Pods"}
 	case ready:
@@ -77,5 +89,6 @@ func (a agents) status(node string, selected bool) ui.Cell {
 	case selected:
 		return ui.Cell{Text: "No Pod", State: ui.Pending}
 	}
+
 	return ui.Cell{Text: "No Pod"}
 }

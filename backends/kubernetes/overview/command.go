@@ -35,26 +35,36 @@ type settings struct {
 
 // Command returns keel ui.
 func Command() plugin.Command {
-	return ui.Command(func() any { return &settings{} }, func(ctx context.Context, env plugin.Env, flags any) error {
+	return ui.Command(func() any {
+		return &settings{}
+	}, func(ctx context.Context, env plugin.Env, flags any) error {
 		s := flags.(*settings)
 		config, err := s.Config()
 		if err != nil {
-			return &report.ExitError{Code: report.ExitUnreadable, Err: fmt.Errorf("%w; for jails, use --backend jail", err)}
+			return &report.ExitError{
+				Code: report.ExitUnreadable,
+				Err:  fmt.Errorf("%w; for jails, use --backend jail", err),
+			}
 		}
+
 		klog.SetLogger(logr.Discard()) // the page shows the errors
 		log.SetLogger(logr.Discard())
 
 		var conn *connection
 		defer func() { conn.close() }()
+
 		return ui.Serve(ctx, env, s.Options, serverName(config.Host), func(ctx context.Context) (_ []ui.Table, err error) {
 			// After an outage, informers back off for up to a minute and serve outdated
 			// objects without an error. A new cache is current once it has synced.
 			if conn == nil || conn.broken.Load() != nil {
 				conn.close()
-				if conn, err = connect(ctx, config); err != nil {
+
+				conn, err = connect(ctx, config)
+				if err != nil {
 					return nil, kubeclient.ExitError(err)
 				}
 			}
+
 			tables, err := conn.read(ctx, env.Now())
 			return tables, kubeclient.ExitError(err)
 		})
@@ -75,38 +85,60 @@ type connection struct {
 }
 
 func connect(ctx context.Context, config *rest.Config) (_ *connection, err error) {
-	c, options := new(connection), controller.CacheOptions()
-	options.DefaultWatchErrorHandler = func(_ context.Context, _ *toolscache.Reflector, err error) { c.broken.Store(&err) }
+	c := new(connection)
+	options := controller.CacheOptions()
+
+	options.DefaultWatchErrorHandler = func(_ context.Context, _ *toolscache.Reflector, err error) {
+		c.broken.Store(&err)
+	}
+
 	config = rest.CopyConfig(config)
 	config.WarningHandler = rest.NoWarnings{}
 	config.Wrap(func(next http.RoundTripper) http.RoundTripper { return failureDetector{next, c} })
 	limited := rest.CopyConfig(config)
 	limited.Timeout = requestTimeout
+
 	live, err := client.NewWithWatch(limited, client.Options{Scheme: options.Scheme})
 	if err != nil {
 		return nil, err
 	}
+
 	// An informer would retry forever if a CRD or a permission is missing.
-	for _, list := range []client.ObjectList{&corev1.NodeList{}, &v1alpha1.NodeConfigList{}, &v1alpha1.NodeStateList{}} {
+	lists := []client.ObjectList{
+		&corev1.NodeList{},
+		&v1alpha1.NodeConfigList{},
+		&v1alpha1.NodeStateList{},
+	}
+	for _, list := range lists {
 		if err := live.List(ctx, list, client.Limit(1)); err != nil {
 			return nil, err
 		}
 	}
-	if c.seesPods, err = mayWatchPods(ctx, live); err != nil {
+
+	c.seesPods, err = mayWatchPods(ctx, live)
+	if err != nil {
 		return nil, err
 	}
+
 	c.broken.Store(nil) // a forbidden watch of the Pods is not a failure
+
 	if c.seesPods {
 		options.ByObject = map[client.Object]cache.ByObject{&corev1.Pod{}: agentPods()}
 	}
-	c.live, options.Mapper = live, live.RESTMapper()
-	if c.cache, err = cache.New(config, options); err != nil {
+
+	c.live = live
+	options.Mapper = live.RESTMapper()
+
+	c.cache, err = cache.New(config, options)
+	if err != nil {
 		return nil, err
 	}
+
 	watching, stop := context.WithCancel(context.WithoutCancel(ctx))
 	c.stop = stop
 	go func() { _ = c.cache.Start(watching) }() // fails only if it was started before
 	c.cache.WaitForCacheSync(watching)
+
 	return c, nil
 }
 
@@ -118,25 +150,32 @@ func (c *connection) close() {
 
 func (c *connection) read(ctx context.Context, now time.Time) ([]ui.Table, error) {
 	var policy v1alpha1.RolloutPolicy // not cached, so that every read tests the connection
-	if err := c.live.Get(ctx, client.ObjectKey{Name: v1alpha1.RolloutPolicyName}, &policy); client.IgnoreNotFound(err) != nil {
+	err := c.live.Get(ctx, client.ObjectKey{Name: v1alpha1.RolloutPolicyName}, &policy)
+	if client.IgnoreNotFound(err) != nil {
 		return nil, err
 	}
+
 	var nodes corev1.NodeList
 	if err := c.cache.List(ctx, &nodes, client.UnsafeDisableDeepCopy); err != nil {
 		return nil, err
 	}
+
 	var agents agents
 	if c.seesPods {
 		var pods corev1.PodList
 		if err := c.cache.List(ctx, &pods, client.UnsafeDisableDeepCopy); err != nil {
 			return nil, err
 		}
+
 		agents = newAgents(pods.Items)
 	}
+
 	configs, err := controller.Survey(ctx, c.cache, &policy, now)
+
 	if broken := c.broken.Load(); broken != nil {
 		return nil, *broken
 	}
+
 	return tables(configs, nodes.Items, agents, &policy), err
 }
 
@@ -148,12 +187,14 @@ type failureDetector struct {
 
 func (d failureDetector) RoundTrip(req *http.Request) (*http.Response, error) {
 	res, err := d.next.RoundTrip(req)
-	switch query := req.URL.Query(); {
+	query := req.URL.Query()
+	switch {
 	case err != nil:
 		d.conn.broken.Store(&err)
 	// If a server rejects a streaming list, the reflector falls back to a plain one.
 	case res.StatusCode >= http.StatusBadRequest && query.Has("watch") && !query.Has("sendInitialEvents"):
 		d.conn.broken.Store(new(fmt.Errorf("watch %s: %s", req.URL.Path, res.Status)))
 	}
+
 	return res, err
 }

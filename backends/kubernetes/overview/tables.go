@@ -16,11 +16,17 @@ import (
 	"github.com/tlspu/keel/core/ui"
 )
 
-func tables(configs []controller.ConfigSurvey, nodes []corev1.Node, agents agents, policy *v1alpha1.RolloutPolicy) []ui.Table {
+func tables(
+	configs []controller.ConfigSurvey,
+	nodes []corev1.Node,
+	agents agents,
+	policy *v1alpha1.RolloutPolicy,
+) []ui.Table {
 	// This is also the order of the grid's columns, most of which may be off screen.
 	slices.SortFunc(configs, func(a, b controller.ConfigSurvey) int {
 		return cmp.Or(cmp.Compare(configState(b), configState(a)), cmp.Compare(a.Name, b.Name))
 	})
+
 	return []ui.Table{failureTable(configs), configTable(configs), nodeTable(configs, nodes, agents, policy)}
 }
 
@@ -33,6 +39,7 @@ func configState(c controller.ConfigSurvey) ui.State {
 	case c.Counts.Matched == 0: // not green, because the selector may have a typo
 		return 0
 	}
+
 	return ui.OK
 }
 
@@ -46,45 +53,83 @@ func failureTable(configs []controller.ConfigSurvey) ui.Table {
 				byCause[result.Message] = append(byCause[result.Message], node)
 			}
 		}
+
 		for _, cause := range slices.Sorted(maps.Keys(byCause)) {
 			nodes := byCause[cause]
 			where := slices.Min(nodes)
 			if len(nodes) > 1 {
 				where += fmt.Sprintf(" and %d more", len(nodes)-1)
 			}
-			t.Rows = append(t.Rows, ui.Row{Cells: []ui.Cell{{Text: c.Name}, {Text: where, State: ui.Failed}, {Text: cause}}, Keywords: strings.Join(nodes, " ")})
+
+			t.Rows = append(t.Rows, ui.Row{
+				Cells:    []ui.Cell{{Text: c.Name}, {Text: where, State: ui.Failed}, {Text: cause}},
+				Keywords: strings.Join(nodes, " "),
+			})
 		}
 	}
+
 	return t
 }
 
 func configTable(configs []controller.ConfigSurvey) ui.Table {
 	t := ui.Table{Title: "NodeConfigs", Columns: []string{"Name", "Status", "Up to date", "Message"}}
 	for _, c := range configs {
-		progress := ui.Cell{Text: fmt.Sprintf("%d/%d", c.Counts.Ready, c.Counts.Matched), Bar: &ui.Bar{Value: int64(c.Counts.Ready), Max: int64(c.Counts.Matched)}}
-		t.Rows = append(t.Rows, ui.Row{Cells: []ui.Cell{{Text: c.Name}, {Text: c.Ready.Reason, State: configState(c)}, progress, {Text: c.Ready.Message}}})
+		progress := ui.Cell{
+			Text: fmt.Sprintf("%d/%d", c.Counts.Ready, c.Counts.Matched),
+			Bar:  &ui.Bar{Value: int64(c.Counts.Ready), Max: int64(c.Counts.Matched)},
+		}
+
+		t.Rows = append(
+			t.Rows,
+			ui.Row{
+				Cells: []ui.Cell{
+					{Text: c.Name},
+					{Text: c.Ready.Reason, State: configState(c)},
+					progress,
+					{Text: c.Ready.Message},
+				},
+			},
+		)
 	}
+
 	return t
 }
 
-func nodeTable(configs []controller.ConfigSurvey, nodes []corev1.Node, agents agents, policy *v1alpha1.RolloutPolicy) ui.Table {
+func nodeTable(
+	configs []controller.ConfigSurvey,
+	nodes []corev1.Node,
+	agents agents,
+	policy *v1alpha1.RolloutPolicy,
+) ui.Table {
 	t := ui.Table{Title: "Nodes", Columns: []string{"Name", "Status", "Agent"}, GridFrom: 3}
 	for _, c := range configs {
 		t.Columns = append(t.Columns, c.Name)
 	}
+
 	slots := map[string]v1alpha1.Slot{}
 	for _, slot := range policy.Status.Slots {
 		slots[slot.Node] = slot
 	}
+
 	for i := range nodes {
 		n := rollout.NewNode(&nodes[i])
-		selected := slices.ContainsFunc(configs, func(c controller.ConfigSurvey) bool { return c.Nodes[n.Name].Reason != "" })
-		cells := append(make([]ui.Cell, 0, len(t.Columns)), ui.Cell{Text: n.Name}, nodeStatus(n, slots[n.Name]), agents.status(n.Name, selected))
+		selected := slices.ContainsFunc(configs, func(c controller.ConfigSurvey) bool {
+			return c.Nodes[n.Name].Reason != ""
+		})
+
+		cells := append(
+			make([]ui.Cell, 0, len(t.Columns)),
+			ui.Cell{Text: n.Name},
+			nodeStatus(n, slots[n.Name]),
+			agents.status(n.Name, selected),
+		)
 		for _, c := range configs {
 			cells = append(cells, resultCell(c.Nodes[n.Name]))
 		}
+
 		t.Rows = append(t.Rows, ui.Row{Cells: cells, Keywords: n.Labels.String()})
 	}
+
 	slices.SortFunc(t.Rows, func(a, b ui.Row) int { return cmp.Compare(a.Cells[0].Text, b.Cells[0].Text) })
 	return t
 }
@@ -100,6 +145,7 @@ func nodeStatus(n *rollout.Node, slot v1alpha1.Slot) ui.Cell {
 	case n.Cordoned:
 		return ui.Cell{Text: "Cordoned", State: ui.Pending}
 	}
+
 	return ui.Cell{Text: "Ready", State: ui.OK}
 }
 

@@ -55,6 +55,7 @@ func Join(nodes []corev1.Node, states []v1alpha1.NodeState) []*Node {
 	for i := range states {
 		byName[states[i].Name] = &states[i]
 	}
+
 	joined := make([]*Node, len(nodes))
 	for i := range nodes {
 		joined[i] = NewNode(&nodes[i])
@@ -63,21 +64,28 @@ func Join(nodes []corev1.Node, states []v1alpha1.NodeState) []*Node {
 			joined[i].State = s
 		}
 	}
+
 	return joined
 }
 
 // NewNode returns a Node with an empty State.
 func NewNode(node *corev1.Node) *Node {
 	n := &Node{
-		Name: node.Name, UID: node.UID, Labels: node.Labels, Cordoned: node.Spec.Unschedulable,
-		Starting: slices.ContainsFunc(node.Spec.Taints, IsStartupTaint), State: &v1alpha1.NodeState{},
+		Name:     node.Name,
+		UID:      node.UID,
+		Labels:   node.Labels,
+		Cordoned: node.Spec.Unschedulable,
+		Starting: slices.ContainsFunc(node.Spec.Taints, IsStartupTaint),
+		State:    &v1alpha1.NodeState{},
 	}
+
 	n.CordonedFor, _ = strconv.ParseInt(node.Annotations[v1alpha1.CordonAnnotation], 10, 64) // anything else is not ours
 	for _, c := range node.Status.Conditions {
 		if c.Type == corev1.NodeReady {
 			n.Ready = c.Status == corev1.ConditionTrue
 		}
 	}
+
 	return n
 }
 
@@ -101,9 +109,11 @@ func Enabled(nc *v1alpha1.NodeConfig) bool {
 // Selector returns the selector for nc's nodes. An invalid one matches all nodes, because
 // all of them report the error.
 func Selector(nc *v1alpha1.NodeConfig) labels.Selector {
-	if s, err := metav1.LabelSelectorAsSelector(nc.Spec.NodeSelector); err == nil && nc.Spec.NodeSelector != nil {
+	s, err := metav1.LabelSelectorAsSelector(nc.Spec.NodeSelector)
+	if err == nil && nc.Spec.NodeSelector != nil {
 		return s
 	}
+
 	return labels.Everything()
 }
 
@@ -114,5 +124,6 @@ func Progress(policy *v1alpha1.RolloutPolicy, nc *v1alpha1.NodeConfig) *v1alpha1
 			return &p
 		}
 	}
+
 	return nil
 }

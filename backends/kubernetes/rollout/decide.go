@@ -27,35 +27,48 @@ type Decision struct {
 	// Grants are the new values of NodeState spec.grant.
 	Grants map[string]v1alpha1.Grant
 	// Cordon and Drain map nodes to the grant that requires it.
-	Cordon, Drain map[string]int64
-	Uncordon      []string
+	Cordon   map[string]int64
+	Drain    map[string]int64
+	Uncordon []string
 }
 
 // Acts reports whether there is anything to do besides storing Status.
-func (d Decision) Acts() bool { return len(d.Grants)+len(d.Cordon)+len(d.Drain)+len(d.Uncordon) > 0 }
+func (d Decision) Acts() bool {
+	return len(d.Grants)+len(d.Cordon)+len(d.Drain)+len(d.Uncordon) > 0
+}
 
 // Decide returns the next step of all rollouts.
 func Decide(c Cluster) Decision {
 	c.Now = c.Now.Truncate(time.Second) // as the API stores it
-	c.Nodes = slices.SortedFunc(slices.Values(c.Nodes), func(a, b *Node) int { return cmp.Compare(a.Name, b.Name) })
+
+	c.Nodes = slices.SortedFunc(slices.Values(c.Nodes), func(a, b *Node) int {
+		return cmp.Compare(a.Name, b.Name)
+	})
+
 	d := decider{
-		Cluster: c, slotted: map[string]bool{},
+		Cluster:  c,
+		slotted:  map[string]bool{},
 		Decision: Decision{Grants: map[string]v1alpha1.Grant{}, Cordon: map[string]int64{}, Drain: map[string]int64{}},
 	}
+
 	d.initGrantID()
 	d.collectRevisions()
 	slots := d.releaseSlots()
+
 	for _, r := range d.revisions {
 		d.detectLateFailures(r)
 	}
+
 	for _, slot := range slots {
 		d.advance(slot)
 	}
+
 	limits := newLimits(c, d.unavailable)
 	for _, r := range d.revisions {
 		d.assignSlots(r, limits)
 		d.record(r)
 	}
+
 	d.cleanUp()
 	return d.Decision
 }
@@ -77,13 +90,19 @@ func (d *decider) initGrantID() {
 			last = max(last, g.ID)
 		}
 	}
+
 	d.Status.LastGrantID = last
 }
 
 func (d *decider) node(name string) *Node {
-	if i, found := slices.BinarySearchFunc(d.Nodes, name, func(n *Node, name string) int { return cmp.Compare(n.Name, name) }); found {
+	i, found := slices.BinarySearchFunc(d.Nodes, name, func(n *Node, name string) int {
+		return cmp.Compare(n.Name, name)
+	})
+
+	if found {
 		return d.Nodes[i]
 	}
+
 	return nil
 }
 
@@ -93,23 +112,35 @@ func (d *decider) revision(config, id string) *revision {
 			return r
 		}
 	}
+
 	return nil
 }
 
 // collectRevisions merges the recorded rollouts with the agents' reports.
 func (d *decider) collectRevisions() {
-	configs := slices.DeleteFunc(slices.Clone(d.Configs), func(nc v1alpha1.NodeConfig) bool { return !Enabled(&nc) })
+	configs := slices.DeleteFunc(slices.Clone(d.Configs), func(nc v1alpha1.NodeConfig) bool {
+		return !Enabled(&nc)
+	})
+
 	slices.SortFunc(configs, func(a, b v1alpha1.NodeConfig) int { return cmp.Compare(a.Name, b.Name) })
+
 	for _, p := range d.Policy.Status.Rollouts {
-		if i := slices.IndexFunc(configs, func(nc v1alpha1.NodeConfig) bool { return nc.UID == p.UID }); i >= 0 {
+		i := slices.IndexFunc(configs, func(nc v1alpha1.NodeConfig) bool { return nc.UID == p.UID })
+		if i >= 0 {
 			d.revisions = append(d.revisions, &revision{RolloutProgress: *p.DeepCopy(), config: &configs[i]})
-		} else if p.State == v1alpha1.RolloutHalted && slices.ContainsFunc(d.Configs, func(nc v1alpha1.NodeConfig) bool { return nc.UID == p.UID && nc.Spec.Rollout != nil }) {
+		} else if p.State == v1alpha1.RolloutHalted &&
+			slices.ContainsFunc(d.Configs, func(nc v1alpha1.NodeConfig) bool {
+				return nc.UID == p.UID && nc.Spec.Rollout != nil
+			}) {
 			d.Status.Rollouts = append(d.Status.Rollouts, p) // a spell in Audit mode does not lift a halt
 		}
 	}
+
 	for i := range configs {
-		nc, selector := &configs[i], Selector(&configs[i])
+		nc := &configs[i]
+		selector := Selector(&configs[i])
 		var r *revision
+
 		for _, n := range d.Nodes {
 			report := n.Report(nc)
 			if report.UpdateRevision == "" {
@@ -118,12 +149,22 @@ func (d *decider) collectRevisions() {
 			if r == nil || r.Revision != report.UpdateRevision {
 				r = d.revision(nc.Name, report.UpdateRevision)
 			}
+
 			if r == nil {
-				r = &revision{config: nc, RolloutProgress: v1alpha1.RolloutProgress{
-					NodeConfig: nc.Name, UID: nc.UID, Revision: report.UpdateRevision, StartTime: metav1.NewTime(d.Now), FirstGrantID: d.Status.LastGrantID + 1,
-				}}
+				r = &revision{
+					config: nc,
+					RolloutProgress: v1alpha1.RolloutProgress{
+						NodeConfig:   nc.Name,
+						UID:          nc.UID,
+						Revision:     report.UpdateRevision,
+						StartTime:    metav1.NewTime(d.Now),
+						FirstGrantID: d.Status.LastGrantID + 1,
+					},
+				}
+
 				d.revisions = append(d.revisions, r)
 			}
+
 			r.observe(n, report, selector.Matches(n.Labels), d.Now)
 		}
 	}
@@ -133,12 +174,14 @@ func (d *decider) collectRevisions() {
 // update needs none, because it counts against the budgets anyway.
 func (d *decider) releaseSlots() (kept []v1alpha1.Slot) {
 	for _, slot := range d.Policy.Status.Slots {
-		n, r := d.node(slot.Node), d.revision(slot.Grant.NodeConfig, slot.Grant.Revision)
+		n := d.node(slot.Node)
+		r := d.revision(slot.Grant.NodeConfig, slot.Grant.Revision)
 		switch {
 		case n == nil || n.UID != slot.NodeUID:
 			if r != nil && !slot.Draining { // the agent may have accepted, even just before a revocation
 				d.resolveDeletion(slot, r)
 			}
+
 			continue
 		case n.State.Updating():
 			if r != nil && d.Now.Sub(slot.Since.Time) > r.spec().ProgressDeadline() {
@@ -148,14 +191,18 @@ func (d *decider) releaseSlots() (kept []v1alpha1.Slot) {
 			if r != nil {
 				r.LastProgressTime = new(metav1.NewTime(d.Now))
 			}
+
 			continue
 		case revoked(n, slot.Grant), slot.Grant.Revoked && slot.Draining: // the latter was never delivered
 			continue
 		case slot.Grant.Revoked && n.State.Name == "" && d.Now.Sub(slot.Since.Time) > time.Hour: // no agent recreates the NodeState
 			continue
 		}
-		kept, d.slotted[n.Name] = append(kept, slot), true
+
+		kept = append(kept, slot)
+		d.slotted[n.Name] = true
 	}
+
 	return kept
 }
 
@@ -163,9 +210,11 @@ func (d *decider) releaseSlots() (kept []v1alpha1.Slot) {
 // last version of its NodeState shows that, and garbage collection takes a moment.
 func (d *decider) resolveDeletion(slot v1alpha1.Slot, r *revision) {
 	slot.NodeDeletedTime = cmp.Or(slot.NodeDeletedTime, new(metav1.NewTime(d.Now)))
-	switch accepted, known := d.DeletedGrants[slot.Grant.ID]; {
+	accepted, known := d.DeletedGrants[slot.Grant.ID]
+	switch {
 	case !known && d.Now.Sub(slot.NodeDeletedTime.Time) < reportTimeout:
-		d.Status.Slots, r.active = append(d.Status.Slots, slot), append(r.active, "releasing "+slot.Node)
+		d.Status.Slots = append(d.Status.Slots, slot)
+		r.active = append(r.active, "releasing "+slot.Node)
 	case !known, accepted:
 		r.fail(slot.Node, "the Node was deleted during its update", d.Now)
 	}
@@ -180,12 +229,17 @@ func revoked(n *Node, g v1alpha1.Grant) bool {
 // detectLateFailures blames a revision for updated nodes that turn NotReady, unless
 // maintenance explains it or the rollout has long been idle.
 func (d *decider) detectLateFailures(r *revision) {
-	r.AlreadyNotReady = slices.DeleteFunc(r.AlreadyNotReady, func(name string) bool { n := d.node(name); return n == nil || n.Ready })
+	r.AlreadyNotReady = slices.DeleteFunc(r.AlreadyNotReady, func(name string) bool {
+		n := d.node(name)
+		return n == nil || n.Ready
+	})
+
 	if r.idle(d.Now) {
 		return
 	}
+
 	for _, n := range r.updated {
-		maintained := d.busy(n) || n.Starting || n.Cordoned && n.CordonedFor == 0
+		maintained := d.busy(n) || n.Starting || (n.Cordoned && n.CordonedFor == 0)
 		if !n.Ready && !maintained && !slices.Contains(r.AlreadyNotReady, n.Name) {
 			r.fail(n.Name, "the Node became NotReady after its update", d.Now)
 		}
@@ -194,48 +248,66 @@ func (d *decider) detectLateFailures(r *revision) {
 
 // advance takes a slot through cordon, drain and grant, or revokes its grant.
 func (d *decider) advance(slot v1alpha1.Slot) {
-	n, r := d.node(slot.Node), d.revision(slot.Grant.NodeConfig, slot.Grant.Revision)
+	n := d.node(slot.Node)
+	r := d.revision(slot.Grant.NodeConfig, slot.Grant.Revision)
 	accepted := n.State.Status.AcceptedGrantID >= slot.Grant.ID
+
 	if !accepted && !slot.Grant.Revoked {
 		slot.Grant.Revoked = !d.stillWanted(slot, n, r)
 	}
+
 	activity := "updating " + n.Name
 	if slot.Draining {
 		activity = "draining " + n.Name
 	}
-	switch remaining, attempted := d.Drains[slot.Grant.ID]; {
+
+	remaining, attempted := d.Drains[slot.Grant.ID]
+	switch {
 	case slot.Grant.Revoked:
 		activity = "releasing " + n.Name
-	case slot.Grant.Disruption.Drains() && (!n.Cordoned || n.CordonedFor != 0 && n.CordonedFor != slot.Grant.ID):
+	case slot.Grant.Disruption.Drains() && (!n.Cordoned || (n.CordonedFor != 0 && n.CordonedFor != slot.Grant.ID)):
 		// The cordon for another grant may be a stale view, or about to be lifted.
 		d.Cordon[n.Name] = slot.Grant.ID
 	case !slot.Draining:
 	case attempted && remaining == nil:
-		slot.Draining, slot.Since, activity = false, metav1.NewTime(d.Now), "updating "+n.Name
+		slot.Draining = false
+		slot.Since = metav1.NewTime(d.Now)
+		activity = "updating " + n.Name
 	default:
-		if d.Drain[n.Name] = slot.Grant.ID; attempted {
+		d.Drain[n.Name] = slot.Grant.ID
+		if attempted {
 			activity += " (" + remaining.Error() + ")"
 		}
 	}
-	if g := n.State.Spec.Grant; !slot.Draining && !accepted && n.State.Name != "" && (g == nil || *g != slot.Grant) {
+
+	g := n.State.Spec.Grant
+	if !slot.Draining && !accepted && n.State.Name != "" && (g == nil || *g != slot.Grant) {
 		d.Grants[n.Name] = slot.Grant
 	}
+
 	if r != nil {
 		r.active = append(r.active, activity)
 		if !accepted && !n.Ready && !slices.Contains(r.AlreadyNotReady, n.Name) {
 			r.AlreadyNotReady = append(r.AlreadyNotReady, n.Name)
 		}
 	}
-	d.Status.Slots, d.slotted[n.Name] = append(d.Status.Slots, slot), true
+
+	d.Status.Slots = append(d.Status.Slots, slot)
+	d.slotted[n.Name] = true
 }
 
 // stillWanted reports whether a grant that the agent has not accepted should stand.
 func (d *decider) stillWanted(slot v1alpha1.Slot, n *Node, r *revision) bool {
-	g, waited := slot.Grant, d.Now.Sub(slot.Since.Time)
+	g := slot.Grant
+	waited := d.Now.Sub(slot.Since.Time)
 	switch {
 	case r == nil, g.Rollback != r.reverting(), g.Disruption != r.spec().Disruption, !slices.Contains(r.candidates(), n):
 	case slot.Draining && waited > r.spec().ProgressDeadline():
-		r.postpone(n.Name, "its drain timed out: "+cmp.Or(d.Drains[g.ID], errors.New("see the controller's log")).Error(), d.Now)
+		r.postpone(
+			n.Name,
+			"its drain timed out: "+cmp.Or(d.Drains[g.ID], errors.New("see the controller's log")).Error(),
+			d.Now,
+		)
 	case slot.Draining:
 		return true
 	case g.Disruption.Drains() && !n.Cordoned: // pods may have returned
@@ -244,6 +316,7 @@ func (d *decider) stillWanted(slot v1alpha1.Slot, n *Node, r *revision) bool {
 	default:
 		return true
 	}
+
 	return false
 }
 
@@ -263,6 +336,7 @@ func (d *decider) unavailable(n *Node) string {
 	case n.Cordoned:
 		return "cordoned"
 	}
+
 	return ""
 }
 
@@ -273,23 +347,41 @@ func (d *decider) assignSlots(r *revision, l limits) {
 			r.active = append(r.active, "updating "+n.Name)
 		}
 	}
+
 	wave, remaining := r.wave()
 	if wave == 1 && !r.halted() && d.Now.Sub(r.ObservedTime.Time) < reportTimeout {
-		if r.blocked = d.awaitFailedNodes(r); r.blocked != nil {
+		r.blocked = d.awaitFailedNodes(r)
+		if r.blocked != nil {
 			return
 		}
 	}
+
 	for _, n := range r.queue() {
-		if exempt := r.reverting() || n.Starting && r.proven; !exempt && len(r.active) >= remaining {
+		if exempt := r.reverting() || (n.Starting && r.proven); !exempt && len(r.active) >= remaining {
 			continue
 		}
+
 		if err := d.admit(r, n, l); err != nil {
 			r.blocked = cmp.Or(r.blocked, err)
 			continue
 		}
+
 		d.Status.LastGrantID++
-		g := v1alpha1.Grant{ID: d.Status.LastGrantID, NodeConfig: r.NodeConfig, Revision: r.Revision, Rollback: r.reverting(), Disruption: r.spec().Disruption}
-		d.advance(v1alpha1.Slot{Node: n.Name, NodeUID: n.UID, Grant: g, Draining: g.Disruption.Drains(), Since: metav1.NewTime(d.Now)})
+		g := v1alpha1.Grant{
+			ID:         d.Status.LastGrantID,
+			NodeConfig: r.NodeConfig,
+			Revision:   r.Revision,
+			Rollback:   r.reverting(),
+			Disruption: r.spec().Disruption,
+		}
+
+		d.advance(v1alpha1.Slot{
+			Node:     n.Name,
+			NodeUID:  n.UID,
+			Grant:    g,
+			Draining: g.Disruption.Drains(),
+			Since:    metav1.NewTime(d.Now),
+		})
 	}
 }
 
@@ -297,16 +389,20 @@ func (d *decider) assignSlots(r *revision, l limits) {
 // before. Otherwise each attempt at a fix would disturb another node.
 func (d *decider) awaitFailedNodes(r *revision) error {
 	for _, n := range d.Nodes {
-		if report := n.Report(r.config); report.FailedBefore && (report.UpdateRevision != r.Revision || report.ObservedGeneration != r.config.Generation) {
+		report := n.Report(r.config)
+		if report.FailedBefore &&
+			(report.UpdateRevision != r.Revision || report.ObservedGeneration != r.config.Generation) {
 			return fmt.Errorf("%s failed before and goes first, once its agent has reported", n.Name)
 		}
 	}
+
 	return nil
 }
 
 // admit reserves room in the budgets for a node, or explains why it has to wait.
 func (d *decider) admit(r *revision, n *Node, l limits) error {
-	switch i := indexOf(r.Postponed, n.Name); {
+	i := indexOf(r.Postponed, n.Name)
+	switch {
 	case l.invalid != nil:
 		return l.invalid
 	case l.closed != nil && r.spec().Disruption.Drains() && !r.reverting() && !n.Starting:
@@ -320,6 +416,7 @@ func (d *decider) admit(r *revision, n *Node, l limits) error {
 	case d.unavailable(n) != "":
 		return nil // it already counts
 	}
+
 	return l.reserve(n)
 }
 
@@ -329,14 +426,17 @@ func (d *decider) awaitReports(r *revision) error {
 	if r.idle(d.Now) {
 		return nil
 	}
+
 	selector := Selector(r.config)
 	for _, n := range d.Nodes {
 		report := n.Report(r.config)
-		current := report.ObservedGeneration == r.config.Generation && (report.UpdateRevision == r.Revision || report.Phase == v1alpha1.PhaseIdle)
+		current := report.ObservedGeneration == r.config.Generation &&
+			(report.UpdateRevision == r.Revision || report.Phase == v1alpha1.PhaseIdle)
 		if !current && selector.Matches(n.Labels) {
 			return fmt.Errorf("the agent on %s has not reported revision %s", n.Name, r.Revision)
 		}
 	}
+
 	return nil
 }
 
@@ -345,17 +445,24 @@ func (d *decider) record(r *revision) {
 	if len(r.waiting) == 0 && !r.halted() {
 		r.blocked = d.awaitReports(r)
 	}
+
 	r.summarize()
+
 	superseded := !r.reported && slices.ContainsFunc(d.revisions, func(other *revision) bool {
-		return other.config == r.config && other.reported && other.ObservedGeneration == r.config.Generation && r.ObservedGeneration <= other.ObservedGeneration
+		return other.config == r.config &&
+			other.reported &&
+			other.ObservedGeneration == r.config.Generation &&
+			r.ObservedGeneration <= other.ObservedGeneration
 	})
+
 	finished := r.State == v1alpha1.RolloutFinished
-	if superseded && len(r.active) == 0 || finished && len(r.Failures) == 0 {
+	if (superseded && len(r.active) == 0) || (finished && len(r.Failures) == 0) {
 		return
 	}
 	if finished && len(r.updated) > 0 {
 		r.FirstGrantID = d.Status.LastGrantID + 1 // a later failure must not roll these back
 	}
+
 	d.Status.Rollouts = append(d.Status.Rollouts, r.RolloutProgress)
 }
 
@@ -366,6 +473,7 @@ func (d *decider) cleanUp() {
 			g.Revoked = true
 			d.Grants[n.Name] = g
 		}
+
 		if n.CordonedFor != 0 && !d.busy(n) {
 			d.Uncordon = append(d.Uncordon, n.Name)
 		}

@@ -15,19 +15,27 @@ import (
 )
 
 func defaultBudgets() []v1alpha1.Budget {
-	controlPlane := metav1.LabelSelectorRequirement{Key: "node-role.kubernetes.io/control-plane", Operator: metav1.LabelSelectorOpExists}
+	controlPlane := metav1.LabelSelectorRequirement{
+		Key:      "node-role.kubernetes.io/control-plane",
+		Operator: metav1.LabelSelectorOpExists,
+	}
+
 	return []v1alpha1.Budget{
 		{MaxUnavailable: intstr.FromString("10%")},
-		{MaxUnavailable: intstr.FromInt32(1), NodeSelector: &metav1.LabelSelector{MatchExpressions: []metav1.LabelSelectorRequirement{controlPlane}}},
+		{
+			MaxUnavailable: intstr.FromInt32(1),
+			NodeSelector:   &metav1.LabelSelector{MatchExpressions: []metav1.LabelSelectorRequirement{controlPlane}},
+		},
 	}
 }
 
 // resolveLimit resolves a number, or a percentage of total that is rounded down to at least 1.
 func resolveLimit(value intstr.IntOrString, total int) (int, error) {
 	percent, err := intstr.GetScaledValueFromIntOrPercent(&value, 100, false)
-	if err != nil || percent < 1 || value.Type == intstr.String && percent > 100 {
+	if err != nil || percent < 1 || (value.Type == intstr.String && percent > 100) {
 		return 0, fmt.Errorf("maxUnavailable %q must be at least 1, or a percentage from 1%% to 100%%", value.String())
 	}
+
 	limit, err := intstr.GetScaledValueFromIntOrPercent(&value, total, false)
 	return max(limit, 1), err
 }
@@ -50,17 +58,21 @@ func newLimits(c Cluster, unavailable func(*Node) string) (l limits) {
 	invalid := func(field string, i int, err error) limits {
 		return limits{invalid: fmt.Errorf("RolloutPolicy is invalid: spec.%s[%d]: %w", field, i, err)}
 	}
+
 	specs := c.Policy.Spec.Budgets
 	if len(specs) == 0 {
 		specs = defaultBudgets()
 	}
+
 	for i, spec := range specs {
 		b, err := newBudget(spec, c.Nodes, unavailable)
 		if err != nil {
 			return invalid("budgets", i, err)
 		}
+
 		l.budgets = append(l.budgets, b)
 	}
+
 	var opens time.Time
 	for i, w := range c.Policy.Spec.MaintenanceWindows {
 		start, err := nextOpening(w, c.Now)
@@ -71,35 +83,44 @@ func newLimits(c Cluster, unavailable func(*Node) string) (l limits) {
 			opens = start
 		}
 	}
+
 	if opens.After(c.Now) {
 		l.closed = fmt.Errorf("the next maintenance window opens at %s", opens.Format(time.RFC3339))
 	}
+
 	return l
 }
 
 func newBudget(spec v1alpha1.Budget, nodes []*Node, unavailable func(*Node) string) (b *budget, err error) {
 	b = &budget{selector: labels.Everything()}
 	if spec.NodeSelector != nil {
-		if b.selector, err = metav1.LabelSelectorAsSelector(spec.NodeSelector); err != nil {
+		b.selector, err = metav1.LabelSelectorAsSelector(spec.NodeSelector)
+		if err != nil {
 			return nil, fmt.Errorf("nodeSelector: %w", err)
 		}
 	}
+
 	total := 0
 	for _, n := range nodes {
 		if !b.covers(n) {
 			continue
 		}
+
 		total++
+
 		if why := unavailable(n); why != "" {
 			b.unavailable = append(b.unavailable, n.Name+" is "+why)
 		}
 	}
+
 	b.limit, err = resolveLimit(spec.MaxUnavailable, total)
 	return b, err
 }
 
 // covers excludes starting nodes, which have no workloads yet.
-func (b *budget) covers(n *Node) bool { return !n.Starting && b.selector.Matches(n.Labels) }
+func (b *budget) covers(n *Node) bool {
+	return !n.Starting && b.selector.Matches(n.Labels)
+}
 
 // reserve counts an available node against all its budgets, unless one is exhausted.
 func (l limits) reserve(n *Node) error {
@@ -108,11 +129,13 @@ func (l limits) reserve(n *Node) error {
 			return fmt.Errorf("the budget of %d unavailable is used up: %s", b.limit, abbreviate(b.unavailable))
 		}
 	}
+
 	for _, b := range l.budgets {
 		if b.covers(n) {
 			b.unavailable = append(b.unavailable, n.Name+" is updating")
 		}
 	}
+
 	return nil
 }
 
@@ -121,20 +144,24 @@ func nextOpening(w v1alpha1.MaintenanceWindow, now time.Time) (time.Time, error)
 	zone, zoneErr := time.LoadLocation(w.TimeZone)
 	from, fromErr := time.Parse("15:04", w.Start)
 	to, toErr := time.Parse("15:04", w.End)
+
 	if err := errors.Join(zoneErr, fromErr, toErr); err != nil {
 		return time.Time{}, err
 	}
+
 	year, month, today := now.In(zone).Date()
 	for day := today - 1; day <= today+7; day++ {
 		endDay := day
 		if !to.After(from) {
 			endDay++
 		}
+
 		start := time.Date(year, month, day, from.Hour(), from.Minute(), 0, 0, zone)
 		end := time.Date(year, month, endDay, to.Hour(), to.Minute(), 0, 0, zone)
 		if end.After(now) && (len(w.Days) == 0 || slices.Contains(w.Days, start.Weekday().String())) {
 			return start, nil
 		}
 	}
+
 	return time.Time{}, errors.New("days names no day of the week")
 }

@@ -33,8 +33,12 @@ type revision struct {
 }
 
 func (r *revision) spec() *v1alpha1.Rollout { return r.config.Spec.Rollout }
-func (r *revision) halted() bool            { return int64(len(r.Failures)) > r.spec().MaxFailed }
-func (r *revision) paused() bool            { return r.spec().Paused || r.config.Spec.Suspend }
+func (r *revision) halted() bool {
+	return int64(len(r.Failures)) > r.spec().MaxFailed
+}
+func (r *revision) paused() bool {
+	return r.spec().Paused || r.config.Spec.Suspend
+}
 
 // idle reports whether no node has finished an update within the progress deadline.
 func (r *revision) idle(now time.Time) bool {
@@ -49,9 +53,12 @@ func (r *revision) reverting() bool {
 // observe adds a node's report on this revision.
 func (r *revision) observe(n *Node, report v1alpha1.NodeRollout, selected bool, now time.Time) {
 	r.reported = true
+
 	if report.ObservedGeneration > r.ObservedGeneration {
-		r.ObservedGeneration, r.ObservedTime = report.ObservedGeneration, metav1.NewTime(now)
+		r.ObservedGeneration = report.ObservedGeneration
+		r.ObservedTime = metav1.NewTime(now)
 	}
+
 	switch {
 	case report.Phase == v1alpha1.PhaseRolledBack, report.Phase == v1alpha1.PhaseFailed:
 		r.fail(n.Name, report.Message, now)
@@ -71,7 +78,8 @@ func (r *revision) observe(n *Node, report v1alpha1.NodeRollout, selected bool, 
 // fail records a failed node. A later message replaces an earlier one, because the agent
 // knows more than the deadline that it missed.
 func (r *revision) fail(node, message string, now time.Time) {
-	if i := indexOf(r.Failures, node); i >= 0 {
+	i := indexOf(r.Failures, node)
+	if i >= 0 {
 		r.Failures[i].Message = message
 	} else if !r.halted() {
 		r.Failures = append(r.Failures, v1alpha1.NodeIssue{Node: node, Message: message, Time: metav1.NewTime(now)})
@@ -99,6 +107,7 @@ func (r *revision) candidates() []*Node {
 	case r.halted():
 		return nil
 	}
+
 	return r.waiting
 }
 
@@ -114,9 +123,11 @@ func (r *revision) queue() []*Node {
 			rank[n.Name] = 1
 		}
 	}
+
 	for i, issue := range r.Postponed {
 		rank[issue.Node] = 2 + i
 	}
+
 	slices.SortStableFunc(queue, func(a, b *Node) int { return cmp.Compare(rank[a.Name], rank[b.Name]) })
 	return queue
 }
@@ -130,18 +141,22 @@ func (r *revision) wave() (number, remaining int) {
 			passed++
 		}
 	}
+
 	number = bits.Len(uint(passed + 1))
 	return number, 1<<number - 1 - passed
 }
 
 // summarize sets State and Message.
 func (r *revision) summarize() {
-	switch wave, _ := r.wave(); {
+	wave, _ := r.wave()
+	switch {
 	case r.halted():
-		r.State, r.Message = v1alpha1.RolloutHalted, r.Failures[0].Node+": "+r.Failures[0].Message
+		r.State = v1alpha1.RolloutHalted
+		r.Message = r.Failures[0].Node + ": " + r.Failures[0].Message
 		if len(r.Failures) > 1 {
 			r.Message += fmt.Sprintf("; %d nodes failed in total", len(r.Failures))
 		}
+
 		if r.reverting() && len(r.updated) > 0 {
 			r.Message += fmt.Sprintf("; %d updated nodes have yet to roll back", len(r.updated))
 			if r.blocked != nil && len(r.active) == 0 {
@@ -149,15 +164,20 @@ func (r *revision) summarize() {
 			}
 		}
 	case len(r.active) > 0:
-		r.State, r.Message = v1alpha1.RolloutProgressing, fmt.Sprintf("wave %d: %s", wave, abbreviate(r.active))
+		r.State = v1alpha1.RolloutProgressing
+		r.Message = fmt.Sprintf("wave %d: %s", wave, abbreviate(r.active))
 	case len(r.waiting) == 0 && r.blocked == nil:
-		r.State, r.Message = v1alpha1.RolloutFinished, fmt.Sprintf("%d nodes failed, which maxFailed allows", len(r.Failures))
+		r.State = v1alpha1.RolloutFinished
+		r.Message = fmt.Sprintf("%d nodes failed, which maxFailed allows", len(r.Failures))
 	case r.config.Spec.Suspend:
-		r.State, r.Message = v1alpha1.RolloutPaused, "spec.suspend is true"
+		r.State = v1alpha1.RolloutPaused
+		r.Message = "spec.suspend is true"
 	case r.paused():
-		r.State, r.Message = v1alpha1.RolloutPaused, "spec.rollout.paused is true"
+		r.State = v1alpha1.RolloutPaused
+		r.Message = "spec.rollout.paused is true"
 	default:
-		r.State, r.Message = v1alpha1.RolloutBlocked, fmt.Sprint(r.blocked)
+		r.State = v1alpha1.RolloutBlocked
+		r.Message = fmt.Sprint(r.blocked)
 	}
 }
 
@@ -167,5 +187,6 @@ func abbreviate(items []string) string {
 	if len(items) > limit {
 		return fmt.Sprintf("%s and %d more", strings.Join(items[:limit], ", "), len(items)-limit)
 	}
+
 	return strings.Join(items, ", ")
 }

@@ -14,12 +14,19 @@ import (
 )
 
 // A client holds an application's connection settings, without the password.
-type client struct{ engine, host, port, name, user string }
+type client struct {
+	engine string
+	host   string
+	port   string
+	name   string
+	user   string
+}
 
 // ReadClient reads the database settings of the first supported application it finds.
 func ReadClient(_ context.Context, h observe.Host) []observe.Reading {
 	base := []string{"database", "client"}
-	for _, app := range []struct {
+
+	apps := []struct {
 		files string
 		read  func(text string) (client, string)
 	}{
@@ -27,11 +34,13 @@ func ReadClient(_ context.Context, h observe.Host) []observe.Reading {
 		{"/var/www/wp-config.php", wordPress},
 		{"/var/www/nodebb/config.json", nodeBB},
 		{"/opt/nodebb/config.json", nodeBB},
-	} {
+	}
+	for _, app := range apps {
 		names, problem := h.Glob(app.files)
 		if problem != nil {
 			return []observe.Reading{observe.Unreadable(problem, base...)}
 		}
+
 		for _, name := range names {
 			file := h.ReadFile(name)
 			if file.Absent() {
@@ -40,6 +49,7 @@ func ReadClient(_ context.Context, h observe.Host) []observe.Reading {
 			if !file.OK() {
 				return []observe.Reading{observe.Unreadable(file.Problem, base...)}
 			}
+
 			c, invalid := app.read(file.Text)
 			if c.host == "localhost" { // matches either loopback address
 				c.host = "127.0.0.1"
@@ -47,21 +57,32 @@ func ReadClient(_ context.Context, h observe.Host) []observe.Reading {
 					c.host = "::1"
 				}
 			}
+
 			if _, err := netip.ParseAddr(c.host); invalid == "" && err != nil {
 				invalid = fmt.Sprintf("names the database host %q, but the spec requires an address", c.host)
 			}
+
 			if invalid != "" {
-				return []observe.Reading{observe.Unreadable(&drift.Unknown{Kind: drift.Unsupported, Reason: file.Source + " " + invalid}, base...)}
+				return []observe.Reading{observe.Unreadable(&drift.Unknown{
+					Kind:   drift.Unsupported,
+					Reason: file.Source + " " + invalid,
+				}, base...)}
 			}
+
 			return c.readings(file.Source)
 		}
 	}
+
 	return []observe.Reading{noReplicas()}
 }
 
 func (c client) readings(source string) []observe.Reading {
 	at := func(names ...string) []string { return append([]string{"database", "client"}, names...) }
-	all := []observe.Reading{observe.Found(c.engine, source, at("engine")...), observe.Found(c.host, source, at("primary", "host")...)}
+	all := []observe.Reading{
+		observe.Found(c.engine, source, at("engine")...),
+		observe.Found(c.host, source, at("primary", "host")...),
+	}
+
 	all = append(all, portReading(c.port, c.engine, source, at("primary", "port")...))
 	if c.name != "" {
 		all = append(all, observe.Found(c.name, source, at("primary", "name")...))
@@ -69,12 +90,18 @@ func (c client) readings(source string) []observe.Reading {
 	if c.user != "" {
 		all = append(all, observe.Found(c.user, source, at("primary", "user")...))
 	}
+
 	return append(all, noReplicas())
 }
 
 // noReplicas reports the replicas as unknown: no supported application configures them.
 func noReplicas() observe.Reading {
-	return observe.Unreadable(&drift.Unknown{Kind: drift.Unsupported, Reason: "no supported application configures read replicas"}, "database", "client", "replicas")
+	return observe.Unreadable(
+		&drift.Unknown{Kind: drift.Unsupported, Reason: "no supported application configures read replicas"},
+		"database",
+		"client",
+		"replicas",
+	)
 }
 
 // wordPressDefine is a line such as define( 'DB_NAME', 'blog' ); of wp-config.php.
@@ -90,17 +117,21 @@ func wordPress(text string) (c client, invalid string) {
 		}
 		return token
 	})
+
 	values := map[string]string{}
 	for _, match := range wordPressDefine.FindAllStringSubmatch(text, -1) {
 		value := match[2] + match[3]
 		if first, again := values[match[1]]; again && value != first { // the definitions may be conditional
 			return c, "defines " + match[1] + " more than once"
 		}
+
 		values[match[1]] = value
 	}
+
 	if values["DB_HOST"] == "" {
 		return c, "does not define DB_HOST as a string literal"
 	}
+
 	c = client{engine: "mariadb", name: values["DB_NAME"], user: values["DB_USER"], host: values["DB_HOST"]}
 	if host, port, err := net.SplitHostPort(c.host); err == nil {
 		c.host = host
@@ -108,36 +139,48 @@ func wordPress(text string) (c client, invalid string) {
 			c.port = port
 		}
 	}
+
 	c.host = strings.Trim(c.host, "[]")
 	return c, ""
 }
 
 func nodeBB(text string) (c client, invalid string) {
 	type settings struct {
-		Host, Username string
-		Port, Database any
+		Host     string
+		Username string
+		Port     any
+		Database any
 	}
+
 	var config struct {
-		Database        string
-		Redis, Postgres settings
+		Database string
+		Redis    settings
+		Postgres settings
 	}
+
 	if json.Unmarshal([]byte(text), &config) != nil { // the error may quote a password
 		return c, "is not valid JSON"
 	}
+
 	s := config.Redis
 	switch config.Database {
 	case "redis":
 		c.engine = "redis"
 	case "postgres":
-		c.engine, s = "postgresql", config.Postgres
+		c.engine = "postgresql"
+		s = config.Postgres
 	default:
 		return c, "uses an unsupported database engine"
 	}
-	c.host, c.user = strings.Trim(s.Host, "[]"), s.Username
+
+	c.host = strings.Trim(s.Host, "[]")
+	c.user = s.Username
+
 	for to, value := range map[*string]any{&c.port: s.Port, &c.name: s.Database} {
 		if value != nil {
 			*to = fmt.Sprint(value)
 		}
 	}
+
 	return c, ""
 }

@@ -17,32 +17,51 @@ func readMariaDB(ctx context.Context, h observe.Host) (s server, problem *drift.
 		`SHOW ALL REPLICAS STATUS\G`, "SHOW REPLICA HOSTS",
 		"SHOW GLOBAL VARIABLES WHERE Variable_name IN ('wsrep_on', 'port', 'read_only')",
 		"SELECT Host FROM mysql.user WHERE Repl_slave_priv = 'Y' AND Super_priv = 'N'") // administrators are not replicas
+
 	if problem != nil {
 		return s, problem
 	}
-	status, variables := parseKeyValues(texts[0]), map[string]string{}
+
+	status := parseKeyValues(texts[0])
+	variables := map[string]string{}
 	replicas, ok := column(texts[1], "Server_id")
 	names, named := column(texts[2], "Variable_name")
 	hosts, granted := column(texts[3], "Host")
+
 	host, replica := status["Master_Host"]
-	if !ok || !named || !granted || len(names) == 0 || !replica && strings.Trim(texts[0], conf.Whitespace) != "" {
+	if !ok || !named || !granted || len(names) == 0 || (!replica && strings.Trim(texts[0], conf.Whitespace) != "") {
 		return s, &drift.Unknown{Kind: drift.Malformed, Reason: "mariadb returned unexpected output"}
 	}
+
 	for _, line := range strings.Split(texts[2], "\n") {
 		name, value, _ := strings.Cut(line, "\t")
 		variables[name] = value
 	}
-	s = server{role: "standalone", source: "mariadb --execute", port: variables["port"], readOnly: variables["read_only"], allowed: mariadbOrigins(hosts)}
+
+	s = server{
+		role:     "standalone",
+		source:   "mariadb --execute",
+		port:     variables["port"],
+		readOnly: variables["read_only"],
+		allowed:  mariadbOrigins(hosts),
+	}
+
 	switch {
 	case strings.EqualFold(variables["wsrep_on"], "on"):
-		return s, &drift.Unknown{Kind: drift.Unsupported, Reason: "it is in a Galera cluster, which the spec does not support"}
+		return s, &drift.Unknown{
+			Kind:   drift.Unsupported,
+			Reason: "it is in a Galera cluster, which the spec does not support",
+		}
 	case strings.Count(texts[0], " Master_Host:") > 1:
 		s.role = "replica" // multi-source: there is no single primary
 	case replica:
-		s.role, s.primaryHost, s.primaryPort = "replica", host, status["Master_Port"]
+		s.role = "replica"
+		s.primaryHost = host
+		s.primaryPort = status["Master_Port"]
 	case len(replicas) > 0 || len(s.allowed) > 0:
 		s.role = "primary"
 	}
+
 	return s, nil
 }
 
@@ -52,10 +71,12 @@ func column(text, name string) (values []string, ok bool) {
 	if text == "" {
 		return nil, true
 	}
+
 	for line := range strings.SplitSeq(strings.TrimSuffix(text, "\n"), "\n") {
 		value, _, _ := strings.Cut(line, "\t")
 		values = append(values, value)
 	}
+
 	return values[1:], values[0] == name
 }
 
@@ -67,6 +88,7 @@ func parseKeyValues(text string) map[string]string {
 			values[name] = strings.Trim(value, conf.Whitespace)
 		}
 	}
+
 	return values
 }
 
@@ -77,11 +99,15 @@ func mariadbOrigins(hosts []string) (origins []string) {
 		address, mask, network := strings.Cut(host, "/")
 		if network {
 			p, ok := conf.Prefix(address, mask)
-			if _, err := netip.ParseAddr(mask); err != nil || !ok || !p.Addr().Is4() {
+
+			_, err := netip.ParseAddr(mask)
+			if err != nil || !ok || !p.Addr().Is4() {
 				continue
 			}
+
 			host = p.String()
 		}
+
 		if host == "" {
 			host = "%"
 		}
@@ -89,5 +115,6 @@ func mariadbOrigins(hosts []string) (origins []string) {
 			origins = append(origins, host)
 		}
 	}
+
 	return origins
 }

@@ -14,29 +14,40 @@ import (
 
 // readPostgreSQL queries the server for its role.
 func readPostgreSQL(ctx context.Context, h observe.Host) (s server, problem *drift.Unknown) {
-	texts, problem := queryAll(ctx, h, []string{"runuser", "-u", "postgres", "--", "psql", "--no-psqlrc", "-At", "-F", "\t", "-c"},
+	texts, problem := queryAll(ctx, h, []string{
+		"runuser", "-u", "postgres", "--", "psql", "--no-psqlrc", "-At", "-F", "\t", "-c",
+	},
 		"SELECT pg_is_in_recovery(), (SELECT count(*) FROM pg_stat_replication), current_setting('port')",
 		"SELECT conninfo FROM pg_stat_wal_receiver",
 		"SELECT current_setting('primary_conninfo')",
 		"SELECT f, (SELECT count(error) FROM pg_hba_file_rules), (pg_stat_file(f)).modification > pg_conf_load_time(), "+
 			"(SELECT string_agg(rolname, ',') FROM pg_roles WHERE rolcanlogin AND (rolreplication OR rolsuper)) FROM current_setting('hba_file') f")
+
 	if problem != nil {
 		return s, problem
 	}
-	state, hba := strings.Split(strings.TrimSpace(texts[0]), "\t"), strings.Split(strings.TrimSpace(texts[3]), "\t")
+
+	state := strings.Split(strings.TrimSpace(texts[0]), "\t")
+	hba := strings.Split(strings.TrimSpace(texts[3]), "\t")
 	if len(state) != 3 || len(hba) != 4 {
 		return s, observe.Unknownf(drift.Malformed, "psql returned unexpected output")
 	}
+
 	s = server{role: "standalone", source: "psql", port: state[2]}
 	if state[0] == "t" {
 		s.role = "replica"
+
 		for _, text := range texts[1:3] {
-			if host, port, err := conf.ParseConninfo(strings.TrimSpace(text)); err == nil && s.primaryHost == "" {
-				s.primaryHost, s.primaryPort = host, port
+			host, port, err := conf.ParseConninfo(strings.TrimSpace(text))
+			if err == nil && s.primaryHost == "" {
+				s.primaryHost = host
+				s.primaryPort = port
 			}
 		}
+
 		return s, nil
 	}
+
 	// The rules come from the file because pg_hba_file_rules drops quotes, which distinguish
 	// the keyword replication from a database of that name.
 	file := h.ReadFile(hba[0])
@@ -47,10 +58,13 @@ func readPostgreSQL(ctx context.Context, h observe.Host) (s server, problem *dri
 	case err != nil:
 		return s, observe.Unknownf(drift.Malformed, "%s %v", file.Source, err)
 	case hba[1] != "0":
-		return s, observe.Unknownf(drift.Malformed, "the server rejects %s: see the view pg_hba_file_rules", file.Source)
+		return s, observe.Unknownf(drift.Malformed, "the server rejects %s: see the view pg_hba_file_rules",
+			file.Source)
 	case slices.ContainsFunc(rules, includesFile):
-		return s, observe.Unknownf(drift.Unsupported, "%s includes other files, which keel does not follow", file.Source)
+		return s, observe.Unknownf(drift.Unsupported, "%s includes other files, which keel does not follow",
+			file.Source)
 	}
+
 	s.allowed, s.allowedUnknown = replicationOrigins(rules, strings.Split(hba[3], ","))
 	if hba[2] == "t" {
 		s.allowedUnknown = file.Source + " changed after the server loaded it: run SELECT pg_reload_conf()"
@@ -58,11 +72,13 @@ func readPostgreSQL(ctx context.Context, h observe.Host) (s server, problem *dri
 	if state[1] != "0" || len(s.allowed) > 0 {
 		s.role = "primary"
 	}
+
 	return s, nil
 }
 
 func includesFile(r conf.HBARule) bool {
-	return r.Path != "" || slices.ContainsFunc(r.Databases, func(n conf.HBAName) bool { return strings.HasPrefix(n.Text, "@") })
+	return r.Path != "" ||
+		slices.ContainsFunc(r.Databases, func(n conf.HBAName) bool { return strings.HasPrefix(n.Text, "@") })
 }
 
 // replicationOrigins returns the remote addresses from which one of the roles may replicate.
@@ -73,31 +89,43 @@ func replicationOrigins(rules []conf.HBARule, roles []string) (origins []string,
 	mayReplicate := func(n conf.HBAName) bool {
 		return n == all || slices.Contains(roles, n.Text) || strings.IndexAny(n.Text, "+@/") == 0
 	}
+
 	var rejects []conf.HBARule
 	for _, r := range rules {
-		if r.Type == "local" || !slices.Contains(r.Databases, conf.HBAName{Text: "replication"}) || !slices.ContainsFunc(r.Users, mayReplicate) {
+		if r.Type == "local" ||
+			!slices.Contains(r.Databases, conf.HBAName{Text: "replication"}) ||
+			!slices.ContainsFunc(r.Users, mayReplicate) {
 			continue
 		}
+
 		if r.Method == "reject" {
 			rejects = append(rejects, r)
 			continue
 		}
+
 		if localOrigin(r.Address) || slices.Contains(origins, r.Address) {
 			continue
 		}
+
 		hidden := false
 		for _, reject := range rejects {
-			switch covers, overlaps := relate(reject.Address, r.Address); {
-			case covers && reject.Type == "host" && (slices.Contains(reject.Users, all) || slices.Equal(reject.Users, r.Users)):
+			covers, overlaps := relate(reject.Address, r.Address)
+			switch {
+			case covers &&
+				reject.Type == "host" &&
+				(slices.Contains(reject.Users, all) || slices.Equal(reject.Users, r.Users)):
 				hidden = true
 			case overlaps:
-				unknown = fmt.Sprintf("pg_hba.conf line %d rejects some of the clients that line %d allows", reject.Line, r.Line)
+				unknown = fmt.Sprintf("pg_hba.conf line %d rejects some of the clients that line %d allows",
+					reject.Line, r.Line)
 			}
 		}
+
 		if !hidden {
 			origins = append(origins, r.Address)
 		}
 	}
+
 	return origins, unknown
 }
 
@@ -108,5 +136,6 @@ func relate(a, b string) (covers, overlaps bool) {
 	if errA != nil || errB != nil {
 		return a == "all" || a == b, true
 	}
+
 	return outer.Overlaps(inner) && outer.Bits() <= inner.Bits(), outer.Overlaps(inner)
 }

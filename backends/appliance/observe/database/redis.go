@@ -15,32 +15,45 @@ func readRedis(ctx context.Context, h observe.Host) (s server, problem *drift.Un
 	if problem != nil {
 		return s, problem
 	}
+
 	cli := []string{"redis-cli", "INFO"}
 	for _, o := range options {
 		if o.Name == "port" && len(o.Args) == 1 {
-			s.port, cli = o.Args[0], []string{"redis-cli", "-p", o.Args[0], "INFO"}
+			s.port = o.Args[0]
+			cli = []string{"redis-cli", "-p", o.Args[0], "INFO"}
 		}
 	}
+
 	texts, problem := queryAll(ctx, h, cli, "replication", "cluster", "server")
 	if problem != nil {
 		return s, problem
 	}
+
 	info := parseKeyValues(strings.Join(texts, "\n"))
 	s = server{source: "redis-cli INFO replication", port: info["tcp_port"]}
 	switch {
 	case info["cluster_enabled"] == "1":
-		return s, &drift.Unknown{Kind: drift.Unsupported, Reason: "it is in a Redis cluster, which the spec does not support"}
+		return s, &drift.Unknown{
+			Kind:   drift.Unsupported,
+			Reason: "it is in a Redis cluster, which the spec does not support",
+		}
 	case info["role"] == "slave":
-		s.role, s.primaryHost, s.primaryPort = "replica", info["master_host"], info["master_port"]
+		s.role = "replica"
+		s.primaryHost = info["master_host"]
+		s.primaryPort = info["master_port"]
 	case info["role"] != "master":
 		return s, &drift.Unknown{Kind: drift.Malformed, Reason: "redis-cli INFO replication names no role"}
 	case info["connected_slaves"] == "" || info["cluster_enabled"] == "":
-		return s, &drift.Unknown{Kind: drift.Malformed, Reason: "redis-cli INFO lacks connected_slaves or cluster_enabled"}
+		return s, &drift.Unknown{
+			Kind:   drift.Malformed,
+			Reason: "redis-cli INFO lacks connected_slaves or cluster_enabled",
+		}
 	case info["connected_slaves"] != "0":
 		s.role = "primary"
 	default:
 		s.role = "standalone"
 	}
+
 	return s, nil
 }
 
@@ -50,5 +63,6 @@ func redisConf(h observe.Host) ([]conf.Directive, *drift.Unknown) {
 	if exists, _ := h.Exists(name); !exists {
 		name = "/etc/redis.conf"
 	}
+
 	return h.Directives(name, "", conf.ParseRedis)
 }

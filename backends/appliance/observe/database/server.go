@@ -55,38 +55,57 @@ func ReadServer(ctx context.Context, h observe.Host) []observe.Reading {
 	at := func(names ...string) []string { return append([]string{"database", "server"}, names...) }
 	var installed []engine
 	var binaries []string
+
 	for _, e := range engines() {
 		for _, pattern := range e.binaries {
 			names, problem := h.GlobExisting(pattern)
 			if problem != nil {
 				return []observe.Reading{observe.Unreadable(problem, at()...)}
 			}
+
 			if len(names) > 0 {
-				installed, binaries = append(installed, e), append(binaries, h.DisplayPath(names[0]))
+				installed = append(installed, e)
+				binaries = append(binaries, h.DisplayPath(names[0]))
 				break
 			}
 		}
 	}
+
 	if len(installed) == 0 {
 		return nil
 	}
+
 	// Prefer the declared engine. Otherwise, Redis beside an SQL server is only its cache.
 	i := slices.IndexFunc(installed, func(e engine) bool { return e.name == h.Spec.Text(at("engine")...) })
 	if i < 0 && len(installed) > 1 && installed[1].name != "redis" {
-		return []observe.Reading{observe.Unreadable(observe.Unknownf(drift.Unsupported, "more than one database server is installed: %s", strings.Join(binaries, ", ")), at()...)}
+		return []observe.Reading{observe.Unreadable(
+			observe.Unknownf(drift.Unsupported, "more than one database server is installed: %s",
+				strings.Join(binaries, ", ")),
+			at()...,
+		)}
 	}
-	e, binary := installed[max(i, 0)], binaries[max(i, 0)]
+
+	e := installed[max(i, 0)]
+	binary := binaries[max(i, 0)]
 	s, problem := e.read(ctx, h)
+
 	if problem != nil {
-		return []observe.Reading{observe.Unreadable(observe.Unknownf(problem.Kind, "%s is installed (%s), but its role is unknown: %s", e.name, binary, problem.Reason), at()...)}
+		return []observe.Reading{observe.Unreadable(
+			observe.Unknownf(problem.Kind, "%s is installed (%s), but its role is unknown: %s",
+				e.name, binary, problem.Reason),
+			at()...,
+		)}
 	}
+
 	role := observe.Found(s.role, s.source, at("role")...)
 	role.Note = roleWarning(h.Spec.Text(at("role")...), s.role)
 	all := []observe.Reading{observe.Found(e.name, binary, at("engine")...), role, listenAddresses(ctx, h, e, s.port)}
 	all = append(all, s.replication(e)...)
+
 	if e.name == "mariadb" {
 		all = append(all, s.readOnlyReading())
 	}
+
 	return all
 }
 
@@ -98,13 +117,16 @@ func roleWarning(declared, observed string) string {
 	case declared == "primary" && observed == "replica":
 		return "never correct this automatically: promoting a replica splits the pair into two writable servers unless the old primary is known to be gone. Promotion is an operator action"
 	}
+
 	return ""
 }
 
 // readOnlyReading compares read_only with the observed role, not the declared one.
 func (s server) readOnlyReading() observe.Reading {
 	r := observe.Found(!strings.EqualFold(s.readOnly, "off"), s.source, "database", "server", "read_only")
-	r.Unlisted, r.Expected = true, s.role == "replica"
+	r.Unlisted = true
+	r.Expected = s.role == "replica"
+
 	switch {
 	case s.readOnly == "":
 		r.Value = *observe.Unknownf(drift.Unsupported, "the server does not report read_only")
@@ -113,6 +135,7 @@ func (s server) readOnlyReading() observe.Reading {
 	default:
 		r.Hint = "the server rejects writes; unless it was fenced on purpose, run SET GLOBAL read_only = OFF"
 	}
+
 	return r
 }
 
@@ -124,6 +147,7 @@ func portReading(port, engineName, source string, path ...string) observe.Readin
 	if err != nil {
 		return observe.Unreadable(observe.Unknownf(drift.Malformed, "%s has an invalid port", source), path...)
 	}
+
 	r := observe.Found(n, source, path...)
 	r.Unlisted = port == ""
 	return r
@@ -135,9 +159,11 @@ func (s server) replication(e engine) []observe.Reading {
 	at := func(names ...string) []string {
 		return append([]string{"database", "server", "replication"}, names...)
 	}
+
 	unknown := func(reason, name string) observe.Reading {
 		return observe.Unreadable(&drift.Unknown{Kind: drift.Unsupported, Reason: reason}, at(name)...)
 	}
+
 	var all []observe.Reading
 	switch {
 	case s.role != "replica":
@@ -148,6 +174,7 @@ func (s server) replication(e engine) []observe.Reading {
 		all = append(all, observe.Found(s.primaryHost, s.source, at("primary", "host")...))
 		all = append(all, portReading(s.primaryPort, e.name, s.source, at("primary", "port")...))
 	}
+
 	switch {
 	case s.role != "primary":
 		return append(all, unknown("only a primary has replicas, and the server's role is "+s.role, "allowed_from"))
@@ -156,36 +183,47 @@ func (s server) replication(e engine) []observe.Reading {
 	case e.name == "redis":
 		return append(all, unknown("Redis has no list of clients that may replicate", "allowed_from"))
 	}
+
 	return append(all, observe.Found(s.allowed, s.source, at("allowed_from")...))
 }
 
 // listenAddresses returns the addresses that the server listens on.
 func listenAddresses(ctx context.Context, h observe.Host, e engine, port string) observe.Reading {
 	at := []string{"database", "server", "listen"}
+
 	if port == "" {
 		port = e.port
 	}
+
 	sockets := h.Query(ctx, "ss", "-lntH")
 	if !sockets.OK() {
 		return observe.Unreadable(sockets.Problem, at...)
 	}
+
 	var listen []string
 	for _, line := range conf.Lines(sockets.Text) {
 		words := conf.Words(line)
 		if len(words) < 4 {
 			continue
 		}
+
 		end := strings.LastIndex(words[3], ":")
 		if end < 0 || words[3][end+1:] != port {
 			continue
 		}
+
 		if a := anyAddress(strings.Trim(words[3][:end], "[]")); !slices.Contains(listen, a) {
 			listen = append(listen, a)
 		}
 	}
+
 	if len(listen) == 0 {
-		return observe.Unreadable(observe.Unknownf(drift.Absent, "%s lists no socket with port %s", sockets.Source, port), at...)
+		return observe.Unreadable(
+			observe.Unknownf(drift.Absent, "%s lists no socket with port %s", sockets.Source, port),
+			at...,
+		)
 	}
+
 	slices.Sort(listen)
 	return observe.Found(listen, sockets.Source, at...)
 }
@@ -203,6 +241,7 @@ func localOrigin(s string) bool {
 	if s == "" || s == "localhost" {
 		return true
 	}
+
 	bare, _, _ := strings.Cut(s, "/")
 	a, err := netip.ParseAddr(bare)
 	return err == nil && a.Unmap().IsLoopback()
@@ -215,13 +254,16 @@ func queryAll(ctx context.Context, h observe.Host, argv []string, queries ...str
 	for i, query := range queries {
 		all.Go(func() { results[i] = h.QueryTimeout(ctx, Timeout, append(slices.Clone(argv), query)...) })
 	}
+
 	all.Wait()
 	texts := make([]string, len(queries))
 	for i, a := range results {
 		if !a.OK() {
 			return nil, a.Problem
 		}
+
 		texts[i] = a.Text
 	}
+
 	return texts, nil
 }

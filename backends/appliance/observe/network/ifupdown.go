@@ -18,6 +18,7 @@ func loadStanzas(h observe.Host) ([]conf.Stanza, *drift.Unknown) {
 	if problem := r.file(interfacesFile, 0); problem != nil {
 		return nil, problem
 	}
+
 	return r.statements, nil
 }
 
@@ -35,20 +36,28 @@ func (r *interfacesReader) file(name string, depth int) *drift.Unknown {
 	case !file.OK():
 		return file.Problem
 	}
-	if r.files++; depth > observe.MaxIncludeDepth || r.files > observe.MaxIncludedFiles {
-		return &drift.Unknown{Kind: drift.Malformed, Reason: file.Source + " is part of an include loop, or too many files are included"}
+
+	r.files++
+	if depth > observe.MaxIncludeDepth || r.files > observe.MaxIncludedFiles {
+		return &drift.Unknown{
+			Kind:   drift.Malformed,
+			Reason: file.Source + " is part of an include loop, or too many files are included",
+		}
 	}
+
 	for _, s := range conf.Stanzas(file.Source, file.Text) {
 		if s.Words[0] != "source" && s.Words[0] != "source-directory" {
 			r.statements = append(r.statements, s)
 			continue
 		}
+
 		for _, pattern := range s.Words[1:] {
 			if problem := r.follow(s, path.Dir(name), pattern, depth); problem != nil {
 				return problem
 			}
 		}
 	}
+
 	return nil
 }
 
@@ -60,10 +69,12 @@ func (r *interfacesReader) follow(s conf.Stanza, dir, pattern string, depth int)
 	if !path.IsAbs(pattern) {
 		pattern = path.Join(dir, pattern)
 	}
+
 	names, problem := r.h.Glob(pattern)
 	if problem != nil {
 		return problem
 	}
+
 	if s.Words[0] == "source-directory" {
 		dirs := names
 		names = nil
@@ -72,6 +83,7 @@ func (r *interfacesReader) follow(s conf.Stanza, dir, pattern string, depth int)
 			if problem != nil {
 				return problem
 			}
+
 			for _, name := range below {
 				if runParts(name) {
 					names = append(names, path.Join(dir, name))
@@ -79,6 +91,7 @@ func (r *interfacesReader) follow(s conf.Stanza, dir, pattern string, depth int)
 			}
 		}
 	}
+
 	for _, name := range names {
 		if info, err := r.h.Files.Stat(name); err == nil && info.IsDir() {
 			continue // like ifupdown
@@ -87,6 +100,7 @@ func (r *interfacesReader) follow(s conf.Stanza, dir, pattern string, depth int)
 			return problem
 		}
 	}
+
 	return nil
 }
 

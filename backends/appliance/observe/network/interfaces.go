@@ -23,13 +23,16 @@ func ReadManagedBy(_ context.Context, h observe.Host) []observe.Reading {
 	if len(uplinks) == 0 {
 		return []observe.Reading{observe.Unreadable(problem, at...)}
 	}
+
 	r := observe.Found("file", uplinks[0].Source, at...)
 	switch exists, problem := h.Exists(ContainerMarker); {
 	case problem != nil:
 		return []observe.Reading{observe.Unreadable(problem, at...)}
 	case exists:
-		r.Value, r.Source = "host", h.DisplayPath(ContainerMarker)
+		r.Value = "host"
+		r.Source = h.DisplayPath(ContainerMarker)
 	}
+
 	return []observe.Reading{r}
 }
 
@@ -39,26 +42,32 @@ func ReadInterfaces(ctx context.Context, h observe.Host) []observe.Reading {
 	at := []string{"network", "interfaces"}
 	uplinks, problem := configuredInterfaces(h)
 	var all []observe.Reading
+
 	if problem != nil {
 		all = append(all, observe.Unreadable(problem, at...))
 	}
+
 	for _, i := range uplinks {
 		all = append(all, interfaceReadings(ctx, h, i)...)
 	}
+
 	if problem != nil && problem.Kind != drift.Absent {
 		return all
 	}
+
 	for _, name := range h.Spec.Keys(at...) {
 		for _, family := range []string{"ipv6", "ipv4"} {
 			method := drift.Path{"network", "interfaces", name, family, "method"}
 			configured := func(r observe.Reading) bool {
 				return r.Path.Covers(method) && (len(r.Path) > len(at) || len(uplinks) > 0)
 			}
+
 			if h.Spec.Text(method...) == "none" && !slices.ContainsFunc(all, configured) {
 				all = append(all, observe.Found("none", h.DisplayPath(interfacesFile), method...))
 			}
 		}
 	}
+
 	return all
 }
 
@@ -68,33 +77,53 @@ func interfaceReadings(ctx context.Context, h observe.Host, i conf.Interface) []
 	if i.Name != "" {
 		at = append(at, i.Name)
 	}
+
 	if i.Start == "hotplug" && h.Live {
 		if exists, problem := h.Exists("/sys/class/net/" + i.Name); problem == nil && !exists {
-			return []observe.Reading{observe.Unreadable(observe.Unknownf(drift.Absent, "%s configures %s when it appears, and it is not present", i.Source, i.Name), at...)}
+			return []observe.Reading{observe.Unreadable(
+				observe.Unknownf(drift.Absent, "%s configures %s when it appears, and it is not present",
+					i.Source, i.Name),
+				at...,
+			)}
 		}
 	}
+
 	switch i.Family {
 	case "inet":
 		at = append(at, "ipv4")
 	case "inet6":
 		at = append(at, "ipv6")
 	}
+
 	if i.Problem != "" {
 		return []observe.Reading{observe.Unreadable(&drift.Unknown{Kind: drift.Unsupported, Reason: i.Problem}, at...)}
 	}
+
 	if !i.Supported() {
-		return []observe.Reading{observe.Unreadable(observe.Unknownf(drift.Unsupported, "method %s in %s has no spec equivalent", i.Method, i.Source), at...)}
+		return []observe.Reading{observe.Unreadable(
+			observe.Unknownf(drift.Unsupported, "method %s in %s has no spec equivalent", i.Method, i.Source),
+			at...,
+		)}
 	}
+
 	if i.Start != "auto" && i.Start != "hotplug" && i.Method != "manual" {
-		return []observe.Reading{observe.Unreadable(observe.Unknownf(drift.Unsupported, "%s configures %s, but does not bring it up at boot: add the line auto %s", i.Source, i.Name, i.Name), at...)}
+		return []observe.Reading{observe.Unreadable(
+			observe.Unknownf(drift.Unsupported,
+				"%s configures %s, but does not bring it up at boot: add the line auto %s",
+				i.Source, i.Name, i.Name),
+			at...,
+		)}
 	}
+
 	value := func(v any, name string) observe.Reading {
 		return observe.Found(v, i.Source, append(slices.Clone(at), name)...)
 	}
+
 	method := value(i.Method, "method")
 	if i.Family == "inet6" && i.Method == "dhcp" {
 		method = dhcpOrAuto(ctx, h, i, method)
 	}
+
 	all := []observe.Reading{method}
 	if i.Address.IsValid() {
 		all = append(all, runningAddress(ctx, h, i, value(i.Address.String(), "address")))
@@ -105,6 +134,7 @@ func interfaceReadings(ctx context.Context, h observe.Host, i conf.Interface) []
 	if i.Family == "inet6" && i.Method == "static" {
 		all = append(all, value(!i.NoSLAAC, "slaac"))
 	}
+
 	return all
 }
 
@@ -114,32 +144,47 @@ func dhcpOrAuto(ctx context.Context, h observe.Host, i conf.Interface, method ob
 	if !strings.HasPrefix(i.Source, h.DisplayPath("/etc/network/")) {
 		return method // networkd distinguishes the two
 	}
-	const dhcpcd, dhclient = "/var/lib/dhcpcd/*.lease6", "/var/lib/dhcp/dhclient6*.leases"
+
+	const (
+		dhcpcd   = "/var/lib/dhcpcd/*.lease6"
+		dhclient = "/var/lib/dhcp/dhclient6*.leases"
+	)
 	for _, pattern := range []string{dhcpcd, dhclient} {
 		names, problem := h.Glob(pattern)
 		if problem != nil {
 			return observe.Unreadable(problem, method.Path...)
 		}
+
 		for _, name := range names {
 			parts := strings.Split(path.Base(name), ".")
+
 			info, err := h.Files.Stat(name)
-			if err == nil && info.Size() > 0 && (slices.Contains(parts, i.Name) || len(parts) == 2 && parts[0] == "dhclient6") {
+			if err == nil &&
+				info.Size() > 0 &&
+				(slices.Contains(parts, i.Name) || (len(parts) == 2 && parts[0] == "dhclient6")) {
 				method.Remark = h.DisplayPath(name) + " is a lease"
 				return method
 			}
 		}
 	}
+
 	result := h.Query(ctx, "ip", "-6", "addr", "show")
 	if address := advertised(result.Text, i.Name); address != "" {
-		method.Value, method.Remark = "auto", result.Source+" shows "+address+", from a router advertisement"
+		method.Value = "auto"
+		method.Remark = result.Source + " shows " + address + ", from a router advertisement"
 		return method
 	}
+
 	reason := result.Source + " lists no address from a router advertisement"
 	if !result.OK() {
 		reason = result.Problem.Reason
 	}
-	return observe.Unreadable(&drift.Unknown{Kind: drift.Unsupported, Reason: fmt.Sprintf("%s: inet6 dhcp of %s can mean DHCPv6 or SLAAC; %s; no lease in %s or %s",
-		i.Source, i.Name, reason, h.DisplayPath(dhcpcd), h.DisplayPath(dhclient))}, method.Path...)
+
+	return observe.Unreadable(&drift.Unknown{
+		Kind: drift.Unsupported,
+		Reason: fmt.Sprintf("%s: inet6 dhcp of %s can mean DHCPv6 or SLAAC; %s; no lease in %s or %s",
+			i.Source, i.Name, reason, h.DisplayPath(dhcpcd), h.DisplayPath(dhclient)),
+	}, method.Path...)
 }
 
 // advertised returns a global address of an interface that SLAAC made, according to
@@ -151,10 +196,15 @@ func advertised(text, name string) string {
 		switch {
 		case len(words) > 1 && line[0] != ' ':
 			current, _, _ = strings.Cut(strings.TrimSuffix(words[1], ":"), "@")
-		case len(words) > 3 && words[0] == "inet6" && current == name && slices.Contains(words, "global") && slices.Contains(words, "mngtmpaddr"):
+		case len(words) > 3 &&
+			words[0] == "inet6" &&
+			current == name &&
+			slices.Contains(words, "global") &&
+			slices.Contains(words, "mngtmpaddr"):
 			return words[1]
 		}
 	}
+
 	return ""
 }
 
@@ -165,47 +215,63 @@ func configuredInterfaces(h observe.Host) ([]conf.Interface, *drift.Unknown) {
 	if problem != nil {
 		return nil, problem
 	}
+
 	if err := conf.CheckStanzas(stanzas); err != nil {
 		return nil, observe.Unknownf(drift.Malformed, "%v", err)
 	}
+
 	uplinks := conf.Interfaces(stanzas)
 	networkd, other := networkdInterfaces(h)
 	if other == nil {
 		other = checkOtherManagers(h, networkd)
 	}
+
 	ifup, problem := h.Exists("/sbin/ifup")
 	switch {
 	case problem != nil:
 		return nil, problem
-	case len(uplinks) > 0 && (ifup || len(networkd) == 0 && other == nil):
+	case len(uplinks) > 0 && (ifup || (len(networkd) == 0 && other == nil)):
 		return uplinks, other
 	case len(networkd) > 0 || other != nil:
 		return networkd, other
 	}
+
 	if exists, _ := h.Exists(interfacesFile); !exists {
 		return nil, &drift.Unknown{Kind: drift.Absent, Reason: h.DisplayPath(interfacesFile) + " not present"}
 	}
-	return nil, &drift.Unknown{Kind: drift.Absent, Reason: h.DisplayPath(interfacesFile) + " has no interface stanza besides lo"}
+
+	return nil, &drift.Unknown{
+		Kind:   drift.Absent,
+		Reason: h.DisplayPath(interfacesFile) + " has no interface stanza besides lo",
+	}
 }
 
 // checkOtherManagers returns a problem if a program configures interfaces whose files Keel does
 // not read.
 func checkOtherManagers(h observe.Host, networkd []conf.Interface) *drift.Unknown {
-	for _, manager := range []struct{ name, files string }{
+	managers := []struct {
+		name  string
+		files string
+	}{
 		{"netplan", "/etc/netplan/*.yaml"},
 		{"NetworkManager", "/etc/NetworkManager/system-connections/*"},
-	} {
+	}
+	for _, manager := range managers {
 		names, problem := h.Glob(manager.files)
 		if problem != nil {
 			return problem
 		}
+
 		rendered := func(i conf.Interface) bool { return strings.Contains(i.Source, "/run/systemd/network/") }
 		if manager.name == "netplan" && slices.ContainsFunc(networkd, rendered) {
 			continue // already rendered to networkd files
 		}
+
 		if len(names) > 0 {
-			return observe.Unknownf(drift.Unsupported, "%s configures interfaces in %s, which keel does not read", manager.name, h.DisplayPath(names[0]))
+			return observe.Unknownf(drift.Unsupported, "%s configures interfaces in %s, which keel does not read",
+				manager.name, h.DisplayPath(names[0]))
 		}
 	}
+
 	return nil
 }

@@ -28,15 +28,22 @@ func ReadNameservers(_ context.Context, h observe.Host) []observe.Reading {
 	if problem != nil {
 		return []observe.Reading{observe.Unreadable(problem, "network", "nameservers")}
 	}
+
 	// Specs conventionally list IPv6 first, but the order of the files is just as right.
-	equal := func(a netip.Addr, s string) bool { declared, _ := netip.ParseAddr(s); return a == declared }
+	equal := func(a netip.Addr, s string) bool {
+		declared, _ := netip.ParseAddr(s)
+		return a == declared
+	}
+
 	if !slices.EqualFunc(all.servers, h.Spec.Strings("network", "nameservers"), equal) {
 		slices.SortStableFunc(all.servers, func(a, b netip.Addr) int { return family(a) - family(b) })
 	}
+
 	var value any // absent
 	if len(all.servers) > 0 {
 		value = addressStrings(all.servers)
 	}
+
 	r := observe.Found(value, all.source, "network", "nameservers")
 	r.Hint = all.hint
 	return []observe.Reading{r}
@@ -44,8 +51,9 @@ func ReadNameservers(_ context.Context, h observe.Host) []observe.Reading {
 
 // nameservers holds the effective servers, their source, and a hint on changing them.
 type nameservers struct {
-	servers      []netip.Addr
-	source, hint string
+	servers []netip.Addr
+	source  string
+	hint    string
 }
 
 func findNameservers(h observe.Host) (nameservers, *drift.Unknown) {
@@ -53,23 +61,28 @@ func findNameservers(h observe.Host) (nameservers, *drift.Unknown) {
 	if problem != nil {
 		return nameservers{}, problem
 	}
+
 	file := h.ReadFile("/etc/resolv.conf")
-	noFile := file.Absent() || !file.OK() && file.Problem.Kind == drift.Offline
+	noFile := file.Absent() || (!file.OK() && file.Problem.Kind == drift.Offline)
 	if !file.OK() && (!noFile || len(used) == 0) {
 		return nameservers{}, file.Problem
 	}
+
 	named, odd := resolvers(file.Source, file.Text)
 	first := min(len(named), maxServers)
 	used = append(used, named[:first]...)
 	source := sources(used)
+
 	if problem := ambiguous(used); problem != nil {
 		return nameservers{}, problem
 	}
+
 	hints := []string{unused, odd, ignoredServersHint(file.Source, named[first:])}
 	servers, local := split(addressesOf(used))
 	switch {
 	case len(servers) > 0 && len(local) > 0:
-		hints = append(hints, fmt.Sprintf("%s also names %s, a local resolver with unknown upstream servers", file.Source, addressStrings(local)[0]))
+		hints = append(hints, fmt.Sprintf("%s also names %s, a local resolver with unknown upstream servers",
+			file.Source, addressStrings(local)[0]))
 		return nameservers{servers, source, joinHints(hints)}, nil
 	case len(servers) > 0 || len(local) == 0:
 		hints = append(hints, writtenBy(file.Source, resolvConfManager(h, "/etc/resolv.conf", file.Text)))
@@ -77,9 +90,11 @@ func findNameservers(h observe.Host) (nameservers, *drift.Unknown) {
 	case !slices.ContainsFunc(local, func(a netip.Addr) bool { return !isStub(a) }):
 		return upstream(h, file.Source, local[0])
 	}
+
 	return nameservers{}, &drift.Unknown{
-		Kind:   drift.Unsupported,
-		Reason: fmt.Sprintf("%s names only %s, a local resolver with unknown upstream servers", file.Source, addressStrings(local)[0]),
+		Kind: drift.Unsupported,
+		Reason: fmt.Sprintf("%s names only %s, a local resolver with unknown upstream servers",
+			file.Source, addressStrings(local)[0]),
 	}
 }
 
@@ -96,9 +111,14 @@ func upstream(h observe.Host, source string, stub netip.Addr) (nameservers, *dri
 		if !h.Live {
 			kind = drift.Offline
 		}
-		return nameservers{}, &drift.Unknown{Kind: kind, Reason: fmt.Sprintf(
-			"%s names %v, the address of systemd-resolved; %s, where its servers are written at run time, not present", source, stub, file.Source)}
+
+		return nameservers{}, &drift.Unknown{
+			Kind: kind,
+			Reason: fmt.Sprintf(
+				"%s names %v, the address of systemd-resolved; %s, where its servers are written at run time, not present", source, stub, file.Source),
+		}
 	}
+
 	return nameservers{}, file.Problem
 }
 
@@ -113,6 +133,7 @@ func split(all []netip.Addr) (servers, local []netip.Addr) {
 			*list = append(*list, a)
 		}
 	}
+
 	return servers, local
 }
 
@@ -131,14 +152,17 @@ func dnsOptions(h observe.Host) (found []server, hint string, problem *drift.Unk
 	if problem != nil {
 		return nil, "", problem
 	}
+
 	for _, s := range statements {
 		if s.Words[0] != "iface" {
 			continue
 		}
+
 		for _, option := range s.Options {
 			if option[0] != "dns-nameservers" && option[0] != "dns-nameserver" {
 				continue
 			}
+
 			for _, word := range option[1:] {
 				if a, ok := readServer(s.Source, word); ok {
 					found = append(found, a)
@@ -146,9 +170,11 @@ func dnsOptions(h observe.Host) (found []server, hint string, problem *drift.Unk
 			}
 		}
 	}
+
 	if len(found) == 0 {
 		return nil, "", nil
 	}
+
 	// These apply dns-nameservers: resolvconf, openresolv, that of systemd, and ifupdown's
 	// script for systemd-resolved.
 	installed, problem := h.Exists("/sbin/resolvconf", "/usr/sbin/resolvconf", "/etc/network/if-up.d/resolved")
@@ -158,9 +184,11 @@ func dnsOptions(h observe.Host) (found []server, hint string, problem *drift.Unk
 	if !installed {
 		return nil, fmt.Sprintf("dns-nameservers in %s has no effect: no resolvconf is installed", found[0].source), nil
 	}
+
 	if err := conf.CheckStanzas(statements); err != nil {
 		return nil, "", observe.Unknownf(drift.Malformed, "%v", err)
 	}
+
 	return found, "", nil
 }
 
@@ -170,11 +198,17 @@ func resolvConfManager(h observe.Host, name, text string) string {
 	target := h.ResolveLinks(name)
 	var comments strings.Builder
 	for line := range strings.Lines(text) {
-		if line = strings.Trim(line, conf.Whitespace); strings.HasPrefix(line, "#") || strings.HasPrefix(line, ";") {
+		line = strings.Trim(line, conf.Whitespace)
+		if strings.HasPrefix(line, "#") || strings.HasPrefix(line, ";") {
 			comments.WriteString(strings.ToLower(line) + "\n")
 		}
 	}
-	for _, w := range []struct{ name, dir, mark string }{
+
+	for _, w := range []struct {
+		name string
+		dir  string
+		mark string
+	}{
 		{"systemd-resolved", "/run/systemd/resolve/", "managed by man:systemd-resolved"},
 		{"resolvconf", "/run/resolvconf/", "resolvconf"},
 		{"NetworkManager", "/run/NetworkManager/", "generated by networkmanager"},
@@ -186,6 +220,7 @@ func resolvConfManager(h observe.Host, name, text string) string {
 			return w.name
 		}
 	}
+
 	return ""
 }
 
@@ -204,6 +239,7 @@ func sources(servers []server) string {
 			files = append(files, s.source)
 		}
 	}
+
 	return strings.Join(files, ", ")
 }
 
@@ -217,5 +253,6 @@ func addressStrings(addresses []netip.Addr) []string {
 	for i, a := range addresses {
 		words[i] = a.String()
 	}
+
 	return words
 }

@@ -24,24 +24,34 @@ func networkdInterfaces(h observe.Host) ([]conf.Interface, *drift.Unknown) {
 	if problem != nil {
 		return nil, problem
 	}
+
 	var names []string
 	if h.Live {
-		if names, problem = h.List("/sys/class/net"); problem != nil {
+		names, problem = h.List("/sys/class/net")
+		if problem != nil {
 			return nil, problem
 		}
 	}
+
 	for _, f := range files {
 		for _, name := range f.Names {
 			if !strings.ContainsAny(name, "*?[!") {
 				names = append(names, name)
 			} else if !h.Live && problem == nil {
-				problem = observe.Unknownf(drift.Offline, "%s configures the interfaces that match %s, which can only be determined on the live system", f.source, name)
+				problem = observe.Unknownf(drift.Offline,
+					"%s configures the interfaces that match %s, which can only be determined on the live system",
+					f.source, name)
 			}
 		}
+
 		if f.Conditions && problem == nil {
-			problem = &drift.Unknown{Kind: drift.Unsupported, Reason: f.source + " has [Match] conditions other than Name="}
+			problem = &drift.Unknown{
+				Kind:   drift.Unsupported,
+				Reason: f.source + " has [Match] conditions other than Name=",
+			}
 		}
 	}
+
 	slices.Sort(names)
 	var found []conf.Interface
 	for _, name := range slices.Compact(names) {
@@ -49,11 +59,16 @@ func networkdInterfaces(h observe.Host) ([]conf.Interface, *drift.Unknown) {
 		switch {
 		case at < 0 || name == "lo":
 		case files[at].Conditions:
-			found = append(found, conf.Interface{Name: name, Source: files[at].source, Problem: files[at].source + " has [Match] conditions other than Name="})
+			found = append(found, conf.Interface{
+				Name:    name,
+				Source:  files[at].source,
+				Problem: files[at].source + " has [Match] conditions other than Name=",
+			})
 		default:
 			found = append(found, files[at].Interfaces(files[at].source, name)...)
 		}
 	}
+
 	return found, problem
 }
 
@@ -64,25 +79,31 @@ func networkFiles(h observe.Host) ([]networkFile, *drift.Unknown) {
 	if problem != nil {
 		return nil, problem
 	}
+
 	var files []networkFile
 	for _, name := range names {
 		if h.ResolveLinks(name) == "/dev/null" {
 			continue // masked
 		}
+
 		more, problem := layeredFiles(h, dirs, path.Base(name)+".d", ".conf")
 		if problem != nil {
 			return nil, problem
 		}
+
 		text := ""
 		for _, part := range append([]string{name}, more...) {
 			file := h.ReadFile(part)
 			if !file.OK() {
 				return nil, file.Problem
 			}
+
 			text += file.Text + "\n"
 		}
+
 		files = append(files, networkFile{conf.ParseNetwork(text), h.DisplayPath(name)})
 	}
+
 	return files, nil
 }
 
@@ -96,15 +117,18 @@ func layeredFiles(h observe.Host, dirs []string, below, suffix string) ([]string
 		if problem != nil {
 			return nil, problem
 		}
+
 		for _, name := range all {
 			if strings.HasSuffix(name, suffix) && at[name] == "" {
 				at[name] = path.Join(dir, name)
 			}
 		}
 	}
+
 	var paths []string
 	for _, name := range slices.Sorted(maps.Keys(at)) {
 		paths = append(paths, at[name])
 	}
+
 	return paths, nil
 }

@@ -29,22 +29,31 @@ func inetAton(s string) (a netip.Addr, ok bool) {
 	if len(parts) > 4 {
 		return a, false
 	}
+
 	var all uint64
 	for i, part := range parts {
 		bits := 8
 		if i == len(parts)-1 {
 			bits = 8 * (5 - len(parts))
 		}
+
 		// ParseUint also accepts 0b, 0o and _, unlike libc.
-		if part == "" || part[0] < '0' || part[0] > '9' || len(part) > 1 && strings.ContainsAny(part[1:2], "bBoO") || strings.Contains(part, "_") {
+		if part == "" ||
+			part[0] < '0' ||
+			part[0] > '9' ||
+			(len(part) > 1 && strings.ContainsAny(part[1:2], "bBoO")) ||
+			strings.Contains(part, "_") {
 			return a, false
 		}
+
 		n, err := strconv.ParseUint(part, 0, bits)
 		if err != nil {
 			return a, false
 		}
+
 		all = all<<bits | n
 	}
+
 	return netip.AddrFrom4([4]byte{byte(all >> 24), byte(all >> 16), byte(all >> 8), byte(all)}), true
 }
 
@@ -53,10 +62,12 @@ func inetAton(s string) (a netip.Addr, ok bool) {
 func readServer(source, word string) (s server, ok bool) {
 	a, err := apispec.ParseAddress(word)
 	if err != nil {
-		if a, ok = inetAton(word); !ok {
+		a, ok = inetAton(word)
+		if !ok {
 			return s, false
 		}
 	}
+
 	return server{a, word, source}, true
 }
 
@@ -68,16 +79,22 @@ func resolvers(source, text string) (found []server, hint string) {
 	number := 0
 	for line := range strings.Lines(text) {
 		number++
+
 		if s, ok := readServer(source, nameserver(line)); ok {
 			found = append(found, s)
 			continue
 		}
-		if seen := strings.Fields(line); hint == "" && len(seen) > 1 && seen[0] == "nameserver" {
+
+		seen := strings.Fields(line)
+		if hint == "" && len(seen) > 1 && seen[0] == "nameserver" {
 			if _, ok := readServer(source, seen[1]); ok {
-				hint = fmt.Sprintf("the resolver ignores line %d of %s: begin it with nameserver, a space and the address, and end it with LF", number, source)
+				hint = fmt.Sprintf(
+					"the resolver ignores line %d of %s: begin it with nameserver, a space and the address, and end it with LF",
+					number, source)
 			}
 		}
 	}
+
 	return found, hint
 }
 
@@ -89,9 +106,11 @@ func nameserver(line string) string {
 	if !ok || word == rest {
 		return ""
 	}
+
 	if end := strings.IndexAny(word, " \t\n"); end >= 0 {
 		word = word[:end]
 	}
+
 	return word
 }
 
@@ -100,10 +119,14 @@ func nameserver(line string) string {
 func ambiguous(servers []server) *drift.Unknown {
 	for _, s := range servers {
 		if _, err := netip.ParseAddr(s.word); err != nil {
-			return &drift.Unknown{Kind: drift.Unsupported, Reason: fmt.Sprintf(
-				"%s names %s, which the resolver reads as %v: write four decimal numbers without leading zeros", s.source, s.word, s.Addr)}
+			return &drift.Unknown{
+				Kind: drift.Unsupported,
+				Reason: fmt.Sprintf(
+					"%s names %s, which the resolver reads as %v: write four decimal numbers without leading zeros", s.source, s.word, s.Addr),
+			}
 		}
 	}
+
 	return nil
 }
 
@@ -112,7 +135,9 @@ func ignoredServersHint(source string, never []server) string {
 	if len(never) == 0 {
 		return ""
 	}
-	return fmt.Sprintf("%s also names %s, which is unused: the resolver queries only the first %d", source, strings.Join(addressStrings(addressesOf(never)), ", "), maxServers)
+
+	return fmt.Sprintf("%s also names %s, which is unused: the resolver queries only the first %d",
+		source, strings.Join(addressStrings(addressesOf(never)), ", "), maxServers)
 }
 
 // addressesOf returns the addresses of servers.
@@ -121,5 +146,6 @@ func addressesOf(servers []server) []netip.Addr {
 	for i, s := range servers {
 		addresses[i] = s.Addr
 	}
+
 	return addresses
 }

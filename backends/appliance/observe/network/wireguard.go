@@ -24,34 +24,49 @@ func ReadWireGuard(ctx context.Context, h observe.Host) []observe.Reading {
 	if len(names) == 0 {
 		return nil
 	}
+
 	name := names[0]
 	for _, device := range []string{"wg0", h.Spec.Text(append(overlay, "interface")...)} {
 		if file := "/etc/wireguard/" + device + ".conf"; slices.Contains(names, file) {
 			name = file
 		}
 	}
+
 	file := h.ReadFile(name)
 	if !file.OK() {
 		return []observe.Reading{observe.Unreadable(file.Problem, overlay...)}
 	}
+
 	w, err := conf.ParseWireGuard(file.Text)
 	if err != nil {
-		return []observe.Reading{observe.Unreadable(&drift.Unknown{Kind: drift.Malformed, Reason: file.Source + " " + err.Error()}, overlay...)}
+		return []observe.Reading{observe.Unreadable(&drift.Unknown{
+			Kind:   drift.Malformed,
+			Reason: file.Source + " " + err.Error(),
+		}, overlay...)}
 	}
+
 	var all []observe.Reading
 	add := func(value any, path ...string) {
 		all = append(all, observe.Found(value, file.Source, append(slices.Clone(overlay), path...)...))
 	}
+
 	device := strings.TrimSuffix(path.Base(name), ".conf")
 	add(device, "interface")
+
 	if len(names) > 1 {
-		all[0].Hint = fmt.Sprintf("%s configures several interfaces, but the spec describes one", h.DisplayPath("/etc/wireguard"))
+		all[0].Hint = fmt.Sprintf("%s configures several interfaces, but the spec describes one",
+			h.DisplayPath("/etc/wireguard"))
 	}
-	for _, family := range []struct {
+
+	families := []struct {
 		name string
 		is4  bool
-	}{{"address", false}, {"ipv4_address", true}} {
-		of := slices.DeleteFunc(slices.Clone(w.Addresses), func(p netip.Prefix) bool { return p.Addr().Is4() != family.is4 })
+	}{{"address", false}, {"ipv4_address", true}}
+	for _, family := range families {
+		of := slices.DeleteFunc(slices.Clone(w.Addresses), func(p netip.Prefix) bool {
+			return p.Addr().Is4() != family.is4
+		})
+
 		if len(of) > 0 {
 			add(of[0].String(), family.name)
 		}
@@ -59,11 +74,13 @@ func ReadWireGuard(ctx context.Context, h observe.Host) []observe.Reading {
 			all[len(all)-1].Hint = fmt.Sprintf("%s also has %s", file.Source, of[1])
 		}
 	}
+
 	if w.ListenPort > 0 {
 		add(int64(w.ListenPort), "listen_port")
 	} else if !h.Spec.Has(append(overlay, "listen_port")...) && h.Spec.Has(overlay...) {
 		add(drift.Skip{Reason: "neither the spec nor " + file.Source + " sets a port"}, "listen_port")
 	}
+
 	switch {
 	case w.InlineKey:
 		add(nil, "private_key")
@@ -71,23 +88,32 @@ func ReadWireGuard(ctx context.Context, h observe.Host) []observe.Reading {
 	case w.KeyFile != "":
 		add(strings.ReplaceAll(w.KeyFile, "%i", device), "private_key", "file")
 	}
+
 	if w.Commands {
-		all = append(all, observe.Unreadable(&drift.Unknown{Kind: drift.Unsupported, Reason: file.Source + " runs commands, which may add peers"}, append(overlay, "peers")...))
+		all = append(all, observe.Unreadable(&drift.Unknown{
+			Kind:   drift.Unsupported,
+			Reason: file.Source + " runs commands, which may add peers",
+		}, append(overlay, "peers")...))
 	}
+
 	for _, p := range w.Peers {
 		if p.Endpoint != "" {
 			add(p.Endpoint, "peers", p.PublicKey, "endpoint")
 		}
+
 		if len(p.AllowedIPs) > 0 {
 			allowed := make([]string, len(p.AllowedIPs))
 			for i, prefix := range p.AllowedIPs {
 				allowed[i] = prefix.Masked().String()
 			}
+
 			add(allowed, "peers", p.PublicKey, "allowed_ips")
 		}
+
 		if p.Keepalive > 0 {
 			add(int64(p.Keepalive), "peers", p.PublicKey, "persistent_keepalive")
 		}
 	}
+
 	return runningWireGuard(ctx, h, device, w, all)
 }

@@ -17,16 +17,22 @@ func ReadSecrets(_ context.Context, h observe.Host) []observe.Reading {
 	first := conf.Assignments(h.ReadFile(inithooksConf).Text, "DB_PASS", "APP_PASS")
 	database, _ := h.Exists("/etc/mysql", "/etc/postgresql")
 	var all []observe.Reading
+
 	for _, s := range []struct {
 		name   string
 		needed bool
-	}{{"root_password", true}, {"db_password", database || first["DB_PASS"] != ""}, {"app_password", first["APP_PASS"] != ""}} {
+	}{
+		{"root_password", true},
+		{"db_password", database || first["DB_PASS"] != ""},
+		{"app_password", first["APP_PASS"] != ""},
+	} {
 		if s.needed {
 			r := observe.Found(nil, "", "secrets", s.name)
 			r.Secret = s.name
 			all = append(all, r)
 		}
 	}
+
 	return all
 }
 
@@ -39,22 +45,27 @@ func ReadApp(_ context.Context, h observe.Host) []observe.Reading {
 	case !file.OK():
 		return []observe.Reading{observe.Unreadable(file.Problem, "app")}
 	}
+
 	var all []observe.Reading
 	seen := map[string]bool{}
 	for _, line := range conf.Lines(file.Text) {
 		variable, _, _ := strings.Cut(strings.TrimPrefix(line, "export "), "=")
 		name, ok := strings.CutPrefix(variable, "APP_")
+
 		value := conf.Assignments(file.Text, variable)[variable]
 		if !ok || seen[name] || value == "" || MayBeSecret(name, value) {
 			continue
 		}
+
 		seen[name] = true
 		path := []string{"app", strings.ToLower(name)}
 		if name != "EMAIL" && name != "DOMAIN" {
 			path = []string{"app", "options", strings.ToLower(name)}
 		}
+
 		all = append(all, observe.Found(value, file.Source, path...))
 	}
+
 	return all
 }
 
@@ -76,28 +87,37 @@ func ReadChannels(_ context.Context, h observe.Host) []observe.Reading {
 	if file.Absent() {
 		return nil
 	}
+
 	var channels struct {
-		Email, Details          bool
-		Telegram, Ntfy, Webhook map[string]any
+		Email    bool
+		Details  bool
+		Telegram map[string]any
+		Ntfy     map[string]any
+		Webhook  map[string]any
 	}
+
 	from := json.NewDecoder(strings.NewReader(file.Text))
 	from.UseNumber() // a chat_id has up to 52 bits
+
 	if file.OK() && from.Decode(&channels) != nil {
 		file.Problem = &drift.Unknown{Kind: drift.Malformed, Reason: file.Source + " is not valid JSON"}
 	}
 	if !file.OK() {
 		return []observe.Reading{observe.Unreadable(file.Problem, "monitor", "notify")}
 	}
+
 	var all []observe.Reading
 	add := func(value any, path ...string) {
 		all = append(all, observe.Found(value, file.Source, append([]string{"monitor", "notify"}, path...)...))
 	}
+
 	if channels.Email {
 		add(true, "email")
 	}
 	if channels.Details {
 		add(true, "details")
 	}
+
 	for _, c := range []struct {
 		name string
 		has  map[string]any
@@ -105,8 +125,10 @@ func ReadChannels(_ context.Context, h observe.Host) []observe.Reading {
 		if id := c.has["chat_id"]; id != nil {
 			add(fmt.Sprint(id), c.name, "chat_id")
 		}
+
 		for _, secret := range []string{"url", "token"} {
-			if name, ok := c.has[secret+"_file"].(string); ok {
+			name, ok := c.has[secret+"_file"].(string)
+			if ok {
 				add(name, c.name, secret, "file")
 			} else if c.has[secret] != nil {
 				add(nil, c.name, secret)
@@ -114,6 +136,7 @@ func ReadChannels(_ context.Context, h observe.Host) []observe.Reading {
 			}
 		}
 	}
+
 	return all
 }
 
@@ -123,9 +146,11 @@ func ReadIdentity(_ context.Context, h observe.Host) []observe.Reading {
 	name := conf.FirstWord(h.ReadFile("/etc/turnkey_version").Text)
 	for _, made := range []string{"turnkey-", "keel-"} {
 		parts := strings.Split(strings.TrimPrefix(name, made), "-")
-		if n := len(parts); strings.HasPrefix(name, made) && n > 3 && !strings.ContainsFunc(name, unprintable) {
+		n := len(parts)
+		if strings.HasPrefix(name, made) && n > 3 && !strings.ContainsFunc(name, unprintable) {
 			identity = fmt.Sprintf("%s %s (%s, %s)", strings.Join(parts[:n-3], "-"), parts[n-3], parts[n-2], parts[n-1])
 		}
 	}
+
 	return []observe.Reading{observe.Found(identity, "", "identity")}
 }

@@ -23,15 +23,19 @@ func ReadHostname(_ context.Context, h observe.Host) []observe.Reading {
 	if problem != nil {
 		return []observe.Reading{observe.Unreadable(problem, "instance", "hostname")}
 	}
+
 	r := observe.Found(name, h.DisplayPath("/etc/hostname"), "instance", "hostname")
 	if !h.Live {
 		return []observe.Reading{r}
 	}
-	if kernel := h.ReadFile(KernelHostname); kernel.OK() {
+
+	kernel := h.ReadFile(KernelHostname)
+	if kernel.OK() {
 		r = r.WithRunning(conf.FirstWord(kernel.Text), kernel.Source)
 	} else if kernel.Failed() {
 		r = r.WithRunning(*kernel.Problem, kernel.Source)
 	}
+
 	return []observe.Reading{r}
 }
 
@@ -44,21 +48,32 @@ func hostname(h observe.Host) (string, *drift.Unknown) {
 	if !file.OK() {
 		return "", file.Problem
 	}
+
 	all := conf.Lines(file.Text)
 	if len(all) == 0 {
 		return "", &drift.Unknown{Kind: drift.Unset, Reason: file.Source + " file is empty"}
 	}
+
 	name := conf.Words(all[0])[0]
 	if strings.ContainsFunc(name, unprintable) {
-		return "", &drift.Unknown{Kind: drift.Malformed, Reason: file.Source + " contains a host name with unprintable characters"}
+		return "", &drift.Unknown{
+			Kind:   drift.Malformed,
+			Reason: file.Source + " contains a host name with unprintable characters",
+		}
 	}
+
 	if strings.Contains(name, "?") {
-		return "", observe.Unknownf(drift.Unsupported, "%s holds a pattern, %s: systemd fills in a hexadecimal digit for each ? at boot", file.Source, name)
+		return "", observe.Unknownf(drift.Unsupported,
+			"%s holds a pattern, %s: systemd fills in a hexadecimal digit for each ? at boot",
+			file.Source, name)
 	}
+
 	return name, nil
 }
 
-func unprintable(r rune) bool { return r == unicode.ReplacementChar || !unicode.IsPrint(r) }
+func unprintable(r rune) bool {
+	return r == unicode.ReplacementChar || !unicode.IsPrint(r)
+}
 
 // ReadFQDN reads the host's fully qualified name. The first source that has one wins:
 // /etc/hosts, on a running system "hostname -f", then a host name with a domain.
@@ -66,23 +81,31 @@ func ReadFQDN(ctx context.Context, h observe.Host) []observe.Reading {
 	fqdn := func(value any, source string) observe.Reading {
 		return observe.Found(value, source, "instance", "fqdn")
 	}
+
 	name, problem := hostname(h)
 	if problem != nil {
-		return []observe.Reading{fqdn(drift.Unknown{Kind: problem.Kind, Reason: "no hostname to look up: " + problem.Reason}, "")}
+		return []observe.Reading{fqdn(drift.Unknown{
+			Kind:   problem.Kind,
+			Reason: "no hostname to look up: " + problem.Reason,
+		}, "")}
 	}
+
 	hosts := h.ReadFile(observe.HostsFile)
 	if hosts.Failed() {
 		return []observe.Reading{fqdn(*hosts.Problem, "")} // the file would take precedence
 	}
+
 	found := lookup(hosts.Text, name)
 	if full := found.fqdn(); full != "" {
 		return []observe.Reading{fqdn(full, hosts.Source)}
 	}
+
 	result := queryFQDN(ctx, h)
 	reported := conf.FirstWord(result.Text)
 	if result.OK() && qualified(reported) {
 		return []observe.Reading{fqdn(reported, result.Source)}
 	}
+
 	if found.line == 0 && qualified(name) {
 		full := fqdn(name, h.DisplayPath("/etc/hostname"))
 		full.Remark = "the host name has a domain"
@@ -99,11 +122,13 @@ func ReadFQDN(ctx context.Context, h observe.Host) []observe.Reading {
 	default:
 		reasons = append(reasons, fmt.Sprintf("%s has no fully qualified name for %s", hosts.Source, name))
 	}
+
 	if result.OK() {
 		reasons = append(reasons, fmt.Sprintf("%s returned %q", result.Source, reported))
 	} else {
 		reasons = append(reasons, result.Problem.Reason)
 	}
+
 	reasons = append(reasons, "the system phase of apply writes it (spec apply --system-only)")
 	return []observe.Reading{fqdn(drift.Unknown{Kind: drift.Unset, Reason: strings.Join(reasons, "; ")}, "")}
 }
@@ -112,13 +137,21 @@ func ReadFQDN(ctx context.Context, h observe.Host) []observe.Reading {
 func queryFQDN(ctx context.Context, h observe.Host) observe.Content {
 	services, problem := nameServices(h, "hosts")
 	if h.Live && (problem != nil || !slices.Equal(services, []string{"files"})) {
-		return observe.Content{Source: "hostname -f", Problem: &drift.Unknown{Kind: drift.Unsupported, Reason: fmt.Sprintf(
-			"hostname -f not run: according to %s it could query DNS", h.DisplayPath(nsswitch))}}
+		return observe.Content{
+			Source: "hostname -f",
+			Problem: &drift.Unknown{
+				Kind: drift.Unsupported,
+				Reason: fmt.Sprintf(
+					"hostname -f not run: according to %s it could query DNS", h.DisplayPath(nsswitch)),
+			},
+		}
 	}
+
 	result := h.Query(ctx, "hostname", "-f")
 	if result.OK() && len(conf.Words(result.Text)) > 1 { // an error message
 		result.Problem = observe.UnexpectedOutput(result)
 	}
+
 	return result
 }
 
@@ -143,6 +176,7 @@ func (e hostsMatch) fqdn() string {
 	case qualified(e.canonical):
 		return e.canonical
 	}
+
 	return ""
 }
 
@@ -154,20 +188,25 @@ func lookup(hosts, name string) hostsMatch {
 	for text := range strings.Lines(hosts) {
 		number++
 		text, _, _ = strings.Cut(text, "#")
+
 		line := conf.Words(text)
 		if len(line) < 2 || !isAddress(line[0]) {
 			continue
 		}
+
 		for _, word := range line[1:] {
 			if found.line == 0 && strings.EqualFold(word, name) {
-				found.canonical, found.line = line[1], number
+				found.canonical = line[1]
+				found.line = number
 			}
+
 			label, _, _ := strings.Cut(word, ".")
 			if found.full == "" && qualified(word) && strings.EqualFold(label, name) {
 				found.full = word
 			}
 		}
 	}
+
 	return found
 }
 

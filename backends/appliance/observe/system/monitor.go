@@ -20,26 +20,39 @@ func ReadMonitor(ctx context.Context, h observe.Host) []observe.Reading {
 		r.Remark = "no Monit checks are installed"
 		return []observe.Reading{r}
 	}
+
 	if !file.OK() {
 		return []observe.Reading{observe.Unreadable(file.Problem, "monitor")}
 	}
+
 	if !strings.HasPrefix(file.Text, monit.Header) {
-		return []observe.Reading{observe.Unreadable(&drift.Unknown{Kind: drift.Unsupported, Reason: file.Source + " was not written by keel"}, "monitor")}
+		return []observe.Reading{observe.Unreadable(&drift.Unknown{
+			Kind:   drift.Unsupported,
+			Reason: file.Source + " was not written by keel",
+		}, "monitor")}
 	}
+
 	services, err := conf.ParseMonitChecks(file.Text)
 	if err != nil {
-		return []observe.Reading{observe.Unreadable(observe.Unknownf(drift.Malformed, "%s %v", file.Source, err), "monitor")}
+		return []observe.Reading{observe.Unreadable(
+			observe.Unknownf(drift.Malformed, "%s %v", file.Source, err),
+			"monitor",
+		)}
 	}
+
 	settings, problem := monit.ReadSettings(h)
 	enabled := observe.Found(true, file.Source, "monitor", "enabled")
+
 	edited := slices.IndexFunc(services, func(s conf.MonitService) bool {
 		return slices.ContainsFunc(s.Tests, func(t conf.MonitTest) bool { return !settings.Notifies(s, t) })
 	})
+
 	switch {
 	case problem != nil:
 		enabled.Value = *problem
 	case !settings.Includes(monit.ChecksFile):
-		enabled.Value, enabled.Hint = false, fmt.Sprintf("%s does not include %s", h.DisplayPath(monit.ControlFile), file.Source)
+		enabled.Value = false
+		enabled.Hint = fmt.Sprintf("%s does not include %s", h.DisplayPath(monit.ControlFile), file.Source)
 	case edited >= 0:
 		enabled.Value = "true, but " + services[edited].Name + " has an unexpected alert command"
 	case h.Booted():
@@ -51,13 +64,18 @@ func ReadMonitor(ctx context.Context, h observe.Host) []observe.Reading {
 		} else if syntax := h.Query(ctx, "monit", "-t"); !syntax.OK() { // only now: its first run creates files
 			return []observe.Reading{observe.Unreadable(syntax.Problem, "monitor")}
 		} else if pending, _ := h.Exists(observe.PendingFile("monitor")); pending {
-			enabled = enabled.WithRunning("true, but an interrupted apply did not reload Monit", observe.PendingFile("monitor"))
+			enabled = enabled.WithRunning(
+				"true, but an interrupted apply did not reload Monit",
+				observe.PendingFile("monitor"),
+			)
 		}
 	}
+
 	c := checks{source: file.Source, settings: settings, problem: problem, all: []observe.Reading{enabled}}
 	for _, s := range services {
 		c.service(s)
 	}
+
 	return c.all
 }
 
@@ -71,7 +89,8 @@ type checks struct {
 
 // service extracts the thresholds of one Monit service. All file systems share theirs.
 func (c *checks) service(s conf.MonitService) {
-	switch name, ok := strings.CutPrefix(s.Name, "keel_"); {
+	name, ok := strings.CutPrefix(s.Name, "keel_")
+	switch {
 	case !ok:
 	case strings.HasPrefix(name, "disk_warn_"):
 		c.threshold(s, "space", 1, "disk", "warn")
@@ -86,6 +105,7 @@ func (c *checks) service(s conf.MonitService) {
 	case s.Type == "network":
 		link := slices.IndexFunc(s.Tests, func(t conf.MonitTest) bool { return t.Resource == "link" })
 		c.add(link >= 0, "network", s.Target, "link")
+
 		if slices.ContainsFunc(s.Tests, func(t conf.MonitTest) bool { return t.Resource != "link" }) {
 			c.threshold(s, "upload", 1e6/8, "network", s.Target, "max_mbit")
 			c.threshold(s, "download", 1e6/8, "network", s.Target, "max_mbit")
@@ -98,16 +118,21 @@ func (c *checks) service(s conf.MonitService) {
 // threshold records the upper limit for a resource, in multiples of unit. A missing or
 // different test is recorded as a description, which never equals a declared number.
 func (c *checks) threshold(s conf.MonitService, resource string, unit float64, path ...string) {
-	tests := slices.DeleteFunc(slices.Clone(s.Tests), func(t conf.MonitTest) bool { return t.Resource != resource })
+	tests := slices.DeleteFunc(slices.Clone(s.Tests), func(t conf.MonitTest) bool {
+		return t.Resource != resource
+	})
+
 	if len(tests) == 0 {
 		c.add(fmt.Sprintf("no %s test in %s", resource, s.Name), path...)
 	}
+
 	for _, t := range tests {
 		if t.Operator == ">" {
 			c.add(t.Limit/unit, path...)
 		} else {
 			c.add(fmt.Sprintf("%s %s %v", resource, t.Operator, t.Limit/unit), path...)
 		}
+
 		if s.Type != "filesystem" {
 			c.minutes(t, path[:len(path)-1]...)
 		}
@@ -134,9 +159,11 @@ func (c *checks) minutes(t conf.MonitTest, path ...string) {
 		c.add(*c.problem, path...)
 		return
 	}
+
 	minutes := float64(t.Cycles*c.settings.Cycle) / 60
 	if t.Minutes > 0 && c.settings.Cycles(t.Minutes) == t.Cycles {
 		minutes = float64(t.Minutes)
 	}
+
 	c.add(minutes, path...)
 }

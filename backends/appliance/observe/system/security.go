@@ -24,6 +24,7 @@ func ReadAlerts(ctx context.Context, h observe.Host) []observe.Reading {
 	file := h.ReadFile(AliasesFile)
 	r := observe.Found(nil, file.Source+", root alias", "security", "alerts")
 	elsewhere, _ := h.Exists("/etc/postfix/aliases", "/etc/mail/aliases")
+
 	switch {
 	case file.Failed(), file.Absent() && elsewhere:
 		r.Value = *file.Problem
@@ -33,9 +34,12 @@ func ReadAlerts(ctx context.Context, h observe.Host) []observe.Reading {
 			r = runningAlerts(ctx, h, r)
 		}
 	}
+
 	if r.Value == "skip" {
-		r.Source, r.Remark = file.Source, "root's mail is delivered locally"
+		r.Source = file.Source
+		r.Remark = "root's mail is delivered locally"
 	}
+
 	return []observe.Reading{r}
 }
 
@@ -44,6 +48,7 @@ func StaleAliases(h observe.Host) bool {
 	source, errSource := h.Files.Stat(AliasesFile)
 	compiled, errCompiled := h.Files.Stat(AliasesFile + ".db")
 	postfix, _ := h.Exists("/usr/sbin/postalias")
+
 	return postfix && errSource == nil && errCompiled == nil && compiled.ModTime().Before(source.ModTime())
 }
 
@@ -53,24 +58,31 @@ func runningAlerts(ctx context.Context, h observe.Host, r observe.Reading) obser
 	if !out.OK() {
 		return r.WithRunning(*out.Problem, out.Source)
 	}
+
 	return r.WithRunning(rootRecipients(h, conf.ParseAliases(out.Text)), out.Source)
 }
 
 // rootRecipients returns the remote addresses for root's mail, "skip", or an Unknown.
 func rootRecipients(h observe.Host, aliases map[string]conf.Alias) any {
 	source := h.DisplayPath(AliasesFile)
+
 	addresses, local, err := recipients(aliases, "root")
 	if err != nil {
 		return *observe.Unknownf(drift.Malformed, "%s %v", source, err)
 	}
+
 	if problem := checkForwardFiles(h, local); problem != nil {
 		return *problem
 	}
+
 	for _, to := range local {
 		if strings.HasPrefix(to, "|") || strings.HasPrefix(to, ":include:") {
-			return *observe.Unknownf(drift.Unsupported, "%s sends root's mail to a program or a list, which keel does not follow", source)
+			return *observe.Unknownf(drift.Unsupported,
+				"%s sends root's mail to a program or a list, which keel does not follow",
+				source)
 		}
 	}
+
 	return cmp.Or(strings.Join(addresses, ", "), "skip")
 }
 
@@ -79,6 +91,7 @@ func checkForwardFiles(h observe.Host, names []string) *drift.Unknown {
 	if len(names) == 0 {
 		return nil
 	}
+
 	users, err := accounts.Users().Load(h.Files)
 	if host.IsMissing(err) {
 		return nil
@@ -86,29 +99,38 @@ func checkForwardFiles(h observe.Host, names []string) *drift.Unknown {
 	if err != nil {
 		return observe.ReadError(h.DisplayPath("/etc/passwd"), err)
 	}
+
 	for entry := range users.Entries() {
 		if len(entry) < 7 || !slices.Contains(names, entry[0]) {
 			continue
 		}
+
 		file := path.Join("/", entry[5], ".forward")
 		exists, problem := h.Exists(file)
 		if exists {
-			problem = &drift.Unknown{Kind: drift.Unsupported, Reason: h.DisplayPath(file) + " forwards root's mail, which keel does not follow"}
+			problem = &drift.Unknown{
+				Kind:   drift.Unsupported,
+				Reason: h.DisplayPath(file) + " forwards root's mail, which keel does not follow",
+			}
 		}
+
 		if problem != nil {
 			return problem
 		}
 	}
+
 	return nil
 }
 
 // recipients expands an alias recursively into remote addresses and local recipients.
 func recipients(aliases map[string]conf.Alias, name string) (addresses, local []string, err error) {
-	seen, todo := map[string]bool{}, []string{name}
+	seen := map[string]bool{}
+	todo := []string{name}
 	for len(todo) > 0 {
 		to := strings.TrimSuffix(todo[0], "@localhost")
 		todo = todo[1:]
 		next, alias := aliases[strings.ToLower(to)]
+
 		switch {
 		case seen[strings.ToLower(to)]:
 		case next.Err != nil:
@@ -120,8 +142,10 @@ func recipients(aliases map[string]conf.Alias, name string) (addresses, local []
 		default:
 			local = append(local, to)
 		}
+
 		seen[strings.ToLower(to)] = true
 	}
+
 	return addresses, local, nil
 }
 
@@ -130,34 +154,43 @@ func recipients(aliases map[string]conf.Alias, name string) (addresses, local []
 func ReadFirstBootUpdates(_ context.Context, h observe.Host) []observe.Reading {
 	at := []string{"security", "updates_at_first_boot"}
 	setting := func(text string) string { return conf.Assignments(text, "SEC_UPDATES")["SEC_UPDATES"] }
+
 	forceIf := func(words string) func(string) string {
 		return func(text string) string {
-			if slices.ContainsFunc(conf.Lines(text), func(line string) bool { return strings.Contains(line, words) }) {
+			if slices.ContainsFunc(conf.Lines(text), func(line string) bool {
+				return strings.Contains(line, words)
+			}) {
 				return "force"
 			}
+
 			return ""
 		}
 	}
+
 	const proxy = "the update schedule, used as a proxy"
-	for _, trace := range []struct {
-		file, remark string
-		value        func(text string) string
+	traces := []struct {
+		file   string
+		remark string
+		value  func(text string) string
 	}{
 		{inithooksConf, "", setting},
 		{"/var/lib/inithooks/sec-updates", "", conf.FirstWord},
 		{"/etc/cron-apt/action.d/5-install", proxy, forceIf("upgrade")},
 		{"/etc/apt/apt.conf.d/20auto-upgrades", proxy, forceIf(`Unattended-Upgrade "1"`)},
-	} {
+	}
+	for _, trace := range traces {
 		file := h.ReadFile(trace.file)
 		if file.Failed() {
 			return []observe.Reading{observe.Unreadable(file.Problem, at...)}
 		}
+
 		if value := strings.ToLower(trace.value(file.Text)); value == "skip" || value == "force" {
 			r := observe.Found(value, file.Source, at...)
 			r.Remark = trace.remark
 			return []observe.Reading{r}
 		}
 	}
+
 	r := observe.Found("skip", h.DisplayPath("/etc/cron-apt"), at...)
 	r.Remark = "no update schedule, used as a proxy"
 	return []observe.Reading{r}
@@ -170,19 +203,25 @@ func ReadHub(_ context.Context, h observe.Host) []observe.Reading {
 	if problem != nil {
 		return []observe.Reading{observe.Unreadable(problem, at...)}
 	}
+
 	if key {
 		r := observe.Found(nil, h.DisplayPath("/etc/keel/secrets/cloud_api_key"), at...)
 		r.Secret = "cloud_api_key"
 		return []observe.Reading{r}
 	}
+
 	const registration = "/var/lib/tklbam/sub_apikey"
 	registered, problem := h.Exists(registration)
 	switch {
 	case problem != nil:
 		return []observe.Reading{observe.Unreadable(problem, at...)}
 	case registered:
-		return []observe.Reading{observe.Unreadable(&drift.Unknown{Kind: drift.Unsupported, Reason: h.DisplayPath(registration) + " shows that the machine is registered; its key is never read"}, at...)}
+		return []observe.Reading{observe.Unreadable(&drift.Unknown{
+			Kind:   drift.Unsupported,
+			Reason: h.DisplayPath(registration) + " shows that the machine is registered; its key is never read",
+		}, at...)}
 	}
+
 	r := observe.Found("skip", h.DisplayPath(registration), at...)
 	r.Remark = "the machine is not registered"
 	return []observe.Reading{r}

@@ -28,8 +28,10 @@ func readKeyPolicy(ctx context.Context, h observe.Host) keyPolicy {
 	p := keyPolicy{owners: err == nil && passwd.UID == 0}
 	p.config, err = accounts.LoadSSHDConfig(h.Files)
 	p.strictModes = !strings.EqualFold(cmp.Or(p.config.Values("StrictModes")...), "no")
+
 	// sshd validates its own configuration best, but needs this directory to do so.
-	switch ready, _ := h.Exists("/run/sshd"); {
+	ready, _ := h.Exists("/run/sshd")
+	switch {
 	case err != nil:
 		p.problem = observe.ReadError(h.DisplayPath(accounts.SSHDConfigFile), err)
 	case ready && h.Live:
@@ -37,13 +39,16 @@ func readKeyPolicy(ctx context.Context, h observe.Host) keyPolicy {
 	case p.config.Unrecognized != nil:
 		p.problem = observe.Unknownf(drift.Malformed, "%v", p.config.Unrecognized)
 	}
+
 	return p
 }
 
 // An account holds what sshd checks the permissions of key files against.
 type account struct {
-	name, home   string
-	uid, gid     int
+	name         string
+	home         string
+	uid          int
+	gid          int
 	groups       []string
 	privateGroup bool // Debian's sshd allows such a group to write
 }
@@ -53,6 +58,7 @@ func (p keyPolicy) authorizedKeys(h observe.Host, user account) observe.Reading 
 	r := observe.Found(nil, "", "users", user.name, "authorized_keys")
 	var keys, sources []string
 	files, err := p.config.KeyFiles(user.name, user.home, user.uid)
+
 	for _, name := range files {
 		file := h.ReadFile(name)
 		if file.Absent() {
@@ -61,14 +67,19 @@ func (p keyPolicy) authorizedKeys(h observe.Host, user account) observe.Reading 
 		if !file.OK() {
 			return observe.Unreadable(file.Problem, r.Path...)
 		}
+
 		sources = append(sources, file.Source)
+
 		if reason := p.rejects(h, user, name); reason != "" {
-			keys, r.Hint = append(keys, "(a file that sshd ignores)"), reason
+			keys = append(keys, "(a file that sshd ignores)")
+			r.Hint = reason
 			continue
 		}
+
 		for i, line := range strings.Split(file.Text, "\n") {
 			line = strings.TrimLeft(strings.TrimRight(line, " \t\r"), " \t")
-			switch key, ok := accounts.ParseKey(line); {
+			key, ok := accounts.ParseKey(line)
+			switch {
 			case line == "" || line[0] == '#':
 			case ok && key.Complete() && key.ValidOptions():
 				keys = append(keys, withoutCommand(key))
@@ -79,15 +90,21 @@ func (p keyPolicy) authorizedKeys(h observe.Host, user account) observe.Reading 
 			}
 		}
 	}
-	if r.Source = strings.Join(sources, ", "); len(keys) > 0 {
+
+	r.Source = strings.Join(sources, ", ")
+
+	if len(keys) > 0 {
 		r.Value = keys
 	}
+
 	r.Unlisted = keys == nil && user.name != "root"
+
 	// An unknown field blocks writes, which must not prevent revoking a denied user's keys.
 	revoked := h.Spec.Get(r.Path...) != nil && len(h.Spec.Strings(r.Path...)) == 0
 	if err == nil && keys != nil && !revoked {
 		err = p.config.CheckLogin(user.name, user.uid, user.groups)
 	}
+
 	switch {
 	case p.problem != nil:
 		r.Value = *p.problem
@@ -96,6 +113,7 @@ func (p keyPolicy) authorizedKeys(h observe.Host, user account) observe.Reading 
 	case p.config.HasKeysCommand(user.name):
 		r.Value = *observe.Unknownf(drift.Unsupported, "sshd has an AuthorizedKeysCommand, which can accept other keys")
 	}
+
 	return r
 }
 
@@ -107,24 +125,29 @@ func (p keyPolicy) rejects(h observe.Host, user account, file string) string {
 		if err != nil {
 			return observe.ReadError(h.DisplayPath(name), err).Reason
 		}
-		mode, access := info.Mode().Perm(), fs.FileMode(0o4)
+
+		mode := info.Mode().Perm()
+		access := fs.FileMode(0o4)
 		if info.IsDir() {
 			access = 0o1
 		}
+
 		if info.UID == user.uid {
 			access <<= 6
 		} else if info.GID == user.gid {
 			access <<= 3
 		}
+
 		groupWrites := mode&0o020 != 0 && (info.GID != user.gid || !user.privateGroup)
-		unsafe := mode&0o002 != 0 || p.owners && (groupWrites || info.UID != 0 && info.UID != user.uid)
-		if p.strictModes && unsafe || p.owners && user.uid != 0 && mode&access == 0 && !info.ACL {
+		unsafe := mode&0o002 != 0 || (p.owners && (groupWrites || (info.UID != 0 && info.UID != user.uid)))
+		if (p.strictModes && unsafe) || (p.owners && user.uid != 0 && mode&access == 0 && !info.ACL) {
 			return fmt.Sprintf("%s has mode %04o and owner %d", h.DisplayPath(name), mode, info.UID)
 		}
 		if name == user.home {
 			break
 		}
 	}
+
 	return ""
 }
 
@@ -139,6 +162,7 @@ func withoutCommand(key accounts.Key) string {
 		if strings.EqualFold(name, "command") || strings.EqualFold(name, "environment") {
 			return name + `="(withheld)"`
 		}
+
 		return option
 	}) + strings.TrimPrefix(key.Line, key.Options)
 }

@@ -20,78 +20,106 @@ const maxUsers = 10000
 // a document that declares it, but not listed.
 func ReadUsers(ctx context.Context, h observe.Host) []observe.Reading {
 	users, err := accounts.Users().Load(h.Files)
+
 	source := h.DisplayPath("/etc/passwd")
 	if err != nil {
 		return []observe.Reading{observe.Unreadable(observe.ReadError(source, err), "users")}
 	}
+
 	var all []observe.Reading
 	if elsewhere := checkAccountSources(h, users); elsewhere != nil {
 		all = append(all, observe.Unreadable(elsewhere, "users"))
 	}
+
 	policy := readKeyPolicy(ctx, h)
 	groups, groupsErr := accounts.Groups().Load(h.Files)
 	lists, primary := memberships(groups)
-	seen, irregularMembers := users.Irregular(), groups.Irregular()
+	seen := users.Irregular()
+	irregularMembers := groups.Irregular()
+
 	for _, name := range h.Spec.Keys("users") {
 		if seen[name] {
-			all = append(all, observe.Unreadable(observe.Unknownf(drift.Malformed, "%s has a malformed line for %s: run pwck", source, name), "users", name))
+			all = append(all, observe.Unreadable(
+				observe.Unknownf(drift.Malformed, "%s has a malformed line for %s: run pwck", source, name),
+				"users",
+				name,
+			))
 		}
 	}
+
 	for entry := range users.Entries() {
 		name := entry[0]
 		if len(entry) < 7 || seen[strings.TrimSpace(name)] {
 			continue
 		}
-		if seen[name] = true; len(seen) > maxUsers {
-			return []observe.Reading{observe.Unreadable(observe.Unknownf(drift.Unsupported, "%s has more than %d accounts", source, maxUsers), "users")}
+
+		seen[name] = true
+		if len(seen) > maxUsers {
+			return []observe.Reading{observe.Unreadable(
+				observe.Unknownf(drift.Unsupported, "%s has more than %d accounts", source, maxUsers),
+				"users",
+			)}
 		}
+
 		user := account{name: name, home: path.Join("/", entry[5]), privateGroup: primary[entry[3]] == name}
 		user.uid, _ = accounts.Number(entry[2]) // validated by Irregular
 		user.gid, _ = accounts.Number(entry[3])
 		user.groups = append(slices.Clone(lists[name]), primary[entry[3]])
 		keys := policy.authorizedKeys(h, user)
 		_, unknown := keys.Value.(drift.Unknown)
+
 		shell := observe.Found(entry[6], source, "users", name, "shell")
 		if entry[6] == "" {
-			shell.Value, shell.Remark = "/bin/sh", "the default for an empty shell field"
+			shell.Value = "/bin/sh"
+			shell.Remark = "the default for an empty shell field"
 		}
+
 		member := observe.Found(nil, h.DisplayPath("/etc/group"), "users", name, "groups")
 		if groupsErr != nil {
 			member.Value = *observe.ReadError(h.DisplayPath("/etc/group"), groupsErr)
 		} else if irregularMembers[name] {
-			member.Value = *observe.Unknownf(drift.Malformed, "%s lists %s in a malformed or commented-out line: run grpck", member.Source, name)
+			member.Value = *observe.Unknownf(drift.Malformed,
+				"%s lists %s in a malformed or commented-out line: run grpck",
+				member.Source, name)
 		} else if len(lists[name]) > 0 {
 			member.Value = lists[name]
 		}
+
 		if group := primary[entry[3]]; group != "" {
 			member.Hint = "its primary group is " + group
 		}
+
 		shell.Unlisted = keys.Value == nil || unknown
 		member.Unlisted = shell.Unlisted
 		all = append(all, keys, shell, member)
 	}
+
 	return all
 }
 
 // memberships returns the groups that list each user, in file order, and the name of the
 // group for each ID.
 func memberships(groups accounts.List) (of map[string][]string, name map[string]string) {
-	of, name = map[string][]string{}, map[string]string{}
+	of = map[string][]string{}
+	name = map[string]string{}
 	for entry := range groups.Entries() {
 		id, err := accounts.Number(entry[2])
 		if err != nil {
 			continue
 		}
+
 		gid := strconv.Itoa(id)
 		if name[gid] == "" {
 			name[gid] = entry[0]
 		}
+
 		for _, user := range accounts.Members(entry) { // membership is by ID
 			if !slices.Contains(of[user], name[gid]) {
 				of[user] = append(of[user], name[gid])
 			}
 		}
 	}
+
 	return of, name
 }
 
@@ -99,17 +127,25 @@ func memberships(groups accounts.List) (of map[string][]string, name map[string]
 // compat mode, or a name service such as LDAP.
 func checkAccountSources(h observe.Host, users accounts.List) *drift.Unknown {
 	if users.Compat() {
-		return &drift.Unknown{Kind: drift.Unsupported, Reason: h.DisplayPath("/etc/passwd") + " includes accounts of another source (+)"}
+		return &drift.Unknown{
+			Kind:   drift.Unsupported,
+			Reason: h.DisplayPath("/etc/passwd") + " includes accounts of another source (+)",
+		}
 	}
+
 	services, problem := nameServices(h, "passwd")
 	if problem != nil {
 		return problem
 	}
+
 	for _, service := range services {
-		if !slices.Contains([]string{"files", "compat", "systemd", "altfiles", "usrfiles"}, service) && service[0] != '[' {
-			return observe.Unknownf(drift.Unsupported, "%s also takes accounts from %s, which keel does not query", h.DisplayPath(nsswitch), service)
+		if !slices.Contains([]string{"files", "compat", "systemd", "altfiles", "usrfiles"}, service) &&
+			service[0] != '[' {
+			return observe.Unknownf(drift.Unsupported, "%s also takes accounts from %s, which keel does not query",
+				h.DisplayPath(nsswitch), service)
 		}
 	}
+
 	return nil
 }
 
@@ -122,11 +158,13 @@ func nameServices(h observe.Host, database string) (services []string, problem *
 	if file.Failed() {
 		return nil, file.Problem
 	}
+
 	for _, line := range conf.Lines(file.Text) {
 		line, _, _ = strings.Cut(line, "#")
 		if name, list, _ := strings.Cut(line, ":"); strings.Trim(name, conf.Whitespace) == database {
 			services = conf.Words(list)
 		}
 	}
+
 	return services, nil
 }

@@ -29,16 +29,19 @@ func ReadACME(_ context.Context, h observe.Host) []observe.Reading {
 		r.Remark = remark
 		return r
 	}
+
 	exists, problem := h.Exists("/etc/dehydrated")
 	if problem != nil {
 		return []observe.Reading{observe.Unreadable(problem, "tls", "acme")}
 	}
+
 	if !exists {
 		if other := checkOtherClients(h); other != nil {
 			return []observe.Reading{observe.Unreadable(other, "tls", "acme")}
 		}
 		return []observe.Reading{off(h.DisplayPath("/etc/dehydrated"), "no ACME client is set up")}
 	}
+
 	var domains []string
 	var sources []string
 	for _, name := range []string{"/etc/dehydrated/confconsole.domains.txt", "/etc/dehydrated/domains.txt"} {
@@ -46,33 +49,48 @@ func ReadACME(_ context.Context, h observe.Host) []observe.Reading {
 		if file.Failed() {
 			return []observe.Reading{observe.Unreadable(file.Problem, "tls", "acme")}
 		}
+
 		sources = append(sources, file.Source)
-		if domains = dehydratedDomains(file.Text); len(domains) > 0 {
+		domains = dehydratedDomains(file.Text)
+		if len(domains) > 0 {
 			sources = sources[len(sources)-1:]
 			break
 		}
 	}
+
 	if len(domains) == 0 {
 		return []observe.Reading{off(strings.Join(sources, ", "), "no domains are listed")}
 	}
-	return []observe.Reading{certificate(h, domains), challenge(h), observe.Found(domains, sources[0], at("domains")...)}
+
+	return []observe.Reading{
+		certificate(h, domains),
+		challenge(h),
+		observe.Found(domains, sources[0], at("domains")...),
+	}
 }
 
 // checkOtherClients returns a problem if another ACME client is set up.
 func checkOtherClients(h observe.Host) *drift.Unknown {
-	for _, client := range []struct{ name, files string }{
+	clients := []struct {
+		name  string
+		files string
+	}{
 		{"certbot", "/etc/letsencrypt/renewal/*.conf"},
 		{"acme.sh", "/root/.acme.sh/*/*.conf"},
 		{"lego", "/etc/lego/certificates/*.json"},
-	} {
+	}
+	for _, client := range clients {
 		names, problem := h.Glob(client.files)
 		if problem != nil {
 			return problem
 		}
+
 		if len(names) > 0 {
-			return observe.Unknownf(drift.Unsupported, "%s requests certificates, see %s; keel reads only dehydrated", client.name, h.DisplayPath(names[0]))
+			return observe.Unknownf(drift.Unsupported, "%s requests certificates, see %s; keel reads only dehydrated",
+				client.name, h.DisplayPath(names[0]))
 		}
 	}
+
 	return nil
 }
 
@@ -84,10 +102,12 @@ func dehydratedDomains(text string) (domains []string) {
 		line, _, _ = strings.Cut(line, ">")
 		for _, domain := range conf.Words(line) {
 			if !seen[domain] {
-				seen[domain], domains = true, append(domains, domain)
+				seen[domain] = true
+				domains = append(domains, domain)
 			}
 		}
 	}
+
 	return domains
 }
 
@@ -98,14 +118,20 @@ func challenge(h observe.Host) observe.Reading {
 		if file.Failed() {
 			return observe.Unreadable(file.Problem, at...)
 		}
+
 		switch kind := conf.Assignments(file.Text, "CHALLENGETYPE")["CHALLENGETYPE"]; kind {
 		case "":
 		case "http-01", "dns-01":
 			return observe.Found(kind, file.Source, at...)
 		default:
-			return observe.Unreadable(observe.Unknownf(drift.Unsupported, "%s sets the challenge %q, which the spec does not support", file.Source, kind), at...)
+			return observe.Unreadable(
+				observe.Unknownf(drift.Unsupported, "%s sets the challenge %q, which the spec does not support",
+					file.Source, kind),
+				at...,
+			)
 		}
 	}
+
 	r := observe.Found("http-01", h.DisplayPath("/etc/dehydrated/config"), at...)
 	r.Remark = "the default of dehydrated"
 	return r
@@ -120,30 +146,47 @@ func certificate(h observe.Host, domains []string) observe.Reading {
 		r.Remark = "no certificate is served"
 		return r
 	}
+
 	if !file.OK() {
 		return observe.Unreadable(file.Problem, r.Path...)
 	}
+
 	leaf, err := leafOf([]byte(file.Text))
 	if err != nil {
-		return observe.Unreadable(&drift.Unknown{Kind: drift.Malformed, Reason: file.Source + " " + err.Error()}, r.Path...)
+		return observe.Unreadable(&drift.Unknown{
+			Kind:   drift.Malformed,
+			Reason: file.Source + " " + err.Error(),
+		}, r.Path...)
 	}
+
 	now := h.Now()
-	uncovered := slices.DeleteFunc(slices.Clone(domains), func(domain string) bool { return covered(leaf, domain) })
+
+	uncovered := slices.DeleteFunc(slices.Clone(domains), func(domain string) bool {
+		return covered(leaf, domain)
+	})
+
 	switch {
 	case selfSigned(leaf):
 		r.Remark = "the certificate is self-signed"
 	case now.Before(leaf.NotBefore):
-		return observe.Unreadable(observe.Unknownf(drift.Unsupported, "%s is valid from %s on: check the clock", file.Source, leaf.NotBefore.Format("2006-01-02")), r.Path...)
+		return observe.Unreadable(
+			observe.Unknownf(drift.Unsupported, "%s is valid from %s on: check the clock",
+				file.Source, leaf.NotBefore.Format("2006-01-02")),
+			r.Path...,
+		)
 	case !now.Before(leaf.NotAfter):
 		r.Remark = "the certificate expired on " + leaf.NotAfter.Format("2006-01-02")
 	case len(uncovered) > 0:
 		r.Remark = "the certificate does not cover " + strings.Join(uncovered, ", ")
 	default:
-		r.Value, r.Remark = true, fmt.Sprintf("issued by %s, valid until %s", leaf.Issuer, leaf.NotAfter.Format("2006-01-02"))
+		r.Value = true
+		r.Remark = fmt.Sprintf("issued by %s, valid until %s", leaf.Issuer, leaf.NotAfter.Format("2006-01-02"))
 	}
+
 	if r.Value == false {
 		r.Hint = r.Remark
 	}
+
 	return r
 }
 
@@ -152,12 +195,14 @@ func certificate(h observe.Host, domains []string) observe.Reading {
 func leafOf(data []byte) (leaf *x509.Certificate, err error) {
 	for range maxCertificates {
 		var block *pem.Block
-		if block, data = pem.Decode(data); block == nil {
+		block, data = pem.Decode(data)
+		if block == nil {
 			break
 		}
 		if block.Type != "CERTIFICATE" {
 			continue
 		}
+
 		c, err := x509.ParseCertificate(block.Bytes)
 		if err != nil {
 			return nil, fmt.Errorf("has a certificate that is not valid")
@@ -169,9 +214,11 @@ func leafOf(data []byte) (leaf *x509.Certificate, err error) {
 			leaf = c
 		}
 	}
+
 	if leaf == nil {
 		return nil, fmt.Errorf("has no certificate")
 	}
+
 	return leaf, nil
 }
 
@@ -184,5 +231,6 @@ func selfSigned(c *x509.Certificate) bool {
 // covered reports whether a certificate is valid for a domain, which may be a wildcard.
 func covered(c *x509.Certificate, domain string) bool {
 	domain = strings.TrimRight(domain, ".")
-	return c.VerifyHostname(domain) == nil || slices.ContainsFunc(c.DNSNames, func(name string) bool { return strings.EqualFold(name, domain) })
+	return c.VerifyHostname(domain) == nil ||
+		slices.ContainsFunc(c.DNSNames, func(name string) bool { return strings.EqualFold(name, domain) })
 }

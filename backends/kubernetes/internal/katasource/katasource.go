@@ -29,6 +29,7 @@ func NewObject(ref kata.Ref) client.Object {
 	if ref.Kind == kata.Secret {
 		return &corev1.Secret{ObjectMeta: objectMeta}
 	}
+
 	return &corev1.ConfigMap{ObjectMeta: objectMeta}
 }
 
@@ -43,11 +44,14 @@ func Content(obj client.Object, key string) []byte {
 		if text, ok := o.Data[key]; ok {
 			return append([]byte{}, text...)
 		}
+
 		binary = o.BinaryData
 	}
+
 	if value, ok := binary[key]; ok {
 		return append([]byte{}, value...)
 	}
+
 	return nil
 }
 
@@ -64,20 +68,25 @@ func validate(content []byte) error {
 	if len(content) > MaxSize {
 		return fmt.Errorf("content has %d bytes, want at most %d", len(content), MaxSize)
 	}
+
 	delimiters := 0
 	for _, c := range []byte("[{.=") {
 		delimiters += bytes.Count(content, []byte{c})
 	}
+
 	if delimiters > MaxDelimiters {
 		return fmt.Errorf("content has more than %d of the characters [ { . =", MaxDelimiters)
 	}
+
 	err := toml.Unmarshal(content, new(map[string]any))
 	if syntax, ok := errors.AsType[*toml.DecodeError](err); ok {
 		line, column := syntax.Position()
 		return fmt.Errorf("content is not valid TOML at line %d, column %d", line, column)
 	}
+
 	if err != nil {
 		return errors.New("content is not valid TOML: check for a duplicate key or table")
 	}
+
 	return nil
 }

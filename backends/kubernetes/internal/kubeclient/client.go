@@ -88,6 +88,7 @@ func Connect(kubeconfig string, o Options) (*Client, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	return New(config, namespace, o)
 }
 
@@ -97,13 +98,20 @@ func LoadConfig(kubeconfig string) (config *rest.Config, namespace string, err e
 	if kubeconfig == "" {
 		return inClusterConfig()
 	}
-	loader := clientcmd.NewNonInteractiveDeferredLoadingClientConfig(&clientcmd.ClientConfigLoadingRules{ExplicitPath: kubeconfig}, &clientcmd.ConfigOverrides{})
-	if config, err = loader.ClientConfig(); err == nil {
+
+	loader := clientcmd.NewNonInteractiveDeferredLoadingClientConfig(
+		&clientcmd.ClientConfigLoadingRules{ExplicitPath: kubeconfig},
+		&clientcmd.ConfigOverrides{},
+	)
+
+	config, err = loader.ClientConfig()
+	if err == nil {
 		namespace, _, err = loader.Namespace()
 	}
 	if err != nil {
 		return nil, "", fmt.Errorf("kubeconfig %s: %w", kubeconfig, err)
 	}
+
 	return config, namespace, nil
 }
 
@@ -115,55 +123,77 @@ func inClusterConfig() (*rest.Config, string, error) {
 	if err != nil {
 		return nil, "", fmt.Errorf("load in-cluster configuration: %w", err)
 	}
+
 	namespace, err := os.ReadFile(namespaceFile)
 	if err != nil && !errors.Is(err, os.ErrNotExist) {
 		return nil, "", err
 	}
+
 	return config, strings.TrimSpace(string(namespace)), nil
 }
 
 // New returns a Client for config, which it modifies.
 func New(config *rest.Config, namespace string, o Options) (*Client, error) {
 	c := &Client{
-		Server: config.Host, Namespace: namespace, config: config, log: o.Log, bound: boundTo(config),
-		groups: map[schema.GroupVersion]*rest.RESTClient{}, phase: phase(o.Name), now: clock.RealClock{}.Now,
-		epoch: make(chan struct{}), errs: map[string]error{},
+		Server:    config.Host,
+		Namespace: namespace,
+		config:    config,
+		log:       o.Log,
+		bound:     boundTo(config),
+		groups:    map[schema.GroupVersion]*rest.RESTClient{},
+		phase:     phase(o.Name),
+		now:       clock.RealClock{}.Now,
+		epoch:     make(chan struct{}),
+		errs:      map[string]error{},
 	}
+
 	c.probe = c.ready
 	config.UserAgent = o.Agent
 	if file := config.BearerTokenFile; file != "" {
 		// The kubelet rotates this file. Reload it after a 401, and otherwise once a minute.
-		config.BearerToken, config.BearerTokenFile = "", ""
+		config.BearerToken = ""
+		config.BearerTokenFile = ""
 		config.Wrap(transport.ResettableTokenSourceWrapTransport(transport.NewCachedFileTokenSource(file)))
 	}
+
 	config.QPS = cmp.Or(o.Rate, 20)
 	config.Burst = int(5 * config.QPS)
 	config.ContentType = runtime.ContentTypeJSON
 	config.WarningHandler = rest.NoWarnings{}
+
 	httpClient, err := rest.HTTPClientFor(config)
 	if err != nil {
 		return nil, err
 	}
+
 	c.api, err = client.New(config, client.Options{
-		Log:    logr.FromSlogHandler(slog.DiscardHandler), // callers report errors
-		Scheme: o.Scheme, Mapper: staticMapper(), HTTPClient: &http.Client{Transport: noRetry{cmp.Or(httpClient.Transport, http.DefaultTransport)}},
+		Log:        logr.FromSlogHandler(slog.DiscardHandler), // callers report errors
+		Scheme:     o.Scheme,
+		Mapper:     staticMapper(),
+		HTTPClient: &http.Client{Transport: noRetry{cmp.Or(httpClient.Transport, http.DefaultTransport)}},
 	})
 	if err != nil {
 		return nil, err
 	}
+
 	config.NegotiatedSerializer = serializer.NewCodecFactory(o.Scheme).WithoutConversion()
 	for _, gv := range o.Scheme.PrioritizedVersionsAllGroups() {
 		spec := rest.CopyConfig(config)
-		spec.GroupVersion, spec.APIPath = &gv, "/apis"
+		spec.GroupVersion = &gv
+
+		spec.APIPath = "/apis"
 		if gv.Group == "" {
 			spec.APIPath = "/api"
 		}
+
 		group, err := rest.RESTClientForConfigAndClient(spec, httpClient)
 		if err != nil {
 			return nil, err
 		}
+
 		c.groups[gv] = group
 	}
+
 	return c, nil
 }
 
@@ -174,7 +204,10 @@ func (c *Client) CheckNode(name string) error {
 	if c.bound == "" || c.bound == name {
 		return nil
 	}
-	return fmt.Errorf("node-name: %s does not match the agent's token, which is bound to %s; use that name, or the token of a pod on %s", name, c.bound, name)
+
+	return fmt.Errorf(
+		"node-name: %s does not match the agent's token, which is bound to %s; use that name, or the token of a pod on %s",
+		name, c.bound, name)
 }
 
 // boundTo returns the name of the Node in a token's claims, or "".
@@ -185,10 +218,12 @@ func boundTo(config *rest.Config) string {
 			token = strings.TrimSpace(string(data))
 		}
 	}
+
 	parts := strings.Split(token, ".")
 	if len(parts) != 3 {
 		return ""
 	}
+
 	var claims struct {
 		Kubernetes struct {
 			Node struct {
@@ -196,9 +231,11 @@ func boundTo(config *rest.Config) string {
 			} `json:"node"`
 		} `json:"kubernetes.io"`
 	}
+
 	data, err := base64.RawURLEncoding.DecodeString(parts[1])
 	if err != nil || json.Unmarshal(data, &claims) != nil {
 		return ""
 	}
+
 	return claims.Kubernetes.Node.Name
 }

@@ -37,6 +37,7 @@ func phase(name string) time.Duration {
 	if name == "" {
 		return 0
 	}
+
 	sum := fnv.New32a()
 	_, _ = sum.Write([]byte(name))
 	return probeInterval * time.Duration(sum.Sum32()%1000) / 1000
@@ -46,16 +47,19 @@ func phase(name string) time.Duration {
 func (c *Client) ready(ctx context.Context) error {
 	reqCtx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
+
 	err := c.groups[corev1.SchemeGroupVersion].Get().AbsPath("/readyz").MaxRetries(0).Do(reqCtx).Error()
 	if isUnreachable(err) || serverError(err) {
 		return err
 	}
+
 	return nil
 }
 
 // isUnreachable reports whether a request failed without any HTTP response.
 func isUnreachable(err error) bool {
-	request, unreachable := (*url.Error)(nil), unreachableError{}
+	request := (*url.Error)(nil)
+	unreachable := unreachableError{}
 	return errors.As(err, &request) || errors.As(err, &unreachable)
 }
 
@@ -67,7 +71,8 @@ func (s unreachableError) Unwrap() error { return s.error }
 // serverError reports whether err is a 5xx or 429 response.
 func serverError(err error) bool {
 	status := apierrors.APIStatus(nil)
-	return errors.As(err, &status) && (status.Status().Code >= http.StatusInternalServerError || status.Status().Code == http.StatusTooManyRequests)
+	return errors.As(err, &status) &&
+		(status.Status().Code >= http.StatusInternalServerError || status.Status().Code == http.StatusTooManyRequests)
 }
 
 // RetryAfter returns the delay that the server requested, or 0.
@@ -82,8 +87,10 @@ func Sleep(ctx context.Context, d time.Duration) {
 	if d <= 0 {
 		return
 	}
+
 	timer := time.NewTimer(d)
 	defer timer.Stop()
+
 	select {
 	case <-ctx.Done():
 	case <-timer.C:
@@ -103,7 +110,9 @@ func (c *Client) WaitReady(ctx context.Context) (down bool) {
 		c.outage = o
 		go c.probeUntilReady(ctx, o) // if ctx is cancelled, the next caller takes over
 	}
+
 	c.mu.Unlock()
+
 	select {
 	case <-o.done:
 		if o.cancelled && ctx.Err() == nil {
@@ -121,17 +130,21 @@ func (c *Client) probeUntilReady(ctx context.Context, o *outage) {
 	var err error
 	for {
 		Sleep(ctx, max(probeInterval-(time.Duration(c.now().UnixNano())-c.phase)%probeInterval, RetryAfter(err)))
+
 		err = c.probe(ctx)
 		if isUnreachable(err) {
 			unreadySince = time.Time{}
 		} else if err != nil && unreadySince.IsZero() {
 			unreadySince = c.now()
 		}
-		if err == nil || ctx.Err() != nil || !unreadySince.IsZero() && c.now().Sub(unreadySince) >= unreadyTimeout {
+
+		if err == nil || ctx.Err() != nil || (!unreadySince.IsZero() && c.now().Sub(unreadySince) >= unreadyTimeout) {
 			break
 		}
+
 		o.down = true
 	}
+
 	o.cancelled = ctx.Err() != nil
 	c.mu.Lock()
 	c.outage = nil
@@ -145,6 +158,7 @@ func (c *Client) WaitRetry(ctx context.Context, err error, backoff *wait.Backoff
 	if (isUnreachable(err) || serverError(err)) && RetryAfter(err) == 0 && c.WaitReady(ctx) {
 		return
 	}
+
 	Sleep(ctx, max(RetryAfter(err), backoff.Step()))
 }
 
@@ -163,6 +177,7 @@ func (c *Client) RelistIf(stale func() bool) {
 func (c *Client) Relist() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	if !c.listing {
 		c.listing = c.hasPrimary
 		close(c.epoch)

@@ -20,11 +20,13 @@ import (
 func (c *Client) RecordResult(resource string, err error) {
 	c.mu.Lock()
 	before := c.errs[resource]
+
 	if err == nil {
 		delete(c.errs, resource)
 	} else {
 		c.errs[resource] = err
 	}
+
 	c.mu.Unlock()
 	LogChange(c.log, resource, before, err)
 }
@@ -40,10 +42,12 @@ func (c *Client) LastError(resource string) error {
 func (c *Client) Err() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	var errs []error
 	for _, resource := range slices.Sorted(maps.Keys(c.errs)) {
 		errs = append(errs, c.errs[resource])
 	}
+
 	return errors.Join(errs...)
 }
 
@@ -62,23 +66,39 @@ func (f watcher) explain(err error) error {
 	err = StripURL(err)
 	wrong := (*x509.UnknownAuthorityError)(nil)
 	unknown := x509.UnknownAuthorityError{}
+
 	switch {
 	case err == nil:
 		return nil
 	case apierrors.IsForbidden(err):
 		// The reflector alternates between list and watch; keep the message stable.
-		reason := strings.NewReplacer(" cannot list ", " cannot read ", " cannot watch ", " cannot read ").Replace(err.Error())
-		return &ForbiddenError{fmt.Sprintf("give the agent's ServiceAccount get, list and watch on %s: %s", f, reason), err}
+		reason := strings.NewReplacer(
+			" cannot list ",
+			" cannot read ",
+			" cannot watch ",
+			" cannot read ",
+		).Replace(err.Error())
+
+		return &ForbiddenError{
+			fmt.Sprintf("give the agent's ServiceAccount get, list and watch on %s: %s", f, reason),
+			err,
+		}
 	case apierrors.IsUnauthorized(err):
-		return fmt.Errorf("read %s: the API server does not accept the agent's token, which has expired or belongs to another cluster: %w", f, err)
+		return fmt.Errorf(
+			"read %s: the API server does not accept the agent's token, which has expired or belongs to another cluster: %w",
+			f, err)
 	case apierrors.IsNotFound(err) && f.Namespace == "":
 		return fmt.Errorf("read %s: resource not found; install the CRDs of this Keel version: %w", f, err)
 	case errors.As(err, &unknown), errors.As(err, &wrong):
-		return fmt.Errorf("read %s: the API server's certificate is not signed by the agent's configured CA: %w", f, err)
+		return fmt.Errorf("read %s: the API server's certificate is not signed by the agent's configured CA: %w",
+			f, err)
 	}
-	if status := apierrors.APIStatus(nil); errors.As(err, &status) && status.Status().Code == http.StatusInternalServerError {
+
+	status := apierrors.APIStatus(nil)
+	if errors.As(err, &status) && status.Status().Code == http.StatusInternalServerError {
 		return fmt.Errorf("read %s: API server error: %w", f, err)
 	}
+
 	return fmt.Errorf("read %s: %w", f, err)
 }
 
@@ -90,6 +110,7 @@ func StripURL(err error) error {
 	if request := (*url.Error)(nil); errors.As(err, &request) {
 		return unreachableError{request.Err}
 	}
+
 	return err
 }
 
@@ -99,13 +120,16 @@ func ErrorClass(err error) string {
 	if status := apierrors.APIStatus(nil); errors.As(err, &status) {
 		return fmt.Sprint(status.Status().Code)
 	}
-	unknown, invalid := x509.UnknownAuthorityError{}, x509.CertificateInvalidError{}
+
+	unknown := x509.UnknownAuthorityError{}
+	invalid := x509.CertificateInvalidError{}
 	switch {
 	case err == nil:
 		return ""
 	case errors.As(err, &unknown), errors.As(err, &invalid):
 		return "certificate"
 	}
+
 	return "unreachable"
 }
 
@@ -137,6 +161,7 @@ func IsSystemic(err error) bool {
 	if !errors.As(err, &status) {
 		return true
 	}
+
 	switch code := status.Status().Code; code {
 	case http.StatusNotFound:
 		return !IsObjectNotFound(err)

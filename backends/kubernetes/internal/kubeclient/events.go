@@ -52,7 +52,13 @@ type EventRecorder struct {
 // NewEventRecorder returns a recorder that calls onWrite for every write. Call Run to
 // start it.
 func NewEventRecorder(c *Client, source corev1.EventSource, onWrite func(Outcome)) *EventRecorder {
-	return &EventRecorder{client: c, source: source, onWrite: onWrite, backoff: Backoff(), queue: make(chan *corev1.Event, maxQueue)}
+	return &EventRecorder{
+		client:  c,
+		source:  source,
+		onWrite: onWrite,
+		backoff: Backoff(),
+		queue:   make(chan *corev1.Event, maxQueue),
+	}
 }
 
 // Event queues an Event for an object. It never blocks.
@@ -74,8 +80,10 @@ func (e *EventRecorder) Event(about corev1.ObjectReference, kind, reason, messag
 		ReportingController: e.source.Component,
 		ReportingInstance:   e.source.Host,
 	}
+
 	e.mu.Lock()
 	defer e.mu.Unlock()
+
 	select {
 	case e.queue <- event:
 		e.queued++
@@ -92,11 +100,13 @@ func (e *EventRecorder) Run(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		case event := <-e.queue:
-			if correlated, err := correlator.EventCorrelate(event); err == nil && !correlated.Skip {
+			correlated, err := correlator.EventCorrelate(event)
+			if err == nil && !correlated.Skip {
 				e.send(ctx, correlated)
 			} else {
 				e.onWrite(Withheld)
 			}
+
 			e.mu.Lock()
 			e.queued--
 			e.mu.Unlock()
@@ -108,8 +118,10 @@ func (e *EventRecorder) Run(ctx context.Context) {
 func (e *EventRecorder) Flush(ctx context.Context) error {
 	for ; ; Sleep(ctx, flushInterval) {
 		e.mu.Lock()
-		left, err := e.queued, e.err
+		left := e.queued
+		err := e.err
 		e.mu.Unlock()
+
 		switch {
 		case left == 0:
 			return nil
@@ -127,13 +139,17 @@ func (e *EventRecorder) send(ctx context.Context, event *record.EventCorrelateRe
 	backoff := e.backoff
 	for tries := 1; ; tries++ {
 		err := e.write(ctx, event)
+
 		if ctx.Err() != nil {
 			return
 		}
+
 		e.recordResult(err)
-		if err == nil || !IsSystemic(err) || apierrors.IsForbidden(err) && tries == maxForbidden {
+
+		if err == nil || !IsSystemic(err) || (apierrors.IsForbidden(err) && tries == maxForbidden) {
 			return
 		}
+
 		e.client.WaitRetry(ctx, err, &backoff)
 	}
 }
@@ -144,6 +160,7 @@ func (e *EventRecorder) recordResult(err error) {
 	before := e.err
 	e.err = err
 	e.mu.Unlock()
+
 	switch {
 	case err != nil && before == nil:
 		e.client.log.Error("failed to send Events; some may be dropped", "err", err)
@@ -157,10 +174,12 @@ func (e *EventRecorder) write(ctx context.Context, c *record.EventCorrelateResul
 	if c.Event.Count > 1 {
 		err := e.client.Patch(ctx, c.Event.DeepCopy(), client.RawPatch(types.StrategicMergePatchType, c.Patch))
 		e.onWrite(OutcomeOf(err))
+
 		if !IsObjectNotFound(err) { // Events expire after an hour
 			return err
 		}
 	}
+
 	err := e.client.Create(ctx, c.Event.DeepCopy())
 	e.onWrite(OutcomeOf(err))
 	return err

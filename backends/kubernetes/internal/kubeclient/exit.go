@@ -16,7 +16,8 @@ func ExitError(err error) error {
 	case err == nil:
 		return nil
 	case meta.IsNoMatchError(err):
-		code, err = report.ExitNotFound, fmt.Errorf("%w: install Keel in this cluster", err)
+		code = report.ExitNotFound
+		err = fmt.Errorf("%w: install Keel in this cluster", err)
 	case apierrors.IsNotFound(err):
 		code = report.ExitNotFound
 	case apierrors.IsForbidden(err), apierrors.IsUnauthorized(err):
@@ -24,5 +25,6 @@ func ExitError(err error) error {
 	case apierrors.IsInvalid(err):
 		code = report.ExitInvalid
 	}
+
 	return &report.ExitError{Code: code, Err: err}
 }

@@ -18,12 +18,17 @@ type Flags struct {
 
 // Config loads the configuration by kubectl's rules.
 func (f Flags) Config() (*rest.Config, error) {
-	rules, overrides := clientcmd.NewDefaultClientConfigLoadingRules(), &clientcmd.ConfigOverrides{CurrentContext: f.Context}
+	rules := clientcmd.NewDefaultClientConfigLoadingRules()
+	overrides := &clientcmd.ConfigOverrides{CurrentContext: f.Context}
 	rules.ExplicitPath = f.Kubeconfig
-	overrides.Context.Cluster, overrides.Context.AuthInfo, overrides.AuthInfo.Impersonate = f.Cluster, f.User, f.As
+	overrides.Context.Cluster = f.Cluster
+	overrides.Context.AuthInfo = f.User
+	overrides.AuthInfo.Impersonate = f.As
+
 	config, err := clientcmd.NewNonInteractiveDeferredLoadingClientConfig(rules, overrides).ClientConfig()
 	if clientcmd.IsEmptyConfig(err) {
 		err = errors.New("no kubeconfig found: set --kubeconfig or $KUBECONFIG")
 	}
+
 	return config, err
 }

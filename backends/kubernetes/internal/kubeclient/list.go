@@ -20,8 +20,10 @@ type List[T any, P interface {
 func (l *List[T, P]) DeepCopyObject() runtime.Object {
 	c := &List[T, P]{TypeMeta: l.TypeMeta, Items: make([]T, len(l.Items))}
 	l.DeepCopyInto(&c.ListMeta)
+
 	for i := range l.Items {
 		c.Items[i] = *P(&l.Items[i]).DeepCopyObject().(P)
 	}
+
 	return c
 }

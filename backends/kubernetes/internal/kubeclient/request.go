@@ -28,7 +28,13 @@ import (
 
 // Backoff returns the backoff for WaitRetry.
 func Backoff() wait.Backoff {
-	return wait.Backoff{Duration: time.Second, Factor: 2, Jitter: 0.5, Steps: 10, Cap: time.Minute}
+	return wait.Backoff{
+		Duration: time.Second,
+		Factor:   2,
+		Jitter:   0.5,
+		Steps:    10,
+		Cap:      time.Minute,
+	}
 }
 
 // staticMapper maps the kinds that agents use, so that the client needs no discovery.
@@ -37,53 +43,77 @@ func staticMapper() meta.RESTMapper {
 	for _, kind := range []string{"ConfigMap", "Event", "Secret"} {
 		m.Add(corev1.SchemeGroupVersion.WithKind(kind), meta.RESTScopeNamespace)
 	}
+
 	for _, kind := range []string{"Namespace", "Node"} {
 		m.Add(corev1.SchemeGroupVersion.WithKind(kind), meta.RESTScopeRoot)
 	}
+
 	for _, kind := range []string{v1alpha1.Kind, "NodeState"} {
 		m.Add(v1alpha1.GroupVersion.WithKind(kind), meta.RESTScopeRoot)
 	}
+
 	m.Add(coordinationv1.SchemeGroupVersion.WithKind("Lease"), meta.RESTScopeNamespace)
 	return m
 }
 
 // Get reads an object from the API server.
 func (c *Client) Get(ctx context.Context, key client.ObjectKey, obj client.Object, opts ...client.GetOption) error {
-	return c.call(ctx, "get", "", key, obj, func(ctx context.Context) error { return c.api.Get(ctx, key, obj, opts...) })
+	return c.call(ctx, "get", "", key, obj, func(ctx context.Context) error {
+		return c.api.Get(ctx, key, obj, opts...)
+	})
 }
 
 // Create creates obj and updates it from the response.
 func (c *Client) Create(ctx context.Context, obj client.Object) error {
-	return c.call(ctx, "create", "", client.ObjectKeyFromObject(obj), obj, func(ctx context.Context) error { return c.api.Create(ctx, obj) })
+	return c.call(ctx, "create", "", client.ObjectKeyFromObject(obj), obj, func(ctx context.Context) error {
+		return c.api.Create(ctx, obj)
+	})
 }
 
 // Patch patches obj and updates it from the response.
 func (c *Client) Patch(ctx context.Context, obj client.Object, patch client.Patch) error {
-	return c.call(ctx, "patch", "", client.ObjectKeyFromObject(obj), obj, func(ctx context.Context) error { return c.api.Patch(ctx, obj, patch) })
+	return c.call(ctx, "patch", "", client.ObjectKeyFromObject(obj), obj, func(ctx context.Context) error {
+		return c.api.Patch(ctx, obj, patch)
+	})
 }
 
 // PatchStatus is Patch for the status subresource.
 func (c *Client) PatchStatus(ctx context.Context, obj client.Object, patch client.Patch) error {
-	return c.call(ctx, "patch", "status", client.ObjectKeyFromObject(obj), obj, func(ctx context.Context) error { return c.api.Status().Patch(ctx, obj, patch) })
+	return c.call(ctx, "patch", "status", client.ObjectKeyFromObject(obj), obj, func(ctx context.Context) error {
+		return c.api.Status().Patch(ctx, obj, patch)
+	})
 }
 
 // call runs a request with a timeout. Its error names the object and any missing permission.
-func (c *Client) call(ctx context.Context, verb, subresource string, key client.ObjectKey, obj client.Object, request func(context.Context) error) error {
+func (c *Client) call(
+	ctx context.Context,
+	verb, subresource string,
+	key client.ObjectKey,
+	obj client.Object,
+	request func(context.Context) error,
+) error {
 	gvk, err := c.api.GroupVersionKindFor(obj)
 	if err != nil {
 		return err
 	}
+
 	ctx, cancel := context.WithTimeout(klog.NewContext(ctx, logr.Discard()), requestTimeout)
 	defer cancel()
-	if err = request(ctx); err == nil {
+
+	err = request(ctx)
+	if err == nil {
 		return nil
 	}
+
 	plural, _ := meta.UnsafeGuessKindToResource(gvk)
 	resource := path.Join(plural.Resource, subresource)
+
 	err = fmt.Errorf("%s %s %s: %w", verb, resource, path.Join(key.Namespace, key.Name), StripURL(err))
 	if apierrors.IsForbidden(err) && strings.Contains(err.Error(), "cannot "+verb+" resource") { // RBAC, not admission
-		return fmt.Errorf("%w: give the agent's ServiceAccount %s on %s, as deploy/kubernetes does", err, verb, resource)
+		return fmt.Errorf("%w: give the agent's ServiceAccount %s on %s, as deploy/kubernetes does",
+			err, verb, resource)
 	}
+
 	return err
 }
 
@@ -91,10 +121,12 @@ func (c *Client) call(ctx context.Context, verb, subresource string, key client.
 func (c *Client) ServerVersion(ctx context.Context) (*version.Info, error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
+
 	info, err := discovery.NewDiscoveryClient(c.groups[corev1.SchemeGroupVersion]).ServerVersionWithContext(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("get server version: %w", StripURL(err))
 	}
+
 	return info, nil
 }
 
@@ -105,18 +137,26 @@ func (c *Client) Dial(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	server, _, err := rest.DefaultServerUrlFor(c.config)
 	if err != nil {
 		return err
 	}
+
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, server.JoinPath("livez/ping").String(), nil)
 	if err != nil {
 		return err
 	}
-	response, err := utilnet.SetOldTransportDefaults(&http.Transport{TLSClientConfig: tlsConfig, Proxy: c.config.Proxy, DisableKeepAlives: true}).RoundTrip(request)
+
+	response, err := utilnet.SetOldTransportDefaults(&http.Transport{
+		TLSClientConfig:   tlsConfig,
+		Proxy:             c.config.Proxy,
+		DisableKeepAlives: true,
+	}).RoundTrip(request)
 	if err != nil {
 		return err
 	}
+
 	return response.Body.Close()
 }
 
@@ -130,12 +170,23 @@ func (t noRetry) RoundTrip(req *http.Request) (*http.Response, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	seconds, err := strconv.Atoi(resp.Header.Get("Retry-After"))
 	if err != nil || resp.StatusCode < http.StatusTooManyRequests {
 		return resp, nil
 	}
+
 	_ = resp.Body.Close()
-	return nil, apierrors.NewGenericServerResponse(resp.StatusCode, req.Method, schema.GroupResource{}, "", "", seconds, false)
+
+	return nil, apierrors.NewGenericServerResponse(
+		resp.StatusCode,
+		req.Method,
+		schema.GroupResource{},
+		"",
+		"",
+		seconds,
+		false,
+	)
 }
 
 // Outcome is the result of a write, for metrics.

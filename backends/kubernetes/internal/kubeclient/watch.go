@@ -54,15 +54,19 @@ type watcher struct {
 // resumes as soon as an unreachable server is back, backs off for up to a minute after an
 // error response, and relists if the server's state was rolled back.
 func (c *Client) StartWatch(ctx context.Context, spec Watch) (stop func()) {
-	resource, forget := spec.String(), spec.OnResult == nil
+	resource := spec.String()
+	forget := spec.OnResult == nil
+
 	if spec.OnResult == nil {
 		spec.OnResult = func(err error) { c.RecordResult(resource, err) }
 	}
+
 	if spec.Primary {
 		c.mu.Lock()
 		c.hasPrimary = true
 		c.mu.Unlock()
 	}
+
 	watchCtx, stop := context.WithCancel(ctx)
 	c.running.Go(func() {
 		watcher{Watch: spec, client: c}.run(watchCtx)
@@ -72,6 +76,7 @@ func (c *Client) StartWatch(ctx context.Context, spec Watch) (stop func()) {
 			c.mu.Unlock()
 		}
 	})
+
 	return stop
 }
 
@@ -83,6 +88,7 @@ func (f watcher) run(ctx context.Context) {
 	for ctx.Err() == nil {
 		round, end := context.WithCancel(klog.NewContext(ctx, quiet))
 		epoch := f.client.Epoch()
+
 		go func() {
 			select {
 			case <-epoch:
@@ -90,7 +96,12 @@ func (f watcher) run(ctx context.Context) {
 			case <-round.Done():
 			}
 		}()
-		r := cache.NewReflectorWithOptions(f.listWatch(round), f.Example, &rollbackGuard{ReflectorStore: f.Store, watcher: f}, cache.ReflectorOptions{Name: f.String(), Logger: &quiet})
+
+		r := cache.NewReflectorWithOptions(f.listWatch(round), f.Example, &rollbackGuard{
+			ReflectorStore: f.Store,
+			watcher:        f,
+		}, cache.ReflectorOptions{Name: f.String(), Logger: &quiet})
+
 		r.RunWithContext(round)
 		end()
 	}
@@ -105,6 +116,7 @@ func (f Watch) String() string {
 	case f.Namespace != "" || f.Name != "":
 		s += " " + f.Namespace + f.Name
 	}
+
 	return s
 }
 
@@ -115,33 +127,43 @@ func (f watcher) listWatch(round context.Context) *cache.ListWatch {
 		if f.Name != "" {
 			options.FieldSelector = fields.OneTermEqualSelector(metav1.ObjectNameField, f.Name).String()
 		}
+
 		r := f.client.groups[f.Group].Get().Resource(f.Resource).SpecificallyVersionedParams(options, metav1.ParameterCodec, metav1.SchemeGroupVersion)
 		if f.Namespace != "" {
 			r.Namespace(f.Namespace)
 		}
+
 		return r.MaxRetries(0) // the reflector retries; built-in retries would hide the error for minutes
 	}
+
 	return &cache.ListWatch{
 		ListWithContextFunc: func(_ context.Context, options metav1.ListOptions) (list runtime.Object, err error) {
 			err = f.retry(round, func() error {
 				list, err = request(&options).Do(round).Get()
 				return err
 			})
+
 			return list, err
 		},
 		WatchFuncWithContext: func(ctx context.Context, options metav1.ListOptions) (w watch.Interface, err error) {
 			options.Watch = true
 			f.disconnected = f.disconnected || f.client.now().Before(f.expires)
+
 			err = f.retry(ctx, func() error {
 				if err := f.checkRollback(ctx, options.ResourceVersion, request); err != nil {
 					return err
 				}
+
 				w, err = request(&options).Watch(ctx)
 				if err == nil && reflect.TypeOf(w) == reflect.TypeOf(watch.NewEmptyWatch()) {
-					w, err = nil, errNoResponse // client-go hides connection errors behind an empty watch
+					// client-go hides connection errors behind an empty watch
+					w = nil
+					err = errNoResponse
 				}
+
 				return err
 			})
+
 			f.expires = f.client.now().Add(time.Duration(ptr.Deref(options.TimeoutSeconds, 0))*time.Second - slack)
 			return w, err
 		},
@@ -155,12 +177,16 @@ func (f *watcher) retry(ctx context.Context, request func() error) error {
 	for {
 		err := request()
 		f.notify(ctx, err)
-		if ctx.Err() != nil || !isUnreachable(err) && !serverError(err) {
+
+		if ctx.Err() != nil || (!isUnreachable(err) && !serverError(err)) {
 			return err
 		}
+
 		f.disconnected = f.disconnected || isUnreachable(err)
 		Sleep(ctx, RetryAfter(err))
-		if down := f.client.WaitReady(ctx); ctx.Err() != nil || !down && !isUnreachable(err) {
+
+		down := f.client.WaitReady(ctx)
+		if ctx.Err() != nil || (!down && !isUnreachable(err)) {
 			return err
 		}
 	}
@@ -173,18 +199,23 @@ func (f *watcher) checkRollback(ctx context.Context, known string, request func(
 	if !f.disconnected || known == "" || known == "0" {
 		return nil
 	}
+
 	body, err := request(&metav1.ListOptions{Limit: 1}).Do(ctx).Raw()
 	if err != nil {
 		return err
 	}
+
 	var list metav1.PartialObjectMetadataList
 	if err := json.Unmarshal(body, &list); err != nil {
 		return fmt.Errorf("read the version of the list: %w", err)
 	}
+
 	f.disconnected = false
+
 	if Newer(known, list.ResourceVersion) {
 		f.client.Relist()
 	}
+
 	return nil
 }
 
@@ -194,6 +225,7 @@ func (f watcher) notify(ctx context.Context, err error) {
 	if ctx.Err() != nil || apierrors.IsResourceExpired(err) || apierrors.IsGone(err) {
 		return
 	}
+
 	f.OnResult(f.explain(err))
 }
 
@@ -209,9 +241,11 @@ type rollbackGuard struct {
 func (g *rollbackGuard) Replace(list []any, version string) error {
 	g.UpdateResourceVersion(version)
 	err := g.ReflectorStore.Replace(list, version)
+
 	if g.watcher.Primary {
 		g.watcher.client.listed()
 	}
+
 	return err
 }
 
@@ -219,6 +253,7 @@ func (g *rollbackGuard) Replace(list []any, version string) error {
 func (g *rollbackGuard) UpdateResourceVersion(version string) {
 	older := Newer(g.known, version)
 	g.known = version
+
 	if older {
 		g.watcher.client.Relist()
 	}
@@ -244,6 +279,7 @@ func (s *ObjectStore[T]) Add(object any) error {
 	if !ok {
 		return fmt.Errorf("got %T, expected %T", object, t)
 	}
+
 	s.OnChange(t, false)
 	return nil
 }
@@ -263,6 +299,7 @@ func (s *ObjectStore[T]) Replace(list []any, _ string) error {
 	if len(list) > 0 {
 		t, _ = list[0].(*T)
 	}
+
 	s.OnChange(t, true)
 	return nil
 }

@@ -71,12 +71,21 @@ type Metrics struct {
 	registry *prometheus.Registry
 	handlers []string
 
-	runs, failures, waits, changes, restarts *prometheus.CounterVec
-	duration                                 *prometheus.HistogramVec
-	unitFailed, rebootRequired               *prometheus.GaugeVec // present only while true
-	success, succeeded, pending              *prometheus.GaugeVec
+	runs     *prometheus.CounterVec
+	failures *prometheus.CounterVec
+	waits    *prometheus.CounterVec
+	changes  *prometheus.CounterVec
+	restarts *prometheus.CounterVec
+	duration *prometheus.HistogramVec
+	// present only while true
+	unitFailed     *prometheus.GaugeVec
+	rebootRequired *prometheus.GaugeVec
+	success        *prometheus.GaugeVec
+	succeeded      *prometheus.GaugeVec
+	pending        *prometheus.GaugeVec
 
-	facts, queue prometheus.Gauge
+	facts        prometheus.Gauge
+	queue        prometheus.Gauge
 	sourceErrors *prometheus.GaugeVec // a vector without labels, so that it is absent until set
 	writes       *prometheus.CounterVec
 	reachable    *prometheus.GaugeVec // likewise
@@ -87,12 +96,15 @@ type Metrics struct {
 func New(version string, handlers []string) *Metrics {
 	m := &Metrics{registry: daemon.NewRegistry(), handlers: slices.Clone(handlers)}
 	registered := promauto.With(m.registry)
+
 	counter := func(name, help string, labels ...string) *prometheus.CounterVec {
 		return registered.NewCounterVec(prometheus.CounterOpts{Name: name, Help: help}, labels)
 	}
+
 	gauges := func(name, help string, labels ...string) *prometheus.GaugeVec {
 		return registered.NewGaugeVec(prometheus.GaugeOpts{Name: name, Help: help}, labels)
 	}
+
 	gauge := func(name, help string) prometheus.Gauge { return gauges(name, help).WithLabelValues() }
 
 	gauges("keel_build_info", "Version of the running binary; always 1.", "version", "goversion").
@@ -103,22 +115,46 @@ func New(version string, handlers []string) *Metrics {
 	m.waits = counter("keel_waits_total", "Deferred runs.", "handler")
 	m.changes = counter("keel_changes_total", "Runs that changed the host, including failed ones.", "handler")
 	m.restarts = counter("keel_restarts_total", "Verified service restarts and reloads.", "handler")
+
 	m.duration = registered.NewHistogramVec(prometheus.HistogramOpts{
-		Name: "keel_run_duration_seconds", Help: "Run duration, including the wait for the host lock.", Buckets: buckets(),
+		Name:    "keel_run_duration_seconds",
+		Help:    "Run duration, including the wait for the host lock.",
+		Buckets: buckets(),
 	}, []string{"handler"})
 
 	m.success = gauges("keel_nodeconfig_success", "1 if the last run succeeded, 0 if it failed.", "nodeconfig")
 	m.succeeded = gauges("keel_nodeconfig_last_success_timestamp_seconds", "When a run last succeeded.", "nodeconfig")
-	m.pending = gauges("keel_nodeconfig_restart_pending", "1 while services must be restarted to pick up a change.", "nodeconfig")
 
-	m.unitFailed = gauges("keel_nodeconfig_unit_failed", "1 while a systemd unit is failed or crash-looping, otherwise absent.", "nodeconfig")
-	m.rebootRequired = gauges("keel_nodeconfig_reboot_required", "1 while a change needs a reboot, otherwise absent.", "nodeconfig")
-	m.facts = gauge("keel_facts_collected_timestamp_seconds", "When facts were last collected; 0 before the first time.")
+	m.pending = gauges(
+		"keel_nodeconfig_restart_pending",
+		"1 while services must be restarted to pick up a change.",
+		"nodeconfig",
+	)
+
+	m.unitFailed = gauges(
+		"keel_nodeconfig_unit_failed",
+		"1 while a systemd unit is failed or crash-looping, otherwise absent.",
+		"nodeconfig",
+	)
+
+	m.rebootRequired = gauges(
+		"keel_nodeconfig_reboot_required",
+		"1 while a change needs a reboot, otherwise absent.",
+		"nodeconfig",
+	)
+
+	m.facts = gauge("keel_facts_collected_timestamp_seconds",
+		"When facts were last collected; 0 before the first time.")
 	m.queue = gauge("keel_queue_depth", "NodeConfigs that are due, excluding deferred ones.")
 	m.writes = counter("keel_api_writes_total", "Writes to the API server.", "kind", "result")
-	m.reachable = gauges("keel_api_server_reachable", "1 if the API server is reachable and accepts writes, otherwise 0.")
+	m.reachable = gauges("keel_api_server_reachable",
+		"1 if the API server is reachable and accepts writes, otherwise 0.")
 	m.sourceErrors = gauges("keel_source_errors", "Unreadable files and invalid documents in the config directory.")
-	registered.NewGaugeFunc(prometheus.GaugeOpts{Name: "go_goroutines", Help: "Number of goroutines that currently exist."},
+
+	registered.NewGaugeFunc(prometheus.GaugeOpts{
+		Name: "go_goroutines",
+		Help: "Number of goroutines that currently exist.",
+	},
 		func() float64 { return float64(runtime.NumGoroutine()) })
 
 	for _, h := range append(m.handlers, NoHandler) {
@@ -126,11 +162,13 @@ func New(version string, handlers []string) *Metrics {
 			c.WithLabelValues(h)
 		}
 	}
+
 	for _, kind := range []Kind{Status, Event} {
 		for _, o := range []Outcome{Done, Rejected, Withheld} {
 			m.writes.WithLabelValues(string(kind), string(o))
 		}
 	}
+
 	return m
 }
 
@@ -150,12 +188,16 @@ func (m *Metrics) ObserveRun(v Run) {
 	if !slices.Contains(m.handlers, h) {
 		h = NoHandler
 	}
+
 	m.runs.WithLabelValues(h).Inc()
 	m.duration.WithLabelValues(h).Observe(v.Took.Seconds())
+
 	if v.Changed {
 		m.changes.WithLabelValues(h).Inc()
 	}
+
 	m.restarts.WithLabelValues(h).Add(float64(max(v.Restarts, 0)))
+
 	switch v.Result {
 	case Failed:
 		m.failures.WithLabelValues(h).Inc()
@@ -167,8 +209,10 @@ func (m *Metrics) ObserveRun(v Run) {
 		m.Forget(v.NodeConfig)
 		return
 	}
+
 	name := valid(v.NodeConfig)
 	m.pending.WithLabelValues(name).Set(boolValue(v.Pending))
+
 	switch v.Result {
 	case Succeeded:
 		m.success.WithLabelValues(name).Set(1)
@@ -181,6 +225,7 @@ func (m *Metrics) ObserveRun(v Run) {
 	case Waiting:
 		return
 	}
+
 	setFlag(m.unitFailed, name, v.UnitFailed)
 	setFlag(m.rebootRequired, name, v.Result == RebootRequired)
 }
@@ -202,7 +247,9 @@ func (m *Metrics) Forget(nodeConfig string) {
 }
 
 // Missing reports a managed NodeConfig as failed because it is now unreadable.
-func (m *Metrics) Missing(nodeConfig string) { m.success.WithLabelValues(valid(nodeConfig)).Set(0) }
+func (m *Metrics) Missing(nodeConfig string) {
+	m.success.WithLabelValues(valid(nodeConfig)).Set(0)
+}
 
 // FactsCollected sets when facts were collected.
 func (m *Metrics) FactsCollected(at time.Time) { m.facts.Set(max(seconds(at), 0)) }
@@ -211,13 +258,18 @@ func (m *Metrics) FactsCollected(at time.Time) { m.facts.Set(max(seconds(at), 0)
 func (m *Metrics) SetQueueDepth(due int) { m.queue.Set(float64(due)) }
 
 // CountWrite counts a write to the API server.
-func (m *Metrics) CountWrite(k Kind, o Outcome) { m.writes.WithLabelValues(string(k), string(o)).Inc() }
+func (m *Metrics) CountWrite(k Kind, o Outcome) {
+	m.writes.WithLabelValues(string(k), string(o)).Inc()
+}
 
 // Withheld registers a function that returns the number of withheld statuses. Call it
 // once.
 func (m *Metrics) Withheld(held func() int) {
 	promauto.With(m.registry).NewGaugeFunc(
-		prometheus.GaugeOpts{Name: "keel_statuses_withheld", Help: "Statuses not written because the object would be too large."},
+		prometheus.GaugeOpts{
+			Name: "keel_statuses_withheld",
+			Help: "Statuses not written because the object would be too large.",
+		},
 		func() float64 { return float64(held()) })
 }
 
@@ -225,7 +277,9 @@ func (m *Metrics) Withheld(held func() int) {
 func (m *Metrics) SourceErrors(n int) { m.sourceErrors.WithLabelValues().Set(float64(n)) }
 
 // Reachable sets whether the API server is reachable and accepts writes.
-func (m *Metrics) Reachable(reachable bool) { m.reachable.WithLabelValues().Set(boolValue(reachable)) }
+func (m *Metrics) Reachable(reachable bool) {
+	m.reachable.WithLabelValues().Set(boolValue(reachable))
+}
 
 // valid returns s as a valid label value.
 func valid(s string) string { return strings.ToValidUTF8(s, "\uFFFD") }

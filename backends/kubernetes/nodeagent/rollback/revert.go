@@ -33,19 +33,29 @@ const (
 
 // snapshot records the state that a rollback has to restore besides the undo log.
 func (t *Transaction) snapshot(ctx context.Context, u *Update) error {
-	units, err := t.systemd().Show(ctx, "ActiveState,UnitFileState,Transient,PartOf,BindsTo,Requires", "*.service", "*.socket", "*.timer", "*.path")
+	units, err := t.systemd().Show(
+		ctx,
+		"ActiveState,UnitFileState,Transient,PartOf,BindsTo,Requires",
+		"*.service",
+		"*.socket",
+		"*.timer",
+		"*.path",
+	)
 	if err != nil {
 		return systemd.WithHint(err, "a rollout needs a host that runs systemd")
 	}
+
 	u.Active = nil
 	for _, name := range slices.Sorted(maps.Keys(units)) {
 		// Other units are started on demand, and may stop by themselves.
 		p := units[name]
-		persistent := p["UnitFileState"] == "enabled" || slices.ContainsFunc(strings.Fields(p["PartOf"]+" "+p["BindsTo"]+" "+p["Requires"]), u.lists)
+		persistent := p["UnitFileState"] == "enabled" ||
+			slices.ContainsFunc(strings.Fields(p["PartOf"]+" "+p["BindsTo"]+" "+p["Requires"]), u.lists)
 		if p["ActiveState"] == "active" && p["Transient"] != "yes" && persistent && name != Unit {
 			u.Active = append(u.Active, name)
 		}
 	}
+
 	for _, name := range slices.Concat(u.Units.Restart, u.Units.Reload) { // may be aliases
 		s, err := t.systemd().State(ctx, name)
 		if err != nil {
@@ -55,10 +65,12 @@ func (t *Transaction) snapshot(ctx context.Context, u *Update) error {
 			u.Active = append(u.Active, systemd.FullName(name))
 		}
 	}
+
 	u.Journals = slices.DeleteFunc(slices.Clone(u.Journals), func(file string) bool {
 		_, err := t.tree.Lstat(file)
 		return !host.IsMissing(err) // its work predates the update
 	})
+
 	return nil
 }
 
@@ -79,37 +91,47 @@ func (t *Transaction) revert(ctx context.Context, early bool) error {
 		return err
 	}
 	defer unlock()
+
 	if phase, err := t.Phase(); err != nil || phase != Aborted {
 		return err
 	}
+
 	r := reverter{Transaction: t, log: t.Log(), update: Update{Sensitive: true}}
 	r.note(t.Load(string(Aborted), &r.update))
 	_, err = t.tree.Lstat(t.path("undo"))
 	r.note(err)
 	records, err := r.log.Records()
 	r.note(err)
+
 	if early {
 		r.undo(ctx, records, func(record *host.UndoRecord) bool { return record.File != nil })
 		return ctx.Err()
 	}
+
 	r.note(t.awaitTransactions(ctx))
 	r.undo(ctx, records, func(record *host.UndoRecord) bool { return !record.Deferred })
+
 	if len(records)+len(r.problems) > 0 { // otherwise nothing was changed, and nothing restarted
 		r.note(t.systemd().DaemonReload(ctx))
 		r.note(r.undo(ctx, records, func(*host.UndoRecord) bool { return true })...) // also retries failures
 		r.note(r.undoReboot(ctx))
 		r.restoreUnits(ctx)
 	}
+
 	if err := ctx.Err(); err != nil {
 		return err
 	}
+
 	for _, journal := range r.update.Journals {
 		_, err := t.tree.Remove(journal)
 		r.note(err)
 	}
-	if err := t.Save(ctx, string(Reverted), Result{Cause: t.cause(), Problems: r.problems}); err == nil || ctx.Err() != nil {
+
+	err = t.Save(ctx, string(Reverted), Result{Cause: t.cause(), Problems: r.problems})
+	if err == nil || ctx.Err() != nil {
 		return err
 	}
+
 	// This needs no space. Repeating the rollback would restart the units for as long as the disk is full.
 	return t.tree.Rename(t.path(string(Aborted)), t.path(string(Reverted)))
 }
@@ -120,11 +142,14 @@ func (t *Transaction) lock(ctx context.Context) (unlock func(), err error) {
 		attempt, cancel := context.WithTimeout(ctx, agentGracePeriod)
 		unlock, err = t.tree.Lock(attempt, "keel rollback-watchdog")
 		cancel()
+
 		held, ok := errors.AsType[*host.LockedError](err)
 		if !ok || ctx.Err() != nil {
 			return unlock, err
 		}
-		if agent, err := os.FindProcess(held.PID); err == nil && held.Who == AgentLockHolder && held.PID > 1 {
+
+		agent, err := os.FindProcess(held.PID)
+		if err == nil && held.Who == AgentLockHolder && held.PID > 1 {
 			_ = agent.Kill() // the next attempt shows whether it worked
 		}
 	}
@@ -140,6 +165,7 @@ func (t *Transaction) awaitTransactions(ctx context.Context) error {
 				return false, nil
 			}
 		}
+
 		return true, err
 	})
 }
@@ -163,7 +189,11 @@ func (r *reverter) note(errs ...error) {
 // undo reverts the selected records, newest first. After a failure it skips the older records
 // of the same file, which a retry would otherwise overwrite with newer content, and those of its
 // directories, which cannot be removed before it.
-func (r *reverter) undo(ctx context.Context, records []*host.UndoRecord, selected func(*host.UndoRecord) bool) (errs []error) {
+func (r *reverter) undo(
+	ctx context.Context,
+	records []*host.UndoRecord,
+	selected func(*host.UndoRecord) bool,
+) (errs []error) {
 	failed := map[string]bool{}
 	for _, record := range slices.Backward(records) {
 		var err error
@@ -183,11 +213,14 @@ func (r *reverter) undo(ctx context.Context, records []*host.UndoRecord, selecte
 				err = fmt.Errorf("run %s: exit status %d", record.Command[0], exit.Code)
 			}
 		}
+
 		if err == nil {
 			err = r.log.MarkDone(record)
 		}
+
 		errs = append(errs, err)
 	}
+
 	return errs
 }
 
@@ -208,37 +241,52 @@ func (r *reverter) undoReboot(ctx context.Context) error {
 			return err
 		}
 	}
+
 	if _, err := r.tree.Lstat(heartbeatFile); host.IsMissing(err) {
 		return nil // this is the next boot
 	}
+
 	err = r.reboot(ctx) // the shutdown may kill the command
+
 	select {
 	case <-ctx.Done():
 	case <-time.After(rebootTimeout):
 	}
+
 	return cmp.Or(err, errors.New("the host did not reboot"))
 }
 
 // restoreUnits makes the listed units read the restored files, and then starts those that
 // went down with them.
 func (r *reverter) restoreUnits(ctx context.Context) {
-	client, verifier, units := r.systemd(), r.update.verifier(), r.update.Units
+	client := r.systemd()
+	verifier := r.update.verifier()
+	units := r.update.Units
 	var touched []string
+
 	for i, unit := range slices.Concat(units.Restart, units.Reload) {
 		s, err := client.State(ctx, unit)
-		if r.note(err); err != nil || s.LoadState != "loaded" || s.Stopped() || s.Down() && i >= len(units.Restart) {
+		r.note(err)
+
+		if err != nil || s.LoadState != "loaded" || s.Stopped() || (s.Down() && i >= len(units.Restart)) {
 			continue
 		}
+
 		r.note(client.ResetFailed(ctx, unit))
+
 		if i < len(units.Restart) {
 			err = r.restart(ctx, unit)
 		} else {
 			err = client.Do(ctx, "reload-or-restart", unit)
 		}
-		if touched = append(touched, systemd.FullName(unit)); slices.Contains(r.update.Active, systemd.FullName(unit)) || s.Type == "oneshot" {
+
+		touched = append(touched, systemd.FullName(unit))
+
+		if slices.Contains(r.update.Active, systemd.FullName(unit)) || s.Type == "oneshot" {
 			r.note(err) // any other unit was already broken
 		}
 	}
+
 	var started []*systemd.Invocation
 	for _, unit := range r.update.Active {
 		s, err := client.State(ctx, unit)
@@ -249,16 +297,19 @@ func (r *reverter) restoreUnits(ctx context.Context) {
 			if s.AutoRestarting() { // a start would wait for RestartSec
 				r.note(client.Do(ctx, "stop", unit))
 			}
+
 			s, err = verifier.Start(ctx, client, unit)
 		case !slices.Contains(touched, unit):
 			continue
 		}
+
 		if err != nil {
 			r.note(fmt.Errorf("start %s: %w", unit, err))
 		} else if !s.Skipped() {
 			started = append(started, verifier.Track(unit, s))
 		}
 	}
+
 	for _, invocation := range started {
 		if err := verifier.Await(ctx, client, invocation); err != nil {
 			r.note(fmt.Errorf("%s: %w", invocation.Unit, err))
@@ -268,12 +319,16 @@ func (r *reverter) restoreUnits(ctx context.Context) {
 
 func (r *reverter) restart(ctx context.Context, unit string) error {
 	if strings.HasSuffix(unit, ".socket") {
-		if service, err := r.systemd().SocketService(ctx, unit); err != nil {
+		service, err := r.systemd().SocketService(ctx, unit)
+		if err != nil {
 			return err
-		} else if service != "" {
+		}
+
+		if service != "" {
 			_, err = r.run.Run(ctx, command.Cmd{Argv: systemd.RestartSocketArgv(unit, service), Timeout: unitTimeout})
 			return err
 		}
 	}
+
 	return r.systemd().Do(ctx, "restart", unit)
 }

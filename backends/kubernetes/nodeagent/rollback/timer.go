@@ -28,6 +28,7 @@ func (t *Transaction) startTimer(ctx context.Context, booting bool) error {
 	if !booting {
 		h.Healthy = h.Started
 	}
+
 	return t.save(ctx, heartbeatFile, h)
 }
 
@@ -37,9 +38,13 @@ func (t *Transaction) Heartbeat(ctx context.Context, failure error) error {
 	if err := t.load(heartbeatFile, &h); err != nil {
 		return err
 	}
-	if h.Failure = report.OneLine(failure); failure == nil {
+
+	h.Failure = report.OneLine(failure)
+
+	if failure == nil {
 		h.Healthy = t.systemd().Monotonic()
 	}
+
 	return t.save(ctx, heartbeatFile, h)
 }
 
@@ -52,6 +57,7 @@ func (t *Transaction) Reboot(ctx context.Context) error {
 	if err := t.Save(ctx, rebootRequested, nil); err != nil {
 		return err
 	}
+
 	return t.reboot(ctx)
 }
 
@@ -71,11 +77,13 @@ func (t *Transaction) Check(ctx context.Context) (Phase, error) {
 	if phase, err := t.Phase(); err != nil || phase != Pending {
 		return phase, err
 	}
+
 	if cause := t.expired(ctx); cause != nil && ctx.Err() == nil {
 		if err := t.Abort(ctx, cause.Error()); err != nil {
 			return Pending, err
 		}
 	}
+
 	return t.Phase()
 }
 
@@ -83,11 +91,15 @@ func (t *Transaction) Check(ctx context.Context) (Phase, error) {
 func (t *Transaction) expired(ctx context.Context) error {
 	var u Update
 	var h heartbeat
+
 	rebooting, err := t.Rebooting()
 	if err := cmp.Or(err, t.Load(string(Pending), &u)); err != nil {
 		return err
 	}
-	switch err, now := t.load(heartbeatFile, &h), t.systemd().Monotonic(); {
+
+	err = t.load(heartbeatFile, &h)
+	now := t.systemd().Monotonic()
+	switch {
 	case host.IsMissing(err) && rebooting:
 		return cmp.Or(t.tree.Rename(t.path(rebootRequested), t.path(rebootDone)), t.startTimer(ctx, true))
 	case host.IsMissing(err):
@@ -95,10 +107,16 @@ func (t *Transaction) expired(ctx context.Context) error {
 	case err != nil:
 		return err
 	case now-h.Started > u.Deadline:
-		return fmt.Errorf("%s (deadline of %s exceeded)", cmp.Or(t.diagnose(ctx, u), h.Failure, "the update was not confirmed"), u.Deadline)
+		return fmt.Errorf("%s (deadline of %s exceeded)",
+			cmp.Or(t.diagnose(ctx, u), h.Failure, "the update was not confirmed"), u.Deadline)
 	case !rebooting && h.Healthy > 0 && now-h.Healthy > u.UnhealthyTimeout:
-		return fmt.Errorf("%s (unhealthy for %s)", cmp.Or(t.diagnose(ctx, u), h.Failure, "the node agent or a health check stopped responding"), u.UnhealthyTimeout)
+		return fmt.Errorf(
+			"%s (unhealthy for %s)",
+			cmp.Or(t.diagnose(ctx, u), h.Failure, "the node agent or a health check stopped responding"),
+			u.UnhealthyTimeout,
+		)
 	}
+
 	return nil
 }
 
@@ -106,21 +124,28 @@ func (t *Transaction) expired(ctx context.Context) error {
 func (t *Transaction) diagnose(ctx context.Context, u Update) string {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
+
 	checker := restart.Pending{Run: t.run, Verifier: u.verifier()}
 	for _, unit := range slices.Concat(u.Units.Restart, u.Units.Reload) {
 		if failure, ok := errors.AsType[*systemd.UnitError](checker.CheckUnit(ctx, unit)); ok {
 			return unit + ": " + failure.Error()
 		}
 	}
+
 	return ""
 }
 
 // lists reports whether unit is one of Units.
 func (u Update) lists(unit string) bool {
-	return slices.ContainsFunc(slices.Concat(u.Units.Restart, u.Units.Reload), func(name string) bool { return systemd.FullName(name) == systemd.FullName(unit) })
+	return slices.ContainsFunc(slices.Concat(u.Units.Restart, u.Units.Reload), func(name string) bool {
+		return systemd.FullName(name) == systemd.FullName(unit)
+	})
 }
 
 // verifier shows only the logs of listed units. Any other may log the Secrets of another NodeConfig.
 func (u Update) verifier() systemd.Verifier {
-	return systemd.Verifier{Window: u.Window, Sensitive: func(unit string) bool { return u.Sensitive || !u.lists(unit) }}
+	return systemd.Verifier{
+		Window:    u.Window,
+		Sensitive: func(unit string) bool { return u.Sensitive || !u.lists(unit) },
+	}
 }

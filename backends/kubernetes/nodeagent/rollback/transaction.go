@@ -104,13 +104,16 @@ func (t *Transaction) systemd() systemd.Client {
 func (t *Transaction) Log() *host.UndoLog { return t.tree.UndoLog(t.path("undo")) }
 
 // Load reads a JSON file in the transaction's directory.
-func (t *Transaction) Load(file string, into any) error { return t.load(t.path(file), into) }
+func (t *Transaction) Load(file string, into any) error {
+	return t.load(t.path(file), into)
+}
 
 func (t *Transaction) load(path string, into any) error {
 	data, err := t.tree.Read(path, maxFileSize)
 	if err == nil && json.Unmarshal(data, into) != nil {
 		return fmt.Errorf("%s is corrupt", path) // the decoder's error may quote a secret
 	}
+
 	return err
 }
 
@@ -124,6 +127,7 @@ func (t *Transaction) save(ctx context.Context, path string, value any) error {
 	if err == nil {
 		_, err = t.tree.Put(ctx, path, bytes.NewReader(data), host.Attr{Private: true, Parents: 0o700})
 	}
+
 	return err
 }
 
@@ -134,6 +138,7 @@ func (t *Transaction) first(files ...string) (string, error) {
 			return file, err
 		}
 	}
+
 	return "", nil
 }
 
@@ -143,6 +148,7 @@ func (t *Transaction) remove(files ...string) error {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -156,21 +162,27 @@ func (t *Transaction) Phase() (Phase, error) {
 // Begin discards the previous undo log and starts the watchdog. Change the host only if it
 // succeeds, and call Close in either case.
 func (t *Transaction) Begin(ctx context.Context, u Update) error {
-	if err := cmp.Or(t.Log().Clear(), t.remove(causeFile, rebootRequested, rebootDone, rebootUndoing)); err != nil {
+	err := cmp.Or(t.Log().Clear(), t.remove(causeFile, rebootRequested, rebootDone, rebootUndoing))
+	if err != nil {
 		return err
 	}
+
 	if _, err := t.tree.Mkdir(t.path("undo"), 0o700); err != nil {
 		return err
 	}
+
 	if err := t.snapshot(ctx, &u); err != nil {
 		return err
 	}
+
 	if err := t.install(ctx); err != nil { // before the timer starts, because the copy may be slow
 		return err
 	}
+
 	if err := cmp.Or(t.startTimer(ctx, false), t.Save(ctx, string(Pending), u)); err != nil {
 		return err
 	}
+
 	return t.start(ctx)
 }
 
@@ -192,10 +204,13 @@ func (t *Transaction) Abort(ctx context.Context, cause string) error {
 	if phase, err := t.Phase(); err != nil || phase != Pending {
 		return err
 	}
+
 	_ = t.Save(ctx, causeFile, cause) // a full disk must not prevent the rollback
+
 	if err := t.tree.Rename(t.path(string(Pending)), t.path(string(Aborted))); !host.IsMissing(err) {
 		return err
 	}
+
 	return nil
 }
 
@@ -204,18 +219,29 @@ func (t *Transaction) Result() (r Result) {
 	if err := t.Load(string(Reverted), &r); err != nil {
 		return Result{Cause: t.cause(), Problems: []string{err.Error()}}
 	}
+
 	if r.Cause == "" { // see revert
-		return Result{Cause: t.cause(), Problems: []string{"its result could not be stored; check the free space in " + Dir}}
+		return Result{
+			Cause:    t.cause(),
+			Problems: []string{"its result could not be stored; check the free space in " + Dir},
+		}
 	}
+
 	return r
 }
 
 // Close removes the watchdog and returns to Idle. Store the outcome first.
 func (t *Transaction) Close(ctx context.Context) error {
 	_ = t.systemd().Do(ctx, "stop", Unit) // fails if it has removed itself
+
 	// The result goes last, or the rollback would appear unfinished.
-	return errors.Join(t.remove(string(Pending), string(Committed), string(Aborted), string(Reverted)), t.uninstall(ctx))
+	return errors.Join(
+		t.remove(string(Pending), string(Committed), string(Aborted), string(Reverted)),
+		t.uninstall(ctx),
+	)
 }
 
 // Delete removes the directory of an Idle transaction.
-func (t *Transaction) Delete() error { return cmp.Or(t.Log().Clear(), t.tree.RemoveFlat(t.path(""))) }
+func (t *Transaction) Delete() error {
+	return cmp.Or(t.Log().Clear(), t.tree.RemoveFlat(t.path("")))
+}

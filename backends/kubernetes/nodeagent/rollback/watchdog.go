@@ -60,26 +60,36 @@ func (t *Transaction) install(ctx context.Context) error {
 		return err
 	}
 	defer self.Close() //nolint:errcheck // only read
+
 	tree := t.tree
 	if _, err := tree.Stat("/sys/fs/selinux/enforce"); err == nil { // systemd may not execute var_lib_t
-		tree = tree.WithLabels(func(string, fs.FileMode) (string, error) { return "system_u:object_r:bin_t:s0", nil })
+		tree = tree.WithLabels(func(string, fs.FileMode) (string, error) {
+			return "system_u:object_r:bin_t:s0", nil
+		})
 	}
+
 	if _, err := tree.Put(ctx, binaryPath, self, host.Attr{Mode: new(fs.FileMode(0o700))}); err != nil {
 		return err
 	}
-	if _, err := t.run.Run(ctx, command.Cmd{Argv: []string{binaryPath, "version"}, Query: true}); err != nil {
+
+	_, err = t.run.Run(ctx, command.Cmd{Argv: []string{binaryPath, "version"}, Query: true})
+	if err != nil {
 		return fmt.Errorf("programs in %s cannot run; mount it without noexec: %w", path.Dir(binaryPath), err)
 	}
+
 	unit := strings.NewReader(fmt.Sprintf(unitTemplate, binaryPath, t.name))
 	if _, err := t.tree.Put(ctx, unitPath, unit, host.Attr{Mode: new(fs.FileMode(0o644))}); err != nil {
 		return err
 	}
+
 	if _, err := t.tree.Mkdir(path.Dir(wantsPath), 0o755); err != nil {
 		return err
 	}
+
 	if _, err := t.tree.Symlink(unitPath, wantsPath); err != nil {
 		return err
 	}
+
 	return t.systemd().DaemonReload(ctx)
 }
 
@@ -91,6 +101,7 @@ func (t *Transaction) start(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("start %s: %w", Unit, err)
 	}
+
 	return nil
 }
 
@@ -102,6 +113,7 @@ func (t *Transaction) EnsureWatchdog(ctx context.Context) error {
 	if err := t.install(ctx); err != nil {
 		return err
 	}
+
 	return t.start(ctx)
 }
 
@@ -109,13 +121,17 @@ func (t *Transaction) uninstall(ctx context.Context) error {
 	removed := false
 	for _, file := range []string{wantsPath, unitPath, binaryPath, heartbeatFile} {
 		changed, err := t.tree.Remove(file)
-		if removed = removed || changed; err != nil {
+		removed = removed || changed
+
+		if err != nil {
 			return err
 		}
 	}
+
 	if !removed {
 		return nil
 	}
+
 	return t.systemd().DaemonReload(ctx)
 }
 
@@ -129,7 +145,8 @@ func (*watchdogSettings) Host() (root, execMode string) { return "/", command.Di
 // Command returns the command that keel-rollback.service runs.
 func Command() plugin.Command {
 	return plugin.Command{
-		Name: "rollback-watchdog", Args: "NODECONFIG",
+		Name:    "rollback-watchdog",
+		Args:    "NODECONFIG",
 		Summary: "undo an update that the node agent does not confirm",
 		Long: `Undo an update that the node agent does not confirm in time. The agent runs this
 command as keel-rollback.service during each update of a NodeConfig with spec.rollout.
@@ -140,17 +157,22 @@ It removes that unit when it is done. You do not need to run it yourself.`,
 			if len(env.Args) != 1 || !fs.ValidPath(env.Args[0]) || strings.Contains(env.Args[0], "/") {
 				return &report.ExitError{Code: report.ExitUsage, Err: errors.New("specify the name of one NodeConfig")}
 			}
+
 			if err := env.RequireRoot("root"); err != nil {
 				return err
 			}
+
 			tree, err := host.OpenTree(env.Root)
 			if err != nil {
 				return err
 			}
 			defer tree.Close() //nolint:errcheck // all writes are synced
-			if err := Open(tree, env.Run, env.Args[0]).watch(ctx, s.(*watchdogSettings).Early, env.Log); ctx.Err() == nil {
+
+			err = Open(tree, env.Run, env.Args[0]).watch(ctx, s.(*watchdogSettings).Early, env.Log)
+			if ctx.Err() == nil {
 				return err
 			}
+
 			return nil
 		},
 	}
@@ -158,12 +180,15 @@ It removes that unit when it is done. You do not need to run it yourself.`,
 
 // watch supervises the transaction until it is committed or rolled back.
 func (t *Transaction) watch(ctx context.Context, early bool, log *slog.Logger) error {
-	if unit, err := t.tree.Read(unitPath, maxFileSize); err != nil || !strings.Contains(string(unit), " "+t.name+"\n") {
+	unit, err := t.tree.Read(unitPath, maxFileSize)
+	if err != nil || !strings.Contains(string(unit), " "+t.name+"\n") {
 		log.Info("no update is in progress", "target", t.name)
 		return nil
 	}
+
 	return wait.PollUntilContextCancel(ctx, PollInterval, true, func(ctx context.Context) (done bool, err error) {
-		switch phase, err := t.Check(ctx); {
+		phase, err := t.Check(ctx)
+		switch {
 		case err != nil:
 			return false, err
 		case phase == Aborted:
@@ -174,6 +199,7 @@ func (t *Transaction) watch(ctx context.Context, early bool, log *slog.Logger) e
 		case phase == Reverted:
 			log.Info("rollback finished", "target", t.name, "problems", t.Result().Problems)
 		}
+
 		return true, t.uninstall(ctx)
 	})
 }

@@ -46,9 +46,12 @@ func (Discard) Err() error { return nil }
 // NeedsUpdate reports whether next must replace the stored status. A successful run that
 // changed nothing does not, so an idle agent makes no writes.
 func NeedsUpdate(stored, next v1alpha1.NodeStatus) bool {
-	stored.LastRunTime, stored.Changed = next.LastRunTime, false
+	stored.LastRunTime = next.LastRunTime
+	stored.Changed = false
+
 	if next.Reason == v1alpha1.ReasonApplied {
 		stored.Message = next.Message // it describes the last change, which is still accurate
 	}
+
 	return stored != next
 }

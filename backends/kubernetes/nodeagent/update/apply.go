@@ -40,34 +40,52 @@ func (m *Manager) sentinelTime() time.Time {
 
 // begin stores the attempt and arms the watchdog.
 func (m *Manager) begin(ctx context.Context, s *state, c *nodeconfig.Config) (err error) {
-	a, tx, units := s.Attempt, m.transaction(s.Name), unitsOf(c)
-	a.Sensitive = c.Sensitive() || slices.ContainsFunc(slices.Concat(units.Restart, units.Reload), m.host.Claims.SensitiveUnit)
+	a := s.Attempt
+	tx := m.transaction(s.Name)
+	units := unitsOf(c)
+
+	a.Sensitive = c.Sensitive() ||
+		slices.ContainsFunc(slices.Concat(units.Restart, units.Reload), m.host.Claims.SensitiveUnit)
 	for _, r := range []*nodeconfig.Revision{s.Current, s.Previous} { // a rollback brings their secrets back
 		if r != nil {
 			old, err := c.At(r)
 			a.Sensitive = a.Sensitive || err != nil || old.Sensitive()
 		}
 	}
+
 	u := rollback.Update{
-		UnhealthyTimeout: a.Rollout.UnhealthyTimeout(), Deadline: a.Rollout.ProgressDeadline(), Units: units, Window: m.host.Verifier.Window,
-		Sensitive: a.Sensitive, MayReboot: a.Grant.Disruption == v1alpha1.DisruptionReboot, Journals: nodeconfig.Journals(s.Name),
+		UnhealthyTimeout: a.Rollout.UnhealthyTimeout(),
+		Deadline:         a.Rollout.ProgressDeadline(),
+		Units:            units,
+		Window:           m.host.Verifier.Window,
+		Sensitive:        a.Sensitive,
+		MayReboot:        a.Grant.Disruption == v1alpha1.DisruptionReboot,
+		Journals:         nodeconfig.Journals(s.Name),
 	}
-	if a.baseline, err = m.takeBaseline(ctx, s, units); err != nil {
+
+	a.baseline, err = m.takeBaseline(ctx, s, units)
+	if err != nil {
 		return err
 	}
+
 	if a.Grant.Rollback {
 		if s.GrantID == 0 {
 			return errors.New("this revision has no undo log")
 		}
+
 		if err := m.save(ctx, s); err != nil {
 			return err
 		}
+
 		return tx.BeginRevert(ctx, u, "the rollout failed on another node")
 	}
-	a.Sentinel, s.GrantID = m.sentinelTime(), 0
+
+	a.Sentinel = m.sentinelTime()
+	s.GrantID = 0
 	if err := m.save(ctx, s); err != nil {
 		return err
 	}
+
 	return tx.Begin(ctx, u)
 }
 
@@ -77,7 +95,9 @@ func (m *Manager) complete(ctx context.Context, s *state) {
 	if s.Attempt != nil {
 		m.publish(s.Name, new(s.updating()))
 	}
-	tx, lastErr := m.transaction(s.Name), ""
+
+	tx := m.transaction(s.Name)
+	lastErr := ""
 	for ; ctx.Err() == nil; kubeclient.Sleep(ctx, rollback.PollInterval) {
 		phase, err := tx.Phase()
 		switch {
@@ -94,14 +114,17 @@ func (m *Manager) complete(ctx context.Context, s *state) {
 		default:
 			var unhealthy error
 			if phase == rollback.Reverted && s.Attempt != nil && len(tx.Result().Problems) == 0 {
-				if unhealthy = m.awaitRecovery(ctx, s.Attempt); ctx.Err() != nil {
+				unhealthy = m.awaitRecovery(ctx, s.Attempt)
+				if ctx.Err() != nil {
 					return
 				}
 			}
+
 			m.record(s, tx, phase, unhealthy)
 			m.conclude(ctx, s)
 			return
 		}
+
 		if text := report.OneLine(err); text != lastErr && err != nil {
 			m.Env.Log.Error("cannot finish the update; all NodeConfigs wait for it", "target", s.Name, "err", text)
 			lastErr = text
@@ -128,8 +151,12 @@ func (m *Manager) record(s *state, tx *rollback.Transaction, phase rollback.Phas
 		m.Env.Log.Info("update committed", "target", s.Name, "revision", s.Current.ID)
 	default:
 		if s.Attempt.Grant.Rollback {
-			s.Current, s.Previous, s.RebootFields, s.Note = s.Previous, nil, nil, ""
+			s.Current = s.Previous
+			s.Previous = nil
+			s.RebootFields = nil
+			s.Note = ""
 		}
+
 		r := tx.Result()
 		if unhealthy != nil {
 			r.Problems = append(r.Problems, "still failing: "+report.OneLine(unhealthy))
@@ -137,11 +164,14 @@ func (m *Manager) record(s *state, tx *rollback.Transaction, phase rollback.Phas
 		if len(r.Problems) == 0 && s.Damage != nil {
 			r.Problems = []string{"an earlier update was not undone"}
 		}
+
 		if len(r.Problems) == 0 {
 			s.fail(v1alpha1.PhaseRolledBack, "rolled back: "+r.Cause)
 		} else {
 			s.Damage = cmp.Or(s.Damage, &s.Attempt.baseline)
-			s.fail(v1alpha1.PhaseFailed, "rollback incomplete ("+nodeconfig.Truncate(strings.Join(r.Problems, "; "), maxMessage/2)+") after: "+r.Cause)
+			s.fail(v1alpha1.PhaseFailed,
+				"rollback incomplete ("+nodeconfig.Truncate(strings.Join(r.Problems, "; "), maxMessage/2)+
+					") after: "+r.Cause)
 		}
 	}
 }
@@ -149,15 +179,18 @@ func (m *Manager) record(s *state, tx *rollback.Transaction, phase rollback.Phas
 // conclude stores the outcome and removes the watchdog.
 func (m *Manager) conclude(ctx context.Context, s *state) {
 	ctx = context.WithoutCancel(ctx)
-	if s.Attempt = nil; s.lost == nil || len(s.Failures) > 0 {
+	s.Attempt = nil
+	if s.lost == nil || len(s.Failures) > 0 {
 		_ = m.save(ctx, s) // logged
 	}
+
 	if err := m.transaction(s.Name).Close(ctx); err != nil {
 		m.Env.Log.Error("failed to remove the rollback watchdog", "target", s.Name, "err", err)
 	}
 	if _, unsaved := m.unsaved[s.Name]; unsaved { // the watchdog's binary has freed some space
 		_ = m.save(ctx, s) // logged
 	}
+
 	m.Catalog.Invalidate(s.Name)
 }
 
@@ -167,32 +200,46 @@ func (m *Manager) attempt(ctx context.Context, s *state, tx *rollback.Transactio
 	if s.Attempt == nil {
 		return errors.New("the agent's record of the update is lost")
 	}
+
 	r := &run{Manager: m, state: s, tx: tx, checks: m.checks(s.Attempt)}
-	if rebooting, err := tx.Rebooting(); err != nil {
+
+	rebooting, err := tx.Rebooting()
+	if err != nil {
 		return err
-	} else if rebooting {
+	}
+	if rebooting {
 		return r.reboot(ctx)
 	}
+
 	if err := tx.EnsureWatchdog(ctx); err != nil {
 		return err
 	}
+
 	applied, err := r.apply(ctx)
 	if err != nil {
 		return err
 	}
+
 	sentinel := m.sentinelTime()
-	if required := applied.Err != nil || !sentinel.IsZero() && !sentinel.Equal(s.Attempt.Sentinel); required && s.Attempt.Grant.Disruption == v1alpha1.DisruptionReboot {
+	required := applied.Err != nil || (!sentinel.IsZero() && !sentinel.Equal(s.Attempt.Sentinel))
+	if required && s.Attempt.Grant.Disruption == v1alpha1.DisruptionReboot {
 		return errors.Join(applied.Err, r.reboot(ctx))
-	} else if required {
-		s.Attempt.AwaitingReboot, s.Attempt.RebootFields = true, driftedFields(applied.Last())
+	}
+
+	if required {
+		s.Attempt.AwaitingReboot = true
+		s.Attempt.RebootFields = driftedFields(applied.Last())
 		_ = m.save(ctx, s) // logged
 	}
+
 	if err := r.verify(ctx); err != nil {
 		return err
 	}
+
 	if err := tx.Commit(); err != nil {
 		return err
 	}
+
 	m.applied[s.Name] = applied
 	return nil
 }
@@ -208,12 +255,15 @@ type run struct {
 // interrupted returns an error once the update must not continue.
 func (r *run) interrupted(ctx context.Context) error {
 	r.Catalog.Sync(ctx)
-	if c := r.Catalog.Desired(r.state.Name); r.Catalog.Deleted(r.state.Name) || c != nil && c.UID != r.state.UID {
+	c := r.Catalog.Desired(r.state.Name)
+	if r.Catalog.Deleted(r.state.Name) || (c != nil && c.UID != r.state.UID) {
 		return errors.New("the NodeConfig was deleted")
 	}
+
 	if phase, err := r.tx.Check(ctx); err != nil || phase != rollback.Pending {
 		return cmp.Or(err, errDecided)
 	}
+
 	return ctx.Err()
 }
 
@@ -230,10 +280,12 @@ func (r *run) lock(ctx context.Context) (func(), error) {
 	if err != nil {
 		return nil, err
 	}
+
 	if err := r.interrupted(ctx); err != nil {
 		unlock()
 		return nil, err
 	}
+
 	return unlock, nil
 }
 
@@ -241,48 +293,70 @@ func (r *run) lock(ctx context.Context) (func(), error) {
 // or asks for a reboot.
 func (r *run) apply(ctx context.Context) (*Applied, error) {
 	monitor, stop := context.WithCancel(ctx)
+
 	var monitoring sync.WaitGroup
 	defer monitoring.Wait()
 	defer stop()
+
 	checks := r.checks
 	monitoring.Go(func() {
-		wait.UntilWithContext(monitor, func(ctx context.Context) { _, _ = probe(ctx, r.tx, checks, false) }, checkInterval)
+		wait.UntilWithContext(
+			monitor,
+			func(ctx context.Context) { _, _ = probe(ctx, r.tx, checks, false) },
+			checkInterval,
+		)
 	})
+
 	for r.Catalog.Desired(r.state.Name) == nil { // a new agent has not synced yet
 		if err := r.pause(ctx); err != nil {
 			return nil, err
 		}
 	}
+
 	c, err := r.Catalog.Desired(r.state.Name).Writable().At(r.state.Attempt.Revision)
 	if err != nil {
 		return nil, err
 	}
+
 	h := r.host.Recording(r.tx.Log())
 	h.Verifier.Interrupt = func() error { return r.interrupted(ctx) }
+
 	if r.state.Attempt.Sensitive {
 		h.Verifier.Sensitive = func(string) bool { return true }
 	}
-	options := drift.Options{Lock: r.lock, Hook: func(context.Context, int, drift.Step, *drift.Outcome) error { return r.interrupted(ctx) }}
+
+	options := drift.Options{
+		Lock: r.lock,
+		Hook: func(context.Context, int, drift.Step, *drift.Outcome) error { return r.interrupted(ctx) },
+	}
+
 	res := drift.Ensure(ctx, h.Target(c.Name, c), options)
 	for errors.As(res.Err, new(*drift.Wait)) { // such as for the lock of a package manager
 		if err := r.pause(ctx); err != nil {
 			return nil, err
 		}
+
 		res = drift.Ensure(ctx, h.Target(c.Name, c), options)
 	}
+
 	if res.Err != nil && !onlyNeedsReboot(res) {
 		return nil, res.Err
 	}
+
 	units, err := r.activeUnits(ctx, unitsOf(c))
 	for _, unit := range slices.Compact(slices.Sorted(slices.Values(append(units, r.state.Attempt.Running...)))) {
 		r.checks = append([]Check{r.unitCheck(unit, h.Verifier)}, r.checks...) // first, because it knows the cause
 	}
+
 	return &Applied{res, h.Restarted}, err
 }
 
 func onlyNeedsReboot(res drift.Result) bool {
 	needsReboot := func(err error) bool { return errors.As(err, new(*handler.RebootRequiredError)) }
-	return needsReboot(res.Err) && !slices.ContainsFunc(res.Steps, func(o drift.Outcome) bool { return o.Failed() && !needsReboot(o.Err) })
+	return needsReboot(res.Err) &&
+		!slices.ContainsFunc(res.Steps, func(o drift.Outcome) bool {
+			return o.Failed() && !needsReboot(o.Err)
+		})
 }
 
 // reboot restarts the host, and waits for that to end this process.
@@ -293,9 +367,11 @@ func (r *run) reboot(ctx context.Context) error {
 		r.Env.Log.Warn("the reboot command failed; waiting until the deadline", "target", r.state.Name, "err", err)
 		err = nil
 	}
+
 	for err == nil {
 		err = r.pause(ctx)
 	}
+
 	return err
 }
 
@@ -313,9 +389,11 @@ func (r *run) verify(ctx context.Context) error {
 		case healthySince.IsZero():
 			healthySince = now
 		}
+
 		if failure == nil && confirmed && now.Sub(healthySince) >= r.state.Attempt.Rollout.MinReady() {
 			return r.interrupted(ctx)
 		}
+
 		if err := r.pause(ctx); err != nil {
 			return err
 		}

@@ -28,44 +28,64 @@ func (m *Manager) evaluate(ctx context.Context, c *nodeconfig.Config) evaluation
 	if revision == nil {
 		return m.idle(ctx, c, s, err)
 	}
+
 	e := evaluation{state: s, revision: revision}
 	hold := func(phase v1alpha1.Phase, message string) evaluation {
-		if e.Enforce = m.current(c, s); s.lost != nil {
+		e.Enforce = m.current(c, s)
+
+		if s.lost != nil {
 			message += "; the current revision is lost and not enforced: " + report.OneLine(s.lost)
 		} else if s.Current == nil && phase == v1alpha1.PhaseWaiting {
 			message += "; no earlier revision is stored, so none is enforced"
 		}
-		e.Held, e.report = &HeldError{phase, message, s.LastFailed}, s.report(c.Generation, revision.ID, phase, message)
+
+		e.Held = &HeldError{phase, message, s.LastFailed}
+		e.report = s.report(c.Generation, revision.ID, phase, message)
 		return e
 	}
 	for _, f := range slices.Backward(s.Failures) {
 		// In a directory, a Secret has no version, so its ID says nothing about the content.
-		if f.Retry == c.Rollout.Retry && f.Checksum == revision.Checksum || m.Coordinator != nil && f.Revision == revision.ID {
+		if (f.Retry == c.Rollout.Retry && f.Checksum == revision.Checksum) ||
+			(m.Coordinator != nil && f.Revision == revision.ID) {
 			return hold(f.Phase, f.Message)
 		}
 	}
+
 	committed := s.Current != nil && s.Current.Checksum == revision.Checksum
-	if !committed || s.Damage != nil || c.Rollout.Disruption.Drains() && !c.IsReadOnly() {
+	if !committed || s.Damage != nil || (c.Rollout.Disruption.Drains() && !c.IsReadOnly()) {
 		res := drift.Ensure(ctx, m.host.Target(c.Name, c), drift.Options{DryRun: true})
 		m.pruneRebootFields(ctx, s, res.Before)
+
 		findings := slices.DeleteFunc(res.Before, func(f drift.Finding) bool {
-			stuck := committed && c.Rollout.Disruption != v1alpha1.DisruptionReboot && slices.Contains(s.RebootFields, f.Path.String())
+			stuck := committed &&
+				c.Rollout.Disruption != v1alpha1.DisruptionReboot &&
+				slices.Contains(s.RebootFields, f.Path.String())
+
 			return stuck || f.Path[0] == restart.HealthField // another drain would not correct these
 		})
-		if unknown := res.Before == nil || !findings.InSync(); findings.Count(drift.Drift) > 0 || unknown && !committed || s.Damage != nil {
+
+		unknown := res.Before == nil || !findings.InSync()
+		if findings.Count(drift.Drift) > 0 || (unknown && !committed) || s.Damage != nil {
 			message := "waiting for its turn to apply revision " + revision.ID
 			if c.Rollout.Paused {
 				message = "revision " + revision.ID + " is held back by spec.rollout.paused"
 			}
+
 			e = hold(v1alpha1.PhaseWaiting, message)
-			if e.report.Plan = plan(res); len(e.report.Plan) == 0 && s.Damage != nil {
+			e.report.Plan = plan(res)
+			if len(e.report.Plan) == 0 && s.Damage != nil {
 				e.report.Plan = []string{"verify the node's health after an incomplete rollback"}
 			}
+
 			return e
 		}
 	}
+
 	m.adopt(ctx, c, s, revision)
-	e.Enforce, e.Note, e.report = c, s.Note, s.report(c.Generation, revision.ID, v1alpha1.PhaseUpdated, s.Note)
+	e.Enforce = c
+	e.Note = s.Note
+	e.report = s.report(c.Generation, revision.ID, v1alpha1.PhaseUpdated, s.Note)
+
 	return e
 }
 
@@ -75,14 +95,18 @@ func driftedFields(r drift.Report) (fields []string) {
 			fields = append(fields, f.Path.String())
 		}
 	}
+
 	return fields
 }
 
 // pruneRebootFields forgets the fields that a reboot has corrected meanwhile.
 func (m *Manager) pruneRebootFields(ctx context.Context, s *state, r drift.Report) {
 	left := slices.DeleteFunc(slices.Clone(s.RebootFields), func(field string) bool {
-		return slices.ContainsFunc(r, func(f drift.Finding) bool { return f.Verdict == drift.Same && f.Path.String() == field })
+		return slices.ContainsFunc(r, func(f drift.Finding) bool {
+			return f.Verdict == drift.Same && f.Path.String() == field
+		})
 	})
+
 	if len(left) < len(s.RebootFields) {
 		s.RebootFields = left
 		_ = m.save(ctx, s) // logged
@@ -91,12 +115,14 @@ func (m *Manager) pruneRebootFields(ctx context.Context, s *state, r drift.Repor
 
 // revisionOf returns nil for a NodeConfig that is invalid or does not apply now.
 func (m *Manager) revisionOf(c *nodeconfig.Config) (*nodeconfig.Revision, error) {
-	switch err := cmp.Or(c.SourceErr(), m.host.Claims.Conflict(c.Name)); {
+	err := cmp.Or(c.SourceErr(), m.host.Claims.Conflict(c.Name))
+	switch {
 	case err != nil, c.Idle() != "":
 		return nil, err
 	case m.Coordinator == nil && c.Rollout.Disruption.Drains():
 		return nil, errors.New("spec.rollout.disruption: draining needs a cluster: remove the field, or use --source=kubernetes")
 	}
+
 	return c.Revision()
 }
 
@@ -104,17 +130,22 @@ func (m *Manager) revisionOf(c *nodeconfig.Config) (*nodeconfig.Revision, error)
 // the report, because the controller may not have seen it yet.
 func (m *Manager) idle(ctx context.Context, c *nodeconfig.Config, s *state, invalid error) evaluation {
 	e := evaluation{state: s, Selection: Selection{Enforce: c}}
+
 	if c.Excluded {
 		m.release(ctx, s)
 	}
+
 	if invalid != nil && m.host.Claims.Conflict(c.Name) == nil {
-		e.Enforce, e.Held = m.current(c, s), report.Invalid(invalid)
+		e.Enforce = m.current(c, s)
+		e.Held = report.Invalid(invalid)
 	}
+
 	e.report = s.report(c.Generation, "", v1alpha1.PhaseIdle, cmp.Or(report.OneLine(invalid), c.Idle()))
 	if s.LastFailed {
 		f := s.Failures[len(s.Failures)-1]
 		e.report = s.report(0, f.Revision, f.Phase, f.Message)
 	}
+
 	return e
 }
 
@@ -122,7 +153,9 @@ func (m *Manager) idle(ctx context.Context, c *nodeconfig.Config, s *state, inva
 // failures stay.
 func (m *Manager) release(ctx context.Context, s *state) {
 	if s.Current != nil {
-		s.Current, s.Previous, s.GrantID = nil, nil, 0
+		s.Current = nil
+		s.Previous = nil
+		s.GrantID = 0
 		_ = m.save(ctx, s) // logged
 	}
 }
@@ -138,13 +171,19 @@ func (m *Manager) current(c *nodeconfig.Config, s *state) (stored *nodeconfig.Co
 // adopt commits a revision that needs no change to the host.
 func (m *Manager) adopt(ctx context.Context, c *nodeconfig.Config, s *state, r *nodeconfig.Revision) {
 	same := s.Current != nil && s.Current.ID == r.ID && s.Current.Checksum == r.Checksum
-	if _, unsaved := m.unsaved[c.Name]; same && !unsaved && s.Disruptive == c.Rollout.Disruption.Drains() {
+	_, unsaved := m.unsaved[c.Name]
+	if same && !unsaved && s.Disruptive == c.Rollout.Disruption.Drains() {
 		return
 	}
+
 	if !same {
-		s.Previous, s.GrantID, s.LastFailed = nil, 0, false
+		s.Previous = nil
+		s.GrantID = 0
+		s.LastFailed = false
 	}
-	s.Current, s.Disruptive = r, c.Rollout.Disruption.Drains()
+
+	s.Current = r
+	s.Disruptive = c.Rollout.Disruption.Drains()
 	_ = m.save(ctx, s) // logged, and retried by the next run
 	m.Catalog.Invalidate(c.Name)
 }
@@ -154,6 +193,7 @@ func plan(res drift.Result) (steps []string) {
 	if res.Err != nil {
 		steps = append(steps, "may fail: "+report.OneLine(res.Err))
 	}
+
 	for _, o := range res.Steps {
 		switch {
 		case o.Step.Internal:
@@ -163,11 +203,14 @@ func plan(res drift.Result) (steps []string) {
 			steps = append(steps, o.Step.Text)
 		}
 	}
+
 	if limit := v1alpha1.MaxPlanSteps; len(steps) > limit {
 		steps = append(steps[:limit-1], fmt.Sprintf("and %d more steps", len(steps)-limit+1))
 	}
+
 	for i, step := range steps {
 		steps[i] = nodeconfig.Truncate(step, v1alpha1.MaxMessage)
 	}
+
 	return steps
 }

@@ -45,9 +45,14 @@ func (m *Manager) checks(a *attempt) (checks []Check) {
 	if m.Checks != nil {
 		checks = m.Checks()
 	}
+
 	for i, script := range a.Rollout.HealthChecks {
 		checks = append(checks, Check{fmt.Sprintf("healthChecks[%d]", i), func(ctx context.Context, _ bool) error {
-			_, err := m.Env.Run.Run(ctx, command.Cmd{Argv: []string{"sh", "-c", "exec >/dev/null\n" + script}, Query: true})
+			_, err := m.Env.Run.Run(ctx, command.Cmd{
+				Argv:  []string{"sh", "-c", "exec >/dev/null\n" + script},
+				Query: true,
+			})
+
 			exit, ok := errors.AsType[*command.ExitError](err)
 			switch {
 			case !ok:
@@ -57,9 +62,11 @@ func (m *Manager) checks(a *attempt) (checks []Check) {
 			case a.Sensitive:
 				return fmt.Errorf("exit status %d", exit.Code)
 			}
+
 			return command.Diagnosed(err, exit.Stderr, fmt.Sprintf("exit status %d", exit.Code))
 		}})
 	}
+
 	for i, c := range checks {
 		if slices.Contains(a.Deferred, c.Name) {
 			checks[i].Run = func(ctx context.Context, applied bool) error {
@@ -70,24 +77,31 @@ func (m *Manager) checks(a *attempt) (checks []Check) {
 			}
 		}
 	}
+
 	return slices.DeleteFunc(checks, func(c Check) bool { return slices.Contains(a.Skipped, c.Name) })
 }
 
 // unitCheck fails while a unit is down, and each time that systemd has had to restart it.
 func (m *Manager) unitCheck(unit string, verifier systemd.Verifier) Check {
-	client, restarts := command.Systemd(m.Env.Run), math.MaxInt
+	client := command.Systemd(m.Env.Run)
+	restarts := math.MaxInt
+
 	return Check{unit, func(ctx context.Context, _ bool) error {
 		s, err := client.State(ctx, unit)
 		if err != nil {
 			return err
 		}
+
 		crashed := s.Restarts > restarts
-		if restarts = s.Restarts; crashed || s.AutoRestarting() || s.ActiveState == "failed" {
+		restarts = s.Restarts
+
+		if crashed || s.AutoRestarting() || s.ActiveState == "failed" {
 			return verifier.Diagnose(ctx, client, unit, s)
 		}
 		if !s.Active() {
 			return errors.New("unit is " + s.ActiveState)
 		}
+
 		return nil
 	}}
 }
@@ -103,6 +117,7 @@ func (m *Manager) activeUnits(ctx context.Context, units restart.Units) (active 
 			active = append(active, unit)
 		}
 	}
+
 	return active, nil
 }
 
@@ -110,14 +125,17 @@ func (m *Manager) activeUnits(ctx context.Context, units restart.Units) (active 
 func runChecks(ctx context.Context, checks []Check, applied bool) []error {
 	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()
+
 	errs := make([]error, len(checks))
 	drift.Parallel(len(checks), len(checks), func(i int) {
-		if err := checks[i].Run(ctx, applied); err != nil && ctx.Err() != nil {
+		err := checks[i].Run(ctx, applied)
+		if err != nil && ctx.Err() != nil {
 			errs[i] = fmt.Errorf("%s: timed out after %s", checks[i].Name, checkTimeout)
 		} else if err != nil {
 			errs[i] = fmt.Errorf("%s: %w", checks[i].Name, err)
 		}
 	})
+
 	return errs
 }
 
@@ -128,7 +146,8 @@ func (m *Manager) takeBaseline(ctx context.Context, s *state, units restart.Unit
 	for attempt := 1; len(checks) > 0; attempt++ {
 		var retry []Check
 		for i, err := range runChecks(ctx, checks, false) {
-			switch name := checks[i].Name; {
+			name := checks[i].Name
+			switch {
 			case err == nil:
 			case errors.Is(err, errCannotRun), s.Damage != nil && !slices.Contains(s.Damage.Skipped, name):
 				b.Deferred = append(b.Deferred, name)
@@ -139,16 +158,20 @@ func (m *Manager) takeBaseline(ctx context.Context, s *state, units restart.Unit
 				b.Skipped = append(b.Skipped, name)
 			}
 		}
-		if checks = retry; len(checks) > 0 {
+
+		checks = retry
+		if len(checks) > 0 {
 			kubeclient.Sleep(ctx, checkInterval)
 		}
 	}
+
 	b.Running, err = m.activeUnits(ctx, units)
 	for _, unit := range slices.Concat(units.Restart, units.Reload) {
 		if s.Damage != nil && slices.Contains(s.Damage.Running, unit) {
 			b.Running = append(b.Running, unit)
 		}
 	}
+
 	return b, err
 }
 
@@ -158,7 +181,9 @@ func (m *Manager) awaitRecovery(ctx context.Context, a *attempt) error {
 	deadline := m.Env.Now().Add(min(recoveryTimeout, a.Rollout.ProgressDeadline()))
 	for checks := m.checks(a); ; kubeclient.Sleep(ctx, checkInterval) {
 		m.Catalog.Sync(ctx)
-		if err := cmp.Or(runChecks(ctx, checks, false)...); err == nil || ctx.Err() != nil || m.Env.Now().After(deadline) {
+
+		err := cmp.Or(runChecks(ctx, checks, false)...)
+		if err == nil || ctx.Err() != nil || m.Env.Now().After(deadline) {
 			return err
 		}
 	}
@@ -173,5 +198,6 @@ func probe(ctx context.Context, tx *rollback.Transaction, checks []Check, applie
 			failure = cmp.Or(failure, err)
 		}
 	}
+
 	return errors.Join(errs...) == nil, cmp.Or(failure, tx.Heartbeat(ctx, failure))
 }

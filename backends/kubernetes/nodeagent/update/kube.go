@@ -33,13 +33,16 @@ func nodeReady(ctx context.Context, client *kubeclient.Client, name string) erro
 	if err := client.Get(ctx, types.NamespacedName{Name: name}, &node); err != nil {
 		return err
 	}
+
 	for _, c := range node.Status.Conditions {
 		if c.Type == corev1.NodeReady && c.Status == corev1.ConditionTrue {
 			return nil
-		} else if c.Type == corev1.NodeReady {
+		}
+		if c.Type == corev1.NodeReady {
 			return errors.New("NotReady: " + c.Message)
 		}
 	}
+
 	return errors.New("has no Ready condition")
 }
 
@@ -53,23 +56,30 @@ type leaseCheck struct {
 
 func (c *leaseCheck) run(ctx context.Context, applied bool) error {
 	var lease coordinationv1.Lease
-	if err := c.client.Get(ctx, types.NamespacedName{Namespace: corev1.NamespaceNodeLease, Name: c.node}, &lease); err != nil {
+	err := c.client.Get(ctx, types.NamespacedName{Namespace: corev1.NamespaceNodeLease, Name: c.node}, &lease)
+	if err != nil {
 		return err
 	}
+
 	if lease.Spec.RenewTime == nil || lease.Spec.LeaseDurationSeconds == nil {
 		return errors.New("was never renewed")
 	}
+
 	// The kubelet shares this clock, and renews after a quarter of the duration.
-	renewed, limit := lease.Spec.RenewTime.Time, time.Duration(*lease.Spec.LeaseDurationSeconds)*time.Second/2
+	renewed := lease.Spec.RenewTime.Time
+	limit := time.Duration(*lease.Spec.LeaseDurationSeconds) * time.Second / 2
+
 	if applied && c.first.IsZero() {
 		c.first = renewed
 	}
+
 	switch {
 	case c.now().Sub(renewed) > limit:
 		return errors.New("the kubelet has stopped renewing it")
 	case applied && renewed.Equal(c.first):
 		return ErrUnconfirmed
 	}
+
 	return nil
 }
 
@@ -77,18 +87,31 @@ func (c *leaseCheck) run(ctx context.Context, applied bool) error {
 // takes up to 40 s to report its loss, which is longer than the default minReadySeconds.
 func runtimeServes(ctx context.Context, root string) error {
 	err := errors.New("no CRI socket found in /run")
-	for _, socket := range []string{"containerd/containerd.sock", "crio/crio.sock", "k0s/containerd.sock", "k3s/containerd/containerd.sock", "cri-dockerd.sock"} {
+
+	sockets := []string{
+		"containerd/containerd.sock", "crio/crio.sock", "k0s/containerd.sock",
+		"k3s/containerd/containerd.sock", "cri-dockerd.sock",
+	}
+	for _, socket := range sockets {
 		socket = filepath.Join(root, "run", socket)
 		if _, missing := os.Stat(socket); missing != nil {
 			continue
 		}
+
 		var conn *grpc.ClientConn
-		if conn, err = grpc.NewClient("unix://"+socket, grpc.WithTransportCredentials(insecure.NewCredentials())); err != nil {
+		conn, err = grpc.NewClient("unix://"+socket, grpc.WithTransportCredentials(insecure.NewCredentials()))
+		if err != nil {
 			return err
 		}
-		if err = cmp.Or(conn.Invoke(ctx, "/runtime.v1.RuntimeService/Version", &emptypb.Empty{}, &emptypb.Empty{}), conn.Close()); err == nil {
+
+		err = cmp.Or(
+			conn.Invoke(ctx, "/runtime.v1.RuntimeService/Version", &emptypb.Empty{}, &emptypb.Empty{}),
+			conn.Close(),
+		)
+		if err == nil {
 			break
 		}
 	}
+
 	return err
 }

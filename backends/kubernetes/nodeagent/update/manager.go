@@ -80,8 +80,10 @@ func (e *HeldError) Error() string { return e.Message }
 
 // Open loads the state of a host. Call it before any other method.
 func (m *Manager) Open(h *nodeconfig.Host) (err error) {
-	m.host, m.applied = h, map[string]*Applied{}
+	m.host = h
+	m.applied = map[string]*Applied{}
 	m.store, err = openStore(h.Tree, m.Env)
+
 	return err
 }
 
@@ -90,33 +92,38 @@ func (m *Manager) Claims(c *nodeconfig.Config) []string {
 	if !m.manages(c) {
 		return nil
 	}
+
 	if s := m.stateOf(c); s.Current != nil {
 		return s.Current.Claims
 	}
+
 	return nil
 }
 
 // manages reports whether c has a rollout. If c is invalid, its history decides.
 func (m *Manager) manages(c *nodeconfig.Config) bool {
-	return c != nil && !c.Audit && (c.Rollout != nil || c.Err != nil && m.has(c.Name))
+	return c != nil && !c.Audit && (c.Rollout != nil || (c.Err != nil && m.has(c.Name)))
 }
 
 // Select returns what a run of the rendered NodeConfig c must do, and publishes the node's
 // report. It changes only Keel's own files.
 func (m *Manager) Select(ctx context.Context, c *nodeconfig.Config) Selection {
-	if !m.manages(c) || c.Excluded && !m.has(c.Name) {
+	if !m.manages(c) || (c.Excluded && !m.has(c.Name)) {
 		if c != nil && c.Audit {
 			m.release(ctx, m.stateOf(c))
 			m.publish(c.Name, nil)
 		} else if c != nil {
 			m.forget(c.Name)
 		}
+
 		return Selection{Enforce: c}
 	}
+
 	e := m.evaluate(ctx, c)
 	m.publish(c.Name, &e.report)
 	e.Applied = m.applied[c.Name]
 	delete(m.applied, c.Name)
+
 	return e.Selection
 }
 
@@ -131,6 +138,7 @@ func (m *Manager) forget(name string) {
 		m.delete(name)
 		delete(m.applied, name)
 	}
+
 	m.publish(name, nil)
 }
 
@@ -143,23 +151,30 @@ func (m *Manager) Advance(ctx context.Context, candidates []string) (finished []
 		m.complete(ctx, s)
 		finished = append(finished, s.Name)
 	}
-	known, grant := m.names(), v1alpha1.Grant{}
+
+	known := m.names()
+	grant := v1alpha1.Grant{}
 	if m.Coordinator != nil {
-		known, candidates = append(known, m.Coordinator.Rollouts()...), nil
+		known = append(known, m.Coordinator.Rollouts()...)
+		candidates = nil
 		if g, ok := m.Coordinator.Grant(); ok {
-			grant, candidates = g, []string{g.NodeConfig}
+			grant = g
+			candidates = []string{g.NodeConfig}
 		}
 	}
+
 	for _, name := range candidates {
 		if ctx.Err() == nil && m.update(ctx, name, grant) {
 			finished = append(finished, name)
 		}
 	}
+
 	for _, name := range known {
 		if ctx.Err() == nil && m.Catalog.Deleted(name) {
 			m.forget(name)
 		}
 	}
+
 	return finished
 }
 
@@ -169,16 +184,22 @@ func (m *Manager) update(ctx context.Context, name string, g v1alpha1.Grant) boo
 	if !m.manages(c) || c.Rollout == nil || c.Rollout.Paused {
 		return false
 	}
+
 	m.host.Handlers.Forget()
 	e := m.evaluate(ctx, c)
+
 	required := v1alpha1.PhaseWaiting
 	if g.Rollback {
 		required = v1alpha1.PhaseUpdated
 	}
-	if e.revision == nil || e.report.Phase != required || m.Coordinator != nil && (g.Revision != e.revision.ID || g.Disruption != c.Rollout.Disruption) {
+
+	if e.revision == nil ||
+		e.report.Phase != required ||
+		(m.Coordinator != nil && (g.Revision != e.revision.ID || g.Disruption != c.Rollout.Disruption)) {
 		m.publish(name, &e.report) // makes the controller revoke the grant
 		return e.report.Phase == v1alpha1.PhaseUpdated && !g.Rollback
 	}
+
 	s := e.state
 	s.Attempt = &attempt{Revision: e.revision, Generation: c.Generation, Grant: g, Rollout: *c.Rollout}
 	if m.Coordinator != nil {
@@ -187,12 +208,17 @@ func (m *Manager) update(ctx context.Context, name string, g v1alpha1.Grant) boo
 			return false
 		}
 	}
+
 	m.Env.Log.Info("update started", "target", name, "revision", e.revision.ID, "rollback", g.Rollback)
-	if err := m.begin(ctx, s, c); err == nil {
+
+	err := m.begin(ctx, s, c)
+	if err == nil {
 		m.complete(ctx, s)
 	} else if ctx.Err() == nil {
-		s.fail(v1alpha1.PhaseFailed, "nothing was changed, because the rollback could not be armed: "+report.OneLine(err))
+		s.fail(v1alpha1.PhaseFailed,
+			"nothing was changed, because the rollback could not be armed: "+report.OneLine(err))
 		m.conclude(ctx, s)
 	}
+
 	return true
 }

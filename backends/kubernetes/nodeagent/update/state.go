@@ -83,12 +83,19 @@ type failure struct {
 
 func (s *state) report(generation int64, revision string, phase v1alpha1.Phase, message string) v1alpha1.NodeRollout {
 	r := v1alpha1.NodeRollout{
-		UID: s.UID, ObservedGeneration: generation, UpdateRevision: revision, Phase: phase,
-		GrantID: s.GrantID, FailedBefore: s.LastFailed, Message: nodeconfig.Truncate(message, maxMessage),
+		UID:                s.UID,
+		ObservedGeneration: generation,
+		UpdateRevision:     revision,
+		Phase:              phase,
+		GrantID:            s.GrantID,
+		FailedBefore:       s.LastFailed,
+		Message:            nodeconfig.Truncate(message, maxMessage),
 	}
+
 	if s.Current != nil {
 		r.CurrentRevision = s.Current.ID
 	}
+
 	return r
 }
 
@@ -106,16 +113,32 @@ func (s *state) commit() {
 	if a.AwaitingReboot {
 		notes = append(notes, "the update asked for a reboot, which spec.rollout.disruption does not allow")
 	}
-	s.Previous, s.Current, s.GrantID, s.Disruptive = s.Current, a.Revision, a.Grant.ID, a.Rollout.Disruption.Drains()
-	s.RebootFields, s.Note, s.LastFailed, s.lost = a.RebootFields, strings.Join(notes, "; "), false, nil
+
+	s.Previous = s.Current
+	s.Current = a.Revision
+	s.GrantID = a.Grant.ID
+	s.Disruptive = a.Rollout.Disruption.Drains()
+	s.RebootFields = a.RebootFields
+	s.Note = strings.Join(notes, "; ")
+	s.LastFailed = false
+	s.lost = nil
 	s.Damage = nil
 }
 
 // fail records that the attempt must not be repeated.
 func (s *state) fail(phase v1alpha1.Phase, message string) {
 	a := s.Attempt
-	s.Failures = append(s.Failures, failure{a.Revision.ID, a.Revision.Checksum, a.Rollout.Retry, phase, nodeconfig.Truncate(message, maxMessage)})
-	s.Failures, s.GrantID, s.LastFailed = s.Failures[max(0, len(s.Failures)-maxFailures):], 0, !a.Grant.Rollback
+	s.Failures = append(s.Failures, failure{
+		a.Revision.ID,
+		a.Revision.Checksum,
+		a.Rollout.Retry,
+		phase,
+		nodeconfig.Truncate(message, maxMessage),
+	})
+
+	s.Failures = s.Failures[max(0, len(s.Failures)-maxFailures):]
+	s.GrantID = 0
+	s.LastFailed = !a.Grant.Rollback
 }
 
 // store keeps the states on the host rather than in memory, because they hold rendered files.
@@ -129,25 +152,33 @@ type store struct {
 
 func openStore(tree *host.Tree, env plugin.Env) (*store, error) {
 	st := &store{tree: tree, env: env, known: map[string]bool{}, unsaved: map[string]state{}}
+
 	dirs, err := tree.List(rollback.Dir)
 	if host.IsMissing(err) {
 		return st, nil
 	}
+
 	for _, dir := range dirs {
-		tx, s := rollback.Open(tree, env.Run, dir), new(state)
+		tx := rollback.Open(tree, env.Run, dir)
+		s := new(state)
 		if err := tx.Load(stateFile, s); err != nil || s.Name == "" {
 			s = &state{Name: dir, lost: err}
 		}
+
 		st.known[s.Name] = true
-		if phase, err := tx.Phase(); err != nil || phase != rollback.Idle || s.Attempt != nil {
+
+		phase, err := tx.Phase()
+		if err != nil || phase != rollback.Idle || s.Attempt != nil {
 			st.interrupted = append(st.interrupted, s)
 		}
 	}
+
 	return st, err
 }
 
 func (st *store) takeInterrupted() (states []*state) {
-	states, st.interrupted = st.interrupted, nil
+	states = st.interrupted
+	st.interrupted = nil
 	return states
 }
 
@@ -168,6 +199,7 @@ func (st *store) stateOf(c *nodeconfig.Config) *state {
 	if err != nil || s.Name != c.Name || s.UID != c.UID {
 		return &state{Name: c.Name, UID: c.UID, lost: err}
 	}
+
 	return &s
 }
 
@@ -175,17 +207,20 @@ func (st *store) stateOf(c *nodeconfig.Config) *state {
 func (st *store) save(ctx context.Context, s *state) error {
 	st.known[s.Name] = true
 	delete(st.unsaved, s.Name)
+
 	err := st.transaction(s.Name).Save(ctx, stateFile, s)
 	if err != nil {
 		st.unsaved[s.Name] = *s
 		st.env.Log.Error("failed to store the revision", "target", s.Name, "err", err)
 	}
+
 	return err
 }
 
 func (st *store) delete(name string) {
 	delete(st.known, name)
 	delete(st.unsaved, name)
+
 	if err := st.transaction(name).Delete(); err != nil {
 		st.env.Log.Error("failed to remove the stored revision", "target", name, "err", err)
 	}

@@ -36,6 +36,7 @@ func (c *Claimant) older(d *Claimant) bool {
 	case !c.Created.Equal(d.Created):
 		return c.Created.Before(d.Created)
 	}
+
 	return c.Name < d.Name
 }
 
@@ -51,6 +52,7 @@ func CutFile(claim string) (file string, ok bool) {
 			return file, true
 		}
 	}
+
 	return "", false
 }
 
@@ -61,6 +63,7 @@ func Of(h handler.Handler, params map[string]string) (claims []string, partial b
 	if !ok {
 		return nil, true
 	}
+
 	claims = staticClaims(d, params)
 	return claims, len(claims) < len(d.Claims(params))
 }
@@ -73,8 +76,13 @@ func staticClaims(d handler.Describer, params map[string]string) []string {
 		_, what, _ := strings.Cut(claim, ":")
 		file, is := CutFile(claim)
 		_, _, home := accounts.InHome(file)
-		drop := fileUnknown || v1alpha1.IsTemplate(claim) || what == "" || is && (!path.IsAbs(file) && !home || len(file) > maxPath)
-		fileUnknown = fileUnknown || drop && strings.HasPrefix(claim, partClaim)
+
+		drop := fileUnknown ||
+			v1alpha1.IsTemplate(claim) ||
+			what == "" ||
+			(is && ((!path.IsAbs(file) && !home) || len(file) > maxPath))
+
+		fileUnknown = fileUnknown || (drop && strings.HasPrefix(claim, partClaim))
 		return drop
 	})
 }
@@ -88,11 +96,13 @@ func Files(h handler.Handler, params map[string]string) (files []string) {
 	if !ok {
 		return nil
 	}
+
 	for _, claim := range staticClaims(d, params) {
 		if file, is := CutFile(claim); is {
 			files = append(files, file)
 		}
 	}
+
 	return files
 }
 
@@ -105,8 +115,11 @@ func Join(lists [][]string) []string {
 		if i < 0 {
 			i = len(list)
 		}
-		whole, parts = append(whole, list[:i]...), append(parts, list[i:]...)
+
+		whole = append(whole, list[:i]...)
+		parts = append(parts, list[i:]...)
 	}
+
 	return append(whole, parts...)
 }
 
@@ -116,19 +129,25 @@ func Overlap(lists [][]string) (text string, first, second int) {
 	if len(lists) < 2 {
 		return "", 0, 0
 	}
+
 	type holder struct {
 		list   int
 		shares bool
 	}
-	t, held := resolver{directories: map[string]resource{}}, map[resource]holder{}
+
+	t := resolver{directories: map[string]resource{}}
+	held := map[resource]holder{}
 	for i, list := range lists {
 		for _, on := range t.of(list) {
-			if by, ok := held[on.resource]; ok && by.list != i && (!by.shares || !on.shares) {
+			by, ok := held[on.resource]
+			if ok && by.list != i && (!by.shares || !on.shares) {
 				return on.text, by.list, i
 			}
+
 			held[on.resource] = holder{i, on.shares}
 		}
 	}
+
 	return "", 0, 0
 }
 
@@ -139,10 +158,14 @@ func (c *Claimant) Paths(view *host.View) (paths []string) {
 		if !ok {
 			continue
 		}
+
 		paths = append(paths, file)
-		if resolved, err := view.Resolve(file); err == nil && resolved != file && !strings.HasPrefix(claim, pathClaim) {
+
+		resolved, err := view.Resolve(file)
+		if err == nil && resolved != file && !strings.HasPrefix(claim, pathClaim) {
 			paths = append(paths, resolved)
 		}
 	}
+
 	return paths
 }

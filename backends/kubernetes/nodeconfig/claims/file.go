@@ -38,6 +38,7 @@ func (c *Registry) Load() error {
 	if host.IsMissing(err) {
 		return nil
 	}
+
 	var list []record
 	if err == nil {
 		err = json.Unmarshal(data, &list)
@@ -45,11 +46,20 @@ func (c *Registry) Load() error {
 	if err != nil {
 		return fmt.Errorf("%s: %w", File, err)
 	}
+
 	for _, r := range list {
-		c.Set(r.Name, &Claimant{Name: r.Name, Source: r.Name, Created: r.Created, Claims: r.Claims, Err: errNotLoaded})
+		c.Set(r.Name, &Claimant{
+			Name:    r.Name,
+			Source:  r.Name,
+			Created: r.Created,
+			Claims:  r.Claims,
+			Err:     errNotLoaded,
+		})
 	}
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	c.unsaved = false
 	return nil
 }
@@ -71,16 +81,19 @@ func (c *Registry) Save(ctx context.Context, tree *host.Tree) error {
 	if list == nil {
 		return nil
 	}
+
 	data, err := json.Marshal(list)
 	if err == nil {
 		mode := fs.FileMode(0o600)
 		_, err = tree.Own().Put(ctx, File, bytes.NewReader(append(data, '\n')), host.Attr{Mode: &mode, Parents: 0o755})
 	}
+
 	if err != nil {
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		c.unsaved = true
 	}
+
 	return err
 }
 
@@ -88,9 +101,11 @@ func (c *Registry) Save(ctx context.Context, tree *host.Tree) error {
 func (c *Registry) changedRecord(missing bool) []record {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	if !c.unsaved && !missing {
 		return nil
 	}
+
 	c.unsaved = false
 	list := []record{}
 	for _, m := range c.members {
@@ -98,6 +113,7 @@ func (c *Registry) changedRecord(missing bool) []record {
 			list = append(list, record{m.config.Name, m.config.Created, m.known})
 		}
 	}
+
 	slices.SortFunc(list, func(a, b record) int { return strings.Compare(a.Name, b.Name) })
 	return list
 }

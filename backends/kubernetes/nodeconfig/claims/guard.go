@@ -22,7 +22,9 @@ type exclusive struct {
 	config *Claimant
 }
 
-func (e exclusive) Texts(ctx context.Context) drift.Texts { return drift.TextsOf(ctx, e.Planner) }
+func (e exclusive) Texts(ctx context.Context) drift.Texts {
+	return drift.TextsOf(ctx, e.Planner)
+}
 
 func (e exclusive) Observe(ctx context.Context) (declared, observed drift.State, err error) {
 	if err := e.claims.recheck(e.id); err != nil {
@@ -33,9 +35,11 @@ func (e exclusive) Observe(ctx context.Context) (declared, observed drift.State,
 
 func (e exclusive) Plan(ctx context.Context, r drift.Report) ([]drift.Step, error) {
 	e.claims.Set(e.id, e.config)
+
 	if err := e.claims.Conflict(e.id); err != nil {
 		return nil, report.Invalid(err)
 	}
+
 	steps, err := e.Planner.Plan(ctx, r)
 	for i, s := range steps {
 		if do := s.Do; do != nil {
@@ -44,10 +48,12 @@ func (e exclusive) Plan(ctx context.Context, r drift.Report) ([]drift.Step, erro
 				if changed {
 					e.claims.hostChanged(e.id, e.config)
 				}
+
 				return changed, err
 			}
 		}
 	}
+
 	return steps, err
 }
 
@@ -55,6 +61,7 @@ func (e exclusive) Plan(ctx context.Context, r drift.Report) ([]drift.Step, erro
 func (c *Registry) hostChanged(id string, config *Claimant) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	c.changes++
 	c.set(id, config)
 }
@@ -63,9 +70,11 @@ func (c *Registry) hostChanged(id string, config *Claimant) {
 // has changed.
 func (c *Registry) recheck(id string) error {
 	c.mu.Lock()
+
 	if m := c.members[id]; m != nil && m.seen != c.changes {
 		c.set(id, m.config)
 	}
+
 	c.mu.Unlock()
 	return c.Conflict(id)
 }

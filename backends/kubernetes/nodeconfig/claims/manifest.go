@@ -20,17 +20,23 @@ func (t resolver) withoutListed(files, claims []string) []string {
 			dir, _ = CutFile(claim)
 			continue
 		}
+
 		var names map[string]struct{}
-		if data, err := t.view.Read(manifest, maxRecord); err != nil || json.Unmarshal(data, &names) != nil || len(names) == 0 {
+
+		data, err := t.view.Read(manifest, maxRecord)
+		if err != nil || json.Unmarshal(data, &names) != nil || len(names) == 0 {
 			files = slices.DeleteFunc(files, func(file string) bool { return t.below(dir, file) })
 			continue
 		}
+
 		listed := map[resource]bool{}
 		for name := range names {
 			listed[t.path(path.Join(dir, name))] = true
 		}
+
 		files = slices.DeleteFunc(files, func(file string) bool { return listed[t.path(file)] })
 	}
+
 	return files
 }
 
@@ -42,5 +48,6 @@ func (t resolver) below(dir, file string) bool {
 			return false
 		}
 	}
+
 	return true
 }

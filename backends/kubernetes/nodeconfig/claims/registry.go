@@ -67,8 +67,12 @@ type claim struct {
 // compared literally.
 func NewRegistry(view *host.View) *Registry {
 	return &Registry{
-		view: view, members: map[string]*member{}, byResource: map[resource]map[*member]bool{}, directories: map[string]resource{}, changed: map[string]bool{},
-		missing: errors.New("NodeConfigs not synced yet"),
+		view:        view,
+		members:     map[string]*member{},
+		byResource:  map[resource]map[*member]bool{},
+		directories: map[string]resource{},
+		changed:     map[string]bool{},
+		missing:     errors.New("NodeConfigs not synced yet"),
 	}
 }
 
@@ -85,25 +89,37 @@ func (c *Registry) set(id string, config *Claimant) {
 		m = &member{id: id, config: new(Claimant)}
 		c.members[id] = m
 	}
+
 	c.release(m)
 	c.edited = c.edited || !config.equivalent(m.config)
-	c.unsaved = c.unsaved || !config.Created.Equal(m.config.Created) || !config.Partial && !slices.Equal(config.Claims, m.known)
+
+	c.unsaved = c.unsaved ||
+		!config.Created.Equal(m.config.Created) ||
+		(!config.Partial && !slices.Equal(config.Claims, m.known))
+
 	t := resolver{view: c.view, directories: c.directories}
-	m.config, m.claims, m.seen = config, t.of(config.Claims), c.changes
+	m.config = config
+	m.claims = t.of(config.Claims)
+	m.seen = c.changes
+
 	if config.Partial {
 		m.claims = append(m.claims, t.of(m.known)...)
 	} else {
 		m.known = config.Claims
 	}
+
 	for _, on := range m.claims {
 		if c.byResource[on.resource] == nil {
 			c.byResource[on.resource] = map[*member]bool{}
 		}
+
 		c.byResource[on.resource][m] = true
 		c.dirty = append(c.dirty, on.resource)
 	}
+
 	if len(m.claims) == 0 && m.conflict != nil {
-		m.conflict, c.changed[id] = nil, true
+		m.conflict = nil
+		c.changed[id] = true
 	}
 }
 
@@ -119,16 +135,19 @@ func (c *Registry) remove(id string) {
 		c.release(m)
 		delete(c.members, id)
 		delete(c.changed, id)
-		c.edited, c.unsaved = c.edited || !m.config.equivalent(new(Claimant)), true
+		c.edited = c.edited || !m.config.equivalent(new(Claimant))
+		c.unsaved = true
 	}
 }
 
 // release removes a member from the resource index.
 func (c *Registry) release(m *member) {
 	for _, on := range m.claims {
-		if delete(c.byResource[on.resource], m); len(c.byResource[on.resource]) == 0 {
+		delete(c.byResource[on.resource], m)
+		if len(c.byResource[on.resource]) == 0 {
 			delete(c.byResource, on.resource)
 		}
+
 		c.dirty = append(c.dirty, on.resource)
 	}
 }
@@ -137,10 +156,13 @@ func (c *Registry) release(m *member) {
 func (c *Registry) Conflict(id string) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	c.resolveConflicts()
+
 	if m := c.members[id]; m != nil {
 		return m.conflict
 	}
+
 	return nil
 }
 
@@ -149,11 +171,15 @@ func (c *Registry) Conflict(id string) error {
 func (c *Registry) SensitiveUnit(unit string) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	for _, m := range c.members {
-		if slices.ContainsFunc(m.config.SensitiveUnits, func(u string) bool { return systemd.FullName(u) == systemd.FullName(unit) }) {
+		if slices.ContainsFunc(m.config.SensitiveUnits, func(u string) bool {
+			return systemd.FullName(u) == systemd.FullName(unit)
+		}) {
 			return true
 		}
 	}
+
 	return false
 }
 
@@ -161,9 +187,11 @@ func (c *Registry) SensitiveUnit(unit string) bool {
 func (c *Registry) Changed() []string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	c.resolveConflicts()
 	ids := slices.Sorted(maps.Keys(c.changed))
 	clear(c.changed)
+
 	return ids
 }
 
@@ -173,32 +201,42 @@ func (c *Registry) resolveConflicts() {
 	if len(c.dirty) == 0 {
 		return
 	}
+
 	var affected []*member
-	seen, known := map[resource]bool{}, map[*member]bool{}
+	seen := map[resource]bool{}
+	known := map[*member]bool{}
+
 	for next := c.dirty; len(next) > 0; {
 		on := next[len(next)-1]
 		next = next[:len(next)-1]
+
 		if seen[on] {
 			continue
 		}
+
 		seen[on] = true
+
 		for m := range c.byResource[on] {
 			if !known[m] {
 				known[m] = true
 				affected = append(affected, m)
+
 				for _, also := range m.claims {
 					next = append(next, also.resource)
 				}
 			}
 		}
 	}
+
 	c.dirty = nil
 	clear(c.directories)
 	slices.SortFunc(affected, (*member).compare)
+
 	owners := make(map[resource]owner, len(affected))
 	for _, m := range affected {
 		before := fmt.Sprint(m.conflict)
-		if m.conflict = m.acquire(owners); fmt.Sprint(m.conflict) != before {
+		m.conflict = m.acquire(owners)
+		if fmt.Sprint(m.conflict) != before {
 			c.changed[m.id] = true
 		}
 	}
@@ -212,24 +250,28 @@ func (m *member) compare(other *member) int {
 	case other.config.older(m.config):
 		return 1
 	}
+
 	return cmp.Or(cmp.Compare(m.config.Source, other.config.Source), cmp.Compare(m.id, other.id)) // same name in two documents
 }
 
 // acquire takes ownership of all of the member's resources, or of none if one is taken.
 func (m *member) acquire(owners map[resource]owner) (conflict error) {
 	for _, on := range m.claims {
-		if by, ok := owners[on.resource]; ok && (!by.shares || !on.shares) {
+		by, ok := owners[on.resource]
+		if ok && (!by.shares || !on.shares) {
 			if m.config.Err != nil {
 				return nil
 			}
 			return by.conflictError(on.text)
 		}
 	}
+
 	for _, on := range m.claims {
 		if _, ok := owners[on.resource]; !ok { // two claims may resolve to the same resource
 			owners[on.resource] = owner{m.config, on}
 		}
 	}
+
 	return nil
 }
 
@@ -244,13 +286,16 @@ func (o owner) conflictError(claim string) error {
 	if o.text != claim {
 		as = ", as " + o.text
 	}
+
 	where := ""
 	if o.config.Source != o.config.Name || as != "" {
 		where = " (" + o.config.Source + as + ")"
 	}
+
 	advice := "remove it from one of them"
 	if o.config.Err != nil {
 		advice = "that one is invalid or unreadable: correct or delete it first"
 	}
+
 	return fmt.Errorf("%s belongs to the older NodeConfig %s%s: %s", claim, o.config.Name, where, advice)
 }

@@ -28,6 +28,7 @@ func (t resolver) cut(claim string) (file string, ok bool) {
 		home, _ := accounts.Home(t.view, user) // Unclaimed reports an error
 		file = home + "/" + rest
 	}
+
 	return file, ok
 }
 
@@ -49,6 +50,7 @@ func (t resolver) of(texts []string) (claims []claim) {
 			claims = append(claims, claim{t.path(file), text, false})
 		}
 	}
+
 	return claims
 }
 
@@ -59,6 +61,7 @@ func (t resolver) file(name string) resource {
 			return resource{at.Directory, "/" + at.Name}
 		}
 	}
+
 	return t.path(name)
 }
 
@@ -66,6 +69,7 @@ func (t resolver) path(name string) resource {
 	dir, name := path.Split(path.Clean(name))
 	at := t.directory(path.Clean(dir))
 	at.rest += "/" + name
+
 	return at
 }
 
@@ -74,15 +78,20 @@ func (t resolver) directory(name string) resource {
 	if at, ok := t.directories[name]; ok {
 		return at
 	}
-	at, found := resource{}, false
+
+	at := resource{}
+	found := false
 	if t.view != nil {
 		place, err := t.view.Place(name + "/")
-		at.directory, found = place.Directory, err == nil
+		at.directory = place.Directory
+		found = err == nil
 	}
+
 	if !found && name != "/" {
 		at = t.directory(path.Dir(name))
 		at.rest += "/" + path.Base(name)
 	}
+
 	t.directories[name] = at
 	return at
 }

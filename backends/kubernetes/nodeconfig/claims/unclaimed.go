@@ -24,12 +24,17 @@ const quietPeriod = 30 * time.Second
 func (c *Registry) Complete(missing error, now time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	if c.missing != nil && missing == nil {
 		c.dropRestored()
 		c.edited = true // a source that has just recovered may still lag
 	}
-	if c.missing = missing; c.edited {
-		c.edited, c.edit = false, now
+
+	c.missing = missing
+
+	if c.edited {
+		c.edited = false
+		c.edit = now
 	}
 }
 
@@ -37,9 +42,14 @@ func (c *Registry) Complete(missing error, now time.Time) {
 func (c *Registry) Settled(now time.Time) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	if until := c.edit.Add(quietPeriod); now.Before(until) {
-		return &drift.Wait{Until: until, Reason: "NodeConfigs changed recently; delaying the purge in case another one claims a file"}
+		return &drift.Wait{
+			Until:  until,
+			Reason: "NodeConfigs changed recently; delaying the purge in case another one claims a file",
+		}
 	}
+
 	return nil
 }
 
@@ -48,36 +58,48 @@ func (c *Registry) Settled(now time.Time) error {
 func (c *Registry) Unclaimed(files []string) (free []string, unknown error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	if c.missing != nil {
-		unknown = fmt.Errorf("some NodeConfigs of this host are unknown, so a file may belong to one of them: %w", c.missing)
+		unknown = fmt.Errorf("some NodeConfigs of this host are unknown, so a file may belong to one of them: %w",
+			c.missing)
 	} else if _, err := accounts.Home(c.view, ""); err != nil {
 		unknown = fmt.Errorf("home directories are unknown, so a file may belong to a user's NodeConfig: %w", err)
 	}
+
 	t := resolver{view: c.view, directories: map[string]resource{}} // symlinks may have changed since Set
-	taken, spelled := map[resource]bool{}, map[resource]string{}
+	taken := map[resource]bool{}
+	spelled := map[resource]string{}
+
 	for _, other := range slices.Sorted(maps.Keys(c.members)) {
 		config := c.members[other].config
 		if config.Partial && unknown == nil {
-			unknown = fmt.Errorf("the resources of NodeConfig %s are unknown, so a file may belong to it: correct it first", cmp.Or(config.Name, config.Source))
+			unknown = fmt.Errorf(
+				"the resources of NodeConfig %s are unknown, so a file may belong to it: correct it first",
+				cmp.Or(config.Name, config.Source))
 		}
+
 		for _, on := range t.of(config.Claims) {
 			taken[on.resource] = true
 			spelled[on.lower()] = on.rest
 		}
 	}
+
 	for _, file := range files {
 		at := t.path(file)
 		if !taken[at] && !c.sameFile(file, spelled[at.lower()]) {
 			free = append(free, file)
 		}
 	}
+
 	for _, m := range c.members {
 		free = t.withoutListed(free, m.config.Claims)
 	}
+
 	if slices.ContainsFunc(free, c.isSymlink) {
 		used := c.used(t)
 		free = slices.DeleteFunc(free, func(file string) bool { return used[t.path(file)] })
 	}
+
 	return free, unknown
 }
 
@@ -99,11 +121,14 @@ func (c *Registry) used(t resolver) map[resource]bool {
 			}
 		}
 	}
+
 	return used
 }
 
 // lower folds case, for case-insensitive directories.
-func (t resource) lower() resource { return resource{t.directory, strings.ToLower(t.rest)} }
+func (t resource) lower() resource {
+	return resource{t.directory, strings.ToLower(t.rest)}
+}
 
 // sameFile reports whether another spelling of a file's name leads to the same file, or
 // may do so.
@@ -111,10 +136,12 @@ func (c *Registry) sameFile(file, spelled string) bool {
 	if spelled == "" {
 		return false
 	}
+
 	other, err := c.view.Lstat(path.Dir(file) + spelled)
 	if host.IsMissing(err) {
 		return false
 	}
+
 	this, unknown := c.view.Lstat(file)
 	return err != nil || unknown != nil || this.Inode() == other.Inode()
 }

@@ -25,15 +25,19 @@ func (f *Facts) AddHostDefaults(files *host.View) {
 	if f.Node.Hostname == "" && unknown("Node.Hostname") {
 		f.Node.Hostname = hostname(files)
 	}
-	if list := addresses(files); len(f.Node.Addresses) == 0 && unknown("Node.Addresses") && len(list) > 0 {
+
+	list := addresses(files)
+	if len(f.Node.Addresses) == 0 && unknown("Node.Addresses") && len(list) > 0 {
 		for _, a := range list {
 			f.Node.Addresses = append(f.Node.Addresses, Address{internalIP, a.String()})
 		}
+
 		// Several addresses would be ambiguous.
 		if f.Node.InternalIP == "" && unknown("Node.InternalIP") && len(list) == 1 {
 			f.Node.InternalIP = list[0].String()
 		}
 	}
+
 	if len(f.Node.Capacity) == 0 && unknown("Node.Capacity") {
 		f.Node.Capacity = capacity(files)
 	}
@@ -44,6 +48,7 @@ func (f *Facts) AddHostDefaults(files *host.View) {
 func hostname(files *host.View) string {
 	own, err := files.Readlink("/proc/self/ns/uts")
 	machines, other := files.Readlink("/proc/1/ns/uts")
+
 	name := ""
 	if err == nil && other == nil && own == machines {
 		name = oneWord(files, "/proc/sys/kernel/hostname")
@@ -54,6 +59,7 @@ func hostname(files *host.View) string {
 	if strings.Contains(name, "?") { // a systemd placeholder
 		return ""
 	}
+
 	return name
 }
 
@@ -64,6 +70,7 @@ func oneWord(files *host.View, path string) string {
 	if err != nil || host.ValidateLine(text) != nil || strings.ContainsAny(text, " #") {
 		return ""
 	}
+
 	return text
 }
 
@@ -75,16 +82,19 @@ func capacity(files *host.View) map[string]string {
 	if err != nil || !ok {
 		return nil
 	}
+
 	data, err := files.Read("/proc/meminfo", maxMeminfo)
 	if err != nil {
 		return nil
 	}
+
 	for line := range strings.Lines(string(data)) {
 		var kib uint64
 		if n, _ := fmt.Sscanf(line, "MemTotal: %d kB", &kib); n == 1 {
 			return map[string]string{"cpu": strconv.Itoa(cpus), "memory": strconv.FormatUint(kib, 10) + "Ki"}
 		}
 	}
+
 	return nil
 }
 
@@ -95,13 +105,17 @@ func count(list string) (n int, ok bool) {
 		if !more {
 			to = from
 		}
+
 		first, err := strconv.ParseUint(from, 10, 16)
+
 		last, wrong := strconv.ParseUint(to, 10, 16)
 		if err != nil || wrong != nil || last < first {
 			return 0, false
 		}
+
 		n += int(last-first) + 1
 	}
+
 	return n, true
 }
 
@@ -111,26 +125,33 @@ func addresses(files *host.View) (list []netip.Addr) {
 	if err != nil {
 		return nil
 	}
+
 	last := netip.Addr{}
 	for line := range strings.Lines(string(trie)) {
 		words := strings.Fields(line)
 		switch {
 		case len(words) == 2 && words[0] == "|--":
 			last, _ = netip.ParseAddr(words[1])
-		case slices.Equal(words, []string{"/32", "host", "LOCAL"}) && last.IsValid() && !last.IsLoopback() && !slices.Contains(list, last):
+		case slices.Equal(words, []string{"/32", "host", "LOCAL"}) &&
+			last.IsValid() &&
+			!last.IsLoopback() &&
+			!slices.Contains(list, last):
 			list = append(list, last)
 		}
 	}
+
 	six, _ := files.Read("/proc/1/net/if_inet6", maxTable) // missing without IPv6
 	for line := range strings.Lines(string(six)) {
 		words := strings.Fields(line)
 		if len(words) != 6 || words[3] != "00" { // link-local or loopback
 			continue
 		}
+
 		if bytes, err := hex.DecodeString(words[0]); err == nil && len(bytes) == 16 {
 			list = append(list, netip.AddrFrom16([16]byte(bytes)))
 		}
 	}
+
 	slices.SortFunc(list, netip.Addr.Compare)
 	return list
 }

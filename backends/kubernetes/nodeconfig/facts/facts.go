@@ -91,6 +91,7 @@ func Names() []string {
 	each(&Facts{}, func(group, field reflect.StructField, _ reflect.Value) {
 		names = append(names, group.Name+"."+field.Name)
 	})
+
 	return names
 }
 
@@ -127,13 +128,17 @@ func (f *Facts) Lookup(fact string) (any, error) {
 	if !of.IsValid() || of.Kind() != reflect.Struct {
 		return nil, Unknown(fact)
 	}
+
 	value := of.FieldByName(field)
 	if !value.IsValid() {
 		return nil, Unknown(fact)
 	}
-	if reason := f.reason(fact); empty(value) && (reason != "" || value.Kind() == reflect.String && fact != "OS.IDLike") {
+
+	reason := f.reason(fact)
+	if empty(value) && (reason != "" || (value.Kind() == reflect.String && fact != "OS.IDLike")) {
 		return nil, &MissingError{Fact: fact, Reason: reason}
 	}
+
 	switch v := value.Interface().(type) {
 	case map[string]string:
 		return clone(v), nil
@@ -168,6 +173,7 @@ func (f *Facts) reason(fact string) string {
 		group, _, _ := strings.Cut(fact, ".")
 		reason = f.Unavailable[group]
 	}
+
 	return reason
 }
 
@@ -196,6 +202,7 @@ func (f *Facts) Add(given Facts) (overridden []string) {
 			f.note(fact, given.reason(fact))
 		}
 	})
+
 	return overridden
 }
 
@@ -205,5 +212,6 @@ func (f *Facts) note(what, why string) {
 	if f.Unavailable == nil {
 		f.Unavailable = map[string]string{}
 	}
+
 	f.Unavailable[what] = why
 }

@@ -22,11 +22,14 @@ import (
 // The file may also contain a Node and the namespace kube-system as kubectl prints
 // them.
 func Parse(data []byte) (Facts, error) {
-	f, given := Empty(), Empty()
+	f := Empty()
+	given := Empty()
+
 	docs, err := document.Read(data)
 	if err != nil {
 		return f, err
 	}
+
 	var problems document.Problems
 	seen := map[string]bool{}
 	for _, v := range docs {
@@ -35,6 +38,7 @@ func Parse(data []byte) (Facts, error) {
 		if k := v.Get("kind"); k != nil {
 			kind = k.Text
 		}
+
 		switch {
 		case seen[kind]:
 			invalid.Add(nil, "duplicate document: at most one facts mapping, one Node and one Namespace are allowed")
@@ -46,12 +50,15 @@ func Parse(data []byte) (Facts, error) {
 		default:
 			invalid.Add(document.Path{"kind"}, "must be Node or Namespace; omit kind for a facts mapping")
 		}
+
 		seen[kind] = true
 		problems = append(problems, v.Locate(read, invalid)...)
 	}
+
 	for _, fact := range f.Add(given) {
 		problems.Add(nil, ".%s: conflicts with the object in the same file", fact)
 	}
+
 	return f, problems.Err()
 }
 
@@ -63,6 +70,7 @@ func (f *Facts) validate(v *document.Value) (ps document.Problems) {
 		if at == nil {
 			return
 		}
+
 		fact := group.Name + "." + field.Name
 		switch value := value.Interface().(type) {
 		case string:
@@ -86,10 +94,12 @@ func (f *Facts) validate(v *document.Value) (ps document.Problems) {
 				validateLabels(&ps, path, value)
 			}
 		}
+
 		if empty(value) {
 			f.Unavailable[fact] = ""
 		}
 	})
+
 	return ps
 }
 

@@ -25,18 +25,22 @@ func FromHost(files *host.View) Facts {
 	f := Empty()
 	f.Unavailable["OS"] = f.readRelease(files)
 	f.Kernel.Release, f.Unavailable["Kernel"] = readKernel(files)
+
 	for group, why := range f.Unavailable {
 		if why == "" {
 			delete(f.Unavailable, group)
 		}
 	}
+
 	return f
 }
 
 // Empty returns facts that are all unknown, to be filled from a file without access to
 // a host.
 func Empty() Facts {
-	return Facts{Unavailable: map[string]string{"Node": notGiven, "OS": notGiven, "Kernel": notGiven, "Cluster": notGiven}}
+	return Facts{
+		Unavailable: map[string]string{"Node": notGiven, "OS": notGiven, "Kernel": notGiven, "Cluster": notGiven},
+	}
 }
 
 // readRelease sets the facts from os-release, without defaults for variables that are
@@ -46,17 +50,21 @@ func (f *Facts) readRelease(files *host.View) (why string) {
 	if err != nil {
 		return err.Error()
 	}
+
 	each(f, func(group, field reflect.StructField, value reflect.Value) {
 		name, ok := field.Tag.Lookup("release")
 		if !ok {
 			return
 		}
+
 		v := variables[name]
 		if v.Err != nil {
 			f.Unavailable[group.Name+"."+field.Name] = v.Err.Error()
 		}
+
 		value.SetString(v.Value)
 	})
+
 	return ""
 }
 
@@ -70,9 +78,11 @@ func readKernel(files *host.View) (release, why string) {
 	if err != nil {
 		return "", err.Error()
 	}
+
 	release = strings.TrimSuffix(string(data), "\n")
 	if err := host.ValidateLine(release); err != nil {
 		return "", fmt.Sprintf("%s: %v", kernelFile, err)
 	}
+
 	return release, ""
 }

@@ -23,20 +23,33 @@ const (
 func (f *Facts) SetNode(n *corev1.Node) {
 	info := n.Status.NodeInfo
 	f.Node = Node{
-		Name: n.Name, Labels: clone(n.Labels), Annotations: clone(n.Annotations),
-		PodCIDRs: n.Spec.PodCIDRs, ProviderID: n.Spec.ProviderID,
-		Conditions: map[string]string{}, Capacity: quantities(n.Status.Capacity), Allocatable: quantities(n.Status.Allocatable),
-		KubeletVersion: info.KubeletVersion, ContainerRuntime: info.ContainerRuntimeVersion, MachineID: info.MachineID,
-		BootID: info.BootID, SystemUUID: info.SystemUUID, Architecture: info.Architecture,
+		Name:             n.Name,
+		Labels:           clone(n.Labels),
+		Annotations:      clone(n.Annotations),
+		PodCIDRs:         n.Spec.PodCIDRs,
+		ProviderID:       n.Spec.ProviderID,
+		Conditions:       map[string]string{},
+		Capacity:         quantities(n.Status.Capacity),
+		Allocatable:      quantities(n.Status.Allocatable),
+		KubeletVersion:   info.KubeletVersion,
+		ContainerRuntime: info.ContainerRuntimeVersion,
+		MachineID:        info.MachineID,
+		BootID:           info.BootID,
+		SystemUUID:       info.SystemUUID,
+		Architecture:     info.Architecture,
 	}
 	for _, c := range n.Status.Conditions {
 		f.Node.Conditions[string(c.Type)] = string(c.Status)
 	}
+
 	for _, t := range n.Spec.Taints {
 		f.Node.Taints = append(f.Node.Taints, Taint{t.Key, t.Value, string(t.Effect)})
 	}
+
 	first := map[corev1.NodeAddressType]*string{
-		corev1.NodeInternalIP: &f.Node.InternalIP, corev1.NodeExternalIP: &f.Node.ExternalIP, corev1.NodeHostName: &f.Node.Hostname,
+		corev1.NodeInternalIP: &f.Node.InternalIP,
+		corev1.NodeExternalIP: &f.Node.ExternalIP,
+		corev1.NodeHostName:   &f.Node.Hostname,
 	}
 	for _, a := range n.Status.Addresses {
 		f.Node.Addresses = append(f.Node.Addresses, Address{string(a.Type), a.Address})
@@ -44,11 +57,14 @@ func (f *Facts) SetNode(n *corev1.Node) {
 			*to = a.Address
 		}
 	}
+
 	why := ""
 	if info.KubeletVersion == "" {
 		why = notReported
 	}
+
 	f.note("Node", why)
+
 	for _, field := range []string{"Name", "Labels", "Annotations", "Taints", "PodCIDRs", "ProviderID"} {
 		f.note("Node."+field, "")
 	}
@@ -56,7 +72,8 @@ func (f *Facts) SetNode(n *corev1.Node) {
 
 // SetSystem sets the facts of the namespace kube-system.
 func (f *Facts) SetSystem(ns *corev1.Namespace) {
-	f.Cluster.ID, f.Cluster.Name = string(ns.UID), ns.Annotations[nameAnnotation]
+	f.Cluster.ID = string(ns.UID)
+	f.Cluster.Name = ns.Annotations[nameAnnotation]
 	f.note("Cluster.ID", "")
 	f.note("Cluster.Name", "")
 }
@@ -67,6 +84,7 @@ func quantities(list corev1.ResourceList) map[string]string {
 	for name, amount := range list {
 		m[string(name)] = amount.String()
 	}
+
 	return m
 }
 
@@ -75,10 +93,12 @@ func quantities(list corev1.ResourceList) map[string]string {
 func (f *Facts) setObject(kind string, v *document.Value) document.Problems {
 	var node corev1.Node
 	var ns corev1.Namespace
+
 	merged, ps := v.Merged()
 	if len(ps) > 0 {
 		return ps
 	}
+
 	data, err := json.Marshal(merged.Plain())
 	switch {
 	case err != nil:
@@ -87,6 +107,7 @@ func (f *Facts) setObject(kind string, v *document.Value) document.Problems {
 	default:
 		err = json.Unmarshal(data, &ns)
 	}
+
 	switch {
 	case err != nil:
 		ps.Add(nil, "is not a valid %s: %v", kind, err)
@@ -99,12 +120,15 @@ func (f *Facts) setObject(kind string, v *document.Value) document.Problems {
 	default:
 		f.SetSystem(&ns)
 	}
+
 	return ps
 }
 
 // SetServer sets the URL and the version of the API server.
 func (f *Facts) SetServer(url string, v *version.Info) {
-	f.Cluster.Server, f.Cluster.Version, f.Cluster.Platform = url, v.GitVersion, v.Platform
+	f.Cluster.Server = url
+	f.Cluster.Version = v.GitVersion
+	f.Cluster.Platform = v.Platform
 	f.note("Cluster.Server", "")
 	f.note("Cluster.Version", "")
 	f.note("Cluster.Platform", "")

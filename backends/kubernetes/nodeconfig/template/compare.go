@@ -14,11 +14,13 @@ func (r *Run) eq(v any, others ...any) (bool, error) {
 	if len(others) == 0 {
 		return false, failure("eq", "there is nothing to compare with")
 	}
+
 	for _, other := range others {
 		if same, err := r.same("eq", v, other); err != nil || same {
 			return same, err
 		}
 	}
+
 	return false, nil
 }
 
@@ -32,9 +34,11 @@ func (r *Run) same(function string, a, b any) (bool, error) {
 	if !ok || kind(a) != kind(b) {
 		return false, failure(function, "%s and %s cannot be compared", kind(a), kind(b))
 	}
+
 	if isNumber(a) {
 		return number(a) == number(b), nil
 	}
+
 	s, _ := a.(string)
 	return a == b, r.spend(len(s))
 }
@@ -46,7 +50,9 @@ func (r *Run) ordered(name string) func(a, b any) (bool, error) {
 		if !isNumber(a) || !isNumber(b) {
 			return false, failure(name, "%s and %s have no order: convert strings with int first", kind(a), kind(b))
 		}
-		x, y := number(a), number(b)
+
+		x := number(a)
+		y := number(b)
 		switch name {
 		case "lt":
 			return x < y, nil
@@ -55,6 +61,7 @@ func (r *Run) ordered(name string) func(a, b any) (bool, error) {
 		case "gt":
 			return x > y, nil
 		}
+
 		return x >= y, nil
 	}
 }
@@ -66,14 +73,17 @@ func (r *Run) semverCompare(constraint, version string) (bool, error) {
 	if len(constraint) > limit || len(version) > limit {
 		return false, failure("semverCompare", "the constraint or the version is longer than %d bytes", limit)
 	}
+
 	c, err := semver.NewConstraint(constraint)
 	if err != nil {
 		return false, failure("semverCompare", "the constraint is not valid, write one like >=1.30-0")
 	}
+
 	v, err := semver.NewVersion(version)
 	if err != nil {
 		return false, failure("semverCompare", "the text is not a semantic version like 1.30.2")
 	}
+
 	return c.Check(v), r.spend(len(constraint) + len(version))
 }
 
@@ -87,6 +97,7 @@ func number(v any) float64 {
 	case float64:
 		return v
 	}
+
 	return 0
 }
 
@@ -104,6 +115,7 @@ func (r *Run) len(v any) (int, error) {
 	case *object:
 		return len(v.values()), nil
 	}
+
 	return 0, failure("len", "%s has no length", kind(v))
 }
 
@@ -118,25 +130,30 @@ func (r *Run) index(v any, keys ...any) (any, error) {
 			if !isName {
 				return nil, failure("index", "%s cannot be indexed by number", kind(v))
 			}
+
 			part, err := r.field(list, name)
 			if err != nil {
 				return nil, failure("index", "%v", err)
 			}
+
 			v = part
 		case []string:
 			if !isNumber || n < 0 || n >= len(list) {
 				return nil, failure("index", "index out of range 0 to %d", len(list)-1)
 			}
+
 			v = list[n]
 		case []map[string]string:
 			if !isNumber || n < 0 || n >= len(list) {
 				return nil, failure("index", "index out of range 0 to %d", len(list)-1)
 			}
+
 			v = list[n]
 		default:
 			return nil, failure("index", "%s cannot be indexed", kind(v))
 		}
 	}
+
 	return v, nil
 }
 
@@ -150,21 +167,27 @@ func (r *Run) hasKey(v any, key string) (bool, error) {
 		_, ok := v[key]
 		return ok, nil
 	}
+
 	return false, failure("hasKey", "%s has no keys", kind(v))
 }
 
 // plain returns a value without types of this package, for encoders.
 func (r *Run) plain(function string, v any) (any, error) {
-	size, valid := 0, true
+	size := 0
+	valid := true
+
 	count := func(s string) {
-		size, valid = add(size, 16+len(s)), valid && utf8.ValidString(s)
+		size = add(size, 16+len(s))
+		valid = valid && utf8.ValidString(s)
 	}
+
 	countMap := func(m map[string]string) {
 		for key, value := range m {
 			count(key)
 			count(value)
 		}
 	}
+
 	switch list := v.(type) {
 	case []string:
 		for _, s := range list {
@@ -184,14 +207,17 @@ func (r *Run) plain(function string, v any) (any, error) {
 		if !ok {
 			return nil, failure(function, "%s cannot be encoded", kind(v))
 		}
+
 		count(s)
 	}
+
 	switch {
 	case !valid:
 		return nil, failure(function, "a text in it is not UTF-8")
 	case size > MaxOutput:
 		return nil, tooLong(function)
 	}
+
 	return v, r.spend(size)
 }
 
@@ -201,12 +227,15 @@ func (r *Run) toJSON(v any) (string, error) {
 	if err != nil {
 		return "", err
 	}
+
 	var b bytes.Buffer
 	enc := json.NewEncoder(&b)
 	enc.SetEscapeHTML(false)
+
 	if enc.Encode(v) != nil {
 		return "", failure("toJson", "the value cannot be encoded")
 	}
+
 	return r.result("toJson", string(bytes.TrimSuffix(b.Bytes(), []byte("\n"))))
 }
 
@@ -216,9 +245,11 @@ func (r *Run) toYAML(v any) (string, error) {
 	if err != nil {
 		return "", err
 	}
+
 	b, err := yaml.Marshal(v)
 	if err != nil {
 		return "", failure("toYaml", "the value cannot be encoded")
 	}
+
 	return r.result("toYaml", string(bytes.TrimSuffix(b, []byte("\n"))))
 }

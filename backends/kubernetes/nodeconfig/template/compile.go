@@ -36,19 +36,24 @@ func compile(text string, functions template.FuncMap, checkPath func(path []stri
 	case strings.Count(text, "{{") > maxActions:
 		return nil, &funcError{text: fmt.Sprintf("the template has more than %d actions", maxActions), safe: true}
 	}
+
 	known := map[string]any{"and": true, "or": true, "not": true} // as in Go
 	for name, f := range functions {
 		known[name] = f
 	}
+
 	trees, err := parse.Parse(mainName, text, "", "", known)
 	if err != nil {
 		return nil, err
 	}
+
 	c := compiler{trees: trees, walked: map[string]bool{}, checkPath: checkPath, dot: []string{}}
 	c.template(mainName)
+
 	for _, name := range slices.Sorted(maps.Keys(trees)) {
 		c.template(name)
 	}
+
 	return trees, c.err
 }
 
@@ -75,14 +80,21 @@ func (c *compiler) template(name string) bool {
 	if done, known := c.walked[name]; known {
 		return done
 	}
-	before, dot := c.tree, c.dot
-	c.walked[name], c.tree = false, c.trees[name]
+
+	before := c.tree
+	dot := c.dot
+	c.walked[name] = false
+	c.tree = c.trees[name]
+
 	if name != mainName {
 		c.dot = nil // depends on the caller
 	}
+
 	c.list(c.tree.Root)
-	c.tree, c.dot = before, dot
+	c.tree = before
+	c.dot = dot
 	c.walked[name] = true
+
 	return true
 }
 
@@ -91,12 +103,25 @@ func (c *compiler) list(l *parse.ListNode) {
 	if l == nil {
 		return
 	}
+
 	for _, n := range l.Nodes {
 		c.node(n)
 	}
+
 	n := 1 + len(l.Nodes)
-	count := call(l.Pos, countHook, &parse.NumberNode{NodeType: parse.NodeNumber, Pos: l.Pos, IsInt: true, Int64: int64(n), Text: strconv.Itoa(n)})
-	l.Nodes = slices.Insert(l.Nodes, 0, parse.Node(&parse.ActionNode{NodeType: parse.NodeAction, Pos: l.Pos, Pipe: pipe(count)}))
+	count := call(l.Pos, countHook, &parse.NumberNode{
+		NodeType: parse.NodeNumber,
+		Pos:      l.Pos,
+		IsInt:    true,
+		Int64:    int64(n),
+		Text:     strconv.Itoa(n),
+	})
+
+	l.Nodes = slices.Insert(
+		l.Nodes,
+		0,
+		parse.Node(&parse.ActionNode{NodeType: parse.NodeAction, Pos: l.Pos, Pipe: pipe(count)}),
+	)
 }
 
 func (c *compiler) node(n parse.Node) {
@@ -138,6 +163,7 @@ func (c *compiler) pipe(p *parse.PipeNode) {
 	if p == nil {
 		return
 	}
+
 	for i, cmd := range p.Cmds {
 		c.command(cmd, i > 0)
 	}
@@ -147,9 +173,11 @@ func (c *compiler) pipe(p *parse.PipeNode) {
 func (c *compiler) command(cmd *parse.CommandNode, piped bool) {
 	first := cmd.Args[0]
 	c.checkIndex(cmd)
+
 	for i, arg := range cmd.Args[1:] {
 		cmd.Args[i+1] = c.arg(arg)
 	}
+
 	switch n := first.(type) {
 	case *parse.FieldNode, *parse.VariableNode, *parse.ChainNode:
 		path := c.path(n)
@@ -176,6 +204,7 @@ func allText(nodes []parse.Node) bool {
 			return false
 		}
 	}
+
 	return true
 }
 
@@ -185,10 +214,12 @@ func (c *compiler) arg(n parse.Node) parse.Node {
 		c.pipe(p)
 		return n
 	}
+
 	path := c.path(n)
 	if path == nil {
 		return n
 	}
+
 	return pipe(&parse.CommandNode{NodeType: parse.NodeCommand, Pos: n.Position(), Args: path})
 }
 
@@ -199,31 +230,46 @@ func (c *compiler) path(n parse.Node) (args []parse.Node) {
 	var names []string
 	pos := n.Position()
 	c.check(n, c.staticPath(n))
+
 	switch n := n.(type) {
 	case *parse.FieldNode:
-		base, names = &parse.DotNode{NodeType: parse.NodeDot, Pos: pos}, n.Ident
+		base = &parse.DotNode{NodeType: parse.NodeDot, Pos: pos}
+		names = n.Ident
 	case *parse.VariableNode:
-		base, names = &parse.VariableNode{NodeType: parse.NodeVariable, Pos: pos, Ident: n.Ident[:1]}, n.Ident[1:]
+		base = &parse.VariableNode{NodeType: parse.NodeVariable, Pos: pos, Ident: n.Ident[:1]}
+		names = n.Ident[1:]
 	case *parse.ChainNode:
-		base, names = c.arg(n.Node), n.Field
+		base = c.arg(n.Node)
+		names = n.Field
 	case *parse.DotNode, *parse.NilNode, *parse.BoolNode, *parse.NumberNode, *parse.StringNode, *parse.IdentifierNode:
 	default:
 		c.fail(n, "%s is not known here", n)
 	}
+
 	if len(names) == 0 {
 		return nil
 	}
+
 	args = []parse.Node{parse.NewIdentifier(fieldHook).SetPos(pos), base}
 	for _, name := range names {
-		args = append(args, &parse.StringNode{NodeType: parse.NodeString, Pos: pos, Quoted: strconv.Quote(name), Text: name})
+		args = append(args, &parse.StringNode{
+			NodeType: parse.NodeString,
+			Pos:      pos,
+			Quoted:   strconv.Quote(name),
+			Text:     name,
+		})
 	}
+
 	return args
 }
 
 // call returns a command that calls a hook.
 func call(pos parse.Pos, hook string, args ...parse.Node) *parse.CommandNode {
-	return &parse.CommandNode{NodeType: parse.NodeCommand, Pos: pos,
-		Args: append([]parse.Node{parse.NewIdentifier(hook).SetPos(pos)}, args...)}
+	return &parse.CommandNode{
+		NodeType: parse.NodeCommand,
+		Pos:      pos,
+		Args:     append([]parse.Node{parse.NewIdentifier(hook).SetPos(pos)}, args...),
+	}
 }
 
 // pipe returns the pipeline of one command.

@@ -32,7 +32,8 @@ const withheld = "details are withheld, because this NodeConfig reads Secrets"
 var (
 	// position matches the start of a text/template error: template: value:LINE:COLUMN:
 	// executing "NAME" at <NODE>: REASON
-	position = regexp.MustCompile(`^template: ` + mainName + `:(\d+)(?::(\d+))?: (?:executing ".*?" at <(?s:.*?)>: )?(?:error calling (\w+): )?`)
+	position = regexp.MustCompile(`^template: ` + mainName +
+		`:(\d+)(?::(\d+))?: (?:executing ".*?" at <(?s:.*?)>: )?(?:error calling (\w+): )?`)
 	// harmless matches the text/template errors that contain no values.
 	harmless = regexp.MustCompile(`^(wrong number of args for \w+: want (at least )?\d+ got \d+|wrong type for value; expected \S+; got \S+)$`)
 )
@@ -40,17 +41,24 @@ var (
 // explain formats an error as position, function and reason. With withhold, it omits a
 // reason that may contain Secret data.
 func explain(err error, withhold bool) error {
-	text, where, function := err.Error(), "", ""
+	text := err.Error()
+	where := ""
+	function := ""
+
 	if m := position.FindStringSubmatch(text); m != nil {
-		text, where = text[len(m[0]):], "line "+m[1]
+		text = text[len(m[0]):]
+		where = "line " + m[1]
 		if before, err := strconv.Atoi(m[2]); err == nil {
 			where += fmt.Sprintf(", column %d", before+1)
 		}
+
 		where += ": "
-		if function = m[3]; function != "" {
+		function = m[3]
+		if function != "" {
 			function += ": "
 		}
 	}
+
 	own := (*funcError)(nil)
 	switch {
 	case errors.As(err, &own) && (own.safe || !withhold):
@@ -60,5 +68,6 @@ func explain(err error, withhold bool) error {
 	case strings.HasPrefix(text, "bad character "):
 		text += `: a key with other signs than letters, digits and _ is read by index, as in index .Node.Labels "example.com/pool"`
 	}
+
 	return errors.New(where + text)
 }

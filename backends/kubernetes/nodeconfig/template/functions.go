@@ -17,15 +17,42 @@ import (
 // No function sleeps or depends on time, randomness or the environment.
 func (r *Run) functions() template.FuncMap {
 	return template.FuncMap{
-		"eq": r.eq, "ne": r.ne, "lt": r.ordered("lt"), "le": r.ordered("le"), "gt": r.ordered("gt"), "ge": r.ordered("ge"),
-		"len": r.len, "index": r.index, "hasKey": r.hasKey, "split": r.split, "join": r.join,
-		"default": r.orElse, "required": r.required, "fail": r.fail, "int": r.int,
-		"print": r.print, "printf": r.printf, "quote": r.quote, "toJson": r.toJSON, "toYaml": r.toYAML,
-		"upper": r.text("upper", strings.ToUpper), "lower": r.text("lower", strings.ToLower), "trim": r.text("trim", strings.TrimSpace),
-		"trimPrefix": r.trimPrefix, "trimSuffix": r.trimSuffix, "replace": r.replace, "indent": r.indent, "nindent": r.nindent,
+		"eq":            r.eq,
+		"ne":            r.ne,
+		"lt":            r.ordered("lt"),
+		"le":            r.ordered("le"),
+		"gt":            r.ordered("gt"),
+		"ge":            r.ordered("ge"),
+		"len":           r.len,
+		"index":         r.index,
+		"hasKey":        r.hasKey,
+		"split":         r.split,
+		"join":          r.join,
+		"default":       r.orElse,
+		"required":      r.required,
+		"fail":          r.fail,
+		"int":           r.int,
+		"print":         r.print,
+		"printf":        r.printf,
+		"quote":         r.quote,
+		"toJson":        r.toJSON,
+		"toYaml":        r.toYAML,
+		"upper":         r.text("upper", strings.ToUpper),
+		"lower":         r.text("lower", strings.ToLower),
+		"trim":          r.text("trim", strings.TrimSpace),
+		"trimPrefix":    r.trimPrefix,
+		"trimSuffix":    r.trimSuffix,
+		"replace":       r.replace,
+		"indent":        r.indent,
+		"nindent":       r.nindent,
 		"semverCompare": r.semverCompare,
-		"contains":      r.predicate(strings.Contains), "hasPrefix": r.predicate(strings.HasPrefix), "hasSuffix": r.predicate(strings.HasSuffix),
-		"b64enc": r.text("b64enc", func(s string) string { return base64.StdEncoding.EncodeToString([]byte(s)) }), "b64dec": r.b64dec,
+		"contains":      r.predicate(strings.Contains),
+		"hasPrefix":     r.predicate(strings.HasPrefix),
+		"hasSuffix":     r.predicate(strings.HasSuffix),
+		"b64enc": r.text("b64enc", func(s string) string {
+			return base64.StdEncoding.EncodeToString([]byte(s))
+		}),
+		"b64dec": r.b64dec,
 		"sha256sum": r.text("sha256sum", func(s string) string {
 			sum := sha256.Sum256([]byte(s))
 			return hex.EncodeToString(sum[:])
@@ -68,21 +95,28 @@ func (r *Run) replace(old, with, s string) (string, error) {
 	if old == "" {
 		return "", failure("replace", "the text to replace is empty")
 	}
+
 	n := strings.Count(s, old)
 	if add(len(s)-n*len(old), times(n, len(with))) > MaxOutput {
 		return "", tooLong("replace")
 	}
+
 	if err := r.spend(len(s)); err != nil {
 		return "", err
 	}
+
 	return r.result("replace", strings.ReplaceAll(s, old, with))
 }
 
 // indent puts n spaces before every line.
-func (r *Run) indent(n int, s string) (string, error) { return r.indented("indent", "", n, s) }
+func (r *Run) indent(n int, s string) (string, error) {
+	return r.indented("indent", "", n, s)
+}
 
 // nindent is indent after a newline.
-func (r *Run) nindent(n int, s string) (string, error) { return r.indented("nindent", "\n", n, s) }
+func (r *Run) nindent(n int, s string) (string, error) {
+	return r.indented("nindent", "\n", n, s)
+}
 
 func (r *Run) indented(name, start string, n int, s string) (string, error) {
 	if n < 0 {
@@ -91,6 +125,7 @@ func (r *Run) indented(name, start string, n int, s string) (string, error) {
 	if add(len(start)+len(s), times(n, 1+strings.Count(s, "\n"))) > MaxOutput {
 		return "", tooLong(name)
 	}
+
 	pad := strings.Repeat(" ", n)
 	return r.result(name, start+pad+strings.ReplaceAll(s, "\n", "\n"+pad))
 }
@@ -100,6 +135,7 @@ func (r *Run) b64dec(s string) (string, error) {
 	if err != nil {
 		return "", failure("b64dec", "the text is not valid base64 (standard alphabet, with padding)")
 	}
+
 	return r.result("b64dec", string(b))
 }
 
@@ -112,6 +148,7 @@ func (r *Run) quote(v any) (string, error) {
 	if !utf8.ValidString(s) {
 		return "", failure("quote", "the text is not UTF-8")
 	}
+
 	return r.result("quote", strconv.Quote(s))
 }
 
@@ -120,9 +157,11 @@ func (r *Run) split(separator, s string) ([]string, error) {
 	if separator == "" {
 		return nil, failure("split", "the separator is empty")
 	}
+
 	if err := r.spend(add(len(s), times(16, strings.Count(s, separator)))); err != nil {
 		return nil, err
 	}
+
 	return strings.Split(s, separator), nil
 }
 
@@ -131,9 +170,11 @@ func (r *Run) join(separator string, list []string) (string, error) {
 	for _, s := range list {
 		size = add(size, len(s))
 	}
+
 	if size > add(MaxOutput, len(separator)) {
 		return "", tooLong("join")
 	}
+
 	return r.result("join", strings.Join(list, separator))
 }
 
@@ -154,10 +195,13 @@ func (r *Run) required(message string, value any) (any, error) {
 	if n == 0 || value == nil {
 		return nil, failure("required", "%s", message)
 	}
+
 	return value, nil
 }
 
-func (r *Run) fail(message string) (string, error) { return "", failure("fail", "%s", message) }
+func (r *Run) fail(message string) (string, error) {
+	return "", failure("fail", "%s", message)
+}
 
 // int converts a value to a decimal integer.
 func (r *Run) int(v any) (int, error) {
@@ -170,6 +214,7 @@ func (r *Run) int(v any) (int, error) {
 		}
 		return 0, failure("int", "the text is not an integer")
 	}
+
 	return 0, failure("int", "%s is not an integer", kind(v))
 }
 
@@ -184,8 +229,10 @@ func (r *Run) print(values ...any) (string, error) {
 		if b.Len()+len(s) > MaxOutput {
 			return "", tooLong("print")
 		}
+
 		b.WriteString(s)
 	}
+
 	return r.result("print", b.String())
 }
 
@@ -201,7 +248,9 @@ func (r *Run) printf(format string, values ...any) (string, error) {
 	if len(format) > maxFormat {
 		return "", failure("printf", "the format is longer than %d bytes", maxFormat)
 	}
-	rest, size := values, len(format)
+
+	rest := values
+	size := len(format)
 	for _, m := range verb.FindAllStringSubmatch(format, -1) {
 		if m[1] == "" {
 			continue
@@ -209,14 +258,23 @@ func (r *Run) printf(format string, values ...any) (string, error) {
 		if len(rest) == 0 {
 			return "", failure("printf", "too few arguments for the format")
 		}
+
 		_, isText := rest[0].(string)
 		_, isInt := rest[0].(int)
+
 		s, ok := scalar(rest[0])
-		if !ok || m[1] == "d" && !isInt || m[1] == "s" && !isText || m[1] == "q" && !isText || m[1] == "x" && !isText && !isInt {
+		if !ok ||
+			(m[1] == "d" && !isInt) ||
+			(m[1] == "s" && !isText) ||
+			(m[1] == "q" && !isText) ||
+			(m[1] == "x" && !isText && !isInt) {
 			return "", failure("printf", "%%%s does not take %s", m[1], kind(rest[0]))
 		}
-		size, rest = add(size, 100+4*len(s)), rest[1:]
+
+		size = add(size, 100+4*len(s))
+		rest = rest[1:]
 	}
+
 	switch {
 	case len(rest) > 0:
 		return "", failure("printf", "too many arguments for the format")
@@ -225,8 +283,10 @@ func (r *Run) printf(format string, values ...any) (string, error) {
 	case size > 4*MaxOutput:
 		return "", tooLong("printf")
 	}
+
 	if err := r.spend(size); err != nil {
 		return "", err
 	}
+
 	return r.result("printf", fmt.Sprintf(format, values...))
 }

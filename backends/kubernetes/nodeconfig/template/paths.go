@@ -15,15 +15,19 @@ func (c *compiler) staticPath(n parse.Node) []string {
 	case *parse.DotNode:
 		return c.dot
 	case *parse.FieldNode:
-		base, names = c.dot, n.Ident
+		base = c.dot
+		names = n.Ident
 	case *parse.VariableNode:
 		if n.Ident[0] == "$" && c.tree == c.trees[mainName] {
-			base, names = []string{}, n.Ident[1:]
+			base = []string{}
+			names = n.Ident[1:]
 		}
 	}
+
 	if base == nil {
 		return nil
 	}
+
 	return append(append([]string{}, base...), names...)
 }
 
@@ -49,13 +53,16 @@ func (c *compiler) checkIndex(cmd *parse.CommandNode) {
 	if !ok || name.Ident != "index" || len(cmd.Args) < 3 || !allText(cmd.Args[2:]) {
 		return
 	}
+
 	place := c.staticPath(cmd.Args[1])
 	if place == nil {
 		return
 	}
+
 	for _, key := range cmd.Args[2:] {
 		place = append(place, key.(*parse.StringNode).Text)
 	}
+
 	c.check(cmd, place)
 }
 
@@ -64,6 +71,7 @@ func (c *compiler) check(n parse.Node, place []string) {
 	if c.checkPath == nil || place == nil {
 		return
 	}
+
 	if err := c.checkPath(place); err != nil {
 		c.fail(n, "%v", err)
 	}
@@ -77,14 +85,18 @@ func (d *root) checkPath(path []string) error {
 		if _, leaf := at.(*object); leaf || !ok {
 			return nil
 		}
+
 		found, err := in.get(name)
 		if missing := (*facts.MissingError)(nil); errors.As(err, &missing) {
 			return nil
 		}
+
 		if err != nil {
 			return err
 		}
+
 		at = found
 	}
+
 	return nil
 }

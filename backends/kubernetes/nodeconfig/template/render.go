@@ -30,8 +30,9 @@ const (
 
 // Data is the input for the templates of a NodeConfig.
 type Data struct {
-	Facts               facts.Facts
-	ConfigMaps, Secrets []Object
+	Facts      facts.Facts
+	ConfigMaps []Object
+	Secrets    []Object
 }
 
 // An Object is a ConfigMap or Secret that the NodeConfig references.
@@ -45,10 +46,11 @@ type Object struct {
 // A Run renders the values of one NodeConfig, which share the limits. If it has
 // Secrets, errors contain the position and the function, but no values.
 type Run struct {
-	data        Data
-	callable    template.FuncMap
-	steps, work int
-	secret      bool
+	data     Data
+	callable template.FuncMap
+	steps    int
+	work     int
+	secret   bool
 }
 
 // New returns a Run for the values of a NodeConfig.
@@ -63,11 +65,13 @@ func (r *Run) Value(value string) (text string, secret bool, err error) {
 	if !v1alpha1.IsTemplate(value) {
 		return value, false, nil
 	}
+
 	r.secret = false
 	text, err = r.run(value)
 	if err != nil {
 		return "", r.secret, explain(err, len(r.data.Secrets) > 0)
 	}
+
 	return text, r.secret, nil
 }
 
@@ -76,16 +80,19 @@ func (r *Run) run(value string) (string, error) {
 	if err != nil {
 		return "", err
 	}
+
 	t := template.New(mainName).Option("missingkey=error").Funcs(r.callable).Funcs(r.hooks())
 	for name, tree := range trees {
 		if _, err := t.AddParseTree(name, tree); err != nil {
 			return "", err
 		}
 	}
+
 	w := &writer{run: r}
 	if err := t.Execute(w, &root{r}); err != nil {
 		return "", err
 	}
+
 	return w.text.String(), nil
 }
 
@@ -95,26 +102,38 @@ func Check(value string, d Data) error {
 	if !v1alpha1.IsTemplate(value) {
 		return nil
 	}
+
 	r := New(d)
 	if _, err := compile(value, r.callable, (&root{r}).checkPath); err != nil {
 		return explain(err, len(d.Secrets) > 0)
 	}
+
 	return nil
 }
 
 // count counts actions.
 func (r *Run) count(n int) (string, error) {
-	if r.steps += n; r.steps > maxSteps {
-		return "", &funcError{text: fmt.Sprintf("the templates of this NodeConfig run more than %d actions", maxSteps), safe: true}
+	r.steps += n
+	if r.steps > maxSteps {
+		return "", &funcError{
+			text: fmt.Sprintf("the templates of this NodeConfig run more than %d actions", maxSteps),
+			safe: true,
+		}
 	}
+
 	return "", nil
 }
 
 // spend charges n bytes against maxWork.
 func (r *Run) spend(n int) error {
-	if r.work = add(r.work, n); r.work > maxWork {
-		return &funcError{text: fmt.Sprintf("the templates of this NodeConfig handle more than %d MiB", maxWork>>20), safe: true}
+	r.work = add(r.work, n)
+	if r.work > maxWork {
+		return &funcError{
+			text: fmt.Sprintf("the templates of this NodeConfig handle more than %d MiB", maxWork>>20),
+			safe: true,
+		}
 	}
+
 	return nil
 }
 
@@ -139,9 +158,11 @@ func (w *writer) Write(p []byte) (int, error) {
 	if w.text.Len()+len(p) > MaxOutput {
 		return 0, tooLong("")
 	}
+
 	if err := w.run.spend(len(p)); err != nil {
 		return 0, err
 	}
+
 	return w.text.Write(p)
 }
 

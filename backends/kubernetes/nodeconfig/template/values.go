@@ -30,14 +30,19 @@ func (r *Run) field(from any, names ...string) (any, error) {
 	if _, ok := from.(*root); ok {
 		path = "."
 	}
+
 	for i, name := range names {
 		var err error
 		switch v := from.(type) {
 		case *object:
 			if v == nil {
-				return nil, &funcError{safe: true, text: fmt.Sprintf("%s is optional and missing, so it has no %q: check first, as in {{ with … }}",
-					path+strings.Join(names[:i], "."), name)}
+				return nil, &funcError{
+					safe: true,
+					text: fmt.Sprintf("%s is optional and missing, so it has no %q: check first, as in {{ with … }}",
+						path+strings.Join(names[:i], "."), name),
+				}
 			}
+
 			from, err = v.get(name)
 		case container:
 			from, err = v.get(name)
@@ -46,20 +51,25 @@ func (r *Run) field(from any, names ...string) (any, error) {
 			if !ok {
 				err = fmt.Errorf("%s has no key %q", orThis(path+strings.Join(names[:i], ".")), name)
 			}
+
 			from = text
 		default:
 			err = fmt.Errorf("%s is %s and has no %q", orThis(path+strings.Join(names[:i], ".")), kind(v), name)
 		}
+
 		if own := (*funcError)(nil); err != nil && !errors.As(err, &own) {
 			err = &funcError{text: err.Error(), safe: true}
 		}
+
 		if err != nil {
 			return nil, err
 		}
 	}
+
 	if err := r.spend(size(from)); err != nil {
 		return nil, err
 	}
+
 	return from, nil
 }
 
@@ -82,8 +92,12 @@ func size(v any) int {
 func (r *Run) emit(v any) (string, error) {
 	text, ok := scalar(v)
 	if !ok {
-		return "", &funcError{safe: true, text: kind(v) + " cannot be written: select a field, or use range, toYaml or toJson"}
+		return "", &funcError{
+			safe: true,
+			text: kind(v) + " cannot be written: select a field, or use range, toYaml or toJson",
+		}
 	}
+
 	return text, nil
 }
 
@@ -95,6 +109,7 @@ func (r *Run) each(v any) (any, error) {
 	case []string, []map[string]string, map[string]string:
 		return v, nil
 	}
+
 	return nil, &funcError{safe: true, text: "range over " + kind(v) + " is not supported: use a list or mapping"}
 }
 
@@ -110,6 +125,7 @@ func scalar(v any) (text string, ok bool) {
 	case float64:
 		return strconv.FormatFloat(v, 'f', -1, 64), true
 	}
+
 	return "", false
 }
 
@@ -131,6 +147,7 @@ func kind(v any) string {
 	case container:
 		return "a group"
 	}
+
 	return fmt.Sprintf("a %T", v)
 }
 
@@ -147,6 +164,7 @@ func (d *root) get(name string) (any, error) {
 		d.run.secret = true
 		return group{name, "spec.secrets", d.run.data.Secrets}, nil
 	}
+
 	return nil, fmt.Errorf("there is no .%s: use .Node, .OS, .Kernel, .Cluster, .ConfigMaps or .Secrets", name)
 }
 
@@ -176,6 +194,7 @@ func (s section) get(name string) (any, error) {
 	default:
 		return v, err
 	}
+
 	return list, nil
 }
 
@@ -184,26 +203,32 @@ func (s section) has(name string) (bool, error) {
 	if missing := (*facts.MissingError)(nil); errors.As(err, &missing) && missing.Reason == "" {
 		return false, nil // known not to exist
 	}
+
 	if err != nil {
 		return false, failure("hasKey", "%v", err)
 	}
+
 	return true, nil
 }
 
 // A group has the ConfigMaps or the Secrets of a NodeConfig.
 type group struct {
-	name, list string
-	objects    []Object
+	name    string
+	list    string
+	objects []Object
 }
 
 func (g group) get(name string) (any, error) {
 	for i := range g.objects {
-		if o := &g.objects[i]; o.As == name && o.Absent {
+		o := &g.objects[i]
+		if o.As == name && o.Absent {
 			return (*object)(nil), nil
-		} else if o.As == name {
+		}
+		if o.As == name {
 			return (*object)(o), nil
 		}
 	}
+
 	return nil, fmt.Errorf("there is no .%s.%s: %s has no entry named %q", g.name, name, g.list, name)
 }
 
@@ -212,6 +237,7 @@ func (g group) has(name string) (bool, error) {
 	if err != nil {
 		return false, failure("hasKey", "%v", err)
 	}
+
 	return v != (*object)(nil), nil
 }
 
@@ -230,6 +256,7 @@ func (o *object) get(name string) (any, error) {
 	if !ok {
 		return nil, fmt.Errorf("%s has no key %q", o.Key, name)
 	}
+
 	return v, nil
 }
 

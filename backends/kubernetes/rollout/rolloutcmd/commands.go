@@ -33,21 +33,31 @@ func Commands() []plugin.Command {
 	return []plugin.Command{
 		statusCommand(),
 		planCommand(),
-		editCommand("pause", "stop a rollout from updating more nodes", "paused", func(r *v1alpha1.Rollout) { r.Paused = true }),
-		editCommand("resume", "continue a paused rollout", "resumed", func(r *v1alpha1.Rollout) { r.Paused = false }),
-		editCommand("retry", "try the content of a failed rollout again", "will be retried", func(r *v1alpha1.Rollout) { r.Retry++ }),
+		editCommand("pause", "stop a rollout from updating more nodes", "paused", func(r *v1alpha1.Rollout) {
+			r.Paused = true
+		}),
+		editCommand("resume", "continue a paused rollout", "resumed", func(r *v1alpha1.Rollout) {
+			r.Paused = false
+		}),
+		editCommand("retry", "try the content of a failed rollout again", "will be retried", func(r *v1alpha1.Rollout) {
+			r.Retry++
+		}),
 	}
 }
 
 func editCommand(verb, summary, done string, edit func(*v1alpha1.Rollout)) plugin.Command {
 	return plugin.Command{
-		Name: "rollout " + verb, Args: "NODECONFIG", Summary: summary, Example: "  keel rollout " + verb + " kubelet",
+		Name:     "rollout " + verb,
+		Args:     "NODECONFIG",
+		Summary:  summary,
+		Example:  "  keel rollout " + verb + " kubelet",
 		Settings: func() any { return &kubeclient.Flags{} },
 		Run: func(ctx context.Context, env plugin.Env, flags any) error {
 			s, err := connect(env, *flags.(*kubeclient.Flags))
 			if err != nil {
 				return err
 			}
+
 			nc, err := s.nodeConfig(ctx)
 			if err != nil {
 				return err
@@ -55,16 +65,21 @@ func editCommand(verb, summary, done string, edit func(*v1alpha1.Rollout)) plugi
 			if !rollout.Enabled(nc) {
 				return noRollout(nc)
 			}
+
 			base := nc.DeepCopy()
 			edit(nc.Spec.Rollout)
+
 			if err := s.Patch(ctx, nc, client.MergeFrom(base)); err != nil { // no lock: agents keep writing the status
 				return kubeclient.ExitError(err)
 			}
+
 			if nc.Spec.Suspend {
 				s.warn("no node updates while spec.suspend is true")
-			} else if verb == "resume" && meta.IsStatusConditionTrue(base.Status.Conditions, v1alpha1.StalledCondition) {
+			} else if verb == "resume" &&
+				meta.IsStatusConditionTrue(base.Status.Conditions, v1alpha1.StalledCondition) {
 				s.warn("resuming does not retry failed nodes: see keel rollout status " + nc.Name)
 			}
+
 			_, err = fmt.Fprintf(env.Out, "rollout of %s %s\n", nc.Name, done)
 			return err
 		},
@@ -72,7 +87,8 @@ func editCommand(verb, summary, done string, edit func(*v1alpha1.Rollout)) plugi
 }
 
 func noRollout(nc *v1alpha1.NodeConfig) error {
-	return report.Invalid(fmt.Errorf("NodeConfig %s has no rollout: set spec.rollout, and leave spec.mode at Enforce", nc.Name))
+	return report.Invalid(fmt.Errorf("NodeConfig %s has no rollout: set spec.rollout, and leave spec.mode at Enforce",
+		nc.Name))
 }
 
 // session is a connection to a cluster, for the NodeConfig that the arguments name.
@@ -87,7 +103,13 @@ type session struct {
 func (s *session) warn(text string) {
 	if !s.warned[text] {
 		s.warned[text] = true
-		_, _ = fmt.Fprintf(s.stderr, "%s: %s\n", report.PainterFor(s.stderr).Paint(report.Yellow, "Warning"), document.Printable(text))
+
+		_, _ = fmt.Fprintf(
+			s.stderr,
+			"%s: %s\n",
+			report.PainterFor(s.stderr).Paint(report.Yellow, "Warning"),
+			document.Printable(text),
+		)
 	}
 }
 
@@ -95,22 +117,29 @@ func connect(env plugin.Env, flags kubeclient.Flags) (*session, error) {
 	if len(env.Args) != 1 {
 		return nil, &report.ExitError{Code: report.ExitUsage, Err: errors.New("specify the name of one NodeConfig")}
 	}
+
 	name := env.Args[0]
 	for _, kind := range []string{"nodeconfig/", "nodeconfigs/", "nc/", "nodeconfig.keel.tlspu.io/"} {
 		name = strings.TrimPrefix(name, kind)
 	}
+
 	if err := v1alpha1.CheckName(name); err != nil {
 		return nil, &report.ExitError{Code: report.ExitUsage, Err: err}
 	}
+
 	config, err := flags.Config()
 	if err != nil {
 		return nil, &report.ExitError{Code: report.ExitUnreadable, Err: err}
 	}
-	config.Timeout, config.WarningHandler = requestTimeout, rest.NoWarnings{}
+
+	config.Timeout = requestTimeout
+	config.WarningHandler = rest.NoWarnings{}
+
 	scheme := runtime.NewScheme()
 	if err := errors.Join(corev1.AddToScheme(scheme), v1alpha1.AddToScheme(scheme)); err != nil {
 		return nil, err
 	}
+
 	c, err := client.New(config, client.Options{Scheme: scheme})
 	return &session{c, name, env.Err, map[string]bool{}}, err
 }

@@ -44,7 +44,9 @@ type planGroup struct {
 
 func planCommand() plugin.Command {
 	return plugin.Command{
-		Name: "rollout plan", Args: "NODECONFIG", Summary: "show what a rollout would change on which nodes",
+		Name:    "rollout plan",
+		Args:    "NODECONFIG",
+		Summary: "show what a rollout would change on which nodes",
 		Long: `Show what a rollout would change on which nodes. Each agent makes a dry run of the
 new revision on its own host. Pause the rollout before you edit the NodeConfig to
 review the plan before any node changes.
@@ -59,6 +61,7 @@ The exit code is 13 if some nodes have not reported when --timeout expires, and
 			if err != nil {
 				return err
 			}
+
 			for deadline := env.Now().Add(flags.Timeout); ; kubeclient.Sleep(ctx, 2*pollInterval) {
 				groups, err := s.review(ctx)
 				if groups == nil {
@@ -79,6 +82,7 @@ func inPhase(groups []*planGroup, phases ...v1alpha1.Phase) *planGroup {
 			return g
 		}
 	}
+
 	return nil
 }
 
@@ -91,44 +95,67 @@ func (s *session) review(ctx context.Context) ([]*planGroup, error) {
 	if !rollout.Enabled(nc) {
 		return nil, noRollout(nc)
 	}
+
 	groups, _, err := s.reports(ctx, nc)
 	if !nc.Spec.Rollout.Paused && inPhase(groups, v1alpha1.PhaseWaiting, v1alpha1.PhaseUpdating) != nil {
 		s.warn("the rollout is not paused, so nodes do not wait for your review")
 	}
+
 	switch {
 	case inPhase(groups, v1alpha1.PhaseIdle) != nil && !nc.Spec.Suspend:
 		err = report.Invalid(errors.New("the NodeConfig cannot be applied on some nodes"))
 	case inPhase(groups, phaseUnknown) != nil:
-		err = &report.ExitError{Code: report.ExitIncomplete, Err: errors.New("some nodes have not reported a plan: check their agents")}
+		err = &report.ExitError{
+			Code: report.ExitIncomplete,
+			Err:  errors.New("some nodes have not reported a plan: check their agents"),
+		}
 	}
+
 	return groups, err
 }
 
 // reports returns the reports of the selected nodes, and the result of latestRevision.
 func (s *session) reports(ctx context.Context, nc *v1alpha1.NodeConfig) (_ []*planGroup, latest string, err error) {
-	if latest, err = s.latestRevision(ctx, nc); err != nil {
+	latest, err = s.latestRevision(ctx, nc)
+	if err != nil {
 		return nil, "", err
 	}
+
 	var nodes corev1.NodeList
 	var states v1alpha1.NodeStateList
-	if err := cmp.Or(s.List(ctx, &nodes, client.MatchingLabelsSelector{Selector: rollout.Selector(nc)}), s.List(ctx, &states)); err != nil {
+
+	err = cmp.Or(
+		s.List(ctx, &nodes, client.MatchingLabelsSelector{Selector: rollout.Selector(nc)}),
+		s.List(ctx, &states),
+	)
+	if err != nil {
 		return nil, "", kubeclient.ExitError(err)
 	}
-	groups, byPlan := []*planGroup{}, map[string]*planGroup{}
+
+	groups := []*planGroup{}
+	byPlan := map[string]*planGroup{}
 	for _, n := range rollout.Join(nodes.Items, states.Items) {
 		r := n.Report(nc)
 		g := planGroup{Phase: r.Phase, Revision: r.UpdateRevision, Message: r.Message, Steps: r.Plan}
 		if r.ObservedGeneration != nc.Generation {
 			g = planGroup{Phase: phaseUnknown, Message: fmt.Sprintf("no report on generation %d", nc.Generation)}
 		} else if latest != "" && r.UpdateRevision != "" && r.UpdateRevision != latest {
-			g = planGroup{Phase: phaseUnknown, Message: "no report on the latest ConfigMaps and Secrets", outdatedData: true}
+			g = planGroup{
+				Phase:        phaseUnknown,
+				Message:      "no report on the latest ConfigMaps and Secrets",
+				outdatedData: true,
+			}
 		}
+
 		key := fmt.Sprintf("%#v", g)
 		if byPlan[key] == nil {
-			byPlan[key], groups = &g, append(groups, &g)
+			byPlan[key] = &g
+			groups = append(groups, &g)
 		}
+
 		byPlan[key].Nodes = append(byPlan[key].Nodes, n.Name)
 	}
+
 	return groups, latest, nil
 }
 
@@ -136,16 +163,20 @@ func writePlan(out io.Writer, groups []*planGroup, format string) error {
 	if format == "json" {
 		return report.WriteJSON(out, map[string]any{"groups": groups})
 	}
+
 	var text strings.Builder
 	for _, g := range groups {
 		fmt.Fprintf(&text, "%s (%d): %s\n", document.Printable(string(g.Phase)), len(g.Nodes), handler.Listed(g.Nodes))
+
 		if g.Message != "" {
 			fmt.Fprintf(&text, "  %s\n", document.Printable(g.Message))
 		}
+
 		for _, step := range g.Steps {
 			fmt.Fprintf(&text, "  - %s\n", document.Printable(step))
 		}
 	}
+
 	_, err := io.WriteString(out, cmp.Or(text.String(), "spec.nodeSelector matches no node\n"))
 	return err
 }

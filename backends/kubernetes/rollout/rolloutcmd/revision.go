@@ -26,14 +26,18 @@ func (s *session) latestRevision(ctx context.Context, nc *v1alpha1.NodeConfig) (
 	if len(nc.Spec.ConfigMaps)+len(nc.Spec.Secrets) == 0 {
 		return "", nil
 	}
+
 	var readErr error
 	id, err := nodeconfig.RevisionID(nc, func(key string) (*v1alpha1.Data, error) {
 		data, err := s.readData(ctx, key)
 		if err != nil {
-			data, readErr = nil, cmp.Or(readErr, client.IgnoreNotFound(err))
+			data = nil
+			readErr = cmp.Or(readErr, client.IgnoreNotFound(err))
 		}
+
 		return data, readErr
 	})
+
 	switch {
 	case apierrors.IsForbidden(readErr):
 		s.warn("a very recent edit of referenced data may not be reflected: " + report.OneLine(readErr))
@@ -41,6 +45,7 @@ func (s *session) latestRevision(ctx context.Context, nc *v1alpha1.NodeConfig) (
 	case err != nil:
 		return missingData, kubeclient.ExitError(readErr)
 	}
+
 	return id, nil
 }
 
@@ -49,11 +54,13 @@ func (s *session) readData(ctx context.Context, key string) (*v1alpha1.Data, err
 	kind, path, _ := strings.Cut(key, " ")
 	var name client.ObjectKey
 	name.Namespace, name.Name, _ = strings.Cut(path, "/")
+
 	if kind == v1alpha1.SecretKind {
 		secret := metav1.PartialObjectMetadata{TypeMeta: metav1.TypeMeta{APIVersion: "v1", Kind: kind}}
 		err := s.Get(ctx, name, &secret)
 		return &v1alpha1.Data{UID: secret.UID, ResourceVersion: secret.ResourceVersion}, err
 	}
+
 	var configMap corev1.ConfigMap
 	err := s.Get(ctx, name, &configMap)
 	return kubesource.FromConfigMap(&configMap), err

@@ -31,7 +31,9 @@ type statusSettings struct {
 
 func statusCommand() plugin.Command {
 	return plugin.Command{
-		Name: "rollout status", Args: "NODECONFIG", Summary: "show the progress of a rollout",
+		Name:    "rollout status",
+		Args:    "NODECONFIG",
+		Summary: "show the progress of a rollout",
 		Long: `Show the progress of a rollout until it completes or fails, and explain any wait.
 
 The exit code is 0 if all selected nodes have the latest revision, 16 if the
@@ -45,6 +47,7 @@ rollout has halted or nodes have failed, and 13 if it is still in progress when
 			if err != nil {
 				return err
 			}
+
 			return s.status(ctx, env.Out, flags)
 		},
 	}
@@ -55,23 +58,35 @@ func (s *session) status(ctx context.Context, out io.Writer, flags *statusSettin
 	if flags.Timeout > 0 {
 		timeout = time.After(flags.Timeout)
 	}
+
 	for last := ""; ; {
 		line, done, err := s.progress(ctx)
-		if exit, ok := errors.AsType[*report.ExitError](err); ok && exit.Code == report.ExitUnreachable && last != "" && ctx.Err() == nil {
+		exit, ok := errors.AsType[*report.ExitError](err)
+		if ok && exit.Code == report.ExitUnreachable && last != "" && ctx.Err() == nil {
 			line = "the API server is unreachable; retrying" // the rollout may be updating its node
 		} else if err != nil {
 			return cmp.Or(ctx.Err(), err)
 		}
+
 		if line != last {
 			_, _ = fmt.Fprintln(out, document.Printable(line)) // see plugin.Env
 		}
-		if last = line; done {
+
+		last = line
+
+		if done {
 			return nil
 		}
-		incomplete := &report.ExitError{Code: report.ExitIncomplete, Err: fmt.Errorf("the rollout of %s is not complete", s.name)}
+
+		incomplete := &report.ExitError{
+			Code: report.ExitIncomplete,
+			Err:  fmt.Errorf("the rollout of %s is not complete", s.name),
+		}
+
 		if !flags.Watch {
 			return incomplete
 		}
+
 		select {
 		case <-ctx.Done():
 			return ctx.Err()
@@ -88,51 +103,73 @@ func (s *session) progress(ctx context.Context) (line string, done bool, err err
 	if err != nil {
 		return "", false, err
 	}
-	ready, counts := meta.FindStatusCondition(nc.Status.Conditions, v1alpha1.ReadyCondition), nc.Status.Counts
+
+	ready := meta.FindStatusCondition(nc.Status.Conditions, v1alpha1.ReadyCondition)
+	counts := nc.Status.Counts
 	if ready == nil || counts == nil || ready.ObservedGeneration != nc.Generation {
 		return fmt.Sprintf("waiting for the controller to observe generation %d", nc.Generation), false, nil
 	}
+
 	var policy v1alpha1.RolloutPolicy
-	if err := s.Get(ctx, client.ObjectKey{Name: v1alpha1.RolloutPolicyName}, &policy); client.IgnoreNotFound(err) != nil {
+	err = s.Get(ctx, client.ObjectKey{Name: v1alpha1.RolloutPolicyName}, &policy)
+	if client.IgnoreNotFound(err) != nil {
 		return "", false, kubeclient.ExitError(err)
 	}
-	switch p := rollout.Progress(&policy, nc); {
+
+	p := rollout.Progress(&policy, nc)
+	switch {
 	case counts.Matched == 0, p != nil && p.State == v1alpha1.RolloutHalted:
 	case p != nil && p.State != v1alpha1.RolloutFinished:
 		return fmt.Sprintf("%d of %d nodes are updated; %s", counts.Ready, counts.Matched, p.Message), false, nil
 	case counts.Pending > 0:
 		return ready.Message, false, nil
 	}
+
 	return s.outcome(ctx, nc, &policy)
 }
 
 // outcome checks a rollout that seems to have ended against the agents' own reports. The
 // controller's summary lags, and stands still while the controller is down.
-func (s *session) outcome(ctx context.Context, nc *v1alpha1.NodeConfig, policy *v1alpha1.RolloutPolicy) (line string, done bool, err error) {
+func (s *session) outcome(
+	ctx context.Context,
+	nc *v1alpha1.NodeConfig,
+	policy *v1alpha1.RolloutPolicy,
+) (line string, done bool, err error) {
 	var groups []*planGroup
 	var latest string
 	if rollout.Enabled(nc) {
-		if groups, latest, err = s.reports(ctx, nc); err != nil {
+		groups, latest, err = s.reports(ctx, nc)
+		if err != nil {
 			return "", false, err
 		}
 	}
+
 	surveys, err := controller.Survey(ctx, s, policy, time.Time{})
 	i := slices.IndexFunc(surveys, func(c controller.ConfigSurvey) bool {
 		return c.Name == nc.Name && c.Ready.ObservedGeneration == nc.Generation
 	})
+
 	if i < 0 {
 		return "the NodeConfig has changed", false, kubeclient.ExitError(err)
 	}
-	current, p := surveys[i], rollout.Progress(policy, nc)
+
+	current := surveys[i]
+	p := rollout.Progress(policy, nc)
 	halted := p != nil && p.State == v1alpha1.RolloutHalted && current.Counts.Matched > 0
-	unfinished := slices.IndexFunc(groups, func(g *planGroup) bool { return g.Phase != v1alpha1.PhaseUpdated })
+
+	unfinished := slices.IndexFunc(groups, func(g *planGroup) bool {
+		return g.Phase != v1alpha1.PhaseUpdated
+	})
 
 	switch {
 	case halted && (latest == "" || p.Revision == latest || inPhase(groups, v1alpha1.PhaseIdle) != nil):
-		err = fmt.Errorf("the rollout halted: %s; correct the NodeConfig, or run: keel rollout retry %s", p.Message, s.name)
+		err = fmt.Errorf("the rollout halted: %s; correct the NodeConfig, or run: keel rollout retry %s",
+			p.Message, s.name)
 	case halted, slices.ContainsFunc(groups, func(g *planGroup) bool { return g.outdatedData }):
 		return "waiting for the agents to see the latest ConfigMaps and Secrets", false, nil
-	case current.Counts.Failed > 0 && current.Counts.Pending == 0 && inPhase(groups, v1alpha1.PhaseWaiting, v1alpha1.PhaseUpdating) == nil:
+	case current.Counts.Failed > 0 &&
+		current.Counts.Pending == 0 &&
+		inPhase(groups, v1alpha1.PhaseWaiting, v1alpha1.PhaseUpdating) == nil:
 		err = errors.New(current.Ready.Message)
 	case current.Ready.Status != metav1.ConditionTrue:
 		return current.Ready.Message, false, nil
@@ -144,7 +181,9 @@ func (s *session) outcome(ctx context.Context, nc *v1alpha1.NodeConfig, policy *
 				s.warn(handler.Listed(g.Nodes) + ": " + g.Message)
 			}
 		}
+
 		return current.Ready.Message, true, nil
 	}
+
 	return "", false, &report.ExitError{Code: report.ExitFailed, Err: err}
 }

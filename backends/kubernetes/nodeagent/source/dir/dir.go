@@ -43,11 +43,16 @@ type Options struct {
 // Open returns a Source, after checking that the directory and the facts file are readable.
 func Open(ctx context.Context, env plugin.Env, o Options) (*Source, error) {
 	if _, err := list(ctx, o.Dir); err != nil {
-		return nil, &report.ExitError{Code: report.ExitUnreadable, Err: fmt.Errorf("config-dir %s: %w", o.Dir, localfile.Cause(err))}
+		return nil, &report.ExitError{
+			Code: report.ExitUnreadable,
+			Err:  fmt.Errorf("config-dir %s: %w", o.Dir, localfile.Cause(err)),
+		}
 	}
+
 	if _, _, err := nodeconfig.CollectFacts(ctx, nil, o.FactsFile); err != nil {
 		return nil, err
 	}
+
 	return &Source{Options: o, handlers: env.Handlers, now: env.Now, log: env.Log}, nil
 }
 
@@ -97,10 +102,12 @@ func (f *Source) Changes(ctx context.Context) (c source.Changes, err error) {
 	default:
 		f.log.Info("directory is readable again", "config-dir", f.Dir)
 	}
+
 	f.scanErr = err
 	if changed {
 		c = f.compare()
 	}
+
 	c.Partial = f.startingUp()
 	return c, err
 }
@@ -120,26 +127,35 @@ func (f *Source) compare() (c source.Changes) {
 		if config.Name == "" || f.current[config.Name] != nil {
 			continue
 		}
+
 		f.current[config.Name] = config
+
 		if config != before[config.Name] {
 			c.Updated = append(c.Updated, config)
 		}
 	}
+
 	for name := range before {
 		if f.current[name] == nil {
 			c.Deleted = append(c.Deleted, name)
 		}
 	}
+
 	if f.dataVersion != f.indexed || f.data == nil {
 		keys := nodeconfig.Dataset{}
 		maps.Copy(keys, f.data)
-		f.data, f.indexed = f.index(), f.dataVersion
+		f.data = f.index()
+		f.indexed = f.dataVersion
 		maps.Copy(keys, f.data)
 		c.Data = slices.Collect(maps.Keys(keys))
 	}
-	if unreadable := f.unloadedErr(); nodeconfig.ErrorText(unreadable) != nodeconfig.ErrorText(f.readErr) {
-		f.readErr, c.Data = unreadable, append(c.Data, f.watched...)
+
+	unreadable := f.unloadedErr()
+	if nodeconfig.ErrorText(unreadable) != nodeconfig.ErrorText(f.readErr) {
+		f.readErr = unreadable
+		c.Data = append(c.Data, f.watched...)
 	}
+
 	return c
 }
 
@@ -156,6 +172,7 @@ func (f *Source) unloadedErr() (err error) {
 			err = fmt.Errorf("%s: %w", cached.path, cached.err)
 		}
 	}
+
 	return err
 }
 
@@ -175,14 +192,18 @@ func list(ctx context.Context, dir string) ([]dirEntry, error) {
 			if !localfile.IsDocument(e.Name()) {
 				continue
 			}
+
 			file := dirEntry{path: filepath.Join(dir, e.Name())}
-			if file.info, file.err = os.Stat(file.path); file.err != nil {
+			file.info, file.err = os.Stat(file.path)
+			if file.err != nil {
 				if _, gone := os.Lstat(file.path); errors.Is(gone, fs.ErrNotExist) {
 					file.err = nil // deleted since the directory was read; the next scan handles it
 				}
 			}
+
 			files = append(files, file)
 		}
+
 		return files, err
 	})
 }
@@ -193,9 +214,12 @@ func (f *Source) scan(ctx context.Context, eager bool) (changed bool, err error)
 	if err != nil {
 		return false, fmt.Errorf("read directory %s: %w", f.Dir, localfile.Cause(err))
 	}
+
 	if f.files == nil {
-		f.files, f.started = map[string]*file{}, f.now()
+		f.started = f.now()
+		f.files = map[string]*file{}
 	}
+
 	f.round++
 	for _, found := range files {
 		name := filepath.Base(found.path)
@@ -204,6 +228,7 @@ func (f *Source) scan(ctx context.Context, eager bool) (changed bool, err error)
 			cached = &file{path: found.path}
 			f.files[name] = cached
 		}
+
 		cached.round = f.round
 		if f.read(ctx, cached, found, eager) {
 			changed = true
@@ -212,6 +237,7 @@ func (f *Source) scan(ctx context.Context, eager bool) (changed bool, err error)
 			return false, ctx.Err() // do not treat the remaining files as deleted
 		}
 	}
+
 	for name, cached := range f.files {
 		if cached.round != f.round {
 			delete(f.files, name)
@@ -219,6 +245,7 @@ func (f *Source) scan(ctx context.Context, eager bool) (changed bool, err error)
 			f.dataVersion += min(1, len(cached.data))
 		}
 	}
+
 	return changed, nil
 }
 
@@ -229,25 +256,33 @@ func (f *Source) read(ctx context.Context, cached *file, found dirEntry, eager b
 		cached.info = nil
 		return found.err != nil && f.markUnreadable(cached, localfile.Cause(found.err))
 	}
+
 	now := f.now()
 	if cached.info == nil || !sameFile(cached.info, info) {
-		cached.info, cached.since, cached.read = info, now, false
+		cached.info = info
+		cached.since = now
+		cached.read = false
 		cached.fresh = now.Sub(info.ModTime()) < settleDelay
 	}
+
 	switch {
 	case cached.read && !cached.fresh:
 		return false
 	case !cached.read && !eager && now.Sub(cached.since) < settleDelay && now.Sub(info.ModTime()) < settleDelay:
 		return false // it may still be being written
 	}
+
 	data, err := localfile.ReadEntry(ctx, cached.path)
+
 	if ctx.Err() != nil {
 		return false
 	}
+
 	if err != nil {
 		cached.info = nil
 		return f.markUnreadable(cached, err)
 	}
+
 	cached.read = true
 	cached.fresh = cached.fresh && now.Sub(cached.since) < settleDelay
 	return f.parse(ctx, cached, data)
@@ -264,6 +299,7 @@ func (f *Source) markUnreadable(cached *file, err error) (changed bool) {
 	if cached.err != nil && cached.err.Error() == err.Error() {
 		return false
 	}
+
 	cached.err = err
 	kept := 0
 	for _, d := range cached.data {
@@ -271,17 +307,20 @@ func (f *Source) markUnreadable(cached *file, err error) (changed bool) {
 			kept++
 		}
 	}
+
 	for i, c := range cached.configs {
 		if last := c.Effective(); last != nil {
 			kept++
 			cached.configs[i] = last.WithError(err)
 		}
 	}
+
 	if kept == 0 {
 		f.log.Error("cannot read file; nothing in it is managed until it is fixed", "file", cached.path, "err", err)
 	} else {
 		f.log.Error("cannot read file; keeping its last valid content", "file", cached.path, "err", err, "kept", kept)
 	}
+
 	return true
 }
 
@@ -294,11 +333,13 @@ func (f *Source) parse(ctx context.Context, cached *file, data []byte) (changed 
 	if err != nil {
 		return f.markUnreadable(cached, err)
 	}
+
 	e := edit{directory: f, cached: cached, names: map[string]bool{}, changed: cached.err != nil}
 	for i, doc := range docs {
 		if ctx.Err() != nil {
 			return false
 		}
+
 		origin := cached.source(i, len(docs))
 		if doc.Data != nil {
 			e.addData(origin, doc)
@@ -306,6 +347,7 @@ func (f *Source) parse(ctx context.Context, cached *file, data []byte) (changed 
 			e.addConfig(origin, doc)
 		}
 	}
+
 	return e.commit()
 }
 
@@ -330,6 +372,7 @@ func (f *Source) configs() []*nodeconfig.Config {
 	for _, name := range slices.Sorted(maps.Keys(f.files)) {
 		configs = append(configs, f.files[name].configs...)
 	}
+
 	nodeconfig.MarkDuplicates(configs)
 	return configs
 }
@@ -340,6 +383,7 @@ func (f *Source) index() nodeconfig.Dataset {
 	for _, name := range slices.Sorted(maps.Keys(f.files)) {
 		data = append(data, f.files[name].data...)
 	}
+
 	return nodeconfig.Index(data)
 }
 
@@ -353,11 +397,14 @@ func (f *Source) Facts(ctx context.Context, files *host.View) (facts.Facts, erro
 		f.overridden = overridden
 		nodeconfig.WarnOverridden(f.log, overridden, f.FactsFile)
 	}
+
 	return collected, err
 }
 
 // Data returns a ConfigMap or Secret, or nil if no file contains it.
-func (f *Source) Data(key string) (*v1alpha1.Data, error) { return f.data.FindIn(key, f.readErr) }
+func (f *Source) Data(key string) (*v1alpha1.Data, error) {
+	return f.data.FindIn(key, f.readErr)
+}
 
 // WatchData records which keys are referenced.
 func (f *Source) WatchData(keys []string) { f.watched = keys }
@@ -369,17 +416,20 @@ func (f *Source) Errors() (unreadable, invalid []error) {
 		if cached.err != nil {
 			unreadable = append(unreadable, fmt.Errorf("%s: %w", cached.path, cached.err))
 		}
+
 		for _, c := range cached.configs {
 			if c.Name == "" {
 				invalid = append(invalid, c.SourceErr())
 			}
 		}
+
 		for _, d := range cached.data {
 			if d.Err != nil {
 				invalid = append(invalid, d.SourceErr())
 			}
 		}
 	}
+
 	return unreadable, invalid
 }
 
@@ -387,10 +437,13 @@ func (f *Source) Errors() (unreadable, invalid []error) {
 func (f *Source) Incomplete() (why error) {
 	first := ""
 	for name, cached := range f.files {
-		if err := cached.incomplete(); err != nil && (why == nil || name < first) {
-			first, why = name, err
+		err := cached.incomplete()
+		if err != nil && (why == nil || name < first) {
+			first = name
+			why = err
 		}
 	}
+
 	return why
 }
 
@@ -401,10 +454,12 @@ func (cached *file) incomplete() error {
 	case !cached.read:
 		return fmt.Errorf("%s: %w", cached.path, source.ErrNotSynced)
 	}
+
 	for _, c := range cached.configs {
 		if c.Name == "" {
 			return c.SourceErr()
 		}
 	}
+
 	return nil
 }

@@ -32,15 +32,19 @@ func (e *edit) note(name string, err error) {
 func (e *edit) addConfig(origin string, doc v1alpha1.Document) {
 	c := nodeconfig.New(origin, doc, e.directory.handlers)
 	c.Pack()
+
 	if c.Err != nil && c.Name != "" {
 		c.Last = e.lastValid(c.Name)
 	}
-	if i := len(e.configs); i < len(e.cached.configs) && same(c, e.cached.configs[i]) {
+
+	i := len(e.configs)
+	if i < len(e.cached.configs) && same(c, e.cached.configs[i]) {
 		c = e.cached.configs[i]
 	} else {
 		e.changed = true
 		e.directory.logDocument(doc, c)
 	}
+
 	e.configs = append(e.configs, c)
 	e.note(c.Name, c.Err)
 }
@@ -52,6 +56,7 @@ func (e *edit) lastValid(name string) *nodeconfig.Config {
 			return k.Effective()
 		}
 	}
+
 	return nil
 }
 
@@ -61,16 +66,21 @@ func (e *edit) addData(origin string, doc v1alpha1.Document) {
 	d := nodeconfig.NewDataDocument(origin, doc)
 	for _, k := range e.cached.data {
 		if d.Err != nil && d.Named() && k.Valid && k.Data.Key() == d.Data.Key() {
-			d.Data, d.Sum, d.Valid = k.Data, k.Sum, true
+			d.Data = k.Data
+			d.Sum = k.Sum
+			d.Valid = true
 		}
 	}
-	if i := len(e.data); d.Err != nil && (i >= len(e.cached.data) || !d.Same(e.cached.data[i])) {
+
+	i := len(e.data)
+	if d.Err != nil && (i >= len(e.cached.data) || !d.Same(e.cached.data[i])) {
 		if d.Valid {
 			e.directory.log.Error("document is invalid; using its last valid content", "err", logText(d.SourceErr()))
 		} else {
 			e.directory.log.Error("document is invalid", "err", logText(d.SourceErr()))
 		}
 	}
+
 	e.data = append(e.data, d)
 	e.note(d.Data.Key(), d.Err)
 }
@@ -79,22 +89,29 @@ func (e *edit) addData(origin string, doc v1alpha1.Document) {
 // invalid, missing ones are retained, because the error may be hiding them.
 func (e *edit) commit() (changed bool) {
 	for _, c := range e.cached.configs {
-		if last := c.Effective(); e.invalid != nil && last != nil && !e.names[c.Name] {
+		last := c.Effective()
+		if e.invalid != nil && last != nil && !e.names[c.Name] {
 			e.changed = e.changed || nodeconfig.ErrorText(c.Err) != e.invalid.Error()
 			e.configs = append(e.configs, last.WithError(e.invalid))
 		}
 	}
+
 	for _, d := range e.cached.data {
 		if e.invalid != nil && d.Valid && !e.names[d.Data.Key()] {
 			e.data = append(e.data, d)
 		}
 	}
+
 	if !slices.EqualFunc(e.data, e.cached.data, (*nodeconfig.DataDocument).Same) {
 		e.directory.dataVersion++
 		e.changed = true
 	}
+
 	changed = e.changed || len(e.configs) != len(e.cached.configs)
-	e.cached.err, e.cached.configs, e.cached.data = nil, e.configs, e.data
+	e.cached.err = nil
+	e.cached.configs = e.configs
+	e.cached.data = e.data
+
 	return changed
 }
 

@@ -38,6 +38,7 @@ func Connect(kubeconfig, node, agent string, log *slog.Logger) (*kubeclient.Clie
 	if errors.Is(err, kubeclient.ErrNotPod) {
 		err = fmt.Errorf("%w, or use --source=dir", err)
 	}
+
 	return c, err
 }
 
@@ -53,6 +54,7 @@ func Scheme() *runtime.Scheme {
 	s.AddKnownTypes(v1alpha1.GroupVersion, &v1alpha1.NodeState{}, &v1alpha1.NodeStateList{})
 	s.AddKnownTypeWithName(v1alpha1.GroupVersion.WithKind(v1alpha1.Kind), &object{})
 	s.AddKnownTypeWithName(v1alpha1.GroupVersion.WithKind(v1alpha1.Kind+"List"), &kubeclient.List[object, *object]{})
+
 	return s
 }
 
@@ -89,7 +91,15 @@ type Options struct {
 func NewCache(o Options) *Cache {
 	c := &Cache{client: o.Client, node: o.Node, log: o.Log, notify: make(chan struct{}, 1)}
 	c.configs = newConfigStore(o.Node, c.Wake)
-	c.data = &dataStore{namespaces: o.Namespaces, changed: c.Wake, log: o.Log, watches: map[string]*dataWatch{}, modified: map[string]bool{}}
+
+	c.data = &dataStore{
+		namespaces: o.Namespaces,
+		changed:    c.Wake,
+		log:        o.Log,
+		watches:    map[string]*dataWatch{},
+		modified:   map[string]bool{},
+	}
+
 	return c
 }
 
@@ -97,10 +107,23 @@ func NewCache(o Options) *Cache {
 // other method.
 func (c *Cache) Start(ctx context.Context) {
 	c.data.start = func(f kubeclient.Watch) (stop func()) { return c.client.StartWatch(ctx, f) }
+
 	c.client.StartWatch(ctx, kubeclient.Watch{
-		Group: corev1.SchemeGroupVersion, Resource: "nodes", Name: c.node, Example: &corev1.Node{}, Store: &kubeclient.ObjectStore[corev1.Node]{OnChange: c.setNode},
+		Group:    corev1.SchemeGroupVersion,
+		Resource: "nodes",
+		Name:     c.node,
+		Example:  &corev1.Node{},
+		Store:    &kubeclient.ObjectStore[corev1.Node]{OnChange: c.setNode},
 	})
-	c.client.StartWatch(ctx, kubeclient.Watch{Group: v1alpha1.GroupVersion, Resource: "nodeconfigs", Example: &object{}, Store: c.configs, Primary: true})
+
+	c.client.StartWatch(ctx, kubeclient.Watch{
+		Group:    v1alpha1.GroupVersion,
+		Resource: "nodeconfigs",
+		Example:  &object{},
+		Store:    c.configs,
+		Primary:  true,
+	})
+
 	c.running.Go(func() { c.loadClusterFacts(ctx) })
 }
 
@@ -155,9 +178,11 @@ func (c *Cache) FactsVersion() int {
 func (c *Cache) NodeUID() types.UID {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	if c.nodeObject == nil || c.deleted {
 		return ""
 	}
+
 	return c.nodeObject.UID
 }
 
@@ -165,6 +190,7 @@ func (c *Cache) NodeUID() types.UID {
 func (c *Cache) NodeUnready() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	return c.nodeObject != nil && slices.ContainsFunc(c.nodeObject.Status.Conditions, func(c corev1.NodeCondition) bool {
 		return c.Type == corev1.NodeReady && c.Status != corev1.ConditionTrue
 	})
@@ -175,6 +201,7 @@ func (c *Cache) NodeUnready() bool {
 func (c *Cache) SetFacts(f *facts.Facts) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	switch {
 	case c.nodeObject == nil && c.nodeSynced:
 		return c.noNode()
@@ -183,9 +210,11 @@ func (c *Cache) SetFacts(f *facts.Facts) error {
 	case c.system == nil || c.version == nil:
 		return c.pending(clusterFacts, "the namespace "+systemNamespace)
 	}
+
 	f.SetNode(c.nodeObject)
 	f.SetSystem(c.system)
 	f.SetServer(c.client.Server, c.version)
+
 	return nil
 }
 
@@ -205,25 +234,32 @@ func (c *Cache) pending(what, name string) error {
 func (c *Cache) Err() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	if c.deleted {
 		return errors.Join(c.noNode(), c.client.Err())
 	}
+
 	return c.client.Err()
 }
 
 // setNode stores the Node. After a deletion, the last version stays cached.
 func (c *Cache) setNode(n *corev1.Node, synced bool) {
 	c.mu.Lock()
+
 	if n != nil {
-		n.ManagedFields, n.Status.Images = nil, nil // large and unused
+		// large and unused
+		n.ManagedFields = nil
+		n.Status.Images = nil
 		c.nodeObject = n
 	}
+
 	if deleted := n == nil && c.nodeObject != nil; deleted != c.deleted {
 		c.deleted = deleted
 		if deleted {
 			c.log.Warn("Node not found; using cached facts", "node", c.node)
 		}
 	}
+
 	c.nodeSynced = c.nodeSynced || synced
 	c.factsVersion++
 	c.mu.Unlock()
@@ -236,22 +272,35 @@ const clusterFacts = "facts of the cluster"
 // loadClusterFacts reads the facts of the cluster and retries until it has them.
 func (c *Cache) loadClusterFacts(ctx context.Context) {
 	// The backoff applies to error responses; WaitReady handles outages.
-	backoff := wait.Backoff{Duration: time.Second, Factor: 2, Jitter: 0.5, Steps: 6, Cap: 30 * time.Second}
+	backoff := wait.Backoff{
+		Duration: time.Second,
+		Factor:   2,
+		Jitter:   0.5,
+		Steps:    6,
+		Cap:      30 * time.Second,
+	}
+
 	_ = backoff.DelayWithReset(clock.RealClock{}, 5*time.Minute).Until(ctx, true, true, func(ctx context.Context) (bool, error) {
 		ns, v, err := c.read(ctx)
+
 		if ctx.Err() != nil {
 			return true, nil
 		}
+
 		c.client.RecordResult(clusterFacts, err)
+
 		if err != nil {
 			c.client.WaitReady(ctx)
 			return false, nil
 		}
+
 		c.mu.Lock()
-		c.system, c.version = ns, v
+		c.system = ns
+		c.version = v
 		c.factsVersion++
 		c.mu.Unlock()
 		c.Wake()
+
 		return true, nil
 	})
 }
@@ -261,6 +310,7 @@ func (c *Cache) read(ctx context.Context) (*corev1.Namespace, *version.Info, err
 	if err := c.client.Get(ctx, types.NamespacedName{Name: systemNamespace}, ns); err != nil {
 		return nil, nil, err
 	}
+
 	v, err := c.client.ServerVersion(ctx)
 	return ns, v, err
 }

@@ -48,19 +48,28 @@ type record struct {
 }
 
 func newConfigStore(node string, changed func()) *configStore {
-	return &configStore{node: node, changed: changed, known: map[string]*record{}, changes: map[string]NodeConfig{}, deleted: map[string]bool{}}
+	return &configStore{
+		node:    node,
+		changed: changed,
+		known:   map[string]*record{},
+		changes: map[string]NodeConfig{},
+		deleted: map[string]bool{},
+	}
 }
 
 // drain returns the changes since the last call.
 func (s *configStore) drain() (changes []NodeConfig, deleted []string, synced bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	for _, c := range s.changes {
 		changes = append(changes, c)
 	}
+
 	for name := range s.deleted {
 		deleted = append(deleted, name)
 	}
+
 	clear(s.changes)
 	clear(s.deleted)
 	return changes, deleted, s.synced
@@ -69,10 +78,12 @@ func (s *configStore) drain() (changes []NodeConfig, deleted []string, synced bo
 func (s *configStore) get(name string) (Metadata, bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	r := s.known[name]
 	if r == nil {
 		return Metadata{}, false
 	}
+
 	return r.Metadata, true
 }
 
@@ -100,12 +111,15 @@ func (s *configStore) Add(v any) error {
 	if !ok {
 		return fmt.Errorf("got %T, expected a NodeConfig", v)
 	}
+
 	s.mu.Lock()
 	changes := s.put(o)
 	s.mu.Unlock()
+
 	if changes {
 		s.changed()
 	}
+
 	return nil
 }
 
@@ -118,10 +132,12 @@ func (s *configStore) Delete(v any) error {
 	if !ok {
 		return fmt.Errorf("got %T, expected a NodeConfig", v)
 	}
+
 	s.mu.Lock()
 	s.drop(o.Name)
 	s.mu.Unlock()
 	s.changed()
+
 	return nil
 }
 
@@ -135,14 +151,17 @@ func (s *configStore) Replace(list []any, _ string) error {
 			s.put(o)
 		}
 	}
+
 	for name := range s.known {
 		if !existing[name] {
 			s.drop(name)
 		}
 	}
+
 	s.synced = true
 	s.mu.Unlock()
 	s.changed()
+
 	return nil
 }
 
@@ -159,16 +178,34 @@ func (s *configStore) drop(name string) {
 func (s *configStore) put(o *object) (changes bool) {
 	o.trim(s.node)
 	mark, marked := o.Annotations[v1alpha1.SensitiveAnnotation]
-	r := record{content: sha256.Sum256(fmt.Appendf(nil, "%t %q %s", marked, mark, o.Spec)), Metadata: Metadata{
-		UID: o.UID, ResourceVersion: o.ResourceVersion, Generation: o.Generation,
-		Observed: o.Status.ObservedGeneration, Status: o.nodeStatus(s.node), Size: o.bytes, Counts: o.Status.Counts,
-	}}
+
+	r := record{
+		content: sha256.Sum256(fmt.Appendf(nil, "%t %q %s", marked, mark, o.Spec)),
+		Metadata: Metadata{
+			UID:             o.UID,
+			ResourceVersion: o.ResourceVersion,
+			Generation:      o.Generation,
+			Observed:        o.Status.ObservedGeneration,
+			Status:          o.nodeStatus(s.node),
+			Size:            o.bytes,
+			Counts:          o.Status.Counts,
+		},
+	}
+
 	before := s.known[o.Name]
 	s.known[o.Name] = &r
+
 	if before != nil && before.UID == r.UID && before.Generation == r.Generation && before.content == r.content {
 		return false
 	}
-	s.changes[o.Name] = NodeConfig{Metadata: r.Metadata, Name: o.Name, Created: o.CreationTimestamp.Time, Document: o.document()}
+
+	s.changes[o.Name] = NodeConfig{
+		Metadata: r.Metadata,
+		Name:     o.Name,
+		Created:  o.CreationTimestamp.Time,
+		Document: o.document(),
+	}
+
 	delete(s.deleted, o.Name)
 	return true
 }
@@ -179,24 +216,33 @@ func (o *object) document() (doc v1alpha1.Document) {
 	var spec v1alpha1.NodeConfigSpec
 	strict, err := kjson.UnmarshalStrict(o.Spec, &spec)
 	var unknown []string
+
 	for _, e := range strict {
 		if field, ok := errors.AsType[kjson.FieldError](e); ok {
 			unknown = append(unknown, "spec."+field.FieldPath())
 		}
 	}
+
 	slices.Sort(unknown)
+
 	doc.NodeConfig = &v1alpha1.NodeConfig{ObjectMeta: metav1.ObjectMeta{
-		Name: o.Name, Generation: o.Generation, CreationTimestamp: o.CreationTimestamp, Annotations: o.Annotations,
+		Name:              o.Name,
+		Generation:        o.Generation,
+		CreationTimestamp: o.CreationTimestamp,
+		Annotations:       o.Annotations,
 	}}
 	if err != nil {
 		doc.Err = fmt.Errorf("spec: %w", err)
 		return doc
 	}
+
 	doc.NodeConfig.Spec = spec
 	doc.Err = doc.NodeConfig.Validate().Err()
 	if len(unknown) > 0 {
-		doc.Err = fmt.Errorf("%s: not supported by this agent; upgrade Keel, or remove the field", strings.Join(unknown, ", "))
+		doc.Err = fmt.Errorf("%s: not supported by this agent; upgrade Keel, or remove the field",
+			strings.Join(unknown, ", "))
 	}
+
 	return doc
 }
 
@@ -205,8 +251,10 @@ func (o *object) trim(node string) {
 	if o.bytes == 0 {
 		o.bytes = o.size()
 	}
+
 	o.ManagedFields = nil
-	if own := o.nodeStatus(node); own == nil {
+	own := o.nodeStatus(node)
+	if own == nil {
 		o.Status.Nodes = nil
 	} else if data, err := json.Marshal(map[string]any{node: own}); err == nil {
 		o.Status.Nodes = data
@@ -219,26 +267,32 @@ func (o *object) nodeStatus(node string) *v1alpha1.NodeStatus {
 	if !bytes.Contains(o.Status.Nodes, []byte(`"`+node+`"`)) {
 		return nil
 	}
+
 	dec := json.NewDecoder(bytes.NewReader(o.Status.Nodes))
 	if _, err := dec.Token(); err != nil {
 		return nil
 	}
+
 	for dec.More() {
 		key, err := dec.Token()
 		if err != nil {
 			return nil
 		}
+
 		if key == node {
 			s := new(v1alpha1.NodeStatus)
 			if dec.Decode(s) != nil {
 				return nil
 			}
+
 			return s
 		}
+
 		if dec.Decode(new(json.RawMessage)) != nil {
 			return nil
 		}
 	}
+
 	return nil
 }
 
@@ -284,5 +338,6 @@ func (o *object) size() int {
 			size += len(f.FieldsV1.GetRawBytes())
 		}
 	}
+
 	return size
 }

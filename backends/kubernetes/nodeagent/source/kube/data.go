@@ -50,16 +50,20 @@ type dataWatch struct {
 func (d *dataStore) watch(keys []string) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
+
 	wanted := map[string]bool{}
 	for _, key := range keys {
 		wanted[key] = true
+
 		if d.watches[key] != nil || d.checkNamespace(key) != nil {
 			continue
 		}
+
 		w := &dataWatch{err: fmt.Errorf("%s %w", key, source.ErrNotSynced)}
 		d.watches[key] = w
 		w.stop = d.start(d.newWatch(key, w))
 	}
+
 	for key, w := range d.watches {
 		if !wanted[key] {
 			w.stop()
@@ -74,14 +78,18 @@ func (d *dataStore) find(key string) (*v1alpha1.Data, error) {
 	if err := d.checkNamespace(key); err != nil {
 		return nil, err
 	}
+
 	d.mu.Lock()
 	w := d.watches[key]
 	d.mu.Unlock()
+
 	if w == nil {
 		return nil, fmt.Errorf("%s %w", key, source.ErrNotSynced)
 	}
+
 	w.mu.Lock()
 	defer w.mu.Unlock()
+
 	return w.data, w.err
 }
 
@@ -89,6 +97,7 @@ func (d *dataStore) find(key string) (*v1alpha1.Data, error) {
 func (d *dataStore) drain() []string {
 	d.mu.Lock()
 	defer d.mu.Unlock()
+
 	keys := slices.Sorted(maps.Keys(d.modified))
 	clear(d.modified)
 	return keys
@@ -100,6 +109,7 @@ func (d *dataStore) checkNamespace(key string) error {
 	if slices.Contains(d.namespaces, namespace) {
 		return nil
 	}
+
 	return fmt.Errorf("%s is not in an allowed namespace: add %s to source-namespaces (now %s) and give the agent's ServiceAccount get, list and watch there",
 		key, namespace, cmp.Or(strings.Join(d.namespaces, ", "), "none"))
 }
@@ -113,14 +123,31 @@ func split(key string) (kind, namespace, name string) {
 
 func (d *dataStore) newWatch(key string, w *dataWatch) kubeclient.Watch {
 	kind, namespace, name := split(key)
-	f := kubeclient.Watch{Group: corev1.SchemeGroupVersion, Namespace: namespace, Name: name, OnResult: func(err error) { d.onResult(key, w, err) }}
+	f := kubeclient.Watch{
+		Group:     corev1.SchemeGroupVersion,
+		Namespace: namespace,
+		Name:      name,
+		OnResult:  func(err error) { d.onResult(key, w, err) },
+	}
+
 	if kind == v1alpha1.SecretKind {
-		f.Resource, f.Example = "secrets", &corev1.Secret{}
-		f.Store = &kubeclient.ObjectStore[corev1.Secret]{OnChange: func(s *corev1.Secret, synced bool) { d.store(key, w, fromSecret(s), synced) }}
+		f.Resource = "secrets"
+		f.Example = &corev1.Secret{}
+
+		f.Store = &kubeclient.ObjectStore[corev1.Secret]{
+			OnChange: func(s *corev1.Secret, synced bool) { d.store(key, w, fromSecret(s), synced) },
+		}
+
 		return f
 	}
-	f.Resource, f.Example = "configmaps", &corev1.ConfigMap{}
-	f.Store = &kubeclient.ObjectStore[corev1.ConfigMap]{OnChange: func(c *corev1.ConfigMap, synced bool) { d.store(key, w, FromConfigMap(c), synced) }}
+
+	f.Resource = "configmaps"
+	f.Example = &corev1.ConfigMap{}
+
+	f.Store = &kubeclient.ObjectStore[corev1.ConfigMap]{
+		OnChange: func(c *corev1.ConfigMap, synced bool) { d.store(key, w, FromConfigMap(c), synced) },
+	}
+
 	return f
 }
 
@@ -128,9 +155,11 @@ func (d *dataStore) newWatch(key string, w *dataWatch) kubeclient.Watch {
 func (d *dataStore) store(key string, w *dataWatch, data *v1alpha1.Data, synced bool) {
 	w.mu.Lock()
 	w.data = data
+
 	if synced || data != nil {
 		w.err = nil
 	}
+
 	w.mu.Unlock()
 	d.markChanged(key)
 }
@@ -140,28 +169,35 @@ func (d *dataStore) store(key string, w *dataWatch, data *v1alpha1.Data, synced 
 // everything, so only repeated denials count.
 func (d *dataStore) onResult(key string, w *dataWatch, err error) {
 	w.mu.Lock()
-	before, was := w.last, fmt.Sprint(w.err)
+	before := w.last
+	was := fmt.Sprint(w.err)
 	w.last = err
-	forbidden, response := (*kubeclient.ForbiddenError)(nil), apierrors.APIStatus(nil)
+	forbidden := (*kubeclient.ForbiddenError)(nil)
+	response := apierrors.APIStatus(nil)
+
 	if errors.As(err, &forbidden) {
 		w.denials++
 	} else {
 		w.denials = 0
 	}
+
 	switch {
 	case err == nil:
 	case w.denials > 0 && w.denials < maxDenials && w.err == nil:
 	case w.denials > 0:
-		w.data, w.err = nil, err
+		w.data = nil
+		w.err = err
 	case w.err == nil:
 	case errors.As(err, &response):
 		w.err = err
 	default:
 		w.err = fmt.Errorf("%s %w: %w", key, source.ErrNotSynced, err)
 	}
+
 	modified := fmt.Sprint(w.err) != was
 	w.mu.Unlock()
 	kubeclient.LogChange(d.log, key, before, err)
+
 	if modified {
 		d.markChanged(key)
 	}
@@ -170,9 +206,11 @@ func (d *dataStore) onResult(key string, w *dataWatch, err error) {
 // markChanged records that an object has changed.
 func (d *dataStore) markChanged(key string) {
 	d.mu.Lock()
+
 	if d.watches[key] != nil {
 		d.modified[key] = true
 	}
+
 	d.mu.Unlock()
 	d.changed()
 }
@@ -182,13 +220,16 @@ func FromConfigMap(c *corev1.ConfigMap) *v1alpha1.Data {
 	if c == nil {
 		return nil
 	}
+
 	d := named(v1alpha1.ConfigMapKind, c.ObjectMeta)
 	for key, value := range c.BinaryData {
 		d.Values[key] = string(value)
 	}
+
 	for key, value := range c.Data {
 		d.Values[key] = value
 	}
+
 	return d
 }
 
@@ -196,15 +237,22 @@ func fromSecret(s *corev1.Secret) *v1alpha1.Data {
 	if s == nil {
 		return nil
 	}
+
 	d := named(v1alpha1.SecretKind, s.ObjectMeta)
 	for key, value := range s.Data {
 		d.Values[key] = string(value)
 	}
+
 	return d
 }
 
 func named(kind string, m metav1.ObjectMeta) *v1alpha1.Data {
 	return &v1alpha1.Data{
-		Kind: kind, Namespace: m.Namespace, Name: m.Name, UID: m.UID, ResourceVersion: m.ResourceVersion, Values: map[string]string{},
+		Kind:            kind,
+		Namespace:       m.Namespace,
+		Name:            m.Name,
+		UID:             m.UID,
+		ResourceVersion: m.ResourceVersion,
+		Values:          map[string]string{},
 	}
 }

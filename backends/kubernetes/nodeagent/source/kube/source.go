@@ -34,25 +34,31 @@ func (s *Source) Changes(ctx context.Context) (source.Changes, error) {
 	version := s.FactsVersion()
 	changes := source.Changes{Deleted: deleted, Data: s.DrainData(), Facts: version != s.lastFacts}
 	s.lastFacts = version
+
 	for _, nc := range updated {
 		if ctx.Err() != nil {
 			return source.Changes{}, ctx.Err()
 		}
+
 		changes.Updated = append(changes.Updated, s.config(nc))
 	}
+
 	err := s.Err()
 	if !synced && err == nil {
 		err = fmt.Errorf("NodeConfigs %w", source.ErrNotSynced)
 	}
+
 	return changes, err
 }
 
 func (s *Source) config(nc NodeConfig) *nodeconfig.Config {
 	c := nodeconfig.New(nc.Name, nc.Document, s.handlers)
 	c.UID = nc.UID
+
 	if len(c.Ignored) > 0 {
 		nodeconfig.Warn(s.log, "API server", nc.Document, s.handlers) // may explain why c is invalid
 	}
+
 	c.Pack()
 	return c
 }

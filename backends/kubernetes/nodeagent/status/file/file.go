@@ -42,20 +42,28 @@ func Open(dir, configDir string, log *slog.Logger) (*Store, error) {
 	if err != nil || dir == "" {
 		return nil, &report.ExitError{Code: report.ExitInvalid, Err: errors.New("state-dir: must not be empty")}
 	}
+
 	root, err := host.OpenTree("/")
 	if err != nil {
 		return nil, err
 	}
+
 	w := &Store{tree: root.Own(), dir: path, log: log}
 	if err := w.ensureDir(); err != nil {
 		return nil, errors.Join(fmt.Errorf("state-dir: %w", err), root.Close())
 	}
+
 	if state, err := os.Stat(path); err == nil {
 		if configs, err := os.Stat(configDir); err == nil && os.SameFile(state, configs) {
-			err := &report.ExitError{Code: report.ExitInvalid, Err: fmt.Errorf("state-dir %s: must differ from config-dir", dir)}
+			err := &report.ExitError{
+				Code: report.ExitInvalid,
+				Err:  fmt.Errorf("state-dir %s: must differ from config-dir", dir),
+			}
+
 			return nil, errors.Join(err, root.Close())
 		}
 	}
+
 	return w, nil
 }
 
@@ -64,6 +72,7 @@ func (w *Store) ensureDir() error {
 	if _, err := w.tree.Mkdir(filepath.Dir(w.dir), 0o755); err != nil {
 		return err
 	}
+
 	_, err := w.tree.Mkdir(w.dir, 0o700) // messages and digests are for root only
 	return err
 }
@@ -81,6 +90,7 @@ func (w *Store) Save(ctx context.Context, name string, _ types.UID, s v1alpha1.N
 	if exists && err == nil && !status.NeedsUpdate(before, s) {
 		return
 	}
+
 	data, err := json.MarshalIndent(s, "", "  ")
 	if err == nil {
 		err = w.put(ctx, file, append(data, '\n'))
@@ -94,6 +104,7 @@ func (w *Store) put(ctx context.Context, file string, data []byte) error {
 	if err := w.ensureDir(); err != nil {
 		return err
 	}
+
 	mode := fs.FileMode(0o600)
 	_, err := w.tree.Put(ctx, w.path(file), bytes.NewReader(data), host.Attr{Mode: &mode})
 	return err
@@ -108,14 +119,18 @@ func (w *Store) load(file string) (s v1alpha1.NodeStatus, exists bool, err error
 	if err != nil {
 		return s, true, err
 	}
+
 	dec := json.NewDecoder(bytes.NewReader(data))
 	dec.DisallowUnknownFields()
+
 	if err := dec.Decode(&s); err != nil {
 		return s, true, err
 	}
-	if dec.More() || s.LastRunTime.IsZero() || s.LastResult != v1alpha1.Success && s.LastResult != v1alpha1.Error {
+
+	if dec.More() || s.LastRunTime.IsZero() || (s.LastResult != v1alpha1.Success && s.LastResult != v1alpha1.Error) {
 		return s, true, errors.New("not a valid status")
 	}
+
 	return s, true, nil
 }
 
@@ -125,11 +140,17 @@ func (w *Store) backUp(ctx context.Context, file string, why error) {
 	if err == nil {
 		err = w.put(ctx, file+corruptSuffix, data)
 	}
+
 	if err != nil {
 		w.log.Error("replacing corrupt status file", "file", w.path(file), "err", why)
 		return
 	}
-	w.log.Error("replacing corrupt status file after backing it up", "file", w.path(file), "backup", w.path(file+corruptSuffix), "err", why)
+
+	w.log.Error("replacing corrupt status file after backing it up",
+		"file", w.path(file),
+		"backup", w.path(file+corruptSuffix),
+		"err", why,
+	)
 }
 
 // Current reads the status of a NodeConfig.
@@ -151,20 +172,24 @@ func (w *Store) Close(context.Context) error { return w.tree.Close() }
 // Names that FileName shortens are omitted.
 func (w *Store) Names() map[string]bool {
 	names := map[string]bool{}
+
 	files, err := w.tree.List(w.dir)
 	if err != nil && !host.IsMissing(err) {
 		w.log.Error("failed to list status files", "err", err)
 	}
+
 	for _, file := range files {
 		name, ours := strings.CutSuffix(file, nodeconfig.Suffix)
 		if !ours || nodeconfig.FileName(name) != file {
 			continue
 		}
+
 		s, exists, err := w.load(file)
 		if err == nil && exists && s.Reason != v1alpha1.ReasonNotSelected {
 			names[name] = true
 		}
 	}
+
 	return names
 }
 
@@ -174,18 +199,22 @@ func (w *Store) Prune(keep []string) {
 	for _, name := range keep {
 		kept[nodeconfig.FileName(name)] = true
 	}
+
 	files, err := w.tree.List(w.dir)
 	if host.IsMissing(err) {
 		return
 	}
+
 	if err != nil {
 		w.log.Error("failed to list status files", "err", err)
 		return
 	}
+
 	for _, file := range files {
 		if kept[file] || !strings.HasSuffix(file, nodeconfig.Suffix) {
 			continue
 		}
+
 		if _, exists, err := w.load(file); err != nil || !exists {
 			continue
 		}

@@ -15,7 +15,9 @@ var errTooLarge = errors.New("status too large")
 
 // isTooLarge reports whether the object would be too large for the server or for etcd.
 func isTooLarge(err error) bool {
-	return errors.Is(err, errTooLarge) || hasCause(err, "status.nodes", metav1.CauseTypeTooMany) || apierrors.IsRequestEntityTooLargeError(err) ||
+	return errors.Is(err, errTooLarge) ||
+		hasCause(err, "status.nodes", metav1.CauseTypeTooMany) ||
+		apierrors.IsRequestEntityTooLargeError(err) ||
 		strings.Contains(err.Error(), "request is too large") || strings.Contains(err.Error(), "message larger than max")
 }
 
@@ -25,11 +27,13 @@ func hasCause(err error, field string, reason metav1.CauseType) bool {
 	if !apierrors.IsInvalid(err) || !errors.As(err, &status) || status.Status().Details == nil {
 		return false
 	}
+
 	for _, c := range status.Status().Details.Causes {
 		if c.Field == field && c.Type == reason {
 			return true
 		}
 	}
+
 	return false
 }
 
@@ -37,5 +41,7 @@ func hasCause(err error, field string, reason metav1.CauseType) bool {
 // stale generation, which affects one object. Admission denials carry no structured
 // cause.
 func isSystemic(err error) bool {
-	return kubeclient.IsSystemic(err) && (!apierrors.IsForbidden(err) || !strings.Contains(err.Error(), "status.observedGeneration: is newer than the NodeConfig"))
+	return kubeclient.IsSystemic(err) &&
+		(!apierrors.IsForbidden(err) ||
+			!strings.Contains(err.Error(), "status.observedGeneration: is newer than the NodeConfig"))
 }

@@ -16,11 +16,20 @@ type Events struct {
 
 // NewEvents returns the recorder for a node. Call Run to start it.
 func NewEvents(c *kubeclient.Client, node string, onWrite func(kubeclient.Outcome)) Events {
-	return Events{kubeclient.NewEventRecorder(c, corev1.EventSource{Component: "keel-node-agent", Host: node}, onWrite), node}
+	return Events{
+		kubeclient.NewEventRecorder(c, corev1.EventSource{Component: "keel-node-agent", Host: node}, onWrite),
+		node,
+	}
 }
 
 // Event queues an Event for a NodeConfig.
 func (e Events) Event(name string, uid types.UID, kind, reason, message string) {
-	about := corev1.ObjectReference{APIVersion: v1alpha1.GroupVersion.String(), Kind: v1alpha1.Kind, Name: name, UID: uid}
+	about := corev1.ObjectReference{
+		APIVersion: v1alpha1.GroupVersion.String(),
+		Kind:       v1alpha1.Kind,
+		Name:       name,
+		UID:        uid,
+	}
+
 	e.EventRecorder.Event(about, kind, reason, e.node+": "+message)
 }

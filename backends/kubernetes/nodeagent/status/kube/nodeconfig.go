@@ -28,20 +28,25 @@ const (
 func (r *Store) next() (name string, s *update, rest time.Duration) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	r.checkEpoch()
+
 	for n, other := range r.updates {
 		k, ok := r.opts.Cache.Metadata(n)
 		switch {
-		case !ok || k.UID != other.uid || other.sent && !kubeclient.Newer(other.version, k.ResourceVersion):
+		case !ok || k.UID != other.uid || (other.sent && !kubeclient.Newer(other.version, k.ResourceVersion)):
 			delete(r.updates, n) // it was deleted or recreated, or the watch shows the status
 		case other.sent:
-		case s == nil || other.due.Before(s.due) || other.due.Equal(s.due) && n < name:
-			name, s = n, other
+		case s == nil || other.due.Before(s.due) || (other.due.Equal(s.due) && n < name):
+			name = n
+			s = other
 		}
 	}
+
 	if s == nil {
 		return "", nil, time.Hour // until woken by Enqueue
 	}
+
 	return name, s, s.due.Sub(r.now())
 }
 
@@ -51,16 +56,23 @@ func (r *Store) sendEntry(ctx context.Context) (rest time.Duration, err error) {
 	if rest > 0 {
 		return rest, nil
 	}
+
 	k, _ := r.opts.Cache.Metadata(name)
 	version, err := r.patchEntry(ctx, name, s.status, k)
+
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	switch {
 	case err == nil:
 		if s.err != nil {
 			r.opts.Log.Info("status update recovered", "target", name)
 		}
-		s.sent, s.version, s.err = true, version, nil
+
+		s.sent = true
+		s.version = version
+		s.err = nil
+
 		if kubeclient.Newer(k.ResourceVersion, version) {
 			r.opts.Client.Relist()
 		}
@@ -68,6 +80,7 @@ func (r *Store) sendEntry(ctx context.Context) (rest time.Duration, err error) {
 		r.withhold(name, s)
 	case kubeclient.IsObjectNotFound(err):
 		s.sent = true // it was deleted
+
 		r.opts.Client.RelistIf(func() bool {
 			cached, ok := r.opts.Cache.Metadata(name)
 			return ok && cached.UID == s.uid
@@ -79,26 +92,38 @@ func (r *Store) sendEntry(ctx context.Context) (rest time.Duration, err error) {
 		if kubeclient.ErrorClass(s.err) != kubeclient.ErrorClass(err) {
 			r.opts.Log.Error("failed to update status", "target", name, "err", err)
 		}
-		s.err, s.due = err, r.now().Add(max(kubeclient.RetryAfter(err), s.backoff.Step()))
+
+		s.err = err
+		s.due = r.now().Add(max(kubeclient.RetryAfter(err), s.backoff.Step()))
 	}
+
 	return 0, nil
 }
 
 // patchEntry writes this node's entry in the status of a NodeConfig. It returns the new
 // resourceVersion.
-func (r *Store) patchEntry(ctx context.Context, name string, s v1alpha1.NodeStatus, k kubesource.Metadata) (version string, err error) {
+func (r *Store) patchEntry(
+	ctx context.Context,
+	name string,
+	s v1alpha1.NodeStatus,
+	k kubesource.Metadata,
+) (version string, err error) {
 	status := map[string]any{"nodes": map[string]v1alpha1.NodeStatus{r.opts.Node: s}}
+
 	// A generation beyond the cached one means that the NodeConfig was restored from a
 	// backup.
 	// If there is a controller, it advances the field together with the conditions: otherwise
 	// kstatus would read the old Ready condition as current.
-	if g := s.ObservedGeneration; k.Counts == nil && g > k.Observed && g <= k.Generation {
+	g := s.ObservedGeneration
+	if k.Counts == nil && g > k.Observed && g <= k.Generation {
 		status["observedGeneration"] = g
 	}
+
 	body, err := json.Marshal(map[string]any{"status": status})
 	if err != nil {
 		return "", err
 	}
+
 	limit := maxSize
 	if k.Status != nil {
 		limit = maxReplaced
@@ -106,14 +131,18 @@ func (r *Store) patchEntry(ctx context.Context, name string, s v1alpha1.NodeStat
 	if k.Size+len(body) > limit {
 		return "", errTooLarge
 	}
+
 	// Request only metadata: the full response has the status of every node.
 	obj := &metav1.PartialObjectMetadata{ObjectMeta: metav1.ObjectMeta{Name: name}}
 	obj.SetGroupVersionKind(v1alpha1.GroupVersion.WithKind(v1alpha1.Kind))
 	err = r.opts.Client.PatchStatus(ctx, obj, client.RawPatch(types.MergePatchType, body))
 	r.opts.OnWrite(kubeclient.OutcomeOf(err))
-	if status["observedGeneration"] != nil && hasCause(err, "status.observedGeneration", metav1.CauseTypeFieldValueInvalid) {
+
+	if status["observedGeneration"] != nil &&
+		hasCause(err, "status.observedGeneration", metav1.CauseTypeFieldValueInvalid) {
 		k.Observed = s.ObservedGeneration // another agent has seen a newer one
 		return r.patchEntry(ctx, name, s, k)
 	}
+
 	return obj.ResourceVersion, err
 }

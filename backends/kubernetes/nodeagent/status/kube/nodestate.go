@@ -40,7 +40,9 @@ func (s *state) configs() map[string]v1alpha1.NodeStatus {
 func (r *Store) onNodeState(s *v1alpha1.NodeState, synced bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	r.checkEpoch()
+
 	if s != nil {
 		r.adopt(s)
 		if _, open := s.OpenGrant(); open && r.opts.OnGrant != nil {
@@ -49,6 +51,7 @@ func (r *Store) onNodeState(s *v1alpha1.NodeState, synced bool) {
 	} else if r.opts.Mode == ModeNode || r.state.object != nil {
 		r.invalidate()
 	}
+
 	r.state.synced = r.state.synced || synced
 	r.wake()
 }
@@ -58,7 +61,8 @@ func (r *Store) onNodeState(s *v1alpha1.NodeState, synced bool) {
 func (r *Store) adopt(s *v1alpha1.NodeState) {
 	if r.state.object == nil || !kubeclient.Newer(r.state.version, s.ResourceVersion) {
 		s.ManagedFields = nil
-		r.state.object, r.state.version = s, s.ResourceVersion
+		r.state.object = s
+		r.state.version = s.ResourceVersion
 	}
 }
 
@@ -67,10 +71,12 @@ func (r *Store) adopt(s *v1alpha1.NodeState) {
 func (r *Store) invalidate() {
 	r.state.object = nil
 	r.state.lost++
+
 	for name, s := range r.updates {
 		if r.opts.Mode == ModeMap && s.sent {
 			delete(r.updates, name) // the cache is authoritative again
 		}
+
 		s.sent = false
 	}
 }
@@ -86,22 +92,29 @@ func (r *Store) staleOwner() bool {
 
 // changes returns the entries to write, and nil for the entries to remove.
 func (r *Store) changes() map[string]*v1alpha1.NodeStatus {
-	changes, existing, foreign := map[string]*v1alpha1.NodeStatus{}, r.state.configs(), r.staleOwner()
+	changes := map[string]*v1alpha1.NodeStatus{}
+	existing := r.state.configs()
+	foreign := r.staleOwner()
+
 	for name := range existing {
-		if foreign && (r.updates[name] == nil || r.opts.Mode != ModeNode) || r.opts.Cache.Absent(name) {
+		if (foreign && (r.updates[name] == nil || r.opts.Mode != ModeNode)) || r.opts.Cache.Absent(name) {
 			changes[name] = nil
 		}
 	}
+
 	if r.opts.Mode != ModeNode {
 		return changes
 	}
+
 	room := maxEntries - len(existing) + len(changes)
 	for _, name := range slices.SortedFunc(maps.Keys(r.updates), func(a, b string) int {
 		return cmp.Or(r.updates[a].due.Compare(r.updates[b].due), cmp.Compare(a, b))
 	}) {
 		s := r.updates[name]
 		_, has := existing[name]
-		if k, ok := r.opts.Cache.Metadata(name); !ok || k.UID != s.uid {
+
+		k, ok := r.opts.Cache.Metadata(name)
+		if !ok || k.UID != s.uid {
 			delete(r.updates, name) // it was deleted or recreated
 		} else if !s.sent && (has || room > 0) {
 			changes[name] = &s.status
@@ -112,6 +125,7 @@ func (r *Store) changes() map[string]*v1alpha1.NodeStatus {
 			r.withhold(name, s)
 		}
 	}
+
 	return changes
 }
 
@@ -120,10 +134,15 @@ func (r *Store) changes() map[string]*v1alpha1.NodeStatus {
 func (r *Store) sendState(ctx context.Context) (rest time.Duration, err error) {
 	r.sending.Lock()
 	defer r.sending.Unlock()
+
 	r.mu.Lock()
 	r.checkEpoch()
-	now, changes, rollouts, foreign := r.state, r.changes(), r.rolloutChanges(), r.staleOwner()
+	now := r.state
+	changes := r.changes()
+	rollouts := r.rolloutChanges()
+	foreign := r.staleOwner()
 	r.mu.Unlock()
+
 	status := map[string]any{}
 	if len(changes) > 0 {
 		status["configs"] = changes
@@ -131,18 +150,21 @@ func (r *Store) sendState(ctx context.Context) (rest time.Duration, err error) {
 	if len(rollouts) > 0 {
 		status["rollouts"] = rollouts
 	}
-	if !now.synced || len(status) == 0 && !foreign {
+	if !now.synced || (len(status) == 0 && !foreign) {
 		return time.Hour, nil // until woken by the watch or Enqueue
 	}
+
 	owner := r.opts.Cache.NodeUID()
 	if now.object == nil && owner == "" {
 		return time.Second, nil // the Node has not synced, or was deleted
 	}
+
 	s, err := r.writeState(ctx, now.object, owner, status)
 	r.opts.OnWrite(kubeclient.OutcomeOf(err))
 
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	switch {
 	case len(rollouts) > 0 && apierrors.IsConflict(err):
 		return time.Second, nil // until the watch delivers the newer version
@@ -154,42 +176,59 @@ func (r *Store) sendState(ctx context.Context) (rest time.Duration, err error) {
 		r.invalidate()
 		return 0, nil
 	}
+
 	r.adopt(s)
+
 	if kubeclient.Newer(now.version, s.ResourceVersion) {
 		r.opts.Client.Relist()
 	}
 	if len(status) == 0 && r.staleOwner() {
 		return 0, fmt.Errorf("NodeState %s is still owned by a deleted Node", r.opts.Node)
 	}
+
 	for name, own := range r.updates {
 		if now.object != nil && changes[name] == &own.status {
-			own.sent, own.err = true, nil
+			own.sent = true
+			own.err = nil
 		}
 	}
+
 	return 0, nil
 }
 
 // writeState makes one request: it creates the NodeState if current is nil, patches the
 // changed entries if there are any, and otherwise updates the owner.
-func (r *Store) writeState(ctx context.Context, current *v1alpha1.NodeState, owner types.UID, status map[string]any) (*v1alpha1.NodeState, error) {
+func (r *Store) writeState(
+	ctx context.Context,
+	current *v1alpha1.NodeState,
+	owner types.UID,
+	status map[string]any,
+) (*v1alpha1.NodeState, error) {
 	s := &v1alpha1.NodeState{ObjectMeta: metav1.ObjectMeta{
 		Name:            r.opts.Node,
 		OwnerReferences: []metav1.OwnerReference{{APIVersion: "v1", Kind: "Node", Name: r.opts.Node, UID: owner}},
 	}}
+
 	if current == nil {
 		return s, r.opts.Client.Create(ctx, s)
 	}
-	send, patch := r.opts.Client.PatchStatus, map[string]any{"status": status}
+
+	send := r.opts.Client.PatchStatus
+	patch := map[string]any{"status": status}
 	if status["rollouts"] != nil { // a late request must not hide that the node is updating
 		patch["metadata"] = map[string]any{"resourceVersion": current.ResourceVersion}
 	}
+
 	if len(status) == 0 {
 		s.UID = current.UID // a precondition
-		send, patch = r.opts.Client.Patch, map[string]any{"metadata": s.ObjectMeta}
+		send = r.opts.Client.Patch
+		patch = map[string]any{"metadata": s.ObjectMeta}
 	}
+
 	data, err := json.Marshal(patch)
 	if err != nil {
 		return nil, err
 	}
+
 	return s, send(ctx, s, client.RawPatch(types.MergePatchType, data))
 }

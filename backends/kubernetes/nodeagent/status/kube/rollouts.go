@@ -18,7 +18,9 @@ import (
 func (r *Store) SetRollout(name string, report *v1alpha1.NodeRollout) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if _, published := r.state.rollouts()[name]; report != nil || published || r.rollouts[name] != nil || !r.state.synced {
+
+	_, published := r.state.rollouts()[name]
+	if report != nil || published || r.rollouts[name] != nil || !r.state.synced {
 		r.rollouts[name] = report
 		r.wake()
 	}
@@ -35,9 +37,11 @@ func (r *Store) Rollouts() []string {
 func (r *Store) Grant() (v1alpha1.Grant, bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	if r.state.object == nil || r.staleOwner() {
 		return v1alpha1.Grant{}, false
 	}
+
 	return r.state.object.OpenGrant()
 }
 
@@ -46,23 +50,32 @@ func (r *Store) Grant() (v1alpha1.Grant, bool) {
 func (r *Store) Accept(ctx context.Context, g v1alpha1.Grant, report v1alpha1.NodeRollout) error {
 	r.sending.Lock()
 	defer r.sending.Unlock()
+
 	r.mu.Lock()
 	base := cmp.Or(r.state.object, &v1alpha1.NodeState{})
 	r.mu.Unlock()
+
 	if open, _ := base.OpenGrant(); open != g {
 		return errors.New("the grant was revoked")
 	}
+
 	next := base.DeepCopy()
 	if next.Status.Rollouts == nil {
 		next.Status.Rollouts = map[string]v1alpha1.NodeRollout{}
 	}
-	next.Status.AcceptedGrantID, next.Status.Rollouts[g.NodeConfig] = g.ID, report
+
+	next.Status.AcceptedGrantID = g.ID
+	next.Status.Rollouts[g.NodeConfig] = report
 	err := r.opts.Client.PatchStatus(ctx, next, client.MergeFromWithOptions(base, client.MergeFromWithOptimisticLock{}))
-	if r.opts.OnWrite(kubeclient.OutcomeOf(err)); err != nil {
+	r.opts.OnWrite(kubeclient.OutcomeOf(err))
+
+	if err != nil {
 		return err
 	}
+
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	r.adopt(next)
 	r.rollouts[g.NodeConfig] = &report
 	return nil
@@ -84,8 +97,10 @@ func (r *Store) rolloutChanges() map[string]*v1alpha1.NodeRollout {
 			changes[name] = nil
 		}
 	}
+
 	for name, wanted := range r.rollouts {
-		switch published, exists := r.state.rollouts()[name]; {
+		published, exists := r.state.rollouts()[name]
+		switch {
 		case !r.state.synced:
 		case wanted == nil && !exists:
 			delete(r.rollouts, name)
@@ -93,5 +108,6 @@ func (r *Store) rolloutChanges() map[string]*v1alpha1.NodeRollout {
 			changes[name] = wanted
 		}
 	}
+
 	return changes
 }

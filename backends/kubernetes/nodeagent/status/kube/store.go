@@ -97,8 +97,14 @@ func NewStore(o Options) *Store {
 	if o.OnWrite == nil {
 		o.OnWrite = func(kubeclient.Outcome) {}
 	}
+
 	return &Store{
-		opts: o, backoff: kubeclient.Backoff(), wakeups: make(chan struct{}, 1), now: clock.RealClock{}.Now, epoch: o.Client.Epoch(), updates: map[string]*update{},
+		opts:     o,
+		backoff:  kubeclient.Backoff(),
+		wakeups:  make(chan struct{}, 1),
+		now:      clock.RealClock{}.Now,
+		epoch:    o.Client.Epoch(),
+		updates:  map[string]*update{},
 		rollouts: map[string]*v1alpha1.NodeRollout{},
 	}
 }
@@ -107,7 +113,7 @@ func NewStore(o Options) *Store {
 // selected reports nothing, so that a large cluster does not fill its status.
 func (r *Store) Save(_ context.Context, name string, uid types.UID, s v1alpha1.NodeStatus) {
 	stored, ok := r.Current(name)
-	if ok && status.NeedsUpdate(stored, s) || !ok && s.Reason != v1alpha1.ReasonNotSelected {
+	if (ok && status.NeedsUpdate(stored, s)) || (!ok && s.Reason != v1alpha1.ReasonNotSelected) {
 		r.Enqueue(name, uid, s)
 	}
 }
@@ -120,10 +126,12 @@ func (r *Store) Prune([]string) { r.wake() }
 func (r *Store) Enqueue(name string, uid types.UID, s v1alpha1.NodeStatus) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	next := &update{uid: uid, status: s, due: r.now(), backoff: r.backoff}
 	if before := r.updates[name]; before != nil && before.uid == uid {
 		next.err = before.err // it was logged already
 	}
+
 	r.updates[name] = next
 	r.wake()
 }
@@ -140,13 +148,16 @@ func (r *Store) wake() {
 // not delivered yet.
 func (r *Store) Current(name string) (s v1alpha1.NodeStatus, ok bool) {
 	k, known := r.opts.Cache.Metadata(name)
+
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	r.checkEpoch()
 	own := r.updates[name]
 	if own != nil && own.uid != k.UID {
 		own = nil
 	}
+
 	switch {
 	case !known:
 		return s, false
@@ -158,6 +169,7 @@ func (r *Store) Current(name string) (s v1alpha1.NodeStatus, ok bool) {
 	case r.opts.Mode == ModeMap && k.Status != nil:
 		return *k.Status, true
 	}
+
 	return s, false
 }
 
@@ -191,11 +203,13 @@ func (r *Store) Err() error {
 func (r *Store) Withheld() (n int) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	for _, s := range r.updates {
 		if s.withheld() {
 			n++
 		}
 	}
+
 	return n
 }
 
@@ -208,23 +222,32 @@ func (r *Store) Run(ctx context.Context) {
 			onResult = func(err error) {
 				r.mu.Lock()
 				defer r.mu.Unlock()
+
 				kubeclient.LogChange(r.opts.Log, "nodestates "+r.opts.Node, last, err)
 				last = err
 			}
 		}
+
 		r.opts.Client.StartWatch(ctx, kubeclient.Watch{
-			Group: v1alpha1.GroupVersion, Resource: "nodestates", Name: r.opts.Node, Example: &v1alpha1.NodeState{},
-			Store: &kubeclient.ObjectStore[v1alpha1.NodeState]{OnChange: r.onNodeState}, OnResult: onResult,
+			Group:    v1alpha1.GroupVersion,
+			Resource: "nodestates",
+			Name:     r.opts.Node,
+			Example:  &v1alpha1.NodeState{},
+			Store:    &kubeclient.ObjectStore[v1alpha1.NodeState]{OnChange: r.onNodeState},
+			OnResult: onResult,
 		})
 	}
+
 	r.run(ctx, r.send)
 }
 
 // send makes at most one request for each kind of object.
 func (r *Store) send(ctx context.Context) (rest time.Duration, err error) {
-	if rest, err = r.sendState(ctx); r.opts.Mode == ModeNode {
+	rest, err = r.sendState(ctx)
+	if r.opts.Mode == ModeNode {
 		return rest, err
 	}
+
 	entryRest, entryErr := r.sendEntry(ctx)
 	return min(rest, entryRest), cmp.Or(err, entryErr)
 }
@@ -235,6 +258,7 @@ func (r *Store) run(ctx context.Context, step func(context.Context) (rest time.D
 	for backoff := r.backoff; ctx.Err() == nil; {
 		rest, err := step(ctx)
 		r.recordResult(rest, err)
+
 		switch {
 		case err != nil:
 			r.opts.Client.WaitRetry(ctx, err, &backoff)
@@ -246,8 +270,10 @@ func (r *Store) run(ctx context.Context, step func(context.Context) (rest time.D
 			case <-r.wakeups:
 			case <-timer.C:
 			}
+
 			timer.Stop()
 		}
+
 		backoff = r.backoff
 	}
 }
@@ -259,6 +285,7 @@ func (r *Store) recordResult(rest time.Duration, err error) {
 	before := r.err
 	r.err = err
 	r.mu.Unlock()
+
 	switch {
 	case err != nil && kubeclient.ErrorClass(err) != kubeclient.ErrorClass(before):
 		r.opts.Log.Error("failed to send statuses", "err", err)
@@ -275,11 +302,13 @@ func (r *Store) withhold(name string, s *update) {
 	if s.withheld() {
 		return
 	}
+
 	why := "the NodeState is full"
 	if r.opts.Mode == ModeMap {
 		why = "the NodeConfig would exceed the API server's size limit; run the agents with --status=node"
 		r.opts.Event(name, s.uid, "Warning", "StatusTooLarge", "the result of node "+r.opts.Node+" is withheld: "+why)
 	}
+
 	s.err = fmt.Errorf("%w: %s", errTooLarge, why)
 	r.opts.OnWrite(kubeclient.Withheld)
 	r.opts.Log.Error("status is withheld", "target", name, "err", s.err)
@@ -299,24 +328,34 @@ func (r *Store) Flush(ctx context.Context) error {
 // not help.
 func (r *Store) unsent() (final bool, err error) {
 	const limit = 5
+
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	var names []string
-	why, final := r.err, true
+	why := r.err
+	final = true
+
 	for _, name := range slices.Sorted(maps.Keys(r.updates)) {
 		if s := r.updates[name]; !s.sent {
 			names = append(names, name)
-			why, final = cmp.Or(why, s.err), final && s.withheld() && r.now().Before(s.due)
+			why = cmp.Or(why, s.err)
+			final = final && s.withheld() && r.now().Before(s.due)
 		}
 	}
+
 	for name := range r.rolloutChanges() {
-		names, final = append(names, "the rollout of "+name), false
+		names = append(names, "the rollout of "+name)
+		final = false
 	}
+
 	switch {
 	case len(names) == 0:
 		return true, nil
 	case len(names) > limit:
 		names = append(names[:limit], fmt.Sprintf("%d more", len(names)-limit))
 	}
-	return final, fmt.Errorf("status not sent for %s: %w", strings.Join(names, ", "), cmp.Or(why, r.opts.Cache.Err(), errors.New("timed out")))
+
+	return final, fmt.Errorf("status not sent for %s: %w",
+		strings.Join(names, ", "), cmp.Or(why, r.opts.Cache.Err(), errors.New("timed out")))
 }
