@@ -57,7 +57,10 @@ func IsDomain(s string) bool {
 	}
 
 	for label := range strings.SplitSeq(s, ".") {
-		if len(label) < 1 || len(label) > 63 || label[0] == '-' || label[len(label)-1] == '-' {
+		if len(label) < 1 || len(label) > 63 {
+			return false
+		}
+		if strings.HasPrefix(label, "-") || strings.HasSuffix(label, "-") {
 			return false
 		}
 		if strings.ContainsFunc(label, notLabel) {
@@ -171,8 +174,12 @@ func interfaceIn(family string) kind {
 	k := text(prefixes(), "must be an "+family+" address with a prefix length, which other hosts can reach", func(s string) bool {
 		p, err := netip.ParsePrefix(s)
 		a := p.Addr()
-		return err == nil && familyOf(a) == family &&
-			(a.Is4() || (!a.IsLinkLocalUnicast() && !a.IsLoopback() && !a.IsMulticast() && !a.IsUnspecified()))
+		if err != nil || familyOf(a) != family {
+			return false
+		}
+
+		unreachable := a.IsLinkLocalUnicast() || a.IsLoopback() || a.IsMulticast() || a.IsUnspecified()
+		return a.Is4() || !unreachable
 	})
 
 	k.normalize = canonical

@@ -67,10 +67,9 @@ func (c *validator) secrets() {
 			c.conflict(at, "unknown secret; valid keys are %s", strings.Join(known, ", "))
 		}
 
-		if name != "db_password" &&
-			slices.Contains(known, name) &&
-			c.spec.Bool(at.Key("generate")...) &&
-			!c.spec.Bool("first_login_wizard") {
+		isLogin := name != "db_password" && slices.Contains(known, name)
+		generated := c.spec.Bool(at.Key("generate")...)
+		if isLogin && generated && !c.spec.Bool("first_login_wizard") {
 			c.conflict(at.Key("generate"), "the user could not log in: set first_login_wizard to true, or use file")
 		}
 	}
@@ -78,9 +77,9 @@ func (c *validator) secrets() {
 
 func (c *validator) database() {
 	at := document.Path{"database", "server", "replication"}
-	if c.spec.Text("database", "server", "role") == "replica" &&
-		!c.has(at.Key("primary")...) &&
-		!c.has("appliance", "vip") {
+	isReplica := c.spec.Text("database", "server", "role") == "replica"
+	hasPrimary := c.has(at.Key("primary")...) || c.has("appliance", "vip")
+	if isReplica && !hasPrimary {
 		c.conflict(at.Key("primary"), "required when role is replica")
 	}
 
@@ -131,9 +130,8 @@ func (c *validator) monitor() {
 	}
 
 	channel := func(name string) bool { return len(c.spec.Keys(notify.Key(name)...)) > 0 }
-	if c.spec.Bool("monitor", "enabled") &&
-		!email &&
-		!slices.ContainsFunc([]string{"telegram", "ntfy", "webhook"}, channel) {
+	hasChannel := email || slices.ContainsFunc([]string{"telegram", "ntfy", "webhook"}, channel)
+	if c.spec.Bool("monitor", "enabled") && !hasChannel {
 		c.conflict(notify, "at least one of email, telegram, ntfy, webhook is required when enabled is true")
 	}
 }
@@ -149,7 +147,8 @@ func (c *validator) appliance() {
 		c.conflict(document.Path{"overlays", "etcd"}, "installation.mode must be cloud_advanced")
 	}
 
-	if c.spec.Bool("firewall", "enabled") && (!advanced || !c.has("appliance")) {
+	supportsFirewall := advanced && c.has("appliance")
+	if c.spec.Bool("firewall", "enabled") && !supportsFirewall {
 		c.conflict(document.Path{"firewall", "enabled"},
 			"installation.mode must be cloud_advanced, and appliance is required")
 	}

@@ -156,7 +156,8 @@ func positiveNumber(limit float64) kind {
 		schema: limits,
 		check: func(v *document.Value) string {
 			n, ok := number(v)
-			return unless(ok && n > 0 && (limit == 0 || n < limit), msg)
+			belowLimit := limit == 0 || n < limit
+			return unless(ok && n > 0 && belowLimit, msg)
 		},
 	}
 }

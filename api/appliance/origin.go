@@ -16,7 +16,8 @@ func origin() kind {
 		"must be an address, a network, a host pattern or a domain name; write ::1 or 127.0.0.1 for localhost", func(s string) bool {
 			_, noAddress := netip.ParseAddr(s)
 			_, noPrefix := netip.ParsePrefix(s)
-			return noAddress == nil || noPrefix == nil || isPattern(s) || (IsDomain(s) && !isLocalhost(s))
+			isDomain := IsDomain(s) && !isLocalhost(s)
+			return noAddress == nil || noPrefix == nil || isPattern(s) || isDomain
 		})
 
 	k.normalize = normalizeOrigin

@@ -52,10 +52,12 @@ func (c *validator) fail(path document.Path, v *document.Value, format string, a
 // value checks v, which is at path and not null.
 func (c *validator) value(n *node, path document.Path, v *document.Value) {
 	k := n.kind
+	isEmptyMapping := v.Kind == document.Mapping && len(v.Entries) == 0
+
 	switch {
 	case k.item != nil || k.records:
 		c.list(n, path, v)
-	case k.check == nil && v.Kind == document.Mapping && len(v.Entries) == 0 && k.required == "": // declares nothing
+	case k.check == nil && isEmptyMapping && k.required == "": // declares nothing
 	case k.check == nil:
 		c.mapping(n, path, v)
 	case c.file != nil:

@@ -115,9 +115,10 @@ func (c *validator) checkOverlayPrefix(path document.Path, v *document.Value, ou
 	}
 
 	p = p.Masked()
-	if !slices.ContainsFunc(privateRanges(), func(all netip.Prefix) bool {
+	isPrivate := slices.ContainsFunc(privateRanges(), func(all netip.Prefix) bool {
 		return all.Bits() <= p.Bits() && all.Contains(p.Addr())
-	}) {
+	})
+	if !isPrivate {
 		c.fail(path, v, "%v must be in fc00::/7, or in a private IPv4 range", p)
 	}
 
@@ -155,8 +156,11 @@ func (c *validator) vip(at document.Path, peers []*document.Value) {
 
 	host := vip.As16()
 	given := own.Masked().Addr().As16()
+	inOwnNetwork := own.Bits() <= 96 && string(host[:12]) == string(given[:12])
+	inVIPRange := host[12] == 0xff && host[13] == 0xff
+
 	switch {
-	case host[12] != 0xff || host[13] != 0xff || own.Bits() > 96 || string(host[:12]) != string(given[:12]):
+	case !inOwnNetwork || !inVIPRange:
 		c.conflict(path, "must be an address such as %v",
 			netip.AddrFrom16([16]byte(append(given[:12:12], 0xff, 0xff, 0, 1))))
 	case vip == own.Addr():

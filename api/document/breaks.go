@@ -15,9 +15,10 @@ import (
 // checkBreaks returns an error for line breaks that only YAML knows, CR without LF among
 // them: the parser would replace them silently.
 func checkBreaks(text []byte) error {
-	if !slices.ContainsFunc([]string{"\r", "\u0085", "\u2028", "\u2029"}, func(end string) bool {
+	hasOtherBreaks := slices.ContainsFunc([]string{"\r", "\u0085", "\u2028", "\u2029"}, func(end string) bool {
 		return bytes.Contains(text, []byte(end))
-	}) {
+	})
+	if !hasOtherBreaks {
 		return nil
 	}
 
@@ -105,7 +106,8 @@ func explain(err error, text []byte) error {
 	}
 
 	found := errorLine.FindStringSubmatch(message)
-	if found != nil && (strings.Contains(message, "tab character") || strings.Contains(message, "any token")) {
+	mayBeTab := strings.Contains(message, "tab character") || strings.Contains(message, "any token")
+	if found != nil && mayBeTab {
 		number, _ := strconv.Atoi(found[1])     // the pattern matches only digits
 		for at := number; at < number+3; at++ { // the parser's number may be too small
 			if bytes.Contains(indent(text, at), []byte("\t")) {

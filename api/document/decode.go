@@ -51,7 +51,8 @@ type reader struct {
 }
 
 func (r *reader) fail(v *Value, code Code, path Path, reason string) {
-	if r.Secret && len(path) > 0 && (code == Unknown || code == Repeated || !isPlainKey(path[len(path)-1])) {
+	aboutKey := code == Unknown || code == Repeated
+	if r.Secret && len(path) > 0 && (aboutKey || !isPlainKey(path[len(path)-1])) {
 		path = path[:len(path)-1] // the key may be misplaced text
 		if code == Repeated {
 			reason = "a key " + reason
@@ -118,8 +119,10 @@ func (r *reader) scalar(v *Value, to reflect.Value, path Path, s ScalarType) {
 }
 
 func (r *reader) text(v *Value, to reflect.Value, path Path) {
-	_, number := to.Interface().(interface{ Number() })
-	if !v.IsString() && (!number || (v.Tag != "!!int" && v.Tag != "!!float")) {
+	_, acceptsNumber := to.Interface().(interface{ Number() })
+	isNumber := v.Tag == "!!int" || v.Tag == "!!float"
+	accepted := v.IsString() || (acceptsNumber && isNumber)
+	if !accepted {
 		r.fail(v, WrongType, path, "must be a string"+r.hint(path, v))
 		return
 	}
@@ -219,9 +222,8 @@ func (r *reader) fields(v *Value, to reflect.Value, path Path) {
 		}
 
 		// In flow style, the rest of an unquoted secret after a comma is parsed as a key.
-		if value.IsNull() && slices.ContainsFunc(fields, func(f field) bool {
-			return f.name == "sensitive"
-		}) {
+		maySpillSecret := slices.ContainsFunc(fields, func(f field) bool { return f.name == "sensitive" })
+		if value.IsNull() && maySpillSecret {
 			r.fail(k, Unknown, path, "has an unknown key without a value: quote values that contain a comma")
 			return
 		}

@@ -32,7 +32,8 @@ func plainDocument(part []byte) []byte {
 	body = bytes.TrimSuffix(bytes.TrimRight(bytes.TrimSuffix(body, []byte("\n---")), " \t\r\n"), []byte("\n..."))
 
 	start := bytes.TrimLeft(body, " \t\r\n")
-	if len(start) == 0 || (start[0] != '{' && start[0] != '[') || !json.Valid(start) {
+	isCollection := bytes.HasPrefix(start, []byte("{")) || bytes.HasPrefix(start, []byte("["))
+	if !isCollection || !json.Valid(start) {
 		return part
 	}
 

@@ -37,9 +37,9 @@ func checkSize(text []byte) error {
 		case ',', '[', '{':
 			marks++
 		case ':', '-', '?', '#':
-			if i+1 == len(text) ||
-				bytes.IndexByte([]byte(" \t\r\n,[]{}\"'"), text[i+1]) >= 0 ||
-				(i > 0 && (text[i-1] == '"' || text[i-1] == '\'')) {
+			endsToken := i+1 == len(text) || bytes.IndexByte([]byte(" \t\r\n,[]{}\"'"), text[i+1]) >= 0
+			followsQuote := i > 0 && (text[i-1] == '"' || text[i-1] == '\'')
+			if endsToken || followsQuote {
 				marks++
 			}
 		}

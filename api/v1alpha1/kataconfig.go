@@ -175,17 +175,20 @@ func (c *KataConfig) Validate() document.Problems {
 	}
 
 	ps.Check(at, CheckSelector(&c.Spec.NodeSelector))
-	_, used := s.MatchLabels[kata.Label]
-	if used ||
-		slices.ContainsFunc(s.MatchExpressions, func(r metav1.LabelSelectorRequirement) bool {
-			return r.Key == kata.Label
-		}) {
+
+	_, inLabels := s.MatchLabels[kata.Label]
+	inExpressions := slices.ContainsFunc(s.MatchExpressions, func(r metav1.LabelSelectorRequirement) bool {
+		return r.Key == kata.Label
+	})
+	if inLabels || inExpressions {
 		ps.Add(at, "uses the label %s, which the delivery sets and removes: select nodes by another label", kata.Label)
 	}
 
 	r := c.Spec.Rollout
-	if r != nil && r.MaxUnavailable != nil && (*r.MaxUnavailable < 1 || *r.MaxUnavailable > 5000) {
-		ps.Add(document.Path{"spec", "rollout", "maxUnavailable"}, "must be from 1 to 5000")
+	if r != nil && r.MaxUnavailable != nil {
+		if limit := *r.MaxUnavailable; limit < 1 || limit > 5000 {
+			ps.Add(document.Path{"spec", "rollout", "maxUnavailable"}, "must be from 1 to 5000")
+		}
 	}
 
 	for _, fieldErr := range c.Ref().Invalid() {

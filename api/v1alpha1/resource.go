@@ -68,7 +68,8 @@ func checkResources(ps *document.Problems, spec *NodeConfigSpec) {
 
 		atMost(ps, at.Key("params"), len(r.Params), MaxParams)
 
-		if r.When != "" && r.When != "true" && r.When != "false" && !IsTemplate(r.When) {
+		isConstant := r.When == "" || r.When == "true" || r.When == "false"
+		if !isConstant && !IsTemplate(r.When) {
 			ps.Add(at.Key("when"), `must be a template that yields true or false, as in '{{ eq .OS.ID "debian" }}'`)
 		}
 	}

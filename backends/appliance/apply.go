@@ -101,10 +101,13 @@ in other fields is listed as not corrected and makes the command fail.`,
 		},
 		Run: func(ctx context.Context, env plugin.Env, settings any) error {
 			s := settings.(*applySettings)
+			changesSystem := s.System || s.SystemOnly
+			hasSystemFlags := s.DryRun || s.SkipNetwork || s.DeferCertificate
+
 			switch {
 			case s.System && s.SystemOnly:
 				return exitf(report.ExitUsage, "--system and --system-only are mutually exclusive")
-			case !s.System && !s.SystemOnly && (s.DryRun || s.SkipNetwork || s.DeferCertificate):
+			case hasSystemFlags && !changesSystem:
 				return exitf(report.ExitUsage,
 					"--dry-run, --skip-network and --defer-certificate require --system or --system-only")
 			}
@@ -208,9 +211,10 @@ func (a *applyRun) run(ctx context.Context, files *host.View) error {
 
 // checkChannels warns about secret files that would make keel notify fail later.
 func (a *applyRun) checkChannels(files *host.View) {
-	for _, p := range a.spec.ValidateFiles(func(_ document.Path, file string) error {
+	problems := a.spec.ValidateFiles(func(_ document.Path, file string) error {
 		return checkSecret(files, a.env.UID, file)
-	}) {
+	})
+	for _, p := range problems {
 		if p.Path[0] == "monitor" {
 			a.warn(p.Path.String(), p.Reason)
 		}

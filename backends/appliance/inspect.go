@@ -2,7 +2,6 @@ package appliance
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -162,8 +161,9 @@ func inspect(ctx context.Context, h observe.Host, secrets string) (i inspection,
 		problems := i.spec.Validate()
 		if len(problems) == 0 {
 			// Without the switch, a monitor section would declare that monitoring is off.
-			if i.spec.Has("monitor") && !i.spec.Has("monitor", "enabled") &&
-				i.drop(document.Problem{Path: document.Path{"monitor"}, Reason: "monitor.enabled is not inferred"}) {
+			lacksSwitch := i.spec.Has("monitor") && !i.spec.Has("monitor", "enabled")
+			problem := document.Problem{Path: document.Path{"monitor"}, Reason: "monitor.enabled is not inferred"}
+			if lacksSwitch && i.drop(problem) {
 				continue
 			}
 
@@ -191,10 +191,14 @@ func checkDerived(ctx context.Context, h observe.Host) error {
 	}
 
 	for _, t := range derived.Targets(h, selection) {
-		if r := drift.Check(ctx, t); r.Err != nil || !r.Before.InSync() {
-			return cmp.Or(r.Err, fmt.Errorf(
+		r := drift.Check(ctx, t)
+		if r.Err != nil {
+			return r.Err
+		}
+		if !r.Before.InSync() {
+			return fmt.Errorf(
 				"%s does not match the manifests: declare appliance and overlays, then run keel spec apply --system-only",
-				t.ID()))
+				t.ID())
 		}
 	}
 
@@ -225,7 +229,8 @@ func (i *inspection) drop(p document.Problem) bool {
 	for ; len(at) > 0; at = at[:len(at)-1] {
 		kept := slices.DeleteFunc(slices.Clone(i.readings), func(r observe.Reading) bool {
 			_, unknown := r.Value.(drift.Unknown)
-			return at.Covers(r.Path) && !unknown && (r.Value != nil || r.Secret != "")
+			hasValue := r.Value != nil || r.Secret != ""
+			return at.Covers(r.Path) && !unknown && hasValue
 		})
 
 		if len(kept) < len(i.readings) {
@@ -254,7 +259,8 @@ func (i inspection) missing() (names []string) {
 			return found.Path.String() == r.Path && (unknown || found.Value == nil)
 		}
 
-		if r.Required && (slices.ContainsFunc(i.readings, lacks) || !slices.ContainsFunc(i.readings, known)) {
+		missing := slices.ContainsFunc(i.readings, lacks) || !slices.ContainsFunc(i.readings, known)
+		if r.Required && missing {
 			names = append(names, r.Path)
 		}
 	}

@@ -195,8 +195,11 @@ func (s *manifestSettings) printDerived(
 
 		if h.Spec == nil {
 			warn(env, s.Spec, "not found; using the default overlays of mode simple")
-		} else if selection, err = chain.Select(h); err != nil {
-			return inFile(s.Spec, err)
+		} else {
+			selection, err = chain.Select(h)
+			if err != nil {
+				return inFile(s.Spec, err)
+			}
 		}
 	}
 

@@ -143,8 +143,9 @@ func (b *bootSettings) copy(variable string, path ...string) {
 				b.err = exitf(report.ExitSecret, "%s: %w", document.Path(path), err)
 			}
 		}
-	} else if v.Kind != document.Scalar ||
-		(system.MayBeSecret(variable, v.Text) && !slices.Contains([]string{"SKIP", "FORCE", "TRUE", "FALSE"}, text)) {
+	} else if v.Kind != document.Scalar {
+		text = masked
+	} else if system.MayBeSecret(variable, v.Text) && !slices.Contains([]string{"SKIP", "FORCE", "TRUE", "FALSE"}, text) {
 		text = masked
 	}
 

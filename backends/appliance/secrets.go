@@ -1,7 +1,6 @@
 package appliance
 
 import (
-	"cmp"
 	"crypto/ecdh"
 	"crypto/rand"
 	"encoding/base64"
@@ -29,7 +28,11 @@ func checkSecrets(spec *apispec.Spec, files *host.View, uid int) error {
 			return nil // a WireGuard key may be generated later
 		}
 
-		return cmp.Or(checkSecret(files, uid, file), checkPeers(spec, files, file))
+		if err := checkSecret(files, uid, file); err != nil {
+			return err
+		}
+
+		return checkPeers(spec, files, file)
 	}).Err())
 }
 
@@ -41,7 +44,8 @@ func readSecret(files *host.View, uid int, file string) (string, error) {
 
 	data, err := files.Read(file, 64<<10)
 	secret := strings.TrimSuffix(string(data), "\n")
-	if err == nil && (secret == "" || !utf8.ValidString(secret) || strings.ContainsRune(secret, 0)) {
+	isText := secret != "" && utf8.ValidString(secret) && !strings.ContainsRune(secret, 0)
+	if err == nil && !isText {
 		return "", fmt.Errorf("%s: secret file must contain non-empty UTF-8 text", file)
 	}
 

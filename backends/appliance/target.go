@@ -91,9 +91,8 @@ func readersOf(section string) []observe.Reader {
 // compared.
 func declare(field apispec.Field, entry apispec.Entry) drift.Field {
 	to := drift.Field{Path: entry.Path, Value: entry.Value}
-	if field.Reason == "" && !slices.ContainsFunc(readers(), func(r observe.Reader) bool {
-		return r.Covers(to.Path)
-	}) {
+	hasReader := slices.ContainsFunc(readers(), func(r observe.Reader) bool { return r.Covers(to.Path) })
+	if field.Reason == "" && !hasReader {
 		field.Reason = reasonUnsupported
 	}
 
@@ -171,7 +170,8 @@ func (t *target) expects(r observe.Reading) bool {
 func (t *target) observe(r observe.Reader, found []observe.Reading) (observed drift.State) {
 	for _, reading := range found {
 		_, skip := reading.Value.(drift.Skip)
-		if skip || (reading.Unlisted && !t.declares(reading.Path) && !t.expects(reading)) {
+		irrelevant := reading.Unlisted && !t.declares(reading.Path) && !t.expects(reading)
+		if skip || irrelevant {
 			continue
 		}
 		if reading.Running != nil && t.matches(reading) {

@@ -214,9 +214,15 @@ func (a List) Irregular() map[string]bool {
 	for line := range strings.SplitSeq(a.text, "\n") {
 		fields := strings.Split(line, ":")
 		switch {
-		case a.source == Users() && (!userLine.MatchString(line) || !validIDs(fields[2:4])):
-			names[strings.TrimSpace(fields[0])] = true
-		case a.source == Groups() && len(fields) > 3 && (!groupLine.MatchString(line) || !validIDs(fields[2:3])):
+		case a.source == Users():
+			if !userLine.MatchString(line) || !validIDs(fields[2:4]) {
+				names[strings.TrimSpace(fields[0])] = true
+			}
+		case a.source == Groups() && len(fields) > 3:
+			if groupLine.MatchString(line) && validIDs(fields[2:3]) {
+				continue
+			}
+
 			for name := range strings.SplitSeq(strings.Join(fields[3:], ","), ",") {
 				names[strings.TrimSpace(name)] = true
 			}

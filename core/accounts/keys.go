@@ -29,7 +29,12 @@ func ParseKey(line string) (k Key, ok bool) {
 	if word, _, _ := strings.Cut(strings.ReplaceAll(rest, "\t", " "), " "); !keyKind.MatchString(word) {
 		end := 0
 		quoted := false
-		for ; end < len(rest) && (quoted || (rest[end] != ' ' && rest[end] != '\t')); end++ {
+		for ; end < len(rest); end++ {
+			isSpace := rest[end] == ' ' || rest[end] == '\t'
+			if isSpace && !quoted {
+				break
+			}
+
 			if strings.HasPrefix(rest[end:], `\"`) {
 				end++
 			} else if rest[end] == '"' {

@@ -182,8 +182,8 @@ func (c SSHDConfig) effective(user, keyword string, fallback ...string) ([]strin
 	}
 
 	value := append(global, fallback)[0]
-	if value == nil ||
-		slices.ContainsFunc(conditional, func(args []string) bool { return !slices.Equal(args, value) }) {
+	ambiguous := slices.ContainsFunc(conditional, func(args []string) bool { return !slices.Equal(args, value) })
+	if value == nil || ambiguous {
 		return nil, fmt.Errorf("keel cannot evaluate sshd's %s for %s: check it with sshd -T -C user=%[2]s",
 			keyword, user)
 	}

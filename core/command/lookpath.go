@@ -47,10 +47,12 @@ func lookPath(root, name, path string) (string, error) {
 
 		file := filepath.Join(dir, name)
 		info, err := statIn(root, file)
+		missing := errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ENOTDIR)
+
 		switch {
 		case err == nil && info.Mode().IsRegular() && info.Mode()&0o111 != 0:
 			return file, nil
-		case err != nil && unknown == nil && !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, syscall.ENOTDIR):
+		case err != nil && !missing && unknown == nil:
 			unknown = err
 		}
 	}

@@ -139,8 +139,11 @@ func Monitor(
 		mux.Handle("/metrics", metrics)
 		mux.Handle("/", probes)
 		err = s.Listen(ctx, "metrics-addr and health-addr", metricsAddr, mux)
-	} else if err = s.Listen(ctx, "metrics-addr", metricsAddr, metrics); err == nil {
-		err = s.Listen(ctx, "health-addr", healthAddr, probes)
+	} else {
+		err = s.Listen(ctx, "metrics-addr", metricsAddr, metrics)
+		if err == nil {
+			err = s.Listen(ctx, "health-addr", healthAddr, probes)
+		}
 	}
 
 	if err != nil {

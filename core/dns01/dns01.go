@@ -114,9 +114,8 @@ func (s Settings) Redact(text string) string {
 	public := regexp.MustCompile(`_(ENDPOINT|NAMESERVER|PATH|ALGORITHM)$`)
 
 	// The longest goes first, because one value may contain another.
-	for _, name := range slices.SortedFunc(maps.Keys(s), func(a, b string) int {
-		return len(s[b]) - len(s[a])
-	}) {
+	names := slices.SortedFunc(maps.Keys(s), func(a, b string) int { return len(s[b]) - len(s[a]) })
+	for _, name := range names {
 		if len(s[name]) >= minSecret && !public.MatchString(name) {
 			text = strings.ReplaceAll(text, s[name], "$"+name)
 		}

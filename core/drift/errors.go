@@ -86,7 +86,9 @@ func remainingDrift(f Finding, outcomes []Outcome) error {
 		if !touches(o.Step, f.Path) {
 			continue
 		}
-		if o.Failed() || ((o.Undone || (o.Step.Do != nil && o.Skipped)) && !f.blocked()) {
+
+		notApplied := o.Undone || (o.Step.Do != nil && o.Skipped)
+		if o.Failed() || (notApplied && !f.blocked()) {
 			return nil
 		}
 

@@ -1,7 +1,6 @@
 package drift
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -305,8 +304,12 @@ func (l *Loop) end(ctx context.Context, r *run) Result {
 // two. If first fails, or the Schedule has no such target, Do returns an error and runs
 // nothing.
 func (l *Loop) Do(ctx context.Context, id string, first func(context.Context) error) (res Result, err error) {
-	called := l.Call(ctx, func(ctx context.Context) { res, err = l.do(ctx, id, first) })
-	return res, cmp.Or(called, err)
+	callErr := l.Call(ctx, func(ctx context.Context) { res, err = l.do(ctx, id, first) })
+	if callErr != nil {
+		return res, callErr
+	}
+
+	return res, err
 }
 
 func (l *Loop) do(ctx context.Context, id string, first func(context.Context) error) (Result, error) {

@@ -176,7 +176,9 @@ func (v *Reconciliation) record(ctx context.Context, outcomes []Outcome) (change
 	acted := false
 	for _, o := range outcomes {
 		changed = changed || (o.Changed && !o.Undone)
-		acted = acted || (o.Step.Do != nil && o.Refused == "" && !o.Skipped)
+
+		ran := o.Step.Do != nil && o.Refused == "" && !o.Skipped
+		acted = acted || ran
 	}
 
 	v.res.Changed = v.res.Changed || changed

@@ -141,10 +141,12 @@ func (s *Schedule) Next() (at time.Time, ok bool) {
 // String returns a table for display and tests: one line for each target with time,
 // reason and ID, in the order in which they are due.
 func (s *Schedule) String() string {
-	var b strings.Builder
-	for _, e := range slices.SortedFunc(slices.Values(s.queue), func(x, y *entry) int {
+	entries := slices.SortedFunc(slices.Values(s.queue), func(x, y *entry) int {
 		return cmp.Or(x.due.Compare(y.due), x.before(y))
-	}) {
+	})
+
+	var b strings.Builder
+	for _, e := range entries {
 		fmt.Fprintf(&b, "%s  %-9s  %s\n", e.due.UTC().Format(time.RFC3339), e.trigger, e.item.ID)
 	}
 

@@ -1,7 +1,6 @@
 package handler
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -165,7 +164,10 @@ func (t *target) Plan(_ context.Context, r drift.Report) ([]drift.Step, error) {
 		})
 
 		if step.Irreversible && !changed {
-			err = cmp.Or(err, t.host.undo.MarkDone(record))
+			markErr := t.host.undo.MarkDone(record)
+			if err == nil {
+				err = markErr
+			}
 		}
 
 		t.spec.Triggered = t.spec.Triggered && err != nil

@@ -88,12 +88,12 @@ func List(value string) []string {
 // Path reads a clean absolute path below the root directory. It is "" if it is not set.
 func (v *Values) Path(key string) string {
 	value, ok := v.Get(key)
+	isClean := path.IsAbs(value) && path.Clean(value) == value
+	hasControl := strings.ContainsFunc(value, unicode.IsControl)
+
 	switch {
 	case !ok:
-	case !path.IsAbs(value) ||
-		path.Clean(value) != value ||
-		value == "/" ||
-		strings.ContainsFunc(value, unicode.IsControl):
+	case !isClean || value == "/" || hasControl:
 		v.Fail(key, `%s is not a clean absolute path, such as "/opt/data"`, v.Show(value))
 	case host.OwnPath(value):
 		v.Fail(key, "%s is reserved for Keel's own files: choose another path", v.Show(value))

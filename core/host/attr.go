@@ -123,7 +123,9 @@ func (m resolvedAttr) differs(f *file) bool {
 }
 
 func (m resolvedAttr) owner(f *file) bool {
-	return (m.uid >= 0 && m.uid != f.info.UID) || (m.gid >= 0 && m.gid != f.info.GID)
+	otherUser := m.uid >= 0 && m.uid != f.info.UID
+	otherGroup := m.gid >= 0 && m.gid != f.info.GID
+	return otherUser || otherGroup
 }
 
 // apply sets a file's owner and mode in place. If the owner changes, it also removes

@@ -140,15 +140,20 @@ func immutableFlag(dir int, name string, replaced bool) string {
 		return ""
 	}
 
-	for _, f := range []struct {
+	flags := []struct {
 		bits uint32
 		name string
 	}{
-		{ufImmutable, "uchg"}, {sfImmutable, "schg"},
-		{ufAppend, "uappnd"}, {sfAppend, "sappnd"},
-		{ufNoUnlink, "uunlnk"}, {sfNoUnlink, "sunlnk"},
-	} {
-		if st.Flags&f.bits != 0 && (replaced || f.bits&(ufNoUnlink|sfNoUnlink) == 0) {
+		{ufImmutable, "uchg"},
+		{sfImmutable, "schg"},
+		{ufAppend, "uappnd"},
+		{sfAppend, "sappnd"},
+		{ufNoUnlink, "uunlnk"},
+		{sfNoUnlink, "sunlnk"},
+	}
+	for _, f := range flags {
+		blocksChange := replaced || f.bits&(ufNoUnlink|sfNoUnlink) == 0
+		if st.Flags&f.bits != 0 && blocksChange {
 			return fmt.Sprintf("flagged %s (chflags no%s to change it)", f.name, f.name)
 		}
 	}

@@ -2,7 +2,6 @@ package host
 
 import (
 	"bytes"
-	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -129,7 +128,12 @@ func (v *View) fixable(path string, a Attr) (f *file, m resolvedAttr, err error)
 func (p *dirEntry) mayChattr(f *file) error {
 	switch {
 	case f.info.IsDir(): // a mounted one is on a file system of its own
-		return cmp.Or(p.checkMutable(false), p.w.locked(p.name, directory{fd: f.fd, id: f.info.id}.checkCreate()))
+		if err := p.checkMutable(false); err != nil {
+			return err
+		}
+
+		dir := directory{fd: f.fd, id: f.info.id}
+		return p.w.locked(p.name, dir.checkCreate())
 	case f.info.Links > 1:
 		return fmt.Errorf("has %d hard links, which would all change", f.info.Links)
 	}

@@ -172,7 +172,9 @@ const (
 
 func (w *write) needs() need {
 	f := w.old
-	leaky := w.attr.Private && (f.acl != nil || (w.attr.Mode == nil && f.info.mode&0o077 != 0))
+	openToOthers := w.attr.Mode == nil && f.info.mode&0o077 != 0
+	leaky := w.attr.Private && (f.acl != nil || openToOthers)
+
 	switch {
 	case !leaky && !w.meaning.differs(f):
 		return nothing
@@ -202,7 +204,9 @@ func (w *write) fix(t *Tree) (done, changed bool, err error) {
 
 // fixInPlace sets owner and mode, and notes the privileges that the kernel drops with that.
 func (t *Tree) fixInPlace(f *file, m resolvedAttr, path string) (changed bool, err error) {
-	lost := !f.info.IsDir() && m.owner(f) && m.mode == nil && (f.info.mode&special != 0 || hasCapabilities(f.fd))
+	// chown clears these, unless the mode is set again.
+	chowns := !f.info.IsDir() && m.owner(f) && m.mode == nil
+	lost := chowns && (f.info.mode&special != 0 || hasCapabilities(f.fd))
 
 	changed, err = m.apply(f)
 	if lost && err == nil {
@@ -390,7 +394,8 @@ func (w *write) noteLosses(ctx context.Context, t *Tree, left []string) {
 	}
 
 	was := w.old.info.mode & fs.ModePerm
-	if w.attr.Mode == nil && w.attr.Fresh != 0 && !w.attr.Private && was != w.attr.Fresh {
+	usesDefaultMode := w.attr.Mode == nil && w.attr.Fresh != 0 && !w.attr.Private
+	if usesDefaultMode && was != w.attr.Fresh {
 		t.note("%s: its mode was %04o and is %04o now, because no mode is set: to keep it, write mode: %q",
 			w.entry.path, was, w.attr.Fresh, fmt.Sprintf("%04o", was))
 	}

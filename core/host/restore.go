@@ -79,9 +79,13 @@ func (l *UndoLog) openBackup(r *UndoRecord) (*file, error) {
 		return nil, pathError("open backup", name, err)
 	}
 
-	if sum, err := checksum(f.fd); err != nil || sum != r.File.SHA256 {
+	sum, err := checksum(f.fd)
+	if err == nil && sum != r.File.SHA256 {
+		err = fmt.Errorf("backup %s is corrupt", name)
+	}
+	if err != nil {
 		f.close()
-		return nil, cmp.Or(err, fmt.Errorf("backup %s is corrupt", name))
+		return nil, err
 	}
 
 	return f, nil
@@ -202,11 +206,15 @@ func (t *Tree) restoreMetadata(s *FileState) error {
 	}
 	defer f.close()
 
-	if !f.info.IsDir() && f.info.Links > 1 && (f.info.mode != s.Mode || f.info.UID != s.UID || f.info.GID != s.GID) {
+	differs := f.info.mode != s.Mode || f.info.UID != s.UID || f.info.GID != s.GID
+	if differs && !f.info.IsDir() && f.info.Links > 1 {
 		return fmt.Errorf("has %d hard links, which would all change", f.info.Links)
 	}
 
-	return cmp.Or(s.apply(f.fd), syncFD(f.fd))
+	// What could be restored is synced, also after an error.
+	applyErr := s.apply(f.fd)
+	syncErr := syncFD(f.fd)
+	return cmp.Or(applyErr, syncErr)
 }
 
 // apply sets the owner first, because that clears set-id bits and capabilities.
@@ -214,5 +222,10 @@ func (s *FileState) apply(fd int) error {
 	if err := unix.Fchown(fd, s.UID, s.GID); err != nil {
 		return err
 	}
-	return cmp.Or(setACL(fd, nil), writeXattrs(fd, s.Xattrs), unix.Fchmod(fd, sysMode(s.Mode)))
+
+	// Each attribute is restored, even if another one cannot be.
+	aclErr := setACL(fd, nil)
+	xattrErr := writeXattrs(fd, s.Xattrs)
+	modeErr := unix.Fchmod(fd, sysMode(s.Mode))
+	return cmp.Or(aclErr, xattrErr, modeErr)
 }

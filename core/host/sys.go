@@ -75,11 +75,11 @@ func readFD(fd int, buf []byte) (n int, err error) {
 func writeFD(fd int, buf []byte) error {
 	for len(buf) > 0 {
 		n := 0
-		err := error(nil)
-		if err := retryEINTR(func() error {
+		err := retryEINTR(func() (err error) {
 			n, err = unix.Write(fd, buf)
 			return err
-		}); err != nil {
+		})
+		if err != nil {
 			return err
 		}
 

@@ -226,7 +226,8 @@ func (w *walk) enter(s step) error {
 			return w.into(fd, s.name)
 		}
 
-		if errors.Is(err, unix.ENOENT) && w.opts.mkdir != nil && !s.linked && !made {
+		mayCreate := w.opts.mkdir != nil && !s.linked && !made
+		if errors.Is(err, unix.ENOENT) && mayCreate {
 			if err := w.opts.mkdir(w, s.name); err != nil {
 				return err
 			}
@@ -296,10 +297,9 @@ func (w *walk) into(fd int, name string) error {
 // mayEnter is the ownership rule for directories: a user's directory must not lead to a
 // directory of another owner, because the user could have moved it there.
 func (w *walk) mayEnter(parent directory, child Info, name string) error {
-	if w.view.trusts(parent.uid) ||
-		parent.uid == child.UID ||
-		(w.view.enterRootDirs && child.UID == 0) ||
-		onProc(parent) {
+	sameOwner := parent.uid == child.UID
+	enterableRootDir := w.view.enterRootDirs && child.UID == 0
+	if w.view.trusts(parent.uid) || sameOwner || enterableRootDir || onProc(parent) {
 		return nil
 	}
 
@@ -307,7 +307,9 @@ func (w *walk) mayEnter(parent directory, child Info, name string) error {
 	// for root. rename(2) moves a directory to another parent only with write permission on
 	// that directory, so the account cannot have brought this one from elsewhere.
 	const firstLoginUID = 1000
-	if parent.uid < firstLoginUID && strings.HasPrefix(w.path(), "/etc/") && child.UID == 0 && child.mode&0o022 == 0 {
+	inSystemAccountDir := parent.uid < firstLoginUID && strings.HasPrefix(w.path(), "/etc/")
+	onlyRootWrites := child.UID == 0 && child.mode&0o022 == 0
+	if inSystemAccountDir && onlyRootWrites {
 		return nil
 	}
 

@@ -36,10 +36,9 @@ func readLink(dir int, name string) (string, Info, error) {
 			return "", Info{}, err
 		}
 
-		if idOf(&before) == idOf(&after) &&
-			before.Uid == after.Uid &&
-			before.Ctim == after.Ctim &&
-			before.Gen == after.Gen {
+		sameFile := idOf(&before) == idOf(&after) && before.Gen == after.Gen
+		unchanged := before.Uid == after.Uid && before.Ctim == after.Ctim
+		if sameFile && unchanged {
 			return text, infoOf(name, &before), nil
 		}
 	}

@@ -24,7 +24,8 @@ func (r *Record) setDown(name string, down bool) {
 // crash-looping unit is not: it becomes inactive only if an operator stops it.
 func (p *restarter) recordDown(ctx context.Context, name string, s systemd.State) error {
 	failed := s.ActiveState == "failed"
-	down := failed || (s.ActiveState == "inactive" && s.LoadState != "not-found" && !s.HasJob && !s.Succeeded())
+	inactive := s.ActiveState == "inactive" && s.LoadState != "not-found"
+	down := failed || (inactive && !s.HasJob && !s.Succeeded())
 	if !down && !p.rec.IsDown(name) {
 		return nil
 	}

@@ -77,7 +77,9 @@ func (p Pending) CheckUnit(ctx context.Context, name string) error {
 	if p.Plain {
 		s.Restarts = min(s.Restarts, 1) // without reset-failed, the counter includes crashes before a repair
 	}
-	if err == nil && (s.ActiveState == "failed" || p.Verifier.CrashLooping(s)) {
+
+	crashed := s.ActiveState == "failed" || p.Verifier.CrashLooping(s)
+	if err == nil && crashed {
 		return p.Verifier.Diagnose(ctx, p.systemd(), name, s)
 	}
 

@@ -253,7 +253,7 @@ func (p Pending) dryRun(ctx context.Context, units Units) error {
 			p.Note(name + " is masked but still running: unmask or stop it, unless this run does so")
 		case s.LoadState == "not-found":
 			p.Note(name + " does not exist on this host: correct the name, unless this run installs it")
-		case (reload && s.Down()) || (!reload && s.Stopped()):
+		case reload && s.Down(), !reload && s.Stopped():
 			p.Note(name + " " + notRunning(reload))
 		}
 	}

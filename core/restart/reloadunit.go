@@ -38,7 +38,8 @@ func (p Pending) check(ctx context.Context, units Units) error {
 	for _, name := range units.Reload {
 		// CanReload is meaningless for a masked unit. The health check reuses this query.
 		s, err := command.Systemd(p.Query).State(ctx, name)
-		if err == nil && s.CannotReload && s.ActiveState != "inactive" && s.LoadState != "masked" {
+		inUse := s.ActiveState != "inactive" && s.LoadState != "masked"
+		if err == nil && s.CannotReload && inUse {
 			errs = append(errs, fmt.Errorf(
 				"reload: systemd cannot reload %s (CanReload=no): list it in services to restart it instead",
 				name))
@@ -62,8 +63,10 @@ func (p *restarter) reloadUnit(ctx context.Context, name string) error {
 		return err
 	case s.Down():
 		return p.drop(ctx, name, skipReason(notRunning(true)))
-	case s.ActiveSince != "" &&
-		(s.StartedSince(p.rec.Units[name]) || (before != "" && before != s.ActiveSince && s.ReloadResult == "success")):
+	case s.ActiveSince == "":
+	case s.StartedSince(p.rec.Units[name]):
+		return nil
+	case before != "" && before != s.ActiveSince && s.ReloadResult == "success":
 		return nil
 	}
 

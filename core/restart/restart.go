@@ -281,8 +281,10 @@ func (p Pending) recordChange(ctx context.Context, rec *Record, names []string) 
 		}
 
 		reload := rec.reloadsUnit(name)
-		if (reload && s.Down()) ||
-			(!reload && s.Stopped() && !rec.IsDown(name) && (rec.Units[name] == "" || !restartsInTwoSteps(name))) {
+		stoppedByKeel := rec.IsDown(name) || (rec.Units[name] != "" && restartsInTwoSteps(name))
+		nothingToReload := reload && s.Down()
+		nothingToRestart := !reload && s.Stopped() && !stoppedByKeel
+		if nothingToReload || nothingToRestart {
 			stopped = append(stopped, name+" "+notRunning(reload))
 			delete(rec.Units, name)
 			continue

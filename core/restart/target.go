@@ -235,7 +235,8 @@ func (t *target) withJournal(
 				return false, err
 			}
 
-			if (made && !same) || (open && before.Phase == Ensuring) {
+			interrupted := open && before.Phase == Ensuring
+			if (made && !same) || interrupted {
 				return false, t.pending.recordChange(ctx, &rec, rec.Names())
 			}
 

@@ -62,7 +62,10 @@ func (p *restarter) unit(ctx context.Context, name string) error {
 
 	// A killed run may have queued the restart already. Wait for that job, so that the unit
 	// is not restarted twice. A start job of the old invocation is not ours, and may hang.
-	for err == nil && s.HasJob && !s.StartedSince(p.rec.Units[name]) && s.ActiveState != "activating" {
+	awaitsRestart := func(s systemd.State) bool {
+		return s.HasJob && !s.StartedSince(p.rec.Units[name]) && s.ActiveState != "activating"
+	}
+	for err == nil && awaitsRestart(s) {
 		if err := p.Verifier.Pause(ctx); err != nil {
 			return fmt.Errorf("a systemd job for the unit is still pending, see systemctl list-jobs: %w", err)
 		}
@@ -84,7 +87,7 @@ func (p *restarter) unit(ctx context.Context, name string) error {
 		return p.drop(ctx, name, skipReason("does not exist, so it is not restarted"))
 	case s.Stopped() && !restartsInTwoSteps(name) && !p.rec.IsDown(name):
 		return p.drop(ctx, name, skipReason(notRunning(false)))
-	case !s.StartedSince(p.rec.Units[name]) || (s.ActiveState == "inactive" && !s.Succeeded()):
+	case !s.StartedSince(p.rec.Units[name]), s.ActiveState == "inactive" && !s.Succeeded():
 		if err := p.recordDependents(ctx, s); err != nil {
 			return err
 		}
@@ -122,8 +125,10 @@ func (p *restarter) restart(ctx context.Context, name string) error {
 
 	if reloaded && p.rec.Units[name] == "" && !p.rec.IsDown(name) {
 		// The change may have created the unit. Keel does not start it.
-		if s, err := p.systemd().State(ctx, name); err != nil || s.Stopped() {
-			return cmp.Or(err, p.drop(ctx, name, skipReason(notRunning(false))))
+		s, err := p.systemd().State(ctx, name)
+		if err != nil || s.Stopped() {
+			dropErr := p.drop(ctx, name, skipReason(notRunning(false)))
+			return cmp.Or(err, dropErr)
 		}
 	}
 
@@ -139,16 +144,25 @@ func (p *restarter) restart(ctx context.Context, name string) error {
 
 	old := p.rec.Units[name]
 	s, err := p.systemd().State(ctx, name)
+	serviceFailed := failed != nil && service != ""
+
 	switch {
 	case err != nil:
 		return errors.Join(failed, err)
-	case s.StartedSince(old) && failed != nil && s.ActiveState == "active" && service != "":
+	case serviceFailed && s.StartedSince(old) && s.ActiveState == "active":
 		p.rec.Units[name] = s.InvocationID // so that the next Verify restarts both again
-		return cmp.Or(p.save(ctx), fmt.Errorf(
-			"it was restarted, and %s, which had to be stopped for that, did not start: %w",
-			service, failed))
+		if err := p.save(ctx); err != nil {
+			return err
+		}
+
+		return fmt.Errorf("it was restarted, and %s, which had to be stopped for that, did not start: %w",
+			service, failed)
 	case failed != nil && s.Stopped() && refused(failed) == "": // for example, a dependency failed
-		return cmp.Or(p.recordDown(ctx, name, s), failed)
+		if err := p.recordDown(ctx, name, s); err != nil {
+			return err
+		}
+
+		return failed
 	case s.StartedSince(old):
 		return p.track(ctx, name, s, failed)
 	case failed != nil:
@@ -260,10 +274,11 @@ func (p *restarter) recordFailure(ctx context.Context, failure *systemd.UnitErro
 		return p.drop(ctx, failure.Unit, failure)
 	}
 
-	return cmp.Or(
-		p.recordDown(ctx, failure.Unit, s),
-		fmt.Errorf("%w; if it is meant to exit, %s", failure, p.removeHint()),
-	)
+	if err := p.recordDown(ctx, failure.Unit, s); err != nil {
+		return err
+	}
+
+	return fmt.Errorf("%w; if it is meant to exit, %s", failure, p.removeHint())
 }
 
 // refused returns the reason why systemd restarts or reloads a running unit only after an operator
@@ -290,7 +305,11 @@ func (p *restarter) drop(ctx context.Context, name string, err error) error {
 	delete(p.rec.ReloadUnits, name)
 	p.rec.setDown(name, false)
 
-	return cmp.Or(p.save(ctx), err)
+	if saveErr := p.save(ctx); saveErr != nil {
+		return saveErr
+	}
+
+	return err
 }
 
 func (p *restarter) save(ctx context.Context) error {

@@ -102,7 +102,8 @@ func (c Client) journal(ctx context.Context, unit string) ([]journalEntry, error
 // the last one that exited.
 func (e *UnitError) addJournal(entries []journalEntry, invocation string) {
 	for _, entry := range entries {
-		if entry.ExitStatus != "" && (invocation == "" || invocation == entry.Subject) {
+		ofInvocation := invocation == "" || invocation == entry.Subject
+		if entry.ExitStatus != "" && ofInvocation {
 			invocation = entry.Subject
 			e.Cause = exitText(entry.ExitCode == "exited", entry.ExitStatus)
 			break
@@ -115,13 +116,16 @@ func (e *UnitError) addJournal(entries []journalEntry, invocation string) {
 		if invocation == "" && id != e.State.InvocationID {
 			invocation = id // systemd itself does not log to the journal
 		}
-		if len(e.Log) == maxLogLines || (reached && id != "" && id != invocation) {
+
+		ofOtherInvocation := id != "" && id != invocation
+		if len(e.Log) == maxLogLines || (reached && ofOtherInvocation) {
 			return
 		}
 
 		reached = reached || (id != "" && id == invocation)
 		line := logLine(entry.Message)
-		if entry.Unit == "" && (id == "" || id == invocation) && line != "" && !slices.Contains(e.Log, line) {
+		isNewLine := line != "" && !slices.Contains(e.Log, line)
+		if entry.Unit == "" && !ofOtherInvocation && isNewLine {
 			e.Log = append(e.Log, line)
 		}
 	}

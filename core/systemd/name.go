@@ -16,8 +16,10 @@ const maxUnit = 255
 func ValidUnit(name string) error {
 	const others = `@._:\-`
 	bad := func(r rune) bool {
-		letter := (r >= 'a' && r <= 'z') || (r >= 'A' && r <= 'Z')
-		return !letter && (r < '0' || r > '9') && !strings.ContainsRune(others, r)
+		lower := r >= 'a' && r <= 'z'
+		upper := r >= 'A' && r <= 'Z'
+		digit := r >= '0' && r <= '9'
+		return !lower && !upper && !digit && !strings.ContainsRune(others, r)
 	}
 
 	switch {

@@ -55,7 +55,8 @@ func (s State) Succeeded() bool {
 // Skipped reports whether a condition or ExecCondition prevented the start, which systemd
 // does not count as a failure.
 func (s State) Skipped() bool {
-	return s.ActiveState == "inactive" && ((s.Result == "success" && s.ConditionFailed) || s.Result == "exec-condition")
+	conditionFailed := (s.Result == "success" && s.ConditionFailed) || s.Result == "exec-condition"
+	return s.ActiveState == "inactive" && conditionFailed
 }
 
 // Stopped reports whether the unit exists and is inactive. It is false for a oneshot,
@@ -103,8 +104,9 @@ func (c Client) ParseState(p map[string]string) State {
 		s.Uptime = c.Monotonic() - s.StartedAt
 	}
 
-	if (s.Result == "success" && set("ExecMainCode")) ||
-		((s.Result == "exit-code" || s.Result == "signal") && set("ExecMainStatus")) {
+	exitedCleanly := s.Result == "success" && set("ExecMainCode")
+	failed := s.Result == "exit-code" || s.Result == "signal"
+	if exitedCleanly || (failed && set("ExecMainStatus")) {
 		const cldExited = "1"
 		s.Exit = exitText(p["ExecMainCode"] == cldExited, p["ExecMainStatus"])
 	}
@@ -224,7 +226,8 @@ func parseProperties(text string) map[string]string {
 func (c Client) Listeners(ctx context.Context, socket string) (addresses []string, err error) {
 	out, err := c.query(ctx, "show", "-p", "ActiveState,UnitFileState,Listen", "--", socket)
 	p := parseProperties(out)
-	if err != nil || (p["ActiveState"] != "active" && p["UnitFileState"] != "enabled") {
+	inUse := p["ActiveState"] == "active" || p["UnitFileState"] == "enabled"
+	if err != nil || !inUse {
 		return nil, err
 	}
 

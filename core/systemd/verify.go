@@ -46,7 +46,8 @@ func (v Verifier) CrashLooping(s State) bool {
 		return false
 	}
 
-	return s.ActiveState == "activating" || s.Uptime < v.Window || (s.Restarts > 1 && s.Uptime < v.RecoveryPeriod())
+	stillRecovering := s.Restarts > 1 && s.Uptime < v.RecoveryPeriod()
+	return s.ActiveState == "activating" || s.Uptime < v.Window || stillRecovering
 }
 
 // Invocation tracks a started unit through its stability window.
@@ -107,8 +108,9 @@ func (v Verifier) poll(ctx context.Context, c Client, i *Invocation) error {
 		return err
 	case s.Succeeded():
 		i.stable = true
-	case s.AutoRestarting(), s.Restarts > i.state.Restarts, !s.HasJob &&
-		(s.ActiveState == "failed" || s.ActiveState == "inactive"):
+	case s.AutoRestarting(), s.Restarts > i.state.Restarts:
+		return v.Diagnose(ctx, c, i.Unit, s)
+	case !s.HasJob && (s.ActiveState == "failed" || s.ActiveState == "inactive"):
 		return v.Diagnose(ctx, c, i.Unit, s)
 	case !s.Active() || i.elapsed == nil || s.InvocationID != i.state.InvocationID:
 		// Still starting, or restarted on request, for example along with a unit that it
@@ -180,7 +182,8 @@ func (v Verifier) Start(ctx context.Context, c Client, unit string) (State, erro
 	}
 
 	s, err := c.State(ctx, unit)
-	if err == nil && failed != nil && (s.ActiveState == "failed" || v.CrashLooping(s)) {
+	crashed := s.ActiveState == "failed" || v.CrashLooping(s)
+	if err == nil && failed != nil && crashed {
 		return s, v.Diagnose(ctx, c, unit, s)
 	}
 

@@ -72,12 +72,24 @@ func backends() *plugin.Registry[plugin.Backend] {
 func handlers() *plugin.Registry[handler.Handler] {
 	r := plugin.NewRegistry[handler.Handler]("handler")
 	pkgs := packages.New(managers())
-	for _, h := range []handler.Handler{
-		file.New(), file.NewLine(), file.NewBlock(), file.Link{}, file.NewDirectory(pkgs.Unowned),
-		kernel.Kmod{}, kernel.Sysctl{},
-		pkgs, service.New(), user.Handler{}, user.Group{},
-		shell.New(), download.New(), mount.Handler{}, mount.Swap{},
-	} {
+	builtIn := []handler.Handler{
+		file.New(),
+		file.NewLine(),
+		file.NewBlock(),
+		file.Link{},
+		file.NewDirectory(pkgs.Unowned),
+		kernel.Kmod{},
+		kernel.Sysctl{},
+		pkgs,
+		service.New(),
+		user.Handler{},
+		user.Group{},
+		shell.New(),
+		download.New(),
+		mount.Handler{},
+		mount.Swap{},
+	}
+	for _, h := range builtIn {
 		r.Register(h.Name(), h)
 	}
 

@@ -50,7 +50,10 @@ func (Handler) Validate(params map[string]string) error {
 // makes no request.
 func (Handler) Observe(ctx context.Context, l handler.Request) (declared, observed drift.State, err error) {
 	w, err := read(l.Values())
-	if err := cmp.Or(err, ctx.Err()); err != nil {
+	if err != nil {
+		return nil, nil, err
+	}
+	if err := ctx.Err(); err != nil {
 		return nil, nil, err
 	}
 
@@ -90,8 +93,12 @@ func (Handler) Observe(ctx context.Context, l handler.Request) (declared, observ
 // Ensure downloads the source unless the result is in place.
 func (h Handler) Ensure(ctx context.Context, c handler.Call) (changed bool, err error) {
 	declared, observed, err := h.Observe(ctx, c.Request)
+	if err != nil {
+		return false, err
+	}
+
 	report := drift.Compare(declared, observed)
-	if err := cmp.Or(err, report.Refusal()); err != nil || report.InSync() {
+	if err := report.Refusal(); err != nil || report.InSync() {
 		return false, err
 	}
 

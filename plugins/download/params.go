@@ -127,11 +127,11 @@ func read(v *handler.Values) (desired, error) {
 
 	if value, ok := v.Get("include"); ok {
 		w.include = handler.List(value)
-		if len(w.include) == 0 ||
-			slices.ContainsFunc(w.include, func(p string) bool {
-				_, err := path.Match(p, "")
-				return err != nil
-			}) {
+		hasBadPattern := slices.ContainsFunc(w.include, func(pattern string) bool {
+			_, err := path.Match(pattern, "")
+			return err != nil
+		})
+		if len(w.include) == 0 || hasBadPattern {
 			v.Fail("include", `%s is not a list of glob patterns, such as "bin/*"`, v.Show(value))
 		}
 	}

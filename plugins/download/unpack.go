@@ -140,9 +140,10 @@ func (h Handler) ensureArchive(ctx context.Context, w desired, tree *host.Tree) 
 func (w desired) selected(name string) string {
 	parts := strings.Split(path.Clean(name), "/")
 	name = path.Join(parts[min(w.strip, len(parts)):]...)
-	if name == "." ||
-		(w.include != nil &&
-			!slices.ContainsFunc(w.include, func(pattern string) bool { return includes(pattern, name) })) {
+
+	excluded := w.include != nil &&
+		!slices.ContainsFunc(w.include, func(pattern string) bool { return includes(pattern, name) })
+	if name == "." || excluded {
 		return ""
 	}
 

@@ -142,8 +142,10 @@ func purgeUnsafeReason(dir string) string {
 // With purge, "unmanaged" lists what would be removed.
 func (d Directory) Observe(ctx context.Context, c handler.Request) (declared, observed drift.State, err error) {
 	w, purge, err := readDirectory(&params{c.Values()})
-	err = cmp.Or(err, ctx.Err())
 	if err != nil {
+		return nil, nil, err
+	}
+	if err := ctx.Err(); err != nil {
 		return nil, nil, err
 	}
 
@@ -235,7 +237,11 @@ func (w desired) directoryRefusal(files *host.View) error {
 			return fmt.Errorf("remove %s: it is not empty: remove its contents first, such as %s", w.path, names[0])
 		}
 
-		return cmp.Or(err, files.CanRemove(w.path))
+		if err != nil {
+			return err
+		}
+
+		return files.CanRemove(w.path)
 	}
 
 	a, err := w.attr(files, false)
@@ -334,8 +340,10 @@ func (d Directory) unmanaged(ctx context.Context, l handler.Request, dir string)
 // then removes unmanaged files, and names them in a note.
 func (d Directory) Ensure(ctx context.Context, c handler.Call) (changed bool, err error) {
 	w, purge, err := readDirectory(&params{c.Values()})
-	err = cmp.Or(err, ctx.Err())
 	if err != nil {
+		return false, err
+	}
+	if err := ctx.Err(); err != nil {
 		return false, err
 	}
 
@@ -364,14 +372,15 @@ func (d Directory) Ensure(ctx context.Context, c handler.Call) (changed bool, er
 	}
 
 	for _, s := range strays {
-		err = cmp.Or(err, ctx.Err())
+		if err == nil {
+			err = ctx.Err()
+		}
 		if err != nil {
 			break
 		}
 
-		if now, err := c.Files.Lstat(s.path); err != nil ||
-			now.Inode() != s.Inode() ||
-			!now.ModTime().Equal(s.ModTime()) {
+		now, statErr := c.Files.Lstat(s.path)
+		if statErr != nil || now.Inode() != s.Inode() || !now.ModTime().Equal(s.ModTime()) {
 			continue // someone has just replaced it, such as a package manager
 		}
 

@@ -84,7 +84,10 @@ func readLine(p *params) (filePart, error) {
 	l.match = p.pattern("match")
 	l.position = p.position()
 	_, l.replace = p.Params["replace"]
-	l.all = p.Flag("all") || (p.Params["all"] == "" && (l.absent || l.replace))
+
+	allByDefault := l.absent || l.replace
+	l.all = p.Flag("all") || (p.Params["all"] == "" && allByDefault)
+
 	_, text := p.Params["line"]
 	_, match := p.Params["match"]
 	value, known := p.Get("line")
@@ -108,9 +111,8 @@ func readLine(p *params) (filePart, error) {
 var groupReference = regexp.MustCompile(`\$(?:\$|\{?(\w+))`)
 
 func (p *params) replacement(l line) string {
-	if p.Params["match"] == "" ||
-		l.absent ||
-		p.Params["line"]+p.Params["after"]+p.Params["before"]+p.Params["create"] != "" {
+	insertsLine := p.Params["line"]+p.Params["after"]+p.Params["before"]+p.Params["create"] != ""
+	if p.Params["match"] == "" || l.absent || insertsLine {
 		p.Fail("replace", "requires match, and cannot be combined with line, after, before, create or ensure: absent")
 	}
 
@@ -123,7 +125,11 @@ func (p *params) replacement(l line) string {
 	valid := !strings.Contains(text, `\1`)
 	for _, ref := range groupReference.FindAllStringSubmatch(text, -1) {
 		n, err := strconv.Atoi(ref[1])
-		valid = valid && (ref[1] == "" || (err == nil && n <= l.match.NumSubexp()) || l.match.SubexpIndex(ref[1]) >= 0)
+		numbered := err == nil && n <= l.match.NumSubexp()
+		named := l.match.SubexpIndex(ref[1]) >= 0
+		if ref[1] != "" && !numbered && !named {
+			valid = false
+		}
 	}
 
 	if !valid {
@@ -173,9 +179,12 @@ func (l line) declared() (name, value string) { return "line", l.text }
 func (l line) edit(t text) (edited text, at []int, err error) {
 	if l.match == nil {
 		at = t.find(func(line string) bool { return line == l.text })
-	} else if at = t.find(l.match.MatchString); len(at) > 1 && !l.all {
-		return nil, at, fmt.Errorf("%s match, and only one may: make match more exact, or set all to true",
-			lineNumbers(at))
+	} else {
+		at = t.find(l.match.MatchString)
+		if len(at) > 1 && !l.all {
+			return nil, at, fmt.Errorf("%s match, and only one may: make match more exact, or set all to true",
+				lineNumbers(at))
+		}
 	}
 
 	switch {

@@ -76,7 +76,8 @@ func readLink(p *params) (symlink, error) {
 		p.Fail("target", `is missing: specify the symlink's target, as in target: "/usr/share/zoneinfo/UTC"`)
 	case strings.ContainsRune(target, 0), len(target) >= maxPath:
 		p.Fail("target", "contains a NUL byte, or is longer than %d bytes", maxPath-1)
-	case ok && l.path != "" && (path.Clean(target) == l.path || path.Join(path.Dir(l.path), target) == l.path):
+	case !ok || l.path == "":
+	case path.Clean(target) == l.path, path.Join(path.Dir(l.path), target) == l.path:
 		p.Fail("target", "equals path, so the symlink would point to itself")
 	}
 

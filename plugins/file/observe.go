@@ -268,12 +268,14 @@ func shared(info host.Info) any {
 
 // octal formats a mode as for chmod(1), special bits included.
 func octal(m fs.FileMode) string {
-	n := m.Perm()
-	for bit, value := range map[fs.FileMode]fs.FileMode{
+	specialBits := map[fs.FileMode]fs.FileMode{
 		fs.ModeSetuid: 0o4000,
 		fs.ModeSetgid: 0o2000,
 		fs.ModeSticky: 0o1000,
-	} {
+	}
+
+	n := m.Perm()
+	for bit, value := range specialBits {
 		if m&bit != 0 {
 			n |= value
 		}

@@ -2,7 +2,6 @@ package file
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"fmt"
 
@@ -36,7 +35,10 @@ func (read partHandler) Validate(values map[string]string) error {
 // Observe returns one field for the part, nil if the file does not contain it.
 func (read partHandler) Observe(ctx context.Context, l handler.Request) (declared, observed drift.State, err error) {
 	p, err := read(&params{l.Values()})
-	if err := cmp.Or(err, ctx.Err()); err != nil {
+	if err != nil {
+		return nil, nil, err
+	}
+	if err := ctx.Err(); err != nil {
 		return nil, nil, err
 	}
 
@@ -48,7 +50,10 @@ func (read partHandler) Observe(ctx context.Context, l handler.Request) (declare
 // its owner, mode or labels.
 func (read partHandler) Ensure(ctx context.Context, c handler.Call) (changed bool, err error) {
 	p, err := read(&params{c.Values()})
-	if err := cmp.Or(err, ctx.Err()); err != nil {
+	if err != nil {
+		return false, err
+	}
+	if err := ctx.Err(); err != nil {
 		return false, err
 	}
 

@@ -50,8 +50,11 @@ func (t text) join() []byte {
 // lines returns new lines with the same line ending as the first line of t.
 func (t text) lines(texts ...string) text {
 	end := "\n"
-	if len(t) > 0 && (t[0].end == "\r\n" || (t[0].end == "" && strings.HasSuffix(t[0].text, "\r"))) {
-		end = "\r\n"
+	if len(t) > 0 {
+		endsInCR := t[0].end == "" && strings.HasSuffix(t[0].text, "\r")
+		if t[0].end == "\r\n" || endsInCR {
+			end = "\r\n"
+		}
 	}
 
 	fresh := make(text, len(texts))

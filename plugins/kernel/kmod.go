@@ -125,7 +125,10 @@ func (m module) options(sensitive bool) config {
 // Observe returns the fields "options" and "boot" for the two files, and "loaded".
 func (Kmod) Observe(ctx context.Context, l handler.Request) (declared, observed drift.State, err error) {
 	m, err := readModule(l.Values())
-	if err := cmp.Or(err, ctx.Err()); err != nil {
+	if err != nil {
+		return nil, nil, err
+	}
+	if err := ctx.Err(); err != nil {
 		return nil, nil, err
 	}
 
@@ -209,7 +212,12 @@ func (m module) override(files *host.View) (file string, err error) {
 
 	own := path.Base(m.options(false).path)
 	want := parseParameters(m.parameters)
-	include := func(name string) bool { return (m.absent && name < own) || (!m.absent && name > own) }
+	include := func(name string) bool {
+		if m.absent {
+			return name < own
+		}
+		return name > own
+	}
 
 	err = eachConfigFile(files, "modprobe", include, func(name, text string) {
 		for line := range strings.Lines(strings.ReplaceAll(text, "\\\n", "")) {
@@ -218,9 +226,8 @@ func (m module) override(files *host.View) (file string, err error) {
 				continue
 			}
 
-			if m.absent &&
-				f[0] == "install" &&
-				(len(f) > 3 || !slices.Contains([]string{"true", "false"}, path.Base(f[2]))) {
+			doesNothing := len(f) == 3 && slices.Contains([]string{"true", "false"}, path.Base(f[2]))
+			if m.absent && f[0] == "install" && !doesNothing {
 				file = name
 			}
 
@@ -349,12 +356,18 @@ func (m module) builtIn(files *host.View) (bool, error) {
 // file stays.
 func (Kmod) Ensure(ctx context.Context, c handler.Call) (changed bool, err error) {
 	m, err := readModule(c.Values())
-	if err := cmp.Or(err, ctx.Err()); err != nil {
+	if err != nil {
+		return false, err
+	}
+	if err := ctx.Err(); err != nil {
 		return false, err
 	}
 
 	declared, observed, err := m.observe(c.Request)
-	if err := cmp.Or(err, drift.Compare(declared, observed).Refusal()); err != nil {
+	if err != nil {
+		return false, err
+	}
+	if err := drift.Compare(declared, observed).Refusal(); err != nil {
 		return false, err
 	}
 
@@ -369,7 +382,8 @@ func (Kmod) Ensure(ctx context.Context, c handler.Call) (changed bool, err error
 		// modprobe -r would also unload the modules that this one used.
 		changed, err = m.probe(ctx, c, "rmmod")
 		exit, ok := errors.AsType[*command.ExitError](err)
-		if ok && (strings.Contains(exit.Stderr, "is in use") || strings.Contains(exit.Stderr, "resource busy")) {
+		inUse := ok && (strings.Contains(exit.Stderr, "is in use") || strings.Contains(exit.Stderr, "resource busy"))
+		if inUse {
 			err = nil
 			reboot = &handler.RebootRequiredError{Reason: "module " + m.name + " is in use"}
 		}

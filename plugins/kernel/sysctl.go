@@ -74,7 +74,12 @@ func assignments(params map[string]string) iter.Seq2[string, string] {
 		for line := range strings.Lines(params["values"]) {
 			line = strings.TrimSpace(line)
 			key, value, _ := strings.Cut(line, "=")
-			if line != "" && line[0] != '#' && line[0] != ';' && !yield(strings.TrimSpace(key), value) {
+			isComment := strings.HasPrefix(line, "#") || strings.HasPrefix(line, ";")
+			if line == "" || isComment {
+				continue
+			}
+
+			if !yield(strings.TrimSpace(key), value) {
 				return
 			}
 		}
@@ -219,7 +224,10 @@ func (s sysctl) config(sensitive bool) config {
 // running kernel. With values they are below each key.
 func (Sysctl) Observe(ctx context.Context, l handler.Request) (declared, observed drift.State, err error) {
 	list, err := readSysctls(l.Values())
-	if err := cmp.Or(err, ctx.Err()); err != nil {
+	if err != nil {
+		return nil, nil, err
+	}
+	if err := ctx.Err(); err != nil {
 		return nil, nil, err
 	}
 
@@ -325,9 +333,12 @@ func (s sysctl) observe(ctx context.Context, l handler.Request, snap snapshot) (
 // isUnknownKey recognises the messages of procps and BusyBox.
 func isUnknownKey(err error) bool {
 	exit, ok := errors.AsType[*command.ExitError](err)
-	return ok &&
-		((strings.Contains(exit.Stderr, "cannot stat /proc/sys/") && strings.Contains(exit.Stderr, "No such file")) ||
-			strings.Contains(exit.Stderr, "is an unknown key"))
+	if !ok {
+		return false
+	}
+
+	noFile := strings.Contains(exit.Stderr, "cannot stat /proc/sys/") && strings.Contains(exit.Stderr, "No such file")
+	return noFile || strings.Contains(exit.Stderr, "is an unknown key")
 }
 
 // live returns the value of the running kernel. Only a command in the host's namespaces
@@ -384,7 +395,10 @@ func (s sysctl) find(text string) (value string, ok bool) {
 // the kernel refuses changes nothing.
 func (Sysctl) Ensure(ctx context.Context, c handler.Call) (changed bool, err error) {
 	list, err := readSysctls(c.Values())
-	if err := cmp.Or(err, ctx.Err()); err != nil {
+	if err != nil {
+		return false, err
+	}
+	if err := ctx.Err(); err != nil {
 		return false, err
 	}
 
@@ -411,10 +425,11 @@ func (s sysctl) ensure(ctx context.Context, c handler.Call) (changed bool, err e
 
 	if !loaded && s.lockedUntilReboot(ctx, c.Run) {
 		changed, err = s.config(c.Sensitive).write(ctx, c.Tree, nil)
-		return changed, cmp.Or(
-			err,
-			error(&handler.RebootRequiredError{Reason: "the running kernel has locked " + s.key.String()}),
-		)
+		if err != nil {
+			return changed, err
+		}
+
+		return changed, &handler.RebootRequiredError{Reason: "the running kernel has locked " + s.key.String()}
 	}
 
 	load := func(ctx context.Context, path string) error {

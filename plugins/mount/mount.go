@@ -134,7 +134,10 @@ func (e entry) has(options ...string) bool {
 // Observe returns the fields "fstab" and "live".
 func (Handler) Observe(ctx context.Context, l handler.Request) (declared, observed drift.State, err error) {
 	m, err := readMount(l.Values())
-	if err := cmp.Or(err, ctx.Err()); err != nil {
+	if err != nil {
+		return nil, nil, err
+	}
+	if err := ctx.Err(); err != nil {
 		return nil, nil, err
 	}
 
@@ -144,8 +147,12 @@ func (Handler) Observe(ctx context.Context, l handler.Request) (declared, observ
 
 func (m mount) observe(ctx context.Context, l handler.Request) (o observation, err error) {
 	booted, err := isBooted(l.Files)
-	t, readErr := readFstab(l.Files)
-	if err := cmp.Or(err, readErr); err != nil {
+	if err != nil {
+		return o, err
+	}
+
+	t, err := readFstab(l.Files)
+	if err != nil {
 		return o, err
 	}
 
@@ -243,7 +250,7 @@ func (m mount) sameSource(ctx context.Context, l handler.Request, top entry) (bo
 		out, err := query(ctx, l.Query, "stat", "-L", "-c", "%d:%i", "--", m.source, m.path)
 		source, target, _ := strings.Cut(out, "\n")
 		return source == target, err
-	case m.fstype != "auto" && m.fstype != top.fstype && (m.fstype != "nfs" || top.fstype != "nfs4"):
+	case !m.acceptsType(top.fstype):
 		return false, nil
 	case !strings.ContainsAny(m.source+top.source, "/=") &&
 		slices.Contains([]string{"tmpfs", "bpf", "hugetlbfs", "proc"}, m.fstype):
@@ -281,17 +288,29 @@ func (m mount) missingFlags(top entry) (missing []string) {
 	return missing
 }
 
+// acceptsType reports whether a file system of the given type can be the declared one.
+func (m mount) acceptsType(fstype string) bool {
+	negotiated := m.fstype == "nfs" && fstype == "nfs4"
+	return m.fstype == "auto" || m.fstype == fstype || negotiated
+}
+
 // Ensure changes the running system first, so that an entry that does not work never reaches
 // fstab, where it could stop the next boot.
 func (Handler) Ensure(ctx context.Context, c handler.Call) (changed bool, err error) {
 	m, err := readMount(c.Values())
-	if err := cmp.Or(err, ctx.Err()); err != nil {
+	if err != nil {
+		return false, err
+	}
+	if err := ctx.Err(); err != nil {
 		return false, err
 	}
 
 	c.Query = c.Run // without a cache
 	o, err := m.observe(ctx, c.Request)
-	if err := cmp.Or(err, o.report().Refusal()); err != nil || o.report().InSync() {
+	if err != nil {
+		return false, err
+	}
+	if err := o.report().Refusal(); err != nil || o.report().InSync() {
 		return false, err
 	}
 

@@ -75,7 +75,10 @@ func readSwap(v *handler.Values) (swap, error) {
 // Observe returns the fields "fstab" and "live".
 func (Swap) Observe(ctx context.Context, l handler.Request) (declared, observed drift.State, err error) {
 	s, err := readSwap(l.Values())
-	if err := cmp.Or(err, ctx.Err()); err != nil {
+	if err != nil {
+		return nil, nil, err
+	}
+	if err := ctx.Err(); err != nil {
 		return nil, nil, err
 	}
 
@@ -86,8 +89,12 @@ func (Swap) Observe(ctx context.Context, l handler.Request) (declared, observed 
 // observe also returns the declared areas that are active, with their priorities.
 func (s swap) observe(ctx context.Context, l handler.Request) (o observation, active map[string]string, err error) {
 	booted, err := isBooted(l.Files)
-	t, readErr := readFstab(l.Files)
-	if err := cmp.Or(err, readErr); err != nil {
+	if err != nil {
+		return o, nil, err
+	}
+
+	t, err := readFstab(l.Files)
+	if err != nil {
 		return o, nil, err
 	}
 
@@ -190,13 +197,19 @@ func (s swap) active(ctx context.Context, l handler.Request) (areas map[string]s
 // Ensure changes the running system, and then fstab.
 func (Swap) Ensure(ctx context.Context, c handler.Call) (changed bool, err error) {
 	s, err := readSwap(c.Values())
-	if err := cmp.Or(err, ctx.Err()); err != nil {
+	if err != nil {
+		return false, err
+	}
+	if err := ctx.Err(); err != nil {
 		return false, err
 	}
 
 	c.Query = c.Run // without a cache
 	o, areas, err := s.observe(ctx, c.Request)
-	if err := cmp.Or(err, o.report().Refusal()); err != nil {
+	if err != nil {
+		return false, err
+	}
+	if err := o.report().Refusal(); err != nil {
 		return false, err
 	}
 

@@ -64,8 +64,10 @@ func (apk) Installed(ctx context.Context, l handler.Request, name string) (State
 
 	for word := range strings.FieldsSeq(string(world)) {
 		rest, ok := strings.CutPrefix(word, name)
+		otherPackage := !ok || (rest != "" && !strings.Contains("=<>~@", rest[:1]))
+
 		switch {
-		case !s.Present || !ok || (rest != "" && !strings.Contains("=<>~@", rest[:1])):
+		case !s.Present || otherPackage:
 		case begun != "" && rest == "="+begun:
 			s.Broken = "pinned by an interrupted run"
 		default:

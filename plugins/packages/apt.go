@@ -212,9 +212,10 @@ func (apt) Do(ctx context.Context, c handler.Call, change Change) error {
 
 		return err
 	case Install:
-		if !slices.ContainsFunc(change.Items, func(i Item) bool {
+		needsInstall := slices.ContainsFunc(change.Items, func(i Item) bool {
 			return i.Current.Broken != dependency || i.Current.Version != i.Version
-		}) {
+		})
+		if !needsInstall {
 			return do(change.names("apt-mark", "manual", "--")...)
 		}
 

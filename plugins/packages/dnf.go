@@ -195,7 +195,8 @@ func (d dnf) install(ctx context.Context, l handler.Request, change Change, run 
 		}
 
 		plan, err := d.query(ctx, l, change.specs("-", "--assumeno", verb, "--")...)
-		if err != nil && (!exited(err, 1) || !strings.Contains(plan, "Transaction Summary")) {
+		declined := exited(err, 1) && strings.Contains(plan, "Transaction Summary")
+		if err != nil && !declined {
 			return err
 		}
 

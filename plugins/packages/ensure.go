@@ -66,7 +66,8 @@ func (j *job) run(ctx context.Context) error {
 	action := map[bool]Action{true: Hold, false: Unhold}[*hold]
 
 	wrong := func(f packageState) bool {
-		return f.Present && f.Held != *hold && (err == nil || slices.Contains(held, f.pin.name))
+		wanted := err == nil || slices.Contains(held, f.pin.name)
+		return f.Present && f.Held != *hold && wanted
 	}
 
 	if change := j.selection(action, wrong); change.Items != nil {
@@ -170,9 +171,8 @@ func (j *job) change(ctx context.Context) error {
 	}
 
 	// apt keeps a package automatic when it only changes its version.
-	if slices.ContainsFunc(j.found, func(f packageState) bool { return f.Broken == dependency }) &&
-		!j.want.absent &&
-		!j.marked {
+	stillAutomatic := slices.ContainsFunc(j.found, func(f packageState) bool { return f.Broken == dependency })
+	if stillAutomatic && !j.want.absent && !j.marked {
 		j.marked = true
 		return j.change(ctx)
 	}

@@ -154,7 +154,8 @@ func holder(files *host.View, m Manager) (who string) {
 		}
 
 		// An unprivileged pod may not see what a pacman has open.
-		if who == "" && m.LockFile != "" && readErr != nil && !host.IsMissing(readErr) && string(name) == "pacman" {
+		hidden := readErr != nil && !host.IsMissing(readErr)
+		if who == "" && m.LockFile != "" && hidden && string(name) == "pacman" {
 			who = fmt.Sprintf("process %s (%s)", pid, name)
 		}
 	}

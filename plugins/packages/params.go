@@ -131,8 +131,9 @@ func readPins(v *handler.Values) (pins []pin) {
 // accepts reports whether a version is as requested. An epoch that is left out matches
 // any, since not all that print versions print it.
 func (w pin) accepts(version string) bool {
-	_, bare, epoch := strings.Cut(version, ":")
-	return w.matches(version) || (epoch && !strings.Contains(w.version, ":") && w.matches(bare))
+	_, bare, hasEpoch := strings.Cut(version, ":")
+	ignoresEpoch := hasEpoch && !strings.Contains(w.version, ":")
+	return w.matches(version) || (ignoresEpoch && w.matches(bare))
 }
 
 func (w pin) matches(version string) bool {

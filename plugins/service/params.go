@@ -1,7 +1,6 @@
 package service
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -133,7 +132,8 @@ func (w desired) all(value any) fields {
 func (l fields) differs(before fields) bool {
 	for setting, field := range l {
 		_, unknown := field.Value.(drift.Unknown)
-		if !unknown && (field.Value != before[setting].Value || field.Display != before[setting].Display) {
+		differs := field.Value != before[setting].Value || field.Display != before[setting].Display
+		if !unknown && differs {
 			return true
 		}
 	}
@@ -193,5 +193,9 @@ func (w desired) outcome(setting string, now fields, failed error, at time.Time)
 		return nil
 	}
 
-	return cmp.Or(w.inProgress(setting, now, at), failed)
+	if err := w.inProgress(setting, now, at); err != nil {
+		return err
+	}
+
+	return failed
 }

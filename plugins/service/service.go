@@ -107,7 +107,8 @@ func (w desired) states(found fields) (declared, observed drift.State) {
 
 		skip, ok := field.Value.(drift.Skip)
 		if ok {
-			skip.Value, to = to, skip
+			skip.Value = to
+			to = skip
 		} else {
 			field.Path = path
 			observed = append(observed, field)

@@ -174,7 +174,8 @@ func fileState(ctx context.Context, l handler.Request, unit string) (string, err
 	of := states[name+"@"+path.Ext(unit)]
 	state := states[unit]
 
-	if state != "" || instance == "" || of == "" || of == "static" || strings.HasPrefix(of, "masked") {
+	templateDecides := of == "" || of == "static" || strings.HasPrefix(of, "masked")
+	if state != "" || instance == "" || templateDecides {
 		return cmp.Or(state, of), nil
 	}
 
@@ -258,7 +259,9 @@ func (s *systemdManager) active(ctx context.Context, l handler.Request, w desire
 	if l.Verifier.CrashLooping(client.ParseState(unit)) {
 		field.Value = crashLooping
 	}
-	if field.Value != false || !w.wants(active, true) || (!loaded && file == "") {
+
+	missing := !loaded && file == ""
+	if field.Value != false || !w.wants(active, true) || missing {
 		return field, loaded
 	}
 

@@ -124,7 +124,8 @@ func read(v *handler.Values) (desired, error) {
 
 	for _, key := range []string{"command", "unless", "onChange", "undo"} {
 		value, ok := v.Get(key)
-		if ok && (len(handler.List(value)) == 0 || len(value) > maxScript || strings.ContainsRune(value, 0)) {
+		invalid := len(handler.List(value)) == 0 || len(value) > maxScript || strings.ContainsRune(value, 0)
+		if ok && invalid {
 			v.Fail(key, "must not be empty, exceed %d bytes or contain a NUL byte", maxScript)
 		}
 	}
@@ -139,7 +140,10 @@ func read(v *handler.Values) (desired, error) {
 // Observe returns the field "state", which is "done" unless the command has to run.
 func (h Handler) Observe(ctx context.Context, l handler.Request) (declared, observed drift.State, err error) {
 	w, err := read(l.Values())
-	if err := cmp.Or(err, ctx.Err()); err != nil {
+	if err != nil {
+		return nil, nil, err
+	}
+	if err := ctx.Err(); err != nil {
 		return nil, nil, err
 	}
 
@@ -229,9 +233,12 @@ func (w desired) due(ctx context.Context, l handler.Request) (reason string, err
 func (h Handler) Ensure(ctx context.Context, c handler.Call) (changed bool, err error) {
 	c.Query = c.Run // without a cache
 	declared, observed, err := h.Observe(ctx, c.Request)
-	report := drift.Compare(declared, observed)
+	if err != nil {
+		return false, err
+	}
 
-	if err := cmp.Or(err, report.Refusal()); err != nil || report.InSync() {
+	report := drift.Compare(declared, observed)
+	if err := report.Refusal(); err != nil || report.InSync() {
 		return false, err
 	}
 

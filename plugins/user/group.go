@@ -1,7 +1,6 @@
 package user
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -90,7 +89,10 @@ func readGroup(v *handler.Values) (desiredGroup, error) {
 // Observe returns the field "group", and "gid" if it is declared.
 func (Group) Observe(ctx context.Context, l handler.Request) (declared, observed drift.State, err error) {
 	g, err := readGroup(l.Values())
-	if err := cmp.Or(err, ctx.Err()); err != nil {
+	if err != nil {
+		return nil, nil, err
+	}
+	if err := ctx.Err(); err != nil {
 		return nil, nil, err
 	}
 
@@ -137,8 +139,12 @@ func (Group) Observe(ctx context.Context, l handler.Request) (declared, observed
 // Ensure creates or removes the group.
 func (h Group) Ensure(ctx context.Context, c handler.Call) (changed bool, err error) {
 	declared, observed, err := h.Observe(ctx, c.Request)
+	if err != nil {
+		return false, err
+	}
+
 	report := drift.Compare(declared, observed)
-	if err := cmp.Or(err, report.Refusal()); err != nil || report.InSync() {
+	if err := report.Refusal(); err != nil || report.InSync() {
 		return false, err
 	}
 

@@ -204,7 +204,7 @@ func readKeys(files *host.View, entry []string, want []accounts.Key) (k keyFile)
 		case err != nil:
 			k.err = err
 			return k
-		case (info.UID != k.uid && (info.UID != 0 || info.Mode()&readers == 0)) || info.Mode()&0o022 != 0:
+		case info.Mode()&0o022 != 0, info.UID != k.uid && (info.UID != 0 || info.Mode()&readers == 0):
 			k.modes = fmt.Sprintf("%s has mode %04o and belongs to user %d", name, info.Mode().Perm(), info.UID)
 			if name == home {
 				k.refusal = "sshd ignores the keys, since " + k.modes + ": correct its owner, or run chmod go-w on it"

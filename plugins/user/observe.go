@@ -132,7 +132,12 @@ func (o *observation) checkSameNameGroup(w desired, groups accounts.List) (refus
 // may lack its owner and mode.
 func homeIncomplete(files *host.View, entry []string) bool {
 	info, err := files.Lstat(entry[homeField])
-	if err != nil || !info.IsDir() || (info.UID != 0 && strconv.Itoa(info.UID) != entry[uidField]) {
+	if err != nil || !info.IsDir() {
+		return false
+	}
+
+	ownedByOther := info.UID != 0 && strconv.Itoa(info.UID) != entry[uidField]
+	if ownedByOther {
 		return false
 	}
 

@@ -212,7 +212,10 @@ func read(v *handler.Values) (desired, error) {
 // Observe returns the field "user", and one for each declared property.
 func (Handler) Observe(ctx context.Context, l handler.Request) (declared, observed drift.State, err error) {
 	w, err := read(l.Values())
-	if err := cmp.Or(err, ctx.Err()); err != nil {
+	if err != nil {
+		return nil, nil, err
+	}
+	if err := ctx.Err(); err != nil {
 		return nil, nil, err
 	}
 
@@ -253,7 +256,10 @@ const noHome = 12
 // Ensure creates, changes or removes the user, and writes the SSH keys.
 func (Handler) Ensure(ctx context.Context, c handler.Call) (changed bool, err error) {
 	w, err := read(c.Values())
-	if err := cmp.Or(err, ctx.Err()); err != nil {
+	if err != nil {
+		return false, err
+	}
+	if err := ctx.Err(); err != nil {
 		return false, err
 	}
 

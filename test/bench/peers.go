@@ -11,8 +11,7 @@ import (
 // peers returns other programs of this kind for the same files of root. It prints the
 // missing ones.
 func peers(dir, root string) ([]*contender, error) {
-	var found []*contender
-	for _, p := range []struct {
+	candidates := []struct {
 		name    string
 		command string
 		file    string
@@ -25,7 +24,10 @@ func peers(dir, root string) ([]*contender, error) {
 			func(file string) []string {
 				return []string{"apply", "--confdir", dir + "/puppet", "--vardir", dir + "/puppet/var", file}
 			}},
-	} {
+	}
+
+	var found []*contender
+	for _, p := range candidates {
 		if _, err := exec.LookPath(p.command); err != nil {
 			fmt.Printf("| (%s is not installed: apt-get install %s) | | | |\n", p.command, p.name)
 			continue

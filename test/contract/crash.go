@@ -89,10 +89,10 @@ func Crash(t *testing.T, c Crashes) {
 	c.Check(t, dir)
 	name := t.Name()
 	for at, call := range undisturbed.Calls {
-		if c.Steps &&
-			at > 0 &&
+		betweenSteps := at > 0 &&
 			strings.HasPrefix(call, beforeStep) &&
-			strings.HasPrefix(undisturbed.Calls[at-1], afterStep) {
+			strings.HasPrefix(undisturbed.Calls[at-1], afterStep)
+		if c.Steps && betweenSteps {
 			continue
 		}
 

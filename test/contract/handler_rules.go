@@ -63,10 +63,11 @@ func (s *handlers) params(t *testing.T) {
 			t.Errorf("param %s has the default %q, which is none of %s", p.Name, p.Default, values)
 		}
 
-		if !slices.ContainsFunc(s.Good, func(g Good) bool {
-			_, used := g.Params[p.Name]
-			return used
-		}) {
+		used := slices.ContainsFunc(s.Good, func(g Good) bool {
+			_, ok := g.Params[p.Name]
+			return ok
+		})
+		if !used {
 			t.Errorf("param %s is used by no good case", p.Name)
 		}
 	}
@@ -433,7 +434,8 @@ func (s *handlers) failingQueries(t *testing.T, g Good) {
 		}
 
 		for i, f := range drift.Compare(declared, observed) {
-			if f.Verdict != drift.Unreadable && (i >= len(want) || f.Verdict != want[i].Verdict) {
+			unaffected := i < len(want) && f.Verdict == want[i].Verdict
+			if f.Verdict != drift.Unreadable && !unaffected {
 				t.Errorf("query %d failed and %v is %q", n, f.Path, f.Verdict)
 			}
 		}

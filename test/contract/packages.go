@@ -140,7 +140,8 @@ func PackageManager(t *testing.T, p Packages) {
 			switch {
 			case step.wantErr == "" && r.Err != nil:
 				t.Error(r.Err)
-			case step.wantErr != "" && (r.Err == nil || !strings.Contains(r.Err.Error(), step.wantErr)):
+			case step.wantErr == "":
+			case r.Err == nil, !strings.Contains(r.Err.Error(), step.wantErr):
 				t.Errorf("got error %v, want %s", r.Err, step.wantErr)
 			}
 

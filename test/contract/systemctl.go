@@ -54,9 +54,8 @@ func Systemctl(t *testing.T, run command.Runner, u SystemctlUnits) {
 			})
 
 			blocks := strings.Split(strings.TrimSuffix(string(out), "\n"), "\n\n")
-			if err != nil ||
-				blocks[0] != "Id=-.slice\nActiveState=active" ||
-				slices.Contains(blocks[1:], "Id="+u.Running+"\nActiveState=active") != (verb == "start") {
+			listed := slices.Contains(blocks[1:], "Id="+u.Running+"\nActiveState=active")
+			if err != nil || blocks[0] != "Id=-.slice\nActiveState=active" || listed != (verb == "start") {
 				t.Errorf("after a %s of %s: got %v and %q", verb, u.Running, err, blocks)
 			}
 		}

@@ -109,32 +109,33 @@ func (s Systemd) Run(ctx context.Context, c command.Cmd) (out []byte, err error)
 	if s.Plain {
 		restart := len(c.Argv) == 4 && slices.Equal(c.Argv[:3], []string{"systemctl", "restart", "--"})
 		show := len(c.Argv) == 6 && slices.Equal(c.Argv[:3], []string{"systemctl", "show", "-p"}) && c.Argv[4] == "--"
-		if (!restart && !show) || len(c.Env) > 0 || c.Stdin != nil || c.Unit != "" {
+		hasOptions := len(c.Env) > 0 || c.Stdin != nil || c.Unit != ""
+		if (!restart && !show) || hasOptions {
 			return nil, fmt.Errorf("run %s: only systemctl restart and show are allowed", c)
 		}
 	}
 
 	err = s.change(func(d *SystemdState) error {
 		argv := c.Argv
+		isShow := len(argv) >= 4 && slices.Equal(argv[:3], []string{"systemctl", "show", "-p"}) && c.Query
+		isUnitVerb := len(argv) == 4 && argv[0] == "systemctl" && argv[2] == "--"
+
 		switch {
 		case d.Chroot && argv[1] == "show":
 			out = []byte("Running in chroot, ignoring command 'show'\n")
 		case d.Chroot:
-		case len(argv) > 5 && slices.Equal(argv[:3], []string{"systemctl", "show", "-p"}) && argv[4] == "--" && c.Query:
+		case isShow && len(argv) > 5 && argv[4] == "--":
 			var blocks []string
 			for _, name := range d.match(argv[5:]) {
 				blocks = append(blocks, d.show(name, strings.Split(argv[3], ",")))
 			}
 
 			out = []byte(strings.Join(blocks, "\n"))
-		case len(argv) == 4 && slices.Equal(argv[:3], []string{"systemctl", "show", "-p"}) && c.Query:
+		case isShow && len(argv) == 4:
 			out = fmt.Appendf(nil, "Version=252\nUnitsLoadTimestampMonotonic=%d\n", d.Loads)
-		case len(argv) == 4 &&
-			argv[0] == "systemctl" &&
-			slices.Contains([]string{"start", "stop", "restart", "reload", "mask", "unmask"}, argv[1]) &&
-			argv[2] == "--":
+		case isUnitVerb && slices.Contains([]string{"start", "stop", "restart", "reload", "mask", "unmask"}, argv[1]):
 			return d.act(c, argv[1], argv[3])
-		case len(argv) == 4 && slices.Equal(argv[:3], []string{"systemctl", "reset-failed", "--"}):
+		case isUnitVerb && argv[1] == "reset-failed":
 			if d.unit(argv[3]) == nil {
 				return &command.ExitError{
 					Cmd:    c,

@@ -87,9 +87,8 @@ func targetFields(t *testing.T, ts []drift.Target) {
 		}
 
 		for i, l := range declared {
-			if slices.ContainsFunc(declared[:i], func(o drift.Field) bool {
-				return slices.Equal(o.Path, l.Path)
-			}) {
+			repeated := slices.ContainsFunc(declared[:i], func(o drift.Field) bool { return slices.Equal(o.Path, l.Path) })
+			if repeated {
 				t.Errorf("%s declares %v twice", x.ID(), l.Path)
 			}
 		}

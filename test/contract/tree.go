@@ -98,10 +98,19 @@ func (before Tree) Changed(after Tree) []string {
 // times and link counts of directories, and the directory /run/keel.
 func (before Tree) lasting(after Tree) []string {
 	return slices.DeleteFunc(before.Changed(after), func(path string) bool {
+		if path == "/run" || path == "/run/keel" || covers("/var/lib/keel", path) {
+			return true
+		}
+
 		was := strings.Fields(before[path])
 		is := strings.Fields(after[path])
-		return path == "/run" || path == "/run/keel" || covers("/var/lib/keel", path) ||
-			(len(was) == 6 && len(is) == 6 && was[0][0] == 'd' && was[0] == is[0] && was[2] == is[2] && was[3] == is[3])
+		if len(was) != 6 || len(is) != 6 {
+			return false
+		}
+
+		// A directory also changes when its entries do.
+		sameAttributes := was[0] == is[0] && was[2] == is[2] && was[3] == is[3]
+		return was[0][0] == 'd' && sameAttributes
 	})
 }
 

@@ -73,12 +73,13 @@ func newAuthority(dir string) (authority, error) {
 		return a, err
 	}
 
-	for name, data := range map[string][]byte{
+	files := map[string][]byte{
 		"ca.crt":     a.pem,
 		"ca.key":     caKey,
 		"server.crt": serverCert,
 		"server.key": serverKey,
-	} {
+	}
+	for name, data := range files {
 		if err := os.WriteFile(filepath.Join(dir, name), data, 0o600); err != nil {
 			return a, err
 		}

@@ -123,7 +123,8 @@ func (s *Server) InstallCRDs(t testing.TB, dir string) {
 		Await(t, resource+" can be listed", func() bool {
 			err := s.Do(t.Context(), s.Admin(), http.MethodGet, "/apis/keel.tlspu.io/v1alpha1/"+resource, nil, nil)
 			status := (*StatusError)(nil)
-			return err == nil || (errors.As(err, &status) && status.Code == http.StatusNotFound) // not in dir
+			notInDir := errors.As(err, &status) && status.Code == http.StatusNotFound
+			return err == nil || notInDir
 		})
 	}
 }

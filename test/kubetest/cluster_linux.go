@@ -105,11 +105,15 @@ func (c *Cluster) startControlPlane(t testing.TB) {
 			ready: func(context.Context) error { return nil }, // starts while the nodes boot
 		}
 	}
-	for _, d := range []*Daemon{
-		s.Etcd, s.API, component("kube-scheduler"),
+
+	daemons := []*Daemon{
+		s.Etcd,
+		s.API,
+		component("kube-scheduler"),
 		component("kube-controller-manager", "--root-ca-file="+s.path("ca.crt"), "--use-service-account-credentials",
 			"--flex-volume-plugin-dir="+s.path("flex"), "--node-monitor-period=2s", "--node-monitor-grace-period=20s"),
-	} {
+	}
+	for _, d := range daemons {
 		d.argv = c.Switch.Argv(d.argv...)
 		t.Cleanup(d.Stop)
 

@@ -90,7 +90,11 @@ func newHost(o Options, disk string) (*Host, error) {
 
 	for path, file := range o.Links {
 		path = filepath.Join(disk, "upper", path)
-		if err := cmp.Or(os.MkdirAll(filepath.Dir(path), 0o755), os.Link(file, path)); err != nil {
+		if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
+			return nil, err
+		}
+
+		if err := os.Link(file, path); err != nil {
 			return nil, err
 		}
 	}

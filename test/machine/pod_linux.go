@@ -171,10 +171,14 @@ func (pod Pod) enter(pid int) error {
 		return fmt.Errorf("leave the mounts of the test: %w", err)
 	}
 
-	for _, ns := range []struct {
+	namespaces := []struct {
 		name string
 		flag int
-	}{{"pid", unix.CLONE_NEWPID}, {"mnt", unix.CLONE_NEWNS}} {
+	}{
+		{"pid", unix.CLONE_NEWPID},
+		{"mnt", unix.CLONE_NEWNS},
+	}
+	for _, ns := range namespaces {
 		f, err := os.Open(fmt.Sprintf("/proc/%d/ns/%s", pid, ns.name))
 		if err != nil {
 			return err

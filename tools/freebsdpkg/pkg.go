@@ -54,7 +54,7 @@ func write(out io.Writer, files fs.FS, version string, made time.Time, keel []by
 	}
 
 	content := []file{{"/usr/local/bin/keel", 0o555, keel}}
-	for _, f := range []struct {
+	packaged := []struct {
 		from string
 		to   string
 		mode int64
@@ -62,7 +62,8 @@ func write(out io.Writer, files fs.FS, version string, made time.Time, keel []by
 		{"rc.d/keel_controlplane", "/usr/local/etc/rc.d/keel_controlplane", 0o555},
 		{"rc.d/keel_jail_agent", "/usr/local/etc/rc.d/keel_jail_agent", 0o555},
 		{"pf.conf", "/usr/local/share/examples/keel/pf.conf", 0o444},
-	} {
+	}
+	for _, f := range packaged {
 		data, err := fs.ReadFile(files, f.from)
 		if err != nil {
 			return err

@@ -86,7 +86,11 @@ func hbaFields(line string) (fields [][]HBAName, ok bool) {
 		i := 0
 		in := false
 
-		for ; i < len(line) && (in || !strings.ContainsRune(" \t\r\n,#", rune(line[i]))); i++ {
+		for ; i < len(line); i++ {
+			if !in && strings.ContainsRune(" \t\r\n,#", rune(line[i])) {
+				break
+			}
+
 			switch {
 			case line[i] != '"':
 				b.WriteByte(line[i])
@@ -172,9 +176,8 @@ func hbaRule(fields [][]HBAName) (rule HBARule, what string) {
 	}
 
 	rule.Method = one()
-	if !slices.Contains(hbaMethods(), rule.Method) ||
-		(rule.Method == "peer" && rule.Type != "local") ||
-		(rule.Method == "cert" && rule.Type != "hostssl") {
+	wrongType := (rule.Method == "peer" && rule.Type != "local") || (rule.Method == "cert" && rule.Type != "hostssl")
+	if !slices.Contains(hbaMethods(), rule.Method) || wrongType {
 		return rule, "not an authentication method"
 	}
 

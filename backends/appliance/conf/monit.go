@@ -41,7 +41,8 @@ func ParseMonitSettings(text string) (settings []Directive) {
 
 	for i := 0; i+1 < len(tokens); i++ {
 		name := strings.ToLower(tokens[i])
-		if name == Include || (name == "daemon" && i > 0 && strings.EqualFold(tokens[i-1], "set")) {
+		followsSet := i > 0 && strings.EqualFold(tokens[i-1], "set")
+		if name == Include || (name == "daemon" && followsSet) {
 			settings = append(settings, Directive{Name: name, Args: []string{strings.Trim(tokens[i+1], `"'`)}})
 		}
 	}
@@ -81,9 +82,8 @@ func ParseMonitChecks(text string) (services []MonitService, err error) {
 				s.Target = strings.Trim(m[2], `"`)
 			}
 
-			if slices.ContainsFunc(services, func(o MonitService) bool {
-				return strings.EqualFold(o.Name, s.Name)
-			}) {
+			duplicate := slices.ContainsFunc(services, func(o MonitService) bool { return strings.EqualFold(o.Name, s.Name) })
+			if duplicate {
 				return nil, syntaxError(line, "duplicate service name")
 			}
 

@@ -66,7 +66,8 @@ func readNames(stanzas []Stanza) names {
 		}
 
 		name := s.Words[1]
-		if name != "lo" && !elsewhere[name] && (!logical[name] || n.start[name] != "") {
+		isInterface := !logical[name] || n.start[name] != ""
+		if name != "lo" && !elsewhere[name] && isInterface {
 			n.of[name] = append(n.of[name], name)
 		}
 	}
@@ -90,7 +91,8 @@ func (n *names) match(stanzas []Stanza, pattern, class string) {
 	pattern, ok := strings.CutPrefix(pattern, "/")
 	pattern, _, _ = strings.Cut(pattern, "/")
 	for _, s := range stanzas {
-		if ok && s.Words[0] == "iface" && len(s.Words) > 1 && globMatch(pattern, s.Words[1]) {
+		isInterface := s.Words[0] == "iface" && len(s.Words) > 1
+		if ok && isInterface && globMatch(pattern, s.Words[1]) {
 			n.begin(s.Words[1], class)
 		}
 	}

@@ -169,8 +169,10 @@ func (n Network) Interfaces(source, name string) []Interface {
 			}
 		}
 
-		ra := n.acceptRA != "no" &&
-			(n.acceptRA == "yes" || (!n.member && (n.linkLocal == "" || n.linkLocal == "yes" || n.linkLocal == "ipv6")))
+		hasLinkLocal := n.linkLocal == "" || n.linkLocal == "yes" || n.linkLocal == "ipv6"
+		raByDefault := n.acceptRA != "no" && !n.member && hasLinkLocal
+		ra := n.acceptRA == "yes" || raByDefault
+
 		switch {
 		case n.unmanaged:
 			i = Interface{

@@ -49,7 +49,8 @@ func redisWords(line string) (words []string, ok bool) {
 			}
 
 			inner, rest, closed := redisQuoted(line[1:], quote)
-			if !closed || (rest != "" && !strings.ContainsRune(Whitespace, rune(rest[0]))) {
+			endsWord := rest == "" || strings.ContainsRune(Whitespace, rune(rest[0]))
+			if !closed || !endsWord {
 				return nil, false
 			}
 
@@ -68,7 +69,7 @@ func redisQuoted(line string, quote byte) (inner, rest string, closed bool) {
 		switch {
 		case c == quote:
 			return b.String(), line[i+1:], true
-		case c != '\\' || i+1 == len(line) || (quote == '\'' && line[i+1] != '\''):
+		case c != '\\', i+1 == len(line), quote == '\'' && line[i+1] != '\'': // not an escape sequence
 			b.WriteByte(c)
 		case quote == '"' && line[i+1] == 'x' && i+3 < len(line) && isHex(line[i+2:i+4]):
 			n, _ := strconv.ParseUint(line[i+2:i+4], 16, 8)

@@ -41,10 +41,7 @@ func shellWord(text string) (word string, ok bool) {
 			quote = c
 		case quote != 0 && c == quote:
 			quote = 0
-		case c == '\\' &&
-			quote != '\'' &&
-			i+1 < len(text) &&
-			(quote == 0 || strings.IndexByte("\"\\$`", text[i+1]) >= 0):
+		case c == '\\' && i+1 < len(text) && isEscapable(text[i+1], quote):
 			i++
 			b.WriteByte(text[i])
 		default:
@@ -53,4 +50,16 @@ func shellWord(text string) (word string, ok bool) {
 	}
 
 	return b.String(), quote == 0
+}
+
+// isEscapable reports whether a backslash escapes c inside the given quote, which is 0 outside quotes.
+func isEscapable(c, quote byte) bool {
+	switch quote {
+	case 0:
+		return true
+	case '"':
+		return strings.IndexByte("\"\\$`", c) >= 0
+	default:
+		return false
+	}
 }

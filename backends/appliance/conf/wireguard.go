@@ -103,7 +103,8 @@ func (w *WireGuard) set(key, value string) (ok bool) {
 // command reads "wg set %i private-key FILE".
 func (w *WireGuard) command(line string) {
 	words := Words(line)
-	if len(words) == 5 && words[0] == "wg" && words[1] == "set" && words[3] == "private-key" {
+	isSet := len(words) == 5 && words[0] == "wg" && words[1] == "set"
+	if isSet && words[3] == "private-key" {
 		w.KeyFile = words[4]
 		return
 	}

@@ -84,9 +84,8 @@ func Targets(o Options) (all []drift.Planner) {
 	}
 
 	for _, t := range o.Diff {
-		if slices.Contains([]string{"network", "tls", "hub", "database", "appliance"}, t.ID()) &&
-			spec.Has(t.ID()) &&
-			!slices.Contains(o.Skip, t.ID()) {
+		reportOnly := slices.Contains([]string{"network", "tls", "hub", "database", "appliance"}, t.ID())
+		if reportOnly && spec.Has(t.ID()) && !slices.Contains(o.Skip, t.ID()) {
 			all = append(all, ReportOnly{t, covered})
 		}
 	}

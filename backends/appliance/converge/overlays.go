@@ -1,7 +1,6 @@
 package converge
 
 import (
-	"cmp"
 	"context"
 	"crypto/sha256"
 	"errors"
@@ -112,7 +111,8 @@ func planHooks(p *plan, overlay *manifest.Manifest, state string) error {
 
 	hooks = slices.DeleteFunc(hooks, func(name string) bool {
 		info, err := p.host.Files.Stat(name)
-		return !hookName.MatchString(path.Base(name)) || (err == nil && (info.IsDir() || info.Mode()&0o111 == 0))
+		notExecutable := err == nil && (info.IsDir() || info.Mode()&0o111 == 0)
+		return !hookName.MatchString(path.Base(name)) || notExecutable
 	})
 
 	timeout := defaultHookTimeout
@@ -125,8 +125,12 @@ func planHooks(p *plan, overlay *manifest.Manifest, state string) error {
 
 	digest := sha256.New()
 	for _, hook := range hooks {
+		if err := manifest.CheckHook(p.host, overlay.HookDir(), hook); err != nil {
+			return err
+		}
+
 		info, content, err := p.host.Files.Load(hook, true, 64<<20)
-		if err := cmp.Or(manifest.CheckHook(p.host, overlay.HookDir(), hook), err); err != nil {
+		if err != nil {
 			return err
 		}
 

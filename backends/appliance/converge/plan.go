@@ -41,19 +41,27 @@ type plan struct {
 
 type params = map[string]string
 
-func (p *plan) fail(err error) { p.err = cmp.Or(p.err, err) }
+// fail records the first error.
+func (p *plan) fail(err error) {
+	if p.err == nil {
+		p.err = err
+	}
+}
 
 // drifted reports whether diff found a field at or under path that is not in sync.
 func (p *plan) drifted(path ...string) bool {
 	return slices.ContainsFunc(p.report, func(f drift.Finding) bool {
-		return drift.Path(path).Covers(f.Path) && (f.Verdict == drift.Drift || f.Verdict == drift.Unreadable)
+		outOfSync := f.Verdict == drift.Drift || f.Verdict == drift.Unreadable
+		return outOfSync && drift.Path(path).Covers(f.Path)
 	})
 }
 
 // finish returns the steps.
 func (p *plan) finish(err error) []drift.Step {
 	if !p.generated {
-		err = cmp.Or(p.report.Refusal(), err)
+		if refusal := p.report.Refusal(); refusal != nil {
+			err = refusal
+		}
 	}
 
 	marker := observe.PendingFile(p.id)
@@ -133,7 +141,11 @@ func (t *task) runHandler(ctx context.Context, name string, values params, o dri
 
 	err = withTree(t.Env.Root, func(tree *host.Tree) error {
 		r = drift.Ensure(ctx, handler.NewHost(t.Env.Root, tree, t.Env.Run).Target(spec), o)
-		return cmp.Or(r.Before.Refusal(), r.Err)
+		if refusal := r.Before.Refusal(); refusal != nil {
+			return refusal
+		}
+
+		return r.Err
 	})
 
 	r.Err = err

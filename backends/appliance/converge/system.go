@@ -31,8 +31,7 @@ func planUser(ctx context.Context, p *plan) error {
 		}
 	}
 
-	var changed []string
-	for _, f := range []struct {
+	fields := []struct {
 		field string
 		param string
 		value string
@@ -40,8 +39,12 @@ func planUser(ctx context.Context, p *plan) error {
 		{"shell", "shell", p.spec.Text(at.Key("shell")...)},
 		{"groups", "groups", strings.Join(p.spec.Strings(at.Key("groups")...), ",")},
 		{"authorized_keys", "authorizedKeys", keys},
-	} {
-		if p.drifted(at.Key(f.field)...) || (create && p.spec.Has(at.Key(f.field)...)) {
+	}
+
+	var changed []string
+	for _, f := range fields {
+		declaredForNewUser := create && p.spec.Has(at.Key(f.field)...)
+		if p.drifted(at.Key(f.field)...) || declaredForNewUser {
 			values[f.param] = f.value
 			changed = append(changed, f.field)
 		}
@@ -72,7 +75,8 @@ func planTimezone(ctx context.Context, p *plan) error {
 	file := path.Join(system.ZoneInfo, zone)
 	_, data, _ := p.host.Files.Load(file, true, 1<<20)
 
-	if !bytes.HasPrefix(data, []byte("TZif")) && (p.host.Live || p.exists(system.ZoneInfo)) {
+	verifiable := p.host.Live || p.exists(system.ZoneInfo)
+	if verifiable && !bytes.HasPrefix(data, []byte("TZif")) {
 		return fmt.Errorf("%s is not a time zone: check the name, and that tzdata is installed", file)
 	}
 
@@ -142,8 +146,8 @@ func planAlerts(ctx context.Context, p *plan) error {
 	entry := ""
 	if !strings.EqualFold(address, "skip") {
 		entry = "root:    " + address
-		if !slices.Equal(conf.ParseAliases(entry)["root"].Recipients, []string{address}) ||
-			strings.IndexAny(address, "|/:") == 0 {
+		roundTrips := slices.Equal(conf.ParseAliases(entry)["root"].Recipients, []string{address})
+		if !roundTrips || strings.IndexAny(address, "|/:") == 0 {
 			return errors.New("the address has characters with a special meaning in /etc/aliases: use a plain address")
 		}
 

@@ -35,8 +35,8 @@ func (u Unit) Fixed() bool {
 // as in a restart loop, or that is enabled only until the next boot, is in neither state.
 func (u Unit) In(state string) bool {
 	if state == manifest.Enabled {
-		return (u.FileState == "enabled" || u.Fixed()) &&
-			slices.Contains([]string{"", "active", "reloading", "refreshing"}, u.Active)
+		enabled := u.FileState == "enabled" || u.Fixed()
+		return enabled && slices.Contains([]string{"", "active", "reloading", "refreshing"}, u.Active)
 	}
 
 	return !strings.HasPrefix(u.FileState, "enabled") && slices.Contains([]string{"", "inactive", "failed"}, u.Active)

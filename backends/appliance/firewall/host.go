@@ -62,7 +62,8 @@ func GuestBridges(h observe.Host) (bridges []string, problem *drift.Unknown) {
 		physical, _ := h.Exists(sysfs + port + "/device")
 		uevent := h.ReadFile(sysfs + port + "/uevent")
 
-		return !tap && (physical || !uevent.OK() || strings.Contains(uevent.Text, "DEVTYPE="))
+		mayLeadOutside := physical || !uevent.OK() || strings.Contains(uevent.Text, "DEVTYPE=")
+		return !tap && mayLeadOutside
 	}
 	for _, dir := range dirs {
 		name := path.Base(path.Dir(dir))
@@ -139,7 +140,11 @@ func sshAddresses(ctx context.Context, h observe.Host) ([]string, error) {
 
 	for _, line := range conf.Lines(sockets.Text) {
 		f := conf.Words(line)
-		if len(f) > 5 && (strings.Contains(f[5], `"sshd"`) || strings.Contains(f[5], `"dropbear"`)) {
+		if len(f) <= 5 {
+			continue
+		}
+
+		if process := f[5]; strings.Contains(process, `"sshd"`) || strings.Contains(process, `"dropbear"`) {
 			addresses = append(addresses, f[3])
 		}
 	}

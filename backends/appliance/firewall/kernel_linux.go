@@ -65,9 +65,12 @@ func Loaded() (Ruleset, error) {
 }
 
 func describeChain(c *nftables.Chain) string {
+	isInputFilter := c.Name == "input" && c.Type == nftables.ChainTypeFilter
+	isBaseChain := c.Policy != nil && c.Hooknum != nil
+	hooked := isBaseChain && *c.Hooknum == *nftables.ChainHookInput && *c.Priority == *nftables.ChainPriorityFilter
+
 	switch {
-	case c.Name != "input" || c.Type != nftables.ChainTypeFilter || c.Policy == nil || c.Hooknum == nil ||
-		*c.Hooknum != *nftables.ChainHookInput || *c.Priority != *nftables.ChainPriorityFilter:
+	case !isInputFilter || !hooked:
 		return fmt.Sprintf("# chain %s, with another name, type, hook or priority", c.Name)
 	case *c.Policy != nftables.ChainPolicyDrop:
 		return strings.Replace(inputChain, "drop", "accept", 1)

@@ -143,8 +143,11 @@ func (c Catalog) Resolve(m *Manifest) (*Chain, error) {
 	var err error
 	if m.Kind == Overlay {
 		err = c.addOverlay(chain, m, nil)
-	} else if err = c.addAppliance(chain, m, nil); err == nil {
-		err = errors.Join(checkUnique(chain.Members), chain.checkRequires(), chain.checkApplication())
+	} else {
+		err = c.addAppliance(chain, m, nil)
+		if err == nil {
+			err = errors.Join(checkUnique(chain.Members), chain.checkRequires(), chain.checkApplication())
+		}
 	}
 
 	if err != nil {
@@ -280,8 +283,8 @@ func checkUnique(members []*Manifest) error {
 // checkProcesses requires the checks of m to refer to processes in scope.
 func checkProcesses(m *Manifest, scope []*Manifest) error {
 	for _, c := range m.Checks {
-		if c.Process != "" &&
-			!slices.ContainsFunc(processes(scope), func(p Process) bool { return p.Name == c.Process }) {
+		known := slices.ContainsFunc(processes(scope), func(p Process) bool { return p.Name == c.Process })
+		if c.Process != "" && !known {
 			return fmt.Errorf("check %s refers to the unknown process %s", c.Name, c.Process)
 		}
 	}

@@ -84,10 +84,11 @@ func (v *validator) validate() {
 	v.require(oneLine.MatchString(v.Title), key("title"), "must be one non-empty line")
 	v.require(oneLine.MatchString(v.Summary), key("summary"), "must be one non-empty line")
 
-	for kind, keys := range map[string]string{
+	keysOfKind := map[string]string{
 		Overlay:   "requires provides data screen hooks.state",
 		Appliance: "base overlays options " + applicationKeys,
-	} {
+	}
+	for kind, keys := range keysOfKind {
 		for name := range strings.FieldsSeq(keys) {
 			v.require(v.Kind == kind || !v.has(name), strings.Split(name, "."), "is only valid in an %s manifest", kind)
 		}
@@ -337,7 +338,7 @@ func CheckHook(h observe.Host, dir, file string) error {
 			return err
 		case name == target && (!info.Mode().IsRegular() || info.Mode()&0o100 == 0):
 			return fmt.Errorf("hook %s must be an executable file", file)
-		case (info.UID != 0 && info.UID != root.UID) || info.Mode()&0o022 != 0 || info.ACL:
+		case info.UID != 0 && info.UID != root.UID, info.Mode()&0o022 != 0, info.ACL:
 			return fmt.Errorf("%s must be owned by root and not writable by others", name)
 		}
 	}

@@ -82,21 +82,26 @@ func (s Settings) RenderChecks(spec *apispec.Spec, mounts []string) (string, err
 	w := s.newWriter("the monitor section of the instance spec")
 	w.line("\nset httpd unixsocket /run/monit.sock uid root gid root permission 0600\n    allow localhost")
 
+	diskChecks := []struct {
+		check    string
+		level    string
+		resource string
+		limit    float64
+	}{
+		{"disk", "warn", "space", 80},
+		{"disk", "critical", "space", 90},
+		{"inodes", "critical", "inode", 90},
+	}
 	for _, mount := range mounts {
 		name := slug(mount)
-		for _, c := range []struct {
-			check    string
-			level    string
-			resource string
-			limit    float64
-		}{{"disk", "warn", "space", 80}, {"disk", "critical", "space", 90}, {"inodes", "critical", "inode", 90}} {
+		for _, c := range diskChecks {
 			limit := decimal(setting(c.limit, c.check, c.level))
 			w.line("\ncheck filesystem keel_%s_%s_%s with path %q", c.check, c.level, name, mount)
 			w.alert(c.resource+" usage > "+limit+"%", c.level, c.check+" --path "+mount+" --threshold "+limit)
 		}
 	}
 
-	for _, c := range []struct {
+	systemChecks := []struct {
 		key     string
 		check   string
 		test    string
@@ -107,7 +112,8 @@ func (s Settings) RenderChecks(spec *apispec.Spec, mounts []string) (string, err
 		{"swap", "swap", "swap usage > %s%%", 50, 5},
 		{"cpu", "cpu", "cpu usage > %s%%", 90, 10},
 		{"load_per_core", "load", "loadavg (1min) per core > %s", 2, 10},
-	} {
+	}
+	for _, c := range systemChecks {
 		limit := decimal(setting(c.limit, c.key, "warn"))
 		w.line("\ncheck system keel_%s", c.check)
 

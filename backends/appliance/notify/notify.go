@@ -173,7 +173,8 @@ func (s Sender) post(ctx context.Context, name string, c Channel, m Message) (er
 	}
 
 	request, err := http.NewRequestWithContext(ctx, http.MethodPost, c.URL, bytes.NewReader(body))
-	if err != nil || (request.URL.Scheme != "https" && !net.ParseIP(request.URL.Hostname()).IsLoopback()) {
+	confidential := err == nil && (request.URL.Scheme == "https" || net.ParseIP(request.URL.Hostname()).IsLoopback())
+	if !confidential {
 		return errors.New("the URL must be a valid https URL, or an http URL with a loopback address")
 	}
 

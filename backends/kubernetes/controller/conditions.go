@@ -39,10 +39,11 @@ func setReadiness(conditions *[]metav1.Condition, ready metav1.Condition, stalle
 	ready.Type = v1alpha1.ReadyCondition
 	meta.SetStatusCondition(conditions, ready)
 
-	for conditionType, applies := range map[string]bool{
+	applicable := map[string]bool{
 		v1alpha1.StalledCondition:     stalled,
 		v1alpha1.ReconcilingCondition: !stalled,
-	} {
+	}
+	for conditionType, applies := range applicable {
 		if !applies || ready.Status == metav1.ConditionTrue {
 			meta.RemoveStatusCondition(conditions, conditionType)
 			continue

@@ -97,7 +97,8 @@ func release(n *nodeInfo) assignment {
 	current := n.ownership()
 	a.approved = ""
 
-	if n.owner == "" || (n.ref != "" && current.Restored != "" && current.Restored != refDigest(n.ref)) {
+	replacedSinceRestore := n.ref != "" && current.Restored != "" && current.Restored != refDigest(n.ref)
+	if n.owner == "" || replacedSinceRestore {
 		a.owner = "" // any reference belongs to another program
 		return a
 	}

@@ -38,9 +38,8 @@ func newKataClaim(kc *v1alpha1.KataConfig) *kataClaim {
 	}
 
 	source := meta.FindStatusCondition(kc.Status.Conditions, v1alpha1.SourceReadyCondition)
-	if source != nil &&
-		source.ObservedGeneration == kc.Generation &&
-		controllerutil.ContainsFinalizer(kc, kataFinalizer) {
+	isCurrent := source != nil && source.ObservedGeneration == kc.Generation
+	if isCurrent && controllerutil.ContainsFinalizer(kc, kataFinalizer) {
 		c.source = sourceStatus{source.Reason, source.Message, kc.Status.ContentHash}
 		c.paused = source.Reason == reasonInvalidReference
 	}
@@ -150,8 +149,9 @@ func summarizeDelivery(c *kataClaim, all kataClaims, nodes map[string]*nodeInfo,
 // awaitingTeardown returns the names of a KataConfig's Nodes that may still have its file.
 func awaitingTeardown(kc *v1alpha1.KataConfig, nodes map[string]*nodeInfo) (names []string) {
 	for name, n := range nodes {
-		if n.ownership().ownerRef == (ownerRef{kataScope(), kc.Name}) &&
-			(n.ref != "" || n.applied != "" || n.labels[kata.Label] != "") {
+		owned := n.ownership().ownerRef == ownerRef{kataScope(), kc.Name}
+		delivered := n.ref != "" || n.applied != "" || n.labels[kata.Label] != ""
+		if owned && delivered {
 			names = append(names, name)
 		}
 	}

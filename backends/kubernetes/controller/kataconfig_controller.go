@@ -187,20 +187,16 @@ func (r *KataConfigReconciler) patchStatus(ctx context.Context, kc, base *v1alph
 	meta.SetStatusCondition(&kc.Status.Conditions, ready)
 
 	// A missing source is not stalled: GitOps tools may create it after the KataConfig.
-	setReadiness(
-		&kc.Status.Conditions,
-		ready,
-		s.counts.Failed > 0 ||
-			s.reason == reasonRolloutHalted ||
-			s.reason == reasonInvalidReference ||
-			s.reason == reasonInvalidContent,
-	)
+	invalid := s.reason == reasonInvalidReference || s.reason == reasonInvalidContent
+	stalled := s.counts.Failed > 0 || s.reason == reasonRolloutHalted || invalid
+	setReadiness(&kc.Status.Conditions, ready, stalled)
 
-	for state, count := range map[string]int32{
+	counts := map[string]int32{
 		"ready":   s.counts.Ready,
 		"failed":  s.counts.Failed,
 		"pending": s.counts.Pending,
-	} {
+	}
+	for state, count := range counts {
 		r.NodesGauge.WithLabelValues(kc.Name, state).Set(float64(count))
 	}
 

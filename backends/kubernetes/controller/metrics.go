@@ -46,8 +46,10 @@ func newRolloutCollector(ctx context.Context, mgr ctrl.Manager) prometheus.Colle
 		var configs v1alpha1.NodeConfigList
 		c := mgr.GetClient()
 
-		if c.Get(ctx, client.ObjectKey{Name: v1alpha1.RolloutPolicyName}, &policy) != nil ||
-			c.List(ctx, &configs, client.UnsafeDisableDeepCopy) != nil {
+		if c.Get(ctx, client.ObjectKey{Name: v1alpha1.RolloutPolicyName}, &policy) != nil {
+			return
+		}
+		if c.List(ctx, &configs, client.UnsafeDisableDeepCopy) != nil {
 			return
 		}
 

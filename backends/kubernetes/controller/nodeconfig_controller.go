@@ -144,12 +144,13 @@ func (r *NodeConfigReconciler) pruneResults(ctx context.Context, nc *v1alpha1.No
 // Every agent writes to the same object, so a lock on its resourceVersion would starve the
 // controller during a rollout. JSON Patch tests lock the spec and the previous summary instead.
 func (r *NodeConfigReconciler) patchSummary(ctx context.Context, nc *v1alpha1.NodeConfig, s summary) error {
-	if equality.Semantic.DeepEqual(s, summary{
+	stored := summary{
 		nc.Status.ObservedGeneration,
 		nc.Status.Counts,
 		nc.Status.Conditions,
 		nc.Status.Types,
-	}) {
+	}
+	if equality.Semantic.DeepEqual(s, stored) {
 		return nil
 	}
 
@@ -182,7 +183,8 @@ func (r *NodeConfigReconciler) patchSummary(ctx context.Context, nc *v1alpha1.No
 
 	// The API server reports a failed test as Invalid, but without the causes of a validation error.
 	e, ok := errors.AsType[*apierrors.StatusError](err)
-	if ok && apierrors.IsInvalid(e) && (e.ErrStatus.Details == nil || len(e.ErrStatus.Details.Causes) == 0) {
+	hasCauses := ok && e.ErrStatus.Details != nil && len(e.ErrStatus.Details.Causes) > 0
+	if ok && apierrors.IsInvalid(e) && !hasCauses {
 		return apierrors.NewConflict(v1alpha1.GroupVersion.WithResource("nodeconfigs").GroupResource(), nc.Name, err)
 	}
 

@@ -39,7 +39,8 @@ func latestResult(
 	}
 
 	s, found := state.results[nc.Name]
-	if found && !predates(s, nc, n) && (!ok || latest.LastRunTime.Before(&s.LastRunTime)) {
+	isNewest := !ok || latest.LastRunTime.Before(&s.LastRunTime)
+	if found && !predates(s, nc, n) && isNewest {
 		return s, true
 	}
 

@@ -186,7 +186,8 @@ func (r *RolloutReconciler) confirmDeletions(ctx context.Context, in rolloutInpu
 
 		var live corev1.Node
 		err := r.APIReader.Get(ctx, client.ObjectKey{Name: slot.Node}, &live)
-		if (err != nil && !kubeclient.IsObjectNotFound(err)) || live.UID == slot.NodeUID {
+		unknown := err != nil && !kubeclient.IsObjectNotFound(err)
+		if unknown || live.UID == slot.NodeUID {
 			return false, err
 		}
 	}

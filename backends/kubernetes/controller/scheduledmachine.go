@@ -97,7 +97,11 @@ func (m *scheduledMachine) cluster() client.ObjectKey {
 // hasNode reports whether n is the machine's Node, and not a later one with the same name.
 func (m *scheduledMachine) hasNode(n *nodeInfo) bool {
 	ref := &m.Status.NodeRef
-	return n != nil && ref.Name == n.name && (ref.UID == "" || ref.UID == n.uid)
+	if n == nil || ref.Name != n.name {
+		return false
+	}
+
+	return ref.UID == "" || ref.UID == n.uid
 }
 
 // oldestMachineClaim returns the oldest claim on a Node, or nil. A machine that temporarily

@@ -194,7 +194,8 @@ func (r *ScheduledMachineReconciler) recordChange(
 	before, seen := cluster.lastEvents[m.object.GetUID()]
 	cluster.lastEvents[m.object.GetUID()] = e
 
-	if e != before && e.reason != reasonPending && (seen || e.reason != reasonReady) {
+	readyAtStart := !seen && e.reason == reasonReady
+	if e != before && e.reason != reasonPending && !readyAtStart {
 		recordEvent(r.Recorder, m.object, e.action, e.reason, message)
 	}
 }

@@ -39,11 +39,18 @@ func CacheOptions() cache.Options {
 // Survey evaluates all NodeConfigs by the controller's rules, in no particular order. It uses
 // the agents' results, so it works without a running controller.
 func Survey(ctx context.Context, c client.Reader, policy *v1alpha1.RolloutPolicy, now time.Time) ([]ConfigSurvey, error) {
-	var configs v1alpha1.NodeConfigList
-	nodes, nodesErr := listNodes(ctx, c)
-	states, statesErr := listNodeStates(ctx, c)
+	nodes, err := listNodes(ctx, c)
+	if err != nil {
+		return nil, err
+	}
 
-	err := cmp.Or(nodesErr, statesErr, c.List(ctx, &configs, client.UnsafeDisableDeepCopy))
+	states, err := listNodeStates(ctx, c)
+	if err != nil {
+		return nil, err
+	}
+
+	var configs v1alpha1.NodeConfigList
+	err = c.List(ctx, &configs, client.UnsafeDisableDeepCopy)
 	if err != nil {
 		return nil, err
 	}

@@ -64,7 +64,8 @@ type progress struct {
 // idleTime returns how long both the Node and the content it should have are unchanged.
 func (t progressTracker) idleTime(n *nodeInfo, contentHash string, now time.Time) time.Duration {
 	p, ok := t[n.name]
-	if !ok || p.annotations != n.kataAnnotations || p.ready != n.ready || p.contentHash != contentHash {
+	progressed := p.annotations != n.kataAnnotations || p.ready != n.ready || p.contentHash != contentHash
+	if !ok || progressed {
 		p = progress{n.kataAnnotations, n.ready, contentHash, now}
 		t[n.name] = p
 	}

@@ -119,11 +119,9 @@ func parseKubeconfig(data []byte) (*rest.Config, error) {
 	}
 
 	for name, u := range config.AuthInfos {
-		if u.ClientCertificate != "" ||
-			u.ClientKey != "" ||
-			u.TokenFile != "" ||
-			u.Exec != nil ||
-			u.AuthProvider != nil {
+		readsFile := u.ClientCertificate != "" || u.ClientKey != "" || u.TokenFile != ""
+		runsCommand := u.Exec != nil || u.AuthProvider != nil
+		if readsFile || runsCommand {
 			return nil, fmt.Errorf(
 				"invalid kubeconfig: user %s refers to a file or a command: use token, or client-certificate-data and client-key-data",
 				name)

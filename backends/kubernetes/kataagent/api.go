@@ -292,7 +292,8 @@ func (c *cachedAPI) source(ctx context.Context, ref kata.Ref, fresh bool) ([]byt
 
 	cached := c.cachedSource
 	if !fresh && cached != nil && cached.ref == ref {
-		if !cached.readAt.IsZero() && (cached.watched || c.now().Sub(cached.readAt) < c.pollInterval) {
+		upToDate := cached.watched || c.now().Sub(cached.readAt) < c.pollInterval
+		if !cached.readAt.IsZero() && upToDate {
 			defer c.mu.Unlock()
 			return cached.content, nil
 		}

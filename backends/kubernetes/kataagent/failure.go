@@ -15,11 +15,12 @@ import (
 // report a failure and its cause without waiting for a timeout.
 func (t *target) publishResult(ctx context.Context, runErr error) error {
 	// The controller detects unreadable and invalid input itself, and teardown removes the annotation.
-	if t.node == nil ||
-		t.desired.release ||
-		t.awaitingApproval() ||
-		ctx.Err() != nil ||
-		errors.As(runErr, new(*drift.Wait)) {
+	if t.node == nil || t.desired.release {
+		return nil
+	}
+
+	unfinished := t.awaitingApproval() || ctx.Err() != nil || errors.As(runErr, new(*drift.Wait))
+	if unfinished {
 		return nil
 	}
 

@@ -24,10 +24,11 @@ type journal struct {
 func (j *journal) Load(context.Context) (restart.Record, bool, error) {
 	rec, _ := j.target.node.restarted()
 	r := restart.Record{Phase: restart.Ensuring, Units: map[string]string{j.unit: ""}}
-	if rec.State == kata.Pending && rec.Before != "" && rec.Unit == j.unit && rec.Hash == j.target.desired.hash() {
+	pending := rec.State == kata.Pending && rec.Unit == j.unit
+	if pending && rec.Before != "" && rec.Hash == j.target.desired.hash() {
 		r = restart.Record{Phase: restart.Restarting, Units: map[string]string{j.unit: rec.Before}}
 	}
-	if rec.State == kata.Pending && rec.Before == leftDown && rec.Unit == j.unit {
+	if pending && rec.Before == leftDown {
 		r.Down = []string{systemd.FullName(j.unit)}
 	}
 

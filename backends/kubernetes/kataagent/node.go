@@ -22,10 +22,15 @@ func newNode(m metav1.ObjectMeta) node {
 		n.keys[kata.Label] = value
 	}
 
-	for _, key := range []string{
-		kata.RefAnnotation, kata.ApprovedAnnotation, kata.AppliedAnnotation, kata.RestartedAnnotation,
-		kata.FailureAnnotation, kata.BootAnnotation,
-	} {
+	annotations := []string{
+		kata.RefAnnotation,
+		kata.ApprovedAnnotation,
+		kata.AppliedAnnotation,
+		kata.RestartedAnnotation,
+		kata.FailureAnnotation,
+		kata.BootAnnotation,
+	}
+	for _, key := range annotations {
 		if value, ok := m.Annotations[key]; ok {
 			n.keys[key] = value
 		}

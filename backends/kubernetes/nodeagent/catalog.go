@@ -146,10 +146,10 @@ func (c *catalog) sync(ctx context.Context, h *nodeconfig.Host, hostAvailable bo
 
 	previous := c.facts.current
 	if hostAvailable && c.facts.refresh(ctx, c.source, &h.Tree.View, c.env.Now()) {
+		newBoot := previous == nil || previous.Node.BootID != c.facts.current.Node.BootID
 		for name, e := range c.entries {
-			if previous == nil ||
-				previous.Node.BootID != c.facts.current.Node.BootID ||
-				(e.resolved != nil && e.resolved.Depends()) {
+			usesFacts := e.resolved != nil && e.resolved.Depends()
+			if newBoot || usesFacts {
 				dirty[name] = true
 			}
 		}
@@ -257,7 +257,12 @@ func (c *catalog) err() error {
 }
 
 // incomplete returns an error while NodeConfigs may exist that the catalog lacks.
-func (c *catalog) incomplete() error { return cmp.Or(c.err(), c.source.Incomplete()) }
+func (c *catalog) incomplete() error {
+	if err := c.err(); err != nil {
+		return err
+	}
+	return c.source.Incomplete()
+}
 
 // unsynced returns an error that lists everything that has not been loaded yet.
 func (c *catalog) unsynced() error {

@@ -86,7 +86,8 @@ func (l *changeLog) mark(ctx context.Context, name string, r revision, now time.
 	}
 
 	earlier := l.marks[name]
-	if earlier != nil && earlier.state == markInherited && earlier.UID == r.uid && !l.reported(earlier) {
+	inherited := earlier != nil && earlier.state == markInherited && earlier.UID == r.uid
+	if inherited && !l.reported(earlier) {
 		m.state = markDeferred
 	}
 

@@ -146,7 +146,8 @@ func (w *fileWatch) backoff(name string, r revision, now time.Time) time.Duratio
 // finished counts a run that has undone another program's edit.
 func (w *fileWatch) finished(o outcome) {
 	f := w.configs[o.Target]
-	if f == nil || !f.edited || o.uncorrected() || (o.waiting() && !o.performed("")) {
+	waitsWithoutChange := o.waiting() && !o.performed("")
+	if f == nil || !f.edited || o.uncorrected() || waitsWithoutChange {
 		return
 	}
 

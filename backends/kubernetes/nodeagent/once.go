@@ -68,7 +68,8 @@ func (a *agent) verifiedPass(ctx context.Context, loop *drift.Loop) {
 	var succeeded []drift.Target
 	loop.Done = func(res drift.Result) {
 		o := a.runner.active[res.Target]
-		if o != nil && o.selection.Enforce != nil && res.Err == nil && res.Last().InSync() {
+		inSync := res.Err == nil && res.Last().InSync()
+		if o != nil && o.selection.Enforce != nil && inSync {
 			succeeded = append(succeeded, a.runner.host.Target(res.Target, o.selection.Enforce))
 		}
 
@@ -77,9 +78,8 @@ func (a *agent) verifiedPass(ctx context.Context, loop *drift.Loop) {
 
 	loop.Pass(ctx)
 	list := a.reporter.results.List
-	if len(list) == 1 ||
-		!slices.ContainsFunc(list, func(r report.Result) bool { return r.Changed }) ||
-		ctx.Err() != nil {
+	anyChanged := slices.ContainsFunc(list, func(r report.Result) bool { return r.Changed })
+	if len(list) == 1 || !anyChanged || ctx.Err() != nil {
 		return
 	}
 

@@ -229,8 +229,7 @@ func (o outcome) cause(applied revision) string {
 
 // summary lists the actions of the run, followed by their cause.
 func (o outcome) summary(cause string) string {
-	var done []string
-	for _, a := range []struct {
+	actions := []struct {
 		action string
 		text   string
 	}{
@@ -238,7 +237,10 @@ func (o outcome) summary(cause string) string {
 		{restart.Reload, "unit files reloaded"},
 		{restart.ReloadUnits, "services reloaded"},
 		{restart.Field, "services restarted"},
-	} {
+	}
+
+	var done []string
+	for _, a := range actions {
 		if o.performed(a.action) || (a.action == "" && o.resumed) {
 			done = append(done, a.text)
 		}

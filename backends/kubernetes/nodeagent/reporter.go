@@ -76,10 +76,8 @@ func (r *reporter) starting(ctx context.Context, name string, e entry) {
 	}
 
 	s, ok := r.store.Current(name)
-	if ok &&
-		s.Reason == v1alpha1.ReasonApplied &&
-		s.ObservedGeneration == e.config.Generation &&
-		s.TriggerDigest != e.resolved.Digest {
+	applied := ok && s.Reason == v1alpha1.ReasonApplied && s.ObservedGeneration == e.config.Generation
+	if applied && s.TriggerDigest != e.resolved.Digest {
 		s.Reason = v1alpha1.ReasonOutdated
 		s.Changed = false
 		s.Message = "applying changed data"

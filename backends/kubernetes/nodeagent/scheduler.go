@@ -217,9 +217,9 @@ func (s *scheduler) recheckPackages(o outcome, state *scheduleState) {
 // isClusterWide reports whether all nodes see a change at the same time. A change in
 // selection alone comes from this node's labels.
 func isClusterWide(from, to revision) bool {
-	return from.uid != to.uid ||
-		from.generation != to.generation ||
-		(from.digest != to.digest && from.excluded == to.excluded)
+	edited := from.uid != to.uid || from.generation != to.generation
+	dataChanged := from.digest != to.digest && from.excluded == to.excluded
+	return edited || dataChanged
 }
 
 // spreadFunc returns how long this node delays a cluster-wide change.

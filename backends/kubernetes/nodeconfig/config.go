@@ -102,7 +102,8 @@ func newConfig(source string, doc v1alpha1.Document, handlers *plugin.Registry[h
 	c.Audit = nc.Spec.Mode == v1alpha1.ModeAudit
 	if c.Audit {
 		c.readOnly = "drift found in Audit mode"
-	} else if c.Rollout = nc.Spec.Rollout; c.Rollout != nil {
+	} else if nc.Spec.Rollout != nil {
+		c.Rollout = nc.Spec.Rollout
 		c.inputs = checksum(nc.Spec, c.marked)
 	}
 

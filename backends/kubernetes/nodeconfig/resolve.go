@@ -118,7 +118,8 @@ func (c *Config) render(spec *v1alpha1.NodeConfigSpec, in Inputs, handlers *plug
 		}
 
 		hidden := f.hidden()
-		c.secretResources[r.Name] = c.marked || len(hidden) > 0 || (c.sensitive && len(spec.Resources) == 0)
+		isOnlyResource := len(spec.Resources) == 0
+		c.secretResources[r.Name] = c.marked || len(hidden) > 0 || (c.sensitive && isOnlyResource)
 
 		c.Hidden = append(c.Hidden, hidden...)
 		if c.marked {

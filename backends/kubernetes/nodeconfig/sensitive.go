@@ -29,7 +29,8 @@ func (s sensitive) Observe(ctx context.Context) (declared, observed drift.State,
 	secret := map[string]bool{} // paths
 	for _, state := range []drift.State{declared, observed} {
 		for _, field := range state {
-			if s.leaks(drift.Text(field.Value)) || (field.Display != nil && s.leaks(drift.Text(field.Display))) {
+			displayLeaks := field.Display != nil && s.leaks(drift.Text(field.Display))
+			if s.leaks(drift.Text(field.Value)) || displayLeaks {
 				secret[field.Path.String()] = true
 			}
 		}

@@ -189,7 +189,8 @@ func (s *sequence) Plan(ctx context.Context, report drift.Report) ([]drift.Step,
 // warnProvisional reports, for a dry run, what earlier resources have to provide.
 func (s *sequence) warnProvisional(ctx context.Context, r *resource) {
 	res := drift.Check(ctx, r.target(false))
-	if err := cmp.Or(res.Before.Refusal(), res.Err); err != nil && !r.plain {
+	refusal := res.Before.Refusal()
+	if err := cmp.Or(refusal, res.Err); err != nil && !r.plain {
 		s.note(fmt.Sprintf("%s will fail unless an earlier resource resolves this: %v", r.name, err))
 	}
 }

@@ -128,10 +128,13 @@ func (d *decider) collectRevisions() {
 		i := slices.IndexFunc(configs, func(nc v1alpha1.NodeConfig) bool { return nc.UID == p.UID })
 		if i >= 0 {
 			d.revisions = append(d.revisions, &revision{RolloutProgress: *p.DeepCopy(), config: &configs[i]})
-		} else if p.State == v1alpha1.RolloutHalted &&
-			slices.ContainsFunc(d.Configs, func(nc v1alpha1.NodeConfig) bool {
-				return nc.UID == p.UID && nc.Spec.Rollout != nil
-			}) {
+			continue
+		}
+
+		stillHasRollout := slices.ContainsFunc(d.Configs, func(nc v1alpha1.NodeConfig) bool {
+			return nc.UID == p.UID && nc.Spec.Rollout != nil
+		})
+		if p.State == v1alpha1.RolloutHalted && stillHasRollout {
 			d.Status.Rollouts = append(d.Status.Rollouts, p) // a spell in Audit mode does not lift a halt
 		}
 	}
@@ -239,7 +242,8 @@ func (d *decider) detectLateFailures(r *revision) {
 	}
 
 	for _, n := range r.updated {
-		maintained := d.busy(n) || n.Starting || (n.Cordoned && n.CordonedFor == 0)
+		cordonedByOthers := n.Cordoned && n.CordonedFor == 0
+		maintained := d.busy(n) || n.Starting || cordonedByOthers
 		if !n.Ready && !maintained && !slices.Contains(r.AlreadyNotReady, n.Name) {
 			r.fail(n.Name, "the Node became NotReady after its update", d.Now)
 		}
@@ -262,10 +266,12 @@ func (d *decider) advance(slot v1alpha1.Slot) {
 	}
 
 	remaining, attempted := d.Drains[slot.Grant.ID]
+	cordonedForOtherGrant := n.CordonedFor != 0 && n.CordonedFor != slot.Grant.ID
+
 	switch {
 	case slot.Grant.Revoked:
 		activity = "releasing " + n.Name
-	case slot.Grant.Disruption.Drains() && (!n.Cordoned || (n.CordonedFor != 0 && n.CordonedFor != slot.Grant.ID)):
+	case slot.Grant.Disruption.Drains() && (!n.Cordoned || cordonedForOtherGrant):
 		// The cordon for another grant may be a stale view, or about to be lifted.
 		d.Cordon[n.Name] = slot.Grant.ID
 	case !slot.Draining:
@@ -281,7 +287,8 @@ func (d *decider) advance(slot v1alpha1.Slot) {
 	}
 
 	g := n.State.Spec.Grant
-	if !slot.Draining && !accepted && n.State.Name != "" && (g == nil || *g != slot.Grant) {
+	delivered := g != nil && *g == slot.Grant
+	if !slot.Draining && !accepted && n.State.Name != "" && !delivered {
 		d.Grants[n.Name] = slot.Grant
 	}
 
@@ -303,11 +310,8 @@ func (d *decider) stillWanted(slot v1alpha1.Slot, n *Node, r *revision) bool {
 	switch {
 	case r == nil, g.Rollback != r.reverting(), g.Disruption != r.spec().Disruption, !slices.Contains(r.candidates(), n):
 	case slot.Draining && waited > r.spec().ProgressDeadline():
-		r.postpone(
-			n.Name,
-			"its drain timed out: "+cmp.Or(d.Drains[g.ID], errors.New("see the controller's log")).Error(),
-			d.Now,
-		)
+		cause := cmp.Or(d.Drains[g.ID], errors.New("see the controller's log"))
+		r.postpone(n.Name, "its drain timed out: "+cause.Error(), d.Now)
 	case slot.Draining:
 		return true
 	case g.Disruption.Drains() && !n.Cordoned: // pods may have returned
@@ -390,8 +394,8 @@ func (d *decider) assignSlots(r *revision, l limits) {
 func (d *decider) awaitFailedNodes(r *revision) error {
 	for _, n := range d.Nodes {
 		report := n.Report(r.config)
-		if report.FailedBefore &&
-			(report.UpdateRevision != r.Revision || report.ObservedGeneration != r.config.Generation) {
+		upToDate := report.UpdateRevision == r.Revision && report.ObservedGeneration == r.config.Generation
+		if report.FailedBefore && !upToDate {
 			return fmt.Errorf("%s failed before and goes first, once its agent has reported", n.Name)
 		}
 	}
@@ -402,10 +406,12 @@ func (d *decider) awaitFailedNodes(r *revision) error {
 // admit reserves room in the budgets for a node, or explains why it has to wait.
 func (d *decider) admit(r *revision, n *Node, l limits) error {
 	i := indexOf(r.Postponed, n.Name)
+	needsWindow := r.spec().Disruption.Drains() && !r.reverting() && !n.Starting
+
 	switch {
 	case l.invalid != nil:
 		return l.invalid
-	case l.closed != nil && r.spec().Disruption.Drains() && !r.reverting() && !n.Starting:
+	case l.closed != nil && needsWindow:
 		return l.closed
 	case i >= 0 && d.Now.Sub(r.Postponed[i].Time.Time) < acceptTimeout:
 		return fmt.Errorf("%s is postponed because %s", n.Name, r.Postponed[i].Message)
@@ -456,7 +462,9 @@ func (d *decider) record(r *revision) {
 	})
 
 	finished := r.State == v1alpha1.RolloutFinished
-	if (superseded && len(r.active) == 0) || (finished && len(r.Failures) == 0) {
+	abandoned := superseded && len(r.active) == 0
+	succeeded := finished && len(r.Failures) == 0
+	if abandoned || succeeded {
 		return
 	}
 	if finished && len(r.updated) > 0 {

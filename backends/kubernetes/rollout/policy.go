@@ -32,7 +32,8 @@ func defaultBudgets() []v1alpha1.Budget {
 // resolveLimit resolves a number, or a percentage of total that is rounded down to at least 1.
 func resolveLimit(value intstr.IntOrString, total int) (int, error) {
 	percent, err := intstr.GetScaledValueFromIntOrPercent(&value, 100, false)
-	if err != nil || percent < 1 || (value.Type == intstr.String && percent > 100) {
+	overHundredPercent := value.Type == intstr.String && percent > 100
+	if err != nil || percent < 1 || overHundredPercent {
 		return 0, fmt.Errorf("maxUnavailable %q must be at least 1, or a percentage from 1%% to 100%%", value.String())
 	}
 
@@ -158,7 +159,8 @@ func nextOpening(w v1alpha1.MaintenanceWindow, now time.Time) (time.Time, error)
 
 		start := time.Date(year, month, day, from.Hour(), from.Minute(), 0, 0, zone)
 		end := time.Date(year, month, endDay, to.Hour(), to.Minute(), 0, 0, zone)
-		if end.After(now) && (len(w.Days) == 0 || slices.Contains(w.Days, start.Weekday().String())) {
+		onListedDay := len(w.Days) == 0 || slices.Contains(w.Days, start.Weekday().String())
+		if end.After(now) && onListedDay {
 			return start, nil
 		}
 	}

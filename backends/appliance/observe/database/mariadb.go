@@ -29,7 +29,9 @@ func readMariaDB(ctx context.Context, h observe.Host) (s server, problem *drift.
 	hosts, granted := column(texts[3], "Host")
 
 	host, replica := status["Master_Host"]
-	if !ok || !named || !granted || len(names) == 0 || (!replica && strings.Trim(texts[0], conf.Whitespace) != "") {
+	hasColumns := ok && named && granted && len(names) > 0
+	strayStatus := !replica && strings.Trim(texts[0], conf.Whitespace) != ""
+	if !hasColumns || strayStatus {
 		return s, &drift.Unknown{Kind: drift.Malformed, Reason: "mariadb returned unexpected output"}
 	}
 

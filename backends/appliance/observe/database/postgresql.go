@@ -92,9 +92,8 @@ func replicationOrigins(rules []conf.HBARule, roles []string) (origins []string,
 
 	var rejects []conf.HBARule
 	for _, r := range rules {
-		if r.Type == "local" ||
-			!slices.Contains(r.Databases, conf.HBAName{Text: "replication"}) ||
-			!slices.ContainsFunc(r.Users, mayReplicate) {
+		forReplication := slices.Contains(r.Databases, conf.HBAName{Text: "replication"})
+		if r.Type == "local" || !forReplication || !slices.ContainsFunc(r.Users, mayReplicate) {
 			continue
 		}
 
@@ -110,10 +109,10 @@ func replicationOrigins(rules []conf.HBARule, roles []string) (origins []string,
 		hidden := false
 		for _, reject := range rejects {
 			covers, overlaps := relate(reject.Address, r.Address)
+			coversUsers := slices.Contains(reject.Users, all) || slices.Equal(reject.Users, r.Users)
+
 			switch {
-			case covers &&
-				reject.Type == "host" &&
-				(slices.Contains(reject.Users, all) || slices.Equal(reject.Users, r.Users)):
+			case covers && coversUsers && reject.Type == "host":
 				hidden = true
 			case overlaps:
 				unknown = fmt.Sprintf("pg_hba.conf line %d rejects some of the clients that line %d allows",

@@ -107,6 +107,9 @@ func (r *interfacesReader) follow(s conf.Stanza, dir, pattern string, depth int)
 // runParts reports whether source-directory reads a file with that name.
 func runParts(name string) bool {
 	return name != "" && !strings.ContainsFunc(name, func(r rune) bool {
-		return r != '-' && r != '_' && (r < '0' || r > '9') && (r < 'A' || r > 'Z') && (r < 'a' || r > 'z')
+		digit := r >= '0' && r <= '9'
+		upper := r >= 'A' && r <= 'Z'
+		lower := r >= 'a' && r <= 'z'
+		return !digit && !upper && !lower && r != '-' && r != '_'
 	})
 }

@@ -157,11 +157,11 @@ func dhcpOrAuto(ctx context.Context, h observe.Host, i conf.Interface, method ob
 
 		for _, name := range names {
 			parts := strings.Split(path.Base(name), ".")
+			ofAllInterfaces := len(parts) == 2 && parts[0] == "dhclient6"
+			applies := slices.Contains(parts, i.Name) || ofAllInterfaces
 
 			info, err := h.Files.Stat(name)
-			if err == nil &&
-				info.Size() > 0 &&
-				(slices.Contains(parts, i.Name) || (len(parts) == 2 && parts[0] == "dhclient6")) {
+			if err == nil && info.Size() > 0 && applies {
 				method.Remark = h.DisplayPath(name) + " is a lease"
 				return method
 			}
@@ -193,14 +193,13 @@ func advertised(text, name string) string {
 	current := ""
 	for line := range strings.Lines(text) {
 		words := conf.Words(line)
+		isIPv6 := len(words) > 3 && words[0] == "inet6"
+		fromSLAAC := slices.Contains(words, "global") && slices.Contains(words, "mngtmpaddr")
+
 		switch {
 		case len(words) > 1 && line[0] != ' ':
 			current, _, _ = strings.Cut(strings.TrimSuffix(words[1], ":"), "@")
-		case len(words) > 3 &&
-			words[0] == "inet6" &&
-			current == name &&
-			slices.Contains(words, "global") &&
-			slices.Contains(words, "mngtmpaddr"):
+		case current == name && isIPv6 && fromSLAAC:
 			return words[1]
 		}
 	}
@@ -227,10 +226,12 @@ func configuredInterfaces(h observe.Host) ([]conf.Interface, *drift.Unknown) {
 	}
 
 	ifup, problem := h.Exists("/sbin/ifup")
+	onlyManager := len(networkd) == 0 && other == nil
+
 	switch {
 	case problem != nil:
 		return nil, problem
-	case len(uplinks) > 0 && (ifup || (len(networkd) == 0 && other == nil)):
+	case len(uplinks) > 0 && (ifup || onlyManager):
 		return uplinks, other
 	case len(networkd) > 0 || other != nil:
 		return networkd, other

@@ -38,11 +38,9 @@ func inetAton(s string) (a netip.Addr, ok bool) {
 		}
 
 		// ParseUint also accepts 0b, 0o and _, unlike libc.
-		if part == "" ||
-			part[0] < '0' ||
-			part[0] > '9' ||
-			(len(part) > 1 && strings.ContainsAny(part[1:2], "bBoO")) ||
-			strings.Contains(part, "_") {
+		startsWithDigit := part != "" && part[0] >= '0' && part[0] <= '9'
+		hasGoPrefix := len(part) > 1 && strings.ContainsAny(part[1:2], "bBoO")
+		if !startsWithDigit || hasGoPrefix || strings.Contains(part, "_") {
 			return a, false
 		}
 

@@ -30,10 +30,9 @@ func runningAddress(ctx context.Context, h observe.Host, i conf.Interface, r obs
 			break
 		}
 
-		if words[1] != device ||
-			words[2] != i.Family ||
-			(wordAfter(words, "scope") == "link" && !i.Address.Addr().IsLinkLocalUnicast()) ||
-			slices.Contains(words, "dadfailed") {
+		matches := words[1] == device && words[2] == i.Family
+		wrongScope := wordAfter(words, "scope") == "link" && !i.Address.Addr().IsLinkLocalUnicast()
+		if !matches || wrongScope || slices.Contains(words, "dadfailed") {
 			continue
 		}
 

@@ -18,14 +18,15 @@ func ReadSecrets(_ context.Context, h observe.Host) []observe.Reading {
 	database, _ := h.Exists("/etc/mysql", "/etc/postgresql")
 	var all []observe.Reading
 
-	for _, s := range []struct {
+	secrets := []struct {
 		name   string
 		needed bool
 	}{
 		{"root_password", true},
 		{"db_password", database || first["DB_PASS"] != ""},
 		{"app_password", first["APP_PASS"] != ""},
-	} {
+	}
+	for _, s := range secrets {
 		if s.needed {
 			r := observe.Found(nil, "", "secrets", s.name)
 			r.Secret = s.name
@@ -118,10 +119,15 @@ func ReadChannels(_ context.Context, h observe.Host) []observe.Reading {
 		add(true, "details")
 	}
 
-	for _, c := range []struct {
+	services := []struct {
 		name string
 		has  map[string]any
-	}{{"telegram", channels.Telegram}, {"ntfy", channels.Ntfy}, {"webhook", channels.Webhook}} {
+	}{
+		{"telegram", channels.Telegram},
+		{"ntfy", channels.Ntfy},
+		{"webhook", channels.Webhook},
+	}
+	for _, c := range services {
 		if id := c.has["chat_id"]; id != nil {
 			add(fmt.Sprint(id), c.name, "chat_id")
 		}

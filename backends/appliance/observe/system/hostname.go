@@ -136,7 +136,8 @@ func ReadFQDN(ctx context.Context, h observe.Host) []observe.Reading {
 // queryFQDN runs "hostname -f", unless that could send a DNS query.
 func queryFQDN(ctx context.Context, h observe.Host) observe.Content {
 	services, problem := nameServices(h, "hosts")
-	if h.Live && (problem != nil || !slices.Equal(services, []string{"files"})) {
+	onlyFiles := problem == nil && slices.Equal(services, []string{"files"})
+	if h.Live && !onlyFiles {
 		return observe.Content{
 			Source: "hostname -f",
 			Problem: &drift.Unknown{

@@ -31,12 +31,14 @@ func ReadTimezone(_ context.Context, h observe.Host) []observe.Reading {
 	_, content, err := h.Files.Load(link, true, maxZone)
 	installed, _ := h.Exists(ZoneInfo)
 
+	isCopy := !installed && !h.Live // a copy of /etc has no zoneinfo
+
 	switch {
 	case err != nil && !host.IsMissing(err):
 		r.Value = *observe.ReadError(r.Source, err)
-	case linked && (err == nil || (!installed && !h.Live)): // a copy of /etc has no zoneinfo
+	case linked && (err == nil || isCopy):
 		r.Value = strings.TrimPrefix(strings.TrimPrefix(strings.TrimLeft(zone, "/"), "posix/"), "right/")
-	case err != nil && !installed && !h.Live && target == "":
+	case err != nil && isCopy && target == "":
 		r = observe.Found(named, file.Source, r.Path...)
 		if file.Failed() {
 			r.Value = *file.Problem

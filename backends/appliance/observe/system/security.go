@@ -157,9 +157,8 @@ func ReadFirstBootUpdates(_ context.Context, h observe.Host) []observe.Reading {
 
 	forceIf := func(words string) func(string) string {
 		return func(text string) string {
-			if slices.ContainsFunc(conf.Lines(text), func(line string) bool {
-				return strings.Contains(line, words)
-			}) {
+			hasWords := func(line string) bool { return strings.Contains(line, words) }
+			if slices.ContainsFunc(conf.Lines(text), hasWords) {
 				return "force"
 			}
 

@@ -139,8 +139,10 @@ func (p keyPolicy) rejects(h observe.Host, user account, file string) string {
 		}
 
 		groupWrites := mode&0o020 != 0 && (info.GID != user.gid || !user.privateGroup)
-		unsafe := mode&0o002 != 0 || (p.owners && (groupWrites || (info.UID != 0 && info.UID != user.uid)))
-		if (p.strictModes && unsafe) || (p.owners && user.uid != 0 && mode&access == 0 && !info.ACL) {
+		ownedByOther := info.UID != 0 && info.UID != user.uid
+		unsafe := mode&0o002 != 0 || (p.owners && (groupWrites || ownedByOther))
+		inaccessible := p.owners && user.uid != 0 && mode&access == 0 && !info.ACL
+		if (p.strictModes && unsafe) || inaccessible {
 			return fmt.Sprintf("%s has mode %04o and owner %d", h.DisplayPath(name), mode, info.UID)
 		}
 		if name == user.home {

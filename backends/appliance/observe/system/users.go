@@ -139,8 +139,9 @@ func checkAccountSources(h observe.Host, users accounts.List) *drift.Unknown {
 	}
 
 	for _, service := range services {
-		if !slices.Contains([]string{"files", "compat", "systemd", "altfiles", "usrfiles"}, service) &&
-			service[0] != '[' {
+		isLocal := slices.Contains([]string{"files", "compat", "systemd", "altfiles", "usrfiles"}, service)
+		isAction := service[0] == '['
+		if !isLocal && !isAction {
 			return observe.Unknownf(drift.Unsupported, "%s also takes accounts from %s, which keel does not query",
 				h.DisplayPath(nsswitch), service)
 		}

@@ -70,9 +70,13 @@ func (s unreachableError) Unwrap() error { return s.error }
 
 // serverError reports whether err is a 5xx or 429 response.
 func serverError(err error) bool {
-	status := apierrors.APIStatus(nil)
-	return errors.As(err, &status) &&
-		(status.Status().Code >= http.StatusInternalServerError || status.Status().Code == http.StatusTooManyRequests)
+	var status apierrors.APIStatus
+	if !errors.As(err, &status) {
+		return false
+	}
+
+	code := status.Status().Code
+	return code >= http.StatusInternalServerError || code == http.StatusTooManyRequests
 }
 
 // RetryAfter returns the delay that the server requested, or 0.
@@ -138,7 +142,8 @@ func (c *Client) probeUntilReady(ctx context.Context, o *outage) {
 			unreadySince = c.now()
 		}
 
-		if err == nil || ctx.Err() != nil || (!unreadySince.IsZero() && c.now().Sub(unreadySince) >= unreadyTimeout) {
+		unreadyTooLong := !unreadySince.IsZero() && c.now().Sub(unreadySince) >= unreadyTimeout
+		if err == nil || ctx.Err() != nil || unreadyTooLong {
 			break
 		}
 
@@ -155,7 +160,8 @@ func (c *Client) probeUntilReady(ctx context.Context, o *outage) {
 // WaitRetry blocks until a failed write should be retried: when the server is back after
 // an outage, and otherwise after the backoff or Retry-After, whichever is longer.
 func (c *Client) WaitRetry(ctx context.Context, err error, backoff *wait.Backoff) {
-	if (isUnreachable(err) || serverError(err)) && RetryAfter(err) == 0 && c.WaitReady(ctx) {
+	isOutage := isUnreachable(err) || serverError(err)
+	if isOutage && RetryAfter(err) == 0 && c.WaitReady(ctx) {
 		return
 	}
 

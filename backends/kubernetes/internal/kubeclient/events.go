@@ -146,7 +146,8 @@ func (e *EventRecorder) send(ctx context.Context, event *record.EventCorrelateRe
 
 		e.recordResult(err)
 
-		if err == nil || !IsSystemic(err) || (apierrors.IsForbidden(err) && tries == maxForbidden) {
+		stillForbidden := apierrors.IsForbidden(err) && tries == maxForbidden
+		if err == nil || !IsSystemic(err) || stillForbidden {
 			return
 		}
 

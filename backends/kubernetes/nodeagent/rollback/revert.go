@@ -51,7 +51,8 @@ func (t *Transaction) snapshot(ctx context.Context, u *Update) error {
 		p := units[name]
 		persistent := p["UnitFileState"] == "enabled" ||
 			slices.ContainsFunc(strings.Fields(p["PartOf"]+" "+p["BindsTo"]+" "+p["Requires"]), u.lists)
-		if p["ActiveState"] == "active" && p["Transient"] != "yes" && persistent && name != Unit {
+		running := p["ActiveState"] == "active" && p["Transient"] != "yes"
+		if running && persistent && name != Unit {
 			u.Active = append(u.Active, name)
 		}
 	}
@@ -268,7 +269,8 @@ func (r *reverter) restoreUnits(ctx context.Context) {
 		s, err := client.State(ctx, unit)
 		r.note(err)
 
-		if err != nil || s.LoadState != "loaded" || s.Stopped() || (s.Down() && i >= len(units.Restart)) {
+		nothingToReload := i >= len(units.Restart) && s.Down()
+		if err != nil || s.LoadState != "loaded" || s.Stopped() || nothingToReload {
 			continue
 		}
 

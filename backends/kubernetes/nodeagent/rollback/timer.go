@@ -93,7 +93,11 @@ func (t *Transaction) expired(ctx context.Context) error {
 	var h heartbeat
 
 	rebooting, err := t.Rebooting()
-	if err := cmp.Or(err, t.Load(string(Pending), &u)); err != nil {
+	if err != nil {
+		return err
+	}
+
+	if err := t.Load(string(Pending), &u); err != nil {
 		return err
 	}
 
@@ -101,7 +105,11 @@ func (t *Transaction) expired(ctx context.Context) error {
 	now := t.systemd().Monotonic()
 	switch {
 	case host.IsMissing(err) && rebooting:
-		return cmp.Or(t.tree.Rename(t.path(rebootRequested), t.path(rebootDone)), t.startTimer(ctx, true))
+		if err := t.tree.Rename(t.path(rebootRequested), t.path(rebootDone)); err != nil {
+			return err
+		}
+
+		return t.startTimer(ctx, true)
 	case host.IsMissing(err):
 		return errors.New("the host restarted unexpectedly during the update")
 	case err != nil:

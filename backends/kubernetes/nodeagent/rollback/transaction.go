@@ -162,8 +162,11 @@ func (t *Transaction) Phase() (Phase, error) {
 // Begin discards the previous undo log and starts the watchdog. Change the host only if it
 // succeeds, and call Close in either case.
 func (t *Transaction) Begin(ctx context.Context, u Update) error {
-	err := cmp.Or(t.Log().Clear(), t.remove(causeFile, rebootRequested, rebootDone, rebootUndoing))
-	if err != nil {
+	if err := t.Log().Clear(); err != nil {
+		return err
+	}
+
+	if err := t.remove(causeFile, rebootRequested, rebootDone, rebootUndoing); err != nil {
 		return err
 	}
 
@@ -179,7 +182,11 @@ func (t *Transaction) Begin(ctx context.Context, u Update) error {
 		return err
 	}
 
-	if err := cmp.Or(t.startTimer(ctx, false), t.Save(ctx, string(Pending), u)); err != nil {
+	if err := t.startTimer(ctx, false); err != nil {
+		return err
+	}
+
+	if err := t.Save(ctx, string(Pending), u); err != nil {
 		return err
 	}
 
@@ -191,7 +198,11 @@ func (t *Transaction) BeginRevert(ctx context.Context, u Update, cause string) e
 	if err := t.snapshot(ctx, &u); err != nil {
 		return err
 	}
-	return cmp.Or(t.Save(ctx, causeFile, cause), t.Save(ctx, string(Aborted), u))
+
+	// The rollback begins even if its cause cannot be stored.
+	causeErr := t.Save(ctx, causeFile, cause)
+	abortErr := t.Save(ctx, string(Aborted), u)
+	return cmp.Or(causeErr, abortErr)
 }
 
 // Commit makes the update permanent. It fails with fs.ErrNotExist if it was aborted.
@@ -243,5 +254,8 @@ func (t *Transaction) Close(ctx context.Context) error {
 
 // Delete removes the directory of an Idle transaction.
 func (t *Transaction) Delete() error {
-	return cmp.Or(t.Log().Clear(), t.tree.RemoveFlat(t.path("")))
+	if err := t.Log().Clear(); err != nil {
+		return err
+	}
+	return t.tree.RemoveFlat(t.path(""))
 }

@@ -260,8 +260,12 @@ func (r *run) interrupted(ctx context.Context) error {
 		return errors.New("the NodeConfig was deleted")
 	}
 
-	if phase, err := r.tx.Check(ctx); err != nil || phase != rollback.Pending {
-		return cmp.Or(err, errDecided)
+	phase, err := r.tx.Check(ctx)
+	if err != nil {
+		return err
+	}
+	if phase != rollback.Pending {
+		return errDecided
 	}
 
 	return ctx.Err()

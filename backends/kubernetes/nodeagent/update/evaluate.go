@@ -44,15 +44,18 @@ func (m *Manager) evaluate(ctx context.Context, c *nodeconfig.Config) evaluation
 		return e
 	}
 	for _, f := range slices.Backward(s.Failures) {
+		sameContent := f.Retry == c.Rollout.Retry && f.Checksum == revision.Checksum
+
 		// In a directory, a Secret has no version, so its ID says nothing about the content.
-		if (f.Retry == c.Rollout.Retry && f.Checksum == revision.Checksum) ||
-			(m.Coordinator != nil && f.Revision == revision.ID) {
+		sameRevision := m.Coordinator != nil && f.Revision == revision.ID
+		if sameContent || sameRevision {
 			return hold(f.Phase, f.Message)
 		}
 	}
 
 	committed := s.Current != nil && s.Current.Checksum == revision.Checksum
-	if !committed || s.Damage != nil || (c.Rollout.Disruption.Drains() && !c.IsReadOnly()) {
+	repairNeedsDrain := c.Rollout.Disruption.Drains() && !c.IsReadOnly()
+	if !committed || s.Damage != nil || repairNeedsDrain {
 		res := drift.Ensure(ctx, m.host.Target(c.Name, c), drift.Options{DryRun: true})
 		m.pruneRebootFields(ctx, s, res.Before)
 
@@ -65,7 +68,8 @@ func (m *Manager) evaluate(ctx context.Context, c *nodeconfig.Config) evaluation
 		})
 
 		unknown := res.Before == nil || !findings.InSync()
-		if findings.Count(drift.Drift) > 0 || (unknown && !committed) || s.Damage != nil {
+		drifted := findings.Count(drift.Drift) > 0
+		if drifted || (unknown && !committed) || s.Damage != nil {
 			message := "waiting for its turn to apply revision " + revision.ID
 			if c.Rollout.Paused {
 				message = "revision " + revision.ID + " is held back by spec.rollout.paused"
@@ -115,7 +119,11 @@ func (m *Manager) pruneRebootFields(ctx context.Context, s *state, r drift.Repor
 
 // revisionOf returns nil for a NodeConfig that is invalid or does not apply now.
 func (m *Manager) revisionOf(c *nodeconfig.Config) (*nodeconfig.Revision, error) {
-	err := cmp.Or(c.SourceErr(), m.host.Claims.Conflict(c.Name))
+	err := c.SourceErr()
+	if err == nil {
+		err = m.host.Claims.Conflict(c.Name)
+	}
+
 	switch {
 	case err != nil, c.Idle() != "":
 		return nil, err
@@ -162,7 +170,8 @@ func (m *Manager) release(ctx context.Context, s *state) {
 
 // current returns the committed revision, or nil if it cannot be enforced without a grant.
 func (m *Manager) current(c *nodeconfig.Config, s *state) (stored *nodeconfig.Config) {
-	if s.Current != nil && !s.Disruptive && (c.Rollout == nil || !c.Rollout.Disruption.Drains()) {
+	drains := c.Rollout != nil && c.Rollout.Disruption.Drains()
+	if s.Current != nil && !s.Disruptive && !drains {
 		stored, s.lost = c.At(s.Current)
 	}
 	return stored

@@ -199,5 +199,6 @@ func probe(ctx context.Context, tx *rollback.Transaction, checks []Check, applie
 		}
 	}
 
-	return errors.Join(errs...) == nil, cmp.Or(failure, tx.Heartbeat(ctx, failure))
+	heartbeatErr := tx.Heartbeat(ctx, failure)
+	return errors.Join(errs...) == nil, cmp.Or(failure, heartbeatErr)
 }

@@ -104,10 +104,10 @@ func runtimeServes(ctx context.Context, root string) error {
 			return err
 		}
 
-		err = cmp.Or(
-			conn.Invoke(ctx, "/runtime.v1.RuntimeService/Version", &emptypb.Empty{}, &emptypb.Empty{}),
-			conn.Close(),
-		)
+		invokeErr := conn.Invoke(ctx, "/runtime.v1.RuntimeService/Version", &emptypb.Empty{}, &emptypb.Empty{})
+		closeErr := conn.Close()
+
+		err = cmp.Or(invokeErr, closeErr)
 		if err == nil {
 			break
 		}

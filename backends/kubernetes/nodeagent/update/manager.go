@@ -102,7 +102,12 @@ func (m *Manager) Claims(c *nodeconfig.Config) []string {
 
 // manages reports whether c has a rollout. If c is invalid, its history decides.
 func (m *Manager) manages(c *nodeconfig.Config) bool {
-	return c != nil && !c.Audit && (c.Rollout != nil || (c.Err != nil && m.has(c.Name)))
+	if c == nil || c.Audit {
+		return false
+	}
+
+	brokenButKnown := c.Err != nil && m.has(c.Name)
+	return c.Rollout != nil || brokenButKnown
 }
 
 // Select returns what a run of the rendered NodeConfig c must do, and publishes the node's
@@ -193,9 +198,12 @@ func (m *Manager) update(ctx context.Context, name string, g v1alpha1.Grant) boo
 		required = v1alpha1.PhaseUpdated
 	}
 
-	if e.revision == nil ||
-		e.report.Phase != required ||
-		(m.Coordinator != nil && (g.Revision != e.revision.ID || g.Disruption != c.Rollout.Disruption)) {
+	usable := e.revision != nil && e.report.Phase == required
+	if usable && m.Coordinator != nil {
+		usable = g.Revision == e.revision.ID && g.Disruption == c.Rollout.Disruption
+	}
+
+	if !usable {
 		m.publish(name, &e.report) // makes the controller revoke the grant
 		return e.report.Phase == v1alpha1.PhaseUpdated && !g.Rollback
 	}

@@ -77,10 +77,9 @@ func staticClaims(d handler.Describer, params map[string]string) []string {
 		file, is := CutFile(claim)
 		_, _, home := accounts.InHome(file)
 
-		drop := fileUnknown ||
-			v1alpha1.IsTemplate(claim) ||
-			what == "" ||
-			(is && ((!path.IsAbs(file) && !home) || len(file) > maxPath))
+		rooted := path.IsAbs(file) || home
+		badPath := is && (!rooted || len(file) > maxPath)
+		drop := fileUnknown || v1alpha1.IsTemplate(claim) || what == "" || badPath
 
 		fileUnknown = fileUnknown || (drop && strings.HasPrefix(claim, partClaim))
 		return drop
@@ -140,7 +139,8 @@ func Overlap(lists [][]string) (text string, first, second int) {
 	for i, list := range lists {
 		for _, on := range t.of(list) {
 			by, ok := held[on.resource]
-			if ok && by.list != i && (!by.shares || !on.shares) {
+			shared := by.shares && on.shares
+			if ok && by.list != i && !shared {
 				return on.text, by.list, i
 			}
 

@@ -93,9 +93,9 @@ func (c *Registry) set(id string, config *Claimant) {
 	c.release(m)
 	c.edited = c.edited || !config.equivalent(m.config)
 
-	c.unsaved = c.unsaved ||
-		!config.Created.Equal(m.config.Created) ||
-		(!config.Partial && !slices.Equal(config.Claims, m.known))
+	recreated := !config.Created.Equal(m.config.Created)
+	claimsChanged := !config.Partial && !slices.Equal(config.Claims, m.known)
+	c.unsaved = c.unsaved || recreated || claimsChanged
 
 	t := resolver{view: c.view, directories: c.directories}
 	m.config = config
@@ -172,10 +172,9 @@ func (c *Registry) SensitiveUnit(unit string) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
+	isUnit := func(name string) bool { return systemd.FullName(name) == systemd.FullName(unit) }
 	for _, m := range c.members {
-		if slices.ContainsFunc(m.config.SensitiveUnits, func(u string) bool {
-			return systemd.FullName(u) == systemd.FullName(unit)
-		}) {
+		if slices.ContainsFunc(m.config.SensitiveUnits, isUnit) {
 			return true
 		}
 	}

@@ -129,13 +129,12 @@ func addresses(files *host.View) (list []netip.Addr) {
 	last := netip.Addr{}
 	for line := range strings.Lines(string(trie)) {
 		words := strings.Fields(line)
+		isNew := last.IsValid() && !last.IsLoopback() && !slices.Contains(list, last)
+
 		switch {
 		case len(words) == 2 && words[0] == "|--":
 			last, _ = netip.ParseAddr(words[1])
-		case slices.Equal(words, []string{"/32", "host", "LOCAL"}) &&
-			last.IsValid() &&
-			!last.IsLoopback() &&
-			!slices.Contains(list, last):
+		case slices.Equal(words, []string{"/32", "host", "LOCAL"}) && isNew:
 			list = append(list, last)
 		}
 	}

@@ -135,7 +135,8 @@ func (f *Facts) Lookup(fact string) (any, error) {
 	}
 
 	reason := f.reason(fact)
-	if empty(value) && (reason != "" || (value.Kind() == reflect.String && fact != "OS.IDLike")) {
+	neverEmpty := value.Kind() == reflect.String && fact != "OS.IDLike"
+	if empty(value) && (reason != "" || neverEmpty) {
 		return nil, &MissingError{Fact: fact, Reason: reason}
 	}
 

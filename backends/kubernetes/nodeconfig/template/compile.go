@@ -190,7 +190,8 @@ func (c *compiler) command(cmd *parse.CommandNode, piped bool) {
 	case *parse.PipeNode:
 		c.pipe(n)
 	case *parse.IdentifierNode:
-		if n.Ident == "index" && !piped && len(cmd.Args) > 2 && allText(cmd.Args[2:]) {
+		hasConstantKeys := len(cmd.Args) > 2 && allText(cmd.Args[2:])
+		if n.Ident == "index" && !piped && hasConstantKeys {
 			cmd.Args[0] = parse.NewIdentifier(fieldHook).SetPos(n.Pos) // so that the error can name the key
 		}
 	default:

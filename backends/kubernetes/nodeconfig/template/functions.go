@@ -263,11 +263,17 @@ func (r *Run) printf(format string, values ...any) (string, error) {
 		_, isInt := rest[0].(int)
 
 		s, ok := scalar(rest[0])
-		if !ok ||
-			(m[1] == "d" && !isInt) ||
-			(m[1] == "s" && !isText) ||
-			(m[1] == "q" && !isText) ||
-			(m[1] == "x" && !isText && !isInt) {
+
+		switch m[1] {
+		case "d":
+			ok = ok && isInt
+		case "s", "q":
+			ok = ok && isText
+		case "x":
+			ok = ok && (isText || isInt)
+		}
+
+		if !ok {
 			return "", failure("printf", "%%%s does not take %s", m[1], kind(rest[0]))
 		}
 

@@ -50,7 +50,8 @@ func (c *compiler) walkAt(place []string, l *parse.ListNode) {
 // checkIndex checks calls of index with constant keys.
 func (c *compiler) checkIndex(cmd *parse.CommandNode) {
 	name, ok := cmd.Args[0].(*parse.IdentifierNode)
-	if !ok || name.Ident != "index" || len(cmd.Args) < 3 || !allText(cmd.Args[2:]) {
+	hasConstantKeys := len(cmd.Args) > 2 && allText(cmd.Args[2:])
+	if !ok || name.Ident != "index" || !hasConstantKeys {
 		return
 	}
 

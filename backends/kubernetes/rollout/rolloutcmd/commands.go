@@ -73,10 +73,10 @@ func editCommand(verb, summary, done string, edit func(*v1alpha1.Rollout)) plugi
 				return kubeclient.ExitError(err)
 			}
 
+			stalled := meta.IsStatusConditionTrue(base.Status.Conditions, v1alpha1.StalledCondition)
 			if nc.Spec.Suspend {
 				s.warn("no node updates while spec.suspend is true")
-			} else if verb == "resume" &&
-				meta.IsStatusConditionTrue(base.Status.Conditions, v1alpha1.StalledCondition) {
+			} else if verb == "resume" && stalled {
 				s.warn("resuming does not retry failed nodes: see keel rollout status " + nc.Name)
 			}
 

@@ -124,10 +124,12 @@ func (s *session) reports(ctx context.Context, nc *v1alpha1.NodeConfig) (_ []*pl
 	var nodes corev1.NodeList
 	var states v1alpha1.NodeStateList
 
-	err = cmp.Or(
-		s.List(ctx, &nodes, client.MatchingLabelsSelector{Selector: rollout.Selector(nc)}),
-		s.List(ctx, &states),
-	)
+	err = s.List(ctx, &nodes, client.MatchingLabelsSelector{Selector: rollout.Selector(nc)})
+	if err != nil {
+		return nil, "", kubeclient.ExitError(err)
+	}
+
+	err = s.List(ctx, &states)
 	if err != nil {
 		return nil, "", kubeclient.ExitError(err)
 	}

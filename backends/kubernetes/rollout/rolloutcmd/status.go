@@ -62,7 +62,8 @@ func (s *session) status(ctx context.Context, out io.Writer, flags *statusSettin
 	for last := ""; ; {
 		line, done, err := s.progress(ctx)
 		exit, ok := errors.AsType[*report.ExitError](err)
-		if ok && exit.Code == report.ExitUnreachable && last != "" && ctx.Err() == nil {
+		unreachable := ok && exit.Code == report.ExitUnreachable
+		if unreachable && last != "" && ctx.Err() == nil {
 			line = "the API server is unreachable; retrying" // the rollout may be updating its node
 		} else if err != nil {
 			return cmp.Or(ctx.Err(), err)
@@ -161,8 +162,10 @@ func (s *session) outcome(
 		return g.Phase != v1alpha1.PhaseUpdated
 	})
 
+	concernsLatest := halted && (latest == "" || p.Revision == latest)
+
 	switch {
-	case halted && (latest == "" || p.Revision == latest || inPhase(groups, v1alpha1.PhaseIdle) != nil):
+	case concernsLatest, halted && inPhase(groups, v1alpha1.PhaseIdle) != nil:
 		err = fmt.Errorf("the rollout halted: %s; correct the NodeConfig, or run: keel rollout retry %s",
 			p.Message, s.name)
 	case halted, slices.ContainsFunc(groups, func(g *planGroup) bool { return g.outdatedData }):

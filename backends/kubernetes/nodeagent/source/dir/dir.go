@@ -265,10 +265,12 @@ func (f *Source) read(ctx context.Context, cached *file, found dirEntry, eager b
 		cached.fresh = now.Sub(info.ModTime()) < settleDelay
 	}
 
+	recent := now.Sub(cached.since) < settleDelay && now.Sub(info.ModTime()) < settleDelay
+
 	switch {
 	case cached.read && !cached.fresh:
 		return false
-	case !cached.read && !eager && now.Sub(cached.since) < settleDelay && now.Sub(info.ModTime()) < settleDelay:
+	case !cached.read && !eager && recent:
 		return false // it may still be being written
 	}
 

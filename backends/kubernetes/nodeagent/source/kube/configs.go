@@ -195,7 +195,8 @@ func (s *configStore) put(o *object) (changes bool) {
 	before := s.known[o.Name]
 	s.known[o.Name] = &r
 
-	if before != nil && before.UID == r.UID && before.Generation == r.Generation && before.content == r.content {
+	sameGeneration := before != nil && before.UID == r.UID && before.Generation == r.Generation
+	if sameGeneration && before.content == r.content {
 		return false
 	}
 

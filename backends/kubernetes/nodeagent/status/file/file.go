@@ -127,7 +127,8 @@ func (w *Store) load(file string) (s v1alpha1.NodeStatus, exists bool, err error
 		return s, true, err
 	}
 
-	if dec.More() || s.LastRunTime.IsZero() || (s.LastResult != v1alpha1.Success && s.LastResult != v1alpha1.Error) {
+	hasResult := s.LastResult == v1alpha1.Success || s.LastResult == v1alpha1.Error
+	if dec.More() || s.LastRunTime.IsZero() || !hasResult {
 		return s, true, errors.New("not a valid status")
 	}
 

@@ -41,7 +41,7 @@ func hasCause(err error, field string, reason metav1.CauseType) bool {
 // stale generation, which affects one object. Admission denials carry no structured
 // cause.
 func isSystemic(err error) bool {
-	return kubeclient.IsSystemic(err) &&
-		(!apierrors.IsForbidden(err) ||
-			!strings.Contains(err.Error(), "status.observedGeneration: is newer than the NodeConfig"))
+	aheadOfObject := apierrors.IsForbidden(err) &&
+		strings.Contains(err.Error(), "status.observedGeneration: is newer than the NodeConfig")
+	return kubeclient.IsSystemic(err) && !aheadOfObject
 }

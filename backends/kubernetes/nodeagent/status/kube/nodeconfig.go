@@ -33,11 +33,14 @@ func (r *Store) next() (name string, s *update, rest time.Duration) {
 
 	for n, other := range r.updates {
 		k, ok := r.opts.Cache.Metadata(n)
+		replaced := !ok || k.UID != other.uid
+		seenInWatch := other.sent && !kubeclient.Newer(other.version, k.ResourceVersion)
+
 		switch {
-		case !ok || k.UID != other.uid || (other.sent && !kubeclient.Newer(other.version, k.ResourceVersion)):
-			delete(r.updates, n) // it was deleted or recreated, or the watch shows the status
+		case replaced, seenInWatch:
+			delete(r.updates, n)
 		case other.sent:
-		case s == nil || other.due.Before(s.due) || (other.due.Equal(s.due) && n < name):
+		case s == nil, other.due.Before(s.due), other.due.Equal(s.due) && n < name:
 			name = n
 			s = other
 		}
@@ -138,8 +141,8 @@ func (r *Store) patchEntry(
 	err = r.opts.Client.PatchStatus(ctx, obj, client.RawPatch(types.MergePatchType, body))
 	r.opts.OnWrite(kubeclient.OutcomeOf(err))
 
-	if status["observedGeneration"] != nil &&
-		hasCause(err, "status.observedGeneration", metav1.CauseTypeFieldValueInvalid) {
+	generationRefused := hasCause(err, "status.observedGeneration", metav1.CauseTypeFieldValueInvalid)
+	if status["observedGeneration"] != nil && generationRefused {
 		k.Observed = s.ObservedGeneration // another agent has seen a newer one
 		return r.patchEntry(ctx, name, s, k)
 	}

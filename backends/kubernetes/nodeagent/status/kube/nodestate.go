@@ -97,7 +97,8 @@ func (r *Store) changes() map[string]*v1alpha1.NodeStatus {
 	foreign := r.staleOwner()
 
 	for name := range existing {
-		if (foreign && (r.updates[name] == nil || r.opts.Mode != ModeNode)) || r.opts.Cache.Absent(name) {
+		rewritten := r.updates[name] != nil && r.opts.Mode == ModeNode
+		if (foreign && !rewritten) || r.opts.Cache.Absent(name) {
 			changes[name] = nil
 		}
 	}
@@ -107,9 +108,10 @@ func (r *Store) changes() map[string]*v1alpha1.NodeStatus {
 	}
 
 	room := maxEntries - len(existing) + len(changes)
-	for _, name := range slices.SortedFunc(maps.Keys(r.updates), func(a, b string) int {
+	oldestFirst := slices.SortedFunc(maps.Keys(r.updates), func(a, b string) int {
 		return cmp.Or(r.updates[a].due.Compare(r.updates[b].due), cmp.Compare(a, b))
-	}) {
+	})
+	for _, name := range oldestFirst {
 		s := r.updates[name]
 		_, has := existing[name]
 

@@ -20,7 +20,8 @@ func (r *Store) SetRollout(name string, report *v1alpha1.NodeRollout) {
 	defer r.mu.Unlock()
 
 	_, published := r.state.rollouts()[name]
-	if report != nil || published || r.rollouts[name] != nil || !r.state.synced {
+	mayNeedRemoval := published || r.rollouts[name] != nil || !r.state.synced
+	if report != nil || mayNeedRemoval {
 		r.rollouts[name] = report
 		r.wake()
 	}

@@ -113,7 +113,9 @@ func NewStore(o Options) *Store {
 // selected reports nothing, so that a large cluster does not fill its status.
 func (r *Store) Save(_ context.Context, name string, uid types.UID, s v1alpha1.NodeStatus) {
 	stored, ok := r.Current(name)
-	if (ok && status.NeedsUpdate(stored, s)) || (!ok && s.Reason != v1alpha1.ReasonNotSelected) {
+	outdated := ok && status.NeedsUpdate(stored, s)
+	missing := !ok && s.Reason != v1alpha1.ReasonNotSelected
+	if outdated || missing {
 		r.Enqueue(name, uid, s)
 	}
 }
