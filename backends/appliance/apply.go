@@ -72,7 +72,7 @@ type applySettings struct {
 	Conf        string        `flag:"conf" env:"KEEL_CONF" usage:"first-boot variables file to write, inside the root"`
 	System      bool          `flag:"system" usage:"run the system phase after writing the conf"`
 	SystemOnly  bool          `flag:"system-only" usage:"run only the system phase"`
-	DryRun      bool          `flag:"dry-run" usage:"print the planned changes without applying them"`
+	DryRun      bool          `flag:"dry-run" usage:"show the planned changes without making them"`
 	LockTimeout time.Duration `flag:"lock-timeout" usage:"how long to wait for the host lock; 0 fails immediately"`
 	Output      string        `flag:"output" short:"o" alias:"format" usage:"output format" enum:"text|json"`
 }

@@ -25,7 +25,8 @@ import (
 
 type inspectSettings struct {
 	Root       string `flag:"root" usage:"root directory of the host"`
-	Output     string `flag:"output" usage:"create or replace this file (mode 0600) instead of printing the spec"`
+	Output     string `flag:"output" short:"o" usage:"output format (yaml, json); a path with a dot or a slash is taken as --output-file"`
+	OutputFile string `flag:"output-file" usage:"create or replace this file (mode 0600) instead of printing the spec"`
 	Report     string `flag:"report" usage:"write the report to this file instead of standard error"`
 	SecretsDir string `flag:"secrets-dir" usage:"directory to use in generated secret references"`
 }
@@ -43,42 +44,93 @@ func inspectCommand() plugin.Command {
 The report lists the source of each value and the values that could not be read.
 The exit code is 13 if a required value is missing. Secrets are never read: the
 spec references files that you create afterwards.`,
-		Example: "  keel inspect --output instance.yaml\n" +
-			"  keel inspect --root /mnt/old-appliance --output old.yaml --report old.txt",
-		Settings: func() any { return &inspectSettings{Root: "/", SecretsDir: "/etc/keel/secrets"} },
+		Example: "  keel inspect --output-file instance.yaml\n" +
+			"  keel inspect -o json\n" +
+			"  keel inspect --root /mnt/old-appliance --output-file old.yaml --report old.txt",
+		Settings: func() any {
+			return &inspectSettings{Root: "/", Output: "yaml", SecretsDir: "/etc/keel/secrets"}
+		},
 		Run: func(ctx context.Context, env plugin.Env, settings any) error {
-			s := settings.(*inspectSettings)
-			if s.Output != "" && filepath.Clean(s.Output) == filepath.Clean(s.Report) {
-				return &report.ExitError{
-					Code: report.ExitUsage,
-					Err:  errors.New("--output and --report must be different files"),
-				}
-			}
-
-			i, err := inspect(ctx, observe.NewHost(env), s.SecretsDir)
-			if err != nil {
-				return err
-			}
-
-			if err := writeOutput(ctx, env.Out, s.Output, i.document); err != nil {
-				return err
-			}
-
-			if err := writeOutput(ctx, env.Err, s.Report, i.report()); err != nil {
-				return err
-			}
-
-			if missing := i.missing(); len(missing) > 0 {
-				return &report.ExitError{
-					Code: report.ExitIncomplete,
-					Err: fmt.Errorf("inspect: required fields not inferred: %s; the spec was written without them",
-						strings.Join(missing, ", ")),
-				}
-			}
-
-			return nil
+			return settings.(*inspectSettings).run(ctx, env)
 		},
 	}
+}
+
+func (s *inspectSettings) run(ctx context.Context, env plugin.Env) error {
+	format, file, err := s.destination()
+	if err != nil {
+		return &report.ExitError{Code: report.ExitUsage, Err: err}
+	}
+
+	found, err := inspect(ctx, observe.NewHost(env), s.SecretsDir)
+	if err != nil {
+		return err
+	}
+
+	spec, err := found.encode(format)
+	if err != nil {
+		return err
+	}
+
+	if err := writeOutput(ctx, env.Out, file, spec); err != nil {
+		return err
+	}
+
+	if err := writeOutput(ctx, env.Err, s.Report, found.report()); err != nil {
+		return err
+	}
+
+	if missing := found.missing(); len(missing) > 0 {
+		return exitf(report.ExitIncomplete,
+			"inspect: required fields not inferred: %s; the spec was written without them", strings.Join(missing, ", "))
+	}
+
+	return nil
+}
+
+// destination returns the format of the spec, and its file or "" for standard output.
+//
+// --output is the format, as in every command. Scripts for appliances also pass a file to it, so a
+// value that can only be a path keeps working.
+func (s *inspectSettings) destination() (format, file string, err error) {
+	format = cmp.Or(s.Output, "yaml")
+	file = s.OutputFile
+
+	isPath := strings.ContainsAny(format, "./") && !strings.Contains(format, "=") // not jsonpath={.name}
+	if isPath && file == "" {
+		file = format
+		format = "yaml"
+	}
+
+	if format != "yaml" && format != "json" {
+		return "", "", fmt.Errorf("--output: must be one of yaml, json, not %q: use --output-file to write a file",
+			format)
+	}
+
+	if file != "" && filepath.Clean(file) == filepath.Clean(s.Report) {
+		return "", "", errors.New("--output-file and --report must be different files")
+	}
+
+	return format, file, nil
+}
+
+// encode returns the generated spec as "yaml" or "json".
+func (i inspection) encode(format string) ([]byte, error) {
+	if format == "yaml" {
+		return i.document, nil
+	}
+
+	value, err := document.ReadOne(i.document)
+	if err != nil {
+		return nil, err
+	}
+
+	var text bytes.Buffer
+	if err := report.WriteJSON(&text, value.Plain()); err != nil {
+		return nil, err
+	}
+
+	return text.Bytes(), nil
 }
 
 // writeOutput writes text to a file, or to w if there is none.

@@ -25,7 +25,7 @@ type manifestSettings struct {
 	Kind     string `flag:"kind" usage:"kind of manifest, if the name is ambiguous" enum:"overlay|appliance"`
 	Resolved bool   `flag:"resolved" for:"manifest-show" usage:"list what the appliance consists of, including its bases and overlays"`
 	Derived  bool   `flag:"derived" for:"manifest-show" usage:"print the Monit file and the firewall ruleset"`
-	Spec     string `flag:"spec" for:"manifest-show" env:"KEEL_SPEC" usage:"instance spec that selects the overlays for --derived"`
+	Spec     string `flag:"spec" dash:"true" for:"manifest-show" env:"KEEL_SPEC" usage:"instance spec, or - for standard input; selects the overlays for --derived"`
 	Mode     string `flag:"mode" for:"manifest-show" usage:"use this mode's default overlays for --derived instead of a spec" enum:"simple|cloud_simple|cloud_advanced"`
 }
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"os"
 
@@ -17,7 +18,7 @@ import (
 
 // specSettings holds the flags shared by the spec subcommands.
 type specSettings struct {
-	Spec string `flag:"spec" env:"KEEL_SPEC" usage:"path to the instance spec"`
+	Spec string `flag:"spec" dash:"true" env:"KEEL_SPEC" usage:"instance spec, or - for standard input"`
 	Root string `flag:"root" usage:"root directory of the host"`
 }
 
@@ -41,6 +42,7 @@ func (s *specSettings) withSpec(
 		return err
 	}
 
+	s.Spec = localfile.InputName(s.Spec) // from here on it only appears in messages
 	if spec == nil {
 		_, err := fmt.Fprintf(env.Err, "%s: not found, nothing to do\n", document.Printable(s.Spec))
 		return err
@@ -63,7 +65,7 @@ func (s *specSettings) withSpec(
 
 // readSpec reads and validates a spec. It returns nil if the file does not exist.
 func readSpec(ctx context.Context, env plugin.Env, file string) (*apispec.Spec, error) {
-	value, err := readDocument(ctx, file)
+	value, err := readDocument(ctx, file, env.In)
 	if err != nil {
 		return nil, inFile(file, exitf(report.ExitUnreadable, "%w", err))
 	}
@@ -72,7 +74,7 @@ func readSpec(ctx context.Context, env plugin.Env, file string) (*apispec.Spec, 
 	}
 
 	env.Note = func(source, text string) { warn(env, source, text) }
-	spec, err := parse(env, plugin.Doc{Source: file, Value: value})
+	spec, err := parse(env, plugin.Doc{Source: localfile.InputName(file), Value: value})
 	if err != nil {
 		return nil, inFile(file, err)
 	}
@@ -82,8 +84,8 @@ func readSpec(ctx context.Context, env plugin.Env, file string) (*apispec.Spec, 
 
 // readDocument reads the only document of a file. It returns nil if the file does not
 // exist; a symlink to nothing is an error.
-func readDocument(ctx context.Context, file string) (*document.Value, error) {
-	data, err := localfile.ReadFile(ctx, file)
+func readDocument(ctx context.Context, file string, stdin io.Reader) (*document.Value, error) {
+	data, err := localfile.ReadInput(ctx, file, stdin)
 
 	_, missing := os.Lstat(file)
 	if errors.Is(err, fs.ErrNotExist) && errors.Is(missing, fs.ErrNotExist) {
@@ -118,5 +120,5 @@ func exitCode(err error) int {
 
 // inFile prefixes each line of err with a file name and keeps its exit code.
 func inFile(file string, err error) error {
-	return exitf(exitCode(err), "%w", report.Named(document.Printable(file), err))
+	return exitf(exitCode(err), "%w", report.Named(document.Printable(localfile.InputName(file)), err))
 }

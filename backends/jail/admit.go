@@ -48,7 +48,7 @@ func (m *Manager) admit(ctx context.Context, cache *hostCache, j *apijail.Jail, 
 	case current.readErr != nil:
 		return old, fmt.Errorf("apply jail %s: %w", name, current.readErr)
 	case old.Spec != nil && old.Spec.Metadata.Labels[clusterapi.ClusterLabel] != j.Metadata.Labels[clusterapi.ClusterLabel]:
-		return old, refuse(driver.ErrExists, "jail %s has another owner: change a cluster's jail with --context, and a local jail without it", name)
+		return old, refuse(driver.ErrExists, "jail %s has another owner: change a cluster's jail with --context-file, and a local jail without it", name)
 	case old.Deleting && old.Next == nil:
 		return old, refuse(driver.ErrBusy, "apply jail %s: it is being deleted, apply it again when it is gone", name)
 	case old.Next == nil && sameJSON(old.Spec, j) && sameJSON(old.Image, img):

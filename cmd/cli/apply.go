@@ -17,7 +17,7 @@ import (
 type applySettings struct {
 	documentSettings
 	hostSettings
-	DryRun      bool          `flag:"dry-run" usage:"print the planned changes without applying them"`
+	DryRun      bool          `flag:"dry-run" usage:"show the planned changes without making them"`
 	LockTimeout time.Duration `flag:"lock-timeout" usage:"how long to wait for the host lock; 0 fails immediately"`
 	Output      string        `flag:"output" short:"o" usage:"output format" enum:"text|json"`
 	output.TextSettings

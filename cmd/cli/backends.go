@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"maps"
 	"slices"
 	"strings"
 	"unicode"
@@ -20,110 +21,206 @@ import (
 type candidate struct {
 	backend string
 	title   string
+	groups  map[string]string // see plugin.Backend
 	command plugin.Command
+}
+
+// backends returns all backends, sorted by name.
+func (a *app) backends() []plugin.Backend {
+	var backends []plugin.Backend
+
+	for _, name := range a.set.Backends.Names() {
+		backend, _ := a.set.Backends.Lookup(name) // the name comes from Names
+		backend.Name = name
+		backends = append(backends, backend)
+	}
+
+	return backends
 }
 
 // addBackendCommands registers the backends' commands. Multi-word names such as "spec
 // apply" become nested commands.
 func (a *app) addBackendCommands(root *cobra.Command) {
 	commands := map[string][]candidate{}
-	var order []string
-	for _, name := range a.set.Backends.Names() {
-		backend, _ := a.set.Backends.Lookup(name) // the name comes from Names
-		for _, c := range backend.Commands {
-			if commands[c.Name] == nil {
-				order = append(order, c.Name)
-			}
-			commands[c.Name] = append(commands[c.Name], candidate{name, cmp.Or(backend.Title, name), c})
+
+	for _, backend := range a.backends() {
+		for _, command := range backend.Commands {
+			commands[command.Name] = append(commands[command.Name], candidate{
+				backend: backend.Name,
+				title:   cmp.Or(backend.Title, backend.Name),
+				groups:  backend.Groups,
+				command: command,
+			})
 		}
 	}
-	slices.Sort(order) // parents before children
-	for _, name := range order {
-		words := strings.Fields(name)
-		parent := root
-		for _, word := range words[:len(words)-1] {
-			parent = child(parent, word, commands[name][0].backend)
-		}
-		last := words[len(words)-1]
-		for _, sub := range parent.Commands() {
-			if sub.Name() == last {
-				panic(fmt.Sprintf("cli: duplicate command %q", name))
-			}
-		}
-		parent.AddCommand(a.backendCommand(last, commands[name]))
-		switch top := child(root, words[0], ""); {
-		case len(commands[name]) > 1:
-			setGroup(top, clustersGroup)
-		case top.GroupID == "":
-			setGroup(top, commands[name][0].title)
-		}
+
+	for _, name := range slices.Sorted(maps.Keys(commands)) { // parents before children
+		a.addBackendCommand(root, name, commands[name])
 	}
 }
 
-// child returns the named subcommand of parent, creating it if necessary.
-func child(parent *cobra.Command, word, backend string) *cobra.Command {
+func (a *app) addBackendCommand(root *cobra.Command, name string, candidates []candidate) {
+	words := strings.Fields(name)
+	last := words[len(words)-1]
+
+	parent := root
+	for _, word := range words[:len(words)-1] {
+		if child(parent, word) == nil {
+			parent.AddCommand(candidates[0].group(word))
+		}
+
+		parent = child(parent, word)
+	}
+
+	if child(parent, last) != nil {
+		panic(fmt.Sprintf("cli: duplicate command %q", name))
+	}
+
+	parent.AddCommand(a.backendCommand(last, candidates))
+
+	top := child(root, words[0])
+	switch {
+	case len(candidates) > 1:
+		setGroup(top, clustersGroup)
+	case top.GroupID == "":
+		setGroup(top, candidates[0].title)
+	}
+}
+
+// group returns a command that only holds others.
+func (c candidate) group(word string) *cobra.Command {
+	summary := cmp.Or(c.groups[word], "commands of the "+c.backend+" backend")
+
+	return &cobra.Command{Use: word + " COMMAND", Short: capitalize(summary), DisableFlagsInUseLine: true}
+}
+
+// child returns the named subcommand of parent, or nil.
+func child(parent *cobra.Command, name string) *cobra.Command {
 	for _, sub := range parent.Commands() {
-		if sub.Name() == word {
+		if sub.Name() == name {
 			return sub
 		}
 	}
-	sub := &cobra.Command{Use: word + " COMMAND", Short: "Manage " + backend + " " + word + "s", DisableFlagsInUseLine: true}
-	parent.AddCommand(sub)
-	return sub
+
+	return nil
 }
 
 // backendCommand builds a cobra command. If several backends implement it, the backend is
 // selected before flag parsing because it determines the flags.
 func (a *app) backendCommand(name string, candidates []candidate) *cobra.Command {
-	chosen, err := a.selectBackend(candidates)
-	cmd := &cobra.Command{Use: name, Short: capitalize(chosen.command.Summary), Long: chosen.command.Long, Example: chosen.command.Example, DisableFlagsInUseLine: true}
-	logging := &logSettings{Format: cmp.Or(chosen.command.LogFormat, "text"), Level: "info"}
+	chosen, selectErr := a.selectBackend(candidates)
+	command := chosen.command
+
+	cmd := &cobra.Command{
+		Use:                   useLine(name, command.Args),
+		Short:                 capitalize(command.Summary),
+		Long:                  command.Long,
+		Example:               command.Example,
+		Hidden:                command.Hidden,
+		Args:                  checkArgs(command.Args),
+		DisableFlagsInUseLine: true,
+	}
+
 	var settings any
-	if chosen.command.Settings != nil {
-		settings = chosen.command.Settings()
+	if command.Settings != nil {
+		settings = command.Settings()
 	}
+
+	logging := &logSettings{Format: cmp.Or(command.LogFormat, "text"), Level: "info"}
 	run := func(cmd *cobra.Command, args []string) error {
+		if selectErr != nil {
+			return &usageError{selectErr}
+		}
+
+		env, err := a.commandEnv(logging.logger(a.err), settings)
 		if err != nil {
-			return &usageError{err}
+			return err
 		}
-		env := a.env(logging.logger(a.err))
+
 		env.Args = args
-		if m, ok := settings.(plugin.HostSettings); ok {
-			root, execMode := m.Host()
-			var err error
-			if env, err = a.withHost(env, config.RootFlag(settings, root), root, execMode, false); err != nil {
-				return err
-			}
-		}
-		return chosen.command.Run(cmd.Context(), env, settings)
+
+		return command.Run(cmd.Context(), env, settings)
 	}
-	a.withSettings(cmd, section(chosen.command.Name), run, settings, logging)
-	if complete := chosen.command.Complete; complete != nil {
+	a.withSettings(cmd, section(command.Name), run, settings, logging)
+
+	if command.Complete != nil {
 		cmd.ValidArgsFunction = a.completion(func(ctx context.Context, args []string) []string {
 			if len(args) > 0 {
 				return nil
 			}
-			return complete(ctx, a.env(slog.New(slog.DiscardHandler)), settings)
+
+			return command.Complete(ctx, a.env(slog.New(slog.DiscardHandler)), settings)
 		}, settings)
 	}
-	cmd.Use += " [flags]"
-	cmd.Args = noArgs
-	if chosen.command.Args != "" {
-		cmd.Use, cmd.Args = name+" "+chosen.command.Args+" [flags]", cobra.ArbitraryArgs
-		if strings.Contains(chosen.command.Args, " -- ") { // flags must precede "--"
-			cmd.Use = name + " [flags] " + chosen.command.Args
-		}
-	}
-	if defaultName := defaultBackend(candidates); defaultName != "" {
-		names := backendNames(candidates)
-		usage := "backend to use (" + strings.Join(names, ", ") + ")"
-		if !slices.Contains(names, defaultName) {
-			usage += "; " + defaultName + " is not in this version"
-		}
-		cmd.Flags().String("backend", defaultName, usage)
-		_ = cmd.RegisterFlagCompletionFunc("backend", cobra.FixedCompletions(names, cobra.ShellCompDirectiveNoFileComp)) // the flag exists
-	}
+
+	addBackendFlag(cmd, candidates)
+
 	return cmd
+}
+
+// commandEnv returns the Env of a backend's command, with the host that its settings name, if any.
+func (a *app) commandEnv(log *slog.Logger, settings any) (plugin.Env, error) {
+	env := a.env(log)
+
+	onHost, ok := settings.(plugin.HostSettings)
+	if !ok {
+		return env, nil
+	}
+
+	root, execMode := onHost.Host()
+
+	return a.withHost(env, config.RootFlag(settings, root), root, execMode, false)
+}
+
+// useLine returns the usage line of a command with the given plugin.Command.Args.
+func useLine(name, args string) string {
+	switch {
+	case args == "":
+		return name + " [flags]"
+	case strings.Contains(args, " -- "): // flags must precede "--"
+		return name + " [flags] " + args
+	default:
+		return name + " " + args + " [flags]"
+	}
+}
+
+// checkArgs returns the check of the arguments that plugin.Command.Args describes.
+func checkArgs(description string) cobra.PositionalArgs {
+	if description == "" {
+		return noArgs
+	}
+
+	return func(cmd *cobra.Command, args []string) error {
+		own := args
+		if end := cmd.ArgsLenAtDash(); end >= 0 && strings.Contains(description, " -- ") {
+			own = args[:end] // the rest is another program's
+		}
+
+		if slices.Contains(own, "-") && !strings.Contains(description, "|-") {
+			return config.ErrDash
+		}
+
+		return nil
+	}
+}
+
+// addBackendFlag adds --backend if there is something to choose.
+func addBackendFlag(cmd *cobra.Command, candidates []candidate) {
+	defaultName := defaultBackend(candidates)
+	if defaultName == "" {
+		return
+	}
+
+	names := backendNames(candidates)
+	usage := "backend to use (" + strings.Join(names, ", ") + ")"
+	if !slices.Contains(names, defaultName) {
+		usage += "; " + defaultName + " is not in this version"
+	}
+
+	cmd.Flags().String("backend", defaultName, usage)
+
+	complete := cobra.FixedCompletions(names, cobra.ShellCompDirectiveNoFileComp)
+	_ = cmd.RegisterFlagCompletionFunc("backend", complete) // the flag exists
 }
 
 // capitalize converts the first letter to upper case.

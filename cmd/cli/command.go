@@ -53,6 +53,7 @@ func (a *app) command() *cobra.Command {
 	}
 	root.AddCommand(a.backendsCommand(), a.versionCommand(), exitCodesTopic())
 	a.addBackendCommands(root)
+	a.addMovedCommands(root)
 	root.SetHelpCommand(helpCommand())
 	root.InitDefaultHelpCmd()
 	root.InitDefaultCompletionCmd(a.args...)
@@ -75,7 +76,7 @@ func flagError(cmd *cobra.Command, err error) error {
 		name, flags := unknown.GetSpecifiedName(), flagNames(cmd)
 		near := config.Nearest(name, flags)
 		for _, flag := range flags {
-			if near == "" && strings.HasSuffix(flag, "-"+name) { // --root for --host-root
+			if near == "" && (strings.HasSuffix(flag, "-"+name) || strings.HasPrefix(flag, name+"-")) { // --root for --host-root
 				near = flag
 			}
 		}

@@ -31,7 +31,7 @@ func checkAll(ctx context.Context, targets []drift.Target) []drift.Result {
 type diffSettings struct {
 	documentSettings
 	hostSettings
-	Spec    string `flag:"spec" env:"KEEL_SPEC" usage:"instance spec to compare if -f is not given"`
+	Spec    string `flag:"spec" dash:"true" env:"KEEL_SPEC" usage:"instance spec, or - for standard input; compared if -f is not given"`
 	Require bool   `flag:"require" usage:"fail if the spec does not exist"`
 	Output  string `flag:"output" short:"o" alias:"format" usage:"output format" enum:"text|json|junit"`
 	output.Selection
@@ -43,7 +43,7 @@ func (a *app) diffCommand() *cobra.Command {
 	kindSettings, structs := a.newKindSettings()
 	s := &diffSettings{hostSettings: localHost(), Spec: apispec.DefaultPath, Output: output.FormatText, kindSettings: kindSettings}
 	cmd := &cobra.Command{
-		Use:   "diff [-f FILE|DIR|-] [--spec FILE] [flags]",
+		Use:   "diff [-f FILE|DIR|-] [--spec FILE|-] [flags]",
 		Short: "Report drift between a host and its desired state",
 		Long: `Report drift between a host and its desired state. Nothing is modified,
 but the "unless" scripts of command resources are run.
@@ -152,7 +152,7 @@ func (a *app) readSpec(ctx context.Context, path string) ([]document, error) {
 	if _, err := a.kinds().Lookup(instanceKind); err != nil {
 		return nil, usagef("no documents specified: use -f")
 	}
-	data, err := localfile.ReadFile(ctx, path)
+	data, err := localfile.ReadInput(ctx, path, a.in)
 	switch {
 	case ctx.Err() != nil:
 		return nil, ctx.Err()
@@ -163,7 +163,7 @@ func (a *app) readSpec(ctx context.Context, path string) ([]document, error) {
 	case err != nil:
 		return []document{unreadable(path, err)}, nil
 	}
-	docs, err := split(path, data)
+	docs, err := split(localfile.InputName(path), data)
 	if err != nil {
 		return []document{unreadable(path, err)}, nil
 	}

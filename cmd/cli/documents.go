@@ -88,21 +88,14 @@ func kindHint(names []string) string {
 
 // open reads one argument of -f.
 func (a *app) open(ctx context.Context, name string) ([]document, error) {
-	if name == "-" {
-		data, err := a.readStdin(ctx)
-		if err != nil {
-			return nil, err
-		}
-		return split(stdin, data)
-	}
-	if info, err := os.Stat(name); err == nil && info.IsDir() {
+	if info, err := os.Stat(name); err == nil && info.IsDir() && name != "-" {
 		return a.openDirectory(ctx, name)
 	}
-	data, err := localfile.ReadFile(ctx, name)
+	data, err := localfile.ReadInput(ctx, name, a.in)
 	if err != nil {
 		return nil, err
 	}
-	return split(name, data)
+	return split(localfile.InputName(name), data)
 }
 
 // openDirectory reads the files of a directory. An invalid file does not hide the
@@ -133,9 +126,7 @@ func (a *app) openDirectory(ctx context.Context, name string) ([]document, error
 
 // unreadable returns the entry for an unreadable source.
 func unreadable(source string, err error) document {
-	if source == "-" {
-		source = stdin
-	}
+	source = localfile.InputName(source)
 	return document{doc: plugin.Doc{Source: apidoc.Printable(source)}, err: err, code: report.ExitUnreadable}
 }
 
@@ -156,12 +147,13 @@ func (a *app) kinds() *plugin.Registry[plugin.Kind] {
 }
 
 // allKinds returns the kinds of all backends, also those without documents.
-func (a *app) allKinds() (list []plugin.Kind) {
-	for _, name := range a.set.Backends.Names() {
-		backend, _ := a.set.Backends.Lookup(name) // the name comes from Names
-		list = append(list, backend.Kinds...)
+func (a *app) allKinds() []plugin.Kind {
+	var kinds []plugin.Kind
+	for _, backend := range a.backends() {
+		kinds = append(kinds, backend.Kinds...)
 	}
-	return list
+
+	return kinds
 }
 
 // newKindSettings allocates the settings struct of every kind and returns them both by

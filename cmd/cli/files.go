@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"context"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -9,14 +8,6 @@ import (
 	apidoc "github.com/tlspu/keel/api/document"
 	"github.com/tlspu/keel/core/localfile"
 )
-
-// stdin is the name of standard input in messages.
-const stdin = "stdin"
-
-// readStdin reads standard input until its end or until ctx is cancelled.
-func (a *app) readStdin(ctx context.Context) ([]byte, error) {
-	return localfile.Await(ctx, func() ([]byte, error) { return localfile.ReadAll(a.in, 0) })
-}
 
 // listDirectory lists the files with documents in a directory, sorted by name, without
 // subdirectories.

@@ -112,9 +112,8 @@ func (a *app) backendsCommand() *cobra.Command {
 	}, func([]string) (any, [][]string, error) {
 		entries := []entry{}
 		rows := [][]string{{"BACKEND", "KINDS", "SUBCOMMANDS", "SUMMARY"}}
-		for _, name := range a.set.Backends.Names() {
-			backend, _ := a.set.Backends.Lookup(name) // the name comes from Names
-			e := entry{name, backend.Summary, []string{}, []string{}}
+		for _, backend := range a.backends() {
+			e := entry{backend.Name, backend.Summary, []string{}, []string{}}
 			for _, k := range backend.Kinds {
 				if k.Validate == nil {
 					continue // it has no documents
@@ -122,11 +121,13 @@ func (a *app) backendsCommand() *cobra.Command {
 				e.Kinds = append(append(e.Kinds, k.Name), k.Data...)
 			}
 			for _, r := range backend.Commands {
-				e.Subcommands = append(e.Subcommands, r.Name)
+				if !r.Hidden {
+					e.Subcommands = append(e.Subcommands, r.Name)
+				}
 			}
 			entries = append(entries, e)
 			rows = append(rows, []string{
-				name, output.OrDash(strings.Join(e.Kinds, ", ")), output.OrDash(strings.Join(e.Subcommands, ", ")), output.OrDash(e.Summary),
+				e.Name, output.OrDash(strings.Join(e.Kinds, ", ")), output.OrDash(strings.Join(e.Subcommands, ", ")), output.OrDash(e.Summary),
 			})
 		}
 		return entries, rows, nil

@@ -49,7 +49,7 @@ func Main(ctx context.Context, set plugin.Set) int {
 		set:   set,
 		args:  os.Args[1:],
 		in:    os.Stdin,
-		out:   output.NewStream(output.Stdout()),
+		out:   output.NewStream(os.Stdout),
 		err:   os.Stderr,
 		now:   time.Now, //nolint:forbidigo // the real clock is injected here
 		after: time.After,

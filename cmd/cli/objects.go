@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
-	"gopkg.in/yaml.v3"
 
 	"github.com/tlspu/keel/cmd/cli/internal/config"
 	"github.com/tlspu/keel/cmd/cli/internal/output"
@@ -21,22 +20,21 @@ import (
 
 // Output formats specific to get.
 const (
-	formatTable = "table"
-	formatWide  = "wide"
-	formatYAML  = "yaml"
+	formatWide = "wide"
+	formatYAML = "yaml"
 )
 
 type getSettings struct {
-	Output string `flag:"output" short:"o" usage:"output format" enum:"table|wide|yaml|json"`
+	Output string `flag:"output" short:"o" usage:"output format" enum:"text|wide|yaml|json"`
 }
 
 func (a *app) getCommand(kinds objectKinds) *cobra.Command {
 	of, structs := a.newKindSettings()
-	s := &getSettings{Output: formatTable}
+	s := &getSettings{Output: output.FormatText}
 	cmd := &cobra.Command{
 		Use:     "get [" + strings.Join(kinds.names(), "|") + "] [NAME] [flags]",
 		Short:   "List or show objects managed by an agent",
-		Example: "  keel get jails\n  keel get services web -o yaml --context operator.json",
+		Example: "  keel get jails\n  keel get services web -o yaml --context-file operator.json",
 
 		SuggestFor: []string{"list", "ls", "ps", "status", "describe"},
 		Long: `List the objects of a kind, or show one by name. The kind defaults to the first
@@ -71,7 +69,7 @@ one in the usage line. Use -o yaml or -o json for the full objects.`,
 func (a *app) printListing(found plugin.Listing, form string) error {
 	switch form {
 	case formatYAML:
-		return yaml.NewEncoder(a.out).Encode(found.Object)
+		return report.WriteYAML(a.out, found.Object)
 	case output.FormatJSON:
 		return report.WriteJSON(a.out, found.Object)
 	}
@@ -126,12 +124,12 @@ A single name needs no kind if only one object has it.`,
 		case len(args) < 2:
 			return usagef("specify a kind and a name, or documents with -f")
 		default:
-			own := "delete-" + strings.TrimSuffix(strings.ToLower(args[0]), "s")
+			others := a.objects(func(k plugin.Kind) bool { return k.DeletedBy != "" })
+			if at := slices.IndexFunc(others, hasName(args[0])); at >= 0 {
+				return usagef("kind %q has its own command: use keel %s", args[0], others[at].DeletedBy)
+			}
 			kind, _, err := kinds.parse(args)
-			switch {
-			case err != nil && slices.Contains(subcommands(cmd.Root()), own):
-				return usagef("kind %q has its own command: use keel %s", args[0], own)
-			case err != nil:
+			if err != nil {
 				return err
 			}
 			for _, name := range args[1:] {

@@ -92,7 +92,7 @@ func TestDelete(t *testing.T) {
 func TestDelete_kindWithItsOwnCommand(t *testing.T) {
 	for _, kind := range []string{"volume", "Volumes"} {
 		code, _, errs := newFixture(t).runReal("delete", kind, "web-data")
-		if code != 1 || !strings.HasSuffix(errs, "has its own command: use keel delete-volume\n") {
+		if code != 1 || !strings.HasSuffix(errs, "has its own command: use keel volume rm\n") {
 			t.Errorf("exit %d: %s", code, errs)
 		}
 	}

@@ -30,7 +30,7 @@ func TestReference_isFresh(t *testing.T) {
 	}
 	for name, backend := range map[string]string{"controlplane": "kubernetes", "ui": "jail"} { // not the default
 		other := (&app{set: all.Set(), args: []string{"--backend=" + backend}, out: output.NewStream(io.Discard), err: io.Discard}).command()
-		want[name+"-"+backend+".md"] = page(child(other, name, ""))
+		want[name+"-"+backend+".md"] = page(child(other, name))
 	}
 	got := map[string]string{}
 	files, err := filepath.Glob(filepath.Join(dir, "*.md"))
@@ -70,7 +70,7 @@ func TestReference_isFresh(t *testing.T) {
 func TestHelp_hasExamplesAndGroups(t *testing.T) {
 	root := Describe(all.Set())
 	for queue := []*cobra.Command{root}; len(queue) > 0; queue = append(queue[1:], queue[0].Commands()...) {
-		if cmd := queue[0]; !cmd.IsAdditionalHelpTopicCommand() && !strings.Contains(cmd.UsageString(), "\nExamples:\n") {
+		if cmd := queue[0]; !cmd.Hidden && !cmd.IsAdditionalHelpTopicCommand() && !strings.Contains(cmd.UsageString(), "\nExamples:\n") {
 			t.Errorf("%s has no example", cmd.CommandPath())
 		}
 	}
@@ -89,7 +89,7 @@ func TestHelp_hasExamplesAndGroups(t *testing.T) {
 func pages(cmd *cobra.Command) []*cobra.Command {
 	var list []*cobra.Command
 	for _, sub := range cmd.Commands() {
-		if sub.Name() == "help" || sub.Name() == "completion" || sub.IsAdditionalHelpTopicCommand() {
+		if sub.Hidden || sub.Name() == "help" || sub.Name() == "completion" || sub.IsAdditionalHelpTopicCommand() {
 			continue
 		}
 		if !sub.HasSubCommands() || sub.Annotations[config.AnnotationSection] != "" {

@@ -24,39 +24,39 @@ func TestRestarts(t *testing.T) {
 		stdout, errs string
 		left         []string
 	}{
-		{name: "no directory", args: "restarts", stdout: "no restart is pending\n"},
+		{name: "no directory", args: "node restarts", stdout: "no restart is pending\n"},
 		{
-			name: "listed", args: "restarts", records: map[string]string{"sshd.json": sshd, "web.json": web, ".x": "temporary"},
+			name: "listed", args: "node restarts", records: map[string]string{"sshd.json": sshd, "web.json": web, ".x": "temporary"},
 			stdout: "NAME  PHASE       UNITS                   RECORD\n" +
 				"sshd  restarting  ssh.service, a.service  /var/lib/keel/restart/sshd.json\n" +
 				"web   ensuring    daemon-reload           /var/lib/keel/restart/web.json\n",
 			left: []string{".x", "sshd.json", "web.json"},
 		},
 		{
-			name: "broken", args: "restarts", records: map[string]string{"sshd.json": `{"phase":"restarting"}`}, code: 2,
+			name: "broken", args: "node restarts", records: map[string]string{"sshd.json": `{"phase":"restarting"}`}, code: 2,
 			stdout: "NAME  PHASE   UNITS   RECORD\nsshd  broken  (none)  /var/lib/keel/restart/sshd.json\n",
 			errs:   "phase restarting without units", left: []string{"sshd.json"},
 		},
 		{
-			name: "json", args: "restarts -o json", records: map[string]string{"web.json": web, "x.json": ""}, code: 2,
+			name: "json", args: "node restarts -o json", records: map[string]string{"web.json": web, "x.json": ""}, code: 2,
 			stdout: `"phase": "broken"`, errs: "x.json: invalid record", left: []string{"web.json", "x.json"},
 		},
-		{name: "json of none", args: "restarts -o json", stdout: "{\n  \"restarts\": []\n}\n"},
+		{name: "json of none", args: "node restarts -o json", stdout: "{\n  \"restarts\": []\n}\n"},
 		{
-			name: "drop", args: "restarts drop sshd x sshd", records: map[string]string{"sshd.json": sshd, "web.json": web, "x.json": "{"},
+			name: "drop", args: "node restarts drop sshd x sshd", records: map[string]string{"sshd.json": sshd, "web.json": web, "x.json": "{"},
 			stdout: "dropped   sshd: restarting ssh.service, a.service\ndropped   x: broken record /var/lib/keel/restart/x.json\n",
 			left:   []string{"web.json"},
 		},
 		{
-			name: "unknown", args: "restarts drop web sshf", records: map[string]string{"sshd.json": sshd, "web.json": web}, code: 16,
+			name: "unknown", args: "node restarts drop web sshf", records: map[string]string{"sshd.json": sshd, "web.json": web}, code: 16,
 			errs: `no restart of "sshf" is pending: did you mean sshd?`, left: []string{"sshd.json", "web.json"},
 		},
-		{name: "nothing there", args: "restarts drop sshd", code: 16, errs: `no restart of "sshd" is pending: keel restarts lists all of them`},
+		{name: "nothing there", args: "node restarts drop sshd", code: 16, errs: `no restart of "sshd" is pending: keel node restarts lists all of them`},
 		{
-			name: "slash", args: "restarts drop restart/sshd", records: map[string]string{"sshd.json": sshd}, code: 1,
+			name: "slash", args: "node restarts drop restart/sshd", records: map[string]string{"sshd.json": sshd}, code: 1,
 			errs: `name "restart/sshd": must not contain a slash`, left: []string{"sshd.json"},
 		},
-		{name: "no name", args: "restarts drop", code: 1, errs: "specify at least one name"},
+		{name: "no name", args: "node restarts drop", code: 1, errs: "specify at least one name"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			b := newFixture(t)
@@ -88,7 +88,7 @@ func TestRestarts(t *testing.T) {
 func TestRestarts_unreadable(t *testing.T) {
 	b := newFixture(t)
 	b.write("root/var/lib/keel/restart", "a file")
-	code, out, errs := b.runReal("restarts", "--root", filepath.Join(b.dir, "root"))
+	code, out, errs := b.runReal("node", "restarts", "--root", filepath.Join(b.dir, "root"))
 	if code != 2 || out != "" || !strings.Contains(errs, "/var/lib/keel/restart") {
 		t.Errorf("exit %d, output %q, err %q", code, out, errs)
 	}

@@ -153,17 +153,19 @@ func TestMain_signalInterruptsValidation(t *testing.T) {
 	}
 }
 
-// Without standard output Go opens /dev/null. Output is lost there, so it must be an
-// error.
-func TestMain_standardOutputIsClosed(t *testing.T) {
+// Python's subprocess.DEVNULL is /dev/null, open for reading and writing. Go opens the same for a
+// process that starts without standard output, so the two cannot be told apart.
+func TestMain_standardOutputIsDiscarded(t *testing.T) {
 	for _, tt := range []struct {
 		name, shell string
 		want        int
 	}{
-		{"closed", `exec "$0" handlers >&-`, 16},
+		{"as Python does", `exec "$0" handlers 1<>/dev/null`, 0},
+		{"closed", `exec "$0" handlers >&-`, 0},
 		{"closed, and nothing to print", `exec "$0" help none >&-`, 1},
 		{"thrown away", `exec "$0" handlers >/dev/null`, 0},
 		{"a daemon's", `exec "$0" handlers <>/dev/null 1<>/dev/null`, 0},
+		{"not writable", `exec "$0" handlers 1</dev/null`, 16},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			cmd := exec.CommandContext(t.Context(), "sh", "-c", tt.shell, os.Args[0])
@@ -172,7 +174,7 @@ func TestMain_standardOutputIsClosed(t *testing.T) {
 			var errs strings.Builder
 			cmd.Stderr = &errs
 			_ = cmd.Run() // the error is in the state
-			if cmd.ProcessState.ExitCode() != tt.want || tt.want == 16 && !strings.HasPrefix(errs.String(), "Error: write standard output: it is closed") {
+			if cmd.ProcessState.ExitCode() != tt.want || tt.want == 16 && !strings.HasPrefix(errs.String(), "Error: write standard output: ") {
 				t.Errorf("%s; err %q", cmd.ProcessState, errs.String())
 			}
 		})

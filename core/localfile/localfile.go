@@ -154,3 +154,21 @@ func IsSymlink(path string) bool {
 	info, err := os.Lstat(path)
 	return err == nil && info.Mode()&fs.ModeSymlink != 0
 }
+
+// ReadInput is ReadFile for an argument in which "-" stands for standard input.
+func ReadInput(ctx context.Context, path string, stdin io.Reader) ([]byte, error) {
+	if path != "-" {
+		return ReadFile(ctx, path)
+	}
+
+	return Await(ctx, func() ([]byte, error) { return ReadAll(stdin, 0) })
+}
+
+// InputName returns how messages name an argument of ReadInput.
+func InputName(path string) string {
+	if path == "-" {
+		return "stdin"
+	}
+
+	return path
+}

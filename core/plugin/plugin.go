@@ -58,6 +58,8 @@ type Kind struct {
 	// Explain, if set, describes the fields of a document as rows of name, default and
 	// description. The first row is the heading.
 	Explain func() [][]string
+	// DeletedBy is the command that deletes these objects instead of keel delete: "volume rm".
+	DeletedBy string
 	// Delete deletes an object of an agent or server. It requires Get.
 	Delete func(ctx context.Context, env Env, name string) error
 }
@@ -68,7 +70,7 @@ type Listing struct {
 	Rows [][]string
 	// Wide has the headings of columns that only the wide format shows.
 	Wide []string
-	// Object is the requested object or list. It has json and yaml struct tags.
+	// Object is the requested object or list. Both JSON and YAML are made from its json struct tags.
 	Object any
 }
 
@@ -86,6 +88,10 @@ func (l Listing) Names() []string {
 // backends have the same Command, --backend selects one before flags are parsed.
 type Command struct {
 	Name string
+	// Formerly is the top-level command that this one replaces. Running that says where it went.
+	Formerly string
+	// Hidden leaves a command that only Keel itself runs out of help, completion and the reference.
+	Hidden bool
 	// DefaultBackend is the default of --backend; one of the backends with this Command sets
 	// it. If the binary does not have the Command of that backend, --backend must be given.
 	// Empty: the first by name, and no flag if there is no other.
@@ -95,7 +101,8 @@ type Command struct {
 	Long    string // help text with lines of at most 80 characters; empty: Summary
 	Example string // command lines, each indented by two spaces
 	// Args describes the arguments for the usage line: "[FACT...]". They are passed in
-	// Env.Args. If it is empty, arguments are an error.
+	// Env.Args. If it is empty, arguments are an error. The argument "-" is an error unless the
+	// description offers it, as in "FILE|-".
 	Args string
 	// Complete returns the values of the first argument for a shell that completes it.
 	// Nil: none are known.
@@ -133,6 +140,8 @@ type Backend struct {
 	Title    string
 	Kinds    []Kind
 	Commands []Command
+	// Groups has the summary of each word that only groups commands, such as "spec" in "spec apply".
+	Groups map[string]string
 }
 
 // Env is what the program passes to a backend.

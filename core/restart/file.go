@@ -44,7 +44,7 @@ func (f *File) Load(context.Context) (rec Record, ok bool, err error) {
 
 	if err != nil {
 		return Record{}, false, fmt.Errorf(
-			"restart journal %s: %w: restart the affected services manually, then remove it with keel restarts drop",
+			"restart journal %s: %w: restart the affected services manually, then remove it with keel node restarts drop",
 			f.path, err)
 	}
 

@@ -28,7 +28,7 @@ const (
 // Pending performs the restarts that changes to one object require. It survives SIGKILL
 // between any two steps, because the next run resumes from the journal.
 type Pending struct {
-	Name       string // the object's name in messages; empty if keel restarts does not list this journal
+	Name       string // the object's name in messages; empty if keel node restarts does not list this journal
 	Journal    Journal
 	Run        command.Runner
 	Query      command.Runner  // caches queries for one pass
@@ -280,7 +280,7 @@ func (p Pending) withDropHint(err error) error {
 		return err
 	}
 
-	drop := []string{"keel", "restarts", "drop", p.Name}
+	drop := []string{"keel", "node", "restarts", "drop", p.Name}
 	if p.Root != "" && p.Root != "/" {
 		drop = append(drop, "--root", p.Root)
 	}

@@ -22,7 +22,7 @@ func TestVerify_plainRunsTwoCommands(t *testing.T) {
 			if err != nil && strings.Contains(err.Error(), "are allowed") {
 				t.Error(err)
 			}
-			if err != nil && strings.Contains(err.Error(), "keel restarts drop") {
+			if err != nil && strings.Contains(err.Error(), "keel node restarts drop") {
 				t.Errorf("advises a command that does not know the journal: %v", err)
 			}
 		}

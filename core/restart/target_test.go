@@ -222,7 +222,7 @@ func TestAfter_dryRun(t *testing.T) {
 		s.boot(t)
 		s.Systemd.Change(t, func(u *contract.SystemdState) { *u = tt.state })
 		res := drift.Ensure(t.Context(), s.pending(s.Systemd).After(change{&s.value, s.write}, restart.Units{Restart: tt.units}, tt.paths), drift.Options{DryRun: true})
-		if (res.Err != nil) != tt.fails || tt.fails && !strings.Contains(res.Err.Error(), "keel restarts drop one") {
+		if (res.Err != nil) != tt.fails || tt.fails && !strings.Contains(res.Err.Error(), "keel node restarts drop one") {
 			t.Errorf("%s: error %v", tt.name, res.Err)
 		}
 		if diff := cmp.Diff(tt.notes, s.notes); diff != "" {

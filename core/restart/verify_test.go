@@ -131,7 +131,7 @@ func TestVerify(t *testing.T) {
 			name:    "a unit that refuses to be stopped by hand",
 			rec:     record(restart.Restarting, "a.service=old"),
 			script:  []recorded.Exchange{show("a.service", running("old")), fails(restarts("a.service"), exit(4, refusesStop)), show("a.service", running("old"))},
-			wantErr: []string{"RefuseManualStop=yes", "remove it from services", "the restart stays pending until then, or until you drop it: keel restarts drop one"},
+			wantErr: []string{"RefuseManualStop=yes", "remove it from services", "the restart stays pending until then, or until you drop it: keel node restarts drop one"},
 		},
 		{
 			name: "in the order of the record",
@@ -281,7 +281,7 @@ func TestVerify(t *testing.T) {
 			name:    "masked while it runs",
 			rec:     record(restart.Restarting, "a.service=old"),
 			script:  []recorded.Exchange{show("a.service", maskedRuns), fails(restarts("a.service"), exit(1, isMasked)), show("a.service", maskedRuns)},
-			wantErr: []string{"restart a.service: it is masked and runs with its previous configuration: unmask or stop it", "keel restarts drop one"},
+			wantErr: []string{"restart a.service: it is masked and runs with its previous configuration: unmask or stop it", "keel node restarts drop one"},
 		},
 		{
 			name:   "masked and stopped",
@@ -296,7 +296,7 @@ func TestVerify(t *testing.T) {
 			script: []recorded.Exchange{
 				show("a.socket", running("old")), activates("a.service"), show("a.service", maskedRuns),
 			},
-			wantErr: []string{"restart a.socket: its service a.service, which must be restarted with it, runs although it is masked", "keel restarts drop one"},
+			wantErr: []string{"restart a.socket: its service a.service, which must be restarted with it, runs although it is masked", "keel node restarts drop one"},
 		},
 		{
 			name: "a unit that the change has made is not started",
@@ -335,7 +335,7 @@ func TestVerify(t *testing.T) {
 			name:    "no systemctl",
 			rec:     record(restart.Ensuring, "a.service", "b.service"),
 			script:  []recorded.Exchange{fails(show("a.service", ""), fmt.Errorf("run systemctl: chroot: %w", fs.ErrNotExist))},
-			wantErr: []string{"restart a.service: the machine's root has no systemctl: ", "apply --no-restart", "use exec mode nsenter", "keel restarts drop one"},
+			wantErr: []string{"restart a.service: the machine's root has no systemctl: ", "apply --no-restart", "use exec mode nsenter", "keel node restarts drop one"},
 		},
 		{
 			name:    "from outside the PID namespace",

@@ -38,9 +38,9 @@ func Command(settings func() any, run func(context.Context, plugin.Env, any) err
 		Long: `Serve a live, read-only overview of a fleet on 127.0.0.1, and print its URL. The
 URL contains a token that is valid until the command exits.
 
-The kubernetes backend uses your kubeconfig. The jail backend uses --context for
-a cluster, and otherwise the agent on this host.`,
-		Example:  "  keel ui\n  keel ui --context production --port 8000\n  keel ui --backend jail --context operator.json",
+The kubernetes backend uses your kubeconfig. The jail backend uses --context-file
+for a cluster, and otherwise the agent on this host.`,
+		Example:  "  keel ui\n  keel ui --context production --port 8000\n  keel ui --backend jail --context-file operator.json",
 		Settings: settings,
 		Run:      run,
 	}

@@ -42,6 +42,10 @@ func backends() *plugin.Registry[plugin.Backend] {
 		Summary:  "keep an appliance in sync with its instance spec",
 		Kinds:    []plugin.Kind{appliance.Kind()},
 		Commands: appliance.Commands(),
+		Groups: map[string]string{
+			"manifest": "check and show the manifests of appliances and overlays",
+			"spec":     "validate, render and apply an instance spec",
+		},
 	})
 
 	r.Register("jail", plugin.Backend{
@@ -55,6 +59,11 @@ func backends() *plugin.Registry[plugin.Backend] {
 			controlplane.Commands(),
 			[]plugin.Command{client.UICommand()},
 		),
+		Groups: map[string]string{
+			"cluster": "administer a jail cluster: its nodes, users and backups",
+			"image":   "manage the images of jails",
+			"volume":  "manage the volumes of jails",
+		},
 	})
 
 	r.Register("kubernetes", plugin.Backend{
@@ -64,6 +73,10 @@ func backends() *plugin.Registry[plugin.Backend] {
 		Kinds:   []plugin.Kind{nodeconfig.Kind(), controller.Kind()},
 		Commands: append(rolloutcmd.Commands(), overview.Command(),
 			nodeagent.Command(), rollback.Command(), kataagent.Command(), controller.Command(), nodeconfig.FactsCommand(), nodeconfig.RestartsCommand(), nodeconfig.DropCommand()),
+		Groups: map[string]string{
+			"node":    "inspect this host as NodeConfigs see it",
+			"rollout": "follow and control the rollout of a NodeConfig",
+		},
 	})
 
 	return r

@@ -325,10 +325,7 @@ func (b *apiFixture) volumes() {
 		b.Error(diff)
 	}
 
-	remove := func(flag string) error {
-		return b.subcommand(b.Context(), "", flag, "delete-volume", "web-data")
-	}
-
+	remove := func(flag string) error { return b.subcommand(b.Context(), "", flag, "volume rm", "web-data") }
 	b.fails(remove(""), report.ExitUsage, "--yes")
 	b.fails(remove("yes"), report.ExitConflict, "web")
 

@@ -75,7 +75,7 @@ func (c cluster) deploy(servers string) {
 	image := `image: "` + registry + `/library/busybox:1"`
 	c.write("/root/db.yaml", `{apiVersion: keel/v1, kind: Service, metadata: {name: db}, spec: {replicas: 1, port: 8080, template: {`+image+`,
 		command: [/bin/httpd, -f, -p, "8080", -h, /data], volumes: [{name: data, mountPath: /data, size: 1M}], resources: {cpu: 0.25, memory: 64M}, restartPolicy: Always}}}`)
-	c.sh(asOperator + c.declare("client", "sleep 1d", image) + " --node node-1 --wait; keel cordon node-1 node-2; keel apply -f db.yaml --wait; keel uncordon node-1 node-2")
+	c.sh(asOperator + c.declare("client", "sleep 1d", image) + " --node node-1 --wait; keel cluster cordon node-1 node-2; keel apply -f db.yaml --wait; keel cluster uncordon node-1 node-2")
 	c.nodes[2].sh("keel exec db-0 -- sh -c 'echo precious >/data/row'")
 	c.nodes[0].sh(reachAll)
 }
@@ -205,6 +205,6 @@ func TestSoakCluster_highAvailability(t *testing.T) {
 	c.loseNode()
 
 	c.nodes[1].sh("systemctl kill --kill-whom main -s KILL etcd")
-	c.fails(asOperator+"keel cordon node-1", "quorum")
+	c.fails(asOperator+"keel cluster cordon node-1", "quorum")
 	c.nodes[0].sh(reachAll)
 }

@@ -15,9 +15,9 @@ import (
 func BenchmarkIngress(b *testing.B) {
 	w := bootWebsite(b, "2s")
 	w.enableACME(tsigSecret)
-	w.edge.sh(asOperator + `keel cordon node-1
+	w.edge.sh(asOperator + `keel cluster cordon node-1
 		sed 's/replicas: 3/replicas: 1/; s/cpu: 0.25/cpu: 2/; s/http {/& access_log off;/' web.yaml | keel apply -f - --wait
-		keel uncordon node-1`)
+		keel cluster uncordon node-1`)
 	for _, name := range []string{"first", "next"} { // the first also pulls and starts nginx
 		start := time.Now()
 		w.edge.sh(applyIngress(name, name+".example.com", "web") + " --wait")

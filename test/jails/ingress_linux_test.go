@@ -317,7 +317,7 @@ func (w website) monitoring() {
 	w.edge.write("/root/prometheus.yaml", `{global: {scrape_interval: 2s, evaluation_interval: 2s}, rule_files: [alerts.yaml],
   scrape_configs: [{job_name: keel-jail-agent, static_configs: [{targets: ["127.0.0.1:7623"]}]}]}`)
 	w.edge.sh(`systemd-run -d -u prometheus prometheus --config.file=prometheus.yaml --storage.tsdb.path=tsdb
-		systemd-run -u ui -p StandardOutput=file:/root/ui.url keel ui --backend jail --context ` + operatorContext)
+		systemd-run -u ui -p StandardOutput=file:/root/ui.url keel ui --backend jail --context-file ` + operatorContext)
 	defer w.edge.sh("systemctl stop prometheus ui")
 	w.edge.eventually("curl -fsS $(grep ^http ui.url) | grep 'expires 20'")
 	panel := regexp.MustCompile(`(?s)"Next certificate expiry".*?"expr": "(.*?)",`).FindStringSubmatch(w.read("deploy/grafana/keel.json"))[1]

@@ -35,7 +35,7 @@ END`)
 		f.nodeAgents[0].signal(syscall.SIGSTOP)
 		patch(target, `{"`+field+`": {"other": "x"}}`)
 		expectExit(13, "status data --watch=false")
-		expectExit(13, "plan data --timeout 0s")
+		expectExit(13, "plan data --timeout 1ms")
 		f.nodeAgents[0].signal(syscall.SIGCONT)
 		expectExit(0, "status data --timeout 2m")
 	}

@@ -36,7 +36,7 @@ func (f *fleet) testJailUI(t *testing.T, b *browser) {
 	b.open(t, f.start(t, "env -u KEEL_CONTEXT keel ui --backend jail --socket host-1/run/socket").await(t, urlPattern))
 	b.await(t, "main", "^Jails .* web-. Running")
 
-	ui := f.start(t, "keel ui --backend jail --context cluster/operator.json")
+	ui := f.start(t, "keel ui --backend jail --context-file cluster/operator.json")
 	b.open(t, ui.await(t, urlPattern))
 	b.await(t, "#services", "web Ready 3/3")
 	b.await(t, "#volumes", "host-. 8G db-0")

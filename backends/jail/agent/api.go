@@ -275,7 +275,7 @@ func (a *api) get(_ context.Context, r request) (int, any, error) {
 // remove waits until the command has exited and the jail is gone, or ctx is done.
 func (a *api) remove(ctx context.Context, r request) (int, any, error) {
 	if now := a.find(r.name); now != nil && a.member != nil && a.member.Owns(*now) {
-		return 0, nil, &statusError{http.StatusConflict, "jail " + r.name + " belongs to the cluster: delete it with --context"}
+		return 0, nil, &statusError{http.StatusConflict, "jail " + r.name + " belongs to the cluster: delete it with --context-file"}
 	}
 	res, err := a.manager.Delete(ctx, r.name)
 	if errors.Is(err, driver.ErrNotFound) {

@@ -27,9 +27,9 @@ import (
 )
 
 type clusterSettings struct {
-	Join           []string `flag:"join" usage:"HOST:PORT of each control plane of a cluster; remembered after joining"`
-	Token          string   `flag:"token" usage:"single-use token for joining a cluster"`
-	Advertise      string   `flag:"advertise-addr" usage:"IP:PORT of this node in a cluster; default: the IP facing the control plane, port 7621"`
+	Join           []string `flag:"join" usage:"HOST:PORT of each control plane; remembered after joining"`
+	Token          string   `flag:"token" usage:"single-use token from keel cluster token"`
+	Advertise      string   `flag:"advertise-addr" usage:"HOST:PORT at which the cluster reaches this process; HOST is an IP address; default: the one facing the control plane, port 7621"`
 	CapacityCPU    string   `flag:"capacity-cpu" usage:"cores that a cluster may allocate; default: all"`
 	CapacityMemory string   `flag:"capacity-memory" usage:"memory that a cluster may allocate; default: all"`
 }

@@ -21,7 +21,7 @@ import (
 
 // stateSettings holds the settings that locate the agent's state.
 type stateSettings struct {
-	StateDir string `flag:"state-dir" usage:"directory for records and logs, and on Linux for images, roots and volumes"`
+	StateDir string `flag:"state-dir" usage:"directory for the state of the daemon; holds records and logs, and on Linux images, roots and volumes"`
 	Pool     string `flag:"pool" usage:"on FreeBSD: ZFS pool or dataset that contains the dataset keel"`
 }
 
@@ -34,10 +34,10 @@ type settings struct {
 	clusterSettings
 	ingressSettings
 	Driver      string `flag:"driver" usage:"freebsd, linux, or memory for a simulation; default: this system's"`
-	Socket      string `flag:"socket" env:"KEEL_SOCKET" usage:"Unix socket for keel apply and other commands"`
+	Socket      string `flag:"socket" env:"KEEL_SOCKET" usage:"socket of the jail agent; keel apply and other commands connect to it"`
 	NodeID      string `flag:"node-id" usage:"name of this host, unique on its networks; default: its UUID"`
-	MetricsAddr string `flag:"metrics-addr" usage:"address for /metrics, 0: none"`
-	HealthAddr  string `flag:"health-addr" usage:"address for /healthz and /readyz, 0: none"`
+	MetricsAddr string `flag:"metrics-addr" usage:"address for /metrics; 0 disables it"`
+	HealthAddr  string `flag:"health-addr" usage:"address for /healthz and /readyz; 0 disables it"`
 
 	MaxConnections int `flag:"max-connections" usage:"connection limit of each TCP address"`
 
@@ -81,7 +81,7 @@ memory driver simulates a host and needs no privileges.`,
 
 func enterCommand() plugin.Command {
 	return plugin.Command{
-		Name: "jail-agent enter", Args: "FILE", Summary: "start a process in a FreeBSD jail (internal)",
+		Name: "jail-agent enter", Hidden: true, Args: "FILE", Summary: "start a process in a FreeBSD jail",
 		Long:    "The agent runs this to start a process in a FreeBSD jail. Use keel exec instead.",
 		Example: "  keel jail-agent enter /var/db/keel/freebsd/jails/keel-web/command.json",
 		Run: func(ctx context.Context, env plugin.Env, _ any) error {

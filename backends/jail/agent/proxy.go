@@ -18,7 +18,7 @@ import (
 
 func proxyCommand() plugin.Command {
 	return plugin.Command{
-		Name: "jail-agent proxy", Args: "SOCKET VERSION", Summary: "serve the virtual IPs and DNS of a node (internal)",
+		Name: "jail-agent proxy", Hidden: true, Args: "SOCKET VERSION", Summary: "serve the virtual IPs and DNS of a node",
 		Long:    "The agent of a cluster node starts this process, so that connections to services\nsurvive a restart of the agent.",
 		Example: "  keel jail-agent proxy /var/db/keel/proxy/socket v1.0.0",
 		Run: func(ctx context.Context, env plugin.Env, _ any) error {

@@ -20,31 +20,87 @@ type adminSettings struct {
 	Role  string        `flag:"role" for:"cluster-token" enum:"node|operator|viewer" usage:"role that the token grants"`
 	TTL   time.Duration `flag:"ttl" for:"cluster-token" usage:"how long the token is valid, at most 168h"`
 	Join  []string      `flag:"join" for:"cluster-login" usage:"HOST:PORT of each control plane"`
-	Token string        `flag:"token" for:"cluster-login" usage:"token from keel cluster token"`
-	Yes   bool          `flag:"yes" for:"cluster-remove-node" usage:"confirm that the node's jails and volumes are given up"`
+	Token string        `flag:"token" for:"cluster-login" usage:"single-use token from keel cluster token"`
+	Yes   bool          `flag:"yes" for:"cluster-remove-node" usage:"confirm the loss of data; the node's jails and volumes are given up"`
 }
 
 type adminFunc func(context.Context, plugin.Env, *adminSettings) error
 
+// run is f as a plugin.Command.Run.
+func (f adminFunc) run(ctx context.Context, env plugin.Env, settings any) error {
+	return f(ctx, env, settings.(*adminSettings))
+}
+
 func adminCommands() []plugin.Command {
-	command := func(name, args, summary, example string, run adminFunc) plugin.Command {
-		return plugin.Command{
-			Name: name, Args: args, Summary: summary, Example: "  keel " + name + " " + example,
-			Settings: func() any { return &adminSettings{Settings: settings(), Role: clusterapi.RoleNode, TTL: time.Hour} },
-			Run:      func(ctx context.Context, env plugin.Env, s any) error { return run(ctx, env, s.(*adminSettings)) },
+	commands := []plugin.Command{{
+		Name:     "cluster cordon",
+		Formerly: "cordon",
+		Args:     "NODE...",
+		Summary:  "keep new jails off nodes",
+		Example:  "  keel cluster cordon node-1",
+		Run:      changeEach("node", clusterapi.Cordon).run,
+	}, {
+		Name:     "cluster uncordon",
+		Formerly: "uncordon",
+		Args:     "NODE...",
+		Summary:  "allow new jails on nodes again",
+		Example:  "  keel cluster uncordon node-1",
+		Run:      changeEach("node", clusterapi.Uncordon).run,
+	}, {
+		Name:     "cluster drain",
+		Formerly: "drain",
+		Args:     "NODE...",
+		Summary:  "cordon nodes and move their stateless jails",
+		Example:  "  keel cluster drain node-1",
+		Run:      adminFunc(drain).run,
+	}, {
+		Name:    "cluster accept",
+		Args:    "NODE...",
+		Summary: "let held nodes converge to a restored store",
+		Example: "  keel cluster accept node-1",
+		Run:     changeEach("node", clusterapi.Accept).run,
+	}, {
+		Name:    "cluster revoke",
+		Args:    "NAME...",
+		Summary: "revoke the certificates of users or nodes",
+		Example: "  keel cluster revoke alice",
+		Run:     changeEach("identity", clusterapi.Revoke).run,
+	}, {
+		Name:    "cluster remove-node",
+		Args:    "NODE...",
+		Summary: "forget dead nodes with their jails and volumes",
+		Example: "  keel cluster remove-node node-1 --yes",
+		Run:     adminFunc(removeNodes).run,
+	}, {
+		Name:    "cluster token",
+		Summary: "print a single-use token for a node or user",
+		Example: "  keel cluster token --role viewer",
+		Run:     adminFunc(createToken).run,
+	}, {
+		Name:    "cluster login",
+		Args:    "NAME",
+		Summary: "exchange a token for a context file",
+		Example: "  keel cluster login alice --join cp:7620 --token TOKEN --context-file alice.json",
+		Run:     adminFunc(login).run,
+	}, {
+		Name:     "cluster backup",
+		Formerly: "snapshot",
+		Args:     "FILE",
+		Summary:  "save the control plane's state, including its secrets",
+		Long: `Save the control plane's state to a file that only you can read. It contains the
+key of the certificate authority and all sensitive values. It does not contain
+the file systems of jails or the data in volumes.`,
+		Example: "  keel cluster backup cluster.backup",
+		Run:     adminFunc(backUp).run,
+	}}
+
+	for i := range commands {
+		commands[i].Settings = func() any {
+			return &adminSettings{Settings: settings(), Role: clusterapi.RoleNode, TTL: time.Hour}
 		}
 	}
-	return []plugin.Command{
-		command("cordon", "NODE...", "keep new jails off cluster nodes", "node-1", changeEach("node", clusterapi.Cordon)),
-		command("uncordon", "NODE...", "allow new jails on cluster nodes again", "node-1", changeEach("node", clusterapi.Uncordon)),
-		command("drain", "NODE...", "cordon nodes and move their stateless jails", "node-1", drain),
-		command("cluster accept", "NODE...", "let held nodes converge to a restored store", "node-1", changeEach("node", clusterapi.Accept)),
-		command("cluster revoke", "NAME...", "revoke the certificates of users or nodes", "alice", changeEach("identity", clusterapi.Revoke)),
-		command("cluster remove-node", "NODE...", "forget dead nodes with their jails and volumes", "node-1 --yes", removeNodes),
-		command("cluster token", "", "print a single-use token for a node or user", "--role viewer", createToken),
-		command("cluster login", "NAME", "exchange a token for a context file", "alice --join cp:7620 --token TOKEN --context alice.json", login),
-		command("snapshot save", "FILE", "save the state of a cluster, including its secrets", "cluster.snapshot", saveSnapshot),
-	}
+
+	return commands
 }
 
 func changeEach(noun, pattern string) adminFunc {
@@ -117,13 +173,13 @@ func removeToken(ctx context.Context, env plugin.Env, id string) error {
 
 func login(ctx context.Context, env plugin.Env, s *adminSettings) error {
 	if len(env.Args) != 1 || s.Context == "" {
-		return usage("specify one user name, and the file to create with --context")
+		return usage("specify one user name, and the file to create with --context-file")
 	}
 	_, err := clusterclient.Join(ctx, s.Context, s.Join, s.Token, env.Args[0], netip.AddrPort{})
 	return err
 }
 
-func saveSnapshot(ctx context.Context, env plugin.Env, s *adminSettings) error {
+func backUp(ctx context.Context, env plugin.Env, s *adminSettings) error {
 	if len(env.Args) != 1 {
 		return usage("specify one file")
 	}

@@ -43,7 +43,7 @@ func apply(ctx context.Context, env plugin.Env, doc plugin.Doc, dryRun bool) dri
 // change sends a request that changes a jail. It waits while the agent is carrying it out, and
 // with --wait until the jail is ready.
 func (s *Settings) change(ctx context.Context, env plugin.Env, pattern, name string, body any) drift.Result {
-	ctx, cancel := context.WithTimeout(ctx, s.Timeout)
+	ctx, cancel := s.withTimeout(ctx)
 	defer cancel()
 	got, err := s.call(ctx, pattern, name, body)
 	var applied jailapi.Applied
@@ -102,7 +102,7 @@ func (s *Settings) settled(first, now *jailapi.JailStatus) (bool, error) {
 // remove deletes a jail.
 func remove(ctx context.Context, env plugin.Env, name string) error {
 	s := settingsOf(env)
-	ctx, cancel := context.WithTimeout(ctx, s.Timeout)
+	ctx, cancel := s.withTimeout(ctx)
 	defer cancel()
 	got, err := s.call(ctx, jailapi.DeleteJail, name, nil)
 	if err != nil || got.status != http.StatusAccepted {

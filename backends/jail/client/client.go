@@ -27,18 +27,27 @@ import (
 
 // Settings choose the agent. All kinds and subcommands of this package have them.
 type Settings struct {
-	Socket   string        `flag:"socket" env:"KEEL_SOCKET" for:"ui|apply|diff|get|delete|logs|exec|delete-volume|stop|start|restart|image-pull|image-import|image-list|image-rm|jail-agent-shutdown" usage:"for jails: socket of the jail agent"`
+	Socket   string        `flag:"socket" env:"KEEL_SOCKET" for:"ui|apply|diff|get|delete|logs|exec|stop|start|restart|image-*|volume-*|jail-agent-shutdown" usage:"for jails: socket of the jail agent"`
 	Wait     bool          `flag:"wait" for:"apply|delete|start|restart" usage:"for jails: wait until the jail is ready or deleted"`
 	Recreate bool          `flag:"recreate" for:"apply" usage:"for jails: allow a new image, address or volume list; replaces the root, keeps volume data"`
-	Timeout  time.Duration `flag:"timeout" for:"apply|delete|drain|stop|start|restart|jail-agent-shutdown" usage:"for jails: timeout for each jail"`
-	Context  string        `flag:"context" env:"KEEL_CONTEXT" unless:"socket" for:"ui|apply|diff|get|delete|logs|delete-volume|cordon|uncordon|drain|cluster-accept|cluster-revoke|cluster-remove-node|cluster-token|cluster-login|snapshot-save" usage:"for jails: credentials file of a cluster"`
-	Node     string        `flag:"node" for:"apply|diff|get|delete|logs|delete-volume" usage:"for jails: one node of the cluster"`
+	Timeout  time.Duration `flag:"timeout" for:"apply|delete|stop|start|restart|cluster-drain|jail-agent-shutdown" usage:"for jails: how long to wait; applies to each object; 0 means no limit"`
+	Context  string        `flag:"context-file" env:"KEEL_CONTEXT" unless:"socket" for:"ui|apply|diff|get|delete|logs|volume-*|cluster-*" usage:"for jails: address and credentials of a jail cluster"`
+	Node     string        `flag:"node" for:"apply|diff|get|delete|logs|volume-*" usage:"for jails: one node of the cluster"`
 
 	cluster *connection
 }
 
 func settings() Settings {
 	return Settings{Socket: jailapi.Socket, Timeout: 5 * time.Minute, cluster: new(connection)}
+}
+
+// withTimeout limits ctx to --timeout.
+func (s *Settings) withTimeout(ctx context.Context) (context.Context, context.CancelFunc) {
+	if s.Timeout == 0 {
+		return context.WithCancel(ctx)
+	}
+
+	return context.WithTimeout(ctx, s.Timeout)
 }
 
 func kindSettings() any {

@@ -20,9 +20,10 @@ import (
 	"github.com/tlspu/keel/core/report"
 )
 
-var errNoContext = errors.New("this needs a control plane: set --context or KEEL_CONTEXT")
+var errNoContext = errors.New("this needs the control plane of a jail cluster: set --context-file or KEEL_CONTEXT; " +
+	"for a Kubernetes cluster, use kubectl")
 
-// connect returns the client for --context, and renews its certificate if that is due.
+// connect returns the client for --context-file, and renews its certificate if that is due.
 func (s *Settings) connect(ctx context.Context) (*clusterclient.Client, error) {
 	if s.Context == "" {
 		return nil, &report.ExitError{Code: report.ExitUsage, Err: errNoContext}
@@ -86,11 +87,13 @@ func fetch[T any](ctx context.Context, s *Settings, pattern, name string, body a
 
 // poll calls check until it is done, and prints each new state. It continues across a failover.
 func (s *Settings) poll(ctx context.Context, env plugin.Env, target string, check func(context.Context) (state string, done bool, err error)) error {
-	ctx, cancel := context.WithTimeoutCause(ctx, s.Timeout, fmt.Errorf("not done after %s", s.Timeout))
+	ctx, cancel := s.withTimeout(ctx)
 	defer cancel()
 	for last := ""; ; {
 		state, done, err := check(ctx)
 		switch {
+		case errors.Is(ctx.Err(), context.DeadlineExceeded):
+			return fmt.Errorf("not done after %s: %s: the control plane continues", s.Timeout, last)
 		case ctx.Err() != nil:
 			return fmt.Errorf("%w: %s: the control plane continues", context.Cause(ctx), last)
 		case exitCode(err) == report.ExitUnreachable:
@@ -131,6 +134,10 @@ func getServices(ctx context.Context, env plugin.Env, name string) (plugin.Listi
 
 func getNodes(ctx context.Context, env plugin.Env, name string) (plugin.Listing, error) {
 	all, l, err := list[clusterapi.Node](ctx, settingsOf(env), clusterapi.GetNodes, clusterapi.GetNode, name)
+	if errors.Is(err, errNoContext) {
+		return l, usage("keel get nodes lists the hosts of a jail cluster: set --context-file or KEEL_CONTEXT; " +
+			"for Kubernetes nodes, use kubectl get nodes, or keel ui to see their NodeConfigs")
+	}
 	l.Wide = []string{"ADDRESS", "PLATFORM", "CPU", "MEMORY", "LEAVING", "UNMANAGED", "INGRESSES"}
 	l.Rows = [][]string{slices.Concat([]string{"NAME", "STATUS", "SUBNET", "JAILS"}, l.Wide, []string{"MESSAGE"})}
 	for _, n := range all {

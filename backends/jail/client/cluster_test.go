@@ -67,7 +67,7 @@ func TestApplyService_failsIfAnotherDocumentConverged(t *testing.T) {
 func TestDrain_cordonsAllNodesFirst(t *testing.T) {
 	var cordoned atomic.Int32
 	commands := client.Commands()
-	drain := commands[slices.IndexFunc(commands, func(c plugin.Command) bool { return c.Name == "drain" })]
+	drain := commands[slices.IndexFunc(commands, func(c plugin.Command) bool { return c.Name == "cluster drain" })]
 	s := drain.Settings()
 	reflect.ValueOf(s).Elem().FieldByName("Context").SetString(fakeControlPlane(t, map[string]any{
 		clusterapi.Cordon: http.HandlerFunc(func(http.ResponseWriter, *http.Request) { cordoned.Add(1) }),
@@ -92,5 +92,21 @@ func TestGet_listsALargeCluster(t *testing.T) {
 	})})
 	if l, err := jails.Get(t.Context(), plugin.Env{Settings: s}, ""); err != nil || len(l.Rows) != 2 {
 		t.Errorf("got %v, %v", l.Rows, err)
+	}
+}
+
+func TestTimeout_zeroMeansNoLimit(t *testing.T) {
+	kinds := client.Kinds()
+	kind := kinds[slices.IndexFunc(kinds, func(k plugin.Kind) bool { return k.Name == "Service" })]
+
+	s := kind.Settings().(*client.Settings)
+	s.Timeout = 0
+	s.Context = fakeControlPlane(t, map[string]any{
+		clusterapi.DeleteService: clusterapi.Change{Changed: true},
+		clusterapi.GetService:    http.NotFoundHandler(),
+	})
+
+	if err := kind.Delete(t.Context(), plugin.Env{Settings: s, Err: io.Discard}, "web"); err != nil {
+		t.Error(err)
 	}
 }

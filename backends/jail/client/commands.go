@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -10,14 +11,13 @@ import (
 
 	"github.com/tlspu/keel/api/document"
 	"github.com/tlspu/keel/api/jailapi"
-	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/core/report"
 )
 
 // Commands returns the subcommands for jails, volumes, images and clusters.
 func Commands() []plugin.Command {
-	return slices.Concat([]plugin.Command{logsCommand(), execCommand(), deleteVolumeCommand()}, lifecycleCommands(), imageCommands(), adminCommands())
+	return slices.Concat([]plugin.Command{logsCommand(), execCommand()}, lifecycleCommands(), imageCommands(), volumeCommands(), adminCommands())
 }
 
 type logsSettings struct {
@@ -97,50 +97,38 @@ func (o *output) Write(p []byte) (int, error) {
 	return n, err
 }
 
-type deleteVolumeSettings struct {
-	Settings
-	Yes bool `flag:"yes" usage:"confirm that the data of the volume is lost"`
-}
-
-func deleteVolumeCommand() plugin.Command {
-	return plugin.Command{
-		Name: "delete-volume", Args: "NAME", Summary: "destroy a jail volume and its data",
-		Long: `Destroy a volume of jails with its data. Deleting a jail keeps its volumes, so that
-the next jail of that name has them.`,
-		Example: "  keel get volumes\n  keel delete-volume web-data --yes",
-		Settings: func() any {
-			return &deleteVolumeSettings{Settings: settings()}
-		},
-		Complete: func(ctx context.Context, _ plugin.Env, s any) []string {
-			return names(ctx, getVolumes, &s.(*deleteVolumeSettings).Settings)
-		},
-		Run: func(ctx context.Context, env plugin.Env, settings any) error {
-			s, _ := settings.(*deleteVolumeSettings)
-			switch {
-			case len(env.Args) != 1:
-				return usage("name one volume, as keel get volumes lists them")
-			case !s.Yes:
-				return usage(fmt.Sprintf("the data of volume %s would be lost: confirm with --yes", env.Args[0]))
-			}
-			if _, err := s.call(ctx, jailapi.DeleteVolume, env.Args[0], nil); err != nil {
-				return err
-			}
-			done := report.Results{Out: env.Out, Deleting: true}
-			done.Add(drift.Result{Target: "volume/" + env.Args[0], Changed: true})
-			return nil
-		},
-	}
-}
-
 func usage(text string) error {
 	return &report.ExitError{Code: report.ExitUsage, Err: errors.New(text)}
 }
 
 // names returns the names of all objects, for a shell that completes them.
-func names(ctx context.Context, get func(context.Context, plugin.Env, string) (plugin.Listing, error), s *Settings) []string {
+func names(ctx context.Context, get getFunc, s *Settings) []string {
 	found, err := get(ctx, plugin.Env{Settings: s}, "")
 	if err != nil {
 		return nil
 	}
 	return found.Names()
+}
+
+// A getFunc is a plugin.Kind.Get.
+type getFunc = func(ctx context.Context, env plugin.Env, name string) (plugin.Listing, error)
+
+// printTable returns a command that prints all objects of a kind.
+func printTable(get getFunc) func(context.Context, plugin.Env, any) error {
+	return func(ctx context.Context, env plugin.Env, settings any) error {
+		env.Settings = settings
+
+		listing, err := get(ctx, env, "")
+		if err != nil {
+			return err
+		}
+
+		for _, row := range listing.Rows {
+			for column, cell := range row {
+				row[column] = cmp.Or(cell, "-")
+			}
+		}
+
+		return report.WriteTable(env.Out, listing.Rows)
+	}
 }

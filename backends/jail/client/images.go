@@ -22,7 +22,7 @@ func imageCommands() []plugin.Command {
 		Example: "  keel image pull docker.io/library/nginx:1.27",
 		Run:     forEach("image", false, pullImage),
 	}, {
-		Name: "image import", Args: "NAME FILE", Summary: "import an OCI archive or a root file system", Settings: kindSettings,
+		Name: "image import", Args: "NAME FILE|-", Summary: "import an OCI archive or a root file system", Settings: kindSettings,
 		Long: `Import a tar archive, which may be compressed. With a NAME below base/ it must
 contain a root file system. With any other NAME it must be an OCI archive.
 FILE can be - for standard input.`,
@@ -31,13 +31,7 @@ FILE can be - for standard input.`,
 	}, {
 		Name: "image list", Summary: "list images and the jails that use them", Settings: kindSettings,
 		Example: "  keel image list\n  keel get images -o json",
-		Run: func(ctx context.Context, env plugin.Env, s any) error {
-			l, err := getImages(ctx, plugin.Env{Settings: s}, "")
-			if err != nil {
-				return err
-			}
-			return report.WriteTable(env.Out, l.Rows)
-		},
+		Run:     printTable(getImages),
 	}, {
 		Name: "image rm", Args: "NAME|DIGEST...", Summary: "remove images that no jail uses", Settings: kindSettings,
 		Example:  "  keel image rm docker.io/library/nginx:1.27",

@@ -54,7 +54,7 @@ func forEach(noun string, deleting bool, do func(context.Context, plugin.Env, *S
 
 func shutdown(ctx context.Context, _ plugin.Env, settings any) error {
 	s := settings.(*Settings)
-	ctx, cancel := context.WithTimeout(ctx, s.Timeout)
+	ctx, cancel := s.withTimeout(ctx)
 	defer cancel()
 	if _, err := s.call(ctx, jailapi.Shutdown, "", nil); err != nil {
 		return err

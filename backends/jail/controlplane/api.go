@@ -103,7 +103,7 @@ func (s *server) routes() map[string]route {
 		routes[onNode(pattern)] = route{readers, func(r *request) (any, error) { return nil, s.forward(r, pattern) }}
 	}
 	routes["/"] = route{members, func(*request) (any, error) {
-		return nil, scheduler.Errorf(http.StatusNotFound, "the control plane has no such endpoint: use --node, or run the command on the node without --context")
+		return nil, scheduler.Errorf(http.StatusNotFound, "the control plane has no such endpoint: use --node, or run the command on the node without --context-file")
 	}}
 	return routes
 }

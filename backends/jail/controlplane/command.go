@@ -24,7 +24,7 @@ import (
 )
 
 type storeSettings struct {
-	StateDir      string   `flag:"state-dir" usage:"directory for the embedded store and the operator context"`
+	StateDir      string   `flag:"state-dir" usage:"directory for the state of the daemon; holds the embedded store and the operator context"`
 	Store         string   `flag:"store" enum:"bolt|etcd" usage:"where to keep the cluster's state"`
 	EtcdEndpoints []string `flag:"etcd-endpoints" usage:"client URLs of the etcd members"`
 	EtcdPrefix    string   `flag:"etcd-prefix" usage:"key prefix in etcd"`
@@ -40,14 +40,14 @@ type restoreSettings struct {
 type settings struct {
 	storeSettings
 	Addr              string        `flag:"addr" usage:"address of the cluster API"`
-	Advertise         []string      `flag:"advertise-addr" usage:"HOST:PORT of every control plane, for clients; default: this one"`
+	Advertise         []string      `flag:"advertise-addr" usage:"HOST:PORT at which the cluster reaches this process; list every control plane; default: this one"`
 	ClusterCIDR       string        `flag:"cluster-cidr" usage:"IPv4 range from which each node gets a /24"`
 	ServiceCIDR       string        `flag:"service-cidr" usage:"IPv4 range for the virtual IPs of services"`
 	HeartbeatInterval time.Duration `flag:"heartbeat-interval" usage:"time between the heartbeats of a node"`
 	NodeTimeout       time.Duration `flag:"node-timeout" usage:"time without a heartbeat after which a node is dead"`
-	MaxConnections    int           `flag:"max-connections" usage:"connection limit of each address; each node needs one"`
-	MetricsAddr       string        `flag:"metrics-addr" usage:"address for /metrics, 0: none"`
-	HealthAddr        string        `flag:"health-addr" usage:"address for /healthz and /readyz, 0: none"`
+	MaxConnections    int           `flag:"max-connections" usage:"connection limit of each TCP address; each node needs one"`
+	MetricsAddr       string        `flag:"metrics-addr" usage:"address for /metrics; 0 disables it"`
+	HealthAddr        string        `flag:"health-addr" usage:"address for /healthz and /readyz; 0 disables it"`
 }
 
 func defaultSettings() settings {
@@ -71,9 +71,9 @@ keel controlplane --backend kubernetes --help.`,
 		Settings: func() any { return new(defaultSettings()) },
 		Run:      func(ctx context.Context, env plugin.Env, s any) error { return run(ctx, env, *s.(*settings)) },
 	}, {
-		Name: "snapshot restore", Args: "FILE", Summary: "restore a cluster snapshot into an empty store",
-		Long:     "Restore a cluster snapshot into an empty store. Without flags, this is the store\nthat the settings file or the environment selects for keel controlplane.",
-		Example:  "  keel snapshot restore cluster.snapshot --state-dir /var/db/keel-restored",
+		Name: "cluster restore", Formerly: "snapshot", Args: "FILE", Summary: "restore a backup of the control plane into an empty store",
+		Long:     "Restore a file from keel cluster backup into an empty store. Without flags, this is the\nstore that the settings file or the environment selects for keel controlplane.",
+		Example:  "  keel cluster restore cluster.backup --state-dir /var/db/keel-restored",
 		Settings: func() any { return &restoreSettings{defaultSettings().storeSettings} },
 		Run: func(ctx context.Context, env plugin.Env, s any) error {
 			return restore(ctx, env, s.(*restoreSettings).storeSettings)

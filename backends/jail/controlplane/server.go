@@ -106,7 +106,7 @@ func (s *server) loadCA(ctx context.Context, db store.Store) error {
 		return err
 	}
 	if data == nil {
-		return fmt.Errorf("the store is empty, but %s belongs to an existing cluster: check the store settings, run keel snapshot restore, or remove that file to create a new cluster", s.contextFile())
+		return fmt.Errorf("the store is empty, but %s belongs to an existing cluster: check the store settings, run keel cluster restore, or remove that file to create a new cluster", s.contextFile())
 	}
 	return json.Unmarshal(data, &s.ca)
 }
@@ -147,11 +147,11 @@ func (s *server) campaign(ctx context.Context, db store.Store) error {
 
 func (s *server) lead(ctx context.Context, records map[string][]byte, commit store.Commit) error {
 	if records[restoringKey] != nil {
-		return report.Invalid(errors.New("a restore was interrupted: run keel snapshot restore again"))
+		return report.Invalid(errors.New("a restore was interrupted: run keel cluster restore again"))
 	}
 	// etcd can lose its data, or get that of another cluster, while this process runs.
 	if ca := new(pki.Credentials); json.Unmarshal(records[caKey], ca) != nil || !bytes.Equal(ca.CA, s.ca.CA) {
-		return errors.New("the store no longer holds this cluster: check the store, or run keel snapshot restore")
+		return errors.New("the store no longer holds this cluster: check the store, or run keel cluster restore")
 	}
 	cluster, err := scheduler.Load(s.config, rand.Text(), records)
 	if err != nil {

@@ -46,7 +46,7 @@ func readSnapshot(path string) (records map[string][]byte, err error) {
 		return nil, err
 	}
 	if json.Unmarshal(data, &records) != nil || records[caKey] == nil {
-		return nil, errors.New("not a file from keel snapshot save")
+		return nil, errors.New("not a file from keel cluster backup")
 	}
 	return records, nil
 }

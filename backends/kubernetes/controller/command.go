@@ -19,8 +19,8 @@ import (
 type settings struct {
 	Kubeconfig     string `flag:"kubeconfig" usage:"path to a kubeconfig; defaults to the in-cluster configuration"`
 	LeaseNamespace string `flag:"lease-namespace" usage:"namespace of the leader election Lease; defaults to the controller's namespace"`
-	MetricsAddr    string `flag:"metrics-addr" usage:"address to serve /metrics on; 0 disables it"`
-	HealthAddr     string `flag:"health-addr" usage:"address to serve /healthz and /readyz on; 0 disables it"`
+	MetricsAddr    string `flag:"metrics-addr" usage:"address for /metrics; 0 disables it"`
+	HealthAddr     string `flag:"health-addr" usage:"address for /healthz and /readyz; 0 disables it"`
 }
 
 // Command returns the controlplane subcommand of the kubernetes backend.

@@ -17,17 +17,17 @@ import (
 // settings configures the agent. The aliases and environment variables match 5-Spot's agent.
 type settings struct {
 	NodeName    string `flag:"node-name" env:"NODE_NAME" usage:"name of the Node that the agent runs on"`
-	HostRoot    string `flag:"host-root" env:"HOST_ROOT" usage:"directory that contains the host's etc/k0s"`
+	HostRoot    string `flag:"host-root" env:"HOST_ROOT" usage:"where the host's root directory is mounted; only etc/k0s is needed"`
 	Poll        int    `flag:"poll-interval-secs" env:"POLL_INTERVAL_SECS" usage:"seconds between reads of the ConfigMap or Secret"`
-	MetricsAddr string `flag:"metrics-addr" alias:"metrics-port" env:"METRICS_PORT" usage:"address or port to serve /metrics on; 0 disables it"`
-	HealthAddr  string `flag:"health-addr" usage:"address to serve /healthz and /readyz on; 0 disables it"`
+	MetricsAddr string `flag:"metrics-addr" alias:"metrics-port" env:"METRICS_PORT" usage:"address for /metrics; a port is enough; 0 disables it"`
+	HealthAddr  string `flag:"health-addr" usage:"address for /healthz and /readyz; 0 disables it"`
 
 	MaxConnections int    `flag:"max-connections" usage:"connection limit of each TCP address"`
 	Kubeconfig     string `flag:"kubeconfig" usage:"path to a kubeconfig; defaults to the in-cluster configuration"`
 	Once           bool   `flag:"once" alias:"oneshot" env:"ONESHOT" usage:"reconcile once, print the result and exit"`
-	DryRun         bool   `flag:"dry-run" usage:"log planned changes without making them"`
+	DryRun         bool   `flag:"dry-run" usage:"show the planned changes without making them"`
 
-	StabilityWindow time.Duration `flag:"stability-window" usage:"how long the restarted service must stay active"`
+	StabilityWindow time.Duration `flag:"stability-window" usage:"how long a started service must stay active"`
 }
 
 func (s settings) validate() error {

@@ -29,28 +29,28 @@ const (
 type settings struct {
 	Source string `flag:"source" enum:"kubernetes|dir" usage:"where to read NodeConfigs from"`
 
-	NodeName         string   `flag:"node-name" usage:"name of this Node (kubernetes)"`
+	NodeName         string   `flag:"node-name" usage:"name of the Node that the agent runs on (kubernetes)"`
 	Kubeconfig       string   `flag:"kubeconfig" usage:"path to a kubeconfig; defaults to the in-cluster configuration (kubernetes)"`
 	SourceNamespaces []string `flag:"source-namespaces" usage:"namespaces to read ConfigMaps and Secrets from; defaults to the agent's own (kubernetes)"`
 	Status           string   `flag:"status" enum:"map|node" usage:"write results to each NodeConfig (map, the default) or to one NodeState per node (kubernetes)"`
 
 	ConfigDir string `flag:"config-dir" usage:"directory of NodeConfig files; defaults to /etc/keel/nodeconfigs (dir)"`
-	Facts     string `flag:"facts" usage:"file with additional facts for templates and selectors (dir)"`
-	StateDir  string `flag:"state-dir" usage:"directory for status files, not relative to host-root; defaults to /var/lib/keel/node-agent (dir)"`
+	Facts     string `flag:"facts" usage:"file with additional facts; for templates and selectors (dir)"`
+	StateDir  string `flag:"state-dir" usage:"directory for the state of the daemon; holds status files, and is not relative to host-root; defaults to /var/lib/keel/node-agent (dir)"`
 
-	MetricsAddr string `flag:"metrics-addr" usage:"address for /metrics, or 0 to disable; defaults to :8080 (kubernetes) or 0 (dir)"`
-	HealthAddr  string `flag:"health-addr" usage:"address for /healthz and /readyz, or 0 to disable; defaults to :8081 (kubernetes) or 0 (dir)"`
+	MetricsAddr string `flag:"metrics-addr" usage:"address for /metrics; 0 disables it; defaults to :8080 (kubernetes) or 0 (dir)"`
+	HealthAddr  string `flag:"health-addr" usage:"address for /healthz and /readyz; 0 disables it; defaults to :8081 (kubernetes) or 0 (dir)"`
 
 	MaxConnections int `flag:"max-connections" usage:"connection limit of each TCP address"`
 
-	HostRoot        string        `flag:"host-root" usage:"path to the host's root file system"`
+	HostRoot        string        `flag:"host-root" usage:"where the host's root directory is mounted"`
 	ExecMode        string        `flag:"exec-mode" enum:"auto|direct|chroot|nsenter" usage:"how to run commands on the host"`
 	DefaultInterval time.Duration `flag:"default-interval" usage:"reconciliation interval for NodeConfigs without spec.interval"`
 	FactsInterval   time.Duration `flag:"facts-interval" usage:"how often to collect facts"`
 	StabilityWindow time.Duration `flag:"stability-window" usage:"how long a started service must stay active"`
-	LockTimeout     time.Duration `flag:"lock-timeout" usage:"how long to wait for the host lock"`
-	Once            bool          `flag:"once" usage:"reconcile every NodeConfig once, print a line for each, and exit"`
-	DryRun          bool          `flag:"dry-run" usage:"log planned changes without applying them"`
+	LockTimeout     time.Duration `flag:"lock-timeout" usage:"how long to wait for the host lock; 0 fails immediately"`
+	Once            bool          `flag:"once" usage:"reconcile once, print the result and exit"`
+	DryRun          bool          `flag:"dry-run" usage:"show the planned changes without making them"`
 }
 
 // complete applies source-specific defaults and rejects flags that belong to the other

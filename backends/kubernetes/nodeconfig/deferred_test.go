@@ -118,7 +118,7 @@ func TestTarget_noSystemctl(t *testing.T) {
 		w.Env.Run = bare{}
 		for _, dry := range []bool{true, false} {
 			res := drift.Ensure(t.Context(), w.target(t, settingDoc+services), drift.Options{DryRun: dry})
-			for _, text := range []string{"has no systemctl", "--no-restart", "keel restarts drop one --root "} {
+			for _, text := range []string{"has no systemctl", "--no-restart", "keel node restarts drop one --root "} {
 				if res.Err == nil || !strings.Contains(res.Err.Error(), text) {
 					t.Errorf("dry run %t: error %v, want %s", dry, res.Err, text)
 				}

@@ -50,9 +50,9 @@ func WarnOverridden(log *slog.Logger, overridden []string, file string) {
 	}
 }
 
-// factSettings holds the flags of keel facts.
+// factSettings holds the flags of keel node facts.
 type factSettings struct {
-	Root   string `flag:"root" usage:"path to the host's root file system"`
+	Root   string `flag:"root" usage:"root directory of the host"`
 	Facts  string `flag:"facts" usage:"file with additional facts"`
 	Output string `flag:"output" short:"o" enum:"text|json" usage:"output format"`
 }
@@ -63,12 +63,13 @@ func (s *factSettings) Host() (root, execMode string) { return s.Root, "" }
 // FactsCommand returns the facts command.
 func FactsCommand() plugin.Command {
 	return plugin.Command{
-		Name:    "facts",
-		Summary: "print the facts of this node",
-		Long:    `Print all facts of this node, or only the given ones. Use the same names as in templates.`,
-		Args:    "[FACT...]",
-		Example: "  keel facts --facts facts.yaml\n" +
-			"  keel facts .OS.ID .Node.Labels -o json",
+		Name:     "node facts",
+		Formerly: "facts",
+		Summary:  "print the facts of this node",
+		Long:     `Print all facts of this node, or only the given ones. Use the same names as in templates.`,
+		Args:     "[FACT...]",
+		Example: "  keel node facts --facts facts.yaml\n" +
+			"  keel node facts .OS.ID .Node.Labels -o json",
 		Settings: func() any { return &factSettings{Root: "/", Output: "text"} },
 		Run: func(ctx context.Context, env plugin.Env, settings any) error {
 			s := settings.(*factSettings)

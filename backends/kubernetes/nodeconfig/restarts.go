@@ -15,18 +15,18 @@ import (
 	"github.com/tlspu/keel/core/restart"
 )
 
-// restartsSettings holds the flags of keel restarts.
+// restartsSettings holds the flags of keel node restarts.
 type restartsSettings struct {
-	Root   string `flag:"root" usage:"path to the host's root file system"`
+	Root   string `flag:"root" usage:"root directory of the host"`
 	Output string `flag:"output" short:"o" usage:"output format" enum:"text|json"`
 }
 
 // Host returns the root to read.
 func (s *restartsSettings) Host() (root, execMode string) { return s.Root, "" }
 
-// dropSettings holds the flags of keel restarts drop.
+// dropSettings holds the flags of keel node restarts drop.
 type dropSettings struct {
-	Root        string        `flag:"root" usage:"path to the host's root file system"`
+	Root        string        `flag:"root" usage:"root directory of the host"`
 	LockTimeout time.Duration `flag:"lock-timeout" usage:"how long to wait for the host lock; 0 fails immediately"`
 }
 
@@ -36,12 +36,13 @@ func (s *dropSettings) Host() (root, execMode string) { return s.Root, "" }
 // RestartsCommand returns the restarts command.
 func RestartsCommand() plugin.Command {
 	return plugin.Command{
-		Name:    "restarts",
-		Summary: "list pending service restarts",
+		Name:     "node restarts",
+		Formerly: "restarts",
+		Summary:  "list pending service restarts",
 		Long: `List the service restarts that NodeConfig changes have left pending on a host.
 An unreadable record is listed as broken, and the exit code is 2.`,
-		Example: "  keel restarts\n" +
-			"  keel restarts --root /mnt/debian -o json",
+		Example: "  keel node restarts\n" +
+			"  keel node restarts --root /mnt/debian -o json",
 		Settings: func() any { return &restartsSettings{Root: "/", Output: "text"} },
 		Run: func(ctx context.Context, env plugin.Env, settings any) error {
 			return listRestarts(ctx, env, settings.(*restartsSettings).Output)
@@ -52,15 +53,15 @@ An unreadable record is listed as broken, and the exit code is 2.`,
 // DropCommand returns the restarts drop command.
 func DropCommand() plugin.Command {
 	return plugin.Command{
-		Name:    "restarts drop",
+		Name:    "node restarts drop",
 		Summary: "discard pending restarts",
-		Long: `Drop the pending restarts of NodeConfigs, named as keel restarts lists them.
+		Long: `Drop the pending restarts of NodeConfigs, named as keel node restarts lists them.
 Nothing is restarted: a service runs with its previous configuration until
 something else restarts it. A broken record is dropped in the same way.
 
 If one of the names has no record, none is dropped.`,
 		Args:     "NAME...",
-		Example:  "  keel restarts drop sshd --root /mnt/debian",
+		Example:  "  keel node restarts drop sshd --root /mnt/debian",
 		Settings: func() any { return &dropSettings{Root: "/", LockTimeout: 5 * time.Minute} },
 		Run: func(ctx context.Context, env plugin.Env, settings any) error {
 			env.LockTimeout = settings.(*dropSettings).LockTimeout
@@ -162,7 +163,7 @@ func dropRestarts(ctx context.Context, env plugin.Env) (err error) {
 	if len(env.Args) == 0 {
 		return &report.ExitError{
 			Code: report.ExitUsage,
-			Err:  errors.New("specify at least one name from keel restarts"),
+			Err:  errors.New("specify at least one name from keel node restarts"),
 		}
 	}
 
@@ -170,7 +171,7 @@ func dropRestarts(ctx context.Context, env plugin.Env) (err error) {
 		if strings.Contains(name, "/") {
 			return &report.ExitError{
 				Code: report.ExitUsage,
-				Err:  fmt.Errorf("name %q: must not contain a slash: use a name from keel restarts", name),
+				Err:  fmt.Errorf("name %q: must not contain a slash: use a name from keel node restarts", name),
 			}
 		}
 	}
@@ -185,7 +186,7 @@ func dropRestarts(ctx context.Context, env plugin.Env) (err error) {
 	}
 	defer func() { err = errors.Join(err, tree.Close()) }()
 
-	unlock, err := env.Lock(ctx, tree, "keel restarts drop")
+	unlock, err := env.Lock(ctx, tree, "keel node restarts drop")
 	if err != nil {
 		return err
 	}
@@ -236,7 +237,7 @@ func named(list []restart.Entry, names []string) (chosen []restart.Entry, err er
 		case at >= 0:
 			chosen = append(chosen, list[at])
 		default:
-			hint := "keel restarts lists all of them"
+			hint := "keel node restarts lists all of them"
 			if near := document.Nearest(name, all); near != "" {
 				hint = "did you mean " + near + "?"
 			}

@@ -273,7 +273,7 @@ func TestTarget_brokenJournalRefuses(t *testing.T) {
 			t.Fatal(err)
 		}
 		res := w.ensure(t, settingDoc+services)
-		if res.Err == nil || !strings.Contains(res.Err.Error(), JournalDir+"/one.json: ") || !strings.Contains(res.Err.Error(), "keel restarts drop") {
+		if res.Err == nil || !strings.Contains(res.Err.Error(), JournalDir+"/one.json: ") || !strings.Contains(res.Err.Error(), "keel node restarts drop") {
 			t.Errorf("journal %q: error %v", content, res.Err)
 		}
 		if w.Handler.Calls.Load() != 0 || len(w.Systemd.Log(t)) != 0 {

@@ -1,5 +1,5 @@
 # The message that people see when they log in. The name of the operating system is a
-# fact; `keel facts` shows it.
+# fact; `keel node facts` shows it.
 apiVersion: keel.tlspu.io/v1alpha1
 kind: NodeConfig
 metadata:

@@ -47,16 +47,16 @@ fails 'no such host' on_a exec db -- /connect other:80 </dev/null
 on_a apply -f local.yaml
 fails 'another owner' on_a apply -f db.yaml
 fails 'belongs to the cluster' keel delete jail/db --socket a/socket/agent
-fails together keel get jails --socket a/socket/agent --context "$KEEL_CONTEXT"
-fails 'in use' keel delete-volume data --yes
+fails together keel get jails --socket a/socket/agent --context-file "$KEEL_CONTEXT"
+fails 'in use' keel volume rm data --yes
 await 'keel get nodes -o wide | grep local'
-fails 'cannot move: db, local' keel drain a
+fails 'cannot move: db, local' keel cluster drain a
 keel delete jail/db
 fails 'its volume is on a' keel apply -f db.yaml
-keel delete-volume data --yes
+keel volume rm data --yes
 keel apply -f db.yaml --wait
 keel get volumes | grep 'data  *b'
-keel uncordon a
+keel cluster uncordon a
 jail web
 keel apply -f web.yaml --wait
 fails ambiguous keel delete web
@@ -65,23 +65,23 @@ keel delete web | grep service/web
 
 token=$(keel cluster token --role operator)
 keel delete token "$(keel get tokens | awk '/operator/ {print $1}')"
-fails invalid keel cluster login eve --context eve.json --join "$server" --token "$token"
+fails invalid keel cluster login eve --context-file eve.json --join "$server" --token "$token"
 
-keel cluster login bob --context bob.json --join "$server" --token "$(keel cluster token --role viewer)"
-keel get jails --node a --context bob.json | grep local
-fails 'may not' keel delete jail/db --context bob.json
+keel cluster login bob --context-file bob.json --join "$server" --token "$(keel cluster token --role viewer)"
+keel get jails --node a --context-file bob.json | grep local
+fails 'may not' keel delete jail/db --context-file bob.json
 keel cluster revoke bob
-fails revoked keel get nodes --context bob.json
+fails revoked keel get nodes --context-file bob.json
 
-keel snapshot save snapshot
+keel cluster backup snapshot
 keel apply -f late.yaml --node a --wait
 kill $controlplane
 wait $controlplane
-fails 'not empty' keel snapshot restore snapshot --state-dir cp
+fails 'not empty' keel cluster restore snapshot --state-dir cp
 head -c -4 snapshot >partial
-fails 'unexpected EOF' keel snapshot restore partial --state-dir restored
+fails 'unexpected EOF' keel cluster restore partial --state-dir restored
 echo 'controlplane: {state-dir: restored}' >restored.yaml
-keel snapshot restore snapshot --config restored.yaml | grep restored/cluster.db
+keel cluster restore snapshot --config restored.yaml | grep restored/cluster.db
 keel controlplane --state-dir restored --addr "$server" --heartbeat-interval 100ms &
 await 'keel get nodes a | grep Held'
 on_a get jail/late

@@ -330,5 +330,5 @@ func TestHost_service(t *testing.T) {
 	}
 	must(zfsPath, "snapshot", h.options.Pool+"/keel/jails/vm-test@backup")
 	must(keel, "delete", "jail", "vm-test", "--wait")
-	must(keel, "delete-volume", "vm-test")
+	must(keel, "volume", "rm", "vm-test")
 }

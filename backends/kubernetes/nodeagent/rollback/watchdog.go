@@ -146,6 +146,7 @@ func (*watchdogSettings) Host() (root, execMode string) { return "/", command.Di
 func Command() plugin.Command {
 	return plugin.Command{
 		Name:    "rollback-watchdog",
+		Hidden:  true,
 		Args:    "NODECONFIG",
 		Summary: "undo an update that the node agent does not confirm",
 		Long: `Undo an update that the node agent does not confirm in time. The agent runs this

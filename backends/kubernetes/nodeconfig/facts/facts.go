@@ -159,7 +159,7 @@ func Unknown(fact string) error {
 	if near := document.Nearest(fact, Names()); near != "" {
 		return fmt.Errorf("unknown fact .%s (did you mean .%s?)", fact, near)
 	}
-	return fmt.Errorf("unknown fact .%s: keel facts lists all of them", fact)
+	return fmt.Errorf("unknown fact .%s: keel node facts lists all of them", fact)
 }
 
 // empty reports whether a field has no content.

@@ -155,7 +155,7 @@ func TestValue_refuses(t *testing.T) {
 		{"everything as JSON", `{{ toJson . }}`, "line 1, column 4: toJson: a group cannot be encoded"},
 		{"a mapping", `{{ .Node.Labels }}`, "line 1, column 4: a mapping cannot be written: select a field, or use range, toYaml or toJson"},
 		{"a ConfigMap", `{{ .ConfigMaps.app }}`, "line 1, column 4: a mapping cannot be written: select a field, or use range, toYaml or toJson"},
-		{"a method", `{{ .Node.String }}`, "line 1, column 4: unknown fact .Node.String: keel facts lists all of them"},
+		{"a method", `{{ .Node.String }}`, "line 1, column 4: unknown fact .Node.String: keel node facts lists all of them"},
 		{"arguments of a value", `{{ .Node.Name "x" }}`, "line 1, column 9: .Node.Name is not a function"},
 		{"a value in the middle", `{{ 1 | .Node.Name }}`, "line 1, column 13: .Node.Name is not a function"},
 		{"range over a number", `{{ range 1000000000 }}{{ end }}`, "line 1, column 10: range over a number is not supported: use a list or mapping"},

@@ -25,7 +25,7 @@ import (
 type planSettings struct {
 	kubeclient.Flags
 	Output  string        `flag:"output" short:"o" enum:"text|json" usage:"output format"`
-	Timeout time.Duration `flag:"timeout" usage:"how long to wait for the agents' reports"`
+	Timeout time.Duration `flag:"timeout" usage:"how long to wait; 0 means no limit"`
 }
 
 // phaseUnknown stands for a node without a report on the current generation and data.
@@ -67,7 +67,8 @@ The exit code is 13 if some nodes have not reported when --timeout expires, and
 				if groups == nil {
 					return cmp.Or(ctx.Err(), err)
 				}
-				if inPhase(groups, phaseUnknown) == nil || !env.Now().Before(deadline) {
+				expired := flags.Timeout > 0 && !env.Now().Before(deadline)
+				if expired || inPhase(groups, phaseUnknown) == nil {
 					return errors.Join(writePlan(env.Out, groups, flags.Output), err)
 				}
 			}

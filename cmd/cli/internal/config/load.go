@@ -114,6 +114,9 @@ func readConfig(ctx context.Context, cmd *cobra.Command) (path string, file map[
 	if path == "" {
 		path, must = DefaultFile, false
 	}
+	if path == "-" {
+		return path, nil, &report.ExitError{Code: report.ExitUsage, Err: fmt.Errorf("settings file: %w", ErrDash)}
+	}
 	if path == os.DevNull { // means "none"
 		return path, nil, nil
 	}

@@ -2,6 +2,7 @@ package config
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"reflect"
 	"slices"
@@ -24,9 +25,13 @@ type Setting struct {
 	enum    []string // valid values; nil: any
 	unless  string   // a flag that excludes this setting
 	inherit string   // another subcommand, whose value is the default
+	dash    bool     // accepts "-" for standard input or output
 	value   reflect.Value
 	also    []reflect.Value // fields of other structs that share the setting
 }
+
+// ErrDash is the error for "-" where it would be taken for the name of a file.
+var ErrDash = errors.New(`"-" does not stand for standard input or output here: specify a name or a file`)
 
 // AnnotationEnv is the flag annotation that lists its environment variables.
 const AnnotationEnv = "keel-env"
@@ -36,10 +41,11 @@ const AnnotationEnv = "keel-env"
 // ignored. Tags:
 //
 //	flag:"output" short:"o" usage:"text or json" enum:"text|json" env:"KEEL_OUTPUT"
-//	for:"apply|delete" alias:"format" unless:"socket"
+//	for:"apply|delete" alias:"format" unless:"socket" dash:"true"
 //
-// The "for" tag restricts a setting to the listed subcommands, and "alias" adds flag
-// spellings. If the flag in "unless" is given, the setting keeps its default.
+// The "for" tag restricts a setting to the listed subcommands; "cluster-*" stands for a whole group.
+// "alias" adds flag spellings. The value "-" is an error, unless "dash" says that the command reads
+// it as standard input or output. If the flag in "unless" is given, the setting keeps its default.
 // An embedded struct with inherit:"SUBCOMMAND" also reads that subcommand's section and variables.
 // Fields with the same name and type share a setting. SettingsOf panics on an
 // invalid struct.
@@ -73,7 +79,7 @@ func appendFields(list []Setting, section string, v reflect.Value) []Setting {
 		}
 		name := field.Tag.Get("flag")
 		only := field.Tag.Get("for")
-		if name == "" || only != "" && !slices.Contains(strings.Split(only, "|"), section) {
+		if name == "" || !appliesTo(section, only) {
 			continue
 		}
 		if at := slices.IndexFunc(list, func(s Setting) bool { return s.name == name }); at >= 0 {
@@ -90,6 +96,7 @@ func appendFields(list []Setting, section string, v reflect.Value) []Setting {
 			env:    []string{envName(section, name)},
 			value:  v.Field(i),
 			unless: field.Tag.Get("unless"),
+			dash:   field.Tag.Get("dash") == "true",
 		}
 		if more := field.Tag.Get("env"); more != "" {
 			s.env = append(s.env, more)
@@ -103,6 +110,19 @@ func appendFields(list []Setting, section string, v reflect.Value) []Setting {
 		list = append(list, s)
 	}
 	return list
+}
+
+// appliesTo reports whether a setting with the given "for" tag belongs to a section.
+func appliesTo(section, forTag string) bool {
+	if forTag == "" {
+		return true
+	}
+
+	return slices.ContainsFunc(strings.Split(forTag, "|"), func(pattern string) bool {
+		group, isGroup := strings.CutSuffix(pattern, "*")
+
+		return pattern == section || (isGroup && strings.HasPrefix(section, group))
+	})
 }
 
 // envName returns the environment variable of a flag, such as
@@ -154,6 +174,9 @@ func (s Setting) set(raw any) error {
 	value, err := s.convert(raw)
 	if err != nil {
 		return err
+	}
+	if value == "-" && !s.dash {
+		return ErrDash
 	}
 	unset := s.value.Interface() // the default, which may be outside the enum
 	if text, ok := value.(string); ok && s.enum != nil && value != unset && !slices.Contains(s.enum, text) {

@@ -1,12 +1,8 @@
 package output
 
 import (
-	"errors"
 	"io"
-	"os"
 	"sync"
-
-	"golang.org/x/sys/unix"
 )
 
 // Stream wraps standard output. It remembers the first write error and rejects all later
@@ -62,29 +58,4 @@ func (o *Stream) Err() error {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	return o.err
-}
-
-// Stdout returns standard output, or a writer that fails if the process was
-// started without one. In that case Go opens /dev/null for reading and writing, where
-// output would be lost without an error.
-func Stdout() io.Writer {
-	if nullReadWrite(1) && !nullReadWrite(0) { // daemons redirect all three streams to /dev/null
-		return closedWriter{}
-	}
-	return os.Stdout
-}
-
-// closedWriter fails like a closed standard output.
-type closedWriter struct{}
-
-func (closedWriter) Write([]byte) (int, error) {
-	return 0, errors.New("it is closed, or /dev/null that is open for reading too; write to /dev/null with >/dev/null")
-}
-
-// nullReadWrite reports whether fd is /dev/null, open for reading and writing.
-func nullReadWrite(fd int) bool {
-	var null, it unix.Stat_t
-	flags, err := unix.FcntlInt(uintptr(fd), unix.F_GETFL, 0)
-	return errors.Join(err, unix.Stat(os.DevNull, &null), unix.Fstat(fd, &it)) == nil &&
-		flags&unix.O_ACCMODE == unix.O_RDWR && it.Mode&unix.S_IFMT == unix.S_IFCHR && it.Rdev == null.Rdev
 }

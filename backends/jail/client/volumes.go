@@ -1,0 +1,63 @@
+package client
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/core/drift"
+	"github.com/tlspu/keel/core/plugin"
+	"github.com/tlspu/keel/core/report"
+)
+
+type removeVolumeSettings struct {
+	Settings
+	Yes bool `flag:"yes" usage:"confirm the loss of data; everything in the volume is destroyed"`
+}
+
+func volumeCommands() []plugin.Command {
+	return []plugin.Command{{
+		Name:     "volume list",
+		Summary:  "list volumes and the jails that use them",
+		Example:  "  keel volume list\n  keel get volumes -o json",
+		Settings: kindSettings,
+		Run:      printTable(getVolumes),
+	}, {
+		Name:     "volume rm",
+		Formerly: "delete-volume",
+		Args:     "NAME",
+		Summary:  "destroy a volume and its data",
+		Long: `Destroy a volume of jails with its data. Deleting a jail keeps its volumes, so that
+the next jail of that name has them.`,
+		Example: "  keel volume rm web-data --yes",
+		Settings: func() any {
+			return &removeVolumeSettings{Settings: settings()}
+		},
+		Complete: func(ctx context.Context, _ plugin.Env, s any) []string {
+			return names(ctx, getVolumes, &s.(*removeVolumeSettings).Settings)
+		},
+		Run: func(ctx context.Context, env plugin.Env, s any) error {
+			return removeVolume(ctx, env, s.(*removeVolumeSettings))
+		},
+	}}
+}
+
+func removeVolume(ctx context.Context, env plugin.Env, s *removeVolumeSettings) error {
+	if len(env.Args) != 1 {
+		return usage("name one volume, as keel volume list prints them")
+	}
+
+	name := env.Args[0]
+	if !s.Yes {
+		return usage(fmt.Sprintf("the data of volume %s would be lost: confirm with --yes", name))
+	}
+
+	if _, err := s.call(ctx, jailapi.DeleteVolume, name, nil); err != nil {
+		return err
+	}
+
+	results := report.Results{Out: env.Out, Deleting: true}
+	results.Add(drift.Result{Target: "volume/" + name, Changed: true})
+
+	return nil
+}
