@@ -2,6 +2,7 @@ package appliance
 
 import (
 	"fmt"
+	"maps"
 	"regexp"
 	"slices"
 	"strings"
@@ -255,10 +256,13 @@ func either(k, other kind) kind {
 
 // secret accepts {file: PATH} and, if generate is set, {generate: true}.
 func secret(file kind, generate bool) kind {
-	keys := schema{"file": file.schema}
+	path := maps.Clone(file.schema)
+	path["description"] = "The file that holds the secret. Only its owner may have access to it."
+
+	keys := schema{"file": path}
 	msg := "must have only the key file"
 	if generate {
-		keys["generate"] = schema{"const": true}
+		keys["generate"] = schema{"const": true, "description": "Generates a random value at first boot."}
 		msg = "exactly one of file, generate is required"
 	}
 

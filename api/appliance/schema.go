@@ -4,26 +4,33 @@ import (
 	"encoding/json"
 	"maps"
 	"slices"
+	"strings"
 )
 
 // schema is a JSON Schema.
 type schema = map[string]any
 
-// JSONSchema returns the JSON Schema of instance documents. It has every field and most
-// rules; Validate also checks rules between fields.
-func JSONSchema() ([]byte, error) {
-	s := tree().schema()
+// Schema returns the JSON Schema of instance documents. It has every field with its description,
+// and most rules; Validate also checks rules between fields.
+func Schema() map[string]any {
+	s := tree().schema(descriptions())
 	s["$schema"] = "https://json-schema.org/draft/2020-12/schema"
 	s["title"] = "Keel instance spec"
+	s["description"] = "An instance spec describes one appliance: a Debian system for a single application."
 
-	return json.MarshalIndent(s, "", "  ")
+	return s
 }
 
-func (n *node) schema() schema {
+// JSONSchema returns Schema as indented JSON.
+func JSONSchema() ([]byte, error) {
+	return json.MarshalIndent(Schema(), "", "  ")
+}
+
+func (n *node) schema(descriptions map[string]string) schema {
 	k := n.kind
 	switch {
 	case k.records:
-		return schema{"type": "array", "items": n.get("*").schema()}
+		return schema{"type": "array", "items": n.get("*").schema(descriptions)}
 	case k.item != nil && k.nonEmpty:
 		return schema{"type": "array", "items": k.item.schema, "minItems": 1}
 	case k.item != nil:
@@ -38,16 +45,24 @@ func (n *node) schema() schema {
 
 	for _, name := range n.names {
 		sub := n.children[name]
-		value := sub.schema()
+		value := sub.schema(descriptions)
 		if sub.kind.required != "" {
 			missing = append(missing, name)
 		} else if len(value) > 0 {
 			value = orNull(value)
 		}
 
+		if name != "*" {
+			value["description"] = descriptions[strings.Join(sub.path, ".")]
+		}
+		if sub.kind.defaultValue != nil {
+			value["default"] = sub.kind.defaultValue
+		}
+
 		if old := sub.kind.deprecatedName; old != "" {
 			keys[old] = maps.Clone(value)
 			keys[old].(schema)["deprecated"] = true
+			keys[old].(schema)["description"] = "A deprecated name for " + name + "."
 		}
 
 		if name != "*" {

@@ -43,21 +43,3 @@ func fieldDocs(prefix string, t reflect.Type, parent Change) []FieldDoc {
 
 	return all
 }
-
-// Explain describes the fields of a Jail's spec, as rows of name, default and description.
-func Explain() [][]string {
-	rows := [][]string{{"FIELD", "DEFAULT", "DESCRIPTION"}}
-	for _, doc := range SpecFields() {
-		fallback := doc.Default
-		switch {
-		case doc.Required:
-			fallback = "required"
-		case fallback == "":
-			fallback = "-"
-		}
-
-		rows = append(rows, []string{doc.Path, fallback, doc.Description})
-	}
-
-	return rows
-}

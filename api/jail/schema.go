@@ -20,11 +20,18 @@ func Schemas() map[string]Schema {
 		IngressKind: reflect.TypeFor[Ingress](),
 	}
 
+	descriptions := map[string]string{
+		Kind:        "A Jail is one isolated workload on one host: a FreeBSD jail or a Linux container.",
+		ServiceKind: "A Service runs replicas of a jail across a cluster, behind one virtual IP and DNS name.",
+		IngressKind: "An Ingress publishes Services over HTTPS.",
+	}
+
 	all := map[string]Schema{}
 	for kind, goType := range kinds {
 		schema := objectSchema(goType, false)
 		schema["$schema"] = "https://json-schema.org/draft/2020-12/schema"
 		schema["title"] = "kind: " + kind
+		schema["description"] = descriptions[kind]
 		all[kind] = schema
 	}
 
@@ -203,8 +210,10 @@ func hostSchema() Schema {
 
 func parametersSchema() Schema {
 	allowed := Schema{}
-	for key, pattern := range parameters() {
-		allowed[key] = matching(pattern)
+	for key, p := range parameters() {
+		schema := matching(p.pattern)
+		schema["description"] = p.description
+		allowed[key] = schema
 	}
 
 	return Schema{"type": "object", "additionalProperties": false, "properties": allowed}

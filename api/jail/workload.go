@@ -341,12 +341,22 @@ const (
 	referencePattern = `([a-z0-9][a-z0-9.-]*(:[0-9]+)?/)?[a-z0-9]+([._-]+[a-z0-9]+)*(/[a-z0-9]+([._-]+[a-z0-9]+)*)*(:\w[\w.-]*)?(@sha256:[0-9a-f]{64})?`
 )
 
+// A parameter is a jail(8) parameter that a spec may set.
+type parameter struct {
+	pattern     string // of its values
+	description string
+}
+
 // parameters is the allow-list of jail(8) parameters, with a pattern for their values.
 // System V IPC can only be private, and ruleset 0 would expose all devices.
-func parameters() map[string]string {
-	return map[string]string{
-		"sysvmsg": "new|disable", "sysvsem": "new|disable", "sysvshm": "new|disable",
-		"allow.mlock": "true|false", "allow.raw_sockets": "true|false", "devfs_ruleset": "[1-9][0-9]{0,3}",
+func parameters() map[string]parameter {
+	return map[string]parameter{
+		"sysvmsg":           {"new|disable", "new gives the jail its own System V message queues, and disable none."},
+		"sysvsem":           {"new|disable", "new gives the jail its own System V semaphores, and disable none."},
+		"sysvshm":           {"new|disable", "new gives the jail its own System V shared memory, and disable none."},
+		"allow.mlock":       {"true|false", `Whether processes may lock memory: "true" or "false".`},
+		"allow.raw_sockets": {"true|false", `Whether root may open raw sockets, as ping does: "true" or "false".`},
+		"devfs_ruleset":     {"[1-9][0-9]{0,3}", "The number of the host's devfs ruleset that selects the jail's devices."},
 	}
 }
 
@@ -393,7 +403,8 @@ func (c *validator) process(at document.Path, s *Spec) {
 	}
 	c.require(size <= maxInline, at, "", fmt.Sprintf("has more than %d KiB in env and files: move large files to a volume", maxInline>>10))
 	for _, key := range slices.Sorted(maps.Keys(s.Parameters)) {
-		pattern, known := parameters()[key]
+		allowed, known := parameters()[key]
+		pattern := allowed.pattern
 		at := at.Key("parameters").Key(key)
 		c.require(known, at, "", "is not allowed: use "+strings.Join(slices.Sorted(maps.Keys(parameters())), ", "))
 		c.require(!known || matches(pattern, s.Parameters[key]), at, s.Parameters[key], "must match "+pattern)

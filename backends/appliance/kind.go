@@ -10,6 +10,7 @@ import (
 	"fmt"
 
 	apispec "github.com/tlspu/keel/api/appliance"
+	"github.com/tlspu/keel/backends/appliance/manifest"
 	"github.com/tlspu/keel/backends/appliance/observe"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/plugin"
@@ -39,6 +40,19 @@ func Kind() plugin.Kind {
 			}), nil
 		},
 	}
+}
+
+// Schemas returns the schemas of instance specs and manifests.
+func Schemas() []plugin.Schema {
+	return []plugin.Schema{{
+		Kind:    "Instance",
+		Aliases: []string{"instances", "spec"},
+		Load:    func() (map[string]any, error) { return apispec.Schema(), nil },
+	}, {
+		Kind:    "Manifest",
+		Aliases: []string{"manifests", manifest.Overlay},
+		Load:    func() (map[string]any, error) { return manifest.Schema(), nil },
+	}}
 }
 
 // Commands returns the backend's commands.

@@ -36,7 +36,7 @@ func TestBackendCommands_run(t *testing.T) {
 		{name: "neither the missing default nor another", args: []string{"sell", "--backend=notes"}, want: 1, wantErr: "Usage: keel sell [flags]\nError: unknown backend \"notes\": use sheets\n"},
 		{name: "an exit code of its own", args: []string{"note-agent", "fail"}, want: 31, wantErr: "Error: conflict\n", wantSettings: &agentSettings{}, wantArgs: []string{"fail"}},
 		{name: "cancelled, and by no signal", args: []string{"note-agent", "give", "up"}, want: 16, wantErr: "Error: wait for a part of it: context canceled\n", wantSettings: &agentSettings{}, wantArgs: []string{"give", "up"}},
-		{name: "half a name", args: []string{"note"}, want: 1, wantErr: "Manage notes notes\n"},
+		{name: "half a name", args: []string{"note"}, want: 1, wantErr: "Commands of the notes backend\n"},
 		{name: "half a name and an error", args: []string{"note", "aply"}, want: 1, wantErr: "Usage: keel note COMMAND\nError: unknown command \"aply\" for \"keel note\" (did you mean apply?)\n"},
 	}
 	for _, tt := range tests {

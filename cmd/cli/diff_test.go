@@ -190,11 +190,11 @@ func TestDiff_specification(t *testing.T) {
 		},
 		{
 			name: "a name that is empty", spec: "none", args: []string{"--spec", ""}, want: 1,
-			wantErr: "Usage: keel diff [-f FILE|DIR|-] [--spec FILE] [flags]\nError: --spec is empty: specify an instance spec, or documents with -f\n",
+			wantErr: "Usage: keel diff [-f FILE|DIR|-] [--spec FILE|-] [flags]\nError: --spec is empty: specify an instance spec, or documents with -f\n",
 		},
 		{
 			name: "documents whose name is empty", spec: "version: 1\n", args: []string{"-f", ""}, want: 1,
-			wantErr: "Usage: keel diff [-f FILE|DIR|-] [--spec FILE] [flags]\nError: --filename: must be a list of strings; item 1 is empty\n",
+			wantErr: "Usage: keel diff [-f FILE|DIR|-] [--spec FILE|-] [flags]\nError: --filename: must be a list of strings; item 1 is empty\n",
 		},
 		{
 			name: "the flag wins over the environment", spec: "version: 1\n", args: []string{"--spec", "DIR/spec.yaml"}, env: map[string]string{"KEEL_SPEC": "DIR/none.yaml"},
@@ -247,11 +247,11 @@ func TestDiff_specification(t *testing.T) {
 		},
 		{
 			name: "a form that there is not", spec: "version: 1\n", args: []string{"--spec", "DIR/spec.yaml", "--format", "xml"}, want: 1,
-			wantErr: "Usage: keel diff [-f FILE|DIR|-] [--spec FILE] [flags]\nError: --output: must be one of text, json, junit, not \"xml\"\n",
+			wantErr: "Usage: keel diff [-f FILE|DIR|-] [--spec FILE|-] [flags]\nError: --output: must be one of text, json, junit, not \"xml\"\n",
 		},
 		{
 			name: "both", spec: "version: 1\n", args: []string{"--spec", "DIR/spec.yaml", "-f", "DIR/spec.yaml"}, want: 1,
-			wantErr: "Usage: keel diff [-f FILE|DIR|-] [--spec FILE] [flags]\nError: -f and --spec are mutually exclusive\n",
+			wantErr: "Usage: keel diff [-f FILE|DIR|-] [--spec FILE|-] [flags]\nError: -f and --spec are mutually exclusive\n",
 		},
 	}
 	for _, tt := range tests {

@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"errors"
 	"fmt"
 	"strings"
 
@@ -26,18 +25,28 @@ func (f *formatFlag) Set(text string) error {
 	return nil
 }
 
+// addFormatFlag adds -o to a command without other settings.
+func addFormatFlag(cmd *cobra.Command) *formatFlag {
+	format := formatFlag(output.FormatText)
+	cmd.Flags().VarP(&format, config.OutputFlag, "o", "output format (text, json)")
+
+	formats := []string{output.FormatText, output.FormatJSON}
+	complete := cobra.FixedCompletions(formats, cobra.ShellCompDirectiveNoFileComp)
+	_ = cmd.RegisterFlagCompletionFunc(config.OutputFlag, complete) // the flag exists
+
+	return &format
+}
+
 // listing makes cmd print what list returns: rows as a table, or entries as JSON with -o
 // json.
 func (a *app) listing(cmd *cobra.Command, list func(args []string) (entries any, rows [][]string, err error)) *cobra.Command {
-	format := formatFlag(output.FormatText)
-	cmd.Flags().VarP(&format, config.OutputFlag, "o", "output format (text, json)")
-	_ = cmd.RegisterFlagCompletionFunc(config.OutputFlag, cobra.FixedCompletions([]string{output.FormatText, output.FormatJSON}, cobra.ShellCompDirectiveNoFileComp))
+	format := addFormatFlag(cmd)
 	cmd.RunE = func(_ *cobra.Command, args []string) error {
 		entries, rows, err := list(args)
 		if err != nil {
 			return err
 		}
-		if format == output.FormatJSON {
+		if *format == output.FormatJSON {
 			return report.WriteJSON(a.out, entries)
 		}
 		return report.WriteTable(a.out, rows)
@@ -131,63 +140,5 @@ func (a *app) backendsCommand() *cobra.Command {
 			})
 		}
 		return entries, rows, nil
-	})
-}
-
-// helpWidth is the width of a parameter's help in a table.
-const helpWidth = 60
-
-func (a *app) explainCommand() *cobra.Command {
-	return a.listing(&cobra.Command{
-		Use:   "explain HANDLER|KIND",
-		Short: "Explain the parameters of a handler or the fields of a kind",
-		Long: `Explain the parameters of a handler: the keys below spec.params in a NodeConfig
-with the handler's name as spec.type. Given a kind, explain the fields of its spec.`,
-		Example: "  keel explain file\n" +
-			"  keel explain file -o json",
-		Args: func(_ *cobra.Command, args []string) error {
-			if len(args) != 1 {
-				return errors.New("specify exactly one handler (see keel handlers)")
-			}
-			return nil
-		},
-		ValidArgsFunction: func(_ *cobra.Command, args []string, _ string) ([]string, cobra.ShellCompDirective) {
-			if len(args) > 0 {
-				return nil, cobra.ShellCompDirectiveNoFileComp
-			}
-			return a.set.Handlers.Names(), cobra.ShellCompDirectiveNoFileComp
-		},
-	}, func(args []string) (any, [][]string, error) {
-		for _, kind := range a.allKinds() {
-			if kind.Explain != nil && hasName(args[0])(kind) {
-				rows := kind.Explain()
-				var fields []map[string]string
-				for _, row := range rows[1:] {
-					fields = append(fields, map[string]string{"name": row[0], "default": row[1], "help": row[2]})
-				}
-				return fields, rows, nil
-			}
-		}
-		h, err := a.set.Handlers.Lookup(args[0])
-		if err != nil {
-			return nil, nil, &usageError{err}
-		}
-		params := parameters(h)
-		if len(params) == 0 {
-			return params, [][]string{{h.Name() + " does not describe its parameters"}}, nil
-		}
-		rows := [][]string{{"PARAMETER", "KIND", "DEFAULT", "HELP"}}
-		for _, p := range params {
-			if p.Required {
-				p.Default = "(required)"
-			}
-			help := output.Wrap(p.Help, helpWidth)
-			rows = append(rows, []string{p.Name, strings.ReplaceAll(p.Kind, "|", " | "), output.OrDash(p.Default), output.OrDash(help[0])})
-			for _, more := range help[1:] {
-				rows = append(rows, []string{"", "", "", more})
-			}
-		}
-		rows = append(rows, []string{"Examples for the built-in handlers: https://github.com/tlspu/keel/blob/main/docs/reference/handlers.md"})
-		return params, rows, nil
 	})
 }

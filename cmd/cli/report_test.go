@@ -30,7 +30,7 @@ func TestFailure_hasAJSONDocument(t *testing.T) {
 			"settings file: /none: no such file or directory"},
 		{"a wrong setting", []string{"apply", "-f", "-"}, map[string]string{"KEEL_APPLY_OUTPUT": "json", "KEEL_APPLY_DRY_RUN": "perhaps"}, 3,
 			`environment variable KEEL_APPLY_DRY_RUN: must be true or false, not \"perhaps\"`},
-		{"a handler that there is not", []string{"explain", "stmp", "-o", "json"}, nil, 1, `unknown handler \"stmp\": use stamp`},
+		{"a handler that there is not", []string{"explain", "stmp", "-o", "json"}, nil, 1, `unknown kind or handler \"stmp\": use stamp`},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {

@@ -64,7 +64,7 @@ func TestTree_visibleCommands(t *testing.T) {
 
 func TestTree_groupsSayWhatTheyAreFor(t *testing.T) {
 	for _, cmd := range everyCommand() {
-		if strings.HasPrefix(cmd.Short, "Commands of the") || strings.HasPrefix(cmd.Short, "Manage jail snap") {
+		if strings.HasPrefix(cmd.Short, "Commands of the") {
 			t.Errorf("%s has no summary of its own: add one to Backend.Groups", cmd.CommandPath())
 		}
 	}
@@ -197,7 +197,7 @@ func TestSpec_dashIsStandardInput(t *testing.T) {
 		{"spec validate", "", report.ExitUnreadable, "stdin: "},
 		{"spec validate", "version: 1\nnonsense: 1\n", report.ExitInvalid, "stdin: "},
 		{"spec render", valid, 0, "blog"},
-		{"spec apply --dry-run", valid, 0, "inithooks.conf"},
+		{"spec apply --conf /etc/inithooks.conf", valid, 0, "stdin applied to /etc/inithooks.conf"},
 	} {
 		b := newFixture(t)
 		b.write("etc/hostname", "old\n")
@@ -232,7 +232,7 @@ func TestInspect_outputIsAFormat(t *testing.T) {
 	inspect("-o", "json", "--output-file", "spec")
 
 	for name, want := range map[string]string{"old.yaml": asYAML, "spec": asJSON, "json": "", "yaml": "", "wide": ""} {
-		if got, _ := os.ReadFile(name); string(got) != want {
+		if got, _ := os.ReadFile(name); strings.ReplaceAll(string(got), b.dir, "DIR") != want {
 			t.Errorf("file %s holds %q, want %q", name, got, want)
 		}
 	}

@@ -55,13 +55,18 @@ type Kind struct {
 	// Get returns the objects of an agent or server, or only the one with the name if it
 	// is not empty.
 	Get func(ctx context.Context, env Env, name string) (Listing, error)
-	// Explain, if set, describes the fields of a document as rows of name, default and
-	// description. The first row is the heading.
-	Explain func() [][]string
 	// DeletedBy is the command that deletes these objects instead of keel delete: "volume rm".
 	DeletedBy string
 	// Delete deletes an object of an agent or server. It requires Get.
 	Delete func(ctx context.Context, env Env, name string) error
+}
+
+// A Schema documents a kind for keel explain. The kind need not be one that keel reads itself.
+type Schema struct {
+	Kind    string   // "NodeConfig"
+	Aliases []string // other names, in lower case: "nodeconfigs", "nc"
+	// Load returns a JSON Schema in which the kind and every property have a description.
+	Load func() (map[string]any, error)
 }
 
 // A Listing is the result of Kind.Get.
@@ -140,6 +145,7 @@ type Backend struct {
 	Title    string
 	Kinds    []Kind
 	Commands []Command
+	Schemas  []Schema
 	// Groups has the summary of each word that only groups commands, such as "spec" in "spec apply".
 	Groups map[string]string
 }

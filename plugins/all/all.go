@@ -10,6 +10,7 @@ import (
 	"github.com/tlspu/keel/backends/jail/client"
 	"github.com/tlspu/keel/backends/jail/controlplane"
 	"github.com/tlspu/keel/backends/kubernetes/controller"
+	"github.com/tlspu/keel/backends/kubernetes/crd"
 	"github.com/tlspu/keel/backends/kubernetes/kataagent"
 	"github.com/tlspu/keel/backends/kubernetes/nodeagent"
 	"github.com/tlspu/keel/backends/kubernetes/nodeagent/rollback"
@@ -42,6 +43,7 @@ func backends() *plugin.Registry[plugin.Backend] {
 		Summary:  "keep an appliance in sync with its instance spec",
 		Kinds:    []plugin.Kind{appliance.Kind()},
 		Commands: appliance.Commands(),
+		Schemas:  appliance.Schemas(),
 		Groups: map[string]string{
 			"manifest": "check and show the manifests of appliances and overlays",
 			"spec":     "validate, render and apply an instance spec",
@@ -53,6 +55,7 @@ func backends() *plugin.Registry[plugin.Backend] {
 		Title:   "Jails",
 		Summary: "manage the jails of a host",
 		Kinds:   client.Kinds(),
+		Schemas: client.Schemas(),
 		Commands: slices.Concat(
 			agent.Commands(dns.Providers()),
 			client.Commands(),
@@ -71,6 +74,7 @@ func backends() *plugin.Registry[plugin.Backend] {
 		Title:   "Kubernetes nodes and k0s workers",
 		Summary: "manage the hosts below the nodes of a cluster",
 		Kinds:   []plugin.Kind{nodeconfig.Kind(), controller.Kind()},
+		Schemas: crd.Schemas(),
 		Commands: append(rolloutcmd.Commands(), overview.Command(),
 			nodeagent.Command(), rollback.Command(), kataagent.Command(), controller.Command(), nodeconfig.FactsCommand(), nodeconfig.RestartsCommand(), nodeconfig.DropCommand()),
 		Groups: map[string]string{

@@ -28,6 +28,17 @@ type Application struct {
 	replicated []string // the paths in State.Replicate
 }
 
+// A replicatedPath is the long form of an item of state.replicate.
+type replicatedPath struct {
+	Path   string `yaml:"path"`
+	Unless string `yaml:"unless,omitempty"`
+}
+
+// A routeTarget is where a web route leads, unless that is PHP.
+type routeTarget struct {
+	Port int `yaml:"port"`
+}
+
 // A Service is a backing service that the application uses.
 type Service struct {
 	Engine    *document.Value `yaml:"engine"` // one name or a list
@@ -149,12 +160,7 @@ func (v *validator) service(at document.Path, name string) {
 func (v *validator) state() {
 	for i, item := range v.State.Replicate {
 		at := key("state", "replicate").Item(i)
-
-		entry := struct {
-			Path   string `yaml:"path"`
-			Unless string `yaml:"unless,omitempty"`
-		}{Path: item.Text}
-
+		entry := replicatedPath{Path: item.Text}
 		if item.Kind != document.Scalar {
 			v.decode(at, item, &entry)
 		}
@@ -199,10 +205,7 @@ func (v *validator) web() {
 		v.match(at.Key("path"), route.Path, requestPath)
 
 		if route.To != nil && route.To.Text != "php" {
-			var to struct {
-				Port int `yaml:"port"`
-			}
-
+			var to routeTarget
 			v.decode(at.Key("to"), route.To, &to)
 			v.between(at.Key("to").Key("port"), to.Port, 1, 65535)
 		}

@@ -16,7 +16,7 @@ func Kinds() []plugin.Kind {
 	return []plugin.Kind{
 		{
 			Name: apijail.Kind, Plural: "jails", Settings: kindSettings,
-			Validate: validate[apijail.Jail](apijail.Read), Targets: targets, Apply: apply, Get: getJails, Delete: remove, Explain: apijail.Explain,
+			Validate: validate[apijail.Jail](apijail.Read), Targets: targets, Apply: apply, Get: getJails, Delete: remove,
 		},
 		{Name: "Volume", Plural: "volumes", Settings: kindSettings, Get: getVolumes, DeletedBy: "volume rm"},
 		{Name: "Image", Plural: "images", Settings: kindSettings, Get: getImages, DeletedBy: "image rm"},
@@ -25,6 +25,23 @@ func Kinds() []plugin.Kind {
 		{Name: "Identity", Plural: "identities", Settings: kindSettings, Get: getIdentities, DeletedBy: "cluster revoke"},
 		{Name: "Token", Plural: "tokens", Settings: kindSettings, Get: getTokens, Delete: removeToken},
 		ingressKind(),
+	}
+}
+
+// Schemas returns the schemas of the kinds that have documents.
+func Schemas() []plugin.Schema {
+	schema := func(kind, plural string) plugin.Schema {
+		return plugin.Schema{
+			Kind:    kind,
+			Aliases: []string{plural},
+			Load:    func() (map[string]any, error) { return apijail.Schemas()[kind], nil },
+		}
+	}
+
+	return []plugin.Schema{
+		schema(apijail.Kind, "jails"),
+		schema(apijail.ServiceKind, "services"),
+		schema(apijail.IngressKind, "ingresses"),
 	}
 }
 

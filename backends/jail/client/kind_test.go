@@ -87,7 +87,7 @@ func TestKinds_needAControlPlane(t *testing.T) {
 			env.Settings = kind.Settings()
 		}
 		r := kind.Apply(t.Context(), env, doc, false)
-		if id := strings.ToLower(name) + "/" + doc.Value.Get("metadata").Get("name").Text; r.Target != id || r.Err == nil || !strings.Contains(r.Err.Error(), "needs a control plane") {
+		if id := strings.ToLower(name) + "/" + doc.Value.Get("metadata").Get("name").Text; r.Target != id || r.Err == nil || !strings.Contains(r.Err.Error(), "needs the control plane") {
 			t.Errorf("%+v", r)
 		}
 	}

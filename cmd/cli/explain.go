@@ -1,0 +1,259 @@
+package cli
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/tlspu/keel/cmd/cli/internal/explain"
+	"github.com/tlspu/keel/cmd/cli/internal/output"
+	"github.com/tlspu/keel/core/handler"
+	"github.com/tlspu/keel/core/plugin"
+	"github.com/tlspu/keel/core/report"
+)
+
+// helpWidth is the width of a parameter's help in a table.
+const helpWidth = 60
+
+const handlerExamples = "https://github.com/tlspu/keel/blob/main/docs/reference/handlers.md"
+
+func (a *app) explainCommand() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "explain KIND[.FIELD...]|HANDLER[.PARAMETER]",
+		Short: "Explain the fields of a kind or the parameters of a handler",
+		Long: `Explain a kind of document or one of its fields, and list the fields below it.
+As in kubectl, a path does not name the items of lists and maps.
+
+Given a handler, explain its parameters: the keys below spec.params in a
+NodeConfig with the handler's name as spec.type. "service" is the handler;
+the kind is "Service" or "services".
+
+Kinds: ` + strings.Join(a.schemaKinds(), ", ") + ".",
+		Example: "  keel explain nodeconfig.spec.rollout\n" +
+			"  keel explain jail.spec.volumes\n" +
+			"  keel explain instance.monitor.notify\n" +
+			"  keel explain file -o json",
+		Args: func(_ *cobra.Command, args []string) error {
+			if len(args) != 1 {
+				return errors.New("specify exactly one kind or handler (see keel explain --help and keel handlers)")
+			}
+
+			return nil
+		},
+		ValidArgsFunction: a.completeExplain,
+	}
+
+	format := addFormatFlag(cmd)
+	cmd.RunE = func(_ *cobra.Command, args []string) error {
+		return a.explain(args[0], *format == output.FormatJSON)
+	}
+
+	return cmd
+}
+
+// explain prints the documentation of a topic such as "jail.spec" or "file.mode".
+func (a *app) explain(topic string, asJSON bool) error {
+	words := strings.Split(topic, ".")
+	name := words[0]
+	path := words[1:]
+
+	schema, isKind := a.findSchema(name)
+	h, err := a.set.Handlers.Lookup(name)
+	isHandler := err == nil
+
+	// Where a name is both, "service.spec" can only mean the kind.
+	if isHandler && isKind && len(path) > 0 {
+		isHandler = slices.Contains(parameterNames(h), path[0])
+	}
+
+	switch {
+	case isHandler:
+		return a.explainHandler(h, path, asJSON)
+	case isKind:
+		return a.explainKind(schema, path, asJSON)
+	default:
+		return a.unknownTopic(name)
+	}
+}
+
+func (a *app) unknownTopic(name string) error {
+	for _, kind := range a.allKinds() {
+		if kind.Validate == nil && hasName(name)(kind) {
+			return usagef("%s are not declared in documents: see keel get %s -o yaml", kind.Plural, kind.Plural)
+		}
+	}
+
+	return &usageError{plugin.Unknown("kind or handler", name, a.topics())}
+}
+
+func (a *app) explainKind(schema plugin.Schema, path []string, asJSON bool) error {
+	root, err := documentation(schema)
+	if err != nil {
+		return err
+	}
+
+	field, err := root.Find(path)
+	if err != nil {
+		return &usageError{err}
+	}
+
+	if asJSON {
+		return report.WriteJSON(a.out, field)
+	}
+
+	_, err = io.WriteString(a.out, field.Text(schema.Kind, path))
+
+	return err
+}
+
+func (a *app) explainHandler(h handler.Handler, path []string, asJSON bool) error {
+	params := parameters(h)
+
+	if len(path) > 0 {
+		name := strings.Join(path, ".")
+
+		index := slices.Index(parameterNames(h), name)
+		if index < 0 {
+			return usagef("handler %s has no parameter %q: see keel explain %s", h.Name(), name, h.Name())
+		}
+
+		params = params[index : index+1]
+	}
+
+	if asJSON {
+		return report.WriteJSON(a.out, params)
+	}
+
+	if len(params) == 0 {
+		return report.WriteTable(a.out, [][]string{{h.Name() + " does not describe its parameters"}})
+	}
+
+	rows := parameterRows(params)
+	rows = append(rows, []string{"Examples for the built-in handlers: " + handlerExamples})
+
+	if schema, isKind := a.findSchema(h.Name()); isKind {
+		rows = append(rows, []string{"For the kind of the same name: keel explain " + schema.Kind})
+	}
+
+	return report.WriteTable(a.out, rows)
+}
+
+func parameterRows(params []parameter) [][]string {
+	rows := [][]string{{"PARAMETER", "KIND", "DEFAULT", "HELP"}}
+
+	for _, p := range params {
+		if p.Required {
+			p.Default = "(required)"
+		}
+
+		kind := strings.ReplaceAll(p.Kind, "|", " | ")
+		help := output.Wrap(p.Help, helpWidth)
+
+		rows = append(rows, []string{p.Name, kind, output.OrDash(p.Default), output.OrDash(help[0])})
+		for _, more := range help[1:] {
+			rows = append(rows, []string{"", "", "", more})
+		}
+	}
+
+	return rows
+}
+
+func parameterNames(h handler.Handler) []string {
+	var names []string
+	for _, p := range parameters(h) {
+		names = append(names, p.Name)
+	}
+
+	return names
+}
+
+// documentation loads the fields of a kind.
+func documentation(schema plugin.Schema) (explain.Field, error) {
+	loaded, err := schema.Load()
+	if err != nil {
+		return explain.Field{}, fmt.Errorf("load the schema of %s: %w", schema.Kind, err)
+	}
+
+	return explain.Parse(schema.Kind, loaded)
+}
+
+func (a *app) schemas() []plugin.Schema {
+	var schemas []plugin.Schema
+	for _, backend := range a.backends() {
+		schemas = append(schemas, backend.Schemas...)
+	}
+
+	return schemas
+}
+
+func (a *app) schemaKinds() []string {
+	var kinds []string
+	for _, schema := range a.schemas() {
+		kinds = append(kinds, schema.Kind)
+	}
+
+	return kinds
+}
+
+// topics returns the names of all kinds and handlers.
+func (a *app) topics() []string {
+	return append(a.schemaKinds(), a.set.Handlers.Names()...)
+}
+
+// findSchema looks a kind up by its name or an alias, in any case.
+func (a *app) findSchema(name string) (plugin.Schema, bool) {
+	for _, schema := range a.schemas() {
+		if strings.EqualFold(name, schema.Kind) || slices.Contains(schema.Aliases, strings.ToLower(name)) {
+			return schema, true
+		}
+	}
+
+	return plugin.Schema{}, false
+}
+
+// completeExplain completes the name of a kind or handler, and after a dot the name of a field.
+func (a *app) completeExplain(_ *cobra.Command, args []string, typed string) ([]string, cobra.ShellCompDirective) {
+	if len(args) > 0 {
+		return nil, cobra.ShellCompDirectiveNoFileComp
+	}
+
+	words := strings.Split(typed, ".")
+	if len(words) == 1 {
+		topics := strings.Fields(strings.ToLower(strings.Join(a.topics(), " ")))
+
+		return topics, cobra.ShellCompDirectiveNoFileComp
+	}
+
+	parent := words[:len(words)-1]
+
+	var paths []string
+	for _, name := range a.fieldNames(parent[0], parent[1:]) {
+		paths = append(paths, strings.Join(parent, ".")+"."+name)
+	}
+
+	return paths, cobra.ShellCompDirectiveNoFileComp | cobra.ShellCompDirectiveNoSpace
+}
+
+// fieldNames returns the names below a path of a kind, or nil if there is no such path.
+func (a *app) fieldNames(kind string, path []string) []string {
+	schema, ok := a.findSchema(kind)
+	if !ok {
+		return nil
+	}
+
+	root, err := documentation(schema)
+	if err != nil {
+		return nil
+	}
+
+	field, err := root.Find(path)
+	if err != nil {
+		return nil
+	}
+
+	return field.FieldNames()
+}

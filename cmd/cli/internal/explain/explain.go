@@ -1,0 +1,254 @@
+// Package explain turns a JSON Schema into the documentation of its fields.
+package explain
+
+import (
+	"encoding/json"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/tlspu/keel/cmd/cli/internal/config"
+)
+
+// A Field documents one key of a document, or the document itself.
+type Field struct {
+	Name        string  `json:"name"`
+	Type        string  `json:"type"` // such as "string", "[]object" or "map[string]string"
+	Description string  `json:"description"`
+	Required    bool    `json:"required"`
+	Default     any     `json:"default,omitempty"`
+	Values      []any   `json:"values,omitempty"` // all valid values, if they can be listed
+	Fields      []Field `json:"fields,omitempty"` // sorted; for a list or a map, those of its items
+}
+
+// Parse returns the documentation of a kind from its JSON Schema.
+func Parse(kind string, jsonSchema map[string]any) (Field, error) {
+	data, err := json.Marshal(jsonSchema)
+	if err != nil {
+		return Field{}, err
+	}
+
+	var root schema
+	if err := json.Unmarshal(data, &root); err != nil {
+		return Field{}, err
+	}
+
+	return root.field(kind, false), nil
+}
+
+// Find returns the field at a path below f. As in kubectl, a path does not name the items of lists
+// and maps: "spec.volumes.name".
+func (f Field) Find(path []string) (Field, error) {
+	parent := f.Name
+
+	for i, name := range path {
+		names := f.FieldNames()
+
+		// A name may itself contain dots, as allow.mlock does.
+		if index := slices.Index(names, strings.Join(path[i:], ".")); index >= 0 {
+			return f.Fields[index], nil
+		}
+
+		index := slices.Index(names, name)
+		if index < 0 {
+			return Field{}, fmt.Errorf("%s has no field %q%s", parent, name, config.Hint(name, names))
+		}
+
+		f = f.Fields[index]
+		parent += "." + name
+	}
+
+	return f, nil
+}
+
+// FieldNames returns the names of the fields directly below f.
+func (f Field) FieldNames() []string {
+	var names []string
+	for _, field := range f.Fields {
+		names = append(names, field.Name)
+	}
+
+	return names
+}
+
+// schema holds the keywords of JSON Schema that describe the shape of a value.
+type schema struct {
+	Type        any    `json:"type"` // a name, or a list of names
+	Description string `json:"description"`
+	Default     any    `json:"default"`
+	Const       any    `json:"const"`
+	Enum        []any  `json:"enum"`
+
+	Properties           map[string]schema `json:"properties"`
+	Required             []string          `json:"required"`
+	PatternProperties    map[string]schema `json:"patternProperties"`
+	AdditionalProperties optionalSchema    `json:"additionalProperties"`
+	Items                *schema           `json:"items"`
+
+	AnyOf []schema `json:"anyOf"`
+	AllOf []schema `json:"allOf"`
+	Then  *schema  `json:"then"`
+}
+
+// optionalSchema is a keyword whose value is a schema or a boolean. It is nil for a boolean.
+type optionalSchema struct{ *schema }
+
+func (o *optionalSchema) UnmarshalJSON(data []byte) error {
+	if data[0] != '{' {
+		return nil
+	}
+
+	return json.Unmarshal(data, &o.schema)
+}
+
+func (s schema) field(name string, required bool) Field {
+	return Field{
+		Name:        name,
+		Type:        s.typeName(),
+		Description: s.Description,
+		Required:    required,
+		Default:     s.Default,
+		Values:      s.values(),
+		Fields:      s.fields(),
+	}
+}
+
+// alternatives returns the forms that a value can take, without those that mean "omitted".
+func (s schema) alternatives() []schema {
+	return slices.DeleteFunc(slices.Clone(s.AnyOf), func(alternative schema) bool {
+		onlyEmptyValues := alternative.Enum != nil && alternative.values() == nil
+
+		return alternative.Type == "null" || onlyEmptyValues
+	})
+}
+
+// mapValue returns the schema of a map's values, or nil if s is no map.
+func (s schema) mapValue() *schema {
+	for _, value := range s.PatternProperties { // there is at most one
+		return &value
+	}
+
+	return s.AdditionalProperties.schema
+}
+
+func (s schema) fields() []Field {
+	if s.Items != nil {
+		return s.Items.fields()
+	}
+
+	if value := s.mapValue(); value != nil {
+		return value.fields()
+	}
+
+	var fields []Field
+	for _, name := range slices.Sorted(maps.Keys(s.Properties)) {
+		fields = append(fields, s.Properties[name].field(name, s.requires(name)))
+	}
+
+	for _, alternative := range s.alternatives() {
+		fields = append(fields, alternative.fields()...)
+	}
+
+	return fields
+}
+
+// requires reports whether an object must have a key. A schema that also accepts an empty object
+// lists its required keys under "then".
+func (s schema) requires(key string) bool {
+	if s.Required == nil && s.Then != nil {
+		return s.Then.requires(key)
+	}
+
+	return slices.Contains(s.Required, key)
+}
+
+func (s schema) values() []any {
+	if alternatives := s.alternatives(); len(alternatives) == 1 {
+		return alternatives[0].values()
+	}
+
+	if s.Const != nil {
+		return []any{s.Const}
+	}
+
+	var values []any
+	for _, value := range s.Enum {
+		if value != nil && value != "" {
+			values = append(values, value)
+		}
+	}
+
+	return values
+}
+
+func (s schema) typeName() string {
+	if s.Items != nil {
+		return "[]" + parenthesize(s.Items.typeName())
+	}
+
+	if value := s.mapValue(); value != nil {
+		return "map[string]" + parenthesize(value.typeName())
+	}
+
+	if names := s.declaredTypes(); len(names) > 0 {
+		return strings.Join(names, " | ")
+	}
+
+	if values := s.values(); len(values) > 0 {
+		return typeOf(values[0])
+	}
+
+	if len(s.AllOf) > 0 {
+		return s.AllOf[0].typeName()
+	}
+
+	var names []string
+	for _, alternative := range s.alternatives() {
+		if name := alternative.typeName(); !slices.Contains(names, name) {
+			names = append(names, name)
+		}
+	}
+
+	if len(names) == 0 {
+		return "any"
+	}
+
+	return strings.Join(names, " | ")
+}
+
+// declaredTypes returns the value of the keyword "type", without null.
+func (s schema) declaredTypes() []string {
+	declared, isList := s.Type.([]any)
+	if !isList {
+		declared = []any{s.Type}
+	}
+
+	var names []string
+	for _, item := range declared {
+		if name, ok := item.(string); ok && name != "null" {
+			names = append(names, name)
+		}
+	}
+
+	return names
+}
+
+func parenthesize(typeName string) string {
+	if strings.Contains(typeName, "|") {
+		return "(" + typeName + ")"
+	}
+
+	return typeName
+}
+
+func typeOf(value any) string {
+	switch value.(type) {
+	case bool:
+		return "boolean"
+	case float64:
+		return "integer" // no schema lists fractions
+	default:
+		return "string"
+	}
+}
