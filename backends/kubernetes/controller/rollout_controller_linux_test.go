@@ -174,3 +174,73 @@ func TestRolloutReconciler_staleCache(t *testing.T) {
 		}
 	}
 }
+
+// Each decision is based on objects that someone has changed since they were cached.
+func TestRolloutReconciler_patchesNothingThatHasChanged(t *testing.T) {
+	const name = "raced"
+
+	e := newTestEnv(t)
+	live, err := client.New(e.Admin(), client.Options{Scheme: newScheme()})
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	e.createNode(name, corev1.ConditionTrue, nil)
+	node := &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: name}}
+
+	state := &v1alpha1.NodeState{ObjectMeta: metav1.ObjectMeta{Name: name}}
+	if err := live.Create(t.Context(), state); err != nil {
+		t.Fatal(err)
+	}
+	e.deleteOnCleanup("/apis/keel.tlspu.io/v1alpha1/nodestates/" + name)
+
+	grant := v1alpha1.Grant{ID: 1, NodeConfig: "a", Revision: "r"}
+	tests := []struct {
+		name     string
+		object   client.Object
+		decision rollout.Decision
+	}{
+		{"grant", state, rollout.Decision{Grants: map[string]v1alpha1.Grant{name: grant}}},
+		{"cordon", node, rollout.Decision{Cordon: map[string]int64{name: 1}}},
+		{"uncordon", node, rollout.Decision{Uncordon: []string{name}}},
+	}
+	for _, tt := range tests {
+		t.Run(tt.name, func(t *testing.T) {
+			refresh := func() (version string) {
+				if err := live.Get(t.Context(), client.ObjectKey{Name: name}, tt.object); err != nil {
+					t.Fatal(err)
+				}
+				return tt.object.GetResourceVersion()
+			}
+			cache := func() rolloutInput {
+				return rolloutInput{
+					nodes:  map[string]*corev1.Node{name: node.DeepCopy()},
+					states: map[string]*v1alpha1.NodeState{name: state.DeepCopy()},
+				}
+			}
+			patches := func(in rolloutInput) bool {
+				before := refresh()
+				r := &RolloutReconciler{Client: live}
+				if err := r.act(t.Context(), in, tt.decision); err != nil {
+					t.Fatal(err)
+				}
+				return refresh() != before
+			}
+
+			refresh()
+			stale := cache()
+
+			tt.object.SetLabels(map[string]string{"edited": tt.name})
+			if err := live.Update(t.Context(), tt.object); err != nil {
+				t.Fatal(err)
+			}
+
+			if patches(stale) {
+				t.Fatal("patched an object that changed after the decision")
+			}
+			if !patches(cache()) {
+				t.Error("did not patch the current object")
+			}
+		})
+	}
+}

@@ -7,7 +7,9 @@ import (
 	"os"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/tlspu/keel/api/v1alpha1"
 	"github.com/tlspu/keel/backends/kubernetes/nodeagent/rollback"
@@ -28,6 +30,7 @@ type node struct {
 	inputs  nodeconfig.Inputs
 	secret  v1alpha1.Data
 	spec    string
+	checks  []Check
 
 	report    *v1alpha1.NodeRollout
 	grant     v1alpha1.Grant
@@ -64,6 +67,7 @@ func (n *node) Desired(string) *nodeconfig.Config {
 
 func (n *node) restart() {
 	n.manager = &Manager{Env: n.Env, Catalog: n, Coordinator: n}
+	n.manager.Checks = func() []Check { return slices.Clone(n.checks) }
 	h, err := nodeconfig.OpenHost(n.Env)
 	if err != nil {
 		n.t.Fatal(err)
@@ -186,6 +190,45 @@ func (n *node) runUpdate() (rebooted bool) {
 	n.manager.Advance(ctx, nil)
 	n.grant.ID = 0
 	return ctx.Err() != nil
+}
+
+func TestMinReadySecondsStartAgainAfterAFailedCheck(t *testing.T) {
+	const minReady = 15 * time.Second
+
+	n := newNode(t, "rollout: {}")
+	n.declare("new", "rollout: {minReadySeconds: 15}")
+	n.expect(v1alpha1.PhaseWaiting, "old")
+
+	// Each check of the new revision takes ten seconds, and the second one fails.
+	var rounds atomic.Int64
+	start := n.Env.Now()
+	n.Env.Now = func() time.Time {
+		return start.Add(time.Duration(rounds.Load()) * 10 * time.Second)
+	}
+
+	var recovered, lastCheck time.Time
+	flapping := func(_ context.Context, applied bool) error {
+		content, err := os.ReadFile(n.Env.Root + "/etc/one")
+		if err != nil || !applied || string(content) != "new" {
+			return err
+		}
+
+		lastCheck = n.Env.Now()
+		if rounds.Add(1) == 2 {
+			recovered = n.Env.Now()
+			return errors.New("connection refused")
+		}
+
+		return nil
+	}
+	n.checks = []Check{{Name: "flapping", Run: flapping}}
+
+	n.runUpdate()
+	n.expect(v1alpha1.PhaseUpdated, "new")
+
+	if healthy := lastCheck.Sub(recovered); recovered.IsZero() || healthy < minReady {
+		t.Errorf("committed %s after a failed check, want at least %s", healthy, minReady)
+	}
 }
 
 // locked is a setting that changes only at boot.
