@@ -30,17 +30,17 @@ GORELEASER = $(FETCH) goreleaser helm syft && rm -rf dist && \
 	PATH='$(CACHE)/bin':"$$PATH" GOWORK=off GORELEASER_CURRENT_TAG='$(TAG)' MAKE='$(MAKE)' COMMIT='$(COMMIT)' \
 	SOURCE_DATE_EPOCH='$(TIME)' IMAGE='$(IMAGE)' PLATFORMS='$(PLATFORMS)' goreleaser release --timeout 2h
 
-.PHONY: go help build run test test-short soak parts lint generate verify bench dist release image push clean
+.PHONY: go help build run test test-system test-short soak parts lint generate verify bench dist release image push clean
 
 help: ## list the targets
-	@awk -F ':.*## ' '/^[a-z-]+:.*## /{printf "%-10s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
+	@awk -F ':.*## ' '/^[a-z-]+:.*## /{printf "%-12s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
 
 # Targets that need Go fail early if it is missing.
 go:
 	@command -v $(GO) >/dev/null || { \
 		echo "make: $(GO) is not in PATH: install Go $$(sed -n 's/^go //p' go.mod) or later from https://go.dev/dl, or add it: PATH=/usr/local/go/bin:\$$PATH make $(MAKECMDGOALS)" >&2; exit 1; }
 
-build run test test-short soak parts lint generate verify bench dist release image push: | go
+build run test test-system test-short soak parts lint generate verify bench dist release image push: | go
 
 build: ## bin/keel, a static binary stamped with the version
 	@echo 'Compiling bin/keel: a few seconds when cached, several minutes the first time' >&2
@@ -50,8 +50,11 @@ run: build ## show Keel managing an example root; as root after make parts, also
 	@test/e2e/run.sh
 	@test/e2e/cluster.sh '$(CACHE)'
 
-test: $(TOOLS)/gotestsum ## run all tests with the race detector, and list the skipped ones
-	@PATH='$(TOOLS)':"$$PATH" test/run.sh
+test: $(TOOLS)/gotestsum ## run the unit, contract and model tests, and each product's main scenario
+	@PATH='$(TOOLS)':"$$PATH" test/run.sh main
+
+test-system: $(TOOLS)/gotestsum ## run the system suites in full; for one, add SUITE=jails; needs make parts
+	@PATH='$(TOOLS)':"$$PATH" test/run.sh system $(SUITE)
 
 test-short: $(TOOLS)/gotestsum ## run the unit tests: no root, no race detector
 	@$< --format-hide-empty-pkg --hide-summary=skipped -- -short ./api/... ./core/... ./plugins/... ./backends/... ./cmd/cli/...

@@ -1,28 +1,101 @@
 #!/bin/sh
-# Runs all tests of both modules through gotestsum. With CI=true, a skipped test or a
-# missing race detector is a failure.
+# Runs tests through gotestsum, and ends with the 20 slowest. With CI=true, a skipped test
+# or a missing race detector is a failure.
+#
+# Usage: run.sh main               all unit, contract and model tests, and the main scenarios
+#        run.sh system [SUITE...]  the given system suites, or all of them
+#
+# test/suites.txt lists the system suites and their main scenarios.
+#
+# Lists of packages and suites are split into words on purpose.
+# shellcheck disable=SC2046,SC2086
 set -eu
 
-race=
-if printf '#include <stdlib.h>\nint main(void) { return 0; }\n' | $(go env CC) -x c -o /dev/null - 2>/dev/null; then
-	race=-race
-	export CGO_ENABLED=1
-else
+suites=$(awk '/^[a-z]/ { print $1 }' test/suites.txt)
+work=$(mktemp -d)
+trap 'rm -rf "$work"' EXIT
+status=0
+
+# run passes its arguments to go test. A failure is remembered, so that the rest still runs.
+# make lint runs vet.
+run() {
+	gotestsum --format-hide-empty-pkg --jsonfile "$work/last" -- -vet=off -p 3 -timeout 60m "$@" || status=1
+	cat "$work/last" >>"$work/events"
+}
+
+# prebuild makes the binary and the image that all suites share.
+prebuild() {
+	export KEEL_TEST_BINARY="$PWD/bin/keel" KEEL_TEST_IMAGE="$work/image.tar"
+	make -s build image IMAGE_FILE="$KEEL_TEST_IMAGE" IMAGE_ARCH="$(go env GOARCH)" >/dev/null
+}
+
+has_c_compiler() {
+	printf '#include <stdlib.h>\nint main(void) { return 0; }\n' | $(go env CC) -x c -o /dev/null - 2>/dev/null
+}
+
+run_unit_tests() {
+	printf '/test/%s$\n' $suites >"$work/system"
+	packages=$(go list work | grep -v -f "$work/system")
+
+	if has_c_compiler; then
+		# By default, every process with the race detector sleeps before it exits.
+		export CGO_ENABLED=1 GORACE=atexit_sleep_ms=0
+		run -race $packages
+		return
+	fi
+
 	echo 'The race detector needs a C compiler: apt-get install gcc libc6-dev' >&2
 	[ "${CI:-}" != true ] || exit 1
-fi
+	run $packages
+}
 
-events=$(mktemp)
-trap 'rm -f "$events"' EXIT
+# run_suites PATTERN SUITE... runs the matching tests of system suites. Keel is another
+# process there, so the race detector would only check the harness, and go test cannot tell
+# whether a cached result still holds.
+run_suites() {
+	pattern=$1
+	shift
 
-# Results are printed in this order. core comes first because it compiles in seconds. The
-# end-to-end tests come next because they take longest, and mostly wait.
-echo 'Running tests. The first run also compiles the Kubernetes libraries, which takes minutes.'
-# make lint runs vet. By default, every process with the race detector sleeps before it exits.
-export GORACE=atexit_sleep_ms=0
-gotestsum --format-hide-empty-pkg --jsonfile "$events" -- $race -vet=off -p 3 -timeout 60m ./core/... ./test/... work
+	export CGO_ENABLED=0
+	run -count=1 -run "$pattern" $(printf './test/%s\n' "$@")
+}
 
-if [ "${CI:-}" = true ] && grep -q '"Action":"skip".*"Test":' "$events"; then
+mode=${1:-}
+case $mode in
+main)
+	echo 'Running tests. The first run also compiles the Kubernetes libraries, which takes minutes.'
+	prebuild
+	run_unit_tests
+
+	scenarios=$(awk '/^[a-z]/ { for (i = 2; i <= NF; i++) print $i }' test/suites.txt | paste -s -d '|' -)
+	run_suites "^($scenarios)\$" $(awk '/^[a-z]/ && NF > 1 { print $1 }' test/suites.txt | uniq)
+	;;
+system)
+	shift
+	for suite; do
+		if ! printf '%s\n' $suites | grep -qxF -- "$suite"; then
+			echo "There is no system suite $suite. Choose from:" $suites >&2
+			exit 2
+		fi
+	done
+
+	[ $# -gt 0 ] || set -- $suites
+	prebuild
+	run_suites . "$@"
+	;;
+*)
+	echo 'Usage: run.sh main | system [SUITE...]' >&2
+	exit 2
+	;;
+esac
+
+echo
+echo 'The 20 slowest tests:'
+gotestsum tool slowest --jsonfile "$work/events" --threshold 0 --num 20
+
+if [ "${CI:-}" = true ] && grep -q '"Action":"skip".*"Test":' "$work/events"; then
 	echo 'Skipped tests are not allowed with CI=true.' >&2
 	exit 1
 fi
+
+exit "$status"

@@ -11,6 +11,12 @@ concurrency:
   cancel-in-progress: ${{ github.event_name == 'pull_request' }}
 jobs:
   test:
+    name: ${{ matrix.suite || 'lint, verify and test' }}
+    strategy:
+      fail-fast: false
+      matrix:
+        # The empty name, then every suite of test/suites.txt.
+        suite: ["", cluster, e2e, jails, kubetest, machine, manifests, observability, release, rollback]
     runs-on: ubuntu-latest
     timeout-minutes: 120
     steps:
@@ -21,9 +27,9 @@ jobs:
         run: sudo rm -rf /usr/local/lib/android /usr/share/dotnet
       # The tests need root on Debian. They boot hosts on overlays, whose directories
       # cannot be on the container's own overlay.
-      - name: Lint, verify and test
+      - name: Test
         run: >-
           docker run --rm --init --privileged --cgroupns=host
           --volume /tmp --volume /lib/modules:/lib/modules:ro
           --volume "$PWD:$PWD" --workdir "$PWD"
-          golang:1.26-bookworm .ci/run
+          golang:1.26-bookworm .ci/run ${{ matrix.suite }}

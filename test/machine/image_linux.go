@@ -57,7 +57,8 @@ var keelRoot = sync.OnceValues(func() ([]byte, error) {
 	return exec.Command("tar", "-cC", dir, ".").Output()
 })
 
-// KeelArchive returns the OCI archive that `make image` builds, once per process.
+// KeelArchive returns the OCI archive that `make image` builds. It is $KEEL_TEST_IMAGE,
+// which make test sets, or else built once for each process.
 func KeelArchive(t testing.TB) []byte {
 	t.Helper()
 
@@ -70,6 +71,10 @@ func KeelArchive(t testing.TB) []byte {
 }
 
 var keelImage = sync.OnceValues(func() ([]byte, error) {
+	if prebuilt := os.Getenv("KEEL_TEST_IMAGE"); prebuilt != "" {
+		return os.ReadFile(prebuilt)
+	}
+
 	work, err := exec.Command("go", "env", "GOWORK").Output()
 	if err != nil {
 		return nil, fmt.Errorf("go env GOWORK: %w", err)

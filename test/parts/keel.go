@@ -10,7 +10,8 @@ import (
 	"testing"
 )
 
-// Keel returns a new directory with the binary "keel". It is linked once for each process.
+// Keel returns a new directory with the binary "keel". It is a copy of
+// $KEEL_TEST_BINARY, which make test sets, or else linked once for each process.
 func Keel(t testing.TB) string {
 	t.Helper()
 	dir := t.TempDir()
@@ -31,6 +32,10 @@ func Keel(t testing.TB) string {
 }
 
 var buildKeel = sync.OnceValues(func() ([]byte, error) {
+	if prebuilt := os.Getenv("KEEL_TEST_BINARY"); prebuilt != "" {
+		return os.ReadFile(prebuilt)
+	}
+
 	dir, err := os.MkdirTemp("", "keel")
 	if err != nil {
 		return nil, err

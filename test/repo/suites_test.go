@@ -1,0 +1,70 @@
+package repo
+
+import (
+	"path"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+	"gopkg.in/yaml.v3"
+)
+
+// systemSuites returns the main scenarios of each suite in test/suites.txt.
+func systemSuites(t *testing.T) map[string][]string {
+	suites := map[string][]string{}
+	for line := range strings.Lines(read(t, "test/suites.txt")) {
+		words := strings.Fields(line)
+		if len(words) > 0 && !strings.HasPrefix(line, "#") {
+			suites[words[0]] = append(suites[words[0]], words[1:]...)
+		}
+	}
+
+	return suites
+}
+
+// go test passes if -run matches nothing, so a renamed scenario would silently leave make test.
+func TestSuites_listScenariosThatExist(t *testing.T) {
+	source := map[string]string{} // by directory
+	files(t, func(name string) {
+		if under(name, "test") && strings.HasSuffix(name, "_test.go") {
+			source[path.Dir(name)] += read(t, name)
+		}
+	})
+
+	for suite, scenarios := range systemSuites(t) {
+		tests := source["test/"+suite]
+		if tests == "" {
+			t.Errorf("test/%s has no tests", suite)
+		}
+
+		for _, name := range scenarios {
+			if !strings.Contains(tests, "\nfunc "+name+"(") {
+				t.Errorf("test/%s has no %s", suite, name)
+			}
+		}
+	}
+}
+
+func TestSuites_allRunInTheWorkflow(t *testing.T) {
+	var workflow struct {
+		Jobs map[string]struct {
+			Strategy struct {
+				Matrix map[string][]string
+			}
+		}
+	}
+	if err := yaml.Unmarshal([]byte(read(t, ".github/workflows/ci.yml")), &workflow); err != nil {
+		t.Fatal(err)
+	}
+
+	want := []string{""} // lint, verify and make test
+	for suite := range systemSuites(t) {
+		want = append(want, suite)
+	}
+	slices.Sort(want)
+
+	if diff := cmp.Diff(want, workflow.Jobs["test"].Strategy.Matrix["suite"]); diff != "" {
+		t.Errorf("the matrix of ci.yml (-want +got):\n%s", diff)
+	}
+}
