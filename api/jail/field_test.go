@@ -55,6 +55,23 @@ func TestFields_areAllDescribed(t *testing.T) {
 	}
 }
 
+// Documents are read by the YAML keys, and stored and sent by the JSON keys.
+func TestFields_haveOneKey(t *testing.T) {
+	for _, kind := range []described{Jail{}, Service{}, Ingress{}} {
+		eachMember("", reflect.TypeOf(kind), "", func(path string, parent member) {
+			if parent.nested() == nil {
+				return
+			}
+
+			for _, m := range members(parent.nested(), "") {
+				if key, _, _ := strings.Cut(parent.nested().Field(m.index).Tag.Get("json"), ","); key != m.Key {
+					t.Errorf("%s.%s has the JSON key %q", path, m.Key, key)
+				}
+			}
+		})
+	}
+}
+
 func TestSpecFields_haveACapabilityVersionAndAChange(t *testing.T) {
 	newest := 0
 	eachMember("", reflect.TypeFor[Spec](), "", func(path string, m member) {

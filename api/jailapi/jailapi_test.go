@@ -19,7 +19,7 @@ func status() *JailStatus {
 	at := time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
 	return &JailStatus{
 		Name: "web",
-		Record: Record{EpairOrdinal: 7, Spec: &jail.Jail{APIVersion: jail.APIVersion, Kind: jail.Kind, Metadata: jail.Metadata{Name: "web"},
+		Record: Record{Spec: &jail.Jail{APIVersion: jail.APIVersion, Kind: jail.Kind, Metadata: jail.Metadata{Name: "web"},
 			Spec: jail.Spec{Image: "base/x", Command: []string{"/bin/x", "1"}, Resources: jail.Resources{CPU: "2", Memory: "1G"}}}},
 		Phase: BackOff, LastExit: &Exit{Code: &code, At: &at}, ObservedSince: at, LastError: "start: no",
 		Backoff: Backoff{RetryIn: &retry, Delay: &delay}, Address: "10.0.0.5", Limits: Limits{CPU: "2", Memory: "1G"},
@@ -52,7 +52,7 @@ func TestJailStatus_keys(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, want := range []string{"\n    epair_ordinal: 7\n", "\n    deleting: false\n", "\nrunning: false\n", "\n    retry_in_secs: 3\n", "\n    current_delay_secs: 8\n", "\nlastError: 'start: no'\n"} {
+	for _, want := range []string{"\n    deleting: false\n", "\nrunning: false\n", "\n    retry_in_secs: 3\n", "\n    current_delay_secs: 8\n", "\nlastError: 'start: no'\n"} {
 		if !strings.Contains(string(text), want) {
 			t.Errorf("lacks %q:\n%s", want, text)
 		}

@@ -63,7 +63,6 @@ type JailStatus struct {
 // A Record is what the agent has stored of a jail. Spec is nil if the record is unreadable.
 type Record struct {
 	Spec         *jail.Jail `json:"spec,omitempty" yaml:"spec,omitempty"`
-	EpairOrdinal int        `json:"epair_ordinal" yaml:"epair_ordinal"`
 	Deleting     bool       `json:"deleting" yaml:"deleting"`
 	Stopped      bool       `json:"stopped,omitempty" yaml:"stopped,omitempty"` // by keel stop
 }

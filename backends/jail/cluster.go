@@ -1,7 +1,6 @@
 package jail
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -10,13 +9,13 @@ import (
 	"github.com/tlspu/keel/backends/jail/driver"
 )
 
-// ConfigureCluster sets up routes and virtual IPs. It runs on the loop, which owns the firewall.
-func (m *Manager) ConfigureCluster(ctx context.Context, c driver.Cluster) (err error) {
-	called := m.loop.Call(ctx, func(ctx context.Context) {
+// ConfigureCluster sets up routes and virtual IPs.
+func (m *Manager) ConfigureCluster(ctx context.Context, c driver.Cluster) error {
+	return m.tasks.call(ctx, func(ctx context.Context) error {
 		defer m.host.forget()
-		err = configureCluster(ctx, m.options.Driver, c)
+
+		return configureCluster(ctx, m.options.Driver, c)
 	})
-	return cmp.Or(called, err)
 }
 
 func configureCluster(ctx context.Context, d driver.Driver, c driver.Cluster) error {

@@ -19,25 +19,34 @@ import (
 // Compare compares a valid spec with the host, and returns what Apply would do. It changes
 // nothing and does not wait for running jails.
 func (m *Manager) Compare(ctx context.Context, j *apijail.Jail, recreate bool) (c jailapi.Comparison, err error) {
-	img, err := m.resolve(ctx, j, recreate)
+	req, err := m.admission.resolve(ctx, j, recreate)
 	if err != nil {
 		return c, err
 	}
-	t := &target{Options: &m.options, host: &hostCache{drv: m.options.Driver}}
-	old := m.snapshot(j.Metadata.Name).record
-	var rejected error
-	if t.rec, rejected = m.admit(ctx, t.host, j, img, recreate); rejected != nil {
-		t.rec.Spec, t.rec.Image, t.rec.Deleting, t.rec.Next = j, img, false, nil
+
+	current, _ := m.registry.get(j.Metadata.Name)
+	old := current.record
+
+	t := &target{Options: m.options, host: newHostCache(m.options)}
+	rejected := m.admission.admit(ctx, t.host, req, func(record Record) error {
+		t.rec = record
+		return nil
+	})
+	if rejected != nil {
+		t.rec = asIfAdmitted(old, req)
 	}
+
 	var s sides
 	s.declared, s.observed, err = t.Observe(ctx)
-	if exited(t.history.Running) && t.rec.staysStopped(exitOf(t.history.Exit)) { // not recorded yet
-		t.rec.Finished = &finishedRun{t.history.Exit}
+	if t.hasFinished() { // not recorded yet
+		t.rec = t.rec.finished(t.history.Exit)
 		s.declared, s.observed, err = t.Observe(ctx)
 	}
+
 	if err != nil {
 		return c, err
 	}
+
 	s.document(j, cmp.Or(old.Spec, &apijail.Jail{}))
 	switch {
 	case errors.Is(rejected, driver.ErrNoSpace), errors.Is(rejected, ErrInvalid):
@@ -55,6 +64,20 @@ func (m *Manager) Compare(ctx context.Context, j *apijail.Jail, recreate bool) (
 	}
 	c.Declared, c.Observed = toFields(s.declared), toFields(s.observed)
 	return c, nil
+}
+
+// asIfAdmitted returns a record that shows how a rejected spec differs from the host.
+func asIfAdmitted(old Record, req request) Record {
+	record := old
+	record.Spec = req.jail
+	record.Image = req.image
+	record.Next = nil
+
+	if old.Spec == nil || old.Phase.tearsDown() {
+		return record.in(Started)
+	}
+
+	return record
 }
 
 // document adds the fields that only the record has.

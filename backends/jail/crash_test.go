@@ -172,7 +172,7 @@ func TestCrash_delete(t *testing.T) {
 		s.do(k.RecordDelete(s.Context(), "web"))
 	}, func(s crashHost) {
 		s.expectContents(emptied, 3)
-		if _, err := os.Stat(filepath.Join(s.dir, "records", "web.yaml")); !os.IsNotExist(err) {
+		if _, err := os.Stat(filepath.Join(s.dir, "records", "web.jail.json")); !os.IsNotExist(err) {
 			s.Errorf("the record is still there: %v", err)
 		}
 	})

@@ -55,7 +55,8 @@ func (p *plan) removeRecord(ctx context.Context) error {
 		return err
 	}
 	for _, f := range drift.Compare(declared, observed) {
-		if f.Path.String() == "record" || f.Verdict == drift.Same || f.Verdict == drift.NotDeclared || f.Verdict == drift.NotCompared {
+		leftOver := f.Verdict != drift.Same && f.Verdict != drift.NotDeclared && f.Verdict != drift.NotCompared
+		if !leftOver || f.Path.String() == "record" {
 			continue
 		}
 		if f.Verdict == drift.Unreadable {
@@ -66,17 +67,14 @@ func (p *plan) removeRecord(ctx context.Context) error {
 	if err := p.t.Driver.Network.Prune(ctx); err != nil {
 		return err
 	}
-	if p.t.rec.Next != nil {
+	if p.t.rec.Phase == Replacing {
 		return p.t.promote(ctx)
 	}
 	if err := p.t.Driver.Jails.Forget(ctx, p.host); err != nil {
 		return err
 	}
-	if err := p.t.Store.Remove(p.t.name()); err != nil {
-		return err
-	}
-	p.t.gone = true
-	return nil
+
+	return p.t.remove()
 }
 
 // unmountOthers unmounts everything below the root, deepest first, because the jail or an
@@ -92,51 +90,35 @@ func (p *plan) unmountOthers(ctx context.Context) error {
 	return err
 }
 
-// destroyRoot destroys the root, or leaves it to collect if a dying jail still holds it.
+// destroyRoot destroys the root, or leaves it to the collector if a dying jail still holds it.
 func (p *plan) destroyRoot(ctx context.Context) error {
 	t := p.t
 	err := t.Driver.Datasets.Destroy(ctx, t.rootDataset())
 	if errors.Is(err, driver.ErrDying) {
-		err = t.Store.retire(ctx, rootName(t.name(), t.rec.Instance))
-		t.retired = err == nil
+		err = t.Store.retire(ctx, t.rec.rootName())
+		t.stopping.rootRetired = err == nil
 	}
 	return ignore(err, driver.ErrNotFound)
 }
 
-// collect destroys retired roots. It runs beside the loop, so a busy one delays no jail.
-// onLoop is drift.Loop.Call.
-func (m *Manager) collect(ctx context.Context, onLoop func(context.Context, func(context.Context)) error) {
-	var roots []string
-	// Only the loop uses the store. It also reports an unreadable state directory.
-	if onLoop(ctx, func(context.Context) { roots, _ = m.options.Store.retired() }) != nil {
-		return
+// promote replaces the record of a removed jail with its successor.
+func (t *target) promote(ctx context.Context) error {
+	instance, err := t.Store.freeInstance(t.name())
+	if err != nil {
+		return err
 	}
-	for _, root := range roots {
-		err := ignore(m.options.Driver.Datasets.Destroy(ctx, rootDataset(m.options.Pool, root)), driver.ErrNotFound)
-		_ = onLoop(ctx, func(context.Context) {
-			if err == nil {
-				err = m.options.Store.forgetRetired(root)
-			}
-			if ignore(err, driver.ErrDying) != nil {
-				m.options.Done(drift.Result{Target: "root/" + root, Err: err})
-			}
-		})
-	}
-}
 
-// promote replaces the record of a deleted jail with its successor.
-func (t *target) promote(ctx context.Context) (err error) {
 	next := *t.rec.Next
-	next.Stopped, next.Volumes = t.rec.Stopped, t.rec.existingVolumes()
-	if next.Instance, err = t.Store.freeInstance(t.name()); err != nil {
+	next.Instance = instance
+	next.UsedVolumes = t.rec.UsedVolumes
+	if err := t.save(ctx, next); err != nil {
 		return err
 	}
-	if err := t.record(ctx, func(r *Record) { *r = next }); err != nil {
-		return err
-	}
-	t.retired, t.unfinished = false, true
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	t.history, t.backoff = history{restarts: t.history.restarts}, drift.BackoffState{}
+
+	t.run.unfinished = true
+	t.stopping = stopProgress{}
+	t.history = history{restarts: t.history.restarts}
+	t.backoff = drift.BackoffState{}
+
 	return nil
 }

@@ -16,7 +16,7 @@ func TestDelete_order(t *testing.T) {
 		s.Volumes = append(s.Volumes, apijail.Volume{Name: "inner", MountPath: "/var/db/inner", Size: "1G"})
 	})
 	b.do(b.manager.RecordDelete(t.Context(), "web"))
-	if !strings.Contains(b.read("web.yaml"), "deleting: true") {
+	if !strings.Contains(b.read("web.jail.json"), `"phase":"Deleting"`) {
 		t.Error("the record does not report that the jail is being deleted")
 	}
 	b.pass(0)
@@ -70,7 +70,7 @@ func TestDelete_continuesInTheBackground(t *testing.T) {
 				b.machine.Fail(tt.op, tt.object, errors.New("broken"))
 				b.pass(0)
 				b.fails("web", tt.op+" "+tt.object+": broken")
-				b.equal("records", b.records(), []string{"web.yaml"})
+				b.equal("records", b.records(), []string{"web.jail.json"})
 				b.machine.Fail(tt.op, tt.object, nil)
 				if restarted {
 					b.start()
@@ -115,7 +115,7 @@ func TestDelete_removesTheRecordLast(t *testing.T) {
 	b.start()
 	b.pass(0)
 	b.fails("web", "dataset is still there: tank/keel/jails/web")
-	b.equal("records", b.records(), []string{"web.yaml"})
+	b.equal("records", b.records(), []string{"web.jail.json"})
 }
 
 func TestDelete_waitsWhileTheHostIsUnknown(t *testing.T) {

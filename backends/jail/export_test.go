@@ -2,7 +2,6 @@ package jail
 
 import (
 	"context"
-	"maps"
 	"slices"
 	"strings"
 
@@ -10,50 +9,94 @@ import (
 	"github.com/tlspu/keel/core/drift"
 )
 
-// Without Run, a test acts as the loop: it makes passes and records changes at the
-// times it chooses.
+// Without Run, a test makes passes and records changes at the times it chooses.
 
-// Pass runs every jail that is due.
-func (k *Manager) Pass(ctx context.Context) {
-	for line := range strings.Lines(k.loop.Schedule.String()) {
-		if fields := strings.Fields(line); !strings.Contains(line, string(drift.Waited)) {
-			k.loop.Schedule.Request(fields[len(fields)-1], k.options.Now())
+// Pass makes a regular pass, in which the jails run one after another, sorted by name.
+func (m *Manager) Pass(ctx context.Context) {
+	due := m.workers.takeDue(m.options.Now(), true)
+	slices.SortFunc(due, func(a, b *worker) int { return strings.Compare(a.name, b.name) })
+
+	for _, w := range due {
+		if ctx.Err() == nil {
+			m.workers.run(ctx, w)
 		}
+		m.workers.release(w)
 	}
-	k.loop.Pass(ctx)
 }
 
-func (k *Manager) Record(ctx context.Context, j *apijail.Jail) error {
-	_, err := k.apply(ctx, j, nil, false)
-	return err
+// edit changes a jail without running it.
+func (m *Manager) edit(ctx context.Context, name string, change edit) error {
+	w, err := m.workers.acquire(ctx, name)
+	if err != nil {
+		return err
+	}
+	defer m.workers.release(w)
+
+	m.host.forget()
+
+	return change(ctx, w)
 }
 
-func (k *Manager) RecordDelete(ctx context.Context, name string) error { return k.delete(ctx, name) }
-
-func (k *Manager) Targets() (list []drift.Target) {
-	k.host.forget()
-	for _, name := range slices.Sorted(maps.Keys(k.targets)) {
-		list = append(list, k.targets[name])
+func (m *Manager) recordSpec(ctx context.Context, j *apijail.Jail, recreate bool) error {
+	req, err := m.admission.resolve(ctx, j, recreate)
+	if err != nil {
+		return err
 	}
+
+	return m.edit(ctx, j.Metadata.Name, func(ctx context.Context, w *worker) error {
+		_, err := m.record(ctx, w, req)
+		return err
+	})
+}
+
+func (m *Manager) Record(ctx context.Context, j *apijail.Jail) error {
+	return m.recordSpec(ctx, j, false)
+}
+
+func (m *Manager) RecordRecreate(ctx context.Context, j *apijail.Jail) error {
+	return m.recordSpec(ctx, j, true)
+}
+
+func (m *Manager) RecordDelete(ctx context.Context, name string) error {
+	return m.edit(ctx, name, m.recordDeletion)
+}
+
+// RecordPhase requests any phase, even one that may not follow the current one.
+func (m *Manager) RecordPhase(ctx context.Context, name string, phase Phase) error {
+	return m.edit(ctx, name, func(ctx context.Context, w *worker) error {
+		_, err := w.update(ctx, w.target.rec.in(phase))
+		return err
+	})
+}
+
+func (m *Manager) Targets() (list []drift.Target) {
+	m.host.forget()
+	for _, s := range m.registry.all() {
+		list = append(list, m.workers.add(s.status.Name).target)
+	}
+
 	return list
 }
 
-func ParseRecord(data []byte, name string) (Record, error) { return parseRecord(data, name) }
+func (m *Manager) Collect(ctx context.Context) { m.collector.collect(ctx) }
 
 func LinkName(name string) string { return linkName(name) }
 
-func (k *Manager) RecordRecreate(ctx context.Context, j *apijail.Jail) error {
-	_, err := k.apply(ctx, j, nil, true)
-	return err
-}
-
-func (k *Manager) Collect(ctx context.Context) {
-	k.collect(ctx, func(ctx context.Context, f func(context.Context)) error { f(ctx); return nil })
-}
-
-func (k *Manager) RecordStopped(ctx context.Context, name string) error {
-	_, err := k.change(ctx, k.targets[name], func(r *Record) { r.Stopped = true })
-	return err
-}
-
 var ResolvConf = resolvConf
+
+type (
+	StoredRecord = storedRecord
+	RetiredRoot  = retiredRoot
+)
+
+var (
+	RecordFormat  = recordFormat
+	RetiredFormat = retiredFormat
+)
+
+// RecordUnhealthy records a failed liveness probe.
+func (m *Manager) RecordUnhealthy(ctx context.Context, name, reason string) error {
+	return m.edit(ctx, name, func(ctx context.Context, w *worker) error {
+		return w.target.save(ctx, w.target.rec.unhealthy(reason))
+	})
+}

@@ -15,6 +15,7 @@ import (
 	"github.com/tlspu/keel/backends/jail"
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/backends/jail/driver/memory"
+	jailimage "github.com/tlspu/keel/backends/jail/image"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/host"
 )
@@ -33,6 +34,7 @@ type fixture struct {
 	runOptions drift.Options
 	wrap       func(*driver.Driver) // nil: use the machine's own driver
 	node       string
+	images     *jailimage.Store // nil: only base images
 	now        time.Time
 	manager    *jail.Manager
 	results    map[string]drift.Result // of the last pass, by target
@@ -60,7 +62,8 @@ func (b *fixture) options() jail.Options {
 		b.wrap(&drv)
 	}
 	return jail.Options{
-		Driver: drv, Store: b.store(), Pool: pool, Node: b.node, Subnet: netip.MustParsePrefix("10.77.0.0/29"), MinReady: 5 * time.Second, HostPaths: []string{b.dir + "/allowed"},
+		Driver: drv, Store: b.store(), Pool: pool, Node: b.node, Subnet: netip.MustParsePrefix("10.77.0.0/29"), MinReady: 5 * time.Second,
+		Images: b.images, HostPaths: []string{b.dir + "/allowed", "/usr"},
 		Options:   b.runOptions,
 		LastLines: func(string) string { return b.output },
 		Now:       func() time.Time { return b.now },
@@ -208,14 +211,14 @@ func (b *fixture) has(line string) bool { return slices.Contains(b.machine.Conte
 // file.
 func (b *fixture) breakStore() {
 	b.Helper()
-	file := filepath.Join(b.dir, "web.yaml")
+	file := filepath.Join(b.dir, "web.jail.json")
 	b.do(os.Rename(file, file+".away"))
 	b.do(os.MkdirAll(filepath.Join(file, "full"), 0o700))
 }
 
 func (b *fixture) fixStore() {
 	b.Helper()
-	file := filepath.Join(b.dir, "web.yaml")
+	file := filepath.Join(b.dir, "web.jail.json")
 	b.do(os.RemoveAll(file))
 	b.do(os.Rename(file+".away", file))
 }

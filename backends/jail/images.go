@@ -1,14 +1,12 @@
 package jail
 
 import (
-	"cmp"
 	"context"
+	"errors"
 	"fmt"
-	"strings"
 	"time"
 
 	"github.com/tlspu/keel/api/jailapi"
-	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/core/drift"
 )
 
@@ -17,28 +15,35 @@ func (m *Manager) Images(ctx context.Context) ([]jailapi.Image, error) {
 	entries, err := m.options.Images.List(ctx)
 	list := make([]jailapi.Image, len(entries))
 	for i, e := range entries {
-		list[i] = jailapi.Image{Name: e.Name, Digest: e.Digest, Jails: m.imageUsers(e.ID)}
+		list[i] = jailapi.Image{Name: e.Name, Digest: e.Digest, Jails: m.registry.imageUsers(e.ID)}
 	}
 	return list, err
 }
 
-func (m *Manager) imageUsers(id string) []string {
-	return m.jailsWhere(func(r Record) bool { return r.imageID() == id })
+// DeleteImage removes an image by name or digest. It returns ErrBusy if a jail uses it. It treats
+// the end of ctx like DeleteVolume.
+func (m *Manager) DeleteImage(ctx context.Context, ref string) error {
+	err := m.tasks.call(ctx, func(ctx context.Context) error { return m.deleteImage(ctx, ref) })
+	if errors.Is(err, errContinues) {
+		return fmt.Errorf("image %s is still being deleted: see keel get images", ref)
+	}
+
+	return err
 }
 
-// DeleteImage removes an image by name or digest. It returns ErrBusy if a jail uses it. It runs
-// on the loop, so that no jail can start using the image meanwhile.
-func (m *Manager) DeleteImage(ctx context.Context, ref string) (err error) {
-	called := m.loop.Call(ctx, func(ctx context.Context) {
-		defer m.host.forget()
-		err = m.options.Images.Remove(ctx, ref, func(id string) error {
-			if users := m.imageUsers(id); len(users) > 0 {
-				return refuse(driver.ErrBusy, "image %s is in use: delete these jails first: %s", ref, strings.Join(users, ", "))
-			}
-			return nil
-		})
+func (m *Manager) deleteImage(ctx context.Context, ref string) error {
+	var unlock func()
+	defer func() {
+		if unlock != nil {
+			m.host.forget()
+			unlock()
+		}
+	}()
+
+	return m.options.Images.Remove(ctx, ref, func(id string) (err error) {
+		unlock, err = m.admission.lockImage(ref, id)
+		return err
 	})
-	return cmp.Or(called, err)
 }
 
 // pullPollInterval is how often a jail checks on the pull of its image.
@@ -56,7 +61,7 @@ func (p *plan) obtainImage(r *Record) {
 		if err != nil {
 			return false, err
 		}
-		t.progress = fmt.Sprintf("pulling %s: %s", ref, progress)
+		t.run.pulling = fmt.Sprintf("pulling %s: %s", ref, progress)
 		return false, &drift.Wait{Until: t.Now().Add(pullPollInterval), Reason: "pulling " + ref}
 	}})
 }

@@ -2,7 +2,7 @@ package jail
 
 import (
 	"context"
-	"time"
+	"fmt"
 
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/core/drift"
@@ -11,118 +11,103 @@ import (
 // Stop stops a jail gracefully and keeps it stopped, even across reboots. Like Start and
 // Restart, it returns what Apply does, or ErrNotFound.
 func (m *Manager) Stop(ctx context.Context, name string) (drift.Result, error) {
-	return m.control(ctx, name, func(r *Record) { r.Stopped = true })
+	return m.control(ctx, name, func(r Record) Record { return r.in(Stopped) })
 }
 
-// Start starts a jail that was stopped or has finished.
+// Start starts a jail that was stopped, has failed or has finished.
 func (m *Manager) Start(ctx context.Context, name string) (drift.Result, error) {
-	return m.control(ctx, name, func(r *Record) {
-		if r.Stopped || r.Failed != "" || r.Finished != nil {
-			r.restart()
+	return m.control(ctx, name, func(r Record) Record {
+		if r.Phase.keepsStopped() || r.Phase == Finished {
+			return r.in(Restarting)
 		}
+
+		return r
 	})
 }
 
 // Restart stops a jail gracefully, if it is running, and starts it.
 func (m *Manager) Restart(ctx context.Context, name string) (drift.Result, error) {
-	return m.control(ctx, name, (*Record).restart)
+	return m.control(ctx, name, func(r Record) Record { return r.in(Restarting) })
 }
 
-func (r *Record) restart() { r.Stopped, r.Failed, r.Finished, r.Outdated = false, "", nil, true }
-
-func (m *Manager) control(ctx context.Context, name string, edit func(*Record)) (drift.Result, error) {
+// control changes the phase of a jail on an operator's request, and runs the jail.
+func (m *Manager) control(ctx context.Context, name string, next func(Record) Record) (drift.Result, error) {
 	changed := false
-	res, err := m.do(ctx, name, func(ctx context.Context) error {
-		t, err := m.lookup(name)
+	result, err := m.workers.do(ctx, name, func(ctx context.Context, w *worker) error {
+		record, err := w.record()
 		if err != nil {
 			return err
 		}
-		if t.rec.Deleting {
+
+		if record.Phase.tearsDown() {
 			return refuse(driver.ErrBusy, "jail %s is being deleted or recreated: try again afterwards", name)
 		}
-		changed, err = m.change(ctx, t, edit)
+
+		changed, err = w.update(ctx, next(record))
+
 		return err
 	})
-	res.Changed = res.Changed || changed
-	return res, err
+
+	result.Changed = result.Changed || changed
+
+	return result, err
+}
+
+// Delete records that a jail must be deleted and deletes it at once, without its
+// volumes. The error of the Result is a drift.Wait while the command is still ending.
+// After that, a failure or an interruption the Manager continues by itself. ErrNotFound:
+// there is no record with that name. It treats the end of ctx like Apply.
+func (m *Manager) Delete(ctx context.Context, name string) (drift.Result, error) {
+	return m.workers.do(ctx, name, m.recordDeletion)
+}
+
+// SubmitDelete is to Delete what Submit is to Apply.
+func (m *Manager) SubmitDelete(ctx context.Context, name string) error {
+	run, err := m.workers.submit(ctx, name, m.recordDeletion)
+	if err == nil {
+		run.waitBriefly(ctx)
+	}
+
+	return err
+}
+
+// Continue continues a deletion at once. ErrNotFound: that jail is gone. Another one with its
+// name stays.
+func (m *Manager) Continue(ctx context.Context, name string) (drift.Result, error) {
+	return m.workers.do(ctx, name, func(ctx context.Context, w *worker) error {
+		record, err := w.record()
+		if err != nil || record.Phase != Deleting {
+			return fmt.Errorf("delete jail %s: %w", name, driver.ErrNotFound)
+		}
+
+		return m.recordDeletion(ctx, w)
+	})
+}
+
+func (m *Manager) recordDeletion(ctx context.Context, w *worker) error {
+	record, err := w.record()
+	if err == nil && !record.Phase.tearsDown() {
+		err = m.admission.checkDestroy(ctx, record)
+	}
+
+	if err != nil {
+		return fmt.Errorf("delete jail %s: %w", w.name, err)
+	}
+
+	// Asking again also skips the backoff, although the record stays the same.
+	w.target.skipBackoff()
+
+	record.Next = nil
+	_, err = w.update(ctx, record.in(Deleting))
+
+	return err
 }
 
 // Shutdown begins to stop all jails gracefully, for a host that is shutting down. It is not
 // recorded, so the next Manager starts them again.
 func (m *Manager) Shutdown(ctx context.Context) error {
-	return m.loop.Call(ctx, func(context.Context) {
-		m.shutdown = true
-		for name, t := range m.targets {
-			t.shutdown = true
-			m.publish(name, t.status())
-			m.loop.Wake(t.ID())
-		}
-	})
-}
-
-// advance adds a step after which more work follows, if necessary in another run.
-func (p *plan) advance(field, text string, do action) {
-	p.do(field, text, everything(), func(ctx context.Context) error {
-		err := do(ctx)
-		p.t.unfinished = err == nil
-		return err
-	}, nil)
-}
-
-// stop sends the stop signal and then returns a Wait until the command has exited or the grace
-// period is over, so that other jails are not blocked. After that it reports done.
-func (p *plan) stop() (done bool, err error) {
-	t := p.t
-	grace, _ := p.spec.StopGracePeriod.Duration() // records are valid
-	passed := t.Now().Sub(t.signalled)
-	switch {
-	case p.observed("running") != true || grace == 0:
-		return true, nil
-	case t.signalled.IsZero():
-		p.advance("stop", "stop the command of "+p.host, func(ctx context.Context) error {
-			t.signalled = t.Now() // the grace period starts even if the signal fails
-			return t.Driver.Jails.Stop(ctx, p.host)
-		})
-		return false, nil
-	case passed < 0 || passed >= grace: // negative if the clock went back
-		return true, nil
-	}
-	delay := min(max(passed, 100*time.Millisecond), time.Second, grace-passed)
-	return false, &drift.Wait{Until: t.Now().Add(delay), Reason: "the command of " + p.host + " is stopping"}
-}
-
-// halt stops the command and destroys the jail, but keeps its root and mounts.
-func (p *plan) halt() error {
-	const field = "stop"
-	t := p.t
-	if done, err := p.stop(); !done {
-		return err
-	}
-	p.do(field, "destroy jail "+p.host, everything(), func(ctx context.Context) error {
-		if err := t.Driver.Network.Detach(ctx, linkName(t.name())); err != nil {
-			return err
-		}
-		if err := p.destroy(ctx); err != nil {
-			return err
-		}
-		return t.Driver.Network.Prune(ctx)
-	}, nil)
-	if t.rec.Outdated && !t.halted() {
-		p.advance(field, "record that "+t.name()+" is restarting", func(ctx context.Context) error {
-			t.mu.Lock()
-			t.history.restarted(t.unhealthy)
-			t.mu.Unlock()
-			t.unhealthy = ""
-			return t.record(ctx, func(r *Record) { r.beginProvisioning(); r.Outdated = false })
-		})
-	}
-	return nil
-}
-
-// finish records that the restart policy leaves the command stopped.
-func (p *plan) finish() {
-	t := p.t
-	p.advance("", "record that "+t.name()+" has finished", func(ctx context.Context) error {
-		return t.record(ctx, func(r *Record) { r.Finished = &finishedRun{t.history.Exit} })
+	return m.tasks.call(ctx, func(context.Context) error {
+		m.workers.shutDown()
+		return nil
 	})
 }

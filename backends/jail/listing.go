@@ -7,12 +7,16 @@ import (
 	"net/netip"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/tlspu/keel/backends/jail/driver"
 )
 
 // A listing is the state of a host at one moment. Each part is complete or an error.
 type listing struct {
+	began      time.Time
+	generation uint64 // of the hostCache at that time
+
 	jails    result[map[string]driver.Running]
 	limits   result[map[string]driver.Limits]
 	datasets result[map[string]driver.Dataset]
@@ -22,43 +26,104 @@ type listing struct {
 	addresses map[netip.Addr]string
 }
 
+// dataset returns a dataset and whether it exists, or why that is unknown.
+func (l *listing) dataset(name string) (set driver.Dataset, exists bool, err error) {
+	set, exists = l.datasets.value[name]
+	if set.Unknown != "" {
+		return driver.Dataset{}, false, errors.New(set.Unknown)
+	}
+
+	return set, exists, l.datasets.err
+}
+
 type result[T any] struct {
 	value T
 	err   error
 }
 
-// hostCache caches the host listing until something changes or a new pass begins. Errors are
-// cached too, so that a hanging host is not queried again for every jail. It is safe for
-// concurrent use.
+// A hostCache shares one listing among all jails, until something changes or a new pass begins.
+// Errors are cached too, so that a hanging host is not queried again for every jail. It is safe
+// for concurrent use.
 type hostCache struct {
-	drv driver.Driver
+	options *Options
 
-	mu   sync.Mutex
-	last *listing
+	mu         sync.Mutex
+	generation uint64 // increased by forget
+	last       *listing
+	loading    chan struct{} // closed at the end of the listing in progress; nil: none
 }
 
-// list returns the current listing. It returns an error only if ctx is done.
-func (c *hostCache) list(ctx context.Context) (*listing, error) {
+func newHostCache(o *Options) *hostCache { return &hostCache{options: o} }
+
+// forget makes later calls of list wait for a listing that begins after now.
+func (c *hostCache) forget() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.last != nil {
-		return c.last, nil
+
+	c.generation++
+}
+
+// list returns a listing that began after the last forget. Only one listing is in progress at a
+// time, and all who wait for it share the next. It returns an error only if ctx is done.
+func (c *hostCache) list(ctx context.Context) (*listing, error) {
+	c.mu.Lock()
+	wanted := c.generation
+
+	for c.last == nil || c.last.generation < wanted {
+		loading := c.loading
+		if loading == nil {
+			c.loading = make(chan struct{})
+			generation := c.generation
+			c.mu.Unlock()
+
+			return c.load(ctx, generation)
+		}
+
+		c.mu.Unlock()
+		select {
+		case <-loading:
+		case <-ctx.Done():
+			return nil, ctx.Err()
+		}
+		c.mu.Lock()
 	}
-	l := &listing{
-		jails:    query(ctx, c.drv.Jails.List),
-		limits:   query(ctx, c.drv.Jails.Limits),
-		datasets: query(ctx, c.drv.Datasets.List),
-		network:  query(ctx, c.drv.Network.List),
-		mounts:   query(ctx, func(ctx context.Context) (map[string]string, error) { return listMounts(ctx, c.drv) }),
+
+	defer c.mu.Unlock()
+
+	return c.last, nil
+}
+
+// load lists the host, caches the result, and wakes those who wait for it.
+func (c *hostCache) load(ctx context.Context, generation uint64) (loaded *listing, err error) {
+	defer func() {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+
+		if loaded != nil {
+			c.last = loaded
+		}
+
+		close(c.loading)
+		c.loading = nil
+	}()
+
+	drv := c.options.Driver
+	l := &listing{began: c.options.Now(), generation: generation}
+	l.jails = query(ctx, drv.Jails.List)
+	l.limits = query(ctx, drv.Jails.Limits)
+	l.datasets = query(ctx, drv.Datasets.List)
+	l.network = query(ctx, drv.Network.List)
+	l.mounts = query(ctx, func(ctx context.Context) (map[string]string, error) { return listMounts(ctx, drv) })
+
+	if err := ctx.Err(); err != nil {
+		return nil, listTimeout(err, l.jails.err, l.limits.err, l.datasets.err, l.network.err, l.mounts.err)
 	}
+
 	l.addresses = make(map[netip.Addr]string, len(l.network.value.Links))
 	for _, link := range l.network.value.Links {
 		l.addresses[link.Address.Addr()] = link.Jail
 	}
-	if err := ctx.Err(); err != nil {
-		return nil, listTimeout(err, l.jails.err, l.limits.err, l.datasets.err, l.network.err, l.mounts.err)
-	}
-	c.last = l
+
 	return l, nil
 }
 
@@ -71,13 +136,6 @@ func listTimeout(err error, requested ...error) error {
 		return err
 	}
 	return fmt.Errorf("the host did not list its %s in time: run the same command there, and see dmesg: %w", parts[at], requested[at])
-}
-
-// forget drops the cached listing.
-func (c *hostCache) forget() {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.last = nil
 }
 
 func query[T any](ctx context.Context, list func(context.Context) (T, error)) result[T] {

@@ -63,7 +63,7 @@ func TestApply_refuses(t *testing.T) {
 	})))
 	b.do(b.manager.Record(t.Context(), spec("old", at("10.0.60.8/24"))))
 	b.do(b.manager.RecordDelete(t.Context(), "old"))
-	before := b.read("web.yaml") + b.read("old.yaml")
+	before := b.read("web.jail.json") + b.read("old.jail.json")
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			err := b.manager.Record(t.Context(), tt.jail)
@@ -72,8 +72,8 @@ func TestApply_refuses(t *testing.T) {
 			}
 		})
 	}
-	b.equal("records", b.read("web.yaml")+b.read("old.yaml"), before)
-	b.equal("records", b.records(), []string{"job-1d4ae010f045.yaml", "old.yaml", "web.yaml", "wide.yaml"})
+	b.equal("records", b.read("web.jail.json")+b.read("old.jail.json"), before)
+	b.equal("records", b.records(), []string{"job-1d4ae010f045.jail.json", "old.jail.json", "web.jail.json", "wide.jail.json"})
 }
 
 // Clients are not blocked beyond their deadline.
@@ -142,28 +142,7 @@ func TestApply_sharedVolumeOfOneSize(t *testing.T) {
 	})
 }
 
-func TestApply_ordinals(t *testing.T) {
-	b := newFixture(t)
-	b.up("a", at("10.0.60.11/24"))
-	b.up("b", at("10.0.60.12/24"))
-	b.start()
-	b.up("c", at("10.0.60.13/24"))
-	b.do(b.manager.Record(t.Context(), spec("a", func(s *apijail.Spec) {
-		s.Network.Address, s.Resources.CPU = "10.0.60.11/24", "3"
-	})))
-	b.do(b.manager.RecordDelete(t.Context(), "b"))
-	b.pass(time.Minute)
-	b.ok("b")
-	b.pass(time.Minute)
-	b.up("d", at("10.0.60.14/24"))
-	for name, want := range map[string]string{"a": "1", "c": "3", "d": "4"} {
-		if text := b.read(name + ".yaml"); !strings.Contains(text, "epair_ordinal: "+want+"\n") {
-			t.Errorf("%s: want ordinal %s in\n%s", name, want, text)
-		}
-	}
-}
-
-// TestManager_run covers the loop, its clock, and calls from outside.
+// TestManager_run covers the passes, its clock, and calls from outside.
 func TestManager_run(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := memory.New(time.Now)

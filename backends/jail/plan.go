@@ -18,7 +18,7 @@ type plan struct {
 	spec  *apijail.Spec
 	host  string // name of the jail on the host
 	steps []drift.Step
-	armed bool
+	armed bool // a step has begun the backoff
 	stuck bool // the jail could not be removed
 }
 
@@ -28,30 +28,40 @@ func (t *target) Plan(ctx context.Context, r drift.Report) ([]drift.Step, error)
 		return nil, err
 	}
 	p := &plan{t: t, r: r, spec: &t.rec.Spec.Spec, host: HostName(t.name())}
+	root := p.observed("root")
+	successor := p.observed("recreate")
+
 	var err error
-	switch root, nextImage := p.observed("root"), p.observed("recreate"); {
+	switch {
 	case root != nil && root != t.rootPath():
-		p.refuse("manage "+p.host, fmt.Sprintf("%s is a jail that Keel did not create, its root is %v: remove it, or choose another name", p.host, root))
-	case t.rec.Deleting:
+		const foreign = "%s is a jail that Keel did not create, its root is %v: remove it, or choose another name"
+		p.refuse("manage "+p.host, fmt.Sprintf(foreign, p.host, root))
+
+	case t.tearsDown():
 		err = p.teardown(ctx)
-	case nextImage == imagePresent:
+
+	case successor == imagePresent:
 		p.advance("", "recreate "+t.name(), func(ctx context.Context) error {
 			t.skipBackoff()
-			return t.record(ctx, func(r *Record) { r.Deleting = true })
+			return t.save(ctx, t.rec.replacing())
 		})
+
 	default:
 		// The current jail stays managed while the image of its successor is pulled.
-		if err = p.converge(); nextImage == imageMissing && !drift.Acts(p.steps) {
-			p.steps, err = nil, nil
+		err = p.converge()
+		if successor == imageMissing && !drift.Acts(p.steps) {
+			p.steps = nil
+			err = nil
 			p.obtainImage(t.rec.Next)
 		}
 	}
+
 	return p.steps, err
 }
 
 // teardown plans a deletion. It stops nothing unless the deletion can complete.
 func (p *plan) teardown(ctx context.Context) error {
-	if p.observed("running") == true && p.t.signalled.IsZero() {
+	if p.observed("running") == true && p.t.stopping.signalled.IsZero() {
 		if err := p.t.Driver.Datasets.CanDestroy(ctx, p.t.rootDataset()); err != nil {
 			return err
 		}
@@ -64,14 +74,16 @@ func (p *plan) teardown(ctx context.Context) error {
 
 // converge plans for a jail that is not being deleted.
 func (p *plan) converge() error {
-	t, exists, exit := p.t, p.observed("root") != nil, p.observed("exit")
+	t := p.t
+	exists := p.observed("root") != nil
+
 	switch {
-	case t.rec.Finished == nil && exit != nil && t.signalled.IsZero() && t.rec.staysStopped(exit):
+	case t.hasFinished():
 		p.finish()
 		return nil
 	case t.halted() && (p.drifts("root") || p.drifts("network")):
 		return p.halt()
-	case t.halted() || t.rec.Finished != nil:
+	case t.halted() || t.rec.Phase == Finished:
 		return nil
 	case !exists && p.drifts("image") && p.drifts("dataset"):
 		p.obtainImage(&t.rec)
@@ -82,9 +94,9 @@ func (p *plan) converge() error {
 		return nil
 	}
 	switch conflict := p.observed("network", "conflict"); {
-	case conflict != nil && (p.drifts("network") || t.rec.Outdated):
+	case conflict != nil && (p.drifts("network") || t.rec.Phase == Restarting):
 		p.refuse(attachText(t.link()), fmt.Sprint(conflict))
-	case t.rec.Outdated:
+	case t.rec.Phase == Restarting:
 		return p.halt()
 	case !exists:
 		return p.withBackoff("is created again", p.provision)
@@ -125,7 +137,7 @@ func (p *plan) otherImage() {
 func (p *plan) refuseLostVolume() bool {
 	for _, v := range p.spec.Volumes {
 		at := []string{"volumes", v.Name, "size"}
-		if p.observed(at...) == nil && v.HostPath == "" && p.t.rec.had(v.Name) {
+		if p.observed(at...) == nil && v.HostPath == "" && p.t.rec.hasUsed(v.Name) {
 			p.refuse("create volume "+volumeDataset(p.t.Pool, v.Name),
 				p.t.name()+" had this volume, and it is gone: restore it, or import its pool. For an empty one, delete the jail and apply it again")
 			return true
@@ -136,28 +148,18 @@ func (p *plan) refuseLostVolume() bool {
 
 // withBackoff adds the steps, or returns a Wait during a backoff.
 func (p *plan) withBackoff(what string, steps func()) error {
-	p.t.mu.Lock()
-	pause, last := p.t.backoff, p.t.lastErr
-	p.t.mu.Unlock()
+	pause := p.t.backoff
 	if backoff().Ready(pause, p.t.Now()) {
 		steps()
 		return nil
 	}
 	why := ""
-	if status := p.observed("exit"); last != nil {
-		why = fmt.Sprintf(", the last attempt failed: %v", last)
-	} else if status != nil {
+	if p.t.lastErr != nil {
+		why = fmt.Sprintf(", the last attempt failed: %v", p.t.lastErr)
+	} else if status := p.observed("exit"); status != nil {
 		why = fmt.Sprintf(", command exited with status %v", status)
 	}
 	return &drift.Wait{Until: pause.Until, Reason: p.t.name() + " " + what + " after a backoff" + why}
-}
-
-// staysStopped reports whether the restart policy forbids a start after this exit status,
-// see exitOf. A jail whose provisioning was interrupted counts as not started yet, and so
-// does a new command.
-func (r *Record) staysStopped(exit any) bool {
-	policy := r.Spec.Spec.RestartPolicy
-	return !r.Provisioning && !r.Outdated && (policy == apijail.Never || policy == apijail.OnFailure && exit == int64(0))
 }
 
 // observed returns the value of a field on the host.
@@ -192,8 +194,13 @@ type action func(context.Context) error
 // do adds a step. The next observation lists the host again.
 func (p *plan) do(field, text string, writes []drift.Path, do, undo action) {
 	step := drift.Step{Field: field, Text: text, Writes: writes, Do: func(ctx context.Context) (bool, error) {
+		if p.t.run.beforeStep != nil {
+			p.t.run.beforeStep(ctx)
+		}
+
 		defer p.t.host.forget()
-		p.t.unfinished = false
+
+		p.t.run.unfinished = false
 		err := do(ctx)
 		// After these errors nothing was created. After others something may exist.
 		made := !errors.Is(err, driver.ErrExists) && !errors.Is(err, driver.ErrNotFound)
@@ -214,12 +221,20 @@ func (p *plan) try(field, text string, writes []drift.Path, do, undo action) {
 	p.do(field, text, writes, func(ctx context.Context) error {
 		if !p.armed {
 			p.armed = true
-			p.t.mu.Lock()
 			p.t.backoff = backoff().Started(p.t.backoff, p.t.Now())
-			p.t.mu.Unlock()
 		}
 		return do(ctx)
 	}, undo)
+}
+
+// advance adds a step after which more work follows, if necessary in another run.
+func (p *plan) advance(field, text string, do action) {
+	p.do(field, text, everything(), func(ctx context.Context) error {
+		err := do(ctx)
+		p.t.run.unfinished = err == nil
+
+		return err
+	}, nil)
 }
 
 // ignore returns nil if err is the given "does not exist" error.

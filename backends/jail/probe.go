@@ -16,14 +16,15 @@ import (
 	"github.com/tlspu/keel/api/document"
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/core/command"
+	"github.com/tlspu/keel/core/wait"
 )
 
-// A prober keeps one watch for each running command. Probes run beside the reconcile loop, so
-// that a slow one delays no other jail.
+// A prober checks the health of running commands. Probes run outside the jail's turn, so that a slow
+// one delays nothing.
 type prober struct {
-	// start runs a watch in the background. It is nil until the Manager runs.
-	start   func(name string, w *watch) context.CancelFunc
-	watches sync.Map // of *watch, by jail
+	options *Options
+	tasks   *tasks
+	workers *workerPool
 }
 
 // A watch is the health of one start of a command.
@@ -34,134 +35,180 @@ type watch struct {
 	unready atomic.Pointer[string] // why the readiness probe fails, or ""; nil before the first result
 }
 
-// update starts, replaces or stops the watch of a jail after a run.
-func (p *prober) update(t *target) {
-	spec := &t.rec.Spec.Spec
-	running := t.history.Alive && !t.rec.Deleting && !t.rec.Outdated && !t.halted()
-	if value, ok := p.watches.Load(t.name()); ok {
-		w := value.(*watch)
-		old := &w.record.Spec.Spec
-		if running && w.started.Equal(t.history.Started) && sameJSON(old.ReadinessProbe, spec.ReadinessProbe) && sameJSON(old.LivenessProbe, spec.LivenessProbe) {
-			return
+// readiness returns why the command is not ready, or "", and whether its readiness probe has had a
+// result. The watch may be nil.
+func (w *watch) readiness() (unready string, probed bool) {
+	if w != nil {
+		if reason := w.unready.Load(); reason != nil {
+			return *reason, true
 		}
-		w.cancel()
-		p.watches.Delete(t.name())
 	}
-	if running && p.start != nil {
-		w := &watch{record: t.rec, started: t.history.Started}
-		w.cancel = p.start(t.name(), w)
-		p.watches.Store(t.name(), w)
-	}
+
+	return "waiting for the readiness probe", false
 }
 
-// unready returns why a jail fails its readiness probe, or "" if it passes.
-func (p *prober) unready(name string) string {
-	if reason := p.result(name); reason != nil {
-		return *reason
-	}
-	return "waiting for the readiness probe"
+// covers reports whether the watch is for the current command and probes of a jail.
+func (w *watch) covers(t *target) bool {
+	old := &w.record.Spec.Spec
+	current := &t.rec.Spec.Spec
+
+	return w.started.Equal(t.history.Started) &&
+		sameJSON(old.ReadinessProbe, current.ReadinessProbe) &&
+		sameJSON(old.LivenessProbe, current.LivenessProbe)
 }
 
-// result is like unready, but returns nil before the first result.
-func (p *prober) result(name string) *string {
-	if w, ok := p.watches.Load(name); ok {
-		return w.(*watch).unready.Load()
+// update returns the watch that a jail needs after a run, or nil. It stops the previous one, which
+// may be nil, unless it returns that.
+func (p *prober) update(ctx context.Context, previous *watch, t *target) *watch {
+	running := t.history.Alive && t.rec.Phase.wantsRunning() && !t.run.shutdown
+	if previous != nil {
+		if running && previous.covers(t) {
+			return previous
+		}
+
+		previous.cancel()
 	}
-	return nil
+
+	if !running {
+		return nil
+	}
+
+	ctx, cancel := context.WithCancel(ctx)
+	w := &watch{record: t.rec, started: t.history.Started, cancel: cancel}
+	if !p.tasks.tryStart(func(context.Context) { p.watch(ctx, w) }) {
+		cancel()
+		return nil
+	}
+
+	return w
 }
 
 // watch runs the probes of one command until ctx is done.
-func (m *Manager) watch(ctx context.Context, name string, w *watch) {
+func (p *prober) watch(ctx context.Context, w *watch) {
+	spec := &w.record.Spec.Spec
+
 	var probes sync.WaitGroup
 	defer probes.Wait()
-	if p := w.record.Spec.Spec.LivenessProbe; p != nil {
-		probes.Go(func() {
-			m.poll(ctx, w, p, true, func(err error) {
-				if err != nil {
-					m.failLiveness(ctx, name, err)
-				}
-			})
-		})
+
+	if spec.LivenessProbe != nil {
+		probes.Go(func() { p.watchLiveness(ctx, w) })
 	}
-	if p := w.record.Spec.Spec.ReadinessProbe; p != nil {
-		m.poll(ctx, w, p, false, func(err error) {
-			reason := ""
-			if err != nil {
-				reason = "readiness probe failed: " + err.Error()
-			}
-			w.unready.Store(&reason)
-		})
-	} else if left := m.remaining(w, m.options.MinReady); left > 0 && sleep(ctx, left) {
-		m.loop.Wake(targetID(name)) // observe whether it is still running
+
+	if spec.ReadinessProbe != nil {
+		p.watchReadiness(ctx, w)
+		return
+	}
+
+	left := p.remaining(w, p.options.MinReady)
+	if left > 0 && wait.Sleep(ctx, left) == nil {
+		p.workers.wake(w.record.name()) // observe whether it is still running
 	}
 }
 
-// remaining returns how much of a delay after the command's start is left.
-func (m *Manager) remaining(w *watch, delay time.Duration) time.Duration {
-	return min(delay, w.started.Add(delay).Sub(m.options.Now()))
-}
-
-// poll runs a probe with Kubernetes' defaults, and reports each success and each failure from
-// the threshold on. An unhealthy command is probed every second, to notice its recovery early.
-func (m *Manager) poll(ctx context.Context, w *watch, p *apijail.Probe, healthy bool, report func(error)) {
-	failures, delay := 0, m.remaining(w, time.Duration(p.InitialDelaySeconds)*time.Second)
-	for sleep(ctx, delay) {
-		err := m.probe(ctx, &w.record, p)
-		if failures++; err == nil {
-			failures, healthy = 0, true
-		} else if failures >= cmp.Or(p.FailureThreshold, apijail.DefaultProbeFailureThreshold) {
-			healthy = false
+func (p *prober) watchLiveness(ctx context.Context, w *watch) {
+	p.poll(ctx, w, w.record.Spec.Spec.LivenessProbe, true, func(err error) {
+		if err != nil {
+			p.failLiveness(ctx, w.record.name(), err)
 		}
-		if err == nil || !healthy {
-			report(err)
-		}
-		if delay = time.Second; healthy {
-			delay *= time.Duration(cmp.Or(p.PeriodSeconds, apijail.DefaultProbePeriodSeconds))
-		}
-	}
-}
-
-// failLiveness restarts an unhealthy command, or stops it under restartPolicy Never. If that
-// cannot be recorded, the next probe tries again.
-func (m *Manager) failLiveness(watching context.Context, name string, cause error) {
-	_, _ = m.loop.Do(watching, targetID(name), func(ctx context.Context) error {
-		if err := watching.Err(); err != nil {
-			return err // the result is for an earlier command
-		}
-		t := m.targets[name]
-		reason := "liveness probe failed: " + cause.Error()
-		if t.rec.Spec.Spec.RestartPolicy == apijail.Never {
-			return t.record(ctx, func(r *Record) { r.Outdated, r.Failed = true, document.Printable(reason) })
-		}
-		t.unhealthy = reason
-		return t.record(ctx, func(r *Record) { r.Outdated = true })
 	})
 }
 
-func (m *Manager) probe(ctx context.Context, r *Record, p *apijail.Probe) error {
-	ctx, cancel := context.WithTimeout(ctx, time.Duration(cmp.Or(p.TimeoutSeconds, apijail.DefaultProbeTimeoutSeconds))*time.Second)
-	defer cancel()
-	link := linkOf("", r)
-	address := func(port int) string { return netip.AddrPortFrom(link.Address.Addr(), uint16(port)).String() }
-	switch {
-	case p.Exec != nil:
-		c := r.command()
-		c.Argv = p.Exec.Command
-		status, err := m.options.Driver.Jails.Exec(ctx, link.Jail, c, command.Streams{Out: io.Discard, Err: io.Discard})
-		if err == nil && status != 0 {
-			err = fmt.Errorf("%s exited with status %d", c.Argv[0], status)
+func (p *prober) watchReadiness(ctx context.Context, w *watch) {
+	p.poll(ctx, w, w.record.Spec.Spec.ReadinessProbe, false, func(err error) {
+		reason := ""
+		if err != nil {
+			reason = "readiness probe failed: " + err.Error()
 		}
-		return err
-	case m.options.Driver.OS == "":
-		return nil // the address of a simulated jail may belong to a real machine
-	case p.HTTPGet != nil:
-		return probeHTTP(ctx, "http://"+address(p.HTTPGet.Port)+p.HTTPGet.Path)
+
+		w.unready.Store(&reason)
+	})
+}
+
+// remaining returns how much of a delay after the command's start is left.
+func (p *prober) remaining(w *watch, delay time.Duration) time.Duration {
+	return min(delay, w.started.Add(delay).Sub(p.options.Now()))
+}
+
+// poll runs a probe, and reports each success and each failure from the threshold on. An unhealthy
+// command is probed every second, to notice its recovery early.
+func (p *prober) poll(ctx context.Context, w *watch, probe *apijail.Probe, healthy bool, report func(error)) {
+	threshold := cmp.Or(probe.FailureThreshold, apijail.DefaultProbeFailureThreshold)
+	period := seconds(cmp.Or(probe.PeriodSeconds, apijail.DefaultProbePeriodSeconds))
+	delay := p.remaining(w, seconds(probe.InitialDelaySeconds))
+	failures := 0
+
+	for wait.Sleep(ctx, delay) == nil {
+		err := p.probe(ctx, w.record, probe)
+		if err == nil {
+			failures = 0
+			healthy = true
+		} else {
+			failures++
+			healthy = healthy && failures < threshold
+		}
+
+		if err == nil || !healthy {
+			report(err)
+		}
+
+		delay = time.Second
+		if healthy {
+			delay = period
+		}
 	}
-	conn, err := new(net.Dialer).DialContext(ctx, "tcp", address(p.TCPSocket.Port))
+}
+
+func seconds(n int) time.Duration { return time.Duration(n) * time.Second }
+
+// failLiveness restarts an unhealthy command, or stops it under restartPolicy Never. If that
+// cannot be recorded, the next probe tries again.
+func (p *prober) failLiveness(watching context.Context, name string, cause error) {
+	_, _ = p.workers.do(watching, name, func(ctx context.Context, w *worker) error {
+		if err := watching.Err(); err != nil {
+			return err // the result is for an earlier command
+		}
+
+		reason := document.Printable("liveness probe failed: " + cause.Error())
+
+		return w.target.save(ctx, w.target.rec.unhealthy(reason))
+	})
+}
+
+func (p *prober) probe(ctx context.Context, record Record, probe *apijail.Probe) error {
+	ctx, cancel := context.WithTimeout(ctx, seconds(cmp.Or(probe.TimeoutSeconds, apijail.DefaultProbeTimeoutSeconds)))
+	defer cancel()
+
+	ip := linkOf("", &record).Address.Addr()
+	address := func(port int) string { return netip.AddrPortFrom(ip, uint16(port)).String() }
+
+	switch {
+	case probe.Exec != nil:
+		return p.probeExec(ctx, record, probe.Exec.Command)
+	case p.options.Driver.OS == "":
+		return nil // the address of a simulated jail may belong to a real machine
+	case probe.HTTPGet != nil:
+		return probeHTTP(ctx, "http://"+address(probe.HTTPGet.Port)+probe.HTTPGet.Path)
+	}
+
+	conn, err := new(net.Dialer).DialContext(ctx, "tcp", address(probe.TCPSocket.Port))
 	if err != nil {
 		return err
 	}
+
 	return conn.Close()
+}
+
+func (p *prober) probeExec(ctx context.Context, record Record, argv []string) error {
+	cmd := record.command()
+	cmd.Argv = argv
+
+	discard := command.Streams{Out: io.Discard, Err: io.Discard}
+	status, err := p.options.Driver.Jails.Exec(ctx, HostName(record.name()), cmd, discard)
+	if err == nil && status != 0 {
+		return fmt.Errorf("%s exited with status %d", argv[0], status)
+	}
+
+	return err
 }
 
 // probeHTTP uses no proxy and follows no redirect, which a jail could point at the host.
@@ -179,13 +226,4 @@ func probeHTTP(ctx context.Context, url string) error {
 		return fmt.Errorf("HTTP status %d", res.StatusCode)
 	}
 	return nil
-}
-
-// sleep waits for d, and reports whether ctx is still active.
-func sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-time.After(d):
-	case <-ctx.Done():
-	}
-	return ctx.Err() == nil
 }

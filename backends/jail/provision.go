@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"time"
 
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/backends/jail/driver"
@@ -23,7 +22,7 @@ const up = "jail"
 func (p *plan) provision() {
 	d, t := p.t.Driver, p.t
 	dataset := t.rootDataset()
-	if !t.rec.Provisioning {
+	if t.rec.Phase != Creating {
 		p.provisioning()
 	}
 	if p.drifts("dataset") {
@@ -53,20 +52,8 @@ func (p *plan) provision() {
 // provisioning records that the declared command has not been started yet.
 func (p *plan) provisioning() {
 	p.try(up, "record that "+p.t.name()+" is being created", nil, func(ctx context.Context) error {
-		return p.t.record(ctx, (*Record).beginProvisioning)
+		return p.t.save(ctx, p.t.rec.in(Creating))
 	}, nil)
-}
-
-func (r *Record) beginProvisioning() { r.Volumes, r.Provisioning = r.existingVolumes(), true }
-
-// existingVolumes returns the volumes that must not be replaced by empty ones.
-func (r *Record) existingVolumes() (names []string) {
-	for _, v := range r.Spec.Spec.Volumes {
-		if v.HostPath == "" && r.had(v.Name) {
-			names = append(names, v.Name)
-		}
-	}
-	return names
 }
 
 // destroy kills all processes of the jail and removes it, if it exists.
@@ -126,13 +113,11 @@ func (p *plan) bringUp(undo bool) {
 		if d.QuotaNotEnforced != "" {
 			_ = t.Store.reserve(ctx) // the next start tries again
 		}
-		t.signalled = time.Time{}
+		t.stopping = stopProgress{}
 		err := d.Jails.Start(ctx, p.host, cmd)
 		started = err == nil
 		if started && !undo {
-			t.mu.Lock()
 			t.history.restarts++
-			t.mu.Unlock()
 		}
 		return err
 	}, nil)
@@ -145,10 +130,10 @@ func (p *plan) provisioned(started *bool) {
 	p.steps = append(p.steps, drift.Step{
 		Field: "record", Text: "record that " + p.t.name() + " was started", Writes: writes("provisioned"),
 		Do: func(ctx context.Context) (bool, error) {
-			if !*started || !p.t.rec.Provisioning {
+			if !*started || p.t.rec.Phase != Creating {
 				return false, nil
 			}
-			return true, p.t.record(ctx, func(r *Record) { r.Provisioning, r.Volumes = false, nil })
+			return true, p.t.save(ctx, p.t.rec.started())
 		},
 	})
 }
@@ -157,37 +142,49 @@ func (p *plan) provisioned(started *bool) {
 // volume before the jail can write to it. Nothing is mounted while the jail exists: its
 // processes could replace the mount point by a symlink that leads out of it.
 func (p *plan) volumes() {
-	d, t := p.t.Driver, p.t
 	for _, v := range p.spec.Volumes {
-		dataset := cmp.Or(v.HostPath, volumeDataset(t.Pool, v.Name))
 		if p.drifts("volumes", v.Name, "size") {
 			p.volumeSize(up, v)
 		}
-		if p.drifts("volumes", v.Name, "mounted") {
-			p.try(up, fmt.Sprintf("mount %s at %s of %s", dataset, v.MountPath, p.host), writes("volumes", v.Name, "mounted"),
-				func(ctx context.Context) error {
-					if !t.rec.had(v.Name) {
-						err := t.record(ctx, func(r *Record) { r.Volumes = append(slices.Clip(r.Volumes), v.Name) })
-						if err != nil {
-							return err
-						}
-					}
-					if err := p.unmount(ctx, v); err != nil {
-						return err
-					}
-					if err := t.checkHostPath(t.rec.Spec, v.HostPath); err != nil {
-						return err
-					}
-					return d.Mounts.Mount(ctx, t.volumePath(v), t.rootPath(), v.MountPath, v.ReadOnly)
-				},
-				func(ctx context.Context) error {
-					if p.stuck {
-						return nil // its command may be running, and needs the volume
-					}
-					return p.unmount(ctx, v)
-				})
+
+		if !p.drifts("volumes", v.Name, "mounted") {
+			continue
+		}
+
+		mount := func(ctx context.Context) error { return p.mount(ctx, v) }
+		undo := func(ctx context.Context) error {
+			if p.stuck {
+				return nil // its command may be running, and needs the volume
+			}
+
+			return p.unmount(ctx, v)
+		}
+
+		source := cmp.Or(v.HostPath, volumeDataset(p.t.Pool, v.Name))
+		text := fmt.Sprintf("mount %s at %s of %s", source, v.MountPath, p.host)
+		p.try(up, text, writes("volumes", v.Name, "mounted"), mount, undo)
+	}
+}
+
+func (p *plan) mount(ctx context.Context, v apijail.Volume) error {
+	t := p.t
+	if v.HostPath == "" && !t.rec.hasUsed(v.Name) {
+		next := t.rec
+		next.UsedVolumes = append(slices.Clip(next.UsedVolumes), v.Name)
+		if err := t.save(ctx, next); err != nil {
+			return err
 		}
 	}
+
+	if err := p.unmount(ctx, v); err != nil {
+		return err
+	}
+
+	if err := t.checkHostPath(t.rec.Spec, v.HostPath); err != nil {
+		return err
+	}
+
+	return t.Driver.Mounts.Mount(ctx, t.volumePath(v), t.rootPath(), v.MountPath, v.ReadOnly)
 }
 
 // volumeSize creates a volume, or sets the quota of an existing one. Neither is ever
@@ -203,7 +200,8 @@ func (p *plan) volumeSize(field string, v apijail.Volume) {
 	p.try(field, "create volume "+dataset, writes(at...), func(ctx context.Context) error {
 		size, _ := v.Size.Bytes() // records are valid
 		return t.Driver.Datasets.Create(ctx, dataset, size, func(dir string) error {
-			return rootfs.CopyDirectory(t.Driver.Datasets.Path(imageDataset(t.Pool, t.rec.imageID())), v.MountPath, dir, t.rec.command().User)
+			image := t.Driver.Datasets.Path(imageDataset(t.Pool, t.rec.imageID()))
+			return rootfs.CopyDirectory(image, v.MountPath, dir, t.rec.command().User)
 		})
 	}, nil)
 }

@@ -87,7 +87,7 @@ func TestProvision_failedStepLeavesNothingButVolumes(t *testing.T) {
 			b.pass(500 * time.Millisecond)
 			b.ok("web")
 			b.running("web", true)
-			if strings.Contains(b.read("web.yaml"), "provisioning") {
+			if strings.Contains(b.read("web.jail.json"), `"phase":"Creating"`) {
 				t.Error("the record still reports that the jail is being created")
 			}
 		})
@@ -115,7 +115,7 @@ func TestProvision_leavesForeignObjectsAlone(t *testing.T) {
 		b.pass(time.Second)
 		b.fails("web", "keel-web is a jail that Keel did not create")
 		b.equal("host", b.contents(), before)
-		b.equal("records", b.records(), []string{"web.yaml"})
+		b.equal("records", b.records(), []string{"web.jail.json"})
 	})
 }
 
@@ -277,7 +277,7 @@ func TestProvision_recordThatCannotBeWrittenDoesNotStopTheJail(t *testing.T) {
 	b.pass(5 * time.Second)
 	b.ok("web")
 	b.equal("starts", b.machine.Starts("keel-web"), 1)
-	if strings.Contains(b.read("web.yaml"), "provisioning") {
+	if strings.Contains(b.read("web.jail.json"), `"phase":"Creating"`) {
 		t.Error("the record still reports that the jail is being created")
 	}
 }
@@ -347,8 +347,8 @@ func TestProvision_afterHalfARollback(t *testing.T) {
 		b := newFixture(t)
 		b.up("web", policy(apijail.Never))
 		want := b.machine.Contents()
-		record := strings.Replace(b.read("web.yaml"), "epair_ordinal: 1", "epair_ordinal: 1\nprovisioning: true", 1)
-		b.do(os.WriteFile(filepath.Join(b.dir, "web.yaml"), []byte(record), 0o600))
+		record := strings.Replace(b.read("web.jail.json"), `"phase":"Started"`, `"phase":"Creating"`, 1)
+		b.do(os.WriteFile(filepath.Join(b.dir, "web.jail.json"), []byte(record), 0o600))
 		b.do(b.machine.MarkExited(t.Context(), "keel-web", 0)) // never started
 		for _, f := range undo[:n] {
 			b.do(f(b))

@@ -1,107 +1,97 @@
 package jail
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/tlspu/keel/api/jailapi"
-	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/backends/jail/image"
 	"github.com/tlspu/keel/core/drift"
 )
 
-// history is the observed history of a jail's command.
-type history struct {
-	driver.Running
-	listErr   error         // why the jail could not be listed
-	lastExit  *jailapi.Exit // nil: none since the Manager was made
-	exitedRun time.Time     // the start of the command that had lastExit
-	observed  time.Time
-	restarts  int
-}
+// maxObservationAge is how long a jail counts as ready after it was last seen running. It allows
+// for three passes that were slow or skipped.
+const maxObservationAge = 4 * interval
 
-// observe records the state of a jail at now.
-func (l *history) observe(j driver.Running, now time.Time, output func() string) {
-	switch {
-	case !exited(j):
-	case !l.exitedRun.Equal(j.Started):
-		l.lastExit, l.exitedRun = &jailapi.Exit{Code: j.Exit}, j.Started
-		if j.Exit == nil || *j.Exit != 0 {
-			l.lastExit.Output = output()
-			if j.OOMKills > 0 {
-				l.lastExit.Reason = jailapi.OOMKilled
-			}
-		}
-		if l.Started.Equal(j.Started) && l.Alive {
-			l.lastExit.At = &now // otherwise the time of the exit is unknown
-		}
-	case l.lastExit.Code == nil && j.Exit != nil: // it became known
-		exit := *l.lastExit
-		exit.Code, l.lastExit = j.Exit, &exit
-	}
-	l.Running, l.observed = j, now
-}
-
-// restarted records a restart by the agent. Unless a liveness probe caused it, the previous
-// command's exit is no longer of interest.
-func (l *history) restarted(unhealthy string) {
-	exit := *cmp.Or(l.lastExit, &jailapi.Exit{})
-	if l.lastExit = nil; unhealthy != "" {
-		l.restarts++
-		exit.Reason, l.lastExit = unhealthy, &exit
-	}
-}
-
-// exited reports whether a jail had a command that has exited.
-func exited(j driver.Running) bool { return !j.Alive && !j.Started.IsZero() }
-
-// A snapshot is the published state of a jail.
+// A snapshot is the published state of a jail. It never changes.
 type snapshot struct {
-	status  jailapi.JailStatus
-	backoff drift.BackoffState
-	record  Record
-	readErr error // why the record cannot be read
+	status   jailapi.JailStatus
+	record   Record
+	readErr  error // why the record cannot be read
+	backoff  drift.BackoffState
+	observed time.Time // when the command was last observed
+	shutdown bool      // the status takes Manager.Shutdown into account
+	watch    *watch    // of the running command, or nil
+}
+
+// unreadable returns the state of a jail whose record cannot be read.
+func unreadable(err error) *snapshot {
+	return &snapshot{status: jailapi.JailStatus{Phase: jailapi.Unknown, LastError: err.Error()}, readErr: err}
 }
 
 // Status returns what is known of every jail since its last run, sorted by name. It never
 // waits for a run or for the host. Do not change what the results point to.
 func (m *Manager) Status() []jailapi.JailStatus {
-	m.mu.Lock()
-	defer m.mu.Unlock()
+	snapshots := m.registry.all()
 	now := m.options.Now()
-	list := make([]jailapi.JailStatus, 0, len(m.snapshots))
-	for _, name := range slices.Sorted(maps.Keys(m.snapshots)) {
-		s := m.snapshots[name]
-		if left := s.backoff.Until.Sub(now); left > 0 && !s.status.Running {
-			retry, delay := int(left/time.Second), int(s.backoff.Delay/time.Second)
-			s.status.Backoff = jailapi.Backoff{RetryIn: &retry, Delay: &delay}
-		}
-		if s.status.Ready && s.record.Spec.Spec.ReadinessProbe != nil {
-			s.status.Message = m.probes.unready(name)
-			s.status.Ready = s.status.Message == ""
-		}
-		list = append(list, s.status)
+	shuttingDown := m.workers.shuttingDown.Load()
+
+	list := make([]jailapi.JailStatus, len(snapshots))
+	for i, s := range snapshots {
+		list[i] = s.statusAt(now, shuttingDown)
+		list[i].ObservedSince = m.since
 	}
+
 	return list
+}
+
+// statusAt adds what changes between two runs to the status.
+func (s *snapshot) statusAt(now time.Time, shuttingDown bool) jailapi.JailStatus {
+	status := s.status
+	if left := s.backoff.Until.Sub(now); left > 0 && !status.Running {
+		status.Backoff = jailapi.Backoff{
+			RetryIn: new(int(left / time.Second)),
+			Delay:   new(int(s.backoff.Delay / time.Second)),
+		}
+	}
+
+	age := now.Sub(s.observed)
+
+	switch {
+	case shuttingDown && !s.shutdown && s.readErr == nil:
+		status.Message = "stopping"
+		status.Progressing = true
+	case !status.Ready:
+	case age > maxObservationAge:
+		status.Message = fmt.Sprintf("its command has not been observed for %s", age.Round(time.Second))
+	case s.record.Spec.Spec.ReadinessProbe != nil:
+		status.Message, _ = s.watch.readiness()
+	}
+
+	status.Ready = status.Ready && status.Message == ""
+
+	return status
 }
 
 // Observed reports whether Status has a result for every jail and every readiness probe. It has
 // none right after a start.
 func (m *Manager) Observed() bool {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	for name, s := range m.snapshots {
-		if s.status.Phase == jailapi.Unknown && s.status.LastError == "" ||
-			s.status.Ready && s.record.Spec.Spec.ReadinessProbe != nil && m.probes.result(name) == nil {
+	for _, s := range m.registry.all() {
+		if s.status.Phase == jailapi.Unknown && s.status.LastError == "" {
 			return false
 		}
+
+		if s.status.Ready && s.record.Spec.Spec.ReadinessProbe != nil {
+			if _, probed := s.watch.readiness(); !probed {
+				return false
+			}
+		}
 	}
+
 	return true
 }
 
@@ -109,157 +99,145 @@ func (m *Manager) Observed() bool {
 // does not manage them.
 func (m *Manager) Unmanaged(ctx context.Context) ([]string, error) {
 	all, err := m.options.Driver.Datasets.List(ctx)
-	m.mu.Lock()
-	defer m.mu.Unlock()
 	strays := slices.DeleteFunc(below(all, rootDataset(m.options.Pool, "")), func(name string) bool {
-		_, known := m.snapshots[name]
+		_, known := m.registry.get(name)
 		return known
 	})
+
 	return strays, err
 }
 
-// snapshot returns the published state of a jail, or the zero value.
-func (m *Manager) snapshot(name string) snapshot {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	return m.snapshots[name]
-}
-
-// records returns all readable records and their replacements, sorted by name.
-func (m *Manager) records() (all []Record) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	for _, name := range slices.Sorted(maps.Keys(m.snapshots)) {
-		all = append(all, m.snapshots[name].record.withNext()...)
+// snapshot returns the state of the jail after its last observation.
+func (t *target) snapshot() *snapshot {
+	return &snapshot{
+		status:   t.status(),
+		record:   t.rec,
+		backoff:  t.backoff,
+		observed: t.history.observed,
+		shutdown: t.run.shutdown,
 	}
-	return all
 }
 
-// jailsWhere returns the sorted names of the jails with a matching record.
-func (m *Manager) jailsWhere(match func(Record) bool) []string {
-	names := []string{}
-	for _, r := range m.records() {
-		if match(r) {
-			names = append(names, r.Spec.Metadata.Name)
-		}
-	}
-	return slices.Compact(names)
-}
-
-// publish publishes a status.
-func (m *Manager) publish(name string, s snapshot) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	s.status.Name, s.status.ObservedSince = name, m.since
-	m.snapshots[name] = s
-}
-
-// unpublish removes the status of a jail without a record.
-func (m *Manager) unpublish(name string) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	delete(m.snapshots, name)
-}
-
-// status returns the state of a jail after its last run.
-func (t *target) status() snapshot {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	spec := &t.rec.Spec.Spec
+func (t *target) status() jailapi.JailStatus {
 	s := jailapi.JailStatus{
-		Record:     jailapi.Record{Spec: t.rec.Spec.Redacted(), Stopped: t.rec.Stopped, EpairOrdinal: t.rec.EpairOrdinal, Deleting: t.rec.Deleting && t.rec.Next == nil},
-		Phase:      t.phase(),
+		Record: jailapi.Record{
+			Spec:     t.rec.Spec.Redacted(),
+			Stopped:  t.rec.Phase == Stopped || (t.rec.Phase == Replacing && t.rec.Next.Phase == Stopped),
+			Deleting: t.rec.Phase == Deleting,
+		},
+		Phase:      t.statusPhase(),
 		Running:    t.history.Alive && t.history.listErr == nil,
 		PID:        t.history.PID,
 		Restarts:   t.history.restarts,
 		LastExit:   t.history.lastExit,
 		Address:    t.link().Address.Addr().String(),
-		Limits:     jailapi.Limits{CPU: spec.Resources.CPU, Memory: spec.Resources.Memory, QuotaNotEnforced: t.Driver.QuotaNotEnforced},
+		Volumes:    t.volumeStatus(),
+		Limits:     t.limitStatus(),
 		OOMKills:   t.history.OOMKills,
 		PullFailed: errors.As(t.lastErr, new(*image.PullError)),
 	}
-	if t.rec.Image != nil {
-		s.ImageDigest = t.rec.Image.Digest
-	}
-	if s.LastExit == nil && t.rec.Finished != nil {
-		s.LastExit = &jailapi.Exit{Code: t.rec.Finished.Code}
-	}
+
 	s.Message, s.Progressing = t.activity()
 	s.Progressing = s.Progressing && t.lastErr == nil
 	s.Ready = s.Phase == jailapi.Running && s.Message == ""
-	if started := t.history.Started; s.Running && !started.IsZero() {
-		s.StartedAt = &started
+
+	if t.rec.Image != nil {
+		s.ImageDigest = t.rec.Image.Digest
 	}
+
+	if s.LastExit == nil && t.rec.Phase == Finished {
+		s.LastExit = &jailapi.Exit{Code: t.rec.ExitCode}
+	}
+
+	if s.Running && !t.history.Started.IsZero() {
+		s.StartedAt = new(t.history.Started)
+	}
+
 	if t.lastErr != nil {
 		s.LastError = strings.Join(strings.Fields(t.lastErr.Error()), " ")
 	}
-	for _, v := range spec.Volumes {
-		f, _ := t.report.At(drift.Path{"volumes", v.Name, "mounted"})
-		s.Volumes = append(s.Volumes, jailapi.MountedState{Name: v.Name, MountPath: v.MountPath, Size: v.Size, Mounted: f.Observed == true})
-	}
-	if f, _ := t.report.At(drift.Path{"resources", "memory"}); f.Verdict == drift.NotCompared {
-		s.Limits.NotEnforced = f.Reason
-	}
-	return snapshot{status: s, backoff: t.backoff, record: t.rec}
+
+	return s
 }
 
-// activity explains why the jail is not ready, and reports whether a requested change is under
-// way. It is called with t.mu held.
+func (t *target) volumeStatus() []jailapi.MountedState {
+	var volumes []jailapi.MountedState
+	for _, v := range t.rec.Spec.Spec.Volumes {
+		mounted, _ := t.report.At(drift.Path{"volumes", v.Name, "mounted"})
+		volumes = append(volumes, jailapi.MountedState{
+			Name:      v.Name,
+			MountPath: v.MountPath,
+			Size:      v.Size,
+			Mounted:   mounted.Observed == true,
+		})
+	}
+
+	return volumes
+}
+
+func (t *target) limitStatus() jailapi.Limits {
+	resources := t.rec.Spec.Spec.Resources
+	limits := jailapi.Limits{CPU: resources.CPU, Memory: resources.Memory, QuotaNotEnforced: t.Driver.QuotaNotEnforced}
+
+	if memory, _ := t.report.At(drift.Path{"resources", "memory"}); memory.Verdict == drift.NotCompared {
+		limits.NotEnforced = memory.Reason
+	}
+
+	return limits
+}
+
+// activity explains why the jail is not ready, and reports whether a requested change is under way.
 func (t *target) activity() (message string, progressing bool) {
 	h := &t.history
+	justStarted := h.Alive && h.observed.Sub(h.Started).Abs() < t.MinReady
+
 	switch {
-	case t.progress != "":
-		return t.progress, true
-	case t.rec.Next != nil && !t.shutdown:
+	case t.run.pulling != "":
+		return t.run.pulling, true
+	case t.rec.Next != nil && !t.run.shutdown:
 		return "recreating", true
 	case t.halted() && h.Root != "":
 		return "stopping", true
-	case t.shutdown:
+	case t.run.shutdown:
 		return "the host is shutting down", false
-	case t.rec.Stopped:
+	case t.rec.Phase == Stopped:
 		return "stopped until keel start", false
-	case t.rec.Failed != "":
-		return t.rec.Failed, false
-	case t.rec.Outdated:
+	case t.rec.Phase == Failed:
+		return t.rec.Reason, false
+	case t.rec.Phase == Restarting:
 		return "restarting", true
-	case t.phase() == jailapi.Pending:
+	case t.statusPhase() == jailapi.Pending:
 		return "", true
-	case h.Alive && t.rec.Spec.Spec.ReadinessProbe == nil && h.observed.Sub(h.Started).Abs() < t.MinReady:
+	case justStarted && t.rec.Spec.Spec.ReadinessProbe == nil:
 		return "starting", false
 	}
+
 	return "", false
 }
 
-// phase is called with t.mu held.
-func (t *target) phase() jailapi.Phase {
+// statusPhase combines the phase of the record with what was observed.
+func (t *target) statusPhase() jailapi.Phase {
+	phase := t.rec.Phase
+	wasObserved := !t.history.observed.IsZero()
+
 	switch {
-	case t.rec.Deleting && t.rec.Next == nil:
+	case phase == Deleting:
 		return jailapi.Deleting
 	case t.history.listErr != nil:
 		return jailapi.Unknown
 	case t.history.Alive:
 		return jailapi.Running
-	case t.halted() && !t.history.observed.IsZero() || t.rec.Finished != nil:
+	case phase == Finished, t.halted() && wasObserved:
 		return jailapi.Stopped
-	case t.lastErr == nil && (t.rec.Outdated || t.rec.Deleting):
-		return jailapi.Pending
-	case exited(t.history.Running) || t.lastErr != nil:
+	case t.lastErr != nil:
 		return jailapi.BackOff
-	case !t.rec.Provisioning:
-		return jailapi.Unknown // it was started once, and this agent has not seen it yet
+	case phase == Restarting, phase == Replacing:
+		return jailapi.Pending
+	case exited(t.history.Running):
+		return jailapi.BackOff
+	case phase == Creating:
+		return jailapi.Pending
 	}
-	return jailapi.Pending
-}
 
-// exitOf returns the value of the field exit.
-func exitOf(code *int) any {
-	if code == nil {
-		return "unknown"
-	}
-	return int64(*code)
-}
-
-// unreadable returns the state of a jail whose record cannot be read.
-func unreadable(err error) snapshot {
-	return snapshot{status: jailapi.JailStatus{Phase: jailapi.Unknown, LastError: fmt.Sprint(err)}, readErr: err}
+	return jailapi.Unknown // it was started once, and this agent has not seen it yet
 }

@@ -45,7 +45,7 @@ func TestStatus_lifecycle(t *testing.T) {
 	}
 	s.PID, s.ObservedSince = 0, time.Time{}
 	b.equal("running", s, jailapi.JailStatus{
-		Name: "web", Record: jailapi.Record{Spec: spec("web", onFailure), EpairOrdinal: 1}, Phase: jailapi.Running, Running: true, StartedAt: &started, Message: "starting",
+		Name: "web", Record: jailapi.Record{Spec: spec("web", onFailure)}, Phase: jailapi.Running, Running: true, StartedAt: &started, Message: "starting",
 		Address: "10.0.60.5", Limits: jailapi.Limits{CPU: "1.5", Memory: "512M"},
 		Volumes: []jailapi.MountedState{{Name: "web-data", MountPath: "/var/db", Size: "8G", Mounted: true}},
 	})

@@ -1,8 +1,6 @@
 package jail
 
 import (
-	"bytes"
-	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -12,195 +10,173 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/tlspu/keel/api/document"
 	apijail "github.com/tlspu/keel/api/jail"
-	"github.com/tlspu/keel/api/jailapi"
-	"github.com/tlspu/keel/backends/jail/image"
 	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/core/statefile"
 )
 
-// A Record is the stored state of a jail. Fields with omitempty may be missing in a file. A
-// later version that gives a field another meaning adds the key version.
-type Record struct {
-	Spec *apijail.Jail `json:"spec" yaml:"spec"`
-	// EpairOrdinal is for earlier versions, which named the jail's link by it.
-	EpairOrdinal int `json:"epair_ordinal" yaml:"epair_ordinal"`
-	// Provisioning is set while the jail is being created and, as far as known, was not
-	// started. Otherwise restartPolicy Never could leave it incomplete.
-	Provisioning bool `json:"provisioning,omitempty" yaml:"provisioning,omitempty"`
-	// Volumes are those that the jail has had, while Provisioning is set. Otherwise it has
-	// had all.
-	Volumes []string `json:"volumes,omitempty" yaml:"volumes,omitempty"`
-	// Ran is how earlier versions recorded Outdated.
-	Ran []string `json:"ran,omitempty" yaml:"ran,omitempty"`
-	// Address is the assigned address, if the spec has none.
-	Address string `json:"address,omitempty" yaml:"address,omitempty"`
-	// Image is what the spec's reference resolved to at apply. It is nil for a base image.
-	Image *image.Image `json:"image,omitempty" yaml:"image,omitempty"`
-	// Instance distinguishes this jail's root from those of deleted jails with the same name.
-	Instance int `json:"instance,omitempty" yaml:"instance,omitempty"`
-	// Outdated is set until a command that must be restarted has been stopped.
-	Outdated bool `json:"outdated,omitempty" yaml:"outdated,omitempty"`
-	// Stopped is set by keel stop.
-	Stopped bool `json:"stopped,omitempty" yaml:"stopped,omitempty"`
-	// Failed is the liveness failure that stopped the jail under restartPolicy Never.
-	Failed string `json:"failed,omitempty" yaml:"failed,omitempty"`
-	// Finished is set once the restart policy leaves the command stopped.
-	Finished *finishedRun `json:"finished,omitempty" yaml:"finished,omitempty"`
-	// HadSecrets is set if an earlier spec had sensitive values, which the output may still contain.
-	HadSecrets bool `json:"had_secrets,omitempty" yaml:"had_secrets,omitempty"`
-	// Next replaces this record after its image is present and this jail is deleted.
-	Next *Record `json:"next,omitempty" yaml:"next,omitempty"`
-	// Deleting is set before anything is deleted.
-	Deleting bool `json:"deleting,omitempty" yaml:"deleting,omitempty"`
-}
-
-type finishedRun struct {
-	Code *int `json:"code,omitempty" yaml:"code,omitempty"` // nil if unknown
-}
-
-// withNext returns the record and its replacement, which both reserve addresses, ports,
-// volumes and images. It returns nothing for an unreadable record.
-func (r Record) withNext() []Record {
-	switch {
-	case r.Spec == nil:
-		return nil
-	case r.Next != nil:
-		return []Record{r, *r.Next}
-	}
-	return []Record{r}
-}
-
-// imageID returns the image's dataset, relative to Keel's parent dataset.
-func (r *Record) imageID() string {
-	if r.Image != nil {
-		return r.Image.ID()
-	}
-	return r.Spec.Spec.Image
-}
-
-func (r *Record) address() string { return cmp.Or(r.Spec.Spec.Network.Address, r.Address) }
-
-// had reports whether a volume of the jail existed once.
-func (r *Record) had(volume string) bool {
-	return !r.Provisioning || slices.Contains(r.Volumes, volume)
-}
-
-// A Store stores records as files <name>.yaml, private and synced, in the top directory
-// of a tree. Only one agent may use it at a time.
+// A Store keeps the records of jails, private and synced, in the top directory of a tree:
+//
+//	NAME.jail.json      the Record of a jail
+//	ROOT.retired.json   the root of a deleted jail, which still has to be destroyed
+//
+// Only one agent may use it at a time. It is safe for concurrent use, but for two calls for one jail.
 type Store struct{ files *host.Tree }
 
 // NewStore returns a Store for a tree.
 func NewStore(files *host.Tree) *Store { return &Store{files} }
 
-const suffix = ".yaml"
+const (
+	recordSuffix  = ".jail.json"
+	retiredSuffix = ".retired.json"
+)
 
-// maxRecordSize is the maximum size of a record in bytes.
-const maxRecordSize = 8 << 20
+// recordFormat is strict, because a jail must not run without a part of its spec.
+func recordFormat() statefile.Format {
+	return statefile.Format{Version: 1, MaxSize: 8 << 20, Strict: true}
+}
+
+// storedRecord is the content of a record's file.
+type storedRecord struct {
+	storedCapability
+	Record
+}
+
+// storedCapability lets an agent tell a field of a later release from a damaged record.
+type storedCapability struct {
+	// Capability is the apijail.CapabilityVersion that the specs in the record need.
+	Capability int `json:"capability"`
+}
+
+// ErrUnreadable is wrapped by the error for a jail whose record cannot be read.
+var ErrUnreadable = errors.New("fix it, or move it away and Keel no longer manages the jail")
 
 // Load returns all records by name, and for each that cannot be read the reason. Keel
 // deletes jails according to records, so nothing is known of a jail without a readable one.
 // Other files are ignored.
 func (s *Store) Load(ctx context.Context) (records map[string]Record, unreadable map[string]error, err error) {
-	files, err := s.files.List("/")
+	names, err := s.list(recordSuffix)
 	if err != nil {
 		return nil, nil, fmt.Errorf("read records: %w", err)
 	}
-	records, unreadable = map[string]Record{}, map[string]error{}
-	for _, file := range files {
-		name, ok := strings.CutSuffix(file, suffix)
-		if !ok || strings.HasPrefix(file, ".") {
-			continue
-		}
+
+	records = map[string]Record{}
+	unreadable = map[string]error{}
+
+	for _, name := range names {
 		if err := ctx.Err(); err != nil {
 			return nil, nil, err
 		}
-		r, err := s.read(name)
+
+		record, err := s.read(name)
 		if err != nil {
 			unreadable[name] = err
 			continue
 		}
-		records[name] = r
+
+		records[name] = record
 	}
+
 	return records, unreadable, nil
 }
 
-// ErrUnreadable is the error for a jail whose record cannot be read.
-var ErrUnreadable = errors.New("fix it, or move it away and Keel no longer manages the jail")
+// list returns the names of the files with a suffix, without it.
+func (s *Store) list(suffix string) ([]string, error) {
+	files, err := s.files.List("/")
 
-// read returns one record. fs.ErrNotExist: there is none.
-func (s *Store) read(name string) (r Record, err error) {
-	file := "/" + name + suffix
-	var data []byte
-	if _, err = s.files.Lstat(file); err == nil {
-		data, err = s.files.Read(file, maxRecordSize)
-		if errors.Is(err, fs.ErrNotExist) {
-			err = errors.New("is a symlink, and its target is missing") // the record is not
+	var names []string
+	for _, file := range files {
+		name, ok := strings.CutSuffix(file, suffix)
+		if ok && !strings.HasPrefix(file, ".") {
+			names = append(names, name)
 		}
 	}
-	if err == nil {
-		r, err = parseRecord(data, name)
-	}
-	if err != nil {
-		return r, fmt.Errorf("record %s: %w: %w", name+suffix, err, ErrUnreadable)
-	}
-	return r, nil
+
+	return names, err
 }
 
-// parseRecord parses the record of the named jail.
-func parseRecord(data []byte, name string) (r Record, err error) {
-	v, err := document.ReadOne(data)
-	if err == nil && v == nil {
-		err = errors.New("is empty")
+// read returns one record. The error wraps fs.ErrNotExist if there is none, and otherwise
+// ErrUnreadable.
+func (s *Store) read(name string) (Record, error) {
+	file := name + recordSuffix
+	if _, err := s.files.Lstat(file); errors.Is(err, fs.ErrNotExist) {
+		return Record{}, err
 	}
-	if version := v.Get("version"); version != nil {
-		return r, fmt.Errorf("a newer version of Keel wrote it (version %s): start that one", document.Quote(version.Text))
+
+	var stored storedRecord
+	err := recordFormat().Load(s.files, file, &stored)
+	if statefile.IsCorrupt(err) {
+		stored.Capability = s.capabilityOf(file)
 	}
-	if err == nil {
-		err = document.Decoder{Secret: bytes.Contains(data, []byte("sensitive"))}.Decode(v, &r).Err()
+
+	switch {
+	case statefile.IsNewer(err):
+		return Record{}, refuse(ErrUnreadable, "record %v; until then the jail is left as it is", err)
+
+	case stored.Capability > apijail.CapabilityVersion:
+		return Record{}, refuse(ErrUnreadable,
+			"record %s was written by a newer Keel (capability version %d, this build has %d): "+
+				"upgrade Keel; until then the jail is left as it is",
+			file, stored.Capability, apijail.CapabilityVersion)
+
+	case statefile.IsMissing(err):
+		return Record{}, fmt.Errorf("record %s: is a symlink, and its target is missing: %w", file, ErrUnreadable)
+
+	case err != nil:
+		return Record{}, fmt.Errorf("record %w: %w", err, ErrUnreadable)
 	}
-	if err != nil {
-		return r, err
+
+	if err := stored.validate(name); err != nil {
+		return Record{}, fmt.Errorf("record %s: %w: %w", file, err, ErrUnreadable)
 	}
-	if r.Spec.Metadata.Name != name {
-		return r, fmt.Errorf("holds the jail %q, which does not match the file name", r.Spec.Metadata.Name)
-	}
-	r.Outdated, r.Ran = r.Outdated || r.Ran != nil, nil
-	for _, one := range r.withNext() {
-		if err := v.Get("spec").Locate(nil, one.Spec.Validate()).Err(); err != nil {
-			return r, err
-		}
-		if apijail.CheckAddress(one.address()) != nil || len(one.command().Argv) == 0 || (one.Image == nil) != apijail.IsBaseImage(one.Spec.Spec.Image) {
-			return r, errors.New("lacks the address, image or command that was resolved at apply")
-		}
-		v = v.Get("next")
-	}
-	return r, nil
+
+	return stored.Record, nil
 }
 
-// Save writes a record and syncs it to disk.
+// capabilityOf returns the capability version of a record that has unknown keys, or 0.
+func (s *Store) capabilityOf(file string) int {
+	lenient := recordFormat()
+	lenient.Strict = false
+
+	var stored storedCapability
+	if lenient.Load(s.files, file, &stored) != nil {
+		return 0
+	}
+
+	return stored.Capability
+}
+
+// Save writes a record and syncs it to disk. It does not replace one of a newer format.
 func (s *Store) Save(ctx context.Context, r *Record) error {
-	name := r.Spec.Metadata.Name
-	data, err := jailapi.Marshal(r, jailapi.YAML)
-	if err != nil {
-		return fmt.Errorf("write record of %s: %w", name, err)
+	stored := storedRecord{Record: *r}
+	for _, one := range r.withNext() {
+		version, _ := one.Spec.Spec.RequiredCapability()
+		stored.Capability = max(stored.Capability, version)
 	}
-	mode := fs.FileMode(0o600)
+
 	write := func() error {
-		_, err := s.files.Put(ctx, "/"+name+suffix, bytes.NewReader(data), host.Attr{Mode: &mode, Private: true})
-		return err
+		return recordFormat().Save(ctx, s.files, r.name()+recordSuffix, stored, host.Attr{Mode: new(fs.FileMode(0o600))})
 	}
-	if err = write(); host.IsNoSpace(err) && (r.Stopped || r.Deleting) {
+
+	err := write()
+
+	mayUseReserve := r.Phase == Stopped || r.Phase.tearsDown()
+	if host.IsNoSpace(err) && mayUseReserve {
 		_, _ = s.files.Remove(reserveFile) // if this fails, so does the write
 		err = write()
 	}
+
 	if err != nil {
-		return fmt.Errorf("write record of %s: %w", name, err)
+		return fmt.Errorf("write record of %s: %w", r.name(), err)
 	}
+
 	return nil
 }
 
-const reserveFile, reserveSize = "/.reserve", 2 << 20
+const (
+	reserveFile = "/.reserve"
+	reserveSize = 2 << 20
+)
 
 // reserve sets space aside, so that a jail that has filled the disk can still be stopped or
 // deleted. The content is random, because the file system may compress it.
@@ -209,39 +185,50 @@ func (s *Store) reserve(ctx context.Context) error {
 	if host.IsMissing(err) {
 		_, err = s.files.Put(ctx, reserveFile, io.LimitReader(rand.Reader, reserveSize), host.Attr{Private: true})
 	}
+
 	return err
 }
 
-// Remove deletes the record of a jail. A missing record is not an error.
+// Remove deletes the record of a jail, unless it has a newer format. A missing record is not an error.
 func (s *Store) Remove(name string) error {
-	if _, err := s.files.Remove("/" + name + suffix); err != nil {
+	if err := recordFormat().Remove(s.files, name+recordSuffix); err != nil {
 		return fmt.Errorf("remove record of %s: %w", name, err)
 	}
+
 	return nil
 }
 
-// retiredSuffix marks the root of a deleted jail that still has to be destroyed.
-const retiredSuffix = ".retired"
+func retiredFormat() statefile.Format { return statefile.Format{Version: 1} }
+
+// retiredRoot is the content of the file that marks a root for the collector.
+type retiredRoot struct {
+	Root string `json:"root"`
+}
 
 func (s *Store) retire(ctx context.Context, root string) error {
-	_, err := s.files.Put(ctx, "/"+root+retiredSuffix, strings.NewReader(""), host.Attr{Private: true})
-	return err
+	return retiredFormat().Save(ctx, s.files, root+retiredSuffix, retiredRoot{Root: root}, host.Attr{})
+}
+
+// checkRetired returns an error unless the mark of a root is understood, so that it may be destroyed.
+func (s *Store) checkRetired(root string) error {
+	var mark retiredRoot
+	if err := retiredFormat().Load(s.files, root+retiredSuffix, &mark); err != nil {
+		return err
+	}
+
+	if mark.Root != root {
+		return fmt.Errorf("%s names the root %q: remove the file", root+retiredSuffix, mark.Root)
+	}
+
+	return nil
 }
 
 func (s *Store) forgetRetired(root string) error {
-	_, err := s.files.Remove("/" + root + retiredSuffix)
-	return err
+	return retiredFormat().Remove(s.files, root+retiredSuffix)
 }
 
-func (s *Store) retired() (roots []string, err error) {
-	files, err := s.files.List("/")
-	for _, file := range files {
-		if root, ok := strings.CutSuffix(file, retiredSuffix); ok && root != "" {
-			roots = append(roots, root)
-		}
-	}
-	return roots, err
-}
+// retired returns the roots that have a mark, readable or not.
+func (s *Store) retired() ([]string, error) { return s.list(retiredSuffix) }
 
 // freeInstance returns the lowest instance of a jail whose root is not retired.
 func (s *Store) freeInstance(name string) (instance int, err error) {
@@ -249,5 +236,6 @@ func (s *Store) freeInstance(name string) (instance int, err error) {
 	for slices.Contains(retired, rootName(name, instance)) {
 		instance++
 	}
+
 	return instance, err
 }

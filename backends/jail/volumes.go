@@ -1,7 +1,6 @@
 package jail
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -25,7 +24,7 @@ func (m *Manager) Volumes(ctx context.Context) ([]jailapi.Volume, error) {
 	volumes := []jailapi.Volume{}
 	for _, name := range below(all, volumeDataset(m.options.Pool, "")) {
 		size := all[volumeDataset(m.options.Pool, name)].Quota
-		volumes = append(volumes, jailapi.Volume{Name: name, Size: size, Jails: m.users(name)})
+		volumes = append(volumes, jailapi.Volume{Name: name, Size: size, Jails: m.registry.volumeUsers(name)})
 	}
 	return volumes, nil
 }
@@ -41,19 +40,12 @@ func below(all map[string]driver.Dataset, parent string) (names []string) {
 	return names
 }
 
-// users returns the jails that declare a volume, sorted. It is safe for concurrent use.
-func (m *Manager) users(volume string) []string {
-	return m.jailsWhere(func(r Record) bool {
-		return slices.ContainsFunc(r.Spec.Spec.Volumes, func(v apijail.Volume) bool { return v.Name == volume && v.HostPath == "" })
-	})
-}
-
 // sharing returns a note for each volume that another jail declares too: a copied document
 // may still have the name of the other's volume.
 func (m *Manager) sharing(j *apijail.Jail) []drift.Outcome {
 	var notes []drift.Outcome
 	for _, v := range j.Spec.Volumes {
-		others := slices.DeleteFunc(m.users(v.Name), func(name string) bool { return name == j.Metadata.Name })
+		others := slices.DeleteFunc(m.registry.volumeUsers(v.Name), func(name string) bool { return name == j.Metadata.Name })
 		if len(others) > 0 && v.HostPath == "" {
 			notes = append(notes, drift.Outcome{Step: drift.Step{
 				Text: fmt.Sprintf("share volume %s with jail %s", v.Name, strings.Join(others, " and jail ")),
@@ -66,32 +58,30 @@ func (m *Manager) sharing(j *apijail.Jail) []drift.Outcome {
 
 // DeleteVolume destroys a volume with its data. ErrNotFound: there is none. ErrBusy: a jail
 // declares it, or may declare it. If ctx is done before, it does nothing; if ctx is done
-// afterwards, the deletion continues, and the error reports it. Run must be running.
+// afterwards, the deletion continues, and the error reports it.
 func (m *Manager) DeleteVolume(ctx context.Context, name string) error {
 	if err := apijail.CheckName(name); err != nil {
 		return noVolume(name)
 	}
-	var called, failed error
-	if !finished(ctx, func(begun func()) {
-		called = m.loop.Call(ctx, func(ctx context.Context) {
-			begun()
-			failed = m.deleteVolume(ctx, name)
-		})
-	}) {
+
+	err := m.tasks.call(ctx, func(ctx context.Context) error { return m.deleteVolume(ctx, name) })
+	if errors.Is(err, errContinues) {
 		return fmt.Errorf("volume %s is still being deleted: see keel get volumes", name)
 	}
-	return cmp.Or(called, failed)
+
+	return err
 }
 
 func (m *Manager) deleteVolume(ctx context.Context, name string) error {
-	if users := m.users(name); len(users) > 0 {
-		return refuse(driver.ErrBusy, "volume %s belongs to the jail %s: delete a jail before its volumes", name, strings.Join(users, " and the jail "))
+	unlock, err := m.admission.lockVolume(name)
+	if err != nil {
+		return err
 	}
-	for _, jail := range slices.Sorted(maps.Keys(m.readErr)) {
-		return fmt.Errorf("volume %s may belong to jail %s: %w: %w", name, jail, m.readErr[jail], driver.ErrBusy)
-	}
-	defer m.host.forget()
-	err := m.options.Driver.Datasets.Destroy(ctx, volumeDataset(m.options.Pool, name))
+	defer unlock()
+
+	err = m.options.Driver.Datasets.Destroy(ctx, volumeDataset(m.options.Pool, name))
+	m.host.forget()
+
 	switch {
 	case errors.Is(err, driver.ErrNotFound):
 		return noVolume(name)
@@ -105,35 +95,4 @@ func (m *Manager) deleteVolume(ctx context.Context, name string) error {
 
 func noVolume(name string) error {
 	return refuse(driver.ErrNotFound, "there is no volume %s: keel get volumes lists them", document.Quote(name))
-}
-
-// checkSpace returns an error if a jail's new volumes exceed the pool's free space. A client is
-// waiting, so query errors are left for the reconcile loop to report.
-func (m *Manager) checkSpace(ctx context.Context, l *listing, j *apijail.Jail) error {
-	if l.datasets.err != nil {
-		return nil
-	}
-	var sizes []int64
-	for _, v := range j.Spec.Volumes {
-		if _, there := l.datasets.value[volumeDataset(m.options.Pool, v.Name)]; !there && v.HostPath == "" {
-			size, _ := v.Size.Bytes() // valid, as a caller checked
-			sizes = append(sizes, size)
-		}
-	}
-	if len(sizes) == 0 {
-		return nil
-	}
-	free, err := m.options.Driver.Datasets.Free(ctx)
-	if err != nil {
-		return nil
-	}
-	requested := 0.0
-	for _, size := range sizes {
-		requested += float64(size)
-	}
-	if requested <= float64(free) {
-		return nil
-	}
-	return refuse(driver.ErrNoSpace, "spec.volumes: new volumes need %.1fG, and pool %s has %.1fG free: declare smaller ones, or free space",
-		requested/(1<<30), m.options.Pool, float64(free)/(1<<30))
 }

@@ -1,9 +1,7 @@
 package jail
 
 import (
-	"bytes"
 	"cmp"
-	"encoding/json"
 	"fmt"
 	"net/netip"
 	"os"
@@ -17,7 +15,7 @@ import (
 )
 
 // command combines the spec with the image's defaults, by the rules of a Kubernetes container.
-func (r *Record) command() driver.Command {
+func (r Record) command() driver.Command {
 	spec, img := &r.Spec.Spec, cmp.Or(r.Image, &image.Image{})
 	c := driver.Command{User: cmp.Or(spec.User, img.User), Dir: cmp.Or(spec.WorkingDir, img.WorkingDir), Env: slices.Clone(img.Env), StopSignal: img.StopSignal}
 	switch {
@@ -32,13 +30,6 @@ func (r *Record) command() driver.Command {
 		c.Env = append(c.Env, e.Name+"="+e.Value)
 	}
 	return c
-}
-
-// sameJSON compares two values, treating empty and omitted fields alike.
-func sameJSON(a, b any) bool {
-	x, errA := json.Marshal(a)
-	y, errB := json.Marshal(b)
-	return errA == nil && errB == nil && bytes.Equal(x, y)
 }
 
 // config returns what the driver needs to create the jail.
@@ -101,10 +92,10 @@ func resolvConf(dns *apijail.DNSConfig, hostFiles []string) (string, error) {
 }
 
 // Command returns the user, environment and directory of a jail's command, for running
-// another program like it. It is safe for concurrent use.
+// another program like it.
 func (m *Manager) Command(name string, argv []string) (c driver.Command) {
-	if r := m.snapshot(name).record; r.Spec != nil {
-		c = r.command()
+	if current, _ := m.registry.get(name); current.record.Spec != nil {
+		c = current.record.command()
 	}
 	c.Argv = argv
 	return c

@@ -334,8 +334,6 @@ components:
             properties:
                 deleting:
                     type: boolean
-                epair_ordinal:
-                    type: integer
                 spec:
                     $ref: jail.schema.json
                 stopped:
@@ -343,7 +341,6 @@ components:
                     type: boolean
             required:
                 - deleting
-                - epair_ordinal
             type: object
         Step:
             description: A Step is one action of the agent. Result is as in the output of keel apply.

@@ -149,7 +149,7 @@ func TestJails_agentKilled(t *testing.T) {
 			h.start()
 		}
 	}
-	record := func(i int) string { return fmt.Sprintf("state/j%d.yaml", i) }
+	record := func(i int) string { return fmt.Sprintf("state/j%d.jail.json", i) }
 	interrupted([]string{"apply", "-f", "jails"}, func(i int) bool { return h.has(record(i)) })
 	h.ends(0, "apply", "-f", "jails", "--wait")
 	h.ends(0, "diff", "-f", "jails")

@@ -32,6 +32,7 @@ import (
 	"github.com/tlspu/keel/core/pki"
 	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/core/report"
+	"github.com/tlspu/keel/core/wait"
 )
 
 // An agent manages the jails of one host.
@@ -51,7 +52,7 @@ type agent struct {
 	member       *member.Member // nil on a standalone host
 	nodeListener net.Listener
 
-	lastErr map[string]string // last error or wait by target; only for the loop's goroutine
+	lastErr map[string]string // last error or wait by target; only for report
 }
 
 // open takes the state directory and opens all addresses. Call run after it.
@@ -134,7 +135,7 @@ func (a *agent) openHost(ctx context.Context, s settings) error {
 		return fmt.Errorf("state-dir: %w", err)
 	}
 	a.close = append(a.close, unlock, func() { _ = state.Close() }) // writes were synced
-	if a.runs, err = supervisor.Open(dir + "/run"); err != nil {
+	if a.runs, err = supervisor.Open(ctx, dir+"/run"); err != nil {
 		return fmt.Errorf("state-dir: %w", err)
 	}
 	a.close = append(a.close, func() { _ = a.runs.Close() })
@@ -199,7 +200,7 @@ func (a *agent) openImages(s settings, dir string) error {
 // begin records that the agent works, and whether the host responds.
 func (a *agent) begin() {
 	now := a.env.Now()
-	a.health.Heartbeat(now, jail.Deadline+time.Minute)
+	a.health.Heartbeat(now, time.Minute)
 	a.metrics.checked.Set(float64(now.Unix()))
 	var unknown error
 	for _, s := range a.manager.Status() {
@@ -260,7 +261,7 @@ func hostID(root string) (string, error) {
 	return os.Hostname()
 }
 
-// rotateInterval is the time between two inspects the output of jails.
+// rotateInterval is the time between two checks of the output of jails.
 const rotateInterval = 5 * time.Second
 
 // run manages the jails and serves requests until ctx is done.
@@ -279,7 +280,7 @@ func (a *agent) run(ctx context.Context) error {
 	err := a.server.Run(running, func(ctx context.Context) error {
 		defer stop()
 		a.log.Info("agent started")
-		if strays, _ := a.manager.Unmanaged(ctx); len(strays) > 0 { // the loop reports the error
+		if strays, _ := a.manager.Unmanaged(ctx); len(strays) > 0 { // the workers report the error
 			a.log.Warn("there are jails without a record, which Keel does not manage: check state-dir, or apply them again", "jails", strays)
 		}
 		_ = a.manager.Run(ctx) // returns only when ctx is cancelled
@@ -293,15 +294,8 @@ func (a *agent) run(ctx context.Context) error {
 
 // trim limits the output of jails until ctx is done.
 func (a *agent) trim(ctx context.Context) {
-	tick := time.NewTicker(rotateInterval)
-	defer tick.Stop()
 	lastErr := ""
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-tick.C:
-		}
+	for wait.Sleep(ctx, rotateInterval) == nil {
 		text := report.OneLine(a.runs.Trim(ctx))
 		if text != lastErr && text != "" && ctx.Err() == nil {
 			a.log.Warn("cannot rotate jail logs", "err", text)
@@ -318,16 +312,19 @@ func (a *agent) report(r drift.Result) {
 			log.Info("changed", "step", o.Step.Text)
 		}
 	}
-	lastErr, wait := report.OneLine(r.Err), (*drift.Wait)(nil)
-	if errors.As(r.Err, &wait) {
-		lastErr = wait.Reason
+
+	lastErr := report.OneLine(r.Err)
+	waiting, isWait := errors.AsType[*drift.Wait](r.Err)
+	if isWait {
+		lastErr = waiting.Reason
 	}
+
 	before := a.lastErr[r.Target]
 	switch {
 	case errors.Is(r.Err, context.Canceled):
 		return
 	case lastErr == before:
-	case wait != nil:
+	case isWait:
 		log.Info("waiting", "reason", lastErr)
 	case lastErr != "":
 		log.Error("run failed", "err", lastErr)

@@ -261,7 +261,7 @@ func TestRun_otherStateDirectory(t *testing.T) {
 	if strings.Contains(log.String(), "without a record") {
 		t.Errorf("log: %s", &log)
 	}
-	s.must(os.Remove(filepath.Join(s.settings.StateDir, "web.yaml")))
+	s.must(os.Remove(filepath.Join(s.settings.StateDir, "web.jail.json")))
 	again()
 	if !strings.Contains(log.String(), "there are jails without a record") || !strings.Contains(log.String(), "jails=[web]") {
 		t.Errorf("log: %s", &log)

@@ -21,6 +21,7 @@ import (
 	"github.com/tlspu/keel/backends/jail/member"
 	"github.com/tlspu/keel/backends/jail/supervisor"
 	"github.com/tlspu/keel/core/drift"
+	"github.com/tlspu/keel/core/wait"
 )
 
 // An api serves the node API.
@@ -235,7 +236,7 @@ func unlessBusy(ctx context.Context, err error) error {
 	case errors.Is(err, drift.ErrStopped):
 		why = "shutting down"
 	case errors.Is(err, context.DeadlineExceeded) && ctx.Err() != nil:
-		why = "busy with other jails"
+		why = "busy with this jail"
 	default:
 		return err
 	}
@@ -284,7 +285,12 @@ func (a *api) remove(ctx context.Context, r request) (int, any, error) {
 	if err != nil {
 		return 0, nil, unlessBusy(ctx, err)
 	}
-	for wait := (*drift.Wait)(nil); errors.As(res.Err, &wait) && sleep(ctx, wait.Until.Sub(a.now())); {
+	for {
+		waiting, ok := errors.AsType[*drift.Wait](res.Err)
+		if !ok || wait.Sleep(ctx, waiting.Until.Sub(a.now())) != nil {
+			break
+		}
+
 		if res, err = a.manager.Continue(ctx, r.name); err != nil {
 			res.Err = err // its status reports whether it is gone
 		}
@@ -293,18 +299,6 @@ func (a *api) remove(ctx context.Context, r request) (int, any, error) {
 		return http.StatusAccepted, now, nil
 	}
 	return http.StatusOK, struct{}{}, nil
-}
-
-// sleep waits, and reports whether ctx is still active.
-func sleep(ctx context.Context, d time.Duration) bool {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-		return true
-	case <-ctx.Done():
-		return false
-	}
 }
 
 func (a *api) diff(ctx context.Context, r request) (int, any, error) {

@@ -168,7 +168,7 @@ func TestAPI_fullPool(t *testing.T) {
 // A document that cannot be stored is an error, and nothing is started.
 func TestAPI_unwritable(t *testing.T) {
 	b := newAPIFixture(t, true)
-	b.must(os.MkdirAll(b.dir+"/web.yaml/full", 0o700))
+	b.must(os.MkdirAll(b.dir+"/web.jail.json/full", 0o700))
 	b.gives(jailapi.PutJail, "web", doc("web", 5), 500, "write record of web: ")
 	b.gives(jailapi.GetJail, "web", "", 404, "")
 	b.gives(jailapi.PutJail, "db", doc("db", 5), 200, "")
@@ -254,7 +254,8 @@ func TestAPI_slowHost(t *testing.T) {
 	b.gives(jailapi.PutJail, "web", doc("web", 5), 202, "phase: Pending")
 	<-b.gate.began
 	b.gives(jailapi.GetJail, "web", "", 200, "phase: Pending")
-	b.gives(jailapi.PutJail, "db", doc("db", 6), 503, "busy with other jails, and has changed nothing")
+	b.gives(jailapi.PutJail, "web", doc("web", 7), 503, "busy with this jail, and has changed nothing")
+	b.gives(jailapi.PutJail, "other", doc("other", 8), 202, "phase: Pending")
 	b.gives(jailapi.DeleteJail, "web", "", 503, "busy")
 	b.gives(jailapi.DiffJail, "db", doc("db", 6), 200, "would change")
 	opened()

@@ -71,7 +71,7 @@ func TestCrash_delete(t *testing.T) {
 			return requestOnce(t, dir, "DELETE /jails/web", "", hook)
 		},
 		Check: func(t testing.TB, dir string) {
-			left, err := filepath.Glob(dir + "/state/*.yaml")
+			left, err := filepath.Glob(dir + "/state/*.jail.json")
 			if err != nil || len(left) > 0 {
 				t.Errorf("records %v, %v", left, err)
 			}

@@ -46,7 +46,7 @@ func (a *agent) openProxy(ctx context.Context, stateDir string) (member.Proxy, e
 	if err := cmp.Or(err, makeDir(stateDir+proxyDir)); err != nil {
 		return nil, err
 	}
-	runs, err := supervisor.Open(stateDir + proxyDir)
+	runs, err := supervisor.Open(ctx, stateDir + proxyDir)
 	if err != nil {
 		return nil, err
 	}

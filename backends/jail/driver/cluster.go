@@ -8,10 +8,11 @@ import (
 
 // Cluster is the network that a host needs as a node of a cluster.
 type Cluster struct {
-	Jails, Services netip.Prefix                // the ranges of the whole cluster
-	Subnet          netip.Prefix                // this node's part of Jails
-	Routes          map[netip.Prefix]netip.Addr // to the other nodes
-	VIPs            []netip.Addr
+	Jails    netip.Prefix                `json:"jails"`    // the range of the whole cluster
+	Services netip.Prefix                `json:"services"` // the range of the virtual IPs
+	Subnet   netip.Prefix                `json:"subnet"`   // this node's part of Jails
+	Routes   map[netip.Prefix]netip.Addr `json:"routes"`   // to the other nodes
+	VIPs     []netip.Addr                `json:"vips"`
 }
 
 // AliasChanges compares the virtual IPs with the addresses of the bridge.

@@ -33,6 +33,9 @@ var (
 // A Driver provides jails on one operating system. Every call has its own deadline, may
 // be repeated, and may be interrupted by a crash: a listing shows what was done. A
 // listing is complete or an error.
+//
+// Calls for different jails and datasets may be concurrent, also with listings. The caller makes
+// only one call at a time of Network and ConfigureCluster, and only one of Mounts.Mount.
 type Driver struct {
 	// OS is the operating system that images must be built for. It is empty for a
 	// simulation, which has no files and no real network.
@@ -137,9 +140,9 @@ type Running struct {
 
 // Limits of a whole jail; 0 means none.
 type Limits struct {
-	CPU    int64 // percent of one core
-	Memory int64 // bytes
-	PIDs   int64
+	CPU    int64 `json:"cpu"`    // percent of one core
+	Memory int64 `json:"memory"` // bytes
+	PIDs   int64 `json:"pids"`
 }
 
 // Datasets manages root file systems and volumes.
@@ -172,6 +175,9 @@ type Datasets interface {
 type Dataset struct {
 	Quota  int64  // in bytes; 0: none
 	Origin string // the image that it is a clone of; empty: none
+
+	// Unknown, if set, is why the properties of this dataset could not be read.
+	Unknown string
 }
 
 // Mounts mounts volumes in jails.
@@ -197,7 +203,10 @@ type Mounts interface {
 }
 
 // Mounted is one mount of the host.
-type Mounted struct{ Source, Target string }
+type Mounted struct {
+	Source string `json:"source"`
+	Target string `json:"target"`
+}
 
 // Network connects jails to bridges.
 type Network interface {
@@ -238,12 +247,12 @@ type Net struct {
 type Link struct {
 	// Name is the beginning of both interfaces' names, at most 14 characters long. A
 	// driver adds one character for each end.
-	Name    string
-	Jail    string // its owner, also after that jail is gone
-	Bridge  string // empty: not attached
-	Address netip.Prefix
-	Gateway netip.Prefix
-	MACs    [2]MAC // on the host, in the jail
+	Name    string       `json:"name"`
+	Jail    string       `json:"jail"`   // its owner, also after that jail is gone
+	Bridge  string       `json:"bridge"` // empty: not attached
+	Address netip.Prefix `json:"address"`
+	Gateway netip.Prefix `json:"gateway"`
+	MACs    [2]MAC       `json:"macs"` // on the host, in the jail
 }
 
 // A MAC is the hardware address of an interface.

@@ -5,11 +5,8 @@
 package image
 
 import (
-	"bytes"
 	"cmp"
 	"context"
-	"encoding/json"
-	"errors"
 	"fmt"
 	"maps"
 	"net/http"
@@ -27,18 +24,19 @@ import (
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/report"
+	"github.com/tlspu/keel/core/statefile"
 )
 
 // An Image is an OCI image for this host's platform, with the defaults of its configuration.
 type Image struct {
-	Digest     string   `json:"digest" yaml:"digest"`
-	Repository string   `json:"repository,omitempty" yaml:"repository,omitempty"` // empty for an imported image
-	Entrypoint []string `json:"entrypoint,omitempty" yaml:"entrypoint,omitempty"`
-	Cmd        []string `json:"cmd,omitempty" yaml:"cmd,omitempty"`
-	Env        []string `json:"env,omitempty" yaml:"env,omitempty"`
-	User       string   `json:"user,omitempty" yaml:"user,omitempty"`
-	WorkingDir string   `json:"workingDir,omitempty" yaml:"workingDir,omitempty"`
-	StopSignal string   `json:"stopSignal,omitempty" yaml:"stopSignal,omitempty"`
+	Digest     string   `json:"digest"`
+	Repository string   `json:"repository,omitempty"` // empty for an imported image
+	Entrypoint []string `json:"entrypoint,omitempty"`
+	Cmd        []string `json:"cmd,omitempty"`
+	Env        []string `json:"env,omitempty"`
+	User       string   `json:"user,omitempty"`
+	WorkingDir string   `json:"workingDir,omitempty"`
+	StopSignal string   `json:"stopSignal,omitempty"`
 }
 
 // ID returns the name of the image's dataset, relative to Keel's parent dataset. The ID of
@@ -71,25 +69,50 @@ type Store struct {
 
 const indexFile = "/index.json"
 
+// index is the content of indexFile.
+type index struct {
+	Names map[string]*Image `json:"names"` // by canonical reference
+}
+
+func indexFormat() statefile.Format { return statefile.Format{Version: 1, MaxSize: 256 << 20} }
+
 // Open loads the name index and removes the temporary files of interrupted imports.
 func Open(o Options) (*Store, error) {
 	transport, err := newTransport(o)
 	if err != nil {
 		return nil, err
 	}
-	if err := errors.Join(os.RemoveAll(o.Dir+"/tmp"), os.MkdirAll(o.Dir+"/tmp", 0o700)); err != nil {
+
+	var stored index
+	err = indexFormat().LoadFile(o.Dir+indexFile, &stored)
+	if statefile.IsCorrupt(err) {
+		return nil, fmt.Errorf("%w: remove the file to forget the image names; jails are not affected", err)
+	}
+	if err != nil && !statefile.IsMissing(err) {
 		return nil, err
 	}
-	s := &Store{o: o, transport: transport, slots: make(chan struct{}, 2), names: map[string]*Image{}, pulls: map[string]*pull{}}
-	data, err := os.ReadFile(o.Dir + indexFile)
-	if err == nil {
-		err = json.Unmarshal(data, &s.names)
+
+	if err := os.RemoveAll(o.Dir + "/tmp"); err != nil {
+		return nil, err
 	}
-	if err != nil && !host.IsMissing(err) {
-		return nil, fmt.Errorf("read %s: %w: remove the file to forget the image names; jails are not affected", o.Dir+indexFile, err)
+
+	if err := os.MkdirAll(o.Dir+"/tmp", 0o700); err != nil {
+		return nil, err
 	}
-	s.files, err = host.OpenTree(o.Dir)
-	return s, err
+
+	files, err := host.OpenTree(o.Dir)
+	if err != nil {
+		return nil, err
+	}
+
+	return &Store{
+		o:         o,
+		files:     files,
+		transport: transport,
+		slots:     make(chan struct{}, 2),
+		names:     stored.Names,
+		pulls:     map[string]*pull{},
+	}, nil
 }
 
 // Close cancels all pulls and waits for them.
@@ -127,14 +150,14 @@ func (s *Store) updateIndex(ctx context.Context, change func(map[string]*Image))
 	next := map[string]*Image{}
 	maps.Copy(next, s.names)
 	change(next)
-	data, err := json.Marshal(next)
-	if err == nil {
-		_, err = s.files.Put(ctx, indexFile, bytes.NewReader(data), host.Attr{Private: true})
+
+	if err := indexFormat().Save(ctx, s.files, indexFile, index{Names: next}, host.Attr{}); err != nil {
+		return err
 	}
-	if err == nil {
-		s.names = next
-	}
-	return err
+
+	s.names = next
+
+	return nil
 }
 
 func (s *Store) tag(ctx context.Context, ref string, img *Image) error {

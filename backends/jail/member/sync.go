@@ -58,7 +58,7 @@ func (m *Member) converge(ctx context.Context, assigned, applied map[string]clus
 	for _, s := range m.Manager.Status() {
 		existing[s.Name] = s
 		if _, keep := assigned[s.Name]; !keep && m.Owns(s) && !s.Record.Deleting {
-			if _, err := m.Manager.Delete(ctx, s.Name); err != nil {
+			if err := m.Manager.SubmitDelete(ctx, s.Name); err != nil {
 				errs[s.Name] = report.OneLine(err)
 			}
 		}
@@ -72,7 +72,7 @@ func (m *Member) converge(ctx context.Context, assigned, applied map[string]clus
 		j.Metadata.Labels = map[string]string{}
 		maps.Copy(j.Metadata.Labels, a.Jail.Metadata.Labels)
 		j.Metadata.Labels[clusterapi.ClusterLabel], j.Metadata.Labels[clusterapi.GenerationLabel] = m.cluster, strconv.FormatUint(a.Generation, 10)
-		if _, err := m.Manager.Apply(ctx, &j, a.Recreate && old != nil && apijail.Transition(old, &j) != nil); err != nil {
+		if err := m.Manager.Submit(ctx, &j, a.Recreate && old != nil && apijail.Transition(old, &j) != nil); err != nil {
 			errs[name] = report.OneLine(err)
 		} else {
 			applied[name] = a

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/core/wait"
 )
 
 // maxOutput is the size in bytes from which Trim cuts the output of a jail, and the size of
@@ -28,7 +29,7 @@ func (r *Supervisor) Print(name, line string) error {
 // Trim cuts the output of all jails. Call it regularly: commands write to files, which grow
 // until then. On a full disk, older output is dropped.
 func (r *Supervisor) Trim(ctx context.Context) error {
-	names, err := r.files.List("/")
+	names, err := r.jails()
 	if err != nil {
 		return err
 	}
@@ -64,18 +65,14 @@ func (r *Supervisor) CopyOutput(ctx context.Context, name string, w io.Writer, t
 	if err != nil {
 		return err
 	}
-	poll := time.NewTicker(250 * time.Millisecond)
-	defer poll.Stop()
 	for offset := start; ; {
 		next, err := r.copy(ctx, w, file, offset)
 		if err != nil || !follow {
 			return err
 		}
 		offset = next
-		select {
-		case <-poll.C:
-		case <-ctx.Done():
-			return nil
+		if wait.Sleep(ctx, 250*time.Millisecond) != nil {
+			return nil //nolint:nilerr // the client has stopped following
 		}
 	}
 }

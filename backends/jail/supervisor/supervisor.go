@@ -9,10 +9,13 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"slices"
 	"strconv"
 	"time"
 
 	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/core/statefile"
+	"github.com/tlspu/keel/core/wait"
 )
 
 //go:embed supervise.sh
@@ -29,14 +32,48 @@ type Supervisor struct {
 	files *host.Tree
 }
 
+// layoutFile holds the version of the directory's layout, because symlinks and output cannot have one.
+const layoutFile = "layout.json"
+
+func layoutFormat() statefile.Format { return statefile.Format{Version: 1} }
+
 // Open returns a Supervisor for an existing directory that only the agent can access. The
-// path must be absolute.
-func Open(path string) (*Supervisor, error) {
+// path must be absolute. It refuses a directory that a later release has used.
+func Open(ctx context.Context, path string) (*Supervisor, error) {
+	if err := checkLayout(ctx, path+"/"+layoutFile); err != nil {
+		return nil, err
+	}
+
 	files, err := host.OpenTree(path)
 	if err != nil {
 		return nil, err
 	}
-	return &Supervisor{path, files}, nil
+
+	return &Supervisor{path: path, files: files}, nil
+}
+
+// checkLayout checks the version of the layout, and records it in a new directory.
+func checkLayout(ctx context.Context, file string) error {
+	var layout struct{}
+
+	err := layoutFormat().LoadFile(file, &layout)
+	if !statefile.IsMissing(err) && !statefile.IsCorrupt(err) {
+		return err
+	}
+
+	err = layoutFormat().SaveFile(ctx, file, layout)
+	if host.IsNoSpace(err) {
+		return nil // the agent must start, so that an operator can delete the jail that has filled the disk
+	}
+
+	return err
+}
+
+// jails returns the names of the jails that have a directory.
+func (r *Supervisor) jails() ([]string, error) {
+	names, err := r.files.List("/")
+
+	return slices.DeleteFunc(names, func(name string) bool { return name == layoutFile }), err
 }
 
 // Close closes the directory. The commands go on.
@@ -53,7 +90,7 @@ type Run struct {
 
 // List returns the last command of each jail that had one.
 func (r *Supervisor) List() (map[string]Run, error) {
-	names, err := r.files.List("/")
+	names, err := r.jails()
 	if err != nil {
 		return nil, err
 	}
@@ -129,23 +166,20 @@ func (r *Supervisor) Start(ctx context.Context, name string, argv []string, deta
 	if err := detach(ctx, append(parent, argv...)); err != nil {
 		return err
 	}
-	poll := time.NewTicker(5 * time.Millisecond)
-	defer poll.Stop()
-	for {
-		switch run, err := r.Last(name); {
-		case err != nil:
-			return err
-		case run.PID != 0:
-			return nil
-		case run.Exit != nil:
-			return fmt.Errorf("its process ID could not be recorded: see the end of %s/%s/output", r.path, name)
+
+	err := wait.Poll{Interval: 5 * time.Millisecond}.Until(ctx, func() (bool, error) {
+		run, err := r.Last(name)
+		if err == nil && run.PID == 0 && run.Exit != nil {
+			err = fmt.Errorf("its process ID could not be recorded: see the end of %s/%s/output", r.path, name)
 		}
-		select {
-		case <-poll.C:
-		case <-ctx.Done():
-			return fmt.Errorf("wait for its process ID: %w", ctx.Err())
-		}
+
+		return run.PID != 0, err
+	})
+	if err != nil && errors.Is(err, ctx.Err()) {
+		return fmt.Errorf("wait for its process ID: %w", err)
 	}
+
+	return err
 }
 
 // Clear removes the record of the last command, but not its output.

@@ -29,7 +29,7 @@ type fixture struct {
 
 func open(t testing.TB, dir string) fixture {
 	t.Helper()
-	r, err := supervisor.Open(dir)
+	r, err := supervisor.Open(t.Context(), dir)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -146,7 +146,7 @@ func TestRuns_exitStatus(t *testing.T) {
 	}
 	s.must(s.Forget("a"))
 	s.must(s.Forget("a"))
-	if entries, err := os.ReadDir(s.dir); err != nil || len(entries) > 0 {
+	if entries, err := os.ReadDir(s.dir); err != nil || len(entries) != 1 || entries[0].Name() != "layout.json" {
 		t.Errorf("left: %v, %v", entries, err)
 	}
 }
@@ -211,7 +211,7 @@ const starterEnv = "KEEL_TEST_STARTER"
 
 func TestRuns_starterIsKilled(t *testing.T) {
 	if dir := os.Getenv(starterEnv); dir != "" {
-		r, err := supervisor.Open(dir)
+		r, err := supervisor.Open(t.Context(), dir)
 		if err == nil {
 			err = r.Start(t.Context(), "a", []string{"/bin/sh", "-c", "echo one; while [ ! -e " + dir + "/go ]; do sleep 0.01; done; echo two; exit 3"}, detach)
 		}

@@ -112,7 +112,7 @@ func (h *fakeHost) contents() []string {
 // TestDriver_killedAtEveryCommand: whenever the agent is killed, the next one finishes the
 // work. Nothing is there twice, and nothing is left.
 func TestDriver_killedAtEveryCommand(t *testing.T) {
-	sleep := wait(t)
+	sleep := blockingCommand(t)
 	work := func(t *testing.T, h *fakeHost, f func(context.Context, driver.Driver, []string) error) []string {
 		t.Helper()
 		if err := f(t.Context(), New(h.options()), sleep); err != nil {

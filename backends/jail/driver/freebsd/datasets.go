@@ -126,7 +126,8 @@ func quotaOf(bytes int64) string {
 
 // createParent creates the parent of a dataset.
 func (d datasets) createParent(ctx context.Context, name string) error {
-	if _, err := d.do(ctx, zfsPath, "create", "-p", path.Dir(name)); err != nil {
+	// Another jail may be creating the same parent.
+	if _, err := d.do(ctx, zfsPath, "create", "-p", path.Dir(name)); unless(err, datasetExists) != nil {
 		return err
 	}
 	return d.hideParent(d.Path(name))

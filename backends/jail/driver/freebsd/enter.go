@@ -2,7 +2,6 @@ package freebsd
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"os"
 	"os/signal"
@@ -14,19 +13,22 @@ import (
 // environment may be secret. jexec(8) is not an option: it would have to run on the host
 // with the image's environment, including LD_PRELOAD, and it rejects numeric users.
 type processSpec struct {
-	JailID     int
-	Argv, Env  []string
-	Dir        string
-	UID, GID   int
-	Groups     []int
-	StopSignal string
+	JailID     int      `json:"jailID"`
+	Argv       []string `json:"argv"`
+	Env        []string `json:"env"`
+	Dir        string   `json:"dir"`
+	UID        int      `json:"uid"`
+	GID        int      `json:"gid"`
+	Groups     []int    `json:"groups"`
+	StopSignal string   `json:"stopSignal"`
 }
 
 func readProcessSpec(file string) (p processSpec, err error) {
-	data, err := os.ReadFile(file)
-	if err == nil && (json.Unmarshal(data, &p) != nil || len(p.Argv) == 0) {
+	err = stateFormat().LoadFile(file, &p)
+	if err == nil && len(p.Argv) == 0 {
 		err = fmt.Errorf("%s does not describe a process", file)
 	}
+
 	return p, err
 }
 

@@ -88,7 +88,7 @@ func newFakeHost(t testing.TB) *fakeHost {
 	h.devfs = map[string]string{"1": "100 hide\n", "4": "100 include 1\n200 include 2\n"}
 	h.pf = map[string]string{"-s info": "Status: Enabled", "-s nat": `rdr-anchor "keel-ingress" all`}
 	var err error
-	if h.runs, err = supervisor.Open(h.own + "/runs"); err != nil {
+	if h.runs, err = supervisor.Open(t.Context(), h.own+"/runs"); err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {

@@ -2,7 +2,6 @@ package freebsd
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"os"
@@ -13,18 +12,22 @@ import (
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/backends/jail/rootfs"
 	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/core/statefile"
 )
 
 // jailDir returns the private directory for a jail's files and process specs.
 func (m *system) jailDir(name string) string { return m.Dir + "/jails/" + name }
 
-// writeJSON atomically writes a private file.
-func writeJSON(ctx context.Context, file string, value any) error {
-	data, err := json.Marshal(value)
-	if err != nil {
+// stateFormat is the format of the driver's own files: processSpec and redirects.
+func stateFormat() statefile.Format { return statefile.Format{Version: 1, MaxSize: 16 << 20} }
+
+// saveState atomically writes a private file, and creates its directory.
+func saveState(ctx context.Context, file string, record any) error {
+	if err := os.MkdirAll(path.Dir(file), 0o700); err != nil {
 		return err
 	}
-	return writeFile(ctx, file, string(data))
+
+	return stateFormat().SaveFile(ctx, file, record)
 }
 
 func writeFile(ctx context.Context, file, content string) error {

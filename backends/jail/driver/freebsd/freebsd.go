@@ -17,6 +17,7 @@ import (
 	"github.com/tlspu/keel/backends/jail/supervisor"
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/core/wait"
 )
 
 // Options of a driver.
@@ -141,19 +142,10 @@ func (m *system) inRoot(root string, f func(*host.Tree) error) error {
 
 // waitFor polls f until it returns true, and returns ErrBusy after the timeout.
 func (m *system) waitFor(ctx context.Context, what string, f func() (done bool, err error)) error {
-	late, tick := time.NewTimer(m.waitTimeout), time.NewTicker(m.waitTimeout/100)
-	defer late.Stop()
-	defer tick.Stop()
-	for {
-		if done, err := f(); done || err != nil {
-			return err
-		}
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-late.C:
-			return fmt.Errorf("%s, %v later: %w", what, m.waitTimeout, driver.ErrBusy)
-		case <-tick.C:
-		}
+	err := wait.Poll{Interval: m.waitTimeout / 100, Timeout: m.waitTimeout}.Until(ctx, f)
+	if errors.Is(err, wait.ErrTimeout) {
+		return fmt.Errorf("%s, %v later: %w", what, m.waitTimeout, driver.ErrBusy)
 	}
+
+	return err
 }

@@ -23,8 +23,8 @@ func (h *fakeHost) options() Options {
 	return Options{Dir: h.own, Enter: []string{self, "enter", h.own}, Run: h, Root: h.root, Pool: "zroot", Runs: h.runs, waitTimeout: time.Second}
 }
 
-// wait is a command that runs until it gets a signal. It exits with status 3 on SIGUSR1.
-func wait(t *testing.T) []string {
+// blockingCommand is a command that runs until it gets a signal. It exits with status 3 on SIGUSR1.
+func blockingCommand(t *testing.T) []string {
 	t.Helper()
 	fifo := t.TempDir() + "/fifo"
 	if err := unix.Mkfifo(fifo, 0o600); err != nil {
@@ -53,7 +53,7 @@ func catches(t *testing.T, pid int, s syscall.Signal) bool {
 func TestDriver_contract(t *testing.T) {
 	hosts := map[*testing.T]*fakeHost{}
 	contract.JailDriver(t, contract.JailHost{
-		Image: "zroot/keel/base/x", Pool: "zroot/keel/jails", Sleep: wait(t),
+		Image: "zroot/keel/base/x", Pool: "zroot/keel/jails", Sleep: blockingCommand(t),
 		Talk: []string{"/bin/sh", "-c", "cat; echo root >&2; exit 3"},
 		Driver: func(t *testing.T) driver.Driver {
 			hosts[t] = newFakeHost(t)

@@ -41,7 +41,7 @@ func newRealHost(t *testing.T) realHost {
 	if !ok {
 		t.Fatalf("KEEL_IMAGE is %q: name the dataset of an image with the base system, such as zroot/keel/base/15.0", image)
 	}
-	runs, err := supervisor.Open(t.TempDir())
+	runs, err := supervisor.Open(t.Context(), t.TempDir())
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -1,9 +1,9 @@
 package freebsd
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"maps"
 	"os"
@@ -14,6 +14,8 @@ import (
 
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/core/statefile"
+	"github.com/tlspu/keel/core/wait"
 )
 
 type jails struct{ *system }
@@ -131,20 +133,35 @@ func (j jails) List(ctx context.Context) (map[string]driver.Running, error) {
 	if err != nil {
 		return nil, err
 	}
-	late, poll := time.NewTimer(exitRecordTimeout), time.NewTicker(exitRecordTimeout/500)
-	defer late.Stop()
-	defer poll.Stop()
-	for last := false; ; {
-		list, changing, err := j.running(ctx, there, last)
-		if err != nil || !changing {
-			return list, err
-		}
-		select {
-		case <-ctx.Done():
-			return nil, fmt.Errorf("list jails: %w", ctx.Err())
-		case <-late.C:
-			last = true
-		case <-poll.C:
+
+	var list map[string]driver.Running
+	poll := wait.Poll{Interval: exitRecordTimeout / 500, Timeout: exitRecordTimeout}
+	err = poll.Until(ctx, func() (settled bool, err error) {
+		var changing bool
+		list, changing, err = j.running(ctx, there, false)
+
+		return !changing, err
+	})
+
+	if errors.Is(err, wait.ErrTimeout) {
+		list, _, err = j.running(ctx, there, true)
+	}
+
+	if err != nil {
+		return nil, err
+	}
+
+	j.markNewer(list)
+
+	return list, nil
+}
+
+// markNewer makes the state of a jail unknown if a later release has started its command.
+func (j jails) markNewer(list map[string]driver.Running) {
+	for name, running := range list {
+		if _, err := readProcessSpec(j.jailDir(name) + commandFile); statefile.IsNewer(err) {
+			running.Unknown = err.Error()
+			list[name] = running
 		}
 	}
 }
@@ -249,7 +266,12 @@ func (j jails) prepareRoot(ctx context.Context, c driver.Config) error {
 	if err := j.mountDataset(ctx, c.Root); err != nil {
 		return err
 	}
-	if err := cmp.Or(j.hideParent(c.Root), j.unmountRuntime(ctx, c.Root)); err != nil {
+
+	if err := j.hideParent(c.Root); err != nil {
+		return err
+	}
+
+	if err := j.unmountRuntime(ctx, c.Root); err != nil {
 		return err
 	}
 	err := j.inRoot(c.Root, func(tree *host.Tree) error {

@@ -155,7 +155,7 @@ func TestManager_jailLifecycle(t *testing.T) {
 	}, left); diff != "" {
 		t.Errorf("left after the deletion (-want +got):\n%s", diff)
 	}
-	if runs, err := os.ReadDir(h.own + "/runs"); err != nil || len(runs) > 0 {
+	if runs, err := os.ReadDir(h.own + "/runs"); err != nil || len(runs) != 1 || runs[0].Name() != "layout.json" {
 		t.Errorf("left of its command: %v, %v", runs, err)
 	}
 }

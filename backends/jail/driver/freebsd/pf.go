@@ -3,7 +3,6 @@ package freebsd
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"fmt"
 	"maps"
 	"net/netip"
@@ -14,7 +13,7 @@ import (
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/core/command"
-	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/core/statefile"
 )
 
 // anchor is the pf anchor that Keel owns. The operator references it in /etc/pf.conf.
@@ -22,15 +21,15 @@ const anchor = "keel-ingress"
 
 // redirects is the stored source of the anchor's rules.
 type redirects struct {
-	Links map[string]redirect
+	Links map[string]redirect `json:"links"`
 	// Loaded is what pfctl printed after the rules were loaded. Comparing with it avoids parsing
 	// that output, which differs between releases. It is empty while a change is in progress.
-	Loaded string
+	Loaded string `json:"loaded"`
 }
 
 type redirect struct {
-	Address netip.Addr
-	Ports   []apijail.Port
+	Address netip.Addr     `json:"address"`
+	Ports   []apijail.Port `json:"ports"`
 }
 
 // rules returns the anchor in the syntax of pf.conf(5).
@@ -52,15 +51,19 @@ func (n network) redirectsFile() string { return n.Dir + "/ports.json" }
 
 // readRedirects reports false if Keel has nothing in the anchor. pf is then not needed.
 func (n network) readRedirects() (r redirects, exists bool, err error) {
-	r.Links = map[string]redirect{}
-	data, err := os.ReadFile(n.redirectsFile())
-	if host.IsMissing(err) {
+	err = stateFormat().LoadFile(n.redirectsFile(), &r)
+	if err != nil || r.Links == nil {
+		r = redirects{Links: map[string]redirect{}}
+	}
+
+	switch {
+	case statefile.IsMissing(err):
 		return r, false, nil
+	case statefile.IsCorrupt(err):
+		return r, true, nil // every jail publishes its ports again
+	default:
+		return r, true, err
 	}
-	if err == nil && (json.Unmarshal(data, &r) != nil || r.Links == nil) {
-		r = redirects{Links: map[string]redirect{}} // every jail publishes its ports again
-	}
-	return r, true, err
 }
 
 // unlessNoPF ignores the errors of pfctl 14 and 15 for a kernel without pf.ko.
@@ -128,7 +131,7 @@ func (n network) updateAnchor(ctx context.Context, change func(map[string]redire
 		return err
 	}
 	r.Loaded = ""
-	if err := writeJSON(ctx, n.redirectsFile(), r); err != nil {
+	if err := saveState(ctx, n.redirectsFile(), r); err != nil {
 		return err
 	}
 	// pfctl replaces the anchor in one transaction.
@@ -142,5 +145,5 @@ func (n network) updateAnchor(ctx context.Context, change func(map[string]redire
 	if r.Loaded, err = n.anchorRules(ctx); err != nil {
 		return err
 	}
-	return writeJSON(ctx, n.redirectsFile(), r)
+	return saveState(ctx, n.redirectsFile(), r)
 }

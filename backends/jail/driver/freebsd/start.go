@@ -8,11 +8,10 @@ import (
 	"fmt"
 	"os"
 	"path"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
-
-	"regexp"
 
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/backends/jail/rootfs"
@@ -71,7 +70,7 @@ func (j jails) prepare(ctx context.Context, file string, in jailInfo, c driver.C
 		JailID: in.id, Argv: c.Argv, Env: rootfs.Environment(c, u), Dir: cmp.Or(c.Dir, "/"),
 		UID: u.Uid, GID: u.Gid, Groups: u.Sgids, StopSignal: c.StopSignal,
 	}
-	return append(slices.Clone(j.Enter), file), writeJSON(ctx, file, p)
+	return append(slices.Clone(j.Enter), file), saveState(ctx, file, p)
 }
 
 func (j jails) Exec(ctx context.Context, name string, c driver.Command, s command.Streams) (status int, err error) {
@@ -95,7 +94,7 @@ func (j jails) Exec(ctx context.Context, name string, c driver.Command, s comman
 var stopSignal = regexp.MustCompile(`^(HUP|INT|QUIT|ABRT|KILL|USR1|USR2|WINCH|[1-9])$`)
 
 func (j jails) Stop(ctx context.Context, name string) error {
-	p, _ := readProcessSpec(j.jailDir(name) + commandFile) // missing for a command from an older Keel
+	p, _ := readProcessSpec(j.jailDir(name) + commandFile) // without it, the signal is the default
 	signal := strings.TrimPrefix(strings.ToUpper(p.StopSignal), "SIG")
 	if !stopSignal.MatchString(signal) {
 		signal = "TERM"

@@ -114,7 +114,7 @@ func TestStart_slowCommandNeverRunsTwice(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t)
 	f.create()
-	c := driver.Command{Argv: wait(t)}
+	c := driver.Command{Argv: blockingCommand(t)}
 	f.must(unix.Mkfifo(f.host.own+"/slow", 0o600), f.Jails.Start(t.Context(), "ka", c))
 	list, err := f.Jails.List(t.Context())
 	if !list["ka"].Alive {

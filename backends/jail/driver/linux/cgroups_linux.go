@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 
 	"golang.org/x/sys/unix"
 
@@ -135,9 +136,17 @@ func (j jails) Limits(context.Context) (map[string]driver.Limits, error) {
 func (j jails) SetLimits(_ context.Context, name string, l driver.Limits) (err error) {
 	defer wrap(&err, "set limits of jail", name)
 	c := j.cgroups
-	if _, err := j.load(name); err != nil || c.missing != "" {
-		return cmp.Or(err, c.check())
+	if _, err := j.load(name); err != nil {
+		return err
 	}
+
+	if err := c.check(); err != nil {
+		return err
+	}
+
+	release := j.cgroupParent.use()
+	defer release()
+
 	for _, controller := range controllers() {
 		if err := os.MkdirAll(c.dir(controller, name), 0o755); err != nil {
 			return err
@@ -174,9 +183,40 @@ func (j jails) RemoveLimits(ctx context.Context, name string) error {
 	dirs, err := filepath.Glob(j.cgroups.dir("*", name))
 	for _, dir := range dirs {
 		err = errors.Join(err, removeCgroup(dir))
-		_ = unix.Rmdir(filepath.Dir(dir)) // succeeds after the last jail
+		j.cgroupParent.removeIfEmpty(filepath.Dir(dir))
 	}
 	return err
+}
+
+// A parentGuard keeps the deletion of one jail from removing cgroupParent while the first cgroup of
+// another is being created in it.
+type parentGuard struct {
+	mu    sync.Mutex
+	users int
+}
+
+func (g *parentGuard) use() (release func()) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+
+	g.users++
+
+	return func() {
+		g.mu.Lock()
+		defer g.mu.Unlock()
+
+		g.users--
+	}
+}
+
+// removeIfEmpty removes cgroupParent in one hierarchy. That succeeds after the last jail.
+func (g *parentGuard) removeIfEmpty(dir string) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+
+	if g.users == 0 {
+		_ = unix.Rmdir(dir)
+	}
 }
 
 func removeCgroup(dir string) error {

@@ -15,6 +15,7 @@ import (
 
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/core/statefile"
 )
 
 // A dataset is a directory with its properties in meta.json and its content in fs. For a clone,
@@ -22,7 +23,17 @@ import (
 // that they appear and disappear by one rename.
 type datasets struct{ *system }
 
-const tmpDir, metaFile, contentDir = "/.tmp", "/meta.json", "/fs"
+const (
+	tmpDir     = "/.tmp"
+	metaFile   = "/meta.json"
+	contentDir = "/fs"
+)
+
+// datasetProperties is the content of metaFile. See driver.Dataset.
+type datasetProperties struct {
+	Quota  int64  `json:"quota"`
+	Origin string `json:"origin,omitempty"`
+}
 
 const namePrefix = Pool + "/keel/"
 
@@ -40,10 +51,17 @@ func (d datasets) List(context.Context) (_ map[string]driver.Dataset, err error)
 		if !strings.Contains(e.Name(), "+") {
 			continue
 		}
+
+		name := namePrefix + strings.ReplaceAll(e.Name(), "+", "/")
+
 		// Damaged properties show as a quota to repair. The data is there regardless.
-		var set driver.Dataset
-		_ = readJSON(d.DataDir+"/"+e.Name()+metaFile, &set)
-		list[namePrefix+strings.ReplaceAll(e.Name(), "+", "/")] = set
+		var set datasetProperties
+		if err := loadState(d.dir(name)+metaFile, &set); statefile.IsNewer(err) {
+			list[name] = driver.Dataset{Unknown: err.Error()}
+			continue
+		}
+
+		list[name] = driver.Dataset{Quota: set.Quota, Origin: set.Origin}
 	}
 	return list, err
 }
@@ -63,7 +81,7 @@ func (d datasets) Free(context.Context) (int64, error) {
 }
 
 // create builds a dataset and then publishes it. It returns ErrExists if the name is taken.
-func (d datasets) create(ctx context.Context, name string, set driver.Dataset, build func(dir string) error) error {
+func (d datasets) create(ctx context.Context, name string, set datasetProperties, build func(dir string) error) error {
 	if err := d.exists(name); !errors.Is(err, driver.ErrNotFound) {
 		return cmp.Or(err, driver.ErrExists)
 	}
@@ -78,7 +96,7 @@ func (d datasets) create(ctx context.Context, name string, set driver.Dataset, b
 	if err := build(tmp); err != nil {
 		return err
 	}
-	if err := writeJSON(ctx, tmp+metaFile, set); err != nil {
+	if err := saveState(ctx, tmp+metaFile, set); err != nil {
 		return err
 	}
 	if err := os.Rename(tmp, d.dir(name)); err != nil {
@@ -88,7 +106,13 @@ func (d datasets) create(ctx context.Context, name string, set driver.Dataset, b
 }
 
 // makePublicDir creates a directory with mode 0755, whatever the umask.
-func makePublicDir(path string) error { return cmp.Or(os.Mkdir(path, 0o755), os.Chmod(path, 0o755)) }
+func makePublicDir(path string) error {
+	if err := os.Mkdir(path, 0o755); err != nil {
+		return err
+	}
+
+	return os.Chmod(path, 0o755)
+}
 
 func syncPath(path string, sync func(fd int) error) error {
 	f, err := os.Open(path)
@@ -102,7 +126,7 @@ func (d datasets) Create(ctx context.Context, name string, quota int64, fill fun
 	if err := d.exists(name); !errors.Is(err, driver.ErrNotFound) {
 		return err
 	}
-	return d.create(ctx, name, driver.Dataset{Quota: quota}, func(dir string) error {
+	return d.create(ctx, name, datasetProperties{Quota: quota}, func(dir string) error {
 		if fill == nil {
 			return nil
 		}
@@ -118,7 +142,7 @@ func (d datasets) Clone(ctx context.Context, image, target string, quota int64) 
 	if err := d.exists(image); err != nil {
 		return err
 	}
-	return d.create(ctx, target, driver.Dataset{Quota: quota, Origin: image}, func(dir string) error {
+	return d.create(ctx, target, datasetProperties{Quota: quota, Origin: image}, func(dir string) error {
 		return errors.Join(makePublicDir(dir+"/upper"), os.Mkdir(dir+"/work", 0o700))
 	})
 }
@@ -126,8 +150,8 @@ func (d datasets) Clone(ctx context.Context, image, target string, quota int64) 
 // mountRoot mounts the overlay of a clone, given by its Path, unless it is mounted.
 func (s *system) mountRoot(root string) error {
 	dir := filepath.Dir(root)
-	var set driver.Dataset
-	if err := readJSON(dir+metaFile, &set); err != nil {
+	var set datasetProperties
+	if err := loadState(dir+metaFile, &set); err != nil {
 		return err
 	}
 	if mounted, err := mountinfo.Mounted(root); mounted || err != nil {
@@ -142,19 +166,26 @@ func (s *system) mountRoot(root string) error {
 
 func (d datasets) SetQuota(ctx context.Context, name string, quota int64) (err error) {
 	defer wrap(&err, "set quota of", name)
-	var set driver.Dataset
-	if err := readJSON(d.dir(name)+metaFile, &set); err != nil {
+	var set datasetProperties
+	if err := loadState(d.dir(name)+metaFile, &set); err != nil {
 		return err
 	}
 	set.Quota = quota
-	return writeJSON(ctx, d.dir(name)+metaFile, set)
+	return saveState(ctx, d.dir(name)+metaFile, set)
 }
 
 func (d datasets) CanDestroy(ctx context.Context, name string) error {
 	all, err := d.List(ctx)
-	for clone, set := range all {
-		if set.Origin == name {
-			return fmt.Errorf("%s is a clone of it: %w", clone, driver.ErrBusy)
+	isImage := strings.HasPrefix(name, namePrefix+"base/") || strings.HasPrefix(name, namePrefix+"oci/")
+
+	for other, set := range all {
+		switch {
+		case set.Origin == name:
+			return fmt.Errorf("%s is a clone of it: %w", other, driver.ErrBusy)
+		case set.Unknown != "" && other == name:
+			return fmt.Errorf("%s: %w", set.Unknown, driver.ErrBusy)
+		case set.Unknown != "" && isImage:
+			return fmt.Errorf("%s may be a clone of it: %s: %w", other, set.Unknown, driver.ErrBusy)
 		}
 	}
 	return err
@@ -162,7 +193,16 @@ func (d datasets) CanDestroy(ctx context.Context, name string) error {
 
 func (d datasets) Destroy(ctx context.Context, name string) (err error) {
 	defer wrap(&err, "destroy dataset", name)
-	if err := cmp.Or(d.exists(name), d.CanDestroy(ctx, name), d.checkUnused(ctx, name)); err != nil {
+
+	if err := d.exists(name); err != nil {
+		return err
+	}
+
+	if err := d.CanDestroy(ctx, name); err != nil {
+		return err
+	}
+
+	if err := d.checkUnused(ctx, name); err != nil {
 		return err
 	}
 	if err := unmount(d.Path(name)); err != nil && !errors.Is(err, driver.ErrNotMounted) {

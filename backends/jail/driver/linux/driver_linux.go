@@ -16,6 +16,8 @@ import (
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/core/statefile"
+	"github.com/tlspu/keel/core/wait"
 )
 
 // system holds what the parts of the driver share.
@@ -23,6 +25,8 @@ type system struct {
 	Options
 	cgroups cgroups
 	run     command.Exec
+
+	cgroupParent parentGuard
 }
 
 // New returns the driver, and removes what interrupted operations left behind. Only one agent
@@ -57,23 +61,31 @@ func wrap(err *error, op, object string) {
 	}
 }
 
-// readJSON returns driver.ErrNotFound for a missing file.
-func readJSON(path string, into any) error {
-	data, err := os.ReadFile(path)
-	if host.IsMissing(err) {
+// stateFormat is the format of the driver's own files: datasetProperties, bundle and firewall.
+func stateFormat() statefile.Format { return statefile.Format{Version: 1, MaxSize: 16 << 20} }
+
+// privateFiles opens files below the driver's own directories, where nobody else can plant a
+// symlink. Each listing reads hundreds of them.
+type privateFiles struct{}
+
+func (privateFiles) Open(path string) (*os.File, error) { return os.Open(path) }
+
+// loadState returns driver.ErrNotFound for a missing file.
+func loadState(path string, into any) error {
+	err := stateFormat().Load(privateFiles{}, path, into)
+	if statefile.IsMissing(err) {
 		return driver.ErrNotFound
 	}
-	if err != nil {
-		return err
-	}
-	if err := json.Unmarshal(data, into); err != nil {
-		return fmt.Errorf("read %s: %w", path, err)
-	}
-	return nil
+
+	return err
 }
 
-// writeJSON replaces a private file atomically.
-func writeJSON(ctx context.Context, path string, v any) error {
+func saveState(ctx context.Context, path string, record any) error {
+	return stateFormat().SaveFile(ctx, path, record)
+}
+
+// writeForRunc replaces a private file of the OCI runtime specification atomically.
+func writeForRunc(ctx context.Context, path string, v any) error {
 	data, err := json.Marshal(v)
 	if err != nil {
 		return err
@@ -86,20 +98,9 @@ func writeJSON(ctx context.Context, path string, v any) error {
 	return errors.Join(err, dir.Close())
 }
 
-// waitFor polls done for up to 30 s.
-func waitFor(ctx context.Context, what string, done func() (bool, error)) error {
-	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
-	defer cancel()
-	for delay := time.Millisecond; ; delay = min(delay+delay/8, 100*time.Millisecond) {
-		if ok, err := done(); ok || err != nil {
-			return err
-		}
-		select {
-		case <-ctx.Done():
-			return fmt.Errorf("wait for %s: %w", what, ctx.Err())
-		case <-time.After(delay):
-		}
-	}
+// startStopPoll is for processes that start or exit, which usually takes milliseconds.
+func startStopPoll() wait.Poll {
+	return wait.Poll{Interval: time.Millisecond, MaxInterval: 100 * time.Millisecond, Timeout: 30 * time.Second}
 }
 
 // hasType reports whether a path is on a file system with the given magic number.

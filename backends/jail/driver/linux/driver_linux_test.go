@@ -38,7 +38,7 @@ func shell(t *testing.T, script string) string {
 
 func open(t *testing.T) driver.Driver {
 	must(t, os.MkdirAll("/var/db/keel/run", 0o700))
-	runs, err := supervisor.Open("/var/db/keel/run")
+	runs, err := supervisor.Open(t.Context(), "/var/db/keel/run")
 	must(t, err)
 	d, err := linux.New(linux.Options{DataDir: dataDir, RunDir: linux.RunDir, Runs: runs})
 	must(t, err)
@@ -132,6 +132,57 @@ func TestDriver(t *testing.T) {
 			must(t, os.Remove("/var/db/keel/run/ka/last/exit"))
 			if err := d.Datasets.Destroy(t.Context(), image); !errors.Is(err, driver.ErrBusy) {
 				t.Errorf("destroying the image of a jail: %v", err)
+			}
+		})
+		t.Run("destroying a volume deletes nothing through a mount inside it", func(t *testing.T) {
+			const volume = "local/keel/test/volume"
+
+			d := openClean(t)
+			must(t, d.Datasets.Create(t.Context(), volume, 0, nil))
+			inside := d.Datasets.Path(volume) + "/backup"
+			shell(t, "mkdir /srv/precious "+inside+"; echo data >/srv/precious/file; mount --bind /srv/precious "+inside)
+
+			if err := d.Datasets.Destroy(t.Context(), volume); !errors.Is(err, driver.ErrBusy) {
+				t.Errorf("got %v, want ErrBusy", err)
+			}
+			if _, err := os.Stat("/srv/precious/file"); err != nil {
+				t.Errorf("the host's file is gone: %v", err)
+			}
+
+			shell(t, "umount "+inside)
+			must(t, d.Datasets.Destroy(t.Context(), volume))
+		})
+		t.Run("a jail and a dataset of a newer format are left alone", func(t *testing.T) {
+			d := openClean(t)
+			start(t, d, "ka")
+
+			files := linux.RunDir + "/jails/ka/jail.json " + dataDir + "/test+ka/meta.json"
+			shell(t, `sed -i 's/"formatVersion":1/"formatVersion":2/' `+files)
+			defer shell(t, `sed -i 's/"formatVersion":2/"formatVersion":1/' `+files)
+			before := shell(t, "cat "+files)
+
+			jails, err := d.Jails.List(t.Context())
+			must(t, err)
+			datasets, err := d.Datasets.List(t.Context())
+			must(t, err)
+
+			for i, err := range []error{
+				errors.New(jails["ka"].Unknown),
+				errors.New(datasets["local/keel/test/ka"].Unknown),
+				d.Jails.Stop(t.Context(), "ka"),
+				d.Jails.Destroy(t.Context(), "ka"),
+				d.Datasets.SetQuota(t.Context(), "local/keel/test/ka", 1),
+				d.Datasets.Destroy(t.Context(), "local/keel/test/ka"),
+				d.Datasets.Destroy(t.Context(), image),
+			} {
+				if err == nil || !strings.Contains(err.Error(), "was written by a newer Keel") {
+					t.Errorf("call %d: got %v", i, err)
+				}
+			}
+
+			shell(t, "pgrep -fx 'sleep 1234'")
+			if after := shell(t, "cat "+files); after != before {
+				t.Errorf("the files have changed to %s", after)
 			}
 		})
 		t.Run("symlinks lead no mount out of the jail", func(t *testing.T) {

@@ -26,17 +26,18 @@ import (
 
 // A firewall is the input for "table ip keel-jails", which is always replaced as a whole.
 type firewall struct {
-	Bridges []string
-	Targets map[string]portTarget // by link
+	Bridges []string              `json:"bridges"`
+	Targets map[string]portTarget `json:"targets"` // by link
 	// Cluster and Services are the address ranges of the cluster, if the host is in one.
-	Cluster, Services netip.Prefix
+	Cluster  netip.Prefix `json:"cluster"`
+	Services netip.Prefix `json:"services"`
 	// Digest is that of the table as read back after the last change.
-	Digest string
+	Digest string `json:"digest"`
 }
 
 type portTarget struct {
-	Address netip.Prefix
-	Ports   []apijail.Port
+	Address netip.Prefix   `json:"address"`
+	Ports   []apijail.Port `json:"ports"`
 }
 
 const firewallFile, forwardingFile = "/firewall.json", "/proc/sys/net/ipv4/ip_forward"
@@ -77,7 +78,7 @@ func tableDigest() (string, error) {
 // readFirewall returns the saved input, and whether the kernel still has its rules and forwards.
 func (n network) readFirewall() (f firewall, intact bool, err error) {
 	f.Targets = map[string]portTarget{}
-	if err := readJSON(n.RunDir+firewallFile, &f); errors.Is(err, driver.ErrNotFound) {
+	if err := loadState(n.RunDir+firewallFile, &f); errors.Is(err, driver.ErrNotFound) {
 		return f, false, nil
 	} else if err != nil {
 		return f, false, err
@@ -113,7 +114,7 @@ func (n network) updateFirewall(ctx context.Context, change func(*firewall)) (er
 	if f.Digest, err = tableDigest(); err != nil {
 		return err
 	}
-	return writeJSON(ctx, n.RunDir+firewallFile, f)
+	return saveState(ctx, n.RunDir+firewallFile, f)
 }
 
 // forgetUDPFlows makes a client that keeps sending use the new rules. It is best effort, because

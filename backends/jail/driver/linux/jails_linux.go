@@ -19,15 +19,17 @@ import (
 	"github.com/tlspu/keel/backends/jail/rootfs"
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/core/statefile"
 )
 
 type jails struct{ *system }
 
 // A bundle describes a jail. Its file is written last and removed first, so it marks a complete jail.
 type bundle struct {
-	Hostname, Root string
-	Files          []string    // paths in the jail
-	StopSignal     unix.Signal // of the last start
+	Hostname   string      `json:"hostname"`
+	Root       string      `json:"root"`
+	Files      []string    `json:"files"`      // paths in the jail
+	StopSignal unix.Signal `json:"stopSignal"` // of the last start
 }
 
 const (
@@ -43,7 +45,7 @@ func (j jails) netns(name string) string { return j.dir(name) + "/netns" }
 func (j jails) file(name string, i int) string { return j.dir(name) + "/file" + strconv.Itoa(i) }
 
 func (j jails) load(name string) (b bundle, err error) {
-	err = readJSON(j.dir(name)+bundleFile, &b)
+	err = loadState(j.dir(name)+bundleFile, &b)
 	return b, err
 }
 
@@ -125,11 +127,7 @@ func (j jails) Create(ctx context.Context, c driver.Config) (err error) {
 	}
 	b := bundle{Hostname: c.Hostname, Root: c.Root}
 	for i, f := range c.Files {
-		owner, err := rootfs.LookupUser(c.Root, f.Owner)
-		if file := j.file(c.Name, i); err == nil {
-			err = cmp.Or(os.WriteFile(file, []byte(f.Content), 0o600), os.Chown(file, owner.Uid, owner.Gid), os.Chmod(file, f.Mode))
-		}
-		if err != nil {
+		if err := writeFile(j.file(c.Name, i), c.Root, f); err != nil {
 			return fmt.Errorf("file %s: %w", f.Path, err)
 		}
 		b.Files = append(b.Files, f.Path)
@@ -137,7 +135,25 @@ func (j jails) Create(ctx context.Context, c driver.Config) (err error) {
 	if err := createNetns(j.netns(c.Name)); err != nil {
 		return fmt.Errorf("create network namespace: %w", err)
 	}
-	return writeJSON(ctx, j.dir(c.Name)+bundleFile, b)
+	return saveState(ctx, j.dir(c.Name)+bundleFile, b)
+}
+
+// writeFile stores a file of a jail at path. Its owner is an account in root.
+func writeFile(path, root string, f driver.File) error {
+	owner, err := rootfs.LookupUser(root, f.Owner)
+	if err != nil {
+		return err
+	}
+
+	if err := os.WriteFile(path, []byte(f.Content), 0o600); err != nil {
+		return err
+	}
+
+	if err := os.Chown(path, owner.Uid, owner.Gid); err != nil {
+		return err
+	}
+
+	return os.Chmod(path, f.Mode)
 }
 
 // createNetns creates a network namespace and pins it at path.
@@ -168,6 +184,10 @@ func createNetns(path string) error {
 }
 
 func (j jails) removeDir(name string) error {
+	if _, err := j.load(name); statefile.IsNewer(err) {
+		return err
+	}
+
 	if err := os.RemoveAll(j.dir(name) + bundleFile); err != nil {
 		return err
 	}
@@ -177,8 +197,10 @@ func (j jails) removeDir(name string) error {
 
 // kill removes all containers of a jail, and waits until its command is gone. It repeats that,
 // because a slow runc may create its container in the meantime.
-func (j jails) kill(ctx context.Context, name string) error {
-	return waitFor(ctx, "the processes to exit", func() (bool, error) {
+func (j jails) kill(ctx context.Context, name string) (err error) {
+	defer wrap(&err, "wait for", "the processes to exit")
+
+	return startStopPoll().Until(ctx, func() (bool, error) {
 		containers, err := os.ReadDir(j.dir(name) + "/runc")
 		if err != nil && !host.IsMissing(err) {
 			return false, err
@@ -215,7 +237,7 @@ func (j jails) writeConfig(ctx context.Context, name, container, dir string, b b
 	if err != nil {
 		return err
 	}
-	return writeJSON(ctx, dir+"/config.json", spec)
+	return writeForRunc(ctx, dir+"/config.json", spec)
 }
 
 func (j jails) Start(ctx context.Context, name string, c driver.Command) error {
@@ -229,12 +251,16 @@ func (j jails) Start(ctx context.Context, name string, c driver.Command) error {
 	if err := j.kill(ctx, name); err != nil {
 		return err
 	}
+
 	number, _ := strconv.Atoi(c.StopSignal)
 	b.StopSignal = cmp.Or(unix.Signal(number), unix.SignalNum("SIG"+strings.TrimPrefix(c.StopSignal, "SIG")), unix.SIGTERM)
 	dir := j.dir(name)
-	if err := errors.Join(os.RemoveAll(dir+"/pid"), writeJSON(ctx, dir+bundleFile, b), j.writeConfig(ctx, name, mainContainer, dir, b, c, false)); err != nil {
+	if err := errors.Join(os.RemoveAll(dir+"/pid"), saveState(ctx, dir+bundleFile, b), j.writeConfig(ctx, name, mainContainer, dir, b, c, false)); err != nil {
 		return err
 	}
+	release := j.cgroupParent.use()
+	defer release()
+
 	// --keep preserves the cgroup, and with it the count of OOM kills.
 	argv := j.runc(name, "run", "--keep", "--pid-file", dir+"/pid", "--bundle", dir, mainContainer)
 	err = j.Runs.Start(ctx, name, argv, func(ctx context.Context, argv []string) error {
@@ -244,11 +270,23 @@ func (j jails) Start(ctx context.Context, name string, c driver.Command) error {
 	if err != nil {
 		return err
 	}
-	// Until catatonit has forked the workload, a stop signal would be lost.
-	return waitFor(ctx, "runc to start the command", func() (bool, error) {
-		started := readPID(dir) != 0
+
+	return j.waitUntilForked(ctx, name)
+}
+
+// waitUntilForked waits until catatonit has forked the workload, or the command has exited. Before
+// that, a stop signal would be lost.
+func (j jails) waitUntilForked(ctx context.Context, name string) (err error) {
+	defer wrap(&err, "wait for", "runc to start the command")
+
+	return startStopPoll().Until(ctx, func() (bool, error) {
+		hasPID := readPID(j.dir(name)) != 0
 		pids, err := j.cgroups.processes(name + "/" + mainContainer)
-		return started && len(pids) > 1 || len(pids) == 0 && !j.state(name).Alive, err
+
+		forked := hasPID && len(pids) > 1
+		exited := len(pids) == 0 && !j.state(name).Alive
+
+		return forked || exited, err
 	})
 }
 
@@ -277,7 +315,7 @@ func (j jails) Exec(ctx context.Context, name string, c driver.Command, s comman
 	}
 	p, err := process(b.Root, c, s.Terminal != nil)
 	if err == nil {
-		err = writeJSON(ctx, dir+"/process.json", p)
+		err = writeForRunc(ctx, dir+"/process.json", p)
 	}
 	if err != nil {
 		return 0, err
@@ -287,7 +325,9 @@ func (j jails) Exec(ctx context.Context, name string, c driver.Command, s comman
 	defer stop()
 	defer context.AfterFunc(ctx, func() {
 		defer stop()
-		_ = waitFor(running, "runc to exit", func() (bool, error) { return false, j.signal(name, mainContainer, -readPID(dir), unix.SIGKILL) })
+		_ = startStopPoll().Until(running, func() (bool, error) {
+			return false, j.signal(name, mainContainer, -readPID(dir), unix.SIGKILL)
+		})
 	})()
 	argv := j.runc(name, "exec", "--pid-file", dir+"/pid", "--process", dir+"/process.json", mainContainer)
 	status, err = j.run.Attach(running, command.Cmd{Argv: argv}, s)

@@ -105,9 +105,9 @@ func (s *system) removeFileMountPoint(root, path string) error {
 	if err != nil {
 		return err
 	}
-	var set driver.Dataset
+	var set datasetProperties
 	dataset, inside := filepath.Dir(root), strings.TrimPrefix(target, root)
-	if err := readJSON(dataset+metaFile, &set); err != nil {
+	if err := loadState(dataset+metaFile, &set); err != nil {
 		return err
 	}
 	if _, err := os.Lstat(datasets{s}.Path(set.Origin) + inside); !errors.Is(err, os.ErrNotExist) {

@@ -10,18 +10,19 @@ import (
 
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/core/command"
+	"github.com/tlspu/keel/core/wait"
 )
 
 // A jailState is a jail with its command.
 type jailState struct {
-	Root    string
-	Alive   bool
-	PID     int
-	Started time.Time
-	Ends    time.Time // when the command exits by itself; zero: never
-	Status  int       // with which it does
-	Exit    *int
-	Starts  int
+	Root    string    `json:"root"`
+	Alive   bool      `json:"alive"`
+	PID     int       `json:"pid"`
+	Started time.Time `json:"started"`
+	Ends    time.Time `json:"ends"`   // when the command exits by itself; zero: never
+	Status  int       `json:"status"` // with which it does
+	Exit    *int      `json:"exit"`
+	Starts  int       `json:"starts"`
 }
 
 // end terminates the command.
@@ -111,7 +112,7 @@ func (j jails) Exec(ctx context.Context, name string, c driver.Command, s comman
 		return 0, fmt.Errorf("exec %s in %s: %w", c.Argv[0], name, err)
 	}
 	status, after, _ := exits(c.Argv)
-	if err := pause(ctx, after); err != nil {
+	if err := wait.Sleep(ctx, after); err != nil {
 		return 0, fmt.Errorf("exec %s in %s: %w", c.Argv[0], name, err)
 	}
 	return status, nil

@@ -3,7 +3,6 @@ package memory
 import (
 	"bytes"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -17,6 +16,7 @@ import (
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/backends/jail/supervisor"
 	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/core/statefile"
 )
 
 // A Disk persists a simulated host across restarts of the agent. The agent writes
@@ -31,8 +31,9 @@ type Disk struct {
 const (
 	stateFile  = "/memory.json"
 	eventsFile = "/memory.events"
-	maxState   = 256 << 20
 )
+
+func stateFormat() statefile.Format { return statefile.Format{Version: 1, MaxSize: 256 << 20} }
 
 // Open returns the machine on a disk, or an empty one.
 func Open(d Disk, now func() time.Time) (*Host, error) {
@@ -42,17 +43,16 @@ func Open(d Disk, now func() time.Time) (*Host, error) {
 }
 
 func (d *Disk) load(s *state) error {
-	data, err := d.Files.Read(stateFile, maxState)
-	if errors.Is(err, fs.ErrNotExist) {
+	err := stateFormat().Load(d.Files, stateFile, s)
+
+	switch {
+	case err == nil || statefile.IsMissing(err):
 		return nil
-	}
-	if err == nil {
-		err = json.Unmarshal(data, s)
-	}
-	if err != nil {
+	case statefile.IsNewer(err):
+		return fmt.Errorf("read the simulated host: %w", err)
+	default:
 		return fmt.Errorf("read the simulated host from memory.json: %w: remove the file to begin with an empty one", err)
 	}
-	return nil
 }
 
 // save writes the state. It does not sync: after a crash of the machine the simulation may
@@ -61,10 +61,7 @@ func (d *Disk) save(ctx context.Context, s *state) error {
 	if d == nil {
 		return nil
 	}
-	data, err := json.Marshal(s)
-	if err == nil {
-		_, err = d.Files.Put(context.WithoutCancel(ctx), stateFile, bytes.NewReader(data), host.Attr{Private: true, Unsynced: true})
-	}
+	err := stateFormat().Save(context.WithoutCancel(ctx), d.Files, stateFile, s, host.Attr{Unsynced: true})
 	if err != nil {
 		return fmt.Errorf("save the simulated host: %w", err)
 	}

@@ -24,7 +24,7 @@ func disk(t *testing.T) (d memory.Disk, dir string) {
 	must(t, os.Mkdir(runs, 0o700))
 	files, err := host.OpenTree(dir)
 	must(t, err)
-	output, err := supervisor.Open(runs)
+	output, err := supervisor.Open(t.Context(), runs)
 	must(t, err)
 	t.Cleanup(func() { must(t, errors.Join(files.Close(), output.Close())) })
 	return memory.Disk{Files: files, Pool: "tank", Runs: output}, dir

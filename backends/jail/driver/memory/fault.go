@@ -3,6 +3,8 @@ package memory
 import (
 	"context"
 	"time"
+
+	"github.com/tlspu/keel/core/wait"
 )
 
 // A Fault disturbs one operation.
@@ -25,7 +27,7 @@ func (m *Host) InjectFaults(f func(op, object string) Fault) {
 	m.faults = f
 }
 
-// Fail makes an operation fail until it is called with a nil error. See Disturb for its
+// Fail makes an operation fail until it is called with a nil error. See InjectFaults for its
 // name.
 func (m *Host) Fail(op, object string, err error) {
 	m.mu.Lock()
@@ -50,17 +52,5 @@ func (f Fault) wait(ctx context.Context) error {
 	}
 	limit, cancel := context.WithTimeout(ctx, operationTimeout)
 	defer cancel()
-	return pause(limit, f.Delay)
-}
-
-// pause returns after a time, or with an error when ctx is done.
-func pause(ctx context.Context, d time.Duration) error {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
-	}
+	return wait.Sleep(limit, f.Delay)
 }

@@ -30,29 +30,29 @@ type Host struct {
 
 // state is the content of a snapshot.
 type state struct {
-	Events    int64  // see Disk
-	Serial    int    // of the newest dataset or process
-	Unlimited string // why the host has no limits; empty: it has
-	Space     int64  // free bytes
-	Jails     map[string]*jailState
-	Limits    map[string]driver.Limits
-	Datasets  map[string]*dataset
-	Mounts    []driver.Mounted
-	Bridges   map[string][]netip.Prefix
-	Links     map[string]driver.Link
-	Ports     map[string][]apijail.Port
-	Host      map[string][]netip.Prefix
-	Cluster   driver.Cluster `json:",omitzero"`
-	Dying     time.Duration  // see SetDyingTime
-	Foreign   []string       // links that are not Keel's
+	Events    int64                     `json:"events"`    // see Disk
+	Serial    int                       `json:"serial"`    // of the newest dataset or process
+	Unlimited string                    `json:"unlimited"` // why the host has no limits; empty: it has
+	Space     int64                     `json:"space"`     // free bytes
+	Jails     map[string]*jailState     `json:"jails"`
+	Limits    map[string]driver.Limits  `json:"limits"`
+	Datasets  map[string]*dataset       `json:"datasets"`
+	Mounts    []driver.Mounted          `json:"mounts"`
+	Bridges   map[string][]netip.Prefix `json:"bridges"`
+	Links     map[string]driver.Link    `json:"links"`
+	Ports     map[string][]apijail.Port `json:"ports"`
+	Host      map[string][]netip.Prefix `json:"host"`
+	Cluster   driver.Cluster            `json:"cluster,omitzero"`
+	Dying     time.Duration             `json:"dying"`   // see SetDyingTime
+	Foreign   []string                  `json:"foreign"` // links that are not Keel's
 }
 
 type dataset struct {
-	Serial     int
-	Quota      int64
-	Origin     string
-	DyingUntil time.Time
-	Busy       bool
+	Serial     int       `json:"serial"`
+	Quota      int64     `json:"quota"`
+	Origin     string    `json:"origin"`
+	DyingUntil time.Time `json:"dyingUntil"`
+	Busy       bool      `json:"busy"`
 }
 
 // New returns an empty machine. Commands that end by the clock read it from now.

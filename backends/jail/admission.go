@@ -1,0 +1,264 @@
+package jail
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/tlspu/keel/api/clusterapi"
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/image"
+)
+
+// ErrInvalid is wrapped by errors for a spec that is well-formed but cannot run on this host.
+var ErrInvalid = errors.New("invalid for this host")
+
+// queryTimeout limits the queries of an admission. A client is waiting, so a host that does not
+// respond is left for the jail's worker to report.
+const queryTimeout = jailapi.ResponseTimeout / 2
+
+// admission decides what may exist on the host: it turns a spec into a record or rejects it, and
+// allows volumes and images to be deleted. It changes nothing on the host.
+type admission struct {
+	options  *Options
+	registry *registry
+
+	// mu is held from the check for conflicts until the record is in the registry, so that no two
+	// jails get the same address or port. Nothing waits for the driver meanwhile.
+	mu       sync.Mutex
+	removing map[string]bool // the datasets of volumes and images that are being deleted
+}
+
+func newAdmission(o *Options, registry *registry) *admission {
+	return &admission{options: o, registry: registry, removing: map[string]bool{}}
+}
+
+// A request is a valid spec with its image.
+type request struct {
+	jail     *apijail.Jail
+	image    *image.Image // nil for a base image
+	recreate bool
+}
+
+// resolve validates a spec and finds its image. A jail keeps its digest until it is recreated. It
+// may contact a registry, so it is called before the jail's turn.
+func (a *admission) resolve(ctx context.Context, j *apijail.Jail, recreate bool) (request, error) {
+	req := request{jail: j, recreate: recreate}
+	if err := j.Validate().Err(); err != nil {
+		return req, err
+	}
+
+	if apijail.IsBaseImage(j.Spec.Image) {
+		return req, nil
+	}
+
+	current, _ := a.registry.get(j.Metadata.Name)
+	for _, record := range slices.Backward(current.record.withNext()) {
+		if record.Spec.Spec.Image == j.Spec.Image && !recreate {
+			req.image = record.Image
+			return req, nil
+		}
+	}
+
+	var err error
+	req.image, err = a.options.Images.Resolve(ctx, j.Spec.Image, recreate)
+
+	return req, err
+}
+
+// admit passes the record that a request leads to to accept, or returns why it is rejected. What
+// the record uses stays free until accept returns.
+func (a *admission) admit(ctx context.Context, host *hostCache, req request, accept func(Record) error) error {
+	name := req.jail.Metadata.Name
+	current, _ := a.registry.get(name)
+	if err := checkChangeable(current, req.jail); err != nil {
+		return err
+	}
+
+	old := current.record
+	if old.Next == nil && sameJSON(old.Spec, req.jail) && sameJSON(old.Image, req.image) {
+		return accept(old)
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
+	defer cancel()
+
+	listed, err := host.list(ctx)
+	if err != nil {
+		listed = &listing{}
+		listed.datasets.err = err
+	}
+
+	// First everything that concerns only this jail, and may be slow.
+	wanted := Record{Phase: Creating, Spec: req.jail, Image: req.image}
+	inPlace := false
+	if old.Spec != nil {
+		inPlace, err = a.checkUpdate(ctx, listed, old, wanted, req.recreate)
+		if err != nil {
+			return err
+		}
+	}
+
+	if err := a.checkSpec(wanted); err != nil {
+		return fmt.Errorf("apply jail %s: %w", name, err)
+	}
+
+	spaceErr := a.checkSpace(ctx, listed, req.jail)
+
+	// Then everything that jails compete for.
+	a.mu.Lock()
+	defer a.mu.Unlock()
+
+	wanted.Address, err = a.assignAddress(listed, old, req.jail)
+	if err != nil {
+		return err
+	}
+
+	if err := a.checkConflicts(listed, old, wanted); err != nil {
+		return fmt.Errorf("apply jail %s: %w", name, err)
+	}
+
+	if spaceErr != nil {
+		return spaceErr
+	}
+
+	record, err := a.merge(old, wanted, inPlace)
+	if err != nil {
+		return err
+	}
+
+	return accept(record)
+}
+
+// checkChangeable returns an error if no spec can be applied to a jail now, or not by this owner.
+func checkChangeable(current snapshot, j *apijail.Jail) error {
+	name := j.Metadata.Name
+	old := current.record
+
+	switch {
+	case current.readErr != nil:
+		return fmt.Errorf("apply jail %s: %w", name, current.readErr)
+	case old.Spec == nil:
+		return nil
+	case old.Spec.Metadata.Labels[clusterapi.ClusterLabel] != j.Metadata.Labels[clusterapi.ClusterLabel]:
+		return refuse(driver.ErrExists,
+			"jail %s has another owner: change a cluster's jail with --context-file, and a local jail without it", name)
+	case old.Phase == Deleting:
+		return refuse(driver.ErrBusy, "apply jail %s: it is being deleted, apply it again when it is gone", name)
+	}
+
+	return nil
+}
+
+// checkUpdate reports whether an existing jail can keep its root. If not, it returns an error
+// unless the jail may be replaced.
+func (a *admission) checkUpdate(ctx context.Context, l *listing, old, wanted Record, recreate bool) (inPlace bool, err error) {
+	immutable := apijail.Transition(old.Spec, wanted.Spec)
+	if immutable == nil && old.imageID() == wanted.imageID() && old.Phase != Replacing {
+		return true, a.checkUsers(old, wanted)
+	}
+
+	_, hasRoot := l.datasets.value[rootDataset(a.options.Pool, old.rootName())]
+	nothingToLose := !hasRoot && l.datasets.err == nil
+
+	switch {
+	case recreate || nothingToLose || old.Next != nil:
+		return false, a.checkDestroy(ctx, old)
+	case immutable != nil:
+		return false, immutable
+	}
+
+	return false, refuse(driver.ErrBusy, "the jail's image changed during this request: apply it again")
+}
+
+// merge returns what to store: wanted itself for a new jail, and otherwise the old record with
+// the new spec, or with wanted as its successor.
+func (a *admission) merge(old, wanted Record, inPlace bool) (record Record, err error) {
+	if old.Spec == nil {
+		wanted.Instance, err = a.options.Store.freeInstance(wanted.name())
+		return wanted, err
+	}
+
+	losesSecrets := old.Spec.Spec.Sensitive() && !wanted.Spec.Spec.Sensitive()
+	old.HadSecrets = old.HadSecrets || losesSecrets
+
+	if inPlace {
+		return old.withSpec(wanted.Spec), nil
+	}
+
+	wanted.HadSecrets = old.HadSecrets
+	if old.Phase == Replacing {
+		wanted.Phase = old.Next.Phase // a stopped jail stays stopped
+	}
+
+	old.Next = &wanted
+
+	return old, nil
+}
+
+// checkDestroy fails if the root of a jail is known to be indestructible. If the query fails, the
+// worker repeats it before it stops anything.
+func (a *admission) checkDestroy(ctx context.Context, record Record) error {
+	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
+	defer cancel()
+
+	err := a.options.Driver.Datasets.CanDestroy(ctx, rootDataset(a.options.Pool, record.rootName()))
+	if errors.Is(err, driver.ErrBusy) {
+		return err
+	}
+
+	return nil
+}
+
+// lockVolume allows a volume to be deleted, or returns ErrBusy. No jail that declares it is admitted
+// until unlock is called.
+func (a *admission) lockVolume(name string) (unlock func(), err error) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+
+	if users := a.registry.volumeUsers(name); len(users) > 0 {
+		return nil, refuse(driver.ErrBusy, "volume %s belongs to the jail %s: delete a jail before its volumes",
+			name, strings.Join(users, " and the jail "))
+	}
+
+	for _, s := range a.registry.all() {
+		if s.readErr != nil {
+			return nil, fmt.Errorf("volume %s may belong to jail %s: %w: %w", name, s.status.Name, s.readErr, driver.ErrBusy)
+		}
+	}
+
+	return a.markRemoving(volumeDataset(a.options.Pool, name), "volume "+name)
+}
+
+// lockImage is like lockVolume. ref is the name of the image in errors.
+func (a *admission) lockImage(ref, id string) (unlock func(), err error) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+
+	if users := a.registry.imageUsers(id); len(users) > 0 {
+		return nil, refuse(driver.ErrBusy, "image %s is in use: delete these jails first: %s", ref, strings.Join(users, ", "))
+	}
+
+	return a.markRemoving(imageDataset(a.options.Pool, id), "image "+ref)
+}
+
+// markRemoving is called with a.mu held.
+func (a *admission) markRemoving(dataset, what string) (unlock func(), err error) {
+	if a.removing[dataset] {
+		return nil, refuse(driver.ErrBusy, "%s is still being deleted", what)
+	}
+
+	a.removing[dataset] = true
+
+	return func() {
+		a.mu.Lock()
+		defer a.mu.Unlock()
+
+		delete(a.removing, dataset)
+	}, nil
+}

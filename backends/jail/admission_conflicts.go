@@ -1,0 +1,167 @@
+package jail
+
+import (
+	"net/netip"
+	"slices"
+	"strings"
+
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/backends/jail/driver"
+)
+
+// assignAddress returns "" for a spec with an address. Otherwise it returns the jail's earlier
+// assignment, or the lowest free address of the subnet. It is called with a.mu held.
+func (a *admission) assignAddress(l *listing, old Record, j *apijail.Jail) (string, error) {
+	if j.Spec.Network.Address != "" {
+		return "", nil
+	}
+
+	for _, record := range old.withNext() {
+		if record.Address != "" {
+			return record.Address, nil
+		}
+	}
+
+	used := map[netip.Addr]bool{}
+	for _, record := range a.registry.records() {
+		used[linkOf("", &record).Address.Addr()] = true
+	}
+
+	subnet := a.options.Subnet.Masked()
+	first := apijail.Gateway(subnet).Addr().Next()
+	for address := first; subnet.Contains(address.Next()); address = address.Next() {
+		if !used[address] && l.addresses[address] == "" {
+			return netip.PrefixFrom(address, subnet.Bits()).String(), nil
+		}
+	}
+
+	return "", refuse(driver.ErrNoSpace,
+		"subnet %s has no free address: set spec.network.address, or give the agent a larger --subnet", subnet)
+}
+
+// checkConflicts rejects a jail that needs what another jail or the host has, or what is being
+// deleted. It is called with a.mu held.
+func (a *admission) checkConflicts(l *listing, old, wanted Record) error {
+	if err := a.checkRemovals(wanted); err != nil {
+		return err
+	}
+
+	link := linkOf(a.options.Node, &wanted)
+	for _, other := range a.registry.records() {
+		if other.name() == wanted.name() {
+			continue
+		}
+
+		if err := checkLinks(link, linkOf(a.options.Node, &other), wanted.name(), other.name()); err != nil {
+			return err
+		}
+
+		if err := checkPublished(wanted.Spec, other.Spec); err != nil {
+			return err
+		}
+
+		if err := checkSharedVolumes(wanted.Spec, other.Spec); err != nil {
+			return err
+		}
+	}
+
+	if err := checkOverlap(l.network.value, link); err != nil {
+		return err
+	}
+
+	newPorts := slices.DeleteFunc(slices.Clone(wanted.Spec.Spec.Ports), func(port apijail.Port) bool {
+		return old.Spec != nil && slices.Contains(old.Spec.Spec.Ports, port)
+	})
+
+	return a.options.checkPorts(newPorts)
+}
+
+// checkRemovals rejects a jail whose image or volume is being deleted.
+func (a *admission) checkRemovals(wanted Record) error {
+	if a.removing[imageDataset(a.options.Pool, wanted.imageID())] {
+		return refuse(driver.ErrBusy, "image %s is being deleted: try again afterwards", wanted.Spec.Spec.Image)
+	}
+
+	for _, volume := range wanted.managedVolumes() {
+		if a.removing[volumeDataset(a.options.Pool, volume)] {
+			return refuse(driver.ErrBusy, "volume %s is being deleted: try again afterwards", volume)
+		}
+	}
+
+	return nil
+}
+
+// checkLinks returns an error if the link of the named jail conflicts with that of another.
+func checkLinks(mine, its driver.Link, name, other string) error {
+	switch {
+	case its.Name == mine.Name:
+		return refuse(driver.ErrExists,
+			"metadata.name: the interfaces of jails %s and %s would have the same name: choose another name", other, name)
+
+	case its.Address.Addr() == mine.Address.Addr():
+		return refuse(driver.ErrExists,
+			"spec.network.address: %s is that of jail %s already: choose another address", mine.Address.Addr(), other)
+
+	case its.Gateway.Addr() == mine.Address.Addr():
+		return refuse(driver.ErrExists,
+			"spec.network.address: %s is the gateway of jail %s: choose another address", mine.Address.Addr(), other)
+
+	case its.Address.Addr() == mine.Gateway.Addr():
+		return refuse(driver.ErrExists,
+			"spec.network.address: its gateway %s is jail %s: choose another network", mine.Gateway.Addr(), other)
+
+	case its.Bridge != mine.Bridge && its.Address.Overlaps(mine.Address):
+		return refuse(driver.ErrExists,
+			"spec.network.address: its subnet overlaps that of jail %s on %s: choose another subnet", other, its.Bridge)
+	}
+
+	return nil
+}
+
+// checkPublished returns an error if two jails need the same port of the host.
+func checkPublished(j, other *apijail.Jail) error {
+	for _, port := range j.Spec.Ports {
+		if slices.ContainsFunc(other.Spec.Ports, port.Conflicts) {
+			return refuse(driver.ErrExists, "spec.ports: jail %s already publishes host port %d/%s: choose another hostPort",
+				other.Metadata.Name, port.HostPort, port.Network())
+		}
+	}
+
+	return nil
+}
+
+// checkSharedVolumes returns an error if two jails declare a volume that they cannot share.
+func checkSharedVolumes(j, other *apijail.Jail) error {
+	for _, its := range other.Spec.Volumes {
+		i := slices.IndexFunc(j.Spec.Volumes, func(v apijail.Volume) bool { return v.Name == its.Name && v.HostPath == "" })
+		if i < 0 || its.HostPath != "" {
+			continue
+		}
+
+		mine := j.Spec.Volumes[i]
+		mySize, _ := mine.Size.Bytes() // both are valid
+		itsSize, _ := its.Size.Bytes()
+		if mySize != itsSize {
+			return refuse(driver.ErrExists,
+				"spec.volumes: volume %s has size %s in jail %s, and cannot have %s here: "+
+					"declare the same size, or another volume",
+				its.Name, its.Size, other.Metadata.Name, mine.Size)
+		}
+
+		if hasVolumeInside(j, mine) || hasVolumeInside(other, its) {
+			return refuse(driver.ErrExists,
+				"spec.volumes: jail %s shares volume %s, so no other volume may be mounted in it: mount that elsewhere",
+				other.Metadata.Name, its.Name)
+		}
+	}
+
+	return nil
+}
+
+// hasVolumeInside reports whether a jail mounts another volume in this one. If jails share it, one
+// could replace the mount point of the other by a symlink.
+func hasVolumeInside(j *apijail.Jail, outer apijail.Volume) bool {
+	return slices.ContainsFunc(j.Spec.Volumes, func(v apijail.Volume) bool {
+		return strings.HasPrefix(v.MountPath, outer.MountPath+"/")
+	})
+}

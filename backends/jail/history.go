@@ -1,0 +1,54 @@
+package jail
+
+import (
+	"cmp"
+	"time"
+
+	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/backends/jail/driver"
+)
+
+// history is the observed history of a jail's command.
+type history struct {
+	driver.Running
+	listErr   error         // why the jail could not be listed
+	lastExit  *jailapi.Exit // nil: none since the Manager was made
+	exitedRun time.Time     // the start of the command that had lastExit
+	observed  time.Time     // when the listing began
+	restarts  int
+}
+
+// observe records the state of a jail at now.
+func (h *history) observe(j driver.Running, now time.Time, output func() string) {
+	switch {
+	case !exited(j):
+	case !h.exitedRun.Equal(j.Started):
+		h.lastExit, h.exitedRun = &jailapi.Exit{Code: j.Exit}, j.Started
+		if j.Exit == nil || *j.Exit != 0 {
+			h.lastExit.Output = output()
+			if j.OOMKills > 0 {
+				h.lastExit.Reason = jailapi.OOMKilled
+			}
+		}
+		if h.Started.Equal(j.Started) && h.Alive {
+			h.lastExit.At = &now // otherwise the time of the exit is unknown
+		}
+	case h.lastExit.Code == nil && j.Exit != nil: // it became known
+		exit := *h.lastExit
+		exit.Code, h.lastExit = j.Exit, &exit
+	}
+	h.Running, h.observed = j, now
+}
+
+// restarted records a restart by the agent. Unless a liveness probe caused it, the previous
+// command's exit is no longer of interest.
+func (h *history) restarted(unhealthy string) {
+	exit := *cmp.Or(h.lastExit, &jailapi.Exit{})
+	if h.lastExit = nil; unhealthy != "" {
+		h.restarts++
+		exit.Reason, h.lastExit = unhealthy, &exit
+	}
+}
+
+// exited reports whether a jail had a command that has exited.
+func exited(j driver.Running) bool { return !j.Alive && !j.Started.IsZero() }

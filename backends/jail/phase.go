@@ -1,0 +1,125 @@
+package jail
+
+import "slices"
+
+// A Phase is what the agent is doing with a jail. It is stored before the agent acts on it, so the
+// next agent continues after a crash. The phase in a status, jailapi.Phase, combines it with what
+// was observed on the host.
+type Phase string
+
+// The phases. A jail begins in Creating.
+const (
+	// Creating means that the command has not been started, as far as known. The restart policy
+	// does not apply yet, because Never could otherwise leave the jail incomplete.
+	Creating Phase = "Creating"
+
+	// Started means that the command was started. When it exits, the restart policy applies.
+	Started Phase = "Started"
+
+	// Restarting means that the command must be stopped, and the jail created again on its root.
+	Restarting Phase = "Restarting"
+
+	// Stopped means that an operator has stopped the jail.
+	Stopped Phase = "Stopped"
+
+	// Failed means that the liveness probe has failed, and the restart policy is Never.
+	Failed Phase = "Failed"
+
+	// Finished means that the command has exited, and the restart policy leaves it so.
+	Finished Phase = "Finished"
+
+	// Replacing means that the jail and its root are being removed, to make way for Record.Next.
+	Replacing Phase = "Replacing"
+
+	// Deleting means that the jail and its root are being removed for good.
+	Deleting Phase = "Deleting"
+
+	// deleted means that the record is gone too. It is never stored.
+	deleted Phase = "Deleted"
+)
+
+// successors returns the phases that may follow. It returns nil for one that cannot be stored.
+func (p Phase) successors() []Phase {
+	switch p {
+	case Creating:
+		return []Phase{
+			Started,    // the command was started
+			Restarting, // keel restart, a change that needs a restart, or a failed liveness probe
+			Failed,     // a failed liveness probe under Never
+			Stopped,    // keel stop
+			Replacing,  // the image of the successor is present
+			Deleting,   // keel delete
+		}
+
+	case Started:
+		return []Phase{
+			Creating,   // the jail is gone from the host, as after a reboot
+			Finished,   // the command has exited for good
+			Restarting, // this and the rest as from Creating
+			Failed,
+			Stopped,
+			Replacing,
+			Deleting,
+		}
+
+	case Restarting:
+		return []Phase{
+			Creating, // the old command has exited
+			Stopped,
+			Replacing,
+			Deleting,
+		}
+
+	case Stopped:
+		return []Phase{
+			Restarting, // keel start or keel restart
+			Replacing,
+			Deleting,
+		}
+
+	case Failed:
+		return []Phase{
+			Restarting, // keel start, keel restart, or any change of the spec
+			Stopped,
+			Replacing,
+			Deleting,
+		}
+
+	case Finished:
+		return []Phase{
+			Started,    // the new restart policy restarts the command
+			Restarting, // keel start, keel restart, or a change that needs a restart
+			Stopped,
+			Replacing,
+			Deleting,
+		}
+
+	case Replacing:
+		return []Phase{
+			Creating, // the successor takes over
+			Stopped,  // the successor of a stopped jail takes over
+			Deleting,
+		}
+
+	case Deleting:
+		return []Phase{deleted}
+
+	default:
+		return nil
+	}
+}
+
+// canBecome reports whether a jail may go from this phase to next. It may always stay.
+func (p Phase) canBecome(next Phase) bool {
+	return next == p || slices.Contains(p.successors(), next)
+}
+
+// wantsRunning reports whether the current command should run.
+func (p Phase) wantsRunning() bool { return p == Creating || p == Started }
+
+// keepsStopped reports whether only an operator can make the jail run again, and its command must
+// be stopped until then.
+func (p Phase) keepsStopped() bool { return p == Stopped || p == Failed }
+
+// tearsDown reports whether everything of the jail but its volumes is being removed.
+func (p Phase) tearsDown() bool { return p == Replacing || p == Deleting || p == deleted }

@@ -1,0 +1,200 @@
+package jail
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/backends/jail/image"
+)
+
+// A Record is the stored state of a jail. It is passed by value, and what it points to never changes.
+type Record struct {
+	Phase Phase `json:"phase"`
+
+	// Reason is the liveness failure that has led to Failed or Restarting.
+	Reason string `json:"reason,omitempty"`
+
+	// ExitCode is that of a Finished command. It is nil if that is unknown.
+	ExitCode *int `json:"exitCode,omitempty"`
+
+	Spec *apijail.Jail `json:"spec"`
+
+	// Image is what the spec's reference resolved to at apply. It is nil for a base image.
+	Image *image.Image `json:"image,omitempty"`
+
+	// Address is the assigned address, if the spec has none.
+	Address string `json:"address,omitempty"`
+
+	// Instance distinguishes this jail's root from those of deleted jails with the same name.
+	Instance int `json:"instance,omitempty"`
+
+	// UsedVolumes may contain the jail's data. If one is missing, it is not replaced by an empty one.
+	UsedVolumes []string `json:"usedVolumes,omitempty"`
+
+	// HadSecrets is set if an earlier spec had sensitive values, which the output may still contain.
+	HadSecrets bool `json:"hadSecrets,omitempty"`
+
+	// Next replaces this record after its image is present and this jail is removed.
+	Next *Record `json:"next,omitempty"`
+}
+
+// in returns the record in another phase, without the details of the current one.
+func (r Record) in(phase Phase) Record {
+	r.Phase = phase
+	r.Reason = ""
+	r.ExitCode = nil
+
+	return r
+}
+
+// started returns the record of a jail whose command was started.
+func (r Record) started() Record {
+	r.UsedVolumes = r.managedVolumes()
+
+	return r.in(Started)
+}
+
+// finished returns the record of a jail whose command has exited for good.
+func (r Record) finished(exitCode *int) Record {
+	r = r.in(Finished)
+	r.ExitCode = exitCode
+
+	return r
+}
+
+// unhealthy returns the record of a jail whose liveness probe has failed.
+func (r Record) unhealthy(reason string) Record {
+	if r.Spec.Spec.RestartPolicy == apijail.Never {
+		r = r.in(Failed)
+	} else {
+		r = r.in(Restarting)
+	}
+
+	r.Reason = reason
+
+	return r
+}
+
+// replacing returns the record of a jail that begins to make way for its successor.
+func (r Record) replacing() Record {
+	if r.Phase == Stopped {
+		r.Next = new(r.Next.in(Stopped))
+	}
+
+	return r.in(Replacing)
+}
+
+// withSpec returns the record after a change that needs no new root.
+func (r Record) withSpec(j *apijail.Jail) Record {
+	old := &r.Spec.Spec
+	r.Spec = j
+	r.Next = nil
+
+	switch {
+	case r.Phase == Stopped || r.Phase == Restarting:
+		return r // the next start uses the new spec
+	case apijail.NeedsRestart(old, &j.Spec):
+		return r.in(Restarting)
+	case r.Phase == Failed && !sameJSON(old, &j.Spec):
+		return r.in(Restarting)
+	case r.Phase == Finished && !r.staysStopped(r.ExitCode):
+		return r.in(Started)
+	}
+
+	return r
+}
+
+// staysStopped reports whether the restart policy forbids a start after this exit code, which is
+// nil if it is unknown.
+func (r Record) staysStopped(exitCode *int) bool {
+	policy := r.Spec.Spec.RestartPolicy
+	succeeded := exitCode != nil && *exitCode == 0
+
+	return policy == apijail.Never || (policy == apijail.OnFailure && succeeded)
+}
+
+// withNext returns the record and its replacement, which both reserve addresses, ports,
+// volumes and images. It returns nothing for the zero Record.
+func (r Record) withNext() []Record {
+	switch {
+	case r.Spec == nil:
+		return nil
+	case r.Next != nil:
+		return []Record{r, *r.Next}
+	}
+
+	return []Record{r}
+}
+
+func (r Record) name() string { return r.Spec.Metadata.Name }
+
+func (r Record) rootName() string { return rootName(r.name(), r.Instance) }
+
+func (r Record) address() string { return cmp.Or(r.Spec.Spec.Network.Address, r.Address) }
+
+// imageID returns the image's dataset, relative to Keel's parent dataset.
+func (r Record) imageID() string {
+	if r.Image != nil {
+		return r.Image.ID()
+	}
+
+	return r.Spec.Spec.Image
+}
+
+// managedVolumes returns the names of the volumes that are not directories of the host.
+func (r Record) managedVolumes() []string {
+	var names []string
+	for _, v := range r.Spec.Spec.Volumes {
+		if v.HostPath == "" {
+			names = append(names, v.Name)
+		}
+	}
+
+	return names
+}
+
+func (r Record) hasUsed(volume string) bool { return slices.Contains(r.UsedVolumes, volume) }
+
+// validate checks a record that was read for the named jail, and its successor.
+func (r Record) validate(name string) error {
+	switch {
+	case r.Spec == nil:
+		return errors.New("has no spec")
+	case r.name() != name:
+		return fmt.Errorf("holds the jail %q, which does not match the file name", r.name())
+	case r.Phase.successors() == nil:
+		return fmt.Errorf("has the unknown phase %q", r.Phase)
+	case r.Phase == Replacing && r.Next == nil:
+		return errors.New("is being replaced, but has no successor")
+	}
+
+	if err := r.Spec.Validate().Err(); err != nil {
+		return err
+	}
+
+	hasAddress := apijail.CheckAddress(r.address()) == nil
+	hasImage := (r.Image == nil) == apijail.IsBaseImage(r.Spec.Spec.Image)
+	hasCommand := len(r.command().Argv) > 0
+	if !hasAddress || !hasImage || !hasCommand {
+		return errors.New("lacks the address, image or command that was resolved at apply")
+	}
+
+	if r.Next == nil {
+		return nil
+	}
+
+	return r.Next.validate(name)
+}
+
+// sameJSON compares two values, treating empty and omitted fields alike.
+func sameJSON(a, b any) bool {
+	first, errFirst := json.Marshal(a)
+	second, errSecond := json.Marshal(b)
+
+	return errFirst == nil && errSecond == nil && bytes.Equal(first, second)
+}

@@ -1,0 +1,87 @@
+package jail
+
+import (
+	"maps"
+	"slices"
+	"sync"
+)
+
+// A registry has the latest snapshot of each jail. Workers write it. Everybody else reads it, and
+// therefore never waits for a worker.
+type registry struct {
+	mu        sync.Mutex
+	snapshots map[string]*snapshot // by name
+}
+
+func newRegistry() *registry { return &registry{snapshots: map[string]*snapshot{}} }
+
+func (r *registry) put(name string, s *snapshot) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+
+	s.status.Name = name
+	r.snapshots[name] = s
+}
+
+func (r *registry) remove(name string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+
+	delete(r.snapshots, name)
+}
+
+// get returns the snapshot of a jail, or the zero value and false.
+func (r *registry) get(name string) (snapshot, bool) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+
+	if s, ok := r.snapshots[name]; ok {
+		return *s, true
+	}
+
+	return snapshot{}, false
+}
+
+// all returns the snapshots, sorted by name. Do not change them.
+func (r *registry) all() []*snapshot {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+
+	all := make([]*snapshot, 0, len(r.snapshots))
+	for _, name := range slices.Sorted(maps.Keys(r.snapshots)) {
+		all = append(all, r.snapshots[name])
+	}
+
+	return all
+}
+
+// records returns all readable records and their replacements, sorted by name.
+func (r *registry) records() []Record {
+	var all []Record
+	for _, s := range r.all() {
+		all = append(all, s.record.withNext()...)
+	}
+
+	return all
+}
+
+// volumeUsers returns the sorted names of the jails that declare a volume.
+func (r *registry) volumeUsers(volume string) []string {
+	return r.namesWhere(func(record Record) bool { return slices.Contains(record.managedVolumes(), volume) })
+}
+
+// imageUsers returns the sorted names of the jails that use an image.
+func (r *registry) imageUsers(id string) []string {
+	return r.namesWhere(func(record Record) bool { return record.imageID() == id })
+}
+
+func (r *registry) namesWhere(match func(Record) bool) []string {
+	names := []string{}
+	for _, record := range r.records() {
+		if match(record) {
+			names = append(names, record.name())
+		}
+	}
+
+	return slices.Compact(names)
+}

@@ -1,0 +1,82 @@
+package jail
+
+import (
+	"context"
+	"time"
+
+	"github.com/tlspu/keel/core/drift"
+)
+
+// stopField is the field of all steps that stop a jail.
+const stopField = "stop"
+
+// stop sends the stop signal and then returns a Wait until the command has exited or the grace
+// period is over, so that requests for the jail are served meanwhile. After that it reports done.
+func (p *plan) stop() (done bool, err error) {
+	t := p.t
+	grace, _ := p.spec.StopGracePeriod.Duration() // records are valid
+	passed := t.Now().Sub(t.stopping.signalled)
+
+	switch {
+	case p.observed("running") != true || grace == 0:
+		return true, nil
+
+	case t.stopping.signalled.IsZero():
+		p.advance(stopField, "stop the command of "+p.host, func(ctx context.Context) error {
+			t.stopping.signalled = t.Now() // the grace period starts even if the signal fails
+			return t.Driver.Jails.Stop(ctx, p.host)
+		})
+
+		return false, nil
+
+	case passed < 0 || passed >= grace: // negative if the clock went back
+		return true, nil
+	}
+
+	delay := min(max(passed, 100*time.Millisecond), time.Second, grace-passed)
+
+	return false, &drift.Wait{Until: t.Now().Add(delay), Reason: "the command of " + p.host + " is stopping"}
+}
+
+// halt stops the command and destroys the jail, but keeps its root and mounts.
+func (p *plan) halt() error {
+	t := p.t
+	if done, err := p.stop(); !done {
+		return err
+	}
+
+	p.do(stopField, "destroy jail "+p.host, everything(), func(ctx context.Context) error {
+		if err := t.Driver.Network.Detach(ctx, linkName(t.name())); err != nil {
+			return err
+		}
+
+		if err := p.destroy(ctx); err != nil {
+			return err
+		}
+
+		return t.Driver.Network.Prune(ctx)
+	}, nil)
+
+	if t.rec.Phase == Restarting && !t.halted() {
+		p.advance(stopField, "record that "+t.name()+" is restarting", func(ctx context.Context) error {
+			livenessFailure := t.rec.Reason
+			if err := t.save(ctx, t.rec.in(Creating)); err != nil {
+				return err
+			}
+
+			t.history.restarted(livenessFailure)
+
+			return nil
+		})
+	}
+
+	return nil
+}
+
+// finish records that the restart policy leaves the command stopped.
+func (p *plan) finish() {
+	t := p.t
+	p.advance("", "record that "+t.name()+" has finished", func(ctx context.Context) error {
+		return t.save(ctx, t.rec.finished(t.history.Exit))
+	})
+}

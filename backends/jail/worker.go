@@ -1,0 +1,167 @@
+package jail
+
+import (
+	"context"
+	"errors"
+	"io/fs"
+	"time"
+
+	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/core/drift"
+)
+
+// runTimeout is the maximum time of one run.
+const runTimeout = 5 * time.Minute
+
+// A worker does everything that concerns one jail, one thing at a time: requests and runs take
+// turns. It has a goroutine only during a turn, so an idle jail costs no stack.
+type worker struct {
+	name string
+	pool *workerPool
+	turn lock
+
+	// These belong to the holder of the turn. Without target and readErr, the jail has no record.
+	target  *target
+	readErr error  // why the record cannot be read
+	watch   *watch // of the running command, or nil
+
+	schedule schedule // guarded by pool.mu
+}
+
+// exists reports whether the jail has a record, readable or not.
+func (w *worker) exists() bool { return w.target != nil || w.readErr != nil }
+
+// record returns the jail's record, or why it is unreadable, or ErrNotFound.
+func (w *worker) record() (Record, error) {
+	switch {
+	case w.readErr != nil:
+		return Record{}, w.readErr
+	case w.target == nil:
+		return Record{}, driver.ErrNotFound
+	}
+
+	return w.target.rec, nil
+}
+
+// manage begins to manage a jail whose record is stored.
+func (w *worker) manage(record Record) {
+	w.target = &target{Options: w.pool.options, host: w.pool.host, rec: record}
+	w.readErr = nil
+	w.publish()
+}
+
+func (w *worker) setUnreadable(err error) {
+	w.readErr = err
+	w.publish()
+}
+
+// drop forgets a jail whose record is gone.
+func (w *worker) drop() {
+	w.target = nil
+	w.readErr = nil
+	w.pool.registry.remove(w.name)
+}
+
+// update stores a record on an operator's request, and reports whether it differs from the current
+// one. A real change skips the current backoff.
+func (w *worker) update(ctx context.Context, record Record) (changed bool, err error) {
+	if w.target == nil {
+		if err := w.pool.options.Store.Save(ctx, &record); err != nil {
+			return false, err
+		}
+
+		w.manage(record)
+
+		return true, nil
+	}
+
+	if sameJSON(w.target.rec, record) {
+		return false, nil
+	}
+
+	if err := w.target.save(ctx, record); err != nil {
+		return false, err
+	}
+
+	w.target.skipBackoff()
+	w.publish()
+
+	return true, nil
+}
+
+// publish makes the jail's record and status visible to others.
+func (w *worker) publish() {
+	if w.readErr != nil {
+		w.pool.registry.put(w.name, unreadable(w.readErr))
+		return
+	}
+
+	current := w.target.snapshot()
+	current.watch = w.watch
+	w.pool.registry.put(w.name, current)
+}
+
+// run makes the host match the record, and publishes and reports the result.
+func (w *worker) run(ctx context.Context) drift.Result {
+	if w.readErr != nil {
+		w.reload()
+	}
+
+	result := drift.Result{Target: targetID(w.name), Err: w.readErr}
+	if !w.exists() {
+		return result
+	}
+
+	if w.target != nil {
+		result = w.ensure(ctx)
+		w.watch = w.pool.prober.update(ctx, w.watch, w.target)
+
+		if w.target.rec.Phase == deleted {
+			w.drop()
+		} else {
+			w.publish()
+		}
+	}
+
+	w.pool.options.Done(result)
+
+	return result
+}
+
+// reload reads an unreadable record again. A jail whose record was removed is no longer managed.
+func (w *worker) reload() {
+	record, err := w.pool.options.Store.read(w.name)
+
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		w.drop()
+	case err != nil:
+		w.setUnreadable(err)
+	default:
+		w.manage(record)
+	}
+}
+
+// ensure observes the jail, and performs the steps that its phase needs.
+func (w *worker) ensure(ctx context.Context) drift.Result {
+	ctx, cancel := context.WithTimeout(ctx, runTimeout)
+	defer cancel()
+
+	var release func()
+	beforeStep := func(ctx context.Context) {
+		if release == nil {
+			w.publish() // the steps may take long, and a command that has exited is not ready meanwhile
+			release = w.pool.throttle.enter(ctx)
+		}
+	}
+
+	w.target.run = runState{shutdown: w.pool.shuttingDown.Load(), beforeStep: beforeStep}
+	result := drift.Ensure(ctx, w.target, w.pool.options.Options)
+	result.Err = w.target.ran(result)
+
+	if release != nil {
+		release()
+	}
+
+	return result
+}
