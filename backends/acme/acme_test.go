@@ -176,7 +176,7 @@ func TestSync(t *testing.T) {
 	defer cancel()
 	// A killed process has left a record for a certificate that is no longer wanted.
 	must(0, os.WriteFile(f.Zone+"/example.com.+old", nil, 0o600))
-	must(0, os.WriteFile(f.Dir+"/gone.json", []byte(`{"Records": [{"Name": "example.com.", "Value": "old"}]}`), 0o600))
+	must(0, os.WriteFile(f.Dir+"/gone.json", []byte(`{"formatVersion": 1, "records": [{"name": "example.com.", "value": "old"}]}`), 0o600))
 	m := f.manager(t, func() {})
 	m.Sync(ctx, map[string]Request{"site": {[]string{"typo.example.com"}, "ops@example.com"}})
 	wanted := map[string]Request{"site": {f.Hosts, "ops@example.com"}, "bad": {[]string{"example.net"}, "ops@example.com"}}

@@ -2,14 +2,11 @@ package acme
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"slices"
 	"time"
-
-	"github.com/mholt/acmez/v3/acme"
 
 	"github.com/tlspu/keel/core/dns01"
 	"github.com/tlspu/keel/core/drift"
@@ -36,7 +33,9 @@ const (
 	// Let's Encrypt's longest limit lasts a week.
 	maxRetryAfter = 8 * 24 * time.Hour
 	// The bounds of RFC 9773, section 4.3.2.
-	minRefresh, defaultRefresh, maxRefresh = time.Minute, 6 * time.Hour, 24 * time.Hour
+	minRefresh     = time.Minute
+	defaultRefresh = 6 * time.Hour
+	maxRefresh     = 24 * time.Hour
 )
 
 // pending reports whether a time is still ahead. One beyond limit was saved with a wrong clock.
@@ -47,17 +46,30 @@ func (c *certificate) pending(t time.Time, limit time.Duration) bool {
 
 func sorted(names []string) []string { return slices.Sorted(slices.Values(names)) }
 
+// current reports whether the stored certificate comes from the configured CA and has the hosts.
 func (c *certificate) current() bool {
-	return c.pair != nil && bytes.HasPrefix(c.pair.PEM, c.header()) && slices.Equal(sorted(c.pair.Leaf.DNSNames), sorted(c.Hosts))
+	if c.pair == nil || !bytes.HasPrefix(c.pair.PEM, c.header()) {
+		return false
+	}
+
+	return slices.Equal(sorted(c.pair.Leaf.DNSNames), sorted(c.Hosts))
 }
 
+// status reports err, or else the error of the last order, or else that of the last clean-up.
 func (c *certificate) status(err error) Status {
-	s := Status{Pair: c.pair, Current: c.current(), LastError: describe(cmp.Or(err, c.cleanupErr), c.settings)}
-	if err == nil && c.state.LastError != "" {
+	status := Status{Pair: c.pair, Current: c.current()}
+
+	switch {
+	case err != nil:
+		status.LastError = describe(err, c.settings)
+	case c.state.LastError != "":
 		next := slices.MaxFunc([]time.Time{c.state.Backoff.Until, c.state.RetryAfter}, time.Time.Compare)
-		s.LastError = fmt.Sprintf("%s (next attempt at %s)", c.state.LastError, next.UTC().Format(time.RFC3339))
+		status.LastError = fmt.Sprintf("%s (next attempt at %s)", c.state.LastError, next.UTC().Format(time.RFC3339))
+	case c.cleanupErr != nil:
+		status.LastError = describe(c.cleanupErr, c.settings)
 	}
-	return s
+
+	return status
 }
 
 // reconcile does whatever is due. The error of an order is saved instead of returned.
@@ -109,43 +121,66 @@ func (c *certificate) configure(ctx context.Context) (err error) {
 
 func (c *certificate) removeIfExpired() error {
 	c.state.LastError = ""
-	if c.pair != nil && c.Now().Before(c.pair.Leaf.NotAfter) || c.pending(c.state.RetryAfter, maxRetryAfter) {
+
+	stillValid := c.pair != nil && c.Now().Before(c.pair.Leaf.NotAfter)
+	if stillValid || c.pending(c.state.RetryAfter, maxRetryAfter) {
 		return nil
 	}
-	_, err := c.Files.Remove(c.name + ".pem")
-	if err == nil {
-		_, err = c.Files.Remove(c.name + ".json")
+
+	if _, err := c.Files.Remove(c.name + ".pem"); err != nil {
+		return err
 	}
-	c.removed = err == nil
-	return err
+
+	if err := stateFormat().Remove(c.Files, c.name+".json"); err != nil {
+		return err
+	}
+
+	c.removed = true
+
+	return nil
 }
 
 // renewalTime returns a time in the CA's suggested window, or else the start of the last third
 // of the lifetime.
 func (c *certificate) renewalTime(ctx context.Context) time.Time {
-	s, leaf := &c.state, c.pair.Leaf
-	if serial := leaf.SerialNumber.String(); serial != s.Serial {
-		s.Serial, s.Renewal, s.NextRefresh = serial, acme.RenewalInfo{}, time.Time{}
+	leaf := c.pair.Leaf
+	if serial := leaf.SerialNumber.String(); serial != c.state.Serial {
+		c.state.Serial = serial
+		c.state.Renewal = renewal{}
+		c.state.NextRefresh = time.Time{}
 	}
-	if !c.pending(s.NextRefresh, maxRefresh) && c.Now().Before(leaf.NotAfter) {
-		info, err := c.client(new(time.Time)).GetRenewalInfo(ctx, leaf)
-		delay := defaultRefresh
-		if info.RetryAfter != nil {
-			delay = min(max(time.Until(*info.RetryAfter), minRefresh), maxRefresh)
-		}
-		if ctx.Err() == nil {
-			s.NextRefresh = c.Now().Add(delay)
-		}
-		if err == nil && info.HasWindow() && info.SuggestedWindow.End.After(info.SuggestedWindow.Start) && !info.SameWindow(s.Renewal) {
-			s.Renewal = info
-		}
+
+	if !c.pending(c.state.NextRefresh, maxRefresh) && c.Now().Before(leaf.NotAfter) {
+		c.refreshAdvice(ctx)
 	}
-	lifetime := leaf.NotAfter.Sub(leaf.NotBefore)
+
 	// Advice that leaves no time for retries is ignored.
-	if s.Renewal.HasWindow() && s.Renewal.SelectedTime.Before(leaf.NotAfter.Add(-lifetime/6)) {
-		return s.Renewal.SelectedTime
+	lifetime := leaf.NotAfter.Sub(leaf.NotBefore)
+	if advice := c.state.Renewal; advice.advised() && advice.Selected.Before(leaf.NotAfter.Add(-lifetime/6)) {
+		return advice.Selected
 	}
+
 	return leaf.NotAfter.Add(-lifetime / 3)
+}
+
+// refreshAdvice asks the CA when to renew. If it has no usable answer, the previous one stays.
+func (c *certificate) refreshAdvice(ctx context.Context) {
+	info, err := c.client(new(time.Time)).GetRenewalInfo(ctx, c.pair.Leaf)
+
+	delay := defaultRefresh
+	if info.RetryAfter != nil {
+		delay = min(max(time.Until(*info.RetryAfter), minRefresh), maxRefresh)
+	}
+	if ctx.Err() == nil {
+		c.state.NextRefresh = c.Now().Add(delay)
+	}
+
+	window := info.SuggestedWindow
+	usable := err == nil && info.HasWindow() && window.End.After(window.Start)
+	known := window.Start.Equal(c.state.Renewal.Start) && window.End.Equal(c.state.Renewal.End)
+	if usable && !known {
+		c.state.Renewal = renewal{Start: window.Start, End: window.End, Selected: info.SelectedTime}
+	}
 }
 
 // attempt places one order. It saves the back-off first, so that neither a crash loop nor a full
@@ -172,9 +207,17 @@ func (c *certificate) attempt(ctx context.Context) error {
 	} else if ctx.Err() == nil {
 		s.LastError, s.Backoff = describe(err, c.settings), backoff().Started(before, c.Now())
 	}
-	err = c.save(ctx)
+
+	// The outcome is saved first, because the provider may take long.
+	outcomeErr := c.save(ctx)
 	c.removeRecords(ctx)
-	return cmp.Or(err, c.save(ctx))
+	cleanupErr := c.save(ctx)
+
+	if outcomeErr != nil {
+		return outcomeErr
+	}
+
+	return cleanupErr
 }
 
 // removeRecords removes the saved TXT records, and keeps those that fail for a retry. It goes on
@@ -183,7 +226,10 @@ func (c *certificate) removeRecords(ctx context.Context) {
 	const grace = 5 * time.Second
 	limited, cancel := context.WithTimeout(context.WithoutCancel(ctx), providerTimeout)
 	defer cancel()
-	defer context.AfterFunc(ctx, func() { time.AfterFunc(grace, cancel) })()
+
+	stop := context.AfterFunc(ctx, func() { time.AfterFunc(grace, cancel) })
+	defer stop()
+
 	c.cleanupErr = nil
 	c.state.Records = slices.DeleteFunc(c.state.Records, func(r dns01.Record) bool {
 		err := c.provider.Remove(limited, r)

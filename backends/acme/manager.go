@@ -19,6 +19,7 @@ import (
 	"github.com/tlspu/keel/core/dns01"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/report"
+	"github.com/tlspu/keel/core/wait"
 )
 
 // LetsEncrypt is the production directory of Let's Encrypt.
@@ -60,7 +61,7 @@ type Manager struct {
 	resolver  resolver
 	transport http.RoundTripper
 	orders    chan struct{} // limits concurrent orders
-	changed   chan struct{}
+	changed   wait.Signal
 	accounts  sync.Mutex
 
 	workers map[string]*worker
@@ -85,7 +86,7 @@ const (
 // NewManager does no I/O.
 func NewManager(o Options) *Manager {
 	return &Manager{
-		Options: o, resolver: resolver{o.Resolvers, "53"}, workers: map[string]*worker{}, orders: make(chan struct{}, maxOrders), changed: make(chan struct{}, 1),
+		Options: o, resolver: resolver{o.Resolvers, "53"}, workers: map[string]*worker{}, orders: make(chan struct{}, maxOrders), changed: wait.NewSignal(),
 		transport: &http.Transport{Proxy: http.ProxyFromEnvironment, TLSClientConfig: &tls.Config{RootCAs: o.Roots}, IdleConnTimeout: time.Minute},
 	}
 }
@@ -148,10 +149,7 @@ func (m *Manager) start(ctx context.Context, c *certificate, previous *worker) *
 			if err := c.reconcile(ctx); ctx.Err() == nil {
 				m.publish(c.name, w, c.status(err))
 			}
-			select {
-			case <-ctx.Done():
-			case <-time.After(checkInterval):
-			}
+			_ = wait.Sleep(ctx, checkInterval) // the loop checks ctx
 		}
 	})
 	return w
@@ -167,10 +165,7 @@ func (m *Manager) publish(name string, w *worker, s Status) {
 		m.Log.Error("certificate failed", "name", name, "err", s.LastError)
 	}
 	w.status = s
-	select {
-	case m.changed <- struct{}{}:
-	default:
-	}
+	m.changed.Notify()
 }
 
 // describe formats an error that may quote a server or a script.

@@ -1,7 +1,6 @@
 package acme
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -87,12 +86,17 @@ func (c *certificate) order(ctx context.Context) (*Pair, error) {
 		return nil, err
 	}
 	// This exempts a renewal from rate limits. A retry omits it, in case the CA objected to it.
-	if c.current() && c.state.Renewal.HasWindow() && c.state.LastError == "" {
+	if c.current() && c.state.Renewal.advised() && c.state.LastError == "" {
 		params.Replaces = c.pair.Leaf
 	}
 	chains, err := client.ObtainCertificate(ctx, params)
-	if err != nil || len(chains) == 0 {
-		return nil, cmp.Or(s.err, cause(err), errors.New("the CA returned no certificate"))
+	switch {
+	case err != nil && s.err != nil: // the solver's own error is the clearer one
+		return nil, s.err
+	case err != nil:
+		return nil, cause(err)
+	case len(chains) == 0:
+		return nil, errors.New("the CA returned no certificate")
 	}
 	pair, err := ParsePair(slices.Concat(c.header(), keyPEM, chains[0].ChainPEM))
 	if err == nil && !slices.Equal(sorted(pair.Leaf.DNSNames), sorted(c.Hosts)) {

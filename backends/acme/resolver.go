@@ -12,6 +12,7 @@ import (
 	"github.com/miekg/dns"
 
 	"github.com/tlspu/keel/core/dns01"
+	"github.com/tlspu/keel/core/wait"
 )
 
 // A resolver finds zones through recursive servers. It queries TXT records only from
@@ -64,7 +65,9 @@ func (r resolver) lookup(ctx context.Context, name string, kind uint16) (values 
 		}
 		for _, rr := range res.Answer {
 			// Addresses may come through a CNAME, but another name's zone is not ours.
-			if h := rr.Header(); h.Rrtype == kind && (strings.EqualFold(h.Name, name) || kind == dns.TypeA || kind == dns.TypeAAAA) {
+			header := rr.Header()
+			isAddress := kind == dns.TypeA || kind == dns.TypeAAAA
+			if header.Rrtype == kind && (isAddress || strings.EqualFold(header.Name, name)) {
 				values = append(values, strings.ToLower(dns.Field(rr, 1)))
 			}
 		}
@@ -80,9 +83,11 @@ func (r resolver) locate(ctx context.Context, name string) (dns01.Record, error)
 		target, err := r.delegation(ctx, name)
 		if err != nil {
 			return dns01.Record{}, err
-		} else if target == "" {
+		}
+		if target == "" {
 			break
-		} else if hops == maxCNAMEs {
+		}
+		if hops == maxCNAMEs {
 			return dns01.Record{}, fmt.Errorf("the CNAMEs of %s form a loop", name)
 		}
 		name = target
@@ -136,10 +141,11 @@ func (r resolver) checkServer(ctx context.Context, server string, record dns01.R
 		if err != nil {
 			return err
 		}
-		if !slices.ContainsFunc(res.Answer, func(rr dns.RR) bool {
+		published := slices.ContainsFunc(res.Answer, func(rr dns.RR) bool {
 			txt, ok := rr.(*dns.TXT)
 			return ok && strings.Join(txt.Txt, "") == record.Value
-		}) {
+		})
+		if !published {
 			return fmt.Errorf("%s does not have it", address)
 		}
 	}
@@ -148,18 +154,18 @@ func (r resolver) checkServer(ctx context.Context, server string, record dns01.R
 
 // await repeats check until it succeeds or the timeout has passed.
 func (r resolver) await(ctx context.Context, record dns01.Record, timeout time.Duration) error {
-	expired := time.After(timeout)
-	for delay := 100 * time.Millisecond; ; delay = min(2*delay, 5*time.Second) {
-		err := r.check(ctx, record)
-		if err == nil {
-			return nil
-		}
-		select {
-		case <-time.After(delay):
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-expired:
-			return fmt.Errorf("TXT record %s did not propagate within %s: %w: check the zone's NS records, or raise dns-propagation-timeout", record.Name, timeout, err)
-		}
+	poll := wait.Poll{Interval: 100 * time.Millisecond, MaxInterval: 5 * time.Second, Timeout: timeout}
+
+	var problem error
+	err := poll.Until(ctx, func() (bool, error) {
+		problem = r.check(ctx, record)
+
+		return problem == nil, nil
+	})
+	if errors.Is(err, wait.ErrTimeout) {
+		return fmt.Errorf("TXT record %s did not propagate within %s: %w: "+
+			"check the zone's NS records, or raise dns-propagation-timeout", record.Name, timeout, problem)
 	}
+
+	return err
 }

@@ -9,17 +9,15 @@ import (
 	"crypto/rand"
 	"crypto/tls"
 	"crypto/x509"
-	"encoding/json"
 	"encoding/pem"
 	"fmt"
 	"time"
-
-	"github.com/mholt/acmez/v3/acme"
 
 	"github.com/tlspu/keel/core/dns01"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/pki"
+	"github.com/tlspu/keel/core/statefile"
 )
 
 // A Pair is a certificate chain with its private key. It must not be modified.
@@ -40,21 +38,35 @@ func ParsePair(data []byte) (*Pair, error) {
 // state is the content of NAME.json.
 type state struct {
 	// Backoff and LastError apply while the request and settings have the digest Inputs.
-	Inputs    string
-	Backoff   drift.BackoffState
-	LastError string
+	Inputs    string             `json:"inputs"`
+	Backoff   drift.BackoffState `json:"backoff"`
+	LastError string             `json:"lastError"`
+
 	// RetryAfter is the CA's demand. It applies while the CA and hosts have the digest Order.
-	Order      string
-	RetryAfter time.Time
+	Order      string    `json:"order"`
+	RetryAfter time.Time `json:"retryAfter"`
+
 	// Renewal is the CA's advice for the certificate with this serial number.
-	Serial      string
-	Renewal     acme.RenewalInfo
-	NextRefresh time.Time
+	Serial      string    `json:"serial"`
+	Renewal     renewal   `json:"renewal"`
+	NextRefresh time.Time `json:"nextRefresh"`
+
 	// Records are saved before they are added, and dropped after they have been removed.
-	Records []dns01.Record
+	Records []dns01.Record `json:"records"`
 }
 
+// A renewal is the window in which the CA suggests renewing. It is zero without such advice.
+type renewal struct {
+	Start    time.Time `json:"start"`
+	End      time.Time `json:"end"`
+	Selected time.Time `json:"selected"` // at random, once for each window
+}
+
+func (r renewal) advised() bool { return !r.Start.IsZero() }
+
 const maxFile = 1 << 20
+
+func stateFormat() statefile.Format { return statefile.Format{Version: 1, MaxSize: maxFile} }
 
 func digest(values ...any) string { return pki.Fingerprint(fmt.Appendf(nil, "%q", values))[:32] }
 
@@ -64,30 +76,34 @@ func (m *Manager) write(ctx context.Context, name string, data []byte) error {
 	return err
 }
 
-// load reads both files. Damaged content is replaced later, but a read error stops all work.
+// load reads both files. Damaged content is replaced later. A read error or a newer format stops
+// all work, but the certificate is still served.
 func (c *certificate) load() error {
 	data, err := c.Files.Read(c.name+".pem", maxFile)
 	if err != nil && !host.IsMissing(err) {
 		return err
 	}
+
 	if c.pair == nil || !bytes.Equal(c.pair.PEM, data) {
 		c.pair, _ = ParsePair(data)
 	}
-	if data, err = c.Files.Read(c.name+".json", maxFile); err != nil && !host.IsMissing(err) {
+
+	var saved state
+	switch err := stateFormat().Load(c.Files, c.name+".json", &saved); {
+	case err == nil:
+		c.state = saved
+	case statefile.IsMissing(err), statefile.IsCorrupt(err):
+		c.state = state{}
+	default:
 		return err
 	}
-	if c.state = (state{}); json.Unmarshal(data, &c.state) != nil {
-		c.state = state{}
-	}
+
 	return nil
 }
 
+// save is not interrupted by a shutdown, which would lose TXT records and the back-off.
 func (c *certificate) save(ctx context.Context) error {
-	data, err := json.Marshal(c.state)
-	if err != nil {
-		return err
-	}
-	return c.write(ctx, c.name+".json", data)
+	return stateFormat().Save(context.WithoutCancel(ctx), c.Files, c.name+".json", c.state, host.Attr{})
 }
 
 // header is the first line of NAME.pem. It makes a change of the CA replace the certificate.

@@ -20,9 +20,9 @@ const TTL = time.Minute
 // A Record is one value of a TXT record. Zone and Name are in lower case and end with a dot.
 // Name is in Zone, and CNAMEs have already been followed.
 type Record struct {
-	Zone  string
-	Name  string
-	Value string
+	Zone  string `json:"zone"`
+	Name  string `json:"name"`
+	Value string `json:"value"`
 }
 
 // Relative returns the name without its zone, or "" for the apex.

@@ -13,9 +13,9 @@ type Backoff struct {
 
 // BackoffState is the state of one target. The zero value means "never failed".
 type BackoffState struct {
-	Delay time.Duration // before the next start; 0: Min
-	Until time.Time     // no start before this time
-	Up    time.Time     // seen running since then; zero: not running
+	Delay time.Duration `json:"delay"` // before the next start; 0: Min
+	Until time.Time     `json:"until"` // no start before this time
+	Up    time.Time     `json:"up"`    // seen running since then; zero: not running
 }
 
 // Started returns the state after a start at now. It does not matter whether the start
