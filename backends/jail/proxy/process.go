@@ -10,20 +10,23 @@ import (
 	"time"
 
 	"github.com/tlspu/keel/core/pki"
+	"github.com/tlspu/keel/core/wait"
 )
 
 // A proxy runs in its own process, so that connections and DNS survive the agent. The agent
 // controls it over a Unix socket, with one JSON request and response per connection.
+//
+// After an upgrade the two sides are different releases, so the keys must not change.
 type request struct {
-	Config  *Config `json:",omitempty"`
-	Release bool    `json:",omitempty"`
+	Config  *Config `json:"config,omitempty"`
+	Release bool    `json:"release,omitempty"`
 }
 
 type response struct {
-	Version  string // of the program
-	Digest   string // of the configuration
-	Problems Problems
-	Released Config
+	Version  string   `json:"version"` // of the program
+	Digest   string   `json:"digest"`  // of the configuration
+	Problems Problems `json:"problems"`
+	Released Config   `json:"released"`
 }
 
 const (
@@ -40,59 +43,109 @@ func (c Config) digest() string {
 // Run serves as the proxy process of a socket, until ctx is done or it has been released and its
 // connections have finished. It takes over from the process that is there.
 func Run(ctx context.Context, socket, version string, listen func() (net.Listener, error)) error {
-	var p Proxy
-	defer p.Release(ctx)
+	process := controlled{status: response{Version: version}}
+	defer process.proxy.Release(ctx)
+
 	previous, _ := call(ctx, socket, request{Release: true}) // if it is stuck, listen fails
-	status := response{Version: version}
-	update := func(c Config) {
-		status.Problems, _ = p.Update(ctx, c)
-		status.Digest = c.digest()
-	}
-	update(previous.Released)
+	process.update(ctx, previous.Released)
+
 	control, err := listen()
 	if err != nil {
 		return err
 	}
-	defer context.AfterFunc(ctx, func() { _ = control.Close() })()
+
+	stop := context.AfterFunc(ctx, func() { _ = control.Close() })
+	defer stop()
+
 	for {
 		conn, err := control.Accept()
 		if errors.Is(err, net.ErrClosed) {
 			break
-		} else if err != nil {
-			<-time.After(retryInterval)
+		}
+		if err != nil {
+			_ = wait.Sleep(ctx, retryInterval) // the end of ctx closes the listener
 			continue
 		}
-		var r request
-		switch err := cmp.Or(conn.SetDeadline(deadline(ctx, controlTimeout)), json.NewDecoder(conn).Decode(&r)); {
-		case err != nil:
-		case r.Release:
-			_ = control.Close()
-			status.Released = p.Release(ctx)
-		case r.Config != nil:
-			update(*r.Config)
-		}
-		_ = json.NewEncoder(conn).Encode(status) // the agent repeats its request
-		_ = conn.Close()
+
+		process.answer(ctx, control, conn)
 	}
-	draining, done := context.WithTimeout(ctx, drainTimeout)
-	go func() {
-		defer done()
-		p.relays.Wait()
-	}()
-	<-draining.Done()
+
+	process.drain(ctx)
+
 	return nil
 }
 
-func call(ctx context.Context, socket string, r request) (res response, err error) {
+// controlled is the proxy of this process, as the agent sees it.
+type controlled struct {
+	proxy  Proxy
+	status response
+}
+
+func (c *controlled) update(ctx context.Context, config Config) {
+	c.status.Problems, _ = c.proxy.Update(ctx, config) // it never fails
+	c.status.Digest = config.digest()
+}
+
+// answer handles one request. If anything fails, the agent repeats it.
+func (c *controlled) answer(ctx context.Context, control net.Listener, conn net.Conn) {
+	defer conn.Close() //nolint:errcheck // see above
+
+	if conn.SetDeadline(controlDeadline(ctx)) != nil {
+		return
+	}
+
+	var received request
+	switch err := json.NewDecoder(conn).Decode(&received); {
+	case err != nil:
+		// The unchanged digest tells the agent.
+	case received.Release:
+		_ = control.Close()
+		c.status.Released = c.proxy.Release(ctx)
+	case received.Config != nil:
+		c.update(ctx, *received.Config)
+	}
+
+	_ = json.NewEncoder(conn).Encode(c.status)
+}
+
+// drain waits until the established connections have finished.
+func (c *controlled) drain(ctx context.Context) {
+	finished := wait.NewSignal()
+	go func() {
+		c.proxy.relays.Wait()
+		finished.Notify()
+	}()
+
+	_ = finished.Wait(ctx, drainTimeout) // the process exits in any case
+}
+
+// controlDeadline returns the end of the timeout for one request, or that of ctx if it is earlier.
+func controlDeadline(ctx context.Context) time.Time {
+	ctx, cancel := context.WithTimeout(ctx, controlTimeout)
+	defer cancel()
+
+	deadline, _ := ctx.Deadline()
+
+	return deadline
+}
+
+func call(ctx context.Context, socket string, message request) (res response, err error) {
 	conn, err := net.DialTimeout("unix", socket, controlTimeout)
 	if err != nil {
 		return res, err
 	}
 	defer conn.Close() //nolint:errcheck // the response was read
-	if err := cmp.Or(conn.SetDeadline(deadline(ctx, controlTimeout)), json.NewEncoder(conn).Encode(r)); err != nil {
+
+	if err := conn.SetDeadline(controlDeadline(ctx)); err != nil {
 		return res, err
 	}
+
+	if err := json.NewEncoder(conn).Encode(message); err != nil {
+		return res, err
+	}
+
 	err = json.NewDecoder(conn).Decode(&res)
+
 	return res, err
 }
 
@@ -131,18 +184,23 @@ func (p Process) start(ctx context.Context) (response, error) {
 	if err := p.Start(ctx); err != nil {
 		return response{}, err
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, controlTimeout)
 	defer cancel()
-	for {
-		if res, err := call(ctx, p.Socket, request{}); err == nil && res.Version == p.Version {
-			return res, nil
-		}
-		select {
-		case <-ctx.Done():
-			return response{}, fmt.Errorf("no response on %s: %s", p.Socket, cmp.Or(p.Output(), "kill the process keel jail-agent proxy"))
-		case <-time.After(retryInterval):
-		}
+
+	var status response
+	err := wait.Poll{Interval: retryInterval}.Until(ctx, func() (bool, error) {
+		var err error
+		status, err = call(ctx, p.Socket, request{})
+
+		return err == nil && status.Version == p.Version, nil
+	})
+	if err != nil {
+		hint := cmp.Or(p.Output(), "kill the process keel jail-agent proxy")
+		return response{}, fmt.Errorf("no response on %s: %s", p.Socket, hint)
 	}
+
+	return status, nil
 }
 
 // Stop makes the process, if there is one, exit once its connections have finished.

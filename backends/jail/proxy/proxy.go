@@ -29,10 +29,10 @@ type Proxy struct {
 
 // Config is everything that a Proxy serves.
 type Config struct {
-	Services map[string]clusterapi.Endpoints
-	DNS      netip.AddrPort // optional
+	Services map[string]clusterapi.Endpoints `json:"services"`
+	DNS      netip.AddrPort                  `json:"dns"` // optional
 	// Gateway is optional. Clients in its subnet are relayed from its address.
-	Gateway netip.Prefix
+	Gateway netip.Prefix `json:"gateway"`
 }
 
 // Problems holds the reasons why services are not served, by name.
@@ -77,7 +77,7 @@ func (p *Proxy) Update(ctx context.Context, config Config) (Problems, error) {
 		}
 		l.target.Store(&target{s.Replicas, config.Gateway})
 		if next[s.VIP] = l; !running {
-			p.relays.Go(func() { accept(l.TCPListener, maxConnections, l.relay) })
+			p.relays.Go(func() { l.accept(context.WithoutCancel(ctx)) })
 		}
 	}
 	for vip, l := range p.listeners {

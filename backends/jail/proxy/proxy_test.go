@@ -15,6 +15,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/miekg/dns"
 	"golang.org/x/net/dns/dnsmessage"
 
 	"github.com/tlspu/keel/api/clusterapi"
@@ -37,10 +38,20 @@ func unused() netip.AddrPort {
 func replica(t *testing.T, name string) netip.AddrPort {
 	l := must(net.Listen("tcp4", "127.0.0.1:0"))
 	t.Cleanup(func() { _ = l.Close() })
-	go accept(l.(*net.TCPListener), 8, func(conn *net.TCPConn, _ int) {
-		_, _ = io.Copy(io.Discard, conn)
-		_, _ = io.WriteString(conn, name)
-	})
+	go func() {
+		for {
+			conn, err := l.Accept()
+			if err != nil {
+				return
+			}
+
+			go func() {
+				_, _ = io.Copy(io.Discard, conn)
+				_, _ = io.WriteString(conn, name)
+				_ = conn.Close()
+			}()
+		}
+	}()
 	return netip.MustParseAddrPort(l.Addr().String())
 }
 
@@ -152,7 +163,7 @@ func TestRelay_passesOnDataAndResets(t *testing.T) {
 }
 
 func TestDNS_resolvesServicesDuringAnUpstreamOutage(t *testing.T) {
-	p, address, forwarded := Proxy{config: web(netip.MustParseAddrPort("10.79.0.9:80"))}, unused(), make(chan struct{}, 2*maxQueries)
+	p, address, forwarded := Proxy{config: web(netip.MustParseAddrPort("10.79.0.9:80"))}, unused(), make(chan struct{}, 2*maxForwarded)
 	defer must(p.serveDNS(t.Context(), address, func() []string {
 		forwarded <- struct{}{}
 		<-t.Context().Done()
@@ -172,9 +183,62 @@ func TestDNS_resolvesServicesDuringAnUpstreamOutage(t *testing.T) {
 	for name, want := range map[string]dnsmessage.RCode{"example.org.": dnsmessage.RCodeServerFailure, "web.svc.keel.": dnsmessage.RCodeSuccess} {
 		must(conn.Write(query(name)))
 		var m dnsmessage.Message
-		if response, err := readMessage(conn); err != nil || m.Unpack(response) != nil || m.RCode != want {
+		response := make([]byte, maxPacket)
+		if n, err := conn.Read(response); err != nil || m.Unpack(response[:n]) != nil || m.RCode != want {
 			t.Fatalf("%s: got %v, %v, want %v", name, m.RCode, err, want)
 		}
+	}
+}
+
+// An answer of this size fits into a plain UDP response only with compressed names.
+func TestDNS_forwardsOverTheClientsTransport(t *testing.T) {
+	const name, records = "a-long-name.of-some-service.example.org.", 25
+
+	upstream := unused().String()
+	answer := dns.HandlerFunc(func(w dns.ResponseWriter, query *dns.Msg) {
+		response := new(dns.Msg).SetReply(query)
+		response.Compress = true
+		response.Authoritative = w.LocalAddr().Network() == "tcp"
+		for i := range records {
+			response.Answer = append(response.Answer, must(dns.NewRR(fmt.Sprint(name, " A 192.0.2.", i))))
+		}
+		_ = w.WriteMsg(response)
+	})
+	for _, network := range []string{"udp", "tcp"} {
+		server := &dns.Server{Handler: answer}
+		if network == "udp" {
+			server.PacketConn = must(net.ListenPacket("udp4", upstream))
+		} else {
+			server.Listener = must(net.Listen("tcp4", upstream))
+		}
+		must(0, startServer(server))
+		t.Cleanup(func() { _ = server.Shutdown() })
+	}
+
+	p := Proxy{config: web(netip.MustParseAddrPort("10.79.0.9:80"))}
+	address := unused()
+	for _, network := range []string{"udp", "tcp"} { // the second round needs the address again
+		stop := must(p.serveDNS(t.Context(), address, func() []string { return []string{"127.0.0.1:1", upstream} }))
+		ask := func(name string, kind uint16) *dns.Msg {
+			client := dns.Client{Net: network, Timeout: time.Minute}
+			response, _, err := client.Exchange(new(dns.Msg).SetQuestion(name, kind), address.String())
+
+			return must(response, err)
+		}
+
+		if got := ask(name, dns.TypeA); len(got.Answer) != records || got.Authoritative != (network == "tcp") {
+			t.Errorf("%s: forwarded: %v", network, got)
+		}
+		if got := ask("Web.svc.keel.", dns.TypeA); len(got.Answer) != 1 || dns.Field(got.Answer[0], 1) != "10.79.0.9" {
+			t.Errorf("%s: a service: %v", network, got)
+		}
+		if got := ask("web.svc.keel.", dns.TypeAAAA); got.Rcode != dns.RcodeSuccess || len(got.Answer) != 0 {
+			t.Errorf("%s: another type: %v", network, got)
+		}
+		if got := ask("typo.svc.keel.", dns.TypeA); got.Rcode != dns.RcodeNameError {
+			t.Errorf("%s: a missing service: %v", network, got)
+		}
+		stop()
 	}
 }
 

@@ -1,6 +1,7 @@
 package proxy
 
 import (
+	"context"
 	"errors"
 	"io"
 	"net"
@@ -10,6 +11,7 @@ import (
 	"time"
 
 	"github.com/tlspu/keel/api/clusterapi"
+	"github.com/tlspu/keel/core/wait"
 )
 
 const (
@@ -22,42 +24,65 @@ const (
 
 type buffer [8 << 10]byte
 
-// accept handles numbered connections, at most limit at a time, until the listener is closed.
+// accept relays connections, at most maxConnections at a time, until the listener is closed.
 // It returns when the last one is done.
-func accept(l *net.TCPListener, limit int, handle func(*net.TCPConn, int)) {
-	slots, jobs := make(chan struct{}, limit), make(chan func())
-	var workers sync.WaitGroup
-	defer workers.Wait()
-	defer close(jobs)
-	for turn, started := 0, 0; ; turn++ {
+func (l *listener) accept(ctx context.Context) {
+	slots := make(chan struct{}, maxConnections)
+	workers := workerPool{jobs: make(chan func())}
+	defer workers.close()
+
+	for turn := 0; ; turn++ {
 		conn, err := l.AcceptTCP()
 		if errors.Is(err, net.ErrClosed) {
 			return
-		} else if err != nil {
-			<-time.After(retryInterval)
+		}
+		if err != nil {
+			_ = wait.Sleep(ctx, retryInterval) // only closing the listener ends the loop
 			continue
 		}
+
 		slots <- struct{}{}
-		job := func() {
-			handle(conn, turn)
+		workers.run(func() {
+			l.relay(conn, turn)
 			_ = conn.Close()
 			<-slots
-		}
-		select {
-		case jobs <- job:
-			continue
-		default:
-		}
-		if started++; started > maxIdleWorkers {
-			workers.Go(job)
-			continue
-		}
-		workers.Go(func() {
-			for ; job != nil; job = <-jobs {
-				job()
-			}
 		})
 	}
+}
+
+// A workerPool runs each job at once, if possible on an idle goroutine.
+type workerPool struct {
+	jobs      chan func() // unbuffered
+	permanent int
+	running   sync.WaitGroup
+}
+
+func (w *workerPool) run(job func()) {
+	select {
+	case w.jobs <- job:
+		return
+	default:
+	}
+
+	if w.permanent == maxIdleWorkers {
+		w.running.Go(job)
+		return
+	}
+
+	w.permanent++
+	w.running.Go(func() {
+		job()
+
+		for next := range w.jobs {
+			next()
+		}
+	})
+}
+
+// close waits for all jobs.
+func (w *workerPool) close() {
+	close(w.jobs)
+	w.running.Wait()
 }
 
 // relay copies in both directions. It passes on a half-close as such, and a failure as a reset.
@@ -66,10 +91,14 @@ func (l *listener) relay(client *net.TCPConn, turn int) {
 	if replica == nil {
 		return
 	}
-	defer time.AfterFunc(keepAliveDelay, func() {
+
+	keepAlive := time.AfterFunc(keepAliveDelay, func() {
 		config := net.KeepAliveConfig{Enable: true}
-		_, _ = client.SetKeepAliveConfig(config), replica.SetKeepAliveConfig(config)
-	}).Stop()
+		_ = client.SetKeepAliveConfig(config)
+		_ = replica.SetKeepAliveConfig(config)
+	})
+	defer keepAlive.Stop()
+
 	var halfClosed atomic.Bool
 	pipe := func(to, from *net.TCPConn) {
 		if l.copy(to, from) != nil {
