@@ -113,6 +113,7 @@ type Position struct {
 
 // A Heartbeat tells the control plane that a node is alive, and what it has received.
 type Heartbeat struct {
+	Capability  int            `json:"capability"` // the agent's [jail.CapabilityVersion]
 	Address     netip.AddrPort `json:"address"`
 	Store       Position       `json:"store"` // from the last Update that had one
 	Assignments Position       `json:"assignments"`
@@ -127,6 +128,16 @@ type Heartbeat struct {
 type Resources struct {
 	CPU    int64 `json:"cpu"`
 	Memory int64 `json:"memory"`
+}
+
+// Plus returns the sum.
+func (r Resources) Plus(other Resources) Resources {
+	return Resources{CPU: r.CPU + other.CPU, Memory: r.Memory + other.Memory}
+}
+
+// Minus returns the difference, which may be negative.
+func (r Resources) Minus(other Resources) Resources {
+	return Resources{CPU: r.CPU - other.CPU, Memory: r.Memory - other.Memory}
 }
 
 // A Report is the observed state of a node.
@@ -174,7 +185,10 @@ type Assignments struct {
 type Assignment struct {
 	Generation uint64     `json:"generation"`
 	Recreate   bool       `json:"recreate"`
-	Jail       *jail.Jail `json:"jail"`
+	Jail       *jail.Jail `json:"jail,omitempty"` // nil if it is withheld
+
+	// Withheld says why the agent cannot have this version. It must leave the jail as it is.
+	Withheld string `json:"withheld,omitempty"`
 }
 
 // Network has the routes and services that every node provides.
@@ -211,20 +225,21 @@ const (
 
 // A Node is the status of a host.
 type Node struct {
-	Name      string    `json:"name"`
-	Status    string    `json:"status"`
-	Cordoned  bool      `json:"cordoned"`
-	Address   string    `json:"address"`
-	Subnet    string    `json:"subnet"`
-	Platform  string    `json:"platform"`
-	Capacity  Resources `json:"capacity"`
-	Committed Resources `json:"committed"`
-	Jails     []string  `json:"jails"`
-	Images    []string  `json:"images"`
-	Leaving   []string  `json:"leaving"`   // jails that have yet to be moved away or removed
-	Unmanaged []string  `json:"unmanaged"` // jails that the cluster does not own
-	Ingresses []string  `json:"ingresses"` // those that it serves, even if a restored store lacks them
-	Message   string    `json:"message"`
+	Name       string    `json:"name"`
+	Status     string    `json:"status"`
+	Cordoned   bool      `json:"cordoned"`
+	Address    string    `json:"address"`
+	Subnet     string    `json:"subnet"`
+	Platform   string    `json:"platform"`
+	Capability int       `json:"capability"` // of its agent; 0 before the first heartbeat
+	Capacity   Resources `json:"capacity"`
+	Committed  Resources `json:"committed"`
+	Jails      []string  `json:"jails"`
+	Images     []string  `json:"images"`
+	Leaving    []string  `json:"leaving"`   // jails that have yet to be moved away or removed
+	Unmanaged  []string  `json:"unmanaged"` // jails that the cluster does not own
+	Ingresses  []string  `json:"ingresses"` // those that it serves, even if a restored store lacks them
+	Message    string    `json:"message"`
 }
 
 // A Service is the status of a service.

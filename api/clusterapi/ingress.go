@@ -17,8 +17,11 @@ const (
 
 // An IngressAssignment is one version of an Ingress. It may contain a private key.
 type IngressAssignment struct {
-	Generation uint64       `json:"generation"`
-	Ingress    jail.Ingress `json:"ingress"`
+	Generation uint64        `json:"generation"`
+	Ingress    *jail.Ingress `json:"ingress,omitempty"` // nil if it is withheld
+
+	// Withheld says why the agent cannot have this version. It must keep serving the previous one.
+	Withheld string `json:"withheld,omitempty"`
 }
 
 // An IngressReport is the part of a Report that describes the node's nginx.

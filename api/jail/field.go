@@ -25,10 +25,10 @@ type field struct {
 	// Template marks a Spec that is the template of several jails.
 	Template bool
 
-	// The rest only applies to the fields of a Spec, at any depth.
-
-	// Since is the CapabilityVersion that introduced the field.
+	// Since is the CapabilityVersion that introduced a field of a Spec or an IngressSpec, at any depth.
 	Since int
+
+	// The rest only applies to the fields of a Spec, at any depth.
 
 	// Change is what changing the field does to a jail. The default is that of the enclosing field.
 	Change Change

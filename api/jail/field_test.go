@@ -73,9 +73,7 @@ func TestFields_haveOneKey(t *testing.T) {
 }
 
 func TestSpecFields_haveACapabilityVersionAndAChange(t *testing.T) {
-	newest := 0
 	eachMember("", reflect.TypeFor[Spec](), "", func(path string, m member) {
-		newest = max(newest, m.Since)
 		if m.Since < 1 || m.Since > CapabilityVersion {
 			t.Errorf("%s needs a Since from 1 to CapabilityVersion: %s", path, checklist)
 		}
@@ -84,10 +82,6 @@ func TestSpecFields_haveACapabilityVersionAndAChange(t *testing.T) {
 			t.Errorf("%s needs a Change: %s", path, checklist)
 		}
 	})
-
-	if newest != CapabilityVersion {
-		t.Errorf("no field has the capability version %d", CapabilityVersion)
-	}
 }
 
 // Agents of version 1 exist, so it never gains a field. Copying a neighbour's Since fails here.

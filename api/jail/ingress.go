@@ -43,33 +43,42 @@ func (IngressSpec) fields() []field {
 		{
 			Key:         "host",
 			Description: "A full host name, or a wildcard such as *.example.net. No other Ingress may have it.",
+			Since:       1,
 			Schema:      hostSchema(),
 		},
 		{
 			Key:         "aliases",
 			Description: "Up to 99 more hosts, with the same routes and certificate.",
+			Since:       1,
 			Schema:      Schema{"type": "array", "items": hostSchema(), "uniqueItems": true, "maxItems": maxHosts - 1},
 		},
 		{
 			Key:         "backend",
 			Description: "Receives the requests that match none of the paths.",
+			Since:       1,
 		},
 		{
 			Key:         "paths",
 			Description: "Up to 100 routes by path. The longest prefix wins.",
+			Since:       1,
 		},
 		{
 			Key: "node",
 			Description: "The node that serves the Ingress, even if it is cordoned. Default: the control plane " +
 				"chooses one, once.",
+			Since:  1,
 			Schema: matching(labelPattern),
 		},
 		{
 			Key:         "tls",
 			Description: "Either email, or certificate and key.",
+			Since:       1,
 		},
 	}
 }
+
+// RequiredCapability is like [Spec.RequiredCapability].
+func (s IngressSpec) RequiredCapability() (version int, field string) { return requiredCapability(s) }
 
 // Hosts returns Host and Aliases in lower case.
 func (s *IngressSpec) Hosts() []string {
@@ -94,11 +103,13 @@ func (Route) fields() []field {
 		{
 			Key:         "prefix",
 			Description: "A path such as /api. It matches whole segments.",
+			Since:       1,
 			Schema:      matching(prefixPattern),
 		},
 		{
 			Key:         "backend",
 			Description: "Receives the requests for the prefix.",
+			Since:       1,
 		},
 	}
 }
@@ -114,11 +125,13 @@ func (Backend) fields() []field {
 		{
 			Key:         "service",
 			Description: "The name of a Service.",
+			Since:       1,
 			Schema:      matching(labelPattern),
 		},
 		{
 			Key:         "port",
 			Description: "The Service's port.",
+			Since:       1,
 			Schema:      portSchema(),
 		},
 	}
@@ -136,15 +149,18 @@ func (TLS) fields() []field {
 		{
 			Key:         "email",
 			Description: "The contact of the ACME account that obtains the certificate.",
+			Since:       1,
 			Schema:      matching(`[^@\s]+@[^@\s]*\.[^@\s]*`),
 		},
 		{
 			Key:         "certificate",
 			Description: "Your own certificate chain, in PEM.",
+			Since:       1,
 		},
 		{
 			Key:         "key",
 			Description: "The private key of that certificate, in PEM.",
+			Since:       1,
 		},
 	}
 }

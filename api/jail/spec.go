@@ -7,9 +7,10 @@ import (
 	"github.com/tlspu/keel/api/document"
 )
 
-// CapabilityVersion is the newest version of Spec that this build understands. An agent reports it
-// to its control plane, which sends it no spec that needs a higher one. Increase it for each new
-// field, and give that field the new version as its Since.
+// CapabilityVersion says what an agent of this build understands: the fields of Spec and
+// IngressSpec, and those of a control plane's responses. An agent reports it in every heartbeat,
+// and is sent nothing that needs a higher one. Increase it for each new field, and give that field
+// the new version as its Since.
 //
 // History:
 //   - 1: 2026-12-26: the first version

@@ -9,6 +9,8 @@ components:
                     $ref: jail.schema.json
                 recreate:
                     type: boolean
+                withheld:
+                    type: string
             type: object
         Assignments:
             properties:
@@ -91,6 +93,8 @@ components:
                     type: string
                 assignments:
                     $ref: '#/components/schemas/Position'
+                capability:
+                    type: integer
                 network:
                     $ref: '#/components/schemas/Position'
                 networkHash:
@@ -151,6 +155,8 @@ components:
                     type: integer
                 ingress:
                     $ref: ingress.schema.json
+                withheld:
+                    type: string
             type: object
         IngressReport:
             properties:
@@ -235,6 +241,8 @@ components:
             properties:
                 address:
                     type: string
+                capability:
+                    type: integer
                 capacity:
                     $ref: '#/components/schemas/Resources'
                 committed:

@@ -5,17 +5,12 @@ import (
 	"bytes"
 	"cmp"
 	"context"
-	"crypto/ed25519"
 	"crypto/tls"
 	"encoding/json"
 	"errors"
-	"fmt"
 	"io"
-	"io/fs"
 	"net"
 	"net/http"
-	"net/netip"
-	"os"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -23,76 +18,9 @@ import (
 
 	"github.com/tlspu/keel/api/clusterapi"
 	"github.com/tlspu/keel/api/jailapi"
-	"github.com/tlspu/keel/core/localfile"
 	"github.com/tlspu/keel/core/pki"
 	"github.com/tlspu/keel/core/report"
 )
-
-// A Context is the content of a credentials file.
-type Context struct {
-	Name    string         `json:"name"`
-	Servers []string       `json:"servers"`
-	Subnet  netip.Prefix   `json:"subnet,omitzero"`  // of a node
-	Address netip.AddrPort `json:"address,omitzero"` // with which a node joined
-	Token   string         `json:"token,omitempty"`  // fingerprint of the token that was redeemed
-	pki.Credentials
-}
-
-// Save replaces the file atomically. Only its owner can read it.
-func (c Context) Save(ctx context.Context, path string) error {
-	data, _ := json.MarshalIndent(c, "", "  ") // plain data
-	return localfile.WriteFile(ctx, path, append(data, '\n'))
-}
-
-// Load reads a credentials file.
-func Load(path string) (c Context, err error) {
-	data, err := os.ReadFile(path)
-	if err == nil && (json.Unmarshal(data, &c) != nil || len(c.Key) != ed25519.PrivateKeySize || len(c.Servers) == 0) {
-		err = fmt.Errorf("%s is not a cluster context", path)
-	}
-	return c, err
-}
-
-// Join redeems a token and saves the credentials at path. Repeating it has no effect. Only nodes
-// have an address.
-func Join(ctx context.Context, path string, servers []string, token, name string, address netip.AddrPort) (Context, error) {
-	c, err := Load(path)
-	pin, secret, ok := strings.Cut(token, ".")
-	switch {
-	case !ok || len(servers) == 0:
-		return c, report.Invalid(errors.New("joining needs --join and a --token from keel cluster token"))
-	case errors.Is(err, fs.ErrNotExist):
-		c.Key = pki.NewKey()
-	case err != nil, c.Token == pki.Fingerprint([]byte(token)):
-		return c, err
-	case c.Certificate != nil && (pki.Fingerprint(c.CA) != pin || c.Name != name):
-		return c, fmt.Errorf("%s belongs to another cluster or name: move it away first", path)
-	}
-	c.Name, c.Servers, c.Address = name, split(servers), address
-	for _, server := range c.Servers {
-		if c.CA, err = pki.FetchCA(ctx, server, pin); err == nil {
-			break
-		}
-	}
-	if err == nil {
-		err = c.Save(ctx, path) // with the same key, a request whose response was lost can be repeated
-	}
-	if err != nil {
-		return c, err
-	}
-	c.Certificate = nil // it may have expired
-	client := New(c, path, jailapi.ResponseTimeout)
-	defer client.Close()
-	var grant clusterapi.Grant
-	request := clusterapi.JoinRequest{Secret: secret, Name: name, PublicKey: c.PublicKey(), Address: address, Subnet: c.Subnet}
-	if err := client.Call(ctx, clusterapi.Join, "", request, &grant); err != nil {
-		return c, err
-	}
-	c.Certificate, c.Subnet, c.Token = grant.Certificate, grant.Subnet, pki.Fingerprint([]byte(token))
-	return c, c.Save(ctx, path)
-}
-
-func split(servers []string) []string { return strings.Split(strings.Join(servers, ","), ",") }
 
 // A Client fails over between control planes. It is safe for concurrent use.
 type Client struct {
@@ -204,8 +132,14 @@ func (c *Client) Call(ctx context.Context, pattern, name string, body, into any)
 	if res.StatusCode >= http.StatusMultipleChoices {
 		return ReadError(res)
 	}
+	defer res.Body.Close() //nolint:errcheck // read-only
+
 	data, err := io.ReadAll(res.Body)
-	return cmp.Or(err, res.Body.Close(), json.Unmarshal(data, into))
+	if err != nil {
+		return err
+	}
+
+	return json.Unmarshal(data, into)
 }
 
 // ReadError returns the error in a response, and closes it.

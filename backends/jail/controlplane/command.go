@@ -11,12 +11,13 @@ import (
 	"net/netip"
 	"net/url"
 	"path/filepath"
-	"strings"
 	"time"
 
 	"go.etcd.io/etcd/client/pkg/v3/transport"
 
-	"github.com/tlspu/keel/backends/jail/controlplane/scheduler"
+	"github.com/tlspu/keel/backends/jail/controlplane/cluster"
+	"github.com/tlspu/keel/backends/jail/controlplane/heartbeat"
+	"github.com/tlspu/keel/backends/jail/controlplane/state"
 	"github.com/tlspu/keel/backends/jail/controlplane/store"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/plugin"
@@ -52,9 +53,15 @@ type settings struct {
 
 func defaultSettings() settings {
 	return settings{
-		storeSettings: storeSettings{StateDir: "/var/db/keel-controlplane", Store: "bolt", EtcdPrefix: "/keel"},
-		Addr:          ":7620", ClusterCIDR: "10.78.0.0/16", ServiceCIDR: "10.79.0.0/16", HeartbeatInterval: 2 * time.Second, NodeTimeout: 15 * time.Second,
-		MaxConnections: 16384, MetricsAddr: "127.0.0.1:7624", HealthAddr: "127.0.0.1:7624",
+		storeSettings:     storeSettings{StateDir: "/var/db/keel-controlplane", Store: "bolt", EtcdPrefix: "/keel"},
+		Addr:              ":7620",
+		ClusterCIDR:       "10.78.0.0/16",
+		ServiceCIDR:       "10.79.0.0/16",
+		HeartbeatInterval: 2 * time.Second,
+		NodeTimeout:       15 * time.Second,
+		MaxConnections:    16384,
+		MetricsAddr:       "127.0.0.1:7624",
+		HealthAddr:        "127.0.0.1:7624",
 	}
 }
 
@@ -81,22 +88,39 @@ keel controlplane --backend kubernetes --help.`,
 	}}
 }
 
-func (s settings) config() (scheduler.Config, error) {
-	c := scheduler.Config{HeartbeatInterval: s.HeartbeatInterval, NodeTimeout: s.NodeTimeout}
-	c.ClusterCIDR, _ = netip.ParsePrefix(s.ClusterCIDR)
-	c.ServiceCIDR, _ = netip.ParsePrefix(s.ServiceCIDR)
-	valid := func(p netip.Prefix, maxBits int) bool {
-		return p.Addr().Is4() && p.Addr().IsGlobalUnicast() && p == p.Masked() && p.Bits() >= 8 && p.Bits() <= maxBits
+func (s settings) config() (cluster.Config, error) {
+	clusterCIDR, valid := parseRange(s.ClusterCIDR, 24)
+	if !valid {
+		return cluster.Config{}, fmt.Errorf("cluster-cidr %q must be an IPv4 network from /8 to /24", s.ClusterCIDR)
 	}
-	switch {
-	case !valid(c.ClusterCIDR, 24):
-		return c, fmt.Errorf("cluster-cidr %q must be an IPv4 network from /8 to /24", s.ClusterCIDR)
-	case !valid(c.ServiceCIDR, 30):
-		return c, fmt.Errorf("service-cidr %q must be an IPv4 network from /8 to /30", s.ServiceCIDR)
-	case s.HeartbeatInterval < 10*time.Millisecond || s.NodeTimeout < 3*s.HeartbeatInterval:
-		return c, errors.New("heartbeat-interval must be at least 10ms, and node-timeout at least three times that")
+
+	serviceCIDR, valid := parseRange(s.ServiceCIDR, 30)
+	if !valid {
+		return cluster.Config{}, fmt.Errorf("service-cidr %q must be an IPv4 network from /8 to /30", s.ServiceCIDR)
 	}
-	return c, nil
+
+	if s.HeartbeatInterval < 10*time.Millisecond || s.NodeTimeout < 3*s.HeartbeatInterval {
+		return cluster.Config{}, errors.New(
+			"heartbeat-interval must be at least 10ms, and node-timeout at least three times that")
+	}
+
+	return cluster.Config{
+		Ranges:       state.Ranges{ClusterCIDR: clusterCIDR, ServiceCIDR: serviceCIDR},
+		Timing:       heartbeat.Timing{Interval: s.HeartbeatInterval, NodeTimeout: s.NodeTimeout},
+		Requirements: state.CurrentRequirements(),
+	}, nil
+}
+
+// parseRange accepts an IPv4 network with a prefix length from 8 to maxBits.
+func parseRange(text string, maxBits int) (network netip.Prefix, valid bool) {
+	network, err := netip.ParsePrefix(text)
+	if err != nil || network != network.Masked() {
+		return network, false
+	}
+
+	routable := network.Addr().Is4() && network.Addr().IsGlobalUnicast()
+
+	return network, routable && network.Bits() >= 8 && network.Bits() <= maxBits
 }
 
 // location returns the store's file, or describes its place in etcd.
@@ -111,28 +135,55 @@ func (s storeSettings) open() (store.Store, error) {
 	if (s.Store == "etcd") != (len(s.EtcdEndpoints) > 0) {
 		return nil, report.Invalid(errors.New("--store etcd and --etcd-endpoints must be used together"))
 	}
+
 	if err := makeDir(s.StateDir); err != nil {
 		return nil, fmt.Errorf("state-dir: %w", err)
 	}
+
 	if s.Store == "bolt" {
 		return store.OpenBolt(s.location())
 	}
-	var config *tls.Config
+
+	config, err := s.etcdTLS()
+	if err != nil {
+		return nil, err
+	}
+
+	return store.OpenEtcd(s.EtcdEndpoints, s.EtcdPrefix, config)
+}
+
+// etcdTLS returns nil if all endpoints use plain HTTP, which only loopback addresses may.
+func (s storeSettings) etcdTLS() (*tls.Config, error) {
+	var secure, plain bool
 	for _, endpoint := range s.EtcdEndpoints {
-		u, err := url.Parse(endpoint)
-		if err != nil || u.Scheme != "https" && (config != nil || !net.ParseIP(u.Hostname()).IsLoopback()) {
-			return nil, report.Invalid(fmt.Errorf("etcd endpoint %q must use https, because the store holds the CA's key", endpoint))
-		}
-		if u.Scheme == "https" {
-			if config, err = (transport.TLSInfo{TrustedCAFile: s.EtcdCA, CertFile: s.EtcdCert, KeyFile: s.EtcdKey}).ClientConfig(); err != nil {
-				return nil, fmt.Errorf("load the etcd certificates: %w", err)
-			}
+		address, err := url.Parse(endpoint)
+
+		switch {
+		case err == nil && address.Scheme == "https":
+			secure = true
+		case err == nil && net.ParseIP(address.Hostname()).IsLoopback():
+			plain = true
+		default:
+			return nil, report.Invalid(
+				fmt.Errorf("etcd endpoint %q must use https, because the store holds the CA's key", endpoint))
 		}
 	}
-	if config != nil && !strings.HasPrefix(s.EtcdEndpoints[0], "https:") { // the client follows the first scheme
+
+	if secure && plain { // the client follows the first scheme
 		return nil, report.Invalid(errors.New("etcd-endpoints must not mix http and https"))
 	}
-	return store.OpenEtcd(s.EtcdEndpoints, s.EtcdPrefix, config)
+
+	if !secure {
+		return nil, nil
+	}
+
+	files := transport.TLSInfo{TrustedCAFile: s.EtcdCA, CertFile: s.EtcdCert, KeyFile: s.EtcdKey}
+	config, err := files.ClientConfig()
+	if err != nil {
+		return nil, fmt.Errorf("load the etcd certificates: %w", err)
+	}
+
+	return config, nil
 }
 
 func makeDir(path string) error {

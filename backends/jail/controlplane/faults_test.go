@@ -4,7 +4,6 @@ import (
 	"bufio"
 	"context"
 	"crypto/tls"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -19,7 +18,8 @@ import (
 
 	"github.com/tlspu/keel/api/clusterapi"
 	"github.com/tlspu/keel/api/jailapi"
-	"github.com/tlspu/keel/backends/jail/controlplane/scheduler"
+	"github.com/tlspu/keel/backends/jail/controlplane/cluster"
+	"github.com/tlspu/keel/backends/jail/controlplane/state"
 	"github.com/tlspu/keel/backends/jail/controlplane/store"
 	"github.com/tlspu/keel/core/pki"
 	"github.com/tlspu/keel/core/plugin"
@@ -41,7 +41,7 @@ func (f *fixture) addNode() (beat func() int) {
 	beat = func() int {
 		u := clusterapi.Update{Assignments: new(clusterapi.Assignments)}
 		r := &clusterapi.Report{Images: []string{"base/app"}, Capacity: clusterapi.Resources{CPU: 1600, Memory: 16 << 30}}
-		must(0, client.Call(f.Context(), clusterapi.PostHeartbeat, "x", clusterapi.Heartbeat{Address: nodeAddress, Report: r}, &u))
+		must(0, client.Call(f.Context(), clusterapi.PostHeartbeat, "x", clusterapi.Heartbeat{Capability: 1, Address: nodeAddress, Report: r}, &u))
 		return len(u.Assignments.Jails)
 	}
 	beat()
@@ -75,11 +75,11 @@ func TestHeartbeat_waitsForNothingAndRevealsOnlyDurableState(t *testing.T) {
 	f := start(t)
 	beat, term := f.addNode(), f.term.Load()
 	term.commitMu.Lock()
-	term.peek(func(c *scheduler.Cluster) {
-		must(c.ApplyJail(new(jailDoc("app", "")), clusterapi.Image{}, "x", false))
+	term.peek(func(c *cluster.Cluster) {
+		must(c.Jails().Apply(new(jailDoc("app", "")), clusterapi.Image{}, "x", false))
 		beat()
 	})
-	for began := time.Now(); time.Since(began) < 5*f.config.HeartbeatInterval && !t.Failed(); {
+	for began := time.Now(); time.Since(began) < 5*f.config.Timing.Interval && !t.Failed(); {
 		if beat() != 0 {
 			t.Error("the node got a placement before it was committed")
 		}
@@ -98,7 +98,7 @@ func TestClockJump_leavesNodesAlive(t *testing.T) {
 	beat := f.addNode()
 	for i, jump := range []time.Duration{20 * 24 * time.Hour, -20 * 24 * time.Hour} {
 		f.skew.Store(int64(jump))
-		f.term.Load().peek(func(c *scheduler.Cluster) { c.Tick(0) })
+		f.term.Load().peek(func(c *cluster.Cluster) { c.Tick(0) })
 		must(0, f.put(fmt.Sprint("app", i)))
 		if j := f.jails()[i]; j.Node != "x" {
 			t.Errorf("after a jump of %s: %s", jump, j.Message)
@@ -180,8 +180,8 @@ func TestLostStore_doesNotBecomeANewCluster(t *testing.T) {
 
 func TestLostStore_isNotLed(t *testing.T) {
 	f := start(t)
-	other := must(json.Marshal(must(pki.NewCA(time.Now()))))
-	for _, records := range []map[string][]byte{{}, {caKey: other}} {
+	other := state.Encode(must(pki.NewCA(time.Now())))
+	for _, records := range []map[string][]byte{{}, {state.CAKey: other}} {
 		err := f.lead(t.Context(), records, func(context.Context, []store.Write) error { return errors.New("it wrote to the store") })
 		if !strings.Contains(fmt.Sprint(err), "no longer holds this cluster") {
 			t.Errorf("with %d records: %v", len(records), err)

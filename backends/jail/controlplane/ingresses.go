@@ -1,33 +1,37 @@
 package controlplane
 
 import (
-	"cmp"
-	"net/http"
 	"time"
 
 	"github.com/tlspu/keel/api/clusterapi"
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
-	"github.com/tlspu/keel/backends/jail/controlplane/scheduler"
+	"github.com/tlspu/keel/backends/jail/controlplane/cluster"
+	"github.com/tlspu/keel/backends/jail/controlplane/reject"
 	"github.com/tlspu/keel/core/pki"
 )
 
 func (s *server) putIngress(r *request) (any, error) {
 	doc, err := readDocument(r, apijail.ReadIngress)
-	if err == nil {
-		err = checkValidity(doc.Spec.TLS, s.env.Now())
-	}
 	if err != nil {
 		return nil, err
 	}
-	return change(func(c *scheduler.Cluster, _ string) (bool, error) { return c.ApplyIngress(doc) })(r)
+
+	if err := checkValidity(doc.Spec.TLS, s.env.Now()); err != nil {
+		return nil, err
+	}
+
+	return modify(r, func(c *cluster.Cluster) (bool, error) { return c.Ingresses().Apply(doc) })
 }
 
 // checkValidity keeps a supplied certificate that clients would refuse from replacing a good one.
 func checkValidity(tls apijail.TLS, now time.Time) error {
-	if leaf, _ := tls.Leaf(); leaf != nil && (now.After(leaf.NotAfter) || now.Before(leaf.NotBefore)) {
-		return scheduler.Errorf(http.StatusBadRequest, "spec.tls.certificate: is only valid from %s to %s", leaf.NotBefore.Format(time.RFC3339), leaf.NotAfter.Format(time.RFC3339))
+	leaf, _ := tls.Leaf() // nil if the certificate comes from ACME
+	if leaf != nil && (now.After(leaf.NotAfter) || now.Before(leaf.NotBefore)) {
+		return reject.Invalid.Errorf("spec.tls.certificate: is only valid from %s to %s",
+			leaf.NotBefore.Format(time.RFC3339), leaf.NotAfter.Format(time.RFC3339))
 	}
+
 	return nil
 }
 
@@ -36,15 +40,24 @@ func (s *server) diffIngress(r *request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	invalid := checkValidity(doc.Spec.TLS, s.env.Now())
-	return get(func(c *scheduler.Cluster, name string) (jailapi.Comparison, error) {
-		status, missing := c.Ingress(name)
-		state := jailapi.Field{Value: status.Ready}
-		if n, err := c.Node(status.Node); err == nil && n.Status != clusterapi.Alive {
-			state = jailapi.Field{Unknown: status.Message}
+
+	conflict := checkValidity(doc.Spec.TLS, s.env.Now())
+
+	return query(r, func(c *cluster.Cluster) (any, error) {
+		if conflict == nil {
+			conflict = c.Ingresses().Check(doc)
 		}
-		return compare(withoutPEM(*doc), withoutPEM(c.StoredIngress(name)), missing == nil, state, cmp.Or(invalid, c.CheckIngress(doc))), nil
-	})(r)
+
+		status, missing := c.Ingresses().Get(r.name)
+		converged := jailapi.Field{Value: status.Ready}
+		if node, err := c.Nodes().Get(status.Node); err == nil && node.Status != clusterapi.Alive {
+			converged = jailapi.Field{Unknown: status.Message}
+		}
+
+		stored := c.Ingresses().Stored(r.name)
+
+		return compare(withoutPEM(*doc), withoutPEM(stored), missing == nil, converged, conflict), nil
+	})
 }
 
 // withoutPEM replaces the key by a digest, and also the certificate, whose file may include the key.

@@ -17,6 +17,7 @@ import (
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/clusterclient"
+	"github.com/tlspu/keel/backends/jail/controlplane/state"
 	"github.com/tlspu/keel/core/pki"
 )
 
@@ -111,7 +112,7 @@ func TestSafety_badInput(t *testing.T) {
 		"move it away first":      joinErr,
 		"must use https":          open("http://192.0.2.1:2379"),
 		"must not mix":            open("http://127.0.0.1:1", "https://127.0.0.1:2"),
-		"restore was interrupted": f.lead(t.Context(), map[string][]byte{restoringKey: {}}, nil),
+		"restore was interrupted": f.lead(t.Context(), map[string][]byte{state.RestoringKey: state.Encode(struct{}{})}, nil),
 	} {
 		if !strings.Contains(fmt.Sprint(err), want) {
 			t.Errorf("got %v, want %s", err, want)

@@ -8,86 +8,170 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"maps"
 	"os"
-	"slices"
 	"time"
 
-	"github.com/tlspu/keel/backends/jail/controlplane/scheduler"
+	"github.com/tlspu/keel/backends/jail/controlplane/cluster"
+	"github.com/tlspu/keel/backends/jail/controlplane/state"
 	"github.com/tlspu/keel/backends/jail/controlplane/store"
 	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/core/report"
+	"github.com/tlspu/keel/core/statefile"
 )
 
-// A snapshot is a gzipped JSON object of all records. The gzip checksum detects damage.
-func (t *term) snapshot() ([]byte, error) {
-	if err := t.flush(t.peek((*scheduler.Cluster).Fence)); err != nil { // a deposed leader has old records
-		return nil, err
-	}
-	t.commitMu.Lock()
-	records := maps.Clone(t.records)
-	t.commitMu.Unlock()
-	var out bytes.Buffer
-	zip := gzip.NewWriter(&out)
-	err := errors.Join(json.NewEncoder(zip).Encode(records), zip.Close())
-	return out.Bytes(), err
+// snapshotContent is stored with gzip, whose checksum detects damage.
+type snapshotContent struct {
+	Records map[string]json.RawMessage `json:"records"` // by key, each with its own version
 }
 
-func readSnapshot(path string) (records map[string][]byte, err error) {
-	data, err := os.ReadFile(path)
+func snapshotFormat() statefile.Format { return statefile.Format{Version: 1} }
+
+// snapshot returns a backup of all durable records.
+func (t *term) snapshot() ([]byte, error) {
+	fence := t.peek(func(c *cluster.Cluster) { c.Journal().Fence() })
+	if err := t.flush(fence); err != nil { // a deposed leader has old records
+		return nil, err
+	}
+
+	content := snapshotContent{Records: map[string]json.RawMessage{}}
+	t.commitMu.Lock()
+	for key, data := range t.records {
+		content.Records[key] = data
+	}
+	t.commitMu.Unlock()
+
+	data, err := snapshotFormat().Encode(content)
 	if err != nil {
 		return nil, err
 	}
-	zip, err := gzip.NewReader(bytes.NewReader(data))
+
+	var compressed bytes.Buffer
+	zip := gzip.NewWriter(&compressed)
+	if _, err := zip.Write(data); err != nil {
+		return nil, err
+	}
+	if err := zip.Close(); err != nil {
+		return nil, err
+	}
+
+	return compressed.Bytes(), nil
+}
+
+// readSnapshot returns the records of a backup. It fails unless this build can load all of them.
+func readSnapshot(path string) (map[string][]byte, error) {
+	compressed, err := os.ReadFile(path)
 	if err != nil {
 		return nil, err
 	}
-	if data, err = io.ReadAll(zip); err != nil {
+
+	zip, err := gzip.NewReader(bytes.NewReader(compressed))
+	if err != nil {
 		return nil, err
 	}
-	if json.Unmarshal(data, &records) != nil || records[caKey] == nil {
+
+	data, err := io.ReadAll(zip)
+	if err != nil {
+		return nil, err
+	}
+
+	var content snapshotContent
+	err = snapshotFormat().Decode("it", data, &content)
+	if statefile.IsNewer(err) {
+		return nil, err
+	}
+
+	records := make(map[string][]byte, len(content.Records))
+	for key, record := range content.Records {
+		records[key] = record
+	}
+
+	if err != nil || records[state.CAKey] == nil {
 		return nil, errors.New("not a file from keel cluster backup")
 	}
+
+	if _, err := state.Decode(records); err != nil {
+		return nil, err
+	}
+
 	return records, nil
 }
 
-// restoringKey exists while a restore is incomplete.
-const restoringKey = "restoring"
+func restore(ctx context.Context, env plugin.Env, set storeSettings) error {
+	const electionTimeout = 15 * time.Second
 
-func restore(ctx context.Context, env plugin.Env, s storeSettings) error {
 	if len(env.Args) != 1 {
 		return &report.ExitError{Code: report.ExitUsage, Err: errors.New("specify one snapshot file")}
 	}
+
 	records, err := readSnapshot(env.Args[0])
 	if err != nil {
 		return report.Invalid(fmt.Errorf("read snapshot %s: %w", env.Args[0], err))
 	}
-	db, err := s.open()
+
+	db, err := set.open()
 	if err != nil {
 		return err
 	}
 	defer db.Close() //nolint:errcheck // commits are durable
+
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	election := time.AfterFunc(15*time.Second, func() { cancel(errors.New("a control plane uses this store: restore into another --etcd-prefix")) })
+
+	election := time.AfterFunc(electionTimeout, func() {
+		cancel(errors.New("a control plane uses this store: restore into another --etcd-prefix"))
+	})
 	defer election.Stop()
-	return db.Lead(ctx, func(ctx context.Context, existing map[string][]byte, commit store.Commit) error {
+
+	err = db.Lead(ctx, func(ctx context.Context, existing map[string][]byte, commit store.Commit) error {
 		election.Stop()
-		if len(existing) > 0 && existing[restoringKey] == nil {
-			return errors.New("the store is not empty: restore into another --state-dir or --etcd-prefix")
-		}
-		writes := []store.Write{{Key: restoringKey, Value: []byte("true")}}
-		delete(existing, restoringKey)
-		for key := range existing {
-			writes = append(writes, store.Write{Key: key})
-		}
-		for _, key := range slices.Sorted(maps.Keys(records)) {
-			writes = append(writes, store.Write{Key: key, Value: records[key]})
-		}
-		if err := commit(ctx, append(writes, store.Write{Key: restoringKey})); err != nil {
+
+		if err := checkReplaceable(existing); err != nil {
 			return err
 		}
-		_, _ = fmt.Fprintf(env.Out, "Restored %d records into %s. Start the control plane, and check keel get nodes for Held nodes.\n", len(records), s.location())
-		return nil
+
+		return commit(ctx, replacement(existing, records))
 	})
+	if err != nil {
+		return err
+	}
+
+	_, _ = fmt.Fprintf(env.Out,
+		"Restored %d records into %s. Start the control plane, and check keel get nodes for Held nodes.\n",
+		len(records), set.location())
+
+	return nil
+}
+
+// checkReplaceable accepts an empty store, and one in which a restore by no newer Keel was interrupted.
+func checkReplaceable(existing map[string][]byte) error {
+	if len(existing) == 0 {
+		return nil
+	}
+
+	marker, interrupted := existing[state.RestoringKey]
+	if !interrupted {
+		return errors.New("the store is not empty: restore into another --state-dir or --etcd-prefix")
+	}
+
+	_, err := state.Decode(map[string][]byte{state.RestoringKey: marker})
+
+	return err
+}
+
+// replacement returns the writes that replace all records. After any but the last, the store is
+// marked as incomplete.
+func replacement(existing, records map[string][]byte) []store.Write {
+	writes := []store.Write{{Key: state.RestoringKey, Value: state.Encode(struct{}{})}}
+
+	for key := range existing {
+		if key != state.RestoringKey {
+			writes = append(writes, store.Write{Key: key})
+		}
+	}
+
+	for _, key := range state.SortedKeys(records) {
+		writes = append(writes, store.Write{Key: key, Value: records[key]})
+	}
+
+	return append(writes, store.Write{Key: state.RestoringKey})
 }

@@ -1,26 +1,26 @@
 package controlplane
 
 import (
-	"cmp"
 	"context"
-	"net/http"
 	"sync"
 	"sync/atomic"
 	"time"
 
-	"github.com/tlspu/keel/backends/jail/controlplane/scheduler"
+	"github.com/tlspu/keel/backends/jail/controlplane/cluster"
+	"github.com/tlspu/keel/backends/jail/controlplane/reject"
 	"github.com/tlspu/keel/backends/jail/controlplane/store"
+	"github.com/tlspu/keel/core/wait"
 )
 
-// A term is one period of leadership. It serialises access to the scheduler and commits its
-// writes in groups. A failed commit ends the term, and the next one reloads the store.
+// A term is one period of leadership. It serialises access to the cluster and commits its writes
+// in groups. A failed commit ends the term, and the next one reloads the store.
 type term struct {
 	ctx    context.Context
 	cancel context.CancelCauseFunc
 
 	mu      sync.Mutex
-	cluster *scheduler.Cluster
-	wake    chan struct{} // requests a pass before the next tick
+	cluster *cluster.Cluster
+	wake    wait.Signal // requests a pass before the next tick
 
 	commitMu sync.Mutex // acquired before mu
 	commit   store.Commit
@@ -29,61 +29,76 @@ type term struct {
 }
 
 // peek calls f, which may see state that is not durable yet, and returns the revision after it.
-func (t *term) peek(f func(*scheduler.Cluster)) uint64 {
+func (t *term) peek(f func(*cluster.Cluster)) uint64 {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	f(t.cluster)
-	return t.cluster.Revision()
+
+	return t.cluster.Journal().Revision()
 }
 
 // do calls f and waits until everything that it saw or changed is durable.
-func (t *term) do(f func(*scheduler.Cluster) error) (err error) {
-	revision := t.peek(func(c *scheduler.Cluster) { err = f(c) })
+func (t *term) do(f func(*cluster.Cluster) error) error {
+	var result error
+	revision := t.peek(func(c *cluster.Cluster) { result = f(c) })
 	if revision > t.durable.Load() {
-		select {
-		case t.wake <- struct{}{}:
-		default:
-		}
+		t.wake.Notify()
 	}
-	return cmp.Or(t.flush(revision), err)
+
+	if err := t.flush(revision); err != nil {
+		return err
+	}
+
+	return result
 }
 
 // reconcile runs one scheduling pass, and publishes the result to nodes once it is durable.
 func (t *term) reconcile(elapsed time.Duration) {
 	var publish func()
-	revision := t.peek(func(c *scheduler.Cluster) {
+	revision := t.peek(func(c *cluster.Cluster) {
 		c.Tick(elapsed)
 		publish = c.Stage()
 	})
+
 	if t.flush(revision) == nil { // a failure cancels t.ctx
 		publish()
 	}
 }
 
+// flush returns once a revision is durable. Whoever commits takes the writes of all others along.
 func (t *term) flush(revision uint64) error {
 	if t.durable.Load() >= revision {
 		return nil
 	}
+
 	t.commitMu.Lock()
 	defer t.commitMu.Unlock()
+
 	if t.durable.Load() >= revision {
 		return nil
 	}
+
 	var writes []store.Write
-	revision = t.peek(func(c *scheduler.Cluster) { writes = c.TakeWrites() })
+	revision = t.peek(func(c *cluster.Cluster) { writes = c.Journal().TakeWrites() })
+
 	err := context.Cause(t.ctx)
 	if err == nil {
 		err = t.commit(t.ctx, writes)
 	}
 	if err != nil {
 		t.cancel(err)
-		return scheduler.Errorf(http.StatusServiceUnavailable, "%v: the change may not have been stored", err)
+		return reject.Unavailable.Errorf("%v: the change may not have been stored", err)
 	}
-	for _, w := range writes {
-		if t.records[w.Key] = w.Value; w.Value == nil {
-			delete(t.records, w.Key)
+
+	for _, write := range writes {
+		if write.Value == nil {
+			delete(t.records, write.Key)
+		} else {
+			t.records[write.Key] = write.Value
 		}
 	}
 	t.durable.Store(revision)
+
 	return nil
 }

@@ -2,50 +2,54 @@ package controlplane
 
 import (
 	"cmp"
-	"encoding/json"
 	"errors"
 	"io"
-	"maps"
 	"net/http"
-	"reflect"
-	"slices"
-	"strings"
 
 	"github.com/tlspu/keel/api/clusterapi"
 	"github.com/tlspu/keel/api/document"
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
-	"github.com/tlspu/keel/backends/jail/controlplane/scheduler"
-	"github.com/tlspu/keel/core/report"
+	"github.com/tlspu/keel/backends/jail/controlplane/cluster"
+	"github.com/tlspu/keel/backends/jail/controlplane/reject"
 )
 
-func readDocument[T any](r *request, read func(*document.Value) (*T, error)) (doc *T, err error) {
-	data, err := io.ReadAll(http.MaxBytesReader(r.w, r.Body, maxDocument))
-	var v *document.Value
-	if err == nil {
-		v, err = document.ReadOne(data)
-	}
-	if err == nil && v == nil {
-		err = errors.New("the document is empty")
-	}
-	if err == nil {
-		doc, err = read(v)
-	}
+// readDocument reads the body of a request, which must describe the object that its path names.
+func readDocument[T any](r *request, read func(*document.Value) (*T, error)) (*T, error) {
+	value, err := parseBody(r)
 	if err != nil {
-		return nil, scheduler.Errorf(http.StatusBadRequest, "%v", err)
+		return nil, reject.Invalid.Errorf("%v", err)
 	}
-	if v.Get("metadata").Get("name").Text != r.name {
-		return nil, scheduler.Errorf(http.StatusBadRequest, "metadata.name: must be %q, as in the request's path", r.name)
+
+	doc, err := read(value)
+	if err != nil {
+		return nil, reject.Invalid.Errorf("%v", err)
 	}
-	if len(compact(doc)) > 2*maxDocument { // aliases and escapes could exceed etcd's limit
-		return nil, scheduler.Errorf(http.StatusRequestEntityTooLarge, "the expanded document is larger than %d KiB", 2*maxDocument>>10)
+
+	if value.Get("metadata").Get("name").Text != r.name {
+		return nil, reject.Invalid.Errorf("metadata.name: must be %q, as in the request's path", r.name)
 	}
+
+	const maxExpanded = 2 * maxDocument // aliases and escapes could exceed etcd's limit
+	if len(compact(doc)) > maxExpanded {
+		return nil, reject.TooLarge.Errorf("the expanded document is larger than %d KiB", maxExpanded>>10)
+	}
+
 	return doc, nil
 }
 
-func compact(v any) string {
-	data, _ := json.Marshal(v) // documents consist of plain data
-	return string(data)
+func parseBody(r *request) (*document.Value, error) {
+	data, err := io.ReadAll(http.MaxBytesReader(r.w, r.Body, maxDocument))
+	if err != nil {
+		return nil, err
+	}
+
+	value, err := document.ReadOne(data)
+	if err == nil && value == nil {
+		return nil, errors.New("the document is empty")
+	}
+
+	return value, err
 }
 
 func (r *request) recreate() bool { return r.URL.Query().Get("recreate") == "true" }
@@ -55,41 +59,64 @@ func (s *server) putJail(r *request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	var old apijail.Jail
-	var image clusterapi.Image
-	var status jailapi.JailStatus
-	r.peek(func(c *scheduler.Cluster) {
-		old, image = c.StoredJail(r.name)
-		status, _ = c.Jail(r.name)
-		err = c.CheckJail(doc, r.node, r.recreate())
-	})
-	if err == nil && (old.Spec.Image != doc.Spec.Image || r.recreate()) {
-		image, err = s.resolve(r, doc.Spec.Image, cmp.Or(r.node, status.Node))
-	}
+
+	image, err := s.imageOfJail(r, doc)
 	if err != nil {
 		return nil, err
 	}
-	r.status = http.StatusAccepted
-	return get(func(c *scheduler.Cluster, name string) (a jailapi.Applied, err error) {
-		c.Fence()
-		if a.Changed, err = c.ApplyJail(doc, image, r.node, r.recreate()); err == nil {
-			a.JailStatus, err = c.Jail(name)
+
+	var applied jailapi.Applied
+	err = r.do(func(c *cluster.Cluster) (err error) {
+		c.Journal().Fence()
+
+		applied.Changed, err = c.Jails().Apply(doc, image, r.node, r.recreate())
+		if err != nil {
+			return err
 		}
-		return a, err
-	})(r)
+
+		applied.JailStatus, err = c.Jails().Get(r.name)
+
+		return err
+	})
+	r.status = http.StatusAccepted
+
+	return applied, err
+}
+
+// imageOfJail returns the stored image, unless the reference has changed or the jail is recreated.
+// It troubles no node with a document that will be rejected.
+func (s *server) imageOfJail(r *request, doc *apijail.Jail) (image clusterapi.Image, err error) {
+	var stored apijail.Jail
+	var status jailapi.JailStatus
+	r.peek(func(c *cluster.Cluster) {
+		stored, image = c.Jails().Stored(r.name)
+		status, _ = c.Jails().Get(r.name) // a new jail has no node
+		err = c.Jails().Check(doc, r.node, r.recreate())
+	})
+	if err != nil {
+		return image, err
+	}
+
+	if stored.Spec.Image == doc.Spec.Image && !r.recreate() {
+		return image, nil
+	}
+
+	return s.resolve(r, doc.Spec.Image, cmp.Or(r.node, status.Node))
 }
 
 func deleteJail(r *request) (any, error) {
-	return get(func(c *scheduler.Cluster, name string) (any, error) {
-		if err := c.DeleteJail(name, r.node); err != nil {
+	return query(r, func(c *cluster.Cluster) (any, error) {
+		if err := c.Jails().Delete(r.name, r.node); err != nil {
 			return nil, err
 		}
-		if status, err := c.Jail(name); err == nil {
+
+		if status, err := c.Jails().Get(r.name); err == nil {
 			r.status = http.StatusAccepted
 			return status, nil
 		}
+
 		return struct{}{}, nil
-	})(r)
+	})
 }
 
 func (s *server) putService(r *request) (any, error) {
@@ -97,15 +124,19 @@ func (s *server) putService(r *request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	var old apijail.Service
+
+	var stored apijail.Service
 	var image clusterapi.Image
-	r.peek(func(c *scheduler.Cluster) { old, image = c.StoredService(r.name) })
-	if ref := doc.Spec.Template.Image; ref != old.Spec.Template.Image {
-		if image, err = s.resolve(r, ref, ""); err != nil {
+	r.peek(func(c *cluster.Cluster) { stored, image = c.Services().Stored(r.name) })
+
+	if ref := doc.Spec.Template.Image; ref != stored.Spec.Template.Image {
+		image, err = s.resolve(r, ref, "")
+		if err != nil {
 			return nil, err
 		}
 	}
-	return change(func(c *scheduler.Cluster, _ string) (bool, error) { return c.ApplyService(doc, image) })(r)
+
+	return modify(r, func(c *cluster.Cluster) (bool, error) { return c.Services().Apply(doc, image) })
 }
 
 func diffJail(r *request) (any, error) {
@@ -113,16 +144,27 @@ func diffJail(r *request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	return get(func(c *scheduler.Cluster, name string) (jailapi.Comparison, error) {
-		old, _ := c.StoredJail(name)
-		s, missing := c.Jail(name)
-		finished := s.Phase == jailapi.Stopped && !s.Record.Stopped && s.LastExit != nil && s.LastExit.Code != nil && *s.LastExit.Code == 0
-		state := jailapi.Field{Value: (s.Ready || finished) && s.LastError == ""}
-		if s.Phase == jailapi.Unknown {
-			state = jailapi.Field{Unknown: cmp.Or(s.Message, s.LastError, "the node has not observed the jail yet")}
-		}
-		return compare(doc, old, missing == nil, state, c.DryRunJail(doc, r.node, r.recreate())), nil
-	})(r)
+
+	return query(r, func(c *cluster.Cluster) (any, error) {
+		stored, _ := c.Jails().Stored(r.name)
+		status, missing := c.Jails().Get(r.name)
+		conflict := c.Jails().DryRun(doc, r.node, r.recreate())
+
+		return compare(doc, stored, missing == nil, jailConverged(status), conflict), nil
+	})
+}
+
+// jailConverged is true for a jail that is ready, and for a job that has succeeded.
+func jailConverged(status jailapi.JailStatus) jailapi.Field {
+	if status.Phase == jailapi.Unknown {
+		return jailapi.Field{Unknown: cmp.Or(status.Message, status.LastError, "the node has not observed the jail yet")}
+	}
+
+	exit := status.LastExit
+	succeeded := exit != nil && exit.Code != nil && *exit.Code == 0
+	finished := status.Phase == jailapi.Stopped && !status.Record.Stopped && succeeded
+
+	return jailapi.Field{Value: (status.Ready || finished) && status.LastError == ""}
 }
 
 func diffService(r *request) (any, error) {
@@ -130,53 +172,12 @@ func diffService(r *request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	return get(func(c *scheduler.Cluster, name string) (jailapi.Comparison, error) {
-		old, _ := c.StoredService(name)
-		status, missing := c.Service(name)
-		return compare(doc, old, missing == nil, jailapi.Field{Value: status.Converged}, c.CheckService(doc)), nil
-	})(r)
-}
 
-// compare compares a document with the stored one, and requires the workload to have converged.
-func compare(doc, stored any, exists bool, converged jailapi.Field, conflict error) jailapi.Comparison {
-	converged.Path = []string{"converged"}
-	c := jailapi.Comparison{Declared: []jailapi.Field{{Path: converged.Path, Value: true}}, Observed: []jailapi.Field{converged}, Conflict: report.OneLine(conflict)}
-	var declared, observed any
-	_ = json.Unmarshal([]byte(compact(doc)), &declared)
-	if exists {
-		_ = json.Unmarshal([]byte(compact(stored)), &observed)
-	}
-	addFields(&c, nil, declared, observed)
-	if !reflect.DeepEqual(declared, observed) {
-		c.Steps = []jailapi.Step{{Text: "store the document", Result: report.Changed}}
-	}
-	return c
-}
+	return query(r, func(c *cluster.Cluster) (any, error) {
+		stored, _ := c.Services().Stored(r.name)
+		status, missing := c.Services().Get(r.name)
+		converged := jailapi.Field{Value: status.Converged}
 
-func addFields(c *jailapi.Comparison, path []string, declared, observed any) {
-	want, _ := declared.(map[string]any)
-	have, _ := observed.(map[string]any)
-	if want != nil || have != nil {
-		keys := slices.AppendSeq(slices.Collect(maps.Keys(want)), maps.Keys(have))
-		slices.Sort(keys)
-		for _, key := range slices.Compact(keys) {
-			addFields(c, append(slices.Clip(path), key), want[key], have[key])
-		}
-		return
-	}
-	a, b := strings.Trim(compact(declared), `"`), strings.Trim(compact(observed), `"`)
-	if holdsSecret(declared) || holdsSecret(observed) {
-		if a, b = apijail.Withheld, apijail.Withheld; !reflect.DeepEqual(declared, observed) {
-			b += ", different"
-		}
-	}
-	c.Declared, c.Observed = append(c.Declared, jailapi.Field{Path: path, Value: a}), append(c.Observed, jailapi.Field{Path: path, Value: b})
-}
-
-func holdsSecret(value any) bool {
-	items, _ := value.([]any)
-	return slices.ContainsFunc(items, func(item any) bool {
-		fields, _ := item.(map[string]any)
-		return fields["sensitive"] == true
+		return compare(doc, stored, missing == nil, converged, c.Services().Check(doc)), nil
 	})
 }

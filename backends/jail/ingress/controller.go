@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"log/slog"
 	"maps"
+	"net/netip"
 	"reflect"
 	"slices"
 	"sync/atomic"
@@ -20,6 +21,7 @@ import (
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/report"
+	"github.com/tlspu/keel/core/wait"
 )
 
 // Options of a Controller.
@@ -38,7 +40,7 @@ type Options struct {
 type Controller struct {
 	options Options
 	nginx   nginx
-	wake    chan struct{}
+	wake    wait.Signal
 	desired atomic.Pointer[desired]
 	report  atomic.Pointer[clusterapi.IngressReport]
 }
@@ -48,12 +50,15 @@ type desired struct {
 	services map[string]clusterapi.Endpoints
 }
 
-const syncInterval, waitInterval = 5 * time.Second, 250 * time.Millisecond
+const (
+	syncInterval = 5 * time.Second
+	waitInterval = 250 * time.Millisecond // while nginx starts or stops
+)
 
 // New does no I/O. Jail must be valid.
 func New(o Options) *Controller {
 	percent, _ := o.Jail.Spec.Resources.CPU.Percent()
-	c := &Controller{options: o, wake: make(chan struct{}, 1), nginx: nginx{
+	c := &Controller{options: o, wake: wait.NewSignal(), nginx: nginx{
 		server: &jailServer{Options: o}, files: files{o.Files}, workers: (percent + 99) / 100, log: o.Log, rejected: map[string]error{},
 	}}
 	c.report.Store(&clusterapi.IngressReport{ACME: o.Certificates.Provider != nil})
@@ -67,10 +72,7 @@ func (c *Controller) Update(a *clusterapi.Assignments, network clusterapi.Networ
 		return
 	}
 	c.desired.Store(&desired{a, network.Services})
-	select {
-	case c.wake <- struct{}{}:
-	default:
-	}
+	c.wake.Notify()
 }
 
 // Report returns the result of the last pass. It is safe for concurrent use.
@@ -97,79 +99,147 @@ func (c *Controller) Run(ctx context.Context, changed func()) {
 }
 
 // sync makes one pass, and reports whether the next should follow soon.
-func (c *Controller) sync(ctx context.Context, d *desired) (waiting bool) {
-	states, err := c.converge(ctx, d)
+func (c *Controller) sync(ctx context.Context, want *desired) (waiting bool) {
+	states, err := c.converge(ctx, want)
 	if errors.Is(err, errIsolated) {
-		states, err = c.converge(ctx, d)
+		states, err = c.converge(ctx, want)
 	}
+
 	if ctx.Err() != nil {
 		return false
 	}
-	r := c.Report()
-	owners, listErr := c.nginx.files.pairs()
-	if listErr == nil {
-		r.Synced = d.Position
+
+	c.publish(want, states, err)
+	_, waiting = errors.AsType[waitError](err)
+
+	return waiting
+}
+
+// publish makes the Report from the results of converge.
+func (c *Controller) publish(want *desired, states map[string]clusterapi.IngressState, sharedErr error) {
+	previous := c.Report()
+	next := clusterapi.IngressReport{ACME: previous.ACME, Synced: previous.Synced, States: states}
+
+	// An Ingress may be served for as long as its certificate is there.
+	owners, err := c.nginx.files.pairs()
+	if err == nil {
+		next.Synced = want.Position
 	}
 	for _, name := range owners {
 		if _, assigned := states[name]; !assigned {
 			states[name] = clusterapi.IngressState{}
 		}
 	}
-	_, waiting = errors.AsType[waitError](err)
-	for name, s := range states {
-		if waiting {
-			s.Message = err.Error()
-		} else if err != nil {
-			s.LastError = report.OneLine(err)
+
+	for name, state := range states {
+		assignment := want.Ingresses[name]
+		state.Generation = assignment.Generation
+
+		if sharedErr != nil {
+			state = blocked(state, sharedErr)
+			state.Expires = previous.States[name].Expires // a newer certificate may not be in use
 		}
-		if err != nil { // a newer certificate may not be in use
-			s.Ready, s.Expires = false, r.States[name].Expires
+
+		if assignment.Withheld != "" { // what nginx serves is not this generation
+			state.Ready = false
+			state.LastError = assignment.Withheld
 		}
-		if s.LastError != "" && s.LastError != r.States[name].LastError {
-			c.options.Log.Warn("ingress has an error", "ingress", name, "err", s.LastError)
+
+		if state.LastError != "" && state.LastError != previous.States[name].LastError {
+			c.options.Log.Warn("ingress has an error", "ingress", name, "err", state.LastError)
 		}
-		s.Generation = d.Ingresses[name].Generation
-		states[name] = s
+
+		states[name] = state
 	}
-	r.States = states
-	c.report.Store(&r)
-	return waiting
+
+	c.report.Store(&next)
+}
+
+// blocked returns the state of an Ingress while nginx does not follow the assignments.
+func blocked(state clusterapi.IngressState, cause error) clusterapi.IngressState {
+	state.Ready = false
+
+	if _, waiting := errors.AsType[waitError](cause); waiting {
+		state.Message = cause.Error()
+	} else {
+		state.LastError = report.OneLine(cause)
+	}
+
+	return state
 }
 
 // converge returns the state of every assigned Ingress, and an error that affects all of them.
-func (c *Controller) converge(ctx context.Context, d *desired) (map[string]clusterapi.IngressState, error) {
-	states, requests := map[string]clusterapi.IngressState{}, map[string]acme.Request{}
-	var valid []apijail.Ingress
-	for _, name := range slices.Sorted(maps.Keys(d.Ingresses)) {
-		// Fields go into nginx.conf verbatim, and a newer control plane may allow more.
-		doc := d.Ingresses[name].Ingress
-		err := doc.Validate().Err()
-		if states[name] = (clusterapi.IngressState{LastError: report.OneLine(err)}); err != nil {
-			continue
-		}
-		if valid = append(valid, doc); doc.Spec.TLS.Email != "" {
-			requests[doc.Metadata.Name] = acme.Request{Hosts: doc.Spec.Hosts(), Email: doc.Spec.TLS.Email}
-		}
-	}
+func (c *Controller) converge(ctx context.Context, want *desired) (map[string]clusterapi.IngressState, error) {
+	documents, states := validate(want.Ingresses)
 	if c.options.Simulated {
 		return states, errors.New("the memory driver cannot run nginx: use a Linux or FreeBSD node")
 	}
-	issued := c.options.Certificates.Sync(ctx, requests)
+
+	issued := c.options.Certificates.Sync(ctx, certificateRequests(documents))
+
 	installed, err := c.nginx.files.installed()
 	if err != nil {
 		return states, err
 	}
-	sites := make([]site, len(valid))
-	for i, doc := range valid {
+
+	// Without its document, a new configuration would take such an Ingress offline.
+	for _, name := range slices.Sorted(maps.Keys(installed)) {
+		if assignment := want.Ingresses[name]; assignment.Withheld != "" && assignment.Ingress == nil {
+			return states, fmt.Errorf("nginx is left as it is because of ingress %s: %s", name, assignment.Withheld)
+		}
+	}
+
+	sites := make([]site, len(documents))
+	for i, doc := range documents {
 		name := doc.Metadata.Name
-		cert := c.certificate(&doc, issued[name])
+		cert := c.certificate(doc, issued[name])
+
 		// The previous certificate serves until its successor is usable.
 		sites[i] = newSite(name, doc.Spec.Hosts(), cmp.Or(cert.Pair, installed[name]))
+
 		var backendErr error
-		sites[i].Routes, backendErr = resolve(doc.Spec.Routes(), d.services)
+		sites[i].Routes, backendErr = resolve(doc.Spec.Routes(), want.services)
 		states[name] = describe(sites[i], cert, backendErr, c.options.Now())
 	}
+
 	return states, c.nginx.serve(ctx, sites)
+}
+
+// validate returns the usable documents by name, and a first state for every assignment. Fields go
+// into nginx.conf verbatim, and a newer control plane may allow more.
+func validate(
+	assigned map[string]clusterapi.IngressAssignment,
+) (valid []*apijail.Ingress, states map[string]clusterapi.IngressState) {
+	states = map[string]clusterapi.IngressState{}
+
+	for _, name := range slices.Sorted(maps.Keys(assigned)) {
+		states[name] = clusterapi.IngressState{}
+
+		doc := assigned[name].Ingress
+		if doc == nil {
+			continue
+		}
+
+		if err := doc.Validate().Err(); err != nil {
+			states[name] = clusterapi.IngressState{LastError: report.OneLine(err)}
+			continue
+		}
+
+		valid = append(valid, doc)
+	}
+
+	return valid, states
+}
+
+func certificateRequests(documents []*apijail.Ingress) map[string]acme.Request {
+	requests := map[string]acme.Request{}
+	for _, doc := range documents {
+		if email := doc.Spec.TLS.Email; email != "" {
+			requests[doc.Metadata.Name] = acme.Request{Hosts: doc.Spec.Hosts(), Email: email}
+		}
+	}
+
+	return requests
 }
 
 // certificate returns the declared certificate of an Ingress, unless nginx has rejected it.
@@ -189,17 +259,28 @@ func (c *Controller) certificate(doc *apijail.Ingress, cert acme.Status) acme.St
 }
 
 // resolve returns all routes, and the first reason why one of them cannot work.
-func resolve(declared []apijail.Route, services map[string]clusterapi.Endpoints) (routes []route, err error) {
-	for _, d := range declared {
-		r, service := route{Prefix: d.Prefix, Service: d.Backend.Service}, services[d.Backend.Service]
-		if int(service.VIP.Port()) != d.Backend.Port {
-			err = cmp.Or(err, fmt.Errorf("there is no service %s with port %d: apply it", r.Service, d.Backend.Port))
-		} else if r.VIP = service.VIP; len(service.Replicas) == 0 {
-			err = cmp.Or(err, fmt.Errorf("service %s has no ready replica: see keel get services", r.Service))
+func resolve(declared []apijail.Route, services map[string]clusterapi.Endpoints) (routes []route, first error) {
+	for _, wanted := range declared {
+		backend := wanted.Backend
+		service := services[backend.Service]
+		resolved := route{Prefix: wanted.Prefix, Service: backend.Service, VIP: service.VIP}
+
+		var problem error
+		switch {
+		case int(service.VIP.Port()) != backend.Port:
+			resolved.VIP = netip.AddrPort{}
+			problem = fmt.Errorf("there is no service %s with port %d: apply it", backend.Service, backend.Port)
+		case len(service.Replicas) == 0:
+			problem = fmt.Errorf("service %s has no ready replica: see keel get services", backend.Service)
 		}
-		routes = append(routes, r)
+
+		if first == nil {
+			first = problem
+		}
+		routes = append(routes, resolved)
 	}
-	return routes, err
+
+	return routes, first
 }
 
 // describe returns the state that a site has once nginx serves it.

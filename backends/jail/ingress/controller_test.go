@@ -110,7 +110,7 @@ func (f *fixture) declare(name string, edits ...func(*apijail.IngressSpec)) stri
 	for _, edit := range edits {
 		edit(&spec)
 	}
-	f.Ingresses[name] = clusterapi.IngressAssignment{Ingress: apijail.Ingress{APIVersion: apijail.APIVersion, Kind: apijail.IngressKind, Metadata: apijail.Metadata{Name: name}, Spec: spec}}
+	f.Ingresses[name] = clusterapi.IngressAssignment{Ingress: &apijail.Ingress{APIVersion: apijail.APIVersion, Kind: apijail.IngressKind, Metadata: apijail.Metadata{Name: name}, Spec: spec}}
 	return spec.TLS.Certificate
 }
 
@@ -144,6 +144,19 @@ func TestController(t *testing.T) {
 			f.declare("a", func(s *apijail.IngressSpec) { s.Paths = []apijail.Route{{Prefix: "/ { alias", Backend: s.Backend}} })
 			f.expect("b", "true", f.declare("b"))
 			f.expect("a", "false .*must be a clean path", "")
+		},
+		"a withheld document": func(f *fixture, old string) {
+			previous := f.Ingresses["a"].Ingress
+			f.Ingresses["a"] = clusterapi.IngressAssignment{Ingress: previous, Withheld: "too old"}
+			f.Ingresses["new"] = clusterapi.IngressAssignment{Withheld: "too old"}
+			f.expect("b", "true", f.declare("b"))
+			f.expect("a", "false too old", old)
+			f.expect("new", "false too old", old)
+		},
+		"a withheld document whose predecessor is lost": func(f *fixture, old string) {
+			f.Ingresses["a"] = clusterapi.IngressAssignment{Withheld: "too old"}
+			f.expect("a", "false too old", old)
+			f.expect("b", "false nginx is left as it is because of ingress a", old)
 		},
 		"a rejected certificate": func(f *fixture, old string) {
 			f.declare("a", func(s *apijail.IngressSpec) { s.TLS.Key += "# weak" })

@@ -82,13 +82,21 @@ func (j *jailServer) apply(ctx context.Context) error {
 	old := j.status().Record
 	// An attempt may query a registry that limits requests.
 	backoff := drift.Backoff{Min: time.Second, Max: time.Minute}
-	if j.applied && old.Spec != nil || old.Deleting || !backoff.Ready(j.retry, j.Now()) {
+	upToDate := j.applied && old.Spec != nil
+	if upToDate || old.Deleting || !backoff.Ready(j.retry, j.Now()) {
 		return j.applyErr
 	}
-	_, j.applyErr = j.Manager.Apply(ctx, j.Jail, old.Spec != nil && apijail.Transition(old.Spec, j.Jail) != nil)
-	if j.applied, j.retry = j.applyErr == nil, backoff.Started(j.retry, j.Now()); j.applied {
+
+	recreate := old.Spec != nil && apijail.Transition(old.Spec, j.Jail) != nil
+	_, j.applyErr = j.Manager.Apply(ctx, j.Jail, recreate)
+	j.applied = j.applyErr == nil
+
+	if j.applied {
 		j.retry = drift.BackoffState{}
+	} else {
+		j.retry = backoff.Started(j.retry, j.Now())
 	}
+
 	return j.applyErr
 }
 

@@ -2,7 +2,6 @@ package ingress
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -11,6 +10,7 @@ import (
 	"time"
 
 	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/core/wait"
 )
 
 // nginx converges a server and its files. It compares with the running configuration, so it needs
@@ -39,29 +39,46 @@ func (n *nginx) serve(ctx context.Context, sites []site) error {
 	if err := n.prepareStart(ctx, sites); err != nil {
 		return err
 	}
+
+	applyErr := n.server.apply(ctx)
+	status := n.server.status()
+
 	// The old jail needs renewed certificates even if its replacement fails.
-	jailErr, s := n.server.apply(ctx), n.server.status()
+	var configErr error = waitError("starting nginx")
+	if status.Running && !status.Record.Deleting {
+		configErr = n.configure(ctx, sites)
+	}
+
+	if err := jailProblem(applyErr, status); err != nil {
+		return fmt.Errorf("nginx jail: %w", err)
+	}
+
+	return configErr
+}
+
+// jailProblem returns why the jail does not run as declared, if that is known.
+func jailProblem(applyErr error, status jailapi.JailStatus) error {
 	switch {
-	case jailErr != nil:
-	case s.LastError != "":
-		jailErr = errors.New(s.LastError)
-	case s.Phase == jailapi.BackOff && s.LastExit != nil:
-		jailErr = errors.New(s.LastExit.String())
-	case s.Phase == jailapi.Stopped:
-		jailErr = errors.New("it was stopped: run keel start ingress on the node")
+	case applyErr != nil:
+		return applyErr
+	case status.LastError != "":
+		return errors.New(status.LastError)
+	case status.Phase == jailapi.BackOff && status.LastExit != nil:
+		return errors.New(status.LastExit.String())
+	case status.Phase == jailapi.Stopped:
+		return errors.New("it was stopped: run keel start ingress on the node")
+	default:
+		return nil
 	}
-	if jailErr != nil {
-		jailErr = fmt.Errorf("nginx jail: %w", jailErr)
-	}
-	if !s.Running || s.Record.Deleting {
-		return cmp.Or[error](jailErr, waitError("starting nginx"))
-	}
-	return cmp.Or(jailErr, n.configure(ctx, sites))
 }
 
 func (n *nginx) shutDown(ctx context.Context) error {
 	if n.server.status().Phase != "" {
-		return cmp.Or[error](n.server.remove(ctx), waitError("stopping nginx"))
+		if err := n.server.remove(ctx); err != nil {
+			return err
+		}
+
+		return waitError("stopping nginx")
 	}
 	if _, err := n.files.Remove(configFile); err != nil {
 		return err
@@ -72,22 +89,34 @@ func (n *nginx) shutDown(ctx context.Context) error {
 // prepareStart gives a stopped nginx an empty configuration if it has none, cannot load its own,
 // or would serve a deleted Ingress. Only a running jail can test a better one.
 func (n *nginx) prepareStart(ctx context.Context, sites []site) error {
-	s := n.server.status()
-	if s.Running || s.Phase == jailapi.Unknown {
+	status := n.server.status()
+	if status.Running || status.Phase == jailapi.Unknown {
 		return nil
 	}
-	text, configErr := n.files.config()
-	owners, err := n.files.pairs()
-	if err := cmp.Or(configErr, err); err != nil {
+
+	text, err := n.files.config()
+	if err != nil {
 		return err
 	}
-	reset := text == nil || s.LastExit != nil && s.LastExit.Code != nil && *s.LastExit.Code == 1
-	for _, owner := range owners {
-		reset = reset || !slices.ContainsFunc(sites, func(s site) bool { return s.Name == owner })
+
+	owners, err := n.files.pairs()
+	if err != nil {
+		return err
 	}
-	if !reset {
+
+	servesDeleted := false
+	for _, owner := range owners {
+		if !slices.ContainsFunc(sites, func(s site) bool { return s.Name == owner }) {
+			servesDeleted = true
+		}
+	}
+
+	exit := status.LastExit
+	failedToLoad := exit != nil && exit.Code != nil && *exit.Code == 1
+	if text != nil && !failedToLoad && !servesDeleted {
 		return nil
 	}
+
 	text, _ = render(nil, n.workers)
 	if err := n.files.write(ctx, configFile, text); err != nil {
 		return err
@@ -159,20 +188,28 @@ func (n *nginx) reload(ctx context.Context, version string) error {
 	if err := n.server.reload(ctx); err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeoutCause(ctx, reloadTimeout, errors.New("nginx did not load its new configuration: see keel logs ingress on the node"))
+
+	timeout := errors.New("nginx did not load its new configuration: see keel logs ingress on the node")
+	ctx, cancel := context.WithTimeoutCause(ctx, reloadTimeout, timeout)
 	defer cancel()
+
 	// Old and new workers both accept connections for 100 ms.
-	const confirmations, interval = 4, 60 * time.Millisecond
+	const (
+		confirmations = 4
+		interval      = 60 * time.Millisecond
+	)
+
 	for seen := 0; seen < confirmations; {
-		select {
-		case <-ctx.Done():
+		if wait.Sleep(ctx, interval) != nil {
 			return context.Cause(ctx)
-		case <-time.After(interval):
 		}
-		seen++
-		if running, _ := n.server.version(ctx); running != version {
+
+		if running, _ := n.server.version(ctx); running == version {
+			seen++
+		} else {
 			seen = 0
 		}
 	}
+
 	return nil
 }

@@ -24,6 +24,7 @@ import (
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/pki"
+	"github.com/tlspu/keel/core/wait"
 )
 
 func must[T any](value T, err error) T {
@@ -101,7 +102,7 @@ func TestFirstHeartbeat_keepsReplicasReady(t *testing.T) {
 
 			o.Manager = must(jail.NewManager(t.Context(), simulated))
 			background(t, func(ctx context.Context) {
-				if wait(ctx, observedAfter, nil) {
+				if wait.Sleep(ctx, observedAfter) == nil {
 					_ = o.Manager.Run(ctx)
 				}
 			})

@@ -19,25 +19,51 @@ import (
 	"github.com/tlspu/keel/core/report"
 )
 
+const syncInterval = 5 * time.Second
+
 func (m *Member) syncJails(ctx context.Context) {
-	var r clusterapi.Report
+	var inventory clusterapi.Report
 	applied := map[string]clusterapi.Assignment{}
-	for ok := true; ok; ok = wait(ctx, syncInterval, m.wakeJails) {
-		if a := m.current().Assignments; a != nil {
-			r.Synced, r.Errors = a.Position, m.converge(ctx, a.Jails, applied)
+
+	for {
+		if assignments := m.current().Assignments; assignments != nil {
+			inventory.Errors = m.converge(ctx, assignments.Jails, applied)
+			inventory.Synced = assignments.Position
 		}
-		images, imagesErr := m.Manager.Images(ctx)
-		volumes, err := m.Manager.Volumes(ctx)
-		if err = cmp.Or(err, imagesErr); err == nil {
-			r.Capacity, r.Volumes, r.Images = m.Capacity, volumes, usable(images)
-		}
+
+		err := m.takeInventory(ctx, &inventory)
+
 		m.mu.Lock()
-		if !reflect.DeepEqual(m.inventory, &r) {
-			wake(m.wakeHeartbeat)
+		if !reflect.DeepEqual(m.inventory, &inventory) {
+			m.wakeHeartbeat.Notify()
 		}
-		m.inventory, m.inventoryErr = new(r), err
+		m.inventory = new(inventory)
+		m.inventoryErr = err
 		m.mu.Unlock()
+
+		if m.wakeJails.Wait(ctx, syncInterval) != nil {
+			return
+		}
 	}
+}
+
+// takeInventory leaves the report as it is if it fails.
+func (m *Member) takeInventory(ctx context.Context, inventory *clusterapi.Report) error {
+	volumes, err := m.Manager.Volumes(ctx)
+	if err != nil {
+		return err
+	}
+
+	images, err := m.Manager.Images(ctx)
+	if err != nil {
+		return err
+	}
+
+	inventory.Capacity = m.Capacity
+	inventory.Volumes = volumes
+	inventory.Images = usable(images)
+
+	return nil
 }
 
 // usable returns the images that new jails can use, which excludes those that have lost their tag.
@@ -47,87 +73,152 @@ func usable(images []jailapi.Image) (ids []string) {
 			ids = append(ids, cmp.Or(image.Digest, image.Name))
 		}
 	}
+
 	return ids
 }
 
 // converge deletes the cluster's jails that are no longer assigned, and applies new assignments.
 // It returns the errors by jail. Once it has accepted a change, the Manager retries by itself.
 func (m *Member) converge(ctx context.Context, assigned, applied map[string]clusterapi.Assignment) map[string]string {
-	errs, existing := map[string]string{}, map[string]jailapi.JailStatus{}
-	maps.DeleteFunc(applied, func(name string, a clusterapi.Assignment) bool { return !reflect.DeepEqual(a, assigned[name]) })
-	for _, s := range m.Manager.Status() {
-		existing[s.Name] = s
-		if _, keep := assigned[s.Name]; !keep && m.Owns(s) && !s.Record.Deleting {
-			if err := m.Manager.SubmitDelete(ctx, s.Name); err != nil {
-				errs[s.Name] = report.OneLine(err)
-			}
-		}
-	}
-	for _, name := range slices.Sorted(maps.Keys(assigned)) {
-		a, old := assigned[name], existing[name].Record.Spec
-		if _, done := applied[name]; done && old != nil {
+	maps.DeleteFunc(applied, func(name string, assignment clusterapi.Assignment) bool {
+		return !reflect.DeepEqual(assignment, assigned[name])
+	})
+
+	problems := map[string]string{}
+	existing := map[string]*apijail.Jail{}
+
+	for _, status := range m.Manager.Status() {
+		existing[status.Name] = status.Record.Spec
+
+		if _, keep := assigned[status.Name]; keep || !m.Owns(status) || status.Record.Deleting {
 			continue
 		}
-		j := *a.Jail
-		j.Metadata.Labels = map[string]string{}
-		maps.Copy(j.Metadata.Labels, a.Jail.Metadata.Labels)
-		j.Metadata.Labels[clusterapi.ClusterLabel], j.Metadata.Labels[clusterapi.GenerationLabel] = m.cluster, strconv.FormatUint(a.Generation, 10)
-		if err := m.Manager.Submit(ctx, &j, a.Recreate && old != nil && apijail.Transition(old, &j) != nil); err != nil {
-			errs[name] = report.OneLine(err)
-		} else {
-			applied[name] = a
+
+		if err := m.Manager.SubmitDelete(ctx, status.Name); err != nil {
+			problems[status.Name] = report.OneLine(err)
 		}
 	}
-	return errs
+
+	for _, name := range slices.Sorted(maps.Keys(assigned)) {
+		assignment := assigned[name]
+		if assignment.Withheld != "" {
+			problems[name] = assignment.Withheld
+			continue
+		}
+
+		if _, done := applied[name]; done && existing[name] != nil {
+			continue
+		}
+
+		if err := m.apply(ctx, assignment, existing[name]); err != nil {
+			problems[name] = report.OneLine(err)
+		} else {
+			applied[name] = assignment
+		}
+	}
+
+	return problems
+}
+
+// apply marks a jail as the cluster's, and hands it to the Manager. old is nil for a new jail.
+func (m *Member) apply(ctx context.Context, assignment clusterapi.Assignment, old *apijail.Jail) error {
+	labels := map[string]string{}
+	maps.Copy(labels, assignment.Jail.Metadata.Labels)
+	labels[clusterapi.ClusterLabel] = m.cluster
+	labels[clusterapi.GenerationLabel] = strconv.FormatUint(assignment.Generation, 10)
+
+	document := *assignment.Jail
+	document.Metadata.Labels = labels
+
+	recreate := assignment.Recreate && old != nil && apijail.Transition(old, &document) != nil
+
+	return m.Manager.Submit(ctx, &document, recreate)
 }
 
 func (m *Member) syncNetwork(ctx context.Context) {
-	for ok := true; ok; ok = wait(ctx, syncInterval, m.wakeNetwork) {
-		network := m.current().Network
-		if !network.ClusterCIDR.IsValid() {
-			continue
+	for {
+		if network := m.current().Network; network.ClusterCIDR.IsValid() {
+			m.configureNetwork(ctx, network)
+			m.wakeProxy.Notify() // it can now bind new virtual IPs
 		}
-		dns := clusterapi.DNSAddress(network.ServiceCIDR)
-		want := driver.Cluster{Jails: network.ClusterCIDR, Services: network.ServiceCIDR, Subnet: m.Subnet, Routes: maps.Clone(network.Routes), VIPs: []netip.Addr{dns}}
-		delete(want.Routes, m.Subnet)
-		for _, s := range network.Services {
-			want.VIPs = append(want.VIPs, s.VIP.Addr())
+
+		if m.wakeNetwork.Wait(ctx, syncInterval) != nil {
+			return
 		}
-		err := m.Manager.ConfigureCluster(ctx, want)
-		m.mu.Lock()
-		if err != nil && ctx.Err() == nil && report.OneLine(err) != report.OneLine(m.networkErr) {
-			m.Log.Error("cannot configure the cluster network", "err", err)
-		}
-		m.configured, m.networkErr = network.Position, err
-		m.mu.Unlock()
-		wake(m.wakeProxy) // it can now bind new virtual IPs
 	}
+}
+
+func (m *Member) configureNetwork(ctx context.Context, network clusterapi.Network) {
+	want := driver.Cluster{
+		Jails:    network.ClusterCIDR,
+		Services: network.ServiceCIDR,
+		Subnet:   m.Subnet,
+		Routes:   maps.Clone(network.Routes),
+		VIPs:     []netip.Addr{clusterapi.DNSAddress(network.ServiceCIDR)},
+	}
+	delete(want.Routes, m.Subnet)
+	for _, service := range network.Services {
+		want.VIPs = append(want.VIPs, service.VIP.Addr())
+	}
+
+	err := m.Manager.ConfigureCluster(ctx, want)
+
+	m.mu.Lock()
+	defer m.mu.Unlock()
+
+	if isNews(ctx, err, m.networkErr) {
+		m.Log.Error("cannot configure the cluster network", "err", err)
+	}
+	m.configured = network.Position
+	m.networkErr = err
+}
+
+// isNews reports whether an error is worth logging: it is no repetition, and not due to a shutdown.
+func isNews(ctx context.Context, err, previous error) bool {
+	return err != nil && ctx.Err() == nil && report.OneLine(err) != report.OneLine(previous)
 }
 
 // syncProxy passes on new endpoints without waiting for the host, and restarts a proxy that has died.
 func (m *Member) syncProxy(ctx context.Context) {
-	for wait(ctx, time.Second, m.wakeProxy) {
-		m.mu.Lock()
-		network, configured := m.state.Network, m.configured
-		m.mu.Unlock()
-		if !network.ServiceCIDR.IsValid() {
-			continue
-		}
-		config := proxy.Config{Services: network.Services, DNS: netip.AddrPortFrom(clusterapi.DNSAddress(network.ServiceCIDR), 53)}
-		if runtime.GOOS == "freebsd" { // its routes cannot choose the source address that Linux nodes require
-			config.Gateway = apijail.Gateway(m.Subnet)
-		}
-		problems, err := m.Proxy.Update(ctx, config)
-		if len(problems) > 0 && configured != network.Position {
-			continue // the host may not have the new virtual IPs yet
-		}
-		m.mu.Lock()
-		if err == nil {
-			m.served = network.Position
-		} else if ctx.Err() == nil && report.OneLine(err) != report.OneLine(m.proxyErr) {
-			m.Log.Error("cannot serve virtual IPs", "err", err)
-		}
-		m.serviceProblems, m.proxyErr = problems, err
-		m.mu.Unlock()
+	for m.wakeProxy.Wait(ctx, time.Second) == nil {
+		m.updateProxy(ctx)
 	}
+}
+
+func (m *Member) updateProxy(ctx context.Context) {
+	const dnsPort = 53
+
+	m.mu.Lock()
+	network := m.state.Network
+	hostIsConfigured := m.configured == network.Position
+	m.mu.Unlock()
+
+	if !network.ServiceCIDR.IsValid() {
+		return
+	}
+
+	config := proxy.Config{
+		Services: network.Services,
+		DNS:      netip.AddrPortFrom(clusterapi.DNSAddress(network.ServiceCIDR), dnsPort),
+	}
+	if runtime.GOOS == "freebsd" { // its routes cannot choose the source address that Linux nodes require
+		config.Gateway = apijail.Gateway(m.Subnet)
+	}
+
+	problems, err := m.Proxy.Update(ctx, config)
+	if len(problems) > 0 && !hostIsConfigured {
+		return // the host may not have the new virtual IPs yet
+	}
+
+	m.mu.Lock()
+	defer m.mu.Unlock()
+
+	if isNews(ctx, err, m.proxyErr) {
+		m.Log.Error("cannot serve virtual IPs", "err", err)
+	}
+	if err == nil {
+		m.served = network.Position
+	}
+	m.serviceProblems = problems
+	m.proxyErr = err
 }

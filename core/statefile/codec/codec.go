@@ -128,13 +128,7 @@ func Decode(name string, data []byte, supported int, strict bool, into any) erro
 }
 
 func unmarshalStrict(data []byte, into any) error {
-	var members map[string]json.RawMessage
-	if err := json.Unmarshal(data, &members); err != nil {
-		return err
-	}
-
-	delete(members, VersionKey)
-	data, err := json.Marshal(members)
+	data, err := withoutVersion(data)
 	if err != nil {
 		return err
 	}
@@ -143,6 +137,25 @@ func unmarshalStrict(data []byte, into any) error {
 	decoder.DisallowUnknownFields()
 
 	return decoder.Decode(into)
+}
+
+// withoutVersion removes the version from a record.
+func withoutVersion(data []byte) ([]byte, error) {
+	// Encode puts it first. That spares a store with many records two passes over each.
+	if rest, found := bytes.CutPrefix(data, []byte(`{"`+VersionKey+`":`)); found && json.Valid(data) {
+		if members, found := bytes.CutPrefix(bytes.TrimLeft(rest, "0123456789"), []byte(",")); found {
+			return append([]byte("{"), members...), nil
+		}
+	}
+
+	var members map[string]json.RawMessage
+	if err := json.Unmarshal(data, &members); err != nil {
+		return nil, err
+	}
+
+	delete(members, VersionKey)
+
+	return json.Marshal(members)
 }
 
 // reason describes a decoder's error without its text, which may quote a secret.

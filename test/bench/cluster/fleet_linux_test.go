@@ -103,6 +103,7 @@ func startFleet(b *testing.B, size int) *fleet {
 	inParallel(size, operators, func(i int) {
 		n, own := &node{name: fmt.Sprint("node-", i)}, saved
 		own.Key, n.heartbeat.Address = pki.NewKey(), netip.MustParseAddrPort(fmt.Sprintf("172.16.%d.%d:7621", i/256, i%256))
+		n.heartbeat.Capability = apijail.CapabilityVersion
 		var token string
 		var grant clusterapi.Grant
 		must(0, f.call(clusterapi.CreateToken, "", clusterapi.TokenRequest{Role: clusterapi.RoleNode, TTL: time.Hour}, &token))

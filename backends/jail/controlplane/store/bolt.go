@@ -47,57 +47,93 @@ func guard(f func() error) (err error) {
 	return f()
 }
 
+// view calls f unless the store is empty. Unlike update, it leaves every byte of the file as it is.
+func (s boltStore) view(f func(*bbolt.Bucket) error) error {
+	return guard(func() error {
+		return s.View(func(tx *bbolt.Tx) error {
+			records := tx.Bucket([]byte(bucket))
+			if records == nil {
+				return nil
+			}
+
+			return f(records)
+		})
+	})
+}
+
 func (s boltStore) update(f func(*bbolt.Bucket) error) error {
 	return guard(func() error {
 		return s.Update(func(tx *bbolt.Tx) error {
-			b, err := tx.CreateBucketIfNotExists([]byte(bucket))
+			records, err := tx.CreateBucketIfNotExists([]byte(bucket))
 			if err != nil {
 				return err
 			}
-			return f(b)
+
+			return f(records)
 		})
 	})
 }
 
+// Init needs no single transaction, because the file lock keeps other control planes away.
 func (s boltStore) Init(_ context.Context, key string, value []byte) ([]byte, error) {
-	err := s.update(func(b *bbolt.Bucket) (err error) {
-		if stored := b.Get([]byte(key)); stored != nil {
-			value, err = unseal(key, stored)
-			return err
+	var existing []byte
+	err := s.view(func(records *bbolt.Bucket) (err error) {
+		if stored := records.Get([]byte(key)); stored != nil {
+			existing, err = unseal(key, stored)
 		}
-		if value == nil {
-			return nil
-		}
-		return b.Put([]byte(key), seal(key, value))
+
+		return err
 	})
-	return value, err
+	if err != nil || existing != nil || value == nil {
+		return existing, err
+	}
+
+	return value, s.commit([]Write{{Key: key, Value: value}})
 }
 
-func (s boltStore) Lead(ctx context.Context, f func(context.Context, map[string][]byte, Commit) error) error {
-	records := map[string][]byte{}
-	if err := s.update(func(b *bbolt.Bucket) error {
-		return b.ForEach(func(key, stored []byte) (err error) {
-			records[string(key)], err = unseal(string(key), stored)
+func (s boltStore) Lead(ctx context.Context, lead func(context.Context, map[string][]byte, Commit) error) error {
+	all := map[string][]byte{}
+	err := s.view(func(records *bbolt.Bucket) error {
+		return records.ForEach(func(key, stored []byte) (err error) {
+			all[string(key)], err = unseal(string(key), stored)
+
 			return err
 		})
-	}); err != nil {
+	})
+	if err != nil {
 		return err
 	}
+
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	return f(ctx, records, func(_ context.Context, writes []Write) error {
-		// The transaction is atomic, and bbolt inserts sorted keys in linear time.
-		writes = slices.SortedStableFunc(slices.Values(writes), func(a, b Write) int { return cmp.Compare(a.Key, b.Key) })
-		return s.update(func(b *bbolt.Bucket) error {
-			err := ctx.Err() // a term that is over must not write
-			for _, w := range writes {
-				if w.Value == nil {
-					err = cmp.Or(err, b.Delete([]byte(w.Key)))
-				} else {
-					err = cmp.Or(err, b.Put([]byte(w.Key), seal(w.Key, w.Value)))
-				}
-			}
+
+	return lead(ctx, all, func(_ context.Context, writes []Write) error {
+		if err := ctx.Err(); err != nil { // a term that is over must not write
 			return err
-		})
+		}
+
+		return s.commit(writes)
+	})
+}
+
+func (s boltStore) commit(writes []Write) error {
+	// The transaction is atomic, and bbolt inserts sorted keys in linear time.
+	writes = slices.SortedStableFunc(slices.Values(writes), func(a, b Write) int { return cmp.Compare(a.Key, b.Key) })
+
+	return s.update(func(records *bbolt.Bucket) error {
+		for _, write := range writes {
+			var err error
+			if write.Value == nil {
+				err = records.Delete([]byte(write.Key))
+			} else {
+				err = records.Put([]byte(write.Key), seal(write.Key, write.Value))
+			}
+
+			if err != nil {
+				return err
+			}
+		}
+
+		return nil
 	})
 }

@@ -14,15 +14,17 @@ import (
 )
 
 type etcdStore struct {
-	client         *clientv3.Client
-	data, election string // key prefixes
+	client   *clientv3.Client
+	data     string // the key prefix of the records
+	election string // that of the candidates
 }
 
 const (
 	leaseSeconds = 5
 	etcdTimeout  = 5 * time.Second
 	// These keep a transaction within etcd's default limits.
-	maxOperations, maxBytes = 127, 1 << 20
+	maxOperations = 127
+	maxBytes      = 1 << 20
 )
 
 // OpenEtcd returns a store below a key prefix of an etcd cluster. It connects lazily.
@@ -30,7 +32,7 @@ func OpenEtcd(endpoints []string, prefix string, config *tls.Config) (Store, err
 	client, err := clientv3.New(clientv3.Config{
 		Endpoints: endpoints, TLS: config, Logger: zap.NewNop(), DialKeepAliveTime: 10 * time.Second, DialKeepAliveTimeout: etcdTimeout,
 	})
-	return etcdStore{client, prefix + "/data/", prefix + "/leader"}, err
+	return etcdStore{client: client, data: prefix + "/data/", election: prefix + "/leader"}, err
 }
 
 func (s etcdStore) Close() error { return s.client.Close() }
@@ -46,8 +48,9 @@ func (s etcdStore) Init(ctx context.Context, key string, value []byte) ([]byte, 
 	if value != nil {
 		create = append(create, clientv3.OpPut(s.data+key, string(seal(key, value))))
 	}
-	res, err := s.client.Txn(ctx).If(clientv3.Compare(clientv3.CreateRevision(s.data+key), "=", 0)).
-		Then(create...).Else(clientv3.OpGet(s.data + key)).Commit()
+
+	missing := clientv3.Compare(clientv3.CreateRevision(s.data+key), "=", 0)
+	res, err := s.client.Txn(ctx).If(missing).Then(create...).Else(clientv3.OpGet(s.data + key)).Commit()
 	if err != nil {
 		return nil, unavailable(err)
 	}
@@ -108,20 +111,29 @@ func (s etcdStore) Lead(ctx context.Context, f func(context.Context, map[string]
 // commitSome commits as many writes as fit one transaction, and returns the others.
 func (s etcdStore) commitSome(ctx context.Context, election *concurrency.Election, writes []Write) ([]Write, error) {
 	var ops []clientv3.Op
-	size, seen := 0, map[string]bool{}
-	for i, w := range writes {
-		if size += len(w.Value); i == maxOperations || seen[w.Key] || i > 0 && size > maxBytes {
+	size := 0
+	seen := map[string]bool{} // a transaction may name a key only once
+
+	for i, write := range writes {
+		size += len(write.Value)
+		tooLarge := i > 0 && size > maxBytes
+		if i == maxOperations || tooLarge || seen[write.Key] {
 			break
 		}
-		if seen[w.Key] = true; w.Value == nil {
-			ops = append(ops, clientv3.OpDelete(s.data+w.Key))
+
+		seen[write.Key] = true
+		if write.Value == nil {
+			ops = append(ops, clientv3.OpDelete(s.data+write.Key))
 		} else {
-			ops = append(ops, clientv3.OpPut(s.data+w.Key, string(seal(w.Key, w.Value))))
+			ops = append(ops, clientv3.OpPut(s.data+write.Key, string(seal(write.Key, write.Value))))
 		}
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, etcdTimeout)
 	defer cancel()
-	res, err := s.client.Txn(ctx).If(clientv3.Compare(clientv3.CreateRevision(election.Key()), "=", election.Rev())).Then(ops...).Commit()
+
+	stillLeading := clientv3.Compare(clientv3.CreateRevision(election.Key()), "=", election.Rev())
+	res, err := s.client.Txn(ctx).If(stillLeading).Then(ops...).Commit()
 	if err != nil {
 		return nil, fmt.Errorf("write to etcd, which may lack a quorum: %w", err)
 	}

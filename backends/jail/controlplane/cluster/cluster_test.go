@@ -1,4 +1,4 @@
-package scheduler
+package cluster
 
 import (
 	"bytes"
@@ -30,13 +30,13 @@ func TestAddresses(t *testing.T) {
 	}
 	contains(t, second(s.join("another")), "no free subnet")
 	for name, want := range map[string]string{"web": ".145:", "db": ".195:", "hugo-site": ".112:"} {
-		must(s.ApplyService(serviceDoc(name, 0, "v1")))
-		contains(t, must(s.Service(name)).Address, want)
+		must(s.Services().Apply(serviceDoc(name, 0, "v1")))
+		contains(t, must(s.Services().Get(name)).Address, want)
 	}
 	for i := range 250 {
-		must(s.ApplyService(serviceDoc(fmt.Sprint("s", i), 0, "v1")))
+		must(s.Services().Apply(serviceDoc(fmt.Sprint("s", i), 0, "v1")))
 	}
-	contains(t, second(s.ApplyService(serviceDoc("another", 0, "v1"))), "no free address")
+	contains(t, second(s.Services().Apply(serviceDoc("another", 0, "v1"))), "no free address")
 }
 
 func TestPlacement_explainsPending(t *testing.T) {
@@ -57,26 +57,26 @@ func TestPlacement_explainsPending(t *testing.T) {
 		doc, image := serviceDoc("app", 1, "v1")
 		j := doc.Replica(0)
 		edit(&j, &image)
-		must(s.ApplyJail(&j, image, "", false))
-		contains(t, must(s.Jail(j.Metadata.Name)).Message, "no node fits: "+want)
+		must(s.Jails().Apply(&j, image, "", false))
+		contains(t, must(s.Jails().Get(j.Metadata.Name)).Message, "no node fits: "+want)
 	}
 }
 
 func TestRollingUpdate(t *testing.T) {
 	s := simulate(3)
-	must(s.ApplyService(serviceDoc("web", 3, "v1")))
+	must(s.Services().Apply(serviceDoc("web", 3, "v1")))
 	s.run(5)
 	immutable, image := serviceDoc("web", 3, "v2")
 	immutable.Spec.UpdateStrategy = ""
-	contains(t, second(s.ApplyService(immutable, image)), "cannot change")
+	contains(t, second(s.Services().Apply(immutable, image)), "cannot change")
 	for _, version := range []string{"bad", "v2"} {
-		must(s.ApplyService(serviceDoc("web", 3, version)))
+		must(s.Services().Apply(serviceDoc("web", 3, version)))
 		for range 40 {
-			if s.run(1); len(s.network.Services["web"].Replicas) < 3 {
-				t.Fatalf("%s: capacity dropped: %+v", version, s.Services())
+			if s.run(1); len(s.monitor.Network().Services["web"].Replicas) < 3 {
+				t.Fatalf("%s: capacity dropped: %+v", version, s.Services().List())
 			}
 		}
-		if status := must(s.Service("web")); status.Converged != (version == "v2") {
+		if status := must(s.Services().Get("web")); status.Converged != (version == "v2") {
 			t.Errorf("%s: %+v", version, status)
 		}
 	}
@@ -85,7 +85,7 @@ func TestRollingUpdate(t *testing.T) {
 func TestOutage_movesNothing(t *testing.T) {
 	for _, restart := range []bool{true, false} {
 		s := simulate(3)
-		must(s.ApplyService(serviceDoc("web", 3, "v1")))
+		must(s.Services().Apply(serviceDoc("web", 3, "v1")))
 		if s.run(5); restart {
 			s.restart()
 		}
@@ -93,12 +93,12 @@ func TestOutage_movesNothing(t *testing.T) {
 			h.cut = true
 		}
 		s.run(30)
-		revision := s.Revision()
+		revision := s.Journal().Revision()
 		for _, h := range s.hosts {
 			h.cut = false
 			s.run(1)
 		}
-		if s.run(10); s.Revision() != revision {
+		if s.run(10); s.Journal().Revision() != revision {
 			t.Errorf("restart %t: heartbeats led to writes", restart)
 		}
 		contains(t, s.running(), "web-0:node-1 web-1:node-2 web-2:node-3")
@@ -108,17 +108,17 @@ func TestOutage_movesNothing(t *testing.T) {
 func TestOlderStore_deletesNothingUntilAccepted(t *testing.T) {
 	s := simulate(2)
 	backup := maps.Clone(s.disk)
-	must(s.ApplyService(serviceDoc("db", 1, "v1")))
-	must(s.ApplyService(serviceDoc("web", 1, "v1")))
+	must(s.Services().Apply(serviceDoc("db", 1, "v1")))
+	must(s.Services().Apply(serviceDoc("web", 1, "v1")))
 	s.run(5)
 	s.disk = backup
 	s.restart()
 	s.run(10)
-	must(s.ApplyService(serviceDoc("web", 1, "v1")))
+	must(s.Services().Apply(serviceDoc("web", 1, "v1")))
 	s.run(10)
 	contains(t, s.running(), "map[db-0:node-1 web-0:node-2]")
-	must(s.Accept("node-1"))
-	must(s.Accept("node-2"))
+	must(s.Nodes().Accept("node-1"))
+	must(s.Nodes().Accept("node-2"))
 	s.run(5)
 	contains(t, s.running(), "map[web-0:node-2]")
 }
@@ -126,30 +126,30 @@ func TestOlderStore_deletesNothingUntilAccepted(t *testing.T) {
 func TestOlderStore_leavesVirtualIPsOnNodesWithoutNewJails(t *testing.T) {
 	s := simulate(2)
 	backup := maps.Clone(s.disk)
-	must(s.ApplyService(serviceDoc("web", 1, "v1")))
+	must(s.Services().Apply(serviceDoc("web", 1, "v1")))
 	s.run(5)
 	s.disk = backup
 	s.restart()
 	s.run(10)
 	contains(t, s.running(), "map[web-0:node-1]")
 	contains(t, s.hosts[1].network.Services, "web:")
-	must(s.Accept("node-2"))
+	must(s.Nodes().Accept("node-2"))
 	s.run(3)
 	contains(t, s.hosts[1].network.Services, "map[]")
 }
 
 func TestDrain_leavesVolumes(t *testing.T) {
 	s := simulate(2)
-	must(s.ApplyService(serviceDoc("db", 1, "v1")))
-	must(s.ApplyService(serviceDoc("web", 2, "v1")))
+	must(s.Services().Apply(serviceDoc("db", 1, "v1")))
+	must(s.Services().Apply(serviceDoc("web", 2, "v1")))
 	s.run(5)
-	must(s.Drain("node-1"))
+	must(s.Nodes().Drain("node-1"))
 	s.run(20)
 	contains(t, s.running(), "map[db-0:node-1 web-0:node-2 web-1:node-2]")
-	contains(t, second(s.RemoveNode("node-1")), "is Alive")
+	contains(t, second(s.Nodes().Remove("node-1")), "is Alive")
 	s.hosts = s.hosts[1:]
 	s.run(5)
-	must(s.RemoveNode("node-1"))
+	must(s.Nodes().Remove("node-1"))
 	s.run(5)
 	contains(t, s.running(), "db-0:node-2")
 }
@@ -157,21 +157,21 @@ func TestDrain_leavesVolumes(t *testing.T) {
 func TestDeleteJail_waitsForItsNode(t *testing.T) {
 	s := simulate(2)
 	doc, image := serviceDoc("app", 1, "v1")
-	must(s.ApplyJail(new(doc.Replica(0)), image, "node-2", false))
-	contains(t, second(s.ApplyService(doc, image)), "has the name of a replica")
+	must(s.Jails().Apply(new(doc.Replica(0)), image, "node-2", false))
+	contains(t, second(s.Services().Apply(doc, image)), "has the name of a replica")
 	s.run(1) // the node starts it, but has not reported that
 	s.hosts[1].cut = true
-	must(0, s.DeleteJail("app-0", ""))
+	must(0, s.Jails().Delete("app-0", ""))
 	s.run(10)
-	contains(t, must(s.Jail("app-0")).Phase, "Deleting")
+	contains(t, must(s.Jails().Get("app-0")).Phase, "Deleting")
 	s.hosts[1].cut = false
 	s.run(3)
-	contains(t, second(s.Jail("app-0")), "has no jail")
+	contains(t, second(s.Jails().Get("app-0")), "has no jail")
 }
 
 func TestJoin(t *testing.T) {
 	s, now := simulate(1), time.Now()
-	must(0, s.AddToken("hunter2", "", clusterapi.TokenRequest{Role: clusterapi.RoleNode, TTL: time.Hour}, now))
+	must(0, s.Identities().AddToken("hunter2", "", clusterapi.TokenRequest{Role: clusterapi.RoleNode, TTL: time.Hour}, now))
 	address := netip.MustParseAddrPort("192.0.2.9:1")
 	for _, tt := range []struct {
 		secret, name string
@@ -184,19 +184,19 @@ func TestJoin(t *testing.T) {
 		_, _, err := s.Join(clusterapi.JoinRequest{Secret: tt.secret, Name: tt.name, PublicKey: bytes.Repeat([]byte{1}, 32), Address: address}, now.Add(tt.after))
 		contains(t, err, tt.want)
 	}
-	if strings.Contains(fmt.Sprintf("%s", s.TakeWrites()), "hunter2") {
+	if strings.Contains(fmt.Sprintf("%s", s.Journal().TakeWrites()), "hunter2") {
 		t.Error("the secret was stored")
 	}
-	contains(t, second(s.Heartbeat("node-1", clusterapi.Heartbeat{Address: address})), "already active")
+	contains(t, second(s.Heartbeats().Receive("node-1", clusterapi.Heartbeat{Address: address})), "already active")
 }
 
 func TestDrain_withRoomForOneReplica(t *testing.T) {
 	s := simulate(3)
 	doc, image := serviceDoc("web", 2, "v1")
 	doc.Spec.Template.Ports = []apijail.Port{{HostPort: 80}}
-	must(s.ApplyService(doc, image))
+	must(s.Services().Apply(doc, image))
 	s.run(5)
-	must(s.Drain("node-1"))
+	must(s.Nodes().Drain("node-1"))
 	s.run(30)
 	contains(t, s.running(), "map[web-0:node-3 web-1:node-2]")
 }
@@ -208,9 +208,9 @@ func TestJoin_usedTokenCannotRestoreRevokedKey(t *testing.T) {
 		return err
 	}
 	for _, secret := range []string{"a", "b"} {
-		must(0, s.AddToken(secret, "", clusterapi.TokenRequest{Role: clusterapi.RoleOperator, TTL: time.Hour}, now))
+		must(0, s.Identities().AddToken(secret, "", clusterapi.TokenRequest{Role: clusterapi.RoleOperator, TTL: time.Hour}, now))
 		must(0, join(secret))
-		must(s.Revoke("alice"))
+		must(s.Identities().Revoke("alice"))
 	}
 	contains(t, join("b"), "is revoked")
 	contains(t, join("a"), "used")
@@ -219,27 +219,27 @@ func TestJoin_usedTokenCannotRestoreRevokedKey(t *testing.T) {
 func TestRevoke_includesTheTokensOfAnOperator(t *testing.T) {
 	s, request := simulate(0), clusterapi.TokenRequest{Role: clusterapi.RoleOperator, TTL: time.Hour}
 	for _, name := range []string{"alice", "mallory"} {
-		s.SetIdentity(clusterapi.Identity{Name: name})
-		must(0, s.AddToken(name, name, request, time.Now()))
+		s.Identities().Set(clusterapi.Identity{Name: name})
+		must(0, s.Identities().AddToken(name, name, request, time.Now()))
 	}
-	must(s.Revoke("mallory"))
-	contains(t, s.AddToken("late", "mallory", request, time.Now()), "is revoked")
+	must(s.Identities().Revoke("mallory"))
+	contains(t, s.Identities().AddToken("late", "mallory", request, time.Now()), "is revoked")
 	s.reconcile()
-	if s.restart(); len(s.Tokens()) != 1 || s.Tokens()[0].CreatedBy != "alice" {
-		t.Errorf("got %v", s.Tokens())
+	if s.restart(); len(s.Identities().Tokens()) != 1 || s.Identities().Tokens()[0].CreatedBy != "alice" {
+		t.Errorf("got %v", s.Identities().Tokens())
 	}
 }
 
 func TestRollback_leavesUntouchedReplicasAlone(t *testing.T) {
 	s := simulate(3)
-	must(s.ApplyService(serviceDoc("db", 3, "v1")))
+	must(s.Services().Apply(serviceDoc("db", 3, "v1")))
 	s.run(5)
-	before := s.jails["db-2"].Generation
+	before := s.state.Jails["db-2"].Generation
 	for _, version := range []string{"bad", "v1"} {
-		must(s.ApplyService(serviceDoc("db", 3, version)))
+		must(s.Services().Apply(serviceDoc("db", 3, version)))
 		s.run(30)
 	}
-	if status := must(s.Service("db")); !status.Converged || s.jails["db-2"].Generation != before {
+	if status := must(s.Services().Get("db")); !status.Converged || s.state.Jails["db-2"].Generation != before {
 		t.Errorf("db-2 was replaced, or the rollback is incomplete: %+v", status)
 	}
 }

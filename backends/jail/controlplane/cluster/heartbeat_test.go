@@ -1,4 +1,4 @@
-package scheduler
+package cluster
 
 import (
 	"bytes"
@@ -7,29 +7,30 @@ import (
 	"maps"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/tlspu/keel/api/clusterapi"
+	"github.com/tlspu/keel/backends/jail/controlplane/heartbeat"
+	"github.com/tlspu/keel/backends/jail/controlplane/state"
 )
 
 // next returns the encoded response to a host's next heartbeat.
 func (s *simulation) next(h *simulatedHost) (u clusterapi.Update) {
 	request := h.heartbeat
 	request.Report = new(h.report)
-	must(0, json.Unmarshal(bytes.Join(must(s.Heartbeat(h.name, request)).JSON(), nil), &u))
+	must(0, json.Unmarshal(bytes.Join(must(s.Heartbeats().Receive(h.name, request)).JSON(), nil), &u))
 	return u
 }
 
 func TestHeartbeat_carriesOnlyChanges(t *testing.T) {
 	s := simulate(1)
 	h := s.hosts[0]
-	must(s.ApplyService(serviceDoc("db", 1, "v1")))
-	must(s.ApplyService(serviceDoc("web", 3, "v1")))
+	must(s.Services().Apply(serviceDoc("db", 1, "v1")))
+	must(s.Services().Apply(serviceDoc("web", 3, "v1")))
 	s.run(5)
-	must(s.ApplyService(serviceDoc("web", 4, "v1")))
+	must(s.Services().Apply(serviceDoc("web", 4, "v1")))
 	s.reconcile()
-	contains(t, sorted(s.next(h).Assignments.Jails), "[web-3]")
-	contains(t, sorted(s.next(h).Assignments.Jails), "[db-0 web-0") // the response was lost
+	contains(t, state.SortedKeys(s.next(h).Assignments.Jails), "[web-3]")
+	contains(t, state.SortedKeys(s.next(h).Assignments.Jails), "[db-0 web-0") // the response was lost
 	s.run(2)
 	s.reconcile()
 	delta := s.next(h).Network
@@ -46,9 +47,9 @@ func TestHeartbeat_carriesOnlyChanges(t *testing.T) {
 func TestHeartbeat_limitsMergedReports(t *testing.T) {
 	s := simulate(1)
 	h := s.hosts[0].heartbeat
-	h.ReportHash, h.Report = h.ReportBase, &clusterapi.Report{Delta: new(clusterapi.Delta), Jails: map[string]clusterapi.JailState{strings.Repeat("x", maxDeltaBytes): {}}}
+	h.ReportHash, h.Report = h.ReportBase, &clusterapi.Report{Delta: new(clusterapi.Delta), Jails: map[string]clusterapi.JailState{strings.Repeat("x", heartbeat.MaxDeltaBytes): {}}}
 	for _, want := range []string{"false", "true"} {
-		contains(t, must(s.Heartbeat("node-1", h)).NeedReport, want)
+		contains(t, must(s.Heartbeats().Receive("node-1", h)).NeedReport, want)
 	}
 }
 
@@ -60,10 +61,10 @@ func TestFailover_shortensTheWaitOnlyForAMajority(t *testing.T) {
 			s.beat(h, false)
 		}
 		s.Tick(0)
-		s.Tick(s.config.NodeTimeout / 2)
-		contains(t, must(s.Node("node-1")).Status, clusterapi.Unknown)
-		s.Tick(s.config.NodeTimeout / 4)
-		contains(t, must(s.Node("node-1")).Status, want)
+		s.Tick(s.timing.NodeTimeout / 2)
+		contains(t, must(s.Nodes().Get("node-1")).Status, clusterapi.Unknown)
+		s.Tick(s.timing.NodeTimeout / 4)
+		contains(t, must(s.Nodes().Get("node-1")).Status, want)
 	}
 }
 
@@ -74,15 +75,10 @@ func TestRestore_doesNotRepeatGenerations(t *testing.T) {
 		s.disk = maps.Clone(backup)
 		s.restart()
 		doc, image := serviceDoc("app", 1, version)
-		must(s.ApplyJail(new(doc.Replica(0)), image, "", false))
-		return s.jails["app-0"].Generation
+		must(s.Jails().Apply(new(doc.Replica(0)), image, "", false))
+		return s.state.Jails["app-0"].Generation
 	}
 	if generation("v1") == generation("v2") {
 		t.Error("a node that runs v1 would count as running v2")
 	}
-}
-
-func TestInterval_growsWithTheCluster(t *testing.T) {
-	c := Config{HeartbeatInterval: 2 * time.Second, NodeTimeout: 15 * time.Second}
-	contains(t, fmt.Sprint(c.interval(3), c.interval(10000), c.interval(60000)), "2s 4s 5s")
 }

@@ -1,4 +1,4 @@
-package scheduler
+package cluster
 
 import (
 	"cmp"
@@ -17,6 +17,8 @@ import (
 	"github.com/tlspu/keel/api/clusterapi"
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/backends/jail/controlplane/heartbeat"
+	"github.com/tlspu/keel/backends/jail/controlplane/state"
 	"github.com/tlspu/keel/backends/jail/controlplane/store"
 )
 
@@ -30,9 +32,10 @@ func must[T any](value T, err error) T {
 // A simulation connects a Cluster to an in-memory store and to models of nodes.
 type simulation struct {
 	*Cluster
-	disk  map[string][]byte
-	hosts []*simulatedHost
-	terms int
+	config Config
+	disk   map[string][]byte
+	hosts  []*simulatedHost
+	terms  int
 }
 
 type simulatedHost struct {
@@ -49,8 +52,44 @@ type simulatedHost struct {
 	unedited     bool // only sync changes the report, which makes comparing it cheap
 }
 
+func testConfig() Config {
+	return Config{
+		Ranges: state.Ranges{
+			ClusterCIDR: netip.MustParsePrefix("10.0.0.0/16"),
+			ServiceCIDR: netip.MustParsePrefix("10.0.250.0/24"),
+		},
+		Timing: heartbeat.Timing{Interval: time.Second, NodeTimeout: 4 * time.Second},
+		// As in a later release, where workingDir and aliases are new.
+		Requirements: state.Requirements{
+			Jail: func(spec apijail.Spec) (int, string) {
+				if spec.WorkingDir != "" {
+					return 2, "workingDir"
+				}
+
+				return 1, "image"
+			},
+			Ingress: func(spec apijail.IngressSpec) (int, string) {
+				if len(spec.Aliases) > 0 {
+					return 2, "aliases"
+				}
+
+				return 1, "host"
+			},
+		},
+	}
+}
+
+func load(config Config, term string, disk map[string][]byte) (*Cluster, error) {
+	records, err := state.Decode(disk)
+	if err != nil {
+		return nil, err
+	}
+
+	return New(config, term, records)
+}
+
 func simulate(hosts int) *simulation {
-	s := &simulation{disk: map[string][]byte{}}
+	s := &simulation{config: testConfig(), disk: map[string][]byte{}}
 	s.restart()
 	for i := range hosts {
 		s.hosts = append(s.hosts, must(s.join(fmt.Sprint("node-", i+1))))
@@ -61,16 +100,16 @@ func simulate(hosts int) *simulation {
 
 func (s *simulation) join(name string) (h *simulatedHost, err error) {
 	h = &simulatedHost{name: name, report: clusterapi.Report{Platform: "linux/amd64", Capacity: clusterapi.Resources{CPU: 1600, Memory: 16 << 30}}}
+	h.heartbeat.Capability = 1
 	h.heartbeat.Address = netip.MustParseAddrPort("192.0.2.1:7621")
-	must(0, s.AddToken(name, "", clusterapi.TokenRequest{Role: clusterapi.RoleNode, TTL: time.Hour}, time.Time{}))
+	must(0, s.Identities().AddToken(name, "", clusterapi.TokenRequest{Role: clusterapi.RoleNode, TTL: time.Hour}, time.Time{}))
 	_, h.subnet, err = s.Join(clusterapi.JoinRequest{Secret: name, Name: name, PublicKey: make([]byte, 32), Address: h.heartbeat.Address}, time.Time{})
 	return h, err
 }
 
 func (s *simulation) restart() {
 	s.terms++
-	config := Config{netip.MustParsePrefix("10.0.0.0/16"), netip.MustParsePrefix("10.0.250.0/24"), time.Second, 4 * time.Second}
-	s.Cluster = must(Load(config, strconv.Itoa(s.terms), s.disk))
+	s.Cluster = must(load(s.config, strconv.Itoa(s.terms), s.disk))
 }
 
 func (s *simulation) commit(writes []store.Write) {
@@ -95,7 +134,7 @@ func (s *simulation) beat(h *simulatedHost, loseReply bool) {
 			request.Report = report.Since(h.acknowledged)
 		}
 	}
-	u, err := s.Heartbeat(h.name, request)
+	u, err := s.Heartbeats().Receive(h.name, request)
 	if err != nil || loseReply {
 		h.acknowledged, h.delayed = nil, new(request)
 		return
@@ -116,7 +155,7 @@ func (s *simulation) beat(h *simulatedHost, loseReply bool) {
 func (s *simulation) reconcile() {
 	s.Tick(time.Second)
 	publish := s.Stage()
-	s.commit(s.TakeWrites())
+	s.commit(s.Journal().TakeWrites())
 	publish()
 }
 
@@ -125,8 +164,15 @@ func (h *simulatedHost) sync() {
 	if h.unedited && h.report.Synced == h.received.Position {
 		return
 	}
+	previous := h.report.Jails
 	h.report.Synced, h.report.Jails = h.received.Position, map[string]clusterapi.JailState{}
 	for name, a := range h.received.Jails {
+		if a.Withheld != "" {
+			if running, exists := previous[name]; exists {
+				h.report.Jails[name] = running
+			}
+			continue
+		}
 		h.report.Jails[name] = clusterapi.JailState{Generation: a.Generation, Status: jailapi.JailStatus{
 			Phase: jailapi.Running, Ready: a.Jail.Spec.Image != "bad", Address: h.subnet.Addr().Next().String(),
 		}}
@@ -188,7 +234,7 @@ func TestSoakModel(t *testing.T) {
 
 // clone starts a new term on a copy of the store and the hosts.
 func (s *simulation) clone() *simulation {
-	c := &simulation{disk: maps.Clone(s.disk), terms: s.terms}
+	c := &simulation{config: s.config, disk: maps.Clone(s.disk), terms: s.terms}
 	for i, h := range s.hosts {
 		c.hosts = append(c.hosts, new(*h))
 		c.hosts[i].unedited = true
@@ -216,7 +262,7 @@ func history(s *simulation, random *rand.Rand) error {
 			}
 		}
 		for name, doc := range acknowledged {
-			if got := s.services[name]; got == nil || got.Document.Spec.Replicas != doc.Spec.Replicas || got.Image.Ref != doc.Spec.Template.Image {
+			if got := s.state.Services[name]; got == nil || got.Document.Spec.Replicas != doc.Spec.Replicas || got.Image.Ref != doc.Spec.Template.Image {
 				violation = fmt.Errorf("an acknowledged write to %s is lost", name)
 			} else if vips[name] = cmp.Or(vips[name], got.VIP); vips[name] != got.VIP || vips["db"] == vips[collidingName] {
 				violation = fmt.Errorf("%s has the virtual IP %s, after %v", name, got.VIP, vips)
@@ -228,22 +274,22 @@ func history(s *simulation, random *rand.Rand) error {
 		switch random.IntN(13) {
 		case 0, 1:
 			doc, image := serviceDoc(name, random.IntN(4), fmt.Sprint("v", random.IntN(2)))
-			if _, err := s.ApplyService(doc, image); err == nil {
+			if _, err := s.Services().Apply(doc, image); err == nil {
 				acknowledged[name] = doc
 			}
-			s.commit(s.TakeWrites())
+			s.commit(s.Journal().TakeWrites())
 		case 2: // killed in the middle of a commit
 			s.Tick(time.Second)
-			writes := s.TakeWrites()
+			writes := s.Journal().TakeWrites()
 			s.commit(writes[:random.IntN(len(writes)+1)])
 			s.restart()
 		case 3:
 			h.cut = !h.cut
 		case 4:
-			must([]func(string) (bool, error){s.Drain, s.Uncordon, s.Uncordon}[random.IntN(3)](h.name))
+			must([]func(string) (bool, error){s.Nodes().Drain, s.Nodes().Uncordon, s.Nodes().Uncordon}[random.IntN(3)](h.name))
 		case 5:
-			_, _ = s.DeleteService(name)
-			s.commit(s.TakeWrites())
+			_, _ = s.Services().Delete(name)
+			s.commit(s.Journal().TakeWrites())
 			delete(acknowledged, name)
 			delete(vips, name)
 		case 6, 7:
@@ -252,7 +298,7 @@ func history(s *simulation, random *rand.Rand) error {
 			s.Tick(time.Second)
 		case 9:
 			if h.delayed != nil {
-				_, _ = s.Heartbeat(h.name, *h.delayed)
+				_, _ = s.Heartbeats().Receive(h.name, *h.delayed)
 			}
 		default:
 			s.run(1 + random.IntN(3))
@@ -261,22 +307,22 @@ func history(s *simulation, random *rand.Rand) error {
 	}
 	for _, h := range s.hosts {
 		h.cut = false
-		must(s.Uncordon(h.name))
+		must(s.Nodes().Uncordon(h.name))
 	}
 	s.run(40)
 	check()
 	for _, h := range s.hosts {
-		if !reflect.DeepEqual(&h.network, s.network) || !reflect.DeepEqual(h.report, s.nodes[h.name].report) {
+		if !reflect.DeepEqual(&h.network, s.monitor.Network()) || !reflect.DeepEqual(&h.report, s.state.Nodes[h.name].Report) {
 			return fmt.Errorf("the deltas of %s do not add up", h.name)
 		}
 	}
 	want := map[string]string{}
 	for name, doc := range acknowledged {
-		if status := must(s.Service(name)); !status.Converged || !same(s.services[name].Document, doc) {
+		if status := must(s.Services().Get(name)); !status.Converged || !same(s.state.Services[name].Document, doc) {
 			return fmt.Errorf("an acknowledged write is not in effect: %+v", status)
 		}
 		for i := range doc.Spec.Replicas {
-			want[fmt.Sprint(name, "-", i)] = s.services[name].replicas[i].Node
+			want[fmt.Sprint(name, "-", i)] = s.state.Services[name].Replicas[i].Node
 		}
 	}
 	if !maps.Equal(s.running(), want) {

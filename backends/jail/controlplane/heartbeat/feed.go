@@ -1,4 +1,4 @@
-package scheduler
+package heartbeat
 
 import (
 	"slices"
@@ -6,6 +6,8 @@ import (
 
 	"github.com/tlspu/keel/api/clusterapi"
 )
+
+const maxNetworkVersions = 128
 
 // A networkFeed serves one version of the network, as a delta for nodes that have a recent one.
 // Versions are identified by content, so a new leader need not resend an unchanged network.
@@ -16,50 +18,67 @@ type networkFeed struct {
 }
 
 type version struct {
-	*clusterapi.Network
-	routes digest
+	network *clusterapi.Network
+	routes  digest
 }
 
 // since skips the comparison of routes that are known to be equal.
 func (v version) since(base version) *clusterapi.Network {
-	from, to := *base.Network, *v.Network
+	from := *base.network
+	to := *v.network
 	if v.routes == base.routes {
-		from.Routes, to.Routes = nil, nil
+		from.Routes = nil
+		to.Routes = nil
 	}
+
 	return to.Since(&from)
 }
 
 // A section is a network or a delta, which is encoded on first use.
 type section struct {
-	*clusterapi.Network
-	json func() []byte
+	network *clusterapi.Network
+	json    func() []byte
 }
 
-func newSection(n *clusterapi.Network) section {
-	return section{n, sync.OnceValue(func() []byte { return encode(n) })}
+func newSection(network *clusterapi.Network) section {
+	return section{
+		network: network,
+		json:    sync.OnceValue(func() []byte { return encode(network) }),
+	}
 }
-
-const maxNetworkVersions = 128
 
 // next returns the feed for a new version. f may be nil.
-func (f *networkFeed) next(v version) *networkFeed {
+func (f *networkFeed) next(latest version) *networkFeed {
 	var recent []version
 	if f != nil {
 		recent = f.versions[max(0, len(f.versions)-maxNetworkVersions):]
 	}
-	return &networkFeed{position: v.Position, versions: append(slices.Clip(recent), v)}
+
+	return &networkFeed{
+		position: latest.network.Position,
+		versions: append(slices.Clip(recent), latest),
+	}
 }
 
 // since returns what a node with the given version lacks. It is safe for concurrent use.
 func (f *networkFeed) since(hash string) section {
-	get, ok := f.sections.Load(hash)
-	if !ok {
-		latest, base := f.versions[len(f.versions)-1], slices.IndexFunc(f.versions, func(v version) bool { return v.Hash == hash })
-		compute := func() section { return newSection(latest.since(f.versions[base])) }
-		if base < 0 {
-			hash, compute = "", func() section { return newSection(latest.Network) }
-		}
-		get, _ = f.sections.LoadOrStore(hash, sync.OnceValue(compute))
+	if cached, exists := f.sections.Load(hash); exists {
+		return cached.(func() section)()
 	}
-	return get.(func() section)()
+
+	latest := f.versions[len(f.versions)-1]
+	base := slices.IndexFunc(f.versions, func(v version) bool { return v.network.Hash == hash })
+	if base < 0 {
+		hash = ""
+	}
+
+	cached, _ := f.sections.LoadOrStore(hash, sync.OnceValue(func() section {
+		if base < 0 {
+			return newSection(latest.network)
+		}
+
+		return newSection(latest.since(f.versions[base]))
+	}))
+
+	return cached.(func() section)()
 }

@@ -1,4 +1,4 @@
-package scheduler
+package cluster
 
 import (
 	"fmt"
@@ -10,6 +10,9 @@ import (
 	"github.com/tlspu/keel/api/clusterapi"
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/backends/jail/controlplane/identity"
+	"github.com/tlspu/keel/backends/jail/controlplane/scheduler"
+	"github.com/tlspu/keel/backends/jail/controlplane/state"
 )
 
 // edit changes a copy of a host's jails, and delivers that report.
@@ -29,7 +32,7 @@ func (s *simulation) applyJail(name, node string, edits ...func(*apijail.Spec)) 
 	for _, edit := range edits {
 		edit(&j.Spec)
 	}
-	return second(s.ApplyJail(&j, image, node, false))
+	return second(s.Jails().Apply(&j, image, node, false))
 }
 
 func TestSafety(t *testing.T) {
@@ -42,93 +45,93 @@ func TestSafety(t *testing.T) {
 			contains(t, s.applyJail("app", "", func(s *apijail.Spec) { s.Image = "v2" }), "--recreate")
 			contains(t, s.applyJail("app", "", func(s *apijail.Spec) { s.Resources.CPU = "16" }), "would not fit")
 			contains(t, s.applyJail("new", "", func(s *apijail.Spec) { s.Network.Bridge = "keel1" }), "only routes")
-			contains(t, s.DeleteJail("web-0", ""), "is a replica")
-			contains(t, s.DeleteJail("app", "node-2"), "is not on node")
-			must(0, s.DeleteJail("app", ""))
+			contains(t, s.Jails().Delete("web-0", ""), "is a replica")
+			contains(t, s.Jails().Delete("app", "node-2"), "is not on node")
+			must(0, s.Jails().Delete("app", ""))
 			contains(t, s.applyJail("app", ""), "being deleted")
 		},
 		"conflicting services": func(t *testing.T, s *simulation) {
 			doc, image := serviceDoc("db", 1, "v1")
 			doc.Spec.Port = 81
-			contains(t, second(s.ApplyService(doc, image)), "cannot change")
+			contains(t, second(s.Services().Apply(doc, image)), "cannot change")
 			doc.Spec.Port, doc.Spec.Template.Volumes = 80, nil
-			contains(t, second(s.ApplyService(doc, image)), "cannot change")
-			must(s.DeleteService("web"))
-			contains(t, second(s.ApplyService(serviceDoc("web", 1, "v1"))), "being deleted")
+			contains(t, second(s.Services().Apply(doc, image)), "cannot change")
+			must(s.Services().Delete("web"))
+			contains(t, second(s.Services().Apply(serviceDoc("web", 1, "v1"))), "being deleted")
 		},
 		"a dead node": func(t *testing.T, s *simulation) {
 			s.hosts[0].cut = true
 			s.run(8)
 			contains(t, s.applyJail("app", "", func(s *apijail.Spec) { s.Resources.CPU = "2" }), "which is Dead")
 			must(0, s.applyJail("new", "node-1"))
-			contains(t, must(s.Jail("new")).Message, "no node fits: Dead")
-			contains(t, second(s.Accept("node-1")), "wait for its heartbeat")
-			contains(t, must(s.Jail("app")).Phase, "Unknown")
-			contains(t, fmt.Sprint(s.network.Routes, s.network.Services["db"].Replicas), "map[10.0.22.0/24:192.0.2.1] []")
-			contains(t, second(s.Heartbeat("node-1", clusterapi.Heartbeat{Address: netip.MustParseAddrPort("10.0.22.5:1")})), "outside cluster-cidr")
-			must(s.RemoveNode("node-1"))
-			contains(t, must(s.Identity("node-1")).Revoked, "true")
+			contains(t, must(s.Jails().Get("new")).Message, "no node fits: Dead")
+			contains(t, second(s.Nodes().Accept("node-1")), "wait for its heartbeat")
+			contains(t, must(s.Jails().Get("app")).Phase, "Unknown")
+			contains(t, fmt.Sprint(s.monitor.Network().Routes, s.monitor.Network().Services["db"].Replicas), "map[10.0.22.0/24:192.0.2.1] []")
+			contains(t, second(s.Heartbeats().Receive("node-1", clusterapi.Heartbeat{Address: netip.MustParseAddrPort("10.0.22.5:1")})), "outside cluster-cidr")
+			must(s.Nodes().Remove("node-1"))
+			contains(t, must(s.Identities().Get("node-1")).Revoked, "true")
 		},
 		"a volume in use": func(t *testing.T, s *simulation) {
-			contains(t, s.CheckVolumeUnused("db-0-data", "node-1"), "in use")
-			contains(t, s.ForgetVolume("db-0-data", "node-1") || s.ForgetVolume("db-0-data", "node-2"), "false")
+			contains(t, s.Volumes().CheckUnused("db-0-data", "node-1"), "in use")
+			contains(t, s.Volumes().Forget("db-0-data", "node-1") || s.Volumes().Forget("db-0-data", "node-2"), "false")
 		},
 		"a volume that the store lacks": func(t *testing.T, s *simulation) {
 			s.hosts[0].report.Volumes = []jailapi.Volume{{Name: "db-1-data"}}
 			s.run(2)
-			must(s.ApplyService(serviceDoc("db", 2, "v1")))
+			must(s.Services().Apply(serviceDoc("db", 2, "v1")))
 			s.run(2)
 			contains(t, s.running(), "db-1:node-1")
 		},
 		"a drain leaves jobs and pinned jails": func(t *testing.T, s *simulation) {
-			must(s.Cordon("node-2"))
+			must(s.Nodes().Cordon("node-2"))
 			must(0, s.applyJail("job", "", func(s *apijail.Spec) { s.RestartPolicy = apijail.Never }))
-			must(s.Uncordon("node-2"))
-			must(s.Drain("node-1"))
+			must(s.Nodes().Uncordon("node-2"))
+			must(s.Nodes().Drain("node-1"))
 			s.run(5)
-			n := must(s.Node("node-1"))
+			n := must(s.Nodes().Get("node-1"))
 			contains(t, fmt.Sprint(n.Jails, n.Leaving), "[app db-0 job] []")
 		},
 		"an endpoint outside the node's subnet": func(t *testing.T, s *simulation) {
 			s.edit(s.hosts[1], "web-0", func(j *clusterapi.JailState) { j.Status.Address = "10.0.131.2" })
-			contains(t, s.network.Services["web"].Replicas, "[]")
+			contains(t, s.monitor.Network().Services["web"].Replicas, "[]")
 		},
 		"another generation is not ready": func(t *testing.T, s *simulation) {
 			s.edit(s.hosts[1], "web-0", func(j *clusterapi.JailState) { j.Generation-- })
-			contains(t, fmt.Sprint(s.network.Services["web"].Replicas, must(s.Jail("web-0")).Ready), "[] false")
+			contains(t, fmt.Sprint(s.monitor.Network().Services["web"].Replicas, must(s.Jails().Get("web-0")).Ready), "[] false")
 		},
 		"a deletion that the node has not completed": func(t *testing.T, s *simulation) {
-			must(0, s.DeleteJail("app", ""))
+			must(0, s.Jails().Delete("app", ""))
 			s.run(1)
 			for _, state := range []clusterapi.JailState{{Generation: 1}, {Status: jailapi.JailStatus{Phase: jailapi.Unknown}}} {
 				s.edit(s.hosts[0], "app", func(j *clusterapi.JailState) { *j = state })
-				contains(t, second(s.Jail("app")), "<nil>")
+				contains(t, second(s.Jails().Get("app")), "<nil>")
 			}
 		},
 		"a node cannot serve the virtual IP": func(t *testing.T, s *simulation) {
 			s.hosts[0].report.Errors = map[string]string{"service/web": "port in use"}
 			s.run(2)
-			contains(t, must(s.Service("web")), "false node node-1: port in use")
+			contains(t, must(s.Services().Get("web")), "false node node-1: port in use")
 		},
 		"a node uses old endpoints": func(t *testing.T, s *simulation) {
-			must(s.ApplyService(serviceDoc("web", 0, "v1")))
-			must(s.ApplyService(serviceDoc("db", 2, "v1")))
+			must(s.Services().Apply(serviceDoc("web", 0, "v1")))
+			must(s.Services().Apply(serviceDoc("db", 2, "v1")))
 			h, old := s.hosts[0], s.hosts[0].heartbeat.Network
 			for range 6 {
 				h.heartbeat.Network = old
 				s.run(1)
 			}
 			contains(t, s.running(), "web-0")
-			contains(t, fmt.Sprint(s.network.Services["web"].Replicas, must(s.Service("db")).Converged), "[] false")
+			contains(t, fmt.Sprint(s.monitor.Network().Services["web"].Replicas, must(s.Services().Get("db")).Converged), "[] false")
 			s.restart()
 			for range 3 {
 				h.heartbeat.Network = old
 				s.run(1)
 			}
-			contains(t, must(s.Service("db")).Converged, "false")
+			contains(t, must(s.Services().Get("db")).Converged, "false")
 		},
 		"an update withdraws a replica before it replaces it": func(t *testing.T, s *simulation) {
-			must(s.ApplyService(serviceDoc("db", 1, "v2")))
+			must(s.Services().Apply(serviceDoc("db", 1, "v2")))
 			s.run(1)
 			h := s.hosts[0]
 			contains(t, fmt.Sprint(h.network.Services["db"].Replicas, h.received.Jails["db-0"].Jail.Spec.Image), "[]v1")
@@ -137,34 +140,34 @@ func TestSafety(t *testing.T) {
 			must(0, s.applyJail("late", "node-1"))
 			s.reconcile()
 			s.beat(s.hosts[0], false) // it has yet to act on the response
-			must(0, s.DeleteJail("late", ""))
+			must(0, s.Jails().Delete("late", ""))
 			s.reconcile()
 			s.restart()
 			for _, h := range s.hosts {
 				s.beat(h, false)
 			}
 			s.reconcile()
-			contains(t, second(s.Jail("late")), "<nil>")
+			contains(t, second(s.Jails().Get("late")), "<nil>")
 		},
 		"an ingress needs its ports": func(t *testing.T, s *simulation) {
 			must(0, s.applyJail("app", "", func(s *apijail.Spec) { s.Ports = []apijail.Port{{HostPort: 443}} }))
 			s.hosts[0].report.Ingress.ACME = true
-			must(s.ApplyIngress(ingressDoc("site", "example.com", "")))
+			must(s.Ingresses().Apply(ingressDoc("site", "example.com", "")))
 			s.run(3)
-			contains(t, must(s.Ingress("site")).Message, "443 in use")
+			contains(t, must(s.Ingresses().Get("site")).Message, "443 in use")
 		},
 		"a delta with another base": func(t *testing.T, s *simulation) {
 			h := s.hosts[0].heartbeat
 			h.ReportHash, h.ReportBase = "new", "lost"
 			for _, h.Report = range []*clusterapi.Report{nil, {Delta: new(clusterapi.Delta)}} {
-				contains(t, must(s.Heartbeat("node-1", h)).NeedReport, "true")
+				contains(t, must(s.Heartbeats().Receive("node-1", h)).NeedReport, "true")
 			}
 		},
 		"a jail keeps an image that has lost its tag": func(t *testing.T, s *simulation) {
 			doc, _ := serviceDoc("job", 1, "v1")
 			apply := func(digest string) error {
 				j := doc.Replica(0)
-				return second(s.ApplyJail(&j, clusterapi.Image{Ref: "v1@" + digest, Local: digest}, "node-1", true))
+				return second(s.Jails().Apply(&j, clusterapi.Image{Ref: "v1@" + digest, Local: digest}, "node-1", true))
 			}
 			s.hosts[0].report.Images = []string{"old"}
 			s.run(2)
@@ -176,24 +179,24 @@ func TestSafety(t *testing.T) {
 			contains(t, apply("new"), "image not imported")
 		},
 		"a full subnet": func(t *testing.T, s *simulation) {
-			for i := range maxJailsPerNode {
+			for i := range scheduler.MaxJailsPerNode {
 				must(0, s.applyJail(fmt.Sprint("j", i), "node-2", func(s *apijail.Spec) { s.Resources = apijail.Resources{CPU: "0.01", Memory: "8M"} }))
 			}
-			contains(t, must(s.Jail("j252")).Message, "no free address")
+			contains(t, must(s.Jails().Get("j252")).Message, "no free address")
 		},
 		"an unusable store": func(t *testing.T, s *simulation) {
 			other := s.config
-			other.ServiceCIDR = netip.MustParsePrefix("10.9.0.0/16")
-			contains(t, second(Load(other, "x", s.disk)), "cannot change")
+			other.Ranges.ServiceCIDR = netip.MustParsePrefix("10.9.0.0/16")
+			contains(t, second(load(other, "x", s.disk)), "cannot change")
 			delete(s.disk, "node/node-1")
-			contains(t, second(Load(s.config, "x", s.disk)), "corrupt")
-			s.disk["meta/"] = []byte(`{"Version": 2}`)
-			contains(t, second(Load(s.config, "x", s.disk)), "upgrade keel")
+			contains(t, second(load(s.config, "x", s.disk)), "corrupt")
+			s.disk[state.MetaKey] = []byte(`{"formatVersion": 2}`)
+			contains(t, second(load(s.config, "x", s.disk)), "upgrade Keel")
 		},
 		"bad joins": func(t *testing.T, s *simulation) {
-			contains(t, s.AddToken("t", "", clusterapi.TokenRequest{Role: clusterapi.RoleControlPlane, TTL: 1}, time.Time{}), "the role")
-			contains(t, s.AddToken("t", "", clusterapi.TokenRequest{Role: clusterapi.RoleNode, TTL: maxTokenTTL + 1}, time.Time{}), "at most 168h")
-			must(0, s.AddToken("t", "", clusterapi.TokenRequest{Role: clusterapi.RoleViewer, TTL: 1}, time.Time{}))
+			contains(t, s.Identities().AddToken("t", "", clusterapi.TokenRequest{Role: clusterapi.RoleControlPlane, TTL: 1}, time.Time{}), "the role")
+			contains(t, s.Identities().AddToken("t", "", clusterapi.TokenRequest{Role: clusterapi.RoleNode, TTL: identity.MaxTokenTTL + 1}, time.Time{}), "at most 168h")
+			must(0, s.Identities().AddToken("t", "", clusterapi.TokenRequest{Role: clusterapi.RoleViewer, TTL: 1}, time.Time{}))
 			for want, r := range map[string]clusterapi.JoinRequest{
 				`name "a.b"`:      {Name: "a.b", PublicKey: make([]byte, 32)},
 				"Ed25519":         {Name: "a"},
@@ -205,19 +208,19 @@ func TestSafety(t *testing.T) {
 			}
 		},
 		"an ingress is only ready as stored": func(t *testing.T, s *simulation) {
-			must(s.ApplyIngress(ingressDoc("site", "a.example.com", "node-1")))
+			must(s.Ingresses().Apply(ingressDoc("site", "a.example.com", "node-1")))
 			s.serveIngresses()
-			must(s.ApplyIngress(ingressDoc("site", "b.example.com", "node-1")))
-			contains(t, must(s.Ingress("site")).Ready, "false")
+			must(s.Ingresses().Apply(ingressDoc("site", "b.example.com", "node-1")))
+			contains(t, must(s.Ingresses().Get("site")).Ready, "false")
 			s.hosts[0].report.Errors = map[string]string{"service/web": "port in use"}
 			s.serveIngresses()
-			contains(t, must(s.Ingress("site")).Ready, "false")
+			contains(t, must(s.Ingresses().Get("site")).Ready, "false")
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := simulate(2)
-			must(s.ApplyService(serviceDoc("db", 1, "v1")))
-			must(s.ApplyService(serviceDoc("web", 1, "v1")))
+			must(s.Services().Apply(serviceDoc("db", 1, "v1")))
+			must(s.Services().Apply(serviceDoc("web", 1, "v1")))
 			s.run(1)
 			must(0, s.applyJail("app", "node-1"))
 			s.run(5)

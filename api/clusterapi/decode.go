@@ -1,0 +1,74 @@
+package clusterapi
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"strings"
+)
+
+// Everything that a control plane tells an agent is decoded strictly. A control plane withholds what
+// an agent's capability version does not cover, but should that fail, no field is silently dropped.
+
+// UnmarshalJSON fails if the update has an unknown field, unless that is part of an assignment.
+func (u *Update) UnmarshalJSON(data []byte) error {
+	type plain Update
+
+	return decodeStrictly(data, (*plain)(u))
+}
+
+// UnmarshalJSON turns an assignment with an unknown field into a withheld one.
+func (a *Assignment) UnmarshalJSON(data []byte) error {
+	type plain Assignment
+
+	err := decodeStrictly(data, (*plain)(a))
+	if unknown, ok := errors.AsType[*UnknownFieldError](err); ok {
+		*a = Assignment{Generation: a.Generation, Withheld: unknown.Error()}
+		return nil
+	}
+
+	return err
+}
+
+// UnmarshalJSON turns an assignment with an unknown field into a withheld one.
+func (a *IngressAssignment) UnmarshalJSON(data []byte) error {
+	type plain IngressAssignment
+
+	err := decodeStrictly(data, (*plain)(a))
+	if unknown, ok := errors.AsType[*UnknownFieldError](err); ok {
+		*a = IngressAssignment{Generation: a.Generation, Withheld: unknown.Error()}
+		return nil
+	}
+
+	return err
+}
+
+// An UnknownFieldError reports a message from a control plane that is newer than this agent.
+type UnknownFieldError struct {
+	Field string // its key, without the path
+}
+
+func (e *UnknownFieldError) Error() string {
+	return fmt.Sprintf("the agent is too old for the field %s: upgrade Keel on its node", e.Field)
+}
+
+// decodeStrictly fills in the known fields even if it returns an *UnknownFieldError.
+func decodeStrictly(data []byte, into any) error {
+	decoder := json.NewDecoder(bytes.NewReader(data))
+	decoder.DisallowUnknownFields()
+
+	strictErr := decoder.Decode(into)
+	if strictErr == nil {
+		return nil
+	}
+
+	if err := json.Unmarshal(data, into); err != nil {
+		return err
+	}
+
+	// encoding/json has no type for this error, and only names the field in its text.
+	field := strings.TrimPrefix(strictErr.Error(), "json: unknown field ")
+
+	return &UnknownFieldError{Field: strings.Trim(field, `"`)}
+}

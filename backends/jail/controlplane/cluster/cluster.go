@@ -1,0 +1,114 @@
+// Package cluster is the control plane's state machine. It is deterministic and does no I/O.
+//
+// A [Cluster] only connects its parts: package state holds the records, identity the tokens and
+// certificates, heartbeat talks to the nodes, and scheduler decides. The requests of operators are
+// methods of [Nodes], [Jails], [Services], [Ingresses] and [Volumes]. Their errors come from
+// package reject.
+//
+// Methods change the state in memory and queue writes. The caller serialises calls, commits the
+// writes of [Cluster.Journal] before it reveals any result, and discards the Cluster if that fails.
+// Only [Cluster.Heartbeats] and [identity.Registry.Authenticate] need no serialisation, so nodes
+// never wait for scheduling or for the store.
+package cluster
+
+import (
+	"time"
+
+	"github.com/tlspu/keel/backends/jail/controlplane/heartbeat"
+	"github.com/tlspu/keel/backends/jail/controlplane/identity"
+	"github.com/tlspu/keel/backends/jail/controlplane/scheduler"
+	"github.com/tlspu/keel/backends/jail/controlplane/state"
+)
+
+// Config holds the settings of a cluster.
+type Config struct {
+	Ranges       state.Ranges
+	Timing       heartbeat.Timing
+	Requirements state.Requirements
+}
+
+// A Cluster is the state of one term.
+type Cluster struct {
+	timing     heartbeat.Timing
+	journal    *state.Journal
+	state      *state.State
+	identities *identity.Registry
+	monitor    *heartbeat.Monitor
+}
+
+// New begins a term, whose name must be unique, from stored records.
+func New(config Config, term string, records *state.Records) (*Cluster, error) {
+	journal, err := state.BeginTerm(term, config.Ranges, records)
+	if err != nil {
+		return nil, err
+	}
+
+	indexed, err := state.New(journal, config.Ranges, config.Requirements, records)
+	if err != nil {
+		return nil, err
+	}
+
+	return &Cluster{
+		timing:     config.Timing,
+		journal:    journal,
+		state:      indexed,
+		identities: identity.NewRegistry(journal, records),
+		monitor:    heartbeat.NewMonitor(config.Timing, indexed, journal.History()),
+	}, nil
+}
+
+// Journal has the writes that must be committed.
+func (c *Cluster) Journal() *state.Journal { return c.journal }
+
+// Identities manages tokens, and the identities of nodes and users.
+func (c *Cluster) Identities() *identity.Registry { return c.identities }
+
+// Heartbeats answers nodes.
+func (c *Cluster) Heartbeats() *heartbeat.Hub { return c.monitor.Hub() }
+
+// Nodes handles the requests about nodes.
+func (c *Cluster) Nodes() Nodes {
+	return Nodes{state: c.state, identities: c.identities, monitor: c.monitor}
+}
+
+// Jails handles the requests about jails, including replicas.
+func (c *Cluster) Jails() Jails { return Jails{state: c.state, monitor: c.monitor} }
+
+// Services handles the requests about services.
+func (c *Cluster) Services() Services { return Services{state: c.state} }
+
+// Ingresses handles the requests about Ingresses.
+func (c *Cluster) Ingresses() Ingresses { return Ingresses{state: c.state} }
+
+// Volumes handles the requests about volumes.
+func (c *Cluster) Volumes() Volumes { return Volumes{state: c.state} }
+
+// Tick advances the time, reads heartbeats, and makes one scheduling pass if anything has changed.
+func (c *Cluster) Tick(elapsed time.Duration) {
+	c.monitor.Observe(elapsed)
+	if c.monitor.Waiting() || !c.state.TakeChanged() {
+		return
+	}
+
+	now := c.monitor.Now()
+	plan := scheduler.Decide(scheduler.Snapshot{
+		State:         c.state,
+		Now:           now,
+		MinWithdrawal: 2 * c.timing.Interval,
+		MaxWithdrawal: 2 * c.timing.NodeTimeout,
+	})
+	carryOut(c.state, plan, now)
+
+	// The network comes first, because it skips the services that are settled.
+	c.monitor.UpdateNetwork()
+
+	for _, service := range c.state.Services {
+		if !service.Settled {
+			service.Settled = scheduler.Settled(c.state, service)
+		}
+	}
+}
+
+// Stage captures what nodes need to know. Call publish once all queued writes are durable, and
+// before the next Stage.
+func (c *Cluster) Stage() (publish func()) { return c.monitor.Stage() }

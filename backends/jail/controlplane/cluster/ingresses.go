@@ -1,0 +1,206 @@
+package cluster
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/tlspu/keel/api/clusterapi"
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/backends/jail/controlplane/reject"
+	"github.com/tlspu/keel/backends/jail/controlplane/state"
+)
+
+// Ingresses handles the requests about Ingresses.
+type Ingresses struct {
+	state *state.State
+}
+
+// Check returns the reason why a valid document conflicts with the cluster. It ignores a missing
+// service, which a dry run may not have created.
+func (i Ingresses) Check(document *apijail.Ingress) error {
+	if err := i.checkNode(document.Metadata.Name, document.Spec.Node); err != nil {
+		return err
+	}
+
+	if err := i.checkHosts(document); err != nil {
+		return err
+	}
+
+	for _, route := range document.Spec.Routes() {
+		backend := route.Backend
+		service := i.state.Services[backend.Service]
+		if service != nil && service.Document.Spec.Port != backend.Port {
+			return reject.Conflict.Errorf("service %s has port %d, not %d: correct the backend",
+				backend.Service, service.Document.Spec.Port, backend.Port)
+		}
+	}
+
+	return nil
+}
+
+func (i Ingresses) checkNode(name, node string) error {
+	if node != "" && i.state.Nodes[node] == nil {
+		return reject.Missing("node", node)
+	}
+
+	switch old := i.state.Ingresses[name]; {
+	case old == nil, i.leavesDeadNode(old.Node, node):
+		return nil
+	case old.Deleting:
+		return reject.Conflict.Errorf("ingress %s is being deleted: apply it again when it is gone", name)
+	case node != "" && old.Node != "" && node != old.Node:
+		return reject.Conflict.Errorf("ingress %s is on node %s: delete it first to move it", name, old.Node)
+	default:
+		return nil
+	}
+}
+
+// leavesDeadNode reports whether naming a node moves an Ingress. A dead node cannot confirm a deletion.
+func (i Ingresses) leavesDeadNode(from, to string) bool {
+	node := i.state.Nodes[from]
+
+	return node != nil && node.Status == clusterapi.Dead && to != "" && to != from
+}
+
+func (i Ingresses) checkHosts(document *apijail.Ingress) error {
+	hosts := document.Spec.Hosts()
+
+	for _, other := range state.SortedKeys(i.state.Ingresses) {
+		if other == document.Metadata.Name {
+			continue
+		}
+
+		for _, host := range i.state.Ingresses[other].Document.Spec.Hosts() {
+			if slices.Contains(hosts, host) {
+				return reject.Conflict.Errorf(
+					"host %s belongs to ingress %s: remove it there, or add your backend to its spec.paths", host, other)
+			}
+		}
+	}
+
+	return nil
+}
+
+// Apply stores an Ingress. The next Tick chooses its node, if it has none.
+func (i Ingresses) Apply(document *apijail.Ingress) (changed bool, err error) {
+	if err := i.Check(document); err != nil {
+		return false, err
+	}
+
+	for _, route := range document.Spec.Routes() {
+		if service := route.Backend.Service; i.state.Services[service] == nil {
+			return false, reject.Invalid.Errorf("the cluster has no service %q: apply it before the ingress", service)
+		}
+	}
+
+	name := document.Metadata.Name
+	record := state.IngressRecord{Document: *document, Node: document.Spec.Node}
+
+	if old := i.state.Ingresses[name]; old != nil {
+		if same(old.Document, document) {
+			return false, nil
+		}
+
+		if old.Node != "" && !i.leavesDeadNode(old.Node, document.Spec.Node) {
+			record.Node = old.Node
+		}
+	}
+
+	// A restored store adopts the Ingress where it runs.
+	for _, node := range i.state.Survey.Held {
+		if _, served := node.Report.Ingress.States[name]; served && record.Node == "" {
+			record.Node = node.Name
+		}
+	}
+
+	i.state.SaveIngress(record)
+
+	return true, nil
+}
+
+// Delete starts deleting an Ingress.
+func (i Ingresses) Delete(name string) (changed bool, err error) {
+	ingress := i.state.Ingresses[name]
+	if ingress == nil {
+		return false, reject.Missing("ingress", name)
+	}
+
+	record := ingress.IngressRecord
+	record.Deleting = true
+	i.state.SaveIngress(record)
+
+	return true, nil
+}
+
+// Stored returns the document of an Ingress, including its key, or the zero value.
+func (i Ingresses) Stored(name string) apijail.Ingress {
+	ingress := i.state.Ingresses[name]
+	if ingress == nil {
+		return apijail.Ingress{}
+	}
+
+	return ingress.Document
+}
+
+// List returns the status of all Ingresses by name.
+func (i Ingresses) List() []clusterapi.Ingress { return list(i.state.Ingresses, i.status) }
+
+// Get returns the status of the current generation of an Ingress.
+func (i Ingresses) Get(name string) (clusterapi.Ingress, error) {
+	ingress := i.state.Ingresses[name]
+	if ingress == nil {
+		return clusterapi.Ingress{}, reject.Missing("ingress", name)
+	}
+
+	return i.status(ingress), nil
+}
+
+func (i Ingresses) status(ingress *state.Ingress) clusterapi.Ingress {
+	spec := &ingress.Document.Spec
+	status := clusterapi.Ingress{
+		Name:    ingress.Name(),
+		Hosts:   spec.Hosts(),
+		Backend: spec.Backend,
+		Paths:   spec.Paths,
+		Node:    ingress.Node,
+	}
+
+	node := i.state.Nodes[ingress.Node]
+	if node == nil {
+		status.Message = cmp.Or(ingress.Reason, "choosing a node")
+		return status
+	}
+
+	reported := node.Report.Ingress.States[ingress.Name()]
+	status.Expires = reported.Expires
+
+	switch {
+	case !node.Alive():
+		status.Message = "node " + node.Name + " is " + node.Status
+	case ingress.Deleting:
+		status.Message = "deleting"
+		status.LastError = reported.LastError
+	case !node.Understands(ingress.Needs):
+		status.Message = ingress.Needs.Unmet(node.Name)
+	case reported.Generation != ingress.Generation:
+		status.Message = "waiting for node " + node.Name
+	default:
+		problem := backendProblem(node, spec)
+		status.Ready = reported.Ready && problem == ""
+		status.Message = reported.Message
+		status.LastError = cmp.Or(reported.LastError, problem)
+	}
+
+	return status
+}
+
+// backendProblem returns why the node cannot reach one of the backends, or "".
+func backendProblem(node *state.Node, spec *apijail.IngressSpec) string {
+	for _, route := range spec.Routes() {
+		if problem := serviceProblem(node, route.Backend.Service); problem != "" {
+			return "service " + route.Backend.Service + ": " + problem
+		}
+	}
+
+	return ""
+}

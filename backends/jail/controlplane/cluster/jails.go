@@ -1,0 +1,227 @@
+package cluster
+
+import (
+	"cmp"
+
+	"github.com/tlspu/keel/api/clusterapi"
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/backends/jail/controlplane/heartbeat"
+	"github.com/tlspu/keel/backends/jail/controlplane/reject"
+	"github.com/tlspu/keel/backends/jail/controlplane/scheduler"
+	"github.com/tlspu/keel/backends/jail/controlplane/state"
+)
+
+// Jails handles the requests about jails. Wherever a method takes a node, it may be empty.
+type Jails struct {
+	state   *state.State
+	monitor *heartbeat.Monitor
+}
+
+// Check returns the reason why a valid document cannot be applied.
+func (j Jails) Check(document *apijail.Jail, node string, recreate bool) error {
+	name := document.Metadata.Name
+	if service := owner(name); j.state.Services[service] != nil {
+		return reject.Invalid.Errorf(
+			"the name %s is reserved for a replica of service %s: choose another name", name, service)
+	}
+
+	if node != "" && j.state.Nodes[node] == nil {
+		return reject.Missing("node", node)
+	}
+
+	switch old := j.state.Jails[name]; {
+	case old == nil || old.Node == "":
+		// No node has seen it, so anything may change.
+	case old.Deleting:
+		return reject.Conflict.Errorf("jail %s is being deleted: apply it again when it is gone", name)
+	case node != "" && node != old.Node:
+		return reject.Conflict.Errorf("jail %s is on node %s: delete it first to move it", name, old.Node)
+	case !recreate:
+		if err := apijail.Transition(&old.Document, document); err != nil {
+			return reject.Conflict.Errorf("%v", err)
+		}
+	}
+
+	return checkBridge(document.Spec.Network.Bridge)
+}
+
+// Apply stores a jail. Once placed, it stays on its node.
+func (j Jails) Apply(
+	document *apijail.Jail, image clusterapi.Image, node string, recreate bool,
+) (changed bool, err error) {
+	next, err := j.nextGeneration(document, image, node, recreate)
+	if err != nil || next == nil {
+		return false, err
+	}
+
+	j.state.SaveJail(next)
+
+	return true, nil
+}
+
+// DryRun returns the error of Apply, assuming that a new image is available.
+func (j Jails) DryRun(document *apijail.Jail, node string, recreate bool) error {
+	old, image := j.Stored(document.Metadata.Name)
+	if old.Spec.Image != document.Spec.Image {
+		image = clusterapi.Image{}
+	}
+
+	_, err := j.nextGeneration(document, image, node, recreate)
+
+	return err
+}
+
+// nextGeneration returns nil if the jail is unchanged.
+func (j Jails) nextGeneration(
+	document *apijail.Jail, image clusterapi.Image, node string, recreate bool,
+) (*state.Jail, error) {
+	if err := j.Check(document, node, recreate); err != nil {
+		return nil, err
+	}
+
+	next := j.state.NewJail(state.JailRecord{Document: *document, Image: image, Requested: node, Recreate: recreate})
+
+	if old := j.state.Jails[next.Name()]; old != nil {
+		next.Node = old.Node
+		next.Requested = cmp.Or(node, old.Requested)
+		next.Recreate = recreate || old.Recreate // the node may not have seen the previous generation
+
+		if same(old.Document, document) && old.Image == image && old.Requested == next.Requested {
+			return nil, nil
+		}
+	}
+
+	if next.Node != "" {
+		return next, j.checkUpdateFits(next)
+	}
+
+	next.Node = scheduler.HeldOn(j.state, next)
+	if next.Node == "" && !j.monitor.Waiting() {
+		next.Node, next.Reason = scheduler.Pick(j.state, next)
+	}
+
+	return next, nil
+}
+
+// checkUpdateFits accepts an update that the agent is too old for. It is withheld until the upgrade.
+func (j Jails) checkUpdateFits(next *state.Jail) error {
+	node := j.state.Nodes[next.Node]
+	if node.Status == clusterapi.Dead || node.Status == clusterapi.Unknown {
+		return reject.Conflict.Errorf(
+			"jail %s is on node %s, which is %s: try again when it is back", next.Name(), node.Name, node.Status)
+	}
+
+	if reason := scheduler.Misfit(j.state, node, next); reason != "" {
+		return reject.NoCapacity.Errorf("jail %s would not fit its node %s: %s", next.Name(), node.Name, reason)
+	}
+
+	return nil
+}
+
+// Delete starts deleting a jail. If node is set, the jail must be there.
+func (j Jails) Delete(name, node string) error {
+	jail := j.state.Jails[name]
+
+	switch {
+	case jail == nil:
+		return reject.Missing("jail", name)
+	case node != "" && node != cmp.Or(jail.Node, jail.Requested):
+		return reject.Conflict.Errorf("jail %s is not on node %s: see keel get jails %s", name, node, name)
+	case jail.Service != "":
+		return reject.Conflict.Errorf("jail %s is a replica: scale or delete service %s", name, jail.Service)
+	}
+
+	carryOut(j.state, scheduler.Delete(j.state, jail), j.monitor.Now())
+
+	return nil
+}
+
+// Stored returns a jail's document, including sensitive values, or the zero value.
+func (j Jails) Stored(name string) (document apijail.Jail, image clusterapi.Image) {
+	jail := j.state.Jails[name]
+	if jail == nil {
+		return document, image
+	}
+
+	return jail.Document, jail.Image
+}
+
+// List returns the status of all jails by name.
+func (j Jails) List() []jailapi.JailStatus {
+	return list(j.state.Jails, func(jail *state.Jail) jailapi.JailStatus { return jailStatus(j.state, jail) })
+}
+
+// Get returns the status of a jail's current generation.
+func (j Jails) Get(name string) (jailapi.JailStatus, error) {
+	jail := j.state.Jails[name]
+	if jail == nil {
+		return jailapi.JailStatus{}, reject.Missing("jail", name)
+	}
+
+	return jailStatus(j.state, jail), nil
+}
+
+// Count returns the number of jails that are ready, and of the others.
+func (j Jails) Count() (ready, notReady int) {
+	for _, jail := range j.state.Jails {
+		if j.state.Ready(jail) {
+			ready++
+		}
+	}
+
+	return ready, len(j.state.Jails) - ready
+}
+
+func jailStatus(cluster *state.State, jail *state.Jail) jailapi.JailStatus {
+	status := observedStatus(cluster, jail)
+	status.Name = jail.Name()
+	status.Node = jail.Node
+	status.Record.Spec = jail.Document.Redacted()
+	status.Record.Deleting = jail.Deleting
+
+	if jail.Deleting {
+		status.Phase = jailapi.Deleting
+	}
+
+	return status
+}
+
+// observedStatus returns what the node reports about this generation, or why it reports nothing.
+func observedStatus(cluster *state.State, jail *state.Jail) jailapi.JailStatus {
+	node := cluster.Nodes[jail.Node]
+	if node == nil {
+		return jailapi.JailStatus{
+			Phase:       jailapi.Pending,
+			Message:     cmp.Or(jail.Reason, "waiting for heartbeats"),
+			Progressing: jail.Reason == "",
+		}
+	}
+
+	if !node.Alive() {
+		return jailapi.JailStatus{
+			Phase:       jailapi.Unknown,
+			Message:     "node " + node.Name + " is " + node.Status,
+			Progressing: node.Status == clusterapi.Unknown,
+		}
+	}
+
+	reported := node.Report.Jails[jail.Name()]
+	if reported.Generation == jail.Generation {
+		return reported.Status
+	}
+
+	status := jailapi.JailStatus{Phase: jailapi.Pending, Restarts: reported.Status.Restarts}
+	if !jail.Deleting && !node.Understands(jail.Needs) {
+		status.Message = jail.Needs.Unmet(node.Name)
+		return status
+	}
+
+	if cluster.Reached(node.Report.Synced, jail.Revision) {
+		status.LastError = cmp.Or(node.Report.Errors[jail.Name()], reported.Status.LastError)
+	}
+	status.Message = "waiting for node " + node.Name
+	status.Progressing = status.LastError == ""
+
+	return status
+}

@@ -1,0 +1,250 @@
+package cluster
+
+import (
+	"cmp"
+	"net/netip"
+	"slices"
+	"time"
+
+	"github.com/tlspu/keel/api/clusterapi"
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/backends/jail/controlplane/heartbeat"
+	"github.com/tlspu/keel/backends/jail/controlplane/identity"
+	"github.com/tlspu/keel/backends/jail/controlplane/reject"
+	"github.com/tlspu/keel/backends/jail/controlplane/state"
+)
+
+// Nodes handles the requests about nodes.
+type Nodes struct {
+	state      *state.State
+	identities *identity.Registry
+	monitor    *heartbeat.Monitor
+}
+
+// Join redeems the token of a node or a user. It returns the role, and for a node its subnet.
+func (c *Cluster) Join(request clusterapi.JoinRequest, now time.Time) (role string, subnet netip.Prefix, err error) {
+	node := c.state.Nodes[request.Name]
+
+	joining, err := c.identities.CheckJoin(request, node != nil, now)
+	if err != nil {
+		return "", subnet, err
+	}
+
+	if joining.Role == clusterapi.RoleNode {
+		subnet, err = c.Nodes().subnetFor(request)
+		if err != nil {
+			return "", subnet, err
+		}
+	}
+
+	c.identities.Redeem(request.Secret, joining)
+
+	if joining.Role == clusterapi.RoleNode && node == nil {
+		node = c.state.AddNode(state.NodeRecord{Name: request.Name, Address: request.Address, Subnet: subnet})
+		c.monitor.Add(node)
+	}
+
+	return joining.Role, subnet, nil
+}
+
+func (n Nodes) subnetFor(request clusterapi.JoinRequest) (netip.Prefix, error) {
+	if node := n.state.Nodes[request.Name]; node != nil {
+		return node.Subnet, nil
+	}
+
+	if err := n.state.CheckNodeAddress(request.Address); err != nil {
+		return netip.Prefix{}, err
+	}
+
+	return n.state.FreeSubnet(request.Name, request.Subnet)
+}
+
+func (n Nodes) find(name string) (*state.Node, error) {
+	node := n.state.Nodes[name]
+	if node == nil {
+		return nil, reject.Missing("node", name)
+	}
+
+	return node, nil
+}
+
+func (n Nodes) edit(name string, change func(*state.NodeRecord)) (changed bool, err error) {
+	node, err := n.find(name)
+	if err != nil {
+		return false, err
+	}
+
+	record := node.NodeRecord
+	change(&record)
+
+	return n.state.UpdateNode(node, record), nil
+}
+
+// Cordon keeps new jails off a node.
+func (n Nodes) Cordon(name string) (changed bool, err error) {
+	return n.edit(name, func(record *state.NodeRecord) {
+		record.Cordoned = true
+	})
+}
+
+// Uncordon undoes Cordon and stops a drain.
+func (n Nodes) Uncordon(name string) (changed bool, err error) {
+	return n.edit(name, func(record *state.NodeRecord) {
+		record.Cordoned = false
+		record.Draining = false
+	})
+}
+
+// Drain cordons a node and starts moving its movable jails.
+func (n Nodes) Drain(name string) (changed bool, err error) {
+	return n.edit(name, func(record *state.NodeRecord) {
+		record.Cordoned = true
+		record.Draining = true
+	})
+}
+
+// Accept lets a held node converge to this store.
+func (n Nodes) Accept(name string) (changed bool, err error) {
+	node, err := n.find(name)
+	if err != nil || node.Alive() {
+		return false, err
+	}
+
+	if node.Status != clusterapi.Held {
+		return false, reject.Conflict.Errorf("node %s is %s: wait for its heartbeat", name, node.Status)
+	}
+
+	return n.edit(name, func(record *state.NodeRecord) {
+		record.Accepted = node.Seen
+	})
+}
+
+// Remove revokes a dead node, forgets its jails and volumes, and makes its Ingresses pending.
+func (n Nodes) Remove(name string) (changed bool, err error) {
+	node, err := n.find(name)
+	if err != nil {
+		return false, err
+	}
+
+	if node.Status != clusterapi.Dead {
+		return false, reject.Conflict.Errorf(
+			"node %s is %s: drain it, stop its agent and wait until it is Dead", name, node.Status)
+	}
+
+	if _, err := n.identities.Revoke(name); err != nil {
+		return false, err
+	}
+
+	for _, jail := range state.SortedKeys(node.Jails) {
+		n.state.ForgetJail(node.Jails[jail])
+	}
+
+	for _, volume := range state.SortedKeys(n.state.Volumes.Recorded) {
+		if n.state.Volumes.Recorded[volume] == name {
+			n.state.ForgetVolume(volume)
+		}
+	}
+
+	for _, ingress := range state.SortedKeys(node.Ingresses) {
+		record := node.Ingresses[ingress].IngressRecord
+		record.Node = ""
+		n.state.SaveIngress(record)
+	}
+
+	n.monitor.Remove(node)
+	n.state.RemoveNode(node)
+
+	return true, nil
+}
+
+// List returns the status of all nodes by name.
+func (n Nodes) List() []clusterapi.Node { return list(n.state.Nodes, nodeStatus) }
+
+// Get returns the status of a node.
+func (n Nodes) Get(name string) (clusterapi.Node, error) {
+	node, err := n.find(name)
+	if err != nil {
+		return clusterapi.Node{}, err
+	}
+
+	return nodeStatus(node), nil
+}
+
+func nodeStatus(node *state.Node) clusterapi.Node {
+	status := clusterapi.Node{
+		Name:       node.Name,
+		Status:     node.Status,
+		Cordoned:   node.Cordoned,
+		Address:    node.Address.String(),
+		Subnet:     node.Subnet.String(),
+		Platform:   node.Report.Platform,
+		Capability: node.Capability,
+		Capacity:   node.Report.Capacity,
+		Committed:  node.Committed(),
+		Jails:      state.SortedKeys(node.Jails),
+		Images:     node.Report.Images,
+		Message:    node.Report.Problem,
+	}
+
+	for _, name := range status.Jails {
+		jail := node.Jails[name]
+		if jail.Deleting || (node.Draining && jail.Movable()) {
+			status.Leaving = append(status.Leaving, name)
+			status.Message = cmp.Or(status.Message, jail.Reason)
+		}
+	}
+
+	for _, name := range state.SortedKeys(node.Report.Jails) {
+		switch {
+		case name == apijail.IngressJail:
+			// It belongs to the agent.
+		case node.Report.Jails[name].Generation == 0:
+			status.Unmanaged = append(status.Unmanaged, name)
+		case node.Jails[name] == nil:
+			status.Leaving = append(status.Leaving, name)
+		}
+	}
+
+	ingresses := slices.Concat(state.SortedKeys(node.Ingresses), state.SortedKeys(node.Report.Ingress.States))
+	slices.Sort(ingresses)
+	status.Ingresses = slices.Compact(ingresses)
+
+	if node.Status == clusterapi.Held {
+		status.Message = heartbeat.HeldMessage(node.Name)
+	}
+
+	return status
+}
+
+// Resolvers returns up to two reachable nodes of each platform, the most common platform first.
+func (n Nodes) Resolvers() (names []string) {
+	const perPlatform = 2
+
+	count := map[string]int{}
+	for _, name := range state.SortedKeys(n.state.Nodes) {
+		node := n.state.Nodes[name]
+		if !node.Alive() && node.Status != clusterapi.Held {
+			continue
+		}
+
+		count[node.Report.Platform]++
+		if count[node.Report.Platform] <= perPlatform {
+			names = append(names, name)
+		}
+	}
+
+	popularity := func(name string) int { return count[n.state.Nodes[name].Report.Platform] }
+	slices.SortStableFunc(names, func(a, b string) int { return popularity(b) - popularity(a) })
+
+	return names
+}
+
+// Count returns the number of nodes by status.
+func (n Nodes) Count() map[string]int {
+	count := map[string]int{}
+	for _, node := range n.state.Nodes {
+		count[node.Status]++
+	}
+
+	return count
+}

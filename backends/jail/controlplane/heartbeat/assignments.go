@@ -1,0 +1,101 @@
+package heartbeat
+
+import (
+	"github.com/tlspu/keel/api/clusterapi"
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/backends/jail/controlplane/state"
+)
+
+// Stage captures what nodes need to know. Call publish once all queued writes are durable, and
+// before the next Stage. publish needs no serialisation.
+func (m *Monitor) Stage() (publish func()) {
+	shared := &view{position: m.state.Position()}
+	if !m.Waiting() {
+		shared.network = m.network.feed
+	}
+
+	deliveries := map[*mailbox]delivery{}
+	for _, member := range m.members {
+		node := member.node
+		if member.staged != 0 && node.Changed <= member.staged {
+			continue
+		}
+
+		member.staged = shared.position.Revision
+		deliveries[member.mailbox] = delivery{
+			accepted:    node.Accepted,
+			assignments: m.assignments(node),
+			capability:  node.Capability,
+		}
+	}
+
+	return func() {
+		m.hub.view.Store(shared) // first, so that the position of the new assignments is known
+
+		for box, outgoing := range deliveries {
+			box.mu.Lock()
+			box.outgoing = outgoing
+			box.mu.Unlock()
+		}
+	}
+}
+
+// assignments withholds the documents that the node's agent would not understand. Their names stay
+// in the list, because an agent deletes what is missing from it.
+func (m *Monitor) assignments(node *state.Node) *clusterapi.Assignments {
+	all := &clusterapi.Assignments{
+		Position:  m.state.Position(),
+		Jails:     make(map[string]clusterapi.Assignment, len(node.Jails)),
+		Ingresses: make(map[string]clusterapi.IngressAssignment, len(node.Ingresses)),
+	}
+
+	for name, jail := range node.Jails {
+		if jail.Deleting {
+			continue
+		}
+
+		assignment := clusterapi.Assignment{Generation: jail.Generation, Recreate: jail.Recreate}
+		if node.Understands(jail.Needs) {
+			assignment.Jail = m.documentForNode(jail)
+		} else {
+			assignment.Withheld = jail.Needs.Unmet(node.Name)
+		}
+		all.Jails[name] = assignment
+	}
+
+	for name, ingress := range node.Ingresses {
+		if ingress.Deleting {
+			continue
+		}
+
+		assignment := clusterapi.IngressAssignment{Generation: ingress.Generation}
+		if node.Understands(ingress.Needs) {
+			assignment.Ingress = &ingress.Document
+		} else {
+			assignment.Withheld = ingress.Needs.Unmet(node.Name)
+		}
+		all.Ingresses[name] = assignment
+	}
+
+	return all
+}
+
+// documentForNode pins the image, and makes the node the jail's resolver unless it names another.
+func (m *Monitor) documentForNode(jail *state.Jail) *apijail.Jail {
+	if jail.Assigned != nil {
+		return jail.Assigned
+	}
+
+	document := jail.Document
+	document.Spec.Image = jail.Image.Ref
+	if document.Spec.DNSConfig == nil {
+		document.Spec.DNSConfig = &apijail.DNSConfig{
+			Nameservers: []string{clusterapi.DNSAddress(m.state.ServiceCIDR).String()},
+			Searches:    []string{clusterapi.Domain},
+		}
+	}
+
+	jail.Assigned = &document
+
+	return jail.Assigned
+}

@@ -1,0 +1,145 @@
+// Package heartbeat is the control plane's side of the conversation with nodes.
+//
+// The [Hub] answers heartbeats concurrently, from what was last published, so that nodes never wait
+// for scheduling or for the store. The [Monitor] runs between scheduling passes. It moves what
+// nodes have reported into the state, decides which of them are alive, and publishes assignments,
+// routes and endpoints. Both directions carry deltas.
+package heartbeat
+
+import (
+	"encoding/json"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/tlspu/keel/api/clusterapi"
+	"github.com/tlspu/keel/backends/jail/controlplane/reject"
+	"github.com/tlspu/keel/backends/jail/controlplane/state"
+)
+
+// Timing holds the settings that concern liveness.
+type Timing struct {
+	Interval    time.Duration // between the heartbeats of a node in a small cluster
+	NodeTimeout time.Duration // without a heartbeat, after which a node is dead
+}
+
+// maxRate, in heartbeats per second, bounds the CPU time that a large cluster needs.
+const maxRate = 2500
+
+// intervalFor returns the time between heartbeats. At least three fit into the node timeout.
+func (t Timing) intervalFor(nodes int) time.Duration {
+	throttled := time.Duration(nodes) * time.Second / maxRate
+
+	return max(t.Interval, min(throttled, t.NodeTimeout/3))
+}
+
+// A Hub answers heartbeats. It is safe for concurrent use, and only reveals durable state.
+type Hub struct {
+	timing  Timing
+	ranges  state.Ranges
+	history state.History
+	view    atomic.Pointer[view]
+
+	mu        sync.RWMutex
+	mailboxes map[string]*mailbox // by node
+}
+
+// A view is the published state that all nodes share. It is immutable.
+type view struct {
+	position clusterapi.Position
+	network  *networkFeed // nil while scheduling is suspended
+}
+
+// Pause returns the minimum time between extra scheduling passes. With more of them, a node would
+// miss too many versions of the network between two heartbeats to get a delta.
+func (h *Hub) Pause() time.Duration {
+	h.mu.RLock()
+	defer h.mu.RUnlock()
+
+	return 2 * h.timing.intervalFor(len(h.mailboxes)) / maxNetworkVersions
+}
+
+// Receive records the heartbeat of a node, and returns what the node lacks.
+func (h *Hub) Receive(node string, beat clusterapi.Heartbeat) (Response, error) {
+	var response Response
+
+	h.mu.RLock()
+	box := h.mailboxes[node]
+	response.Interval = h.timing.intervalFor(len(h.mailboxes))
+	h.mu.RUnlock()
+
+	if box == nil {
+		return response, reject.Missing("node", node)
+	}
+
+	box.mu.Lock()
+	defer box.mu.Unlock()
+
+	if beat.Address != box.address && !box.dead {
+		return response, reject.Conflict.Errorf(
+			"node %s is already active at %s: each host needs its own --node-id and state directory", node, box.address)
+	}
+
+	if err := h.ranges.CheckNodeAddress(beat.Address); err != nil {
+		return response, err
+	}
+
+	beat.Report = box.completeReport(beat)
+	if beat.Report == nil {
+		response.NeedReport = true
+		return response, nil
+	}
+
+	published := h.view.Load()
+	box.deposit(beat)
+
+	box.held = !h.history.Includes(published.position, beat.Store) && beat.Store != box.outgoing.accepted
+	if box.held {
+		return response, reject.Unavailable.Errorf("%s", HeldMessage(node))
+	}
+
+	response.Assignments = box.assignmentsFor(beat)
+
+	if published.network != nil && beat.Network != published.network.position {
+		changes := published.network.since(beat.NetworkHash)
+		response.Network = changes.network
+		response.encodedNetwork = changes.json
+	}
+
+	if response.Assignments != nil || response.Network != nil {
+		response.Store = published.position
+	}
+
+	return response, nil
+}
+
+// HeldMessage tells an operator why a node is held, and how to release it.
+func HeldMessage(node string) string {
+	return "the store is older than this node: apply your documents again, then run keel cluster accept " + node
+}
+
+// A Response is an update whose network section was encoded once for all nodes.
+type Response struct {
+	clusterapi.Update
+
+	encodedNetwork func() []byte
+}
+
+// JSON returns the encoded update in parts, which the caller must not modify.
+func (r Response) JSON() [][]byte {
+	r.Network = nil
+	head := encode(r.Update)
+	if r.encodedNetwork == nil {
+		return [][]byte{head}
+	}
+
+	unclosed := head[:len(head)-1]
+
+	return [][]byte{append(unclosed, `,"network":`...), r.encodedNetwork(), []byte("}")}
+}
+
+func encode(message any) []byte {
+	data, _ := json.Marshal(message) // messages consist of plain data
+
+	return data
+}

@@ -1,0 +1,219 @@
+package heartbeat
+
+import (
+	"math"
+	"slices"
+	"time"
+
+	"github.com/tlspu/keel/api/clusterapi"
+	"github.com/tlspu/keel/backends/jail/controlplane/state"
+)
+
+// A Monitor connects the [Hub] with the state. The caller serialises its calls with all other
+// access to the state.
+type Monitor struct {
+	state   *state.State
+	hub     *Hub
+	network publisher
+	members []*member // in a reproducible order
+
+	now        time.Duration // advanced by Observe, so that a jump of the clock has no effect
+	graceUntil time.Duration
+}
+
+// A member is a node as the Monitor sees it.
+type member struct {
+	node     *state.Node
+	mailbox  *mailbox
+	reported bool // in this term
+	lastSeen time.Duration
+	network  clusterapi.Position // that it uses
+	staged   uint64              // the revision of its last assignments
+}
+
+// NewMonitor watches all nodes of the state. It starts with a grace period.
+func NewMonitor(timing Timing, cluster *state.State, history state.History) *Monitor {
+	hub := &Hub{
+		timing:    timing,
+		ranges:    cluster.Ranges,
+		history:   history,
+		mailboxes: map[string]*mailbox{},
+	}
+	hub.view.Store(&view{position: cluster.Position()})
+
+	monitor := &Monitor{
+		state:      cluster,
+		hub:        hub,
+		network:    newPublisher(),
+		graceUntil: timing.NodeTimeout,
+	}
+	for _, name := range state.SortedKeys(cluster.Nodes) {
+		monitor.Add(cluster.Nodes[name])
+	}
+
+	return monitor
+}
+
+// Hub may be called concurrently with any method.
+func (m *Monitor) Hub() *Hub { return m.hub }
+
+// Now returns the time since the term began.
+func (m *Monitor) Now() time.Duration { return m.now }
+
+// Waiting reports whether scheduling is suspended until nodes have had time to report.
+func (m *Monitor) Waiting() bool { return m.now < m.graceUntil }
+
+// Add starts to accept the heartbeats of a node.
+func (m *Monitor) Add(node *state.Node) {
+	box := &mailbox{address: node.Address, outgoing: delivery{accepted: node.Accepted}}
+	m.members = append(m.members, &member{node: node, mailbox: box, lastSeen: m.now})
+	m.network.routes.update(node)
+
+	m.hub.mu.Lock()
+	defer m.hub.mu.Unlock()
+
+	m.hub.mailboxes[node.Name] = box
+}
+
+// Remove undoes Add for a dead node.
+func (m *Monitor) Remove(node *state.Node) {
+	m.members = slices.DeleteFunc(m.members, func(other *member) bool { return other.node == node })
+
+	m.hub.mu.Lock()
+	defer m.hub.mu.Unlock()
+
+	delete(m.hub.mailboxes, node.Name)
+}
+
+// Observe advances the time, reads the heartbeats that have arrived, and detects dead nodes.
+func (m *Monitor) Observe(elapsed time.Duration) {
+	m.now += elapsed
+
+	survey := state.Survey{OldestNetwork: math.MaxUint64}
+	term := m.state.Position().Term
+
+	var count attendance
+	for _, member := range m.members {
+		silent := !member.reported
+		m.collect(member)
+		if silent && member.reported {
+			count.arrived++
+		}
+
+		switch node := member.node; node.Status {
+		case clusterapi.Alive:
+			count.alive++
+			survey.OldestNetwork = min(survey.OldestNetwork, member.networkRevision(term))
+			if len(node.Report.Errors) > 0 {
+				survey.Troubled = append(survey.Troubled, node)
+			}
+		case clusterapi.Held:
+			survey.Held = append(survey.Held, node)
+		default:
+			count.missing++
+		}
+	}
+
+	m.state.Survey = survey
+	m.adjustGracePeriod(count)
+}
+
+// networkRevision returns 0 if the node still uses the network of another term.
+func (m *member) networkRevision(term string) uint64 {
+	if m.network.Term != term {
+		return 0
+	}
+
+	return m.network.Revision
+}
+
+// attendance counts nodes.
+type attendance struct {
+	alive   int
+	missing int // dead, or not heard from yet
+	arrived int // have just reported for the first time in this term
+}
+
+func (m *Monitor) adjustGracePeriod(count attendance) {
+	timeout := m.hub.timing.NodeTimeout
+
+	switch {
+	case count.missing == 0:
+		m.graceUntil = 0
+	case count.alive == 0:
+		// The control plane may be isolated: the first node back must not get everything.
+		m.graceUntil = m.now + timeout
+	case count.arrived == 0 || !m.Waiting():
+		// Only a new arrival extends a grace period.
+	case count.alive > count.missing:
+		// The control plane is reachable, and the election has already used part of the timeout.
+		m.graceUntil = m.now + timeout*3/5
+	default:
+		m.graceUntil = m.now + timeout
+	}
+}
+
+// collect updates a node from its mailbox, or declares it dead.
+func (m *Monitor) collect(member *member) {
+	node := member.node
+	beat, unread, status := m.readMailbox(member)
+
+	if status != node.Status {
+		m.state.SetStatus(node, status)
+		m.network.routes.update(node)
+	}
+
+	if !unread {
+		return
+	}
+
+	member.reported = true
+	member.lastSeen = m.now
+	member.network = beat.Network
+	node.Seen = beat.Store
+
+	if beat.Report != node.Report {
+		m.state.SetReport(node, beat.Report)
+	}
+
+	// Storing the capability gives the assignments for it a position of their own.
+	record := node.NodeRecord
+	record.Address = beat.Address
+	record.Capability = beat.Capability
+	if m.state.UpdateNode(node, record) {
+		m.network.routes.update(node)
+	}
+}
+
+// readMailbox returns the last heartbeat, whether it is new, and the status that the node now has.
+func (m *Monitor) readMailbox(member *member) (beat clusterapi.Heartbeat, unread bool, status string) {
+	box := member.mailbox
+	box.mu.Lock()
+	defer box.mu.Unlock()
+
+	switch {
+	case box.unread && box.held:
+		status = clusterapi.Held
+	case box.unread:
+		status = clusterapi.Alive
+	case m.overdue(member):
+		status = clusterapi.Dead
+	default:
+		status = member.node.Status
+	}
+
+	unread = box.unread
+	box.unread = false
+	box.dead = status == clusterapi.Dead
+
+	return box.last, unread, status
+}
+
+func (m *Monitor) overdue(member *member) bool {
+	missedGracePeriod := m.graceUntil > member.lastSeen && !m.Waiting()
+	if member.node.Status == clusterapi.Unknown && missedGracePeriod {
+		return true
+	}
+
+	return m.now-member.lastSeen >= m.hub.timing.NodeTimeout
+}

@@ -1,0 +1,141 @@
+package heartbeat
+
+import (
+	"crypto/sha256"
+	"crypto/subtle"
+	"encoding/hex"
+	"maps"
+	"net/netip"
+
+	"github.com/tlspu/keel/api/clusterapi"
+	"github.com/tlspu/keel/backends/jail/controlplane/state"
+)
+
+// A digest identifies a set of routes and services, regardless of their order.
+type digest [sha256.Size]byte
+
+// toggle adds an entry to the set, or removes one that is in it.
+func (d *digest) toggle(entry digest) { subtle.XORBytes(d[:], d[:], entry[:]) }
+
+func digestService(name string, endpoints clusterapi.Endpoints) digest {
+	entry := append([]byte(name), 0)
+	entry, _ = endpoints.VIP.AppendBinary(entry) // encoding an address never fails
+	for _, replica := range endpoints.Replicas {
+		entry, _ = replica.AppendBinary(entry)
+	}
+
+	return sha256.Sum256(entry)
+}
+
+func digestRoute(subnet netip.Prefix, gateway netip.Addr) digest {
+	entry := append(subnet.AppendTo(nil), 0)
+
+	return sha256.Sum256(gateway.AppendTo(entry))
+}
+
+// A routeTable is the current set of routes. Versions of the network share its map, which is
+// copied before it changes.
+type routeTable struct {
+	gateways map[netip.Prefix]netip.Addr
+	digest   digest
+	shared   bool
+}
+
+// update gives a node a route unless it is dead.
+func (t *routeTable) update(node *state.Node) {
+	var gateway netip.Addr
+	if node.Status != clusterapi.Dead {
+		gateway = node.Address.Addr()
+	}
+
+	old := t.gateways[node.Subnet]
+	if gateway == old {
+		return
+	}
+
+	if t.shared {
+		t.gateways = maps.Clone(t.gateways)
+		t.shared = false
+	}
+
+	if old.IsValid() {
+		t.digest.toggle(digestRoute(node.Subnet, old))
+		delete(t.gateways, node.Subnet)
+	}
+
+	if gateway.IsValid() {
+		t.digest.toggle(digestRoute(node.Subnet, gateway))
+		t.gateways[node.Subnet] = gateway
+	}
+}
+
+// A publisher turns routes and endpoints into numbered versions of the network.
+type publisher struct {
+	routes  routeTable
+	current *clusterapi.Network // nil before the first version
+	feed    *networkFeed
+}
+
+func newPublisher() publisher {
+	return publisher{routes: routeTable{gateways: map[netip.Prefix]netip.Addr{}}}
+}
+
+// Network returns the latest version of the routes and endpoints, or nil. It must not be modified.
+func (m *Monitor) Network() *clusterapi.Network { return m.network.current }
+
+// UpdateNetwork makes a new version of the network if routes or endpoints have changed. It does not
+// look at the replicas of settled services.
+func (m *Monitor) UpdateNetwork() { m.network.update(m.state) }
+
+func (p *publisher) update(cluster *state.State) {
+	var revision uint64
+	if p.current != nil {
+		revision = p.current.Position.Revision
+	}
+
+	total := p.routes.digest
+	for _, service := range cluster.Services {
+		if !service.Settled {
+			refreshEndpoints(cluster, service, revision+1)
+		}
+		total.toggle(service.Published.Digest)
+	}
+
+	hash := hex.EncodeToString(total[:16])
+	if p.current != nil && hash == p.current.Hash {
+		// A service may have been recreated between two passes, which needs no new version.
+		for _, service := range cluster.Services {
+			service.Published.Revision = min(service.Published.Revision, revision)
+		}
+
+		return
+	}
+
+	p.current = &clusterapi.Network{
+		Hash:        hash,
+		Position:    clusterapi.Position{Term: cluster.Position().Term, Revision: revision + 1},
+		ClusterCIDR: cluster.ClusterCIDR,
+		ServiceCIDR: cluster.ServiceCIDR,
+		Routes:      p.routes.gateways,
+		Services:    make(map[string]clusterapi.Endpoints, len(cluster.Services)),
+	}
+	for name, service := range cluster.Services {
+		p.current.Services[name] = service.Published.Endpoints
+	}
+
+	p.routes.shared = true
+	p.feed = p.feed.next(version{network: p.current, routes: p.routes.digest})
+}
+
+func refreshEndpoints(cluster *state.State, service *state.Service, nextRevision uint64) {
+	endpoints := cluster.Endpoints(service)
+	if endpoints.Equal(service.Published.Endpoints) {
+		return
+	}
+
+	service.Published = state.Published{
+		Endpoints: endpoints,
+		Revision:  nextRevision,
+		Digest:    digestService(service.Name(), endpoints),
+	}
+}

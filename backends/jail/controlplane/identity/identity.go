@@ -1,0 +1,151 @@
+// Package identity decides who belongs to a cluster. It manages join tokens, the nodes and users
+// that have redeemed one, and their revocation.
+package identity
+
+import (
+	"crypto/ed25519"
+	"maps"
+	"sync"
+	"time"
+
+	"github.com/tlspu/keel/api/clusterapi"
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/backends/jail/controlplane/reject"
+	"github.com/tlspu/keel/backends/jail/controlplane/state"
+	"github.com/tlspu/keel/core/pki"
+)
+
+// A Registry holds the identities and tokens during one term. The caller serialises all calls but
+// those of [Registry.Authenticate].
+type Registry struct {
+	journal  *state.Journal
+	tokens   map[string]state.TokenRecord // by the fingerprint of the secret
+	prunedAt time.Time
+
+	mu         sync.RWMutex // for changes to identities, and for Authenticate
+	identities map[string]clusterapi.Identity
+}
+
+// NewRegistry starts from stored records, and writes its changes to the journal.
+func NewRegistry(journal *state.Journal, records *state.Records) *Registry {
+	registry := &Registry{
+		journal:    journal,
+		tokens:     map[string]state.TokenRecord{},
+		identities: map[string]clusterapi.Identity{},
+	}
+	maps.Copy(registry.tokens, records.Tokens)
+	maps.Copy(registry.identities, records.Identities)
+
+	return registry
+}
+
+// List returns all nodes and users by name.
+func (r *Registry) List() []clusterapi.Identity {
+	all := make([]clusterapi.Identity, 0, len(r.identities))
+	for _, name := range state.SortedKeys(r.identities) {
+		all = append(all, r.identities[name])
+	}
+
+	return all
+}
+
+// Get returns a node or user.
+func (r *Registry) Get(name string) (clusterapi.Identity, error) {
+	identity, exists := r.identities[name]
+	if !exists {
+		return identity, reject.Missing("identity", name)
+	}
+
+	return identity, nil
+}
+
+// Set stores an identity.
+func (r *Registry) Set(identity clusterapi.Identity) {
+	r.mu.Lock()
+	r.identities[identity.Name] = identity
+	r.mu.Unlock()
+
+	r.journal.Put(state.IdentityPrefix+identity.Name, identity)
+}
+
+// Authenticate rejects a certificate whose identity is unknown, replaced or revoked.
+func (r *Registry) Authenticate(peer pki.Peer) error {
+	presented := clusterapi.Identity{Name: peer.Name, Role: peer.Role, Key: pki.Fingerprint(peer.Key)}
+
+	r.mu.RLock()
+	defer r.mu.RUnlock()
+
+	if r.identities[peer.Name] != presented {
+		return reject.Unauthenticated.Errorf("the client certificate is missing, expired or revoked: join with a new token")
+	}
+
+	return nil
+}
+
+// Revoke invalidates all certificates of an identity, and the tokens that it created.
+func (r *Registry) Revoke(name string) (changed bool, err error) {
+	identity, err := r.Get(name)
+	if err != nil || identity.Revoked {
+		return false, err
+	}
+
+	r.deleteTokens(func(_ string, token state.TokenRecord) bool { return token.CreatedBy == name })
+
+	identity.Revoked = true
+	r.Set(identity)
+
+	return true, nil
+}
+
+// CheckJoin returns the identity that a request is entitled to, and changes nothing. nodeExists
+// says whether the cluster has a node with the requested name.
+func (r *Registry) CheckJoin(
+	request clusterapi.JoinRequest, nodeExists bool, now time.Time,
+) (clusterapi.Identity, error) {
+	token := r.tokens[fingerprint(request.Secret)] // an unknown one has expired
+	joining := clusterapi.Identity{Name: request.Name, Role: token.Role, Key: pki.Fingerprint(request.PublicKey)}
+	previous, exists := r.identities[request.Name]
+
+	// Whoever has used a token may do so again, unless its name has passed to another key.
+	keyReplaced := exists && previous.Key != joining.Key
+	usedUp := token.UsedBy.Name != "" && (token.UsedBy != joining || keyReplaced)
+
+	// Revoking a user frees the name. That of a node is only free once the node has been removed.
+	nameTaken := exists && previous != joining && (nodeExists || !previous.Revoked)
+	nameErr := apijail.CheckName(request.Name)
+
+	var err error
+	switch {
+	case !now.Before(token.Expires), usedUp:
+		err = reject.Unauthenticated.Errorf("the token is invalid, expired or used: create one with keel cluster token")
+	case nameErr != nil:
+		err = reject.Invalid.Errorf("name %q %v", request.Name, nameErr)
+	case len(request.PublicKey) != ed25519.PublicKeySize:
+		err = reject.Invalid.Errorf("the key is not an Ed25519 public key")
+	case (token.Role == clusterapi.RoleNode) != request.Address.Addr().Is4():
+		err = reject.Invalid.Errorf(
+			"the token has the role %s: hosts join with a node token and an IPv4 address, users with another role", token.Role)
+	case previous.Revoked && previous.Key == joining.Key:
+		err = reject.Unauthenticated.Errorf(
+			"the key of %s is revoked: delete its credentials file and join again", request.Name)
+	case nameTaken:
+		err = reject.Conflict.Errorf(
+			"the name %s belongs to another %s: choose another name, or remove the node or revoke the user first",
+			request.Name, previous.Role)
+	}
+	if err != nil {
+		return clusterapi.Identity{}, err
+	}
+
+	return joining, nil
+}
+
+// Redeem uses up a token, and stores the identity that CheckJoin has returned for it.
+func (r *Registry) Redeem(secret string, identity clusterapi.Identity) {
+	hash := fingerprint(secret)
+	token := r.tokens[hash]
+	token.UsedBy = identity
+	r.putToken(hash, token)
+
+	r.Set(identity)
+}

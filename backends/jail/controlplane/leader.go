@@ -1,0 +1,175 @@
+package controlplane
+
+import (
+	"bytes"
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"io/fs"
+	"math"
+	"os"
+	"strings"
+	"time"
+
+	"github.com/tlspu/keel/api/clusterapi"
+	"github.com/tlspu/keel/backends/jail/clusterclient"
+	"github.com/tlspu/keel/backends/jail/controlplane/cluster"
+	"github.com/tlspu/keel/backends/jail/controlplane/state"
+	"github.com/tlspu/keel/backends/jail/controlplane/store"
+	"github.com/tlspu/keel/core/pki"
+	"github.com/tlspu/keel/core/report"
+	"github.com/tlspu/keel/core/wait"
+)
+
+// campaign leads whenever possible. It only returns errors that need an operator.
+func (s *server) campaign(ctx context.Context, db store.Store) error {
+	for ctx.Err() == nil {
+		s.health.Heartbeat(s.env.Now(), math.MaxInt64) // a standby may wait forever
+
+		err := db.Lead(ctx, s.lead)
+		if ctx.Err() != nil {
+			break
+		}
+		if errors.Is(err, store.ErrCorrupt) || errors.As(err, new(*report.ExitError)) {
+			return err
+		}
+
+		s.env.Log.Error("not leading", "err", err)
+		s.health.SetReady(false, fmt.Errorf("not the leader; last error: %w", err))
+		_ = wait.Sleep(ctx, time.Second) // the loop checks ctx
+	}
+
+	return nil
+}
+
+// lead runs one term.
+func (s *server) lead(ctx context.Context, stored map[string][]byte, commit store.Commit) error {
+	loaded, err := s.load(stored)
+	if err != nil {
+		return err
+	}
+
+	t := &term{cluster: loaded, commit: commit, records: stored, wake: wait.NewSignal()}
+	t.ctx, t.cancel = context.WithCancelCause(ctx)
+	defer t.cancel(nil)
+
+	if err := t.flush(loaded.Journal().Revision()); err != nil {
+		return err
+	}
+
+	s.term.Store(t)
+	defer s.term.Store(nil)
+
+	if err := s.bootstrap(t); err != nil {
+		return err
+	}
+
+	s.health.SetReady(true, nil)
+	s.env.Log.Info("leading")
+
+	return s.schedule(t)
+}
+
+// load checks the whole store again, because another control plane may have led it, or a newer one
+// upgraded it, since this process started.
+func (s *server) load(stored map[string][]byte) (*cluster.Cluster, error) {
+	records, err := state.Decode(stored)
+	if err != nil {
+		return nil, report.Invalid(err)
+	}
+
+	if records.Restoring {
+		return nil, report.Invalid(errors.New("a restore was interrupted: run keel cluster restore again"))
+	}
+
+	// etcd can lose its data, or get that of another cluster, while this process runs.
+	if !bytes.Equal(records.CA.CA, s.ca.CA) {
+		return nil, errors.New("the store no longer holds this cluster: check the store, or run keel cluster restore")
+	}
+
+	loaded, err := cluster.New(s.config, rand.Text(), records)
+	if err != nil {
+		return nil, report.Invalid(err)
+	}
+
+	return loaded, nil
+}
+
+// schedule makes scheduling passes until the term ends.
+func (s *server) schedule(t *term) error {
+	// Counting ticks means that a pause of this process does not make nodes look dead.
+	interval := min(s.config.Timing.Interval/4, time.Second)
+	ticker := time.NewTicker(interval)
+	defer ticker.Stop()
+
+	for {
+		s.health.Heartbeat(s.env.Now(), 5*time.Minute)
+
+		select {
+		case <-t.ctx.Done():
+			return context.Cause(t.ctx)
+		case <-ticker.C:
+			t.reconcile(interval)
+		case <-t.wake:
+			t.reconcile(0)
+			_ = wait.Sleep(t.ctx, t.cluster.Heartbeats().Pause()) // a burst of requests shares the next pass
+		}
+	}
+}
+
+// bootstrap creates the operator context if it is missing, and a join token for an empty cluster.
+func (s *server) bootstrap(t *term) error {
+	path := s.contextFile()
+	if _, err := os.Stat(path); !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+
+	name := "admin-" + strings.ToLower(rand.Text()[:8])
+	credentials, err := s.ca.Issue(clusterapi.RoleOperator, name, s.env.Now())
+	if err != nil {
+		return err
+	}
+
+	var hasNodes bool
+	revision := t.peek(func(c *cluster.Cluster) {
+		hasNodes = len(c.Nodes().Count()) > 0
+		c.Identities().Set(clusterapi.Identity{
+			Name: name,
+			Role: clusterapi.RoleOperator,
+			Key:  pki.Fingerprint(credentials.PublicKey()),
+		})
+	})
+	if err := t.flush(revision); err != nil {
+		return err
+	}
+
+	operator := clusterclient.Context{Name: name, Servers: s.settings.Advertise, Credentials: credentials}
+	if err := operator.Save(t.ctx, path); err != nil {
+		return err
+	}
+	_, _ = fmt.Fprintf(s.env.Out, "To manage the cluster:\n  export KEEL_CONTEXT=%s\n", path)
+
+	if hasNodes {
+		return nil
+	}
+
+	token, err := s.newToken(t, name, clusterapi.TokenRequest{Role: clusterapi.RoleNode, TTL: time.Hour})
+	if err != nil {
+		return err
+	}
+	_, _ = fmt.Fprintf(s.env.Out, "To add one host within an hour:\n  keel jail-agent --join %s --token %s\n",
+		strings.Join(s.settings.Advertise, ","), token)
+
+	return nil
+}
+
+// newToken returns the fingerprint of the CA and a new secret, joined by a dot.
+func (s *server) newToken(t *term, creator string, request clusterapi.TokenRequest) (string, error) {
+	secret := rand.Text()
+	err := t.do(func(c *cluster.Cluster) error {
+		return c.Identities().AddToken(secret, creator, request, s.env.Now())
+	})
+
+	return pki.Fingerprint(s.ca.CA) + "." + secret, err
+}

@@ -1,0 +1,48 @@
+package controlplane
+
+import (
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/tlspu/keel/api/clusterapi"
+	"github.com/tlspu/keel/backends/jail/controlplane/cluster"
+	"github.com/tlspu/keel/core/daemon"
+)
+
+func (s *server) registry() *prometheus.Registry {
+	s.requests = prometheus.NewHistogramVec(prometheus.HistogramOpts{
+		Name: "keel_cluster_request_duration_seconds",
+		Help: "Duration of API requests.",
+	}, []string{"route", "code"})
+
+	leader := prometheus.NewDesc("keel_cluster_leader", "Whether this control plane leads.", nil, nil)
+	nodes := prometheus.NewDesc("keel_cluster_nodes", "Nodes by status.", []string{"status"}, nil)
+	jails := prometheus.NewDesc("keel_cluster_jails", "Jails by readiness.", []string{"ready"}, nil)
+
+	collect := func(out chan<- prometheus.Metric) {
+		gauge := func(desc *prometheus.Desc, value int, labels ...string) {
+			out <- prometheus.MustNewConstMetric(desc, prometheus.GaugeValue, float64(value), labels...)
+		}
+
+		current := s.term.Load()
+		if current == nil {
+			gauge(leader, 0)
+			return
+		}
+
+		var nodesByStatus map[string]int
+		var ready, notReady int
+		current.peek(func(c *cluster.Cluster) {
+			nodesByStatus = c.Nodes().Count()
+			ready, notReady = c.Jails().Count()
+		})
+
+		gauge(leader, 1)
+		gauge(jails, ready, "true")
+		gauge(jails, notReady, "false")
+		for _, status := range []string{clusterapi.Alive, clusterapi.Dead, clusterapi.Unknown, clusterapi.Held} {
+			gauge(nodes, nodesByStatus[status], status)
+		}
+	}
+
+	return daemon.NewRegistry(s.requests, prometheus.CollectorFunc(collect))
+}

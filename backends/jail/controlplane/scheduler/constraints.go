@@ -1,0 +1,179 @@
+package scheduler
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/backends/jail/controlplane/state"
+)
+
+// MaxJailsPerNode is the number of addresses for jails in a node's subnet.
+const MaxJailsPerNode = 253
+
+const nameTaken = "an unmanaged jail has this name"
+
+// unschedulable returns why a node takes no new work, or "".
+func unschedulable(node *state.Node) string {
+	switch {
+	case !node.Alive():
+		return node.Status
+	case node.Cordoned:
+		return "cordoned"
+	default:
+		return ""
+	}
+}
+
+// misfit is [Misfit] for a jail whose volumes are on the nodes in homes.
+func misfit(node *state.Node, jail *state.Jail, homes [][]string) string {
+	for _, nodes := range homes {
+		if !slices.Contains(nodes, node.Name) {
+			return "its volume is on " + strings.Join(nodes, ", ")
+		}
+	}
+
+	free := node.Free()
+	older := node.Jails[jail.Name()]
+	if older != nil {
+		free = free.Plus(older.Resources)
+	}
+
+	switch {
+	case !addressFits(node, jail):
+		return "address outside the node's subnet"
+	case hasUnmanagedJail(node, jail.Name()):
+		return nameTaken
+	case !platformFits(node, jail):
+		return "wrong platform"
+	case !hasImage(node, jail, older):
+		return "image not imported"
+	case jail.Resources.CPU > free.CPU:
+		return "insufficient cpu"
+	case jail.Resources.Memory > free.Memory:
+		return "insufficient memory"
+	case older == nil && max(len(node.Jails), len(node.Report.Jails)) >= MaxJailsPerNode:
+		return "no free address"
+	case anyPortTaken(node, jail.Document.Spec.Ports, jail.Name()):
+		return "host port in use"
+	default:
+		return ""
+	}
+}
+
+func addressFits(node *state.Node, jail *state.Jail) bool {
+	declared := jail.Document.Spec.Network.Address
+	if declared == "" {
+		return true
+	}
+
+	address, _ := netip.ParsePrefix(declared) // documents are validated
+
+	return address.Masked() == node.Subnet
+}
+
+func hasUnmanagedJail(node *state.Node, name string) bool {
+	reported, exists := node.Report.Jails[name]
+
+	return exists && reported.Generation == 0
+}
+
+func platformFits(node *state.Node, jail *state.Jail) bool {
+	platform := node.Report.Platform
+	if jail.Image.Platform != "" && jail.Image.Platform != platform {
+		return false
+	}
+
+	needsFreeBSD := len(jail.Document.Spec.Parameters) > 0
+
+	return !needsFreeBSD || !strings.HasPrefix(platform, "linux/")
+}
+
+// hasImage lets a jail keep the image of its older version, even if that has lost its tag.
+func hasImage(node *state.Node, jail, older *state.Jail) bool {
+	canBePulled := jail.Image.Local == ""
+	inUse := older != nil && older.Image == jail.Image
+
+	return canBePulled || inUse || slices.Contains(node.Report.Images, jail.Image.Local)
+}
+
+// anyPortTaken reports whether a jail with another name than owner needs one of the host ports.
+func anyPortTaken(node *state.Node, ports []apijail.Port, owner string) bool {
+	return slices.ContainsFunc(ports, func(port apijail.Port) bool { return portTaken(node, port, owner) })
+}
+
+func portTaken(node *state.Node, port apijail.Port, owner string) bool {
+	servesIngresses := len(node.Ingresses) > 0 && owner != apijail.IngressJail
+	if servesIngresses && slices.ContainsFunc(apijail.IngressPorts(), port.Conflicts) {
+		return true
+	}
+
+	for name, assigned := range node.Jails {
+		if name != owner && slices.ContainsFunc(assigned.Document.Spec.Ports, port.Conflicts) {
+			return true
+		}
+	}
+
+	for name, reported := range node.Report.Jails {
+		if name != owner && slices.ContainsFunc(reported.Ports, port.Conflicts) {
+			return true
+		}
+	}
+
+	return false
+}
+
+// rejections collects why nodes cannot take a jail or an Ingress.
+type rejections struct {
+	needs  state.Requirement
+	counts map[string]int // nodes by reason
+	tooOld []string       // the nodes that would fit if their agent were upgraded
+}
+
+// admit reports whether a node can be chosen, and otherwise records why not. reason is what else
+// speaks against the node, or "".
+func (r *rejections) admit(node *state.Node, reason string) bool {
+	switch {
+	case reason != "":
+		if r.counts == nil {
+			r.counts = map[string]int{}
+		}
+		r.counts[reason]++
+
+		return false
+	case !node.Understands(r.needs):
+		r.tooOld = append(r.tooOld, node.Name)
+
+		return false
+	default:
+		return true
+	}
+}
+
+// String gives the number of nodes for each reason, and names the first agents that are too old.
+func (r rejections) String() string {
+	const maxNames = 3
+
+	var reasons []string
+	for _, reason := range state.SortedKeys(r.counts) {
+		reasons = append(reasons, fmt.Sprintf("%s (%d)", reason, r.counts[reason]))
+	}
+
+	if len(r.tooOld) > 0 {
+		names := slices.Sorted(slices.Values(r.tooOld))
+		list := strings.Join(names[:min(len(names), maxNames)], ", ")
+		if len(names) > maxNames {
+			list += fmt.Sprintf(" and %d more", len(names)-maxNames)
+		}
+
+		reasons = append(reasons, r.needs.Unmet(list))
+	}
+
+	if len(reasons) == 0 {
+		return "no node fits: none has joined"
+	}
+
+	return "no node fits: " + strings.Join(reasons, ", ")
+}

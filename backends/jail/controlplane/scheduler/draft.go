@@ -1,0 +1,127 @@
+package scheduler
+
+import (
+	"math"
+
+	"github.com/tlspu/keel/backends/jail/controlplane/state"
+)
+
+// A draft is a plan in the making, together with the cluster as it will be after that plan. It
+// copies what it changes, so the state itself stays as it is.
+type draft struct {
+	cluster *state.State
+	plan    Plan
+
+	nodes   map[string]*state.Node // clones of those that the plan changes
+	ranking state.Ranking          // of the clones and the unchanged nodes
+	volumes map[string]string      // the nodes of the volumes that the plan creates
+}
+
+func newDraft(cluster *state.State) *draft {
+	return &draft{
+		cluster: cluster,
+		nodes:   map[string]*state.Node{},
+		ranking: cluster.Ranking,
+		volumes: map[string]string{},
+	}
+}
+
+func (d *draft) add(step Step) {
+	d.plan = append(d.plan, step)
+}
+
+// node returns nil for the empty name.
+func (d *draft) node(name string) *state.Node {
+	if clone := d.nodes[name]; clone != nil {
+		return clone
+	}
+
+	return d.cluster.Nodes[name]
+}
+
+// editNode changes the clone of a node. It does nothing for the empty name.
+func (d *draft) editNode(name string, edit func(*state.Node)) {
+	if name == "" {
+		return
+	}
+
+	if len(d.nodes) == 0 {
+		d.ranking = d.ranking.Clone()
+	}
+
+	clone := d.nodes[name]
+	if clone == nil {
+		clone = d.cluster.Nodes[name].Clone()
+		d.nodes[name] = clone
+	}
+
+	edit(clone)
+	d.ranking.Update(clone)
+}
+
+// save plans the next generation of a jail. previous is nil for a new one.
+func (d *draft) save(action Action, previous, next *state.Jail) {
+	d.add(Step{Action: action, Name: next.Name(), Node: next.Node, Reason: next.Reason, Jail: next})
+
+	if previous != nil {
+		d.editNode(previous.Node, func(node *state.Node) { node.Unassign(previous) })
+	}
+	d.editNode(next.Node, func(node *state.Node) { node.Assign(next) })
+
+	for volume := range next.BoundVolumes {
+		if next.Node != "" && d.cluster.Volumes.Recorded[volume] == "" {
+			d.volumes[volume] = next.Node
+		}
+	}
+}
+
+// explain records why a jail cannot be placed or moved, unless that is known already.
+func (d *draft) explain(jail *state.Jail, reason string) {
+	if reason != jail.Reason {
+		d.add(Step{Action: Explain, Name: jail.Name(), Reason: reason})
+	}
+}
+
+// homes returns, for each existing volume of a jail, the nodes that have it.
+func (d *draft) homes(jail *state.Jail) (homes [][]string) {
+	for volume := range jail.BoundVolumes {
+		if node := d.volumes[volume]; node != "" {
+			homes = append(homes, []string{node})
+		} else if nodes := d.cluster.Volumes.Nodes(volume); len(nodes) > 0 {
+			homes = append(homes, nodes)
+		}
+	}
+
+	return homes
+}
+
+// pick returns the best node for a jail, or "" and the reasons why none fits. It prefers nodes with
+// fewer siblings, which are the replicas of the same service, then those that rank higher.
+func (d *draft) pick(jail *state.Jail, siblings map[string]int) (best string, rejected rejections) {
+	homes := d.homes(jail)
+	rejected.needs = jail.Needs
+	fewest := math.MaxInt
+
+	for node := range d.ranking.All {
+		notRequested := jail.Requested != "" && jail.Requested != node.Name
+		if notRequested || siblings[node.Name] >= fewest {
+			continue
+		}
+
+		reason := unschedulable(node)
+		if reason == "" {
+			reason = misfit(node, jail, homes)
+		}
+		if !rejected.admit(node, reason) {
+			continue
+		}
+
+		best = node.Name
+		fewest = siblings[node.Name]
+		if fewest == 0 {
+			break
+		}
+	}
+
+	return best, rejected
+}

@@ -1,0 +1,103 @@
+package scheduler
+
+import (
+	"slices"
+
+	"github.com/tlspu/keel/api/clusterapi"
+	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/backends/jail/controlplane/state"
+)
+
+func (d *draft) decideStandaloneJails() {
+	var names []string
+	for name, jail := range d.cluster.Standalone {
+		if jail.Deleting || jail.Node == "" || evicting(d.cluster, jail) {
+			names = append(names, name)
+		}
+	}
+	slices.Sort(names)
+
+	for _, name := range names {
+		jail := d.cluster.Standalone[name]
+		if jail.Deleting {
+			d.remove(jail)
+			continue
+		}
+
+		if node, rejected := d.pick(jail, nil); node != "" {
+			d.move(jail, node)
+		} else {
+			d.explain(jail, rejected.String())
+		}
+	}
+}
+
+// evicting reports whether a jail should leave a node that is being drained.
+func evicting(cluster *state.State, jail *state.Jail) bool {
+	node := cluster.Nodes[jail.Node]
+
+	return node != nil && node.Draining && node.Alive() && jail.Movable()
+}
+
+// move places a jail on another node, and returns it as it will then be.
+func (d *draft) move(jail *state.Jail, node string) *state.Jail {
+	next := jail.Next()
+	next.Node = node
+	next.Reason = ""
+	d.save(Place, jail, next)
+
+	return next
+}
+
+// remove starts or completes the deletion of a jail. It returns the jail as it will then be, or nil
+// if it will be gone.
+func (d *draft) remove(jail *state.Jail) *state.Jail {
+	if d.canForget(jail) {
+		d.add(Step{Action: Forget, Name: jail.Name()})
+		d.editNode(jail.Node, func(node *state.Node) { node.Unassign(jail) })
+
+		return nil
+	}
+
+	if jail.Deleting {
+		return jail
+	}
+
+	// It keeps its resources until it is gone.
+	d.add(Step{Action: Stop, Name: jail.Name()})
+	stopping := jail.Next()
+	stopping.Deleting = true
+
+	return stopping
+}
+
+// canForget reports whether no node needs to be told any longer to delete a jail.
+func (d *draft) canForget(jail *state.Jail) bool {
+	node := d.node(jail.Node)
+	if node == nil {
+		return true
+	}
+
+	// A dead node does not hold up a service, because it deletes unassigned replicas when it returns.
+	if jail.Service != "" && node.Status == clusterapi.Dead {
+		return true
+	}
+
+	reported := node.Report.Jails[jail.Name()]
+	unreadable := reported.Status.Phase == jailapi.Unknown
+	toldToDelete := jail.Deleting && d.cluster.Reached(node.Report.Synced, jail.Revision)
+
+	return toldToDelete && reported.Generation == 0 && !unreadable
+}
+
+// HeldOn returns the held node that already runs a jail which a restored store lacks, or "".
+func HeldOn(cluster *state.State, jail *state.Jail) (name string) {
+	for _, node := range cluster.Survey.Held {
+		allowed := jail.Requested == "" || jail.Requested == node.Name
+		if allowed && node.Report.Jails[jail.Name()].Generation != 0 {
+			name = max(name, node.Name)
+		}
+	}
+
+	return name
+}

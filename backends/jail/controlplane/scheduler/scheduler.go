@@ -1,0 +1,98 @@
+// Package scheduler decides what a jail cluster should place, replace and stop.
+//
+// Its functions are pure: they read a snapshot, change nothing, and return the same result for the
+// same snapshot. The caller carries out the [Plan].
+package scheduler
+
+import (
+	"time"
+
+	"github.com/tlspu/keel/backends/jail/controlplane/state"
+)
+
+// A Snapshot is everything that a decision depends on.
+type Snapshot struct {
+	State *state.State
+	Now   time.Duration // on the clock of state.Jail.Withdrawn
+
+	// A ready replica is out of rotation for at least MinWithdrawal before it stops. It then stops
+	// as soon as all nodes have its service's endpoints, and at the latest after MaxWithdrawal.
+	MinWithdrawal time.Duration
+	MaxWithdrawal time.Duration
+}
+
+// An Action is one kind of step.
+type Action string
+
+// The actions on jails.
+const (
+	Place    Action = "place"    // save Step.Jail, which is new, pending, or must leave its node
+	Replace  Action = "replace"  // save Step.Jail in place of a replica that is outdated or being evicted
+	Stop     Action = "stop"     // tell the node to delete the jail
+	Forget   Action = "forget"   // delete the record of a jail that is gone
+	Withdraw Action = "withdraw" // give a replica no new connections
+	Restore  Action = "restore"  // undo Withdraw
+	Explain  Action = "explain"  // record Step.Reason
+)
+
+// The actions on services and Ingresses.
+const (
+	ForgetService  Action = "forget service"
+	PlaceIngress   Action = "place ingress" // on Step.Node
+	ForgetIngress  Action = "forget ingress"
+	ExplainIngress Action = "explain ingress"
+)
+
+// A Step is one change to the jail, service or Ingress with this name.
+type Step struct {
+	Action Action
+	Name   string
+	Node   string      // the destination; empty if a placed jail has to wait for one
+	Reason string      // why it has to wait
+	Jail   *state.Jail // the next generation, for Place and Replace
+}
+
+// A Plan lists steps in the order in which they must be carried out. Every prefix of it leads to a
+// valid state, and later steps may use the room that earlier ones make.
+type Plan []Step
+
+// Decide returns the next steps towards the declared state. It skips settled services, so its cost
+// depends on what has changed rather than on the number of replicas in the cluster.
+func Decide(snapshot Snapshot) Plan {
+	draft := newDraft(snapshot.State)
+
+	draft.decideIngresses()
+	draft.decideStandaloneJails()
+
+	for _, name := range state.SortedKeys(snapshot.State.Services) {
+		if service := snapshot.State.Services[name]; !service.Settled {
+			newServiceDraft(draft, snapshot, service).decide()
+		}
+	}
+
+	return draft.plan
+}
+
+// Delete returns the plan that starts or completes the deletion of a standalone jail.
+func Delete(cluster *state.State, jail *state.Jail) Plan {
+	draft := newDraft(cluster)
+	draft.remove(jail)
+
+	return draft.plan
+}
+
+// Pick returns the best node for a standalone jail, or the reason why none fits.
+func Pick(cluster *state.State, jail *state.Jail) (node, reason string) {
+	node, rejected := newDraft(cluster).pick(jail, nil)
+	if node == "" {
+		return "", rejected.String()
+	}
+
+	return node, ""
+}
+
+// Misfit returns why a node lacks the room or the means to run a jail, or "". The jail may replace
+// its own older version there. Whether the agent understands the jail is not considered.
+func Misfit(cluster *state.State, node *state.Node, jail *state.Jail) string {
+	return misfit(node, jail, newDraft(cluster).homes(jail))
+}

@@ -1,0 +1,50 @@
+package state
+
+import (
+	"fmt"
+
+	apijail "github.com/tlspu/keel/api/jail"
+)
+
+// A Requirement is the capability version that an agent needs to understand a document.
+type Requirement struct {
+	Version int
+	Field   string // one that needs this version
+}
+
+// Requirements derive the version and the field of a [Requirement] from a spec. A test replaces
+// them to act as a later release.
+type Requirements struct {
+	Jail    func(apijail.Spec) (version int, field string)
+	Ingress func(apijail.IngressSpec) (version int, field string)
+}
+
+// CurrentRequirements returns those of this build.
+func CurrentRequirements() Requirements {
+	return Requirements{
+		Jail:    apijail.Spec.RequiredCapability,
+		Ingress: apijail.IngressSpec.RequiredCapability,
+	}
+}
+
+func (r Requirements) ofJail(spec apijail.Spec) Requirement {
+	version, field := r.Jail(spec)
+
+	return Requirement{Version: version, Field: field}
+}
+
+func (r Requirements) ofIngress(spec apijail.IngressSpec) Requirement {
+	version, field := r.Ingress(spec)
+
+	return Requirement{Version: version, Field: field}
+}
+
+// Unmet explains that the agents of some nodes, given as a list for people, lack the version.
+func (r Requirement) Unmet(nodes string) string {
+	return fmt.Sprintf("the agent on %s is too old for the field %s: upgrade Keel there", nodes, r.Field)
+}
+
+// Understands reports whether the node's agent knows every field of a document.
+func (n *Node) Understands(needs Requirement) bool {
+	return n.Capability >= needs.Version
+}

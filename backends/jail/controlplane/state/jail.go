@@ -1,0 +1,156 @@
+package state
+
+import (
+	"time"
+
+	"github.com/tlspu/keel/api/clusterapi"
+	apijail "github.com/tlspu/keel/api/jail"
+)
+
+// A Jail is a standalone jail or a replica. Until it is saved, its Generation is 0.
+type Jail struct {
+	JailRecord
+
+	// Derived from the document.
+	Resources clusterapi.Resources
+	Needs     Requirement
+
+	Revision  uint64        // of this generation; 0 if it is from an earlier term
+	Reason    string        // why it cannot be placed or moved
+	Withdrawn time.Duration // the time at which it stopped getting new connections; 0 if it gets them
+
+	// Assigned caches the document as it is sent to the node, so that deltas only compare pointers.
+	Assigned *apijail.Jail
+}
+
+// NewJail returns a jail that is not yet part of the state.
+func (s *State) NewJail(record JailRecord) *Jail {
+	spec := &record.Document.Spec
+
+	return &Jail{
+		JailRecord: record,
+		Resources:  resourcesOf(spec.Resources.CPU, spec.Resources.Memory),
+		Needs:      s.requirements.ofJail(*spec),
+	}
+}
+
+// loadJail is NewJail, but spares up-to-date replicas the costly examination of their spec.
+func (s *State) loadJail(record JailRecord) *Jail {
+	service := s.Services[record.Service]
+	if service == nil || service.Template != record.Template {
+		return s.NewJail(record)
+	}
+
+	return &Jail{JailRecord: record, Resources: service.resources, Needs: service.needs}
+}
+
+// Name is unique in the cluster.
+func (j *Jail) Name() string { return j.Document.Metadata.Name }
+
+// Next returns a copy that can be edited, and saved as the next generation.
+func (j *Jail) Next() *Jail {
+	next := &Jail{JailRecord: j.JailRecord, Resources: j.Resources, Needs: j.Needs, Reason: j.Reason}
+	next.Generation = 0
+
+	return next
+}
+
+// Movable excludes jails that would lose data or their address, and jobs that would run twice.
+func (j *Jail) Movable() bool {
+	spec := &j.Document.Spec
+	pinned := len(spec.Volumes) > 0 || j.Requested != "" || spec.Network.Address != ""
+	job := j.Service == "" && spec.RestartPolicy != apijail.Always
+
+	return !pinned && !job
+}
+
+// BoundVolumes yields the names of the volumes that tie the jail to their node.
+func (j *Jail) BoundVolumes(yield func(string) bool) {
+	for _, volume := range j.Document.Spec.Volumes {
+		bound := volume.HostPath == "" || j.Service != ""
+		if bound && !yield(volume.Name) {
+			return
+		}
+	}
+}
+
+// Ready reports whether this generation of a jail can take traffic.
+func (s *State) Ready(jail *Jail) bool {
+	node := s.Nodes[jail.Node]
+	if node == nil || !node.Alive() || jail.Deleting || jail.Generation == 0 {
+		return false
+	}
+
+	reported := node.Report.Jails[jail.Name()]
+
+	return reported.Generation == jail.Generation && reported.Status.Ready
+}
+
+// SaveJail stores a new generation of a jail, after the location of its volumes. The argument is
+// the result of NewJail, [Jail.Next] or [Service.Replica], and belongs to the state afterwards.
+func (s *State) SaveJail(jail *Jail) {
+	for volume := range jail.BoundVolumes {
+		if jail.Node != "" && s.Volumes.Recorded[volume] == "" {
+			s.Volumes.Recorded[volume] = jail.Node
+			s.journal.Put(VolumePrefix+volume, VolumeRecord{Node: jail.Node})
+		}
+	}
+
+	jail.Generation = s.journal.nextGeneration()
+	s.journal.Put(JailPrefix+jail.Name(), &jail.JailRecord)
+	jail.Revision = s.journal.Revision()
+
+	if old := s.Jails[jail.Name()]; old != nil {
+		s.unindexJail(old)
+	}
+	s.indexJail(jail)
+}
+
+// ForgetJail deletes the record of a jail.
+func (s *State) ForgetJail(jail *Jail) {
+	s.journal.Delete(JailPrefix + jail.Name())
+	s.unindexJail(jail)
+}
+
+// Withdraw takes a replica out of rotation, unless it already is. It also requests another
+// scheduling pass, because what follows depends on the time.
+func (s *State) Withdraw(replica *Jail, now time.Duration) {
+	if replica.Withdrawn == 0 {
+		replica.Withdrawn = now
+	}
+
+	s.touched = true
+}
+
+func (s *State) indexJail(jail *Jail) {
+	s.Jails[jail.Name()] = jail
+
+	if node := s.Nodes[jail.Node]; node != nil {
+		node.Assign(jail)
+		node.Changed = s.journal.Revision()
+		s.Ranking.Update(node)
+	}
+
+	if service := s.Services[jail.Service]; service != nil {
+		service.Replicas[jail.Index] = jail
+		service.Settled = false
+	} else {
+		s.Standalone[jail.Name()] = jail
+	}
+}
+
+func (s *State) unindexJail(jail *Jail) {
+	delete(s.Jails, jail.Name())
+	delete(s.Standalone, jail.Name())
+
+	if node := s.Nodes[jail.Node]; node != nil {
+		node.Unassign(jail)
+		node.Changed = s.journal.Revision()
+		s.Ranking.Update(node)
+	}
+
+	if service := s.Services[jail.Service]; service != nil {
+		delete(service.Replicas, jail.Index)
+		service.Settled = false
+	}
+}

@@ -1,0 +1,91 @@
+package state
+
+import (
+	"encoding/binary"
+	"hash/fnv"
+	"net/netip"
+
+	"github.com/tlspu/keel/api/clusterapi"
+	"github.com/tlspu/keel/backends/jail/controlplane/reject"
+)
+
+// Ranges are the IPv4 networks of a cluster. They never change.
+type Ranges struct {
+	ClusterCIDR netip.Prefix `json:"clusterCIDR"` // each node gets a subnet of it
+	ServiceCIDR netip.Prefix `json:"serviceCIDR"` // each service gets an address of it
+}
+
+// CheckNodeAddress rejects an address to which other nodes could not route.
+func (r Ranges) CheckNodeAddress(address netip.AddrPort) error {
+	ip := address.Addr()
+	internal := r.ClusterCIDR.Contains(ip) || r.ServiceCIDR.Contains(ip)
+
+	if !ip.Is4() || ip.IsUnspecified() || internal {
+		return reject.Invalid.Errorf(
+			"node address %s must be an IPv4 address outside cluster-cidr and service-cidr: set --advertise-addr", address)
+	}
+
+	return nil
+}
+
+// FreeSubnet returns a subnet for a new node. If wanted is valid, no other one will do.
+func (s *State) FreeSubnet(node string, wanted netip.Prefix) (netip.Prefix, error) {
+	address, found := probe(s.ClusterCIDR, clusterapi.SubnetBits, node, func(address netip.Addr) bool {
+		subnet := netip.PrefixFrom(address, clusterapi.SubnetBits)
+		free := !s.subnets[subnet] && !subnet.Overlaps(s.ServiceCIDR)
+
+		return free && (!wanted.IsValid() || subnet == wanted)
+	})
+	if !found {
+		return netip.Prefix{}, reject.NoCapacity.Errorf(
+			"cluster-cidr %s has no free subnet for node %s: remove an unused node", s.ClusterCIDR, node)
+	}
+
+	return netip.PrefixFrom(address, clusterapi.SubnetBits), nil
+}
+
+// FreeVIP returns a virtual IP for a new service.
+func (s *State) FreeVIP(service string) (netip.Addr, error) {
+	pool := s.ServiceCIDR
+	used := map[netip.Addr]bool{
+		pool.Addr():                 true,
+		clusterapi.DNSAddress(pool): true,
+	}
+	for _, other := range s.Services {
+		used[other.VIP] = true
+	}
+
+	vip, found := probe(pool, 32, service, func(address netip.Addr) bool {
+		broadcast := !pool.Contains(address.Next())
+
+		return !used[address] && !broadcast
+	})
+	if !found {
+		return vip, reject.NoCapacity.Errorf("service-cidr %s has no free address: delete a service", pool)
+	}
+
+	return vip, nil
+}
+
+// probe divides the pool into blocks with a prefix length of bits. It hashes a name to one of them,
+// and returns the first free block from there.
+func probe(pool netip.Prefix, bits int, name string, free func(netip.Addr) bool) (netip.Addr, bool) {
+	hash := fnv.New32a()
+	_, _ = hash.Write([]byte(name)) // a hash never fails
+
+	blocks := uint32(1) << (bits - pool.Bits())
+	base := binary.BigEndian.Uint32(pool.Addr().AsSlice())
+
+	for attempt := range blocks {
+		block := (hash.Sum32() + attempt) % blocks
+
+		var octets [4]byte
+		binary.BigEndian.PutUint32(octets[:], base+(block<<(32-bits)))
+
+		if address := netip.AddrFrom4(octets); free(address) {
+			return address, true
+		}
+	}
+
+	return netip.Addr{}, false
+}

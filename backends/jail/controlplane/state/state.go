@@ -1,0 +1,114 @@
+// Package state holds what the control plane knows: the stored records and their format, and in
+// memory the nodes and workloads with their indexes. It makes no decisions and does no I/O.
+//
+// Every change of a record is queued in a [Journal]. Nothing here is safe for concurrent use.
+package state
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"net/netip"
+	"slices"
+
+	"github.com/tlspu/keel/api/clusterapi"
+	"github.com/tlspu/keel/backends/jail/controlplane/store"
+)
+
+// A State is the nodes and workloads during one term. Change it only through its methods, which
+// keep the store and the indexes in step. All maps are keyed by name.
+type State struct {
+	Ranges
+
+	Nodes      map[string]*Node
+	Jails      map[string]*Jail
+	Standalone map[string]*Jail // the jails that are not replicas
+	Services   map[string]*Service
+	Ingresses  map[string]*Ingress
+	Volumes    Volumes
+	Ranking    Ranking
+	Survey     Survey
+
+	journal      *Journal
+	requirements Requirements
+	subnets      map[netip.Prefix]bool
+
+	// For TakeChanged.
+	touched      bool
+	seenRevision uint64
+}
+
+// A Survey sums up the last heartbeats of all nodes.
+type Survey struct {
+	Held     []*Node
+	Troubled []*Node // alive, and reporting errors
+
+	// OldestNetwork is the revision of the network that all live nodes have reached.
+	OldestNetwork uint64
+}
+
+// New indexes the records. The error wraps [store.ErrCorrupt].
+func New(journal *Journal, ranges Ranges, requirements Requirements, records *Records) (*State, error) {
+	s := &State{
+		Ranges:       ranges,
+		Nodes:        make(map[string]*Node, len(records.Nodes)),
+		Jails:        make(map[string]*Jail, len(records.Jails)),
+		Standalone:   map[string]*Jail{},
+		Services:     make(map[string]*Service, len(records.Services)),
+		Ingresses:    map[string]*Ingress{},
+		Volumes:      newVolumes(records.Volumes),
+		Ranking:      newRanking(),
+		journal:      journal,
+		requirements: requirements,
+		subnets:      map[netip.Prefix]bool{},
+	}
+
+	for _, record := range records.Nodes {
+		s.indexNode(record)
+	}
+
+	for _, record := range records.Services {
+		s.indexService(record)
+	}
+
+	for name, record := range records.Jails {
+		lacksNode := record.Node != "" && s.Nodes[record.Node] == nil
+		lacksService := record.Service != "" && s.Services[record.Service] == nil
+		if lacksNode || lacksService {
+			return nil, fmt.Errorf("jail %s lacks its node or service: %w", name, store.ErrCorrupt)
+		}
+
+		s.indexJail(s.loadJail(record))
+	}
+
+	for _, record := range records.Ingresses {
+		s.indexIngress(record, 0)
+	}
+
+	return s, nil
+}
+
+// Position is that of the last write, even if it is still queued.
+func (s *State) Position() clusterapi.Position { return s.journal.Position() }
+
+// Reached reports whether a position, which a node has reported, includes a revision of this term.
+func (s *State) Reached(position clusterapi.Position, revision uint64) bool {
+	return position.Term == s.Position().Term && position.Revision >= revision
+}
+
+// TakeChanged reports whether there may be something to schedule since its last call.
+func (s *State) TakeChanged() bool {
+	changed := s.touched || s.seenRevision != s.journal.Revision()
+	s.touched = false
+	s.seenRevision = s.journal.Revision()
+
+	return changed
+}
+
+// SortedKeys returns the keys of a map in ascending order, which makes iterating it reproducible.
+func SortedKeys[K cmp.Ordered, V any](m map[K]V) []K {
+	keys := slices.AppendSeq(slices.Grow([]K(nil), len(m)), maps.Keys(m))
+	slices.Sort(keys)
+
+	return keys
+}

@@ -1,0 +1,173 @@
+package member
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"maps"
+	"time"
+
+	"github.com/tlspu/keel/api/clusterapi"
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/core/pki"
+	"github.com/tlspu/keel/core/report"
+	"github.com/tlspu/keel/core/wait"
+)
+
+// A conversation is what one heartbeat passes on to the next.
+type conversation struct {
+	interval time.Duration
+
+	// The report that the control plane has, if known.
+	acknowledged     *clusterapi.Report
+	acknowledgedHash string
+
+	updateErr error // why the last update could not be understood or saved
+}
+
+// sendHeartbeats has one request in flight at a time, so updates cannot arrive out of order.
+func (m *Member) sendHeartbeats(ctx context.Context) {
+	m.awaitObservation(ctx)
+
+	talk := &conversation{interval: time.Second}
+	lastProblem := ""
+
+	for m.wakeHeartbeat.Wait(ctx, talk.interval) == nil {
+		problem := report.OneLine(m.sendHeartbeat(ctx, talk))
+		if problem == lastProblem || ctx.Err() != nil {
+			continue
+		}
+
+		lastProblem = problem
+		if problem != "" {
+			m.Log.Warn("heartbeat failed; jails and services keep running", "err", problem)
+		} else {
+			m.Log.Info("reconnected to the control plane")
+		}
+	}
+}
+
+// awaitObservation delays the first heartbeat, which would otherwise report running replicas as
+// not ready and take them out of their services. It gives up well within the default node timeout.
+func (m *Member) awaitObservation(ctx context.Context) {
+	poll := wait.Poll{Interval: 20 * time.Millisecond, Timeout: 5 * time.Second}
+
+	_ = poll.Until(ctx, func() (bool, error) { return m.Manager.Observed(), nil }) // a late node is no dead one
+}
+
+func (m *Member) sendHeartbeat(ctx context.Context, talk *conversation) error {
+	served := m.servedNetwork() // before the report, which must have its problems
+	current := m.current()
+	observed := m.report(talk.updateErr)
+
+	beat := clusterapi.Heartbeat{
+		Capability:  apijail.CapabilityVersion,
+		Address:     m.Address,
+		Store:       current.Store,
+		Network:     served,
+		NetworkHash: current.Network.Hash,
+	}
+	if current.Assignments != nil {
+		beat.Assignments = current.Assignments.Position
+	}
+	talk.attach(&beat, observed)
+
+	var update clusterapi.Update
+	if err := m.Client.Call(ctx, clusterapi.PostHeartbeat, m.Name, beat, &update); err != nil {
+		if errors.As(err, new(*clusterapi.UnknownFieldError)) {
+			talk.updateErr = err
+		}
+
+		return err
+	}
+
+	talk.interval = update.Interval
+	if update.NeedReport {
+		talk.acknowledged = nil
+		m.wakeHeartbeat.Notify()
+	} else {
+		talk.acknowledged = observed
+		talk.acknowledgedHash = beat.ReportHash
+		talk.updateErr = m.receive(ctx, current, update)
+	}
+
+	return errors.Join(talk.updateErr, m.Client.Renew(ctx, m.Now()))
+}
+
+// attach adds as much of a report to a heartbeat as the control plane lacks.
+func (c *conversation) attach(beat *clusterapi.Heartbeat, observed *clusterapi.Report) {
+	data, _ := json.Marshal(observed) // plain data
+	beat.ReportHash = pki.Fingerprint(data)
+
+	switch {
+	case c.acknowledged == nil:
+		beat.Report = observed
+	case beat.ReportHash != c.acknowledgedHash:
+		beat.Report = observed.Since(c.acknowledged)
+		beat.ReportBase = c.acknowledgedHash
+	}
+}
+
+func (m *Member) servedNetwork() clusterapi.Position {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+
+	return m.served
+}
+
+// report uses cached state only.
+func (m *Member) report(updateErr error) *clusterapi.Report {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+
+	var observed clusterapi.Report
+	if m.inventory != nil { // without capacity, the node gets no jails until its volumes are known
+		observed = *m.inventory
+	}
+
+	observed.Platform = m.Platform
+	observed.Problem = report.OneLine(errors.Join(updateErr, m.inventoryErr, m.networkErr, m.proxyErr))
+	observed.Ingress = m.Ingress.Report()
+
+	problems := map[string]string{}
+	maps.Copy(problems, observed.Errors)
+	for name := range m.state.Network.Services {
+		if problem := m.serviceProblem(name); problem != "" {
+			problems["service/"+name] = problem
+		}
+	}
+	observed.Errors = problems
+
+	observed.Jails = map[string]clusterapi.JailState{}
+	for _, status := range m.Manager.Status() {
+		observed.Jails[status.Name] = m.jailState(status)
+	}
+
+	return &observed
+}
+
+// serviceProblem returns why the node cannot serve a virtual IP, or "". The caller holds mu.
+func (m *Member) serviceProblem(service string) string {
+	switch {
+	case m.networkErr != nil:
+		return report.OneLine(m.networkErr)
+	case m.proxyErr != nil:
+		return report.OneLine(m.proxyErr)
+	default:
+		return m.serviceProblems[service]
+	}
+}
+
+// jailState leaves out the document and the back-off, which the control plane does not need.
+func (m *Member) jailState(status jailapi.JailStatus) clusterapi.JailState {
+	reported := clusterapi.JailState{Generation: m.generation(status), Status: status}
+	if status.Record.Spec != nil {
+		reported.Ports = status.Record.Spec.Spec.Ports
+	}
+
+	reported.Status.Record.Spec = nil
+	reported.Status.Backoff = jailapi.Backoff{}
+
+	return reported
+}

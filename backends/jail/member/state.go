@@ -1,0 +1,130 @@
+package member
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/tlspu/keel/api/clusterapi"
+	"github.com/tlspu/keel/core/statefile"
+)
+
+// state is the content of the state file.
+type state struct {
+	Cluster     string                  `json:"cluster"` // the fingerprint of its CA
+	Servers     []string                `json:"servers"`
+	Store       clusterapi.Position     `json:"store"`
+	Assignments *clusterapi.Assignments `json:"assignments"` // nil until the first have arrived
+	Network     clusterapi.Network      `json:"network"`
+}
+
+// stateFormat has room for a node full of large documents, and the endpoints of a large cluster.
+func stateFormat() statefile.Format {
+	return statefile.Format{Version: 1, MaxSize: 1 << 30, Strict: true}
+}
+
+// loadState returns an empty state if there is no file, or if it belongs to another cluster.
+func loadState(path, cluster string) (state, error) {
+	var saved state
+
+	switch err := stateFormat().LoadFile(path, &saved); {
+	case statefile.IsCorrupt(err):
+		return state{}, fmt.Errorf("%w: remove it to fetch the state from the control plane", err)
+	case err != nil && !statefile.IsMissing(err):
+		return state{}, err
+	}
+
+	if saved.Cluster != cluster {
+		return state{Cluster: cluster}, nil
+	}
+
+	// This build may understand what was withheld. Without a position, it is sent everything again.
+	if saved.Assignments != nil && anyWithheld(saved.Assignments) {
+		saved.Assignments.Position = clusterapi.Position{}
+	}
+
+	return saved, nil
+}
+
+func anyWithheld(assignments *clusterapi.Assignments) bool {
+	for _, assignment := range assignments.Jails {
+		if assignment.Withheld != "" {
+			return true
+		}
+	}
+
+	for _, assignment := range assignments.Ingresses {
+		if assignment.Withheld != "" {
+			return true
+		}
+	}
+
+	return false
+}
+
+// with returns the state after an update.
+func (s state) with(update clusterapi.Update) state {
+	s.Store = update.Store
+
+	if update.Assignments != nil {
+		next := update.Assignments.Merge(s.Assignments)
+		if s.Assignments != nil {
+			keepWithheldIngresses(next, s.Assignments)
+		}
+
+		s.Assignments = next
+		s.Servers = update.Servers
+	}
+
+	if update.Network != nil {
+		s.Network = *update.Network.Merge(&s.Network)
+	}
+
+	return s
+}
+
+// keepWithheldIngresses carries over the last document of each Ingress whose new one is withheld.
+// A jail has its own record, but nginx is configured from the assignments alone.
+func keepWithheldIngresses(next, previous *clusterapi.Assignments) {
+	for name, assignment := range next.Ingresses {
+		if assignment.Withheld != "" {
+			assignment.Ingress = previous.Ingresses[name].Ingress
+			next.Ingresses[name] = assignment
+		}
+	}
+}
+
+// receive saves an update and passes it on. Assignments take effect only once they are on disk,
+// because the store's position, which is saved with them, protects the jails from an older store.
+func (m *Member) receive(ctx context.Context, previous state, update clusterapi.Update) error {
+	if update.Assignments == nil && update.Network == nil {
+		return nil
+	}
+
+	if update.Assignments != nil {
+		m.Client.SetAlternatives(update.Servers)
+	}
+
+	next := previous.with(update)
+	saveErr := stateFormat().SaveFile(ctx, m.StateFile, next)
+
+	m.mu.Lock()
+	defer m.mu.Unlock()
+
+	m.state.Store = next.Store
+
+	if update.Assignments != nil && saveErr == nil {
+		m.state.Assignments = next.Assignments
+		m.state.Servers = next.Servers
+		m.wakeJails.Notify()
+	}
+
+	if update.Network != nil {
+		m.state.Network = next.Network
+		m.wakeProxy.Notify()
+		m.wakeNetwork.Notify()
+	}
+
+	m.Ingress.Update(m.state.Assignments, m.state.Network)
+
+	return saveErr
+}
