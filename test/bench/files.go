@@ -82,8 +82,7 @@ func writeConfigs(dir string, n, size int, line lines) error {
 	}
 
 	for i := range n {
-		doc := fmt.Sprintf("apiVersion: keel.tlspu.io/v1alpha1\nkind: NodeConfig\nmetadata:\n  name: bench-%05d\nspec:\n"+
-			"  type: file\n  params:\n    path: %s\n    content: |\n%s", i, benchPath(i), indent(content(i, size, line)))
+		doc := fileConfig(i, benchPath(i), content(i, size, line))
 		err := os.WriteFile(filepath.Join(configs, fmt.Sprintf("%05d.yaml", i)), []byte(doc), 0o644)
 		if err != nil {
 			return err
@@ -91,6 +90,22 @@ func writeConfigs(dir string, n, size int, line lines) error {
 	}
 
 	return nil
+}
+
+// fileConfig returns the NodeConfig for the i-th file.
+func fileConfig(i int, path, content string) string {
+	const format = `apiVersion: keel.tlspu.io/v1alpha1
+kind: NodeConfig
+metadata:
+  name: bench-%05d
+spec:
+  type: file
+  params:
+    path: %s
+    content: |
+%s`
+
+	return fmt.Sprintf(format, i, path, indent(content))
 }
 
 func benchPath(i int) string { return fmt.Sprintf("/etc/bench/%05d.conf", i) }

@@ -53,9 +53,12 @@ func bench(ctx context.Context, runs, configs int) error {
 	fmt.Printf("| what | time | CPU time | aim |\n|---|---|---|---|\n")
 	progress("%d files, %d runs of each program", fileCount, runs)
 	files := benchFiles(ctx, keel, filepath.Join(dir, "files"), runs)
+	goss := benchGoss(ctx, keel, filepath.Join(dir, "goss"), runs)
 	progress("starts, %d runs of each program", 3*runs)
 
-	err = errors.Join(files,
+	err = errors.Join(
+		files,
+		goss,
 		benchStart(ctx, keel, filepath.Join(dir, "start"), runs),
 		benchInit(ctx, keel),
 	)
