@@ -71,6 +71,7 @@ func (a *app) withHost(env plugin.Env, flag, root, execMode string, readOnly boo
 	}
 	if readOnly {
 		run = command.NewReadOnly(run)
+		env.ReadOnly = true
 	}
 	env.Root, env.Run = path, run
 	return env, nil

@@ -7,6 +7,7 @@ import (
 	"os"
 	"path"
 	"slices"
+	"sync"
 
 	"golang.org/x/sys/unix"
 )
@@ -48,7 +49,8 @@ type View struct {
 	group         int    // of the root
 	uid           int    // of Keel
 	sweeper       *sweeper
-	enterRootDirs bool // see EnteringRootDirs
+	enterRootDirs bool      // see EnteringRootDirs
+	routes        *sync.Map // of route, by directory; nil without RememberRoutes
 }
 
 // EnteringRootDirs returns a View that also reads root-owned directories inside a user's

@@ -106,6 +106,8 @@ type walk struct {
 	todo  []step   // in reverse order
 	links []string // symlinks on the way
 	steps int
+
+	enteredUserDir bool // a directory on the way belongs to a user who is not trusted
 }
 
 // walk resolves a path. Only the last component may be missing. The caller closes the
@@ -122,7 +124,7 @@ func (v *View) walk(path string, o walkOptions) (*dirEntry, error) {
 // start is walk for a valid path. It also returns the walk, which may have failed.
 func (v *View) start(path string, o walkOptions) (*walk, *dirEntry, error) {
 	w := &walk{view: v, opts: o, at: v.top()}
-	w.push(path, false)
+	w.push(w.followRoute(path), false)
 
 	p, err := w.run()
 	if err != nil {
@@ -130,6 +132,7 @@ func (v *View) start(path string, o walkOptions) (*walk, *dirEntry, error) {
 		return w, nil, err
 	}
 
+	w.rememberRoute(path)
 	return w, p, nil
 }
 
@@ -284,6 +287,10 @@ func (w *walk) into(fd int, name string) error {
 	if err != nil {
 		closeFD(fd)
 		return err
+	}
+
+	if !w.view.trusts(info.UID) {
+		w.enteredUserDir = true
 	}
 
 	w.above = append(w.above, w.at.id)

@@ -13,6 +13,11 @@ func openDir(dir int, name string) (int, error) {
 	return openat(dir, name, openTop|unix.O_NOFOLLOW, 0)
 }
 
+// openBeneath always fails, because FreeBSD cannot refuse symlinks in all components of a path.
+func openBeneath(int, string) (int, error) {
+	return -1, unix.ENOTSUP
+}
+
 // readLink returns the text and owner of a symlink; anything else gives EINVAL. A
 // symlink's text never changes, so the text is right if the same symlink is there
 // before and after.

@@ -15,6 +15,15 @@ func openDir(dir int, name string) (int, error) {
 	return openat(dir, name, openTop|unix.O_NOFOLLOW, 0)
 }
 
+// openBeneath is openDir for a path of several components, none of which may be a symlink.
+// It fails before Linux 5.6.
+func openBeneath(dir int, path string) (int, error) {
+	return unix.Openat2(dir, path, &unix.OpenHow{
+		Flags:   openTop | unix.O_CLOEXEC,
+		Resolve: unix.RESOLVE_BENEATH | unix.RESOLVE_NO_SYMLINKS,
+	})
+}
+
 // readLink returns the text and owner of a symlink; anything else gives EINVAL.
 func readLink(dir int, name string) (string, Info, error) {
 	fd, err := openat(dir, name, unix.O_PATH|unix.O_NOFOLLOW, 0)

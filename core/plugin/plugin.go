@@ -154,6 +154,7 @@ type Backend struct {
 type Env struct {
 	Root     string         // absolute path of the machine's root directory; "/" is this machine
 	Run      command.Runner // runs commands on the machine at Root
+	ReadOnly bool           // the command changes nothing on that machine
 	Handlers *Registry[handler.Handler]
 	In       io.Reader
 	// Out is standard output. Callers may ignore write errors: the first one ends the

@@ -154,6 +154,10 @@ func targets(ctx context.Context, env plugin.Env, docs []plugin.Doc) ([]drift.Ta
 		return nil, err
 	}
 
+	if env.ReadOnly {
+		m.Tree.RememberRoutes()
+	}
+
 	file := settings(env).Facts
 	f, overridden, err := CollectFacts(ctx, &m.Tree.View, file)
 	if err != nil {

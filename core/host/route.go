@@ -1,0 +1,78 @@
+package host
+
+import (
+	"path"
+	"slices"
+	"strings"
+	"sync"
+)
+
+// A route is the way from the root to a directory, as a walk has checked it. It has no
+// symlink, and all its directories belong to trusted users.
+type route struct {
+	id    fileID
+	above []fileID // as in walk
+	names []string
+}
+
+// RememberRoutes makes v check the owners of the directories above a file once, instead of
+// for each file. Later walks still open the file's directory by its path, without following
+// a symlink, and start again from the root unless they find the directory that was checked.
+//
+// It is for a command that reads many files, changes nothing and ends soon: it does not
+// notice that a directory on the way gets another owner. Call it before v is in use.
+func (v *View) RememberRoutes() { v.routes = new(sync.Map) }
+
+// routeTo returns the directory of a file, relative to the root. It returns false unless the
+// view remembers routes and the path is clean, so that the directory is its last but one step.
+func (v *View) routeTo(file string) (dir string, ok bool) {
+	if v.routes == nil || !path.IsAbs(file) || path.Clean(file) != file {
+		return "", false
+	}
+
+	dir = strings.TrimPrefix(path.Dir(file), "/")
+	return dir, dir != ""
+}
+
+// followRoute moves a new walk to the directory of file, if the route is known and still
+// leads there. It returns the path that is left to walk.
+func (w *walk) followRoute(file string) (rest string) {
+	dir, ok := w.view.routeTo(file)
+	if !ok {
+		return file
+	}
+
+	known, ok := w.view.routes.Load(dir)
+	if !ok {
+		return file
+	}
+	route := known.(route)
+
+	fd, err := openBeneath(w.at.fd, dir)
+	if err != nil {
+		return file // the full walk explains why
+	}
+
+	info, err := fstat(fd, dir)
+	if err != nil || info.id != route.id {
+		closeFD(fd)
+		return file
+	}
+
+	w.at.close()
+	w.at = directory{fd: fd, uid: info.UID, gid: info.GID, id: info.id}
+	w.above = slices.Clone(route.above)
+	w.names = slices.Clone(route.names)
+
+	return path.Base(file)
+}
+
+// rememberRoute records the route of a walk that has reached file.
+func (w *walk) rememberRoute(file string) {
+	dir, ok := w.view.routeTo(file)
+	if !ok || len(w.links) > 0 || w.enteredUserDir {
+		return
+	}
+
+	w.view.routes.Store(dir, route{id: w.at.id, above: w.above, names: w.names})
+}
