@@ -26,8 +26,10 @@ func (r Report) Since(base *Report) *Report {
 // Merge returns the complete report. It does not modify base, and ignores it unless r is a delta.
 func (r Report) Merge(base *Report) *Report {
 	if r.Delta != nil {
-		r.Jails, r.Delta = merge(base.Jails, r.Jails, r.Delta.Removed), nil
+		r.Jails = merge(base.Jails, r.Jails, r.Delta.Removed)
+		r.Delta = nil
 	}
+
 	return &r
 }
 
@@ -41,21 +43,27 @@ func (a Assignments) Since(base *Assignments) *Assignments {
 // Merge is like [Report.Merge].
 func (a Assignments) Merge(base *Assignments) *Assignments {
 	if a.Delta != nil {
-		a.Jails, a.Delta = merge(base.Jails, a.Jails, a.Delta.Removed), nil
+		a.Jails = merge(base.Jails, a.Jails, a.Delta.Removed)
+		a.Delta = nil
 	}
+
 	return &a
 }
 
 // Since returns the delta from base to n.
 func (n Network) Since(base *Network) *Network {
 	n.Delta = &Delta{RemovedReplicas: map[string][]netip.AddrPort{}}
-	n.Routes, n.Delta.RemovedRoutes = diff(base.Routes, n.Routes, func(a, b netip.Addr) bool { return a == b })
+	n.Routes, n.Delta.RemovedRoutes = diff(base.Routes, n.Routes, func(a, b netip.Addr) bool {
+		return a == b
+	})
+
 	n.Services, n.Delta.Removed = diff(base.Services, n.Services, Endpoints.Equal)
 	for name, e := range n.Services {
 		old := base.Services[name].Replicas
 		e.Replicas, n.Delta.RemovedReplicas[name] = subtract(e.Replicas, old), subtract(old, e.Replicas)
 		n.Services[name] = e
 	}
+
 	return &n
 }
 
@@ -69,27 +77,34 @@ func (n Network) Merge(base *Network) *Network {
 			slices.SortFunc(e.Replicas, netip.AddrPort.Compare)
 			services[name] = e
 		}
-		n.Services, n.Delta = services, nil
+
+		n.Services = services
+		n.Delta = nil
 	}
+
 	return &n
 }
 
 // Equal reports whether both have the same addresses in the same order.
 func (e Endpoints) Equal(other Endpoints) bool {
-	a, b := e.Replicas, other.Replicas
+	a := e.Replicas
+	b := other.Replicas
 	shared := len(a) > 0 && len(a) == len(b) && &a[0] == &b[0] // as most are between two versions
+
 	return e.VIP == other.VIP && (shared || slices.Equal(a, b))
 }
 
 // subtract removes one element of a for each equal one in b. Both are sorted.
 func subtract(a, b []netip.AddrPort) (rest []netip.AddrPort) {
 	for _, address := range a {
-		if i, found := slices.BinarySearchFunc(b, address, netip.AddrPort.Compare); found {
+		i, found := slices.BinarySearchFunc(b, address, netip.AddrPort.Compare)
+		if found {
 			b = b[i+1:]
 		} else {
 			rest = append(rest, address)
 		}
 	}
+
 	return rest
 }
 
@@ -102,11 +117,13 @@ func diff[K comparable, V any](from, to map[K]V, equal func(a, b V) bool) (chang
 			changed[key] = value
 		}
 	}
+
 	for key := range from {
 		if _, ok := to[key]; !ok {
 			removed = append(removed, key)
 		}
 	}
+
 	return changed, removed
 }
 
@@ -114,8 +131,10 @@ func merge[K comparable, V any](base, changed map[K]V, removed []K) map[K]V {
 	merged := make(map[K]V, len(base))
 	maps.Copy(merged, base)
 	maps.Copy(merged, changed)
+
 	for _, key := range removed {
 		delete(merged, key)
 	}
+
 	return merged
 }

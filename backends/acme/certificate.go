@@ -27,7 +27,9 @@ type certificate struct {
 	cleanupErr error
 }
 
-func backoff() drift.Backoff { return drift.Backoff{Min: 15 * time.Second, Max: time.Hour} }
+func backoff() drift.Backoff {
+	return drift.Backoff{Min: 15 * time.Second, Max: time.Hour}
+}
 
 const (
 	// Let's Encrypt's longest limit lasts a week.
@@ -77,24 +79,30 @@ func (c *certificate) reconcile(ctx context.Context) error {
 	if err := c.load(); err != nil {
 		return err
 	}
+
 	if len(c.Hosts) == 0 && len(c.state.Records) == 0 {
 		return c.removeIfExpired()
 	}
+
 	if err := c.configure(ctx); err != nil {
 		return err
 	}
+
 	if backoff().Ready(c.cleanup, c.Now()) {
 		c.removeRecords(ctx)
 	}
+
 	s := &c.state
 	switch {
 	case len(c.Hosts) == 0:
 	case c.current() && c.renewalTime(ctx).After(c.Now()):
 		// Not reset by the order itself, or a CA whose certificates are always due would cause a loop.
-		s.Backoff, s.LastError = drift.BackoffState{}, ""
+		s.Backoff = drift.BackoffState{}
+		s.LastError = ""
 	case backoff().Ready(s.Backoff, c.Now()) && !c.pending(s.RetryAfter, maxRetryAfter):
 		return c.attempt(ctx)
 	}
+
 	return c.save(ctx)
 }
 
@@ -103,19 +111,28 @@ func (c *certificate) configure(ctx context.Context) (err error) {
 	if c.Provider == nil {
 		return errors.New("this node has no ACME settings: set dns-provider and dns-credentials on its agent")
 	}
-	if c.settings, err = c.Settings(ctx); err == nil {
+
+	c.settings, err = c.Settings(ctx)
+	if err == nil {
 		c.provider, err = c.Provider(ctx, c.settings)
 	}
 	if err != nil {
 		return fmt.Errorf("DNS provider: %w", err)
 	}
+
 	s := &c.state
 	if order := digest(c.Directory, sorted(c.Hosts)); order != s.Order && len(c.Hosts) > 0 {
-		s.Order, s.RetryAfter = order, time.Time{}
+		s.Order = order
+		s.RetryAfter = time.Time{}
 	}
-	if inputs := digest(s.Order, c.Email, c.settings, c.Resolvers, c.PropagationTimeout); inputs != s.Inputs {
-		s.Inputs, s.Backoff, c.cleanup = inputs, drift.BackoffState{}, drift.BackoffState{}
+
+	inputs := digest(s.Order, c.Email, c.settings, c.Resolvers, c.PropagationTimeout)
+	if inputs != s.Inputs {
+		s.Inputs = inputs
+		s.Backoff = drift.BackoffState{}
+		c.cleanup = drift.BackoffState{}
 	}
+
 	return nil
 }
 
@@ -156,7 +173,8 @@ func (c *certificate) renewalTime(ctx context.Context) time.Time {
 
 	// Advice that leaves no time for retries is ignored.
 	lifetime := leaf.NotAfter.Sub(leaf.NotBefore)
-	if advice := c.state.Renewal; advice.advised() && advice.Selected.Before(leaf.NotAfter.Add(-lifetime/6)) {
+	advice := c.state.Renewal
+	if advice.advised() && advice.Selected.Before(leaf.NotAfter.Add(-lifetime/6)) {
 		return advice.Selected
 	}
 
@@ -178,6 +196,7 @@ func (c *certificate) refreshAdvice(ctx context.Context) {
 	window := info.SuggestedWindow
 	usable := err == nil && info.HasWindow() && window.End.After(window.Start)
 	known := window.Start.Equal(c.state.Renewal.Start) && window.End.Equal(c.state.Renewal.End)
+
 	if usable && !known {
 		c.state.Renewal = renewal{Start: window.Start, End: window.End, Selected: info.SelectedTime}
 	}
@@ -192,20 +211,28 @@ func (c *certificate) attempt(ctx context.Context) error {
 	case <-ctx.Done():
 		return ctx.Err()
 	}
-	s, before := &c.state, c.state.Backoff
+
+	s := &c.state
+	before := c.state.Backoff
 	s.Backoff = backoff().Started(before, c.Now())
+
 	if err := c.save(ctx); err != nil {
 		return err
 	}
+
 	pair, err := c.order(ctx)
 	if err == nil {
 		err = c.write(ctx, c.name+".pem", pair.PEM)
 	}
+
 	if err == nil {
-		c.pair, s.LastError, s.RetryAfter = pair, "", time.Time{}
+		c.pair = pair
+		s.LastError = ""
+		s.RetryAfter = time.Time{}
 		c.Log.Info("certificate issued", "name", c.name, "hosts", c.Hosts, "expires", pair.Leaf.NotAfter)
 	} else if ctx.Err() == nil {
-		s.LastError, s.Backoff = describe(err, c.settings), backoff().Started(before, c.Now())
+		s.LastError = describe(err, c.settings)
+		s.Backoff = backoff().Started(before, c.Now())
 	}
 
 	// The outcome is saved first, because the provider may take long.
@@ -224,6 +251,7 @@ func (c *certificate) attempt(ctx context.Context) error {
 // briefly after ctx is done.
 func (c *certificate) removeRecords(ctx context.Context) {
 	const grace = 5 * time.Second
+
 	limited, cancel := context.WithTimeout(context.WithoutCancel(ctx), providerTimeout)
 	defer cancel()
 
@@ -236,6 +264,7 @@ func (c *certificate) removeRecords(ctx context.Context) {
 		if err != nil && c.cleanupErr == nil {
 			c.cleanupErr, c.cleanup = fmt.Errorf("remove TXT record %s: %w", r.Name, err), backoff().Started(c.cleanup, c.Now())
 		}
+
 		return err == nil
 	})
 }

@@ -86,8 +86,16 @@ const (
 // NewManager does no I/O.
 func NewManager(o Options) *Manager {
 	return &Manager{
-		Options: o, resolver: resolver{o.Resolvers, "53"}, workers: map[string]*worker{}, orders: make(chan struct{}, maxOrders), changed: wait.NewSignal(),
-		transport: &http.Transport{Proxy: http.ProxyFromEnvironment, TLSClientConfig: &tls.Config{RootCAs: o.Roots}, IdleConnTimeout: time.Minute},
+		Options:  o,
+		resolver: resolver{o.Resolvers, "53"},
+		workers:  map[string]*worker{},
+		orders:   make(chan struct{}, maxOrders),
+		changed:  wait.NewSignal(),
+		transport: &http.Transport{
+			Proxy:           http.ProxyFromEnvironment,
+			TLSClientConfig: &tls.Config{RootCAs: o.Roots},
+			IdleConnTimeout: time.Minute,
+		},
 	}
 }
 
@@ -99,12 +107,14 @@ func (m *Manager) Sync(ctx context.Context, wanted map[string]Request) map[strin
 	if !m.listed {
 		files, err := m.Files.List("/")
 		m.listed = err == nil
+
 		for _, file := range files {
 			if name, ok := strings.CutSuffix(file, ".json"); ok {
 				all[name] = Request{}
 			}
 		}
 	}
+
 	for name, w := range m.workers {
 		select {
 		case <-w.done:
@@ -113,12 +123,15 @@ func (m *Manager) Sync(ctx context.Context, wanted map[string]Request) map[strin
 			all[name] = Request{}
 		}
 	}
+
 	maps.Copy(all, wanted)
+
 	for name, request := range all {
 		if old := m.workers[name]; old == nil || !reflect.DeepEqual(old.request, request) {
 			m.workers[name] = m.start(ctx, &certificate{Manager: m, Request: request, name: name}, old)
 		}
 	}
+
 	statuses := map[string]Status{}
 	for name := range wanted {
 		w := m.workers[name]
@@ -126,6 +139,7 @@ func (m *Manager) Sync(ctx context.Context, wanted map[string]Request) map[strin
 		statuses[name] = w.status
 		w.mu.Unlock()
 	}
+
 	return statuses
 }
 
@@ -138,32 +152,39 @@ func (m *Manager) Wait() { m.running.Wait() }
 func (m *Manager) start(ctx context.Context, c *certificate, previous *worker) *worker {
 	ctx, cancel := context.WithCancel(ctx)
 	w := &worker{request: c.Request, cancel: cancel, done: make(chan struct{}), status: c.status(c.load())}
+
 	m.running.Go(func() {
 		defer close(w.done)
 		defer cancel()
+
 		if previous != nil {
 			previous.cancel()
 			<-previous.done
 		}
+
 		for ctx.Err() == nil && !c.removed {
 			if err := c.reconcile(ctx); ctx.Err() == nil {
 				m.publish(c.name, w, c.status(err))
 			}
+
 			_ = wait.Sleep(ctx, checkInterval) // the loop checks ctx
 		}
 	})
+
 	return w
 }
 
 func (m *Manager) publish(name string, w *worker, s Status) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+
 	if s == w.status {
 		return
 	}
 	if s.LastError != "" && s.LastError != w.status.LastError {
 		m.Log.Error("certificate failed", "name", name, "err", s.LastError)
 	}
+
 	w.status = s
 	m.changed.Notify()
 }

@@ -34,13 +34,21 @@ func (m *Manager) client(retryAfter *time.Time) *acme.Client {
 		if err != nil {
 			return nil, err
 		}
-		if header := res.Header.Get("Retry-After"); header != "" && res.StatusCode >= http.StatusBadRequest {
+
+		header := res.Header.Get("Retry-After")
+		if header != "" && res.StatusCode >= http.StatusBadRequest {
 			*retryAfter = parseRetryAfter(header, m.Now())
 		}
+
 		res.Body = http.MaxBytesReader(nil, res.Body, maxFile/2)
 		return res, nil
 	})
-	return &acme.Client{Directory: m.Directory, UserAgent: "keel", HTTPClient: &http.Client{Transport: transport, Timeout: requestTimeout}}
+
+	return &acme.Client{
+		Directory:  m.Directory,
+		UserAgent:  "keel",
+		HTTPClient: &http.Client{Transport: transport, Timeout: requestTimeout},
+	}
 }
 
 func parseRetryAfter(header string, now time.Time) time.Time {
@@ -49,6 +57,7 @@ func parseRetryAfter(header string, now time.Time) time.Time {
 	if date, err := http.ParseTime(header); err == nil {
 		delay = date.Sub(now)
 	}
+
 	return now.Add(min(delay, maxRetryAfter))
 }
 
@@ -56,39 +65,55 @@ func parseRetryAfter(header string, now time.Time) time.Time {
 func (c *certificate) account(ctx context.Context, client *acme.Client) (acme.Account, error) {
 	c.accounts.Lock()
 	defer c.accounts.Unlock()
+
 	key, err := c.accountKey(ctx, c.Email)
 	if err != nil {
 		return acme.Account{}, err
 	}
-	return client.NewAccount(ctx, acme.Account{Contact: []string{"mailto:" + c.Email}, TermsOfServiceAgreed: true, PrivateKey: key})
+
+	return client.NewAccount(ctx, acme.Account{
+		Contact:              []string{"mailto:" + c.Email},
+		TermsOfServiceAgreed: true,
+		PrivateKey:           key,
+	})
 }
 
 // order obtains a certificate for a new key. It leaves its TXT records in the state.
 func (c *certificate) order(ctx context.Context) (*Pair, error) {
 	ctx, cancel := context.WithTimeout(ctx, orderTimeout+c.PropagationTimeout)
 	defer cancel()
+
 	s := &solver{certificate: c, records: map[string]dns01.Record{}}
-	client := acmez.Client{Client: c.client(&c.state.RetryAfter), ChallengeSolvers: map[string]acmez.Solver{acme.ChallengeTypeDNS01: s}}
+	client := acmez.Client{
+		Client:           c.client(&c.state.RetryAfter),
+		ChallengeSolvers: map[string]acmez.Solver{acme.ChallengeTypeDNS01: s},
+	}
+
 	account, err := c.account(ctx, client.Client)
 	if err != nil {
 		return nil, fmt.Errorf("ACME account: %w", cause(err))
 	}
+
 	key, keyPEM, err := newKey()
 	if err != nil {
 		return nil, err
 	}
+
 	csr, err := acmez.NewCSR(key, c.Hosts)
 	if err != nil {
 		return nil, err
 	}
+
 	params, err := acmez.OrderParametersFromCSR(account, csr)
 	if err != nil {
 		return nil, err
 	}
+
 	// This exempts a renewal from rate limits. A retry omits it, in case the CA objected to it.
 	if c.current() && c.state.Renewal.advised() && c.state.LastError == "" {
 		params.Replaces = c.pair.Leaf
 	}
+
 	chains, err := client.ObtainCertificate(ctx, params)
 	switch {
 	case err != nil && s.err != nil: // the solver's own error is the clearer one
@@ -98,6 +123,7 @@ func (c *certificate) order(ctx context.Context) (*Pair, error) {
 	case len(chains) == 0:
 		return nil, errors.New("the CA returned no certificate")
 	}
+
 	pair, err := ParsePair(slices.Concat(c.header(), keyPEM, chains[0].ChainPEM))
 	if err == nil && !slices.Equal(sorted(pair.Leaf.DNSNames), sorted(c.Hosts)) {
 		err = fmt.Errorf("it is for %v", pair.Leaf.DNSNames)
@@ -105,6 +131,7 @@ func (c *certificate) order(ctx context.Context) (*Pair, error) {
 	if err != nil {
 		return nil, fmt.Errorf("the CA returned an unusable certificate: %w", err)
 	}
+
 	return pair, nil
 }
 
@@ -125,25 +152,33 @@ type solver struct {
 
 func (s *solver) Present(ctx context.Context, challenge acme.Challenge) (err error) {
 	defer func() { s.err = err }()
+
 	ctx, cancel := context.WithTimeout(ctx, providerTimeout)
 	defer cancel()
+
 	// The credentials may be valid for other names, which the CA must not be able to choose.
-	if host := challenge.Identifier.Value; !slices.Contains(s.Hosts, host) && !slices.Contains(s.Hosts, "*."+host) {
+	host := challenge.Identifier.Value
+	if !slices.Contains(s.Hosts, host) && !slices.Contains(s.Hosts, "*."+host) {
 		return fmt.Errorf("the CA sent a challenge for %q, which was not requested", host)
 	}
+
 	r, err := s.resolver.locate(ctx, challenge.DNS01TXTRecordName())
 	if err != nil {
 		return err
 	}
+
 	r.Value = challenge.DNS01KeyAuthorization()
 	s.records[challenge.URL] = r
 	s.state.Records = append(s.state.Records[max(0, len(s.state.Records)+1-maxRecords):], r)
+
 	if err := s.save(ctx); err != nil {
 		return err
 	}
+
 	if err := s.provider.Add(ctx, r); err != nil {
 		return fmt.Errorf("add TXT record %s: %w", r.Name, err)
 	}
+
 	return nil
 }
 

@@ -33,16 +33,19 @@ func exchange(ctx context.Context, server, name string, kind uint16, recurse boo
 	query.RecursionDesired = recurse
 	for _, network := range []string{"udp", "tcp"} {
 		client := dns.Client{Net: network, Timeout: queryTimeout}
-		if res, _, err = client.ExchangeContext(ctx, query, server); err == nil && !res.Truncated {
+		res, _, err = client.ExchangeContext(ctx, query, server)
+		if err == nil && !res.Truncated {
 			break
 		}
 	}
+
 	if err == nil && res.Rcode != dns.RcodeSuccess && res.Rcode != dns.RcodeNameError {
 		err = errors.New(dns.RcodeToString[res.Rcode])
 	}
 	if err != nil {
 		return nil, fmt.Errorf("query %s for %s %s: %w", server, dns.TypeToString[kind], name, err)
 	}
+
 	return res, nil
 }
 
@@ -53,16 +56,21 @@ func (r resolver) lookup(ctx context.Context, name string, kind uint16) (values 
 		if err != nil || len(config.Servers) == 0 {
 			return nil, errors.Join(err, errors.New("found no name server in /etc/resolv.conf: set dns-resolver"))
 		}
+
 		r.servers = config.Servers
 	}
+
 	for _, server := range r.servers {
 		if _, _, err := net.SplitHostPort(server); err != nil {
 			server = net.JoinHostPort(server, "53")
 		}
+
 		var res *dns.Msg
-		if res, err = exchange(ctx, server, name, kind, true); err != nil {
+		res, err = exchange(ctx, server, name, kind, true)
+		if err != nil {
 			continue
 		}
+
 		for _, rr := range res.Answer {
 			// Addresses may come through a CNAME, but another name's zone is not ours.
 			header := rr.Header()
@@ -71,8 +79,10 @@ func (r resolver) lookup(ctx context.Context, name string, kind uint16) (values 
 				values = append(values, strings.ToLower(dns.Field(rr, 1)))
 			}
 		}
+
 		break
 	}
+
 	return values, err
 }
 
@@ -90,13 +100,16 @@ func (r resolver) locate(ctx context.Context, name string) (dns01.Record, error)
 		if hops == maxCNAMEs {
 			return dns01.Record{}, fmt.Errorf("the CNAMEs of %s form a loop", name)
 		}
+
 		name = target
 	}
+
 	for _, start := range dns.Split(name) {
 		if soa, err := r.lookup(ctx, name[start:], dns.TypeSOA); err != nil || len(soa) > 0 {
 			return dns01.Record{Zone: name[start:], Name: name}, err
 		}
 	}
+
 	return dns01.Record{}, fmt.Errorf("no DNS zone contains %s: check the host name and dns-resolver", name)
 }
 
@@ -107,10 +120,13 @@ func (r resolver) delegation(ctx context.Context, name string) (string, error) {
 	if len(target) == 0 {
 		return "", err
 	}
+
 	_, parent, _ := strings.Cut(name, ".")
-	if wildcard, err := r.lookup(ctx, "*."+parent, dns.TypeCNAME); err != nil || slices.Equal(wildcard, target) {
+	wildcard, err := r.lookup(ctx, "*."+parent, dns.TypeCNAME)
+	if err != nil || slices.Equal(wildcard, target) {
 		return "", err
 	}
+
 	return target[0], nil
 }
 
@@ -120,11 +136,13 @@ func (r resolver) check(ctx context.Context, record dns01.Record) error {
 	if err == nil && len(servers) == 0 {
 		return fmt.Errorf("zone %s has no NS records", record.Zone)
 	}
+
 	for _, server := range servers {
 		if err := r.checkServer(ctx, server, record); err != nil {
 			return fmt.Errorf("name server %s: %w", strings.TrimSuffix(server, "."), err)
 		}
 	}
+
 	return err
 }
 
@@ -136,19 +154,23 @@ func (r resolver) checkServer(ctx context.Context, server string, record dns01.R
 	if err == nil && len(addresses) == 0 {
 		return errors.New("it has no address")
 	}
+
 	for _, address := range addresses {
 		res, err := exchange(ctx, net.JoinHostPort(address, r.port), record.Name, dns.TypeTXT, false)
 		if err != nil {
 			return err
 		}
+
 		published := slices.ContainsFunc(res.Answer, func(rr dns.RR) bool {
 			txt, ok := rr.(*dns.TXT)
 			return ok && strings.Join(txt.Txt, "") == record.Value
 		})
+
 		if !published {
 			return fmt.Errorf("%s does not have it", address)
 		}
 	}
+
 	return err
 }
 

@@ -32,6 +32,7 @@ func ParsePair(data []byte) (*Pair, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	return &Pair{data, parsed.Leaf}, nil
 }
 
@@ -66,9 +67,13 @@ func (r renewal) advised() bool { return !r.Start.IsZero() }
 
 const maxFile = 1 << 20
 
-func stateFormat() statefile.Format { return statefile.Format{Version: 1, MaxSize: maxFile} }
+func stateFormat() statefile.Format {
+	return statefile.Format{Version: 1, MaxSize: maxFile}
+}
 
-func digest(values ...any) string { return pki.Fingerprint(fmt.Appendf(nil, "%q", values))[:32] }
+func digest(values ...any) string {
+	return pki.Fingerprint(fmt.Appendf(nil, "%q", values))[:32]
+}
 
 func (m *Manager) write(ctx context.Context, name string, data []byte) error {
 	// An issued certificate must not be lost to a shutdown.
@@ -89,7 +94,8 @@ func (c *certificate) load() error {
 	}
 
 	var saved state
-	switch err := stateFormat().Load(c.Files, c.name+".json", &saved); {
+	err = stateFormat().Load(c.Files, c.name+".json", &saved)
+	switch {
 	case err == nil:
 		c.state = saved
 	case statefile.IsMissing(err), statefile.IsCorrupt(err):
@@ -110,9 +116,11 @@ func (c *certificate) save(ctx context.Context) error {
 func (m *Manager) header() []byte { return []byte("# Issued by " + m.Directory + "\n") }
 
 func newKey() (key crypto.Signer, encoded []byte, err error) {
-	if key, err = ecdsa.GenerateKey(elliptic.P256(), rand.Reader); err != nil {
+	key, err = ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+	if err != nil {
 		return nil, nil, err
 	}
+
 	der, err := x509.MarshalPKCS8PrivateKey(key)
 	return key, pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: der}), err
 }
@@ -122,13 +130,16 @@ func (m *Manager) accountKey(ctx context.Context, email string) (crypto.Signer, 
 	name := "account-" + digest(m.Directory, email) + ".key"
 	data, err := m.Files.Read(name, maxFile)
 	if host.IsMissing(err) {
-		if _, data, err = newKey(); err == nil {
+		_, data, err = newKey()
+		if err == nil {
 			err = m.write(ctx, name, data)
 		}
 	}
+
 	if err != nil {
 		return nil, err
 	}
+
 	if block, _ := pem.Decode(data); block != nil {
 		if key, err := x509.ParsePKCS8PrivateKey(block.Bytes); err == nil {
 			if signer, ok := key.(crypto.Signer); ok {
@@ -136,5 +147,6 @@ func (m *Manager) accountKey(ctx context.Context, email string) (crypto.Signer, 
 			}
 		}
 	}
+
 	return nil, fmt.Errorf("%s is damaged: restore it, or remove it to create a new account", name)
 }

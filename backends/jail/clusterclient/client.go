@@ -37,6 +37,7 @@ func New(c Context, path string, timeout time.Duration) *Client {
 	c.Servers = split(c.Servers)
 	client.use(c, timeout)
 	client.SetAlternatives(nil)
+
 	return client
 }
 
@@ -53,14 +54,18 @@ func (c *Client) SetAlternatives(servers []string) {
 			all = append(all, server)
 		}
 	}
+
 	c.servers.Store(&all)
 }
 
 // NewTransport returns a transport that gives up quickly on an unreachable or paused server.
 func NewTransport(config *tls.Config, timeout time.Duration) *http.Transport {
 	return &http.Transport{
-		DialContext: (&net.Dialer{Timeout: 2 * time.Second}).DialContext, TLSClientConfig: config,
-		TLSHandshakeTimeout: 3 * time.Second, ResponseHeaderTimeout: timeout, IdleConnTimeout: 30 * time.Second,
+		DialContext:           (&net.Dialer{Timeout: 2 * time.Second}).DialContext,
+		TLSClientConfig:       config,
+		TLSHandshakeTimeout:   3 * time.Second,
+		ResponseHeaderTimeout: timeout,
+		IdleConnTimeout:       30 * time.Second,
 	}
 }
 
@@ -76,14 +81,17 @@ func (c *Client) Renew(ctx context.Context, now time.Time) error {
 	if !next.Due(now) {
 		return nil
 	}
+
 	var grant clusterapi.Grant
 	if err := c.Call(ctx, clusterapi.Renew, "", nil, &grant); err != nil {
 		return err
 	}
+
 	next.Certificate = grant.Certificate
 	if err := next.Save(ctx, c.path); err != nil {
 		return err
 	}
+
 	c.Close()
 	c.use(next, c.transport.Load().ResponseHeaderTimeout)
 	return nil
@@ -95,35 +103,47 @@ func (c *Client) Do(ctx context.Context, method, path string, body any) (*http.R
 	var data []byte
 	if body != nil {
 		var err error
-		if data, err = json.Marshal(body); err != nil {
+		data, err = json.Marshal(body)
+		if err != nil {
 			return nil, err
 		}
 	}
+
 	var failures []string
-	servers, first := *c.servers.Load(), int(c.leader.Load())
+	servers := *c.servers.Load()
+	first := int(c.leader.Load())
+
 	for i := range servers {
 		at := (first + i) % len(servers)
 		req, err := http.NewRequestWithContext(ctx, method, "https://"+servers[at]+path, bytes.NewReader(data))
 		if err != nil {
 			return nil, err
 		}
+
 		res, err := c.transport.Load().RoundTrip(req)
 		if err == nil && res.StatusCode != http.StatusServiceUnavailable {
 			c.leader.Store(int64(at))
 			return res, nil
 		}
+
 		if err == nil {
 			err = ReadError(res)
 		}
+
 		failures = append(failures, servers[at]+": "+err.Error())
 	}
-	return nil, &report.ExitError{Code: report.ExitUnreachable, Err: errors.New("no control plane is available: " + strings.Join(failures, "; "))}
+
+	return nil, &report.ExitError{
+		Code: report.ExitUnreachable,
+		Err:  errors.New("no control plane is available: " + strings.Join(failures, "; ")),
+	}
 }
 
 // Call sends a request and decodes the response.
 func (c *Client) Call(ctx context.Context, pattern, name string, body, into any) error {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
+
 	method, path := jailapi.Endpoint(pattern, name)
 	res, err := c.Do(ctx, method, path, body)
 	if err != nil {
@@ -132,6 +152,7 @@ func (c *Client) Call(ctx context.Context, pattern, name string, body, into any)
 	if res.StatusCode >= http.StatusMultipleChoices {
 		return ReadError(res)
 	}
+
 	defer res.Body.Close() //nolint:errcheck // read-only
 
 	data, err := io.ReadAll(res.Body)
@@ -147,5 +168,6 @@ func ReadError(res *http.Response) error {
 	var body jailapi.Error
 	_ = json.NewDecoder(io.LimitReader(res.Body, 64<<10)).Decode(&body) // the status is enough
 	_ = res.Body.Close()
+
 	return errors.New(cmp.Or(body.Error, res.Status))
 }

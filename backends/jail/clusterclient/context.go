@@ -133,6 +133,7 @@ func fetchCA(ctx context.Context, servers []string, fingerprint string) (ca []by
 
 func redeem(ctx context.Context, joining Context, secret string) (grant clusterapi.Grant, err error) {
 	joining.Certificate = nil // it may have expired
+
 	client := New(joining, "", jailapi.ResponseTimeout)
 	defer client.Close()
 
@@ -148,4 +149,6 @@ func redeem(ctx context.Context, joining Context, secret string) (grant clustera
 }
 
 // split also separates the addresses within one element, which commas divide.
-func split(servers []string) []string { return strings.Split(strings.Join(servers, ","), ",") }
+func split(servers []string) []string {
+	return strings.Split(strings.Join(servers, ","), ",")
+}

@@ -59,7 +59,9 @@ func (a access) allows(r *request) bool {
 func (s *server) handler() http.Handler {
 	mux := http.NewServeMux()
 	for pattern, route := range s.routes() {
-		mux.HandleFunc(pattern, func(w http.ResponseWriter, req *http.Request) { s.serveRoute(route, w, req) })
+		mux.HandleFunc(pattern, func(w http.ResponseWriter, req *http.Request) {
+			s.serveRoute(route, w, req)
+		})
 	}
 
 	return mux
@@ -77,7 +79,8 @@ func (s *server) serveRoute(route route, w http.ResponseWriter, req *http.Reques
 		status:  http.StatusOK,
 	}
 
-	if err := s.authorize(r, route.access); err != nil {
+	err := s.authorize(r, route.access)
+	if err != nil {
 		r.respond(nil, err)
 	} else {
 		r.respond(route.handle(r))
@@ -149,6 +152,7 @@ func (s *server) join(r *request) (any, error) {
 
 	var grant clusterapi.Grant
 	var role string
+
 	err := r.do(func(c *cluster.Cluster) (err error) {
 		role, grant.Subnet, err = c.Join(join, s.env.Now())
 
@@ -196,6 +200,7 @@ func (s *server) heartbeat(r *request) (any, error) {
 	}
 
 	r.w.Header().Set("Content-Type", jailapi.JSON)
+
 	for _, part := range response.JSON() {
 		_, _ = r.w.Write(part) // the node repeats its request
 	}

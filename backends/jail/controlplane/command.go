@@ -68,7 +68,8 @@ func defaultSettings() settings {
 // Commands returns the subcommands that open the store.
 func Commands() []plugin.Command {
 	return []plugin.Command{{
-		Name: "controlplane", Summary: "run the cluster control plane",
+		Name:    "controlplane",
+		Summary: "run the cluster control plane",
 		Long: `Schedule jails and services across hosts.
 
 The first start creates a certificate authority and an operator context, and
@@ -76,9 +77,14 @@ prints the command with which a host joins. For the Kubernetes controller, see
 keel controlplane --backend kubernetes --help.`,
 		Example:  "  keel controlplane --advertise-addr 192.0.2.10:7620",
 		Settings: func() any { return new(defaultSettings()) },
-		Run:      func(ctx context.Context, env plugin.Env, s any) error { return run(ctx, env, *s.(*settings)) },
+		Run: func(ctx context.Context, env plugin.Env, s any) error {
+			return run(ctx, env, *s.(*settings))
+		},
 	}, {
-		Name: "cluster restore", Formerly: "snapshot", Args: "FILE", Summary: "restore a backup of the control plane into an empty store",
+		Name:     "cluster restore",
+		Formerly: "snapshot",
+		Args:     "FILE",
+		Summary:  "restore a backup of the control plane into an empty store",
 		Long:     "Restore a file from keel cluster backup into an empty store. Without flags, this is the\nstore that the settings file or the environment selects for keel controlplane.",
 		Example:  "  keel cluster restore cluster.backup --state-dir /var/db/keel-restored",
 		Settings: func() any { return &restoreSettings{defaultSettings().storeSettings} },
@@ -191,10 +197,12 @@ func makeDir(path string) error {
 	if err != nil {
 		return err
 	}
+
 	root, err := host.OpenTree("/")
 	if err != nil {
 		return err
 	}
+
 	_, err = root.Own().Mkdir(path, 0o700)
 	return errors.Join(err, root.Close())
 }

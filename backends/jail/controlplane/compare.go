@@ -42,6 +42,7 @@ func compare(doc, stored any, exists bool, converged jailapi.Field, conflict err
 	}
 
 	addFields(&comparison, nil, declared, observed)
+
 	if !reflect.DeepEqual(declared, observed) {
 		comparison.Steps = []jailapi.Step{{Text: "store the document", Result: report.Changed}}
 	}

@@ -24,6 +24,7 @@ func (s *server) callNode(r *request, name, pattern, object string) (*http.Respo
 	var node clusterapi.Node
 	var err error
 	r.peek(func(c *cluster.Cluster) { node, err = c.Nodes().Get(name) })
+
 	if err != nil {
 		return nil, err
 	}
@@ -42,6 +43,7 @@ func (s *server) callNode(r *request, name, pattern, object string) (*http.Respo
 	if err != nil {
 		return nil, err
 	}
+
 	req.Close = true
 	req.Header.Set("Accept", jailapi.JSON)
 
@@ -89,6 +91,7 @@ func (s *server) logs(r *request) (_ any, err error) {
 	if r.node == "" {
 		var status jailapi.JailStatus
 		r.peek(func(c *cluster.Cluster) { status, err = c.Jails().Get(r.name) })
+
 		if err != nil {
 			return nil, err
 		}

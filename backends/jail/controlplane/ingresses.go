@@ -67,5 +67,6 @@ func withoutPEM(doc apijail.Ingress) apijail.Ingress {
 			*field = "sha256:" + pki.Fingerprint([]byte(*field))[:16]
 		}
 	}
+
 	return doc
 }

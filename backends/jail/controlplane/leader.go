@@ -28,6 +28,7 @@ func (s *server) campaign(ctx context.Context, db store.Store) error {
 		s.health.Heartbeat(s.env.Now(), math.MaxInt64) // a standby may wait forever
 
 		err := db.Lead(ctx, s.lead)
+
 		if ctx.Err() != nil {
 			break
 		}
@@ -51,6 +52,7 @@ func (s *server) lead(ctx context.Context, stored map[string][]byte, commit stor
 	}
 
 	t := &term{cluster: loaded, commit: commit, records: stored, wake: wait.NewSignal()}
+
 	t.ctx, t.cancel = context.WithCancelCause(ctx)
 	defer t.cancel(nil)
 
@@ -100,6 +102,7 @@ func (s *server) load(stored map[string][]byte) (*cluster.Cluster, error) {
 func (s *server) schedule(t *term) error {
 	// Counting ticks means that a pause of this process does not make nodes look dead.
 	interval := min(s.config.Timing.Interval/4, time.Second)
+
 	ticker := time.NewTicker(interval)
 	defer ticker.Stop()
 
@@ -134,12 +137,14 @@ func (s *server) bootstrap(t *term) error {
 	var hasNodes bool
 	revision := t.peek(func(c *cluster.Cluster) {
 		hasNodes = len(c.Nodes().Count()) > 0
+
 		c.Identities().Set(clusterapi.Identity{
 			Name: name,
 			Role: clusterapi.RoleOperator,
 			Key:  pki.Fingerprint(credentials.PublicKey()),
 		})
 	})
+
 	if err := t.flush(revision); err != nil {
 		return err
 	}
@@ -148,6 +153,7 @@ func (s *server) bootstrap(t *term) error {
 	if err := operator.Save(t.ctx, path); err != nil {
 		return err
 	}
+
 	_, _ = fmt.Fprintf(s.env.Out, "To manage the cluster:\n  export KEEL_CONTEXT=%s\n", path)
 
 	if hasNodes {
@@ -158,6 +164,7 @@ func (s *server) bootstrap(t *term) error {
 	if err != nil {
 		return err
 	}
+
 	_, _ = fmt.Fprintf(s.env.Out, "To add one host within an hour:\n  keel jail-agent --join %s --token %s\n",
 		strings.Join(s.settings.Advertise, ","), token)
 

@@ -31,6 +31,7 @@ func (s *server) registry() *prometheus.Registry {
 
 		var nodesByStatus map[string]int
 		var ready, notReady int
+
 		current.peek(func(c *cluster.Cluster) {
 			nodesByStatus = c.Nodes().Count()
 			ready, notReady = c.Jails().Count()
@@ -39,6 +40,7 @@ func (s *server) registry() *prometheus.Registry {
 		gauge(leader, 1)
 		gauge(jails, ready, "true")
 		gauge(jails, notReady, "false")
+
 		for _, status := range []string{clusterapi.Alive, clusterapi.Dead, clusterapi.Unknown, clusterapi.Held} {
 			gauge(nodes, nodesByStatus[status], status)
 		}

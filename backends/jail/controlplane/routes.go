@@ -88,14 +88,18 @@ func (s *server) routes() map[string]route {
 	// With a node, these are answered by that node.
 	forwarded := []string{jailapi.GetJails, jailapi.GetJail, jailapi.GetVolumes, jailapi.GetVolume, jailapi.GetImages}
 	for _, pattern := range forwarded {
-		routes[onNode(pattern)] = route{readers, func(r *request) (any, error) { return nil, s.forward(r, pattern) }}
+		routes[onNode(pattern)] = route{readers, func(r *request) (any, error) {
+			return nil, s.forward(r, pattern)
+		}}
 	}
 
 	return routes
 }
 
 // onNode turns "GET /jails" into "GET /nodes/{node}/jails".
-func onNode(pattern string) string { return strings.Replace(pattern, " ", " /nodes/{node}", 1) }
+func onNode(pattern string) string {
+	return strings.Replace(pattern, " ", " /nodes/{node}", 1)
+}
 
 func noSuchEndpoint(*request) (any, error) {
 	return nil, reject.NotFound.Errorf(

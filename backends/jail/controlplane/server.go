@@ -101,7 +101,9 @@ func reachableAddress(listener net.Listener) string {
 	return net.JoinHostPort(name, port)
 }
 
-func (s *server) contextFile() string { return filepath.Join(s.settings.StateDir, "operator.json") }
+func (s *server) contextFile() string {
+	return filepath.Join(s.settings.StateDir, "operator.json")
+}
 
 // loadCA creates the CA on the first start. An operator context shows that there was an earlier one.
 func (s *server) loadCA(ctx context.Context, db store.Store) error {
@@ -163,6 +165,7 @@ func (s *server) credentials() pki.Credentials {
 	if err != nil {
 		s.env.Log.Error("cannot issue the server certificate", "err", err)
 	}
+
 	s.serving.Store(&issued)
 
 	return issued

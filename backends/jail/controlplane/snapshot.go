@@ -35,9 +35,11 @@ func (t *term) snapshot() ([]byte, error) {
 
 	content := snapshotContent{Records: map[string]json.RawMessage{}}
 	t.commitMu.Lock()
+
 	for key, data := range t.records {
 		content.Records[key] = data
 	}
+
 	t.commitMu.Unlock()
 
 	data, err := snapshotFormat().Encode(content)
@@ -50,6 +52,7 @@ func (t *term) snapshot() ([]byte, error) {
 	if _, err := zip.Write(data); err != nil {
 		return nil, err
 	}
+
 	if err := zip.Close(); err != nil {
 		return nil, err
 	}

@@ -86,6 +86,7 @@ func (t *term) flush(revision uint64) error {
 	if err == nil {
 		err = t.commit(t.ctx, writes)
 	}
+
 	if err != nil {
 		t.cancel(err)
 		return reject.Unavailable.Errorf("%v: the change may not have been stored", err)
@@ -98,6 +99,7 @@ func (t *term) flush(revision uint64) error {
 			t.records[write.Key] = write.Value
 		}
 	}
+
 	t.durable.Store(revision)
 
 	return nil

@@ -78,6 +78,7 @@ func (s *server) putJail(r *request) (any, error) {
 
 		return err
 	})
+
 	r.status = http.StatusAccepted
 
 	return applied, err
@@ -88,11 +89,13 @@ func (s *server) putJail(r *request) (any, error) {
 func (s *server) imageOfJail(r *request, doc *apijail.Jail) (image clusterapi.Image, err error) {
 	var stored apijail.Jail
 	var status jailapi.JailStatus
+
 	r.peek(func(c *cluster.Cluster) {
 		stored, image = c.Jails().Stored(r.name)
 		status, _ = c.Jails().Get(r.name) // a new jail has no node
 		err = c.Jails().Check(doc, r.node, r.recreate())
 	})
+
 	if err != nil {
 		return image, err
 	}
@@ -157,7 +160,9 @@ func diffJail(r *request) (any, error) {
 // jailConverged is true for a jail that is ready, and for a job that has succeeded.
 func jailConverged(status jailapi.JailStatus) jailapi.Field {
 	if status.Phase == jailapi.Unknown {
-		return jailapi.Field{Unknown: cmp.Or(status.Message, status.LastError, "the node has not observed the jail yet")}
+		return jailapi.Field{
+			Unknown: cmp.Or(status.Message, status.LastError, "the node has not observed the jail yet"),
+		}
 	}
 
 	exit := status.LastExit

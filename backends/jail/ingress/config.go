@@ -16,9 +16,11 @@ var configTemplate string
 
 // A site is a valid Ingress with its certificate and the addresses of its backends.
 type site struct {
-	Name            string
-	Hosts, Unserved []string // those that the certificate covers, and the others
-	Routes          []route
+	Name string
+	// those that the certificate covers, and the others
+	Hosts    []string
+	Unserved []string
+	Routes   []route
 	// File is named after its content, so a new certificate changes the configuration, and never
 	// touches the file of the running one.
 	File string
@@ -26,8 +28,9 @@ type site struct {
 }
 
 type route struct {
-	Prefix, Service string
-	VIP             netip.AddrPort // zero if the service is missing
+	Prefix  string
+	Service string
+	VIP     netip.AddrPort // zero if the service is missing
 }
 
 // newSite returns a site without routes. pair may be nil.
@@ -40,9 +43,12 @@ func newSite(name string, hosts []string, pair *acme.Pair) site {
 			s.Unserved = append(s.Unserved, host)
 		}
 	}
+
 	if len(s.Hosts) > 0 {
-		s.File, s.pair = pairFile(name, pair), pair
+		s.File = pairFile(name, pair)
+		s.pair = pair
 	}
+
 	return s
 }
 
@@ -61,12 +67,20 @@ func render(sites []site, workers int64) (text []byte, version string) {
 			}
 		}
 	}
+
 	var out bytes.Buffer
-	if err := template.Must(template.New("").Parse(configTemplate)).Execute(&out, map[string]any{
-		"Sites": sites, "Upstreams": upstreams, "Workers": workers, "Dir": mountPath, "VersionPort": versionPort, "Version": placeholder,
-	}); err != nil {
+	err := template.Must(template.New("").Parse(configTemplate)).Execute(&out, map[string]any{
+		"Sites":       sites,
+		"Upstreams":   upstreams,
+		"Workers":     workers,
+		"Dir":         mountPath,
+		"VersionPort": versionPort,
+		"Version":     placeholder,
+	})
+	if err != nil {
 		panic(err) // the template and the types are fixed
 	}
+
 	version = pki.Fingerprint(out.Bytes())
 	return bytes.Replace(out.Bytes(), []byte(placeholder), []byte(version), 1), version
 }

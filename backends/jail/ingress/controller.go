@@ -58,9 +58,18 @@ const (
 // New does no I/O. Jail must be valid.
 func New(o Options) *Controller {
 	percent, _ := o.Jail.Spec.Resources.CPU.Percent()
-	c := &Controller{options: o, wake: wait.NewSignal(), nginx: nginx{
-		server: &jailServer{Options: o}, files: files{o.Files}, workers: (percent + 99) / 100, log: o.Log, rejected: map[string]error{},
-	}}
+	c := &Controller{
+		options: o,
+		wake:    wait.NewSignal(),
+		nginx: nginx{
+			server:   &jailServer{Options: o},
+			files:    files{o.Files},
+			workers:  (percent + 99) / 100,
+			log:      o.Log,
+			rejected: map[string]error{},
+		},
+	}
+
 	c.report.Store(&clusterapi.IngressReport{ACME: o.Certificates.Provider != nil})
 	return c
 }
@@ -71,6 +80,7 @@ func (c *Controller) Update(a *clusterapi.Assignments, network clusterapi.Networ
 	if a == nil || !network.ClusterCIDR.IsValid() {
 		return
 	}
+
 	c.desired.Store(&desired{a, network.Services})
 	c.wake.Notify()
 }
@@ -81,14 +91,19 @@ func (c *Controller) Report() clusterapi.IngressReport { return *c.report.Load()
 // Run works until ctx is done, and calls changed whenever the Report changes. nginx keeps running.
 func (c *Controller) Run(ctx context.Context, changed func()) {
 	defer c.options.Certificates.Wait()
+
 	for ctx.Err() == nil {
-		interval, before := syncInterval, c.Report()
+		interval := syncInterval
+		before := c.Report()
+
 		if d := c.desired.Load(); d != nil && c.sync(ctx, d) {
 			interval = waitInterval
 		}
+
 		if !reflect.DeepEqual(before.States, c.Report().States) {
 			changed()
 		}
+
 		select {
 		case <-ctx.Done():
 		case <-c.wake:
@@ -125,6 +140,7 @@ func (c *Controller) publish(want *desired, states map[string]clusterapi.Ingress
 	if err == nil {
 		next.Synced = want.Position
 	}
+
 	for _, name := range owners {
 		if _, assigned := states[name]; !assigned {
 			states[name] = clusterapi.IngressState{}
@@ -159,7 +175,8 @@ func (c *Controller) publish(want *desired, states map[string]clusterapi.Ingress
 func blocked(state clusterapi.IngressState, cause error) clusterapi.IngressState {
 	state.Ready = false
 
-	if _, waiting := errors.AsType[waitError](cause); waiting {
+	_, waiting := errors.AsType[waitError](cause)
+	if waiting {
 		state.Message = cause.Error()
 	} else {
 		state.LastError = report.OneLine(cause)
@@ -249,12 +266,15 @@ func (c *Controller) certificate(doc *apijail.Ingress, cert acme.Status) acme.St
 		cert.Current = true
 		cert.Pair, err = acme.ParsePair([]byte(tls.Certificate + "\n" + tls.Key + "\n"))
 	}
+
 	if cert.Pair != nil {
 		err = c.nginx.rejected[pairFile(doc.Metadata.Name, cert.Pair)]
 	}
+
 	if err != nil {
 		return acme.Status{LastError: err.Error()}
 	}
+
 	return cert
 }
 
@@ -277,6 +297,7 @@ func resolve(declared []apijail.Route, services map[string]clusterapi.Endpoints)
 		if first == nil {
 			first = problem
 		}
+
 		routes = append(routes, resolved)
 	}
 
@@ -287,16 +308,23 @@ func resolve(declared []apijail.Route, services map[string]clusterapi.Endpoints)
 func describe(s site, cert acme.Status, problem error, now time.Time) (state clusterapi.IngressState) {
 	if s.pair != nil {
 		leaf := s.pair.Leaf
-		if state.Expires = leaf.NotAfter; now.After(leaf.NotAfter) || now.Before(leaf.NotBefore) {
-			problem = fmt.Errorf("the certificate is only valid from %s to %s", leaf.NotBefore.Format(time.RFC3339), leaf.NotAfter.Format(time.RFC3339))
+		state.Expires = leaf.NotAfter
+
+		if now.After(leaf.NotAfter) || now.Before(leaf.NotBefore) {
+			problem = fmt.Errorf("the certificate is only valid from %s to %s",
+				leaf.NotBefore.Format(time.RFC3339), leaf.NotAfter.Format(time.RFC3339))
 		}
 	}
-	if state.Ready = cert.Current && problem == nil; !cert.Current {
+
+	state.Ready = cert.Current && problem == nil
+
+	if !cert.Current {
 		state.Message = "waiting for a certificate"
 	}
 	if cert.LastError != "" {
 		problem = errors.Join(problem, errors.New(cert.LastError))
 	}
+
 	state.LastError = report.OneLine(problem)
 	return state
 }

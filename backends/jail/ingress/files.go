@@ -12,7 +12,10 @@ import (
 )
 
 // The files besides the certificates, which are named INGRESS.DIGEST.pem.
-const configFile, candidateFile = "nginx.conf", "candidate.conf"
+const (
+	configFile    = "nginx.conf"
+	candidateFile = "candidate.conf"
+)
 
 const maxFile = 64 << 20
 
@@ -30,6 +33,7 @@ func (f files) config() ([]byte, error) {
 	if host.IsMissing(err) {
 		return nil, nil
 	}
+
 	return text, err
 }
 
@@ -42,6 +46,7 @@ func (f files) pairs() (map[string]string, error) {
 			owners[file] = owner
 		}
 	}
+
 	return owners, err
 }
 
@@ -50,15 +55,18 @@ func (f files) installed() (map[string]*acme.Pair, error) {
 	text, configErr := f.config()
 	owners, err := f.pairs()
 	found := map[string]*acme.Pair{}
+
 	for file, owner := range owners {
 		if bytes.Contains(text, []byte("/"+file+";")) {
 			data, err := f.Read(file, maxFile)
 			if err != nil {
 				return nil, err
 			}
+
 			found[owner], _ = acme.ParsePair(data) // a damaged one is of no use
 		}
 	}
+
 	return found, errors.Join(configErr, err)
 }
 
@@ -70,5 +78,6 @@ func (f files) prune(sites []site) error {
 			_, err = f.Remove(file)
 		}
 	}
+
 	return err
 }

@@ -30,15 +30,27 @@ const (
 // JailSpec returns the nginx jail for an operating system. It mounts dir, which has the
 // configuration and the certificates. An empty image means the system's default.
 func JailSpec(os, image, dir string, resources apijail.Resources) *apijail.Jail {
-	program, defaultImage := "/usr/sbin/nginx", "docker.io/library/nginx:1.28"
+	program := "/usr/sbin/nginx"
+	defaultImage := "docker.io/library/nginx:1.28"
 	if os == "freebsd" {
-		program, defaultImage = "/usr/local/sbin/nginx", "base/keel-ingress"
+		program = "/usr/local/sbin/nginx"
+		defaultImage = "base/keel-ingress"
 	}
-	return &apijail.Jail{APIVersion: apijail.APIVersion, Kind: apijail.Kind, Metadata: apijail.Metadata{Name: apijail.IngressJail}, Spec: apijail.Spec{
-		Image: cmp.Or(image, defaultImage), Command: nginxCommand(program, configFile), User: "0",
-		Ports: apijail.IngressPorts(), Resources: resources, RestartPolicy: apijail.Always,
-		Volumes: []apijail.Volume{{Name: "config", MountPath: mountPath, HostPath: dir, ReadOnly: true}},
-	}}
+
+	return &apijail.Jail{
+		APIVersion: apijail.APIVersion,
+		Kind:       apijail.Kind,
+		Metadata:   apijail.Metadata{Name: apijail.IngressJail},
+		Spec: apijail.Spec{
+			Image:         cmp.Or(image, defaultImage),
+			Command:       nginxCommand(program, configFile),
+			User:          "0",
+			Ports:         apijail.IngressPorts(),
+			Resources:     resources,
+			RestartPolicy: apijail.Always,
+			Volumes:       []apijail.Volume{{Name: "config", MountPath: mountPath, HostPath: dir, ReadOnly: true}},
+		},
+	}
 }
 
 func nginxCommand(program, file string, args ...string) []string {
@@ -75,11 +87,13 @@ func (j *jailServer) status() jailapi.JailStatus {
 			return s
 		}
 	}
+
 	return jailapi.JailStatus{}
 }
 
 func (j *jailServer) apply(ctx context.Context) error {
 	old := j.status().Record
+
 	// An attempt may query a registry that limits requests.
 	backoff := drift.Backoff{Min: time.Second, Max: time.Minute}
 	upToDate := j.applied && old.Spec != nil
@@ -105,7 +119,9 @@ func (j *jailServer) remove(ctx context.Context) error {
 	return err
 }
 
-func (j *jailServer) test(ctx context.Context) error { return j.run(ctx, candidateFile, "-t") }
+func (j *jailServer) test(ctx context.Context) error {
+	return j.run(ctx, candidateFile, "-t")
+}
 
 func (j *jailServer) reload(ctx context.Context) error {
 	return j.run(ctx, configFile, "-s", "reload")
@@ -114,15 +130,22 @@ func (j *jailServer) reload(ctx context.Context) error {
 func (j *jailServer) run(ctx context.Context, file string, args ...string) error {
 	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
 	defer cancel()
+
 	var stderr tail
 	cmd := driver.Command{Argv: nginxCommand(j.Jail.Spec.Command[0], file, args...)}
-	status, err := j.Jails.Exec(ctx, jail.HostName(apijail.IngressJail), cmd, command.Streams{Out: io.Discard, Err: &stderr})
+
+	status, err := j.Jails.Exec(ctx, jail.HostName(apijail.IngressJail), cmd, command.Streams{
+		Out: io.Discard,
+		Err: &stderr,
+	})
 	if err != nil || status == 0 {
 		return err
 	}
+
 	if m := regexp.MustCompile(`\[emerg\] (?:\d+#\d+: )?(.*)`).FindSubmatch(stderr); m != nil {
 		return fmt.Errorf("%w: %s", errRejected, m[1])
 	}
+
 	return fmt.Errorf("nginx %s exited with status %d: %s", strings.Join(args, " "), status, stderr)
 }
 
@@ -133,21 +156,30 @@ func (t *tail) Write(p []byte) (int, error) {
 	const limit = 1 << 10
 	all := append(*t, p...)
 	*t = all[max(0, len(all)-limit):]
+
 	return len(p), nil
 }
 
 func (j *jailServer) version(ctx context.Context) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, versionTimeout)
 	defer cancel()
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+net.JoinHostPort(j.status().Address, versionPort), nil)
+
+	req, err := http.NewRequestWithContext(
+		ctx,
+		http.MethodGet,
+		"http://"+net.JoinHostPort(j.status().Address, versionPort),
+		nil,
+	)
 	if err != nil {
 		return "", err
 	}
+
 	res, err := (&http.Transport{DisableKeepAlives: true}).RoundTrip(req)
 	if err != nil {
 		return "", err
 	}
 	defer res.Body.Close() //nolint:errcheck // read-only
+
 	body, err := io.ReadAll(io.LimitReader(res.Body, 128))
 	return string(body), err
 }

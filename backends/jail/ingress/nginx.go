@@ -36,6 +36,7 @@ func (n *nginx) serve(ctx context.Context, sites []site) error {
 	if len(sites) == 0 {
 		return n.shutDown(ctx)
 	}
+
 	if err := n.prepareStart(ctx, sites); err != nil {
 		return err
 	}
@@ -80,9 +81,11 @@ func (n *nginx) shutDown(ctx context.Context) error {
 
 		return waitError("stopping nginx")
 	}
+
 	if _, err := n.files.Remove(configFile); err != nil {
 		return err
 	}
+
 	return n.files.prune(nil)
 }
 
@@ -121,6 +124,7 @@ func (n *nginx) prepareStart(ctx context.Context, sites []site) error {
 	if err := n.files.write(ctx, configFile, text); err != nil {
 		return err
 	}
+
 	return n.files.prune(sites)
 }
 
@@ -129,6 +133,7 @@ func (n *nginx) configure(ctx context.Context, sites []site) error {
 	if err != nil {
 		return waitError("waiting for nginx to respond: " + err.Error())
 	}
+
 	for _, s := range sites {
 		if s.pair != nil {
 			if err := n.files.write(ctx, s.File, s.pair.PEM); err != nil {
@@ -136,21 +141,26 @@ func (n *nginx) configure(ctx context.Context, sites []site) error {
 			}
 		}
 	}
+
 	text, version := render(sites, n.workers)
 	if running != version {
 		if err := n.test(ctx, sites); err != nil {
 			return n.isolate(ctx, sites, err)
 		}
 	}
+
 	if err := n.files.write(ctx, configFile, text); err != nil {
 		return err
 	}
+
 	if running != version {
 		if err := n.reload(ctx, version); err != nil {
 			return err
 		}
+
 		n.log.Info("reloaded nginx", "ingresses", len(sites))
 	}
+
 	return n.files.prune(sites)
 }
 
@@ -159,6 +169,7 @@ func (n *nginx) test(ctx context.Context, sites []site) error {
 	if err := n.files.write(ctx, candidateFile, text); err != nil {
 		return err
 	}
+
 	return n.server.test(ctx)
 }
 
@@ -172,14 +183,18 @@ func (n *nginx) isolate(ctx context.Context, sites []site, cause error) error {
 	if err != nil || !errors.Is(cause, errRejected) || n.test(ctx, nil) != nil {
 		return cause
 	}
+
 	for _, s := range sites {
 		if s.pair == nil || bytes.Contains(current, []byte("/"+s.File+";")) {
 			continue
 		}
+
 		if err := n.test(ctx, []site{s}); errors.Is(err, errRejected) {
-			n.rejected[s.File], cause = err, errIsolated
+			n.rejected[s.File] = err
+			cause = errIsolated
 		}
 	}
+
 	return cause
 }
 
@@ -190,6 +205,7 @@ func (n *nginx) reload(ctx context.Context, version string) error {
 	}
 
 	timeout := errors.New("nginx did not load its new configuration: see keel logs ingress on the node")
+
 	ctx, cancel := context.WithTimeoutCause(ctx, reloadTimeout, timeout)
 	defer cancel()
 
@@ -204,7 +220,8 @@ func (n *nginx) reload(ctx context.Context, version string) error {
 			return context.Cause(ctx)
 		}
 
-		if running, _ := n.server.version(ctx); running == version {
+		running, _ := n.server.version(ctx)
+		if running == version {
 			seen++
 		} else {
 			seen = 0

@@ -40,6 +40,7 @@ func (m *Member) sendHeartbeats(ctx context.Context) {
 		}
 
 		lastProblem = problem
+
 		if problem != "" {
 			m.Log.Warn("heartbeat failed; jails and services keep running", "err", problem)
 		} else {
@@ -68,9 +69,11 @@ func (m *Member) sendHeartbeat(ctx context.Context, talk *conversation) error {
 		Network:     served,
 		NetworkHash: current.Network.Hash,
 	}
+
 	if current.Assignments != nil {
 		beat.Assignments = current.Assignments.Position
 	}
+
 	talk.attach(&beat, observed)
 
 	var update clusterapi.Update
@@ -83,6 +86,7 @@ func (m *Member) sendHeartbeat(ctx context.Context, talk *conversation) error {
 	}
 
 	talk.interval = update.Interval
+
 	if update.NeedReport {
 		talk.acknowledged = nil
 		m.wakeHeartbeat.Notify()
@@ -132,11 +136,13 @@ func (m *Member) report(updateErr error) *clusterapi.Report {
 
 	problems := map[string]string{}
 	maps.Copy(problems, observed.Errors)
+
 	for name := range m.state.Network.Services {
 		if problem := m.serviceProblem(name); problem != "" {
 			problems["service/"+name] = problem
 		}
 	}
+
 	observed.Errors = problems
 
 	observed.Jails = map[string]clusterapi.JailState{}

@@ -26,7 +26,8 @@ func stateFormat() statefile.Format {
 func loadState(path, cluster string) (state, error) {
 	var saved state
 
-	switch err := stateFormat().LoadFile(path, &saved); {
+	err := stateFormat().LoadFile(path, &saved)
+	switch {
 	case statefile.IsCorrupt(err):
 		return state{}, fmt.Errorf("%w: remove it to fetch the state from the control plane", err)
 	case err != nil && !statefile.IsMissing(err):

@@ -34,9 +34,11 @@ func (m *Member) syncJails(ctx context.Context) {
 		err := m.takeInventory(ctx, &inventory)
 
 		m.mu.Lock()
+
 		if !reflect.DeepEqual(m.inventory, &inventory) {
 			m.wakeHeartbeat.Notify()
 		}
+
 		m.inventory = new(inventory)
 		m.inventoryErr = err
 		m.mu.Unlock()
@@ -90,7 +92,8 @@ func (m *Member) converge(ctx context.Context, assigned, applied map[string]clus
 	for _, status := range m.Manager.Status() {
 		existing[status.Name] = status.Record.Spec
 
-		if _, keep := assigned[status.Name]; keep || !m.Owns(status) || status.Record.Deleting {
+		_, keep := assigned[status.Name]
+		if keep || !m.Owns(status) || status.Record.Deleting {
 			continue
 		}
 
@@ -110,7 +113,8 @@ func (m *Member) converge(ctx context.Context, assigned, applied map[string]clus
 			continue
 		}
 
-		if err := m.apply(ctx, assignment, existing[name]); err != nil {
+		err := m.apply(ctx, assignment, existing[name])
+		if err != nil {
 			problems[name] = report.OneLine(err)
 		} else {
 			applied[name] = assignment
@@ -156,7 +160,9 @@ func (m *Member) configureNetwork(ctx context.Context, network clusterapi.Networ
 		Routes:   maps.Clone(network.Routes),
 		VIPs:     []netip.Addr{clusterapi.DNSAddress(network.ServiceCIDR)},
 	}
+
 	delete(want.Routes, m.Subnet)
+
 	for _, service := range network.Services {
 		want.VIPs = append(want.VIPs, service.VIP.Addr())
 	}
@@ -169,6 +175,7 @@ func (m *Member) configureNetwork(ctx context.Context, network clusterapi.Networ
 	if isNews(ctx, err, m.networkErr) {
 		m.Log.Error("cannot configure the cluster network", "err", err)
 	}
+
 	m.configured = network.Position
 	m.networkErr = err
 }
@@ -201,6 +208,7 @@ func (m *Member) updateProxy(ctx context.Context) {
 		Services: network.Services,
 		DNS:      netip.AddrPortFrom(clusterapi.DNSAddress(network.ServiceCIDR), dnsPort),
 	}
+
 	if runtime.GOOS == "freebsd" { // its routes cannot choose the source address that Linux nodes require
 		config.Gateway = apijail.Gateway(m.Subnet)
 	}
@@ -219,6 +227,7 @@ func (m *Member) updateProxy(ctx context.Context) {
 	if err == nil {
 		m.served = network.Position
 	}
+
 	m.serviceProblems = problems
 	m.proxyErr = err
 }

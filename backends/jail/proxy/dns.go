@@ -144,6 +144,7 @@ func (p *Proxy) resolve(ctx context.Context, network string, query *dns.Msg, ups
 // forward returns the response of an upstream server, or nil.
 func (p *Proxy) forward(ctx context.Context, network string, query *dns.Msg, upstream func() []string) *dns.Msg {
 	defer p.forwarding.Add(-1)
+
 	if p.forwarding.Add(1) > maxForwarded {
 		return nil
 	}

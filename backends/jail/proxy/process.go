@@ -62,6 +62,7 @@ func Run(ctx context.Context, socket, version string, listen func() (net.Listene
 		if errors.Is(err, net.ErrClosed) {
 			break
 		}
+
 		if err != nil {
 			_ = wait.Sleep(ctx, retryInterval) // the end of ctx closes the listener
 			continue
@@ -95,7 +96,8 @@ func (c *controlled) answer(ctx context.Context, control net.Listener, conn net.
 	}
 
 	var received request
-	switch err := json.NewDecoder(conn).Decode(&received); {
+	err := json.NewDecoder(conn).Decode(&received)
+	switch {
 	case err != nil:
 		// The unchanged digest tells the agent.
 	case received.Release:
@@ -164,10 +166,12 @@ type Process struct {
 func (p Process) Update(ctx context.Context, config Config) (Problems, error) {
 	res, err := call(ctx, p.Socket, request{})
 	if err != nil || res.Version != p.Version {
-		if res, err = p.start(ctx); err != nil {
+		res, err = p.start(ctx)
+		if err != nil {
 			return nil, fmt.Errorf("start the service proxy: %w", err)
 		}
 	}
+
 	if digest := config.digest(); res.Digest != digest || len(res.Problems) > 0 {
 		res, err = call(ctx, p.Socket, request{Config: &config})
 		if err != nil {
@@ -177,6 +181,7 @@ func (p Process) Update(ctx context.Context, config Config) (Problems, error) {
 			return nil, errors.New("the service proxy did not accept its configuration: restart the agent")
 		}
 	}
+
 	return res.Problems, nil
 }
 
@@ -204,4 +209,6 @@ func (p Process) start(ctx context.Context) (response, error) {
 }
 
 // Stop makes the process, if there is one, exit once its connections have finished.
-func (p Process) Stop(ctx context.Context) { _, _ = call(ctx, p.Socket, request{Release: true}) }
+func (p Process) Stop(ctx context.Context) {
+	_, _ = call(ctx, p.Socket, request{Release: true})
+}

@@ -60,12 +60,16 @@ const (
 func (p *Proxy) Update(ctx context.Context, config Config) (Problems, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	dnsErr := p.updateDNS(ctx, config.DNS)
-	next, problems := map[netip.AddrPort]*listener{}, Problems{}
+	next := map[netip.AddrPort]*listener{}
+	problems := Problems{}
+
 	for name, s := range config.Services {
 		if dnsErr != nil {
 			problems[name] = dnsErr.Error()
 		}
+
 		l, running := p.listeners[s.VIP]
 		if !running {
 			socket, err := p.listen(ctx, s.VIP)
@@ -73,19 +77,26 @@ func (p *Proxy) Update(ctx context.Context, config Config) (Problems, error) {
 				problems[name] = err.Error()
 				continue
 			}
+
 			l = &listener{TCPListener: socket, sockets: p.Sockets}
 		}
+
 		l.target.Store(&target{s.Replicas, config.Gateway})
-		if next[s.VIP] = l; !running {
+		next[s.VIP] = l
+
+		if !running {
 			p.relays.Go(func() { l.accept(context.WithoutCancel(ctx)) })
 		}
 	}
+
 	for vip, l := range p.listeners {
 		if next[vip] == nil {
 			_ = l.Close()
 		}
 	}
-	p.config, p.listeners = config, next
+
+	p.config = config
+	p.listeners = next
 	return problems, nil
 }
 
@@ -95,6 +106,7 @@ func (p *Proxy) Release(ctx context.Context) Config {
 	config := p.config
 	p.mu.RUnlock()
 	_, _ = p.Update(ctx, Config{})
+
 	return config
 }
 
@@ -102,9 +114,11 @@ func (p *Proxy) listen(ctx context.Context, address netip.AddrPort) (*net.TCPLis
 	if p.Sockets != nil {
 		return p.Sockets.Listen(address)
 	}
+
 	config := net.ListenConfig{KeepAlive: -1} // see keepAliveDelay
 	config.SetMultipathTCP(false)
 	l, err := config.Listen(ctx, "tcp4", address.String())
 	socket, _ := l.(*net.TCPListener)
+
 	return socket, err
 }

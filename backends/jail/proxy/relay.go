@@ -28,6 +28,7 @@ type buffer [8 << 10]byte
 // It returns when the last one is done.
 func (l *listener) accept(ctx context.Context) {
 	slots := make(chan struct{}, maxConnections)
+
 	workers := workerPool{jobs: make(chan func())}
 	defer workers.close()
 
@@ -36,12 +37,14 @@ func (l *listener) accept(ctx context.Context) {
 		if errors.Is(err, net.ErrClosed) {
 			return
 		}
+
 		if err != nil {
 			_ = wait.Sleep(ctx, retryInterval) // only closing the listener ends the loop
 			continue
 		}
 
 		slots <- struct{}{}
+
 		workers.run(func() {
 			l.relay(conn, turn)
 			_ = conn.Close()
@@ -70,6 +73,7 @@ func (w *workerPool) run(job func()) {
 	}
 
 	w.permanent++
+
 	w.running.Go(func() {
 		job()
 
@@ -108,6 +112,7 @@ func (l *listener) relay(client *net.TCPConn, turn int) {
 			_ = to.CloseWrite()
 		}
 	}
+
 	var download sync.WaitGroup
 	download.Go(func() { pipe(client, replica) })
 	pipe(replica, client)
@@ -117,22 +122,28 @@ func (l *listener) relay(client *net.TCPConn, turn int) {
 
 // connect returns a connection to the replica whose turn it is, or to one other, or nil.
 func (l *listener) connect(client *net.TCPConn, turn int) *net.TCPConn {
-	t, dialer := l.target.Load(), net.Dialer{Timeout: connectTimeout, KeepAlive: -1, FallbackDelay: -1}
+	t := l.target.Load()
+	dialer := net.Dialer{Timeout: connectTimeout, KeepAlive: -1, FallbackDelay: -1}
 	if t.gateway.Contains(client.RemoteAddr().(*net.TCPAddr).AddrPort().Addr().Unmap()) {
 		dialer.LocalAddr = &net.TCPAddr{IP: t.gateway.Addr().AsSlice()}
 	}
+
 	for attempt := range min(2, len(t.replicas)) {
 		var conn net.Conn
 		var err error
-		if replica := t.replica(turn, attempt > 0); l.sockets != nil {
+		replica := t.replica(turn, attempt > 0)
+
+		if l.sockets != nil {
 			conn, err = l.sockets.Dial(replica)
 		} else {
 			conn, err = dialer.Dial("tcp4", replica.String())
 		}
+
 		if err == nil {
 			return conn.(*net.TCPConn)
 		}
 	}
+
 	return nil
 }
 
@@ -142,12 +153,14 @@ func (t *target) replica(turn int, retry bool) netip.AddrPort {
 	if !retry {
 		return at(0)
 	}
+
 	node := netip.PrefixFrom(at(0).Addr(), clusterapi.SubnetBits)
 	for offset := range t.replicas {
 		if !node.Contains(at(offset).Addr()) {
 			return at(offset)
 		}
 	}
+
 	return at(1)
 }
 
@@ -159,16 +172,20 @@ func (l *listener) copy(to, from *net.TCPConn) error {
 		buf = new(buffer)
 	}
 	defer l.buffers.Put(buf)
+
 	for {
 		n, err := from.Read(buf[:])
 		if errors.Is(err, io.EOF) {
 			return nil
-		} else if err != nil {
+		}
+		if err != nil {
 			return err
 		}
+
 		if _, err := to.Write(buf[:n]); err != nil {
 			return err
 		}
+
 		if n == len(buf) {
 			_, err := io.Copy(to, from)
 			return err

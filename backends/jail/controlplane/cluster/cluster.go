@@ -86,6 +86,7 @@ func (c *Cluster) Volumes() Volumes { return Volumes{state: c.state} }
 // Tick advances the time, reads heartbeats, and makes one scheduling pass if anything has changed.
 func (c *Cluster) Tick(elapsed time.Duration) {
 	c.monitor.Observe(elapsed)
+
 	if c.monitor.Waiting() || !c.state.TakeChanged() {
 		return
 	}
@@ -97,6 +98,7 @@ func (c *Cluster) Tick(elapsed time.Duration) {
 		MinWithdrawal: 2 * c.timing.Interval,
 		MaxWithdrawal: 2 * c.timing.NodeTimeout,
 	})
+
 	carryOut(c.state, plan, now)
 
 	// The network comes first, because it skips the services that are settled.

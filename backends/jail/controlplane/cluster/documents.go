@@ -45,7 +45,8 @@ func owner(jail string) string {
 
 func checkBridge(name string) error {
 	if name != "" && name != apijail.DefaultBridge {
-		return reject.Invalid.Errorf("network.bridge: a cluster only routes %s: remove the field", apijail.DefaultBridge)
+		return reject.Invalid.Errorf("network.bridge: a cluster only routes %s: remove the field",
+			apijail.DefaultBridge)
 	}
 
 	return nil

@@ -43,7 +43,8 @@ func (i Ingresses) checkNode(name, node string) error {
 		return reject.Missing("node", node)
 	}
 
-	switch old := i.state.Ingresses[name]; {
+	old := i.state.Ingresses[name]
+	switch {
 	case old == nil, i.leavesDeadNode(old.Node, node):
 		return nil
 	case old.Deleting:
@@ -143,7 +144,9 @@ func (i Ingresses) Stored(name string) apijail.Ingress {
 }
 
 // List returns the status of all Ingresses by name.
-func (i Ingresses) List() []clusterapi.Ingress { return list(i.state.Ingresses, i.status) }
+func (i Ingresses) List() []clusterapi.Ingress {
+	return list(i.state.Ingresses, i.status)
+}
 
 // Get returns the status of the current generation of an Ingress.
 func (i Ingresses) Get(name string) (clusterapi.Ingress, error) {

@@ -30,7 +30,8 @@ func (j Jails) Check(document *apijail.Jail, node string, recreate bool) error {
 		return reject.Missing("node", node)
 	}
 
-	switch old := j.state.Jails[name]; {
+	old := j.state.Jails[name]
+	switch {
 	case old == nil || old.Node == "":
 		// No node has seen it, so anything may change.
 	case old.Deleting:
@@ -220,6 +221,7 @@ func observedStatus(cluster *state.State, jail *state.Jail) jailapi.JailStatus {
 	if cluster.Reached(node.Report.Synced, jail.Revision) {
 		status.LastError = cmp.Or(node.Report.Errors[jail.Name()], reported.Status.LastError)
 	}
+
 	status.Message = "waiting for node " + node.Name
 	status.Progressing = status.LastError == ""
 

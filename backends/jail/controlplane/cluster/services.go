@@ -23,11 +23,13 @@ func (s Services) Check(document *apijail.Service) error {
 	name := document.Metadata.Name
 
 	var err error
-	if old := s.state.Services[name]; old != nil {
+	old := s.state.Services[name]
+	if old != nil {
 		err = checkServiceUpdate(old, &document.Spec)
 	} else {
 		err = s.checkReplicaNames(name)
 	}
+
 	if err != nil {
 		return err
 	}
@@ -170,6 +172,7 @@ func (s Services) status(service *state.Service) clusterapi.Service {
 			status.Message = max(status.Message, "node "+node.Name+": "+problem)
 		}
 	}
+
 	status.Converged = status.Message == "" && s.state.Propagated(service)
 
 	return status

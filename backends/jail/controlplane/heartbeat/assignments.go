@@ -22,6 +22,7 @@ func (m *Monitor) Stage() (publish func()) {
 		}
 
 		member.staged = shared.position.Revision
+
 		deliveries[member.mailbox] = delivery{
 			accepted:    node.Accepted,
 			assignments: m.assignments(node),
@@ -60,6 +61,7 @@ func (m *Monitor) assignments(node *state.Node) *clusterapi.Assignments {
 		} else {
 			assignment.Withheld = jail.Needs.Unmet(node.Name)
 		}
+
 		all.Jails[name] = assignment
 	}
 
@@ -74,6 +76,7 @@ func (m *Monitor) assignments(node *state.Node) *clusterapi.Assignments {
 		} else {
 			assignment.Withheld = ingress.Needs.Unmet(node.Name)
 		}
+
 		all.Ingresses[name] = assignment
 	}
 
@@ -88,6 +91,7 @@ func (m *Monitor) documentForNode(jail *state.Jail) *apijail.Jail {
 
 	document := jail.Document
 	document.Spec.Image = jail.Image.Ref
+
 	if document.Spec.DNSConfig == nil {
 		document.Spec.DNSConfig = &apijail.DNSConfig{
 			Nameservers: []string{clusterapi.DNSAddress(m.state.ServiceCIDR).String()},

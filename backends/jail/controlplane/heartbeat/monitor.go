@@ -39,6 +39,7 @@ func NewMonitor(timing Timing, cluster *state.State, history state.History) *Mon
 		history:   history,
 		mailboxes: map[string]*mailbox{},
 	}
+
 	hub.view.Store(&view{position: cluster.Position()})
 
 	monitor := &Monitor{
@@ -96,6 +97,7 @@ func (m *Monitor) Observe(elapsed time.Duration) {
 	for _, member := range m.members {
 		silent := !member.reported
 		m.collect(member)
+
 		if silent && member.reported {
 			count.arrived++
 		}
@@ -104,6 +106,7 @@ func (m *Monitor) Observe(elapsed time.Duration) {
 		case clusterapi.Alive:
 			count.alive++
 			survey.OldestNetwork = min(survey.OldestNetwork, member.networkRevision(term))
+
 			if len(node.Report.Errors) > 0 {
 				survey.Troubled = append(survey.Troubled, node)
 			}
@@ -180,6 +183,7 @@ func (m *Monitor) collect(member *member) {
 	record := node.NodeRecord
 	record.Address = beat.Address
 	record.Capability = beat.Capability
+
 	if m.state.UpdateNode(node, record) {
 		m.network.routes.update(node)
 	}
@@ -188,6 +192,7 @@ func (m *Monitor) collect(member *member) {
 // readMailbox returns the last heartbeat, whether it is new, and the status that the node now has.
 func (m *Monitor) readMailbox(member *member) (beat clusterapi.Heartbeat, unread bool, status string) {
 	box := member.mailbox
+
 	box.mu.Lock()
 	defer box.mu.Unlock()
 

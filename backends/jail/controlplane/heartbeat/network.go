@@ -98,6 +98,7 @@ func (p *publisher) update(cluster *state.State) {
 		if !service.Settled {
 			refreshEndpoints(cluster, service, revision+1)
 		}
+
 		total.toggle(service.Published.Digest)
 	}
 

@@ -33,6 +33,7 @@ func NewRegistry(journal *state.Journal, records *state.Records) *Registry {
 		tokens:     map[string]state.TokenRecord{},
 		identities: map[string]clusterapi.Identity{},
 	}
+
 	maps.Copy(registry.tokens, records.Tokens)
 	maps.Copy(registry.identities, records.Identities)
 
@@ -133,6 +134,7 @@ func (r *Registry) CheckJoin(
 			"the name %s belongs to another %s: choose another name, or remove the node or revoke the user first",
 			request.Name, previous.Role)
 	}
+
 	if err != nil {
 		return clusterapi.Identity{}, err
 	}

@@ -96,6 +96,7 @@ func (r *Registry) deleteTokens(match func(hash string, token state.TokenRecord)
 			hashes = append(hashes, hash)
 		}
 	}
+
 	slices.Sort(hashes)
 
 	for _, hash := range hashes {

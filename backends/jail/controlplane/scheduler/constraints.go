@@ -140,6 +140,7 @@ func (r *rejections) admit(node *state.Node, reason string) bool {
 		if r.counts == nil {
 			r.counts = map[string]int{}
 		}
+
 		r.counts[reason]++
 
 		return false

@@ -61,11 +61,18 @@ func (d *draft) editNode(name string, edit func(*state.Node)) {
 
 // save plans the next generation of a jail. previous is nil for a new one.
 func (d *draft) save(action Action, previous, next *state.Jail) {
-	d.add(Step{Action: action, Name: next.Name(), Node: next.Node, Reason: next.Reason, Jail: next})
+	d.add(Step{
+		Action: action,
+		Name:   next.Name(),
+		Node:   next.Node,
+		Reason: next.Reason,
+		Jail:   next,
+	})
 
 	if previous != nil {
 		d.editNode(previous.Node, func(node *state.Node) { node.Unassign(previous) })
 	}
+
 	d.editNode(next.Node, func(node *state.Node) { node.Assign(next) })
 
 	for volume := range next.BoundVolumes {
@@ -85,7 +92,8 @@ func (d *draft) explain(jail *state.Jail, reason string) {
 // homes returns, for each existing volume of a jail, the nodes that have it.
 func (d *draft) homes(jail *state.Jail) (homes [][]string) {
 	for volume := range jail.BoundVolumes {
-		if node := d.volumes[volume]; node != "" {
+		node := d.volumes[volume]
+		if node != "" {
 			homes = append(homes, []string{node})
 		} else if nodes := d.cluster.Volumes.Nodes(volume); len(nodes) > 0 {
 			homes = append(homes, nodes)

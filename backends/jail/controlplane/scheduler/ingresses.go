@@ -7,7 +7,8 @@ import (
 
 func (d *draft) decideIngresses() {
 	for _, name := range state.SortedKeys(d.cluster.Ingresses) {
-		switch ingress := d.cluster.Ingresses[name]; {
+		ingress := d.cluster.Ingresses[name]
+		switch {
 		case ingress.Deleting:
 			d.removeIngress(ingress)
 		case ingress.Node == "":

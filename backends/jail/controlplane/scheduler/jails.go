@@ -15,6 +15,7 @@ func (d *draft) decideStandaloneJails() {
 			names = append(names, name)
 		}
 	}
+
 	slices.Sort(names)
 
 	for _, name := range names {
@@ -24,7 +25,8 @@ func (d *draft) decideStandaloneJails() {
 			continue
 		}
 
-		if node, rejected := d.pick(jail, nil); node != "" {
+		node, rejected := d.pick(jail, nil)
+		if node != "" {
 			d.move(jail, node)
 		} else {
 			d.explain(jail, rejected.String())

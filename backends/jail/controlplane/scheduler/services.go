@@ -124,7 +124,8 @@ func (d *serviceDraft) placeMissing(wanted int) {
 		case replica.Deleting:
 			// Its successor has to wait for the name.
 		case replica.Node == "", replica.Movable() && d.node(replica.Node).Status == clusterapi.Dead:
-			if node, reason := d.pickReplica(replica); node != "" {
+			node, reason := d.pickReplica(replica)
+			if node != "" {
 				d.setReplica(index, d.move(replica, node))
 			} else {
 				d.explain(replica, reason)
@@ -174,6 +175,7 @@ func (d *serviceDraft) withdraw(replica *state.Jail) (canStop bool) {
 	if withdrawn.Withdrawn == 0 {
 		withdrawn.Withdrawn = d.snapshot.Now
 	}
+
 	d.service.Replicas[replica.Index] = &withdrawn
 
 	waited := d.snapshot.Now - withdrawn.Withdrawn

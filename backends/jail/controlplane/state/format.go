@@ -93,7 +93,8 @@ func (s schema) add(records *Records, key string, data []byte) error {
 	case TokenPrefix:
 		return addTo(s, &records.Tokens, key, data)
 	default:
-		return fmt.Errorf("record %s was written by a newer Keel (this build does not know its kind): upgrade Keel", key)
+		return fmt.Errorf("record %s was written by a newer Keel (this build does not know its kind): upgrade Keel",
+			key)
 	}
 }
 
@@ -131,7 +132,8 @@ func (s schema) decode(key string, data []byte, into any) error {
 
 	lenient := statefile.Format{Version: s.version()}
 	if lenient.Decode(name, data, into) == nil {
-		return fmt.Errorf("%s was written by a newer Keel (it has a field that this build does not know): upgrade Keel", name)
+		return fmt.Errorf("%s was written by a newer Keel (it has a field that this build does not know): upgrade Keel",
+			name)
 	}
 
 	return fmt.Errorf("%w: %w", err, store.ErrCorrupt)
@@ -153,6 +155,7 @@ func (s schema) migrate(key string, data []byte) ([]byte, error) {
 	if err := json.Unmarshal(members[codec.VersionKey], &version); err != nil {
 		return nil, err
 	}
+
 	delete(members, codec.VersionKey)
 
 	for _, convert := range s[version-1:] {

@@ -41,6 +41,7 @@ func (s *State) indexIngress(record IngressRecord, revision uint64) *Ingress {
 		Needs:         s.requirements.ofIngress(record.Document.Spec),
 		Revision:      revision,
 	}
+
 	s.Ingresses[ingress.Name()] = ingress
 
 	if node := s.Nodes[ingress.Node]; node != nil {

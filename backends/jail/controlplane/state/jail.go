@@ -103,6 +103,7 @@ func (s *State) SaveJail(jail *Jail) {
 	if old := s.Jails[jail.Name()]; old != nil {
 		s.unindexJail(old)
 	}
+
 	s.indexJail(jail)
 }
 
@@ -131,7 +132,8 @@ func (s *State) indexJail(jail *Jail) {
 		s.Ranking.Update(node)
 	}
 
-	if service := s.Services[jail.Service]; service != nil {
+	service := s.Services[jail.Service]
+	if service != nil {
 		service.Replicas[jail.Index] = jail
 		service.Settled = false
 	} else {

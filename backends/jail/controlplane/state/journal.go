@@ -62,6 +62,7 @@ func BeginTerm(term string, ranges Ranges, records *Records) (*Journal, error) {
 		history:         meta.History,
 		firstGeneration: binary.BigEndian.Uint64(sum[:]) >> 12, // exact as a JSON number
 	}
+
 	journal.Put(MetaKey, meta)
 
 	return journal, nil

@@ -31,7 +31,9 @@ func (n *Node) Alive() bool { return n.Status == clusterapi.Alive }
 func (n *Node) Committed() clusterapi.Resources { return n.placed.Plus(n.unmanaged) }
 
 // Free returns the capacity that is not committed. It is negative if the node is overcommitted.
-func (n *Node) Free() clusterapi.Resources { return n.Report.Capacity.Minus(n.Committed()) }
+func (n *Node) Free() clusterapi.Resources {
+	return n.Report.Capacity.Minus(n.Committed())
+}
 
 // Clone returns a copy on which assignments can be tried out.
 func (n *Node) Clone() *Node {

@@ -36,6 +36,7 @@ func (s *State) FreeSubnet(node string, wanted netip.Prefix) (netip.Prefix, erro
 
 		return free && (!wanted.IsValid() || subnet == wanted)
 	})
+
 	if !found {
 		return netip.Prefix{}, reject.NoCapacity.Errorf(
 			"cluster-cidr %s has no free subnet for node %s: remove an unused node", s.ClusterCIDR, node)
@@ -60,6 +61,7 @@ func (s *State) FreeVIP(service string) (netip.Addr, error) {
 
 		return !used[address] && !broadcast
 	})
+
 	if !found {
 		return vip, reject.NoCapacity.Errorf("service-cidr %s has no free address: delete a service", pool)
 	}

@@ -25,6 +25,7 @@ func OpenBolt(path string) (Store, error) {
 		s.DB, err = bbolt.Open(path, 0o600, &bbolt.Options{Timeout: time.Second})
 		return err
 	})
+
 	switch {
 	case errors.Is(err, bolterrors.ErrTimeout):
 		return nil, fmt.Errorf("%s is locked: stop the control plane that uses it", path)
@@ -33,17 +34,20 @@ func OpenBolt(path string) (Store, error) {
 	case err != nil:
 		return nil, fmt.Errorf("open %s: %w", path, err)
 	}
+
 	return s, nil
 }
 
 // guard converts the panics and memory faults that a damaged file causes in bbolt.
 func guard(f func() error) (err error) {
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
+
 	defer func() {
 		if cause := recover(); cause != nil {
 			err = fmt.Errorf("%v: %w", cause, ErrCorrupt)
 		}
 	}()
+
 	return f()
 }
 
@@ -118,7 +122,9 @@ func (s boltStore) Lead(ctx context.Context, lead func(context.Context, map[stri
 
 func (s boltStore) commit(writes []Write) error {
 	// The transaction is atomic, and bbolt inserts sorted keys in linear time.
-	writes = slices.SortedStableFunc(slices.Values(writes), func(a, b Write) int { return cmp.Compare(a.Key, b.Key) })
+	writes = slices.SortedStableFunc(slices.Values(writes), func(a, b Write) int {
+		return cmp.Compare(a.Key, b.Key)
+	})
 
 	return s.update(func(records *bbolt.Bucket) error {
 		for _, write := range writes {

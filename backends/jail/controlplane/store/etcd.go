@@ -30,8 +30,13 @@ const (
 // OpenEtcd returns a store below a key prefix of an etcd cluster. It connects lazily.
 func OpenEtcd(endpoints []string, prefix string, config *tls.Config) (Store, error) {
 	client, err := clientv3.New(clientv3.Config{
-		Endpoints: endpoints, TLS: config, Logger: zap.NewNop(), DialKeepAliveTime: 10 * time.Second, DialKeepAliveTimeout: etcdTimeout,
+		Endpoints:            endpoints,
+		TLS:                  config,
+		Logger:               zap.NewNop(),
+		DialKeepAliveTime:    10 * time.Second,
+		DialKeepAliveTimeout: etcdTimeout,
 	})
+
 	return etcdStore{client: client, data: prefix + "/data/", election: prefix + "/leader"}, err
 }
 
@@ -44,6 +49,7 @@ func unavailable(err error) error {
 func (s etcdStore) Init(ctx context.Context, key string, value []byte) ([]byte, error) {
 	ctx, cancel := context.WithTimeout(ctx, etcdTimeout)
 	defer cancel()
+
 	var create []clientv3.Op
 	if value != nil {
 		create = append(create, clientv3.OpPut(s.data+key, string(seal(key, value))))
@@ -57,30 +63,39 @@ func (s etcdStore) Init(ctx context.Context, key string, value []byte) ([]byte, 
 	if res.Succeeded {
 		return value, nil
 	}
+
 	return unseal(key, res.Responses[0].GetResponseRange().Kvs[0].Value)
 }
 
 func (s etcdStore) Lead(ctx context.Context, f func(context.Context, map[string][]byte, Commit) error) error {
 	granting, stop := context.WithTimeout(ctx, etcdTimeout)
 	defer stop()
+
 	lease, err := s.client.Grant(granting, leaseSeconds)
 	if err != nil {
 		return unavailable(err)
 	}
+
 	session, err := concurrency.NewSession(s.client, concurrency.WithLease(lease.ID), concurrency.WithTTL(leaseSeconds))
 	if err != nil {
 		return unavailable(err)
 	}
 	defer session.Close() //nolint:errcheck // the lease expires anyway
+
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
+
 	go func() {
 		<-session.Done()
 		cancel(unavailable(errors.New("the election lease expired")))
 	}()
-	election, elected := concurrency.NewElection(session, s.election), make(chan error, 1)
+
+	election := concurrency.NewElection(session, s.election)
+	elected := make(chan error, 1)
+
 	// A cancelled campaign blocks until etcd is reachable or the client is closed.
 	go func() { elected <- election.Campaign(ctx, "") }()
+
 	select {
 	case <-ctx.Done():
 		return context.Cause(ctx)
@@ -89,17 +104,21 @@ func (s etcdStore) Lead(ctx context.Context, f func(context.Context, map[string]
 			return unavailable(err)
 		}
 	}
+
 	res, err := s.client.Get(ctx, s.data, clientv3.WithPrefix())
 	if err != nil {
 		return unavailable(err)
 	}
+
 	records := map[string][]byte{}
 	for _, kv := range res.Kvs {
 		key := strings.TrimPrefix(string(kv.Key), s.data)
-		if records[key], err = unseal(key, kv.Value); err != nil {
+		records[key], err = unseal(key, kv.Value)
+		if err != nil {
 			return err
 		}
 	}
+
 	return f(ctx, records, func(ctx context.Context, writes []Write) (err error) {
 		for len(writes) > 0 && err == nil {
 			writes, err = s.commitSome(ctx, election, writes)
@@ -122,6 +141,7 @@ func (s etcdStore) commitSome(ctx context.Context, election *concurrency.Electio
 		}
 
 		seen[write.Key] = true
+
 		if write.Value == nil {
 			ops = append(ops, clientv3.OpDelete(s.data+write.Key))
 		} else {
@@ -140,5 +160,6 @@ func (s etcdStore) commitSome(ctx context.Context, election *concurrency.Electio
 	if !res.Succeeded {
 		return nil, errors.New("this control plane is no longer the leader")
 	}
+
 	return writes[len(ops):], nil
 }
