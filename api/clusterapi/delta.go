@@ -58,10 +58,13 @@ func (n Network) Since(base *Network) *Network {
 	})
 
 	n.Services, n.Delta.Removed = diff(base.Services, n.Services, Endpoints.Equal)
-	for name, e := range n.Services {
-		old := base.Services[name].Replicas
-		e.Replicas, n.Delta.RemovedReplicas[name] = subtract(e.Replicas, old), subtract(old, e.Replicas)
-		n.Services[name] = e
+	for name, endpoints := range n.Services {
+		before := base.Services[name].Replicas
+		after := endpoints.Replicas
+
+		n.Delta.RemovedReplicas[name] = subtract(before, after)
+		endpoints.Replicas = subtract(after, before)
+		n.Services[name] = endpoints
 	}
 
 	return &n
@@ -69,18 +72,21 @@ func (n Network) Since(base *Network) *Network {
 
 // Merge is like [Report.Merge].
 func (n Network) Merge(base *Network) *Network {
-	if n.Delta != nil {
-		n.Routes = merge(base.Routes, n.Routes, n.Delta.RemovedRoutes)
-		services := merge(base.Services, nil, n.Delta.Removed)
-		for name, e := range n.Services {
-			e.Replicas = append(subtract(services[name].Replicas, n.Delta.RemovedReplicas[name]), e.Replicas...)
-			slices.SortFunc(e.Replicas, netip.AddrPort.Compare)
-			services[name] = e
-		}
-
-		n.Services = services
-		n.Delta = nil
+	if n.Delta == nil {
+		return &n
 	}
+
+	services := merge(base.Services, nil, n.Delta.Removed)
+	for name, endpoints := range n.Services {
+		kept := subtract(services[name].Replicas, n.Delta.RemovedReplicas[name])
+		endpoints.Replicas = append(kept, endpoints.Replicas...)
+		slices.SortFunc(endpoints.Replicas, netip.AddrPort.Compare)
+		services[name] = endpoints
+	}
+
+	n.Routes = merge(base.Routes, n.Routes, n.Delta.RemovedRoutes)
+	n.Services = services
+	n.Delta = nil
 
 	return &n
 }

@@ -92,14 +92,14 @@ func (c *certificate) reconcile(ctx context.Context) error {
 		c.removeRecords(ctx)
 	}
 
-	s := &c.state
 	switch {
 	case len(c.Hosts) == 0:
+		// Only its TXT records were left to do.
 	case c.current() && c.renewalTime(ctx).After(c.Now()):
 		// Not reset by the order itself, or a CA whose certificates are always due would cause a loop.
-		s.Backoff = drift.BackoffState{}
-		s.LastError = ""
-	case backoff().Ready(s.Backoff, c.Now()) && !c.pending(s.RetryAfter, maxRetryAfter):
+		c.state.Backoff = drift.BackoffState{}
+		c.state.LastError = ""
+	case backoff().Ready(c.state.Backoff, c.Now()) && !c.pending(c.state.RetryAfter, maxRetryAfter):
 		return c.attempt(ctx)
 	}
 
@@ -120,16 +120,15 @@ func (c *certificate) configure(ctx context.Context) (err error) {
 		return fmt.Errorf("DNS provider: %w", err)
 	}
 
-	s := &c.state
-	if order := digest(c.Directory, sorted(c.Hosts)); order != s.Order && len(c.Hosts) > 0 {
-		s.Order = order
-		s.RetryAfter = time.Time{}
+	if order := digest(c.Directory, sorted(c.Hosts)); order != c.state.Order && len(c.Hosts) > 0 {
+		c.state.Order = order
+		c.state.RetryAfter = time.Time{}
 	}
 
-	inputs := digest(s.Order, c.Email, c.settings, c.Resolvers, c.PropagationTimeout)
-	if inputs != s.Inputs {
-		s.Inputs = inputs
-		s.Backoff = drift.BackoffState{}
+	inputs := digest(c.state.Order, c.Email, c.settings, c.Resolvers, c.PropagationTimeout)
+	if inputs != c.state.Inputs {
+		c.state.Inputs = inputs
+		c.state.Backoff = drift.BackoffState{}
 		c.cleanup = drift.BackoffState{}
 	}
 
@@ -212,9 +211,8 @@ func (c *certificate) attempt(ctx context.Context) error {
 		return ctx.Err()
 	}
 
-	s := &c.state
 	before := c.state.Backoff
-	s.Backoff = backoff().Started(before, c.Now())
+	c.state.Backoff = backoff().Started(before, c.Now())
 
 	if err := c.save(ctx); err != nil {
 		return err
@@ -227,12 +225,12 @@ func (c *certificate) attempt(ctx context.Context) error {
 
 	if err == nil {
 		c.pair = pair
-		s.LastError = ""
-		s.RetryAfter = time.Time{}
+		c.state.LastError = ""
+		c.state.RetryAfter = time.Time{}
 		c.Log.Info("certificate issued", "name", c.name, "hosts", c.Hosts, "expires", pair.Leaf.NotAfter)
 	} else if ctx.Err() == nil {
-		s.LastError = describe(err, c.settings)
-		s.Backoff = backoff().Started(before, c.Now())
+		c.state.LastError = describe(err, c.settings)
+		c.state.Backoff = backoff().Started(before, c.Now())
 	}
 
 	// The outcome is saved first, because the provider may take long.
@@ -262,7 +260,8 @@ func (c *certificate) removeRecords(ctx context.Context) {
 	c.state.Records = slices.DeleteFunc(c.state.Records, func(r dns01.Record) bool {
 		err := c.provider.Remove(limited, r)
 		if err != nil && c.cleanupErr == nil {
-			c.cleanupErr, c.cleanup = fmt.Errorf("remove TXT record %s: %w", r.Name, err), backoff().Started(c.cleanup, c.Now())
+			c.cleanupErr = fmt.Errorf("remove TXT record %s: %w", r.Name, err)
+			c.cleanup = backoff().Started(c.cleanup, c.Now())
 		}
 
 		return err == nil

@@ -103,7 +103,31 @@ func NewManager(o Options) *Manager {
 // Work continues until ctx is done. Names must be DNS labels. Other certificates are kept until
 // they expire, so that requesting one again needs no order. Sync is not safe for concurrent use.
 func (m *Manager) Sync(ctx context.Context, wanted map[string]Request) map[string]Status {
+	all := m.unfinished()
+	maps.Copy(all, wanted)
+
+	for name, request := range all {
+		if old := m.workers[name]; old == nil || !reflect.DeepEqual(old.request, request) {
+			m.workers[name] = m.start(ctx, &certificate{Manager: m, Request: request, name: name}, old)
+		}
+	}
+
+	statuses := map[string]Status{}
+	for name := range wanted {
+		w := m.workers[name]
+		w.mu.Lock()
+		statuses[name] = w.status
+		w.mu.Unlock()
+	}
+
+	return statuses
+}
+
+// unfinished returns an empty request for each certificate that still has a worker or files.
+func (m *Manager) unfinished() map[string]Request {
 	all := map[string]Request{}
+
+	// An earlier process may have left files. Later ones all come from a worker.
 	if !m.listed {
 		files, err := m.Files.List("/")
 		m.listed = err == nil
@@ -124,23 +148,7 @@ func (m *Manager) Sync(ctx context.Context, wanted map[string]Request) map[strin
 		}
 	}
 
-	maps.Copy(all, wanted)
-
-	for name, request := range all {
-		if old := m.workers[name]; old == nil || !reflect.DeepEqual(old.request, request) {
-			m.workers[name] = m.start(ctx, &certificate{Manager: m, Request: request, name: name}, old)
-		}
-	}
-
-	statuses := map[string]Status{}
-	for name := range wanted {
-		w := m.workers[name]
-		w.mu.Lock()
-		statuses[name] = w.status
-		w.mu.Unlock()
-	}
-
-	return statuses
+	return all
 }
 
 // Changed receives a value when Sync would return something new.
@@ -163,7 +171,8 @@ func (m *Manager) start(ctx context.Context, c *certificate, previous *worker) *
 		}
 
 		for ctx.Err() == nil && !c.removed {
-			if err := c.reconcile(ctx); ctx.Err() == nil {
+			err := c.reconcile(ctx)
+			if ctx.Err() == nil {
 				m.publish(c.name, w, c.status(err))
 			}
 

@@ -75,7 +75,8 @@ func (r resolver) lookup(ctx context.Context, name string, kind uint16) (values 
 			// Addresses may come through a CNAME, but another name's zone is not ours.
 			header := rr.Header()
 			isAddress := kind == dns.TypeA || kind == dns.TypeAAAA
-			if header.Rrtype == kind && (isAddress || strings.EqualFold(header.Name, name)) {
+			relevant := isAddress || strings.EqualFold(header.Name, name)
+			if header.Rrtype == kind && relevant {
 				values = append(values, strings.ToLower(dns.Field(rr, 1)))
 			}
 		}

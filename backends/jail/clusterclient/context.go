@@ -82,6 +82,8 @@ func Join(
 	tokenFingerprint := pki.Fingerprint([]byte(token))
 
 	joining, err := Load(path)
+	sameMember := pki.Fingerprint(joining.CA) == caFingerprint && joining.Name == name
+
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		joining.Key = pki.NewKey()
@@ -89,7 +91,7 @@ func Join(
 		return Context{}, err
 	case joining.Token == tokenFingerprint:
 		return joining, nil
-	case joining.Certificate != nil && (pki.Fingerprint(joining.CA) != caFingerprint || joining.Name != name):
+	case joining.Certificate != nil && !sameMember:
 		return Context{}, fmt.Errorf("%s belongs to another cluster or name: move it away first", path)
 	}
 

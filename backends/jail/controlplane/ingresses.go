@@ -26,8 +26,12 @@ func (s *server) putIngress(r *request) (any, error) {
 
 // checkValidity keeps a supplied certificate that clients would refuse from replacing a good one.
 func checkValidity(tls apijail.TLS, now time.Time) error {
-	leaf, _ := tls.Leaf() // nil if the certificate comes from ACME
-	if leaf != nil && (now.After(leaf.NotAfter) || now.Before(leaf.NotBefore)) {
+	leaf, _ := tls.Leaf()
+	if leaf == nil { // the certificate comes from ACME
+		return nil
+	}
+
+	if now.After(leaf.NotAfter) || now.Before(leaf.NotBefore) {
 		return reject.Invalid.Errorf("spec.tls.certificate: is only valid from %s to %s",
 			leaf.NotBefore.Format(time.RFC3339), leaf.NotAfter.Format(time.RFC3339))
 	}

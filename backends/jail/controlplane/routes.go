@@ -74,13 +74,14 @@ func (s *server) routes() map[string]route {
 
 	// These may name a node. Logs may contain secrets, and a diff confirms guessed ones, so viewers
 	// get neither.
-	for pattern, handle := range map[string]endpoint{
+	optionalNode := map[string]endpoint{
 		jailapi.PutJail:      s.putJail,
 		jailapi.DiffJail:     diffJail,
 		jailapi.DeleteJail:   deleteJail,
 		jailapi.GetLogs:      s.logs,
 		jailapi.DeleteVolume: s.deleteVolume,
-	} {
+	}
+	for pattern, handle := range optionalNode {
 		routes[pattern] = route{operators, handle}
 		routes[onNode(pattern)] = route{operators, handle}
 	}

@@ -16,10 +16,9 @@ var configTemplate string
 
 // A site is a valid Ingress with its certificate and the addresses of its backends.
 type site struct {
-	Name string
-	// those that the certificate covers, and the others
-	Hosts    []string
-	Unserved []string
+	Name     string
+	Hosts    []string // those that the certificate covers
+	Unserved []string // the others
 	Routes   []route
 	// File is named after its content, so a new certificate changes the configuration, and never
 	// touches the file of the running one.

@@ -3,7 +3,6 @@ package ingress
 import (
 	"bytes"
 	"context"
-	"errors"
 	"slices"
 	"strings"
 
@@ -52,32 +51,54 @@ func (f files) pairs() (map[string]string, error) {
 
 // installed returns the certificates of the current configuration, by Ingress.
 func (f files) installed() (map[string]*acme.Pair, error) {
-	text, configErr := f.config()
-	owners, err := f.pairs()
-	found := map[string]*acme.Pair{}
-
-	for file, owner := range owners {
-		if bytes.Contains(text, []byte("/"+file+";")) {
-			data, err := f.Read(file, maxFile)
-			if err != nil {
-				return nil, err
-			}
-
-			found[owner], _ = acme.ParsePair(data) // a damaged one is of no use
-		}
+	text, err := f.config()
+	if err != nil {
+		return nil, err
 	}
 
-	return found, errors.Join(configErr, err)
+	owners, err := f.pairs()
+	if err != nil {
+		return nil, err
+	}
+
+	found := map[string]*acme.Pair{}
+	for file, owner := range owners {
+		if !refersTo(text, file) {
+			continue
+		}
+
+		data, err := f.Read(file, maxFile)
+		if err != nil {
+			return nil, err
+		}
+
+		found[owner], _ = acme.ParsePair(data) // a damaged one is of no use
+	}
+
+	return found, nil
+}
+
+// refersTo reports whether a configuration uses a certificate file.
+func refersTo(config []byte, file string) bool {
+	return bytes.Contains(config, []byte("/"+file+";"))
 }
 
 // prune removes the certificates that the sites do not use. nginx must no longer serve them.
 func (f files) prune(sites []site) error {
 	owners, err := f.pairs()
+	if err != nil {
+		return err
+	}
+
 	for file := range owners {
-		if err == nil && !slices.ContainsFunc(sites, func(s site) bool { return s.File == file }) {
-			_, err = f.Remove(file)
+		if slices.ContainsFunc(sites, func(s site) bool { return s.File == file }) {
+			continue
+		}
+
+		if _, err := f.Remove(file); err != nil {
+			return err
 		}
 	}
 
-	return err
+	return nil
 }

@@ -1,7 +1,6 @@
 package ingress
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -185,7 +184,7 @@ func (n *nginx) isolate(ctx context.Context, sites []site, cause error) error {
 	}
 
 	for _, s := range sites {
-		if s.pair == nil || bytes.Contains(current, []byte("/"+s.File+";")) {
+		if s.pair == nil || refersTo(current, s.File) {
 			continue
 		}
 

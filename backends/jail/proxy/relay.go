@@ -122,29 +122,30 @@ func (l *listener) relay(client *net.TCPConn, turn int) {
 
 // connect returns a connection to the replica whose turn it is, or to one other, or nil.
 func (l *listener) connect(client *net.TCPConn, turn int) *net.TCPConn {
-	t := l.target.Load()
+	destination := l.target.Load()
+	source := client.RemoteAddr().(*net.TCPAddr).AddrPort().Addr().Unmap()
+
 	dialer := net.Dialer{Timeout: connectTimeout, KeepAlive: -1, FallbackDelay: -1}
-	if t.gateway.Contains(client.RemoteAddr().(*net.TCPAddr).AddrPort().Addr().Unmap()) {
-		dialer.LocalAddr = &net.TCPAddr{IP: t.gateway.Addr().AsSlice()}
+	if destination.gateway.Contains(source) {
+		dialer.LocalAddr = &net.TCPAddr{IP: destination.gateway.Addr().AsSlice()}
 	}
 
-	for attempt := range min(2, len(t.replicas)) {
-		var conn net.Conn
-		var err error
-		replica := t.replica(turn, attempt > 0)
-
-		if l.sockets != nil {
-			conn, err = l.sockets.Dial(replica)
-		} else {
-			conn, err = dialer.Dial("tcp4", replica.String())
-		}
-
+	for attempt := range min(2, len(destination.replicas)) {
+		conn, err := l.dial(&dialer, destination.replica(turn, attempt > 0))
 		if err == nil {
 			return conn.(*net.TCPConn)
 		}
 	}
 
 	return nil
+}
+
+func (l *listener) dial(dialer *net.Dialer, replica netip.AddrPort) (net.Conn, error) {
+	if l.sockets != nil {
+		return l.sockets.Dial(replica)
+	}
+
+	return dialer.Dial("tcp4", replica.String())
 }
 
 // replica returns the one whose turn it is. A retry skips the others on its node, which may be down.

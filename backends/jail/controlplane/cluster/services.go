@@ -20,17 +20,12 @@ type Services struct {
 
 // Check returns the reason why a valid document cannot be applied.
 func (s Services) Check(document *apijail.Service) error {
-	name := document.Metadata.Name
-
-	var err error
-	old := s.state.Services[name]
-	if old != nil {
-		err = checkServiceUpdate(old, &document.Spec)
-	} else {
-		err = s.checkReplicaNames(name)
-	}
-
-	if err != nil {
+	old := s.state.Services[document.Metadata.Name]
+	if old == nil {
+		if err := s.checkReplicaNames(document.Metadata.Name); err != nil {
+			return err
+		}
+	} else if err := checkServiceUpdate(old, &document.Spec); err != nil {
 		return err
 	}
 

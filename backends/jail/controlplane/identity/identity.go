@@ -112,7 +112,8 @@ func (r *Registry) CheckJoin(
 	usedUp := token.UsedBy.Name != "" && (token.UsedBy != joining || keyReplaced)
 
 	// Revoking a user frees the name. That of a node is only free once the node has been removed.
-	nameTaken := exists && previous != joining && (nodeExists || !previous.Revoked)
+	nameFreed := previous.Revoked && !nodeExists
+	nameTaken := exists && previous != joining && !nameFreed
 	nameErr := apijail.CheckName(request.Name)
 
 	var err error

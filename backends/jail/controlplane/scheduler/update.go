@@ -90,7 +90,8 @@ func (d *serviceDraft) successor(update progress) *state.Jail {
 
 	// If the extra replica took the last slot, the old one becomes pending and inherits that slot.
 	extra := d.extra()
-	if !update.pending && extra != nil && d.cluster.Ready(extra) && !d.outdated(extra) {
+	extraTakesOver := extra != nil && d.cluster.Ready(extra) && !d.outdated(extra)
+	if extraTakesOver && !update.pending {
 		return next
 	}
 

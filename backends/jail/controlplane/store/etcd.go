@@ -91,9 +91,27 @@ func (s etcdStore) Lead(ctx context.Context, f func(context.Context, map[string]
 	}()
 
 	election := concurrency.NewElection(session, s.election)
-	elected := make(chan error, 1)
+	if err := campaign(ctx, election); err != nil {
+		return err
+	}
 
+	records, err := s.readAll(ctx)
+	if err != nil {
+		return err
+	}
+
+	return f(ctx, records, func(ctx context.Context, writes []Write) (err error) {
+		for len(writes) > 0 && err == nil {
+			writes, err = s.commitSome(ctx, election, writes)
+		}
+		return err
+	})
+}
+
+// campaign returns nil once this control plane leads.
+func campaign(ctx context.Context, election *concurrency.Election) error {
 	// A cancelled campaign blocks until etcd is reachable or the client is closed.
+	elected := make(chan error, 1)
 	go func() { elected <- election.Campaign(ctx, "") }()
 
 	select {
@@ -103,28 +121,28 @@ func (s etcdStore) Lead(ctx context.Context, f func(context.Context, map[string]
 		if err != nil {
 			return unavailable(err)
 		}
-	}
 
+		return nil
+	}
+}
+
+func (s etcdStore) readAll(ctx context.Context) (map[string][]byte, error) {
 	res, err := s.client.Get(ctx, s.data, clientv3.WithPrefix())
 	if err != nil {
-		return unavailable(err)
+		return nil, unavailable(err)
 	}
 
 	records := map[string][]byte{}
-	for _, kv := range res.Kvs {
-		key := strings.TrimPrefix(string(kv.Key), s.data)
-		records[key], err = unseal(key, kv.Value)
+	for _, stored := range res.Kvs {
+		key := strings.TrimPrefix(string(stored.Key), s.data)
+
+		records[key], err = unseal(key, stored.Value)
 		if err != nil {
-			return err
+			return nil, err
 		}
 	}
 
-	return f(ctx, records, func(ctx context.Context, writes []Write) (err error) {
-		for len(writes) > 0 && err == nil {
-			writes, err = s.commitSome(ctx, election, writes)
-		}
-		return err
-	})
+	return records, nil
 }
 
 // commitSome commits as many writes as fit one transaction, and returns the others.
