@@ -20,7 +20,7 @@ import (
 // again would lose a value, as after renaming a key, and if a field of T has no explicit key or is
 // in none of the files. Never edit those files: add another one for a new field.
 //
-// The fields of the types in growing need not be in any file.
+// The types in growing, and their fields, need not be in any file.
 func Check[T any](t *testing.T, format statefile.Format, pattern string, growing ...reflect.Type) {
 	t.Helper()
 
@@ -136,6 +136,7 @@ func (c *checker) visitFields(t reflect.Type, object map[string]any) {
 		case key == "-" || !field.IsExported():
 		case key == "":
 			c.t.Errorf("%s has no explicit key", name)
+		case slices.Contains(c.growing, field.Type):
 		default:
 			value, present := object[key]
 			_, visited := c.stored[name]

@@ -55,6 +55,14 @@ func (f *fixture) Lead(ctx context.Context, lead func(context.Context, map[strin
 }
 
 func start(t testing.TB, edits ...func(*settings)) *fixture {
+	f := newFixture(t, edits...)
+	f.start()
+
+	return f
+}
+
+// newFixture opens the store of a control plane that does not run yet.
+func newFixture(t testing.TB, edits ...func(*settings)) *fixture {
 	set := defaultSettings()
 	set.StateDir, set.Addr, set.MetricsAddr, set.HealthAddr, set.ClusterCIDR, set.NodeTimeout = t.TempDir(), "127.0.0.1:0", "0", "0", "10.0.0.0/8", time.Hour
 	set.HeartbeatInterval = 40 * time.Millisecond
@@ -66,12 +74,16 @@ func start(t testing.TB, edits ...func(*settings)) *fixture {
 	log := must(os.Create(f.log))
 	now := func() time.Time { return time.Now().Add(time.Duration(f.skew.Load())) }
 	f.server = &server{env: plugin.Env{Out: io.Discard, Log: slog.New(slog.NewTextHandler(log, &slog.HandlerOptions{Level: slog.LevelDebug})), Now: now}, settings: set, config: must(set.config())}
-	done := make(chan error, 1)
-	go func() { done <- f.serve(t.Context(), f) }()
-	t.Cleanup(func() { must(0, errors.Join(<-done, f.Close(), log.Close())) })
-	f.eventually(f.health.Ready)
-	f.operator = f.client(must(clusterclient.Load(set.StateDir + "/operator.json")).Credentials)
+	t.Cleanup(func() { must(0, log.Close()) })
 	return f
+}
+
+func (f *fixture) start() {
+	done := make(chan error, 1)
+	go func() { done <- f.serve(f.Context(), f) }()
+	f.Cleanup(func() { must(0, errors.Join(<-done, f.Close())) })
+	f.eventually(f.health.Ready)
+	f.operator = f.client(must(clusterclient.Load(f.contextFile())).Credentials)
 }
 
 func (f *fixture) eventually(check func() error) {

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/tlspu/keel/api/clusterapi"
+	"github.com/tlspu/keel/backends/jail/controlplane/state"
 )
 
 // BenchmarkPlacement places 100 services with 100 replicas each on 250 nodes, in one pass for each service.
@@ -12,6 +13,8 @@ func BenchmarkPlacement(b *testing.B) {
 	for b.Loop() {
 		b.StopTimer()
 		s := simulate(250)
+		s.config.Requirements = state.CurrentRequirements()
+		s.restart()
 		for _, h := range s.hosts {
 			h.report.Capacity = clusterapi.Resources{CPU: 12800, Memory: 1 << 40}
 		}

@@ -1,0 +1,45 @@
+package jail
+
+import (
+	"reflect"
+	"slices"
+	"testing"
+)
+
+// Agents of version 1 exist, so it never gains a field.
+func TestIngressFields_haveACapabilityVersion(t *testing.T) {
+	const wantInVersion1 = 15
+
+	inVersion1 := 0
+	eachMember("", reflect.TypeFor[IngressSpec](), "", func(path string, m member) {
+		if m.Since < 1 || m.Since > CapabilityVersion {
+			t.Errorf("%s needs a Since from 1 to CapabilityVersion", path)
+		}
+
+		if m.Since == 1 {
+			inVersion1++
+		}
+	})
+
+	if inVersion1 != wantInVersion1 {
+		t.Errorf("version 1 has %d fields, not %d: a new one needs a new CapabilityVersion", inVersion1, wantInVersion1)
+	}
+
+	if version, field := (IngressSpec{Host: "example.test"}).RequiredCapability(); version != 1 || field != "host" {
+		t.Errorf("got %d, %q", version, field)
+	}
+}
+
+// A control plane only checks the capability version of the template.
+func TestServiceFields_doNotReachAgentsUnchecked(t *testing.T) {
+	onlyForTheControlPlane := []string{"replicas", "updateStrategy"}
+	understoodByEveryAgent := []string{"port"}
+	known := slices.Concat(onlyForTheControlPlane, understoodByEveryAgent, []string{"template"})
+
+	for _, m := range members(reflect.TypeFor[ServiceSpec](), "") {
+		if !slices.Contains(known, m.Key) {
+			t.Errorf("%s is new: list it here if no agent acts on it. Otherwise increase CapabilityVersion, "+
+				"and make the control plane withhold it from older agents", m.Key)
+		}
+	}
+}

@@ -1,0 +1,56 @@
+package acme
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/tlspu/keel/test/formattest"
+)
+
+// The keys in the checked-in directories were made for them, and protect nothing.
+func TestCheckedInStates_loseNothing(t *testing.T) {
+	formattest.Check[state](t, stateFormat(), "testdata/state-*/site.json")
+
+	for _, dir := range must(filepath.Glob("testdata/state-*")) {
+		copied := setup{Dir: t.TempDir(), Directory: "https://ca.example.test/directory"}
+		must(0, os.CopyFS(copied.Dir, os.DirFS(dir)))
+
+		c := &certificate{Manager: copied.manager(t, nil), name: "site"}
+		c.Hosts = []string{"example.com"}
+		must(0, c.load())
+		if !c.current() || len(c.state.Records) != 1 {
+			t.Errorf("%s: current: %t, state: %+v", dir, c.current(), c.state)
+		}
+
+		must(c.accountKey(t.Context(), "ops@example.com"))
+		if keys := must(filepath.Glob(copied.Dir + "/*.key")); len(keys) != 1 {
+			t.Errorf("%s: the account was not found again: %v", dir, keys)
+		}
+	}
+}
+
+func TestNewerState_isRefusedAndUntouched(t *testing.T) {
+	t.Parallel()
+
+	const newer = `{"formatVersion":999,"records":{}}`
+
+	f := newFixture(t)
+	f.expect(0, 1, "")
+	must(0, os.WriteFile(f.Dir+"/site.json", []byte(newer), 0o600))
+
+	// The certificate would be renewed, or once it is unwanted and has expired, removed.
+	f.Skew = 91 * day
+	for _, f.Hosts = range [][]string{f.Hosts, nil} {
+		status := f.pass(t, func() { t.Error("the CA or the DNS provider was called") })
+		if status.Pair == nil || !strings.Contains(status.LastError, "was written by a newer Keel") {
+			t.Errorf("got %+v", status)
+		}
+	}
+
+	must(os.Stat(f.Dir + "/site.pem"))
+	if got := string(must(os.ReadFile(f.Dir + "/site.json"))); got != newer {
+		t.Errorf("the file is now %s", got)
+	}
+}

@@ -1,0 +1,352 @@
+package controlplane
+
+import (
+	"bytes"
+	"compress/gzip"
+	"context"
+	"encoding/json"
+	"flag"
+	"fmt"
+	"io"
+	"maps"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"reflect"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/tlspu/keel/api/clusterapi"
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/backends/jail/clusterclient"
+	"github.com/tlspu/keel/backends/jail/controlplane/cluster"
+	"github.com/tlspu/keel/backends/jail/controlplane/state"
+	"github.com/tlspu/keel/backends/jail/controlplane/store"
+	"github.com/tlspu/keel/core/pki"
+	"github.com/tlspu/keel/core/plugin"
+	"github.com/tlspu/keel/core/statefile"
+	"github.com/tlspu/keel/test/formattest"
+	"github.com/tlspu/keel/test/parts"
+)
+
+// Each directory testdata/state-vN is the state directory of a control plane, with a backup of it.
+// Its keys were made for it, and protect nothing. Never edit one: when a record changes, add the
+// next with go test -run TestWriteState -write-state testdata/state-vN.
+var writeState = flag.String("write-state", "", "write a state directory with every stored field")
+
+func checkedInStates(t *testing.T) []string {
+	dirs := must(filepath.Glob("testdata/state-*"))
+	if len(dirs) == 0 {
+		t.Fatal("no state is checked in")
+	}
+
+	return dirs
+}
+
+// withStore calls f as the leader of a store.
+func withStore(t *testing.T, set storeSettings, f func(records map[string][]byte, commit store.Commit)) {
+	db := must(set.open())
+	must(0, db.Lead(t.Context(), func(_ context.Context, records map[string][]byte, commit store.Commit) error {
+		f(records, commit)
+		return nil
+	}))
+	must(0, db.Close())
+}
+
+func readStore(t *testing.T, set storeSettings) (all map[string][]byte) {
+	withStore(t, set, func(records map[string][]byte, _ store.Commit) { all = records })
+
+	return all
+}
+
+func copyState(t *testing.T, dir string) storeSettings {
+	set := storeSettings{StateDir: t.TempDir(), Store: "bolt"}
+	must(0, os.CopyFS(set.StateDir, os.DirFS(dir)))
+
+	return set
+}
+
+func restoreFile(t *testing.T, path string, to storeSettings) error {
+	return restore(t.Context(), plugin.Env{Args: []string{path}, Out: io.Discard}, to)
+}
+
+func TestCheckedInStores_loseNothing(t *testing.T) {
+	files := t.TempDir()
+
+	for _, dir := range checkedInStates(t) {
+		records := readStore(t, copyState(t, dir))
+		must(state.Decode(records))
+
+		for key, data := range records {
+			name := strings.ReplaceAll(key, "/", "-") + "-" + filepath.Base(dir)
+			must(0, os.WriteFile(filepath.Join(files, name), data, 0o600))
+		}
+	}
+
+	// A new field of a document needs no new store, but those that the stores have must stay.
+	documents := []reflect.Type{reflect.TypeFor[apijail.Spec](), reflect.TypeFor[apijail.IngressSpec]()}
+	format := statefile.Format{Version: 1}
+
+	formattest.Check[state.Meta](t, format, files+"/meta-*")
+	formattest.Check[clusterapi.Position](t, format, files+"/position-*")
+	formattest.Check[pki.Credentials](t, format, files+"/ca-*")
+	formattest.Check[state.NodeRecord](t, format, files+"/node-*")
+	formattest.Check[state.JailRecord](t, format, files+"/jail-*", documents...)
+	formattest.Check[state.ServiceRecord](t, format, files+"/service-*", documents...)
+	formattest.Check[state.IngressRecord](t, format, files+"/ingress-*", documents...)
+	formattest.Check[state.VolumeRecord](t, format, files+"/volume-*")
+	formattest.Check[clusterapi.Identity](t, format, files+"/identity-*")
+	formattest.Check[state.TokenRecord](t, format, files+"/token-*")
+}
+
+func TestCheckedInStates_areServed(t *testing.T) {
+	endpoints := []string{parts.StartEtcd(t)}
+
+	for _, dir := range checkedInStates(t) {
+		bolt := storeSettings{StateDir: t.TempDir(), Store: "bolt"}
+		etcd := storeSettings{StateDir: t.TempDir(), Store: "etcd", EtcdPrefix: "/" + dir, EtcdEndpoints: endpoints}
+		must(0, restoreFile(t, dir+"/cluster.backup", bolt))
+		must(0, restoreFile(t, dir+"/cluster.backup", etcd))
+
+		for _, set := range []storeSettings{copyState(t, dir), bolt, etcd} {
+			f := start(t, func(s *settings) { s.storeSettings = set })
+
+			// The certificate of the first operator expires, but its key stays valid.
+			operator := must(clusterclient.Load(dir + "/operator.json"))
+			operator.Certificate = must(f.ca.Sign(operator.PublicKey(), "operator", operator.Name, time.Now()))
+			f.operator = f.client(operator.Credentials)
+
+			await(f, jailapi.GetJails, "", "db-0@a db-1@a full@a leaving@a ", func(all []jailapi.JailStatus) (text string) {
+				for _, jail := range all {
+					text += jail.Name + "@" + jail.Node + " "
+				}
+
+				return text
+			})
+			await(f, clusterapi.GetNode, "a", "true [acme own] {450 2684354560}", func(node clusterapi.Node) string {
+				return fmt.Sprint(node.Cordoned, node.Ingresses, node.Committed)
+			})
+			await(f, jailapi.GetVolume, "db-1-data", "on a", func(v jailapi.Volume) string { return "on " + v.Node })
+			await(f, clusterapi.GetIdentity, "mallory", "true", func(id clusterapi.Identity) string { return fmt.Sprint(id.Revoked) })
+		}
+	}
+}
+
+// newerRecords are what a later release might leave in a store.
+func newerRecords() map[string]string {
+	return map[string]string{
+		state.MetaKey:      `{"formatVersion":999,"history":"later"}`,
+		state.CAKey:        `{"formatVersion":999,"ca":["later"]}`,
+		state.RestoringKey: `{"formatVersion":999}`,
+		"jail/full":        `{"formatVersion":1,"document":{"spec":{"later":true}}}`,
+		"secret/db":        `{"formatVersion":1}`,
+	}
+}
+
+func expectNewer(t *testing.T, what string, err error) {
+	t.Helper()
+
+	if !strings.Contains(fmt.Sprint(err), "was written by a newer Keel") {
+		t.Errorf("%s: got %v", what, err)
+	}
+}
+
+func TestNewerStore_isRefusedAndUntouched(t *testing.T) {
+	f := newFixture(t)
+	must(0, f.Close())
+
+	for key, record := range newerRecords() {
+		set := f.settings
+		set.storeSettings = copyState(t, "testdata/state-v1")
+		must(0, os.Remove(set.StateDir+"/operator.json")) // as on another host, which would create a CA
+
+		withStore(t, set.storeSettings, func(_ map[string][]byte, commit store.Commit) {
+			writes := []store.Write{{Key: key, Value: []byte(record)}}
+			if key == state.MetaKey {
+				writes = append(writes, store.Write{Key: state.CAKey}) // it has moved
+			}
+			must(0, commit(t.Context(), writes))
+		})
+		before := must(os.ReadFile(set.location()))
+
+		ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
+		expectNewer(t, key, run(ctx, f.env, set))
+		cancel()
+
+		if restoreFile(t, "testdata/state-v1/cluster.backup", set.storeSettings) == nil {
+			t.Errorf("%s: a backup was restored over the store", key)
+		}
+
+		if !bytes.Equal(must(os.ReadFile(set.location())), before) {
+			t.Errorf("%s: the file has changed", key)
+		}
+	}
+}
+
+func TestNewerStore_isNotTakenOverByAStandby(t *testing.T) {
+	etcd := storeSettings{StateDir: t.TempDir(), Store: "etcd", EtcdPrefix: "/keel", EtcdEndpoints: []string{parts.StartEtcd(t)}}
+	must(0, restoreFile(t, "testdata/state-v1/cluster.backup", etcd))
+
+	standby := newFixture(t, func(s *settings) { s.storeSettings = etcd })
+	defer standby.Close() //nolint:errcheck // nothing was written
+
+	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
+	defer cancel()
+
+	// A newer control plane leads, and upgrades the store after the standby has checked it.
+	stopped := make(chan error, 1)
+	var upgraded map[string][]byte
+	withStore(t, etcd, func(records map[string][]byte, commit store.Commit) {
+		go func() { stopped <- standby.serve(ctx, standby) }()
+		standby.eventually(func() error {
+			if err := standby.health.Ready(); !strings.Contains(fmt.Sprint(err), "not the leader") {
+				return fmt.Errorf("it is not standing by: %w", err)
+			}
+
+			return nil
+		})
+
+		upgraded = records
+		upgraded[state.MetaKey] = []byte(newerRecords()[state.MetaKey])
+		must(0, commit(ctx, []store.Write{{Key: state.MetaKey, Value: upgraded[state.MetaKey]}}))
+	})
+
+	expectNewer(t, "the standby", <-stopped)
+	if !maps.EqualFunc(readStore(t, etcd), upgraded, bytes.Equal) {
+		t.Error("the standby has changed the store")
+	}
+}
+
+func TestNewerBackup_isNotRestored(t *testing.T) {
+	backups := map[string][]byte{"the file": []byte(`{"formatVersion":999,"records":[]}`)}
+	for key, record := range newerRecords() {
+		content := snapshotContent{Records: map[string]json.RawMessage{state.CAKey: state.Encode(pki.Credentials{})}}
+		content.Records[key] = json.RawMessage(record)
+		backups[key] = must(snapshotFormat().Encode(content))
+	}
+
+	for what, content := range backups {
+		var compressed bytes.Buffer
+		zip := gzip.NewWriter(&compressed)
+		must(zip.Write(content))
+		must(0, zip.Close())
+
+		path := t.TempDir() + "/backup"
+		must(0, os.WriteFile(path, compressed.Bytes(), 0o600))
+
+		target := storeSettings{StateDir: t.TempDir(), Store: "bolt"}
+		expectNewer(t, what, restoreFile(t, path, target))
+		if files := must(os.ReadDir(target.StateDir)); len(files) > 0 {
+			t.Errorf("%s: the restore has created %v", what, files)
+		}
+	}
+}
+
+// fullSpec has every field of capability version 1, in combinations that need not be valid.
+const fullSpec = `{
+	"image": "registry.test/app:1", "command": ["/app"], "args": ["-v"], "user": "80:80", "workingDir": "/srv",
+	"env": [{"name": "PASSWORD", "value": "example", "sensitive": true}],
+	"files": [{"path": "/etc/app", "content": "example", "mode": "0640", "owner": "80", "sensitive": true}],
+	"network": {"vnet": true, "bridge": "keel0", "address": "10.1.2.9/24"},
+	"ports": [{"containerPort": 53, "hostPort": 5353, "hostIP": "192.0.2.1", "protocol": "UDP"}],
+	"dnsConfig": {"nameservers": ["192.0.2.53"], "searches": ["example.test"]},
+	"resources": {"cpu": "1.5", "memory": "512M", "pids": 100, "ephemeral-storage": "1G"},
+	"restartPolicy": "OnFailure", "stopGracePeriod": "5s", "parameters": {"sysvshm": "new"},
+	"volumes": [{"name": "data", "mountPath": "/data", "size": "1G"},
+		{"name": "host", "mountPath": "/host", "hostPath": "/srv/host", "readOnly": true}],
+	"readinessProbe": {"tcpSocket": {"port": 80}, "httpGet": {"path": "/", "port": 80},
+		"initialDelaySeconds": 1, "periodSeconds": 2, "timeoutSeconds": 3, "failureThreshold": 4},
+	"livenessProbe": {"exec": {"command": ["/check"]}}
+}`
+
+func TestWriteState(t *testing.T) {
+	if *writeState == "" {
+		t.Skip("needs -write-state")
+	}
+
+	must(0, os.Mkdir(*writeState, 0o755))
+	set := storeSettings{StateDir: *writeState, Store: "bolt"}
+
+	var config cluster.Config
+	t.Run("first start", func(t *testing.T) {
+		config = start(t, func(s *settings) { s.storeSettings = set }).config
+	})
+
+	// This term makes no scheduling pass by itself, which would complete the deletions.
+	withStore(t, set, func(records map[string][]byte, commit store.Commit) {
+		second := &term{ctx: t.Context(), commit: commit, records: records}
+		second.cluster = must(cluster.New(config, "second", must(state.Decode(records))))
+
+		populate(second.cluster, must(clusterclient.Load(set.StateDir+"/operator.json")).Name)
+		must(0, os.WriteFile(set.StateDir+"/cluster.backup", must(second.snapshot()), 0o600))
+	})
+}
+
+// populate makes a cluster use every stored field.
+func populate(c *cluster.Cluster, operator string) {
+	join := func(role string, request clusterapi.JoinRequest) {
+		request.Secret = request.Name
+		request.PublicKey = pki.Credentials{Key: pki.NewKey()}.PublicKey()
+		must(0, c.Identities().AddToken(request.Secret, operator, clusterapi.TokenRequest{Role: role, TTL: time.Hour}, time.Now()))
+		_, _, err := c.Join(request, time.Now())
+		must(0, err)
+	}
+	join("node", clusterapi.JoinRequest{Name: "a", Address: nodeAddress, Subnet: netip.MustParsePrefix("10.1.2.0/24")})
+	join("viewer", clusterapi.JoinRequest{Name: "mallory"})
+	must(c.Identities().Revoke("mallory"))
+
+	image := clusterapi.Image{Ref: "registry.test/app:1@sha256:00", Platform: "freebsd/amd64", Local: "sha256:00"}
+	beat := clusterapi.Heartbeat{Capability: 1, Address: nodeAddress, Report: &clusterapi.Report{
+		Platform: image.Platform,
+		Images:   []string{image.Local},
+		Capacity: clusterapi.Resources{CPU: 1600, Memory: 16 << 30},
+	}}
+	must(c.Heartbeats().Receive("a", beat))
+	c.Tick(0)
+
+	full := jailDoc("full", "")
+	full.Metadata.Labels = map[string]string{"team": "web"}
+	must(0, json.Unmarshal([]byte(fullSpec), &full.Spec))
+	must(c.Jails().Apply(&full, image, "a", true))
+
+	leaving := jailDoc("leaving", "example")
+	leaving.Spec.Resources.Memory = "512M"
+	must(c.Jails().Apply(&leaving, image, "", false))
+
+	for name, replicas := range map[string]int{"db": 2, "retired": 0} {
+		doc := apijail.Service{APIVersion: apijail.APIVersion, Kind: apijail.ServiceKind, Metadata: full.Metadata}
+		doc.Metadata.Name = name
+		doc.Spec = apijail.ServiceSpec{Replicas: replicas, Port: 80, Template: leaving.Spec, UpdateStrategy: apijail.RollingUpdate}
+		doc.Spec.Template.Resources.Memory = "768M"
+		doc.Spec.Template.Volumes = full.Spec.Volumes[:1]
+		must(c.Services().Apply(&doc, image))
+	}
+
+	backend := apijail.Backend{Service: "db", Port: 80}
+	for name, tls := range map[string]apijail.TLS{"acme": {Email: "ops@example.test"}, "own": suppliedTLS(time.Now())} {
+		doc := apijail.Ingress{APIVersion: apijail.APIVersion, Kind: apijail.IngressKind, Metadata: full.Metadata}
+		doc.Metadata.Name = name
+		doc.Spec = apijail.IngressSpec{
+			Host:    name + ".example.test",
+			Aliases: []string{"www." + name + ".example.test"},
+			Backend: backend,
+			Paths:   []apijail.Route{{Prefix: "/api", Backend: backend}},
+			Node:    "a",
+			TLS:     tls,
+		}
+		must(c.Ingresses().Apply(&doc))
+	}
+	c.Tick(0)
+
+	beat.Store = clusterapi.Position{Term: "lost", Revision: 7}
+	_, _ = c.Heartbeats().Receive("a", beat) // it is held
+	c.Tick(0)
+	must(c.Nodes().Accept("a"))
+	must(c.Nodes().Drain("a"))
+
+	must(0, c.Jails().Delete("leaving", ""))
+	must(c.Ingresses().Delete("own"))
+	must(c.Services().Delete("retired"))
+}

@@ -1,0 +1,66 @@
+package state
+
+import (
+	"encoding/json"
+	"errors"
+	"strings"
+	"testing"
+
+	"github.com/tlspu/keel/backends/jail/controlplane/store"
+)
+
+func TestDecode_tellsNewerFromCorrupt(t *testing.T) {
+	const newer = "was written by a newer Keel"
+
+	tests := []struct {
+		name   string
+		key    string
+		record string
+		want   string
+	}{
+		{"a higher version", "volume/data", `{"formatVersion":999,"node":[]}`, newer},
+		{"an unknown kind", "secret/db", `{"formatVersion":1}`, newer},
+		{"an unknown field", "jail/app", `{"formatVersion":1,"document":{"spec":{"later":1}}}`, newer},
+		{"no version", "volume/data", `{"node":"a"}`, "corrupt"},
+		{"a wrong type", "volume/data", `{"formatVersion":1,"node":[]}`, "corrupt"},
+		{"trailing data", "volume/data", `{"formatVersion":1,"node":"a"}}`, "corrupt"},
+	}
+
+	for _, tt := range tests {
+		_, err := Decode(map[string][]byte{tt.key: []byte(tt.record)})
+		if err == nil || !strings.Contains(err.Error(), tt.want) || !strings.Contains(err.Error(), tt.key) {
+			t.Errorf("%s: got %v, want %s", tt.name, err, tt.want)
+		}
+
+		if errors.Is(err, store.ErrCorrupt) == (tt.want == newer) {
+			t.Errorf("%s: only a corrupt store may be replaced: %v", tt.name, err)
+		}
+	}
+}
+
+func TestDecode_migratesEachRecordFromItsVersion(t *testing.T) {
+	rename := func(from, to string) migration {
+		return func(_ string, members map[string]json.RawMessage) error {
+			members[to] = members[from]
+			delete(members, from)
+
+			return nil
+		}
+	}
+	later := schema{rename("machine", "host"), rename("host", "node")}
+
+	records, err := later.decodeAll(map[string][]byte{
+		"volume/1": []byte(`{"formatVersion":1,"machine":"a"}`),
+		"volume/2": []byte(`{"formatVersion":2,"host":"a"}`),
+		"volume/3": []byte(`{"formatVersion":3,"node":"a"}`),
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	for _, name := range []string{"1", "2", "3"} {
+		if got := records.Volumes[name].Node; got != "a" {
+			t.Errorf("version %s: got node %q", name, got)
+		}
+	}
+}
