@@ -10,6 +10,8 @@ import (
 	"os/exec"
 	"syscall"
 	"time"
+
+	"github.com/tlspu/keel/core/wait"
 )
 
 const (
@@ -278,7 +280,7 @@ func killWhenDone(ctx context.Context, group int, grace time.Duration, exited <-
 
 		if grace > 0 {
 			_ = syscall.Kill(-group, syscall.SIGTERM) // fails only if the group is gone
-			waitGone(group, grace)
+			waitGone(ctx, group, grace)
 		}
 
 		_ = syscall.Kill(-group, syscall.SIGKILL)
@@ -290,18 +292,9 @@ func killWhenDone(ctx context.Context, group int, grace time.Duration, exited <-
 
 // waitGone waits until the group has no processes, at most for limit. The leader may
 // exit before its children.
-func waitGone(group int, limit time.Duration) {
-	late := time.NewTimer(limit)
-	defer late.Stop()
+func waitGone(ctx context.Context, group int, limit time.Duration) {
+	gone := func() (bool, error) { return syscall.Kill(-group, 0) != nil, nil }
 
-	poll := time.NewTicker(50 * time.Millisecond)
-	defer poll.Stop()
-
-	for syscall.Kill(-group, 0) == nil {
-		select {
-		case <-late.C:
-			return
-		case <-poll.C:
-		}
-	}
+	// ctx is why the group is being stopped. The caller kills what is left after the limit.
+	_ = wait.Poll{Interval: 50 * time.Millisecond, Timeout: limit}.Until(context.WithoutCancel(ctx), gone)
 }

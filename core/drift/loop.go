@@ -8,6 +8,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"github.com/tlspu/keel/core/wait"
 )
 
 // A Loop runs the targets of its Schedule when they are due, on one goroutine. It calls
@@ -44,7 +46,7 @@ type Loop struct {
 
 	once      sync.Once
 	calls     chan func(context.Context)
-	woken     chan struct{}
+	woken     wait.Signal
 	exited    chan struct{}
 	passed    time.Time // end of the last pass of Run
 	refreshed time.Time
@@ -63,7 +65,7 @@ var ErrStopped = errors.New("the reconcile loop has stopped")
 func (l *Loop) init() {
 	l.once.Do(func() {
 		l.calls = make(chan func(context.Context))
-		l.woken = make(chan struct{}, 1)
+		l.woken = wait.NewSignal()
 		l.exited = make(chan struct{})
 		l.named = map[string]bool{}
 	})
@@ -82,10 +84,7 @@ func (l *Loop) Wake(ids ...string) {
 
 	l.mu.Unlock()
 
-	select {
-	case l.woken <- struct{}{}:
-	default: // the previous wake-up is still pending
-	}
+	l.woken.Notify()
 }
 
 // Run makes passes until ctx is done and returns ctx.Err(). A panic becomes the error of

@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/tlspu/keel/core/wait"
 )
 
 const (
@@ -134,10 +136,8 @@ func fired(timer <-chan time.Time) bool {
 
 // Pause waits for one poll interval. It fails if ctx is done or the wait is interrupted.
 func (v Verifier) Pause(ctx context.Context) error {
-	select {
-	case <-ctx.Done():
-		return ctx.Err()
-	case <-time.After(pollInterval):
+	if err := wait.Sleep(ctx, pollInterval); err != nil {
+		return err
 	}
 
 	if v.Interrupt == nil {

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/tlspu/keel/core/report"
+	"github.com/tlspu/keel/core/wait"
 )
 
 const (
@@ -33,13 +34,13 @@ type snapshot struct {
 type poller struct {
 	source Source
 	now    func() time.Time
-	wanted chan struct{}
+	wanted wait.Signal
 	latest atomic.Pointer[snapshot]
 }
 
 // newPoller makes the first read.
 func newPoller(ctx context.Context, source Source, now func() time.Time) (*poller, error) {
-	p := &poller{source: source, now: now, wanted: make(chan struct{}, 1)}
+	p := &poller{source: source, now: now, wanted: wait.NewSignal()}
 	p.latest.Store(&snapshot{})
 	return p, p.read(ctx)
 }
@@ -61,10 +62,7 @@ func (p *poller) read(ctx context.Context) error {
 
 // get returns the latest snapshot and requests a new one.
 func (p *poller) get() (s *snapshot, stale bool) {
-	select {
-	case p.wanted <- struct{}{}:
-	default:
-	}
+	p.wanted.Notify()
 
 	s = p.latest.Load()
 
@@ -83,9 +81,8 @@ func (p *poller) run(ctx context.Context) error {
 		start := p.now()
 		_ = p.read(ctx) // the page shows the error
 
-		select {
-		case <-ctx.Done():
-		case <-time.After(min(max(minInterval, 4*p.now().Sub(start)), maxInterval)): // spares a large cluster
-		}
+		// Pausing longer after a slow read spares a large cluster.
+		pause := min(max(minInterval, 4*p.now().Sub(start)), maxInterval)
+		_ = wait.Sleep(ctx, pause) // the loop checks ctx
 	}
 }

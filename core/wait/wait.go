@@ -41,6 +41,11 @@ func (s Signal) Notify() {
 // Wait returns nil after a notification or after limit, whichever comes first. It returns
 // ctx.Err() as soon as ctx is done.
 func (s Signal) Wait(ctx context.Context, limit time.Duration) error {
+	// A timer of zero length crashes the race detector under synctest (golang/go#78156).
+	if limit <= 0 {
+		return ctx.Err()
+	}
+
 	timer := time.NewTimer(limit)
 	defer timer.Stop()
 

@@ -15,6 +15,7 @@ import (
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/core/wait"
 )
 
 const (
@@ -64,32 +65,33 @@ func (p retryingRunner) Run(ctx context.Context, c command.Cmd) ([]byte, error) 
 		c.Unit = unit
 	}
 
-	late := time.NewTimer(lockRetryTimeout)
-	defer late.Stop()
+	var (
+		out    []byte
+		runErr error
+		holder string
+	)
 
-	poll := time.NewTicker(lockPoll)
-	defer poll.Stop()
-
-	for {
-		out, err := p.next.Run(ctx, c)
+	retry := wait.Poll{Interval: lockPoll, Timeout: lockRetryTimeout}
+	err := retry.Until(ctx, func() (bool, error) {
+		out, runErr = p.next.Run(ctx, c)
 
 		exit := new(command.ExitError)
-		if errors.As(err, &exit) {
+		if errors.As(runErr, &exit) {
 			exit.Stderr = credentials.ReplaceAllString(cmp.Or(exit.Stderr, string(out)), "://")
 		}
 
-		who := p.busy(err, exit)
-		if who == "" {
-			return out, err
-		}
+		holder = p.busy(runErr, exit)
 
-		select {
-		case <-ctx.Done():
-			return nil, fmt.Errorf("run %s: %w", c, ctx.Err())
-		case <-late.C:
-			return nil, p.wait(who, lockPause)
-		case <-poll.C:
-		}
+		return holder == "", nil
+	})
+
+	switch {
+	case errors.Is(err, wait.ErrTimeout):
+		return nil, p.wait(holder, lockPause)
+	case err != nil:
+		return nil, fmt.Errorf("run %s: %w", c, err)
+	default:
+		return out, runErr
 	}
 }
 

@@ -12,7 +12,6 @@ import (
 	"k8s.io/apimachinery/pkg/api/meta"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/types"
-	"k8s.io/apimachinery/pkg/util/wait"
 	"k8s.io/client-go/tools/events"
 	ctrl "sigs.k8s.io/controller-runtime"
 	"sigs.k8s.io/controller-runtime/pkg/builder"
@@ -23,6 +22,7 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/predicate"
 
 	"github.com/tlspu/keel/api/kata"
+	"github.com/tlspu/keel/core/wait"
 )
 
 // ScheduledMachineReconciler delivers spec.kata of 5-Spot's ScheduledMachines to Nodes in
@@ -208,7 +208,7 @@ func (r *ScheduledMachineReconciler) SetupWithManager(mgr ctrl.Manager) error {
 	watched := &unstructured.Unstructured{}
 	watched.SetGroupVersionKind(machineGVK())
 
-	crdInstalled := func(context.Context) (bool, error) {
+	crdInstalled := func() (bool, error) {
 		_, err := mgr.GetRESTMapper().RESTMapping(machineGVK().GroupKind(), machineGVK().Version)
 		if err != nil && !meta.IsNoMatchError(err) {
 			mgr.GetLogger().Error(err, "failed to discover the ScheduledMachine API")
@@ -218,7 +218,8 @@ func (r *ScheduledMachineReconciler) SetupWithManager(mgr ctrl.Manager) error {
 	}
 
 	return mgr.Add(manager.RunnableFunc(func(ctx context.Context) error {
-		if wait.Interrupted(wait.PollUntilContextCancel(ctx, r.PollInterval, true, crdInstalled)) {
+		_ = wait.Poll{Interval: r.PollInterval}.Until(ctx, crdInstalled) // fails only if ctx is done
+		if ctx.Err() != nil {
 			return nil
 		}
 

@@ -22,6 +22,7 @@ import (
 	"github.com/tlspu/keel/api/kata"
 	"github.com/tlspu/keel/backends/kubernetes/internal/katasource"
 	"github.com/tlspu/keel/backends/kubernetes/internal/kubeclient"
+	"github.com/tlspu/keel/core/wait"
 )
 
 // cachedAPI implements nodeAPI. It watches the Node, and watches the source if RBAC allows
@@ -31,8 +32,8 @@ type cachedAPI struct {
 	nodeName     string
 	pollInterval time.Duration
 	now          func() time.Time
-	woken        chan struct{} // signalled when dirty is set
-	dirty        atomic.Bool   // the reference or the watched content has changed
+	woken        wait.Signal // signalled when dirty is set
+	dirty        atomic.Bool // the reference or the watched content has changed
 
 	mu           sync.Mutex
 	nodeUID      types.UID
@@ -78,7 +79,7 @@ func connect(
 		nodeName:     nodeName,
 		pollInterval: pollInterval,
 		now:          now,
-		woken:        make(chan struct{}, 1),
+		woken:        wait.NewSignal(),
 	}, nil
 }
 
@@ -136,10 +137,7 @@ func (c *cachedAPI) onNode(ctx context.Context, n *corev1.Node) {
 
 func (c *cachedAPI) wake() {
 	c.dirty.Store(true)
-	select {
-	case c.woken <- struct{}{}:
-	default:
-	}
+	c.woken.Notify()
 }
 
 // watchSource switches the cache to the source that the Node references. The shipped RBAC

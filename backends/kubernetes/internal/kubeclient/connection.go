@@ -10,7 +10,9 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
-	"k8s.io/apimachinery/pkg/util/wait"
+	k8swait "k8s.io/apimachinery/pkg/util/wait"
+
+	"github.com/tlspu/keel/core/wait"
 )
 
 const (
@@ -85,22 +87,6 @@ func RetryAfter(err error) time.Duration {
 	return min(time.Duration(seconds)*time.Second, maxRetryAfter)
 }
 
-// Sleep waits for d or until ctx is cancelled. It avoids zero-length timers, which crash
-// the race detector under synctest (golang/go#78156).
-func Sleep(ctx context.Context, d time.Duration) {
-	if d <= 0 {
-		return
-	}
-
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-
-	select {
-	case <-ctx.Done():
-	case <-timer.C:
-	}
-}
-
 // WaitReady blocks until the server is ready and reports whether it was down. It returns
 // false if ctx is cancelled.
 //
@@ -133,7 +119,8 @@ func (c *Client) probeUntilReady(ctx context.Context, o *outage) {
 	var unreadySince time.Time
 	var err error
 	for {
-		Sleep(ctx, max(probeInterval-(time.Duration(c.now().UnixNano())-c.phase)%probeInterval, RetryAfter(err)))
+		untilNextProbe := probeInterval - (time.Duration(c.now().UnixNano())-c.phase)%probeInterval
+		_ = wait.Sleep(ctx, max(untilNextProbe, RetryAfter(err))) // the probe fails if ctx is done
 
 		err = c.probe(ctx)
 		if isUnreachable(err) {
@@ -159,13 +146,13 @@ func (c *Client) probeUntilReady(ctx context.Context, o *outage) {
 
 // WaitRetry blocks until a failed write should be retried: when the server is back after
 // an outage, and otherwise after the backoff or Retry-After, whichever is longer.
-func (c *Client) WaitRetry(ctx context.Context, err error, backoff *wait.Backoff) {
+func (c *Client) WaitRetry(ctx context.Context, err error, backoff *k8swait.Backoff) {
 	isOutage := isUnreachable(err) || serverError(err)
 	if isOutage && RetryAfter(err) == 0 && c.WaitReady(ctx) {
 		return
 	}
 
-	Sleep(ctx, max(RetryAfter(err), backoff.Step()))
+	_ = wait.Sleep(ctx, max(RetryAfter(err), backoff.Step())) // the caller checks ctx
 }
 
 // RelistIf calls Relist if stale is still true after a grace period. Use it when the

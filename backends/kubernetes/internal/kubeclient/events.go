@@ -11,10 +11,12 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
-	"k8s.io/apimachinery/pkg/util/wait"
+	k8swait "k8s.io/apimachinery/pkg/util/wait"
 	"k8s.io/client-go/tools/record"
 	"k8s.io/client-go/tools/record/util"
 	"sigs.k8s.io/controller-runtime/pkg/client"
+
+	"github.com/tlspu/keel/core/wait"
 )
 
 const (
@@ -41,7 +43,7 @@ type EventRecorder struct {
 	client  *Client
 	source  corev1.EventSource
 	onWrite func(Outcome) // called for every write
-	backoff wait.Backoff
+	backoff k8swait.Backoff
 	queue   chan *corev1.Event
 
 	mu     sync.Mutex
@@ -116,7 +118,7 @@ func (e *EventRecorder) Run(ctx context.Context) {
 
 // Flush waits until Run has sent all queued Events or ctx is cancelled.
 func (e *EventRecorder) Flush(ctx context.Context) error {
-	for ; ; Sleep(ctx, flushInterval) {
+	for {
 		e.mu.Lock()
 		left := e.queued
 		err := e.err
@@ -131,6 +133,8 @@ func (e *EventRecorder) Flush(ctx context.Context) error {
 		case ctx.Err() != nil:
 			return fmt.Errorf("%d Events not sent: %w", left, err)
 		}
+
+		_ = wait.Sleep(ctx, flushInterval) // the next round counts what is unsent
 	}
 }
 

@@ -19,6 +19,8 @@ import (
 	"k8s.io/client-go/tools/cache"
 	"k8s.io/klog/v2"
 	"k8s.io/utils/ptr"
+
+	"github.com/tlspu/keel/core/wait"
 )
 
 // slack is how much earlier than requested a server may end a watch.
@@ -183,7 +185,7 @@ func (f *watcher) retry(ctx context.Context, request func() error) error {
 		}
 
 		f.disconnected = f.disconnected || isUnreachable(err)
-		Sleep(ctx, RetryAfter(err))
+		_ = wait.Sleep(ctx, RetryAfter(err)) // the caller checks ctx
 
 		down := f.client.WaitReady(ctx)
 		if ctx.Err() != nil || (!down && !isUnreachable(err)) {

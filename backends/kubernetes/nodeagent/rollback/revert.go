@@ -12,12 +12,11 @@ import (
 	"strings"
 	"time"
 
-	"k8s.io/apimachinery/pkg/util/wait"
-
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/report"
 	"github.com/tlspu/keel/core/systemd"
+	"github.com/tlspu/keel/core/wait"
 )
 
 const (
@@ -159,7 +158,7 @@ func (t *Transaction) lock(ctx context.Context) (unlock func(), err error) {
 // awaitTransactions waits for the package managers and other commands that outlive the agent
 // as transient units. systemd enforces their timeouts.
 func (t *Transaction) awaitTransactions(ctx context.Context) error {
-	return wait.PollUntilContextCancel(ctx, time.Second, true, func(ctx context.Context) (bool, error) {
+	return wait.Poll{Interval: time.Second}.Until(ctx, func() (bool, error) {
 		units, err := t.systemd().Show(ctx, "ActiveState,Transient,RuntimeMaxUSec", "keel-*.service")
 		for _, p := range units {
 			if p["Transient"] == "yes" && p["ActiveState"] != "failed" && p["RuntimeMaxUSec"] != "infinity" {
@@ -249,10 +248,7 @@ func (r *reverter) undoReboot(ctx context.Context) error {
 
 	err = r.reboot(ctx) // the shutdown may kill the command
 
-	select {
-	case <-ctx.Done():
-	case <-time.After(rebootTimeout):
-	}
+	_ = wait.Sleep(ctx, rebootTimeout) // the shutdown cancels ctx
 
 	return cmp.Or(err, errors.New("the host did not reboot"))
 }

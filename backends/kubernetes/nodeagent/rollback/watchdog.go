@@ -11,13 +11,12 @@ import (
 	"strings"
 	"time"
 
-	"k8s.io/apimachinery/pkg/util/wait"
-
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/core/report"
 	"github.com/tlspu/keel/core/systemd"
+	"github.com/tlspu/keel/core/wait"
 )
 
 const (
@@ -187,7 +186,7 @@ func (t *Transaction) watch(ctx context.Context, early bool, log *slog.Logger) e
 		return nil
 	}
 
-	return wait.PollUntilContextCancel(ctx, PollInterval, true, func(ctx context.Context) (done bool, err error) {
+	return wait.Poll{Interval: PollInterval}.Until(ctx, func() (done bool, err error) {
 		phase, err := t.Check(ctx)
 		switch {
 		case err != nil:

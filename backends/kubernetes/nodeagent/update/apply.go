@@ -9,10 +9,7 @@ import (
 	"sync"
 	"time"
 
-	"k8s.io/apimachinery/pkg/util/wait"
-
 	"github.com/tlspu/keel/api/v1alpha1"
-	"github.com/tlspu/keel/backends/kubernetes/internal/kubeclient"
 	"github.com/tlspu/keel/backends/kubernetes/nodeagent/rollback"
 	"github.com/tlspu/keel/backends/kubernetes/nodeconfig"
 	"github.com/tlspu/keel/core/drift"
@@ -20,6 +17,7 @@ import (
 	"github.com/tlspu/keel/core/report"
 	"github.com/tlspu/keel/core/restart"
 	"github.com/tlspu/keel/core/systemd"
+	"github.com/tlspu/keel/core/wait"
 )
 
 // rebootSentinel is how Debian's packages, and any other resource, ask for a reboot.
@@ -98,7 +96,7 @@ func (m *Manager) complete(ctx context.Context, s *state) {
 
 	tx := m.transaction(s.Name)
 	lastErr := ""
-	for ; ctx.Err() == nil; kubeclient.Sleep(ctx, rollback.PollInterval) {
+	for ctx.Err() == nil {
 		phase, err := tx.Phase()
 		switch {
 		case err != nil:
@@ -129,6 +127,8 @@ func (m *Manager) complete(ctx context.Context, s *state) {
 			m.Env.Log.Error("cannot finish the update; all NodeConfigs wait for it", "target", s.Name, "err", text)
 			lastErr = text
 		}
+
+		_ = wait.Sleep(ctx, rollback.PollInterval) // the loop checks ctx
 	}
 }
 
@@ -273,7 +273,8 @@ func (r *run) interrupted(ctx context.Context) error {
 
 // pause waits for the next check.
 func (r *run) pause(ctx context.Context) error {
-	kubeclient.Sleep(ctx, checkInterval)
+	_ = wait.Sleep(ctx, checkInterval) // interrupted checks ctx
+
 	return r.interrupted(ctx)
 }
 
@@ -304,11 +305,10 @@ func (r *run) apply(ctx context.Context) (*Applied, error) {
 
 	checks := r.checks
 	monitoring.Go(func() {
-		wait.UntilWithContext(
-			monitor,
-			func(ctx context.Context) { _, _ = probe(ctx, r.tx, checks, false) },
-			checkInterval,
-		)
+		for monitor.Err() == nil {
+			_, _ = probe(monitor, r.tx, checks, false) // the watchdog gets the result
+			_ = wait.Sleep(monitor, checkInterval)
+		}
 	})
 
 	for r.Catalog.Desired(r.state.Name) == nil { // a new agent has not synced yet

@@ -9,12 +9,12 @@ import (
 	"slices"
 	"time"
 
-	"github.com/tlspu/keel/backends/kubernetes/internal/kubeclient"
 	"github.com/tlspu/keel/backends/kubernetes/nodeagent/rollback"
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/restart"
 	"github.com/tlspu/keel/core/systemd"
+	"github.com/tlspu/keel/core/wait"
 )
 
 const (
@@ -161,7 +161,7 @@ func (m *Manager) takeBaseline(ctx context.Context, s *state, units restart.Unit
 
 		checks = retry
 		if len(checks) > 0 {
-			kubeclient.Sleep(ctx, checkInterval)
+			_ = wait.Sleep(ctx, checkInterval) // the checks fail if ctx is done
 		}
 	}
 
@@ -179,13 +179,17 @@ func (m *Manager) takeBaseline(ctx context.Context, s *state, units restart.Unit
 // must pass again.
 func (m *Manager) awaitRecovery(ctx context.Context, a *attempt) error {
 	deadline := m.Env.Now().Add(min(recoveryTimeout, a.Rollout.ProgressDeadline()))
-	for checks := m.checks(a); ; kubeclient.Sleep(ctx, checkInterval) {
+	checks := m.checks(a)
+
+	for {
 		m.Catalog.Sync(ctx)
 
 		err := cmp.Or(runChecks(ctx, checks, false)...)
 		if err == nil || ctx.Err() != nil || m.Env.Now().After(deadline) {
 			return err
 		}
+
+		_ = wait.Sleep(ctx, checkInterval) // the next round checks ctx
 	}
 }
 

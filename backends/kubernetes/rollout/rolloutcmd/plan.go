@@ -20,6 +20,7 @@ import (
 	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/core/report"
+	"github.com/tlspu/keel/core/wait"
 )
 
 type planSettings struct {
@@ -62,17 +63,34 @@ The exit code is 13 if some nodes have not reported when --timeout expires, and
 				return err
 			}
 
-			for deadline := env.Now().Add(flags.Timeout); ; kubeclient.Sleep(ctx, 2*pollInterval) {
-				groups, err := s.review(ctx)
-				if groups == nil {
-					return cmp.Or(ctx.Err(), err)
-				}
-				expired := flags.Timeout > 0 && !env.Now().Before(deadline)
-				if expired || inPhase(groups, phaseUnknown) == nil {
-					return errors.Join(writePlan(env.Out, groups, flags.Output), err)
-				}
-			}
+			return s.plan(ctx, env.Out, flags)
 		},
+	}
+}
+
+// plan waits until every node has reported or --timeout expires, and prints the plan.
+func (s *session) plan(ctx context.Context, out io.Writer, flags *planSettings) error {
+	var (
+		groups   []*planGroup
+		unusable error
+	)
+
+	err := wait.Poll{Interval: 2 * pollInterval, Timeout: flags.Timeout}.Until(ctx, func() (bool, error) {
+		groups, unusable = s.review(ctx)
+		if groups == nil {
+			return true, unusable
+		}
+
+		return inPhase(groups, phaseUnknown) == nil, nil
+	})
+
+	switch {
+	case ctx.Err() != nil:
+		return ctx.Err()
+	case groups == nil:
+		return err
+	default:
+		return errors.Join(writePlan(out, groups, flags.Output), unusable)
 	}
 }
 

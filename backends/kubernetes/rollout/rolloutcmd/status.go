@@ -1,7 +1,6 @@
 package rolloutcmd
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -21,6 +20,7 @@ import (
 	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/core/report"
+	"github.com/tlspu/keel/core/wait"
 )
 
 type statusSettings struct {
@@ -54,48 +54,43 @@ rollout has halted or nodes have failed, and 13 if it is still in progress when
 }
 
 func (s *session) status(ctx context.Context, out io.Writer, flags *statusSettings) error {
-	var timeout <-chan time.Time
-	if flags.Timeout > 0 {
-		timeout = time.After(flags.Timeout)
+	incomplete := &report.ExitError{
+		Code: report.ExitIncomplete,
+		Err:  fmt.Errorf("the rollout of %s is not complete", s.name),
 	}
 
-	for last := ""; ; {
+	last := ""
+	err := wait.Poll{Interval: pollInterval, Timeout: flags.Timeout}.Until(ctx, func() (bool, error) {
 		line, done, err := s.progress(ctx)
 		exit, ok := errors.AsType[*report.ExitError](err)
 		unreachable := ok && exit.Code == report.ExitUnreachable
-		if unreachable && last != "" && ctx.Err() == nil {
+
+		switch {
+		case err == nil:
+		case ctx.Err() != nil:
+			return false, ctx.Err()
+		case unreachable && last != "":
 			line = "the API server is unreachable; retrying" // the rollout may be updating its node
-		} else if err != nil {
-			return cmp.Or(ctx.Err(), err)
+		default:
+			return false, err
 		}
 
 		if line != last {
 			_, _ = fmt.Fprintln(out, document.Printable(line)) // see plugin.Env
+			last = line
 		}
 
-		last = line
-
-		if done {
-			return nil
+		if !done && !flags.Watch {
+			return false, incomplete
 		}
 
-		incomplete := &report.ExitError{
-			Code: report.ExitIncomplete,
-			Err:  fmt.Errorf("the rollout of %s is not complete", s.name),
-		}
-
-		if !flags.Watch {
-			return incomplete
-		}
-
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-timeout:
-			return incomplete
-		case <-time.After(pollInterval):
-		}
+		return done, nil
+	})
+	if errors.Is(err, wait.ErrTimeout) {
+		return incomplete
 	}
+
+	return err
 }
 
 // progress describes the rollout in one line. It returns an error if the rollout has failed.

@@ -16,7 +16,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/types"
-	"k8s.io/apimachinery/pkg/util/wait"
+	k8swait "k8s.io/apimachinery/pkg/util/wait"
 	"k8s.io/apimachinery/pkg/version"
 	"k8s.io/utils/clock"
 
@@ -24,6 +24,7 @@ import (
 	"github.com/tlspu/keel/backends/kubernetes/internal/kubeclient"
 	"github.com/tlspu/keel/backends/kubernetes/nodeagent/source"
 	"github.com/tlspu/keel/backends/kubernetes/nodeconfig/facts"
+	"github.com/tlspu/keel/core/wait"
 )
 
 const (
@@ -64,7 +65,7 @@ type Cache struct {
 	client  *kubeclient.Client
 	node    string // name of the agent's Node
 	log     *slog.Logger
-	notify  chan struct{}
+	notify  wait.Signal
 	configs *configStore
 	data    *dataStore
 
@@ -89,7 +90,7 @@ type Options struct {
 
 // NewCache returns an empty Cache. Call Start to fill it.
 func NewCache(o Options) *Cache {
-	c := &Cache{client: o.Client, node: o.Node, log: o.Log, notify: make(chan struct{}, 1)}
+	c := &Cache{client: o.Client, node: o.Node, log: o.Log, notify: wait.NewSignal()}
 	c.configs = newConfigStore(o.Node, c.Wake)
 
 	c.data = &dataStore{
@@ -138,10 +139,7 @@ func (c *Cache) Notify() <-chan struct{} { return c.notify }
 
 // Wake signals that channel.
 func (c *Cache) Wake() {
-	select {
-	case c.notify <- struct{}{}:
-	default: // already signalled
-	}
+	c.notify.Notify()
 }
 
 // Drain returns the NodeConfigs that were changed or deleted since the last call. synced
@@ -272,7 +270,7 @@ const clusterFacts = "facts of the cluster"
 // loadClusterFacts reads the facts of the cluster and retries until it has them.
 func (c *Cache) loadClusterFacts(ctx context.Context) {
 	// The backoff applies to error responses; WaitReady handles outages.
-	backoff := wait.Backoff{
+	backoff := k8swait.Backoff{
 		Duration: time.Second,
 		Factor:   2,
 		Jitter:   0.5,

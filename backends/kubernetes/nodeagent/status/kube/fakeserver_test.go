@@ -16,7 +16,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/watch"
 
-	"github.com/tlspu/keel/backends/kubernetes/internal/kubeclient"
+	"github.com/tlspu/keel/core/wait"
 	"github.com/tlspu/keel/test/kubetest"
 )
 
@@ -152,7 +152,7 @@ func (s *fakeServer) RoundTrip(r *http.Request) (*http.Response, error) {
 	if verb == "list" || verb == "stream" {
 		took = listLatency
 	}
-	kubeclient.Sleep(r.Context(), took)
+	_ = wait.Sleep(r.Context(), took)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.got = append(s.got, fakeRequest{time.Now(), verb, r.URL.Path})

@@ -53,7 +53,7 @@ func (r *Store) onNodeState(s *v1alpha1.NodeState, synced bool) {
 	}
 
 	r.state.synced = r.state.synced || synced
-	r.wake()
+	r.wakeups.Notify()
 }
 
 // adopt caches s unless a newer version is cached, since the watch lags behind write

@@ -56,7 +56,7 @@ func TestStore_node(t *testing.T) {
 	do(t, s, http.MethodDelete, nodeConfigs+"/sshd", nil)
 	a, _ = agentOn(t, s, access, "state-1.example", ModeNode)
 	kubetest.Await(t, "it is synced", func() bool { _, _, synced := a.watch.Drain(); return synced && a.synced() })
-	a.wake()
+	a.wakeups.Notify()
 	kubetest.Await(t, "its entry is removed", func() bool {
 		got = stateOf(t, s, "state-1.example")
 		return len(got.Status.Configs) == 1 && got.Status.Configs["motd"].Message == "second"
@@ -113,7 +113,7 @@ func TestStore_idle(t *testing.T) {
 		})
 		began := time.Now()
 		a.send(t, "rest", statusOf("m2", 1))
-		a.wake()
+		a.wakeups.Notify()
 		rest := time.NewTimer(2 * time.Second)
 		<-rest.C
 		var got []string

@@ -23,7 +23,7 @@ func (r *Store) SetRollout(name string, report *v1alpha1.NodeRollout) {
 	mayNeedRemoval := published || r.rollouts[name] != nil || !r.state.synced
 	if report != nil || mayNeedRemoval {
 		r.rollouts[name] = report
-		r.wake()
+		r.wakeups.Notify()
 	}
 }
 

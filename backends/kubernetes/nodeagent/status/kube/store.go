@@ -14,13 +14,14 @@ import (
 	"time"
 
 	"k8s.io/apimachinery/pkg/types"
-	"k8s.io/apimachinery/pkg/util/wait"
+	k8swait "k8s.io/apimachinery/pkg/util/wait"
 	"k8s.io/utils/clock"
 
 	"github.com/tlspu/keel/api/v1alpha1"
 	"github.com/tlspu/keel/backends/kubernetes/internal/kubeclient"
 	kubesource "github.com/tlspu/keel/backends/kubernetes/nodeagent/source/kube"
 	"github.com/tlspu/keel/backends/kubernetes/nodeagent/status"
+	"github.com/tlspu/keel/core/wait"
 )
 
 // Mode selects where statuses are written.
@@ -67,8 +68,8 @@ type Options struct {
 // Its methods are safe for concurrent use. Only Run, Flush and Accept block.
 type Store struct {
 	opts    Options
-	backoff wait.Backoff
-	wakeups chan struct{}
+	backoff k8swait.Backoff
+	wakeups wait.Signal
 	now     func() time.Time
 
 	sending sync.Mutex // held during a write to the NodeState; taken before mu
@@ -89,7 +90,7 @@ type update struct {
 	version string    // resourceVersion after the write, in ModeMap
 	err     error     // specific to this update; errTooLarge if it is withheld
 	due     time.Time // the earliest is sent first
-	backoff wait.Backoff
+	backoff k8swait.Backoff
 }
 
 // NewStore returns a Store. Call Run to start it.
@@ -101,7 +102,7 @@ func NewStore(o Options) *Store {
 	return &Store{
 		opts:     o,
 		backoff:  kubeclient.Backoff(),
-		wakeups:  make(chan struct{}, 1),
+		wakeups:  wait.NewSignal(),
 		now:      clock.RealClock{}.Now,
 		epoch:    o.Client.Epoch(),
 		updates:  map[string]*update{},
@@ -121,7 +122,7 @@ func (r *Store) Save(_ context.Context, name string, uid types.UID, s v1alpha1.N
 }
 
 // Prune triggers the removal of entries whose NodeConfig is absent from the Cache.
-func (r *Store) Prune([]string) { r.wake() }
+func (r *Store) Prune([]string) { r.wakeups.Notify() }
 
 // Enqueue queues a status, replacing any queued one. It is dropped if the NodeConfig no
 // longer has this UID.
@@ -135,15 +136,7 @@ func (r *Store) Enqueue(name string, uid types.UID, s v1alpha1.NodeStatus) {
 	}
 
 	r.updates[name] = next
-	r.wake()
-}
-
-// wake makes Run check the queue.
-func (r *Store) wake() {
-	select {
-	case r.wakeups <- struct{}{}:
-	default: // already signalled
-	}
+	r.wakeups.Notify()
 }
 
 // Current returns the latest status of a NodeConfig, including a write that the watch has
@@ -266,14 +259,7 @@ func (r *Store) run(ctx context.Context, step func(context.Context) (rest time.D
 			r.opts.Client.WaitRetry(ctx, err, &backoff)
 			continue
 		case rest > 0:
-			timer := time.NewTimer(rest)
-			select {
-			case <-ctx.Done():
-			case <-r.wakeups:
-			case <-timer.C:
-			}
-
-			timer.Stop()
+			_ = r.wakeups.Wait(ctx, rest) // the loop checks ctx
 		}
 
 		backoff = r.backoff
@@ -319,10 +305,12 @@ func (r *Store) withhold(name string, s *update) {
 // Flush waits until Run has sent all queued statuses. It fails if ctx is cancelled or
 // only withheld ones remain.
 func (r *Store) Flush(ctx context.Context) error {
-	for ; ; kubeclient.Sleep(ctx, flushInterval) {
+	for {
 		if final, err := r.unsent(); final || ctx.Err() != nil {
 			return err
 		}
+
+		_ = wait.Sleep(ctx, flushInterval) // the next round names what is unsent
 	}
 }
 
