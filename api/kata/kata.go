@@ -7,6 +7,7 @@ import (
 	"crypto/sha256"
 	"encoding/hex"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"strings"
 )
@@ -50,6 +51,13 @@ const (
 	// Secret is a value of Ref.Kind.
 	Secret = "Secret"
 )
+
+// FormatVersion is the version of the records that only Keel writes, Restarted and Failure.
+const FormatVersion = 1
+
+// ErrNewerFormat is wrapped by the error for a record of a higher FormatVersion. Unlike a malformed
+// one, it must be left as it is.
+var ErrNewerFormat = errors.New("was written by a newer Keel")
 
 // Hash returns the hex-encoded SHA-256 of content.
 func Hash(content []byte) string {
@@ -141,7 +149,7 @@ func ParseRestarted(text string) (Restarted, error) {
 		{"state", &r.State, 7, `^(pending|done)$`, "must be pending or done"},
 	}
 
-	if err := parse(text, fields); err != nil {
+	if err := parseRecord(text, fields); err != nil {
 		return Restarted{}, fmt.Errorf("annotation %s: %w", RestartedAnnotation, err)
 	}
 
@@ -149,7 +157,7 @@ func ParseRestarted(text string) (Restarted, error) {
 }
 
 // String returns the value of RestartedAnnotation.
-func (r Restarted) String() string { return compact(r) }
+func (r Restarted) String() string { return compactRecord(r) }
 
 // Values of Failure.Reason.
 const (
@@ -184,7 +192,7 @@ func ParseFailure(text string) (Failure, error) {
 		{"message", &f.Message, MaxFailureMessage, ``, "is too long"},
 	}
 
-	if err := parse(text, fields); err != nil {
+	if err := parseRecord(text, fields); err != nil {
 		return Failure{}, fmt.Errorf("annotation %s: %w", FailureAnnotation, err)
 	}
 
@@ -192,10 +200,17 @@ func ParseFailure(text string) (Failure, error) {
 }
 
 // String returns the value of FailureAnnotation.
-func (f Failure) String() string { return compact(f) }
+func (f Failure) String() string { return compactRecord(f) }
 
 func hashField(value *string) field {
 	return field{"hash", value, 64, `^([0-9a-f]{64}|absent)$`, "must be a SHA-256 in lower case or absent"}
+}
+
+// compactRecord is compact with FormatVersion as the first key.
+func compactRecord(v any) string {
+	members := strings.TrimPrefix(compact(v), "{")
+
+	return fmt.Sprintf(`{"formatVersion":%d,%s`, FormatVersion, members)
 }
 
 // compact returns v as JSON on one line. v has only strings, which always encode.

@@ -134,7 +134,7 @@ func TestRef_Validate(t *testing.T) {
 func TestRestarted(t *testing.T) {
 	want := Restarted{Hash: Hash(nil), Unit: "k0sworker.service", Before: strings.Repeat("0f", 16), State: Pending}
 	text := want.String()
-	if must := `{"hash":"e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855","unit":"k0sworker.service","before":"0f0f0f0f0f0f0f0f0f0f0f0f0f0f0f0f","state":"pending"}`; text != must {
+	if must := `{"formatVersion":1,"hash":"e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855","unit":"k0sworker.service","before":"0f0f0f0f0f0f0f0f0f0f0f0f0f0f0f0f","state":"pending"}`; text != must {
 		t.Errorf("written: %s\nwant     %s", text, must)
 	}
 	for _, r := range []Restarted{want, {Hash: Absent, Unit: "a@b.service", State: Done}} {

@@ -82,6 +82,31 @@ func quote(s string) string {
 // without unknown fields.
 const maxText = 16 << 10
 
+// parseRecord is parse for an object that has a FormatVersion. It checks that first, because a
+// newer record may have other fields and limits.
+func parseRecord(text string, fields []field) error {
+	var header struct {
+		Version int `json:"formatVersion"`
+	}
+
+	_ = json.Unmarshal([]byte(text), &header) // parse describes what is wrong
+
+	if header.Version > FormatVersion {
+		return fmt.Errorf("%w (format version %d, this build reads up to %d): upgrade Keel",
+			ErrNewerFormat, header.Version, FormatVersion)
+	}
+
+	if err := parse(text, fields); err != nil {
+		return err
+	}
+
+	if header.Version < 1 {
+		return &FieldError{Field: "formatVersion", Reason: "must be a positive integer"}
+	}
+
+	return nil
+}
+
 // parse reads a JSON object into fields, which are required strings, and checks their rules.
 // Names must match exactly. Other fields of the object are ignored.
 func parse(text string, fields []field) error {

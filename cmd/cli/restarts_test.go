@@ -7,6 +7,8 @@ import (
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
+
+	"github.com/tlspu/keel/test/statetest"
 )
 
 const restartsDir = "root/var/lib/keel/restart/"
@@ -14,8 +16,8 @@ const restartsDir = "root/var/lib/keel/restart/"
 // Pending restarts are listed, and dropped by name.
 func TestRestarts(t *testing.T) {
 	const (
-		sshd = `{"phase":"restarting","units":{"ssh.service":"1","a.service":""},"order":["ssh.service"]}`
-		web  = `{"phase":"ensuring","units":{},"reload":true}`
+		sshd = `{"formatVersion":1,"phase":"restarting","units":{"ssh.service":"1","a.service":""},"order":["ssh.service"]}`
+		web  = `{"formatVersion":1,"phase":"ensuring","units":{},"reload":true}`
 	)
 	for _, tt := range []struct {
 		name, args   string
@@ -33,13 +35,13 @@ func TestRestarts(t *testing.T) {
 			left: []string{".x", "sshd.json", "web.json"},
 		},
 		{
-			name: "broken", args: "node restarts", records: map[string]string{"sshd.json": `{"phase":"restarting"}`}, code: 2,
+			name: "broken", args: "node restarts", records: map[string]string{"sshd.json": `{"formatVersion":1,"phase":"restarting"}`}, code: 2,
 			stdout: "NAME  PHASE   UNITS   RECORD\nsshd  broken  (none)  /var/lib/keel/restart/sshd.json\n",
 			errs:   "phase restarting without units", left: []string{"sshd.json"},
 		},
 		{
 			name: "json", args: "node restarts -o json", records: map[string]string{"web.json": web, "x.json": ""}, code: 2,
-			stdout: `"phase": "broken"`, errs: "x.json: invalid record", left: []string{"web.json", "x.json"},
+			stdout: `"phase": "broken"`, errs: "x.json is corrupt", left: []string{"web.json", "x.json"},
 		},
 		{name: "json of none", args: "node restarts -o json", stdout: "{\n  \"restarts\": []\n}\n"},
 		{
@@ -55,6 +57,14 @@ func TestRestarts(t *testing.T) {
 		{
 			name: "slash", args: "node restarts drop restart/sshd", records: map[string]string{"sshd.json": sshd}, code: 1,
 			errs: `name "restart/sshd": must not contain a slash`, left: []string{"sshd.json"},
+		},
+		{
+			name: "newer", args: "node restarts -o json", records: map[string]string{"x.json": statetest.Newer}, code: 2,
+			stdout: `"phase": "newer"`, errs: "upgrade Keel", left: []string{"x.json"},
+		},
+		{
+			name: "drop a newer one", args: "node restarts drop web x", code: 16, errs: "upgrade Keel",
+			records: map[string]string{"web.json": web, "x.json": statetest.Newer}, left: []string{"web.json", "x.json"},
 		},
 		{name: "no name", args: "node restarts drop", code: 1, errs: "specify at least one name"},
 	} {

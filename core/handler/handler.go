@@ -9,6 +9,7 @@ import (
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/core/statefile"
 	"github.com/tlspu/keel/core/systemd"
 )
 
@@ -137,11 +138,17 @@ type Param struct {
 // targets with the same claim conflict. "part:/etc/hosts" is a part of the
 // file: it goes with other parts, but not with a path or file. The claims that follow it
 // report which part, such as "line:^127", and are compared only within that file.
-// After the part of a directory, "manifest:FILE" protects files in it from a purge: FILE holds
-// a JSON object whose keys are their relative paths. Until FILE exists, all are protected.
+// After the part of a directory, "manifest:FILE" protects files in it from a purge: FILE is in
+// ManifestFormat. Until it can be read, all files are protected.
 type Describer interface {
 	Params() []Param
 	Claims(params map[string]string) []string
+}
+
+// ManifestFormat returns the format of the file that a "manifest:" claim names. Its key "files"
+// holds an object whose keys are the relative paths of the protected files.
+func ManifestFormat() statefile.Format {
+	return statefile.Format{Version: 1, MaxSize: 64 << 20}
 }
 
 // A Follower is a Handler that acts when earlier resources of its NodeConfig change. See

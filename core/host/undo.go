@@ -5,7 +5,6 @@ import (
 	"context"
 	"crypto/sha256"
 	"encoding/hex"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -13,6 +12,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/tlspu/keel/core/statefile/codec"
 )
 
 // An UndoLog records how to revert changes to a host. Each record is synced before its change
@@ -59,6 +60,9 @@ type FileState struct {
 	SHA256 string            `json:"sha256,omitempty"` // of N.old; empty if the content did not change
 	Shared bool              `json:"shared,omitempty"`
 }
+
+// UndoVersion is the format version of an UndoRecord. See package statefile.
+const UndoVersion = 1
 
 // maxUndoRecord limits a record, and a shared file, in bytes.
 const maxUndoRecord = 64 << 20
@@ -117,7 +121,7 @@ func (l *UndoLog) add(ctx context.Context, r *UndoRecord, attachments map[string
 		r.Command = append(slices.Clip(r.Command), l.path(r.number, ".input"))
 	}
 
-	data, err := json.Marshal(r)
+	data, err := codec.Encode(UndoVersion, r)
 	put := func(suffix string, content io.Reader) {
 		if err == nil {
 			_, err = l.tree.Put(ctx, l.path(r.number, suffix), content, Attr{Private: true, Parents: 0o700})
@@ -137,7 +141,8 @@ func (l *UndoLog) add(ctx context.Context, r *UndoRecord, attachments map[string
 	return nil
 }
 
-// Records returns the readable records, oldest first, and an error for all others.
+// Records returns the readable records, oldest first, and an error for all others. That error
+// wraps a *codec.NewerError if a later release wrote one of them; the log must then be left alone.
 func (l *UndoLog) Records() (records []*UndoRecord, err error) {
 	names, err := l.tree.List(l.dir)
 	if IsMissing(err) {
@@ -159,17 +164,33 @@ func (l *UndoLog) Records() (records []*UndoRecord, err error) {
 		last = number
 		r := &UndoRecord{number: number, Done: suffix == "done"}
 
-		data, err := l.tree.Read(l.dir+"/"+name, maxUndoRecord)
-		if err != nil {
+		if err := l.read(l.dir+"/"+name, r); err != nil {
 			errs = append(errs, err)
-		} else if json.Unmarshal(data, r) != nil || (r.File == nil && len(r.Command) == 0 && r.Irreversible == "") {
-			errs = append(errs, fmt.Errorf("undo record %s/%s is corrupt", l.dir, name))
-		} else {
-			records = append(records, r)
+			continue
 		}
+
+		records = append(records, r)
 	}
 
 	return records, errors.Join(errs...)
+}
+
+func (l *UndoLog) read(path string, r *UndoRecord) error {
+	data, err := l.tree.Read(path, maxUndoRecord)
+	if err != nil {
+		return err
+	}
+
+	name := "undo record " + path
+	if err := codec.Decode(name, data, UndoVersion, false, r); err != nil {
+		return err
+	}
+
+	if r.File == nil && len(r.Command) == 0 && r.Irreversible == "" {
+		return &codec.CorruptError{Name: name, Reason: "it describes no change"}
+	}
+
+	return nil
 }
 
 // MarkDone records that r is reverted, or that its change never happened. It does nothing if

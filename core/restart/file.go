@@ -1,20 +1,21 @@
 package restart
 
 import (
-	"bytes"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"path"
 
 	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/core/statefile"
 )
 
-// maxRecord limits the size of a record in bytes.
-const maxRecord = 1 << 20
+// FileFormat returns the format of a File. It is strict, because a key that Keel does not
+// understand may be a pending restart.
+func FileFormat() statefile.Format {
+	return statefile.Format{Version: 1, Strict: true, Indent: true}
+}
 
 // A File is a Journal in a file of a machine. Save is synced before it returns.
 type File struct {
@@ -28,42 +29,33 @@ func NewFile(tree *host.Tree, path string) *File {
 	return &File{tree: tree.Own(), path: path}
 }
 
-// Load reads the record. An unreadable or invalid file is an error that describes what to
+// Load reads the record. An unreadable, invalid or newer file is an error that describes what to
 // do: an unknown restart may be pending.
-func (f *File) Load(context.Context) (rec Record, ok bool, err error) {
-	text, err := f.tree.Read(f.path, maxRecord)
-	if errors.Is(err, fs.ErrNotExist) {
-		return Record{}, false, nil
-	}
-	if errors.Is(err, fs.ErrPermission) {
-		return Record{}, false, fmt.Errorf("restart journal: %w: run keel as root to see whether a restart is due", err)
-	}
+func (f *File) Load(context.Context) (Record, bool, error) {
+	var record Record
+
+	err := FileFormat().Load(f.tree, f.path, &record)
 	if err == nil {
-		rec, err = parse(text)
+		if invalid := record.readable(); invalid != nil {
+			err = &statefile.CorruptError{Name: f.path, Reason: invalid.Error()}
+		}
 	}
 
-	if err != nil {
+	switch {
+	case err == nil:
+		return record, true, nil
+	case errors.Is(err, fs.ErrNotExist):
+		return Record{}, false, nil
+	case errors.Is(err, fs.ErrPermission):
+		return Record{}, false, fmt.Errorf("restart journal: %w: run keel as root to see whether a restart is due", err)
+	case statefile.IsNewer(err):
+		return Record{}, false, fmt.Errorf("restart journal %w", err)
+	default:
 		return Record{}, false, fmt.Errorf(
-			"restart journal %s: %w: restart the affected services manually, then remove it with keel node restarts drop",
-			f.path, err)
+			"restart journal %w: restart the affected services manually, then remove it with keel node restarts drop",
+			err,
+		)
 	}
-
-	return rec, true, nil
-}
-
-// parse is strict: content that Keel does not understand may be a pending restart.
-func parse(text []byte) (rec Record, err error) {
-	d := json.NewDecoder(bytes.NewReader(text))
-	d.DisallowUnknownFields()
-
-	if err := d.Decode(&rec); err != nil {
-		return Record{}, fmt.Errorf("invalid record: %w", err)
-	}
-	if _, err := d.Token(); !errors.Is(err, io.EOF) {
-		return Record{}, errors.New("unexpected data after the record")
-	}
-
-	return rec, rec.readable()
 }
 
 // Save writes the record, with mode 0600.
@@ -76,29 +68,23 @@ func (f *File) Save(ctx context.Context, r Record) error {
 		r.Units = map[string]string{} // Load refuses null
 	}
 
-	text, err := json.MarshalIndent(r, "", "  ")
-	if err != nil {
-		return fmt.Errorf("restart journal %s: %w", f.path, err)
-	}
-
 	// Directories above the journal's own, such as /var/lib, are shared.
 	if _, err := f.tree.Mkdir(path.Dir(path.Dir(f.path)), 0o755); err != nil {
 		return err
 	}
 
-	mode := fs.FileMode(0o600)
-	_, err = f.tree.Put(ctx, f.path, bytes.NewReader(append(text, '\n')), host.Attr{
-		Mode:    &mode,
-		Parents: 0o700,
-		Last:    host.Refuse,
-		Private: true,
-	})
+	attr := host.Attr{Mode: new(fs.FileMode(0o600)), Parents: 0o700, Last: host.Refuse}
 
-	return err
+	return FileFormat().Save(ctx, f.tree, f.path, r, attr)
 }
 
-// Clear removes the file. A missing file is not an error.
+// Clear removes the file, even an unreadable one, unless it is newer. A missing file is not an error.
 func (f *File) Clear(context.Context) error {
+	if err := FileFormat().CheckReplaceable(f.tree, f.path); statefile.IsNewer(err) {
+		return fmt.Errorf("restart journal %w", err)
+	}
+
 	_, err := f.tree.Remove(f.path)
+
 	return err
 }

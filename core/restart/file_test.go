@@ -63,21 +63,22 @@ func TestFile(t *testing.T) {
 }
 
 func TestFile_broken(t *testing.T) {
-	const good = `{"phase": "restarting", "units": {"a.service": "1"}}`
+	const good = `{"formatVersion": 1, "phase": "restarting", "units": {"a.service": "1"}}`
 	tests := []struct{ name, content, wantErr string }{
-		{"empty", "", "invalid record"},
-		{"cut off", good[:20], "invalid record"},
-		{"zeroes", strings.Repeat("\x00", 100), "invalid record"},
-		{"a list", "[]", "invalid record"},
-		{"more than one", good + good, "unexpected data after the record"},
-		{"trailing garbage", good + "x", "unexpected data after the record"},
-		{"a key of a later version", `{"phase": "restarting", "later": []}`, `unknown field "later"`},
-		{"restarting without units", `{"phase": "restarting"}`, "phase restarting without units"},
-		{"restarting, and units are null", `{"phase": "restarting", "units": null}`, "phase restarting without units"},
-		{"no phase", `{}`, `phase ""`},
-		{"an unknown phase", `{"phase": "done"}`, `phase "done"`},
-		{"no unit name", `{"phase": "restarting", "units": {"-x": ""}}`, `unit name "-x"`},
-		{"far too long", strings.Repeat(" ", 1<<20) + good, "holds more than the"},
+		{"empty", "", "is corrupt"},
+		{"cut off", good[:20], "is corrupt"},
+		{"zeroes", strings.Repeat("\x00", 100), "is corrupt"},
+		{"a list", "[]", "is corrupt"},
+		{"more than one", good + good, "invalid JSON"},
+		{"trailing garbage", good + "x", "invalid JSON"},
+		{"an unknown key", `{"formatVersion": 1, "phase": "restarting", "later": []}`, "an unknown key"},
+		{"restarting without units", `{"formatVersion": 1, "phase": "restarting"}`, "phase restarting without units"},
+		{"restarting, and units are null", `{"formatVersion": 1, "phase": "restarting", "units": null}`, "phase restarting without units"},
+		{"no version", `{"phase": "ensuring", "units": {}}`, "formatVersion"},
+		{"no phase", `{"formatVersion": 1}`, `phase ""`},
+		{"an unknown phase", `{"formatVersion": 1, "phase": "done"}`, `phase "done"`},
+		{"no unit name", `{"formatVersion": 1, "phase": "restarting", "units": {"-x": ""}}`, `unit name "-x"`},
+		{"far too long", strings.Repeat(" ", 1<<20) + good, "larger than"},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {

@@ -63,8 +63,8 @@ func (p Pending) resuming(rec Record) Pending {
 
 // Units are the systemd units that a change requires to restart and to reload, in order.
 type Units struct {
-	Restart []string
-	Reload  []string
+	Restart []string `json:"restart"`
+	Reload  []string `json:"reload"`
 }
 
 func (u Units) all() []string { return slices.Concat(u.Restart, u.Reload) }

@@ -17,6 +17,7 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -64,12 +65,23 @@ type Format struct {
 
 	// Strict makes a record with an unknown key corrupt. Otherwise the key is ignored.
 	Strict bool
+
+	// Indent writes one key on a line, for files that people read.
+	Indent bool
 }
 
-// Encode returns record, which must be a struct, as one line of JSON with its version. It is for
+// Encode returns record, which must be a struct, as JSON with its version. It is for
 // records that are kept elsewhere than in a file of their own, and does not limit their size.
 func (f Format) Encode(record any) ([]byte, error) {
-	return codec.Encode(f.Version, record)
+	data, err := codec.Encode(f.Version, record)
+	if err != nil || !f.Indent {
+		return data, err
+	}
+
+	var indented bytes.Buffer
+	err = json.Indent(&indented, data, "", "  ")
+
+	return indented.Bytes(), err
 }
 
 // Decode reads the result of Encode into the struct that into points to. name identifies the

@@ -1,10 +1,8 @@
 package download
 
 import (
-	"bytes"
 	"context"
 	"crypto/sha256"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -19,6 +17,7 @@ import (
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/core/statefile"
 )
 
 const (
@@ -26,9 +25,8 @@ const (
 	// spoolFile holds the archive that is being unpacked. The host lock makes one name enough.
 	spoolFile = stateDir + "/archive"
 
-	maxMembers  = 50_000
-	maxName     = 4096
-	maxManifest = 64 << 20
+	maxMembers = 50_000
+	maxName    = 4096
 
 	unpacked = "unpacked"
 )
@@ -36,6 +34,11 @@ const (
 // A manifest lists the unpacked members by relative path. It is stored on the host, so that
 // drift can be found without the archive.
 type manifest map[string]fingerprint
+
+// manifestRecord is a manifest as it is stored, in handler.ManifestFormat.
+type manifestRecord struct {
+	Files manifest `json:"files"`
+}
 
 func (w desired) manifestFile() string {
 	return fmt.Sprintf(
@@ -47,13 +50,16 @@ func (w desired) manifestFile() string {
 
 // observeArchive returns the observed value of the field "files".
 func (w desired) observeArchive(ctx context.Context, files *host.View) any {
-	data, err := files.Read(w.manifestFile(), maxManifest)
-	if err != nil && !host.IsMissing(err) {
+	var record manifestRecord
+
+	err := handler.ManifestFormat().Load(files, w.manifestFile(), &record)
+	rebuild := statefile.IsMissing(err) || statefile.IsCorrupt(err)
+	if err != nil && !rebuild {
 		return drift.UnknownFrom(err)
 	}
 
-	var m manifest
-	if json.Unmarshal(data, &m) != nil || len(m) == 0 {
+	m := record.Files
+	if rebuild || len(m) == 0 {
 		return nil // unpacking rebuilds the manifest
 	}
 
@@ -114,10 +120,7 @@ func (h Handler) ensureArchive(ctx context.Context, w desired, tree *host.Tree) 
 		return false, fmt.Errorf("unpack: %w", err)
 	}
 
-	data, err := json.Marshal(m)
-	if err == nil {
-		_, err = tree.Own().Put(ctx, w.manifestFile(), bytes.NewReader(data), attr(0o644))
-	}
+	err = handler.ManifestFormat().Save(ctx, tree.Own(), w.manifestFile(), manifestRecord{Files: m}, attr(0o644))
 	if err != nil {
 		return false, err
 	}

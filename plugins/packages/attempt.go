@@ -2,15 +2,26 @@ package packages
 
 import (
 	"context"
-	"strings"
+	"fmt"
 
 	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/core/statefile"
 )
 
 // attempts holds one marker file per unfinished installation, for package managers that
 // do not track this themselves.
 const attempts = "/var/cache/keel/packages/"
+
+// attemptRecord is the content of a file in attempts.
+type attemptRecord struct {
+	Version string `json:"version"` // of the package, as it was requested
+}
+
+// recordFormat returns the format of the files in attempts, and of listsFile.
+func recordFormat() statefile.Format {
+	return statefile.Format{Version: 1}
+}
 
 // attempt makes a change. It keeps a marker until an installation succeeds, so that
 // a kill is detected.
@@ -22,12 +33,9 @@ func attempt(
 ) error {
 	if change.Action == Install {
 		for _, item := range change.Items {
-			_, err := c.Tree.Put(
-				ctx,
-				attempts+item.Name,
-				strings.NewReader(item.Version),
-				host.Attr{Fresh: 0o600, Parents: 0o755},
-			)
+			record := attemptRecord{Version: item.Version}
+
+			err := recordFormat().Save(ctx, c.Tree, attempts+item.Name, record, host.Attr{Parents: 0o755})
 			if err != nil {
 				return err
 			}
@@ -39,7 +47,7 @@ func attempt(
 	}
 
 	for _, item := range change.Items {
-		if _, err := c.Tree.Remove(attempts + item.Name); err != nil {
+		if err := recordFormat().Remove(c.Tree, attempts+item.Name); err != nil {
 			return err
 		}
 	}
@@ -49,10 +57,15 @@ func attempt(
 
 // unfinishedVersion returns the version of a package whose installation did not succeed yet, or "".
 func unfinishedVersion(files *host.View, name string) (version string, err error) {
-	text, err := files.Read(attempts+name, 1<<10)
-	if host.IsMissing(err) {
-		return "", nil
-	}
+	var record attemptRecord
 
-	return string(text), err
+	err = recordFormat().Load(files, attempts+name, &record)
+	switch {
+	case statefile.IsMissing(err):
+		return "", nil
+	case statefile.IsCorrupt(err):
+		return "", fmt.Errorf("%w: reinstall the package, then remove that file", err)
+	default:
+		return record.Version, err
+	}
 }

@@ -65,7 +65,7 @@ func fakeHost(t *testing.T, installed string) (root string, run *countingRunner)
 // All packages of a pass share one listing, whatever their parameters are.
 func TestObserve_processesDoNotGrowWithPackages(t *testing.T) {
 	root, run := fakeHost(t, "keel-tool 1-1\n")
-	put(t, root, map[string]string{listsFile: time.Now().UTC().Format(time.RFC3339)})
+	put(t, root, map[string]string{listsFile: refreshedNow()})
 	machine := contract.Machine(t, root, run)
 	for i := range 50 {
 		params := map[string]string{"name": fmt.Sprintf("package%d", i), "ensure": []string{"present", "absent", "latest"}[i%3], "hold": "false"}

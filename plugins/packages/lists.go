@@ -4,18 +4,16 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
 	"time"
 
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/core/statefile"
 )
 
 const (
-	// listsFile holds the time of Keel's last refresh, and if it failed, how long not to
-	// repeat it, and the error.
+	// listsFile holds a refreshRecord.
 	listsFile = "/var/cache/keel/package-lists"
-	maxLists  = 64 << 10
 	// maxAge is the age at which lists are stale.
 	maxAge = time.Hour
 	// retryRefresh is how long a failed refresh is not repeated, and retryTimes the same as
@@ -24,25 +22,33 @@ const (
 	retryTimes   = 10
 )
 
+// refreshRecord describes Keel's last refresh of the lists.
+type refreshRecord struct {
+	Time time.Time `json:"time"`
+	// Failure is the error of a failed refresh, and Pause how long not to repeat it.
+	Failure string        `json:"failure,omitempty"`
+	Pause   time.Duration `json:"pause,omitempty"`
+}
+
 // lists returns the age of the lists. If the last refresh failed, it also returns the error,
 // and how long to wait after it.
 func (h Handler) lists(files *host.View) (age, pause time.Duration, failure string, err error) {
-	text, err := files.Read(listsFile, maxLists)
-	if host.IsMissing(err) {
+	var last refreshRecord
+
+	err = recordFormat().Load(files, listsFile, &last)
+	if statefile.IsMissing(err) || statefile.IsCorrupt(err) {
 		return maxAge, 0, "", nil
 	}
+	if err != nil {
+		return maxAge, 0, "", err
+	}
 
-	first, failure, _ := strings.Cut(string(text), "\n")
-	when, wait, _ := strings.Cut(first, " ")
-	at, readErr := time.Parse(time.RFC3339, when)
-	age = h.now().Sub(at)
-
-	if readErr != nil || age < 0 { // the clock may have been set back
+	age = h.now().Sub(last.Time)
+	if age < 0 { // the clock may have been set back
 		age = maxAge
 	}
 
-	pause, _ = time.ParseDuration(wait)
-	return age, pause, failure, err
+	return age, last.Pause, last.Failure, nil
 }
 
 // stale reports whether the lists are too old to know the latest version.
@@ -77,8 +83,8 @@ func (j *job) refresh(ctx context.Context) error {
 	}
 
 	j.refreshed = err == nil
-	text := fmt.Sprintf("%s %s\n%s", j.now().UTC().Format(time.RFC3339), pause, failure)
-	_, putErr := j.call.Tree.Put(ctx, listsFile, strings.NewReader(text), host.Attr{Fresh: 0o600, Parents: 0o755})
+	record := refreshRecord{Time: j.now().UTC().Truncate(time.Second), Failure: failure, Pause: pause}
+	putErr := recordFormat().Save(ctx, j.call.Tree, listsFile, record, host.Attr{Parents: 0o755})
 
 	err = joinErrors(err, putErr)
 	if err != nil {

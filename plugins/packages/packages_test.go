@@ -5,7 +5,6 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/handler"
@@ -45,7 +44,7 @@ func TestHandler_contract(t *testing.T) {
 	// machine writes a list of installed packages, and lists that were just refreshed.
 	machine := func(installed string) func(testing.TB, string) {
 		return func(t testing.TB, root string) {
-			put(t, root, map[string]string{"/etc/os-release": "ID=fakeos\n", fakeDatabase: installed, listsFile: time.Now().UTC().Format(time.RFC3339)})
+			put(t, root, map[string]string{"/etc/os-release": "ID=fakeos\n", fakeDatabase: installed, listsFile: refreshedNow()})
 			if err := newFakeMachine(root).write(parseFake(installed)); err != nil {
 				t.Fatal(err)
 			}

@@ -8,7 +8,6 @@ import (
 	"strings"
 	"syscall"
 	"testing"
-	"time"
 
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/test/contract"
@@ -39,7 +38,7 @@ func TestManagers_troubleInARoot(t *testing.T) {
 
 // A pass without changes runs as many commands for 50 packages as for one.
 func processesForManyPackages(h *installed) {
-	put(h, h.root, map[string]string{listsFile: time.Now().UTC().Format(time.RFC3339)})
+	put(h, h.root, map[string]string{listsFile: refreshedNow()})
 	processes := func(packages int) int {
 		counted := &countingRunner{Runner: h.run}
 		m := contract.Machine(h, h.root, counted)

@@ -5,6 +5,7 @@ import (
 	"crypto/sha256"
 	"errors"
 	"fmt"
+	"io/fs"
 	"path"
 	"regexp"
 	"slices"
@@ -15,6 +16,8 @@ import (
 	"github.com/tlspu/keel/backends/appliance/derived"
 	"github.com/tlspu/keel/backends/appliance/manifest"
 	"github.com/tlspu/keel/core/drift"
+	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/core/statefile"
 )
 
 const (
@@ -137,25 +140,61 @@ func planHooks(p *plan, overlay *manifest.Manifest, state string) error {
 		_, _ = fmt.Fprintf(digest, "%s %d\n%s", hook, info.Size(), content)
 	}
 
-	file := hookRecords + overlay.Name
-	record := fmt.Sprintf("%s\nsha256:%x\n", state, digest.Sum(nil))
-	last, _ := p.read(file)
-
-	if len(hooks) == 0 || last == record {
+	if len(hooks) == 0 {
 		return nil
 	}
 
-	if last != "" { // so that the hooks run again if they fail halfway and the spec is reverted
-		p.changes = append(p.changes, action("clear "+file, func(ctx context.Context) error {
-			return p.putState(ctx, file, "")
+	var runs []drift.Step
+	for _, hook := range hooks {
+		runs = append(runs, p.command("run the state hook", timeout, hook, state))
+	}
+
+	record := hookRecord{State: state, Digest: fmt.Sprintf("sha256:%x", digest.Sum(nil))}
+
+	return planHookRuns(p, hookRecords+overlay.Name, record, runs)
+}
+
+// A hookRecord describes the last successful run of an overlay's state hooks.
+type hookRecord struct {
+	State  string `json:"state"`
+	Digest string `json:"digest"` // of the names and contents of the hooks
+}
+
+func hookFormat() statefile.Format {
+	return statefile.Format{Version: 1}
+}
+
+// planHookRuns adds the runs and a step that records them, unless file holds that record already.
+func planHookRuns(p *plan, file string, record hookRecord, runs []drift.Step) error {
+	if content, exists := p.read(file); exists {
+		var last hookRecord
+
+		err := hookFormat().Decode(file, []byte(content), &last)
+		if statefile.IsNewer(err) {
+			return err
+		}
+		if err == nil && last == record {
+			return nil
+		}
+
+		// Without a record, the hooks run again if they fail halfway and the spec is reverted.
+		p.changes = append(p.changes, action("clear "+file, func(context.Context) error {
+			return withTree(p.Env.Root, func(tree *host.Tree) error {
+				return hookFormat().Remove(tree.Own(), file)
+			})
 		}))
 	}
 
-	for _, hook := range hooks {
-		p.changes = append(p.changes, p.command("run the state hook", timeout, hook, state))
-	}
+	save := action("write "+file, func(ctx context.Context) error {
+		attr := host.Attr{Mode: new(fs.FileMode(0o644)), Parents: 0o755} // a dry run needs no root
 
-	p.record(file, record)
+		return withTree(p.Env.Root, func(tree *host.Tree) error {
+			return hookFormat().Save(ctx, tree.Own(), file, record, attr)
+		})
+	})
+
+	p.changes = slices.Concat(p.changes, runs, []drift.Step{save})
+
 	return nil
 }
 

@@ -9,13 +9,19 @@ import (
 	apispec "github.com/tlspu/keel/api/appliance"
 	"github.com/tlspu/keel/backends/appliance/observe"
 	"github.com/tlspu/keel/core/report"
+	"github.com/tlspu/keel/core/statefile"
 )
 
 // RecordFile lists the overlays that the spec declared when it was last applied. It tells
 // an overlay that an upgrade added from one that was dropped from the spec by accident.
 const RecordFile = "/var/lib/keel/spec/overlays.yaml"
 
+// recordVersion is the format version of RecordFile. Unlike Keel's other records, the file is YAML
+// and may lack a version, because the appliances' earlier tooling writes it too.
+const recordVersion = 1
+
 type record struct {
+	Version   int      `yaml:"formatVersion"`
 	Appliance string   `yaml:"appliance"`
 	Overlays  []string `yaml:"overlays"`
 }
@@ -27,8 +33,30 @@ func Record(spec *apispec.Spec) string {
 	})
 
 	slices.Sort(names)
-	text, _ := yaml.Marshal(record{spec.Text("appliance", "name"), names}) // strings always encode
+	declared := record{Version: recordVersion, Appliance: spec.Text("appliance", "name"), Overlays: names}
+	text, _ := yaml.Marshal(declared) // strings always encode
+
 	return "# written by keel\n" + string(text)
+}
+
+// readRecord returns the overlays of the last apply. The result is empty if there is no valid record
+// for this appliance.
+func readRecord(h observe.Host, appliance string) (record, error) {
+	var last record
+
+	// After a value of another type, the decoder still fills the remaining fields.
+	err := yaml.Unmarshal([]byte(h.ReadFile(RecordFile).Text), &last)
+
+	if last.Version > recordVersion {
+		return record{}, &statefile.NewerError{Name: RecordFile, Version: last.Version, Supported: recordVersion}
+	}
+
+	valid := err == nil && last.Appliance == appliance
+	if !valid {
+		return record{}, nil
+	}
+
+	return last, nil
 }
 
 // A Selection is a chain with a state for each overlay.
@@ -53,9 +81,9 @@ func (c *Chain) Select(h observe.Host) (*Selection, error) {
 	spec := h.Spec
 	v := validator{}
 
-	var last record
-	if yaml.Unmarshal([]byte(h.ReadFile(RecordFile).Text), &last) != nil || last.Appliance != c.Top().Name {
-		last = record{}
+	last, err := readRecord(h, c.Top().Name)
+	if err != nil {
+		return nil, err
 	}
 
 	s := c.SelectDefaults(spec.Text("installation", "mode"))

@@ -3,6 +3,7 @@ package controller
 import (
 	"github.com/tlspu/keel/api/kata"
 	"github.com/tlspu/keel/api/v1alpha1"
+	"github.com/tlspu/keel/core/statefile"
 )
 
 // claim is an owner's request to deliver a source to a Node.
@@ -118,8 +119,11 @@ func release(n *nodeInfo) assignment {
 
 // conflict describes why another controller or program prevents a claim, or returns "".
 func conflict(n *nodeInfo, c *claim) string {
-	current := n.ownership()
+	current, err := n.decodeOwnership()
+
 	switch {
+	case statefile.IsNewer(err):
+		return err.Error()
 	case n.owner != "" && current.Kind == "":
 		return "annotation " + kata.OwnerAnnotation + " is malformed: remove it"
 	case n.owner != "" && current.ownerScope != c.owner.ownerScope:

@@ -11,24 +11,27 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
 	"github.com/tlspu/keel/api/kata"
+	"github.com/tlspu/keel/test/statetest"
 )
 
 func testRef(name string) kata.Ref {
 	return kata.Ref{Namespace: "5spot-system", Kind: "ConfigMap", Name: name, Key: "k", RestartService: "k0sworker.service"}
 }
 
-func ownedBy(name string) string { return fmt.Sprintf(`{"kind":"KataConfig","name":%q}`, name) }
+func ownedBy(name string) string {
+	return fmt.Sprintf(`{"formatVersion":1,"kind":"KataConfig","name":%q}`, name)
+}
 
 func releasedBy(name string) string {
-	return fmt.Sprintf(`{"kind":"KataConfig","name":%q,"released":true}`, name)
+	return fmt.Sprintf(`{"formatVersion":1,"kind":"KataConfig","name":%q,"released":true}`, name)
 }
 
 func restoredBy(name, ref string) string {
-	return fmt.Sprintf(`{"kind":"KataConfig","name":%q,"restored":%q}`, name, refDigest(ref))
+	return fmt.Sprintf(`{"formatVersion":1,"kind":"KataConfig","name":%q,"restored":%q}`, name, refDigest(ref))
 }
 
 func ownedByMachine(namespace, name string) string {
-	return fmt.Sprintf(`{"kind":"ScheduledMachine","namespace":%q,"cluster":"edge","name":%q}`, namespace, name)
+	return fmt.Sprintf(`{"formatVersion":1,"kind":"ScheduledMachine","namespace":%q,"cluster":"edge","name":%q}`, namespace, name)
 }
 
 func TestDesiredAssignment(t *testing.T) {
@@ -80,6 +83,7 @@ func TestDesiredAssignment(t *testing.T) {
 		{name: "a new Node of one that was just created", owner: a},
 		{name: "the owner is deleted, and the agent done", current: assignment{"", "", releasedBy("a"), ""}, source: unknown},
 
+		{name: "owned by a newer controller", current: assignment{kata.Enabled, other, statetest.Newer, ""}, owner: a, source: available, want: assignment{kata.Enabled, other, statetest.Newer, ""}},
 		{name: "a user removed the reference", current: assignment{kata.Enabled, "", ownedBy("a"), ""}, owner: a, source: available, want: assignment{kata.Enabled, ref, restored, ""}},
 		{name: "restored", current: assignment{kata.Enabled, ref, restored, ""}, owner: a, source: available, want: assignment{kata.Enabled, ref, restored, ""}},
 		{name: "another program has removed it again", current: assignment{kata.Enabled, "", restored, ""}, owner: a, source: available, want: assignment{kata.Enabled, "", restored, ""}},
@@ -139,6 +143,8 @@ func TestDeliveryState(t *testing.T) {
 		{name: "checked in this boot", edit: func(n *nodeInfo) { n.boot, n.bootID = "a", "a" }, reason: reasonReady},
 		{name: "reimaged without an agent", edit: func(n *nodeInfo) { n.boot, n.bootID = "a", "b" }, reason: reasonPending, message: "since the Node booted"},
 		{name: "an older owner", first: older, reason: reasonConflict, message: "KataConfig b, which is older"},
+		{name: "owned by a newer controller", edit: func(n *nodeInfo) { n.owner = statetest.Newer }, reason: reasonConflict, message: "upgrade Keel"},
+		{name: "restarted by a newer agent", edit: func(n *nodeInfo) { n.restarted = statetest.Newer }, reason: reasonPending, message: "upgrade Keel"},
 		{name: "owned by another controller", edit: func(n *nodeInfo) { n.owner = ownedByMachine("x", "y") }, reason: reasonConflict, message: "ScheduledMachine x/edge/y"},
 		{name: "removed by another program", edit: func(n *nodeInfo) { n.ref, n.owner = "", restoredBy("a", n.ref) }, reason: reasonConflict, message: "as 5-Spot does"},
 		{name: "changed by another program", edit: func(n *nodeInfo) { n.owner, n.ref = restoredBy("a", n.ref), testRef("b").String() }, reason: reasonConflict, message: "as 5-Spot does"},

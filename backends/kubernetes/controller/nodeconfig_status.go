@@ -241,7 +241,6 @@ func summarize(
 	}
 
 	setReadiness(&s.Conditions, ready, halted || counts.Failed > 0)
-	meta.RemoveStatusCondition(&s.Conditions, "Progressing") // written by earlier versions
 
 	if nc.Spec.Suspend {
 		meta.RemoveStatusCondition(&s.Conditions, v1alpha1.ReconcilingCondition)

@@ -1,10 +1,10 @@
 package controller
 
 import (
-	"encoding/json"
 	"path"
 
 	"github.com/tlspu/keel/api/kata"
+	"github.com/tlspu/keel/core/statefile"
 )
 
 // ownerScope identifies the owners that one reconciler is authoritative for: all KataConfigs,
@@ -35,19 +35,31 @@ type ownership struct {
 	Restored string `json:"restored,omitempty"`
 }
 
+func ownershipFormat() statefile.Format {
+	return statefile.Format{Version: 1}
+}
+
 func (o ownership) encode() string {
-	data, _ := json.Marshal(o) // strings and booleans always encode
+	data, _ := ownershipFormat().Encode(o) // strings and booleans always encode
+
 	return string(data)
 }
 
-// ownership decodes the owner annotation. A missing or malformed one is in no scope.
+// ownership decodes the owner annotation. A missing, malformed or newer one is in no scope.
 func (a kataAnnotations) ownership() ownership {
-	var o ownership
-	if json.Unmarshal([]byte(a.owner), &o) != nil {
-		return ownership{}
-	}
+	o, _ := a.decodeOwnership()
 
 	return o
+}
+
+func (a kataAnnotations) decodeOwnership() (ownership, error) {
+	var o ownership
+	err := ownershipFormat().Decode("annotation "+kata.OwnerAnnotation, []byte(a.owner), &o)
+	if err != nil {
+		return ownership{}, err
+	}
+
+	return o, nil
 }
 
 func refDigest(ref string) string { return kata.Hash([]byte(ref))[:8] }

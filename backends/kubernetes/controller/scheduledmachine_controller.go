@@ -219,6 +219,7 @@ func (r *ScheduledMachineReconciler) SetupWithManager(mgr ctrl.Manager) error {
 
 	return mgr.Add(manager.RunnableFunc(func(ctx context.Context) error {
 		_ = wait.Poll{Interval: r.PollInterval}.Until(ctx, crdInstalled) // fails only if ctx is done
+
 		if ctx.Err() != nil {
 			return nil
 		}

@@ -3,6 +3,7 @@
 package kataagent
 
 import (
+	"errors"
 	"slices"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -50,6 +51,20 @@ func (n node) ownedKeys() []string {
 
 	slices.Sort(keys)
 	return keys
+}
+
+// checkFormats fails if a later release wrote one of the agent's records.
+func (n node) checkFormats() error {
+	_, err := kata.ParseRestarted(n.keys[kata.RestartedAnnotation])
+	if errors.Is(err, kata.ErrNewerFormat) {
+		return err
+	}
+
+	if _, err := kata.ParseFailure(n.keys[kata.FailureAnnotation]); errors.Is(err, kata.ErrNewerFormat) {
+		return err
+	}
+
+	return nil
 }
 
 // restarted returns the record of the last restart. It is empty if 5-Spot's agent, which

@@ -170,6 +170,10 @@ func (t *target) read(ctx context.Context) error {
 		return err
 	}
 
+	if err := n.checkFormats(); err != nil {
+		return fmt.Errorf("%w; leaving %s unchanged", err, path)
+	}
+
 	text, ok := n.keys[kata.RefAnnotation]
 	w := desiredState{release: !ok}
 	if ok {

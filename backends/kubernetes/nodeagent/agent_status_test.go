@@ -24,6 +24,7 @@ func TestAgent_statusIsWrittenOnlyWhenItChanged(t *testing.T) {
 		t.Errorf("digest %q", digest)
 	}
 	want := fmt.Sprintf(`{
+  "formatVersion": 1,
   "lastRunTime": "2026-10-15T12:00:00Z",
   "lastResult": "success",
   "reason": "Applied",
@@ -87,7 +88,7 @@ func TestAgent_prunesStatuses(t *testing.T) {
 }
 
 func TestAgent_brokenStatusIsSetAside(t *testing.T) {
-	for _, content := range []string{"", "{", `{"lastResult":"success"}`, "null", `{"lastRunTime":"2026-10-15T12:00:00Z","lastResult":"fine"}`} {
+	for _, content := range []string{"", "{", `{"formatVersion":1,"lastResult":"success"}`, "null", `{"formatVersion":1,"lastRunTime":"2026-10-15T12:00:00Z","lastResult":"fine"}`} {
 		w := newDirFixture(t)
 		w.write(t, "a.yaml", nodetest.Doc("a", "one"))
 		if err := os.MkdirAll(w.settings.StateDir, 0o700); err != nil {

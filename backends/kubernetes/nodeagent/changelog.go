@@ -1,9 +1,7 @@
 package nodeagent
 
 import (
-	"bytes"
 	"context"
-	"encoding/json"
 	"io/fs"
 	"log/slog"
 	"path"
@@ -15,6 +13,7 @@ import (
 	"github.com/tlspu/keel/backends/kubernetes/nodeagent/status"
 	"github.com/tlspu/keel/backends/kubernetes/nodeconfig"
 	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/core/statefile"
 )
 
 // unreportedDir holds one changeMark per NodeConfig, relative to the host root.
@@ -48,24 +47,31 @@ const (
 	markQueued                     // the status is on its way to the store
 )
 
+func markFormat() statefile.Format {
+	return statefile.Format{Version: 1}
+}
+
 func markPath(name string) string {
 	return path.Join(unreportedDir, nodeconfig.FileName(name))
 }
 
 // open loads the marks on a host.
 func (l *changeLog) open(tree *host.Tree) {
-	const maxSize = 4 << 10
 	l.tree = tree.Own()
 	clear(l.marks)
+
 	files, err := tree.List(unreportedDir)
 	l.warn(err)
 
 	for _, file := range files {
 		m := new(changeMark)
-		data, err := tree.Read(path.Join(unreportedDir, file), maxSize)
-		l.warn(err)
 
-		if json.Unmarshal(data, m) == nil && nodeconfig.FileName(m.Name) == file {
+		err := markFormat().Load(tree, path.Join(unreportedDir, file), m)
+		switch {
+		case statefile.IsCorrupt(err): // the next mark replaces it
+		case err != nil:
+			l.warn(err)
+		case nodeconfig.FileName(m.Name) == file:
 			l.marks[m.Name] = m
 		}
 	}
@@ -93,15 +99,8 @@ func (l *changeLog) mark(ctx context.Context, name string, r revision, now time.
 
 	l.marks[name] = m
 
-	data, err := json.Marshal(m)
-	if err == nil {
-		_, err = l.tree.Put(ctx, markPath(name), bytes.NewReader(data), host.Attr{
-			Mode:    new(fs.FileMode(0o600)),
-			Parents: 0o755,
-		})
-	}
-
-	l.warn(err)
+	attr := host.Attr{Mode: new(fs.FileMode(0o600)), Parents: 0o755}
+	l.warn(markFormat().Save(ctx, l.tree, markPath(name), m, attr))
 }
 
 // finish reports whether an outcome must also account for an earlier run's change.
@@ -139,8 +138,7 @@ func (l *changeLog) release() {
 func (l *changeLog) remove(name string) {
 	if l.marks[name] != nil {
 		delete(l.marks, name)
-		_, err := l.tree.Remove(markPath(name))
-		l.warn(err)
+		l.warn(markFormat().Remove(l.tree, markPath(name)))
 	}
 }
 

@@ -26,7 +26,7 @@ func TestAgent_dryRunWritesNothing(t *testing.T) {
 	if err := os.MkdirAll(filepath.Dir(orphan), 0o700); err != nil {
 		t.Fatal(err)
 	}
-	if err := os.WriteFile(orphan, []byte(`{"phase":"ensuring","units":{"b.service":""}}`), 0o600); err != nil {
+	if err := os.WriteFile(orphan, []byte(`{"formatVersion":1,"phase":"ensuring","units":{"b.service":""}}`), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	root, state := contract.Snapshot(t, w.Env.Root), contract.Snapshot(t, filepath.Dir(w.settings.ConfigDir))

@@ -164,7 +164,7 @@ func TestAgent_excludedOwnsNothing(t *testing.T) {
 	if err := os.MkdirAll(filepath.Dir(journal), 0o700); err != nil {
 		t.Fatal(err)
 	}
-	if err := os.WriteFile(journal, []byte(`{"phase":"restarting","units":{"b.service":"`+fmt.Sprintf("%032x", 2)+`"}}`), 0o600); err != nil {
+	if err := os.WriteFile(journal, []byte(`{"formatVersion":1,"phase":"restarting","units":{"b.service":"`+fmt.Sprintf("%032x", 2)+`"}}`), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	w.pass(t)

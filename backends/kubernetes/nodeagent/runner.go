@@ -16,6 +16,7 @@ import (
 	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/core/report"
 	"github.com/tlspu/keel/core/restart"
+	"github.com/tlspu/keel/core/statefile"
 )
 
 // runner owns the host. It turns entries into targets, and results into outcomes.
@@ -64,14 +65,14 @@ func (r *runner) openHost(ctx context.Context) error {
 		return err
 	}
 
+	if err := r.loadState(h); err != nil {
+		return errors.Join(err, h.Tree.Close())
+	}
+
 	r.closeHost()
 	r.host = h
 	h.Verifier.Window = r.window
 	h.Verifier.Interrupt = r.interrupt
-
-	if err := h.Claims.Load(); err != nil {
-		r.env.Log.Error("failed to load claims; an invalid NodeConfig may lose its files to another", "err", err)
-	}
 
 	if !r.dryRun {
 		r.changes.open(h.Tree)
@@ -79,6 +80,20 @@ func (r *runner) openHost(ctx context.Context) error {
 
 	r.saveClaims(ctx)
 	return nil
+}
+
+// loadState restores the claims of a host. It fails if a later release has stored claims or
+// revisions there: without them, the agent could purge files or update the node out of turn.
+func (r *runner) loadState(h *nodeconfig.Host) error {
+	err := h.Claims.Load()
+	if statefile.IsNewer(err) {
+		return err
+	}
+	if err != nil {
+		r.env.Log.Error("failed to load claims; an invalid NodeConfig may lose its files to another", "err", err)
+	}
+
+	return rollback.CheckFormats(h.Tree)
 }
 
 func (r *runner) closeHost() {

@@ -26,7 +26,7 @@ func TestTargets_contract(t *testing.T) {
 	if err := os.MkdirAll(filepath.Dir(journal), 0o700); err != nil {
 		t.Fatal(err)
 	}
-	if err := os.WriteFile(journal, []byte(`{"phase":"restarting","units":{"a.service":"1"}}`), 0o600); err != nil {
+	if err := os.WriteFile(journal, []byte(`{"formatVersion":1,"phase":"restarting","units":{"a.service":"1"}}`), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	contract.Target(t, contract.Targets{

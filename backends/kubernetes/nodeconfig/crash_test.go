@@ -20,9 +20,9 @@ import (
 func TestTarget_killedAtEveryStep(t *testing.T) {
 	t.Run("a first change", func(t *testing.T) { killed(t, "") })
 	t.Run("a change while a restart is pending", func(t *testing.T) {
-		killed(t, `{"phase":"restarting","units":{"b.service":"00000000000000000000000000000001"}}`)
+		killed(t, `{"formatVersion":1,"phase":"restarting","units":{"b.service":"00000000000000000000000000000001"}}`)
 	})
-	t.Run("a change that may have been made", func(t *testing.T) { killed(t, `{"phase":"ensuring","units":{"b.service":""}}`) })
+	t.Run("a change that may have been made", func(t *testing.T) { killed(t, `{"formatVersion":1,"phase":"ensuring","units":{"b.service":""}}`) })
 }
 
 func killed(t *testing.T, journal string) {

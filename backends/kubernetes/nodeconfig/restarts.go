@@ -13,6 +13,7 @@ import (
 	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/core/report"
 	"github.com/tlspu/keel/core/restart"
+	"github.com/tlspu/keel/core/statefile"
 )
 
 // restartsSettings holds the flags of keel node restarts.
@@ -57,7 +58,8 @@ func DropCommand() plugin.Command {
 		Summary: "discard pending restarts",
 		Long: `Drop the pending restarts of NodeConfigs, named as keel node restarts lists them.
 Nothing is restarted: a service runs with its previous configuration until
-something else restarts it. A broken record is dropped in the same way.
+something else restarts it. A broken record is dropped in the same way, but
+one that a newer Keel wrote is not.
 
 If one of the names has no record, none is dropped.`,
 		Args:     "NAME...",
@@ -114,7 +116,7 @@ func listRestarts(ctx context.Context, env plugin.Env, output string) error {
 	return nil
 }
 
-// A pendingRestart is one printed record. Phase is the record's phase or "broken";
+// A pendingRestart is one printed record. Phase is the record's phase, "broken" or "newer";
 // Error is then the reason.
 type pendingRestart struct {
 	Name   string   `json:"name"`
@@ -137,6 +139,10 @@ func newPendingRestart(one restart.Entry) pendingRestart {
 	if one.Err != nil {
 		p.Phase = "broken"
 		p.Error = report.OneLine(one.Err)
+	}
+
+	if statefile.IsNewer(one.Err) {
+		p.Phase = "newer"
 	}
 
 	if p.Units == nil {
@@ -200,6 +206,12 @@ func dropRestarts(ctx context.Context, env plugin.Env) (err error) {
 	chosen, err := named(list, env.Args)
 	if err != nil {
 		return err
+	}
+
+	for _, one := range chosen {
+		if statefile.IsNewer(one.Err) {
+			return one.Err // before any is dropped
+		}
 	}
 
 	for _, one := range chosen {

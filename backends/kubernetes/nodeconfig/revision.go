@@ -1,11 +1,10 @@
 package nodeconfig
 
 import (
-	"bytes"
 	"crypto/sha256"
-	"encoding/gob"
 	"encoding/hex"
 	"fmt"
+	"maps"
 	"path"
 	"slices"
 	"strconv"
@@ -23,22 +22,92 @@ type Revision struct {
 	// the NodeConfig, the content of its ConfigMaps, and the versions of its Secrets.
 	ID string `json:"id"`
 	// Checksum covers the rendered resources and units, which also depend on facts.
-	Checksum string   `json:"checksum"`
-	Claims   []string `json:"claims"`
-	// Content is gob-encoded, because JSON would corrupt parameters that are not UTF-8.
-	Content []byte `json:"content"`
+	Checksum string          `json:"checksum"`
+	Claims   []string        `json:"claims"`
+	Content  revisionContent `json:"content"`
 }
 
+// revisionContent is the rendered spec. Rendered text is stored as bytes, because JSON would
+// corrupt a string that is not UTF-8.
 type revisionContent struct {
-	Type      string
-	Params    map[string]string
-	Resources []v1alpha1.Resource
-	Services  []string
-	Reload    []string
+	Type      string            `json:"type,omitempty"`
+	Params    map[string][]byte `json:"params,omitempty"`
+	Resources []storedResource  `json:"resources,omitempty"`
+	Services  []string          `json:"services,omitempty"`
+	Reload    []string          `json:"reload,omitempty"`
 
-	Sensitive       bool
-	SecretResources map[string]bool
-	Hidden          []string
+	Sensitive       bool            `json:"sensitive,omitempty"`
+	SecretResources map[string]bool `json:"secretResources,omitempty"`
+	Hidden          [][]byte        `json:"hidden,omitempty"`
+}
+
+// storedResource is a rendered v1alpha1.Resource.
+type storedResource struct {
+	Name   string            `json:"name,omitempty"`
+	Type   string            `json:"type"`
+	Params map[string][]byte `json:"params,omitempty"`
+	When   []byte            `json:"when,omitempty"`
+}
+
+// content returns what a Revision stores of c, whose unpacked spec is given.
+func (c *Config) content(spec v1alpha1.NodeConfigSpec) revisionContent {
+	content := revisionContent{
+		Type:            spec.Type,
+		Params:          convertValues[[]byte](spec.Params),
+		Services:        slices.Clone(spec.Services),
+		Reload:          slices.Clone(spec.Reload),
+		Sensitive:       c.sensitive,
+		SecretResources: maps.Clone(c.secretResources),
+	}
+
+	for _, r := range spec.Resources {
+		content.Resources = append(content.Resources, storedResource{
+			Name:   r.Name,
+			Type:   r.Type,
+			Params: convertValues[[]byte](r.Params),
+			When:   []byte(r.When),
+		})
+	}
+
+	for _, text := range c.Hidden {
+		content.Hidden = append(content.Hidden, []byte(text))
+	}
+
+	return content
+}
+
+func (c revisionContent) spec() v1alpha1.NodeConfigSpec {
+	spec := v1alpha1.NodeConfigSpec{
+		Type:     c.Type,
+		Params:   convertValues[string](c.Params),
+		Services: slices.Clone(c.Services),
+		Reload:   slices.Clone(c.Reload),
+	}
+
+	for _, r := range c.Resources {
+		spec.Resources = append(spec.Resources, v1alpha1.Resource{
+			Name:   r.Name,
+			Type:   r.Type,
+			Params: convertValues[string](r.Params),
+			When:   string(r.When),
+		})
+	}
+
+	return spec
+}
+
+// convertValues converts the values of a map between strings and bytes. An empty map becomes nil.
+func convertValues[To, From string | []byte](values map[string]From) map[string]To {
+	if len(values) == 0 {
+		return nil
+	}
+
+	converted := make(map[string]To, len(values))
+	for key, value := range values {
+		converted[key] = To(value)
+	}
+
+	return converted
 }
 
 // checksum covers the fields of a spec that affect a host.
@@ -59,17 +128,12 @@ func (c *Config) Revision() (*Revision, error) {
 		return nil, err
 	}
 
-	var content bytes.Buffer
-	err = gob.NewEncoder(&content).Encode(revisionContent{
-		spec.Type, spec.Params, spec.Resources, spec.Services, spec.Reload, c.sensitive, c.secretResources, c.Hidden,
-	})
-
 	return &Revision{
-		revisionID(c.UID, c.Rollout, c.inputs),
-		checksum(spec, c.sensitive),
-		c.claims,
-		content.Bytes(),
-	}, err
+		ID:       revisionID(c.UID, c.Rollout, c.inputs),
+		Checksum: checksum(spec, c.sensitive),
+		Claims:   c.claims,
+		Content:  c.content(spec),
+	}, nil
 }
 
 // RevisionID returns the ID that agents report for a NodeConfig with a rollout, once they have
@@ -91,18 +155,11 @@ func revisionID(uid types.UID, r *v1alpha1.Rollout, inputs string) string {
 
 // At returns a Config that applies r under the identity and the claims of c, even if c is invalid.
 func (c *Config) At(r *Revision) (*Config, error) {
-	var content revisionContent
-	err := gob.NewDecoder(bytes.NewReader(r.Content)).Decode(&content)
-	at := *c
+	content := r.Content
 
-	at.Spec = v1alpha1.NodeConfigSpec{
-		Type:      content.Type,
-		Params:    content.Params,
-		Resources: content.Resources,
-		Services:  content.Services,
-		Reload:    content.Reload,
-	}
-	if err != nil || checksum(at.Spec, content.Sensitive) != r.Checksum {
+	at := *c
+	at.Spec = content.spec()
+	if checksum(at.Spec, content.Sensitive) != r.Checksum {
 		return nil, fmt.Errorf("the stored revision %s is corrupt", r.ID)
 	}
 
@@ -111,8 +168,12 @@ func (c *Config) At(r *Revision) (*Config, error) {
 	at.Last = nil
 	at.Excluded = false
 	at.sensitive = content.Sensitive
-	at.secretResources = content.SecretResources
-	at.Hidden = content.Hidden
+	at.secretResources = maps.Clone(content.SecretResources)
+
+	at.Hidden = nil
+	for _, text := range content.Hidden {
+		at.Hidden = append(at.Hidden, string(text))
+	}
 
 	if at.sensitive {
 		at.sensitiveUnits = slices.Concat(c.sensitiveUnits, content.Services, content.Reload)

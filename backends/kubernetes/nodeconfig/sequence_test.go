@@ -274,7 +274,7 @@ func TestAudit_changesNothing(t *testing.T) {
 	w, doc := newRecipeHost(t), recipe(cert)+"  mode: Audit\n"
 	w.apply(t, doc, "drift found in Audit mode: cert.content")
 	w.expect(t, "/cert", "")
-	contract.Files("cert", "new", JournalDir+"/one.json", `{"phase": "ensuring", "units": {"a.service": ""}}`)(t, w.Env.Root)
+	contract.Files("cert", "new", JournalDir+"/one.json", `{"formatVersion": 1, "phase": "ensuring", "units": {"a.service": ""}}`)(t, w.Env.Root)
 	if res := w.ensure(t, doc); res.Err != nil || res.Changed {
 		t.Errorf("with a pending restart: changed %t, error %v", res.Changed, res.Err)
 	}
@@ -293,7 +293,7 @@ func TestRevision_rejected(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	r.Content = []byte(strings.Replace(string(r.Content), "new", "bad", 1))
+	r.Content.Resources[0].Params["path"] = []byte("/etc/other")
 	if _, err := config(cert).At(r); err == nil {
 		t.Error("an altered revision is accepted")
 	}

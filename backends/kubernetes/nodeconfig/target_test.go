@@ -263,7 +263,7 @@ func TestTarget_refusedStepLeavesNoMark(t *testing.T) {
 }
 
 func TestTarget_brokenJournalRefuses(t *testing.T) {
-	for _, content := range []string{"", "{", `{"phase":"done"}`, `{"phase":"ensuring","units":{"-a":""}}`} {
+	for _, content := range []string{"", "{", `{"formatVersion":1,"phase":"done"}`, `{"formatVersion":1,"phase":"ensuring","units":{"-a":""}}`} {
 		w := newFixture(t)
 		file := filepath.Join(w.Env.Root, JournalDir, "one.json")
 		if err := os.MkdirAll(filepath.Dir(file), 0o700); err != nil {
@@ -273,7 +273,7 @@ func TestTarget_brokenJournalRefuses(t *testing.T) {
 			t.Fatal(err)
 		}
 		res := w.ensure(t, settingDoc+services)
-		if res.Err == nil || !strings.Contains(res.Err.Error(), JournalDir+"/one.json: ") || !strings.Contains(res.Err.Error(), "keel node restarts drop") {
+		if res.Err == nil || !strings.Contains(res.Err.Error(), JournalDir+"/one.json is corrupt") || !strings.Contains(res.Err.Error(), "keel node restarts drop") {
 			t.Errorf("journal %q: error %v", content, res.Err)
 		}
 		if w.Handler.Calls.Load() != 0 || len(w.Systemd.Log(t)) != 0 {

@@ -1,13 +1,13 @@
 package nodeconfig
 
 import (
-	"bytes"
 	"context"
-	"encoding/json"
 	"fmt"
+	"io/fs"
 	"path"
 
 	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/core/statefile"
 )
 
 // triggerDir holds the triggers of all NodeConfigs, below the host's root.
@@ -24,33 +24,36 @@ func newTriggers(tree *host.Tree, nodeConfig string) triggers {
 	return triggers{tree, path.Join(triggerDir, FileName(nodeConfig))}
 }
 
-func (t triggers) load() (names []string, err error) {
-	data, err := t.tree.Read(t.path, 1<<20)
-	if host.IsMissing(err) {
-		return nil, nil
-	}
-	if err != nil {
-		return nil, fmt.Errorf("read pending commands: %w", err)
-	}
+// triggerRecord is the content of a file in triggerDir.
+type triggerRecord struct {
+	Resources []string `json:"resources"`
+}
 
-	if err := json.Unmarshal(data, &names); err != nil {
+func triggerFormat() statefile.Format {
+	return statefile.Format{Version: 1}
+}
+
+func (t triggers) load() ([]string, error) {
+	var record triggerRecord
+
+	err := triggerFormat().Load(t.tree, t.path, &record)
+	switch {
+	case err == nil, statefile.IsMissing(err):
+		return record.Resources, nil
+	case statefile.IsCorrupt(err):
 		return nil, fmt.Errorf("read pending commands: %w: run the onChange commands manually, then remove %s",
 			err, t.path)
+	default:
+		return nil, fmt.Errorf("read pending commands: %w", err)
 	}
-
-	return names, nil
 }
 
 func (t triggers) save(ctx context.Context, names []string) error {
 	if len(names) == 0 {
-		_, err := t.tree.Own().Remove(t.path)
-		return err
+		return triggerFormat().Remove(t.tree.Own(), t.path)
 	}
 
-	data, err := json.Marshal(names)
-	if err == nil {
-		_, err = t.tree.Own().Put(ctx, t.path, bytes.NewReader(data), host.Attr{Fresh: 0o644, Parents: 0o755})
-	}
+	attr := host.Attr{Mode: new(fs.FileMode(0o644)), Parents: 0o755} // keel diff needs no root
 
-	return err
+	return triggerFormat().Save(ctx, t.tree.Own(), t.path, triggerRecord{Resources: names}, attr)
 }

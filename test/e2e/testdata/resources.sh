@@ -54,7 +54,7 @@ restart_order() {
 
 	# A run was killed after another NodeConfig had restarted "one".
 	rm /run/order
-	printf '{"phase": "restarting", "order": ["two", "one"], "units": {"one": "old", "two": "%s"}}' \
+	printf '{"formatVersion": 1, "phase": "restarting", "order": ["two", "one"], "units": {"one": "old", "two": "%s"}}' \
 		"$(systemctl show -P InvocationID two)" >/var/lib/keel/restart/b.json
 	apply
 	test "$(xargs </run/order)" = 'two one'

@@ -51,6 +51,7 @@ func (t *Transaction) snapshot(ctx context.Context, u *Update) error {
 		persistent := p["UnitFileState"] == "enabled" ||
 			slices.ContainsFunc(strings.Fields(p["PartOf"]+" "+p["BindsTo"]+" "+p["Requires"]), u.lists)
 		running := p["ActiveState"] == "active" && p["Transient"] != "yes"
+
 		if running && persistent && name != Unit {
 			u.Active = append(u.Active, name)
 		}
@@ -75,9 +76,10 @@ func (t *Transaction) snapshot(ctx context.Context, u *Update) error {
 }
 
 func (t *Transaction) cause() string {
-	cause := "the update was aborted"
-	_ = t.Load(causeFile, &cause) // see Abort
-	return cause
+	record := causeRecord{Cause: "the update was aborted"}
+	_ = t.Load(causeFile, &record) // see Abort
+
+	return record.Cause
 }
 
 // Revert rolls back an aborted transaction in this process, for when the watchdog cannot run.

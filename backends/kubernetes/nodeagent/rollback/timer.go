@@ -54,7 +54,7 @@ func (t *Transaction) Reboot(ctx context.Context) error {
 	if done, err := t.first(rebootDone); done != "" {
 		return cmp.Or(err, errors.New("one reboot did not complete the change"))
 	}
-	if err := t.Save(ctx, rebootRequested, nil); err != nil {
+	if err := t.Save(ctx, rebootRequested, struct{}{}); err != nil {
 		return err
 	}
 

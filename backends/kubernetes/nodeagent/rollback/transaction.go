@@ -14,18 +14,16 @@
 package rollback
 
 import (
-	"bytes"
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
-	"fmt"
 	"path"
 	"time"
 
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/restart"
+	"github.com/tlspu/keel/core/statefile"
 	"github.com/tlspu/keel/core/systemd"
 )
 
@@ -34,6 +32,11 @@ const Dir = "/var/lib/keel/rollout"
 
 // maxFileSize limits the files of a transaction, in bytes.
 const maxFileSize = 64 << 20
+
+// Format returns the format of the files of a transaction, and of the heartbeat.
+func Format() statefile.Format {
+	return statefile.Format{Version: 1, MaxSize: maxFileSize}
+}
 
 // Phase is the state of a Transaction. Each value is the name of the file that signals it.
 type Phase string
@@ -75,6 +78,11 @@ type Update struct {
 	Journals []string `json:"journals"`
 }
 
+// causeRecord is the content of causeFile.
+type causeRecord struct {
+	Cause string `json:"cause"`
+}
+
 // Result describes a finished rollback.
 type Result struct {
 	Cause string `json:"cause"`
@@ -103,32 +111,60 @@ func (t *Transaction) systemd() systemd.Client {
 // Log returns the undo log, which the change must write to.
 func (t *Transaction) Log() *host.UndoLog { return t.tree.UndoLog(t.path("undo")) }
 
-// Load reads a JSON file in the transaction's directory.
+// Load reads a record in the transaction's directory.
 func (t *Transaction) Load(file string, into any) error {
 	return t.load(t.path(file), into)
 }
 
 func (t *Transaction) load(path string, into any) error {
-	data, err := t.tree.Read(path, maxFileSize)
-	if err == nil && json.Unmarshal(data, into) != nil {
-		return fmt.Errorf("%s is corrupt", path) // the decoder's error may quote a secret
-	}
-
-	return err
+	return Format().Load(t.tree, path, into)
 }
 
-// Save writes a JSON file, which only root can read, to the transaction's directory.
+// Save writes a record, which only root can read, to the transaction's directory.
 func (t *Transaction) Save(ctx context.Context, file string, value any) error {
 	return t.save(ctx, t.path(file), value)
 }
 
 func (t *Transaction) save(ctx context.Context, path string, value any) error {
-	data, err := json.Marshal(value)
-	if err == nil {
-		_, err = t.tree.Put(ctx, path, bytes.NewReader(data), host.Attr{Private: true, Parents: 0o700})
+	return Format().Save(ctx, t.tree, path, value, host.Attr{Parents: 0o700})
+}
+
+// CheckFormats returns a *statefile.NewerError if a later release wrote a file of any transaction.
+// Such a transaction must not be resumed, aborted or removed, so call it before all other functions.
+// Other failures are left to those: an unreadable file must not prevent a rollback.
+func CheckFormats(tree *host.Tree) error {
+	names, _ := tree.List(Dir)
+
+	for _, name := range names {
+		if err := Open(tree, nil, name).checkFormat(); err != nil {
+			return err
+		}
 	}
 
-	return err
+	return nil
+}
+
+// checkFormat is CheckFormats for one transaction.
+func (t *Transaction) checkFormat() error {
+	paths := []string{heartbeatFile}
+
+	files, _ := t.tree.List(t.path(""))
+	for _, file := range files {
+		paths = append(paths, t.path(file))
+	}
+
+	for _, path := range paths {
+		if err := Format().CheckReplaceable(t.tree, path); statefile.IsNewer(err) {
+			return err
+		}
+	}
+
+	_, err := t.Log().Records()
+	if newer, ok := errors.AsType[*statefile.NewerError](err); ok {
+		return newer
+	}
+
+	return nil
 }
 
 // first returns the first of the files that exists, or "".
@@ -200,7 +236,7 @@ func (t *Transaction) BeginRevert(ctx context.Context, u Update, cause string) e
 	}
 
 	// The rollback begins even if its cause cannot be stored.
-	causeErr := t.Save(ctx, causeFile, cause)
+	causeErr := t.Save(ctx, causeFile, causeRecord{Cause: cause})
 	abortErr := t.Save(ctx, string(Aborted), u)
 	return cmp.Or(causeErr, abortErr)
 }
@@ -216,7 +252,7 @@ func (t *Transaction) Abort(ctx context.Context, cause string) error {
 		return err
 	}
 
-	_ = t.Save(ctx, causeFile, cause) // a full disk must not prevent the rollback
+	_ = t.Save(ctx, causeFile, causeRecord{Cause: cause}) // a full disk must not prevent the rollback
 
 	if err := t.tree.Rename(t.path(string(Pending)), t.path(string(Aborted))); !host.IsMissing(err) {
 		return err
@@ -254,8 +290,9 @@ func (t *Transaction) Close(ctx context.Context) error {
 
 // Delete removes the directory of an Idle transaction.
 func (t *Transaction) Delete() error {
-	if err := t.Log().Clear(); err != nil {
+	if err := t.checkFormat(); err != nil {
 		return err
 	}
-	return t.tree.RemoveFlat(t.path(""))
+
+	return errors.Join(t.Log().Clear(), t.tree.RemoveFlat(t.path("")))
 }

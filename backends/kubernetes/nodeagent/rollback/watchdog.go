@@ -186,6 +186,10 @@ func (t *Transaction) watch(ctx context.Context, early bool, log *slog.Logger) e
 		return nil
 	}
 
+	if err := t.checkFormat(); err != nil {
+		return err
+	}
+
 	return wait.Poll{Interval: PollInterval}.Until(ctx, func() (done bool, err error) {
 		phase, err := t.Check(ctx)
 		switch {

@@ -1,25 +1,29 @@
 package claims
 
 import (
-	"bytes"
 	"context"
-	"encoding/json"
 	"errors"
-	"fmt"
 	"io/fs"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/core/statefile"
 )
 
 // File is where an agent persists its claims, relative to the host root. Its presence
 // tells keel apply that an agent manages the host.
 const File = "/var/lib/keel/claims.json"
 
-// maxRecord is the maximum size of File in bytes.
-const maxRecord = 256 << 20
+func fileFormat() statefile.Format {
+	return statefile.Format{Version: 1, MaxSize: 256 << 20}
+}
+
+// fileContent is the content of File.
+type fileContent struct {
+	NodeConfigs []record `json:"nodeConfigs"`
+}
 
 // record is one entry in File.
 type record struct {
@@ -34,20 +38,17 @@ var errNotLoaded = errors.New("not loaded since the agent started")
 // Load restores the claims from File, so that a NodeConfig that has become unreadable
 // keeps its resources across a restart.
 func (c *Registry) Load() error {
-	data, err := c.view.Read(File, maxRecord)
-	if host.IsMissing(err) {
+	var content fileContent
+
+	err := fileFormat().Load(c.view, File, &content)
+	if statefile.IsMissing(err) {
 		return nil
 	}
-
-	var list []record
-	if err == nil {
-		err = json.Unmarshal(data, &list)
-	}
 	if err != nil {
-		return fmt.Errorf("%s: %w", File, err)
+		return err
 	}
 
-	for _, r := range list {
+	for _, r := range content.NodeConfigs {
 		c.Set(r.Name, &Claimant{
 			Name:    r.Name,
 			Source:  r.Name,
@@ -82,12 +83,9 @@ func (c *Registry) Save(ctx context.Context, tree *host.Tree) error {
 		return nil
 	}
 
-	data, err := json.Marshal(list)
-	if err == nil {
-		mode := fs.FileMode(0o600)
-		_, err = tree.Own().Put(ctx, File, bytes.NewReader(append(data, '\n')), host.Attr{Mode: &mode, Parents: 0o755})
-	}
+	attr := host.Attr{Mode: new(fs.FileMode(0o600)), Parents: 0o755}
 
+	err = fileFormat().Save(ctx, tree.Own(), File, fileContent{NodeConfigs: list}, attr)
 	if err != nil {
 		c.mu.Lock()
 		defer c.mu.Unlock()

@@ -1,10 +1,11 @@
 package claims
 
 import (
-	"encoding/json"
 	"path"
 	"slices"
 	"strings"
+
+	"github.com/tlspu/keel/core/handler"
 )
 
 // manifestClaim follows the partClaim of a directory, and names a list of files in it. See
@@ -21,16 +22,18 @@ func (t resolver) withoutListed(files, claims []string) []string {
 			continue
 		}
 
-		var names map[string]struct{}
+		var content struct {
+			Files map[string]struct{} `json:"files"`
+		}
 
-		data, err := t.view.Read(manifest, maxRecord)
-		if err != nil || json.Unmarshal(data, &names) != nil || len(names) == 0 {
+		err := handler.ManifestFormat().Load(t.view, manifest, &content)
+		if err != nil || len(content.Files) == 0 {
 			files = slices.DeleteFunc(files, func(file string) bool { return t.below(dir, file) })
 			continue
 		}
 
 		listed := map[resource]bool{}
-		for name := range names {
+		for name := range content.Files {
 			listed[t.path(path.Join(dir, name))] = true
 		}
 

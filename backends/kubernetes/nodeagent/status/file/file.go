@@ -4,7 +4,6 @@ package file
 import (
 	"bytes"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -20,10 +19,16 @@ import (
 	"github.com/tlspu/keel/backends/kubernetes/nodeconfig"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/report"
+	"github.com/tlspu/keel/core/statefile"
 )
 
 // maxStatus is the maximum size of a status file in bytes.
 const maxStatus = 64 << 10
+
+// Format returns the format of a status file, which holds a v1alpha1.NodeStatus.
+func Format() statefile.Format {
+	return statefile.Format{Version: 1, MaxSize: maxStatus, Strict: true, Indent: true}
+}
 
 // corruptSuffix is appended to the backup of a corrupt status file.
 const corruptSuffix = ".broken"
@@ -83,53 +88,39 @@ func (w *Store) path(file string) string { return filepath.Join(w.dir, file) }
 // Save writes a status if it changed. An error is logged, and the next run retries.
 func (w *Store) Save(ctx context.Context, name string, _ types.UID, s v1alpha1.NodeStatus) {
 	file := nodeconfig.FileName(name)
+
 	before, exists, err := w.load(file)
-	if err != nil {
-		w.backUp(ctx, file, err)
-	}
 	if exists && err == nil && !status.NeedsUpdate(before, s) {
 		return
 	}
 
-	data, err := json.MarshalIndent(s, "", "  ")
-	if err == nil {
-		err = w.put(ctx, file, append(data, '\n'))
+	if statefile.IsCorrupt(err) {
+		w.backUp(ctx, file, err)
 	}
-	if err != nil {
+
+	if err := w.save(ctx, file, s); err != nil {
 		w.log.Error("failed to write status", "target", name, "err", err)
 	}
 }
 
-func (w *Store) put(ctx context.Context, file string, data []byte) error {
+func (w *Store) save(ctx context.Context, file string, s v1alpha1.NodeStatus) error {
 	if err := w.ensureDir(); err != nil {
 		return err
 	}
 
-	mode := fs.FileMode(0o600)
-	_, err := w.tree.Put(ctx, w.path(file), bytes.NewReader(data), host.Attr{Mode: &mode})
-	return err
+	return Format().Save(ctx, w.tree, w.path(file), s, host.Attr{Mode: new(fs.FileMode(0o600))})
 }
 
 // load reads a status file.
 func (w *Store) load(file string) (s v1alpha1.NodeStatus, exists bool, err error) {
-	data, err := w.tree.Read(w.path(file), maxStatus)
-	if errors.Is(err, fs.ErrNotExist) {
-		return s, false, nil
-	}
+	err = Format().Load(w.tree, w.path(file), &s)
 	if err != nil {
-		return s, true, err
+		return s, !statefile.IsMissing(err), err
 	}
 
-	dec := json.NewDecoder(bytes.NewReader(data))
-	dec.DisallowUnknownFields()
-
-	if err := dec.Decode(&s); err != nil {
-		return s, true, err
-	}
-
-	hasResult := s.LastResult == v1alpha1.Success || s.LastResult == v1alpha1.Error
-	if dec.More() || s.LastRunTime.IsZero() || !hasResult {
-		return s, true, errors.New("not a valid status")
+	knownResult := s.LastResult == v1alpha1.Success || s.LastResult == v1alpha1.Error
+	if s.LastRunTime.IsZero() || !knownResult {
+		return s, true, &statefile.CorruptError{Name: w.path(file), Reason: "not a valid status"}
 	}
 
 	return s, true, nil
@@ -139,7 +130,7 @@ func (w *Store) load(file string) (s v1alpha1.NodeStatus, exists bool, err error
 func (w *Store) backUp(ctx context.Context, file string, why error) {
 	data, err := w.tree.Read(w.path(file), maxStatus)
 	if err == nil {
-		err = w.put(ctx, file+corruptSuffix, data)
+		_, err = w.tree.Put(ctx, w.path(file+corruptSuffix), bytes.NewReader(data), host.Attr{Private: true})
 	}
 
 	if err != nil {

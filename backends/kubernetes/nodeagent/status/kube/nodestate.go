@@ -108,6 +108,7 @@ func (r *Store) changes() map[string]*v1alpha1.NodeStatus {
 	}
 
 	room := maxEntries - len(existing) + len(changes)
+
 	oldestFirst := slices.SortedFunc(maps.Keys(r.updates), func(a, b string) int {
 		return cmp.Or(r.updates[a].due.Compare(r.updates[b].due), cmp.Compare(a, b))
 	})

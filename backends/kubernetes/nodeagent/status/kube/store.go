@@ -116,6 +116,7 @@ func (r *Store) Save(_ context.Context, name string, uid types.UID, s v1alpha1.N
 	stored, ok := r.Current(name)
 	outdated := ok && status.NeedsUpdate(stored, s)
 	missing := !ok && s.Reason != v1alpha1.ReasonNotSelected
+
 	if outdated || missing {
 		r.Enqueue(name, uid, s)
 	}

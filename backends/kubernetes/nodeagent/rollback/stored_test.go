@@ -1,0 +1,111 @@
+package rollback
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"testing"
+	"time"
+
+	"github.com/tlspu/keel/core/command"
+	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/core/restart"
+	"github.com/tlspu/keel/core/statefile"
+	"github.com/tlspu/keel/test/contract"
+	"github.com/tlspu/keel/test/statetest"
+)
+
+func open(t *testing.T, root string) *Transaction {
+	t.Helper()
+
+	tree, err := host.OpenTree(root)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = tree.Close() })
+
+	return Open(tree, nil, "motd")
+}
+
+func TestTransaction_storedFormat(t *testing.T) {
+	const owner = "node-agent"
+
+	tx := open(t, t.TempDir())
+
+	statetest.Check(t, owner, tx.path(string(Aborted)), Format(), Update{
+		UnhealthyTimeout: time.Minute,
+		Deadline:         10 * time.Minute,
+		Units:            restart.Units{Restart: []string{"a.service"}, Reload: []string{"b.service"}},
+		Active:           []string{"a.service"},
+		Window:           5 * time.Second,
+		Sensitive:        true,
+		MayReboot:        true,
+		Journals:         []string{"/var/lib/keel/restart/motd.json"},
+	})
+	statetest.Check(t, owner, tx.path(causeFile), Format(), causeRecord{Cause: "a.service failed"})
+	statetest.Check(t, owner, tx.path(string(Reverted)), Format(), Result{
+		Cause:    "a.service failed",
+		Problems: []string{"cannot be undone: a command"},
+	})
+	statetest.Check(t, owner, heartbeatFile, Format(), heartbeat{
+		Started: time.Hour,
+		Healthy: time.Hour + time.Second,
+		Failure: "a.service failed",
+	})
+
+	// A real record has only one of File, Command and Irreversible.
+	statetest.Check(t, owner, tx.path("undo/00000001.json"), statefile.Format{Version: host.UndoVersion}, host.UndoRecord{
+		File: &host.FileState{
+			Path:   []byte("/etc/motd"),
+			Absent: true,
+			Mode:   0o640,
+			UID:    1,
+			GID:    2,
+			Xattrs: map[string][]byte{"user.a": {0xff}},
+			Link:   []byte("motd.old"),
+			SHA256: "0f",
+			Shared: true,
+		},
+		Command:      []string{"sysctl", "-w", "vm.swappiness=60"},
+		Deferred:     true,
+		Irreversible: "a command",
+	})
+}
+
+func TestTransaction_resumesFromStoredState(t *testing.T) {
+	root := t.TempDir()
+	statetest.Install(t, "node-agent", root)
+	tx := open(t, root)
+
+	if phase, err := tx.Phase(); phase != Reverted {
+		t.Errorf("phase %q, %v", phase, err)
+	}
+
+	if result := tx.Result(); result.Cause != tx.cause() || len(result.Problems) != 1 {
+		t.Errorf("result %+v after %q", result, tx.cause())
+	}
+
+	records, err := tx.Log().Records()
+	if err != nil || len(records) != 1 || string(records[0].File.Path) != "/etc/motd" {
+		t.Errorf("undo records %+v, %v", records, err)
+	}
+}
+
+func TestTransaction_leavesNewerStateAlone(t *testing.T) {
+	for _, file := range []string{Dir + "/motd/pending", Dir + "/motd/undo/00000001.json", heartbeatFile} {
+		t.Run(file, func(t *testing.T) {
+			root := t.TempDir()
+			contract.Files(unitPath, "ExecStart=keel rollback-watchdog motd\n", Dir+"/motd/cause", "")(t, root)
+			statetest.PutNewer(t, root+file)
+
+			tx := open(t, root)
+			tx.run = command.RunnerFunc(func(context.Context, command.Cmd) ([]byte, error) {
+				return nil, errors.New("no systemd")
+			})
+
+			statetest.ExpectNewer(t, CheckFormats(tx.tree))
+			statetest.ExpectNewer(t, tx.watch(t.Context(), true, slog.New(slog.DiscardHandler)))
+			statetest.ExpectNewer(t, tx.Delete())
+		})
+	}
+}

@@ -1,0 +1,104 @@
+package update
+
+import (
+	"testing"
+	"time"
+
+	"github.com/tlspu/keel/api/v1alpha1"
+	"github.com/tlspu/keel/backends/kubernetes/nodeagent/rollback"
+	"github.com/tlspu/keel/backends/kubernetes/nodeconfig"
+	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/core/plugin"
+	"github.com/tlspu/keel/test/statetest"
+)
+
+// storedRevision returns the checked-in revision, whose format package nodeconfig checks.
+func storedRevision(t *testing.T) *nodeconfig.Revision {
+	t.Helper()
+
+	files := statetest.Files(t, "node-agent", "/revision.json")
+	if len(files) == 0 {
+		t.Fatal("no revision is checked in")
+	}
+
+	revision := new(nodeconfig.Revision)
+	if err := rollback.Format().LoadFile(files[len(files)-1], revision); err != nil {
+		t.Fatal(err)
+	}
+
+	return revision
+}
+
+func TestState_storedFormat(t *testing.T) {
+	revision := storedRevision(t)
+	health := baseline{
+		Skipped:  []string{"healthChecks[0]"},
+		Deferred: []string{"healthChecks[1]"},
+		Running:  []string{"a.service"},
+	}
+
+	statetest.Check(t, "node-agent", rollback.Dir+"/motd/"+stateFile, rollback.Format(), state{
+		Name:         "motd",
+		UID:          "uid",
+		Current:      revision,
+		Previous:     revision,
+		GrantID:      6,
+		Disruptive:   true,
+		RebootFields: []string{"kmod.loaded"},
+		Note:         "a note",
+		Attempt: &attempt{
+			Revision:   revision,
+			Generation: 3,
+			Grant: v1alpha1.Grant{
+				ID:         7,
+				NodeConfig: "motd",
+				Revision:   revision.ID,
+				Rollback:   true,
+				Disruption: v1alpha1.DisruptionReboot,
+				Revoked:    true,
+			},
+			Rollout: v1alpha1.Rollout{
+				Paused:                  true,
+				Disruption:              v1alpha1.DisruptionReboot,
+				HealthChecks:            []string{"true", "false"},
+				MinReadySeconds:         new(int64(10)),
+				UnhealthySeconds:        new(int64(60)),
+				ProgressDeadlineSeconds: new(int64(600)),
+				MaxFailed:               2,
+				OnFailure:               "Rollback",
+				Retry:                   1,
+			},
+			Sensitive:      true,
+			baseline:       health,
+			Sentinel:       time.Date(2026, 10, 15, 12, 0, 0, 0, time.UTC),
+			AwaitingReboot: true,
+			RebootFields:   []string{"kmod.loaded"},
+		},
+		Failures: []failure{
+			{Revision: "0f", Checksum: "1f", Retry: 1, Phase: v1alpha1.PhaseRolledBack, Message: "a.service failed"},
+		},
+		LastFailed: true,
+		Damage:     &health,
+	})
+}
+
+func TestStore_findsAStoredUpdate(t *testing.T) {
+	root := t.TempDir()
+	statetest.Install(t, "node-agent", root)
+
+	tree, err := host.OpenTree(root)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = tree.Close() })
+
+	st, err := openStore(tree, plugin.Env{})
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	interrupted := st.takeInterrupted()
+	if len(interrupted) != 1 || interrupted[0].lost != nil || interrupted[0].Attempt.Grant.ID != 7 {
+		t.Errorf("interrupted updates: %+v", interrupted)
+	}
+}

@@ -1,0 +1,43 @@
+package packages
+
+import (
+	"testing"
+	"time"
+
+	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/test/statetest"
+)
+
+// refreshedNow returns the content of listsFile after a successful refresh.
+func refreshedNow() string {
+	data, _ := recordFormat().Encode(refreshRecord{Time: time.Now()}) // plain data
+
+	return string(data)
+}
+
+func TestRecords_storedFormat(t *testing.T) {
+	statetest.Check(t, "node-agent", attempts+"nginx", recordFormat(), attemptRecord{Version: "1.28.0-r1"})
+	statetest.Check(t, "node-agent", listsFile, recordFormat(), refreshRecord{
+		Time:    time.Date(2026, 10, 15, 12, 0, 0, 0, time.UTC),
+		Failure: "the mirror does not respond",
+		Pause:   time.Minute,
+	})
+}
+
+func TestRecords_newerIsNotAbsent(t *testing.T) {
+	root := t.TempDir()
+	statetest.PutNewer(t, root+attempts+"nginx")
+	statetest.PutNewer(t, root+listsFile)
+
+	files, err := host.OpenView(root)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = files.Close() })
+
+	_, err = unfinishedVersion(files, "nginx")
+	statetest.ExpectNewer(t, err)
+
+	_, err = Handler{}.stale(files)
+	statetest.ExpectNewer(t, err)
+}
