@@ -26,7 +26,13 @@ type applySettings struct {
 
 func (a *app) applyCommand() *cobra.Command {
 	kindSettings, structs := a.newKindSettings()
-	s := &applySettings{hostSettings: localHost(), LockTimeout: defaultLockTimeout, Output: output.FormatText, kindSettings: kindSettings}
+	s := &applySettings{
+		hostSettings: localHost(),
+		LockTimeout:  defaultLockTimeout,
+		Output:       output.FormatText,
+		kindSettings: kindSettings,
+	}
+
 	cmd := &cobra.Command{
 		Use:   "apply -f FILE|DIR|- [flags]",
 		Short: "Reconcile a host with the given documents",
@@ -48,6 +54,7 @@ A second signal kills it. In both cases it is safe to run apply again.`,
 		Args:                  noArgs,
 		DisableFlagsInUseLine: true,
 	}
+
 	return a.withSettings(cmd, "apply", func(cmd *cobra.Command, _ []string) error {
 		if err := s.requireFiles(); err != nil {
 			return err
@@ -62,31 +69,40 @@ func (a *app) apply(ctx context.Context, s *applySettings) error {
 	if err != nil {
 		return err
 	}
+
 	env.LockTimeout = s.LockTimeout
+
 	docs, err := a.readDocuments(ctx, s.Files)
 	if err != nil {
 		return err
 	}
+
 	batches := inApplyOrder(a.batches(docs))
 	v := applyRun{app: a, applySettings: s, env: env, results: report.Results{DryRun: s.DryRun}}
 	if s.Output == output.FormatText {
 		v.results.Out = a.out
 	}
-	v.env.Note, v.env.ReadErr = v.warn, readErrors(docs)
+
+	v.env.Note = v.warn
+	v.env.ReadErr = readErrors(docs)
 	if slices.ContainsFunc(batches, batch.changesHost) && !s.DryRun {
 		if err := v.open(); err != nil {
 			return err
 		}
+
 		defer func() { _ = v.tree.Close() }() // only used for locking
 	}
+
 	for _, d := range docs {
 		if d.err != nil {
 			v.results.Add(drift.Result{Target: d.doc.Source, Err: exitWith(d.code, d.err)})
 		}
 	}
+
 	for _, b := range batches {
 		v.batch(ctx, b)
 	}
+
 	return v.finish(ctx)
 }
 
@@ -94,12 +110,15 @@ func (a *app) apply(ctx context.Context, s *applySettings) error {
 func inApplyOrder(batches []batch) []batch {
 	var first, last []batch
 	for i, b := range batches {
-		if slices.ContainsFunc(batches[i:], func(other batch) bool { return other.kind.Name == b.kind.After }) {
+		if slices.ContainsFunc(batches[i:], func(other batch) bool {
+			return other.kind.Name == b.kind.After
+		}) {
 			last = append(last, b)
 		} else {
 			first = append(first, b)
 		}
 	}
+
 	return append(first, last...)
 }
 
@@ -122,10 +141,12 @@ func (v *applyRun) open() error {
 	if err := v.env.RequireRoot("root"); err != nil {
 		return err
 	}
+
 	tree, err := host.OpenTree(v.env.Root)
 	if err != nil {
 		return err
 	}
+
 	v.tree = tree.WithNotes(func(sentence string) { v.warn(v.currentTarget, sentence) })
 	return nil
 }
@@ -136,25 +157,31 @@ func (v *applyRun) batch(ctx context.Context, b batch) {
 		v.skip(b)
 		return
 	}
+
 	v.env.Settings = v.kindSettings[b.kind.Name]
 	if !b.changesHost() {
 		v.submit(ctx, b)
 		return
 	}
+
 	if b.kind.ApplyTargets != nil {
 		b.kind.Targets = b.kind.ApplyTargets
 	}
+
 	targets, err := b.buildTargets(ctx, v.env)
+
 	if ctx.Err() != nil {
 		v.skip(b)
 		return
 	}
+
 	if err != nil {
 		for _, doc := range b.docs {
 			v.results.Add(drift.Result{Target: doc.Source, Err: err})
 		}
 		return
 	}
+
 	v.targets(ctx, targets, b.kind.Name)
 }
 
@@ -178,7 +205,9 @@ func (v *applyRun) submit(ctx context.Context, b batch) {
 			v.results.Add(drift.Result{Target: doc.Source, Err: errs[i]})
 		default:
 			result := b.kind.Apply(ctx, v.env, doc, v.results.DryRun)
-			if v.results.Add(result); v.results.DryRun && result.Err == nil {
+			v.results.Add(result)
+
+			if v.results.DryRun && result.Err == nil {
 				v.env.Planned = append(v.env.Planned, doc)
 			}
 		}
@@ -191,14 +220,17 @@ func (v *applyRun) finish(ctx context.Context) error {
 	if ctx.Err() != nil {
 		code = output.ExitInterrupted
 	}
+
 	if v.results.Out == nil {
 		if err := report.WriteJSON(v.out, v.document(code)); err != nil {
 			return err
 		}
 	}
+
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
+
 	return silentExit(code)
 }
 
@@ -221,8 +253,19 @@ type appliedDocument struct {
 // document returns all results in printed order.
 func (v *applyRun) document(code int) appliedDocument {
 	r := &v.results
-	d := appliedDocument{Root: v.env.Root, DryRun: r.DryRun, Results: append([]report.Result{}, r.List...), Warnings: v.warnings.All(), ExitCode: code}
-	d.Counts.Changed, d.Counts.Unchanged, d.Counts.Would = r.Count(report.Changed), r.Count(report.Unchanged), r.Count(report.WouldChange)
-	d.Counts.Errors, d.Counts.NotStarted = r.Count(report.Failed), r.Count(report.NotStarted)
+	d := appliedDocument{
+		Root:     v.env.Root,
+		DryRun:   r.DryRun,
+		Results:  append([]report.Result{}, r.List...),
+		Warnings: v.warnings.All(),
+		ExitCode: code,
+	}
+
+	d.Counts.Changed = r.Count(report.Changed)
+	d.Counts.Unchanged = r.Count(report.Unchanged)
+	d.Counts.Would = r.Count(report.WouldChange)
+	d.Counts.Errors = r.Count(report.Failed)
+	d.Counts.NotStarted = r.Count(report.NotStarted)
+
 	return d
 }

@@ -141,6 +141,7 @@ func (a *app) backendCommand(name string, candidates []candidate) *cobra.Command
 
 		return command.Run(cmd.Context(), env, settings)
 	}
+
 	a.withSettings(cmd, section(command.Name), run, settings, logging)
 
 	if command.Complete != nil {
@@ -236,9 +237,11 @@ func defaultBackend(candidates []candidate) string {
 			return c.command.DefaultBackend
 		}
 	}
+
 	if len(candidates) == 1 {
 		return ""
 	}
+
 	return candidates[0].backend
 }
 
@@ -249,27 +252,33 @@ func (a *app) selectBackend(candidates []candidate) (candidate, error) {
 	if defaultName == "" {
 		return candidates[0], nil
 	}
+
 	name := defaultName
 	for i, arg := range a.args {
 		if arg == "--" {
 			break
 		}
-		if value, ok := strings.CutPrefix(arg, "--backend="); ok {
+
+		value, ok := strings.CutPrefix(arg, "--backend=")
+		if ok {
 			name = value
 		} else if arg == "--backend" && i+1 < len(a.args) {
 			name = a.args[i+1]
 		}
 	}
+
 	for _, c := range candidates {
 		if c.backend == name {
 			return c, nil
 		}
 	}
+
 	names := backendNames(candidates)
 	if name == defaultName {
 		return candidates[0], fmt.Errorf("%s of backend %s, the default, is not in this version: use --backend=%s",
 			candidates[0].command.Name, name, strings.Join(names, " or --backend="))
 	}
+
 	return candidates[0], plugin.Unknown("backend", name, names)
 }
 
@@ -278,5 +287,6 @@ func backendNames(candidates []candidate) []string {
 	for i, c := range candidates {
 		names[i] = c.backend
 	}
+
 	return names
 }

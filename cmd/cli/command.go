@@ -28,6 +28,7 @@ func (a *app) command() *cobra.Command {
 
 		DisableFlagsInUseLine: true,
 	}
+
 	root.SetIn(a.in)
 	root.SetOut(a.out)
 	root.SetErr(a.err)
@@ -35,6 +36,7 @@ func (a *app) command() *cobra.Command {
 	root.SetFlagErrorFunc(flagError)
 	root.PersistentFlags().String("config", "", "settings file (default $KEEL_CONFIG, else "+config.DefaultFile+")")
 	root.PersistentFlags().Bool("non-interactive", false, "accepted for compatibility; keel never prompts")
+
 	root.AddCommand(
 		a.applyCommand(),
 		a.diffCommand(),
@@ -42,15 +44,19 @@ func (a *app) command() *cobra.Command {
 		a.handlersCommand(),
 		a.explainCommand(),
 	)
+
 	if kinds := a.objects(func(k plugin.Kind) bool { return k.Get != nil }); len(kinds) > 0 {
 		root.AddCommand(a.getCommand(kinds))
 	}
+
 	if kinds := a.objects(func(k plugin.Kind) bool { return k.Delete != nil }); len(kinds) > 0 {
 		root.AddCommand(a.deleteCommand(kinds))
 	}
+
 	for _, cmd := range root.Commands() {
 		setGroup(cmd, documentsGroup)
 	}
+
 	root.AddCommand(a.backendsCommand(), a.versionCommand(), exitCodesTopic())
 	a.addBackendCommands(root)
 	a.addMovedCommands(root)
@@ -60,6 +66,7 @@ func (a *app) command() *cobra.Command {
 	describeCompletion(root)
 	root.SetUsageTemplate(usageTemplate)
 	finalizeCommand(root)
+
 	return root
 }
 
@@ -73,22 +80,27 @@ func flagError(cmd *cobra.Command, err error) error {
 		return unknownCommand(cmd, cmd.Flags().Arg(0)) // its flags are unknown too
 	case errors.As(err, &unknown):
 		more := fmt.Sprintf(" (see %s --help)", cmd.CommandPath())
-		name, flags := unknown.GetSpecifiedName(), flagNames(cmd)
+		name := unknown.GetSpecifiedName()
+		flags := flagNames(cmd)
 		near := config.Nearest(name, flags)
+
 		for _, flag := range flags {
 			if near == "" && (strings.HasSuffix(flag, "-"+name) || strings.HasPrefix(flag, name+"-")) { // --root for --host-root
 				near = flag
 			}
 		}
+
 		if near != "" && unknown.GetSpecifiedShortnames() == "" {
 			more = fmt.Sprintf(" (did you mean --%s?)", near)
 		}
+
 		return usagef("%w%s", err, more)
 	case errors.As(err, &value):
 		if err := config.CheckValue(value.GetFlag().Value.Type(), value.GetValue()); err != nil {
 			return usagef("--%s: %w", value.GetFlag().Name, err)
 		}
 	}
+
 	return &usageError{err}
 }
 
@@ -104,15 +116,19 @@ func finalizeCommand(cmd *cobra.Command) {
 	for _, sub := range cmd.Commands() {
 		finalizeCommand(sub)
 	}
+
 	if !cmd.Runnable() && cmd.HasSubCommands() {
 		cmd.Args = cobra.ArbitraryArgs
 		cmd.RunE = runGroup
 		inheritExamples(cmd)
+
 		return
 	}
+
 	if cmd.ValidArgsFunction == nil {
 		cmd.ValidArgsFunction = cobra.NoFileCompletions // file names are only passed through flags
 	}
+
 	if check := cmd.Args; check != nil {
 		cmd.Args = func(cmd *cobra.Command, args []string) error {
 			if err := check(cmd, args); err != nil {
@@ -129,10 +145,13 @@ func runGroup(cmd *cobra.Command, args []string) error {
 	if len(args) > 0 {
 		return unknownCommand(cmd, args[0])
 	}
+
 	cmd.SetOut(cmd.ErrOrStderr())
+
 	if err := cmd.Help(); err != nil {
 		return err
 	}
+
 	return silentExit(report.ExitUsage)
 }
 
@@ -144,6 +163,7 @@ func unknownCommand(cmd *cobra.Command, name string) error {
 			return usagef("unknown command %q for %q (did you mean %s?)", name, cmd.CommandPath(), sub.Name())
 		}
 	}
+
 	return usagef("unknown command %q for %q%s", name, cmd.CommandPath(), config.Hint(name, subcommands(cmd)))
 }
 
@@ -159,6 +179,7 @@ func noArgs(cmd *cobra.Command, args []string) error {
 	case cmd.Flags().Lookup("spec") != nil:
 		return fmt.Errorf("unexpected argument %q: use --spec to specify the spec", args[0])
 	}
+
 	return fmt.Errorf("unexpected argument %q", args[0])
 }
 
@@ -169,17 +190,25 @@ func subcommands(cmd *cobra.Command) []string {
 			names = append(names, sub.Name())
 		}
 	}
+
 	return names
 }
 
 // withSettings adds flags for settings structs to cmd. Before run they are filled from
 // the settings file, the environment and the flags.
-func (a *app) withSettings(cmd *cobra.Command, section string, run func(cmd *cobra.Command, args []string) error, structs ...any) *cobra.Command {
+func (a *app) withSettings(
+	cmd *cobra.Command,
+	section string,
+	run func(cmd *cobra.Command, args []string) error,
+	structs ...any,
+) *cobra.Command {
 	settings := config.SettingsOf(section, structs...)
 	config.AddFlags(cmd, settings)
+
 	if cmd.Annotations == nil {
 		cmd.Annotations = map[string]string{}
 	}
+
 	cmd.Annotations[config.AnnotationSection] = section
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if err := a.load(cmd.Context(), cmd, section, settings); err != nil {
@@ -187,6 +216,7 @@ func (a *app) withSettings(cmd *cobra.Command, section string, run func(cmd *cob
 		}
 		return run(cmd, args)
 	}
+
 	return cmd
 }
 
@@ -198,8 +228,10 @@ func (a *app) load(ctx context.Context, cmd *cobra.Command, section string, sett
 	loader := config.Loader{Log: a.log()}
 	err := loader.Load(ctx, cmd, section, settings)
 	a.format = loader.Format
+
 	if codeOf(err) == report.ExitUsage {
 		return &usageError{err}
 	}
+
 	return err
 }

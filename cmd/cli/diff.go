@@ -41,7 +41,13 @@ type diffSettings struct {
 
 func (a *app) diffCommand() *cobra.Command {
 	kindSettings, structs := a.newKindSettings()
-	s := &diffSettings{hostSettings: localHost(), Spec: apispec.DefaultPath, Output: output.FormatText, kindSettings: kindSettings}
+	s := &diffSettings{
+		hostSettings: localHost(),
+		Spec:         apispec.DefaultPath,
+		Output:       output.FormatText,
+		kindSettings: kindSettings,
+	}
+
 	cmd := &cobra.Command{
 		Use:   "diff [-f FILE|DIR|-] [--spec FILE|-] [flags]",
 		Short: "Report drift between a host and its desired state",
@@ -59,6 +65,7 @@ or 2 with --require. A missing -f file always exits 2.`,
 		Args:                  noArgs,
 		DisableFlagsInUseLine: true,
 	}
+
 	return a.withSettings(cmd, "diff", func(cmd *cobra.Command, _ []string) error {
 		if cmd.Flags().Changed("filename") && cmd.Flags().Changed("spec") {
 			return usagef("-f and --spec are mutually exclusive")
@@ -66,6 +73,7 @@ or 2 with --require. A missing -f file always exits 2.`,
 		if len(s.Files) == 0 && s.Spec == "" {
 			return usagef("--spec is empty: specify an instance spec, or documents with -f")
 		}
+
 		return a.runReadOnly(cmd.Context(), func(ctx context.Context) error { return a.diff(ctx, s) })
 	}, append([]any{s}, structs...)...)
 }
@@ -76,55 +84,77 @@ func (a *app) diff(ctx context.Context, s *diffSettings) error {
 	if err != nil {
 		return err
 	}
+
 	env.Note = a.warn
-	r := output.Comparison{Spec: strings.Join(s.Files, ", "), Root: env.Root, Warnings: &a.warnings, OnError: a.printError}
+
+	r := output.Comparison{
+		Spec:     strings.Join(s.Files, ", "),
+		Root:     env.Root,
+		Warnings: &a.warnings,
+		OnError:  a.printError,
+	}
+
 	var docs []document
 	if len(s.Files) > 0 {
 		docs, err = a.readDocuments(ctx, s.Files)
 	} else {
-		r.Spec, r.Quiet = s.Spec, true
+		r.Spec = s.Spec
+		r.Quiet = true
 		docs, err = a.readSpec(ctx, s.Spec)
 	}
+
 	if err != nil {
 		return err
 	}
+
 	if docs == nil && s.Require {
 		docs = []document{unreadable(s.Spec, fs.ErrNotExist)}
 	}
+
 	if docs == nil {
 		a.eprintf("%s: not found, nothing to do", apidoc.Printable(s.Spec))
 		if s.Spec == apispec.DefaultPath {
 			a.eprintf("Nothing was compared: -f, --spec and KEEL_SPEC are not set; --require makes this an error")
 		}
+
 		return nil
 	}
+
 	env.ReadErr = readErrors(docs)
+
 	for _, d := range docs {
 		if d.err != nil {
 			r.AddError(exitWith(d.code, report.Named(d.doc.Source, d.err)))
 		}
 	}
+
 	for _, b := range a.batches(docs) {
 		env.Settings = s.kindSettings[b.kind.Name]
 		targets, errs := b.targets(ctx, env)
+
 		if ctx.Err() != nil {
 			break
 		}
+
 		for _, err := range errs {
 			r.AddError(err)
 		}
+
 		for i, result := range checkAll(ctx, targets) {
 			result = s.Apply(result)
 			r.Add(result)
 			r.AddText(result.Target, s.TextDiff(ctx, targets[i], result))
 		}
 	}
+
 	if err := ctx.Err(); err != nil {
 		return err
 	}
+
 	if err := s.Validate(&r); err != nil {
 		return &usageError{err}
 	}
+
 	return r.Print(a.out, s.Output)
 }
 
@@ -137,6 +167,7 @@ func (b batch) targets(ctx context.Context, env plugin.Env) (targets []drift.Tar
 		}
 		return nil, errs
 	}
+
 	targets, err := b.buildTargets(ctx, env)
 	switch {
 	case err == nil:
@@ -144,6 +175,7 @@ func (b batch) targets(ctx context.Context, env plugin.Env) (targets []drift.Tar
 	case len(b.docs) == 1:
 		err = exitWith(codeOf(err), report.Named(b.docs[0].Source, err))
 	}
+
 	return nil, []error{err}
 }
 
@@ -152,6 +184,7 @@ func (a *app) readSpec(ctx context.Context, path string) ([]document, error) {
 	if _, err := a.kinds().Lookup(instanceKind); err != nil {
 		return nil, usagef("no documents specified: use -f")
 	}
+
 	data, err := localfile.ReadInput(ctx, path, a.in)
 	switch {
 	case ctx.Err() != nil:
@@ -163,6 +196,7 @@ func (a *app) readSpec(ctx context.Context, path string) ([]document, error) {
 	case err != nil:
 		return []document{unreadable(path, err)}, nil
 	}
+
 	docs, err := split(localfile.InputName(path), data)
 	if err != nil {
 		return []document{unreadable(path, err)}, nil
@@ -170,6 +204,9 @@ func (a *app) readSpec(ctx context.Context, path string) ([]document, error) {
 	if len(docs) > 1 {
 		return []document{unreadable(path, fmt.Errorf("holds %d documents, want one", len(docs)))}, nil
 	}
-	docs[0].kind, docs[0].err = instanceKind, nil // use this kind even if the document is invalid
+
+	// use this kind even if the document is invalid
+	docs[0].kind = instanceKind
+	docs[0].err = nil
 	return docs, nil
 }

@@ -42,23 +42,29 @@ func (a *app) openAll(ctx context.Context, names []string) ([]document, error) {
 		if err := ctx.Err(); err != nil {
 			return nil, err
 		}
+
 		if err != nil {
 			found = []document{unreadable(name, err)}
 		}
+
 		docs = append(docs, found...)
 	}
+
 	kinds := a.kinds()
 	for i := range docs {
 		d := &docs[i]
 		if d.err == nil {
 			if _, err := kinds.Lookup(d.kind); err != nil {
-				d.err, d.code = err, report.ExitInvalid
+				d.err = err
+				d.code = report.ExitInvalid
 			}
 		}
+
 		if d.noKind {
 			d.err = fmt.Errorf("%w%s", d.err, kindHint(kinds.Names()))
 		}
 	}
+
 	return docs, nil
 }
 
@@ -70,6 +76,7 @@ func readErrors(docs []document) error {
 			errs = append(errs, report.Named(d.doc.Source, d.err))
 		}
 	}
+
 	return errors.Join(errs...)
 }
 
@@ -83,18 +90,22 @@ func kindHint(names []string) string {
 	if len(others) < len(names) {
 		text += "; an instance spec has no kind and starts with version: 1 (a number)"
 	}
+
 	return text
 }
 
 // open reads one argument of -f.
 func (a *app) open(ctx context.Context, name string) ([]document, error) {
-	if info, err := os.Stat(name); err == nil && info.IsDir() && name != "-" {
+	info, err := os.Stat(name)
+	if err == nil && info.IsDir() && name != "-" {
 		return a.openDirectory(ctx, name)
 	}
+
 	data, err := localfile.ReadInput(ctx, name, a.in)
 	if err != nil {
 		return nil, err
 	}
+
 	return split(localfile.InputName(name), data)
 }
 
@@ -108,11 +119,13 @@ func (a *app) openDirectory(ctx context.Context, name string) ([]document, error
 	if len(files) == 0 {
 		return nil, errors.New("no documents (no *.yaml, *.yml or *.json)")
 	}
+
 	found := make([][]document, len(files))
 	drift.Parallel(len(files), runtime.GOMAXPROCS(0), func(i int) {
 		if ctx.Err() != nil {
 			return
 		}
+
 		data, err := localfile.ReadEntry(ctx, files[i])
 		if err == nil {
 			found[i], err = split(files[i], data)
@@ -121,6 +134,7 @@ func (a *app) openDirectory(ctx context.Context, name string) ([]document, error
 			found[i] = []document{unreadable(files[i], err)}
 		}
 	})
+
 	return slices.Concat(found...), ctx.Err()
 }
 
@@ -138,11 +152,14 @@ func (a *app) kinds() *plugin.Registry[plugin.Kind] {
 		if kind.Validate == nil {
 			continue
 		}
+
 		kinds.Register(kind.Name, kind)
+
 		for _, data := range kind.Data {
 			kinds.Register(data, kind)
 		}
 	}
+
 	return kinds
 }
 
@@ -166,6 +183,7 @@ func (a *app) newKindSettings() (of map[string]any, all []any) {
 			all = append(all, of[kind.Name])
 		}
 	}
+
 	return of, all
 }
 
@@ -181,10 +199,12 @@ func (a *app) batches(docs []document) []batch {
 	kinds := a.kinds()
 	var list []batch
 	number := map[string]int{}
+
 	for at, d := range docs {
 		if d.err != nil {
 			continue
 		}
+
 		kind, _ := kinds.Lookup(d.kind) // checked by readDocuments
 		i, ok := number[kind.Name]
 		if !ok {
@@ -192,19 +212,25 @@ func (a *app) batches(docs []document) []batch {
 			number[kind.Name] = i
 			list = append(list, batch{kind: kind})
 		}
+
 		list[i].docs = append(list[i].docs, d.doc)
 		list[i].indexes = append(list[i].indexes, at)
 	}
+
 	return list
 }
 
 // validate validates the documents of a batch. It returns one entry for each, nil if it is
 // valid, or an error if ctx is cancelled.
 func (b batch) validate(ctx context.Context, env plugin.Env) ([]error, error) {
-	errs, err := localfile.Await(ctx, func() ([]error, error) { return b.kind.Validate(ctx, env, b.docs), ctx.Err() })
+	errs, err := localfile.Await(ctx, func() ([]error, error) {
+		return b.kind.Validate(ctx, env, b.docs), ctx.Err()
+	})
 	if err == nil && len(errs) != len(b.docs) {
-		err = fmt.Errorf("kind %s validated %d of %d documents (a bug in Keel; please report it)", b.kind.Name, len(errs), len(b.docs))
+		err = fmt.Errorf("kind %s validated %d of %d documents (a bug in Keel; please report it)",
+			b.kind.Name, len(errs), len(b.docs))
 	}
+
 	return errs, err
 }
 
@@ -216,6 +242,7 @@ func (b batch) buildTargets(ctx context.Context, env plugin.Env) ([]drift.Target
 		for i := range b.docs {
 			b.docs[i].Value = nil
 		}
+
 		return targets, err
 	})
 }
@@ -225,6 +252,7 @@ func (b batch) buildTargets(ctx context.Context, env plugin.Env) ([]drift.Target
 // a printable source; errors have none.
 func split(source string, data []byte) ([]document, error) {
 	source = apidoc.Printable(source)
+
 	values, err := apidoc.Read(data)
 	if err == nil && len(values) == 0 {
 		err = errors.New("file is empty")
@@ -232,6 +260,7 @@ func split(source string, data []byte) ([]document, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	docs := make([]document, len(values))
 	for i, v := range values {
 		docs[i] = detectKind(v)
@@ -240,6 +269,7 @@ func split(source string, data []byte) ([]document, error) {
 			docs[i].doc.Source = fmt.Sprintf("%s document %d", source, i+1)
 		}
 	}
+
 	return docs, nil
 }
 
@@ -249,16 +279,19 @@ func detectKind(v *apidoc.Value) document {
 	if v.Kind != apidoc.Mapping {
 		return document{err: fmt.Errorf("line %d: top level must be a mapping", v.Line), code: report.ExitUnreadable}
 	}
+
 	if kind := v.Get("kind"); kind != nil {
 		if kind.Tag != "!!str" || kind.Text == "" {
 			return document{err: fmt.Errorf("line %d: kind: must be a name", kind.Line), code: report.ExitInvalid}
 		}
 		return document{kind: kind.Text}
 	}
+
 	if version := v.Get("version"); version != nil {
 		if number, _ := version.Scalar(); number == int64(1) {
 			return document{kind: instanceKind}
 		}
 	}
+
 	return document{err: fmt.Errorf("line %d: kind is missing", v.Line), code: report.ExitInvalid, noKind: true}
 }

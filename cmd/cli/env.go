@@ -33,10 +33,12 @@ func (a *app) env(log *slog.Logger) plugin.Env {
 		Version:  buildInfo().Version,
 		Run:      noHostRunner{},
 		Handlers: a.set.Handlers,
-		In:       a.in, Out: a.out, Err: a.err,
-		Now: a.now,
-		Log: log,
-		UID: a.uid,
+		In:       a.in,
+		Out:      a.out,
+		Err:      a.err,
+		Now:      a.now,
+		Log:      log,
+		UID:      a.uid,
 
 		LockTimeout: defaultLockTimeout,
 	}
@@ -48,23 +50,30 @@ func (a *app) withHost(env plugin.Env, flag, root, execMode string, readOnly boo
 	if root == "" {
 		return env, usagef("--%s is empty: specify the host's root directory, or /", flag)
 	}
+
 	path, err := filepath.Abs(root)
 	if err != nil {
 		return env, fmt.Errorf("root %s: %w", root, err)
 	}
+
 	info, err := os.Stat(path)
 	if errors.Is(err, fs.ErrNotExist) {
-		return env, exitWith(report.ExitUnreadable, fmt.Errorf("root %w: specify the host's root directory with --%s; / is the local host", pathError(path, err), flag))
+		return env, exitWith(report.ExitUnreadable, fmt.Errorf(
+			"root %w: specify the host's root directory with --%s; / is the local host",
+			pathError(path, err), flag))
 	}
+
 	if err != nil {
 		return env, exitWith(report.ExitUnreadable, fmt.Errorf("root %w", pathError(path, err)))
 	}
+
 	if !info.IsDir() {
 		return env, exitWith(report.ExitUnreadable, fmt.Errorf("root %s: is not a directory", apidoc.Printable(path)))
 	}
 	if execMode == "" {
 		execMode = command.Auto
 	}
+
 	run, err := command.At(path, execMode)
 	if err != nil {
 		return env, &usageError{err}
@@ -73,7 +82,9 @@ func (a *app) withHost(env plugin.Env, flag, root, execMode string, readOnly boo
 		run = command.NewReadOnly(run)
 		env.ReadOnly = true
 	}
-	env.Root, env.Run = path, run
+
+	env.Root = path
+	env.Run = run
 	return env, nil
 }
 

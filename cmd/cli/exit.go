@@ -18,11 +18,13 @@ import (
 func exitCodesTopic() *cobra.Command {
 	var b strings.Builder
 	b.WriteString("Exit codes of keel; codes that are not listed are reserved:\n")
+
 	for _, c := range output.ExitCodes() {
 		if !c.Reserved {
 			fmt.Fprintf(&b, "\n  %3d  %-13s %s", c.Code, c.Name, c.Meaning)
 		}
 	}
+
 	return &cobra.Command{Use: "exit-codes", Short: "List the exit codes", Long: b.String()}
 }
 
@@ -63,6 +65,7 @@ func codeOf(err error) int {
 	case errors.As(err, &exit):
 		return exit.Code
 	}
+
 	return report.ExitFailed
 }
 
@@ -72,13 +75,16 @@ func (a *app) printJSONError(cmd *cobra.Command, code int, err error) error {
 	if err == nil || isSilent(err) || a.out.Used() || a.outputFormat(cmd) != output.FormatJSON {
 		return nil
 	}
+
 	document := struct {
 		Errors   []string `json:"errors"`
 		ExitCode int      `json:"exit_code"`
 	}{report.Lines(err), code}
+
 	if code == output.ExitInterrupted {
 		document.Errors = []string{"interrupted"}
 	}
+
 	return report.WriteJSON(a.out, document)
 }
 
@@ -91,6 +97,7 @@ func (a *app) outputFormat(cmd *cobra.Command) string {
 	if flag.Changed || a.format == "" {
 		return flag.Value.String()
 	}
+
 	return a.format
 }
 

@@ -16,12 +16,14 @@ func listDirectory(path string) ([]string, error) {
 	if err != nil {
 		return nil, localfile.Cause(err)
 	}
+
 	var files []string
 	for _, e := range entries {
 		if localfile.IsDocument(e.Name()) {
 			files = append(files, filepath.Join(path, e.Name()))
 		}
 	}
+
 	return files, nil
 }
 

@@ -42,7 +42,8 @@ const (
 
 // setGroup lists a top-level command under a title. Groups appear in the order of first use.
 func setGroup(cmd *cobra.Command, title string) {
-	if cmd.GroupID = title; !cmd.Root().ContainsGroup(title) {
+	cmd.GroupID = title
+	if !cmd.Root().ContainsGroup(title) {
 		cmd.Root().AddGroup(&cobra.Group{ID: title, Title: title})
 	}
 }
@@ -55,6 +56,7 @@ func inheritExamples(cmd *cobra.Command) {
 			lines = append(lines, first)
 		}
 	}
+
 	cmd.Example = cmp.Or(cmd.Example, strings.Join(lines, "\n"))
 }
 
@@ -70,12 +72,19 @@ func describeCompletion(root *cobra.Command) {
 		if cmd.Name() != "completion" {
 			continue
 		}
-		cmd.Use, cmd.DisableFlagsInUseLine = "completion SHELL", true
-		cmd.Short, cmd.Long = "Generate a shell completion script", ""
+
+		cmd.Use = "completion SHELL"
+		cmd.DisableFlagsInUseLine = true
+		cmd.Short = "Generate a shell completion script"
+		cmd.Long = ""
+
 		for _, shell := range cmd.Commands() {
-			shell.Use, shell.DisableFlagsInUseLine = shell.Name()+" [flags]", true
-			shell.Short, shell.Long = "Print the completion script for "+shell.Name(), ""
+			shell.Use = shell.Name() + " [flags]"
+			shell.DisableFlagsInUseLine = true
+			shell.Short = "Print the completion script for " + shell.Name()
+			shell.Long = ""
 			shell.Example = examples[shell.Name()]
+
 			if f := shell.Flags().Lookup("no-descriptions"); f != nil {
 				f.Usage = "complete without descriptions"
 			}
@@ -95,13 +104,19 @@ func helpCommand() *cobra.Command {
 			if err != nil {
 				return nil, cobra.ShellCompDirectiveNoFileComp
 			}
+
 			return subcommands(of), cobra.ShellCompDirectiveNoFileComp
 		},
 		RunE: func(cmd *cobra.Command, args []string) error {
 			of, rest, err := cmd.Root().Find(args)
 			if err != nil || len(rest) > 0 {
-				return usagef("unknown command %q%s", strings.Join(args, " "), config.Hint(strings.Join(args, " "), subcommands(cmd.Root())))
+				return usagef(
+					"unknown command %q%s",
+					strings.Join(args, " "),
+					config.Hint(strings.Join(args, " "), subcommands(cmd.Root())),
+				)
 			}
+
 			return of.Help()
 		},
 	}

@@ -21,6 +21,7 @@ func (f *formatFlag) Set(text string) error {
 	if text != output.FormatText && text != output.FormatJSON {
 		return fmt.Errorf("must be one of text, json")
 	}
+
 	*f = formatFlag(text)
 	return nil
 }
@@ -39,7 +40,10 @@ func addFormatFlag(cmd *cobra.Command) *formatFlag {
 
 // listing makes cmd print what list returns: rows as a table, or entries as JSON with -o
 // json.
-func (a *app) listing(cmd *cobra.Command, list func(args []string) (entries any, rows [][]string, err error)) *cobra.Command {
+func (a *app) listing(
+	cmd *cobra.Command,
+	list func(args []string) (entries any, rows [][]string, err error),
+) *cobra.Command {
 	format := addFormatFlag(cmd)
 	cmd.RunE = func(_ *cobra.Command, args []string) error {
 		entries, rows, err := list(args)
@@ -49,8 +53,10 @@ func (a *app) listing(cmd *cobra.Command, list func(args []string) (entries any,
 		if *format == output.FormatJSON {
 			return report.WriteJSON(a.out, entries)
 		}
+
 		return report.WriteTable(a.out, rows)
 	}
+
 	return cmd
 }
 
@@ -70,6 +76,7 @@ func parameters(h handler.Handler) []parameter {
 			list = append(list, parameter{p.Name, p.Kind, p.Required, p.Default, p.Help})
 		}
 	}
+
 	return list
 }
 
@@ -78,6 +85,7 @@ func (a *app) handlersCommand() *cobra.Command {
 		Name   string      `json:"name"`
 		Params []parameter `json:"params"`
 	}
+
 	return a.listing(&cobra.Command{
 		Use:   "handlers",
 		Short: "List the available handlers (values for spec.type)",
@@ -90,18 +98,23 @@ is a value for spec.type in a NodeConfig. Parameters in brackets are optional.`,
 		handlers := a.set.Handlers
 		entries := []entry{}
 		rows := [][]string{{"HANDLER", "PARAMETERS"}}
+
 		for _, name := range handlers.Names() {
 			h, _ := handlers.Lookup(name) // the name comes from Names
 			params := parameters(h)
 			entries = append(entries, entry{name, params})
+
 			words := make([]string, len(params))
 			for i, p := range params {
-				if words[i] = p.Name; !p.Required {
+				words[i] = p.Name
+				if !p.Required {
 					words[i] = "[" + p.Name + "]"
 				}
 			}
+
 			rows = append(rows, []string{name, output.OrDash(strings.Join(words, " "))})
 		}
+
 		return entries, rows, nil
 	})
 }
@@ -113,6 +126,7 @@ func (a *app) backendsCommand() *cobra.Command {
 		Kinds       []string `json:"kinds"`
 		Subcommands []string `json:"subcommands"`
 	}
+
 	return a.listing(&cobra.Command{
 		Use:     "backends",
 		Short:   "List the available backends with their kinds and commands",
@@ -127,18 +141,26 @@ func (a *app) backendsCommand() *cobra.Command {
 				if k.Validate == nil {
 					continue // it has no documents
 				}
+
 				e.Kinds = append(append(e.Kinds, k.Name), k.Data...)
 			}
+
 			for _, r := range backend.Commands {
 				if !r.Hidden {
 					e.Subcommands = append(e.Subcommands, r.Name)
 				}
 			}
+
 			entries = append(entries, e)
+
 			rows = append(rows, []string{
-				e.Name, output.OrDash(strings.Join(e.Kinds, ", ")), output.OrDash(strings.Join(e.Subcommands, ", ")), output.OrDash(e.Summary),
+				e.Name,
+				output.OrDash(strings.Join(e.Kinds, ", ")),
+				output.OrDash(strings.Join(e.Subcommands, ", ")),
+				output.OrDash(e.Summary),
 			})
 		}
+
 		return entries, rows, nil
 	})
 }

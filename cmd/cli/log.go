@@ -18,10 +18,12 @@ type logSettings struct {
 func (s logSettings) logger(w io.Writer) *slog.Logger {
 	var level slog.Level
 	_ = level.UnmarshalText([]byte(s.Level)) // validated by the enum tag
+
 	options := &slog.HandlerOptions{Level: level}
 	if s.Format == "json" {
 		return slog.New(slog.NewJSONHandler(w, options))
 	}
+
 	return slog.New(slog.NewTextHandler(w, options))
 }
 

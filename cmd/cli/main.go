@@ -39,12 +39,16 @@ type app struct {
 func Main(ctx context.Context, set plugin.Set) int {
 	ctx, stop := signal.NotifyContext(ctx, shutdownSignals()...)
 	defer stop()
+
 	context.AfterFunc(ctx, stop)
+
 	// With a handler for SIGPIPE, a closed pipe is a write error and does not kill the
 	// process. Ignoring the signal instead would be inherited by all child processes.
 	pipe := make(chan os.Signal, 1)
+
 	signal.Notify(pipe, syscall.SIGPIPE)
 	defer signal.Stop(pipe)
+
 	a := &app{
 		set:   set,
 		args:  os.Args[1:],
@@ -55,6 +59,7 @@ func Main(ctx context.Context, set plugin.Set) int {
 		after: time.After,
 		uid:   os.Geteuid(),
 	}
+
 	return a.run(ctx)
 }
 
@@ -67,6 +72,7 @@ func shutdownSignals() []os.Signal {
 			signals = append(signals, s)
 		}
 	}
+
 	return signals
 }
 
@@ -74,20 +80,25 @@ func shutdownSignals() []os.Signal {
 func (a *app) run(ctx context.Context) int {
 	root := a.command()
 	root.SetArgs(a.args)
+
 	cmd, err := root.ExecuteContextC(ctx)
 	if ctx.Err() != nil && errors.Is(err, context.Canceled) {
 		err = &report.ExitError{Code: output.ExitInterrupted, Err: err}
 	}
+
 	if lost := a.out.Err(); lost != nil {
 		if errors.Is(lost, syscall.EPIPE) {
 			return output.ExitPipe
 		}
+
 		err = fmt.Errorf("write standard output: %w", lost)
 	}
+
 	code := codeOf(err)
 	if err := a.printJSONError(cmd, code, err); err != nil {
 		a.printError(err)
 	}
+
 	var usage *usageError
 	switch {
 	case err == nil, isSilent(err):
@@ -99,6 +110,7 @@ func (a *app) run(ctx context.Context) int {
 	default:
 		a.printError(err)
 	}
+
 	return code
 }
 
@@ -120,23 +132,29 @@ func (a *app) eprintf(format string, args ...any) {
 func (a *app) runReadOnly(ctx context.Context, f func(ctx context.Context) error) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+
 	a.out.OnError(cancel)
 	var err error
 	done := make(chan struct{})
+
 	go func() {
 		defer close(done)
 		err = f(ctx)
 	}()
+
 	select {
 	case <-done:
 		return err
 	case <-ctx.Done():
 	}
+
 	grace := time.NewTimer(time.Second)
 	defer grace.Stop()
+
 	select {
 	case <-done:
 	case <-grace.C:
 	}
+
 	return ctx.Err()
 }

@@ -31,6 +31,7 @@ type getSettings struct {
 func (a *app) getCommand(kinds objectKinds) *cobra.Command {
 	of, structs := a.newKindSettings()
 	s := &getSettings{Output: output.FormatText}
+
 	cmd := &cobra.Command{
 		Use:     "get [" + strings.Join(kinds.names(), "|") + "] [NAME] [flags]",
 		Short:   "List or show objects managed by an agent",
@@ -42,25 +43,32 @@ one in the usage line. Use -o yaml or -o json for the full objects.`,
 		Args:                  cobra.MaximumNArgs(2),
 		DisableFlagsInUseLine: true,
 	}
+
 	cmd = a.withSettings(cmd, "get", func(cmd *cobra.Command, args []string) error {
 		args = splitRefs(args)
 		if err := a.rejectExternalKind("get", args); err != nil {
 			return err
 		}
+
 		kind, name, err := kinds.parse(args)
 		if err != nil {
 			return err
 		}
+
 		env := a.env(a.log())
-		env.Note, env.Settings = a.warn, of[kind.Name]
+		env.Note = a.warn
+		env.Settings = of[kind.Name]
+
 		return a.runReadOnly(cmd.Context(), func(ctx context.Context) error {
 			found, err := kind.Get(ctx, env, name)
 			if err != nil {
 				return err
 			}
+
 			return a.printListing(found, s.Output)
 		})
 	}, append([]any{s}, structs...)...)
+
 	cmd.ValidArgsFunction = a.completeObjects(kinds, of, structs)
 	return cmd
 }
@@ -73,6 +81,7 @@ func (a *app) printListing(found plugin.Listing, form string) error {
 	case output.FormatJSON:
 		return report.WriteJSON(a.out, found.Object)
 	}
+
 	rows := make([][]string, len(found.Rows))
 	for i, row := range found.Rows {
 		for column, cell := range row {
@@ -81,12 +90,14 @@ func (a *app) printListing(found plugin.Listing, form string) error {
 			}
 		}
 	}
+
 	return report.WriteTable(a.out, rows)
 }
 
 func (a *app) deleteCommand(kinds objectKinds) *cobra.Command {
 	of, structs := a.newKindSettings()
 	s := &documentSettings{}
+
 	cmd := &cobra.Command{
 		Use:     "delete (-f FILE|DIR|- | " + strings.Join(kinds.names(), "|") + " NAME...) [flags]",
 		Short:   "Delete objects managed by an agent",
@@ -99,12 +110,14 @@ A single name needs no kind if only one object has it.`,
 		Args:                  cobra.ArbitraryArgs,
 		DisableFlagsInUseLine: true,
 	}
+
 	cmd = a.withSettings(cmd, "delete", func(cmd *cobra.Command, args []string) error {
 		ctx := cmd.Context()
 		args = splitRefs(args)
 		if err := a.rejectExternalKind("delete", args); err != nil {
 			return err
 		}
+
 		var objects []object
 		switch {
 		case len(s.Files) > 0 && len(args) > 0:
@@ -114,12 +127,14 @@ A single name needs no kind if only one object has it.`,
 			if err != nil {
 				return err
 			}
+
 			objects = kinds.declared(docs)
 		case len(args) == 1 && args[0] != "" && !slices.ContainsFunc(a.allKinds(), hasName(args[0])):
 			found, err := a.findObject(ctx, kinds, args[0], of)
 			if err != nil {
 				return err
 			}
+
 			objects = []object{found}
 		case len(args) < 2:
 			return usagef("specify a kind and a name, or documents with -f")
@@ -128,16 +143,20 @@ A single name needs no kind if only one object has it.`,
 			if at := slices.IndexFunc(others, hasName(args[0])); at >= 0 {
 				return usagef("kind %q has its own command: use keel %s", args[0], others[at].DeletedBy)
 			}
+
 			kind, _, err := kinds.parse(args)
 			if err != nil {
 				return err
 			}
+
 			for _, name := range args[1:] {
 				objects = append(objects, object{kind: kind, name: name})
 			}
 		}
+
 		return a.delete(ctx, objects, of)
 	}, append([]any{s}, structs...)...)
+
 	cmd.ValidArgsFunction = a.completeObjects(kinds, of, structs)
 	return cmd
 }
@@ -160,6 +179,7 @@ func (a *app) findObject(ctx context.Context, kinds objectKinds, name string, se
 		env.Settings = settings[kind.Name]
 		_, err := kind.Get(ctx, env, name)
 		var exit *report.ExitError
+
 		switch {
 		case err == nil:
 			found = append(found, object{kind: kind, name: name})
@@ -168,12 +188,14 @@ func (a *app) findObject(ctx context.Context, kinds objectKinds, name string, se
 			return object{}, err
 		}
 	}
+
 	switch len(found) {
 	case 0:
 		return object{kind: kinds[0], name: name}, nil // whose Delete reports that
 	case 1:
 		return found[0], nil
 	}
+
 	return object{}, usagef("%q is ambiguous: specify %s or %s", name, found[0].id(), found[1].id())
 }
 
@@ -182,6 +204,7 @@ func (a *app) delete(ctx context.Context, objects []object, settings map[string]
 	env := a.env(a.log())
 	env.Note = a.warn
 	results := report.Results{Out: a.out, Deleting: true}
+
 	for _, o := range objects {
 		switch {
 		case o.err.Err != nil:
@@ -194,9 +217,11 @@ func (a *app) delete(ctx context.Context, objects []object, settings map[string]
 			results.Add(drift.Result{Target: o.id(), Changed: err == nil, Err: err})
 		}
 	}
+
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
+
 	return silentExit(results.Code())
 }
 
@@ -212,12 +237,15 @@ func (l objectKinds) names() []string {
 	for i, k := range l {
 		names[i] = k.Plural
 	}
+
 	return names
 }
 
 // hasName returns a predicate that matches a kind by its singular or plural name.
 func hasName(name string) func(plugin.Kind) bool {
-	return func(k plugin.Kind) bool { return strings.EqualFold(name, k.Plural) || strings.EqualFold(name, k.Name) }
+	return func(k plugin.Kind) bool {
+		return strings.EqualFold(name, k.Plural) || strings.EqualFold(name, k.Name)
+	}
 }
 
 // rejectExternalKind returns an error if the arguments [KIND] [NAME...] name a kind whose objects
@@ -226,10 +254,12 @@ func (a *app) rejectExternalKind(verb string, args []string) error {
 	if len(args) == 0 {
 		return nil
 	}
+
 	kinds := a.objects(func(k plugin.Kind) bool { return k.ManagedBy != "" })
 	if at := slices.IndexFunc(kinds, hasName(args[0])); at >= 0 {
 		return usagef("%s live %s %s %s", kinds[at].Plural, kinds[at].ManagedBy, verb, kinds[at].Plural)
 	}
+
 	return nil
 }
 
@@ -239,6 +269,7 @@ func (l objectKinds) parse(args []string) (kind plugin.Kind, name string, err er
 	if len(args) == 0 {
 		return l[0], "", nil
 	}
+
 	at := slices.IndexFunc(l, hasName(args[0]))
 	switch {
 	case at >= 0 && len(args) > 1:
@@ -248,6 +279,7 @@ func (l objectKinds) parse(args []string) (kind plugin.Kind, name string, err er
 	case len(args) == 1:
 		return l[0], args[0], nil
 	}
+
 	return kind, "", &usageError{plugin.Unknown("kind", args[0], l.names())}
 }
 
@@ -262,8 +294,10 @@ func splitRefs(args []string) []string {
 		if !ok || kind != split[0] {
 			return args
 		}
+
 		split = append(split, name)
 	}
+
 	return split
 }
 
@@ -274,18 +308,22 @@ func (l objectKinds) declared(docs []document) []object {
 		err := exitWith(d.code, d.err)
 		at := slices.IndexFunc(l, func(k plugin.Kind) bool { return k.Name == d.kind })
 		name := d.doc.Value.Get("metadata").Get("name")
+
 		switch {
 		case err != nil:
 		case at < 0:
-			err = fmt.Errorf("kind %s does not support delete; supported kinds: %s", d.kind, strings.Join(l.names(), ", "))
+			err = fmt.Errorf("kind %s does not support delete; supported kinds: %s",
+				d.kind, strings.Join(l.names(), ", "))
 		case name == nil || name.Text == "":
 			err = exitWith(report.ExitInvalid, errors.New("metadata.name: is missing"))
 		default:
 			list[i] = object{kind: l[at], name: name.Text}
 			continue
 		}
+
 		list[i].err = drift.Result{Target: d.doc.Source, Err: err}
 	}
+
 	return list
 }
 
@@ -295,16 +333,20 @@ func (a *app) completeObjects(kinds objectKinds, settings map[string]any, struct
 		if len(args) == 0 {
 			return kinds.names()
 		}
+
 		kind, name, err := kinds.parse(args)
 		if err != nil || name != "" || kind.Get == nil {
 			return nil
 		}
+
 		env := a.env(slog.New(slog.DiscardHandler))
 		env.Settings = settings[kind.Name]
+
 		found, err := kind.Get(ctx, env, "")
 		if err != nil {
 			return nil
 		}
+
 		return found.Names()
 	}, structs...)
 }
@@ -318,10 +360,12 @@ func (a *app) completion(find func(ctx context.Context, args []string) []string,
 	return func(cmd *cobra.Command, args []string, _ string) ([]string, cobra.ShellCompDirective) {
 		ctx, cancel := context.WithTimeout(cmd.Context(), completionTimeout)
 		defer cancel()
+
 		section := cmd.Annotations[config.AnnotationSection]
 		if err := a.load(ctx, cmd, section, config.SettingsOf(section, structs...)); err != nil {
 			return nil, cobra.ShellCompDirectiveNoFileComp
 		}
+
 		return find(ctx, args), cobra.ShellCompDirectiveNoFileComp
 	}
 }

@@ -33,27 +33,45 @@ func (v *applyRun) targets(ctx context.Context, targets []drift.Target, kind str
 	if v.allInSync(ctx, targets) {
 		return
 	}
-	b := &batchRun{applyRun: v, kind: kind, pending: map[string]bool{}, all: map[string]drift.Target{}, waits: map[string]string{}}
-	b.loop.Now, b.loop.Options = v.now, drift.Options{DryRun: v.results.DryRun}
-	b.loop.Done = func(r drift.Result) { b.done(ctx, r) }
-	if !v.results.DryRun {
-		b.loop.Options.Lock = func(ctx context.Context) (func(), error) { return v.env.Lock(ctx, v.tree, "keel apply") }
+
+	b := &batchRun{
+		applyRun: v,
+		kind:     kind,
+		pending:  map[string]bool{},
+		all:      map[string]drift.Target{},
+		waits:    map[string]string{},
 	}
+
+	b.loop.Now = v.now
+	b.loop.Options = drift.Options{DryRun: v.results.DryRun}
+	b.loop.Done = func(r drift.Result) { b.done(ctx, r) }
+
+	if !v.results.DryRun {
+		b.loop.Options.Lock = func(ctx context.Context) (func(), error) {
+			return v.env.Lock(ctx, v.tree, "keel apply")
+		}
+	}
+
 	for _, t := range targets {
 		b.put(ctx, t)
 	}
+
 	for b.loop.Schedule.Len() > 0 && ctx.Err() == nil {
 		b.loop.Pass(ctx)
+
 		next, ok := b.loop.Schedule.Next()
 		if !ok {
 			break
 		}
+
 		select {
 		case <-v.after(next.Sub(v.now())):
 		case <-ctx.Done():
 		}
 	}
+
 	b.recheck(ctx)
+
 	for _, id := range b.ids {
 		if b.pending[id] {
 			v.notStarted(id, b.waits[id])
@@ -65,11 +83,17 @@ func (v *applyRun) targets(ctx context.Context, targets []drift.Target, kind str
 // if none drifted. Otherwise it drops cached observations, because correcting one target
 // may affect the others.
 func (v *applyRun) allInSync(ctx context.Context, targets []drift.Target) bool {
-	onlyCompared := func(t drift.Target) bool { _, ok := t.(drift.Planner); return !ok }
+	onlyCompared := func(t drift.Target) bool {
+		_, ok := t.(drift.Planner)
+		return !ok
+	}
+
 	drifted := func(r drift.Result) bool { return r.Err != nil || !r.Before.InSync() }
+
 	if slices.ContainsFunc(targets, onlyCompared) {
 		return false
 	}
+
 	results := checkAll(ctx, targets)
 	if slices.ContainsFunc(results, drifted) {
 		for _, t := range targets {
@@ -77,6 +101,7 @@ func (v *applyRun) allInSync(ctx context.Context, targets []drift.Target) bool {
 		}
 		return false
 	}
+
 	v.results.Add(results...)
 	return true
 }
@@ -89,11 +114,20 @@ func (b *batchRun) put(ctx context.Context, t drift.Target) {
 		b.results.Add(b.rejectReadOnly(drift.Check(ctx, t)))
 		return
 	}
-	b.ids, b.pending[id], b.all[id] = append(b.ids, id), true, t
-	b.loop.Schedule.Put(drift.Item{ID: id, Rank: len(b.ids), Interval: never, Target: func() drift.Target {
-		b.currentTarget = id
-		return t
-	}}, b.now(), 0)
+
+	b.ids = append(b.ids, id)
+	b.pending[id] = true
+	b.all[id] = t
+
+	b.loop.Schedule.Put(drift.Item{
+		ID:       id,
+		Rank:     len(b.ids),
+		Interval: never,
+		Target: func() drift.Target {
+			b.currentTarget = id
+			return t
+		},
+	}, b.now(), 0)
 }
 
 // done records the result of a run, unless the target runs again.
@@ -101,22 +135,28 @@ func (b *batchRun) done(ctx context.Context, r drift.Result) {
 	if ctx.Err() != nil && untouched(r) {
 		return // no result yet
 	}
-	if wait := (*drift.Wait)(nil); errors.As(r.Err, &wait) && wait.GiveUp > 0 && !b.results.DryRun && ctx.Err() == nil {
+
+	wait := (*drift.Wait)(nil)
+	if errors.As(r.Err, &wait) && wait.GiveUp > 0 && !b.results.DryRun && ctx.Err() == nil {
 		b.wait(r.Target, wait)
 		return
 	}
+
 	t := b.all[r.Target]
 	if _, ok := t.(drift.Planner); !ok {
 		r = b.rejectReadOnly(r)
 	}
+
 	text := ""
 	if b.results.DryRun {
 		text = b.TextDiff(ctx, t, r)
 	}
+
 	b.loop.Schedule.Remove(r.Target)
 	delete(b.pending, r.Target)
 	b.results.AddText(r, text)
 	b.changed = b.changed || r.Changed
+
 	if r.Err == nil && r.Last().InSync() {
 		b.succeeded = append(b.succeeded, t)
 	}
@@ -127,6 +167,7 @@ func (b *batchRun) recheck(ctx context.Context) {
 	if !b.changed || len(b.ids) == 1 || ctx.Err() != nil {
 		return
 	}
+
 	for _, r := range drift.Undone(ctx, b.succeeded) {
 		b.results.Revoke(r.Target, r.Err)
 	}
@@ -136,7 +177,11 @@ func (b *batchRun) recheck(ctx context.Context) {
 func (b *batchRun) wait(id string, w *drift.Wait) {
 	if b.waits[id] != w.Reason {
 		b.waits[id] = w.Reason
-		b.eprintf("Waiting: %s", apidoc.Printable(fmt.Sprintf("%s: %s; retry after %s, give up after %s", id, w.Reason, w.Until.Sub(b.now()).Round(time.Second), w.GiveUp)))
+		b.eprintf(
+			"Waiting: %s",
+			apidoc.Printable(fmt.Sprintf("%s: %s; retry after %s, give up after %s",
+				id, w.Reason, w.Until.Sub(b.now()).Round(time.Second), w.GiveUp)),
+		)
 	}
 }
 
@@ -155,6 +200,7 @@ func (v *applyRun) notStarted(id, reason string) {
 		v.results.Add(drift.Result{Target: id, Err: fmt.Errorf("interrupted while waiting: %s", reason)})
 		return
 	}
+
 	v.results.NotStarted(id)
 }
 

@@ -31,6 +31,7 @@ type validateSettings struct {
 func (a *app) validateCommand() *cobra.Command {
 	kindSettings, structs := a.newKindSettings()
 	s := &validateSettings{Output: output.FormatText}
+
 	cmd := &cobra.Command{
 		Use:   "validate -f FILE|DIR|- [flags]",
 		Short: "Validate documents without accessing a host",
@@ -42,11 +43,15 @@ With --facts, NodeConfig templates are also rendered and the results validated.`
 		Args:                  noArgs,
 		DisableFlagsInUseLine: true,
 	}
+
 	return a.withSettings(cmd, "validate", func(cmd *cobra.Command, _ []string) error {
 		if err := s.requireFiles(); err != nil {
 			return err
 		}
-		return a.runReadOnly(cmd.Context(), func(ctx context.Context) error { return a.validate(ctx, s, kindSettings) })
+
+		return a.runReadOnly(cmd.Context(), func(ctx context.Context) error {
+			return a.validate(ctx, s, kindSettings)
+		})
 	}, append([]any{s}, structs...)...)
 }
 
@@ -65,9 +70,11 @@ func (a *app) validate(ctx context.Context, s *validateSettings, kindSettings ma
 	if err != nil {
 		return err
 	}
+
 	if err := a.validateDocuments(ctx, docs, kindSettings); err != nil {
 		return err
 	}
+
 	results := []validationResult{}
 	codes := map[int]bool{}
 	for _, d := range docs {
@@ -82,8 +89,10 @@ func (a *app) validate(ctx context.Context, s *validateSettings, kindSettings ma
 				return err
 			}
 		}
+
 		results = append(results, j)
 	}
+
 	code := output.FirstExitCode([]int{report.ExitUnreadable, report.ExitInvalid}, codes)
 	if s.Output == output.FormatJSON {
 		document := struct {
@@ -91,10 +100,12 @@ func (a *app) validate(ctx context.Context, s *validateSettings, kindSettings ma
 			ExitCode int                `json:"exit_code"`
 			Warnings []string           `json:"warnings,omitempty"`
 		}{results, code, a.warnings.All()}
+
 		if err := report.WriteJSON(a.out, document); err != nil {
 			return err
 		}
 	}
+
 	return silentExit(code)
 }
 
@@ -102,20 +113,26 @@ func (a *app) validate(ctx context.Context, s *validateSettings, kindSettings ma
 // has the settings of each kind, by name.
 func (a *app) validateDocuments(ctx context.Context, docs []document, kindSettings map[string]any) error {
 	env := a.env(a.log())
-	env.Note, env.ReadErr = a.warn, readErrors(docs)
+	env.Note = a.warn
+	env.ReadErr = readErrors(docs)
+
 	for _, b := range a.batches(docs) {
 		env.Settings = kindSettings[b.kind.Name]
 		errs, err := b.validate(ctx, env)
 		if err != nil {
 			return err
 		}
+
 		for i, err := range errs {
 			d := &docs[b.indexes[i]]
-			d.err, d.code = err, report.ExitInvalid
+			d.err = err
+
+			d.code = report.ExitInvalid
 			if codeOf(err) == report.ExitUnreadable {
 				d.code = report.ExitUnreadable
 			}
 		}
 	}
+
 	return nil
 }

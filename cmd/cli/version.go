@@ -25,23 +25,33 @@ type build struct {
 
 // buildInfo returns the values from the linker, or those recorded by the go command.
 func buildInfo() build {
-	b := build{Version: version, Commit: commit, Go: runtime.Version(), OS: runtime.GOOS, Arch: runtime.GOARCH}
+	b := build{
+		Version: version,
+		Commit:  commit,
+		Go:      runtime.Version(),
+		OS:      runtime.GOOS,
+		Arch:    runtime.GOARCH,
+	}
+
 	if info, ok := debug.ReadBuildInfo(); ok {
 		if b.Version == "" {
 			b.Version = info.Main.Version
 		}
+
 		for _, s := range info.Settings {
 			if s.Key == "vcs.revision" && b.Commit == "" {
 				b.Commit = s.Value
 			}
 		}
 	}
+
 	if b.Version == "" {
 		b.Version = "unknown"
 	}
 	if b.Commit == "" {
 		b.Commit = "unknown"
 	}
+
 	return b
 }
 

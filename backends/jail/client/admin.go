@@ -109,9 +109,13 @@ func changeEach(noun, pattern string) adminFunc {
 		if err == nil && pattern == clusterapi.Drain {
 			err = s.awaitDrain(ctx, env, name)
 		}
+
 		return drift.Result{Target: noun + "/" + name, Changed: change.Changed, Err: err}
 	})
-	return func(ctx context.Context, env plugin.Env, s *adminSettings) error { return run(ctx, env, &s.Settings) }
+
+	return func(ctx context.Context, env plugin.Env, s *adminSettings) error {
+		return run(ctx, env, &s.Settings)
+	}
 }
 
 // drain cordons all nodes first, so that no jail moves to one that is drained next.
@@ -121,6 +125,7 @@ func drain(ctx context.Context, env plugin.Env, s *adminSettings) error {
 			return fmt.Errorf("cordon node %s: %w", name, err)
 		}
 	}
+
 	return changeEach("node", clusterapi.Drain)(ctx, env, s)
 }
 
@@ -128,13 +133,17 @@ func (s *Settings) awaitDrain(ctx context.Context, env plugin.Env, name string) 
 	return s.poll(ctx, env, "node/"+name, func(ctx context.Context) (string, bool, error) {
 		n, err := fetch[clusterapi.Node](ctx, s, clusterapi.GetNode, name, nil)
 		done := n.Status == clusterapi.Alive && len(n.Leaving) == 0
-		if left := slices.Concat(n.Jails, n.Unmanaged); done && len(left) > 0 {
+		left := slices.Concat(n.Jails, n.Unmanaged)
+
+		if done && len(left) > 0 {
 			err = fmt.Errorf("the node is cordoned, but these jails cannot move: %s", strings.Join(left, ", "))
 		} else if done && len(n.Ingresses) > 0 {
-			err = fmt.Errorf("the node is cordoned, but these ingresses stay on it: %s", strings.Join(n.Ingresses, ", "))
+			err = fmt.Errorf("the node is cordoned, but these ingresses stay on it: %s",
+				strings.Join(n.Ingresses, ", "))
 		} else if n.Status == clusterapi.Dead || n.Status == clusterapi.Held {
 			err = fmt.Errorf("the node is %s: the drain continues when it is Alive", n.Status)
 		}
+
 		return strings.TrimSuffix("moving "+strings.Join(n.Leaving, ", ")+"; "+n.Message, "; "), done, err
 	})
 }
@@ -147,10 +156,14 @@ func removeNodes(ctx context.Context, env plugin.Env, s *adminSettings) error {
 }
 
 func createToken(ctx context.Context, env plugin.Env, s *adminSettings) error {
-	token, err := fetch[string](ctx, &s.Settings, clusterapi.CreateToken, "", clusterapi.TokenRequest{Role: s.Role, TTL: s.TTL})
+	token, err := fetch[string](ctx, &s.Settings, clusterapi.CreateToken, "", clusterapi.TokenRequest{
+		Role: s.Role,
+		TTL:  s.TTL,
+	})
 	if err == nil {
 		_, _ = fmt.Fprintln(env.Out, token)
 	}
+
 	return err
 }
 
@@ -160,6 +173,7 @@ func getTokens(ctx context.Context, env plugin.Env, id string) (plugin.Listing, 
 	for _, t := range all {
 		l.Rows = append(l.Rows, []string{t.ID, t.Role, t.Expires.Format(time.RFC3339), t.CreatedBy, t.UsedBy})
 	}
+
 	return l, err
 }
 
@@ -167,6 +181,7 @@ func removeToken(ctx context.Context, env plugin.Env, id string) error {
 	if strings.Contains(id, ".") { // the request path is logged
 		return usage("specify the ID from keel get tokens, not the token itself")
 	}
+
 	_, err := settingsOf(env).call(ctx, clusterapi.DeleteToken, id, nil)
 	return err
 }
@@ -175,6 +190,7 @@ func login(ctx context.Context, env plugin.Env, s *adminSettings) error {
 	if len(env.Args) != 1 || s.Context == "" {
 		return usage("specify one user name, and the file to create with --context-file")
 	}
+
 	_, err := clusterclient.Join(ctx, s.Context, s.Join, s.Token, env.Args[0], netip.AddrPort{})
 	return err
 }
@@ -183,13 +199,16 @@ func backUp(ctx context.Context, env plugin.Env, s *adminSettings) error {
 	if len(env.Args) != 1 {
 		return usage("specify one file")
 	}
+
 	client, err := s.connect(ctx)
 	if err != nil {
 		return err
 	}
+
 	var snapshot []byte
 	if err := client.Call(ctx, clusterapi.GetSnapshot, "", nil, &snapshot); err != nil {
 		return err
 	}
+
 	return localfile.WriteFile(ctx, env.Args[0], snapshot)
 }

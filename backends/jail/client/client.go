@@ -82,24 +82,29 @@ type response struct {
 func (s *Settings) call(ctx context.Context, pattern, name string, body any) (response, error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
+
 	query := ""
 	if s.Recreate {
 		query = "?recreate=true"
 	}
+
 	res, err := s.send(ctx, pattern, name, query, body)
 	if err != nil {
 		return response{}, err
 	}
 	defer res.Body.Close() //nolint:errcheck // it was read to its end
+
 	var text []byte
 	if s.Context != "" {
 		text, err = io.ReadAll(http.MaxBytesReader(nil, res.Body, maxClusterResponse))
 	} else {
 		text, err = localfile.ReadAll(res.Body, res.ContentLength)
 	}
+
 	if err != nil {
 		return response{}, s.unreachable(ctx, err)
 	}
+
 	return response{res.StatusCode, text, s.Context != ""}, nil
 }
 
@@ -109,38 +114,55 @@ func (a response) decode(into any) error {
 	if a.json {
 		unmarshal = json.Unmarshal
 	}
+
 	if err := unmarshal(a.body, into); err != nil {
 		return fmt.Errorf("decode the jail agent's response: %w: run the same version of keel as the agent", err)
 	}
+
 	return nil
 }
 
 // send sends a request. The caller reads and closes the response body. A status of 300 or
 // more becomes an error with the matching exit code.
-func (s *Settings) send(ctx context.Context, pattern, name, query string, body any, headers ...string) (*http.Response, error) {
+func (s *Settings) send(
+	ctx context.Context,
+	pattern, name, query string,
+	body any,
+	headers ...string,
+) (*http.Response, error) {
 	content, upload := body.(io.Reader)
 	if body != nil && !upload {
 		text, err := jailapi.Marshal(body, jailapi.YAML)
 		if err != nil {
 			return nil, err
 		}
+
 		content = bytes.NewReader(text)
 	}
+
 	if strings.Contains(pattern, "{name}") && (name == "" || name == "." || name == "..") { // another path in a URL
-		return nil, &report.ExitError{Code: report.ExitNotFound, Err: fmt.Errorf("no object is named %q: keel get lists the names", name)}
+		return nil, &report.ExitError{
+			Code: report.ExitNotFound,
+			Err:  fmt.Errorf("no object is named %q: keel get lists the names", name),
+		}
 	}
+
 	method, path := jailapi.Endpoint(pattern, name)
 	if s.Context != "" || s.Node != "" || !nodeResource(path) {
 		return s.sendToCluster(ctx, method, path+query, body)
 	}
+
 	req, err := http.NewRequestWithContext(ctx, method, "http://keel"+path+query, content)
 	if err != nil {
 		return nil, err
 	}
+
 	req.Header.Set("Content-Type", jailapi.YAML)
+
 	for i := 0; i < len(headers); i += 2 {
 		req.Header.Set(headers[i], headers[i+1])
 	}
+
 	transport := &http.Transport{
 		DisableKeepAlives:     true,
 		DisableCompression:    true,
@@ -149,18 +171,22 @@ func (s *Settings) send(ctx context.Context, pattern, name, query string, body a
 			return (&net.Dialer{Timeout: dialTimeout}).DialContext(ctx, "unix", s.Socket)
 		},
 	}
+
 	if upload {
 		req.Header.Set("Content-Type", "application/octet-stream")
 		transport.ResponseHeaderTimeout = 0 // unpacking takes as long as it takes
 	}
+
 	res, err := transport.RoundTrip(req)
 	if err != nil {
 		return nil, s.unreachable(ctx, err)
 	}
+
 	if res.StatusCode >= http.StatusMultipleChoices {
 		defer res.Body.Close() //nolint:errcheck // nothing was written
 		return nil, responseError(res)
 	}
+
 	return res, nil
 }
 
@@ -174,6 +200,7 @@ func responseError(res *http.Response) error {
 	if err := yaml.Unmarshal(text, &body); err != nil || body.Error == "" {
 		body.Error = "the jail agent responded with " + document.Printable(res.Status) + ": see its log"
 	}
+
 	code := report.ExitFailed
 	switch res.StatusCode {
 	case http.StatusBadRequest, http.StatusRequestEntityTooLarge:
@@ -185,6 +212,7 @@ func responseError(res *http.Response) error {
 	case http.StatusServiceUnavailable:
 		code = report.ExitUnreachable
 	}
+
 	return &report.ExitError{Code: code, Err: errors.New(body.Error)}
 }
 
@@ -193,10 +221,12 @@ func (s *Settings) unreachable(ctx context.Context, err error) error {
 	if errors.Is(ctx.Err(), context.Canceled) {
 		return ctx.Err()
 	}
+
 	at := "jail agent at " + document.Printable(s.Socket) + ": "
 	if s.Context != "" {
 		at = "control plane: "
 	}
+
 	var text string
 	var timeout net.Error
 	switch {
@@ -212,5 +242,6 @@ func (s *Settings) unreachable(ctx context.Context, err error) error {
 	default:
 		text = at + "the connection broke: " + document.Printable(err.Error()) + ": see its log, and try again"
 	}
+
 	return &report.ExitError{Code: report.ExitUnreachable, Err: errors.New(text)}
 }

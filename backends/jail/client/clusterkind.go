@@ -15,34 +15,61 @@ import (
 
 // A clusterKind is a kind of document that only a control plane stores.
 type clusterKind[Document, Status any] struct {
-	name                   string
-	read                   func(*document.Value) (*Document, error)
-	get, put, diff, delete string // endpoints
-	progress               func(Status) (state string, converged bool)
+	name string
+	read func(*document.Value) (*Document, error)
+	// endpoints
+	get      string
+	put      string
+	diff     string
+	delete   string
+	progress func(Status) (state string, converged bool)
 	// after is the kind that documents refer to, and dryRun checks those references. Both are optional.
 	after  string
 	dryRun func(context.Context, plugin.Env, *Document) error
 }
 
-func (k clusterKind[D, S]) kind(plural string, get func(context.Context, plugin.Env, string) (plugin.Listing, error)) plugin.Kind {
-	return plugin.Kind{Name: k.name, Plural: plural, After: k.after, Settings: kindSettings, Validate: validate(k.read), Targets: k.targets, Apply: k.apply, Get: get, Delete: k.remove}
+func (k clusterKind[D, S]) kind(
+	plural string,
+	get func(context.Context, plugin.Env, string) (plugin.Listing, error),
+) plugin.Kind {
+	return plugin.Kind{
+		Name:     k.name,
+		Plural:   plural,
+		After:    k.after,
+		Settings: kindSettings,
+		Validate: validate(k.read),
+		Targets:  k.targets,
+		Apply:    k.apply,
+		Get:      get,
+		Delete:   k.remove,
+	}
 }
 
-func (k clusterKind[D, S]) id(name string) string { return strings.ToLower(k.name) + "/" + name }
+func (k clusterKind[D, S]) id(name string) string {
+	return strings.ToLower(k.name) + "/" + name
+}
 
 func (k clusterKind[D, S]) target(env plugin.Env, doc plugin.Doc, parsed *D) clusterTarget {
 	name := doc.Value.Get("metadata").Get("name").Text
-	return clusterTarget{cluster: settingsOf(env), id: k.id(name), name: name, endpoint: k.diff, doc: parsed}
+	return clusterTarget{
+		cluster:  settingsOf(env),
+		id:       k.id(name),
+		name:     name,
+		endpoint: k.diff,
+		doc:      parsed,
+	}
 }
 
 func (k clusterKind[D, S]) targets(_ context.Context, env plugin.Env, docs []plugin.Doc) ([]drift.Target, error) {
 	parsed, errs := parse(docs, k.read)
 	list := make([]drift.Target, len(docs))
 	for i, doc := range docs {
-		if list[i] = drift.Refused(doc.Source, errs[i]); errs[i] == nil {
+		list[i] = drift.Refused(doc.Source, errs[i])
+		if errs[i] == nil {
 			list[i] = k.target(env, doc, parsed[i])
 		}
 	}
+
 	return list, nil
 }
 
@@ -51,34 +78,47 @@ func (k clusterKind[D, S]) apply(ctx context.Context, env plugin.Env, doc plugin
 	if err != nil {
 		return drift.Result{Target: doc.Source, Err: report.Invalid(err)}
 	}
-	s, t := settingsOf(env), k.target(env, doc, parsed)
+
+	s := settingsOf(env)
+	t := k.target(env, doc, parsed)
 	r := drift.Result{Target: t.id}
+
 	if dryRun {
 		c, err := t.compare(ctx)
-		if r.Err = err; c.Conflict != "" {
+		r.Err = err
+		if c.Conflict != "" {
 			r.Err = &report.ExitError{Code: report.ExitConflict, Err: errors.New(c.Conflict)}
 		} else if err == nil && k.dryRun != nil {
 			r.Err = k.dryRun(ctx, env, parsed)
 		}
+
 		if r.Err == nil {
 			r.Steps = outcomes(c.Steps)
 		}
+
 		return r
 	}
+
 	change, err := fetch[clusterapi.Change](ctx, s, k.put, t.name, parsed)
-	if r.Changed, r.Err = change.Changed, err; err == nil && s.Wait {
+	r.Changed = change.Changed
+
+	r.Err = err
+	if err == nil && s.Wait {
 		r.Err = s.poll(ctx, env, t.id, func(ctx context.Context) (string, bool, error) {
 			now, err := fetch[S](ctx, s, k.get, t.name, nil)
 			state, converged := k.progress(now)
 			if err == nil && converged { // possibly to another document, as after a rollback
 				var c jailapi.Comparison
-				if c, err = t.compare(ctx); len(c.Steps) > 0 {
+				c, err = t.compare(ctx)
+				if len(c.Steps) > 0 {
 					err = errReplaced
 				}
 			}
+
 			return state, converged, err
 		})
 	}
+
 	return r
 }
 
@@ -87,11 +127,13 @@ func (k clusterKind[D, S]) remove(ctx context.Context, env plugin.Env, name stri
 	if _, err := s.call(ctx, k.delete, name, nil); err != nil {
 		return err
 	}
+
 	return s.poll(ctx, env, k.id(name), func(ctx context.Context) (string, bool, error) {
 		now, err := fetch[S](ctx, s, k.get, name, nil)
 		if exitCode(err) == report.ExitNotFound {
 			return "", true, nil
 		}
+
 		state, _ := k.progress(now)
 		return state, false, err
 	})
@@ -99,9 +141,11 @@ func (k clusterKind[D, S]) remove(ctx context.Context, env plugin.Env, name stri
 
 // A clusterTarget is a document that the control plane compares with its stored version.
 type clusterTarget struct {
-	cluster            *Settings
-	id, name, endpoint string
-	doc                any
+	cluster  *Settings
+	id       string
+	name     string
+	endpoint string
+	doc      any
 }
 
 func (t clusterTarget) ID() string { return t.id }

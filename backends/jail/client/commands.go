@@ -17,7 +17,13 @@ import (
 
 // Commands returns the subcommands for jails, volumes, images and clusters.
 func Commands() []plugin.Command {
-	return slices.Concat([]plugin.Command{logsCommand(), execCommand()}, lifecycleCommands(), imageCommands(), volumeCommands(), adminCommands())
+	return slices.Concat(
+		[]plugin.Command{logsCommand(), execCommand()},
+		lifecycleCommands(),
+		imageCommands(),
+		volumeCommands(),
+		adminCommands(),
+	)
 }
 
 type logsSettings struct {
@@ -28,7 +34,9 @@ type logsSettings struct {
 
 func logsCommand() plugin.Command {
 	return plugin.Command{
-		Name: "logs", Args: "NAME", Summary: "print the output of a jail's command",
+		Name:    "logs",
+		Args:    "NAME",
+		Summary: "print the output of a jail's command",
 		Long:    "Print the output of a jail's command. On a terminal, control characters are escaped;\nin a pipe or a file, the output is unchanged.",
 		Example: "  keel logs web\n  keel logs -f web",
 		Settings: func() any {
@@ -39,14 +47,18 @@ func logsCommand() plugin.Command {
 		},
 		Run: func(ctx context.Context, env plugin.Env, settings any) error {
 			s, _ := settings.(*logsSettings)
+
 			if len(env.Args) != 1 {
 				return usage("name one jail, as keel get jails lists them")
 			}
+
 			query := fmt.Sprintf("?follow=%t&tail=%d", s.Follow, s.Tail)
 			err := s.copy(ctx, env.Out, strings.TrimPrefix(env.Args[0], id("")), query)
+
 			if s.Follow && ctx.Err() != nil {
 				return nil // following stops in no other way
 			}
+
 			return err
 		},
 	}
@@ -59,13 +71,16 @@ func (s *logsSettings) copy(ctx context.Context, to io.Writer, name, query strin
 		return err
 	}
 	defer res.Body.Close() //nolint:errcheck // nothing was written
+
 	if report.IsTerminal(to) {
 		to = escapingWriter{to}
 	}
+
 	out := &output{Writer: to}
 	if _, err := io.Copy(out, res.Body); err != nil && !out.lost {
 		return s.unreachable(ctx, err)
 	}
+
 	return nil
 }
 
@@ -79,8 +94,10 @@ func (w escapingWriter) Write(p []byte) (int, error) {
 		for j := range columns {
 			columns[j] = document.Printable(columns[j])
 		}
+
 		lines[i] = strings.Join(columns, "\t")
 	}
+
 	_, err := io.WriteString(w.terminal, strings.Join(lines, "\n"))
 	return len(p), err
 }
@@ -107,6 +124,7 @@ func names(ctx context.Context, get getFunc, s *Settings) []string {
 	if err != nil {
 		return nil
 	}
+
 	return found.Names()
 }
 

@@ -20,6 +20,7 @@ func targets(_ context.Context, env plugin.Env, docs []plugin.Doc) ([]drift.Targ
 			list[i] = &remoteTarget{settingsOf(env), j}
 		}
 	}
+
 	return list, nil
 }
 
@@ -40,6 +41,7 @@ func (s *Settings) compare(ctx context.Context, j *apijail.Jail) (c jailapi.Comp
 	if err == nil {
 		err = got.decode(&c)
 	}
+
 	return c, err
 }
 
@@ -54,7 +56,9 @@ func fromFields(side []jailapi.Field) drift.State {
 		case l.Skip != "":
 			field.Value = drift.Skip{Value: l.Value, Reason: l.Skip}
 		}
+
 		state[i] = field
 	}
+
 	return state
 }

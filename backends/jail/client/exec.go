@@ -25,7 +25,9 @@ type execSettings struct {
 
 func execCommand() plugin.Command {
 	return plugin.Command{
-		Name: "exec", Args: "NAME -- COMMAND [ARGUMENT...]", Summary: "run a command in a running jail",
+		Name:    "exec",
+		Args:    "NAME -- COMMAND [ARGUMENT...]",
+		Summary: "run a command in a running jail",
 		Long: `Run a command in a running jail. It gets standard input, and the exit code is that
 of the command. If Keel itself fails, standard error says so. The exit code is then
 30 (no such jail), 31 (it does not run) or 32 (no agent).
@@ -43,6 +45,7 @@ In a script that reads its own input, add </dev/null.`,
 			if len(env.Args) < 2 {
 				return usage("name the jail and the command: keel exec NAME -- COMMAND")
 			}
+
 			return s.run(ctx, env, strings.TrimPrefix(env.Args[0], id("")), env.Args[1:])
 		},
 	}
@@ -52,25 +55,31 @@ In a script that reads its own input, add </dev/null.`,
 func (s *execSettings) run(ctx context.Context, env plugin.Env, name string, argv []string) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+
 	request := jailapi.Exec{Command: argv}
 	var tty *os.File
 	if s.Terminal {
 		var ok bool
-		if tty, ok = env.In.(*os.File); !ok || !term.IsTerminal(int(tty.Fd())) {
+		tty, ok = env.In.(*os.File)
+		if !ok || !term.IsTerminal(int(tty.Fd())) {
 			return usage("standard input is not a terminal: run the command without -t")
 		}
+
 		request.Terminal = &jailapi.Terminal{Type: os.Getenv("TERM")}
 		request.Terminal.Columns, request.Terminal.Rows, _ = term.GetSize(int(tty.Fd())) // 0: unknown
 	}
+
 	res, err := s.send(ctx, jailapi.ExecJail, name, "", request, "Connection", "Upgrade", "Upgrade", jailapi.Protocol)
 	if err != nil {
 		return err
 	}
 	defer res.Body.Close() //nolint:errcheck // the agent exits the command
+
 	conn, ok := res.Body.(io.ReadWriteCloser)
 	if !ok || res.StatusCode != http.StatusSwitchingProtocols {
 		return fmt.Errorf("the jail agent responded with %s: run the same version of keel as the agent", res.Status)
 	}
+
 	context.AfterFunc(ctx, func() { _ = conn.Close() }) // interrupts Receive
 	frames := jailapi.NewFrames(conn, conn)
 	if tty != nil {
@@ -79,13 +88,16 @@ func (s *execSettings) run(ctx context.Context, env plugin.Env, name string, arg
 			return fmt.Errorf("change the terminal: %w", err)
 		}
 		defer term.Restore(int(tty.Fd()), old) //nolint:errcheck // there is no other way
+
 		go resize(ctx, frames, tty, *request.Terminal)
 	}
+
 	go func() {
 		if _, err := io.Copy(frames.Writer(jailapi.Stdin), env.In); err == nil {
 			_ = frames.Send(jailapi.Stdin, nil) // the command may have exited
 		}
 	}()
+
 	return s.receive(ctx, env, frames)
 }
 
@@ -96,6 +108,7 @@ func (s *execSettings) receive(ctx context.Context, env plugin.Env, frames *jail
 		if err != nil {
 			return s.unreachable(ctx, err)
 		}
+
 		switch kind {
 		case jailapi.Stdout:
 			if _, err := env.Out.Write(data); err != nil {
@@ -113,6 +126,7 @@ func (s *execSettings) receive(ctx context.Context, env plugin.Env, frames *jail
 			if code == 0 {
 				return nil
 			}
+
 			return &report.ExitError{Code: code}
 		}
 	}
@@ -125,17 +139,22 @@ const resizeInterval = 250 * time.Millisecond
 func resize(ctx context.Context, frames *jailapi.Frames, tty *os.File, last jailapi.Terminal) {
 	tick := time.NewTicker(resizeInterval)
 	defer tick.Stop()
+
 	for {
 		select {
 		case <-ctx.Done():
 			return
 		case <-tick.C:
 		}
+
 		columns, rows, err := term.GetSize(int(tty.Fd()))
-		if err != nil || columns == last.Columns && rows == last.Rows {
+		if err != nil || (columns == last.Columns && rows == last.Rows) {
 			continue
 		}
-		last.Columns, last.Rows = columns, rows
+
+		last.Columns = columns
+		last.Rows = rows
+
 		if frames.Send(jailapi.Resize, fmt.Appendf(nil, "%d %d", rows, columns)) != nil {
 			return
 		}

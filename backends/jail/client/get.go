@@ -15,26 +15,46 @@ import (
 func getJails(ctx context.Context, env plugin.Env, name string) (plugin.Listing, error) {
 	jails, l, err := list[jailapi.JailStatus](ctx, settingsOf(env), jailapi.GetJails, jailapi.GetJail, name)
 	l.Wide = []string{"PORTS", "PID", "LAST EXIT", "IMAGE", "CPU", "MEMORY", "VOLUMES"}
-	l.Rows = [][]string{{"NAME", "PHASE", "READY", "RESTARTS", "ADDRESS", "PORTS", "PID", "LAST EXIT", "IMAGE", "CPU", "MEMORY", "VOLUMES", "MESSAGE"}}
+
+	l.Rows = [][]string{{
+		"NAME", "PHASE", "READY", "RESTARTS", "ADDRESS", "PORTS", "PID", "LAST EXIT", "IMAGE", "CPU",
+		"MEMORY", "VOLUMES", "MESSAGE",
+	}}
 	for _, j := range jails {
-		image, ports := "", ""
+		image := ""
+		ports := ""
 		if j.Record.Spec != nil {
 			image = j.Record.Spec.Spec.Image
 			ports = strings.ReplaceAll(strings.Trim(fmt.Sprint(j.Record.Spec.Spec.Ports), "[]"), " ", ",")
 		}
+
 		volumes := make([]string, len(j.Volumes))
 		for i, v := range j.Volumes {
 			volumes[i] = v.Name
 		}
+
 		message := cause(&j)
 		if message == "" {
 			message = j.Limits.NotEnforced
 		}
+
 		l.Rows = append(l.Rows, []string{
-			j.Name, phase(&j), strconv.FormatBool(j.Ready), strconv.Itoa(j.Restarts), j.Address, ports, number(j.PID), lastExit(j.LastExit), image,
-			string(j.Limits.CPU), string(j.Limits.Memory), strings.Join(volumes, ","), message,
+			j.Name,
+			phase(&j),
+			strconv.FormatBool(j.Ready),
+			strconv.Itoa(j.Restarts),
+			j.Address,
+			ports,
+			number(j.PID),
+			lastExit(j.LastExit),
+			image,
+			string(j.Limits.CPU),
+			string(j.Limits.Memory),
+			strings.Join(volumes, ","),
+			message,
 		})
 	}
+
 	settingsOf(env).addNodeColumn(l, func(i int) string { return jails[i].Node })
 	return l, err
 }
@@ -49,9 +69,13 @@ func phase(j *jailapi.JailStatus) string {
 
 // cause reports why a jail is in its phase: its last error, or how its command exited.
 func cause(j *jailapi.JailStatus) string {
-	if j.LastError == "" && j.Message == "" && j.LastExit != nil && (j.Phase == jailapi.BackOff || j.Phase == jailapi.Stopped) {
+	if j.LastError == "" &&
+		j.Message == "" &&
+		j.LastExit != nil &&
+		(j.Phase == jailapi.BackOff || j.Phase == jailapi.Stopped) {
 		return j.LastExit.String()
 	}
+
 	return cmp.Or(j.LastError, j.Message)
 }
 
@@ -62,9 +86,11 @@ func lastExit(e *jailapi.Exit) string {
 	case e.Code == nil:
 		return "unknown"
 	}
+
 	if e.Reason == jailapi.OOMKilled {
 		return e.Reason
 	}
+
 	return strconv.Itoa(*e.Code)
 }
 
@@ -82,6 +108,7 @@ func getVolumes(ctx context.Context, env plugin.Env, name string) (plugin.Listin
 	for _, v := range volumes {
 		l.Rows = append(l.Rows, []string{v.Name, size(v.Size), strings.Join(v.Jails, ",")})
 	}
+
 	settingsOf(env).addNodeColumn(l, func(i int) string { return volumes[i].Node })
 	return l, err
 }
@@ -91,10 +118,12 @@ func size(bytes int64) string {
 	if bytes == 0 {
 		return ""
 	}
+
 	unit := 0
 	for ; unit < 4 && bytes%1024 == 0; unit++ {
 		bytes /= 1024
 	}
+
 	return strconv.FormatInt(bytes, 10) + []string{"", "K", "M", "G", "T"}[unit]
 }
 
@@ -105,12 +134,16 @@ func list[T any](ctx context.Context, s *Settings, all, one, name string) (objec
 		if err == nil {
 			err = got.decode(&objects)
 		}
+
 		return objects, plugin.Listing{Object: objects}, err
 	}
+
 	objects = make([]T, 1)
+
 	got, err := s.call(ctx, one, name, nil)
 	if err == nil {
 		err = got.decode(&objects[0])
 	}
+
 	return objects, plugin.Listing{Object: objects[0]}, err
 }

@@ -16,9 +16,17 @@ import (
 
 func ingressKind() plugin.Kind {
 	return clusterKind[apijail.Ingress, clusterapi.Ingress]{
-		name: apijail.IngressKind, read: apijail.ReadIngress, after: apijail.ServiceKind, dryRun: checkBackends,
-		get: clusterapi.GetIngress, put: clusterapi.PutIngress, diff: clusterapi.DiffIngress, delete: clusterapi.DeleteIngress,
-		progress: func(i clusterapi.Ingress) (string, bool) { return cmp.Or(i.LastError, i.Message), i.Ready },
+		name:   apijail.IngressKind,
+		read:   apijail.ReadIngress,
+		after:  apijail.ServiceKind,
+		dryRun: checkBackends,
+		get:    clusterapi.GetIngress,
+		put:    clusterapi.PutIngress,
+		diff:   clusterapi.DiffIngress,
+		delete: clusterapi.DeleteIngress,
+		progress: func(i clusterapi.Ingress) (string, bool) {
+			return cmp.Or(i.LastError, i.Message), i.Ready
+		},
 	}.kind("ingresses", getIngresses)
 }
 
@@ -30,19 +38,31 @@ func checkBackends(ctx context.Context, env plugin.Env, doc *apijail.Ingress) er
 			ports[s.Metadata.Name] = s.Spec.Port
 		}
 	}
+
 	for _, r := range doc.Spec.Routes() {
 		name := r.Backend.Service
-		switch port, planned := ports[name]; {
+		port, planned := ports[name]
+		switch {
 		case !planned: // the control plane has checked the port
-			if _, err := settingsOf(env).call(ctx, clusterapi.GetService, name, nil); exitCode(err) == report.ExitNotFound {
-				return &report.ExitError{Code: report.ExitInvalid, Err: fmt.Errorf("%w: apply it before the ingress", err)}
-			} else if err != nil {
+			_, err := settingsOf(env).call(ctx, clusterapi.GetService, name, nil)
+			if exitCode(err) == report.ExitNotFound {
+				return &report.ExitError{
+					Code: report.ExitInvalid,
+					Err:  fmt.Errorf("%w: apply it before the ingress", err),
+				}
+			}
+
+			if err != nil {
 				return err
 			}
 		case port != r.Backend.Port:
-			return &report.ExitError{Code: report.ExitConflict, Err: fmt.Errorf("service %s has port %d, not %d: correct the backend", name, port, r.Backend.Port)}
+			return &report.ExitError{
+				Code: report.ExitConflict,
+				Err:  fmt.Errorf("service %s has port %d, not %d: correct the backend", name, port, r.Backend.Port),
+			}
 		}
 	}
+
 	return nil
 }
 
@@ -50,14 +70,27 @@ func getIngresses(ctx context.Context, env plugin.Env, name string) (plugin.List
 	all, l, err := list[clusterapi.Ingress](ctx, settingsOf(env), clusterapi.GetIngresses, clusterapi.GetIngress, name)
 	l.Rows = [][]string{{"NAME", "READY", "HOSTS", "BACKEND", "NODE", "EXPIRES", "MESSAGE"}}
 	for _, i := range all {
-		backends, expires := fmt.Sprintf("%s:%d", i.Backend.Service, i.Backend.Port), ""
+		backends := fmt.Sprintf("%s:%d", i.Backend.Service, i.Backend.Port)
+		expires := ""
+
 		for _, r := range i.Paths {
 			backends += fmt.Sprintf(",%s=%s:%d", r.Prefix, r.Backend.Service, r.Backend.Port)
 		}
+
 		if !i.Expires.IsZero() {
 			expires = i.Expires.UTC().Format(time.DateOnly)
 		}
-		l.Rows = append(l.Rows, []string{i.Name, strconv.FormatBool(i.Ready), strings.Join(i.Hosts, ","), backends, i.Node, expires, cmp.Or(i.LastError, i.Message)})
+
+		l.Rows = append(l.Rows, []string{
+			i.Name,
+			strconv.FormatBool(i.Ready),
+			strings.Join(i.Hosts, ","),
+			backends,
+			i.Node,
+			expires,
+			cmp.Or(i.LastError, i.Message),
+		})
 	}
+
 	return l, err
 }

@@ -15,15 +15,51 @@ import (
 func Kinds() []plugin.Kind {
 	return []plugin.Kind{
 		{
-			Name: apijail.Kind, Plural: "jails", Settings: kindSettings,
-			Validate: validate[apijail.Jail](apijail.Read), Targets: targets, Apply: apply, Get: getJails, Delete: remove,
+			Name:     apijail.Kind,
+			Plural:   "jails",
+			Settings: kindSettings,
+			Validate: validate[apijail.Jail](apijail.Read),
+			Targets:  targets,
+			Apply:    apply,
+			Get:      getJails,
+			Delete:   remove,
 		},
-		{Name: "Volume", Plural: "volumes", Settings: kindSettings, Get: getVolumes, DeletedBy: "volume rm"},
-		{Name: "Image", Plural: "images", Settings: kindSettings, Get: getImages, DeletedBy: "image rm"},
+		{
+			Name:      "Volume",
+			Plural:    "volumes",
+			Settings:  kindSettings,
+			Get:       getVolumes,
+			DeletedBy: "volume rm",
+		},
+		{
+			Name:      "Image",
+			Plural:    "images",
+			Settings:  kindSettings,
+			Get:       getImages,
+			DeletedBy: "image rm",
+		},
 		serviceKind(),
-		{Name: "Node", Plural: "nodes", Settings: kindSettings, Get: getNodes, DeletedBy: "cluster remove-node"},
-		{Name: "Identity", Plural: "identities", Settings: kindSettings, Get: getIdentities, DeletedBy: "cluster revoke"},
-		{Name: "Token", Plural: "tokens", Settings: kindSettings, Get: getTokens, Delete: removeToken},
+		{
+			Name:      "Node",
+			Plural:    "nodes",
+			Settings:  kindSettings,
+			Get:       getNodes,
+			DeletedBy: "cluster remove-node",
+		},
+		{
+			Name:      "Identity",
+			Plural:    "identities",
+			Settings:  kindSettings,
+			Get:       getIdentities,
+			DeletedBy: "cluster revoke",
+		},
+		{
+			Name:     "Token",
+			Plural:   "tokens",
+			Settings: kindSettings,
+			Get:      getTokens,
+			Delete:   removeToken,
+		},
 		ingressKind(),
 	}
 }
@@ -56,20 +92,27 @@ func validate[T any](read func(*document.Value) (*T, error)) func(context.Contex
 // parse reads documents of one kind. If two have the same name, the later one gets an
 // error.
 func parse[T any](docs []plugin.Doc, read func(*document.Value) (*T, error)) (all []*T, errs []error) {
-	all, errs = make([]*T, len(docs)), make([]error, len(docs))
+	all = make([]*T, len(docs))
+	errs = make([]error, len(docs))
 	first := map[string]string{}
+
 	for i, doc := range docs {
 		one, err := read(doc.Value)
 		if err != nil {
 			errs[i] = report.Invalid(err)
 			continue
 		}
+
 		name := doc.Value.Get("metadata").Get("name").Text
 		if source, again := first[name]; again {
-			errs[i] = report.Invalid(fmt.Errorf("metadata.name: %s %s is in %s already", strings.ToLower(doc.Value.Get("kind").Text), name, source))
+			errs[i] = report.Invalid(fmt.Errorf("metadata.name: %s %s is in %s already",
+				strings.ToLower(doc.Value.Get("kind").Text), name, source))
 			continue
 		}
-		all[i], first[name] = one, doc.Source
+
+		all[i] = one
+		first[name] = doc.Source
 	}
+
 	return all, errs
 }

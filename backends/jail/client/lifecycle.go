@@ -16,57 +16,78 @@ import (
 func lifecycleCommands() []plugin.Command {
 	control := func(verb, pattern, summary string) plugin.Command {
 		return plugin.Command{
-			Name: verb, Args: "NAME...", Summary: summary, Example: "  keel " + verb + " web", Settings: kindSettings,
-			Complete: func(ctx context.Context, _ plugin.Env, s any) []string { return names(ctx, getJails, s.(*Settings)) },
+			Name:     verb,
+			Args:     "NAME...",
+			Summary:  summary,
+			Example:  "  keel " + verb + " web",
+			Settings: kindSettings,
+			Complete: func(ctx context.Context, _ plugin.Env, s any) []string {
+				return names(ctx, getJails, s.(*Settings))
+			},
 			Run: forEach("jail", false, func(ctx context.Context, env plugin.Env, s *Settings, name string) drift.Result {
 				return s.change(ctx, env, pattern, strings.TrimPrefix(name, id("")), nil)
 			}),
 		}
 	}
+
 	return []plugin.Command{
 		control("stop", jailapi.StopJail, "stop jails gracefully and keep them stopped"),
 		control("start", jailapi.StartJail, "start stopped or finished jails"),
 		control("restart", jailapi.RestartJail, "restart jails gracefully"),
 		{
-			Name: "jail-agent shutdown", Summary: "stop all jails before the host shuts down", Settings: kindSettings, Run: shutdown,
-			Long:    "Stop all jails gracefully and wait for them. They start again with the next agent.\nThe shipped service files run this when the host shuts down.",
-			Example: "  keel jail-agent shutdown",
+			Name:     "jail-agent shutdown",
+			Summary:  "stop all jails before the host shuts down",
+			Settings: kindSettings,
+			Run:      shutdown,
+			Long:     "Stop all jails gracefully and wait for them. They start again with the next agent.\nThe shipped service files run this when the host shuts down.",
+			Example:  "  keel jail-agent shutdown",
 		},
 	}
 }
 
 // forEach returns a command that prints one result for each argument.
-func forEach(noun string, deleting bool, do func(context.Context, plugin.Env, *Settings, string) drift.Result) func(context.Context, plugin.Env, any) error {
+func forEach(
+	noun string,
+	deleting bool,
+	do func(context.Context, plugin.Env, *Settings, string) drift.Result,
+) func(context.Context, plugin.Env, any) error {
 	return func(ctx context.Context, env plugin.Env, s any) error {
 		if len(env.Args) == 0 {
 			return usage("specify at least one " + noun)
 		}
+
 		results := report.Results{Out: env.Out, Deleting: deleting}
 		for _, name := range env.Args {
 			results.Add(do(ctx, env, s.(*Settings), name))
 		}
+
 		if code := results.Code(); code != 0 {
 			return &report.ExitError{Code: code}
 		}
+
 		return nil
 	}
 }
 
 func shutdown(ctx context.Context, _ plugin.Env, settings any) error {
 	s := settings.(*Settings)
+
 	ctx, cancel := s.withTimeout(ctx)
 	defer cancel()
+
 	if _, err := s.call(ctx, jailapi.Shutdown, "", nil); err != nil {
 		return err
 	}
+
 	for {
 		jails, _, err := list[jailapi.JailStatus](ctx, s, jailapi.GetJails, "", "")
 		i := slices.IndexFunc(jails, func(j jailapi.JailStatus) bool {
-			return j.Running || j.Progressing || j.Phase == jailapi.Unknown && j.Record.Spec != nil
+			return j.Running || j.Progressing || (j.Phase == jailapi.Unknown && j.Record.Spec != nil)
 		})
 		if err != nil || i < 0 {
 			return err
 		}
+
 		select {
 		case <-ctx.Done():
 			return fmt.Errorf("jail %s has not stopped: %s", jails[i].Name, state(&jails[i]))

@@ -24,7 +24,9 @@ type uiSettings struct {
 
 // UICommand returns keel ui for a jail cluster or a single host.
 func UICommand() plugin.Command {
-	return ui.Command(func() any { return &uiSettings{Settings: settings()} }, func(ctx context.Context, env plugin.Env, flags any) error {
+	return ui.Command(func() any {
+		return &uiSettings{Settings: settings()}
+	}, func(ctx context.Context, env plugin.Env, flags any) error {
 		s := flags.(*uiSettings)
 		return ui.Serve(ctx, env, s.Options, cmp.Or(s.Context, s.Socket), func(ctx context.Context) ([]ui.Table, error) {
 			return overview(ctx, &s.Settings, env.Now())
@@ -35,27 +37,39 @@ func UICommand() plugin.Command {
 // overview shows only statuses. Documents may hold secrets in their files, environment or command.
 func overview(ctx context.Context, s *Settings, now time.Time) ([]ui.Table, error) {
 	sections := []struct {
-		title, columns string
-		clusterOnly    bool
-		rows           func(context.Context, *Settings) ([]ui.Row, error)
+		title       string
+		columns     string
+		clusterOnly bool
+		rows        func(context.Context, *Settings) ([]ui.Row, error)
 	}{
 		{"Nodes", "Name Status Address Platform Jails CPU Memory Message", true, rowsOf(clusterapi.GetNodes, nodeRow)},
 		{"Services", "Name Status Ready Updated Address Message", true, rowsOf(clusterapi.GetServices, serviceRow)},
-		{"Ingresses", "Name Status Hosts Service Node Certificate Message", true, rowsOf(clusterapi.GetIngresses, func(i clusterapi.Ingress) []ui.Cell { return ingressRow(i, now) })},
+		{
+			"Ingresses",
+			"Name Status Hosts Service Node Certificate Message",
+			true,
+			rowsOf(clusterapi.GetIngresses, func(i clusterapi.Ingress) []ui.Cell {
+				return ingressRow(i, now)
+			}),
+		},
 		{"Jails", "Name Status Node Address Restarts Message", false, rowsOf(jailapi.GetJails, jailRow)},
 		{"Volumes", "Name Node Size Jails", false, rowsOf(jailapi.GetVolumes, volumeRow)},
 	}
+
 	var tables []ui.Table
 	for _, section := range sections {
 		if section.clusterOnly && s.Context == "" {
 			continue
 		}
+
 		rows, err := section.rows(ctx, s)
 		if err != nil {
 			return nil, err
 		}
+
 		tables = append(tables, ui.Table{Title: section.title, Columns: strings.Fields(section.columns), Rows: rows})
 	}
+
 	return tables, nil
 }
 
@@ -66,6 +80,7 @@ func rowsOf[T any](endpoint string, cells func(T) []ui.Cell) func(context.Contex
 		for i, o := range objects {
 			rows[i].Cells = cells(o)
 		}
+
 		return rows, err
 	}
 }
@@ -80,26 +95,41 @@ func nodeRow(n clusterapi.Node) []ui.Cell {
 	case n.Status == clusterapi.Alive && n.Message == "":
 		status.State = ui.OK
 	}
-	used, total := n.Committed, n.Capacity
+
+	used := n.Committed
+	total := n.Capacity
+
 	return []ui.Cell{
 		{Text: n.Name}, status, {Text: n.Address}, {Text: n.Platform}, {Text: strconv.Itoa(len(n.Jails))},
-		{Text: fmt.Sprintf("%g/%g", float64(used.CPU)/100, float64(total.CPU)/100), Bar: &ui.Bar{Value: used.CPU, Max: total.CPU}},
-		{Text: fmt.Sprintf("%.1f/%.1f GiB", float64(used.Memory)/(1<<30), float64(total.Memory)/(1<<30)), Bar: &ui.Bar{Value: used.Memory, Max: total.Memory}},
+		{
+			Text: fmt.Sprintf("%g/%g", float64(used.CPU)/100, float64(total.CPU)/100),
+			Bar:  &ui.Bar{Value: used.CPU, Max: total.CPU},
+		},
+		{
+			Text: fmt.Sprintf("%.1f/%.1f GiB", float64(used.Memory)/(1<<30), float64(total.Memory)/(1<<30)),
+			Bar:  &ui.Bar{Value: used.Memory, Max: total.Memory},
+		},
 		{Text: n.Message},
 	}
 }
 
 func serviceRow(s clusterapi.Service) []ui.Cell {
-	status, ready := ui.Cell{Text: "Not converged", State: ui.Pending}, len(s.Endpoints)
+	status := ui.Cell{Text: "Not converged", State: ui.Pending}
+	ready := len(s.Endpoints)
 	switch {
 	case s.Converged:
 		status = ui.Cell{Text: "Ready", State: ui.OK}
 	case ready == 0 && s.Replicas > 0:
 		status = ui.Cell{Text: "Unavailable", State: ui.Failed}
 	}
+
 	return []ui.Cell{
-		{Text: s.Name}, status, {Text: fmt.Sprintf("%d/%d", ready, s.Replicas), Bar: &ui.Bar{Value: int64(ready), Max: int64(s.Replicas)}},
-		{Text: strconv.Itoa(s.Updated)}, {Text: s.Address}, {Text: s.Message},
+		{Text: s.Name},
+		status,
+		{Text: fmt.Sprintf("%d/%d", ready, s.Replicas), Bar: &ui.Bar{Value: int64(ready), Max: int64(s.Replicas)}},
+		{Text: strconv.Itoa(s.Updated)},
+		{Text: s.Address},
+		{Text: s.Message},
 	}
 }
 
@@ -111,9 +141,12 @@ func ingressRow(i clusterapi.Ingress, now time.Time) []ui.Cell {
 	case i.Ready:
 		status = ui.Cell{Text: "Ready", State: ui.OK}
 	}
+
 	date := i.Expires.UTC().Format(time.DateOnly)
 	certificate := ui.Cell{Text: "expires " + date, State: ui.OK}
-	switch left := i.Expires.Sub(now); {
+	left := i.Expires.Sub(now)
+
+	switch {
 	case i.Expires.IsZero():
 		certificate = ui.Cell{Text: "none"}
 	case left <= 0:
@@ -121,12 +154,22 @@ func ingressRow(i clusterapi.Ingress, now time.Time) []ui.Cell {
 	case left < expiryWarning:
 		certificate.State = ui.Pending
 	}
-	return []ui.Cell{{Text: i.Name}, status, {Text: strings.Join(i.Hosts, ", ")}, {Text: i.Backend.Service}, {Text: i.Node}, certificate, {Text: cmp.Or(i.LastError, i.Message)}}
+
+	return []ui.Cell{
+		{Text: i.Name},
+		status,
+		{Text: strings.Join(i.Hosts, ", ")},
+		{Text: i.Backend.Service},
+		{Text: i.Node},
+		certificate,
+		{Text: cmp.Or(i.LastError, i.Message)},
+	}
 }
 
 func jailRow(j jailapi.JailStatus) []ui.Cell {
 	status := ui.Cell{Text: string(j.Phase), State: ui.Pending}
-	switch stopped := j.Phase == jailapi.Stopped; {
+	stopped := j.Phase == jailapi.Stopped
+	switch {
 	case j.LastError != "", j.Phase == jailapi.BackOff, j.Phase == jailapi.Unknown:
 		status.State = ui.Failed
 	case j.Ready, stopped && j.Record.Stopped:
@@ -137,7 +180,15 @@ func jailRow(j jailapi.JailStatus) []ui.Cell {
 			status.State = ui.OK
 		}
 	}
-	return []ui.Cell{{Text: j.Name}, status, {Text: j.Node}, {Text: j.Address}, {Text: strconv.Itoa(j.Restarts)}, {Text: cause(&j)}}
+
+	return []ui.Cell{
+		{Text: j.Name},
+		status,
+		{Text: j.Node},
+		{Text: j.Address},
+		{Text: strconv.Itoa(j.Restarts)},
+		{Text: cause(&j)},
+	}
 }
 
 func volumeRow(v jailapi.Volume) []ui.Cell {

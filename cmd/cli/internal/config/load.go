@@ -39,51 +39,68 @@ type Loader struct {
 // type names the key and its position.
 func (l *Loader) Load(ctx context.Context, cmd *cobra.Command, section string, settings []Setting) error {
 	l.Format = outputVariable(settings)
+
 	path, file, err := readConfig(ctx, cmd)
 	if err != nil {
 		return err
 	}
+
 	l.checkFile(path, file, cmd, section)
 	keys, err := inSection(path, file, section, settings)
 	if err := errors.Join(err, l.checkEnvironment(cmd, section)); err != nil {
 		return report.Invalid(err)
 	}
+
 	v := viper.New()
 	if err := v.MergeConfigMap(map[string]any{section: keys}); err != nil {
 		return err
 	}
+
 	var errs []error
 	for _, s := range settings {
 		key := section + "." + s.name
 		flag := cmd.Flags().Lookup(s.name)
 		if cmd.Flags().Changed(s.unless) {
 			if flag.Changed && flag.Value.String() != flag.DefValue {
-				return &report.ExitError{Code: report.ExitUsage, Err: fmt.Errorf("--%s and --%s cannot be used together", s.name, s.unless)}
+				return &report.ExitError{
+					Code: report.ExitUsage,
+					Err:  fmt.Errorf("--%s and --%s cannot be used together", s.name, s.unless),
+				}
 			}
+
 			continue
 		}
-		if err := errors.Join(v.BindEnv(append([]string{key}, s.env...)...), v.BindPFlag(key, flag)); err != nil {
+
+		err := errors.Join(v.BindEnv(append([]string{key}, s.env...)...), v.BindPFlag(key, flag))
+		if err != nil {
 			return err
 		}
+
 		v.SetDefault(key, s.value.Interface())
+
 		if other, _ := file[s.inherit].(map[string]any); s.inherit != "" && other[s.name] != nil {
 			v.SetDefault(key, other[s.name])
 		}
+
 		raw := v.Get(key)
 		if list, ok := flag.Value.(pflag.SliceValue); ok && flag.Changed {
 			raw = list.GetSlice() // viper drops a list with one empty element
 		}
+
 		if err := s.set(raw); err != nil {
 			where := source(v, cmd, path, key, s)
 			if flag.Changed {
 				return &report.ExitError{Code: report.ExitUsage, Err: fmt.Errorf("%s: %w", where, err)}
 			}
+
 			errs = append(errs, fmt.Errorf("%s: %w", where, err))
 		}
+
 		if s.name == OutputFlag {
 			l.Format, _ = s.value.Interface().(string)
 		}
 	}
+
 	return report.Invalid(errors.Join(errs...))
 }
 
@@ -94,12 +111,14 @@ func outputVariable(settings []Setting) string {
 		if s.name != OutputFlag {
 			continue
 		}
+
 		for _, name := range s.env {
 			if form := os.Getenv(name); form != "" {
 				return form
 			}
 		}
 	}
+
 	return ""
 }
 
@@ -107,32 +126,45 @@ func outputVariable(settings []Setting) string {
 // default file may be missing. viper does not read the file: it ignores case in names
 // and splits them at dots.
 func readConfig(ctx context.Context, cmd *cobra.Command) (path string, file map[string]any, err error) {
-	path, must := os.Getenv("KEEL_CONFIG"), true
+	path = os.Getenv("KEEL_CONFIG")
+	must := true
+
 	if flag := cmd.Flag("config"); flag != nil && flag.Changed {
 		path = flag.Value.String()
 	}
+
 	if path == "" {
-		path, must = DefaultFile, false
+		path = DefaultFile
+		must = false
 	}
+
 	if path == "-" {
 		return path, nil, &report.ExitError{Code: report.ExitUsage, Err: fmt.Errorf("settings file: %w", ErrDash)}
 	}
 	if path == os.DevNull { // means "none"
 		return path, nil, nil
 	}
+
 	data, err := localfile.ReadFile(ctx, path)
 	if errors.Is(err, fs.ErrNotExist) && !must && !localfile.IsSymlink(path) {
 		return path, nil, nil
 	}
+
 	if ctx.Err() != nil {
 		return path, nil, ctx.Err()
 	}
+
 	if err == nil {
 		file, err = decodeConfig(data)
 	}
+
 	if err != nil {
-		return path, nil, &report.ExitError{Code: report.ExitUnreadable, Err: report.Named("settings file", report.Named(apidoc.Printable(path), err))}
+		return path, nil, &report.ExitError{
+			Code: report.ExitUnreadable,
+			Err:  report.Named("settings file", report.Named(apidoc.Printable(path), err)),
+		}
 	}
+
 	return path, file, nil
 }
 
@@ -145,10 +177,12 @@ func decodeConfig(data []byte) (file map[string]any, err error) {
 	if v.Kind != apidoc.Mapping {
 		return nil, fmt.Errorf("line %d: top level must be a mapping of sections", v.Line)
 	}
+
 	merged, problems := v.Merged()
 	if len(problems) > 0 {
 		return nil, problems.Err()
 	}
+
 	file, _ = merged.Plain().(map[string]any) // checked to be a mapping
 	return file, nil
 }
@@ -164,13 +198,16 @@ func inSection(path string, file map[string]any, section string, settings []Sett
 	default:
 		return nil, fmt.Errorf("%s: section %s must be a mapping of settings, not %s", path, section, describe(content))
 	}
+
 	names := names(settings)
 	var errs []error
 	for _, key := range slices.Sorted(maps.Keys(keys)) {
 		if !slices.Contains(names, key) {
-			errs = append(errs, fmt.Errorf("%s: section %s: unknown key %s%s", path, section, apidoc.Printable(key), Hint(key, names)))
+			errs = append(errs, fmt.Errorf("%s: section %s: unknown key %s%s",
+				path, section, apidoc.Printable(key), Hint(key, names)))
 		}
 	}
+
 	return keys, errors.Join(errs...)
 }
 
@@ -196,8 +233,10 @@ func sections(root *cobra.Command) []string {
 		if s := cmd.Annotations[AnnotationSection]; s != "" {
 			list = append(list, s)
 		}
+
 		list = append(list, sections(cmd)...)
 	}
+
 	return list
 }
 
@@ -208,20 +247,25 @@ func (l *Loader) checkEnvironment(cmd *cobra.Command, section string) error {
 	known := envNames(cmd.Root())
 	mine := envNames(cmd)
 	var errs []error
+
 	for _, entry := range slices.Sorted(slices.Values(os.Environ())) {
 		name, value, _ := strings.Cut(entry, "=")
 		flag, ours := strings.CutPrefix(name, "KEEL_")
 		if !ours || value == "" || slices.Contains(known, name) || serviceLink().MatchString(name) {
 			continue
 		}
+
 		if sectionOfEnv(name, sections(cmd.Root())) == section {
-			errs = append(errs, fmt.Errorf("environment variable %s: %s has no such setting%s", apidoc.Printable(name), section, Hint(name, mine)))
+			errs = append(errs, fmt.Errorf("environment variable %s: %s has no such setting%s",
+				apidoc.Printable(name), section, Hint(name, mine)))
 			continue
 		}
+
 		if full := envName(section, flag); slices.Contains(mine, full) {
 			l.Log.Warn("ignoring unknown environment variable", "variable", name, "nearest", full)
 		}
 	}
+
 	return errors.Join(errs...)
 }
 
@@ -233,6 +277,7 @@ func sectionOfEnv(name string, sections []string) string {
 			longest = s
 		}
 	}
+
 	return longest
 }
 
@@ -241,9 +286,11 @@ func sectionOfEnv(name string, sections []string) string {
 func envNames(cmd *cobra.Command) []string {
 	var list []string
 	cmd.Flags().VisitAll(func(f *pflag.Flag) { list = append(list, f.Annotations[AnnotationEnv]...) })
+
 	for _, sub := range cmd.Commands() {
 		list = append(list, envNames(sub)...)
 	}
+
 	return list
 }
 
@@ -258,14 +305,17 @@ func source(v *viper.Viper, cmd *cobra.Command, file, key string, s Setting) str
 	if cmd.Flags().Changed(s.name) {
 		return "--" + s.name
 	}
+
 	for _, name := range s.env {
 		if os.Getenv(name) != "" {
 			return "environment variable " + name
 		}
 	}
+
 	if v.InConfig(key) {
 		return file + ": " + strings.ReplaceAll(key, ".", ": ")
 	}
+
 	return "default of --" + s.name
 }
 
@@ -274,5 +324,6 @@ func names(settings []Setting) []string {
 	for i, s := range settings {
 		list[i] = s.name
 	}
+
 	return list
 }

@@ -55,12 +55,15 @@ func SettingsOf(section string, structs ...any) []Setting {
 		if s == nil {
 			continue
 		}
+
 		v := reflect.ValueOf(s)
 		if v.Kind() != reflect.Pointer || v.Elem().Kind() != reflect.Struct {
 			panic(fmt.Sprintf("cli: settings of %s are a %T, want a pointer to a struct", section, s))
 		}
+
 		list = appendFields(list, section, v.Elem())
 	}
+
 	return list
 }
 
@@ -72,23 +75,29 @@ func appendFields(list []Setting, section string, v reflect.Value) []Setting {
 			list = appendFields(list, section, v.Field(i))
 			if other := field.Tag.Get("inherit"); other != "" {
 				for j := first; j < len(list); j++ {
-					list[j].inherit, list[j].env = other, append(list[j].env, envName(other, list[j].name))
+					list[j].env = append(list[j].env, envName(other, list[j].name))
+					list[j].inherit = other
 				}
 			}
+
 			continue
 		}
+
 		name := field.Tag.Get("flag")
 		only := field.Tag.Get("for")
 		if name == "" || !appliesTo(section, only) {
 			continue
 		}
+
 		if at := slices.IndexFunc(list, func(s Setting) bool { return s.name == name }); at >= 0 {
 			if list[at].value.Type() != field.Type {
 				panic(fmt.Sprintf("cli: setting %s of %s has two types", name, section))
 			}
+
 			list[at].also = append(list[at].also, v.Field(i))
 			continue
 		}
+
 		s := Setting{
 			name:   name,
 			short:  field.Tag.Get("short"),
@@ -98,17 +107,22 @@ func appendFields(list []Setting, section string, v reflect.Value) []Setting {
 			unless: field.Tag.Get("unless"),
 			dash:   field.Tag.Get("dash") == "true",
 		}
+
 		if more := field.Tag.Get("env"); more != "" {
 			s.env = append(s.env, more)
 		}
+
 		if alias := field.Tag.Get("alias"); alias != "" {
 			s.aliases = strings.Split(alias, "|")
 		}
+
 		if enum := field.Tag.Get("enum"); enum != "" {
 			s.enum = strings.Split(enum, "|")
 		}
+
 		list = append(list, s)
 	}
+
 	return list
 }
 
@@ -137,15 +151,18 @@ func AddFlags(cmd *cobra.Command, settings []Setting) {
 	cmd.Flags().SetNormalizeFunc(func(_ *pflag.FlagSet, name string) pflag.NormalizedName {
 		return pflag.NormalizedName(cmp.Or(canonical[name], name))
 	})
+
 	for _, s := range settings {
 		usage := s.usage
 		if s.enum != nil {
 			usage += " (" + strings.Join(s.enum, ", ") + ")"
 		}
+
 		for _, alias := range s.aliases {
 			canonical[alias] = s.name
 			usage += "; alias --" + alias
 		}
+
 		flags := cmd.Flags()
 		switch v := s.value.Interface().(type) {
 		case string:
@@ -161,9 +178,13 @@ func AddFlags(cmd *cobra.Command, settings []Setting) {
 		default:
 			panic(fmt.Sprintf("cli: setting %s is a %T: unsupported type", s.name, v))
 		}
+
 		_ = flags.SetAnnotation(s.name, AnnotationEnv, s.env) // the flag exists
 		if s.enum != nil {
-			_ = cmd.RegisterFlagCompletionFunc(s.name, cobra.FixedCompletions(s.enum, cobra.ShellCompDirectiveNoFileComp))
+			_ = cmd.RegisterFlagCompletionFunc(
+				s.name,
+				cobra.FixedCompletions(s.enum, cobra.ShellCompDirectiveNoFileComp),
+			)
 		}
 	}
 }
@@ -178,13 +199,18 @@ func (s Setting) set(raw any) error {
 	if value == "-" && !s.dash {
 		return ErrDash
 	}
+
 	unset := s.value.Interface() // the default, which may be outside the enum
-	if text, ok := value.(string); ok && s.enum != nil && value != unset && !slices.Contains(s.enum, text) {
+
+	text, ok := value.(string)
+	if ok && s.enum != nil && value != unset && !slices.Contains(s.enum, text) {
 		return fmt.Errorf("must be one of %s, not %q", strings.Join(s.enum, ", "), text)
 	}
+
 	for _, field := range append(s.also, s.value) {
 		field.Set(reflect.ValueOf(value))
 	}
+
 	return nil
 }
 
@@ -204,6 +230,7 @@ func (s Setting) convert(raw any) (any, error) {
 		if b, err := strconv.ParseBool(text); isText && err == nil {
 			return b, nil
 		}
+
 		return nil, fmt.Errorf("must be true or false, not %s", describe(raw))
 	case int:
 		switch n := raw.(type) { // a default, or from a file
@@ -212,9 +239,11 @@ func (s Setting) convert(raw any) (any, error) {
 		case int64:
 			return int(n), nil
 		}
+
 		if n, err := strconv.Atoi(text); isText && err == nil {
 			return n, nil
 		}
+
 		return nil, fmt.Errorf("must be an integer, not %s", describe(raw))
 	case time.Duration:
 		d, ok := raw.(time.Duration)
@@ -223,14 +252,17 @@ func (s Setting) convert(raw any) (any, error) {
 			d, err = time.ParseDuration(text)
 			ok = isText && err == nil
 		}
+
 		switch {
 		case !ok:
 			return nil, fmt.Errorf("must be a duration such as 30s or 5m, not %s", describe(raw))
 		case d < 0:
 			return nil, fmt.Errorf("must not be negative, not %s", d)
 		}
+
 		return d, nil
 	}
+
 	return rejectEmpty(toStrings(raw))
 }
 
@@ -257,10 +289,13 @@ func toStrings(raw any) ([]string, error) {
 			if !ok {
 				return nil, fmt.Errorf("must be a list of strings; item %d is %s", i+1, describe(item))
 			}
+
 			values[i] = text
 		}
+
 		return values, nil
 	}
+
 	return nil, fmt.Errorf("must be a list of strings, not %s", describe(raw))
 }
 
@@ -276,6 +311,7 @@ func describe(raw any) string {
 	case map[string]any, map[any]any:
 		return "a mapping"
 	}
+
 	return fmt.Sprintf("a %T", raw)
 }
 
@@ -289,10 +325,12 @@ const OutputFlag = "output"
 // RootFlag returns the name of the flag in settings that holds the host's root.
 func RootFlag(settings any, root string) string {
 	for _, s := range SettingsOf("", settings) {
-		if value, ok := s.value.Interface().(string); ok && value == root && strings.HasSuffix(s.name, "root") {
+		value, ok := s.value.Interface().(string)
+		if ok && value == root && strings.HasSuffix(s.name, "root") {
 			return s.name
 		}
 	}
+
 	return "root"
 }
 
@@ -303,6 +341,7 @@ func CheckValue(flagType, text string) error {
 	if !ok {
 		return nil
 	}
+
 	_, err := Setting{value: reflect.ValueOf(zero)}.convert(text)
 	return err
 }

@@ -29,6 +29,7 @@ func Nearest(name string, known []string) string {
 	if near := apidoc.Nearest(name, known); near != "" {
 		return near
 	}
+
 	top, _, _ := strings.Cut(strings.ToLower(name), ".")
 	return apidoc.Nearest(top, known)
 }

@@ -17,6 +17,7 @@ func (f Field) Text(kind string, path []string) string {
 	var page strings.Builder
 
 	fmt.Fprintf(&page, "KIND:  %s\n", kind)
+
 	if len(path) > 0 {
 		fmt.Fprintf(&page, "FIELD: %s\n", f.heading(strings.Join(path, ".")))
 	}

@@ -14,9 +14,12 @@ import (
 )
 
 func init() { //nolint:gochecknoinits // main is too late
-	if len(os.Args) < 2 || !slices.Contains([]string{"apply", "diff", "validate"}, os.Args[1]) || os.Getenv("GOGC") != "" {
+	if len(os.Args) < 2 ||
+		!slices.Contains([]string{"apply", "diff", "validate"}, os.Args[1]) ||
+		os.Getenv("GOGC") != "" {
 		return
 	}
+
 	previous := debug.SetGCPercent(600) // the first collection is at 24 MiB, and restores the default
 	runtime.AddCleanup(new(*int), func(percent int) { debug.SetGCPercent(percent) }, previous)
 }

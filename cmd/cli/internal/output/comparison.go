@@ -13,7 +13,8 @@ import (
 
 // Comparison collects the results of diff.
 type Comparison struct {
-	Spec, Root string
+	Spec string
+	Root string
 	// Quiet suppresses all output, including JSON, if nothing was compared. Callers of diff
 	// --spec rely on this.
 	Quiet    bool
@@ -80,9 +81,11 @@ func (c *Comparison) AddError(err error) {
 // addError records err with the exit code of cause.
 func (c *Comparison) addError(err, cause error) {
 	code := report.ExitIncomplete
-	if exit := new(report.ExitError); errors.As(cause, &exit) && (exit.Code == report.ExitUnreadable || exit.Code == report.ExitInvalid) {
+	exit := new(report.ExitError)
+	if errors.As(cause, &exit) && (exit.Code == report.ExitUnreadable || exit.Code == report.ExitInvalid) {
 		code = exit.Code
 	}
+
 	c.codes = append(c.codes, code)
 	c.errors = append(c.errors, report.Lines(err)...)
 	c.OnError(err)
@@ -95,15 +98,21 @@ func (c *Comparison) Add(r drift.Result) {
 		if fault := (*report.DocumentError)(nil); errors.As(err, &fault) {
 			err = report.Named(fault.Source, err)
 		}
+
 		c.addError(report.Named(r.Target, err), r.Err)
 		return
 	}
+
 	for _, f := range r.Before {
 		section := r.Target
 		if len(f.Path) > 0 && f.Path.String() == section { // a target for a single field
 			section = f.Path[0]
 		}
-		c.fields = append(c.fields, field{fieldName(r.Target, f.Path), section, f.Verdict, f.Declared, f.Observed, f.Reason, f.Note, f.Hint, f.Kind})
+
+		c.fields = append(c.fields, field{
+			fieldName(r.Target, f.Path), section, f.Verdict, f.Declared, f.Observed, f.Reason, f.Note,
+			f.Hint, f.Kind,
+		})
 	}
 }
 
@@ -139,6 +148,7 @@ func (c *Comparison) counts() counts {
 			n.NotCompared++
 		}
 	}
+
 	return n
 }
 
@@ -148,10 +158,17 @@ func (c *Comparison) code() int {
 	for _, code := range c.codes {
 		codes[code] = true
 	}
+
 	n := c.counts()
 	codes[report.ExitDrift] = n.Drift > 0
 	codes[report.ExitIncomplete] = codes[report.ExitIncomplete] || n.Unknown > 0
-	return FirstExitCode([]int{report.ExitUnreadable, report.ExitInvalid, report.ExitDrift, report.ExitIncomplete}, codes)
+
+	return FirstExitCode([]int{
+		report.ExitUnreadable,
+		report.ExitInvalid,
+		report.ExitDrift,
+		report.ExitIncomplete,
+	}, codes)
 }
 
 // Print prints the findings. If nothing could be compared, it prints no text: a summary
@@ -160,6 +177,7 @@ func (c *Comparison) Print(w io.Writer, form string) error {
 	code := c.code()
 	nothing := len(c.fields) == 0 && len(c.codes) > 0
 	var err error
+
 	switch {
 	case nothing && (c.Quiet || form == FormatText):
 	case form == FormatJUnit:
@@ -169,16 +187,22 @@ func (c *Comparison) Print(w io.Writer, form string) error {
 	default:
 		_, err = io.WriteString(w, c.text(report.PainterFor(w)))
 	}
+
 	if err != nil || code == 0 {
 		return err
 	}
+
 	return &report.ExitError{Code: code}
 }
 
 func (c *Comparison) document() comparisonDocument {
 	n := c.counts()
 	d := comparisonDocument{
-		Spec: c.Spec, Root: c.Root, Fields: c.fields, Texts: c.texts, Counts: n,
+		Spec:       c.Spec,
+		Root:       c.Root,
+		Fields:     c.fields,
+		Texts:      c.texts,
+		Counts:     n,
 		Drift:      n.Drift > 0,
 		Incomplete: n.Unknown > 0 || len(c.codes) > 0,
 		Warnings:   c.Warnings.All(),
@@ -186,24 +210,39 @@ func (c *Comparison) document() comparisonDocument {
 		ExitName:   exitName(c.code()),
 		Errors:     c.errors,
 	}
+
 	if d.Fields == nil {
 		d.Fields = []field{}
 	}
+
 	return d
 }
 
 // text formats a line for each finding and a summary.
 func (c *Comparison) text(p report.Painter) string {
-	colors := map[drift.Verdict]report.Color{drift.Same: report.Green, drift.Drift: report.Red, drift.Unreadable: report.Yellow}
+	colors := map[drift.Verdict]report.Color{
+		drift.Same:       report.Green,
+		drift.Drift:      report.Red,
+		drift.Unreadable: report.Yellow,
+	}
+
 	var b strings.Builder
 	texts := c.texts
 	for i, f := range c.fields {
-		fmt.Fprintf(&b, "%s: %s (%s)\n", apidoc.Printable(f.Field), p.Paint(colors[f.Status], fmt.Sprint(f.Status)), apidoc.Printable(f.detail()))
+		fmt.Fprintf(
+			&b,
+			"%s: %s (%s)\n",
+			apidoc.Printable(f.Field),
+			p.Paint(colors[f.Status], fmt.Sprint(f.Status)),
+			apidoc.Printable(f.detail()),
+		)
+
 		if len(texts) > 0 && texts[0].fields == i+1 {
 			b.WriteString(p.Diff(texts[0].Text))
 			texts = texts[1:]
 		}
 	}
+
 	n := c.counts()
 	state := "no drift"
 	switch {
@@ -214,6 +253,7 @@ func (c *Comparison) text(p report.Painter) string {
 	case len(c.codes) > 0:
 		state = "no drift, but not every document could be compared"
 	}
+
 	fmt.Fprintf(&b, "diff: %d same, %d drift, %d unknown, %d not declared, %d not compared; %s\n",
 		n.Same, n.Drift, n.Unknown, n.NotDeclared, n.NotCompared, state)
 	return b.String()
@@ -221,10 +261,16 @@ func (c *Comparison) text(p report.Painter) string {
 
 // detail returns the values or the reason.
 func (f field) detail() string {
-	declared, observed := drift.Text(f.Declared), drift.Text(f.Observed)
-	if d, o := report.ShortDigests(declared), report.ShortDigests(observed); d != o || declared == observed { // never hide the difference
-		declared, observed = d, o
+	declared := drift.Text(f.Declared)
+	observed := drift.Text(f.Observed)
+	d := report.ShortDigests(declared)
+	o := report.ShortDigests(observed)
+
+	if d != o || declared == observed { // never hide the difference
+		declared = d
+		observed = o
 	}
+
 	var about string
 	switch f.Status {
 	case drift.Same:
@@ -243,5 +289,6 @@ func (f field) detail() string {
 	case drift.NotCompared:
 		about = f.Reason
 	}
+
 	return about
 }

@@ -26,7 +26,12 @@ func ExitCodes() []ExitCodeInfo {
 	return []ExitCodeInfo{
 		{0, "ok", "Success, or nothing to do. For diff: no drift.", false},
 		{report.ExitUsage, "usage", "The command line is invalid: unknown command, flag or value.", false},
-		{report.ExitUnreadable, "unreadable", "A document, a settings file, a restart record or the root is unreadable: missing, no permission, not YAML, empty, or with a repeated key.", false},
+		{
+			report.ExitUnreadable,
+			"unreadable",
+			"A document, a settings file, a restart record or the root is unreadable: missing, no permission, not YAML, empty, or with a repeated key.",
+			false,
+		},
 		{report.ExitInvalid, "invalid", "A document or a setting is invalid. Every error is printed.", false},
 		{report.ExitSecret, "secret", "A referenced secret is missing, or others can read it.", false},
 		{report.ExitOutput, "output", "A result file could not be written.", false},
@@ -37,9 +42,19 @@ func ExitCodes() []ExitCodeInfo {
 		{10, "layer-unavailable", "A layer could not be fetched and is not in the cache.", true},
 		{11, "assemble-needs-root", "Assembling a root needs uid 0.", true},
 		{12, "assemble-failed", "Assembling a root failed.", true},
-		{report.ExitIncomplete, "incomplete", "No drift was found, but a declared value is unknown. For inspect and jail-agent preflight: a required value is unknown. For rollout: nodes are still pending.", false},
+		{
+			report.ExitIncomplete,
+			"incomplete",
+			"No drift was found, but a declared value is unknown. For inspect and jail-agent preflight: a required value is unknown. For rollout: nodes are still pending.",
+			false,
+		},
 		{report.ExitDrift, "drift", "Drift was found. For jail-agent preflight: a prerequisite is missing.", false},
-		{report.ExitNeedsRoot, "needs-root", "Modifying the local host (root /) requires root. Nothing was changed.", false},
+		{
+			report.ExitNeedsRoot,
+			"needs-root",
+			"Modifying the local host (root /) requires root. Nothing was changed.",
+			false,
+		},
 		{report.ExitFailed, "failed", "At least one action failed or was refused. Everything else was done.", false},
 		{17, "channel-invalid", "A layer channel's pointer is invalid.", true},
 		{18, "channel-unverified", "A layer channel's pointer is not signed by a known key.", true},
@@ -70,5 +85,6 @@ func FirstExitCode(order []int, codes map[int]bool) int {
 			return code
 		}
 	}
+
 	return 0
 }

@@ -33,5 +33,6 @@ func Wrap(text string, width int) []string {
 			lines = append(lines, word)
 		}
 	}
+
 	return lines
 }

@@ -36,11 +36,15 @@ type outcome struct {
 func (c *Comparison) junit(w io.Writer) error {
 	n := c.counts()
 	suite := testSuite{
-		Name: "keel diff " + c.Spec, Tests: len(c.fields) + len(c.errors),
-		Failures: n.Drift, Errors: n.Unknown + len(c.errors), Skipped: n.NotDeclared + n.NotCompared,
+		Name:     "keel diff " + c.Spec,
+		Tests:    len(c.fields) + len(c.errors),
+		Failures: n.Drift,
+		Errors:   n.Unknown + len(c.errors),
+		Skipped:  n.NotDeclared + n.NotCompared,
 	}
 	for _, f := range c.fields {
-		test, why := testCase{Class: f.Section, Name: f.Field}, &outcome{Message: f.detail(), Type: f.Kind}
+		test := testCase{Class: f.Section, Name: f.Field}
+		why := &outcome{Message: f.detail(), Type: f.Kind}
 		switch f.Status {
 		case drift.Same:
 		case drift.Drift:
@@ -50,15 +54,19 @@ func (c *Comparison) junit(w io.Writer) error {
 		default:
 			test.Skipped = why
 		}
+
 		suite.Cases = append(suite.Cases, test)
 	}
+
 	for _, err := range c.errors {
 		suite.Cases = append(suite.Cases, testCase{Class: "documents", Name: c.Spec, Error: &outcome{Message: err}})
 	}
+
 	text, err := xml.MarshalIndent(suite, "", "  ")
 	if err != nil {
 		return err
 	}
+
 	_, err = fmt.Fprintf(w, "%s%s\n", xml.Header, text)
 	return err
 }

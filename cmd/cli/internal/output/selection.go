@@ -19,10 +19,17 @@ func (s Selection) Apply(r drift.Result) drift.Result {
 	r.Before = slices.Clone(r.Before)
 	for i, f := range r.Before {
 		name := fieldName(r.Target, f.Path)
-		if f.Verdict != drift.NotCompared && (len(s.Only) > 0 && !within(name, s.Only) || within(name, s.Ignore)) {
-			r.Before[i] = drift.Finding{Path: f.Path, Verdict: drift.NotCompared, Declared: f.Declared, Observed: f.Observed, Reason: "ignored by the caller"}
+		if f.Verdict != drift.NotCompared && ((len(s.Only) > 0 && !within(name, s.Only)) || within(name, s.Ignore)) {
+			r.Before[i] = drift.Finding{
+				Path:     f.Path,
+				Verdict:  drift.NotCompared,
+				Declared: f.Declared,
+				Observed: f.Observed,
+				Reason:   "ignored by the caller",
+			}
 		}
 	}
+
 	return r
 }
 
@@ -32,11 +39,13 @@ func (s Selection) Validate(c *Comparison) error {
 	if len(c.codes) > 0 {
 		return nil // the field may be in a document that failed
 	}
+
 	for _, prefix := range s.Only {
 		if !slices.ContainsFunc(c.fields, func(f field) bool { return within(f.Field, []string{prefix}) }) {
 			return fmt.Errorf("--only: no field matches %s: use a name from the diff output", prefix)
 		}
 	}
+
 	return nil
 }
 

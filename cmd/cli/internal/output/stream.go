@@ -32,10 +32,13 @@ func (o *Stream) OnError(f func()) {
 func (o *Stream) Write(p []byte) (int, error) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
+
 	o.used = true
+
 	if o.err != nil {
 		return 0, o.err
 	}
+
 	n, err := o.w.Write(p)
 	if err != nil {
 		o.err = err
@@ -43,6 +46,7 @@ func (o *Stream) Write(p []byte) (int, error) {
 			o.onError()
 		}
 	}
+
 	return n, err
 }
 

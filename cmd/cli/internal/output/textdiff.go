@@ -31,20 +31,25 @@ func (s TextSettings) TextDiff(ctx context.Context, t drift.Target, r drift.Resu
 	if r.Before.Count(drift.Drift) == 0 {
 		return ""
 	}
+
 	texts := drift.TextsOf(ctx, t)
 	if texts.Parts == nil && r.Before[0].Verdict == drift.Drift {
 		return s.format(texts)
 	}
+
 	var all strings.Builder
 	for _, f := range r.Before {
 		if len(f.Path) == 0 {
 			continue
 		}
+
 		if part, ok := texts.Parts[f.Path[0]]; ok && f.Verdict == drift.Drift {
 			all.WriteString(s.format(part))
 		}
+
 		delete(texts.Parts, f.Path[0])
 	}
+
 	return all.String()
 }
 
@@ -55,10 +60,12 @@ func (s TextSettings) format(texts drift.Texts) string {
 	if texts.Withheld != "" {
 		return "text not shown: " + apidoc.Printable(texts.Withheld) + "\n"
 	}
+
 	lines := unified(texts)
 	if more := len(lines) - maxShownLines; more > 0 && !s.Verbose {
 		lines = append(lines[:maxShownLines], fmt.Sprintf("%d more lines: --verbose shows them\n", more))
 	}
+
 	return strings.Join(lines, "")
 }
 
@@ -72,24 +79,30 @@ func incomparable(texts ...[]byte) string {
 			return "it is binary"
 		}
 	}
+
 	return ""
 }
 
 // unified returns the lines of a unified diff, made printable.
 func unified(t drift.Texts) []string {
 	text, _ := difflib.GetUnifiedDiffString(difflib.UnifiedDiff{ // a buffer does not fail
-		A: linesOf(t.Observed), FromFile: t.Name + " (observed)",
-		B: linesOf(t.Declared), ToFile: t.Name + " (declared)",
-		Context: 3,
+		A:        linesOf(t.Observed),
+		FromFile: t.Name + " (observed)",
+		B:        linesOf(t.Declared),
+		ToFile:   t.Name + " (declared)",
+		Context:  3,
 	})
+
 	var lines []string
 	for line := range strings.Lines(text) {
 		parts := strings.Split(strings.TrimSuffix(line, "\n"), "\t") // keep tabs
 		for i, part := range parts {
 			parts[i] = apidoc.Printable(part)
 		}
+
 		lines = append(lines, strings.Join(parts, "\t")+"\n")
 	}
+
 	return lines
 }
 
@@ -101,6 +114,7 @@ func linesOf(text []byte) []string {
 	if lines[last] == "" {
 		return lines[:last]
 	}
+
 	lines[last] += "\n\\ No newline at end of file\n"
 	return lines
 }

@@ -28,10 +28,12 @@ type WarningList struct {
 func (w *WarningList) Add(text string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+
 	if len(w.list) == maxWarnings {
 		w.more++
 		return
 	}
+
 	w.list = append(w.list, text)
 }
 
@@ -39,10 +41,12 @@ func (w *WarningList) Add(text string) {
 func (w *WarningList) All() []string {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+
 	list := slices.Clone(w.list)
 	if w.more > 0 {
 		list = append(list, fmt.Sprintf("and %d more warnings", w.more))
 	}
+
 	return list
 }
 
@@ -58,28 +62,45 @@ type lineHandler struct {
 // NewLogHandler returns a handler that prints warnings and errors to w as plain lines.
 func NewLogHandler(w io.Writer, warned *WarningList) slog.Handler {
 	line := &bytes.Buffer{}
-	attributes := slog.NewTextHandler(line, &slog.HandlerOptions{Level: slog.LevelWarn, ReplaceAttr: func(groups []string, a slog.Attr) slog.Attr {
-		if len(groups) == 0 && slices.Contains([]string{slog.TimeKey, slog.LevelKey, slog.MessageKey}, a.Key) {
-			return slog.Attr{}
-		}
-		return a
-	}})
-	return &lineHandler{Handler: attributes, line: line, mu: &sync.Mutex{}, w: w, warned: warned}
+	attributes := slog.NewTextHandler(line, &slog.HandlerOptions{
+		Level: slog.LevelWarn,
+		ReplaceAttr: func(groups []string, a slog.Attr) slog.Attr {
+			if len(groups) == 0 && slices.Contains([]string{slog.TimeKey, slog.LevelKey, slog.MessageKey}, a.Key) {
+				return slog.Attr{}
+			}
+			return a
+		},
+	})
+
+	return &lineHandler{
+		Handler: attributes,
+		line:    line,
+		mu:      &sync.Mutex{},
+		w:       w,
+		warned:  warned,
+	}
 }
 
 func (l *lineHandler) Handle(ctx context.Context, r slog.Record) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	l.line.Reset()
+
 	if err := l.Handler.Handle(ctx, r); err != nil {
 		return err
 	}
+
 	text := strings.TrimSpace(apidoc.Printable(r.Message) + " " + l.line.String())
-	word, color := "Error", report.Red
+	word := "Error"
+	color := report.Red
+
 	if r.Level < slog.LevelError {
-		word, color = "Warning", report.Yellow
+		word = "Warning"
+		color = report.Yellow
 		l.warned.Add(text)
 	}
+
 	_, err := fmt.Fprintf(l.w, "%s: %s\n", report.PainterFor(l.w).Paint(color, word), text)
 	return err
 }
