@@ -78,41 +78,42 @@ func (a *app) apply(ctx context.Context, s *applySettings) error {
 	}
 
 	batches := inApplyOrder(a.batches(docs))
-	v := applyRun{app: a, applySettings: s, env: env, results: report.Results{DryRun: s.DryRun}}
+	run := applyRun{app: a, applySettings: s, env: env, results: report.Results{DryRun: s.DryRun}}
 	if s.Output == output.FormatText {
-		v.results.Out = a.out
+		run.results.Out = a.out
 	}
 
-	v.env.Note = v.warn
-	v.env.ReadErr = readErrors(docs)
+	run.env.Note = run.warn
+	run.env.ReadErr = readErrors(docs)
 	if slices.ContainsFunc(batches, batch.changesHost) && !s.DryRun {
-		if err := v.open(); err != nil {
+		if err := run.open(); err != nil {
 			return err
 		}
 
-		defer func() { _ = v.tree.Close() }() // only used for locking
+		defer func() { _ = run.tree.Close() }() // only used for locking
 	}
 
-	for _, d := range docs {
-		if d.err != nil {
-			v.results.Add(drift.Result{Target: d.doc.Source, Err: exitWith(d.code, d.err)})
+	for _, input := range docs {
+		if input.err != nil {
+			run.results.Add(drift.Result{Target: input.doc.Source, Err: exitWith(input.code, input.err)})
 		}
 	}
 
 	for _, b := range batches {
-		v.batch(ctx, b)
+		run.batch(ctx, b)
 	}
 
-	return v.finish(ctx)
+	return run.finish(ctx)
 }
 
 // inApplyOrder moves a batch to the end if it depends on a later one.
 func inApplyOrder(batches []batch) []batch {
 	var first, last []batch
+
 	for i, b := range batches {
-		if slices.ContainsFunc(batches[i:], func(other batch) bool {
-			return other.kind.Name == b.kind.After
-		}) {
+		isPrerequisite := func(other batch) bool { return other.kind.Name == b.kind.After }
+
+		if slices.ContainsFunc(batches[i:], isPrerequisite) {
 			last = append(last, b)
 		} else {
 			first = append(first, b)
@@ -137,30 +138,30 @@ type applyRun struct {
 func (b batch) changesHost() bool { return b.kind.Apply == nil }
 
 // open checks permissions and opens the root so that it can be locked.
-func (v *applyRun) open() error {
-	if err := v.env.RequireRoot("root"); err != nil {
+func (run *applyRun) open() error {
+	if err := run.env.RequireRoot("root"); err != nil {
 		return err
 	}
 
-	tree, err := host.OpenTree(v.env.Root)
+	tree, err := host.OpenTree(run.env.Root)
 	if err != nil {
 		return err
 	}
 
-	v.tree = tree.WithNotes(func(sentence string) { v.warn(v.currentTarget, sentence) })
+	run.tree = tree.WithNotes(func(sentence string) { run.warn(run.currentTarget, sentence) })
 	return nil
 }
 
 // batch applies the documents of one kind.
-func (v *applyRun) batch(ctx context.Context, b batch) {
+func (run *applyRun) batch(ctx context.Context, b batch) {
 	if ctx.Err() != nil {
-		v.skip(b)
+		run.skip(b)
 		return
 	}
 
-	v.env.Settings = v.kindSettings[b.kind.Name]
+	run.env.Settings = run.kindSettings[b.kind.Name]
 	if !b.changesHost() {
-		v.submit(ctx, b)
+		run.submit(ctx, b)
 		return
 	}
 
@@ -168,61 +169,61 @@ func (v *applyRun) batch(ctx context.Context, b batch) {
 		b.kind.Targets = b.kind.ApplyTargets
 	}
 
-	targets, err := b.buildTargets(ctx, v.env)
+	targets, err := b.buildTargets(ctx, run.env)
 
 	if ctx.Err() != nil {
-		v.skip(b)
+		run.skip(b)
 		return
 	}
 
 	if err != nil {
 		for _, doc := range b.docs {
-			v.results.Add(drift.Result{Target: doc.Source, Err: err})
+			run.results.Add(drift.Result{Target: doc.Source, Err: err})
 		}
 		return
 	}
 
-	v.targets(ctx, targets, b.kind.Name)
+	run.targets(ctx, targets, b.kind.Name)
 }
 
 // skip records documents that were not applied.
-func (v *applyRun) skip(b batch) {
+func (run *applyRun) skip(b batch) {
 	for _, doc := range b.docs {
-		v.results.NotStarted(doc.Source)
+		run.results.NotStarted(doc.Source)
 	}
 }
 
 // submit sends the valid documents of a kind to the agent or server that manages them.
-func (v *applyRun) submit(ctx context.Context, b batch) {
-	errs, err := b.validate(ctx, v.env)
+func (run *applyRun) submit(ctx context.Context, b batch) {
+	errs, err := b.validate(ctx, run.env)
 	for i, doc := range b.docs {
 		switch {
 		case ctx.Err() != nil:
-			v.results.NotStarted(doc.Source)
+			run.results.NotStarted(doc.Source)
 		case err != nil:
-			v.results.Add(drift.Result{Target: doc.Source, Err: err})
+			run.results.Add(drift.Result{Target: doc.Source, Err: err})
 		case errs[i] != nil:
-			v.results.Add(drift.Result{Target: doc.Source, Err: errs[i]})
+			run.results.Add(drift.Result{Target: doc.Source, Err: errs[i]})
 		default:
-			result := b.kind.Apply(ctx, v.env, doc, v.results.DryRun)
-			v.results.Add(result)
+			result := b.kind.Apply(ctx, run.env, doc, run.results.DryRun)
+			run.results.Add(result)
 
-			if v.results.DryRun && result.Err == nil {
-				v.env.Planned = append(v.env.Planned, doc)
+			if run.results.DryRun && result.Err == nil {
+				run.env.Planned = append(run.env.Planned, doc)
 			}
 		}
 	}
 }
 
 // finish prints the JSON document and returns the exit code.
-func (v *applyRun) finish(ctx context.Context) error {
-	code := v.results.Code()
+func (run *applyRun) finish(ctx context.Context) error {
+	code := run.results.Code()
 	if ctx.Err() != nil {
 		code = output.ExitInterrupted
 	}
 
-	if v.results.Out == nil {
-		if err := report.WriteJSON(v.out, v.document(code)); err != nil {
+	if run.results.Out == nil {
+		if err := report.WriteJSON(run.out, run.document(code)); err != nil {
 			return err
 		}
 	}
@@ -251,21 +252,21 @@ type appliedDocument struct {
 }
 
 // document returns all results in printed order.
-func (v *applyRun) document(code int) appliedDocument {
-	r := &v.results
-	d := appliedDocument{
-		Root:     v.env.Root,
-		DryRun:   r.DryRun,
-		Results:  append([]report.Result{}, r.List...),
-		Warnings: v.warnings.All(),
+func (run *applyRun) document(code int) appliedDocument {
+	results := &run.results
+	applied := appliedDocument{
+		Root:     run.env.Root,
+		DryRun:   results.DryRun,
+		Results:  append([]report.Result{}, results.List...),
+		Warnings: run.warnings.All(),
 		ExitCode: code,
 	}
 
-	d.Counts.Changed = r.Count(report.Changed)
-	d.Counts.Unchanged = r.Count(report.Unchanged)
-	d.Counts.Would = r.Count(report.WouldChange)
-	d.Counts.Errors = r.Count(report.Failed)
-	d.Counts.NotStarted = r.Count(report.NotStarted)
+	applied.Counts.Changed = results.Count(report.Changed)
+	applied.Counts.Unchanged = results.Count(report.Unchanged)
+	applied.Counts.Would = results.Count(report.WouldChange)
+	applied.Counts.Errors = results.Count(report.Failed)
+	applied.Counts.NotStarted = results.Count(report.NotStarted)
 
-	return d
+	return applied
 }

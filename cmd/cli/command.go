@@ -73,35 +73,43 @@ func (a *app) command() *cobra.Command {
 // flagError improves an error about a flag: it suggests a similar flag, or defines which
 // values are valid, in the same words as for environment variables.
 func flagError(cmd *cobra.Command, err error) error {
-	var unknown *pflag.NotExistError
-	var value *pflag.InvalidValueError
-	switch {
-	case cmd.HasSubCommands() && cmd.Flags().NArg() > 0:
+	if cmd.HasSubCommands() && cmd.Flags().NArg() > 0 {
 		return unknownCommand(cmd, cmd.Flags().Arg(0)) // its flags are unknown too
-	case errors.As(err, &unknown):
-		more := fmt.Sprintf(" (see %s --help)", cmd.CommandPath())
-		name := unknown.GetSpecifiedName()
-		flags := flagNames(cmd)
-		near := config.Nearest(name, flags)
+	}
 
-		for _, flag := range flags {
-			if near == "" && (strings.HasSuffix(flag, "-"+name) || strings.HasPrefix(flag, name+"-")) { // --root for --host-root
-				near = flag
-			}
+	if unknown, ok := errors.AsType[*pflag.NotExistError](err); ok {
+		similar := similarFlag(cmd, unknown.GetSpecifiedName())
+		if similar == "" || unknown.GetSpecifiedShortnames() != "" {
+			return usagef("%w (see %s --help)", err, cmd.CommandPath())
 		}
 
-		if near != "" && unknown.GetSpecifiedShortnames() == "" {
-			more = fmt.Sprintf(" (did you mean --%s?)", near)
-		}
+		return usagef("%w (did you mean --%s?)", err, similar)
+	}
 
-		return usagef("%w%s", err, more)
-	case errors.As(err, &value):
-		if err := config.CheckValue(value.GetFlag().Value.Type(), value.GetValue()); err != nil {
-			return usagef("--%s: %w", value.GetFlag().Name, err)
+	if invalid, ok := errors.AsType[*pflag.InvalidValueError](err); ok {
+		flag := invalid.GetFlag()
+		if err := config.CheckValue(flag.Value.Type(), invalid.GetValue()); err != nil {
+			return usagef("--%s: %w", flag.Name, err)
 		}
 	}
 
 	return &usageError{err}
+}
+
+// similarFlag returns the flag that was probably meant by an unknown name, or "".
+func similarFlag(cmd *cobra.Command, name string) string {
+	flags := flagNames(cmd)
+	if near := config.Nearest(name, flags); near != "" {
+		return near
+	}
+
+	for _, flag := range flags { // such as --host-root for --root
+		if strings.HasSuffix(flag, "-"+name) || strings.HasPrefix(flag, name+"-") {
+			return flag
+		}
+	}
+
+	return ""
 }
 
 func flagNames(cmd *cobra.Command) []string {

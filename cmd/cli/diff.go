@@ -87,7 +87,7 @@ func (a *app) diff(ctx context.Context, s *diffSettings) error {
 
 	env.Note = a.warn
 
-	r := output.Comparison{
+	comparison := output.Comparison{
 		Spec:     strings.Join(s.Files, ", "),
 		Root:     env.Root,
 		Warnings: &a.warnings,
@@ -98,8 +98,8 @@ func (a *app) diff(ctx context.Context, s *diffSettings) error {
 	if len(s.Files) > 0 {
 		docs, err = a.readDocuments(ctx, s.Files)
 	} else {
-		r.Spec = s.Spec
-		r.Quiet = true
+		comparison.Spec = s.Spec
+		comparison.Quiet = true
 		docs, err = a.readSpec(ctx, s.Spec)
 	}
 
@@ -124,7 +124,7 @@ func (a *app) diff(ctx context.Context, s *diffSettings) error {
 
 	for _, d := range docs {
 		if d.err != nil {
-			r.AddError(exitWith(d.code, report.Named(d.doc.Source, d.err)))
+			comparison.AddError(exitWith(d.code, report.Named(d.doc.Source, d.err)))
 		}
 	}
 
@@ -137,13 +137,13 @@ func (a *app) diff(ctx context.Context, s *diffSettings) error {
 		}
 
 		for _, err := range errs {
-			r.AddError(err)
+			comparison.AddError(err)
 		}
 
 		for i, result := range checkAll(ctx, targets) {
 			result = s.Apply(result)
-			r.Add(result)
-			r.AddText(result.Target, s.TextDiff(ctx, targets[i], result))
+			comparison.Add(result)
+			comparison.AddText(result.Target, s.TextDiff(ctx, targets[i], result))
 		}
 	}
 
@@ -151,11 +151,11 @@ func (a *app) diff(ctx context.Context, s *diffSettings) error {
 		return err
 	}
 
-	if err := s.Validate(&r); err != nil {
+	if err := s.Validate(&comparison); err != nil {
 		return &usageError{err}
 	}
 
-	return r.Print(a.out, s.Output)
+	return comparison.Print(a.out, s.Output)
 }
 
 // targets returns the targets to compare for a batch, or errors. An error that applies

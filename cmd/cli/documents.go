@@ -175,16 +175,16 @@ func (a *app) allKinds() []plugin.Kind {
 
 // newKindSettings allocates the settings struct of every kind and returns them both by
 // kind name and as a list.
-func (a *app) newKindSettings() (of map[string]any, all []any) {
-	of = map[string]any{}
+func (a *app) newKindSettings() (byKind map[string]any, all []any) {
+	byKind = map[string]any{}
 	for _, kind := range a.allKinds() {
 		if kind.Settings != nil {
-			of[kind.Name] = kind.Settings()
-			all = append(all, of[kind.Name])
+			byKind[kind.Name] = kind.Settings()
+			all = append(all, byKind[kind.Name])
 		}
 	}
 
-	return of, all
+	return byKind, all
 }
 
 // batch holds the documents of one kind. indexes gives their positions in the input.

@@ -72,14 +72,21 @@ func codeOf(err error) int {
 // printJSONError prints a JSON document for a command that fails before its own output:
 // programs that read JSON always get a document.
 func (a *app) printJSONError(cmd *cobra.Command, code int, err error) error {
-	if err == nil || isSilent(err) || a.out.Used() || a.outputFormat(cmd) != output.FormatJSON {
+	if err == nil || isSilent(err) {
+		return nil
+	}
+
+	if a.out.Used() || a.outputFormat(cmd) != output.FormatJSON {
 		return nil
 	}
 
 	document := struct {
 		Errors   []string `json:"errors"`
 		ExitCode int      `json:"exit_code"`
-	}{report.Lines(err), code}
+	}{
+		Errors:   report.Lines(err),
+		ExitCode: code,
+	}
 
 	if code == output.ExitInterrupted {
 		document.Errors = []string{"interrupted"}

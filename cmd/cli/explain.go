@@ -223,7 +223,10 @@ func (a *app) completeExplain(_ *cobra.Command, args []string, typed string) ([]
 
 	words := strings.Split(typed, ".")
 	if len(words) == 1 {
-		topics := strings.Fields(strings.ToLower(strings.Join(a.topics(), " ")))
+		var topics []string
+		for _, topic := range a.topics() {
+			topics = append(topics, strings.ToLower(topic))
+		}
 
 		return topics, cobra.ShellCompDirectiveNoFileComp
 	}

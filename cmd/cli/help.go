@@ -100,24 +100,22 @@ func helpCommand() *cobra.Command {
 		Example:               "  keel help apply\n  keel help exit-codes",
 		DisableFlagsInUseLine: true,
 		ValidArgsFunction: func(cmd *cobra.Command, args []string, _ string) ([]string, cobra.ShellCompDirective) {
-			of, _, err := cmd.Root().Find(args)
+			parent, _, err := cmd.Root().Find(args)
 			if err != nil {
 				return nil, cobra.ShellCompDirectiveNoFileComp
 			}
 
-			return subcommands(of), cobra.ShellCompDirectiveNoFileComp
+			return subcommands(parent), cobra.ShellCompDirectiveNoFileComp
 		},
 		RunE: func(cmd *cobra.Command, args []string) error {
-			of, rest, err := cmd.Root().Find(args)
+			topic, rest, err := cmd.Root().Find(args)
 			if err != nil || len(rest) > 0 {
-				return usagef(
-					"unknown command %q%s",
-					strings.Join(args, " "),
-					config.Hint(strings.Join(args, " "), subcommands(cmd.Root())),
-				)
+				name := strings.Join(args, " ")
+
+				return usagef("unknown command %q%s", name, config.Hint(name, subcommands(cmd.Root())))
 			}
 
-			return of.Help()
+			return topic.Help()
 		},
 	}
 }

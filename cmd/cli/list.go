@@ -9,6 +9,7 @@ import (
 	"github.com/tlspu/keel/cmd/cli/internal/config"
 	"github.com/tlspu/keel/cmd/cli/internal/output"
 	"github.com/tlspu/keel/core/handler"
+	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/core/report"
 )
 
@@ -40,16 +41,11 @@ func addFormatFlag(cmd *cobra.Command) *formatFlag {
 
 // listing makes cmd print what list returns: rows as a table, or entries as JSON with -o
 // json.
-func (a *app) listing(
-	cmd *cobra.Command,
-	list func(args []string) (entries any, rows [][]string, err error),
-) *cobra.Command {
+func (a *app) listing(cmd *cobra.Command, list func() (entries any, rows [][]string)) *cobra.Command {
 	format := addFormatFlag(cmd)
-	cmd.RunE = func(_ *cobra.Command, args []string) error {
-		entries, rows, err := list(args)
-		if err != nil {
-			return err
-		}
+
+	cmd.RunE = func(*cobra.Command, []string) error {
+		entries, rows := list()
 		if *format == output.FormatJSON {
 			return report.WriteJSON(a.out, entries)
 		}
@@ -81,12 +77,7 @@ func parameters(h handler.Handler) []parameter {
 }
 
 func (a *app) handlersCommand() *cobra.Command {
-	type entry struct {
-		Name   string      `json:"name"`
-		Params []parameter `json:"params"`
-	}
-
-	return a.listing(&cobra.Command{
+	cmd := &cobra.Command{
 		Use:   "handlers",
 		Short: "List the available handlers (values for spec.type)",
 		Long: `List the handlers in this binary with their parameters. The name of a handler
@@ -94,73 +85,106 @@ is a value for spec.type in a NodeConfig. Parameters in brackets are optional.`,
 		Example: "  keel handlers\n" +
 			"  keel handlers -o json",
 		Args: noArgs,
-	}, func([]string) (any, [][]string, error) {
-		handlers := a.set.Handlers
-		entries := []entry{}
-		rows := [][]string{{"HANDLER", "PARAMETERS"}}
+	}
 
-		for _, name := range handlers.Names() {
-			h, _ := handlers.Lookup(name) // the name comes from Names
-			params := parameters(h)
-			entries = append(entries, entry{name, params})
+	return a.listing(cmd, a.listHandlers)
+}
 
-			words := make([]string, len(params))
-			for i, p := range params {
-				words[i] = p.Name
-				if !p.Required {
-					words[i] = "[" + p.Name + "]"
-				}
-			}
+func (a *app) listHandlers() (any, [][]string) {
+	type entry struct {
+		Name   string      `json:"name"`
+		Params []parameter `json:"params"`
+	}
 
-			rows = append(rows, []string{name, output.OrDash(strings.Join(words, " "))})
+	entries := []entry{}
+	rows := [][]string{{"HANDLER", "PARAMETERS"}}
+
+	for _, name := range a.set.Handlers.Names() {
+		h, _ := a.set.Handlers.Lookup(name) // the name comes from Names
+		params := parameters(h)
+
+		entries = append(entries, entry{Name: name, Params: params})
+		rows = append(rows, []string{name, output.OrDash(synopsis(params))})
+	}
+
+	return entries, rows
+}
+
+// synopsis returns the names of parameters, the optional ones in brackets.
+func synopsis(params []parameter) string {
+	words := make([]string, len(params))
+
+	for i, p := range params {
+		words[i] = p.Name
+		if !p.Required {
+			words[i] = "[" + p.Name + "]"
 		}
+	}
 
-		return entries, rows, nil
-	})
+	return strings.Join(words, " ")
 }
 
 func (a *app) backendsCommand() *cobra.Command {
-	type entry struct {
-		Name        string   `json:"name"`
-		Summary     string   `json:"summary"`
-		Kinds       []string `json:"kinds"`
-		Subcommands []string `json:"subcommands"`
-	}
-
-	return a.listing(&cobra.Command{
+	cmd := &cobra.Command{
 		Use:     "backends",
 		Short:   "List the available backends with their kinds and commands",
 		Example: "  keel backends",
 		Args:    noArgs,
-	}, func([]string) (any, [][]string, error) {
-		entries := []entry{}
-		rows := [][]string{{"BACKEND", "KINDS", "SUBCOMMANDS", "SUMMARY"}}
-		for _, backend := range a.backends() {
-			e := entry{backend.Name, backend.Summary, []string{}, []string{}}
-			for _, k := range backend.Kinds {
-				if k.Validate == nil {
-					continue // it has no documents
-				}
+	}
 
-				e.Kinds = append(append(e.Kinds, k.Name), k.Data...)
-			}
+	return a.listing(cmd, a.listBackends)
+}
 
-			for _, r := range backend.Commands {
-				if !r.Hidden {
-					e.Subcommands = append(e.Subcommands, r.Name)
-				}
-			}
+// backendEntry is a plugin.Backend in JSON.
+type backendEntry struct {
+	Name        string   `json:"name"`
+	Summary     string   `json:"summary"`
+	Kinds       []string `json:"kinds"`
+	Subcommands []string `json:"subcommands"`
+}
 
-			entries = append(entries, e)
+func newBackendEntry(backend plugin.Backend) backendEntry {
+	entry := backendEntry{
+		Name:        backend.Name,
+		Summary:     backend.Summary,
+		Kinds:       []string{},
+		Subcommands: []string{},
+	}
 
-			rows = append(rows, []string{
-				e.Name,
-				output.OrDash(strings.Join(e.Kinds, ", ")),
-				output.OrDash(strings.Join(e.Subcommands, ", ")),
-				output.OrDash(e.Summary),
-			})
+	for _, kind := range backend.Kinds {
+		if kind.Validate == nil {
+			continue // it has no documents
 		}
 
-		return entries, rows, nil
-	})
+		entry.Kinds = append(entry.Kinds, kind.Name)
+		entry.Kinds = append(entry.Kinds, kind.Data...)
+	}
+
+	for _, command := range backend.Commands {
+		if !command.Hidden {
+			entry.Subcommands = append(entry.Subcommands, command.Name)
+		}
+	}
+
+	return entry
+}
+
+func (a *app) listBackends() (any, [][]string) {
+	entries := []backendEntry{}
+	rows := [][]string{{"BACKEND", "KINDS", "SUBCOMMANDS", "SUMMARY"}}
+
+	for _, backend := range a.backends() {
+		entry := newBackendEntry(backend)
+
+		entries = append(entries, entry)
+
+		rows = append(rows, []string{
+			entry.Name,
+			output.OrDash(strings.Join(entry.Kinds, ", ")),
+			output.OrDash(strings.Join(entry.Subcommands, ", ")),
+			output.OrDash(entry.Summary),
+		})
+	}
+
+	return entries, rows
 }

@@ -29,7 +29,7 @@ type getSettings struct {
 }
 
 func (a *app) getCommand(kinds objectKinds) *cobra.Command {
-	of, structs := a.newKindSettings()
+	kindSettings, structs := a.newKindSettings()
 	s := &getSettings{Output: output.FormatText}
 
 	cmd := &cobra.Command{
@@ -44,7 +44,9 @@ one in the usage line. Use -o yaml or -o json for the full objects.`,
 		DisableFlagsInUseLine: true,
 	}
 
-	cmd = a.withSettings(cmd, "get", func(cmd *cobra.Command, args []string) error {
+	cmd.ValidArgsFunction = a.completeObjects(kinds, kindSettings, structs)
+
+	run := func(cmd *cobra.Command, args []string) error {
 		args = splitRefs(args)
 		if err := a.rejectExternalKind("get", args); err != nil {
 			return err
@@ -57,7 +59,7 @@ one in the usage line. Use -o yaml or -o json for the full objects.`,
 
 		env := a.env(a.log())
 		env.Note = a.warn
-		env.Settings = of[kind.Name]
+		env.Settings = kindSettings[kind.Name]
 
 		return a.runReadOnly(cmd.Context(), func(ctx context.Context) error {
 			found, err := kind.Get(ctx, env, name)
@@ -67,10 +69,9 @@ one in the usage line. Use -o yaml or -o json for the full objects.`,
 
 			return a.printListing(found, s.Output)
 		})
-	}, append([]any{s}, structs...)...)
+	}
 
-	cmd.ValidArgsFunction = a.completeObjects(kinds, of, structs)
-	return cmd
+	return a.withSettings(cmd, "get", run, append([]any{s}, structs...)...)
 }
 
 // printListing prints objects.
@@ -95,7 +96,7 @@ func (a *app) printListing(found plugin.Listing, form string) error {
 }
 
 func (a *app) deleteCommand(kinds objectKinds) *cobra.Command {
-	of, structs := a.newKindSettings()
+	kindSettings, structs := a.newKindSettings()
 	s := &documentSettings{}
 
 	cmd := &cobra.Command{
@@ -111,54 +112,81 @@ A single name needs no kind if only one object has it.`,
 		DisableFlagsInUseLine: true,
 	}
 
-	cmd = a.withSettings(cmd, "delete", func(cmd *cobra.Command, args []string) error {
-		ctx := cmd.Context()
+	cmd.ValidArgsFunction = a.completeObjects(kinds, kindSettings, structs)
+
+	run := func(cmd *cobra.Command, args []string) error {
 		args = splitRefs(args)
 		if err := a.rejectExternalKind("delete", args); err != nil {
 			return err
 		}
 
 		var objects []object
+		var err error
+
 		switch {
-		case len(s.Files) > 0 && len(args) > 0:
-			return usagef("-f and object names are mutually exclusive")
-		case len(s.Files) > 0:
-			docs, err := a.readDocuments(ctx, s.Files)
-			if err != nil {
-				return err
-			}
-
-			objects = kinds.declared(docs)
-		case len(args) == 1 && args[0] != "" && !slices.ContainsFunc(a.allKinds(), hasName(args[0])):
-			found, err := a.findObject(ctx, kinds, args[0], of)
-			if err != nil {
-				return err
-			}
-
-			objects = []object{found}
-		case len(args) < 2:
-			return usagef("specify a kind and a name, or documents with -f")
+		case len(s.Files) == 0:
+			objects, err = a.namedObjects(cmd.Context(), kinds, args, kindSettings)
+		case len(args) == 0:
+			objects, err = a.declaredObjects(cmd.Context(), kinds, s.Files)
 		default:
-			others := a.objects(func(k plugin.Kind) bool { return k.DeletedBy != "" })
-			if at := slices.IndexFunc(others, hasName(args[0])); at >= 0 {
-				return usagef("kind %q has its own command: use keel %s", args[0], others[at].DeletedBy)
-			}
-
-			kind, _, err := kinds.parse(args)
-			if err != nil {
-				return err
-			}
-
-			for _, name := range args[1:] {
-				objects = append(objects, object{kind: kind, name: name})
-			}
+			err = usagef("-f and object names are mutually exclusive")
 		}
 
-		return a.delete(ctx, objects, of)
-	}, append([]any{s}, structs...)...)
+		if err != nil {
+			return err
+		}
 
-	cmd.ValidArgsFunction = a.completeObjects(kinds, of, structs)
-	return cmd
+		return a.delete(cmd.Context(), objects, kindSettings)
+	}
+
+	return a.withSettings(cmd, "delete", run, append([]any{s}, structs...)...)
+}
+
+// declaredObjects returns the objects that the documents in files declare.
+func (a *app) declaredObjects(ctx context.Context, kinds objectKinds, files []string) ([]object, error) {
+	docs, err := a.readDocuments(ctx, files)
+	if err != nil {
+		return nil, err
+	}
+
+	return kinds.declared(docs), nil
+}
+
+// namedObjects returns the objects in the arguments KIND NAME..., or in a single NAME.
+func (a *app) namedObjects(
+	ctx context.Context,
+	kinds objectKinds,
+	args []string,
+	settings map[string]any,
+) ([]object, error) {
+	onlyName := len(args) == 1 && args[0] != "" && !slices.ContainsFunc(a.allKinds(), hasName(args[0]))
+	if onlyName {
+		found, err := a.findObject(ctx, kinds, args[0], settings)
+
+		return []object{found}, err
+	}
+
+	if len(args) < 2 {
+		return nil, usagef("specify a kind and a name, or documents with -f")
+	}
+
+	for _, kind := range a.allKinds() {
+		if kind.DeletedBy != "" && hasName(args[0])(kind) {
+			return nil, usagef("kind %q has its own command: use keel %s", args[0], kind.DeletedBy)
+		}
+	}
+
+	kind, _, err := kinds.parse(args)
+	if err != nil {
+		return nil, err
+	}
+
+	var objects []object
+	for _, name := range args[1:] {
+		objects = append(objects, object{kind: kind, name: name})
+	}
+
+	return objects, nil
 }
 
 // An object identifies something to delete, or holds the error from its document.
@@ -178,12 +206,12 @@ func (a *app) findObject(ctx context.Context, kinds objectKinds, name string, se
 	for _, kind := range kinds {
 		env.Settings = settings[kind.Name]
 		_, err := kind.Get(ctx, env, name)
-		var exit *report.ExitError
 
-		switch {
-		case err == nil:
+		switch codeOf(err) {
+		case 0:
 			found = append(found, object{kind: kind, name: name})
-		case errors.As(err, &exit) && (exit.Code == report.ExitNotFound || exit.Code == report.ExitUsage): // the flags may exclude a kind
+		case report.ExitNotFound:
+		case report.ExitUsage: // the flags may exclude a kind
 		default:
 			return object{}, err
 		}
@@ -303,28 +331,38 @@ func splitRefs(args []string) []string {
 
 // declared returns the objects that documents declare.
 func (l objectKinds) declared(docs []document) []object {
-	list := make([]object, len(docs))
-	for i, d := range docs {
-		err := exitWith(d.code, d.err)
-		at := slices.IndexFunc(l, func(k plugin.Kind) bool { return k.Name == d.kind })
-		name := d.doc.Value.Get("metadata").Get("name")
+	objects := make([]object, len(docs))
 
-		switch {
-		case err != nil:
-		case at < 0:
-			err = fmt.Errorf("kind %s does not support delete; supported kinds: %s",
-				d.kind, strings.Join(l.names(), ", "))
-		case name == nil || name.Text == "":
-			err = exitWith(report.ExitInvalid, errors.New("metadata.name: is missing"))
-		default:
-			list[i] = object{kind: l[at], name: name.Text}
-			continue
+	for i, d := range docs {
+		found, err := l.declaredBy(d)
+		if err != nil {
+			found.err = drift.Result{Target: d.doc.Source, Err: err}
 		}
 
-		list[i].err = drift.Result{Target: d.doc.Source, Err: err}
+		objects[i] = found
 	}
 
-	return list
+	return objects
+}
+
+func (l objectKinds) declaredBy(d document) (object, error) {
+	if d.err != nil {
+		return object{}, exitWith(d.code, d.err)
+	}
+
+	index := slices.IndexFunc(l, func(k plugin.Kind) bool { return k.Name == d.kind })
+	if index < 0 {
+		supported := strings.Join(l.names(), ", ")
+
+		return object{}, fmt.Errorf("kind %s does not support delete; supported kinds: %s", d.kind, supported)
+	}
+
+	name := d.doc.Value.Get("metadata").Get("name")
+	if name == nil || name.Text == "" {
+		return object{}, exitWith(report.ExitInvalid, errors.New("metadata.name: is missing"))
+	}
+
+	return object{kind: l[index], name: name.Text}, nil
 }
 
 // completeObjects provides shell completion for kinds and object names.

@@ -29,26 +29,26 @@ type batchRun struct {
 
 // targets reconciles targets in one pass. A target that returns drift.Wait is retried
 // until its deadline; the lock is released between attempts.
-func (v *applyRun) targets(ctx context.Context, targets []drift.Target, kind string) {
-	if v.allInSync(ctx, targets) {
+func (run *applyRun) targets(ctx context.Context, targets []drift.Target, kind string) {
+	if run.allInSync(ctx, targets) {
 		return
 	}
 
 	b := &batchRun{
-		applyRun: v,
+		applyRun: run,
 		kind:     kind,
 		pending:  map[string]bool{},
 		all:      map[string]drift.Target{},
 		waits:    map[string]string{},
 	}
 
-	b.loop.Now = v.now
-	b.loop.Options = drift.Options{DryRun: v.results.DryRun}
+	b.loop.Now = run.now
+	b.loop.Options = drift.Options{DryRun: run.results.DryRun}
 	b.loop.Done = func(r drift.Result) { b.done(ctx, r) }
 
-	if !v.results.DryRun {
+	if !run.results.DryRun {
 		b.loop.Options.Lock = func(ctx context.Context) (func(), error) {
-			return v.env.Lock(ctx, v.tree, "keel apply")
+			return run.env.Lock(ctx, run.tree, "keel apply")
 		}
 	}
 
@@ -65,7 +65,7 @@ func (v *applyRun) targets(ctx context.Context, targets []drift.Target, kind str
 		}
 
 		select {
-		case <-v.after(next.Sub(v.now())):
+		case <-run.after(next.Sub(run.now())):
 		case <-ctx.Done():
 		}
 	}
@@ -74,7 +74,7 @@ func (v *applyRun) targets(ctx context.Context, targets []drift.Target, kind str
 
 	for _, id := range b.ids {
 		if b.pending[id] {
-			v.notStarted(id, b.waits[id])
+			run.notStarted(id, b.waits[id])
 		}
 	}
 }
@@ -82,7 +82,7 @@ func (v *applyRun) targets(ctx context.Context, targets []drift.Target, kind str
 // allInSync is the fast path: it checks all targets concurrently and records the results
 // if none drifted. Otherwise it drops cached observations, because correcting one target
 // may affect the others.
-func (v *applyRun) allInSync(ctx context.Context, targets []drift.Target) bool {
+func (run *applyRun) allInSync(ctx context.Context, targets []drift.Target) bool {
 	onlyCompared := func(t drift.Target) bool {
 		_, ok := t.(drift.Planner)
 		return !ok
@@ -102,7 +102,7 @@ func (v *applyRun) allInSync(ctx context.Context, targets []drift.Target) bool {
 		return false
 	}
 
-	v.results.Add(results...)
+	run.results.Add(results...)
 	return true
 }
 
@@ -136,9 +136,11 @@ func (b *batchRun) done(ctx context.Context, r drift.Result) {
 		return // no result yet
 	}
 
-	wait := (*drift.Wait)(nil)
-	if errors.As(r.Err, &wait) && wait.GiveUp > 0 && !b.results.DryRun && ctx.Err() == nil {
-		b.wait(r.Target, wait)
+	blocked, isBlocked := errors.AsType[*drift.Wait](r.Err)
+	mayRetry := !b.results.DryRun && ctx.Err() == nil
+
+	if isBlocked && mayRetry && blocked.GiveUp > 0 {
+		b.announceWait(r.Target, blocked)
 		return
 	}
 
@@ -173,16 +175,17 @@ func (b *batchRun) recheck(ctx context.Context) {
 	}
 }
 
-// wait prints what a target waits for, once for each reason.
-func (b *batchRun) wait(id string, w *drift.Wait) {
-	if b.waits[id] != w.Reason {
-		b.waits[id] = w.Reason
-		b.eprintf(
-			"Waiting: %s",
-			apidoc.Printable(fmt.Sprintf("%s: %s; retry after %s, give up after %s",
-				id, w.Reason, w.Until.Sub(b.now()).Round(time.Second), w.GiveUp)),
-		)
+// announceWait prints what a target waits for, once for each reason.
+func (b *batchRun) announceWait(id string, blocked *drift.Wait) {
+	if b.waits[id] == blocked.Reason {
+		return
 	}
+
+	b.waits[id] = blocked.Reason
+
+	retryAfter := blocked.Until.Sub(b.now()).Round(time.Second)
+	text := fmt.Sprintf("%s: %s; retry after %s, give up after %s", id, blocked.Reason, retryAfter, blocked.GiveUp)
+	b.eprintf("Waiting: %s", apidoc.Printable(text))
 }
 
 // rejectReadOnly returns the result for a target that cannot be changed. Its own error, such as
@@ -195,13 +198,13 @@ func (b *batchRun) rejectReadOnly(r drift.Result) drift.Result {
 }
 
 // notStarted records a target that was skipped because of a shutdown signal.
-func (v *applyRun) notStarted(id, reason string) {
+func (run *applyRun) notStarted(id, reason string) {
 	if reason != "" {
-		v.results.Add(drift.Result{Target: id, Err: fmt.Errorf("interrupted while waiting: %s", reason)})
+		run.results.Add(drift.Result{Target: id, Err: fmt.Errorf("interrupted while waiting: %s", reason)})
 		return
 	}
 
-	v.results.NotStarted(id)
+	run.results.NotStarted(id)
 }
 
 // untouched reports whether a run was cancelled before any step.

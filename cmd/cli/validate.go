@@ -78,11 +78,11 @@ func (a *app) validate(ctx context.Context, s *validateSettings, kindSettings ma
 	results := []validationResult{}
 	codes := map[int]bool{}
 	for _, d := range docs {
-		j := validationResult{Source: d.doc.Source, Kind: d.kind, OK: d.err == nil, Errors: []string{}}
+		result := validationResult{Source: d.doc.Source, Kind: d.kind, OK: d.err == nil, Errors: []string{}}
 		switch {
 		case d.err != nil:
 			codes[d.code] = true
-			j.Errors = report.Lines(d.err)
+			result.Errors = report.Lines(d.err)
 			a.printError(report.Named(d.doc.Source, d.err))
 		case s.Output == output.FormatText:
 			if _, err := fmt.Fprintf(a.out, "%s: ok\n", apidoc.Printable(d.doc.Source)); err != nil {
@@ -90,7 +90,7 @@ func (a *app) validate(ctx context.Context, s *validateSettings, kindSettings ma
 			}
 		}
 
-		results = append(results, j)
+		results = append(results, result)
 	}
 
 	code := output.FirstExitCode([]int{report.ExitUnreadable, report.ExitInvalid}, codes)
@@ -99,7 +99,11 @@ func (a *app) validate(ctx context.Context, s *validateSettings, kindSettings ma
 			Results  []validationResult `json:"results"`
 			ExitCode int                `json:"exit_code"`
 			Warnings []string           `json:"warnings,omitempty"`
-		}{results, code, a.warnings.All()}
+		}{
+			Results:  results,
+			ExitCode: code,
+			Warnings: a.warnings.All(),
+		}
 
 		if err := report.WriteJSON(a.out, document); err != nil {
 			return err

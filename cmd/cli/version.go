@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"runtime"
 	"runtime/debug"
 
@@ -34,9 +35,7 @@ func buildInfo() build {
 	}
 
 	if info, ok := debug.ReadBuildInfo(); ok {
-		if b.Version == "" {
-			b.Version = info.Main.Version
-		}
+		b.Version = cmp.Or(b.Version, info.Main.Version)
 
 		for _, s := range info.Settings {
 			if s.Key == "vcs.revision" && b.Commit == "" {
@@ -45,12 +44,8 @@ func buildInfo() build {
 		}
 	}
 
-	if b.Version == "" {
-		b.Version = "unknown"
-	}
-	if b.Commit == "" {
-		b.Commit = "unknown"
-	}
+	b.Version = cmp.Or(b.Version, "unknown")
+	b.Commit = cmp.Or(b.Commit, "unknown")
 
 	return b
 }
@@ -61,8 +56,14 @@ func (a *app) versionCommand() *cobra.Command {
 		Short:   "Print the version of this binary",
 		Example: "  keel version",
 		Args:    noArgs,
-	}, func([]string) (any, [][]string, error) {
+	}, func() (any, [][]string) {
 		b := buildInfo()
-		return b, [][]string{{"keel " + b.Version}, {"commit " + b.Commit}, {b.Go + " " + b.OS + "/" + b.Arch}}, nil
+		lines := [][]string{
+			{"keel " + b.Version},
+			{"commit " + b.Commit},
+			{b.Go + " " + b.OS + "/" + b.Arch},
+		}
+
+		return b, lines
 	})
 }

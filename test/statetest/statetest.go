@@ -206,8 +206,10 @@ func withoutAddedKeys(saved, stored any) any {
 // all values, which are decoded JSON.
 func unstoredFields(t reflect.Type, values []any) []string {
 	pointer := reflect.PointerTo(t)
-	if pointer.Implements(reflect.TypeFor[json.Marshaler]()) ||
-		pointer.Implements(reflect.TypeFor[encoding.TextMarshaler]()) {
+	isJSON := pointer.Implements(reflect.TypeFor[json.Marshaler]())
+	isText := pointer.Implements(reflect.TypeFor[encoding.TextMarshaler]())
+
+	if isJSON || isText { // it encodes itself
 		return nil
 	}
 

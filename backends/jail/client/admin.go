@@ -103,15 +103,19 @@ the file systems of jails or the data in volumes.`,
 	return commands
 }
 
+// changeEach returns a command that sends one request for each argument, and prints its result.
 func changeEach(noun, pattern string) adminFunc {
-	run := forEach(noun, pattern == clusterapi.DeleteNode, func(ctx context.Context, env plugin.Env, s *Settings, name string) drift.Result {
-		change, err := fetch[clusterapi.Change](ctx, s, pattern, name, nil)
+	change := func(ctx context.Context, env plugin.Env, s *Settings, name string) drift.Result {
+		response, err := fetch[clusterapi.Change](ctx, s, pattern, name, nil)
 		if err == nil && pattern == clusterapi.Drain {
 			err = s.awaitDrain(ctx, env, name)
 		}
 
-		return drift.Result{Target: noun + "/" + name, Changed: change.Changed, Err: err}
-	})
+		return drift.Result{Target: noun + "/" + name, Changed: response.Changed, Err: err}
+	}
+
+	deleting := pattern == clusterapi.DeleteNode
+	run := forEach(noun, deleting, change)
 
 	return func(ctx context.Context, env plugin.Env, s *adminSettings) error {
 		return run(ctx, env, &s.Settings)
@@ -131,20 +135,27 @@ func drain(ctx context.Context, env plugin.Env, s *adminSettings) error {
 
 func (s *Settings) awaitDrain(ctx context.Context, env plugin.Env, name string) error {
 	return s.poll(ctx, env, "node/"+name, func(ctx context.Context) (string, bool, error) {
-		n, err := fetch[clusterapi.Node](ctx, s, clusterapi.GetNode, name, nil)
-		done := n.Status == clusterapi.Alive && len(n.Leaving) == 0
-		left := slices.Concat(n.Jails, n.Unmanaged)
+		node, err := fetch[clusterapi.Node](ctx, s, clusterapi.GetNode, name, nil)
 
-		if done && len(left) > 0 {
+		done := node.Status == clusterapi.Alive && len(node.Leaving) == 0
+		left := slices.Concat(node.Jails, node.Unmanaged)
+
+		switch {
+		case done && len(left) > 0:
 			err = fmt.Errorf("the node is cordoned, but these jails cannot move: %s", strings.Join(left, ", "))
-		} else if done && len(n.Ingresses) > 0 {
+		case done && len(node.Ingresses) > 0:
 			err = fmt.Errorf("the node is cordoned, but these ingresses stay on it: %s",
-				strings.Join(n.Ingresses, ", "))
-		} else if n.Status == clusterapi.Dead || n.Status == clusterapi.Held {
-			err = fmt.Errorf("the node is %s: the drain continues when it is Alive", n.Status)
+				strings.Join(node.Ingresses, ", "))
+		case node.Status == clusterapi.Dead || node.Status == clusterapi.Held:
+			err = fmt.Errorf("the node is %s: the drain continues when it is Alive", node.Status)
 		}
 
-		return strings.TrimSuffix("moving "+strings.Join(n.Leaving, ", ")+"; "+n.Message, "; "), done, err
+		state := "moving " + strings.Join(node.Leaving, ", ")
+		if node.Message != "" {
+			state += "; " + node.Message
+		}
+
+		return state, done, err
 	})
 }
 
@@ -168,13 +179,15 @@ func createToken(ctx context.Context, env plugin.Env, s *adminSettings) error {
 }
 
 func getTokens(ctx context.Context, env plugin.Env, id string) (plugin.Listing, error) {
-	all, l, err := list[clusterapi.Token](ctx, settingsOf(env), clusterapi.GetTokens, clusterapi.GetToken, id)
-	l.Rows = [][]string{{"ID", "ROLE", "EXPIRES", "CREATED-BY", "USED-BY"}}
-	for _, t := range all {
-		l.Rows = append(l.Rows, []string{t.ID, t.Role, t.Expires.Format(time.RFC3339), t.CreatedBy, t.UsedBy})
+	all, listing, err := list[clusterapi.Token](ctx, settingsOf(env), clusterapi.GetTokens, clusterapi.GetToken, id)
+	listing.Rows = [][]string{{"ID", "ROLE", "EXPIRES", "CREATED-BY", "USED-BY"}}
+	for _, token := range all {
+		listing.Rows = append(listing.Rows, []string{
+			token.ID, token.Role, token.Expires.Format(time.RFC3339), token.CreatedBy, token.UsedBy,
+		})
 	}
 
-	return l, err
+	return listing, err
 }
 
 func removeToken(ctx context.Context, env plugin.Env, id string) error {

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"net/http"
 	"time"
 
@@ -14,35 +15,37 @@ import (
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/core/report"
+	"github.com/tlspu/keel/core/wait"
 )
 
 // apply sends a Jail to the agent. A jail that is stored and does not run is an error,
 // because the agent may never succeed.
 func apply(ctx context.Context, env plugin.Env, doc plugin.Doc, dryRun bool) drift.Result {
-	j, err := apijail.Read(doc.Value)
+	jail, err := apijail.Read(doc.Value)
 	if err != nil {
 		return drift.Result{Target: doc.Source, Err: report.Invalid(err)}
 	}
 
 	s := settingsOf(env)
-	name := j.Metadata.Name
-
-	r := drift.Result{Target: id(name)}
 	if dryRun {
-		c, err := s.compare(ctx, j)
-		switch {
-		case c.Conflict != "":
-			err = &report.ExitError{Code: report.ExitConflict, Err: errors.New(c.Conflict)}
-		case c.Failure != "":
-			err = errors.New(c.Failure)
-		}
-
-		r.Err = err
-		r.Steps = outcomes(c.Steps)
-		return r
+		return s.plan(ctx, jail)
 	}
 
-	return s.change(ctx, env, jailapi.PutJail, name, j)
+	return s.change(ctx, env, jailapi.PutJail, jail.Metadata.Name, jail)
+}
+
+// plan returns the steps that the agent would take, and why it would refuse them.
+func (s *Settings) plan(ctx context.Context, jail *apijail.Jail) drift.Result {
+	comparison, err := s.compare(ctx, jail)
+
+	switch {
+	case comparison.Conflict != "":
+		err = &report.ExitError{Code: report.ExitConflict, Err: errors.New(comparison.Conflict)}
+	case comparison.Failure != "":
+		err = errors.New(comparison.Failure)
+	}
+
+	return drift.Result{Target: id(jail.Metadata.Name), Steps: outcomes(comparison.Steps), Err: err}
 }
 
 // change sends a request that changes a jail. It waits while the agent is carrying it out, and
@@ -51,75 +54,91 @@ func (s *Settings) change(ctx context.Context, env plugin.Env, pattern, name str
 	ctx, cancel := s.withTimeout(ctx)
 	defer cancel()
 
-	got, err := s.call(ctx, pattern, name, body)
-
-	var applied jailapi.Applied
-	if err == nil {
-		err = got.decode(&applied)
-	}
-
-	r := drift.Result{Target: id(name), Changed: applied.Changed, Steps: outcomes(applied.Steps), Err: err}
+	applied, err := fetch[jailapi.Applied](ctx, s, pattern, name, body)
+	result := drift.Result{Target: id(name), Changed: applied.Changed, Steps: outcomes(applied.Steps), Err: err}
 	if err != nil {
-		return r
+		return result
 	}
 
-	check := func(now *jailapi.JailStatus, err error) (bool, error) {
+	first := &applied.JailStatus
+	if done, err := s.settled(first, first); done {
+		result.Err = err
+
+		return result
+	}
+
+	result.Err = s.await(ctx, env, first, func(now *jailapi.JailStatus, err error) (bool, error) {
 		if err != nil {
 			return true, err
 		}
-		return s.settled(&applied.JailStatus, now)
-	}
 
-	done := false
-	done, r.Err = check(&applied.JailStatus, nil)
-	if !done {
-		r.Err = s.await(ctx, env, &applied.JailStatus, func(now *jailapi.JailStatus, err error) (bool, error) {
-			done, err := check(now, err)
-			if done && err == nil {
-				err = superseded(pattern, body, now)
-			}
+		done, err := s.settled(first, now)
+		if done && err == nil {
+			err = superseded(pattern, body, now)
+		}
 
-			return done, err
-		})
-	}
+		return done, err
+	})
 
-	return r
+	return result
 }
 
 // settled reports whether there is no reason to wait any longer, and the error if the jail is
 // not as requested. first is the status in the response to the request.
 func (s *Settings) settled(first, now *jailapi.JailStatus) (bool, error) {
-	exit := now.LastExit
-	stopped := now.Phase == jailapi.Stopped && now.LastError == ""
 	switch {
 	case now.Progressing:
 		return false, nil
 	case now.PullFailed:
 		return true, errors.New(now.LastError)
-	case stopped && now.Record.Stopped && first.Record.Stopped && s.Wait:
-		return true, fmt.Errorf("the jail was stopped and cannot become ready; the spec is stored: run keel start %s",
-			now.Name)
-	case stopped && now.Record.Stopped && first.Record.Stopped, stopped &&
-		exit != nil &&
-		exit.Code != nil &&
-		*exit.Code == 0 &&
-		now.Message == "":
-		return true, nil
-	case stopped, exit != nil &&
-		now.LastError == "" &&
-		(now.Phase == jailapi.BackOff || (!now.Ready && now.Restarts > first.Restarts)):
-		if exit == nil || (stopped && now.Message != "") {
-			return true, errors.New(state(now))
+	}
+
+	if now.LastError == "" {
+		restarted := !now.Ready && now.Restarts > first.Restarts
+		crashed := now.LastExit != nil && (now.Phase == jailapi.BackOff || restarted)
+		readyEnough := now.Ready || !s.Wait
+
+		switch {
+		case now.Phase == jailapi.Stopped:
+			return true, s.stoppedError(first, now)
+		case crashed:
+			return true, exitError(now)
+		case now.Phase == jailapi.Running && readyEnough:
+			return true, nil
 		}
-		return true, fmt.Errorf("%s (see keel logs %s)", exit, now.Name)
-	case now.Phase == jailapi.Running && now.LastError == "" && (now.Ready || !s.Wait):
-		return true, nil
-	case s.Wait:
+	}
+
+	if s.Wait {
 		return false, nil
 	}
 
 	return true, fmt.Errorf("%s; the spec is stored and the %s keeps trying (see keel get jails %s)",
 		cmp.Or(cause(now), string(now.Phase)), s.server(), now.Name)
+}
+
+// stoppedError returns nil if a jail in phase Stopped was meant to stop, or has finished its work.
+func (s *Settings) stoppedError(first, now *jailapi.JailStatus) error {
+	onRequest := first.Record.Stopped && now.Record.Stopped
+	exit := now.LastExit
+
+	switch {
+	case onRequest && s.Wait:
+		return fmt.Errorf("the jail was stopped and cannot become ready; the spec is stored: run keel start %s",
+			now.Name)
+	case onRequest:
+		return nil
+	case exit == nil || now.Message != "":
+		return errors.New(state(now))
+	case exit.Code != nil && *exit.Code == 0:
+		return nil
+	default:
+		return exitError(now)
+	}
+}
+
+// exitError describes the last exit of a jail's command.
+func exitError(now *jailapi.JailStatus) error {
+	return fmt.Errorf("%s (see keel logs %s)", now.LastExit, now.Name)
 }
 
 // remove deletes a jail.
@@ -165,48 +184,47 @@ func (s *Settings) await(
 	now *jailapi.JailStatus,
 	done func(*jailapi.JailStatus, error) (bool, error),
 ) error {
-	tick := time.NewTicker(pollInterval)
-	defer tick.Stop()
-
 	poller := *s
 	poller.Node = "" // the node itself may still report the previous generation
+
 	name := now.Name
-	last := ""
+	progress := waitPrinter{out: env.Err, target: id(name)}
+	progress.print(state(now))
 
-	for text := state(now); ; {
-		if text != last {
-			last = text
-			_, _ = fmt.Fprintf(env.Err, "Waiting: %s: %s\n", id(name), document.Printable(text))
-		}
+	for {
+		_ = wait.Sleep(ctx, pollInterval) // ctx is checked after the request
 
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
-		}
-
-		next := &jailapi.JailStatus{}
-
-		got, err := poller.call(ctx, jailapi.GetJail, name, nil)
-		if err == nil {
-			err = got.decode(next)
-		}
-
+		next, err := fetch[jailapi.JailStatus](ctx, &poller, jailapi.GetJail, name, nil)
 		switch {
 		case errors.Is(ctx.Err(), context.Canceled):
-			return fmt.Errorf("interrupted while waiting: %s: the %s continues", last, s.server())
+			return fmt.Errorf("interrupted while waiting: %s: the %s continues", progress.last, s.server())
 		case ctx.Err() != nil:
 			return fmt.Errorf("not done after %s: %s: the %s continues; see keel get jails %s",
-				s.Timeout, last, s.server(), name)
+				s.Timeout, progress.last, s.server(), name)
 		case exitCode(err) == report.ExitUnreachable:
-			text = err.Error()
+			progress.print(err.Error())
 			continue
 		}
 
-		if over, err := done(next, err); over || err != nil {
+		if over, err := done(&next, err); over || err != nil {
 			return err
 		}
 
-		text = state(next)
+		progress.print(state(&next))
+	}
+}
+
+// A waitPrinter tells the operator what a command waits for, once for each state.
+type waitPrinter struct {
+	out    io.Writer
+	target string
+	last   string
+}
+
+func (p *waitPrinter) print(state string) {
+	if state != p.last {
+		p.last = state
+		_, _ = fmt.Fprintf(p.out, "Waiting: %s: %s\n", p.target, document.Printable(state))
 	}
 }
 
@@ -232,7 +250,7 @@ func id(name string) string { return "jail/" + name }
 
 // exitCode returns the code of an error, or 0 if it has none.
 func exitCode(err error) int {
-	if exit := (*report.ExitError)(nil); errors.As(err, &exit) {
+	if exit, ok := errors.AsType[*report.ExitError](err); ok {
 		return exit.Code
 	}
 	return 0
@@ -241,24 +259,24 @@ func exitCode(err error) int {
 // outcomes converts the steps of a response.
 func outcomes(steps []jailapi.Step) []drift.Outcome {
 	list := make([]drift.Outcome, len(steps))
-	for i, s := range steps {
-		o := drift.Outcome{Step: drift.Step{Text: s.Text}}
-		switch s.Result {
+	for i, step := range steps {
+		outcome := drift.Outcome{Step: drift.Step{Text: step.Text}}
+		switch step.Result {
 		case report.Changed:
-			o.Changed = true
+			outcome.Changed = true
 		case "undone":
-			o.Undone = true
+			outcome.Undone = true
 		case "skipped":
-			o.Skipped = true
+			outcome.Skipped = true
 		case "noted":
-			o.Step.Note = s.Error
+			outcome.Step.Note = step.Error
 		case "refused":
-			o.Refused = s.Error
+			outcome.Refused = step.Error
 		case "failed":
-			o.Err = errors.New(s.Error)
+			outcome.Err = errors.New(step.Error)
 		}
 
-		list[i] = o
+		list[i] = outcome
 	}
 
 	return list

@@ -140,7 +140,8 @@ func (s *Settings) send(
 		content = bytes.NewReader(text)
 	}
 
-	if strings.Contains(pattern, "{name}") && (name == "" || name == "." || name == "..") { // another path in a URL
+	changesPath := name == "" || name == "." || name == ".." // a URL with it would name something else
+	if strings.Contains(pattern, "{name}") && changesPath {
 		return nil, &report.ExitError{
 			Code: report.ExitNotFound,
 			Err:  fmt.Errorf("no object is named %q: keel get lists the names", name),

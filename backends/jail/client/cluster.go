@@ -13,11 +13,11 @@ import (
 	"time"
 
 	"github.com/tlspu/keel/api/clusterapi"
-	"github.com/tlspu/keel/api/document"
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/backends/jail/clusterclient"
 	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/core/report"
+	"github.com/tlspu/keel/core/wait"
 )
 
 var errNoContext = errors.New("this needs the control plane of a jail cluster: set --context-file or KEEL_CONTEXT; " +
@@ -108,28 +108,31 @@ func (s *Settings) poll(
 	ctx, cancel := s.withTimeout(ctx)
 	defer cancel()
 
-	for last := ""; ; {
+	progress := waitPrinter{out: env.Err, target: target}
+
+	err := wait.Poll{Interval: pollInterval}.Until(ctx, func() (bool, error) {
 		state, done, err := check(ctx)
 		switch {
-		case errors.Is(ctx.Err(), context.DeadlineExceeded):
-			return fmt.Errorf("not done after %s: %s: the control plane continues", s.Timeout, last)
 		case ctx.Err() != nil:
-			return fmt.Errorf("%w: %s: the control plane continues", context.Cause(ctx), last)
+			return false, ctx.Err()
 		case exitCode(err) == report.ExitUnreachable:
 			state = err.Error()
 		case done || err != nil:
-			return err
+			return true, err
 		}
 
-		if state != last {
-			last = state
-			_, _ = fmt.Fprintf(env.Err, "Waiting: %s: %s\n", target, document.Printable(state))
-		}
+		progress.print(state)
 
-		select {
-		case <-ctx.Done():
-		case <-time.After(pollInterval):
-		}
+		return false, nil
+	})
+
+	switch {
+	case err == nil || ctx.Err() == nil:
+		return err
+	case errors.Is(ctx.Err(), context.DeadlineExceeded):
+		return fmt.Errorf("not done after %s: %s: the control plane continues", s.Timeout, progress.last)
+	default:
+		return fmt.Errorf("%w: %s: the control plane continues", context.Cause(ctx), progress.last)
 	}
 }
 
@@ -149,78 +152,84 @@ func serviceKind() plugin.Kind {
 }
 
 func getServices(ctx context.Context, env plugin.Env, name string) (plugin.Listing, error) {
-	all, l, err := list[clusterapi.Service](ctx, settingsOf(env), clusterapi.GetServices, clusterapi.GetService, name)
-	l.Rows = [][]string{{"NAME", "READY", "UPDATED", "ADDRESS", "ENDPOINTS", "MESSAGE"}}
-	l.Wide = []string{"ENDPOINTS"}
+	all, listing, err := list[clusterapi.Service](
+		ctx, settingsOf(env), clusterapi.GetServices, clusterapi.GetService, name,
+	)
 
-	for _, s := range all {
-		l.Rows = append(l.Rows, []string{
-			s.Name,
-			fmt.Sprintf("%d/%d", len(s.Endpoints), s.Replicas),
-			strconv.Itoa(s.Updated),
-			s.Address,
-			strings.Join(s.Endpoints, ","),
-			s.Message,
+	listing.Rows = [][]string{{"NAME", "READY", "UPDATED", "ADDRESS", "ENDPOINTS", "MESSAGE"}}
+	listing.Wide = []string{"ENDPOINTS"}
+
+	for _, service := range all {
+		listing.Rows = append(listing.Rows, []string{
+			service.Name,
+			fmt.Sprintf("%d/%d", len(service.Endpoints), service.Replicas),
+			strconv.Itoa(service.Updated),
+			service.Address,
+			strings.Join(service.Endpoints, ","),
+			service.Message,
 		})
 	}
 
-	return l, err
+	return listing, err
 }
 
 func getNodes(ctx context.Context, env plugin.Env, name string) (plugin.Listing, error) {
-	all, l, err := list[clusterapi.Node](ctx, settingsOf(env), clusterapi.GetNodes, clusterapi.GetNode, name)
+	nodes, listing, err := list[clusterapi.Node](ctx, settingsOf(env), clusterapi.GetNodes, clusterapi.GetNode, name)
 	if errors.Is(err, errNoContext) {
-		return l, usage("keel get nodes lists the hosts of a jail cluster: set --context-file or KEEL_CONTEXT; " +
+		return listing, usage("keel get nodes lists the hosts of a jail cluster: set --context-file or KEEL_CONTEXT; " +
 			"for Kubernetes nodes, use kubectl get nodes, or keel ui to see their NodeConfigs")
 	}
 
-	l.Wide = []string{"ADDRESS", "PLATFORM", "CPU", "MEMORY", "LEAVING", "UNMANAGED", "INGRESSES"}
-	l.Rows = [][]string{slices.Concat([]string{"NAME", "STATUS", "SUBNET", "JAILS"}, l.Wide, []string{"MESSAGE"})}
-	for _, n := range all {
-		if n.Cordoned {
-			n.Status += ",Cordoned"
+	listing.Wide = []string{"ADDRESS", "PLATFORM", "CPU", "MEMORY", "LEAVING", "UNMANAGED", "INGRESSES"}
+	heading := slices.Concat([]string{"NAME", "STATUS", "SUBNET", "JAILS"}, listing.Wide, []string{"MESSAGE"})
+	listing.Rows = [][]string{heading}
+
+	for _, node := range nodes {
+		if node.Cordoned {
+			node.Status += ",Cordoned"
 		}
 
-		l.Rows = append(l.Rows, []string{
-			n.Name,
-			n.Status,
-			n.Subnet,
-			strconv.Itoa(len(n.Jails)),
-			n.Address,
-			n.Platform,
-			fmt.Sprintf("%g/%g", float64(n.Committed.CPU)/100, float64(n.Capacity.CPU)/100),
-			fmt.Sprintf("%dM/%dM", n.Committed.Memory>>20, n.Capacity.Memory>>20),
-			strings.Join(n.Leaving, ","),
-			strings.Join(n.Unmanaged, ","),
-			strings.Join(n.Ingresses, ","),
-			n.Message,
+		listing.Rows = append(listing.Rows, []string{
+			node.Name,
+			node.Status,
+			node.Subnet,
+			strconv.Itoa(len(node.Jails)),
+			node.Address,
+			node.Platform,
+			fmt.Sprintf("%g/%g", float64(node.Committed.CPU)/100, float64(node.Capacity.CPU)/100),
+			fmt.Sprintf("%dM/%dM", node.Committed.Memory>>20, node.Capacity.Memory>>20),
+			strings.Join(node.Leaving, ","),
+			strings.Join(node.Unmanaged, ","),
+			strings.Join(node.Ingresses, ","),
+			node.Message,
 		})
 	}
 
-	return l, err
+	return listing, err
 }
 
 func getIdentities(ctx context.Context, env plugin.Env, name string) (plugin.Listing, error) {
-	all, l, err := list[clusterapi.Identity](
+	all, listing, err := list[clusterapi.Identity](
 		ctx, settingsOf(env), clusterapi.GetIdentities, clusterapi.GetIdentity, name,
 	)
 
-	l.Rows = [][]string{{"NAME", "ROLE", "REVOKED"}}
+	listing.Rows = [][]string{{"NAME", "ROLE", "REVOKED"}}
 	for _, id := range all {
-		l.Rows = append(l.Rows, []string{id.Name, id.Role, strconv.FormatBool(id.Revoked)})
+		listing.Rows = append(listing.Rows, []string{id.Name, id.Role, strconv.FormatBool(id.Revoked)})
 	}
 
-	return l, err
+	return listing, err
 }
 
 // addNodeColumn shows where each object is, if the listing covers a whole cluster.
-func (s *Settings) addNodeColumn(l plugin.Listing, node func(int) string) {
+func (s *Settings) addNodeColumn(listing plugin.Listing, node func(int) string) {
 	if s.Context == "" || s.Node != "" {
 		return
 	}
 
-	l.Rows[0] = slices.Insert(l.Rows[0], 1, "NODE")
-	for i, row := range l.Rows[1:] {
-		l.Rows[i+1] = slices.Insert(row, 1, node(i))
+	listing.Rows[0] = slices.Insert(listing.Rows[0], 1, "NODE")
+
+	for i, row := range listing.Rows[1:] {
+		listing.Rows[i+1] = slices.Insert(row, 1, node(i))
 	}
 }

@@ -79,47 +79,62 @@ func (k clusterKind[D, S]) apply(ctx context.Context, env plugin.Env, doc plugin
 		return drift.Result{Target: doc.Source, Err: report.Invalid(err)}
 	}
 
-	s := settingsOf(env)
-	t := k.target(env, doc, parsed)
-	r := drift.Result{Target: t.id}
-
+	target := k.target(env, doc, parsed)
 	if dryRun {
-		c, err := t.compare(ctx)
-		r.Err = err
-		if c.Conflict != "" {
-			r.Err = &report.ExitError{Code: report.ExitConflict, Err: errors.New(c.Conflict)}
-		} else if err == nil && k.dryRun != nil {
-			r.Err = k.dryRun(ctx, env, parsed)
-		}
+		steps, err := k.plan(ctx, env, target, parsed)
 
-		if r.Err == nil {
-			r.Steps = outcomes(c.Steps)
-		}
-
-		return r
+		return drift.Result{Target: target.id, Steps: steps, Err: err}
 	}
 
-	change, err := fetch[clusterapi.Change](ctx, s, k.put, t.name, parsed)
-	r.Changed = change.Changed
+	change, err := fetch[clusterapi.Change](ctx, target.cluster, k.put, target.name, parsed)
+	if err == nil && target.cluster.Wait {
+		err = k.awaitConvergence(ctx, env, target)
+	}
 
-	r.Err = err
-	if err == nil && s.Wait {
-		r.Err = s.poll(ctx, env, t.id, func(ctx context.Context) (string, bool, error) {
-			now, err := fetch[S](ctx, s, k.get, t.name, nil)
-			state, converged := k.progress(now)
-			if err == nil && converged { // possibly to another document, as after a rollback
-				var c jailapi.Comparison
-				c, err = t.compare(ctx)
-				if len(c.Steps) > 0 {
-					err = errReplaced
-				}
-			}
+	return drift.Result{Target: target.id, Changed: change.Changed, Err: err}
+}
 
+// plan returns the steps that applying a document would take, or why it would be refused.
+func (k clusterKind[D, S]) plan(
+	ctx context.Context,
+	env plugin.Env,
+	target clusterTarget,
+	parsed *D,
+) ([]drift.Outcome, error) {
+	comparison, err := target.compare(ctx)
+	if comparison.Conflict != "" {
+		return nil, &report.ExitError{Code: report.ExitConflict, Err: errors.New(comparison.Conflict)}
+	}
+	if err != nil {
+		return nil, err
+	}
+
+	if k.dryRun != nil {
+		if err := k.dryRun(ctx, env, parsed); err != nil {
+			return nil, err
+		}
+	}
+
+	return outcomes(comparison.Steps), nil
+}
+
+func (k clusterKind[D, S]) awaitConvergence(ctx context.Context, env plugin.Env, target clusterTarget) error {
+	return target.cluster.poll(ctx, env, target.id, func(ctx context.Context) (string, bool, error) {
+		now, err := fetch[S](ctx, target.cluster, k.get, target.name, nil)
+
+		state, converged := k.progress(now)
+		if err != nil || !converged {
 			return state, converged, err
-		})
-	}
+		}
 
-	return r
+		// It may have converged to another document, as after a rollback.
+		comparison, err := target.compare(ctx)
+		if len(comparison.Steps) > 0 {
+			err = errReplaced
+		}
+
+		return state, true, err
+	})
 }
 
 func (k clusterKind[D, S]) remove(ctx context.Context, env plugin.Env, name string) error {

@@ -36,25 +36,20 @@ func (t *remoteTarget) Observe(ctx context.Context) (declared, observed drift.St
 	return fromFields(c.Declared), fromFields(c.Observed), err
 }
 
-func (s *Settings) compare(ctx context.Context, j *apijail.Jail) (c jailapi.Comparison, err error) {
-	got, err := s.call(ctx, jailapi.DiffJail, j.Metadata.Name, j)
-	if err == nil {
-		err = got.decode(&c)
-	}
-
-	return c, err
+func (s *Settings) compare(ctx context.Context, jail *apijail.Jail) (jailapi.Comparison, error) {
+	return fetch[jailapi.Comparison](ctx, s, jailapi.DiffJail, jail.Metadata.Name, jail)
 }
 
 // fromFields converts one side of a response.
 func fromFields(side []jailapi.Field) drift.State {
 	state := make(drift.State, len(side))
-	for i, l := range side {
-		field := drift.Field{Path: l.Path, Value: l.Value, Note: l.Note}
+	for i, sent := range side {
+		field := drift.Field{Path: sent.Path, Value: sent.Value, Note: sent.Note}
 		switch {
-		case l.Unknown != "":
-			field.Value = drift.Unknown{Kind: l.Kind, Reason: l.Unknown}
-		case l.Skip != "":
-			field.Value = drift.Skip{Value: l.Value, Reason: l.Skip}
+		case sent.Unknown != "":
+			field.Value = drift.Unknown{Kind: sent.Kind, Reason: sent.Unknown}
+		case sent.Skip != "":
+			field.Value = drift.Skip{Value: sent.Value, Reason: sent.Skip}
 		}
 
 		state[i] = field

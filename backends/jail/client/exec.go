@@ -16,6 +16,7 @@ import (
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/core/report"
+	"github.com/tlspu/keel/core/wait"
 )
 
 type execSettings struct {
@@ -137,18 +138,10 @@ const resizeInterval = 250 * time.Millisecond
 
 // resize sends the size of the terminal after each change, until ctx is done.
 func resize(ctx context.Context, frames *jailapi.Frames, tty *os.File, last jailapi.Terminal) {
-	tick := time.NewTicker(resizeInterval)
-	defer tick.Stop()
-
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-tick.C:
-		}
-
+	for wait.Sleep(ctx, resizeInterval) == nil {
 		columns, rows, err := term.GetSize(int(tty.Fd()))
-		if err != nil || (columns == last.Columns && rows == last.Rows) {
+		unchanged := columns == last.Columns && rows == last.Rows
+		if err != nil || unchanged {
 			continue
 		}
 

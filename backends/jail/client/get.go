@@ -13,50 +13,50 @@ import (
 
 // getJails lists jails with their status.
 func getJails(ctx context.Context, env plugin.Env, name string) (plugin.Listing, error) {
-	jails, l, err := list[jailapi.JailStatus](ctx, settingsOf(env), jailapi.GetJails, jailapi.GetJail, name)
-	l.Wide = []string{"PORTS", "PID", "LAST EXIT", "IMAGE", "CPU", "MEMORY", "VOLUMES"}
+	jails, listing, err := list[jailapi.JailStatus](ctx, settingsOf(env), jailapi.GetJails, jailapi.GetJail, name)
+	listing.Wide = []string{"PORTS", "PID", "LAST EXIT", "IMAGE", "CPU", "MEMORY", "VOLUMES"}
 
-	l.Rows = [][]string{{
+	listing.Rows = [][]string{{
 		"NAME", "PHASE", "READY", "RESTARTS", "ADDRESS", "PORTS", "PID", "LAST EXIT", "IMAGE", "CPU",
 		"MEMORY", "VOLUMES", "MESSAGE",
 	}}
-	for _, j := range jails {
+	for _, jail := range jails {
 		image := ""
 		ports := ""
-		if j.Record.Spec != nil {
-			image = j.Record.Spec.Spec.Image
-			ports = strings.ReplaceAll(strings.Trim(fmt.Sprint(j.Record.Spec.Spec.Ports), "[]"), " ", ",")
+		if jail.Record.Spec != nil {
+			image = jail.Record.Spec.Spec.Image
+			ports = strings.ReplaceAll(strings.Trim(fmt.Sprint(jail.Record.Spec.Spec.Ports), "[]"), " ", ",")
 		}
 
-		volumes := make([]string, len(j.Volumes))
-		for i, v := range j.Volumes {
+		volumes := make([]string, len(jail.Volumes))
+		for i, v := range jail.Volumes {
 			volumes[i] = v.Name
 		}
 
-		message := cause(&j)
+		message := cause(&jail)
 		if message == "" {
-			message = j.Limits.NotEnforced
+			message = jail.Limits.NotEnforced
 		}
 
-		l.Rows = append(l.Rows, []string{
-			j.Name,
-			phase(&j),
-			strconv.FormatBool(j.Ready),
-			strconv.Itoa(j.Restarts),
-			j.Address,
+		listing.Rows = append(listing.Rows, []string{
+			jail.Name,
+			phase(&jail),
+			strconv.FormatBool(jail.Ready),
+			strconv.Itoa(jail.Restarts),
+			jail.Address,
 			ports,
-			number(j.PID),
-			lastExit(j.LastExit),
+			number(jail.PID),
+			lastExit(jail.LastExit),
 			image,
-			string(j.Limits.CPU),
-			string(j.Limits.Memory),
+			string(jail.Limits.CPU),
+			string(jail.Limits.Memory),
 			strings.Join(volumes, ","),
 			message,
 		})
 	}
 
-	settingsOf(env).addNodeColumn(l, func(i int) string { return jails[i].Node })
-	return l, err
+	settingsOf(env).addNodeColumn(listing, func(i int) string { return jails[i].Node })
+	return listing, err
 }
 
 // phase returns the phase, and when the agent acts again.
@@ -69,14 +69,16 @@ func phase(j *jailapi.JailStatus) string {
 
 // cause reports why a jail is in its phase: its last error, or how its command exited.
 func cause(j *jailapi.JailStatus) string {
-	if j.LastError == "" &&
-		j.Message == "" &&
-		j.LastExit != nil &&
-		(j.Phase == jailapi.BackOff || j.Phase == jailapi.Stopped) {
+	if reason := cmp.Or(j.LastError, j.Message); reason != "" {
+		return reason
+	}
+
+	exited := j.Phase == jailapi.BackOff || j.Phase == jailapi.Stopped
+	if exited && j.LastExit != nil {
 		return j.LastExit.String()
 	}
 
-	return cmp.Or(j.LastError, j.Message)
+	return ""
 }
 
 func lastExit(e *jailapi.Exit) string {
@@ -103,14 +105,14 @@ func number(n int) string {
 
 // getVolumes lists volumes.
 func getVolumes(ctx context.Context, env plugin.Env, name string) (plugin.Listing, error) {
-	volumes, l, err := list[jailapi.Volume](ctx, settingsOf(env), jailapi.GetVolumes, jailapi.GetVolume, name)
-	l.Rows = [][]string{{"NAME", "SIZE", "JAILS"}}
+	volumes, listing, err := list[jailapi.Volume](ctx, settingsOf(env), jailapi.GetVolumes, jailapi.GetVolume, name)
+	listing.Rows = [][]string{{"NAME", "SIZE", "JAILS"}}
 	for _, v := range volumes {
-		l.Rows = append(l.Rows, []string{v.Name, size(v.Size), strings.Join(v.Jails, ",")})
+		listing.Rows = append(listing.Rows, []string{v.Name, size(v.Size), strings.Join(v.Jails, ",")})
 	}
 
-	settingsOf(env).addNodeColumn(l, func(i int) string { return volumes[i].Node })
-	return l, err
+	settingsOf(env).addNodeColumn(listing, func(i int) string { return volumes[i].Node })
+	return listing, err
 }
 
 // size formats bytes as documents have them: 8G.
@@ -127,23 +129,16 @@ func size(bytes int64) string {
 	return strconv.FormatInt(bytes, 10) + []string{"", "K", "M", "G", "T"}[unit]
 }
 
-// list requests all objects, or for the named one. The Listing has no table yet.
-func list[T any](ctx context.Context, s *Settings, all, one, name string) (objects []T, l plugin.Listing, err error) {
+// list requests all objects from one endpoint, or the named one from another. The Listing has no
+// table yet.
+func list[T any](ctx context.Context, s *Settings, all, one, name string) ([]T, plugin.Listing, error) {
 	if name == "" {
-		got, err := s.call(ctx, all, "", nil)
-		if err == nil {
-			err = got.decode(&objects)
-		}
+		objects, err := fetch[[]T](ctx, s, all, "", nil)
 
 		return objects, plugin.Listing{Object: objects}, err
 	}
 
-	objects = make([]T, 1)
+	object, err := fetch[T](ctx, s, one, name, nil)
 
-	got, err := s.call(ctx, one, name, nil)
-	if err == nil {
-		err = got.decode(&objects[0])
-	}
-
-	return objects, plugin.Listing{Object: objects[0]}, err
+	return []T{object}, plugin.Listing{Object: object}, err
 }

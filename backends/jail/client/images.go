@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"slices"
 	"strings"
@@ -57,57 +58,61 @@ FILE can be - for standard input.`,
 }
 
 func getImages(ctx context.Context, env plugin.Env, name string) (plugin.Listing, error) {
-	images, l, err := list[jailapi.Image](ctx, settingsOf(env), jailapi.GetImages, "", "")
+	images, listing, err := list[jailapi.Image](ctx, settingsOf(env), jailapi.GetImages, "", "")
 	if name != "" && err == nil {
-		images = slices.DeleteFunc(images, func(i jailapi.Image) bool { return i.Name != name })
+		images = slices.DeleteFunc(images, func(image jailapi.Image) bool { return image.Name != name })
 		if len(images) == 0 {
-			return l, &report.ExitError{
+			return listing, &report.ExitError{
 				Code: report.ExitNotFound,
 				Err:  fmt.Errorf("image %q not found: see keel image list", name),
 			}
 		}
 
-		l.Object = images[0]
+		listing.Object = images[0]
 	}
 
-	l.Rows = [][]string{{"NAME", "DIGEST", "JAILS"}}
-	for _, i := range images {
-		l.Rows = append(l.Rows, []string{
-			cmp.Or(i.Name, "-"),
-			cmp.Or(report.ShortDigests(i.Digest), "-"),
-			cmp.Or(strings.Join(i.Jails, ","), "-"),
+	listing.Rows = [][]string{{"NAME", "DIGEST", "JAILS"}}
+	for _, image := range images {
+		listing.Rows = append(listing.Rows, []string{
+			cmp.Or(image.Name, "-"),
+			cmp.Or(report.ShortDigests(image.Digest), "-"),
+			cmp.Or(strings.Join(image.Jails, ","), "-"),
 		})
 	}
 
-	return l, err
+	return listing, err
 }
 
 func pullImage(ctx context.Context, env plugin.Env, s *Settings, ref string) drift.Result {
-	r := drift.Result{Target: "image/" + ref}
-	res, err := s.send(ctx, jailapi.PullImage, ref, "", nil)
+	changed, err := s.pull(ctx, env.Err, ref)
 
-	r.Err = err
+	return drift.Result{Target: "image/" + ref, Changed: changed, Err: err}
+}
+
+// pull has the agent pull an image, and prints its progress to out.
+func (s *Settings) pull(ctx context.Context, out io.Writer, ref string) (changed bool, err error) {
+	res, err := s.send(ctx, jailapi.PullImage, ref, "", nil)
 	if err != nil {
-		return r
+		return false, err
 	}
 	defer res.Body.Close() //nolint:errcheck // read-only
 
-	for lines := json.NewDecoder(res.Body); ; {
-		var p jailapi.Progress
-		err := lines.Decode(&p)
-		switch {
-		case err != nil:
-			r.Err = s.unreachable(ctx, err)
-		case p.Error != "":
-			r.Err = errors.New(p.Error)
-		case p.Done:
-			r.Changed = p.Complete > 0
-		default:
-			_, _ = fmt.Fprintf(env.Err, "Pulling %s: %s\n", ref, p)
-			continue
+	lines := json.NewDecoder(res.Body)
+
+	for {
+		var progress jailapi.Progress
+		if err := lines.Decode(&progress); err != nil {
+			return false, s.unreachable(ctx, err)
 		}
 
-		return r
+		switch {
+		case progress.Error != "":
+			return false, errors.New(progress.Error)
+		case progress.Done:
+			return progress.Complete > 0, nil
+		}
+
+		_, _ = fmt.Fprintf(out, "Pulling %s: %s\n", ref, progress)
 	}
 }
 
@@ -133,6 +138,7 @@ func importImage(ctx context.Context, env plugin.Env, s any) error {
 		return err
 	}
 
-	(&report.Results{Out: env.Out}).Add(drift.Result{Target: "image/" + ref, Changed: true})
+	results := report.Results{Out: env.Out}
+	results.Add(drift.Result{Target: "image/" + ref, Changed: true})
 	return res.Body.Close()
 }

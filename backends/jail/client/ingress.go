@@ -32,65 +32,71 @@ func ingressKind() plugin.Kind {
 
 // checkBackends requires each Service to exist, or to be created by the same dry run.
 func checkBackends(ctx context.Context, env plugin.Env, doc *apijail.Ingress) error {
-	ports := map[string]int{}
+	plannedPorts := map[string]int{}
+
 	for _, planned := range env.Planned {
-		if s, err := apijail.ReadService(planned.Value); err == nil {
-			ports[s.Metadata.Name] = s.Spec.Port
+		if service, err := apijail.ReadService(planned.Value); err == nil {
+			plannedPorts[service.Metadata.Name] = service.Spec.Port
 		}
 	}
 
-	for _, r := range doc.Spec.Routes() {
-		name := r.Backend.Service
-		port, planned := ports[name]
+	for _, route := range doc.Spec.Routes() {
+		backend := route.Backend
+
+		port, planned := plannedPorts[backend.Service]
 		switch {
 		case !planned: // the control plane has checked the port
-			_, err := settingsOf(env).call(ctx, clusterapi.GetService, name, nil)
-			if exitCode(err) == report.ExitNotFound {
-				return &report.ExitError{
-					Code: report.ExitInvalid,
-					Err:  fmt.Errorf("%w: apply it before the ingress", err),
-				}
-			}
-
-			if err != nil {
+			if err := requireService(ctx, settingsOf(env), backend.Service); err != nil {
 				return err
 			}
-		case port != r.Backend.Port:
-			return &report.ExitError{
-				Code: report.ExitConflict,
-				Err:  fmt.Errorf("service %s has port %d, not %d: correct the backend", name, port, r.Backend.Port),
-			}
+		case port != backend.Port:
+			err := fmt.Errorf("service %s has port %d, not %d: correct the backend",
+				backend.Service, port, backend.Port)
+
+			return &report.ExitError{Code: report.ExitConflict, Err: err}
 		}
 	}
 
 	return nil
 }
 
+func requireService(ctx context.Context, s *Settings, name string) error {
+	_, err := s.call(ctx, clusterapi.GetService, name, nil)
+	if exitCode(err) == report.ExitNotFound {
+		return &report.ExitError{Code: report.ExitInvalid, Err: fmt.Errorf("%w: apply it before the ingress", err)}
+	}
+
+	return err
+}
+
 func getIngresses(ctx context.Context, env plugin.Env, name string) (plugin.Listing, error) {
-	all, l, err := list[clusterapi.Ingress](ctx, settingsOf(env), clusterapi.GetIngresses, clusterapi.GetIngress, name)
-	l.Rows = [][]string{{"NAME", "READY", "HOSTS", "BACKEND", "NODE", "EXPIRES", "MESSAGE"}}
-	for _, i := range all {
-		backends := fmt.Sprintf("%s:%d", i.Backend.Service, i.Backend.Port)
+	all, listing, err := list[clusterapi.Ingress](
+		ctx, settingsOf(env), clusterapi.GetIngresses, clusterapi.GetIngress, name,
+	)
+
+	listing.Rows = [][]string{{"NAME", "READY", "HOSTS", "BACKEND", "NODE", "EXPIRES", "MESSAGE"}}
+	for _, ingress := range all {
+		backends := fmt.Sprintf("%s:%d", ingress.Backend.Service, ingress.Backend.Port)
 		expires := ""
 
-		for _, r := range i.Paths {
-			backends += fmt.Sprintf(",%s=%s:%d", r.Prefix, r.Backend.Service, r.Backend.Port)
+		for _, route := range ingress.Paths {
+			backends += fmt.Sprintf(",%s=%s:%d", route.Prefix, route.Backend.Service, route.Backend.Port)
 		}
 
-		if !i.Expires.IsZero() {
-			expires = i.Expires.UTC().Format(time.DateOnly)
+		if !ingress.Expires.IsZero() {
+			expires = ingress.Expires.UTC().Format(time.DateOnly)
 		}
 
-		l.Rows = append(l.Rows, []string{
-			i.Name,
-			strconv.FormatBool(i.Ready),
-			strings.Join(i.Hosts, ","),
+		listing.Rows = append(listing.Rows, []string{
+			ingress.Name,
+			strconv.FormatBool(ingress.Ready),
+			strings.Join(ingress.Hosts, ","),
 			backends,
-			i.Node,
+			ingress.Node,
 			expires,
-			cmp.Or(i.LastError, i.Message),
+			cmp.Or(ingress.LastError, ingress.Message),
 		})
 	}
 
-	return l, err
+	return listing, err
 }

@@ -5,12 +5,12 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/core/report"
+	"github.com/tlspu/keel/core/wait"
 )
 
 func lifecycleCommands() []plugin.Command {
@@ -79,19 +79,32 @@ func shutdown(ctx context.Context, _ plugin.Env, settings any) error {
 		return err
 	}
 
-	for {
-		jails, _, err := list[jailapi.JailStatus](ctx, s, jailapi.GetJails, "", "")
-		i := slices.IndexFunc(jails, func(j jailapi.JailStatus) bool {
-			return j.Running || j.Progressing || (j.Phase == jailapi.Unknown && j.Record.Spec != nil)
-		})
-		if err != nil || i < 0 {
-			return err
+	var remaining *jailapi.JailStatus
+
+	err := wait.Poll{Interval: pollInterval}.Until(ctx, func() (bool, error) {
+		jails, err := fetch[[]jailapi.JailStatus](ctx, s, jailapi.GetJails, "", nil)
+
+		index := slices.IndexFunc(jails, mayBeRunning)
+		if err != nil || index < 0 {
+			remaining = nil
+
+			return true, err
 		}
 
-		select {
-		case <-ctx.Done():
-			return fmt.Errorf("jail %s has not stopped: %s", jails[i].Name, state(&jails[i]))
-		case <-time.After(pollInterval):
-		}
+		remaining = &jails[index]
+
+		return false, nil
+	})
+
+	if remaining != nil {
+		return fmt.Errorf("jail %s has not stopped: %s", remaining.Name, state(remaining))
 	}
+
+	return err
+}
+
+func mayBeRunning(jail jailapi.JailStatus) bool {
+	unobserved := jail.Phase == jailapi.Unknown && jail.Record.Spec != nil
+
+	return jail.Running || jail.Progressing || unobserved
 }

@@ -24,18 +24,24 @@ type uiSettings struct {
 
 // UICommand returns keel ui for a jail cluster or a single host.
 func UICommand() plugin.Command {
-	return ui.Command(func() any {
-		return &uiSettings{Settings: settings()}
-	}, func(ctx context.Context, env plugin.Env, flags any) error {
-		s := flags.(*uiSettings)
-		return ui.Serve(ctx, env, s.Options, cmp.Or(s.Context, s.Socket), func(ctx context.Context) ([]ui.Table, error) {
-			return overview(ctx, &s.Settings, env.Now())
-		})
-	})
+	defaults := func() any { return &uiSettings{Settings: settings()} }
+
+	return ui.Command(defaults, serveUI)
+}
+
+func serveUI(ctx context.Context, env plugin.Env, settings any) error {
+	s := settings.(*uiSettings)
+	source := func(ctx context.Context) ([]ui.Table, error) { return overview(ctx, &s.Settings, env.Now()) }
+
+	return ui.Serve(ctx, env, s.Options, cmp.Or(s.Context, s.Socket), source)
 }
 
 // overview shows only statuses. Documents may hold secrets in their files, environment or command.
 func overview(ctx context.Context, s *Settings, now time.Time) ([]ui.Table, error) {
+	ingresses := rowsOf(clusterapi.GetIngresses, func(i clusterapi.Ingress) []ui.Cell {
+		return ingressRow(i, now)
+	})
+
 	sections := []struct {
 		title       string
 		columns     string
@@ -44,14 +50,7 @@ func overview(ctx context.Context, s *Settings, now time.Time) ([]ui.Table, erro
 	}{
 		{"Nodes", "Name Status Address Platform Jails CPU Memory Message", true, rowsOf(clusterapi.GetNodes, nodeRow)},
 		{"Services", "Name Status Ready Updated Address Message", true, rowsOf(clusterapi.GetServices, serviceRow)},
-		{
-			"Ingresses",
-			"Name Status Hosts Service Node Certificate Message",
-			true,
-			rowsOf(clusterapi.GetIngresses, func(i clusterapi.Ingress) []ui.Cell {
-				return ingressRow(i, now)
-			}),
-		},
+		{"Ingresses", "Name Status Hosts Service Node Certificate Message", true, ingresses},
 		{"Jails", "Name Status Node Address Restarts Message", false, rowsOf(jailapi.GetJails, jailRow)},
 		{"Volumes", "Name Node Size Jails", false, rowsOf(jailapi.GetVolumes, volumeRow)},
 	}
@@ -100,7 +99,11 @@ func nodeRow(n clusterapi.Node) []ui.Cell {
 	total := n.Capacity
 
 	return []ui.Cell{
-		{Text: n.Name}, status, {Text: n.Address}, {Text: n.Platform}, {Text: strconv.Itoa(len(n.Jails))},
+		{Text: n.Name},
+		status,
+		{Text: n.Address},
+		{Text: n.Platform},
+		{Text: strconv.Itoa(len(n.Jails))},
 		{
 			Text: fmt.Sprintf("%g/%g", float64(used.CPU)/100, float64(total.CPU)/100),
 			Bar:  &ui.Bar{Value: used.CPU, Max: total.CPU},

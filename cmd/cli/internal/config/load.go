@@ -46,8 +46,10 @@ func (l *Loader) Load(ctx context.Context, cmd *cobra.Command, section string, s
 	}
 
 	l.checkFile(path, file, cmd, section)
-	keys, err := inSection(path, file, section, settings)
-	if err := errors.Join(err, l.checkEnvironment(cmd, section)); err != nil {
+
+	keys, fileErr := inSection(path, file, section, settings)
+	environmentErr := l.checkEnvironment(cmd, section)
+	if err := errors.Join(fileErr, environmentErr); err != nil {
 		return report.Invalid(err)
 	}
 
@@ -56,44 +58,32 @@ func (l *Loader) Load(ctx context.Context, cmd *cobra.Command, section string, s
 		return err
 	}
 
-	var errs []error
+	var invalid []error
+
 	for _, s := range settings {
 		key := section + "." + s.name
 		flag := cmd.Flags().Lookup(s.name)
+
 		if cmd.Flags().Changed(s.unless) {
 			if flag.Changed && flag.Value.String() != flag.DefValue {
-				return &report.ExitError{
-					Code: report.ExitUsage,
-					Err:  fmt.Errorf("--%s and --%s cannot be used together", s.name, s.unless),
-				}
+				return usageError("--%s and --%s cannot be used together", s.name, s.unless)
 			}
 
 			continue
 		}
 
-		err := errors.Join(v.BindEnv(append([]string{key}, s.env...)...), v.BindPFlag(key, flag))
+		raw, err := resolve(v, key, s, flag, file)
 		if err != nil {
 			return err
-		}
-
-		v.SetDefault(key, s.value.Interface())
-
-		if other, _ := file[s.inherit].(map[string]any); s.inherit != "" && other[s.name] != nil {
-			v.SetDefault(key, other[s.name])
-		}
-
-		raw := v.Get(key)
-		if list, ok := flag.Value.(pflag.SliceValue); ok && flag.Changed {
-			raw = list.GetSlice() // viper drops a list with one empty element
 		}
 
 		if err := s.set(raw); err != nil {
 			where := source(v, cmd, path, key, s)
 			if flag.Changed {
-				return &report.ExitError{Code: report.ExitUsage, Err: fmt.Errorf("%s: %w", where, err)}
+				return usageError("%s: %w", where, err)
 			}
 
-			errs = append(errs, fmt.Errorf("%s: %w", where, err))
+			invalid = append(invalid, fmt.Errorf("%s: %w", where, err))
 		}
 
 		if s.name == OutputFlag {
@@ -101,7 +91,35 @@ func (l *Loader) Load(ctx context.Context, cmd *cobra.Command, section string, s
 		}
 	}
 
-	return report.Invalid(errors.Join(errs...))
+	return report.Invalid(errors.Join(invalid...))
+}
+
+// resolve returns the value of a setting from the source with the highest precedence.
+func resolve(v *viper.Viper, key string, s Setting, flag *pflag.Flag, file map[string]any) (any, error) {
+	if err := v.BindEnv(append([]string{key}, s.env...)...); err != nil {
+		return nil, err
+	}
+
+	if err := v.BindPFlag(key, flag); err != nil {
+		return nil, err
+	}
+
+	v.SetDefault(key, s.value.Interface())
+
+	inherited, _ := file[s.inherit].(map[string]any)
+	if s.inherit != "" && inherited[s.name] != nil {
+		v.SetDefault(key, inherited[s.name])
+	}
+
+	if list, ok := flag.Value.(pflag.SliceValue); ok && flag.Changed {
+		return list.GetSlice(), nil // viper drops a list with one empty element
+	}
+
+	return v.Get(key), nil
+}
+
+func usageError(format string, args ...any) error {
+	return &report.ExitError{Code: report.ExitUsage, Err: fmt.Errorf(format, args...)}
 }
 
 // outputVariable returns the output format set in the environment, or "". It is needed
@@ -126,27 +144,19 @@ func outputVariable(settings []Setting) string {
 // default file may be missing. viper does not read the file: it ignores case in names
 // and splits them at dots.
 func readConfig(ctx context.Context, cmd *cobra.Command) (path string, file map[string]any, err error) {
-	path = os.Getenv("KEEL_CONFIG")
-	must := true
+	path, optional := configPath(cmd)
 
-	if flag := cmd.Flag("config"); flag != nil && flag.Changed {
-		path = flag.Value.String()
-	}
-
-	if path == "" {
-		path = DefaultFile
-		must = false
-	}
-
-	if path == "-" {
-		return path, nil, &report.ExitError{Code: report.ExitUsage, Err: fmt.Errorf("settings file: %w", ErrDash)}
-	}
-	if path == os.DevNull { // means "none"
+	switch path {
+	case "-":
+		return path, nil, usageError("settings file: %w", ErrDash)
+	case os.DevNull: // means "none"
 		return path, nil, nil
 	}
 
 	data, err := localfile.ReadFile(ctx, path)
-	if errors.Is(err, fs.ErrNotExist) && !must && !localfile.IsSymlink(path) {
+
+	absent := errors.Is(err, fs.ErrNotExist) && !localfile.IsSymlink(path)
+	if absent && optional {
 		return path, nil, nil
 	}
 
@@ -159,13 +169,26 @@ func readConfig(ctx context.Context, cmd *cobra.Command) (path string, file map[
 	}
 
 	if err != nil {
-		return path, nil, &report.ExitError{
-			Code: report.ExitUnreadable,
-			Err:  report.Named("settings file", report.Named(apidoc.Printable(path), err)),
-		}
+		err = report.Named("settings file", report.Named(apidoc.Printable(path), err))
+
+		return path, nil, &report.ExitError{Code: report.ExitUnreadable, Err: err}
 	}
 
 	return path, file, nil
+}
+
+// configPath returns the settings file, and whether it may be missing.
+func configPath(cmd *cobra.Command) (path string, optional bool) {
+	path = os.Getenv("KEEL_CONFIG")
+	if flag := cmd.Flag("config"); flag != nil && flag.Changed {
+		path = flag.Value.String()
+	}
+
+	if path == "" {
+		return DefaultFile, true
+	}
+
+	return path, false
 }
 
 // decodeConfig decodes one mapping without repeated keys, or an empty document.
@@ -251,7 +274,11 @@ func (l *Loader) checkEnvironment(cmd *cobra.Command, section string) error {
 	for _, entry := range slices.Sorted(slices.Values(os.Environ())) {
 		name, value, _ := strings.Cut(entry, "=")
 		flag, ours := strings.CutPrefix(name, "KEEL_")
-		if !ours || value == "" || slices.Contains(known, name) || serviceLink().MatchString(name) {
+		if !ours || value == "" {
+			continue
+		}
+
+		if slices.Contains(known, name) || serviceLink().MatchString(name) {
 			continue
 		}
 

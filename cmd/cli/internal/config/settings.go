@@ -70,60 +70,72 @@ func SettingsOf(section string, structs ...any) []Setting {
 func appendFields(list []Setting, section string, v reflect.Value) []Setting {
 	for i := range v.NumField() {
 		field := v.Type().Field(i)
+
 		if field.Anonymous && field.Type.Kind() == reflect.Struct {
 			first := len(list)
 			list = appendFields(list, section, v.Field(i))
-			if other := field.Tag.Get("inherit"); other != "" {
-				for j := first; j < len(list); j++ {
-					list[j].env = append(list[j].env, envName(other, list[j].name))
-					list[j].inherit = other
-				}
-			}
+			inherit(list[first:], field.Tag.Get("inherit"))
 
 			continue
 		}
 
 		name := field.Tag.Get("flag")
-		only := field.Tag.Get("for")
-		if name == "" || !appliesTo(section, only) {
+		if name == "" || !appliesTo(section, field.Tag.Get("for")) {
 			continue
 		}
 
-		if at := slices.IndexFunc(list, func(s Setting) bool { return s.name == name }); at >= 0 {
-			if list[at].value.Type() != field.Type {
-				panic(fmt.Sprintf("cli: setting %s of %s has two types", name, section))
-			}
-
-			list[at].also = append(list[at].also, v.Field(i))
-			continue
+		shared := slices.IndexFunc(list, func(s Setting) bool { return s.name == name })
+		switch {
+		case shared < 0:
+			list = append(list, newSetting(section, field.Tag, v.Field(i)))
+		case list[shared].value.Type() == field.Type:
+			list[shared].also = append(list[shared].also, v.Field(i))
+		default:
+			panic(fmt.Sprintf("cli: setting %s of %s has two types", name, section))
 		}
-
-		s := Setting{
-			name:   name,
-			short:  field.Tag.Get("short"),
-			usage:  field.Tag.Get("usage"),
-			env:    []string{envName(section, name)},
-			value:  v.Field(i),
-			unless: field.Tag.Get("unless"),
-			dash:   field.Tag.Get("dash") == "true",
-		}
-
-		if more := field.Tag.Get("env"); more != "" {
-			s.env = append(s.env, more)
-		}
-
-		if alias := field.Tag.Get("alias"); alias != "" {
-			s.aliases = strings.Split(alias, "|")
-		}
-
-		if enum := field.Tag.Get("enum"); enum != "" {
-			s.enum = strings.Split(enum, "|")
-		}
-
-		list = append(list, s)
 	}
 
 	return list
+}
+
+// inherit makes settings fall back to the section and variables of another subcommand, if one is given.
+func inherit(settings []Setting, section string) {
+	if section == "" {
+		return
+	}
+
+	for i := range settings {
+		s := &settings[i]
+		s.inherit = section
+		s.env = append(s.env, envName(section, s.name))
+	}
+}
+
+func newSetting(section string, tag reflect.StructTag, value reflect.Value) Setting {
+	name := tag.Get("flag")
+	s := Setting{
+		name:   name,
+		short:  tag.Get("short"),
+		usage:  tag.Get("usage"),
+		env:    []string{envName(section, name)},
+		value:  value,
+		unless: tag.Get("unless"),
+		dash:   tag.Get("dash") == "true",
+	}
+
+	if variable := tag.Get("env"); variable != "" {
+		s.env = append(s.env, variable)
+	}
+
+	if alias := tag.Get("alias"); alias != "" {
+		s.aliases = strings.Split(alias, "|")
+	}
+
+	if enum := tag.Get("enum"); enum != "" {
+		s.enum = strings.Split(enum, "|")
+	}
+
+	return s
 }
 
 // appliesTo reports whether a setting with the given "for" tag belongs to a section.
@@ -196,15 +208,11 @@ func (s Setting) set(raw any) error {
 	if err != nil {
 		return err
 	}
-	if value == "-" && !s.dash {
-		return ErrDash
-	}
 
-	unset := s.value.Interface() // the default, which may be outside the enum
-
-	text, ok := value.(string)
-	if ok && s.enum != nil && value != unset && !slices.Contains(s.enum, text) {
-		return fmt.Errorf("must be one of %s, not %q", strings.Join(s.enum, ", "), text)
+	if text, ok := value.(string); ok {
+		if err := s.checkText(text); err != nil {
+			return err
+		}
 	}
 
 	for _, field := range append(s.also, s.value) {
@@ -214,56 +222,91 @@ func (s Setting) set(raw any) error {
 	return nil
 }
 
-// convert converts raw to the type of the setting, strictly.
-func (s Setting) convert(raw any) (any, error) {
-	text, isText := raw.(string)
-	switch s.value.Interface().(type) {
-	case string:
-		if isText {
-			return text, nil
-		}
-		return nil, fmt.Errorf("must be a string, not %s", describe(raw))
-	case bool:
-		if b, ok := raw.(bool); ok {
-			return b, nil
-		}
-		if b, err := strconv.ParseBool(text); isText && err == nil {
-			return b, nil
-		}
-
-		return nil, fmt.Errorf("must be true or false, not %s", describe(raw))
-	case int:
-		switch n := raw.(type) { // a default, or from a file
-		case int:
-			return n, nil
-		case int64:
-			return int(n), nil
-		}
-
-		if n, err := strconv.Atoi(text); isText && err == nil {
-			return n, nil
-		}
-
-		return nil, fmt.Errorf("must be an integer, not %s", describe(raw))
-	case time.Duration:
-		d, ok := raw.(time.Duration)
-		if !ok {
-			var err error
-			d, err = time.ParseDuration(text)
-			ok = isText && err == nil
-		}
-
-		switch {
-		case !ok:
-			return nil, fmt.Errorf("must be a duration such as 30s or 5m, not %s", describe(raw))
-		case d < 0:
-			return nil, fmt.Errorf("must not be negative, not %s", d)
-		}
-
-		return d, nil
+// checkText checks the value of a string setting.
+func (s Setting) checkText(text string) error {
+	if text == "-" && !s.dash {
+		return ErrDash
 	}
 
-	return rejectEmpty(toStrings(raw))
+	isDefault := text == s.value.String() // which may be outside the enum
+	if s.enum == nil || isDefault || slices.Contains(s.enum, text) {
+		return nil
+	}
+
+	return fmt.Errorf("must be one of %s, not %q", strings.Join(s.enum, ", "), text)
+}
+
+// convert converts raw to the type of the setting, strictly.
+func (s Setting) convert(raw any) (any, error) {
+	switch s.value.Interface().(type) {
+	case string:
+		return toString(raw)
+	case bool:
+		return toBool(raw)
+	case int:
+		return toInt(raw)
+	case time.Duration:
+		return toDuration(raw)
+	default:
+		return rejectEmpty(toStrings(raw))
+	}
+}
+
+func toString(raw any) (string, error) {
+	text, ok := raw.(string)
+	if !ok {
+		return "", fmt.Errorf("must be a string, not %s", describe(raw))
+	}
+
+	return text, nil
+}
+
+func toBool(raw any) (bool, error) {
+	switch raw := raw.(type) {
+	case bool:
+		return raw, nil
+	case string:
+		if value, err := strconv.ParseBool(raw); err == nil {
+			return value, nil
+		}
+	}
+
+	return false, fmt.Errorf("must be true or false, not %s", describe(raw))
+}
+
+func toInt(raw any) (int, error) {
+	switch raw := raw.(type) {
+	case int: // a default
+		return raw, nil
+	case int64: // from the file
+		return int(raw), nil
+	case string:
+		if value, err := strconv.Atoi(raw); err == nil {
+			return value, nil
+		}
+	}
+
+	return 0, fmt.Errorf("must be an integer, not %s", describe(raw))
+}
+
+func toDuration(raw any) (time.Duration, error) {
+	duration, ok := raw.(time.Duration)
+	if !ok {
+		text, _ := raw.(string) // any other type fails to parse as ""
+
+		parsed, err := time.ParseDuration(text)
+		if err != nil {
+			return 0, fmt.Errorf("must be a duration such as 30s or 5m, not %s", describe(raw))
+		}
+
+		duration = parsed
+	}
+
+	if duration < 0 {
+		return 0, fmt.Errorf("must not be negative, not %s", duration)
+	}
+
+	return duration, nil
 }
 
 // rejectEmpty returns an error for an empty string in a list.

@@ -14,9 +14,8 @@ import (
 )
 
 func init() { //nolint:gochecknoinits // main is too late
-	if len(os.Args) < 2 ||
-		!slices.Contains([]string{"apply", "diff", "validate"}, os.Args[1]) ||
-		os.Getenv("GOGC") != "" {
+	isShortCommand := len(os.Args) >= 2 && slices.Contains([]string{"apply", "diff", "validate"}, os.Args[1])
+	if !isShortCommand || os.Getenv("GOGC") != "" {
 		return
 	}
 

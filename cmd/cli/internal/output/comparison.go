@@ -81,9 +81,11 @@ func (c *Comparison) AddError(err error) {
 // addError records err with the exit code of cause.
 func (c *Comparison) addError(err, cause error) {
 	code := report.ExitIncomplete
-	exit := new(report.ExitError)
-	if errors.As(cause, &exit) && (exit.Code == report.ExitUnreadable || exit.Code == report.ExitInvalid) {
-		code = exit.Code
+
+	if exit, ok := errors.AsType[*report.ExitError](cause); ok {
+		if exit.Code == report.ExitUnreadable || exit.Code == report.ExitInvalid {
+			code = exit.Code
+		}
 	}
 
 	c.codes = append(c.codes, code)
@@ -95,7 +97,7 @@ func (c *Comparison) addError(err, cause error) {
 func (c *Comparison) Add(r drift.Result) {
 	if r.Before == nil && r.Err != nil {
 		err := r.Err
-		if fault := (*report.DocumentError)(nil); errors.As(err, &fault) {
+		if fault, ok := errors.AsType[*report.DocumentError](err); ok {
 			err = report.Named(fault.Source, err)
 		}
 
@@ -110,8 +112,15 @@ func (c *Comparison) Add(r drift.Result) {
 		}
 
 		c.fields = append(c.fields, field{
-			fieldName(r.Target, f.Path), section, f.Verdict, f.Declared, f.Observed, f.Reason, f.Note,
-			f.Hint, f.Kind,
+			Field:    fieldName(r.Target, f.Path),
+			Section:  section,
+			Status:   f.Verdict,
+			Declared: f.Declared,
+			Observed: f.Observed,
+			Reason:   f.Reason,
+			Note:     f.Note,
+			Hint:     f.Hint,
+			Kind:     f.Kind,
 		})
 	}
 }
@@ -124,10 +133,10 @@ func fieldName(target string, path drift.Path) string {
 	return strings.TrimSuffix(target+"."+path.String(), ".")
 }
 
-// AddText adds a string diff after the fields added so far.
+// AddText adds a text diff after the fields added so far.
 func (c *Comparison) AddText(section, text string) {
 	if text != "" {
-		c.texts = append(c.texts, sectionText{section, text, len(c.fields)})
+		c.texts = append(c.texts, sectionText{Section: section, Text: text, fields: len(c.fields)})
 	}
 }
 
@@ -263,12 +272,12 @@ func (c *Comparison) text(p report.Painter) string {
 func (f field) detail() string {
 	declared := drift.Text(f.Declared)
 	observed := drift.Text(f.Observed)
-	d := report.ShortDigests(declared)
-	o := report.ShortDigests(observed)
+	shortDeclared := report.ShortDigests(declared)
+	shortObserved := report.ShortDigests(observed)
 
-	if d != o || declared == observed { // never hide the difference
-		declared = d
-		observed = o
+	if shortDeclared != shortObserved || declared == observed { // never hide the difference
+		declared = shortDeclared
+		observed = shortObserved
 	}
 
 	var about string

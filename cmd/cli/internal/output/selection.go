@@ -18,8 +18,7 @@ type Selection struct {
 func (s Selection) Apply(r drift.Result) drift.Result {
 	r.Before = slices.Clone(r.Before)
 	for i, f := range r.Before {
-		name := fieldName(r.Target, f.Path)
-		if f.Verdict != drift.NotCompared && ((len(s.Only) > 0 && !within(name, s.Only)) || within(name, s.Ignore)) {
+		if f.Verdict != drift.NotCompared && s.excludes(fieldName(r.Target, f.Path)) {
 			r.Before[i] = drift.Finding{
 				Path:     f.Path,
 				Verdict:  drift.NotCompared,
@@ -31,6 +30,12 @@ func (s Selection) Apply(r drift.Result) drift.Result {
 	}
 
 	return r
+}
+
+func (s Selection) excludes(name string) bool {
+	selected := len(s.Only) == 0 || within(name, s.Only)
+
+	return !selected || within(name, s.Ignore)
 }
 
 // Validate returns an error if an --only prefix matches no field, so that a typo cannot
