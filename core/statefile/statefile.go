@@ -210,8 +210,12 @@ func (f Format) save(ctx context.Context, tree *host.Tree, path, name string, re
 		return fmt.Errorf("write %s: the record has %d bytes, and the limit is %d", name, len(data), f.maxSize())
 	}
 
-	if err := f.checkReplaceable(tree, path, name); err != nil {
+	err = f.checkReplaceable(tree, path, name)
+	if IsNewer(err) {
 		return err
+	}
+	if err != nil {
+		return fmt.Errorf("write %s: cannot check its format: %w", name, err)
 	}
 
 	attr.Private = true
